@@ -201,7 +201,7 @@ func (s *Store) regainFile(fd storage.FileDesc) error {
 	defer r.Close()
 	merged := 0
 	_, err = recovery.EachRecord(r, fd, checkRecord, func(k, v []byte) error {
-		k = recovery.UserKey(k)
+		k = disk.UserKey(k)
 		key, err := parseDataKey(k)
 		target, kept, herr := parseHintKey(k)
 		switch {

@@ -56,6 +56,7 @@ type Disk struct {
 	Unreadable      chan *ReadError   // receives a failed read
 	report          func(error)       // see New
 	allowCompaction func(int64) error // see New
+	committed       func(Edit)        // see OnEdit
 	syncDir         func() error
 	commit          commit
 
@@ -74,6 +75,7 @@ type Disk struct {
 	writing     atomic.Int64 // batches being written to the database
 	written     atomic.Int64 // batches written or failed
 	logged      atomic.Int64 // bytes written to journals since the start
+	newest      atomic.Int64 // see Journal
 	// bytes of tables created since the directory was last synced for tables
 	unnamed       atomic.Int64
 	manifestBytes atomic.Int64
@@ -185,6 +187,8 @@ func (d *Disk) Create(fd storage.FileDesc) (storage.Writer, error) {
 	case storage.TypeJournal:
 	case storage.TypeTable:
 		return newTableFile(w, d, fd, merges), nil
+	case storage.TypeManifest:
+		return &manifestFile{file: file{Writer: w, d: d, fd: fd}}, nil
 	default:
 		return &file{Writer: w, d: d, fd: fd}, nil
 	}
@@ -193,6 +197,7 @@ func (d *Disk) Create(fd storage.FileDesc) (storage.Writer, error) {
 	d.open = append(d.open, j)
 	d.sizes[fd.Num] = 0
 	d.mu.Unlock()
+	d.newest.Store(fd.Num)
 	return j, nil
 }
 
@@ -322,6 +327,9 @@ func (d *Disk) EndWrite() {
 	d.writing.Add(-1)
 	d.written.Add(1)
 }
+
+// Journal returns the number of the newest journal. No record is in a later one.
+func (d *Disk) Journal() int64 { return d.newest.Load() }
 
 // Logged returns how many bytes have been written to journals since the start.
 func (d *Disk) Logged() int64 { return d.logged.Load() }

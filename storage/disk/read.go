@@ -60,7 +60,7 @@ func (d *Disk) openAs(fd storage.FileDesc, blind bool) (storage.Reader, error) {
 	if fd.Type != storage.TypeTable {
 		return r, nil
 	}
-	if err := checkFooter(fd, r); err != nil {
+	if _, _, err := ReadFooter(fd, r); err != nil {
 		if cerr := r.Close(); cerr != nil {
 			// goleveldb needs the type of err
 			d.Log(fmt.Sprintf("close %s: %v", fd, cerr))

@@ -16,15 +16,16 @@ import (
 const (
 	tablePiece = 250 * time.Microsecond // work on a table before a pause of the same length
 	// longest pause, because the work may have been waiting for the disk
-	tableRest = 2 * time.Millisecond
-	fewWrites = 2 // up to this many concurrent writes, pauses continue
+	tableRest  = 2 * time.Millisecond
+	yieldBytes = 16 << 10
+	fewWrites  = 2 // up to this many concurrent writes, pauses continue
 )
 
 // tableFile is a table written by a flush or compaction. Both compute for tens of milliseconds at a
 // time, which delays requests in this process (by up to 10 ms, until the runtime preempts the
-// goroutine) and other processes. tableFile therefore yields after each block and pauses after each
-// piece of work. It does not pause while several writes are in progress or one is stuck, because
-// they may be waiting for this table, nor while the store is opening or closing.
+// goroutine) and other processes. tableFile therefore yields after a few blocks and pauses after
+// each piece of work. It does not pause while several writes are in progress or one is stuck,
+// because they may be waiting for this table, nor while the store is opening or closing.
 //
 // It buffers blocks, because a system call for each of them costs more than the copy. Sync flushes
 // the buffer; goleveldb keeps no table that it has not synced.
@@ -32,6 +33,7 @@ type tableFile struct {
 	tableWriter
 	buffer     *bufio.Writer // of tableWriter
 	began      time.Time     // start of the current piece of work
+	unyielded  int           // bytes written since it last yielded
 	written    int64         // Disk.written at that time
 	compaction bool          // written by a compaction; see Store.allowCompaction
 	room       int64         // bytes it may write before it must ask again
@@ -52,7 +54,10 @@ func newTableFile(w storage.Writer, d *Disk, fd storage.FileDesc, merges bool) *
 }
 
 func (t *tableFile) Write(p []byte) (int, error) {
-	runtime.Gosched()
+	if t.unyielded += len(p); t.unyielded >= yieldBytes {
+		t.unyielded = 0
+		runtime.Gosched()
+	}
 	if worked := time.Since(t.began); worked > tablePiece {
 		written := t.d.written.Load()
 		writing := t.d.writing.Load()
@@ -94,7 +99,7 @@ func (t *tableWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// file is a table or a manifest.
+// file is any file other than a journal.
 type file struct {
 	storage.Writer
 	d  *Disk
@@ -105,69 +110,62 @@ func (f *file) Write(p []byte) (int, error) {
 	if err := f.d.Failure(); err != nil {
 		return 0, err
 	}
-	if f.fd.Type != storage.TypeManifest {
-		return f.Writer.Write(p)
-	}
-	// goleveldb commits one manifest record at a time, so no other record is about to name these
-	// tables.
-	if f.d.unnamed.Swap(0) > 0 {
-		if err := f.d.fsync(&f.d.otherSyncs, "sync directory", f.d.syncDir); err != nil {
-			return 0, err
-		}
-	}
-	n, err := f.Writer.Write(p)
-	if err != nil {
-		err = f.d.failWrite(f.fd, err) // goleveldb never writes to this manifest again
-	} else if f.d.manifestBytes.Add(int64(n)) > maxManifest {
-		f.d.report(ErrLongManifest)
-	}
-	return n, err
+	return f.Writer.Write(p)
 }
 
 func (f *file) Sync() error {
 	return f.d.fsync(&f.d.otherSyncs, "sync "+f.fd.String(), f.Writer.Sync)
 }
 
-// A table ends with two block handles (offset and length, as varints, of the filter index and of
-// the index), padding and a magic number. No checksum covers them.
+// A table ends with two block handles (of the metaindex, which names the filter, and of the index),
+// padding and a magic number. No checksum covers them.
 const (
 	FooterLen  = 48
+	TrailerLen = 5 // kind and checksum, behind each block
 	handlesLen = 40
-	trailerLen = 5 // kind and checksum of each block
+	Magic      = "\x57\xfb\x80\x8b\x24\x75\x47\xdb"
 )
 
-// checkFooter rejects a table whose footer refers to blocks outside the file. goleveldb would trust
-// it and try to allocate or read too much. Checksums cover the rest of a table.
-func checkFooter(fd storage.FileDesc, r storage.Reader) error {
-	corrupted := func(format string, args ...any) error {
-		return lderrors.NewErrCorrupted(fd, fmt.Errorf("table footer: "+format, args...))
+// BlockHandle is the place of a block in a table, in bytes and without its trailer.
+type BlockHandle struct{ Offset, Len uint64 }
+
+// CutBlockHandle parses the handle at the start of b. ok is false unless its block ends by limit.
+func CutBlockHandle(b []byte, limit uint64) (h BlockHandle, rest []byte, ok bool) {
+	for _, field := range []*uint64{&h.Offset, &h.Len} {
+		v, n := binary.Uvarint(b)
+		if n <= 0 || v > limit {
+			return BlockHandle{}, nil, false
+		}
+		*field, b = v, b[n:]
+	}
+	return h, b, h.Offset+h.Len+TrailerLen <= limit
+}
+
+// ReadFooter returns the handles at the end of a table. It reports a footer that refers to blocks
+// outside the file as damage. goleveldb would trust it and try to allocate or read too much.
+// Checksums cover the rest of a table.
+func ReadFooter(fd storage.FileDesc, r storage.Reader) (metaindex, index BlockHandle, err error) {
+	corrupted := func(format string, args ...any) (_, _ BlockHandle, _ error) {
+		return BlockHandle{}, BlockHandle{},
+			lderrors.NewErrCorrupted(fd, fmt.Errorf("table footer: "+format, args...))
 	}
 	size, err := r.Seek(0, io.SeekEnd)
 	if err != nil {
-		return fmt.Errorf("size of %s: %w", fd, err)
+		return metaindex, index, fmt.Errorf("size of %s: %w", fd, err)
 	}
 	if size < FooterLen {
 		return corrupted("the file has %d bytes", size)
 	}
 	var footer [FooterLen]byte
 	if _, err := r.ReadAt(footer[:], size-FooterLen); err != nil && !errors.Is(err, io.EOF) {
-		return fmt.Errorf("read footer of %s: %w", fd, err)
+		return metaindex, index, fmt.Errorf("read footer of %s: %w", fd, err)
 	}
-	rest := footer[:handlesLen]
-	for _, which := range []string{"index of filters", "index"} {
-		var place [2]uint64
-		for i := range place {
-			v, n := binary.Uvarint(rest)
-			if n <= 0 {
-				return corrupted("the place of the %s makes no sense", which)
-			}
-			place[i], rest = v, rest[n:]
-		}
-		if end := uint64(size - FooterLen); place[0] > end || place[1] > end ||
-			place[0]+place[1]+trailerLen > end {
-			return corrupted("the %s is said to be at %d, with %d bytes, of %d", which, place[0],
-				place[1], size)
-		}
+	metaindex, rest, ok := CutBlockHandle(footer[:handlesLen], uint64(size-FooterLen))
+	if ok {
+		index, _, ok = CutBlockHandle(rest, uint64(size-FooterLen))
 	}
-	return nil
+	if !ok {
+		return corrupted("%x refers to blocks outside of %d bytes", footer[:handlesLen], size)
+	}
+	return metaindex, index, nil
 }

@@ -38,7 +38,7 @@ func Salvage(
 		return nil, fmt.Errorf("list files: %w", err)
 	}
 	for _, fd := range fds {
-		err := repairTable(d, fd, check, options.BlockSize)
+		err := repairTable(d, fd, check)
 		var unread *disk.ReadError
 		switch {
 		case errors.As(err, &unread): // leave it as it is; reading it will fail

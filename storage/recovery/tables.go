@@ -16,10 +16,14 @@ import (
 	"github.com/rondodb/rondo/storage/disk"
 )
 
-// repairTable rewrites a table without damaged blocks and invalid records. It keeps the block size,
-// because smaller blocks could make the table outgrow its file. goleveldb's own Recover writes
-// tables that make it panic, because it shortens the keys in the index as if they were user keys.
-func repairTable(d *disk.Disk, fd storage.FileDesc, check Check, blockSize int) error {
+// repairBlock is the largest block size that any build has written. With smaller blocks than it had
+// before, a repaired table could outgrow its file.
+const repairBlock = 8 << 10
+
+// repairTable rewrites a table without damaged blocks and invalid records. goleveldb's own Recover
+// writes tables that make it panic, because it shortens the keys in the index as if they were user
+// keys.
+func repairTable(d *disk.Disk, fd storage.FileDesc, check Check) error {
 	from, err := d.OpenForRepair(fd)
 	if err != nil {
 		return err
@@ -43,7 +47,7 @@ func repairTable(d *disk.Disk, fd storage.FileDesc, check Check, blockSize int) 
 		return err
 	}
 	w := table.NewWriter(&sized{Writer: to, size: size},
-		&opt.Options{Comparer: internalOrder{}, BlockSize: blockSize}, nil, 0)
+		&opt.Options{Comparer: internalOrder{}, BlockSize: repairBlock}, nil, 0)
 	_, err = EachRecord(from, fd, check, w.Append)
 	if err = errors.Join(err, w.Close()); err == nil {
 		err = to.Sync()
@@ -61,9 +65,9 @@ const RepairFlag = 1 << 40
 // such a record would be reported as damage.
 type Check func(k, v []byte) error
 
-// EachRecord calls do for the valid records of a table, with internal keys (UserKey), and reports
-// whether the table contains anything else. If IsDamage reports true for the error, the table has
-// no usable records.
+// EachRecord calls do for the valid records of a table, with internal keys (disk.UserKey), and
+// reports whether the table contains anything else. If IsDamage reports true for the error, the
+// table has no usable records.
 func EachRecord(
 	r storage.Reader, fd storage.FileDesc, check Check, do func(k, v []byte) error,
 ) (damaged bool, err error) {
@@ -82,7 +86,7 @@ func EachRecord(
 		e.SetErrorCallback(func(error) { damaged = true })
 	}
 	for it.Next() {
-		k := UserKey(it.Key())
+		k := disk.UserKey(it.Key())
 		removal := len(k) < len(it.Key()) && it.Key()[len(k)] == 0
 		if len(k) == 0 || !removal && check(k, it.Value()) != nil {
 			damaged = true
@@ -104,8 +108,7 @@ type sized struct {
 
 // isFooter distinguishes goleveldb's footer from a block of the same length.
 func isFooter(b []byte) bool {
-	return len(b) == disk.FooterLen &&
-		bytes.HasSuffix(b, []byte("\x57\xfb\x80\x8b\x24\x75\x47\xdb"))
+	return len(b) == disk.FooterLen && bytes.HasSuffix(b, []byte(disk.Magic))
 }
 
 func (w *sized) Write(b []byte) (int, error) {
@@ -126,8 +129,8 @@ type internalOrder struct{}
 func (internalOrder) Name() string                 { return comparer.DefaultComparer.Name() }
 func (internalOrder) Successor(_, _ []byte) []byte { return nil }
 func (internalOrder) Separator(dst, a, b []byte) []byte {
-	a = UserKey(a)
-	dst = comparer.DefaultComparer.Separator(dst, a, UserKey(b))
+	a = disk.UserKey(a)
+	dst = comparer.DefaultComparer.Separator(dst, a, disk.UserKey(b))
 	if dst == nil || len(dst) >= len(a) || bytes.Compare(a, dst) >= 0 {
 		return nil
 	}
@@ -136,12 +139,9 @@ func (internalOrder) Separator(dst, a, b []byte) []byte {
 }
 
 func (internalOrder) Compare(a, b []byte) int {
-	if c := bytes.Compare(UserKey(a), UserKey(b)); c != 0 || len(a) < 8 || len(b) < 8 {
+	if c := bytes.Compare(disk.UserKey(a), disk.UserKey(b)); c != 0 || len(a) < 8 || len(b) < 8 {
 		return c
 	}
 	return cmp.Compare(binary.LittleEndian.Uint64(b[len(b)-8:]),
 		binary.LittleEndian.Uint64(a[len(a)-8:]))
 }
-
-// UserKey returns the user key in an internal key.
-func UserKey(k []byte) []byte { return k[:max(0, len(k)-8)] }

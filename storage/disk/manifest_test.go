@@ -1,0 +1,52 @@
+package disk
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"reflect"
+	"testing"
+
+	leveljournal "github.com/syndtr/goleveldb/leveldb/journal"
+	"github.com/syndtr/goleveldb/leveldb/storage"
+)
+
+// Each record of a manifest is reported once it is synced, wherever it begins and ends in a block.
+func TestOnEdit(t *testing.T) {
+	d := testDisk(storage.NewMemStorage())
+	var got []Edit
+	d.OnEdit(func(e Edit) { got = append(got, e) })
+	file, err := d.Create(storage.FileDesc{Type: storage.TypeManifest, Num: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	records := leveljournal.NewWriter(file)
+	commit := func(record []byte) error {
+		got = nil
+		w, err := records.Next()
+		if err == nil {
+			_, err = w.Write(record)
+		}
+		if err = errors.Join(err, records.Flush()); err != nil || got != nil {
+			t.Fatalf("before the sync: %v, %v", got, err)
+		}
+		return file.Sync()
+	}
+	// The records end at each of the last bytes of a block, and some take several blocks.
+	for i := range 200 {
+		size := []int{2*framingBlock - len(file.(*manifestFile).tail) - i/4, 1, 3 * framingBlock, 0}
+		key := bytes.Repeat([]byte{'k'}, size[i%4])
+		record := []byte{fieldJournal, 9, fieldDelTable, 1, 5, fieldAddTable, 2, 5, 99, 1, 'a'}
+		record = append(binary.AppendUvarint(record, uint64(len(key))), key...)
+		want := []Edit{{
+			Snapshot: i == 0, Journal: 9, Removed: []Table{{Level: 1, Number: 5}},
+			Added: []Table{{Level: 2, Number: 5, Size: 99, First: []byte("a"), Last: key}},
+		}}
+		if err := commit(record); err != nil || !reflect.DeepEqual(got, want) {
+			t.Fatalf("record %d: %d edits, %v", i, len(got), err)
+		}
+	}
+	if err := commit([]byte{99}); !errors.Is(err, ErrFailed) || got != nil {
+		t.Errorf("an invalid record: %v, %v", got, err)
+	}
+}
