@@ -46,10 +46,11 @@ var arrows = map[string][]string{
 	"quorum/health":   {"ring"},
 	"quorum/tally":    {"vclock", "ring"},
 
-	"storage":           {"vclock", "ring", "register", "internal/fields", "storage/cache", "storage/directory", "storage/disk", "storage/recovery"},
+	"storage":           {"vclock", "ring", "register", "internal/fields", "storage/cache", "storage/directory", "storage/disk", "storage/lookup", "storage/recovery"},
 	"storage/cache":     nil,
 	"storage/directory": {"vclock", "ring", "storage/disk"},
 	"storage/disk":      nil,
+	"storage/lookup":    {"storage/disk"},
 	"storage/recovery":  {"storage/disk"},
 
 	"cmd/rondo": {"internal/cli"},
