@@ -52,7 +52,8 @@ type Config struct {
 	Again  bool
 	Logger *slog.Logger // nil: no logging
 	// CacheBytes limits the object cache and its index, which lie outside the Go heap. Default 128
-	// MiB, at least 1 MiB; negative disables the cache.
+	// MiB, at least 1 MiB; negative disables the cache. The indexes of tables may take four
+	// times as much of the heap, or 32 MiB if that is more.
 	CacheBytes  int64
 	WriteBuffer int // size of a memory table, of which up to three exist; default 32 MiB
 	// Reserve is how many bytes of the volume client writes leave free (ErrFull). Default

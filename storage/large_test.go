@@ -1,8 +1,13 @@
 package storage
 
 import (
+	"fmt"
+	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
 // Large objects, and those that may be, are read a few at a time. Small ones do not wait for them.
@@ -44,4 +49,64 @@ func TestLargeReadsTakeTurns(t *testing.T) {
 		}
 	}
 	get(1)
+}
+
+// An open table takes about as much memory as its index and its filter have, also if these are
+// large because its records are small or compress well.
+func TestOpenTablesTakeLittleMemory(t *testing.T) {
+	long(t)
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // so that all goroutines share their pools
+	roomy := func() (free, total int64, err error) { return 1 << 40, 1 << 40, nil }
+	s := mustOpen(t, Config{Dir: t.TempDir(), CacheBytes: -1, WriteBuffer: 1 << 20, room: roomy})
+	defer mustClose(t, s)
+	heap := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC() // empties the pools
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	const tables = 8
+	before := heap()
+	for table := range tables {
+		var b leveldb.Batch
+		prefix := appendListingKey(nil, table, "b", "")
+		for n := range 12_000 {
+			b.Put(fmt.Append(prefix, n), []byte{1})
+		}
+		if err := s.write(&b); err != nil {
+			t.Fatal(err)
+		}
+		if err := s.db.CompactRange(*util.BytesPrefix(prefix)); err != nil {
+			t.Fatal(err)
+		}
+		if held, err := s.holds(prefix); !held { // opens the new table
+			t.Fatal("the records are gone: ", err)
+		}
+	}
+	if grown := heap() - before; grown > tables<<20 {
+		t.Errorf("%d open tables take %d MiB", s.Stats().OpenTables, grown>>20)
+	}
+}
+
+// Objects in tables are found without goleveldb's search.
+func TestObjectsAreLookedUp(t *testing.T) {
+	s := mustOpen(t, Config{Dir: t.TempDir(), CacheBytes: -1})
+	defer mustClose(t, s)
+	mustPut(t, s, testKey(1), "x")
+	if err := s.db.CompactRange(util.Range{}); err != nil {
+		t.Fatal(err)
+	}
+	wantValues(t, s, testKey(1), "x")
+	if got := s.Stats().Lookups; got.Tables != 1 || got.Bytes == 0 || got.Fallbacks > 0 {
+		t.Errorf("after one lookup: %+v", got)
+	}
+}
+
+func TestTablesLeaveHandlesForConnections(t *testing.T) {
+	for handles, want := range map[int]int{256: 128, 25_000: 4096, 40_000: 15_424, 65_536: 32_768} {
+		if got := maxOpenTables(handles); got != want {
+			t.Errorf("%d of %d handles are for tables, want %d", got, handles, want)
+		}
+	}
 }

@@ -10,22 +10,29 @@ import (
 	"strings"
 
 	"github.com/syndtr/goleveldb/leveldb"
-	"github.com/syndtr/goleveldb/leveldb/filter"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/rondodb/rondo/storage/cache"
 	"github.com/rondodb/rondo/storage/directory"
 	"github.com/rondodb/rondo/storage/disk"
+	"github.com/rondodb/rondo/storage/lookup"
 	"github.com/rondodb/rondo/storage/recovery"
 )
 
 const (
-	minHandles = 256  // open files the process must be allowed
-	maxTables  = 4096 // open tables
-	otherFiles = 32   // open files of a store other than tables, with a margin
-	blockBits  = 13   // 8 KiB per table block
-	filterBits = 17   // 128 KiB of blocks share a filter
+	minHandles = 256 // open files the process must be allowed
+	// Half of the file handles are for tables. Beyond minTables, they leave reservedHandles for
+	// connections.
+	minTables       = 4096
+	reservedHandles = 24576
+	scanTables      = 256 // of these, for goleveldb: it serves all but lookups of objects
+	otherFiles      = 32  // open files of a store other than tables, with a margin
+
+	// The indexes and filters for lookups may take indexCacheFactor times the size of the object
+	// cache, or minIndexBytes if that is more.
+	indexCacheFactor = 4
+	minIndexBytes    = 32 << 20
 
 	databaseName = "db" // in the data directory
 )
@@ -116,17 +123,13 @@ func (s *Store) openNoted(handles int) error {
 		return err
 	}
 	node, err := s.dir.Identity(), error(nil)
-	if s.lenient = node.Align || node.Salvage != nil; node.Salvage == nil {
-		s.db, err = s.openDatabase(node, s.options(handles))
-	} else {
-		s.log.Error("the database is damaged: what cannot be read is left out",
-			"damage", node.Salvage.What)
-		if node.Salvage.Unreadable {
-			s.disk.ReadBlind()
-		}
-		s.db, err = recovery.Salvage(s.disk, s.options(handles), !node.Salvage.Journals,
-			checkRecord, s.log)
-	}
+	s.lenient = node.Align || node.Salvage != nil
+	options := s.options(handles)
+	s.db, err = lookup.Open(lookup.Config{
+		Disk: s.disk, KeySpace: spaceData, WriteBuffer: options.WriteBuffer,
+		MaxTables: maxOpenTables(handles) - options.OpenFilesCacheCapacity,
+		MaxBytes:  max(indexCacheFactor*s.cfg.CacheBytes, minIndexBytes), Logger: s.log,
+	}, func() (*leveldb.DB, error) { return s.openDatabase(node, options) })
 	if err != nil {
 		return err
 	}
@@ -160,6 +163,14 @@ func (s *Store) openNoted(handles int) error {
 }
 
 func (s *Store) openDatabase(node directory.Identity, options *opt.Options) (*leveldb.DB, error) {
+	if node.Salvage != nil {
+		s.log.Error("the database is damaged: what cannot be read is left out",
+			"damage", node.Salvage.What)
+		if node.Salvage.Unreadable {
+			s.disk.ReadBlind()
+		}
+		return recovery.Salvage(s.disk, options, !node.Salvage.Journals, checkRecord, s.log)
+	}
 	was := recovery.State{Made: node.Database, Full: s.space.level.Load() != roomForAll}
 	if node.Stopped != nil {
 		was.Sizes = node.Stopped.Files
@@ -219,13 +230,15 @@ func (s *Store) openFiles() error {
 	return nil
 }
 
-// openTables returns how many tables may stay open if the process may open that many files.
-func openTables(handles int) int { return min(maxTables, handles/2) }
+// maxOpenTables returns how many tables may stay open if the process may open that many files.
+func maxOpenTables(handles int) int {
+	return min(handles/2, max(minTables, handles-reservedHandles))
+}
 
 // FreeHandles returns how many files this process may open besides those of a store.
 func FreeHandles() (int, error) {
 	handles, err := disk.HandleLimit()
-	return max(0, handles-openTables(handles)-otherFiles), err
+	return max(0, handles-maxOpenTables(handles)-otherFiles), err
 }
 
 // options returns goleveldb's options, chosen for stores larger than memory. docs/benchmarks.md
@@ -233,12 +246,15 @@ func FreeHandles() (int, error) {
 //
 //   - The index and filter of an open table stay in memory, and the kernel caches the other blocks.
 //     In goleveldb's own cache, blocks would evict indexes, and most reads would have to load them
-//     again. Large blocks keep the indexes small.
-//   - A filter covers many blocks: one of the few keys of a single block would be wrong more often,
-//     and for each wrong answer of a filter, a block is read in vain.
+//     again.
+//   - goleveldb's buffer pool is off. The pool would give an index or a filter any buffer that is
+//     large enough, such as the 8 MiB that each compaction leaves there. The table would hold that
+//     for as long as it is open.
+//   - Blocks are small, because each lookup copies a whole one.
 //   - Level 0 collects six memory tables before it is compacted with all of level 1. More of them
-//     would save writes to disk, because each such compaction rewrites every byte, but every read
-//     of a key searches the index and the filter of each of them.
+//     would save writes to disk, because each such compaction rewrites every byte, but every
+//     listing and every search reads a block of each of them. Under a load that compactions cannot
+//     keep up with, level 0 may grow to 32 tables before writes are slowed down.
 //   - Level 1 has 256 MiB, and each further level eight times as much as the one before it. With a
 //     large level 1, the compactions of level 0 are so slow that the next one is always due before
 //     anything moves on to level 2. Then level 1 keeps all data, and is rewritten each time.
@@ -249,15 +265,18 @@ func (s *Store) options(handles int) *opt.Options {
 	if total := s.space.total.Load(); total > 0 {
 		share = int(max(total/640, 64<<10))
 	}
-	return &opt.Options{
-		WriteBuffer: min(s.cfg.WriteBuffer, share), OpenFilesCacheCapacity: openTables(handles),
-		DisableBlockCache: true, BlockSize: 1 << blockBits, Filter: filter.NewBloomFilter(14),
-		FilterBaseLg: filterBits, DisableSeeksCompaction: true, CompactionL0Trigger: 6,
-		WriteL0SlowdownTrigger: 24, WriteL0PauseTrigger: 32, CompactionTableSize: min(8<<20, share),
+	o := &opt.Options{
+		WriteBuffer:            min(s.cfg.WriteBuffer, share),
+		OpenFilesCacheCapacity: min(scanTables, maxOpenTables(handles)/4),
+		DisableBlockCache:      true, DisableBufferPool: true,
+		BlockSize: 4 << 10, DisableSeeksCompaction: true, CompactionL0Trigger: 6,
+		WriteL0SlowdownTrigger: 32, WriteL0PauseTrigger: 40, CompactionTableSize: min(8<<20, share),
 		// of level 0, where it has no effect; goleveldb multiplies it once for each further level
 		CompactionTotalSize: min(32<<20, share/2), CompactionTotalSizeMultiplier: 8,
 		DisableLargeBatchTransaction: true, // write every record through the journal
 	}
+	lookup.SetFormat(o)
+	return o
 }
 
 // loadNotes reads the store's notes after goleveldb has opened. It records in the database what

@@ -12,6 +12,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/rondodb/rondo/storage/disk"
+	"github.com/rondodb/rondo/storage/lookup"
 	"github.com/rondodb/rondo/vclock"
 )
 
@@ -45,7 +46,8 @@ type Stats struct {
 	CacheBytes uint64
 	// CacheEntries counts cached objects and keys known not to exist. It is 0 after Close.
 	CacheEntries      uint64
-	OpenTables        int
+	OpenTables        int // for lookups and by goleveldb; a table may count twice
+	Lookups           lookup.Stats
 	Levels            []Level
 	WriteDelays       int64 // write groups delayed by goleveldb
 	WriteDelay        time.Duration
@@ -97,7 +99,8 @@ func (s *Store) Stats() Stats {
 	if err := s.db.Stats(&db); err != nil {
 		return out // closed
 	}
-	out.OpenTables = db.OpenedTablesCount
+	out.Lookups = s.db.LookupStats()
+	out.OpenTables = db.OpenedTablesCount + out.Lookups.Tables
 	out.WriteDelays, out.WriteDelay, out.WritePaused = int64(db.WriteDelayCount),
 		db.WriteDelayDuration, db.WritePaused
 	out.MemoryCompactions = uint64(db.MemComp)

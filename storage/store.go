@@ -19,6 +19,7 @@ import (
 	"github.com/rondodb/rondo/storage/cache"
 	"github.com/rondodb/rondo/storage/directory"
 	"github.com/rondodb/rondo/storage/disk"
+	"github.com/rondodb/rondo/storage/lookup"
 	"github.com/rondodb/rondo/storage/recovery"
 )
 
@@ -76,7 +77,7 @@ type Store struct {
 	id      ring.NodeID // fixed until the store is reopened; see Leave
 	disk    *disk.Disk
 	backend storage.Storage // nil if the caller owns it
-	db      *leveldb.DB
+	db      *lookup.DB
 	// cache holds stored values by data key, and is never older than the database. A write holds
 	// the lock of its stripe while it updates the database, the cache and the stripe's generation,
 	// in this order. A reader notes the generation before it reads the database. It fills the cache
