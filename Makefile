@@ -60,7 +60,7 @@ bench: ## what an operation costs next to a bare HTTP server, as in docs/benchma
 	$(GO) test -run '^$$' -bench Ratio ./peer
 
 .PHONY: bench-large
-bench-large: ## one node with 8 GB of data next to itself with few: an hour, 20 GB of disk in TMPDIR
+bench-large: ## one node with 8 GB of data next to itself with few: half an hour, 20 GB of disk in TMPDIR
 	RONDO_BENCH=1 RONDO_BENCH_LARGE=$(KEYS) $(GO) test -count=1 -v -timeout 5h -run TestLarge ./internal/perf
 
 .PHONY: microbench

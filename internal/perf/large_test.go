@@ -4,7 +4,6 @@ package perf
 
 import (
 	"context"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -16,87 +15,163 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/rondodb/rondo/internal/load"
 	"github.com/rondodb/rondo/internal/proc"
-	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage"
-	"github.com/rondodb/rondo/vclock"
 )
 
-// TestLarge prints what an operation costs one node with many times more data than it has memory
-// for, next to the same with few, and what a kill costs it. RONDO_BENCH_LARGE says how many keys of
+// TestLarge prints what an operation costs one node with far more data than its object cache holds,
+// next to one with few keys, and what a kill costs it. RONDO_BENCH_LARGE says how many keys of
 // 1 KB: 8,000,000 take some 20 GB of disk. Each figure is printed as soon as it is known, so that a
-// run that is interrupted has told something.
-//
-// New keys are written one by one at the beginning and at the end. Those between are written to the
-// store while the node is stopped, which takes a quarter of the time.
+// run that is interrupted still gives results.
 func TestLarge(t *testing.T) {
 	wanted(t)
 	keys, err := strconv.Atoi(os.Getenv("RONDO_BENCH_LARGE"))
 	if err != nil {
 		t.Skip("SKIPPED: takes some 20 GB of disk and half an hour; make bench-large runs it")
 	}
-	const few = 50_000
-	nodes := startCluster(t, 1)
-	node := nodes[0]
-	cost := func(c load.Config) sample {
-		c.Connections, c.Query = 32, "dw=0"
-		return drive(t, nodes, c)
+	large := startBenchNode(t)
+	fill(t, large, keys)
+	t.Log("with the tables that the machine leaves in its page cache:")
+	measure(t, large)
+	if os.Geteuid() == 0 {
+		release := hold(t, large.Data)
+		t.Log("with all tables in the page cache:")
+		measure(t, large)
+		release()
+	} else {
+		t.Log("SKIPPED: with all tables in the page cache; locking them there needs root")
 	}
-	both := func(keys int, length time.Duration) (read, write sample) {
-		read = cost(load.Config{Keys: keys, ReadPercent: 100, Duration: length})
-		return read, cost(load.Config{Keys: keys, Duration: length})
-	}
-	added := func(from int) sample {
-		return cost(load.Config{Keys: from, Distribution: load.Latest, Duration: 30 * time.Second})
-	}
-	compare := func(what string, many, few sample, bounds string) {
-		t.Logf("CPU of a %s: %v, p99 %v; with few keys %v, p99 %v; ratio %.2f %s", what, many.cpu,
-			many.p99, few.cpu, few.p99, quotient(many.cpu, few.cpu), bounds)
-	}
+	killAndRestart(t, large.Process, large.keys)
+}
 
-	cost(load.Config{Keys: few, Load: true, Duration: time.Second})
-	both(few, 5*time.Second) // until all are in memory
-	fewRead, fewWrite := both(few, 10*time.Second)
-	first := added(few)
-	stored := few + int(first.count)*11/10 // with those written before it was measured
+// benchNode is a node with the number of its keys.
+type benchNode struct {
+	*proc.Process
+	keys int
+}
 
-	if err := node.Stop(time.Minute); err != nil {
+// startBenchNode starts a node with few keys, all of them in its cache.
+func startBenchNode(t *testing.T) *benchNode {
+	t.Helper()
+	s := &benchNode{startCluster(t, 1)[0], 50_000}
+	s.run(t, load.Config{Load: true})
+	return s
+}
+
+func (s *benchNode) end(t *testing.T) {
+	t.Helper()
+	if err := s.Stop(time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	fill(t, node.Data, stored, keys)
-	if err := node.Start(); err != nil {
-		t.Fatal(err)
-	}
-	if err := node.WaitReady(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+}
 
-	judge := func() {
-		t.Helper()
-		settle(t, node)
-		last := added(keys)
-		compare("write of a new key", last, first, "")
-		t.Logf("new keys a second: %.0f, %.2f of the beginning (must: ≥ 0.8, aim: ≥ 0.9)",
-			last.rate, last.rate/first.rate)
-		settle(t, node) // or reads would pay for the merges of these writes
-		read, write := both(keys, 30*time.Second)
-		compare("read", read, fewRead, "(must: ≤ 2, aim: ≤ 1.5)")
-		compare("write", write, fewWrite, "(must: ≤ 1.5, aim: ≤ 1.3)")
-		t.Logf("resident memory: %d MiB (must: ≤ 700, aim: ≤ 500)", resident(t, node)>>20)
-		keys += int(last.count) * 11 / 10
+// run loads the node for one turn.
+func (s *benchNode) run(t *testing.T, c load.Config) sample {
+	t.Helper()
+	c.Keys, c.Connections, c.Query, c.Seed = s.keys, 32, "dw=0", rand.Uint64()
+	got := drive(t, []*proc.Process{s.Process}, c)
+	if c.Distribution == load.Latest {
+		s.keys = int(metric(t, s.Process, "rondo_store_keys"))
 	}
-	judge()
-	release := hold(t, node.Data)
-	t.Log("with all tables in the page cache:")
-	judge()
-	release()
-	killed(t, node, keys)
+	return got
+}
+
+// fill writes new keys one by one, without a break, until the node has about this many. It prints a
+// sample at each eighth. The last keys are written in turns with a node that has only begun.
+func fill(t *testing.T, large *benchNode, keys int) {
+	t.Helper()
+	add := load.Config{Distribution: load.Latest, Duration: 2 * turn}
+	written := func() float64 {
+		return float64(counted(t, large.PID(), "write_bytes")) / float64(large.keys) / 1024
+	}
+	var last sample
+	for part := 1; large.keys+int(last.rate*turn.Seconds()*largeTurns) < keys; {
+		if last = large.run(t, add); large.keys >= keys*part/8 {
+			t.Logf("%d keys: %.0f a second, %v of CPU each, p99 %v; "+
+				"%.1f bytes written for each byte",
+				large.keys, last.rate, last.cpu, last.p99, written())
+			part++
+		}
+	}
+	small := startBenchNode(t)
+	add.Duration = turn
+	many, few := inTurns(t, add, large, small)
+	compare(t, "write of a new key", many, few, "")
+	t.Logf("new keys a second: %.0f, %.2f of the beginning (must: ≥ 0.8, aim: ≥ 0.9)", many.rate,
+		many.rate/few.rate)
+	loaded := written()
+	settle(t, large.Process)
+	t.Logf("%d keys: %.1f bytes written for each byte (must: ≤ 7, aim: ≤ 5), %.1f once at rest",
+		large.keys, loaded, written())
+	small.end(t)
+}
+
+// measure prints what reads and overwrites cost the large node, next to one with few keys.
+func measure(t *testing.T, large *benchNode) {
+	t.Helper()
+	small, read := startBenchNode(t), load.Config{ReadPercent: 100}
+	large.run(t, read) // opens its tables, and fills its cache
+	many, few := inTurns(t, read, large, small)
+	compare(t, "read", many, few, "(must: ≤ 2, aim: ≤ 1.5)")
+
+	const writes = "rondo_store_updates_total"
+	before, written := cpu(t, large.Process), metric(t, large.Process, writes)
+	many, few = inTurns(t, load.Config{}, large, small)
+	compare(t, "write", many, few, "(must: ≤ 1.5, aim: ≤ 1.3)")
+	t.Logf("resident memory: %d MiB (must: ≤ 700, aim: ≤ 500)", resident(t, large.Process)>>20)
+	settle(t, large.Process)
+	written = metric(t, large.Process, writes) - written
+	all := (cpu(t, large.Process) - before) / time.Duration(max(1, written))
+	t.Logf("CPU of a write, with the compactions that were left at the end: %v; ratio %.2f", all,
+		quotient(all, few.cpu))
+	small.end(t)
+}
+
+func compare(t *testing.T, what string, many, few sample, bounds string) {
+	t.Helper()
+	t.Logf("CPU of a %s: %v, p99 %v; with few keys %v, p99 %v; ratio %.2f %s", what, many.cpu,
+		many.p99, few.cpu, few.p99, quotient(many.cpu, few.cpu), bounds)
+}
+
+// largeTurns is how many turns make a measurement. It must be long enough for several compactions
+// of level 0.
+const largeTurns = 10
+
+// inTurns puts the same load on two nodes, one after the other. A node is paused during the turns
+// of the other one. So it cannot catch up on compactions then, nor disturb that one.
+func inTurns(t *testing.T, c load.Config, a, b *benchNode) (ofA, ofB sample) {
+	t.Helper()
+	var turns [2][]sample
+	nodes := [2]*benchNode{a, b}
+	for i := range 2 * largeTurns {
+		running, paused := nodes[i%2], nodes[1-i%2]
+		if err := paused.Pause(); err != nil {
+			t.Fatal(err)
+		}
+		turns[i%2] = append(turns[i%2], running.run(t, c))
+		if err := paused.Resume(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return mean(turns[0]), mean(turns[1])
+}
+
+// mean returns the mean rate and CPU of turns, and the median of their latencies. Compactions come
+// in bursts, and a median would leave them out.
+func mean(turns []sample) sample {
+	all := middle(turns)
+	all.rate, all.cpu = 0, 0
+	for _, one := range turns {
+		all.count += one.count
+		all.cpu += one.cpu * time.Duration(one.count)
+		all.rate += one.rate / float64(len(turns))
+	}
+	all.cpu /= time.Duration(max(1, all.count))
+	return all
 }
 
 // hold keeps all tables below dir in the page cache, new ones too, until release is called. A
@@ -108,13 +183,13 @@ func hold(t *testing.T, dir string) (release func()) {
 		there := map[string]bool{}
 		err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 			if errors.Is(err, fs.ErrNotExist) || filepath.Ext(path) != ".ldb" {
-				return nil // or it was merged a moment ago
+				return nil // or it was compacted a moment ago
 			}
 			there[path] = true
 			if err != nil || tables[path] != nil {
 				return err
 			}
-			table, err := locked(path)
+			table, err := mapAndLock(path)
 			if table != nil {
 				tables[path] = table
 			}
@@ -159,8 +234,8 @@ func hold(t *testing.T, dir string) (release func()) {
 	}
 }
 
-// locked maps a file into memory and reads all of it. One that is gone or empty is nil.
-func locked(path string) ([]byte, error) {
+// mapAndLock maps a file into memory and reads all of it. One that is gone or empty is nil.
+func mapAndLock(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -183,8 +258,8 @@ func locked(path string) ([]byte, error) {
 	return b, nil
 }
 
-// killed kills a node that is being written to, and prints what it reads after its next start.
-func killed(t *testing.T, node *proc.Process, keys int) {
+// killAndRestart kills a node that is being written to, and prints what it reads after its start.
+func killAndRestart(t *testing.T, node *proc.Process, keys int) {
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() {
@@ -212,66 +287,11 @@ func killed(t *testing.T, node *proc.Process, keys int) {
 	}
 	ready, read := time.Since(began), counted(t, node.PID(), "rchar")
 	settle(t, node)
-	merged := metric(t, node, "rondo_leveldb_compaction_read_bytes_total")
-	t.Logf("after a kill: ready in %v, %d MB read; at rest after %v, %d MB read and %d MB merged "+
-		"(must: ≤ 500 MB read)", ready.Round(time.Millisecond), read/1e6,
-		time.Since(began).Round(time.Second), (counted(t, node.PID(), "rchar")-merged)/1e6,
-		merged/1e6)
-}
-
-// fill writes the keys [from, to) to the store of a node that is stopped, as the node would, and
-// prints after each eighth how much was written to the disk.
-func fill(t *testing.T, dir string, from, to int) {
-	t.Helper()
-	store, err := storage.Open(storage.Config{Dir: dir, CacheBytes: -1})
-	if err != nil {
-		t.Fatal(err)
-	}
-	const batch = 100
-	began, before := time.Now(), counted(t, os.Getpid(), "write_bytes")
-	for part := range 8 {
-		first, end := from+(to-from)*part/8, from+(to-from)*(part+1)/8
-		var next atomic.Int64
-		var writers sync.WaitGroup
-		for seed := range 4 {
-			writers.Go(func() {
-				random := rand.NewChaCha8([32]byte{byte(seed), byte(part)})
-				noise := make([]byte, 768)
-				for t.Context().Err() == nil {
-					start := first + int(next.Add(batch)) - batch
-					if start >= end {
-						return
-					}
-					writes := make([]storage.Write, min(batch, end-start))
-					for i := range writes {
-						_, _ = random.Read(noise) // never fails
-						text := base64.StdEncoding.EncodeToString(noise)
-						value := vclock.Sibling{
-							Time: uint64(time.Now().UnixNano()), ContentType: "application/json",
-							Value: fmt.Appendf(nil, "%q", text),
-						}
-						o, _ := vclock.Object{}.Put(store.Incarnation(), vclock.Clock{}, value)
-						writes[i].Key = ring.NewKey("bench", fmt.Sprintf("key%012d", start+i))
-						writes[i].Object = vclock.AppendObject(nil, o)
-					}
-					store.WriteAll(writes)
-					for i := range writes {
-						if writes[i].Err != nil {
-							t.Error(writes[i].Err)
-							return
-						}
-					}
-				}
-			})
-		}
-		writers.Wait()
-		t.Logf("%d keys after %v: %.1f bytes written for each byte (must: ≤ 7, aim: ≤ 5)", end,
-			time.Since(began).Round(time.Second),
-			float64(counted(t, os.Getpid(), "write_bytes")-before)/float64(end-from)/1024)
-	}
-	if err := store.Close(); err != nil || t.Failed() {
-		t.Fatal(err)
-	}
+	compacted := metric(t, node, "rondo_leveldb_compaction_read_bytes_total")
+	t.Logf("after a kill: ready in %v, %d MB read; at rest after %v, %d MB read and %d MB "+
+		"compacted (must: ≤ 500 MB read)", ready.Round(time.Millisecond), read/1e6,
+		time.Since(began).Round(time.Second), (counted(t, node.PID(), "rchar")-compacted)/1e6,
+		compacted/1e6)
 }
 
 // metric returns the value of a metric without labels.
@@ -294,8 +314,8 @@ func metric(t *testing.T, p *proc.Process, name string) (n int64) {
 	return int64(value)
 }
 
-// settle waits until a node reads next to nothing: then nothing is merged or counted any more, and
-// the verification that goes on all day is far less than that.
+// settle waits until a node reads next to nothing: then nothing is compacted or counted any more,
+// and the verification that goes on all day is far less than that.
 func settle(t *testing.T, node *proc.Process) {
 	t.Helper()
 	last, since := counted(t, node.PID(), "rchar"), time.Now()
