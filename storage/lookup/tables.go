@@ -65,13 +65,13 @@ func (o *tableCache) warn() {
 	o.mu.Lock()
 	tables := len(o.open)
 	o.mu.Unlock()
-	const slow = "not all tables can stay open, which makes reads and writes slower: "
+	advice := "let the process open more files (LimitNOFILE, ulimit -Hn)"
 	if tables < o.cfg.MaxTables {
-		o.cfg.Logger.Warn(slow+"give the node a larger --cache", "index_bytes", o.cfg.MaxBytes)
-	} else {
-		o.cfg.Logger.Warn(slow+"let the process open more files (LimitNOFILE, ulimit -Hn)",
-			"tables", tables)
+		advice = "give the node a larger --cache"
 	}
+	o.cfg.Logger.Warn("not all tables can stay open, which makes reads and writes slower: "+advice+
+		"; 'How big a machine?' in docs/operations.md has the figures",
+		"open_tables", tables, "max_tables", o.cfg.MaxTables, "max_index_bytes", o.cfg.MaxBytes)
 }
 
 // admit keeps a table open unless it is gone, and returns the readers that make room for it.
