@@ -93,6 +93,8 @@ func (w *collectModel) key() ring.Key {
 func (w *collectModel) votes(g *modelNode,
 	k ring.Key,
 ) bool {
+	g.store.mu.Lock()
+	defer g.store.mu.Unlock()
 	return !g.store.lost[g.store.group(k)]
 }
 
@@ -250,7 +252,8 @@ func (w *collectModel) quick(busy []*modelNode) map[string]func() {
 		"drop": func() {
 			if g := idle(); g != nil {
 				g.gc.Drop(context.Background())
-				w.note("%s drops what was collected, %d objects left", name(g), len(g.store.data))
+				left, _ := g.store.snapshot()
+				w.note("%s drops what was collected, %d objects left", name(g), len(left))
 			}
 		},
 		"crash": func() {
@@ -341,7 +344,9 @@ func (w *collectModel) actions() map[string]func() {
 func (w *collectModel) restore(g *modelNode) {
 	old, ok := w.old[g.id]
 	for _, o := range w.nodes {
+		o.store.mu.Lock()
 		ok = ok && len(o.store.lost) == 0
+		o.store.mu.Unlock()
 	}
 	for e, v := range w.written {
 		ok = ok && (!v.acked || v.replaced || v.value == "" || w.somewhere(e.dot, e.key, g))
@@ -395,7 +400,12 @@ func (w *collectModel) somewhere(d vclock.Dot, k ring.Key, but *modelNode) bool 
 	holds := func(o vclock.Object) bool {
 		return slices.ContainsFunc(o.Siblings, func(s vclock.Sibling) bool { return s.Dot == d })
 	}
-	for _, g := range w.owners(k) {
+	owners := w.owners(k)
+	for _, g := range w.nodes { // a round may be changing them
+		g.store.mu.Lock()
+		defer g.store.mu.Unlock()
+	}
+	for _, g := range owners {
 		if _, dirty := g.store.durable[k]; g != but && holds(g.store.object(k)) &&
 			(but == nil || !dirty) {
 			return true
