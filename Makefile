@@ -41,9 +41,17 @@ lint: ## form and static checks
 fmt: ## format everything
 	$(TOOL) gofumpt -l -w .
 
+# The packages that are left out run other processes, or one thing at a time.
+RACE = CGO_ENABLED=1 $(GO) test -race -short -vet=off -timeout 30m $$($(GO) list ./... | grep -vE '/(deploy|arch|e2e|faults|mutants|perf|tally|document|check|fields)$$|rondo/(vclock|register|ring)$$')
+
 .PHONY: race
 race: ## the tests with the race detector, without those that take long and in which little runs at once
-	CGO_ENABLED=1 $(GO) test -race -short -vet=off -timeout 30m $$($(GO) list ./... | grep -vE '/(deploy|arch|e2e|faults|mutants|perf|tally|document|check|fields)$$|rondo/(vclock|register|ring)$$') # theirs run other processes, or one thing at a time
+	@log=$$(mktemp); trap 'rm -f "$$log"' EXIT; \
+	$(RACE) 2>&1 | tee "$$log" || { \
+		grep -q '^ThreadSanitizer: CHECK failed' "$$log" || exit 1; \
+		if grep -qE -e '--- FAIL|DATA RACE|^panic:|^fatal error:' "$$log"; then exit 1; fi; \
+		echo "The race detector itself has crashed (go.dev/issue/78156). What has not passed runs again."; \
+		$(RACE); }
 
 .PHONY: fuzz
 fuzz: ## every fuzz target in turn, FUZZTIME each
