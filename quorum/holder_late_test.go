@@ -235,3 +235,31 @@ func TestOvertakenAdditionsHaveTheirSums(t *testing.T) {
 		})
 	}
 }
+
+// TestHolderReturnsWithOldCopy has the first owner miss a change, and then get a new ballot by
+// writing another key. That ballot says nothing about its copy of the first key.
+func TestHolderReturnsWithOldCopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newLinear(t, 3)
+		defer c.close()
+		owners, other := c.owners(key), key
+		partition := c.layout.Partition(key.Token)
+		for i := 0; other == key || c.layout.Partition(other.Token) != partition; i++ {
+			other = ring.NewKey(key.Bucket, fmt.Sprint("other", i))
+		}
+		away := func(is bool) {
+			c.set(func() { c.dead[owners[0].id] = is })
+			c.setFates(func(from, to ring.NodeID, _ string) fate {
+				return fate{dropRequest: is && (from == owners[0].id || to == owners[0].id)}
+			})
+		}
+		mustWrite(t, owners[0], key, object(`{"a":0}`), WriteOptions{})
+		away(true)
+		mustWrite(t, owners[1], key, patch(`{"a":{"$add":1}}`), WriteOptions{})
+		time.Sleep(time.Minute) // until nothing is under way
+		away(false)
+		mustWrite(t, owners[0], other, object(`{}`), WriteOptions{})
+		mustWrite(t, owners[0], key, patch(`{"a":{"$add":1}}`), WriteOptions{})
+		allShow(t, c, key, `{"a":2}`)
+	})
+}
