@@ -5,7 +5,7 @@ SHELL := bash
 .DEFAULT_GOAL := help
 
 GO       ?= go
-TOOL      = $(GO) tool -modfile=tools/go.mod
+TOOL      = $(GO) tool -modfile=internal/tools/go.mod
 FUZZTIME ?= 30s
 ROUNDS   ?= 5
 KEYS     ?= 8000000
@@ -33,16 +33,16 @@ lint: ## form and static checks
 	@unformed=$$($(TOOL) gofumpt -l .); if [ -n "$$unformed" ]; then printf 'not formatted; run make fmt:\n%s\n' "$$unformed"; exit 1; fi
 	$(GO) vet ./...
 	$(TOOL) staticcheck ./...
-	$(GO) -C tools/kubernetes run . ../../deploy/kubernetes.yaml
-	$(GO) -C tools/kubernetes run . ../../deploy/kubernetes-backup.yaml
-	$(GO) -C tools/console vet .
+	$(GO) -C internal/tools/kubernetes run . ../../../deploy/kubernetes.yaml
+	$(GO) -C internal/tools/kubernetes run . ../../../deploy/kubernetes-backup.yaml
+	$(GO) -C internal/test/browser vet .
 
 .PHONY: fmt
 fmt: ## format everything
 	$(TOOL) gofumpt -l -w .
 
 # The packages that are left out run other processes, or one thing at a time.
-RACE = CGO_ENABLED=1 $(GO) test -race -short -vet=off -timeout 30m $$($(GO) list ./... | grep -vE '/(deploy|arch|e2e|faults|mutants|perf|tally|document|check|fields)$$|rondo/(vclock|register|ring)$$')
+RACE = CGO_ENABLED=1 $(GO) test -race -short -vet=off -timeout 30m $$($(GO) list ./... | grep -vE '/(deploy|arch|e2e|faults|mutants|perf|tally|document|check|fields)$$|rondo/(storage/vclock|storage/register|ring)$$')
 
 .PHONY: race
 race: ## the tests with the race detector, without those that take long and in which little runs at once
@@ -64,12 +64,12 @@ fuzz: ## every fuzz target in turn, FUZZTIME each
 
 .PHONY: bench
 bench: ## what an operation costs next to a bare HTTP server, as in docs/benchmarks.md
-	RONDO_BENCH=1 RONDO_BENCH_ROUNDS=$(ROUNDS) $(GO) test -count=1 -v -timeout 60m ./internal/perf
-	$(GO) test -run '^$$' -bench Ratio ./peer
+	RONDO_BENCH=1 RONDO_BENCH_ROUNDS=$(ROUNDS) $(GO) test -count=1 -v -timeout 60m ./internal/test/perf
+	$(GO) test -run '^$$' -bench Ratio ./quorum/peer
 
 .PHONY: bench-large
 bench-large: ## one node with 8 GB of data next to itself with few: half an hour, 20 GB of disk in TMPDIR
-	RONDO_BENCH=1 RONDO_BENCH_LARGE=$(KEYS) $(GO) test -count=1 -v -timeout 5h -run TestLarge ./internal/perf
+	RONDO_BENCH=1 RONDO_BENCH_LARGE=$(KEYS) $(GO) test -count=1 -v -timeout 5h -run TestLarge ./internal/test/perf
 
 .PHONY: microbench
 microbench: ## the benchmarks of the packages
@@ -77,7 +77,7 @@ microbench: ## the benchmarks of the packages
 
 .PHONY: e2e
 e2e: ## long tests with real processes: killed, stopped, restarted
-	RONDO_E2E=1 $(GO) test -count=1 -v -timeout 20m ./internal/e2e
+	RONDO_E2E=1 $(GO) test -count=1 -v -timeout 20m ./internal/test/e2e
 
 .PHONY: sim
 sim: ## whole clusters in virtual time under every fault: SEEDS of them, every script, and a crash at each step of a change of the ring
@@ -88,16 +88,16 @@ sim-nightly: ## 10,000 seeds that were not played before: FIRST is the first
 	RONDO_SIM_FIRST=$(FIRST) RONDO_SIM_SEEDS=10000 $(GO) test -count=1 -v -timeout 6h -run 'TestSimulation' ./node
 
 .PHONY: planted
-planted: ## that the tests find the bugs of internal/mutants
-	RONDO_MUTANTS=1 $(GO) test -count=1 -v -timeout 20m ./internal/mutants
+planted: ## that the tests find the bugs of internal/test/mutants
+	RONDO_MUTANTS=1 $(GO) test -count=1 -v -timeout 20m ./internal/test/mutants
 
 .PHONY: faults
 faults: ## real processes under real faults: killed, paused, split, full disks. Needs root, ip, nft, mkfs.ext4; RONDO_REQUIRE_FAULTS=1 fails without
-	RONDO_FAULTS=1 $(GO) test -count=1 -v -parallel 8 -timeout 20m ./internal/faults
+	RONDO_FAULTS=1 $(GO) test -count=1 -v -parallel 8 -timeout 20m ./internal/test/faults
 
 .PHONY: console
 console: ## the console in a real browser; needs chromium. RONDO_SHOTS=DIR keeps pictures
-	RONDO_REQUIRE_BROWSER=1 $(GO) -C tools/console test -count=1 -timeout 20m .
+	RONDO_REQUIRE_BROWSER=1 $(GO) -C internal/test/browser test -count=1 -timeout 20m .
 
 .PHONY: compose-test
 compose-test: ## the Compose files with real containers; needs a Docker engine

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/rondodb/rondo/internal/message"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/wire"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 )
 

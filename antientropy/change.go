@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/rondodb/rondo/internal/message"
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/topology"
+	"github.com/rondodb/rondo/ring/topology"
 )
 
 // change is this node's part in moving data for a ring change, and in dropping what a change leaves

@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/internal/message"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/storage"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // Hints and collection on real stores: what was deleted while one of three was away goes

@@ -11,11 +11,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rondodb/rondo/gc"
-	"github.com/rondodb/rondo/internal/message"
+	"github.com/rondodb/rondo/antientropy/gc"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 var key = ring.NewKey("b", "k")

@@ -6,10 +6,10 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/rondodb/rondo/gc"
-	"github.com/rondodb/rondo/handoff"
-	"github.com/rondodb/rondo/internal/message"
+	"github.com/rondodb/rondo/antientropy/gc"
+	"github.com/rondodb/rondo/antientropy/handoff"
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/rondodb/rondo/internal/message"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/ring/topology"
 	"github.com/rondodb/rondo/storage"
-	"github.com/rondodb/rondo/topology"
 )
 
 const dropStep = 32 // objects dropped at a time: about one piece of work

@@ -14,7 +14,7 @@ import (
 
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // changeRing takes nodes through a whole ring change, step by step, to these members.

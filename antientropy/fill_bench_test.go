@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // processorTime is what this process has used so far.

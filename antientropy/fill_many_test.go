@@ -3,7 +3,7 @@ package antientropy
 import (
 	"testing"
 
-	"github.com/rondodb/rondo/internal/race"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // A node compares what it gains in a few exchanges, however many partitions there are: only what

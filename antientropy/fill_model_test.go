@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rondodb/rondo/internal/race"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // ringModel is a collectModel whose ring changes. All nodes learn of a layout at the same time;

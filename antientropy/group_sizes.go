@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/topology"
+	"github.com/rondodb/rondo/ring/topology"
 )
 
 // Limits on what EstimateGroupSizes reads over all groups. It reads at least a little of each.

@@ -14,12 +14,12 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/rondodb/rondo/antientropy/gc"
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/gc"
-	"github.com/rondodb/rondo/internal/message"
-	"github.com/rondodb/rondo/internal/race"
+	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 func TestMain(m *testing.M) {

@@ -3,8 +3,8 @@ package antientropy
 import (
 	"cmp"
 
-	"github.com/rondodb/rondo/internal/message"
 	"github.com/rondodb/rondo/internal/wire"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )

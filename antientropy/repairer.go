@@ -6,9 +6,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/rondodb/rondo/gc"
-	"github.com/rondodb/rondo/handoff"
-	"github.com/rondodb/rondo/internal/message"
+	"github.com/rondodb/rondo/antientropy/gc"
+	"github.com/rondodb/rondo/antientropy/handoff"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 )
 

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/rondodb/rondo/internal/message"
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 )
 

@@ -5,10 +5,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/internal/message"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // newDiskNodes makes three nodes with stores on disk.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/rondodb/rondo/gc"
+	"github.com/rondodb/rondo/antientropy/gc"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"

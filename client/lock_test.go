@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/memnet"
+	"github.com/rondodb/rondo/internal/test/memnet"
 )
 
 // register is a node with one key, of a linearizable bucket.

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/memnet"
+	"github.com/rondodb/rondo/internal/test/memnet"
 )
 
 // say is what a loop has got.

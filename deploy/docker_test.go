@@ -19,7 +19,7 @@ import (
 
 	// What the program in the containers is made of, for the same reason as in buildImage.
 	_ "github.com/rondodb/rondo/client"
-	_ "github.com/rondodb/rondo/internal/load"
+	_ "github.com/rondodb/rondo/cmd/rondo/lab/load"
 	_ "github.com/rondodb/rondo/node"
 )
 

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/internal/inspect"
-	"github.com/rondodb/rondo/internal/proc"
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
 // statefulSet is what kubernetes.yaml says about a pod, as far as containers can follow it.
@@ -67,8 +67,8 @@ func newPods(t *testing.T) *pods {
 		t.Fatal(err)
 	}
 	var all struct{ StatefulSets map[string]statefulSet }
-	text := p.run(t, "go", "-C", "../tools/kubernetes", "run", ".", "-json",
-		"../../deploy/kubernetes.yaml")
+	text := p.run(t, "go", "-C", "../internal/tools/kubernetes", "run", ".", "-json",
+		"../../../deploy/kubernetes.yaml")
 	if err := json.Unmarshal([]byte(text), &all); err != nil {
 		t.Fatal(err)
 	}

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/docs"
-	"github.com/rondodb/rondo/internal/proc"
 )
 
 const (

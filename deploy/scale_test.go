@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/internal/inspect"
-	"github.com/rondodb/rondo/internal/verify"
+	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
 // changeTime is how long a change of the ring may take until all data are where they belong and the

@@ -18,7 +18,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/rondodb/rondo/internal/memnet"
+	"github.com/rondodb/rondo/internal/test/memnet"
 	"github.com/rondodb/rondo/ring"
 )
 

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/internal/memnet"
+	"github.com/rondodb/rondo/internal/test/memnet"
 )
 
 func TestALongSplitHealsByItself(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/rondodb/rondo/internal/unidentified"
+	"github.com/rondodb/rondo/internal/preauth"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -110,7 +110,7 @@ func (s *secured) receive() {
 }
 
 func (s *secured) accept() {
-	silent := unidentified.New(maxSilent)
+	silent := preauth.New(maxSilent)
 	for {
 		select {
 		case <-s.ctx.Done():

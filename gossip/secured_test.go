@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/internal/memnet"
 	"github.com/rondodb/rondo/internal/secret"
+	"github.com/rondodb/rondo/internal/test/memnet"
 )
 
 // secretOf returns a secret with these lines.

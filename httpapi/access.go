@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rondodb/rondo/internal/access"
+	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 )
@@ -36,8 +36,8 @@ const (
 // need no look at the list of users, as long as that is the same.
 type session struct {
 	header   string
-	list     *access.List
-	user     *access.User
+	list     *auth.List
+	user     *auth.User
 	until    time.Time // when the password stops working; zero = never
 	password string    // only of the built-in user, whose password may change at any time
 }
@@ -45,11 +45,11 @@ type session struct {
 // knownUsers are the users that belong to a layout.
 type knownUsers struct {
 	layout *ring.Layout
-	list   *access.List
+	list   *auth.List
 }
 
 // usersOf returns the users of a layout.
-func (s *Server) usersOf(layout *ring.Layout) *access.List {
+func (s *Server) usersOf(layout *ring.Layout) *auth.List {
 	known := s.users.Load()
 	if known != nil && known.layout == layout {
 		return known.list
@@ -60,11 +60,11 @@ func (s *Server) usersOf(layout *ring.Layout) *access.List {
 		next.list = known.list
 	} else {
 		var err error
-		if next.list, err = access.Decode(part); err != nil {
+		if next.list, err = auth.Decode(part); err != nil {
 			// the node has checked the layout before; let nobody in rather than guess
 			s.Logger.Error("the list of users cannot be read, and only admin can log in", "error",
 				err)
-			next.list, _ = access.Decode(nil)
+			next.list, _ = auth.Decode(nil)
 		}
 	}
 	s.users.Store(next)
@@ -127,8 +127,8 @@ func (x *request) authorizeAgain() error {
 }
 
 // admin is the built-in user.
-var admin = &access.User{
-	Name: access.AdminName, Grants: []access.Grant{{Action: access.Admin}},
+var admin = &auth.User{
+	Name: auth.AdminName, Grants: []auth.Grant{{Action: auth.Admin}},
 }
 
 // authenticate finds the user of an Authorization header.
@@ -138,7 +138,7 @@ func (x *request) authenticate(header string) (*session, error) {
 		return nil, x.unauthenticated("the header Authorization is not of the form " +
 			`"Basic …" or "Bearer PASSWORD"`)
 	}
-	if (name == "" || name == access.AdminName) && x.IsAdmin != nil && x.IsAdmin(password) {
+	if (name == "" || name == auth.AdminName) && x.IsAdmin != nil && x.IsAdmin(password) {
 		return &session{header: header, user: admin, password: password}, nil
 	}
 	layout := x.layout()
@@ -148,7 +148,7 @@ func (x *request) authenticate(header string) (*session, error) {
 	s := &session{header: header, list: x.usersOf(layout)}
 	if s.user, s.until = s.list.Login(name, password); s.user == nil {
 		_, known := s.list.User(name)
-		if known || name == access.AdminName || access.MayHaveBeen(name, password) {
+		if known || name == auth.AdminName || auth.MayHaveBeen(name, password) {
 			x.claimed = name // others may have written their password there
 		}
 		return nil, x.unauthenticated("there is no user with this name and password")
@@ -190,7 +190,7 @@ func (x *request) keysPath() string {
 // authorize refuses a request that its user may not make. It comes before the body is read and
 // before anything is looked up, so the answer says nothing about what there is.
 func (x *request) authorize(to need) error {
-	if to == nothing || x.user.May(access.Admin, "", "") {
+	if to == nothing || x.user.May(auth.Admin, "", "") {
 		return nil
 	}
 	switch to {
@@ -201,18 +201,18 @@ func (x *request) authorize(to need) error {
 		}
 		switch to {
 		case readPrefix:
-			return x.mayAll(access.Read, bucket)
+			return x.mayAll(auth.Read, bucket)
 		case writePrefix:
-			return x.mayAll(access.Write, bucket)
+			return x.mayAll(auth.Write, bucket)
 		case someKeys:
-			if len(x.user.Within(access.Read, bucket)) > 0 {
+			if len(x.user.Within(auth.Read, bucket)) > 0 {
 				return nil
 			}
 			return x.denied("use bucket %s", bucket)
 		case readKey:
-			return x.may(access.Read, bucket, key)
+			return x.may(auth.Read, bucket, key)
 		}
-		return x.may(access.Write, bucket, key)
+		return x.may(auth.Write, bucket, key)
 	case seeBucket:
 		bucket, _, _, err := splitKey(x.r.URL, bucketsPrefix)
 		if x.r.URL.Path == bucketsPrefix { // the list of all buckets
@@ -225,12 +225,12 @@ func (x *request) authorize(to need) error {
 	case seeSome:
 		return nil
 	case readAll:
-		if x.user.May(access.Read, "", "") {
+		if x.user.May(auth.Read, "", "") {
 			return nil
 		}
 		return x.denied("read all buckets")
 	case observe:
-		if x.user.May(access.Observe, "", "") {
+		if x.user.May(auth.Observe, "", "") {
 			return nil
 		}
 		return x.denied("observe the cluster")
@@ -239,7 +239,7 @@ func (x *request) authorize(to need) error {
 }
 
 // may returns an error unless the user may read or write a key.
-func (x *request) may(action access.Action, bucket, key string) error {
+func (x *request) may(action auth.Action, bucket, key string) error {
 	if x.user.May(action, bucket, key) {
 		return nil
 	}
@@ -248,7 +248,7 @@ func (x *request) may(action access.Action, bucket, key string) error {
 
 // mayAll returns an error unless the user may read or write all keys with the prefix in the query.
 // A search looks at the values of all keys, whatever the prefix, and its cursor may tell one.
-func (x *request) mayAll(action access.Action, bucket string) error {
+func (x *request) mayAll(action auth.Action, bucket string) error {
 	if x.params.by != "" && !x.user.May(action, bucket, "") {
 		return x.denied("search bucket %s: that takes the right to read all of it", bucket)
 	}
@@ -268,12 +268,12 @@ func (x *request) mayAll(action access.Action, bucket string) error {
 
 // sees reports whether the user may know that there is a bucket, and its settings.
 func (x *request) sees(bucket string) bool {
-	return x.user.May(access.Observe, "", "") || len(x.user.Within(access.Read, bucket)) > 0
+	return x.user.May(auth.Observe, "", "") || len(x.user.Within(auth.Read, bucket)) > 0
 }
 
 // measures reports whether the user may know how much a bucket holds. That tells of all its keys.
 func (x *request) measures(bucket string) bool {
-	return x.user.May(access.Observe, "", "") || x.user.May(access.Read, bucket, "")
+	return x.user.May(auth.Observe, "", "") || x.user.May(auth.Read, bucket, "")
 }
 
 // denied returns the error for what a user may not do.

@@ -13,25 +13,25 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/access"
+	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // addUser gives the cluster of f another user, or another state of one.
 func (f *replica) addUser(t testing.TB, name string, expires time.Time, grants ...string) string {
 	t.Helper()
-	var parsed []access.Grant
+	var parsed []auth.Grant
 	for _, text := range grants {
-		g, err := access.ParseGrant(text)
+		g, err := auth.ParseGrant(text)
 		if err != nil {
 			t.Fatal(err)
 		}
 		parsed = append(parsed, g)
 	}
-	u, password := access.User{Name: name}.WithGrants(parsed, expires).WithPassword(time.Time{})
-	list, err := access.Decode(f.layout.Load().Part(ring.Users))
+	u, password := auth.User{Name: name}.WithGrants(parsed, expires).WithPassword(time.Time{})
+	list, err := auth.Decode(f.layout.Load().Part(ring.Users))
 	if err == nil {
 		list, err = list.With(u)
 	}
@@ -125,7 +125,7 @@ func TestEveryRouteForEveryUser(t *testing.T) {
 			t.Fatalf("%s %s: the test does not know need %d", to.method, to.pattern, to.need)
 		}
 		for kind, c := range credentials {
-			u := &access.User{}
+			u := &auth.User{}
 			if list := s.usersOf(f.layout.Load()); c[0] != "" {
 				known, _ := list.User(c[0])
 				u = &known
@@ -142,10 +142,10 @@ func TestEveryRouteForEveryUser(t *testing.T) {
 				want = http.StatusForbidden
 				for _, g := range u.Grants {
 					right := enough[to.need]
-					if g.Action == access.Admin || g.String() == right ||
+					if g.Action == auth.Admin || g.String() == right ||
 						right == "read b/k" &&
 							(g.String() == "write b/k" || g.String() == "read *") ||
-						to.need == seeBucket && g.Action == access.Observe {
+						to.need == seeBucket && g.Action == auth.Observe {
 						want = 0
 					}
 				}
@@ -192,7 +192,7 @@ func TestWhatGrantsFilter(t *testing.T) {
 	f.objects[ring.NewKey("carts", "a")] = oneValue("1")
 	f.buckets["orders"], f.buckets["staff"] = f.settingsOf(""), f.settingsOf("")
 	f.objects[ring.NewKey("staff", "k")] = oneValue("1")
-	url, _ := serve(t, f, func(c *Config) { c.Anonymous = access.Read })
+	url, _ := serve(t, f, func(c *Config) { c.Anonymous = auth.Read })
 	for _, c := range []struct {
 		password, request, body string
 		status                  int
@@ -327,7 +327,7 @@ func TestUserChangesAreTriedAgain(t *testing.T) {
 		if err := json.Unmarshal([]byte(body), &u); err != nil {
 			t.Fatal(err)
 		}
-		list, err := access.Decode(f.layout.Load().Part(ring.Users))
+		list, err := auth.Decode(f.layout.Load().Part(ring.Users))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -378,8 +378,8 @@ func TestDeletingEndsWithItsUser(t *testing.T) {
 
 // Profiles are for admin. Without a secret, this machine has them, too.
 func TestProfiles(t *testing.T) {
-	for anonymous, want := range map[access.Action]int{
-		0: 401, access.Read: 401, access.Admin: 200,
+	for anonymous, want := range map[auth.Action]int{
+		0: 401, auth.Read: 401, auth.Admin: 200,
 	} {
 		url, _ := serve(t, newReplica(t), func(c *Config) { c.Anonymous = anonymous })
 		resp, body := call(t, "GET", url+"/debug/pprof/heap", "")

@@ -7,7 +7,7 @@ import (
 	"net/http"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/access"
+	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 )
@@ -173,9 +173,9 @@ func (x *request) parseOperation(all *operations, element []byte) (read bool, er
 		err = checkKey(x.key)
 	}
 	if err == nil && in.Get {
-		err = x.may(access.Read, x.bucket, x.key)
+		err = x.may(auth.Read, x.bucket, x.key)
 	} else if err == nil {
-		if err = x.may(access.Write, x.bucket, x.key); err == nil {
+		if err = x.may(auth.Write, x.bucket, x.key); err == nil {
 			err = x.mayChange()
 		}
 	}

@@ -14,11 +14,11 @@ import (
 
 	"github.com/go-chi/chi/v5"
 
+	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/httpapi/port"
-	"github.com/rondodb/rondo/internal/access"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // sinkWriter is an http.ResponseWriter that costs next to nothing.
@@ -89,7 +89,7 @@ func instantFor(b *testing.B, f *replica, kind string, value []byte) http.Handle
 	}
 	s, err := New(Config{
 		Coordinator: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(b),
-		Anonymous: access.Admin,
+		Anonymous: auth.Admin,
 	})
 	if err != nil {
 		b.Fatal(err)

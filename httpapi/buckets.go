@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/fields"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/fields"
 )
 
 // SettingsOf returns a bucket's settings in the form of the API.

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/access"
+	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/httpapi/watch"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/watch"
 )
 
 // Coordinator serves operations on keys with their replicas. Errors are of type *quorum.Error. Once
@@ -120,7 +120,7 @@ type Config struct {
 	Names       []string     // host names of the API, and of web pages that may use it
 
 	// Anonymous is what a request without credentials may do with all keys; 0 = nothing.
-	Anonymous access.Action
+	Anonymous auth.Action
 	// IsAdmin reports whether this is the password of the built-in user admin; nil = it has none.
 	IsAdmin func(password string) bool
 

@@ -16,7 +16,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/quorum"
-	"github.com/rondodb/rondo/topology"
+	"github.com/rondodb/rondo/ring/topology"
 )
 
 // Codes of the API, besides those of the coordinator.

@@ -19,17 +19,17 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rondodb/rondo/antientropy/sums"
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/access"
+	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/httpapi/watch"
 	"github.com/rondodb/rondo/internal/budget"
-	"github.com/rondodb/rondo/internal/fields"
 	"github.com/rondodb/rondo/quorum"
-	"github.com/rondodb/rondo/quorum/document"
-	"github.com/rondodb/rondo/register"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/sums"
-	"github.com/rondodb/rondo/vclock"
-	"github.com/rondodb/rondo/watch"
+	"github.com/rondodb/rondo/storage/document"
+	"github.com/rondodb/rondo/storage/fields"
+	"github.com/rondodb/rondo/storage/register"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // replica is a whole database with one replica: what the API needs behind it to keep all its
@@ -700,7 +700,7 @@ func newServer(t testing.TB, f *replica, change func(*Config)) *Server {
 	t.Helper()
 	config := Config{
 		Coordinator: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f},
-		Watchers: f.hub(t), Version: "test", Anonymous: access.Admin,
+		Watchers: f.hub(t), Version: "test", Anonymous: auth.Admin,
 	}
 	if change != nil {
 		change(&config)

@@ -14,7 +14,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // A path decodes to the same bytes as net/url's own decoding, split at the first slash that is not

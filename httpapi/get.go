@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/access"
+	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // get handles GET and HEAD of a key.
@@ -225,7 +225,7 @@ func (x *request) explain() error {
 	if err != nil {
 		return err
 	}
-	shown := x.user.May(access.Read, x.bucket, x.key)
+	shown := x.user.May(auth.Read, x.bucket, x.key)
 	size := int64(0)
 	for i := range a.Replicas {
 		size += valueBytes(a.Replicas[i].Object)

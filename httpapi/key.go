@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/quorum"
-	"github.com/rondodb/rondo/register"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/register"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // openKey reads what all requests on a key have in common. The key follows a prefix of the path.

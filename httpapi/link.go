@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/rondodb/rondo/antientropy/sums"
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum"
-	"github.com/rondodb/rondo/sums"
 )
 
 // Links knows whether this cluster follows another one. Errors are of type *quorum.Error, or those

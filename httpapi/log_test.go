@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/access"
+	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 )
@@ -126,7 +126,7 @@ func (s standstill) Write(b []byte) (int, error) {
 func TestAuditNeverWaits(t *testing.T) {
 	log := standstill{make(chan struct{})}
 	inBubble(t, newReplica(t), func(c *Config) {
-		c.Audit, c.Anonymous = AuditAll, access.Read
+		c.Audit, c.Anonymous = AuditAll, auth.Read
 		c.Logger = slog.New(slog.NewTextHandler(log, nil))
 	}, func(t *testing.T, p *pipes, s *Server) {
 		defer close(log.release)

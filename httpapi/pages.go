@@ -8,7 +8,7 @@ import (
 	profiles "runtime/pprof"
 	"strings"
 
-	"github.com/rondodb/rondo/web"
+	"github.com/rondodb/rondo/httpapi/web"
 )
 
 // What a node serves beside its API: pages for people, its description for programs, and profiles.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // put handles PUT of a key. It checks everything that does not need the body before it reads the

@@ -17,11 +17,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/httpapi/port"
-	"github.com/rondodb/rondo/internal/access"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // request is a request and its answer. The server reuses it for the next one, unless the handler
@@ -44,10 +44,10 @@ type request struct {
 	countOnly *int64
 
 	need        need
-	pattern     string       // of the route
-	code        quorum.Code  // of the problem in the answer; "" = none
-	user        *access.User // nil where everybody is served
-	claimed     string       // a user's name that came with a wrong password
+	pattern     string      // of the route
+	code        quorum.Code // of the problem in the answer; "" = none
+	user        *auth.User  // nil where everybody is served
+	claimed     string      // a user's name that came with a wrong password
 	bucket, key string
 	linear      bool // the bucket is linearizable
 	params      params

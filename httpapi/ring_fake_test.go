@@ -7,7 +7,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/topology"
+	"github.com/rondodb/rondo/ring/topology"
 )
 
 // fakeRing is a control of the ring that decides alone and at once: what the API needs behind it to

@@ -24,8 +24,8 @@ import (
 
 	"github.com/go-chi/chi/v5"
 
+	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/httpapi/port"
-	"github.com/rondodb/rondo/internal/access"
 )
 
 // Server is the API of one node. Used as a handler, it lacks the limits on connections that Serve
@@ -39,7 +39,7 @@ type Server struct {
 	slow        perSecond       // requests that were explained
 	drained     <-chan struct{} // closed when Shutdown has ended
 	drain       func()          // closes drained
-	anonymous   *access.User
+	anonymous   *auth.User
 	users       atomic.Pointer[knownUsers]
 	tokens      atomic.Pointer[clusterTokens]
 	port        *port.Port
@@ -62,7 +62,7 @@ func New(config Config) (*Server, error) {
 	if err := config.validate(); err != nil {
 		return nil, err
 	}
-	s := &Server{Config: config, anonymous: access.Anonymous(config.Anonymous)}
+	s := &Server{Config: config, anonymous: auth.Anonymous(config.Anonymous)}
 	s.port = port.New(port.Config{
 		MaxConnections: config.MaxConnections, Logger: config.Logger,
 		Certificate: config.Certificate, Replace: replaceRejection,

@@ -7,13 +7,13 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/access"
+	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 )
 
 // userOf returns a user in the form of the API.
-func userOf(u *access.User) api.User {
+func userOf(u *auth.User) api.User {
 	out := api.User{Name: u.Name, Grants: []string{}}
 	for _, g := range u.Grants {
 		out.Grants = append(out.Grants, g.String())
@@ -52,7 +52,7 @@ func noUser(name string) error {
 
 // userAdd makes a new user with a new password.
 func (x *request) userAdd(ctx context.Context) error {
-	return x.setUser(ctx, func(u access.User, known bool) (access.User, string, error) {
+	return x.setUser(ctx, func(u auth.User, known bool) (auth.User, string, error) {
 		if known {
 			return u, "", refusal(quorum.CodeConflict, "there is a user %s: rondo user set "+
 				"changes what it may do, rondo user password gives it a new password", u.Name)
@@ -64,7 +64,7 @@ func (x *request) userAdd(ctx context.Context) error {
 
 // userPut gives a user other rights.
 func (x *request) userPut(ctx context.Context) error {
-	return x.setUser(ctx, func(u access.User, known bool) (access.User, string, error) {
+	return x.setUser(ctx, func(u auth.User, known bool) (auth.User, string, error) {
 		if !known {
 			return u, "", noUser(u.Name)
 		}
@@ -74,7 +74,7 @@ func (x *request) userPut(ctx context.Context) error {
 
 // setUser gives a user the rights in the body, once next has agreed to the user.
 func (x *request) setUser(
-	ctx context.Context, next func(u access.User, known bool) (access.User, string, error),
+	ctx context.Context, next func(u auth.User, known bool) (auth.User, string, error),
 ) error {
 	const usage = `a user is a JSON object such as {"grants":["write carts","read orders/eu/"],` +
 		`"expires":"2027-01-01T00:00:00Z"}`
@@ -85,9 +85,9 @@ func (x *request) setUser(
 	if to.Grants == nil {
 		return invalid("grants are missing: %s", usage)
 	}
-	var grants []access.Grant
+	var grants []auth.Grant
 	for _, text := range to.Grants {
-		g, err := access.ParseGrant(text)
+		g, err := auth.ParseGrant(text)
 		if err != nil {
 			return invalid("%v", err)
 		}
@@ -99,7 +99,7 @@ func (x *request) setUser(
 			return invalid("expires %s is over already", expires.Format(time.RFC3339))
 		}
 	}
-	return x.changeUser(ctx, func(u access.User, known bool) (access.User, string, error) {
+	return x.changeUser(ctx, func(u auth.User, known bool) (auth.User, string, error) {
 		u, password, err := next(u, known)
 		return u.WithGrants(grants, expires), password, err
 	})
@@ -124,7 +124,7 @@ func (x *request) userPassword(ctx context.Context) error {
 			until = x.began.Add(keep)
 		}
 	}
-	return x.changeUser(ctx, func(u access.User, known bool) (access.User, string, error) {
+	return x.changeUser(ctx, func(u auth.User, known bool) (auth.User, string, error) {
 		if !known {
 			return u, "", noUser(u.Name)
 		}
@@ -135,11 +135,11 @@ func (x *request) userPassword(ctx context.Context) error {
 
 // changeUser has the members agree on another state of a user. Next may be called several times.
 func (x *request) changeUser(
-	ctx context.Context, next func(u access.User, known bool) (access.User, string, error),
+	ctx context.Context, next func(u auth.User, known bool) (auth.User, string, error),
 ) error {
-	var to access.User
+	var to auth.User
 	var password string
-	err := x.changeUsers(ctx, func(now *access.List) (*access.List, error) {
+	err := x.changeUsers(ctx, func(now *auth.List) (*auth.List, error) {
 		u, known := now.User(x.userName())
 		if known && password != "" && u.HasPassword(password) {
 			return now, nil // an earlier try has come through after all
@@ -165,8 +165,8 @@ func (x *request) changeUser(
 
 // userRemove removes a user. Every node that answers refuses the user from then on.
 func (x *request) userRemove(ctx context.Context) error {
-	var removed access.User
-	err := x.changeUsers(ctx, func(now *access.List) (*access.List, error) {
+	var removed auth.User
+	err := x.changeUsers(ctx, func(now *auth.List) (*auth.List, error) {
 		u, known := now.User(x.userName())
 		switch {
 		case known:
@@ -183,10 +183,10 @@ func (x *request) userRemove(ctx context.Context) error {
 }
 
 func (x *request) changeUsers(
-	ctx context.Context, change func(now *access.List) (*access.List, error),
+	ctx context.Context, change func(now *auth.List) (*auth.List, error),
 ) error {
 	return x.Ring.ChangePart(ctx, ring.Users, func(now []byte) ([]byte, error) {
-		list, err := access.Decode(now)
+		list, err := auth.Decode(now)
 		if err == nil {
 			list, err = change(list)
 		}

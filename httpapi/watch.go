@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/httpapi/watch"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
-	"github.com/rondodb/rondo/watch"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // watchPath is the prefix of the paths under which buckets are watched.

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // A watcher reads again what expires soon, but not again and again what has expired.

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/internal/load"
+	"github.com/rondodb/rondo/cmd/rondo/lab/load"
 )
 
 // BenchmarkCluster loads three nodes in this process over HTTP, for profiles: go test -bench

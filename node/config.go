@@ -10,7 +10,7 @@ import (
 
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
-	"github.com/rondodb/rondo/internal/access"
+	"github.com/rondodb/rondo/httpapi/auth"
 )
 
 // Config configures one node. The zero value of each field means its default. Settings lists them
@@ -185,14 +185,14 @@ func (c *Config) validate() error {
 func (c *Config) IsOpen() bool { return c.SecretFile == "" || c.Insecure }
 
 // anonymous returns what requests without credentials may do.
-func (c *Config) anonymous() access.Action {
+func (c *Config) anonymous() auth.Action {
 	switch {
 	case c.Anonymous == "read":
-		return access.Read
+		return auth.Read
 	case c.Anonymous == "write":
-		return access.Write
+		return auth.Write
 	case c.Anonymous == "admin" || c.Anonymous != "none" && c.IsOpen():
-		return access.Admin
+		return auth.Admin
 	}
 	return 0
 }

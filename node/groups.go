@@ -14,7 +14,7 @@ import (
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // Beyond these sizes a group is a burden for the nodes that hold its partition, because no ring

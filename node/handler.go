@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/quorum/peer"
 	"github.com/rondodb/rondo/ring"
 )
 

@@ -8,9 +8,9 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/gossip"
-	"github.com/rondodb/rondo/history"
 	"github.com/rondodb/rondo/httpapi"
-	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/httpapi/history"
+	"github.com/rondodb/rondo/quorum/peer"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/history"
+	"github.com/rondodb/rondo/httpapi/history"
 )
 
 // Every node knows whose disk is full, and the cluster is not healthy then.

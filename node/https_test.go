@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/rondodb/rondo/httpapi/port"
-	"github.com/rondodb/rondo/internal/inspect"
 	"github.com/rondodb/rondo/internal/secret"
+	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
 // Clients that trust the cluster's authority can check every node, whatever certificate it has for

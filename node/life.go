@@ -11,18 +11,18 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/antientropy"
-	"github.com/rondodb/rondo/follow"
-	"github.com/rondodb/rondo/history"
+	"github.com/rondodb/rondo/antientropy/follow"
+	"github.com/rondodb/rondo/antientropy/sums"
 	"github.com/rondodb/rondo/httpapi"
+	"github.com/rondodb/rondo/httpapi/history"
 	"github.com/rondodb/rondo/httpapi/port"
+	"github.com/rondodb/rondo/httpapi/watch"
 	"github.com/rondodb/rondo/internal/secret"
-	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/quorum/peer"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/ring/topology"
 	"github.com/rondodb/rondo/storage"
-	"github.com/rondodb/rondo/sums"
-	"github.com/rondodb/rondo/topology"
-	"github.com/rondodb/rondo/watch"
 )
 
 // life is a node from the opening of its store to its closing. Safe for concurrent use between open

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/rondodb/rondo/history"
+	"github.com/rondodb/rondo/httpapi/history"
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/secret"

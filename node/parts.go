@@ -10,20 +10,20 @@ import (
 	"strings"
 
 	"github.com/rondodb/rondo/antientropy"
+	"github.com/rondodb/rondo/antientropy/follow"
+	"github.com/rondodb/rondo/antientropy/sums"
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/follow"
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
+	"github.com/rondodb/rondo/httpapi/watch"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/secret"
-	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/quorum/peer"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/ring/topology"
 	"github.com/rondodb/rondo/storage"
-	"github.com/rondodb/rondo/sums"
-	"github.com/rondodb/rondo/topology"
-	"github.com/rondodb/rondo/watch"
 )
 
 // requestMemory is how many bytes the large requests and answers of clients may take on this node,

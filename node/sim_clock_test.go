@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/rondodb/rondo/internal/check"
+	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 )
 
 // wrongClock is a span of the run in which a machine's clock was wrong, by least to most.

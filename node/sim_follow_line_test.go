@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rondodb/rondo/internal/memnet"
+	"github.com/rondodb/rondo/internal/test/memnet"
 )
 
 // If the node that copies does not reach the other cluster any more, another one goes on, and stays

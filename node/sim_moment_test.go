@@ -9,10 +9,10 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
-	"github.com/rondodb/rondo/internal/memdisk"
+	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // direct gives a test the commands of the scripts, for moments that no script can meet.

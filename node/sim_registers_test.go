@@ -3,7 +3,7 @@ package node
 import (
 	"testing"
 
-	"github.com/rondodb/rondo/internal/race"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // TestRegistersAreCollected checks that deleted keys of a linearizable bucket are dropped, once

@@ -4,7 +4,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/rondodb/rondo/topology"
+	"github.com/rondodb/rondo/ring/topology"
 )
 
 // trackersOf is how far a node has come.

@@ -16,10 +16,10 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/internal/admin"
-	"github.com/rondodb/rondo/internal/memdisk"
-	"github.com/rondodb/rondo/internal/memnet"
-	"github.com/rondodb/rondo/internal/verify"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/internal/test/memnet"
 )
 
 // simCommands are what scripts and seeded plans are made of. Faults that take "for D" end by

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/internal/verify"
+	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 )
 
 // getSecret gives nodes that start from now on a cluster secret. They have its file on one volume.

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/admin"
-	"github.com/rondodb/rondo/internal/check"
-	"github.com/rondodb/rondo/internal/race"
-	"github.com/rondodb/rondo/internal/verify"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // TestSlowNode: while one node is 500 ms slow, or answers nothing at all, requests through the

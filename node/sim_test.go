@@ -14,9 +14,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rondodb/rondo/internal/check"
-	"github.com/rondodb/rondo/internal/race"
-	"github.com/rondodb/rondo/internal/verify"
+	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write what the scripts of testdata answer into them")

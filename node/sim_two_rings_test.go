@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/internal/race"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // --expect 2 for four machines, whose two racks do not see each other in the first seconds: two

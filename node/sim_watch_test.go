@@ -11,7 +11,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/internal/race"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // view is what a watcher has been told of each key.

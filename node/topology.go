@@ -12,11 +12,11 @@ import (
 	"github.com/rondodb/rondo/antientropy"
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/gossip"
-	"github.com/rondodb/rondo/internal/access"
+	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/ring/topology"
 	"github.com/rondodb/rondo/storage"
-	"github.com/rondodb/rondo/topology"
 )
 
 // ringMembers adapts the membership to package topology.
@@ -113,7 +113,7 @@ func (l *life) prepare(old, next *ring.Layout) error {
 	if err := l.buckets.Prepare(next); err != nil {
 		return fmt.Errorf("read the settings of buckets: %w", err)
 	}
-	if _, err := access.Decode(next.Part(ring.Users)); err != nil {
+	if _, err := auth.Decode(next.Part(ring.Users)); err != nil {
 		return fmt.Errorf("read the list of users: %w", err)
 	}
 	if old != nil && old.Version() == next.Version() {

@@ -8,12 +8,12 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/budget"
-	"github.com/rondodb/rondo/internal/message"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/quorum/health"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // Read is one read of a batch, and what became of it.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // putInBatch is Put as a part of a batch.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // echoPeers answers at once, in the caller's goroutine: what is measured is the coordinator alone.

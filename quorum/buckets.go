@@ -13,9 +13,9 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/rondodb/rondo/internal/fields"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/fields"
 )
 
 // Agreement lets the members agree on bucket settings.

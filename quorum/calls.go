@@ -8,7 +8,7 @@ import (
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/quorum/health"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // errWire marks malformed messages of this package.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // F37: one node's clock is ahead. What its write replaces or is replaced by is decided by contexts

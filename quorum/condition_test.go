@@ -10,7 +10,7 @@ import (
 
 	"github.com/rondodb/rondo/quorum/health"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // hush takes a node's votes for every class.

@@ -13,7 +13,7 @@ import (
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum/health"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // Config configures a Coordinator.

@@ -11,10 +11,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/rondodb/rondo/internal/fields"
-	"github.com/rondodb/rondo/register"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/fields"
+	"github.com/rondodb/rondo/storage/register"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // memStore is a Local in memory. Fields that fail it may be set while nothing runs, or through set.

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // fence tracks the oldest ring version under which the local store may still be written to, and the

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // gatedStore is a store whose writes wait, once they have begun, until they are let through.

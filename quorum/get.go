@@ -7,7 +7,7 @@ import (
 	"github.com/rondodb/rondo/quorum/health"
 	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // Get reads a key from r of its owners and, in the last phase of a ring change, also from r of its

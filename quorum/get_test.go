@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // plant puts objects into the stores of owners, past the coordinator.

@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 
-	"github.com/rondodb/rondo/quorum/document"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/document"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // In a bucket that merges, every version of a key is a document.Document, which includes all that

@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rondodb/rondo/quorum/document"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/document"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // newMerging returns a cluster in which the bucket of key merges.

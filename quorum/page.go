@@ -10,7 +10,7 @@ import (
 	"github.com/rondodb/rondo/quorum/health"
 	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // maxPageBytes bounds the objects in one replica's part of a page, unless the first one is larger.

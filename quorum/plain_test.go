@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // missed writes a value that the key's first owner does not get, and returns the owners.

@@ -6,12 +6,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/rondodb/rondo/internal/message"
 	"github.com/rondodb/rondo/internal/wire"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/quorum/tally"
-	"github.com/rondodb/rondo/register"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/register"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // ballots are this node's attempts to be the holder of replica groups. Safe for concurrent use.

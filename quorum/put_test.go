@@ -11,7 +11,7 @@ import (
 
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 func TestPutAndGet(t *testing.T) {

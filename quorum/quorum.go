@@ -9,9 +9,9 @@ import (
 	"errors"
 	"time"
 
-	"github.com/rondodb/rondo/register"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/register"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // Local is this node's store, as the coordinator and the replica need it. All methods are safe for

@@ -8,7 +8,7 @@ import (
 
 	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // readRepairs are the reads that settle differences between replicas, at most one per key at a

@@ -11,7 +11,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // part is what one holder of a key, or its stand-in, has done for an operation.

@@ -9,7 +9,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // newWalk begins a page where the one before it has ended.

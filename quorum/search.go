@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/fields"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/fields"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // search is a walk over the entries of a field index, which each node has of its own objects. The

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/internal/budget"
-	"github.com/rondodb/rondo/internal/race"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // putOrders writes JSON values under the keys 0000, 0001 and so on.

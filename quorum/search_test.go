@@ -15,7 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 var indexed = Bucket{N: 3, R: Quorum, W: Quorum, DW: Quorum, Index: "c,t\nt"}

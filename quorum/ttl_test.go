@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 func TestTTL(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rondodb/rondo/quorum/document"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/document"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 const (

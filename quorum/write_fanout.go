@@ -9,7 +9,7 @@ import (
 
 	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // fanOut is one round of messages that brings an object to the holders of a key. Until step is

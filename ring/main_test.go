@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/rondodb/rondo/internal/race"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 func TestMain(m *testing.M) {

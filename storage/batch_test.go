@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/rondodb/rondo/internal/memdisk"
+	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // WriteAll leaves behind what the same writes leave one after the other: objects, listing and

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // F33: whatever becomes of CURRENT or of the manifest it names, the store comes up by itself, and

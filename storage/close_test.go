@@ -8,8 +8,8 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
-	"github.com/rondodb/rondo/internal/memdisk"
-	"github.com/rondodb/rondo/storage/disk"
+	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/storage/engine/disk"
 )
 
 // A store is closed while goleveldb ends the flush of a memory table. goleveldb keeps one such

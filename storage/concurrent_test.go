@@ -12,9 +12,9 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
-	"github.com/rondodb/rondo/internal/memdisk"
+	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // Readers that fill the cache from disk race with writers of the same few keys. No reader may ever

@@ -40,7 +40,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage/cache"
+	"github.com/rondodb/rondo/storage/engine/cache"
 )
 
 const defaultCache = 128 << 20 // bytes

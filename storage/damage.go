@@ -11,9 +11,9 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
-	"github.com/rondodb/rondo/storage/directory"
-	"github.com/rondodb/rondo/storage/disk"
-	"github.com/rondodb/rondo/storage/recovery"
+	"github.com/rondodb/rondo/storage/engine/directory"
+	"github.com/rondodb/rondo/storage/engine/disk"
+	"github.com/rondodb/rondo/storage/engine/recovery"
 )
 
 // Cause is the reason why a store should be reopened.

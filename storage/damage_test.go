@@ -17,10 +17,10 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
-	"github.com/rondodb/rondo/internal/memdisk"
-	"github.com/rondodb/rondo/storage/directory"
-	"github.com/rondodb/rondo/storage/disk"
-	"github.com/rondodb/rondo/storage/recovery"
+	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/storage/engine/directory"
+	"github.com/rondodb/rondo/storage/engine/disk"
+	"github.com/rondodb/rondo/storage/engine/recovery"
 )
 
 // A disk that failed needs nothing but another start, and a full one that too: nothing is salvaged,

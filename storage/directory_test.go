@@ -17,8 +17,8 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
-	"github.com/rondodb/rondo/internal/memdisk"
-	"github.com/rondodb/rondo/storage/directory"
+	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/storage/engine/directory"
 )
 
 // tree reads all files of a directory but the lock file.

@@ -14,9 +14,9 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
-	"github.com/rondodb/rondo/internal/fields"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/fields"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // noteFields is followed by the id of a field index (8 bytes): complete(1) bucket 0 fields.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 func person(i int) ring.Key { return ring.NewKey("people", fmt.Sprintf("%03d", i)) }

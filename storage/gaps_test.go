@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // TestListingsBesideGaps compares listings with what was written, in a store that remembers every

@@ -13,8 +13,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage/directory"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/engine/directory"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // A disk that is rolled back forgets which dots it has issued. Other nodes remember the last start

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/internal/memdisk"
+	"github.com/rondodb/rondo/internal/test/memdisk"
 )
 
 func TestForgot(t *testing.T) {

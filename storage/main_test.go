@@ -15,11 +15,11 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 	"go.uber.org/goleak"
 
-	"github.com/rondodb/rondo/internal/memdisk"
-	"github.com/rondodb/rondo/internal/race"
+	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage/directory"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/engine/directory"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 func TestMain(m *testing.M) {

@@ -9,10 +9,10 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 
-	"github.com/rondodb/rondo/register"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage/disk"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/engine/disk"
+	"github.com/rondodb/rondo/storage/register"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // maxScratch is the size of the largest buffer that is kept for reuse.

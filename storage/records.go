@@ -8,7 +8,7 @@ import (
 	"math/bits"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // The key spaces, by the first byte of the key:

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 func wantPurged(t *testing.T, err error) {

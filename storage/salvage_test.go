@@ -14,12 +14,12 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
-	"github.com/rondodb/rondo/internal/memdisk"
-	"github.com/rondodb/rondo/internal/race"
+	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage/directory"
-	"github.com/rondodb/rondo/storage/disk"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/engine/directory"
+	"github.com/rondodb/rondo/storage/engine/disk"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 const (

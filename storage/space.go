@@ -12,9 +12,9 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
-	"github.com/rondodb/rondo/storage/directory"
-	"github.com/rondodb/rondo/storage/disk"
-	"github.com/rondodb/rondo/storage/recovery"
+	"github.com/rondodb/rondo/storage/engine/directory"
+	"github.com/rondodb/rondo/storage/engine/disk"
+	"github.com/rondodb/rondo/storage/engine/recovery"
 )
 
 // ErrFull refuses a write because the volume is nearly full. Writes are accepted again once there

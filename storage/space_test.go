@@ -15,9 +15,9 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
-	"github.com/rondodb/rondo/internal/memdisk"
-	"github.com/rondodb/rondo/storage/disk"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/storage/engine/disk"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // wantRefusals checks what a store takes.

@@ -3,7 +3,7 @@ package storage
 import (
 	"testing"
 
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // A reader is told the stable timestamp that a merge would go by, and none where a merge would not.

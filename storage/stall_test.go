@@ -8,7 +8,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
-	"github.com/rondodb/rondo/internal/memdisk"
+	"github.com/rondodb/rondo/internal/test/memdisk"
 )
 
 // F35: while an operation on the disk takes longer than a client waits, writes are refused at once,

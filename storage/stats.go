@@ -11,9 +11,9 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
-	"github.com/rondodb/rondo/storage/disk"
-	"github.com/rondodb/rondo/storage/lookup"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/engine/disk"
+	"github.com/rondodb/rondo/storage/engine/lookup"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // counters count events since the start.

@@ -16,11 +16,11 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage/cache"
-	"github.com/rondodb/rondo/storage/directory"
-	"github.com/rondodb/rondo/storage/disk"
-	"github.com/rondodb/rondo/storage/lookup"
-	"github.com/rondodb/rondo/storage/recovery"
+	"github.com/rondodb/rondo/storage/engine/cache"
+	"github.com/rondodb/rondo/storage/engine/directory"
+	"github.com/rondodb/rondo/storage/engine/disk"
+	"github.com/rondodb/rondo/storage/engine/lookup"
+	"github.com/rondodb/rondo/storage/engine/recovery"
 )
 
 // Errors of this package, for errors.Is.

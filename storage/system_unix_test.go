@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/internal/race"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // With too few file handles the start fails and says so. In a process of its own, for the limit is

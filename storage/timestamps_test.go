@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/internal/memdisk"
+	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 func TestMarks(t *testing.T) {

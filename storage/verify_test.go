@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 func mustVerify(t testing.TB, s *Store, partition int) VerifyResult {

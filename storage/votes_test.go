@@ -12,7 +12,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"pgregory.net/rapid"
 
-	"github.com/rondodb/rondo/internal/memdisk"
+	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
 )
 

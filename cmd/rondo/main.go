@@ -6,7 +6,7 @@ import (
 	"context"
 	"os"
 
-	"github.com/rondodb/rondo/internal/cli"
+	"github.com/rondodb/rondo/cmd/rondo/cli"
 )
 
 func main() {

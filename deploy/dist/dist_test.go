@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	// What the release contains: so that go test takes no old result for another program.
-	_ "github.com/rondodb/rondo/internal/cli"
+	_ "github.com/rondodb/rondo/cmd/rondo/cli"
 )
 
 // everySystem is the variable that makes the tests build for every system, and compile Rondo twice

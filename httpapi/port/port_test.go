@@ -16,8 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rondodb/rondo/internal/inspect"
 	"github.com/rondodb/rondo/internal/secret"
+	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
 func newSecret(t *testing.T) *secret.Secret {

@@ -6,7 +6,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // Two tallies against a count of what every node has said, and of what those that are silent could

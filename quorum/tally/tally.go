@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // MaxHolders is how many nodes can hold a key: during a ring change, its owners and as many pending

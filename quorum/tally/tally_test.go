@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/vclock"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the outputs of testdata/*.txt anew")

@@ -1,0 +1,659 @@
+package handoff
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// ownedBy lists keys that a node owns, and another one where it is given.
+func (p *party) ownedBy(n int, owners ...*guest) []ring.Key {
+	var out []ring.Key
+	for i := 0; len(out) < n; i++ {
+		k := ring.NewKey("hints", fmt.Sprint(i))
+		if !slices.ContainsFunc(owners,
+			func(g *guest) bool { return !slices.Contains(p.owners(k), g) }) {
+			out = append(out, k)
+		}
+	}
+	return out
+}
+
+// own writes keys on a node, and has it keep a hint of each for the target.
+func (g *guest) own(target *guest, keys []ring.Key) {
+	for _, k := range keys {
+		g.shelf.write(k, "v"+k.Name)
+		g.shelf.hint(target.id, k, nil)
+	}
+}
+
+// keep has a stand-in keep what an owner has just written.
+func (g *guest) keep(target *guest, k ring.Key, value string) {
+	scratch := newShelf(g.actor())
+	g.shelf.hint(target.id, k, vclock.AppendObject(nil, scratch.write(k, value)))
+}
+
+func (g *guest) left() int64 {
+	n := int64(0)
+	stats, _ := g.shelf.HintStats()
+	for _, s := range stats {
+		n += s.Count
+	}
+	return n
+}
+
+func (g *guest) has(t *testing.T, keys []ring.Key) {
+	t.Helper()
+	missing := 0
+	for _, k := range keys {
+		if got := g.shelf.values(k); !slices.Equal(got, []string{"v" + k.Name}) {
+			missing++
+		}
+	}
+	if missing > 0 {
+		t.Errorf("n%s lacks %d of %d", g.id[31:], missing, len(keys))
+	}
+}
+
+// running starts the loops of a node. The test's end joins them.
+func (g *guest) running(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		g.Run(ctx)
+	}()
+	t.Cleanup(func() {
+		cancel()
+		<-done
+	})
+}
+
+// hints are the objects of a message that hands them over.
+func (p parcel) hints(t *testing.T) []message.Object {
+	t.Helper()
+	got, err := message.ParseRequest(p.request[1:], request{})
+	if err != nil {
+		t.Error(err)
+	}
+	return got.items
+}
+
+func TestHintsDelivered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newParty(t, 3, nil)
+		a, b := p.nodes[p.ids[0]], p.nodes[p.ids[1]]
+		p.setDown(b.id, true)
+		keys := p.ownedBy(10_000, a, b)
+		a.own(b, keys)
+		largest, inFlight := 0, 0
+		p.meddle = func(m parcel) meddling {
+			items := m.hints(t)
+			largest = max(largest, len(items))
+			if inFlight++; inFlight > 1 {
+				t.Error("two messages to one target at the same time")
+			}
+			time.Sleep(time.Millisecond)
+			inFlight--
+			return meddling{}
+		}
+		a.running(t)
+		time.Sleep(time.Minute)
+		if a.left() != 10_000 || p.sent != 0 {
+			t.Fatalf("%d hints left, %d messages, while the target is away", a.left(), p.sent)
+		}
+		if s := a.Status(); !s.Known || len(s.Targets) != 1 || s.Targets[0].Count != 10_000 ||
+			!strings.Contains(s.Targets[0].Error, "is dead") {
+			t.Errorf("status %+v", s)
+		}
+		p.setDown(b.id, false)
+		began := time.Now()
+		a.Retry()
+		for a.left() > 0 && time.Since(began) < time.Minute {
+			time.Sleep(5 * time.Millisecond)
+		}
+		b.has(t, keys)
+		if took := time.Since(began); took > time.Second || largest != maxBatch || p.sent > 100 {
+			t.Errorf("took %v, largest message %d, %d messages", took, largest, p.sent)
+		}
+		time.Sleep(2 * time.Second)
+		if s := a.Status().Targets; len(s) != 1 || s[0].Delivered != 10_000 || s[0].Count != 0 ||
+			s[0].Error != "" ||
+			s[0].Rate == 0 {
+			t.Errorf("status afterwards %+v", s)
+		}
+	})
+}
+
+// A target dies half way; answers are lost; messages come twice. Nothing is lost, and nothing is
+// forgotten before it has arrived.
+func TestHintsTargetDies(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newParty(t, 3, nil)
+		a, b := p.nodes[p.ids[0]], p.nodes[p.ids[1]]
+		keys := p.ownedBy(1000, a, b)
+		a.own(b, keys)
+		n := 0
+		p.meddle = func(parcel) meddling {
+			n++
+			if n == 5 {
+				go p.setDown(b.id, true)
+				return meddling{takes: time.Millisecond, lost: true}
+			}
+			return meddling{answerLost: n%7 == 0, twice: n%3 == 0}
+		}
+		a.running(t)
+		time.Sleep(10 * time.Second)
+		arrived := 0
+		for _, k := range keys {
+			if len(b.shelf.values(k)) > 0 {
+				arrived++
+			}
+		}
+		if left := int(a.left()); left == 0 || left < 1000-arrived {
+			t.Fatalf("%d arrived, %d hints left", arrived, left)
+		}
+		b.shelf.crash(p.actor())
+		p.setDown(b.id, false)
+		a.Retry()
+		time.Sleep(time.Minute)
+		if a.left() != 0 {
+			t.Errorf("%d hints left", a.left())
+		}
+		b.has(t, keys)
+	})
+}
+
+// A target that becomes slow gets smaller messages, and pauses between them.
+func TestHintsSlowTarget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newParty(t, 3, nil)
+		a, b := p.nodes[p.ids[0]], p.nodes[p.ids[1]]
+		keys := p.ownedBy(5000, a, b)
+		a.own(b, keys)
+		var sizes []int
+		var busy time.Duration
+		p.meddle = func(m parcel) meddling {
+			items := m.hints(t)
+			sizes = append(sizes, len(items))
+			takes := 10 * time.Millisecond
+			if len(sizes) > 20 && len(sizes) <= 40 {
+				takes = 200 * time.Millisecond
+			}
+			busy += takes
+			return meddling{takes: takes}
+		}
+		began := time.Now()
+		a.deliver(t.Context())
+		took := time.Since(began)
+		b.has(t, keys)
+		if a.left() != 0 || len(sizes) < 41 || sizes[0] != firstBatch || sizes[19] <= sizes[0] ||
+			sizes[25] >= sizes[19]/4 {
+			t.Errorf("%d hints left, sizes %v", a.left(), sizes)
+		}
+		if last := len(sizes) - 2; sizes[last] <= sizes[39] {
+			t.Errorf("it has recovered, and sizes do not: %v", sizes)
+		}
+		if took < busy*3/2 {
+			t.Errorf("took %v of which messages took %v: a slow target is to get pauses", took,
+				busy)
+		}
+	})
+}
+
+func TestHintsYieldToClients(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		took := func(pressure float64) time.Duration {
+			p := newParty(t, 3,
+				func(c *Config) { c.Load.Pressure = func() float64 { return pressure } })
+			a, b := p.nodes[p.ids[0]], p.nodes[p.ids[1]]
+			a.own(b, p.ownedBy(2000, a, b))
+			p.meddle = func(parcel) meddling { return meddling{takes: 10 * time.Millisecond} }
+			began := time.Now()
+			a.deliver(t.Context())
+			if a.left() != 0 {
+				t.Errorf("%d hints left", a.left())
+			}
+			return time.Since(began)
+		}
+		if calm, pressed := took(1), took(4); pressed < 3*calm {
+			t.Errorf("took %v while clients wait, %v while they do not", pressed, calm)
+		}
+	})
+}
+
+// One object that cannot be taken, or read, or is gone, does not hold up those behind it.
+func TestHintsBadOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newParty(t, 3, nil)
+		a, b := p.nodes[p.ids[0]], p.nodes[p.ids[1]]
+		keys := p.ownedBy(100, a, b)
+		a.own(b, keys)
+		slices.SortFunc(keys, byToken)
+		refused, malformed, gone, large := keys[10], keys[20], keys[30], keys[40]
+		b.shelf.broken[refused] = errors.New("the disk says no")
+		a.shelf.hint(b.id, malformed, []byte("no object"))
+		delete(a.shelf.data, gone)
+		a.shelf.write(large, strings.Repeat("x", 2*batchBytes))
+		biggest := 0
+		p.meddle = func(m parcel) meddling {
+			if len(m.request) > batchBytes+1024 {
+				if items := m.hints(t); len(items) != 1 {
+					t.Errorf("a large object travels with %d others", len(items)-1)
+				}
+			}
+			biggest = max(biggest, len(m.request))
+			return meddling{}
+		}
+		a.deliver(t.Context())
+		if a.left() != 2 || biggest < 2*batchBytes {
+			t.Errorf("%d hints left, want those of the two bad objects; largest message %d bytes",
+				a.left(), biggest)
+		}
+		b.has(t, slices.DeleteFunc(slices.Clone(keys), func(k ring.Key) bool {
+			return k == refused || k == malformed || k == gone || k == large
+		}))
+		s := a.Status().Targets
+		if len(s) != 1 || s[0].Error == "" || s[0].Delivered != 98 {
+			t.Errorf("status %+v", s)
+		}
+		delete(b.shelf.broken, refused)
+		time.Sleep(maxRetry)
+		a.deliver(t.Context())
+		if a.left() != 1 {
+			t.Errorf("%d hints left after the second pass", a.left())
+		}
+	})
+}
+
+// An object at which the target fails the whole message is found, and passed by.
+func TestHintsPoison(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newParty(t, 3, nil)
+		a, b := p.nodes[p.ids[0]], p.nodes[p.ids[1]]
+		keys := p.ownedBy(200, a, b)
+		a.own(b, keys)
+		poison := keys[100]
+		p.meddle = func(m parcel) meddling {
+			items := m.hints(t)
+			poisoned := func(it message.Object) bool { return it.Key == poison }
+			return meddling{lost: slices.ContainsFunc(items, poisoned)}
+		}
+		a.running(t)
+		time.Sleep(time.Minute)
+		if a.left() != 1 {
+			t.Errorf("%d hints left, want 1", a.left())
+		}
+	})
+}
+
+// The target has lost ownership: by a new layout, as a member or not.
+func TestHintsFormerOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, gone := range []string{"still alive", "dead", "not a member"} {
+			p := newParty(t, 5, nil)
+			standin := p.others(key)[0]
+			target := p.owners(key)[2]
+			standin.keep(target, key, "last copy")
+			own := p.ownedBy(1, standin, target)[0]
+			standin.own(target, []ring.Key{own})
+			var members []ring.Member
+			for _, m := range p.layout.Members() {
+				switch {
+				case m.ID != target.id:
+					members = append(members, m)
+				case gone != "not a member":
+					m.Weight = 1
+					members = append(members, m)
+				}
+			}
+			if gone != "not a member" { // somebody heavy takes nearly all from the others
+				for i := range members {
+					if members[i].ID != target.id {
+						members[i].Weight = 100
+					}
+				}
+			}
+			next, err := p.layout.WithMembers(members)
+			if err != nil {
+				t.Fatal(err)
+			}
+			partition := next.Partition(key.Token)
+			if next.Owns(target.id, partition, 3) {
+				t.Fatal("the layout moved other partitions")
+			}
+			p.layout = next
+			p.setDown(target.id, gone == "dead")
+			owners := p.owners(key)
+			reached := slices.DeleteFunc(slices.Clone(owners),
+				func(g *guest) bool { return g == standin })
+			p.setDown(reached[0].id, true)
+			standin.deliver(t.Context())
+			if standin.shelf.hints[target.id][key] == nil {
+				t.Errorf("%s: the hint is forgotten while an owner lacks it", gone)
+			}
+			if s := standin.Status().Targets; gone == "still alive" &&
+				!strings.Contains(s[0].Error, "owns it now, and is dead") {
+				t.Errorf("%s: status %+v", gone, s)
+			}
+			p.setDown(reached[0].id, false)
+			standin.Retry()
+			standin.deliver(t.Context())
+			for _, g := range owners {
+				if got := g.shelf.values(key); !slices.Equal(got, []string{"last copy"}) {
+					t.Errorf("%s: owner n%s has %v", gone, g.id[31:], got)
+				}
+			}
+			if len(target.shelf.data) > 1 || standin.shelf.hints[target.id][key] != nil {
+				t.Errorf("%s: %d objects on the former owner, hint %v", gone,
+					len(target.shelf.data), standin.shelf.hints[target.id][key])
+			}
+			if stays := p.layout.Owns(target.id, p.layout.Partition(own.Token), 3) &&
+				gone == "dead"; !stays && standin.shelf.hints[target.id][own] != nil {
+				t.Errorf("%s: the own hint is left", gone)
+			}
+		}
+	})
+}
+
+// Both sides may disagree for a while about how many owners a bucket has: the hint waits.
+func TestHintsTargetSaysItIsNoOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newParty(t, 5, nil)
+		target, standin := p.owners(key)[2], p.others(key)[0]
+		standin.keep(target, key, "v")
+		for _, n := range []int{2, 3} {
+			target.shelf.replicas = n
+			standin.deliver(t.Context())
+			if got := len(target.shelf.values(key)); got != n-2 || int(standin.left()) != 3-n {
+				t.Errorf("n=%d: %d values, %d hints left", n, got, standin.left())
+			}
+			time.Sleep(maxRetry)
+		}
+	})
+}
+
+// An owner is back while a pass that has missed it goes on: it need not wait for long.
+func TestHintsForWhoIsBackDuringThePass(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newParty(t, 5, nil)
+		standin, former := p.others(key)[0], p.others(key)[1]
+		standin.keep(former, key, "last copy") // so it goes to all owners
+		first := slices.MinFunc(p.owners(key),
+			func(a, b *guest) int { return cmp.Compare(a.id, b.id) })
+		p.setDown(first.id, true)
+		p.meddle = func(m parcel) meddling {
+			if m.to != first.id {
+				p.setDown(first.id, false)
+				standin.Retry()
+			}
+			return meddling{}
+		}
+		standin.running(t)
+		time.Sleep(10 * time.Second)
+		if len(first.shelf.values(key)) == 0 || standin.left() != 0 {
+			t.Errorf("it has %q, %d hints left", first.shelf.values(key), standin.left())
+		}
+	})
+}
+
+// A target that dies just before it is sent something has not been fast.
+func TestHintsDeadTargetIsNotFast(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newParty(t, 3, nil)
+		a, b := p.nodes[p.ids[0]], p.nodes[p.ids[1]]
+		a.own(b, p.ownedBy(100, a, b))
+		a.config.Replicas = func(string) int {
+			p.setDown(b.id, true)
+			return 3
+		}
+		a.deliver(t.Context())
+		if size := a.targets[b.id].pace.size; size >= firstBatch || p.sent != 0 {
+			t.Errorf("%d messages, the next one of %d objects", p.sent, size)
+		}
+	})
+}
+
+func TestHintsChangedMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newParty(t, 3, nil)
+		a, b := p.nodes[p.ids[0]], p.nodes[p.ids[1]]
+		k := p.ownedBy(1, a, b)[0]
+		a.own(b, []ring.Key{k})
+		p.meddle = func(parcel) meddling {
+			if len(b.shelf.data) == 0 { // the first message is under way
+				a.shelf.write(k, "newer")
+				a.shelf.hint(b.id, k, nil)
+			}
+			return meddling{}
+		}
+		a.deliver(t.Context())
+		if a.left() != 1 {
+			t.Fatalf("%d hints left, want the newer one", a.left())
+		}
+		a.deliver(t.Context())
+		if got := b.shelf.values(k); a.left() != 0 || !slices.Equal(got, []string{"newer"}) {
+			t.Errorf("%d hints left, %v arrived", a.left(), got)
+		}
+	})
+}
+
+func TestHintsPaused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newParty(t, 3, nil)
+		a, b := p.nodes[p.ids[0]], p.nodes[p.ids[1]]
+		keys := p.ownedBy(5000, a, b)
+		a.own(b, keys)
+		p.meddle = func(parcel) meddling { return meddling{takes: 50 * time.Millisecond} }
+		a.running(t)
+		time.Sleep(500 * time.Millisecond)
+		a.Pause(true)
+		time.Sleep(100 * time.Millisecond)
+		left := a.left()
+		time.Sleep(time.Minute)
+		if a.left() != left || left == 0 || left == 5000 {
+			t.Errorf("%d hints left when it was paused, %d later", left, a.left())
+		}
+		if s := a.Status().Targets; !strings.Contains(s[0].Error, "paused") || !a.Status().Paused {
+			t.Errorf("status %+v", s)
+		}
+		a.Pause(false)
+		time.Sleep(time.Minute)
+		if a.left() != 0 {
+			t.Errorf("%d hints left", a.left())
+		}
+		b.has(t, keys)
+	})
+}
+
+// Ten targets, of which some never answer: the others get what waits for them all the same.
+func TestHintsManyTargets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newParty(t, 11, nil)
+		for _, g := range p.nodes {
+			g.shelf.replicas = 11
+		}
+		a := p.nodes[p.ids[0]]
+		keys := p.ownedBy(500, a)
+		for _, id := range p.ids[1:] {
+			a.own(p.nodes[id], keys)
+		}
+		p.meddle = func(m parcel) meddling {
+			takes := 10 * time.Millisecond
+			if m.to <= p.ids[5] {
+				takes = time.Hour // longer than anybody waits
+				time.Sleep(message.Timeout)
+			} else {
+				time.Sleep(takes)
+			}
+			return meddling{lost: takes > time.Second}
+		}
+		a.running(t)
+		time.Sleep(3 * time.Minute)
+		for i, id := range p.ids[1:] {
+			stats, _ := a.shelf.HintStats()
+			at := slices.IndexFunc(stats, func(s storage.HintStat) bool { return s.Target == id })
+			if got := at + 1; (got == 0) != (i >= 5) {
+				t.Errorf("target %d: hints left %+v", i, stats)
+			}
+		}
+	})
+}
+
+func TestHintsReceiverChecks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newParty(t, 4, nil)
+		owner, other := p.owners(key)[0], p.others(key)[0]
+		o := newShelf(99).write(key, "v")
+		late := o
+		late.Siblings = slices.Clone(o.Siblings)
+		late.Siblings[0].Time = maxTimestamp + 1
+		for _, test := range []struct {
+			name   string
+			g      *guest
+			object []byte
+			want   fate
+		}{
+			{"not an owner", other, vclock.AppendObject(nil, o), notOwner},
+			{"malformed", owner, []byte{1, 2, 3}, failed},
+			{"empty", owner, vclock.AppendObject(nil, vclock.Object{}), failed},
+			{"from the far future", owner, vclock.AppendObject(nil, late), failed},
+			{"good", owner, vclock.AppendObject(nil, o), taken},
+		} {
+			m := message.Request(Kind, &request{[]message.Object{{Key: key, Data: test.object}}})
+			b, err := test.g.Handle(t.Context(), p.ids[0], p.layout, m[1:])
+			if err != nil {
+				t.Fatal(err)
+			}
+			got, err := message.ParseAnswer(b, make(answer, 1))
+			if err != nil || got[0].fate != test.want || got[0].fate >= notOwner &&
+				got[0].why == "" {
+				t.Errorf("%s: got %+v, %v, want %v", test.name, got, err, test.want)
+			}
+		}
+		if len(owner.shelf.durable) != 0 {
+			t.Error("answered before it is on disk")
+		}
+	})
+}
+
+// behind are Peers of whom none knows the newest ring yet, while on is set.
+type behind struct {
+	message.Peers
+	on *atomic.Bool
+}
+
+func (b behind) Exchange(
+	ctx context.Context, to ring.NodeID, layout uint64, request []byte,
+) ([]byte, error) {
+	if b.on.Load() {
+		return nil, message.Stale("the message is of another ring")
+	}
+	return b.Peers.Exchange(ctx, to, layout, request)
+}
+
+// That a target does not know the newest ring yet is no trouble to be told of: the hint goes to it
+// a moment later.
+func TestHintsForWhoDoesNotKnowTheRingYet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var late atomic.Bool
+		p := newParty(t, 5, func(c *Config) { c.Peers = behind{c.Peers, &late} })
+		standin, target := p.others(key)[0], p.owners(key)[2]
+		standin.keep(target, key, "v")
+		late.Store(true)
+		standin.deliver(t.Context())
+		if why := standin.Blocker(); why != "" || standin.left() != 1 {
+			t.Errorf("%d hints left, trouble %q", standin.left(), why)
+		}
+		late.Store(false)
+		time.Sleep(retry)
+		standin.deliver(t.Context())
+		if standin.left() != 0 {
+			t.Error("the hint was not delivered")
+		}
+	})
+}
+
+// During a change a key is held by its owners and by those that are to own it; who is lost holds
+// nothing. What is kept for a node that holds a key goes there; what is kept for another one goes
+// to all that hold it.
+func TestHintsWhileTheRingChanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newParty(t, 5, nil)
+		standin, lost := p.others(key)[0], p.owners(key)[2]
+		var members []ring.Member
+		for _, m := range p.layout.Members() {
+			if m.ID != lost.id {
+				members = append(members, m)
+			}
+		}
+		next, err := p.layout.Begin(members, []ring.NodeID{lost.id})
+		if err != nil {
+			t.Fatal(err)
+		}
+		partition := next.Partition(key.Token)
+		gains := next.NewOwners(partition, 3)
+		if len(gains) != 1 {
+			t.Fatalf("gained by %v", gains)
+		}
+		gainer := p.nodes[gains[0]]
+		p.setDown(lost.id, true)
+		p.layout = next
+		keeper := p.others(key)[1]
+		if standin == gainer {
+			standin, keeper = keeper, standin
+		}
+		if keeper != gainer {
+			t.Fatalf("%s and %s are no owners, %s gains", name(standin), name(keeper), name(gainer))
+		}
+		standin.keep(lost, key, "last copy")
+		p.setDown(gainer.id, true)
+		standin.deliver(t.Context())
+		if standin.left() != 1 {
+			t.Error("a hint is forgotten while one of those that hold the key lacks it")
+		}
+		p.setDown(gainer.id, false)
+		standin.Retry()
+		standin.deliver(t.Context())
+		for _, g := range []*guest{p.owners(key)[0], p.owners(key)[1], gainer} {
+			if got := g.shelf.values(key); !slices.Equal(got, []string{"last copy"}) {
+				t.Errorf("%s has %q", name(g), got)
+			}
+		}
+		if standin.left() != 0 {
+			t.Error("the hint for the lost one is still there")
+		}
+		if got := lost.takeOne(next, message.Object{Key: key}); got.fate != notOwner {
+			t.Errorf("the lost one takes it: %v", got)
+		}
+
+		owner := p.owners(key)[0]
+		owner.own(gainer, []ring.Key{key})
+		owner.deliver(t.Context())
+		if got := gainer.shelf.object(key); len(got.Siblings) != 1 ||
+			string(got.Siblings[0].Value) != "v"+key.Name {
+			t.Errorf("the gaining node has %+v", got)
+		}
+		if p.layout, err = next.Cancel(); err != nil {
+			t.Fatal(err)
+		}
+		owner.own(gainer, []ring.Key{key}) // it does not hold it any more: the owners do the rest
+		owner.Retry()
+		owner.deliver(t.Context())
+		if owner.left() != 0 {
+			t.Error("the hint for who gains nothing any more is still there")
+		}
+	})
+}

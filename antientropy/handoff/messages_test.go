@@ -1,0 +1,57 @@
+package handoff
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"testing"
+
+	"github.com/rondodb/rondo/internal/wire"
+	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/ring"
+)
+
+var (
+	someRequest = request{
+		[]message.Object{{Key: ring.NewKey("bucket", "name"), Data: []byte("object")}},
+	}
+	someAnswer = answer{{fate: taken}, {fate: collected}, {notOwner, "no"}, {failed, "disk"}}
+)
+
+// Nodes of several versions talk to each other, so these bytes stay.
+func TestGoldenBytes(t *testing.T) {
+	for want, got := range map[string][]byte{
+		"0a0201066275636b6574046e616d65066f626a656374": message.Request(Kind, &someRequest),
+		"000102026e6f03046469736b":                     wire.Marshal(nil, &someAnswer),
+	} {
+		if hex.EncodeToString(got) != want {
+			t.Errorf("got %x, want %s", got, want)
+		}
+	}
+}
+
+// Whatever the bytes: no panic, no memory beyond a small multiple of them, and what is read is
+// written as the same bytes.
+func FuzzWire(f *testing.F) {
+	f.Add(true, wire.Marshal(nil, &someRequest))
+	f.Add(false, wire.Marshal(nil, &someAnswer))
+	f.Fuzz(func(t *testing.T, asks bool, b []byte) {
+		var again []byte
+		var err error
+		if asks {
+			var m request
+			m, err = message.ParseAnswer(b, m)
+			again = wire.Marshal(nil, &m)
+		} else {
+			m := make(answer, len(someAnswer))
+			m, err = message.ParseAnswer(b, m)
+			again = wire.Marshal(nil, &m)
+		}
+		if err != nil && !errors.Is(err, message.ErrMalformed) {
+			t.Fatalf("%x: %v", b, err)
+		}
+		if err == nil && !bytes.Equal(again, b) {
+			t.Fatalf("%x is written as %x", b, again)
+		}
+	})
+}

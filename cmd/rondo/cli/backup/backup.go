@@ -1,0 +1,284 @@
+// Package backup is the format of backups: what is in their files, and how to write, read, check
+// and remove them. It knows nothing of clusters.
+//
+// The keys of a cluster, bucket by bucket and in the order in which nodes list them, are cut into
+// ranges of some 4 MiB. Where a range ends depends on its last key alone, so that a change moves no
+// other end. Each range is a file of lines like those of "rondo export". If few keys of a range
+// have changed since the last backup, the new one refers to the same file, and to a small one with
+// the changes. All these files are compressed and named after the SHA-256 of their bytes. The list
+// of the ranges is written last: without it there is no backup.
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
+)
+
+// Folders and names in a store.
+const (
+	lists      = "backups"
+	data       = "data"
+	listEnd    = ".json"
+	dataEnd    = ".zst"
+	nameFormat = "2006-01-02T15-04-05Z" // of a list: when it was complete; its number follows
+	format     = 1                      // of the lists; a program refuses those of later ones
+)
+
+// Backup is the list of a backup.
+type Backup struct {
+	Format  int    `json:"format"`
+	Cluster string `json:"cluster"` // as in api.LastBackup
+	// Number is one more than that of the backup before, whatever the clocks say.
+	Number int64 `json:"number"`
+	// A backup has each key as it was at some moment between these two.
+	Began time.Time `json:"began"`
+	Ended time.Time `json:"ended"`
+
+	Keys    int64                 `json:"keys"`
+	Bytes   int64                 `json:"bytes"` // of the lines of all keys
+	Buckets map[string]api.Bucket `json:"buckets"`
+	Ranges  []Range               `json:"ranges"`
+}
+
+// Range is a part of the keys.
+type Range struct {
+	// Cut names the last key of the range before it, and its own.
+	Cut   string `json:"cut"`
+	First string `json:"first_bucket"`
+	Last  string `json:"last_bucket"`
+	Keys  int64  `json:"keys"`
+	Bytes int64  `json:"bytes"` // of its lines
+	Sum   string `json:"sum"`   // SHA-256 of its lines
+
+	File    File  `json:"file"`
+	Changes *File `json:"changes,omitempty"` // lines that replace or delete some of File
+	Spent   int64 `json:"spent,omitempty"`   // bytes of all changes that were written since File
+}
+
+// File is a file with lines.
+type File struct {
+	Name string `json:"name"` // SHA-256 of its bytes
+	Size int64  `json:"size"`
+}
+
+func (f File) path() string { return data + "/" + f.Name + dataEnd }
+
+// files returns the files of a range.
+func (r *Range) files() []File {
+	if r.Changes == nil {
+		return []File{r.File}
+	}
+	return []File{r.File, *r.Changes}
+}
+
+// Name returns the time when the backup was complete, as users write it.
+func (b *Backup) Name() string { return b.Ended.UTC().Format(time.RFC3339) }
+
+// Files returns the files of a backup. Several backups may share them.
+func (b *Backup) Files() map[File]bool {
+	all := map[File]bool{}
+	for i := range b.Ranges {
+		for _, f := range b.Ranges[i].files() {
+			all[f] = true
+		}
+	}
+	return all
+}
+
+// All reads the lists of all backups, oldest first.
+func All(ctx context.Context, s store.Store) ([]*Backup, error) {
+	files, err := s.List(ctx, lists)
+	if err != nil {
+		return nil, err
+	}
+	var all []*Backup
+	for _, f := range files {
+		if !strings.HasSuffix(f.Name, listEnd) {
+			continue
+		}
+		text, err := s.Get(ctx, f.Name)
+		if errors.Is(err, store.ErrNotFound) {
+			continue // another process has just removed it
+		}
+		if err != nil {
+			return nil, err
+		}
+		b := &Backup{}
+		switch err := json.Unmarshal(text, b); {
+		case err != nil:
+			return nil, fmt.Errorf("%s is damaged, and without it nobody knows which files it "+
+				"needs: remove it to go on without that backup: %w", f.Name, err)
+		case b.Format != format:
+			return nil, fmt.Errorf("%s was written by a later version of rondo: use that",
+				f.Name)
+		}
+		all = append(all, b)
+	}
+	slices.SortFunc(all, func(a, b *Backup) int {
+		return cmp.Or(cmp.Compare(a.Number, b.Number), a.Ended.Compare(b.Ended))
+	})
+	return all, nil
+}
+
+// packer compresses whole files. Its methods may run at the same time.
+type packer struct {
+	*zstd.Encoder
+	*zstd.Decoder
+}
+
+// rangeWindow is how far back the compression looks: a whole range.
+const rangeWindow = 1 << rangeBits
+
+func newPacker() (packer, error) {
+	in, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(parallel),
+		zstd.WithWindowSize(rangeWindow))
+	if err != nil {
+		return packer{}, fmt.Errorf("pack: %w", err)
+	}
+	out, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(parallel))
+	if err != nil {
+		return packer{}, fmt.Errorf("unpack: %w", err)
+	}
+	return packer{in, out}, nil
+}
+
+// Damaged is the error for a file that is missing or is not what was written.
+type Damaged struct {
+	File string // its name in the store
+	Err  error
+}
+
+func (d *Damaged) Error() string { return fmt.Sprintf("%s is damaged: %v", d.File, d.Err) }
+
+// Unwrap returns what is wrong.
+func (d *Damaged) Unwrap() error { return d.Err }
+
+var errSum = errors.New("it does not have the SHA-256 that it should")
+
+// read reads the bytes of a file, and checks them.
+func read(ctx context.Context, s store.Store, f File) ([]byte, error) {
+	packed, err := s.Get(ctx, f.path())
+	switch {
+	case errors.Is(err, store.ErrNotFound):
+		return nil, &Damaged{f.path(), errors.New("it is missing")}
+	case err != nil:
+		return nil, err
+	case sum(packed) != f.Name:
+		return nil, &Damaged{f.path(), errSum}
+	}
+	return packed, nil
+}
+
+func sum(b []byte) string {
+	digest := sha256.Sum256(b)
+	return hex.EncodeToString(digest[:])
+}
+
+// contents are lines by their keys. A line without values says that the key was deleted.
+type contents map[string][]byte
+
+// lines reads the lines of a file.
+func (p packer) lines(ctx context.Context, s store.Store, f File) (contents, error) {
+	packed, err := read(ctx, s, f)
+	if err != nil {
+		return nil, err
+	}
+	text, err := p.DecodeAll(packed, nil)
+	if err != nil {
+		return nil, &Damaged{f.path(), err}
+	}
+	all := contents{}
+	for line := range bytes.Lines(text) {
+		all[keyOf(line)] = line
+	}
+	return all, nil
+}
+
+// read reads the lines of a range as they were when it was written.
+func (p packer) read(ctx context.Context, s store.Store, r *Range) (contents, error) {
+	all, err := p.lines(ctx, s, r.File)
+	if err != nil {
+		return nil, err
+	}
+	if r.Changes != nil {
+		changes, err := p.lines(ctx, s, *r.Changes)
+		if err != nil {
+			return nil, err
+		}
+		for key, line := range changes {
+			if all[key] = line; isDeleted(line) {
+				delete(all, key)
+			}
+		}
+	}
+	if sum(all.text()) != r.Sum {
+		return nil, &Damaged{r.File.path(), errors.New("with its changes, it does not give the " +
+			"keys that it should")}
+	}
+	return all, nil
+}
+
+// text returns all lines, in the order of their bytes.
+func (c contents) text() []byte {
+	return bytes.Join(slices.SortedFunc(maps.Values(c), bytes.Compare), nil)
+}
+
+const values = `,"values":`
+
+// appendLine appends the line of a key.
+func appendLine(b []byte, bucket, key string, versions []api.Value) []byte {
+	b = api.AppendString(append(b, `{"bucket":`...), bucket)
+	b = append(api.AppendKey(append(b, `,"key":`...), key), values...)
+	return append(api.AppendVersions(b, versions), "}\n"...)
+}
+
+// keyOf returns the beginning of a line, which names its bucket and key. Inside of strings, quotes
+// have a backslash, so nothing else looks like the values.
+func keyOf(line []byte) string {
+	key, _, found := bytes.Cut(line, []byte(values))
+	if !found {
+		key = bytes.TrimSuffix(line, []byte("}\n"))
+	}
+	return string(key)
+}
+
+// deleted returns the line that says that a key was deleted.
+func deleted(key string) []byte { return []byte(key + "}\n") }
+
+func isDeleted(line []byte) bool { return !bytes.Contains(line, []byte(values)) }
+
+// At returns the newest backup that was complete by then; with a zero time, the newest one. There
+// may be none: nil.
+func At(all []*Backup, then time.Time) *Backup {
+	for _, b := range slices.Backward(all) {
+		if then.IsZero() || !b.Ended.After(then) {
+			return b
+		}
+	}
+	return nil
+}
+
+// path returns the name of the list in a store.
+func (b *Backup) path() string {
+	if b.Number == 0 { // of an earlier version
+		return lists + "/" + b.Ended.UTC().Format(nameFormat) + listEnd
+	}
+	return fmt.Sprintf("%s/%s-%d%s", lists, b.Ended.UTC().Format(nameFormat), b.Number, listEnd)
+}
+
+// compareFiles orders files by name.
+func compareFiles(a, b File) int { return cmp.Compare(a.Name, b.Name) }

@@ -1,0 +1,109 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
+)
+
+// Keep says which backups stay: the newest of each of the last so many hours, days and weeks that
+// have one. It is a flag, as in "24h,7d,12w".
+type Keep []keepRule
+
+type keepRule struct {
+	count int
+	unit  byte
+}
+
+// units are what a Keep can count. They begin at midnight, UTC, and on Mondays.
+var units = map[byte]time.Duration{'h': time.Hour, 'd': 24 * time.Hour, 'w': 7 * 24 * time.Hour}
+
+// String returns what Set has read.
+func (k *Keep) String() string {
+	var parts []string
+	for _, rule := range *k {
+		parts = append(parts, strconv.Itoa(rule.count)+string(rule.unit))
+	}
+	return strings.Join(parts, ",")
+}
+
+// Type names the form of the flag.
+func (k *Keep) Type() string { return "RULES" }
+
+// Set reads the rules.
+func (k *Keep) Set(text string) error {
+	*k = nil
+	for part := range strings.SplitSeq(text, ",") {
+		part = strings.TrimSpace(part)
+		digits := part[:max(len(part)-1, 0)]
+		count, err := strconv.Atoi(digits)
+		if err != nil || count < 1 || units[part[len(digits)]] == 0 {
+			return fmt.Errorf("%q: use numbers of hours, days and weeks, as in 24h,7d,12w", part)
+		}
+		*k = append(*k, keepRule{count, part[len(digits)]})
+	}
+	return nil
+}
+
+// selectOf returns the backups that stay, of all, which are sorted from the oldest to the newest.
+// The newest two always do: another run may rest on the last one but one.
+func (k *Keep) selectOf(all []*Backup) map[*Backup]bool {
+	stay := map[*Backup]bool{}
+	for _, b := range all[max(0, len(all)-2):] {
+		stay[b] = true
+	}
+	for _, rule := range *k {
+		var slot time.Time
+		for i, left := len(all)-1, rule.count; i >= 0; i-- {
+			at := all[i].Ended.Truncate(units[rule.unit])
+			if at.Equal(slot) {
+				continue
+			}
+			if left--; left < 0 {
+				break
+			}
+			slot, stay[all[i]] = at, true
+		}
+	}
+	return stay
+}
+
+// Prune removes the other backups, and the files that none needs. Files that are younger than a day
+// may belong to a backup that still runs, and are left for the next time.
+func (k *Keep) Prune(ctx context.Context, s store.Store) (removed int, bytes int64, err error) {
+	all, err := All(ctx, s)
+	if err != nil {
+		return 0, 0, err
+	}
+	stay, needed := k.selectOf(all), map[string]bool{}
+	for _, b := range all {
+		if !stay[b] {
+			if err := s.Remove(ctx, b.path()); err != nil {
+				return removed, 0, err
+			}
+			removed++
+			continue
+		}
+		for f := range b.Files() {
+			needed[f.path()] = true
+		}
+	}
+	files, err := s.List(ctx, data)
+	if err != nil {
+		return removed, 0, err
+	}
+	for _, f := range files {
+		if needed[f.Name] || time.Since(f.Modified) < youngFor {
+			continue
+		}
+		if err := s.Remove(ctx, f.Name); err != nil {
+			return removed, bytes, err
+		}
+		bytes += f.Size
+	}
+	return removed, bytes, nil
+}

@@ -1,0 +1,130 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
+)
+
+// Reader reads a backup.
+type Reader struct {
+	store  store.Store
+	packer packer
+	backup *Backup
+}
+
+// NewReader returns a reader of a backup.
+func NewReader(s store.Store, b *Backup) (*Reader, error) {
+	p, err := newPacker()
+	return &Reader{s, p, b}, err
+}
+
+// Select returns the ranges that may have keys of a bucket; "" = all.
+func (r *Reader) Select(bucket string) []*Range {
+	var selected []*Range
+	for i := range r.backup.Ranges {
+		part := &r.backup.Ranges[i]
+		if bucket == "" || part.First <= bucket && bucket <= part.Last {
+			selected = append(selected, part)
+		}
+	}
+	return selected
+}
+
+// Read returns the keys of a range with their buckets and values, in order.
+func (r *Reader) Read(ctx context.Context, part *Range) ([]api.Object, error) {
+	all, err := r.packer.read(ctx, r.store, part)
+	if err != nil {
+		return nil, err
+	}
+	objects := make([]api.Object, 0, len(all))
+	for _, line := range slices.SortedFunc(maps.Values(all), bytes.Compare) {
+		var o api.Object
+		if err := json.Unmarshal(line, &o); err != nil {
+			return nil, &Damaged{part.File.path(), err}
+		}
+		objects = append(objects, o)
+	}
+	return objects, nil
+}
+
+// Verify reads all files that backups need, and the keys of the newest one. It calls damaged for
+// each file that is not as it was written, and done after each file.
+func Verify(
+	ctx context.Context, s store.Store, all []*Backup, done func(File), damaged func(*Damaged),
+) error {
+	newest := At(all, time.Time{})
+	if newest == nil {
+		return nil
+	}
+	r, err := NewReader(s, newest)
+	if err != nil {
+		return err
+	}
+	var mu sync.Mutex
+	check := func(err error) error {
+		var d *Damaged
+		if !errors.As(err, &d) {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		damaged(d)
+		return nil
+	}
+	err = Each(ctx, parallel, r.Select(""), func(part *Range) error {
+		_, err := r.Read(ctx, part)
+		for _, f := range part.files() {
+			done(f)
+		}
+		return check(err)
+	})
+	if err != nil {
+		return err
+	}
+	older := map[File]bool{}
+	for _, b := range all {
+		maps.Copy(older, b.Files())
+	}
+	for f := range newest.Files() {
+		delete(older, f)
+	}
+	return Each(ctx, parallel, slices.SortedFunc(maps.Keys(older), compareFiles),
+		func(f File) error {
+			_, err := read(ctx, s, f)
+			done(f)
+			return check(err)
+		})
+}
+
+// Each calls do for all elements, some of them at the same time, until one fails or ctx ends.
+func Each[T any](ctx context.Context, most int, all []T, do func(T) error) error {
+	var next atomic.Int64
+	var group sync.WaitGroup
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	for range min(most, len(all)) {
+		group.Go(func() {
+			for ctx.Err() == nil {
+				i := int(next.Add(1)) - 1
+				if i >= len(all) {
+					return
+				}
+				if err := do(all[i]); err != nil {
+					cancel(err)
+				}
+			}
+		})
+	}
+	group.Wait()
+	return context.Cause(ctx)
+}

@@ -1,0 +1,258 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
+)
+
+const (
+	parallel = 4 // files in hand at the same time
+	// 2^rangeBits is the average number of bytes in the lines of a range
+	rangeBits = 22
+	// A range may be longer by chance. One of so many times that size ends wherever it is.
+	maxRange = 16
+	// Files that no list needs, and that are younger, belong to a backup that may still run.
+	youngFor = 24 * time.Hour
+)
+
+// Writer writes a backup. It compares it with the last one, and writes what is new. One goroutine
+// may use it; the figures may be read at any time.
+type Writer struct {
+	Keys, Bytes    atomic.Int64 // that were added, and the bytes of their lines
+	Files, Written atomic.Int64 // that were written, and their bytes
+
+	store     store.Store
+	packer    packer
+	rangeBits int
+	last      map[string]*Range // ranges of the last backup, by their cuts
+	lastEnded time.Time
+	there     map[string]store.File // by name
+
+	now           contents // the range in the making
+	size          int      // bytes of its lines
+	first, bucket string   // the first bucket of the range, and the present one
+	end           uint64   // names the last key of the range before
+
+	writing sync.WaitGroup
+	places  chan struct{} // for ranges that are being written
+	mu      sync.Mutex    // guards the next two
+	backup  Backup
+	err     error // the first one
+}
+
+// NewWriter begins a backup of a cluster. last is the newest one that is there; nil = none.
+func NewWriter(
+	ctx context.Context, s store.Store, cluster string, last *Backup,
+) (*Writer, error) {
+	w := &Writer{
+		store: s, now: contents{}, last: map[string]*Range{}, there: map[string]store.File{},
+		places: make(chan struct{}, parallel), rangeBits: rangeBits,
+		backup: Backup{
+			Format: format, Cluster: cluster, Number: 1, Began: time.Now().UTC(),
+			Buckets: map[string]api.Bucket{},
+		},
+	}
+	var err error
+	if w.packer, err = newPacker(); err != nil {
+		return nil, err
+	}
+	files, err := s.List(ctx, data)
+	if err != nil {
+		return nil, err
+	}
+	for _, f := range files {
+		w.there[f.Name] = f
+	}
+	if last == nil {
+		return w, nil
+	}
+	w.backup.Number, w.lastEnded = last.Number+1, last.Ended
+	for i := range last.Ranges {
+		r := &last.Ranges[i]
+		if w.has(r.files()) { // others were removed by hand, because they were damaged
+			w.last[r.Cut] = r
+		}
+	}
+	return w, nil
+}
+
+// has reports whether files are in the store.
+func (w *Writer) has(files []File) bool {
+	for _, f := range files {
+		if there, ok := w.there[f.path()]; !ok || there.Size != f.Size {
+			return false
+		}
+	}
+	return true
+}
+
+// Bucket begins a bucket. Buckets come in the order of their names.
+func (w *Writer) Bucket(name string, settings api.Bucket) {
+	w.bucket, w.backup.Buckets[name] = name, settings
+}
+
+// Add adds a key of the bucket. It waits while too much is in hand, and fails if something could
+// not be written.
+func (w *Writer) Add(ctx context.Context, key string, versions []api.Value) error {
+	if len(w.now) == 0 {
+		w.first = w.bucket
+	}
+	line := appendLine(nil, w.bucket, key, versions)
+	name := keyOf(line)
+	w.now[name] = line
+	w.size += len(line)
+	w.Keys.Add(1)
+	w.Bytes.Add(int64(len(line)))
+	digest := sha256.Sum256([]byte(name))
+	end := binary.BigEndian.Uint64(digest[:])
+	// The longer a line, the more likely it ends a range: so ranges have the same size on average,
+	// whatever the values are.
+	if average := 1 << w.rangeBits; len(line) >= average ||
+		end < uint64(len(line))<<(64-w.rangeBits) || w.size >= maxRange*average {
+		return w.cut(ctx, end)
+	}
+	return nil
+}
+
+// cut ends a range, and has it written.
+func (w *Writer) cut(ctx context.Context, end uint64) error {
+	r := Range{
+		Cut: fmt.Sprintf("%016x-%016x", w.end, end), First: w.first, Last: w.bucket,
+		Keys: int64(len(w.now)), Bytes: int64(w.size),
+	}
+	all := w.now
+	w.now, w.size, w.end = contents{}, 0, end
+	w.places <- struct{}{}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.err != nil {
+		<-w.places
+		return w.err
+	}
+	at := len(w.backup.Ranges)
+	w.backup.Ranges = append(w.backup.Ranges, r)
+	w.writing.Go(func() {
+		err := w.write(ctx, &r, all)
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if w.backup.Ranges[at] = r; w.err == nil {
+			w.err = err
+		}
+		<-w.places
+	})
+	return nil
+}
+
+// write writes what is new in a range.
+func (w *Writer) write(ctx context.Context, r *Range, all contents) error {
+	text := all.text()
+	r.Sum = sum(text)
+	if last := w.last[r.Cut]; last != nil {
+		if last.Sum == r.Sum {
+			r.File, r.Changes, r.Spent = last.File, last.Changes, last.Spent
+			return nil
+		}
+		base, err := w.packer.lines(ctx, w.store, last.File)
+		if err != nil && !errors.As(err, new(*Damaged)) {
+			return err
+		}
+		lines := base.changesTo(all)
+		if err == nil && len(lines) == 0 { // what had changed is as it was
+			r.File, r.Spent = last.File, last.Spent
+			return nil
+		}
+		changes := w.packer.EncodeAll(lines.text(), nil)
+		// Once the changes have cost as much as the whole range, that is written anew. So it is if
+		// its file is damaged.
+		if spent := last.Spent + int64(len(changes)); err == nil && spent <= last.File.Size {
+			r.File, r.Spent = last.File, spent
+			f, err := w.put(ctx, changes)
+			r.Changes = &f
+			return err
+		}
+	}
+	var err error
+	r.File, err = w.put(ctx, w.packer.EncodeAll(text, nil))
+	return err
+}
+
+// changesTo returns the lines that make others of these. It uses up c.
+func (c contents) changesTo(others contents) contents {
+	changes := contents{}
+	for key, line := range others {
+		if !bytes.Equal(c[key], line) {
+			changes[key] = line
+		}
+		delete(c, key)
+	}
+	for key := range c {
+		changes[key] = deleted(key)
+	}
+	return changes
+}
+
+// put writes a file, unless an earlier run that was interrupted has just done so.
+func (w *Writer) put(ctx context.Context, packed []byte) (File, error) {
+	f := File{sum(packed), int64(len(packed))}
+	if there, ok := w.there[f.path()]; ok && there.Size == f.Size &&
+		time.Since(there.Modified) < youngFor/2 {
+		return f, nil
+	}
+	w.Files.Add(1)
+	w.Written.Add(f.Size)
+	return f, w.store.Put(ctx, f.path(), packed)
+}
+
+// Close completes the backup: it waits for its files, and writes the list.
+func (w *Writer) Close(ctx context.Context) (*Backup, error) {
+	if len(w.now) > 0 {
+		if err := w.cut(ctx, 0); err != nil {
+			return nil, err
+		}
+	}
+	w.writing.Wait()
+	if w.err != nil {
+		return nil, w.err
+	}
+	b := &w.backup
+	b.Keys, b.Bytes = w.Keys.Load(), w.Bytes.Load()
+	files, err := w.store.List(ctx, data)
+	if err != nil {
+		return nil, err
+	}
+	clear(w.there)
+	for _, f := range files {
+		w.there[f.Name] = f
+	}
+	for f := range b.Files() {
+		if !w.has([]File{f}) {
+			return nil, fmt.Errorf("%s was removed while this backup ran: is there another one "+
+				"to the same place?", f.path())
+		}
+	}
+	b.Ended = time.Now().UTC().Add(time.Second - 1).Truncate(time.Second) // not before the end
+	if after := w.lastEnded.Sub(b.Ended); after >= 0 && after < time.Minute {
+		b.Ended = w.lastEnded.Add(time.Second) // people choose backups by their times
+	}
+	text, err := json.Marshal(b)
+	if err != nil {
+		return nil, fmt.Errorf("encode list: %w", err)
+	}
+	w.Files.Add(1)
+	w.Written.Add(int64(len(text)))
+	return b, w.store.Put(ctx, b.path(), append(text, '\n'))
+}
+
+// Abort waits until nothing is written any more.
+func (w *Writer) Abort() { w.writing.Wait() }

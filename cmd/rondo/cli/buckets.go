@@ -1,0 +1,199 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/spf13/cobra"
+)
+
+func newBucketsCommand(s *shell.Session) *cobra.Command {
+	list := s.Ask(func(cmd *cobra.Command, _ []string, c *client.Client) error {
+		buckets, err := admin.Buckets(cmd.Context(), c)
+		if err != nil {
+			return err
+		}
+		text := cmp.Or(bucketTable(buckets.All(), buckets.Estimates),
+			"There are no buckets yet: the first write to a key creates one.\n")
+		return s.Show(buckets, text)
+	})
+	buckets := listing("buckets", "Show and change the settings of buckets",
+		"List the buckets, with their settings", list, bucketGet(s), bucketSet(s), bucketReset(s))
+	s.AddOutput(buckets.PersistentFlags(), "table", "json")
+	return buckets
+}
+
+// bucketTable lists buckets with their settings and, unless sizes is nil, with what they hold.
+func bucketTable(list map[string]api.Bucket, sizes map[string]api.BucketSize) string {
+	header := []any{"BUCKET", "N", "R", "W", "DW", "SLOPPY", "RESOLVE", "TTL", "GROUP"}
+	indexed, linear := false, false // few buckets are
+	for _, b := range list {
+		indexed, linear = indexed || len(b.Index) > 0, linear || b.Consistency != ""
+	}
+	if linear {
+		header = append(header, "CONSISTENCY")
+	}
+	if indexed {
+		header = append(header, "INDEX")
+	}
+	if sizes != nil {
+		header = slices.Insert(header, 1, any("KEYS"), any("SIZE"))
+	}
+	table := shell.NewTable(header...)
+	for _, name := range slices.Sorted(maps.Keys(list)) {
+		b := list[name]
+		if b.TTL == "0" || b.TTL == "0s" {
+			b.TTL = "" // forever
+		}
+		if b.Consistency != "" {
+			b.Resolve = "" // there are no siblings
+		}
+		row := []any{name, b.N, b.R, b.W, b.DW, b.Sloppy, b.Resolve, b.TTL, b.Group}
+		if linear {
+			row = append(row, cmp.Or(b.Consistency, "quorum"))
+		}
+		if indexed {
+			row = append(row, strings.Join(b.Index, " "))
+		}
+		if size, has := sizes[name]; has {
+			row = slices.Insert(row, 1, any("~"+shell.Count(size.Keys)),
+				any("~"+shell.Bytes(size.Bytes)))
+		} else if sizes != nil {
+			row = slices.Insert(row, 1, any(0), any(0))
+		}
+		table.Row(row...)
+	}
+	return table.String()
+}
+
+// settingsText returns the settings of one bucket.
+func settingsText(name string, settings *api.BucketSettings) string {
+	return bucketTable(map[string]api.Bucket{name: settings.Bucket}, nil)
+}
+
+func bucketGet(s *shell.Session) *cobra.Command {
+	return &cobra.Command{
+		Use: "get BUCKET", Short: "Show the settings of a bucket", Args: cobra.ExactArgs(1),
+		RunE: s.Ask(func(cmd *cobra.Command, args []string, c *client.Client) error {
+			settings, err := admin.Bucket(cmd.Context(), c, args[0])
+			if err != nil {
+				return err
+			}
+			if err := s.Show(settings, settingsText(args[0], settings)); err != nil {
+				return err
+			}
+			if note := s.NoBucket(cmd.Context(), args[0]); note != "" {
+				s.Note("note: these are the defaults: %s", note)
+			}
+			return nil
+		}),
+	}
+}
+
+func bucketSet(s *shell.Session) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "set BUCKET", Short: "Change the settings of a bucket", Args: cobra.ExactArgs(1),
+	}
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	standard := api.DefaultBucket
+	values := map[string]any{ // by their names in JSON
+		"n": flags.Int("n", standard.N, "replicas of each key, 1 to 7"),
+		"r": flags.String("r", string(standard.R),
+			"`COUNT` of replicas that must answer a read: 1 to n, one, quorum or all"),
+		"w": flags.String("w", string(standard.W),
+			"`COUNT` of replicas that must acknowledge a write"),
+		"dw": flags.String("dw", string(standard.DW),
+			"`COUNT` of replicas that must have a write synced to disk: 0 to w"),
+		"resolve": flags.String("resolve", standard.Resolve,
+			"`RULE` for concurrent writes: siblings, lww or merge"),
+		"consistency": flags.String("consistency", "quorum", "`LEVEL` of all requests: quorum (as "+
+			"r and w say), or linearizable, for locks, unique names and exact counts"),
+		"sloppy": flags.Bool("sloppy", false, "let stand-ins count for owners that are down"),
+		"ttl": flags.String("ttl", "0",
+			"`TIME` to live of values written without one, such as 24h, at least 1s; 0: forever. "+
+				"Existing values keep theirs"),
+		"group": flags.String("group", "", "`DELIMITER` of groups, such as /: the keys with the "+
+			"same text before it are kept together, in order; \"\": no groups"),
+		"index": flags.StringArray("index", nil, "`MEMBERS` of JSON objects to find keys by, "+
+			"such as email or customer,created; once for each index that the bucket shall have; "+
+			"\"\": none"),
+	}
+	cmd.RunE = s.Ask(func(cmd *cobra.Command, args []string, c *client.Client) error {
+		settings, err := admin.Bucket(cmd.Context(), c, args[0])
+		if err != nil {
+			return err
+		}
+		maps.DeleteFunc(values, func(name string, _ any) bool { return !flags.Changed(name) })
+		if len(values) == 0 {
+			return shell.UsageError(errors.New("nothing to change: give at least one of --n, " +
+				"--r, --w, --dw, --resolve, --consistency, --sloppy, --ttl, --group, --index"))
+		}
+		change, err := json.Marshal(values)
+		want := &settings.Bucket // settings without a flag stay as they are
+		if err := errors.Join(err, json.Unmarshal(change, want)); err != nil {
+			return fmt.Errorf("change settings: %w", err)
+		}
+		want.Index = slices.DeleteFunc(want.Index, func(index string) bool { return index == "" })
+		if !flags.Changed("dw") && want.DW.Count(want.N) > want.W.Count(want.N) {
+			want.DW = "" // the node then lowers it to w
+		}
+		if settings, err = admin.SetBucket(cmd.Context(), c, args[0], *want); err != nil {
+			return err
+		}
+		if flags.Changed("n") {
+			noteFewMembers(cmd.Context(), s, c, settings.N)
+		}
+		return s.Show(settings, settingsText(args[0], settings))
+	})
+	return cmd
+}
+
+// noteFewMembers warns of an n for which the ring has too few members, because the first key fixes
+// n.
+func noteFewMembers(ctx context.Context, s *shell.Session, c *client.Client, n int) {
+	cluster, err := admin.Cluster(ctx, c)
+	if err != nil {
+		return // the settings were changed anyway
+	}
+	members := 0
+	for _, m := range cluster.Members {
+		if m.State == "member" {
+			members++
+		}
+	}
+	if members > 0 && members < n {
+		few := shell.Plural(members, "member")
+		s.Note("note: the ring has %s, so keys have only as many replicas until it has %d; until "+
+			"then you can replace members, but not remove them. The first key fixes n", few, n)
+	}
+}
+
+func bucketReset(s *shell.Session) *cobra.Command {
+	return &cobra.Command{
+		Use:     "reset BUCKET",
+		Short:   "Give a bucket the default settings again; its keys stay",
+		Aliases: []string{"delete"}, // the old name, which promises too much
+		Args:    cobra.ExactArgs(1),
+		RunE: s.Ask(func(cmd *cobra.Command, args []string, c *client.Client) error {
+			if err := admin.ResetBucket(cmd.Context(), c, args[0]); err != nil {
+				return err
+			}
+			if cmd.CalledAs() == "delete" {
+				s.Note("\"delete\" deletes no keys: it is the old name of \"rondo buckets reset\"")
+			}
+			return s.Print(args[0] + " has the default settings again; its keys stay. " +
+				"To delete those: rondo empty " + args[0] + "\n")
+		}),
+	}
+}

@@ -1,0 +1,294 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"go.uber.org/goleak"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+func TestBenchCommand(t *testing.T) {
+	f := newFake(t)
+	stdout, stderr, code := rondo(t, f, "", "bench", "--load", "--keys", "20", "--connections", "2",
+		"--duration", "150ms", "--warmup", "0", "--size", "100", "--w", "one", "--dw", "0", "--pid",
+		fmt.Sprint(os.Getpid()))
+	if code != 0 ||
+		!strings.Contains(stdout, "closed loop, 2 connections over 1 node, 50 % reads, 20 keys "+
+			"(uniform), 100 B of json, dw=0&w=one") ||
+		!strings.Contains(stdout, "Loaded 20 keys first") ||
+		!strings.Contains(stdout, " in the nodes, ") {
+		t.Errorf("got exit %d:\n%s%s", code, stdout, stderr)
+	}
+	stdout, stderr, code = rondo(t, f, "", "bench", "--keys", "20", "--connections", "2",
+		"--duration", "150ms", "--warmup", "0", "--rate", "200", "-o", "json")
+	var result struct {
+		Reads, Writes, All struct {
+			Count      int
+			Latency_ns map[string]float64
+		}
+	}
+	if err := json.Unmarshal([]byte(stdout), &result); err != nil || code != 0 ||
+		result.All.Count < 20 || result.All.Count > 31 || result.All.Latency_ns["p99"] <= 0 {
+		t.Errorf("got exit %d, %v, %+v:\n%s%s", code, err, result, stdout, stderr)
+	}
+	f.refuse = func(*http.Request) (int, string) { return 503, "quorum_unavailable" }
+	stdout, stderr, code = rondo(t, f, "", "bench", "--keys", "20", "--connections", "2",
+		"--duration", "50ms", "--warmup", "0")
+	if code != shell.ExitUnavailable || !strings.Contains(stdout, " quorum_unavailable\n") {
+		t.Errorf("got exit %d:\n%s%s", code, stdout, stderr)
+	}
+	f.refuse = func(*http.Request) (int, string) { return 400, "invalid_value" }
+	_, stderr, code = rondo(t, f, "", "bench", "--load", "--keys", "200", "--connections", "2")
+	if code != shell.ExitUnavailable || !strings.Contains(stderr, "none of the first ") ||
+		!strings.Contains(stderr, "rondo status") {
+		t.Errorf("got exit %d:\n%s", code, stderr)
+	}
+	f.refuse = func(*http.Request) (int, string) { return 400, "invalid_argument" }
+	for _, args := range [][]string{
+		{"--mix", "200"}, {"--connections", "0"}, {"--duration", "0"}, {"--r", "9"},
+	} {
+		_, _, code := rondo(t, f, "", append([]string{"bench"}, args...)...)
+		if code != shell.ExitUsage {
+			t.Errorf("%v: got exit %d, want %d", args, code, shell.ExitUsage)
+		}
+	}
+	_, _, code = rondo(t, f, "", "bench", "--node", "127.0.0.1:1")
+	if code != shell.ExitUnavailable {
+		t.Errorf("nobody there: got exit %d, want %d", code, shell.ExitUnavailable)
+	}
+	if _, stderr, code := rondo(t, f, "", "ring", "set", "n1", "--weight", "x"); code !=
+		shell.ExitUsage ||
+		!strings.Contains(stderr, `"x" for "--weight" flag: invalid syntax`+"\n") {
+		t.Errorf("a weight of x: got exit %d, want %d:\n%s", code, shell.ExitUsage, stderr)
+	}
+}
+
+// Who interrupts a command before it has anything to show is told so.
+func TestInterruptedAtOnce(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	f := newFake(t)
+	for _, args := range [][]string{{"bench", "--warmup", "0"}, {"status", "--watch"}} {
+		var out, errs strings.Builder
+		s := &shell.Session{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errs, Env: f.env}
+		code := s.Run(ctx, newRootCommand(s), args)
+		if code != shell.ExitFailure || !strings.Contains(errs.String(), "interrupted") {
+			t.Errorf("%v: got exit %d:\n%s%s", args, code, &out, &errs)
+		}
+	}
+}
+
+// A script's variable may hold "-h": then nothing is done, and that is no success.
+func TestHelpInThePlaceOfAValue(t *testing.T) {
+	f := newFake(t)
+	for _, args := range [][]string{{"put", "b", "k", "-h"}, {"get", "b", "--help"}} {
+		stdout, stderr, code := rondo(t, f, "", args...)
+		if code != shell.ExitUsage || !strings.Contains(stdout, "Usage:") ||
+			!strings.Contains(stderr, `begin with "-" go after "--"`) {
+			t.Errorf("%v: got exit %d:\n%s", args, code, stderr)
+		}
+	}
+	for _, args := range [][]string{{"put", "-h"}, {"help", "put"}, {"config"}} {
+		if _, stderr, code := rondo(t, newFake(t), "", args...); code != shell.ExitOK {
+			t.Errorf("%v: got exit %d:\n%s", args, code, stderr)
+		}
+	}
+}
+
+// A bucket that nobody has ever written to is a slip of the pen. Scripts also learn that one has no
+// key.
+func TestBucketThatIsNotThere(t *testing.T) {
+	f := newFake(t)
+	f.pages = map[string]string{
+		"/v1/node":    `{"name":"n1","id":"a1"}`,
+		"/v1/cluster": `{"members":[{"name":"n1","id":"a1","state":"member","health":"alive"}]}`,
+	}
+	file := filepath.Join(t.TempDir(), "out")
+	check := func(want int, said string, args ...string) {
+		t.Helper()
+		if _, stderr, code := rondo(t, f, "", args...); code != want ||
+			!strings.Contains(stderr, said) {
+			t.Errorf("%v: got exit %d, want %d and %q:\n%s", args, code, want, said, stderr)
+		}
+	}
+	check(shell.ExitNotFound, "no bucket has held a key yet", "list", "carts")
+	check(shell.ExitOK, "", "put", "carts/alice", "1")
+	check(shell.ExitOK, "", "buckets", "set", "sessions", "--w", "one")
+	check(shell.ExitNotFound, "there is no bucket cart\nnext:  known buckets: carts and sessions",
+		"list", "cart")
+	check(shell.ExitNotFound, "known buckets: carts and sessions", "export", "cart", file)
+	if _, err := os.Stat(file); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("a file of the export that failed: %v", err)
+	}
+	check(shell.ExitNotFound, "bucket sessions has no key", "export", "sessions", file)
+	check(shell.ExitOK, "", "list", "carts", "--prefix", "b")
+	check(shell.ExitOK, "", "delete", "carts", "alice")
+	check(shell.ExitNotFound, "bucket carts has no key", "list", "carts")
+}
+
+// An n that the ring cannot give is allowed, for it may grow; a slip of the pen is noticed in time.
+func TestBucketWiderThanTheRing(t *testing.T) {
+	f := newFake(t)
+	f.pages["/v1/cluster"] = `{"members":[{"name":"n1","state":"member"},{"name":"n2",` +
+		`"state":"none"}]}`
+	for n, want := range map[string]bool{"1": false, "2": true} {
+		_, stderr, code := rondo(t, f, "", "buckets", "set", "carts", "--n", n)
+		if got := strings.Contains(stderr, "note: the ring has 1 member, so"); got != want ||
+			code != 0 {
+			t.Errorf("n=%s: got exit %d, warned: %t, want %t:\n%s", n, code, got, want, stderr)
+		}
+	}
+}
+
+// A running node tells what it runs with; without --node it is what serve would use here.
+func TestConfigOfANode(t *testing.T) {
+	f := newFake(t)
+	f.pages["/v1/node"] = `{"name":"n1","settings":[{"name":"zone","value":"b","source":"env"}]}`
+	for node, want := range map[string]string{
+		f.url: "SETTING  VALUE  SOURCE\nzone     b      env\n", "": "\nzone ",
+	} {
+		args := []string{"config", "print"}
+		if node != "" {
+			args = append(args, "--node", node)
+		}
+		if stdout, stderr, code := rondo(t, f, "", args...); code != shell.ExitOK ||
+			!strings.Contains(stdout, want) {
+			t.Errorf("%v: got exit %d:\n%s%s", args, code, stdout, stderr)
+		}
+	}
+}
+
+// TestExitCodes answers a get with every problem.
+func TestExitCodes(t *testing.T) {
+	f := newFake(t)
+	for _, test := range []struct {
+		status int
+		code   string
+		want   int
+		next   string
+	}{
+		{400, "invalid_argument", shell.ExitUsage, "--help"},
+		{404, "key_not_found", shell.ExitNotFound, "rondo list b"},
+		{409, "too_many_siblings", shell.ExitFailure, "merge"},
+		{409, "conflict", shell.ExitFailure, "rondo buckets"},
+		{404, "node_not_found", shell.ExitFailure, "rondo status"},
+		{404, "user_not_found", shell.ExitFailure, "rondo user"},
+		{409, "index_building", shell.ExitFailure, "later"},
+		{503, "ring_unavailable", shell.ExitUnavailable, "majority"},
+		{413, "too_large", shell.ExitFailure, "--max-value"},
+		{503, "quorum_unavailable", shell.ExitUnavailable, "rondo status"},
+		{503, "overloaded", shell.ExitUnavailable, "try again"},
+		{503, "not_ready", shell.ExitUnavailable, "health --ready"},
+		{504, "quorum_timeout", shell.ExitUnavailable, "--timeout"},
+		{507, "insufficient_storage", shell.ExitUnavailable, "rondo status --all"},
+		{500, "internal", shell.ExitFailure, "log"},
+		{404, "", shell.ExitFailure, "is that a Rondo node"},
+		{413, "", shell.ExitFailure, "client_max_body_size"}, // this and the next are of proxies
+		{502, "", shell.ExitUnavailable, "proxy"},
+	} {
+		f.refuse = func(*http.Request) (int, string) { return test.status, test.code }
+		_, stderr, code := rondo(t, f, "", "get", "b", "k")
+		if code != test.want || !strings.Contains(stderr, "error: ") ||
+			!strings.Contains(stderr, "next:  ") || !strings.Contains(stderr, test.next) {
+			t.Errorf("%d %s: got exit %d, want %d with %q:\n%s", test.status, test.code, code,
+				test.want,
+				test.next, stderr)
+		}
+	}
+}
+
+// A revision is empty if the command that should have printed it has failed. Without its condition,
+// the write would take somebody else's lock.
+func TestEmptyRevision(t *testing.T) {
+	f := newFake(t)
+	for _, args := range [][]string{
+		{"put", "locks", "a", "me"},
+		{"patch", "locks", "a", "{}"},
+		{"delete", "locks", "a"},
+		{"delete", "locks", "a", "b"},
+	} {
+		_, stderr, code := rondo(t, f, "", append(args, "--if-match", "")...)
+		if code != shell.ExitUsage || !strings.Contains(stderr, "the revision is empty") {
+			t.Errorf("%v: got exit %d, want %d:\n%s", args, code, shell.ExitUsage, stderr)
+		}
+	}
+	if len(f.keys) > 0 {
+		t.Errorf("got %v written, want nothing", f.keys)
+	}
+}
+
+// What was done before a cluster fails is not passed over in silence.
+func TestFailuresInTheMiddle(t *testing.T) {
+	var keys []string
+	for i := range api.MaxBatch + 1 {
+		keys = append(keys, fmt.Sprint(i))
+	}
+	deleted := `{"results":[` + strings.Repeat(`{"status":200},`, api.MaxBatch-1) +
+		`{"status":200}]}`
+	for _, test := range []struct {
+		args  []string
+		first string // answer; "" = none
+		said  string
+	}{
+		{append([]string{"delete", "b"}, keys...), deleted, "1,000 keys deleted, then: "},
+		{[]string{"empty", "b", "--yes"}, "", "or more; run the same command"},
+	} {
+		var requests atomic.Int64
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case requests.Add(1) > 1:
+				problem(w, http.StatusForbidden, "permission_denied", "no more", "")
+			case test.first == "":
+				panic(http.ErrAbortHandler)
+			default:
+				io.WriteString(w, test.first)
+			}
+		}))
+		_, stderr, code := rondo(t, &fake{url: server.URL}, "", test.args...)
+		if code == shell.ExitOK || !strings.Contains(stderr, test.said) {
+			t.Errorf("%s: got exit %d, want %q:\n%s", test.args[0], code, test.said, stderr)
+		}
+		server.Close()
+	}
+}
+
+func TestVersion(t *testing.T) {
+	stdout, _, code := rondo(t, newFake(t), "", "version")
+	if code != 0 || !strings.HasPrefix(stdout, "rondo ") ||
+		!strings.Contains(stdout, "HTTP API v1") {
+		t.Errorf("got exit %d: %s", code, stdout)
+	}
+}
+
+// TestHelpHasExamples walks all commands.
+func TestHelpHasExamples(t *testing.T) {
+	for _, args := range []string{
+		"put", "get", "delete", "list", "buckets", "buckets set", "buckets get", "buckets delete",
+		"buckets list", "status", "ring", "ring add", "ring remove", "ring replace", "ring set",
+		"link", "link add", "link promote", "link remove", "read-only", "read-only on",
+		"read-only off", "diff",
+		"ring status", "ring cancel", "ring limit", "leave", "safe-to-stop", "repair", "hints",
+		"hints list", "hints pause", "hints resume", "tombstones", "explain", "import", "export",
+		"bench", "ca", "watch", "backup", "backup list", "backup verify", "restore",
+		"verify", "dev", "health", "version",
+	} {
+		stdout, _, code := rondo(t, newFake(t), "", append(strings.Fields(args), "--help")...)
+		if code != 0 || !strings.Contains(stdout, "Examples:\n  ") {
+			t.Errorf("%s --help: got exit %d:\n%s", args, code, stdout)
+		}
+	}
+}

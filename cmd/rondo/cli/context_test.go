@@ -1,0 +1,146 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+)
+
+// TestContextFileIsReplacedWhole looks at the file between commands: one token, nothing else, and
+// no temporary file beside it.
+func TestContextFileIsReplacedWhole(t *testing.T) {
+	f := newFake(t)
+	dir := t.TempDir()
+	file := filepath.Join(dir, "k.ctx")
+	var seen atomic.Pointer[string]
+	f.refuse = func(r *http.Request) (int, string) {
+		s := r.Header.Get("Rondo-Context")
+		seen.Store(&s)
+		return 0, ""
+	}
+	previous := ""
+	for i := range 3 {
+		if _, stderr, code := rondo(t, f, "", "put", "b", "k", fmt.Sprint(i), "--context-file",
+			file); code != 0 {
+			t.Fatalf("got exit %d:\n%s", code, stderr)
+		}
+		if *seen.Load() != previous {
+			t.Errorf("got context %q sent, want %q", *seen.Load(), previous)
+		}
+		b, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		previous = strings.TrimSuffix(string(b), "\n")
+		if ids, ok := covers("b", "k", previous); !ok || len(ids) != i+1 {
+			t.Errorf("got %q, which covers %v, want %d versions", b, ids, i+1)
+		}
+	}
+	if left, err := os.ReadDir(dir); err != nil || len(left) != 1 {
+		t.Errorf("got %v %v, want the context file only", left, err)
+	}
+	if _, _, code := rondo(t, f, "", "put", "b", "k", "x", "--context-file", file,
+		"--fresh"); code != 0 || *seen.Load() != client.NoContext {
+		t.Errorf("--fresh: got exit %d and context %q, want none", code, *seen.Load())
+	}
+}
+
+// A context file is empty if what should have filled it has failed. Without a context, a write
+// would replace what nobody has seen. For a read, it is a file that mktemp has made.
+func TestEmptyContextFile(t *testing.T) {
+	f := newFake(t)
+	file := filepath.Join(t.TempDir(), "k.ctx")
+	for _, test := range []struct {
+		args string
+		want int
+	}{
+		{"put b k 1", shell.ExitUsage},
+		{"patch b k {}", shell.ExitUsage},
+		{"delete b k", shell.ExitUsage},
+		{"put b k 1 --fresh", shell.ExitOK},
+		{"get b k", shell.ExitOK},
+	} {
+		if err := os.WriteFile(file, nil, 0o644); err != nil {
+			t.Fatal(err)
+		}
+		args := append(strings.Fields(test.args), "--context-file", file)
+		_, stderr, code := rondo(t, f, "", args...)
+		refused := strings.Contains(stderr, "is empty")
+		if code != test.want || refused != (code == shell.ExitUsage) {
+			t.Errorf("%s: got exit %d, want %d:\n%s", test.args, code, test.want, stderr)
+		}
+		if b, err := os.ReadFile(file); err != nil || (len(b) > 0) != (code == shell.ExitOK) {
+			t.Errorf("%s: the file has %q, %v", test.args, b, err)
+		}
+	}
+}
+
+// Who has seen that there is no key replaces nothing: what others have written since stays.
+func TestContextOfNoKey(t *testing.T) {
+	f := newFake(t)
+	file := filepath.Join(t.TempDir(), "k.ctx")
+	for _, step := range []struct {
+		args string
+		want int
+	}{
+		{"get b k --context-file " + file, shell.ExitNotFound},
+		{"get b k --context-file " + file, shell.ExitNotFound},
+		{"put b k theirs", shell.ExitOK},
+		{"put b k mine --context-file " + file, shell.ExitOK},
+		{"get b other --context-file " + file + ".other", shell.ExitNotFound},
+		{"patch b other {} --context-file " + file + ".other", shell.ExitOK},
+	} {
+		if _, stderr, code := rondo(t, f, "", strings.Fields(step.args)...); code != step.want {
+			t.Fatalf("%s: got exit %d, want %d:\n%s", step.args, code, step.want, stderr)
+		}
+	}
+	if got := len(f.keys["b"]["k"].versions); got != 2 {
+		t.Errorf("got %d versions, want that of each", got)
+	}
+}
+
+// lateContext is a value that comes from "rondo get" through a pipe: the context file is there only
+// just before it.
+type lateContext struct {
+	io.Reader
+	file, context string
+}
+
+func (r lateContext) Read(b []byte) (int, error) {
+	if err := os.WriteFile(r.file, []byte(r.context), 0o644); err != nil {
+		return 0, err
+	}
+	return r.Reader.Read(b)
+}
+
+func TestContextThatComesWithTheValue(t *testing.T) {
+	f := newFake(t)
+	file := filepath.Join(t.TempDir(), "k.ctx")
+	var sent atomic.Value
+	f.refuse = func(r *http.Request) (int, string) {
+		sent.Store(r.Header.Get("Rondo-Context"))
+		return 0, ""
+	}
+	for _, command := range []string{"put", "patch"} {
+		var errs strings.Builder
+		s := &shell.Session{
+			Stdin:  lateContext{strings.NewReader("{}"), file, f.token("b", "k", []int{7})},
+			Stdout: io.Discard, Stderr: &errs, Env: f.env,
+		}
+		s.Run(t.Context(), newRootCommand(s), []string{command, "b", "k", "--context-file", file})
+		if got, want := sent.Load(), f.token("b", "k", []int{7}); got != want {
+			t.Errorf("%s: got context %q sent, want %q:\n%s", command, got, want, &errs)
+		}
+		if err := os.Remove(file); err != nil {
+			t.Fatal(err)
+		}
+	}
+}

@@ -1,0 +1,184 @@
+package cli
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/internal/test/race"
+)
+
+// realCluster starts three nodes, and returns a client for them and a way to run commands on them.
+func realCluster(t *testing.T) (*client.Client, func(want int, said string, args ...string)) {
+	t.Helper()
+	url := cluster(t)
+	c, err := client.New(client.Config{Nodes: []string{url}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	return c, func(want int, said string, args ...string) {
+		t.Helper()
+		stdout, stderr, code := rondo(t, &fake{url: url}, "", args...)
+		if all := stdout + stderr; code != want || !strings.Contains(all, said) {
+			t.Errorf("%v: got exit %d, want %d and %q:\n%s", args, code, want, said, all)
+		}
+	}
+}
+
+// keysOf returns a function that writes a key, and one that checks its versions, newest first.
+func keysOf(t *testing.T, c *client.Client) (
+	put func(bucket, key, value string, o client.Options),
+	want func(bucket, key string, values ...string),
+) {
+	put = func(bucket, key, value string, o client.Options) {
+		t.Helper()
+		if _, err := c.With(o).Put(t.Context(), bucket, key, []byte(value)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want = func(bucket, key string, values ...string) {
+		t.Helper()
+		got, err := c.Get(t.Context(), bucket, key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var have []string
+		for _, v := range got.Values {
+			have = append(have, string(v.Data))
+		}
+		if !slices.Equal(have, values) {
+			t.Errorf("%s/%s: got %.99q, want %.99q", bucket, key, have, values)
+		}
+	}
+	return put, want
+}
+
+// A copy has all versions. Copying again adds nothing, fetches what was written since, and leaves
+// alone what was written or deleted in the new bucket.
+func TestCopy(t *testing.T) {
+	race.Skip(t) // TestBackupAndRestore writes in the same way
+	c, run := realCluster(t)
+	ctx := t.Context()
+	put, want := keysOf(t, c)
+	for i := range 1200 {
+		put("old", fmt.Sprintf("k%d", i), fmt.Sprint(i), client.Options{})
+	}
+	beside := client.Options{Context: client.NoContext}
+	put("old", "siblings", "1", beside)
+	put("old", "siblings", `"two"`, beside)
+	put("old", "siblings", "three", beside)
+	put("old", "ends", "1", client.Options{TTL: time.Hour})
+	put("old", "large", strings.Repeat("x", 3<<20), client.Options{})
+	put("new", "k7", "of the new bucket", client.Options{})
+	run(shell.ExitNotFound, "there is no bucket odl", "copy", "odl", "new")
+	run(shell.ExitUsage, "the same bucket", "copy", "old", "old")
+
+	run(shell.ExitOK, "copied 1,203 keys", "copy", "old", "new")
+	want("new", "k1199", "1199")
+	want("new", "siblings", "three", `"two"`, "1")
+	want("new", "k7", "7", "of the new bucket") // written at about the same time: both stay
+	if ends, err := c.Get(ctx, "new", "ends"); err != nil || len(ends.Values) != 1 ||
+		time.Until(ends.Values[0].Expires) > time.Hour {
+		t.Errorf("got %+v, %v", ends, err)
+	}
+
+	run(shell.ExitOK, "old     ~1,203  ~", "buckets")
+	if _, err := c.Delete(ctx, "new", "k1"); err != nil {
+		t.Fatal(err)
+	}
+	put("old", "k2", "later", client.Options{})
+	run(shell.ExitOK, "copied 1 key (", "copy", "old", "new")
+	want("new", "k1")
+	want("new", "k2", "later")
+	want("new", "siblings", "three", `"two"`, "1")
+	if _, err := c.Delete(ctx, "old", "k1"); err != nil { // the new bucket forgets its delete soon
+		t.Fatal(err)
+	}
+	run(shell.ExitOK, "copied 0 keys", "copy", "old", "new")
+
+	// A bucket that shows one version gets the newest.
+	put("documents", "d", `{"b": 1}`, beside)
+	put("documents", "d", `{"b": 2, "a": 1}`, beside)
+	for rule, flag := range map[string]string{
+		"merge": "--resolve", "lww": "--resolve", "linearizable": "--consistency",
+	} {
+		run(shell.ExitOK, rule, "buckets", "set", rule, flag, rule)
+		run(shell.ExitOK, "copied 1 key (", "copy", "documents", rule)
+		run(shell.ExitOK, "copied 0 keys", "copy", "documents", rule)
+		if got, err := c.Get(ctx, rule, "d"); err != nil || len(got.Values) != 1 ||
+			!strings.Contains(string(got.Values[0].Data), "2") {
+			t.Errorf("%s: got %+v, %v", rule, got, err)
+		}
+	}
+
+	run(shell.ExitOK, "copied 111 keys", "copy", "old", "linearizable", "--prefix", "k11")
+	run(shell.ExitOK, "111 were there already", "copy", "old", "linearizable", "--prefix", "k11")
+	want("linearizable", "k1199", "1199")
+
+	// A new bucket without settings of its own gets those of the old one.
+	run(shell.ExitOK, "fresh gets the settings of merge", "copy", "merge", "fresh")
+	run(shell.ExitOK, "merge", "buckets", "get", "fresh")
+}
+
+// What was written before a copy has failed may be the half of a key.
+func TestCopyThatFails(t *testing.T) {
+	f := newFake(t)
+	f.keys["old"] = map[string]*stored{"a": {
+		versions: []version{{id: 1, contentType: "application/json", data: []byte("1")}},
+	}}
+	f.refuse = func(r *http.Request) (int, string) {
+		if r.Method == http.MethodGet && f.puts > 0 {
+			return http.StatusForbidden, "permission_denied"
+		}
+		return 0, ""
+	}
+	_, stderr, code := rondo(t, f, "", "copy", "old", "new")
+	if code != shell.ExitFailure || !strings.Contains(stderr, "run the same command to go on") {
+		t.Errorf("got exit %d:\n%s", code, stderr)
+	}
+}
+
+func TestSeveralKeys(t *testing.T) {
+	c, run := realCluster(t)
+	for _, key := range []string{"a", "b", "c"} {
+		if _, err := c.Put(t.Context(), "b", key, []byte(`"of `+key+`"`)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	run(shell.ExitOK, "b    1         application/json  6      \"of b\"", "get", "b", "c", "b")
+	run(shell.ExitOK, `"values":[{"content_type":"application/json","value":"of c","modified":"`,
+		"get", "b/c", "a", "-o", "json")
+	run(shell.ExitNotFound, "there is no key x", "get", "b", "a", "x")
+	run(shell.ExitUsage, "-o raw is for one key", "get", "b", "a", "b", "-o", "raw")
+	run(shell.ExitUsage, "a is there twice", "get", "b", "a", "a")
+	run(shell.ExitUsage, "--context-file", "delete", "b", "a", "b", "--context-file", "x")
+	run(shell.ExitOK, "3 keys of b deleted", "delete", "b", "a", "b", "x")
+	run(shell.ExitNotFound, "the key was deleted", "get", "b", "a")
+	run(shell.ExitOK, `"of c"`, "get", "b", "c")
+}
+
+func TestEmpty(t *testing.T) {
+	c, run := realCluster(t)
+	var batch []api.Operation
+	for i := range 500 {
+		batch = append(batch, api.Operation{
+			Key: api.Key(fmt.Sprintf("%d/%d", i%2, i)), Value: api.Value{Data: []byte("1")},
+		})
+	}
+	if _, err := c.Batch(t.Context(), "b", batch); err != nil {
+		t.Fatal(err)
+	}
+	run(shell.ExitUsage, "--yes", "empty", "b")
+	run(shell.ExitOK, "deleted 250 keys of b", "empty", "b", "--prefix", "1/", "--yes")
+	run(shell.ExitOK, "deleted 0 keys of b", "empty", "b", "--prefix", "1/", "--yes")
+	run(shell.ExitOK, "deleted 250 keys of b", "empty", "b", "--yes")
+	run(shell.ExitOK, "deleted 0 keys of b", "empty", "b", "--yes")
+	run(shell.ExitNotFound, "there is no bucket c", "empty", "c", "--yes")
+}

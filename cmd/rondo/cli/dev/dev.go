@@ -1,0 +1,116 @@
+// Package dev has the command that runs a cluster on this machine, and can break it.
+package dev
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/cmd/rondo/lab/chaos"
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/spf13/cobra"
+)
+
+const (
+	maxNodes = 9
+	stride   = 10 // ports from one node to the next
+)
+
+// options are the flags of "rondo dev".
+type options struct {
+	nodes, port int
+	data        string
+	verbose     bool
+	closed      bool        // with a cluster secret
+	chaos       chaos.Level // "" = none
+	every       time.Duration
+	seed        uint64
+	verify      bool
+	duration    time.Duration // of the load for --verify
+}
+
+// New returns the command "rondo dev", which runs a whole cluster on this machine.
+func New() *cobra.Command {
+	var (
+		o     options
+		level string
+	)
+	cmd := &cobra.Command{
+		Use:   "dev",
+		Short: "Run a whole cluster on this machine, to try things out or to break it",
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return fmt.Errorf("unexpected argument %q: write a level as --chaos=LEVEL", args[0])
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if o.chaos = chaos.Level(level); o.verify && !cmd.Flags().Changed("chaos") {
+				o.chaos = chaos.Gentle
+			}
+			if err := o.validate(cmd); err != nil {
+				return shell.UsageError(err)
+			}
+			if err := shell.MoreThanZero(cmd.Flags(), "duration", "every"); err != nil {
+				return err
+			}
+			signal.Ignore(syscall.SIGPIPE) // "rondo dev | head" must keep running until Ctrl-C
+			return run(cmd.Context(), o, cmd.OutOrStdout())
+		},
+	}
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.IntVar(&o.nodes, "nodes", 3, "`N` nodes")
+	flags.IntVar(&o.port, "port", 7070,
+		"HTTP `PORT` of the first node; the next ones follow ten apart; 0 picks free ones")
+	flags.StringVar(&o.data, "data", "",
+		"keep the data in `DIR` (default: a temporary folder, removed at the end)")
+	flags.BoolVar(&o.closed, "closed", false,
+		"secure the cluster as on a network: with a secret, HTTPS and users")
+	flags.BoolVarP(&o.verbose, "verbose", "v", false, "log what the nodes do, not only what fails")
+	flags.StringVar(&level, "chaos", "", "break the nodes in turn: `LEVEL` gentle or harsh")
+	flags.Lookup("chaos").NoOptDefVal = string(chaos.Gentle)
+	flags.DurationVar(&o.every, "every", chaos.DefaultEvery, "mean `TIME` from one fault to the "+
+		"next")
+	flags.Uint64Var(&o.seed, "seed", 0, "seed for the order of faults (default: a new one each "+
+		"time)")
+	flags.BoolVar(&o.verify, "verify", false,
+		"load the cluster while nodes break (by default with --chaos=gentle), and judge the "+
+			"outcome")
+	flags.DurationVar(&o.duration, "duration", time.Minute, "`TIME` for which --verify loads the "+
+		"cluster")
+	return cmd
+}
+
+// validate rejects invalid values.
+func (o *options) validate(cmd *cobra.Command) error {
+	changed := cmd.Flags().Changed
+	breaks := o.verify || changed("chaos")
+	switch {
+	case o.nodes < 1 || o.nodes > maxNodes:
+		return fmt.Errorf("--nodes %d: use 1 to %d", o.nodes, maxNodes)
+	case o.port < 0 || o.port > 65535-stride*o.nodes:
+		return fmt.Errorf("--port %d: use 0 (any free ports) to %d", o.port, 65535-stride*o.nodes)
+	case !o.verify && changed("duration"):
+		return errors.New("--duration says how long --verify loads the cluster: add --verify")
+	case !breaks && (changed("every") || changed("seed")):
+		return errors.New("--every and --seed say how --chaos breaks nodes: add --chaos")
+	case !breaks:
+		return nil
+	case !proc.CanSignal:
+		return errors.New("--chaos: this system cannot pause processes or tell them to stop")
+	case o.chaos == "":
+		return errors.New("--chaos=: use gentle or harsh")
+	}
+	if !changed("seed") {
+		o.seed = rand.Uint64N(1_000_000)
+	}
+	if _, err := chaos.NewPlan(o.chaos, o.nodes, o.every, o.seed); err != nil {
+		return fmt.Errorf("--chaos=%s: %w", o.chaos, err)
+	}
+	return nil
+}

@@ -1,0 +1,60 @@
+package cli
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/spf13/cobra"
+)
+
+func newEventsCommand(s *shell.Session) *cobra.Command {
+	var (
+		span  time.Duration
+		limit int
+	)
+	cmd := &cobra.Command{
+		Use:   "events",
+		Short: "Show what happened to the cluster: failures, repairs, changes",
+		Args:  cobra.NoArgs,
+		RunE: s.Ask(func(cmd *cobra.Command, _ []string, c *client.Client) error {
+			events, err := admin.Events(cmd.Context(), c, span, limit)
+			if err != nil {
+				return err
+			}
+			text := eventsText(events.Events)
+			if text == "" {
+				text = "Nothing has happened.\n"
+			}
+			for _, name := range slices.Sorted(maps.Keys(events.Silent)) {
+				text += fmt.Sprintf("%s did not tell what it knows: %s\n", shell.Quote(name),
+					events.Silent[name])
+			}
+			return s.Show(events, text)
+		}),
+	}
+	cmd.Flags().DurationVar(&span, "span", 0,
+		"how far back, as in 10m or 24h (default: as far as the nodes remember)")
+	cmd.Flags().IntVar(&limit, "limit", 50, "at most `N` events, the newest, up to 1000")
+	s.AddOutput(cmd.Flags(), "table", "json")
+	return cmd
+}
+
+// eventsText returns a line for each event, the newest last, where a terminal ends.
+func eventsText(events []api.Event) string {
+	var out strings.Builder
+	for _, e := range slices.Backward(events) {
+		sign := map[string]string{"trouble": "!", "mended": "+"}[e.Mood]
+		if sign == "" {
+			sign = " "
+		}
+		fmt.Fprintf(&out, "%s  %s %s\n", e.At.Local().Format(time.DateTime), sign, e.Text)
+	}
+	return out.String()
+}

@@ -1,0 +1,30 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+)
+
+func TestEventsCommand(t *testing.T) {
+	f := newFake(t)
+	f.pages["/v1/events"] = `{"events":[
+		{"at":"2026-12-24T05:50:49Z","kind":"node_up","text":"n2 is back after 8s.","mood":"mended"},
+		{"at":"2026-12-24T05:50:41Z","kind":"node_down","text":"n2 does not answer any more.","mood":"trouble"}
+	],"silent":{"n3":"it is down"}}`
+	at := func(second int) string {
+		return time.Date(2026, 12, 24, 5, 50, second, 0, time.UTC).Local().Format(time.DateTime)
+	}
+	want := at(41) + "  ! n2 does not answer any more.\n" + at(49) + "  + n2 is back after 8s.\n" +
+		"n3 did not tell what it knows: it is down\n"
+	if stdout, stderr, code := rondo(t, f, "", "events", "--span", "24h"); stdout != want ||
+		code != shell.ExitOK {
+		t.Errorf("got exit %d:\n%s%s\nwant\n%s", code, stdout, stderr, want)
+	}
+	f.pages["/v1/events"] = `{"events":[]}`
+	if stdout, _, _ := rondo(t, f, "", "events"); !strings.Contains(stdout, "Nothing") {
+		t.Errorf("got %s", stdout)
+	}
+}

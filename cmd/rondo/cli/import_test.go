@@ -1,0 +1,434 @@
+package cli
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+)
+
+// writeLines makes a file of n records with keys k0…; line i has the value {"k":"k<i>","i":i}.
+func writeLines(t *testing.T, n int) string {
+	t.Helper()
+	var b bytes.Buffer
+	for i := range n {
+		fmt.Fprintf(&b, "{\"k\":\"k%d\",\"i\":%d}\n", i, i)
+	}
+	path := filepath.Join(t.TempDir(), "lines.ndjson")
+	if err := os.WriteFile(path, b.Bytes(), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// point is what tests look at in a checkpoint.
+type point struct{ Offset, Line, Failed int64 }
+
+func readPoint(t *testing.T, path string) point {
+	t.Helper()
+	b, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var c point
+	if err := json.Unmarshal(b, &c); err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+// TestImportGoesOn ends an import in the middle, as Ctrl-C does; the next run must store exactly
+// what is missing.
+func TestImportGoesOn(t *testing.T) {
+	f := newFake(t)
+	const n = 6000
+	file := writeLines(t, n)
+	point := filepath.Join(t.TempDir(), "point")
+	ctx, cancel := context.WithCancel(context.Background())
+	f.refuse = func(*http.Request) (int, string) {
+		if f.puts == n/2 {
+			cancel()
+		}
+		return 0, ""
+	}
+	args := []string{
+		"import", "b", file, "--key-field", "k", "--resume", point, "--parallel=1", "--node", f.url,
+	}
+	var errs bytes.Buffer
+	code := Main(ctx, args, strings.NewReader(""), io.Discard, &errs, os.LookupEnv)
+	if code != shell.ExitFailure || !strings.Contains(errs.String(),
+		"error: interrupted\nnext:  run the same command to continue after line ") {
+		t.Fatalf("got exit %d:\n%s", code, errs.String())
+	}
+	c := readPoint(t, point)
+	// two requests, and what was read for a third
+	if c.Line < n/2 || c.Line > n/2+1500 || c.Offset == 0 {
+		t.Errorf("got checkpoint at line %d, want about %d", c.Line, n/2)
+	}
+	before := f.puts
+	_, stderr, code := rondo(t, f, "", args[:7]...)
+	if code != 0 || !strings.Contains(stderr, "import: continuing after line ") {
+		t.Fatalf("got exit %d:\n%s", code, stderr)
+	}
+	if again, want := f.puts-before, n-int(c.Line); again != want {
+		t.Errorf("got %d writes in the second run, want the %d lines after the checkpoint", again,
+			want)
+	}
+	for i := range n {
+		key := fmt.Sprintf("k%d", i)
+		if got, want := string(f.value(t, "b", key)), fmt.Sprintf(`{"k":"k%d","i":%d}`,
+			i, i); got != want {
+			t.Fatalf("%s: got %s, want %s", key, got, want)
+		}
+	}
+	before = f.puts
+	if _, stderr, code := rondo(t, f, "", args[:7]...); code != 0 || f.puts != before {
+		t.Errorf("a finished import: got exit %d and %d more writes:\n%s", code, f.puts-before,
+			stderr)
+	}
+	if c := readPoint(t, point); c.Line != n {
+		t.Errorf("got checkpoint at line %d, want the end", c.Line)
+	}
+}
+
+// Files come from other systems and tools: with a byte order mark, with lines that only look blank,
+// packed. What cannot be read is named once, not line by line.
+func TestImportOfForeignFiles(t *testing.T) {
+	const lines = "{\"id\":\"a\"}\r\n \t\r\n\n{\"id\":\"b\"}"
+	var zipped, zst bytes.Buffer
+	z := gzip.NewWriter(&zipped)
+	e, err := zstd.NewWriter(&zst, zstd.WithEncoderConcurrency(1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, w := range []io.WriteCloser{z, e} {
+		if _, err := io.WriteString(w, "\ufeff"+lines); err != nil {
+			t.Fatal(err)
+		}
+		if err := w.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for name, text := range map[string]string{
+		"plain": lines, "marked": "\ufeff" + lines, "gzip": zipped.String(), "zstd": zst.String(),
+	} {
+		f := newFake(t)
+		file := filepath.Join(t.TempDir(), name)
+		if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		for _, from := range []string{file, "-"} {
+			_, stderr, code := rondo(t, f, text, "import", "b", from, "--key-field", "id")
+			if code != 0 || !strings.Contains(stderr, "imported 2 records") ||
+				!strings.Contains(stderr, "0 failed, 2 blank") {
+				t.Errorf("%s from %s: got exit %d:\n%s", name, from, code, stderr)
+			}
+		}
+		point := filepath.Join(t.TempDir(), "point")
+		_, stderr, code := rondo(t, f, "", "import", "b", file, "--key-field", "id", "--resume",
+			point)
+		if packed := text[0] != '{' && text[0] != 0xef; packed != (code == shell.ExitUsage) ||
+			packed != strings.Contains(stderr, "an uncompressed file") {
+			t.Errorf("%s with --resume: got exit %d:\n%s", name, code, stderr)
+		}
+	}
+	for _, text := range []string{"\xff\xfe{\x00", "PK\x03\x04...", "\x1f\x8b..."} {
+		if _, stderr, code := rondo(t, newFake(t), text, "import", "b", "-"); code == 0 ||
+			strings.Contains(stderr, "line 1") {
+			t.Errorf("%q: got exit %d:\n%s", text, code, stderr)
+		}
+	}
+}
+
+func TestCheckpointBelongsToItsInput(t *testing.T) {
+	f := newFake(t)
+	file, other := writeLines(t, 100), writeLines(t, 101)
+	point := filepath.Join(t.TempDir(), "point")
+	if _, stderr, code := rondo(t, f, "", "import", "b", file, "--key-field", "k", "--resume",
+		point); code != 0 {
+		t.Fatalf("got exit %d:\n%s", code, stderr)
+	}
+	// The same lines and one more: it goes on. Changed lines, another bucket, another field:
+	// refused.
+	if _, stderr, code := rondo(t, f, "", "import", "b", other, "--key-field", "k", "--resume",
+		point); code != 0 || !strings.Contains(stderr, "imported 1 record") {
+		t.Errorf("a file that grew: got exit %d:\n%s", code, stderr)
+	}
+	b, err := os.ReadFile(other)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(other, bytes.Replace(b, []byte(`"i":99`), []byte(`"i":98`), 1),
+		0o644); err != nil {
+		t.Fatal(err)
+	}
+	for _, args := range [][]string{
+		{"import", "b", other, "--key-field", "k", "--resume", point},
+		{"import", "c", file, "--key-field", "k", "--resume", point},
+		{"import", "b", file, "--resume", point},
+		{"import", "b", file, "--key-field", "k", "--resume", file},
+	} {
+		if _, stderr, code := rondo(t, f, "", args...); code != shell.ExitUsage {
+			t.Errorf("%v: got exit %d, want %d:\n%s", args, code, shell.ExitUsage, stderr)
+		}
+	}
+}
+
+func TestImportRetries(t *testing.T) {
+	f := newFake(t)
+	failures := map[string]int{}
+	f.refuse = func(r *http.Request) (int, string) {
+		if failures[r.URL.Path]++; failures[r.URL.Path] < 3 {
+			return []int{503, 504}[failures[r.URL.Path]-1], "quorum_timeout"
+		}
+		return 0, ""
+	}
+	_, stderr, code := rondo(t, f, "", "import", "b", writeLines(t, 40), "--key-field", "k")
+	if code != 0 || !strings.Contains(stderr, "imported 40 records") ||
+		!strings.Contains(stderr, "80 retries") {
+		t.Errorf("got exit %d:\n%s", code, stderr)
+	}
+}
+
+func TestImportGivesUp(t *testing.T) {
+	f := newFake(t)
+	f.refuse = func(*http.Request) (int, string) { return 503, "quorum_unavailable" }
+	point := filepath.Join(t.TempDir(), "point")
+	_, stderr, code := rondo(t, f, "", "import", "b", writeLines(t, 40), "--key-field", "k",
+		"--retry-for", "200ms", "--resume", point)
+	if code != shell.ExitUnavailable ||
+		!strings.Contains(stderr, "was not acknowledged for 200ms") ||
+		!strings.Contains(stderr, "rondo status shows what is down") {
+		t.Errorf("got exit %d:\n%s", code, stderr)
+	}
+	if _, err := os.Stat(point); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("got a checkpoint, want nothing done and nothing failed for good: %v", err)
+	}
+}
+
+func TestImportListsFailedLinesForGood(t *testing.T) {
+	f := newFake(t)
+	f.refuse = func(r *http.Request) (int, string) {
+		if strings.HasSuffix(r.URL.Path, "k7") {
+			return 413, "too_large"
+		}
+		return 0, ""
+	}
+	point := filepath.Join(t.TempDir(), "point")
+	file := writeLines(t, 20)
+	for i := range 2 { // the second run has nothing to do, and still says so
+		_, stderr, code := rondo(t, f, "", "import", "b", file, "--key-field", "k", "--resume",
+			point)
+		if code != shell.ExitFailure || !strings.Contains(stderr,
+			"line 8 (key k7): the test says so (413 too_large") ||
+			!strings.Contains(stderr, "1 failed") {
+			t.Errorf("run %d: got exit %d:\n%s", i, code, stderr)
+		}
+	}
+	if got, want := len(f.keys["b"]), 19; got != want {
+		t.Errorf("got %d keys, want %d", got, want)
+	}
+}
+
+// The first version of a line replaces what is there, whatever becomes of the next one.
+func TestImportOfAPartOfALine(t *testing.T) {
+	f := newFake(t)
+	f.refuse = func(r *http.Request) (int, string) {
+		if r.Header.Get("Rondo-Context") == client.NoContext {
+			return 413, "too_large"
+		}
+		return 0, ""
+	}
+	line := `{"key":"k","values":[{"value":2},{"value":1}]}`
+	if _, stderr, code := rondo(t, f, line, "import", "b"); code != shell.ExitFailure ||
+		!strings.Contains(stderr, "line 1 (key k): only its older versions are stored: ") {
+		t.Errorf("got exit %d:\n%s", code, stderr)
+	}
+}
+
+// TestImportKeepsTheOrderOfAKey has many lines for few keys: the last one of each must win.
+func TestImportKeepsTheOrderOfAKey(t *testing.T) {
+	f := newFake(t)
+	var in strings.Builder
+	for i := range 2000 {
+		fmt.Fprintf(&in, "{\"key\":\"k%d\",\"value\":%d}\n", i%5, i)
+	}
+	if _, stderr,
+		code := rondo(t, f, in.String(), "import", "b", "-", "--parallel", "16"); code != 0 {
+		t.Fatalf("got exit %d:\n%s", code, stderr)
+	}
+	for k := range 5 {
+		if got, want := string(f.value(t, "b", fmt.Sprintf("k%d", k))),
+			fmt.Sprint(1995+k); got != want {
+			t.Errorf("k%d: got %s, want the last line's %s", k, got, want)
+		}
+	}
+}
+
+// A node of an earlier version takes no batches: it gets one line at a time.
+func TestImportIntoAnEarlierVersion(t *testing.T) {
+	f := newFake(t)
+	f.refuse = func(r *http.Request) (int, string) {
+		if r.Method == http.MethodPost {
+			return http.StatusMethodNotAllowed, "method_not_allowed"
+		}
+		return 0, ""
+	}
+	lines := `{"id":"a"}` + "\n" + `{"id":"b"}` + "\n" + `{"id":"c"}` + "\n"
+	if _, stderr, code := rondo(t, f, lines, "import", "x", "--key-field", "id"); code != 0 ||
+		!strings.Contains(stderr, "imported 3 records") {
+		t.Errorf("got exit %d:\n%s", code, stderr)
+	}
+}
+
+// TestImportKeepsExpiry imports values that end: with the time they have left, and not at all where
+// they have none.
+func TestImportKeepsExpiry(t *testing.T) {
+	f := newFake(t)
+	var mu sync.Mutex
+	sent := map[string][]string{}
+	f.refuse = func(r *http.Request) (int, string) {
+		mu.Lock()
+		defer mu.Unlock()
+		if r.Method == "PUT" {
+			sent[r.URL.Path] = append(sent[r.URL.Path], r.URL.Query().Get("ttl")+
+				" "+r.Header.Get("Rondo-Context"))
+		}
+		return 0, ""
+	}
+	at := func(left time.Duration) string {
+		return time.Now().Add(left).UTC().Format(time.RFC3339Nano)
+	}
+	value := func(expires string) string {
+		return `{"content_type":"application/json","expires":"` + expires + `","value":1}`
+	}
+	var lines strings.Builder
+	fmt.Fprintf(&lines, `{"key":"soon","content_type":"application/json","expires":%q,"value":1}`+
+		"\n",
+		at(time.Hour))
+	fmt.Fprintf(&lines, `{"key":"late","content_type":"application/json","expires":%q,"value":1}`+
+		"\n",
+		at(-time.Hour))
+	fmt.Fprintf(&lines,
+		`{"key":"far","content_type":"application/json","expires":"2199-01-01T00:00:00Z","value":1}`+"\n")
+	fmt.Fprintf(&lines, `{"key":"some","values":[%s,%s,%s]}`+"\n", value(at(time.Hour)),
+		`{"content_type":"application/json","value":2}`, value(at(-time.Hour)))
+	fmt.Fprintf(&lines, `{"key":"none","values":[%s,%s]}`+"\n", value(at(-time.Hour)),
+		value(at(-time.Minute)))
+	file := filepath.Join(t.TempDir(), "lines")
+	if err := os.WriteFile(file, []byte(lines.String()), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	_, stderr, code := rondo(t, f, "", "import", "b", file, "--resume", file+".point")
+	if code != 0 || !strings.Contains(stderr, "imported 3 records") ||
+		!strings.Contains(stderr, "left out 2 records: they have expired") {
+		t.Errorf("got exit %d:\n%s", code, stderr)
+	}
+	for key, want := range map[string][]string{
+		"soon": {"59m"}, "late": nil, "far": {"87600h"}, "some": {"0s ", "59m"}, "none": nil,
+	} {
+		got := sent["/v1/kv/b/"+key]
+		if len(got) != len(want) {
+			t.Errorf("%s: got %q, want %q", key, got, want)
+			continue
+		}
+		for i := range want {
+			if !strings.HasPrefix(got[i], want[i]) || strings.HasSuffix(got[i], "none") != (i > 0) {
+				t.Errorf("%s: got %q, want %q, with the context none from the second on", key,
+					got[i], want[i])
+			}
+		}
+	}
+	if c := readPoint(t, file+".point"); c.Line != 5 {
+		t.Errorf("the checkpoint is at line %d, want 5", c.Line)
+	}
+}
+
+// An import ends where every line would be refused. Once somebody has done something about it, the
+// same command goes on from there.
+func TestImportThatIsRefused(t *testing.T) {
+	f := newFake(t)
+	var why atomic.Pointer[string]
+	f.refuse = func(r *http.Request) (int, string) {
+		if code := why.Load(); code != nil && r.Method != "GET" {
+			return 403, *code
+		}
+		return 0, ""
+	}
+	file := filepath.Join(t.TempDir(), "lines")
+	lines := `{"key":"a","value":1}` + "\n" + `{"key":"b","value":2}` + "\n"
+	if err := os.WriteFile(file, []byte(lines), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	for _, code := range []string{"forbidden", "read_only"} {
+		why.Store(&code)
+		_, stderr, exit := rondo(t, f, "", "import", "b", file, "--resume", file+".point")
+		if exit == 0 || !strings.Contains(stderr, code) {
+			t.Errorf("%s: got exit %d:\n%s", code, exit, stderr)
+		}
+	}
+	why.Store(nil)
+	_, stderr, exit := rondo(t, f, "", "import", "b", file, "--resume", file+".point")
+	if exit != 0 || !strings.Contains(stderr, "imported 2 records") {
+		t.Errorf("got exit %d:\n%s", exit, stderr)
+	}
+
+	other := newFake(t)
+	other.refuse = func(r *http.Request) (int, string) {
+		if r.Header.Get("Rondo-Context") != "" {
+			return 400, "invalid_argument"
+		}
+		return 0, ""
+	}
+	_, stderr, exit = rondo(t, other, "", "import", "b", file, "--resume", file+".point")
+	if exit != 2 || !strings.Contains(stderr, "another cluster") {
+		t.Errorf("into another cluster: got exit %d:\n%s", exit, stderr)
+	}
+}
+
+// A line that can never be stored, or whose key the user may not write, keeps out no others.
+func TestImportGoesOnWithoutBadLines(t *testing.T) {
+	f := newFake(t)
+	f.refuse = func(r *http.Request) (int, string) {
+		if strings.HasSuffix(r.URL.Path, "/secret") {
+			return 403, "forbidden"
+		}
+		return 0, ""
+	}
+	lines := `{"key":"a","value":1}` + "\n" + `{"key":"secret","value":1}` + "\n" +
+		`{"key":"b","value":2}` + "\n"
+	_, stderr, exit := rondo(t, f, lines, "import", "b", "-")
+	if exit != 1 || !strings.Contains(stderr, "imported 2 records") {
+		t.Errorf("a key that is forbidden: got exit %d:\n%s", exit, stderr)
+	}
+}
+
+// Nor does one that is not UTF-8. But a wrong flag ends the import.
+func TestImportOfOtherBytes(t *testing.T) {
+	c, run := realCluster(t)
+	file := filepath.Join(t.TempDir(), "lines")
+	bad := `{"k":"a","v":1}` + "\n{\"k\":\"b\",\"v\":\"caf\xe9\"}\n" + `{"k":"c","v":1}` + "\n"
+	if err := os.WriteFile(file, []byte(bad), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	run(shell.ExitFailure, "imported 2 records", "import", "b", file, "--key-field", "k")
+	if o, err := c.Get(t.Context(), "b", "c"); err != nil || len(o.Values) != 1 {
+		t.Errorf("got %v, %v", o, err)
+	}
+	run(shell.ExitUsage, "w=4", "import", "b", file, "--key-field", "k", "--w", "4")
+}

@@ -1,0 +1,275 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+)
+
+const (
+	nodeN4     = `{"name":"n4","id":"a4","ring_retired":7}`
+	nodeN4Gone = `{"name":"n4","id":"a4","ring_retired":10}`
+
+	leaveFilling = `{"ring":8,"phase":"filling","barrier":5,"change":{"ring":8,"phase":"filling",` +
+		`"since_s":1,"adds":[],"removes":["n4"],"lost":[],"bytes_done":1,"bytes_total":100,` +
+		`"waits_for":["n1: filling new partitions"],"nodes":[]},"partitions":[]}`
+	leaveLeft = `{"ring":10,"phase":"stable","barrier":9,"change":{"ring":10,"phase":"stable",` +
+		`"adds":[],"removes":[],"lost":[],"waits_for":["n4 still holds 3 partitions"],"nodes":[]},` +
+		`"partitions":[]}`
+	leaveKept = `{"ring":10,"phase":"stable","barrier":9,"change":{"ring":10,"phase":"stable",` +
+		`"adds":[],"removes":[],"lost":[],"waits_for":["n4 keeps 12 objects for others"],` +
+		`"nodes":[]},"partitions":[]}`
+	leaveGone = `{"ring":10,"phase":"stable","barrier":9,"change":null,"partitions":[]}`
+)
+
+// shrinking is the story in which n4 leaves three others.
+func shrinking() *ringStory {
+	const four = "n1:member n2:member n3:member n4:"
+	return &ringStory{
+		steps: []ringStep{
+			{ring: ringBefore, members: four + "member", node: nodeN4},
+			{ring: leaveFilling, members: four + "leaving"},
+			{ring: leaveFilling, members: four + "leaving"},
+			{ring: leaveLeft, members: four + "none"},
+			{ring: leaveKept, members: four + "none"},
+			{ring: leaveGone, members: four + "none"}, // nothing is counted yet
+			{ring: leaveGone, members: four + "none", node: nodeN4Gone},
+		},
+	}
+}
+
+// A node leaves, hands over what it holds, then what is left, and only then is the command over.
+func TestLeave(t *testing.T) {
+	y := shrinking()
+	stdout, stderr, code := rondo(t, tell(t, y), "", "leave")
+	if code != 0 || len(y.posted) != 1 || y.posted[0] != `{"remove":["a4"]}` {
+		t.Errorf("got exit %d, %v:\n%s", code, y.posted, stderr)
+	}
+	if want := "n4 leaves the ring: about 1.2 GiB to hand over, with ring 8.\nn4 has left: ring " +
+		"10 works without it, and it has handed over everything. You can stop it for " +
+		"good.\n"; stdout != want {
+		t.Errorf("got\n%s\nwant\n%s", stdout, want)
+	}
+	has(t, "progress", stderr, "Ring 8, filling for 1s: n4 leaves; 1 % of 100 B moved. Waits for: "+
+		"n1: filling new partitions.",
+		"n4 is not a member any more, and still checks what it holds: n4 still holds 3 "+
+			"partitions\n",
+		"n4 is not a member any more, and still checks what it holds: n4 keeps 12 objects for "+
+			"others\n")
+
+	y = shrinking()
+	stdout, _, code = rondo(t, tell(t, y), "", "leave", "--wait=false")
+	if code != 0 || !strings.HasPrefix(stdout, "n4 leaves the ring") || y.at != 1 {
+		t.Errorf("without waiting: got exit %d at step %d:\n%s", code, y.at, stdout)
+	}
+	stdout, _, code = rondo(t, tell(t, y), "", "leave", "--wait=false")
+	if code != 0 || !strings.HasPrefix(stdout, "n4 is leaving the ring already") ||
+		len(y.posted) != 1 {
+		t.Errorf("once more: got exit %d:\n%s", code, stdout)
+	}
+	stdout, _, code = rondo(t, tell(t, y), "", "leave")
+	if code != 0 || !strings.HasPrefix(stdout, "n4 has left") || len(y.posted) != 1 {
+		t.Errorf("and waiting: got exit %d:\n%s", code, stdout)
+	}
+}
+
+// A node that is no member says so, and that is all right.
+func TestLeaveWithoutMembership(t *testing.T) {
+	y := shrinking()
+	y.at = 6
+	stdout, _, code := rondo(t, tell(t, y), "", "leave")
+	if code != 0 || stdout != "n4 is not a member of the ring: there is nothing to leave.\n" ||
+		y.posted != nil {
+		t.Errorf("got exit %d, %v:\n%s", code, y.posted, stdout)
+	}
+	y = &ringStory{
+		steps: []ringStep{{ring: `{"ring":0,"partitions":[]}`, members: "n4:none", node: nodeN4}},
+	}
+	stdout, _, code = rondo(t, tell(t, y), "", "leave")
+	if code != 0 || !strings.Contains(stdout, "not a member of a ring") {
+		t.Errorf("without a ring: got exit %d:\n%s", code, stdout)
+	}
+	y = shrinking()
+	y.at, y.node = 3, nodeN4
+	y.steps[3].ring = leaveLeft
+	stdout, _, code = rondo(t, tell(t, y), "", "leave", "--wait=false")
+	if code != 0 || stdout != "n4 is not a member any more, and still checks what it holds: "+
+		"n4 still holds 3 partitions.\n" {
+		t.Errorf("with leftovers: got exit %d:\n%s", code, stdout)
+	}
+}
+
+// What keeps a node from leaving is said, with exit code 1: the ring cannot shrink, or somebody
+// cancels.
+func TestLeaveFails(t *testing.T) {
+	y := shrinking()
+	y.refused = `409 {"code":"conflict","detail":"fewer than 3 members would stay",` +
+		`"outcome":"not_applied","reasons":["fewer"],"plan":{"ring":7,"refused":["fewer than 3 members ` +
+		`would stay"]}}`
+	stdout, stderr, code := rondo(t, tell(t, y), "", "leave")
+	if code != shell.ExitFailure || stdout != "" ||
+		!strings.Contains(stderr, "error: fewer than 3 members would stay") {
+		t.Errorf("got exit %d:\n%s%s", code, stdout, stderr)
+	}
+
+	y = shrinking()
+	y.steps = append(y.steps[:3:3], ringStep{
+		ring: ringCancelled, members: "n1:member n2:member n3:member n4:member",
+	})
+	_, stderr, code = rondo(t, tell(t, y), "", "leave")
+	if code != shell.ExitFailure || !strings.Contains(stderr,
+		"error: the change was cancelled: n4 is a member of ring 9") || len(y.posted) != 1 {
+		t.Errorf("cancelled: got exit %d, %v:\n%s", code, y.posted, stderr)
+	}
+}
+
+// The change is cancelled after the node has told who is in the ring, and before it tells how the
+// change goes.
+func TestLeaveIsCancelledBetweenTwoQuestions(t *testing.T) {
+	y := shrinking()
+	f := tell(t, y)
+	f.answer = func(r *http.Request, body string) (int, string) {
+		if r.Method+" "+r.URL.Path == "GET /v1/cluster/ring" && y.at > 0 {
+			y.steps, y.at = []ringStep{
+				{ring: ringCancelled, members: "n1:member n2:member n3:member n4:member"},
+			}, 0
+		}
+		return y.answer(r, body)
+	}
+	_, stderr, code := rondo(t, f, "", "leave", "--timeout", "5s")
+	if code != shell.ExitFailure || !strings.Contains(stderr,
+		"error: the change was cancelled: n4 is a member of ring 9") || len(y.posted) != 1 {
+		t.Errorf("got exit %d, %v:\n%s", code, y.posted, stderr)
+	}
+}
+
+// A change that somebody else has begun comes first; so nodes leave one after the other.
+func TestLeaveQueues(t *testing.T) {
+	y := shrinking()
+	y.steps[0].node = nodeN4
+	f := tell(t, y)
+	other := 3 // looks at the ring until the other change is over
+	f.answer = func(r *http.Request, body string) (int, string) {
+		if r.Method+" "+r.URL.Path == "GET /v1/cluster/ring" && y.at == 0 && other > 0 {
+			other--
+			return 200, strings.Replace(ringFilling, `"ring":8`, `"ring":7`, 1)
+		}
+		return y.answer(r, body)
+	}
+	stdout, stderr, code := rondo(t, f, "", "leave")
+	if code != 0 || other != 0 || len(y.posted) != 1 ||
+		strings.Count(stderr, "another change is under way; n4 leaves after it") != 1 ||
+		!strings.Contains(stdout, "n4 has left") {
+		t.Errorf("got exit %d, %d, %v:\n%s%s", code, other, y.posted, stdout, stderr)
+	}
+	y, other = shrinking(), 3
+	if _, stderr, code = rondo(t, f, "", "leave", "--wait=false"); code != shell.ExitFailure ||
+		!strings.Contains(stderr, "error: another change is under way") || y.posted != nil {
+		t.Errorf("without waiting: got exit %d:\n%s", code, stderr)
+	}
+	// The other change begins between the look and the request.
+	y, other = shrinking(), 0
+	refused := false
+	f.answer = func(r *http.Request, body string) (int, string) {
+		switch r.Method + " " + r.URL.Path {
+		case "POST /v1/cluster/ring":
+			if !refused {
+				refused, other = true, 2
+				return 409,
+					`{"code":"conflict","detail":"a change is under way","outcome":"not_applied"}`
+			}
+		case "GET /v1/cluster/ring":
+			if other > 0 {
+				other--
+				return 200, strings.Replace(ringFilling, `"ring":8`, `"ring":7`, 1)
+			}
+		}
+		return y.answer(r, body)
+	}
+	if stdout, stderr, code = rondo(t, f, "", "leave"); code != 0 || !refused ||
+		len(y.posted) != 1 ||
+		!strings.Contains(stdout, "n4 has left") {
+		t.Errorf("a race: got exit %d:\n%s%s", code, stdout, stderr)
+	}
+}
+
+// Who is interrupted is told whether the node is still leaving: it does not while it waits for
+// another change.
+func TestLeaveInterrupted(t *testing.T) {
+	for _, c := range []struct {
+		ring string // when the command comes
+		want string
+	}{
+		{ringBefore, "interrupted: n4 is still leaving"},
+		{strings.Replace(ringFilling, `"ring":8`, `"ring":7`, 1), "interrupted: the node has not begun to leave"},
+	} {
+		y := shrinking()
+		y.steps = []ringStep{{ring: c.ring, members: y.steps[0].members, node: nodeN4}, y.steps[1]}
+		f := tell(t, y)
+		ctx, cancel := context.WithCancel(t.Context())
+		looks := 0
+		f.answer = func(r *http.Request, body string) (int, string) {
+			if looks++; looks == 20 {
+				cancel()
+			}
+			return y.answer(r, body)
+		}
+		var errs bytes.Buffer
+		s := &shell.Session{
+			Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: &errs,
+			Every: time.Millisecond, Env: f.env,
+		}
+		if code := s.Run(ctx, newRootCommand(s), []string{"leave"}); code != shell.ExitFailure ||
+			!strings.Contains(errs.String(), c.want) {
+			t.Errorf("got exit %d, want %q:\n%s", code, c.want, errs.String())
+		}
+		cancel()
+	}
+}
+
+// The node that leaves is the one that is asked; a name does not choose another one, and the error
+// says what does.
+func TestLeaveTakesNoName(t *testing.T) {
+	y := shrinking()
+	_, stderr, code := rondo(t, tell(t, y), "", "leave", "n4")
+	if code != shell.ExitUsage || !strings.Contains(stderr,
+		"error: name the node that leaves by its URL, with --node") || y.posted != nil {
+		t.Errorf("got exit %d, %v:\n%s", code, y.posted, stderr)
+	}
+}
+
+// --timeout ends the waiting with what it waits for.
+func TestLeaveTimesOut(t *testing.T) {
+	y := shrinking()
+	y.steps = append(y.steps[:1:1], ringStep{ring: leaveFilling, members: "n1:member n4:leaving"})
+	_, stderr, code := rondo(t, tell(t, y), "", "leave", "--timeout", "1s")
+	if code != shell.ExitUnavailable ||
+		!strings.Contains(stderr, "error: not done within 1s: Ring 8, filling") ||
+		!strings.Contains(stderr, "next:  rondo ring status") {
+		t.Errorf("got exit %d:\n%s", code, stderr)
+	}
+}
+
+// A node that has answered, and asks the others in vain, is not said to be silent.
+func TestLeaveTimesOutWithoutAMajority(t *testing.T) {
+	y := shrinking()
+	f := tell(t, y)
+	f.answer = func(r *http.Request, body string) (int, string) {
+		if r.Method == http.MethodPost {
+			<-r.Context().Done()
+			return 503, `{"code":"ring_unavailable","detail":"nobody answers"}`
+		}
+		return y.answer(r, body)
+	}
+	_, stderr, code := rondo(t, f, "", "leave", "--timeout", "500ms")
+	if code != shell.ExitUnavailable || !strings.Contains(stderr,
+		"error: not done within 500ms: a majority of the members has not agreed yet") {
+		t.Errorf("got exit %d:\n%s", code, stderr)
+	}
+}

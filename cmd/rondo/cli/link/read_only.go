@@ -1,0 +1,53 @@
+package link
+
+import (
+	"errors"
+
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/spf13/cobra"
+)
+
+// NewReadOnly returns the command "rondo read-only".
+func NewReadOnly(s *shell.Session) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "read-only",
+		Short: "Show whether clients may write, and change that",
+		Args:  cobra.NoArgs,
+		RunE: s.Ask(func(cmd *cobra.Command, _ []string, c *client.Client) error {
+			l, err := admin.Link(cmd.Context(), c)
+			if err != nil {
+				return err
+			}
+			return s.Show(l, writers(l)+"\n")
+		}),
+	}
+	s.AddOutput(cmd.PersistentFlags(), "table", "json (the node's answer)")
+	set := func(cmd *cobra.Command, c *client.Client, why string) error {
+		l, err := admin.SetReadOnly(cmd.Context(), c, why)
+		if err != nil {
+			return err
+		}
+		noteUnreached(s, l)
+		return s.Show(l, writers(l)+"\n")
+	}
+	on := &cobra.Command{
+		Use: "on", Short: "Have all nodes refuse the writes of clients", Args: cobra.NoArgs,
+	}
+	why := on.Flags().String("why", "", "`TEXT` that clients are told, such as where to write now")
+	on.RunE = s.Ask(func(cmd *cobra.Command, _ []string, c *client.Client) error {
+		if *why == "" {
+			return shell.UsageError(errors.New("say why nobody may write, with --why TEXT"))
+		}
+		return set(cmd, c, *why)
+	})
+	off := &cobra.Command{
+		Use: "off", Short: "Have all nodes take writes again", Args: cobra.NoArgs,
+		RunE: s.Ask(func(cmd *cobra.Command, _ []string, c *client.Client) error {
+			return set(cmd, c, "")
+		}),
+	}
+	cmd.AddCommand(on, off)
+	return cmd
+}

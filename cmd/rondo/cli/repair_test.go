@@ -1,0 +1,94 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+)
+
+// TestAllNodes asks every node of a cluster of three, one of which is down.
+func TestAllNodes(t *testing.T) {
+	a, b := newFake(t), newFake(t)
+	host := func(f *fake) string { return strings.TrimPrefix(f.url, "http://") }
+	cluster := fmt.Sprintf(`{"cluster":"shop","ring":1,"members":[
+ {"name":"n1","id":"a1","http":"10.255.255.1:7070","state":"member","health":"alive"},
+ {"name":"n2","id":"a2","http":%q,"state":"member","health":"alive"},
+ {"name":"n3","id":"a3","http":"127.0.0.1:1","state":"member","health":"dead"},
+ {"name":"n4","id":"a4","http":"","state":"member","health":"dead"}]}`, host(b))
+	for i, f := range []*fake{a, b} {
+		for path, page := range fixtures() {
+			f.pages[path] = page
+		}
+		f.pages["/v1/cluster"] = cluster
+		f.pages["/v1/node"] = fmt.Sprintf(`{"name":"n%[1]d","id":"a%[1]d","ready":true,`+
+			`"repair":{"oldest_equal_s":%[1]d}}`, i+1)
+		f.pages["POST /v1/repair"] = f.pages["POST /v1/repair?partition=3"]
+	}
+	for _, test := range []struct {
+		args string
+		code int
+		want []string // lines begin so, each once
+	}{
+		{"status --all", 1, []string{"n1    1s ago", "n2    2s ago", "n3    -", "No answer from n3: connect to http://127.0.0.1:1", "No answer from n4: its address is not known"}},
+		{"status --all -o json", 1, []string{`"node":"n2"`, `"node":"n4"`}},
+		{"status --all --partitions", 1, []string{"No partition holds anything.", "No answer from n3: "}},
+		{"hints --all", shell.ExitUnavailable, []string{"n1 keeps 1,234 hints.", "n2 keeps 1,234 hints.", "No answer from n3: ", "n2    n3"}},
+		{"hints --all -o json", shell.ExitUnavailable, []string{`"node":"n1"`, `"node":"n4"`, `"error":"its address is not known"`}},
+		{"hints pause --all", shell.ExitUnavailable, []string{"n1 keeps 0 hints or more", "n2 keeps 0 hints or more"}},
+		{"tombstones --all", shell.ExitUnavailable, []string{"n1    3", "n2    3", "No answer from n4"}},
+		{"tombstones --all -o json", shell.ExitUnavailable, []string{`"node":"n2"`}},
+		{"repair --all", shell.ExitFailure, []string{"n1: equal on all owners: 2 of 2 comparisons", "n2: equal on all owners", "error: n3: connect to http://127.0.0.1:1", "error: n4: its address is not known"}},
+		{"repair --all -o json", shell.ExitFailure, []string{`{"node":"n1","partitions":2`, `{"node":"n2","partitions":2`}},
+	} {
+		stdout, stderr, code := rondo(t, a, "", strings.Fields(test.args)...)
+		if code != test.code {
+			t.Errorf("%s: got exit %d, want %d", test.args, code, test.code)
+		}
+		begin := "\n"
+		if strings.HasSuffix(test.args, "json") {
+			begin = ""
+		}
+		for _, want := range test.want {
+			if got := strings.Count("\n"+stdout+stderr, begin+want); got != 1 {
+				t.Errorf("%s: got %d lines that begin with %q:\n%s%s", test.args, got, want, stdout,
+					stderr)
+			}
+		}
+	}
+}
+
+// TestAllNodesWithoutOthers asks every node of a cluster from which one was taken away, which had
+// the address of a member, and to which another one does not belong.
+func TestAllNodesWithoutOthers(t *testing.T) {
+	a, b := newFake(t), newFake(t)
+	for i, f := range []*fake{a, b} {
+		for path, page := range fixtures() {
+			f.pages[path] = page
+		}
+		f.pages["/v1/cluster/ring"] = `{"ring":4,"hash":"9f8e","partitions":[{"id":0,"owners":["n1",` +
+			`"n2"]}]}`
+		f.pages["/v1/cluster"] = fmt.Sprintf(`{"cluster":"shop","ring":4,"members":[
+ {"name":"n1","id":"a1","http":"10.255.255.1:7070","state":"member","health":"alive"},
+ {"name":"n2","id":"a0","http":%[1]q,"state":"none","health":"dead"},
+ {"name":"n2","id":"a2","http":%[1]q,"state":"member","health":"alive"},
+ {"name":"n3","id":"a3","http":"127.0.0.1:1","state":"none","health":"alive"}]}`,
+			strings.TrimPrefix(b.url, "http://"))
+		f.pages["/v1/node"] = fmt.Sprintf(`{"name":"n%[1]d","id":"a%[1]d","ready":true,`+
+			`"repair":{"oldest_equal_s":%[1]d}}`, i+1)
+		f.pages["POST /v1/repair"] = f.pages["POST /v1/repair?partition=3"]
+	}
+	for args, want := range map[string]string{
+		"status --all": "n2    2s ago", "hints --all": "n2 keeps 1,234 hints.",
+		"tombstones --all": "n2    3", "repair --all": "n2: equal on all owners",
+	} {
+		stdout, stderr, code := rondo(t, a, "", strings.Fields(args)...)
+		if text := "\n" + stdout + stderr; code != shell.ExitOK ||
+			strings.Count(text, "\n"+want) != 1 || strings.Contains(text, "connect to") {
+			t.Errorf("%s: exit %d, want 0, one line that begins with %q, and no try to reach "+
+				"n3:\n%s", args,
+				code, want, text)
+		}
+	}
+}

@@ -1,0 +1,376 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+)
+
+// tell makes a fake that follows a story.
+func tell(t *testing.T, y *ringStory) *fake {
+	t.Helper()
+	f := newFake(t)
+	f.answer = y.answer
+	return f
+}
+
+// atTerminal runs one command as if all streams were a terminal.
+func atTerminal(
+	t *testing.T, f *fake, stdin string, args ...string,
+) (stdout, stderr string, code int) {
+	t.Helper()
+	var out, errs bytes.Buffer
+	s := &shell.Session{
+		Stdin: strings.NewReader(stdin), Stdout: &out, Stderr: &errs, Every: time.Millisecond,
+		Env:        f.env,
+		IsTerminal: func(any) bool { return true },
+	}
+	code = s.Run(context.Background(), newRootCommand(s), args)
+	return out.String(), errs.String(), code
+}
+
+// has fails the test where a text lacks something.
+func has(t *testing.T, what, text string, wants ...string) {
+	t.Helper()
+	for _, want := range wants {
+		if !strings.Contains(text, want) {
+			t.Errorf("%s: got\n%s\nwant %q in it", what, text, want)
+		}
+	}
+}
+
+// Somebody at a terminal is asked, and only a yes changes anything. Where nobody is there, --yes
+// must say it.
+func TestRingChangeAsks(t *testing.T) {
+	for _, c := range []struct {
+		stdin string
+		args  []string
+		asked bool
+		code  int
+		made  bool
+	}{
+		{"y\n", nil, true, 0, true},
+		{"YES", nil, true, 0, true},
+		{"\n", nil, true, shell.ExitFailure, false},
+		{"", nil, true, shell.ExitFailure, false},
+		{"yesterday\n", nil, true, shell.ExitFailure, false},
+		{"", []string{"--yes"}, false, 0, true},
+		{"y\n", []string{"-o", "json"}, true, 0, true},
+		{"", []string{"--dry-run"}, false, 0, false},
+	} {
+		y := growing()
+		stdout, stderr, code := atTerminal(t, tell(t, y), c.stdin,
+			append([]string{"ring", "add", "n4"}, c.args...)...)
+		asked := strings.Contains(stderr, "Move about 1.2 GiB and change the ring? [y/N]")
+		if code != c.code || asked != c.asked || (len(y.posted) == 1) != c.made {
+			t.Errorf("%q %v: got exit %d, asked %v, %d changes:\n%s%s", c.stdin, c.args, code,
+				asked,
+				len(y.posted), stdout, stderr)
+		}
+		if n := strings.Count(stdout, "Ring 7: n4 joins."); n != 1 && len(c.args) == 0 {
+			t.Errorf("%q: the plan is shown %d times:\n%s", c.stdin, n, stdout)
+		}
+	}
+	y := growing()
+	for _, args := range [][]string{
+		{"ring", "add", "n4"}, {"ring", "remove", "n2"}, {"ring", "cancel"}, {"accept-loss", "5f0c"},
+	} {
+		if _, stderr, code := rondo(t, tell(t, y), "", args...); code != shell.ExitUsage ||
+			!strings.Contains(stderr, "--yes") || y.posted != nil {
+			t.Errorf("%v in a script: got exit %d, %v:\n%s", args, code, y.posted, stderr)
+		}
+	}
+	y = growing()
+	y.planID = `"id":"5be0",`
+	if _, stderr, code := atTerminal(t, tell(t, y), "y\n", "ring", "add", "n4"); code != 0 ||
+		len(y.posted) != 1 || !strings.Contains(y.posted[0], `"plan":"5be0"`) {
+		t.Errorf("a yes to another plan than the one that is shown: exit %d, %v:\n%s", code,
+			y.posted, stderr)
+	}
+}
+
+// What each command asks for.
+func TestRingCommandsSay(t *testing.T) {
+	for args, want := range map[string]string{
+		"add n4 n5":                `{"add":["n4","n5"]}`,
+		"remove n2":                `{"remove":["n2"]}`,
+		"replace n2 n5":            `{"replace":[{"old":"n2","new":"n5"}]}`,
+		"set n1 --weight 3":        `{"set":{"n1":{"weight":3}}}`,
+		"set n1 --zone=":           `{"set":{"n1":{"zone":""}}}`,
+		"set n1 --zone b --weight": "",
+	} {
+		y := growing()
+		_, stderr, code := rondo(t, tell(t, y),
+			"", append([]string{"ring"}, strings.Fields(args+" --yes")...)...)
+		if want == "" {
+			if code != shell.ExitUsage || y.posted != nil {
+				t.Errorf("%s: got exit %d, %v", args, code, y.posted)
+			}
+			continue
+		}
+		if code != 0 || len(y.posted) != 1 || y.posted[0] != want {
+			t.Errorf("%s: got exit %d and %v, want %s\n%s", args, code, y.posted, want, stderr)
+		}
+	}
+}
+
+// --wait follows a change to its end, which is that it is over, or was cancelled.
+func TestRingChangeWaits(t *testing.T) {
+	stdout, stderr, code := rondo(t, tell(t, growing()), "", "ring", "add", "n4", "--yes", "--wait")
+	if code != 0 || strings.Contains(stderr, "--watch") {
+		t.Errorf("got exit %d:\n%s", code, stderr)
+	}
+	has(t, "stdout", stdout, "The change has begun, with ring 8.",
+		"The change is over: ring 10 is stable.")
+	has(t, "stderr", stderr, "Ring 8, filling", "Ring 9, joint")
+
+	y := growing()
+	y.steps = append(y.steps[:4:4], ringStep{
+		ring: ringCancelled, members: "n1:member n2:member n3:member n4:none",
+	})
+	stdout, stderr, code = rondo(t, tell(t, y), "", "ring", "add", "n4", "--yes", "--wait")
+	if code != shell.ExitFailure || strings.Contains(stdout, "over") {
+		t.Errorf("cancelled: got exit %d:\n%s", code, stdout)
+	}
+	has(t, "cancelled", stderr, "error: the change was cancelled: ring 9 has the old owners")
+
+	stdout, stderr, code = rondo(t, tell(t, growing()), "", "ring", "add", "n4", "--yes", "--wait",
+		"-o", "json")
+	docs := json.NewDecoder(strings.NewReader(stdout))
+	var begun, over struct {
+		Ring uint64
+		Done bool
+	}
+	if err := docs.Decode(&begun); err != nil || begun.Ring != 8 || code != 0 || stderr != "" {
+		t.Errorf("got exit %d, %+v, %v:\n%s", code, begun, err, stderr)
+	}
+	if err := docs.Decode(&over); err != nil || over.Ring != 10 || !over.Done {
+		t.Errorf("got %+v, %v", over, err)
+	}
+}
+
+// With --wait a node that has just been started is waited for, for a while; nothing else is asked
+// for twice.
+func TestRingChangeWaitsForNodes(t *testing.T) {
+	for _, c := range []struct {
+		args    string
+		problem string
+		times   int // that the node answers so
+		code    int
+		asked   int
+	}{
+		{"add n4 --wait", `404 {"code":"node_not_found","detail":"there is no node n4"}`, 3, 0, 4},
+		{"replace n1 n4 --wait", `404 {"code":"node_not_found","detail":"there is no node n4"}`, 3, 0, 4},
+		{"add n4 --wait", `404 {"code":"node_not_found","detail":"there is no node n4"}`, 1000, shell.ExitFailure, 30},
+		{"add n4", `404 {"code":"node_not_found","detail":"there is no node n4"}`, 1, shell.ExitFailure, 1},
+		{"remove n4 --wait", `404 {"code":"node_not_found","detail":"there is no node n4"}`, 1, shell.ExitFailure, 1},
+		{"add n4 --wait", `409 {"code":"conflict","detail":"n4 is a member already"}`, 1, shell.ExitFailure, 1},
+		{"add n4 --wait", `503 {"code":"ring_unavailable","detail":"no majority","outcome":"unknown"}`, 1, shell.ExitUnavailable, 1},
+	} {
+		y, asked := growing(), 0
+		f := tell(t, y)
+		f.answer = func(r *http.Request, body string) (int, string) {
+			if r.Method == http.MethodPost {
+				if asked++; asked <= c.times {
+					return status(c.problem)
+				}
+			}
+			return y.answer(r, body)
+		}
+		_, stderr, code := rondo(t, f, "",
+			append([]string{"ring"}, strings.Fields(c.args+" --yes")...)...)
+		if code != c.code || asked != c.asked ||
+			strings.Count(stderr, "there is no node n4: waiting for it") > 1 {
+			t.Errorf("%s, %d times %s: got exit %d, asked %d times, want %d and %d:\n%s", c.args,
+				c.times,
+				c.problem, code, asked, c.code, c.asked, stderr)
+		}
+	}
+}
+
+// A change that other ones have followed by the time anybody looks is judged by the members.
+func TestRingChangeFollowedByOthers(t *testing.T) {
+	later := strings.Replace(strings.Replace(ringAfter, `"ring":10`, `"ring":20`, 1), `"barrier":9`,
+		`"barrier":19`, 1)
+	for members, want := range map[string]int{
+		"n1:member n2:member n3:member n4:member": 0,
+		"n1:member n2:member n3:member n4:none":   shell.ExitFailure,
+	} {
+		y := growing()
+		y.steps = []ringStep{y.steps[0], {ring: later, members: members}}
+		if _, stderr, code := rondo(t, tell(t, y), "", "ring", "add", "n4", "--yes",
+			"--wait"); code != want {
+			t.Errorf("%s: got exit %d, want %d:\n%s", members, code, want, stderr)
+		}
+	}
+}
+
+// A change that is refused: the reasons once, and exit code 1.
+func TestRingChangeRefused(t *testing.T) {
+	plan := strings.Replace(growingPlan, `"refused":[]`,
+		`"refused":["fewer than 3 members would stay","n2 is dead"]`, 1)
+	y := growing()
+	y.refused = `409 {"code":"conflict","detail":"the ring is not changed: n2 is dead",` +
+		`"outcome":"not_applied","reasons":["a"],"plan":` + plan + `}`
+	for _, args := range [][]string{{}, {"--wait"}} {
+		stdout, stderr, code := rondo(t, tell(t, y),
+			"", append([]string{"ring", "remove", "n2", "--yes"}, args...)...)
+		if code != shell.ExitFailure || stdout != "" ||
+			stderr != "error: the ring is not changed: n2 is dead (409 conflict; nothing was "+
+				"changed)\n" {
+			t.Errorf("%v: got exit %d:\n%s%s", args, code, stdout, stderr)
+		}
+	}
+	if stdout, _, code := rondo(t, tell(t, y), "", "ring", "remove", "n2", "--yes", "-o",
+		"json"); code != shell.ExitFailure || !strings.Contains(stdout, `"reasons":["a"]`) {
+		t.Errorf("as JSON: got exit %d:\n%s", code, stdout)
+	}
+	y.refused = `200 {"dry_run":true,"plan":` + plan + `}`
+	stdout, stderr, code := rondo(t, tell(t, y), "", "ring", "remove", "n2", "--dry-run")
+	const want = "Ring 7: n4 joins.\nRefused: fewer than 3 members would stay\nRefused: n2 is " +
+		"dead\n"
+	if code != shell.ExitFailure || stdout != want || stderr != "" {
+		t.Errorf("a dry run: got exit %d:\n%s%s", code, stdout, stderr)
+	}
+	stdout, stderr, code = atTerminal(t, tell(t, y), "y\n", "ring", "remove", "n2")
+	const refusal = "error: the ring is not changed: fewer than 3 members would stay; n2 is dead\n"
+	if code != shell.ExitFailure || stdout != "" || stderr != refusal {
+		t.Errorf("at a terminal: got exit %d:\n%s%s", code, stdout, stderr)
+	}
+	y.refused = `503 {"code":"ring_unavailable","detail":"no majority","outcome":"unknown"}`
+	if _, stderr, code := rondo(t, tell(t, y), "", "ring", "add", "n4",
+		"--yes"); code != shell.ExitUnavailable ||
+		!strings.Contains(stderr, "it may happen yet") ||
+		!strings.Contains(stderr, "rondo ring status") {
+		t.Errorf("undecided: got exit %d:\n%s", code, stderr)
+	}
+}
+
+// Cancelling asks at a terminal, with what is under way.
+func TestRingCancel(t *testing.T) {
+	for answer, want := range map[string]int{"y\n": 0, "n\n": shell.ExitFailure} {
+		y := growing()
+		y.at, y.cancelled = 1, &ringStep{ring: ringCancelled, members: "n1:member n2:member " +
+			"n3:member"}
+		stdout, stderr, code := atTerminal(t, tell(t, y), answer, "ring", "cancel")
+		if code != want ||
+			strings.Contains(stdout, "The change is cancelled. Ring 9") != (want == 0) {
+			t.Errorf("%q: got exit %d:\n%s%s", answer, code, stdout, stderr)
+		}
+		has(t, "question", stderr, "Ring 8, filling for 12.4s: n4 joins;", "Cancel it? [y/N]")
+	}
+	if stdout, stderr, code := atTerminal(t, tell(t, growing()), "", "ring",
+		"cancel"); code != shell.ExitFailure || strings.Contains(stderr, "[y/N]") {
+		t.Errorf("nothing to cancel: got exit %d:\n%s%s", code, stdout, stderr)
+	}
+	y := growing()
+	y.at, y.cancelled = 1, &ringStep{ring: ringCancelled, members: "n1:member"}
+	if stdout, _, code := rondo(t, tell(t, y), "", "ring", "cancel", "--yes", "-o",
+		"json"); code != 0 || stdout != "{\"ring\":9}\n" {
+		t.Errorf("got exit %d: %s", code, stdout)
+	}
+}
+
+// On a terminal each picture is drawn over the one before, and no line is longer than the terminal.
+func TestRingWatchDrawsInPlace(t *testing.T) {
+	y := growing()
+	y.at = 5
+	stdout, _, code := atTerminal(t, tell(t, y), "", "ring", "status", "--watch")
+	has(t, "pictures", stdout, "[########------------]  44 %", "\x1b[5A\x1b[J", "Ring 9, joint",
+		"Ring 10 is stable; n2 still holds")
+	// two redraws of two sequences each
+	if n := strings.Count(stdout, "\x1b["); code != 0 || n != 4 {
+		t.Errorf("got exit %d, %d sequences:\n%q", code, n, stdout)
+	}
+}
+
+// A node that does not answer for a moment does not end the watching; one that refuses for good
+// does.
+func TestRingWatchIsPatient(t *testing.T) {
+	y := growing()
+	y.at = 1
+	f := tell(t, y)
+	asked := 0
+	f.answer = func(r *http.Request, body string) (int, string) {
+		if asked++; asked%2 == 0 {
+			return 503, `{"code":"not_ready","detail":"it starts"}`
+		}
+		return y.answer(r, body)
+	}
+	stdout, stderr, code := rondo(t, f, "", "ring", "status", "--watch")
+	if code != 0 || !strings.Contains(stdout, "Ring 10 is stable") {
+		t.Errorf("got exit %d:\n%s%s", code, stdout, stderr)
+	}
+	if n := strings.Count(stdout, "filling for"); n != 1 {
+		t.Errorf("what did not change was told %d times:\n%s", n, stdout)
+	}
+	has(t, "why nothing moves", stderr, "it starts (503 not_ready): trying again, for 30s at "+
+		"most\n")
+	y.at, asked = 1, 0 // a picture is not drawn over what was said below it
+	if stdout, _, _ = atTerminal(t, f, "", "ring", "status", "--watch"); !strings.Contains(stdout,
+		"Ring 10 is stable") || strings.Contains(stdout, "\x1b[") {
+		t.Errorf("on a terminal: got\n%q", stdout)
+	}
+	f.answer = func(*http.Request, string) (int, string) {
+		return 400, `{"code":"invalid_argument","detail":"no"}`
+	}
+	if _, _, code := rondo(t, f, "", "ring", "status", "--watch"); code != shell.ExitUsage {
+		t.Errorf("got exit %d", code)
+	}
+}
+
+// An address where nobody listens is told at once: it is wrong more often than all nodes are away.
+func TestWatchingNobody(t *testing.T) {
+	f := newFake(t)
+	f.url = "http://127.0.0.1:1"
+	for _, args := range [][]string{
+		{"ring", "status", "--watch"}, {"leave"}, {"safe-to-stop", "n1", "--wait"},
+	} {
+		began := time.Now()
+		_, stderr, code := rondo(t, f, "", args...)
+		if code != shell.ExitUnavailable ||
+			!strings.Contains(stderr, "is a node running there?") ||
+			time.Since(began) > 15*time.Second {
+			t.Errorf("%v: got exit %d after %v:\n%s", args, code, time.Since(began), stderr)
+		}
+	}
+}
+
+// Whether a node can be stopped: at once, after waiting, or not in time.
+func TestSafeToStop(t *testing.T) {
+	const not = `409 {"code":"conflict","detail":"no","reasons":["n1 keeps 3 hints for n3"]}`
+	told := func(safe ...string) *fake {
+		y := growing()
+		y.safe = safe
+		return tell(t, y)
+	}
+	f := told(not, not, `503 {"code":"ring_unavailable","detail":"nobody answers"}`,
+		`200 {"node":"n3","safe":true,"reasons":[]}`)
+	stdout, stderr, code := rondo(t, f, "", "safe-to-stop", "n3", "--wait")
+	if code != 0 || stdout != "n3 can be stopped: every quorum can be met without it.\n" ||
+		strings.Count(stderr, "n1 keeps 3 hints for n3") != 1 {
+		t.Errorf("got exit %d:\n%s%s", code, stdout, stderr)
+	}
+	f = told(not)
+	if _, stderr, code := rondo(t, f, "", "safe-to-stop", "n3", "--wait", "--timeout",
+		"1s"); code != shell.ExitUnavailable ||
+		!strings.Contains(stderr,
+			"error: n3 cannot be stopped within 1s: n1 keeps 3 hints for n3") {
+		t.Errorf("got exit %d:\n%s", code, stderr)
+	}
+	f = told(`404 {"code":"node_not_found","detail":"there is no node n9"}`)
+	if _, stderr, code := rondo(t, f, "", "safe-to-stop", "n9", "--wait"); code !=
+		shell.ExitFailure || !strings.Contains(stderr, "rondo status lists the nodes") {
+		t.Errorf("got exit %d:\n%s", code, stderr)
+	}
+	f = told(`503 {"code":"ring_unavailable","detail":"nobody answers"}`)
+	if _, _, code := rondo(t, f, "", "safe-to-stop", "n1"); code != shell.ExitUnavailable {
+		t.Errorf("got exit %d", code)
+	}
+}

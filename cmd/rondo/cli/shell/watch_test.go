@@ -1,0 +1,33 @@
+package shell
+
+import (
+	"io"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+)
+
+// Where nobody listens the address is wrong, unless a node has answered this command before: then
+// it restarts, and is waited for.
+func TestPollWaitsForANodeThatHasAnswered(t *testing.T) {
+	for _, answered := range []bool{false, true} {
+		s := &Session{Stderr: io.Discard, Every: time.Millisecond}
+		if answered {
+			if err := s.Poll(t.Context(), func() (bool, error) { return true, nil }); err != nil {
+				t.Fatal(err)
+			}
+		}
+		looks := 0
+		err := s.Poll(t.Context(), func() (bool, error) {
+			if looks++; looks == 1 {
+				return false, &client.Error{Problem: api.Problem{Code: client.CodeUnreachable}}
+			}
+			return true, nil
+		})
+		if (err == nil) != answered {
+			t.Errorf("answered before: %v: got %v after %d looks", answered, err, looks)
+		}
+	}
+}

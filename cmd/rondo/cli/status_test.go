@@ -1,0 +1,132 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+)
+
+// TestStatusWithoutNode is the status of a node that does not tell about itself: the sentence is
+// there all the same.
+func TestStatusWithoutNode(t *testing.T) {
+	f := newFake(t)
+	f.pages = fixtures()
+	delete(f.pages, "/v1/node")
+	stdout, _, code := rondo(t, f, "", "status")
+	if code != 1 || !strings.HasPrefix(stdout, "Degraded: n2 is down") ||
+		!strings.Contains(stdout, "No answer from "+f.url) {
+		t.Errorf("got exit %d:\n%s", code, stdout)
+	}
+}
+
+// Watching tells of each change once, and ends as the cluster is then.
+func TestStatusWatch(t *testing.T) {
+	f := newFake(t)
+	f.pages = fixtures()
+	ctx, cancel := context.WithCancel(t.Context())
+	looks := 0
+	f.answer = func(r *http.Request, _ string) (int, string) {
+		if r.URL.Path != "/v1/cluster" {
+			return 0, ""
+		}
+		if looks++; looks == 7 {
+			cancel()
+		}
+		if looks < 4 {
+			return 200, strings.ReplaceAll(f.pages["/v1/cluster"], "dead", "alive")
+		}
+		return 0, ""
+	}
+	var out, errs bytes.Buffer
+	s := &shell.Session{
+		Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errs, Every: time.Millisecond,
+		Env: f.env,
+	}
+	code := s.Run(ctx, newRootCommand(s), []string{"status", "--watch"})
+	lines := strings.Split(out.String(), "\n")
+	if code != 1 || len(lines) != 3 || !strings.HasPrefix(lines[0], "Healthy: ") ||
+		!strings.HasPrefix(lines[1], "Degraded: n2 is down") {
+		t.Errorf("got exit %d:\n%s%s", code, out.String(), errs.String())
+	}
+}
+
+// Who is slow has a line, by the rule of package verdict, and a full disk is no health.
+func TestStatusOfSlowAndFullNodes(t *testing.T) {
+	f := newFake(t)
+	f.pages = fixtures()
+	f.pages["/v1/cluster"] = strings.ReplaceAll(f.pages["/v1/cluster"], "dead", "alive")
+	f.pages["/v1/history"] = `{"points":[],"nodes":[
+		{"node":"n1","id":"a1","now":{"sync_ms":3,"full_disks":1}},
+		{"node":"n2","id":"a2","now":{"sync_ms":300}},{"node":"n3","id":"a3","now":{"sync_ms":4}}]}`
+	stdout, _, code := rondo(t, f, "", "status")
+	if code != 1 || !strings.HasPrefix(stdout, "Degraded: the disk of n1 is full;") ||
+		!strings.Contains(stdout, "\nn2 is slower than the others.\n") {
+		t.Errorf("got exit %d:\n%s", code, stdout)
+	}
+}
+
+// The status says how old the last backup is, where there was one.
+func TestStatusAfterBackup(t *testing.T) {
+	f := newFake(t)
+	f.pages = fixtures()
+	never := f.pages["/v1/cluster"]
+	for hours, want := range map[float64]string{
+		-1: "0 minutes", 0.51: "30 minutes", 1.9: "1 hour", 26.5: "26 hours", 80: "3 days",
+	} {
+		then := time.Now().Add(-time.Duration(hours * float64(time.Hour)))
+		f.pages["/v1/cluster"] = strings.Replace(never, "{",
+			`{"last_backup":"`+then.Format(time.RFC3339)+`",`, 1)
+		stdout, _, _ := rondo(t, f, "", "status")
+		if !strings.Contains(stdout, "\nYour last backup is "+want+" old.\n") {
+			t.Errorf("want %s:\n%s", want, stdout)
+		}
+	}
+	f.pages["/v1/cluster"] = never
+	if stdout, _, _ := rondo(t, f, "", "status"); strings.Contains(stdout, "backup") {
+		t.Errorf("there was no backup:\n%s", stdout)
+	}
+}
+
+// Events are asked for only where they are shown: on a terminal.
+func TestStatusWatchAsksForWhatItShows(t *testing.T) {
+	for _, test := range []struct {
+		args     string
+		terminal bool
+		want     bool
+	}{
+		{"status --watch", true, true},
+		{"status --watch", false, false},
+		{"status --watch -o json", true, false},
+	} {
+		f := newFake(t)
+		f.pages = fixtures()
+		f.pages["/v1/events"] = `{"events":[{"text":"n2 is back.","mood":"mended"}]}`
+		ctx, cancel := context.WithCancel(t.Context())
+		looks, asked := 0, false
+		f.answer = func(r *http.Request, _ string) (int, string) {
+			asked = asked || r.URL.Path == "/v1/events"
+			if r.URL.Path == "/v1/cluster" {
+				if looks++; looks == 3 {
+					cancel()
+				}
+			}
+			return 0, ""
+		}
+		var out, errs bytes.Buffer
+		s := &shell.Session{
+			Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errs, Every: time.Millisecond,
+			Env: f.env, IsTerminal: func(any) bool { return test.terminal },
+		}
+		s.Run(ctx, newRootCommand(s), strings.Fields(test.args))
+		if shown := strings.Contains(out.String(), "+ n2 is back."); asked != test.want ||
+			shown != test.want || out.Len() == 0 {
+			t.Errorf("%s, terminal %v: asked for events: %v, want %v:\n%s%s", test.args,
+				test.terminal, asked, test.want, out.String(), errs.String())
+		}
+	}
+}

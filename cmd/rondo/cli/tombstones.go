@@ -1,0 +1,47 @@
+package cli
+
+import (
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/spf13/cobra"
+)
+
+func newTombstonesCommand(s *shell.Session) *cobra.Command {
+	var partitions bool
+	cmd := &cobra.Command{
+		Use:   "tombstones",
+		Short: "Show which deletes and expired values wait to be collected, and why",
+		Args:  cobra.NoArgs,
+		RunE: shell.Each(s, admin.Tombstones,
+			func(answers []shell.NodeAnswer[*api.Tombstones]) string {
+				return tombstonesText(answers, partitions)
+			}),
+	}
+	s.AddAll(cmd)
+	cmd.Flags().BoolVar(&partitions, "partitions", false, "list every partition that holds any")
+	return cmd
+}
+
+// tombstonesText returns a line for each node, and on request one for each partition.
+func tombstonesText(answers []shell.NodeAnswer[*api.Tombstones], partitions bool) string {
+	nodes := shell.NewTable("NODE", "WAITING", "OLDEST", "COLLECTED", "REFUSED", "BLOCKED BY")
+	parts := shell.NewTable("NODE", "PARTITION", "N", "WAITING", "OLDEST", "COLLECTED UP TO",
+		"BLOCKED BY")
+	for _, t := range answers {
+		if t.Err != nil {
+			continue
+		}
+		a := t.Answer
+		nodes.Row(t.Name, shell.Count(a.Waiting), shell.Age(a.OldestS),
+			shell.Count(a.Collected), shell.Count(a.Refused), a.Blocker)
+		for _, p := range a.Partitions {
+			parts.Row(t.Name, p.Partition, p.N, shell.Count(p.Waiting), shell.Age(p.OldestS),
+				shell.Ago(p.WatermarkS), p.Blocker)
+		}
+	}
+	if !partitions {
+		return nodes.String()
+	}
+	return nodes.String() + "\n" + parts.String()
+}

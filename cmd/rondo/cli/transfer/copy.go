@@ -1,0 +1,140 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/spf13/cobra"
+)
+
+// NewCopy returns the command "rondo copy".
+func NewCopy(s *shell.Session) *cobra.Command {
+	x := &copier{filler: filler{tally: &tally{}, choose: missing}}
+	cmd := &cobra.Command{
+		Use:   "copy OLD NEW",
+		Short: "Copy the keys of a bucket to another one, with all versions",
+		Args:  cobra.ExactArgs(2),
+	}
+	cmd.Flags().SortFlags = false
+	cmd.Flags().StringVar(&x.prefix, "prefix", "", "only keys that begin with `PREFIX`")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if args[0] == args[1] {
+			return shell.UsageError(errors.New("OLD and NEW are the same bucket"))
+		}
+		x.from, x.to = args[0], args[1]
+		ctx, stop := shell.Interruptible(cmd.Context(), 0)
+		defer stop()
+		return x.copyAll(ctx, s)
+	}
+	return cmd
+}
+
+// doubt is how much later than the original a copy may have been written if the original was
+// written while it was copied: a copy has the time of the copying.
+const doubt = time.Minute
+
+// copier copies keys to another bucket.
+type copier struct {
+	filler
+	from, prefix string
+}
+
+// copyAll copies all keys, and reports the result.
+func (x *copier) copyAll(ctx context.Context, s *shell.Session) error {
+	c, err := s.Dial(1)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	settings, err := x.prepare(ctx, s, c)
+	if err != nil {
+		return err
+	}
+	x.aim(c, settings)
+	began := time.Now()
+	end := s.Progress(func() string { return "copy: " + x.String() })
+	err = eachPage(ctx, x.client, maxAttempts, x.from, x.prefix, "",
+		func(objects []api.Object) error { return x.fill(ctx, objects) })
+	end()
+	if err := x.ended(ctx, "copy", err); err != nil {
+		return err
+	}
+	if x.done() == 0 {
+		if err := s.HasKeys(ctx, x.from); err != nil {
+			return err
+		}
+	}
+	s.Note("copied %s in %s", x, shell.Duration(time.Since(began)))
+	if n := x.kept.Load(); n > 0 {
+		s.Note("left %s as they are: they were written or deleted in %s later than in %s",
+			shell.Plural(n, "key"), x.to, x.from)
+	}
+	return x.refusals()
+}
+
+// prepare returns the settings of the new bucket.
+func (x *copier) prepare(
+	ctx context.Context, s *shell.Session, c *client.Client,
+) (*api.Bucket, error) {
+	from, err := admin.Bucket(ctx, c, x.from)
+	if err != nil {
+		return nil, err
+	}
+	all, err := admin.Buckets(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	return adopt(ctx, s, c, all, x.to, from.Bucket, x.from)
+}
+
+// adopt returns the settings of a bucket. If it was never used or set up, it gets those that its
+// keys had before, because some settings cannot change once there are keys.
+func adopt(
+	ctx context.Context, s *shell.Session, c *client.Client, all *api.Buckets, to string,
+	from api.Bucket, whose string,
+) (*api.Bucket, error) {
+	if now, used := all.All()[to]; used || reflect.DeepEqual(from, api.DefaultBucket) {
+		if !used {
+			now = from
+		}
+		return &now, nil
+	}
+	s.Note("%s gets the settings of %s", to, whose)
+	set, err := admin.SetBucket(ctx, c, to, from)
+	if err != nil {
+		return nil, fmt.Errorf("set up bucket %s: %w", to, err)
+	}
+	return &set.Bucket, nil
+}
+
+// missing returns the write of the oldest version that there lacks. more is false if there is none,
+// or if the key was written or deleted there later.
+func missing(
+	versions []api.Value, there *api.Object, touched bool,
+) (write *api.Operation, more bool) {
+	at := lacks(versions, there)
+	if at < 0 {
+		return nil, false
+	}
+	write = operation(there.Key, versions[at])
+	if len(there.Values) == 0 {
+		return write, there.Context == "" // otherwise it was deleted there
+	}
+	if touched {
+		return write, true // beside what this run has written
+	}
+	switch ahead := versions[0].Modified.Sub(there.Values[0].Modified); {
+	case ahead > 0: // written since it was copied
+		write.Context = there.Context
+	case ahead < -doubt:
+		return write, false
+	}
+	return write, true // in doubt, both stay
+}

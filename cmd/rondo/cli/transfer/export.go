@@ -1,0 +1,191 @@
+package transfer
+
+import (
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"context"
+	"fmt"
+	"io"
+	"path/filepath"
+	"sync/atomic"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/spf13/cobra"
+)
+
+// NewExport returns the command "rondo export".
+func NewExport(s *shell.Session) *cobra.Command {
+	x := &exporter{}
+	cmd := &cobra.Command{
+		Use:   "export BUCKET [FILE|-]",
+		Short: "Write the keys of a bucket as lines (NDJSON)",
+		Args:  cobra.RangeArgs(1, 2),
+	}
+	cmd.Flags().SortFlags = false
+	cmd.Flags().StringVar(&x.prefix, "prefix", "", "only keys that begin with `PREFIX`")
+	cmd.Flags().BoolVar(&x.valuesOnly, "values-only", false,
+		"write the bytes of each value and nothing else")
+	cmd.Flags().StringVar(&x.siblings, "siblings", "all",
+		"`WHAT` to write of a key with siblings: all, newest, or fail")
+	cmd.Flags().StringVar(&x.r, "r", "",
+		"`COUNT` of replicas that must answer: 1 to n, one, quorum or all")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if x.siblings != "all" && x.siblings != "newest" && x.siblings != "fail" {
+			return shell.UsageError(fmt.Errorf("--siblings %s: use all, newest or fail",
+				x.siblings))
+		}
+		ctx, stop := shell.Interruptible(cmd.Context(), 0)
+		defer stop()
+		// standard output if there is no FILE
+		return x.exportFile(ctx, s, args[0], append(args, "-")[1])
+	}
+	return cmd
+}
+
+// exporter writes keys as lines.
+type exporter struct {
+	prefix, siblings, r string // from the flags
+	valuesOnly          bool
+
+	line           []byte // reused
+	keys, size     atomic.Int64
+	skipped        int
+	skippedExample string
+}
+
+// exportFile exports a bucket to a file, and reports the result.
+func (x *exporter) exportFile(ctx context.Context, s *shell.Session, bucket, path string) error {
+	c, err := s.Dial(1)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	write := func(w io.Writer) error {
+		if err := x.run(ctx, c, bucket, path, w); err != nil || x.keys.Load() > 0 {
+			return err
+		}
+		return s.HasKeys(ctx, bucket)
+	}
+	began := time.Now()
+	text := func() string {
+		return fmt.Sprintf("%s (%s) in %s, %s/s", shell.Plural(x.keys.Load(), "key"),
+			shell.Bytes(x.size.Load()), shell.Duration(time.Since(began)),
+			shell.Count(int64(shell.Rate(x.keys.Load(), began))))
+	}
+	end := s.Progress(func() string { return "export: " + text() })
+	if path == "-" {
+		err = write(s.Stdout)
+	} else {
+		err = shell.Replace(path, write)
+	}
+	end()
+	switch {
+	case ctx.Err() != nil:
+		return shell.ErrInterrupted
+	case err != nil:
+		return fmt.Errorf("export: %w", err)
+	}
+	s.Note("exported %s", text())
+	if x.skipped > 0 {
+		return shell.Fail(shell.ExitFailure,
+			fmt.Errorf("%s not JSON in one line, and left out; key %s, for instance",
+				shell.Plural(x.skipped, "value"), x.skippedExample),
+			"export without --values-only")
+	}
+	return nil
+}
+
+// exportAttempts is how often a page is asked for.
+const exportAttempts = 6
+
+// run writes the keys of all pages, compressed if the extension of name says so. The nodes limit
+// the size of pages.
+func (x *exporter) run(
+	ctx context.Context, c *client.Client, bucket, name string, w io.Writer,
+) error {
+	var pack io.WriteCloser
+	switch filepath.Ext(name) {
+	case ".gz":
+		pack = gzip.NewWriter(w)
+	case ".zst":
+		var err error
+		if pack, err = zstd.NewWriter(w, zstd.WithEncoderConcurrency(1)); err != nil {
+			return fmt.Errorf("pack: %w", err)
+		}
+	}
+	if pack != nil {
+		w = pack
+	}
+	out := bufio.NewWriterSize(w, 1<<20)
+	err := eachPage(ctx, c, exportAttempts, bucket, x.prefix, x.r,
+		func(objects []api.Object) error {
+			for i := range objects {
+				if err := x.write(out, &objects[i]); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	if err == nil {
+		err = out.Flush()
+	}
+	if err == nil && pack != nil {
+		err = pack.Close()
+	}
+	return err
+}
+
+// write writes one key.
+func (x *exporter) write(out *bufio.Writer, object *api.Object) error {
+	values := object.Values
+	switch {
+	case len(values) == 0:
+		return nil // deleted since the page began
+	case len(values) > 1 && x.siblings == "fail":
+		return shell.Fail(
+			shell.ExitFailure, fmt.Errorf("%s has %d concurrent versions",
+				shell.Quote(string(object.Key)), len(values)),
+			"resolve it (rondo get -o table), or use --siblings all or newest",
+		)
+	case x.siblings == "newest":
+		values = values[:1]
+	}
+	x.line = x.line[:0]
+	if x.valuesOnly {
+		for _, v := range values {
+			if !api.IsJSON(v.ContentType) || bytes.ContainsAny(v.Data, "\r\n") {
+				if x.skipped++; x.skipped == 1 {
+					x.skippedExample = shell.Quote(string(object.Key))
+				}
+				continue
+			}
+			x.line = append(append(x.line, v.Data...), '\n')
+		}
+	} else {
+		x.line = appendLine(x.line, string(object.Key), values)
+	}
+	n, err := out.Write(x.line)
+	x.size.Add(int64(n))
+	if len(x.line) > 0 {
+		x.keys.Add(1)
+	}
+	return err
+}
+
+// appendLine appends the line of a key, as parseRecord reads it.
+func appendLine(b []byte, key string, values []api.Value) []byte {
+	b = append(b, `{"key":`...)
+	b = api.AppendKey(b, key)
+	b = append(b, ',')
+	if len(values) == 1 {
+		b = api.AppendVersion(b, values[0])
+	} else {
+		b = api.AppendVersions(append(b, `"values":`...), values)
+	}
+	return append(b, '}', '\n')
+}

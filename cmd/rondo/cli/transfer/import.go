@@ -1,0 +1,182 @@
+// Package transfer has the commands that import and export keys and values.
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/internal/budget"
+	"github.com/spf13/cobra"
+)
+
+// NewImport returns the command "rondo import".
+func NewImport(s *shell.Session) *cobra.Command {
+	im := &importer{budget: budget.New(linesBytes)}
+	var resume string
+	cmd := &cobra.Command{
+		Use:   "import BUCKET [FILE|-]",
+		Short: "Store the lines of a file (NDJSON), in parallel, resumable",
+		Args:  cobra.RangeArgs(1, 2),
+	}
+	cmd.Flags().SortFlags = false
+	cmd.Flags().StringVar(&im.point.KeyField, "key-field", "",
+		"`FIELD` of each line that is its key; the line is the value")
+	cmd.Flags().IntVar(&im.parallel, "parallel", 8,
+		"`N` requests at the same time, of up to 500 lines each")
+	cmd.Flags().StringVar(&resume, "resume", "", "keep a checkpoint in `FILE`, and continue from "+
+		"it")
+	cmd.Flags().DurationVar(&im.retryFor, "retry-for", 2*time.Minute,
+		"keep trying one line for this long")
+	im.options = shell.AddReplicaFlags(cmd.Flags(), false, true)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		ctx, stop := shell.Interruptible(cmd.Context(), 0)
+		defer stop()
+		im.point.Bucket = args[0]
+		// standard input if there is no FILE
+		return im.importFile(ctx, s, append(args, "-")[1], resume)
+	}
+	return cmd
+}
+
+// importFile imports a file, and reports the result. resume is the path of the checkpoint; "" =
+// none.
+func (im *importer) importFile(ctx context.Context, s *shell.Session, path, resume string) error {
+	switch {
+	case im.parallel < 1 || im.parallel > 4096:
+		return shell.UsageError(fmt.Errorf("--parallel %d: use 1 to 4096", im.parallel))
+	case path == "-" && resume != "":
+		return shell.UsageError(
+			errors.New("--resume needs a FILE: standard input cannot be read again from the " +
+				"middle"))
+	}
+	c, err := s.Dial(im.parallel)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	im.client = c
+	var in io.Reader
+	var size int64 // 0 = unknown
+	im.roundTime = longRound
+	save := func() error { return nil }
+	if path == "-" {
+		in = interruptible(ctx, s.Input("the lines"))
+	} else {
+		file, err := os.Open(path)
+		if err != nil {
+			return shell.UsageError(fmt.Errorf("open input: %w", err))
+		}
+		defer file.Close() // it was only read
+		if info, err := file.Stat(); err == nil && info.Mode().IsRegular() {
+			size = info.Size()
+		}
+		if resume != "" {
+			err := im.point.load(resume, file)
+			if err == nil {
+				err = im.point.check(ctx, c, resume)
+			}
+			if err != nil {
+				return err
+			}
+			if _, err := file.Seek(im.point.Offset, io.SeekStart); err != nil {
+				return fmt.Errorf("read input: %w", err)
+			}
+			im.roundTime = roundTime
+			save = func() error {
+				im.point.Sample = cmp.Or(im.point.Sample, im.sample.Load())
+				return im.point.save(resume, file)
+			}
+		}
+		in = file
+	}
+	lines, err := newLineReader(in, im.point.Offset, im.point.Line)
+	if err != nil {
+		return err
+	}
+	if lines.packed {
+		if size = 0; resume != "" {
+			return shell.UsageError(errors.New("--resume needs an uncompressed file: a " +
+				"compressed one cannot be read from the middle"))
+		}
+	}
+	from := im.point.Offset
+	if from > 0 {
+		s.Note("import: continuing after line %s (%s)", shell.Count(im.point.Line),
+			shell.Bytes(from))
+	}
+	began := time.Now()
+	end := s.Progress(func() string { return im.progress(began, from, size) })
+	err = im.run(ctx, lines, save)
+	end()
+	return im.report(s, began, resume != "", err)
+}
+
+// interruptible returns a reader of a stream that fails when ctx ends. The read of a terminal or a
+// pipe itself cannot be interrupted, and ends with the process.
+func interruptible(ctx context.Context, stream io.Reader) io.Reader {
+	out, in := io.Pipe()
+	go func() {
+		_, err := io.Copy(in, stream)
+		in.CloseWithError(err)
+	}()
+	context.AfterFunc(ctx, func() { out.CloseWithError(shell.ErrInterrupted) })
+	return out
+}
+
+// progress returns a line about the progress.
+func (im *importer) progress(began time.Time, from, size int64) string {
+	read, stored := im.read.Load(), im.stored.Load()
+	text := fmt.Sprintf("import: %s, %s/s, %s", shell.Plural(stored, "record"),
+		shell.Count(int64(shell.Rate(stored, began))), shell.Bytes(read))
+	if pace := shell.Rate(read-from, began); size > 0 && pace > 0 {
+		left := time.Duration(float64(size-read) / pace * float64(time.Second))
+		text += fmt.Sprintf(" of %s (%d %%), %s left", shell.Bytes(size), 100*read/size,
+			shell.Duration(left))
+	}
+	return text + fmt.Sprintf(", %d failed, %d retries", im.failed(), im.retries.Load())
+}
+
+// report prints the failed lines and a summary, and returns an error with the exit code.
+func (im *importer) report(s *shell.Session, began time.Time, resumes bool, err error) error {
+	const most = 20
+	failures := im.point.Failures
+	for _, l := range failures[:min(len(failures), most)] {
+		if l.Key != "" {
+			l.Key = " (key " + l.Key + ")"
+		}
+		s.Note("line %d%s: %s", l.Line, l.Key, l.Error)
+	}
+	if im.point.Failed > most {
+		s.Note("… and %s more failed lines", shell.Count(im.point.Failed-most))
+	}
+	again := "run it again with --resume FILE, so that it can continue if it stops"
+	if resumes {
+		again = "run the same command to continue after line " + shell.Count(im.point.Line)
+	}
+	stored := im.stored.Load()
+	s.Note("imported %s (%s) in %s, %s/s; %s failed, %s blank, %s retries",
+		shell.Plural(stored, "record"), shell.Bytes(im.bytes.Load()),
+		shell.Duration(time.Since(began)),
+		shell.Count(int64(shell.Rate(stored, began))), shell.Count(im.point.Failed),
+		shell.Count(im.blank.Load()), shell.Count(im.retries.Load()))
+	if n := im.expired.Load(); n > 0 {
+		s.Note("left out %s: they have expired", shell.Plural(n, "record"))
+	}
+	var gaveUp errGaveUp
+	switch {
+	case errors.As(err, &gaveUp):
+		return shell.Fail(shell.ExitUnavailable, err, "rondo status shows what is down; then "+
+			again)
+	case errors.Is(err, shell.ErrInterrupted):
+		return shell.Fail(shell.ExitFailure, err, again)
+	case err == nil && im.point.Failed > 0:
+		return shell.Fail(shell.ExitFailure, nil, "")
+	}
+	return err
+}

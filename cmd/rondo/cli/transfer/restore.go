@@ -1,0 +1,229 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/cli/backup"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/spf13/cobra"
+)
+
+// restorer writes the keys of a backup.
+type restorer struct {
+	at, bucket, as, prefix string
+	overwrite, dry         bool
+	tally
+}
+
+// NewRestore returns the command "rondo restore".
+func NewRestore(s *shell.Session) *cobra.Command {
+	x := &restorer{}
+	cmd := &cobra.Command{
+		Use:   "restore URL",
+		Short: "Bring back what a backup has and the cluster lacks",
+		Args:  cobra.ExactArgs(1),
+	}
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.StringVar(&x.at, "at", "", "take the newest backup that was complete by this `TIME`, "+
+		"such as 2026-12-24 (that day's last one) or 2026-12-24T14:00:00Z (default: the newest)")
+	flags.StringVar(&x.bucket, "bucket", "", "only this `BUCKET` (default: all)")
+	flags.StringVar(&x.as, "as", "", "restore the bucket as `NEW`, beside what is there")
+	flags.StringVar(&x.prefix, "prefix", "", "only keys of the bucket that begin with `PREFIX`")
+	flags.BoolVar(&x.overwrite, "overwrite", false,
+		"also put back keys that were written since, as they were")
+	flags.BoolVar(&x.dry, "dry-run", false, "write nothing, and say what would be written")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if x.bucket == "" && x.as+x.prefix != "" {
+			return shell.UsageError(errors.New("--as and --prefix need --bucket"))
+		}
+		then, err := parseTime(x.at)
+		if err != nil {
+			return shell.UsageError(err)
+		}
+		ctx, stop := shell.Interruptible(cmd.Context(), 0)
+		defer stop()
+		all, from, err := openBackups(ctx, s, args[0])
+		if err != nil {
+			return err
+		}
+		b := backup.At(all, then)
+		if b == nil {
+			return shell.Fail(shell.ExitNotFound, fmt.Errorf("there was no backup by %s: the "+
+				"first one was complete at %s", x.at, all[0].Name()), "")
+		}
+		if _, there := b.Buckets[x.bucket]; !there && x.bucket != "" {
+			return shell.Fail(shell.ExitNotFound, fmt.Errorf("the backup of %s has no bucket "+
+				"%s", b.Name(), x.bucket), "it has "+
+				shell.AndList(slices.Sorted(maps.Keys(b.Buckets))))
+		}
+		r, err := backup.NewReader(from, b)
+		if err != nil {
+			return err
+		}
+		return x.restore(ctx, s, r, b)
+	}
+	return cmd
+}
+
+// parseTime reads a time. A day counts to its end, UTC; "" is the zero time.
+func parseTime(text string) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	if day, err := time.Parse(time.DateOnly, text); err == nil {
+		return day.Add(24*time.Hour - 1), nil
+	}
+	then, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		return then, fmt.Errorf("--at %s: use a time such as 2026-12-24T14:00:00Z, or a day such "+
+			"as 2026-12-24", text)
+	}
+	return then, nil
+}
+
+// restore writes what the backup has and the cluster lacks, and reports the result.
+func (x *restorer) restore(
+	ctx context.Context, s *shell.Session, r *backup.Reader, b *backup.Backup,
+) error {
+	const parallel = 4 // ranges
+	c, err := s.Dial(parallel)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	fillers, err := x.prepare(ctx, s, c, b)
+	if err != nil {
+		return err
+	}
+	began := time.Now()
+	end := s.Progress(func() string {
+		return fmt.Sprintf("restore: %s, %s/s", x,
+			shell.Count(int64(shell.Rate(x.done(), began))))
+	})
+	var mu sync.Mutex // guards damaged
+	var damaged []*backup.Damaged
+	err = backup.Each(ctx, parallel, r.Select(x.bucket), func(part *backup.Range) error {
+		objects, err := r.Read(ctx, part)
+		var d *backup.Damaged
+		if errors.As(err, &d) { // the other ranges are restored all the same
+			mu.Lock()
+			defer mu.Unlock()
+			damaged = append(damaged, d)
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		return x.write(ctx, fillers, objects)
+	})
+	end()
+	if err := x.ended(ctx, "restore", err); err != nil {
+		return err
+	}
+	did := "restored"
+	if x.dry {
+		did = "would restore"
+	}
+	said := fmt.Sprintf("%s %s, from the backup of %s, in %s\n", did, x, b.Name(),
+		shell.Duration(time.Since(began)))
+	if n := x.kept.Load(); n > 0 {
+		said += fmt.Sprintf("left %s as they are: they have other values now, and --overwrite "+
+			"puts back the old ones\n", shell.Plural(n, "key"))
+	}
+	if err := s.Say(said); err != nil {
+		return err
+	}
+	for _, d := range damaged {
+		s.Note("%v", d)
+	}
+	if n := len(damaged); n > 0 {
+		return shell.Fail(shell.ExitFailure, fmt.Errorf("what is in %s of the backup is "+
+			"missing, because files are damaged", shell.Plural(n, "range")),
+			"take it from an older backup, with --at")
+	}
+	return x.refusals()
+}
+
+// prepare sets up the buckets, and returns what writes to each of them.
+func (x *restorer) prepare(
+	ctx context.Context, s *shell.Session, c *client.Client, b *backup.Backup,
+) (map[string]*filler, error) {
+	all, err := admin.Buckets(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	fillers := map[string]*filler{}
+	for _, name := range slices.Sorted(maps.Keys(b.Buckets)) {
+		if x.bucket != "" && name != x.bucket {
+			continue
+		}
+		f := &filler{
+			tally: &x.tally, to: cmp.Or(x.as, name), dry: x.dry, choose: x.choose,
+		}
+		settings := b.Buckets[name]
+		if !x.dry {
+			now, err := adopt(ctx, s, c, all, f.to, settings, "the backup")
+			if err != nil {
+				return nil, err
+			}
+			settings = *now
+		}
+		f.aim(c, &settings)
+		fillers[name] = f
+	}
+	return fillers, nil
+}
+
+// write writes the selected keys of a range, which are sorted by bucket.
+func (x *restorer) write(
+	ctx context.Context, fillers map[string]*filler, objects []api.Object,
+) error {
+	objects = slices.DeleteFunc(objects, func(o api.Object) bool {
+		return fillers[o.Bucket] == nil || !strings.HasPrefix(string(o.Key), x.prefix)
+	})
+	for len(objects) > 0 && ctx.Err() == nil {
+		n := 1
+		for n < min(len(objects), api.MaxBatch) && objects[n].Bucket == objects[0].Bucket {
+			n++
+		}
+		if err := fillers[objects[0].Bucket].fill(ctx, objects[:n]); err != nil {
+			return err
+		}
+		objects = objects[n:]
+	}
+	return ctx.Err()
+}
+
+// choose returns the next write for a key; see filler. A key that has a value now stays as it is,
+// unless it is to be overwritten. One that has none was deleted or lost, and gets its versions.
+func (x *restorer) choose(
+	versions []api.Value, there *api.Object, touched bool,
+) (write *api.Operation, more bool) {
+	at := lacks(versions, there)
+	switch {
+	case touched && (at < 0 || len(there.Values) == 0): // or somebody has deleted it since
+		return nil, false
+	case touched:
+		return operation(there.Key, versions[at]), true
+	case at < 0 && len(versions) == len(there.Values):
+		return nil, false
+	}
+	write = operation(there.Key, versions[len(versions)-1])
+	if len(there.Values) == 0 {
+		return write, true
+	}
+	write.Context = there.Context // replaces what is there
+	return write, x.overwrite
+}

@@ -1,0 +1,96 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/internal/pacing"
+)
+
+const (
+	maxAttempts  = 20 // how often in a row a request may fail before a command gives up
+	firstBackoff = 50 * time.Millisecond
+	lastBackoff  = 5 * time.Second
+)
+
+// retry repeats what fails for the moment, and gives up after so many attempts.
+func retry(ctx context.Context, attempts int, do func() error) error {
+	for attempt := 1; ; attempt++ {
+		err := do()
+		if err == nil || !client.IsTemporary(err) || attempt == attempts {
+			return err
+		}
+		if pacing.Sleep(ctx, backoff(attempt, err)) != nil {
+			return shell.ErrInterrupted
+		}
+	}
+}
+
+// backoff returns how long to wait before the next attempt. The time doubles each time, has jitter,
+// and is at least about as long as the node asks for.
+func backoff(attempt int, err error) time.Duration {
+	wait := min(firstBackoff<<min(attempt, 10), lastBackoff)
+	var problem *client.Error
+	if errors.As(err, &problem) {
+		wait = max(wait, min(problem.RetryAfter, lastBackoff))
+	}
+	return wait/2 + rand.N(wait)
+}
+
+// eachPage calls do for all keys of a bucket that begin with a prefix, with their values. While do
+// runs, it reads the next page. attempts is how often it asks for one. r is as in client.Options.
+func eachPage(
+	ctx context.Context, c *client.Client, attempts int, bucket, prefix, r string,
+	do func([]api.Object) error,
+) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type answer struct {
+		page *api.Page[api.Object]
+		err  error
+	}
+	read := func(cursor string) chan answer {
+		query := url.Values{
+			"prefix": {prefix}, "values": {"true"}, "limit": {strconv.Itoa(api.MaxPage)},
+		}
+		for name, value := range map[string]string{"r": r, "cursor": cursor} {
+			if value != "" {
+				query.Set(name, value)
+			}
+		}
+		next := make(chan answer, 1)
+		go func() {
+			var a answer
+			a.err = retry(ctx, attempts, func() (err error) {
+				a.page, err = admin.Page[api.Object](ctx, c, bucket, query)
+				return err
+			})
+			next <- a
+		}()
+		return next
+	}
+	for next := read(""); next != nil; {
+		a := <-next
+		if a.err != nil {
+			return a.err
+		}
+		if next = nil; a.page.Cursor != "" {
+			next = read(a.page.Cursor)
+		}
+		if err := do(a.page.Keys); err != nil {
+			if cancel(); next != nil {
+				<-next
+			}
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,93 @@
+package cli
+
+import (
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+)
+
+// Each command asks for what its flags say, and scripts get the password alone.
+func TestUserCommands(t *testing.T) {
+	f := newFake(t)
+	var asked []string
+	f.answer = func(r *http.Request, body string) (int, string) {
+		asked = append(asked, strings.TrimSpace(r.Method+" "+r.URL.Path+" "+body))
+		switch {
+		case r.URL.Path == "/v1/users":
+			return 200, `{"users":[{"name":"alice","grants":["read a","observe"]}]}`
+		case r.Method == "POST" || strings.HasSuffix(r.URL.Path, "/password"):
+			return 200, `{"name":"alice","grants":[],"password":"rondo_1","unreached":["n3"]}`
+		}
+		return 200, `{"name":"alice","grants":["read a"],"expires":"2040-01-01T00:00:00Z"}`
+	}
+	for _, c := range []struct {
+		args, asks, stdout, stderr string
+		code                       int
+	}{
+		{"user", "GET /v1/users", "read a, observe", "", 0},
+		{"user list -o json", "GET /v1/users", `"observe"`, "", 0},
+		{
+			"user add alice --write carts --read a/b/ --read c --observe",
+			`POST /v1/users/alice {"grants":["read a/b/","read c","write carts","observe"]}`,
+			"rondo_1\n", "n3 did not answer", 0,
+		},
+		{"user add alice", "", "", "--write", shell.ExitUsage},
+		{"user add alice --admin --expires soon", "", "", "720h", shell.ExitUsage},
+		{
+			"user set alice --expires never", `PUT /v1/users/alice {"grants":["read a"]}`,
+			"2040", "", 0,
+		},
+		{
+			"user set alice --admin",
+			`PUT /v1/users/alice {"grants":["admin"],"expires":"2040-01-01T00:00:00Z"}`, "", "", 0,
+		},
+		{
+			"user password alice --keep 24h", `PUT /v1/users/alice/password {"keep":"24h0m0s"}`,
+			"rondo_1\n", "cannot be shown again", 0,
+		},
+		{"user remove alice", "DELETE /v1/users/alice", "alice was removed\n", "", 0},
+	} {
+		asked = nil
+		stdout, stderr, code := rondo(t, f, "", strings.Fields(c.args)...)
+		last := ""
+		if len(asked) > 0 {
+			last = asked[len(asked)-1]
+		}
+		if last != c.asks || !strings.Contains(stdout, c.stdout) || code != c.code ||
+			!strings.Contains(stderr, c.stderr) ||
+			strings.HasPrefix(c.stdout, "rondo_") && stdout != c.stdout {
+			t.Errorf("rondo %s: asked %q, exit %d:\n%s%s", c.args, asked, code, stdout, stderr)
+		}
+	}
+}
+
+// A new password goes to a file that only its owner can read. Without one, the file stays.
+func TestSavePassword(t *testing.T) {
+	f := newFake(t)
+	status := 200
+	f.answer = func(*http.Request, string) (int, string) {
+		return status, `{"name":"alice","grants":[],"password":"rondo_1","outcome":"unknown",` +
+			`"code":"ring_unavailable"}`
+	}
+	file := filepath.Join(t.TempDir(), "password")
+	for _, answer := range []int{200, 503} {
+		status = answer
+		stdout, stderr, code := rondo(t, f, "", "user", "add", "alice", "--admin", "--save", file)
+		if stdout != "" || (code == 0) != (answer == 200) || strings.Contains(stderr, "rondo_1") ||
+			(code == 0) == strings.Contains(stderr, "next:  rondo user shows") {
+			t.Errorf("%d: exit %d: %s%s", answer, code, stdout, stderr)
+		}
+		b, err := os.ReadFile(file)
+		info, serr := os.Stat(file)
+		if err != nil || serr != nil || string(b) != "rondo_1\n" || info.Mode().Perm() != 0o600 {
+			t.Errorf("%d: the file has %q, %v, %v", answer, b, info.Mode(), err)
+		}
+	}
+	if left, err := os.ReadDir(filepath.Dir(file)); err != nil || len(left) != 1 {
+		t.Errorf("left behind: %v, %v", left, err)
+	}
+}

@@ -1,0 +1,124 @@
+package cli
+
+import (
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/node"
+)
+
+// Variables that files and templates give: empty ones are not set, blanks and line breaks around
+// them do not count, and quotes are refused, for they would become part of names and paths.
+func TestVariablesAsFilesGiveThem(t *testing.T) {
+	show := func(vars map[string]string) (int, string) {
+		var out, fault strings.Builder
+		code := Main(t.Context(), []string{"config", "print"}, nil, &out, &fault,
+			func(name string) (string, bool) {
+				v, ok := vars[name]
+				return v, ok
+			})
+		return code, out.String() + fault.String()
+	}
+	_, plain := show(nil)
+	empty := map[string]string{}
+	for _, s := range node.Settings() {
+		empty[s.Env()] = ""
+		if s.Bool() {
+			continue
+		}
+		for _, quote := range []string{`"`, `'`} {
+			code, said := show(map[string]string{s.Env(): quote + s.Default + quote})
+			if code != shell.ExitUsage || !strings.Contains(said, s.Env()+": ") ||
+				!strings.Contains(said, "quotes") {
+				t.Errorf("%s in quotes: exit %d: %s", s.Env(), code, said)
+			}
+		}
+	}
+	if _, got := show(empty); got != plain {
+		t.Errorf("with empty variables:\n%s\nwithout:\n%s", got, plain)
+	}
+	_, want := show(map[string]string{"RONDO_CLUSTER": "shop", "RONDO_EXPECT": "3"})
+	if _, got := show(map[string]string{
+		"RONDO_CLUSTER": " shop\r\n", "RONDO_EXPECT": "3\n",
+	}); got != want {
+		t.Errorf("with blanks:\n%s\nwithout:\n%s", got, want)
+	}
+}
+
+// What Kubernetes and Docker say about a service named rondo changes no setting, and no setting
+// looks like that.
+func TestVariablesOfServices(t *testing.T) {
+	f := newFake(t)
+	vars := map[string]string{
+		"RONDO_NAME": "/web/rondo", "RONDO_PORT": "tcp://10.0.0.1:7070", "RONDO_NODE": f.url,
+		"RONDO_SERVICE_HOST": "10.0.0.1",
+	}
+	env := func(name string) (string, bool) { v, ok := vars[name]; return v, ok }
+	var out strings.Builder
+	if code := Main(t.Context(), []string{"config", "print"}, nil, &out, &out, env); code != 0 ||
+		strings.Contains(out.String(), "/web/rondo") {
+		t.Errorf("exit %d: %s", code, &out)
+	}
+	if code := Main(t.Context(), []string{"put", "b", "k", "1"}, nil, &out, &out, env); code != 0 {
+		t.Errorf("a client command: exit %d: %s", code, &out)
+	}
+	for _, s := range node.Settings() {
+		if shell.IsServiceVariable(s.Env(), s.Default) {
+			t.Errorf("%s looks like the variable of a service", s.Env())
+		}
+	}
+}
+
+// Where a node would start and fail later, or never meet another one, the command line is at fault.
+func TestJoinNeedsAPort(t *testing.T) {
+	var out strings.Builder
+	args := []string{"serve", "--data", t.TempDir() + "/none", "--join", "10.0.0.1:7072,10.0.0.2"}
+	code := Main(t.Context(), args, nil, &out, &out,
+		func(string) (string, bool) { return "", false })
+	if code != shell.ExitUsage ||
+		!strings.Contains(out.String(), `--join "10.0.0.2" is not HOST:PORT`) {
+		t.Errorf("got exit %d: %s", code, out.String())
+	}
+}
+
+func TestConfigPrintNamesMisspeltVariables(t *testing.T) {
+	t.Setenv("RONDO_NAM", "n1")
+	if _, said, _ := rondo(t, newFake(t), "", "config", "print"); !strings.Contains(said,
+		"RONDO_NAM (did") {
+		t.Errorf("config print says %q", said)
+	}
+}
+
+// Client commands name what is nearly a setting. Other programs may have variables like that, too.
+func TestClientsNameMisspeltVariables(t *testing.T) {
+	t.Setenv("RONDO_PASWORD", "x")
+	t.Setenv("RONDO_RELEASE", "1")
+	f := newFake(t)
+	var out strings.Builder
+	code := Main(t.Context(), []string{"put", "b", "k", "1"}, nil, io.Discard, &out, f.env)
+	if code != 0 || out.String() != shell.NotSettings+
+		": RONDO_PASWORD (did you mean RONDO_PASSWORD?)\n" {
+		t.Errorf("exit %d: %s", code, &out)
+	}
+}
+
+// A command for another cluster must not reach the one that runs here.
+func TestMisspeltVariableOfNodes(t *testing.T) {
+	f := newFake(t)
+	for _, test := range []struct {
+		vars map[string]string
+		want int
+	}{
+		{map[string]string{"RONDO_NODES": "n1,n2"}, shell.ExitUsage},
+		{map[string]string{"RONDO_NODES": "n1,n2", "RONDO_NODE": f.url}, shell.ExitOK},
+	} {
+		var out strings.Builder
+		env := func(name string) (string, bool) { v, ok := test.vars[name]; return v, ok }
+		code := Main(t.Context(), []string{"put", "b", "k", "1"}, nil, &out, &out, env)
+		if code != test.want {
+			t.Errorf("%v: got exit %d, want %d:\n%s", test.vars, code, test.want, &out)
+		}
+	}
+}

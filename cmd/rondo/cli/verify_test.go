@@ -1,0 +1,159 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+	"github.com/rondodb/rondo/node"
+	"go.uber.org/goleak"
+)
+
+func TestVerifyJSON(t *testing.T) {
+	f := newFake(t)
+	for file, want := range map[string]struct {
+		verdict    string
+		code       int
+		violations bool
+	}{
+		"good": {"pass", shell.ExitOK, false}, "bad": {"fail", shell.ExitFailure, true}, "short": {"inconclusive", shell.ExitUnavailable, false},
+	} {
+		stdout, stderr, code := rondo(t, f, "", "verify", "--check",
+			"testdata/verify/"+file+".jsonl", "-o", "json")
+		var doc struct {
+			Verdict    string
+			Violations []struct {
+				Rule, Key, Detail, Meaning string
+				Ops                        []check.Op
+			}
+			Summary struct {
+				All struct{ OK int }
+			}
+		}
+		if err := json.Unmarshal([]byte(stdout), &doc); err != nil {
+			t.Fatalf("%s: %v:\n%s", file, err, stdout)
+		}
+		if doc.Verdict != want.verdict || code != want.code || stderr != "" ||
+			(len(doc.Violations) > 0) != want.violations || doc.Summary.All.OK == 0 {
+			t.Errorf("%s: got %q, exit %d, %d violations, %q", file, doc.Verdict, code,
+				len(doc.Violations), stderr)
+		}
+		for _, v := range doc.Violations {
+			if v.Rule == "" || v.Key == "" || v.Detail == "" || v.Meaning == "" || len(v.Ops) == 0 {
+				t.Errorf("%s: got %+v", file, v)
+			}
+		}
+	}
+}
+
+// cluster runs three nodes in this process until the test ends, and returns the URL of the first.
+func cluster(t *testing.T) string {
+	t.Helper()
+	var nodes []*node.Node
+	var seed []string
+	for _, name := range []string{"n1", "n2", "n3"} {
+		n, err := node.New(node.Config{
+			Data: filepath.Join(t.TempDir(), name), Name: name, Cluster: "verify",
+			HTTP: "127.0.0.1:0",
+			Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Join: seed, Expect: 3, Cache: 1 << 20,
+		}, slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := n.Open(); err != nil {
+			t.Fatal(err)
+		}
+		nodes = append(nodes, n)
+		seed = append(seed, n.GossipAddr())
+	}
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		defer cancel()
+		var group sync.WaitGroup
+		for _, n := range nodes {
+			group.Go(func() {
+				if err := n.Close(ctx); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		group.Wait()
+		// goleveldb's last goroutine takes a second after Close.
+		err := goleak.Find()
+		for ctx.Err() == nil && err != nil {
+			err = goleak.Find()
+		}
+		if err != nil {
+			t.Error(err)
+		}
+	})
+	ready := func(n *node.Node) bool { ok, _ := n.Ready(); return ok }
+	for deadline := time.Now().Add(30 * time.Second); !ready(nodes[0]) || !ready(nodes[1]) ||
+		!ready(nodes[2]); {
+		if time.Now().After(deadline) {
+			t.Fatal("the nodes are not ready after 30 s")
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	return "http://" + nodes[0].HTTPAddr()
+}
+
+// TestVerifyCluster verifies real nodes, found through one of them, and judges the history that it
+// kept once more.
+func TestVerifyCluster(t *testing.T) {
+	f := &fake{url: cluster(t)}
+	history := filepath.Join(t.TempDir(), "run.jsonl")
+	stdout, stderr, code := rondo(t, f, "", "verify", "--duration", "2s", "--keys", "3",
+		"--clients", "6", "--timeout", "1s", "--history", history)
+	if code != shell.ExitOK || !strings.HasPrefix(stdout, "PASS: no promise was broken in ") ||
+		!strings.Contains(stdout, "Convergence  all replicas held the same") ||
+		!strings.Contains(stderr, "verify: n1, n2 and n3 for 2s with 6 clients; found through "+
+			f.url) {
+		t.Errorf("got exit %d:\n%s%s", code, stdout, stderr)
+	}
+	again, stderr, code := rondo(t, f, "", "verify", "--check", history)
+	if line, _, _ := strings.Cut(stdout, "\n"); code != shell.ExitOK ||
+		!strings.HasPrefix(again, line+"\n") {
+		t.Errorf("got exit %d:\n%s%s\nwant as before:\n%s", code, again, stderr, stdout)
+	}
+}
+
+func TestVerifyBucketThatDrops(t *testing.T) {
+	f := newFake(t)
+	f.pages = map[string]string{
+		"/v1/node":    `{"name":"n1"}`,
+		"/v1/cluster": `{"ring":1,"members":[{"name":"n1","http":"10.0.0.1:7070"}]}`,
+	}
+	if _, stderr, code := rondo(t, f, "", "buckets", "set", "logs", "--resolve",
+		"lww"); code != shell.ExitOK {
+		t.Fatalf("got exit %d: %s", code, stderr)
+	}
+	if _, stderr, code := rondo(t, f, "", "verify", "--bucket", "logs", "--duration",
+		"1s"); code != shell.ExitFailure ||
+		!strings.Contains(stderr, "resolves concurrent writes by itself (lww)") {
+		t.Errorf("got exit %d: %s", code, stderr)
+	}
+}
+
+func TestVerifyHelp(t *testing.T) {
+	stdout, _, code := rondo(t, newFake(t), "", "verify", "--help")
+	if code != shell.ExitOK || !strings.Contains(stdout, "Examples:\n  rondo dev --chaos") ||
+		!strings.Contains(stdout, "Exit codes: 0 ") {
+		t.Errorf("got exit %d:\n%s", code, stdout)
+	}
+}
+
+func TestVerifyUnreachable(t *testing.T) {
+	_, stderr, code := rondo(t, &fake{url: "http://127.0.0.1:1"}, "", "verify")
+	if code != shell.ExitUnavailable ||
+		!strings.Contains(stderr, "next:  is a node running there?") {
+		t.Errorf("got exit %d: %s", code, stderr)
+	}
+}

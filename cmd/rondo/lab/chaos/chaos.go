@@ -1,0 +1,109 @@
+// Package chaos breaks a cluster of child processes, according to a plan that follows from a seed.
+// It kills, pauses and drains nodes, and brings each back after a while. Between two rounds of
+// faults, every node is ready and sees all others alive. It is an error if a node does not come
+// back, or ends by itself.
+package chaos
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+)
+
+// Config says what to break, and how.
+type Config struct {
+	Nodes []*proc.Process // all nodes of the cluster, running
+	Seed  uint64          // of the plan
+	Level Level           // "" = Gentle
+	// mean time from one fault to the next, without restarts; 0 = DefaultEvery
+	Every time.Duration
+	// Event is called before each fault, and when its node is ready again. Calls do not overlap,
+	// and delay the fault, so Event must not block. nil = none.
+	Event func(Event)
+}
+
+// Event is the beginning or the end of a fault.
+type Event struct {
+	At     time.Duration // since Break began
+	Node   string        // name of the node
+	Method Method
+	// how long the fault will last; if Over, how long it took until the node was ready
+	For  time.Duration
+	Over bool
+}
+
+// Chaos breaks one cluster. Run, Break and Heal must not be called concurrently.
+type Chaos struct {
+	config Config
+	plan   *Plan
+
+	began time.Time // of Break
+
+	mu     sync.Mutex                     // also held during calls of Event
+	broken map[*proc.Process]func() error // how to bring back each broken node
+}
+
+// New returns a Chaos, which does nothing yet. It fails if a level, a number of nodes or a time is
+// invalid.
+func New(c Config) (*Chaos, error) {
+	plan, err := NewPlan(c.Level, len(c.Nodes), c.Every, c.Seed)
+	if err != nil {
+		return nil, fmt.Errorf("plan faults: %w", err)
+	}
+	return &Chaos{config: c, plan: plan, broken: map[*proc.Process]func() error{}}, nil
+}
+
+// Run breaks nodes until ctx ends, and then heals them. That may take some minutes if nodes do not
+// come back.
+func (c *Chaos) Run(ctx context.Context) error {
+	err := c.Break(ctx)
+	return errors.Join(err, c.Heal(context.WithoutCancel(ctx)))
+}
+
+// Break breaks nodes until ctx ends, and leaves them as they are then. It fails if a node does not
+// come back, or has ended by itself when the next fault is due.
+func (c *Chaos) Break(ctx context.Context) error {
+	c.began = time.Now()
+	for ctx.Err() == nil {
+		round := c.plan.Next()
+		sleep(ctx, round.Wait)
+		if err := c.waitHealthy(ctx); err != nil {
+			return err
+		}
+		// The faults of a round happen in parallel. After an error, the others still finish.
+		errs := make([]error, len(round.Faults))
+		var group sync.WaitGroup
+		for i, f := range round.Faults {
+			group.Go(func() { errs[i] = c.fault(ctx, f) })
+		}
+		group.Wait()
+		if err := errors.Join(errs...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Heal resumes or restarts all broken nodes, and returns when every node is ready and sees all
+// others alive. It fails if ctx ends first.
+func (c *Chaos) Heal(ctx context.Context) error {
+	var errs []error
+	for _, p := range c.config.Nodes {
+		errs = append(errs, c.restoreNode(p))
+	}
+	err := errors.Join(errs...)
+	if err == nil {
+		err = c.waitHealthy(ctx)
+	}
+	if err == nil {
+		err = ctx.Err()
+	}
+	if err != nil {
+		return fmt.Errorf("heal: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,95 @@
+package chaos
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/pacing"
+)
+
+// Time limits.
+const (
+	healTime  = 60 * time.Second // until a node is ready again, and until all nodes see each other
+	drainTime = 15 * time.Second // for a drained node to end
+	askTime   = 2 * time.Second  // for one question about the members
+	watchTick = 50 * time.Millisecond
+	lastWords = 20 // lines of a node's log to show in an error
+)
+
+// fault breaks a node and brings it back, unless ctx ends first.
+func (c *Chaos) fault(ctx context.Context, f Fault) error {
+	p := c.config.Nodes[f.Node]
+	if !sleep(ctx, f.After) {
+		return nil
+	}
+	began := time.Now()
+	if err := c.breakNode(p, f); err != nil {
+		return err
+	}
+	if !sleep(ctx, f.For-time.Since(began)) {
+		return nil
+	}
+	if err := c.restoreNode(p); err != nil {
+		return err
+	}
+	limit, cancel := context.WithTimeout(ctx, healTime)
+	defer cancel()
+	if err := p.WaitReady(limit); ctx.Err() != nil {
+		return nil // it did not get enough time
+	} else if err != nil {
+		return fmt.Errorf("after %s: %w\n%s", f.Method, err, p.LogTail(lastWords))
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.report(Event{Node: p.Name, Method: f.Method, For: time.Since(began), Over: true})
+	return nil
+}
+
+// breakNode breaks a node. It fails if the node has ended by itself, because a restart would hide
+// that.
+func (c *Chaos) breakNode(p *proc.Process, f Fault) error {
+	if !p.Running() {
+		return fmt.Errorf("%s ended unexpectedly; its last output:\n%s", p.Name,
+			p.LogTail(lastWords))
+	}
+	c.mu.Lock()
+	c.broken[p] = p.Start
+	if f.Method == Pause {
+		c.broken[p] = p.Resume
+	}
+	c.report(Event{Node: p.Name, Method: f.Method, For: f.For})
+	c.mu.Unlock()
+	switch f.Method {
+	case Kill:
+		return p.Kill()
+	case Pause:
+		return p.Pause()
+	case Drain:
+		return p.Stop(drainTime)
+	}
+	return fmt.Errorf("break %s: there is no way %q", p.Name, f.Method)
+}
+
+// restoreNode ends the fault of a node, if it is broken. WaitReady finds out whether it comes back.
+func (c *Chaos) restoreNode(p *proc.Process) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	back := c.broken[p]
+	if back == nil {
+		return nil
+	}
+	delete(c.broken, p)
+	return back()
+}
+
+// report calls Config.Event. The caller holds mu.
+func (c *Chaos) report(e Event) {
+	if e.At = time.Since(c.began); c.config.Event != nil {
+		c.config.Event(e)
+	}
+}
+
+// sleep waits, and returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool { return pacing.Sleep(ctx, d) == nil }

@@ -1,0 +1,78 @@
+package chaos
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+)
+
+// waitHealthy waits until every node is ready and sees all others alive. It is no error if ctx ends
+// first.
+func (c *Chaos) waitHealthy(ctx context.Context) error {
+	limit, cancel := context.WithTimeout(ctx, healTime)
+	defer cancel()
+	for _, p := range c.config.Nodes {
+		err := p.WaitReady(limit)
+		for err == nil {
+			missing := c.unhealthy(limit, p)
+			if missing == nil {
+				break
+			}
+			select {
+			case <-limit.Done():
+				err = fmt.Errorf("%s has not seen all nodes alive after %v: %w", p.Name, healTime,
+					missing)
+			case <-time.After(watchTick):
+				if !p.Running() {
+					err = fmt.Errorf("%s ended unexpectedly", p.Name)
+				}
+			}
+		}
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err != nil:
+			return fmt.Errorf("wait for all nodes to be well: %w\n%s", err, p.LogTail(lastWords))
+		}
+	}
+	return nil
+}
+
+// unhealthy returns an error that lists the nodes that one node does not see alive; nil = none.
+func (c *Chaos) unhealthy(ctx context.Context, p *proc.Process) error {
+	config, err := p.Client()
+	if err != nil {
+		return err
+	}
+	config.Timeout, config.UserAgent = askTime, "rondo-chaos"
+	api, err := client.New(config)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	cluster, err := admin.Cluster(ctx, api)
+	if err != nil {
+		return err
+	}
+	health := map[string]string{}
+	for _, m := range cluster.Members {
+		health[m.Name] = m.Health
+	}
+	var down []string
+	for _, p := range c.config.Nodes {
+		if h := cmp.Or(health[p.Name], "unknown"); h != "alive" {
+			down = append(down, p.Name+" "+h)
+		}
+	}
+	if down == nil {
+		return nil
+	}
+	return errors.New(strings.Join(down, ", "))
+}

@@ -1,0 +1,360 @@
+// Package proc runs nodes as child processes: it starts, pauses, kills and restarts them. Tests
+// with real processes, benchmarks and "rondo dev" use it.
+package proc
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/internal/secret"
+)
+
+// Spec says how to run a node: "rondo serve" with these flags.
+type Spec struct {
+	Binary string // the program
+	// command that runs the program, such as ip netns exec NAME; it must become the program (exec),
+	// so that signals reach it
+	Prefix  []string
+	Name    string   // of the node
+	Cluster string   // name of the cluster
+	Host    string   // address to bind to
+	HTTP    int      // port of the API
+	Peer    int      // port of the replica protocol
+	Gossip  int      // port of membership
+	Data    string   // data directory
+	Log     string   // file to append its output to
+	Join    []string // gossip addresses
+	Expect  int      // number of nodes that form the first ring
+	// file with the cluster secret, which must exist, as it does after Secure; "" = the cluster is
+	// open
+	SecretFile string
+	Args       []string // additional flags
+	// additional variables, NAME=value; the RONDO_* of this process are not passed on
+	Env []string
+}
+
+// Process is the process of a node, running or not. It is safe for concurrent use.
+type Process struct {
+	Spec
+
+	mu     sync.Mutex
+	cmd    *exec.Cmd
+	done   chan struct{} // closed when cmd has ended
+	paused bool
+}
+
+// New returns a process without starting it.
+func New(s Spec) *Process { return &Process{Spec: s} }
+
+// URL returns the base address of the node's API.
+func (p *Process) URL() string {
+	scheme := "http://"
+	if p.SecretFile != "" {
+		scheme = "https://"
+	}
+	return scheme + net.JoinHostPort(p.Host, strconv.Itoa(p.HTTP))
+}
+
+// Client returns the configuration of a client for this node, which may do everything.
+func (p *Process) Client() (client.Config, error) {
+	c := client.Config{Nodes: []string{p.URL()}}
+	if p.SecretFile == "" {
+		return c, nil
+	}
+	b, err := os.ReadFile(p.SecretFile)
+	if err != nil {
+		return c, fmt.Errorf("ask %s: %w", p.Name, err)
+	}
+	cluster, err := secret.New(b)
+	if err != nil {
+		return c, fmt.Errorf("ask %s: %w", p.Name, err)
+	}
+	c.User, c.Password = auth.AdminName, cluster.Password()
+	c.TLS = &tls.Config{RootCAs: cluster.Pool(), ServerName: secret.ServerName}
+	return c, nil
+}
+
+// command returns the complete command line.
+func (p *Process) command() []string {
+	at := func(port int) string { return net.JoinHostPort(p.Host, strconv.Itoa(port)) }
+	line := append(append([]string{}, p.Prefix...), p.Binary, "serve",
+		"--data", p.Data, "--name", p.Name, "--cluster", p.Cluster, "--http", at(p.HTTP), "--peer",
+		at(p.Peer), "--gossip", at(p.Gossip))
+	if len(p.Join) > 0 {
+		line = append(line, "--join", strings.Join(p.Join, ","))
+	}
+	if p.Expect > 0 {
+		line = append(line, "--expect", strconv.Itoa(p.Expect))
+	}
+	if p.SecretFile != "" {
+		line = append(line, "--secret-file", p.SecretFile)
+	}
+	return append(line, p.Args...)
+}
+
+// Start runs the program, which ends with this process. It fails if the program already runs.
+func (p *Process) Start() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.running() {
+		return fmt.Errorf("start %s: it runs already", p.Name)
+	}
+	if err := p.checkPorts(); err != nil {
+		return fmt.Errorf("start %s: %w", p.Name, err)
+	}
+	log, err := os.OpenFile(p.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	if err != nil {
+		return fmt.Errorf("start %s: %w", p.Name, err)
+	}
+	line := p.command()
+	cmd := exec.Command(line[0], line[1:]...)
+	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Env = append(environment(), p.Env...)
+	// Ctrl-C in the terminal is for the parent, which decides the order in which its nodes stop.
+	cmd.SysProcAttr = childAttributes()
+	if err := cmd.Start(); err != nil {
+		return errors.Join(fmt.Errorf("start %s: %w", p.Name, err), log.Close())
+	}
+	done := make(chan struct{})
+	go func() {
+		_ = cmd.Wait() // ProcessState says how it ended
+		_ = log.Close()
+		close(done)
+	}()
+	p.cmd, p.done, p.paused = cmd, done, false
+	return nil
+}
+
+// checkPorts fails if another process listens on one of the ports. The node would end, and until
+// then the other process would answer in its place.
+func (p *Process) checkPorts() error {
+	if len(p.Prefix) > 0 {
+		return nil // it may have its own network
+	}
+	for _, port := range []int{p.HTTP, p.Peer, p.Gossip} {
+		l, err := net.Listen("tcp", net.JoinHostPort(p.Host, strconv.Itoa(port)))
+		if err != nil {
+			return err
+		}
+		if err := l.Close(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// environment returns this process's variables without the settings of a node, RONDO_*, which come
+// from the Spec.
+func environment() []string {
+	out := slices.DeleteFunc(os.Environ(), func(v string) bool {
+		return strings.HasPrefix(v, "RONDO_")
+	})
+	return append(out, "RONDO_DRAIN_DELAY=off") // there is no load balancer
+}
+
+func (p *Process) running() bool {
+	if p.cmd == nil {
+		return false
+	}
+	select {
+	case <-p.done:
+		return false
+	default:
+		return true
+	}
+}
+
+// Running reports whether the process exists, paused or not.
+func (p *Process) Running() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.running()
+}
+
+// PID returns the id of the last process started; 0 before the first start.
+func (p *Process) PID() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.cmd == nil {
+		return 0
+	}
+	return p.cmd.Process.Pid
+}
+
+// Signal sends a signal. It is no error if the process has ended.
+func (p *Process) Signal(s syscall.Signal) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.running() {
+		return nil
+	}
+	if err := p.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
+		return fmt.Errorf("send %v to %s: %w", s, p.Name, err)
+	}
+	switch s {
+	case sigStop:
+		p.paused = true
+	case sigCont:
+		p.paused = false
+	}
+	return nil
+}
+
+// Pause freezes the process, as SIGSTOP does. On systems with /proc, no thread runs any more when
+// Pause returns. It fails on systems without such signals.
+func (p *Process) Pause() error {
+	if err := p.Signal(sigStop); err != nil {
+		return err
+	}
+	for deadline := time.Now().Add(pauseTime); p.Running() &&
+		!isFrozen(p.PID()); time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			return fmt.Errorf("%s still runs %v after SIGSTOP", p.Name, pauseTime)
+		}
+	}
+	return nil
+}
+
+// pauseTime is how long a process may take to freeze. A thread that waits for a disk freezes only
+// when the disk has answered.
+const pauseTime = 10 * time.Second
+
+// isFrozen reports whether no thread of a process runs, according to /proc.
+func isFrozen(pid int) bool {
+	stats, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
+	if err != nil {
+		return true
+	}
+	for _, name := range stats {
+		b, err := os.ReadFile(name)
+		if err != nil {
+			continue // it has ended
+		}
+		// The state follows the program's name, which is in parentheses and may contain some
+		// itself.
+		if i := bytes.LastIndexByte(b, ')'); i+
+			2 < len(b) && !bytes.ContainsRune([]byte("TtZX"), rune(b[i+2])) {
+			return false
+		}
+	}
+	return true
+}
+
+// Resume resumes a paused process. It does nothing if the process is not paused.
+func (p *Process) Resume() error {
+	if !p.Paused() {
+		return nil
+	}
+	return p.Signal(sigCont)
+}
+
+// Paused reports whether the process runs and is frozen.
+func (p *Process) Paused() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.running() && p.paused
+}
+
+// killTime is how long a killed process may take to end.
+const killTime = 10 * time.Second
+
+// Kill ends the process like kill -9, and returns when it is gone.
+func (p *Process) Kill() error {
+	if err := p.Signal(syscall.SIGKILL); err != nil {
+		return err
+	}
+	_, err := p.Wait(killTime)
+	return err
+}
+
+// Stop asks the process to drain (SIGTERM), resumes it if it is paused, and waits until it is gone.
+// If the exit code is not 0, the error has the end of its log.
+func (p *Process) Stop(limit time.Duration) error {
+	if err := errors.Join(p.Signal(sigTerm), p.Resume()); err != nil {
+		return err
+	}
+	code, err := p.Wait(limit)
+	if err == nil && code != 0 && CanSignal {
+		err = fmt.Errorf("%s was asked to stop and ended with exit code %d; its last output:\n%s",
+			p.Name, code, p.LogTail(20))
+	}
+	return err
+}
+
+// Wait blocks until the process has ended, and returns its exit code, or -1 if a signal ended it.
+// It fails if the process never ran.
+func (p *Process) Wait(limit time.Duration) (code int, err error) {
+	p.mu.Lock()
+	cmd, done := p.cmd, p.done
+	p.mu.Unlock()
+	if cmd == nil {
+		return 0, fmt.Errorf("wait for %s: it never ran", p.Name)
+	}
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	select {
+	case <-done:
+		return cmd.ProcessState.ExitCode(), nil
+	case <-timer.C:
+		return 0, fmt.Errorf("%s has not ended after %v", p.Name, limit)
+	}
+}
+
+// WaitReady polls /readyz until the node serves. It fails when ctx ends, or as soon as the process
+// has ended.
+func (p *Process) WaitReady(ctx context.Context) error {
+	config, err := p.Client()
+	if err != nil {
+		return err
+	}
+	config.Timeout = 2 * time.Second
+	node, err := client.New(config)
+	if err != nil {
+		return fmt.Errorf("ask %s: %w", p.Name, err)
+	}
+	defer node.Close()
+	last := errors.New("it was not asked")
+	for {
+		if !p.Running() {
+			return fmt.Errorf("%s has ended before it was ready; its last output:\n%s",
+				p.Name, p.LogTail(10))
+		}
+		switch err := admin.Ready(ctx, node); {
+		case err == nil:
+			return nil
+		case ctx.Err() == nil:
+			last = err
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("%s is not ready: %w", p.Name, last)
+		case <-time.After(20 * time.Millisecond):
+		}
+	}
+}
+
+// LogTail returns the last lines of the process's output.
+func (p *Process) LogTail(lines int) string {
+	b, err := os.ReadFile(p.Log)
+	if err != nil {
+		return err.Error()
+	}
+	all := strings.Split(strings.TrimRight(string(b), "\n"), "\n")
+	return strings.Join(all[max(0, len(all)-lines):], "\n")
+}

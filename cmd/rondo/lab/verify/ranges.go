@@ -1,0 +1,118 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+)
+
+// pageReads is how many percent of the steps in groups read a part of one.
+const pageReads = 25
+
+// rangeStep reads or writes one key of a group, or reads a part of it.
+func (w *worker) rangeStep(p *pool) {
+	if w.chance(pageReads) {
+		w.readPage(p)
+	} else {
+		w.mixedStep(p)
+	}
+}
+
+// readPage reads a part of the present group, in either direction. That counts as a read of each
+// key in it.
+func (w *worker) readPage(p *pool) {
+	group, keys := p.present()
+	if len(keys) == 0 {
+		return
+	}
+	from := w.random.IntN(len(keys))
+	keys = keys[from : from+1+w.random.IntN(len(keys)-from)]
+	limit := 1 + len(keys)/4 + w.random.IntN(len(keys)) // often more than one page
+	query := url.Values{
+		"prefix": {group}, "values": {"true"}, "limit": {strconv.Itoa(limit)},
+		"reverse": {strconv.FormatBool(w.chance(50))},
+		"from":    {strings.TrimPrefix(keys[0].name, group)},
+		"to":      {strings.TrimPrefix(keys[len(keys)-1].name, group) + "\x00"},
+	}
+	if r := w.v.config.Options.R; r != "" {
+		query.Set("r", r)
+	}
+	v, first, began := w.v, w.firstNode(), w.v.record.Now()
+	var (
+		t       *target
+		found   []api.Object
+		receipt api.Receipt
+		err     error
+	)
+	for i, next := 0, true; next && i < len(v.targets); i++ {
+		w.at = (first + i) % len(v.targets)
+		t = v.targets[w.at]
+		found, receipt, err = t.readAll(v, p.in.name, query)
+		_, next = outcome(check.Read, err)
+	}
+	l := newLevels(v.config.Options, p.in.settings, receipt.N)
+	for _, o := range found { // a key that is not in use has not been written: this shows it
+		if !slices.ContainsFunc(keys, func(k *key) bool { return k.name == string(o.Key) }) {
+			keys = append(keys, &key{name: string(o.Key), in: p.in})
+		}
+	}
+	for _, k := range keys {
+		op := k.read().Op
+		op.Client, op.Node, op.Invoke, op.Return = w.name, t.name, began, v.record.Now()
+		if op.Outcome, _ = outcome(check.Read, err); err != nil {
+			op.Why = err.Error()
+			v.record.add(op)
+			w.refused, w.at = true, (w.at+1)%len(v.targets)
+			return // one is enough
+		}
+		op.Want, op.Acked, op.Strict = l.reads, receipt.Replied, l.strict()
+		// A key whose delete was not acknowledged can be missing here, and be in the next answer.
+		op.Minority = true
+		for _, o := range found {
+			if string(o.Key) == k.name {
+				op.ContextOut, op.Minority = o.Context, op.Strict && 2*op.Want <= l.n
+				op.Values, _ = k.versions(o.Values)
+			}
+		}
+		v.record.add(op)
+	}
+}
+
+// readAll reads a part of a group, page by page. The receipt is that of the weakest page. A key
+// that is not in order gets one more version, which nobody has written.
+func (t *target) readAll(
+	v *Verifier, bucket string, query url.Values,
+) (all []api.Object, receipt api.Receipt, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), v.config.Timeout+v.config.Timeout/4)
+	defer cancel()
+	query = maps.Clone(query) // another node may have to begin anew
+	for first := true; first || query.Get("cursor") != ""; first = false {
+		page, err := admin.Page[api.Object](ctx, t.client, bucket, query)
+		if err != nil {
+			return nil, receipt, err
+		}
+		if got := cmp.Or(page.Receipt, &api.Receipt{}); first || got.Replied < receipt.Replied {
+			receipt = *got
+		}
+		all = append(all, page.Keys...)
+		query.Set("cursor", page.Cursor)
+	}
+	sign := 1
+	if query.Get("reverse") == "true" {
+		sign = -1
+	}
+	for i := 1; i < len(all); i++ {
+		if sign*cmp.Compare(all[i-1].Key, all[i].Key) >= 0 {
+			all[i].Values = append(all[i].Values, api.Value{Data: []byte(`"out of order"`)})
+		}
+	}
+	return all, receipt, nil
+}

@@ -1,0 +1,96 @@
+package verify
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+)
+
+// record is the history in progress, and what Progress reports of it. It is safe for concurrent
+// use.
+type record struct {
+	check.Recorder
+	start time.Time
+
+	mu        sync.Mutex
+	recent    Progress // figures since the last report
+	since     time.Time
+	latencies []time.Duration // of successful operations
+	events    []Event
+	reported  int // number of events that were reported
+}
+
+// Event is something that happened to the cluster.
+type Event struct {
+	At   time.Duration `json:"at_ns"` // since the Verifier was made
+	Text string        `json:"text"`
+}
+
+func newRecord() *record {
+	now := time.Now()
+	r := &record{start: now, since: now}
+	r.Now() // so that operations and events are timed from the same moment
+	return r
+}
+
+// done records that operation id has ended now, with the result o.
+func (r *record) done(id int, o *check.Op) {
+	r.Return(id, func(p *check.Op) {
+		o.ID, o.Invoke, o.Return = id, p.Invoke, p.Return
+		*p = *o
+	})
+	r.count(o)
+}
+
+// count adds an operation to the progress.
+func (r *record) count(o *check.Op) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case o.Served():
+		r.recent.OK++
+		r.latencies = append(r.latencies, time.Duration(o.Return-o.Invoke))
+	case o.Outcome == check.Fail:
+		r.recent.Failed++
+	default:
+		r.recent.Unknown++
+	}
+}
+
+// add records an operation that is over, with its own times. Final reads are no progress.
+func (r *record) add(o check.Op) {
+	if !o.Final {
+		r.count(&o)
+	}
+	r.Return(r.Invoke(o), func(p *check.Op) {
+		o.ID = p.ID
+		*p = o
+	})
+}
+
+func (r *record) note(text string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.events = append(r.events, Event{At: time.Since(r.start), Text: text})
+}
+
+// take returns what happened since the last call.
+func (r *record) take() Progress {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p, now := r.recent, time.Now()
+	p.Elapsed, p.Over = now.Sub(r.start), now.Sub(r.since)
+	p.P99 = check.NewQuantiles(r.latencies).P99
+	p.Events = slices.Clone(r.events[r.reported:])
+	r.recent, r.since, r.latencies, r.reported = Progress{}, now, r.latencies[:0], len(r.events)
+	return p
+}
+
+// all returns the events so far.
+func (r *record) all() []Event {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.events)
+}

@@ -1,0 +1,24 @@
+package verify
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+)
+
+// TestOneClock checks that operations and events can be compared by their times, however long it
+// takes until the first operation.
+func TestOneClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRecord()
+		time.Sleep(13 * time.Millisecond)
+		r.note("a clock was turned")
+		r.done(r.Invoke(check.Op{}), new(check.Op))
+		event, op := r.all()[0].At, time.Duration(r.History()[0].Invoke)
+		if event != 13*time.Millisecond || op != event {
+			t.Errorf("the event is at %v, the operation at %v; want both at 13ms", event, op)
+		}
+	})
+}

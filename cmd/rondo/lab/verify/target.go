@@ -1,0 +1,172 @@
+package verify
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"sync/atomic"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+)
+
+// minDial is the minimum time for an attempt to connect.
+const minDial = 50 * time.Millisecond
+
+// target is one node.
+type target struct {
+	name   string
+	client *client.Client            // for this node only
+	state  atomic.Pointer[NodeState] // nil = not checked yet
+
+	batches, search bool // see Config
+	sent            atomic.Uint32
+}
+
+// newTarget returns a target. It does not connect yet.
+func newTarget(c *Config, i int) (*target, error) {
+	dial := c.Dial
+	if dial == nil {
+		dial = (&net.Dialer{KeepAlive: 15 * time.Second}).DialContext
+	}
+	// leave time for the next node
+	limit := max(c.Timeout/time.Duration(len(c.Nodes)), minDial)
+	config := c.Client
+	config.Nodes, config.Timeout = []string{c.Nodes[i]}, c.Timeout
+	config.Connections, config.UserAgent = c.Clients+4, "rondo-verify"
+	config.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		return dial(ctx, network, addr)
+	}
+	one, err := client.New(config)
+	if err != nil {
+		return nil, err
+	}
+	return &target{name: c.Names[i], client: one, batches: c.Batches, search: c.Search}, nil
+}
+
+// send sends the request of an operation to this node.
+func (t *target) send(
+	ctx context.Context, r *request, o client.Options,
+) (*api.Object, error) {
+	if o.Context = r.ContextIn; r.patches() && r.Kind != check.Add {
+		o.Context = "" // a patch replaces nothing anyway
+	}
+	if r.id != "" {
+		return t.sendNamed(ctx, r)
+	}
+	if t.batches && t.sent.Add(1)%4 == 0 {
+		object, err := t.batch(ctx, r, o)
+		var e *client.Error
+		if !errors.As(err, &e) || e.Status != http.StatusMethodNotAllowed &&
+			(r.Kind != check.Read || e.Status != http.StatusBadRequest) {
+			return object, err
+		}
+		// a node of an earlier version has done nothing
+	}
+	if t.search && r.findable(o) && t.sent.Load()%4 == 1 {
+		return t.find(ctx, r, o)
+	}
+	switch bucket := r.key.in.name; {
+	case r.patches():
+		return t.client.With(o).Patch(ctx, bucket, r.Key, r.body)
+	case r.Kind == check.Put:
+		o.ContentType = "application/json"
+		return t.client.With(o).Put(ctx, bucket, r.Key, r.body)
+	case r.Kind == check.Delete:
+		return t.client.With(o).Delete(ctx, bucket, r.Key)
+	default:
+		return t.client.With(o).Get(ctx, bucket, r.Key)
+	}
+}
+
+// batch does an operation in a batch, beside a read and a delete of keys that nobody ever writes.
+func (t *target) batch(
+	ctx context.Context, r *request, o client.Options,
+) (*api.Object, error) {
+	one := api.Operation{
+		Key: api.Key(r.Key), Get: r.Kind == check.Read, Delete: r.Kind == check.Delete,
+		Patch: r.patches(), Context: o.Context,
+	}
+	if r.body != nil {
+		one.Value = api.Value{Data: r.body, ContentType: "application/json"}
+		if o.TTL != 0 {
+			one.TTL = max(o.TTL, 0).String()
+		}
+	}
+	results, err := t.client.With(o).Batch(ctx, r.key.in.name, []api.Operation{
+		{Key: one.Key + " beside", Delete: true}, one, {Key: one.Key + " unread", Get: true},
+	})
+	if err != nil {
+		return nil, err
+	}
+	got := &results[1]
+	if got.Status != http.StatusOK && got.Code != api.CodeKeyNotFound {
+		return nil, &client.Error{Problem: got.Problem}
+	}
+	object := &api.Object{Context: got.Context, Version: got.Version, Values: got.Values}
+	return object, json.Unmarshal(got.Receipt, &object.Receipt)
+}
+
+// findable reports whether a search may take the place of a request.
+func (r *request) findable(o client.Options) bool {
+	return r.Kind == check.Read && !r.weak && r.ContextIn == "" && r.key.in.resolve == "" &&
+		(o.Sloppy == nil || !*o.Sloppy)
+}
+
+// find reads a key by searching for it. All values of a key say which it is. So the search finds
+// the key exactly if a read would show a value.
+func (t *target) find(
+	ctx context.Context, r *request, o client.Options,
+) (*api.Object, error) {
+	query := url.Values{"by": {SearchIndex}, "is": {r.Key}, "values": {"true"}}
+	if o.R != "" {
+		query.Set("r", o.R)
+	}
+	page, err := admin.Page[api.Object](ctx, t.client, r.key.in.name, query)
+	if err != nil {
+		return nil, err
+	}
+	object := &api.Object{}
+	switch {
+	case page.Receipt == nil || page.Cursor != "" || len(page.Keys) > 1 ||
+		len(page.Keys) == 1 && string(page.Keys[0].Key) != r.Key:
+		return nil, fmt.Errorf("a search for key %q found %s", r.Key, page.Raw)
+	case len(page.Keys) == 1:
+		object = &page.Keys[0]
+	default:
+		r.notFound = true
+	}
+	object.Receipt = *page.Receipt
+	return object, nil
+}
+
+// outcome returns the outcome that an error implies. next is true if no node can have done the
+// operation, so that another one may be asked. Only what certainly did not happen has failed. This
+// includes a refused read, which cannot have happened unnoticed.
+func outcome(kind check.Kind, err error) (_ check.Outcome, next bool) {
+	var problem *client.Error
+	switch {
+	case err == nil:
+		return check.OK, false
+	case !errors.As(err, &problem):
+		return check.Unknown, false // an answer that cannot be parsed
+	case problem.Code == client.CodeUnreachable:
+		return check.Fail, true
+	case problem.Code == client.CodeNoAnswer:
+		return check.Unknown, kind == check.Read
+	case kind == check.Read, problem.Outcome == api.NotApplied:
+		return check.Fail, false
+	case problem.Outcome != "", problem.Status >= 500, problem.Status == http.StatusRequestTimeout:
+		return check.Unknown, false
+	}
+	return check.Fail, false
+}

@@ -1,0 +1,245 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+	"github.com/rondodb/rondo/internal/pacing"
+)
+
+// worker is a client that makes one request at a time.
+type worker struct {
+	v       *Verifier
+	random  *rand.Rand
+	name    string // changes after a write whose outcome is unknown
+	base    string
+	lives   int
+	wrote   int  // number of values so far
+	names   int  // number of requests with a name so far
+	at      int  // index of the node, if it stays with one
+	refused bool // no node accepted the last operation
+	full    bool // the history is full
+
+	ignoresHealth bool // also asks nodes that do not answer
+
+	tokens  map[string]string // newest context by key, for the workloads that use it
+	session session
+}
+
+func newWorker(v *Verifier, i int) *worker {
+	base := "c" + strconv.Itoa(i+1)
+	if v.loads > 1 {
+		base = "l" + strconv.Itoa(v.loads) + base
+	}
+	return &worker{
+		v: v, base: base, name: base, at: i % len(v.targets), ignoresHealth: i == 0,
+		tokens: map[string]string{},
+		random: rand.New(rand.NewPCG(v.config.Seed, uint64(v.loads)<<32|uint64(i))),
+	}
+}
+
+// run makes requests until ctx ends or the history is full.
+func (w *worker) run(ctx context.Context) {
+	for ctx.Err() == nil && !w.full {
+		w.refused = false
+		if p := w.v.pools[w.random.IntN(len(w.v.pools))]; p.plan.step != nil {
+			p.plan.step(w, p)
+		} else {
+			w.mixedStep(p)
+		}
+		pause := time.Duration(min(w.random.ExpFloat64(), 10) * float64(w.v.config.Pace))
+		if w.refused {
+			pause = max(pause, minPause)
+		}
+		wait(ctx, pause)
+	}
+}
+
+// wait sleeps, and returns false if ctx ends first.
+func wait(ctx context.Context, d time.Duration) bool { return pacing.Sleep(ctx, d) == nil }
+
+// chance returns true in this percentage of cases.
+func (w *worker) chance(percent int) bool { return w.random.IntN(100) < percent }
+
+// request is an operation to be made.
+type request struct {
+	check.Op
+	key  *key
+	body []byte
+	weak bool          // asks one replica, or as many as it takes to be as new as the context
+	ttl  time.Duration // of a put; 0 = forever
+	id   string        // a name under which it may be repeated; "" = it must not be
+
+	notFound bool // by a search: see recordAnswer
+}
+
+// patches reports whether the request is a patch, which adds to a number.
+func (r *request) patches() bool {
+	return r.Kind == check.Add || r.Kind == check.Put && r.key.in.resolve == "merge"
+}
+
+// read returns a request that reads the key.
+func (k *key) read() request {
+	return request{
+		Op: check.Op{Kind: check.Read, Key: k.name, Linearizable: k.in.linear}, key: k,
+	}
+}
+
+// put returns a request that writes a new value. Its name is unique in the history. The value of a
+// set also has the elements so far, and one more.
+func (w *worker) put(k *key, elements []string) request {
+	w.wrote++
+	by := w.base + "-" + strconv.Itoa(w.wrote)
+	r := request{Op: check.Op{Kind: check.Put, Key: k.name, Value: by}, key: k}
+	if k.set {
+		r.Element, elements = by, append(slices.Clone(elements), by)
+	}
+	r.body = encode(k.name, by, elements)
+	return r
+}
+
+// do makes one operation and records it. It tries the next node after a read without an answer, and
+// after any operation that certainly no node has done.
+func (w *worker) do(r request) check.Op {
+	v, op, o := w.v, r.Op, w.v.config.Options
+	switch {
+	case r.key.in.linear:
+		o = client.Options{}
+	case r.weak:
+		o = client.Options{R: "1"}
+	case o.Sloppy == nil && w.chance(v.config.SloppyPercent):
+		o.Sloppy = new(true)
+	}
+	op.Client, op.Sloppy = w.name, r.key.in.settings.Sloppy
+	if o.Sloppy != nil {
+		op.Sloppy = *o.Sloppy
+	}
+	began := v.record.Now()
+	if r.ttl > 0 {
+		o.TTL, op.Expires = r.ttl, began+int64(r.ttl)
+		op.Skew = int64(2 * v.config.Skew) // one clock stamps the value, another one hides it
+	}
+	if w.full = v.record.Len() >= MaxOps; w.full {
+		return op
+	}
+	id := v.record.Invoke(op)
+	got, err := w.ask(&r, &op, o)
+	if r.id != "" {
+		got, err = w.repeat(&r, &op, o, got, err)
+	}
+	if err == nil {
+		if op.Expires != 0 {
+			op.Skew += v.record.Now() - began // the time at which it was stamped is uncertain
+		}
+		v.recordAnswer(&op, &r, got, o)
+	} else {
+		op.Why = err.Error()
+		var problem *client.Error
+		op.Refused = op.Kind == check.Delete && r.key.in.resolve == "merge" &&
+			errors.As(err, &problem) && problem.Code == api.CodeConflict
+		if found, refused := precondition(err); refused && op.Outcome == check.Fail {
+			op.Refused, op.ContextOut = true, found
+		}
+		w.at = (w.at + 1) % len(v.targets) // do not stay with a node that fails
+	}
+	v.record.done(id, &op)
+	if op.Outcome == check.Unknown && op.Kind != check.Read {
+		w.lives++
+		w.name = w.base + "." + strconv.Itoa(w.lives)
+	}
+	return op
+}
+
+// ask sends a request, to one node after the other until one can have done it.
+func (w *worker) ask(r *request, op *check.Op, o client.Options) (got *api.Object, err error) {
+	v := w.v
+	ctx, cancel := context.WithTimeout(context.Background(), v.config.Timeout+v.config.Timeout/4)
+	defer cancel()
+	first := w.firstNode()
+	for i := range v.targets {
+		w.at = (first + i) % len(v.targets)
+		t := v.targets[w.at]
+		op.Node = t.name
+		got, err = t.send(ctx, r, o)
+		var next bool
+		if op.Outcome, next = outcome(op.Kind, err); !next || ctx.Err() != nil {
+			break
+		}
+		w.refused = i == len(v.targets)-1
+	}
+	return got, err
+}
+
+// precondition reports whether a write was refused because of its context, and what the key has.
+func precondition(err error) (found string, refused bool) {
+	var problem *client.Error
+	if !errors.As(err, &problem) || problem.Code != api.CodePreconditionFailed {
+		return "", false
+	}
+	return problem.Context, true
+}
+
+// firstNode returns the index of the node to ask first. All clients but one avoid nodes that do not
+// answer, like applications behind a health check. Otherwise one frozen node would soon hold up all
+// of them.
+func (w *worker) firstNode() int {
+	if w.v.config.Stick {
+		return w.at
+	}
+	n := len(w.v.targets)
+	first := w.random.IntN(n)
+	for i := range n {
+		if s := w.v.targets[(first+i)%n].currentState(); w.ignoresHealth || s.Answers || !s.Known {
+			return (first + i) % n
+		}
+	}
+	return first
+}
+
+// recordAnswer adds the answer to an operation.
+func (v *Verifier) recordAnswer(op *check.Op, r *request, got *api.Object, o client.Options) {
+	receipt := &got.Receipt
+	l := newLevels(o, r.key.in.settings, receipt.N)
+	op.ContextOut, op.Standins = got.Context, receipt.Standins
+	op.Want, op.Acked = l.reads, receipt.Replied
+	if op.Kind != check.Read {
+		op.Want, op.Acked = l.writes, receipt.Acked
+		op.WantDurable, op.Durable = l.durable, receipt.Durable
+	}
+	op.Strict = !r.weak && op.Standins == 0 && l.strict()
+	// Where a write was not acknowledged, one search may miss the key, and the next one find it.
+	op.Minority = op.Strict && 2*op.Want <= l.n || r.notFound
+	if op.Kind == check.Read {
+		op.Values, op.Elements = r.key.versions(got.Values)
+		if receipt.Lost { // according to the answer, no node has all of it any more
+			op.ContextIn, op.Session = "", ""
+		}
+	}
+}
+
+// versions returns the names of the versions in an answer and, for a set, their elements. Each
+// addition to a number counts as a version, because none replaces another.
+func (k *key) versions(values []api.Value) (names, elements []string) {
+	if k.sum {
+		for _, v := range values {
+			names = append(names, additions(v.Data)...)
+		}
+		return k.shared(names), nil
+	}
+	for _, v := range values {
+		by, set := decode(k.name, v.Data)
+		names = append(names, by)
+		elements = append(elements, set...)
+	}
+	if !k.set || len(elements) == 0 {
+		return names, nil
+	}
+	return names, k.shared(elements)
+}

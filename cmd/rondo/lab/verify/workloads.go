@@ -1,0 +1,222 @@
+package verify
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"hash/crc32"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+)
+
+// Workload is a way to use keys. Each workload has its own keys.
+type Workload string
+
+// Workloads.
+const (
+	// read, merge all versions, add an element, and write with the context of the read
+	SetAdd Workload = "set"
+	// overwrite hot keys, with the context of the last read or write
+	Registers Workload = "registers"
+	// put, delete and put again, with and without contexts, on keys that rest in between
+	Deletes  Workload = "deletes"
+	Plain    Workload = "plain"    // put, delete and read, nearly always without a context
+	Sessions Workload = "sessions" // carry one context from node to node, and read with r=1
+	Counters Workload = "counters" // add to numbers, in a bucket that merges
+	Ranges   Workload = "ranges"   // write keys of one group, and read parts of it in order
+	// change registers in a bucket that is linearizable, and repeat requests
+	Linearizable Workload = "linearizable"
+	// values that expire after Config.TTL, among others that do not
+	Expiring Workload = "expiring"
+)
+
+// Workloads returns the default workloads: all but Expiring, which depends on clocks.
+func Workloads() []Workload {
+	return []Workload{
+		SetAdd, Registers, Deletes, Plain, Sessions, Counters, Ranges, Linearizable,
+	}
+}
+
+func workloadNames() string {
+	var names []string
+	for w := range plans {
+		names = append(names, string(w))
+	}
+	slices.Sort(names)
+	return strings.Join(names, ", ")
+}
+
+// plan is all that makes a workload.
+type plan struct {
+	// step makes one operation, or a few that belong together; nil = one of the mix
+	step func(w *worker, p *pool)
+	mix  mix
+	// ops is how many steps a key is used for, until new keys take the place of all present ones.
+	// The time to judge a key grows with its operations times its writes.
+	ops int
+	// keys is how many times as many keys there are as Config.Keys says; 0 = 1
+	keys int
+	// in is the bucket, and what it needs before its first key; its name follows that of
+	// Config.Bucket. Without a name, it is Config.Bucket itself.
+	in bucket
+}
+
+var plans = map[Workload]plan{
+	SetAdd:    {step: (*worker).addToSet, ops: 150}, // enough to fill most
+	Registers: {mix: mix{reads: 35, weak: 15, newer: 10, fresh: 8}, ops: 2000},
+	// with so many keys, some stay deleted long enough to be collected
+	Deletes: {
+		mix: mix{reads: 35, weak: 3, newer: 2, deletes: 35, fresh: 20}, ops: 2000, keys: 3,
+	},
+	// a checker can say less about writes without a context
+	Plain: {mix: mix{reads: 45, deletes: 20, blind: 95}, ops: 2000},
+	// only the first operation of a session picks a key
+	Sessions: {step: (*worker).sessionStep, ops: 2000 / sessionOps},
+	Counters: {
+		step: (*worker).countStep, ops: 150, in: bucket{name: "-counters", resolve: "merge"},
+	},
+	Ranges: {
+		step: (*worker).rangeStep, mix: mix{reads: 15, deletes: 30, fresh: 20}, ops: 2000,
+		in: bucket{name: "-groups", resolve: "siblings", group: "/"},
+	},
+	Linearizable: {
+		step: (*worker).linearStep, ops: math.MaxInt32, // each key ends on its own
+		in: bucket{name: "-linearizable", resolve: "siblings", linear: true},
+	},
+	Expiring: {
+		mix: mix{reads: 45, weak: 15, deletes: 5, fresh: 20, expire: 80}, ops: 2000,
+	},
+}
+
+// mix says how a workload uses its keys, in percent. Contexts come from the client's last read or
+// write of the key.
+type mix struct {
+	reads   int // of all operations
+	weak    int // of all operations: reads of one replica, which show how stale it is
+	newer   int // of all operations: the same with a context
+	deletes int // of all operations; the rest are puts
+	fresh   int // of the puts: with the context of a key that never existed
+	blind   int // of all writes: without a context
+	expire  int // of the puts: expire after about Config.TTL
+}
+
+// mixedStep makes one operation of the workload's mix.
+func (w *worker) mixedStep(p *pool) {
+	k, m := p.pick(w.random), p.plan.mix
+	token := w.tokens[k.name]
+	r := k.read()
+	switch n := w.random.IntN(100) - m.reads; {
+	case n < 0:
+	case n < m.weak:
+		r.weak = true
+	case n < m.weak+m.newer: // this may be the context of a delete that everybody has forgotten
+		r.weak, r.ContextIn = true, token
+	case n < m.weak+m.newer+m.deletes && (token != "" || m.blind > 0):
+		r.Kind = check.Delete
+	default:
+		if r = w.put(k, nil); w.chance(m.expire) {
+			span := (0.5 + w.random.Float64()) * float64(w.v.config.TTL)
+			r.ttl = max(minTTL, time.Duration(span)).Round(time.Millisecond)
+		}
+	}
+	if r.Kind != check.Read && !w.chance(m.blind) {
+		if r.ContextIn = token; r.Kind == check.Put && (token == "" || w.chance(m.fresh)) {
+			r.ContextIn = check.Fresh
+		}
+	}
+	op := w.do(r)
+	if op.Outcome == check.OK && op.ContextOut != "" && (!r.weak || r.ContextIn != "") {
+		w.tokens[k.name] = op.ContextOut
+	}
+}
+
+// addToSet reads a set, merges its versions, adds an element, and writes the result with the
+// context of the read. So an acknowledged element is in every version that replaces its own.
+func (w *worker) addToSet(p *pool) {
+	k := p.pick(w.random)
+	r := k.read()
+	r.weak = w.chance(20)
+	seen := w.do(r)
+	if r.weak || seen.Outcome != check.OK || w.full || !w.chance(60) || !k.add() {
+		return
+	}
+	r = w.put(k, seen.Elements)
+	r.ContextIn = cmp.Or(seen.ContextOut, check.Fresh)
+	w.do(r)
+}
+
+// sessionOps is the average number of operations in a session.
+const sessionOps = 20
+
+// session carries one context from node to node.
+type session struct {
+	key   *key
+	name  string
+	token string
+	left  int // operations left
+	count int // sessions so far
+}
+
+// sessionStep makes one operation of a session, through any node. The node must know what the
+// session has seen and written before.
+func (w *worker) sessionStep(p *pool) {
+	s := &w.session
+	if s.left == 0 {
+		*s = session{
+			key: p.pick(w.random), name: w.base + "-session-" + strconv.Itoa(s.count+1),
+			left: sessionOps/2 + w.random.IntN(sessionOps), count: s.count + 1,
+		}
+	}
+	s.left--
+	r := s.key.read()
+	if r.weak, r.ContextIn = true, s.token; !w.chance(70) {
+		r = w.put(s.key, nil)
+		r.ContextIn = cmp.Or(s.token, check.Fresh)
+	}
+	r.Session = s.name
+	op := w.do(r)
+	if op.Outcome == check.OK {
+		s.token = cmp.Or(op.ContextOut, s.token)
+	}
+	if op.Session == "" {
+		s.left = 0 // nobody has what the session has seen, so start another one
+	}
+}
+
+// value is what clients write. Its checksum also covers the key, so bytes that were altered, cut,
+// or written to another key are never taken for a value.
+type value struct {
+	By  string   `json:"by"`            // unique per key: the client and a counter
+	Set []string `json:"set,omitempty"` // elements, if it is a set
+	Sum string   `json:"sum"`
+	Key string   `json:"key"` // for searches
+}
+
+// encode returns the bytes of a value.
+func encode(key, by string, set []string) []byte {
+	v := value{By: by, Set: set, Key: key}
+	v.Sum = fmt.Sprintf("%08x", crc32.ChecksumIEEE(fmt.Appendf(nil, "%q %q %q", key, by, set)))
+	b, err := json.Marshal(v)
+	if err != nil {
+		// cannot happen: strings can always be encoded
+		panic("verify: encode value: " + err.Error())
+	}
+	return b
+}
+
+// decode returns the name and the elements of a value. If no client wrote these bytes to this key,
+// it returns a name that no write has.
+func decode(key string, data []byte) (by string, set []string) {
+	var v value
+	data = bytes.TrimSpace(data)
+	if err := json.Unmarshal(data, &v); err != nil || !bytes.Equal(encode(key, v.By, v.Set), data) {
+		return "altered: " + string(data[:min(len(data), 200)]), nil
+	}
+	return v.By, v.Set
+}

@@ -1,0 +1,210 @@
+package auth
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+)
+
+// What a list of grants allows follows from its text alone.
+func TestGrantsAllowWhatTheySay(t *testing.T) {
+	buckets := []string{"a", "ab", "b"}
+	keys := []string{"", "x", "x/", "x/1", "x/12", "y", "\xff"}
+	rapid.Check(t, func(t *rapid.T) {
+		var texts []string
+		u := User{}
+		for range rapid.IntRange(0, 4).Draw(t, "grants") {
+			text := rapid.SampledFrom([]string{
+				"read", "write", "read", "write", "read", "write", "observe", "admin",
+			}).Draw(t, "action")
+			if text == "read" || text == "write" {
+				text += " " + rapid.SampledFrom([]string{"*", "a", "ab"}).Draw(t, "bucket")
+				if !strings.HasSuffix(text, "*") {
+					text += rapid.SampledFrom([]string{"", "/x", "/x/", "/x/1"}).Draw(t, "prefix")
+				}
+			}
+			g, err := ParseGrant(text)
+			if err != nil || g.String() != text {
+				t.Fatalf("%q is read as %q, %v", text, g, err)
+			}
+			texts = append(texts, text)
+			u.Grants = append(u.Grants, g)
+		}
+		u = u.WithGrants(u.Grants, time.Time{})
+		is := func(text string) bool { return slices.Contains(texts, text) }
+		for _, bucket := range buckets {
+			for _, key := range keys {
+				read, write := is("admin"), is("admin")
+				for n := range len(key) + 1 {
+					on := " " + bucket + "/" + key[:n]
+					if n == 0 {
+						on = " " + bucket
+					}
+					write = write || is("write *") || is("write"+on)
+					read = read || write || is("read *") || is("read"+on)
+				}
+				if got := [2]bool{u.May(Read, bucket, key), u.May(Write, bucket, key)}; got !=
+					[2]bool{read, write} {
+					t.Fatalf("%q: may read and write %s/%s: %v", texts, bucket, key, got)
+				}
+				for _, action := range []Action{Read, Write} {
+					within := slices.ContainsFunc(u.Within(action, bucket), func(p string) bool {
+						return strings.HasPrefix(key, p)
+					})
+					if within != u.May(action, bucket, key) {
+						t.Fatalf("%q: %v %s/%s, within %q", texts, action, bucket, key,
+							u.Within(action, bucket))
+					}
+				}
+			}
+		}
+		if u.May(Observe, "", "") != (is("observe") || is("admin")) ||
+			u.May(Admin, "", "") != is("admin") {
+			t.Fatalf("%q: observe %v, admin %v", texts, u.May(Observe, "", ""),
+				u.May(Admin, "", ""))
+		}
+	})
+}
+
+func TestGrantsThatAreNone(t *testing.T) {
+	for _, text := range []string{
+		"", " ", "read", "read ", "write /x", "read */x", "observe a", "admin *", "own a", "Read a",
+		"read a b", "read a\x00", "read a/\xff", "read " + strings.Repeat("a", maxBucket+1),
+		"read a/" + strings.Repeat("x", maxPrefix+1),
+	} {
+		if g, err := ParseGrant(text); err == nil {
+			t.Errorf("%q is read as %q", text, g)
+		}
+	}
+}
+
+func must[T any](t testing.TB) func(v T, err error) T {
+	return func(v T, err error) T {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return v
+	}
+}
+
+// A password works until it expires or is replaced, whichever is first, and only for its user.
+func TestLogin(t *testing.T) {
+	at := time.Date(2026, 12, 24, 3, 0, 0, 0, time.UTC)
+	alice, first := User{Name: "alice"}.WithPassword(time.Time{})
+	bob, other := User{Name: "bob"}.WithPassword(time.Time{})
+	l := must[*List](t)(Decode(nil))
+	check := func(l *List, name, password string, want time.Time, known bool) {
+		t.Helper()
+		l = must[*List](t)(Decode(l.Encode()))
+		u, until := l.Login(name, password)
+		if (u != nil) != known || !until.Equal(want) {
+			t.Errorf("%s: got %v until %v, want %v until %v", name, u, until, known, want)
+		}
+	}
+	l = must[*List](t)(must[*List](t)(l.With(bob)).With(alice))
+	check(l, "alice", first, time.Time{}, true)
+	check(l, "", first, time.Time{}, true)
+	check(l, "bob", first, time.Time{}, false)
+	check(l, "alice", other, time.Time{}, false)
+	check(l, "alice", "", time.Time{}, false)
+	check(l, "alice", first[:len(first)-1], time.Time{}, false)
+
+	next, second := alice.WithPassword(at.Add(time.Hour))
+	l = must[*List](t)(l.With(next))
+	check(l, "alice", first, at.Add(time.Hour), true)
+	check(l, "alice", second, time.Time{}, true)
+	l = must[*List](t)(l.With(next.WithGrants(nil, at)))
+	check(l, "alice", first, at, true)
+	check(l, "alice", second, at, true)
+	last, third := next.WithPassword(time.Time{})
+	l = must[*List](t)(l.With(last))
+	check(l, "alice", first, time.Time{}, false)
+	check(l, "alice", second, time.Time{}, false)
+	check(l, "alice", third, time.Time{}, true)
+	l = l.Without("alice")
+	check(l, "alice", third, time.Time{}, false)
+	check(l, "bob", other, time.Time{}, true)
+	if l = l.Without("bob"); l.Encode() != nil {
+		t.Errorf("a list without users has %d bytes", len(l.Encode()))
+	}
+}
+
+func TestLimits(t *testing.T) {
+	user, _ := User{Name: "u"}.WithPassword(time.Time{})
+	users := make([]User, MaxUsers)
+	for i := range users {
+		users[i] = user
+		users[i].Name = fmt.Sprintf("u%05d", i)
+		users[i].password[0], users[i].password[1] = byte(i), byte(i>>8)
+	}
+	full := must[*List](t)(Decode(newList(users).Encode()))
+	if _, err := full.With(user); err == nil {
+		t.Error("there was room for one more user")
+	}
+	if _, err := full.With(users[7].WithGrants([]Grant{{Action: Admin}}, time.Time{})); err != nil {
+		t.Errorf("a known user: %v", err)
+	}
+	empty := newList(nil)
+	many := make([]Grant, maxGrants+1)
+	for i := range many {
+		many[i] = Grant{Action: Read, Bucket: fmt.Sprint("b", i)}
+	}
+	long := []Grant{
+		{Read, "a", strings.Repeat("x", maxPrefix)}, {Read, "b", strings.Repeat("x", maxPrefix)},
+	}
+	for name, u := range map[string]User{
+		"no name":       user.named(""),
+		"long name":     user.named(strings.Repeat("a", maxName+1)),
+		"colon":         user.named("a:b"),
+		"built in":      user.named(AdminName),
+		"no password":   {Name: "a"},
+		"many grants":   user.WithGrants(many, time.Time{}),
+		"long grants":   user.WithGrants(long, time.Time{}),
+		"unknown grant": user.WithGrants([]Grant{{Action: 9}}, time.Time{}),
+	} {
+		if _, err := empty.With(u); err == nil {
+			t.Errorf("%s: the user was taken", name)
+		}
+	}
+}
+
+func (u User) named(name string) User {
+	u.Name = name
+	return u
+}
+
+// Whatever the bytes, there is no panic, and a list that can be read encodes to the same bytes.
+func FuzzDecode(f *testing.F) {
+	l := newList(nil)
+	for i, text := range []string{"read a/x", "write *", "observe", "admin"} {
+		u, _ := User{Name: fmt.Sprint("u", i)}.WithPassword(time.Time{})
+		u, _ = u.WithGrants([]Grant{must[Grant](f)(ParseGrant(text))},
+			time.Unix(int64(i), 0)).WithPassword(time.Unix(int64(i)*1e9+1, 0))
+		l = must[*List](f)(l.With(u))
+		f.Add(l.Encode())
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		l, err := Decode(b)
+		if err != nil {
+			if !errors.Is(err, ErrEncoding) {
+				t.Fatal(err)
+			}
+			return
+		}
+		if !bytes.Equal(l.Encode(), b) {
+			t.Fatal("encodes to other bytes")
+		}
+		for _, u := range l.Users() {
+			if _, err := l.With(u); err != nil && len(b) < maxUser {
+				t.Fatal(err)
+			}
+		}
+	})
+}

@@ -1,0 +1,509 @@
+package history
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+)
+
+// node is a node whose counters a test moves.
+type node struct {
+	*Recorder
+	name string
+
+	mu      sync.Mutex
+	reading Reading
+	state   State
+	closed  bool
+}
+
+// set changes what the node counts and knows.
+func (n *node) set(change func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	change()
+}
+
+// cluster makes nodes that ask each other. down has those that the others take for dead.
+func cluster(t *testing.T, down *sync.Map, names ...string) map[string]*node {
+	t.Helper()
+	nodes := map[string]*node{}
+	for _, name := range names {
+		n := &node{name: name, state: State{Ring: 1, Stable: true, Members: names}}
+		n.Recorder = New(Config{
+			ID: func() string { return "id-" + name }, Name: func() string { return name },
+			Read: func(r *Reading, s *State) bool {
+				n.mu.Lock()
+				defer n.mu.Unlock()
+				*r, *s = n.reading, n.state
+				s.Nodes = n.Nodes()
+				return !n.closed
+			},
+			Nodes: func() (out []Node) {
+				for _, other := range names {
+					if other != name {
+						_, dead := down.Load(other)
+						out = append(out, Node{ID: other, Name: other, Alive: !dead})
+					}
+				}
+				return out
+			},
+			Call: func(ctx context.Context, id string, question []byte) ([]byte, error) {
+				nodes[id].mu.Lock()
+				closed := nodes[id].closed
+				nodes[id].mu.Unlock()
+				if closed {
+					<-ctx.Done()
+					return nil, ctx.Err()
+				}
+				return nodes[id].Answer(question)
+			},
+			Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		})
+		nodes[name] = n
+		ctx, stop := context.WithCancel(t.Context())
+		ended := make(chan struct{})
+		go func() {
+			defer close(ended)
+			n.Run(ctx)
+		}()
+		t.Cleanup(func() { stop(); <-ended })
+	}
+	return nodes
+}
+
+func texts(events api.Events) string {
+	var lines []string
+	for _, e := range events.Events {
+		lines = append(lines, e.Text+" "+strings.Join(e.SeenBy, " "))
+	}
+	return strings.Join(lines, "\n")
+}
+
+// A node goes and comes back while clients write. Whoever asks later, and whichever node, learns
+// when, for how long, what it cost, and that all is mended.
+func TestAnIncidentIsRemembered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var down sync.Map
+		nodes := cluster(t, &down, "n1", "n2", "n3")
+		time.Sleep(time.Second / 2) // the readings are at the beginning of each second
+		second := func(reads, failed uint64) {
+			for _, n := range nodes {
+				n.set(func() {
+					if n.closed {
+						return
+					}
+					n.reading[Reads] += reads
+					n.reading[Failed] += failed
+					n.reading[ReadTimes+1] += reads // 100 to 250 µs
+				})
+			}
+			time.Sleep(time.Second)
+		}
+		for range 5 {
+			second(100, 0)
+		}
+		down.Store("n2", true)
+		nodes["n2"].set(func() { nodes["n2"].closed = true })
+		nodes["n1"].set(func() { nodes["n1"].state.Waiting = map[string]int64{"n2": 40} })
+		second(100, 3)
+		for range 39 {
+			second(100, 0)
+		}
+		down.Delete("n2")
+		nodes["n2"].set(func() { nodes["n2"].closed = false })
+		second(100, 0)
+		nodes["n1"].set(func() { nodes["n1"].state.Waiting = map[string]int64{} })
+		for range 600 - 60 {
+			second(100, 0)
+		}
+		want := strings.Join([]string{
+			"n2 has everything that it had missed: 40 writes delivered after 41s. n1",
+			"n2 is back after 40s. n1 n3",
+			"n2 does not answer any more. n1 n3",
+			"6 requests of clients failed within 1s. n1 n3",
+		}, "\n")
+		for _, n := range nodes {
+			if got := texts(n.Events(t.Context(), 0, 100)); got != want {
+				t.Errorf("%s remembers\n%s\nwant\n%s", n.name, got, want)
+			}
+		}
+		h := nodes["n3"].History(t.Context(), "", false, 0)
+		counts := map[string]int{}
+		for _, p := range h.Points {
+			counts[fmt.Sprint(p.Nodes, " nodes, ", p.Reads, " reads, ", p.Failed, " failed")]++
+		}
+		if counts["2 nodes, 200 reads, 6 failed"] != 1 ||
+			counts["2 nodes, 200 reads, 0 failed"] < 38 ||
+			counts["3 nodes, 300 reads, 0 failed"] < 500 {
+			t.Errorf("the seconds were %v", counts)
+		}
+		if p := h.Points[100]; p.ReadMS != .175 || p.ReadP99MS != .249 {
+			t.Errorf("reads took %v ms, 99 %% %v ms", p.ReadMS, p.ReadP99MS)
+		}
+		if n := h.Nodes[1]; n.Node != "n2" || n.Now == nil || n.Now.Reads != 100 {
+			t.Errorf("n2 did %+v lately", n.Now)
+		}
+		minutes := nodes["n1"].History(t.Context(), "n1", true, 0)
+		if len(minutes.Nodes) != 1 || len(minutes.Points) < 9 || minutes.Points[5].Reads != 100 {
+			t.Errorf("by the minute, n1 did %+v", minutes.Points)
+		}
+	})
+}
+
+// Nodes that do not answer are named, and no answer waits long for them.
+func TestSilentNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var down sync.Map
+		down.Store("n3", true)
+		nodes := cluster(t, &down, "n1", "n2", "n3")
+		nodes["n2"].set(func() { nodes["n2"].closed = true }) // frozen, and nobody has noticed yet
+		time.Sleep(5 * time.Second)
+		began := time.Now()
+		e := nodes["n1"].Events(t.Context(), time.Hour, 10)
+		if e.Silent["n3"] != "it is down" || e.Silent["n2"] == "" ||
+			time.Since(began) > answerTimeout {
+			t.Errorf("after %v: %v", time.Since(began), e.Silent)
+		}
+		h := nodes["n1"].History(t.Context(), "", false, time.Minute)
+		if len(h.Nodes) != 3 || h.Nodes[0].Now == nil || h.Nodes[1].Error == "" ||
+			h.Nodes[2].Error == "" || h.Points[0].Nodes != 1 {
+			t.Errorf("got %+v", h)
+		}
+	})
+}
+
+// Each change of the state is one event, and one that is over says how long it lasted.
+func TestEvents(t *testing.T) {
+	now := time.Unix(1_800_000_000, 0)
+	w := watcher{self: "n1"}
+	good := State{
+		Ring: 1, Stable: true, Members: []string{"n1", "n2"}, Waiting: map[string]int64{},
+		Nodes: []Node{{ID: "3", Name: "n3", Alive: true}},
+	}
+	for i, step := range []struct {
+		change func(s *State)
+		want   string
+	}{
+		{func(*State) {}, ""},
+		{func(s *State) { s.DiskFull = true }, "The disk of n1 is full: it takes no new values."},
+		{func(*State) {}, "The disk of n1 has room again after 5s."},
+		{func(s *State) { s.Stable = false }, "The ring begins to change, and data moves."},
+		{func(s *State) { s.Ring, s.Stable = 2, false }, ""},
+		{func(s *State) { s.Ring, s.Members = 3, []string{"n1", "n3"} }, "Ring 3 is complete after 10s: n3 joined, n2 left."},
+		{func(s *State) { s.Ring, s.Members, s.Damaged = 3, []string{"n1", "n3"}, 2 }, "n1 found 2 damaged objects on its disk. It never serves them, and gets them back from other nodes."},
+		{func(s *State) { s.Ring, s.Loss = 3, "a table is damaged" }, "n1 lacks data, and gets it back from other nodes: a table is damaged."},
+		{func(s *State) { s.Ring = 3 }, "n1 has all its data again after 5s."},
+		{func(s *State) { s.Ring, s.Waiting = 3, map[string]int64{"n3": 1} }, ""},
+		{func(s *State) { s.Ring, s.Waiting = 3, nil }, ""}, // the store is opened again
+		{func(s *State) { s.Ring = 3 }, "n3 has everything that it had missed: 1 write delivered after 10s."},
+		{func(s *State) { s.Ring, s.Waiting = 3, map[string]int64{"n3": 1} }, ""},
+		{func(s *State) { s.Ring, s.Waiting = 3, map[string]int64{"n3": 0} }, ""}, // there were too many
+		{func(s *State) { s.Ring, s.Nodes = 3, nil }, ""},                         // it has left
+	} {
+		s := good
+		step.change(&s)
+		now = now.Add(5 * time.Second)
+		got := ""
+		for _, e := range w.look(now, s, 0) {
+			describe(&e)
+			got += e.Text
+		}
+		if got != step.want {
+			t.Errorf("step %d:\ngot  %s\nwant %s", i, got, step.want)
+		}
+	}
+}
+
+// While requests fail, that is told, and not only when it is over. An hour of it is few events.
+func TestFailuresThatGoOn(t *testing.T) {
+	w, now := watcher{self: "n1"}, time.Unix(1_800_000_000, 0)
+	w.look(now, State{}, 0)
+	count, sum, first := 0, int64(0), time.Duration(0)
+	for i := range 3700 {
+		failed := uint64(0)
+		if i < 3600 {
+			failed = 2
+		}
+		for _, e := range w.look(now.Add(time.Duration(i)*time.Second), State{}, failed) {
+			if count == 0 {
+				first = time.Duration(i) * time.Second
+			}
+			count, sum = count+1, sum+e.Count
+		}
+	}
+	if first > time.Minute || count > 10 || sum != 7200 {
+		t.Errorf("%d events with %d requests, the first after %v", count, sum, first)
+	}
+}
+
+// A start ends whatever was told of the node before it. So what is still wrong is told again.
+func TestWhatIsWrongAtTheStart(t *testing.T) {
+	w := watcher{self: "n1"}
+	got := w.look(time.Unix(1_800_000_000, 0), State{DiskFull: true, Loss: "a table is damaged"}, 0)
+	if len(got) != 2 || got[0].Kind != diskFull || got[1].Kind != dataLost {
+		t.Errorf("got %+v", got)
+	}
+}
+
+// A node that joins has no ring at first. The one that it gets is not new.
+func TestEventsOfANodeThatJoins(t *testing.T) {
+	w, now := watcher{self: "n4"}, time.Unix(1_800_000_000, 0)
+	for _, ring := range []uint64{0, 5, 5} {
+		if got := w.look(now, State{Ring: ring, Stable: true}, 0); len(got) > 0 {
+			t.Errorf("ring %d: %+v", ring, got)
+		}
+	}
+}
+
+// The members agree to follow another cluster, to end that, and to let no client write. What was so
+// when a node started is no event.
+func TestEventsOfALink(t *testing.T) {
+	w, now := watcher{}, time.Now()
+	var got []string
+	for _, s := range []State{
+		{},
+		{Ring: 1, Stable: true, Follows: "us", Whole: true},
+		{Ring: 1, Stable: true, ReadOnly: "we move"},
+		{Ring: 1, Stable: true, Follows: "eu"},
+		{Ring: 1, Stable: true, Follows: "eu", Whole: true},
+		{Ring: 1, Stable: true, ReadOnly: "we move"},
+		{Ring: 1, Stable: true},
+	} {
+		for _, e := range w.look(now, s, 0) {
+			if e.Kind != ringFormed {
+				describe(&e)
+				got = append(got, e.Text)
+			}
+		}
+		now = now.Add(time.Minute)
+	}
+	want := []string{
+		"This cluster does not follow us any more.", "Clients may not write: we move.",
+		"This cluster follows eu.", "Everything has come from eu after 1m0s.",
+		"This cluster does not follow eu any more.", "Clients may not write: we move.",
+		"Clients may write again.",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// What a program does a thousand times is one event, and pushes nothing out.
+func TestRepeatedActions(t *testing.T) {
+	r := New(Config{Name: func() string { return "n1" }})
+	r.Did("alice", "made user", "bob")
+	for i := range 2 * maxEvents {
+		r.Did("alice", "changed the settings of bucket", fmt.Sprint("b", i))
+	}
+	for _, name := range []string{"c", "b", "c"} {
+		r.Did("alice", "removed user", name)
+	}
+	got := r.events.since(time.Time{}, maxEvents)
+	for i := range got {
+		got[i].SeenBy = []string{"n1"}
+	}
+	got = merge(append(got, api.Event{ // through another node
+		At: time.Now(), Kind: operatorAction, User: "alice", Action: "removed user", Detail: "d",
+		Count: 1, SeenBy: []string{"n2"},
+	}))
+	for i := range got {
+		describe(&got[i])
+	}
+	var texts []string
+	for _, e := range got {
+		texts = append(texts, e.Text)
+	}
+	if want := []string{
+		"alice removed user c, b and d, 4 times in all.",
+		"alice changed the settings of bucket b0, b1, b2 and others, 2,000 times in all.",
+		"alice made user bob.",
+	}; !slices.Equal(texts, want) {
+		t.Errorf("got %q, want %q", texts, want)
+	}
+}
+
+// The file survives a crash at any byte, and anything else that may happen to it.
+func TestEventFile(t *testing.T) {
+	dir := t.TempDir()
+	path := filepath.Join(dir, fileName)
+	keep := func(dir string, count int) (*eventLog, error) {
+		l := new(eventLog)
+		l.add(api.Event{Kind: "before"}) // the file is opened
+		err := l.open(dir)
+		for range count {
+			l.add(api.Event{Kind: "a", Detail: strings.Repeat("x", 2*maxText)})
+		}
+		if err := l.flush(); err != nil {
+			t.Fatal(err)
+		}
+		return l, err
+	}
+	count := func(l *eventLog) int { return len(l.since(time.Time{}, maxEvents)) }
+	if l, err := keep(dir, 3); err != nil || count(l) != 4 {
+		t.Fatalf("%v, %d events", err, count(l))
+	}
+	whole, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for end := 0; end <= len(whole); end += 7 {
+		if err := os.WriteFile(path, whole[:end], 0o600); err != nil {
+			t.Fatal(err)
+		}
+		kept := bytes.Count(whole[:end], []byte("}\n"))
+		if l, err := keep(dir, 1); err != nil || count(l) < kept+2 || count(l) > kept+3 {
+			t.Fatalf("cut at %d: %v, %d events, want those of %d whole lines", end, err, count(l),
+				kept)
+		}
+	}
+	for name, damage := range map[string]func() error{
+		"zeros": func() error { return os.WriteFile(path, make([]byte, 1<<16), 0o600) },
+		"words": func() error {
+			return os.WriteFile(path, []byte("{}\n[1]\nhello\n{\"n\":-1}"), 0o600)
+		},
+		"huge": func() error { return os.Truncate(path, 1<<30) },
+	} {
+		if err := damage(); err != nil {
+			t.Fatal(err)
+		}
+		if l, err := keep(dir, 1); count(l) != 2 || (err != nil) != (name == "huge") {
+			t.Errorf("%s: %v, %d events", name, err, count(l))
+		}
+		if l, err := keep(dir, 0); err != nil || count(l) != 3 {
+			t.Errorf("after %s: %v, %d events", name, err, count(l))
+		}
+	}
+	if err := errors.Join(os.Remove(path), os.Mkdir(path, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	l := new(eventLog)
+	errOpen := l.open(dir)
+	l.add(api.Event{Kind: "a"})
+	if errWrite := l.flush(); errOpen == nil || errWrite == nil || count(l) != 1 {
+		t.Errorf("a directory: %v, %v, %d events", errOpen, errWrite, count(l))
+	}
+}
+
+// However much happens, the file and the memory stay small.
+func TestEventsAreBounded(t *testing.T) {
+	l, dir := new(eventLog), t.TempDir()
+	if err := l.open(dir); err != nil {
+		t.Fatal(err)
+	}
+	for i := range 5 * maxEvents {
+		l.add(api.Event{Kind: "a", At: time.Unix(int64(i), 0), Detail: strings.Repeat("x", 1000)})
+		if i%100 == 0 {
+			if err := l.flush(); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	info, err := os.Stat(filepath.Join(dir, fileName))
+	if err != nil || info.Size() > 2*maxEvents*1000 || len(l.entries) != maxEvents {
+		t.Errorf("%v, %d bytes, %d events", err, info.Size(), len(l.entries))
+	}
+	if got := l.since(time.Time{}, 1); got[0].At != time.Unix(5*maxEvents-1, 0) {
+		t.Errorf("the newest is of %v", got[0].At)
+	}
+}
+
+// What fails now and then for days pushes out only what is like it, also on disk.
+func TestFloodOfEvents(t *testing.T) {
+	l, dir := new(eventLog), t.TempDir()
+	if err := l.open(dir); err != nil {
+		t.Fatal(err)
+	}
+	l.add(api.Event{Kind: ringChanged})
+	for i := range 5 * maxEvents {
+		l.add(api.Event{Kind: requestsFailed})
+		if i%100 == 0 {
+			if err := l.flush(); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	again := new(eventLog)
+	if err := again.open(dir); err != nil {
+		t.Fatal(err)
+	}
+	for _, l := range []*eventLog{l, again} {
+		if l.entries[0].Kind != ringChanged || len(l.entries) != maxEvents {
+			t.Errorf("%d events, the first is %s", len(l.entries), l.entries[0].Kind)
+		}
+	}
+}
+
+// A reading that comes late is spread over the time that it is about. After a long break, the
+// seconds before are missing, and not 0.
+func TestLateReadings(t *testing.T) {
+	var reading Reading
+	r := New(Config{
+		Name: func() string { return "n1" },
+		Read: func(to *Reading, s *State) bool { *to = reading; return true },
+	})
+	at := time.Unix(1_800_000_000, 0)
+	for _, step := range []struct{ seconds, reads uint64 }{{0, 5}, {1, 10}, {3, 31}, {60, 7}} {
+		at = at.Add(time.Duration(step.seconds) * time.Second)
+		reading[Reads] += step.reads
+		r.read(at)
+	}
+	got := ""
+	for _, p := range r.seconds.last(uint64(at.Unix()), 100) {
+		got += fmt.Sprintf("%d:%d ", p.at-1_800_000_000, p.Reading[Reads])
+	}
+	if got != "0:0 1:10 2:10 3:10 4:11 64:7 " {
+		t.Errorf("got %s", got)
+	}
+}
+
+// Whatever another node sends, the answer is an error, or a history.
+func FuzzAnswer(f *testing.F) {
+	r := New(Config{Name: func() string { return "n1" }})
+	f.Add([]byte{1, 0, 1, 10, 0})
+	f.Add([]byte{1, 1, 0, 10, 10})
+	f.Add([]byte{1, 0, 1, 0, 0}) // no points
+	f.Fuzz(func(t *testing.T, question []byte) {
+		began := time.Now()
+		if b, err := r.Answer(question); err == nil && len(b) == 0 {
+			t.Error("no error and no answer")
+		}
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("an answer took %v", took)
+		}
+	})
+}
+
+// Programs look for the kinds of events, so docs/operations.md lists them all.
+func TestKindsAreDocumented(t *testing.T) {
+	code, err := os.ReadFile("watcher.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	doc, err := os.ReadFile("../../docs/operations.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	kinds := regexp.MustCompile(`(?m)^\t\w+ += "(\w+)"`).FindAllSubmatch(code, -1)
+	if len(kinds) < 10 {
+		t.Errorf("watcher.go has only %d kinds; has its form changed?", len(kinds))
+	}
+	for _, kind := range kinds {
+		if !bytes.Contains(doc, []byte("`"+string(kind[1])+"`")) {
+			t.Errorf("docs/operations.md does not list %s", kind[1])
+		}
+	}
+}

@@ -1,0 +1,104 @@
+package history
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/humanize"
+)
+
+// Moods of events.
+const (
+	trouble = "trouble"
+	mended  = "mended"
+	news    = "news"
+)
+
+// describe fills in what an event says to people.
+func describe(e *api.Event) {
+	lasted := humanize.Duration(time.Duration(e.LastedS * float64(time.Second)).Round(time.Second))
+	after := ""
+	if e.LastedS > 0 {
+		after = " after " + lasted
+	}
+	because := ""
+	if e.Detail != "" {
+		because = ": " + e.Detail
+	}
+	name, many := humanize.Quote(e.Node), int(e.Count)
+	e.Mood = news
+	switch e.Kind {
+	case nodeStarted:
+		e.Text = name + " has started" + because + "."
+	case nodeStopped:
+		e.Text = name + " was stopped."
+	case nodeDown:
+		e.Mood, e.Text = trouble, name+" does not answer any more."
+	case nodeUp:
+		e.Mood, e.Text = mended, name+" is back"+after+"."
+	case writesDelivered:
+		e.Mood = mended
+		e.Text = fmt.Sprintf("%s has everything that it had missed: %s delivered%s.", name,
+			humanize.Plural(many, "write"), after)
+	case requestsFailed:
+		e.Mood = trouble
+		e.Text = fmt.Sprintf("%s of clients failed within %s.", humanize.Plural(many, "request"),
+			lasted)
+	case ringFormed:
+		e.Text = "The first ring has formed" + because + "."
+	case ringChanging:
+		e.Text = "The ring begins to change, and data moves."
+	case ringChanged:
+		e.Mood = mended
+		e.Text = fmt.Sprintf("Ring %d is complete%s%s.", e.Ring, after, because)
+	case diskFull:
+		e.Mood, e.Text = trouble, "The disk of "+name+" is full: it takes no new values."
+	case diskHasRoom:
+		e.Mood, e.Text = mended, "The disk of "+name+" has room again"+after+"."
+	case damageFound:
+		e.Mood = trouble
+		e.Text = fmt.Sprintf("%s found %s on its disk. It never serves them, and gets them back "+
+			"from other nodes.", name, humanize.Plural(many, "damaged object"))
+	case dataLost:
+		e.Mood = trouble
+		e.Text = fmt.Sprintf("%s lacks data, and gets it back from other nodes%s.", name, because)
+	case dataRestored:
+		e.Mood, e.Text = mended, name+" has all its data again"+after+"."
+	case linkBegan:
+		e.Text = "This cluster follows " + humanize.Quote(e.Detail) + "."
+	case linkWhole:
+		e.Mood = mended
+		e.Text = "Everything has come from " + humanize.Quote(e.Detail) + after + "."
+	case linkEnded:
+		e.Text = "This cluster does not follow " + humanize.Quote(e.Detail) + " any more."
+	case readOnly:
+		e.Text = "Clients may not write" + because + "."
+	case writesAllowed:
+		e.Text = "Clients may write again."
+	case operatorAction:
+		e.Text = cmp.Or(e.User, "Somebody") + " " + e.Action
+		if e.Detail != "" {
+			e.Text += " " + targets(e)
+		}
+		if many > 1+len(e.Also) {
+			e.Text += ", " + humanize.Plural(many, "time") + " in all"
+		}
+		e.Text += "."
+	default: // of a later version
+		e.Text = e.Kind + because
+	}
+}
+
+// targets names what a user did something to.
+func targets(e *api.Event) string {
+	names := []string{humanize.Quote(e.Detail)}
+	for _, name := range e.Also {
+		names = append(names, humanize.Quote(name))
+	}
+	if len(names) > maxNamed {
+		names = append(names[:maxNamed], "others")
+	}
+	return humanize.AndList(names)
+}

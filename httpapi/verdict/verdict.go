@@ -1,0 +1,240 @@
+// Package verdict says in sentences how a cluster is, and how far a change of its ring has come.
+// The command line and the nodes say the same, because both ask here.
+package verdict
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/humanize"
+)
+
+// Verdicts on a cluster.
+const (
+	Healthy     = "healthy"     // every member is up
+	Degraded    = "degraded"    // some are down, but quorums can still be met
+	Unavailable = "unavailable" // quorums fail for some keys
+	Unformed    = "unformed"    // there is no ring yet
+)
+
+// Of computes the verdict from the members, the owners of the partitions, and what each node did
+// lately. It is valid for buckets with the default n and quorums. A node that is not in nodes, or
+// did not answer, counts as neither full nor slow.
+func Of(cluster *api.Cluster, now *api.Ring, nodes []api.NodeHistory) api.Verdict {
+	v := judgement{Down: []string{}}
+	alive := map[string]bool{} // live owners
+	then := map[string]bool{}  // live owners after the change in progress
+	figures := map[string]*api.Moment{}
+	for _, n := range nodes {
+		figures[n.ID] = n.Now
+	}
+	for _, m := range cluster.Members {
+		owner := m.State == "member" || m.State == "leaving" || m.State == "lost"
+		if !owner && m.State != "joining" {
+			continue
+		}
+		if owner {
+			v.Count++
+		}
+		if m.Health == "dead" || m.Health == "suspect" {
+			v.Down = append(v.Down, m.Name)
+			continue
+		}
+		if f := figures[m.ID]; f != nil && f.FullDisks > 0 {
+			v.Full = append(v.Full, m.Name)
+		}
+		if owner {
+			v.Up++
+			alive[m.Name], alive[m.ID] = true, true
+		}
+		if m.State == "member" || m.State == "joining" {
+			then[m.Name], then[m.ID] = true, true
+		}
+	}
+	if len(now.Partitions) == 0 || v.Count == 0 {
+		v.State = Unformed
+		v.Sentence = "Not ready: no ring has formed yet; a fresh cluster needs as many nodes as " +
+			"--expect says, and they must reach each other."
+		return api.Verdict(v)
+	}
+	v.Slow = slow(cluster.Members, figures)
+	reads, writes := v.countVotes(now, alive, then)
+	v.writeSentence(reads, writes)
+	if now.Changing() || now.Change != nil {
+		v.RingSentence = ChangeText(now)
+	}
+	return api.Verdict(v)
+}
+
+// judgement is a verdict in the making.
+type judgement api.Verdict
+
+// countVotes determines which quorums can be met, and which would fail after one more failure. A
+// node without a vote does not count for reads, and one with a full disk not for writes. In the
+// joint phase of a ring change, there must be a quorum both among the old and among the new owners.
+// The results say whether reads and writes fail for some keys.
+func (v *judgement) countVotes(ring *api.Ring, alive, then map[string]bool) (reads, writes bool) {
+	lost, next := 0, map[string]int{} // partitions without a quorum: now, and also without a node
+	v.Failures = math.MaxInt
+	for _, p := range ring.Partitions {
+		voters, spare := []string(nil), math.MaxInt // of the quorum that is nearest to failing
+		count := func(owners []string, up map[string]bool) {
+			for _, c := range []struct {
+				mute []string
+				fail *bool
+			}{{p.WithoutVotes, &reads}, {v.Full, &writes}} {
+				more, few := votesOf(owners, c.mute, up)
+				switch {
+				case few < spare:
+					voters, spare = more, few
+				case few == spare:
+					voters = append(voters, more...)
+				}
+				*c.fail = *c.fail || few < 0
+			}
+		}
+		count(p.Owners, alive)
+		if p.Incoming != nil && ring.Phase == "joint" {
+			count(p.Incoming, then)
+		}
+		v.Failures = min(v.Failures, max(spare, -1))
+		switch slices.Sort(voters); {
+		case spare < 0:
+			lost++
+		case spare == 0: // it needs each of them
+			for _, name := range slices.Compact(voters) {
+				next[name]++
+			}
+		}
+	}
+	all := float64(len(ring.Partitions))
+	v.Lost = float64(lost) / all
+	v.NextLost = v.Lost
+	for _, name := range slices.Sorted(maps.Keys(next)) {
+		if share := float64(lost+next[name]) / all; share > v.NextLost {
+			v.NextLost, v.NextNode = share, name
+		}
+	}
+	for _, p := range ring.Partitions {
+		v.WithoutVotes = append(v.WithoutVotes, p.WithoutVotes...)
+	}
+	slices.Sort(v.WithoutVotes)
+	v.WithoutVotes = slices.DeleteFunc(slices.Compact(v.WithoutVotes), func(name string) bool {
+		return slices.Contains(v.Down, name) // already listed there
+	})
+	return reads, writes
+}
+
+// votesOf returns the owners of a partition that vote, and how many of them may fail before it has
+// no quorum; negative if it has none.
+func votesOf(owners, mute []string, up map[string]bool) (voters []string, spare int) {
+	owners = owners[:min(api.DefaultBucket.N, len(owners))]
+	for _, o := range owners {
+		if up[o] && !slices.Contains(mute, o) {
+			voters = append(voters, o)
+		}
+	}
+	return voters, len(voters) - (len(owners)/2 + 1)
+}
+
+// writeSentence sets the state and the sentence of the verdict. reads and writes say which of them
+// fail for some keys.
+func (v *judgement) writeSentence(reads, writes bool) {
+	why := []string{}
+	if len(v.Down) > 0 {
+		why = append(why, humanize.AndList(v.Down)+isOrAre(v.Down)+"down")
+	}
+	if len(v.WithoutVotes) > 0 {
+		why = append(why, humanize.AndList(v.WithoutVotes)+" cannot vote (data lost, or not "+
+			"reachable)")
+	}
+	if len(v.Full) > 0 {
+		disks := map[bool]string{true: "the disk of ", false: "the disks of "}[len(v.Full) == 1]
+		why = append(why, disks+humanize.AndList(v.Full)+isOrAre(v.Full)+"full")
+	}
+	switch {
+	case v.Lost > 0:
+		v.State = Unavailable
+		v.Sentence = fmt.Sprintf("Unavailable: %s fail for %s: %s; %s.", requests(reads, writes),
+			shareOfKeys(v.Lost), strings.Join(why, ", and "), v.remedy())
+	case len(why) == 0:
+		v.State = Healthy
+		v.Sentence = fmt.Sprintf("Healthy: %d of %d nodes up, every key has %s; %s.", v.Up, v.Count,
+			humanize.Plural(min(api.DefaultBucket.N, v.Count), "replica"), v.sparesText())
+	default:
+		v.State = Degraded
+		// nodes without votes accept writes, and those with full disks answer reads
+		what := requests(len(v.WithoutVotes) > 0, len(v.Full) > 0)
+		v.Sentence = fmt.Sprintf("Degraded: %s; %s go on; %s.", strings.Join(why, ", and "), what,
+			v.nextFailureText(what))
+	}
+}
+
+// requests names the requests that need a quorum: one kind, or both if neither stands out.
+func requests(reads, writes bool) string {
+	switch {
+	case reads && !writes:
+		return "quorum reads"
+	case writes && !reads:
+		return "quorum writes"
+	}
+	return "quorum reads and writes"
+}
+
+// remedy says what to do where quorums fail.
+func (v *judgement) remedy() string {
+	others := len(v.WithoutVotes) + len(v.Full) // that are up, and of little help
+	switch {
+	case len(v.Down) == 1 && others == 0:
+		return "bring it back"
+	case len(v.Down) > 0 && others == 0:
+		return "bring one of them back"
+	case len(v.Down) > 0:
+		return "bring " + humanize.AndList(v.Down) + " back"
+	case len(v.WithoutVotes) == 0:
+		return "delete keys, or enlarge the volumes"
+	}
+	return "rondo status --all says more"
+}
+
+func isOrAre(names []string) string {
+	if len(names) == 1 {
+		return " is "
+	}
+	return " are "
+}
+
+// sparesText says how many failures the cluster can survive.
+func (v *judgement) sparesText() string {
+	switch v.Failures {
+	case 0:
+		if v.Count == 1 {
+			return "it is the only one, so losing it stops everything"
+		}
+		return fmt.Sprintf("none may fail: losing one stops quorum reads and writes for %s",
+			shareOfKeys(v.NextLost))
+	case 1:
+		return "any one node can fail"
+	}
+	return fmt.Sprintf("any %d nodes can fail", v.Failures)
+}
+
+// nextFailureText says what the next failure would do.
+func (v *judgement) nextFailureText(what string) string {
+	if v.NextLost == 0 {
+		return "any one more node can fail"
+	}
+	return "one more failure may stop " + what + " for " + shareOfKeys(v.NextLost)
+}
+
+// shareOfKeys formats a share of the keys.
+func shareOfKeys(f float64) string {
+	if f > 0.995 {
+		return "all keys"
+	}
+	return fmt.Sprintf("%.0f %% of the keys", max(1, 100*f))
+}

@@ -1,0 +1,91 @@
+// Package humanize puts names, numbers and times into words, the same way for the command line, the
+// console and the log of events.
+package humanize
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+)
+
+// Quote returns a key or name for a terminal: in quotes if it has characters that are not
+// printable.
+func Quote(s string) string {
+	if s == "" {
+		return `""`
+	}
+	if utf8.ValidString(s) &&
+		strings.IndexFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) <
+			0 && s == strings.TrimSpace(s) {
+		return s
+	}
+	return strconv.Quote(s)
+}
+
+// Bytes formats a size: 812 B, 3.4 KiB.
+func Bytes(n int64) string {
+	const units = "KMGTPE"
+	if n < 1024 {
+		return fmt.Sprintf("%d B", n)
+	}
+	f, i := float64(n)/1024, 0
+	for f >= 1023.95 && i < len(units)-1 {
+		f /= 1024
+		i++
+	}
+	return fmt.Sprintf("%.1f %ciB", f, units[i])
+}
+
+// Count formats a number with thousands separators.
+func Count[N int | int64 | uint64](n N) string {
+	s := strconv.FormatInt(int64(n), 10)
+	for i := len(s) - 3; i > 0 && s[i-1] != '-'; i -= 3 {
+		s = s[:i] + "," + s[i:]
+	}
+	return s
+}
+
+// Duration formats a time with about three digits: 812µs, 1.24ms, 3.2s, 12m3s, 2.5d.
+func Duration(d time.Duration) string {
+	digit := time.Nanosecond
+	for d/digit >= 1000 {
+		digit *= 10
+	}
+	switch {
+	case d >= 48*time.Hour:
+		return fmt.Sprintf("%.1fd", d.Hours()/24)
+	case d >= time.Minute:
+		digit = time.Second
+	}
+	return d.Round(digit).String()
+}
+
+// Seconds formats a time that JSON gives in seconds.
+func Seconds(s float64) string { return Duration(time.Duration(s * float64(time.Second))) }
+
+// Ago formats how long ago something happened, in seconds; nil = not yet.
+func Ago(s *float64) string {
+	if s == nil {
+		return "not yet"
+	}
+	return Seconds(*s) + " ago"
+}
+
+// Plural returns a number with its noun: "1 node", "2 nodes".
+func Plural[N int | int64 | uint64](n N, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return Count(n) + " " + noun + "s"
+}
+
+// AndList joins names: "a", "a and b", "a, b and c".
+func AndList(names []string) string {
+	if len(names) < 2 {
+		return strings.Join(names, "")
+	}
+	return strings.Join(names[:len(names)-1], ", ") + " and " + names[len(names)-1]
+}

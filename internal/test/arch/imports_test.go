@@ -1,0 +1,278 @@
+package arch
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"maps"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const module = "github.com/rondodb/rondo/"
+
+// arrows are the imports of this module that each package's code may have. A package that is not
+// here may have none. Test files may import any package of the module.
+var arrows = map[string][]string{
+	"storage/vclock":      {"internal/wire"},
+	"antientropy":         {"api", "antientropy/gc", "antientropy/handoff", "ring", "storage", "ring/topology", "quorum/message", "internal/pacing", "internal/wire"},
+	"antientropy/handoff": {"api", "storage/vclock", "ring", "storage", "quorum/message", "internal/pacing", "internal/wire"},
+	"antientropy/gc":      {"api", "ring", "storage", "quorum/message", "internal/pacing", "internal/wire"},
+	"ring":                nil,
+	"storage/register":    {"storage/vclock", "ring"},
+	"quorum/peer":         {"ring", "storage/vclock", "internal/budget", "internal/pacing", "internal/preauth", "internal/wire"},
+	"gossip":              {"ring", "internal/pacing", "internal/preauth"},
+	"ring/paxos":          {"internal/pacing", "internal/wire"},
+	"ring/topology":       {"api", "ring", "ring/paxos", "internal/pacing", "internal/wire"},
+	"api":                 nil,
+	"httpapi/history":     {"api", "internal/wire", "internal/humanize"},
+	"httpapi/web":         nil,
+	"httpapi/watch":       {"ring", "internal/pacing", "internal/wire"},
+	"antientropy/sums":    {"api", "ring", "storage/vclock", "internal/wire"},
+	"antientropy/follow":  {"api", "client", "quorum", "ring", "antientropy/sums", "storage/vclock", "internal/budget", "internal/pacing", "internal/secret"},
+	"httpapi":             {"api", "docs", "httpapi/port", "quorum", "storage/register", "antientropy/sums", "ring/topology", "storage/vclock", "ring", "httpapi/watch", "httpapi/web", "httpapi/auth", "internal/budget", "storage/fields", "internal/pacing", "httpapi/verdict"},
+	"node":                {"api", "docs", "storage/vclock", "ring", "quorum", "quorum/peer", "storage", "gossip", "httpapi/history", "httpapi", "httpapi/port", "antientropy", "antientropy/follow", "ring/paxos", "antientropy/sums", "ring/topology", "httpapi/watch", "httpapi/auth", "internal/budget", "internal/pacing", "internal/secret"},
+
+	"httpapi/port": nil,
+	"quorum": {
+		"api", "storage/vclock", "ring", "storage/register", "storage/document", "quorum/health", "quorum/tally",
+		"internal/budget", "storage/fields", "quorum/message",
+		"internal/pacing", "internal/wire",
+	},
+	"storage/document": {"storage/vclock", "internal/wire"},
+	"quorum/health":    {"ring"},
+	"quorum/tally":     {"storage/vclock", "ring"},
+
+	"storage":                  {"storage/vclock", "ring", "storage/register", "storage/fields", "storage/engine/cache", "storage/engine/directory", "storage/engine/disk", "storage/engine/lookup", "storage/engine/recovery"},
+	"storage/engine/cache":     nil,
+	"storage/engine/directory": {"storage/vclock", "ring", "storage/engine/disk"},
+	"storage/engine/disk":      nil,
+	"storage/engine/lookup":    {"storage/engine/disk"},
+	"storage/engine/recovery":  {"storage/engine/disk"},
+
+	"cmd/rondo": {"cmd/rondo/cli"},
+	"cmd/rondo/cli": {
+		"api", "client", "docs", "node", "ring/topology", "cmd/rondo/admin", "cmd/rondo/lab/load",
+		"httpapi/verdict",
+		"cmd/rondo/cli/shell",
+		"cmd/rondo/cli/dev", "cmd/rondo/cli/link", "cmd/rondo/cli/ring", "cmd/rondo/cli/serve",
+		"cmd/rondo/cli/transfer", "cmd/rondo/cli/verify",
+	},
+	"cmd/rondo/cli/backup":       {"api", "cmd/rondo/cli/backup/store"},
+	"cmd/rondo/cli/backup/store": nil,
+
+	"cmd/rondo/cli/shell":    {"api", "client", "httpapi/auth", "cmd/rondo/admin", "internal/secret", "internal/humanize"},
+	"cmd/rondo/cli/dev":      {"cmd/rondo/lab/chaos", "cmd/rondo/lab/proc", "cmd/rondo/lab/verify", "cmd/rondo/cli/shell", "cmd/rondo/cli/serve", "cmd/rondo/cli/verify", "httpapi/web"},
+	"cmd/rondo/cli/link":     {"api", "client", "antientropy/sums", "cmd/rondo/admin", "cmd/rondo/cli/shell", "internal/pacing", "internal/secret", "httpapi/verdict"},
+	"cmd/rondo/cli/ring":     {"node", "ring/topology", "client", "cmd/rondo/cli/shell", "api", "cmd/rondo/admin", "httpapi/verdict"},
+	"cmd/rondo/cli/serve":    {"api", "node", "cmd/rondo/cli/shell", "cmd/rondo/admin"},
+	"cmd/rondo/cli/transfer": {"cmd/rondo/cli/backup", "cmd/rondo/cli/backup/store", "internal/budget", "internal/pacing", "client", "cmd/rondo/cli/shell", "api", "cmd/rondo/admin"},
+	"cmd/rondo/cli/verify":   {"api", "cmd/rondo/lab/check", "client", "cmd/rondo/lab/verify", "cmd/rondo/cli/shell", "cmd/rondo/admin"},
+	"client":                 {"api"},
+	"docs":                   nil,
+	"cmd/rondo/admin":        {"api", "client", "ring/topology"},
+	"cmd/rondo/lab/load":     {"client", "internal/pacing"},
+	"httpapi/verdict":        {"api", "internal/humanize"},
+	"internal/humanize":      nil,
+	"cmd/rondo/lab/check":    nil,
+	"internal/budget":        nil,
+	"storage/fields":         {"api", "storage/vclock", "storage/document"},
+	"httpapi/auth":           {"internal/wire"},
+	"internal/secret":        nil,
+	"internal/wire":          nil,
+	"internal/pacing":        nil,
+	"internal/preauth":       nil,
+	"quorum/message":         {"ring", "internal/wire"},
+	"cmd/rondo/lab/verify":   {"client", "cmd/rondo/lab/check", "api", "cmd/rondo/admin", "internal/pacing", "internal/humanize"},
+	"cmd/rondo/lab/proc":     {"client", "httpapi/auth", "cmd/rondo/admin", "internal/secret"},
+	"cmd/rondo/lab/chaos":    {"client", "cmd/rondo/lab/proc", "cmd/rondo/admin", "internal/pacing"},
+
+	"internal/test/inspect": {"api", "client", "ring", "ring/topology", "cmd/rondo/admin", "cmd/rondo/lab/proc", "internal/secret"},
+}
+
+// libraries are the third-party modules that enter the binary in one package, and that package. Any
+// other module may enter in one package too, whichever it is.
+var libraries = map[string]string{
+	"github.com/hashicorp/memberlist":         "gossip",
+	"github.com/syndtr/goleveldb":             "storage",
+	"github.com/go-chi/chi":                   "httpapi",
+	"github.com/prometheus/client_golang":     "httpapi",
+	"github.com/cespare/xxhash":               "ring",
+	"github.com/spf13/cobra":                  "cmd/rondo/cli",
+	"github.com/pelletier/go-toml":            "node",
+	"github.com/HdrHistogram/hdrhistogram-go": "cmd/rondo/lab/load",
+	"github.com/anishathalye/porcupine":       "cmd/rondo/lab/check",
+}
+
+// standardOnly are packages that import the standard library and what arrows says, nothing else.
+var standardOnly = []string{
+	"api", "storage/vclock", "ring/paxos", "ring/topology", "httpapi/history", "httpapi/watch", "antientropy/sums", "antientropy/follow", "httpapi/web",
+	"quorum", "storage/document",
+	"quorum/health", "quorum/tally",
+	"antientropy",
+	"antientropy/handoff", "antientropy/gc", "quorum/peer", "internal/budget", "storage/fields", "internal/wire",
+	"quorum/message",
+	"internal/pacing",
+	"client",
+	"httpapi/port", "storage/engine/cache", "internal/secret", "internal/preauth", "httpapi/auth",
+	"cmd/rondo/lab/verify", "cmd/rondo/lab/proc", "cmd/rondo/lab/chaos",
+	"httpapi/verdict", "internal/humanize",
+}
+
+// testOnly are packages that only test files import. They count as test files.
+var testOnly = []string{"internal/test/memnet", "internal/test/memdisk", "internal/test/inspect", "internal/test/race"}
+
+// strict libraries are out of bounds for test files too: what is tested through them is tested in
+// their package. The in-memory network is the exception, since it stands in for memberlist's own.
+var strict = []string{"github.com/hashicorp/memberlist"}
+
+const network = "internal/test/memnet"
+
+// folders are those whose packages count as one for libraries: the command line, and the store.
+var folders = []string{"cmd/rondo/cli", "storage"}
+
+type goPackage struct {
+	ImportPath                         string
+	Imports, TestImports, XTestImports []string
+}
+
+func (p goPackage) name() string { return strings.TrimPrefix(p.ImportPath, module) }
+
+func goList(t *testing.T, args ...string) []byte {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "go", append([]string{"list"}, args...)...)
+	cmd.Dir = "../../.."
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("go list %s: %v\n%s", strings.Join(args, " "), err, stderr.Bytes())
+	}
+	return out
+}
+
+func packages(t *testing.T) []goPackage {
+	t.Helper()
+	d := json.NewDecoder(
+		bytes.NewReader(goList(t, "-json=ImportPath,Imports,TestImports,XTestImports", "./...")))
+	var all []goPackage
+	for {
+		var p goPackage
+		err := d.Decode(&p)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			t.Fatalf("read the packages: %v", err)
+		}
+		all = append(all, p)
+	}
+	if len(all) < 5 {
+		t.Fatalf("go list found %d packages", len(all))
+	}
+	return all
+}
+
+// foreign reports whether the import is neither of this module nor of the standard library.
+func foreign(path string) bool {
+	first, _, _ := strings.Cut(path, "/")
+	return strings.Contains(first, ".") && !strings.HasPrefix(path, module)
+}
+
+// library is the third-party module of an import, as libraries names it; else host, owner and
+// repository.
+func library(path string) string {
+	for name := range libraries {
+		if path == name || strings.HasPrefix(path, name+"/") {
+			return name
+		}
+	}
+	parts := strings.SplitN(path, "/", 4)
+	return strings.Join(parts[:min(3, len(parts))], "/")
+}
+
+func TestArrows(t *testing.T) {
+	for _, p := range packages(t) {
+		for _, path := range p.Imports {
+			to, ours := strings.CutPrefix(path, module)
+			if !ours {
+				continue
+			}
+			if slices.Contains(testOnly, to) && !slices.Contains(testOnly, p.name()) {
+				t.Errorf("%s imports %s, which is for tests only", p.name(), to)
+			} else if !slices.Contains(arrows[p.name()], to) {
+				t.Errorf("%s imports %s: there is no such arrow", p.name(), to)
+			}
+		}
+	}
+}
+
+func TestLibrariesEnterOnce(t *testing.T) {
+	enters := map[string]map[string]bool{} // by library: the packages
+	for _, p := range packages(t) {
+		tests := slices.Concat(p.TestImports, p.XTestImports)
+		code := p.Imports
+		if slices.Contains(testOnly, p.name()) {
+			tests, code = append(tests, code...), nil
+		}
+		for _, path := range code {
+			if !foreign(path) {
+				continue
+			}
+			lib := library(path)
+			if enters[lib] == nil {
+				enters[lib] = map[string]bool{}
+			}
+			where := p.name()
+			for _, folder := range folders {
+				if strings.HasPrefix(where, folder+"/") {
+					where = folder
+				}
+			}
+			enters[lib][where] = true
+			if slices.Contains(standardOnly, p.name()) {
+				t.Errorf("%s imports %s: it should need the standard library only", p.name(), path)
+			}
+		}
+		for _, path := range tests {
+			if lib := library(path); slices.Contains(strict, lib) && p.name() != libraries[lib] &&
+				p.name() != network {
+				t.Errorf("tests of %s import %s, which only %s may", p.name(), path, libraries[lib])
+			}
+		}
+	}
+	for lib, where := range enters {
+		names := slices.Sorted(maps.Keys(where))
+		if want, known := libraries[lib]; known && !slices.Equal(names, []string{want}) {
+			t.Errorf("%s enters in %v, want only %s", lib, names, want)
+		} else if len(names) != 1 {
+			t.Errorf("%s enters in %v, want one package", lib, names)
+		}
+	}
+}
+
+// goleveldb stays at the commit of 2021-08-19. The later ones, up to the last of 2022-07-21, keep a
+// reference to obsolete tables until restart, so that files are not deleted, and can write a large
+// MANIFEST with each compaction, so that the disk fills (since its commit afa53115; go-ethereum
+// pull requests 25413 and 26570: they downgraded, tried the fix, and went back). "go get -u" would
+// move to a bad commit, and @latest to a release of 2019.
+func TestGoleveldbIsPinned(t *testing.T) {
+	var m struct {
+		Version string
+		Replace *struct{ Path, Version string }
+	}
+	if err := json.Unmarshal(goList(t, "-m", "-json", "github.com/syndtr/goleveldb"), &m); err !=
+		nil {
+		t.Fatalf("read the module: %v", err)
+	}
+	if got, want := m.Version, "v1.0.1-0.20210819022825-2ae1ddf74ef7"; got != want {
+		t.Errorf("goleveldb is at %s, want %s", got, want)
+	}
+	if m.Replace != nil {
+		t.Errorf("goleveldb is replaced by %s %s, want no replacement", m.Replace.Path,
+			m.Replace.Version)
+	}
+}

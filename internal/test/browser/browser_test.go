@@ -1,0 +1,259 @@
+// Package console tests the console in a real browser: Chromium, as Debian has it. It is a module
+// of its own, so that nobody who builds Rondo needs what drives the browser.
+//
+//	go test .                        # with chromium in PATH
+//	RONDO_SHOTS=/tmp/shots go test . # and keep pictures of all pages
+package console
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/cdproto/network"
+	cdp "github.com/chromedp/cdproto/page"
+	"github.com/chromedp/chromedp"
+
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+)
+
+var binary string // the program under test
+
+func TestMain(m *testing.M) {
+	if _, err := exec.LookPath("chromium"); err != nil {
+		if os.Getenv("RONDO_REQUIRE_BROWSER") != "" {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		fmt.Println("SKIPPED: there is no chromium")
+		return
+	}
+	dir, err := os.MkdirTemp("", "rondo-console-")
+	if shots := os.Getenv("RONDO_SHOTS"); err == nil && shots != "" {
+		err = os.MkdirAll(shots, 0o755)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	code := 1
+	binary = filepath.Join(dir, "rondo")
+	build := exec.Command("go", "build", "-o", binary, "./cmd/rondo")
+	build.Dir = "../../.."
+	if out, err := build.CombinedOutput(); err == nil {
+		code = m.Run()
+	} else {
+		fmt.Fprintf(os.Stderr, "build rondo: %v\n%s", err, out)
+	}
+	if err := os.RemoveAll(dir); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		code = 1
+	}
+	os.Exit(code)
+}
+
+// cluster starts nodes that end with the test.
+func cluster(t *testing.T, count int, prepare func(all []*proc.Process)) []*proc.Process {
+	t.Helper()
+	all, err := proc.Loopback(binary, t.TempDir(), "shop", count)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if prepare != nil {
+		prepare(all)
+	}
+	t.Cleanup(func() {
+		if err := proc.KillAll(all); err != nil {
+			t.Error(err)
+		}
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := proc.StartAll(ctx, all); err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+// tab is a tab of a browser. The test fails if anything goes wrong in it.
+type tab struct {
+	t   *testing.T
+	ctx context.Context
+
+	mu      sync.Mutex
+	expects []string // parts of messages that are no defect
+	host    string
+}
+
+// open starts a browser and opens an address. expects are parts of messages in the browser's
+// console that belong to the test.
+func open(t *testing.T, address string, expects ...string) *tab {
+	t.Helper()
+	ctx, cancel := chromedp.NewExecAllocator(t.Context(),
+		append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox,
+			chromedp.IgnoreCertErrors)...)
+	t.Cleanup(cancel)
+	ctx, cancel = chromedp.NewContext(ctx)
+	t.Cleanup(cancel)
+	to, err := url.Parse(address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := &tab{t: t, ctx: ctx, expects: expects, host: to.Host}
+	b.do(chromedp.EmulateViewport(1280, 900))
+	messages := chromedp.Console(ctx)
+	requests := chromedp.Events(ctx, network.RequestWillBeSent)
+	dialogs := chromedp.Events(ctx, cdp.JavascriptDialogOpening)
+	if _, err := chromedp.Call(ctx, network.Enable, network.EnableParams{}); err != nil {
+		t.Fatal(err)
+	}
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		for m, err := range messages {
+			if err != nil {
+				return
+			}
+			if !b.expected(m.Text) {
+				t.Errorf("in the browser's console: %v (%s)", m, m.URL)
+			}
+		}
+	})
+	watching.Go(func() {
+		for r, err := range requests {
+			if err != nil {
+				return
+			}
+			to, err := url.Parse(r.Request.URL)
+			if err != nil || to.Host != b.host && to.Scheme != "data" && to.Scheme != "blob" {
+				t.Errorf("a request went to %s", r.Request.URL)
+			}
+		}
+	})
+	watching.Go(func() {
+		for d, err := range dialogs {
+			if err != nil {
+				return
+			}
+			t.Errorf("something that was stored has run: %s", d.Message)
+		}
+	})
+	t.Cleanup(func() {
+		cancel()
+		watching.Wait()
+	})
+	b.do(chromedp.Navigate(address))
+	return b
+}
+
+func (b *tab) expected(message string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, part := range b.expects {
+		if strings.Contains(message, part) {
+			return true
+		}
+	}
+	return false
+}
+
+func (b *tab) do(steps ...chromedp.Action[chromedp.Void]) {
+	b.t.Helper()
+	if err := chromedp.Do(b.ctx, steps...); err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+// eval evaluates an expression in the page.
+func eval[T any](b *tab, expression string) T {
+	b.t.Helper()
+	v, err := chromedp.Run(b.ctx, chromedp.Evaluate[T](expression, chromedp.EvalAwaitPromise))
+	if err != nil {
+		b.t.Fatalf("%s: %v", expression, err)
+	}
+	return v
+}
+
+// patience is how long a page may take for something: this machine may have much else to do.
+const patience = 3 * time.Minute
+
+// until waits for an expression to be true.
+func (b *tab) until(expression string) {
+	b.t.Helper()
+	for end := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
+		ok, err := chromedp.Run(b.ctx, chromedp.Evaluate[bool](expression))
+		if err == nil && ok {
+			return
+		}
+		if time.Now().After(end) {
+			b.shot("failed")
+			b.t.Fatalf("not %s: %v\nThe page says:\n%s", expression, err,
+				eval[string](b, "document.body.innerText.slice(0, 3000)"))
+		}
+	}
+}
+
+// shows waits until the page has a text.
+func (b *tab) shows(text string) {
+	b.t.Helper()
+	b.until(fmt.Sprintf("document.getElementById('page').innerText.includes(%q)", text))
+}
+
+// prepare runs a script at the start of each page that is opened from now on.
+func (b *tab) prepare(script string) {
+	b.t.Helper()
+	if _, err := chromedp.Call(b.ctx, cdp.AddScriptToEvaluateOnNewDocument,
+		cdp.AddScriptToEvaluateOnNewDocumentParams{Source: script}); err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+// press clicks on the button or link with a text.
+func (b *tab) press(text string) {
+	b.t.Helper()
+	find := fmt.Sprintf("[...document.querySelectorAll(document.querySelector('dialog[open]') ? "+
+		"'dialog button' : 'main button, a')].find((e) => e.innerText.trim() === %q && "+
+		"!e.disabled)", text)
+	b.until("!!" + find)
+	eval[any](b, find+".click()")
+}
+
+// visit shows another page of the console.
+func (b *tab) visit(page string) { eval[any](b, fmt.Sprintf("void (location.hash = %q)", page)) }
+
+// shot keeps a picture if somebody wants it.
+func (b *tab) shot(name string) {
+	b.t.Helper()
+	dir := os.Getenv("RONDO_SHOTS")
+	if dir == "" {
+		return
+	}
+	picture, err := chromedp.Run(b.ctx, chromedp.FullScreenshot(100))
+	if err == nil {
+		err = os.WriteFile(filepath.Join(dir, name+".png"), picture, 0o644)
+	}
+	if err != nil {
+		b.t.Error(err)
+	}
+}
+
+// look sets the scheme of colours and the width.
+func (b *tab) look(scheme string, width int64) {
+	b.t.Helper()
+	b.do(chromedp.EmulateViewport(width, 900))
+	if _, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
+		Features: []*emulation.MediaFeature{
+			{Name: "prefers-color-scheme", Value: scheme},
+			{Name: "prefers-reduced-motion", Value: "reduce"},
+		},
+	}); err != nil {
+		b.t.Fatal(err)
+	}
+}

@@ -1,0 +1,548 @@
+package console
+
+import (
+	"bytes"
+	"context"
+	_ "embed"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	goruntime "runtime"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	cdproto "github.com/chromedp/cdproto/cdp"
+	"github.com/chromedp/cdproto/heapprofiler"
+	"github.com/chromedp/cdproto/runtime"
+	"github.com/chromedp/chromedp"
+
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+)
+
+//go:embed check.js
+var check string
+
+// request sends a request to a node, and returns the answer.
+func request(t *testing.T, method, url, body string, header ...string) string {
+	t.Helper()
+	req, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := 0; i+1 < len(header); i += 2 {
+		req.Header.Set(header[i], header[i+1])
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	b, err := io.ReadAll(resp.Body)
+	if err != nil || resp.StatusCode >= 300 {
+		t.Fatalf("%s %s: %v %d %s", method, url, err, resp.StatusCode, b)
+	}
+	return string(b)
+}
+
+// load writes and reads until the test ends. Some of it fails while nodes do.
+func load(t *testing.T, nodes []*proc.Process) {
+	t.Helper()
+	ctx, stop := context.WithCancel(t.Context())
+	var loading sync.WaitGroup
+	for i, n := range nodes {
+		loading.Go(func() {
+			for k := 0; ctx.Err() == nil; k++ {
+				for _, method := range []string{http.MethodPut, http.MethodGet, http.MethodGet} {
+					req, err := http.NewRequestWithContext(ctx, method,
+						fmt.Sprintf("%s/v1/kv/orders/%d-%d", n.URL(), i, k%500),
+						strings.NewReader(`{"items":["tea"]}`))
+					if err != nil {
+						t.Error(err)
+						return
+					}
+					if resp, err := http.DefaultClient.Do(req); err == nil {
+						_, _ = io.Copy(io.Discard, resp.Body)
+						resp.Body.Close()
+					}
+				}
+				time.Sleep(20 * time.Millisecond) // a pace, not a wait
+			}
+		})
+	}
+	t.Cleanup(func() {
+		stop()
+		loading.Wait()
+	})
+}
+
+// conflict writes a key twice at the same time.
+func conflict(t *testing.T, url string) {
+	t.Helper()
+	var first struct{ Context string }
+	if err := json.Unmarshal([]byte(request(t, "PUT", url, `["tea"]`)), &first); err != nil {
+		t.Fatal(err)
+	}
+	for _, v := range []string{`["tea","milk"]`, `{"total":12345678901234567890}`} {
+		request(t, "PUT", url, v, "Rondo-Context", first.Context)
+	}
+}
+
+// Each page shows what it is for, can be read by everybody, and fits a telephone.
+func TestPages(t *testing.T) {
+	nodes := cluster(t, 3, nil)
+	load(t, nodes)
+	conflict(t, nodes[0].URL()+"/v1/kv/carts/bob")
+	b := open(t, nodes[0].URL())
+	for _, p := range []struct{ name, hash, text string }{
+		{"cluster", "#/", "Healthy: 3 of 3 nodes up"},
+		{"events", "#/events", "The first ring has formed"},
+		{"buckets", "#/data", "orders"},
+		{"key", "#/data/carts/bob", "12345678901234567890"},
+		{"ring", "#/ring", "Take it out"},
+	} {
+		b.visit(p.hash)
+		b.shows(p.text)
+		for _, scheme := range []string{"light", "dark"} {
+			for _, width := range []int64{1280, 390} {
+				b.look(scheme, width)
+				b.until("!document.querySelector('.wait')")
+				if wrong := eval[string](b, check); wrong != "" {
+					t.Errorf("%s, %s, %d pixels:\n%s", p.name, scheme, width, wrong)
+				}
+				b.shot(fmt.Sprintf("%s-%s-%d", p.name, scheme, width))
+			}
+		}
+	}
+	b.look("light", 1280)
+
+	b.visit("#/data/carts/bob")
+	b.shows("2 versions, written at the same time.")
+	eval[any](b, "[...document.querySelectorAll('article')].find((a) => "+
+		"a.innerText.includes('12345678901234567890')).querySelector('button').click()")
+	b.until("document.querySelectorAll('article').length === 1")
+	got := request(t, "GET", nodes[1].URL()+"/v1/kv/carts/bob?raw=true", "")
+	if got != `{"total":12345678901234567890}` {
+		t.Errorf("kept %s", got)
+	}
+	b.press("Delete") // asks first
+	b.press("Leave it as it is")
+	if request(t, "GET", nodes[1].URL()+"/v1/kv/carts/bob?raw=true", "") != got {
+		t.Error("it was deleted though nobody said yes")
+	}
+}
+
+// A cluster that follows another one says so, how old it is, and what is wrong. The other one says
+// that its clients may not write, and how old its last backup is.
+func TestCopy(t *testing.T) {
+	source, copies := cluster(t, 1, nil)[0].URL(), cluster(t, 1, nil)[0].URL()
+	request(t, "PUT", source+"/v1/kv/carts/bob", `["tea"]`)
+	request(t, "PUT", source+"/v1/cluster/backup", fmt.Sprintf(`{"ended":%q}`,
+		time.Now().Add(-26*time.Hour).UTC().Format(time.RFC3339)))
+	request(t, "PUT", copies+"/v1/link", fmt.Sprintf(`{"name":"eu","nodes":[%q]}`, source))
+	request(t, "PUT", source+"/v1/cluster/read-only", `{"why":"we move to another region"}`)
+	b := open(t, copies)
+	b.shows("eu → shop")
+	b.until(`/The copy is [0-9.]+ m?s old/.test(document.getElementById('page').innerText)`)
+	b.shows("This cluster follows eu.") // as an event
+	for _, width := range []int64{1280, 390} {
+		b.look("light", width)
+		if wrong := eval[string](b, check); wrong != "" {
+			t.Errorf("%d pixels:\n%s", width, wrong)
+		}
+		b.shot(fmt.Sprintf("copy-%d", width))
+	}
+	b = open(t, source)
+	b.shows("Your last backup is 26 hours old.")
+	b.shows("Clients may not write")
+	b.shows("we move to another region")
+	b.shot("read-only")
+}
+
+// crowd returns how many times as long as alone something takes here now, because others use the
+// machine too.
+func crowd(t *testing.T) float64 {
+	t.Helper()
+	goruntime.LockOSThread()
+	defer goruntime.UnlockOSThread()
+	used := func() time.Duration {
+		var u syscall.Rusage
+		if err := syscall.Getrusage(syscall.RUSAGE_THREAD, &u); err != nil {
+			t.Fatal(err)
+		}
+		return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+	}
+	began, before := time.Now(), used()
+	for used()-before < 100*time.Millisecond {
+	}
+	return max(1, time.Since(began).Seconds()/0.1)
+}
+
+// The first picture is there within 300 ms of the first byte, and nothing but the node was asked.
+func TestFirstPicture(t *testing.T) {
+	nodes := cluster(t, 3, nil)
+	b := open(t, nodes[0].URL())
+	b.prepare(`new MutationObserver((_, me) => {
+		if (!document.querySelector('.copies')) return
+		me.disconnect()
+		requestAnimationFrame(() => { window.pictured = performance.now() })
+	}).observe(document, { childList: true, subtree: true })`)
+	best, most := 1e9, 300*crowd(t)
+	for range 5 {
+		b.do(chromedp.Navigate(nodes[0].URL() + "/?again"))
+		b.until("!!window.pictured")
+		best = min(best, eval[float64](b, "pictured - "+
+			"performance.getEntriesByType('navigation')[0].responseStart"))
+	}
+	size := eval[float64](b, "performance.getEntriesByType('resource').concat("+
+		"performance.getEntriesByType('navigation')).reduce((n, e) => n + e.transferSize, 0)")
+	t.Logf("the first picture took %.0f ms, and %.0f bytes", best, size)
+	if best > most || size > 150_000 {
+		t.Errorf("the first picture took %.0f ms and %.0f bytes, want at most %.0f ms and 150 kB",
+			best, size, most)
+	}
+}
+
+// A node is killed and comes back while clients write. Who opens the console later sees when, for
+// how long, what it cost, and that all is mended.
+func TestAnIncident(t *testing.T) {
+	nodes := cluster(t, 3, nil)
+	load(t, nodes)
+	b := open(t, nodes[0].URL())
+	b.shows("Healthy:")
+	b.shows("n1, n2 and n3 have started")
+	if err := nodes[1].Kill(); err != nil {
+		t.Fatal(err)
+	}
+	b.shows("Degraded: n2 is down")
+	b.until(`/waits? for n2/.test(document.getElementById('page').innerText)`)
+	b.until("!!document.querySelector('.copies.dead')")
+	b.shows("n2 does not answer any more.")
+	b.shows("n1, n2 and n3 have started") // though only n2 knows when it has
+	b.shot("incident")
+	time.Sleep(5 * time.Second) // an outage that is worth a word
+	if err := nodes[1].Start(); err != nil {
+		t.Fatal(err)
+	}
+	b.shows("Healthy:")
+	b.shows("n2 has everything that it had missed")
+	later := open(t, nodes[2].URL()+"/#/events")
+	later.shows("All is mended.")
+	later.until(`/n2 was away for \d+ s\./.test(document.getElementById('page').innerText)`)
+	for _, text := range []string{
+		"n2 does not answer any more.", "n2 is back after", "it had been killed",
+		"writes that a node had missed were delivered",
+	} {
+		later.shows(text)
+	}
+	later.shot("incident-later")
+
+	// a browser whose clock is wrong shows and asks the same
+	later.prepare("const right = Date.now; Date.now = () => right() - 600_000")
+	later.do(chromedp.Navigate(nodes[2].URL() + "/?late"))
+	later.until("performance.getEntriesByType('resource').filter(" +
+		"(e) => /history\\?span=\\d+s/.test(e.name)).length > 2")
+	later.shows("Healthy:")
+}
+
+// Whatever keys and values say, it is text.
+func TestHostileData(t *testing.T) {
+	nodes := cluster(t, 1, nil)
+	at := nodes[0].URL() + "/v1/kv/"
+	const attack = `<img src=x onerror=alert(1)>"'><script>alert(2)</script>`
+	escaped := `%3Cimg%20src%3Dx%20onerror%3Dalert(1)%3E%22'%3E%3Cscript%3Ealert(2)%3C%2Fscript%3E`
+	quoted, err := json.Marshal(map[string]string{attack: attack})
+	if err != nil {
+		t.Fatal(err)
+	}
+	request(t, "PUT", at+"b/"+escaped, string(quoted))
+	request(t, "PUT", at+"b/%E2%80%AEgnp.exe", "\u202egnp.exe", "Content-Type", "text/html")
+	request(t, "PUT", at+"b/%FF%00%0A", "\x00\xff", "Content-Type", "application/x-odd")
+	request(t, "PUT", at+"b/large", strings.Repeat("x", 4<<20), "Content-Type", "text/plain")
+	request(t, "PUT", at+"b/deep", strings.Repeat("[", 5000)+strings.Repeat("]", 5000))
+	b := open(t, nodes[0].URL()+"/#/data/b")
+	for _, key := range []struct{ path, text string }{
+		{escaped, attack},
+		{"%E2%80%AEgnp.exe", "·gnp.exe"},
+		{"%FF%00%0A", "2 B of application/x-odd"},
+		{"large", "4.2 MB, not loaded."},
+		{"deep", "[[[["},
+	} {
+		b.visit("#/data/b/" + key.path)
+		if key.path == "deep" {
+			b.until("document.querySelector('article pre')?.textContent.replace(/\\s/g, '')" +
+				".startsWith('[[[[')")
+			continue
+		}
+		b.shows(key.text)
+	}
+	b.visit("#/data/b/large")
+	b.press("Load it")
+	b.shows("more characters")
+	b.visit("#/data/b/" + escaped)
+	b.shows("Where it is")
+	b.shot("hostile")
+}
+
+// A new key that somebody else has written meanwhile keeps both values. Who hears nothing after
+// saving is not told that nothing was saved.
+func TestSave(t *testing.T) {
+	nodes := cluster(t, 1, nil)
+	key := nodes[0].URL() + "/v1/kv/b/new"
+	b := open(t, nodes[0].URL()+"/#/data/b/new", "status of 404", "ERR_")
+	b.shows("Nobody has written it.")
+	request(t, "PUT", key, `"theirs"`)
+	eval[any](b, `(() => {
+		const field = document.querySelector('textarea')
+		field.value = '"mine"'
+		field.dispatchEvent(new Event('input'))
+	})()`)
+	b.press("Save")
+	b.shows("2 versions")
+	if got := request(t, "GET", key, ""); !strings.Contains(got, "theirs") ||
+		!strings.Contains(got, "mine") {
+		t.Errorf("got %s", got)
+	}
+	if err := nodes[0].Kill(); err != nil {
+		t.Fatal(err)
+	}
+	b.press("Save")
+	b.shows("It may be saved all the same.")
+}
+
+// Ten thousand buckets are a list like any other.
+func TestManyBuckets(t *testing.T) {
+	nodes := cluster(t, 1, nil)
+	var writing sync.WaitGroup
+	for part := range 20 {
+		writing.Go(func() {
+			for i := range 500 {
+				url := fmt.Sprintf("%s/v1/kv/b%d-%d/k?dw=0", nodes[0].URL(), part, i)
+				request(t, "PUT", url, "1")
+			}
+		})
+	}
+	writing.Wait()
+	b := open(t, nodes[0].URL()+"/#/data")
+	b.shows("more: open one with the field above")
+	b.visit("#/data/b7-77")
+	b.shows("b7-77")
+	b.press("k")
+	b.shows("Where it is")
+}
+
+// A node is added by hand: the plan comes first, then one question; and it can be cancelled.
+func TestRingChange(t *testing.T) {
+	nodes := cluster(t, 3, nil)
+	for i := range 40 {
+		url := fmt.Sprintf("%s/v1/kv/b/k%d", nodes[0].URL(), i)
+		request(t, "PUT", url, strings.Repeat("x", 1e5))
+	}
+	fresh, err := proc.NewNode(nodes[0], 4)
+	if err != nil {
+		t.Fatal(err)
+	}
+	fresh.Args = append(fresh.Args, "--auto-join=false")
+	t.Cleanup(func() {
+		if err := fresh.Kill(); err != nil {
+			t.Error(err)
+		}
+	})
+	if err := fresh.Start(); err != nil {
+		t.Fatal(err)
+	}
+	b := open(t, nodes[0].URL()+"/#/ring")
+	b.press("Add it")
+	b.shows("n4 joins")
+	b.shows("copies of partitions")
+	b.shot("plan")
+	request(t, "PUT", nodes[0].URL()+"/v1/cluster/ring/limit", `{"bytes_per_s":50000}`)
+	b.press("Begin")
+	b.until("!!document.querySelector('dialog[open]')")
+	b.press("Begin")
+	b.shows("The ring is changing.")
+	b.until(`/[1-9]\d* %/.test(document.getElementById('page').innerText)`)
+	b.shot("changing")
+	b.visit("#/")
+	b.until("!!document.querySelector('.moves')")
+	b.shot("changing-cluster")
+	b.visit("#/ring")
+	b.press("Cancel the change")
+	b.until("!!document.querySelector('dialog[open]')")
+	b.press("Cancel the change")
+	b.shows("What should the ring look like?")
+	b.visit("#/events")
+	b.shows("Somebody changed the ring")
+	b.shows("Somebody cancelled the change of the ring")
+}
+
+// The command that the console shows adds a node to a cluster on this machine.
+func TestAddANode(t *testing.T) {
+	nodes := cluster(t, 1, nil)
+	b := open(t, nodes[0].URL()+"/#/ring")
+	b.shows("Add a node")
+	line := eval[string](b, "document.querySelector('pre.code').textContent")
+	cmd := exec.Command("sh", "-c", "exec "+line)
+	cmd.Dir, cmd.Stderr = t.TempDir(), os.Stderr
+	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(binary))
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := cmd.Process.Signal(os.Interrupt); err != nil {
+			t.Error(err)
+		}
+		if err := cmd.Wait(); err != nil {
+			t.Error(err)
+		}
+	})
+	b.visit("#/")
+	b.shows("Healthy: 2 of 2 nodes up")
+}
+
+// A closed cluster asks who somebody is, and shows what that user may see.
+func TestRights(t *testing.T) {
+	var secret string
+	nodes := cluster(t, 1, func(all []*proc.Process) {
+		secret = filepath.Join(t.TempDir(), "secret")
+		if err := proc.Secure(all, secret); err != nil {
+			t.Fatal(err)
+		}
+	})
+	user := func(name string, grants ...string) string {
+		t.Helper()
+		out, err := exec.Command(binary, append([]string{
+			"user", "add", name, "--node", nodes[0].URL(), "--secret-file", secret,
+		}, grants...)...).Output()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.TrimSpace(string(out))
+	}
+	reader, watcher := user("reader", "--read", "carts"), user("watcher", "--observe")
+	refused := []string{"status of 401", "status of 403", "status of 404"}
+	b := open(t, nodes[0].URL(), refused...)
+	login := func(name, password string) {
+		t.Helper()
+		b.shows("Who are you?")
+		eval[any](b, fmt.Sprintf(`(() => {
+			const form = document.querySelector('.login')
+			form.elements.name.value = %q
+			form.elements.password.value = %q
+			form.requestSubmit()
+		})()`, name, password))
+	}
+	b.shows("Who are you?")
+	b.shot("login")
+	if wrong := eval[string](b, check); wrong != "" {
+		t.Error(wrong)
+	}
+	login("reader", "wrong")
+	b.shows("there is no user with this name and password")
+	login("reader", reader)
+	b.shows("You may not look at the cluster, reader.")
+	b.visit("#/data/carts")
+	b.shows("There are none.")
+	b.visit("#/data/other")
+	b.shows("may not")
+	b.shot("reader")
+	eval[any](b, "document.querySelector('header button.quiet').click()")
+	login("watcher", watcher)
+	b.visit("#/")
+	b.shows("Healthy:")
+	b.visit("#/ring")
+	b.press("+")
+	b.shows("may not change the cluster")
+}
+
+// A page that stays open asks again and again, and does not grow.
+func TestOpenForLong(t *testing.T) {
+	nodes := cluster(t, 3, nil)
+	load(t, nodes)
+	b := open(t, nodes[0].URL())
+	b.prepare(`const later = setTimeout, ask = fetch
+		window.rounds = 0
+		setTimeout = (f, t, ...more) => later(f, Math.min(t, 5), ...more)
+		fetch = (url, ...more) => {
+			if (url.startsWith('/v1/history')) window.rounds++
+			return ask(url, ...more)
+		}`)
+	b.do(chromedp.Navigate(nodes[0].URL() + "/?fast"))
+	size := func() (heap, elements float64) {
+		t.Helper()
+		_, err := chromedp.Call(b.ctx, heapprofiler.CollectGarbage, cdproto.Empty{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		used, err := chromedp.Call(b.ctx, runtime.GetHeapUsage, cdproto.Empty{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return used.UsedSize, eval[float64](b, "document.querySelectorAll('*').length")
+	}
+	b.until("rounds > 50")
+	heap, elements := size()
+	b.until("rounds > 350")
+	heapThen, elementsThen := size()
+	t.Logf("300 rounds: %.0f → %.0f bytes, %.0f → %.0f elements", heap, heapThen, elements,
+		elementsThen)
+	if heapThen > heap+5e5 || elementsThen > elements+50 {
+		t.Errorf("it grows: %.0f → %.0f bytes, %.0f → %.0f elements", heap, heapThen, elements,
+			elementsThen)
+	}
+}
+
+// "rondo dev" prints an address. There, nodes can be broken, and the page shows what that does.
+func TestPlay(t *testing.T) {
+	cmd := exec.Command(binary, "dev", "--port", "0")
+	var out bytes.Buffer
+	read, write := io.Pipe()
+	cmd.Stdout, cmd.Stderr = io.MultiWriter(&out, write), os.Stderr
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := cmd.Process.Signal(os.Interrupt); err != nil {
+			t.Error(err)
+		}
+		if err := cmd.Wait(); err != nil {
+			t.Error(err)
+		}
+	})
+	address, text := "", make([]byte, 1<<16)
+	for all := ""; address == ""; {
+		n, err := read.Read(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all += string(text[:n])
+		if m := regexp.MustCompile(`in a browser: (\S+)\n`).FindStringSubmatch(all); m != nil {
+			address = m[1]
+		}
+	}
+	go func() { _, _ = io.Copy(io.Discard, read) }()
+	b := open(t, address+"/#/play", "status of 502", "status of 503", "status of 504")
+	b.shows("Every read sees the last write")
+	b.until("document.querySelectorAll('.cell.has').length > 10")
+	b.press("Freeze")
+	b.shows("frozen")
+	b.until("document.querySelectorAll('.cell.silent').length > 3")
+	b.shot("play")
+	if wrong := eval[string](b, check); wrong != "" {
+		t.Error(wrong)
+	}
+	b.press("Bring it back")
+	b.press("Kill")
+	b.shows("killed")
+	b.press("Bring it back")
+	b.until("![...document.querySelectorAll('.lanes li')].some((l) => " +
+		"l.className === 'killed' || l.className === 'frozen')")
+	b.until("!document.querySelector('.lanes .result.bad:last-child')")
+}

@@ -1,0 +1,176 @@
+package e2e
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/test/inspect"
+
+	// What the program under test is made of, so that go test does not take an old result for one
+	// of it.
+	_ "github.com/rondodb/rondo/client"
+	_ "github.com/rondodb/rondo/cmd/rondo/lab/load"
+	_ "github.com/rondodb/rondo/node"
+)
+
+// binary is the rondo program under test, built once by TestMain.
+var binary string
+
+func TestMain(m *testing.M) {
+	if address := os.Getenv(controlVariable); address != "" {
+		os.Exit(control(address, os.Args[1:]))
+	}
+	os.Exit(proc.WithBinary(func(path string) int {
+		binary = path
+		return m.Run()
+	}))
+}
+
+// nextBinary is the same program as a later release would be: it speaks the next version of the
+// replica protocol too. Built when it is first asked for.
+var nextBinary = sync.OnceValues(func() (string, error) {
+	dir := filepath.Join(filepath.Dir(binary), "next")
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		return "", err
+	}
+	return proc.Build(dir, "-ldflags", "-X github.com/rondodb/rondo/quorum/peer.next=1")
+})
+
+// long skips a test that takes more than some seconds unless it was asked for.
+func long(t *testing.T) {
+	t.Helper()
+	if os.Getenv("RONDO_E2E") == "" {
+		t.Skip("SKIPPED: takes long; set RONDO_E2E=1 or run make e2e")
+	}
+}
+
+// span is how long something goes on: in an ordinary run of the tests, and where long ones were
+// asked for.
+func span(usual, long time.Duration) time.Duration {
+	if os.Getenv("RONDO_E2E") == "" {
+		return usual
+	}
+	return long
+}
+
+// process is one rondo serve, whose troubles fail the test.
+type process struct {
+	*proc.Process
+	t   *testing.T
+	url string
+}
+
+// startCluster starts n processes that form one ring, and waits until each is ready. They are ended
+// with the test, and their logs are shown where it failed.
+func startCluster(t *testing.T, n int, extra ...string) []*process {
+	t.Helper()
+	return startClusterWith(t, n, func(_ int, p *proc.Process) { p.Args = extra })
+}
+
+// startClusterWith does so after each was prepared.
+func startClusterWith(t *testing.T, n int, prepare func(i int, p *proc.Process)) []*process {
+	t.Helper()
+	if _, err := os.ReadDir("../../../cmd/rondo"); err != nil {
+		// for the same reason: go test notes what a test looks at
+		t.Fatal(err)
+	}
+	all, err := proc.Loopback(binary, t.TempDir(), "e2e", n)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { inspect.End(t, all...) })
+	nodes := make([]*process, n)
+	for i, p := range all {
+		prepare(i, p)
+		nodes[i] = &process{p, t, p.URL()}
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	if err := proc.StartAll(ctx, all); err != nil {
+		t.Fatal(err)
+	}
+	return nodes
+}
+
+// start runs the process (again).
+func (p *process) start() {
+	p.t.Helper()
+	if err := p.Start(); err != nil {
+		p.t.Error(err)
+	}
+}
+
+func lastLines(s string, n int) string {
+	lines := strings.Split(strings.TrimRight(s, "\n"), "\n")
+	return strings.Join(lines[max(0, len(lines)-n):], "\n")
+}
+
+// freeze pauses the process until resume.
+func (p *process) freeze() {
+	if err := p.Pause(); err != nil {
+		p.t.Error(err)
+	}
+}
+
+func (p *process) resume() {
+	if err := p.Resume(); err != nil {
+		p.t.Error(err)
+	}
+}
+
+// kill ends the process as kill -9 does, and waits until it is gone.
+func (p *process) kill() {
+	if err := p.Kill(); err != nil {
+		p.t.Error(err)
+	}
+}
+
+// drain asks the process to stop, and wants it gone within ten seconds with exit code 0.
+func (p *process) drain() {
+	p.t.Helper()
+	if err := p.Stop(10 * time.Second); err != nil {
+		p.t.Error(err)
+	}
+}
+
+// waitReady waits until the node is ready.
+func (p *process) waitReady(limit time.Duration) {
+	p.t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	if err := p.WaitReady(ctx); err != nil {
+		p.t.Error(err)
+	}
+}
+
+var httpClient = &http.Client{
+	Transport: &http.Transport{MaxIdleConnsPerHost: 64}, Timeout: 30 * time.Second,
+}
+
+// request makes one HTTP request and reads the whole answer.
+func request(
+	ctx context.Context, method, url string, body io.Reader, header map[string]string,
+) (int, []byte, error) {
+	req, err := http.NewRequestWithContext(ctx, method, url, body)
+	if err != nil {
+		return 0, nil, err
+	}
+	for k, v := range header {
+		req.Header.Set(k, v)
+	}
+	resp, err := httpClient.Do(req)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer resp.Body.Close()
+	b, err := io.ReadAll(resp.Body)
+	return resp.StatusCode, b, err
+}

@@ -1,0 +1,442 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+)
+
+// The document whose recipes are run.
+const operations = "../../../docs/operations.md"
+
+// controlVariable makes this test binary what the words of a recipe call: its value is where the
+// test listens.
+const controlVariable = "RECIPE_CONTROL"
+
+// words are what the recipes call by names that each installation defines for itself: the test's
+// stand-ins. url is a shell function only.
+const words = `
+start()   { "$HELPER" start "$1"; }
+stop()    { "$HELPER" stop "$1"; }
+install() { "$HELPER" install "$1"; }
+wipe()    { "$HELPER" wipe "$1"; }
+url()     { "$HELPER" url "$1"; }
+setting() { "$HELPER" setting "$1" "$2"; }
+secret()  { "$HELPER" secret "$1" < "$2"; }
+backups() { echo "$BACKUPS"; }
+clients() { "$HELPER" clients "$1"; }
+`
+
+// control has the test do something to a node, and prints what it says.
+func control(address string, args []string) int {
+	var file io.Reader
+	if args[0] == "secret" {
+		file = os.Stdin
+	}
+	status, body, err := request(context.Background(), http.MethodPost,
+		address+"/"+strings.Join(args, "/"), file, nil)
+	fmt.Print(string(body))
+	if err != nil || status != http.StatusOK {
+		fmt.Fprintln(os.Stderr, strings.Join(args, " "), "failed:", status, err)
+		return 1
+	}
+	return 0
+}
+
+// recipe is one heading of the document with its commands.
+type recipe struct {
+	name, script string
+}
+
+var (
+	shell    = regexp.MustCompile("(?ms)^```sh\n(.*?)^```$")
+	function = regexp.MustCompile(`(?m)^([a-z]+)\(\)`)
+)
+
+// readRecipes takes the document apart: the words that installations define, and the recipes.
+func readRecipes(t *testing.T) (defined string, all []recipe) {
+	t.Helper()
+	b, err := os.ReadFile(operations)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, doc, found := strings.Cut(string(b), "\n## Recipes\n")
+	if !found {
+		t.Fatalf("%s has no recipes", operations)
+	}
+	doc, _, _ = strings.Cut(doc, "\n## ")
+	parts := strings.Split(doc, "\n### ")
+	commands := func(text string) (out string) {
+		for _, m := range shell.FindAllStringSubmatch(text, -1) {
+			out += m[1]
+		}
+		return out
+	}
+	for _, part := range parts[1:] {
+		name, text, _ := strings.Cut(part, "\n")
+		all = append(all, recipe{name, commands(text)})
+	}
+	return commands(parts[0]), all
+}
+
+// place is where a recipe is carried out: a cluster, more machines, and what has happened before.
+type place struct {
+	members int
+	zones   bool                // two nodes in each zone
+	spare   []string            // machines that nothing runs on yet, in order
+	args    map[string][]string // of the nodes on them
+	before  func(k *kitchen)    // what has happened; nil = nothing
+	after   []string            // the owners in the end
+	more    func(k *kitchen)    // what else must hold in the end; nil = nothing
+	copies  bool                // m1, m2 and m3 are another cluster; see region
+	closed  bool                // the nodes have a cluster secret, and so has who runs the recipe
+	// requests that may fail because a node is killed, or closes a connection while one is on its
+	// way
+	inHand int
+}
+
+// byHand keeps a node from joining until it is told to.
+var byHand = []string{"--auto-join", "false"}
+
+// places are what the recipes of the document need, by their headings.
+var places = map[string]place{
+	"Upgrade, one node after the other": {members: 3, after: []string{"n1", "n2", "n3"}, more: (*kitchen).upgraded, inHand: 3},
+	"Close an open cluster":             {members: 3, after: []string{"n1", "n2", "n3"}, more: (*kitchen).refusesStrangers, inHand: 6},
+	"Change the cluster secret":         {members: 3, closed: true, after: []string{"n1", "n2", "n3"}, more: (*kitchen).hasNewSecret},
+	"Add nodes":                         {members: 3, spare: []string{"n4", "n5"}, after: []string{"n1", "n2", "n3", "n4", "n5"}},
+	"Take a node away":                  {members: 4, after: []string{"n1", "n2", "n3"}, more: func(k *kitchen) { k.gone("n4") }, inHand: 1},
+	"Replace a dead node by one of the same name": {
+		members: 3, before: func(k *kitchen) { k.kill("n3") },
+		after: []string{"n1", "n2", "n3"}, inHand: 8,
+	},
+	"Replace a dead node by one of another name": {
+		members: 3, spare: []string{"n6"}, before: func(k *kitchen) { k.kill("n3") },
+		after: []string{"n1", "n2", "n6"}, inHand: 8,
+	},
+	"Lose a disk": {members: 3, before: func(k *kitchen) { k.kill("n2") }, after: []string{"n1", "n2", "n3"}, inHand: 8},
+	"Move to other machines": {
+		members: 3, spare: []string{"m1", "m2", "m3"},
+		args:  map[string][]string{"m1": byHand, "m2": byHand, "m3": byHand},
+		after: []string{"m1", "m2", "m3"}, more: func(k *kitchen) { k.gone("n1", "n2", "n3") },
+		inHand: 3,
+	},
+	"Back up every night": {members: 3, after: []string{"n1", "n2", "n3"}},
+	"Somebody deleted the wrong bucket": {
+		members: 3, before: (*kitchen).deleteCarts, after: []string{"n1", "n2", "n3"},
+		more: (*kitchen).hasCarts,
+	},
+	"Move to another region without downtime": {members: 3, copies: true},
+	"A region is gone":                        {members: 3, copies: true, before: (*kitchen).loseRegion},
+	"Lose a zone": {
+		members: 6, zones: true, before: func(k *kitchen) { k.kill("n5", "n6") },
+		after: []string{"n1", "n2", "n3", "n4", "n5", "n6"}, inHand: 16,
+	},
+}
+
+// kitchen is a place with what runs there.
+type kitchen struct {
+	t       *testing.T
+	place   place
+	nodes   []*process
+	clients *clients
+	backups *backups
+	carts   string  // a digest of what was deleted
+	region  *region // nil = there is only one cluster
+	mu      sync.Mutex
+	newer   map[string]bool // that were given the newer program
+}
+
+// Every recipe of docs/operations.md is carried out as it is written there, under load, and leads
+// to what it promises: no promise to clients is broken and their requests succeed, the ring has the
+// owners that it should, and no copies are left elsewhere.
+func TestRecipes(t *testing.T) {
+	long(t)
+	defined, all := readRecipes(t)
+	var theirs, ours []string
+	for _, m := range function.FindAllStringSubmatch(defined, -1) {
+		theirs = append(theirs, m[1])
+	}
+	for _, m := range function.FindAllStringSubmatch(words, -1) {
+		ours = append(ours, m[1])
+	}
+	if slices.Sort(theirs); !slices.Equal(theirs, slices.Sorted(slices.Values(ours))) {
+		t.Errorf("%s defines the words %v, this test stands in for %v", operations, theirs, ours)
+	}
+	seen := map[string]bool{}
+	for _, r := range all {
+		p, known := places[r.name]
+		if !known || r.script == "" || seen[r.name] {
+			t.Errorf("recipe %q: known to this test: %v, again: %v, its commands: %q", r.name,
+				known,
+				seen[r.name], r.script)
+			continue
+		}
+		seen[r.name] = true
+		t.Run(r.name, func(t *testing.T) {
+			t.Parallel()
+			if k := newKitchen(t, p); p.copies {
+				k.cookInTwoRegions(r.script)
+			} else {
+				k.cook(r.script)
+			}
+		})
+	}
+	if len(seen) != len(places) {
+		t.Errorf("%d of %d recipes that this test knows are in %s", len(seen), len(places),
+			operations)
+	}
+}
+
+func newKitchen(t *testing.T, p place) *kitchen {
+	t.Helper()
+	k := &kitchen{t: t, place: p, newer: map[string]bool{}}
+	flags := []string{"--auto-replace", "3s", "--cache", "16MiB"}
+	zoned := func(i int) []string {
+		if !p.zones {
+			return nil
+		}
+		return []string{"--zone", string(rune('a' + i/2))}
+	}
+	k.nodes = startClusterWith(t, p.members, func(i int, p *proc.Process) {
+		p.Args = slices.Concat(flags, zoned(i))
+		p.Env = append(p.Env, "RONDO_ANONYMOUS=admin") // the load has no password
+		if k.place.closed {
+			k.giveSecret(p, []byte(firstSecret))
+		}
+	})
+	for _, n := range k.nodes { // on the same machine, HTTP is enough
+		n.url = strings.Replace(n.url, "https://", "http://", 1)
+	}
+	for i, name := range p.spare {
+		n := another(t, k.nodes[0], p.members+1+i, p.args[name]...)
+		n.Name = name
+		n.Data, n.Log = filepath.Join(filepath.Dir(n.Data), name),
+			filepath.Join(filepath.Dir(n.Log),
+				name+".log")
+		k.nodes = append(k.nodes, n)
+	}
+	return k
+}
+
+// firstSecret is what a closed place has at first.
+var firstSecret = strings.Repeat("0123456789abcdef", 4) + "\n"
+
+// giveSecret writes the file that --secret-file names on a machine.
+func (k *kitchen) giveSecret(p *proc.Process, text []byte) {
+	p.SecretFile = p.Data + ".secret"
+	if err := os.WriteFile(p.SecretFile, text, 0o600); err != nil {
+		k.t.Error(err)
+	}
+}
+
+// cook runs the commands of a recipe under load.
+func (k *kitchen) cook(script string) {
+	t := k.t
+	members := k.nodes[:k.place.members]
+	k.backups = newBackups(t, members...)
+	fill(t, 2000, 1000, members...)
+	settled(t, members...)
+	k.clients = startClients(t, verify.Config{
+		Clients: 4, Pace: 20 * time.Millisecond, Seed: 1,
+	}, k.nodes...)
+	k.clients.await(time.Now(), 200)
+	began := time.Now()
+	if k.place.before != nil {
+		k.place.before(k)
+	}
+	k.run(script)
+	var owners []*process
+	for _, name := range k.place.after {
+		owners = append(owners, k.named(name))
+	}
+	settled(t, owners...)
+	k.clients.served("all along", k.clients.between(began, time.Now()), k.place.inHand)
+	if k.place.more != nil {
+		k.place.more(k)
+	}
+	k.clients.finish()
+}
+
+// run runs the commands of a recipe as they are.
+func (k *kitchen) run(script string) {
+	t, began := k.t, time.Now()
+	t.Helper()
+	server := httptest.NewServer(http.HandlerFunc(k.serve))
+	defer server.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*changeTime)
+	defer cancel()
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var urls []string
+	for _, p := range k.nodes {
+		if k.region == nil || !slices.Contains(k.region.copies, p) {
+			urls = append(urls, strings.TrimPrefix(p.url, "http://"))
+		}
+	}
+	cmd := exec.CommandContext(ctx, "bash", "-euo", "pipefail", "-c", words+script)
+	cmd.Dir = t.TempDir() // a recipe may leave files
+	cmd.WaitDelay = 5 * time.Second
+	cmd.Env = append(os.Environ(), "HELPER="+self, controlVariable+"="+server.URL,
+		"RONDO_NODE="+strings.Join(urls, ","), "BACKUPS="+k.backups.url(),
+		"PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"))
+	if k.place.closed {
+		own := filepath.Join(cmd.Dir, "secret")
+		if err := os.WriteFile(own, []byte(firstSecret), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		cmd.Env = append(cmd.Env, "RONDO_SECRET_FILE="+own)
+	}
+	out, err := cmd.CombinedOutput()
+	t.Logf("%.1f s:\n%s", time.Since(began).Seconds(), out)
+	if err != nil {
+		t.Fatalf("the recipe failed: %v", err)
+	}
+}
+
+// named finds a node; nil where there is none.
+func (k *kitchen) named(name string) *process {
+	for _, p := range k.nodes {
+		if p.Name == name {
+			return p
+		}
+	}
+	return nil
+}
+
+// serve does to a node what a word of a recipe asks for: POST /word/node.
+func (k *kitchen) serve(w http.ResponseWriter, r *http.Request) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	word, name, _ := strings.Cut(strings.Trim(r.URL.Path, "/"), "/")
+	name, setting, _ := strings.Cut(name, "/")
+	if word == "clients" {
+		k.region.send(strings.Split(name, ","))
+		return
+	}
+	p := k.named(name)
+	if p == nil {
+		http.Error(w, "there is no machine "+name, http.StatusNotFound)
+		return
+	}
+	var err error
+	switch word {
+	case "start":
+		err = p.Start()
+	case "stop":
+		err = p.Stop(10 * time.Second)
+	case "install":
+		p.Binary, err = nextBinary()
+		k.newer[name] = true
+	case "wipe":
+		err = os.RemoveAll(p.Data)
+	case "url":
+		_, err = fmt.Fprintln(w, strings.TrimPrefix(p.url, "http://"))
+	case "setting":
+		if !strings.HasPrefix(setting, "SECRET_FILE=") { // that has its own place here
+			p.Env = append(p.Env, "RONDO_"+setting)
+		}
+	case "secret":
+		var text []byte
+		if text, err = io.ReadAll(r.Body); err == nil {
+			k.giveSecret(p.Process, text)
+		}
+	default:
+		err = fmt.Errorf("there is no word %q", word)
+	}
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+	}
+}
+
+// kill ends nodes for good and waits until the others have declared them dead.
+func (k *kitchen) kill(names ...string) {
+	k.t.Helper()
+	for _, name := range names {
+		k.named(name).kill()
+	}
+	var rest []*process
+	for _, p := range k.nodes[:k.place.members] {
+		if p.Running() {
+			rest = append(rest, p)
+		}
+	}
+	noted(k.t, len(rest), rest...)
+}
+
+// upgraded wants that every node was given the newer program and runs it.
+func (k *kitchen) upgraded() {
+	k.t.Helper()
+	for _, p := range k.nodes {
+		if !k.newer[p.Name] {
+			k.t.Errorf("%s was not upgraded", p.Name)
+		}
+	}
+}
+
+// refusesStrangers wants that nodes without the secret do not get in.
+func (k *kitchen) refusesStrangers() {
+	k.t.Helper()
+	k.separate(func(p *proc.Process) { p.SecretFile = "" })
+}
+
+// hasNewSecret wants that the first secret opens nothing any more.
+func (k *kitchen) hasNewSecret() {
+	k.t.Helper()
+	k.separate(func(p *proc.Process) { k.giveSecret(p, []byte(firstSecret)) })
+}
+
+// separate starts three more nodes that are to join all others, and changes them before. It wants
+// them to form a cluster of their own, and both clusters to be well and to say what keeps them
+// apart.
+func (k *kitchen) separate(change func(*proc.Process)) {
+	k.t.Helper()
+	var strangers []*process
+	var join []string
+	for i := range 3 {
+		p := another(k.t, k.nodes[0], 7+i)
+		change(p.Process)
+		p.url = strings.Replace(p.url, "https://", "http://", 1)
+		strangers = append(strangers, p)
+		join = append(join, net.JoinHostPort(p.Host, strconv.Itoa(p.Gossip)))
+	}
+	for _, p := range strangers {
+		p.Join = slices.Concat(p.Join, join)
+		p.Env = []string{"RONDO_ANONYMOUS=admin"}
+		p.start()
+	}
+	settled(k.t, strangers...)
+	waitFor(k.t, 30*time.Second, func() bool {
+		return strings.Contains(k.nodes[0].LogTail(500), "uses another cluster secret")
+	})
+	time.Sleep(5 * time.Second)
+	noted(k.t, len(strangers), strangers...)
+	noted(k.t, len(k.nodes), k.nodes...)
+}
+
+// gone wants that these do not run any more.
+func (k *kitchen) gone(names ...string) {
+	k.t.Helper()
+	for _, name := range names {
+		if k.named(name).Running() {
+			k.t.Errorf("%s still runs", name)
+		}
+	}
+}

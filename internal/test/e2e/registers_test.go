@@ -1,0 +1,146 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/internal/test/inspect"
+)
+
+// linearBucket makes a linearizable bucket.
+func linearBucket(t *testing.T, p *process, name string) {
+	t.Helper()
+	status, answer, err := request(t.Context(), "PUT", p.url+"/v1/buckets/"+name,
+		strings.NewReader(`{"consistency":"linearizable"}`), nil)
+	if err != nil || status != http.StatusOK {
+		t.Fatalf("make a linearizable bucket: %d %s %v", status, answer, err)
+	}
+}
+
+// TestExactCount has 64 clients add to one key through all nodes. Each repeats an addition under
+// its name until it is acknowledged, while a node is killed, one is frozen, and one is replaced.
+func TestExactCount(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, 4, "--auto-replace", "2s")
+	linearBucket(t, nodes[0], "stock")
+	var acked, sent atomic.Int64
+	over := make(chan struct{})
+	var clients sync.WaitGroup
+	for id := range 64 {
+		clients.Go(func() {
+			random := rand.New(rand.NewPCG(7, uint64(id)))
+			for i := 0; ; i++ {
+				select {
+				case <-over:
+					return
+				default:
+				}
+				name := fmt.Sprintf(`"c%d/%08x-%04x-7000-8000-%012x"`, id,
+					time.Now().UnixMilli()>>16, time.Now().UnixMilli()&0xffff, i)
+				for status := 0; status != http.StatusOK; {
+					sent.Add(1)
+					p := nodes[random.IntN(len(nodes))]
+					status, _, _ = request(context.Background(), "PATCH",
+						p.url+"/v1/kv/stock/sku?timeout=2s",
+						strings.NewReader(`{"sold":{"$add":1}}`),
+						map[string]string{"Idempotency-Key": name})
+					if status != http.StatusOK {
+						time.Sleep(time.Duration(random.IntN(50)) * time.Millisecond)
+					}
+				}
+				acked.Add(1)
+			}
+		})
+	}
+	pause := func(d time.Duration) { time.Sleep(span(d, 3*d)) }
+	pause(time.Second)
+	nodes[1].kill()
+	pause(time.Second)
+	nodes[1].start()
+	nodes[1].waitReady(30 * time.Second)
+	nodes[2].freeze()
+	pause(3 * time.Second)
+	nodes[2].resume()
+	pause(time.Second)
+	nodes[3].kill()
+	if err := os.RemoveAll(nodes[3].Data); err != nil {
+		t.Fatal(err)
+	}
+	nodes[3].start()
+	holdFor(t, changeTime, func(ctx context.Context) error {
+		_, err := inspect.Settled(ctx, pages(nodes...), names(nodes)...)
+		return err
+	})
+	pause(time.Second)
+	close(over)
+	clients.Wait()
+	for _, p := range nodes {
+		p.waitReady(30 * time.Second)
+		status, body, err := request(t.Context(), "GET", p.url+"/v1/kv/stock/sku?raw=true", nil,
+			nil)
+		var stock struct{ Sold int64 }
+		if err != nil || status != http.StatusOK || json.Unmarshal(body, &stock) != nil ||
+			stock.Sold != acked.Load() {
+			t.Errorf("through %s: %d %s %v, want %d", p.Name, status, body, err, acked.Load())
+		}
+	}
+	t.Logf("%d additions, sent %d times", acked.Load(), sent.Load())
+}
+
+// TestHolderKilled checks that writes of a key go on within a second when its holder is killed.
+func TestHolderKilled(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, 4)
+	linearBucket(t, nodes[0], "locks")
+	through := nodes[0]
+	write := func() (took time.Duration) {
+		t.Helper()
+		began := time.Now()
+		for status := 0; status != http.StatusOK; {
+			var body []byte
+			status, body, _ = request(t.Context(), "PUT", through.url+"/v1/kv/locks/k",
+				strings.NewReader(`"v"`), nil)
+			if took = time.Since(began); took > 20*time.Second {
+				t.Fatalf("no write is taken: %d %s", status, body)
+			}
+		}
+		return took
+	}
+	write()
+	e, err := inspect.Ask(t.Context(), pages(through)[0],
+		func(ctx context.Context, c *client.Client) (*api.Explanation, error) {
+			return admin.Explain(ctx, c, "locks", "k")
+		})
+	if err != nil {
+		t.Fatal(err)
+	}
+	holder := nodes[slices.Index(names(nodes), e.Preference[0])]
+	if holder == through {
+		through = nodes[1]
+	}
+	for range 20 {
+		write()
+	}
+	holder.kill()
+	var longest time.Duration
+	for began := time.Now(); time.Since(began) < 3*time.Second; {
+		longest = max(longest, write())
+	}
+	t.Logf("the longest write after the holder was killed took %v", longest)
+	if longest > time.Second {
+		t.Errorf("a write took %v after the holder was killed", longest)
+	}
+}

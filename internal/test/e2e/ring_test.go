@@ -1,0 +1,246 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/test/inspect"
+)
+
+// changes is a cluster whose ring changes while clients work.
+type changes struct {
+	t       *testing.T
+	keys    int // that were there before, of size bytes each
+	size    int
+	clients *clients
+	now     *api.Ring
+	table   strings.Builder
+}
+
+const (
+	steadyTime = 12 * time.Second // that requests are measured before each change
+	// between two looks at a change: the machine is shared with what is measured
+	watchGap = 250 * time.Millisecond
+)
+
+// expected says what a change is held to.
+type expected struct {
+	plan   *api.RingPlan // nil = it came about by itself
+	inHand int           // requests that may fail because a node is killed
+}
+
+// change does something that leads to a ring with these owners, and judges what it cost and what it
+// left.
+func (c *changes) change(what string, owners []*process, do func() expected) {
+	c.t.Helper()
+	from := time.Now()
+	time.Sleep(steadyTime) // nobody looks meanwhile
+	before := c.clients.between(from, time.Now())
+	c.clients.served("before "+what, before, 0)
+	received := tally{}
+	stop := make(chan struct{})
+	watched := make(chan struct{})
+	go func() { // also while do waits for the end
+		defer close(watched)
+		for {
+			select {
+			case <-stop:
+				return
+			case <-time.After(watchGap):
+			}
+			if r, err := inspect.Ask(c.t.Context(), pages(owners[0])[0], admin.Ring); err == nil {
+				received.note(r)
+			}
+		}
+	}()
+	began := time.Now()
+	e := do()
+	var ring *api.Ring
+	holdEvery(c.t, watchGap, changeTime, func(ctx context.Context) (err error) {
+		ring, err = inspect.Settled(ctx, pages(owners...), names(owners)...)
+		return err
+	})
+	ended := time.Now()
+	close(stop)
+	<-watched
+	c.clients.v.Note(what + ": done")
+
+	bytes := received.sum()
+	seen := c.clients.between(began, ended)
+	c.clients.served(what, seen, e.inHand)
+	gained := gains(c.now, ring)
+	if e.plan != nil {
+		c.judge(what, e.plan, gained, bytes)
+	}
+	c.balanced(what, ring, owners)
+	fmt.Fprintf(&c.table, "| %s | %.1f s | %d | %.1f | %.3f %% | %v | %v | %.2f |\n", what,
+		ended.Sub(began).Seconds(), gained, bytes/(1<<20), seen.share(), before.p99.Round(100*
+			time.Microsecond), seen.p99.Round(100*time.Microsecond),
+		float64(seen.p99)/float64(before.p99))
+	c.now = ring
+}
+
+// gains counts the replicas of partitions that have another owner in a ring than in the one before.
+func gains(before, after *api.Ring) (count int) {
+	for i, p := range after.Partitions {
+		for _, name := range p.Owners {
+			if i >= len(before.Partitions) || !slices.Contains(before.Partitions[i].Owners, name) {
+				count++
+			}
+		}
+	}
+	return count
+}
+
+// judge compares what moved with what had to, and with what was forecast.
+func (c *changes) judge(what string, plan *api.RingPlan, gained int, bytes float64) {
+	c.t.Helper()
+	payload := float64(gained) / float64(plan.Partitions) * float64(c.keys) * float64(c.size)
+	least := float64(plan.Bytes) * float64(plan.MinimumMoves) / float64(max(1, plan.Moves))
+	c.t.Logf("%s: %d replicas of partitions moved, %d forecast, %d the least possible; %.0f bytes "+
+		"moved, %d forecast, of these %.0f are values", what,
+		gained, plan.Moves, plan.MinimumMoves, bytes, plan.Bytes, payload)
+	if gained != plan.Moves {
+		c.t.Errorf("%s: %d replicas moved, the plan said %d", what, gained, plan.Moves)
+	}
+	if bytes > 1.3*least {
+		c.t.Errorf("%s: %.0f bytes moved, more than 1.3 times the least possible, %.0f", what,
+			bytes, least)
+	}
+	if d := math.Abs(bytes - float64(plan.Bytes)); d > 0.1*float64(plan.Bytes)+64<<10 {
+		c.t.Errorf("%s: %.0f bytes moved, %d forecast: more than 10 %% apart", what, bytes,
+			plan.Bytes)
+	}
+	// keys, clocks and the like, and what the clients have written
+	overhead := payload / float64(c.size) * 128
+	if f := float64(plan.Bytes); f < payload || f > 1.1*payload+overhead {
+		c.t.Errorf("%s: %d bytes forecast for partitions that hold values of %.0f bytes", what,
+			plan.Bytes, payload)
+	}
+}
+
+// balanced wants that every owner has its share of the partitions, and of the keys, within a tenth:
+// nobody keeps what it does not own.
+func (c *changes) balanced(what string, ring *api.Ring, owners []*process) {
+	c.t.Helper()
+	share := inspect.PartitionCounts(ring)
+	copies := 0
+	for _, n := range share {
+		copies += n
+	}
+	held, all := map[string]float64{}, 0.0
+	for _, n := range pages(owners...) {
+		a, err := inspect.Ask(c.t.Context(), n, admin.Trees)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		held[n.Name] = float64(a.Keys)
+		all += float64(a.Keys)
+	}
+	for name, count := range held {
+		fair := float64(copies) / float64(len(owners))
+		if math.Abs(float64(share[name])-fair) > 0.1*fair {
+			c.t.Errorf("%s: %s owns %d of %d replicas, its share is %.1f", what, name, share[name],
+				copies, fair)
+		}
+		if want := all * float64(share[name]) / float64(copies); math.Abs(count-want) > 0.1*want {
+			c.t.Errorf("%s: %s holds %.0f keys, want about %.0f", what, name, count, want)
+		}
+	}
+	if want := 3 * float64(c.keys); all < want || all > 1.2*want {
+		c.t.Errorf("%s: all nodes hold %.0f keys together, want %.0f and those of the clients",
+			what, all, want)
+	}
+}
+
+// A cluster grows from three nodes to five, shrinks to four and to three, and a node that lost
+// everything is replaced, all under load. No promise is broken, 99.9 % of the requests succeed, not
+// much more is moved than must be, the plan says how much that will be, every node ends with its
+// share, and nothing stays behind where it does not belong. How long requests take meanwhile is a
+// figure, not a verdict.
+func TestRingChangesUnderLoad(t *testing.T) {
+	long(t)
+	c := &changes{t: t, keys: sized(20_000, 1_000_000), size: sized(1000, 100)}
+	nodes := startCluster(t, 3, "--auto-replace", "3s", "--auto-join", "false")
+	n4, n5 := another(t, nodes[0], 4), another(t, nodes[0], 5)
+	n1, n2, n3 := nodes[0], nodes[1], nodes[2]
+	all := []*process{n1, n2, n3, n4, n5}
+	fill(t, c.keys, c.size, nodes...)
+	c.now = settled(t, nodes...)
+
+	c.clients = startClients(t, verify.Config{Clients: 8, Seed: 1}, all...)
+	c.clients.await(time.Now(), 300)
+	fmt.Fprintf(&c.table, "\n| change, %d keys of %d bytes | took | replicas moved | MiB moved | "+
+		"succeeded | p99 before | during | ratio |\n|---|---|---|---|---|---|---|---|\n",
+		c.keys, c.size)
+	for _, p := range []*process{n4, n5} {
+		p.start()
+	}
+	noted(t, 5, all...)
+	begin := func(change api.RingChange) expected {
+		b, err := pages(n1)[0].Change(t.Context(), change)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return expected{plan: &b.Plan}
+	}
+	c.change("3 to 5 nodes", all, func() expected {
+		return begin(api.RingChange{Add: []string{"n4", "n5"}})
+	})
+
+	four := []*process{n1, n2, n3, n4}
+	c.change("5 to 4 nodes, leave", four, func() expected {
+		planned, err := inspect.Ask(t.Context(), pages(n5)[0],
+			func(ctx context.Context, c *client.Client) (*api.RingChanged, error) {
+				return admin.ChangeRing(ctx, c, api.RingChange{Remove: []string{"n5"}}, true)
+			})
+		if err != nil {
+			t.Fatal(err)
+		}
+		n5.cli("leave", "--timeout", "2m")
+		return expected{plan: &planned.Plan}
+	})
+	c.empty(n5)
+	n5.drain()
+
+	c.change("4 to 3 nodes, remove", nodes, func() expected {
+		return begin(api.RingChange{Remove: []string{"n4"}})
+	})
+	c.empty(n4)
+	n4.drain()
+
+	c.change("a wiped node is replaced", nodes, func() expected {
+		n2.kill()
+		if err := os.RemoveAll(n2.Data); err != nil {
+			t.Fatal(err)
+		}
+		n2.Args = []string{"--auto-replace", "3s"} // it may join by itself
+		n2.start()
+		t.Logf("a wiped node is replaced: %d bytes forecast", underway(t, n1))
+		return expected{inHand: 8} // each client may have had a request at the node that was killed
+	})
+	t.Log(c.table.String())
+	c.clients.finish()
+}
+
+// empty waits until a node which is no member any more holds nothing.
+func (c *changes) empty(p *process) {
+	c.t.Helper()
+	holdFor(c.t, changeTime, func(ctx context.Context) error {
+		a, err := inspect.Ask(ctx, pages(p)[0], admin.Trees)
+		if err == nil && a.Keys != 0 {
+			err = fmt.Errorf("%s is no member any more, and holds %d keys", p.Name, a.Keys)
+		}
+		return err
+	})
+}

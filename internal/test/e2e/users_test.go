@@ -1,0 +1,304 @@
+package e2e
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/secret"
+	"github.com/rondodb/rondo/internal/test/inspect"
+)
+
+// refusedIn is how long nodes may serve a user who is being removed.
+const refusedIn = 2 * time.Second
+
+// closed is a cluster of three nodes that have a secret, and certificates for HTTPS from elsewhere.
+// Each node has its own files, and logs as much as it can.
+type closed struct {
+	t         *testing.T
+	nodes     []*process
+	authority *secret.Secret    // certifies the nodes for users
+	shown     map[string][]byte // by node: the certificate in its file, in DER
+}
+
+func startClosed(t *testing.T) *closed {
+	t.Helper()
+	c := &closed{t: t, shown: map[string][]byte{}}
+	var err error
+	if c.authority, err = secret.New(fmt.Appendf(nil, "%064x", 1)); err != nil {
+		t.Fatal(err)
+	}
+	c.nodes = startClusterWith(t, 3, func(_ int, p *proc.Process) {
+		p.SecretFile = p.Data + ".secret"
+		c.write(p.SecretFile, []byte(firstSecret))
+		c.certify(p)
+		p.Args = []string{
+			"--audit", "all", "--log-level", "debug",
+			"--http-cert", p.Data + ".crt", "--http-key", p.Data + ".key",
+		}
+	})
+	return c
+}
+
+func (c *closed) write(file string, b []byte) {
+	c.t.Helper()
+	if err := os.WriteFile(file, b, 0o600); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// certify gives a node a new certificate.
+func (c *closed) certify(p *proc.Process) {
+	c.t.Helper()
+	certificate, key := inspect.Certificate(c.t, c.authority, p.Host)
+	block, _ := pem.Decode(certificate)
+	c.shown[p.Name] = block.Bytes
+	c.write(p.Data+".crt", certificate)
+	c.write(p.Data+".key", key)
+}
+
+// dial returns a client for one node: for a user, or for admin if that is nil.
+func (c *closed) dial(p *process, u *api.User) *client.Client {
+	config := client.Config{Nodes: []string{p.url}}
+	var err error
+	if u == nil {
+		config, err = p.Client()
+	} else {
+		config.User, config.Password = u.Name, u.Password
+		config.TLS = &tls.Config{RootCAs: c.authority.Pool()}
+	}
+	one, fault := client.New(config)
+	if err := errors.Join(err, fault); err != nil {
+		c.t.Error(err)
+	}
+	return one
+}
+
+// add makes a user with a bucket.
+func (c *closed) add(name string) *api.User {
+	c.t.Helper()
+	root := c.dial(c.nodes[0], nil)
+	defer root.Close()
+	u, err := admin.AddUser(c.t.Context(), root, name, api.UserChange{
+		Grants: []string{"write " + name},
+	})
+	if err != nil || len(u.Unreached) > 0 {
+		c.t.Fatalf("add %s: %+v, %v", name, u, err)
+	}
+	return u
+}
+
+// use has a user write and read through a node, over new connections now and then, until ctx ends
+// or a request fails.
+func (c *closed) use(ctx context.Context, p *process, u *api.User) (served int, err error) {
+	for err == nil && ctx.Err() == nil {
+		one := c.dial(p, u)
+		for range 50 {
+			path := "/v1/kv/" + u.Name + "/" + p.Name + "/" + strconv.Itoa(served%100)
+			err = one.Do(c.t.Context(), client.Request{
+				Method: http.MethodPut, Path: path, Body: []byte(inspect.Hidden),
+			}, nil)
+			if err == nil {
+				err = one.Do(c.t.Context(), client.Request{Path: path}, nil)
+			}
+			if err != nil || !pause(ctx, 5*time.Millisecond) {
+				break
+			}
+			served++
+		}
+		one.Close()
+	}
+	return served, err
+}
+
+// load has users work through nodes until stop is called, which wants that no request has failed.
+func (c *closed) load(nodes []*process, users ...*api.User) (stop func()) {
+	ctx, cancel := context.WithCancel(c.t.Context())
+	var group sync.WaitGroup
+	for _, u := range users {
+		for _, p := range nodes {
+			group.Go(func() {
+				served, err := c.use(ctx, p, u)
+				if err != nil || served == 0 {
+					c.t.Errorf("%s: user %s after %d requests: %v", p.Name, u.Name, served, err)
+				}
+			})
+		}
+	}
+	return func() {
+		cancel()
+		group.Wait()
+	}
+}
+
+// refused has a user work through nodes. The function that it returns wants them all to refuse the
+// user in time after a moment, and not before.
+func (c *closed) refused(u *api.User, nodes ...*process) (since func(time.Time)) {
+	type end struct {
+		node string
+		at   time.Time
+		err  error
+	}
+	ends := make(chan end, len(nodes))
+	for _, p := range nodes {
+		go func() {
+			_, err := c.use(c.t.Context(), p, u)
+			ends <- end{p.Name, time.Now(), err}
+		}()
+	}
+	return func(moment time.Time) {
+		c.t.Helper()
+		limit := time.After(time.Until(moment.Add(refusedIn)))
+		for range nodes {
+			select {
+			case e := <-ends:
+				var refusal *client.Error
+				if !errors.As(e.err, &refusal) || refusal.Status != http.StatusUnauthorized ||
+					e.at.Before(moment) {
+					c.t.Errorf("%s: user %s: %v", e.node, u.Name, e.err)
+				}
+				c.t.Logf("%s refuses %s after %v", e.node, u.Name, e.at.Sub(moment))
+			case <-limit:
+				c.t.Fatalf("a node still serves %s after %v", u.Name, refusedIn)
+			}
+		}
+	}
+}
+
+// remove removes a user, and wants that only some nodes did not hear of it.
+func (c *closed) remove(u *api.User, unreached ...string) {
+	c.t.Helper()
+	root := c.dial(c.nodes[0], nil)
+	defer root.Close()
+	removed, err := admin.RemoveUser(c.t.Context(), root, u.Name)
+	if err != nil || !slices.Equal(removed.Unreached, unreached) {
+		c.t.Errorf("removed %+v, %v", removed, err)
+	}
+}
+
+// A node that stood still while a user was removed refuses the user as soon as it is back. Nothing
+// that the nodes keep has a password in it.
+func TestRemovedUserIsRefused(t *testing.T) {
+	c := startClosed(t)
+	alice, bob := c.add("alice"), c.add("bob")
+	stop := c.load(c.nodes[:2], bob)
+	refused := c.refused(alice, c.nodes[:2]...)
+	c.nodes[2].freeze()
+	began := time.Now()
+	c.remove(alice, "n3")
+	refused(began)
+	c.nodes[2].resume()
+	c.refused(alice, c.nodes[2])(time.Now())
+	stop()
+	for _, p := range c.nodes {
+		p.drain()
+	}
+	files := 0
+	err := filepath.WalkDir(filepath.Dir(c.nodes[0].Data), func(
+		path string, e fs.DirEntry, err error,
+	) error {
+		if err != nil || !e.Type().IsRegular() {
+			return err
+		}
+		b, err := os.ReadFile(path)
+		files++
+		for _, text := range []string{alice.Password, bob.Password} {
+			if bytes.Contains(b, []byte(text)) {
+				t.Errorf("a password is in %s", path)
+			}
+		}
+		return err
+	})
+	if err != nil || files < 10 {
+		t.Errorf("looked at %d files: %v", files, err)
+	}
+}
+
+// While the cluster gets another secret, in three edits, and each node new certificates, users are
+// removed. All nodes refuse them in time, and no request of the others fails.
+func TestReplacedUnderLoad(t *testing.T) {
+	c := startClosed(t)
+	var leaving []*api.User
+	var refused []func(time.Time)
+	for i := range 3 {
+		u := c.add("leaves" + strconv.Itoa(i))
+		leaving, refused = append(leaving, u), append(refused, c.refused(u, c.nodes...))
+	}
+	stop := c.load(c.nodes, c.add("alice"), c.add("bob"))
+	next := strings.Repeat("fedcba9876543210", 4) + "\n"
+	for i, lines := range []string{firstSecret + next, next + firstSecret, next} {
+		for _, p := range c.nodes {
+			c.write(p.SecretFile, []byte(lines))
+			c.certify(p.Process)
+		}
+		began := time.Now()
+		c.remove(leaving[i])
+		refused[i](began)
+		c.follow(lines)
+	}
+	stop()
+	old, err := secret.New([]byte(firstSecret))
+	if err != nil {
+		t.Fatal(err)
+	}
+	former := &api.User{Name: "admin", Password: old.Password()}
+	c.refused(former, c.nodes...)(time.Now())
+}
+
+// follow waits until each node knows that all of them have these lines of secrets, and shows its
+// new certificate.
+func (c *closed) follow(lines string) {
+	c.t.Helper()
+	want, err := secret.New([]byte(lines))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	_, accepts := want.Fingerprints()
+	holdFor(c.t, 30*time.Second, func(ctx context.Context) error {
+		for _, p := range c.nodes {
+			root := c.dial(p, nil)
+			seen, err := admin.Cluster(ctx, root)
+			root.Close()
+			if err != nil {
+				return err
+			}
+			for _, m := range seen.Members {
+				if !slices.Equal(m.Secret, accepts) {
+					return fmt.Errorf("%s says that %s accepts %v, want %v", p.Name, m.Name,
+						m.Secret, accepts)
+				}
+			}
+			conn, err := tls.Dial("tcp", net.JoinHostPort(p.Host, strconv.Itoa(p.HTTP)),
+				&tls.Config{RootCAs: c.authority.Pool()})
+			if err != nil {
+				return err
+			}
+			shown := conn.ConnectionState().PeerCertificates[0].Raw
+			if err := conn.Close(); err != nil {
+				return err
+			}
+			if !bytes.Equal(shown, c.shown[p.Name]) {
+				return fmt.Errorf("%s shows its old certificate", p.Name)
+			}
+		}
+		return nil
+	})
+}

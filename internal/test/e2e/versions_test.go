@@ -1,0 +1,75 @@
+package e2e
+
+import (
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+)
+
+// F49: a cluster of this release is upgraded node by node to one that speaks the next version of
+// the replica protocol too. Both serve together, the ring grows while they are mixed, and a node
+// may go back as long as it likes. At most one request in a thousand fails.
+func TestMixedVersions(t *testing.T) {
+	long(t)
+	next, err := nextBinary()
+	if err != nil {
+		t.Fatal(err)
+	}
+	nodes := startCluster(t, 3, "--auto-join", "false")
+	n4 := another(t, nodes[0], 4)
+	n4.Binary = next
+	fill(t, 5000, 1000, nodes...)
+	settled(t, nodes...)
+	all := append(nodes[:3:3], n4)
+	c := startClients(t, verify.Config{Clients: 8, Seed: 1}, all...)
+	c.await(time.Now(), 500)
+	began := time.Now()
+
+	upgrade := func(p *process, to string) {
+		t.Helper()
+		through(nodes, p).cli("safe-to-stop", p.Name, "--wait")
+		p.drain()
+		p.Binary = to
+		p.start()
+		p.waitReady(time.Minute)
+	}
+	old := nodes[0].Binary
+	upgrade(nodes[0], next)
+	n4.start()
+	noted(t, 4, all...)
+	if _, err := pages(nodes[0])[0].Change(t.Context(),
+		api.RingChange{Add: []string{"n4"}}); err != nil {
+		t.Fatalf("the ring is to grow with releases mixed: %v", err)
+	}
+	settled(t, all...)
+	upgrade(nodes[1], next)
+	upgrade(nodes[0], old) // somebody has second thoughts
+	upgrade(nodes[0], next)
+	upgrade(nodes[2], next)
+	if _, err := pages(nodes[2])[0].Change(t.Context(),
+		api.RingChange{Remove: []string{"n4"}}); err != nil {
+		t.Fatalf("the ring is to shrink after the upgrade: %v", err)
+	}
+	settled(t, nodes...)
+	seen := c.between(began, time.Now())
+	t.Logf("%d requests, %.3f %% succeeded, p99 %v", seen.all, seen.share(), seen.p99)
+	c.served("while releases were mixed", seen, 0)
+	for _, p := range all {
+		if err := sees(t.Context(), pages(p)[0], 4); err != nil {
+			t.Error(err)
+		}
+	}
+	c.finish()
+}
+
+// through is a node that can be asked about p while p goes.
+func through(nodes []*process, p *process) *process {
+	for _, other := range nodes {
+		if other != p {
+			return other
+		}
+	}
+	return p
+}

@@ -1,0 +1,55 @@
+package faults
+
+import (
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+)
+
+// Clients that know nothing of contexts put and delete through all nodes, while one node at a time
+// is killed, frozen, or cut off in one direction or both: what was acknowledged stays written, and
+// stays deleted, in every later quorum read.
+func TestPlainWrites(t *testing.T) {
+	long(t)
+	n, c := namespaces(t, 3)
+	c.start()
+	l := c.newLoad(func(config *verify.Config) {
+		config.Workloads, config.Clients = []verify.Workload{verify.Plain}, 12
+		config.Pace, config.Keys = 5*time.Millisecond, 200
+	})
+	l.begin()
+	began := time.Now()
+	for i := 0; time.Since(began) < 45*time.Second; i++ {
+		victim := c.nodes[i%3]
+		one, rest := []*proc.Process{victim}, c.others(victim)
+		switch i % 5 {
+		case 0:
+			c.kill(victim)
+		case 1:
+			c.must(victim.Pause())
+		case 2:
+			n.cut(one, rest)
+		case 3:
+			n.mute(one, rest)
+		case 4:
+			n.mute(rest, one)
+		}
+		c.pass(2 * time.Second)
+		switch i % 5 {
+		case 0:
+			c.restart(victim)
+		case 1:
+			c.must(victim.Resume())
+		default:
+			n.heal()
+		}
+		c.pass(time.Second)
+	}
+	l.end()
+	c.healed(time.Minute)
+	if result := l.pass(); result.Report.Writes < 1000 {
+		t.Errorf("%d writes were acknowledged, too few to show anything", result.Report.Writes)
+	}
+}

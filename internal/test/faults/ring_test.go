@@ -1,0 +1,482 @@
+package faults
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	generator "github.com/rondodb/rondo/cmd/rondo/lab/load"
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/test/inspect"
+)
+
+// changeTime is how long a change of the ring may take until all data are where they belong and the
+// old copies are gone.
+const changeTime = 2 * time.Minute
+
+// grow makes one more node for a cluster on loopback, and does not start it. It does not join by
+// itself.
+func (c *cluster) grow() *proc.Process {
+	c.t.Helper()
+	p, err := proc.NewNode(c.nodes[0], len(c.nodes)+1)
+	c.must(err)
+	p.Args = append(p.Args, "--auto-join", "false")
+	c.adopt(p)
+	c.nodes = append(c.nodes, p)
+	return p
+}
+
+// bulk writes count keys of 1,000 bytes each through these nodes, for changes that take some time.
+func (c *cluster) bulk(count int, through ...*proc.Process) {
+	c.t.Helper()
+	config := generator.Config{
+		Bucket: "bulk", Connections: 16, Keys: count, ValueSize: 1000, Content: generator.Bytes,
+		// what is measured afterwards is not wanted
+		Query: "dw=0", Load: true, Duration: time.Millisecond, Warmup: -1,
+	}
+	for _, p := range through {
+		config.Nodes = append(config.Nodes, p.URL())
+	}
+	result, err := generator.Run(c.t.Context(), config)
+	c.must(err)
+	if result.Loaded != uint64(count) {
+		c.t.Errorf("%d of %d keys written, failed: %v", result.Loaded, count, result.LoadFailed)
+	}
+}
+
+// settled waits until each of these nodes knows the same ring, with exactly these owners, and
+// nothing is left to do.
+func (c *cluster) settled(owners ...*proc.Process) *api.Ring {
+	c.t.Helper()
+	var names []string
+	for _, p := range owners {
+		names = append(names, p.Name)
+	}
+	var ring *api.Ring
+	c.until(changeTime, func(ctx context.Context) (err error) {
+		ring, err = inspect.Settled(ctx, pages(owners), names...)
+		return err
+	})
+	return ring
+}
+
+// begin asks a node for a change.
+func (c *cluster) begin(p *proc.Process, change api.RingChange) *api.RingChanged {
+	c.t.Helper()
+	b, err := page(p).Change(c.t.Context(), change)
+	c.must(err)
+	return b
+}
+
+// half waits until half of what a change moves has moved.
+func (c *cluster) half(p *proc.Process) {
+	c.t.Helper()
+	c.until(changeTime, func(ctx context.Context) error {
+		r, err := inspect.Ask(ctx, page(p), admin.Ring)
+		switch {
+		case err != nil:
+			return err
+		case r.Change == nil || r.Change.BytesTotal == 0:
+			return errors.New("no change is under way")
+		case r.Change.BytesDone < r.Change.BytesTotal/2:
+			return fmt.Errorf("%d of %d bytes are there", r.Change.BytesDone, r.Change.BytesTotal)
+		case r.Phase != "filling":
+			c.t.Errorf("the change is %s with %d of %d bytes there: it is too late", r.Phase,
+				r.Change.BytesDone, r.Change.BytesTotal)
+		}
+		return nil
+	})
+}
+
+// driver is the member that takes the steps of a change: the one with the lowest id.
+func (c *cluster) driver(among ...*proc.Process) *proc.Process {
+	c.t.Helper()
+	all, err := members(c.t.Context(), among[0])
+	c.must(err)
+	slices.SortFunc(all, func(a, b api.Member) int { return strings.Compare(a.ID, b.ID) })
+	for _, m := range all {
+		for _, p := range among {
+			if p.Name == m.Name {
+				return p
+			}
+		}
+	}
+	c.t.Fatalf("none of %v is a member", all)
+	return nil
+}
+
+// slowly has a change take some seconds, and gives back what ends that.
+func (c *cluster) slowly(bytesPerSecond int64, through *proc.Process) (enough func()) {
+	c.t.Helper()
+	limit := func(bytesPerSecond int64) {
+		c.t.Helper()
+		_, err := inspect.Ask(c.t.Context(), page(through),
+			func(ctx context.Context, to *client.Client) (*api.RingLimited, error) {
+				return admin.LimitRing(ctx, to, bytesPerSecond)
+			})
+		c.must(err)
+	}
+	limit(bytesPerSecond)
+	return func() { limit(0) }
+}
+
+// F28: whoever takes part in a change is killed when half of the data has moved: who joins, who
+// hands over, who takes the steps. The cluster serves meanwhile, and with it back the change goes
+// on and ends.
+func TestKillDuringChange(t *testing.T) {
+	long(t)
+	for _, test := range []struct {
+		name   string
+		victim func(c *cluster, joins *proc.Process, old []*proc.Process) *proc.Process
+	}{
+		{"who joins", func(_ *cluster, joins *proc.Process, _ []*proc.Process) *proc.Process { return joins }},
+		{"who hands over", func(c *cluster, _ *proc.Process, old []*proc.Process) *proc.Process {
+			driver := c.driver(old...)
+			return old[slices.IndexFunc(old, func(p *proc.Process) bool { return p != driver })]
+		}},
+		{"who takes the steps", func(c *cluster, _ *proc.Process, old []*proc.Process) *proc.Process { return c.driver(old...) }},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			long(t)
+			c := loopback(t, 3)
+			old := c.nodes[:3:3]
+			c.start()
+			c.bulk(10_000, old...)
+			joins := c.grow()
+			c.must(joins.Start())
+			c.whole(readyTime)
+			l := c.newLoad(nil)
+			l.begin()
+			w := c.watch(old...)
+			enough := c.slowly(1<<20, old[0])
+			c.begin(old[1], api.RingChange{Add: []string{joins.Name}})
+			c.half(old[0])
+			victim := test.victim(c, joins, old)
+			killed := time.Now()
+			c.kill(victim)
+			l.note("kill -9 of %s", victim.Name)
+			rest := c.others(victim)
+			c.dead([]*proc.Process{victim}, rest)
+			c.pass(3 * time.Second)
+			until := time.Now()
+			c.must(victim.Start())
+			c.whole(readyTime)
+			l.note("%s is back", victim.Name)
+			enough()
+			took := time.Now()
+			c.settled(c.nodes...)
+			l.note("the change is over %v after that", time.Since(took).Round(time.Millisecond))
+			w.stop()
+			members := slices.DeleteFunc(slices.Clone(old), func(p *proc.Process) bool {
+				return p == victim
+			})
+			w.serves("through the members that were not killed",
+				w.between(killed, until, members...))
+			l.pass()
+			c.equal(repairTime)
+		})
+	}
+}
+
+// F28: a change is taken back at a third of its way. What was written meanwhile is there, the node
+// that was to join holds nothing, and the same change can be made again.
+func TestCancelUnderLoad(t *testing.T) {
+	long(t)
+	c := loopback(t, 3)
+	old := c.nodes[:3:3]
+	c.start()
+	c.bulk(10_000, old...)
+	joins := c.grow()
+	c.must(joins.Start())
+	c.whole(readyTime)
+	l := c.newLoad(nil)
+	l.begin()
+	w := c.watch(c.nodes...)
+	began := time.Now()
+	enough := c.slowly(1<<20, old[0])
+	c.begin(joins, api.RingChange{Add: []string{joins.Name}}) // any node may be asked
+	c.half(old[0])
+	var problem *client.Error
+	_, err := page(old[2]).Change(t.Context(), api.RingChange{Remove: []string{"n1"}})
+	if !errors.As(err, &problem) || problem.Status != http.StatusConflict {
+		t.Errorf("a second change while one is under way: %v, want 409", err)
+	}
+	_, err = inspect.Ask(t.Context(), page(old[1]), admin.CancelRing)
+	c.must(err)
+	l.note("cancelled")
+	c.settled(old...)
+	c.until(changeTime, func(ctx context.Context) error {
+		a, err := inspect.Ask(ctx, page(joins), admin.Trees)
+		if err == nil && a.Keys > 0 {
+			err = fmt.Errorf("%s holds %d keys after the change was taken back", joins.Name, a.Keys)
+		}
+		return err
+	})
+	_, err = inspect.Ask(t.Context(), page(old[1]), admin.CancelRing)
+	if !errors.As(err, &problem) || problem.Status != http.StatusConflict {
+		t.Errorf("cancel of nothing: %v, want 409", err)
+	}
+	enough()
+	l.note("once more")
+	c.begin(old[2], api.RingChange{Add: []string{joins.Name}})
+	c.settled(c.nodes...)
+	w.stop()
+	w.serves("all along", w.between(began, time.Now(), c.nodes...))
+	l.pass()
+	c.equal(repairTime)
+}
+
+// F28: two operators ask two nodes for different changes at the same moment, again and again:
+// exactly one change happens, and the other operator is told.
+func TestTwoOperatorsAtOnce(t *testing.T) {
+	long(t)
+	c := loopback(t, 3)
+	c.start()
+	for round := range 5 {
+		var group sync.WaitGroup
+		var errs [2]error
+		for i, p := range c.nodes[:2] {
+			group.Go(func() {
+				weight := 2 + 2*round + i
+				_, errs[i] = page(p).Change(t.Context(), api.RingChange{
+					Set: map[string]api.RingSetting{"n3": {Weight: &weight}},
+				})
+			})
+		}
+		group.Wait()
+		won := slices.Index(errs[:], nil)
+		if won < 0 || errs[1-won] == nil {
+			t.Fatalf("round %d: one is told %v, the other %v: want exactly one change", round,
+				errs[0], errs[1])
+		}
+		var problem *client.Error
+		if !errors.As(errs[1-won], &problem) || problem.Status != http.StatusConflict {
+			t.Errorf("round %d: the one that came too late is told %v, want 409", round,
+				errs[1-won])
+		}
+		c.settled(c.nodes...)
+		c.weighs("n3", 2+2*round+won)
+	}
+}
+
+// weighs waits until every node knows that a member has this weight.
+func (c *cluster) weighs(name string, weight int) {
+	c.t.Helper()
+	c.until(readyTime, func(ctx context.Context) error {
+		for _, p := range c.nodes {
+			all, err := members(ctx, p)
+			if err != nil {
+				return err
+			}
+			for _, m := range all {
+				if m.Name == name && m.Weight != weight {
+					return fmt.Errorf("%s knows %s with weight %v, want %v", p.Name, name, m.Weight,
+						weight)
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// F26, F28: a member is killed and comes back with an empty disk, under its name. It takes its own
+// place by itself, is filled, and nothing of the one that it was is left.
+func TestWipedNodeReplaced(t *testing.T) {
+	long(t)
+	c := loopback(t, 3)
+	c.flags("--auto-replace", "3s")
+	l, w := c.underLoad(2 * time.Second)
+	keys := numbered("key", 300)
+	for _, key := range keys {
+		c.put(c.through(c.nodes[0]), key, key, client.Options{})
+	}
+	lost, rest := c.nodes[2], c.nodes[:2]
+	was := c.idOf(lost.Name, rest[0])
+	c.kill(lost)
+	c.must(os.RemoveAll(lost.Data))
+	noticed := time.Now().Add(c.unseen(lost, rest...))
+	c.must(lost.Start())
+	l.note("%s is wiped and started again", lost.Name)
+	c.ready(lost) // it is a member
+	c.settled(c.nodes...)
+	l.note("it has taken its place %v after its loss was noticed",
+		time.Since(noticed).Round(time.Millisecond))
+	back := time.Now()
+	for _, p := range c.nodes {
+		if is := c.idOf(lost.Name, p); is == was || is == "" {
+			t.Errorf("%s knows %s as %q, which it was before", p.Name, lost.Name, is)
+		}
+	}
+	c.pass(2 * time.Second)
+	w.stop()
+	w.serves("through the two others", w.between(noticed, back, rest...))
+	w.serves("through all, afterwards", w.between(back, time.Now(), c.nodes...))
+	l.pass()
+	c.equal(repairTime)
+	c.everywhere(keys, 1)
+}
+
+// F48: a fresh node has the name of a member that is alive. It stays outside, serves nobody wrong,
+// and says why; once that member is dead it takes its place.
+func TestFreshNodeWithTheNameOfALivingMember(t *testing.T) {
+	long(t)
+	c := loopback(t, 3)
+	c.flags("--auto-replace", "3s")
+	c.start()
+	old, rest := c.nodes[2], c.nodes[:2:2]
+	namesake := c.grow()
+	namesake.Name, namesake.Args = old.Name, old.Args
+	c.must(namesake.Start())
+	c.notReady(namesake, "a member that is alive has the name n3")
+	c.pass(5 * time.Second) // longer than --auto-replace
+	if ring := c.settled(c.nodes[:3]...); ring.Ring != 1 {
+		t.Errorf("the ring has changed to version %d although all its members live", ring.Ring)
+	}
+	c.kill(old)
+	c.ready(namesake) // it is a member
+	c.settled(rest[0], rest[1], namesake)
+}
+
+// idOf is the id of the member with a name, as one node knows it; "" = there is none, or more than
+// one.
+func (c *cluster) idOf(name string, by *proc.Process) (id string) {
+	c.t.Helper()
+	all, err := members(c.t.Context(), by)
+	c.must(err)
+	for _, m := range all {
+		switch {
+		case m.Name != name || m.State == "none":
+		case id != "":
+			return ""
+		default:
+			id = m.ID
+		}
+	}
+	return id
+}
+
+// F29: a member is killed, removed as dead, and another change happens before it returns with all
+// its data and the ring that it knew. No quorum read through it shows what was replaced or deleted
+// meanwhile; it ends outside the ring, and what it held is gone.
+func TestAwayThroughTwoChanges(t *testing.T) {
+	long(t)
+	c := loopback(t, 4)
+	l, w := c.underLoad(2 * time.Second)
+	away, rest := c.nodes[3], c.nodes[:3:3]
+	one := c.through(rest[0])
+	keys, gone := numbered("key", 200), numbered("gone", 200)
+	for _, key := range slices.Concat(keys, gone) {
+		c.put(one, key, "old", client.Options{W: "all"})
+	}
+	c.kill(away)
+	c.dead([]*proc.Process{away}, rest)
+	c.begin(rest[0], api.RingChange{Remove: []string{away.Name}})
+	c.settled(rest...)
+	l.note("%s is dead and removed", away.Name)
+	for _, key := range gone {
+		c.remove(one, key, client.Options{})
+	}
+	for _, key := range keys {
+		got, err := one.With(client.Options{R: "quorum"}).Get(t.Context(), loadBucket, key)
+		c.must(err)
+		c.put(one, key, "new", client.Options{Context: got.Context})
+	}
+	fifth := c.grow()
+	c.must(fifth.Start())
+	c.seen(fifth, rest...)
+	c.begin(rest[1], api.RingChange{Add: []string{fifth.Name}})
+	now := append(slices.Clone(rest), fifth)
+	c.settled(now...)
+	l.note("%s has joined", fifth.Name)
+	c.collectedKeys(gone, one)
+
+	c.must(away.Start())
+	returned := time.Now()
+	stale, right, refused := 0, 0, 0
+	back := c.through(away)
+	for i := 0; time.Since(returned) < 5*time.Second; i++ {
+		key := slices.Concat(keys, gone)[i%(len(keys)+len(gone))]
+		object, err := back.With(client.Options{R: "quorum", Sloppy: new(false)}).Get(t.Context(),
+			loadBucket, key)
+		switch {
+		case err == nil && len(object.Values) == 0:
+			if slices.Contains(keys, key) {
+				stale++
+			} else {
+				right++
+			}
+		case err != nil:
+			refused++
+		case len(object.Values) != 1 || string(object.Values[0].Data) != "new":
+			stale++
+		default:
+			right++
+		}
+	}
+	t.Logf("through %s from its start on: %d right answers, %d refused, %d stale", away.Name, right,
+		refused, stale)
+	if stale > 0 {
+		t.Errorf("%d stale answers to quorum reads through %s", stale, away.Name)
+	}
+	c.until(changeTime, func(ctx context.Context) error {
+		a, err := inspect.Ask(ctx, page(away), admin.Trees)
+		if err == nil && a.Keys > 0 {
+			err = fmt.Errorf("%s holds %d keys still", away.Name, a.Keys)
+		}
+		return err
+	})
+	c.settled(now...)
+	if id := c.idOf(away.Name, rest[0]); id != "" {
+		t.Errorf("%s is a member again", away.Name)
+	}
+	w.stop()
+	l.pass()
+	c.holds(keys, "new")
+	c.absent(gone)
+}
+
+// seen waits until these nodes know that another one is alive.
+func (c *cluster) seen(p *proc.Process, by ...*proc.Process) {
+	c.t.Helper()
+	c.until(readyTime, func(ctx context.Context) error {
+		for _, b := range by {
+			all, err := members(ctx, b)
+			if err != nil {
+				return err
+			}
+			if !slices.ContainsFunc(all,
+				func(m api.Member) bool { return m.Name == p.Name && m.Health == "alive" }) {
+				return fmt.Errorf("%s does not see %s alive: %+v", b.Name, p.Name, all)
+			}
+		}
+		return nil
+	})
+}
+
+// collectedKeys waits until no owner holds anything under these keys, not even a tombstone: from
+// then on only an old copy could bring a value back.
+func (c *cluster) collectedKeys(keys []string, one *client.Client) {
+	c.t.Helper()
+	c.until(collectTime, func(context.Context) error {
+		for _, key := range keys {
+			for _, r := range c.replicas(one, key) {
+				if r.Error != "" || r.Found || r.Tombstones > 0 {
+					return fmt.Errorf("%s on %s: found %v, %d tombstones, error %q", key, r.Node,
+						r.Found,
+						r.Tombstones, r.Error)
+				}
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,89 @@
+package inspect
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/internal/secret"
+)
+
+// Whatever a careless line of a log has in it is found, in each of the forms that it can take. What
+// logs have anyway is no secret.
+func TestNoSecrets(t *testing.T) {
+	line := strings.Repeat("0123456789abcdef", 4)
+	cluster, err := secret.New([]byte(line))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, key := Certificate(t, cluster, "x")
+	_, password := auth.User{}.WithPassword(auth.User{}.Expires)
+	for what, leak := range map[string]any{
+		"line": line, "line as bytes": []byte(line), "key": string(key),
+		"admin": cluster.Password(), "password": password, "password as bytes": []byte(password),
+		"value": []byte(Hidden), "value of verify": `{"by":"c1-2","sum":"0123abcd"}`,
+	} {
+		var log strings.Builder
+		slog.New(slog.NewTextHandler(&log, nil)).Info("careless", "what", leak)
+		asJSON, err := json.Marshal(map[string]any{"what": leak})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if NoSecrets([]byte(log.String())) == nil || NoSecrets(asJSON) == nil {
+			t.Errorf("%s is not found in %s%s", what, log.String(), asJSON)
+		}
+	}
+	key32 := sha256.Sum256([]byte(line)) // as long as every derived key
+	for _, text := range []string{
+		hex.EncodeToString(key32[:]), base64.StdEncoding.EncodeToString(key32[:]),
+		base64.URLEncoding.EncodeToString(key32[:]),
+	} {
+		if NoSecrets([]byte("key="+text)) == nil {
+			t.Errorf("not found: %s", text)
+		}
+	}
+	for _, name := range []string{"a", "al", "ali"} {
+		r := httptest.NewRequest(http.MethodGet, "/", nil)
+		r.SetBasicAuth(name, "rondo_1")
+		text := fmt.Sprint(r.Header)
+		_, encoded, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+		if NoSecrets([]byte(text)) == nil || NoSecrets([]byte(encoded)) == nil {
+			t.Errorf("not found: %s", text)
+		}
+	}
+	uses, _ := cluster.Fingerprints()
+	for _, text := range []string{
+		uses, `level=INFO msg="node is up" id=` + line[:32] + " http=https://127.0.0.1:7070",
+		`user=alice action="GET /v1/kv" key=a/b outcome=unauthenticated`, "basic settings",
+		"file=/tmp/TestSomethingWithALongName3149463793/001/n3.secret",
+	} {
+		if err := NoSecrets([]byte(text)); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// What a node shows is looked at, errors included.
+func TestShown(t *testing.T) {
+	for _, page := range pages {
+		path, _, _ := strings.Cut(page, "?")
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == path {
+				http.Error(w, "rondo_0123456789abcdef", len(page)%2*300+200)
+			}
+		}))
+		if NoSecrets(shown(client.Config{Nodes: []string{server.URL}})) == nil {
+			t.Errorf("%s is not looked at", page)
+		}
+		server.Close()
+	}
+}

@@ -1,0 +1,99 @@
+// Package mutants plants known bugs, one at a time, and sees that the test named beside each fails.
+// A test that cannot fail proves nothing.
+package mutants
+
+import (
+	"bytes"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// mutant is one known bug, as a text file of testdata describes it: a package and a test, then the
+// file to change, the lines to replace, and the lines that replace them.
+//
+//	./quorum TestHistories
+//	quorum/tally/tally.go
+//	--- before
+//		case covered >= r:
+//	--- after
+//		case covered >= max(r-1, 1):
+//
+// The lines to replace must be in the file exactly once, in one function. Where the code has
+// moved on, so must they. Flags may follow the test, such as -rapid.nofailfile where a property
+// would leave a file behind.
+type mutant struct {
+	name, where, test, path, before, after string
+	flags                                  []string
+}
+
+func parse(text string) (m mutant, ok bool) {
+	head, rest, first := strings.Cut(text, "\n--- before\n")
+	command, path, second := strings.Cut(head, "\n")
+	before, after, third := strings.Cut(rest, "\n--- after\n")
+	words := strings.Fields(command)
+	if !first || !second || !third || before == "" || len(words) < 2 {
+		return m, false
+	}
+	return mutant{
+		where: words[0], test: words[1], flags: words[2:],
+		path: path, before: before, after: strings.TrimSuffix(after, "\n"),
+	}, true
+}
+
+// TestMutants sees that each bug still has its place. With RONDO_MUTANTS it plants them all,
+// asleep, into a copy of the source that only the compiler sees, and wakes one at a time.
+func TestMutants(t *testing.T) {
+	root, err := filepath.Abs("../../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	files, err := filepath.Glob("testdata/*.txt")
+	if err != nil || len(files) == 0 {
+		t.Fatal("no mutants: ", err)
+	}
+	var all []mutant
+	o := overlay{root: root, dir: t.TempDir(), files: map[string]*source{}}
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		m, ok := parse(string(text))
+		if !ok {
+			t.Fatalf("%s is not in the form of a mutant: see the comment of this test's type", file)
+		}
+		m.name = strings.TrimSuffix(filepath.Base(file), ".txt")
+		if err := o.plant(m); err != nil {
+			t.Errorf("%s: %v", m.name, err)
+		}
+		all = append(all, m)
+	}
+	if os.Getenv("RONDO_MUTANTS") == "" || t.Failed() {
+		return
+	}
+	binaries := t.TempDir()
+	if err := o.build(t.Context(), all, binaries); err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range all {
+		t.Run(m.name, func(t *testing.T) {
+			t.Parallel()
+			run := exec.CommandContext(t.Context(),
+				filepath.Join(binaries, path.Base(m.where)+".test"),
+				append([]string{
+					"-test.failfast", "-test.timeout=10m", "-test.paniconexit0",
+					"-test.run=^" + strings.ReplaceAll(m.test, "/", "$/^") + "$",
+				}, m.flags...)...)
+			run.Dir = filepath.Join(root, m.where)
+			run.Env = append(os.Environ(), variable+"="+m.name)
+			out, err := run.CombinedOutput()
+			if err == nil || !bytes.Contains(out, []byte("--- FAIL: "+m.test)) {
+				t.Errorf("%s does not find this bug: %v\n%s", m.test, err, out)
+			}
+		})
+	}
+}

@@ -1,0 +1,158 @@
+package perf
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+)
+
+// connect returns a client that writes finished bytes over one connection, and so costs little. It
+// returns how many bytes an answer had.
+func connect(t *testing.T, node *proc.Process) func(method, path, body string) (got int64) {
+	t.Helper()
+	conn, err := net.Dial("tcp", strings.TrimPrefix(node.URL(), "http://"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	in := bufio.NewReaderSize(conn, 128<<10)
+	return func(method, path, body string) int64 {
+		if _, err := fmt.Fprintf(conn, "%s %s HTTP/1.1\r\nHost: localhost\r\n"+
+			"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", method, path,
+			len(body), body); err != nil {
+			t.Fatal(err)
+		}
+		answer, err := http.ReadResponse(in, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := io.Copy(io.Discard, answer.Body)
+		if err != nil || answer.StatusCode != 200 {
+			t.Fatalf("%s %s: %d with %d bytes, %v", method, path, answer.StatusCode, got, err)
+		}
+		return got
+	}
+}
+
+// TestPages prints how much longer a page of 50 messages of 1 KB takes than a quorum read of one of
+// them, from the start, the middle and the end of a large group. Both take turns. Then it deletes
+// the group. RONDO_BENCH_MESSAGES=1000000 makes it as large as groups may be, which takes some
+// minutes and 5 GB of disk.
+func TestPages(t *testing.T) {
+	wanted(t)
+	const turns = 500
+	messages := 30_000
+	if n, err := strconv.Atoi(os.Getenv("RONDO_BENCH_MESSAGES")); err == nil {
+		messages = n
+	}
+	nodes := startCluster(t, 3)
+	lean := connect(t, nodes[0])
+	send := func(method, path, body string) time.Duration {
+		began := time.Now()
+		if got := lean(method, path, body); strings.Contains(path, "limit=50") && got < 50<<10 {
+			t.Fatalf("%s %s: %d bytes", method, path, got)
+		}
+		return time.Since(began)
+	}
+	send("PUT", "/v1/buckets/chat", `{"group":"/"}`)
+	value := strings.Repeat("x", 1<<10)
+	for from := 0; from < messages; from += 500 {
+		var puts []string
+		for i := from; i < from+500; i++ {
+			puts = append(puts, fmt.Sprintf(`{"put":"room/%07d","value":"%s"}`, i, value))
+		}
+		send("POST", "/v1/kv/chat?w=all", "["+strings.Join(puts, ",")+"]")
+	}
+	const page = "/v1/kv/chat?prefix=room/&limit=50&values=true"
+	rows := []*row{
+		{name: "p50 of a page of 50 from the start / of a quorum read", must: 3, aim: 2, less: true},
+		{name: "p50 of a page of 50 from anywhere in the middle / of a quorum read"},
+		{name: "p50 of a page of 50 from the end / of a quorum read", must: 3, aim: 2, less: true},
+	}
+	for range rounds(t) {
+		var took [4][]time.Duration
+		for i := range turns {
+			at := i * 7919 % messages
+			for k, path := range []string{
+				page, fmt.Sprintf("%s&from=%07d", page, messages/4+at/2), page + "&reverse=true",
+				fmt.Sprintf("/v1/kv/chat/room/%07d", at),
+			} {
+				took[k] = append(took[k], send("GET", path, ""))
+			}
+		}
+		var median [4]time.Duration
+		for k := range took {
+			slices.Sort(took[k])
+			median[k] = took[k][turns/2]
+		}
+		for k, r := range rows {
+			r.ratios = append(r.ratios, quotient(median[k], median[3]))
+		}
+		t.Logf("start, middle, end, read: %v", median)
+	}
+	var b strings.Builder
+	printRows(&b, "figure", rows)
+	t.Log(b.String())
+	deletePages(t, nodes[1], messages, func() time.Duration {
+		return send("GET", "/v1/kv/chat?prefix=room/&limit=20&values=true", "")
+	})
+}
+
+// deletePages deletes all messages, and prints how fast that is, how long a page takes meanwhile,
+// and what is left on disk once the tombstones are collected.
+func deletePages(t *testing.T, node *proc.Process, messages int, page func() time.Duration) {
+	t.Helper()
+	c, err := client.New(client.Config{Nodes: []string{node.URL()}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	look := func() *api.Node {
+		t.Helper()
+		n, err := admin.Node(t.Context(), c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+	before, began := look(), time.Now()
+	var last api.Emptied
+	ended := make(chan error, 1)
+	go func() {
+		ended <- admin.Empty(t.Context(), c, "chat", "room/", "", func(p api.Emptied) { last = p })
+	}()
+	var pages []time.Duration
+	for running := true; running; {
+		pages = append(pages, page())
+		select {
+		case err := <-ended:
+			if running = false; err != nil || !last.OK || last.Deleted != int64(messages) {
+				t.Fatalf("%+v, %v", last, err)
+			}
+		case <-time.After(50 * time.Millisecond):
+		}
+	}
+	took := time.Since(began)
+	slices.Sort(pages)
+	after := look()
+	for after.Tombstones.Waiting > 0 {
+		time.Sleep(time.Second)
+		after = look()
+	}
+	t.Logf("%d keys deleted in %v, while a page took %v, at most %v; %v later they were collected"+
+		"; disk of a node: %d MB before, %d MB then", messages, took, pages[len(pages)/2],
+		pages[len(pages)-1], time.Since(began)-took, before.DiskBytes/1e6, after.DiskBytes/1e6)
+}

@@ -1,0 +1,231 @@
+package peer
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/rondodb/rondo/internal/wire"
+	"github.com/rondodb/rondo/ring"
+)
+
+// The protocol versions that this build speaks.
+//
+//	1  the first one
+//	2  OpRing, and layouts whose versions differ by one may serve requests together; other
+//	   messages are those of 1
+//	3  layouts include bucket settings; the messages are those of 2
+//	4  layouts may include further parts (ring.Part); the messages are those of 2
+//	5  buckets may have field indexes; lists of keys can be asked for by them
+//	6  buckets may be linearizable
+//	7  clusters may follow others, and refuse writes: OpSums, OpFollow
+const (
+	ProtocolMin = 1
+	ProtocolMax = 7
+)
+
+// next is "1" in a build for tests of this version together with the one that follows it:
+// go build -ldflags "-X github.com/rondodb/rondo/quorum/peer.next=1".
+var next string
+
+// Announced returns the newest protocol version that this build says it speaks: ProtocolMax, or one
+// more in a build for tests of mixed clusters. Two nodes speak the highest version that both have.
+func Announced() int {
+	if next == "1" {
+		return ProtocolMax + 1
+	}
+	return ProtocolMax
+}
+
+// versions is a range of protocol versions, both ends included.
+type versions struct{ min, max uint64 }
+
+// hello is the first message of each side, the client's first. Its format never changes, so that
+// any two versions can tell each other why they are incompatible: magic (4), length of the rest
+// (4), lowest and highest version (uvarint), connection class (1), session (8), cluster, from, to,
+// cluster identity and refusal (uvarint length and bytes each), starts (uvarint count, 8 each),
+// seen (8), further fields of later versions, checksum (4, over everything before it).
+type hello struct {
+	versions versions
+	class    byte   // which of the client's connections this is
+	session  uint64 // the client's number for the pair of connections
+	cluster  string // name
+	from, to ring.NodeID
+	identity string // cluster identity, "" while unknown
+	refusal  string // the server's answer: "" = accepted
+
+	starts []uint64 // of the sender's store, see StartRecords
+	seen   uint64   // the server's answer: the last start of the client's store that it remembers
+}
+
+// StartRecords is what nodes remember of each other's stores. So a node whose disk was rolled back
+// to an older state finds out before it is asked anything. Safe for concurrent use; the methods may
+// write to disk.
+type StartRecords interface {
+	// Starts returns numbers for the last starts of this node's store, the newest first.
+	Starts() []uint64
+	// Seen records another node's starts, and returns the last one that this node remembers from
+	// then on, 0 = none. After an error the two nodes do not communicate: the other one has
+	// forgotten a start.
+	Seen(of ring.NodeID, starts []uint64) (last uint64, err error)
+	// Told records what another node remembers of this node's starts.
+	Told(by ring.NodeID, last uint64)
+}
+
+const (
+	helloMagic   = "rndo"
+	maxHello     = 8 << 10
+	maxHelloText = 1 << 10
+
+	classOrdinary = 0
+	classLarge    = 1
+)
+
+// errHello marks a hello that cannot be read.
+var errHello = errors.New("not a rondo peer")
+
+// What a node sends instead of a hello if it has an Identity, and this one has none.
+const (
+	tlsAlert     = 0x15
+	tlsHandshake = 0x16
+)
+
+var errSecured = errors.New("the other node has a cluster secret: start this one with the same " +
+	"--secret-file")
+
+// refusedError means that one side has refused the other's hello.
+type refusedError struct{ text string }
+
+func (e *refusedError) Error() string { return e.text }
+
+// Wire lists the fields between the length and the checksum. Fields that earlier builds do not
+// send, or that later ones add, are skipped.
+func (h *hello) Wire(c *wire.Codec) {
+	c.Number(&h.versions.min)
+	c.Number(&h.versions.max)
+	wire.Int(c, &h.class, 0, 127)
+	c.Fixed(&h.session)
+	helloText(c, &h.cluster)
+	helloText(c, &h.from)
+	helloText(c, &h.to)
+	helloText(c, &h.identity)
+	helloText(c, &h.refusal)
+	if len(c.Rest()) > 0 || len(h.starts) > 0 || h.seen != 0 {
+		wire.Each(c, &h.starts, 8, func(start *uint64) { c.Fixed(start) })
+		c.Fixed(&h.seen)
+	}
+}
+
+func helloText[T ~string](c *wire.Codec, v *T) {
+	text := T(cut(string(*v), maxHelloText))
+	if wire.Text(c, &text); c.Reading {
+		c.Check(len(text) <= maxHelloText, "text too long")
+		*v = T(strings.ToValidUTF8(string(text), "?"))
+	}
+}
+
+func appendHello(b []byte, h hello) []byte {
+	start := len(b)
+	b = wire.Marshal(append(append(b, helloMagic...), 0, 0, 0, 0), &h)
+	binary.BigEndian.PutUint32(b[start+4:], uint32(len(b)-start-8+checksumSize))
+	return binary.BigEndian.AppendUint32(b, uint32(ring.Digest(b[start:])))
+}
+
+// readHello reads exactly one hello from r.
+func readHello(r io.Reader) (hello, error) {
+	raw := make([]byte, 8, 256)
+	if n, err := io.ReadFull(r, raw); n > 0 && (raw[0] == tlsAlert || raw[0] == tlsHandshake) {
+		return hello{}, errSecured
+	} else if err != nil {
+		return hello{}, err
+	}
+	if string(raw[:4]) != helloMagic {
+		return hello{}, errHello
+	}
+	n := binary.BigEndian.Uint32(raw[4:])
+	if n < checksumSize || n > maxHello {
+		return hello{}, errHello
+	}
+	var rest bytes.Buffer
+	if _, err := io.CopyN(&rest, r, int64(n)); err != nil {
+		if err == io.EOF {
+			err = io.ErrUnexpectedEOF
+		}
+		return hello{}, err
+	}
+	return parseHello(append(raw, rest.Bytes()...))
+}
+
+func parseHello(raw []byte) (h hello, err error) {
+	if len(raw) < 8+checksumSize || string(raw[:4]) != helloMagic ||
+		uint64(binary.BigEndian.Uint32(raw[4:])) != uint64(len(raw)-8) {
+		return hello{}, errHello
+	}
+	body := raw[:len(raw)-checksumSize]
+	if binary.BigEndian.Uint32(raw[len(body):]) != uint32(ring.Digest(body)) {
+		return hello{}, errHello
+	}
+	c := wire.Codec{Reader: wire.NewReader(body[8:], errHello), Reading: true}
+	if h.Wire(&c); c.Err() != nil {
+		return hello{}, c.Err()
+	}
+	return h, nil
+}
+
+// agree checks the other side's hello against this side's, and returns the version to speak. want
+// is the node that the other side must be, "" = any. The error is a *refusedError, with a text for
+// the people on both sides.
+func agree(mine, theirs hello, want ring.NodeID) (version uint64, err error) {
+	refuse := func(format string, args ...any) (uint64, error) {
+		return 0, &refusedError{
+			fmt.Sprintf("node %s refuses node %s: ", mine.from, theirs.from) +
+				fmt.Sprintf(format, args...),
+		}
+	}
+	version = min(mine.versions.max, theirs.versions.max)
+	switch {
+	case version < mine.versions.min || version < theirs.versions.min:
+		older := theirs.from
+		if version == mine.versions.max {
+			older = mine.from
+		}
+		return refuse("it speaks protocol versions %d to %d, not %d to %d: upgrade node %s",
+			theirs.versions.min, theirs.versions.max, mine.versions.min, mine.versions.max, older)
+	case mine.cluster != theirs.cluster:
+		return refuse("it belongs to cluster %q, not %q", theirs.cluster, mine.cluster)
+	case mine.identity != "" && theirs.identity != "" && mine.identity != theirs.identity:
+		return refuse("it belongs to another cluster of the same name (identity %s, not %s)",
+			theirs.identity, mine.identity)
+	case theirs.from == "":
+		return refuse("it has no node id")
+	case want != "" && theirs.from != want:
+		return refuse("node %s was expected at this address", want)
+	case theirs.to != "" && theirs.to != mine.from:
+		return refuse("it looks for node %s at this address", theirs.to)
+	}
+	return version, nil
+}
+
+// checkProof compares a hello with the id that the other node has proved; "" = none. The error is a
+// *refusedError.
+func (c *Config) checkProof(theirs hello, proved string) error {
+	if proved == "" || proved == string(theirs.from) {
+		return nil
+	}
+	return &refusedError{fmt.Sprintf("node %s refuses node %s: it has proved to be node %s", c.Self,
+		theirs.from, proved)}
+}
+
+// remember records the starts of the node that has said hello. The error is a *refusedError.
+func (c *Config) remember(theirs hello) (seen uint64, err error) {
+	if c.Starts == nil {
+		return 0, nil
+	}
+	if seen, err = c.Starts.Seen(theirs.from, theirs.starts); err != nil {
+		err = &refusedError{fmt.Sprintf("node %s refuses node %s: %v", c.Self, theirs.from, err)}
+	}
+	return seen, err
+}

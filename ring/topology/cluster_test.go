@@ -1,0 +1,434 @@
+package topology
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/ring"
+)
+
+// manager is the Manager of a running host.
+func (w *world) manager(i int) *Manager {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if p := w.host(i).live; p != nil {
+		return p.m
+	}
+	w.t.Fatalf("n%d does not run", i)
+	return nil
+}
+
+// newest is the newest layout that any host has.
+func (w *world) newest() *ring.Layout {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	var out *ring.Layout
+	for _, h := range w.hosts {
+		if h.layout != nil && (out == nil || h.layout.Revision() > out.Revision()) {
+			out = h.layout
+		}
+	}
+	return out
+}
+
+// until waits until there is no fault.
+func (w *world) until(d time.Duration, what string, holds func() bool) {
+	w.t.Helper()
+	for end := time.Now().Add(d); !holds(); time.Sleep(100 * time.Millisecond) {
+		if time.Now().After(end) {
+			w.t.Fatalf("not within %v: %s; ring %d is %v\nlog:\n%s", d, what, w.newest().Version(),
+				w.newest().Phase(), w.log)
+		}
+	}
+}
+
+func (w *world) members() string {
+	var out []string
+	for _, m := range w.newest().Members() {
+		out = append(out, m.Name)
+	}
+	return strings.Join(out, " ")
+}
+
+// ends waits until no change is under way and every running host knows it.
+func (w *world) ends(members string) {
+	w.t.Helper()
+	w.until(5*time.Minute, "the ring is stable with "+members, func() bool {
+		return w.newest().Phase() == ring.Stable && w.members() == members
+	})
+	w.until(time.Minute, "all know it", func() bool {
+		newest := w.newest()
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		for _, h := range w.hosts {
+			if h.up() && (h.layout == nil || h.layout.Revision() != newest.Revision()) {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+// settle waits until all hosts have heard of each other.
+func (w *world) settle() { time.Sleep(3 * time.Second) }
+
+func (w *world) change(i int, c api.RingChange) error {
+	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
+	defer cancel()
+	_, _, err := w.manager(i).Change(ctx, c)
+	return err
+}
+
+func codeOf(err error) Code {
+	var e *Error
+	if errors.As(err, &e) {
+		return e.Code
+	}
+	return ""
+}
+
+func noFaults(t *testing.T, faults []string) {
+	t.Helper()
+	for _, f := range faults {
+		t.Error(f)
+	}
+}
+
+// Every kind of change goes from step to step by itself.
+func TestChangesComeToTheirEnd(t *testing.T) {
+	for name, test := range map[string]struct {
+		members int
+		change  api.RingChange
+		want    string
+	}{
+		"add":          {3, api.RingChange{Add: []string{"n4"}}, "n1 n2 n3 n4"},
+		"add two":      {3, api.RingChange{Add: []string{"n4", "n5"}}, "n1 n2 n3 n4 n5"},
+		"remove":       {5, api.RingChange{Remove: []string{"n1"}}, "n2 n3 n4 n5"},
+		"replace":      {3, api.RingChange{Replace: []api.Replacement{{Old: "n1", New: "n4"}}}, "n2 n3 n4"},
+		"from one":     {1, api.RingChange{Add: []string{"n2"}}, "n1 n2"},
+		"all replaced": {2, api.RingChange{Remove: []string{"n1", "n2"}, Add: []string{"n3", "n4", "n5"}}, "n3 n4 n5"},
+		"weight":       {4, api.RingChange{Set: map[string]api.RingSetting{"n1": {Weight: ptr(2)}}}, "n1 n2 n3 n4"},
+		"zones":        {4, api.RingChange{Set: map[string]api.RingSetting{"n1": {Zone: ptr("a")}, "n2": {Zone: ptr("b")}}}, "n1 n2 n3 n4"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			noFaults(t, inWorld(t, 1, test.members, 5, func(t *testing.T, w *world) {
+				w.settle()
+				if err := w.change(1, test.change); err != nil {
+					t.Fatal(err)
+				}
+				if got := w.newest(); got.Version() != 2 || got.Phase() != ring.Filling {
+					t.Fatalf("ring %d is %v", got.Version(), got.Phase())
+				}
+				w.ends(test.want)
+				if got := w.newest(); got.Version() != 4 || got.MinVersion() != 3 {
+					t.Errorf("ring %d with barrier %d, want 4 and 3", got.Version(),
+						got.MinVersion())
+				}
+				if err := w.change(2, test.change); err == nil { // again, it is no change
+					t.Error("the same change was made twice")
+				}
+			}))
+		})
+	}
+}
+
+// Whoever is killed at whatever step: the change waits or goes on, and comes to its end when all
+// are back.
+func TestWhoeverDiesAtWhateverStep(t *testing.T) {
+	race.Skip(t)
+	steps := []string{
+		"promise 1", "promise 3", "promise 5", "promise 7", "adopt filling 2", "sync 2",
+		"promise 11",
+		"promise 15", "adopt joint 3", "fence 3", "sync 3", "promise 19", "promise 21",
+		"adopt stable 4",
+	}
+	for i := 1; i <= 5; i++ { // n1 drives, n2 leaves, n3 and n4 stay, n5 joins
+		for s, step := range steps {
+			if testing.Short() && (i+s)%3 != 0 {
+				continue
+			}
+			t.Run(fmt.Sprintf("n%d at %s", i, step), func(t *testing.T) {
+				noFaults(t, inWorld(t, uint64(100*i+s), 4, 5, func(t *testing.T, w *world) {
+					w.settle()
+					hit := false
+					w.with(func() {
+						w.hook = func(h *host, at string, version uint64) {
+							if !hit && fmt.Sprintf("%s %d", at, version) == step {
+								hit = true
+								w.host(i).die()
+							}
+						}
+					})
+					by := i%4 + 1
+					if err := w.change(by, api.RingChange{
+						Remove: []string{"n2"}, Add: []string{"n5"},
+					}); err != nil && codeOf(err) != Unknown {
+						t.Fatal(err)
+					}
+					w.until(time.Minute, step,
+						func() bool { w.mu.Lock(); defer w.mu.Unlock(); return hit })
+					w.host(i).kill() // joins what is left
+					time.Sleep(30 * time.Second)
+					w.host(i).start(false)
+					w.ends("n1 n3 n4 n5")
+				}))
+			})
+		}
+	}
+}
+
+// A change can be taken back at every step but the last, and the next one can begin at once.
+func TestCancelAtEveryStep(t *testing.T) {
+	for s, step := range []string{"adopt filling 2", "sync 2", "adopt joint 3", "fence 3"} {
+		t.Run(step, func(t *testing.T) {
+			noFaults(t, inWorld(t, uint64(s), 3, 5, func(t *testing.T, w *world) {
+				w.settle()
+				hit := false
+				w.with(func() {
+					w.hook = func(_ *host, at string, version uint64) {
+						hit = hit || fmt.Sprintf("%s %d", at, version) == step
+					}
+				})
+				if err := w.change(1, api.RingChange{Add: []string{"n4"}}); err != nil {
+					t.Fatal(err)
+				}
+				w.until(time.Minute, step,
+					func() bool { w.mu.Lock(); defer w.mu.Unlock(); return hit })
+				w.until(10*time.Second, "n3 knows",
+					func() bool { return w.layout(3).Version() >= 2 })
+				_, err := w.manager(3).Cancel(t.Context())
+				if err != nil && codeOf(err) != Conflict { // it may have been over
+					t.Fatal(err)
+				}
+				over := err != nil
+				if over && w.newest().Phase() != ring.Stable {
+					t.Fatalf("%v, and ring %d is %v", err, w.newest().Version(), w.newest().Phase())
+				}
+				w.until(10*time.Second, "n2 knows", func() bool {
+					return w.layout(2).Version() == w.newest().Version()
+				})
+				if err := w.change(2, api.RingChange{Add: []string{"n5"}}); err != nil {
+					t.Fatal(err)
+				}
+				if over {
+					w.ends("n1 n2 n3 n4 n5")
+				} else {
+					w.ends("n1 n2 n3 n5")
+				}
+			}))
+		})
+	}
+}
+
+// While a change is under way there is no other; who asks is told how far it is and what to do.
+func TestOneChangeAtATime(t *testing.T) {
+	noFaults(t, inWorld(t, 1, 3, 5, func(t *testing.T, w *world) {
+		w.settle()
+		w.with(func() { w.host(4).noFill = true })
+		if err := w.change(1, api.RingChange{Add: []string{"n4"}}); err != nil {
+			t.Fatal(err)
+		}
+		w.until(10*time.Second, "n2 knows",
+			func() bool { return w.layout(2).Phase() == ring.Filling })
+		time.Sleep(2 * time.Second)
+		err := w.change(2, api.RingChange{Add: []string{"n5"}})
+		if codeOf(err) != Conflict {
+			t.Fatal(err)
+		}
+		for _, want := range []string{"phase filling", "adds n4", "n4: filling", "rondo ring " +
+			"cancel"} {
+			if !strings.Contains(err.Error(), want) {
+				t.Errorf("%v: want %q in it", err, want)
+			}
+		}
+		if _, err := w.manager(2).Cancel(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := w.manager(2).Cancel(t.Context()); codeOf(err) != Conflict {
+			t.Errorf("cancelled twice: %v", err)
+		}
+	}))
+}
+
+// Two at once, on both sides of a split or on none: one is made, the other is told so.
+func TestTwoChangesAtOnce(t *testing.T) {
+	for name, sides := range map[string][][]int{"whole": nil, "split": {{1, 2, 4}, {3, 5}}} {
+		for seed := range uint64(10) {
+			t.Run(fmt.Sprintf("%s %d", name, seed), func(t *testing.T) {
+				noFaults(t, inWorld(t, seed, 3, 5, func(t *testing.T, w *world) {
+					w.settle()
+					w.split(sides...)
+					errs := make(chan error, 2)
+					go func() { errs <- w.change(1, api.RingChange{Add: []string{"n4"}}) }()
+					two := w.change(3, api.RingChange{Add: []string{"n5"}})
+					one := <-errs
+					if (one == nil) == (two == nil) {
+						t.Fatalf("%v and %v, want one success", one, two)
+					}
+					for _, err := range []error{one, two} {
+						if err != nil && codeOf(err) != Conflict && codeOf(err) != Unavailable {
+							t.Errorf("%v (%s)", err, codeOf(err))
+						}
+					}
+					if sides != nil && one != nil {
+						t.Errorf("the majority's change failed: %v", one)
+					}
+					w.split()
+					if one == nil {
+						w.ends("n1 n2 n3 n4")
+					} else {
+						w.ends("n1 n2 n3 n5")
+					}
+				}))
+			})
+		}
+	}
+}
+
+// A member that is dead for good is removed as lost, and nobody waits for it.
+func TestLostMemberIsNotWaitedFor(t *testing.T) {
+	noFaults(t, inWorld(t, 1, 4, 5, func(t *testing.T, w *world) {
+		w.settle()
+		w.host(1).kill() // the one who would drive
+		w.settle()
+		if err := w.change(3, api.RingChange{
+			Replace: []api.Replacement{{Old: "n1", New: "n5"}},
+		}); err != nil {
+			t.Fatal(err)
+		}
+		w.ends("n2 n3 n4 n5")
+		w.host(1).start(false) // it is no member, and does no harm
+		time.Sleep(10 * time.Second)
+		w.ends("n2 n3 n4 n5")
+	}))
+}
+
+// Somebody who is waited for dies in phase Joint: nothing depends on the new owners any more until
+// it is back.
+func TestRetreatWhileSomebodyIsAway(t *testing.T) {
+	noFaults(t, inWorld(t, 1, 4, 5, func(t *testing.T, w *world) {
+		w.settle()
+		hit := false
+		w.with(func() {
+			w.hook = func(h *host, at string, version uint64) {
+				if at == "adopt joint" && !hit {
+					hit = true
+					w.host(3).die()
+				}
+			}
+		})
+		if err := w.change(1, api.RingChange{Add: []string{"n5"}}); err != nil {
+			t.Fatal(err)
+		}
+		w.until(time.Minute, "ring 4 is filling again",
+			func() bool { return w.newest().Version() == 4 })
+		w.host(3).kill()
+		if got := w.newest(); got.Phase() != ring.Filling || got.MinVersion() != 0 {
+			t.Fatalf("ring 4 is %v", got.Phase())
+		}
+		time.Sleep(time.Minute)
+		if got := w.newest(); got.Version() != 4 {
+			t.Errorf("ring %d is %v while a member is dead", got.Version(), got.Phase())
+		}
+		p := w.manager(1).Progress(t.Context())
+		if p == nil || p.Phase != "filling" ||
+			!strings.Contains(strings.Join(p.WaitsFor, ";"), "n3: dead") {
+			t.Errorf("progress %+v", p)
+		}
+		w.host(3).start(false)
+		w.ends("n1 n2 n3 n4 n5")
+	}))
+}
+
+// A node whose replica port is closed in phase Joint is as good as dead, though gossip says that it
+// is alive.
+func TestRetreatWhileSomebodyIsSilent(t *testing.T) {
+	noFaults(t, inWorld(t, 1, 4, 5, func(t *testing.T, w *world) {
+		w.settle()
+		w.with(func() {
+			w.hook = func(_ *host, at string, _ uint64) {
+				if at == "adopt joint" && w.host(5).shut == nil {
+					w.host(5).shut = map[ring.NodeID]bool{}
+					for i := range 4 {
+						w.host(5).shut[testID(i+1)] = true
+					}
+				}
+			}
+		})
+		if err := w.change(1, api.RingChange{Add: []string{"n5"}}); err != nil {
+			t.Fatal(err)
+		}
+		w.until(time.Minute, "ring 4 is filling again",
+			func() bool { return w.newest().Version() == 4 })
+		time.Sleep(time.Minute)
+		if got := w.newest(); got.Version() != 4 || got.Phase() != ring.Filling {
+			t.Errorf("ring %d is %v while a node is silent", got.Version(), got.Phase())
+		}
+		w.with(func() { w.host(5).shut = map[ring.NodeID]bool{} })
+		w.ends("n1 n2 n3 n4 n5")
+	}))
+}
+
+// Who has done its own part and dies in phase Joint is still waited for, by those that compare with
+// it.
+func TestRetreatWhileSomebodyIsAwayWhoHadAcknowledged(t *testing.T) {
+	noFaults(t, inWorld(t, 1, 4, 5, func(t *testing.T, w *world) {
+		w.settle()
+		w.with(func() {
+			w.hook = func(_ *host, at string, _ uint64) {
+				w.host(5).noFill = w.host(5).noFill || at == "adopt joint"
+			}
+		})
+		if err := w.change(1, api.RingChange{Add: []string{"n5"}}); err != nil {
+			t.Fatal(err)
+		}
+		w.until(time.Minute, "everyone knows that all have acknowledged ring 3", func() bool {
+			for i := 1; i <= 5; i++ {
+				if !w.manager(i).AllAcked(3) {
+					return false
+				}
+			}
+			return true
+		})
+		w.with(func() { w.hook = nil })
+		w.host(3).kill()
+		w.with(func() { w.host(5).noFill = false })
+		w.until(time.Minute, "ring 4 is filling again",
+			func() bool { return w.newest().Version() == 4 })
+		if got := w.newest(); got.Phase() != ring.Filling {
+			t.Fatalf("ring 4 is %v", got.Phase())
+		}
+		w.host(3).start(false)
+		w.ends("n1 n2 n3 n4 n5")
+	}))
+}
+
+// The log says how long a change took, from its first version on.
+func TestHowLongAChangeTook(t *testing.T) {
+	for seed := range uint64(30) { // it depends on who sees the last version first
+		noFaults(t, inWorld(t, seed, 3, 4, func(t *testing.T, w *world) {
+			w.settle()
+			began := time.Now()
+			if err := w.change(1, api.RingChange{Add: []string{"n4"}}); err != nil {
+				t.Fatal(err)
+			}
+			w.ends("n1 n2 n3 n4")
+			most := time.Since(began)
+			w.mu.Lock()
+			_, after, _ := strings.Cut(w.log.String(), "the change of the ring is over")
+			w.mu.Unlock()
+			_, after, _ = strings.Cut(after, "took=")
+			said, _, _ := strings.Cut(after, " ")
+			if took, err := time.ParseDuration(said); err != nil || took < 100*time.Millisecond ||
+				took > most {
+				t.Errorf("it took %s, want 100 ms to %v: %v", said, most, err)
+			}
+		}))
+	}
+}

@@ -1,0 +1,128 @@
+package document
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/rondodb/rondo/internal/wire"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// formatVersion is the first byte of an encoded document.
+const formatVersion = 1
+
+// ErrCorrupt marks bytes that are not an encoded document.
+var ErrCorrupt = errors.New("document: corrupt encoding")
+
+// versionTable lists the versions that a document mentions. Most documents mention few.
+type versionTable struct {
+	list  []Version
+	place map[Version]uint64
+}
+
+// Encode returns the document as it is stored.
+func (d Document) Encode() []byte {
+	t := versionTable{place: map[Version]uint64{}}
+	body := wire.Codec{}
+	d.root.wire(&body, &t, 0)
+	head := wire.Codec{Writer: wire.Writer{B: []byte{formatVersion}}}
+	seen := vclock.AppendClock(nil, d.Seen)
+	head.Bytes(&seen)
+	wire.Each(&head, &t.list, 10, func(v *Version) { v.wire(&head) })
+	return append(head.B, body.B...)
+}
+
+// Decode decodes a document. It does not retain b.
+func Decode(b []byte) (Document, error) {
+	c := wire.Codec{Reader: wire.NewReader(slices.Clone(b), ErrCorrupt), Reading: true}
+	c.Version(formatVersion)
+	var (
+		d    Document
+		seen []byte
+		t    versionTable
+	)
+	if c.Bytes(&seen); c.Err() == nil {
+		var err error
+		var rest []byte
+		if d.Seen, rest, err = vclock.DecodeClock(seen); err != nil || len(rest) > 0 {
+			return Document{}, fmt.Errorf("%w: clock: %v", ErrCorrupt, err)
+		}
+	}
+	wire.Each(&c, &t.list, 10, func(v *Version) { v.wire(&c) })
+	d.root.wire(&c, &t, 0)
+	if err := c.End(); err != nil {
+		return Document{}, err
+	}
+	return d, nil
+}
+
+func (v *Version) wire(c *wire.Codec) {
+	actor := uint64(v.Dot.Actor)
+	c.Fixed(&actor)
+	c.Number(&v.Dot.Counter)
+	c.Fixed(&v.Time)
+	v.Dot.Actor = vclock.Actor(actor)
+}
+
+// version writes or reads a version as its place in the table.
+func (t *versionTable) version(c *wire.Codec, v *Version) {
+	if !c.Reading {
+		at, known := t.place[*v]
+		if !known {
+			at = uint64(len(t.list))
+			t.list, t.place[*v] = append(t.list, *v), at
+		}
+		c.Number(&at)
+		return
+	}
+	var at uint64
+	if c.Number(&at); at >= uint64(len(t.list)) {
+		c.Fail("unknown version")
+		return
+	}
+	*v = t.list[at]
+}
+
+func (t *versionTable) sums(c *wire.Codec, sums *[]sum) {
+	wire.Each(c, sums, 3, func(s *sum) {
+		c.Number(&s.first)
+		t.version(c, &s.last)
+		c.Number(&s.total)
+	})
+}
+
+func (m *member) wire(c *wire.Codec, t *versionTable, depth int) {
+	if depth > MaxDepth+1 {
+		c.Check(false, "nested too deep")
+		return
+	}
+	wire.Each(c, &m.set, 2, func(s *assignment) {
+		t.version(c, &s.Version)
+		c.Bytes(&s.value)
+		c.Check(len(s.value) > 0, "empty value")
+	})
+	t.sums(c, &m.sums)
+	t.sums(c, &m.removed)
+	var names []string
+	if len(m.members) > 0 { // not while reading
+		names = slices.Sorted(maps.Keys(m.members))
+	}
+	wire.Each(c, &names, 5, func(name *string) {
+		wire.Text(c, name)
+		if !c.Reading {
+			below := m.members[*name]
+			below.wire(c, t, depth+1)
+			return
+		}
+		if m.members == nil {
+			m.members = make(map[string]member, len(names))
+		}
+		var below member
+		if below.wire(c, t, depth+1); c.Err() == nil && below.empty() {
+			c.Fail("empty member")
+		}
+		m.put(*name, below)
+	})
+}

@@ -1,0 +1,60 @@
+package disk
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb/storage"
+
+	"github.com/rondodb/rondo/internal/test/memdisk"
+)
+
+// slowFile takes twice as long as a disk may.
+type slowFile struct{ storage.Reader }
+
+func (slowFile) ReadAt([]byte, int64) (int, error) {
+	time.Sleep(2 * stallLimit)
+	return 0, nil
+}
+
+// A read that hangs is noticed as well.
+func TestStalledReadIsNoticed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := testDisk(memdisk.New())
+		read := make(chan error)
+		go func() {
+			_, err := reader{slowFile{}, d, storage.FileDesc{}}.ReadAt(nil, 0)
+			read <- err
+		}()
+		time.Sleep(stallLimit + time.Millisecond)
+		if err := d.Stalled(); !errors.Is(err, ErrStalled) {
+			t.Errorf("while a read hangs: %v", err)
+		}
+		if err := errors.Join(<-read, d.Stalled()); err != nil {
+			t.Errorf("when it is over: %v", err)
+		}
+	})
+}
+
+// More operations than places are not watched, and take no place of others away.
+func TestStallWatchIsBounded(t *testing.T) {
+	w := stallWatch{began: time.Now()}
+	places := map[int]bool{}
+	for range len(w.since) {
+		places[w.begin()] = true
+	}
+	if len(places) != len(w.since) || places[-1] {
+		t.Errorf("got places %v", places)
+	}
+	if w.begin() != -1 || w.longest() <= 0 {
+		t.Error("the watch has no bound, or sees nothing")
+	}
+	for p := range places {
+		w.end(p)
+	}
+	if w.end(-1); w.longest() != 0 {
+		t.Error("nothing is under way")
+	}
+}

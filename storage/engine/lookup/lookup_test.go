@@ -1,0 +1,685 @@
+package lookup
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/syndtr/goleveldb/leveldb"
+	lderrors "github.com/syndtr/goleveldb/leveldb/errors"
+	"github.com/syndtr/goleveldb/leveldb/filter"
+	"github.com/syndtr/goleveldb/leveldb/opt"
+	"github.com/syndtr/goleveldb/leveldb/storage"
+	"github.com/syndtr/goleveldb/leveldb/util"
+	"pgregory.net/rapid"
+
+	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/storage/engine/disk"
+)
+
+// failer is what a test and a check of rapid have in common.
+type failer interface {
+	Helper()
+	Fatalf(format string, args ...any)
+}
+
+func must(t failer, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatalf("%v", err)
+	}
+}
+
+// setup describes a database in which a few hundred keys fill several levels.
+type setup struct {
+	files   storage.Storage
+	options opt.Options
+	config  Config
+	open    func(storage.Storage, *opt.Options) (*leveldb.DB, error)
+}
+
+func newSetup(files storage.Storage) *setup {
+	s := &setup{
+		files: files, open: leveldb.Open,
+		options: opt.Options{
+			WriteBuffer: 4 << 10, BlockSize: 256,
+			CompactionTableSize: 2 << 10, CompactionTotalSize: 2 << 10,
+			CompactionTotalSizeMultiplier: 2, DisableBlockCache: true, DisableSeeksCompaction: true,
+			DisableLargeBatchTransaction: true, DisableBufferPool: true,
+		},
+		config: Config{
+			KeySpace: 'd', WriteBuffer: 1 << 20, MaxTables: 1000, MaxBytes: 1 << 30,
+			Logger: slog.New(slog.DiscardHandler),
+		},
+	}
+	SetFormat(&s.options)
+	return s
+}
+
+func (s *setup) start(t failer) *DB {
+	t.Helper()
+	s.config.Disk = disk.New(s.files, func(error) {}, func(int64) error { return nil })
+	db, err := Open(s.config, func() (*leveldb.DB, error) {
+		return s.open(s.config.Disk, &s.options)
+	})
+	must(t, err)
+	return db
+}
+
+// stop closes a database as the store does: a compaction waits for the flush, beside which
+// goleveldb cannot be closed, and then gets no journal.
+func stop(t failer, db *DB) {
+	t.Helper()
+	db.cfg.Disk.Stop()
+	if err := db.CompactRange(util.Range{}); !errors.Is(err, disk.ErrStopped) &&
+		!lderrors.IsCorrupted(err) {
+		t.Fatalf("a compaction after Stop: %v", err)
+	}
+	must(t, db.Close())
+}
+
+func keyOf(token uint64, name string) []byte {
+	return append(binary.BigEndian.AppendUint64([]byte{'d'}, token), name...)
+}
+
+func nthKey(n int) []byte {
+	return keyOf(rand.New(rand.NewPCG(uint64(n), 0)).Uint64(), fmt.Sprint("key", n))
+}
+
+func nthValue(n int) []byte { return fmt.Appendf(nil, "%0100d", n) }
+
+// filled returns a database whose keys are all in tables.
+func (s *setup) filled(t *testing.T, keys int) *DB {
+	t.Helper()
+	db := s.start(t)
+	for n := range keys {
+		must(t, db.Put(nthKey(n), nthValue(n), nil))
+	}
+	must(t, db.CompactRange(util.Range{}))
+	t.Cleanup(func() { stop(t, db) })
+	return db
+}
+
+// want checks the value of a key; nil stands for none.
+func want(t failer, db *DB, key, value []byte) {
+	t.Helper()
+	got, err := db.Get(key, nil)
+	if value == nil && errors.Is(err, leveldb.ErrNotFound) {
+		return
+	}
+	if err != nil || value == nil || got == nil || !bytes.Equal(got, value) {
+		t.Fatalf("Get(%q) = %.40q, %v; want %.40q", key, got, err, value)
+	}
+}
+
+// Get agrees with a map, whatever was written, compacted and opened again, and whichever settings
+// wrote the tables.
+func TestModel(t *testing.T) {
+	keys := [][]byte{[]byte("a"), []byte("d"), []byte("d\x01"), []byte("e"), []byte("z")}
+	for _, token := range []uint64{0, 1, 1 << 56, 1<<56 - 1, 1<<56 + 1, math.MaxUint64} {
+		keys = append(keys, keyOf(token, ""), keyOf(token, "a"), keyOf(token, "ab"))
+	}
+	for n := range 60 {
+		keys = append(keys, nthKey(n), fmt.Append(nil, "c", n%3), fmt.Append(nil, "i", n%9))
+	}
+	policies := []filter.Filter{tableFilter{}, filter.NewBloomFilter(14), nil}
+	var lookups, fallbacks uint64
+	rapid.Check(t, func(t *rapid.T) {
+		s, model, version := newSetup(memdisk.New()), map[string][]byte{}, 0
+		db := s.start(t)
+		defer func() { stop(t, db) }()
+		t.Repeat(map[string]func(*rapid.T){
+			"write": func(t *rapid.T) {
+				var b leveldb.Batch
+				random := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
+				among := rapid.IntRange(1, len(keys)).Draw(t, "among") // few make many versions
+				for range rapid.IntRange(1, 40).Draw(t, "records") {
+					key := keys[random.IntN(among)]
+					if version++; random.IntN(4) == 0 {
+						b.Delete(key)
+						delete(model, string(key))
+						continue
+					}
+					value := bytes.Repeat(fmt.Append(nil, version, " "), random.IntN(80))
+					b.Put(key, value)
+					model[string(key)] = append([]byte{}, value...)
+				}
+				must(t, db.Write(&b, nil))
+			},
+			"compact": func(t *rapid.T) {
+				from := rapid.SampledFrom(keys).Draw(t, "from")
+				must(t, db.CompactRange(util.Range{Start: from, Limit: append(from[:1:1], 0xff)}))
+			},
+			"open again": func(t *rapid.T) {
+				fallbacks += db.LookupStats().Fallbacks
+				stop(t, db)
+				s.options.FilterBaseLg = rapid.SampledFrom([]int{30, 11}).Draw(t, "filter")
+				s.options.Filter = rapid.SampledFrom(policies).Draw(t, "policy")
+				s.options.Compression = rapid.SampledFrom(
+					[]opt.Compression{opt.SnappyCompression, opt.NoCompression}).Draw(t, "packing")
+				s.config.MaxTables = rapid.SampledFrom([]int{1000, 3}).Draw(t, "tables")
+				db = s.start(t)
+			},
+			"": func(t *rapid.T) {
+				for _, key := range keys {
+					want(t, db, key, model[string(key)])
+				}
+				lookups += uint64(len(keys))
+			},
+		})
+		fallbacks += db.LookupStats().Fallbacks
+	})
+	// Otherwise, this would be a test of goleveldb.
+	if fallbacks > lookups/20 {
+		t.Errorf("goleveldb repeated %d of %d lookups", fallbacks, lookups)
+	}
+}
+
+// After a salvage all tables are in level 0, and their numbers do not say which is newer.
+func TestTablesOfLevelZeroInAnyOrder(t *testing.T) {
+	s := newSetup(memdisk.New())
+	db, newest := s.start(t), map[int]int{}
+	for version := range 2000 {
+		n := rand.IntN(200)
+		must(t, db.Put(nthKey(n), nthValue(version), nil))
+		newest[n] = version
+	}
+	stop(t, db)
+	s.open = leveldb.Recover
+	s.options.CompactionL0Trigger = 1 << 20
+	s.options.WriteL0SlowdownTrigger, s.options.WriteL0PauseTrigger = 1<<20, 1<<20
+	db = s.start(t)
+	defer stop(t, db)
+	for n, version := range newest {
+		want(t, db, nthKey(n), nthValue(version))
+	}
+	if got := db.LookupStats(); got.Fallbacks > 0 || len(db.view.Load().levels) != 1 {
+		t.Errorf("%+v in %d levels", got, len(db.view.Load().levels))
+	}
+}
+
+// While memory tables are flushed and tables are compacted and closed, a read sees each write that
+// has ended, and each that an earlier read has seen.
+func TestReadsBesideWrites(t *testing.T) {
+	files, err := disk.OpenFiles(t.TempDir(), func(err error) { t.Error(err) })
+	must(t, err)
+	defer func() { must(t, files.Close()) }()
+	s := newSetup(noSync{files})
+	s.config.MaxTables = 8
+	db := s.start(t)
+	defer stop(t, db)
+	const writers, each, rounds = 4, 100, 12
+	var known [writers * each]atomic.Int64
+	var writing, reading sync.WaitGroup
+	var ended atomic.Bool
+	raise := func(n int, version int64) {
+		for old := known[n].Load(); old < version && !known[n].CompareAndSwap(old, version); {
+			old = known[n].Load()
+		}
+	}
+	for w := range writers {
+		writing.Go(func() {
+			for i := range each * rounds {
+				n, version := w*each+i%each, i/each+1
+				if err := db.Put(nthKey(n), nthValue(version), nil); err != nil {
+					t.Error(err)
+					return
+				}
+				raise(n, int64(version))
+			}
+		})
+		reading.Go(func() {
+			for !ended.Load() {
+				n, version := rand.IntN(len(known)), int64(0)
+				least := known[n].Load()
+				value, err := db.Get(nthKey(n), nil)
+				if err == nil {
+					_, err = fmt.Sscanf(string(value), "%d", &version)
+				}
+				if err != nil && !errors.Is(err, leveldb.ErrNotFound) || version < least {
+					t.Errorf("key %d has version %d (%v), and had %d", n, version, err, least)
+					return
+				}
+				raise(n, version)
+			}
+		})
+	}
+	writing.Wait()
+	ended.Store(true)
+	reading.Wait()
+	if got := db.LookupStats(); got.Evicted == 0 {
+		t.Errorf("too few tables were read: %+v", got)
+	}
+}
+
+// noSync is real files, which are closed and removed under their readers, but wait for no disk.
+type noSync struct{ storage.Storage }
+
+type unsynced struct{ storage.Writer }
+
+func (unsynced) Sync() error { return nil }
+
+func (s noSync) Create(fd storage.FileDesc) (storage.Writer, error) {
+	w, err := s.Storage.Create(fd)
+	return unsynced{w}, err
+}
+
+// A write may begin with one journal and arrive in a later one. Its key must stay in the filters
+// until that one is flushed, and no longer.
+func TestWriteThatWaits(t *testing.T) {
+	db := newSetup(memdisk.New()).filled(t, 50)
+	key := nthKey(7)
+	token, _ := db.token(key)
+	r := db.beginWrite()
+	r.Put(key, nil)
+	must(t, db.CompactRange(util.Range{})) // flushes the journal with which it began
+	must(t, db.Put(nthKey(8), nil, nil))
+	must(t, db.CompactRange(util.Range{}))
+	must(t, db.DB.Put(key, []byte("late"), nil))
+	want(t, db, key, []byte("late"))
+	db.endWrite(r)
+	db.apply(disk.Edit{Journal: db.cfg.Disk.Journal()}) // a flush of the journal before its own
+	want(t, db, key, []byte("late"))
+
+	must(t, db.CompactRange(util.Range{}))
+	if v := db.view.Load(); v.wroteLately(token) || len(v.recent) > 0 {
+		t.Errorf("%d filters are left after a flush", len(v.recent))
+	}
+	want(t, db, key, []byte("late"))
+}
+
+// countReads counts the reads of tables from now on.
+func countReads(t *testing.T, files *memdisk.Disk) *atomic.Int64 {
+	var reads atomic.Int64
+	t.Cleanup(files.Inject(func(op memdisk.Op, fd storage.FileDesc) error {
+		if op == memdisk.OpRead && fd.Type == storage.TypeTable {
+			reads.Add(1)
+		}
+		return nil
+	}))
+	return &reads
+}
+
+// A lookup reads one block if the key exists, and none if it does not, however many tables might
+// have it.
+func TestOneBlockForEachKey(t *testing.T) {
+	const keys = 2000
+	files := memdisk.New()
+	s := newSetup(files)
+	s.options.WriteBuffer, s.options.CompactionL0Trigger = 48<<10, 1<<20
+	s.options.WriteL0SlowdownTrigger, s.options.WriteL0PauseTrigger = 1<<20, 1<<20
+	db := s.start(t)
+	for n := range keys {
+		must(t, db.Put(nthKey(n), nthValue(n), nil))
+	}
+	stop(t, db)
+	db = s.start(t)
+	defer stop(t, db)
+	for n := range keys { // opens the tables
+		want(t, db, nthKey(n), nthValue(n))
+	}
+	reads := countReads(t, files)
+	for n := range keys {
+		want(t, db, nthKey(n), nthValue(n))
+	}
+	found := reads.Swap(0)
+	for n := range keys {
+		want(t, db, nthKey(keys+n), nil)
+	}
+	if got := db.LookupStats(); found > keys*11/10 || reads.Load() > keys/10 || got.Fallbacks > 0 ||
+		got.Tables < 5 {
+		t.Errorf("%d reads for %d keys, %d for as many others; %+v", found, keys, reads.Load(), got)
+	}
+}
+
+// counting counts the tables that are open for reading.
+type counting struct {
+	storage.Storage
+	open *atomic.Int64
+}
+
+type counted struct {
+	storage.Reader
+	open *atomic.Int64
+}
+
+func (c counted) Close() error {
+	c.open.Add(-1)
+	return c.Reader.Close()
+}
+
+func (c counting) Open(fd storage.FileDesc) (storage.Reader, error) {
+	r, err := c.Storage.Open(fd)
+	if err != nil || fd.Type != storage.TypeTable {
+		return r, err
+	}
+	c.open.Add(1)
+	return counted{r, c.open}, nil
+}
+
+// closesAll fails the test if tables are still open at its end.
+func closesAll(t *testing.T, files storage.Storage) storage.Storage {
+	var open atomic.Int64
+	t.Cleanup(func() {
+		if open.Load() != 0 {
+			t.Errorf("%d files are open after Close", open.Load())
+		}
+	})
+	return counting{files, &open}
+}
+
+func TestLimits(t *testing.T) {
+	for advice, limit := range map[string]Config{
+		"ulimit": {MaxTables: 3, MaxBytes: 1 << 30}, "--cache": {MaxTables: 99, MaxBytes: 999},
+	} {
+		var log strings.Builder
+		s := newSetup(closesAll(t, memdisk.New()))
+		s.config.MaxTables, s.config.MaxBytes = limit.MaxTables, limit.MaxBytes
+		s.config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		db := s.filled(t, 2000)
+		for n := range 2000 {
+			want(t, db, nthKey(n), nthValue(n))
+			if got := db.LookupStats(); got.Tables > limit.MaxTables || got.Bytes > limit.MaxBytes {
+				t.Fatalf("%+v with limits of %d and %d", got, limit.MaxTables, limit.MaxBytes)
+			}
+		}
+		if got := log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, advice) {
+			t.Errorf("the log should name %s once, and has: %s", advice, got)
+		}
+	}
+}
+
+// A table that was compacted is closed, so that its space comes back. A lookup that began before
+// does not open it again, because its number may be that of another table by then.
+func TestCompactedTablesStayClosed(t *testing.T) {
+	files := memdisk.New()
+	db := newSetup(closesAll(t, files)).filled(t, 1)
+	want(t, db, nthKey(0), nthValue(0))
+	before := db.view.Load()
+	files.Inject(func(op memdisk.Op, _ storage.FileDesc) error {
+		if op == memdisk.OpRemove {
+			return syscall.EBUSY // so a file of that number exists
+		}
+		return nil
+	})
+	must(t, db.Put(nthKey(0), nthValue(1), nil))
+	must(t, db.CompactRange(util.Range{}))
+	token, _ := db.token(nthKey(0))
+	if _, err := before.find(&db.tables, nthKey(0), token); !errors.Is(err, errGone) {
+		t.Errorf("a lookup in an old view: %v, want %v", err, errGone)
+	}
+	if got := db.LookupStats(); got.Tables != 0 || got.Bytes != 0 {
+		t.Errorf("still open: %+v", got)
+	}
+}
+
+// Keys that somebody gave the same token cost no walk through all of them.
+func TestSameToken(t *testing.T) {
+	files := memdisk.New()
+	s := newSetup(files)
+	s.options.CompactionTableSize, s.options.CompactionTotalSize = 1<<20, 1<<20
+	db := s.filled(t, 0)
+	for n := range 500 {
+		must(t, db.Put(keyOf(7, fmt.Sprint(1000+n)), nthValue(n), nil))
+	}
+	must(t, db.CompactRange(util.Range{}))
+	reads := countReads(t, files)
+	for n := range 500 {
+		want(t, db, keyOf(7, fmt.Sprint(1000+n)), nthValue(n))
+	}
+	if reads.Load() > 500*6 {
+		t.Errorf("%d reads for 500 keys", reads.Load())
+	}
+}
+
+// The caller owns a value, whether its block was small or large.
+func TestValuesAreNotShared(t *testing.T) {
+	db := newSetup(memdisk.New()).filled(t, 0)
+	sizes := []int{0, 1, 300, maxBuffer - 100, maxBuffer, maxBuffer + 1, 1 << 20}
+	value := func(n int) []byte { return bytes.Repeat([]byte{byte(n)}, sizes[n%len(sizes)]) }
+	var got [28][]byte
+	for n := range got {
+		must(t, db.Put(nthKey(n), value(n), nil))
+	}
+	must(t, db.CompactRange(util.Range{}))
+	for n := range got {
+		var err error
+		got[n], err = db.Get(nthKey(n), nil)
+		must(t, err)
+	}
+	for n := range got {
+		if !bytes.Equal(got[n], value(n)) {
+			t.Errorf("a value of %d bytes has changed", len(value(n)))
+		}
+	}
+}
+
+// A small value does not keep a large one of the same block in memory, whoever finds it.
+func TestSmallValuesAreCopied(t *testing.T) {
+	db := newSetup(memdisk.New()).filled(t, 0)
+	for _, small := range [][]byte{keyOf(1, "a"), []byte("other")} {
+		var b leveldb.Batch
+		b.Put(small, []byte("x"))
+		b.Put(append(slices.Clone(small), 'z'), make([]byte, 1<<20))
+		must(t, db.Write(&b, nil))
+		must(t, db.CompactRange(util.Range{}))
+		if got, err := db.Get(small, nil); err != nil || cap(got) > 64 {
+			t.Errorf("%q holds %d bytes: %v", small, cap(got), err)
+		}
+	}
+}
+
+// Whichever byte of a table is damaged, a key has its value, or goleveldb reports the damage.
+func TestDamageIsNeverAnAnswer(t *testing.T) {
+	const keys = 12
+	files := memdisk.New()
+	s := newSetup(closesAll(t, files))
+	db := s.start(t)
+	for n := range keys {
+		must(t, db.Put(nthKey(n), nthValue(n), nil))
+	}
+	must(t, db.CompactRange(util.Range{}))
+	stop(t, db)
+	tables, err := files.List(storage.TypeTable)
+	if err != nil || len(tables) != 1 {
+		t.Fatalf("tables %v, %v", tables, err)
+	}
+	var opens atomic.Int64
+	files.Inject(func(op memdisk.Op, fd storage.FileDesc) error {
+		if op == memdisk.OpOpen && fd == tables[0] {
+			opens.Add(1)
+		}
+		return nil
+	})
+	reported := 0
+	for at, size := 0, 1; at < size; at++ {
+		flip := func(b []byte) { b[at] ^= 1 << (at % 8); size = len(b) }
+		files.Rot(tables[0], flip)
+		opens.Store(0)
+		before := reported
+		db = s.start(t)
+		for n := range keys {
+			got, err := db.Get(nthKey(n), nil)
+			if lderrors.IsCorrupted(err) {
+				reported++
+			} else if err != nil || !bytes.Equal(got, nthValue(n)) {
+				t.Fatalf("byte %d of %d is damaged: key %d has %.20q, %v", at, size, n, got, err)
+			}
+		}
+		stop(t, db)
+		if reported == before && opens.Load() > 2 { // nobody will repair it
+			t.Errorf("byte %d is damaged: the table was opened %d times", at, opens.Load())
+		}
+		files.Rot(tables[0], flip)
+	}
+	if reported == 0 {
+		t.Error("no damage was reported")
+	}
+}
+
+// A file that holds another table, as after a restore that mixed two copies, is damage. Its
+// checksums are right, so a lookup would take its keys for missing.
+func TestAnotherTableInItsPlace(t *testing.T) {
+	var content []byte
+	for _, keys := range []int{12, 11, 13} {
+		files := memdisk.New()
+		s := newSetup(files)
+		db := s.start(t)
+		for n := range keys {
+			must(t, db.Put(nthKey(100*keys+n), nthValue(n), nil))
+		}
+		must(t, db.CompactRange(util.Range{}))
+		stop(t, db)
+		tables, err := files.List(storage.TypeTable)
+		must(t, err)
+		if content == nil {
+			files.Edit(tables[0], func(b []byte) []byte { content = bytes.Clone(b); return b })
+			continue
+		}
+		files.Edit(tables[0], func([]byte) []byte { return content })
+		db = s.start(t)
+		if _, err := db.Get(nthKey(100*keys), nil); !lderrors.IsCorrupted(err) {
+			t.Errorf("a table of %d keys holds 12 others: %v", keys, err)
+		}
+		stop(t, db)
+	}
+}
+
+func TestEdits(t *testing.T) {
+	at := func(level int, numbers ...int64) (tables []disk.Table) {
+		for _, n := range numbers {
+			key := keyOf(uint64(n), "12345678")
+			tables = append(tables, disk.Table{Level: level, Number: n, First: key, Last: key})
+		}
+		return tables
+	}
+	var levels [][]span
+	show := func(levels [][]span) string {
+		numbers := make([][]int64, len(levels))
+		for level, spans := range levels {
+			for _, s := range spans {
+				numbers[level] = append(numbers[level], s.number)
+			}
+		}
+		return fmt.Sprint(numbers)
+	}
+	for _, step := range []struct {
+		what string
+		edit disk.Edit
+		want string // the levels, and the tables that are gone
+	}{
+		{"named twice", disk.Edit{Snapshot: true, Added: at(0, 2, 1, 2, 3)}, "[[1 2 3]] []"},
+		{"moved", disk.Edit{Removed: at(0, 2), Added: at(2, 2)}, "[[1 3] [] [2]] []"},
+		{"compacted", disk.Edit{Removed: at(0, 1, 3), Added: at(1, 5, 4)}, "[[] [4 5] [2]] [1 3]"},
+		{"new manifest", disk.Edit{Snapshot: true, Added: at(0, 5)}, "[[5] [] []] [2 4]"},
+	} {
+		before := show(levels)
+		next, gone := edited(levels, step.edit, 'd')
+		if got := fmt.Sprint(show(next), " ", slices.Sorted(maps.Keys(gone))); got != step.want {
+			t.Errorf("%s: got %s, want %s", step.what, got, step.want)
+		}
+		if show(levels) != before {
+			t.Errorf("%s: the old view has changed", step.what)
+		}
+		levels = next
+	}
+}
+
+// A read that fails is an error, is not repeated at once, and leaves nothing behind.
+func TestFailedRead(t *testing.T) {
+	files := memdisk.New()
+	db := newSetup(files).filled(t, 1)
+	for _, state := range []string{"closed", "open"} {
+		var reads atomic.Int64
+		heal := files.Inject(func(op memdisk.Op, _ storage.FileDesc) error {
+			if op != memdisk.OpRead {
+				return nil
+			}
+			reads.Add(1)
+			return syscall.EIO
+		})
+		if _, err := db.Get(nthKey(0), nil); !errors.Is(err, syscall.EIO) || reads.Load() != 1 {
+			t.Errorf("the table is %s: %v after %d reads", state, err, reads.Load())
+		}
+		heal()
+		want(t, db, nthKey(0), nthValue(0))
+	}
+}
+
+func TestClosed(t *testing.T) {
+	db := newSetup(memdisk.New()).start(t)
+	must(t, db.Close())
+	_, read := db.Get(nthKey(0), nil)
+	for _, err := range []error{read, db.Put(nthKey(0), nil, nil), db.Close()} {
+		if !errors.Is(err, leveldb.ErrClosed) {
+			t.Errorf("got %v, want %v", err, leveldb.ErrClosed)
+		}
+	}
+}
+
+// Whatever a block with a right checksum holds, it is read without a panic.
+func FuzzBlock(f *testing.F) {
+	f.Add([]byte{})
+	f.Add([]byte{0, 1, 1, 'k', 'v', 1, 1, 0, 'l', 0, 0, 0, 0, 1, 0, 0, 0})
+	f.Add([]byte{0xff, 1, 0, 0, 0, 0, 2, 0, 0, 0, 11})
+	f.Fuzz(func(t *testing.T, block []byte) {
+		entries := 0
+		for e := new(blockBuffer).entries(block); e.next(); {
+			if entries++; entries > len(block) {
+				t.Fatal("more entries than bytes")
+			}
+		}
+		tableFilter{}.Contains(block, block)
+	})
+}
+
+// BenchmarkGet compares lookups of random keys with those of goleveldb, in 200 MB of tables.
+func BenchmarkGet(b *testing.B) {
+	files, err := disk.OpenFiles(b.TempDir(), func(err error) { b.Error(err) })
+	must(b, err)
+	defer func() { must(b, files.Close()) }()
+	s := newSetup(noSync{files})
+	s.options.WriteBuffer, s.options.BlockSize, s.options.CompactionL0Trigger = 4<<20, 4<<10, 6
+	s.options.CompactionTableSize, s.options.CompactionTotalSize = 1<<20, 4<<20
+	s.options.CompactionTotalSizeMultiplier = 8
+	db := s.start(b)
+	defer stop(b, db)
+	const stored = 200_000
+	keys, noise, value := make([][]byte, 2*stored), rand.NewChaCha8([32]byte{}), make([]byte, 1024)
+	for n := range keys {
+		if keys[n] = nthKey(n); n < stored {
+			_, _ = noise.Read(value) // never fails
+			must(b, db.Put(keys[n], value, nil))
+		}
+	}
+	for _, side := range []struct {
+		name string
+		get  func([]byte, *opt.ReadOptions) ([]byte, error)
+		keys [][]byte
+	}{
+		{"stored/goleveldb", db.DB.Get, keys[:stored]},
+		{"stored/lookup", db.Get, keys[:stored]},
+		{"new/goleveldb", db.DB.Get, keys[stored:]},
+		{"new/lookup", db.Get, keys[stored:]},
+	} {
+		b.Run(side.name, func(b *testing.B) {
+			b.ReportAllocs()
+			for n := 0; b.Loop(); n++ {
+				if _, err := side.get(side.keys[n%stored], nil); err != leveldb.ErrNotFound {
+					must(b, err)
+				}
+			}
+		})
+	}
+}

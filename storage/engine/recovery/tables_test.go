@@ -1,0 +1,88 @@
+package recovery
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/syndtr/goleveldb/leveldb/opt"
+	"github.com/syndtr/goleveldb/leveldb/storage"
+	"github.com/syndtr/goleveldb/leveldb/table"
+
+	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/storage/engine/disk"
+)
+
+// A mended table can be read, however long each of its blocks is: none is taken for the footer.
+func TestMendedTableCanBeRead(t *testing.T) {
+	files := memdisk.New()
+	d := disk.New(files, func(error) {}, func(int64) error { return nil })
+	check := func(k, _ []byte) error {
+		if k[0] == 'i' {
+			return errors.New("nonsense")
+		}
+		return nil
+	}
+	put := []byte{1, 0, 0, 0, 0, 0, 0, 0} // how goleveldb's key of a value ends
+	noise := make([]byte, 64)
+	for i := range noise {
+		noise[i] = byte(7 * i * i)
+	}
+	for size := range 64 {
+		fd := storage.FileDesc{Type: storage.TypeTable, Num: int64(1000 + size)}
+		file, err := files.Create(fd)
+		if err != nil {
+			t.Fatal(err)
+		}
+		w := table.NewWriter(file, &opt.Options{Comparer: internalOrder{}}, nil, 0)
+		err = errors.Join(
+			w.Append(append([]byte("ix"), put...), []byte("nonsense")),
+			w.Append(append([]byte("note"), put...), noise[:size]),
+			w.Close(), repairTable(d, fd, check))
+		if err != nil {
+			t.Fatal(err)
+		}
+		mended, err := d.Open(fd)
+		if err != nil {
+			t.Fatal(err)
+		}
+		found := 0
+		damaged, err := EachRecord(mended, fd, check, func(_, _ []byte) error {
+			found++
+			return nil
+		})
+		if err != nil || damaged || found != 1 {
+			t.Errorf("a value of %d bytes: %d are left, damaged %v, %v", size, found, damaged, err)
+		}
+	}
+}
+
+// A mended table keeps the size that the manifest names, whichever block size it was written with.
+// Otherwise the manifest would be rebuilt, with all tables in level 0.
+func TestMendedTableKeepsItsSize(t *testing.T) {
+	for _, blockSize := range []int{4 << 10, 8 << 10} {
+		files := memdisk.New()
+		d := disk.New(files, func(error) {}, func(int64) error { return nil })
+		fd := storage.FileDesc{Type: storage.TypeTable, Num: 1}
+		file, err := files.Create(fd)
+		if err != nil {
+			t.Fatal(err)
+		}
+		options := &opt.Options{Comparer: internalOrder{}, BlockSize: blockSize}
+		w := table.NewWriter(file, options, nil, 0)
+		for n := range 20_000 {
+			key := fmt.Appendf(nil, "d%08d\x01\x00\x00\x00\x00\x00\x00\x00", n)
+			value := fmt.Appendf(nil, `{"id":%d,"status":"shipped","carrier":"parcel post"}`, n)
+			err = errors.Join(err, w.Append(key, value))
+		}
+		if err = errors.Join(err, w.Close()); err != nil {
+			t.Fatal(err)
+		}
+		files.Rot(fd, func(b []byte) { b[100] ^= 1 })
+		err = repairTable(d, fd, func(_, _ []byte) error { return nil })
+		if size, serr := d.Size(fd); err != nil || serr != nil || size != int64(w.BytesLen()) {
+			t.Errorf("blocks of %d: %d bytes became %d: %v, %v", blockSize, w.BytesLen(), size, err,
+				serr)
+		}
+	}
+}

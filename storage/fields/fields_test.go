@@ -1,0 +1,218 @@
+package fields
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"math/big"
+	"runtime"
+	"strings"
+	"testing"
+
+	"pgregory.net/rapid"
+
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// scalars are JSON values that are hard to tell apart or to order.
+var scalars = []string{
+	`false`, `true`, `0`, `-0.0`, `1`, `1.0`, `10e-1`, `-1`, `2`, `10`, `9`, `0.5`, `0.05`, `-0.5`,
+	`1e300`, `1e400`, `-1e400`, `1e-400`, `9007199254740993`, `9007199254740992`, `12`, `123`,
+	`-12`, `-123`, `""`, `"a"`, `"ab"`, `"a\u0000"`, `"a\u0000b"`, `"a\u0001"`, `"b"`, `"5"`,
+	`"10"`, `"é"`, `"true"`, `"2026-01-02"`,
+}
+
+func drawScalar(t *rapid.T) string {
+	if rapid.IntRange(0, 3).Draw(t, "long") == 0 {
+		n := rapid.IntRange(maxSorted-3, maxSorted+3).Draw(t, "length")
+		return `"` + strings.Repeat("x", n) + rapid.SampledFrom([]string{"", "y", "z"}).
+			Draw(t, "end") + `"`
+	}
+	return rapid.SampledFrom(scalars).Draw(t, "value")
+}
+
+// scalar is what a JSON value means.
+type scalar struct {
+	kind   int // in order
+	number *big.Rat
+	text   string
+}
+
+func meaning(value string) scalar {
+	switch value[0] {
+	case 'f':
+		return scalar{kind: 0, text: "false"}
+	case 't':
+		return scalar{kind: 1, text: "true"}
+	case '"':
+		var text string
+		if err := json.Unmarshal([]byte(value), &text); err != nil {
+			panic(err)
+		}
+		return scalar{kind: 3, text: text}
+	}
+	n, ok := new(big.Rat).SetString(value)
+	if !ok {
+		panic(value)
+	}
+	return scalar{kind: 2, number: n}
+}
+
+func (s scalar) compare(o scalar) int {
+	if s.kind == 2 && o.kind == 2 {
+		return s.number.Cmp(o.number)
+	}
+	return cmp.Or(cmp.Compare(s.kind, o.kind), strings.Compare(s.text, o.text))
+}
+
+// reads reports whether a text of a question stands for the value.
+func (s scalar) reads(text string) bool {
+	if s.kind != 2 {
+		return s.text == text
+	}
+	n, ok := new(big.Rat).SetString(text)
+	return ok && isNumber(text) && s.number.Cmp(n) == 0
+}
+
+// within reports whether the value lies between two bounds.
+func (s scalar) within(from, to string) bool {
+	if from == "" && to == "" {
+		return true
+	}
+	if s.kind == 3 {
+		return s.text >= from && (to == "" || s.text < to)
+	}
+	if s.kind != 2 || from != "" && !isNumber(from) || to != "" && !isNumber(to) {
+		return false
+	}
+	return (from == "" || s.number.Cmp(meaning(from).number) >= 0) &&
+		(to == "" || s.number.Cmp(meaning(to).number) < 0)
+}
+
+// Encoded values are in the order of the values, and equal if these are.
+func TestOrder(t *testing.T) {
+	for _, a := range scalars {
+		for _, b := range scalars {
+			ea, ok1 := appendJSON(nil, json.RawMessage(a))
+			eb, ok2 := appendJSON(nil, json.RawMessage(b))
+			if want := meaning(a).compare(meaning(b)); !ok1 || !ok2 ||
+				strings.Compare(string(ea), string(eb)) != want {
+				t.Errorf("%s and %s: %x and %x, want %d", a, b, ea, eb, want)
+			}
+			if string(ea) != string(eb) && strings.HasPrefix(string(ea), string(eb)) {
+				t.Errorf("%s begins like %s", a, b)
+			}
+		}
+	}
+}
+
+// A question finds exactly the keys that a model finds, each at one entry, and that lies in the
+// ranges that a store searches.
+func TestQuestions(t *testing.T) {
+	text := func(t *rapid.T) string {
+		if s := meaning(drawScalar(t)); s.kind != 2 {
+			return s.text
+		}
+		return rapid.SampledFrom([]string{"1", "10", "-1", "0.5", "9007199254740993", "1e400"}).
+			Draw(t, "number")
+	}
+	rapid.Check(t, func(t *rapid.T) {
+		names := []string{"a", "b", "c"}[:rapid.IntRange(1, 3).Draw(t, "fields")]
+		q := Question{By: strings.Join(names, ",")}
+		for range rapid.IntRange(0, len(names)).Draw(t, "is") {
+			q.Is = append(q.Is, text(t))
+		}
+		if len(q.Is) < len(names) && rapid.Bool().Draw(t, "bounds") {
+			q.From, q.To = text(t), text(t)
+		}
+		ranges, err := q.Ranges()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var o vclock.Object
+		want := false
+		for i := range rapid.IntRange(1, 3).Draw(t, "siblings") {
+			matches, value := true, `{"z":[]`
+			for j, name := range names {
+				v := drawScalar(t)
+				value += fmt.Sprintf(`,%q: %s `, name, v)
+				if j < len(q.Is) {
+					matches = matches && meaning(v).reads(q.Is[j])
+				} else if j == len(q.Is) {
+					matches = matches && meaning(v).within(q.From, q.To)
+				}
+			}
+			o.Siblings = append(o.Siblings, vclock.Sibling{
+				Dot: vclock.Dot{Actor: 1, Counter: uint64(i)}, ContentType: vclock.TypeJSON,
+				Value: []byte(value + "}"),
+			})
+			want = want || matches
+		}
+		values := Values(Documents(o, q.By), q.By)
+		reverse := rapid.Bool().Draw(t, "reverse")
+		entry, found := First(ranges, values, "key", reverse)
+		if found != want {
+			t.Fatalf("%+v finds %s: %v, want %v", q, o.Siblings[0].Value, found, want)
+		}
+		in, last := 0, ""
+		for _, r := range Entries(ranges) {
+			if r.From < last {
+				t.Fatalf("%+v: two ranges have the same entries", q)
+			}
+			if last = r.To; r.From <= entry && entry < r.To {
+				in++
+			}
+		}
+		if found && in != 1 {
+			t.Fatalf("%+v: entry %q is in %d ranges", q, entry, in)
+		}
+	})
+}
+
+func TestNoEntry(t *testing.T) {
+	for _, value := range []string{
+		``, `5`, `"a"`, `null`, `[{"a":1}]`, `{}`, `{"a":null}`, `{"a":[1]}`, `{"a":{"b":1}}`,
+		`{"A":1}`, `{"a":1e9999999999}`, `{"a":1`,
+	} {
+		o := vclock.Object{Siblings: []vclock.Sibling{
+			{ContentType: vclock.TypeJSON, Value: []byte(value)},
+			{ContentType: vclock.TypeText, Value: []byte(`{"a":1}`)},
+			{Value: []byte(`{"a":1}`)},
+			{Tombstone: true},
+		}}
+		if got := Values(Documents(o, "a"), "a"); len(got) != 0 {
+			t.Errorf("%s has entries: %q", value, got)
+		}
+	}
+}
+
+// Each write to a bucket with an index does this, while it holds the key.
+func TestManyMembersTakeLittleMemory(t *testing.T) {
+	value := []byte(`{"a":1`)
+	for i := range 100_000 {
+		value = fmt.Appendf(value, `,"%x":1`, i)
+	}
+	o := vclock.Object{Siblings: []vclock.Sibling{
+		{ContentType: vclock.TypeJSON, Value: append(value, '}')},
+	}}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	found := Values(Documents(o, "a"), "a")
+	runtime.ReadMemStats(&after)
+	if took := int(after.TotalAlloc - before.TotalAlloc); len(found) != 1 || took > 4*len(value) {
+		t.Errorf("%d entries; %d bytes for an object of %d", len(found), took, len(value))
+	}
+}
+
+func TestCheck(t *testing.T) {
+	for indexes, ok := range map[string]bool{
+		"": true, "email": true, "customer,created": true, "a\nb\na,b": true, "e-mail": true,
+		",": false, "a,": false, "a,a": false, "a\na": false, "a\n": false, "a\x00": false,
+		"a,b,c,d": true, "a,b,c,d,e": false, strings.Repeat("a", 65): false, "\xff": false,
+		"1\n2\n3\n4\n5\n6\n7\n8\n9": false,
+	} {
+		if err := Check(indexes); (err == nil) != ok {
+			t.Errorf("%q: %v", indexes, err)
+		}
+	}
+}
