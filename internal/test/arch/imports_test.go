@@ -14,6 +14,9 @@ import (
 
 const module = "github.com/rondodb/rondo/"
 
+// root is the root of the source tree, relative to this package.
+const root = "../../.."
+
 // arrows are the imports of this module that each package's code may have. A package that is not
 // here may have none. Test files may import any package of the module.
 var arrows = map[string][]string{
@@ -144,7 +147,7 @@ func (p goPackage) name() string { return strings.TrimPrefix(p.ImportPath, modul
 func goList(t *testing.T, args ...string) []byte {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "go", append([]string{"list"}, args...)...)
-	cmd.Dir = "../../.."
+	cmd.Dir = root
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()

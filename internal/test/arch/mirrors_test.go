@@ -25,7 +25,7 @@ var mirrors = map[string]string{
 // package api. Two structs look like copies where most fields have the same names and types.
 func TestNoMirroredTypes(t *testing.T) {
 	structs := map[string]map[string]string{} // by package and name: the types of the fields
-	err := fs.WalkDir(os.DirFS("../../.."), ".", func(path string, d fs.DirEntry, err error) error {
+	err := fs.WalkDir(os.DirFS(root), ".", func(path string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
@@ -36,7 +36,7 @@ func TestNoMirroredTypes(t *testing.T) {
 		case !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go"):
 			return nil
 		}
-		file := filepath.Join("../../..", path)
+		file := filepath.Join(root, path)
 		f, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.SkipObjectResolution)
 		if err != nil {
 			return err

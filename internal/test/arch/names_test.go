@@ -22,7 +22,7 @@ var (
 func TestNamesInDocs(t *testing.T) {
 	declared, files := declarations(t)
 	for doc, columns := range map[string]string{"docs/glossary.md": "3", "CONTRIBUTING.md": "234"} {
-		b, err := os.ReadFile("../../../" + doc)
+		b, err := os.ReadFile(filepath.Join(root, doc))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -72,8 +72,8 @@ next:
 func declarations(t *testing.T) (declared map[string]map[string]bool, files map[string]bool) {
 	t.Helper()
 	declared, files = map[string]map[string]bool{}, map[string]bool{}
-	root := os.DirFS("../../..")
-	err := fs.WalkDir(root, ".", func(path string, d fs.DirEntry, err error) error {
+	tree := os.DirFS(root)
+	err := fs.WalkDir(tree, ".", func(path string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
@@ -84,7 +84,7 @@ func declarations(t *testing.T) (declared map[string]map[string]bool, files map[
 			return nil
 		}
 		files[filepath.Base(path)] = true
-		b, err := fs.ReadFile(root, path)
+		b, err := fs.ReadFile(tree, path)
 		if err != nil {
 			return err
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 // testingDoc is checked against the tree.
-const testingDoc = "../../../docs/testing.md"
+const testingDoc = root + "/docs/testing.md"
 
 var (
 	// caseRow is a row of the catalogue: | F12 | … |.
@@ -51,7 +51,7 @@ func TestTestingDoc(t *testing.T) {
 		t.Errorf("there is no case %s", name)
 	}
 
-	security, err := os.ReadFile("../../../docs/security.md")
+	security, err := os.ReadFile(root + "/docs/security.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,8 +69,7 @@ func TestTestingDoc(t *testing.T) {
 			t.Errorf("%s.%s is named and is not there", folder, name)
 		}
 		if name == "TestScripts" { // each is a file
-			if _, err := os.Stat(filepath.Join("../../..", folder, "testdata", m[3]+".txt")); err !=
-				nil {
+			if _, err := os.Stat(filepath.Join(root, folder, "testdata", m[3]+".txt")); err != nil {
 				t.Errorf("the script %s is named and is not there: %v", m[3], err)
 			}
 		}
@@ -80,7 +79,7 @@ func TestTestingDoc(t *testing.T) {
 // testsOf lists the tests and fuzz targets of a folder, whatever their build tags.
 func testsOf(t *testing.T, folder string) map[string]bool {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join("../../..", folder, "*_test.go"))
+	files, err := filepath.Glob(filepath.Join(root, folder, "*_test.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
