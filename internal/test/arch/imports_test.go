@@ -126,7 +126,7 @@ var standardOnly = []string{
 }
 
 // testOnly are packages that only test files import. They count as test files.
-var testOnly = []string{"internal/test/memnet", "internal/test/memdisk", "internal/test/inspect", "internal/test/race"}
+var testOnly = []string{"internal/test/memnet", "internal/test/memdisk", "internal/test/inspect", "internal/test/race", "internal/test/effort"}
 
 // strict libraries are out of bounds for test files too: what is tested through them is tested in
 // their package. The in-memory network is the exception, since it stands in for memberlist's own.
