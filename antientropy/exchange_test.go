@@ -11,6 +11,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -88,9 +89,7 @@ func TestExchangeFillsAnEmptyNode(t *testing.T) {
 // The cost follows the difference, not the data.
 func TestExchangeCostFollowsTheDifference(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("SKIPPED: -short; the run without it has this test")
-	}
+	effort.Require(t, effort.Full)
 	const keys = 20000
 	for _, differing := range []int{0, 10, 100, 1000, keys} {
 		t.Run(fmt.Sprint(differing), func(t *testing.T) {
@@ -223,9 +222,7 @@ func TestExchangeOfKeysWithOneToken(t *testing.T) {
 // by the answer.
 func TestExchangeOfACrowdedLeaf(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("SKIPPED: -short; the run without it has this test")
-	}
+	effort.Require(t, effort.Full)
 	var crowd []ring.Key
 	for i := 0; len(crowd) < 16; i++ {
 		if k := testKey(i); ring.Leaf(k.Token) == 77_777 {

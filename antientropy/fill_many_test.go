@@ -3,13 +3,13 @@ package antientropy
 import (
 	"testing"
 
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // A node compares what it gains in a few exchanges, however many partitions there are: only what
 // its sources hold something of takes more.
 func TestFillComparesManyPartitionsAtOnce(t *testing.T) {
-	race.Skip(t)
+	effort.Require(t, effort.Full)
 	for objects, most := range map[int]uint64{0: 15, 2000: 30} {
 		nodes, acked := newCluster(t, 512, 4, 3, nil)
 		for i := range objects {

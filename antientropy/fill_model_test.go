@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -357,11 +357,8 @@ func (w *ringModel) settleRing() error {
 // equal, and nobody else holds anything.
 func TestRingChangesModel(t *testing.T) {
 	t.Parallel()
-	race.Skip(t)
-	seeds, changes := histories(24), 0
-	if testing.Short() {
-		seeds = 6
-	}
+	seeds := effort.Pick[uint64](3, 24)
+	changes := 0
 	for seed := range seeds {
 		var history []string
 		var err error
@@ -376,7 +373,7 @@ func TestRingChangesModel(t *testing.T) {
 		}
 	}
 	t.Logf("%d changes of the ring came to their end", changes)
-	if changes < int(seeds)/3 {
+	if effort.AtLeast(effort.Full) && changes < int(seeds)/3 {
 		t.Errorf("%d changes came to their end in %d histories", changes, seeds)
 	}
 }

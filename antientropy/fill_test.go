@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -335,7 +335,6 @@ func TestFillFromWhoDoesNotKnowTheRingYet(t *testing.T) {
 // on, and say why, until it is back or the operator has accepted that; then, and where others have
 // it, they do.
 func TestFillFromWhoLosesItsData(t *testing.T) {
-	race.Skip(t)
 	for name, test := range map[string]struct {
 		replicas        int
 		counts          []int // that buckets have
@@ -432,8 +431,8 @@ func TestFillFromWhoLosesItsDataAfterwards(t *testing.T) {
 // either of them comes back with it.
 func TestFillGoesOnWhenOneOfTheLostIsBack(t *testing.T) {
 	t.Parallel()
-	race.Skip(t)
-	for back := range histories(2) {
+	effort.Require(t, effort.Full)
+	for back := range uint64(2) {
 		synctest.Test(t, func(t *testing.T) {
 			nodes, _ := newCluster(t, 16, 6, 5, func(c *Config) {
 				c.Counts = func() []int { return []int{5} }
@@ -501,7 +500,6 @@ func TestFillFromTwoWhoLoseTheirDataAtOnce(t *testing.T) {
 // given up when the change is over, not before: until then the group has no vote, which holds up
 // nothing, through restarts, and after the change was cancelled.
 func TestNoVoteWithoutTheLostBeforeTheChangeIsOver(t *testing.T) {
-	race.Skip(t)
 	for _, cancelled := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			nodes, acked := newCluster(t, 16, 4, 3, nil)
@@ -706,7 +704,7 @@ func TestFillIsCancelled(t *testing.T) {
 // replicas the write had reached.
 func TestFillWhileClientsWrite(t *testing.T) {
 	t.Parallel()
-	for seed := range histories(8) {
+	for seed := range effort.Pick[uint64](2, 8) {
 		synctest.Test(t, func(t *testing.T) {
 			nodes, acked := newCluster(t, 16, 5, 4, nil)
 			rng := rand.New(rand.NewPCG(seed, 3))

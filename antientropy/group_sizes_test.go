@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -30,8 +30,8 @@ func TestWeigh(t *testing.T) {
 		{200_000, 4, func(int) int { return 10 }, 0.04},
 		{400_000, 1 << 14, func(int) int { return 10 }, 0.04},
 	} {
-		if race.Enabled && test.keys > 20_000 {
-			continue // arithmetic
+		if test.keys > 20_000 && !effort.AtLeast(effort.Full) {
+			continue
 		}
 		nodes := newNodes(t, test.partitions, 1, nil)
 		a := nodes[0]

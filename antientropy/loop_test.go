@@ -3,7 +3,6 @@ package antientropy
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -16,18 +15,14 @@ import (
 
 	"github.com/rondodb/rondo/antientropy/gc"
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
 func TestMain(m *testing.M) {
-	if race.Enabled { // what models look for is found by the plain run
-		if err := flag.Set("rapid.checks", "20"); err != nil {
-			panic(err)
-		}
-	}
+	effort.RapidChecks(15, 100)
 	// goleveldb's pool drainer outlives Close by a second.
 	goleak.VerifyTestMain(m,
 		goleak.IgnoreTopFunction("github.com/syndtr/goleveldb/leveldb.(*DB).mpoolDrain"))
@@ -515,15 +510,6 @@ func TestPressureSlowsExchanges(t *testing.T) {
 	}
 }
 
-// histories returns how many of n histories are played: a quarter under the race detector, which is
-// there for what one of them shows as well.
-func histories(n uint64) uint64 {
-	if race.Enabled {
-		return (n + 3) / 4
-	}
-	return n
-}
-
 // timeToRepair writes to one of two nodes, and returns how long the other one lacks it.
 func timeToRepair(a, b *testNode, key ring.Key) time.Duration {
 	a.write(key, "changed")
@@ -570,7 +556,7 @@ func TestOneHangsAndNobodyWaits(t *testing.T) {
 // before.
 func TestWhoHasLostDataFetches(t *testing.T) {
 	t.Parallel()
-	race.Skip(t)
+	effort.Require(t, effort.Full)
 	synctest.Test(t, func(t *testing.T) {
 		const keys = 2000
 		nodes := newNodes(t, 16, 3, nil)

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -123,9 +124,7 @@ func TestVerificationGivesWay(t *testing.T) {
 
 // What a walk finds wrong is exchanged soon; that it could not be walked is not a complete cycle.
 func TestVerificationThatFindsSomething(t *testing.T) {
-	if testing.Short() {
-		t.Skip("SKIPPED: -short; the run without it has this test")
-	}
+	effort.Require(t, effort.Full)
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newNodes(t, 4, 3, func(c *Config) {
 			verifying(c)

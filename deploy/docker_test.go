@@ -1,3 +1,5 @@
+//go:build system
+
 package deploy_test
 
 import (
@@ -21,11 +23,9 @@ import (
 	_ "github.com/rondodb/rondo/client"
 	_ "github.com/rondodb/rondo/cmd/rondo/lab/load"
 	_ "github.com/rondodb/rondo/node"
-)
 
-// requireDocker is the variable that makes a missing Docker a failure: set in CI, so that nothing
-// is skipped unseen.
-const requireDocker = "RONDO_REQUIRE_DOCKER"
+	"github.com/rondodb/rondo/internal/test/effort"
+)
 
 // engine is a Docker engine with Compose, as far as the tests need it.
 type engine struct {
@@ -38,19 +38,9 @@ func newEngine(t *testing.T) *engine {
 	t.Helper()
 	missing := func(format string, args ...any) {
 		t.Helper()
-		why := fmt.Sprintf(format, args...)
-		if os.Getenv(requireDocker) != "" {
-			t.Fatalf("%s is set, but %s", requireDocker, why)
-		}
-		t.Skipf("SKIPPED, containers are not tested here: %s", why)
+		effort.Missing(t, fmt.Sprintf(format, args...))
 	}
-	switch {
-	case raceEnabled:
-		t.Skip("SKIPPED under the race detector: it does not reach into containers, and the " +
-			"plain run has this test")
-	case testing.Short():
-		t.Skip("SKIPPED: -short")
-	case runtime.GOOS != "linux":
+	if runtime.GOOS != "linux" {
 		missing("images hold Linux binaries, and this is %s", runtime.GOOS)
 	}
 	if out, err := try(time.Minute, nil, "docker", "version", "--format",

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -283,7 +284,7 @@ func allSee(hosts ...*host) string {
 // all tests in one process). Without the detector these tests always run.
 func longBubble(t *testing.T) {
 	t.Helper()
-	if raceEnabled {
+	if race.Enabled {
 		t.Skip("SKIPPED under the race detector: many timers in one bubble crash it before Go " +
 			"1.27; go test without -race runs this")
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -347,7 +348,7 @@ func TestFormingMakesExactlyOneRing(t *testing.T) {
 		{"abcd", 4, 2, 10_000},
 		{"abcd", 3, 2, 10_000},
 	} {
-		if raceEnabled && c.worlds > 0 {
+		if c.worlds > 0 && !effort.AtLeast(effort.Full) {
 			continue
 		}
 		t.Run(fmt.Sprintf("%d nodes, sets of at least %d, %d attempts", len(c.ids), c.least,

@@ -12,12 +12,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memnet"
 )
 
 func TestALongSplitHealsByItself(t *testing.T) {
 	longBubble(t)
-	for _, split := range []time.Duration{10 * time.Minute, time.Hour, 3 * time.Hour} {
+	splits := []time.Duration{10 * time.Minute, time.Hour, 3 * time.Hour}
+	for _, split := range effort.Pick(splits[:1], splits) {
 		t.Run(split.String(), func(t *testing.T) {
 			inBubble(t, func(c *cluster) {
 				hosts := c.formed()

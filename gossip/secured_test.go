@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/internal/secret"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memnet"
 )
 
@@ -121,7 +122,7 @@ func TestOtherSecretsAreKeptOut(t *testing.T) {
 			c.within(30*time.Second, "forming", func() string {
 				return oneRing(x...) + oneRing(y...)
 			})
-			time.Sleep(10 * time.Minute)
+			time.Sleep(effort.Pick(2*time.Minute, 10*time.Minute))
 			separate(t, x, y)
 			for i, log := range logs {
 				said := 0

@@ -43,8 +43,14 @@ func (d directFrom) Call(
 }
 
 func TestThreeNodesOnRealSockets(t *testing.T) {
-	t.Run("open", func(t *testing.T) { threeOnRealSockets(t, nil) })
-	t.Run("closed", func(t *testing.T) { threeOnRealSockets(t, secretOf(t, 1)) })
+	t.Run("open", func(t *testing.T) {
+		t.Parallel()
+		threeOnRealSockets(t, nil)
+	})
+	t.Run("closed", func(t *testing.T) {
+		t.Parallel()
+		threeOnRealSockets(t, secretOf(t, 1))
+	})
 }
 
 func threeOnRealSockets(t *testing.T, s *secret.Secret) {

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -42,7 +43,7 @@ func TestANewLayoutIsSoonEverywhere(t *testing.T) {
 		{5, true, time.Second},
 		{30, true, 2 * time.Second},
 	} {
-		if test.nodes > 5 && testing.Short() {
+		if test.nodes > 5 && !effort.AtLeast(effort.Full) {
 			continue
 		}
 		t.Run(fmt.Sprintf("%d nodes, by gossip alone: %t", test.nodes, test.untold),

@@ -9,14 +9,13 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/httpapi"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/node"
 )
 
 // The same rules, against a running cluster.
 func TestRulesOfCluster(t *testing.T) {
-	if testing.Short() {
-		t.Skip("SKIPPED: -short; the run without it has this test")
-	}
+	effort.Require(t, effort.Full)
 	var join, urls []string
 	var nodes []*node.Node
 	for i := range 3 {

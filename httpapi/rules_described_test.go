@@ -22,6 +22,7 @@ import (
 // that cannot be meant so. They have each parameter and each member of a body in turn, with values
 // that its schema takes.
 func TestDescribedRequests(t *testing.T) {
+	t.Parallel()
 	f := replicaOf(t, 7)
 	f.buckets["b"] = quorum.Bucket{N: 7, R: quorum.Quorum, W: quorum.Quorum, DW: quorum.Quorum}
 	f.buckets["registers"] = quorum.Bucket{

@@ -156,7 +156,7 @@ func TestAdvertiseTakesHostOrAllPorts(t *testing.T) {
 // Without a name service a node on every interface starts all the same, and goes on looking for the
 // address at which others reach it.
 func TestStartsWithoutNameService(t *testing.T) {
-	const alone = "RONDO_TEST_ALONE" // what is changed here others may be using
+	const alone = "TEST_IN_OWN_PROCESS" // what is changed here others may be using
 	if os.Getenv(alone) == "" {
 		again := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 		again.Env = append(os.Environ(), alone+"=1")

@@ -140,7 +140,6 @@ func TestEverydayTasks(t *testing.T) {
 		"shopping cart": shoppingCart, "sessions": sessions, "unique user name": userName,
 		"page views": pageViews, "lock": oneAtATime, "chat room": chatRoom, "job queue": jobQueue,
 		"customers by city": customers, "feature flags": featureFlags, "files": files,
-		"README.md": readme, "docs/build.md": recipes,
 	} {
 		t.Run(name, func(t *testing.T) {
 			mine := *c

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -18,7 +17,6 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/internal/test/memnet"
-	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // regions are two clusters in one bubble. The second one follows the first.
@@ -431,14 +429,9 @@ func exactly(values []api.Value) string {
 // TestRegions plays seeds: clients change a cluster that another one follows, while nodes of both
 // are killed, stopped and cut off, and so is the line between them.
 func TestRegions(t *testing.T) {
-	usual := uint64(20)
-	if race.Enabled {
-		usual = 10
-	}
-	// each of them takes as long as ten with one cluster
-	first, count := number64(t, "RONDO_SIM_FIRST", 1), number64(t, "RONDO_SIM_SEEDS", usual)/10
-	if os.Getenv("RONDO_SIM_SEED") != "" {
-		first, count = number64(t, "RONDO_SIM_SEED", 0), 1
+	first, count := seedRange(10)
+	if count == 0 {
+		t.Skip("SKIPPED: runs with RONDO_EFFORT=full, or with -seeds=10 or more")
 	}
 	for seed := first; seed < first+count; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

@@ -4,13 +4,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // A node that has lost its data, and with it its votes, says which owner it waits for, and what to
 // do.
 func TestReadyNamesWhoIsMissed(t *testing.T) {
-	race.Skip(t)
+	effort.Require(t, effort.Full)
 	simulated(t, func(t *testing.T, s *simulation) {
 		for _, line := range []string{
 			"cluster 3", "puts n1 k 20 v", "crash n3", "lose n2 for 1s", "wait 1m",

@@ -3,13 +3,13 @@ package node
 import (
 	"testing"
 
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // TestRegistersAreCollected checks that deleted keys of a linearizable bucket are dropped, once
 // nobody can ask any more whether a repeated request has changed them.
 func TestRegistersAreCollected(t *testing.T) {
-	race.Skip(t)
+	effort.Require(t, effort.Full)
 	r := play(t, 1, []string{
 		"cluster 3", "load clients=6 pace=20ms keys=6 work=linearizable", "wait 10s", "finish",
 		"wait 10m30s",

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -16,7 +15,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -33,13 +32,7 @@ type ringChange struct {
 // 99.9 % of their requests succeed, the partitions are evenly spread after each change, and it
 // moves no more than it must, and as much as its plan said.
 func TestRingChangesAlone(t *testing.T) {
-	if race.Enabled {
-		t.Skip("SKIPPED: figures in virtual time, for which the race detector takes minutes; it " +
-			"watches the same code in TestSimulation and TestScripts")
-	}
-	if os.Getenv("RONDO_SIM_SEEDS") == "" {
-		t.Skip("SKIPPED: it takes a minute; make sim runs it")
-	}
+	effort.Require(t, effort.Full)
 	simulated(t, func(t *testing.T, s *simulation) {
 		if err := s.start(3, 2); err != nil {
 			t.Fatal(err)

@@ -2,12 +2,11 @@ package node
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // TestRingCrashAtEachStep: a change of the ring survives the death of any participant at any of its
@@ -27,13 +26,8 @@ func TestRingCrashAtEachStep(t *testing.T) {
 		{"join", "start n4", "n1 n2 n3 n4", "3 spare=1", map[string]string{"who joins": "n4", "who drives": "driver", "an owner": "other", "all": "all"}},
 		{"leave", "leave n4", "n1 n2 n3", "4", map[string]string{"who leaves": "n4", "who drives": "driver", "an owner": "other", "all": "all"}},
 	}
-	run, every := 0, 4 // an ordinary run plays some of them
-	switch {
-	case os.Getenv("RONDO_SIM_SEEDS") != "":
-		every = 1
-	case race.Enabled:
-		every = 32
-	}
+	run := 0
+	every := effort.Pick(37, 1) // odd, so that a sample has both kills and power cuts
 	for _, kind := range kinds {
 		for _, role := range []string{"who joins", "who leaves", "who drives", "an owner", "all"} {
 			node, has := kind.who[role]

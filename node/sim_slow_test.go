@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -15,27 +14,20 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/admin"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // TestSlowNode: while one node is 500 ms slow, or answers nothing at all, requests through the
 // others are hardly slower: p99 at most half as much again as before, and at least 99 in 100
 // succeed. Virtual time makes that exact: nothing but the network takes time.
 func TestSlowNode(t *testing.T) {
-	if race.Enabled {
-		t.Skip("SKIPPED: figures in virtual time, for which the race detector takes minutes; it " +
-			"watches the same code in TestSimulation and TestScripts")
-	}
-	for size, test := range []struct {
+	effort.Require(t, effort.Full)
+	for _, test := range []struct {
 		nodes int
 		slow  string
 		zones string
 	}{{3, "n3", ""}, {6, "n4", "set n1 zone=a n2 zone=b n3 zone=c n4 zone=a n5 zone=b n6 zone=c"}} {
-		for kind, fault := range []string{"slow " + test.slow + " 500ms", "pause " + test.slow} {
-			if size == kind && os.Getenv("RONDO_SIM_SEEDS") == "" {
-				// an ordinary run has each size and each fault once, make sim all four pairs
-				continue
-			}
+		for _, fault := range []string{"slow " + test.slow + " 500ms", "pause " + test.slow} {
 			t.Run(fmt.Sprintf("%s of %d", strings.ReplaceAll(fault, " ", "_"), test.nodes),
 				func(t *testing.T) {
 					t.Parallel()

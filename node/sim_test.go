@@ -1,12 +1,14 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,10 +18,16 @@ import (
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write what the scripts of testdata answer into them")
+var (
+	rewrite    = flag.Bool("rewrite", false, "replace the expected output in the scripts of testdata")
+	seedCount  = flag.Uint64("seeds", 0, "number of seeds to simulate (default: set by RONDO_EFFORT)")
+	firstSeed  = flag.Uint64("first-seed", 1, "first seed to simulate")
+	singleSeed = flag.Uint64("seed", 0, "simulate only this seed")
+	shorten    = flag.Bool("shrink", true, "look for the shortest script that still fails")
+)
 
 // simRun is what came of a script.
 type simRun struct {
@@ -161,7 +169,7 @@ func explain(t *testing.T, seed uint64, script []string, r *simRun) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "seed %d: %s\n\nscript:\n  %s\n", seed, r.failure(),
 		strings.Join(script, "\n  "))
-	if os.Getenv("RONDO_SIM_SHRINK") != "0" {
+	if *shorten {
 		short, again := shrink(t, seed, script, r.kind(), 90*time.Second)
 		if again != nil {
 			r = again
@@ -181,38 +189,26 @@ func explain(t *testing.T, seed uint64, script []string, r *simRun) string {
 		}
 	}
 	fmt.Fprintf(&b, "\nthe last of what the nodes logged:\n%s\n", r.log)
-	fmt.Fprintf(&b, "\nrun it again (the seed fixes script and clients, not the order of "+
-		"goroutines; hence the count):\n  RONDO_SIM_SEED=%d go test ./node -run 'TestSimulation$' "+
-		"-count=20\n", seed)
+	fmt.Fprintf(&b, "\nrun it again (the seed fixes script and clients, not the order of goroutines; hence the count):\n")
+	fmt.Fprintf(&b, "  go test ./node -run 'TestSimulation$' -count=20 -seed=%d\n", seed)
 	return b.String()
 }
 
-// number64 reads a number from the environment.
-func number64(t *testing.T, name string, otherwise uint64) uint64 {
-	text := os.Getenv(name)
-	if text == "" {
-		return otherwise
+// seedRange returns the seeds that a test simulates. cost is how many seeds of TestSimulation one
+// of its own is worth.
+func seedRange(cost uint64) (first, count uint64) {
+	if *singleSeed != 0 {
+		return *singleSeed, 1
 	}
-	n, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		t.Fatalf("%s=%s: %v", name, text, err)
-	}
-	return n
+	byEffort := effort.PickNightly(effort.Pick[uint64](2, 120), 500)
+	return *firstSeed, cmp.Or(*seedCount, byEffort) / cost
 }
 
 // TestSimulation plays seeds: whole clusters in virtual time under a nemesis that crashes, pauses,
 // cuts off, slows down and confuses nodes, powers them off and fills their disks, while clients
-// work; the checkers judge what the clients saw. RONDO_SIM_SEEDS says how many, RONDO_SIM_FIRST
-// which is the first, RONDO_SIM_SEED plays one.
+// work; the checkers judge what the clients saw.
 func TestSimulation(t *testing.T) {
-	usual := uint64(simSeeds)
-	if race.Enabled {
-		usual = simSeeds / 12
-	}
-	first, count := number64(t, "RONDO_SIM_FIRST", 1), number64(t, "RONDO_SIM_SEEDS", usual)
-	if os.Getenv("RONDO_SIM_SEED") != "" {
-		first, count = number64(t, "RONDO_SIM_SEED", 0), 1
-	}
+	first, count := seedRange(1)
 	var (
 		mu      sync.Mutex
 		virtual time.Duration
@@ -277,8 +273,11 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
-// simSeeds is how many seeds an ordinary run of the tests plays.
-const simSeeds = 12
+// quickScripts are the scripts that run at the quick level: one for each main kind of fault.
+var quickScripts = []string{
+	"failed-fsync", "first-conflict", "hints-cut-off", "lost-disk", "power-loss-of-all",
+	"ring-join-one", "ring-leave", "sloppy-two-of-three-cut", "split-minority",
+}
 
 // TestScripts plays the scenarios of testdata: commands behind ">", each followed by what it
 // answers.
@@ -287,11 +286,16 @@ func TestScripts(t *testing.T) {
 	if err != nil || len(files) == 0 {
 		t.Fatal("no scripts: ", err)
 	}
-	for i, file := range files {
-		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
-			if race.Enabled && i%12 != 0 {
-				t.Skip("SKIPPED: the race detector sees every twelfth script, the plain run all " +
-					"of them")
+	for _, name := range quickScripts {
+		if !slices.Contains(files, filepath.Join("testdata", name+".txt")) {
+			t.Errorf("quickScripts names %s, which does not exist", name)
+		}
+	}
+	for _, file := range files {
+		name := strings.TrimSuffix(filepath.Base(file), ".txt")
+		t.Run(name, func(t *testing.T) {
+			if !slices.Contains(quickScripts, name) {
+				effort.Require(t, effort.Full)
 			}
 			t.Parallel()
 			got, want, r := playFile(t, file)

@@ -5,14 +5,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // --expect 2 for four machines, whose two racks do not see each other in the first seconds: two
 // rings form. Where one of them has never held a key its nodes join the other one by themselves.
 // Where both have, one takes no writes and says what to do.
 func TestTwoRingsMeet(t *testing.T) {
-	race.Skip(t)
+	effort.Require(t, effort.Full)
 	t.Parallel()
 	for _, keys := range []bool{false, true} {
 		simulated(t, func(t *testing.T, s *simulation) {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // view is what a watcher has been told of each key.
@@ -77,7 +77,7 @@ func TestWatchersKnowTheLastState(t *testing.T) {
 			"crash n1 n2 for 2s", "blackout all", "lossy 20% for 5s", "split n1 / n2 n3 for 50s",
 			"start n4", "join n4", "replace n1 n4",
 		}
-		if race.Enabled { // which takes twenty times as long
+		if !effort.AtLeast(effort.Full) {
 			faults = faults[:2]
 		}
 		for round, fault := range faults {

@@ -15,12 +15,16 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	effort.RapidChecks(15, 100)
+	goleak.VerifyTestMain(m)
+}
 
 // netError is how calls over the fake network fail.
 type netError struct {

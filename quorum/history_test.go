@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -394,10 +394,7 @@ func (s storm) crashes(c *cluster, r *rand.Rand, stop chan struct{}) {
 
 func TestHistories(t *testing.T) {
 	acked, failed := 0, 0
-	seeds := uint64(150)
-	if race.Enabled {
-		seeds /= 3
-	}
+	seeds := effort.Pick[uint64](50, 150)
 	for seed := range seeds {
 		a, f, err := storm{nodes: 3 + int(seed%3), clients: 4, keys: 2, ops: 25}.run(t, seed)
 		if acked, failed = acked+a, failed+f; err != nil || t.Failed() {
@@ -413,9 +410,9 @@ func TestHistories(t *testing.T) {
 // Stand-ins change what readers may miss, and nothing else: no acknowledged write is lost, nothing
 // replaced comes back, strict requests among sloppy ones keep their promises.
 func TestSloppyHistories(t *testing.T) {
-	race.Skip(t) // TestHistories has the same concurrency
+	seeds := effort.Pick(20, 100)
 	acked, failed, standins, reads := 0, 0, 0, 0
-	for seed := range uint64(100) {
+	for seed := range uint64(seeds) {
 		s := storm{nodes: 4 + int(seed%3), clients: 4, keys: 2, ops: 25, sloppy: true}
 		var nodes map[ring.NodeID]*memNode
 		s.planted = func(c *cluster) { nodes = c.nodes }
@@ -430,7 +427,7 @@ func TestSloppyHistories(t *testing.T) {
 	}
 	t.Logf("%d writes acknowledged, %d not; stand-ins took %d and answered reads %d times", acked,
 		failed, standins, reads)
-	if acked < 5*failed || standins < 100 || reads < 10 {
+	if effort.AtLeast(effort.Full) && (acked < 5*failed || standins < 100 || reads < 10) {
 		t.Error("too few")
 	}
 }

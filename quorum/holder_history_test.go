@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -44,10 +45,7 @@ func (s *registerStorm) intN(n int) int {
 
 // TestRegisterHistories judges random histories.
 func TestRegisterHistories(t *testing.T) {
-	runs := uint64(200)
-	if testing.Short() {
-		runs = 20
-	}
+	runs := effort.Pick[uint64](20, 200)
 	var total check.Report
 	for seed := range runs {
 		synctest.Test(t, func(t *testing.T) {

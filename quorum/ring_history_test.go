@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -657,9 +657,7 @@ func TestRingHistoriesOfOtherQuorums(t *testing.T) {
 // The checker finds what the other parts of a change are there for; histories that find nothing
 // prove nothing.
 func TestRingHistoriesFindFaults(t *testing.T) {
-	if race.Enabled {
-		t.Skip("SKIPPED: the plain run finds them; the race detector takes minutes")
-	}
+	effort.Require(t, effort.Full)
 	for name, s := range map[string]ringStorm{
 		"no last exchange":       {noLast: true},
 		"members are not waited": {noWait: true},
@@ -679,9 +677,7 @@ func TestRingHistoriesFindFaults(t *testing.T) {
 }
 
 func playRings(t *testing.T, s ringStorm, seeds uint64) {
-	if race.Enabled {
-		seeds = (seeds + 7) / 8
-	}
+	seeds = effort.Pick((seeds+7)/8, seeds)
 	var all ringResult
 	for seed := range seeds {
 		r := s.run(t, seed)
@@ -697,8 +693,8 @@ func playRings(t *testing.T, s ringStorm, seeds uint64) {
 	t.Logf("%d changes, %d cancelled, %d amended, %d steps back, %d with a member given up; %d "+
 		"writes acknowledged, %d not",
 		all.changes, all.cancels, all.amended, all.retreats, all.lost, all.acked, all.failed)
-	if race.Enabled {
-		return // a few say nothing of how often things happen
+	if !effort.AtLeast(effort.Full) {
+		return // too few seeds to say how often things happen
 	}
 	usual := s.n == 0 && s.w == 0 && !s.linear // else more depends on each node
 	if all.changes < int(seeds) || all.cancels < int(seeds)/4 || all.retreats < int(seeds)/4 ||

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/internal/budget"
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -54,7 +54,7 @@ func TestSearchBehindALongValue(t *testing.T) {
 // However large the values are, and whatever the limit, a page takes little more memory than it
 // shows, and the next one goes on.
 func TestSearchOfLargeValues(t *testing.T) {
-	race.Skip(t)
+	effort.Require(t, effort.Full)
 	synctest.Test(t, func(t *testing.T) {
 		c := orders(t, 3, indexed)
 		defer c.close()

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // drawLayout draws a layout with a past.
@@ -60,9 +62,7 @@ func TestDecodeIsTheInverseOfEncode(t *testing.T) {
 }
 
 func TestEncodeWithManyMembers(t *testing.T) {
-	if testing.Short() {
-		t.Skip("SKIPPED: -short; the run without it has this test")
-	}
+	effort.Require(t, effort.Full)
 	for _, count := range []int{255, 256, 257, 1000} {
 		l := mustFirst(t, 64, testMembers(1, count, 3, 2))
 		checkSpread(t, l)

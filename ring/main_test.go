@@ -1,18 +1,13 @@
 package ring
 
 import (
-	"flag"
 	"os"
 	"testing"
 
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 func TestMain(m *testing.M) {
-	if race.Enabled { // nothing here is concurrent; the plain run plays all
-		if err := flag.Set("rapid.checks", "10"); err != nil {
-			panic(err)
-		}
-	}
+	effort.RapidChecks(20, 100)
 	os.Exit(m.Run())
 }

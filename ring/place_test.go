@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // testMember makes a member whose id is drawn from r.
@@ -190,7 +192,7 @@ func TestPlacement(t *testing.T) {
 		"extreme": func(r *rand.Rand) int { return []int{1, 10, 100, 1000}[r.IntN(4)] },
 	}
 	for _, count := range []int{3, 5, 12, 30, 100} {
-		if count > 12 && testing.Short() {
+		if count > 12 && !effort.AtLeast(effort.Full) {
 			break
 		}
 		for zones := 1; zones <= 3; zones++ {

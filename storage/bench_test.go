@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -123,12 +124,9 @@ func benchMerge(b *testing.B, callers int, sync_ bool) {
 	}
 }
 
-// TestMemoryOfAMillionKeys loads a million keys of 1 KiB and reads them. It takes a minute and runs
-// on demand only.
+// TestMemoryOfAMillionKeys loads a million keys of 1 KiB and reads them. It takes a minute.
 func TestMemoryOfAMillionKeys(t *testing.T) {
-	if os.Getenv("RONDO_TEST_MEMORY") == "" {
-		t.Skip("SKIPPED: takes a minute; RONDO_TEST_MEMORY=1 runs it")
-	}
+	effort.Require(t, effort.Nightly)
 	s := mustOpen(t, Config{Dir: t.TempDir()})
 	defer mustClose(t, s)
 	const keys = 1_000_000

@@ -15,6 +15,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -158,7 +159,7 @@ func TestStableTimestampIsNotOfBucketsThatCameLater(t *testing.T) {
 
 // The power fails, or the process is killed, anywhere in a change of a bucket's count.
 func TestCountChangeBrokenOffAnywhere(t *testing.T) {
-	long(t)
+	effort.Require(t, effort.Full)
 	live := memdisk.New()
 	n := 3
 	replicas := func(string) int { return n }

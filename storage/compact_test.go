@@ -12,6 +12,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -157,7 +158,7 @@ func TestRangesAreSplit(t *testing.T) {
 
 // On a full volume all counts that is gone, also where little can be merged at once.
 func TestDeletesMakeRoom(t *testing.T) {
-	long(t)
+	effort.Require(t, effort.Full)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const total = 32 << 20

@@ -12,6 +12,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -94,10 +95,7 @@ func TestCacheIsNeverOlderThanTheStore(t *testing.T) {
 			}
 		})
 	}
-	length := 2 * time.Second
-	if testing.Short() {
-		length = 300 * time.Millisecond
-	}
+	length := effort.Pick(300*time.Millisecond, 2*time.Second)
 	time.AfterFunc(length, func() { close(stop) })
 	group.Wait()
 }

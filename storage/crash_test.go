@@ -11,8 +11,8 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
-	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -165,11 +165,7 @@ func (c crash) lost(t *testing.T) string {
 
 func TestNoAcknowledgedWriteIsLostToPowerLoss(t *testing.T) {
 	t.Parallel()
-	race.Skip(t)
-	every := 17
-	if testing.Short() {
-		every = 61
-	}
+	every := effort.Pick(61, 17)
 	n := 0
 	for seed := range uint64(3) {
 		for _, c := range crashes(t, seed+1, every+int(seed)) {
@@ -283,7 +279,7 @@ func mustGet(t *testing.T, s *Store, key ring.Key) []byte {
 
 // The power fails again while the store is being opened after it failed.
 func TestPowerLossWhileOpeningLosesNothing(t *testing.T) {
-	long(t)
+	effort.Require(t, effort.Full)
 	rng := rand.New(rand.NewPCG(9, 9))
 	n := 0
 	for _, first := range crashes(t, 9, 150) {

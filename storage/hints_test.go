@@ -14,8 +14,8 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
-	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -290,7 +290,7 @@ func TestHintAges(t *testing.T) {
 
 // What an earlier run left is counted while hints come and go.
 func TestHintsAreCountedBesideWrites(t *testing.T) {
-	race.Skip(t)
+	effort.Require(t, effort.Full)
 	cfg := small(t, memdisk.New())
 	s := mustOpen(t, cfg)
 	for i := range 2000 {

@@ -13,8 +13,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
-	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // frames are the places of the records of a journal or manifest that is shorter than a block.
@@ -33,7 +33,7 @@ func frames(b []byte) (at []int) {
 // its tables since. Nothing that was acknowledged is missing.
 func TestManifestDamagedAfterAKillAnywhere(t *testing.T) {
 	t.Parallel()
-	race.Skip(t)
+	effort.Require(t, effort.Full)
 	type kill struct {
 		disk  *memdisk.Disk
 		acked int

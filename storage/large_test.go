@@ -8,6 +8,8 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // Large objects, and those that may be, are read a few at a time. Small ones do not wait for them.
@@ -54,7 +56,7 @@ func TestLargeReadsTakeTurns(t *testing.T) {
 // An open table takes about as much memory as its index and its filter have, also if these are
 // large because its records are small or compress well.
 func TestOpenTablesTakeLittleMemory(t *testing.T) {
-	long(t)
+	effort.Require(t, effort.Full)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // so that all goroutines share their pools
 	roomy := func() (free, total int64, err error) { return 1 << 40, 1 << 40, nil }
 	s := mustOpen(t, Config{Dir: t.TempDir(), CacheBytes: -1, WriteBuffer: 1 << 20, room: roomy})

@@ -2,7 +2,6 @@ package storage
 
 import (
 	"encoding/json"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -15,8 +14,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 	"go.uber.org/goleak"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
-	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/engine/directory"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -29,13 +28,7 @@ func TestMain(m *testing.M) {
 		os.Getenv("TMPDIR") == "" {
 		os.Setenv("TMPDIR", "/dev/shm")
 	}
-	if race.Enabled { // what models look for, and faults at every place, is found by the plain run
-		for name, value := range map[string]string{"rapid.checks": "20", "test.short": "true"} {
-			if err := flag.Set(name, value); err != nil {
-				panic(err)
-			}
-		}
-	}
+	effort.RapidChecks(20, 100)
 	// goleveldb's pool drainer outlives Close by a second.
 	goleak.VerifyTestMain(m,
 		goleak.IgnoreTopFunction("github.com/syndtr/goleveldb/leveldb.(*DB).mpoolDrain"))
@@ -47,15 +40,6 @@ const testPartitions = 16
 func small(t testing.TB, disk *memdisk.Disk) Config {
 	return Config{
 		Dir: t.TempDir(), Backend: disk, WriteBuffer: 16 << 10, CacheBytes: -1,
-	}
-}
-
-// long leaves a test out of a short run, as the one with the race detector is: little in it runs at
-// once.
-func long(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("SKIPPED: -short; the run without it has this test")
 	}
 }
 

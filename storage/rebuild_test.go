@@ -11,6 +11,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -181,7 +182,7 @@ func TestNewTreesAreSound(t *testing.T) {
 // The computing of trees is broken off anywhere, by a power cut or a kill: the next start goes on
 // with it.
 func TestRebuildBrokenOffAnywhere(t *testing.T) {
-	long(t)
+	effort.Require(t, effort.Full)
 	live := memdisk.New()
 	s := mustOpen(t, small(t, live))
 	fill(t, s, 200)

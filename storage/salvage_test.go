@@ -14,6 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
@@ -213,10 +214,7 @@ var damages = []damage{
 // what is left, and says so if something is not: after a clean stop always; after a kill, all but
 // what looks as if the kill had torn it off the last journal.
 func TestAnyDamageAtRestHeals(t *testing.T) {
-	rounds := 12
-	if testing.Short() {
-		rounds = 3
-	}
+	rounds := effort.Pick(3, 12)
 	for _, c := range damages {
 		for _, clean := range []bool{true, false} {
 			t.Run(c.what+
@@ -298,10 +296,7 @@ func moveDir(t testing.TB, to, from string) {
 // the node is told to start again.
 func TestAnyDamageWhileOpenHeals(t *testing.T) {
 	t.Parallel()
-	rounds := 20
-	if testing.Short() {
-		rounds = 4
-	}
+	rounds := effort.Pick(4, 20)
 	met := 0
 	for round := range rounds {
 		rng := rand.New(rand.NewPCG(uint64(round), 8))
@@ -353,7 +348,7 @@ func TestAnyDamageWhileOpenHeals(t *testing.T) {
 
 // No bit of a footer, which no checksum covers, brings the process down or makes anything wrong.
 func TestEveryBitOfAFooter(t *testing.T) {
-	long(t)
+	effort.Require(t, effort.Full)
 	t.Parallel()
 	live := memdisk.New()
 	cfg := small(t, live)
@@ -366,10 +361,7 @@ func TestEveryBitOfAFooter(t *testing.T) {
 			fd = f
 		}
 	}
-	step := 1
-	if testing.Short() {
-		step = 7
-	}
+	step := effort.Pick(7, 1)
 	for bit := 0; bit < disk.FooterLen*8; bit += step {
 		cut := live.Crash(memdisk.Everything, nil)
 		cut.Edit(fd,
@@ -434,10 +426,7 @@ func TestSalvageBrokenOffAnywhere(t *testing.T) {
 			if len(broken) < 20 {
 				t.Fatalf("broken off at %d places only", len(broken))
 			}
-			step := 1
-			if testing.Short() {
-				step = 7
-			}
+			step := effort.Pick(7, 1)
 			for i := 0; i < len(broken); i += step {
 				at := broken[i]
 				s, found := heal(t, at)

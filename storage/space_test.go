@@ -15,6 +15,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/storage/engine/disk"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -172,7 +173,7 @@ func noise(rng *rand.ChaCha8, size int) string {
 // A volume fills up under load: the store refuses values in time, and has room for its compactions.
 // Then deletes are taken, and what they free goes to new values. Nothing is lost.
 func TestFillingDisk(t *testing.T) {
-	long(t)
+	effort.Require(t, effort.Full)
 	t.Parallel()
 	for _, size := range []int{10_000, 400_000} { // the larger ones make larger tables
 		t.Run(fmt.Sprint(size), func(t *testing.T) {

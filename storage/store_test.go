@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -36,7 +37,7 @@ func TestNeverWrittenIsEmptyNotAnError(t *testing.T) {
 }
 
 func TestObjectsOfEveryShapeSurviveReopening(t *testing.T) {
-	long(t)
+	effort.Require(t, effort.Full)
 	t.Parallel()
 	cfg := Config{Dir: t.TempDir()}
 	s := mustOpen(t, cfg)

@@ -17,7 +17,7 @@ import (
 // With too few file handles the start fails and says so. In a process of its own, for the limit is
 // the process's.
 func TestTooFewFileHandles(t *testing.T) {
-	if dir := os.Getenv("RONDO_TEST_FEW_HANDLES"); dir != "" {
+	if dir := os.Getenv("TEST_FEW_HANDLES_DIR"); dir != "" {
 		if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE,
 			&syscall.Rlimit{Cur: 64, Max: 64}); err != nil {
 			t.Fatal(err)
@@ -30,7 +30,7 @@ func TestTooFewFileHandles(t *testing.T) {
 	}
 	dir := t.TempDir()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestTooFewFileHandles$")
-	cmd.Env = append(os.Environ(), "RONDO_TEST_FEW_HANDLES="+dir)
+	cmd.Env = append(os.Environ(), "TEST_FEW_HANDLES_DIR="+dir)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -244,12 +245,8 @@ func TestDropEndsLeavesOfWhatVanished(t *testing.T) {
 
 // The power fails, or the process is killed, anywhere while groups are dropped and written again.
 func TestDropBrokenOffAnywhere(t *testing.T) {
-	long(t)
 	t.Parallel()
-	every := 1
-	if testing.Short() {
-		every = 7
-	}
+	every := effort.Pick(29, 1)
 	live := memdisk.New()
 	s := filled(t, small(t, live), 300)
 	var cuts []*memdisk.Disk
@@ -344,10 +341,7 @@ func TestDropUnderConcurrency(t *testing.T) {
 		}
 		return err
 	})
-	rounds := 5
-	if testing.Short() {
-		rounds = 1
-	}
+	rounds := effort.Pick(1, 5)
 	for range rounds {
 		for _, c := range groups {
 			if _, _, err := s.Drop(c, 300); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -139,10 +140,7 @@ func TestPurgePassesOverDamage(t *testing.T) {
 // purge was on disk, and no dot is issued twice.
 func TestCollectionBrokenOffAnywhere(t *testing.T) {
 	t.Parallel()
-	every := 5
-	if testing.Short() {
-		every = 23
-	}
+	every := effort.Pick(23, 5)
 	live := memdisk.New()
 	cfg := small(t, live)
 	s := mustOpen(t, cfg)
@@ -240,10 +238,7 @@ func TestTreesUnderConcurrency(t *testing.T) {
 		Dir: t.TempDir(), WriteBuffer: 64 << 10, CacheBytes: 1 << 20, Now: time.Now,
 	})
 	defer mustClose(t, s)
-	length := 2 * time.Second
-	if testing.Short() {
-		length = 300 * time.Millisecond
-	}
+	length := effort.Pick(300*time.Millisecond, 2*time.Second)
 	stop := make(chan struct{})
 	time.AfterFunc(length, func() { close(stop) })
 	var group sync.WaitGroup

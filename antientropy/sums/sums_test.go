@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
-	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -192,10 +192,7 @@ func TestSumsOfRealStores(t *testing.T) {
 		}
 	}
 	want(t, "the same", differ(t, a, b))
-	changes := 20
-	if race.Enabled {
-		changes = 2
-	}
+	changes := effort.Pick(2, 20)
 	for range changes {
 		key, r := keys[random.IntN(len(keys))], []*region{a, b}[random.IntN(2)]
 		name := key.Bucket + key.Name

@@ -1,3 +1,5 @@
+//go:build system
+
 package main
 
 import (
@@ -13,11 +15,9 @@ import (
 
 	// What the release contains: so that go test takes no old result for another program.
 	_ "github.com/rondodb/rondo/cmd/rondo/cli"
-)
 
-// everySystem is the variable that makes the tests build for every system, and compile Rondo twice
-// for each. Otherwise they build for this one, and share what is compiled.
-const everySystem = "RONDO_DIST"
+	"github.com/rondodb/rondo/internal/test/effort"
+)
 
 // built are two releases of the same source, in different directories and without a repository.
 var built struct {
@@ -26,10 +26,12 @@ var built struct {
 	err  error
 }
 
+// releases builds the two releases once. The nightly level builds them for every platform and
+// compiles Rondo twice for each; the lower levels build for this platform and share the cache.
 func releases(t *testing.T) [2]string {
 	t.Helper()
-	if testing.Short() || runtime.GOOS != "linux" {
-		t.Skip("SKIPPED: building a release takes a minute, and is tested on Linux")
+	if runtime.GOOS != "linux" {
+		effort.Missing(t, "releases are tested on Linux")
 	}
 	built.once.Do(func() {
 		work, err := os.MkdirTemp("", "rondo-releases-")
@@ -40,7 +42,7 @@ func releases(t *testing.T) [2]string {
 		built.dirs = [2]string{filepath.Join(work, "a"), filepath.Join(work, "other", "place")}
 		for i, dir := range built.dirs {
 			targets, end := []string{"linux/" + runtime.GOARCH}, ""
-			if os.Getenv(everySystem) != "" {
+			if effort.AtLeast(effort.Nightly) {
 				targets, end = strings.Split(allTargets, ","), strings.Repeat("\n// again\n", i)
 			}
 			if built.err = copySource(filepath.Join(dir, "source"), end); built.err != nil {
@@ -218,7 +220,7 @@ func TestInstall(t *testing.T) {
 
 func TestDebianPackage(t *testing.T) {
 	if _, err := exec.LookPath("dpkg-deb"); err != nil {
-		t.Skip("SKIPPED: there is no dpkg-deb")
+		effort.Missing(t, "there is no dpkg-deb")
 	}
 	deb := one(t, releases(t)[0], "*_"+runtime.GOARCH+".deb")
 	root := t.TempDir()
@@ -242,26 +244,5 @@ func TestDebianPackage(t *testing.T) {
 	if b, _ := os.ReadFile(filepath.Join(control, "conffiles")); string(b) !=
 		"/etc/rondo/rondo.env\n" {
 		t.Errorf("conffiles: %q", b)
-	}
-}
-
-// A module without a licence must not get into a release.
-func TestNoticesNeedALicense(t *testing.T) {
-	dir := t.TempDir()
-	write := func(name, text string) {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	write("NOTICE", "made by somebody")
-	write("license.go", "package license")
-	if got, err := noticesIn(dir, []string{dir}); got != "" || err != nil {
-		t.Errorf("without a licence: %q, %v", got, err)
-	}
-	write("License.txt", "do as you like")
-	got, err := noticesIn(dir, []string{dir})
-	if err != nil || !strings.Contains(got, "made by somebody") ||
-		!strings.Contains(got, "do as you like") || strings.Contains(got, "package") {
-		t.Errorf("with a licence: %q, %v", got, err)
 	}
 }

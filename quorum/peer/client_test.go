@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -262,7 +263,7 @@ func TestConcurrentCalls(t *testing.T) {
 	var callers sync.WaitGroup
 	for g := range 16 {
 		callers.Go(func() {
-			for i := range 100 {
+			for i := range effort.Pick(25, 100) {
 				key := ring.NewKey("b", fmt.Sprintf("%d-%d", g, i))
 				object, digest, err := read(ctx, client, key)
 				if err != nil || digest != key.Token ||

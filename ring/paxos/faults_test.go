@@ -9,16 +9,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // Nodes propose one instance after the other while messages are lost, doubled and late, links are
 // cut, and nodes crash: every instance has one value, and when the faults end everybody goes on.
 func TestAgentsAgreeUnderFaults(t *testing.T) {
-	seeds := uint64(60)
-	if race.Enabled || testing.Short() {
-		seeds = 10
-	}
+	seeds := effort.Pick[uint64](10, 60)
 	instances := 0
 	for seed := range seeds {
 		inBubble(t, 3+int(seed%4), seed, func(c *cluster) { instances += c.chaos(seed) })

@@ -6,19 +6,14 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 func TestMain(m *testing.M) {
 	// Runs of a few steps decide nothing.
-	settings := map[string]string{"rapid.steps": "300", "rapid.checks": "3000"}
-	if race.Enabled { // what models look for is found by the plain run
-		settings["rapid.checks"] = "20"
+	if err := flag.Set("rapid.steps", "300"); err != nil {
+		panic(err)
 	}
-	for name, value := range settings {
-		if err := flag.Set(name, value); err != nil {
-			panic(err)
-		}
-	}
+	effort.RapidChecks(50, 3000)
 	goleak.VerifyTestMain(m)
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // Three proposers that try once, two that try twice, one that tries three times beside another:
@@ -13,7 +13,7 @@ import (
 // proposed, and it stays the only one.
 func TestModelAgreesInEveryRun(t *testing.T) {
 	bounds := [][]int{{1, 1}, {2, 1}, {1, 1, 1}, {3, 1}, {2, 2}}
-	if testing.Short() || race.Enabled {
+	if !effort.AtLeast(effort.Full) {
 		bounds = bounds[:3]
 	}
 	for _, attempts := range bounds {
@@ -61,9 +61,7 @@ func TestModelFindsMistakes(t *testing.T) {
 // In whatever state the others have left things: a proposer that goes on alone with any two of the
 // acceptors decides in two rounds at most, for what is chosen if something is.
 func TestModelDecidesWhenOneGoesOn(t *testing.T) {
-	if testing.Short() {
-		t.Skip("SKIPPED: -short; the run without it has this test")
-	}
+	effort.Require(t, effort.Full)
 	for _, attempts := range [][]int{{2, 1}, {1, 1, 1}} {
 		m := newModel(noBug, attempts...)
 		if err := m.run(); err != nil {

@@ -4,26 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strconv"
 	"testing"
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 )
 
 // Whatever is done and whatever fails, at random: versions form one chain, owners change only when
 // all are ready, and in the end a change can be made.
 func TestAnything(t *testing.T) {
-	seeds := uint64(60)
-	if s, err := strconv.ParseUint(os.Getenv("RONDO_SIM_SEEDS"), 10, 32); err == nil {
-		seeds = s
-	}
-	if testing.Short() {
-		seeds = 10
-	}
+	seeds := effort.PickNightly(effort.Pick[uint64](8, 60), 500)
 	for seed := range seeds {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			noFaults(t, inWorld(t, seed, 4, 7, anything))

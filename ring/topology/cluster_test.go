@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -141,7 +141,6 @@ func TestChangesComeToTheirEnd(t *testing.T) {
 // Whoever is killed at whatever step: the change waits or goes on, and comes to its end when all
 // are back.
 func TestWhoeverDiesAtWhateverStep(t *testing.T) {
-	race.Skip(t)
 	steps := []string{
 		"promise 1", "promise 3", "promise 5", "promise 7", "adopt filling 2", "sync 2",
 		"promise 11",
@@ -150,7 +149,7 @@ func TestWhoeverDiesAtWhateverStep(t *testing.T) {
 	}
 	for i := 1; i <= 5; i++ { // n1 drives, n2 leaves, n3 and n4 stay, n5 joins
 		for s, step := range steps {
-			if testing.Short() && (i+s)%3 != 0 {
+			if (i+s)%7 != 0 && !effort.AtLeast(effort.Full) {
 				continue
 			}
 			t.Run(fmt.Sprintf("n%d at %s", i, step), func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -252,7 +253,9 @@ func judge(h *history) porcupine.CheckResult {
 }
 
 func TestLinearizable(t *testing.T) {
-	runs, met, operations := 200, map[string]int{}, 0
+	runs := effort.Pick(40, 200)
+	met := map[string]int{}
+	operations := 0
 	for seed := uint64(1); seed <= uint64(runs); seed++ {
 		h := simulate(seed, "")
 		if judge(h) == porcupine.Illegal {
@@ -264,6 +267,9 @@ func TestLinearizable(t *testing.T) {
 		}
 	}
 	t.Logf("%d histories of %d operations: %v", runs, operations, met)
+	if !effort.AtLeast(effort.Full) {
+		return // too few histories to meet every case
+	}
 	for _, what := range []string{
 		"own", "asked", "overtaken", "completed", "settled", "written again", "crashes",
 		"lost disks", "ring changes", "collected", "unknown",

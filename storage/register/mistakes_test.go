@@ -6,12 +6,14 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // TestMistakes checks that the model can see: each mistake shows in a history. The numbers are
 // seeds at which it did; any other is as good.
 func TestMistakes(t *testing.T) {
+	effort.Require(t, effort.Full)
 	for m, first := range map[mistake]uint64{
 		ackBeforeSync: 1, promiseNotSynced: 857, promiseIgnored: 37, sameBallotTwice: 5,
 		ownCopyOnly: 3, refusedFromMemory: 176, newestShown: 43, unsyncedShown: 1321,

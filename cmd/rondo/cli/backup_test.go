@@ -25,6 +25,7 @@ import (
 // A restore brings back what was deleted, and leaves alone what was written since, unless it is
 // told to overwrite. It has all versions, settings and lifetimes, byte for byte.
 func TestBackupAndRestore(t *testing.T) {
+	t.Parallel()
 	c, run := realCluster(t)
 	ctx := t.Context()
 	put, want := keysOf(t, c)
@@ -147,6 +148,7 @@ func TestBackupAndRestore(t *testing.T) {
 // A key that lives for ever does so after it was restored, copied, or exported and imported, though
 // its bucket gives new keys a lifetime.
 func TestRestoredForEver(t *testing.T) {
+	t.Parallel()
 	c, run := realCluster(t)
 	put, _ := keysOf(t, c)
 	place := "file://" + filepath.ToSlash(t.TempDir())
@@ -174,6 +176,7 @@ func TestRestoredForEver(t *testing.T) {
 // A node may have made a write that it did not answer. The other versions of the key come all the
 // same.
 func TestRestoreWithoutAnswers(t *testing.T) {
+	t.Parallel()
 	c, run := realCluster(t)
 	put, want := keysOf(t, c)
 	for _, key := range []string{"a", "b"} {

@@ -22,12 +22,13 @@ import (
 
 // Variables by which a test runs itself as a node process.
 const (
-	envServe = "RONDO_TEST_SERVE" // data directory
-	envCase  = "RONDO_TEST_SERVE_AS"
+	envServe = "TEST_SERVE_DIR" // data directory
+	envCase  = "TEST_SERVE_CASE"
 )
 
 // F36: a node that cannot start there says what is in its way, exits with 1, and changes no file.
-// Each case is a process of its own, for limits, users and mounts are a process's.
+// Each case is a process of its own, because resource limits apply to a whole process. The cases
+// that need root are in internal/test/faults.
 func TestServeRefusesToStart(t *testing.T) {
 	if dir := os.Getenv(envServe); dir != "" {
 		serveAs(t, os.Getenv(envCase), dir)
@@ -36,23 +37,16 @@ func TestServeRefusesToStart(t *testing.T) {
 	const identity = `{"format":1,"id":"0123456789abcdef0123456789abcdef"}`
 	for name, c := range map[string]struct {
 		files map[string]string
-		root  bool // needs it
 		says  string
 	}{
-		"used by another process": {map[string]string{"node.json": identity}, false, "in use"},
-		"of a later format":       {map[string]string{"node.json": strings.Replace(identity, `:1`, `:2`, 1)}, false, "format 2"},
-		"holding other files":     {map[string]string{"photo.jpg": "x"}, false, `"photo.jpg"`},
-		"without its identity":    {map[string]string{"db/CURRENT": "MANIFEST-000000\n"}, false, "no node.json"},
-		"a file":                  {nil, false, "not a directory"},
-		"with few handles":        {map[string]string{"node.json": identity}, false, "may open 64 files"},
-		"read-only":               {map[string]string{"node.json": identity}, true, "read-only file system"},
-		"read-only and fresh":     {map[string]string{}, true, "read-only file system"},
-		"of another user":         {map[string]string{"node.json": identity}, true, "permission denied"},
+		"used by another process": {map[string]string{"node.json": identity}, "in use"},
+		"of a later format":       {map[string]string{"node.json": strings.Replace(identity, `:1`, `:2`, 1)}, "format 2"},
+		"holding other files":     {map[string]string{"photo.jpg": "x"}, `"photo.jpg"`},
+		"without its identity":    {map[string]string{"db/CURRENT": "MANIFEST-000000\n"}, "no node.json"},
+		"a file":                  {nil, "not a directory"},
+		"with few handles":        {map[string]string{"node.json": identity}, "may open 64 files"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if c.root && os.Getuid() != 0 {
-				t.Skip("SKIPPED: only root can make such a directory for another process")
-			}
 			dir := filepath.Join(t.TempDir(), "data")
 			if c.files == nil {
 				if err := os.WriteFile(dir, []byte("x"), 0o600); err != nil {
@@ -83,14 +77,7 @@ func TestServeRefusesToStart(t *testing.T) {
 			defer cancel()
 			cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestServeRefusesToStart$")
 			cmd.Env = append(os.Environ(), envServe+"="+dir, envCase+"="+name)
-			if strings.HasPrefix(name, "read-only") {
-				cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
-			}
 			out, err := cmd.CombinedOutput()
-			if strings.Contains(string(out), cannotObstruct) ||
-				cmd.SysProcAttr != nil && errors.Is(err, syscall.EPERM) {
-				t.Skipf("SKIPPED: %v %s", err, out)
-			}
 			var exit *exec.ExitError
 			if !errors.As(err, &exit) || exit.ExitCode() != shell.ExitFailure {
 				t.Errorf("got %v, want exit code %d:\n%s", err, shell.ExitFailure, out)
@@ -141,31 +128,12 @@ func TestServeRefusesOpenNetworks(t *testing.T) {
 	}
 }
 
-// cannotObstruct begins the output of a process that may not do what its case needs.
-const cannotObstruct = "cannot obstruct: "
-
 // serveAs puts this process into the case, and serves.
 func serveAs(t *testing.T, name, dir string) {
-	var err error
-	switch name {
-	case "with few handles":
-		err = syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 64, Max: 64})
-	case "of another user":
-		if err = os.Chmod(filepath.Dir(filepath.Dir(dir)), 0o755); err == nil {
-			// the test's own; what is asked for is below it
-			err = syscall.Setuid(65534)
+	if name == "with few handles" {
+		if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 64, Max: 64}); err != nil {
+			t.Fatal(err)
 		}
-	case "read-only", "read-only and fresh":
-		if err = syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, ""); err == nil {
-			err = syscall.Mount(dir, dir, "", syscall.MS_BIND, "")
-		}
-		if err == nil {
-			err = syscall.Mount("", dir, "", syscall.MS_BIND|syscall.MS_REMOUNT|syscall.MS_RDONLY,
-				"")
-		}
-	}
-	if err != nil {
-		t.Fatal(cannotObstruct, err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second) // should it start after all
 	defer cancel()

@@ -10,12 +10,15 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
 // Every command works with a cluster that has a secret. The command lines are as for TestSessions;
 // "> FILE" keeps the output, which is only compared if the command fails.
 func TestClosedCluster(t *testing.T) {
+	effort.Require(t, effort.Full)
+	t.Parallel()
 	if !proc.CanSignal {
 		t.Skip("SKIPPED: needs the signals of Unix")
 	}
@@ -82,7 +85,7 @@ func TestClosedCluster(t *testing.T) {
 			t.Errorf("%s: %v", command, err)
 		}
 	}
-	if os.Getenv("RONDO_UPDATE") != "" {
+	if *rewrite {
 		if err := os.WriteFile(script, []byte(got.String()), 0o644); err != nil {
 			t.Fatal(err)
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // realCluster starts three nodes, and returns a client for them and a way to run commands on them.
@@ -63,7 +63,8 @@ func keysOf(t *testing.T, c *client.Client) (
 // A copy has all versions. Copying again adds nothing, fetches what was written since, and leaves
 // alone what was written or deleted in the new bucket.
 func TestCopy(t *testing.T) {
-	race.Skip(t) // TestBackupAndRestore writes in the same way
+	effort.Require(t, effort.Full)
+	t.Parallel()
 	c, run := realCluster(t)
 	ctx := t.Context()
 	put, want := keysOf(t, c)
@@ -146,6 +147,7 @@ func TestCopyThatFails(t *testing.T) {
 }
 
 func TestSeveralKeys(t *testing.T) {
+	t.Parallel()
 	c, run := realCluster(t)
 	for _, key := range []string{"a", "b", "c"} {
 		if _, err := c.Put(t.Context(), "b", key, []byte(`"of `+key+`"`)); err != nil {
@@ -165,6 +167,7 @@ func TestSeveralKeys(t *testing.T) {
 }
 
 func TestEmpty(t *testing.T) {
+	t.Parallel()
 	c, run := realCluster(t)
 	var batch []api.Operation
 	for i := range 500 {

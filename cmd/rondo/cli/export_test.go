@@ -136,6 +136,7 @@ func TestExportPacks(t *testing.T) {
 
 // TestExportLeavesNoPart fails in the middle: neither the file nor a temporary one may be left.
 func TestExportLeavesNoPart(t *testing.T) {
+	t.Parallel()
 	f := newFake(t)
 	f.refuse = func(*http.Request) (int, string) { return 500, "internal" }
 	dir := t.TempDir()

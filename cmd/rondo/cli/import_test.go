@@ -420,6 +420,7 @@ func TestImportGoesOnWithoutBadLines(t *testing.T) {
 
 // Nor does one that is not UTF-8. But a wrong flag ends the import.
 func TestImportOfOtherBytes(t *testing.T) {
+	t.Parallel()
 	c, run := realCluster(t)
 	file := filepath.Join(t.TempDir(), "lines")
 	bad := `{"k":"a","v":1}` + "\n{\"k\":\"b\",\"v\":\"caf\xe9\"}\n" + `{"k":"c","v":1}` + "\n"

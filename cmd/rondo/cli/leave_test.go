@@ -246,6 +246,7 @@ func TestLeaveTakesNoName(t *testing.T) {
 
 // --timeout ends the waiting with what it waits for.
 func TestLeaveTimesOut(t *testing.T) {
+	t.Parallel()
 	y := shrinking()
 	y.steps = append(y.steps[:1:1], ringStep{ring: leaveFilling, members: "n1:member n4:leaving"})
 	_, stderr, code := rondo(t, tell(t, y), "", "leave", "--timeout", "1s")

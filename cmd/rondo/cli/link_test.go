@@ -119,6 +119,7 @@ func (f *fake) sums(r *http.Request, cluster string) string {
 
 // The command compares two clusters by their sums, and reads only what may differ.
 func TestDiff(t *testing.T) {
+	t.Parallel()
 	here, there := newFake(t), newFake(t)
 	read := map[string]bool{}
 	for cluster, f := range map[string]*fake{"c1": here, "c2": there} {

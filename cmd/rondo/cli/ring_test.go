@@ -344,6 +344,7 @@ func TestWatchingNobody(t *testing.T) {
 
 // Whether a node can be stopped: at once, after waiting, or not in time.
 func TestSafeToStop(t *testing.T) {
+	t.Parallel()
 	const not = `409 {"code":"conflict","detail":"no","reasons":["n1 keeps 3 hints for n3"]}`
 	told := func(safe ...string) *fake {
 		y := growing()

@@ -3,6 +3,7 @@ package cli
 import (
 	"bytes"
 	"context"
+	"flag"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -14,13 +15,15 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
+var rewrite = flag.Bool("rewrite", false, "replace the expected output in the sessions of testdata")
+
 // timing is what differs from run to run in the output of long commands.
 var timing = regexp.MustCompile(`in [0-9.]+(µs|ms|s), [0-9,]+/s`)
 
 // TestSessions runs the command lines of testdata/*.txt against a fake node and compares what they
 // print. In the files, "$ rondo …" is a command, "## " a comment, "<<< text" gives it standard
 // input, DIR is a folder of its own, lines with "! " are standard error, and "exit N" is an exit
-// code other than 0. With RONDO_UPDATE=1 the files are rewritten.
+// code other than 0. With -rewrite, the files are rewritten.
 func TestSessions(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -50,7 +53,7 @@ func TestSessions(t *testing.T) {
 					got.WriteString(line + "\n")
 				}
 			}
-			if os.Getenv("RONDO_UPDATE") != "" {
+			if *rewrite {
 				if err := os.WriteFile(file, []byte(got.String()), 0o644); err != nil {
 					t.Fatal(err)
 				}

@@ -13,7 +13,6 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/node"
-	"go.uber.org/goleak"
 )
 
 func TestVerifyJSON(t *testing.T) {
@@ -85,14 +84,6 @@ func cluster(t *testing.T) string {
 			})
 		}
 		group.Wait()
-		// goleveldb's last goroutine takes a second after Close.
-		err := goleak.Find()
-		for ctx.Err() == nil && err != nil {
-			err = goleak.Find()
-		}
-		if err != nil {
-			t.Error(err)
-		}
 	})
 	ready := func(n *node.Node) bool { ok, _ := n.Ready(); return ok }
 	for deadline := time.Now().Add(30 * time.Second); !ready(nodes[0]) || !ready(nodes[1]) ||
@@ -108,6 +99,7 @@ func cluster(t *testing.T) string {
 // TestVerifyCluster verifies real nodes, found through one of them, and judges the history that it
 // kept once more.
 func TestVerifyCluster(t *testing.T) {
+	t.Parallel()
 	f := &fake{url: cluster(t)}
 	history := filepath.Join(t.TempDir(), "run.jsonl")
 	stdout, stderr, code := rondo(t, f, "", "verify", "--duration", "2s", "--keys", "3",

@@ -1,12 +1,13 @@
-// Package console tests the console in a real browser: Chromium, as Debian has it. It is a module
+// Package browser tests the console in a real browser: Chromium, as Debian has it. It is a module
 // of its own, so that nobody who builds Rondo needs what drives the browser.
 //
-//	go test .                        # with chromium in PATH
-//	RONDO_SHOTS=/tmp/shots go test . # and keep pictures of all pages
-package console
+//	go test .                   # with chromium in PATH
+//	go test . -shots /tmp/shots # and keep screenshots of all pages
+package browser
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"net/url"
 	"os"
@@ -23,41 +24,18 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 var binary string // the program under test
 
+var shots = flag.String("shots", "", "directory in which to keep screenshots of all pages")
+
 func TestMain(m *testing.M) {
-	if _, err := exec.LookPath("chromium"); err != nil {
-		if os.Getenv("RONDO_REQUIRE_BROWSER") != "" {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		fmt.Println("SKIPPED: there is no chromium")
-		return
-	}
-	dir, err := os.MkdirTemp("", "rondo-console-")
-	if shots := os.Getenv("RONDO_SHOTS"); err == nil && shots != "" {
-		err = os.MkdirAll(shots, 0o755)
-	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	code := 1
-	binary = filepath.Join(dir, "rondo")
-	build := exec.Command("go", "build", "-o", binary, "./cmd/rondo")
-	build.Dir = "../../.."
-	if out, err := build.CombinedOutput(); err == nil {
-		code = m.Run()
-	} else {
-		fmt.Fprintf(os.Stderr, "build rondo: %v\n%s", err, out)
-	}
-	if err := os.RemoveAll(dir); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		code = 1
-	}
-	os.Exit(code)
+	os.Exit(proc.WithBinary(func(path string) int {
+		binary = path
+		return m.Run()
+	}))
 }
 
 // cluster starts nodes that end with the test.
@@ -97,6 +75,9 @@ type tab struct {
 // console that belong to the test.
 func open(t *testing.T, address string, expects ...string) *tab {
 	t.Helper()
+	if _, err := exec.LookPath("chromium"); err != nil {
+		effort.Missing(t, "there is no chromium; Debian has it as a package")
+	}
 	ctx, cancel := chromedp.NewExecAllocator(t.Context(),
 		append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox,
 			chromedp.IgnoreCertErrors)...)
@@ -231,9 +212,12 @@ func (b *tab) visit(page string) { eval[any](b, fmt.Sprintf("void (location.hash
 // shot keeps a picture if somebody wants it.
 func (b *tab) shot(name string) {
 	b.t.Helper()
-	dir := os.Getenv("RONDO_SHOTS")
+	dir := *shots
 	if dir == "" {
 		return
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		b.t.Fatal(err)
 	}
 	picture, err := chromedp.Run(b.ctx, chromedp.FullScreenshot(100))
 	if err == nil {

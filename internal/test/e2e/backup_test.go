@@ -1,3 +1,5 @@
+//go:build system
+
 package e2e
 
 import (
@@ -13,6 +15,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // backups is a folder for backups, and the cluster that they are of.
@@ -77,8 +80,7 @@ func (b *backups) size() (bytes int64) {
 // A second backup after few changes is small. What three nodes had, five others have after a
 // restore, to the byte.
 func TestRestoreIntoAnotherCluster(t *testing.T) {
-	long(t)
-	keys := sized(100_000, 1_000_000)
+	keys := effort.PickNightly(100_000, 1_000_000)
 	three := startCluster(t, 3)
 	fill(t, keys, 100, three...)
 	b := newBackups(t, three...)

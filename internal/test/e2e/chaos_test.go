@@ -1,3 +1,5 @@
+//go:build system
+
 package e2e
 
 import (
@@ -9,6 +11,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/chaos"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // withChaos loads a cluster while it is broken for a while, and wants no violation once it is
@@ -75,7 +78,7 @@ func withChaos(
 func TestGentleChaos(t *testing.T) {
 	t.Parallel()
 	r := withChaos(t, chaos.Config{Seed: 1, Every: 2 * time.Second}, startCluster(t, 3),
-		span(6*time.Second, 15*time.Second), verify.Config{Seed: 1})
+		effort.Pick(6*time.Second, 15*time.Second), verify.Config{Seed: 1})
 	ok := 0
 	for _, o := range r.History {
 		if o.Outcome == check.OK {
@@ -91,7 +94,6 @@ func TestGentleChaos(t *testing.T) {
 
 // Also several nodes at once, and all: requests fail, and no promise is broken.
 func TestHarshChaos(t *testing.T) {
-	long(t)
 	t.Parallel()
 	for _, count := range []int{3, 5} {
 		t.Run(fmt.Sprint(count, " nodes"), func(t *testing.T) {

@@ -1,9 +1,9 @@
+//go:build system
+
 package e2e
 
 import (
 	"context"
-	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,26 +13,7 @@ import (
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/inspect"
-
-	// What the program under test is made of, so that go test does not take an old result for one
-	// of it.
-	_ "github.com/rondodb/rondo/client"
-	_ "github.com/rondodb/rondo/cmd/rondo/lab/load"
-	_ "github.com/rondodb/rondo/node"
 )
-
-// binary is the rondo program under test, built once by TestMain.
-var binary string
-
-func TestMain(m *testing.M) {
-	if address := os.Getenv(controlVariable); address != "" {
-		os.Exit(control(address, os.Args[1:]))
-	}
-	os.Exit(proc.WithBinary(func(path string) int {
-		binary = path
-		return m.Run()
-	}))
-}
 
 // nextBinary is the same program as a later release would be: it speaks the next version of the
 // replica protocol too. Built when it is first asked for.
@@ -43,23 +24,6 @@ var nextBinary = sync.OnceValues(func() (string, error) {
 	}
 	return proc.Build(dir, "-ldflags", "-X github.com/rondodb/rondo/quorum/peer.next=1")
 })
-
-// long skips a test that takes more than some seconds unless it was asked for.
-func long(t *testing.T) {
-	t.Helper()
-	if os.Getenv("RONDO_E2E") == "" {
-		t.Skip("SKIPPED: takes long; set RONDO_E2E=1 or run make e2e")
-	}
-}
-
-// span is how long something goes on: in an ordinary run of the tests, and where long ones were
-// asked for.
-func span(usual, long time.Duration) time.Duration {
-	if os.Getenv("RONDO_E2E") == "" {
-		return usual
-	}
-	return long
-}
 
 // process is one rondo serve, whose troubles fail the test.
 type process struct {
@@ -78,10 +42,6 @@ func startCluster(t *testing.T, n int, extra ...string) []*process {
 // startClusterWith does so after each was prepared.
 func startClusterWith(t *testing.T, n int, prepare func(i int, p *proc.Process)) []*process {
 	t.Helper()
-	if _, err := os.ReadDir("../../../cmd/rondo"); err != nil {
-		// for the same reason: go test notes what a test looks at
-		t.Fatal(err)
-	}
 	all, err := proc.Loopback(binary, t.TempDir(), "e2e", n)
 	if err != nil {
 		t.Fatal(err)
@@ -149,28 +109,4 @@ func (p *process) waitReady(limit time.Duration) {
 	if err := p.WaitReady(ctx); err != nil {
 		p.t.Error(err)
 	}
-}
-
-var httpClient = &http.Client{
-	Transport: &http.Transport{MaxIdleConnsPerHost: 64}, Timeout: 30 * time.Second,
-}
-
-// request makes one HTTP request and reads the whole answer.
-func request(
-	ctx context.Context, method, url string, body io.Reader, header map[string]string,
-) (int, []byte, error) {
-	req, err := http.NewRequestWithContext(ctx, method, url, body)
-	if err != nil {
-		return 0, nil, err
-	}
-	for k, v := range header {
-		req.Header.Set(k, v)
-	}
-	resp, err := httpClient.Do(req)
-	if err != nil {
-		return 0, nil, err
-	}
-	defer resp.Body.Close()
-	b, err := io.ReadAll(resp.Body)
-	return resp.StatusCode, b, err
 }

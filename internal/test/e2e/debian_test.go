@@ -1,3 +1,5 @@
+//go:build system
+
 package e2e
 
 import (
@@ -17,6 +19,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // record is one package of the index: its key and the JSON document that is stored.
@@ -30,7 +34,7 @@ type record struct {
 func debianRecords(t *testing.T) []record {
 	t.Helper()
 	if _, err := exec.LookPath("apt-cache"); err != nil {
-		t.Skip("SKIPPED: needs apt-cache (a Debian machine) for its real records")
+		effort.Missing(t, "needs apt-cache (a Debian machine) for its real records")
 	}
 	cmd := exec.Command("apt-cache", "dumpavail")
 	out, err := cmd.Output()
@@ -75,10 +79,9 @@ func debianRecords(t *testing.T) []record {
 // while another is killed and restarted half way; then each record must read back byte for byte
 // through each node, be listed exactly once, and be exported as it was imported.
 func TestDebianPackages(t *testing.T) {
-	long(t)
 	records := debianRecords(t)
 	if len(records) < 1000 {
-		t.Skipf("SKIPPED: the package index has only %d records; run apt-get update", len(records))
+		effort.Missing(t, fmt.Sprintf("the package index has only %d records; run apt-get update", len(records)))
 	}
 	nodes := startCluster(t, 3)
 	size := 0

@@ -1,4 +1,4 @@
-// Package e2e runs real rondo processes on loopback and breaks them: kill -9, SIGSTOP, restarts. It
-// has only tests. The long ones run if RONDO_E2E is set ("make e2e", CI), and otherwise say that
-// they are skipped.
+// Package e2e tests the rondo program from outside, as real processes on loopback: the commands,
+// the examples in the documentation, ring changes, backups, and nodes that are killed or paused. It
+// has only tests. One smoke test is part of "go test ./..."; the others need the build tag system.
 package e2e

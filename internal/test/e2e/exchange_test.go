@@ -1,3 +1,5 @@
+//go:build system
+
 package e2e
 
 import (
@@ -14,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
@@ -26,10 +29,9 @@ const (
 
 // Merkle exchange finds what differs at a cost that goes with the difference and not with the data;
 // with nothing different only roots are compared. A node that is started again has its trees
-// without reading its objects. 100,000 keys of 100 bytes, a million with RONDO_FULL=1.
+// without reading its objects. 100,000 keys of 100 bytes, a million with RONDO_EFFORT=nightly.
 func TestExchangeCost(t *testing.T) {
-	long(t)
-	keys := sized(100_000, 1_000_000)
+	keys := effort.PickNightly(100_000, 1_000_000)
 	nodes := startCluster(t, 3, "--repair", "none") // only what the test asks for
 	away, rest := nodes[2], nodes[:2]
 	pages := pages(nodes...)
@@ -47,7 +49,7 @@ func TestExchangeCost(t *testing.T) {
 	fmt.Fprintf(&table, "\n| keys that differ, of %d | bytes, both ways | objects listed | "+
 		"objects moved | seconds |\n|---|---|---|---|---|\n", keys)
 	base := int64(0)
-	for _, differing := range []int{0, 10, 1000, sized(10_000, 100_000)} {
+	for _, differing := range []int{0, 10, 1000, effort.PickNightly(10_000, 100_000)} {
 		if differing > 0 {
 			away.drain()
 			noted(t, 2, rest...)
@@ -148,7 +150,7 @@ func restartWithoutScan(t *testing.T, p *process, page inspect.Node) {
 		t.Errorf("%v objects were verified for the first exchange",
 			m.Sum("rondo_verified_objects_total"))
 	}
-	if full() && read > held/2 { // with less data the journal that is replayed is most of it
+	if effort.AtLeast(effort.Nightly) && read > held/2 { // with less data the journal that is replayed is most of it
 		t.Errorf("%d bytes were read, of %d on disk: the objects were scanned", read, held)
 	}
 }

@@ -1,3 +1,5 @@
+//go:build system
+
 package e2e
 
 import (
@@ -13,12 +15,12 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/lab/load"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // While a cluster does half of what it can, a write can be read in the copy after less than 200 ms,
 // in the median.
 func TestFollowLag(t *testing.T) {
-	long(t)
 	source, copies := startCluster(t, 3), startCluster(t, 3)
 	there, here := connect(t, source...), connect(t, copies...)
 	follow(t, here, source[0].url, source[1].url, source[2].url)
@@ -64,8 +66,7 @@ func TestFollowLag(t *testing.T) {
 // A cluster of five copies all small keys of one of three, while clients use that one. On two quiet
 // cores, that should be 10,000 keys a second.
 func TestFollowManyKeys(t *testing.T) {
-	long(t)
-	keys := sized(100_000, 1_000_000)
+	keys := effort.PickNightly(100_000, 1_000_000)
 	source, copies := startCluster(t, 3), startCluster(t, 5)
 	there, here := connect(t, source...), connect(t, copies...)
 	began := time.Now()

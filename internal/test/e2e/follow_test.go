@@ -1,3 +1,5 @@
+//go:build system
+
 package e2e
 
 import (
@@ -17,6 +19,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // line is a connection to a node of another cluster that can be cut: a proxy for TCP.
@@ -293,7 +296,7 @@ func TestFollowThroughFaults(t *testing.T) {
 		t.Error("a cluster that follows another one took a write")
 	}
 	cut(true)
-	time.Sleep(span(2*time.Second, 20*time.Second))
+	time.Sleep(effort.Pick(2*time.Second, 20*time.Second))
 	now, err := linkOf(t.Context(), here)
 	if err != nil || now.Age == nil || *now.Age < 1 || now.Error == "" {
 		t.Errorf("while the line is cut, the link is %+v, %v", now, err)
@@ -305,7 +308,7 @@ func TestFollowThroughFaults(t *testing.T) {
 			p.kill()
 		}
 	}
-	time.Sleep(span(2*time.Second, 10*time.Second))
+	time.Sleep(effort.Pick(2*time.Second, 10*time.Second))
 	for _, p := range slices.Concat(source, copies) {
 		if !p.Running() {
 			p.start()

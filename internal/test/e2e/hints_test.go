@@ -1,9 +1,10 @@
+//go:build system
+
 package e2e
 
 import (
 	"context"
 	"fmt"
-	"os"
 	"testing"
 	"time"
 
@@ -11,18 +12,6 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/load"
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
-
-// full reports whether sizes are those that were promised, not those that fit into every run of
-// these tests.
-func full() bool { return os.Getenv("RONDO_FULL") != "" }
-
-// sized picks the number of a usual long run, or the one with RONDO_FULL=1.
-func sized(usual, all int) int {
-	if full() {
-		return all
-	}
-	return usual
-}
 
 // pages are the operator pages of nodes.
 func pages(nodes ...*process) (all []inspect.Node) {
@@ -121,7 +110,6 @@ func noted(t *testing.T, alive int, by ...*process) {
 // without Merkle exchange and without any read, make it equal to the others: not one of them is
 // lost, and none stays behind.
 func TestHintsDeliverEverything(t *testing.T) {
-	long(t)
 	const keys = 100_000
 	nodes := startCluster(t, 3, "--repair", "hints")
 	away, rest := nodes[2], nodes[:2]

@@ -1,3 +1,5 @@
+//go:build system
+
 package e2e
 
 import (
@@ -38,7 +40,6 @@ func (p *process) metric(name string) float64 {
 // What does not fit into a node's memory is refused before anything is written, and whoever reads
 // slowly costs no more than the limit.
 func TestLargeValuesInBoundedMemory(t *testing.T) {
-	long(t)
 	nodes := startCluster(t, 3, "--max-value=20MiB")
 	p, value := nodes[0], strings.Repeat("x", 4<<20)
 	var most float64

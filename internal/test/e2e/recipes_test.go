@@ -1,3 +1,5 @@
+//go:build system
+
 package e2e
 
 import (
@@ -43,6 +45,12 @@ backups() { echo "$BACKUPS"; }
 clients() { "$HELPER" clients "$1"; }
 `
 
+func init() {
+	if address := os.Getenv(controlVariable); address != "" {
+		os.Exit(control(address, os.Args[1:]))
+	}
+}
+
 // control has the test do something to a node, and prints what it says.
 func control(address string, args []string) int {
 	var file io.Reader
@@ -65,8 +73,8 @@ type recipe struct {
 }
 
 var (
-	shell    = regexp.MustCompile("(?ms)^```sh\n(.*?)^```$")
-	function = regexp.MustCompile(`(?m)^([a-z]+)\(\)`)
+	shellBlock = regexp.MustCompile("(?ms)^```sh\n(.*?)^```$")
+	function   = regexp.MustCompile(`(?m)^([a-z]+)\(\)`)
 )
 
 // readRecipes takes the document apart: the words that installations define, and the recipes.
@@ -83,7 +91,7 @@ func readRecipes(t *testing.T) (defined string, all []recipe) {
 	doc, _, _ = strings.Cut(doc, "\n## ")
 	parts := strings.Split(doc, "\n### ")
 	commands := func(text string) (out string) {
-		for _, m := range shell.FindAllStringSubmatch(text, -1) {
+		for _, m := range shellBlock.FindAllStringSubmatch(text, -1) {
 			out += m[1]
 		}
 		return out
@@ -166,7 +174,6 @@ type kitchen struct {
 // to what it promises: no promise to clients is broken and their requests succeed, the ring has the
 // owners that it should, and no copies are left elsewhere.
 func TestRecipes(t *testing.T) {
-	long(t)
 	defined, all := readRecipes(t)
 	var theirs, ours []string
 	for _, m := range function.FindAllStringSubmatch(defined, -1) {

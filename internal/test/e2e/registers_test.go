@@ -1,3 +1,5 @@
+//go:build system
+
 package e2e
 
 import (
@@ -17,6 +19,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
@@ -65,7 +68,7 @@ func TestExactCount(t *testing.T) {
 			}
 		})
 	}
-	pause := func(d time.Duration) { time.Sleep(span(d, 3*d)) }
+	pause := func(d time.Duration) { time.Sleep(effort.Pick(d, 3*d)) }
 	pause(time.Second)
 	nodes[1].kill()
 	pause(time.Second)

@@ -1,3 +1,5 @@
+//go:build system
+
 package e2e
 
 import (
@@ -14,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/admin"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
@@ -169,8 +172,7 @@ func (c *changes) balanced(what string, ring *api.Ring, owners []*process) {
 // share, and nothing stays behind where it does not belong. How long requests take meanwhile is a
 // figure, not a verdict.
 func TestRingChangesUnderLoad(t *testing.T) {
-	long(t)
-	c := &changes{t: t, keys: sized(20_000, 1_000_000), size: sized(1000, 100)}
+	c := &changes{t: t, keys: effort.PickNightly(20_000, 1_000_000), size: effort.PickNightly(1000, 100)}
 	nodes := startCluster(t, 3, "--auto-replace", "3s", "--auto-join", "false")
 	n4, n5 := another(t, nodes[0], 4), another(t, nodes[0], 5)
 	n1, n2, n3 := nodes[0], nodes[1], nodes[2]

@@ -1,3 +1,5 @@
+//go:build system
+
 package e2e
 
 import (
@@ -12,7 +14,6 @@ import (
 // the replica protocol too. Both serve together, the ring grows while they are mixed, and a node
 // may go back as long as it likes. At most one request in a thousand fails.
 func TestMixedVersions(t *testing.T) {
-	long(t)
 	next, err := nextBinary()
 	if err != nil {
 		t.Fatal(err)

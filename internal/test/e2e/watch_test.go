@@ -1,3 +1,5 @@
+//go:build system
+
 package e2e
 
 import (
@@ -17,7 +19,6 @@ import (
 // A thousand watchers of keys that nobody changes cost a node less than 100 MiB, and hardly any
 // time.
 func TestQuietWatchersAreCheap(t *testing.T) {
-	long(t)
 	const watchers, limit = 1000, 100 // MiB
 	nodes := startCluster(t, 3)
 	p := nodes[0]

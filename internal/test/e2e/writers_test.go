@@ -1,3 +1,5 @@
+//go:build system
+
 package e2e
 
 import (
@@ -11,6 +13,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // workload is concurrent clients that read, merge and write the same few keys through all nodes
@@ -188,7 +191,7 @@ func TestConcurrentWriters(t *testing.T) {
 			t.Parallel()
 			nodes := startCluster(t, 3)
 			w := &workload{t: t, nodes: nodes, keys: 12, clients: 8}
-			ctx, cancel := context.WithTimeout(t.Context(), span(4*time.Second, 12*time.Second))
+			ctx, cancel := context.WithTimeout(t.Context(), effort.Pick(4*time.Second, 12*time.Second))
 			defer cancel()
 			var fault sync.WaitGroup
 			fault.Go(func() { test.fault(ctx, nodes) })

@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -18,7 +20,7 @@ import (
 // another one joins the ring. Every acknowledged addition counts once, on every node. One of which
 // the outcome is unknown counts once or not at all.
 func TestCountersAreExact(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	c.start()
 	ctx, old := t.Context(), c.nodes[:3:3]

@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -64,7 +66,7 @@ func (c *cluster) blocked(by *proc.Process, nodes ...*proc.Process) string {
 // collected, and whoever asks is told why. When the owner is back, no key is, and then the
 // tombstones go.
 func TestDeletesWhileAnOwnerIsAway(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	c.start()
 	away, rest := c.nodes[2], c.nodes[:2]
@@ -102,7 +104,7 @@ func TestDeletesWhileAnOwnerIsAway(t *testing.T) {
 // it is, although the old tombstone comes late. An owner whose old copy is put back does not bring
 // anything back either.
 func TestNothingReturnsFromAnOldCopy(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 4)
 	c.start()
 	away, owner, standin := c.nodes[0], c.nodes[2], c.nodes[3]
@@ -167,7 +169,7 @@ func TestNothingReturnsFromAnOldCopy(t *testing.T) {
 // moment on, also for a read of one replica and in listings; they do not come back with the owner;
 // and they are collected like tombstones.
 func TestExpiryWhileAnOwnerIsAway(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	c.start()
 	away, rest := c.nodes[2], c.nodes[:2]

@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -64,7 +66,7 @@ func wipe(dir string) error {
 // had them tell nobody that they are not there. When all are back it gets what it lost from the
 // others by itself: the replicas are equal within a minute, without a read and without an operator.
 func TestDamagedDataDirectory(t *testing.T) {
-	long(t)
+	t.Parallel()
 	for _, d := range damages {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
@@ -152,7 +154,7 @@ func (c *cluster) told(p *proc.Process, before string) {
 // nodes go on; it notices, mends its database, in the same process, gets the rest from the others,
 // and the replicas are equal within a minute.
 func TestTablesDamagedWhileRunning(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	c.flags("--cache", "1MiB") // so that reads reach the disk
 	c.start()
@@ -286,7 +288,7 @@ func flipInPlace(dir string) error {
 // F33: a node runs while bits flip in its journal, manifest or CURRENT. It notices nothing, for it
 // reads them at its start alone; killed and started again it knows what to do.
 func TestDirectoryDamagedWhileRunning(t *testing.T) {
-	long(t)
+	t.Parallel()
 	for _, d := range []damage{
 		{"manifest", false, edit("MANIFEST-*", flipMiddle)},
 		{"CURRENT", false, edit("CURRENT", func(b []byte) []byte { b[0] ^= 0x10; return b })},

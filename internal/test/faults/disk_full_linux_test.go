@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -153,7 +155,7 @@ func (b *brokenDisk) serve() {
 // what it missed: without a restart, without a read. The same when the disk was filled by somebody
 // else to the last byte, so that the journal could not be written any more.
 func TestFullDiskStopsOneNodeAlone(t *testing.T) {
-	long(t)
+	t.Parallel()
 	needMounts(t)
 	dir := filepath.Join(mountDir(t), "full")
 	mountTmpfs(t, dir, "64m")
@@ -200,6 +202,7 @@ func TestFullDiskStopsOneNodeAlone(t *testing.T) {
 // F31: with a disk at its reserve under the only node, writes are answered with 507 and certainly
 // not applied, reads as ever; and with room again, all as before.
 func TestFullDiskOfTheOnlyNode(t *testing.T) {
+	t.Parallel()
 	needMounts(t)
 	dir := filepath.Join(mountDir(t), "full")
 	mountTmpfs(t, dir, "64m")
@@ -234,6 +237,7 @@ func second[T any](_ T, err error) error { return err }
 
 // F31: a node on an empty directory of a full disk does not start, and says why.
 func TestFullDiskAtFirstStart(t *testing.T) {
+	t.Parallel()
 	needMounts(t)
 	dir := filepath.Join(mountDir(t), "full")
 	mountTmpfs(t, dir, "1m")
@@ -257,7 +261,7 @@ func TestFullDiskAtFirstStart(t *testing.T) {
 // tries to open its store again, and once the operator has mounted what the disk holds it succeeds:
 // nobody restarts it, and nothing acknowledged is lost.
 func TestFailingFsyncStopsOneNodeAlone(t *testing.T) {
-	long(t)
+	t.Parallel()
 	needMounts(t, "mkfs.ext4")
 	dir := mountDir(t)
 	under := filepath.Join(dir, "under")

@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -14,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // mountPrefix begins the name of every directory that tests mount file systems in; the number of
@@ -52,7 +56,7 @@ func needMounts(t *testing.T, programs ...string) {
 		}
 		missing = append(missing, "the right to mount ("+err.Error()+")")
 	}
-	lacks(t, "file systems of its own need "+strings.Join(missing, ", "))
+	effort.Missing(t, "file systems of its own need "+strings.Join(missing, ", "))
 }
 
 // mountDir makes a directory that is removed with the test, after everything mounted in it was
@@ -206,6 +210,7 @@ func runProgram(name string, args ...string) error {
 
 // A power cut takes what was not synced and leaves what was: what the tests of power loss rest on.
 func TestPowerCutTakesWhatWasNotSynced(t *testing.T) {
+	t.Parallel()
 	needMounts(t, "mkfs.ext4", "cp")
 	dir := mountDir(t)
 	disk := newImage(t, filepath.Join(dir, "disk.0"), filepath.Join(dir, "mnt"))

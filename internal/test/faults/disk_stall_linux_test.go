@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -12,7 +14,7 @@ import (
 // coordinate the writes that come to it. Before that, too, each of its clients has an answer when
 // its time is over.
 func TestStalledDiskStopsOneNodeAlone(t *testing.T) {
-	long(t)
+	t.Parallel()
 	needMounts(t, "mkfs.ext4", "fsfreeze")
 	dir := mountDir(t)
 	disk := newImage(t, filepath.Join(dir, "disk.0"), filepath.Join(dir, "mnt"))

@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -31,26 +33,6 @@ func TestMain(m *testing.M) {
 		binary = path
 		return m.Run()
 	}))
-}
-
-// long skips a test that takes more than some seconds unless it was asked for, and otherwise lets
-// it run beside others.
-func long(t *testing.T) {
-	t.Helper()
-	if os.Getenv("RONDO_FAULTS") == "" {
-		t.Skip("SKIPPED: takes long; set RONDO_FAULTS=1 or run make faults")
-	}
-	t.Parallel()
-}
-
-// lacks skips a test that this machine cannot run, or fails it where RONDO_REQUIRE_FAULTS asks for
-// all of them.
-func lacks(t *testing.T, reason string) {
-	t.Helper()
-	if os.Getenv("RONDO_REQUIRE_FAULTS") != "" {
-		t.Fatalf("RONDO_REQUIRE_FAULTS is set, and this test cannot run here: %s", reason)
-	}
-	t.Skipf("SKIPPED: %s", reason)
 }
 
 // cluster is nodes that form one ring.

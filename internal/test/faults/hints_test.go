@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -39,6 +41,7 @@ func (c *cluster) fill(prefix, query string, count int, through ...*proc.Process
 // all of it, and nobody reads a key. Paused delivery delivers nothing. The same with 100,000 keys
 // is internal/e2e.TestHintsDeliverEverything.
 func TestHintsReachAnOwnerThatWasAway(t *testing.T) {
+	t.Parallel()
 	c := loopback(t, 3)
 	c.repairing("hints")
 	c.start()
@@ -92,7 +95,7 @@ func TestHintsReachAnOwnerThatWasAway(t *testing.T) {
 // those who keep them. Each hint arrives all the same: it is forgotten only when it is on the
 // target's disk.
 func TestKillsWhileHintsAreDelivered(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	c.repairing("hints")
 	c.start()
@@ -142,7 +145,7 @@ func TestKillsWhileHintsAreDelivered(t *testing.T) {
 // makes the owners equal all the same, and fills the two that lost everything. Where both own a
 // key, a majority has lost it, and only the operator can say that nothing is missing.
 func TestHintHoldersLoseTheirDisks(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 5)
 	c.repairing("exchange") // hints are kept, and not delivered
 	c.start()
@@ -182,7 +185,7 @@ func TestHintHoldersLoseTheirDisks(t *testing.T) {
 // F22: hints take more room than they may. Writes go on, what is dropped is told by the partitions
 // that now differ, and exchange mends it.
 func TestHintsBeyondTheirLimit(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	c.flags("--hint-limit", "64KiB")
 	c.start()
@@ -217,7 +220,7 @@ func TestHintsBeyondTheirLimit(t *testing.T) {
 // F18, F19: hints for an owner are refused nowhere while it only is slow: it gets the writes
 // themselves.
 func TestPausedOwnerIsEqualAfterwards(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	l, _ := c.underLoad(time.Second)
 	c.must(c.nodes[2].Pause())

@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -17,6 +19,7 @@ import (
 	"testing"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // network is network namespaces with one node in each, and one more that is their switch, where
@@ -60,11 +63,11 @@ const rules = `table bridge faults {
 func namespaces(t *testing.T, count int) (*network, *cluster) {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		lacks(t, "network namespaces need root")
+		effort.Missing(t, "network namespaces need root")
 	}
 	for _, program := range []string{"ip", "nft"} {
 		if _, err := exec.LookPath(program); err != nil {
-			lacks(t, "the programs ip (iproute2) and nft (nftables) are needed: "+err.Error())
+			effort.Missing(t, "the programs ip (iproute2) and nft (nftables) are needed: "+err.Error())
 		}
 	}
 	if err := sweep(); err != nil {
@@ -77,11 +80,11 @@ func namespaces(t *testing.T, count int) (*network, *cluster) {
 		"-" + strconv.FormatInt(int64(made), 36), addr: map[*proc.Process]netip.Addr{}}
 	var err error
 	if n.net, err = freeNet(); err != nil {
-		lacks(t, err.Error())
+		effort.Missing(t, err.Error())
 	}
 	lobby := n.prefix + ".switch"
 	if err := n.space(lobby); err != nil {
-		lacks(t, "cannot make a network namespace: "+err.Error())
+		effort.Missing(t, "cannot make a network namespace: "+err.Error())
 	}
 	test := n.net.Addr().Next()
 	err = inTurn(
@@ -96,7 +99,7 @@ func namespaces(t *testing.T, count int) (*network, *cluster) {
 		err = sh(rules, "ip", "netns", "exec", lobby, "nft", "-f", "-")
 	}
 	if err != nil {
-		lacks(t, "cannot make a bridge with nft rules in a network namespace: "+err.Error())
+		effort.Missing(t, "cannot make a bridge with nft rules in a network namespace: "+err.Error())
 	}
 	t.Cleanup(func() { // the kernel would get to it some time after its namespace is gone
 		if err := sh("", "ip", "link", "del", n.prefix); err != nil {

@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -17,7 +19,7 @@ import (
 // deadline, the kernel ends the dead connections (TCP_USER_TIMEOUT), and new ones take their place
 // while the old ones are still dropped.
 func TestHalfOpenConnections(t *testing.T) {
-	long(t)
+	t.Parallel()
 	n, c := namespaces(t, 3)
 	l, w := c.underLoad(3 * time.Second)
 	a, b := c.nodes[0], c.nodes[1]
@@ -61,7 +63,7 @@ func TestHalfOpenConnections(t *testing.T) {
 // F13: a third of the UDP packets is lost. Membership probes by TCP too, so nobody is declared dead
 // for long; data does not go by UDP.
 func TestUDPLoss(t *testing.T) {
-	long(t)
+	t.Parallel()
 	n, c := namespaces(t, 3)
 	l, w := c.underLoad(2 * time.Second)
 	n.loseUDP(30)

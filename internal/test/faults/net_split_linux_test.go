@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -11,7 +13,7 @@ import (
 // smaller side refuses every strict request within its deadline, the larger one serves; the cluster
 // heals by itself.
 func TestSplit(t *testing.T) {
-	long(t)
+	t.Parallel()
 	n, c := namespaces(t, 3)
 	alone, rest := c.nodes[2], c.nodes[:2]
 	l, w := c.underLoad(3 * time.Second)
@@ -40,7 +42,7 @@ func TestSplit(t *testing.T) {
 // F10: a link that works in one direction only. The node at its end must not take its own word, or
 // what it hears, for a quorum.
 func TestOneWayCut(t *testing.T) {
-	long(t)
+	t.Parallel()
 	for _, test := range []struct {
 		name string
 		cut  func(n *network, one, rest []*proc.Process)
@@ -49,7 +51,7 @@ func TestOneWayCut(t *testing.T) {
 		{"sends, cannot receive", func(n *network, one, rest []*proc.Process) { n.mute(rest, one) }},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			long(t)
+			t.Parallel()
 			n, c := namespaces(t, 3)
 			one, rest := c.nodes[2:], c.nodes[:2]
 			l, w := c.underLoad(3 * time.Second)
@@ -77,7 +79,7 @@ func TestOneWayCut(t *testing.T) {
 
 // F11: a link that comes and goes every 2 s.
 func TestFlappingLink(t *testing.T) {
-	long(t)
+	t.Parallel()
 	n, c := namespaces(t, 3)
 	alone, rest := c.nodes[2], c.nodes[:2]
 	l, w := c.underLoad(3 * time.Second)
@@ -107,7 +109,7 @@ func TestFlappingLink(t *testing.T) {
 // alive; who owns a key on both sides of the gap cannot reach its quorum there, and must say so in
 // time.
 func TestBridgePartition(t *testing.T) {
-	long(t)
+	t.Parallel()
 	n, c := namespaces(t, 5)
 	left, middle, right := c.nodes[:2], c.nodes[2], c.nodes[3:]
 	l, w := c.underLoad(3 * time.Second)

@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -12,7 +14,7 @@ import (
 // is killed, frozen, or cut off in one direction or both: what was acknowledged stays written, and
 // stays deleted, in every later quorum read.
 func TestPlainWrites(t *testing.T) {
-	long(t)
+	t.Parallel()
 	n, c := namespaces(t, 3)
 	c.start()
 	l := c.newLoad(func(config *verify.Config) {

@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -126,7 +128,7 @@ func broken(r check.Report) map[check.Rule]int {
 // F4: all nodes lose power at once, under load, 20 times. No write that was acknowledged with the
 // default durability is lost.
 func TestPowerLossOfAllNodesLosesNothingAcknowledged(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := newPowered(t)
 	l := c.newLoad(faster)
 	const cuts = 20
@@ -147,7 +149,7 @@ func faster(config *verify.Config) {
 // The same with dw=0, where an acknowledgement promises nothing about disks: writes are lost, and
 // the checker says so. So the test above can fail.
 func TestPowerLossTestFindsWritesThatWereNotSynced(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := newPowered(t)
 	l := c.newLoad(func(config *verify.Config) {
 		faster(config)
@@ -166,7 +168,7 @@ func TestPowerLossTestFindsWritesThatWereNotSynced(t *testing.T) {
 // F4: one node loses power while the others live on. What it alone acknowledged as on its disk
 // (w=1, dw=1) is on its disk.
 func TestPowerLossOfOneNodeKeepsWhatItAloneAcknowledged(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := newPowered(t)
 	victim, others := c.nodes[0], c.nodes[1:]
 	l := c.newLoad(func(config *verify.Config) { config.Bucket = loadBucket })

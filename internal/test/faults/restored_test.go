@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -20,7 +22,7 @@ import (
 // so that no quorum read misses what it has forgotten. Then all is there again, what was deleted
 // and collected meanwhile stays deleted, and nobody had to do anything.
 func TestRestoredCopyOfADataDirectory(t *testing.T) {
-	long(t)
+	t.Parallel()
 	for _, how := range []struct {
 		name string
 		end  func(c *cluster, p *proc.Process)
@@ -29,7 +31,7 @@ func TestRestoredCopyOfADataDirectory(t *testing.T) {
 		{"killed", func(c *cluster, p *proc.Process) { c.kill(p) }},
 	} {
 		t.Run(how.name, func(t *testing.T) {
-			long(t)
+			t.Parallel()
 			testSilentLoss(t, func(c *cluster, victim *proc.Process, write func()) {
 				how.end(c, victim)
 				old := c.copied(victim)
@@ -48,7 +50,7 @@ func TestRestoredCopyOfADataDirectory(t *testing.T) {
 // test that fails because nothing is missed means that this gap is closed: then it belongs into
 // TestDamagedDataDirectory.
 func TestJournalDamagedAfterKillIsTakenForItsEnd(t *testing.T) {
-	long(t)
+	t.Parallel()
 	testSilentLoss(t, func(c *cluster, victim *proc.Process, write func()) {
 		write()
 		c.kill(victim)
@@ -153,7 +155,7 @@ func (c *cluster) asked(keys []string, nodes ...*proc.Process) (absent, right, r
 // kept, as a snapshot of the volume does it: nothing tells. Nobody reads the keys, and the replicas
 // are equal within a minute. From then on exchanges carry roots only.
 func TestSilentDivergenceHeals(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	c.repairing("exchange")
 	c.start()

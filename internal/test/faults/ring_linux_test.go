@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -30,7 +32,7 @@ func (c *cluster) asks(p *proc.Process, member string, weight int) error {
 // change, which ends when the split does; the smaller one says that it cannot, and its change never
 // happens. Afterwards all know one ring.
 func TestTwoOperators(t *testing.T) {
-	long(t)
+	t.Parallel()
 	n, c := namespaces(t, 5)
 	small, large := c.nodes[:2], c.nodes[2:]
 	l, _ := c.underLoad(2 * time.Second)
@@ -72,7 +74,7 @@ func TestTwoOperators(t *testing.T) {
 // a refusal, in time; and whatever it says, all know one ring afterwards, in which the change has
 // happened or has not.
 func TestOperatorAmongFrozenNodes(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	l, _ := c.underLoad(5 * time.Second) // enough to judge
 	for _, p := range c.nodes[1:] {
@@ -102,7 +104,7 @@ func TestOperatorAmongFrozenNodes(t *testing.T) {
 // F4, F28: all nodes lose power at once when half of the data of a change has moved. Started again
 // they go on with it, and nothing that was acknowledged is lost.
 func TestPowerLossDuringChange(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := newPowered(t)
 	old := c.nodes[:3:3]
 	c.bulk(5_000, old...)

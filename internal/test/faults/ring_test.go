@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -134,7 +136,7 @@ func (c *cluster) slowly(bytesPerSecond int64, through *proc.Process) (enough fu
 // hands over, who takes the steps. The cluster serves meanwhile, and with it back the change goes
 // on and ends.
 func TestKillDuringChange(t *testing.T) {
-	long(t)
+	t.Parallel()
 	for _, test := range []struct {
 		name   string
 		victim func(c *cluster, joins *proc.Process, old []*proc.Process) *proc.Process
@@ -147,7 +149,7 @@ func TestKillDuringChange(t *testing.T) {
 		{"who takes the steps", func(c *cluster, _ *proc.Process, old []*proc.Process) *proc.Process { return c.driver(old...) }},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			long(t)
+			t.Parallel()
 			c := loopback(t, 3)
 			old := c.nodes[:3:3]
 			c.start()
@@ -191,7 +193,7 @@ func TestKillDuringChange(t *testing.T) {
 // F28: a change is taken back at a third of its way. What was written meanwhile is there, the node
 // that was to join holds nothing, and the same change can be made again.
 func TestCancelUnderLoad(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	old := c.nodes[:3:3]
 	c.start()
@@ -239,7 +241,7 @@ func TestCancelUnderLoad(t *testing.T) {
 // F28: two operators ask two nodes for different changes at the same moment, again and again:
 // exactly one change happens, and the other operator is told.
 func TestTwoOperatorsAtOnce(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	c.start()
 	for round := range 5 {
@@ -292,7 +294,7 @@ func (c *cluster) weighs(name string, weight int) {
 // F26, F28: a member is killed and comes back with an empty disk, under its name. It takes its own
 // place by itself, is filled, and nothing of the one that it was is left.
 func TestWipedNodeReplaced(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	c.flags("--auto-replace", "3s")
 	l, w := c.underLoad(2 * time.Second)
@@ -329,7 +331,7 @@ func TestWipedNodeReplaced(t *testing.T) {
 // F48: a fresh node has the name of a member that is alive. It stays outside, serves nobody wrong,
 // and says why; once that member is dead it takes its place.
 func TestFreshNodeWithTheNameOfALivingMember(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	c.flags("--auto-replace", "3s")
 	c.start()
@@ -369,7 +371,7 @@ func (c *cluster) idOf(name string, by *proc.Process) (id string) {
 // its data and the ring that it knew. No quorum read through it shows what was replaced or deleted
 // meanwhile; it ends outside the ring, and what it held is gone.
 func TestAwayThroughTwoChanges(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 4)
 	l, w := c.underLoad(2 * time.Second)
 	away, rest := c.nodes[3], c.nodes[:3:3]

@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -27,6 +29,7 @@ func (c *cluster) pass(d time.Duration) {
 
 // The short one, which always runs: one node is killed under load and comes back.
 func TestKillOneNode(t *testing.T) {
+	t.Parallel()
 	c := loopback(t, 3)
 	c.start()
 	l := c.newLoad(nil)
@@ -45,7 +48,7 @@ func TestKillOneNode(t *testing.T) {
 // coordinator of the requests that are under way through it when it dies: their clients see a
 // broken connection, and the write is then wholly there or wholly not.
 func TestKillMinorityInALoop(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	l, w := c.underLoad(2 * time.Second)
 	var through []sighting
@@ -67,7 +70,7 @@ func TestKillMinorityInALoop(t *testing.T) {
 // F3: kill -9 of all nodes at once under load; they are ready again within 30 s, and the ring is
 // the same.
 func TestKillAll(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	c.start()
 	l := c.newLoad(nil)
@@ -90,7 +93,7 @@ func TestKillAll(t *testing.T) {
 // Without a majority of the owners no strict request is confirmed: it is refused within its
 // deadline. With them back, all is well.
 func TestKillMajority(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	c.start()
 	l := c.newLoad(nil)
@@ -117,10 +120,10 @@ func TestKillMajority(t *testing.T) {
 // others notice and serve; when it goes on it rejoins by itself, and no read shows what was
 // replaced meanwhile.
 func TestPause(t *testing.T) {
-	long(t)
+	t.Parallel()
 	for _, length := range []time.Duration{5 * time.Second, 40 * time.Second} {
 		t.Run(length.String(), func(t *testing.T) {
-			long(t)
+			t.Parallel()
 			c := loopback(t, 3)
 			l, w := c.underLoad(2 * time.Second)
 			victim, rest := c.nodes[2], c.nodes[:2]
@@ -151,7 +154,7 @@ func TestPause(t *testing.T) {
 // never a lasting loss of the quorum, and contexts stay small although every unclean stop makes a
 // new actor.
 func TestRestartStorm(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	c.start()
 	l := c.newLoad(nil)
@@ -199,7 +202,7 @@ func TestRestartStorm(t *testing.T) {
 // F8: SIGTERM, and SIGKILL one second later while the node still drains: as kill -9, nothing
 // acknowledged is lost.
 func TestKillWhileDraining(t *testing.T) {
-	long(t)
+	t.Parallel()
 	c := loopback(t, 3)
 	c.start()
 	l := c.newLoad(nil)

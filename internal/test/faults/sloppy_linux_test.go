@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -98,7 +100,7 @@ func (h *halves) sloppyTaken(value string) {
 // F18: two of three owners are killed. Strict requests are refused, sloppy ones taken. Back again,
 // the owners get it from those who kept it, without any read, and every strict read shows it.
 func TestSloppyWhileTwoOwnersAreDown(t *testing.T) {
-	long(t)
+	t.Parallel()
 	h := newHalves(loopback(t, 5))
 	gone := h.owned("gone", 10, h.away...)
 	for _, key := range gone {
@@ -124,7 +126,7 @@ func TestSloppyWhileTwoOwnersAreDown(t *testing.T) {
 // on the smaller side of the split. Strict writes succeed there and are refused on the larger side,
 // which takes sloppy ones. After the split both versions are there, as siblings.
 func TestSloppyWhileTwoOwnersAreCutOff(t *testing.T) {
-	long(t)
+	t.Parallel()
 	n, c := namespaces(t, 5)
 	h := newHalves(c)
 	n.cut(h.away, h.rest)

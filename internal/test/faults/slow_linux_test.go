@@ -1,3 +1,5 @@
+//go:build system
+
 package faults
 
 import (
@@ -8,7 +10,7 @@ import (
 // F16: one node answers half a second late. Requests through the others do not wait for it. The
 // times are figures, not a verdict: that p99 stays near what it was is asserted in virtual time.
 func TestSlowNode(t *testing.T) {
-	long(t)
+	t.Parallel()
 	n, c := namespaces(t, 3)
 	slow, rest := c.nodes[2], c.nodes[:2]
 	c.start()
@@ -43,7 +45,7 @@ func TestSlowNode(t *testing.T) {
 // F14: packets of one node come late by 50 to 150 ms, overtake each other, and one in ten comes
 // twice. What arrives twice or late does no harm.
 func TestReorderedAndDuplicatedPackets(t *testing.T) {
-	long(t)
+	t.Parallel()
 	n, c := namespaces(t, 3)
 	l, w := c.underLoad(2 * time.Second)
 	heal := n.slow(c.nodes[2], slowLine{

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // talk is one direction of a stream in a run of random faults: the bytes are a sequence that tells
@@ -25,10 +27,7 @@ func nth(i int) byte { return byte(i*7 + i>>8) }
 // else; it sees all of it where the stream was closed in order; all comes to an end; and the books
 // are kept.
 func TestRandomFaults(t *testing.T) {
-	runs := uint64(40)
-	if testing.Short() {
-		runs = 20
-	}
+	runs := effort.Pick[uint64](20, 40)
 	whole, broken := 0, 0
 	for seed := range runs {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // mutant is one known bug, as a text file of testdata describes it: a package and a test, then the
@@ -44,7 +46,7 @@ func parse(text string) (m mutant, ok bool) {
 	}, true
 }
 
-// TestMutants sees that each bug still has its place. With RONDO_MUTANTS it plants them all,
+// TestMutants sees that each bug still has its place. At full effort it plants them all,
 // asleep, into a copy of the source that only the compiler sees, and wakes one at a time.
 func TestMutants(t *testing.T) {
 	root, err := filepath.Abs("../../..")
@@ -72,7 +74,7 @@ func TestMutants(t *testing.T) {
 		}
 		all = append(all, m)
 	}
-	if os.Getenv("RONDO_MUTANTS") == "" || t.Failed() {
+	if !effort.AtLeast(effort.Full) || t.Failed() {
 		return
 	}
 	binaries := t.TempDir()

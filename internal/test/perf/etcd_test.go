@@ -1,3 +1,5 @@
+//go:build system
+
 package perf
 
 import (
@@ -21,7 +23,6 @@ import (
 // TestBesideEtcd prints how fast three nodes write keys of a linearizable bucket, next to three
 // nodes of etcd. Both get JSON over HTTP, from the same client.
 func TestBesideEtcd(t *testing.T) {
-	wanted(t)
 	program, err := exec.LookPath("etcd")
 	if err != nil {
 		t.Skip("SKIPPED: needs etcd; on Debian: apt-get install etcd-server")
@@ -55,7 +56,7 @@ func TestBesideEtcd(t *testing.T) {
 		{name: "p50 of a write, 1 client", must: 1.5, aim: 1, less: true},
 		{name: "writes a second, 64 clients", must: 1, aim: 1.5},
 	}
-	for range rounds(t) {
+	for range *rounds {
 		for i, clients := range []int{1, 64} {
 			ours, theirs := sides[0](clients), sides[1](clients)
 			ratio := ours.rate / theirs.rate

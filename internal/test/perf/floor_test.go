@@ -1,7 +1,10 @@
+//go:build system
+
 package perf
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"io"
 	"net/http"
@@ -17,18 +20,29 @@ import (
 )
 
 // floorVariable makes this test binary run the bare server instead of tests.
-const floorVariable = "RONDO_PERF_FLOOR"
+const floorVariable = "RUN_AS_BARE_SERVER"
 
 // binary is the rondo program under test.
 var binary string
+
+// The flags size the measurements. Without -rounds, none of them runs.
+var (
+	rounds       = flag.Int("rounds", 0, "how often each figure is measured; the tables show medians")
+	largeKeys    = flag.Int("large-keys", 0, "keys of 1 KB in TestLarge; 8,000,000 take about 20 GB of disk")
+	pageMessages = flag.Int("page-messages", 30_000, "messages in the group of TestPages")
+	searchKeys   = flag.Int("search-keys", 50_000, "keys in the bucket of TestSearch")
+	sustainedFor = flag.Duration("sustained-for", 280*time.Second, "duration of TestSustained; the default writes about 3 GB")
+)
 
 func TestMain(m *testing.M) {
 	if addr := os.Getenv(floorVariable); addr != "" {
 		floor(addr)
 		return
 	}
-	if os.Getenv("RONDO_BENCH") == "" {
-		os.Exit(m.Run())
+	flag.Parse()
+	if *rounds < 1 {
+		fmt.Println("SKIPPED: these are measurements, not tests; run make bench, or pass -rounds")
+		return
 	}
 	os.Exit(proc.WithBinary(func(path string) int {
 		binary = path

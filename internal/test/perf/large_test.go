@@ -1,4 +1,4 @@
-//go:build linux
+//go:build system && linux
 
 package perf
 
@@ -24,13 +24,12 @@ import (
 )
 
 // TestLarge prints what an operation costs one node with far more data than its object cache holds,
-// next to one with few keys, and what a kill costs it. RONDO_BENCH_LARGE says how many keys of
+// next to one with few keys, and what a kill costs it. -large-keys says how many keys of
 // 1 KB: 8,000,000 take some 20 GB of disk. Each figure is printed as soon as it is known, so that a
 // run that is interrupted still gives results.
 func TestLarge(t *testing.T) {
-	wanted(t)
-	keys, err := strconv.Atoi(os.Getenv("RONDO_BENCH_LARGE"))
-	if err != nil {
+	keys := *largeKeys
+	if keys == 0 {
 		t.Skip("SKIPPED: takes some 20 GB of disk and half an hour; make bench-large runs it")
 	}
 	large := startBenchNode(t)

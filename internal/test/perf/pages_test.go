@@ -1,3 +1,5 @@
+//go:build system
+
 package perf
 
 import (
@@ -6,9 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -49,15 +49,11 @@ func connect(t *testing.T, node *proc.Process) func(method, path, body string) (
 
 // TestPages prints how much longer a page of 50 messages of 1 KB takes than a quorum read of one of
 // them, from the start, the middle and the end of a large group. Both take turns. Then it deletes
-// the group. RONDO_BENCH_MESSAGES=1000000 makes it as large as groups may be, which takes some
+// the group. -page-messages=1000000 makes it as large as groups may be, which takes some
 // minutes and 5 GB of disk.
 func TestPages(t *testing.T) {
-	wanted(t)
 	const turns = 500
-	messages := 30_000
-	if n, err := strconv.Atoi(os.Getenv("RONDO_BENCH_MESSAGES")); err == nil {
-		messages = n
-	}
+	messages := *pageMessages
 	nodes := startCluster(t, 3)
 	lean := connect(t, nodes[0])
 	send := func(method, path, body string) time.Duration {
@@ -82,7 +78,7 @@ func TestPages(t *testing.T) {
 		{name: "p50 of a page of 50 from anywhere in the middle / of a quorum read"},
 		{name: "p50 of a page of 50 from the end / of a quorum read", must: 3, aim: 2, less: true},
 	}
-	for range rounds(t) {
+	for range *rounds {
 		var took [4][]time.Duration
 		for i := range turns {
 			at := i * 7919 % messages

@@ -1,3 +1,5 @@
+//go:build system
+
 package perf
 
 import (
@@ -10,7 +12,6 @@ import (
 
 // TestRegisters prints what a linearizable bucket costs next to an ordinary one, on the same nodes.
 func TestRegisters(t *testing.T) {
-	wanted(t)
 	const few = 10_000
 	nodes := startCluster(t, 3)
 	connect(t, nodes[0])("PUT", "/v1/buckets/registers", `{"consistency":"linearizable"}`)
@@ -26,7 +27,7 @@ func TestRegisters(t *testing.T) {
 		{name: "CPU per write, linearizable / quorum, both synced", must: 1.3, aim: 1.1, less: true},
 		{name: "p50 of these writes", less: true},
 	}
-	for range rounds(t) {
+	for range *rounds {
 		for i, reads := range []int{100, 0} {
 			var samples [2]sample
 			for k, bucket := range buckets {

@@ -1,9 +1,9 @@
+//go:build system
+
 package perf
 
 import (
 	"fmt"
-	"os"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -11,14 +11,10 @@ import (
 
 // TestSearch prints how much more CPU it takes to find 10 of many keys by a member of their values
 // than to read one of them, and what an index adds to a write. All take turns.
-// RONDO_BENCH_FOUND=1000000 says how many keys there are.
+// -search-keys says how many keys there are.
 func TestSearch(t *testing.T) {
-	wanted(t)
 	const matches, turns = 10, 2000
-	keys := 50_000
-	if n, err := strconv.Atoi(os.Getenv("RONDO_BENCH_FOUND")); err == nil {
-		keys = n
-	}
+	keys := *searchKeys
 	nodes := startCluster(t, 3)
 	send := connect(t, nodes[0])
 	send("PUT", "/v1/buckets/found", `{"index":["mail"]}`)
@@ -37,7 +33,7 @@ func TestSearch(t *testing.T) {
 		{name: "CPU of finding 10 keys / of a quorum read", must: 10, aim: 5, less: true},
 		{name: "CPU of a write, dw=0, with an index / without", must: 2, aim: 1.3, less: true},
 	}
-	for range rounds(t) {
+	for range *rounds {
 		var used [4]time.Duration
 		for k, request := range []func(i int){
 			func(i int) {

@@ -1,3 +1,5 @@
+//go:build system
+
 package perf
 
 import (
@@ -16,7 +18,6 @@ import (
 // TestSecured prints what it costs to encrypt everything and to check every request: a cluster with
 // a secret next to one without.
 func TestSecured(t *testing.T) {
-	wanted(t)
 	const few = 10_000 // the cost does not depend on their number
 	open := startCluster(t, 3)
 	closed := startCluster(t, 3, func(all []*proc.Process) error {
@@ -34,7 +35,7 @@ func TestSecured(t *testing.T) {
 		{name: "CPU per quorum write, dw=0, secured / open", must: 1.15, aim: 1.1, less: true},
 		{name: "CPU per quorum write, synced, secured / open", must: 1.15, aim: 1.1, less: true},
 	}
-	for range rounds(t) {
+	for range *rounds {
 		for i, c := range []load.Config{
 			{ReadPercent: 100, Query: "r=2"}, {Query: "dw=0"}, {},
 		} {

@@ -1,3 +1,5 @@
+//go:build system
+
 package perf
 
 import (
@@ -5,9 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -15,24 +15,6 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/load"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 )
-
-// rounds is how often each figure is taken; the table shows medians. Both sides of a ratio take
-// turns within a round.
-func rounds(t *testing.T) int {
-	n, err := strconv.Atoi(os.Getenv("RONDO_BENCH_ROUNDS"))
-	if err != nil {
-		return 5
-	}
-	return max(n, 1)
-}
-
-// wanted skips a measurement that was not asked for.
-func wanted(t *testing.T) {
-	t.Helper()
-	if os.Getenv("RONDO_BENCH") == "" {
-		t.Skip("SKIPPED: a measurement; set RONDO_BENCH=1 or run make bench")
-	}
-}
 
 const (
 	keys = 100_000
@@ -110,7 +92,6 @@ func (r *row) verdict() string {
 // only where an operation fails: the figures are for docs/benchmarks.md, not for a machine that
 // others share to judge.
 func TestTable(t *testing.T) {
-	wanted(t)
 	floor := []*proc.Process{startFloor(t)}
 	nodes := startCluster(t, 3)
 	fill := load.Config{
@@ -150,7 +131,7 @@ func TestTable(t *testing.T) {
 		"quorum read, 1 connection, net/http client", "bare PUT, 1 connection, net/http client",
 		"quorum write dw=0, 1 connection, net/http client",
 	}
-	for range rounds(t) {
+	for range *rounds {
 		take := func(i int, servers []*proc.Process, connections, reads int, query string) sample {
 			s := drive(t, servers, load.Config{
 				Connections: connections, Keys: keys, ReadPercent: reads, Query: query,
@@ -283,7 +264,6 @@ func middle(s []sample) sample {
 // TestMemory prints the resident memory of a node that holds a million keys of 1 KB with default
 // settings.
 func TestMemory(t *testing.T) {
-	wanted(t)
 	node := startCluster(t, 1)
 	drive(t, node, load.Config{
 		Connections: 64, Keys: 1_000_000, Load: true, ReadPercent: 100, Duration: 10 * time.Second,
@@ -295,24 +275,15 @@ func TestMemory(t *testing.T) {
 
 // TestSustained prints the latency of writes while 3 GB of new random keys go into one node.
 func TestSustained(t *testing.T) {
-	wanted(t)
 	node := startCluster(t, 1)
 	began := time.Now()
 	s := drive(t, node, load.Config{
 		Connections: 16, Keys: 1, Distribution: load.Latest, ReadPercent: 0,
-		Duration: sustainedFor(),
+		Duration: *sustainedFor,
 		Content:  load.Bytes, Query: "dw=0",
 	})
 	t.Logf("%.2f GB of new keys in %v: %.0f writes/s, p50 %v, p99 %v, p99.9 %v (must: ≤ 50 ms, "+
 		"aim: ≤ 20 ms), no request failed",
 		float64(s.count)*1024/1e9, time.Since(began).Round(time.Second), s.rate, s.p50, s.p99,
 		s.p999)
-}
-
-// sustainedFor is long enough for 3 GB at some 11,000 writes a second.
-func sustainedFor() time.Duration {
-	if d, err := time.ParseDuration(os.Getenv("RONDO_BENCH_SUSTAINED")); err == nil {
-		return d
-	}
-	return 280 * time.Second
 }

@@ -1,3 +1,5 @@
+//go:build system
+
 package perf
 
 import (
@@ -18,14 +20,13 @@ import (
 // of a write with trees and without, both in one run, once for the replica that coordinates and
 // twice for those that merge, against what a write costs all three nodes.
 func TestTrees(t *testing.T) {
-	wanted(t)
 	binary := filepath.Join(t.TempDir(), "storage.test")
 	if out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-o", binary,
 		"github.com/rondodb/rondo/storage").CombinedOutput(); err != nil {
 		t.Fatalf("build the tests of storage: %v\n%s", err, out)
 	}
 	figures := map[string][]float64{} // CPU in ns by case, one for each turn
-	for range rounds(t) {
+	for range *rounds {
 		takeTurn(t, binary, figures)
 	}
 	median := func(name string) float64 {
@@ -49,7 +50,7 @@ func TestTrees(t *testing.T) {
 	}
 	nodes := startCluster(t, 3)
 	var samples []sample
-	for range rounds(t) {
+	for range *rounds {
 		samples = append(samples,
 			drive(t, nodes,
 				load.Config{Connections: 64, Keys: keys, ReadPercent: 0, Query: "dw=0"}))

@@ -1,8 +1,8 @@
 //go:build !race
 
-// Package race lets tests skip, under the race detector, what the plain run covers.
+// Package race tells tests whether the race detector is on. It is for the few tests that the
+// detector cannot run; to make a test shorter, use package effort.
 package race
 
-// Enabled reports whether this binary has the race detector, which makes everything ten times
-// slower.
+// Enabled reports whether this binary has the race detector.
 const Enabled = false

@@ -2,6 +2,5 @@
 
 package race
 
-// Enabled reports whether this binary has the race detector, which makes everything ten times
-// slower.
+// Enabled reports whether this binary has the race detector.
 const Enabled = true

@@ -8,12 +8,14 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // What fits stays, however often it is overwritten, also where values grow and shrink a little.
 func TestOverwritingKeepsWhatFits(t *testing.T) {
 	size, keys := 128<<20, 100_000
-	if testing.Short() {
+	if !effort.AtLeast(effort.Full) {
 		size, keys = size/16, keys/18 // few shards are filled less evenly
 	}
 	a, err := New(int64(size))
@@ -48,9 +50,7 @@ func TestOverwritingKeepsWhatFits(t *testing.T) {
 // Keys that are in use all the time survive others that are met once, be they ten times as many as
 // fit; and they give way once they are no longer in use.
 func TestHotSetSurvivesAScan(t *testing.T) {
-	if testing.Short() {
-		t.Skip("SKIPPED: -short; the run without it has this test")
-	}
+	effort.Require(t, effort.Full)
 	const size, fits, hot = 8 << 20, 7000, 2800
 	value := make([]byte, 1000)
 	for name, touch := range map[string]func(a *Cache, hash uint64, k []byte){

@@ -87,7 +87,7 @@ func TestCacheIsTheModel(t *testing.T) {
 		}
 	})
 	t.Logf("the ring came around %d times, %d inserts moved entries", rounds, moved)
-	if !testing.Short() && (rounds == 0 || moved == 0) {
+	if rounds == 0 || moved == 0 {
 		t.Error("not everything was met")
 	}
 }

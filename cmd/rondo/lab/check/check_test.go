@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 func rules(r Report) []Rule {
@@ -18,9 +20,6 @@ func rules(r Report) []Rule {
 
 // Correct histories, with faults of every kind that a correct store survives, raise no alarm.
 func TestNoFalseAlarms(t *testing.T) {
-	if testing.Short() {
-		t.Skip("SKIPPED: -short; the run without it has this test")
-	}
 	shapes := map[string]func(*model){
 		"puts with contexts": func(*model) {},
 		"deletes":            func(m *model) { m.deletes = true },
@@ -36,7 +35,7 @@ func TestNoFalseAlarms(t *testing.T) {
 	for name, shape := range shapes {
 		t.Run(name, func(t *testing.T) {
 			var total Report
-			for seed := range uint64(1000) {
+			for seed := range effort.Pick[uint64](100, 1000) {
 				m := newModel(seed)
 				shape(m)
 				ops := m.run(400)
@@ -67,9 +66,7 @@ func TestNoFalseAlarms(t *testing.T) {
 
 // Each planted bug is caught, by the rule that names it.
 func TestCatchesPlantedBugs(t *testing.T) {
-	if testing.Short() {
-		t.Skip("SKIPPED: -short; the run without it has this test")
-	}
+	effort.Require(t, effort.Full)
 	tests := []struct {
 		bug   string
 		rule  Rule

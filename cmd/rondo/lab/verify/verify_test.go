@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
-	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // trial loads a fake for so long, in virtual time, and returns the result.
@@ -69,7 +69,7 @@ func TestPass(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			if i > 1 {
-				race.Skip(t)
+				effort.Require(t, effort.Full)
 			}
 			synctest.Test(t, func(t *testing.T) {
 				f := newFake(t, "")
@@ -134,9 +134,7 @@ func TestPass(t *testing.T) {
 
 // Each way of being wrong is found, and named.
 func TestFail(t *testing.T) {
-	if testing.Short() {
-		t.Skip("SKIPPED: -short; the run without it has this test")
-	}
+	effort.Require(t, effort.Full)
 	for _, test := range []struct {
 		bug  string
 		want check.Rule

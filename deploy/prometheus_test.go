@@ -1,0 +1,148 @@
+//go:build system
+
+package deploy_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/test/effort"
+)
+
+// A real Prometheus scrapes a real cluster. A node is killed: its alert fires, and ends when the
+// node is back. The rules are those of the file, but for the times, which are shorter.
+func TestAlertsOfPrometheus(t *testing.T) {
+	t.Parallel()
+	prometheus, err := exec.LookPath("prometheus")
+	if err != nil {
+		effort.Missing(t, "there is no prometheus; Debian has it as a package")
+	}
+	dir := t.TempDir()
+	binary, err := proc.Build(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	nodes, err := proc.Loopback(binary, dir, "alerts", 3)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := proc.KillAll(nodes); err != nil {
+			t.Error(err)
+		}
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	if err := proc.StartAll(ctx, nodes); err != nil {
+		t.Fatal(err)
+	}
+	quick := regexp.MustCompile(`for: \d+[mh]`).ReplaceAllString(read(t, rules), "for: 1s")
+	targets := ""
+	for _, n := range nodes {
+		targets += strings.TrimPrefix(n.URL(), "http://") + ","
+	}
+	config := strings.Replace(read(t, "prometheus/prometheus.yml"), "scrape_interval: 15s",
+		"scrape_interval: 1s\n  evaluation_interval: 1s", 1)
+	config = regexp.MustCompile(`targets: \[.*\]`).ReplaceAllString(config,
+		"targets: ["+strings.TrimSuffix(targets, ",")+"]")
+	for name, text := range map[string]string{"rules.yaml": quick, "prometheus.yml": config} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	port, err := proc.FreePorts(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	address := fmt.Sprintf("127.0.0.1:%d", port[0])
+	cmd := exec.CommandContext(ctx, prometheus,
+		"--config.file", filepath.Join(dir, "prometheus.yml"),
+		"--storage.tsdb.path", filepath.Join(dir, "tsdb"),
+		"--web.listen-address", address)
+	cmd.Stderr = t.Output()
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_ = cmd.Process.Kill() // it may have ended with ctx
+		_ = cmd.Wait()
+	})
+	var seen string
+	await := func(what string, done func(up int, firing []string) bool) {
+		t.Helper()
+		for ctx.Err() == nil {
+			up, firing, err := state(ctx, address)
+			if seen = fmt.Sprint(up, " nodes up, firing: ", firing, " ", err); err == nil &&
+				done(up, firing) {
+				return
+			}
+			time.Sleep(200 * time.Millisecond) // a poll, bounded by ctx
+		}
+		t.Fatalf("never %s; at the end: %s", what, seen)
+	}
+	await("quiet", func(up int, firing []string) bool { return up == 3 && len(firing) == 0 })
+	if err := nodes[1].Kill(); err != nil {
+		t.Fatal(err)
+	}
+	await("an alert", func(_ int, firing []string) bool {
+		return slices.Contains(firing, "RondoNodeDown")
+	})
+	if err := nodes[1].Start(); err != nil {
+		t.Fatal(err)
+	}
+	await("quiet again", func(up int, firing []string) bool {
+		return up == 3 && !slices.Contains(firing, "RondoNodeDown")
+	})
+}
+
+// state asks a Prometheus how many nodes it reaches, and which alerts fire.
+func state(ctx context.Context, address string) (up int, firing []string, err error) {
+	ask := func(path string, answer any) error {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+path, nil)
+		if err != nil {
+			return err
+		}
+		resp, err := http.DefaultClient.Do(req)
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		return json.NewDecoder(resp.Body).Decode(answer)
+	}
+	var targets struct {
+		Data struct{ ActiveTargets []struct{ Health string } }
+	}
+	var alerts struct {
+		Data struct {
+			Alerts []struct {
+				State  string
+				Labels map[string]string
+			}
+		}
+	}
+	if err = ask("/api/v1/targets", &targets); err == nil {
+		err = ask("/api/v1/alerts", &alerts)
+	}
+	for _, target := range targets.Data.ActiveTargets {
+		if target.Health == "up" {
+			up++
+		}
+	}
+	for _, a := range alerts.Data.Alerts {
+		if a.State == "firing" {
+			firing = append(firing, a.Labels["alertname"])
+		}
+	}
+	return up, firing, err
+}

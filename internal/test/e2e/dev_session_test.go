@@ -1,0 +1,135 @@
+//go:build unix
+
+package e2e
+
+import (
+	"bufio"
+	"context"
+	"os"
+	"os/exec"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/internal/test/inspect"
+)
+
+// devSession is a run of "rondo dev" in a process of its own.
+type devSession struct {
+	t     *testing.T
+	cmd   *exec.Cmd
+	lines chan string
+	text  strings.Builder // what it printed, as far as it was read
+	data  string          // its temporary folder
+}
+
+// startDev runs "rondo dev" with these arguments, and returns when the nodes run.
+func startDev(t *testing.T, args ...string) *devSession {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	t.Cleanup(cancel)
+	s := &devSession{
+		t:     t,
+		cmd:   exec.CommandContext(ctx, binary, append([]string{"dev", "--port", "0"}, args...)...),
+		lines: make(chan string, 1000),
+	}
+	s.cmd.Env = append(os.Environ(), "TMPDIR="+t.TempDir())
+	out, err := s.cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.cmd.Stderr = s.cmd.Stdout
+	if err := s.cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	go func() {
+		defer close(s.lines)
+		for in := bufio.NewScanner(out); in.Scan(); {
+			s.lines <- in.Text()
+		}
+	}()
+	s.data = s.until(`^Rondo is ready: .* Data and logs: (\S+)$`)[1]
+	return s
+}
+
+// until reads lines up to one that matches, and returns its parts.
+func (s *devSession) until(pattern string) []string {
+	s.t.Helper()
+	want := regexp.MustCompile(pattern)
+	limit := time.After(30 * time.Second)
+	for {
+		select {
+		case line, more := <-s.lines:
+			if !more {
+				s.t.Fatalf("it ended without a line %s:\n%s", pattern, s.text.String())
+			}
+			s.text.WriteString(line + "\n")
+			if parts := want.FindStringSubmatch(line); parts != nil {
+				return parts
+			}
+		case <-limit:
+			s.t.Fatalf("no line %s in 30 s:\n%s", pattern, s.text.String())
+		}
+	}
+}
+
+// interrupt is what Ctrl-C does.
+func (s *devSession) interrupt() {
+	if err := s.cmd.Process.Signal(os.Interrupt); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// end waits for the end, reads what is left, and wants no process to stay, nor the folder unless it
+// has to.
+func (s *devSession) end(wantCode int, wantData bool) {
+	s.t.Helper()
+	for line := range s.lines {
+		s.text.WriteString(line + "\n")
+	}
+	if err := inspect.NoSecrets([]byte(s.text.String())); err != nil {
+		s.t.Errorf("what it printed: %v", err)
+	}
+	err := s.cmd.Wait()
+	if got := s.cmd.ProcessState.ExitCode(); got != wantCode {
+		s.t.Errorf("exit code %d (%v), want %d:\n%s", got, err, wantCode, s.text.String())
+	}
+	if _, err := os.Stat(s.data); (err == nil) != wantData {
+		s.t.Errorf("the folder %s at the end: %v, want it kept: %v", s.data, err, wantData)
+	}
+	if left := processesWith(s.t, s.data); len(left) > 0 {
+		s.t.Errorf("these still run: %v", left)
+	}
+}
+
+// processesWith lists the processes that have a text in their command line. Empty where there is no
+// /proc.
+func processesWith(t *testing.T, text string) (found []int) {
+	entries, err := os.ReadDir("/proc")
+	if err != nil {
+		t.Logf("not checked for processes left behind: %v", err)
+		return nil
+	}
+	for _, e := range entries {
+		line, err := os.ReadFile("/proc/" + e.Name() + "/cmdline")
+		if err == nil && strings.Contains(string(line), text) { // else: no process, or it has ended
+			pid, err := strconv.Atoi(e.Name())
+			if err != nil {
+				continue // self
+			}
+			found = append(found, pid)
+		}
+	}
+	return found
+}
+
+// readAddresses reads the greeting, and returns the URLs of the nodes and of the console.
+func (s *devSession) readAddresses() (nodes []string, console string) {
+	s.t.Helper()
+	for range 3 {
+		nodes = append(nodes, s.until(`^  n\d +(http://\S+)$`)[1])
+	}
+	return nodes, s.until(`in a browser: (http://\S+)$`)[1]
+}

@@ -1,0 +1,64 @@
+//go:build unix
+
+package e2e
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+)
+
+// The main job, on three real processes: a write through one node is read through another, both go
+// on while a node is dead, and that node catches up when it returns.
+func TestClusterSurvivesANodeFailure(t *testing.T) {
+	t.Parallel()
+	dev := startDev(t)
+	nodes, console := dev.readAddresses()
+	const key = "/v1/kv/carts/alice"
+
+	mustCall(t, http.StatusOK, "PUT", nodes[0]+key+"?w=all&timeout=30s", `["tea"]`)
+	wantValue(t, nodes[2]+key, `["tea"]`)
+
+	mustCall(t, http.StatusOK, "POST", console+"/play/nodes/n3/kill", "")
+	mustCall(t, http.StatusOK, "PUT", nodes[0]+key+"?timeout=30s", `["tea","milk"]`)
+	wantValue(t, nodes[1]+key, `["tea","milk"]`)
+	mustCall(t, http.StatusServiceUnavailable, "GET", nodes[1]+key+"?r=all&timeout=30s", "")
+
+	// A read with r=1 is answered by the node's own replica and repairs nothing, so only hinted
+	// handoff or anti-entropy can make it return the new value.
+	mustCall(t, http.StatusOK, "POST", console+"/play/nodes/n3/restore", "")
+	deadline := time.Now().Add(time.Minute)
+	for {
+		_, body, err := request(t.Context(), "GET", nodes[2]+key+"?r=1&raw=true", nil, nil)
+		if string(body) == `["tea","milk"]` {
+			break
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("the restarted node has not caught up: %s, %v", body, err)
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+
+	dev.interrupt()
+	dev.end(shell.ExitOK, false)
+}
+
+func mustCall(t *testing.T, wantStatus int, method, url, body string) string {
+	t.Helper()
+	status, answer, err := request(t.Context(), method, url, strings.NewReader(body), nil)
+	if err != nil || status != wantStatus {
+		t.Fatalf("%s %s: got %d %s, %v, want %d", method, url, status, answer, err, wantStatus)
+	}
+	return string(answer)
+}
+
+// wantValue checks the result of a quorum read.
+func wantValue(t *testing.T, url, want string) {
+	t.Helper()
+	if got := mustCall(t, http.StatusOK, "GET", url+"?raw=true&timeout=30s", ""); got != want {
+		t.Fatalf("GET %s: got %s, want %s", url, got, want)
+	}
+}
