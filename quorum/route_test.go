@@ -1,0 +1,79 @@
+package quorum
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// Batch and Put validate a write alike, on replicas of the key and on nodes that forward it.
+func TestBatchRejectsWhatPutRejects(t *testing.T) {
+	past := sample("a").Context()
+	for name, invalid := range map[string]Write{
+		"a revision in an ordinary bucket": {Value: text("v"), Options: WriteOptions{Context: new(vclock.Revision(7))}},
+		"a patch in an ordinary bucket":    {Value: Value{Patch: true, Bytes: []byte("{}"), ContentType: "application/json"}},
+		"a context that replaces nothing":  {Value: text("v"), Options: WriteOptions{Context: &past, Fresh: true}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 5)
+				defer c.close()
+				invalid.Key = ring.NewKey("b", "k")
+				for _, node := range c.owners(invalid.Key) {
+					_, err := node.coordinator.Put(t.Context(), invalid.Key, invalid.Value, invalid.Options)
+					errorOf(t, err, CodeInvalid)
+
+					// Two writes, because a single one is not forwarded as a batch.
+					writes := []Write{invalid, invalid}
+					if err := node.coordinator.Batch(t.Context(), nil, writes, nil); err != nil {
+						t.Fatal(err)
+					}
+					errorOf(t, writes[0].Err, CodeInvalid)
+				}
+				allShow(t, c, invalid.Key)
+			})
+		})
+	}
+}
+
+// A replica without a vote coordinates a write that all others decline. It does not if they decline
+// because its ring is out of date: under the newer ring it may not be a replica at all.
+func TestLastResortNeedsTheCurrentRing(t *testing.T) {
+	for name, ringIsStale := range map[string]bool{"current ring": false, "stale ring": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 3)
+				defer c.close()
+				key := ring.NewKey("b", "k")
+				recovering := c.owners(key)[0]
+				c.hush(true, recovering)
+
+				refusal := &wireError{text: "busy", outcome: outcomeOverloaded, notApplied: true}
+				if ringIsStale {
+					refusal = &wireError{text: "stale", outcome: outcomeStale, notApplied: true, stale: c.layout.Version() + 2}
+				}
+				c.setFates(func(_, _ ring.NodeID, class string) fate {
+					if class == "coordinate" {
+						return fate{err: refusal}
+					}
+					return fate{}
+				})
+
+				_, err := recovering.coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
+				if !ringIsStale {
+					if err != nil {
+						t.Fatal(err)
+					}
+					allShow(t, c, key, "v")
+					return
+				}
+				if e := errorOf(t, err, CodeUnavailable); e.Outcome != NotApplied {
+					t.Errorf("got outcome %v, want not applied", e.Outcome)
+				}
+				allShow(t, c, key)
+			})
+		})
+	}
+}
