@@ -1,15 +1,20 @@
 package client
 
 import (
+	"bufio"
+	"context"
 	"errors"
 	"io"
+	"net"
 	"net/http"
-	"net/http/httptest"
 	"regexp"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -119,27 +124,37 @@ func TestChangesThatAreRepeatedUnseen(t *testing.T) {
 
 // A node that stops in the middle of a change may have made it, although later tries find nobody.
 func TestNobodyLeftAfterATry(t *testing.T) {
-	t.Parallel()
-	var s *httptest.Server
-	s = httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
-		s.Listener.Close()
-		panic(http.ErrAbortHandler)
-	}))
-	defer s.Close()
-	c, err := New(Config{Nodes: []string{s.URL}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, err = c.With(Options{Once: true}).Put(t.Context(), "b", "k", nil)
-	var e *Error
-	if !errors.As(err, &e) || e.Outcome != api.Unknown || e.Code != CodeNoAnswer {
-		t.Errorf("got %v, want %s with the outcome %s", err, CodeNoAnswer, api.Unknown)
-	}
-	began := time.Now()
-	_, err = c.With(Options{Once: true}).Put(t.Context(), "b", "k", nil)
-	if !errors.As(err, &e) || e.Outcome != api.NotApplied || time.Since(began) > time.Second {
-		t.Errorf("with nobody there from the beginning: %v after %v", err, time.Since(began))
-	}
+	synctest.Test(t, func(t *testing.T) {
+		// The node reads the first request, dies without an answer, and stays down.
+		var dials atomic.Int64
+		c, err := New(Config{Nodes: []string{"n1"}, Dial: func(context.Context, string, string) (net.Conn, error) {
+			if dials.Add(1) > 1 {
+				return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+			}
+			near, far := net.Pipe()
+			go func() {
+				defer far.Close()
+				if _, err := http.ReadRequest(bufio.NewReader(far)); err != nil {
+					t.Error(err)
+				}
+			}()
+			return near, nil
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		_, err = c.With(Options{Once: true}).Put(t.Context(), "b", "k", nil)
+		var e *Error
+		if !errors.As(err, &e) || e.Outcome != api.Unknown || e.Code != CodeNoAnswer {
+			t.Errorf("got %v, want %s with the outcome %s", err, CodeNoAnswer, api.Unknown)
+		}
+		began := time.Now()
+		_, err = c.With(Options{Once: true}).Put(t.Context(), "b", "k", nil)
+		if !errors.As(err, &e) || e.Outcome != api.NotApplied || time.Since(began) > 0 {
+			t.Errorf("with nobody there from the beginning: %v after %v", err, time.Since(began))
+		}
+	})
 }
 
 // Conditions travel as headers, also in a session, whose context would be a second condition.

@@ -152,31 +152,23 @@ func TestDeadline(t *testing.T) {
 		left = time.Until(at)
 		return quorum.ReadResult{}, nil
 	}
-	url, _ := serve(t, f, nil)
-	for query, want := range map[string]time.Duration{
-		"": 5 * time.Second, "?timeout=60s": time.Minute, "?timeout=250ms": 250 * time.Millisecond,
-	} {
-		call(t, "GET", url+"/v1/kv/b/k"+query, "")
-		if left > want || left < want-200*time.Millisecond {
-			t.Errorf("%q: %v are left, want about %v", query, left, want)
+	inBubble(t, f, nil, func(t *testing.T, p *pipes, _ *Server) {
+		for query, want := range map[string]time.Duration{
+			"": 5 * time.Second, "?timeout=60s": time.Minute, "?timeout=250ms": 250 * time.Millisecond,
+		} {
+			if _, _, err := p.ask("GET", "/v1/kv/b/k"+query, ""); err != nil {
+				t.Fatal(err)
+			}
+			if left != want {
+				t.Errorf("%q: %v are left, want %v", query, left, want)
+			}
 		}
-	}
-	c, err := net.Dial("tcp", strings.TrimPrefix(url, "http://"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	c.SetDeadline(time.Now().Add(10 * time.Second))
-	began := time.Now()
-	fmt.Fprintf(c,
-		"PUT /v1/kv/b/k?timeout=100ms HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n12345")
-	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if took := time.Since(began); resp.StatusCode != 400 || took > 5*time.Second {
-		t.Errorf("a body that does not come: got %d after %v", resp.StatusCode, took)
-	}
+		const partOfABody = "PUT /v1/kv/b/k?timeout=100ms HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n12345"
+		took, response := trickle(p.Dial(), partOfABody, "", 0)
+		if !strings.Contains(response, " 400 ") || took > 2*time.Second {
+			t.Errorf("a body that does not come: got %q after %v", response, took)
+		}
+	})
 }
 
 // A client that expects 100-continue gets it only once everything else is right.

@@ -111,7 +111,8 @@ func testWatching(c *client) {
 		})
 		a := c.want(200, get(path+"/"+step.key+"?wait=30s&raw=true", "If-None-Match", step.tag))
 		beside.Wait()
-		if took := time.Since(began); string(a.Body) != step.value || took > 10*time.Second {
+		// A request that the write did not wake would last for its whole wait.
+		if took := time.Since(began); string(a.Body) != step.value || took >= 30*time.Second {
 			c.t.Errorf("%s: got %s after %v, want %s", step.key, a.Body, took, step.value)
 		}
 	}

@@ -346,19 +346,19 @@ func featureFlags(p program) {
 		}
 	}
 	_, header, _ := p.do("GET", p.url("n2")+p.at("flags"), "")
-	var changed atomic.Int64 // when, Unix nanoseconds
 	together(13, func(process int) {
 		if process == 0 {
 			time.Sleep(200 * time.Millisecond) // for all others to wait
-			changed.Store(time.Now().UnixNano())
 			p.patch("flags", "0", `{"flag 0":7}`)
 			return
 		}
 		url := p.url(fmt.Sprint("n", process%3+1)) + p.at("flags") + "?wait=30s"
+		began := time.Now()
 		status, _, b := p.do("GET", url, "", "If-None-Match", header.Get("ETag"))
-		took := time.Since(time.Unix(0, changed.Load()))
-		// a second, but for machines that do other things
-		if status != 200 || !strings.Contains(string(b), `"flag 0":7`) || took > 3*time.Second {
+		took := time.Since(began)
+		// A request that the change did not wake would last for its whole wait.
+		// TestWatchersKnowTheLastState bounds the delay, in virtual time.
+		if status != 200 || !strings.Contains(string(b), `"flag 0":7`) || took >= 30*time.Second {
 			p.t.Errorf("process %d: got %d %s after %v", process, status, b, took)
 		}
 	})

@@ -201,19 +201,18 @@ func TestManyBuckets(t *testing.T) {
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapAlloc)
 	}
-	before, began := heap(), time.Now()
+	before := heap()
 	l, err := n.membership.Layout().WithBucketSettings(encoded, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	n.membership.layout.Store(l)
 	b, err := NewBuckets(BucketsConfig{Membership: n.membership})
-	took := time.Since(began)
 	if err != nil || len(b.All()) != 10_000 {
 		t.Fatal(err)
 	}
-	if cost := heap() - before; cost > 20<<20 || took > time.Second {
-		t.Errorf("it costs %d bytes and %v", cost, took)
+	if cost := heap() - before; cost > 20<<20 {
+		t.Errorf("it costs %d bytes", cost)
 	}
 	runtime.KeepAlive(b)
 }

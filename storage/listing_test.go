@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/syndtr/goleveldb/leveldb/util"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/ring"
@@ -283,48 +282,51 @@ func TestRange(t *testing.T) {
 	}
 }
 
-// To list what is left after very many deletes takes no longer than to pass over the deleted keys
-// once.
+// Listing what is left after many deletes passes over each deleted key once, not once for every
+// partition. The measure of work is allocations: goleveldb makes some for each block that it visits.
 func TestListBesideDeletedKeys(t *testing.T) {
-	s, err := Open(Config{Dir: t.TempDir()})
-	if err == nil {
-		err = s.SetPartitions(256)
+	partitions := make([]int, 256)
+	for i := range partitions {
+		partitions[i] = i
 	}
-	if err != nil {
-		t.Fatal(err)
+	storeWithDeleted := func(keys int) *Store {
+		// Remembered gaps would hide the deleted keys from all listings but the first.
+		cfg := Config{Dir: t.TempDir(), gapAfter: time.Hour}
+		s, err := Open(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := s.SetPartitions(len(partitions)); err != nil {
+			t.Fatal(err)
+		}
+		for i := range keys {
+			key := ring.NewKey("b", fmt.Sprintf("a/%d", i))
+			mustPut(t, s, key, "v")
+			update(t, s, key, vclock.Sibling{Tombstone: true, Time: 1000})
+		}
+		// Reopening moves the deleted keys from the journal into a table.
+		mustClose(t, s)
+		if s, err = Open(cfg); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { mustClose(t, s) })
+		return s
 	}
-	defer mustClose(t, s)
-	for i := range 10_000 {
-		key := ring.NewKey("b", fmt.Sprintf("a/%d", i))
-		mustPut(t, s, key, "v")
-		update(t, s, key, vclock.Sibling{Tombstone: true, Time: 1000})
-	}
-	all := make([]int, 256)
-	for i := range all {
-		all[i] = i
-	}
-	fastest := func(run func() error) time.Duration {
-		best := time.Hour
-		for range 5 {
-			began := time.Now()
-			if err := run(); err != nil {
+	work := func(s *Store, prefix string) float64 {
+		return testing.AllocsPerRun(3, func() {
+			if err := s.List("b", prefix, partitions, 0, "", func(int, string, vclock.State) bool { return true }); err != nil {
 				t.Fatal(err)
 			}
-			best = min(best, time.Since(began))
-		}
-		return best
+		})
 	}
-	once := fastest(func() error {
-		return s.walk(s.db, util.BytesPrefix([]byte{spaceListing}),
-			func(_, _ []byte) error { return nil })
-	})
+	few := storeWithDeleted(100)
+	many := storeWithDeleted(10_000)
 	for _, prefix := range []string{"a/", "b/"} {
-		if took := fastest(func() error {
-			return s.List("b", prefix, all, 0, "",
-				func(int, string, vclock.State) bool { return true })
-		}); took > 10*(once+time.Millisecond) {
-			t.Errorf("%s: to list nothing took %v, and to pass over the index once %v", prefix,
-				took, once)
+		base := work(few, prefix)
+		got := work(many, prefix)
+		t.Logf("%s: %.0f allocations beside 100 deleted keys, %.0f beside 10,000", prefix, base, got)
+		if got > 2*base {
+			t.Errorf("%s: 100 times as many deleted keys take %.1f times the work, want at most 2", prefix, got/base)
 		}
 	}
 }

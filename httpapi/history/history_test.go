@@ -477,12 +477,12 @@ func FuzzAnswer(f *testing.F) {
 	f.Add([]byte{1, 1, 0, 10, 10})
 	f.Add([]byte{1, 0, 1, 0, 0}) // no points
 	f.Fuzz(func(t *testing.T, question []byte) {
-		began := time.Now()
-		if b, err := r.Answer(question); err == nil && len(b) == 0 {
+		b, err := r.Answer(question)
+		if err == nil && len(b) == 0 {
 			t.Error("no error and no answer")
 		}
-		if took := time.Since(began); took > time.Second {
-			t.Errorf("an answer took %v", took)
+		if len(b) > 1<<20 {
+			t.Errorf("a node without history answers with %d bytes", len(b))
 		}
 	})
 }

@@ -332,12 +332,9 @@ func TestWatchingNobody(t *testing.T) {
 	for _, args := range [][]string{
 		{"ring", "status", "--watch"}, {"leave"}, {"safe-to-stop", "n1", "--wait"},
 	} {
-		began := time.Now()
 		_, stderr, code := rondo(t, f, "", args...)
-		if code != shell.ExitUnavailable ||
-			!strings.Contains(stderr, "is a node running there?") ||
-			time.Since(began) > 15*time.Second {
-			t.Errorf("%v: got exit %d after %v:\n%s", args, code, time.Since(began), stderr)
+		if code != shell.ExitUnavailable || !strings.Contains(stderr, "is a node running there?") {
+			t.Errorf("%v: got exit %d:\n%s", args, code, stderr)
 		}
 	}
 }

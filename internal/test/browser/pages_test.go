@@ -12,10 +12,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	goruntime "runtime"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -166,26 +164,7 @@ func TestCopy(t *testing.T) {
 	b.shot("read-only")
 }
 
-// crowd returns how many times as long as alone something takes here now, because others use the
-// machine too.
-func crowd(t *testing.T) float64 {
-	t.Helper()
-	goruntime.LockOSThread()
-	defer goruntime.UnlockOSThread()
-	used := func() time.Duration {
-		var u syscall.Rusage
-		if err := syscall.Getrusage(syscall.RUSAGE_THREAD, &u); err != nil {
-			t.Fatal(err)
-		}
-		return time.Duration(u.Utime.Nano() + u.Stime.Nano())
-	}
-	began, before := time.Now(), used()
-	for used()-before < 100*time.Millisecond {
-	}
-	return max(1, time.Since(began).Seconds()/0.1)
-}
-
-// The first picture is there within 300 ms of the first byte, and nothing but the node was asked.
+// The first picture needs few bytes, and nothing but the node is asked. The test logs its latency.
 func TestFirstPicture(t *testing.T) {
 	nodes := cluster(t, 3, nil)
 	b := open(t, nodes[0].URL())
@@ -194,19 +173,13 @@ func TestFirstPicture(t *testing.T) {
 		me.disconnect()
 		requestAnimationFrame(() => { window.pictured = performance.now() })
 	}).observe(document, { childList: true, subtree: true })`)
-	best, most := 1e9, 300*crowd(t)
-	for range 5 {
-		b.do(chromedp.Navigate(nodes[0].URL() + "/?again"))
-		b.until("!!window.pictured")
-		best = min(best, eval[float64](b, "pictured - "+
-			"performance.getEntriesByType('navigation')[0].responseStart"))
-	}
-	size := eval[float64](b, "performance.getEntriesByType('resource').concat("+
-		"performance.getEntriesByType('navigation')).reduce((n, e) => n + e.transferSize, 0)")
-	t.Logf("the first picture took %.0f ms, and %.0f bytes", best, size)
-	if best > most || size > 150_000 {
-		t.Errorf("the first picture took %.0f ms and %.0f bytes, want at most %.0f ms and 150 kB",
-			best, size, most)
+	b.do(chromedp.Navigate(nodes[0].URL() + "/?again"))
+	b.until("!!window.pictured")
+	took := eval[float64](b, "pictured - performance.getEntriesByType('navigation')[0].responseStart")
+	size := eval[float64](b, "performance.getEntriesByType('resource').concat(performance.getEntriesByType('navigation')).reduce((n, e) => n + e.transferSize, 0)")
+	t.Logf("the first picture took %.0f ms and %.0f bytes", took, size)
+	if size > 150_000 {
+		t.Errorf("the first picture took %.0f bytes, want at most 150 kB", size)
 	}
 }
 

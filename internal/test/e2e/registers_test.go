@@ -103,7 +103,8 @@ func TestExactCount(t *testing.T) {
 	t.Logf("%d additions, sent %d times", acked.Load(), sent.Load())
 }
 
-// TestHolderKilled checks that writes of a key go on within a second when its holder is killed.
+// TestHolderKilled checks that writes of a key go on when its leader is killed.
+// quorum.TestHolderDies bounds the delay, in virtual time.
 func TestHolderKilled(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 4)
@@ -143,7 +144,4 @@ func TestHolderKilled(t *testing.T) {
 		longest = max(longest, write())
 	}
 	t.Logf("the longest write after the holder was killed took %v", longest)
-	if longest > time.Second {
-		t.Errorf("a write took %v after the holder was killed", longest)
-	}
 }

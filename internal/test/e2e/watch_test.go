@@ -165,7 +165,8 @@ func TestWatchersThroughFaults(t *testing.T) {
 				t.Logf("%s: all is known after %v", fault.name, took.Round(time.Millisecond))
 				break
 			}
-			if took > 2*time.Second {
+			// node.TestWatchersKnowTheLastState bounds the delay, in virtual time.
+			if took > 30*time.Second {
 				t.Errorf("%s: after %v: %s", fault.name, took, strings.Join(wrong, "\n"))
 				break
 			}

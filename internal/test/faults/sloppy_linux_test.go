@@ -4,7 +4,7 @@ package faults
 
 import (
 	"net/http"
-	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,9 +12,6 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 )
-
-// atOnce is how long a strict request may take that cannot succeed, where its node knows that.
-const atOnce = 100 * time.Millisecond
 
 // halves is five nodes of which two are about to be away, and keys that these two own together with
 // one of the others.
@@ -40,33 +37,24 @@ func (h *halves) noticed() {
 }
 
 // strictRefused fails the test unless every strict write and read of a key is refused, for certain
-// and at once.
+// and without waiting for a replica.
 func (h *halves) strictRefused() {
 	h.t.Helper()
-	var took []time.Duration
 	for i, key := range h.keys {
 		one := h.through(h.rest[i%len(h.rest)])
-		began := time.Now()
 		_, err := one.With(client.Options{W: "quorum", Sloppy: new(false)}).Put(h.t.Context(),
 			loadBucket,
 			key, []byte("strict"))
-		took = append(took, time.Since(began))
 		if p := h.problemOf(err); p.Status != http.StatusServiceUnavailable ||
-			p.Code != api.CodeQuorumUnavailable || p.Outcome != "not_applied" {
-			h.t.Errorf("strict write of %s: %v, want 503, not applied", key, err)
+			p.Code != api.CodeQuorumUnavailable || p.Outcome != "not_applied" ||
+			!strings.Contains(p.Detail, "nothing was sent") {
+			h.t.Errorf("strict write of %s: %v, want 503, not applied, with nothing sent", key, err)
 		}
 		_, err = one.With(client.Options{R: "quorum", Sloppy: new(false)}).Get(h.t.Context(),
 			loadBucket, key)
 		if p := h.problemOf(err); p.Status != http.StatusServiceUnavailable {
 			h.t.Errorf("strict read of %s: %v, want 503", key, err)
 		}
-	}
-	slices.Sort(took)
-	h.t.Logf("strict writes refused in %v (median), %v (slowest)",
-		took[len(took)/2].Round(time.Microsecond), took[len(took)-1].Round(time.Microsecond))
-	if got := took[len(took)/2]; got > atOnce {
-		h.t.Errorf("a strict write that cannot succeed is refused after %v, want at most %v", got,
-			atOnce)
 	}
 }
 
