@@ -716,7 +716,7 @@ func TestCollectWaitsForTheRing(t *testing.T) {
 }
 
 // An owner's clock is a year ahead. It leaves no mark, nothing expires by it, and the closed
-// timestamp that an earlier build has set by such a clock comes down, unless a stable timestamp
+// timestamp that was once set by such a clock comes down, unless a stable timestamp
 // stands on it.
 func TestCollectWrongClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

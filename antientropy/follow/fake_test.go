@@ -358,7 +358,7 @@ func following(t *testing.T, test func(f *fake)) {
 		}
 		l, err := ring.NewLayout("copy", 16, members)
 		if err == nil {
-			l, err = l.WithBucketSettings([]byte("{}"), 0)
+			l, err = l.WithBucketSettings([]byte("{}"))
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -280,22 +280,6 @@ func TestImportKeepsTheOrderOfAKey(t *testing.T) {
 	}
 }
 
-// A node of an earlier version takes no batches: it gets one line at a time.
-func TestImportIntoAnEarlierVersion(t *testing.T) {
-	f := newFake(t)
-	f.refuse = func(r *http.Request) (int, string) {
-		if r.Method == http.MethodPost {
-			return http.StatusMethodNotAllowed, "method_not_allowed"
-		}
-		return 0, ""
-	}
-	lines := `{"id":"a"}` + "\n" + `{"id":"b"}` + "\n" + `{"id":"c"}` + "\n"
-	if _, stderr, code := rondo(t, f, lines, "import", "x", "--key-field", "id"); code != 0 ||
-		!strings.Contains(stderr, "imported 3 records") {
-		t.Errorf("got exit %d:\n%s", code, stderr)
-	}
-}
-
 // TestImportKeepsExpiry imports values that end: with the time they have left, and not at all where
 // they have none.
 func TestImportKeepsExpiry(t *testing.T) {

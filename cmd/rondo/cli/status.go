@@ -87,7 +87,7 @@ func look(ctx context.Context, s *shell.Session, c *client.Client, all bool) (ov
 		}
 	}
 	if now.history, err = admin.History(ctx, c, 10*time.Second); err != nil {
-		now.history = &api.History{} // the verdict matters more; earlier versions have none
+		now.history = &api.History{} // the verdict matters more
 	}
 	if now.Link, err = admin.Link(ctx, c); err != nil { // likewise
 		now.Link = nil

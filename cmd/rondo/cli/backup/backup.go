@@ -125,6 +125,8 @@ func All(ctx context.Context, s store.Store) ([]*Backup, error) {
 		case b.Format != format:
 			return nil, fmt.Errorf("%s was written by a later version of rondo: use that",
 				f.Name)
+		case b.Number < 1:
+			return nil, fmt.Errorf("%s has no backup number: remove it to go on without that backup", f.Name)
 		}
 		all = append(all, b)
 	}
@@ -274,9 +276,6 @@ func At(all []*Backup, then time.Time) *Backup {
 
 // path returns the name of the list in a store.
 func (b *Backup) path() string {
-	if b.Number == 0 { // of an earlier version
-		return lists + "/" + b.Ended.UTC().Format(nameFormat) + listEnd
-	}
 	return fmt.Sprintf("%s/%s-%d%s", lists, b.Ended.UTC().Format(nameFormat), b.Number, listEnd)
 }
 

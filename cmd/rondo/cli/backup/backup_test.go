@@ -305,29 +305,6 @@ func TestOnceAhead(t *testing.T) {
 	}
 }
 
-// Backups of earlier versions have no number. They go when it is their turn, and their files with
-// them.
-func TestPruneWithoutNumbers(t *testing.T) {
-	s := newMemory()
-	for i := range 5 {
-		b := &Backup{Format: format, Ended: time.Now().AddDate(0, 0, i-9).Truncate(time.Second)}
-		text, err := json.Marshal(b)
-		name := "backups/" + b.Ended.UTC().Format("2006-01-02T15-04-05Z") + ".json"
-		if err == nil {
-			err = s.Put(t.Context(), name, text)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	k := Keep{{3, 'd'}}
-	removed, _, err := k.Prune(t.Context(), s)
-	left, wrong := All(t.Context(), s)
-	if err := errors.Join(err, wrong); err != nil || removed != 2 || len(left) != 3 {
-		t.Errorf("%d removed, %d left: %v", removed, len(left), err)
-	}
-}
-
 // The newest backup of each hour, day and week stays, as far back as the rules say.
 func TestKeep(t *testing.T) {
 	var all []*Backup

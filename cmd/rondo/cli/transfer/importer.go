@@ -234,10 +234,6 @@ func (im *importer) attempt(
 			}
 		}
 		results, err = c.With(*im.options).Batch(ctx, im.point.Bucket, writes)
-		var e *client.Error
-		if errors.As(err, &e) && e.Status == http.StatusMethodNotAllowed {
-			return im.oneByOne(ctx, c, records)
-		}
 	}
 	all := err // what every line gets
 	if !alone && err != nil && !client.IsTemporary(err) && !refusesAll(err) {

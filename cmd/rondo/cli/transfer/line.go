@@ -101,7 +101,7 @@ type record struct {
 	key    string
 	values []api.Value // newest first, at least one
 	size   int64       // bytes that it takes in memory
-	single bool        // not in a batch: nodes of an earlier version take none, or refused it
+	single bool        // not in a batch: a batch with this line was refused
 }
 
 // needsOwnRequest reports whether the line cannot be part of a batch.

@@ -64,13 +64,7 @@ func (t *target) send(
 		return t.sendNamed(ctx, r)
 	}
 	if t.batches && t.sent.Add(1)%4 == 0 {
-		object, err := t.batch(ctx, r, o)
-		var e *client.Error
-		if !errors.As(err, &e) || e.Status != http.StatusMethodNotAllowed &&
-			(r.Kind != check.Read || e.Status != http.StatusBadRequest) {
-			return object, err
-		}
-		// a node of an earlier version has done nothing
+		return t.batch(ctx, r, o)
 	}
 	if t.search && r.findable(o) && t.sent.Load()%4 == 1 {
 		return t.find(ctx, r, o)
