@@ -57,10 +57,19 @@ func New(config Config, logger *slog.Logger) (*Node, error) {
 	return n, nil
 }
 
+// CheckDataFormat returns an error if dir holds data in a format that this build cannot read. It
+// changes nothing.
+func CheckDataFormat(dir string) error { return storage.CheckFormat(dir) }
+
 // Open starts the node: store, listeners, membership, API. When it returns nil the node serves,
 // though it may still be waiting for its ring (see Ready). After an error, everything it had opened
 // is closed again.
 func (n *Node) Open() (err error) {
+	// This comes first because a missing secret file is created, possibly in the data directory.
+	if err := CheckDataFormat(n.config.Data); err != nil {
+		close(n.done)
+		return err
+	}
 	if n.config.SecretFile != "" {
 		if n.secret, err = secret.Open(n.config.SecretFile, n.log); err != nil {
 			close(n.done)

@@ -11,9 +11,9 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
-// The directory in testdata was left by a build from before the store had packages of its own. It
-// opens with all that is in it, as after any clean stop.
-func TestOpensWhatEarlierBuildsLeft(t *testing.T) {
+// The directory in testdata pins directory.Format: it opens with all that is in it, as after any
+// clean stop. A change that breaks this test needs a new format.
+func TestOpensPinnedDirectory(t *testing.T) {
 	cfg := Config{
 		Dir:      filepath.Join(t.TempDir(), "data"),
 		Replicas: func(bucket string) int { return map[string]int{"b": 3, "five": 5}[bucket] },

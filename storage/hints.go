@@ -19,14 +19,22 @@ import (
 // then marked as divergent and left to anti-entropy.
 var ErrHintLimit = errors.New("too much is kept for this node already")
 
-// hintHeadLen is the length of a hint's head: the time of the first hint for this key, and a
-// version that differs after each change. A hint with an object of its own continues with a stored
-// value. A hint that refers to this node's object continues with a proof of what the target never
-// received: the actor(8) and timestamp(8) of the first such version, and epoch(4). Earlier versions
-// of Rondo omitted the proof.
+// A stored hint begins with the time(8) of the first hint for this key, a version(8) that differs
+// after each change, and its kind(1).
 const (
-	hintHeadLen = 16
-	hintOwnLen  = hintHeadLen + 20
+	hintHeadLen  = 17
+	hintProofLen = 20
+)
+
+// The kinds of hints.
+const (
+	// hintOwn refers to this node's object. Nothing follows the head.
+	hintOwn = 1
+	// hintOwnWithProof continues with a proof of what the target never received: the actor(8) and
+	// timestamp(8) of the first such version, and epoch(4).
+	hintOwnWithProof = 2
+	// hintKept has an object of its own, and continues with a stored value.
+	hintKept = 3
 )
 
 // noteEpoch holds the current epoch. Proofs of earlier epochs are void; see RecordExchange.
@@ -147,12 +155,15 @@ func (s *Store) nextHint(
 		}
 		sum = vclock.Merge(sum, own)
 	}
+	value = append(value, hintKept)
 	return appendValue(value, vclock.AppendObject(nil, sum)), nil
 }
 
-// ownHint adds the first version that the target lacks to a hint that refers to this node's object.
+// ownHint completes a hint that refers to this node's object: it appends the kind and, if it is
+// known, the first version that the target lacks.
 func (s *Store) ownHint(key ring.Key, value, stored []byte) ([]byte, error) {
 	if actor, _, ok := s.proof(stored); ok && actor == s.Incarnation() {
+		value = append(value, hintOwnWithProof)
 		return append(value, stored[hintHeadLen:]...), nil
 	}
 	own, err := s.storedObject(s.getScratch(key))
@@ -161,22 +172,25 @@ func (s *Store) ownHint(key ring.Key, value, stored []byte) ([]byte, error) {
 	}
 	for _, v := range own.Siblings { // newest first, so this is the latest write
 		if v.Dot.Actor == s.Incarnation() {
+			value = append(value, hintOwnWithProof)
 			value = binary.BigEndian.AppendUint64(value, uint64(v.Dot.Actor))
 			value = binary.BigEndian.AppendUint64(value, v.Time)
 			return binary.BigEndian.AppendUint32(value, s.hints.epoch.Load()), nil
 		}
 	}
-	return value, nil
+	return append(value, hintOwn), nil
 }
 
 // proof returns which versions the target of a hint never received: those of an actor from a
 // timestamp on.
 func (s *Store) proof(hint []byte) (actor vclock.Actor, first uint64, ok bool) {
-	if len(hint) != hintOwnLen ||
-		binary.BigEndian.Uint32(hint[hintOwnLen-4:]) != s.hints.epoch.Load() {
+	if len(hint) != hintHeadLen+hintProofLen || hintKind(hint) != hintOwnWithProof {
 		return 0, 0, false
 	}
 	own := hint[hintHeadLen:]
+	if binary.BigEndian.Uint32(own[16:]) != s.hints.epoch.Load() {
+		return 0, 0, false
+	}
 	return vclock.Actor(binary.BigEndian.Uint64(own)), binary.BigEndian.Uint64(own[8:]), true
 }
 
@@ -319,8 +333,24 @@ func hintSize(k, v []byte) int64 {
 	return int64(len(k) + len(v))
 }
 
+func hintKind(v []byte) byte { return v[hintHeadLen-1] }
+
 // isKept reports whether a hint has an object of its own.
-func isKept(v []byte) bool { return len(v) > hintHeadLen && len(v) != hintOwnLen }
+func isKept(v []byte) bool { return len(v) > hintHeadLen && hintKind(v) == hintKept }
+
+// validHint reports whether a hint has a known kind, and a length that fits it.
+func validHint(v []byte) bool {
+	if len(v) < hintHeadLen {
+		return false
+	}
+	switch hintKind(v) {
+	case hintOwn:
+		return len(v) == hintHeadLen
+	case hintOwnWithProof:
+		return len(v) == hintHeadLen+hintProofLen
+	}
+	return isKept(v)
+}
 
 // prefixDivergent begins the notes of a target's divergent partitions: divergent/ target 0
 // partition(2).

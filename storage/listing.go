@@ -144,7 +144,7 @@ func (s *Store) listed(group ring.ReplicaGroup, bucket, name string, was, is lis
 
 // listingEntry is an object's entry in the listing index: its state, and when the state will change
 // because values expire. Keys without a value have the zero entry, which is not stored; otherwise,
-// listing a queue would visit all finished jobs. Earlier versions of Rondo stored it.
+// listing a queue would visit all finished jobs.
 //
 //	state(1)                     no expiry will change the state
 //	state(1) last(8)             all values expire at this time; or the object is mixed, and its
@@ -215,7 +215,7 @@ func parseListingEntry(v []byte) (listingEntry, error) {
 	bad := func() (listingEntry, error) {
 		return listingEntry{}, fmt.Errorf("%w: listing entry %x", ErrCorrupt, v)
 	}
-	if len(v) == 0 || v[0] < byte(vclock.Live) || v[0] > byte(vclock.Mixed) {
+	if len(v) == 0 || v[0] != byte(vclock.Live) && v[0] != byte(vclock.Mixed) {
 		return bad()
 	}
 	e := listingEntry{state: vclock.State(v[0])}

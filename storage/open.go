@@ -37,6 +37,10 @@ const (
 	databaseName = "db" // in the data directory
 )
 
+// CheckFormat returns an error that wraps ErrForeign if dir is a data directory of a format that
+// Open refuses. It changes nothing, so callers can use it before they create other files.
+func CheckFormat(dir string) error { return directory.CheckFormat(dir) }
+
 // Open locks the data directory, creating it if it does not exist, and opens the store. The caller
 // must call Close. Errors may wrap ErrLocked or ErrForeign. On error, the directory is unlocked.
 //

@@ -132,11 +132,11 @@ func parseHintKey(k []byte) (ring.NodeID, ring.Key, error) {
 	return ring.NodeID(k[1:end]), key, err
 }
 
-// parseHint parses the key of a hint and checks the hint's length.
+// parseHint parses the key of a hint and checks the hint's kind and length.
 func parseHint(k, v []byte) (ring.NodeID, ring.Key, error) {
 	target, key, err := parseHintKey(k)
-	if err == nil && len(v) < hintHeadLen {
-		err = errors.New("hint cut short")
+	if err == nil && !validHint(v) {
+		err = errors.New("malformed hint")
 	}
 	return target, key, err
 }

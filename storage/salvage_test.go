@@ -587,7 +587,7 @@ func TestSalvageLeavesNonsenseBehind(t *testing.T) {
 			[]byte("nonsense")),
 		string(spaceData) + "short":                             appendValue(nil, object1),
 		string(appendHintKey(nil, damageTarget, testKey(5002))): []byte("short"),
-		string(appendHintKey(nil, damageTarget, testKey(5003))): append(make([]byte, hintHeadLen),
+		string(appendHintKey(nil, damageTarget, testKey(5003))): append(append(make([]byte, hintHeadLen-1), hintKept),
 			"nonsense"...),
 		string(spaceListing) + "x":              {1},
 		string(storeKey(prefixDivergent)) + "x": {1},

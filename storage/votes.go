@@ -33,8 +33,7 @@ const (
 
 // The notes about groups without a vote, which are written and removed together:
 //
-//	unsynced           → flags(1) loss(4) why: exists while any group lacks its vote; earlier
-//	                     versions of Rondo omitted loss
+//	unsynced           → flags(1) loss(4) why: exists while any group lacks its vote
 //	unsynced/ block(2) → one mask for each of up to 256 partitions; missing if no group has a vote
 //	                     and the partition count may be unknown
 //	mark/ …            → collection progress (Timestamps), which is void for such groups
@@ -44,7 +43,6 @@ const (
 	flagRestored  = 1 // nothing was lost: the data is a copy, or the groups are new here
 	flagAll       = 2 // no group has a vote, and there are no masks
 	flagAccepted  = 4 // an operator has accepted the loss
-	flagNamed     = 8 // loss is present; always set
 	masksPerBlock = 256
 	maxReplicas   = 7                             // of a bucket
 	everyGroup    = uint8(1<<(maxReplicas+1) - 2) // bit n stands for replica count n
@@ -102,7 +100,7 @@ func (u *unsynced) groups() (n int) {
 func (u *unsynced) name() string { return fmt.Sprintf("%08x", u.loss) }
 
 func (u *unsynced) header() []byte {
-	return append(binary.BigEndian.AppendUint32([]byte{u.flags | flagNamed}, u.loss), u.why...)
+	return append(binary.BigEndian.AppendUint32([]byte{u.flags}, u.loss), u.why...)
 }
 
 // votes holds the current set. A change holds mu until it is synced.

@@ -34,13 +34,14 @@ func TestServeRefusesToStart(t *testing.T) {
 		serveAs(t, os.Getenv(envCase), dir)
 		return
 	}
-	const identity = `{"format":1,"id":"0123456789abcdef0123456789abcdef"}`
+	const identity = `{"format":2,"id":"0123456789abcdef0123456789abcdef"}`
 	for name, c := range map[string]struct {
 		files map[string]string
 		says  string
 	}{
 		"used by another process": {map[string]string{"node.json": identity}, "in use"},
-		"of a later format":       {map[string]string{"node.json": strings.Replace(identity, `:1`, `:2`, 1)}, "format 2"},
+		"of a later format":       {map[string]string{"node.json": strings.Replace(identity, `:2`, `:3`, 1)}, "format 3"},
+		"of a pre-release build":  {map[string]string{"node.json": strings.Replace(identity, `:2`, `:1`, 1), "db/CURRENT": "x"}, `"rondo export" with the build that wrote it`},
 		"holding other files":     {map[string]string{"photo.jpg": "x"}, `"photo.jpg"`},
 		"without its identity":    {map[string]string{"db/CURRENT": "MANIFEST-000000\n"}, "no node.json"},
 		"a file":                  {nil, "not a directory"},

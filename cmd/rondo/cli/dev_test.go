@@ -3,9 +3,12 @@ package cli
 import (
 	"context"
 	"io"
+	"io/fs"
+	"maps"
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -73,4 +76,57 @@ func TestDevBesideAnother(t *testing.T) {
 		!strings.Contains(string(out), "is another cluster running? try --port") {
 		t.Errorf("got %v:\n%s", cmd.ProcessState, out)
 	}
+}
+
+// Both commands refuse the data of a pre-release build with one message, before they create a lock,
+// a log or a secret.
+func TestPrereleaseDataIsRefusedUntouched(t *testing.T) {
+	root := t.TempDir()
+	data := filepath.Join(root, "n2")
+	if err := os.Mkdir(data, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	identity := `{"format":1,"id":"0123456789abcdef0123456789abcdef","database":true}`
+	if err := os.WriteFile(filepath.Join(data, "node.json"), []byte(identity), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	before := snapshotTree(t, root)
+
+	for _, args := range [][]string{
+		{"dev", "--data", root, "--port", "0"},
+		{"dev", "--data", root, "--port", "0", "--closed"},
+		{"serve", "--data", data, "--secret-file", filepath.Join(data, "secret")},
+	} {
+		cmd := exec.Command(os.Args[0], args...)
+		cmd.Env = append(os.Environ(), mainVariable+"=1")
+		out, err := cmd.CombinedOutput()
+		if cmd.ProcessState.ExitCode() != shell.ExitFailure || strings.Count(string(out), "rondo export") != 1 {
+			t.Errorf("%v: got %v:\n%s", args, err, out)
+		}
+		if after := snapshotTree(t, root); !maps.Equal(after, before) {
+			t.Fatalf("%v changed the directory from %q to %q", args, before, after)
+		}
+	}
+}
+
+// snapshotTree returns the modification time and the content of everything under root, by path.
+func snapshotTree(t *testing.T, root string) map[string]string {
+	t.Helper()
+	tree := map[string]string{}
+	err := filepath.Walk(root, func(path string, info fs.FileInfo, err error) error {
+		if err != nil {
+			return err
+		}
+		tree[path] = info.ModTime().String()
+		if info.IsDir() {
+			return nil
+		}
+		content, err := os.ReadFile(path)
+		tree[path] += " " + string(content)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return tree
 }

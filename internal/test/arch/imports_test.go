@@ -26,7 +26,7 @@ var arrows = map[string][]string{
 	"antientropy/gc":      {"api", "ring", "storage", "quorum/message", "internal/pacing", "internal/wire"},
 	"ring":                nil,
 	"storage/register":    {"storage/vclock", "ring"},
-	"quorum/peer":         {"ring", "storage/vclock", "internal/budget", "internal/pacing", "internal/preauth", "internal/wire"},
+	"quorum/peer":         {"ring", "quorum/message", "storage/vclock", "internal/budget", "internal/pacing", "internal/preauth", "internal/wire"},
 	"gossip":              {"ring", "internal/pacing", "internal/preauth"},
 	"ring/paxos":          {"internal/pacing", "internal/wire"},
 	"ring/topology":       {"api", "ring", "ring/paxos", "internal/pacing", "internal/wire"},
@@ -68,7 +68,7 @@ var arrows = map[string][]string{
 	"cmd/rondo/cli/backup/store": nil,
 
 	"cmd/rondo/cli/shell":    {"api", "client", "httpapi/auth", "cmd/rondo/admin", "internal/secret", "internal/humanize"},
-	"cmd/rondo/cli/dev":      {"cmd/rondo/lab/chaos", "cmd/rondo/lab/proc", "cmd/rondo/lab/verify", "cmd/rondo/cli/shell", "cmd/rondo/cli/serve", "cmd/rondo/cli/verify", "httpapi/web"},
+	"cmd/rondo/cli/dev":      {"node", "cmd/rondo/lab/chaos", "cmd/rondo/lab/proc", "cmd/rondo/lab/verify", "cmd/rondo/cli/shell", "cmd/rondo/cli/serve", "cmd/rondo/cli/verify", "httpapi/web"},
 	"cmd/rondo/cli/link":     {"api", "client", "antientropy/sums", "cmd/rondo/admin", "cmd/rondo/cli/shell", "internal/pacing", "internal/secret", "httpapi/verdict"},
 	"cmd/rondo/cli/ring":     {"node", "ring/topology", "client", "cmd/rondo/cli/shell", "api", "cmd/rondo/admin", "httpapi/verdict"},
 	"cmd/rondo/cli/serve":    {"api", "node", "cmd/rondo/cli/shell", "cmd/rondo/admin"},

@@ -28,9 +28,12 @@ const (
 	identityName = "node.json"
 	tempSuffix   = ".tmp"
 
-	// Format is the version of the stored formats, above all that of objects. A build refuses
-	// directories with a newer format, because it would mistake unknown data for damage.
-	Format    = 1
+	// Format is the version of everything that is stored in the directory. A build refuses every
+	// other format, because it would mistake unknown data for damage.
+	Format = 2
+	// prereleaseFormat is what all builds before the first release wrote, whatever they stored.
+	prereleaseFormat = 1
+
 	maxStarts = 16 // starts that are remembered
 	// seconds since 1970 (in 2097); limits the numbers that a wrong clock can produce
 	lastClock = 15 << 28
@@ -61,8 +64,6 @@ type Identity struct {
 	// Salvage is set from when damage is found until the database has been repaired and records the
 	// loss itself.
 	Salvage *Salvage `json:"salvage,omitempty"`
-	// Loss recorded missing data in earlier versions of Rondo.
-	Loss string `json:"loss,omitempty"`
 	// Unread holds the times of the first and the last of the latest consecutive starts that failed
 	// because the disk could not be read.
 	Unread [2]time.Time `json:"unread,omitzero"`
@@ -180,7 +181,6 @@ func (d *Directory) Note(change func(*Identity)) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	node := d.node
-	node.Format = Format
 	change(&node)
 	if err := d.write(&node); err != nil {
 		return fmt.Errorf("write %s: %w", identityName, err)
@@ -268,9 +268,8 @@ func read(path string) (*Identity, error) {
 	if err := json.Unmarshal(b, &node); err != nil {
 		return nil, fmt.Errorf("%w: %s in %s: %w", ErrForeign, identityName, path, err)
 	}
-	if node.Format < 1 || node.Format > Format {
-		return nil, fmt.Errorf("%w: %s has format %d, this build reads %d", ErrForeign, path,
-			node.Format, Format)
+	if err := checkFormat(path, node.Format); err != nil {
+		return nil, err
 	}
 	if raw, err := hex.DecodeString(string(node.ID)); err != nil || len(raw) != 16 ||
 		strings.ToLower(string(node.ID)) != string(node.ID) {
@@ -278,11 +277,34 @@ func read(path string) (*Identity, error) {
 			path, node.ID)
 	}
 	node.Copied = node.Copied || node.FileID != (disk.FileID{}) && node.Differs(id)
-	if node.Loss != "" && node.Salvage == nil {
-		node.Salvage = &Salvage{What: node.Loss}
-	}
-	node.Loss = ""
 	return &node, nil
+}
+
+// CheckFormat returns an error that wraps ErrForeign if path is a data directory of another format.
+// It changes nothing. Every other problem, and a directory that does not exist, is left to Open.
+func CheckFormat(path string) error {
+	b, err := os.ReadFile(filepath.Join(path, identityName))
+	if err != nil {
+		return nil
+	}
+	var node struct {
+		Format int `json:"format"`
+	}
+	if json.Unmarshal(b, &node) != nil {
+		return nil
+	}
+	return checkFormat(path, node.Format)
+}
+
+func checkFormat(path string, format int) error {
+	switch format {
+	case Format:
+		return nil
+	case prereleaseFormat:
+		return fmt.Errorf(`%w: %s was written by a pre-release build (format %d, this build reads %d) and is unchanged: run "rondo export" with the build that wrote it, then "rondo import" into a new cluster with empty data directories`,
+			ErrForeign, path, format, Format)
+	}
+	return fmt.Errorf("%w: %s has format %d, this build reads %d: run the build that wrote it", ErrForeign, path, format, Format)
 }
 
 // checkNew returns an error if a directory without node.json has other contents. It is not a

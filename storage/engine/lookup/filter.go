@@ -12,8 +12,7 @@ import (
 // Tables with another filter, or with none, cost each lookup that passes them the read of a block.
 func SetFormat(o *opt.Options) {
 	o.Compression = opt.SnappyCompression
-	o.Filter, o.FilterBaseLg = tableFilter{}, 30             // one for each GiB, so for each table
-	o.AltFilters = []filter.Filter{filter.NewBloomFilter(0)} // of earlier builds
+	o.Filter, o.FilterBaseLg = tableFilter{}, 30 // one for each GiB, so for each table
 }
 
 // tableFilter is a split block Bloom filter, as in Apache Parquet, with blocks of 64 bytes. A key

@@ -16,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/cmd/rondo/lab/chaos"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/node"
 )
 
 const (
@@ -107,6 +108,12 @@ func processes(o options) ([]*proc.Process, error) {
 	nodes, err := proc.Loopback(self, o.data, "dev", o.nodes)
 	if err != nil {
 		return nil, err
+	}
+	// Check before any log or secret file is created next to the nodes' directories.
+	for _, n := range nodes {
+		if err := node.CheckDataFormat(n.Data); err != nil {
+			return nil, err
+		}
 	}
 	level := "warn"
 	if o.verbose {
