@@ -57,7 +57,7 @@ func (m *Membership) loadPast() error {
 			return fmt.Errorf("keep the note of having lost data: %w", err)
 		}
 	}
-	// earlier builds did not write this record
+	// A salvaged database may have lost the record and kept the layout.
 	m.past.Store(uint32(max(past, m.pastIn(nil, m.layout.Load()))))
 	return nil
 }

@@ -50,12 +50,7 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 	}
 	described, err := decodeMeta(n.Meta)
 	if err != nil {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		if m.firstTime("malformed " + n.Name) {
-			m.log.Warn("a node cannot be understood and is not heard", "id", n.Name, "addr",
-				n.Address(), "error", err)
-		}
+		m.logUnreadable(n, err)
 		return err
 	}
 	m.mu.Lock()
@@ -65,6 +60,21 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 		return errOtherRing
 	}
 	return nil
+}
+
+// logUnreadable logs, once for each node, why its description cannot be decoded.
+func (m *Membership) logUnreadable(n *memberlist.Node, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.firstTime("malformed " + n.Name) {
+		return
+	}
+	if errors.Is(err, errMetaFormat) {
+		m.log.Error("refused a node that runs an incompatible build: run the same release on all nodes; to move data from a pre-release cluster, use rondo export and rondo import",
+			"id", n.Name, "addr", n.Address(), "error", err)
+		return
+	}
+	m.log.Warn("a node cannot be understood and is not heard", "id", n.Name, "addr", n.Address(), "error", err)
 }
 
 // isForeign reports whether a node belongs to another ring. A node never changes its ring. The

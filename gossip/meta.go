@@ -16,13 +16,14 @@ import (
 //	format 1 byte · flags 1 · weight 2 · expect 2 · partitions 4 · layout version 8 · layout hash 8 ·
 //	  settings 8 · hash of the visible new nodes 8 · process 8 · protocol 1 ·
 //	name, zone, HTTP address, peer address, version, cluster identity, each with a 1-byte length ·
-//	padding, and from format 4 on, the cluster secret, likewise
+//	padding and the fingerprints of the cluster secret, likewise
 //
 // The padding gives messages different lengths. memberlist's queue (v0.7.0) loses one of two
 // messages of equal length if their sequence numbers are equal too, which happens when a few nodes
 // change at the same time.
 //
-// A later format may only append fields, which this version skips.
+// A later release may append fields, which this one skips. The format number changes only if two
+// releases must not form a cluster: a node ignores every node with another format.
 type meta struct {
 	Flags         uint8  `json:"-"`
 	Weight        uint16 `json:"weight"`
@@ -47,8 +48,7 @@ type meta struct {
 }
 
 const (
-	metaOldest = 3 // format that is understood
-	metaFormat = 4
+	metaFormat = 1
 	metaFixed  = 1 + 1 + 2 + 2 + 4 + 5*8 + 1
 )
 
@@ -61,7 +61,10 @@ const (
 	flagYields               // its ring gives way to another
 )
 
-var errMeta = errors.New("malformed node description")
+var (
+	errMeta       = errors.New("malformed node description")
+	errMetaFormat = errors.New("incompatible gossip format")
+)
 
 // revision returns the revision of the layout.
 func (m *meta) revision() uint64 { return m.LayoutVersion + m.Settings }
@@ -104,14 +107,16 @@ func (m *meta) append(b []byte, pad int) []byte {
 	return append(append(b, byte(len(m.Secret))), m.Secret...)
 }
 
-// decodeMeta decodes a description, and skips fields that later formats append. It does not retain
+// decodeMeta decodes a description, and skips fields that later releases append. It does not retain
 // b.
 func decodeMeta(b []byte) (meta, error) {
-	var m meta
+	if len(b) > 0 && b[0] != metaFormat {
+		return meta{}, fmt.Errorf("%w %d, this build reads %d", errMetaFormat, b[0], metaFormat)
+	}
 	if len(b) < metaFixed {
 		return meta{}, fmt.Errorf("%w: %d bytes", errMeta, len(b))
 	}
-	format := b[0]
+	var m meta
 	m.Flags = b[1]
 	m.Weight = binary.BigEndian.Uint16(b[2:])
 	m.Expect = binary.BigEndian.Uint16(b[4:])
@@ -121,15 +126,10 @@ func decodeMeta(b []byte) (meta, error) {
 	} {
 		*v = binary.BigEndian.Uint64(b[10+8*i:])
 	}
-	if m.Protocol = b[metaFixed-1]; m.Protocol < ring.SettingsProtocol {
-		m.Settings = 0 // there it is a hash of settings that are not in the layout
-	}
+	m.Protocol = b[metaFixed-1]
 	rest := b[metaFixed:]
 	texts, pad := m.texts(), ""
-	fields := append(texts[:], &pad)
-	if format > metaOldest {
-		fields = append(fields, &m.Secret)
-	}
+	fields := append(texts[:], &pad, &m.Secret)
 	for _, s := range fields {
 		if len(rest) == 0 || len(rest)-1 < int(rest[0]) {
 			return meta{}, fmt.Errorf("%w: cut short", errMeta)
@@ -141,10 +141,6 @@ func decodeMeta(b []byte) (meta, error) {
 		}
 	}
 	switch {
-	case format < metaOldest:
-		return meta{}, fmt.Errorf("%w: format %d", errMeta, format)
-	case format <= metaFormat && len(rest) > 0:
-		return meta{}, fmt.Errorf("%w: %d bytes too many", errMeta, len(rest))
 	case m.Name == "" || len(m.Name) > ring.MaxName || len(m.Zone) > ring.MaxName ||
 		len(m.ClusterID) > ring.MaxName:
 		return meta{}, fmt.Errorf("%w: name, zone or cluster identity", errMeta)

@@ -2,6 +2,9 @@ package gossip
 
 import (
 	"bytes"
+	"encoding/hex"
+	"errors"
+	"slices"
 	"strings"
 	"testing"
 
@@ -33,9 +36,7 @@ func someMeta(t *rapid.T) meta {
 	if m.LayoutVersion > 0 {
 		m.ClusterID = text("cluster", 1)
 	}
-	if m.Protocol >= ring.SettingsProtocol {
-		m.Settings = rapid.Uint64().Draw(t, "settings")
-	}
+	m.Settings = rapid.Uint64().Draw(t, "settings")
 	return m
 }
 
@@ -51,15 +52,36 @@ func TestMetaRoundTrip(t *testing.T) {
 			t.Fatalf("got %+v, %v, want %+v", got, err, want)
 		}
 		later := append(bytes.Clone(b),
-			rapid.SliceOf(rapid.Byte()).Draw(t, "appended by a later format")...)
-		later[0] = byte(rapid.IntRange(metaFormat+1, 255).Draw(t, "format"))
+			rapid.SliceOf(rapid.Byte()).Draw(t, "appended by a later release")...)
 		if got, err := decodeMeta(later); err != nil || got != want {
-			t.Fatalf("later format: got %+v, %v, want %+v", got, err, want)
+			t.Fatalf("later release: got %+v, %v, want %+v", got, err, want)
 		}
 		if _, err := decodeMeta(b[:rapid.IntRange(0, len(b)-1).Draw(t, "cut")]); err == nil {
 			t.Fatal("a cut description was read")
 		}
 	})
+}
+
+// Nodes of all releases read these bytes. Pre-release builds sent formats 3 and 4, and refuse 1.
+func TestMetaGoldenBytes(t *testing.T) {
+	m := meta{
+		Flags: flagJoins, Weight: 2, Expect: 3, Partitions: 256, LayoutVersion: 4, LayoutHash: 5,
+		Settings: 6, FreshSet: 7, Process: 8, Protocol: 1, Name: "n", Zone: "z", HTTPAddr: "h:1",
+		PeerAddr: "p:2", Version: "v", ClusterID: "c", Secret: "abcd",
+	}
+	const want = "01" + "04" + "0002" + "0003" + "00000100" + "0000000000000004" + "0000000000000005" +
+		"0000000000000006" + "0000000000000007" + "0000000000000008" + "01" +
+		"016e" + "017a" + "03683a31" + "03703a32" + "0176" + "0163" + "0100" + "0461626364"
+	b := m.append(nil, 1)
+	if got := hex.EncodeToString(b); got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+	for _, format := range []byte{0, 2, 3, 4} {
+		b[0] = format
+		if _, err := decodeMeta(b); !errors.Is(err, errMetaFormat) {
+			t.Errorf("format %d: got %v, want %v", format, err, errMetaFormat)
+		}
+	}
 }
 
 func FuzzDecodeMeta(f *testing.F) {
@@ -69,7 +91,7 @@ func FuzzDecodeMeta(f *testing.F) {
 	}
 	f.Add(m.append(nil, 0))
 	f.Add([]byte{metaFormat})
-	f.Add(append(append(make([]byte, metaFixed), 255), make([]byte, 300)...)) // the longest text
+	f.Add(slices.Concat([]byte{metaFormat}, make([]byte, metaFixed-1), []byte{255}, make([]byte, 300))) // the longest text
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := decodeMeta(b)
 		if err != nil {

@@ -41,7 +41,7 @@ type Node struct {
 	// fingerprints of the lines of the cluster secret that the node accepts; it uses the first;
 	// nil = it has no secret, or was not heard from
 	Secret []string
-	// newest replica protocol version of the node; 0 = not announced, or not heard from
+	// newest replica protocol version of the node; 0 = not heard from
 	Protocol int
 	// DeadFor is how long the node has been dead: since its death, or since this process opened its
 	// membership if it has not heard from the node. 0 = not dead.
