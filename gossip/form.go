@@ -121,11 +121,6 @@ func (m *Membership) propose(v *view, members []ring.NodeID) error {
 		list[i] = ring.Member{ID: id, Name: n.Name, Zone: n.Zone, Weight: n.Weight}
 	}
 	l, err := ring.NewLayout(ringID, m.config.Partitions, list)
-	if err == nil && !slices.ContainsFunc(members, func(id ring.NodeID) bool {
-		return v.nodes[id].meta.Protocol < ring.SettingsProtocol
-	}) {
-		l, err = l.WithBucketSettings(nil, 0)
-	}
 	if err != nil {
 		return fmt.Errorf("propose a ring: %w", err)
 	}

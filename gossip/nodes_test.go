@@ -152,7 +152,7 @@ func TestSettingsSpread(t *testing.T) {
 	inBubble(t, func(c *cluster) {
 		hosts := c.formed()
 		for round := range 5 {
-			l, err := hosts[round%3].Layout().WithBucketSettings([]byte{byte(round)}, 0)
+			l, err := hosts[round%3].Layout().WithBucketSettings([]byte{byte(round)})
 			if err == nil {
 				_, err = hosts[round%3].AdoptLayout(l, "test")
 			}

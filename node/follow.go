@@ -25,7 +25,7 @@ func (l *life) follow(ctx context.Context) {
 	)
 	look := func() {
 		now := l.members.Layout()
-		if now != nil && now.Revision() != fields && l.buckets.Known() {
+		if now != nil && now.Revision() != fields {
 			if err := l.store.SetIndexes(l.buckets.Indexes()); err == nil {
 				fields = now.Revision()
 			} else if ctx.Err() == nil {
@@ -62,10 +62,6 @@ func (l *life) follow(ctx context.Context) {
 			}
 		}
 		l.greet(greeted)
-		if err := l.buckets.Follow(ctx); err != nil && ctx.Err() == nil {
-			l.log.Debug("the settings of buckets are not in the layout yet, will try again",
-				"reason", err)
-		}
 		look()
 		select {
 		case <-ctx.Done():
@@ -133,9 +129,6 @@ const (
 func (l *life) usedCounts() []int {
 	layout := l.members.Layout()
 	if layout == nil || len(layout.Members()) == 1 {
-		return nil
-	}
-	if version, _ := layout.Settings(); version == 0 {
 		return nil
 	}
 	for _, m := range layout.Members() {

@@ -2,12 +2,9 @@ package node
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/gossip"
-	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -56,33 +53,4 @@ func TestFreshNodeServesAtOnce(t *testing.T) {
 			t.Errorf("GET %d: %d %s", i, status, body)
 		}
 	}
-}
-
-// A ring counts as known only when the settings of buckets are known. One that an earlier build has
-// made does not tell them: its members do.
-func TestNoRingWithoutSettings(t *testing.T) {
-	t.Parallel()
-	c := three(t)
-	l := c.nodes["n1"].current()
-	old := earlierBuild{l.members.Membership}
-	buckets, err := quorum.NewBuckets(quorum.BucketsConfig{Membership: old})
-	if err != nil {
-		t.Fatal(err)
-	}
-	m := &members{Membership: l.members.Membership, store: l.store, buckets: buckets, log: l.log}
-	if ok, why := m.Ready(); m.Layout() != nil || ok ||
-		!strings.Contains(why, "settings of buckets") {
-		t.Errorf("without settings: ring %v, ready %v: %q", m.Layout() != nil, ok, why)
-	}
-	m.buckets = l.buckets
-	if ok, why := m.Ready(); m.Layout() == nil || !ok {
-		t.Errorf("with settings: ring %v, ready %v: %q", m.Layout() != nil, ok, why)
-	}
-}
-
-// earlierBuild knows the ring without settings of buckets.
-type earlierBuild struct{ *gossip.Membership }
-
-func (m earlierBuild) Layout() *ring.Layout {
-	return m.Membership.Layout().WithSettingsOf(&ring.Layout{})
 }

@@ -22,6 +22,8 @@ func (h *handler) Call(
 	switch op {
 	case peer.OpCoordinate:
 		return h.node.coordinator.HandleCoordinate(ctx, from, layout, body)
+	case peer.OpBundle:
+		return h.node.coordinator.HandleBundle(ctx, from, layout, body)
 	case peer.OpList:
 		return h.node.coordinator.HandleList(ctx, from, layout, body)
 	case peer.OpStandin:
@@ -30,6 +32,8 @@ func (h *handler) Call(
 		return h.HandleBatch(ctx, from, layout, body)
 	case peer.OpReads:
 		return h.HandleReads(ctx, from, layout, body)
+	case peer.OpPrepare:
+		return h.HandlePrepare(ctx, from, layout, body)
 	case peer.OpLayout:
 		return h.node.members.HandleLayout(body)
 	case peer.OpForm:
@@ -46,8 +50,6 @@ func (h *handler) Call(
 		return h.node.sums.Handle(ctx, body)
 	case peer.OpFollow:
 		return h.node.follower.Handle(ctx, body)
-	case peer.OpSettings:
-		return h.node.buckets.HandleOld(body)
 	}
 	return nil, fmt.Errorf("message type %d is unknown to this version", op)
 }
@@ -61,7 +63,7 @@ func (l *life) call(ctx context.Context, to ring.NodeID, op peer.Op, body []byte
 	return l.client.Call(ctx, to, version, op, body)
 }
 
-// calls sends the messages of gossip, bucket settings and anti-entropy.
+// calls sends the messages of gossip and anti-entropy.
 type calls struct{ *life }
 
 // Call sends a message of the gossip package: kind is "form" or "layout".
@@ -71,11 +73,6 @@ func (c calls) Call(ctx context.Context, to ring.NodeID, kind string, body []byt
 		op = peer.OpForm
 	}
 	return c.call(ctx, to, op, body)
-}
-
-// Settings sends a question about bucket settings from before protocol 3.
-func (c calls) Settings(ctx context.Context, to ring.NodeID, payload []byte) ([]byte, error) {
-	return c.call(ctx, to, peer.OpSettings, payload)
 }
 
 // Exchange sends a message of anti-entropy.

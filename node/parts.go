@@ -98,19 +98,13 @@ func (l *life) connect(peerListener net.Listener) (err error) {
 	}
 
 	metrics, inFlight := httpapi.NewMetrics(), budget.New(requestMemory)
-	registry, err := l.store.GetMeta("buckets") // from an earlier build
+	l.buckets, err = quorum.NewBuckets(quorum.BucketsConfig{Membership: joined, Agreement: agreement{l}})
 	if err != nil {
-		return fmt.Errorf("load bucket settings: %w", err)
-	}
-	if l.buckets, err = quorum.NewBuckets(quorum.BucketsConfig{
-		Membership: joined, Agreement: agreement{l}, Old: registry, AskOld: calls{l}.Settings,
-	}); err != nil {
 		return fmt.Errorf("load bucket settings: %w", err)
 	}
 	l.settings.Store(l.buckets)
 	l.groups.store, l.groups.log = l.store, l.log
 	l.groups.layout, l.groups.bucket = l.Layout, l.buckets.Get
-	l.members.buckets = l.buckets
 	l.coordinator, err = quorum.New(quorum.Config{
 		Local: l.store, Peers: l.client, Membership: l.members, Buckets: l.buckets,
 		Observer: metrics, Logger: l.log, Incarnation: l.store.Incarnation(),

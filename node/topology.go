@@ -32,7 +32,7 @@ func (m ringMembers) Nodes() []topology.Node {
 		out = append(out, topology.Node{
 			ID: n.ID, Name: n.Name, Zone: n.Zone, Weight: n.Weight, Alive: m.Alive(n.ID),
 			DeadFor:  n.DeadFor,
-			Draining: n.Draining, Joins: n.Joins, Ring: n.LayoutVersion, Protocol: n.Protocol,
+			Draining: n.Draining, Joins: n.Joins, Ring: n.LayoutVersion,
 		})
 	}
 	return out
@@ -86,7 +86,7 @@ func (a agreement) Held(ctx context.Context, bucket string) (held bool, silent [
 }
 
 func (a agreement) ChangeSettings(
-	ctx context.Context, change func(*ring.Layout) ([]byte, int, error),
+	ctx context.Context, change func(*ring.Layout) ([]byte, error),
 ) error {
 	err := a.topology.ChangeSettings(ctx, change)
 	var e *topology.Error
@@ -147,7 +147,7 @@ const fenceTime = 5 * time.Second
 // fenceAtStart keeps what this node may have promised before it stopped: under a joint layout it
 // refuses what began earlier.
 func (l *life) fenceAtStart(ctx context.Context) error {
-	layout := l.members.Membership.Layout() // even if the bucket settings are not known yet
+	layout := l.members.Membership.Layout()
 	if layout == nil || layout.Phase() != ring.Joint {
 		return nil
 	}
@@ -160,11 +160,10 @@ func (l *life) fenceAtStart(ctx context.Context) error {
 }
 
 // members is the membership as the coordinator sees it: it knows a ring once the store has the
-// ring's partition count, and this node has the bucket settings.
+// ring's partition count.
 type members struct {
 	*gossip.Membership
 	store   *storage.Store
-	buckets *quorum.Buckets // set before Open
 	log     *slog.Logger
 	settled atomic.Pointer[ring.Layout]
 	failure atomic.Pointer[error]
@@ -177,9 +176,6 @@ func (m *members) Layout() *ring.Layout {
 	l := m.Membership.Layout()
 	if l == m.settled.Load() || l == nil {
 		return l
-	}
-	if m.buckets == nil || !m.buckets.Known() {
-		return nil
 	}
 	if err := m.store.SetPartitions(l.Partitions()); err != nil {
 		if old := m.failure.Swap(&err); old == nil || (*old).Error() != err.Error() {
@@ -197,9 +193,6 @@ func (m *members) Ready() (bool, string) {
 	if m.Layout() == nil {
 		if err := m.failure.Load(); err != nil {
 			return false, "the store does not fit the ring: " + (*err).Error()
-		}
-		if m.Membership.Layout() != nil {
-			return false, "waits for a member of the ring to tell the settings of buckets"
 		}
 	}
 	if ok, why := m.Membership.Ready(); !ok {

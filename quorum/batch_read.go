@@ -299,9 +299,6 @@ func (c *Coordinator) readMany(ctx context.Context, m *readMessage) ([]readReply
 func (r *Replica) HandleReads(
 	ctx context.Context, _ ring.NodeID, layout uint64, payload []byte,
 ) ([]byte, error) {
-	if len(payload) > 0 && payload[0] == prepareVersion {
-		return r.handlePrepare(layout, payload)
-	}
 	m, err := decode(payload, readRequest{})
 	if err != nil {
 		return nil, refuse("reads: %v", err)
@@ -309,7 +306,7 @@ func (r *Replica) HandleReads(
 	a := readAnswers{r.readMany(ctx, layout, &m)}
 	size := 16
 	for i := range a.answers {
-		size += len(a.answers[i].object) + 32
+		size += len(a.answers[i].Object) + 32
 	}
 	return encode(&a, size), nil
 }
@@ -323,16 +320,16 @@ func (r *Replica) readMany(ctx context.Context, layout uint64, m *readRequest) [
 	keep := func(a *readReply, full bool) {
 		mu.Lock()
 		defer mu.Unlock()
-		if full && a.err == nil && (size == 0 || size+int64(len(a.object)) <= maxAnswer) {
-			a.full, size = true, size+int64(len(a.object))
+		if full && a.err == nil && (size == 0 || size+int64(len(a.Object)) <= maxAnswer) {
+			a.full, size = true, size+int64(len(a.Object))
 			return
 		}
-		a.object = nil
+		a.Object = nil
 	}
 	var onDisk []int
 	for i, k := range m.keys {
 		a, ok := &answers[i], false
-		a.object, a.digest, a.stable, ok, a.err = r.TryRead("", layout, k.key, !k.full)
+		a.ReadResult, ok, a.err = r.TryRead("", layout, k.key, !k.full)
 		if !ok {
 			onDisk = append(onDisk, i)
 			continue
@@ -347,7 +344,7 @@ func (r *Replica) readMany(ctx context.Context, layout uint64, m *readRequest) [
 			defer func() { <-places }()
 			a, k := &answers[i], m.keys[i]
 			if a.err = ctx.Err(); a.err == nil {
-				a.object, a.digest, a.stable, a.err = r.Read("", layout, k.key, !k.full)
+				a.ReadResult, a.err = r.Read("", layout, k.key, !k.full)
 			}
 			keep(a, k.full)
 		})
@@ -389,10 +386,11 @@ func (m *readAnswers) Wire(c *wire.Codec) {
 		if wireEnd(c, &a.full, &a.err); a.err != nil {
 			return
 		}
-		c.Fixed(&a.digest)
-		c.Fixed(&a.stable)
+		c.Fixed(&a.Digest)
+		c.Fixed(&a.Stable)
+		c.Bools(&a.Volatile)
 		if a.full {
-			c.Bytes(&a.object)
+			c.Bytes(&a.Object)
 		}
 	})
 }

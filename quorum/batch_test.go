@@ -51,16 +51,14 @@ func (c *Coordinator) getInBatch(
 	return reads[1].Result, reads[1].Err
 }
 
-// Each owner gets the writes of a batch in one message. One that is dead, hangs or is of an earlier
-// version holds up nothing: for the first there are hints, and the last gets them one by one.
-// One that is full refuses them all.
+// Each owner gets the writes of a batch in one message. One that is dead, hangs or fails holds up
+// nothing, and for the first there are hints. One that is full refuses them all.
 func TestBatchIsOneMessage(t *testing.T) {
 	const writes = 100
 	for name, test := range map[string]struct {
 		fates  fate // of batches to the last node
 		dead   bool
 		full   error // of its disk
-		alone  int   // messages of one write
 		stored bool
 		hints  int
 	}{
@@ -68,7 +66,7 @@ func TestBatchIsOneMessage(t *testing.T) {
 		"dead":     {dead: true, hints: writes},
 		"full":     {full: &refusal{text: "full", outcome: outcomeFull}},
 		"hangs":    {fates: fate{dropRequest: true}},
-		"old":      {fates: fate{err: &netError{outcomeError, false}}, alone: writes, stored: true},
+		"fails":    {fates: fate{err: &netError{outcomeError, false}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -112,7 +110,7 @@ func TestBatchIsOneMessage(t *testing.T) {
 					}
 				}
 				c.close()
-				want := map[string]int{"batch": 4, "write": 2 * test.alone}
+				want := map[string]int{"batch": 4, "write": 0}
 				if test.dead {
 					want["batch"] = 2
 				}
@@ -168,7 +166,7 @@ func TestBatchThroughAnotherNode(t *testing.T) {
 			}
 		}
 		for class, most := range map[string]int{
-			"coordinate": 5, "batch": 6 * 5, "reads": 5, "read": 0, "digest": 0, "write": 0,
+			"bundle": 5, "coordinate": 0, "batch": 6 * 5, "reads": 5, "read": 0, "digest": 0, "write": 0,
 		} {
 			if got := c.sent(class); got > most {
 				t.Errorf("got %d messages %q, want %d at most", got, class, most)
@@ -228,7 +226,7 @@ func TestManyBatches(t *testing.T) {
 			})
 		}
 		batches.Wait()
-		if got, most := c.sent("coordinate"), (nodes-1)*nodes*clients; got > most {
+		if got, most := c.sent("coordinate")+c.sent("bundle"), (nodes-1)*nodes*clients; got > most {
 			t.Errorf("%d writes or batches were forwarded, want %d at most", got, most)
 		}
 	})

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -17,14 +18,13 @@ type echoPeers struct {
 
 func (p *echoPeers) Read(
 	_ context.Context, _ ring.NodeID, _ uint64, _ ring.Key, digestOnly bool,
-	done func([]byte, uint64,
-		uint64, error),
+	done func(message.ReadResult, error),
 ) {
 	if digestOnly {
-		done(nil, p.digest, 0, nil)
+		done(message.ReadResult{Digest: p.digest}, nil)
 		return
 	}
-	done(p.object, p.digest, 0, nil)
+	done(message.ReadResult{Object: p.object, Digest: p.digest}, nil)
 }
 
 func (p *echoPeers) Write(

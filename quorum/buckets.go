@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -21,14 +20,10 @@ import (
 // Agreement lets the members agree on bucket settings.
 type Agreement interface {
 	// ChangeSettings has a majority of the members agree on the settings that change returns for a
-	// layout, and returns once they are in force here. Change also returns the first replica
-	// protocol version whose nodes understand the settings, 0 = any. If the members agree on
-	// something else first, it is called again. Its errors are returned as they are; others are of
-	// type *Error, with an outcome.
-	ChangeSettings(
-		ctx context.Context,
-		change func(now *ring.Layout) (settings []byte, protocol int, err error),
-	) error
+	// layout, and returns once they are in force here. If the members agree on something else
+	// first, change is called again. Its errors are returned as they are; others are of type *Error,
+	// with an outcome.
+	ChangeSettings(ctx context.Context, change func(now *ring.Layout) (settings []byte, err error)) error
 	// Held asks all live nodes whether they hold, or have ever held, a key of a bucket. They answer
 	// once they work by this node's current layout (see Coordinator.Held). silent lists the members
 	// and joining nodes that cannot say.
@@ -39,10 +34,6 @@ type Agreement interface {
 type BucketsConfig struct {
 	Membership Membership
 	Agreement  Agreement
-	// Old is the registry that an earlier build kept on this node, nil = none. AskOld asks another
-	// node for its registry, which Buckets.HandleOld returns there.
-	Old    []byte
-	AskOld func(ctx context.Context, to ring.NodeID, payload []byte) ([]byte, error)
 }
 
 // Buckets holds the settings of all buckets, which are part of the layout: the members agree on
@@ -51,7 +42,6 @@ type Buckets struct {
 	config BucketsConfig
 	// of the last two layouts asked about: a request keeps to the layout that it began with
 	known [2]atomic.Pointer[registry]
-	old   atomic.Pointer[registry] // of a ring that earlier builds have made; nil = unknown
 }
 
 // registry holds the settings of all buckets at one time. It is immutable.
@@ -101,11 +91,7 @@ func NewBuckets(config BucketsConfig) (*Buckets, error) {
 		return nil, errors.New("bucket settings need a membership")
 	}
 	b := &Buckets{config: config}
-	err := b.Prepare(config.Membership.Layout())
-	if len(config.Old) > 0 && err == nil {
-		err = b.join(config.Old)
-	}
-	if err != nil {
+	if err := b.Prepare(config.Membership.Layout()); err != nil {
 		return nil, fmt.Errorf("read bucket settings: %w", err)
 	}
 	return b, nil
@@ -120,10 +106,7 @@ func (b *Buckets) Prepare(l *ring.Layout) error {
 
 // read returns the registry of a layout, which may be nil.
 func (b *Buckets) read(l *ring.Layout) (*registry, error) {
-	if l == nil || settingsOf(l) == 0 {
-		if old := b.old.Load(); old != nil {
-			return old, nil
-		}
+	if l == nil {
 		return newRegistry(0, map[string]bucketEntry{}, nil), nil
 	}
 	version, encoded := l.Settings()
@@ -141,12 +124,6 @@ func (b *Buckets) read(l *ring.Layout) (*registry, error) {
 	return r, nil
 }
 
-// settingsOf returns the version of a layout's settings, 0 if it has none.
-func settingsOf(l *ring.Layout) uint64 {
-	version, _ := l.Settings()
-	return version
-}
-
 // under returns the registry of a layout that is, or was, in force.
 func (b *Buckets) under(l *ring.Layout) *registry {
 	r, err := b.read(l)
@@ -162,8 +139,7 @@ func (b *Buckets) now() *registry { return b.under(b.config.Membership.Layout())
 // which nothing may be read or written: a node new to the cluster would look for keys in the wrong
 // places.
 func (b *Buckets) Known() bool {
-	l := b.config.Membership.Layout()
-	return l != nil && (settingsOf(l) > 0 || b.old.Load() != nil)
+	return b.config.Membership.Layout() != nil
 }
 
 // Get returns the settings of a bucket, or the defaults if it has none.
@@ -187,9 +163,7 @@ func (b *Buckets) Registers() bool { return b.now().linear }
 func (b *Buckets) All() map[string]Bucket {
 	out := map[string]Bucket{}
 	for name, e := range b.now().entries {
-		if !e.deleted {
-			out[name] = e.settings
-		}
+		out[name] = e.settings
 	}
 	return out
 }
@@ -235,14 +209,14 @@ func (b *Bucket) place(l *ring.Layout, bucket, name string) ring.Key {
 
 // bucketEntry is what a registry holds for one bucket.
 type bucketEntry struct {
-	// reset to the defaults, which settings then holds; only earlier builds keep such entries
+	// the bucket has no entry in the registry, and settings holds the defaults; never encoded
 	deleted  bool
 	resizing bool // n is changing, and requests wait
 	// no key has been written with this n: the members must agree before the first one is
 	unused   bool
 	settings Bucket
-	// at and by identify that change: the layout revision with which it began, and the node that
-	// makes it. In registries of earlier builds they identify the last change of any kind.
+	// While resizing, at and by identify the change: the layout revision with which it began, and
+	// the node that makes it.
 	at uint64
 	by ring.NodeID
 }
@@ -253,53 +227,35 @@ const maxBucketName = 128 // maximum length in bytes
 // needs a new version.
 const bucketsVersion = 1
 
-// unusedAt marks an unused bucket, as a change that no node has made: builds that do not know the
-// mark can read it, and drop it with the next change.
-const unusedAt = math.MaxUint64
+func (e *bucketEntry) Wire(c *wire.Codec) {
+	c.Bools(&e.resizing, &e.unused)
+	if e.resizing {
+		c.Number(&e.at)
+		wire.Text(c, &e.by)
+	}
+	e.settings.wire(c)
+}
 
-func (a *bucketEntry) Wire(c *wire.Codec) {
-	s, ttl, groups := &a.settings, a.settings.TTL != 0, a.settings.Group != ""
-	indexed := s.Index != ""
-	lww, merge := s.LWW || s.Linear, s.Merge || s.Linear // both = linearizable
-	c.Bools(&a.deleted, &s.Sloppy, &lww, &ttl, &a.resizing, &groups, &merge, &indexed)
-	if c.Reading {
-		s.Linear = lww && merge
-		s.LWW, s.Merge = lww && !merge, merge && !lww
+// wire encodes or decodes the settings. Decoding rejects settings that Set would refuse.
+func (b *Bucket) wire(c *wire.Codec) {
+	c.Bools(&b.Sloppy, &b.LWW, &b.Merge, &b.Linear)
+	wire.Int(c, &b.N, 0, ring.MaxReplicas)
+	wire.Int(c, &b.R, None, ring.MaxReplicas)
+	wire.Int(c, &b.W, None, ring.MaxReplicas)
+	wire.Int(c, &b.DW, None, ring.MaxReplicas)
+	wire.Int(c, &b.TTL, 0, MaxTTL)
+	wire.Text(c, &b.Group)
+	wire.Text(c, &b.Index)
+	if !c.Reading || c.Err() != nil {
+		return
 	}
-	counts := []byte{byte(s.N), byte(s.R), byte(s.W), byte(s.DW)}
-	if c.Raw(&counts, len(counts)); c.Reading && c.Err() == nil {
-		s.N, s.R = int(counts[0]), Level(int8(counts[1]))
-		s.W, s.DW = Level(int8(counts[2])), Level(int8(counts[3]))
-	}
-	at := a.at
-	if a.unused {
-		at = unusedAt
-	}
-	c.Fixed(&at)
-	wire.Text(c, &a.by)
-	if a.unused = at == unusedAt; !a.unused {
-		a.at = at
-	}
-	if ttl {
-		wire.Int(c, &s.TTL, 0, MaxTTL)
-		c.Check(s.TTL != 0, "ttl of nothing")
-	}
-	if groups {
-		wire.Text(c, &s.Group)
-		c.Check(s.Group != "", "groups without a delimiter")
-	}
-	if indexed {
-		wire.Text(c, &s.Index)
-		c.Check(s.Index != "", "indexes without a field")
-	}
-	if c.Reading && c.Err() == nil {
-		c.Check(min(s.R, s.W, s.DW) >= None, "bad replica count")
-		c.Check(!a.deleted || *s == DefaultBucket, "deleted bucket with settings")
-		if err := s.check(); err != nil {
-			c.Fail(err.Error())
-		}
+	if err := b.check(); err != nil {
+		c.Fail(err.Error())
 	}
 }
+
+// minNamedEntry is the size in bytes of the shortest encoded namedEntry.
+const minNamedEntry = 10
 
 // bucketList is a registry sorted by name, so that equal registries have equal encodings.
 type bucketList []namedEntry
@@ -311,7 +267,7 @@ type namedEntry struct {
 
 func (l *bucketList) Wire(c *wire.Codec) {
 	var last *namedEntry
-	wire.Each(c, (*[]namedEntry)(l), 15, func(e *namedEntry) {
+	wire.Each(c, (*[]namedEntry)(l), minNamedEntry, func(e *namedEntry) {
 		wire.Text(c, &e.name)
 		c.Check(len(e.name) <= maxBucketName, "name of a bucket too long")
 		c.Check(last == nil || e.name > last.name, "bucket names out of order")
@@ -366,6 +322,9 @@ func (b Bucket) check() error {
 	if dw, w := b.DW.Count(b.N), b.W.Count(b.N); dw > w {
 		return fmt.Errorf("dw=%v (%d of n=%d) is more than w=%v (%d): only acknowledged writes "+
 			"can be counted as synced", b.DW, dw, b.N, b.W, w)
+	}
+	if b.LWW && b.Merge {
+		return errors.New("a bucket resolves conflicts by last write wins or by merging, not both")
 	}
 	if b.Linear && (b.LWW || b.Merge || b.Sloppy || b.R.Count(b.N) != Quorum.Count(b.N) ||
 		b.W.Count(b.N) != Quorum.Count(b.N) || b.DW.Count(b.N) != Quorum.Count(b.N)) {

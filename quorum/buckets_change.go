@@ -65,7 +65,7 @@ func (b *Buckets) change(ctx context.Context, name string, to bucketEntry) error
 
 // replace changes settings that do not say how keys are stored.
 func (b *Buckets) replace(ctx context.Context, name string, to bucketEntry) error {
-	return b.changeSettings(ctx, name, &to.settings,
+	return b.changeSettings(ctx, name,
 		func(_ *ring.Layout, have bucketEntry) (bucketEntry, error) {
 			if have.resizing || !have.settings.storesLike(&to.settings) {
 				return have, errAgain
@@ -74,17 +74,6 @@ func (b *Buckets) replace(ctx context.Context, name string, to bucketEntry) erro
 			return to, nil
 		})
 }
-
-// formsProtocol is the first replica protocol version whose nodes know buckets with groups, and
-// buckets that merge.
-const formsProtocol = 4
-
-// indexProtocol is the same for buckets with field indexes, and linearProtocol for linearizable
-// ones.
-const (
-	indexProtocol  = 5
-	linearProtocol = 6
-)
 
 // endTime bounds the second step of a change of n, which outlives its request.
 const endTime = 5 * time.Second
@@ -97,10 +86,7 @@ func (b *Buckets) move(ctx context.Context, name string, to bucketEntry) error {
 		return err // the usual case: no request has to wait
 	}
 	var before, mark bucketEntry
-	agree := func(next func(l *ring.Layout, have bucketEntry) (bucketEntry, error)) error {
-		return b.changeSettings(ctx, name, &to.settings, next)
-	}
-	err := agree(func(l *ring.Layout, have bucketEntry) (bucketEntry, error) {
+	err := b.changeSettings(ctx, name, func(l *ring.Layout, have bucketEntry) (bucketEntry, error) {
 		switch {
 		case have.resizing && have != mark:
 			return have, errAgain
@@ -120,7 +106,7 @@ func (b *Buckets) move(ctx context.Context, name string, to bucketEntry) error {
 	defer cancel()
 	asked := b.config.Membership.Layout().Version()
 	refused := b.refuseMove(ctx, name, &to.settings)
-	err = agree(func(l *ring.Layout, have bucketEntry) (bucketEntry, error) {
+	err = b.changeSettings(ctx, name, func(l *ring.Layout, have bucketEntry) (bucketEntry, error) {
 		switch {
 		case have != mark: // this took long, and another node has ended it
 			return have, errAgain
@@ -137,34 +123,15 @@ func (b *Buckets) move(ctx context.Context, name string, to bucketEntry) error {
 	return err
 }
 
-// protocol returns the first replica protocol version whose nodes understand the settings, 0 = any.
-func (b *Bucket) protocol() int {
-	switch {
-	case b.Linear:
-		return linearProtocol
-	case b.Index != "":
-		return indexProtocol
-	case b.Group != "" || b.Merge:
-		return formsProtocol
-	}
-	return 0
-}
-
-// changeSettings has the members agree on a new entry for a bucket. A deleted entry is removed. All
-// nodes must understand the settings to, even if the entry does not have them yet.
+// changeSettings has the members agree on a new entry for a bucket. A deleted entry is removed.
 func (b *Buckets) changeSettings(
-	ctx context.Context, name string, to *Bucket,
-	next func(l *ring.Layout, have bucketEntry) (bucketEntry, error),
+	ctx context.Context, name string, next func(l *ring.Layout, have bucketEntry) (bucketEntry, error),
 ) error {
-	return b.config.Agreement.ChangeSettings(ctx, func(l *ring.Layout) ([]byte, int, error) {
-		if settingsOf(l) == 0 { // this node may not know all settings: see Follow
-			return nil, 0, reject(CodeUnavailable, "the ring was just upgraded, and the settings "+
-				"of buckets are being gathered: nothing was changed, try again in some seconds")
-		}
+	return b.config.Agreement.ChangeSettings(ctx, func(l *ring.Layout) ([]byte, error) {
 		r := b.under(l)
 		e, err := next(l, r.get(name))
 		if err != nil {
-			return nil, 0, err
+			return nil, err
 		}
 		entries := maps.Clone(r.entries)
 		if e.deleted {
@@ -174,11 +141,11 @@ func (b *Buckets) changeSettings(
 		}
 		encoded := encodeBuckets(entries)
 		if len(encoded) > ring.MaxSettings && len(entries) > len(r.entries) {
-			return nil, 0, reject(CodeConflict, "%d buckets have settings of their own, and there "+
+			return nil, reject(CodeConflict, "%d buckets have settings of their own, and there "+
 				"is no room for more: delete those of a bucket that needs none, or use this one "+
 				"with the defaults", len(r.entries))
 		}
-		return encoded, to.protocol(), nil
+		return encoded, nil
 	})
 }
 
@@ -202,7 +169,7 @@ func (b *Buckets) awaitSettled(ctx context.Context, name string, write bool) *Er
 			err = sleep(ctx, time.Millisecond)
 		}
 		if err == nil && (!resizing || time.Since(since) > endAfter) {
-			err = b.changeSettings(ctx, name, &e.settings,
+			err = b.changeSettings(ctx, name,
 				func(_ *ring.Layout, have bucketEntry) (bucketEntry, error) {
 					if have != e {
 						return have, errAgain
@@ -257,78 +224,5 @@ func (b *Buckets) refuseMove(ctx context.Context, name string, to *Bucket) error
 				strings.Join(silent, ", ")),
 		}
 	}
-	return nil
-}
-
-// Before protocol 3, each node kept bucket settings in a registry of its own, apart from the
-// layout. Those settings are in force, but cannot change, until all nodes can read a layout with
-// settings.
-
-const oldPull = 2 // the message that asks for a registry
-
-// Follow learns the registries of the other nodes while the layout has no settings. The first
-// member moves them all into the layout as soon as it can. Call it periodically.
-func (b *Buckets) Follow(ctx context.Context) error {
-	l, self := b.config.Membership.Layout(), b.config.Membership.Self()
-	if l == nil || settingsOf(l) > 0 {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	var failed error
-	for _, m := range l.AllMembers() {
-		if m.ID == self {
-			continue
-		}
-		theirs, err := b.config.AskOld(ctx, m.ID, []byte{oldPull})
-		if err == nil {
-			err = b.join(theirs)
-		}
-		if err != nil {
-			failed = fmt.Errorf("learn the settings of buckets from %s: %w", m.Name, err)
-		}
-	}
-	if failed != nil || l.Members()[0].ID != self {
-		return failed
-	}
-	return b.config.Agreement.ChangeSettings(ctx, func(l *ring.Layout) ([]byte, int, error) {
-		if settingsOf(l) > 0 {
-			return nil, 0, errAgain
-		}
-		entries := map[string]bucketEntry{}
-		for name, settings := range b.All() {
-			entries[name] = bucketEntry{settings: settings}
-		}
-		return encodeBuckets(entries), 0, nil
-	})
-}
-
-// HandleOld answers a node that asks for this one's registry. On a ring that has never changed, an
-// unknown registry is empty. Earlier builds also ask for changes, which have to wait.
-func (b *Buckets) HandleOld(payload []byte) ([]byte, error) {
-	if len(payload) != 1 || payload[0] != oldPull {
-		return nil, refuse("settings of buckets change again when all nodes run the same release")
-	}
-	if l := b.config.Membership.Layout(); b.old.Load() == nil && (l == nil || l.Version() > 1) {
-		return nil, refuse("this node does not know the settings of buckets yet")
-	}
-	return encodeBuckets(b.under(nil).entries), nil
-}
-
-// join merges another registry into this node's. The newest change of each bucket wins.
-func (b *Buckets) join(encoded []byte) error {
-	theirs, err := decodeBuckets(encoded)
-	if err != nil {
-		return err
-	}
-	all := maps.Clone(b.under(nil).entries)
-	for name, e := range theirs {
-		have := all[name]
-		if cmp.Or(cmp.Compare(e.at, have.at), cmp.Compare(e.by, have.by)) > 0 {
-			e.resizing = false // it no longer matters who has heard of it
-			all[name] = e
-		}
-	}
-	b.old.Store(newRegistry(0, all, nil))
 	return nil
 }

@@ -339,7 +339,7 @@ func TestWhoChangesNDiesAndNobodyWaits(t *testing.T) {
 		defer c.close()
 		marked, err := c.layout.WithBucketSettings(encodeBuckets(map[string]bucketEntry{
 			"b": {resizing: true, settings: DefaultBucket, at: 3, by: "gone"},
-		}), 0)
+		}))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -2,11 +2,9 @@ package quorum
 
 import (
 	"fmt"
-	"maps"
 	"runtime"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/rondodb/rondo/ring"
@@ -202,7 +200,7 @@ func TestManyBuckets(t *testing.T) {
 		return int64(m.HeapAlloc)
 	}
 	before := heap()
-	l, err := n.membership.Layout().WithBucketSettings(encoded, 0)
+	l, err := n.membership.Layout().WithBucketSettings(encoded)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -229,7 +227,7 @@ func TestBucketsAreTooMany(t *testing.T) {
 	for i := range (ring.MaxSettings - 8) / one {
 		entries[fmt.Sprintf("%s%08d", name, i)] = entry
 	}
-	l, err := n.membership.Layout().WithBucketSettings(encodeBuckets(entries), 0)
+	l, err := n.membership.Layout().WithBucketSettings(encodeBuckets(entries))
 	if err != nil || len(entries) < 16<<10 {
 		t.Fatalf("%d buckets: %v", len(entries), err)
 	}
@@ -251,67 +249,11 @@ func TestBucketsAreTooMany(t *testing.T) {
 func TestUnknownSettings(t *testing.T) {
 	c := newCluster(t, 1)
 	defer c.close()
-	l, err := c.layout.WithBucketSettings([]byte{bucketsVersion + 1}, 0)
+	l, err := c.layout.WithBucketSettings([]byte{bucketsVersion + 1})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := c.nodes[c.ids[0]].buckets.Prepare(l); err == nil {
 		t.Error("they were read")
 	}
-}
-
-// A data directory of an earlier build has its settings apart from the layout. They hold at once,
-// and move into the layout when all members tell theirs: the newest change of each bucket wins.
-func TestSettingsOfEarlierBuilds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 4)
-		defer c.close()
-		c.layout = c.layout.WithSettingsOf(&ring.Layout{})
-		c.adopt(c.layout)
-		for _, n := range c.nodes {
-			n.buckets.known[0].Store(nil) // of the ring that the cluster was made with
-		}
-		one, two := Bucket{N: 1, R: 1, W: 1, DW: 1}, Bucket{N: 2, R: 1, W: 1, DW: 1, LWW: true}
-		for i, registry := range []map[string]bucketEntry{
-			{"a": {settings: one, at: 1}, "b": {settings: one, at: 7}, "c": {settings: two, at: 3}},
-			{"a": {settings: two, at: 2}, "b": {settings: two, at: 6}, "c": {deleted: true, settings: DefaultBucket, at: 4}},
-			{"d": {settings: two, at: 5, resizing: true}},
-		} {
-			n := c.node(i + 1)
-			if err := n.buckets.join(encodeBuckets(registry)); err != nil || !n.buckets.Known() ||
-				n.buckets.Get("a") != [...]Bucket{one, two, DefaultBucket}[i] {
-				t.Errorf("%s: a has %+v, %v", n.id, n.buckets.Get("a"), err)
-			}
-		}
-		fresh := c.node(4) // has lost its disk, or joined while releases were mixed
-		c.adopt(changed(t, c.layout, c.layout.Members()...))
-		if fresh.buckets.Known() {
-			t.Error("a fresh node claims to know the settings")
-		}
-		c.away(true, c.node(3))
-		if err := fresh.buckets.Follow(t.Context()); err == nil || !fresh.buckets.Known() ||
-			fresh.buckets.Get("a") != two || fresh.buckets.Get("b") != one {
-			t.Errorf("the fresh node has %+v, %v", fresh.buckets.All(), err)
-		}
-		if err := c.node(1).buckets.Follow(t.Context()); err == nil {
-			t.Error("settings were moved without those of n3")
-		}
-		c.back(c.node(3))
-		if e := errorOf(t, fresh.buckets.Set(t.Context(), "a", two),
-			CodeUnavailable); e.Outcome != NotApplied {
-			t.Errorf("a change before all settings are in the layout: %+v", e)
-		}
-		for _, n := range []*memNode{c.node(4), c.node(2), c.node(1), c.node(1)} {
-			if err := n.buckets.Follow(t.Context()); err != nil {
-				t.Error(err)
-			}
-		}
-		want := map[string]Bucket{"a": two, "b": one, "d": two}
-		for _, n := range c.nodes {
-			if got := n.buckets.All(); !maps.Equal(got, want) ||
-				settingsOf(n.membership.Layout()) != 1 {
-				t.Errorf("%s: got %+v, want %+v", n.id, got, want)
-			}
-		}
-	})
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/quorum/health"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -15,7 +16,7 @@ import (
 var errWire = errors.New("malformed message")
 
 // wireVersion is the first byte of every message. Data on disk has versions of its own.
-const wireVersion = 3
+const wireVersion = 1
 
 // encode returns the bytes of a message of about size bytes.
 func encode(m wire.Message, size int) []byte {
@@ -67,7 +68,7 @@ func (c *Coordinator) read(
 	if id == c.self {
 		c.life.run(func() {
 			r := readReply{index: int32(index), full: true}
-			r.object, r.digest, r.stable, r.err = c.replica.Read(id, layout, key, false)
+			r.ReadResult, r.err = c.replica.Read(id, layout, key, false)
 			end := time.Now()
 			node.End(end, now, "read", outcomeOf(r.err))
 			r.took = end.Sub(now)
@@ -77,11 +78,9 @@ func (c *Coordinator) read(
 	}
 	c.life.more()
 	c.config.Peers.Read(deadline{until}, id, layout, key, !full,
-		func(object []byte, digest, stable uint64, err error) {
-			replies <- readReply{
-				int32(index), full, object, digest, stable, err,
-				c.settled(node, id, "read", now, err),
-			}
+		func(result message.ReadResult, err error) {
+			took := c.settled(node, id, "read", now, err)
+			replies <- readReply{ReadResult: result, index: int32(index), full: full, err: err, took: took}
 			c.life.end()
 		})
 	return nil
@@ -180,13 +179,11 @@ func (c *Coordinator) settled(
 }
 
 type readReply struct {
-	index  int32
-	full   bool // the object was asked for
-	object []byte
-	digest uint64
-	stable uint64 // timestamp of the replica; see maybeLost
-	err    error
-	took   time.Duration
+	message.ReadResult
+	index int32
+	full  bool // the object was asked for
+	err   error
+	took  time.Duration
 }
 
 // writeReply is the answer of a holder, or of its stand-in. It may arrive when nobody waits any

@@ -332,9 +332,9 @@ func TestDroppedWhileItIsRead(t *testing.T) {
 			}}
 			leaves.coordinator.store.Local = store
 			c.adopt(change[2])
-			_, _, _, ok, err := leaves.coordinator.Replica().TryRead("peer", 3, key, false)
+			_, ok, err := leaves.coordinator.Replica().TryRead("peer", 3, key, false)
 			if !ok {
-				_, _, _, err = leaves.coordinator.Replica().Read("peer", 3, key, false)
+				_, err = leaves.coordinator.Replica().Read("peer", 3, key, false)
 			}
 			if staleLayout(err) != 4 || outcomeOf(err) != outcomeStale {
 				t.Errorf("got %v", err)

@@ -16,6 +16,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -152,9 +153,7 @@ func newCluster(t testing.TB, n int, zones ...string) *cluster {
 		c.ids = append(c.ids, id)
 	}
 	var err error
-	if c.layout, err = ring.NewLayout("test", 16, members); err == nil {
-		c.layout, err = c.layout.WithBucketSettings(nil, 0)
-	}
+	c.layout, err = ring.NewLayout("test", 16, members)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -171,7 +170,7 @@ func newCluster(t testing.TB, n int, zones ...string) *cluster {
 		node.events = &eventLog{events: map[string]int{}, calls: map[string]int{}}
 		c.nodes[id] = node
 		if node.buckets, err = NewBuckets(BucketsConfig{
-			Membership: node.membership, Agreement: node, AskOld: node.askOld,
+			Membership: node.membership, Agreement: node,
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -210,9 +209,6 @@ func (c *cluster) turn(from, to []ring.NodeID) [4]*ring.Layout {
 		return out
 	}
 	first, err := ring.NewLayout("test", 16, members(from))
-	if err == nil {
-		first, err = first.WithBucketSettings(nil, 0)
-	}
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -393,28 +389,28 @@ func (n *memNode) carry(
 }
 
 func (n *memNode) Read(
-	ctx context.Context, to ring.NodeID, layout uint64, key ring.Key, digestOnly bool, done func(
-		[]byte, uint64, uint64, error),
+	ctx context.Context, to ring.NodeID, layout uint64, key ring.Key, digestOnly bool,
+	done func(message.ReadResult, error),
 ) {
 	class := "read"
 	if digestOnly {
 		class = "digest"
 	}
-	var object []byte
-	var digest, mark uint64
+	var result message.ReadResult
 	var failed error
 	n.carry(ctx, to, class, func(r *memNode) {
 		var ok bool
-		if object, digest, mark, ok, failed = r.serving().Replica().TryRead(n.id, layout, key,
-			digestOnly); !ok {
-			object, digest, mark, failed = r.serving().Replica().Read(n.id, layout, key, digestOnly)
+		result, ok, failed = r.serving().Replica().TryRead(n.id, layout, key, digestOnly)
+		if !ok {
+			result, failed = r.serving().Replica().Read(n.id, layout, key, digestOnly)
 		}
 	}, func(err error) {
 		if err != nil {
-			done(nil, 0, 0, err)
+			done(message.ReadResult{}, err)
 			return
 		}
-		done(slices.Clone(object), digest, mark, cross(failed))
+		result.Object = slices.Clone(result.Object)
+		done(result, cross(failed))
 	})
 }
 
@@ -469,16 +465,10 @@ func (n *memNode) Ask(
 		handle := map[string]func(context.Context, ring.NodeID, uint64, []byte) ([]byte, error){
 			"coordinate": r.serving().HandleCoordinate, "list": r.serving().HandleList,
 			"standin": r.serving().HandleStandin, "batch": r.serving().Replica().HandleBatch,
-			"reads": r.serving().Replica().HandleReads,
+			"reads": r.serving().Replica().HandleReads, "prepare": r.serving().Replica().HandlePrepare,
+			"bundle": r.serving().HandleBundle,
 		}
 		return handle[class](ctx, n.id, layout, slices.Clone(request))
-	})
-}
-
-// askOld asks for what an earlier build has kept.
-func (n *memNode) askOld(ctx context.Context, to ring.NodeID, payload []byte) ([]byte, error) {
-	return n.blocking(ctx, to, "settings", func(r *memNode) ([]byte, error) {
-		return r.buckets.HandleOld(payload)
 	})
 }
 
@@ -522,7 +512,7 @@ func (n *memNode) Held(ctx context.Context, bucket string) (held bool, silent []
 // reached. The others hear of it over the network.
 func (n *memNode) ChangeSettings(
 	ctx context.Context,
-	change func(now *ring.Layout) ([]byte, int, error),
+	change func(now *ring.Layout) ([]byte, error),
 ) error {
 	c := n.cluster
 	for {
@@ -537,11 +527,11 @@ func (n *memNode) ChangeSettings(
 		if 2*reached <= len(now.Members()) {
 			return &Error{Code: CodeUnavailable, Outcome: NotApplied, Detail: "no majority"}
 		}
-		settings, protocol, err := change(now)
+		settings, err := change(now)
 		if err != nil {
 			return err
 		}
-		next, err := now.WithBucketSettings(settings, protocol)
+		next, err := now.WithBucketSettings(settings)
 		if err != nil {
 			return err
 		}
@@ -655,3 +645,9 @@ const (
 	silentAfter = 4
 	lastRetry   = 2 * time.Second
 )
+
+// settingsOf returns the version of a layout's settings.
+func settingsOf(l *ring.Layout) uint64 {
+	version, _ := l.Settings()
+	return version
+}

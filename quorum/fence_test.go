@@ -86,7 +86,7 @@ func TestFenceWaitsForReplicaWrites(t *testing.T) {
 					}
 				})
 		}
-		if _, _, _, _, err := n.coordinator.Replica().TryRead("peer", 2, late,
+		if _, _, err := n.coordinator.Replica().TryRead("peer", 2, late,
 			false); staleLayout(err) != 3 {
 			t.Errorf("a late read: %v", err)
 		}
@@ -320,7 +320,7 @@ func TestVersionsThatGoTogether(t *testing.T) {
 		n.membership.layout.Store(test.own)
 		n.coordinator.fence.floor.Store(test.floor)
 		for version := range uint64(12) {
-			_, _, _, _, read := n.coordinator.Replica().TryRead("peer", version, key, false)
+			_, _, read := n.coordinator.Replica().TryRead("peer", version, key, false)
 			var write error
 			n.coordinator.Replica().Write("peer", version, key,
 				vclock.AppendObject(nil, sample("a")), false,

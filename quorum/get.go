@@ -292,8 +292,7 @@ func (a *attempt) send(ctx context.Context, i int, full bool, now time.Time) {
 	if i == a.t.self { // memory answers at once
 		var ok bool
 		r.full = true
-		r.object, r.digest, r.stable, ok, r.err = a.c.replica.TryRead(
-			a.c.self, a.t.layout.Version(), a.key, false)
+		r.ReadResult, ok, r.err = a.c.replica.TryRead(a.c.self, a.t.layout.Version(), a.key, false)
 		if ok {
 			a.note(r)
 			return
@@ -377,29 +376,29 @@ func (a *attempt) note(r readReply) {
 	i := int(r.index)
 	p := &a.all[i]
 	p.took, p.err = r.took, r.err
-	if a.volatile &^= 1 << i; r.stable >= maybeLost && a.tally.Owners.Need > 1 {
+	a.volatile &^= 1 << i
+	if r.Volatile && a.tally.Owners.Need > 1 {
 		a.volatile |= 1 << i
 	}
-	r.stable &^= maybeLost
-	o, known := a.known[r.digest]
+	o, known := a.known[r.Digest]
 	switch {
 	case r.err != nil:
 		a.tally.Fail(i)
 		return
-	case known, r.digest == 0 && len(r.object) == 0: // digest 0: it has never seen the key
+	case known, r.Digest == 0 && len(r.Object) == 0: // digest 0: it has never seen the key
 	case !r.full:
-		a.tally.Digest(i, r.digest, r.stable)
+		a.tally.Digest(i, r.Digest, r.Stable)
 		return
 	default:
-		if o = a.tally.Known(r.digest); !o.Empty() {
+		if o = a.tally.Known(r.Digest); !o.Empty() {
 			break // one copy in memory is enough
 		}
-		if o, p.err = vclock.DecodeObject(r.object); p.err != nil {
+		if o, p.err = vclock.DecodeObject(r.Object); p.err != nil {
 			a.tally.Fail(i)
 			return
 		}
-		a.bytes += int64(len(r.object))
+		a.bytes += int64(len(r.Object))
 		a.large = !a.options.Memory.Grow(a.bytes)
 	}
-	a.tally.Object(i, r.digest, o, r.stable)
+	a.tally.Object(i, r.Digest, o, r.Stable)
 }

@@ -107,9 +107,6 @@ func TestGroupsAreFixedByTheFirstKey(t *testing.T) {
 			t.Errorf("got %v", e)
 		}
 		errorOf(t, other.buckets.Delete(t.Context(), "chat"), CodeConflict)
-		if got := first.membership.Layout().Protocol(); got != formsProtocol {
-			t.Errorf("nodes that speak only protocol %d may join", got)
-		}
 		lww := grouped
 		lww.LWW = true
 		if err := other.buckets.Set(t.Context(), "chat", lww); err != nil {

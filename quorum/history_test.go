@@ -207,7 +207,7 @@ func (s storm) run(t *testing.T, seed uint64) (acked, failed int, err error) {
 				f.dropReply = true
 			case 2, 3:
 				// the one message that is not a merge; a stream never doubles it
-				f.twice = class != "coordinate"
+				f.twice = class != "coordinate" && class != "bundle"
 			case 4:
 				f.delay += 200 * time.Millisecond
 			}

@@ -101,12 +101,7 @@ func (q *pageQuestion) Wire(c *wire.Codec) {
 	wire.Text(c, &q.from)
 	wire.Text(c, &q.to)
 	c.Bools(&q.reverse, &q.values, &q.full)
-	if c.Reading && len(c.Rest()) > 0 {
-		q.search = &search{}
-	}
-	if q.search != nil {
-		q.search.Wire(c)
-	}
+	wire.Optional(c, &q.search, func(s *search) { s.Wire(c) })
 }
 
 // groupRound asks r owners of the group for the next keys, and decides about those that all of them

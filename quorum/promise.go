@@ -173,12 +173,10 @@ func (r *Replica) prepare(layout uint64, m *prepareRequest) (a prepareAnswer, er
 	return a, err
 }
 
-// handlePrepare answers prepare for another node.
-func (r *Replica) handlePrepare(layout uint64, payload []byte) ([]byte, error) {
-	m := prepareRequest{}
-	b := wire.NewReader(payload, errWire)
-	b.Version(prepareVersion)
-	if err := wire.Unmarshal(b, &m); err != nil {
+// HandlePrepare answers another node's request for a promise, which is phase 1 of Paxos.
+func (r *Replica) HandlePrepare(_ context.Context, _ ring.NodeID, layout uint64, payload []byte) ([]byte, error) {
+	m, err := decode(payload, prepareRequest{})
+	if err != nil {
 		return nil, refuse("prepare: %v", err)
 	}
 	r.heard(m.promise.Holder) // or this node might take its place again, and each the other's
@@ -263,19 +261,14 @@ func (c *Coordinator) askPromise(
 	if to == c.self {
 		return c.replica.prepare(layout, m)
 	}
-	payload := make([]byte, 0, 96+len(m.key.Bucket)+len(m.key.Name))
-	b, err := c.ask(ctx, "reads", to, layout,
-		wire.Marshal(append(payload, prepareVersion), m))
+	b, err := c.ask(ctx, "prepare", to, layout, encode(m, 96+len(m.key.Bucket)+len(m.key.Name)))
 	if err != nil {
 		return a, err
 	}
 	return decode(b, prepareAnswer{})
 }
 
-// prepareVersion is the first byte of a question for a promise, in place of wireVersion. It is sent
-// like a read, which is what it is once the promise was made.
-const prepareVersion = wireVersion | 0x80
-
+// prepareRequest asks for a promise for the replica group of a key.
 type prepareRequest struct {
 	promise register.Promise
 	key     ring.Key

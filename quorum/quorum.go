@@ -9,6 +9,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -107,19 +108,23 @@ type LocalWrite = struct {
 // after the call does not recall the message. An error with NotApplied never reached the replica's
 // store.
 type Peers interface {
-	// Read requests the object, or only its digest. The answer carries the replica's stable
-	// timestamp (see Local), with the highest bit set if what was read may not be on disk yet. The
-	// receiver may keep the bytes.
+	// Read requests the object, or only its digest. The receiver may keep the bytes.
 	Read(ctx context.Context, to ring.NodeID, layout uint64, key ring.Key, digestOnly bool,
-		done func(object []byte, digest, stable uint64, err error))
+		done func(message.ReadResult, error))
 	// Write merges object on the replica; with sync, the replica answers once it is on disk. more
 	// reports whether the replica has, or may have had, more than object. Without an object, the
 	// replica syncs what it holds. The bytes are copied before Write returns.
 	Write(ctx context.Context, to ring.NodeID, layout uint64, key ring.Key, object []byte, sync,
 		repair bool, done func(more bool, err error))
-	// Ask sends a request of a class to another node and waits for its answer: "coordinate" a write
-	// (HandleCoordinate), "list" keys (HandleList), be a "standin" (HandleStandin), merge a "batch"
-	// (Replica.HandleBatch), or answer "reads" (Replica.HandleReads).
+	// Ask sends a request to another node and waits for its answer. The class selects the handler:
+	//
+	//	coordinate  Coordinator.HandleCoordinate
+	//	bundle      Coordinator.HandleBundle
+	//	list        Coordinator.HandleList
+	//	standin     Coordinator.HandleStandin
+	//	batch       Replica.HandleBatch
+	//	reads       Replica.HandleReads
+	//	prepare     Replica.HandlePrepare
 	Ask(ctx context.Context, to ring.NodeID, layout uint64, class string, request []byte) ([]byte,
 		error)
 }
@@ -133,8 +138,8 @@ type Membership interface {
 }
 
 // Observer receives what happens, for metrics. Its methods must be cheap and never block. class is
-// "read", "write", "coordinate", "list", "standin", "batch" or "reads"; outcome is "ok", "timeout",
-// "error", "unreachable" or "overloaded". Implementations must ignore events other than these:
+// "read", "write" or a class of Peers.Ask; outcome is "ok", "timeout", "error", "unreachable" or
+// "overloaded". Implementations must ignore events other than these:
 //
 //	read_repair       replicas that a read brought up to date
 //	hedge             reads that asked one more replica because another was late

@@ -263,8 +263,8 @@ func (c *Coordinator) explainOne(
 	now := time.Now()
 	var r readReply
 	if s.Role == "standin" {
-		r.object, r.digest, r.err = c.fetchHint(ctx, t.layout.Version(), t.holders[i], t.key)
-		s.Hint = len(r.object) > 0
+		r.Object, r.Digest, r.err = c.fetchHint(ctx, t.layout.Version(), t.holders[i], t.key)
+		s.Hint = len(r.Object) > 0
 	}
 	if data && !s.Hint {
 		replies := make(chan readReply, 1)
@@ -278,8 +278,8 @@ func (c *Coordinator) explainOne(
 		}
 	}
 	s.MS = millis(time.Since(now))
-	if r.err == nil && len(r.object) > 0 {
-		if s.Object, r.err = vclock.DecodeObject(r.object); isDocument(s.Object) {
+	if r.err == nil && len(r.Object) > 0 {
+		if s.Object, r.err = vclock.DecodeObject(r.Object); isDocument(s.Object) {
 			s.Object = c.Shown(s.Object) // as it would be read from this replica alone
 		}
 	}
@@ -287,5 +287,5 @@ func (c *Coordinator) explainOne(
 		s.Error = r.err.Error()
 		return
 	}
-	s.OK, s.Found, s.Digest = true, !s.Object.Empty(), r.digest
+	s.OK, s.Found, s.Digest = true, !s.Object.Empty(), r.Digest
 }

@@ -33,40 +33,30 @@ type Replica struct {
 	heard      func(ring.NodeID) // see Coordinator.NodeConnected
 }
 
-// TryRead answers from memory only, and never blocks; if ok is false, only Read can answer. A key
-// that was never written has a nil object and digest 0.
+// TryRead answers from memory only, and never blocks; if ok is false, only Read can answer.
 func (r *Replica) TryRead(
 	_ ring.NodeID, layout uint64, key ring.Key, digestOnly bool,
-) (object []byte, digest, stable uint64, ok bool, err error) {
-	stable, err = r.read(layout, key, func() ([]byte, error) {
+) (result message.ReadResult, ok bool, err error) {
+	result, err = r.read(layout, key, func() (object []byte, digest uint64, err error) {
 		object, digest, ok = r.store.TryGet(key, digestOnly && r.from() == 0)
-		return object, nil
+		return object, digest, nil
 	})
 	if err != nil {
-		return nil, 0, 0, true, err
+		return message.ReadResult{}, true, err
 	}
 	if digestOnly {
-		object = nil
+		result.Object = nil
 	}
-	return object, digest, stable, ok, nil
+	return result, ok, nil
 }
 
-// Read answers from the store. The bytes are shared with the store and must not be changed. For
-// stable, see Peers.
-func (r *Replica) Read(
-	_ ring.NodeID, layout uint64, key ring.Key, digestOnly bool,
-) (object []byte, digest, stable uint64, err error) {
-	stable, err = r.read(layout, key, func() (_ []byte, err error) {
-		object, digest, err = r.store.Get(key)
-		return object, err
-	})
-	if err != nil {
-		return nil, 0, 0, err
-	}
+// Read answers from the store. The bytes are shared with the store and must not be changed.
+func (r *Replica) Read(_ ring.NodeID, layout uint64, key ring.Key, digestOnly bool) (message.ReadResult, error) {
+	result, err := r.read(layout, key, func() ([]byte, uint64, error) { return r.store.Get(key) })
 	if digestOnly {
-		object = nil
+		result.Object = nil
 	}
-	return object, digest, stable, nil
+	return result, err
 }
 
 // read calls get, which reads a key, until nothing that the answer rests on has changed meanwhile.
@@ -79,25 +69,26 @@ func (r *Replica) Read(
 //
 // The copy of a register may not count either, see checkCopy. Then its holder is to write it again.
 func (r *Replica) read(
-	layout uint64, key ring.Key, get func() (object []byte, err error),
-) (stable uint64, err error) {
+	layout uint64, key ring.Key, get func() (object []byte, digest uint64, err error),
+) (message.ReadResult, error) {
 	for {
 		own, err := r.admitRead(layout, key)
 		if err != nil {
-			return 0, err
+			return message.ReadResult{}, err
 		}
 		stable := r.store.Stable(key)
-		object, err := get()
+		object, digest, err := get()
 		if err == nil {
 			if err = r.checkCopy(key, object); err != nil && own.Version() >= r.from() {
 				r.settle(key)
 			}
 		}
 		if err != nil {
-			return 0, err
+			return message.ReadResult{}, err
 		}
 		if r.store.Stable(key) == stable && !r.moved(own, layout) {
-			return r.unsynced.mark(key, stable), nil
+			volatile := r.unsynced.has(key)
+			return message.ReadResult{Object: object, Digest: digest, Stable: stable, Volatile: volatile}, nil
 		}
 	}
 }
@@ -352,13 +343,5 @@ func (u *unsynced) end(key ring.Key)   { u.of(key).Add(-1) }
 
 func (u *unsynced) of(key ring.Key) *atomic.Int32 { return &u[key.Token%uint64(len(u))] }
 
-// maybeLost is set in the stable timestamp of an answer to a read, if what was read may not be on
-// disk. No timestamp is that large: see latestTime.
-const maybeLost = 1 << 63
-
-func (u *unsynced) mark(key ring.Key, stable uint64) uint64 {
-	if u.of(key).Load() > 0 {
-		stable |= maybeLost
-	}
-	return stable
-}
+// has reports whether a write of the key, or of another one with its hash, waits for its sync.
+func (u *unsynced) has(key ring.Key) bool { return u.of(key).Load() > 0 }

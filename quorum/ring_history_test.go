@@ -387,7 +387,7 @@ func (s ringStorm) run(t *testing.T, seed uint64) (result ringResult) {
 		}
 		if err == nil {
 			first, err = first.WithSettingsOf(c.layout).WithBucketSettings(
-				encodeBuckets(map[string]bucketEntry{bucket: {settings: settings}}), 0)
+				encodeBuckets(map[string]bucketEntry{bucket: {settings: settings}}))
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -410,7 +410,7 @@ func (s ringStorm) run(t *testing.T, seed uint64) (result ringResult) {
 			case 2, 3:
 				f.delay += time.Duration(chaos.IntN(300)) * time.Millisecond
 			case 4:
-				f.twice = class != "coordinate"
+				f.twice = class != "coordinate" && class != "bundle"
 			}
 			return f
 		})

@@ -167,7 +167,7 @@ type listRequest struct {
 	limit          int           // most entries to return
 	scan           int           // most index entries to scan
 	partitions     []int         // ascending
-	page           *pageQuestion // nil = the whole partitions; earlier builds know nothing else
+	page           *pageQuestion // nil = the whole partitions
 }
 
 // listAnswer holds the entries found, in order and without those that are only tombstones, and how
@@ -200,12 +200,7 @@ func (q *listRequest) Wire(c *wire.Codec) {
 	wire.Int(c, &q.limit, 0, api.MaxPage+1)
 	wire.Int(c, &q.scan, 0, maxListScan)
 	wirePartitions(c, &q.partitions)
-	if c.Reading && len(c.Rest()) > 0 {
-		q.page = &pageQuestion{}
-	}
-	if q.page != nil {
-		q.page.Wire(c)
-	}
+	wire.Optional(c, &q.page, func(page *pageQuestion) { page.Wire(c) })
 }
 
 func (p *position) wire(c *wire.Codec) {

@@ -312,8 +312,5 @@ func TestSearchErrors(t *testing.T) {
 		}
 		merges := Bucket{N: 3, R: Quorum, W: Quorum, DW: Quorum, Index: "c,t", Merge: true}
 		errorOf(t, c.node(1).buckets.Set(t.Context(), "merges", merges), CodeInvalid)
-		if got := c.node(1).membership.Layout().Protocol(); got != indexProtocol {
-			t.Errorf("nodes that speak only protocol %d may join", got)
-		}
 	})
 }

@@ -161,7 +161,7 @@ func (a *attempt) askStandin(ctx context.Context, i int, id ring.NodeID) {
 		hop, cancel := context.WithDeadline(context.Background(), until)
 		defer cancel()
 		r := readReply{index: int32(i), full: true}
-		r.object, r.digest, r.err = c.fetchHint(hop, layout, id, key)
+		r.Object, r.Digest, r.err = c.fetchHint(hop, layout, id, key)
 		r.took = time.Since(asked)
 		replies <- r
 	})

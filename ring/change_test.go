@@ -159,8 +159,7 @@ func TestBeginWithinAChange(t *testing.T) {
 	}
 }
 
-// Renew changes the version and nothing else. The first layouts have format 1, and so has what
-// follows them until the owners change.
+// Renew changes the version and nothing else.
 func TestRenew(t *testing.T) {
 	members := testMembers(5, 4, 2, 1)
 	a := mustFirst(t, 16, members[:3])

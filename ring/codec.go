@@ -10,46 +10,33 @@ import (
 	"slices"
 )
 
-// Each layout has exactly one encoding. Integers are big-endian and of fixed size:
+// Each layout has exactly one encoding. Integers are big-endian and of fixed size. The numbers are
+// sizes in bytes, and a text is its length (1) followed by its bytes.
 //
-//	format 1 byte · version 8 · partitions 4 · members 2 · cluster (length 1, bytes)
-//	each member, by id: id 16 · weight 2, including autoJoinedFlag · name (length 1, bytes) ·
-//	  zone (length 1, bytes)
-//	owners' table: partitions × min(tableDepth, members) member indexes of 2 bytes each, or 1 byte
-//	               with up to 256 members
+//	head:      format 1 · version 8 · partitions 4 · member count 2 · cluster (text)
+//	placement: each member, by id: id 16 · weight 2 · auto-joined 1 · name (text) · zone (text)
+//	           owners' table: partitions × min(tableDepth, members) member indexes of 2 bytes each,
+//	           or of 1 byte with up to 256 members
+//	change:    phase 1 · loss accepted 1 · minimum version 8
+//	           unless the phase is Stable: member count 2 · placement of the pending owners ·
+//	           lost count 2 · each lost member's id 16
+//	settings:  version 8 · transfer limit 8 · length 4 · bucket settings ·
+//	           part count 1 · each part, by number: number 1 · length 4 · bytes
 //	hash 8, of everything before it
-//
-// This is format 1, for a ring that was never changed. Format 2 adds, before the hash:
-//
-//	phase 1, including lossAcceptedFlag · minimum version 8
-//	if the phase is not Stable: members 2 · each member and the owners' table as above, for the
-//	  pending owners · lost 2 · each lost member's id 16
-//
-// Format 3 is format 2 for layouts in which some owners are in fewer zones than possible. Earlier
-// builds never made such layouts, and reject them.
-//
-// Format 4 adds the bucket settings before the hash, whatever the zones:
-//
-//	their version 8 · transfer limit 8 · length 4 · bytes
-//
-// Format 5 is for layouts that need protocol 4 or a later one. After the bucket settings it adds:
-//
-//	protocol 1 · parts 1 · each part, by number: number 1 · length 4 · bytes
+const layoutFormat = 1
+
+// Sizes in bytes. Those of members, changes and settings are minimums.
 const (
-	formatOne        = 1
-	formatTwo        = 2
-	formatThree      = 3
-	formatFour       = 4
-	formatFive       = 5
-	hashBytes        = 8
-	headBytes        = 1 + 8 + 4 + 2 + 1
-	memberBytes      = idDigits/2 + 2 + 1 + 1 // at least
-	changeBytes      = 1 + 8                  // at least
-	lossAcceptedFlag = 1 << 7                 // in the byte of a phase that is not Stable
-	autoJoinedFlag   = 1 << 15                // in a weight
-	maxEncoded       = headBytes + MaxName + 2*(MaxMembers*(memberBytes+2*MaxName)+2*tableDepth*
-		MaxPartitions) + changeBytes + 2 + 2 + MaxMembers*idDigits/2 + 8 + 8 + 4 + MaxSettings +
-		1 + 1 + math.MaxUint8*(1+4) + MaxParts + hashBytes
+	hashBytes     = 8
+	headBytes     = 1 + 8 + 4 + 2 + 1
+	memberBytes   = idDigits/2 + 2 + 1 + 1 + 1
+	changeBytes   = 1 + 1 + 8
+	settingsBytes = 8 + 8 + 4 + 1
+
+	maxPlacementBytes = MaxMembers*(memberBytes+2*MaxName) + 2*tableDepth*MaxPartitions
+	maxChangeBytes    = changeBytes + 2 + maxPlacementBytes + 2 + MaxMembers*idDigits/2
+	maxSettingsBytes  = settingsBytes + MaxSettings + math.MaxUint8*(1+4) + MaxParts
+	maxEncoded        = headBytes + MaxName + maxPlacementBytes + maxChangeBytes + maxSettingsBytes + hashBytes
 )
 
 // ErrEncoding means that the bytes are not a valid layout. Decode also fails if a limit of this
@@ -60,44 +47,20 @@ var ErrEncoding = errors.New("not an encoded layout")
 func (l *Layout) Encode() []byte { return bytes.Clone(l.encoded) }
 
 func (l *Layout) encode() []byte {
-	b := make([]byte, 0, headBytes+MaxName+len(l.members)*(memberBytes+2*MaxName)+2*
-		len(l.table.owner)+len(l.settings.encoded)+l.settings.partsSize()+hashBytes)
-	format := byte(formatOne)
-	switch {
-	case l.settings.version > 0 && l.settings.protocol > 0:
-		format = formatFive
-	case l.settings.version > 0:
-		format = formatFour
-	case !l.spansMostZones() || l.change.next != nil && !l.change.next.spansMostZones():
-		format = formatThree
-	case l.change.phase != Stable || l.change.minVersion > 0:
-		format = formatTwo
-	}
-	b = append(b, format)
+	size := headBytes + MaxName + changeBytes + hashBytes
+	size += len(l.members)*(memberBytes+2*MaxName) + 2*len(l.table.owner)
+	size += settingsBytes + len(l.settings.encoded) + l.settings.partsSize()
+
+	b := make([]byte, 0, size)
+	b = append(b, layoutFormat)
 	b = binary.BigEndian.AppendUint64(b, l.version)
 	b = binary.BigEndian.AppendUint32(b, uint32(l.partitions))
 	b = binary.BigEndian.AppendUint16(b, uint16(len(l.members)))
 	b = appendText(b, l.cluster)
 	b = l.placement.append(b)
-	if format != formatOne {
-		b = l.change.append(b)
-	}
-	if format >= formatFour {
-		b = l.settings.append(b, format)
-	}
+	b = l.change.append(b)
+	b = l.settings.append(b)
 	return binary.BigEndian.AppendUint64(b, Digest(b))
-}
-
-// spansMostZones reports whether the owners of each partition are in as many zones as possible.
-func (l *placement) spansMostZones() bool {
-	zone, zones := zonesOf(l.members)
-	first := min(l.table.depth, zones)
-	for i := 0; i < len(l.table.owner); i += l.table.depth {
-		if countZones(l.table.owner[i:i+first], zone) < first {
-			return false
-		}
-	}
-	return true
 }
 
 // append appends the members and the table to b.
@@ -105,11 +68,8 @@ func (l *placement) append(b []byte) []byte {
 	for _, m := range l.members {
 		id := rawID(m.ID)
 		b = append(b, id[:]...)
-		weight := uint16(m.Weight)
-		if m.AutoJoined {
-			weight |= autoJoinedFlag
-		}
-		b = binary.BigEndian.AppendUint16(b, weight)
+		b = binary.BigEndian.AppendUint16(b, uint16(m.Weight))
+		b = appendBool(b, m.AutoJoined)
 		b = appendText(b, m.Name)
 		b = appendText(b, m.Zone)
 	}
@@ -125,11 +85,8 @@ func (l *placement) append(b []byte) []byte {
 
 // append appends the change to b.
 func (c *change) append(b []byte) []byte {
-	phase := byte(c.phase)
-	if c.lossAccepted {
-		phase |= lossAcceptedFlag
-	}
-	b = append(b, phase)
+	b = append(b, byte(c.phase))
+	b = appendBool(b, c.lossAccepted)
 	b = binary.BigEndian.AppendUint64(b, c.minVersion)
 	if c.phase == Stable {
 		return b
@@ -144,6 +101,13 @@ func (c *change) append(b []byte) []byte {
 	return b
 }
 
+func appendBool(b []byte, v bool) []byte {
+	if v {
+		return append(b, 1)
+	}
+	return append(b, 0)
+}
+
 func appendText(b []byte, s string) []byte { return append(append(b, byte(len(s))), s...) }
 
 // rawID returns the 128 bits of a valid id.
@@ -155,9 +119,9 @@ func rawID(id NodeID) (raw [idDigits / 2]byte) {
 }
 
 // Decode decodes a layout and validates all of it: limits, hash, distinct owners, and that this is
-// the canonical encoding. It does not recompute the placement, so layouts of earlier builds stay
-// valid. It does not retain b. It allocates at most about 16 bytes for each of up to MaxSlots
-// slots, and only after the hash has matched.
+// the canonical encoding. It does not recompute the placement, which depends on the ring's history.
+// It does not retain b. It allocates at most about 16 bytes for each of up to MaxSlots slots, and
+// only after the hash has matched.
 func Decode(b []byte) (*Layout, error) { return DecodeAfter(nil, b) }
 
 // DecodeAfter is Decode for a node that already has a layout of the cluster. It reuses the
@@ -174,9 +138,8 @@ func decode(known *Layout, b []byte) (*Layout, error) {
 	if len(b) < headBytes+memberBytes+hashBytes || len(b) > maxEncoded {
 		return nil, fmt.Errorf("%w: %d bytes", ErrEncoding, len(b))
 	}
-	if b[0] < formatOne || b[0] > formatFive {
-		return nil, fmt.Errorf("%w: format %d, this version reads up to %d", ErrEncoding, b[0],
-			formatFive)
+	if b[0] != layoutFormat {
+		return nil, fmt.Errorf("%w: format %d, this build reads %d", ErrEncoding, b[0], layoutFormat)
 	}
 	body := b[:len(b)-hashBytes]
 	if got, want := binary.BigEndian.Uint64(b[len(body):]), Digest(body); got != want {
@@ -196,15 +159,11 @@ func decode(known *Layout, b []byte) (*Layout, error) {
 	if err := l.placement.read(&r, count, l.partitions); err != nil {
 		return nil, err
 	}
-	if b[0] != formatOne {
-		if err := l.change.read(&r, l); err != nil {
-			return nil, err
-		}
+	if err := l.change.read(&r, l); err != nil {
+		return nil, err
 	}
-	if b[0] >= formatFour {
-		if err := l.settings.read(&r, b[0], l.version); err != nil {
-			return nil, err
-		}
+	if err := l.settings.read(&r, l.version); err != nil {
+		return nil, err
 	}
 	if len(r.rest) > 0 {
 		return nil, fmt.Errorf("%w: %d bytes too many", ErrEncoding, len(r.rest))
@@ -216,7 +175,7 @@ func decode(known *Layout, b []byte) (*Layout, error) {
 		}
 	}
 	l.derive()
-	if !bytes.Equal(l.encoded, b) { // members out of order, or the wrong format
+	if !bytes.Equal(l.encoded, b) { // members out of order, or a boolean that is neither 0 nor 1
 		return nil, fmt.Errorf("%w: not the canonical encoding", ErrEncoding)
 	}
 	return l, nil
@@ -285,12 +244,16 @@ func (l *placement) readTable(r *reader, partitions int) error {
 
 // read decodes and validates a change.
 func (c *change) read(r *reader, l *Layout) error {
-	phase := r.take(1)[0]
-	c.phase, c.lossAccepted, c.minVersion = Phase(phase&^lossAcceptedFlag),
-		phase&lossAcceptedFlag != 0, r.uint64()
+	c.phase = Phase(r.byte())
+	c.lossAccepted = r.bool()
+	c.minVersion = r.uint64()
 	switch {
-	case r.short || c.phase > Joint || c.phase == Stable && c.lossAccepted:
-		return fmt.Errorf("%w: phase %d", ErrEncoding, phase)
+	case r.short:
+		return fmt.Errorf("%w: too short", ErrEncoding)
+	case c.phase > Joint:
+		return fmt.Errorf("%w: phase %d", ErrEncoding, c.phase)
+	case c.phase == Stable && c.lossAccepted:
+		return fmt.Errorf("%w: a stable ring accepts a loss", ErrEncoding)
 	case c.minVersion >= l.version:
 		return fmt.Errorf("%w: minimum version %d in version %d", ErrEncoding, c.minVersion,
 			l.version)
@@ -329,15 +292,17 @@ func (r *reader) take(n int) []byte {
 	return b
 }
 
+func (r *reader) byte() byte     { return r.take(1)[0] }
+func (r *reader) bool() bool     { return r.byte() != 0 }
 func (r *reader) uint16() uint16 { return binary.BigEndian.Uint16(r.take(2)) }
 func (r *reader) uint32() uint32 { return binary.BigEndian.Uint32(r.take(4)) }
 func (r *reader) uint64() uint64 { return binary.BigEndian.Uint64(r.take(8)) }
-func (r *reader) text() string   { return string(r.take(int(r.take(1)[0]))) }
+func (r *reader) text() string   { return string(r.take(int(r.byte()))) }
 
 func (r *reader) member() Member {
 	m := Member{ID: NodeID(hex.EncodeToString(r.take(idDigits / 2)))}
-	weight := r.uint16()
-	m.Weight, m.AutoJoined = int(weight&^autoJoinedFlag), weight&autoJoinedFlag != 0
+	m.Weight = int(r.uint16())
+	m.AutoJoined = r.bool()
 	m.Name = r.text()
 	m.Zone = r.text()
 	return m

@@ -43,8 +43,8 @@ func TestDecodeIsTheInverseOfEncodeInEveryPhase(t *testing.T) {
 	})
 }
 
-// A ring that was never changed is encoded as it always was: these bytes are on disks.
-func TestUnchangedRingKeepsItsBytes(t *testing.T) {
+// Layouts are stored on disk, so these bytes may only change together with layoutFormat.
+func TestLayoutGoldenBytes(t *testing.T) {
 	ids := []NodeID{
 		"00000000000000000000000000000001", "00000000000000000000000000000002",
 		"00000000000000000000000000000003",
@@ -52,19 +52,41 @@ func TestUnchangedRingKeepsItsBytes(t *testing.T) {
 	l := mustFirst(t, 4, []Member{
 		{ID: ids[0], Name: "n1", Zone: "a", Weight: 1}, {ID: ids[1], Name: "n2", Zone: "b", Weight: 2}, {ID: ids[2], Name: "n3", Weight: 1},
 	})
-	const head = "0100000000000000010000000400030163" +
-		"000000000000000000000000000000010001026e310161" +
-		"00000000000000000000000000000002" + "0002" + "02" + "6e32" + "01" + "62" +
-		"00000000000000000000000000000003" + "0001" + "02" + "6e33" + "00"
-	const table = "00010202010001020001000224e23548ebe27454"
-	if got, want := hex.EncodeToString(l.Encode()), head+table; got != want {
-		t.Errorf("got  %s\nwant %s", got, want)
+	const (
+		n1 = "00000000000000000000000000000001" + "0001" + "00" + "026e31" + "0161"
+		n2 = "00000000000000000000000000000002" + "0002" + "00" + "026e32" + "0162"
+		n3 = "00000000000000000000000000000003" + "0001" + "00" + "026e33" + "00"
+
+		placement = n1 + n2 + n3 + "000102020100010200010002"
+	)
+	want := "01" + "0000000000000001" + "00000004" + "0003" + "0163" + placement +
+		"00" + "00" + "0000000000000000" + // change
+		"0000000000000000" + "0000000000000000" + "00000000" + "00" + // settings
+		"dbe54547bd1997bf"
+	if got := hex.EncodeToString(l.Encode()); got != want {
+		t.Errorf("new ring:\ngot  %s\nwant %s", got, want)
+	}
+
+	stays := l.Members()[0]
+	stays.AutoJoined = true
+	l = must(t)(l.Begin([]Member{stays}, ids[2:]))
+	l = must(t)(l.AcceptLoss())
+	l = must(t)(l.WithBucketSettings([]byte("b")))
+	l = must(t)(l.WithLimit(7))
+	l = must(t)(l.WithPart(Link, []byte("l")))
+	want = "01" + "0000000000000002" + "00000004" + "0003" + "0163" + placement +
+		"01" + "01" + "0000000000000000" + // change
+		"0001" + "00000000000000000000000000000001" + "0001" + "01" + "026e31" + "0161" + "00000000" + // pending
+		"0001" + "00000000000000000000000000000003" + // lost
+		"0000000000000003" + "0000000000000007" + "0000000162" + "01" + "03000000016c" + // settings
+		"8969a719a2cdfc80"
+	if got := hex.EncodeToString(l.Encode()); got != want {
+		t.Errorf("ring with every field:\ngot  %s\nwant %s", got, want)
 	}
 }
 
-// A ring as earlier builds made it, where a node that is alone in its zone owns every partition, is
-// read as it is. The next change takes from that node what is too much, and needs a build that
-// knows how.
+// Decode takes the owners' table as it is, even if this build would place the partitions otherwise:
+// here a node that is alone in its zone owns all of them. The next change rebalances the ring.
 func TestEarlierPlacementStaysValid(t *testing.T) {
 	members := testMembers(1, 7, 1, 1)
 	members[6].Zone = ""
@@ -81,16 +103,15 @@ func TestEarlierPlacementStaysValid(t *testing.T) {
 	}
 	earlier.derive()
 	read, err := Decode(earlier.Encode())
-	if err != nil || !read.Equal(earlier) || read.Encode()[0] != formatOne {
-		t.Fatalf("format %d: %v", earlier.Encode()[0], err)
+	if err != nil || !read.Equal(earlier) {
+		t.Fatalf("decoded as another layout: %v", err)
 	}
 	if got := slots(read, 3)[members[6].ID]; got != 16 {
 		t.Fatalf("the node owns %d of 16 partitions, want all", got)
 	}
 	next := must(t)(read.Begin(members, nil))
-	if again, err := Decode(next.Encode()); err != nil || !again.Equal(next) ||
-		next.Encode()[0] != formatThree {
-		t.Errorf("after a change, format %d: %v", next.Encode()[0], err)
+	if again, err := Decode(next.Encode()); err != nil || !again.Equal(next) {
+		t.Errorf("after a change, decoded as another layout: %v", err)
 	}
 	if got := slots(next.Target(), 3)[members[6].ID]; got > 15 {
 		t.Errorf("after a change the node owns %d of 16 partitions", got)
@@ -104,8 +125,10 @@ func TestDecodeRefusesChanges(t *testing.T) {
 	b := must(t)(must(t)(filling.Advance()).Advance())
 	whole, stable := filling.Encode(), b.Encode()
 	first := a.Encode()
-	phase := len(first) - hashBytes // where the change begins in filling
-	end := len(whole) - hashBytes
+	// Where the change begins and ends in whole, and where it begins in stable.
+	phase := len(first) - hashBytes - settingsBytes - changeBytes
+	end := len(whole) - hashBytes - settingsBytes
+	stablePhase := len(stable) - hashBytes - settingsBytes - changeBytes
 	patch := func(b []byte, at int, to ...byte) []byte {
 		b = slices.Clone(b)
 		copy(b[at:], to)
@@ -120,23 +143,20 @@ func TestDecodeRefusesChanges(t *testing.T) {
 		b    []byte
 		want string
 	}{
-		"unknown phase":                         {patch(whole, phase, 3), "phase 3"},
-		"stable, and accepts a loss":            {patch(stable, len(stable)-hashBytes-changeBytes, lossAcceptedFlag), "phase 128"},
-		"phase without what belongs to it":      {patch(stable, len(stable)-hashBytes-changeBytes, 1), "too short"},
-		"stable with what does not belong":      {patch(whole, phase, 0), "too many"},
-		"format two of a ring never changed":    {seal(append(slices.Concat([]byte{formatTwo}, first[1:phase], make([]byte, changeBytes)), make([]byte, hashBytes)...)), "canonical"},
-		"format two without a change":           {splice(first, 0, 1, formatTwo), ""},
-		"format one of a ring that was changed": {patch(whole, 0, formatOne), ""},
-		"format four without settings":          {patch(whole, 0, formatFour), "settings"},
-		"format six":                            {patch(whole, 0, 6), "format 6"},
-		"barrier as new as the version":         {patch(whole, phase+1, 0, 0, 0, 0, 0, 0, 0, 2), "minimum version"},
-		"lost is cut off":                       {splice(whole, end-idDigits/2, idDigits/2), "too short"},
-		"lost is nobody":                        {patch(whole, end-idDigits/2, make([]byte, idDigits/2)...), "lost"},
-		"lost stays":                            {patch(whole, end-idDigits/2, stays[:]...), "lost"},
-		"lost twice":                            {patch(splice(whole, end, 0, id[:]...), end-idDigits/2-2, 0, 2), "lost"},
-		"bytes behind":                          {splice(whole, end, 0, 0), ""},
-		"no members to be":                      {patch(whole, phase+changeBytes, 0, 0), "0 members"},
-		"wrong hash":                            {append(slices.Clone(whole[:len(whole)-1]), whole[len(whole)-1]^1), ""},
+		"unknown phase":                    {patch(whole, phase, 3), "phase 3"},
+		"stable, and accepts a loss":       {patch(stable, stablePhase+1, 1), "accepts a loss"},
+		"loss accepted is no boolean":      {patch(whole, phase+1, 2), "canonical"},
+		"phase without what belongs to it": {patch(stable, stablePhase, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1), "too short"},
+		"stable with what does not belong": {patch(whole, phase, 0), ""},
+		"another format":                   {patch(whole, 0, 2), "format 2"},
+		"barrier as new as the version":    {patch(whole, phase+2, 0, 0, 0, 0, 0, 0, 0, 2), "minimum version"},
+		"lost is cut off":                  {splice(whole, end-idDigits/2, idDigits/2+settingsBytes), "too short"},
+		"lost is nobody":                   {patch(whole, end-idDigits/2, make([]byte, idDigits/2)...), "lost"},
+		"lost stays":                       {patch(whole, end-idDigits/2, stays[:]...), "lost"},
+		"lost twice":                       {patch(splice(whole, end, 0, id[:]...), end-idDigits/2-2, 0, 2), "lost"},
+		"bytes behind":                     {splice(whole, end+settingsBytes, 0, 0), "too many"},
+		"no members to be":                 {patch(whole, phase+changeBytes, 0, 0), "0 members"},
+		"wrong hash":                       {append(slices.Clone(whole[:len(whole)-1]), whole[len(whole)-1]^1), ""},
 	} {
 		got, err := Decode(test.b)
 		if err == nil {

@@ -122,7 +122,7 @@ func seal(b []byte) []byte {
 func TestDecodeRefuses(t *testing.T) {
 	l := mustFirst(t, 16, testMembers(1, 4, 2, 1))
 	whole := l.Encode()
-	table := len(whole) - hashBytes - 16*4
+	table := len(whole) - hashBytes - settingsBytes - changeBytes - 16*4
 	patch := func(at int, to ...byte) []byte {
 		b := slices.Clone(whole)
 		copy(b[at:], to)
@@ -133,10 +133,7 @@ func TestDecodeRefuses(t *testing.T) {
 	unsorted := slices.Concat(whole[:first], whole[second:second+(second-first)],
 		whole[first:second],
 		whole[second+(second-first):])
-	zone, _ := zonesOf(l.members)
 	row := l.table.row(0)
-	oneZone := slices.Clone(row)
-	slices.SortStableFunc(oneZone, func(a, b int16) int { return zone[a] - zone[b] })
 	tests := map[string]struct {
 		b    []byte
 		want string
@@ -156,7 +153,7 @@ func TestDecodeRefuses(t *testing.T) {
 		"weight":            {patch(first+16, 0, 0), "weight 0"},
 		"member not there":  {patch(table, 4), "member 4 of 4"},
 		"same owner twice":  {patch(table, byte(row[2]), byte(row[1]), byte(row[2])), ""},
-		"zones not spread":  {patch(table, byte(oneZone[0]), byte(oneZone[1]), byte(oneZone[2]), byte(oneZone[3])), "canonical"},
+		"auto-joined":       {patch(first+18, 2), "canonical"},
 		"members unordered": {seal(unsorted), ""},
 	}
 	for name, test := range tests {
@@ -180,7 +177,7 @@ func TestDecodeRefuses(t *testing.T) {
 // refused early.
 func TestDecodeAllocatesLittleForBadBytes(t *testing.T) {
 	b := make([]byte, headBytes+memberBytes+hashBytes)
-	b[0] = formatOne
+	b[0] = layoutFormat
 	binary.BigEndian.PutUint64(b[1:], 1)
 	binary.BigEndian.PutUint32(b[9:], MaxPartitions)
 	binary.BigEndian.PutUint16(b[13:], MaxMembers)
@@ -217,7 +214,7 @@ func FuzzDecodeLayout(f *testing.F) {
 		func() (*Layout, error) { return l.Renew() },
 		func() (*Layout, error) { return l.Advance() },
 		func() (*Layout, error) { return l.Advance() },
-		func() (*Layout, error) { return l.WithBucketSettings([]byte("settings"), 0) },
+		func() (*Layout, error) { return l.WithBucketSettings([]byte("settings")) },
 		func() (*Layout, error) { return l.WithPart(Users, []byte("users")) },
 		func() (*Layout, error) { return l.WithPart(Users+1, []byte("others")) },
 	} {

@@ -49,11 +49,6 @@ func (k Key) In(partition, partitions int) Key {
 // Moved reports whether In has given the key another partition than that of its hash.
 func (k Key) Moved() bool { return k.Token != NewKey(k.Bucket, k.Name).Token }
 
-// TokenFollows is added to the length of a key's bucket in messages if the key has been moved, so
-// that its token follows. Builds that know nothing of this find the length beyond the end of the
-// message, and refuse it.
-const TokenFollows = 1 << 32
-
 // WithToken returns the key with the token of a moved key, as it came in a message. It reports
 // whether In can have made the token.
 func (k Key) WithToken(token uint64) (moved Key, ok bool) {

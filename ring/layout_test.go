@@ -215,7 +215,7 @@ func TestPlacementIsPinned(t *testing.T) {
 	c := mustNext(t, b, members[2:])
 	got := fmt.Sprintf("%016x %016x %016x %016x", a.Hash(), b.Hash(), c.Hash(),
 		Digest(fmt.Append(nil, a.preference, b.preference, c.preference)))
-	if want := "9bd42af7893cfe0d f4fdfc6c587727b1 7f4f395e721c4b19 19af31948b470f17"; got != want {
+	if want := "af7b4da620e4180e a752c607a56bcf5c 1a74d5897d7f870e 19af31948b470f17"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

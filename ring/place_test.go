@@ -395,3 +395,15 @@ func TestBalanceOfEveryN(t *testing.T) {
 		}
 	}
 }
+
+// spansMostZones reports whether the owners of each partition are in as many zones as possible.
+func (l *placement) spansMostZones() bool {
+	zone, zones := zonesOf(l.members)
+	first := min(l.table.depth, zones)
+	for i := 0; i < len(l.table.owner); i += l.table.depth {
+		if countZones(l.table.owner[i:i+first], zone) < first {
+			return false
+		}
+	}
+	return true
+}

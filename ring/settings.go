@@ -9,13 +9,6 @@ import (
 )
 
 const (
-	// SettingsProtocol is the first replica protocol version whose nodes can read layouts with
-	// settings.
-	SettingsProtocol = 3
-	// PartsProtocol is the same for layouts with parts.
-	PartsProtocol = 4
-	// LinkProtocol is the same for the part Link. Others would take the writes of clients.
-	LinkProtocol = 7
 	// MaxSettings is the maximum size of a layout's bucket settings, in bytes.
 	MaxSettings = 4 << 20
 	// MaxParts is the maximum size of all parts of a layout together, in bytes. With it, the
@@ -35,12 +28,10 @@ const (
 
 // settings are agreed on by the members and distributed together with the ring.
 type settings struct {
-	version uint64 // number of agreements on settings; 0 = the layout has none yet
+	version uint64 // number of agreements on settings; 0 in a new cluster
 	limit   int64  // see Limit
 	encoded []byte // bucket settings, opaque to this package
-	// protocol is what settings and parts need, if that is more than SettingsProtocol; otherwise 0
-	protocol int
-	parts    []part // by number, each with at least one byte
+	parts   []part // by number, each with at least one byte
 }
 
 type part struct {
@@ -49,8 +40,8 @@ type part struct {
 }
 
 // Settings returns the bucket settings as they were given to WithBucketSettings, and the number of
-// agreements on any settings so far. 0 = none: earlier builds stored them elsewhere. The caller
-// must not modify the bytes.
+// agreements on any settings so far. A new cluster has version 0 and no bytes. The caller must not
+// modify the bytes.
 func (l *Layout) Settings() (version uint64, encoded []byte) {
 	return l.settings.version, l.settings.encoded
 }
@@ -61,15 +52,6 @@ func (l *Layout) Limit() int64 { return l.settings.limit }
 // Revision counts all agreements of the members from 1, on the ring and on settings. The layout
 // with the higher revision is the newer one.
 func (l *Layout) Revision() uint64 { return l.version + l.settings.version }
-
-// Protocol returns the first replica protocol version whose nodes understand the layout. It never
-// falls from one revision to the next.
-func (l *Layout) Protocol() int {
-	if l.settings.version == 0 {
-		return SettingsProtocol - 1
-	}
-	return max(l.settings.protocol, SettingsProtocol)
-}
 
 // Part returns what was given to WithPart last; nil = nothing. The caller must not modify it.
 func (l *Layout) Part(number Part) []byte {
@@ -82,20 +64,19 @@ func (l *Layout) Part(number Part) []byte {
 }
 
 // WithBucketSettings returns the next revision of the layout: the same ring with other bucket
-// settings. Nodes with either revision can work together if they understand the settings; protocol
-// is the first replica protocol version that does, 0 = any. It fails if the settings are larger
-// than MaxSettings.
-func (l *Layout) WithBucketSettings(encoded []byte, protocol int) (*Layout, error) {
+// settings. Nodes with either revision can work together. It fails if the settings are larger than
+// MaxSettings.
+func (l *Layout) WithBucketSettings(encoded []byte) (*Layout, error) {
 	to := l.settings
 	to.encoded = bytes.Clone(encoded)
-	return l.revise(to, protocol)
+	return l.revise(to)
 }
 
 // WithLimit returns the next revision of the layout: the same ring with another Limit.
 func (l *Layout) WithLimit(bytesPerSecond int64) (*Layout, error) {
 	to := l.settings
 	to.limit = max(bytesPerSecond, 0)
-	return l.revise(to, 0)
+	return l.revise(to)
 }
 
 // WithPart returns the next revision of the layout: the same ring with another part of this number,
@@ -109,13 +90,10 @@ func (l *Layout) WithPart(number Part, encoded []byte) (*Layout, error) {
 		to.parts = append(to.parts, part{number, bytes.Clone(encoded)})
 		slices.SortFunc(to.parts, func(a, b part) int { return int(a.number) - int(b.number) })
 	}
-	if number == Link {
-		return l.revise(to, LinkProtocol)
-	}
-	return l.revise(to, PartsProtocol)
+	return l.revise(to)
 }
 
-func (l *Layout) revise(to settings, protocol int) (*Layout, error) {
+func (l *Layout) revise(to settings) (*Layout, error) {
 	switch size := to.partsSize(); {
 	case l.Revision() == math.MaxUint64:
 		return nil, fmt.Errorf("amend layout %d: no revision follows", l.Revision())
@@ -125,9 +103,6 @@ func (l *Layout) revise(to settings, protocol int) (*Layout, error) {
 	case size > MaxParts:
 		return nil, fmt.Errorf("amend layout %d: %d bytes of parts, want at most %d", l.Revision(),
 			size, MaxParts)
-	}
-	if protocol > SettingsProtocol {
-		to.protocol = max(to.protocol, protocol)
 	}
 	out := *l
 	out.settings, out.settings.version = to, l.settings.version+1
@@ -150,16 +125,13 @@ func (s *settings) partsSize() (size int) {
 	return size
 }
 
-// append appends the settings to b in the format of the layout.
-func (s *settings) append(b []byte, format byte) []byte {
+// append appends the settings to b.
+func (s *settings) append(b []byte) []byte {
 	b = binary.BigEndian.AppendUint64(b, s.version)
 	b = binary.BigEndian.AppendUint64(b, uint64(s.limit))
 	b = binary.BigEndian.AppendUint32(b, uint32(len(s.encoded)))
 	b = append(b, s.encoded...)
-	if format == formatFour {
-		return b
-	}
-	b = append(b, byte(s.protocol), byte(len(s.parts)))
+	b = append(b, byte(len(s.parts)))
 	for _, p := range s.parts {
 		b = binary.BigEndian.AppendUint32(append(b, byte(p.number)), uint32(len(p.encoded)))
 		b = append(b, p.encoded...)
@@ -167,31 +139,47 @@ func (s *settings) append(b []byte, format byte) []byte {
 	return b
 }
 
-func (s *settings) read(r *reader, format byte, version uint64) error {
-	s.version, s.limit = r.uint64(), int64(r.uint64())
+// read decodes and validates the settings of a layout with the given ring version.
+func (s *settings) read(r *reader, ringVersion uint64) error {
+	s.version = r.uint64()
+	s.limit = int64(r.uint64())
 	size := int(r.uint32())
-	if r.short || size > len(r.rest) || s.limit < 0 || s.version == 0 ||
-		s.version > math.MaxUint64-version {
+	if r.short || size > min(len(r.rest), MaxSettings) {
 		return fmt.Errorf("%w: settings %d of %d bytes", ErrEncoding, s.version, size)
 	}
-	s.encoded = bytes.Clone(r.take(size))
-	if format == formatFour {
-		return nil
+	if size > 0 {
+		s.encoded = bytes.Clone(r.take(size))
 	}
-	s.protocol = int(r.take(1)[0])
-	last := 0
-	for range r.take(1)[0] {
-		number, size := Part(r.take(1)[0]), int(r.uint32())
-		if r.short || size == 0 || size > len(r.rest) || int(number) <= last {
-			return fmt.Errorf("%w: part %d of %d bytes after part %d", ErrEncoding, number, size,
-				last)
+	if err := s.readParts(r); err != nil {
+		return err
+	}
+
+	empty := s.limit == 0 && size == 0 && len(s.parts) == 0
+	switch {
+	case s.limit < 0:
+		return fmt.Errorf("%w: transfer limit %d", ErrEncoding, s.limit)
+	case s.version == 0 && !empty:
+		return fmt.Errorf("%w: settings without a version", ErrEncoding)
+	case s.version > math.MaxUint64-ringVersion:
+		return fmt.Errorf("%w: settings version %d overflows the revision", ErrEncoding, s.version)
+	}
+	return nil
+}
+
+func (s *settings) readParts(r *reader) error {
+	var last Part
+	for range r.byte() {
+		number := Part(r.byte())
+		size := int(r.uint32())
+		validSize := size > 0 && size <= len(r.rest)
+		if r.short || !validSize || number <= last {
+			return fmt.Errorf("%w: part %d of %d bytes after part %d", ErrEncoding, number, size, last)
 		}
 		s.parts = append(s.parts, part{number, bytes.Clone(r.take(size))})
-		last = int(number)
+		last = number
 	}
-	if r.short || s.protocol < PartsProtocol || s.partsSize() > MaxParts {
-		return fmt.Errorf("%w: parts of protocol %d with %d bytes", ErrEncoding, s.protocol,
-			s.partsSize())
+	if r.short || s.partsSize() > MaxParts {
+		return fmt.Errorf("%w: parts of %d bytes", ErrEncoding, s.partsSize())
 	}
 	return nil
 }

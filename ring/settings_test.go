@@ -14,7 +14,7 @@ func TestAmend(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := drawChange(t)
 		encoded := rapid.SliceOfN(rapid.Byte(), 0, 9).Draw(t, "settings")
-		next, err := l.WithBucketSettings(encoded, 0)
+		next, err := l.WithBucketSettings(encoded)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +45,7 @@ func TestAmend(t *testing.T) {
 	})
 }
 
-// Parts come and go by themselves, and only layouts with parts need other bytes than before.
+// Parts are added and removed independently of each other and of the other settings.
 func TestParts(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := drawChange(t)
@@ -57,20 +57,14 @@ func TestParts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			protocol := PartsProtocol
-			if _, linked := want[Link]; linked {
-				protocol = LinkProtocol
-			}
-			if next.Revision() != l.Revision()+1 || next.Version() != l.Version() ||
-				next.Protocol() != protocol || next.Encode()[0] != formatFive {
-				t.Fatalf("revision %d after %d, protocol %d, format %d", next.Revision(),
-					l.Revision(), next.Protocol(), next.Encode()[0])
+			if next.Revision() != l.Revision()+1 || next.Version() != l.Version() {
+				t.Fatalf("revision %d after %d", next.Revision(), l.Revision())
 			}
 			l = next
 		}
 		for _, step := range []func() (*Layout, error){
 			func() (*Layout, error) { return l.WithLimit(7) },
-			func() (*Layout, error) { return l.WithBucketSettings([]byte("settings"), 0) },
+			func() (*Layout, error) { return l.WithBucketSettings([]byte("settings")) },
 			func() (*Layout, error) { return Decode(l.Encode()) },
 		} {
 			next, err := step()
@@ -88,10 +82,7 @@ func TestParts(t *testing.T) {
 }
 
 func TestPartsRefuse(t *testing.T) {
-	l := must(t)(mustFirst(t, 4, testMembers(1, 3, 1, 1)).WithBucketSettings(nil, 0))
-	if l.Protocol() != SettingsProtocol || l.Encode()[0] != formatFour {
-		t.Errorf("protocol %d, format %d without parts", l.Protocol(), l.Encode()[0])
-	}
+	l := mustFirst(t, 4, testMembers(1, 3, 1, 1))
 	half := make([]byte, MaxParts/2)
 	l = must(t)(must(t)(l.WithPart(2, half)).WithPart(3, half))
 	if _, err := l.WithPart(1, []byte{1}); err == nil {
@@ -101,14 +92,12 @@ func TestPartsRefuse(t *testing.T) {
 	b := l.Encode()
 	two := len(b) - hashBytes - 6 - 6 // where part 2 begins
 	for name, change := range map[string]func(b []byte){
-		"protocol":          func(b []byte) { b[two-2] = SettingsProtocol },
 		"more parts":        func(b []byte) { b[two-1] = 3 },
 		"fewer parts":       func(b []byte) { b[two-1] = 1 },
 		"part 0":            func(b []byte) { b[two] = 0 },
 		"the same part":     func(b []byte) { b[two] = 3 },
 		"an empty part":     func(b []byte) { b[two+4] = 0 },
 		"a part beyond all": func(b []byte) { b[two+4] = 200 },
-		"format four":       func(b []byte) { b[0] = formatFour },
 	} {
 		b := l.Encode()
 		if change(b); b != nil {
@@ -126,17 +115,17 @@ func TestPartsRefuse(t *testing.T) {
 
 func TestAmendRefuses(t *testing.T) {
 	l := mustFirst(t, 4, testMembers(1, 3, 1, 1))
-	if _, err := l.WithBucketSettings(make([]byte, MaxSettings), 0); err != nil {
+	if _, err := l.WithBucketSettings(make([]byte, MaxSettings)); err != nil {
 		t.Error(err)
 	}
-	if _, err := l.WithBucketSettings(make([]byte, MaxSettings+1), 0); err == nil {
+	if _, err := l.WithBucketSettings(make([]byte, MaxSettings+1)); err == nil {
 		t.Error("too many settings were taken")
 	}
-	next, err := l.WithBucketSettings([]byte("settings"), 0)
+	next, err := l.WithBucketSettings([]byte("settings"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	at := len(next.Encode()) - hashBytes - len("settings") - 4 - 8 - 8
+	at := len(next.Encode()) - hashBytes - len("settings") - settingsBytes
 	for _, version := range []uint64{0, math.MaxUint64} {
 		b := next.Encode()
 		binary.BigEndian.PutUint64(b[at:], version)

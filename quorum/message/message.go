@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	version   = 2
+	version   = 1
 	maxReason = 300 // bytes of an error text
 )
 
@@ -95,6 +95,20 @@ func Ask[T any, M wire.Pointer[T]](
 	return ParseAnswer[T, M](b, m)
 }
 
+// ReadResult is a replica's answer to a read of one key.
+type ReadResult struct {
+	// Object is in its canonical encoding. It is nil if the key was never written, or if only the
+	// digest was asked for.
+	Object []byte
+	// Digest is that of the object, 0 if the key was never written.
+	Digest uint64
+	// Stable is the time up to which everything that the replica does not hold was deleted
+	// everywhere and collected, 0 if unknown.
+	Stable uint64
+	// Volatile means that the object may not be on disk yet, so a power loss could undo it.
+	Volatile bool
+}
+
 // Object is one object in a message, in its canonical encoding.
 type Object struct {
 	Key  ring.Key
@@ -109,19 +123,11 @@ func (o *Object) Wire(c *wire.Codec) {
 
 // Key writes or reads a key. The reader computes the token again, unless the key has been moved.
 func Key(c *wire.Codec, k *ring.Key) {
-	moved, size := !c.Reading && k.Moved(), uint64(len(k.Bucket))
-	if moved {
-		size += ring.TokenFollows
-	}
-	if c.Number(&size); c.Reading && size >= ring.TokenFollows {
-		moved, size = true, size-ring.TokenFollows
-	}
+	moved := !c.Reading && k.Moved()
+	c.Bools(&moved)
+	wire.Text(c, &k.Bucket)
+	wire.Text(c, &k.Name)
 	if c.Reading {
-		k.Bucket = string(c.Take(size))
-	} else {
-		c.B = append(c.B, k.Bucket...)
-	}
-	if wire.Text(c, &k.Name); c.Reading {
 		*k = ring.NewKey(k.Bucket, k.Name)
 	}
 	if moved {

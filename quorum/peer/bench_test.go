@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -80,7 +81,7 @@ func overPeer(b *testing.B, secured bool) map[string]func() error {
 			done := results.Get().(chan error)
 			defer results.Put(done)
 			client.Read(ctx, idB, 1, key, false,
-				func(_ []byte, _, _ uint64, err error) { done <- err })
+				func(_ message.ReadResult, err error) { done <- err })
 			return <-done
 		},
 	}

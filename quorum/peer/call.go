@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -32,7 +33,7 @@ func (r *request) size() int {
 
 // call is where an answer goes: exactly one field is set.
 type call struct {
-	read  func(object []byte, digest, stable uint64, err error)
+	read  func(message.ReadResult, error)
 	write func(more bool, err error)
 	wait  chan answer // has room for one
 }
@@ -46,7 +47,7 @@ type answer struct {
 func (c *call) fail(err error) {
 	switch {
 	case c.read != nil:
-		c.read(nil, 0, 0, err)
+		c.read(message.ReadResult{}, err)
 	case c.write != nil:
 		c.write(false, err)
 	default:
@@ -264,11 +265,12 @@ func (c *call) answer(op Op, f frame, from ring.NodeID) error {
 	}
 	switch {
 	case c.read != nil:
-		object, digest, stable, err := parseReadReply(f.payload)
+		result, err := parseReadReply(f.payload)
 		if err != nil {
 			return err
 		}
-		c.read(keep(object, f.owned), digest, stable, nil)
+		result.Object = keep(result.Object, f.owned)
+		c.read(result, nil)
 	case c.write != nil:
 		if len(f.payload) != 1 || f.payload[0] > 1 {
 			return errMessage

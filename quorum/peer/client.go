@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -126,15 +127,15 @@ func (c *Client) link(id ring.NodeID) *link {
 // written. Without a deadline in ctx the call ends after 5 s; cancelling ctx later does not take
 // the request back.
 func (c *Client) Read(
-	ctx context.Context, to ring.NodeID, layout uint64, key ring.Key, digestOnly bool, done func(
-		object []byte, digest, stable uint64, err error),
+	ctx context.Context, to ring.NodeID, layout uint64, key ring.Key, digestOnly bool,
+	done func(message.ReadResult, error),
 ) {
 	r := request{op: OpRead, layout: layout, keyed: true, key: key, call: call{read: done}}
 	if digestOnly {
 		r.flags = flagDigestOnly
 	}
 	if _, err := c.start(ctx, to, &r); err != nil {
-		done(nil, 0, 0, err)
+		done(message.ReadResult{}, err)
 	}
 }
 

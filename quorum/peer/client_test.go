@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -72,8 +73,8 @@ func TestCalls(t *testing.T) {
 	}
 	got := make(chan string, 1)
 	client.Read(ctx, idB, 7, ring.NewKey("b", "cached"), true,
-		func(object []byte, digest, stable uint64, err error) {
-			got <- fmt.Sprint(object, digest, stable, err)
+		func(result message.ReadResult, err error) {
+			got <- fmt.Sprint(result.Object, result.Digest, result.Stable, err)
 		})
 	if got, want := <-got, "[] 11 5 <nil>"; got != want {
 		t.Errorf("digest: got %s, want %s", got, want)

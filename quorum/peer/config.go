@@ -10,6 +10,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -20,13 +21,9 @@ type Handler interface {
 	// TryRead answers from memory. It is called on the connection's reader and must never block; if
 	// ok is false, Read is called. The server only reads the object, and only until it takes the
 	// connection's next message.
-	TryRead(from ring.NodeID, layout uint64, key ring.Key, digestOnly bool) (object []byte, digest,
-		stable uint64, ok bool, err error)
-	// Read answers on a worker and may block on the disk. An object that was never written is nil
-	// with digest 0. stable is the time up to which everything that the replica does not hold was
-	// deleted everywhere and collected, 0 if unknown.
-	Read(from ring.NodeID, layout uint64, key ring.Key, digestOnly bool) (object []byte, digest,
-		stable uint64, err error)
+	TryRead(from ring.NodeID, layout uint64, key ring.Key, digestOnly bool) (result message.ReadResult, ok bool, err error)
+	// Read answers on a worker and may block on the disk.
+	Read(from ring.NodeID, layout uint64, key ring.Key, digestOnly bool) (message.ReadResult, error)
 	// Write merges the object on a worker. done is called exactly once, during the call or later,
 	// from any goroutine; more reports whether the replica has, or may have had, more than the
 	// object. The object belongs to the server, and is valid until done is called.

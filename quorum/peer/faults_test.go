@@ -60,7 +60,7 @@ func TestHelloRefusals(t *testing.T) {
 		{"cluster name", func(c *Config) { c.Cluster = "other" }, idB, `belongs to cluster \"test\", not \"other\"`},
 		{"cluster identity", func(c *Config) { c.ClusterID = func() string { return "two" } }, idB, "another cluster of the same name"},
 		{"node", func(*Config) {}, "cccc", "looks for node cccc"},
-		{"version", func(c *Config) { c.versions = versions{8, 9} }, idB, "speaks protocol versions 1 to 7, not 8 to 9: upgrade node " + string(idA)},
+		{"version", func(c *Config) { c.versions = versions{2, 3} }, idB, "speaks protocol versions 1 to 1, not 2 to 3: upgrade node " + string(idA)},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var onServer, onClient journal
@@ -242,7 +242,7 @@ func TestBrokenRequests(t *testing.T) {
 	flipped[len(flipped)-1] ^= 1
 	for name, b := range map[string][]byte{
 		"nothing": nil, "not a hello": []byte("GET / HTTP/1.1\r\n\r\n"), "half a hello": hi[:20],
-		"huge hello": []byte("rndo\xff\xff\xff\xff"), "checksum": flipped,
+		"huge hello": []byte(helloMagic + "\xff\xff\xff\xff"), "checksum": flipped,
 		"reply": request(OpRead, flagReply, ""), "key": request(OpRead, 0, "\x05\x05abc"),
 		"bytes after key": request(OpRead, 0, "\x01\x01abc"), "write": request(OpWrite, 0, ""),
 		"refusal": request(OpRefuse, 0, "no"),

@@ -12,19 +12,12 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
-// The protocol versions that this build speaks.
-//
-//	1  the first one
-//	2  OpRing, and layouts whose versions differ by one may serve requests together; other
-//	   messages are those of 1
-//	3  layouts include bucket settings; the messages are those of 2
-//	4  layouts may include further parts (ring.Part); the messages are those of 2
-//	5  buckets may have field indexes; lists of keys can be asked for by them
-//	6  buckets may be linearizable
-//	7  clusters may follow others, and refuse writes: OpSums, OpFollow
+// The range of protocol versions that this build speaks. A release that changes a message raises
+// ProtocolMax, and keeps speaking the previous version so that clusters can be upgraded node by
+// node.
 const (
 	ProtocolMin = 1
-	ProtocolMax = 7
+	ProtocolMax = 1
 )
 
 // next is "1" in a build for tests of this version together with the one that follows it:
@@ -76,7 +69,11 @@ type StartRecords interface {
 }
 
 const (
-	helloMagic   = "rndo"
+	helloMagic = "rndb"
+	// Builds from before the first release used this magic. They also had a version 1, with other
+	// messages, so version negotiation alone would not keep them out.
+	prereleaseMagic = "rndo"
+
 	maxHello     = 8 << 10
 	maxHelloText = 1 << 10
 
@@ -86,6 +83,9 @@ const (
 
 // errHello marks a hello that cannot be read.
 var errHello = errors.New("not a rondo peer")
+
+// errPrerelease refuses a hello with prereleaseMagic.
+var errPrerelease = &refusedError{"the other node runs an incompatible pre-release build: run the same release on all nodes; to move its data, use rondo export and rondo import"}
 
 // What a node sends instead of a hello if it has an Identity, and this one has none.
 const (
@@ -101,8 +101,8 @@ type refusedError struct{ text string }
 
 func (e *refusedError) Error() string { return e.text }
 
-// Wire lists the fields between the length and the checksum. Fields that earlier builds do not
-// send, or that later ones add, are skipped.
+// Wire lists the fields between the length and the checksum. Later versions may append fields,
+// which parseHello skips.
 func (h *hello) Wire(c *wire.Codec) {
 	c.Number(&h.versions.min)
 	c.Number(&h.versions.max)
@@ -113,10 +113,8 @@ func (h *hello) Wire(c *wire.Codec) {
 	helloText(c, &h.to)
 	helloText(c, &h.identity)
 	helloText(c, &h.refusal)
-	if len(c.Rest()) > 0 || len(h.starts) > 0 || h.seen != 0 {
-		wire.Each(c, &h.starts, 8, func(start *uint64) { c.Fixed(start) })
-		c.Fixed(&h.seen)
-	}
+	wire.Each(c, &h.starts, 8, func(start *uint64) { c.Fixed(start) })
+	c.Fixed(&h.seen)
 }
 
 func helloText[T ~string](c *wire.Codec, v *T) {
@@ -141,6 +139,9 @@ func readHello(r io.Reader) (hello, error) {
 		return hello{}, errSecured
 	} else if err != nil {
 		return hello{}, err
+	}
+	if string(raw[:4]) == prereleaseMagic {
+		return hello{}, errPrerelease
 	}
 	if string(raw[:4]) != helloMagic {
 		return hello{}, errHello

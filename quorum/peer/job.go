@@ -64,9 +64,9 @@ func (j *job) run() {
 	}
 	switch j.op {
 	case OpRead:
-		object, digest, stable, err := s.config.Handler.Read(c.from, j.layout, j.key,
+		result, err := s.config.Handler.Read(c.from, j.layout, j.key,
 			j.flags&flagDigestOnly != 0)
-		j.end(func() { c.answerRead(j.header, object, digest, stable, err, false) })
+		j.end(func() { c.answerRead(j.header, result, err, false) })
 	case OpWrite:
 		s.config.Handler.Write(c.from, j.layout, j.key, j.payload, j.flags&flagSync != 0,
 			j.flags&flagRepair != 0, j.done)

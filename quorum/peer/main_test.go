@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -29,22 +30,22 @@ type handler struct {
 
 func (h *handler) TryRead(
 	_ ring.NodeID, _ uint64, key ring.Key, digestOnly bool,
-) ([]byte, uint64, uint64, bool, error) {
+) (message.ReadResult, bool, error) {
 	if h.tryRead == nil {
-		return nil, 0, 0, false, nil
+		return message.ReadResult{}, false, nil
 	}
 	object, digest, ok, err := h.tryRead(key, digestOnly)
-	return object, digest, h.mark, ok, err
+	return message.ReadResult{Object: object, Digest: digest, Stable: h.mark}, ok, err
 }
 
 func (h *handler) Read(
 	_ ring.NodeID, _ uint64, key ring.Key, digestOnly bool,
-) ([]byte, uint64, uint64, error) {
+) (message.ReadResult, error) {
 	if h.read == nil {
-		return nil, 0, h.mark, nil
+		return message.ReadResult{Stable: h.mark}, nil
 	}
 	object, digest, err := h.read(key, digestOnly)
-	return object, digest, h.mark, err
+	return message.ReadResult{Object: object, Digest: digest, Stable: h.mark}, err
 }
 
 func (h *handler) Write(
@@ -142,8 +143,8 @@ func read(ctx context.Context, c *Client, key ring.Key) ([]byte, uint64, error) 
 		err    error
 	}
 	got := make(chan result, 2)
-	c.Read(ctx, idB, 7, key, false, func(object []byte, digest, _ uint64, err error) {
-		got <- result{object, digest, err}
+	c.Read(ctx, idB, 7, key, false, func(read message.ReadResult, err error) {
+		got <- result{read.Object, read.Digest, err}
 	})
 	r := <-got
 	return r.object, r.digest, r.err

@@ -1,13 +1,13 @@
 package peer
 
 import (
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"strconv"
 	"unicode/utf8"
 
 	"github.com/rondodb/rondo/internal/wire"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -24,7 +24,7 @@ const (
 	OpList       Op = 4  // Call: list the keys of a bucket
 	OpLayout     Op = 5  // Call: the newest layout
 	OpForm       Op = 6  // Call: agree on the first layout
-	OpSettings   Op = 7  // Call: bucket settings
+	OpPrepare    Op = 7  // Call: promise a ballot for linearizable keys (Paxos phase 1)
 	OpPing       Op = 8  // answered by the server itself
 	OpRefuse     Op = 9  // the client refuses to talk to this server; the payload says why
 	OpExchange   Op = 10 // Call: anti-entropy, hints, collection of tombstones
@@ -36,12 +36,30 @@ const (
 	OpChanges    Op = 16 // Call: which keys have changed
 	OpSums       Op = 17 // Call: hashes over what a node shows
 	OpFollow     Op = 18 // Call: how far this cluster follows another one
+	OpBundle     Op = 19 // Call: coordinate many writes of a batch
 )
 
 var opNames = [...]string{
-	"none", "read", "write", "coordinate", "list", "layout", "form", "settings", "ping", "refuse",
-	"exchange", "standin", "ring", "batch", "reads", "history",
-	"changes", "sums", "follow",
+	OpNone:       "none",
+	OpRead:       "read",
+	OpWrite:      "write",
+	OpCoordinate: "coordinate",
+	OpList:       "list",
+	OpLayout:     "layout",
+	OpForm:       "form",
+	OpPrepare:    "prepare",
+	OpPing:       "ping",
+	OpRefuse:     "refuse",
+	OpExchange:   "exchange",
+	OpStandin:    "standin",
+	OpRing:       "ring",
+	OpBatch:      "batch",
+	OpReads:      "reads",
+	OpHistory:    "history",
+	OpChanges:    "changes",
+	OpSums:       "sums",
+	OpFollow:     "follow",
+	OpBundle:     "bundle",
 }
 
 // String returns the op's name in messages and metrics.
@@ -66,37 +84,37 @@ func flagsOf(o Op) byte {
 // errMessage marks a payload that is not valid for its op.
 var errMessage = errors.New("malformed message")
 
-// A key is the lengths of bucket and name, then both. The receiver computes the token again, unless
-// the key has been moved: then the token follows (ring.TokenFollows).
+// A key is a byte of flags, the lengths of bucket and name, then both. The receiver computes the
+// token again, unless the key has been moved: then the token (8 bytes) follows.
+const keyMoved = 1
 
-func keySize(k ring.Key) int { return 2*binary.MaxVarintLen32 + len(k.Bucket) + len(k.Name) + 8 }
+func keySize(k ring.Key) int { return 1 + 2*binary.MaxVarintLen32 + len(k.Bucket) + len(k.Name) + 8 }
 
 func appendKey(b []byte, k ring.Key) []byte {
+	var flags byte
 	if k.Moved() {
-		b = binary.AppendUvarint(b, uint64(len(k.Bucket))+ring.TokenFollows)
-		b = binary.AppendUvarint(b, uint64(len(k.Name)))
-		b = append(b, k.Bucket...)
-		b = append(b, k.Name...)
-		return binary.BigEndian.AppendUint64(b, k.Token)
+		flags = keyMoved
 	}
+	b = append(b, flags)
 	b = binary.AppendUvarint(b, uint64(len(k.Bucket)))
 	b = binary.AppendUvarint(b, uint64(len(k.Name)))
 	b = append(b, k.Bucket...)
-	return append(b, k.Name...)
+	b = append(b, k.Name...)
+	if flags == keyMoved {
+		b = binary.BigEndian.AppendUint64(b, k.Token)
+	}
+	return b
 }
 
 // takeKey reads a key and returns what follows it. The key is a copy, made with one allocation.
 func takeKey(b []byte) (k ring.Key, rest []byte, err error) {
 	r := wire.NewReader(b, errMessage)
-	bucket := r.Number()
-	moved := bucket >= ring.TokenFollows
-	if moved {
-		bucket -= ring.TokenFollows
-	}
+	moved := r.Flags(keyMoved) != 0
+	bucket := r.Count(1)
 	name := r.Count(1)
-	both := string(r.Take(bucket + uint64(name)))
-	if r.Err() != nil || bucket > uint64(len(both)) {
-		return ring.Key{}, nil, cmp.Or(r.Err(), errMessage)
+	both := string(r.Take(uint64(bucket + name)))
+	if r.Err() != nil {
+		return ring.Key{}, nil, r.Err()
 	}
 	k = ring.NewKey(both[:bucket], both[bucket:])
 	if moved {
@@ -108,25 +126,35 @@ func takeKey(b []byte) (k ring.Key, rest []byte, err error) {
 	return k, r.Rest(), r.Err()
 }
 
-// The answer to a read is the digest (8 bytes), the stable timestamp (8 bytes) and the object,
-// which is empty if only the digest was asked for or the key was never written.
-const readReplyHead = 16
+// The answer to a read is the digest (8 bytes), the stable timestamp (8 bytes), 1 if the object is
+// volatile (1 byte), and the object, which is empty if only the digest was asked for or the key was
+// never written.
+const readReplyHead = 17
 
-func appendReadReply(b []byte, object []byte, digest, stable uint64) []byte {
-	b = binary.BigEndian.AppendUint64(b, digest)
-	b = binary.BigEndian.AppendUint64(b, stable)
-	return append(b, object...)
+// appendReadReplyHead appends everything but the object, which the caller sends from where it is.
+func appendReadReplyHead(b []byte, result message.ReadResult) []byte {
+	b = binary.BigEndian.AppendUint64(b, result.Digest)
+	b = binary.BigEndian.AppendUint64(b, result.Stable)
+	if result.Volatile {
+		return append(b, 1)
+	}
+	return append(b, 0)
 }
 
 // parseReadReply returns the object as part of b, nil if there is none.
-func parseReadReply(b []byte) (object []byte, digest, stable uint64, err error) {
-	if len(b) < readReplyHead {
-		return nil, 0, 0, errMessage
+func parseReadReply(b []byte) (message.ReadResult, error) {
+	if len(b) < readReplyHead || b[16] > 1 {
+		return message.ReadResult{}, errMessage
+	}
+	result := message.ReadResult{
+		Digest:   binary.BigEndian.Uint64(b),
+		Stable:   binary.BigEndian.Uint64(b[8:]),
+		Volatile: b[16] == 1,
 	}
 	if len(b) > readReplyHead {
-		object = b[readReplyHead:]
+		result.Object = b[readReplyHead:]
 	}
-	return object, binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:]), nil
+	return result, nil
 }
 
 // fault is an error as it crosses the wire: outcome (1 byte), 1 if not applied (1 byte), the newer

@@ -10,7 +10,7 @@ const (
 	queueReads  = iota // of tables, from the disk
 	queueWrites        // to the journal
 	queueNodes         // for other nodes to answer
-	queueData          // repairs, stand-ins and batches: many reads and writes each
+	queueData          // repairs, stand-ins, batches and promises: several reads or writes each
 	queueRing          // agreement on the ring and on bucket settings
 	queues
 )
@@ -21,9 +21,9 @@ func queueOf(op Op) int {
 		return queueReads
 	case OpWrite:
 		return queueWrites
-	case OpCoordinate, OpList:
+	case OpCoordinate, OpBundle, OpList:
 		return queueNodes
-	case OpExchange, OpStandin, OpBatch, OpReads:
+	case OpExchange, OpStandin, OpBatch, OpReads, OpPrepare:
 		return queueData
 	}
 	return queueRing

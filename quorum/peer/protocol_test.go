@@ -25,8 +25,8 @@ func TestThisBuildMeetsOthers(t *testing.T) {
 	t.Cleanup(func() { next = was })
 	next = ""
 	mine := own(t)
-	if mine != (versions{1, 7}) {
-		t.Fatalf("this build says %v, want 1 to 7", mine)
+	if mine != (versions{1, 1}) {
+		t.Fatalf("this build says %v, want 1 to 1", mine)
 	}
 	for _, test := range []struct {
 		theirs  versions
@@ -35,15 +35,10 @@ func TestThisBuildMeetsOthers(t *testing.T) {
 		upgrade string
 	}{
 		{theirs: versions{1, 1}, version: 1},
-		{theirs: versions{1, 2}, version: 2},
-		{theirs: versions{2, 2}, version: 2},
-		{theirs: versions{1, 3}, version: 3},
-		{theirs: versions{1, 4}, version: 4},
-		{theirs: versions{1, 8}, version: 7},
-		{theirs: versions{7, 8}, version: 7},
-		{theirs: versions{1, 9}, version: 7},
-		{theirs: versions{8, 8}, upgrade: "mine"},
-		{theirs: versions{8, 9}, upgrade: "mine"},
+		{theirs: versions{1, 2}, version: 1},
+		{theirs: versions{1, 9}, version: 1},
+		{theirs: versions{2, 2}, upgrade: "mine"},
+		{theirs: versions{2, 9}, upgrade: "mine"},
 	} {
 		t.Run(fmt.Sprint(test.theirs), func(t *testing.T) {
 			a, b := hello{

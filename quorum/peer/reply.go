@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/rondodb/rondo/quorum/message"
 )
 
 const (
@@ -23,14 +25,12 @@ func (c *serverConn) answer(h header, head, body []byte, err error, byReader boo
 	c.reply(h, 0, head, body, byReader)
 }
 
-func (c *serverConn) answerRead(
-	h header, object []byte, digest, stable uint64, err error, byReader bool,
-) {
+func (c *serverConn) answerRead(h header, result message.ReadResult, err error, byReader bool) {
 	if h.flags&flagDigestOnly != 0 {
-		object = nil
+		result.Object = nil
 	}
 	var space [readReplyHead]byte
-	c.answer(h, appendReadReply(space[:0], nil, digest, stable), object, err, byReader)
+	c.answer(h, appendReadReplyHead(space[:0], result), result.Object, err, byReader)
 }
 
 // refuse answers with a fault.

@@ -128,10 +128,10 @@ func (c *serverConn) take(f frame) error {
 		if err != nil || len(rest) != 0 {
 			return errMessage
 		}
-		object, digest, stable, ok, err := s.config.Handler.TryRead(c.from, f.layout, key,
+		result, ok, err := s.config.Handler.TryRead(c.from, f.layout, key,
 			f.flags&flagDigestOnly != 0)
 		if ok || err != nil {
-			c.answerRead(f.header, object, digest, stable, err, true)
+			c.answerRead(f.header, result, err, true)
 			return nil
 		}
 		j := s.newJob(c, f, deadline)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"testing/iotest"
 
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -19,6 +20,10 @@ func exampleFrame(payload []byte) []byte {
 		op: OpWrite, flags: flagSync, id: 0x0102030405060708, timeout: 1_500_000, layout: 9,
 	})
 	return sealFrame(append(b, payload...), 0)
+}
+
+func encodeReadReply(result message.ReadResult) []byte {
+	return append(appendReadReplyHead(nil, result), result.Object...)
 }
 
 // The wire format may only change together with the protocol version.
@@ -30,9 +35,10 @@ func TestGoldenBytes(t *testing.T) {
 		want string
 	}{
 		{"frame", exampleFrame([]byte("payload")), "00000021" + "02" + "08" + "0102030405060708" + "0016e360" + "0000000000000009" + "7061796c6f6164" + "019223fe"},
-		{"key", appendKey(nil, key), "0704" + "62c3bc636b6574" + "6e616d65"},
-		{"moved key", appendKey(nil, key.In(5, 256)), "878080801004" + "62c3bc636b6574" + "6e616d65" + "0515145e0d0c91b1"},
-		{"read reply", appendReadReply(nil, []byte{0xee}, 0x1122, 0x3344), "0000000000001122" + "0000000000003344" + "ee"},
+		{"key", appendKey(nil, key), "00" + "0704" + "62c3bc636b6574" + "6e616d65"},
+		{"moved key", appendKey(nil, key.In(5, 256)), "01" + "0704" + "62c3bc636b6574" + "6e616d65" + "0515145e0d0c91b1"},
+		{"read reply", encodeReadReply(message.ReadResult{Object: []byte{0xee}, Digest: 0x1122, Stable: 0x3344}), "0000000000001122" + "0000000000003344" + "00" + "ee"},
+		{"volatile read reply", encodeReadReply(message.ReadResult{Digest: 0x1122, Volatile: true}), "0000000000001122" + "0000000000000000" + "01"},
 		{"fault", appendFault(nil, fault{outcome: 4, notApplied: true, stale: 3, text: "old"}), "04" + "01" + "0000000000000003" + "6f6c64"},
 		{
 			"hello", appendHello(nil, hello{
@@ -40,7 +46,7 @@ func TestGoldenBytes(t *testing.T) {
 				to:       "b",
 				identity: "i", refusal: "r",
 			}),
-			"726e646f00000019010101000000000000000501630161016201690172476ebdf7",
+			"726e6462" + "00000022" + "010101" + "0000000000000005" + "01630161016201690172" + "00" + "0000000000000000" + "4c9adf26",
 		},
 	}
 	for _, test := range tests {
@@ -50,12 +56,28 @@ func TestGoldenBytes(t *testing.T) {
 	}
 	for op, want := range map[Op]string{
 		0: "none", 1: "read", 2: "write", 3: "coordinate", 4: "list", 5: "layout", 6: "form",
-		7: "settings", 8: "ping", 9: "refuse", 10: "exchange", 11: "standin", 12: "ring",
-		16: "changes", 17: "sums", 18: "follow", 77: "op 77",
+		7: "prepare", 8: "ping", 9: "refuse", 10: "exchange", 11: "standin", 12: "ring",
+		13: "batch", 14: "reads", 15: "history", 16: "changes", 17: "sums", 18: "follow",
+		19: "bundle", 77: "op 77",
 	} {
 		if got := op.String(); got != want {
 			t.Errorf("op %d: got %q, want %q", op, got, want)
 		}
+	}
+}
+
+// A pre-release build offers version 1 too, but means other messages by it.
+func TestPrereleaseHelloIsRefused(t *testing.T) {
+	old, err := hex.DecodeString("726e646f00000019010101000000000000000501630161016201690172476ebdf7")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = readHello(bytes.NewReader(old))
+	if err == nil {
+		t.Fatal("the hello was accepted")
+	}
+	if text, refused := reasonOf(err); !refused || !strings.Contains(text, "pre-release build") {
+		t.Errorf("got %v, want a refusal that names the cause", err)
 	}
 }
 
@@ -152,7 +174,8 @@ func FuzzDecodeFrame(f *testing.F) {
 func FuzzDecodeMessages(f *testing.F) {
 	f.Add(append(appendKey(nil, ring.NewKey("bucket", "name")), "object"...))
 	f.Add(appendKey(nil, ring.NewKey("bucket", "group/name").In(77, 256)))
-	f.Add(appendReadReply(nil, []byte("object"), 12345, 678))
+	f.Add(encodeReadReply(message.ReadResult{Object: []byte("object"), Digest: 12345, Stable: 678}))
+	f.Add(encodeReadReply(message.ReadResult{Digest: 12345, Volatile: true}))
 	f.Add(appendFault(nil, fault{outcome: 4, notApplied: true, stale: 3, text: "old layout"}))
 	f.Add(appendHello(nil, hello{
 		versions: versions{1, 2}, cluster: "c", from: idA, to: idB, identity: "i",
@@ -167,8 +190,8 @@ func FuzzDecodeMessages(f *testing.F) {
 				t.Errorf("key %+v has a wrong token", key)
 			}
 		}
-		if object, digest, stable, err := parseReadReply(b); err == nil {
-			if again := appendReadReply(nil, object, digest, stable); !bytes.Equal(again, b) {
+		if result, err := parseReadReply(b); err == nil {
+			if again := encodeReadReply(result); !bytes.Equal(again, b) {
 				t.Errorf("read reply: got %x, want %x", again, b)
 			}
 		}

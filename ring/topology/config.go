@@ -178,7 +178,6 @@ type Node struct {
 	Draining bool          // about to stop
 	Joins    bool          // asks to become a member
 	Ring     uint64        // the ring version that it announces
-	Protocol int           // the newest replica protocol version that it speaks
 	Progress Progress
 }
 

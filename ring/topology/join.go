@@ -155,8 +155,7 @@ func (j *joins) track(v *view, now time.Time) {
 			continue
 		}
 		plain := Node{
-			ID: n.ID, Name: n.Name, Zone: n.Zone, Weight: n.Weight, Protocol: n.Protocol,
-			Draining: n.Draining,
+			ID: n.ID, Name: n.Name, Zone: n.Zone, Weight: n.Weight, Draining: n.Draining,
 		}
 		was, there := j.seen[n.ID]
 		switch {
@@ -171,12 +170,8 @@ func (j *joins) track(v *view, now time.Time) {
 // mayJoin decides whether a node may join now. Old is the dead member that it replaces, "" = none.
 // Why is the reason why it may not join, "" = it may.
 func (m *Manager) mayJoin(v *view, n Node) (old ring.NodeID, why string) {
-	switch {
-	case n.Draining:
+	if n.Draining {
 		return "", "it is about to stop"
-	case n.Protocol < v.layout.Protocol():
-		return "", fmt.Sprintf("it speaks replica protocol %d, and every member must speak %d: "+
-			"upgrade it", n.Protocol, v.layout.Protocol())
 	}
 	for _, was := range v.layout.Members() {
 		if was.Name != n.Name {
@@ -236,8 +231,7 @@ func autoJoinCapacity(l *ring.Layout) int {
 func (m *Manager) willBeReplaced(v *view, was ring.Member) bool {
 	return v.node(was.ID).DeadFor >= m.config.AutoReplace && slices.ContainsFunc(v.nodes,
 		func(n Node) bool {
-			return n.Name == was.Name && n.Joins && n.Alive && !n.Draining &&
-				n.Protocol >= v.layout.Protocol() && !v.layout.IsVoter(n.ID)
+			return n.Name == was.Name && n.Joins && n.Alive && !n.Draining && !v.layout.IsVoter(n.ID)
 		})
 }
 

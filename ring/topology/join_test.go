@@ -374,12 +374,9 @@ func TestPlanThatWasSeen(t *testing.T) {
 // back. Without a majority there is none.
 func TestLimit(t *testing.T) {
 	noFaults(t, inWorld(t, 1, 3, 4, func(t *testing.T, w *world) {
-		w.modern()
+		w.settle()
 		w.host(4).kill()
 		w.settle()
-		if _, err := w.manager(1).Limit(t.Context(), 1); codeOf(err) != Unavailable {
-			t.Errorf("a limit without any settings: %v", err)
-		}
 		if err := w.add(1, 1); err != nil {
 			t.Fatal(err)
 		}

@@ -188,7 +188,7 @@ func (m *Manager) plan(
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	s := &situation{view: v, protocol: v.layout.Protocol(), autoJoined: autoJoined}
+	s := &situation{view: v, autoJoined: autoJoined}
 	s.most, s.replicas = m.config.Requests.Replicas(v.layout)
 	_, next, err = s.plan(c)
 	if err != nil { // reject an invalid change before asking other nodes

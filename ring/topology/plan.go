@@ -13,9 +13,8 @@ import (
 // situation holds everything that a plan depends on.
 type situation struct {
 	*view
-	most       int   // highest replica count of any bucket
-	replicas   []int // replica counts with which keys may have been written
-	protocol   int
+	most       int                         // highest replica count of any bucket
+	replicas   []int                       // replica counts with which keys may have been written
 	autoJoined bool                        // nodes join by themselves
 	sizes      map[ring.NodeID][]GroupSize // by member that answered: what it holds
 	// by member that answered: the groups in which it has no vote; nil = nobody was asked
@@ -196,11 +195,8 @@ func (s *situation) add(e *resolvedChange, name string, old *ring.Member, autoJo
 			old.AutoJoined
 	}
 	e.after[n.ID] = m
-	switch {
-	case n.Draining:
+	if n.Draining {
 		e.refuse("%s is about to stop", name)
-	case n.Protocol < s.protocol:
-		e.refuse("%s", s.outdated(n, name))
 	}
 	return nil
 }
@@ -299,9 +295,6 @@ func (s *situation) refuse(e *resolvedChange, c api.RingChange) {
 			e.refuse("%s has to hand over what it holds, and does not answer: try again in some "+
 				"seconds, when it does or is known to be dead", e.before[id].Name)
 		}
-		if n := s.node(id); n.Protocol < s.protocol && !slices.Contains(e.lost, id) {
-			e.refuse("%s", s.outdated(n, e.before[id].Name))
-		}
 	}
 }
 
@@ -312,14 +305,4 @@ func (s *situation) silent(e *resolvedChange, id ring.NodeID) bool {
 	_, answered := s.unsynced[id]
 	_, stays := e.after[id]
 	return s.sizes != nil && !weighed && !answered && !stays && !slices.Contains(e.lost, id)
-}
-
-func (s *situation) outdated(n Node, name string) string {
-	if !n.Alive && n.Protocol == 0 {
-		return fmt.Sprintf("every member must run a version of Rondo with replica protocol %d; "+
-			"%s is dead, and what it runs is unknown: start it, or remove it in the same change",
-			s.protocol, name)
-	}
-	return fmt.Sprintf("every member must run a version of Rondo with replica protocol %d; %s "+
-		"announces %d: upgrade it first", s.protocol, name, n.Protocol)
 }

@@ -18,7 +18,7 @@ func testID(i int) ring.NodeID { return ring.NodeID(fmt.Sprintf("%032x", i)) }
 
 // testNode is node i, n1 and so on, alive and up to date.
 func testNode(i int) Node {
-	return Node{ID: testID(i), Name: fmt.Sprintf("n%d", i), Weight: 1, Alive: true, Protocol: 2}
+	return Node{ID: testID(i), Name: fmt.Sprintf("n%d", i), Weight: 1, Alive: true}
 }
 
 func memberOf(n Node) ring.Member {
@@ -37,7 +37,7 @@ func testSituation(
 	t fatal, partitions, members, nodes int, change func(i int, n *Node),
 ) *situation {
 	t.Helper()
-	s := &situation{most: 3, replicas: []int{3}, protocol: 2, sizes: map[ring.NodeID][]GroupSize{}}
+	s := &situation{most: 3, replicas: []int{3}, sizes: map[ring.NodeID][]GroupSize{}}
 	var all []Node
 	var in []ring.Member
 	for i := 1; i <= nodes; i++ {
@@ -293,14 +293,8 @@ func TestPlanRefuses(t *testing.T) {
 			"",
 			"n4 is about to stop",
 		},
-		"old newcomer": {
-			given{3, 4, 3, func(i int, n *Node) { n.Protocol = min(2, 5-i) }},
-			api.RingChange{Add: []string{"n4"}},
-			"",
-			"n4 announces 1: upgrade it first",
-		},
-		"old member": {
-			given{3, 4, 3, func(i int, n *Node) { n.Protocol = 1 + i%2 }},
+		"adding a member": {
+			given{3, 4, 3, nil},
 			api.RingChange{
 				Add: []string{"n3"},
 				Set: map[string]api.RingSetting{"n1": {Weight: ptr(2)}},
@@ -308,22 +302,6 @@ func TestPlanRefuses(t *testing.T) {
 			Conflict,
 			"already",
 		},
-		"member of an old version": {
-			given{3, 4, 3, func(i int, n *Node) {
-				if i == 2 {
-					n.Protocol = 1
-				}
-			}},
-			api.RingChange{Add: []string{"n4"}},
-			"",
-			"every member must run a version of Rondo with replica protocol 2; n2 announces 1",
-		},
-		"dead member of unknown version": {given{3, 4, 3, func(i int, n *Node) {
-			dead(2)(i, n)
-			if i == 2 {
-				n.Protocol = 0
-			}
-		}}, api.RingChange{Add: []string{"n4"}}, "", "n2 is dead, and what it runs is unknown"},
 		"most owners lost": {
 			given{5, 7, 3, dead(2, 3)},
 			api.RingChange{Replace: []api.Replacement{
@@ -363,7 +341,6 @@ func TestPlanAllows(t *testing.T) {
 	}{
 		"fewer members than n, and no fewer than before": {2, 3, 3, nil, api.RingChange{Replace: []api.Replacement{{Old: "n2", New: "n3"}}}},
 		"one dead of two owners":                         {2, 3, 2, dead(2), api.RingChange{Replace: []api.Replacement{{Old: "n2", New: "n3"}}}},
-		"a lost member of an old version":                {4, 4, 3, func(i int, n *Node) { dead(4)(i, n); n.Protocol = 2 - i/4*2 }, api.RingChange{Remove: []string{"n4"}}},
 		"loss that is accepted":                          {5, 7, 3, dead(2, 3), api.RingChange{Replace: []api.Replacement{{Old: "n2", New: "n6"}, {Old: "n3", New: "n7"}}, AcceptLoss: true}},
 		"a weight for who is added":                      {3, 4, 3, nil, api.RingChange{Add: []string{"n4"}, Set: map[string]api.RingSetting{"n4": {Weight: ptr(5)}}}},
 		"by ids":                                         {4, 5, 3, nil, api.RingChange{Add: []string{string(testID(5))}, Remove: []string{string(testID(1))}}},

@@ -1,10 +1,8 @@
 package topology
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -13,19 +11,16 @@ import (
 )
 
 // ChangeSettings has the members agree on new bucket settings and puts them in force on this node.
-// Change returns the new settings for a layout, and the first protocol version whose nodes
-// understand them, 0 = any. It is called again if the members have agreed on something else first.
-// ChangeSettings returns an error from change as it is; other errors are of type *Error.
-func (m *Manager) ChangeSettings(
-	ctx context.Context,
-	change func(now *ring.Layout) (settings []byte, protocol int, err error),
-) error {
-	return m.revise(ctx, 0, func(now *ring.Layout) (*ring.Layout, error) {
-		settings, protocol, err := change(now)
+// Change returns the new settings for a layout. It is called again if the members have agreed on
+// something else first. ChangeSettings returns an error from change as it is; other errors are of
+// type *Error.
+func (m *Manager) ChangeSettings(ctx context.Context, change func(now *ring.Layout) (settings []byte, err error)) error {
+	return m.revise(ctx, func(now *ring.Layout) (*ring.Layout, error) {
+		settings, err := change(now)
 		if err != nil {
 			return nil, err
 		}
-		next, err := now.WithBucketSettings(settings, protocol)
+		next, err := now.WithBucketSettings(settings)
 		if err != nil {
 			return nil, fail(Conflict, "there is no room for these settings").because(err)
 		}
@@ -38,10 +33,7 @@ func (m *Manager) ChangeSettings(
 func (m *Manager) ChangePart(
 	ctx context.Context, number ring.Part, change func(now []byte) (next []byte, err error),
 ) error {
-	return m.revise(ctx, ring.PartsProtocol, func(now *ring.Layout) (*ring.Layout, error) {
-		if version, _ := now.Settings(); version == 0 {
-			return nil, errNoSettings()
-		}
+	return m.revise(ctx, func(now *ring.Layout) (*ring.Layout, error) {
 		encoded, err := change(now.Part(number))
 		if err != nil {
 			return nil, err
@@ -54,11 +46,6 @@ func (m *Manager) ChangePart(
 	})
 }
 
-// errNoSettings refuses other changes of a layout that has no bucket settings yet.
-func errNoSettings() error {
-	return fail(Unavailable, "the ring was just upgraded: try again in some seconds")
-}
-
 // Limit sets how many bytes per second each node may receive for a change; 0 = no limit. Errors are
 // of type *Error.
 func (m *Manager) Limit(ctx context.Context, bytesPerSecond int64) (api.RingLimited, error) {
@@ -66,10 +53,7 @@ func (m *Manager) Limit(ctx context.Context, bytesPerSecond int64) (api.RingLimi
 		return api.RingLimited{}, fail(Invalid,
 			"a limit of %d bytes per second: want 0, which is none, or more", bytesPerSecond)
 	}
-	err := m.revise(ctx, 0, func(now *ring.Layout) (*ring.Layout, error) {
-		if version, _ := now.Settings(); version == 0 {
-			return nil, errNoSettings()
-		}
+	err := m.revise(ctx, func(now *ring.Layout) (*ring.Layout, error) {
 		return now.WithLimit(bytesPerSecond)
 	})
 	if err != nil {
@@ -93,27 +77,19 @@ func (m *Manager) Limit(ctx context.Context, bytesPerSecond int64) (api.RingLimi
 }
 
 // revise has the members agree on a new revision of the layout, in the same way as ChangeSettings.
-// All nodes must speak the protocol version, and whatever the new revision needs.
-func (m *Manager) revise(
-	ctx context.Context, protocol int,
-	change func(now *ring.Layout) (next *ring.Layout, err error),
-) error {
-	protocol = max(protocol, ring.SettingsProtocol)
+func (m *Manager) revise(ctx context.Context, change func(now *ring.Layout) (next *ring.Layout, err error)) error {
 	refused := Unavailable
 	for {
 		v, err := m.currentView()
 		if err != nil {
 			return err
 		}
-		if why := cmp.Or(v.minority(v.layout), v.unreadable(protocol)); why != "" {
+		if why := v.minority(v.layout); why != "" {
 			return fail(refused, "%s", why)
 		}
 		next, err := change(v.layout)
 		if err != nil {
 			return err
-		}
-		if why := v.unreadable(next.Protocol()); why != "" {
-			return fail(refused, "%s", why)
 		}
 		l, asked, err := m.decide(ctx, v.layout, next, "agreed on")
 		var e *Error
@@ -176,19 +152,4 @@ func (m *Manager) held(ctx context.Context, q question) (bool, error) {
 		return false, nil
 	}
 	return m.config.Requests.Held(ctx, q.Bucket)
-}
-
-// unreadable returns why the next layout cannot be one that only nodes with this replica protocol
-// version understand; "" = it can.
-func (v *view) unreadable(protocol int) string {
-	if protocol <= v.layout.Protocol() {
-		return ""
-	}
-	for _, n := range v.nodes {
-		if _, there := v.layout.Member(n.ID); (there || n.Alive) && n.Protocol < protocol {
-			return fmt.Sprintf("this can be changed once every node runs this release of Rondo: "+
-				"upgrade or remove %s", v.name(n.ID))
-		}
-	}
-	return ""
 }

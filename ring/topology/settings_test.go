@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -17,27 +16,17 @@ import (
 func (w *world) add(i int, by byte) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
 	defer cancel()
-	return w.manager(i).ChangeSettings(ctx, func(now *ring.Layout) ([]byte, int, error) {
+	return w.manager(i).ChangeSettings(ctx, func(now *ring.Layout) ([]byte, error) {
 		_, have := now.Settings()
-		return append(slices.Clone(have), by), 0, nil
+		return append(slices.Clone(have), by), nil
 	})
-}
-
-// modern has all hosts speak the protocol that layouts with settings need.
-func (w *world) modern() {
-	w.with(func() {
-		for _, h := range w.hosts {
-			h.node.Protocol = ring.SettingsProtocol
-		}
-	})
-	w.settle()
 }
 
 // Settings are agreed on by all members at once, also while the ring changes: each change of them
 // is made once, and each step of the ring is taken all the same.
 func TestSettingsWhileTheRingChanges(t *testing.T) {
 	noFaults(t, inWorld(t, 1, 3, 5, func(t *testing.T, w *world) {
-		w.modern()
+		w.settle()
 		var adding sync.WaitGroup
 		stop, made := make(chan struct{}), make([]int, 4)
 		for i := 1; i <= 3; i++ {
@@ -84,18 +73,10 @@ func TestSettingsWhileTheRingChanges(t *testing.T) {
 	}))
 }
 
-// A side without a majority changes no settings, and says so at once. Nor are there any while
-// somebody could not read them.
+// A side without a majority changes no settings, and says so at once.
 func TestSettingsAreRefused(t *testing.T) {
 	noFaults(t, inWorld(t, 1, 3, 4, func(t *testing.T, w *world) {
 		w.settle()
-		w.modern()
-		w.with(func() { w.host(4).node.Protocol = ring.SettingsProtocol - 1 })
-		w.settle()
-		if err := w.add(1, 1); codeOf(err) != Unavailable || w.newest().Revision() != 1 {
-			t.Errorf("with a node of an earlier build: %v", err)
-		}
-		w.modern()
 		if err := w.add(1, 1); err != nil {
 			t.Error(err)
 		}
@@ -116,49 +97,23 @@ func TestSettingsAreRefused(t *testing.T) {
 		})
 		w.settle()
 		no := errors.New("no")
-		if err := w.manager(1).ChangeSettings(t.Context(), func(*ring.Layout) ([]byte, int, error) {
-			return nil, 0, no
+		if err := w.manager(1).ChangeSettings(t.Context(), func(*ring.Layout) ([]byte, error) {
+			return nil, no
 		}); err != no {
 			t.Errorf("got %v", err)
 		}
 	}))
 }
 
-// A layout with parts waits until every node understands it, and so do bucket settings that say so.
-func TestNewKindsOfSettingsWaitForAllNodes(t *testing.T) {
+// Any member can set, replace and remove a part of the layout.
+func TestChangePart(t *testing.T) {
 	noFaults(t, inWorld(t, 1, 3, 4, func(t *testing.T, w *world) {
 		change := func(i int, next string) error {
 			return w.manager(i).ChangePart(t.Context(), ring.Users, func([]byte) ([]byte, error) {
 				return []byte(next), nil
 			})
 		}
-		speak := func(host, protocol int) {
-			w.with(func() { w.host(host).node.Protocol = protocol })
-			w.settle()
-		}
-		w.modern()
-		for i := 1; i <= 3; i++ {
-			speak(i, ring.PartsProtocol)
-		}
-		var e *Error
-		if err := change(1, "no"); !errors.As(err, &e) || e.Code != Unavailable ||
-			!strings.Contains(e.Detail, "upgrade or remove n4") {
-			t.Errorf("with a node of an earlier build: %v", err)
-		}
-		if err := w.manager(1).ChangeSettings(t.Context(), func(*ring.Layout) (
-			[]byte, int, error,
-		) {
-			return nil, ring.PartsProtocol, nil
-		}); codeOf(err) != Unavailable || w.newest().Revision() != 1 {
-			t.Errorf("settings that a node does not understand: %v", err)
-		}
-		if err := w.add(1, 1); err != nil {
-			t.Errorf("settings that all nodes understand: %v", err)
-		}
-		if err := change(2, "no"); codeOf(err) != Unavailable {
-			t.Errorf("with settings and a node of an earlier build: %v", err)
-		}
-		speak(4, ring.PartsProtocol)
+		w.settle()
 		for i, next := range []string{"a", "b", ""} {
 			if err := change(i+1, next); err != nil {
 				t.Error(err)
@@ -173,7 +128,7 @@ func TestNewKindsOfSettingsWaitForAllNodes(t *testing.T) {
 // Whoever has held a key of a bucket says so, member or not. Members must say something.
 func TestHeld(t *testing.T) {
 	noFaults(t, inWorld(t, 1, 3, 4, func(t *testing.T, w *world) {
-		w.modern()
+		w.settle()
 		w.with(func() { w.host(3).bucket, w.host(4).bucket = "b", "c" })
 		if err := w.add(1, 1); err != nil { // not everybody has it yet
 			t.Fatal(err)

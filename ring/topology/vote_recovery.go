@@ -46,10 +46,10 @@ const (
 
 // voteRecord is the state of the recovery on disk.
 type voteRecord struct {
-	MayHaveLostVotes bool   `json:"doubtful"` // this node may have lost votes, and does not vote
-	Loss             string `json:"loss"`     // the event that caused it, see Config.DataLoss
-	Aside            uint64 `json:"aside"`    // this node abstains up to this revision
-	Promises         uint64 `json:"promises"` // see Manager.PromisesFrom
+	MayHaveLostVotes bool   `json:"may_have_lost_votes"` // this node may have lost votes, and does not vote
+	Loss             string `json:"loss"`                // the event that caused it, see Config.DataLoss
+	Aside            uint64 `json:"aside"`               // this node abstains up to this revision
+	Promises         uint64 `json:"promises"`            // see Manager.PromisesFrom
 }
 
 // loadVoteRecord finds out whether this node may have lost votes. That stays true across restarts

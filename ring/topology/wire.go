@@ -25,32 +25,29 @@ const wireVersion = 1
 
 // The kinds of messages.
 const (
-	kindAgree    byte = iota + 1 // for the Paxos agent
-	kindSizes                    // how large are your groups? their sizes
-	kindProgress                 // how far are you with the change? known, report
-	_
-	_
-	kindStopRisks // what would be lost if this node stopped? asked, stopRisks
-	kindRevisions // which revisions do you know or have you voted on? knownRevisions
-	_
-	kindUnsynced // in which groups do you have no vote? groups without votes
-	kindHeld     // have you ever held a key of a bucket? question, true or false
-	kindBuckets  // how much do you hold of each bucket? api.BucketSize by name
+	kindAgree     byte = iota + 1 // for the Paxos agent
+	kindSizes                     // how large are your groups? their sizes
+	kindProgress                  // how far are you with the change? known, report
+	kindStopRisks                 // what would be lost if this node stopped? asked, stopRisks
+	kindRevisions                 // which revisions do you know or have you voted on? knownRevisions
+	kindUnsynced                  // in which groups do you have no vote? groups without votes
+	kindHeld                      // have you ever held a key of a bucket? question, true or false
+	kindBuckets                   // how much do you hold of each bucket? api.BucketSize by name
 )
 
 // report is the progress of one node.
 type report struct {
 	Ring      uint64   `json:"ring"`
 	SinceS    float64  `json:"since_s"` // how long it has known that version
-	Progress  Progress `json:"trackers"`
+	Progress  Progress `json:"progress"`
 	Fill      Fill     `json:"fill"`
-	Refused   string   `json:"refused"` // why it does not add nodes that want to join
-	FreeSpace int64    `json:"room"`    // see Data.FreeSpace
+	Refused   string   `json:"refused"`    // why it does not add nodes that want to join
+	FreeSpace int64    `json:"free_space"` // see Data.FreeSpace
 }
 
 // known is sent with a request for a report.
 type known struct {
-	AllAcked uint64 `json:"ring"` // the newest joint version that all nodes have acknowledged
+	AllAcked uint64 `json:"all_acked"` // the newest joint version that all nodes have acknowledged
 }
 
 // question is about a bucket; "" = none. The node answers once it has this revision of the layout.
@@ -64,13 +61,13 @@ type asked struct {
 }
 
 type stopRisks struct {
-	Risks []string `json:"debts"`
+	Risks []string `json:"risks"`
 }
 
 type knownRevisions struct {
-	Revision uint64 `json:"ring"` // of the layout
+	Revision uint64 `json:"revision"` // of the layout
 	// it may have forgotten revisions and votes, or abstains from the next revision
-	MayHaveLostVotes bool `json:"doubtful"`
+	MayHaveLostVotes bool `json:"may_have_lost_votes"`
 	// the revision that it has voted on without knowing the outcome; 0 = none
 	Pending uint64 `json:"pending"`
 }
