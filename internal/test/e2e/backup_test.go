@@ -80,7 +80,8 @@ func (b *backups) size() (bytes int64) {
 // A second backup after few changes is small. What three nodes had, five others have after a
 // restore, to the byte.
 func TestRestoreIntoAnotherCluster(t *testing.T) {
-	keys := effort.PickNightly(100_000, 1_000_000)
+	t.Parallel()
+	keys := effort.PickNightly(20_000, 1_000_000)
 	three := startCluster(t, 3)
 	fill(t, keys, 100, three...)
 	b := newBackups(t, three...)
@@ -92,8 +93,9 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 	}
 	first := backup()
 	c := connect(t, three...)
-	for i := range 100 {
-		_, err := c.Update(t.Context(), "many", fmt.Sprintf("key%012d", i*keys/100),
+	changes := effort.PickNightly(10, 100)
+	for i := range changes {
+		_, err := c.Update(t.Context(), "many", fmt.Sprintf("key%012d", i*keys/changes),
 			func([]api.Value) ([]byte, error) { return []byte("changed"), nil })
 		if err != nil {
 			t.Fatal(err)

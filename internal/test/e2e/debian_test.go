@@ -75,13 +75,17 @@ func debianRecords(t *testing.T) []record {
 	return records
 }
 
-// TestDebianPackages imports every record of Debian's package index through one of three processes
+// TestDebianPackages imports records of Debian's package index through one of three processes
 // while another is killed and restarted half way; then each record must read back byte for byte
 // through each node, be listed exactly once, and be exported as it was imported.
 func TestDebianPackages(t *testing.T) {
+	t.Parallel()
 	records := debianRecords(t)
 	if len(records) < 1000 {
 		effort.Missing(t, fmt.Sprintf("the package index has only %d records; run apt-get update", len(records)))
+	}
+	if !effort.AtLeast(effort.Nightly) {
+		records = records[:min(len(records), 10_000)]
 	}
 	nodes := startCluster(t, 3)
 	size := 0

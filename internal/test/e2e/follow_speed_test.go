@@ -63,7 +63,8 @@ func TestFollowLag(t *testing.T) {
 // A cluster of five copies all small keys of one of three, while clients use that one. On two quiet
 // cores, that should be 10,000 keys a second.
 func TestFollowManyKeys(t *testing.T) {
-	keys := effort.PickNightly(100_000, 1_000_000)
+	t.Parallel()
+	keys := effort.PickNightly(20_000, 1_000_000)
 	source, copies := startCluster(t, 3), startCluster(t, 5)
 	there, here := connect(t, source...), connect(t, copies...)
 	began := time.Now()
@@ -94,7 +95,9 @@ func TestFollowManyKeys(t *testing.T) {
 	t.Log("equal after", sameSums(t, time.Minute, there, here))
 	// how long it takes depends on what else the machine does
 	each := (usedThere + usedHere - idle*took.Seconds()) / float64(keys)
-	if t.Logf("each key took %.0f µs of CPU", 1e6*each); each > 500e-6 {
+	t.Logf("each key took %.0f µs of CPU", 1e6*each)
+	// With few keys, the fixed cost of the first comparison dominates.
+	if effort.AtLeast(effort.Nightly) && each > 500e-6 {
 		t.Error("want at most 500 µs")
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rondodb/rondo/cmd/rondo/admin"
 	"github.com/rondodb/rondo/cmd/rondo/lab/load"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
@@ -106,11 +107,12 @@ func noted(t *testing.T, alive int, by ...*process) {
 	})
 }
 
-// An owner is killed, 100,000 keys that it has change meanwhile, and it returns. Hints alone,
+// An owner is killed, many keys that it has change meanwhile, and it returns. Hints alone,
 // without Merkle exchange and without any read, make it equal to the others: not one of them is
 // lost, and none stays behind.
 func TestHintsDeliverEverything(t *testing.T) {
-	const keys = 100_000
+	t.Parallel()
+	keys := effort.PickNightly(20_000, 100_000)
 	nodes := startCluster(t, 3, "--repair", "hints")
 	away, rest := nodes[2], nodes[:2]
 	write(t, "key", "dw=0", keys, nodes...)
@@ -121,7 +123,7 @@ func TestHintsDeliverEverything(t *testing.T) {
 	noted(t, 2, rest...)
 	took := write(t, "key", "dw=0", keys, rest...)
 	t.Logf("%d keys changed in %v: %.0f/s, with one owner away", keys, took.Round(time.Millisecond),
-		keys/took.Seconds())
+		float64(keys)/took.Seconds())
 	kept := 0
 	for _, n := range pages(rest...) {
 		h, err := inspect.Ask(t.Context(), n, admin.Hints)
@@ -147,7 +149,7 @@ func TestHintsDeliverEverything(t *testing.T) {
 	})
 	delivered := time.Since(began)
 	t.Logf("ready after %v, all hints delivered after %v: %.0f/s", ready.Round(time.Millisecond),
-		delivered.Round(time.Millisecond), keys/(delivered-ready).Seconds())
+		delivered.Round(time.Millisecond), float64(keys)/(delivered-ready).Seconds())
 	holdFor(t, 5*time.Second, func(ctx context.Context) error {
 		return inspect.Equal(ctx, pages(nodes...))
 	})

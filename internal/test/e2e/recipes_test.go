@@ -174,6 +174,7 @@ type kitchen struct {
 // to what it promises: no promise to clients is broken and their requests succeed, the ring has the
 // owners that it should, and no copies are left elsewhere.
 func TestRecipes(t *testing.T) {
+	t.Parallel()
 	defined, all := readRecipes(t)
 	var theirs, ours []string
 	for _, m := range function.FindAllStringSubmatch(defined, -1) {

@@ -199,6 +199,7 @@ func (c *closed) remove(u *api.User, unreached ...string) {
 // A node that stood still while a user was removed refuses the user as soon as it is back. Nothing
 // that the nodes keep has a password in it.
 func TestRemovedUserIsRefused(t *testing.T) {
+	t.Parallel()
 	c := startClosed(t)
 	alice, bob := c.add("alice"), c.add("bob")
 	stop := c.load(c.nodes[:2], bob)
@@ -237,6 +238,7 @@ func TestRemovedUserIsRefused(t *testing.T) {
 // While the cluster gets another secret, in three edits, and each node new certificates, users are
 // removed. All nodes refuse them in time, and no request of the others fails.
 func TestReplacedUnderLoad(t *testing.T) {
+	t.Parallel()
 	c := startClosed(t)
 	var leaving []*api.User
 	var refused []func(time.Time)

@@ -14,6 +14,7 @@ import (
 // the replica protocol too. Both serve together, the ring grows while they are mixed, and a node
 // may go back as long as it likes. At most one request in a thousand fails.
 func TestMixedVersions(t *testing.T) {
+	t.Parallel()
 	next, err := nextBinary()
 	if err != nil {
 		t.Fatal(err)

@@ -14,17 +14,19 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // A thousand watchers of keys that nobody changes cost a node less than 100 MiB, and hardly any
 // time.
 func TestQuietWatchersAreCheap(t *testing.T) {
+	t.Parallel()
 	const watchers, limit = 1000, 100 // MiB
 	nodes := startCluster(t, 3)
 	p := nodes[0]
 	measure := func(what string) (memory, load float64) {
 		t.Helper()
-		const span = 20 * time.Second
+		span := effort.PickNightly(10*time.Second, 20*time.Second)
 		before := p.metric("process_cpu_seconds_total")
 		time.Sleep(span) // what is measured is a span of time
 		load = (p.metric("process_cpu_seconds_total") - before) / span.Seconds()
