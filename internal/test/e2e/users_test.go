@@ -29,8 +29,9 @@ import (
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
-// refusedIn is how long nodes may serve a user who is being removed.
-const refusedIn = 2 * time.Second
+// refusedIn is how long the tests wait for a node to refuse a user who is being removed.
+// node.TestRemovedUserIsRefusedInTime checks the promised two seconds, in virtual time.
+const refusedIn = 30 * time.Second
 
 // closed is a cluster of three nodes that have a secret, and certificates for HTTPS from elsewhere.
 // Each node has its own files, and logs as much as it can.
@@ -196,7 +197,7 @@ func (c *closed) remove(u *api.User, unreached ...string) {
 	}
 }
 
-// A node that stood still while a user was removed refuses the user as soon as it is back. Nothing
+// A node that stood still while a user was removed refuses the user once it is back. Nothing
 // that the nodes keep has a password in it.
 func TestRemovedUserIsRefused(t *testing.T) {
 	t.Parallel()
