@@ -1,60 +1,140 @@
-# make help lists the targets. Nothing here is needed to build or use Rondo:
-# CGO_ENABLED=0 go build ./cmd/rondo does that.
+# "make help" lists the targets. None of them is needed to build or use Rondo:
+# CGO_ENABLED=0 go build ./cmd/rondo does that. docs/testing.md describes the test levels.
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
+# Tests that run in real time must not compete with each other for the processors.
+.NOTPARALLEL:
 
 GO       ?= go
 TOOL      = $(GO) tool -modfile=internal/tools/go.mod
 FUZZTIME ?= 30s
 ROUNDS   ?= 5
 KEYS     ?= 8000000
-SEEDS    ?= 500
-FIRST    ?= $(shell date +%s)
-PLAY     ?= TestSimulation|TestScripts|TestSlowNode|TestRing|TestRegions
+BENCH    ?= .
+
+# Every test target below the quick level runs at full effort, unless the caller asks for more.
+RONDO_EFFORT ?= full
+TEST          = RONDO_EFFORT=$(RONDO_EFFORT) $(GO) test -count=1 -vet=off -timeout $(TIMEOUT)
+SYSTEM_TEST   = $(TEST) -tags system -v
+TIMEOUT      ?= 30m
 
 .PHONY: help
-help: ## this list
-	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
+help:
+	@grep -hE '^([a-z0-9-]+:.*)?## ' $(MAKEFILE_LIST) | sed -E 's/^## /\n/; s/^(.*):.*## /  \1\t/' | expand -t 18
+
+## Build
 
 .PHONY: build
-build: ## the program, as bin/rondo
+build: ## build the static binary, bin/rondo
 	CGO_ENABLED=0 $(GO) build -trimpath -o bin/rondo ./cmd/rondo
 
-.PHONY: test
-test: ## the tests
-	$(GO) test -timeout 10m ./...
+.PHONY: image
+image: ## build the container image rondo:latest, without pulling anything
+	$(GO) run ./deploy/dist -image bin/image.tar
+	docker load -i bin/image.tar
 
-.PHONY: check
-check: lint race build ## what must pass before a commit: form, static checks, tests with the race detector, build
+.PHONY: dist
+dist: ## build a release in dist/: archives, packages, images, checksums
+	$(GO) run ./deploy/dist -out dist
+
+.PHONY: clean
+clean: ## remove what make has built
+	rm -rf bin dist
+
+## Static checks
+
+.PHONY: fmt
+fmt: ## format the Go code
+	$(TOOL) gofumpt -l -w .
 
 .PHONY: lint
-lint: ## form and static checks
-	@unformed=$$($(TOOL) gofumpt -l .); if [ -n "$$unformed" ]; then printf 'not formatted; run make fmt:\n%s\n' "$$unformed"; exit 1; fi
-	$(GO) vet ./...
-	$(TOOL) staticcheck ./...
+lint: ## check formatting, run go vet and staticcheck, validate the Kubernetes manifests
+	@files=$$($(TOOL) gofumpt -l .); if [ -n "$$files" ]; then printf 'not formatted; run make fmt:\n%s\n' "$$files"; exit 1; fi
+	$(GO) vet -tags system ./...
+	$(TOOL) staticcheck -tags system ./...
 	$(GO) -C internal/tools/kubernetes run . ../../../deploy/kubernetes.yaml
 	$(GO) -C internal/tools/kubernetes run . ../../../deploy/kubernetes-backup.yaml
 	$(GO) -C internal/test/browser vet .
 
-.PHONY: fmt
-fmt: ## format everything
-	$(TOOL) gofumpt -l -w .
+.PHONY: cross-vet
+cross-vet: ## check that the code and its tests compile for macOS and Windows
+	GOOS=darwin CGO_ENABLED=0 $(GO) vet -tags system ./...
+	GOOS=windows CGO_ENABLED=0 $(GO) vet -tags system ./...
 
-# The packages that are left out run other processes, or one thing at a time.
-RACE = CGO_ENABLED=1 $(GO) test -race -short -vet=off -timeout 30m $$($(GO) list ./... | grep -vE '/(deploy|arch|e2e|faults|mutants|perf|tally|document|check|fields)$$|rondo/(storage/vclock|storage/register|ring)$$')
+.PHONY: check
+check: lint test ## lint and the quick tests: run this before each commit
+
+## Test levels
+
+.PHONY: test
+test: ## level 1: every package, with a sample of the seeds; needs only Go
+	$(GO) test ./...
+
+.PHONY: test-full
+test-full: packages sim planted race ## level 2: all seeds, planted bugs, the race detector; needs a C compiler
+
+.PHONY: test-system
+test-system: e2e faults deploy-test browser ## level 3: real processes, faults, containers, releases, the browser
+
+.PHONY: test-nightly
+test-nightly: ## levels 2 and 3 with the most seeds and the largest data sets; takes hours
+	$(MAKE) test-full test-system RONDO_EFFORT=nightly TIMEOUT=6h
+
+## Parts of test-full
+
+# The tests of package node that simulate whole clusters for many seeds or scripts.
+SIMULATIONS = ^Test(Simulation|Scripts|Regions|SlowNode|RingChangesAlone|RingCrashAtEachStep)$$
+
+.PHONY: packages
+packages: ## the tests of every package at full effort, except those of sim and planted
+	$(TEST) $$($(GO) list ./... | grep -vE '/(node|mutants)$$')
+	$(TEST) -skip '$(SIMULATIONS)' ./node
+
+.PHONY: sim
+sim: ## simulated clusters under faults; SEEDS=N FIRST=K plays other seeds
+	$(TEST) -run '$(SIMULATIONS)' ./node $(if $(SEEDS),-seeds=$(SEEDS)) $(if $(FIRST),-first-seed=$(FIRST))
+
+.PHONY: planted
+planted: ## check that the tests find every bug in internal/test/mutants
+	$(TEST) ./internal/test/mutants
+
+# Left out are packages that have no concurrency, or whose work happens in other processes.
+RACE_PACKAGES = $$($(GO) list ./... | grep -vE '/(deploy|dist|arch|e2e|faults|mutants|perf|tally|document|check|fields|vclock|register)$$|rondo/ring$$')
+RACE          = RONDO_EFFORT=quick CGO_ENABLED=1 $(GO) test -race -vet=off -timeout $(TIMEOUT) $(RACE_PACKAGES)
 
 .PHONY: race
-race: ## the tests with the race detector, without those that take long and in which little runs at once
+race: ## the quick tests under the race detector
 	@log=$$(mktemp); trap 'rm -f "$$log"' EXIT; \
 	$(RACE) 2>&1 | tee "$$log" || { \
 		grep -q '^ThreadSanitizer: CHECK failed' "$$log" || exit 1; \
 		if grep -qE -e '--- FAIL|DATA RACE|^panic:|^fatal error:' "$$log"; then exit 1; fi; \
-		echo "The race detector itself has crashed (go.dev/issue/78156). What has not passed runs again."; \
+		echo "The race detector itself crashed (go.dev/issue/78156). Running the unfinished packages again."; \
 		$(RACE); }
 
+## Parts of test-system
+
+# These tests mostly wait, so more of them run at once than there are processors.
+.PHONY: e2e
+e2e: ## commands, documented examples and ring changes on real processes; needs curl, apt-cache
+	$(SYSTEM_TEST) -parallel 6 ./internal/test/e2e
+
+.PHONY: faults
+faults: ## kills, partitions, full disks and power loss; needs root, ip, nft, mkfs.ext4
+	$(SYSTEM_TEST) -parallel 8 ./internal/test/faults
+
+.PHONY: deploy-test
+deploy-test: ## Compose, Kubernetes, alerts and release builds; needs Docker, prometheus
+	$(SYSTEM_TEST) -parallel 4 ./deploy/...
+
+.PHONY: browser
+browser: ## the console in a browser; needs chromium. SHOTS=DIR keeps screenshots
+	cd internal/test/browser && $(SYSTEM_TEST) . $(if $(SHOTS),-shots=$(abspath $(SHOTS)))
+
+## Fuzzing and benchmarks
+
 .PHONY: fuzz
-fuzz: ## every fuzz target in turn, FUZZTIME each
+fuzz: ## run every fuzz target for FUZZTIME
 	@targets=$$($(GO) test -list '^Fuzz' ./... | awk '/^Fuzz/ {names[++n] = $$1} /^ok/ {for (i = 1; i <= n; i++) print $$2, names[i]; n = 0}'); \
 	if [ -z "$$targets" ]; then echo "no fuzz target found"; exit 1; fi; \
 	while read -r package name; do \
@@ -63,64 +143,14 @@ fuzz: ## every fuzz target in turn, FUZZTIME each
 	done <<< "$$targets"
 
 .PHONY: bench
-bench: ## what an operation costs next to a bare HTTP server, as in docs/benchmarks.md
-	RONDO_BENCH=1 RONDO_BENCH_ROUNDS=$(ROUNDS) $(GO) test -count=1 -v -timeout 60m ./internal/test/perf
-	$(GO) test -run '^$$' -bench Ratio ./quorum/peer
+bench: ## measure the tables of docs/benchmarks.md; BENCH=TestTable runs one measurement
+	$(GO) test -tags system -count=1 -v -timeout 60m -run '$(BENCH)' ./internal/test/perf -rounds=$(ROUNDS) $(BENCHFLAGS)
+	$(if $(filter .,$(BENCH)),$(GO) test -run '^$$' -bench Ratio ./quorum/peer)
 
 .PHONY: bench-large
-bench-large: ## one node with 8 GB of data next to itself with few: half an hour, 20 GB of disk in TMPDIR
-	RONDO_BENCH=1 RONDO_BENCH_LARGE=$(KEYS) $(GO) test -count=1 -v -timeout 5h -run TestLarge ./internal/test/perf
+bench-large: ## measure one node with 8 GB of data; takes half an hour and 20 GB in TMPDIR
+	$(GO) test -tags system -count=1 -v -timeout 5h -run TestLarge ./internal/test/perf -rounds=$(ROUNDS) -large-keys=$(KEYS)
 
 .PHONY: microbench
-microbench: ## the benchmarks of the packages
+microbench: ## run the Go benchmarks of all packages
 	$(GO) test -run '^$$' -bench . -benchmem ./...
-
-.PHONY: e2e
-e2e: ## long tests with real processes: killed, stopped, restarted
-	RONDO_E2E=1 $(GO) test -count=1 -v -timeout 20m ./internal/test/e2e
-
-.PHONY: sim
-sim: ## whole clusters in virtual time under every fault: SEEDS of them, every script, and a crash at each step of a change of the ring
-	RONDO_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -v -timeout 30m -run '$(PLAY)' ./node
-
-.PHONY: sim-nightly
-sim-nightly: ## 10,000 seeds that were not played before: FIRST is the first
-	RONDO_SIM_FIRST=$(FIRST) RONDO_SIM_SEEDS=10000 $(GO) test -count=1 -v -timeout 6h -run 'TestSimulation' ./node
-
-.PHONY: planted
-planted: ## that the tests find the bugs of internal/test/mutants
-	RONDO_MUTANTS=1 $(GO) test -count=1 -v -timeout 20m ./internal/test/mutants
-
-.PHONY: faults
-faults: ## real processes under real faults: killed, paused, split, full disks. Needs root, ip, nft, mkfs.ext4; RONDO_REQUIRE_FAULTS=1 fails without
-	RONDO_FAULTS=1 $(GO) test -count=1 -v -parallel 8 -timeout 20m ./internal/test/faults
-
-.PHONY: console
-console: ## the console in a real browser; needs chromium. RONDO_SHOTS=DIR keeps pictures
-	RONDO_REQUIRE_BROWSER=1 $(GO) -C internal/test/browser test -count=1 -timeout 20m .
-
-.PHONY: compose-test
-compose-test: ## the Compose files with real containers; needs a Docker engine
-	RONDO_REQUIRE_DOCKER=1 $(GO) test -count=1 -v -timeout 10m ./deploy
-
-.PHONY: image
-image: ## the container image, as rondo:latest; pulls nothing
-	$(GO) run ./deploy/dist -image bin/image.tar
-	docker load -i bin/image.tar
-
-.PHONY: dist
-dist: ## everything that a release consists of, in dist/: archives, packages, images, checksums
-	$(GO) run ./deploy/dist -out dist
-
-.PHONY: dist-test
-dist-test: ## that two builds of a release are equal, for every system
-	RONDO_DIST=1 $(GO) test -count=1 -v -timeout 60m ./deploy/dist
-
-.PHONY: systems
-systems: ## that everything compiles for macOS and Windows, tests included
-	GOOS=darwin CGO_ENABLED=0 $(GO) vet ./...
-	GOOS=windows CGO_ENABLED=0 $(GO) vet ./...
-
-.PHONY: clean
-clean: ## what make built
-	rm -rf bin dist
