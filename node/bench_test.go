@@ -8,7 +8,7 @@ import (
 )
 
 // BenchmarkCluster loads three nodes in this process over HTTP, for profiles: go test -bench
-// Cluster/write -cpuprofile. Figures to quote come from separate processes (internal/perf).
+// Cluster/write -cpuprofile. Figures to quote come from separate processes (internal/test/perf).
 func BenchmarkCluster(b *testing.B) {
 	for _, bench := range []struct {
 		name        string

@@ -39,7 +39,7 @@ func (c *cluster) fill(prefix, query string, count int, through ...*proc.Process
 
 // F19: an owner is killed, keys change and go meanwhile, and it returns. With hints alone it gets
 // all of it, and nobody reads a key. Paused delivery delivers nothing. The same with 100,000 keys
-// is internal/e2e.TestHintsDeliverEverything.
+// is internal/test/e2e.TestHintsDeliverEverything.
 func TestHintsReachAnOwnerThatWasAway(t *testing.T) {
 	t.Parallel()
 	c := loopback(t, 3)

@@ -2,7 +2,7 @@
 // exist and have a value of its type, and names within the file must lead somewhere. With -json, it
 // prints the objects as Kubernetes would store them.
 //
-//	go run . ../../deploy/kubernetes.yaml
+//	go run . ../../../deploy/kubernetes.yaml
 package main
 
 import (

@@ -163,7 +163,7 @@ func Wrap(text string, width int) string {
 	return out.String()
 }
 
-// The forms of package words, which all commands use.
+// The forms of package humanize, which all commands use.
 var (
 	Quote    = humanize.Quote
 	Bytes    = humanize.Bytes
