@@ -13,7 +13,7 @@ ROUNDS   ?= 5
 KEYS     ?= 8000000
 BENCH    ?= .
 
-# Every test target below the quick level runs at full effort, unless the caller asks for more.
+# The parts of test-full and test-system run at full effort by default. race always runs at quick effort.
 RONDO_EFFORT ?= full
 TEST          = RONDO_EFFORT=$(RONDO_EFFORT) $(GO) test -count=1 -vet=off -timeout $(TIMEOUT)
 SYSTEM_TEST   = $(TEST) -tags system -v
@@ -100,7 +100,7 @@ planted: ## check that the tests find every bug in internal/test/mutants
 	$(TEST) ./internal/test/mutants
 
 # Left out are packages that have no concurrency, or whose work happens in other processes.
-RACE_PACKAGES = $$($(GO) list ./... | grep -vE '/(deploy|dist|arch|e2e|faults|mutants|perf|tally|document|check|fields|vclock|register)$$|rondo/ring$$')
+RACE_PACKAGES = $$($(GO) list ./... | grep -vE '/(deploy|dist|arch|e2e|faults|mutants|perf|tally|document|fields|vclock|register)$$|rondo/ring$$')
 RACE          = RONDO_EFFORT=quick CGO_ENABLED=1 $(GO) test -race -vet=off -timeout $(TIMEOUT) $(RACE_PACKAGES)
 
 .PHONY: race

@@ -74,7 +74,7 @@ func (m *Membership) logUnreadable(n *memberlist.Node, err error) {
 			"id", n.Name, "addr", n.Address(), "error", err)
 		return
 	}
-	m.log.Warn("a node cannot be understood and is not heard", "id", n.Name, "addr", n.Address(), "error", err)
+	m.log.Warn("ignoring a node with malformed gossip metadata", "id", n.Name, "addr", n.Address(), "error", err)
 }
 
 // isForeign reports whether a node belongs to another ring. A node never changes its ring. The

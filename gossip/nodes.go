@@ -41,8 +41,6 @@ type Node struct {
 	// fingerprints of the lines of the cluster secret that the node accepts; it uses the first;
 	// nil = it has no secret, or was not heard from
 	Secret []string
-	// newest replica protocol version of the node; 0 = not heard from
-	Protocol int
 	// DeadFor is how long the node has been dead: since its death, or since this process opened its
 	// membership if it has not heard from the node. 0 = not dead.
 	DeadFor time.Duration
@@ -148,7 +146,7 @@ func (e *entry) view(id ring.NodeID) *nodeState {
 			PeerAddr: e.meta.PeerAddr, GossipAddr: e.gossip, Version: e.meta.Version,
 			Weight: int(e.meta.Weight), Health: Dead, Draining: e.meta.draining(),
 			LayoutVersion: e.meta.LayoutVersion, LayoutHash: e.meta.LayoutHash,
-			Protocol: int(e.meta.Protocol), Joins: e.meta.joins(), Secret: e.meta.fingerprints(),
+			Joins: e.meta.joins(), Secret: e.meta.fingerprints(),
 		},
 		entry: *e,
 	}

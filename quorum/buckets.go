@@ -82,7 +82,7 @@ func (r *registry) get(bucket string) bucketEntry {
 	if e, ok := r.entries[bucket]; ok {
 		return e
 	}
-	return bucketEntry{deleted: true, settings: DefaultBucket}
+	return bucketEntry{absent: true, settings: DefaultBucket}
 }
 
 // NewBuckets reads the settings that this node knows.
@@ -135,9 +135,8 @@ func (b *Buckets) under(l *ring.Layout) *registry {
 
 func (b *Buckets) now() *registry { return b.under(b.config.Membership.Layout()) }
 
-// Known reports whether this node knows the bucket settings. Until then a bucket's n is a guess, by
-// which nothing may be read or written: a node new to the cluster would look for keys in the wrong
-// places.
+// Known reports whether this node has a layout, which holds the bucket settings. Until then, Get
+// returns the defaults.
 func (b *Buckets) Known() bool {
 	return b.config.Membership.Layout() != nil
 }
@@ -210,7 +209,7 @@ func (b *Bucket) place(l *ring.Layout, bucket, name string) ring.Key {
 // bucketEntry is what a registry holds for one bucket.
 type bucketEntry struct {
 	// the bucket has no entry in the registry, and settings holds the defaults; never encoded
-	deleted  bool
+	absent   bool
 	resizing bool // n is changing, and requests wait
 	// no key has been written with this n: the members must agree before the first one is
 	unused   bool

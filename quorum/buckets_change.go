@@ -25,7 +25,7 @@ func (b *Buckets) Set(ctx context.Context, name string, settings Bucket) error {
 // Delete resets a bucket to the default settings, by the same rules as Set. Its keys are not
 // touched.
 func (b *Buckets) Delete(ctx context.Context, name string) error {
-	return b.change(ctx, name, bucketEntry{deleted: true, settings: DefaultBucket})
+	return b.change(ctx, name, bucketEntry{absent: true, settings: DefaultBucket})
 }
 
 // errAgain means that another change came between the steps of this one, which starts over.
@@ -123,7 +123,7 @@ func (b *Buckets) move(ctx context.Context, name string, to bucketEntry) error {
 	return err
 }
 
-// changeSettings has the members agree on a new entry for a bucket. A deleted entry is removed.
+// changeSettings has the members agree on a new entry for a bucket. An absent entry is removed.
 func (b *Buckets) changeSettings(
 	ctx context.Context, name string, next func(l *ring.Layout, have bucketEntry) (bucketEntry, error),
 ) error {
@@ -134,7 +134,7 @@ func (b *Buckets) changeSettings(
 			return nil, err
 		}
 		entries := maps.Clone(r.entries)
-		if e.deleted {
+		if e.absent {
 			delete(entries, name)
 		} else {
 			entries[name] = e
@@ -174,7 +174,7 @@ func (b *Buckets) awaitSettled(ctx context.Context, name string, write bool) *Er
 					if have != e {
 						return have, errAgain
 					}
-					return bucketEntry{deleted: e.settings == DefaultBucket, settings: e.settings},
+					return bucketEntry{absent: e.settings == DefaultBucket, settings: e.settings},
 						nil
 				})
 			if err == nil {

@@ -39,7 +39,8 @@ func TestBatchRejectsWhatPutRejects(t *testing.T) {
 }
 
 // A replica without a vote coordinates a write that all others decline. It does not if they decline
-// because its ring is out of date: under the newer ring it may not be a replica at all.
+// because they use another ring: they would refuse its replica writes too, and under a newer ring it
+// may not be a replica at all.
 func TestLastResortNeedsTheCurrentRing(t *testing.T) {
 	for name, ringIsStale := range map[string]bool{"current ring": false, "stale ring": true} {
 		t.Run(name, func(t *testing.T) {

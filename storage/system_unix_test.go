@@ -44,8 +44,7 @@ func TestTooFewFileHandles(t *testing.T) {
 // later.
 func TestNoFreeFileHandle(t *testing.T) {
 	if race.Enabled {
-		t.Skip("goleveldb itself races where a flush fails: it answers on a channel that may be " +
-			"closed")
+		t.Skip("SKIPPED: goleveldb itself races when a flush fails: it answers on a channel that may be closed")
 	}
 	s := mustOpen(t, Config{Dir: t.TempDir(), WriteBuffer: 64 << 10})
 	defer mustClose(t, s)

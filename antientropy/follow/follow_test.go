@@ -446,3 +446,16 @@ func TestDifferences(t *testing.T) {
 		}
 	}
 }
+
+// A change that the source has announced is copied within 200 ms.
+func TestReplicationLag(t *testing.T) {
+	following(t, func(f *fake) {
+		time.Sleep(5 * time.Second) // the first comparison
+		for i := range 10 {
+			value := fmt.Sprint(i)
+			f.change("a", true, value)
+			time.Sleep(200 * time.Millisecond)
+			f.shows("200 ms after the change", "a="+value)
+		}
+	})
+}

@@ -25,7 +25,7 @@ const (
 var next string
 
 // Announced returns the newest protocol version that this build says it speaks: ProtocolMax, or one
-// more in a build for tests of mixed clusters. Two nodes speak the highest version that both have.
+// more in a build for tests of mixed clusters. Two nodes connect if their ranges overlap.
 func Announced() int {
 	if next == "1" {
 		return ProtocolMax + 1

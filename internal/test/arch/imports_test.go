@@ -17,9 +17,9 @@ const module = "github.com/rondodb/rondo/"
 // root is the root of the source tree, relative to this package.
 const root = "../../.."
 
-// arrows are the imports of this module that each package's code may have. A package that is not
+// allowedImports are the imports of this module that each package's code may have. A package that is not
 // here may have none. Test files may import any package of the module.
-var arrows = map[string][]string{
+var allowedImports = map[string][]string{
 	"storage/vclock":      {"internal/wire"},
 	"antientropy":         {"api", "antientropy/gc", "antientropy/handoff", "ring", "storage", "ring/topology", "quorum/message", "internal/pacing", "internal/wire"},
 	"antientropy/handoff": {"api", "storage/vclock", "ring", "storage", "quorum/message", "internal/pacing", "internal/wire"},
@@ -110,7 +110,7 @@ var libraries = map[string]string{
 	"github.com/anishathalye/porcupine":       "cmd/rondo/lab/check",
 }
 
-// standardOnly are packages that import the standard library and what arrows says, nothing else.
+// standardOnly are packages that import the standard library and what allowedImports says, nothing else.
 var standardOnly = []string{
 	"api", "storage/vclock", "ring/paxos", "ring/topology", "httpapi/history", "httpapi/watch", "antientropy/sums", "antientropy/follow", "httpapi/web",
 	"quorum", "storage/document",
@@ -134,8 +134,8 @@ var strict = []string{"github.com/hashicorp/memberlist"}
 
 const network = "internal/test/memnet"
 
-// folders are those whose packages count as one for libraries: the command line, and the store.
-var folders = []string{"cmd/rondo/cli", "storage"}
+// libraryScopes are folders whose packages count as one for libraries: the command line, and the store.
+var libraryScopes = []string{"cmd/rondo/cli", "storage"}
 
 type goPackage struct {
 	ImportPath                         string
@@ -197,7 +197,7 @@ func library(path string) string {
 	return strings.Join(parts[:min(3, len(parts))], "/")
 }
 
-func TestArrows(t *testing.T) {
+func TestImportsAreAllowed(t *testing.T) {
 	for _, p := range packages(t) {
 		for _, path := range p.Imports {
 			to, ours := strings.CutPrefix(path, module)
@@ -206,8 +206,8 @@ func TestArrows(t *testing.T) {
 			}
 			if slices.Contains(testOnly, to) && !slices.Contains(testOnly, p.name()) {
 				t.Errorf("%s imports %s, which is for tests only", p.name(), to)
-			} else if !slices.Contains(arrows[p.name()], to) {
-				t.Errorf("%s imports %s: there is no such arrow", p.name(), to)
+			} else if !slices.Contains(allowedImports[p.name()], to) {
+				t.Errorf("%s imports %s, which allowedImports does not list", p.name(), to)
 			}
 		}
 	}
@@ -230,7 +230,7 @@ func TestLibrariesEnterOnce(t *testing.T) {
 				enters[lib] = map[string]bool{}
 			}
 			where := p.name()
-			for _, folder := range folders {
+			for _, folder := range libraryScopes {
 				if strings.HasPrefix(where, folder+"/") {
 					where = folder
 				}

@@ -19,7 +19,7 @@ var (
 	// caseRow is a row of the catalogue: | F12 | … |.
 	caseRow = regexp.MustCompile(`(?m)^\| (F[0-9]+) \|.*$`)
 	// testName is a test as the document names it: `storage.TestX`, `cmd/rondo/cli.TestY/a case of
-	// it`, `vclock.FuzzZ`.
+	// it`, `storage/vclock.FuzzZ`.
 	testName = regexp.MustCompile("`([a-z0-9]+(?:/[a-z0-9]+)*)" +
 		"\\.((?:Test|Fuzz)[A-Za-z0-9_]+)(?:/([^`]*))?`")
 )

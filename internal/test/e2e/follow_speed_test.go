@@ -19,7 +19,7 @@ import (
 )
 
 // While a cluster runs at half of its capacity, every write reaches its follower. The test logs the
-// replication lag.
+// replication lag; follow.TestReplicationLag bounds it, in virtual time.
 func TestFollowLag(t *testing.T) {
 	source, copies := startCluster(t, 3), startCluster(t, 3)
 	there, here := connect(t, source...), connect(t, copies...)

@@ -83,7 +83,8 @@ func Require(t testing.TB, level Level) {
 
 // RapidChecks sets how many cases each property test of pgregory.net/rapid generates. Call it from
 // TestMain before the flags are parsed, so that -rapid.checks still overrides it. It panics if the
-// test binary does not include rapid.
+// test binary does not include rapid. The test cache does not see what TestMain reads, so runs at
+// another level need -count=1.
 func RapidChecks(quick, full int) {
 	if err := flag.Set("rapid.checks", strconv.Itoa(Pick(quick, full))); err != nil {
 		panic(err)

@@ -50,7 +50,7 @@ const (
 // Errors of this package, for errors.Is.
 var (
 	// ErrForeign marks a directory of an unknown format, or one that is not a node's.
-	ErrForeign    = errors.New("not a data directory that can be used")
+	ErrForeign    = errors.New("unusable data directory")
 	ErrUnreadable = errors.New("a file cannot be read for many minutes")
 )
 
@@ -280,26 +280,24 @@ func read(path string) (*Identity, error) {
 	return &node, nil
 }
 
-// CheckFormat returns an error that wraps ErrForeign if path is a data directory of another format.
-// It changes nothing. Every other problem, and a directory that does not exist, is left to Open.
+// CheckFormat returns an error that wraps ErrForeign if path has a node.json that this build cannot
+// use. It changes nothing. Every other problem, and a directory without node.json, is left to Open.
 func CheckFormat(path string) error {
-	b, err := os.ReadFile(filepath.Join(path, identityName))
-	if err != nil {
+	if _, err := os.Stat(filepath.Join(path, identityName)); err != nil {
 		return nil
 	}
-	var node struct {
-		Format int `json:"format"`
+	if _, err := read(path); errors.Is(err, ErrForeign) {
+		return err
 	}
-	if json.Unmarshal(b, &node) != nil {
-		return nil
-	}
-	return checkFormat(path, node.Format)
+	return nil
 }
 
 func checkFormat(path string, format int) error {
 	switch format {
 	case Format:
 		return nil
+	case 0:
+		return fmt.Errorf("%w: %s in %s names no format, so it is damaged or belongs to another program", ErrForeign, identityName, path)
 	case prereleaseFormat:
 		return fmt.Errorf(`%w: %s was written by a pre-release build (format %d, this build reads %d) and is unchanged: run "rondo export" with the build that wrote it, then "rondo import" into a new cluster with empty data directories`,
 			ErrForeign, path, format, Format)
