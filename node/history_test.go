@@ -11,6 +11,7 @@ import (
 
 // Every node knows whose disk is full, and the cluster is not healthy then.
 func TestVerdictOnAFullDisk(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3)
 	c.start("n1")
 	c.start("n2")

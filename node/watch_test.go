@@ -11,6 +11,7 @@ import (
 
 // A watcher on one node hears of writes through the others, and of values that expire.
 func TestWatchersHearOfWritesAnywhere(t *testing.T) {
+	t.Parallel()
 	c := three(t)
 	if status, _, b := c.do("PUT", c.url("n1")+"/v1/buckets/locks",
 		`{"consistency":"linearizable"}`); status != 200 {

@@ -62,7 +62,7 @@ func TestPutDeadline(t *testing.T) {
 	defer cancel()
 	for _, node := range c.nodes { // owners and others
 		_, err := node.coordinator.Put(over, key, text("late"), WriteOptions{})
-		if e := errorOf(t, err, CodeTimeout); !strings.HasPrefix(e.Detail, "the time was over") {
+		if e := errorOf(t, err, CodeTimeout); !strings.HasPrefix(e.Detail, "deadline exceeded before the write started") {
 			t.Errorf("the reason is not that it was late: %v", err)
 		}
 	}

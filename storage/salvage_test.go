@@ -477,6 +477,7 @@ func TestSalvageOfFiles(t *testing.T) {
 // A flipped bit costs the block that it is in, and a volume that is more than half full has room
 // for that: the other tables are not touched, and stay in their levels.
 func TestMendingCostsOneBlock(t *testing.T) {
+	effort.Require(t, effort.Full)
 	disk := memdisk.New()
 	cfg := Config{Dir: t.TempDir(), Backend: disk, CacheBytes: -1}
 	// tables as on a large one

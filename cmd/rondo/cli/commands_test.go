@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
@@ -25,8 +26,17 @@ func TestMain(m *testing.M) {
 	if err := flag.Set("test.parallel", "6"); err != nil {
 		panic(err)
 	}
-	// goleveldb's pool drainer outlives Close by a second.
-	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/syndtr/goleveldb/leveldb.(*DB).mpoolDrain"))
+	code := m.Run()
+	// Goroutines of goleveldb and memberlist end only a few seconds after Close.
+	leak := goleak.Find()
+	for deadline := time.Now().Add(20 * time.Second); leak != nil && time.Now().Before(deadline); {
+		leak = goleak.Find()
+	}
+	if leak != nil {
+		fmt.Fprintln(os.Stderr, leak)
+		code = 1
+	}
+	os.Exit(code)
 }
 
 func TestBenchCommand(t *testing.T) {

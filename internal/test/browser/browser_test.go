@@ -32,6 +32,10 @@ var binary string // the program under test
 var shots = flag.String("shots", "", "directory in which to keep screenshots of all pages")
 
 func TestMain(m *testing.M) {
+	// The program is built in its own module, not in this one.
+	if err := os.Chdir("../../.."); err != nil {
+		panic(err)
+	}
 	os.Exit(proc.WithBinary(func(path string) int {
 		binary = path
 		return m.Run()

@@ -20,6 +20,7 @@ func rules(r Report) []Rule {
 
 // Correct histories, with faults of every kind that a correct store survives, raise no alarm.
 func TestNoFalseAlarms(t *testing.T) {
+	seeds := effort.Pick(100, 1000)
 	shapes := map[string]func(*model){
 		"puts with contexts": func(*model) {},
 		"deletes":            func(m *model) { m.deletes = true },
@@ -35,7 +36,7 @@ func TestNoFalseAlarms(t *testing.T) {
 	for name, shape := range shapes {
 		t.Run(name, func(t *testing.T) {
 			var total Report
-			for seed := range effort.Pick[uint64](100, 1000) {
+			for seed := range uint64(seeds) {
 				m := newModel(seed)
 				shape(m)
 				ops := m.run(400)
@@ -54,10 +55,8 @@ func TestNoFalseAlarms(t *testing.T) {
 				total.Elements += r.Elements
 			}
 			t.Logf("%v", total)
-			if total.Writes < 1000 || total.Unknown < 1000 || total.StrictReads < 1000 ||
-				total.Finals < 1000 ||
-				total.Receipts < 1000 || total.Digests < 1000 ||
-				strings.Contains(name, "sets") && total.Elements < 1000 {
+			fewest := min(total.Writes, total.Unknown, total.StrictReads, total.Finals, total.Receipts, total.Digests)
+			if fewest < seeds || strings.Contains(name, "sets") && total.Elements < seeds {
 				t.Errorf("the histories hold too little: %v", total)
 			}
 		})

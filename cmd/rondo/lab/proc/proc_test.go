@@ -156,6 +156,7 @@ func TestLife(t *testing.T) {
 // What ends at once is an error with its last words; so is what is never ready, and then nothing is
 // left running.
 func TestStartAllFails(t *testing.T) {
+	t.Parallel()
 	for role, want := range map[string]string{"bad": "hello from n2", "late": "503"} {
 		all := fakes(t, "good", role)
 		err := StartAll(within(t, 3*time.Second), all)
@@ -170,6 +171,7 @@ func TestStartAllFails(t *testing.T) {
 
 // StopAll says who did not stop cleanly, and who not at all.
 func TestStopAll(t *testing.T) {
+	t.Parallel()
 	all := fakes(t, "good", "deaf", "good")
 	if err := StartAll(within(t, 20*time.Second), all); err != nil {
 		t.Fatal(err)
