@@ -49,18 +49,14 @@ fmt: ## format the Go code
 	$(TOOL) gofumpt -l -w .
 
 .PHONY: lint
-lint: ## check formatting, run go vet and staticcheck, validate the Kubernetes manifests
+lint: ## check formatting, go vet, staticcheck, types on macOS and Windows, the Kubernetes manifests
 	@files=$$($(TOOL) gofumpt -l .); if [ -n "$$files" ]; then printf 'not formatted; run make fmt:\n%s\n' "$$files"; exit 1; fi
 	$(GO) vet -tags system ./...
 	$(TOOL) staticcheck -tags system ./...
+	$(TOOL) typecheck darwin windows
 	$(GO) -C internal/tools/kubernetes run . ../../../deploy/kubernetes.yaml
 	$(GO) -C internal/tools/kubernetes run . ../../../deploy/kubernetes-backup.yaml
 	$(GO) -C internal/test/browser vet .
-
-.PHONY: cross-vet
-cross-vet: ## check that the code and its tests compile for macOS and Windows
-	GOOS=darwin CGO_ENABLED=0 $(GO) vet -tags system ./...
-	GOOS=windows CGO_ENABLED=0 $(GO) vet -tags system ./...
 
 .PHONY: check
 check: lint test ## lint and the quick tests: run this before each commit
@@ -86,9 +82,10 @@ test-nightly: ## levels 2 and 3 with the most seeds and the largest data sets; t
 # The tests of package node that simulate whole clusters for many seeds or scripts.
 SIMULATIONS = ^Test(Simulation|Scripts|Regions|SlowNode|RingChangesAlone|RingCrashAtEachStep)$$
 
+# Without -count=1, packages that do not depend on the effort keep their result from the quick level.
 .PHONY: packages
 packages: ## the tests of every package at full effort, except those of sim and planted
-	$(TEST) $$($(GO) list ./... | grep -vE '/(node|mutants)$$')
+	RONDO_EFFORT=$(RONDO_EFFORT) $(GO) test -vet=off -p 3 $$($(GO) list ./... | grep -vE '/(node|mutants)$$')
 	$(TEST) -skip '$(SIMULATIONS)' ./node
 
 .PHONY: sim
@@ -101,7 +98,12 @@ planted: ## check that the tests find every bug in internal/test/mutants
 
 # Left out are packages that have no concurrency, or whose work happens in other processes.
 RACE_PACKAGES = $$($(GO) list ./... | grep -vE '/(deploy|dist|arch|e2e|faults|mutants|perf|tally|document|fields|vclock|register)$$|rondo/ring$$')
-RACE          = RONDO_EFFORT=quick CGO_ENABLED=1 $(GO) test -race -vet=off -timeout $(TIMEOUT) $(RACE_PACKAGES)
+RACE          = RONDO_EFFORT=quick GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 $(GO) test -race -vet=off -p 3 -timeout $(TIMEOUT) $(RACE_PACKAGES)
+
+# CI calls this early, to compile while the system tests wait.
+.PHONY: race-compile
+race-compile:
+	CGO_ENABLED=1 $(GO) list -race -test -export $(RACE_PACKAGES) > /dev/null
 
 .PHONY: race
 race: ## the quick tests under the race detector

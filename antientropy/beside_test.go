@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // The least speed grows from when this node met the change: not from the one before it, and not
@@ -46,6 +48,7 @@ func TestLeastSpeedGrowsWithTheChange(t *testing.T) {
 
 // A node is filled as fast as those allow who serve requests beside it, though it has none itself.
 func TestSourcesHoldBackAFill(t *testing.T) {
+	effort.Require(t, effort.Full)
 	took := map[string]time.Duration{}
 	for _, what := range []string{"idle", "usual", "slow"} {
 		synctest.Test(t, func(t *testing.T) {

@@ -342,7 +342,7 @@ func TestNodeThatWasAwayThroughChanges(t *testing.T) {
 // had, and nobody else has anything.
 func TestLeftoversModel(t *testing.T) {
 	t.Parallel()
-	for seed := range effort.Pick[uint64](4, 20) {
+	for seed := range effort.Pick[uint64](2, 20) {
 		synctest.Test(t, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 9))
 			nodes := 3 + rng.IntN(3)

@@ -357,7 +357,7 @@ func (w *ringModel) settleRing() error {
 // equal, and nobody else holds anything.
 func TestRingChangesModel(t *testing.T) {
 	t.Parallel()
-	seeds := effort.Pick[uint64](3, 24)
+	seeds := effort.Pick[uint64](1, 24)
 	changes := 0
 	for seed := range seeds {
 		var history []string

@@ -335,6 +335,7 @@ func TestFillFromWhoDoesNotKnowTheRingYet(t *testing.T) {
 // on, and say why, until it is back or the operator has accepted that; then, and where others have
 // it, they do.
 func TestFillFromWhoLosesItsData(t *testing.T) {
+	effort.Require(t, effort.Full)
 	for name, test := range map[string]struct {
 		replicas        int
 		counts          []int // that buckets have
@@ -500,6 +501,7 @@ func TestFillFromTwoWhoLoseTheirDataAtOnce(t *testing.T) {
 // given up when the change is over, not before: until then the group has no vote, which holds up
 // nothing, through restarts, and after the change was cancelled.
 func TestNoVoteWithoutTheLostBeforeTheChangeIsOver(t *testing.T) {
+	effort.Require(t, effort.Full)
 	for _, cancelled := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			nodes, acked := newCluster(t, 16, 4, 3, nil)
@@ -567,6 +569,7 @@ func TestNoVoteWithoutTheLostBeforeTheChangeIsOver(t *testing.T) {
 // The node that is filled dies at each message in turn, in both phases, and begins again with what
 // is on its disk.
 func TestFillDiesAtEveryMessage(t *testing.T) {
+	effort.Require(t, effort.Full)
 	for _, joint := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			nodes, acked := newCluster(t, 4, 4, 3, nil)
@@ -704,7 +707,7 @@ func TestFillIsCancelled(t *testing.T) {
 // replicas the write had reached.
 func TestFillWhileClientsWrite(t *testing.T) {
 	t.Parallel()
-	for seed := range effort.Pick[uint64](2, 8) {
+	for seed := range effort.Pick[uint64](1, 8) {
 		synctest.Test(t, func(t *testing.T) {
 			nodes, acked := newCluster(t, 16, 5, 4, nil)
 			rng := rand.New(rand.NewPCG(seed, 3))

@@ -22,7 +22,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	effort.RapidChecks(15, 100)
+	effort.RapidChecks(10, 100)
 	// goleveldb's pool drainer outlives Close by a second.
 	goleak.VerifyTestMain(m,
 		goleak.IgnoreTopFunction("github.com/syndtr/goleveldb/leveldb.(*DB).mpoolDrain"))

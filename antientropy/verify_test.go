@@ -80,6 +80,7 @@ func TestVerificationWalksEverythingInItsCycle(t *testing.T) {
 
 // Where the cycle is short for what there is, walks are faster, and the cycle is kept.
 func TestVerificationKeepsItsCycle(t *testing.T) {
+	effort.Require(t, effort.Full)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newNodes(t, 64, 3, verifying)

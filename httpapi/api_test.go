@@ -26,7 +26,6 @@ func TestMain(m *testing.M) {
 // The rules of the API, each at its edges, and every request and answer as the OpenAPI document
 // says.
 func TestRules(t *testing.T) {
-	t.Parallel()
 	f := newReplica(t)
 	const largest = 4 << 20
 	url, _ := serve(t, f, func(c *Config) {

@@ -15,6 +15,7 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 	"pgregory.net/rapid"
 
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/quorum"
 )
 
@@ -22,7 +23,7 @@ import (
 // that cannot be meant so. They have each parameter and each member of a body in turn, with values
 // that its schema takes.
 func TestDescribedRequests(t *testing.T) {
-	t.Parallel()
+	effort.Require(t, effort.Full)
 	f := replicaOf(t, 7)
 	f.buckets["b"] = quorum.Bucket{N: 7, R: quorum.Quorum, W: quorum.Quorum, DW: quorum.Quorum}
 	f.buckets["registers"] = quorum.Bucket{

@@ -32,7 +32,7 @@ type ringChange struct {
 // 99.9 % of their requests succeed, the partitions are evenly spread after each change, and it
 // moves no more than it must, and as much as its plan said.
 func TestRingChangesAlone(t *testing.T) {
-	effort.Require(t, effort.Full)
+	effort.Require(t, effort.Nightly)
 	simulated(t, func(t *testing.T, s *simulation) {
 		if err := s.start(3, 2); err != nil {
 			t.Fatal(err)

@@ -200,7 +200,7 @@ func seedRange(cost uint64) (first, count uint64) {
 	if *singleSeed != 0 {
 		return *singleSeed, 1
 	}
-	byEffort := effort.PickNightly(effort.Pick[uint64](2, 120), 500)
+	byEffort := effort.PickNightly(effort.Pick[uint64](2, 30), 500)
 	return *firstSeed, cmp.Or(*seedCount, byEffort) / cost
 }
 
@@ -275,8 +275,7 @@ func TestSimulation(t *testing.T) {
 
 // quickScripts are the scripts that run at the quick level: one for each main kind of fault.
 var quickScripts = []string{
-	"failed-fsync", "first-conflict", "hints-cut-off", "lost-disk", "power-loss-of-all",
-	"ring-join-one", "ring-leave", "sloppy-two-of-three-cut", "split-minority",
+	"failed-fsync", "hints-cut-off", "power-loss-of-all", "ring-join-one", "sloppy-two-of-three-cut", "split-minority",
 }
 
 // TestScripts plays the scenarios of testdata: commands behind ">", each followed by what it

@@ -99,7 +99,6 @@ func cluster(t *testing.T) string {
 // TestVerifyCluster verifies real nodes, found through one of them, and judges the history that it
 // kept once more.
 func TestVerifyCluster(t *testing.T) {
-	t.Parallel()
 	f := &fake{url: cluster(t)}
 	history := filepath.Join(t.TempDir(), "run.jsonl")
 	stdout, stderr, code := rondo(t, f, "", "verify", "--duration", "2s", "--keys", "3",

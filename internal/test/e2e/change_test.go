@@ -19,6 +19,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/load"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
@@ -101,6 +102,11 @@ type clients struct {
 	began time.Time // of the history's clock
 	stop  context.CancelFunc
 	ended chan error
+}
+
+// pace is the pause of a client between two operations, in tests that keep a load running for long.
+func pace() time.Duration {
+	return effort.PickNightly(40*time.Millisecond, 10*time.Millisecond)
 }
 
 // startClients loads these nodes, of which not all need to run.

@@ -78,7 +78,7 @@ func withChaos(
 func TestGentleChaos(t *testing.T) {
 	t.Parallel()
 	r := withChaos(t, chaos.Config{Seed: 1, Every: 2 * time.Second}, startCluster(t, 3),
-		effort.Pick(6*time.Second, 15*time.Second), verify.Config{Seed: 1})
+		effort.PickNightly(6*time.Second, 15*time.Second), verify.Config{Seed: 1})
 	ok := 0
 	for _, o := range r.History {
 		if o.Outcome == check.OK {
@@ -99,7 +99,7 @@ func TestHarshChaos(t *testing.T) {
 		t.Run(fmt.Sprint(count, " nodes"), func(t *testing.T) {
 			t.Parallel()
 			withChaos(t, chaos.Config{Seed: 2, Level: chaos.Harsh, Every: 2 * time.Second},
-				startCluster(t, count), 30*time.Second, verify.Config{Seed: 2})
+				startCluster(t, count), effort.PickNightly(15*time.Second, 30*time.Second), verify.Config{Seed: 2})
 		})
 	}
 }

@@ -296,7 +296,7 @@ func TestFollowThroughFaults(t *testing.T) {
 		t.Error("a cluster that follows another one took a write")
 	}
 	cut(true)
-	time.Sleep(effort.Pick(2*time.Second, 20*time.Second))
+	time.Sleep(effort.PickNightly(2*time.Second, 20*time.Second))
 	now, err := linkOf(t.Context(), here)
 	if err != nil || now.Age == nil || *now.Age < 1 || now.Error == "" {
 		t.Errorf("while the line is cut, the link is %+v, %v", now, err)
@@ -308,7 +308,7 @@ func TestFollowThroughFaults(t *testing.T) {
 			p.kill()
 		}
 	}
-	time.Sleep(effort.Pick(2*time.Second, 10*time.Second))
+	time.Sleep(effort.PickNightly(2*time.Second, 10*time.Second))
 	for _, p := range slices.Concat(source, copies) {
 		if !p.Running() {
 			p.start()

@@ -15,6 +15,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // resident is the memory that a node takes, in MiB.
@@ -71,7 +73,7 @@ func TestLargeValuesInBoundedMemory(t *testing.T) {
 		var written, refused atomic.Int64
 		watched(600, func() {
 			var clients sync.WaitGroup
-			end := time.Now().Add(6 * time.Second)
+			end := time.Now().Add(effort.PickNightly(3*time.Second, 6*time.Second))
 			for c := range 32 {
 				clients.Go(func() {
 					for i := 0; time.Now().Before(end); i++ {

@@ -68,7 +68,7 @@ func TestExactCount(t *testing.T) {
 			}
 		})
 	}
-	pause := func(d time.Duration) { time.Sleep(effort.Pick(d, 3*d)) }
+	pause := func(d time.Duration) { time.Sleep(effort.PickNightly(d, 3*d)) }
 	pause(time.Second)
 	nodes[1].kill()
 	pause(time.Second)

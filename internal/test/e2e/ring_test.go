@@ -47,7 +47,10 @@ type expected struct {
 func (c *changes) change(what string, owners []*process, do func() expected) {
 	c.t.Helper()
 	from := time.Now()
-	time.Sleep(steadyTime) // nobody looks meanwhile
+	if effort.AtLeast(effort.Nightly) {
+		time.Sleep(steadyTime) // for the latencies in the table
+	}
+	c.clients.await(from, 300)
 	before := c.clients.between(from, time.Now())
 	c.clients.served("before "+what, before, 0)
 	received := tally{}
@@ -181,7 +184,7 @@ func TestRingChangesUnderLoad(t *testing.T) {
 	fill(t, c.keys, c.size, nodes...)
 	c.now = settled(t, nodes...)
 
-	c.clients = startClients(t, verify.Config{Clients: 8, Seed: 1}, all...)
+	c.clients = startClients(t, verify.Config{Clients: 8, Pace: pace(), Seed: 1}, all...)
 	c.clients.await(time.Now(), 300)
 	fmt.Fprintf(&c.table, "\n| change, %d keys of %d bytes | took | replicas moved | MiB moved | "+
 		"succeeded | p99 before | during | ratio |\n|---|---|---|---|---|---|---|---|\n",

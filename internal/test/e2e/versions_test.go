@@ -25,7 +25,7 @@ func TestMixedVersions(t *testing.T) {
 	fill(t, 5000, 1000, nodes...)
 	settled(t, nodes...)
 	all := append(nodes[:3:3], n4)
-	c := startClients(t, verify.Config{Clients: 8, Seed: 1}, all...)
+	c := startClients(t, verify.Config{Clients: 8, Pace: pace(), Seed: 1}, all...)
 	c.await(time.Now(), 500)
 	began := time.Now()
 

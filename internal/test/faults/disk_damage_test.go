@@ -20,6 +20,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/admin"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
@@ -81,7 +82,7 @@ func testDamage(t *testing.T, d damage) {
 	first, behind, victim := c.nodes[0], c.nodes[1], c.nodes[2]
 	l := c.newLoad(func(config *verify.Config) {
 		config.Bucket = loadBucket
-		config.Pace = 5 * time.Millisecond
+		config.Pace = effort.PickNightly(20*time.Millisecond, 5*time.Millisecond)
 	})
 	l.begin()
 	c.written(l, 100)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // F12: the connections of the replica protocol between two nodes go dead in silence: their packets
@@ -72,7 +73,7 @@ func TestUDPLoss(t *testing.T) {
 	since := map[string]time.Time{} // who sees whom dead → since when
 	worst := map[string]time.Duration{}
 	looks := 0
-	for time.Since(began) < 40*time.Second {
+	for time.Since(began) < effort.PickNightly(25*time.Second, 40*time.Second) {
 		for _, p := range c.nodes {
 			all, err := members(t.Context(), p)
 			c.must(err)

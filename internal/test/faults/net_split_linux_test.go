@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // F9: a split of one against two under load, for longer than membership remembers the dead. The
@@ -22,7 +23,7 @@ func TestSplit(t *testing.T) {
 	l.note("n3 is cut off")
 	noticed := split.Add(c.unseen(alone, rest...))
 	l.note("noticed after %v", noticed.Sub(split).Round(time.Millisecond))
-	c.pass(time.Until(split.Add(time.Minute)))
+	c.pass(time.Until(split.Add(effort.PickNightly(20*time.Second, time.Minute))))
 	until := time.Now().Add(-witnessTimeout) // later ones may be answered after the split
 	n.heal()
 	healed := time.Now()
@@ -60,7 +61,7 @@ func TestOneWayCut(t *testing.T) {
 			l.note("n3 %s", test.name)
 			noticed := cut.Add(c.unseen(one[0], rest...))
 			l.note("noticed after %v", noticed.Sub(cut).Round(time.Millisecond))
-			c.pass(time.Until(cut.Add(30 * time.Second)))
+			c.pass(time.Until(cut.Add(effort.PickNightly(15*time.Second, 30*time.Second))))
 			until := time.Now().Add(-witnessTimeout)
 			n.heal()
 			healed := time.Now()
@@ -84,7 +85,7 @@ func TestFlappingLink(t *testing.T) {
 	alone, rest := c.nodes[2], c.nodes[:2]
 	l, w := c.underLoad(3 * time.Second)
 	began := time.Now()
-	for i := 0; time.Since(began) < 30*time.Second; i++ {
+	for i := 0; time.Since(began) < effort.PickNightly(15*time.Second, 30*time.Second); i++ {
 		if i%2 == 0 {
 			n.cut([]*proc.Process{alone}, rest)
 		} else {
@@ -116,7 +117,7 @@ func TestBridgePartition(t *testing.T) {
 	n.cut(left, right)
 	began := time.Now()
 	l.note("n1 and n2 see n4 and n5 no more; n3 sees all")
-	c.pass(30 * time.Second)
+	c.pass(effort.PickNightly(15*time.Second, 30*time.Second))
 	n.heal()
 	ended := time.Now()
 	l.note("healed; all is well after %v", c.healed(time.Minute).Round(time.Millisecond))

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // Clients that know nothing of contexts put and delete through all nodes, while one node at a time
@@ -23,7 +24,7 @@ func TestPlainWrites(t *testing.T) {
 	})
 	l.begin()
 	began := time.Now()
-	for i := 0; time.Since(began) < 45*time.Second; i++ {
+	for i := 0; time.Since(began) < effort.PickNightly(15*time.Second, 45*time.Second); i++ {
 		victim := c.nodes[i%3]
 		one, rest := []*proc.Process{victim}, c.others(victim)
 		switch i % 5 {

@@ -19,6 +19,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // powered is a cluster whose nodes have a disk each whose power can be cut.
@@ -131,12 +132,12 @@ func TestPowerLossOfAllNodesLosesNothingAcknowledged(t *testing.T) {
 	t.Parallel()
 	c := newPowered(t)
 	l := c.newLoad(faster)
-	const cuts = 20
+	cuts := effort.PickNightly(6, 20)
 	began := time.Now()
 	c.cycles(l, cuts)
 	took := time.Since(began)
 	result := l.pass()
-	t.Logf("%d cuts, %v each: %s, %d lost", cuts, (took / cuts).Round(10*time.Millisecond),
+	t.Logf("%d cuts, %v each: %s, %d lost", cuts, (took / time.Duration(cuts)).Round(10*time.Millisecond),
 		outcomes(result.History), broken(result.Report)[check.Lost])
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // others are all nodes but one.
@@ -52,7 +53,7 @@ func TestKillMinorityInALoop(t *testing.T) {
 	c := loopback(t, 3)
 	l, w := c.underLoad(2 * time.Second)
 	var through []sighting
-	for round := range 10 {
+	for round := range effort.PickNightly(4, 10) {
 		victim := c.nodes[round%3]
 		killed := time.Now()
 		c.kill(victim)
@@ -150,7 +151,7 @@ func TestPause(t *testing.T) {
 	}
 }
 
-// F6: each node is restarted every 5 s for a minute, by kill -9 and by SIGTERM in turn. There is
+// F6: each node is restarted every 5 s, by kill -9 and by SIGTERM in turn. There is
 // never a lasting loss of the quorum, and contexts stay small although every unclean stop makes a
 // new actor.
 func TestRestartStorm(t *testing.T) {
@@ -162,7 +163,7 @@ func TestRestartStorm(t *testing.T) {
 	w := c.watch(c.nodes...)
 	began := time.Now()
 	restarts := 0
-	for ; time.Since(began) < time.Minute; restarts++ {
+	for ; time.Since(began) < effort.PickNightly(20*time.Second, time.Minute); restarts++ {
 		victim := c.nodes[restarts%3]
 		next := time.Now().Add(5 * time.Second / 3)
 		if restarts%2 == 0 {

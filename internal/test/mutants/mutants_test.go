@@ -90,6 +90,9 @@ func TestMutants(t *testing.T) {
 					"-test.failfast", "-test.timeout=10m", "-test.paniconexit0",
 					"-test.run=^" + strings.ReplaceAll(m.test, "/", "$/^") + "$",
 				}, m.flags...)...)
+			if m.where == "./node" {
+				run.Args = append(run.Args, "-shrink=false") // the failure is all that counts here
+			}
 			run.Dir = filepath.Join(root, m.where)
 			run.Env = append(os.Environ(), variable+"="+m.name)
 			out, err := run.CombinedOutput()

@@ -17,6 +17,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // memory is a store that stops working after some operations, as if the process had been killed.
@@ -224,6 +225,7 @@ func TestSecondBackup(t *testing.T) {
 // A backup that is killed between any two operations on files leaves the older ones whole, and the
 // next one completes.
 func TestKilledAtAnyMoment(t *testing.T) {
+	effort.Require(t, effort.Full)
 	synctest.Test(t, func(t *testing.T) {
 		s, keys := newMemory(), newTable(600, 1000)
 		want := map[time.Time]map[string]string{}
