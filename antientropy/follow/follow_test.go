@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -85,7 +86,8 @@ func TestResetDuringAComparison(t *testing.T) {
 		f.mu.Lock()
 		f.compare = next
 		f.mu.Unlock()
-		close(wait) // the first comparison ends, and the second one begins
+		synctest.Wait() // until the follower has seen the reset
+		close(wait)     // the first comparison ends, and the second one begins
 		time.Sleep(time.Second)
 		f.told()
 		time.Sleep(time.Second)
