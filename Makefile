@@ -53,7 +53,7 @@ lint: ## check formatting, go vet, staticcheck, types on macOS and Windows, the 
 	@files=$$($(TOOL) gofumpt -l .); if [ -n "$$files" ]; then printf 'not formatted; run make fmt:\n%s\n' "$$files"; exit 1; fi
 	$(GO) vet -tags system ./...
 	$(TOOL) staticcheck -tags system ./...
-	$(TOOL) typecheck darwin windows
+	$(GO) -C internal/tools run ./typecheck ../.. darwin windows
 	$(GO) -C internal/tools/kubernetes run . ../../../deploy/kubernetes.yaml
 	$(GO) -C internal/tools/kubernetes run . ../../../deploy/kubernetes-backup.yaml
 	$(GO) -C internal/test/browser vet .

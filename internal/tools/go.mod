@@ -3,7 +3,6 @@ module github.com/rondodb/rondo/internal/tools
 go 1.26.0
 
 tool (
-	github.com/rondodb/rondo/internal/tools/typecheck
 	honnef.co/go/tools/cmd/staticcheck
 	mvdan.cc/gofumpt
 )

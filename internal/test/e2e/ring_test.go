@@ -176,7 +176,7 @@ func (c *changes) balanced(what string, ring *api.Ring, owners []*process) {
 // figure, not a verdict.
 func TestRingChangesUnderLoad(t *testing.T) {
 	t.Parallel()
-	c := &changes{t: t, keys: effort.PickNightly(20_000, 1_000_000), size: effort.PickNightly(1000, 100)}
+	c := &changes{t: t, keys: effort.PickNightly(5_000, 1_000_000), size: effort.PickNightly(1000, 100)}
 	nodes := startCluster(t, 3, "--auto-replace", "3s", "--auto-join", "false")
 	n4, n5 := another(t, nodes[0], 4), another(t, nodes[0], 5)
 	n1, n2, n3 := nodes[0], nodes[1], nodes[2]

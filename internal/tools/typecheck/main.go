@@ -1,7 +1,7 @@
-// Command typecheck checks that the packages of the current module, and their tests, are valid Go
+// Command typecheck checks that the packages of a module, and their tests, are valid Go
 // on other operating systems:
 //
-//	go tool -modfile=internal/tools/go.mod typecheck darwin windows
+//	go run ./typecheck ../.. darwin windows
 //
 // It checks types from source. Unlike go vet, it compiles none of the dependencies, which makes it
 // several times faster on an empty build cache.
@@ -16,21 +16,23 @@ import (
 )
 
 func main() {
-	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: typecheck GOOS...")
+	if len(os.Args) < 3 {
+		fmt.Fprintln(os.Stderr, "usage: typecheck DIR GOOS...")
 		os.Exit(2)
 	}
-	for _, system := range os.Args[1:] {
-		if err := check(system); err != nil {
+	dir := os.Args[1]
+	for _, system := range os.Args[2:] {
+		if err := check(dir, system); err != nil {
 			fmt.Fprintf(os.Stderr, "typecheck: %s: %v\n", system, err)
 			os.Exit(1)
 		}
 	}
 }
 
-func check(system string) error {
+func check(dir, system string) error {
 	config := &packages.Config{
 		Mode:       packages.LoadAllSyntax,
+		Dir:        dir,
 		Env:        append(os.Environ(), "GOOS="+system, "CGO_ENABLED=0"),
 		BuildFlags: []string{"-tags=system"},
 		Tests:      true,
