@@ -87,7 +87,9 @@ func (c *Coordinator) receipts(
 				r.Error = why.Error()
 			}
 		default:
-			r.Error, r.MS = errSilent.Error(), millis(now.Sub(p.asked))
+			// Not necessarily late: a request also ends as soon as its outcome is certain.
+			r.Error = "no answer yet when the request ended"
+			r.MS = millis(now.Sub(p.asked))
 		}
 		out = append(out, r)
 	}

@@ -85,7 +85,7 @@ const (
 var errHello = errors.New("not a rondo peer")
 
 // errPrerelease refuses a hello with prereleaseMagic.
-var errPrerelease = &refusedError{"the other node runs an incompatible pre-release build: run the same release on all nodes; to move its data, use rondo export and rondo import"}
+var errPrerelease = &refusedError{"the other node runs an incompatible pre-release build: run the same release on all nodes; to move its data, use rondo backup and rondo restore"}
 
 // What a node sends instead of a hello if it has an Identity, and this one has none.
 const (

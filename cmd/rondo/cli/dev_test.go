@@ -100,7 +100,7 @@ func TestPrereleaseDataIsRefusedUntouched(t *testing.T) {
 		cmd := exec.Command(os.Args[0], args...)
 		cmd.Env = append(os.Environ(), mainVariable+"=1")
 		out, err := cmd.CombinedOutput()
-		if cmd.ProcessState.ExitCode() != shell.ExitFailure || strings.Count(string(out), "rondo export") != 1 {
+		if cmd.ProcessState.ExitCode() != shell.ExitFailure || strings.Count(string(out), "rondo backup") != 1 {
 			t.Errorf("%v: got %v:\n%s", args, err, out)
 		}
 		if after := snapshotTree(t, root); !maps.Equal(after, before) {

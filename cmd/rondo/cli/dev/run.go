@@ -161,11 +161,19 @@ func watch(ctx context.Context, nodes []*proc.Process, play *playground) error {
 		}
 		for _, n := range nodes {
 			if !n.Running() && ctx.Err() == nil && (play == nil || !play.expects(n)) {
-				return fmt.Errorf("%s ended unexpectedly; its last output:\n%s", n.Name,
-					n.LogTail(10))
+				return unexpectedEnd(n, play)
 			}
 		}
 	}
+}
+
+// unexpectedEnd describes a node that has crashed, or that was killed from outside. play may be nil.
+func unexpectedEnd(n *proc.Process, play *playground) error {
+	err := fmt.Errorf("%s ended unexpectedly; its last output:\n%s", n.Name, n.LogTail(10))
+	if play == nil {
+		return err
+	}
+	return fmt.Errorf("%w\nto kill a node and keep the cluster running, use: curl -X POST %s/play/nodes/%s/kill", err, play.url, n.Name)
 }
 
 // breakNodes breaks nodes until ctx ends, and leaves them as they are then.
