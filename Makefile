@@ -98,12 +98,13 @@ planted: ## check that the tests find every bug in internal/test/mutants
 
 # Left out are packages that have no concurrency, or whose work happens in other processes.
 RACE_PACKAGES = $$($(GO) list ./... | grep -vE '/(deploy|dist|arch|e2e|faults|mutants|perf|tally|document|fields|vclock|register)$$|rondo/ring$$')
-RACE          = RONDO_EFFORT=quick GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 $(GO) test -race -vet=off -p 3 -timeout $(TIMEOUT) $(RACE_PACKAGES)
+RACE_FLAGS    = -race -gcflags=all=-dwarf=false
+RACE          = RONDO_EFFORT=quick GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 $(GO) test $(RACE_FLAGS) -vet=off -p 3 -timeout $(TIMEOUT) $(RACE_PACKAGES)
 
 # CI calls this early, to compile while the system tests wait.
 .PHONY: race-compile
 race-compile:
-	CGO_ENABLED=1 $(GO) list -race -test -export $(RACE_PACKAGES) > /dev/null
+	CGO_ENABLED=1 $(GO) list $(RACE_FLAGS) -test -export $(RACE_PACKAGES) > /dev/null
 
 .PHONY: race
 race: ## the quick tests under the race detector
@@ -116,7 +117,8 @@ race: ## the quick tests under the race detector
 
 ## Parts of test-system
 
-# These tests mostly wait, so more of them run at once than there are processors.
+# These tests often wait, so more of them run at once than there are processors. On two cores,
+# higher numbers save no time and make requests time out.
 .PHONY: e2e
 e2e: ## commands, documented examples and ring changes on real processes; needs curl, apt-cache
 	$(SYSTEM_TEST) -parallel 6 ./internal/test/e2e

@@ -85,7 +85,7 @@ func TestDebianPackages(t *testing.T) {
 		effort.Missing(t, fmt.Sprintf("the package index has only %d records; run apt-get update", len(records)))
 	}
 	if !effort.AtLeast(effort.Nightly) {
-		records = records[:min(len(records), 10_000)]
+		records = records[:min(len(records), 4_000)]
 	}
 	nodes := startCluster(t, 3)
 	size := 0

@@ -29,10 +29,10 @@ const (
 
 // Merkle exchange finds what differs at a cost that goes with the difference and not with the data;
 // with nothing different only roots are compared. A node that is started again has its trees
-// without reading its objects. 20,000 keys of 100 bytes, a million with RONDO_EFFORT=nightly.
+// without reading its objects. 10,000 keys of 100 bytes, a million with RONDO_EFFORT=nightly.
 func TestExchangeCost(t *testing.T) {
 	t.Parallel()
-	keys := effort.PickNightly(20_000, 1_000_000)
+	keys := effort.PickNightly(10_000, 1_000_000)
 	nodes := startCluster(t, 3, "--repair", "none") // only what the test asks for
 	away, rest := nodes[2], nodes[:2]
 	pages := pages(nodes...)
@@ -50,7 +50,7 @@ func TestExchangeCost(t *testing.T) {
 	fmt.Fprintf(&table, "\n| keys that differ, of %d | bytes, both ways | objects listed | "+
 		"objects moved | seconds |\n|---|---|---|---|---|\n", keys)
 	base := int64(0)
-	for _, differing := range []int{0, 10, 1000, effort.PickNightly(5_000, 100_000)} {
+	for _, differing := range []int{0, 10, 1000, effort.PickNightly(2_000, 100_000)} {
 		if differing > 0 {
 			away.drain()
 			noted(t, 2, rest...)

@@ -64,7 +64,7 @@ func TestFollowLag(t *testing.T) {
 // cores, that should be 10,000 keys a second.
 func TestFollowManyKeys(t *testing.T) {
 	t.Parallel()
-	keys := effort.PickNightly(20_000, 1_000_000)
+	keys := effort.PickNightly(5_000, 1_000_000)
 	source, copies := startCluster(t, 3), startCluster(t, 5)
 	there, here := connect(t, source...), connect(t, copies...)
 	began := time.Now()

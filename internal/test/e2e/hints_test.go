@@ -112,7 +112,7 @@ func noted(t *testing.T, alive int, by ...*process) {
 // lost, and none stays behind.
 func TestHintsDeliverEverything(t *testing.T) {
 	t.Parallel()
-	keys := effort.PickNightly(20_000, 100_000)
+	keys := effort.PickNightly(5_000, 100_000)
 	nodes := startCluster(t, 3, "--repair", "hints")
 	away, rest := nodes[2], nodes[:2]
 	write(t, "key", "dw=0", keys, nodes...)

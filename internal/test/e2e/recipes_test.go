@@ -22,6 +22,7 @@ import (
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // The document whose recipes are run.
@@ -258,7 +259,7 @@ func (k *kitchen) cook(script string) {
 	t := k.t
 	members := k.nodes[:k.place.members]
 	k.backups = newBackups(t, members...)
-	fill(t, 2000, 1000, members...)
+	fill(t, effort.PickNightly(500, 2000), 1000, members...)
 	settled(t, members...)
 	k.clients = startClients(t, verify.Config{
 		Clients: 4, Pace: 20 * time.Millisecond, Seed: 1,

@@ -191,7 +191,7 @@ func TestConcurrentWriters(t *testing.T) {
 			t.Parallel()
 			nodes := startCluster(t, 3)
 			w := &workload{t: t, nodes: nodes, keys: 12, clients: 8}
-			ctx, cancel := context.WithTimeout(t.Context(), effort.PickNightly(4*time.Second, 12*time.Second))
+			ctx, cancel := context.WithTimeout(t.Context(), effort.PickNightly(6*time.Second, 12*time.Second))
 			defer cancel()
 			var fault sync.WaitGroup
 			fault.Go(func() { test.fault(ctx, nodes) })

@@ -68,8 +68,12 @@ func wipe(dir string) error {
 // others by itself: the replicas are equal within a minute, without a read and without an operator.
 func TestDamagedDataDirectory(t *testing.T) {
 	t.Parallel()
-	for _, d := range damages {
+	for i, d := range damages {
 		t.Run(d.name, func(t *testing.T) {
+			if i%3 != 0 {
+				// storage.TestAnyDamageAtRestHeals tries every kind of damage, without processes.
+				effort.Require(t, effort.Nightly)
+			}
 			t.Parallel()
 			testDamage(t, d)
 		})

@@ -12,7 +12,6 @@ import (
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
-	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // load is clients that write and read all the time, and note what they see. It can begin and end
@@ -29,7 +28,7 @@ type load struct {
 func (c *cluster) newLoad(edit func(*verify.Config)) *load {
 	c.t.Helper()
 	config := verify.Config{
-		Nodes: c.urls(), Names: c.names(), Clients: 6, Pace: effort.PickNightly(40*time.Millisecond, 20*time.Millisecond),
+		Nodes: c.urls(), Names: c.names(), Clients: 6, Pace: 20 * time.Millisecond,
 		Timeout: 2 * time.Second, Seed: 1,
 		Settle: time.Minute,
 	}
