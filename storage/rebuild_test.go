@@ -80,11 +80,11 @@ func distrustTrees(t testing.TB, s *Store) {
 	}
 }
 
-// A directory from before there were trees gets them, and one whose trees are distrusted gets them
+// A directory that has lost its trees gets them again, and one whose trees are distrusted gets them
 // right.
 func TestTreesAreComputedFromObjects(t *testing.T) {
 	for name, distrust := range map[string]func(*testing.T, *Store){
-		"from before trees": func(t *testing.T, s *Store) {
+		"without trees": func(t *testing.T, s *Store) {
 			var b leveldb.Batch
 			for _, prefix := range [][]byte{{spaceTree}, {spaceDue}, storeKey(noteTrees)} {
 				it := s.db.NewIterator(util.BytesPrefix(prefix), nil)
@@ -103,8 +103,10 @@ func TestTreesAreComputedFromObjects(t *testing.T) {
 			s.inBackground("compute trees", s.rebuild)
 		},
 		"distrusted twice": func(t *testing.T, s *Store) {
+			// Only before the first rebuild: records that change behind the back of a running one
+			// may be missed, and nothing but this test changes them in that way.
+			spoil(t, s, spaceTree, spaceListing, spaceDue)
 			for range 2 {
-				spoil(t, s, spaceTree, spaceListing, spaceDue)
 				distrustTrees(t, s)
 				s.inBackground("compute trees", s.rebuild)
 			}

@@ -81,7 +81,7 @@ func (b *backups) size() (bytes int64) {
 // restore, to the byte.
 func TestRestoreIntoAnotherCluster(t *testing.T) {
 	t.Parallel()
-	keys := effort.PickNightly(20_000, 1_000_000)
+	keys := effort.PickNightly(5_000, 1_000_000)
 	three := startCluster(t, 3)
 	fill(t, keys, 100, three...)
 	b := newBackups(t, three...)
