@@ -83,14 +83,15 @@ type cluster struct {
 }
 
 type memNode struct {
-	id          ring.NodeID
-	cluster     *cluster
-	store       *memStore
-	membership  *memMembership
-	buckets     *Buckets
-	coordinator *Coordinator
-	events      *eventLog
-	incarnation vclock.Actor
+	id           ring.NodeID
+	cluster      *cluster
+	store        *memStore
+	membership   *memMembership
+	buckets      *Buckets
+	coordinator  *Coordinator
+	events       *eventLog
+	incarnation  vclock.Actor
+	promisesFrom atomic.Uint64 // see Config.PromisesFrom
 }
 
 type memMembership struct {
@@ -251,6 +252,9 @@ func (n *memNode) start(config Config) {
 	config.Local, config.Peers, config.Membership, config.Buckets = n.store, n, n.membership,
 		n.buckets
 	config.Observer, config.Incarnation = n.events, n.incarnation
+	if config.PromisesFrom == nil {
+		config.PromisesFrom = n.promisesFrom.Load
+	}
 	var err error
 	if n.coordinator, err = New(config); err != nil {
 		n.cluster.t.Fatal(err)

@@ -275,15 +275,16 @@ func (p *process) announce() Node {
 	return n
 }
 
-// gossip hears now and then of the others, and takes over newer layouts.
+// gossip hears of the others at random times, and adopts newer layouts. Without faults, news takes
+// less than a second: a host is never skipped twice in a row.
 func (p *process) gossip(ctx context.Context) {
 	w := p.h.w
+	skipped := map[*host]bool{}
 	for ctx.Err() == nil {
 		for _, o := range w.all() {
 			w.mu.Lock()
-			if !o.up() || o.unheard || o == p.h || !w.reach(p.h.node.ID, o.node.ID) ||
-				w.chance(0.3) ||
-				w.chance(w.loss) {
+			skipped[o] = !skipped[o] && w.chance(0.3)
+			if !o.up() || o.unheard || o == p.h || !w.reach(p.h.node.ID, o.node.ID) || skipped[o] || w.chance(w.loss) {
 				w.mu.Unlock()
 				continue
 			}
