@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"time"
 )
 
 // Limits of a batch.
@@ -91,8 +92,9 @@ func AppendOperation(dst []byte, o *Operation) []byte {
 // Result is the result of one operation of a batch: Status is 200, or there is a Problem.
 type Result struct {
 	Problem
-	Values  []Value `json:"values,omitempty"`  // of a get: as in Object
-	Version string  `json:"version,omitempty"` // names the write
+	Values  []Value   `json:"values,omitempty"`  // of a get: as in Object
+	Version string    `json:"version,omitempty"` // names the write
+	Expires time.Time `json:"expires,omitzero"`  // of a put or patch; zero = never
 }
 
 // Results are the results of a batch, in the order of its operations.

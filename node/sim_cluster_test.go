@@ -70,6 +70,7 @@ type simulation struct {
 	met      simSeen
 	ended    chan struct{} // closed when nothing more is to be broken
 	began    time.Time
+	onClose  []func() // stop clients before the nodes stop
 
 	secretFile string // of the cluster; "" = it has none
 	secretLine int    // that the nodes use
@@ -753,6 +754,9 @@ func (s *simulation) finish() (*verify.Result, error) {
 // close stops everything; the bubble is empty afterwards.
 func (s *simulation) close() error {
 	errs := make([]error, len(s.hosts))
+	for _, stop := range s.onClose {
+		stop()
+	}
 	if s.stopLoad != nil {
 		s.stopLoad()
 		s.loading.Wait()

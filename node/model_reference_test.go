@@ -1,0 +1,366 @@
+package node
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// This file is the reference model: what docs/api.md promises for sequential requests at quorum,
+// written as one in-memory map. It shares no code with the database.
+
+// bucketType selects the rules of a bucket. It is also the bucket's name in the test.
+type bucketType string
+
+const (
+	siblingsBucket     bucketType = "siblings"
+	lwwBucket          bucketType = "lww"
+	mergeBucket        bucketType = "merge"
+	linearizableBucket bucketType = "linearizable"
+)
+
+// step numbers the writes of a run from 1. A context is the step up to which a read has seen a key.
+type step int
+
+// modelWrite is a PUT, PATCH or DELETE.
+type modelWrite struct {
+	method string
+	value  modelValue
+	// ttl is the parameter of that name: "" = not sent.
+	ttl string
+	// context is the read that the write builds on: nil = a blind write, 0 = "none". In a
+	// linearizable bucket it is the condition.
+	context *step
+}
+
+// modelValue is a value as readers see it.
+type modelValue struct {
+	data        string
+	contentType string
+	rendered    bool      // the database has produced the JSON, so only its meaning is fixed
+	expires     time.Time // zero = never
+}
+
+// modelVersion is a value and the write that made it.
+type modelVersion struct {
+	modelValue
+	written step
+}
+
+// modelKey is the state of one key.
+type modelKey struct {
+	versions []modelVersion // several only in a siblings bucket
+	document *modelField    // of a merge bucket; versions[0] is its rendering
+}
+
+// modelBucket is the state of one bucket.
+type modelBucket struct {
+	kind    bucketType
+	grouped bool
+	keys    map[string]*modelKey
+}
+
+// key returns the state of a key, without what has expired by now.
+func (b *modelBucket) key(name string, now time.Time) *modelKey {
+	k := b.keys[name]
+	if k == nil {
+		k = &modelKey{}
+		b.keys[name] = k
+	}
+	k.versions = slices.DeleteFunc(k.versions, func(v modelVersion) bool {
+		return !v.expires.IsZero() && !now.Before(v.expires)
+	})
+	if len(k.versions) == 0 {
+		k.document = nil
+	}
+	return k
+}
+
+// write applies a write, and returns the status of its answer. expires is when a value with the
+// write's ttl expires.
+func (b *modelBucket) write(name string, w modelWrite, at step, now, expires time.Time) int {
+	k := b.key(name, now)
+	switch b.kind {
+	case mergeBucket:
+		return k.writeDocument(w, at, expires)
+	case linearizableBucket:
+		return k.writeRegister(w, at, expires)
+	}
+	if w.method == http.MethodPatch {
+		return http.StatusBadRequest
+	}
+	k.versions = slices.DeleteFunc(k.versions, func(v modelVersion) bool {
+		return b.kind == lwwBucket || w.context == nil || v.written <= *w.context
+	})
+	if w.method == http.MethodPut {
+		w.value.expires = expires
+		k.versions = append(k.versions, modelVersion{w.value, at})
+	}
+	return http.StatusOK
+}
+
+func (k *modelKey) writeRegister(w modelWrite, at step, expires time.Time) int {
+	if !k.conditionHolds(w.context) {
+		return http.StatusPreconditionFailed
+	}
+	value := w.value
+	value.expires = expires
+	switch w.method {
+	case http.MethodDelete:
+		k.versions = nil
+		return http.StatusOK
+	case http.MethodPatch:
+		present := map[string]any{}
+		if len(k.versions) > 0 {
+			var ok bool
+			if present, ok = parseObject(k.versions[0].data); !ok {
+				return http.StatusConflict
+			}
+			if w.ttl == "" {
+				value.expires = k.versions[0].expires
+			}
+		}
+		patch, _ := parseObject(w.value.data)
+		patched, ok := new(modelField).assign(present, at).patch(patch, at)
+		if !ok {
+			return http.StatusConflict
+		}
+		value = patched.render(value.expires)
+	}
+	k.versions = []modelVersion{{value, at}}
+	return http.StatusOK
+}
+
+func (k *modelKey) conditionHolds(seen *step) bool {
+	switch {
+	case seen == nil:
+		return true
+	case *seen == 0:
+		return len(k.versions) == 0
+	}
+	return len(k.versions) > 0 && k.versions[0].written <= *seen
+}
+
+func (k *modelKey) writeDocument(w modelWrite, at step, expires time.Time) int {
+	object, ok := parseObject(w.value.data)
+	if w.method != http.MethodDelete && (!ok || !isJSONType(w.value.contentType)) {
+		return http.StatusBadRequest
+	}
+	keepsExpiry := w.method == http.MethodDelete || w.method == http.MethodPatch && w.ttl == ""
+	if keepsExpiry && k.document != nil {
+		expires = k.versions[0].expires
+	}
+
+	var next *modelField
+	switch {
+	case w.method == http.MethodPatch:
+		next, ok = k.document.patch(object, at)
+	case w.context == nil:
+		ok = true
+	default:
+		next, ok = k.document.without(*w.context)
+	}
+	if !ok {
+		return http.StatusConflict
+	}
+	if w.method == http.MethodPut {
+		next = next.assign(object, at)
+	}
+
+	k.document, k.versions = next, nil
+	if next != nil {
+		k.versions = []modelVersion{{next.render(expires), at}}
+	}
+	return http.StatusOK
+}
+
+// modelField is a JSON value with the steps that changed it. nil is a field that does not exist.
+// Fields are immutable.
+type modelField struct {
+	value  any                    // unless it is an object
+	fields map[string]*modelField // non-nil for an object
+	set    step                   // when it was assigned; 0 = it exists only through later changes
+	added  step                   // the last $add since then; 0 = none
+}
+
+// asObject returns a copy of the field that is an object.
+func (f *modelField) asObject(at step) *modelField {
+	object := &modelField{fields: map[string]*modelField{}, set: at}
+	if f == nil || f.fields == nil {
+		return object
+	}
+	object.set = cmp.Or(f.set, at)
+	for name, field := range f.fields {
+		object.fields[name] = field
+	}
+	return object
+}
+
+// assign sets a value. Fields of an object that the value does not name stay.
+func (f *modelField) assign(value any, at step) *modelField {
+	fields, isObject := value.(map[string]any)
+	if !isObject {
+		return &modelField{value: value, set: at}
+	}
+	object := f.asObject(at)
+	for name, value := range fields {
+		object.fields[name] = object.fields[name].assign(value, at)
+	}
+	return object
+}
+
+// patch applies RFC 7396 and $add. It fails if there is no integer to add to.
+func (f *modelField) patch(patch any, at step) (_ *modelField, ok bool) {
+	changes, isObject := patch.(map[string]any)
+	if patch == nil {
+		return nil, true
+	}
+	if !isObject {
+		return f.assign(patch, at), true
+	}
+	if amount, adds := changes["$add"].(json.Number); adds && len(changes) == 1 {
+		return f.add(amount, at)
+	}
+	object := f.asObject(at)
+	for name, change := range changes {
+		if object.fields[name], ok = object.fields[name].patch(change, at); !ok {
+			return nil, false
+		}
+		if object.fields[name] == nil {
+			delete(object.fields, name)
+		}
+	}
+	return object, true
+}
+
+func (f *modelField) add(amount json.Number, at step) (_ *modelField, ok bool) {
+	if f == nil {
+		f = &modelField{value: json.Number("0")}
+	}
+	number, _ := f.value.(json.Number)
+	present, err := number.Int64()
+	if err != nil {
+		return nil, false
+	}
+	n, _ := amount.Int64()
+	return &modelField{value: json.Number(strconv.FormatInt(present+n, 10)), set: f.set, added: at}, true
+}
+
+// without removes what a read has seen. It fails if a number has grown since.
+func (f *modelField) without(seen step) (_ *modelField, ok bool) {
+	if f == nil {
+		return nil, true
+	}
+	if f.added > seen {
+		return nil, false
+	}
+	left := &modelField{value: f.value}
+	if f.set > seen {
+		left.set = f.set
+	}
+	if f.fields != nil {
+		left.fields = map[string]*modelField{}
+	}
+	for name, field := range f.fields {
+		if field, ok = field.without(seen); !ok {
+			return nil, false
+		}
+		if field != nil {
+			left.fields[name] = field
+		}
+	}
+	if left.set == 0 && len(left.fields) == 0 {
+		return nil, true
+	}
+	return left, true
+}
+
+func (f *modelField) plain() any {
+	if f.fields == nil {
+		return f.value
+	}
+	object := map[string]any{}
+	for name, field := range f.fields {
+		object[name] = field.plain()
+	}
+	return object
+}
+
+func (f *modelField) render(expires time.Time) modelValue {
+	data, err := json.Marshal(f.plain())
+	if err != nil {
+		panic(err)
+	}
+	return modelValue{data: string(data), contentType: "application/json", rendered: true, expires: expires}
+}
+
+// list returns the keys with a value that begin with a prefix, in order.
+func (b *modelBucket) list(prefix string, now time.Time) (names []string) {
+	for name := range b.keys {
+		if strings.HasPrefix(name, prefix) && len(b.key(name, now).versions) > 0 {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// find returns the keys that an index query finds, in order. The test gives indexed fields only
+// strings without zero bytes, or values that have no index entry.
+func (b *modelBucket) find(index string, is []string, reverse bool, now time.Time) (names []string) {
+	var entries [][2]string
+	for _, name := range b.list("", now) {
+		for _, v := range b.key(name, now).versions {
+			values, ok := indexedValues(v.modelValue, index)
+			if ok && slices.Equal(values[:len(is)], is) {
+				entries = append(entries, [2]string{strings.Join(values, "\x00"), name})
+			}
+		}
+	}
+	slices.SortFunc(entries, func(a, b [2]string) int { return slices.Compare(a[:], b[:]) })
+	if reverse {
+		slices.Reverse(entries)
+	}
+	for _, entry := range entries {
+		if !slices.Contains(names, entry[1]) {
+			names = append(names, entry[1])
+		}
+	}
+	return names
+}
+
+func indexedValues(v modelValue, index string) (values []string, ok bool) {
+	object, ok := parseObject(v.data)
+	if !ok || !isJSONType(v.contentType) {
+		return nil, false
+	}
+	for path := range strings.SplitSeq(index, ",") {
+		var value any = object
+		for name := range strings.SplitSeq(path, ".") {
+			parent, _ := value.(map[string]any)
+			value = parent[name]
+		}
+		text, ok := value.(string)
+		if !ok {
+			return nil, false
+		}
+		values = append(values, text)
+	}
+	return values, true
+}
+
+func isJSONType(contentType string) bool {
+	return strings.HasPrefix(contentType, "application/json") || strings.HasSuffix(contentType, "+json")
+}
+
+func parseObject(data string) (object map[string]any, ok bool) {
+	decoder := json.NewDecoder(bytes.NewReader([]byte(data)))
+	decoder.UseNumber()
+	err := decoder.Decode(&object)
+	return object, err == nil && object != nil && json.Valid([]byte(data))
+}

@@ -1,0 +1,630 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"net/url"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/internal/test/effort"
+)
+
+// TestReferenceModel sends random sequential requests at quorum through random nodes, while one node
+// lags, restarts or has a wrong clock. Every answer must equal that of the model in
+// model_reference_test.go. A feature of the data API is added to both files.
+func TestReferenceModel(t *testing.T) {
+	first := *firstSeed
+	count := cmp.Or(*seedCount, effort.PickNightly(effort.Pick[uint64](4, 60), 2000))
+	if *singleSeed != 0 {
+		first, count = *singleSeed, 1
+	}
+	for seed := first; seed < first+count; seed++ {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			t.Parallel()
+			simulated(t, func(t *testing.T, s *simulation) {
+				newModelRun(t, s, seed).run()
+			})
+		})
+	}
+}
+
+const (
+	modelRequests = 150
+	// modelMargin is how far from an expiry a request begins at least, so that its answer is certain.
+	modelMargin = 2 * time.Second
+)
+
+// modelFault is what is wrong with one node during a run.
+type modelFault int
+
+const (
+	replicaLags modelFault = iota
+	replicaRestarts
+	clockIsOff    // by seconds
+	clockIsFarOff // by an hour; any value with a TTL would be within the tolerance, so none has one
+	modelFaults
+)
+
+// modelRun is one seed of TestReferenceModel.
+type modelRun struct {
+	t       *testing.T
+	s       *simulation
+	random  *rand.Rand
+	fault   modelFault
+	faulty  *simHost
+	skew    time.Duration // of the faulty node's clock
+	clients map[*simHost]*client.Client
+	buckets []*modelBucket
+
+	step     step
+	reads    map[modelName][]modelRead
+	revision map[modelName]uint64 // the highest that a write has returned
+	replays  []modelReplay
+	history  []string
+}
+
+type modelName struct {
+	bucket bucketType
+	key    string
+}
+
+// modelRead is the context that a read has returned.
+type modelRead struct {
+	token string
+	seen  step
+}
+
+// modelReplay is a request with an idempotency key, and its first answer.
+type modelReplay struct {
+	request client.Request
+	answer  api.Object
+}
+
+func newModelRun(t *testing.T, s *simulation, seed uint64) *modelRun {
+	return &modelRun{
+		t:        t,
+		s:        s,
+		random:   rand.New(rand.NewPCG(seed, 0)),
+		fault:    modelFault(seed % uint64(modelFaults)),
+		clients:  map[*simHost]*client.Client{},
+		reads:    map[modelName][]modelRead{},
+		revision: map[modelName]uint64{},
+	}
+}
+
+func (r *modelRun) run() {
+	r.startCluster()
+	watched := pick(r.random, r.buckets...)
+	checkWatcher := r.watch(watched)
+	r.startFault()
+	for i := range modelRequests {
+		if r.fault == replicaRestarts && i%25 == 10 {
+			r.stopOrStart()
+		}
+		if r.fault != clockIsFarOff && r.random.IntN(50) == 0 {
+			time.Sleep(5 * time.Second) // values expire, and tombstones are collected
+		}
+		// Half of the requests go to one key, which changes now and then.
+		bucket := r.buckets[i/10%len(r.buckets)]
+		key := modelKeys[i/10%len(modelKeys)]
+		if r.random.IntN(2) == 0 {
+			bucket = pick(r.random, r.buckets...)
+			key = pick(r.random, modelKeys...)
+		}
+		r.avoidExpiry(bucket, modelMargin)
+		r.request(bucket, key)
+	}
+	for _, bucket := range r.buckets {
+		r.avoidExpiry(bucket, modelMargin)
+		r.checkPage(bucket, url.Values{}, bucket.list("", time.Now()), false)
+	}
+	checkWatcher()
+}
+
+func (r *modelRun) request(bucket *modelBucket, key string) {
+	switch choice := r.random.IntN(100); {
+	case choice < 50:
+		r.write(bucket, key)
+	case choice < 72:
+		r.get(bucket, key)
+	case choice < 82:
+		r.batch(bucket)
+	case choice < 88:
+		r.list(bucket)
+	case choice < 95:
+		r.find(bucket)
+	case choice < 98:
+		r.replay()
+	default:
+		r.deletePrefix(bucket)
+	}
+}
+
+func (r *modelRun) failf(format string, args ...any) {
+	r.t.Helper()
+	r.t.Fatalf("%.2000s\n\nthe requests before it:\n%s", fmt.Sprintf(format, args...), strings.Join(r.history, "\n"))
+}
+
+func (r *modelRun) notef(format string, args ...any) {
+	r.history = append(r.history, fmt.Sprintf("%8.3fs %.300s", time.Since(r.s.began).Seconds(), fmt.Sprintf(format, args...)))
+}
+
+func (r *modelRun) do(line string) {
+	r.notef("%s", line)
+	if out, err := r.s.run(line); err != nil {
+		r.failf("%s: %s %v", line, out, err)
+	}
+}
+
+func (r *modelRun) startCluster() {
+	if r.fault == replicaRestarts && r.random.IntN(2) == 0 {
+		r.do("set hints=off") // the replica stays stale for longer
+	}
+	r.do(fmt.Sprint("cluster ", pick(r.random, 3, 3, 4))) // with four, some requests are forwarded
+	for _, h := range r.s.hosts {
+		c, err := client.New(client.Config{Nodes: []string{h.ip}, Dial: r.s.dialFromClients})
+		if err != nil {
+			r.t.Fatal(err)
+		}
+		r.s.onClose = append(r.s.onClose, c.Close)
+		r.clients[h] = c
+	}
+	r.faulty = pick(r.random, r.s.hosts[1:]...)
+	for _, kind := range []bucketType{siblingsBucket, lwwBucket, mergeBucket, linearizableBucket} {
+		bucket := &modelBucket{kind: kind, grouped: r.random.IntN(2) == 0, keys: map[string]*modelKey{}}
+		settings := api.DefaultBucket
+		settings.Index = bucket.indexes()
+		if bucket.grouped {
+			settings.Group = "/"
+		}
+		if kind == linearizableBucket {
+			settings.Consistency = string(kind)
+		} else {
+			settings.Resolve = string(kind)
+		}
+		if err := r.s.setBucket("n1", string(kind), settings); err != nil {
+			r.t.Fatal(err)
+		}
+		r.buckets = append(r.buckets, bucket)
+	}
+	time.Sleep(2 * time.Second) // until all nodes know the settings
+}
+
+func (b *modelBucket) indexes() []string {
+	if b.kind == mergeBucket {
+		return []string{"tag", "address.city"}
+	}
+	return []string{"tag", "address.city", "tag,address.city"}
+}
+
+func (r *modelRun) startFault() {
+	switch r.fault {
+	case replicaLags:
+		r.s.delayPeers(r.faulty.name, pick[time.Duration](r.random, 2, 5, 20)*time.Millisecond)
+		r.notef("%s lags", r.faulty.name)
+		return
+	case replicaRestarts:
+		return
+	case clockIsOff:
+		r.skew = pick[time.Duration](r.random, -2, 2) * time.Second
+	case clockIsFarOff:
+		r.skew = pick[time.Duration](r.random, -1, 1) * time.Hour
+	}
+	r.s.delayPeers(r.faulty.name, 2*time.Millisecond)
+	r.do(fmt.Sprintf("clock %s %+ds", r.faulty.name, int(r.skew.Seconds())))
+}
+
+// stopOrStart stops the faulty node, or starts it and waits no longer than until it is ready.
+func (r *modelRun) stopOrStart() {
+	if r.faulty.node != nil {
+		r.do(pick(r.random, "drain ", "crash ") + r.faulty.name)
+		time.Sleep(10 * time.Millisecond) // a write on a connection that is just breaking has no certain outcome
+		return
+	}
+	r.do("start " + r.faulty.name)
+	if err := r.s.awaitReady(time.Minute); err != nil {
+		r.failf("%v", err)
+	}
+}
+
+// avoidExpiry waits until all clocks agree, for the given time before and after now, which values of
+// a bucket have expired. In between, the API allows either answer.
+func (r *modelRun) avoidExpiry(bucket *modelBucket, margin time.Duration) {
+	margin += r.skew.Abs()
+	for waited := true; waited; {
+		waited = false
+		for _, k := range bucket.keys {
+			for _, v := range k.versions {
+				if !v.expires.IsZero() && time.Until(v.expires).Abs() < margin {
+					time.Sleep(time.Until(v.expires) + margin)
+					waited = true
+				}
+			}
+		}
+	}
+}
+
+// node returns a client of a random node that is up.
+func (r *modelRun) node() (string, *client.Client) {
+	h := pick(r.random, r.s.up()...)
+	return h.name, r.clients[h]
+}
+
+// send makes a request, and returns its status. Only 200 and 404 fill in the answer.
+func (r *modelRun) send(request client.Request, answer api.Answer) int {
+	name, c := r.node()
+	err := c.Do(context.Background(), request, answer)
+	r.notef("%s: %s %s?%s %v %.100q: %v", name, cmp.Or(request.Method, http.MethodGet), request.Path, request.Query.Encode(), request.Header, request.Body, cmp.Or[any](err, "ok"))
+	var e *client.Error
+	if errors.As(err, &e) {
+		return e.Status
+	}
+	if err != nil {
+		r.failf("%v", err)
+	}
+	return http.StatusOK
+}
+
+func keyPath(bucket *modelBucket, key string) string {
+	return "/v1/kv/" + string(bucket.kind) + "/" + client.EscapeKey(key)
+}
+
+func (r *modelRun) get(bucket *modelBucket, key string) {
+	var answer api.Object
+	status := r.send(client.Request{Path: keyPath(bucket, key)}, &answer)
+	r.checkRead(bucket, key, status, answer.Context, answer.Values)
+}
+
+func (r *modelRun) checkRead(bucket *modelBucket, key string, status int, token string, values []api.Value) {
+	want := http.StatusOK
+	if len(bucket.key(key, time.Now()).versions) == 0 {
+		want = http.StatusNotFound
+	}
+	if status != want {
+		r.failf("read of %s/%q: status %d with %s, want %d", bucket.kind, key, status, describeValues(values), want)
+	}
+	r.checkValues(bucket, key, values)
+	if status == http.StatusOK {
+		name := modelName{bucket.kind, key}
+		r.reads[name] = append(r.reads[name], modelRead{token, r.step})
+	}
+}
+
+// checkValues compares the versions of a key, in any order.
+func (r *modelRun) checkValues(bucket *modelBucket, key string, got []api.Value) {
+	want := bucket.key(key, time.Now()).versions
+	left := slices.Clone(got)
+	for _, v := range want {
+		i := slices.IndexFunc(left, v.equals)
+		if i < 0 {
+			r.failf("%s/%q has %s, which lacks %.400q (%s, expires %v)", bucket.kind, key, describeValues(got), v.data, v.contentType, v.expires)
+		}
+		left = slices.Delete(left, i, i+1)
+	}
+	if len(left) > 0 {
+		r.failf("%s/%q also has %s", bucket.kind, key, describeValues(left))
+	}
+}
+
+func (v modelValue) equals(got api.Value) bool {
+	if got.ContentType != v.contentType || !got.Expires.Equal(v.expires) {
+		return false
+	}
+	if !v.rendered {
+		return string(got.Data) == v.data
+	}
+	want, _ := parseObject(v.data)
+	object, _ := parseObject(string(got.Data))
+	return reflect.DeepEqual(object, want)
+}
+
+func describeValues(values []api.Value) (out []string) {
+	for _, v := range values {
+		out = append(out, fmt.Sprintf("%.400q (%s, expires %v)", v.Data, v.ContentType, v.Expires))
+	}
+	return out
+}
+
+// randomWrite returns a write, and the token of its context.
+func (r *modelRun) randomWrite(bucket *modelBucket, key string) (w modelWrite, token string) {
+	w.method = pick(r.random, http.MethodPut, http.MethodPut, http.MethodPut, http.MethodDelete)
+	if bucket.kind == mergeBucket || bucket.kind == linearizableBucket {
+		w.method = pick(r.random, w.method, http.MethodPatch)
+	}
+	if w.method != http.MethodDelete {
+		w.value = randomValue(r.random, w.method)
+		if r.fault != clockIsFarOff {
+			w.ttl = pick(r.random, "", "", "", "", "0", "10s", "1h")
+		}
+	}
+
+	// With different clocks, a write to an lww bucket may lose against one that it has not seen.
+	staleContextMayLose := bucket.kind == lwwBucket && r.skew != 0
+	reads := r.reads[modelName{bucket.kind, key}]
+	switch choice := r.random.IntN(10); {
+	case staleContextMayLose:
+	case choice < 4 && len(reads) > 0:
+		read := pick(r.random, reads[max(0, len(reads)-2):]...)
+		return withContext(w, read.seen), read.token
+	case choice == 4 && (w.method == http.MethodPut || bucket.kind == linearizableBucket):
+		return withContext(w, 0), client.NoContext
+	}
+	return w, ""
+}
+
+func withContext(w modelWrite, seen step) modelWrite {
+	w.context = &seen
+	return w
+}
+
+func (r *modelRun) write(bucket *modelBucket, key string) {
+	w, token := r.randomWrite(bucket, key)
+	request := client.Request{Method: w.method, Path: keyPath(bucket, key), Query: url.Values{}, Header: http.Header{}}
+	if w.method != http.MethodDelete {
+		request.Body = []byte(w.value.data)
+		request.Header.Set("Content-Type", w.value.contentType)
+	}
+	if w.ttl != "" {
+		request.Query.Set("ttl", w.ttl)
+	}
+	linearizable := bucket.kind == linearizableBucket
+	switch {
+	case token == "":
+	case !linearizable:
+		request.Header.Set("Rondo-Context", token)
+	case token == client.NoContext:
+		request.Header.Set("If-None-Match", "*")
+	default:
+		request.Header.Set("If-Match", pick(r.random, `"`, `W/"`)+token+`"`)
+	}
+	// In other buckets the answer has what one replica holds.
+	returnsValue := (linearizable || bucket.kind == mergeBucket) && r.random.IntN(2) == 0
+	if returnsValue {
+		request.Query.Set("return", "value")
+	}
+	idempotent := linearizable && r.random.IntN(2) == 0
+	if idempotent {
+		request.Header.Set("Idempotency-Key", uuidAt(time.Now()))
+	}
+	if r.random.IntN(4) == 0 {
+		request.Query.Set("w", "quorum")
+	}
+
+	sent := time.Now()
+	var answer api.Object
+	status := r.send(request, &answer)
+	r.checkWrite(bucket, key, w, sent, status, &answer)
+	if status == http.StatusOK && returnsValue {
+		r.checkValues(bucket, key, answer.Values)
+	}
+	if status == http.StatusOK && idempotent {
+		r.replays = append(r.replays, modelReplay{request, answer})
+	}
+}
+
+// checkWrite applies a write to the model, and compares the answer.
+func (r *modelRun) checkWrite(bucket *modelBucket, key string, w modelWrite, sent time.Time, status int, answer *api.Object) {
+	var expires time.Time
+	if ttl, _ := time.ParseDuration(w.ttl); ttl > 0 && status == http.StatusOK {
+		expires = answer.Expires
+		earliest := sent.Add(ttl + min(r.skew, 0))
+		latest := time.Now().Add(ttl + max(r.skew, 0))
+		if expires.Before(earliest) || expires.After(latest) {
+			r.failf("%s/%q expires at %v, want %v to %v", bucket.kind, key, expires, earliest, latest)
+		}
+	}
+	r.step++
+	if want := bucket.write(key, w, r.step, sent, expires); status != want {
+		r.failf("%s of %s/%q: status %d, want %d", w.method, bucket.kind, key, status, want)
+	}
+	if status != http.StatusOK || bucket.kind != linearizableBucket || w.method == http.MethodDelete {
+		return
+	}
+	name := modelName{bucket.kind, key}
+	revision, err := strconv.ParseUint(answer.Context, 10, 64)
+	if err != nil || revision <= r.revision[name] {
+		r.failf("%s/%q has revision %q after %d", bucket.kind, key, answer.Context, r.revision[name])
+	}
+	r.revision[name] = revision
+}
+
+// replay repeats an earlier request with its idempotency key. The model does not change.
+func (r *modelRun) replay() {
+	if len(r.replays) == 0 {
+		return
+	}
+	first := pick(r.random, r.replays...)
+	var again api.Object
+	if status := r.send(first.request, &again); status != http.StatusOK || !again.Repeated {
+		r.failf("replay: status %d, %s", status, again.Raw)
+	}
+	sameValues := slices.Equal(describeValues(again.Values), describeValues(first.answer.Values))
+	saysForgotten := again.Values == nil && strings.Contains(string(again.Raw), `"value_forgotten":true`)
+	if again.Context != first.answer.Context || !again.Expires.Equal(first.answer.Expires) || !sameValues && !saysForgotten {
+		r.failf("replay: got %.900s, first %.900s", again.Raw, first.answer.Raw)
+	}
+}
+
+func (r *modelRun) batch(bucket *modelBucket) {
+	var operations []api.Operation
+	var writes []modelWrite
+	for _, i := range r.random.Perm(len(modelKeys))[:2+r.random.IntN(4)] {
+		w, token := r.randomWrite(bucket, modelKeys[i])
+		operation := api.Operation{
+			Key:     api.Key(modelKeys[i]),
+			Patch:   w.method == http.MethodPatch,
+			Delete:  w.method == http.MethodDelete,
+			Value:   api.Value{Data: []byte(w.value.data), ContentType: w.value.contentType},
+			TTL:     w.ttl,
+			Context: token,
+		}
+		if r.random.IntN(3) == 0 {
+			operation = api.Operation{Key: operation.Key, Get: true}
+		}
+		operations = append(operations, operation)
+		writes = append(writes, w)
+	}
+
+	name, c := r.node()
+	sent := time.Now()
+	results, err := c.Batch(context.Background(), string(bucket.kind), operations)
+	for i := range operations {
+		r.notef("%s: batch in %s: %q", name, bucket.kind, api.AppendOperation(nil, &operations[i]))
+	}
+	if err != nil {
+		r.failf("batch: %v", err)
+	}
+	for i, result := range results {
+		key := string(operations[i].Key)
+		if operations[i].Get {
+			r.checkRead(bucket, key, result.Status, result.Context, result.Values)
+			continue
+		}
+		r.notef("result %d: %d %s", i, result.Status, result.Detail)
+		r.checkWrite(bucket, key, writes[i], sent, result.Status, &api.Object{Context: result.Context, Expires: result.Expires})
+	}
+}
+
+func (r *modelRun) list(bucket *modelBucket) {
+	prefix := pick(r.random, modelPrefixes...)
+	query := url.Values{"prefix": {prefix}}
+	want := bucket.list(prefix, time.Now())
+	ordered := bucket.grouped && prefix != ""
+	if ordered {
+		from, to := pick(r.random, "", "2", "a/"), pick(r.random, "", "a/3", "m")
+		query.Set("from", from)
+		query.Set("to", to)
+		want = slices.DeleteFunc(want, func(key string) bool {
+			return key < prefix+from || to != "" && key >= prefix+to
+		})
+		if r.random.IntN(2) == 0 {
+			query.Set("reverse", "true")
+			slices.Reverse(want)
+		}
+	}
+	r.checkPage(bucket, query, want, ordered)
+}
+
+func (r *modelRun) find(bucket *modelBucket) {
+	index := pick(r.random, bucket.indexes()...)
+	var is []string
+	if r.random.IntN(2) == 0 {
+		is = []string{pick(r.random, modelStrings...)}
+	}
+	reverse := r.random.IntN(2) == 0
+	query := url.Values{"by": {index}, "is": is, "reverse": {strconv.FormatBool(reverse)}}
+	r.checkPage(bucket, query, bucket.find(index, is, reverse, time.Now()), true)
+}
+
+// checkPage reads all pages of a listing, each from another node, and compares keys and values.
+func (r *modelRun) checkPage(bucket *modelBucket, query url.Values, want []string, ordered bool) {
+	query.Set("limit", pick(r.random, "2", "100"))
+	withValues := r.random.IntN(2) == 0
+	query.Set("values", strconv.FormatBool(withValues))
+	request := client.Request{Path: "/v1/kv/" + string(bucket.kind), Query: query}
+	var got []string
+	for {
+		var page api.Page[json.RawMessage]
+		if status := r.send(request, &page); status != http.StatusOK {
+			r.failf("listing: status %d", status)
+		}
+		for _, element := range page.Keys {
+			var object api.Object
+			var into any = &object.Key
+			if withValues {
+				into = &object
+			}
+			if err := json.Unmarshal(element, into); err != nil {
+				r.failf("listing: %v", err)
+			}
+			if withValues {
+				r.checkValues(bucket, string(object.Key), object.Values)
+			}
+			got = append(got, string(object.Key))
+		}
+		if page.Cursor == "" {
+			break
+		}
+		query.Set("cursor", page.Cursor)
+	}
+	if !ordered {
+		slices.Sort(got)
+	}
+	if !slices.Equal(got, want) {
+		r.failf("listing of %s has %q, want %q", bucket.kind, got, want)
+	}
+}
+
+func (r *modelRun) deletePrefix(bucket *modelBucket) {
+	prefix := pick(r.random, modelPrefixes...)
+	var last api.Emptied
+	status := r.send(client.Request{
+		Method: http.MethodDelete,
+		Path:   "/v1/kv/" + string(bucket.kind),
+		Query:  url.Values{"prefix": {prefix}},
+		Each:   func(line []byte) error { return json.Unmarshal(line, &last) },
+	}, nil)
+	keys := bucket.list(prefix, time.Now())
+	if status != http.StatusOK || !last.OK || last.Deleted != int64(len(keys)) {
+		r.failf("delete by prefix: status %d, %+v, want %d keys", status, last, len(keys))
+	}
+	for _, key := range keys {
+		r.step++
+		bucket.write(key, modelWrite{method: http.MethodDelete}, r.step, time.Now(), time.Time{})
+	}
+}
+
+// watch follows a bucket through any of the nodes. The returned function checks that the watcher has
+// arrived at the state of the model.
+func (r *modelRun) watch(bucket *modelBucket) (check func()) {
+	urls, _ := r.s.urls()
+	c, err := client.New(client.Config{Nodes: urls, Dial: r.s.dialFromClients})
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var watching sync.WaitGroup
+	stop := func() {
+		cancel()
+		watching.Wait()
+		c.Close()
+	}
+	r.s.onClose = append(r.s.onClose, stop)
+
+	view := map[string][]api.Value{}
+	var failures error
+	watching.Go(func() {
+		for object, err := range c.Watch(ctx, string(bucket.kind), "") {
+			failures = errors.Join(failures, err)
+			if err == nil {
+				view[string(object.Key)] = object.Values
+			}
+		}
+	})
+	return func() {
+		const delivery = 4 * time.Second
+		time.Sleep(delivery)
+		r.avoidExpiry(bucket, delivery)
+		stop()
+		if failures != nil {
+			r.failf("watch: %v", failures)
+		}
+		r.notef("the watcher of %s is compared", bucket.kind)
+		for _, key := range modelKeys {
+			r.checkValues(bucket, key, view[key])
+		}
+	}
+}

@@ -1,0 +1,73 @@
+package node
+
+import (
+	"encoding/json"
+	"math/rand/v2"
+	"net/http"
+	"strings"
+)
+
+// The reference model test uses few keys and fields, so that requests often meet. Many of them are
+// hostile: they are the bytes that break frames, routers and encodings.
+var (
+	modelKeys = []string{"a/1", "a/2", "a/a/3", "b/line\nbreak", "b/\xff\xfe", `c"},{"delete":"a/1`}
+
+	modelPrefixes = []string{"", "a/", "a/a", "b/"}
+
+	// The long strings differ only at their end.
+	modelStrings = []string{"x", "y\n", "\"\u2028", strings.Repeat("long", 80) + "1", strings.Repeat("long", 80) + "2"}
+
+	modelFieldNames = []string{"n", "m", "$schema", "", "a\nb"}
+
+	modelJSONTypes = []string{"application/json", "application/json", "application/json; charset=utf-8", "application/ld+json"}
+
+	modelOtherValues = []modelValue{
+		{data: "", contentType: "text/plain"},
+		{data: "two\r\nlines", contentType: "text/plain"},
+		{data: "\xff\x00\"", contentType: "application/octet-stream"},
+		{data: "\xff", contentType: "text/plain"},
+		{data: " 42\n", contentType: "application/json"},
+		{data: strings.Repeat("[", 9990) + strings.Repeat("]", 9990), contentType: "application/json"},
+	}
+)
+
+func pick[T any](random *rand.Rand, from ...T) T {
+	return from[random.IntN(len(from))]
+}
+
+// randomValue returns the body of a PUT or PATCH.
+func randomValue(random *rand.Rand, method string) modelValue {
+	if method == http.MethodPut && random.IntN(5) == 0 {
+		return pick(random, modelOtherValues...)
+	}
+	object := randomObject(random, method == http.MethodPatch, 2)
+	if random.IntN(2) == 0 {
+		object["tag"] = pick(random, modelStrings...)
+	}
+	if random.IntN(3) == 0 {
+		object["address"] = pick[any](random, map[string]any{"city": pick(random, modelStrings...)}, map[string]any{"city": "x"}, "none", nil)
+	}
+	data, err := json.MarshalIndent(object, "", "")
+	if err != nil {
+		panic(err)
+	}
+	lineBreak := pick(random, "", "", "\n", "\r\n", "\r")
+	text := strings.ReplaceAll(string(data)+"\n", "\n", lineBreak)
+	return modelValue{data: text, contentType: pick(random, modelJSONTypes...)}
+}
+
+func randomObject(random *rand.Rand, isPatch bool, depth int) map[string]any {
+	object := map[string]any{}
+	for range random.IntN(3) {
+		name := pick(random, modelFieldNames[:2+random.IntN(len(modelFieldNames)-1)]...)
+		switch choice := random.IntN(10); {
+		case choice < 4 && isPatch:
+			object[name] = map[string]any{"$add": random.IntN(19) - 9}
+		case choice < 6 && depth > 0:
+			object[name] = randomObject(random, isPatch, depth-1)
+		default:
+			object[name] = pick[any](random, nil, nil, 1, 2, 1.5, "closed", []any{nil, "\n"})
+		}
+	}
+	return object
+}

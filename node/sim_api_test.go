@@ -1,0 +1,244 @@
+package node
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/ring"
+)
+
+// apiTest makes HTTP requests to simulated nodes, as curl would.
+type apiTest struct {
+	t    *testing.T
+	s    *simulation
+	http *http.Client
+}
+
+// withAPI runs a parallel test in a simulation, after the given script commands.
+func withAPI(t *testing.T, setup []string, test func(t *testing.T, a *apiTest)) {
+	t.Parallel()
+	simulated(t, func(t *testing.T, s *simulation) {
+		transport := &http.Transport{DialContext: s.dialFromClients, MaxIdleConnsPerHost: 512}
+		defer transport.CloseIdleConnections()
+		a := &apiTest{t: t, s: s, http: &http.Client{Transport: transport, Timeout: 70 * time.Second}}
+		a.do(setup...)
+		test(t, a)
+	})
+}
+
+// withBucket is withAPI for three nodes and the bucket "b".
+func withBucket(t *testing.T, settings string, test func(t *testing.T, a *apiTest)) {
+	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
+		a.createBucket("b", settings)
+		test(t, a)
+	})
+}
+
+const (
+	mergeSettings        = `{"resolve":"merge"}`
+	linearizableSettings = `{"consistency":"linearizable"}`
+)
+
+// do runs script commands.
+func (a *apiTest) do(lines ...string) {
+	a.t.Helper()
+	for _, line := range lines {
+		if out, err := a.s.run(line); err != nil {
+			a.t.Fatalf("%s: %s %v\n%s", line, out, err, a.s.log.tail(50))
+		}
+	}
+}
+
+// apiResponse is what a node has answered. Status is 0 if it has not.
+type apiResponse struct {
+	Status         int `json:"-"`
+	Code           string
+	Detail         string
+	Outcome        string
+	Context        string
+	Expires        string
+	Repeated       bool
+	ValueForgotten bool `json:"value_forgotten"`
+	Keys           []json.RawMessage
+	Values         []struct{ Value json.RawMessage }
+	Receipt        struct{ Coordinator string }
+	Body           string      `json:"-"`
+	Header         http.Header `json:"-"`
+	Close          bool        `json:"-"` // it has "Connection: close"
+}
+
+// value returns the first value of the response, or its summary if it has none.
+func (r apiResponse) value() string {
+	if len(r.Values) == 0 {
+		return r.summary()
+	}
+	return string(r.Values[0].Value)
+}
+
+// summary returns the status, and for an error also its code and outcome.
+func (r apiResponse) summary() string {
+	return strings.TrimSpace(fmt.Sprint(r.Status, " ", r.Code, " ", r.Outcome))
+}
+
+// summaryOf is apiResponse.summary for the result of the Go client.
+func summaryOf(err error) string {
+	var e *client.Error
+	switch {
+	case err == nil:
+		return "200"
+	case errors.As(err, &e):
+		return fmt.Sprint(e.Status, " ", e.Code, " ", e.Outcome)
+	}
+	return err.Error()
+}
+
+// call makes a request. path follows /v1/, and header has names and values in turn.
+func (a *apiTest) call(node, method, path, body string, header ...string) (r apiResponse) {
+	h, err := a.s.host(node)
+	if err != nil {
+		panic(err)
+	}
+	request, err := http.NewRequest(method, "http://"+h.ip+":7070/v1/"+path, strings.NewReader(body))
+	if err != nil {
+		panic(err)
+	}
+	for i := 0; i < len(header); i += 2 {
+		request.Header.Set(header[i], header[i+1])
+	}
+	response, err := a.http.Do(request)
+	if err != nil {
+		return apiResponse{Detail: err.Error()}
+	}
+	defer response.Body.Close()
+	b, err := io.ReadAll(response.Body)
+	if err != nil {
+		return apiResponse{Detail: err.Error()}
+	}
+	_ = json.Unmarshal(b, &r) // streams and raw values are only in Body
+	r.Status, r.Body, r.Header = response.StatusCode, string(b), response.Header
+	r.Close = response.Close
+	return r
+}
+
+// ok is call for a request that must succeed.
+func (a *apiTest) ok(node, method, path, body string, header ...string) apiResponse {
+	a.t.Helper()
+	r := a.call(node, method, path, body, header...)
+	if r.Status != http.StatusOK {
+		a.t.Fatalf("%s %s through %s: %s: %s", method, path, node, r.summary(), r.Detail)
+	}
+	return r
+}
+
+// wantValue reads a key, and compares apiResponse.value.
+func (a *apiTest) wantValue(node, path, want string) {
+	a.t.Helper()
+	if got := a.call(node, http.MethodGet, path, "").value(); got != want {
+		a.t.Errorf("%s through %s is %.300s, want %s", path, node, got, want)
+	}
+}
+
+// createBucket gives a bucket its settings, and waits until all nodes know them.
+func (a *apiTest) createBucket(name, settings string) {
+	a.t.Helper()
+	a.ok("n1", http.MethodPut, "buckets/"+name, settings)
+	time.Sleep(2 * time.Second)
+}
+
+// client returns a Go client that knows all nodes.
+func (a *apiTest) client() *client.Client {
+	urls, _ := a.s.urls()
+	c, err := client.New(client.Config{Nodes: urls, Dial: a.s.dialFromClients, Connections: 300})
+	if err != nil {
+		a.t.Fatal(err)
+	}
+	a.s.onClose = append(a.s.onClose, c.Close)
+	return c
+}
+
+// owners returns the names of the first three owners of a key.
+func (a *apiTest) owners(bucket, key string) (names []string) {
+	layout := a.s.up()[0].running().members.Layout()
+	for _, id := range layout.Owners(layout.Partition(ring.NewKey(bucket, key).Token), 3) {
+		names = append(names, a.s.nameOf(id))
+	}
+	return names
+}
+
+// keyOf returns a key whose first owner is this node.
+func (a *apiTest) keyOf(bucket, node string) string {
+	for i := 0; ; i++ {
+		if key := fmt.Sprint("k", i); a.owners(bucket, key)[0] == node {
+			return key
+		}
+	}
+}
+
+// restart starts a node, and returns as soon as it reports that it is ready.
+func (a *apiTest) restart(node string) {
+	a.do("start " + node)
+	h, _ := a.s.host(node)
+	for ready := false; !ready; time.Sleep(time.Millisecond) {
+		ready, _ = h.node.Ready()
+	}
+}
+
+// delayPeers delays all messages between a node and the other nodes, but not those of clients.
+func (s *simulation) delayPeers(node string, delay time.Duration) {
+	s.held(func() {
+		s.breakLinks(0, func(from, to string, r *memnet.Rule) {
+			if from == node && to != "" || to == node && from != "" {
+				r.Delay += delay
+			}
+		})
+	})
+}
+
+// uuidAt returns a UUID of version 7 that was made at this time.
+func uuidAt(at time.Time) string {
+	ms := at.UnixMilli()
+	return fmt.Sprintf("%08x-%04x-7%03x-8%03x-%012x", ms>>16, ms&0xffff, rand.IntN(1<<12), rand.IntN(1<<12), rand.Int64N(1<<48))
+}
+
+// histogram counts how often each result came. It is safe for concurrent use.
+type histogram struct {
+	mu     sync.Mutex
+	counts map[string]int
+}
+
+func (h *histogram) add(result string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.counts == nil {
+		h.counts = map[string]int{}
+	}
+	h.counts[result]++
+}
+
+func (h *histogram) String() string {
+	var out []string
+	for _, result := range slices.Sorted(maps.Keys(h.counts)) {
+		out = append(out, fmt.Sprintf("%d × %s", h.counts[result], result))
+	}
+	return strings.Join(out, "; ")
+}
+
+// wantOnly fails the test unless there were results, and all were this one.
+func (h *histogram) wantOnly(t *testing.T, result string) {
+	t.Helper()
+	if len(h.counts) != 1 || h.counts[result] == 0 {
+		t.Errorf("got %v, want only %s", h, result)
+	}
+}
