@@ -170,10 +170,6 @@ func condition(h http.Header, token string, sent bool) (string, bool, error) {
 	return revision, true, nil
 }
 
-// mostAhead is how far the clock of a client may be ahead of this node's. Revisions are times, and
-// later than the name of the request that makes them.
-const mostAhead = time.Minute
-
 // requestName returns what the client calls the request; the zero ID = nothing.
 func requestName(h http.Header) (id register.ID, err error) {
 	names := h["Idempotency-Key"]
@@ -188,7 +184,7 @@ func requestName(h http.Header) (id register.ID, err error) {
 	if err != nil {
 		return id, invalid("Idempotency-Key: %s: %v", quoted(names[0]), err)
 	}
-	if ahead := time.Until(id.Time()); ahead > mostAhead {
+	if ahead := time.Until(id.Time()); ahead > register.MaxAhead {
 		return id, invalid("Idempotency-Key: %s was made %v in the future: check the clock of the "+
 			"machine that made it, and of this node", quoted(names[0]), ahead.Round(time.Second))
 	}

@@ -134,7 +134,9 @@ func (x *request) apply(value quorum.Value, options quorum.WriteOptions) error {
 	if result.Repeated {
 		x.buf = append(x.buf, `,"repeated":true`...)
 	}
-	if options.ReturnValue {
+	if result.ValueForgotten {
+		x.buf = append(x.buf, `,"value_forgotten":true`...)
+	} else if options.ReturnValue {
 		x.buf = append(x.buf, `,"values":[`...)
 		x.appendValues(result.Object)
 		x.buf = append(x.buf, ']')

@@ -92,7 +92,7 @@ func TestListingShowsLeasesThatAreHeld(t *testing.T) {
 
 func TestManyExpiredRegistersAreDeleted(t *testing.T) {
 	const keys = 500
-	withAPI(t, []string{"cluster 1"}, func(t *testing.T, a *apiTest) {
+	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
 		a.createBucket("b", `{"consistency":"linearizable","group":"/"}`)
 		for i := range keys {
 			a.ok("n1", "PUT", fmt.Sprint("kv/b/group/", i, "?ttl=5s"), "1")

@@ -101,6 +101,7 @@ func TestRestartedNodeDoesNotDecideAboutExpiry(t *testing.T) {
 			})
 		}
 		visitors.Wait()
+		a.do("whole", "wait 2s")
 		for i := range keys {
 			carts.add(a.ok("n1", "GET", fmt.Sprint("kv/b/cart", i, "?r=all"), "").value())
 		}

@@ -20,14 +20,16 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/memnet"
 )
 
 // TestReferenceModel sends random sequential requests at quorum through random nodes, while one node
-// lags, restarts or has a wrong clock. Every answer must equal that of the model in
+// lags, restarts, has a wrong clock, loses its leadership or is removed.
+// Every answer must equal that of the model in
 // model_reference_test.go. A feature of the data API is added to both files.
 func TestReferenceModel(t *testing.T) {
 	first := *firstSeed
-	count := cmp.Or(*seedCount, effort.PickNightly(effort.Pick[uint64](4, 60), 2000))
+	count := cmp.Or(*seedCount, effort.PickNightly(effort.Pick[uint64](8, 48), 2000))
 	if *singleSeed != 0 {
 		first, count = *singleSeed, 1
 	}
@@ -53,10 +55,14 @@ type modelFault int
 const (
 	replicaLags modelFault = iota
 	replicaRestarts
-	clockIsOff    // by seconds
-	clockIsFarOff // by an hour; any value with a TTL would be within the tolerance, so none has one
-	modelFaults
+	clockIsOff      // by seconds
+	clockIsFarOff   // by an hour; any value with a TTL would be within the tolerance, so none has one
+	leaderIsDeposed // while it makes a write
+	memberIsRemoved // with writes that only it has
 )
+
+// modelFaults has the fault of each seed, modulo its length.
+var modelFaults = []modelFault{replicaLags, replicaRestarts, clockIsOff, clockIsFarOff, replicaLags, replicaRestarts, leaderIsDeposed, memberIsRemoved}
 
 // modelRun is one seed of TestReferenceModel.
 type modelRun struct {
@@ -68,6 +74,7 @@ type modelRun struct {
 	skew    time.Duration // of the faulty node's clock
 	clients map[*simHost]*client.Client
 	buckets []*modelBucket
+	through []*simHost // the nodes that take requests, if they are up
 
 	step     step
 	reads    map[modelName][]modelRead
@@ -98,7 +105,7 @@ func newModelRun(t *testing.T, s *simulation, seed uint64) *modelRun {
 		t:        t,
 		s:        s,
 		random:   rand.New(rand.NewPCG(seed, 0)),
-		fault:    modelFault(seed % uint64(modelFaults)),
+		fault:    modelFaults[seed%uint64(len(modelFaults))],
 		clients:  map[*simHost]*client.Client{},
 		reads:    map[modelName][]modelRead{},
 		revision: map[modelName]uint64{},
@@ -111,8 +118,13 @@ func (r *modelRun) run() {
 	checkWatcher := r.watch(watched)
 	r.startFault()
 	for i := range modelRequests {
-		if r.fault == replicaRestarts && i%25 == 10 {
+		switch {
+		case r.fault == replicaRestarts && i%25 == 10:
 			r.stopOrStart()
+		case r.fault == leaderIsDeposed && i%50 == 10:
+			r.deposeLeader()
+		case r.fault == memberIsRemoved && i == modelRequests/2:
+			r.removeMember()
 		}
 		if r.fault != clockIsFarOff && r.random.IntN(50) == 0 {
 			time.Sleep(5 * time.Second) // values expire, and tombstones are collected
@@ -149,7 +161,7 @@ func (r *modelRun) request(bucket *modelBucket, key string) {
 	case choice < 98:
 		r.replay()
 	default:
-		r.deletePrefix(bucket)
+		r.deletePrefix(bucket, pick(r.random, modelPrefixes...))
 	}
 }
 
@@ -173,7 +185,14 @@ func (r *modelRun) startCluster() {
 	if r.fault == replicaRestarts && r.random.IntN(2) == 0 {
 		r.do("set hints=off") // the replica stays stale for longer
 	}
-	r.do(fmt.Sprint("cluster ", pick(r.random, 3, 3, 4))) // with four, some requests are forwarded
+	nodes := pick(r.random, 3, 3, 4) // with four, some requests are forwarded
+	switch r.fault {
+	case leaderIsDeposed:
+		nodes = 3
+	case memberIsRemoved:
+		nodes = 4
+	}
+	r.do(fmt.Sprint("cluster ", nodes))
 	for _, h := range r.s.hosts {
 		c, err := client.New(client.Config{Nodes: []string{h.ip}, Dial: r.s.dialFromClients})
 		if err != nil {
@@ -182,9 +201,10 @@ func (r *modelRun) startCluster() {
 		r.s.onClose = append(r.s.onClose, c.Close)
 		r.clients[h] = c
 	}
+	r.through = r.s.hosts
 	r.faulty = pick(r.random, r.s.hosts[1:]...)
 	for _, kind := range []bucketType{siblingsBucket, lwwBucket, mergeBucket, linearizableBucket} {
-		bucket := &modelBucket{kind: kind, grouped: r.random.IntN(2) == 0, keys: map[string]*modelKey{}}
+		bucket := &modelBucket{kind: kind, grouped: r.random.IntN(2) == 0 || r.fault == leaderIsDeposed, keys: map[string]*modelKey{}}
 		settings := api.DefaultBucket
 		settings.Index = bucket.indexes()
 		if bucket.grouped {
@@ -216,7 +236,7 @@ func (r *modelRun) startFault() {
 		r.s.delayPeers(r.faulty.name, pick[time.Duration](r.random, 2, 5, 20)*time.Millisecond)
 		r.notef("%s lags", r.faulty.name)
 		return
-	case replicaRestarts:
+	case replicaRestarts, leaderIsDeposed, memberIsRemoved:
 		return
 	case clockIsOff:
 		r.skew = pick[time.Duration](r.random, -2, 2) * time.Second
@@ -240,6 +260,79 @@ func (r *modelRun) stopOrStart() {
 	}
 }
 
+func (r *modelRun) bucket(kind bucketType) *modelBucket {
+	return r.buckets[slices.IndexFunc(r.buckets, func(b *modelBucket) bool { return b.kind == kind })]
+}
+
+// deposeLeader makes one write after another through the leader of a key, while another node finds
+// that leader slow and has the third one take over. The delays are such that a proposal is often
+// chosen although the leader hears first that it was refused.
+func (r *modelRun) deposeLeader() {
+	bucket := r.bucket(linearizableBucket)
+	// Deleting a key that does not exist is a write in the same group that the model need not know.
+	nothing := client.Request{Method: http.MethodDelete, Path: keyPath(bucket, "a/nothing")}
+	var answer api.Object
+	if status := r.send(nothing, &answer); status != http.StatusOK {
+		r.failf("status %d", status)
+	}
+	leader, _ := r.s.host(answer.Receipt.Coordinator)
+	distant := pick(r.random, slices.DeleteFunc(slices.Clone(r.s.hosts), func(h *simHost) bool { return h == leader })...)
+	r.notef("%s is far from the leader %s", distant.name, leader.name)
+	r.s.held(func() {
+		r.s.breakLinks(0, func(from, to string, rule *memnet.Rule) {
+			switch {
+			case from == distant.name && to == leader.name:
+				rule.Delay += 300 * time.Millisecond
+			case from == leader.name && to != distant.name && to != "":
+				rule.Delay += 40 * time.Millisecond
+			}
+		})
+	})
+
+	var other sync.WaitGroup
+	defer other.Wait()
+	r.avoidExpiry(bucket, 2*modelMargin)
+	other.Go(func() { _ = r.clients[distant].Do(context.Background(), nothing, nil) })
+	r.through = []*simHost{leader}
+	for end := time.Now().Add(time.Second); time.Now().Before(end); {
+		r.write(bucket, modelKeys[0])
+	}
+	r.through = r.s.hosts
+	r.do("heal")
+}
+
+// removeMember partitions a member away, where it patches documents with w=1. The others delete these
+// documents, remove the member and collect the deletes. Then the partition heals. What a removed
+// member alone had may be lost, but what was deleted must stay so.
+func (r *modelRun) removeMember() {
+	bucket := r.bucket(mergeBucket)
+	r.through = slices.DeleteFunc(slices.Clone(r.s.hosts), func(h *simHost) bool { return h == r.faulty })
+	for _, key := range modelKeys {
+		r.checkedSend(client.Request{Method: http.MethodPut, Path: keyPath(bucket, key), Query: url.Values{"w": {"all"}}, Body: []byte(`{"old":1}`)})
+		r.step++
+		bucket.write(key, modelWrite{method: http.MethodPut, value: modelValue{data: `{"old":1}`, contentType: "application/json"}}, r.step, time.Now(), time.Time{})
+	}
+	r.do(fmt.Sprint("split ", r.faulty.name, " / ", r.through[0].name, " ", r.through[1].name, " ", r.through[2].name))
+	r.do("wait 15s")
+	r.deletePrefix(bucket, "")
+	r.do(fmt.Sprint("remove ", r.faulty.name, " via n1"))
+	r.do("wait 20s")
+	for _, key := range modelKeys {
+		// This fails for keys that the member does not own.
+		_, _ = r.clients[r.faulty].With(client.Options{W: "1"}).Patch(context.Background(), string(bucket.kind), key, []byte(`{"new":1}`))
+	}
+	r.do("heal")
+	r.do("wait 30s")
+	r.checkPage(bucket, url.Values{}, nil, false)
+}
+
+// checkedSend makes a request that must succeed.
+func (r *modelRun) checkedSend(request client.Request) {
+	if status := r.send(request, nil); status != http.StatusOK {
+		r.failf("status %d", status)
+	}
+}
+
 // avoidExpiry waits until all clocks agree, for the given time before and after now, which values of
 // a bucket have expired. In between, the API allows either answer.
 func (r *modelRun) avoidExpiry(bucket *modelBucket, margin time.Duration) {
@@ -259,7 +352,7 @@ func (r *modelRun) avoidExpiry(bucket *modelBucket, margin time.Duration) {
 
 // node returns a client of a random node that is up.
 func (r *modelRun) node() (string, *client.Client) {
-	h := pick(r.random, r.s.up()...)
+	h := pick(r.random, slices.DeleteFunc(r.s.up(), func(h *simHost) bool { return !slices.Contains(r.through, h) })...)
 	return h.name, r.clients[h]
 }
 
@@ -568,8 +661,7 @@ func (r *modelRun) checkPage(bucket *modelBucket, query url.Values, want []strin
 	}
 }
 
-func (r *modelRun) deletePrefix(bucket *modelBucket) {
-	prefix := pick(r.random, modelPrefixes...)
+func (r *modelRun) deletePrefix(bucket *modelBucket, prefix string) {
 	var last api.Emptied
 	status := r.send(client.Request{
 		Method: http.MethodDelete,

@@ -177,7 +177,7 @@ func (c *Coordinator) getTogether(
 // settled returns the answer, if enough replicas hold the same, on disk, under a ring that is still
 // valid.
 func (a *readTogether) settled(ctx context.Context) (ReadResult, bool) {
-	if a.tally.Verdict() != tally.Won || !a.tally.Agreed() || a.volatile != 0 {
+	if a.tally.Verdict() != tally.Won || !a.tally.Agreed() || a.volatile != 0 && !a.options.forWrite {
 		return ReadResult{}, false
 	}
 	object := a.tally.Merged()

@@ -30,6 +30,10 @@ type Config struct {
 	// this node's name in receipts while it is not a member of the ring; "" = its id
 	Name string
 
+	// MaxValue is the largest value that a PATCH may produce, in bytes; 0 = 16 MiB. The API applies
+	// the same limit to the body of a PUT.
+	MaxValue int
+
 	Memory  *budget.Budget   // for writes under way, copies included; nil = no limit
 	Timeout time.Duration    // of an operation whose context has no deadline; 0 = 5 s
 	Now     func() time.Time // the wall clock, which stamps writes; nil = time.Now
@@ -60,6 +64,7 @@ func (c *Config) validate() error {
 	if c.PromisesFrom == nil {
 		c.PromisesFrom = func() uint64 { return 0 }
 	}
+	c.MaxValue = cmp.Or(c.MaxValue, 16<<20)
 	c.Timeout = cmp.Or(c.Timeout, 5*time.Second)
 	return nil
 }
@@ -94,7 +99,8 @@ type Coordinator struct {
 	diskWork    *budget.Budget // see startDiskWork
 	readRepairs readRepairs
 	ballots     ballots
-	settling    gate      // registers that are written again
+	suspects    suspects
+	settling    settleQueue
 	timers      sync.Pool // of *time.Timer, stopped
 	// when the log last reported a hint that could not be kept, Unix nanoseconds
 	hintLog atomic.Int64
@@ -119,14 +125,13 @@ func New(config Config) (*Coordinator, error) {
 		pages:     gate{op: "list", name: "pages of groups", limit: 512},
 		pageScans: gate{name: "scans of groups", limit: 512},
 		standins:  gate{name: "operations as a stand-in", limit: 1024},
-		settling:  gate{name: "registers to write again", limit: 64},
 		diskWork:  budget.New(maxDiskWork),
 	}
 	c.fence.open()
 	c.replica = &Replica{
 		store: c.store, membership: config.Membership, buckets: config.Buckets,
 		observer: config.Observer, now: config.Now, fence: &c.fence, from: config.PromisesFrom,
-		settle: c.Settle, heard: c.NodeConnected,
+		settle: c.Settle, heard: c.NodeConnected, ballots: &c.ballots,
 	}
 	c.watch()
 	return c, nil

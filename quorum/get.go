@@ -39,7 +39,7 @@ func (c *Coordinator) Get(
 func (c *Coordinator) get(ctx context.Context, key ring.Key, o ReadOptions) (ReadResult, *Error) {
 	c.hedges.Earn()
 	var p patience
-	wide := false                      // ask every owner: the session was ahead of those asked
+	wide := o.everyOwner               // also once the session was ahead of those asked
 	var known map[uint64]vclock.Object // what they held, by digest
 	var hintless *ring.Layout          // the layout under which no node keeps a hint for the key
 	for pause := 10 * time.Millisecond; ; {
@@ -55,7 +55,7 @@ func (c *Coordinator) get(ctx context.Context, key ring.Key, o ReadOptions) (Rea
 		}
 		a := attempt{
 			c: c, t: t, key: t.key, options: o, tally: tally.Read{Needs: need}, wide: wide,
-			repairs: wide, known: known, last: hintless == t.layout,
+			repairs: wide || o.forWrite, known: known, last: hintless == t.layout,
 		}
 		result, e := a.run(ctx)
 		if a.differ {
@@ -110,7 +110,8 @@ type attempt struct {
 	last    bool                     // versions that no owner has are lost
 
 	tally   tally.Read
-	all     [tally.MaxHolders]part // see parts
+	all     [tally.MaxHolders]part   // see parts
+	times   [tally.MaxHolders]uint64 // the wall clocks of the replicas that answered
 	ranking ranking
 	behind  *standins // sloppy: nodes to ask in place of owners that are down; nil until one is
 	calls   int       // to stand-ins
@@ -155,6 +156,9 @@ func (a *attempt) run(ctx context.Context) (ReadResult, *Error) {
 	for {
 		if e := a.gather(ctx); e != nil || a.differ {
 			return ReadResult{}, e
+		}
+		if a.options.everyOwner {
+			a.awaitEveryOwner(ctx)
 		}
 		object := a.tally.Merged()
 		if a.options.Session == nil || a.tally.Recent(object, *a.options.Session) {
@@ -234,6 +238,30 @@ func (a *attempt) more(ctx context.Context) bool {
 		}
 	}
 	return true
+}
+
+// awaitEveryOwner waits a moment for the owners beyond the quorum.
+func (a *attempt) awaitEveryOwner(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, everyOwnerPatience)
+	defer cancel()
+	for a.more(ctx) {
+	}
+}
+
+// unrepaired returns the result of a read that precedes a write.
+func (a *attempt) unrepaired(object vclock.Object) ReadResult {
+	result := ReadResult{Object: object}
+	if !a.options.everyOwner {
+		return result
+	}
+	all := a.tally.Covered == tally.First(len(a.t.holders)) && a.t.layout.Phase() == ring.Stable
+	for i := range a.tally.Covered.All() {
+		result.times = append(result.times, a.times[i])
+		if all {
+			result.ownerClocks = append(result.ownerClocks, a.tally.ObjectOf(i).Clock)
+		}
+	}
+	return result
 }
 
 // fetch requests the objects of which only the digests are known.
@@ -376,6 +404,7 @@ func (a *attempt) note(r readReply) {
 	i := int(r.index)
 	p := &a.all[i]
 	p.took, p.err = r.took, r.err
+	a.times[i] = r.Time
 	a.volatile &^= 1 << i
 	if r.Volatile && a.tally.Owners.Need > 1 {
 		a.volatile |= 1 << i

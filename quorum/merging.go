@@ -1,129 +1,205 @@
 package quorum
 
 import (
-	"bytes"
 	"context"
 	"errors"
+	"slices"
+	"time"
 
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// In a bucket that merges, every version of a key is a document.Document, which includes all that
-// its coordinator had of the key. Replicas, hints and repair treat it like any value. Readers are
-// shown the documents of all siblings joined.
+// In a merge bucket, every version of a key is a document.Document that includes all that its
+// coordinator knew of the key. Replicas, hints and repair treat it like any value, and readers are
+// shown the join of all siblings.
+//
+// What a write does depends on the present document: whether it has expired, what a PUT replaces,
+// whether a field is a number. So a write reads first, and never decides from one stale replica.
+
+const (
+	// forgetAfter is how many removed counters make it worth asking every owner whether they may be
+	// dropped.
+	forgetAfter = 16
+	// everyOwnerPatience is how long such a read waits for the owners beyond a quorum.
+	everyOwnerPatience = 100 * time.Millisecond
+)
+
+// documentBase is what a write in a merge bucket has learned from the replicas before it begins.
+type documentBase struct {
+	object vclock.Object
+	stable uint64 // the local stable timestamp after the read
+	// now is a time that the clocks of most replicas have reached, 0 if none was needed. One wrong
+	// clock must not empty a document.
+	now uint64
+	// ownerClocks has the version clock of every owner, nil unless all of them have answered.
+	ownerClocks []vclock.Clock
+}
+
+// baseReadOptions returns how a write in a merge bucket reads first: from as many replicas as it
+// needs itself, but at most from a quorum.
+func baseReadOptions(t *target, w int, o *WriteOptions) ReadOptions {
+	return ReadOptions{R: Level(min(w, Quorum.Count(t.n))), Sloppy: o.Sloppy, Session: o.Context, forWrite: true}
+}
+
+// readBase reads the document that the write will change.
+func (w *write) readBase(ctx context.Context) *Error {
+	options := baseReadOptions(&w.t, w.need.Owners.Need, &w.options)
+	found, e := w.c.get(ctx, w.key, options)
+	if e == nil && w.c.needsEveryOwner(&w.t, found.Object, w.replacesAll()) {
+		options.R = Quorum
+		options.Sloppy = No
+		options.everyOwner = true
+		found, e = w.c.get(ctx, w.key, options)
+	}
+	if e != nil {
+		e.Detail = "nothing was written, because the document could not be read first: " + e.Detail
+		return e
+	}
+	w.base = w.c.newBase(w.key, found)
+	return nil
+}
+
+func (c *Coordinator) newBase(key ring.Key, found ReadResult) documentBase {
+	base := documentBase{object: found.Object, stable: c.store.Stable(key), ownerClocks: found.ownerClocks}
+	if len(found.times) > 0 {
+		slices.Sort(found.times)
+		base.now = found.times[(len(found.times)-1)/2]
+	}
+	return base
+}
+
+// replacesAll reports whether the write is a blind PUT or DELETE, whose result does not depend on
+// the present document.
+func (v *version) replacesAll() bool {
+	return v.plain() && !v.value.Patch
+}
+
+// needsEveryOwner reports whether a write must ask all owners: because the document seems to have
+// expired, or because it has many removed counters and all owners are likely to answer.
+func (c *Coordinator) needsEveryOwner(t *target, o vclock.Object, replacesAll bool) bool {
+	now := nanos(c.config.Now())
+	seemsExpired := slices.ContainsFunc(o.Siblings, func(s vclock.Sibling) bool {
+		return s.Expired(now) && !s.Deletes()
+	})
+	if seemsExpired && !replacesAll {
+		return true
+	}
+	return removedCounters(o) >= forgetAfter && c.ownersRespond(t)
+}
+
+func removedCounters(o vclock.Object) (most int) {
+	for _, s := range o.Siblings {
+		most = max(most, document.RemovedSums(s.Value))
+	}
+	return most
+}
+
+// ownersRespond reports whether every owner is expected to answer a read in time.
+func (c *Coordinator) ownersRespond(t *target) bool {
+	now := time.Now()
+	for _, id := range t.owners() {
+		cost, _ := c.nodes.Of(id).Cost(now, "read")
+		if c.unusable(t, id, now, toRead) != nil || time.Duration(cost) > everyOwnerPatience/2 {
+			return false
+		}
+	}
+	return t.layout.Phase() == ring.Stable
+}
+
+// seenByAllOwners reports whether every owner had a version when the base was read.
+func (b *documentBase) seenByAllOwners(version vclock.Dot) bool {
+	for _, clock := range b.ownerClocks {
+		if !clock.Contains(version) {
+			return false
+		}
+	}
+	return b.ownerClocks != nil
+}
 
 // documentOf joins the versions of a key. The document expires with the last of them; 0 = never.
+// A version that had expired before the newest one was written is no part of it.
 func documentOf(o vclock.Object, now uint64) (d document.Document, expiry uint64, err error) {
-	lasting := false
-	for i := range o.Siblings {
-		s := &o.Siblings[i]
-		next, err := document.Decode(s.Value)
-		if err != nil {
+	versions := slices.DeleteFunc(slices.Clone(o.Siblings), func(s vclock.Sibling) bool {
+		isNewest := s.Dot == o.Siblings[0].Dot
+		return !isNewest && !s.Deletes() && s.Expired(min(now, o.MaxTime()))
+	})
+	d, err = document.JoinAll(versions)
+	for _, s := range versions {
+		if s.Expiry == 0 {
 			return d, 0, err
 		}
-		if s.Expiry == 0 {
-			lasting = true
-		}
 		expiry = max(expiry, s.Expiry)
-		if i == 0 {
-			d = next
-		} else {
-			d = document.Join(d, next)
-		}
-	}
-	if lasting {
-		return d, 0, nil
-	}
-	if len(o.Siblings) > 0 && now >= expiry {
-		err = d.Put(document.Version{}, nil, d.Seen)
 	}
 	return d, expiry, err
 }
 
-// merged returns an object of a bucket that merges as readers see it: with one value or tombstone.
+func hasExpired(expiry, now uint64) bool {
+	return expiry != 0 && now >= expiry
+}
+
+// merged returns an object of a merge bucket as readers see it: with one value or tombstone.
 func merged(o vclock.Object, now uint64) (vclock.Object, error) {
 	d, expiry, err := documentOf(o, now)
 	if err != nil {
 		return o, err
 	}
 	newest := o.Siblings[0]
-	s := vclock.Sibling{Dot: newest.Dot, Time: newest.Time, Tombstone: !d.Exists()}
+	s := vclock.Sibling{Dot: newest.Dot, Time: newest.Time, Tombstone: hasExpired(expiry, now) || !d.Exists()}
 	if !s.Tombstone {
-		s.ContentType, s.Value, s.Expiry = vclock.TypeJSON, d.AppendJSON(nil), expiry
+		s.ContentType = vclock.TypeJSON
+		s.Value = d.AppendJSON(nil)
+		s.Expiry = expiry
 	}
 	return vclock.Object{Clock: o.Clock, Siblings: []vclock.Sibling{s}}, nil
 }
 
-// isDocument reports whether an object is of a bucket that merges.
-func isDocument(o vclock.Object) bool {
-	return len(o.Siblings) > 0 && o.Siblings[0].ContentType == document.Type
-}
-
-// newDocument is newVersion for a bucket that merges. The new version includes everything that is
-// there, so it replaces all of it.
-func (v *version) newDocument(old vclock.Object, after uint64) (vclock.Object, error) {
+// newDocument is newVersion for a merge bucket. The new version includes both the local object and
+// what was read, so it replaces all their siblings.
+func (v *version) newDocument(local vclock.Object, after uint64) (vclock.Object, error) {
+	if !v.value.Delete && !api.IsJSON(v.value.ContentType) {
+		return refused(reject(CodeInvalid, `a merge bucket takes only JSON objects, such as {"a":1}, not values of type %q`, v.value.ContentType))
+	}
+	old := vclock.Merge(local, document.WithoutCollected(v.base.object, local.Clock, v.base.stable))
 	past := vclock.Context{Clock: old.Clock}
-	if c := v.options.Context; c != nil {
-		if past = *c; v.covered { // what is still missing was collected everywhere, or is lost
-			old.Clock = old.Clock.Join(c.Clock)
-		} else if !old.Clock.Covers(c.Clock) { // what was read here before was collected
-			return refused(&Error{
-				Code: CodeUnavailable, Detail: "this node lacks what the context covers: try again",
-				remedy: remedyOwner,
-			})
-		}
-	} else if v.options.Fresh {
+	switch {
+	case v.options.Fresh:
 		past = vclock.Context{}
+	case v.options.Context != nil:
+		// The read has found all that the context covers, except what was collected or lost.
+		past = *v.options.Context
+		old.Clock = old.Clock.Join(past.Clock)
 	}
 	wall := v.now()
 	at, err := stamp(wall, max(old.MaxTime(), past.Time, after))
 	if err != nil {
-		return refused(&Error{
-			Code: CodeUnavailable, Detail: "this node cannot stamp the write: " + err.Error(),
-			remedy: remedyOwner,
-		})
+		return refused(&Error{Code: CodeUnavailable, Detail: "this node cannot stamp the write: " + err.Error(), remedy: remedyOwner})
 	}
-	d, expiry, err := documentOf(old, nanos(wall))
+	change := document.Version{Dot: vclock.Dot{Actor: v.actor, Counter: old.Clock.Next(v.actor)}, Time: at}
+
+	d, expiry, err := v.presentDocument(old, change)
 	if err != nil {
 		return vclock.Object{}, err
 	}
-	if !v.value.Delete && v.value.ContentType != vclock.TypeJSON {
-		return refused(&Error{
-			Code: CodeInvalid, Detail: "a bucket that merges takes JSON objects alone, as in " +
-				`{"a":1}`,
-		})
-	}
-	existed, dot := d.Exists(), vclock.Dot{Actor: v.actor, Counter: old.Clock.Next(v.actor)}
-	if err := v.apply(&d, document.Version{Dot: dot, Time: at}, past.Clock); err != nil {
+	before := d
+	if err := v.apply(&d, change, past.Clock); err != nil {
 		return refused(changeError(err))
 	}
-	d.Seen = old.Clock.With(dot)
-	switch ttl := v.ttl; {
-	case !d.Exists():
-		expiry = vclock.Removed
-	case v.value.Patch && v.value.TTL == 0 && existed: // it keeps its expiry
-	case ttl > 0:
-		if expiry = v.end(wall); expiry > latestTime {
-			return refused(&Error{
-				Code: CodeInvalid, Detail: "the value would expire after the year 2250",
-			})
-		}
-	default:
-		expiry = 0
+	d.Seen = old.Clock.With(change.Dot)
+	expiry = v.documentExpiry(wall, expiry, before.Exists(), d.Exists())
+	if expiry > latestTime {
+		return refused(reject(CodeInvalid, "the value would expire after the year 2250"))
 	}
-	out, _ := old.Put(v.actor, old.Clock, vclock.Sibling{
-		Time: at, Expiry: expiry, ContentType: document.Type, Value: d.Encode(),
-	})
-	if size := vclock.EncodedSize(out); size > maxObjectSize {
-		return refused(&Error{
-			Code: CodeTooLarge, Detail: "the document would take more than 64 MiB",
-		})
+	out, _ := old.Put(v.actor, old.Clock, vclock.Sibling{Time: at, Expiry: expiry, ContentType: vclock.TypeDocument, Value: d.Encode()})
+	if e := v.checkDocumentSize(before, d, out); e != nil {
+		return refused(e)
 	}
-	first := vclock.Clock{}.With(v.dot) // if the change is made once more
-	v.dot, v.stamp, v.siblings = dot, at, 1
-	if v.expiry = expiry; expiry == vclock.Removed {
-		v.expiry = 0
+
+	v.dot, v.stamp, v.siblings = change.Dot, at, 1
+	if d.Exists() {
+		v.expiry = expiry
 	}
 	switch {
 	case v.options.ReturnValue: // the writer is shown everything
@@ -131,25 +207,82 @@ func (v *version) newDocument(old vclock.Object, after uint64) (vclock.Object, e
 	case v.value.Patch && v.options.Context == nil: // it has seen nothing but its patch
 		past = vclock.Context{}
 	}
-	past.Clock = past.Clock.Join(first)
-	v.context = past.With(dot, at)
+	v.context = past.With(change.Dot, at)
 	return out, nil
 }
 
-// apply makes the change of this write in a document. covers is what a PUT or DELETE replaces. Only
-// the first call adds to numbers.
-func (v *version) apply(d *document.Document, as document.Version, covers vclock.Clock) error {
-	again := v.dot != (vclock.Dot{})
-	if v.value.Patch {
-		return d.Patch(as, v.value.Bytes, again)
+// presentDocument returns the document that a change applies to: empty if it has expired, and
+// without the removed counters that are no longer needed.
+func (v *version) presentDocument(o vclock.Object, change document.Version) (d document.Document, expiry uint64, err error) {
+	d, expiry, err = documentOf(o, v.base.now)
+	if err != nil {
+		return d, 0, err
 	}
-	if again {
-		covers = covers.With(v.dot)
+	switch {
+	case removedCounters(o) > document.MaxMembers:
+		// An owner has been away for long. Its additions to these counters will be lost, which is
+		// better than a key that cannot be written.
+		d.Forget(func(vclock.Dot) bool { return true })
+	case v.base.ownerClocks != nil:
+		d.Forget(v.base.seenByAllOwners)
 	}
-	if v.value.Delete {
-		return d.Put(as, nil, covers)
+	// Other owners may already have collected it, so that the read has not seen it.
+	end, ends := o.Collectable()
+	if hasExpired(expiry, v.base.now) || ends && end <= v.base.stable {
+		d.Clear(change)
 	}
-	return d.Put(as, v.value.Bytes, covers)
+	return d, expiry, nil
+}
+
+// apply makes the change of this write in a document. covers is what a PUT or DELETE replaces.
+func (v *version) apply(d *document.Document, change document.Version, covers vclock.Clock) error {
+	switch {
+	case v.value.Patch:
+		return d.Patch(change, v.value.Bytes)
+	case v.value.Delete:
+		return d.Put(change, nil, covers)
+	}
+	return d.Put(change, v.value.Bytes, covers)
+}
+
+// documentExpiry returns when a document expires after this write, given when it did before.
+func (v *version) documentExpiry(wall time.Time, before uint64, existed, exists bool) uint64 {
+	keepsExpiry := v.value.Delete || v.value.Patch && v.value.TTL == 0
+	switch {
+	case !exists:
+		return vclock.Removed
+	case existed && keepsExpiry:
+		return before
+	case v.ttl > 0:
+		return v.end(wall)
+	}
+	return 0
+}
+
+// checkDocumentSize refuses a write that makes a document too large. stored is its new object.
+func (v *version) checkDocumentSize(before, after document.Document, stored vclock.Object) *Error {
+	size := vclock.EncodedSize(stored)
+	if size > maxObjectSize && after.Exists() {
+		return reject(CodeTooLarge, "the document would take more than 64 MiB with its metadata")
+	}
+	// JSON takes at most six bytes for each stored one, so most documents need not be rendered.
+	if 6*size <= v.maxValue {
+		return nil
+	}
+	rendered := len(after.AppendJSON(nil))
+	if rendered <= v.maxValue {
+		return nil
+	}
+	return v.checkGrowth(len(before.AppendJSON(nil)), rendered)
+}
+
+// checkGrowth refuses a write whose result is larger than a PUT may be. A value that is too large
+// already, because of concurrent writes or a lower limit, may still shrink.
+func (v *version) checkGrowth(before, after int) *Error {
+	if after <= max(v.maxValue, before) {
+		return nil
+	}
+	return reject(CodeTooLarge, "the value would have %d bytes, and the limit is %d (--max-value): remove fields, or split it into several keys", after, v.maxValue)
 }
 
 // changeError explains to a client why a document cannot be changed.
@@ -165,68 +298,4 @@ func changeError(err error) *Error {
 		e.Detail += ": read the key again, or use PATCH, which keeps additions"
 	}
 	return e
-}
-
-// besideRemovable reports whether this version stands beside one that deletes, or that will expire.
-// An owner that lacks this version may collect the other one, and forget what that has removed.
-// This version still has it. So it must be replaced by one that includes both.
-func (v *version) besideRemovable(o vclock.Object) bool {
-	own, removable := false, false
-	for i := range o.Siblings {
-		own = own || o.Siblings[i].Dot == v.dot
-		removable = removable || o.Siblings[i].Expiry != 0
-	}
-	return own && removable && len(o.Siblings) > 1
-}
-
-// hidden reports whether a reader of an object would miss a part of this write, because something
-// stands there that was written without knowledge of it. It may have been acknowledged before this
-// write began, and have a later time, stamped by a fast clock.
-//
-// It also reports true if a reader sees nothing at all, because concurrent deletes have each left
-// what the other one removed. Each version alone has something, so listings would show the key.
-func (v *version) hidden(o vclock.Object) bool {
-	there := false
-	for i := range o.Siblings {
-		there = there || o.Siblings[i].Dot == v.dot
-	}
-	if !there || len(o.Siblings) == 1 { // whoever replaced this version has seen it
-		return false
-	}
-	d, _, err := documentOf(o, nanos(v.now()))
-	if err != nil {
-		return false
-	}
-	covers := d.Seen
-	if c := v.options.Context; c != nil {
-		covers = c.Clock
-	} else if v.options.Fresh {
-		covers = vclock.Clock{}
-	}
-	shown := d.AppendJSON(nil)
-	if len(shown) == 0 {
-		return true
-	}
-	if v.apply(&d, document.Version{Time: o.MaxTime() + 1}, covers) != nil {
-		return false // a number has grown meanwhile
-	}
-	return !bytes.Equal(shown, d.AppendJSON(nil))
-}
-
-// readCovered reads what the context of a write covers, if this node lacks some of it. A document
-// that claimed to include that would lose additions.
-func (w *write) readCovered(ctx context.Context) (vclock.Object, *Error) {
-	c := w.options.Context
-	if c == nil {
-		return vclock.Object{}, nil
-	}
-	if encoded, _, err := w.c.store.Get(w.key); err == nil {
-		o, err := vclock.DecodeObject(encoded)
-		if len(encoded) > 0 && err == nil && o.Clock.Covers(c.Clock) {
-			return vclock.Object{}, nil
-		}
-	}
-	found, e := w.c.get(ctx, w.key, ReadOptions{Session: c, Sloppy: w.options.Sloppy})
-	w.covered = e == nil
-	return found.Object, e
 }

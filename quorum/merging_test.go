@@ -215,7 +215,7 @@ func TestContextsOfPatches(t *testing.T) {
 	}
 	allShow(t, c, key, `{"n":6}`)
 
-	// The coordinator has missed what another one stamped with a fast clock, and so writes twice.
+	// The coordinator has missed what another one stamped with a fast clock.
 	other := ring.NewKey(key.Bucket, "other")
 	owners = c.owners(other)
 	c.set(func() { c.down[owners[0].id] = true })
@@ -232,29 +232,27 @@ func TestContextsOfPatches(t *testing.T) {
 }
 
 func TestDocumentsExpire(t *testing.T) {
-	c, key := newMerging(t, 3)
-	defer c.close()
-	now := time.Now()
-	for _, n := range c.nodes {
-		n.coordinator.config.Now = func() time.Time { return now }
-	}
-	n := c.nodes[c.ids[0]]
-	session := object(`{"user":"alice"}`)
-	session.TTL = time.Minute
-	mustWrite(t, n, key, session, WriteOptions{})
-	renew := patch(`{}`)
-	renew.TTL = time.Hour
-	got := mustWrite(t, n, key, renew, WriteOptions{ReturnValue: true})
-	if v := values(got.Object); fmt.Sprint(v) != `[{"user":"alice"}]` {
-		t.Errorf("a renewal returns %q", v)
-	}
-	mustWrite(t, n, key, patch(`{"seen":1}`), WriteOptions{}) // keeps the expiry
-	now = now.Add(59 * time.Minute)
-	allShow(t, c, key, `{"seen":1,"user":"alice"}`)
-	now = now.Add(time.Minute)
-	allShow(t, c, key)
-	mustWrite(t, n, key, patch(`{"user":"bob"}`), WriteOptions{})
-	allShow(t, c, key, `{"user":"bob"}`)
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newMerging(t, 3)
+		defer c.close()
+		n := c.nodes[c.ids[0]]
+		session := object(`{"user":"alice"}`)
+		session.TTL = time.Minute
+		mustWrite(t, n, key, session, WriteOptions{})
+		renew := patch(`{}`)
+		renew.TTL = time.Hour
+		got := mustWrite(t, n, key, renew, WriteOptions{ReturnValue: true})
+		if v := values(got.Object); fmt.Sprint(v) != `[{"user":"alice"}]` {
+			t.Errorf("a renewal returns %q", v)
+		}
+		mustWrite(t, n, key, patch(`{"seen":1}`), WriteOptions{}) // keeps the expiry
+		time.Sleep(59 * time.Minute)
+		allShow(t, c, key, `{"seen":1,"user":"alice"}`)
+		time.Sleep(time.Minute)
+		allShow(t, c, key)
+		mustWrite(t, n, key, patch(`{"user":"bob"}`), WriteOptions{})
+		allShow(t, c, key, `{"user":"bob"}`)
+	})
 }
 
 func TestPatchNeedsABucketThatMerges(t *testing.T) {
@@ -267,7 +265,7 @@ func TestPatchNeedsABucketThatMerges(t *testing.T) {
 			return err
 		},
 		"an encoded document elsewhere": func(ctx context.Context) error {
-			v := Value{ContentType: document.Type, Bytes: document.Document{}.Encode()}
+			v := Value{ContentType: vclock.TypeDocument, Bytes: document.Document{}.Encode()}
 			_, err := n.Put(ctx, ring.NewKey("other", "k"), v, WriteOptions{})
 			return err
 		},
@@ -365,4 +363,44 @@ func TestDocumentsAreDeletedOnFullDisks(t *testing.T) {
 	}
 	mustWrite(t, c.nodes[c.ids[0]], key, Value{Delete: true}, WriteOptions{W: All})
 	allShow(t, c, key)
+}
+
+func TestPatchCannotGrowAValueBeyondTheLimit(t *testing.T) {
+	merging, document := newMerging(t, 3)
+	defer merging.close()
+	linearizable, register := newLinear(t, 3)
+	defer linearizable.close()
+	for c, key := range map[*cluster]ring.Key{merging: document, linearizable: register} {
+		n := c.owners(key)[0]
+		n.coordinator.config.MaxValue = len(`{"a":"12345","b":"12345"}`)
+		mustWrite(t, n, key, patch(`{"a":"12345"}`), WriteOptions{})
+		mustWrite(t, n, key, patch(`{"b":"12345"}`), WriteOptions{})
+		_, err := n.coordinator.Put(t.Context(), key, patch(`{"b":"123456"}`), WriteOptions{})
+		errorOf(t, err, CodeTooLarge)
+
+		n.coordinator.config.MaxValue = 10
+		mustWrite(t, n, key, patch(`{"b":null}`), WriteOptions{})
+		allShow(t, c, key, `{"a":"12345"}`)
+	}
+}
+
+// A replica that has missed a document, or has collected it, takes a write after it has expired.
+func TestExpiredDocumentIsNotRevivedByAConcurrentWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newMerging(t, 3)
+		defer c.close()
+		owners := c.owners(key)
+		c.set(func() { c.down[owners[0].id] = true })
+		session := patch(`{"user":"ann"}`)
+		session.TTL = time.Minute
+		mustWrite(t, owners[1], key, session, WriteOptions{})
+		time.Sleep(2 * time.Minute)
+		c.set(func() { clear(c.down) })
+
+		mustWrite(t, owners[0], key, patch(`{"a":1}`), WriteOptions{W: 1})
+		time.Sleep(time.Second)
+		allShow(t, c, key, `{"a":1}`)
+		mustWrite(t, owners[1], key, patch(`{"b":1}`), WriteOptions{})
+		allShow(t, c, key, `{"a":1,"b":1}`)
+	})
 }

@@ -26,6 +26,9 @@ type ballot struct {
 	// when a majority last took part in it; zero = never
 	granted time.Time
 	highest register.Ballot // that this node has heard of
+	// leader is the highest promise that is known to be in force somewhere. This node's own attempts
+	// count only once a majority has granted them.
+	leader register.Promise
 	// until when this node leaves the group to others, and the longest that may last next time
 	rest  time.Time
 	pause time.Duration
@@ -75,13 +78,32 @@ func (b *ballots) grant(g ring.ReplicaGroup, p register.Promise) {
 		if b.Promise == p {
 			b.granted = time.Now()
 		}
+		if p.Ballot >= b.leader.Ballot {
+			b.leader = p
+		}
 	})
 }
 
-// overtaken notes that p is over, because an owner has promised by; the zero promise = unknown.
-func (b *ballots) overtaken(g ring.ReplicaGroup, p, by register.Promise) {
+// observe notes that an owner has made a promise.
+func (b *ballots) observe(g ring.ReplicaGroup, p register.Promise) {
 	b.with(g, func(b *ballot) {
-		b.highest = max(b.highest, p.Ballot+1, by.Ballot)
+		b.highest = max(b.highest, p.Ballot)
+		if p.Ballot > b.leader.Ballot {
+			b.leader = p
+		}
+	})
+}
+
+// leader returns the highest promise that is known for a group.
+func (b *ballots) leader(g ring.ReplicaGroup) (p register.Promise) {
+	b.with(g, func(b *ballot) { p = b.leader })
+	return p
+}
+
+// overtaken notes that p is over, because an owner has promised another ballot.
+func (b *ballots) overtaken(g ring.ReplicaGroup, p register.Promise) {
+	b.with(g, func(b *ballot) {
+		b.highest = max(b.highest, p.Ballot+1)
 		if b.Promise != p || time.Now().Before(b.rest) {
 			return // another write has noticed it before
 		}
@@ -165,6 +187,9 @@ func (r *Replica) prepare(layout uint64, m *prepareRequest) (a prepareAnswer, er
 	if a.promise, err = r.store.Promise(group, m.promise); err != nil || a.promise != m.promise {
 		return a, err
 	}
+	if m.promise.Holder != r.membership.Self() {
+		r.ballots.observe(group, m.promise)
+	}
 	encoded, _, err := r.store.Get(m.key)
 	if err != nil || len(encoded) == 0 {
 		return a, err
@@ -231,7 +256,8 @@ func (w *write) prepare(ctx context.Context) *Error {
 		}
 	}
 	if by != (register.Promise{}) {
-		c.ballots.overtaken(t.group(), r.ballot, by)
+		c.ballots.observe(t.group(), by)
+		c.ballots.overtaken(t.group(), r.ballot)
 		return &Error{
 			Code: CodeUnavailable, Outcome: NotApplied, N: t.n, Required: need.Owners.Need,
 			Detail: "another owner is changing this key: nothing was written", remedy: remedyHolder,

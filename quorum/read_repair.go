@@ -110,6 +110,9 @@ func (c *Coordinator) runReadRepair(name readRepairKey, m, last *readRepair, lim
 // shows it too. If a write under way has not reached their disks yet, it is synced first: a loss of
 // power must not take it back.
 func (a *attempt) answer(ctx context.Context, object vclock.Object) (ReadResult, *Error) {
+	if a.options.forWrite {
+		return a.unrepaired(object), nil
+	}
 	receipt, agreed := a.receipt(), a.tally.Agreed()
 	if receipt.Standins > 0 {
 		a.c.config.Observer.Event("standin_read", receipt.Standins)

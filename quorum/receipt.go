@@ -281,7 +281,7 @@ func (c *Coordinator) explainOne(
 	}
 	s.MS = millis(time.Since(now))
 	if r.err == nil && len(r.Object) > 0 {
-		if s.Object, r.err = vclock.DecodeObject(r.Object); isDocument(s.Object) {
+		if s.Object, r.err = vclock.DecodeObject(r.Object); s.Object.IsDocument() {
 			s.Object = c.Shown(s.Object) // as it would be read from this replica alone
 		}
 	}

@@ -28,6 +28,7 @@ type Replica struct {
 	merges     *pacing.Gauge
 	fence      *fence
 	unsynced   unsynced
+	ballots    *ballots
 	from       func() uint64     // see Config.PromisesFrom
 	settle     func(ring.Key)    // see Coordinator.Settle
 	heard      func(ring.NodeID) // see Coordinator.NodeConnected
@@ -88,7 +89,7 @@ func (r *Replica) read(
 		}
 		if r.store.Stable(key) == stable && !r.moved(own, layout) {
 			volatile := r.unsynced.has(key)
-			return message.ReadResult{Object: object, Digest: digest, Stable: stable, Volatile: volatile}, nil
+			return message.ReadResult{Object: object, Digest: digest, Stable: stable, Time: nanos(r.now()), Volatile: volatile}, nil
 		}
 	}
 }

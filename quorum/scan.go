@@ -124,6 +124,9 @@ func (c *Coordinator) scan(
 	var damage error
 	take := func(partition int, name string, state vclock.State) bool {
 		seen++
+		if state == vclock.Deleted && bucket.Linear {
+			state = vclock.Mixed // it has expired by this clock, but only the leader's counts
+		}
 		e := listEntry{position: position{partition, name}, state: state}
 		if state == vclock.Live || state == vclock.Mixed {
 			if q.page != nil {

@@ -270,12 +270,13 @@ func (w *walk) readFound(ctx context.Context, keys []listKey) (decided int, fail
 // documents returns the JSON objects that a read shows. Of one that merges, it leaves out members
 // to which something was added: their values may be on no replica, and so have no entry.
 func (c *Coordinator) documents(r *Read, index string) []map[string]json.RawMessage {
-	if !isDocument(r.stored) {
+	if !r.stored.IsDocument() {
 		return fields.Documents(r.Result.Object, index)
 	}
-	d, _, err := documentOf(r.stored, nanos(c.config.Now()))
-	if err != nil {
-		return nil // shown has logged it
+	now := nanos(c.config.Now())
+	d, expiry, err := documentOf(r.stored, now)
+	if err != nil || hasExpired(expiry, now) { // Shown has logged an error
+		return nil
 	}
 	return []map[string]json.RawMessage{d.Constant()}
 }

@@ -61,9 +61,8 @@ func (c *Coordinator) readTarget(
 	if t, e = c.target(key); e == nil {
 		t.readable(c.self)
 		t.sloppy = o.Sloppy.Or(t.bucket.Sloppy)
-		if t.bucket.Linear && (t.sloppy || o.R != Unset) {
-			return t, need, reject(CodeInvalid, "a linearizable bucket always asks a majority: "+
-				"leave out r, consistency and sloppy")
+		if t.bucket.Linear && (t.sloppy || !o.R.allowsMajority()) {
+			return t, need, reject(CodeInvalid, "a linearizable bucket always reads from a majority: leave out sloppy, and set r and consistency to quorum or not at all")
 		}
 		need, e = t.readNeeds(o.R)
 	}

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -30,14 +29,15 @@ const latestTime = 280 * 365 * 24 * uint64(time.Hour)
 
 // version is the version that a write makes. Its functions run inside the store's atomic update.
 type version struct {
-	actor   vclock.Actor
-	now     func() time.Time // the wall clock
-	value   Value
-	options WriteOptions
-	lww     bool
-	merges  bool          // the bucket merges: see newDocument
-	covered bool          // likewise: the owners were asked for all that the context covers
-	ttl     time.Duration // 0 = the value does not expire
+	actor    vclock.Actor
+	now      func() time.Time // the wall clock
+	value    Value
+	options  WriteOptions
+	lww      bool
+	merges   bool          // the bucket merges: see newDocument
+	base     documentBase  // of a merge bucket
+	maxValue int           // see Config.MaxValue
+	ttl      time.Duration // 0 = the value does not expire
 	// of a linearizable bucket; otherwise nil
 	register *registerWrite
 
@@ -144,9 +144,6 @@ func (v *version) plain() bool { return v.options.Context == nil && !v.options.F
 // overtaken reports that this is not enough, because something newer is there. It may have been
 // there before the write began, stamped by a fast clock, and only a newer version can replace it.
 func (v *version) rest(o vclock.Object) (left vclock.Object, overtaken bool) {
-	if v.merges {
-		return o, v.besideRemovable(o) || v.hidden(o)
-	}
 	left = o.WithoutOlder(v.dot, v.stamp)
 	n := len(left.Siblings)
 	switch {
@@ -166,7 +163,7 @@ func (v *version) replace(o vclock.Object, after uint64) (vclock.Object, error) 
 	if overtaken {
 		return v.newVersion(o, after)
 	}
-	if n := len(left.Siblings); n > 0 && left.Siblings[n-1].Dot == v.dot && !v.merges {
+	if n := len(left.Siblings); n > 0 && left.Siblings[n-1].Dot == v.dot {
 		v.context = vclock.Context{Clock: left.Clock}.With(v.dot, v.stamp)
 	}
 	return left, nil
@@ -197,9 +194,9 @@ func checkTTL(ttl time.Duration) error {
 
 // check explains what is wrong with a value, before anything is done with it.
 func (v *Value) check() *Error {
-	if v.ContentType == document.Type {
+	if v.ContentType == vclock.TypeDocument {
 		return reject(CodeInvalid, "the Content-Type %s is for buckets that merge, which give it "+
-			"to JSON by themselves", document.Type)
+			"to JSON by themselves", vclock.TypeDocument)
 	}
 	if v.TTL <= 0 {
 		return nil
@@ -236,7 +233,7 @@ func live(o vclock.Object, now uint64) bool {
 // Shown returns the object as readers see it, with expired versions as tombstones. What is stored
 // stays as it is, and so does its digest.
 func (c *Coordinator) Shown(o vclock.Object) vclock.Object {
-	if isDocument(o) {
+	if o.IsDocument() {
 		document, err := merged(o, nanos(c.config.Now()))
 		if err != nil { // its checksums were good, so a build that is not this one has written it
 			c.config.Logger.Error("a document cannot be read: it is shown as it is stored",

@@ -164,9 +164,7 @@ func (w *write) spread(ctx context.Context, f *fanOut) (_ Receipt, more bool, _ 
 		}
 		f.drain()
 		f.leaveHints(ctx)
-		if w.register == nil || !w.register.made {
-			w.object = f.object
-		}
+		w.object = f.object
 		switch v := f.tally.Verdict(); {
 		case v == tally.Won:
 			return f.receipt(w.options.FullReceipt), f.more, nil

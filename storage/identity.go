@@ -199,7 +199,8 @@ func (s *Store) Renew(key ring.Key, at uint64) (bool, error) {
 					unseen++
 				}
 			}
-			if unseen >= others {
+			// A document also has fields that the owners did see, and may have deleted since.
+			if unseen >= others && !o.IsDocument() {
 				was := v.Dot
 				v.Time = max(at, after+1, o.MaxTime()+1)
 				o, _ = o.Put(s.Incarnation(), vclock.Clock{}.With(was), v)

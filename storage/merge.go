@@ -10,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/engine/disk"
 	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -166,7 +167,7 @@ func (s *Store) join(w *scratch, object []byte) (more, vanished bool, err error)
 	collected := !old.IsRegister()
 	if t := s.trees.get(w.group); t != nil && collected && len(incoming.Siblings) > 0 {
 		oldest := incoming.Siblings[len(incoming.Siblings)-1].Time
-		if oldest <= t.timestamps.stable.Load() {
+		if oldest <= t.timestamps.stable.Load() || incoming.IsDocument() {
 			left, err := s.withoutCollected(t, w.key, old, incoming)
 			if vanished = errors.Is(err, errObjectsMissing); err != nil && !vanished {
 				return false, false, err
@@ -337,7 +338,7 @@ var errObjectsMissing = errors.New("objects have vanished")
 // versions up to the stable timestamp whose dots the stored object does not know. All owners once
 // had every version up to that time. If this store no longer knows one, it dropped it together with
 // the object that had replaced or deleted it. Such versions count as replaced: their dots stay in
-// the clock.
+// the clock. document.WithoutCollected has the rule, which also covers fields of documents.
 //
 // This holds only if the tree proves that no object of the leaf is missing. Otherwise
 // withoutCollected returns errObjectsMissing, and the caller must accept the object as it is,
@@ -351,9 +352,8 @@ func (s *Store) withoutCollected(
 	t *merkleTree, key ring.Key, old, incoming vclock.Object,
 ) (vclock.Object, error) {
 	stable := t.timestamps.stable.Load()
-	late := func(v vclock.Sibling) bool { return v.Time <= stable && !old.Clock.Contains(v.Dot) }
-	if !slices.ContainsFunc(incoming.Siblings, late) ||
-		stable <= s.replicaCounts.get(key.Bucket).since {
+	left := document.WithoutCollected(incoming, old.Clock, stable)
+	if len(left.Siblings) == len(incoming.Siblings) || stable <= s.replicaCounts.get(key.Bucket).since {
 		return incoming, nil
 	}
 	if !s.treesReady(t.group.Partition) {
@@ -366,9 +366,6 @@ func (s *Store) withoutCollected(
 	}
 	if !whole {
 		return incoming, errObjectsMissing
-	}
-	left := vclock.Object{
-		Clock: incoming.Clock, Siblings: slices.DeleteFunc(slices.Clone(incoming.Siblings), late),
 	}
 	merged := vclock.Merge(old, left)
 	switch {

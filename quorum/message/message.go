@@ -105,6 +105,8 @@ type ReadResult struct {
 	// Stable is the time up to which everything that the replica does not hold was deleted
 	// everywhere and collected, 0 if unknown.
 	Stable uint64
+	// Time is the replica's wall clock, in nanoseconds since 1970.
+	Time uint64
 	// Volatile means that the object may not be on disk yet, so a power loss could undo it.
 	Volatile bool
 }

@@ -126,15 +126,16 @@ func takeKey(b []byte) (k ring.Key, rest []byte, err error) {
 	return k, r.Rest(), r.Err()
 }
 
-// The answer to a read is the digest (8 bytes), the stable timestamp (8 bytes), 1 if the object is
-// volatile (1 byte), and the object, which is empty if only the digest was asked for or the key was
-// never written.
-const readReplyHead = 17
+// The answer to a read is the digest, the stable timestamp and the wall clock (8 bytes each), 1 if
+// the object is volatile (1 byte), and the object, which is empty if only the digest was asked for or
+// the key was never written.
+const readReplyHead = 25
 
 // appendReadReplyHead appends everything but the object, which the caller sends from where it is.
 func appendReadReplyHead(b []byte, result message.ReadResult) []byte {
 	b = binary.BigEndian.AppendUint64(b, result.Digest)
 	b = binary.BigEndian.AppendUint64(b, result.Stable)
+	b = binary.BigEndian.AppendUint64(b, result.Time)
 	if result.Volatile {
 		return append(b, 1)
 	}
@@ -143,13 +144,14 @@ func appendReadReplyHead(b []byte, result message.ReadResult) []byte {
 
 // parseReadReply returns the object as part of b, nil if there is none.
 func parseReadReply(b []byte) (message.ReadResult, error) {
-	if len(b) < readReplyHead || b[16] > 1 {
+	if len(b) < readReplyHead || b[24] > 1 {
 		return message.ReadResult{}, errMessage
 	}
 	result := message.ReadResult{
 		Digest:   binary.BigEndian.Uint64(b),
 		Stable:   binary.BigEndian.Uint64(b[8:]),
-		Volatile: b[16] == 1,
+		Time:     binary.BigEndian.Uint64(b[16:]),
+		Volatile: b[24] == 1,
 	}
 	if len(b) > readReplyHead {
 		result.Object = b[readReplyHead:]

@@ -5,9 +5,9 @@ package tally
 import (
 	"iter"
 	"math/bits"
-	"slices"
 
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -296,14 +296,25 @@ func (t *Read) Merged() vclock.Object {
 	for i := range different.All() {
 		out = vclock.Merge(out, t.replies[i].object)
 	}
-	if different.Count() < 2 || !slices.ContainsFunc(out.Siblings, t.forgotten) {
+	if different.Count() < 2 || len(out.Siblings) == 0 {
 		return out
 	}
-	out.Siblings = slices.DeleteFunc(slices.Clone(out.Siblings), t.forgotten)
+	for i := range t.Covered.All() {
+		// A version of a register may have been written again with another dot. So a replica that
+		// has any has not collected it.
+		if known := t.ObjectOf(i); !known.IsRegister() {
+			out = document.WithoutCollected(out, known.Clock, t.replies[i].stable)
+		}
+	}
 	if len(out.Siblings) == 0 {
 		return vclock.Object{} // everything was collected
 	}
 	return out
+}
+
+// ObjectOf returns the object of a covered replica.
+func (t *Read) ObjectOf(i int) vclock.Object {
+	return t.Known(t.replies[i].digest)
 }
 
 // different returns one replica for each different object that is known.
@@ -314,22 +325,6 @@ func (t *Read) different() (from Set) {
 		}
 	}
 	return from
-}
-
-// forgotten reports whether a covered replica has collected a version. The same version of a
-// register may have been written again since, with another dot; so a replica that has any has not.
-func (t *Read) forgotten(v vclock.Sibling) bool {
-	for i := range t.Covered.All() {
-		r := &t.replies[i]
-		if v.Time > r.stable {
-			continue
-		}
-		known := t.Known(r.digest)
-		if !known.Clock.Contains(v.Dot) && !known.IsRegister() {
-			return true
-		}
-	}
-	return false
 }
 
 // Recent reports whether the covered replicas are at least as new as a session: together they know

@@ -15,7 +15,7 @@ import (
 // MaxDepth is how deep objects may be nested in a document.
 const MaxDepth = 100
 
-// MaxMembers is how many members a document may have on all levels, with removed numbers. In memory
+// MaxMembers is how many members a document may have on all levels. In memory
 // each takes some 200 bytes, however short it is.
 const MaxMembers = 100_000
 
@@ -24,8 +24,7 @@ var (
 	// ErrInvalid means that a value or a patch is not a JSON object as this package needs it.
 	ErrInvalid = errors.New("not a document")
 	// ErrTooMany means that the document would have too many members.
-	ErrTooMany = fmt.Errorf("the object would have more than %d members, with those of nested "+
-		"objects and removed numbers", MaxMembers)
+	ErrTooMany = fmt.Errorf("the object would have more than %d members, with those of nested objects", MaxMembers)
 	// ErrNotNumber means that there is something to add to which is not a whole number of 64 bits,
 	// or that the result would be none.
 	ErrNotNumber = errors.New("cannot add")
@@ -39,7 +38,7 @@ var (
 // Put replaces what a clock covers by a JSON object, or by nothing if value is nil. Whatever else
 // the document has stays.
 func (d *Document) Put(v Version, value []byte, covers vclock.Clock) error {
-	root, err := d.root.without(covers)
+	root, err := d.root.without(v, covers)
 	if err != nil {
 		return err
 	}
@@ -62,16 +61,20 @@ func Patched(value, patch []byte) ([]byte, error) {
 		return nil, ErrNoObject
 	}
 	dot.Counter = 2
-	if err := d.Patch(Version{Dot: dot, Time: 2}, patch, false); err != nil {
+	if err := d.Patch(Version{Dot: dot, Time: 2}, patch); err != nil {
 		return nil, err
 	}
 	return d.AppendJSON(nil), nil
 }
 
+// Clear removes everything from the document.
+func (d *Document) Clear(v Version) {
+	d.root = d.root.remove(v)
+}
+
 // Patch changes members by a JSON merge patch (RFC 7396): null removes a member. {"$add": n} adds a
-// whole number to one, which counts as 0 if it does not exist. If again is set, the document has
-// seen the patch before: what it added then is not added once more.
-func (d *Document) Patch(v Version, patch []byte, again bool) error {
+// whole number to one, which counts as 0 if it does not exist. No other name is special.
+func (d *Document) Patch(v Version, patch []byte) error {
 	p, err := parse(patch, "a patch is a JSON object with the members to change")
 	if err != nil {
 		return err
@@ -80,32 +83,11 @@ func (d *Document) Patch(v Version, patch []byte, again bool) error {
 		return fmt.Errorf("%w: name the member to add to, as in {\"visits\":{\"$add\":1}}",
 			ErrInvalid)
 	}
-	if name, found := p.mistake(); found {
-		return fmt.Errorf("%w: a patch cannot have a member %s: to add to a number, use "+
-			"{\"$add\":1}, in single quotes if a shell sees it", ErrInvalid, quoted(name))
-	}
-	root, err := d.root.patch(v, p, again)
+	root, err := d.root.patch(v, p)
 	if err != nil {
 		return err
 	}
 	return d.become(root)
-}
-
-// mistake returns a name that is most likely a misspelt $add, or what a shell has made of it. It
-// would replace the number that somebody wants to add to.
-func (p *parsed) mistake() (name string, found bool) {
-	if _, adds := p.addition(); adds {
-		return "", false
-	}
-	for name, below := range p.members {
-		if name == "" || name[0] == '$' {
-			return name, true
-		}
-		if name, found := below.mistake(); found {
-			return name, true
-		}
-	}
-	return "", false
 }
 
 // become takes the result of a change. A document that has too many members, because several nodes
@@ -118,11 +100,13 @@ func (d *Document) become(root member) error {
 	return nil
 }
 
-// count returns how many members are below a member, on all levels.
-func (m member) count() int {
-	n := len(m.members)
+// count returns how many members exist below a member, on all levels.
+func (m member) count() (n int) {
 	for _, below := range m.members {
-		n += below.count()
+		nested := below.count()
+		if nested > 0 || len(below.set) > 0 || below.counts() > 0 {
+			n += 1 + nested
+		}
 	}
 	return n
 }
@@ -133,24 +117,21 @@ func (p *parsed) addition() (number []byte, ok bool) {
 	return n.text, ok && len(p.members) == 1
 }
 
-// without returns a member without what a clock covers.
-func (m member) without(covers vclock.Clock) (member, error) {
-	out := member{sums: m.sums, removed: m.removed}
+// without returns a member after version v has removed what a clock covers.
+func (m member) without(v Version, covers vclock.Clock) (member, error) {
+	for _, s := range m.sums {
+		if s.counts() && !s.within(covers) {
+			return m, ErrUnseen // how much of the sum was seen is not known any more
+		}
+	}
+	out := member{sums: removeSums(m.sums, v)}
 	for _, s := range m.set {
 		if !covers.Contains(s.Dot) {
 			out.set = append(out.set, s)
 		}
 	}
-	if len(out.set) < len(m.set) || m.counts() > 0 {
-		for _, s := range m.sums {
-			if !s.within(covers) && sumOf(m.removed, s.last.Dot.Actor) != s {
-				return m, ErrUnseen // how much of the sum was seen is not known any more
-			}
-		}
-		out.removed = m.sums
-	}
 	for name, below := range m.members {
-		below, err := below.without(covers)
+		below, err := below.without(v, covers)
 		if err != nil {
 			return m, fmt.Errorf("%s: %w", quoted(name), err)
 		}
@@ -159,17 +140,11 @@ func (m member) without(covers vclock.Clock) (member, error) {
 	return out, nil
 }
 
-// within reports whether a clock has seen all additions. That of a patch has seen its own alone.
-func (s sum) within(c vclock.Clock) bool {
-	last := s.last.Dot
-	return c.Contains(last) && (s.first == last.Counter || c.Covers(vclock.Clock{}.WithUpTo(last)))
-}
-
-// remove returns what is left of a member that is removed: sums alone.
-func (m member) remove() member {
-	out := member{sums: m.sums, removed: m.sums}
+// remove returns what is left of a member that version v removes: only its sums.
+func (m member) remove(v Version) member {
+	out := member{sums: removeSums(m.sums, v)}
 	for name, below := range m.members {
-		out.put(name, below.remove())
+		out.put(name, below.remove(v))
 	}
 	return out
 }
@@ -177,7 +152,7 @@ func (m member) remove() member {
 // assign returns a member with a new value. Members that the value does not have stay.
 func (m member) assign(v Version, value parsed) member {
 	if value.members == nil {
-		out := m.remove()
+		out := m.remove(v)
 		out.set = []assignment{{v, bytes.Clone(value.text)}}
 		return out
 	}
@@ -192,24 +167,25 @@ func (m member) assign(v Version, value parsed) member {
 func (m member) object(v Version) member {
 	m.members = maps.Clone(m.members)
 	if len(m.set) == 0 || m.set[0].value[0] != '{' {
-		m.set, m.removed = []assignment{{v, []byte("{}")}}, m.sums
+		m.set = []assignment{{v, []byte("{}")}}
+		m.sums = removeSums(m.sums, v)
 	}
 	return m
 }
 
-func (m member) patch(v Version, patch parsed, again bool) (member, error) {
+func (m member) patch(v Version, patch parsed) (member, error) {
 	if string(patch.text) == "null" {
-		return m.remove(), nil
+		return m.remove(v), nil
 	}
 	if patch.members == nil {
 		return m.assign(v, patch), nil
 	}
 	if n, adds := patch.addition(); adds {
-		return m.add(v, n, again)
+		return m.add(v, n)
 	}
 	out := m.object(v)
 	for name, patch := range patch.members {
-		below, err := out.members[name].patch(v, patch, again)
+		below, err := out.members[name].patch(v, patch)
 		if err != nil {
 			return m, fmt.Errorf("%s: %w", quoted(name), err)
 		}
@@ -221,13 +197,10 @@ func (m member) patch(v Version, patch parsed, again bool) (member, error) {
 }
 
 // add returns a member to which a number was added.
-func (m member) add(v Version, number []byte, again bool) (member, error) {
+func (m member) add(v Version, number []byte) (member, error) {
 	n, err := strconv.ParseInt(string(number), 10, 64)
 	if err != nil {
 		return m, fmt.Errorf("%w %s: use a whole number from -2⁶³ to 2⁶³-1", ErrNotNumber, number)
-	}
-	if again {
-		return m, nil
 	}
 	have, ok := m.number()
 	switch {
@@ -236,13 +209,8 @@ func (m member) add(v Version, number []byte, again bool) (member, error) {
 	case n > 0 && have > math.MaxInt64-n, n < 0 && have < math.MinInt64-n:
 		return m, fmt.Errorf("%w %d to %d: the sum has more than 64 bits", ErrNotNumber, n, have)
 	}
-	own := sum{v.Dot.Counter, v, uint64(n)}
-	if before := sumOf(m.sums, v.Dot.Actor); before.first > 0 {
-		own.first, own.total = before.first, own.total+before.total
-	}
-	out := m
-	out.sums = joinSums(m.sums, []sum{own})
-	return out, nil
+	m.sums = withAddition(m.sums, v, n)
+	return m, nil
 }
 
 // number returns the value of a member, if it is a whole number or does not exist.
@@ -261,7 +229,7 @@ func (m member) number() (n int64, ok bool) {
 
 // appendValue appends a value that is not an object.
 func (m member) appendValue(b []byte) []byte {
-	if n, ok := m.number(); ok && len(m.sums) > 0 {
+	if n, ok := m.number(); ok && m.counts() > 0 {
 		return strconv.AppendInt(b, n, 10)
 	}
 	return append(b, m.set[0].value...) // as it was written

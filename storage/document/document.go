@@ -12,7 +12,7 @@
 //     observed-remove set (section 3.3.5). So removed members leave nothing behind.
 //   - For each number, each actor counts what it has added (section 3.1.3). An assignment, or a
 //     removal, notes the sums that it has seen. So it resets the number, and what it has not seen
-//     still counts.
+//     still counts. Once every replica has the removal, Forget drops these notes.
 package document
 
 import (
@@ -23,9 +23,6 @@ import (
 
 	"github.com/rondodb/rondo/storage/vclock"
 )
-
-// Type is the content type of an encoded Document. Clients cannot write it.
-const Type = "application/vnd.rondo.document"
 
 // Document is a JSON object with what is needed to merge it. It is not safe for concurrent use.
 // Documents share parts, which are never changed. The zero Document was never written.
@@ -46,8 +43,7 @@ type Version struct {
 // member is one value in a document, with everything below it. The document itself is the top one.
 type member struct {
 	set     []assignment // concurrent ones, newest first; usually one
-	sums    []sum        // by actor; they outlive the member, or old additions would count again
-	removed []sum        // additions up to here count no more: the member was set or removed
+	sums    []sum        // in order of their first additions; they outlive the member until Forget
 	members map[string]member
 }
 
@@ -55,14 +51,6 @@ type member struct {
 type assignment struct {
 	Version
 	value []byte // JSON; an object is "{}", and what it contains are members
-}
-
-// sum is what one actor has added to a number. An actor begins at 0 again once it has collected the
-// key as deleted. Others may still hold what was deleted, so each sum says where it began.
-type sum struct {
-	first uint64  // the counter of its first addition
-	last  Version // its last addition
-	total uint64  // of all its additions, modulo 2⁶⁴
 }
 
 // empty reports whether nothing needs to be remembered of a member.
@@ -73,8 +61,24 @@ func Join(a, b Document) Document {
 	return Document{Seen: a.Seen.Join(b.Seen), root: join(a.root, b.root, a.Seen, b.Seen)}
 }
 
+// JoinAll decodes and joins versions of one key. Its errors wrap ErrCorrupt.
+func JoinAll(versions []vclock.Sibling) (Document, error) {
+	var all Document
+	for i := range versions {
+		d, err := Decode(versions[i].Value)
+		if err != nil {
+			return Document{}, err
+		}
+		if i > 0 {
+			d = Join(all, d)
+		}
+		all = d
+	}
+	return all, nil
+}
+
 func join(a, b member, seenA, seenB vclock.Clock) member {
-	out := member{sums: joinSums(a.sums, b.sums), removed: joinSums(a.removed, b.removed)}
+	out := member{sums: joinSums(a.sums, b.sums, seenA, seenB)}
 	for _, s := range a.set {
 		if b.has(s.Dot) || !seenB.Contains(s.Dot) {
 			out.set = append(out.set, s)
@@ -114,50 +118,6 @@ func (m member) has(d vclock.Dot) bool {
 
 func newestFirst(a, b assignment) int {
 	return cmp.Or(cmp.Compare(b.Time, a.Time), b.Dot.Compare(a.Dot))
-}
-
-// joinSums keeps the latest sum of each actor.
-func joinSums(a, b []sum) []sum {
-	out := slices.Concat(a, b)
-	slices.SortFunc(out, func(a, b sum) int {
-		return cmp.Or(cmp.Compare(a.last.Dot.Actor, b.last.Dot.Actor),
-			cmp.Compare(b.last.Dot.Counter, a.last.Dot.Counter))
-	})
-	return slices.CompactFunc(out, func(a, b sum) bool {
-		return a.last.Dot.Actor == b.last.Dot.Actor
-	})
-}
-
-// sumOf returns what an actor has added, or the zero sum. Sums are in order of their actors.
-func sumOf(sums []sum, actor vclock.Actor) sum {
-	i, found := slices.BinarySearchFunc(sums, actor, func(s sum, actor vclock.Actor) int {
-		return cmp.Compare(s.last.Dot.Actor, actor)
-	})
-	if !found {
-		return sum{}
-	}
-	return sums[i]
-}
-
-// counts returns the newest addition that was not removed, 0 = none.
-func (m member) counts() (time uint64) {
-	for _, s := range m.sums {
-		if sumOf(m.removed, s.last.Dot.Actor) != s {
-			time = max(time, s.last.Time)
-		}
-	}
-	return time
-}
-
-// added returns the sum of all additions that count.
-func (m member) added() (n int64) {
-	for _, s := range m.sums {
-		n += int64(s.total)
-		if r := sumOf(m.removed, s.last.Dot.Actor); r.first == s.first {
-			n -= int64(r.total)
-		}
-	}
-	return n
 }
 
 // exists reports whether a reader is shown a member, or anything in it.

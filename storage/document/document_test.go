@@ -37,7 +37,7 @@ type failer interface {
 func (w writer) patch(t failer, d Document, patch string) Document {
 	t.Helper()
 	v := w.next(d)
-	if err := d.Patch(v, []byte(patch), false); err != nil {
+	if err := d.Patch(v, []byte(patch)); err != nil {
 		t.Fatalf("%s: %v", patch, err)
 	}
 	d.Seen = d.Seen.With(v.Dot)
@@ -87,6 +87,8 @@ func TestMergePatch(t *testing.T) {
 		{`{"a":{"b":2}}`, `{"a":1}`, `{"a":1}`},
 		{`{"a":{"b":2}}`, `{"a":{"b":null}}`, `{"a":{}}`},
 		{`{"n":1.50,"s":"\u00fc<"}`, `{}`, `{"n":1.50,"s":"\u00fc<"}`},
+		{`{"$type":"Cat"}`, `{"$type":null,"$schema":"v2","a":{"":1,"$5":2}}`, `{"$schema":"v2","a":{"":1,"$5":2}}`},
+		{`{}`, `{"a":{"$add":1,"x":2}}`, `{"a":{"$add":1,"x":2}}`},
 		{`{"n":5}`, `{"n":{"$add":-7},"m":{"$add":2}}`, `{"m":2,"n":-2}`},
 	} {
 		w := writer{1, new(uint64)}
@@ -168,10 +170,9 @@ func TestRefusals(t *testing.T) {
 		`{"n":{"$add":1}}`: ErrNotNumber, `{"s":{"$add":1}}`: ErrNotNumber,
 		`{"o":{"$add":1}}`: ErrNotNumber, `{"n":{"$add":0.5}}`: ErrNotNumber,
 		`[1]`: ErrInvalid, ``: ErrInvalid, `{"a"`: ErrInvalid, deep: ErrInvalid,
-		`{"$add":1}`: ErrInvalid, `{"n":{"$ad":1}}`: ErrInvalid, `{"n":{"":1}}`: ErrInvalid,
-		`{"n":{"$add":1,"x":2}}`: ErrInvalid,
+		`{"$add":1}`: ErrInvalid,
 	} {
-		if err := d.Patch(w.next(d), []byte(patch), false); !errors.Is(err, want) {
+		if err := d.Patch(w.next(d), []byte(patch)); !errors.Is(err, want) {
 			t.Errorf("%.40s: %v, want %v", patch, err, want)
 		}
 	}
@@ -220,14 +221,14 @@ func TestTooManyMembers(t *testing.T) {
 		return string(b[:len(b)-1]) + "}"
 	}
 	var d Document
-	err := d.Patch(w.next(d), []byte(many(0, MaxMembers+1)), false)
+	err := d.Patch(w.next(d), []byte(many(0, MaxMembers+1)))
 	if !errors.Is(err, ErrTooMany) {
 		t.Errorf("all at once: %v", err)
 	}
 	d = w.patch(t, d, many(0, MaxMembers))
 	other := writer{2, w.clock}.patch(t, Document{}, many(MaxMembers, 10))
 	for _, d := range []Document{d, Join(d, other)} {
-		if err := d.Patch(w.next(d), []byte(`{"x":{"y":1}}`), false); !errors.Is(err, ErrTooMany) {
+		if err := d.Patch(w.next(d), []byte(`{"x":{"y":1}}`)); !errors.Is(err, ErrTooMany) {
 			t.Errorf("one by one: %v", err)
 		}
 		w.patch(t, d, `{"1":null,"2":2}`)
@@ -316,7 +317,7 @@ func TestHistories(t *testing.T) {
 			name := rapid.SampledFrom(names).Draw(t, "member")
 			n := rapid.IntRange(-3, 9).Draw(t, "n")
 			c := change{time: len(all), seen: maps.Clone(seen[at])}
-			switch kind := rapid.IntRange(0, 7).Draw(t, "kind"); kind {
+			switch kind := rapid.IntRange(0, 8).Draw(t, "kind"); kind {
 			case 0:
 				c.sets = map[string]int{name: n}
 				docs[at] = w.patch(t, docs[at], fmt.Sprintf(`{%q:%d}`, name, n))
@@ -347,6 +348,16 @@ func TestHistories(t *testing.T) {
 					}
 				}
 				old, had = nil, nil // refused from now on
+			case 6: // a writer that has read all replicas forgets the removals that all of them had
+				before := docs
+				for i := range before {
+					docs[at] = Join(docs[at], before[i])
+					maps.Copy(seen[at], seen[i])
+				}
+				docs[at].Forget(func(removal vclock.Dot) bool {
+					return !slices.ContainsFunc(before[:], func(d Document) bool { return !d.Seen.Contains(removal) })
+				})
+				continue
 			default: // a state arrives, maybe an old one
 				old, had = append(old, docs[at]), append(had, maps.Clone(seen[at]))
 				from := rapid.IntRange(0, len(old)-1).Draw(t, "from")
@@ -391,4 +402,55 @@ func FuzzDecode(f *testing.F) {
 			t.Error("shown, and does not exist")
 		}
 	})
+}
+
+func TestForgottenSumsLeaveNothing(t *testing.T) {
+	w := writer{1, new(uint64)}
+	added := w.patch(t, Document{}, `{"a":{"n":{"$add":1}},"m":{"$add":2}}`)
+	d := w.patch(t, added, `{"a":null}`)
+	if n := RemovedSums(d.Encode()); n != 1 {
+		t.Errorf("%d removed sums before Forget", n)
+	}
+	d.Forget(func(vclock.Dot) bool { return true })
+	if n := RemovedSums(d.Encode()); n != 0 || len(d.root.members) != 1 {
+		t.Errorf("%d removed sums and %d members after Forget", n, len(d.root.members))
+	}
+	shows(t, "joined with an old version", Join(d, added), `{"m":2}`)
+}
+
+// A replica has collected a delete. A patch arrives that was made without knowing of it.
+func TestWithoutCollected(t *testing.T) {
+	clock := new(uint64)
+	a, b := writer{1, clock}, writer{2, clock}
+	version := func(d Document, w writer) vclock.Sibling {
+		s := vclock.Sibling{Dot: vclock.Dot{Actor: w.actor, Counter: d.Seen.Next(w.actor) - 1}, Time: *clock, ContentType: vclock.TypeDocument, Value: d.Encode()}
+		if !d.Exists() {
+			s.Expiry = vclock.Removed
+		}
+		return s
+	}
+	first := a.patch(t, Document{}, `{"card":"4111"}`)
+	deleted := a.put(t, first, "", first.Seen)
+	deletion := version(deleted, a)
+	stable := *clock
+	patched := b.patch(t, first, `{"visits":1}`)
+	patch := version(patched, b)
+	created := b.patch(t, Document{}, `{"visits":1}`)
+
+	for name, test := range map[string]struct {
+		siblings []vclock.Sibling
+		clock    vclock.Clock
+		known    vclock.Clock
+		kept     int
+	}{
+		"the patch alone":               {[]vclock.Sibling{patch}, patched.Seen, vclock.Clock{}, 0},
+		"with the delete":               {[]vclock.Sibling{patch, deletion}, patched.Seen.Join(deleted.Seen), vclock.Clock{}, 2},
+		"the delete is not collected":   {[]vclock.Sibling{patch}, patched.Seen, deleted.Seen, 1},
+		"a new document and the delete": {[]vclock.Sibling{version(created, b), deletion}, created.Seen.Join(deleted.Seen), vclock.Clock{}, 1},
+	} {
+		got := WithoutCollected(vclock.Object{Clock: test.clock, Siblings: test.siblings}, test.known, stable)
+		if len(got.Siblings) != test.kept {
+			t.Errorf("%s: %d versions are kept, want %d", name, len(got.Siblings), test.kept)
+		}
+	}
 }

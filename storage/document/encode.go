@@ -1,9 +1,11 @@
 package document
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/rondodb/rondo/internal/wire"
@@ -18,8 +20,9 @@ var ErrCorrupt = errors.New("document: corrupt encoding")
 
 // versionTable lists the versions that a document mentions. Most documents mention few.
 type versionTable struct {
-	list  []Version
-	place map[Version]uint64
+	list        []Version
+	place       map[Version]uint64
+	removedSums uint64 // how many have been written
 }
 
 // Encode returns the document as it is stored.
@@ -28,10 +31,21 @@ func (d Document) Encode() []byte {
 	body := wire.Codec{}
 	d.root.wire(&body, &t, 0)
 	head := wire.Codec{Writer: wire.Writer{B: []byte{formatVersion}}}
+	head.Number(&t.removedSums)
 	seen := vclock.AppendClock(nil, d.Seen)
 	head.Bytes(&seen)
 	wire.Each(&head, &t.list, 10, func(v *Version) { v.wire(&head) })
 	return append(head.B, body.B...)
+}
+
+// RemovedSums returns how many removed sums an encoded document keeps, without decoding it. It
+// returns 0 for other bytes.
+func RemovedSums(encoded []byte) int {
+	if len(encoded) == 0 {
+		return 0
+	}
+	n, _ := binary.Uvarint(encoded[1:])
+	return int(min(n, math.MaxInt32))
 }
 
 // Decode decodes a document. It does not retain b.
@@ -43,6 +57,7 @@ func Decode(b []byte) (Document, error) {
 		seen []byte
 		t    versionTable
 	)
+	c.Number(&t.removedSums)
 	if c.Bytes(&seen); c.Err() == nil {
 		var err error
 		var rest []byte
@@ -86,10 +101,19 @@ func (t *versionTable) version(c *wire.Codec, v *Version) {
 }
 
 func (t *versionTable) sums(c *wire.Codec, sums *[]sum) {
-	wire.Each(c, sums, 3, func(s *sum) {
-		c.Number(&s.first)
+	wire.Each(c, sums, 4, func(s *sum) {
+		t.version(c, &s.first)
 		t.version(c, &s.last)
 		c.Number(&s.total)
+		c.Check(s.last.Dot.Counter > 0 && s.last.Time > 0, "sum without a version")
+		c.Number(&s.removed.upTo)
+		if s.removed.upTo > 0 {
+			t.version(c, &s.removed.by)
+			c.Number(&s.removed.total)
+		}
+		if !c.Reading && !s.counts() {
+			t.removedSums++
+		}
 	})
 }
 
@@ -104,12 +128,11 @@ func (m *member) wire(c *wire.Codec, t *versionTable, depth int) {
 		c.Check(len(s.value) > 0, "empty value")
 	})
 	t.sums(c, &m.sums)
-	t.sums(c, &m.removed)
 	var names []string
 	if len(m.members) > 0 { // not while reading
 		names = slices.Sorted(maps.Keys(m.members))
 	}
-	wire.Each(c, &names, 5, func(name *string) {
+	wire.Each(c, &names, 4, func(name *string) {
 		wire.Text(c, name)
 		if !c.Reading {
 			below := m.members[*name]

@@ -76,7 +76,7 @@ func Documents(o vclock.Object, indexes ...string) (out []map[string]json.RawMes
 	names := strings.Split(strings.Join(indexes, ","), ",")
 	for i := range o.Siblings {
 		s := &o.Siblings[i]
-		if s.ContentType == document.Type {
+		if s.ContentType == vclock.TypeDocument {
 			if d, err := document.Decode(s.Value); err == nil {
 				out = append(out, d.Assigned()...)
 			}

@@ -1,7 +1,6 @@
 package register
 
 import (
-	"encoding/binary"
 	"fmt"
 	"math"
 	"testing"
@@ -176,8 +175,8 @@ func (h *history) client(id int) {
 func newID(client, number, at int) ID {
 	id := ID{client: uint64(client)}
 	millis := uint64(at) * unit / uint64(time.Millisecond)
-	binary.BigEndian.PutUint64(id.uuid[:], millis<<16|7<<12)
-	binary.BigEndian.PutUint64(id.uuid[8:], uint64(number))
+	id.uuid[0] = millis<<16 | 7<<12
+	id.uuid[1] = uint64(number)
 	return id
 }
 

@@ -1,10 +1,10 @@
 package register
 
 import (
-	"bytes"
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,8 +15,12 @@ import (
 // none.
 type ID struct {
 	client uint64 // a hash of the client's name; of the UUID itself if it has none
-	uuid   [16]byte
+	uuid   [2]uint64
 }
+
+// MaxAhead is how far in the future the time of an ID may be, by the clock of the node that takes
+// the request. Revisions are times too, and later than the ID of the request that makes them.
+const MaxAhead = time.Minute
 
 // errID explains what the text of an ID is.
 var errID = errors.New(`want a UUID of version 7, such as ` +
@@ -35,12 +39,13 @@ func ParseID(s string) (id ID, err error) {
 	if len(text) != 36 || text[8] != '-' || text[13] != '-' || text[18] != '-' || text[23] != '-' {
 		return ID{}, errID
 	}
-	n, err := hex.Decode(id.uuid[:], []byte(strings.ReplaceAll(text, "-", "")))
-	if err != nil || n != len(id.uuid) || id.uuid[6]>>4 != 7 {
+	uuid, err := hex.DecodeString(strings.ReplaceAll(text, "-", ""))
+	if err != nil || len(uuid) != 16 || uuid[6]>>4 != 7 {
 		return ID{}, errID
 	}
+	id.uuid = [2]uint64{binary.BigEndian.Uint64(uuid), binary.BigEndian.Uint64(uuid[8:])}
 	if name == "" {
-		name = string(id.uuid[:])
+		name = string(uuid)
 	}
 	id.client = ring.Digest([]byte(name))
 	return id, nil
@@ -49,7 +54,7 @@ func ParseID(s string) (id ID, err error) {
 // Time returns when the ID was made, by the client's clock, to the millisecond.
 func (id ID) Time() time.Time { return time.UnixMilli(int64(id.millis())) }
 
-func (id ID) millis() uint64 { return binary.BigEndian.Uint64(id.uuid[:]) >> 16 }
+func (id ID) millis() uint64 { return id.uuid[0] >> 16 }
 
 // since returns a revision below that of every change that the request makes: the end of the
 // millisecond in which it was named.
@@ -60,11 +65,14 @@ func (id ID) since() uint64 {
 	return (id.millis() + 1) * uint64(time.Millisecond)
 }
 
-func (id ID) after(o ID) bool { return bytes.Compare(id.uuid[:], o.uuid[:]) > 0 }
+// compare orders IDs by their UUIDs, and so by their times.
+func (id ID) compare(other ID) int { return slices.Compare(id.uuid[:], other.uuid[:]) }
 
 // Append appends the 24 bytes of the ID to dst.
 func (id ID) Append(dst []byte) []byte {
-	return append(binary.BigEndian.AppendUint64(dst, id.client), id.uuid[:]...)
+	dst = binary.BigEndian.AppendUint64(dst, id.client)
+	dst = binary.BigEndian.AppendUint64(dst, id.uuid[0])
+	return binary.BigEndian.AppendUint64(dst, id.uuid[1])
 }
 
 // IDLen is the length of an ID in bytes.
@@ -73,6 +81,6 @@ const IDLen = 24
 // DecodeID reads what Append has written, IDLen bytes.
 func DecodeID(b []byte) (id ID) {
 	id.client = binary.BigEndian.Uint64(b)
-	copy(id.uuid[:], b[8:])
+	id.uuid = [2]uint64{binary.BigEndian.Uint64(b[8:]), binary.BigEndian.Uint64(b[16:])}
 	return id
 }

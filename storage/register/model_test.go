@@ -303,7 +303,7 @@ type attempt struct {
 	key          string
 	change       Change
 	until, tries int
-	sent, before Mark // the change that was proposed last, and the one that it was built on
+	sent         []Result // the proposals that have applied the change
 	result       Result
 	done         func(outcome, Result, vclock.Object)
 }
@@ -324,7 +324,7 @@ func (t *attempt) end(o outcome, r Result, object vclock.Object) {
 }
 
 func (t *attempt) giveUp() {
-	if t.sent == (Mark{}) {
+	if len(t.sent) == 0 {
 		t.end(notApplied, Result{}, vclock.Object{})
 		return
 	}
@@ -412,14 +412,15 @@ func (t *attempt) propose(found vclock.Object) {
 	}
 	base := vclock.Merge(t.disk.keys[t.key], found)
 	change := t.change
-	if t.sent != (Mark{}) {
-		in, sure := Includes(base, t.sent, t.before)
+	var included *Result
+	for _, sent := range t.sent {
+		in, sure := Includes(base, sent.Applied)
 		if !sure {
 			t.end(unknown, Result{}, vclock.Object{})
 			return
 		}
 		if in {
-			change = Change{}
+			change, included = Change{}, &sent
 		}
 	}
 	next, result, err := Next(base, lead.Ballot, t.clock(), t.after(), change)
@@ -435,11 +436,11 @@ func (t *attempt) propose(found vclock.Object) {
 		t.again(true)
 		return
 	}
-	if t.sent == (Mark{}) || change.Make != nil {
-		t.result = result
-		if MarkOf(next) != MarkOf(base) {
-			t.sent, t.before = MarkOf(next), MarkOf(base)
-		}
+	t.result = result
+	if included != nil {
+		t.result = *included
+	} else if result.Applied != (Mark{}) {
+		t.sent = append(t.sent, result)
 	}
 	if result.Refused && t.bug == refusedFromMemory {
 		t.end(answeredOK, t.result, next)

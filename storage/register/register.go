@@ -21,6 +21,8 @@ type Change struct {
 	Condition Condition
 	Revision  uint64 // for IfMatch
 	ID        ID     // zero = a repeated request counts again
+	// KeepValue has the register remember the new value, which must be JSON, for a repeated request.
+	KeepValue bool
 	// Make returns the new value or tombstone, given the present value, nil = there is none. Its
 	// error refuses the change. Without Make, nothing changes: this is a read.
 	Make func(old *vclock.Sibling) (vclock.Sibling, error)
@@ -31,6 +33,12 @@ type Result struct {
 	// the revision that the change has made, or else the present one, 0 = there never was any. It
 	// grows with every change of the register, deletes included.
 	Revision uint64
+	// Version is the one with that revision, without notes. It is nil for a repeated request whose
+	// value is no longer known.
+	Version *vclock.Sibling
+	Expiry  uint64 // of that version
+	// Applied identifies the change, if it was made just now. Otherwise it is zero.
+	Applied  Mark
 	Refused  bool  // the condition did not hold
 	Repeated bool  // an earlier request with this ID has made the change
 	Err      error // of Change.Make
@@ -42,6 +50,8 @@ var (
 	ErrOvertaken = errors.New("another owner has become the holder of this key")
 	// ErrForgotten means that nobody knows any more whether a repeated request was done before.
 	ErrForgotten = errors.New("the register has forgotten whether this request has changed it")
+	// ErrAhead means that the ID comes from a fast clock, and there is no room for more such IDs.
+	ErrAhead = errors.New("too many recent requests have IDs from the future")
 )
 
 // Next returns what a register becomes by a change that its holder makes under a ballot. The holder
@@ -58,52 +68,106 @@ func Next(
 		return o, Result{}, err
 	}
 	if c.ID != (ID{}) {
-		switch revision, done, known := n.find(c.ID); {
-		case !known:
-			return o, Result{}, ErrForgotten
-		case done:
+		first, err := n.find(c.ID, wall)
+		if err != nil {
+			return o, Result{}, err
+		}
+		if first != nil {
 			o, err = Settle(o, b)
-			return o, Result{Revision: revision, Repeated: true}, err
+			return o, repeated(first, now), err
 		}
 	}
-	changed := len(o.Siblings) == 0 // "not found" must stay true, too
-	next := func(s vclock.Sibling) {
+
+	changed := false
+	advance := func(s vclock.Sibling) {
 		s.Time = max(wall, now.Time+1, after+1, c.ID.since()+1)
-		now, changed, n.origin = s, true, b
+		now = s
+		changed = true
+		n.mark(Mark{b, s.Time})
 	}
 	if now.Expired(wall) {
-		next(vclock.Sibling{Tombstone: true})
+		advance(vclock.Sibling{Tombstone: true})
 	}
-	out := Result{}
-	switch exists := !now.Tombstone; {
-	case c.Condition == IfAbsent && exists,
-		c.Condition == IfMatch && (now.Time == 0 || now.Time != c.Revision):
-		out.Refused = true
-	case c.Make != nil:
-		old := &now
-		if !exists {
-			old = nil
-		}
-		s, err := c.Make(old)
-		// a named delete of nothing is remembered too: a late copy of it must delete nothing
-		if out.Err = err; err != nil || s.Tombstone && !exists && c.ID == (ID{}) {
-			break
-		}
-		if next(s); c.ID != (ID{}) {
-			n.remember(c.ID, now.Time)
+	var result Result
+	next, err := c.evaluate(now)
+	switch {
+	case errors.Is(err, errCondition):
+		result.Refused = true
+	case err != nil:
+		result.Err = err
+	case next != nil:
+		advance(*next)
+		result.Applied = n.marks[0]
+		if c.ID != (ID{}) {
+			n.remember(c.request(now))
 		}
 	}
+	if now.Time == 0 { // "not found" must stay true, too
+		advance(vclock.Sibling{Tombstone: true})
+	}
+
+	result.Revision, result.Expiry, result.Version = now.Time, now.Expiry, withoutNotes(now)
 	if !changed {
-		out.Revision = now.Time
 		o, err = Settle(o, b)
-		return o, out, err
+		return o, result, err
 	}
-	if now.Time == 0 {
-		next(vclock.Sibling{Tombstone: true})
-	}
-	now.Notes, out.Revision = n.encode(), now.Time
+	n.trim(wall, now.Tombstone)
+	now.Notes = n.encode()
 	o, err = write(o, b, now)
-	return o, out, err
+	return o, result, err
+}
+
+var errCondition = errors.New("the condition does not hold")
+
+// evaluate returns the version that the change makes of the present one, nil if it changes nothing.
+func (c *Change) evaluate(now vclock.Sibling) (*vclock.Sibling, error) {
+	var old *vclock.Sibling
+	if !now.Tombstone {
+		old = &now
+	}
+	switch {
+	case c.Condition == IfAbsent && old != nil:
+		return nil, errCondition
+	case c.Condition == IfMatch && (now.Time == 0 || now.Time != c.Revision):
+		return nil, errCondition
+	case c.Make == nil:
+		return nil, nil
+	}
+	next, err := c.Make(old)
+	if err != nil {
+		return nil, err
+	}
+	// With an ID, even a delete of nothing is remembered: a late copy of it must delete nothing.
+	if next.Tombstone && old == nil && c.ID == (ID{}) {
+		return nil, nil
+	}
+	return &next, nil
+}
+
+// request returns what a register remembers of the change, which has made a version.
+func (c *Change) request(made vclock.Sibling) request {
+	r := request{ID: c.ID, revision: made.Time, expiry: made.Expiry}
+	if c.KeepValue && len(made.Value) <= maxKeptValue {
+		r.value = made.Value
+	}
+	return r
+}
+
+// repeated returns the result of the first request with an ID, as far as it is still known.
+func repeated(first *request, now vclock.Sibling) Result {
+	result := Result{Revision: first.revision, Expiry: first.expiry, Repeated: true}
+	switch {
+	case now.Time == first.revision:
+		result.Version = withoutNotes(now)
+	case len(first.value) > 0:
+		result.Version = &vclock.Sibling{Time: first.revision, Expiry: first.expiry, ContentType: vclock.TypeJSON, Value: first.value}
+	}
+	return result
+}
+
+func withoutNotes(s vclock.Sibling) *vclock.Sibling {
+	s.Notes = nil
+	return &s
 }
 
 // Of returns the object of a register in its canonical form: its clock has its own versions alone.
@@ -121,7 +185,7 @@ func Of(o vclock.Object) vclock.Object {
 // was stamped before after.
 func read(o vclock.Object, after uint64) (now vclock.Sibling, n notes, err error) {
 	if len(o.Siblings) == 0 {
-		n.forgotten = max(after, vclock.MinRegisterTombstoneAge) - vclock.MinRegisterTombstoneAge
+		n.created = earlier(after, vclock.MinRegisterTombstoneAge)
 		return vclock.Sibling{Tombstone: true}, n, nil
 	}
 	now = o.Siblings[0]
@@ -152,29 +216,27 @@ func write(o vclock.Object, b Ballot, s vclock.Sibling) (vclock.Object, error) {
 	return Of(vclock.Object{Siblings: []vclock.Sibling{s}}), nil
 }
 
-// Mark names one change of a register: its revision, and the ballot under which it was made.
+// Mark identifies one change of a register: the ballot under which it was made, and its revision.
 type Mark struct {
-	origin   Ballot
+	ballot   Ballot
 	revision uint64
 }
 
-// MarkOf returns the mark of the last change of a register.
-func MarkOf(o vclock.Object) Mark {
+// Includes reports whether a register includes a change that a holder had proposed before it was
+// overtaken. If it does not, it never will, once a later version than o has a majority. sure is
+// false if too many holders have changed the register since.
+func Includes(o vclock.Object, change Mark) (in, sure bool) {
 	if len(o.Siblings) == 0 {
-		return Mark{}
+		return false, true
 	}
-	s := &o.Siblings[0]
-	n, _ := notesOf(s) // Next reports an error
-	return Mark{n.origin, s.Time}
-}
-
-// Includes reports whether a register includes a change that its holder had proposed before it was
-// overtaken, built on the change before. The change is not there, and never will be, once a later
-// version than o has a majority. sure is false if neither can be seen from o.
-func Includes(o vclock.Object, change, before Mark) (in, sure bool) {
-	now := MarkOf(o)
-	if now.origin == change.origin {
-		return now.revision >= change.revision, true
+	n, err := notesOf(&o.Siblings[0])
+	if err != nil {
+		return false, false
 	}
-	return false, now == before
+	for _, last := range n.marks {
+		if last.ballot <= change.ballot {
+			return last.ballot == change.ballot && last.revision >= change.revision, true
+		}
+	}
+	return false, len(n.marks) < maxMarks
 }

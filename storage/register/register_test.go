@@ -2,7 +2,9 @@ package register
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
+	"strconv"
 	"testing"
 	"time"
 
@@ -59,17 +61,108 @@ func TestClockThatWasAhead(t *testing.T) {
 	if _, err := change(now.AddDate(1, 0, 0), ID{}); err != nil {
 		t.Fatal(err)
 	}
-	for i := range 3 * maxRequests {
+	const requests = maxRequests + 10
+	for i := range requests {
 		at := now.Add(time.Duration(i) * time.Second)
 		if r, err := change(at, nameAt(t, at, i)); err != nil || r.Repeated {
 			t.Fatalf("request %d: %+v, %v", i, r, err)
 		}
 	}
-	for i := range 3 * maxRequests {
+	for i := range requests {
 		at := now.Add(time.Duration(i) * time.Second)
 		r, err := change(at, nameAt(t, at, i))
-		if known := i >= 2*maxRequests; known != r.Repeated || known != (err == nil) {
+		if known := i >= requests-maxRequests; known != r.Repeated || known != (err == nil) {
 			t.Fatalf("request %d again: %+v, %v", i, r, err)
+		}
+	}
+}
+
+// counter is a register to which requests add.
+type counter struct {
+	object vclock.Object
+	now    time.Time
+}
+
+func newCounter() *counter {
+	return &counter{now: time.Date(2026, 12, 24, 0, 0, 0, 0, time.UTC)}
+}
+
+func (c *counter) add(id ID) (result Result, err error) {
+	c.now = c.now.Add(time.Millisecond)
+	c.object, result, err = Next(c.object, First(1), uint64(c.now.UnixNano()), 0, Change{
+		ID:        id,
+		KeepValue: true,
+		Make: func(old *vclock.Sibling) (vclock.Sibling, error) {
+			n := 0
+			if old != nil {
+				n, _ = strconv.Atoi(string(old.Value))
+			}
+			return vclock.Sibling{Value: []byte(strconv.Itoa(n + 1))}, nil
+		},
+	})
+	return result, err
+}
+
+// A client whose clock is ahead sends more requests than a register can remember.
+func TestFastClockAffectsOnlyItsClient(t *testing.T) {
+	c := newCounter()
+	refused := 0
+	for i := range maxRequests + 100 {
+		if _, err := c.add(nameAt(t, c.now.Add(30*time.Second), i)); errors.Is(err, ErrAhead) {
+			refused++
+		}
+		if _, err := c.add(nameAt(t, c.now.Add(-100*time.Millisecond), i)); err != nil {
+			t.Fatalf("request %d of a client with a correct clock: %v", i, err)
+		}
+	}
+	if want := maxRequests/2 + 100; refused != want {
+		t.Errorf("%d requests from the future were refused, want %d", refused, want)
+	}
+}
+
+func TestRepeatedRequestsAsTheyAge(t *testing.T) {
+	c := newCounter()
+	var ids []ID
+	for i := range 2 * minRequests {
+		ids = append(ids, nameAt(t, c.now, i))
+		if _, err := c.add(ids[i]); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if r, err := c.add(ids[0]); err != nil || !r.Repeated || string(r.Version.Value) != "1" {
+		t.Errorf("repeated at once: %+v, %v", r, err)
+	}
+
+	c.now = c.now.Add(2 * time.Minute)
+	if _, err := c.add(ID{}); err != nil {
+		t.Fatal(err)
+	}
+	if r, err := c.add(ids[minRequests]); err != nil || !r.Repeated || r.Version != nil {
+		t.Errorf("one of the newest, repeated late: %+v, %v", r, err)
+	}
+	if _, err := c.add(ids[0]); !errors.Is(err, ErrForgotten) {
+		t.Errorf("the oldest, repeated late: %v", err)
+	}
+}
+
+func TestIncludesAcrossBallots(t *testing.T) {
+	change := func(o vclock.Object, b Ballot) (vclock.Object, Mark) {
+		o, r, err := Next(o, b, 1, 0, Change{Make: func(*vclock.Sibling) (s vclock.Sibling, err error) { return s, nil }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return o, r.Applied
+	}
+	o, chosen := change(vclock.Object{}, First(1))
+	_, lost := change(o, First(1))
+	for ring := uint64(2); ring <= maxMarks+1; ring++ {
+		o, _ = change(o, First(ring))
+		known := ring <= maxMarks
+		if in, sure := Includes(o, chosen); in != known || sure != known {
+			t.Errorf("under ballot %d, the chosen change: in=%t, sure=%t", ring, in, sure)
+		}
+		if in, sure := Includes(o, lost); in || sure != known {
+			t.Errorf("under ballot %d, the lost change: in=%t, sure=%t", ring, in, sure)
 		}
 	}
 }

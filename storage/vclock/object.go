@@ -31,6 +31,15 @@ func (o Object) IsRegister() bool {
 	return len(o.Siblings) > 0 && o.Siblings[0].Dot.Actor == Register
 }
 
+// TypeDocument is the content type of the versions in a merge bucket (package document). Clients
+// cannot write it.
+const TypeDocument = "application/vnd.rondo.document"
+
+// IsDocument reports whether the object belongs to a merge bucket.
+func (o Object) IsDocument() bool {
+	return len(o.Siblings) > 0 && o.Siblings[0].ContentType == TypeDocument
+}
+
 // Removed is the expiry of a version that deletes its key, but has a value, with which others merge
 // it. It has long expired on every clock. So it counts as a tombstone, and is collected like one.
 const Removed = 1
@@ -97,6 +106,8 @@ func (o Object) StateAt(now uint64) State {
 	}
 	switch {
 	case live && dead:
+		return Mixed
+	case live && len(o.Siblings) > 1 && o.IsDocument(): // each may have removed what the others have left
 		return Mixed
 	case live:
 		return Live
