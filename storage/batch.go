@@ -244,6 +244,7 @@ func (s *Store) keep(c step) {
 		t.expiring.put(c.is.due)
 	}
 	s.listed(w.group, w.key.Bucket, w.key.Name, c.was.entry, c.is.entry)
+	shrinkGaps(w.entries)
 	// a value that has expired may be collected before ExpiredSince finds it
 	if !w.quiet && (c.value != nil || c.was.entry.last != 0) {
 		s.cfg.Changed(w.key.Bucket, w.key.Name)

@@ -29,6 +29,7 @@ type fieldIndex struct {
 	bucket, fields string
 	complete       atomic.Bool // there are entries for all objects
 	seen           atomic.Int64
+	gap            knownGap // lets Find skip deleted entries
 }
 
 func (x *fieldIndex) note() []byte {
@@ -169,8 +170,9 @@ func appendFieldKey(dst []byte, id uint64, entry string) []byte {
 
 // entryChange adds or removes an entry of a field index.
 type entryChange struct {
-	key  []byte
-	size int // of the value in it; 0 = the entry is removed
+	index *fieldIndex
+	key   []byte
+	size  int // of the value in it; 0 = the entry is removed
 }
 
 // changeEntries returns how entries change if old is replaced by new.
@@ -195,7 +197,7 @@ func changeEntries(indexes []*fieldIndex, name string, old, new vclock.Object) (
 		}
 		for entry, size := range entries {
 			if size >= 0 {
-				out = append(out, entryChange{appendFieldKey(nil, x.id, entry), size})
+				out = append(out, entryChange{index: x, key: appendFieldKey(nil, x.id, entry), size: size})
 			}
 		}
 	}
@@ -217,6 +219,15 @@ func putEntries(b *leveldb.Batch, changes []entryChange) {
 			continue
 		}
 		b.Put(e.key, binary.BigEndian.AppendUint16(nil, uint16(e.size)))
+	}
+}
+
+// shrinkGaps tells the indexes of the entries that a write has added.
+func shrinkGaps(changes []entryChange) {
+	for _, e := range changes {
+		if e.size > 0 {
+			e.index.gap.add(func() []byte { return e.key })
+		}
 	}
 }
 
@@ -359,7 +370,7 @@ func (s *Store) Find(
 	keys := &util.Range{
 		Start: appendFieldKey(nil, x.id, from), Limit: appendFieldKey(nil, x.id, to),
 	}
-	_, err = s.listRange(nil, *keys, reverse, func(k, v []byte) (bool, error) {
+	_, err = s.listRange(&x.gap, *keys, reverse, func(k, v []byte) (bool, error) {
 		if _, _, err := parseFieldKey(k, v); err != nil {
 			return false, s.corruptNote(err)
 		}

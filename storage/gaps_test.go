@@ -1,12 +1,15 @@
 package storage
 
 import (
+	"bytes"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
+
+	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -100,4 +103,56 @@ func TestGapsBesideWriters(t *testing.T) {
 	}
 	close(stop)
 	group.Wait()
+}
+
+// TestIndexAsQueueSkipsFinishedJobs counts the deleted entries that a search for the next job still
+// has to visit, while jobs are added before and behind the known gap.
+func TestIndexAsQueueSkipsFinishedJobs(t *testing.T) {
+	s := mustOpen(t, Config{Dir: t.TempDir(), gapAfter: -1})
+	defer mustClose(t, s)
+	mustSetIndexes(t, s, map[string][]string{"people": {"due"}})
+	wantConsistent(t, s)
+	index := s.fields.get("people", "due")
+	var finished [][]byte
+	for i := range 200 {
+		job := jsonValue(`{"due":%d}`, i)
+		update(t, s, person(i), job)
+		entries := changeEntries([]*fieldIndex{index}, person(i).Name, vclock.Object{},
+			vclock.Object{Siblings: []vclock.Sibling{job}})
+		finished = append(finished, entries[0].key)
+		update(t, s, person(i), vclock.Sibling{Tombstone: true})
+	}
+	wantJobs := func(want ...string) {
+		t.Helper()
+		if got := findKeys(t, s, "due", "", "\xff", false); !slices.Equal(got, want) {
+			t.Fatalf("found %q, want %q", got, want)
+		}
+	}
+	wantJobs()
+	update(t, s, person(500), jsonValue(`{"due":500}`))
+	all := util.BytesPrefix(appendFieldKey(nil, index.id, ""))
+	rest := index.gap.last.trim(*all, false)
+	visited := slices.DeleteFunc(finished, func(key []byte) bool { return bytes.Compare(key, rest.Start) < 0 })
+	if len(visited) > 0 {
+		t.Errorf("the next search visits %d finished jobs", len(visited))
+	}
+	wantJobs("500")
+	update(t, s, person(501), jsonValue(`{"due":7}`))
+	wantJobs("501", "500")
+}
+
+// A busy queue gets new entries during every slow scan. They must neither be hidden by the gap, nor
+// keep it from being remembered.
+func TestGapIsRememberedBesideNewEntries(t *testing.T) {
+	all := util.Range{Start: []byte("a"), Limit: []byte("z")}
+	for reverse, want := range map[bool]string{false: "k to z", true: "a to k\x00"} {
+		var g knownGap
+		_, scan := g.begin(all, reverse)
+		g.add(func() []byte { return []byte("k") })
+		g.remember(scan, nil)
+		rest, _ := g.begin(all, reverse)
+		if got := fmt.Sprintf("%s to %s", rest.Start, rest.Limit); got != want {
+			t.Errorf("reverse %v: the next scan visits %q, want %q", reverse, got, want)
+		}
+	}
 }

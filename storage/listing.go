@@ -5,8 +5,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -93,15 +91,13 @@ func (s *Store) Range(
 // listRange calls yield for the records of a small range, in order or the last one first, until it
 // returns false or an error. The iterator must not be used beyond the range: to find the next key,
 // it would pass over all that was deleted behind it, which may be millions of keys. What was
-// deleted at the beginning of the range is passed over once, if there is a gap to remember it.
+// deleted at the beginning of the range is passed over once: g remembers it.
 func (s *Store) listRange(
 	g *knownGap, keys util.Range, reverse bool, yield func(k, v []byte) (bool, error),
 ) (more bool, err error) {
-	var added uint64
-	if g != nil {
-		keys, added = g.last.Load().without(keys, reverse), g.added.Load()
-	}
+	keys, scan := g.begin(keys, reverse)
 	if bytes.Compare(keys.Start, keys.Limit) >= 0 {
+		g.abandon(scan)
 		return true, nil
 	}
 	began := time.Now()
@@ -112,14 +108,13 @@ func (s *Store) listRange(
 		first, next = it.Last, it.Prev
 	}
 	ok := first()
-	if g != nil && time.Since(began) >= s.cfg.gapAfter && it.Error() == nil {
-		from, to := keys.Start, keys.Limit
-		if ok && reverse {
-			from = append(bytes.Clone(it.Key()), 0)
-		} else if ok {
-			to = it.Key()
-		}
-		g.found(from, to, added)
+	switch {
+	case it.Error() != nil || time.Since(began) < s.cfg.gapAfter:
+		g.abandon(scan)
+	case ok:
+		g.remember(scan, it.Key())
+	default:
+		g.remember(scan, nil)
 	}
 	for ; ok; ok = next() {
 		if more, err := yield(it.Key(), it.Value()); err != nil || !more {
@@ -239,63 +234,4 @@ func parseListingEntry(v []byte) (listingEntry, error) {
 		return bad()
 	}
 	return e, nil
-}
-
-// gapAfter is how long it takes to find the first key of a range at least, for the way to be
-// remembered.
-const gapAfter = 2 * time.Millisecond
-
-// knownGap remembers where the listing index of a partition is empty: the last range in which a
-// listing had to pass over many deleted entries. goleveldb keeps these until a compaction, and
-// would visit them again for each page of what is left behind them. Safe for concurrent use.
-type knownGap struct {
-	mu    sync.Mutex // held while the others change
-	last  atomic.Pointer[gap]
-	added atomic.Uint64 // counts new entries of the index
-}
-
-// gap is a range without entries: start is in it, end is not.
-type gap struct{ start, end []byte }
-
-// without returns the range without the part of the gap at its beginning, or its end in reverse.
-func (g *gap) without(r util.Range, reverse bool) util.Range {
-	switch {
-	case g == nil:
-	case !reverse && bytes.Compare(r.Start, g.start) >= 0 && bytes.Compare(r.Start, g.end) < 0:
-		r.Start = g.end
-	case reverse && bytes.Compare(r.Limit, g.start) > 0 && bytes.Compare(r.Limit, g.end) <= 0:
-		r.Limit = g.start
-	}
-	return r
-}
-
-// found remembers that there is nothing in [start, end), unless entries were added since added was
-// read. The gap grows if it touches the last one.
-func (p *knownGap) found(start, end []byte, added uint64) {
-	next := &gap{bytes.Clone(start), bytes.Clone(end)}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	last := p.last.Load()
-	switch {
-	case p.added.Load() != added:
-		return // not even for a moment: a listing could pass over the new entry
-	case last == nil:
-	case bytes.Equal(last.end, start):
-		next.start = last.start
-	case bytes.Equal(last.start, end):
-		next.end = last.end
-	}
-	p.last.Store(next)
-}
-
-// add notes that the index has a new entry.
-func (p *knownGap) add(key func() []byte) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.added.Add(1)
-	if g := p.last.Load(); g != nil {
-		if k := key(); bytes.Compare(k, g.start) >= 0 && bytes.Compare(k, g.end) < 0 {
-			p.last.Store(nil)
-		}
-	}
 }
