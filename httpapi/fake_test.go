@@ -337,8 +337,6 @@ func (f *replica) List(
 		return refuse("the bucket has no groups")
 	case !group:
 		return refuse("the prefix must contain the delimiter")
-	case strings.HasPrefix(o.From, o.Prefix):
-		return refuse("the prefix: leave that out")
 	}
 	ranges, err := (&fields.Question{By: o.By, Is: o.Is, From: o.From, To: o.To}).Ranges()
 	if err != nil {

@@ -35,12 +35,6 @@ func (b *Bucket) inGroup(prefix string) bool {
 func newSpan(bucket *Bucket, o *ListOptions) (*span, *Error) {
 	switch {
 	case bucket.inGroup(o.Prefix):
-		for name, bound := range map[string]string{"from": o.From, "to": o.To} {
-			if strings.HasPrefix(bound, o.Prefix) {
-				return nil, reject(CodeInvalid, "%s=%s begins with the prefix: leave that out, "+
-					"and give only what follows it", name, bound)
-			}
-		}
 		s := &span{from: o.Prefix + o.From, to: o.Prefix + o.To, reverse: o.Reverse}
 		if o.To == "" {
 			s.to = after(o.Prefix)

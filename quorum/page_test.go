@@ -381,3 +381,11 @@ func TestPageErrors(t *testing.T) {
 		}
 	})
 }
+
+// The range from src/src/b is valid, even if it looks like a repeated prefix.
+func TestPageBoundMayBeginLikeThePrefix(t *testing.T) {
+	s, e := newSpan(&Bucket{Group: "/"}, &ListOptions{Prefix: "src/", From: "src/b", To: "src/c"})
+	if e != nil || s.from != "src/src/b" || s.to != "src/src/c" {
+		t.Errorf("got %+v, %v", s, e)
+	}
+}
