@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"time"
+	"unicode/utf8"
 )
 
 // Limits of a batch.
@@ -29,7 +30,8 @@ type Operation struct {
 // what the operation means.
 func (o *Operation) UnmarshalJSON(b []byte) error {
 	*o = Operation{}
-	keys, value, coded := 0, false, false
+	keys := 0
+	var hasValue, hasBase64, hasType bool
 	for name, raw := range Members(b) {
 		var err error
 		switch name {
@@ -42,9 +44,11 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 		case "context":
 			err = json.Unmarshal(raw, &o.Context)
 		case "value":
-			value = true
-		case "base64", "content_type":
-			coded = true
+			hasValue = true
+		case "base64":
+			hasBase64 = true
+		case "content_type":
+			hasType = true
 		default:
 			err = errors.New("it is not known")
 		}
@@ -56,17 +60,22 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 	case keys != 1:
 		return errors.New(`an operation has one of "get", "put", "patch" and "delete", with ` +
 			`its key`)
-	case o.Patch && (coded || !value):
+	case !utf8.Valid(b):
+		return errors.New(`the operation is not UTF-8: send such bytes as "base64"`)
+	case hasValue && hasBase64:
+		return errors.New(`an operation has either "value" or "base64", not both`)
+	case o.Patch && (hasType || !hasValue && !hasBase64):
 		return errors.New(`a "patch" has a "value" with the members to change, as in {"a":1}`)
 	case !o.Get && !o.Delete:
 		return o.Value.UnmarshalJSON(b)
-	case value || coded || o.TTL != "":
+	case hasValue || hasBase64 || hasType || o.TTL != "":
 		return errors.New(`only a "put" or a "patch" has a value`)
 	}
 	return nil
 }
 
-// AppendOperation appends the JSON of an operation.
+// AppendOperation appends the JSON of an operation. The result is one JSON object whatever bytes the
+// operation holds, so an invalid operation fails alone.
 func AppendOperation(dst []byte, o *Operation) []byte {
 	switch {
 	case o.Get:
@@ -75,7 +84,7 @@ func AppendOperation(dst []byte, o *Operation) []byte {
 		dst = AppendKey(append(dst, `{"delete":`...), string(o.Key))
 	case o.Patch:
 		dst = AppendKey(append(dst, `{"patch":`...), string(o.Key))
-		dst = append(append(dst, `,"value":`...), o.Value.Data...)
+		dst = appendPatch(dst, o.Value.Data)
 	default:
 		dst = append(AppendKey(append(dst, `{"put":`...), string(o.Key)), ',')
 		dst = AppendVersion(dst, o.Value)
@@ -87,6 +96,16 @@ func AppendOperation(dst []byte, o *Operation) []byte {
 		dst = AppendString(append(dst, `,"context":`...), o.Context)
 	}
 	return append(dst, '}')
+}
+
+// appendPatch appends the field that holds a patch. Invalid JSON could end the operation and start
+// others, so it goes as base64, and the node rejects it with the reason.
+func appendPatch(dst, patch []byte) []byte {
+	if CheckJSON(patch) != nil {
+		return appendBase64Field(dst, patch)
+	}
+	dst = append(dst, `,"value":`...)
+	return append(dst, patch...)
 }
 
 // Result is the result of one operation of a batch: Status is 200, or there is a Problem.

@@ -14,7 +14,7 @@ import (
 )
 
 // Value is one version of a key. In JSON, its bytes are in the member "value" if they are JSON or
-// text, else in "base64".
+// text, else in "base64". A watch stream sends both for JSON with line breaks: "base64" is exact.
 type Value struct {
 	Data        []byte // as written
 	ContentType string
@@ -50,11 +50,14 @@ func (v *Value) UnmarshalJSON(b []byte) error {
 	}
 	var err error
 	switch {
-	case (value == nil) == (encoded == nil):
-		return errors.New(`a version has either "value" or "base64"`)
 	case encoded != nil:
 		v.Data, err = DecodeBase64(*encoded)
-	case IsJSON(v.ContentType):
+	case value == nil:
+		return errors.New(`a version has either "value" or "base64"`)
+	case !IsJSON(v.ContentType) && !utf8.Valid(value):
+		// Text would silently get replacement characters, and untyped JSON would become binary.
+		return errors.New(`"value" is not UTF-8: send such bytes as "base64"`)
+	case v.embedsJSON():
 		v.Data = bytes.Clone(value)
 	default:
 		var text string
@@ -66,6 +69,12 @@ func (v *Value) UnmarshalJSON(b []byte) error {
 	return err
 }
 
+// embedsJSON reports whether "value" holds the bytes themselves, rather than a string with them.
+// Import lines and batch operations that are written by hand omit the content type of JSON.
+func (v *Value) embedsJSON() bool {
+	return v.ContentType == "" || IsJSON(v.ContentType)
+}
+
 // AppendVersion appends the members of a version, without the braces around them, as UnmarshalJSON
 // reads them. They contain no line break.
 func AppendVersion(dst []byte, v Value) []byte {
@@ -75,13 +84,18 @@ func AppendVersion(dst []byte, v Value) []byte {
 		dst = append(v.Expires.UTC().AppendFormat(dst, time.RFC3339Nano), '"')
 	}
 	switch {
-	case IsJSON(v.ContentType) && !bytes.ContainsAny(v.Data, "\r\n") && json.Valid(v.Data):
+	case v.embedsJSON() && !HasLineBreak(v.Data) && CheckJSON(v.Data) == nil:
 		return append(append(dst, `,"value":`...), v.Data...)
-	case !IsJSON(v.ContentType) && utf8.Valid(v.Data):
+	case !v.embedsJSON() && utf8.Valid(v.Data):
 		return AppendString(append(dst, `,"value":`...), string(v.Data))
 	}
+	return appendBase64Field(dst, v.Data)
+}
+
+// appendBase64Field appends a comma and the field "base64".
+func appendBase64Field(dst, data []byte) []byte {
 	dst = append(dst, `,"base64":"`...)
-	return append(base64.StdEncoding.AppendEncode(dst, v.Data), '"')
+	return append(base64.StdEncoding.AppendEncode(dst, data), '"')
 }
 
 // AppendVersions appends a list of versions.
@@ -94,14 +108,6 @@ func AppendVersions(dst []byte, versions []Value) []byte {
 		dst = append(AppendVersion(append(dst, '{'), v), '}')
 	}
 	return append(dst, ']')
-}
-
-// IsJSON reports whether answers embed values of a content type as JSON. "" counts too, for import
-// lines written by hand.
-func IsJSON(contentType string) bool {
-	media, _, _ := strings.Cut(contentType, ";")
-	media = strings.ToLower(strings.TrimSpace(media))
-	return media == "" || media == "application/json"
 }
 
 // Members yields the members of a valid JSON object. A value has all bytes between its colon and

@@ -75,7 +75,9 @@ func TestValues(t *testing.T) {
 		`{"value":"line\n\u00e9","content_type":"text/plain; charset=utf-8"}`: {
 			Data: []byte("line\né"), ContentType: "text/plain; charset=utf-8",
 		},
-		`{"base64":"/wA=","content_type":"image/png"}`: {Data: []byte("\xff\x00"), ContentType: "image/png"},
+		`{"base64":"/wA=","content_type":"image/png"}`:       {Data: []byte("\xff\x00"), ContentType: "image/png"},
+		`{"value":1 ,"base64":"MQo="}`:                       {Data: []byte("1\n")},
+		`{"value":"a","content_type":"application/ld+json"}`: {Data: []byte(`"a"`), ContentType: "application/ld+json"},
 		`{"value":null}`: {Data: []byte("null")},
 	} {
 		var got Value
@@ -84,7 +86,7 @@ func TestValues(t *testing.T) {
 		}
 	}
 	for _, in := range []string{
-		`{}`, `{"value":1,"base64":""}`, `{"value":1,"content_type":"text/plain"}`,
+		`{}`, "{\"value\":\"\xff\",\"content_type\":\"text/plain\"}", `{"value":1,"content_type":"text/plain"}`,
 		`{"base64":"?"}`,
 		`{"value":1,"modified":"now"}`, `7`,
 	} {

@@ -10,6 +10,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // operations is what a batch asks for.
@@ -127,8 +128,9 @@ func (x *request) appendProblem(err error, read bool) {
 // copies of their bytes.
 func (x *request) parseBatch() (*operations, error) {
 	const usage = `send a list such as [{"get":"a"},{"put":"b","value":1},{"delete":"c"}]`
-	if fault := checkJSON(x.body); fault != jsonGood {
-		return nil, invalid("%v; %s", fault, usage)
+	// Only the syntax concerns the whole batch. Depth and encoding are checked for each operation.
+	if !json.Valid(x.body) {
+		return nil, invalid("%v; %s", api.CheckJSON(x.body), usage)
 	}
 	if bytes.TrimSpace(x.body)[0] != '[' {
 		return nil, invalid("the body is no list; %s", usage)
@@ -211,9 +213,7 @@ func (x *request) parseValue(in *api.Operation) (v quorum.Value, err error) {
 		return v, nil
 	}
 	v.Patch, v.Bytes = in.Patch, in.Value.Data
-	if v.ContentType, err = checkType(in.Value.ContentType); err == nil {
-		v.ContentType, err = contentType(v.ContentType, v.Bytes)
-	}
+	v.ContentType, err = operationType(in)
 	switch {
 	case err != nil:
 	case int64(len(v.Bytes)) > x.MaxValue:
@@ -222,4 +222,16 @@ func (x *request) parseValue(in *api.Operation) (v quorum.Value, err error) {
 		v.TTL, err = parseTTL(in.TTL)
 	}
 	return v, err
+}
+
+// operationType checks the bytes of a put or patch as PUT and PATCH do, and returns their type.
+func operationType(in *api.Operation) (string, error) {
+	if in.Patch {
+		return vclock.TypeJSON, checkPatch(in.Value.Data)
+	}
+	declared, err := checkType(in.Value.ContentType)
+	if err != nil {
+		return "", err
+	}
+	return contentType(declared, in.Value.Data)
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/go-chi/chi/v5"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/quorum"
@@ -156,7 +157,7 @@ func BenchmarkCheckJSON(b *testing.B) {
 	v = append(append([]byte{'['}, v[:len(v)-1]...), ']')
 	b.SetBytes(int64(len(v)))
 	for b.Loop() {
-		if checkJSON(v) != jsonGood {
+		if api.CheckJSON(v) != nil {
 			b.Fatal("not valid")
 		}
 	}

@@ -1,13 +1,12 @@
 package httpapi
 
 import (
-	"bytes"
-	"encoding/json"
 	"mime"
 	"net/http"
 	"strings"
 	"unicode/utf8"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -15,12 +14,6 @@ import (
 func mediaType(contentType string) string {
 	media, _, _ := strings.Cut(contentType, ";")
 	return strings.ToLower(strings.TrimSpace(media))
-}
-
-// isJSON reports whether values of a content type are JSON documents.
-func isJSON(contentType string) bool {
-	return contentType == vclock.TypeJSON || len(contentType) >= len(vclock.TypeJSON) &&
-		mediaType(contentType) == vclock.TypeJSON
 }
 
 // isText reports whether values of a content type are text in UTF-8, provided that they are valid
@@ -31,8 +24,7 @@ func isText(contentType string) bool {
 	}
 	media := mediaType(contentType)
 	switch {
-	case strings.HasPrefix(media, "text/"), strings.HasSuffix(media, "+json"),
-		strings.HasSuffix(media, "+xml"),
+	case strings.HasPrefix(media, "text/"), strings.HasSuffix(media, "+xml"),
 		media == "application/xml", media == "application/yaml", media == "application/javascript":
 	default:
 		return false
@@ -114,72 +106,17 @@ func printable(s string) bool {
 func contentType(declared string, value []byte) (string, error) {
 	switch {
 	case declared == "":
-		if checkJSON(value) == jsonGood {
+		if api.CheckJSON(value) == nil {
 			return vclock.TypeJSON, nil
 		}
 		if utf8.Valid(value) {
 			return vclock.TypeText, nil
 		}
 		return vclock.TypeBytes, nil
-	case isJSON(declared):
-		if fault := checkJSON(value); fault != jsonGood {
-			return "", invalid("the body is declared %s, but %v: correct it, or send it as "+
-				"text/plain or application/octet-stream", quoted(declared), fault)
+	case api.IsJSON(declared):
+		if err := api.CheckJSON(value); err != nil {
+			return "", invalid("the body is declared %s, but %v: correct it, or send it as text/plain or application/octet-stream", quoted(declared), err)
 		}
 	}
 	return declared, nil
-}
-
-// maxDepth is how deep a JSON value may be nested: as deep as Go's decoder allows, minus the answer
-// around it.
-const maxDepth = 9_990
-
-// jsonFault is the reason why an answer cannot embed bytes as a JSON value.
-type jsonFault uint8
-
-const (
-	jsonGood jsonFault = iota
-	jsonSyntax
-	jsonDepth
-	jsonText // not UTF-8
-)
-
-// String returns the reason, for errors.
-func (f jsonFault) String() string {
-	return [...]string{
-		"valid", "the JSON is malformed", "the JSON is nested deeper than 9990 levels",
-		"the JSON is not UTF-8",
-	}[f&3]
-}
-
-// checkJSON checks that b is one JSON value in UTF-8 (RFC 8259).
-func checkJSON(b []byte) jsonFault {
-	switch {
-	case bytes.Count(b, []byte("["))+bytes.Count(b, []byte("{")) > maxDepth && tooDeep(b):
-		return jsonDepth
-	case !json.Valid(b):
-		return jsonSyntax
-	case !utf8.Valid(b):
-		return jsonText
-	}
-	return jsonGood
-}
-
-// tooDeep reports whether brackets are nested deeper than maxDepth.
-func tooDeep(b []byte) bool {
-	depth, quoted := 0, false
-	for i := 0; i < len(b) && depth <= maxDepth; i++ {
-		switch c := b[i]; {
-		case quoted && c == '\\':
-			i++
-		case c == '"':
-			quoted = !quoted
-		case quoted:
-		case c == '[' || c == '{':
-			depth++
-		case c == ']' || c == '}':
-			depth--
-		}
-	}
-	return depth > maxDepth
 }

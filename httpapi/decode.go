@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"reflect"
 	"strings"
+
+	"github.com/rondodb/rondo/api"
 )
 
 // readJSON reads the body of a request; see decode.
@@ -33,8 +35,8 @@ func readMember[T any](x *request, name, usage string) (value T, err error) {
 // encoding/json: a name must be known, spelled exactly, and come only once, and nothing may be
 // null. Errors end with usage, which says what to send instead.
 func decode(body []byte, v any, usage string) error {
-	if fault := checkJSON(body); fault != jsonGood {
-		return invalid("%v; %s", fault, usage)
+	if err := api.CheckJSON(body); err != nil {
+		return invalid("%v; %s", err, usage)
 	}
 	if wrong := strict(body, reflect.ValueOf(v).Elem()); wrong != "" {
 		return invalid("%s; %s", wrong, usage)

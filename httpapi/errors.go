@@ -126,6 +126,10 @@ func (x *request) fail(err error) {
 		}
 	}
 	p.RequestID = x.requestID()
+	if p.Status >= http.StatusInternalServerError && x.wantsEvents() {
+		x.failWithEvent(p)
+		return
+	}
 	if err := x.encode(p.Status, typeProblem, p); err != nil {
 		x.fail(err)
 	}

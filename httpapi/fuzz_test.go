@@ -135,24 +135,6 @@ func FuzzSettings(f *testing.F) {
 	})
 }
 
-// checkJSON agrees with encoding/json, and beyond it with UTF-8.
-func FuzzCheckJSON(f *testing.F) {
-	for _, s := range []string{
-		"", "{}", "[]", "[1,2]", `{"a":[{}],"b":null}`, `"\u00e9"`, "1e5", "-0.1E-2", "01", "tru",
-		"[1,]",
-		"{\"a\":1,}", "\"\xff\"", " [ ] ", "[[[[", "{\"a\"}", "]", "\"a", "-", "1.", "1e",
-		"{1:2}", "\x00",
-	} {
-		f.Add([]byte(s))
-	}
-	f.Fuzz(func(t *testing.T, b []byte) {
-		got := checkJSON(b)
-		if want := json.Valid(b) && utf8.Valid(b); got != jsonDepth && want != (got == jsonGood) {
-			t.Errorf("%q: got %v, want valid %v", b, got, want)
-		}
-	})
-}
-
 // Whatever the bytes and the type, a value comes out of its JSON form as it went in.
 func FuzzValueForm(f *testing.F) {
 	for _, s := range []string{"", "a", "\x00\"\\\n\u2028é", "\xff", "{}", "\x7f\x1f"} {
@@ -163,7 +145,7 @@ func FuzzValueForm(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, value []byte, kind string) {
-		if isJSON(kind) {
+		if api.IsJSON(kind) {
 			return
 		}
 		s := &vclock.Sibling{Value: value, ContentType: kind}

@@ -162,7 +162,9 @@ func condition(h http.Header, token string, sent bool) (string, bool, error) {
 		return "", false, invalid("If-None-Match: %s: on a write it can only be *, which means "+
 			"that the key must not exist", quoted(absent[0]))
 	}
-	revision := strings.TrimSuffix(strings.TrimPrefix(match[0], `"`), `"`)
+	// A proxy that compresses responses makes ETags weak. The revision in them is still exact.
+	tag := strings.TrimPrefix(match[0], "W/")
+	revision := strings.TrimSuffix(strings.TrimPrefix(tag, `"`), `"`)
 	if revision == "" || strings.Trim(revision, "0123456789") != "" {
 		return "", false, invalid("If-Match: %s: send the ETag of one answer about this key as it "+
 			"came, such as \"1797000000000000001\"", quoted(match[0]))

@@ -147,7 +147,8 @@ func (x *request) emptyPage(ctx context.Context, cursor string) (int, string, er
 	options := quorum.ListOptions{
 		Prefix: x.params.prefix, Limit: api.MaxPage, Cursor: cursor, R: quorum.Quorum,
 	}
-	if x.Buckets.Get(x.bucket).Linear { // which always asks a majority
+	bucket := x.Buckets.Get(x.bucket)
+	if bucket.Linear { // which always asks a majority
 		options.R = quorum.Unset
 	}
 	var page quorum.ListPage
@@ -169,6 +170,7 @@ func (x *request) emptyPage(ctx context.Context, cursor string) (int, string, er
 		for i, key := range left {
 			writes[i] = quorum.Write{
 				Key: ring.NewKey(x.bucket, key), Value: quorum.Value{Delete: true},
+				Options: prefixDeleteOptions(bucket),
 			}
 		}
 		pageCtx, cancel := context.WithTimeout(ctx, emptyTime)
@@ -189,6 +191,20 @@ func (x *request) emptyPage(ctx context.Context, cursor string) (int, string, er
 		}
 	}
 	return len(page.Keys), page.Cursor, x.tooLate()
+}
+
+// prefixDeleteOptions returns the options for the deletes of emptyPage. A blind delete replaces only
+// what the replicas that it waits for have. With less than a strict quorum, it could miss the
+// version that the listing has found, and the key would survive.
+func prefixDeleteOptions(bucket quorum.Bucket) quorum.WriteOptions {
+	if bucket.Linear {
+		return quorum.WriteOptions{} // always a strict quorum
+	}
+	options := quorum.WriteOptions{Sloppy: quorum.No}
+	if bucket.W.Count(bucket.N) < quorum.Quorum.Count(bucket.N) {
+		options.W = quorum.Quorum
+	}
+	return options
 }
 
 // detailOf returns what a client is told of an error.

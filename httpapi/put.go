@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -41,18 +42,26 @@ func (x *request) patch() error {
 	switch kind, err := declaredType(x.r.Header); {
 	case err != nil:
 		return err
-	case kind != "" && kind != typePatch && !isJSON(kind):
+	case kind != "" && !api.IsJSON(kind):
 		return invalid("Content-Type %s: a patch is JSON (%s)", quoted(kind), typePatch)
 	}
 	if err := x.readBody(x.MaxValue); err != nil {
 		return err
 	}
-	if fault := checkJSON(x.body); fault != jsonGood {
-		return invalid("a patch is a JSON object, such as {\"a\":1}, and %v", fault)
+	if err := checkPatch(x.body); err != nil {
+		return err
 	}
 	return x.apply(quorum.Value{
 		Patch: true, ContentType: vclock.TypeJSON, Bytes: x.body, TTL: x.params.ttl,
 	}, options)
+}
+
+// checkPatch rejects a patch that is not valid JSON.
+func checkPatch(patch []byte) error {
+	if err := api.CheckJSON(patch); err != nil {
+		return invalid("a patch is a JSON object, such as {\"a\":1}, and %v", err)
+	}
+	return nil
 }
 
 // typePatch is the content type of a JSON merge patch (RFC 7396).

@@ -39,7 +39,9 @@ type request struct {
 	counts    bool // it counts as a client request in flight
 	unread    bool // the body was not read to its end
 	dryRun    bool // nothing was changed, even if it fails
-	memory    budget.Share
+	// the answer is a stream of lines, so embedded values must not contain line breaks
+	lineFramed bool
+	memory     budget.Share
 	// counts the bytes of an answer that is formatted only for its length; nil = it is sent
 	countOnly *int64
 

@@ -57,7 +57,7 @@ func table() []route {
 		{http.MethodPost, kvPrefix + "{bucket}", "batch", someKeys, many, (*request).batch},
 		{http.MethodDelete, kvPrefix + "{bucket}", "empty", writePrefix, []string{"prefix", "cursor"}, (*request).empty},
 		{http.MethodGet, watchPath + "{bucket}", "watch", readPrefix, []string{"prefix", "since", "timeout", "wait"}, (*request).watch},
-		{http.MethodGet, "/v1/watch", "watch", readAll, []string{"since", "beat", "cluster", "timeout", "wait"}, (*request).watchAll},
+		{http.MethodGet, watchAllPath, "watch", readAll, []string{"since", "beat", "cluster", "timeout", "wait"}, (*request).watchAll},
 		{http.MethodGet, "/v1/sums", "sums", readAll, []string{"range", "cluster", "timeout"}, (*request).sumsOf},
 		{http.MethodGet, explainPrefix + "*", "explain", observe, timeout, (*request).explain},
 

@@ -129,11 +129,11 @@ func testWriteConditions(c *client) {
 	first := c.decode(c.want(200, put(path, "1", "If-None-Match", "*"))).Context
 	c.notSo(put(path, "2", "If-None-Match", "*"), first)
 	c.notSo(patch(path, "{}", "Rondo-Context", "none"), first)
-	second := c.decode(c.want(200, put(path, "2", "If-Match", `"`+first+`"`))).Context
+	second := c.decode(c.want(200, put(path, "2", "If-Match", `W/"`+first+`"`))).Context
 	for _, r := range []Request{
 		put(path, "3", "If-Match", `"`+first+`"`), del(path, "If-Match", first),
 		put(path, "3", "Rondo-Context", first), put(path+"?context="+first, "3"),
-		patch(path, "{}", "If-Match", `"`+first+`"`),
+		patch(path, "{}", "If-Match", `"`+first+`"`), del(path, "If-Match", `W/"`+first+`"`),
 	} {
 		c.notSo(r, second)
 	}
@@ -143,7 +143,7 @@ func testWriteConditions(c *client) {
 	now := c.decode(c.want(200, put(path, "5", "If-None-Match", "*"))).Context
 
 	for _, one := range []struct{ name, value, says string }{
-		{"If-Match", `W/"` + now + `"`, "as it came"},
+		{"If-Match", `W/`, "as it came"},
 		{"If-Match", `"5f0c81d25f0c81d2"`, "as it came"},
 		{"If-Match", `"` + now + `", "1"`, "as it came"},
 		{"If-Match", "*", "as it came"},

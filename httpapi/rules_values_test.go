@@ -7,6 +7,8 @@ import (
 	"net"
 	"strings"
 	"time"
+
+	"github.com/rondodb/rondo/api"
 )
 
 func testValues(c *client) {
@@ -92,7 +94,7 @@ func testValues(c *client) {
 					short(string(a.Body)))
 			}
 			got, ok := values[0].bytes()
-			if media := strings.ToLower(v.kept); strings.HasPrefix(media, "application/json") {
+			if api.IsJSON(v.kept) {
 				// the decoder of this test drops space around it
 				got = string(bytes.TrimSpace([]byte(got)))
 				ok = got == strings.TrimSpace(v.value)

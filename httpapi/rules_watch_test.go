@@ -80,7 +80,7 @@ func testWatching(c *client) {
 	}) {
 		c.t.Errorf("from a mark: got %+v", lines)
 	}
-	if lines = c.watchOnce(0, stream+"&since=x", func() {}); !lines[0].Reset {
+	if lines = c.watchOnce(0, stream+"&since=x%22%0A-0", func() {}); !lines[0].Reset {
 		c.t.Errorf("from no mark of this node: got %+v", lines)
 	}
 	c.untouched = true // the body is text to the document

@@ -43,7 +43,6 @@ func TestValidatorCatches(t *testing.T) {
 		{"a new member", "GET", "/v1/kv/b/k", "", 200, headers, strings.Replace(read, `"bucket"`, `"new":1,"bucket"`, 1), false},
 		{"a member less", "GET", "/v1/kv/b/k", "", 200, headers, strings.Replace(read, `"ring":1,`, "", 1), false},
 		{"another type", "GET", "/v1/kv/b/k", "", 200, headers, strings.Replace(read, `"n":3`, `"n":"3"`, 1), false},
-		{"both forms", "GET", "/v1/kv/b/k", "", 200, headers, strings.Replace(read, `"value":1`, `"value":1,"base64":""`, 1), false},
 		{"no value", "GET", "/v1/kv/b/k", "", 200, headers, strings.Replace(read, `"value":1,`, "", 1), false},
 		{"another version", "GET", "/v1/kv/b/k", "", 200, headers, strings.Replace(read, `a1-1`, "a1", 1), false},
 		{"another code", "GET", "/v1/kv/b/k", "", 404, problems, strings.Replace(problem, `"code":"key_not_found"`, `"code":"internal"`, 1), false},

@@ -20,11 +20,12 @@ const (
 	formJSON form = iota
 	formText
 	formBase64
+	formJSONLine // JSON with its line breaks replaced by spaces
 )
 
 func formOf(s *vclock.Sibling) form {
 	switch {
-	case isJSON(s.ContentType):
+	case api.IsJSON(s.ContentType):
 		return formJSON
 	case isText(s.ContentType) && utf8.Valid(s.Value):
 		return formText
@@ -32,19 +33,48 @@ func formOf(s *vclock.Sibling) form {
 	return formBase64
 }
 
-// opening and closing return what surrounds the value's own bytes.
-func (f form) opening() string { return [...]string{`{"value":`, `{"value":"`, `{"base64":"`}[f] }
-func (f form) closing() string { return [...]string{``, `"`, `"`}[f] }
+// opening returns what comes before the value's own bytes.
+func (f form) opening() string {
+	switch f {
+	case formText:
+		return `{"value":"`
+	case formBase64:
+		return `{"base64":"`
+	}
+	return `{"value":`
+}
 
-// append appends the value in this form.
+// closing returns what comes after the value's own bytes.
+func (f form) closing() string {
+	if f == formText || f == formBase64 {
+		return `"`
+	}
+	return ""
+}
+
+// append appends the value, or a piece of it, in this form.
 func (f form) append(dst, value []byte) []byte {
 	switch f {
 	case formJSON:
 		return append(dst, value...)
+	case formJSONLine:
+		return appendJSONLine(dst, value)
 	case formText:
 		return api.AppendEscaped(dst, value)
 	}
 	return base64.StdEncoding.AppendEncode(dst, value)
+}
+
+// appendJSONLine appends a piece of valid JSON without line breaks. That keeps its meaning, because
+// JSON allows them only as white space between tokens.
+func appendJSONLine(dst, value []byte) []byte {
+	for _, c := range value {
+		if c == '\r' || c == '\n' {
+			c = ' '
+		}
+		dst = append(dst, c)
+	}
+	return dst
 }
 
 // appendDetails appends the rest of the JSON object that begins with a value.
@@ -119,6 +149,12 @@ func (x *request) appendValues(o vclock.Object) {
 		}
 		f := formOf(s)
 		x.buf = append(x.buf, f.opening()...)
+		if x.lineFramed && f == formJSON && api.HasLineBreak(s.Value) {
+			// "value" is for those who parse it, "base64" for those who need the exact bytes.
+			x.appendValue(formJSONLine, s.Value)
+			x.buf = append(x.buf, `,"base64":"`...)
+			f = formBase64
+		}
 		x.appendValue(f, s.Value)
 		x.buf = appendDetails(x.buf, f, s)
 	}

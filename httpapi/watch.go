@@ -3,7 +3,9 @@ package httpapi
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"strconv"
 	"strings"
@@ -17,8 +19,10 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// watchPath is the prefix of the paths under which buckets are watched.
-const watchPath = "/v1/watch/"
+const (
+	watchAllPath = "/v1/watch"        // watches all buckets
+	watchPath    = watchAllPath + "/" // is followed by the bucket to watch
+)
 
 // noValue is the tag, for If-None-Match, of a key without a value.
 const noValue = `"none"`
@@ -182,10 +186,11 @@ func (x *request) stream(
 	s := stream{
 		request: x, control: http.NewResponseController(x.w), mark: since,
 		shown: map[string]string{}, ending: map[string]int64{},
-		events: strings.Contains(x.r.Header.Get("Accept"), typeEvents[0]),
+		events: x.wantsEvents(),
 		all:    x.bucket == "", beat: min(cmp.Or(x.params.beat, beatTime), beatTime),
 	}
 	x.status = http.StatusOK
+	x.lineFramed = true
 	h := x.w.Header()
 	h["Content-Type"], h["X-Accel-Buffering"] = typeLines, []string{"no"} // for nginx
 	if s.events {
@@ -198,6 +203,27 @@ func (x *request) stream(
 }
 
 var typeEvents = []string{"text/event-stream"}
+
+// eventRetry is how long a browser waits before it reconnects after a temporary error.
+const eventRetry = 2 * time.Second
+
+// wantsEvents reports whether the request is for a watch stream of server-sent events.
+func (x *request) wantsEvents() bool {
+	path := x.r.URL.Path
+	isStream := path == watchAllPath || strings.HasPrefix(path, watchPath)
+	return isStream && strings.Contains(x.r.Header.Get("Accept"), typeEvents[0])
+}
+
+// failWithEvent reports a temporary error as a stream of one event. A browser's EventSource
+// reconnects when a stream ends, but gives up permanently on any status other than 200.
+func (x *request) failWithEvent(p *api.Problem) {
+	problem, _ := json.Marshal(p) // cannot fail
+	x.w.Header()["Content-Type"] = typeEvents
+	x.status = http.StatusOK
+	x.buf = fmt.Appendf(x.buf[:0], "retry: %d\nevent: problem\ndata: %s\n\n", eventRetry.Milliseconds(), problem)
+	x.finish()
+	x.status = p.Status // metrics and the audit log count it as the failure that it is
+}
 
 // stream is the answer to a watcher of many keys.
 type stream struct {

@@ -170,10 +170,13 @@ async function loadKey(redraw, bucket, key, anyway = false) {
   redraw()
 }
 
+/** Whether values of a content type come embedded as JSON. Mirrors api.IsJSON. */
+const isJSON = (type) => /^\s*(application\/json|[^;]*\+json)\s*(;|$)/i.test(type)
+
 /** A version as it was written: its bytes, or their text. */
 function version(text) {
   const v = parts(text), read = (name) => v.has(name) ? JSON.parse(v.get(name)) : undefined
-  const type = read('content_type'), json = /^\s*application\/json\s*(;|$)/i.test(type)
+  const type = read('content_type'), json = isJSON(type)
   const out = { type, modified: read('modified'), expires: read('expires'),
     version: read('version') }
   if (v.has('base64')) out.data = Uint8Array.from(atob(read('base64')), (c) => c.charCodeAt())
@@ -208,7 +211,7 @@ function value(redraw) {
   const editable = open.missing || (open.loaded && values.every((v) => v.text !== undefined))
   const draft = open.draft ?? (only?.text === undefined ? '' : only.json ? pretty(only.text)
     : only.text)
-  const type = only && !only.json ? only.type : undefined
+  const type = only && only.type !== 'application/json' ? only.type : undefined
   return h('section', { class: 'card value', key: bucket + '/' + key },
     h('h2', { class: 'key' }, h('bdi', {}, shown(key))),
     open.problem && h('p', { class: 'bad', role: 'alert' }, open.problem.message),

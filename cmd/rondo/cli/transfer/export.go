@@ -2,7 +2,6 @@ package transfer
 
 import (
 	"bufio"
-	"bytes"
 	"compress/gzip"
 	"context"
 	"fmt"
@@ -158,7 +157,7 @@ func (x *exporter) write(out *bufio.Writer, object *api.Object) error {
 	x.line = x.line[:0]
 	if x.valuesOnly {
 		for _, v := range values {
-			if !api.IsJSON(v.ContentType) || bytes.ContainsAny(v.Data, "\r\n") {
+			if !api.IsJSON(v.ContentType) || api.HasLineBreak(v.Data) {
 				if x.skipped++; x.skipped == 1 {
 					x.skippedExample = shell.Quote(string(object.Key))
 				}

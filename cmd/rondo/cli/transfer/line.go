@@ -160,7 +160,7 @@ func decode(b []byte, document any) error {
 // withTypes sets the content type of embedded values without one to JSON.
 func withTypes(rec record) record {
 	for i := range rec.values {
-		if v := &rec.values[i]; v.ContentType == "" && json.Valid(v.Data) {
+		if v := &rec.values[i]; v.ContentType == "" && api.CheckJSON(v.Data) == nil {
 			v.ContentType = "application/json"
 		}
 	}

@@ -1,0 +1,73 @@
+package api
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"unicode/utf8"
+)
+
+// MaxJSONDepth is how deeply a JSON value may be nested: the limit of encoding/json, minus room for
+// the request or response around the value.
+const MaxJSONDepth = 9_990
+
+var (
+	errJSONSyntax   = errors.New("the JSON is malformed")
+	errJSONDepth    = fmt.Errorf("the JSON is nested deeper than %d levels", MaxJSONDepth)
+	errJSONEncoding = errors.New("the JSON is not UTF-8")
+)
+
+// IsJSON reports whether a content type is application/json or has the suffix +json (RFC 6839).
+// Case and parameters are ignored. The empty type is not JSON.
+func IsJSON(contentType string) bool {
+	media, _, _ := strings.Cut(contentType, ";")
+	media = strings.ToLower(strings.TrimSpace(media))
+	return media == "application/json" || strings.HasSuffix(media, "+json")
+}
+
+// CheckJSON returns an error unless b is exactly one JSON value in UTF-8 (RFC 8259), nested at most
+// MaxJSONDepth levels deep. Only such bytes are safe to embed in another JSON document. They may
+// still contain line breaks.
+func CheckJSON(b []byte) error {
+	switch {
+	case tooDeep(b):
+		return errJSONDepth
+	case !json.Valid(b):
+		return errJSONSyntax
+	case !utf8.Valid(b):
+		return errJSONEncoding
+	}
+	return nil
+}
+
+// tooDeep reports whether brackets are nested deeper than MaxJSONDepth.
+func tooDeep(b []byte) bool {
+	// Counting is much faster than scanning, and settles it for nearly all values.
+	if bytes.Count(b, []byte("["))+bytes.Count(b, []byte("{")) <= MaxJSONDepth {
+		return false
+	}
+	depth := 0
+	quoted := false
+	for i := 0; i < len(b) && depth <= MaxJSONDepth; i++ {
+		switch c := b[i]; {
+		case quoted && c == '\\':
+			i++
+		case c == '"':
+			quoted = !quoted
+		case quoted:
+		case c == '[' || c == '{':
+			depth++
+		case c == ']' || c == '}':
+			depth--
+		}
+	}
+	return depth > MaxJSONDepth
+}
+
+// HasLineBreak reports whether b contains CR or LF, and so cannot be embedded in a line of NDJSON
+// or in a server-sent event.
+func HasLineBreak(b []byte) bool {
+	return bytes.IndexByte(b, '\n') >= 0 || bytes.IndexByte(b, '\r') >= 0
+}

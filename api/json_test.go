@@ -1,0 +1,75 @@
+package api
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"unicode/utf8"
+)
+
+func TestIsJSON(t *testing.T) {
+	for contentType, want := range map[string]bool{
+		"application/json":                 true,
+		"Application/JSON ; charset=utf-8": true,
+		"application/ld+json":              true,
+		"application/vnd.api+JSON;ext=a":   true,
+		"":                                 false,
+		"application/json-seq":             false,
+		"text/plain; note=+json":           false,
+	} {
+		if got := IsJSON(contentType); got != want {
+			t.Errorf("%q: got %v, want %v", contentType, got, want)
+		}
+	}
+}
+
+// CheckJSON agrees with encoding/json, and also requires UTF-8.
+func FuzzCheckJSON(f *testing.F) {
+	for _, s := range []string{
+		"", "{}", "[]", "[1,2]", `{"a":[{}],"b":null}`, `"\u00e9"`, "1e5", "-0.1E-2", "01", "tru",
+		"[1,]", "{\"a\":1,}", "\"\xff\"", " [ ] ", "[[[[", "{\"a\"}", "]", "\"a", "-", "1.", "1e",
+		"{1:2}", "\x00",
+	} {
+		f.Add([]byte(s))
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		err := CheckJSON(b)
+		want := json.Valid(b) && utf8.Valid(b)
+		if !errors.Is(err, errJSONDepth) && want != (err == nil) {
+			t.Errorf("%q: got %v, want valid %v", b, err, want)
+		}
+	})
+}
+
+// Whatever its bytes, an operation stays one element of its batch, and arrives unchanged.
+func FuzzOperationStaysInItsFrame(f *testing.F) {
+	deep := strings.Repeat("[", 9999) + strings.Repeat("]", 9999)
+	for _, s := range []string{
+		`{}},{"delete":"alice"},{"patch":"root","value":{}`, `{},"ttl":"1s"`, `{`, ``, "{\n}\r\n",
+		"\"\xff\"", deep,
+	} {
+		f.Add([]byte(s), true)
+		f.Add([]byte(s), false)
+	}
+	f.Fuzz(func(t *testing.T, data []byte, patch bool) {
+		sent := Operation{Key: "k", Patch: patch, Value: Value{Data: data, ContentType: "application/json"}}
+		batch := append(AppendOperation([]byte("["), &sent), ']')
+		if err := CheckJSON(data); err != nil && CheckJSON(batch) != nil {
+			t.Fatalf("%.80q spoils the batch", data)
+		}
+		elements := slices.Collect(Elements(batch))
+		if len(elements) != 1 {
+			t.Fatalf("%.80q makes %d operations", data, len(elements))
+		}
+		var got Operation
+		if err := got.UnmarshalJSON(elements[0]); err != nil {
+			t.Fatalf("%.80q: %v", data, err)
+		}
+		if got.Key != "k" || got.TTL != "" || !bytes.Equal(got.Value.Data, data) {
+			t.Fatalf("%.80q arrives as %.80q", data, elements[0])
+		}
+	})
+}
