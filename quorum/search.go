@@ -278,7 +278,7 @@ func (c *Coordinator) documents(r *Read, index string) []map[string]json.RawMess
 	if err != nil || hasExpired(expiry, now) { // Shown has logged an error
 		return nil
 	}
-	return []map[string]json.RawMessage{d.Constant()}
+	return []map[string]json.RawMessage{{index: d.Constant(strings.Split(index, "."))}}
 }
 
 // beginReceipt makes the receipt of the page, in case that no key is found.

@@ -33,7 +33,7 @@ func TestSearchBehindALongValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := orders(t, 3, indexed)
 		defer c.close()
-		long := strings.Repeat("x", 300)
+		long := strings.Repeat("x", 3000)
 		putOrders(t, c, fmt.Sprintf(`{"c":%q,"t":5}`, long), fmt.Sprintf(`{"c":%q,"t":"5"}`, long),
 			fmt.Sprintf(`{"c":%q,"t":6}`, long))
 		for _, reverse := range []bool{false, true} {
@@ -49,6 +49,48 @@ func TestSearchBehindALongValue(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Nested fields are found in every type of bucket, also when a page ends at the longest entry.
+func TestSearchByNestedField(t *testing.T) {
+	long := strings.Repeat("x", 2040)
+	for name, settings := range map[string]Bucket{
+		"siblings":     {N: 3, R: Quorum, W: Quorum, DW: Quorum, Index: "a.b"},
+		"merge":        {N: 3, R: Quorum, W: Quorum, DW: Quorum, Index: "a.b", Merge: true},
+		"linearizable": {N: 3, R: Quorum, W: Quorum, DW: Quorum, Index: "a.b", Linear: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := orders(t, 3, settings)
+			defer c.close()
+			for key, value := range map[string]string{
+				"1":       `{"a":{"b":"` + long + `z"}}`,
+				"2":       `{"a":{"b":"` + long + `y"}}`,
+				"literal": `{"a.b":"x"}`,
+			} {
+				v := Value{ContentType: vclock.TypeJSON, Bytes: []byte(value)}
+				_, err := c.node(1).coordinator.Put(t.Context(), ring.NewKey("orders", key), v, WriteOptions{})
+				if err != nil {
+					t.Fatalf("%s: %v", name, err)
+				}
+			}
+			var got []string
+			options := ListOptions{By: "a.b", Limit: 1}
+			for {
+				page, err := c.node(2).coordinator.List(t.Context(), "orders", options)
+				if err != nil {
+					t.Fatalf("%s: %v", name, err)
+				}
+				got = append(got, page.Keys...)
+				if page.Cursor == "" {
+					break
+				}
+				options.Cursor = page.Cursor
+			}
+			if !slices.Equal(got, []string{"2", "1"}) {
+				t.Errorf("%s: got %q", name, got)
+			}
+		})
+	}
 }
 
 // However large the values are, and whatever the limit, a page takes little more memory than it

@@ -69,7 +69,7 @@ func TestFieldIndex(t *testing.T) {
 	}
 	update(t, s, person(2), vclock.Sibling{Tombstone: true})
 	update(t, s, person(3), jsonValue(`[]`))
-	long := strings.Repeat("long", 100)
+	long := strings.Repeat("long", 600)
 	update(t, s, person(4), jsonValue(`{"age":"%s"}`, long+"1"))
 	update(t, s, person(4), jsonValue(`{"age":"%s"}`, long+"2")) // the entry is the same
 	wantConsistent(t, s)

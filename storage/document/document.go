@@ -159,30 +159,33 @@ func (m member) isObject() bool {
 	return below > m.newest()
 }
 
-// Assigned returns what clients have given to the members of the document, without what is in other
-// objects. Concurrent values of one member are in different maps, the newest one in the first.
-func (d Document) Assigned() (out []map[string]json.RawMessage) {
-	for name, m := range d.root.members {
-		for i, a := range m.set {
-			if i == len(out) {
-				out = append(out, map[string]json.RawMessage{})
-			}
-			out[i][name] = a.value
-		}
+// Assigned returns the concurrent values that clients have assigned to the field at a path, newest
+// first. It includes those that a newer value of an enclosing field hides: a join may reveal them.
+func (d Document) Assigned(path []string) (out []json.RawMessage) {
+	m := d.root
+	for _, name := range path {
+		m = m.members[name]
+	}
+	for _, a := range m.set {
+		out = append(out, a.value)
 	}
 	return out
 }
 
-// Constant returns the members of the document that show what one client has given to them. So they
-// are no objects, and nothing was added to them since.
-func (d Document) Constant() map[string]json.RawMessage {
-	out := map[string]json.RawMessage{}
-	for name, m := range d.root.members {
-		if len(m.set) > 0 && m.counts() == 0 && !m.isObject() {
-			out[name] = m.set[0].value
+// Constant returns the value that a reader is shown at a path, if one client has assigned it. It
+// returns nil for a missing field, an object, and a number to which something was added since.
+func (d Document) Constant(path []string) json.RawMessage {
+	m := d.root
+	for _, name := range path {
+		if !m.isObject() {
+			return nil
 		}
+		m = m.members[name]
 	}
-	return out
+	if len(m.set) == 0 || m.counts() != 0 || m.isObject() {
+		return nil
+	}
+	return m.set[0].value
 }
 
 // Exists reports whether the document exists: it was written, and not deleted since.

@@ -4,6 +4,9 @@
 // of the fields, in an encoding whose bytes are in the order of the values. Package storage keeps
 // the entries, and package quorum asks for them.
 //
+// A dot in a name always leads into a nested object: "address.city" is the field city of the object
+// address. So a field whose own name contains a dot cannot be indexed.
+//
 // Values are strings, numbers, true and false. Anything else, such as an array, has no entry. The
 // order is false, true, numbers by their value, then strings by their bytes.
 package fields
@@ -27,10 +30,10 @@ import (
 )
 
 const (
-	maxFields  = 4   // of an index
-	maxIndexes = 8   // of a bucket
-	maxName    = 64  // bytes of a field's name
-	maxSorted  = 256 // see Entry
+	maxFields  = 4    // of an index
+	maxIndexes = 8    // of a bucket
+	maxName    = 64   // bytes of a field's path
+	maxSorted  = 2048 // see Entry
 )
 
 // Split returns the indexes in a bucket's settings, where each has a line.
@@ -63,38 +66,77 @@ func Check(indexes string) error {
 					"them, each once and with at most %d bytes, as in \"customer,created\"", index,
 					maxName)
 			}
+			if err := checkPath(name); err != nil {
+				return fmt.Errorf("index %q: %w", index, err)
+			}
 		}
 	}
 	return nil
 }
 
-// Documents returns the versions of a key that are JSON objects, with the members that the indexes
-// are about: all of them could take many times the memory of the object. Of a document that merges,
-// it returns all values that some reader may be shown of one member. Two members of it may never
-// have been together.
+// checkPath rejects a path that has an empty name, or a name with white space around it.
+func checkPath(path string) error {
+	for name := range strings.SplitSeq(path, ".") {
+		trimmed := strings.TrimSpace(name)
+		if trimmed == "" {
+			return errors.New(`a field name is empty: a dot goes between the names of nested fields, as in "address.city"`)
+		}
+		if trimmed != name {
+			return fmt.Errorf("the field name %q begins or ends with white space: write %q", name, trimmed)
+		}
+	}
+	return nil
+}
+
+// Documents returns the versions of a key that are JSON, each as a map from path to value. It has
+// only the fields of the given indexes: all of them could take many times the memory of the object.
+// For a document that merges, it returns every value that some reader may be shown, each in a map
+// of its own. That is enough because such a bucket's indexes have one field.
 func Documents(o vclock.Object, indexes ...string) (out []map[string]json.RawMessage) {
-	names := strings.Split(strings.Join(indexes, ","), ",")
+	paths := strings.Split(strings.Join(indexes, ","), ",")
 	for i := range o.Siblings {
 		s := &o.Siblings[i]
-		if s.ContentType == vclock.TypeDocument {
-			if d, err := document.Decode(s.Value); err == nil {
-				out = append(out, d.Assigned()...)
-			}
-			continue
+		switch {
+		case s.ContentType == vclock.TypeDocument:
+			out = append(out, assignedFields(s.Value, paths)...)
+		case !s.Tombstone && api.IsJSON(s.ContentType) && api.CheckJSON(s.Value) == nil:
+			out = append(out, selectFields(s.Value, paths))
 		}
-		if s.Tombstone || s.ContentType == "" || !api.IsJSON(s.ContentType) ||
-			!json.Valid(s.Value) {
-			continue
-		}
-		fields := map[string]json.RawMessage{}
-		for name, value := range api.Members(s.Value) {
-			if slices.Contains(names, name) {
-				fields[name] = bytes.TrimSpace(value)
-			}
-		}
-		out = append(out, fields)
 	}
 	return out
+}
+
+// assignedFields returns the values that are assigned to the paths in an encoded document.
+func assignedFields(encoded []byte, paths []string) (out []map[string]json.RawMessage) {
+	d, err := document.Decode(encoded)
+	if err != nil {
+		return nil
+	}
+	for _, path := range paths {
+		for _, value := range d.Assigned(strings.Split(path, ".")) {
+			out = append(out, map[string]json.RawMessage{path: value})
+		}
+	}
+	return out
+}
+
+// selectFields returns the values at the paths in valid JSON; nil where there is none. Of fields
+// with the same name, the last one counts.
+func selectFields(object []byte, paths []string) map[string]json.RawMessage {
+	fields := map[string]json.RawMessage{}
+	for name, value := range api.Members(object) {
+		for _, path := range paths {
+			first, rest, nested := strings.Cut(path, ".")
+			switch {
+			case first != name:
+			case nested:
+				fields[path] = selectFields(value, []string{rest})[rest]
+			default:
+				fields[path] = bytes.TrimSpace(value)
+			}
+		}
+	}
+	return fields
 }
 
 // Values returns the values of an index in the versions of a key, in order and each once.
@@ -115,8 +157,8 @@ func Values(documents []map[string]json.RawMessage, index string) (out []string)
 	return slices.Compact(out)
 }
 
-// Entry returns the name of an entry, by which entries are in order: the first 256 bytes of a
-// value, then the key. size is how many of the bytes are of the value. So a long value costs
+// Entry returns the name of an entry, by which entries are in order: the first maxSorted bytes of
+// a value, then the key. size is how many of the bytes are of the value. So a long value costs
 // little, and whoever looks for one has to compare all of it with what the key has.
 func Entry(value, key string) (entry string, size int) {
 	value = value[:min(len(value), maxSorted)]

@@ -186,6 +186,39 @@ func TestNoEntry(t *testing.T) {
 	}
 }
 
+func TestNestedFields(t *testing.T) {
+	paris := string(appendText(nil, "Paris"))
+	for value, found := range map[string]bool{
+		`{"a":{"b":{"c":"Paris"}}}`:                           true,
+		"{ \"a\" :\n{\"x\":1, \"b\": {\"c\": \"Paris\" } } }": true,
+		`{"a.b.c":"Paris"}`:                                   false,
+		`{"a":[{"b":{"c":"Paris"}}]}`:                         false,
+		`{"a":{"b":"Paris"}}`:                                 false,
+		`{"a":{"b":{"c":"Paris"}},"a":1}`:                     false,
+	} {
+		o := vclock.Object{Siblings: []vclock.Sibling{
+			{ContentType: "application/ld+json", Value: []byte(value)},
+		}}
+		got := Values(Documents(o, "a.b.c"), "a.b.c")
+		if found != (len(got) == 1) || found && got[0] != paris {
+			t.Errorf("%s: got %q", value, got)
+		}
+	}
+}
+
+func TestOrderOfLongValues(t *testing.T) {
+	entry := func(length int, end, key string) string {
+		e, _ := Entry(string(appendText(nil, strings.Repeat("x", length)+end)), key)
+		return e
+	}
+	if entry(2046, "a", "2") > entry(2046, "b", "1") {
+		t.Error("the last byte within the limit does not decide")
+	}
+	if entry(2047, "a", "2") < entry(2047, "b", "1") {
+		t.Error("beyond the limit, the key does not decide")
+	}
+}
+
 // Each write to a bucket with an index does this, while it holds the key.
 func TestManyMembersTakeLittleMemory(t *testing.T) {
 	value := []byte(`{"a":1`)
@@ -209,6 +242,8 @@ func TestCheck(t *testing.T) {
 		"": true, "email": true, "customer,created": true, "a\nb\na,b": true, "e-mail": true,
 		",": false, "a,": false, "a,a": false, "a\na": false, "a\n": false, "a\x00": false,
 		"a,b,c,d": true, "a,b,c,d,e": false, strings.Repeat("a", 65): false, "\xff": false,
+		"address.city": true, "first name": true, "city, since": false, "a ": false, "a. b": false,
+		".a": false, "a.": false, "a..b": false,
 		"1\n2\n3\n4\n5\n6\n7\n8\n9": false,
 	} {
 		if err := Check(indexes); (err == nil) != ok {

@@ -125,9 +125,7 @@ func bucketSet(s *shell.Session) *cobra.Command {
 				"Existing values keep theirs"),
 		"group": flags.String("group", "", "`DELIMITER` of groups, such as /: the keys with the "+
 			"same text before it are kept together, in order; \"\": no groups"),
-		"index": flags.StringArray("index", nil, "`MEMBERS` of JSON objects to find keys by, "+
-			"such as email or customer,created; once for each index that the bucket shall have; "+
-			"\"\": none"),
+		"index": flags.StringArray("index", nil, "`MEMBERS` of JSON objects to find keys by, such as email, address.city or customer,created; once for each index that the bucket shall have; \"\": none"),
 	}
 	cmd.RunE = s.Ask(func(cmd *cobra.Command, args []string, c *client.Client) error {
 		settings, err := admin.Bucket(cmd.Context(), c, args[0])

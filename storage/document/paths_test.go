@@ -1,0 +1,24 @@
+package document
+
+import "testing"
+
+// A field that a newer value of its parent hides keeps its index entry, but no search shows it.
+func TestHiddenFieldIsAssignedButNotConstant(t *testing.T) {
+	assigned := func(time uint64, value string) []assignment {
+		return []assignment{{Version: Version{Time: time}, value: []byte(value)}}
+	}
+	path := []string{"address", "city"}
+	for _, c := range []struct{ address, want string }{{`{}`, `"Paris"`}, {`"unknown"`, ``}} {
+		address := member{
+			set:     assigned(2, c.address),
+			members: map[string]member{"city": {set: assigned(1, `"Paris"`)}},
+		}
+		d := Document{root: member{set: assigned(1, `{}`), members: map[string]member{"address": address}}}
+		if got := d.Constant(path); string(got) != c.want {
+			t.Errorf("%s: got %s, want %s", d.AppendJSON(nil), got, c.want)
+		}
+		if got := d.Assigned(path); len(got) != 1 {
+			t.Errorf("%s: assigned are %s", d.AppendJSON(nil), got)
+		}
+	}
+}
