@@ -148,9 +148,6 @@ func (x *request) emptyPage(ctx context.Context, cursor string) (int, string, er
 		Prefix: x.params.prefix, Limit: api.MaxPage, Cursor: cursor, R: quorum.Quorum,
 	}
 	bucket := x.Buckets.Get(x.bucket)
-	if bucket.Linear { // which always asks a majority
-		options.R = quorum.Unset
-	}
 	var page quorum.ListPage
 	var err error
 	for try := 1; ; try++ {
@@ -197,9 +194,6 @@ func (x *request) emptyPage(ctx context.Context, cursor string) (int, string, er
 // what the replicas that it waits for have. With less than a strict quorum, it could miss the
 // version that the listing has found, and the key would survive.
 func prefixDeleteOptions(bucket quorum.Bucket) quorum.WriteOptions {
-	if bucket.Linear {
-		return quorum.WriteOptions{} // always a strict quorum
-	}
 	options := quorum.WriteOptions{Sloppy: quorum.No}
 	if bucket.W.Count(bucket.N) < quorum.Quorum.Count(bucket.N) {
 		options.W = quorum.Quorum

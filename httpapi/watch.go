@@ -237,7 +237,7 @@ type stream struct {
 	mark  string            // everything before it was sent
 	news  bool              // the client has got keys since its last mark
 	shown map[string]string // tags of what was sent lately; other owners tell of the same change
-	// keys with a value that expires soon, and when, in nanoseconds since 1970
+	// keys to read again because a value expires, and when, in nanoseconds since 1970
 	ending map[string]int64
 }
 
@@ -338,7 +338,7 @@ func (s *stream) send(ctx context.Context, key string) bool {
 	if err != nil {
 		return false
 	}
-	if at := endsSoon(result.Object, time.Now()); at != 0 {
+	if at := unannouncedExpiry(result.Object, time.Now()); at != 0 && len(s.ending) < maxLeft {
 		s.ending[key] = at
 	}
 	tag := s.tagOf(key, result.Object)
@@ -359,12 +359,14 @@ func (s *stream) send(ctx context.Context, key string) bool {
 // value has expired when it is still there by the clock of this node.
 const clocksApart = 5 * time.Second
 
-// endsSoon returns when the next value of an object expires, in nanoseconds since 1970, if that is
-// soon; else 0.
-func endsSoon(o vclock.Object, now time.Time) (next int64) {
+// unannouncedExpiry returns the next expiry in an object that the owners may not announce, in
+// nanoseconds since 1970, or 0. They announce only the end of the last value, and may have done so
+// already.
+func unannouncedExpiry(o vclock.Object, now time.Time) (next int64) {
 	for i := range o.Siblings {
 		at := int64(o.Siblings[i].Expiry)
-		if at > now.UnixNano() && at < now.Add(clocksApart).UnixNano() && (next == 0 || at < next) {
+		announced := o.Values() == 1 && at >= now.Add(clocksApart).UnixNano()
+		if at > now.UnixNano() && !announced && (next == 0 || at < next) {
 			next = at
 		}
 	}

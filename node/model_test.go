@@ -716,7 +716,14 @@ func (r *modelRun) watch(bucket *modelBucket) (check func()) {
 		}
 		r.notef("the watcher of %s is compared", bucket.kind)
 		for _, key := range modelKeys {
-			r.checkValues(bucket, key, view[key])
+			values := view[key]
+			// After a reset the watcher has the key from a listing, and does not hear if only some of its
+			// siblings expire.
+			mayReset := r.fault == replicaRestarts || r.fault == memberIsRemoved
+			if mayReset && len(bucket.key(key, time.Now()).versions) > 0 {
+				values = slices.DeleteFunc(values, func(v api.Value) bool { return !v.Expires.IsZero() && v.Expires.Before(time.Now()) })
+			}
+			r.checkValues(bucket, key, values)
 		}
 	}
 }

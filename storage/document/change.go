@@ -57,7 +57,7 @@ func (d *Document) Put(v Version, value []byte, covers vclock.Clock) error {
 func Patched(value, patch []byte) ([]byte, error) {
 	var d Document
 	dot := vclock.Dot{Actor: 1, Counter: 1}
-	if err := d.Put(Version{Dot: dot, Time: 1}, value, vclock.Clock{}); err != nil {
+	if err := d.Put(Version{Dot: dot, Time: 1}, value, vclock.Clock{}); err != nil || len(value) == 0 {
 		return nil, ErrNoObject
 	}
 	dot.Counter = 2

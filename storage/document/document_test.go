@@ -454,3 +454,11 @@ func TestWithoutCollected(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyObjectsCanBePatched(t *testing.T) {
+	for _, value := range [][]byte{nil, {}, []byte("1"), []byte("[]"), []byte("text")} {
+		if _, err := Patched(value, []byte(`{"a":1}`)); !errors.Is(err, ErrNoObject) {
+			t.Errorf("%q: %v", value, err)
+		}
+	}
+}
