@@ -80,7 +80,7 @@ test-nightly: ## levels 2 and 3 with the most seeds and the largest data sets; t
 ## Parts of test-full
 
 # The tests of package node that simulate whole clusters for many seeds or scripts.
-SIMULATIONS = ^Test(Simulation|Scripts|Regions|SlowNode|RingChangesAlone|RingCrashAtEachStep)$$
+SIMULATIONS = ^Test(Simulation|ReferenceModel|Scripts|Regions|SlowNode|RingChangesAlone|RingCrashAtEachStep)$$
 
 # Without -count=1, packages that do not depend on the effort keep their result from the quick level.
 .PHONY: packages

@@ -38,16 +38,19 @@ var (
 // Put replaces what a clock covers by a JSON object, or by nothing if value is nil. Whatever else
 // the document has stays.
 func (d *Document) Put(v Version, value []byte, covers vclock.Clock) error {
+	var object parsed
+	var err error
+	if value != nil {
+		if object, err = parse(value, `a merge bucket takes JSON objects, as in {"a":1}`); err != nil {
+			return err
+		}
+	}
 	root, err := d.root.without(v, covers)
 	if err != nil {
 		return err
 	}
 	if value != nil {
-		p, err := parse(value, `a bucket that merges takes JSON objects, as in {"a":1}`)
-		if err != nil {
-			return err
-		}
-		root = root.assign(v, p)
+		root = root.assign(v, object)
 	}
 	return d.become(root)
 }
