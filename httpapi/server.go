@@ -54,7 +54,7 @@ type Server struct {
 	emptying    atomic.Int64  // requests that delete many keys, running now
 	watching    atomic.Int64  // requests that wait for changes
 	watchReads  chan struct{} // has an element for each read for them
-	draining    atomic.Bool
+	draining    atomic.Bool   // Drain was called
 }
 
 // New returns a server. It starts nothing.
@@ -80,7 +80,7 @@ func New(config Config) (*Server, error) {
 	s.cancel = cancel
 	s.stopping, s.stop = context.WithCancel(ctx)
 	s.http = &http.Server{
-		Handler:                      s,
+		Handler:                      http.HandlerFunc(s.serveConnection),
 		DisableGeneralOptionsHandler: true,
 		ReadHeaderTimeout:            port.HeadTime,
 		// for the body, the work and the answer to a slow reader; there is no ReadTimeout, because
@@ -130,11 +130,24 @@ func (s *Server) Serve(l net.Listener) error {
 	return err
 }
 
+// serveConnection handles a request that came through Serve.
+func (s *Server) serveConnection(w http.ResponseWriter, r *http.Request) {
+	if s.draining.Load() {
+		w.Header().Set("Connection", "close")
+	}
+	s.ServeHTTP(w, r)
+}
+
+// Drain announces a Shutdown: /readyz fails, and every response has "Connection: close", so that
+// clients leave between two requests. Idle connections stay open. Closing one would race with the
+// client's next request, and the client could not tell whether that was applied.
+func (s *Server) Drain() { s.draining.Store(true) }
+
 // Shutdown accepts no more connections and ends repairs. Other requests may finish until ctx ends;
 // then it cuts them off. It returns when no connection is left.
 func (s *Server) Shutdown(ctx context.Context) error {
 	defer s.drain()
-	s.draining.Store(true)
+	s.Drain()
 	s.stop()
 	err := s.http.Shutdown(ctx)
 	s.cancel()

@@ -274,6 +274,30 @@ func TestShutdown(t *testing.T) {
 	}
 }
 
+func TestDrainClosesConnections(t *testing.T) {
+	url, s := serve(t, newReplica(t), nil)
+	transport := &http.Transport{}
+	defer transport.CloseIdleConnections()
+	check := func(path string, status int, closes bool) {
+		t.Helper()
+		request := mustRequest(url + path)
+		request.Close = false
+		resp, err := transport.RoundTrip(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		if resp.StatusCode != status || resp.Close != closes {
+			t.Errorf("%s: got %d, close: %t, want %d, %t", path, resp.StatusCode, resp.Close, status, closes)
+		}
+	}
+	check("/livez", 200, false)
+	s.Drain()
+	check("/livez", 200, true)
+	check("/v1/kv/b/k", 404, true)
+	check("/readyz", 503, true)
+}
+
 func mustRequest(url string) *http.Request {
 	r, err := http.NewRequest("GET", url, nil)
 	if err != nil {

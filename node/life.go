@@ -188,6 +188,12 @@ func (l *life) serveHTTP(listener net.Listener) {
 	}
 }
 
+// retire tells load balancers and clients to use other nodes.
+func (l *life) retire() {
+	l.draining.Store(true)
+	l.api.Drain()
+}
+
 // close is Node.Close for this life.
 func (l *life) close(ctx context.Context) error {
 	var errs []error

@@ -115,7 +115,9 @@ func (n *Node) Open() (err error) {
 func (n *Node) setLife(l *life) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	l.draining.Store(n.retired)
+	if n.retired {
+		l.retire()
+	}
 	n.life, n.why, n.id = l, "", l.store.NodeID()
 	n.at = addresses{l.bound.http, l.bound.peer, l.members.GossipAddr()}
 	n.config.HTTP, n.config.Peer = n.at.http, n.at.peer
@@ -212,13 +214,14 @@ func (n *Node) awaitRoom(ctx context.Context, l *life) bool {
 // pauseFor waits. It returns false if ctx ends first.
 func pauseFor(ctx context.Context, d time.Duration) bool { return pacing.Sleep(ctx, d) == nil }
 
-// Retire makes the node report that it is not ready. It serves on until Close.
+// Retire makes the node report that it is not ready, and ask clients to close their connections. It
+// serves on until Close.
 func (n *Node) Retire() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.retired = true
 	if n.life != nil {
-		n.life.draining.Store(true)
+		n.life.retire()
 	}
 }
 
