@@ -19,6 +19,8 @@ type Object struct {
 	Expires     time.Time `json:"expires,omitzero"`       // PUT: zero = never
 	// writes: an earlier request of the same name has made the change, see Idempotency-Key
 	Repeated bool `json:"repeated,omitempty"`
+	// repeated writes with return=value: the original result is no longer known, so Values is empty
+	ValueForgotten bool `json:"value_forgotten,omitempty"`
 
 	Receipt Receipt `json:"receipt"`
 }

@@ -9,9 +9,10 @@
 // returns a list, and Client.Update merges it. A key that does not exist has no versions, which is
 // not an error.
 //
-// Keys and values are bytes, and come back as they were written. Every node serves every key. If a
-// node cannot take a request, the client tries the next one, as long as it is certain that nothing
-// was done yet. It never repeats a write that may have arrived: the Error then has the outcome
+// Keys and values are bytes, and come back as they were written.
+//
+// Every node serves every key, and all calls fail over by the rule that Client.Do describes. The
+// client never repeats a write that could then be applied twice: the Error has the outcome
 // api.Unknown, and the caller decides what to do.
 //
 // In linearizable buckets, writes can have conditions (Options.IfAbsent, Options.IfMatch), the
@@ -26,11 +27,11 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	mathrand "math/rand/v2"
 	"net"
 	"net/http"
 	"net/url"
 	"strings"
-	"sync/atomic"
 	"time"
 )
 
@@ -74,15 +75,16 @@ type Config struct {
 
 // Client sends requests to a cluster. It is safe for concurrent use. Close drops its connections.
 type Client struct {
-	nodes   []*url.URL
-	timeout time.Duration
-	agent   string
-	proof   string // value of the header Authorization; "" = none
-	http    *http.Client
-	first   *atomic.Uint32 // index of the node to try first
-	options Options
-	session *session // nil = none
-	names   *names
+	nodes    []*url.URL
+	timeout  time.Duration
+	agent    string
+	proof    string // value of the header Authorization; "" = none
+	http     *http.Client
+	rotation *rotation
+	options  Options
+	session  *session // nil = none
+	senders  *senderPool
+	streaks  *streaks
 }
 
 // New checks the configuration. It does not connect yet.
@@ -96,8 +98,12 @@ func New(config Config) (*Client, error) {
 		return nil, fmt.Errorf("timeout %v: must not be negative", config.Timeout)
 	}
 	c := &Client{
-		timeout: config.Timeout, agent: config.UserAgent, first: new(atomic.Uint32),
-		names: &names{client: rand.Text()},
+		timeout: config.Timeout,
+		agent:   config.UserAgent,
+		// Clients with the same configuration must not all load the same node.
+		rotation: newRotation(len(config.Nodes), mathrand.IntN(len(config.Nodes))),
+		senders:  &senderPool{client: rand.Text()},
+		streaks:  &streaks{},
 	}
 	switch {
 	case (config.User == "") != (config.Password == ""):
@@ -123,10 +129,6 @@ func New(config Config) (*Client, error) {
 		}
 		c.nodes = append(c.nodes, u)
 	}
-	dial := maxDial // leave time for the other nodes
-	if config.Timeout > 0 && len(c.nodes) > 1 {
-		dial = min(dial, max(config.Timeout/time.Duration(len(c.nodes)), 50*time.Millisecond))
-	}
 	connect := config.Dial
 	if connect == nil {
 		connect = (&net.Dialer{KeepAliveConfig: keepAlive}).DialContext
@@ -134,7 +136,7 @@ func New(config Config) (*Client, error) {
 	c.http = &http.Client{
 		Transport: &http.Transport{
 			DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
-				ctx, cancel := context.WithTimeout(ctx, dial)
+				ctx, cancel := context.WithTimeout(ctx, maxDial)
 				defer cancel()
 				return connect(ctx, network, addr)
 			},
@@ -202,20 +204,10 @@ func (c *Client) With(o Options) *Client {
 	return &other
 }
 
-// Avoid has the next requests try another node first than the one with this address, which answers,
-// but cannot serve them. Usually, a client stays with a node that answers.
-func (c *Client) Avoid(node string) {
-	first := c.first.Load()
-	if c.nodes[first%uint32(len(c.nodes))].String() == node {
-		c.first.CompareAndSwap(first, first+1)
-	}
-}
-
-// Prefer returns a client that tries node i (modulo their number) first, to spread load, and shares
-// the connections. Without it, a client stays with a node that answers.
+// Prefer returns a client that starts at node i (modulo their number) instead of a random one, and
+// shares the connections. It fails over like any client, but independently of c.
 func (c *Client) Prefer(i int) *Client {
 	other := *c
-	other.first = new(atomic.Uint32)
-	other.first.Store(uint32(i % len(c.nodes)))
+	other.rotation = newRotation(len(c.nodes), i%len(c.nodes))
 	return &other
 }

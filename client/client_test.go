@@ -35,7 +35,7 @@ func serve(t *testing.T, handler http.HandlerFunc, before ...string) *Client {
 		t.Fatal(err)
 	}
 	t.Cleanup(c.Close)
-	return c
+	return c.Prefer(0)
 }
 
 // refusing is the address of a port that nobody listens on.
@@ -266,7 +266,7 @@ func TestFailover(t *testing.T) {
 		"none has space":           {"PUT", []int{507, 507}, []string{full, full}, []int{1, 1}, "insufficient_storage", api.NotApplied},
 		"it may have been written": {"PUT", []int{507, 200}, []string{unclear, good}, []int{1, 0}, "insufficient_storage", api.Unknown},
 		"the next breaks off":      {"PUT", []int{507, 0, 200}, []string{full, "", good}, []int{1, 1, 0}, CodeNoAnswer, api.Unknown},
-		"the next says otherwise":  {"PUT", []int{507, 503, 200}, []string{full, quorum, good}, []int{1, 1, 0}, "quorum_unavailable", api.NotApplied},
+		"the next has no quorum":   {"PUT", []int{507, 503, 200}, []string{full, quorum, good}, []int{1, 1, 1}, "", ""},
 		"one is starting":          {"GET", []int{503, 200}, []string{starts, good}, []int{1, 1}, "", ""},
 		"the copy of one is old":   {"GET", []int{503, 200}, []string{old, good}, []int{1, 1}, "", ""},
 	} {
@@ -290,6 +290,7 @@ func TestFailover(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		c = c.Prefer(0)
 		if test.method == "GET" {
 			_, err = c.Get(t.Context(), "b", "k")
 		} else {
@@ -330,31 +331,8 @@ func TestTheNodeThatIsAskedFirst(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if got := c.first.Load(); got != 2 || answers != 2 {
+	if got := c.rotation.order()[0]; got != 2 || answers != 2 {
 		t.Errorf("node %d is first after %d answers, want 2 and 2", got, answers)
-	}
-}
-
-// A request ends with its context. The next one begins with a node that may be better.
-func TestDeadline(t *testing.T) {
-	release := make(chan struct{})
-	frozen := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
-		<-release
-	}))
-	defer frozen.Close()
-	defer close(release)
-	c := serve(t, func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, `{}`) },
-		frozen.URL)
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
-	defer cancel()
-	_, err := c.Get(ctx, "b", "k")
-	if !errors.Is(err, context.DeadlineExceeded) || !IsTemporary(err) {
-		t.Errorf("got %v, want the deadline", err)
-	}
-	ctx, cancel = context.WithTimeout(t.Context(), 5*time.Second)
-	defer cancel()
-	if _, err := c.Get(ctx, "b", "k"); err != nil {
-		t.Errorf("the next request: %v", err)
 	}
 }
 
@@ -464,7 +442,7 @@ func TestNoConnectionMeansNotApplied(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
-	_, err = c.Put(ctx, "b", "k", nil)
+	_, err = c.Prefer(0).Put(ctx, "b", "k", nil)
 	var e *Error
 	if !errors.As(err, &e) || e.Code != CodeUnreachable || e.Outcome != api.NotApplied ||
 		!errors.Is(err, reason) || !errors.Is(err, context.DeadlineExceeded) {

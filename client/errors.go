@@ -21,12 +21,21 @@ const (
 	CodeNoAnswer    api.Code = "no_answer"   // the request may have arrived
 )
 
+// ErrValueForgotten means that a write WAS applied, but that the value which Options.ReturnValue
+// asked for is gone: the answer to the first attempt was lost, and the cluster no longer has that
+// result. The write returns its Object, without Values, together with this error. Do not repeat it.
+var ErrValueForgotten = errors.New("the write was applied, but its resulting value is no longer known")
+
 // Error is a failed request. For a write, Outcome says whether any replica may have it:
 // api.NotApplied or api.Unknown.
 type Error struct {
 	api.Problem               // the node's answer; From is its base URL
 	RetryAfter  time.Duration // how long the node asks to wait; 0 = it did not say
 	Err         error         // why there is no answer; nil if there is one
+
+	date             time.Time // the node's clock, to the second; zero = it did not say
+	closesConnection bool      // the response had "Connection: close"
+	followsUncertain bool      // another attempt of the same write may be applied
 }
 
 // Error returns the detail, code and outcome in one line.
@@ -106,8 +115,11 @@ func IsPreconditionFailed(err error) bool {
 
 // problem returns the error for an answer that is not a success. If that is not a problem document,
 // the error has its text.
-func problem(from string, resp *http.Response, body []byte) *Error {
-	e := &Error{}
+func problem(from string, r Request, resp *http.Response, body []byte) *Error {
+	e := &Error{closesConnection: resp.Close}
+	if date, err := http.ParseTime(resp.Header.Get("Date")); err == nil {
+		e.date = date
+	}
 	if s, err := strconv.Atoi(resp.Header.Get("Retry-After")); err == nil && s >= 0 {
 		e.RetryAfter = time.Duration(min(s, 3600)) * time.Second
 	}
@@ -120,7 +132,7 @@ func problem(from string, resp *http.Response, body []byte) *Error {
 	}
 	e.Status = resp.StatusCode
 	e.Context = cmp.Or(e.Context, resp.Header.Get("Rondo-Context"))
-	if e.Outcome == "" && !isRead(resp.Request.Method) &&
+	if e.Outcome == "" && !r.readOnly() &&
 		(e.Status >= 500 || e.Status == http.StatusRequestTimeout) {
 		e.Outcome = api.Unknown // the answer of a proxy, which does not know either
 	}

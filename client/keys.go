@@ -22,7 +22,8 @@ const keysPath = "/v1/kv/"
 const NoContext = "none"
 
 // Options apply to all requests of a client; see Client.With. The zero value uses the bucket's
-// settings.
+// settings. Reads disregard the options that describe writes, and writes those that describe reads.
+// Otherwise, a call that cannot honor an option fails with api.CodeInvalidArgument.
 type Options struct {
 	// R, W and DW are how many replicas must answer a read, acknowledge a write, and have it synced
 	// to disk: a number, or "one", "quorum" or "all".
@@ -43,7 +44,8 @@ type Options struct {
 	// MaxAge is how old a read may be in a cluster that follows another one; 0 = any age. Nodes
 	// whose copy may be older answer with api.CodeTooOld. Object.Age says how old the copy may be.
 	MaxAge time.Duration
-	// ReturnValue has writes answer with the versions that are there afterwards.
+	// ReturnValue has writes answer with the versions that are there afterwards. See also
+	// ErrValueForgotten.
 	ReturnValue bool
 
 	// IfAbsent and IfMatch are conditions for writes in linearizable buckets: the key must not
@@ -123,16 +125,16 @@ func (c *Client) doKey(ctx context.Context, r Request) (*api.Object, error) {
 		return nil, err
 	}
 	c.session.remember(r.Path, object.Context)
+	if object.ValueForgotten {
+		return object, ErrValueForgotten
+	}
 	return object, nil
 }
 
 // Get reads a key with all its versions, newest first. A key that does not exist has none.
 func (c *Client) Get(ctx context.Context, bucket, key string) (*api.Object, error) {
 	if key == "" { // this is the path of the listing
-		return nil, &Error{Problem: api.Problem{
-			Status: http.StatusBadRequest, Code: api.CodeInvalidArgument,
-			Detail: "the key is empty",
-		}}
+		return nil, invalidArgument("the key is empty")
 	}
 	return c.doKey(ctx, c.request(http.MethodGet, bucket, key))
 }

@@ -16,6 +16,9 @@ import (
 
 // List yields the keys of a bucket that begin with a prefix, in an order that the cluster chooses.
 // A key that exists all the time is yielded exactly once. An error is the last element.
+//
+// List, Group and Find honor the options R, Sloppy and MaxAge. They refuse IfAbsent, IfMatch,
+// Context, Once, ReturnValue and FullReceipt.
 func (c *Client) List(ctx context.Context, bucket, prefix string) iter.Seq2[string, error] {
 	query := url.Values{"prefix": {prefix}}
 	return func(yield func(string, error) bool) {
@@ -90,7 +93,15 @@ func pages[T any](
 	ctx context.Context, c *Client, bucket string, query url.Values, limit, size int,
 ) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
+		var none T
+		if err := c.options.checkListing("a listing"); err != nil {
+			yield(none, err)
+			return
+		}
 		query := maps.Clone(query)
+		if c.options.Sloppy != nil {
+			query.Set("sloppy", strconv.FormatBool(*c.options.Sloppy))
+		}
 		if c.options.R != "" {
 			query.Set("r", c.options.R)
 		}
@@ -111,7 +122,6 @@ func pages[T any](
 				}}
 			}
 			if err != nil {
-				var none T
 				yield(none, err)
 				return
 			}

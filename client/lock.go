@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
+	"maps"
 	"net/http"
 	"strconv"
 	"sync"
@@ -17,8 +17,12 @@ import (
 // ErrLockLost ends the context of a lock that may be somebody else's by now.
 var ErrLockLost = errors.New("the lock was lost")
 
-// defaultLease is Options.TTL for locks.
-const defaultLease = 30 * time.Second
+const (
+	// defaultLease is Options.TTL for locks.
+	defaultLease = 30 * time.Second
+	// maxLockPoll limits one long poll of a waiter, which cannot notice meanwhile that its node hangs.
+	maxLockPoll = 5 * time.Second
+)
 
 // Lock is a key of a linearizable bucket that one program has at a time. See Client.Lock.
 type Lock struct {
@@ -27,12 +31,16 @@ type Lock struct {
 	// know yet that it has lost the lock.
 	Token uint64
 
-	client   *Client
-	put      Request // without a condition
-	ttl      time.Duration
-	sender   string
-	revision string    // of the key
-	since    time.Time // the key was written later, and expires ttl after that
+	client *Client
+	put    Request // without a condition
+	get    Request
+	ttl    time.Duration
+	sender *sender
+
+	// These belong to Client.Lock, then to keep, and to Unlock once keep has ended.
+	revision    string    // of the key
+	since       time.Time // the key was written later, and expires ttl after that
+	streakBegan time.Time // see streak
 
 	ctx        context.Context
 	cancel     context.CancelCauseFunc
@@ -45,79 +53,161 @@ type Lock struct {
 // that says who has it. Until Unlock it keeps the key alive. If this program dies, the key expires
 // after Options.TTL, 30 s unless set, and the next one gets the lock.
 //
-// After an error, this program may have the lock all the same, until the key expires.
+// ctx limits only the wait, not how long the lock is held. Lock keeps waiting through temporary
+// errors. Those who have waited longer get the lock first as a rule, but not strictly in order.
+//
+// Lock refuses the options IfAbsent, IfMatch, Context, ReturnValue, FullReceipt and MaxAge, and a
+// negative TTL. After an error, this program may have the lock all the same, until the key expires.
 func (c *Client) Lock(ctx context.Context, bucket, key string, value []byte) (*Lock, error) {
-	l := &Lock{
-		ttl: cmp.Or(max(c.options.TTL, 0), defaultLease), stop: make(chan struct{}),
-		done: make(chan struct{}),
-	}
-	l.client = c.With(Options{TTL: l.ttl, ContentType: c.options.ContentType})
-	if patience := l.ttl / 6; c.timeout == 0 || c.timeout > patience {
-		l.client.timeout = patience
-	}
-	l.put = l.client.putRequest(bucket, key, value)
-	l.sender = c.names.take()
-	for pause := firstPause; ; pause = min(2*pause, l.ttl/20) {
-		err := l.take(ctx)
-		if err == nil {
-			break
-		}
-		if IsPreconditionFailed(err) {
-			select {
-			case <-ctx.Done():
-				err = fmt.Errorf("wait for lock %s/%s: %w", bucket, key, context.Cause(ctx))
-			case <-time.After(pause/2 + rand.N(pause)):
-				continue
-			}
-		}
-		c.names.giveBack(l.sender)
+	if err := c.options.checkLock(); err != nil {
 		return nil, err
 	}
-	l.ctx, l.cancel = context.WithCancelCause(ctx)
+	options := c.options
+	options.TTL = cmp.Or(options.TTL, defaultLease)
+	l := &Lock{
+		client: c.With(options),
+		ttl:    options.TTL,
+		sender: c.senders.take(),
+		stop:   make(chan struct{}),
+		done:   make(chan struct{}),
+	}
+	if c.timeout == 0 || c.timeout > l.patience() {
+		l.client.timeout = l.patience()
+	}
+	l.put = l.client.putRequest(bucket, key, value)
+	l.get = l.client.request(http.MethodGet, bucket, key)
+	l.get.Query.Del("ttl")
+
+	if err := l.acquire(ctx); err != nil {
+		c.senders.giveBack(l.sender)
+		return nil, fmt.Errorf("wait for lock %s/%s: %w", bucket, key, err)
+	}
+	l.ctx, l.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	go l.keep()
 	return l, nil
 }
 
-// Context returns a context that ends with that of Client.Lock, with Unlock, or when the lock may
-// be lost: context.Cause then wraps ErrLockLost. Use it for the work that needs the lock.
+// Context returns a context that ends with Unlock, or when the lock may be lost: context.Cause then
+// wraps ErrLockLost. Use it for the work that needs the lock. It has the values of the context
+// given to Client.Lock, but does not end with it.
 func (l *Lock) Context() context.Context { return l.ctx }
 
 // Unlock gives the lock back. Its error is ErrLockLost if the lock was lost before: somebody else
-// may have done the same work. After any other error, the lock ends by itself.
+// may have done the same work. After any other error, the lock expires.
 func (l *Lock) Unlock() error {
 	l.unlock.Do(func() {
 		close(l.stop)
 		<-l.done
-		if errors.Is(context.Cause(l.ctx), ErrLockLost) {
-			l.err = ErrLockLost
-		} else {
-			l.cancel(nil)
-			r := l.put
-			r.Method, r.Body = http.MethodDelete, nil
-			l.err = l.send(context.WithoutCancel(l.ctx), r, l.name(), "If-Match")
-			if IsPreconditionFailed(l.err) {
-				l.err = ErrLockLost
-			}
-		}
-		l.client.names.giveBack(l.sender)
+		l.err = l.release()
+		l.client.senders.giveBack(l.sender)
 	})
 	return l.err
 }
 
-func (l *Lock) name() string { return l.client.names.next(l.sender) }
+// patience limits one request, so that a renewal has time for several.
+func (l *Lock) patience() time.Duration { return l.ttl / 6 }
 
-// take creates the key.
-func (l *Lock) take(ctx context.Context) (err error) {
-	l.since = time.Now()
-	if err = l.send(ctx, l.put, l.name(), "If-None-Match"); err == nil {
-		l.Token, err = strconv.ParseUint(l.revision, 10, 64)
-	}
-	return err
-}
+// renewAfter is how long after a write the key is renewed.
+func (l *Lock) renewAfter() time.Duration { return l.ttl / 3 }
 
 // certain is for how long after a write the key cannot have expired, even if the clocks of the
 // nodes differ by a quarter of the time.
 func (l *Lock) certain() time.Duration { return l.ttl * 3 / 4 }
+
+// acquire takes the lock. It fails only when ctx ends, or on an error that waiting cannot cure.
+func (l *Lock) acquire(ctx context.Context) error {
+	began := time.Now()
+	streakBegan, yield := l.client.streaks.resume(l.put.Path)
+	if !sleep(ctx, yield) {
+		return context.Cause(ctx)
+	}
+
+	write := &keyedWrite{sender: l.sender}
+	for failures := 0; ; {
+		err := l.take(ctx, write)
+		if err == nil {
+			l.streakBegan = cmp.Or(streakBegan, time.Now())
+			return nil
+		}
+		streakBegan = time.Time{}
+
+		var e *Error
+		switch {
+		case !errors.As(err, &e):
+			return err
+		case IsPreconditionFailed(err):
+			failures = 0
+			if time.Since(write.issued) > l.ttl {
+				write.uncertain = false // an attempt that old is no longer expected to arrive
+			}
+			l.awaitRelease(ctx, write, began)
+		case e.refusesKey() && e.followsUncertain:
+			// Nobody can tell what became of the earlier attempt. If it took the lock, that expires.
+			write.uncertain = false
+		case IsTemporary(err):
+			failures++
+			pause(ctx, failures, e)
+		default:
+			return err
+		}
+		if ctx.Err() != nil {
+			return fmt.Errorf("%w; last attempt: %w", context.Cause(ctx), err)
+		}
+	}
+}
+
+// take tries to create the key.
+func (l *Lock) take(ctx context.Context, write *keyedWrite) error {
+	if err := l.send(ctx, write, withHeader(l.put, "If-None-Match", "*")); err != nil {
+		return err
+	}
+	token, err := strconv.ParseUint(l.revision, 10, 64)
+	if err != nil {
+		return fmt.Errorf("parse revision: %w", err)
+	}
+	l.Token = token
+	if time.Since(l.since) < l.renewAfter() {
+		return nil
+	}
+
+	// The answer may be the replay of a much earlier attempt, whose key has expired or soon will.
+	// Only a renewal proves that the lock is still ours.
+	write.uncertain = false
+	for time.Since(l.since) >= l.renewAfter() {
+		if err := l.update(ctx, l.put); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitRelease long-polls the key, and returns when it is worth trying to take it again.
+func (l *Lock) awaitRelease(ctx context.Context, write *keyedWrite, waitingSince time.Time) {
+	poll := l.get
+	for revision := ""; ; {
+		var held api.Object
+		err := l.client.Do(ctx, poll, &held)
+		var e *Error
+		errors.As(err, &e)
+		switch {
+		case e != nil && e.Code == api.CodeKeyNotFound:
+			sleep(ctx, handoffDelay(time.Since(waitingSince)))
+			return
+		case e != nil && e.Status == http.StatusNotModified:
+			return
+		case err != nil || held.Context == revision:
+			// Without the right to read, or on a node with too many long polls, plain polling is left.
+			sleep(ctx, min(l.ttl/20, lastPause))
+			return
+		case write.uncertain && revision != "":
+			return // the new holder may be our own earlier attempt
+		}
+		revision = held.Context
+		poll = withHeader(l.get, "If-None-Match", `"`+revision+`"`)
+		poll.Query = maps.Clone(poll.Query)
+		poll.Query.Set("wait", min(l.ttl/10, maxLockPoll).String())
+	}
+}
 
 // keep renews the key until Unlock. If that fails for too long, or if the key is not the same any
 // more, the lock is lost.
@@ -127,29 +217,47 @@ func (l *Lock) keep() {
 		select {
 		case <-l.stop:
 			return
-		case <-l.ctx.Done():
-			return
-		case <-time.After(time.Until(l.since.Add(l.ttl / 3))):
+		case <-time.After(time.Until(l.since.Add(l.renewAfter()))):
 		}
-		// one that is broken off would leave the revision unknown
-		if err := l.renew(context.WithoutCancel(l.ctx)); err != nil {
+		// Unlock does not interrupt a renewal, because that would leave the revision unknown.
+		ctx, cancel := context.WithDeadline(l.ctx, l.since.Add(l.certain()))
+		err := l.update(ctx, l.put)
+		cancel()
+		if err != nil {
 			l.cancel(fmt.Errorf("%w: %w", ErrLockLost, err))
 			return
 		}
 	}
 }
 
-// renew writes the key again, on condition that it is still the same.
-func (l *Lock) renew(ctx context.Context) error {
-	ctx, cancel := context.WithDeadline(ctx, l.since.Add(l.certain()))
+// release deletes the key, unless the lock is lost.
+func (l *Lock) release() error {
+	if errors.Is(context.Cause(l.ctx), ErrLockLost) {
+		return ErrLockLost
+	}
+	l.cancel(nil)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(l.ctx), l.renewAfter())
 	defer cancel()
-	began, name := time.Now(), l.name()
+
+	r := l.put
+	r.Method = http.MethodDelete
+	r.Body = nil
+	began := time.Now()
+	err := l.update(ctx, r)
+	if IsPreconditionFailed(err) {
+		return ErrLockLost
+	}
+	l.client.streaks.released(l.put.Path, l.streakBegan, time.Since(began))
+	return err
+}
+
+// update writes or deletes the key, on condition that it is still the same. It retries temporary
+// errors until ctx ends.
+func (l *Lock) update(ctx context.Context, r Request) error {
+	r = withHeader(r, "If-Match", `"`+l.revision+`"`)
+	write := &keyedWrite{sender: l.sender}
 	for try := 1; ; try++ {
-		err := l.send(ctx, l.put, name, "If-Match")
-		if err == nil {
-			l.since = began
-			return nil
-		}
+		err := l.send(ctx, write, r)
 		var e *Error
 		if !errors.As(err, &e) || !IsTemporary(err) || !pause(ctx, try, e) {
 			return err
@@ -157,19 +265,22 @@ func (l *Lock) renew(ctx context.Context) error {
 	}
 }
 
-// send makes a change of the key, and notes its revision. A node that stands still must not use up
-// the time that is left.
-func (l *Lock) send(ctx context.Context, r Request, name, condition string) error {
-	ctx, cancel := context.WithTimeout(ctx, l.ttl/6)
+// send makes a change of the key, and notes its revision and its earliest possible time.
+func (l *Lock) send(ctx context.Context, write *keyedWrite, r Request) error {
+	ctx, cancel := context.WithTimeout(ctx, l.patience())
 	defer cancel()
-	r.Header = r.Header.Clone()
-	if r.Header[condition] = []string{"*"}; condition == "If-Match" {
-		r.Header[condition] = []string{`"` + l.revision + `"`}
-	}
 	var written api.Object
-	err := l.client.doAs(ctx, name, r, &written)
-	if err == nil {
-		l.revision = written.Context
+	if err := l.client.doKeyed(ctx, write, r, &written); err != nil {
+		return err
 	}
-	return err
+	l.revision = written.Context
+	l.since = write.issued
+	return nil
+}
+
+// withHeader returns a copy of a request with one more header.
+func withHeader(r Request, name, value string) Request {
+	r.Header = r.Header.Clone()
+	r.Header.Set(name, value)
+	return r
 }

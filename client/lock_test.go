@@ -4,15 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
+	"io"
 	"net/http"
+	"net/http/httptest"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/internal/test/memnet"
 )
 
 // register is a node with one key, of a linearizable bucket.
@@ -22,9 +24,44 @@ type register struct {
 	last     int
 	expires  time.Time
 	silent   bool // answers nobody
+	polls    int
+
+	applied map[string]int // revisions by idempotency key
+	changed chan struct{}  // closed by the next write
+}
+
+func newRegister() *register {
+	return &register{applied: map[string]int{}, changed: make(chan struct{})}
+}
+
+// get answers a read, which may be a long poll. The caller holds mu.
+func (s *register) get(w http.ResponseWriter, r *http.Request) {
+	s.polls++
+	if r.Header.Get("If-None-Match") == fmt.Sprintf(`"%d"`, s.revision) {
+		wait, _ := time.ParseDuration(r.URL.Query().Get("wait"))
+		changed := s.changed
+		s.mu.Unlock()
+		select {
+		case <-changed:
+		case <-r.Context().Done():
+		case <-time.After(wait):
+		}
+		time.Sleep(time.Millisecond) // the holder hears of its own release first
+		s.mu.Lock()
+	}
+	switch {
+	case s.revision == 0:
+		w.WriteHeader(http.StatusNotFound)
+		fmt.Fprint(w, `{"code":"key_not_found"}`)
+	case r.Header.Get("If-None-Match") == fmt.Sprintf(`"%d"`, s.revision):
+		w.WriteHeader(http.StatusNotModified)
+	default:
+		fmt.Fprintf(w, `{"context":"%d"}`, s.revision)
+	}
 }
 
 func (s *register) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	_, _ = io.Copy(io.Discard, r.Body)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.silent {
@@ -36,6 +73,15 @@ func (s *register) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if time.Now().After(s.expires) {
 		s.revision = 0
 	}
+	if r.Method == http.MethodGet {
+		s.get(w, r)
+		return
+	}
+	key := r.Header.Get("Idempotency-Key")
+	if revision, ok := s.applied[key]; ok {
+		fmt.Fprintf(w, `{"context":"%d","repeated":true}`, revision)
+		return
+	}
 	if match := r.Header.Get("If-Match"); match != "" && match != fmt.Sprintf(`"%d"`, s.revision) ||
 		r.Header.Get("If-None-Match") == "*" && s.revision != 0 {
 		w.WriteHeader(http.StatusPreconditionFailed)
@@ -43,6 +89,9 @@ func (s *register) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.last++
+	s.applied[key] = s.last
+	close(s.changed)
+	s.changed = make(chan struct{})
 	if s.revision = s.last; r.Method == http.MethodDelete {
 		s.revision = 0
 	}
@@ -60,22 +109,8 @@ func (s *register) set(change func()) {
 // inMemory runs a test in virtual time, with clients of a register.
 func inMemory(t *testing.T, run func(t *testing.T, s *register, c *Client)) {
 	synctest.Test(t, func(t *testing.T) {
-		s, pipes := &register{}, memnet.NewPipes()
-		server := &http.Server{Handler: s}
-		done := make(chan error, 1)
-		go func() { done <- server.Serve(pipes) }()
-		c, err := New(Config{Dial: func(context.Context, string, string) (net.Conn, error) {
-			return pipes.Dial(), nil
-		}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		run(t, s, c.With(Options{TTL: 12 * time.Second}))
-		c.Close()
-		if err := server.Close(); err != nil {
-			t.Error(err)
-		}
-		<-done
+		s := newRegister()
+		run(t, s, cluster(t, s.ServeHTTP).With(Options{TTL: 12 * time.Second}))
 	})
 }
 
@@ -153,7 +188,7 @@ func TestLostLock(t *testing.T) {
 	}
 }
 
-// Who waits can give up. Who gives up while working gives the lock back all the same.
+// Who waits can give up. The context does not limit how long the lock is held.
 func TestLockWithinContext(t *testing.T) {
 	inMemory(t, func(t *testing.T, s *register, c *Client) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -161,22 +196,146 @@ func TestLockWithinContext(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		cancel()
 		short, end := context.WithTimeout(t.Context(), time.Minute)
 		defer end()
 		_, err = c.Lock(short, "locks", "report", nil)
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a lock that is taken: got %v", err)
 		}
-		cancel()
-		<-lock.Context().Done()
+		if err := lock.Context().Err(); err != nil {
+			t.Errorf("the lock ended with the context of the wait: %v", err)
+		}
 		if err := lock.Unlock(); err != nil || s.revision != 0 {
 			t.Errorf("got %v, revision %d", err, s.revision)
 		}
 		s.set(func() { s.silent = true })
 		var e *Error
-		if _, err := c.Lock(t.Context(), "locks", "report", nil); !errors.As(err, &e) ||
+		short, end = context.WithTimeout(t.Context(), time.Minute)
+		defer end()
+		if _, err := c.Lock(short, "locks", "report", nil); !errors.As(err, &e) ||
 			e.Outcome != api.Unknown {
 			t.Errorf("a node that says nothing: got %v", err)
+		}
+	})
+}
+
+// The first attempt takes the lock, but its answer is lost in an outage.
+func TestLockWaitsThroughAnOutage(t *testing.T) {
+	for _, test := range []struct {
+		outage time.Duration
+		token  uint64
+	}{
+		{5 * time.Second, 1},
+		{time.Minute, 2}, // the replay speaks of a key that has expired
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newRegister()
+			ends := time.Now().Add(test.outage)
+			c := cluster(t, func(w http.ResponseWriter, r *http.Request) {
+				if time.Now().Before(ends) {
+					s.ServeHTTP(httptest.NewRecorder(), r)
+					respond(504, problemUnknown)(w, r)
+					return
+				}
+				s.ServeHTTP(w, r)
+			})
+			lock, err := c.With(Options{TTL: 12 * time.Second}).Lock(t.Context(), "locks", "report", nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if lock.Token != test.token || time.Since(ends) > 2*time.Second {
+				t.Errorf("got token %d, %v after the outage; want %d", lock.Token, time.Since(ends), test.token)
+			}
+			if err := lock.Unlock(); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+func TestLockSurvivesAFailingNode(t *testing.T) {
+	for name, fault := range map[string]http.HandlerFunc{
+		"frozen":      hang,
+		"partitioned": respond(503, problemNotApplied),
+		"slow":        after(5*time.Second, respond(504, problemUnknown)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newRegister()
+				var failing atomic.Bool
+				first := func(w http.ResponseWriter, r *http.Request) {
+					if failing.Load() {
+						fault(w, r)
+						return
+					}
+					s.ServeHTTP(w, r)
+				}
+				c := cluster(t, first, s.ServeHTTP, s.ServeHTTP)
+				lock, err := c.With(Options{TTL: 3 * time.Second}).Lock(t.Context(), "locks", "report", nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				failing.Store(true)
+				time.Sleep(time.Minute)
+				if err := lock.Unlock(); err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
+}
+
+// Four programs take a lock again as soon as they have released it.
+func TestLockWaitersTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newRegister()
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		longest := make([]time.Duration, 4)
+		var programs sync.WaitGroup
+		for i := range longest {
+			c := cluster(t, s.ServeHTTP)
+			programs.Go(func() {
+				for ctx.Err() == nil {
+					began := time.Now()
+					lock, err := c.Lock(ctx, "locks", "printer", nil)
+					longest[i] = max(longest[i], time.Since(began))
+					if err != nil {
+						return
+					}
+					time.Sleep(100 * time.Millisecond)
+					if err := lock.Unlock(); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		programs.Wait()
+		if slices.Max(longest) > 3*time.Second {
+			t.Errorf("the longest waits were %v", longest)
+		}
+	})
+}
+
+func TestLockWaiterLongPolls(t *testing.T) {
+	inMemory(t, func(t *testing.T, s *register, c *Client) {
+		first, err := c.Lock(t.Context(), "locks", "report", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		const held = 10 * time.Second
+		began := time.Now()
+		time.AfterFunc(held, func() { _ = first.Unlock() })
+		second, err := c.Lock(t.Context(), "locks", "report", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if late := time.Since(began) - held; late > maxHandoffDelay || s.polls > 25 {
+			t.Errorf("got the lock %v after its release, with %d reads", late, s.polls)
+		}
+		if err := second.Unlock(); err != nil {
+			t.Error(err)
 		}
 	})
 }

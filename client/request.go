@@ -14,8 +14,9 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
+	"slices"
 	"strconv"
-	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -39,15 +40,40 @@ type Request struct {
 	Timed  bool       // send Config.Timeout, if the path takes the parameter timeout
 	Header http.Header
 	Body   []byte // nil = none
+	// ReadOnly says that the request changes nothing although its method is not GET or HEAD, like a
+	// batch of gets. It may then be sent to several nodes.
+	ReadOnly bool
 	// Each is called for each line of an answer that comes line by line. Only the context then
 	// limits the time.
 	Each func(line []byte) error
 }
 
-// Do sends a request and reads the answer into out, unless that is nil. It tries the node first
-// that answered last. If it cannot connect, or if the connection breaks during a GET, it tries the
-// next node. It also does so for requests on keys if a node is not ready or has no space, and has
-// done nothing. Errors are of type *Error, except for answers that cannot be parsed.
+func (r Request) readOnly() bool { return r.ReadOnly || isRead(r.Method) }
+
+func (r Request) hasIdempotencyKey() bool { return r.Header.Get(idempotencyKeyHeader) != "" }
+
+// repeatable reports whether it does no harm if several nodes receive the request.
+func (r Request) repeatable() bool { return r.readOnly() || r.hasIdempotencyKey() }
+
+// longPoll returns how long the request asks the node to hold back its response. Streams send their
+// headers at once.
+func (r Request) longPoll() time.Duration {
+	wait, err := time.ParseDuration(r.Query.Get("wait"))
+	if err != nil || r.Each != nil {
+		return 0
+	}
+	return max(wait, 0)
+}
+
+// Do sends a request and reads the answer into out, unless that is nil. Errors are of type *Error,
+// except for answers that cannot be parsed.
+//
+// A client starts at a random node and stays there until that node fails: it cannot be reached,
+// answers with a 5xx status, or is silent for a third of the request's time, at most 2 s. Later
+// requests then go to the next node, as they do after a response with "Connection: close". The
+// failed request itself goes there too if that is safe: it is a read, has an Idempotency-Key, or
+// was certainly not applied. A silent node may still answer meanwhile, and the first definite answer
+// wins. A stream fails over only until its headers have arrived.
 func (c *Client) Do(ctx context.Context, r Request, out api.Answer) error {
 	r.Method = cmp.Or(r.Method, http.MethodGet)
 	if r.Timed && c.timeout > 0 {
@@ -55,68 +81,143 @@ func (c *Client) Do(ctx context.Context, r Request, out api.Answer) error {
 		maps.Copy(query, r.Query)
 		r.Query = query
 	}
-	if r.Each == nil {
-		wait := defaultWait
-		if c.timeout > 0 {
-			wait = c.timeout + grace
-		}
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, wait)
-		defer cancel()
-	}
-	first := c.first.Load()
-	var refused, lost []error
-	for i := range c.nodes {
-		n := (first + uint32(i)) % uint32(len(c.nodes))
-		err := c.send(ctx, c.nodes[n], r, out)
-		var e *Error
-		if errors.As(err, &e) && e.Status == 0 {
-			n++ // the next request has better chances there
-		}
-		switch {
-		case e == nil || !e.mayTryElsewhere(r):
-			c.first.Store(n)
-			return err
-		case e.Status != 0:
-			refused = append(refused, err)
-		default:
-			lost = append(lost, err)
-		}
-		if ctx.Err() != nil {
-			c.first.Store(n)
-			break
-		}
-	}
-	if refused != nil {
-		return refused[len(refused)-1] // an answer says more than a failed connection
-	}
-	return errors.Join(lost...)
-}
-
-// send sends a request to one node.
-func (c *Client) send(ctx context.Context, node *url.URL, r Request, out api.Answer) error {
-	path, err := url.PathUnescape(r.Path)
-	if err != nil {
+	if _, err := url.PathUnescape(r.Path); err != nil {
 		return fmt.Errorf("build path: %w", err)
 	}
+	if r.Each != nil {
+		_, err := c.stream(ctx, r)
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, c.timeLimit()+r.longPoll())
+	defer cancel()
+	a, err := c.send(ctx, r)
+	if err != nil {
+		return err
+	}
+	a.cancel()
+	if out == nil {
+		return nil
+	}
+	from := c.nodes[a.node].String()
+	if err := json.Unmarshal(a.body, out); err != nil {
+		return fmt.Errorf("answer of %s to %s %s: decode JSON: %w", from, r.Method, r.Path, err)
+	}
+	*out.Origin() = sourceOf(from, a.response, a.body)
+
+	// A partitioned node answers a batch with 200, and has its 5xx statuses in the results.
+	if batch, ok := out.(*api.Results); ok && slices.ContainsFunc(batch.Results, isServerError) {
+		c.rotation.demote(a.node)
+	}
+	return nil
+}
+
+// timeLimit returns how long a request may take on all nodes together.
+func (c *Client) timeLimit() time.Duration {
+	if c.timeout == 0 {
+		return defaultWait
+	}
+	return c.timeout + grace
+}
+
+// stream calls r.Each for the lines of the first node that answers. If the stream ends without an
+// error, it returns the index of that node.
+func (c *Client) stream(ctx context.Context, r Request) (node int, err error) {
+	a, err := c.send(ctx, r)
+	if err != nil {
+		return 0, err
+	}
+	defer a.cancel()
+	defer a.response.Body.Close()
+
+	from := c.nodes[a.node].String()
+	lines := bufio.NewScanner(a.response.Body)
+	lines.Buffer(nil, maxAnswer)
+	lines.Split(func(data []byte, atEOF bool) (int, []byte, error) {
+		// What is left when the connection breaks is only a part of a line.
+		return bufio.ScanLines(data, atEOF && lines.Err() == nil)
+	})
+	for lines.Scan() {
+		if len(bytes.TrimSpace(lines.Bytes())) == 0 {
+			continue
+		}
+		if err := r.Each(lines.Bytes()); err != nil {
+			return 0, fmt.Errorf("answer of %s: %w", from, err)
+		}
+	}
+	if err := lines.Err(); err != nil {
+		// This includes a canceled context, which is how callers give up on a silent stream.
+		c.rotation.demote(a.node)
+		return 0, unanswered(from, r, CodeNoAnswer, fmt.Errorf("read progress: %w", err))
+	}
+	return a.node, nil
+}
+
+// roundTrip sends a request to the attempt's node, and stores a successful response in the attempt.
+func (c *Client) roundTrip(ctx context.Context, a *attempt, r Request) *Error {
+	// If a reused connection breaks, net/http takes another one. For a write without an idempotency
+	// key, it does so only if nothing was sent.
+	connections := 0
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GetConn: func(string) {
+			if !r.repeatable() && r.Header.Get("X-Idempotency-Key") == "" {
+				a.connected.Store(false)
+			}
+		},
+		GotConn: func(httptrace.GotConnInfo) {
+			a.connected.Store(true)
+			connections++
+		},
+	})
+
+	from := c.nodes[a.node].String()
+	resp, err := c.http.Do(c.httpRequest(ctx, c.nodes[a.node], r))
+	if err != nil && a.connected.Load() {
+		return unanswered(from, r, CodeNoAnswer, err)
+	}
+	if err != nil {
+		return unanswered(from, r, CodeUnreachable, err)
+	}
+	succeeded := resp.StatusCode < 300 // nodes never redirect
+	if succeeded && r.Each != nil {
+		a.response = resp
+		return nil
+	}
+
+	defer resp.Body.Close()
+	body, err := readAll(progressReader{resp.Body, &a.receiving}, resp.ContentLength)
+	if err != nil {
+		return unanswered(from, r, CodeNoAnswer, fmt.Errorf("read answer: %w", err))
+	}
+	a.receiving.Store(false) // a complete response is no reason to wait longer for other nodes
+	if !succeeded {
+		e := problem(from, r, resp, body)
+		if connections > 1 && r.hasIdempotencyKey() {
+			e.afterAnother(r) // net/http has repeated the write
+		}
+		return e
+	}
+	a.response = resp
+	a.body = body
+	return nil
+}
+
+// httpRequest builds the request for one node.
+func (c *Client) httpRequest(ctx context.Context, node *url.URL, r Request) *http.Request {
+	path, _ := url.PathUnescape(r.Path) // Do has checked it
 	u := *node
 	// net/http sends RawPath unchanged as long as it decodes to Path.
-	u.Path, u.RawPath = node.Path+path, node.EscapedPath()+r.Path
+	u.Path = node.Path + path
+	u.RawPath = node.EscapedPath() + r.Path
 	u.RawQuery = r.Query.Encode()
+
 	header := http.Header{"User-Agent": {c.agent}}
 	if c.proof != "" {
 		header["Authorization"] = []string{c.proof}
 	}
 	maps.Copy(header, r.Header)
-	failure, connections := CodeUnreachable, 0
-	request := (&http.Request{
-		Method: r.Method, URL: &u, Host: u.Host, Header: header,
-	}).WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GotConn: func(httptrace.GotConnInfo) {
-			failure = CodeNoAnswer
-			connections++
-		},
-	}))
+
+	request := &http.Request{Method: r.Method, URL: &u, Host: u.Host, Header: header}
 	if r.Body != nil {
 		request.GetBody = func() (io.ReadCloser, error) {
 			return io.NopCloser(bytes.NewReader(r.Body)), nil
@@ -127,33 +228,21 @@ func (c *Client) send(ctx context.Context, node *url.URL, r Request, out api.Ans
 			request.Body = http.NoBody
 		}
 	}
-	from := node.String()
-	resp, err := c.http.Do(request)
-	if err != nil {
-		return unanswered(from, r, failure, err)
+	return request.WithContext(ctx)
+}
+
+// progressReader sets a flag whenever bytes arrive.
+type progressReader struct {
+	body     io.Reader
+	progress *atomic.Bool
+}
+
+func (r progressReader) Read(b []byte) (int, error) {
+	n, err := r.body.Read(b)
+	if n > 0 {
+		r.progress.Store(true)
 	}
-	defer resp.Body.Close()
-	if r.Each != nil && resp.StatusCode < 300 {
-		return eachLine(from, r, resp.Body)
-	}
-	body, err := readAll(resp)
-	switch {
-	case err != nil:
-		return unanswered(from, r, failure, fmt.Errorf("read answer: %w", err))
-	case resp.StatusCode >= 300: // nodes never redirect
-		e := problem(from, resp, body)
-		if connections > 1 && r.Header["Idempotency-Key"] != nil {
-			e.afterAnother(r) // net/http repeats what has this header if a connection breaks
-		}
-		return e
-	case out == nil:
-		return nil
-	}
-	if err := json.Unmarshal(body, out); err != nil {
-		return fmt.Errorf("answer of %s to %s %s: decode JSON: %w", from, r.Method, r.Path, err)
-	}
-	*out.Origin() = sourceOf(from, resp, body)
-	return nil
+	return n, err
 }
 
 // sourceOf says where an answer came from.
@@ -166,29 +255,11 @@ func sourceOf(from string, resp *http.Response, body []byte) api.Source {
 	return s
 }
 
-// eachLine calls r.Each for the lines of an answer.
-func eachLine(from string, r Request, body io.Reader) error {
-	lines := bufio.NewScanner(body)
-	lines.Buffer(nil, maxAnswer)
-	for lines.Scan() {
-		if len(bytes.TrimSpace(lines.Bytes())) == 0 {
-			continue
-		}
-		if err := r.Each(lines.Bytes()); err != nil {
-			return fmt.Errorf("answer of %s: %w", from, err)
-		}
-	}
-	if err := lines.Err(); err != nil {
-		return unanswered(from, r, CodeNoAnswer, fmt.Errorf("read progress: %w", err))
-	}
-	return nil
-}
-
 // readAll reads a body of at most maxAnswer bytes, in one allocation if its length is known.
-func readAll(resp *http.Response) ([]byte, error) {
+func readAll(body io.Reader, length int64) ([]byte, error) {
 	var b bytes.Buffer
-	b.Grow(int(min(max(resp.ContentLength, 0), maxAnswer)) + bytes.MinRead)
-	n, err := b.ReadFrom(io.LimitReader(resp.Body, maxAnswer+1))
+	b.Grow(int(min(max(length, 0), maxAnswer)) + bytes.MinRead)
+	n, err := b.ReadFrom(io.LimitReader(body, maxAnswer+1))
 	if n > maxAnswer {
 		err = fmt.Errorf("it is more than %d bytes: ask for a smaller page", maxAnswer)
 	}
@@ -207,7 +278,7 @@ func unanswered(from string, r Request, code api.Code, err error) *Error {
 		e.Err = fmt.Errorf("%w: %s", e.Err, hint)
 	}
 	switch {
-	case isRead(r.Method):
+	case r.readOnly():
 	case code == CodeUnreachable:
 		e.Outcome = api.NotApplied
 	default:
@@ -217,19 +288,3 @@ func unanswered(from string, r Request, code api.Code, err error) *Error {
 }
 
 func isRead(method string) bool { return method == http.MethodGet || method == http.MethodHead }
-
-// mayTryElsewhere reports whether another node may try the request without doing it twice.
-func (e *Error) mayTryElsewhere(r Request) bool {
-	switch e.Code {
-	case CodeUnreachable:
-		return true
-	case CodeNoAnswer:
-		return isRead(r.Method)
-	case api.CodeTooOld: // another node may know of a newer state
-		return true
-	case api.CodeNotReady, api.CodeInsufficientStorage: // other paths are about the node itself
-		return strings.HasPrefix(r.Path, keysPath) &&
-			(isRead(r.Method) || e.Outcome == api.NotApplied)
-	}
-	return false
-}

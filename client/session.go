@@ -71,6 +71,9 @@ const (
 func (c *Client) Update(
 	ctx context.Context, bucket, key string, merge func(versions []api.Value) ([]byte, error),
 ) (*api.Object, error) {
+	if err := c.options.checkUpdate(); err != nil {
+		return nil, err
+	}
 	for try := 1; ; try++ {
 		object, err := c.Get(ctx, bucket, key)
 		if err == nil {
@@ -102,10 +105,15 @@ func (c *Client) Update(
 // other's way wait differently long.
 func pause(ctx context.Context, try int, e *Error) bool {
 	wait := min(firstPause<<min(try, maxTries), lastPause)
+	return sleep(ctx, max(wait/2+rand.N(wait/2), e.RetryAfter))
+}
+
+// sleep waits for d. It returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
 		return false
-	case <-time.After(max(wait/2+rand.N(wait/2), e.RetryAfter)):
-		return true
+	case <-time.After(d):
+		return ctx.Err() == nil
 	}
 }

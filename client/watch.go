@@ -9,8 +9,8 @@ import (
 	"hash/maphash"
 	"iter"
 	"math"
+	"net/http"
 	"net/url"
-	"sync/atomic"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -28,47 +28,57 @@ const silence = 22 * time.Second
 // the nodes. For that, Watch reads all keys again after some failures, and yields those that
 // differ. It remembers some hundred bytes for each key.
 //
-// Watch ends with ctx, or with the loop. An error means that no node can tell what changes now. If
-// the loop goes on, Watch tries again, unless the request itself is wrong, or a right is missing.
+// Watch ends with ctx, or with the loop. An error means that no node can tell what changes now, or
+// that a change could not be decoded. If the loop goes on, Watch tries again, unless the request
+// itself is wrong, or a right is missing. It refuses all options that concern reads.
 func (c *Client) Watch(
 	ctx context.Context, bucket, prefix string,
 ) iter.Seq2[*api.Object, error] {
 	return func(yield func(*api.Object, error) bool) {
-		other := *c
-		other.first = new(atomic.Uint32) // it goes from node to node on its own
-		other.first.Store(c.first.Load())
+		if err := c.options.checkWatch(); err != nil {
+			yield(nil, err)
+			return
+		}
 		w := watcher{
-			Client: &other, bucket: bucket, prefix: prefix, yield: yield,
+			Client: c, bucket: bucket, prefix: prefix, yield: yield,
 			known: map[api.Key]uint64{}, seed: maphash.MakeSeed(),
 		}
-		for pause, failed := firstPause, 0; ; pause = min(2*pause, lastPause) {
+		broken := 0 // streams in a row that broke before their first line
+		for pause := firstPause; ; pause = min(2*pause, lastPause) {
 			w.heard = false
-			before := w.first.Load()
-			err := w.stream(ctx)
+			err := w.follow(ctx)
 			if ctx.Err() != nil || errors.Is(err, errLoopEnded) {
 				return
 			}
-			if n := uint32(len(w.nodes)); w.first.Load()%n == before%n { // Do has not gone on
-				w.first.Add(1)
-			}
-			final := err != nil && !IsTemporary(err)
-			if failed++; w.heard { // the node has stopped, or is cut off
-				pause, failed = firstPause, 0
-			} else if final || err != nil && failed%len(w.nodes) == 0 {
-				if !yield(nil, err) || final {
+			var e *Error
+			switch {
+			case errors.Is(err, errUndecodable):
+				w.mark = "" // reading all keys recovers the change that was in the line
+				if !yield(nil, err) {
+					return
+				}
+			case w.heard: // the node has stopped, or is partitioned
+				pause = firstPause
+				broken = 0
+			case errors.As(err, &e) && e.Code == CodeNoAnswer && broken+1 < len(c.nodes):
+				broken++ // the other nodes may not have been asked yet
+			case err != nil:
+				broken = 0
+				if !yield(nil, err) || !IsTemporary(err) {
 					return
 				}
 			}
-			select {
-			case <-ctx.Done():
+			if !sleep(ctx, pause) {
 				return
-			case <-time.After(pause):
 			}
 		}
 	}
 }
 
-var errLoopEnded = errors.New("the loop has ended")
+var (
+	errLoopEnded   = errors.New("the loop has ended")
+	errUndecodable = errors.New("decode a change")
+)
 
 // watcher is one run of Watch.
 type watcher struct {
@@ -81,22 +91,23 @@ type watcher struct {
 	heard          bool   // a node has said something
 }
 
-// stream passes on what one node says, or the next one if the first is gone.
-func (w *watcher) stream(ctx context.Context) error {
+// follow passes on what one node says.
+func (w *watcher) follow(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	silent := time.AfterFunc(silence, cancel)
 	defer silent.Stop()
-	return w.Do(ctx, Request{
-		Path:  "/v1/watch/" + url.PathEscape(w.bucket),
-		Query: url.Values{"prefix": {w.prefix}, "since": {w.mark}},
+	node, err := w.stream(ctx, Request{
+		Method: http.MethodGet,
+		Path:   "/v1/watch/" + url.PathEscape(w.bucket),
+		Query:  url.Values{"prefix": {w.prefix}, "since": {w.mark}},
 		Each: func(line []byte) error {
 			silent.Stop()
 			defer silent.Reset(silence)
 			w.heard = true
 			var news api.Watched
 			if err := json.Unmarshal(line, &news); err != nil {
-				return fmt.Errorf("decode a change: %w", err)
+				return fmt.Errorf("%w: %w", errUndecodable, err)
 			}
 			if news.Reset {
 				w.mark = ""
@@ -113,7 +124,11 @@ func (w *watcher) stream(ctx context.Context) error {
 				Bucket: w.bucket, Key: news.Key, Context: news.Context, Values: news.Values,
 			})
 		},
-	}, nil)
+	})
+	if err == nil {
+		w.rotation.demote(node) // a node ends the stream only if it cannot serve it any more
+	}
+	return err
 }
 
 // readAll yields all keys that have changed since they were yielded last.

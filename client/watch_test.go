@@ -135,17 +135,43 @@ func TestWatchLeavesAFrozenNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		began := time.Now()
-		for o, err := range c.Watch(context.Background(), "flags", "") {
+		for o, err := range c.Prefer(0).Watch(context.Background(), "flags", "") {
 			if got := say(o, err); got != "a=1" {
 				t.Errorf("got %s", got)
 			}
 			break
 		}
-		if took := time.Since(began); took > 2*silence {
+		if took := time.Since(began); took > 2*maxHedgeDelay {
 			t.Errorf("it took %v", took)
 		}
 		c.Close()
 		_ = server.Close()
 		serving.Wait()
 	})
+}
+
+func TestWatchReportsUndecodableLines(t *testing.T) {
+	brokenOff := func(w http.ResponseWriter, _ *http.Request) {
+		io.WriteString(w, `{"mark":"1"}`+"\n"+`{"key":"a","val`)
+		w.(http.Flusher).Flush()
+		panic(http.ErrAbortHandler)
+	}
+	healthy := respond(200, `{"key":"a","context":"1","values":[{"value":1}]}`+"\n")
+	for name, test := range map[string]struct {
+		first http.HandlerFunc
+		want  string
+	}{
+		"invalid line":    {respond(200, `{"key":"a","val`+"\n"), "error"},
+		"incomplete line": {brokenOff, "a=1"},
+		"end of stream":   {respond(200, `{"mark":"1"}`+"\n"), "a=1"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			for o, err := range cluster(t, test.first, healthy).Watch(t.Context(), "b", "") {
+				if got := say(o, err); got != test.want {
+					t.Errorf("%s: got %s, %v, want %s", name, got, err, test.want)
+				}
+				break
+			}
+		})
+	}
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -117,14 +116,14 @@ func (s *simulation) walkAgain(t *testing.T, keys int) (walks *atomic.Int64, end
 	group.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
 			c, err := client.New(client.Config{
-				Nodes: slices.Concat(urls[i%3:], urls[:i%3]), Timeout: 2 * time.Second,
+				Nodes: urls, Timeout: 2 * time.Second,
 				Dial: s.dialFromClients,
 			})
 			if err != nil {
 				t.Error(err)
 				return
 			}
-			seen, twice, err := walk(ctx, c)
+			seen, twice, err := walk(ctx, c.Prefer(i%3))
 			c.Close()
 			switch {
 			case err != nil && ctx.Err() == nil:

@@ -53,7 +53,7 @@ func (j *job) compareOnce(ctx context.Context, quick bool) error {
 		There: func(ctx context.Context, part string) (*api.Sums, error) {
 			there, err := sumsOf(ctx, j.source, part, j.link.Cluster)
 			if err != nil {
-				return nil, fmt.Errorf("compare with %s: %w", j.link.Name, j.explain(err))
+				return nil, fmt.Errorf("compare with %s: %w", j.link.Name, explain(err))
 			}
 			j.copies.Store(there.Follows != "")
 			return there, nil

@@ -331,11 +331,11 @@ func (j *job) read(ctx context.Context, bucket string, keys []string) ([]origina
 	began := time.Now()
 	err := j.source.Do(ctx, client.Request{
 		Method: http.MethodPost, Path: "/v1/kv/" + url.PathEscape(bucket), Timed: true,
-		Query: query, Body: append(body, ']'),
+		Query: query, Body: append(body, ']'), ReadOnly: true,
 	}, &answer)
 	j.pace(len(keys), time.Since(began))
 	if err != nil {
-		return nil, 0, j.explain(err)
+		return nil, 0, explain(err)
 	}
 	if len(answer.Results) != len(keys) {
 		return nil, 0, fmt.Errorf("%d results of %d keys", len(answer.Results), len(keys))
@@ -350,9 +350,6 @@ func (j *job) read(ctx context.Context, bucket string, keys []string) ([]origina
 			}
 		case r.Code != api.CodeKeyNotFound:
 			out[i].err = &client.Error{Problem: r.Problem}
-			if r.Status >= http.StatusInternalServerError {
-				j.source.Avoid(answer.From)
-			}
 		}
 	}
 	return out, size, nil

@@ -188,7 +188,8 @@ func (j *job) listen(ctx context.Context) error {
 	defer silent.Stop()
 	var sent atomic.Pointer[time.Time] // when the node got the request, at the earliest
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GotConn: func(httptrace.GotConnInfo) { sent.Store(new(time.Now())) },
+		// The client may ask several nodes at once, and the first one may be the one that answers.
+		GotConn: func(httptrace.GotConnInfo) { sent.CompareAndSwap(nil, new(time.Now())) },
 	})
 	query := url.Values{
 		"beat": {beat.String()}, "cluster": {j.link.Cluster}, "wait": {renew.String()},
@@ -231,20 +232,14 @@ func (j *job) listen(ctx context.Context) error {
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
-	return j.explainOf(j.stream, err)
+	return explain(err)
 }
 
-// explain replaces the answer of a node of another cluster. The next requests go to another node:
-// the one that refused may be cut off from the others there.
-func (j *job) explain(err error) error { return j.explainOf(j.source, err) }
-
-func (j *job) explainOf(c *client.Client, err error) error {
+// explain replaces the answer of a node of another cluster.
+func explain(err error) error {
 	var e *client.Error
-	if errors.As(err, &e) && e.Status != 0 {
-		c.Avoid(e.From)
-		if e.Code == api.CodeWrongCluster {
-			return errOther
-		}
+	if errors.As(err, &e) && e.Code == api.CodeWrongCluster {
+		return errOther
 	}
 	return err
 }

@@ -19,7 +19,7 @@ func (j *job) adoptAll(ctx context.Context) error {
 		Path: "/v1/buckets", Timed: true, Query: url.Values{"cluster": {j.link.Cluster}},
 	}, &there)
 	if err != nil {
-		return fmt.Errorf("read the settings of %s: %w", j.link.Name, j.explain(err))
+		return fmt.Errorf("read the settings of %s: %w", j.link.Name, explain(err))
 	}
 	j.mu.Lock()
 	clear(j.adopted)
@@ -54,7 +54,7 @@ func (j *job) adopt(ctx context.Context, bucket string) error {
 			Query: url.Values{"cluster": {j.link.Cluster}},
 		}, &there)
 		if err != nil {
-			return j.explain(err)
+			return explain(err)
 		}
 		if !reflect.DeepEqual(there.Bucket, api.DefaultBucket) {
 			break

@@ -13,7 +13,7 @@ func newAcceptLossCommand(s *shell.Session) *cobra.Command {
 		Use:   "accept-loss ID",
 		Short: "Give up data that a node lost and no other node has",
 		Args:  cobra.ExactArgs(1),
-		RunE: s.Ask(func(cmd *cobra.Command, args []string, c *client.Client) error {
+		RunE: s.AskFirstNode(func(cmd *cobra.Command, args []string, c *client.Client) error {
 			if !yes {
 				err := s.Confirm(cmd, "Give up for good what no other node has?")
 				if err != nil {

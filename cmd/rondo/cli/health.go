@@ -18,20 +18,17 @@ func newHealthCommand(s *shell.Session) *cobra.Command {
 		Args:  cobra.NoArgs,
 	}
 	ready := cmd.Flags().Bool("ready", false, "ask whether it can serve, not only whether it runs")
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		s.Nodes = s.NodeList()[:1]
-		return s.Ask(func(cmd *cobra.Command, _ []string, c *client.Client) error {
-			ctx, cancel := context.WithTimeout(cmd.Context(), cmp.Or(s.Timeout, 2*time.Second))
-			defer cancel()
-			ask, what := admin.Live, " runs\n"
-			if *ready {
-				ask, what = admin.Ready, " is ready\n"
-			}
-			if err := ask(ctx, c); err != nil {
-				return shell.Fail(shell.ExitFailure, err, "")
-			}
-			return s.Print(s.Nodes[0] + what)
-		})(cmd, args)
-	}
+	cmd.RunE = s.AskFirstNode(func(cmd *cobra.Command, _ []string, c *client.Client) error {
+		ctx, cancel := context.WithTimeout(cmd.Context(), cmp.Or(s.Timeout, 2*time.Second))
+		defer cancel()
+		ask, what := admin.Live, " runs\n"
+		if *ready {
+			ask, what = admin.Ready, " is ready\n"
+		}
+		if err := ask(ctx, c); err != nil {
+			return shell.Fail(shell.ExitFailure, err, "")
+		}
+		return s.Print(s.Nodes[0] + what)
+	})
 	return cmd
 }

@@ -27,6 +27,7 @@ func newStatusCommand(s *shell.Session) *cobra.Command {
 		"list how long ago each partition was equal with each other owner")
 	watch := cmd.Flags().Bool("watch", false, "continue until Ctrl-C")
 	cmd.RunE = s.Ask(func(cmd *cobra.Command, _ []string, c *client.Client) error {
+		c = c.Prefer(0) // the status is one node's view of the cluster
 		if !*watch {
 			now, err := look(cmd.Context(), s, c, *partitions)
 			if err == nil {

@@ -110,7 +110,7 @@ func (l *line) carry(from net.Conn) {
 	delete(l.open, to)
 }
 
-// connect returns a client for all these nodes.
+// connect returns a client for all these nodes that starts at the first one.
 func connect(t *testing.T, nodes ...*process) *client.Client {
 	t.Helper()
 	config := client.Config{Timeout: 5 * time.Second}
@@ -122,7 +122,7 @@ func connect(t *testing.T, nodes ...*process) *client.Client {
 		t.Fatal(err)
 	}
 	t.Cleanup(c.Close)
-	return c
+	return c.Prefer(0)
 }
 
 // follow has a cluster follow the one at these addresses.

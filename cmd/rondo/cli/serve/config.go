@@ -59,7 +59,7 @@ func settings(s *shell.Session, cmd *cobra.Command) ([]api.ConfigValue, error) {
 		return nil, err
 	}
 	defer c.Close()
-	status, err := admin.Node(cmd.Context(), c)
+	status, err := admin.Node(cmd.Context(), c.Prefer(0))
 	if err != nil {
 		return nil, err
 	}

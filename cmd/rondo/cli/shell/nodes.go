@@ -54,6 +54,7 @@ func (s *Session) TargetNodes(ctx context.Context, all bool) ([]Node, error) {
 		return nil, err
 	}
 	defer c.Close()
+	c = c.Prefer(0)
 	self, err := admin.Node(ctx, c)
 	if err != nil {
 		return nil, err

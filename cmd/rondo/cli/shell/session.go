@@ -172,6 +172,17 @@ func (s *Session) Ask(
 	}
 }
 
+// AskFirstNode is Ask for a command about one particular node: the first of --node, and never
+// another one.
+func (s *Session) AskFirstNode(
+	action func(cmd *cobra.Command, args []string, c *client.Client) error,
+) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		s.Nodes = s.NodeList()[:1]
+		return s.Ask(action)(cmd, args)
+	}
+}
+
 // NodeList returns the nodes of --node or RONDO_NODE, or the default.
 func (s *Session) NodeList() []string {
 	nodes := slices.Clone(s.Nodes)

@@ -96,6 +96,8 @@ func (t *target) batch(
 			one.TTL = max(o.TTL, 0).String()
 		}
 	}
+	o.Context = "" // it belongs to the one operation
+	o.TTL = 0
 	results, err := t.client.With(o).Batch(ctx, r.key.in.name, []api.Operation{
 		{Key: one.Key + " beside", Delete: true}, one, {Key: one.Key + " unread", Get: true},
 	})

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -45,7 +46,6 @@ func TestChangesThatCountOnce(t *testing.T) {
 		"changed since":         {Options{IfMatch: "17"}, []int{0, 412}, []string{"", taken}, api.CodePreconditionFailed, api.NotApplied},
 		"refused at once":       {Options{IfAbsent: true}, []int{412}, []string{taken}, api.CodePreconditionFailed, api.NotApplied},
 		"forgotten after a try": {Options{Once: true}, []int{504, 409}, []string{unclear, forgotten}, api.CodeOutcomeForgotten, api.Unknown},
-		"forgotten at once":     {Options{Once: true}, []int{409}, []string{forgotten}, api.CodeOutcomeForgotten, api.NotApplied},
 		"without a name":        {Options{}, []int{0, 200}, []string{"", `{}`}, CodeNoAnswer, api.Unknown},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -190,15 +190,16 @@ func TestConditions(t *testing.T) {
 func TestNamesOfChanges(t *testing.T) {
 	form := regexp.MustCompile(
 		`^"([A-Z0-9]+-[0-9]+)/([0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12})"$`)
-	n := &names{client: "ABC"}
+	n := &senderPool{client: "ABC"}
 	var mu sync.Mutex
 	busy, last := map[string]bool{}, map[string]string{}
 	var group sync.WaitGroup
 	for range 8 {
 		group.Go(func() {
 			for range 2000 {
-				sender := n.take()
-				name := n.next(sender)
+				taken := n.take()
+				name := n.nextKey(taken)
+				sender := taken.name
 				parts := form.FindStringSubmatch(name)
 				mu.Lock()
 				if parts == nil || parts[1] != sender || busy[sender] ||
@@ -211,7 +212,7 @@ func TestNamesOfChanges(t *testing.T) {
 				mu.Lock()
 				busy[sender] = false
 				mu.Unlock()
-				n.giveBack(sender)
+				n.giveBack(taken)
 			}
 		})
 	}
@@ -219,4 +220,96 @@ func TestNamesOfChanges(t *testing.T) {
 	if len(last) > 8 {
 		t.Errorf("%d senders for 8 changes at once", len(last))
 	}
+}
+
+// timeOfKey returns the time in the request's idempotency key.
+func timeOfKey(key string) time.Time {
+	_, uuid, _ := strings.Cut(key, "/")
+	millis, _ := strconv.ParseInt(uuid[:8]+uuid[9:13], 16, 64)
+	return time.UnixMilli(millis)
+}
+
+func TestKeyChangesOnlyWhileNothingWasApplied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		refused := respond(503, problemNotApplied)
+		script := []http.HandlerFunc{refused, respond(504, problemUnknown), refused, success}
+		var keys []string
+		c := cluster(t, func(w http.ResponseWriter, r *http.Request) {
+			keys = append(keys, r.Header.Get("Idempotency-Key"))
+			script[len(keys)-1](w, r)
+		})
+		if err := putOnce(t.Context(), c); err != nil {
+			t.Fatal(err)
+		}
+		if keys[0] == keys[1] || keys[1] != keys[2] || keys[2] != keys[3] {
+			t.Errorf("got %q, want a new key only for the second attempt", keys)
+		}
+	})
+}
+
+const problemForgotten = `{"code":"outcome_forgotten","outcome":"not_applied"}`
+
+func TestWrongClockIsCorrected(t *testing.T) {
+	for _, skew := range []time.Duration{-time.Hour, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			requests := 0
+			c := cluster(t, func(w http.ResponseWriter, r *http.Request) {
+				requests++
+				now := time.Now().Add(skew)
+				w.Header().Set("Date", now.UTC().Format(http.TimeFormat))
+				switch ahead := timeOfKey(r.Header.Get("Idempotency-Key")).Sub(now); {
+				case ahead > time.Second:
+					respond(400, `{"code":"invalid_argument","detail":"Idempotency-Key: in the future"}`)(w, r)
+				case ahead < -time.Second:
+					respond(409, problemForgotten)(w, r)
+				default:
+					success(w, r)
+				}
+			})
+			err := errors.Join(putOnce(t.Context(), c), putOnce(t.Context(), c))
+			if err != nil || requests != 3 {
+				t.Errorf("skew %v: got %v after %d requests, want 3 for two writes", skew, err, requests)
+			}
+		})
+	}
+}
+
+func TestRefusedKeyIsReplacedOnlyIfSafe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var requests atomic.Int64
+		forgetful := counted(&requests, respond(409, problemForgotten))
+		err := putOnce(t.Context(), cluster(t, forgetful))
+		if outcomeOf(err) != api.NotApplied || requests.Load() != 1+maxClockCorrections {
+			t.Errorf("got %v after %d requests", err, requests.Load())
+		}
+
+		requests.Store(0)
+		err = putOnce(t.Context(), cluster(t, hang, forgetful))
+		if outcomeOf(err) != api.Unknown || requests.Load() != 1 {
+			t.Errorf("after an uncertain attempt: got %v after %d requests", err, requests.Load())
+		}
+	})
+}
+
+func TestSenderIsRetiredWhenTheClockIsSetBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pool := &senderPool{client: "ABC", offset: time.Hour}
+		s := pool.take()
+		pool.nextKey(s)
+		before := s.name
+		pool.offset = 0
+		if key := pool.nextKey(s); s.name == before || timeOfKey(key).After(time.Now()) {
+			t.Errorf("got %s after sender %s", key, before)
+		}
+	})
+}
+
+func TestValueForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cluster(t, respond(200, `{"context":"7","repeated":true,"value_forgotten":true}`))
+		object, err := c.With(Options{Once: true, ReturnValue: true}).Patch(t.Context(), "b", "k", nil)
+		if !errors.Is(err, ErrValueForgotten) || IsTemporary(err) || object == nil || object.Context != "7" {
+			t.Errorf("got %+v, %v", object, err)
+		}
+	})
 }

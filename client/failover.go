@@ -1,0 +1,277 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+)
+
+// maxHedgeDelay is the longest that a node may be silent before the client turns to the next one.
+const maxHedgeDelay = 2 * time.Second
+
+// hedgeDelay returns how long one node may be silent: a third of the time that the request has.
+func (c *Client) hedgeDelay(ctx context.Context, r Request) time.Duration {
+	delay := maxHedgeDelay
+	if c.timeout > 0 {
+		delay = min(delay, c.timeout/3)
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		delay = min(delay, time.Until(deadline)/3)
+	}
+	return max(delay, time.Millisecond) + r.longPoll()
+}
+
+// attempt is a request to one node.
+type attempt struct {
+	node   int // index in Client.nodes
+	cancel context.CancelFunc
+	late   bool // it was silent for the hedge delay
+	done   bool // failover has taken it from the channel finished
+
+	// The attempt's goroutine sets these while it runs.
+	connected atomic.Bool // the node may have received the request
+	receiving atomic.Bool // more of the response has arrived since the last check
+
+	// These are valid once the attempt has finished.
+	response *http.Response // of a success; the body is still open if it is a stream
+	body     []byte         // of a success that is not a stream
+	err      *Error
+}
+
+// failover sends one request to the nodes, each at most once, until it has a definite answer.
+// Requests that are safe to repeat are hedged ("The Tail at Scale", Dean and Barroso, 2013): the
+// next node starts while a silent one keeps running, so a slow request is never cut short.
+type failover struct {
+	client  *Client
+	request Request
+	order   []int // of the nodes
+
+	attempts []*attempt    // in the order in which they started
+	finished chan *attempt // has room for all attempts
+	running  int
+	failures []*Error // of the attempts that have finished
+}
+
+// send returns the attempt that succeeded, which the caller must cancel when it has read the
+// response. All other attempts have ended when it returns.
+func (c *Client) send(ctx context.Context, r Request) (*attempt, error) {
+	f := &failover{
+		client:   c,
+		request:  r,
+		order:    c.rotation.order(),
+		finished: make(chan *attempt, len(c.nodes)),
+	}
+	decisive := f.run(ctx)
+	decisive = f.cancelOthers(decisive)
+	if decisive != nil && decisive.err == nil {
+		return decisive, nil
+	}
+	return nil, f.failure(decisive)
+}
+
+// run returns the first attempt with a definite answer, or nil if there is none.
+func (f *failover) run(ctx context.Context) *attempt {
+	delay := f.client.hedgeDelay(ctx, f.request)
+	silence := time.NewTimer(delay)
+	defer silence.Stop()
+
+	latest := f.startNext(ctx)
+	for f.running > 0 {
+		select {
+		case a := <-f.finished:
+			f.record(a)
+			f.rankNode(ctx, a)
+			if a.err == nil || !a.err.mayTryElsewhere(f.request) {
+				return a
+			}
+			if a != latest || !f.hasNext(ctx) {
+				continue
+			}
+			latest = f.startNext(ctx)
+
+		case <-silence.C:
+			if f.isReceiving() {
+				break // a large response on a slow network is not silence
+			}
+			if !latest.late && !latest.done {
+				latest.late = true
+				f.client.rotation.demoteSilent(latest.node)
+			}
+			switch {
+			case !f.hasNext(ctx):
+				if f.shouldRestart() {
+					return nil
+				}
+			case f.request.repeatable():
+				latest = f.startNext(ctx)
+			case !latest.connected.Load():
+				// Nothing was sent yet. The next node starts when the attempt has confirmed that.
+				latest.cancel()
+			}
+		}
+		silence.Reset(delay)
+	}
+	return nil
+}
+
+// isReceiving reports whether a part of any response has arrived since the last call.
+func (f *failover) isReceiving() bool {
+	receiving := false
+	for _, a := range f.attempts {
+		if a.receiving.Swap(false) {
+			receiving = true
+		}
+	}
+	return receiving
+}
+
+func (f *failover) hasNext(ctx context.Context) bool {
+	return len(f.attempts) < len(f.order) && ctx.Err() == nil
+}
+
+func (f *failover) startNext(ctx context.Context) *attempt {
+	ctx, cancel := context.WithCancel(ctx)
+	a := &attempt{node: f.order[len(f.attempts)], cancel: cancel}
+	f.attempts = append(f.attempts, a)
+	f.running++
+	go func() {
+		a.err = f.client.roundTrip(ctx, a, f.request)
+		f.finished <- a
+	}()
+	return a
+}
+
+func (f *failover) record(a *attempt) {
+	f.running--
+	a.done = true
+	if a.err != nil {
+		a.cancel()
+		f.failures = append(f.failures, a.err)
+	}
+}
+
+// rankNode tells the rotation what a finished attempt says about its node.
+func (f *failover) rankNode(ctx context.Context, a *attempt) {
+	rotation := f.client.rotation
+	if a.err != nil && a.err.Status == 0 {
+		if ctx.Err() == nil { // otherwise the caller has given up, which is not the node's fault
+			rotation.demoteSilent(a.node)
+		}
+		return
+	}
+	if !a.late {
+		rotation.answered(a.node)
+	}
+	if a.closesConnection() || a.err != nil && a.err.blamesNode() {
+		rotation.demote(a.node)
+	}
+}
+
+// shouldRestart reports whether a write with an idempotency key is waiting for one silent node,
+// while the others have refused it. They typically do so during a change of leader, so retrying
+// there is better than giving the rest of the deadline to the silent node.
+func (f *failover) shouldRestart() bool {
+	return f.request.hasIdempotencyKey() && f.running == 1 && f.lastRefusal() != nil
+}
+
+// cancelOthers ends all attempts but the decisive one, which may be nil. It waits for them, because
+// only they know whether they sent anything. If one succeeded meanwhile, that replaces a failure.
+func (f *failover) cancelOthers(decisive *attempt) *attempt {
+	for _, a := range f.attempts {
+		if a != decisive {
+			a.cancel()
+		}
+	}
+	for f.running > 0 {
+		a := <-f.finished
+		f.record(a)
+		switch {
+		case a.err != nil:
+		case f.request.Each != nil:
+			_ = a.response.Body.Close() // a canceled stream cannot be read
+		case decisive == nil || decisive.err != nil:
+			decisive = a
+		}
+	}
+	return decisive
+}
+
+// failure returns the error of the request as a whole.
+func (f *failover) failure(decisive *attempt) error {
+	reported := f.failures
+	if decisive != nil {
+		reported = []*Error{decisive.err}
+	} else if refusal := f.lastRefusal(); refusal != nil {
+		reported = []*Error{refusal} // an answer says more than a failed connection
+	}
+
+	errs := make([]error, len(reported))
+	for i, e := range reported {
+		if f.otherIsUncertain(e) {
+			e.afterAnother(f.request)
+		}
+		errs[i] = e
+	}
+	if len(errs) == 1 {
+		return errs[0]
+	}
+	return errors.Join(errs...)
+}
+
+// lastRefusal returns the last failure that is a node's answer, or nil.
+func (f *failover) lastRefusal() *Error {
+	var last *Error
+	for _, e := range f.failures {
+		if e.Status != 0 {
+			last = e
+		}
+	}
+	return last
+}
+
+// otherIsUncertain reports whether an attempt besides the one that failed with e may be applied.
+func (f *failover) otherIsUncertain(e *Error) bool {
+	if f.request.readOnly() {
+		return false
+	}
+	for _, other := range f.failures {
+		if other != e && other.Outcome == api.Unknown {
+			return true
+		}
+	}
+	return false
+}
+
+// closesConnection reports whether the node answered with "Connection: close", as it does while it
+// drains.
+func (a *attempt) closesConnection() bool {
+	if a.err != nil {
+		return a.err.closesConnection
+	}
+	return a.response.Close
+}
+
+// blamesNode reports whether another node might not have failed like this.
+func (e *Error) blamesNode() bool {
+	if e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden {
+		return true // a partitioned node has not heard of new passwords and grants
+	}
+	return e.nodeFailed() || e.Code == api.CodeWrongCluster
+}
+
+// nodeFailed reports whether the node did not answer, or answered with a 5xx status.
+func (e *Error) nodeFailed() bool {
+	return e.Status == 0 || e.Status >= http.StatusInternalServerError
+}
+
+// mayTryElsewhere reports whether another node may try the request without applying it twice.
+func (e *Error) mayTryElsewhere(r Request) bool {
+	if !e.nodeFailed() {
+		return false
+	}
+	return r.repeatable() || e.Outcome == api.NotApplied
+}

@@ -1,0 +1,183 @@
+package client
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+)
+
+const (
+	idempotencyKeyHeader = "Idempotency-Key"
+
+	// maxClockCorrections bounds how often one write is sent again with a corrected clock.
+	maxClockCorrections = 3
+	// dateError is how far the middle of the second in a Date header can be from the node's clock.
+	dateError = 500 * time.Millisecond
+	// ticksPerMilli is the resolution of the time in a UUID.
+	ticksPerMilli = 1 << 12
+	// maxLead is how far, in ticks, a sender's UUIDs may run ahead of the clock to keep growing.
+	maxLead = 100 * ticksPerMilli
+)
+
+// sender is a sequence of writes. A key of a linearizable bucket remembers only the last write of
+// each sender, so a sender has one write in flight at a time, and its UUIDs grow. It belongs to
+// whoever took it from the pool.
+type sender struct {
+	name string // "" = not used yet
+	last uint64 // the time in its last UUID, in ticks since 1970
+}
+
+// senderPool issues idempotency keys of the form sender/UUID. It is safe for concurrent use.
+type senderPool struct {
+	client string // random
+
+	mu     sync.Mutex
+	idle   []*sender
+	named  int           // how many names were given out
+	offset time.Duration // the cluster's clock minus this machine's
+}
+
+// take returns a sender that has nothing in flight. The caller gives it back.
+func (p *senderPool) take() *sender {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.idle) == 0 {
+		return &sender{}
+	}
+	s := p.idle[len(p.idle)-1]
+	p.idle = p.idle[:len(p.idle)-1]
+	return s
+}
+
+func (p *senderPool) giveBack(s *sender) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.idle = append(p.idle, s)
+}
+
+// nextKey returns the idempotency key of the sender's next write. It has a UUID of version 7 (RFC
+// 9562, section 5.7), with a fraction of the millisecond after the version (section 6.2, method 3).
+func (p *senderPool) nextKey(s *sender) string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now().Add(p.offset)
+	ticks := uint64(now.UnixMilli())*ticksPerMilli + uint64(now.Nanosecond()%1e6)*ticksPerMilli/1e6
+
+	// After the clock was set back, the UUIDs could only grow by staying in the future, where nodes
+	// refuse them. So the old name is retired.
+	if s.name == "" || s.last > ticks+maxLead {
+		p.named++
+		*s = sender{name: fmt.Sprintf("%s-%d", p.client, p.named)}
+	}
+	s.last = max(s.last+1, ticks)
+
+	b := binary.BigEndian.AppendUint64(nil, s.last/ticksPerMilli<<16|7<<12|s.last%ticksPerMilli)
+	b = binary.BigEndian.AppendUint64(b, 2<<62|rand.Uint64()>>2)
+	return fmt.Sprintf(`"%s/%x-%x-%x-%x-%x"`, s.name, b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+}
+
+// correctClock adopts the time of a Date header that has just arrived, unless that is zero or agrees
+// with the present offset.
+func (p *senderPool) correctClock(date time.Time) {
+	if date.IsZero() {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	measured := time.Until(date.Add(dateError))
+	if (measured - p.offset).Abs() > dateError {
+		p.offset = measured
+	}
+}
+
+// isRevision reports whether a context is one of a linearizable bucket: these are numbers.
+func isRevision(context string) bool {
+	return context != "" && strings.Trim(context, "0123456789") == ""
+}
+
+// keyedWrite is one write to a linearizable bucket, across all its attempts.
+type keyedWrite struct {
+	sender    *sender
+	key       string
+	issued    time.Time // when key was issued; the write was not applied before
+	uncertain bool      // an attempt may have been applied, or may still be, so key must stay
+}
+
+// doOnce is Do for a write to a linearizable bucket. The write gets an idempotency key, so it can be
+// repeated until there is an answer, and is still applied at most once.
+func (c *Client) doOnce(ctx context.Context, r Request, out api.Answer) error {
+	write := &keyedWrite{sender: c.senders.take()}
+	defer c.senders.giveBack(write.sender)
+	return c.doKeyed(ctx, write, r, out)
+}
+
+// doKeyed sends a write until it is answered, at most maxTries times. If no node can be reached in
+// the first place, the caller learns that at once, as with any other request.
+func (c *Client) doKeyed(ctx context.Context, write *keyedWrite, r Request, out api.Answer) error {
+	corrections := 0
+	for try := 1; ; try++ {
+		if !write.uncertain {
+			// Nodes forget old keys, so a key is kept only for as long as it is needed.
+			write.key = c.senders.nextKey(write.sender)
+			write.issued = time.Now()
+		}
+		r.Header.Set(idempotencyKeyHeader, write.key)
+		err := c.Do(ctx, r, out)
+		var e *Error
+		if !errors.As(err, &e) {
+			return err
+		}
+		if write.uncertain {
+			e.afterAnother(r)
+		}
+		if e.refusesKey() {
+			c.senders.correctClock(e.date)
+			if !e.followsUncertain && corrections < maxClockCorrections {
+				corrections++
+				continue
+			}
+		}
+		if e.Outcome == api.Unknown {
+			write.uncertain = true
+		}
+		if !IsTemporary(err) || e.Code == CodeUnreachable || try >= maxTries {
+			return err
+		}
+		if !pause(ctx, try, e) {
+			return err
+		}
+	}
+}
+
+// refusesKey reports whether a node found the time in the idempotency key too far in the past or in
+// the future.
+func (e *Error) refusesKey() bool {
+	if e.Code == api.CodeInvalidArgument {
+		return strings.HasPrefix(e.Detail, idempotencyKeyHeader+":")
+	}
+	return e.Code == api.CodeOutcomeForgotten
+}
+
+// afterAnother makes the error of one attempt describe the write as a whole: another attempt may
+// still be applied, whatever this one has found.
+func (e *Error) afterAnother(r Request) {
+	e.followsUncertain = true
+	revision := r.Header.Get("If-Match") != "" || isRevision(r.Header.Get("Rondo-Context"))
+	if e.Outcome == api.Unknown || e.Code == api.CodePreconditionFailed && revision {
+		return // a revision that is over never comes back, not for the other attempt either
+	}
+	e.Outcome = api.Unknown
+	if e.Code == CodeUnreachable {
+		e.Code = CodeNoAnswer
+	} else if e.Raw != nil {
+		e.Raw, _ = json.Marshal(&e.Problem) // what was read from JSON
+	}
+}

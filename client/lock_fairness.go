@@ -1,0 +1,55 @@
+package client
+
+import (
+	"sync"
+	"time"
+)
+
+// A lock has no queue. Two delays give every waiter a turn nevertheless: after a release, those who
+// have waited longer try earlier, and a client that keeps taking the lock again steps back.
+const (
+	// maxHandoffDelay is how long a new waiter lets older ones go first.
+	maxHandoffDelay = 50 * time.Millisecond
+	// maxStreak is for how long a client may keep taking a lock that it has just released.
+	maxStreak = 500 * time.Millisecond
+)
+
+// handoffDelay returns how long to hold back after a release. It has halved after one second of
+// waiting, and keeps shrinking, so that waiters stay in order.
+func handoffDelay(waited time.Duration) time.Duration {
+	return time.Duration(float64(maxHandoffDelay) / (1 + waited.Seconds()))
+}
+
+// streak is a series of turns that one client took without leaving the lock to others in between.
+type streak struct {
+	began time.Time
+	ends  time.Time // by then, a waiter has had the time to take the released lock
+}
+
+// streaks has the locks that a client has just released, by path. It is safe for concurrent use.
+type streaks struct {
+	byPath sync.Map // of *streak
+}
+
+// released notes a release that took roundTrip. A waiter needs about two such round trips, to hear
+// of the release and to take the lock.
+func (s *streaks) released(path string, began time.Time, roundTrip time.Duration) {
+	gap := 2*maxHandoffDelay + min(2*roundTrip, time.Second)
+	entry := &streak{began: began, ends: time.Now().Add(gap)}
+	s.byPath.Store(path, entry)
+	time.AfterFunc(gap, func() { s.byPath.CompareAndDelete(path, entry) })
+}
+
+// resume is called before taking a lock. It returns the beginning of the streak that this continues,
+// zero if there is none, and how long to yield to waiters first.
+func (s *streaks) resume(path string) (began time.Time, yield time.Duration) {
+	value, ok := s.byPath.Load(path)
+	if !ok {
+		return time.Time{}, 0
+	}
+	entry := value.(*streak)
+	if time.Since(entry.began) < maxStreak {
+		return entry.began, 0
+	}
+	return time.Time{}, time.Until(entry.ends)
+}

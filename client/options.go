@@ -1,0 +1,101 @@
+package client
+
+import (
+	"fmt"
+	"net/http"
+
+	"github.com/rondodb/rondo/api"
+)
+
+// refuseSingleKey returns an error if an option is set that only a request on a single key can
+// honor. advice says what to do instead.
+func (o *Options) refuseSingleKey(call, advice string) error {
+	switch {
+	case o.IfAbsent:
+		return unsupported(call, "IfAbsent", advice)
+	case o.IfMatch != "":
+		return unsupported(call, "IfMatch", advice)
+	case o.Context != "":
+		return unsupported(call, "Context", advice)
+	case o.Once:
+		return unsupported(call, "Once", advice)
+	case o.ReturnValue:
+		return unsupported(call, "ReturnValue", advice)
+	}
+	return nil
+}
+
+func (o *Options) checkBatch() error {
+	const call = "Batch"
+	if o.IfAbsent || o.IfMatch != "" || o.Context != "" {
+		return o.refuseSingleKey(call, "set Operation.Context for each key, or use Put, Patch or Delete")
+	}
+	return o.refuseSingleKey(call, "use Put, Patch or Delete for each key")
+}
+
+func (o *Options) checkGetAll() error {
+	return o.refuseSingleKey("GetAll", "leave it out; a Session keeps a context for each key")
+}
+
+func (o *Options) checkListing(call string) error {
+	if o.FullReceipt {
+		return unsupported(call, "FullReceipt", "leave it out, or use Get or GetAll")
+	}
+	return o.refuseSingleKey(call, "leave it out")
+}
+
+func (o *Options) checkWatch() error {
+	const (
+		call   = "Watch"
+		advice = "leave it out; the nodes decide how changes are read"
+	)
+	switch {
+	case o.R != "":
+		return unsupported(call, "R", advice)
+	case o.Sloppy != nil:
+		return unsupported(call, "Sloppy", advice)
+	case o.MaxAge != 0:
+		return unsupported(call, "MaxAge", advice)
+	}
+	return o.checkListing(call)
+}
+
+func (o *Options) checkLock() error {
+	const call = "Lock"
+	switch {
+	case o.TTL < 0:
+		return invalidArgument("Lock does not support a negative Options.TTL: a lock must expire if its holder dies")
+	case o.MaxAge != 0:
+		return unsupported(call, "MaxAge", "leave it out")
+	case o.FullReceipt:
+		return unsupported(call, "FullReceipt", "leave it out")
+	}
+	others := *o
+	others.Once = false // the writes of a lock always count once
+	return others.refuseSingleKey(call, "leave it out")
+}
+
+func (o *Options) checkUpdate() error {
+	const advice = "leave it out; Update replaces exactly what it has read"
+	switch {
+	case o.IfAbsent:
+		return unsupported("Update", "IfAbsent", advice)
+	case o.IfMatch != "":
+		return unsupported("Update", "IfMatch", advice)
+	}
+	return nil
+}
+
+func unsupported(call, option, advice string) error {
+	return invalidArgument(fmt.Sprintf("%s does not support Options.%s: %s", call, option, advice))
+}
+
+// invalidArgument returns the error for a call that the client itself refuses.
+func invalidArgument(detail string) error {
+	return &Error{Problem: api.Problem{
+		Status:  http.StatusBadRequest,
+		Code:    api.CodeInvalidArgument,
+		Detail:  detail,
+		Outcome: api.NotApplied,
+	}}
+}

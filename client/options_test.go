@@ -1,0 +1,94 @@
+package client
+
+import (
+	"encoding/json"
+	"io"
+	"iter"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+)
+
+func TestUnsupportedOptionsAreRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		calls := map[string]func(*Client) error{
+			"Batch":  func(c *Client) error { return batchOf(api.Operation{Key: "k"})(ctx, c) },
+			"GetAll": func(c *Client) error { return firstError(c.GetAll(ctx, "b", []string{"k"})) },
+			"List":   func(c *Client) error { return firstError(c.List(ctx, "b", "")) },
+			"Group":  func(c *Client) error { return firstError(c.Group(ctx, "b", "g/", Range{})) },
+			"Watch":  func(c *Client) error { return firstError(c.Watch(ctx, "b", "")) },
+			"Lock": func(c *Client) error {
+				_, err := c.Lock(ctx, "b", "k", nil)
+				return err
+			},
+			"Update": func(c *Client) error {
+				_, err := c.Update(ctx, "b", "k", nil)
+				return err
+			},
+		}
+		c := cluster(t, func(http.ResponseWriter, *http.Request) { t.Error("a request was sent") })
+		for option, test := range map[string]struct {
+			options Options
+			calls   string
+		}{
+			"IfAbsent":    {Options{IfAbsent: true}, "Batch GetAll List Group Watch Lock Update"},
+			"IfMatch":     {Options{IfMatch: "1"}, "Batch GetAll List Group Watch Lock Update"},
+			"Context":     {Options{Context: "1"}, "Batch GetAll List Group Watch Lock"},
+			"ReturnValue": {Options{ReturnValue: true}, "Batch GetAll List Group Watch Lock"},
+			"Once":        {Options{Once: true}, "Batch GetAll List Group Watch"},
+			"FullReceipt": {Options{FullReceipt: true}, "List Group Watch Lock"},
+			"MaxAge":      {Options{MaxAge: time.Second}, "Watch Lock"},
+			"R":           {Options{R: "one"}, "Watch"},
+			"Sloppy":      {Options{Sloppy: new(true)}, "Watch"},
+			"TTL":         {Options{TTL: -1}, "Lock"},
+		} {
+			for call := range strings.FieldsSeq(test.calls) {
+				err := calls[call](c.With(test.options))
+				if err == nil || !strings.Contains(err.Error(), "Options."+option) {
+					t.Errorf("%s with %s: got %v", call, option, err)
+				}
+			}
+		}
+	})
+}
+
+func firstError[T any](seq iter.Seq2[T, error]) error {
+	for _, err := range seq {
+		return err
+	}
+	return nil
+}
+
+func TestOptionsReachBatchesAndListings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var sent []api.Operation
+		var query url.Values
+		c := cluster(t, func(w http.ResponseWriter, r *http.Request) {
+			query = r.URL.Query()
+			_ = json.NewDecoder(r.Body).Decode(&sent)
+			io.WriteString(w, `{"results":[{},{},{}]}`)
+		}).With(Options{TTL: time.Minute, ContentType: "text/csv", Sloppy: new(true)})
+		_, err := c.Batch(t.Context(), "b", []api.Operation{
+			{Key: "defaults"},
+			{Key: "own", TTL: "5s", Value: api.Value{ContentType: "text/html"}},
+			{Key: "deleted", Delete: true},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i, want := range []string{"1m0s text/csv", "5s text/html", " "} {
+			if got := sent[i].TTL + " " + sent[i].Value.ContentType; got != want {
+				t.Errorf("%s: got %q, want %q", sent[i].Key, got, want)
+			}
+		}
+		if err := firstError(c.List(t.Context(), "b", "")); err != nil || query.Get("sloppy") != "true" {
+			t.Errorf("listing: got %v, query %v", err, query)
+		}
+	})
+}

@@ -1,0 +1,71 @@
+package client
+
+import (
+	"sync"
+	"time"
+)
+
+// silencePenalty is for how long a node that did not answer ranks behind all others.
+const silencePenalty = 30 * time.Second
+
+// rotation decides in which order requests try the nodes, which it knows by their index in
+// Client.nodes. It is safe for concurrent use.
+//
+// Silence counts for more than a 5xx status. During a change of leader all healthy nodes may answer
+// with 503, and that must not send the client back to the node that hangs.
+type rotation struct {
+	mu          sync.Mutex
+	first       int         // where requests start
+	silentUntil []time.Time // by node: the end of its silencePenalty
+}
+
+func newRotation(nodes, first int) *rotation {
+	return &rotation{first: first, silentUntil: make([]time.Time, nodes)}
+}
+
+// order returns all nodes, in the order in which to try them.
+func (r *rotation) order() []int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.orderLocked()
+}
+
+func (r *rotation) orderLocked() []int {
+	nodes := len(r.silentUntil)
+	order := append(make([]int, 0, nodes), r.first)
+	var silent []int
+	now := time.Now()
+	for i := 1; i < nodes; i++ {
+		node := (r.first + i) % nodes
+		if now.Before(r.silentUntil[node]) {
+			silent = append(silent, node)
+		} else {
+			order = append(order, node)
+		}
+	}
+	return append(order, silent...)
+}
+
+// demote makes later requests start at another node, unless they have left this one already.
+func (r *rotation) demote(node int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.first == node && len(r.silentUntil) > 1 {
+		r.first = r.orderLocked()[1]
+	}
+}
+
+// demoteSilent demotes a node that did not answer.
+func (r *rotation) demoteSilent(node int) {
+	r.mu.Lock()
+	r.silentUntil[node] = time.Now().Add(silencePenalty)
+	r.mu.Unlock()
+	r.demote(node)
+}
+
+// answered ends a node's silencePenalty.
+func (r *rotation) answered(node int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.silentUntil[node] = time.Time{}
+}
