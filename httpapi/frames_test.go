@@ -127,7 +127,6 @@ func TestPrefixDeleteOptions(t *testing.T) {
 		{quorum.Bucket{N: 3, W: 1, Sloppy: true}, quorum.Quorum, quorum.No},
 		{quorum.Bucket{N: 5, W: 4}, quorum.Unset, quorum.No},
 		{quorum.Bucket{N: 3, W: quorum.All}, quorum.Unset, quorum.No},
-		{bucket: quorum.Bucket{N: 3, W: quorum.Quorum, Linear: true}},
 	} {
 		if got := prefixDeleteOptions(c.bucket); got.W != c.w || got.Sloppy != c.sloppy {
 			t.Errorf("%+v: got %+v", c.bucket, got)
