@@ -75,3 +75,7 @@ type Tally struct {
 	Acked    int  `json:"acked"`
 	Durable  *int `json:"durable,omitempty"` // only for writes
 }
+
+// IdempotencyKeyDetail begins the detail of an invalid_argument problem that is about the
+// Idempotency-Key. Clients recognize by it that their clock may be ahead.
+const IdempotencyKeyDetail = "Idempotency-Key: "

@@ -142,6 +142,10 @@ func (c *Client) doKeyed(ctx context.Context, write *keyedWrite, r Request, out 
 			c.senders.correctClock(e.date)
 			if !e.followsUncertain && corrections < maxClockCorrections {
 				corrections++
+				// If a correction has not helped, the key is busy with others' requests.
+				if corrections > 1 && !pause(ctx, try, e) {
+					return err
+				}
 				continue
 			}
 		}
@@ -161,7 +165,7 @@ func (c *Client) doKeyed(ctx context.Context, write *keyedWrite, r Request, out 
 // the future.
 func (e *Error) refusesKey() bool {
 	if e.Code == api.CodeInvalidArgument {
-		return strings.HasPrefix(e.Detail, idempotencyKeyHeader+":")
+		return strings.HasPrefix(e.Detail, api.IdempotencyKeyDetail)
 	}
 	return e.Code == api.CodeOutcomeForgotten
 }

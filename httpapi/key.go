@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/register"
@@ -187,7 +188,7 @@ func requestName(h http.Header) (id register.ID, err error) {
 		return id, invalid("Idempotency-Key: %s: %v", quoted(names[0]), err)
 	}
 	if ahead := time.Until(id.Time()); ahead > register.MaxAhead {
-		return id, invalid("Idempotency-Key: %s was made %v in the future: check the clock of the "+
+		return id, invalid(api.IdempotencyKeyDetail+"%s was made %v in the future: check the clock of the "+
 			"machine that made it, and of this node", quoted(names[0]), ahead.Round(time.Second))
 	}
 	return id, nil

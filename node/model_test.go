@@ -292,10 +292,18 @@ func (r *modelRun) deposeLeader() {
 	var other sync.WaitGroup
 	defer other.Wait()
 	r.avoidExpiry(bucket, 2*modelMargin)
-	other.Go(func() { _ = r.clients[distant].Do(context.Background(), nothing, nil) })
+	other.Go(func() {
+		for range 3 { // the first ones show that the leader is slow
+			_ = r.clients[distant].Do(context.Background(), nothing, nil)
+		}
+	})
 	r.through = []*simHost{leader}
+	var token string
+	w := modelWrite{method: http.MethodPut}
 	for end := time.Now().Add(time.Second); time.Now().Before(end); {
-		r.write(bucket, modelKeys[0])
+		w.value = randomValue(r.random, w.method)
+		token = r.sendWrite(bucket, modelKeys[0], w, token)
+		w = withContext(w, r.step)
 	}
 	r.through = r.s.hosts
 	r.do("heal")
@@ -308,10 +316,9 @@ func (r *modelRun) removeMember() {
 	bucket := r.bucket(mergeBucket)
 	r.through = slices.DeleteFunc(slices.Clone(r.s.hosts), func(h *simHost) bool { return h == r.faulty })
 	for _, key := range modelKeys {
-		r.checkedSend(client.Request{Method: http.MethodPut, Path: keyPath(bucket, key), Query: url.Values{"w": {"all"}}, Body: []byte(`{"old":1}`)})
-		r.step++
-		bucket.write(key, modelWrite{method: http.MethodPut, value: modelValue{data: `{"old":1}`, contentType: "application/json"}}, r.step, time.Now(), time.Time{})
+		r.sendWrite(bucket, key, modelWrite{method: http.MethodPut, value: modelValue{data: `{"old":1}`, contentType: "application/json"}}, "")
 	}
+	time.Sleep(time.Second) // until the member has these documents too
 	r.do(fmt.Sprint("split ", r.faulty.name, " / ", r.through[0].name, " ", r.through[1].name, " ", r.through[2].name))
 	r.do("wait 15s")
 	r.deletePrefix(bucket, "")
@@ -324,13 +331,6 @@ func (r *modelRun) removeMember() {
 	r.do("heal")
 	r.do("wait 30s")
 	r.checkPage(bucket, url.Values{}, nil, false)
-}
-
-// checkedSend makes a request that must succeed.
-func (r *modelRun) checkedSend(request client.Request) {
-	if status := r.send(request, nil); status != http.StatusOK {
-		r.failf("status %d", status)
-	}
 }
 
 // avoidExpiry waits until all clocks agree, for the given time before and after now, which values of
@@ -465,6 +465,11 @@ func withContext(w modelWrite, seen step) modelWrite {
 
 func (r *modelRun) write(bucket *modelBucket, key string) {
 	w, token := r.randomWrite(bucket, key)
+	r.sendWrite(bucket, key, w, token)
+}
+
+// sendWrite makes a write with random options, and returns the context of its answer.
+func (r *modelRun) sendWrite(bucket *modelBucket, key string, w modelWrite, token string) string {
 	request := client.Request{Method: w.method, Path: keyPath(bucket, key), Query: url.Values{}, Header: http.Header{}}
 	if w.method != http.MethodDelete {
 		request.Body = []byte(w.value.data)
@@ -506,6 +511,7 @@ func (r *modelRun) write(bucket *modelBucket, key string) {
 	if status == http.StatusOK && idempotent {
 		r.replays = append(r.replays, modelReplay{request, answer})
 	}
+	return answer.Context
 }
 
 // checkWrite applies a write to the model, and compares the answer.

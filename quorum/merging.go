@@ -23,6 +23,8 @@ const (
 	// forgetAfter is how many removed counters make it worth asking every owner whether they may be
 	// dropped.
 	forgetAfter = 16
+	// maxRemovedCounters is how many are kept at most for an owner that is away.
+	maxRemovedCounters = 100_000
 	// everyOwnerPatience is how long such a read waits for the owners beyond a quorum.
 	everyOwnerPatience = 100 * time.Millisecond
 )
@@ -46,20 +48,38 @@ func baseReadOptions(t *target, w int, o *WriteOptions) ReadOptions {
 
 // readBase reads the document that the write will change.
 func (w *write) readBase(ctx context.Context) *Error {
-	options := baseReadOptions(&w.t, w.need.Owners.Need, &w.options)
-	found, e := w.c.get(ctx, w.key, options)
-	if e == nil && w.c.needsEveryOwner(&w.t, found.Object, w.replacesAll()) {
-		options.R = Quorum
-		options.Sloppy = No
-		options.everyOwner = true
-		found, e = w.c.get(ctx, w.key, options)
+	found, e := w.c.get(ctx, w.key, baseReadOptions(&w.t, w.need.Owners.Need, &w.options))
+	if e == nil {
+		found, e = w.confirmBase(ctx, found)
 	}
 	if e != nil {
 		e.Detail = "nothing was written, because the document could not be read first: " + e.Detail
 		return e
 	}
 	w.base = w.c.newBase(w.key, found)
+	if n := removedCounters(found.Object); n > maxRemovedCounters && found.ownerClocks == nil {
+		w.c.config.Logger.Warn("dropping the removed counters of a document without hearing from every replica; additions that only an absent replica has made to them are lost", "bucket", w.key.Bucket, "counters", n)
+	}
 	return nil
+}
+
+// confirmBase reads again from all owners if the document seems to have expired, which needs a strict
+// quorum, or has removed counters to drop, which can wait.
+func (w *write) confirmBase(ctx context.Context, found ReadResult) (ReadResult, *Error) {
+	required := !w.replacesAll() && w.c.seemsExpired(found.Object)
+	if !required && !w.c.canForgetCounters(&w.t, found.Object) {
+		return found, nil
+	}
+	options := ReadOptions{R: Quorum, Sloppy: No, Session: w.options.Context, forWrite: true, everyOwner: true}
+	if required {
+		return w.c.get(ctx, w.key, options)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*everyOwnerPatience)
+	defer cancel()
+	if all, e := w.c.get(ctx, w.key, options); e == nil {
+		return all, nil
+	}
+	return found, nil
 }
 
 func (c *Coordinator) newBase(key ring.Key, found ReadResult) documentBase {
@@ -77,16 +97,15 @@ func (v *version) replacesAll() bool {
 	return v.plain() && !v.value.Patch
 }
 
-// needsEveryOwner reports whether a write must ask all owners: because the document seems to have
-// expired, or because it has many removed counters and all owners are likely to answer.
-func (c *Coordinator) needsEveryOwner(t *target, o vclock.Object, replacesAll bool) bool {
+// seemsExpired reports whether a version of a document has expired by this node's clock.
+func (c *Coordinator) seemsExpired(o vclock.Object) bool {
 	now := nanos(c.config.Now())
-	seemsExpired := slices.ContainsFunc(o.Siblings, func(s vclock.Sibling) bool {
-		return s.Expired(now) && !s.Deletes()
-	})
-	if seemsExpired && !replacesAll {
-		return true
-	}
+	return slices.ContainsFunc(o.Siblings, func(s vclock.Sibling) bool { return s.Expired(now) && !s.Deletes() })
+}
+
+// canForgetCounters reports whether a document has many removed counters, and all owners are likely
+// to answer.
+func (c *Coordinator) canForgetCounters(t *target, o vclock.Object) bool {
 	return removedCounters(o) >= forgetAfter && c.ownersRespond(t)
 }
 
@@ -120,7 +139,7 @@ func (b *documentBase) seenByAllOwners(version vclock.Dot) bool {
 }
 
 // documentOf joins the versions of a key. The document expires with the last of them; 0 = never.
-// A version that had expired before the newest one was written is no part of it.
+// A version that has expired by now, and had before the newest one was written, is no part of it.
 func documentOf(o vclock.Object, now uint64) (d document.Document, expiry uint64, err error) {
 	versions := slices.DeleteFunc(slices.Clone(o.Siblings), func(s vclock.Sibling) bool {
 		isNewest := s.Dot == o.Siblings[0].Dot
@@ -219,7 +238,7 @@ func (v *version) presentDocument(o vclock.Object, change document.Version) (d d
 		return d, 0, err
 	}
 	switch {
-	case removedCounters(o) > document.MaxMembers:
+	case removedCounters(o) > maxRemovedCounters:
 		// An owner has been away for long. Its additions to these counters will be lost, which is
 		// better than a key that cannot be written.
 		d.Forget(func(vclock.Dot) bool { return true })

@@ -90,7 +90,12 @@ func TestConcurrentDeletesLeaveNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, key := newMerging(t, 3)
 		defer c.close()
-		c.setFates(func(_, _ ring.NodeID, _ string) fate { return fate{delay: time.Millisecond} })
+		c.setFates(func(_, _ ring.NodeID, class string) (f fate) {
+			if class == "write" { // both read before either write arrives
+				f.delay = 10 * time.Millisecond
+			}
+			return f
+		})
 		var deletes sync.WaitGroup
 		var written [2]WriteResult
 		for i, value := range []string{`{"a":1}`, `{"b":1}`} {
@@ -105,6 +110,10 @@ func TestConcurrentDeletesLeaveNothing(t *testing.T) {
 			})
 		}
 		deletes.Wait()
+		time.Sleep(time.Second)
+		if n := len(c.node(3).store.object(key).Siblings); n != 2 {
+			t.Fatalf("%d siblings: the deletes were not concurrent", n)
+		}
 		allShow(t, c, key)
 		page, err := c.node(3).coordinator.List(t.Context(), key.Bucket, ListOptions{Limit: 10})
 		if err != nil || len(page.Keys) > 0 {

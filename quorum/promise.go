@@ -260,7 +260,7 @@ func (w *write) prepare(ctx context.Context) *Error {
 		c.ballots.overtaken(t.group(), r.ballot)
 		return &Error{
 			Code: CodeUnavailable, Outcome: NotApplied, N: t.n, Required: need.Owners.Need,
-			Detail: "another owner is changing this key: nothing was written", remedy: remedyHolder,
+			Detail: "another owner is changing this key: nothing was written", remedy: remedyBallot,
 		}
 	}
 	if votes.Verdict() == tally.Lost {
@@ -270,7 +270,7 @@ func (w *write) prepare(ctx context.Context) *Error {
 				"written", Replicas: c.receipts(t, parts, votes.Held, 0, true),
 		}
 		if _, found := stale(parts, t.counting()); found {
-			e.remedy = remedyHolder
+			e.remedy = remedyBallot
 		}
 		return e
 	}

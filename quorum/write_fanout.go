@@ -139,7 +139,7 @@ func (w *write) failed(err error) *Error {
 		}
 	case isOvertaken(err):
 		e.Code, e.Detail = CodeUnavailable, "another owner is changing this key"
-		e.Outcome, e.remedy = NotApplied, remedyHolder
+		e.Outcome, e.remedy = NotApplied, remedyBallot
 	case !w.begun || notApplied(err):
 		e.Outcome, e.remedy = NotApplied, remedyOwner
 		if outcomeOf(w.c.store.explain(err)) == outcomeFull {
@@ -170,7 +170,7 @@ func (w *write) spread(ctx context.Context, f *fanOut) (_ Receipt, more bool, _ 
 			return f.receipt(w.options.FullReceipt), f.more, nil
 		case w.register != nil && f.overtaken && ctx.Err() == nil:
 			e := f.failure(nil)
-			e.remedy = remedyHolder
+			e.remedy = remedyBallot
 			return Receipt{}, false, e
 		case v == tally.Lost && ctx.Err() == nil:
 			if newer, found := stale(f.parts, f.t.counting()&^f.tally.Held); found &&

@@ -107,7 +107,7 @@ func (d *Document) become(root member) error {
 func (m member) count() (n int) {
 	for _, below := range m.members {
 		nested := below.count()
-		if nested > 0 || len(below.set) > 0 || below.counts() > 0 {
+		if nested > 0 || len(below.set) > 0 || below.lastAddition() > 0 {
 			n += 1 + nested
 		}
 	}
@@ -232,7 +232,7 @@ func (m member) number() (n int64, ok bool) {
 
 // appendValue appends a value that is not an object.
 func (m member) appendValue(b []byte) []byte {
-	if n, ok := m.number(); ok && m.counts() > 0 {
+	if n, ok := m.number(); ok && m.lastAddition() > 0 {
 		return strconv.AppendInt(b, n, 10)
 	}
 	return append(b, m.set[0].value...) // as it was written

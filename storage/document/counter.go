@@ -100,8 +100,8 @@ func removeSums(sums []sum, v Version) []sum {
 	return sums
 }
 
-// counts returns the time of the newest addition that was not removed, 0 = none.
-func (m member) counts() (time uint64) {
+// lastAddition returns the time of the newest addition that was not removed, 0 = none.
+func (m member) lastAddition() (time uint64) {
 	for _, s := range m.sums {
 		if s.counts() {
 			time = max(time, s.last.Time)

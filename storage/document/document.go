@@ -1,6 +1,7 @@
 // Package document merges JSON objects that several clients change at the same time. Changes of
 // different members all survive. Of concurrent changes of one member, the later one wins, on every
-// node alike. Additions to a number never get lost and never count twice.
+// node alike. Additions to a number never count twice, and are not lost unless Forget is
+// called too early.
 //
 // A Document is a state-based replicated data type: Join is commutative, associative and
 // idempotent, so it does not matter in which order nodes learn of versions, or how often. It
@@ -122,7 +123,7 @@ func newestFirst(a, b assignment) int {
 
 // exists reports whether a reader is shown a member, or anything in it.
 func (m member) exists() bool {
-	if len(m.set) > 0 || m.counts() > 0 {
+	if len(m.set) > 0 || m.lastAddition() > 0 {
 		return true
 	}
 	for _, below := range m.members {
@@ -135,7 +136,7 @@ func (m member) exists() bool {
 
 // newest returns when a member, or anything in it, was last changed; 0 if it does not exist.
 func (m member) newest() uint64 {
-	t := m.counts()
+	t := m.lastAddition()
 	if len(m.set) > 0 {
 		t = max(t, m.set[0].Time)
 	}
@@ -182,7 +183,7 @@ func (d Document) Constant(path []string) json.RawMessage {
 		}
 		m = m.members[name]
 	}
-	if len(m.set) == 0 || m.counts() != 0 || m.isObject() {
+	if len(m.set) == 0 || m.lastAddition() != 0 || m.isObject() {
 		return nil
 	}
 	return m.set[0].value

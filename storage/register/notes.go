@@ -12,8 +12,8 @@ import (
 // How much a register remembers of requests with an ID. Every version carries all of it, so these
 // limits also bound what a write to a busy key costs.
 const (
-	// A request is remembered for at least retention, unless there are more than maxRequests. The
-	// newest minRequests are remembered until the key is deleted and collected.
+	// A request is remembered for at least retention, unless there are more than maxRequests or its
+	// client makes another. The newest minRequests are remembered until the key is deleted and collected.
 	retention   = uint64(time.Minute)
 	minRequests = 64
 	maxRequests = 1024
