@@ -190,3 +190,67 @@ func TestRemovedCountersAreCollected(t *testing.T) {
 		}
 	})
 }
+
+// A sibling that has expired still hides what it has removed.
+func TestExpiredSiblingKeepsItsRemovals(t *testing.T) {
+	withBucket(t, mergeSettings, func(t *testing.T, a *apiTest) {
+		a.ok("n1", "PATCH", "kv/b/k?w=all", `{"card":"4111","credit":{"$add":500}}`)
+		a.do("split n1 n2 / n3", "wait 10s")
+		a.ok("n1", "DELETE", "kv/b/k", "")
+		a.ok("n1", "PATCH", "kv/b/k?ttl=2s", `{"guest":true}`)
+		time.Sleep(3 * time.Second)
+		a.ok("n3", "PATCH", "kv/b/k?w=1", `{"visits":{"$add":1}}`)
+		a.do("heal", "whole", "wait 5s")
+		a.wantValue("n1", "kv/b/k?r=all", `{"guest":true,"visits":1}`) // the later expiry wins
+	})
+}
+
+// A change survives the expiry of its own version if a concurrent write has renewed the document.
+func TestRenewedDocumentKeepsConcurrentWrites(t *testing.T) {
+	withBucket(t, mergeSettings, func(t *testing.T, a *apiTest) {
+		a.ok("n1", "PATCH", "kv/b/k?w=all&ttl=20s", `{"card":"4111"}`)
+		a.do("split n1 n2 / n3", "wait 10s")
+		a.ok("n1", "PATCH", "kv/b/k", `{"card":null,"paid":{"$add":5}}`)
+		a.ok("n3", "PATCH", "kv/b/k?w=1&ttl=1h", `{}`)
+		time.Sleep(15 * time.Second)
+		a.ok("n3", "PATCH", "kv/b/k?w=1&ttl=1h", `{}`)
+		a.do("heal", "whole", "wait 5s")
+		a.wantValue("n1", "kv/b/k?r=all", `{"paid":5}`)
+	})
+}
+
+func TestCoordinatorWithASlowClockDoesNotReviveASession(t *testing.T) {
+	withBucket(t, mergeSettings, func(t *testing.T, a *apiTest) {
+		a.do("clock n3 -1m")
+		a.ok("n1", "PATCH", "kv/b/s?ttl=1s&w=all", `{"user":"ann"}`)
+		a.ok("n1", "PATCH", "kv/b/q?ttl=1s&w=all", `{"n":{"$add":9}}`)
+		time.Sleep(3 * time.Second)
+		a.wantValue("n1", "kv/b/s", "404 key_not_found")
+		a.ok("n3", "PATCH", "kv/b/s?ttl=30m", `{}`)
+		a.wantValue("n1", "kv/b/s", `{}`)
+		a.ok("n3", "PATCH", "kv/b/q", `{"n":{"$add":1}}`)
+		a.wantValue("n1", "kv/b/q", `{"n":1}`)
+	})
+}
+
+// Two writes at quorum at the same time, no partition. The later expiry is to win.
+func TestFastClockDoesNotDropAConcurrentWrite(t *testing.T) {
+	withBucket(t, mergeSettings, func(t *testing.T, a *apiTest) {
+		a.ok("n1", "PATCH", "kv/b/k?w=all&ttl=10s", `{"card":"4111"}`)
+		a.do("clock n3 +8s")
+		a.s.delayPeers("n3", 20*time.Millisecond)
+		a.s.delayPeers("n1", 20*time.Millisecond)
+		done := make(chan apiResponse)
+		go func() { done <- a.call("n3", "PATCH", "kv/b/k?ttl=1h", `{}`) }()
+		a.ok("n1", "PATCH", "kv/b/k?ttl=5s", `{"card":null,"paid":{"$add":5}}`)
+		if r := <-done; r.Status != 200 {
+			t.Fatal(r.summary())
+		}
+		time.Sleep(time.Second)
+		a.wantValue("n2", "kv/b/k?r=all", `{"paid":5}`)
+		time.Sleep(6 * time.Second)
+		if got := a.call("n2", "GET", "kv/b/k?r=all", "").value(); strings.Contains(got, "card") {
+			t.Errorf("six seconds later, without a write: %s", got)
+		}
+	})
+}

@@ -388,6 +388,7 @@ func (m *readAnswers) Wire(c *wire.Codec) {
 		}
 		c.Fixed(&a.Digest)
 		c.Fixed(&a.Stable)
+		c.Fixed(&a.Time)
 		c.Bools(&a.Volatile)
 		if a.full {
 			c.Bytes(&a.Object)

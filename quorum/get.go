@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/rondodb/rondo/quorum/health"
@@ -250,7 +251,7 @@ func (a *attempt) awaitEveryOwner(ctx context.Context) {
 
 // unrepaired returns the result of a read that precedes a write.
 func (a *attempt) unrepaired(object vclock.Object) ReadResult {
-	result := ReadResult{Object: object}
+	result := ReadResult{Object: object, latestTime: slices.Max(a.times[:])}
 	if !a.options.everyOwner {
 		return result
 	}

@@ -66,7 +66,7 @@ func (w *write) readBase(ctx context.Context) *Error {
 // confirmBase reads again from all owners if the document seems to have expired, which needs a strict
 // quorum, or has removed counters to drop, which can wait.
 func (w *write) confirmBase(ctx context.Context, found ReadResult) (ReadResult, *Error) {
-	required := !w.replacesAll() && w.c.seemsExpired(found.Object)
+	required := !w.replacesAll() && w.c.seemsExpired(found)
 	if !required && !w.c.canForgetCounters(&w.t, found.Object) {
 		return found, nil
 	}
@@ -97,10 +97,11 @@ func (v *version) replacesAll() bool {
 	return v.plain() && !v.value.Patch
 }
 
-// seemsExpired reports whether a version of a document has expired by this node's clock.
-func (c *Coordinator) seemsExpired(o vclock.Object) bool {
-	now := nanos(c.config.Now())
-	return slices.ContainsFunc(o.Siblings, func(s vclock.Sibling) bool { return s.Expired(now) && !s.Deletes() })
+// seemsExpired reports whether a version of a document has expired by the clock of this node, or of
+// a replica that was read.
+func (c *Coordinator) seemsExpired(found ReadResult) bool {
+	now := max(nanos(c.config.Now()), found.latestTime)
+	return slices.ContainsFunc(found.Object.Siblings, func(s vclock.Sibling) bool { return s.Expired(now) && !s.Deletes() })
 }
 
 // canForgetCounters reports whether a document has many removed counters, and all owners are likely
@@ -139,20 +140,45 @@ func (b *documentBase) seenByAllOwners(version vclock.Dot) bool {
 }
 
 // documentOf joins the versions of a key. The document expires with the last of them; 0 = never.
-// A version that has expired by now, and had before the newest one was written, is no part of it.
-func documentOf(o vclock.Object, now uint64) (d document.Document, expiry uint64, err error) {
-	versions := slices.DeleteFunc(slices.Clone(o.Siblings), func(s vclock.Sibling) bool {
-		isNewest := s.Dot == o.Siblings[0].Dot
-		return !isNewest && !s.Deletes() && s.Expired(min(now, o.MaxTime()))
-	})
-	d, err = document.JoinAll(versions)
-	for _, s := range versions {
-		if s.Expiry == 0 {
+//
+// A replica that has missed a document, or collected it, may create the key again after it has
+// expired. The new document must not revive the old one, so that counts as deleted. Clearing it is
+// a removal by the version change.
+func documentOf(o vclock.Object, now uint64, change document.Version) (d document.Document, expiry uint64, err error) {
+	var live, expired []vclock.Sibling
+	lasting := false
+	for _, s := range o.Siblings {
+		lasting = lasting || s.Expiry == 0
+		expiry = max(expiry, s.Expiry)
+		if s.Expired(now) {
+			expired = append(expired, s)
+		} else {
+			live = append(live, s)
+		}
+	}
+	if lasting {
+		expiry = 0
+	}
+	if len(live) == 0 || len(expired) == 0 {
+		d, err = document.JoinAll(o.Siblings)
+		return d, expiry, err
+	}
+	survivors, err := document.JoinAll(live)
+	if err != nil {
+		return d, 0, err
+	}
+	d = survivors
+	for _, s := range expired {
+		old, err := document.Decode(s.Value)
+		if err != nil {
 			return d, 0, err
 		}
-		expiry = max(expiry, s.Expiry)
+		if survivors.Exists() && !survivors.Continues(old, s.Expiry) {
+			old.Clear(change)
+		}
+		d = document.Join(d, old)
 	}
-	return d, expiry, err
+	return d, expiry, nil
 }
 
 func hasExpired(expiry, now uint64) bool {
@@ -161,7 +187,7 @@ func hasExpired(expiry, now uint64) bool {
 
 // merged returns an object of a merge bucket as readers see it: with one value or tombstone.
 func merged(o vclock.Object, now uint64) (vclock.Object, error) {
-	d, expiry, err := documentOf(o, now)
+	d, expiry, err := documentOf(o, now, document.Version{})
 	if err != nil {
 		return o, err
 	}
@@ -181,7 +207,7 @@ func (v *version) newDocument(local vclock.Object, after uint64) (vclock.Object,
 	if !v.value.Delete && !api.IsJSON(v.value.ContentType) {
 		return refused(reject(CodeInvalid, `a merge bucket takes only JSON objects, such as {"a":1}, not values of type %q`, v.value.ContentType))
 	}
-	old := vclock.Merge(local, document.WithoutCollected(v.base.object, local.Clock, v.base.stable))
+	old := vclock.Merge(local, document.WithoutCollected(v.base.object, local, v.base.stable))
 	past := vclock.Context{Clock: old.Clock}
 	switch {
 	case v.options.Fresh:
@@ -233,7 +259,7 @@ func (v *version) newDocument(local vclock.Object, after uint64) (vclock.Object,
 // presentDocument returns the document that a change applies to: empty if it has expired, and
 // without the removed counters that are no longer needed.
 func (v *version) presentDocument(o vclock.Object, change document.Version) (d document.Document, expiry uint64, err error) {
-	d, expiry, err = documentOf(o, v.base.now)
+	d, expiry, err = documentOf(o, v.base.now, change)
 	if err != nil {
 		return d, 0, err
 	}

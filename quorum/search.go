@@ -14,6 +14,7 @@ import (
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/fields"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -274,7 +275,7 @@ func (c *Coordinator) documents(r *Read, index string) []map[string]json.RawMess
 		return fields.Documents(r.Result.Object, index)
 	}
 	now := nanos(c.config.Now())
-	d, expiry, err := documentOf(r.stored, now)
+	d, expiry, err := documentOf(r.stored, now, document.Version{})
 	if err != nil || hasExpired(expiry, now) { // Shown has logged an error
 		return nil
 	}

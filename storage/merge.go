@@ -352,7 +352,7 @@ func (s *Store) withoutCollected(
 	t *merkleTree, key ring.Key, old, incoming vclock.Object,
 ) (vclock.Object, error) {
 	stable := t.timestamps.stable.Load()
-	left := document.WithoutCollected(incoming, old.Clock, stable)
+	left := document.WithoutCollected(incoming, old, stable)
 	if len(left.Siblings) == len(incoming.Siblings) || stable <= s.replicaCounts.get(key.Bucket).since {
 		return incoming, nil
 	}

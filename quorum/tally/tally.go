@@ -303,7 +303,7 @@ func (t *Read) Merged() vclock.Object {
 		// A version of a register may have been written again with another dot. So a replica that
 		// has any has not collected it.
 		if known := t.ObjectOf(i); !known.IsRegister() {
-			out = document.WithoutCollected(out, known.Clock, t.replies[i].stable)
+			out = document.WithoutCollected(out, known, t.replies[i].stable)
 		}
 	}
 	if len(out.Siblings) == 0 {

@@ -7,21 +7,27 @@ import (
 )
 
 // WithoutCollected returns an object without the versions that would undo a delete which a replica
-// has already collected. known is the clock of that replica's object, and stable its stable
+// has already collected. held is that replica's object, and stable its stable
 // timestamp. The clock of the result is that of o, so the dropped versions count as replaced.
 //
 // A version up to the stable timestamp that the replica does not know was collected. That is the
 // whole rule for ordinary values. A document also carries fields of earlier versions, so a recent
 // one can bring back what was collected. It is kept only together with the delete that hides them.
-func WithoutCollected(o vclock.Object, known vclock.Clock, stable uint64) vclock.Object {
+func WithoutCollected(o, held vclock.Object, stable uint64) vclock.Object {
+	isCollected := func(s vclock.Sibling) bool {
+		return s.Time <= stable && !held.Clock.Contains(s.Dot)
+	}
+	recent := without(o, isCollected)
+	if stable == 0 || !recent.IsDocument() {
+		return recent
+	}
+	// The clock of held does not decide about fields: it may have learned of a collected delete again,
+	// without the document that hides them.
+	known := seenBy(held.Siblings)
 	collected := func(v Version) bool {
 		return v.Time <= stable && !known.Contains(v.Dot)
 	}
-	isCollected := func(s vclock.Sibling) bool {
-		return collected(Version{s.Dot, s.Time})
-	}
-	recent := without(o, isCollected)
-	if stable == 0 || !recent.IsDocument() || !hasUnknownPast(o, known) || !joinShows(recent.Siblings, collected) {
+	if !hasUnknownPast(o, known) || !joinShows(recent.Siblings, collected) {
 		return recent
 	}
 	withDeletes := without(o, func(s vclock.Sibling) bool { return isCollected(s) && !s.Deletes() })

@@ -78,6 +78,12 @@ func JoinAll(versions []vclock.Sibling) (Document, error) {
 	return all, nil
 }
 
+// Continues reports whether the document shows anything that another one has seen, or that was written
+// before a time. If not, it was created from nothing after that time.
+func (d Document) Continues(other Document, before uint64) bool {
+	return d.root.shows(func(v Version) bool { return v.Time < before || other.Seen.Contains(v.Dot) })
+}
+
 func join(a, b member, seenA, seenB vclock.Clock) member {
 	out := member{sums: joinSums(a.sums, b.sums, seenA, seenB)}
 	for _, s := range a.set {

@@ -440,15 +440,16 @@ func TestWithoutCollected(t *testing.T) {
 	for name, test := range map[string]struct {
 		siblings []vclock.Sibling
 		clock    vclock.Clock
-		known    vclock.Clock
+		held     vclock.Object
 		kept     int
 	}{
-		"the patch alone":               {[]vclock.Sibling{patch}, patched.Seen, vclock.Clock{}, 0},
-		"with the delete":               {[]vclock.Sibling{patch, deletion}, patched.Seen.Join(deleted.Seen), vclock.Clock{}, 2},
-		"the delete is not collected":   {[]vclock.Sibling{patch}, patched.Seen, deleted.Seen, 1},
-		"a new document and the delete": {[]vclock.Sibling{version(created, b), deletion}, created.Seen.Join(deleted.Seen), vclock.Clock{}, 1},
+		"the patch alone":                       {[]vclock.Sibling{patch}, patched.Seen, vclock.Object{}, 0},
+		"with the delete":                       {[]vclock.Sibling{patch, deletion}, patched.Seen.Join(deleted.Seen), vclock.Object{}, 2},
+		"the delete is not collected":           {[]vclock.Sibling{patch}, patched.Seen, vclock.Object{Clock: deleted.Seen, Siblings: []vclock.Sibling{deletion}}, 1},
+		"only the clock of the delete is known": {[]vclock.Sibling{patch}, patched.Seen, vclock.Object{Clock: deleted.Seen}, 0},
+		"a new document and the delete":         {[]vclock.Sibling{version(created, b), deletion}, created.Seen.Join(deleted.Seen), vclock.Object{}, 1},
 	} {
-		got := WithoutCollected(vclock.Object{Clock: test.clock, Siblings: test.siblings}, test.known, stable)
+		got := WithoutCollected(vclock.Object{Clock: test.clock, Siblings: test.siblings}, test.held, stable)
 		if len(got.Siblings) != test.kept {
 			t.Errorf("%s: %d versions are kept, want %d", name, len(got.Siblings), test.kept)
 		}

@@ -48,23 +48,45 @@ func RemovedSums(encoded []byte) int {
 	return int(min(n, math.MaxInt32))
 }
 
+// seenBy returns the union of Seen of encoded documents, without decoding their members. It skips
+// other bytes.
+func seenBy(versions []vclock.Sibling) (all vclock.Clock) {
+	for i := range versions {
+		r := wire.NewReader(versions[i].Value, ErrCorrupt)
+		c := wire.Codec{Reader: r, Reading: true}
+		if seen, err := decodeHead(&c); err == nil {
+			all = all.Join(seen)
+		}
+	}
+	return all
+}
+
+// decodeHead reads what precedes the version table, and returns Seen.
+func decodeHead(c *wire.Codec) (vclock.Clock, error) {
+	var removedSums uint64
+	var encoded []byte
+	c.Version(formatVersion)
+	c.Number(&removedSums)
+	c.Bytes(&encoded)
+	if err := c.Err(); err != nil {
+		return vclock.Clock{}, err
+	}
+	seen, rest, err := vclock.DecodeClock(encoded)
+	if err != nil || len(rest) > 0 {
+		return vclock.Clock{}, fmt.Errorf("%w: clock: %v", ErrCorrupt, err)
+	}
+	return seen, nil
+}
+
 // Decode decodes a document. It does not retain b.
 func Decode(b []byte) (Document, error) {
 	c := wire.Codec{Reader: wire.NewReader(slices.Clone(b), ErrCorrupt), Reading: true}
-	c.Version(formatVersion)
-	var (
-		d    Document
-		seen []byte
-		t    versionTable
-	)
-	c.Number(&t.removedSums)
-	if c.Bytes(&seen); c.Err() == nil {
-		var err error
-		var rest []byte
-		if d.Seen, rest, err = vclock.DecodeClock(seen); err != nil || len(rest) > 0 {
-			return Document{}, fmt.Errorf("%w: clock: %v", ErrCorrupt, err)
-		}
+	seen, err := decodeHead(&c)
+	if err != nil {
+		return Document{}, err
 	}
+	d := Document{Seen: seen}
+	var t versionTable
 	wire.Each(&c, &t.list, 10, func(v *Version) { v.wire(&c) })
 	d.root.wire(&c, &t, 0)
 	if err := c.End(); err != nil {

@@ -98,6 +98,8 @@ func (n *notes) find(id ID, wall uint64) (*request, error) {
 			return r, nil
 		case id.compare(r.ID) < 0: // the client has gone on to a later request
 			return nil, ErrForgotten
+		case !r.ahead(wall) && n.crowdsOutOthers(id, wall):
+			return nil, ErrAhead
 		}
 		return nil, nil
 	}
@@ -119,7 +121,11 @@ func (n *notes) crowdsOutOthers(id ID, wall uint64) bool {
 	if id.since() > wall+uint64(MaxAhead) {
 		return false // the node that took the request has accepted it, so this clock is the wrong one
 	}
-	return id.since() > wall+aheadAfter && len(n.requests) >= room && n.requests[room-1].since() > wall+aheadAfter
+	return id.ahead(wall) && len(n.requests) >= room && n.requests[room-1].ahead(wall)
+}
+
+func (id ID) ahead(wall uint64) bool {
+	return id.since() > wall+aheadAfter
 }
 
 // remember adds a request, in place of the previous one of its client.

@@ -166,3 +166,39 @@ func TestIncludesAcrossBallots(t *testing.T) {
 		}
 	}
 }
+
+// The clocks of clients that the register already knows jump ahead.
+func TestKnownClientsWithAFastClock(t *testing.T) {
+	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	var o vclock.Object
+	send := func(name string, made time.Time) (Result, error) {
+		ms := made.UnixMilli()
+		id, err := ParseID(fmt.Sprintf("%s/%08x-%04x-7000-8000-000000000001", name, ms>>16, ms&0xffff))
+		if err != nil {
+			t.Fatal(err)
+		}
+		next, r, err := Next(o, First(1), uint64(now.UnixNano()), 0, Change{
+			ID:   id,
+			Make: func(*vclock.Sibling) (vclock.Sibling, error) { return vclock.Sibling{Value: []byte("1")}, nil },
+		})
+		if err == nil {
+			o = next
+		}
+		return r, err
+	}
+	for _, ahead := range []time.Duration{0, 30 * time.Second} {
+		for i := range maxRequests {
+			now = now.Add(time.Millisecond)
+			_, _ = send(fmt.Sprint("fast-", i), now.Add(ahead))
+		}
+	}
+	if _, err := send("ann", now); err != nil {
+		t.Fatal(err)
+	}
+	if r, err := send("ann", now); !r.Repeated {
+		t.Errorf("ann's immediate replay: %v", err)
+	}
+	if _, err := send("bob", now.Add(-time.Millisecond)); err != nil {
+		t.Errorf("bob's first attempt, 1 ms on its way: %v", err)
+	}
+}

@@ -9,9 +9,10 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/spf13/cobra"
 )
 
 // Exit codes.
@@ -161,6 +162,8 @@ func nextStep(cmd *cobra.Command, err error) string {
 	case cmd.HasParent() && cmd.Parent().Name() == "link" && (code == api.CodeInvalidArgument ||
 		code == api.CodeConflict || code == api.CodeQuorumUnavailable):
 		return "" // about the other cluster, as the detail says
+	case name == "patch" && problem.Outcome == api.Unknown:
+		return "the patch may have been applied: read the key before you repeat it, or $add may count twice; in a linearizable bucket, --once makes retries safe"
 	case writes && problem.Outcome == api.Unknown:
 		return "the write may have been applied: read the key before you write it again, or send " +
 			"the same bytes again"
