@@ -68,25 +68,26 @@ test: ## level 1: every package, with a sample of the seeds; needs only Go
 	$(GO) test ./...
 
 .PHONY: test-full
-test-full: packages sim planted race ## level 2: all seeds, planted bugs, the race detector; needs a C compiler
+test-full: test packages sim planted race ## level 2: all seeds, planted bugs, the race detector; needs a C compiler
 
 .PHONY: test-system
 test-system: e2e faults deploy-test browser ## level 3: real processes, faults, containers, releases, the browser
 
 .PHONY: test-nightly
 test-nightly: ## levels 2 and 3 with the most seeds and the largest data sets; takes hours
-	$(MAKE) test-full test-system RONDO_EFFORT=nightly TIMEOUT=6h
+	$(MAKE) test-full test-system RONDO_EFFORT=nightly TIMEOUT=6h RACE_SKIP=
 
 ## Parts of test-full
 
 # The tests of package node that simulate whole clusters for many seeds or scripts.
 SIMULATIONS = ^Test(Simulation|ReferenceModel|Scripts|Regions|SlowNode|RingChangesAlone|RingCrashAtEachStep)$$
 
-# Without -count=1, packages that do not depend on the effort keep their result from the quick level.
+# The pattern of the tests that do more at a higher effort. The others have run in "make test".
+SCALED = $$($(GO) -C internal/tools run ./scaled $$($(GO) list -f '{{.Dir}}' ./...))
+
 .PHONY: packages
-packages: ## the tests of every package at full effort, except those of sim and planted
-	RONDO_EFFORT=$(RONDO_EFFORT) $(GO) test -vet=off -p 3 $$($(GO) list ./... | grep -vE '/(node|mutants)$$')
-	$(TEST) -skip '$(SIMULATIONS)' ./node
+packages: ## the tests that do more at full effort, except those of sim and planted
+	$(TEST) -p 3 -run "$(SCALED)" -skip '$(SIMULATIONS)|^TestMutants$$' ./...
 
 .PHONY: sim
 sim: ## simulated clusters under faults; SEEDS=N FIRST=K plays other seeds
@@ -98,8 +99,17 @@ planted: ## check that the tests find every bug in internal/test/mutants
 
 # Left out are packages that have no concurrency, or whose work happens in other processes.
 RACE_PACKAGES = $$($(GO) list ./... | grep -vE '/(deploy|dist|arch|e2e|faults|mutants|perf|tally|document|fields|vclock|register)$$|rondo/ring$$')
-RACE_FLAGS    = -race -gcflags=all=-dwarf=false
-RACE          = RONDO_EFFORT=quick GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 $(GO) test $(RACE_FLAGS) -vet=off -p 3 -timeout $(TIMEOUT) $(RACE_PACKAGES)
+
+# These libraries only compute, and take much of the time if they are instrumented. A library with
+# generics must not be added: its uninstrumented instances would be shared, and cause false reports.
+RACE_EXEMPT = github.com/golang/snappy github.com/cespare/xxhash/v2 $(addprefix github.com/syndtr/goleveldb/leveldb/,comparer filter iterator journal memdb table)
+RACE_FLAGS  = -race -gcflags=all=-dwarf=false $(RACE_EXEMPT:%=-gcflags=%=-race=false)
+
+# Slow tests whose concurrent code is also covered by other tests. Only test-nightly runs them under
+# the race detector.
+RACE_SKIP ?= ^Test(.*(The|Leftovers|Collect|RingChanges)Model|Rules|Scripts|Regions|RingCrashAtEachStep|LostJournal|RemovedDatabase|DamagedTablesOfOneNode|SecretIsReplacedUnderLoad|EverydayTasks|ExchangeOverABadNetwork|VotesBeforeThePartitionCount|RingHistoriesOfOtherQuorums)$$|^TestReferenceModel$$/seed=[2-578]
+
+RACE = RONDO_EFFORT=quick GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 $(GO) test $(RACE_FLAGS) -vet=off -p 3 -timeout $(TIMEOUT) -skip '$(RACE_SKIP)' $(RACE_PACKAGES)
 
 # CI calls this early, to compile while the system tests wait.
 .PHONY: race-compile

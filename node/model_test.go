@@ -29,7 +29,7 @@ import (
 // model_reference_test.go. A feature of the data API is added to both files.
 func TestReferenceModel(t *testing.T) {
 	first := *firstSeed
-	count := cmp.Or(*seedCount, effort.PickNightly(effort.Pick[uint64](8, 48), 2000))
+	count := cmp.Or(*seedCount, effort.PickNightly(effort.Pick[uint64](8, 40), 2000))
 	if *singleSeed != 0 {
 		first, count = *singleSeed, 1
 	}

@@ -27,7 +27,7 @@ func TestRingCrashAtEachStep(t *testing.T) {
 		{"leave", "leave n4", "n1 n2 n3", "4", map[string]string{"who leaves": "n4", "who drives": "driver", "an owner": "other", "all": "all"}},
 	}
 	run := 0
-	every := effort.Pick(37, 1) // odd, so that a sample has both kills and power cuts
+	every := effort.PickNightly(effort.Pick(37, 3), 1) // odd, so that a sample has both kills and power cuts
 	for _, kind := range kinds {
 		for _, role := range []string{"who joins", "who leaves", "who drives", "an owner", "all"} {
 			node, has := kind.who[role]

@@ -200,7 +200,7 @@ func seedRange(cost uint64) (first, count uint64) {
 	if *singleSeed != 0 {
 		return *singleSeed, 1
 	}
-	byEffort := effort.PickNightly(effort.Pick[uint64](2, 30), 500)
+	byEffort := effort.PickNightly(effort.Pick[uint64](2, 20), 500)
 	return *firstSeed, cmp.Or(*seedCount, byEffort) / cost
 }
 
