@@ -64,6 +64,12 @@ type voter struct {
 }
 
 func (c *Coordinator) list(ctx context.Context, bucket string, o ListOptions) (ListPage, *Error) {
+	if o.Salvage {
+		if o.R != Unset || o.By != "" {
+			return ListPage{}, reject(CodeInvalid, "salvage lists the keys of one replica: leave out r, consistency and by")
+		}
+		o.R = 1
+	}
 	w, e := c.newWalk(bucket, o)
 	if e != nil {
 		return ListPage{}, e
@@ -379,8 +385,11 @@ func (w *walk) readKeys(ctx context.Context, keys []listKey) {
 			own := w.options.Memory.Another()
 			defer own.Release()
 			result, e := w.c.get(ctx, ring.NewKey(w.bucket, k.name),
-				ReadOptions{R: w.options.R, Memory: &own})
+				ReadOptions{R: w.options.R, Memory: &own, salvage: w.options.Salvage})
 			o := w.c.Shown(result.Object)
+			if w.options.Salvage && expired(o, w.c.config.Now()) {
+				o = vclock.Object{} // there is no leader that could delete it
+			}
 			k.err, k.repaired, k.live = e, result.Receipt.Repaired, e == nil && o.Values() > 0
 			if !w.options.Values || !k.live {
 				return

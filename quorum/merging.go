@@ -311,7 +311,7 @@ func (v *version) checkDocumentSize(before, after document.Document, stored vclo
 		return reject(CodeTooLarge, "the document would take more than 64 MiB with its metadata")
 	}
 	// JSON takes at most six bytes for each stored one, so most documents need not be rendered.
-	if 6*size <= v.maxValue {
+	if 6*size <= v.maxValue || v.value.Restore != nil {
 		return nil
 	}
 	rendered := len(after.AppendJSON(nil))

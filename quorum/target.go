@@ -61,8 +61,8 @@ func (c *Coordinator) readTarget(
 	if t, e = c.target(key); e == nil {
 		t.readable(c.self)
 		t.sloppy = o.Sloppy.Or(t.bucket.Sloppy)
-		if t.bucket.Linear && (t.sloppy || !o.R.allowsMajority()) {
-			return t, need, reject(CodeInvalid, "a linearizable bucket always reads from a majority: leave out sloppy, and set r and consistency to quorum or not at all")
+		if t.bucket.Linear && !o.salvage && (t.sloppy || !o.R.allowsMajority()) {
+			return t, need, reject(CodeInvalid, "a linearizable bucket always reads from a majority: leave out sloppy, and set r and consistency to quorum or not at all; if a majority is lost, use rondo export --salvage")
 		}
 		need, e = t.readNeeds(o.R)
 	}

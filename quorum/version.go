@@ -71,6 +71,8 @@ func (v *version) newVersion(old vclock.Object, after uint64) (vclock.Object, er
 			remedy: remedyOwner,
 		})
 	}
+	withOlder, seen := v.putOlder(old, past, at)
+	at += uint64(len(v.value.older()))
 	s := vclock.Sibling{Time: at, Tombstone: v.value.Delete}
 	if !v.value.Delete {
 		s.ContentType, s.Value = v.value.ContentType, v.value.Bytes
@@ -86,7 +88,7 @@ func (v *version) newVersion(old vclock.Object, after uint64) (vclock.Object, er
 			}
 		}
 	}
-	out, dot := old.Put(v.actor, past.Clock, s)
+	out, dot := withOlder.Put(v.actor, past.Clock, s)
 	if v.lww {
 		out = out.LastWriter()
 	}
@@ -116,7 +118,7 @@ func (v *version) newVersion(old vclock.Object, after uint64) (vclock.Object, er
 		})
 	}
 	v.dot, v.stamp, v.siblings, v.expiry = dot, at, len(out.Siblings), s.Expiry
-	v.context = past.With(dot, at)
+	v.context = seen.With(dot, at)
 	return out, nil
 }
 
@@ -197,6 +199,11 @@ func (v *Value) check() *Error {
 	if v.ContentType == vclock.TypeDocument {
 		return reject(CodeInvalid, "the Content-Type %s is for buckets that merge, which give it "+
 			"to JSON by themselves", vclock.TypeDocument)
+	}
+	if v.Restore != nil {
+		if e := v.Restore.check(); e != nil {
+			return e
+		}
 	}
 	if v.TTL <= 0 {
 		return nil

@@ -32,8 +32,9 @@ const maxMarks = 3
 // notes is what a register remembers of its changes, in vclock.Sibling.Notes.
 type notes struct {
 	marks []Mark // the last change under each of the latest ballots, newest first
-	// evicted is the time of the newest ID that was dropped from requests. It is compared only with
-	// the times in other IDs, so no clock can make a request count twice.
+	// evicted is the time of the newest ID that was dropped from requests, or that a restored value
+	// may include. It is compared only with the times in other IDs, so no clock can make a request
+	// count twice.
 	evicted uint64
 	// created is the time up to which an earlier, collected life of the key may have had requests.
 	created  uint64

@@ -23,6 +23,9 @@ type Change struct {
 	ID        ID     // zero = a repeated request counts again
 	// KeepValue has the register remember the new value, which must be JSON, for a repeated request.
 	KeepValue bool
+	// Restored is the revision that the value had where it was backed up, 0 = none. The change gets a
+	// later one, and the register refuses from then on all IDs that the value may already include.
+	Restored uint64
 	// Make returns the new value or tombstone, given the present value, nil = there is none. Its
 	// error refuses the change. Without Make, nothing changes: this is a read.
 	Make func(old *vclock.Sibling) (vclock.Sibling, error)
@@ -96,6 +99,9 @@ func Next(
 	case err != nil:
 		result.Err = err
 	case next != nil:
+		// A revision is later than the IDs of all requests that have led to it.
+		n.evicted = max(n.evicted, c.Restored)
+		after = max(after, c.Restored)
 		advance(*next)
 		result.Applied = n.marks[0]
 		if c.ID != (ID{}) {
