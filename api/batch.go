@@ -14,16 +14,24 @@ import (
 const (
 	MaxBatch      = 1000     // operations
 	MaxBatchBytes = 16 << 20 // of their JSON, and of the values that they read
+	// MaxRestoreBytes applies instead to a batch of one restore that is sent with large=true. It has
+	// room for the largest key that a node can hold, in base64.
+	MaxRestoreBytes = 96 << 20
 )
 
 // Operation is one operation of a batch: {"get":"k"}, {"put":"k","value":…},
-// {"patch":"k","value":…} or {"delete":"k"}.
+// {"patch":"k","value":…}, {"delete":"k"} or {"restore":"k","values":[…]}.
 type Operation struct {
 	Key                Key
 	Get, Patch, Delete bool   // none = put
 	Value              Value  // for a put: its bytes and content type; for a patch: its bytes
 	TTL                string // for a put or patch: like the parameter ttl; "" = not set
 	Context            string // like the header Rondo-Context; "" = none
+
+	// Restore makes the operation a restore, unless it is nil: one atomic write that gives the key
+	// these versions, newest first, each with its exact expiry. In a linearizable bucket, the new
+	// revision is above that of the version.
+	Restore []Value
 }
 
 // UnmarshalJSON reads an operation. Unknown members are errors, because ignoring one could change
@@ -31,7 +39,7 @@ type Operation struct {
 func (o *Operation) UnmarshalJSON(b []byte) error {
 	*o = Operation{}
 	keys := 0
-	var hasValue, hasBase64, hasType bool
+	var isRestore, hasValue, hasBase64, hasType bool
 	for name, raw := range Members(b) {
 		var err error
 		switch name {
@@ -39,6 +47,12 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 			keys++
 			o.Get, o.Patch, o.Delete = name == "get", name == "patch", name == "delete"
 			err = json.Unmarshal(raw, &o.Key)
+		case "restore":
+			keys++
+			isRestore = true
+			err = json.Unmarshal(raw, &o.Key)
+		case "values":
+			err = json.Unmarshal(raw, &o.Restore)
 		case "ttl":
 			err = json.Unmarshal(raw, &o.TTL)
 		case "context":
@@ -58,10 +72,15 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 	}
 	switch {
 	case keys != 1:
-		return errors.New(`an operation has one of "get", "put", "patch" and "delete", with ` +
-			`its key`)
+		return errors.New(`an operation has one of "get", "put", "patch", "delete" and "restore", with its key`)
 	case !utf8.Valid(b):
 		return errors.New(`the operation is not UTF-8: send such bytes as "base64"`)
+	case isRestore && (len(o.Restore) == 0 || hasValue || hasBase64 || hasType || o.TTL != ""):
+		return errors.New(`a "restore" has its versions in "values", each with its own "content_type" and "expires"`)
+	case isRestore:
+		return nil
+	case o.Restore != nil:
+		return errors.New(`only a "restore" has "values"`)
 	case hasValue && hasBase64:
 		return errors.New(`an operation has either "value" or "base64", not both`)
 	case o.Patch && (hasType || !hasValue && !hasBase64):
@@ -82,6 +101,9 @@ func AppendOperation(dst []byte, o *Operation) []byte {
 		dst = AppendKey(append(dst, `{"get":`...), string(o.Key))
 	case o.Delete:
 		dst = AppendKey(append(dst, `{"delete":`...), string(o.Key))
+	case o.Restore != nil:
+		dst = AppendKey(append(dst, `{"restore":`...), string(o.Key))
+		dst = AppendVersions(append(dst, `,"values":`...), o.Restore)
 	case o.Patch:
 		dst = AppendKey(append(dst, `{"patch":`...), string(o.Key))
 		dst = appendPatch(dst, o.Value.Data)

@@ -23,6 +23,15 @@ type Value struct {
 	Version     string    // names the write
 }
 
+// Revision returns the revision of a version from a linearizable bucket, and 0 for any other.
+func (v *Value) Revision() uint64 {
+	revision, err := strconv.ParseUint(v.Version, 10, 64)
+	if err != nil {
+		return 0
+	}
+	return revision
+}
+
 // UnmarshalJSON reads either form. JSON comes back byte for byte, with the white space around it.
 func (v *Value) UnmarshalJSON(b []byte) error {
 	var value []byte
@@ -87,7 +96,12 @@ func AppendVersion(dst []byte, v Value) []byte {
 	case v.embedsJSON() && !HasLineBreak(v.Data) && CheckJSON(v.Data) == nil:
 		return append(append(dst, `,"value":`...), v.Data...)
 	case !v.embedsJSON() && utf8.Valid(v.Data):
-		return AppendString(append(dst, `,"value":`...), string(v.Data))
+		// Escapes can make text six times as long, and a large key would then exceed MaxRestoreBytes.
+		const alwaysText = 16 << 10
+		text := AppendString(append(dst, `,"value":`...), string(v.Data))
+		if len(text)-len(dst) <= max(alwaysText, base64.StdEncoding.EncodedLen(len(v.Data))) {
+			return text
+		}
 	}
 	return appendBase64Field(dst, v.Data)
 }
@@ -98,14 +112,23 @@ func appendBase64Field(dst, data []byte) []byte {
 	return append(base64.StdEncoding.AppendEncode(dst, data), '"')
 }
 
-// AppendVersions appends a list of versions.
+// AppendSavedVersion is AppendVersion for exports, backups and restores, which also keep the revision.
+func AppendSavedVersion(dst []byte, v Value) []byte {
+	if v.Revision() != 0 {
+		dst = AppendString(append(dst, `"version":`...), v.Version)
+		dst = append(dst, ',')
+	}
+	return AppendVersion(dst, v)
+}
+
+// AppendVersions appends a list of versions, each as AppendSavedVersion does.
 func AppendVersions(dst []byte, versions []Value) []byte {
 	dst = append(dst, '[')
 	for i, v := range versions {
 		if i > 0 {
 			dst = append(dst, ',')
 		}
-		dst = append(AppendVersion(append(dst, '{'), v), '}')
+		dst = append(AppendSavedVersion(append(dst, '{'), v), '}')
 	}
 	return append(dst, ']')
 }

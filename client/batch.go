@@ -106,6 +106,9 @@ func (c *Client) sendBatch(
 		r.Body = api.AppendOperation(r.Body, &o)
 	}
 	r.Body = append(r.Body, ']')
+	if len(r.Body) > api.MaxBatchBytes && len(operations) == 1 && operations[0].Restore != nil {
+		r.Query.Set("large", "true")
+	}
 
 	var answer api.Results
 	if err := c.Do(ctx, r, &answer); err != nil {
@@ -126,6 +129,9 @@ func (c *Client) sendBatch(
 func (c *Client) applyDefaults(bucket string, o *api.Operation) {
 	put := !o.Get && !o.Patch && !o.Delete
 	o.Context = cmp.Or(o.Context, c.session.context(pathOf(bucket, string(o.Key)), put))
+	if o.Restore != nil {
+		return // its versions have their own types and expiry
+	}
 	if put {
 		o.Value.ContentType = cmp.Or(o.Value.ContentType, c.options.ContentType)
 	}

@@ -31,7 +31,7 @@ func (x *request) batch() (err error) {
 		err = x.openBucket()
 	}
 	if err == nil {
-		err = x.readBody(api.MaxBatchBytes)
+		err = x.readBody(x.batchLimit())
 	}
 	if err != nil {
 		return err
@@ -39,6 +39,9 @@ func (x *request) batch() (err error) {
 	all, err := x.parseBatch()
 	if err != nil {
 		return err
+	}
+	if x.params.large && !all.isOneRestore() {
+		return invalid(`large=true is for a batch with one "restore": leave it out`)
 	}
 	ctx, cancel := x.deadline()
 	defer cancel()
@@ -209,6 +212,9 @@ func (x *request) parseOperation(all *operations, element []byte) (read bool, er
 
 // parseValue returns what a put, patch or delete writes.
 func (x *request) parseValue(in *api.Operation) (v quorum.Value, err error) {
+	if in.Restore != nil {
+		return x.parseRestore(in.Restore)
+	}
 	if v.Delete = in.Delete; v.Delete {
 		return v, nil
 	}

@@ -32,7 +32,7 @@ func (x *request) list() (err error) {
 	page, err := x.Coordinator.List(ctx, x.bucket, quorum.ListOptions{
 		Prefix: x.params.prefix, Limit: x.params.limit, Cursor: x.params.cursor, R: x.params.r,
 		Values: x.params.values, From: x.params.from, To: x.params.to, Reverse: x.params.reverse,
-		By: x.params.by, Is: x.params.is, Memory: &x.memory,
+		By: x.params.by, Is: x.params.is, Salvage: x.params.salvage, Memory: &x.memory,
 	})
 	if err != nil {
 		return err

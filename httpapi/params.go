@@ -40,6 +40,8 @@ type params struct {
 	reverse        bool
 	limit          int
 	values         bool
+	salvage        bool
+	large          bool // a batch of one restore
 
 	tokens    string // a range of them
 	n         int
@@ -155,6 +157,10 @@ func (p *params) set(name, value string) (err error) {
 		p.since = value
 	case "values":
 		p.values, err = parseBool(name, value)
+	case "salvage":
+		p.salvage, err = parseBool(name, value)
+	case "large":
+		p.large, err = parseBool(name, value)
 	case "n":
 		p.n, err = parseNumber(name, value, 1, ring.MaxReplicas)
 	case "partition":

@@ -41,11 +41,11 @@ func table() []route {
 		onRead = append([]string{"wait", "max_age"}, onKey...)
 		many   = []string{
 			"r", "w", "dw", "sloppy", "consistency", "timeout", "deadline", "receipt", "max_age",
-			"cluster",
+			"cluster", "large",
 		}
 		listing = []string{
 			"r", "sloppy", "consistency", "timeout", "prefix", "by", "is", "from", "to",
-			"reverse", "limit", "cursor", "values", "max_age",
+			"reverse", "limit", "cursor", "values", "max_age", "salvage",
 		}
 	)
 	return []route{
