@@ -173,8 +173,8 @@ func TestRestoredForEver(t *testing.T) {
 	}
 }
 
-// A node may have made a write that it did not answer. The other versions of the key come all the
-// same.
+// A node may have made a write that it did not answer. The key counts as restored, and has each
+// version once.
 func TestRestoreWithoutAnswers(t *testing.T) {
 	t.Parallel()
 	c, run := realCluster(t)
@@ -203,7 +203,7 @@ func TestRestoreWithoutAnswers(t *testing.T) {
 			return // the client is gone
 		}
 		r.Body = io.NopCloser(bytes.NewReader(b))
-		if bytes.Contains(b, []byte(`"put"`)) && writes.Add(1)%2 == 1 {
+		if bytes.Contains(b, []byte(`"restore"`)) && writes.Add(1)%2 == 1 {
 			proxy.ServeHTTP(httptest.NewRecorder(), r)
 			panic(http.ErrAbortHandler)
 		}

@@ -60,8 +60,8 @@ func keysOf(t *testing.T, c *client.Client) (
 	return put, want
 }
 
-// A copy has all versions. Copying again adds nothing, fetches what was written since, and leaves
-// alone what was written or deleted in the new bucket.
+// A copy has all versions. Copying again fills in what is missing, and replaces other values only
+// with --overwrite.
 func TestCopy(t *testing.T) {
 	effort.Require(t, effort.Full)
 	t.Parallel()
@@ -81,10 +81,10 @@ func TestCopy(t *testing.T) {
 	run(shell.ExitNotFound, "there is no bucket odl", "copy", "odl", "new")
 	run(shell.ExitUsage, "the same bucket", "copy", "old", "old")
 
-	run(shell.ExitOK, "copied 1,203 keys", "copy", "old", "new")
+	run(shell.ExitOK, "copied 1,202 keys", "copy", "old", "new")
 	want("new", "k1199", "1199")
 	want("new", "siblings", "three", `"two"`, "1")
-	want("new", "k7", "7", "of the new bucket") // written at about the same time: both stay
+	want("new", "k7", "of the new bucket")
 	if ends, err := c.Get(ctx, "new", "ends"); err != nil || len(ends.Values) != 1 ||
 		time.Until(ends.Values[0].Expires) > time.Hour {
 		t.Errorf("got %+v, %v", ends, err)
@@ -96,16 +96,12 @@ func TestCopy(t *testing.T) {
 	}
 	put("old", "k2", "later", client.Options{})
 	run(shell.ExitOK, "copied 1 key (", "copy", "old", "new")
-	want("new", "k1")
+	want("new", "k1", "1")
+	want("new", "k2", "2")
+	run(shell.ExitOK, "copied 2 keys", "copy", "old", "new", "--overwrite")
 	want("new", "k2", "later")
 	want("new", "siblings", "three", `"two"`, "1")
-	if _, err := c.Delete(ctx, "old", "k1"); err != nil { // the new bucket forgets its delete soon
-		t.Fatal(err)
-	}
-	run(shell.ExitOK, "copied 0 keys", "copy", "old", "new")
 
-	// A bucket that shows one version gets the newest.
-	put("documents", "d", `{"b": 1}`, beside)
 	put("documents", "d", `{"b": 2, "a": 1}`, beside)
 	for rule, flag := range map[string]string{
 		"merge": "--resolve", "lww": "--resolve", "linearizable": "--consistency",
@@ -128,20 +124,20 @@ func TestCopy(t *testing.T) {
 	run(shell.ExitOK, "merge", "buckets", "get", "fresh")
 }
 
-// What was written before a copy has failed may be the half of a key.
+// What was written before a copy has failed stays, so the command can be repeated.
 func TestCopyThatFails(t *testing.T) {
 	f := newFake(t)
 	f.keys["old"] = map[string]*stored{"a": {
 		versions: []version{{id: 1, contentType: "application/json", data: []byte("1")}},
 	}}
 	f.refuse = func(r *http.Request) (int, string) {
-		if r.Method == http.MethodGet && f.puts > 0 {
-			return http.StatusForbidden, "permission_denied"
+		if r.Method == http.MethodPut {
+			return http.StatusUnauthorized, "unauthenticated"
 		}
 		return 0, ""
 	}
 	_, stderr, code := rondo(t, f, "", "copy", "old", "new")
-	if code != shell.ExitFailure || !strings.Contains(stderr, "run the same command to go on") {
+	if code == shell.ExitOK || !strings.Contains(stderr, "run the same command to go on") {
 		t.Errorf("got exit %d:\n%s", code, stderr)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -92,19 +93,42 @@ func (f *fake) batch(w http.ResponseWriter, r *http.Request, body []byte) {
 		if in.TTL != "" {
 			q.Set("ttl", in.TTL)
 		}
+		if in.Restore != nil {
+			in.Value = in.Restore[0]
+		}
 		one := httptest.NewRequest(method, r.URL.Path+"/"+client.EscapeKey(string(in.Key))+"?"+
 			q.Encode(), nil)
 		if in.Value.ContentType != "" {
 			one.Header.Set("Content-Type", in.Value.ContentType)
 		}
 		out := httptest.NewRecorder()
-		f.serve(out, one, in.Value.Data)
+		if len(in.Restore) > 1 && f.linear(path.Base(r.URL.Path)) {
+			problem(out, 400, "invalid_argument", "this bucket holds only one version of each key", "")
+		} else {
+			f.serve(out, one, in.Value.Data)
+		}
+		if in.Restore != nil && out.Code == http.StatusOK {
+			f.restore(f.keys[path.Base(r.URL.Path)][string(in.Key)], in.Restore)
+		}
 		if i > 0 {
 			answer = append(answer, ',')
 		}
 		answer = fmt.Appendf(answer, `{"status":%d,%s`, out.Code, out.Body.Bytes()[1:])
 	}
 	w.Write(append(answer, `]}`...))
+}
+
+// restore completes a key that has just got the newest of these versions.
+func (f *fake) restore(o *stored, values []api.Value) {
+	for _, v := range values[1:] {
+		f.counter++
+		o.versions = append(o.versions, version{id: f.counter, contentType: v.ContentType, data: v.Data})
+	}
+	for i, v := range values {
+		if !v.Expires.IsZero() {
+			o.versions[i].expires = fmt.Sprintf(`,"expires":%q`, v.Expires.Format(time.RFC3339Nano))
+		}
+	}
 }
 
 func (f *fake) serve(w http.ResponseWriter, r *http.Request, body []byte) {

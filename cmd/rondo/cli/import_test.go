@@ -11,14 +11,13 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
-	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -245,22 +244,6 @@ func TestImportListsFailedLinesForGood(t *testing.T) {
 	}
 }
 
-// The first version of a line replaces what is there, whatever becomes of the next one.
-func TestImportOfAPartOfALine(t *testing.T) {
-	f := newFake(t)
-	f.refuse = func(r *http.Request) (int, string) {
-		if r.Header.Get("Rondo-Context") == client.NoContext {
-			return 413, "too_large"
-		}
-		return 0, ""
-	}
-	line := `{"key":"k","values":[{"value":2},{"value":1}]}`
-	if _, stderr, code := rondo(t, f, line, "import", "b"); code != shell.ExitFailure ||
-		!strings.Contains(stderr, "line 1 (key k): only its older versions are stored: ") {
-		t.Errorf("got exit %d:\n%s", code, stderr)
-	}
-}
-
 // TestImportKeepsTheOrderOfAKey has many lines for few keys: the last one of each must win.
 func TestImportKeepsTheOrderOfAKey(t *testing.T) {
 	f := newFake(t)
@@ -280,23 +263,13 @@ func TestImportKeepsTheOrderOfAKey(t *testing.T) {
 	}
 }
 
-// TestImportKeepsExpiry imports values that end: with the time they have left, and not at all where
-// they have none.
+// TestImportKeepsExpiry imports values that end: with their exact expiry, and not at all if that has
+// passed.
 func TestImportKeepsExpiry(t *testing.T) {
 	f := newFake(t)
-	var mu sync.Mutex
-	sent := map[string][]string{}
-	f.refuse = func(r *http.Request) (int, string) {
-		mu.Lock()
-		defer mu.Unlock()
-		if r.Method == "PUT" {
-			sent[r.URL.Path] = append(sent[r.URL.Path], r.URL.Query().Get("ttl")+
-				" "+r.Header.Get("Rondo-Context"))
-		}
-		return 0, ""
-	}
+	now := time.Now()
 	at := func(left time.Duration) string {
-		return time.Now().Add(left).UTC().Format(time.RFC3339Nano)
+		return now.Add(left).UTC().Format(time.RFC3339Nano)
 	}
 	value := func(expires string) string {
 		return `{"content_type":"application/json","expires":"` + expires + `","value":1}`
@@ -323,19 +296,22 @@ func TestImportKeepsExpiry(t *testing.T) {
 		!strings.Contains(stderr, "left out 2 records: they have expired") {
 		t.Errorf("got exit %d:\n%s", code, stderr)
 	}
+	inAnHour := fmt.Sprintf(`,"expires":%q`, at(time.Hour))
 	for key, want := range map[string][]string{
-		"soon": {"59m"}, "late": nil, "far": {"87600h"}, "some": {"0s ", "59m"}, "none": nil,
+		"soon": {inAnHour},
+		"late": nil,
+		"far":  {`,"expires":"2199-01-01T00:00:00Z"`},
+		"some": {inAnHour, ""},
+		"none": nil,
 	} {
-		got := sent["/v1/kv/b/"+key]
-		if len(got) != len(want) {
-			t.Errorf("%s: got %q, want %q", key, got, want)
-			continue
-		}
-		for i := range want {
-			if !strings.HasPrefix(got[i], want[i]) || strings.HasSuffix(got[i], "none") != (i > 0) {
-				t.Errorf("%s: got %q, want %q, with the context none from the second on", key,
-					got[i], want[i])
+		var got []string
+		if o := f.keys["b"][key]; o != nil {
+			for _, v := range o.versions {
+				got = append(got, v.expires)
 			}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", key, got, want)
 		}
 	}
 	if c := readPoint(t, file+".point"); c.Line != 5 {

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/signal"
 	"slices"
@@ -39,8 +40,10 @@ type Session struct {
 	All        bool                  // --all: ask every member
 	Output     string                // --output; "" = not set
 	JSON       bool                  // --output is json, so the answer is for programs
-	reached    bool                  // a node has answered this command
-	live       *LiveText             // currently drawn in place; nil = none
+	// DialContext connects to nodes in place of the operating system, in simulations; usually nil.
+	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
+	reached     bool      // a node has answered this command
+	live        *LiveText // currently drawn in place; nil = none
 
 	identified    sync.Once // sets the next two
 	identity      client.Config
@@ -151,6 +154,7 @@ func (s *Session) Dial(connections int, nodes ...Node) (*client.Client, error) {
 		return nil, err
 	}
 	config.Timeout, config.Connections, config.UserAgent = s.Timeout, connections, "rondo-cli"
+	config.Dial = s.DialContext
 	c, err := client.New(config)
 	if err != nil {
 		return nil, UsageError(err)

@@ -16,7 +16,7 @@ import (
 
 // NewCopy returns the command "rondo copy".
 func NewCopy(s *shell.Session) *cobra.Command {
-	x := &copier{filler: filler{tally: &tally{}, choose: missing}}
+	x := &copier{filler: filler{tally: &tally{}}}
 	cmd := &cobra.Command{
 		Use:   "copy OLD NEW",
 		Short: "Copy the keys of a bucket to another one, with all versions",
@@ -24,6 +24,7 @@ func NewCopy(s *shell.Session) *cobra.Command {
 	}
 	cmd.Flags().SortFlags = false
 	cmd.Flags().StringVar(&x.prefix, "prefix", "", "only keys that begin with `PREFIX`")
+	cmd.Flags().BoolVar(&x.overwrite, "overwrite", false, "also replace keys that have other values in NEW")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if args[0] == args[1] {
 			return shell.UsageError(errors.New("OLD and NEW are the same bucket"))
@@ -35,10 +36,6 @@ func NewCopy(s *shell.Session) *cobra.Command {
 	}
 	return cmd
 }
-
-// doubt is how much later than the original a copy may have been written if the original was
-// written while it was copied: a copy has the time of the copying.
-const doubt = time.Minute
 
 // copier copies keys to another bucket.
 type copier struct {
@@ -57,7 +54,7 @@ func (x *copier) copyAll(ctx context.Context, s *shell.Session) error {
 	if err != nil {
 		return err
 	}
-	x.aim(c, settings)
+	x.aim(c, *settings)
 	began := time.Now()
 	end := s.Progress(func() string { return "copy: " + x.String() })
 	err = eachPage(ctx, x.client, maxAttempts, x.from, x.prefix, "",
@@ -73,10 +70,9 @@ func (x *copier) copyAll(ctx context.Context, s *shell.Session) error {
 	}
 	s.Note("copied %s in %s", x, shell.Duration(time.Since(began)))
 	if n := x.kept.Load(); n > 0 {
-		s.Note("left %s as they are: they were written or deleted in %s later than in %s",
-			shell.Plural(n, "key"), x.to, x.from)
+		s.Note("left %s as they are: they have other values in %s, and --overwrite replaces those", shell.Plural(n, "key"), x.to)
 	}
-	return x.refusals()
+	return x.report(s)
 }
 
 // prepare returns the settings of the new bucket.
@@ -112,29 +108,4 @@ func adopt(
 		return nil, fmt.Errorf("set up bucket %s: %w", to, err)
 	}
 	return &set.Bucket, nil
-}
-
-// missing returns the write of the oldest version that there lacks. more is false if there is none,
-// or if the key was written or deleted there later.
-func missing(
-	versions []api.Value, there *api.Object, touched bool,
-) (write *api.Operation, more bool) {
-	at := lacks(versions, there)
-	if at < 0 {
-		return nil, false
-	}
-	write = operation(there.Key, versions[at])
-	if len(there.Values) == 0 {
-		return write, there.Context == "" // otherwise it was deleted there
-	}
-	if touched {
-		return write, true // beside what this run has written
-	}
-	switch ahead := versions[0].Modified.Sub(there.Values[0].Modified); {
-	case ahead > 0: // written since it was copied
-		write.Context = there.Context
-	case ahead < -doubt:
-		return write, false
-	}
-	return write, true // in doubt, both stay
 }

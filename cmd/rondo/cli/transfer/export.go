@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"compress/gzip"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -33,7 +34,11 @@ func NewExport(s *shell.Session) *cobra.Command {
 		"`WHAT` to write of a key with siblings: all, newest, or fail")
 	cmd.Flags().StringVar(&x.r, "r", "",
 		"`COUNT` of replicas that must answer: 1 to n, one, quorum or all")
+	cmd.Flags().BoolVar(&x.salvage, "salvage", false, "read from a single replica, even in a linearizable bucket: for when most nodes are lost")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if x.salvage && x.r != "" {
+			return shell.UsageError(errors.New("--salvage reads from a single replica: leave out --r"))
+		}
 		if x.siblings != "all" && x.siblings != "newest" && x.siblings != "fail" {
 			return shell.UsageError(fmt.Errorf("--siblings %s: use all, newest or fail",
 				x.siblings))
@@ -49,7 +54,7 @@ func NewExport(s *shell.Session) *cobra.Command {
 // exporter writes keys as lines.
 type exporter struct {
 	prefix, siblings, r string // from the flags
-	valuesOnly          bool
+	valuesOnly, salvage bool
 
 	line           []byte // reused
 	keys, size     atomic.Int64
@@ -64,6 +69,9 @@ func (x *exporter) exportFile(ctx context.Context, s *shell.Session, bucket, pat
 		return err
 	}
 	defer c.Close()
+	if x.salvage {
+		s.Note("warning: --salvage exports what a single replica has: acknowledged writes may be missing, deleted keys may return, and writes that never took effect may be included")
+	}
 	write := func(w io.Writer) error {
 		if err := x.run(ctx, c, bucket, path, w); err != nil || x.keys.Load() > 0 {
 			return err
@@ -86,6 +94,8 @@ func (x *exporter) exportFile(ctx context.Context, s *shell.Session, bucket, pat
 	switch {
 	case ctx.Err() != nil:
 		return shell.ErrInterrupted
+	case isQuorumLost(err) && !x.salvage:
+		return shell.Fail(shell.ExitCode(err), fmt.Errorf("export: %w", err), "rondo status shows what is down; if it will not come back, --salvage exports what is left")
 	case err != nil:
 		return fmt.Errorf("export: %w", err)
 	}
@@ -97,6 +107,11 @@ func (x *exporter) exportFile(ctx context.Context, s *shell.Session, bucket, pat
 			"export without --values-only")
 	}
 	return nil
+}
+
+func isQuorumLost(err error) bool {
+	var e *client.Error
+	return errors.As(err, &e) && e.Code == api.CodeQuorumUnavailable
 }
 
 // exportAttempts is how often a page is asked for.
@@ -121,7 +136,11 @@ func (x *exporter) run(
 		w = pack
 	}
 	out := bufio.NewWriterSize(w, 1<<20)
-	err := eachPage(ctx, c, exportAttempts, bucket, x.prefix, x.r,
+	query := listQuery(x.prefix, x.r)
+	if x.salvage {
+		query.Set("salvage", "true")
+	}
+	err := eachPageOf(ctx, c, exportAttempts, bucket, query,
 		func(objects []api.Object) error {
 			for i := range objects {
 				if err := x.write(out, &objects[i]); err != nil {
@@ -182,7 +201,7 @@ func appendLine(b []byte, key string, values []api.Value) []byte {
 	b = api.AppendKey(b, key)
 	b = append(b, ',')
 	if len(values) == 1 {
-		b = api.AppendVersion(b, values[0])
+		b = api.AppendSavedVersion(b, values[0])
 	} else {
 		b = api.AppendVersions(append(b, `"values":`...), values)
 	}

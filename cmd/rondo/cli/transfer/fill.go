@@ -1,15 +1,11 @@
 package transfer
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
-	"reflect"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,34 +15,35 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
-// maxRounds is more than the versions that a key can have.
-const maxRounds = 200
+// maxRounds is how often a key is tried that others keep changing.
+const maxRounds = 20
 
-// filler writes versions that a bucket lacks. It reads what is there first, so it can be repeated,
-// and continues where it was interrupted.
+// filler gives the keys of a bucket their versions, for restore and copy. A key without a value gets
+// them. A key with other values is left as it is, unless it is to be overwritten. The filler reads
+// first and writes each key atomically, so a run can be repeated after any interruption.
 type filler struct {
 	*tally
-	client  *client.Client
-	options client.Options // of the client
-	to      string
-	one     bool // the bucket shows one version of a key
-	dry     bool // only count
-	// choose returns the next write for a key, of its versions from newest to oldest. more is false
-	// if there is none: then write is nil if the bucket has the same, else the key is left as it
-	// is. touched says that this run has written a version.
-	choose func(
-		versions []api.Value, there *api.Object, touched bool,
-	) (write *api.Operation, more bool)
+	to        string
+	overwrite bool
+	dry       bool // only count
+
+	// set by aim
+	client   *client.Client
+	settings api.Bucket
 }
+
+// listedFailures is how many failed keys or lines a command names.
+const listedFailures = 20
 
 // tally counts keys. Several fillers may share it.
 type tally struct {
 	copied, same, kept, bytes atomic.Int64
 	wrote                     atomic.Bool // something may be written
+	clockBehind               atomic.Bool // a restored revision was ahead of the cluster's clock
 
-	mu      sync.Mutex // guards the next two
-	failed  int
-	failure error // the first one
+	mu       sync.Mutex // guards the next two
+	failed   int
+	failures []error // the first listedFailures
 }
 
 // done returns how many keys were looked at.
@@ -74,227 +71,212 @@ func (t *tally) ended(ctx context.Context, command string, err error) error {
 	return err
 }
 
-// refusals returns an error if some keys could not be written.
-func (t *tally) refusals() error {
+// report lists the keys that could not be written, and returns an error if there are any.
+func (t *tally) report(s *shell.Session) error {
+	if t.clockBehind.Load() {
+		s.Note("warning: the clocks of this cluster are behind the revisions that were written. Correct them before you use locks: keys that were not written, such as released locks, get their revisions from the clock")
+	}
 	if t.failed == 0 {
 		return nil
 	}
-	return shell.Fail(shell.ExitFailure, fmt.Errorf("%s could not be written: %w",
-		shell.Plural(t.failed, "key"), t.failure), "")
+	for _, err := range t.failures {
+		s.Note("%v", err)
+	}
+	if more := t.failed - len(t.failures); more > 0 {
+		s.Note("… and %s more", shell.Count(int64(more)))
+	}
+	return shell.Fail(shell.ExitFailure, fmt.Errorf("%s could not be written", shell.Plural(t.failed, "key")), "")
 }
 
-// copying has the keys of one page that are not done yet.
-type copying struct {
-	left    map[api.Key]*api.Object // with the versions that the bucket should have
-	touched map[api.Key]bool        // this run has written a version
-	unsure  map[api.Key]api.Value   // what it may have written
+// pending has the keys of one page that are not done yet.
+type pending map[api.Key]*pendingKey
+
+type pendingKey struct {
+	versions []api.Value // that the bucket should have, newest first
+	sent     bool        // this run may have written them, without getting an answer
 }
 
 // aim has the filler write to a bucket with these settings.
-func (x *filler) aim(c *client.Client, settings *api.Bucket) {
-	x.one = settings.Resolve != api.DefaultBucket.Resolve
-	if settings.Consistency != "" {
-		x.one = true
-	} else { // or a round could miss what the last one has written
-		x.options = client.Options{R: "quorum", W: "quorum"}
-	}
-	x.client = c.With(x.options)
+func (x *filler) aim(c *client.Client, settings api.Bucket) {
+	x.settings = settings
+	// With less, a read could miss a value, and the key would be taken for missing.
+	x.client = c.With(client.Options{R: "quorum", W: "quorum"})
 }
 
-// fill writes what the bucket lacks of some keys. If ctx ends, it goes on until all of them are
-// done, or a request fails: a key whose versions are written half would look as if somebody had
-// resolved it.
+// fill writes some keys. Those that cannot be written are counted as failed. An error means that
+// other keys would fare no better.
 func (x *filler) fill(ctx context.Context, objects []api.Object) error {
-	p := &copying{map[api.Key]*api.Object{}, map[api.Key]bool{}, map[api.Key]api.Value{}}
-	for i := range objects {
-		o := &objects[i]
-		if o.Values = x.versionsToCopy(o.Values); len(o.Values) > 0 {
-			p.left[o.Key] = o
+	left := pending{}
+	for _, o := range objects {
+		if versions := unexpired(o.Values, time.Now()); len(versions) > 0 {
+			left[o.Key] = &pendingKey{versions: versions}
 		}
 	}
-	whole := context.WithoutCancel(ctx)
-	for n := 0; len(p.left) > 0; n++ {
-		if err := retry(ctx, maxAttempts, func() error { return x.round(whole, p) }); err != nil {
+	total := len(left)
+	for range maxRounds {
+		if len(left) == 0 {
+			return nil
+		}
+		err := retry(ctx, maxAttempts, func() error { return x.round(ctx, left) })
+		if err == nil {
+			continue
+		}
+		allFail := len(left) == total && total > 1
+		if allFail || ctx.Err() != nil || !client.IsTemporary(err) || isUnanswered(err) {
 			return err
 		}
-		for key := range p.left {
-			if n == maxRounds {
-				x.fail(p, key, errors.New("what is written does not stay"))
-			}
-		}
+		x.failAll(left, err)
 	}
+	x.failAll(left, errors.New("others keep changing it"))
 	return nil
 }
 
-// versionsToCopy leaves out what is about to expire. The newest version comes first.
-func (x *filler) versionsToCopy(values []api.Value) []api.Value {
-	values = slices.DeleteFunc(values, func(v api.Value) bool {
-		return !v.Expires.IsZero() && time.Until(v.Expires) < minTTL
-	})
-	if x.one && len(values) > 1 {
-		return values[:1]
-	}
-	return values
+func isUnanswered(err error) bool {
+	var e *client.Error
+	return errors.As(err, &e) && e.Status == 0
 }
 
-// fail gives up a key.
-func (x *filler) fail(p *copying, key api.Key, err error) {
-	delete(p.left, key)
-	if p.touched[key] {
-		err = fmt.Errorf("only some of its versions are there: %w", err)
-	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.failed++; x.failure == nil {
-		x.failure = fmt.Errorf("key %s: %w", shell.Quote(string(key)), err)
-	}
-}
-
-// refused gives up a key that cannot be written. One that has changed since it was read can, so the
-// next round looks again.
-func (x *filler) refused(p *copying, key api.Key, err *client.Error) {
-	if err.Code != api.CodeConflict && err.Code != api.CodePreconditionFailed {
-		x.fail(p, key, err)
-	}
-}
-
-// round writes one version of each key that the bucket lacks, and removes the keys that lack
-// none.
-func (x *filler) round(ctx context.Context, p *copying) error {
-	keys := make([]string, 0, len(p.left))
-	for key := range p.left {
+// round reads the keys, and writes those that need it. It returns a temporary error only after it
+// has tried all keys.
+func (x *filler) round(ctx context.Context, left pending) error {
+	keys := make([]string, 0, len(left))
+	for key := range left {
 		keys = append(keys, string(key))
 	}
 	var writes []api.Operation
-	size := 0
-	send := func() error {
-		if len(writes) == 0 {
-			return nil
-		}
-		batch := writes
-		writes, size = nil, 0
-		return x.write(ctx, batch, p)
-	}
+	var temporary error
 	for there, err := range x.client.GetAll(ctx, x.to, keys) {
-		if err != nil {
+		switch {
+		case err == nil:
+			if write, needed := x.decide(left, there); needed {
+				writes = append(writes, write)
+			}
+		case client.IsTemporary(err):
+			temporary = err
+		case concernsKey(err):
+			x.fail(left, there.Key, err)
+		default:
 			return err
 		}
-		if p.left[there.Key] == nil {
-			continue // it has failed
-		}
-		if v, unsure := p.unsure[there.Key]; unsure {
-			delete(p.unsure, there.Key)
-			if lacks([]api.Value{v}, there) < 0 {
-				x.written(p, there.Key, v)
-			}
-		}
-		touched := p.touched[there.Key]
-		one, more := x.choose(p.left[there.Key].Values, there, touched)
-		if !more || x.one && touched {
-			delete(p.left, there.Key)
-			switch {
-			case touched:
-				x.copied.Add(1)
-			case one == nil:
-				x.same.Add(1)
-			default:
-				x.kept.Add(1)
-			}
-			continue
-		}
-		if x.dry {
-			delete(p.left, there.Key)
-			x.copied.Add(1)
-			x.bytes.Add(int64(len(one.Value.Data)))
-			continue
-		}
-		if size+len(one.Value.Data) > batchBytes {
-			if err := send(); err != nil {
-				return err
-			}
-		}
-		writes, size = append(writes, *one), size+len(one.Value.Data)
 	}
-	return send()
+	for len(writes) > 0 {
+		n := batchLength(writes)
+		err := x.write(ctx, left, writes[:n])
+		if err != nil && !client.IsTemporary(err) {
+			return err
+		}
+		temporary = cmp.Or(err, temporary)
+		writes = writes[n:]
+	}
+	return temporary
 }
 
-// lacks returns the index of the oldest version that is not there; -1 = all are.
-func lacks(versions []api.Value, there *api.Object) int {
-	for i, v := range slices.Backward(versions) {
-		if !slices.ContainsFunc(there.Values, func(w api.Value) bool {
-			return v.ContentType == w.ContentType && sameData(v, w)
-		}) {
-			return i
+// concernsKey reports whether an error is a node's refusal that other keys need not get.
+func concernsKey(err error) bool {
+	var e *client.Error
+	return errors.As(err, &e) && e.Status != 0 && !refusesAll(err)
+}
+
+// decide returns the write that a key needs, given what the bucket has. If it needs none, it is done.
+func (x *filler) decide(left pending, there *api.Object) (write api.Operation, needed bool) {
+	key := left[there.Key]
+	holdsSiblings := x.settings.Resolve == api.DefaultBucket.Resolve && x.settings.Consistency != api.Linearizable
+	same := sameVersions(key.versions, there.Values, x.settings)
+	switch {
+	case same && key.sent:
+		x.written(left, there.Key)
+	case same:
+		delete(left, there.Key)
+		x.same.Add(1)
+	case len(there.Values) > 0 && !x.overwrite:
+		delete(left, there.Key)
+		x.kept.Add(1)
+	case len(key.versions) > 1 && !holdsSiblings:
+		x.fail(left, there.Key, fmt.Errorf("it has %d versions, and this bucket holds only one of each key: merge them, or use a bucket with resolve=siblings", len(key.versions)))
+	case x.dry:
+		x.written(left, there.Key)
+	case len(there.Values) == 0:
+		return api.Operation{Key: there.Key, Restore: key.versions, Context: client.NoContext}, true
+	default:
+		return api.Operation{Key: there.Key, Restore: key.versions, Context: there.Context}, true
+	}
+	return api.Operation{}, false
+}
+
+// batchLength returns how many of the writes go into the next request. A large one goes alone.
+func batchLength(writes []api.Operation) int {
+	size := 0
+	for i, write := range writes {
+		size += len(write.Key) + dataSize(write.Restore)
+		if size > batchBytes {
+			return max(i, 1)
 		}
 	}
-	return -1
+	return len(writes)
 }
 
-// operation returns the write that adds a version to what is there.
-func operation(key api.Key, v api.Value) *api.Operation {
-	write := &api.Operation{Key: key, Value: v, Context: client.NoContext}
-	write.TTL = ttlText(takeTTL(&write.Value))
-	return write
-}
-
-// sameData reports whether two versions hold the same. A bucket that merges JSON writes it anew.
-func sameData(v, w api.Value) bool {
-	if bytes.Equal(v.Data, w.Data) || !api.IsJSON(v.ContentType) {
-		return bytes.Equal(v.Data, w.Data)
-	}
-	var documents [2]any
-	for i, data := range [][]byte{v.Data, w.Data} {
-		d := json.NewDecoder(bytes.NewReader(data))
-		d.UseNumber()
-		if d.Decode(&documents[i]) != nil {
-			return false
-		}
-	}
-	return reflect.DeepEqual(documents[0], documents[1])
-}
-
-// write makes the writes of a round. What failed for the moment is returned as an error, and looked
-// for by the next round.
-func (x *filler) write(ctx context.Context, writes []api.Operation, p *copying) error {
+// write sends one batch. Keys that have changed since they were read, or have failed for the moment,
+// stay pending.
+func (x *filler) write(ctx context.Context, left pending, writes []api.Operation) error {
 	x.wrote.Store(true)
-	var results []api.Result
-	var err error
-	single := len(writes) == 1
-	if o := writes[0]; single { // it may be too large for a batch
-		options := x.options
-		options.Context, options.ContentType = o.Context, o.Value.ContentType
-		ttl, _ := time.ParseDuration(o.TTL) // ttlText made it
-		options.TTL = cmp.Or(ttl, forEver)
-		_, err = x.client.With(options).Put(ctx, x.to, string(o.Key), o.Value.Data)
-		results = []api.Result{{Problem: api.Problem{Status: http.StatusOK}}}
-	} else {
-		results, err = x.client.Batch(ctx, x.to, writes)
-	}
-	var again error
-	for i, o := range writes {
-		failed := err
+	results, batchErr := x.client.Batch(ctx, x.to, writes)
+	var temporary error
+	for i, write := range writes {
+		err := batchErr
 		if err == nil && results[i].Status != http.StatusOK {
-			failed = &client.Error{Problem: results[i].Problem}
+			err = &client.Error{Problem: results[i].Problem}
 		}
 		var problem *client.Error
-		switch known := errors.As(failed, &problem); {
-		case failed == nil:
-			x.written(p, o.Key, o.Value)
-		case client.IsTemporary(failed):
-			if again = failed; problem.Outcome != api.NotApplied {
-				p.unsure[o.Key] = o.Value
+		switch {
+		case err == nil:
+			x.checkClock(write.Restore[0], results[i])
+			x.written(left, write.Key)
+		case !errors.As(err, &problem), refusesAll(err):
+			return err
+		case client.IsTemporary(err):
+			temporary = err
+			if problem.Outcome != api.NotApplied {
+				left[write.Key].sent = true
 			}
-		case known && (single || err == nil):
-			x.refused(p, o.Key, problem)
+		case problem.Code == api.CodeConflict, problem.Code == api.CodePreconditionFailed:
+			// The next round reads it again.
+		case concernsKey(err):
+			x.fail(left, write.Key, err)
 		default:
-			return failed
+			return err
 		}
 	}
-	return again
+	return temporary
 }
 
-// written notes that this run has written a version.
-func (x *filler) written(p *copying, key api.Key, v api.Value) {
-	p.touched[key] = true
-	x.bytes.Add(int64(len(v.Data)))
+// checkClock notes if a key got the next revision after its old one, instead of the present time.
+func (x *filler) checkClock(old api.Value, result api.Result) {
+	written := api.Value{Version: result.Version}
+	if old.Revision() != 0 && written.Revision() == old.Revision()+1 {
+		x.clockBehind.Store(true)
+	}
+}
+
+// written counts a key as done.
+func (x *filler) written(left pending, key api.Key) {
+	x.copied.Add(1)
+	x.bytes.Add(int64(dataSize(left[key].versions)))
+	delete(left, key)
+}
+
+// fail gives up a key.
+func (x *filler) fail(left pending, key api.Key, err error) {
+	delete(left, key)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.failed++
+	if len(x.failures) < listedFailures {
+		x.failures = append(x.failures, fmt.Errorf("key %s of %s: %w", shell.Quote(string(key)), x.to, err))
+	}
+}
+
+func (x *filler) failAll(left pending, err error) {
+	for key := range left {
+		x.fail(left, key, err)
+	}
 }

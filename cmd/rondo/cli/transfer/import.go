@@ -144,16 +144,15 @@ func (im *importer) progress(began time.Time, from, size int64) string {
 
 // report prints the failed lines and a summary, and returns an error with the exit code.
 func (im *importer) report(s *shell.Session, began time.Time, resumes bool, err error) error {
-	const most = 20
 	failures := im.point.Failures
-	for _, l := range failures[:min(len(failures), most)] {
+	for _, l := range failures[:min(len(failures), listedFailures)] {
 		if l.Key != "" {
 			l.Key = " (key " + l.Key + ")"
 		}
 		s.Note("line %d%s: %s", l.Line, l.Key, l.Error)
 	}
-	if im.point.Failed > most {
-		s.Note("… and %s more failed lines", shell.Count(im.point.Failed-most))
+	if im.point.Failed > listedFailures {
+		s.Note("… and %s more failed lines", shell.Count(im.point.Failed-listedFailures))
 	}
 	again := "run it again with --resume FILE, so that it can continue if it stops"
 	if resumes {

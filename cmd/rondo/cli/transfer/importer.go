@@ -15,7 +15,6 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cmd/rondo/admin"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
@@ -23,14 +22,12 @@ import (
 
 // Limits of an import.
 const (
-	roundTime    = time.Second       // reading time of one round with a checkpoint
-	longRound    = 10 * time.Second  // without one: the end of a round costs time
-	linesBytes   = 128 << 20         // of all lines in memory; one longer line may be added
-	batchLines   = 500               // lines in one request
-	batchBytes   = 1 << 20           // approximate size of one request; longer lines get their own
-	keptFailures = 100               // failed lines that are recorded individually
-	minTTL       = time.Second       // the shortest lifetime that nodes accept
-	maxTTL       = 87600 * time.Hour // the longest lifetime that nodes accept
+	roundTime    = time.Second      // reading time of one round with a checkpoint
+	longRound    = 10 * time.Second // without one: the end of a round costs time
+	linesBytes   = 128 << 20        // of all lines in memory; one longer line may be added
+	batchLines   = 500              // lines in one request
+	batchBytes   = 1 << 20          // approximate size of one request; longer lines get their own
+	keptFailures = 100              // failed lines that are recorded individually
 )
 
 // importer stores the lines of an input in rounds: it reads for a while, waits until all lines that
@@ -42,7 +39,6 @@ type importer struct {
 	parallel  int
 	retryFor  time.Duration
 	budget    *budget.Budget
-	settings  atomic.Pointer[api.BucketSettings] // of the bucket; nil = nobody has asked
 
 	read, stored, blank, expired, retries, bytes atomic.Int64
 
@@ -163,8 +159,7 @@ func (im *importer) round(ctx context.Context, lines *lineReader) (end, err erro
 }
 
 // store stores the lines of a batch. It repeats temporary failures, also on other nodes, until ctx
-// ends. Each attempt begins with the first version, without a context, and so replaces what an
-// attempt with an unknown outcome may have left.
+// ends. No attempt has a context, so each replaces what one with an unknown outcome may have left.
 func (im *importer) store(ctx context.Context, records []record) error {
 	var deadline time.Time
 	first := rand.IntN(1 << 20)
@@ -198,13 +193,16 @@ func (im *importer) attempt(
 	ctx context.Context, c *client.Client, records []record,
 ) (again []record, why error) {
 	now := time.Now()
-	records = slices.DeleteFunc(slices.Clone(records), func(rec record) bool {
-		if rec.expired(now) {
+	var live []record
+	for _, rec := range records {
+		rec.values = unexpired(rec.values, now)
+		if len(rec.values) == 0 {
 			im.expired.Add(1)
-			return true
+			continue
 		}
-		return false
-	})
+		live = append(live, rec)
+	}
+	records = live
 	if len(records) == 0 {
 		return nil, nil
 	}
@@ -220,21 +218,8 @@ func (im *importer) attempt(
 		}
 		return again, why
 	}
-	var results []api.Result
-	var err error
 	alone := records[0].needsOwnRequest()
-	if alone {
-		err = im.put(ctx, c, records[0])
-	} else {
-		writes := make([]api.Operation, len(records))
-		for i, rec := range records {
-			writes[i] = api.Operation{Key: api.Key(rec.key), Value: rec.values[0]}
-			if ttl := im.ttl(&writes[i].Value); ttl != 0 {
-				writes[i].TTL = ttlText(ttl)
-			}
-		}
-		results, err = c.With(*im.options).Batch(ctx, im.point.Bucket, writes)
-	}
+	results, err := im.send(ctx, c, records)
 	all := err // what every line gets
 	if !alone && err != nil && !client.IsTemporary(err) && !refusesAll(err) {
 		// a line may be to blame, unless a batch without any gets the same
@@ -264,9 +249,7 @@ func (im *importer) attempt(
 			if results != nil {
 				im.sample.CompareAndSwap(nil, &sample{api.Key(rec.key), results[i].Context})
 			}
-			for _, v := range rec.values {
-				im.bytes.Add(int64(len(v.Data)))
-			}
+			im.bytes.Add(int64(dataSize(rec.values)))
 		case refusesAll(e):
 			return records[i:], refused{e}
 		case client.IsTemporary(e):
@@ -278,29 +261,26 @@ func (im *importer) attempt(
 	return again, why
 }
 
-// forEver is the lifetime of a value that does not expire, whatever its bucket says. See
-// client.Options.
-const forEver = time.Duration(-1)
-
-// takeTTL removes the expiry time from a value, and returns its remaining lifetime.
-func takeTTL(v *api.Value) time.Duration {
-	if v.Expires.IsZero() {
-		return forEver
+// send writes lines in one request. There are no results if that is not a batch.
+func (im *importer) send(ctx context.Context, c *client.Client, records []record) ([]api.Result, error) {
+	options := *im.options
+	// With a key field, the lines are new values, and the bucket says how long they live.
+	newValues := im.point.KeyField != ""
+	if first := records[0]; newValues && first.needsOwnRequest() {
+		options.ContentType = first.values[0].ContentType
+		_, err := c.With(options).Put(ctx, im.point.Bucket, first.key, first.values[0].Data)
+		return nil, err
 	}
-	left := time.Until(v.Expires)
-	v.Expires = time.Time{}
-	return min(max(left, minTTL), maxTTL)
-}
-
-// ttlText returns a lifetime as in api.Operation.
-func ttlText(ttl time.Duration) string { return max(ttl, 0).String() }
-
-// ttl is takeTTL for a line. Where the line is the value, the bucket says how long it lives: 0.
-func (im *importer) ttl(v *api.Value) time.Duration {
-	if im.point.KeyField != "" {
-		return 0
+	writes := make([]api.Operation, len(records))
+	for i, rec := range records {
+		writes[i].Key = api.Key(rec.key)
+		if newValues {
+			writes[i].Value = rec.values[0]
+		} else {
+			writes[i].Restore = rec.values
+		}
 	}
-	return takeTTL(v)
+	return c.With(options).Batch(ctx, im.point.Bucket, writes)
 }
 
 // oneByOne makes an attempt with a request for each line.
@@ -328,43 +308,6 @@ func refusesAll(err error) bool {
 func isForbidden(err error) bool {
 	var e *client.Error
 	return errors.As(err, &e) && e.Status == http.StatusForbidden
-}
-
-// put writes the versions of a line, oldest first, which keeps their order. The first one replaces
-// what is there, and the others are added to it. It leaves out versions that have expired
-// meanwhile.
-func (im *importer) put(ctx context.Context, c *client.Client, rec record) error {
-	o := *im.options
-	if n := len(rec.values); n > 1 {
-		settings := im.settings.Load()
-		if settings == nil {
-			var err error
-			if settings, err = admin.Bucket(ctx, c, im.point.Bucket); err != nil {
-				return err
-			}
-			im.settings.Store(settings)
-		}
-		if settings.Consistency != "" {
-			return fmt.Errorf("the line has %d versions, and a key of a linearizable bucket has "+
-				"one: merge them", n)
-		}
-	}
-	for i := len(rec.values) - 1; i >= 0; i-- {
-		v := rec.values[i]
-		if !v.Expires.IsZero() && time.Until(v.Expires) < minTTL {
-			continue
-		}
-		o.ContentType, o.TTL = v.ContentType, im.ttl(&v)
-		_, err := c.With(o).Put(ctx, im.point.Bucket, rec.key, v.Data)
-		if err != nil && o.Context != "" {
-			return fmt.Errorf("only its older versions are stored: %w", err)
-		}
-		if err != nil {
-			return err
-		}
-		o.Context = client.NoContext
-	}
-	return nil
 }
 
 // fail records a line that can never be stored.

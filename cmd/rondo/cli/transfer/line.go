@@ -8,16 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
-	"time"
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
-// maxLine is the longest line that import accepts. It has room for the largest value as base64.
-const maxLine = 64 << 20
+// maxLine is the longest line that import accepts. It has room for the largest key as base64.
+const maxLine = api.MaxRestoreBytes
 
 const lineBuffer = 256 << 10
 
@@ -106,14 +104,7 @@ type record struct {
 
 // needsOwnRequest reports whether the line cannot be part of a batch.
 func (r *record) needsOwnRequest() bool {
-	return r.single || len(r.values) > 1 || r.size > batchBytes
-}
-
-// expired reports whether all versions of the line have expired, or are about to.
-func (r *record) expired(now time.Time) bool {
-	return !slices.ContainsFunc(r.values, func(v api.Value) bool {
-		return v.Expires.IsZero() || v.Expires.Sub(now) >= minTTL
-	})
+	return r.single || r.size > batchBytes
 }
 
 // parseRecord parses a line. With a key field, the whole line is the value. Without one, the line

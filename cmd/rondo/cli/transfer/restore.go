@@ -23,6 +23,8 @@ import (
 type restorer struct {
 	at, bucket, as, prefix string
 	overwrite, dry         bool
+	keepSettings           bool
+	refused                []error // why buckets were left out
 	tally
 }
 
@@ -43,6 +45,7 @@ func NewRestore(s *shell.Session) *cobra.Command {
 	flags.StringVar(&x.prefix, "prefix", "", "only keys of the bucket that begin with `PREFIX`")
 	flags.BoolVar(&x.overwrite, "overwrite", false,
 		"also put back keys that were written since, as they were")
+	flags.BoolVar(&x.keepSettings, "keep-settings", false, "also restore into buckets whose fixed settings differ from those in the backup")
 	flags.BoolVar(&x.dry, "dry-run", false, "write nothing, and say what would be written")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if x.bucket == "" && x.as+x.prefix != "" {
@@ -148,12 +151,20 @@ func (x *restorer) restore(
 	for _, d := range damaged {
 		s.Note("%v", d)
 	}
+	failure := x.report(s)
+	for _, err := range x.refused {
+		s.Note("%v", err)
+	}
 	if n := len(damaged); n > 0 {
 		return shell.Fail(shell.ExitFailure, fmt.Errorf("what is in %s of the backup is "+
 			"missing, because files are damaged", shell.Plural(n, "range")),
 			"take it from an older backup, with --at")
 	}
-	return x.refusals()
+	if n := len(x.refused); n > 0 {
+		return shell.Fail(shell.ExitFailure, fmt.Errorf("%s could not be restored", shell.Plural(n, "bucket")),
+			"restore under a new name with --bucket BUCKET --as NEW, or accept the present settings with --keep-settings")
+	}
+	return failure
 }
 
 // prepare sets up the buckets, and returns what writes to each of them.
@@ -169,21 +180,79 @@ func (x *restorer) prepare(
 		if x.bucket != "" && name != x.bucket {
 			continue
 		}
-		f := &filler{
-			tally: &x.tally, to: cmp.Or(x.as, name), dry: x.dry, choose: x.choose,
+		to := cmp.Or(x.as, name)
+		settings, err := x.setUp(ctx, s, c, all, to, b.Buckets[name])
+		if errors.Is(err, errOtherSettings) {
+			x.refused = append(x.refused, err)
+			continue
 		}
-		settings := b.Buckets[name]
-		if !x.dry {
-			now, err := adopt(ctx, s, c, all, f.to, settings, "the backup")
-			if err != nil {
-				return nil, err
-			}
-			settings = *now
+		if err != nil {
+			return nil, err
 		}
-		f.aim(c, &settings)
+		f := &filler{tally: &x.tally, to: to, overwrite: x.overwrite, dry: x.dry}
+		f.aim(c, settings)
 		fillers[name] = f
 	}
 	return fillers, nil
+}
+
+var errOtherSettings = errors.New("its fixed settings differ from those in the backup")
+
+// setUp gives an unused bucket the saved settings, and returns the settings that the bucket has. It
+// fails with errOtherSettings if the keys would permanently behave otherwise than they did.
+func (x *restorer) setUp(
+	ctx context.Context, s *shell.Session, c *client.Client, all *api.Buckets, bucket string, saved api.Bucket,
+) (api.Bucket, error) {
+	present, used := all.All()[bucket]
+	if !used {
+		if x.dry {
+			return saved, nil
+		}
+		set, err := adopt(ctx, s, c, all, bucket, saved, "the backup")
+		if err == nil {
+			return *set, nil
+		}
+		var problem *client.Error
+		if !errors.As(err, &problem) || problem.Code != api.CodeConflict {
+			return api.Bucket{}, err
+		}
+		present = api.DefaultBucket // it has held a key that is not listed, such as a deleted one
+	}
+	differences, fixed := compareSettings(present, saved)
+	if fixed && !x.keepSettings {
+		return present, fmt.Errorf("bucket %s is left out: %w: it has %s", bucket, errOtherSettings, differences)
+	}
+	if differences != "" {
+		s.Note("note: bucket %s keeps its settings: it has %s", bucket, differences)
+	}
+	return present, nil
+}
+
+// compareSettings describes how the settings of a bucket differ from the saved ones, "" if they do
+// not. fixed reports whether a difference can no longer be undone once the bucket has held a key.
+func compareSettings(present, saved api.Bucket) (differences string, fixed bool) {
+	var list []string
+	compare := func(name string, present, saved any) bool {
+		have := cmp.Or(fmt.Sprint(present), "none")
+		want := cmp.Or(fmt.Sprint(saved), "none")
+		if have != want {
+			list = append(list, fmt.Sprintf("%s=%s instead of %s", name, have, want))
+		}
+		return have != want
+	}
+	fixed = compare("n", present.N, saved.N)
+	fixed = compare("group", present.Group, saved.Group) || fixed
+	fixed = compare("consistency", cmp.Or(present.Consistency, "quorum"), cmp.Or(saved.Consistency, "quorum")) || fixed
+	if compare("resolve", present.Resolve, saved.Resolve) {
+		fixed = fixed || present.Resolve == "merge" || saved.Resolve == "merge"
+	}
+	compare("r", present.R, saved.R)
+	compare("w", present.W, saved.W)
+	compare("dw", present.DW, saved.DW)
+	compare("sloppy", present.Sloppy, saved.Sloppy)
+	compare("ttl", present.TTL, saved.TTL)
+	compare("index", strings.Join(present.Index, " "), strings.Join(saved.Index, " "))
+	return strings.Join(list, ", "), fixed
 }
 
 // write writes the selected keys of a range, which are sorted by bucket.
@@ -204,26 +273,4 @@ func (x *restorer) write(
 		objects = objects[n:]
 	}
 	return ctx.Err()
-}
-
-// choose returns the next write for a key; see filler. A key that has a value now stays as it is,
-// unless it is to be overwritten. One that has none was deleted or lost, and gets its versions.
-func (x *restorer) choose(
-	versions []api.Value, there *api.Object, touched bool,
-) (write *api.Operation, more bool) {
-	at := lacks(versions, there)
-	switch {
-	case touched && (at < 0 || len(there.Values) == 0): // or somebody has deleted it since
-		return nil, false
-	case touched:
-		return operation(there.Key, versions[at]), true
-	case at < 0 && len(versions) == len(there.Values):
-		return nil, false
-	}
-	write = operation(there.Key, versions[len(versions)-1])
-	if len(there.Values) == 0 {
-		return write, true
-	}
-	write.Context = there.Context // replaces what is there
-	return write, x.overwrite
 }

@@ -3,6 +3,7 @@ package transfer
 import (
 	"context"
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"net/url"
 	"strconv"
@@ -51,6 +52,23 @@ func eachPage(
 	ctx context.Context, c *client.Client, attempts int, bucket, prefix, r string,
 	do func([]api.Object) error,
 ) error {
+	return eachPageOf(ctx, c, attempts, bucket, listQuery(prefix, r), do)
+}
+
+// listQuery returns the query that lists keys with their values.
+func listQuery(prefix, r string) url.Values {
+	query := url.Values{"prefix": {prefix}, "values": {"true"}, "limit": {strconv.Itoa(api.MaxPage)}}
+	if r != "" {
+		query.Set("r", r)
+	}
+	return query
+}
+
+// eachPageOf is eachPage for any query that is based on listQuery.
+func eachPageOf(
+	ctx context.Context, c *client.Client, attempts int, bucket string, first url.Values,
+	do func([]api.Object) error,
+) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type answer struct {
@@ -58,13 +76,9 @@ func eachPage(
 		err  error
 	}
 	read := func(cursor string) chan answer {
-		query := url.Values{
-			"prefix": {prefix}, "values": {"true"}, "limit": {strconv.Itoa(api.MaxPage)},
-		}
-		for name, value := range map[string]string{"r": r, "cursor": cursor} {
-			if value != "" {
-				query.Set(name, value)
-			}
+		query := maps.Clone(first)
+		if cursor != "" {
+			query.Set("cursor", cursor)
 		}
 		next := make(chan answer, 1)
 		go func() {
