@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/url"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strconv"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memnet"
 )
@@ -28,6 +30,7 @@ import (
 // Every answer must equal that of the model in
 // model_reference_test.go. A feature of the data API is added to both files.
 func TestReferenceModel(t *testing.T) {
+	startSignalHandling()
 	first := *firstSeed
 	count := cmp.Or(*seedCount, effort.PickNightly(effort.Pick[uint64](8, 40), 2000))
 	if *singleSeed != 0 {
@@ -144,6 +147,75 @@ func (r *modelRun) run() {
 		r.checkPage(bucket, url.Values{}, bucket.list("", time.Now()), false)
 	}
 	checkWatcher()
+	r.checkTransfers()
+}
+
+// checkTransfers moves all data into a cluster of another size, once by backup and restore, and once by
+// export and import. Both results must equal the model.
+func (r *modelRun) checkTransfers() {
+	target := startTarget(r.t, r.s, pick(r.random, 1, 2))
+	name, _ := r.node()
+	source, _ := r.s.host(name)
+	run := func(s *simulation, h *simHost, args ...string) {
+		out, code := runTransfer(s, h, args...)
+		r.notef("rondo %s: %s", strings.Join(args, " "), out)
+		if code != shell.ExitOK {
+			r.failf("rondo %s: exit %d: %s", strings.Join(args, " "), code, out)
+		}
+	}
+
+	r.avoidAllExpiry()
+	place := "file://" + filepath.ToSlash(filepath.Join(r.s.dir, "backup"))
+	run(r.s, source, "backup", place)
+	run(target, target.hosts[0], "restore", place)
+	c, err := target.client("n1")
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	defer c.Close()
+	for _, bucket := range r.buckets {
+		restored := string(bucket.kind)
+		r.checkTransferred(c, restored, bucket)
+		if len(bucket.list("", time.Now())) == 0 {
+			continue
+		}
+
+		imported := "imported-" + restored
+		if err := target.setBucket("n1", imported, bucket.settings()); err != nil {
+			r.t.Fatal(err)
+		}
+		r.avoidExpiry(bucket, modelMargin)
+		file := filepath.Join(r.s.dir, imported)
+		run(r.s, source, "export", restored, file)
+		run(target, target.hosts[0], "import", imported, file)
+		r.checkTransferred(c, imported, bucket)
+	}
+}
+
+// avoidAllExpiry is avoidExpiry for all buckets at once.
+func (r *modelRun) avoidAllExpiry() {
+	for began := (time.Time{}); !time.Now().Equal(began); {
+		began = time.Now()
+		for _, bucket := range r.buckets {
+			r.avoidExpiry(bucket, modelMargin)
+		}
+	}
+}
+
+// checkTransferred compares a bucket of another cluster with the model.
+func (r *modelRun) checkTransferred(c *client.Client, name string, bucket *modelBucket) {
+	r.avoidExpiry(bucket, modelMargin)
+	r.notef("%s of the other cluster is compared", name)
+	for object, err := range c.GetAll(context.Background(), name, modelKeys) {
+		if err != nil {
+			r.failf("%v", err)
+		}
+		key := string(object.Key)
+		r.checkValues(bucket, key, object.Values)
+		if len(object.Values) > 0 && object.Values[0].Revision() < r.revision[modelName{bucket.kind, key}] {
+			r.failf("%s/%q has gone back to revision %s", name, key, object.Values[0].Version)
+		}
+	}
 }
 
 func (r *modelRun) request(bucket *modelBucket, key string) {
@@ -205,22 +277,26 @@ func (r *modelRun) startCluster() {
 	r.faulty = pick(r.random, r.s.hosts[1:]...)
 	for _, kind := range []bucketType{siblingsBucket, lwwBucket, mergeBucket, linearizableBucket} {
 		bucket := &modelBucket{kind: kind, grouped: r.random.IntN(2) == 0 || r.fault == leaderIsDeposed, keys: map[string]*modelKey{}}
-		settings := api.DefaultBucket
-		settings.Index = bucket.indexes()
-		if bucket.grouped {
-			settings.Group = "/"
-		}
-		if kind == linearizableBucket {
-			settings.Consistency = string(kind)
-		} else {
-			settings.Resolve = string(kind)
-		}
-		if err := r.s.setBucket("n1", string(kind), settings); err != nil {
+		if err := r.s.setBucket("n1", string(kind), bucket.settings()); err != nil {
 			r.t.Fatal(err)
 		}
 		r.buckets = append(r.buckets, bucket)
 	}
 	time.Sleep(2 * time.Second) // until all nodes know the settings
+}
+
+func (b *modelBucket) settings() api.Bucket {
+	settings := api.DefaultBucket
+	settings.Index = b.indexes()
+	if b.grouped {
+		settings.Group = "/"
+	}
+	if b.kind == linearizableBucket {
+		settings.Consistency = string(b.kind)
+	} else {
+		settings.Resolve = string(b.kind)
+	}
+	return settings
 }
 
 func (b *modelBucket) indexes() []string {

@@ -66,6 +66,7 @@ type simulation struct {
 	problems []string       // what must not happen and no history shows
 	expect   int            // nodes that form the first ring
 	parts    int            // partitions of that
+	maxValue int64          // of nodes that start from now on; 0 = the default
 	meeting  sync.Mutex     // guards met
 	met      simSeen
 	ended    chan struct{} // closed when nothing more is to be broken
@@ -401,6 +402,9 @@ func (s *simulation) open(h *simHost) error {
 	for _, other := range s.hosts {
 		join = append(join, other.ip+":7072")
 	}
+	if expect == 1 && len(s.hosts) == 1 { // a cluster of one has nobody to join
+		join, expect = nil, 0
+	}
 	if h.joinless {
 		join, expect = nil, 0
 		s.meet("starts without --join")
@@ -418,7 +422,7 @@ func (s *simulation) open(h *simHost) error {
 		Gossip: h.ip + ":7072", Join: join, Expect: expect, Zone: h.zone, Weight: h.weight,
 		SecretFile: s.secretFile, Insecure: s.secretFile == "", PlainHTTP: true,
 		Anonymous: "admin", Partitions: s.parts, Cache: minCache, HintLimit: repair.hintLimit,
-		AutoReplace: simReplace,
+		AutoReplace: simReplace, MaxValue: s.maxValue,
 		machine: machine{
 			listen: func(_, addr string) (net.Listener, error) { return handle.Listen(addr) },
 			now:    h.clock.now,

@@ -1,0 +1,221 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/cmd/rondo/cli/transfer"
+	"github.com/spf13/cobra"
+)
+
+// startSignalHandling must be called before a simulation runs a command. Commands listen for Ctrl-C, and
+// the goroutines that the runtime starts for that on first use must not belong to a synctest bubble.
+func startSignalHandling() {
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, os.Interrupt)
+	signal.Stop(signals)
+}
+
+// runTransfer runs a command of package transfer against a node, and returns its output and exit code.
+func runTransfer(s *simulation, h *simHost, args ...string) (string, int) {
+	var stdout, stderr strings.Builder
+	session := &shell.Session{
+		Stdin:       strings.NewReader(""),
+		Stdout:      &stdout,
+		Stderr:      &stderr,
+		Env:         func(string) (string, bool) { return "", false },
+		Nodes:       []string{"http://" + h.ip + ":7070"},
+		DialContext: s.dialFromClients,
+	}
+	root := &cobra.Command{Use: "rondo", SilenceErrors: true, SilenceUsage: true}
+	root.AddCommand(transfer.NewBackup(session), transfer.NewRestore(session), transfer.NewCopy(session),
+		transfer.NewExport(session), transfer.NewImport(session))
+	code := session.Run(context.Background(), root, args)
+	return stdout.String() + stderr.String(), code
+}
+
+// startTarget starts a second, empty cluster, which is closed with the first.
+func startTarget(t *testing.T, first *simulation, nodes int, setup ...func(*simulation)) *simulation {
+	t.Helper()
+	target := newSimulation(filepath.Join(first.dir, "target"), 2)
+	for _, set := range setup {
+		set(target)
+	}
+	first.onClose = append(first.onClose, func() {
+		if err := target.close(); err != nil {
+			t.Error(err)
+		}
+	})
+	if err := target.start(nodes, 0); err != nil {
+		t.Fatal(err)
+	}
+	return target
+}
+
+// withTransfer is withAPI for tests that run commands.
+func withTransfer(t *testing.T, nodes int, test func(t *testing.T, a *apiTest)) {
+	startSignalHandling()
+	withAPI(t, []string{fmt.Sprint("cluster ", nodes)}, test)
+}
+
+// target is startTarget for an apiTest, with one node.
+func (a *apiTest) target(setup ...func(*simulation)) *apiTest {
+	s := startTarget(a.t, a.s, 1, setup...)
+	transport := &http.Transport{DialContext: s.dialFromClients, DisableKeepAlives: true}
+	return &apiTest{t: a.t, s: s, http: &http.Client{Transport: transport}}
+}
+
+// rondo runs a command against n1, and checks its exit code and a part of its output.
+func (a *apiTest) rondo(wantCode int, wantOutput string, args ...string) string {
+	a.t.Helper()
+	out, code := runTransfer(a.s, a.s.hosts[0], args...)
+	if code != wantCode || !strings.Contains(out, wantOutput) {
+		a.t.Errorf("rondo %s: got exit %d, want %d and %q:\n%s", strings.Join(args, " "), code, wantCode, wantOutput, out)
+	}
+	return out
+}
+
+// backUp makes a backup, and returns its URL.
+func (a *apiTest) backUp() string {
+	a.t.Helper()
+	place := "file://" + filepath.ToSlash(filepath.Join(a.s.dir, "backup"))
+	a.rondo(shell.ExitOK, "backed up", "backup", place)
+	return place
+}
+
+func TestCopyReplacesOnlyWithOverwrite(t *testing.T) {
+	withTransfer(t, 1, func(t *testing.T, a *apiTest) {
+		a.createBucket("new", `{"resolve":"lww"}`)
+		a.ok("n1", http.MethodPut, "kv/old/order", `"open"`)
+		a.ok("n1", http.MethodPut, "kv/old/seat?ttl=1h", "1")
+		a.rondo(shell.ExitOK, "copied 2 keys", "copy", "old", "new")
+		a.ok("n1", http.MethodPut, "kv/new/order", `"paid"`)
+		a.ok("n1", http.MethodPut, "kv/old/seat", "1") // only the expiry changes
+
+		a.rondo(shell.ExitOK, "left 2 keys as they are", "copy", "old", "new")
+		a.wantValue("n1", "kv/new/order", `"paid"`)
+		a.rondo(shell.ExitOK, "copied 1 key", "copy", "old", "new", "--prefix", "seat", "--overwrite")
+		if seat := a.ok("n1", http.MethodGet, "kv/new/seat", ""); strings.Contains(seat.Body, "expires") {
+			t.Errorf("the seat still expires: %s", seat.Body)
+		}
+	})
+}
+
+func TestSiblingsAreTransferredOrReported(t *testing.T) {
+	withTransfer(t, 4, func(t *testing.T, a *apiTest) {
+		const keys = 8 // n1 owns some, and forwards others
+		for i := range keys {
+			for _, value := range []string{"1", "2"} {
+				a.ok("n1", http.MethodPut, fmt.Sprint("kv/old/k", i), value, "Rondo-Context", "none")
+			}
+			a.ok("n1", http.MethodPut, fmt.Sprint("kv/imported/k", i), "3")
+		}
+		a.ok("n1", http.MethodPut, "kv/old/single", "1")
+		file := filepath.Join(a.s.dir, "lines")
+		a.rondo(shell.ExitOK, "exported 9 keys", "export", "old", file)
+		a.rondo(shell.ExitOK, "imported 9 records", "import", "imported", file)
+		for i := range keys {
+			got := a.ok("n2", http.MethodGet, fmt.Sprint("kv/imported/k", i, "?r=all"), "")
+			if len(got.Values) != 2 || got.value() != "2" {
+				t.Errorf("got %s, want 2 and 1", got.Body)
+			}
+		}
+
+		a.createBucket("one", linearizableSettings)
+		a.rondo(shell.ExitFailure, "key k3 of one: it has 2 versions", "copy", "old", "one")
+		a.wantValue("n1", "kv/one/single", "1")
+		a.rondo(shell.ExitFailure, "(key k3): the key has 2 versions", "import", "one", file)
+	})
+}
+
+func TestRestoreRefusesOtherFixedSettings(t *testing.T) {
+	withTransfer(t, 1, func(t *testing.T, a *apiTest) {
+		for _, bucket := range []string{"deleted", "written"} {
+			a.createBucket(bucket, linearizableSettings)
+			a.ok("n1", http.MethodPut, "kv/"+bucket+"/k", "1")
+		}
+		a.ok("n1", http.MethodPut, "kv/other/k", "1")
+		place := a.backUp()
+
+		b := a.target()
+		b.ok("n1", http.MethodDelete, "kv/deleted/early", "")
+		b.ok("n1", http.MethodPut, "kv/written/early", "1")
+		out := b.rondo(shell.ExitFailure, "2 buckets could not be restored", "restore", place)
+		if !strings.Contains(out, "consistency=quorum instead of linearizable") {
+			t.Errorf("the difference is not named:\n%s", out)
+		}
+		b.wantValue("n1", "kv/other/k", "1")
+		b.wantValue("n1", "kv/written/k", "404 key_not_found")
+		b.rondo(shell.ExitOK, "restored 1 key", "restore", place, "--bucket", "written", "--as", "new")
+		b.rondo(shell.ExitOK, "restored 2 keys", "restore", place, "--keep-settings")
+	})
+}
+
+func TestRestoreBeyondMaxValue(t *testing.T) {
+	withTransfer(t, 1, func(t *testing.T, a *apiTest) {
+		value := `{"a":"` + strings.Repeat("x", 4<<10) + `"}`
+		buckets := map[string]string{"plain": "{}", "merge": mergeSettings, "linear": linearizableSettings}
+		for bucket, settings := range buckets {
+			a.createBucket(bucket, settings)
+			a.ok("n1", http.MethodPut, "kv/"+bucket+"/k", value)
+		}
+		b := a.target(func(s *simulation) { s.maxValue = 2 << 10 })
+		b.rondo(shell.ExitOK, "restored 3 keys", "restore", a.backUp())
+		for bucket := range buckets {
+			b.wantValue("n1", "kv/"+bucket+"/k", value)
+			if put := b.call("n1", http.MethodPut, "kv/"+bucket+"/k", value); put.Status != http.StatusRequestEntityTooLarge {
+				t.Errorf("a PUT in %s got %s", bucket, put.summary())
+			}
+		}
+	})
+}
+
+func TestRestoreKeepsFencingAndIdempotency(t *testing.T) {
+	withTransfer(t, 1, func(t *testing.T, a *apiTest) {
+		const add = `{"n":{"$add":1}}`
+		a.createBucket("b", linearizableSettings)
+		b := a.target()
+		id := uuidAt(time.Now())
+		before := a.ok("n1", http.MethodPatch, "kv/b/k", add, "Idempotency-Key", id)
+		place := a.backUp()
+
+		b.do("clock n1 -30s")
+		b.rondo(shell.ExitOK, "warning: the clocks of this cluster are behind", "restore", place)
+		if replay := b.call("n1", http.MethodPatch, "kv/b/k", add, "Idempotency-Key", id); replay.Code != "outcome_forgotten" {
+			t.Errorf("the replay got %s", replay.summary())
+		}
+		restored := b.ok("n1", http.MethodGet, "kv/b/k", "")
+		old, _ := strconv.ParseUint(before.Context, 10, 64)
+		if now, _ := strconv.ParseUint(restored.Context, 10, 64); now <= old {
+			t.Errorf("the revision has gone from %d to %d", old, now)
+		}
+		time.Sleep(10 * time.Millisecond)
+		b.ok("n1", http.MethodPatch, "kv/b/k", add, "Idempotency-Key", uuidAt(time.Now()))
+		b.wantValue("n1", "kv/b/k", `{"n":2}`)
+	})
+}
+
+func TestSalvageFromOneReplica(t *testing.T) {
+	withTransfer(t, 3, func(t *testing.T, a *apiTest) {
+		a.createBucket("b", linearizableSettings)
+		a.ok("n1", http.MethodPut, "kv/b/stays", "1")
+		a.ok("n1", http.MethodPut, "kv/b/expires?ttl=5s", "1")
+		a.do("wait 1s", "crash n2", "crash n3", "wait 15s")
+
+		a.rondo(shell.ExitUsage, "--salvage", "export", "b", "--r", "one")
+		a.rondo(shell.ExitUnavailable, "--salvage", "export", "b")
+		out := a.rondo(shell.ExitOK, "warning: --salvage", "export", "b", "--salvage")
+		if !strings.Contains(out, `{"key":"stays",`) || !strings.Contains(out, "exported 1 key ") {
+			t.Errorf("got %s", out)
+		}
+	})
+}
