@@ -19,6 +19,8 @@ type User struct {
 
 	// Password is only in the answer that made it.
 	Password string `json:"password,omitempty"`
+	// PasswordHash is only in the answer to GET /v1/users?hashes=true.
+	PasswordHash string `json:"password_hash,omitempty"`
 	// Unreached are members that did not answer, and take a change when they are back.
 	Unreached []string `json:"unreached,omitempty"`
 }
@@ -27,4 +29,7 @@ type User struct {
 type UserChange struct {
 	Grants  []string   `json:"grants"`
 	Expires *time.Time `json:"expires,omitempty"` // nil = never
+	// PasswordHash gives the user the password that it had when User.PasswordHash was read. With
+	// nil, POST makes a new password, and PUT keeps the present one.
+	PasswordHash *string `json:"password_hash,omitempty"`
 }

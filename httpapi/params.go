@@ -47,6 +47,7 @@ type params struct {
 	n         int
 	partition int // negative = all
 	merkle    bool
+	hashes    bool
 	node      string
 	minutes   bool
 	span      time.Duration // 0 = all
@@ -165,6 +166,8 @@ func (p *params) set(name, value string) (err error) {
 		p.n, err = parseNumber(name, value, 1, ring.MaxReplicas)
 	case "partition":
 		p.partition, err = parseNumber(name, value, 0, ring.MaxPartitions-1)
+	case "hashes":
+		p.hashes, err = parseBool(name, value)
 	case "merkle":
 		p.merkle, err = parseBool(name, value)
 	case "node":

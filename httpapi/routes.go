@@ -66,7 +66,7 @@ func table() []route {
 		{http.MethodPut, bucketsPrefix + "*", "bucket_put", administer, timeout, (*request).bucketPut},
 		{http.MethodDelete, bucketsPrefix + "*", "bucket_delete", administer, timeout, (*request).bucketDelete},
 
-		{http.MethodGet, "/v1/users", "users", administer, timeout, withRing((*request).userList)},
+		{http.MethodGet, "/v1/users", "users", administer, []string{"hashes", "timeout"}, withRing((*request).userList)},
 		{http.MethodGet, userPattern, "users", administer, timeout, withRing((*request).userGet)},
 		{http.MethodPost, userPattern, "users", administer, timeout, withRing((*request).userAdd)},
 		{http.MethodPut, userPattern, "users", administer, timeout, withRing((*request).userPut)},

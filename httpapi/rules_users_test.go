@@ -1,7 +1,9 @@
 package httpapi
 
 import (
+	"crypto/sha256"
 	"encoding/json"
+	"fmt"
 	"strings"
 	"time"
 
@@ -30,7 +32,8 @@ func testUsers(c *client) {
 	for _, body := range []string{
 		"", "{}", `{"grants":null}`, `{"grants":["own a"]}`, `{"grants":"read a"}`,
 		`{"grants":[],"expires":"2020-01-01T00:00:00Z"}`, `{"grants":[],"expires":"soon"}`,
-		`{"grants":[],"password":"mine"}`,
+		`{"grants":[],"password":"mine"}`, `{"grants":[],"password_hash":""}`,
+		`{"grants":[],"password_hash":"abcd"}`,
 	} {
 		ask(400, "POST", path, body)
 	}
@@ -57,6 +60,18 @@ func testUsers(c *client) {
 	if all := string(c.want(200, get("/v1/users")).Body); !strings.Contains(all, u.Name) {
 		c.t.Errorf("users: %s", all)
 	}
+	if all := string(c.want(200, get("/v1/users")).Body); strings.Contains(all, "password_hash") {
+		c.t.Errorf("hashes that nobody has asked for: %s", all)
+	}
+	hash := fmt.Sprintf("%x", sha256.Sum256([]byte(path)))
+	withHash := `{"grants":[],"password_hash":"` + hash + `"}`
+	if u = ask(200, "PUT", path, withHash); u.OldPasswordUntil != nil || u.Password != "" {
+		c.t.Errorf("with a hash, it is %+v", u)
+	}
+	if all := string(c.want(200, get("/v1/users?hashes=true")).Body); !strings.Contains(all, hash) {
+		c.t.Errorf("users with hashes: %s", all)
+	}
+	ask(400, "POST", path+"-twin", withHash)
 	ask(200, "DELETE", path, "")
 	ask(404, "GET", path, "")
 }

@@ -30,7 +30,11 @@ func userOf(u *auth.User) api.User {
 func (x *request) userList(context.Context) error {
 	all := api.Users{Users: []api.User{}}
 	for _, u := range x.usersOf(x.Node.Layout()).Users() {
-		all.Users = append(all.Users, userOf(&u))
+		user := userOf(&u)
+		if x.params.hashes {
+			user.PasswordHash = u.PasswordHash()
+		}
+		all.Users = append(all.Users, user)
 	}
 	return x.document(http.StatusOK, all)
 }
@@ -50,7 +54,7 @@ func noUser(name string) error {
 	return refusal(api.CodeUserNotFound, "there is no user %s", quoted(name))
 }
 
-// userAdd makes a new user with a new password.
+// userAdd makes a new user with a new password, unless the body has the hash of one.
 func (x *request) userAdd(ctx context.Context) error {
 	return x.setUser(ctx, func(u auth.User, known bool) (auth.User, string, error) {
 		if known {
@@ -101,7 +105,18 @@ func (x *request) setUser(
 	}
 	return x.changeUser(ctx, func(u auth.User, known bool) (auth.User, string, error) {
 		u, password, err := next(u, known)
-		return u.WithGrants(grants, expires), password, err
+		if err != nil {
+			return u, "", err
+		}
+		u = u.WithGrants(grants, expires)
+		if to.PasswordHash == nil {
+			return u, password, nil
+		}
+		u, err = u.WithPasswordHash(*to.PasswordHash)
+		if err != nil {
+			return u, "", invalid("%v", err)
+		}
+		return u, "", nil
 	})
 }
 

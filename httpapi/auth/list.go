@@ -108,6 +108,10 @@ func (l *List) With(u User) (*List, error) {
 	if err := u.check(); err != nil {
 		return nil, err
 	}
+	// A password alone identifies its user; see Login.
+	if owner, taken := l.passwords[u.password]; taken && owner.user.Name != u.Name {
+		return nil, fmt.Errorf("user %s would have the same password as user %s", u.Name, owner.user.Name)
+	}
 	one := userList{u}
 	if size := len(wire.Marshal(nil, &one)); size > maxUser {
 		return nil, fmt.Errorf("user %s takes %d bytes, at most %d are possible: use fewer or "+

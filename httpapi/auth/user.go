@@ -92,6 +92,22 @@ func (u User) WithPassword(until time.Time) (User, string) {
 	return u, password
 }
 
+// PasswordHash returns the SHA-256 of the present password, in hexadecimal. It cannot be used to
+// log in.
+func (u *User) PasswordHash() string { return hex.EncodeToString(u.password[:]) }
+
+// WithPasswordHash returns the user with the password whose PasswordHash is given, and no other.
+func (u User) WithPasswordHash(text string) (User, error) {
+	decoded, err := hex.DecodeString(text)
+	if err != nil || len(decoded) != sha256.Size {
+		return u, errors.New("password_hash must be 64 hexadecimal digits, as in GET /v1/users?hashes=true")
+	}
+	u.password = hash(decoded)
+	u.old = hash{}
+	u.OldUntil = time.Time{}
+	return u, nil
+}
+
 // HasPassword reports whether this is the user's present password.
 func (u *User) HasPassword(password string) bool {
 	return u.password == sha256.Sum256([]byte(password))

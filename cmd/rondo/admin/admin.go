@@ -180,6 +180,11 @@ func Users(ctx context.Context, c *client.Client) (*api.Users, error) {
 	return get[api.Users](ctx, c, users)
 }
 
+// UsersWithHashes lists the users of the cluster with their password hashes, for a backup.
+func UsersWithHashes(ctx context.Context, c *client.Client) (*api.Users, error) {
+	return do[api.Users](ctx, c, client.Request{Path: users, Query: url.Values{"hashes": {"true"}}}, nil)
+}
+
 // User reads what a user may do.
 func User(ctx context.Context, c *client.Client, name string) (*api.User, error) {
 	return get[api.User](ctx, c, users+"/"+url.PathEscape(name))
