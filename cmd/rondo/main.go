@@ -7,6 +7,10 @@ import (
 	"os"
 
 	"github.com/rondodb/rondo/cmd/rondo/cli"
+
+	// The container image has no root certificates, and backups to S3 need them. These are used
+	// only if the system has none.
+	_ "golang.org/x/crypto/x509roots/fallback"
 )
 
 func main() {

@@ -2,6 +2,8 @@ package cli
 
 import (
 	"bytes"
+	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -31,7 +33,7 @@ func TestBackupAndRestore(t *testing.T) {
 	put, want := keysOf(t, c)
 	place := "file://" + filepath.ToSlash(t.TempDir())
 	run(shell.ExitNotFound, "there is no backup in "+place, "backup", "list", place)
-	run(shell.ExitUsage, "three slashes", "backup", "/backups")
+	run(shell.ExitUsage, "three slashes", "backup", "file://backups")
 
 	beside := client.Options{Context: client.NoContext}
 	run(shell.ExitOK, "", "buckets", "set", "pages", "--resolve", "merge", "--ttl", "48h")
@@ -138,7 +140,12 @@ func TestBackupAndRestore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text = []byte(strings.Replace(string(text), `"cluster":"`, `"cluster":"x`, 1))
+	var manifest struct{ Backup json.RawMessage }
+	if err := json.Unmarshal(text, &manifest); err != nil {
+		t.Fatal(err)
+	}
+	text = bytes.Replace(manifest.Backup, []byte(`"cluster":"`), []byte(`"cluster":"x`), 1)
+	text = fmt.Appendf(nil, `{"sha256":"%x","backup":%s}`, sha256.Sum256(text), text)
 	if err := os.WriteFile(lists[1], text, 0o600); err != nil {
 		t.Fatal(err)
 	}

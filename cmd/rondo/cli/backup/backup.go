@@ -5,8 +5,8 @@
 // ranges of some 4 MiB. Where a range ends depends on its last key alone, so that a change moves no
 // other end. Each range is a file of lines like those of "rondo export". If few keys of a range
 // have changed since the last backup, the new one refers to the same file, and to a small one with
-// the changes. All these files are compressed and named after the SHA-256 of their bytes. The list
-// of the ranges is written last: without it there is no backup.
+// the changes. All these files are compressed, optionally encrypted, and named after the SHA-256 of
+// their bytes. The manifest, which lists the ranges, is written last: without it there is no backup.
 package backup
 
 import (
@@ -15,12 +15,10 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
@@ -30,15 +28,16 @@ import (
 
 // Folders and names in a store.
 const (
-	lists      = "backups"
-	data       = "data"
-	listEnd    = ".json"
-	dataEnd    = ".zst"
-	nameFormat = "2006-01-02T15-04-05Z" // of a list: when it was complete; its number follows
-	format     = 1                      // of the lists; a program refuses those of later ones
+	manifests    = "backups"
+	data         = "data"
+	manifestEnd  = ".json"
+	dataEnd      = ".zst"
+	encryptedEnd = ".age"                 // follows dataEnd
+	nameFormat   = "2006-01-02T15-04-05Z" // of a manifest: when it was complete; its number follows
+	format       = 2                      // of the manifests; a program refuses those of later ones
 )
 
-// Backup is the list of a backup.
+// Backup is the manifest of a backup. It is never encrypted.
 type Backup struct {
 	Format  int    `json:"format"`
 	Cluster string `json:"cluster"` // as in api.LastBackup
@@ -52,6 +51,9 @@ type Backup struct {
 	Bytes   int64                 `json:"bytes"` // of the lines of all keys
 	Buckets map[string]api.Bucket `json:"buckets"`
 	Ranges  []Range               `json:"ranges"`
+
+	Encrypted bool  `json:"encrypted,omitempty"` // whether its files are
+	Users     *File `json:"users,omitempty"`     // a JSON list of api.User; nil = not backed up
 }
 
 // Range is a part of the keys.
@@ -62,7 +64,7 @@ type Range struct {
 	Last  string `json:"last_bucket"`
 	Keys  int64  `json:"keys"`
 	Bytes int64  `json:"bytes"` // of its lines
-	Sum   string `json:"sum"`   // SHA-256 of its lines
+	Sum   string `json:"sum"`   // SHA-256 of its lines, salted if File is encrypted
 
 	File    File  `json:"file"`
 	Changes *File `json:"changes,omitempty"` // lines that replace or delete some of File
@@ -71,11 +73,17 @@ type Range struct {
 
 // File is a file with lines.
 type File struct {
-	Name string `json:"name"` // SHA-256 of its bytes
-	Size int64  `json:"size"`
+	Name      string `json:"name"` // SHA-256 of its bytes
+	Size      int64  `json:"size"`
+	Encrypted bool   `json:"encrypted,omitempty"`
 }
 
-func (f File) path() string { return data + "/" + f.Name + dataEnd }
+func (f File) path() string {
+	if f.Encrypted {
+		return data + "/" + f.Name + dataEnd + encryptedEnd
+	}
+	return data + "/" + f.Name + dataEnd
+}
 
 // files returns the files of a range.
 func (r *Range) files() []File {
@@ -91,6 +99,9 @@ func (b *Backup) Name() string { return b.Ended.UTC().Format(time.RFC3339) }
 // Files returns the files of a backup. Several backups may share them.
 func (b *Backup) Files() map[File]bool {
 	all := map[File]bool{}
+	if b.Users != nil {
+		all[*b.Users] = true
+	}
 	for i := range b.Ranges {
 		for _, f := range b.Ranges[i].files() {
 			all[f] = true
@@ -99,53 +110,17 @@ func (b *Backup) Files() map[File]bool {
 	return all
 }
 
-// All reads the lists of all backups, oldest first.
-func All(ctx context.Context, s store.Store) ([]*Backup, error) {
-	files, err := s.List(ctx, lists)
-	if err != nil {
-		return nil, err
-	}
-	var all []*Backup
-	for _, f := range files {
-		if !strings.HasSuffix(f.Name, listEnd) {
-			continue
-		}
-		text, err := s.Get(ctx, f.Name)
-		if errors.Is(err, store.ErrNotFound) {
-			continue // another process has just removed it
-		}
-		if err != nil {
-			return nil, err
-		}
-		b := &Backup{}
-		switch err := json.Unmarshal(text, b); {
-		case err != nil:
-			return nil, fmt.Errorf("%s is damaged, and without it nobody knows which files it "+
-				"needs: remove it to go on without that backup: %w", f.Name, err)
-		case b.Format != format:
-			return nil, fmt.Errorf("%s was written by a later version of rondo: use that",
-				f.Name)
-		case b.Number < 1:
-			return nil, fmt.Errorf("%s has no backup number: remove it to go on without that backup", f.Name)
-		}
-		all = append(all, b)
-	}
-	slices.SortFunc(all, func(a, b *Backup) int {
-		return cmp.Or(cmp.Compare(a.Number, b.Number), a.Ended.Compare(b.Ended))
-	})
-	return all, nil
-}
-
 // packer compresses whole files. Its methods may run at the same time.
 type packer struct {
 	*zstd.Encoder
 	*zstd.Decoder
+	identities Identities // for reading encrypted files
 }
 
 // rangeWindow is how far back the compression looks: a whole range.
 const rangeWindow = 1 << rangeBits
 
-func newPacker() (packer, error) {
+func newPacker(identities Identities) (packer, error) {
 	in, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(parallel),
 		zstd.WithWindowSize(rangeWindow))
 	if err != nil {
@@ -155,7 +130,7 @@ func newPacker() (packer, error) {
 	if err != nil {
 		return packer{}, fmt.Errorf("unpack: %w", err)
 	}
-	return packer{in, out}, nil
+	return packer{in, out, identities}, nil
 }
 
 // Damaged is the error for a file that is missing or is not what was written.
@@ -177,6 +152,8 @@ func read(ctx context.Context, s store.Store, f File) ([]byte, error) {
 	switch {
 	case errors.Is(err, store.ErrNotFound):
 		return nil, &Damaged{f.path(), errors.New("it is missing")}
+	case errors.Is(err, store.ErrUnreadable):
+		return nil, &Damaged{f.path(), err}
 	case err != nil:
 		return nil, err
 	case sum(packed) != f.Name:
@@ -193,15 +170,30 @@ func sum(b []byte) string {
 // contents are lines by their keys. A line without values says that the key was deleted.
 type contents map[string][]byte
 
-// lines reads the lines of a file.
-func (p packer) lines(ctx context.Context, s store.Store, f File) (contents, error) {
+// unpack reads, decrypts and decompresses a file.
+func (p packer) unpack(ctx context.Context, s store.Store, f File) ([]byte, error) {
 	packed, err := read(ctx, s, f)
 	if err != nil {
 		return nil, err
 	}
+	if f.Encrypted {
+		packed, err = p.identities.decrypt(f, packed)
+		if err != nil {
+			return nil, err
+		}
+	}
 	text, err := p.DecodeAll(packed, nil)
 	if err != nil {
 		return nil, &Damaged{f.path(), err}
+	}
+	return text, nil
+}
+
+// lines reads the lines of a file.
+func (p packer) lines(ctx context.Context, s store.Store, f File) (contents, error) {
+	text, err := p.unpack(ctx, s, f)
+	if err != nil {
+		return nil, err
 	}
 	all := contents{}
 	for line := range bytes.Lines(text) {
@@ -215,6 +207,10 @@ func (p packer) read(ctx context.Context, s store.Store, r *Range) (contents, er
 	all, err := p.lines(ctx, s, r.File)
 	if err != nil {
 		return nil, err
+	}
+	if r.File.Encrypted {
+		// Such a range has no changes to apply, and only the writer knows the salt of its sum.
+		return all, nil
 	}
 	if r.Changes != nil {
 		changes, err := p.lines(ctx, s, *r.Changes)
@@ -274,9 +270,9 @@ func At(all []*Backup, then time.Time) *Backup {
 	return nil
 }
 
-// path returns the name of the list in a store.
+// path returns the name of the manifest in a store.
 func (b *Backup) path() string {
-	return fmt.Sprintf("%s/%s-%d%s", lists, b.Ended.UTC().Format(nameFormat), b.Number, listEnd)
+	return fmt.Sprintf("%s/%s-%d%s", manifests, b.Ended.UTC().Format(nameFormat), b.Number, manifestEnd)
 }
 
 // compareFiles orders files by name.

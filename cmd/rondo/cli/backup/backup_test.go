@@ -3,7 +3,6 @@ package backup
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -15,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"filippo.io/age"
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -83,9 +83,10 @@ func (m *memory) copy(left int) *memory {
 
 // table has the values of keys, which nodes list in this order.
 type table struct {
-	keys      []string // bucket/key
-	values    map[string]string
-	rangeBits int
+	keys       []string // bucket/key
+	values     map[string]string
+	rangeBits  int
+	recipients Recipients
 }
 
 func newTable(keys, size int) *table {
@@ -105,11 +106,11 @@ func newTable(keys, size int) *table {
 // write makes a backup as the command does.
 func (t *table) write(s store.Store, keep string) (w *Writer, b *Backup, err error) {
 	ctx := context.Background()
-	all, err := All(ctx, s)
+	all, _, err := All(ctx, s)
 	if err != nil {
 		return nil, nil, err
 	}
-	if w, err = NewWriter(ctx, s, "c", At(all, time.Time{})); err != nil {
+	if w, err = NewWriter(ctx, s, "c", At(all, time.Time{}), t.recipients); err != nil {
 		return nil, nil, err
 	}
 	w.rangeBits = t.rangeBits
@@ -137,14 +138,14 @@ func (t *table) write(s store.Store, keep string) (w *Writer, b *Backup, err err
 	if err := rules.Set(keep); err != nil {
 		return w, b, err
 	}
-	_, _, err = rules.Prune(ctx, s)
+	_, err = rules.Prune(ctx, s)
 	return w, b, err
 }
 
 // restore reads a whole backup.
-func restore(t *testing.T, s store.Store, b *Backup) map[string]string {
+func restore(t *testing.T, s store.Store, b *Backup, identities ...age.Identity) map[string]string {
 	t.Helper()
-	r, err := NewReader(s, b)
+	r, err := NewReader(s, b, identities)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -248,7 +249,7 @@ func TestKilledAtAnyMoment(t *testing.T) {
 				t.Fatal(err)
 			}
 			killed.left = -1
-			all, err := All(t.Context(), killed)
+			all, _, err := All(t.Context(), killed)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -288,7 +289,7 @@ func TestKilledAtAnyMoment(t *testing.T) {
 func TestOnceAhead(t *testing.T) {
 	s := newMemory()
 	ahead := &Backup{Format: format, Number: 7, Ended: time.Now().AddDate(1, 0, 0)}
-	w, err := NewWriter(t.Context(), s, "", ahead)
+	w, err := NewWriter(t.Context(), s, "", ahead, Recipients{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -296,11 +297,11 @@ func TestOnceAhead(t *testing.T) {
 	if err != nil || time.Until(b.Ended) > time.Minute {
 		t.Fatalf("the next backup ended at %v: %v", b.Ended, err)
 	}
-	text, err := json.Marshal(ahead)
+	text, err := encodeManifest(ahead)
 	if err == nil {
 		err = s.Put(t.Context(), ahead.path(), text)
 	}
-	all, wrong := All(t.Context(), s)
+	all, _, wrong := All(t.Context(), s)
 	if err := errors.Join(err, wrong); err != nil || len(all) != 2 ||
 		At(all, time.Time{}).Number != 8 {
 		t.Errorf("got %d backups, %v", len(all), err)
@@ -357,7 +358,7 @@ func TestPrune(t *testing.T) {
 			}
 			time.Sleep(25 * time.Hour)
 		}
-		all, err := All(t.Context(), s)
+		all, _, err := All(t.Context(), s)
 		if err != nil || len(all) != 2 {
 			t.Errorf("%d backups, %v", len(all), err)
 		}
@@ -382,12 +383,12 @@ func TestVerify(t *testing.T) {
 			time.Sleep(24 * time.Hour)
 		}
 		verify := func() (files int, wrong []string) {
-			all, err := All(t.Context(), s)
+			all, _, err := All(t.Context(), s)
 			if err != nil {
 				t.Fatal(err)
 			}
 			var mu sync.Mutex
-			err = Verify(t.Context(), s, all, func(File) { mu.Lock(); files++; mu.Unlock() },
+			err = Verify(t.Context(), s, all, nil, func(File) { mu.Lock(); files++; mu.Unlock() },
 				func(d *Damaged) { wrong = append(wrong, d.File) })
 			if err != nil {
 				t.Fatal(err)

@@ -72,20 +72,32 @@ func (k *Keep) selectOf(all []*Backup) map[*Backup]bool {
 	return stay
 }
 
-// Prune removes the other backups, and the files that none needs. Files that are younger than a day
-// may belong to a backup that still runs, and are left for the next time.
-func (k *Keep) Prune(ctx context.Context, s store.Store) (removed int, bytes int64, err error) {
-	all, err := All(ctx, s)
+// Pruned is what Prune has done.
+type Pruned struct {
+	Backups int   // that were removed
+	Bytes   int64 // of the data files that were removed
+	// HeldBytes is the size of the data files that stay only because a damaged manifest may need
+	// them.
+	HeldBytes int64
+}
+
+// Prune removes the backups that the rules do not keep, and the data files that no backup needs.
+// Files that are younger than a day may belong to a backup that still runs, and are left for the
+// next time. While a manifest is damaged, nobody knows which files it needs, so all of them stay.
+func (k *Keep) Prune(ctx context.Context, s store.Store) (Pruned, error) {
+	var pruned Pruned
+	all, damaged, err := All(ctx, s)
 	if err != nil {
-		return 0, 0, err
+		return pruned, err
 	}
-	stay, needed := k.selectOf(all), map[string]bool{}
+	stay := k.selectOf(all)
+	needed := map[string]bool{}
 	for _, b := range all {
 		if !stay[b] {
 			if err := s.Remove(ctx, b.path()); err != nil {
-				return removed, 0, err
+				return pruned, err
 			}
-			removed++
+			pruned.Backups++
 			continue
 		}
 		for f := range b.Files() {
@@ -94,16 +106,20 @@ func (k *Keep) Prune(ctx context.Context, s store.Store) (removed int, bytes int
 	}
 	files, err := s.List(ctx, data)
 	if err != nil {
-		return removed, 0, err
+		return pruned, err
 	}
 	for _, f := range files {
-		if needed[f.Name] || time.Since(f.Modified) < youngFor {
+		if !dataName.MatchString(f.Name) || needed[f.Name] || time.Since(f.Modified) < youngFor {
+			continue
+		}
+		if len(damaged) > 0 {
+			pruned.HeldBytes += f.Size
 			continue
 		}
 		if err := s.Remove(ctx, f.Name); err != nil {
-			return removed, bytes, err
+			return pruned, err
 		}
-		bytes += f.Size
+		pruned.Bytes += f.Size
 	}
-	return removed, bytes, nil
+	return pruned, nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -22,10 +23,34 @@ type Reader struct {
 	backup *Backup
 }
 
-// NewReader returns a reader of a backup.
-func NewReader(s store.Store, b *Backup) (*Reader, error) {
-	p, err := newPacker()
+// NewReader returns a reader of a backup. An encrypted backup needs identities. One that is not
+// encrypted refuses them, since the caller evidently expects another backup.
+func NewReader(s store.Store, b *Backup, identities Identities) (*Reader, error) {
+	if b.Encrypted && len(identities) == 0 {
+		return nil, fmt.Errorf("the backup of %s is encrypted: name the file with its private key with --identity", b.Name())
+	}
+	if !b.Encrypted && len(identities) > 0 {
+		return nil, fmt.Errorf("the backup of %s is not encrypted: leave out --identity", b.Name())
+	}
+	p, err := newPacker(identities)
 	return &Reader{s, p, b}, err
+}
+
+// Users returns the users in the backup, with their password hashes.
+func (r *Reader) Users(ctx context.Context) ([]api.User, error) {
+	f := r.backup.Users
+	if f == nil {
+		return nil, fmt.Errorf("the backup of %s was made without --users", r.backup.Name())
+	}
+	text, err := r.packer.unpack(ctx, r.store, *f)
+	if err != nil {
+		return nil, err
+	}
+	var users []api.User
+	if err := json.Unmarshal(text, &users); err != nil {
+		return nil, &Damaged{f.path(), err}
+	}
+	return users, nil
 }
 
 // Select returns the ranges that may have keys of a bucket; "" = all.
@@ -57,18 +82,15 @@ func (r *Reader) Read(ctx context.Context, part *Range) ([]api.Object, error) {
 	return objects, nil
 }
 
-// Verify reads all files that backups need, and the keys of the newest one. It calls damaged for
-// each file that is not as it was written, and done after each file.
+// Verify checks all files that backups need, and decodes the keys of the newest one, unless that is
+// encrypted and there are no identities. It calls damaged for each file that is not as it was
+// written, and done after each file.
 func Verify(
-	ctx context.Context, s store.Store, all []*Backup, done func(File), damaged func(*Damaged),
+	ctx context.Context, s store.Store, all []*Backup, identities Identities, done func(File), damaged func(*Damaged),
 ) error {
 	newest := At(all, time.Time{})
 	if newest == nil {
 		return nil
-	}
-	r, err := NewReader(s, newest)
-	if err != nil {
-		return err
 	}
 	var mu sync.Mutex
 	check := func(err error) error {
@@ -81,24 +103,33 @@ func Verify(
 		damaged(d)
 		return nil
 	}
-	err = Each(ctx, parallel, r.Select(""), func(part *Range) error {
-		_, err := r.Read(ctx, part)
-		for _, f := range part.files() {
-			done(f)
-		}
-		return check(err)
-	})
-	if err != nil {
-		return err
-	}
-	older := map[File]bool{}
+	unchecked := map[File]bool{}
 	for _, b := range all {
-		maps.Copy(older, b.Files())
+		maps.Copy(unchecked, b.Files())
 	}
-	for f := range newest.Files() {
-		delete(older, f)
+	if !newest.Encrypted || len(identities) > 0 {
+		r, err := NewReader(s, newest, identities)
+		if err != nil {
+			return err
+		}
+		parts := r.Select("")
+		err = Each(ctx, parallel, parts, func(part *Range) error {
+			_, err := r.Read(ctx, part)
+			for _, f := range part.files() {
+				done(f)
+			}
+			return check(err)
+		})
+		if err != nil {
+			return err
+		}
+		for _, part := range parts {
+			for _, f := range part.files() {
+				delete(unchecked, f)
+			}
+		}
 	}
-	return Each(ctx, parallel, slices.SortedFunc(maps.Keys(older), compareFiles),
+	return Each(ctx, parallel, slices.SortedFunc(maps.Keys(unchecked), compareFiles),
 		func(f File) error {
 			_, err := read(ctx, s, f)
 			done(f)

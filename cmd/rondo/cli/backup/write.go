@@ -3,8 +3,8 @@ package backup
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"encoding/binary"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -22,7 +22,7 @@ const (
 	rangeBits = 22
 	// A range may be longer by chance. One of so many times that size ends wherever it is.
 	maxRange = 16
-	// Files that no list needs, and that are younger, belong to a backup that may still run.
+	// Files that no manifest needs, and that are younger, belong to a backup that may still run.
 	youngFor = 24 * time.Hour
 )
 
@@ -32,12 +32,13 @@ type Writer struct {
 	Keys, Bytes    atomic.Int64 // that were added, and the bytes of their lines
 	Files, Written atomic.Int64 // that were written, and their bytes
 
-	store     store.Store
-	packer    packer
-	rangeBits int
-	last      map[string]*Range // ranges of the last backup, by their cuts
-	lastEnded time.Time
-	there     map[string]store.File // by name
+	store      store.Store
+	packer     packer
+	recipients Recipients
+	rangeBits  int
+	last       map[string]*Range // ranges of the last backup, by their cuts
+	lastEnded  time.Time
+	there      map[string]store.File // by name
 
 	now           contents // the range in the making
 	size          int      // bytes of its lines
@@ -51,20 +52,27 @@ type Writer struct {
 	err     error // the first one
 }
 
+// ErrNeedsRecipients is the error of NewWriter for an unencrypted backup after an encrypted one.
+// A forgotten option must not expose the data.
+var ErrNeedsRecipients = errors.New("the last backup in this place is encrypted, and this one would not be")
+
 // NewWriter begins a backup of a cluster. last is the newest one that is there; nil = none.
 func NewWriter(
-	ctx context.Context, s store.Store, cluster string, last *Backup,
+	ctx context.Context, s store.Store, cluster string, last *Backup, recipients Recipients,
 ) (*Writer, error) {
+	if last != nil && last.Encrypted && !recipients.Encrypts() {
+		return nil, ErrNeedsRecipients
+	}
 	w := &Writer{
 		store: s, now: contents{}, last: map[string]*Range{}, there: map[string]store.File{},
-		places: make(chan struct{}, parallel), rangeBits: rangeBits,
+		places: make(chan struct{}, parallel), rangeBits: rangeBits, recipients: recipients,
 		backup: Backup{
 			Format: format, Cluster: cluster, Number: 1, Began: time.Now().UTC(),
-			Buckets: map[string]api.Bucket{},
+			Buckets: map[string]api.Bucket{}, Encrypted: recipients.Encrypts(),
 		},
 	}
 	var err error
-	if w.packer, err = newPacker(); err != nil {
+	if w.packer, err = newPacker(nil); err != nil {
 		return nil, err
 	}
 	files, err := s.List(ctx, data)
@@ -97,6 +105,20 @@ func (w *Writer) has(files []File) bool {
 	return true
 }
 
+// AddUsers adds the users of the cluster. It may be called once, before Close.
+func (w *Writer) AddUsers(ctx context.Context, users []api.User) error {
+	text, err := json.Marshal(users)
+	if err != nil {
+		return fmt.Errorf("encode users: %w", err)
+	}
+	f, err := w.put(ctx, w.packer.EncodeAll(text, nil))
+	if err != nil {
+		return err
+	}
+	w.backup.Users = &f
+	return nil
+}
+
 // Bucket begins a bucket. Buckets come in the order of their names.
 func (w *Writer) Bucket(name string, settings api.Bucket) {
 	w.bucket, w.backup.Buckets[name] = name, settings
@@ -114,8 +136,7 @@ func (w *Writer) Add(ctx context.Context, key string, versions []api.Value) erro
 	w.size += len(line)
 	w.Keys.Add(1)
 	w.Bytes.Add(int64(len(line)))
-	digest := sha256.Sum256([]byte(name))
-	end := binary.BigEndian.Uint64(digest[:])
+	end := binary.BigEndian.Uint64(w.recipients.hash([]byte(name)))
 	// The longer a line, the more likely it ends a range: so ranges have the same size on average,
 	// whatever the values are.
 	if average := 1 << w.rangeBits; len(line) >= average ||
@@ -157,12 +178,14 @@ func (w *Writer) cut(ctx context.Context, end uint64) error {
 // write writes what is new in a range.
 func (w *Writer) write(ctx context.Context, r *Range, all contents) error {
 	text := all.text()
-	r.Sum = sum(text)
-	if last := w.last[r.Cut]; last != nil {
-		if last.Sum == r.Sum {
-			r.File, r.Changes, r.Spent = last.File, last.Changes, last.Spent
-			return nil
-		}
+	r.Sum = hex.EncodeToString(w.recipients.hash(text))
+	last := w.last[r.Cut]
+	if last != nil && last.Sum == r.Sum {
+		r.File, r.Changes, r.Spent = last.File, last.Changes, last.Spent
+		return nil
+	}
+	// Finding the changes means reading the old file, which a public key cannot decrypt.
+	if last != nil && !w.recipients.Encrypts() {
 		base, err := w.packer.lines(ctx, w.store, last.File)
 		if err != nil && !errors.As(err, new(*Damaged)) {
 			return err
@@ -202,9 +225,16 @@ func (c contents) changesTo(others contents) contents {
 	return changes
 }
 
-// put writes a file, unless an earlier run that was interrupted has just done so.
+// put encrypts and writes a file, unless an earlier run that was interrupted has just done so.
 func (w *Writer) put(ctx context.Context, packed []byte) (File, error) {
-	f := File{sum(packed), int64(len(packed))}
+	if w.recipients.Encrypts() {
+		var err error
+		packed, err = w.recipients.encrypt(packed)
+		if err != nil {
+			return File{}, err
+		}
+	}
+	f := File{Name: sum(packed), Size: int64(len(packed)), Encrypted: w.recipients.Encrypts()}
 	if there, ok := w.there[f.path()]; ok && there.Size == f.Size &&
 		time.Since(there.Modified) < youngFor/2 {
 		return f, nil
@@ -214,7 +244,7 @@ func (w *Writer) put(ctx context.Context, packed []byte) (File, error) {
 	return f, w.store.Put(ctx, f.path(), packed)
 }
 
-// Close completes the backup: it waits for its files, and writes the list.
+// Close completes the backup: it waits for its files, and writes the manifest.
 func (w *Writer) Close(ctx context.Context) (*Backup, error) {
 	if len(w.now) > 0 {
 		if err := w.cut(ctx, 0); err != nil {
@@ -245,13 +275,13 @@ func (w *Writer) Close(ctx context.Context) (*Backup, error) {
 	if after := w.lastEnded.Sub(b.Ended); after >= 0 && after < time.Minute {
 		b.Ended = w.lastEnded.Add(time.Second) // people choose backups by their times
 	}
-	text, err := json.Marshal(b)
+	text, err := encodeManifest(b)
 	if err != nil {
-		return nil, fmt.Errorf("encode list: %w", err)
+		return nil, err
 	}
 	w.Files.Add(1)
 	w.Written.Add(int64(len(text)))
-	return b, w.store.Put(ctx, b.path(), append(text, '\n'))
+	return b, w.store.Put(ctx, b.path(), text)
 }
 
 // Abort waits until nothing is written any more.

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"net/http"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -19,16 +21,25 @@ import (
 	"github.com/spf13/cobra"
 )
 
+// backupOptions are the flags of "rondo backup".
+type backupOptions struct {
+	keep      backup.Keep
+	encryptTo []string // age public keys
+	users     bool
+}
+
 // NewBackup returns the command "rondo backup" with its subcommands.
 func NewBackup(s *shell.Session) *cobra.Command {
-	var keep backup.Keep
+	var options backupOptions
 	cmd := &cobra.Command{
 		Use:   "backup URL",
 		Short: "Back up all buckets to a folder or to S3",
 		Args:  cobra.ExactArgs(1),
 	}
-	cmd.Flags().Var(&keep, "keep", "remove old backups by `RULES` such as 24h,7d,12w: keep the "+
+	cmd.Flags().Var(&options.keep, "keep", "remove old backups by `RULES` such as 24h,7d,12w: keep the "+
 		"newest of each of the last 24 hours, 7 days and 12 weeks (default: keep all)")
+	cmd.Flags().StringArrayVar(&options.encryptTo, "encrypt-to", nil, "encrypt the backup to this age public `KEY`; repeat it for several keys")
+	cmd.Flags().BoolVar(&options.users, "users", false, "include the users and their password hashes; needs an admin")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx, stop := shell.Interruptible(cmd.Context(), 0)
 		defer stop()
@@ -36,7 +47,7 @@ func NewBackup(s *shell.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return backUp(ctx, s, to, keep)
+		return backUp(ctx, s, to, options)
 	}
 	list := &cobra.Command{
 		Use: "list URL", Short: "List the backups in a folder or in S3", Args: cobra.ExactArgs(1),
@@ -53,14 +64,11 @@ func NewBackup(s *shell.Session) *cobra.Command {
 		Use: "verify URL", Short: "Read all backups, and check that nothing is damaged",
 		Args: cobra.ExactArgs(1),
 	}
+	identity := verify.Flags().String("identity", "", "also decrypt the newest backup, with the age private key in `FILE`")
 	verify.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx, stop := shell.Interruptible(cmd.Context(), 0)
 		defer stop()
-		all, from, err := openBackups(ctx, s, args[0])
-		if err != nil {
-			return err
-		}
-		return verifyBackups(ctx, s, from, all)
+		return verifyBackups(ctx, s, args[0], *identity)
 	}
 	cmd.AddCommand(list, verify)
 	return cmd
@@ -75,7 +83,16 @@ func openStore(s *shell.Session, url string) (store.Store, error) {
 	return at, nil
 }
 
-// openBackups reads the lists of the backups at a URL. It fails if there are none.
+// intactBackups returns the backups in a store, and warns of each manifest that it skips.
+func intactBackups(ctx context.Context, s *shell.Session, at store.Store) ([]*backup.Backup, error) {
+	all, damaged, err := backup.All(ctx, at)
+	for _, d := range damaged {
+		s.Note("warning: skipping a backup: %v", d)
+	}
+	return all, err
+}
+
+// openBackups returns the intact backups at a URL. It fails if there are none.
 func openBackups(
 	ctx context.Context, s *shell.Session, url string,
 ) ([]*backup.Backup, store.Store, error) {
@@ -83,31 +100,66 @@ func openBackups(
 	if err != nil {
 		return nil, nil, err
 	}
-	all, err := backup.All(ctx, from)
+	all, err := intactBackups(ctx, s, from)
 	if err == nil && len(all) == 0 {
-		err = shell.Fail(shell.ExitNotFound, fmt.Errorf("there is no backup in %s", url),
-			"is the address right? rondo backup "+url+" makes a first one")
+		err = noBackup(url)
 	}
 	return all, from, err
 }
 
+func noBackup(url string) error {
+	return shell.Fail(shell.ExitNotFound, fmt.Errorf("there is no backup in %s", url),
+		"is the address right? rondo backup "+url+" makes a first one")
+}
+
+// openReader opens a backup with the private key in the file identity; "" = none.
+func openReader(from store.Store, b *backup.Backup, identity string) (*backup.Reader, error) {
+	identities, err := backup.ReadIdentities(identity)
+	if err != nil {
+		return nil, err
+	}
+	return backup.NewReader(from, b, identities)
+}
+
+// backupFailed returns the error of a backup that was not completed, with what to do about it.
+func backupFailed(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		err = shell.ErrInterrupted
+	}
+	next := "run the same command again; older backups are whole"
+	switch {
+	case errors.Is(err, backup.ErrNeedsRecipients):
+		next = "add --encrypt-to, or choose another place for unencrypted backups"
+	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
+		next = "give this user write access to the place, or choose another place"
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+		next = "free some space, or choose another place; older backups are whole"
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
+		next = "check the path: the folder above the place must exist"
+	}
+	return shell.Fail(shell.ExitCode(err), fmt.Errorf("no backup was made: %w", err), next)
+}
+
 // backUp makes a backup, tells the cluster of it, and removes old ones.
-func backUp(ctx context.Context, s *shell.Session, to store.Store, keep backup.Keep) error {
+func backUp(ctx context.Context, s *shell.Session, to store.Store, options backupOptions) error {
+	recipients, err := backup.ParseRecipients(options.encryptTo)
+	if err != nil {
+		return shell.UsageError(fmt.Errorf("--encrypt-to: %w", err))
+	}
 	c, err := s.Dial(1)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	all, err := backup.All(ctx, to)
+	all, err := intactBackups(ctx, s, to)
 	if err != nil {
-		return err
+		return backupFailed(ctx, err)
 	}
 	last := backup.At(all, time.Time{})
 	// This also checks that nothing will be missing because the user may not see it.
 	cluster, err := admin.TellBackup(ctx, c, nil)
 	if err != nil {
-		var problem *client.Error
-		if errors.As(err, &problem) && problem.Status == http.StatusForbidden {
+		if isForbidden(err) {
 			return shell.Fail(shell.ExitFailure, err, "give the user the right to read "+
 				"everything: rondo user set NAME --read '*'")
 		}
@@ -118,9 +170,18 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, keep backup.K
 			"cluster, or of this one before it was made anew"), "choose another place, such as "+
 			"a new folder beside it")
 	}
-	w, err := backup.NewWriter(ctx, to, cluster.Cluster, last)
+	w, err := backup.NewWriter(ctx, to, cluster.Cluster, last, recipients)
 	if err != nil {
-		return err
+		return backupFailed(ctx, err)
+	}
+	if options.users {
+		users, err := readUsers(ctx, c)
+		if err != nil {
+			return err
+		}
+		if err := w.AddUsers(ctx, users); err != nil {
+			return backupFailed(ctx, err)
+		}
 	}
 	began := time.Now()
 	text := func() string {
@@ -131,12 +192,8 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, keep backup.K
 	end := s.Progress(func() string { return "backup: " + text() })
 	done, err := readAll(ctx, c, w, last)
 	end()
-	if err != nil && ctx.Err() != nil {
-		err = shell.ErrInterrupted
-	}
 	if err != nil {
-		return shell.Fail(shell.ExitCode(err), fmt.Errorf("no backup was made: %w", err),
-			"run the same command again: what was written is used then; older backups are whole")
+		return backupFailed(ctx, err)
 	}
 	if err := s.Say(fmt.Sprintf("backed up %s, in %s\n", text(),
 		shell.Duration(time.Since(began)))); err != nil {
@@ -145,16 +202,19 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, keep backup.K
 	if _, err := admin.TellBackup(ctx, c, &done.Ended); err != nil {
 		s.Note("note: the backup is complete, but \"rondo status\" does not know of it: %v", err)
 	}
-	if keep == nil {
+	if options.keep == nil {
 		return nil
 	}
-	removed, bytes, err := keep.Prune(ctx, to)
+	pruned, err := options.keep.Prune(ctx, to)
 	if err != nil {
 		return fmt.Errorf("the backup is complete, but old ones could not be removed: %w", err)
 	}
-	if removed > 0 || bytes > 0 {
+	if pruned.HeldBytes > 0 {
+		s.Note("warning: keeping %s of old files that a damaged manifest may need; repair or remove that manifest to free them", shell.Bytes(pruned.HeldBytes))
+	}
+	if pruned.Backups > 0 || pruned.Bytes > 0 {
 		return s.Say(fmt.Sprintf("removed %s, and %s of files that nothing needs any more\n",
-			shell.Plural(removed, "old backup"), shell.Bytes(bytes)))
+			shell.Plural(pruned.Backups, "old backup"), shell.Bytes(pruned.Bytes)))
 	}
 	return nil
 }
@@ -218,12 +278,14 @@ func readAll(
 // showBackups lists backups, the newest last.
 func showBackups(s *shell.Session, all []*backup.Backup) error {
 	type row struct {
-		Began   time.Time `json:"began"`
-		Ended   time.Time `json:"ended"`
-		Keys    int64     `json:"keys"`
-		Bytes   int64     `json:"bytes"`
-		Buckets []string  `json:"buckets"`
-		Stored  int64     `json:"stored_bytes"` // other backups share some of these
+		Began     time.Time `json:"began"`
+		Ended     time.Time `json:"ended"`
+		Keys      int64     `json:"keys"`
+		Bytes     int64     `json:"bytes"`
+		Buckets   []string  `json:"buckets"`
+		Stored    int64     `json:"stored_bytes"` // other backups share some of these
+		Encrypted bool      `json:"encrypted"`
+		Users     bool      `json:"users"`
 	}
 	var rows []row
 	table := shell.NewTable("COMPLETE", "TOOK", "BUCKETS", "KEYS", "BYTES", "IN FILES")
@@ -233,7 +295,7 @@ func showBackups(s *shell.Session, all []*backup.Backup) error {
 			stored += f.Size
 		}
 		rows = append(rows, row{
-			b.Began, b.Ended, b.Keys, b.Bytes, slices.Sorted(maps.Keys(b.Buckets)), stored,
+			b.Began, b.Ended, b.Keys, b.Bytes, slices.Sorted(maps.Keys(b.Buckets)), stored, b.Encrypted, b.Users != nil,
 		})
 		table.Row(b.Name(), b.Ended.Sub(b.Began).Round(time.Second), len(b.Buckets),
 			shell.Count(b.Keys), shell.Bytes(b.Bytes), shell.Bytes(stored))
@@ -242,9 +304,22 @@ func showBackups(s *shell.Session, all []*backup.Backup) error {
 }
 
 // verifyBackups reads all files, and reports those that are damaged.
-func verifyBackups(
-	ctx context.Context, s *shell.Session, from store.Store, all []*backup.Backup,
-) error {
+func verifyBackups(ctx context.Context, s *shell.Session, url, identity string) error {
+	identities, err := backup.ReadIdentities(identity)
+	if err != nil {
+		return err
+	}
+	from, err := openStore(s, url)
+	if err != nil {
+		return err
+	}
+	all, damaged, err := backup.All(ctx, from)
+	if err != nil {
+		return err
+	}
+	if len(all)+len(damaged) == 0 {
+		return noBackup(url)
+	}
 	var mu sync.Mutex // guards the figures
 	files, bytes := 0, int64(0)
 	text := func() string {
@@ -253,9 +328,8 @@ func verifyBackups(
 		return fmt.Sprintf("%s (%s) of %s", shell.Plural(files, "file"), shell.Bytes(bytes),
 			shell.Plural(len(all), "backup"))
 	}
-	var damaged []*backup.Damaged
 	end := s.Progress(func() string { return "verify: read " + text() })
-	err := backup.Verify(ctx, from, all, func(f backup.File) {
+	err = backup.Verify(ctx, from, all, identities, func(f backup.File) {
 		mu.Lock()
 		defer mu.Unlock()
 		files, bytes = files+1, bytes+f.Size
@@ -267,13 +341,19 @@ func verifyBackups(
 	case err != nil:
 		return fmt.Errorf("verify: %w", err)
 	}
+	next := "remove these files: the next backup writes what is missing anew"
 	for _, d := range damaged {
 		s.Note("%v", d)
+		if errors.Is(d, store.ErrUnreadable) {
+			next = "check the permissions and the storage before you remove anything: a file that cannot be read may be intact"
+		}
 	}
 	if len(damaged) > 0 {
 		return shell.Fail(shell.ExitFailure, fmt.Errorf("%s of %s damaged",
-			shell.Plural(len(damaged), "file"), text()),
-			"remove these files: the next backup writes what is missing anew")
+			shell.Plural(len(damaged), "file"), text()), next)
+	}
+	if backup.At(all, time.Time{}).Encrypted && identity == "" {
+		s.Note("note: only checksums were compared; add --identity to check that your private key decrypts the newest backup")
 	}
 	return s.Say("nothing is damaged: read " + text() + "\n")
 }

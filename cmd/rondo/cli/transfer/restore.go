@@ -47,6 +47,8 @@ func NewRestore(s *shell.Session) *cobra.Command {
 		"also put back keys that were written since, as they were")
 	flags.BoolVar(&x.keepSettings, "keep-settings", false, "also restore into buckets whose fixed settings differ from those in the backup")
 	flags.BoolVar(&x.dry, "dry-run", false, "write nothing, and say what would be written")
+	identity := flags.String("identity", "", "decrypt the backup with the age private key in `FILE`")
+	users := flags.Bool("users", false, "also create the users of the backup that the cluster lacks; needs an admin")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if x.bucket == "" && x.as+x.prefix != "" {
 			return shell.UsageError(errors.New("--as and --prefix need --bucket"))
@@ -71,9 +73,14 @@ func NewRestore(s *shell.Session) *cobra.Command {
 				"%s", b.Name(), x.bucket), "it has "+
 				shell.AndList(slices.Sorted(maps.Keys(b.Buckets))))
 		}
-		r, err := backup.NewReader(from, b)
+		r, err := openReader(from, b, *identity)
 		if err != nil {
 			return err
+		}
+		if *users {
+			if err := x.restoreUsers(ctx, s, r); err != nil {
+				return err
+			}
 		}
 		return x.restore(ctx, s, r, b)
 	}

@@ -4,14 +4,30 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
-	"io"
+	"io/fs"
+	"math/rand/v2"
 	"net/http"
+	"net/url"
+	"os"
 	"strings"
+	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
+)
+
+const (
+	// maxAttempts is how often in a row an operation may fail without making progress.
+	maxAttempts  = 6
+	firstBackoff = 500 * time.Millisecond
+	// requestsPerAttempt limits the retries of the S3 library, which do not cover response bodies.
+	// It needs a second request to follow a bucket to its region.
+	requestsPerAttempt = 2
 )
 
 // objects is a path in a bucket of S3.
@@ -20,30 +36,88 @@ type objects struct {
 	bucket, prefix string // the prefix is empty or ends in a slash
 }
 
-// openS3 takes the credentials from where other programs do: the variables AWS_…, the file
-// ~/.aws/credentials, or the machine's role.
+// openS3 takes its settings from where the AWS CLI does: the variables AWS_…, and for credentials
+// also the file ~/.aws/credentials or the machine's role.
 func openS3(bucket, path string, env func(string) (string, bool)) (Store, error) {
-	variable := func(names ...string) string {
-		for _, name := range names {
-			if v, ok := env(name); ok {
-				return v
-			}
-		}
-		return ""
+	variable := func(name string) string {
+		value, _ := env(name)
+		return value
 	}
-	region := variable("AWS_REGION", "AWS_DEFAULT_REGION")
-	address := cmp.Or(variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"),
-		"https://s3.amazonaws.com")
-	host, plain := strings.CutPrefix(address, "http://")
-	host = strings.TrimRight(strings.TrimPrefix(host, "https://"), "/")
-	client, err := minio.New(host, &minio.Options{
+	endpoint, err := parseEndpoint(cmp.Or(variable("AWS_ENDPOINT_URL_S3"), variable("AWS_ENDPOINT_URL"), "s3.amazonaws.com"))
+	if err != nil {
+		return nil, err
+	}
+	transport, err := newTransport(variable("AWS_CA_BUNDLE"))
+	if err != nil {
+		return nil, err
+	}
+	region := cmp.Or(variable("AWS_REGION"), variable("AWS_DEFAULT_REGION"))
+	return newS3(endpoint, region, bucket, path, transport)
+}
+
+// parseEndpoint reads the address of an S3 server. The scheme defaults to https.
+func parseEndpoint(address string) (*url.URL, error) {
+	if !strings.Contains(address, "://") {
+		address = "https://" + address
+	}
+	// The error does not quote the address, which may contain a password.
+	errForm := errors.New("AWS_ENDPOINT_URL is not valid: use https://host[:port][/path], without credentials or a query")
+	u, err := url.Parse(strings.TrimRight(address, "/"))
+	if err != nil {
+		return nil, errForm
+	}
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	hasExtras := u.User != nil || u.RawQuery != "" || u.Fragment != ""
+	if !isHTTP || u.Host == "" || hasExtras {
+		return nil, errForm
+	}
+	return u, nil
+}
+
+// newTransport returns a transport that trusts only the CA certificates in the file caBundle, or
+// the system's if that is "".
+func newTransport(caBundle string) (*http.Transport, error) {
+	transport, err := minio.DefaultTransport(true)
+	if err != nil {
+		return nil, fmt.Errorf("set up S3 client: %w", err)
+	}
+	if caBundle == "" {
+		return transport, nil
+	}
+	pem, err := os.ReadFile(caBundle)
+	if err != nil {
+		return nil, fmt.Errorf("AWS_CA_BUNDLE: %w", err)
+	}
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(pem) {
+		return nil, fmt.Errorf("AWS_CA_BUNDLE: %s contains no certificate in PEM format", caBundle)
+	}
+	transport.TLSClientConfig.RootCAs = roots
+	return transport, nil
+}
+
+func newS3(endpoint *url.URL, region, bucket, path string, transport http.RoundTripper) (Store, error) {
+	if err := s3utils.CheckValidBucketName(bucket); err != nil {
+		return nil, fmt.Errorf("s3://%s: %w", bucket, err)
+	}
+	options := &minio.Options{
 		Creds: credentials.NewChainCredentials([]credentials.Provider{
 			&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, &credentials.IAM{},
 		}),
-		Secure: !plain, Region: region,
-	})
+		Secure:     endpoint.Scheme == "https",
+		Region:     region,
+		Transport:  stallGuard{transport},
+		MaxRetries: requestsPerAttempt,
+	}
+	if endpoint.Path != "" {
+		options.BucketLookup = minio.BucketLookupPath
+		options.Transport = &pathPrefixer{
+			next: options.Transport, endpoint: endpoint, credentials: options.Creds,
+		}
+	}
+	client, err := minio.New(endpoint.Host, options)
 	if err != nil {
-		return nil, fmt.Errorf("S3 at %s: %w", address, err)
+		return nil, fmt.Errorf("S3 at %s: %w", endpoint, err)
 	}
 	if path != "" {
 		path += "/"
@@ -53,54 +127,156 @@ func openS3(bucket, path string, env func(string) (string, bool)) (Store, error)
 
 // Put writes an object.
 func (o *objects) Put(ctx context.Context, name string, data []byte) error {
-	_, err := o.client.PutObject(ctx, o.bucket, o.prefix+name, bytes.NewReader(data),
-		int64(len(data)), minio.PutObjectOptions{DisableMultipart: true})
+	options := minio.PutObjectOptions{
+		DisableMultipart: true,
+		// Buckets with Object Lock refuse uploads without a checksum. Content-MD5 is the one that
+		// all servers know.
+		SendContentMd5: true,
+		// The signature covers the checksum. A body that is signed chunk by chunk could not be
+		// signed again by pathPrefixer.
+		DisableContentSha256: true,
+	}
+	err := retry(ctx, func() (bool, error) {
+		_, err := o.client.PutObject(ctx, o.bucket, o.prefix+name, bytes.NewReader(data), int64(len(data)), options)
+		return false, err
+	})
 	return o.explain("write", name, err)
 }
 
-// Get reads an object.
+// Get reads an object. A download that breaks off is resumed where it stopped. That cannot mix two
+// versions of an object, because a backup never writes different bytes under one name.
 func (o *objects) Get(ctx context.Context, name string) ([]byte, error) {
-	object, err := o.client.GetObject(ctx, o.bucket, o.prefix+name, minio.GetObjectOptions{})
+	var received bytes.Buffer
+	furthest := 0
+	err := retry(ctx, func() (bool, error) {
+		err := o.download(ctx, name, &received)
+		progressed := received.Len() > furthest
+		furthest = max(furthest, received.Len())
+		return progressed, err
+	})
+	// The second code is for an object that a lifecycle rule has archived.
+	if code := minio.ToErrorResponse(err).Code; code == minio.AccessDenied || code == "InvalidObjectState" {
+		err = fmt.Errorf("%w: %w", ErrUnreadable, err)
+	}
 	if err != nil {
 		return nil, o.explain("read", name, err)
 	}
-	b, err := io.ReadAll(object)
-	return b, o.explain("read", name, errors.Join(err, object.Close()))
+	return received.Bytes(), nil
 }
 
-// List returns the objects of a folder.
-func (o *objects) List(ctx context.Context, folder string) ([]File, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // ends the listing after an error
-	var files []File
-	for object := range o.client.ListObjectsIter(ctx, o.bucket, minio.ListObjectsOptions{
-		Prefix: o.prefix + folder + "/", Recursive: true,
-	}) {
-		if object.Err != nil {
-			return nil, o.explain("list", folder, object.Err)
+// download appends the rest of an object to the part that was received before.
+func (o *objects) download(ctx context.Context, name string, received *bytes.Buffer) error {
+	var options minio.GetObjectOptions
+	if received.Len() > 0 {
+		if err := options.SetRange(int64(received.Len()), 0); err != nil {
+			return err
 		}
-		files = append(files, File{
-			strings.TrimPrefix(object.Key, o.prefix), object.Size, object.LastModified,
-		})
+	}
+	body, _, header, err := minio.Core{Client: o.client}.GetObject(ctx, o.bucket, o.prefix+name, options)
+	if minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable && received.Len() > 0 {
+		return nil // the connection broke after the last byte
+	}
+	if err != nil {
+		return err
+	}
+	if header.Get("Content-Range") == "" {
+		received.Reset() // the server sends the whole object
+	}
+	_, err = received.ReadFrom(body)
+	return errors.Join(err, body.Close())
+}
+
+// List returns the objects of a folder. A listing that breaks off is resumed where it stopped.
+func (o *objects) List(ctx context.Context, folder string) ([]File, error) {
+	var files []File
+	options := minio.ListObjectsOptions{Prefix: o.prefix + folder + "/"}
+	err := retry(ctx, func() (bool, error) {
+		progressed := false
+		for object := range o.client.ListObjectsIter(ctx, o.bucket, options) {
+			if object.Err != nil {
+				return progressed, object.Err
+			}
+			if strings.HasSuffix(object.Key, "/") {
+				continue // a subfolder
+			}
+			files = append(files, File{strings.TrimPrefix(object.Key, o.prefix), object.Size, object.LastModified})
+			progressed = progressed || object.Key > options.StartAfter
+			options.StartAfter = max(options.StartAfter, object.Key)
+		}
+		return progressed, ctx.Err() // a canceled listing ends early without an error
+	})
+	if err != nil {
+		return nil, o.explain("list", folder, err)
 	}
 	return files, nil
 }
 
 // Remove removes an object.
 func (o *objects) Remove(ctx context.Context, name string) error {
-	return o.explain("remove", name,
-		o.client.RemoveObject(ctx, o.bucket, o.prefix+name, minio.RemoveObjectOptions{}))
+	err := retry(ctx, func() (bool, error) {
+		return false, o.client.RemoveObject(ctx, o.bucket, o.prefix+name, minio.RemoveObjectOptions{})
+	})
+	return o.explain("remove", name, err)
 }
 
-// explain says what failed, and marks the errors of objects that are not there.
+// retry repeats an operation until it succeeds, fails permanently, or has failed maxAttempts times
+// in a row without progress.
+func retry(ctx context.Context, attempt func() (progressed bool, err error)) error {
+	failures := 0
+	for {
+		progressed, err := attempt()
+		if err == nil || !isTransient(err) {
+			return err
+		}
+		if progressed {
+			failures = 0
+		}
+		failures++
+		if failures == maxAttempts {
+			return fmt.Errorf("giving up after %d attempts: %w", maxAttempts, err)
+		}
+		backoff := firstBackoff << (failures - 1)
+		select {
+		case <-time.After(backoff/2 + rand.N(backoff)):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// isTransient reports whether another attempt may succeed.
+func isTransient(err error) bool {
+	if errors.As(err, new(*tls.CertificateVerificationError)) {
+		return false
+	}
+	var answer minio.ErrorResponse
+	if !errors.As(err, &answer) {
+		return true // the network
+	}
+	switch answer.Code {
+	case "RequestTimeout", "IncompleteBody", "BadDigest", "ExpiredToken":
+		return true
+	}
+	switch answer.StatusCode {
+	case http.StatusRequestTimeout, http.StatusTooManyRequests:
+		return true
+	}
+	return answer.StatusCode >= http.StatusInternalServerError
+}
+
+// explain says what failed, and maps the answers of S3 to the errors of a file system.
 func (o *objects) explain(what, name string, err error) error {
 	if err == nil {
 		return nil
 	}
-	var answer minio.ErrorResponse
-	if errors.As(err, &answer) && answer.StatusCode == http.StatusNotFound &&
-		answer.Code == minio.NoSuchKey {
+	answer := minio.ToErrorResponse(err)
+	switch {
+	case answer.StatusCode == http.StatusNotFound && answer.Code == minio.NoSuchKey:
 		err = ErrNotFound
+	case answer.StatusCode == http.StatusForbidden:
+		err = fmt.Errorf("%w: %w", fs.ErrPermission, err)
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		err = fmt.Errorf("%w; set AWS_CA_BUNDLE to a file with the server's CA certificate", err)
 	}
 	return fmt.Errorf("%s %s in s3://%s/%s: %w", what, name, o.bucket, o.prefix, err)
 }

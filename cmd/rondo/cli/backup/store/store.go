@@ -16,6 +16,10 @@ import (
 // ErrNotFound is the error of Get for a file that is not there.
 var ErrNotFound = fs.ErrNotExist
 
+// ErrUnreadable marks an error of Get that concerns this one file and will not pass, such as a bad
+// sector or a missing permission.
+var ErrUnreadable = errors.New("cannot be read")
+
 // Store keeps files. Names have one slash, between a folder and the rest. Stores are safe for
 // concurrent use.
 type Store interface {
@@ -23,7 +27,7 @@ type Store interface {
 	// good. There is never a part of one.
 	Put(ctx context.Context, name string, data []byte) error
 	Get(ctx context.Context, name string) ([]byte, error)
-	// List returns the files of a folder. One that does not exist has none.
+	// List returns the files of a folder, without subfolders. One that does not exist has none.
 	List(ctx context.Context, folder string) ([]File, error)
 	// Remove removes a file. It is no error if there is none.
 	Remove(ctx context.Context, name string) error
@@ -36,10 +40,19 @@ type File struct {
 	Modified time.Time
 }
 
-// Open returns the store at a URL: file:///folder or s3://bucket/path. env has the settings for S3
-// that are no credentials.
+// Open returns the store at a location: the path of a folder, file:///folder or s3://bucket/path.
+// env has the settings for S3 that are no credentials.
 func Open(location string, env func(string) (string, bool)) (Store, error) {
-	const forms = "use file:///folder, with three slashes, or s3://bucket/path"
+	const forms = "use /folder, ./folder, file:///folder with three slashes, or s3://bucket/path"
+	// A bare word is not taken for a folder: it may be a mistyped subcommand.
+	first, _, _ := strings.Cut(filepath.ToSlash(location), "/")
+	if filepath.IsAbs(location) || first == "." || first == ".." {
+		path, err := filepath.Abs(location)
+		if err != nil {
+			return nil, fmt.Errorf("%q: %w", location, err)
+		}
+		return Folder(path), nil
+	}
 	u, err := url.Parse(location)
 	switch {
 	case err != nil || u.User != nil: // it may have a password
@@ -57,7 +70,7 @@ func Open(location string, env func(string) (string, bool)) (Store, error) {
 type Folder string
 
 const (
-	temporary = ".part-" // begins the names of files that are being written
+	temporary = ".rondo-part-" // begins the names of files that are being written
 	// after a day, a file that is being written belongs to no running process
 	leftAfter = 24 * time.Hour
 )
@@ -111,7 +124,11 @@ func syncFolder(path string) error {
 
 // Get reads a file.
 func (f Folder) Get(_ context.Context, name string) ([]byte, error) {
-	return os.ReadFile(f.path(name))
+	data, err := os.ReadFile(f.path(name))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%w: %w", ErrUnreadable, err)
+	}
+	return data, err
 }
 
 // List returns the files of a folder, and removes what a process has left that was killed while it
@@ -134,12 +151,12 @@ func (f Folder) List(_ context.Context, folder string) ([]File, error) {
 		case errors.Is(err, fs.ErrNotExist): // removed since
 		case err != nil:
 			return nil, fmt.Errorf("look for backups: %w", err)
+		case info.IsDir():
 		case !strings.HasPrefix(e.Name(), temporary):
 			files = append(files, File{folder + "/" + e.Name(), info.Size(), info.ModTime()})
 		case time.Since(info.ModTime()) > leftAfter:
-			if err := f.Remove(context.Background(), folder+"/"+e.Name()); err != nil {
-				return nil, err
-			}
+			// A restore may read from a folder that it cannot change.
+			_ = os.Remove(f.path(folder + "/" + e.Name()))
 		}
 	}
 	return files, nil

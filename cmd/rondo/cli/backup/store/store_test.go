@@ -42,6 +42,9 @@ func TestStores(t *testing.T) {
 		"folder": func(t *testing.T) (Store, error) {
 			return Open("file://"+filepath.ToSlash(filepath.Join(t.TempDir(), "new")), noEnv)
 		},
+		"path": func(t *testing.T) (Store, error) {
+			return Open(t.TempDir(), noEnv)
+		},
 		"s3": func(t *testing.T) (Store, error) {
 			return Open("s3://safe/a/b/", s3(t, "safe"))
 		},
@@ -127,7 +130,7 @@ func TestPartOfAFile(t *testing.T) {
 // A slip of the pen, or a disk that is not there, does not begin backups somewhere else.
 func TestWrongPlaces(t *testing.T) {
 	for _, url := range []string{
-		"", "/backups", "backups", "file://backups", "file://backups/x", "file:///", "s3:///x",
+		"", "backups", "file://backups", "file://backups/x", "file:///", "s3:///x",
 		"s3://", "http://host/x", "s3://bucket/x?region=eu", "s3://key:secret@bucket/x",
 	} {
 		if _, err := Open(url, noEnv); err == nil || strings.Contains(err.Error(), "secret") {

@@ -1,0 +1,104 @@
+package backup
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"filippo.io/age"
+)
+
+// Recipients are the public keys that a backup is encrypted to. The zero value encrypts nothing.
+type Recipients struct {
+	keys []age.Recipient
+	// salt goes into the hashes of keys and values that a manifest shows. It comes from the public
+	// keys, which are stored nowhere in a backup. So the files alone do not let anybody test a
+	// guess, and no range matches one that was encrypted to other keys, or not at all.
+	salt []byte
+}
+
+// ParseRecipients reads public keys as age-keygen prints them.
+func ParseRecipients(publicKeys []string) (Recipients, error) {
+	if len(publicKeys) == 0 {
+		return Recipients{}, nil
+	}
+	publicKeys = slices.Compact(slices.Sorted(slices.Values(publicKeys)))
+	text := strings.Join(publicKeys, "\n")
+	keys, err := age.ParseRecipients(strings.NewReader(text))
+	if err != nil || len(keys) != len(publicKeys) {
+		// The library's error may quote the input, which may be a private key.
+		return Recipients{}, errors.New(`not an age public key: use the "age1…" that "age-keygen -y FILE" prints`)
+	}
+	salt := sha256.Sum256([]byte(text))
+	r := Recipients{keys: keys, salt: salt[:]}
+	// Some kinds of keys cannot be combined.
+	if _, err := r.encrypt(nil); err != nil {
+		return Recipients{}, err
+	}
+	return r, nil
+}
+
+// Encrypts reports whether there are any keys.
+func (r Recipients) Encrypts() bool { return len(r.keys) > 0 }
+
+// hash returns the salted SHA-256 of text. Without keys, that is its plain SHA-256.
+func (r Recipients) hash(text []byte) []byte {
+	h := sha256.New()
+	h.Write(r.salt)
+	h.Write(text)
+	return h.Sum(nil)
+}
+
+func (r Recipients) encrypt(plain []byte) ([]byte, error) {
+	var encrypted bytes.Buffer
+	w, err := age.Encrypt(&encrypted, r.keys...)
+	if err != nil {
+		return nil, fmt.Errorf("encrypt: %w", err)
+	}
+	_, err = w.Write(plain)
+	if err = errors.Join(err, w.Close()); err != nil {
+		return nil, fmt.Errorf("encrypt: %w", err)
+	}
+	return encrypted.Bytes(), nil
+}
+
+// Identities are private keys that decrypt backups.
+type Identities []age.Identity
+
+// ReadIdentities reads a file that age-keygen has written. The path "" gives no identities.
+func ReadIdentities(path string) (Identities, error) {
+	if path == "" {
+		return nil, nil
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("read identity: %w", err)
+	}
+	identities, err := age.ParseIdentities(bytes.NewReader(text))
+	if err != nil {
+		// The library's error may quote a part of a private key.
+		return nil, fmt.Errorf("%s is not an age identity file: use the file that age-keygen wrote", path)
+	}
+	return identities, nil
+}
+
+// decrypt decrypts a file whose checksum is right, so a failure is not damage.
+func (ids Identities) decrypt(f File, encrypted []byte) ([]byte, error) {
+	r, err := age.Decrypt(bytes.NewReader(encrypted), ids...)
+	if errors.As(err, new(*age.NoIdentityMatchError)) {
+		return nil, errors.New("the backup was encrypted to another key: use --identity with the private key that belongs to its --encrypt-to")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("decrypt %s: %w", f.path(), err)
+	}
+	plain, err := io.ReadAll(r)
+	if err != nil {
+		return nil, fmt.Errorf("decrypt %s: %w", f.path(), err)
+	}
+	return plain, nil
+}

@@ -1,0 +1,90 @@
+package backup
+
+import (
+	"bytes"
+	"errors"
+	"maps"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"filippo.io/age"
+)
+
+func newKey(t *testing.T) (*age.X25519Identity, Recipients) {
+	t.Helper()
+	identity, err := age.GenerateX25519Identity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	recipients, err := ParseRecipients([]string{identity.Recipient().String()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return identity, recipients
+}
+
+// Encrypted backups are incremental and pruned with the public key alone. They share no file with
+// backups that are unencrypted or encrypted to another key.
+func TestEncryptedBackups(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemory()
+		keys := newTable(100, 100)
+		keys.rangeBits = 10
+		plain := mustWrite(t, keys, s, "")
+
+		identity, recipients := newKey(t)
+		keys.recipients = recipients
+		first := mustWrite(t, keys, s, "")
+		for f := range first.Files() {
+			if !bytes.HasPrefix(s.files[f.path()], []byte("age-encryption.org/")) {
+				t.Errorf("%s is not encrypted", f.path())
+			}
+		}
+		if bytes.Contains(s.files[first.path()], []byte(plain.Ranges[0].Cut)) {
+			t.Error("the manifest shows the unsalted hash of a key")
+		}
+
+		key := keys.keys[50]
+		keys.values[key] = strings.ToUpper(keys.values[key])
+		w, second, err := keys.write(s, "")
+		if err != nil || w.Files.Load() != 2 {
+			t.Fatalf("want one range and the manifest, got %d files, %v", w.Files.Load(), err)
+		}
+
+		time.Sleep(2 * youngFor)
+		otherIdentity, otherRecipients := newKey(t)
+		keys.recipients = otherRecipients
+		third := mustWrite(t, keys, s, "1d")
+		if want := 2 + len(second.Files()) + len(third.Files()); len(s.files) != want {
+			t.Errorf("%d files are left, want %d", len(s.files), want)
+		}
+		if !maps.Equal(restore(t, s, second, identity), keys.values) || !maps.Equal(restore(t, s, third, otherIdentity), keys.values) {
+			t.Error("a backup has other keys")
+		}
+
+		r, err := NewReader(s, third, Identities{identity})
+		if err == nil {
+			_, err = r.Read(t.Context(), &third.Ranges[0])
+		}
+		if err == nil || errors.As(err, new(*Damaged)) {
+			t.Errorf("a wrong key must be an error, but not damage: %v", err)
+		}
+
+		keys.recipients = Recipients{}
+		if _, _, err := keys.write(s, ""); !errors.Is(err, ErrNeedsRecipients) {
+			t.Errorf("an unencrypted backup after an encrypted one: %v", err)
+		}
+	})
+}
+
+func TestWrongRecipients(t *testing.T) {
+	identity, _ := newKey(t)
+	for _, wrong := range []string{"", "age1x", "# comment", identity.String()} {
+		_, err := ParseRecipients([]string{identity.Recipient().String(), wrong})
+		if err == nil || strings.Contains(err.Error(), "SECRET") {
+			t.Errorf("%q: got %v", wrong, err)
+		}
+	}
+}

@@ -1,0 +1,103 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
+)
+
+// The names that backups give their files. All other files belong to somebody else, and are never
+// read or removed. Early builds wrote manifests without a number.
+var (
+	manifestName = regexp.MustCompile(`^backups/\d{4}-\d\d-\d\dT\d\d-\d\d-\d\dZ(-\d+)?\.json$`)
+	dataName     = regexp.MustCompile(`^data/[0-9a-f]{64}\.zst(\.age)?$`)
+)
+
+// formatWithoutChecksum is the format of development builds, whose backups are the way to move
+// their data to this one.
+const formatWithoutChecksum = 1
+
+// envelope is the content of a manifest file.
+type envelope struct {
+	SHA256 string          `json:"sha256"` // of the bytes of Backup
+	Backup json.RawMessage `json:"backup"`
+}
+
+func encodeManifest(b *Backup) ([]byte, error) {
+	text, err := json.Marshal(b)
+	if err != nil {
+		return nil, fmt.Errorf("encode manifest: %w", err)
+	}
+	return fmt.Appendf(nil, `{"sha256":%q,"backup":%s}`+"\n", sum(text), text), nil
+}
+
+// decodeManifest checks and decodes the content of the manifest file with this name.
+func decodeManifest(name string, text []byte) (*Backup, error) {
+	var e envelope
+	if err := json.Unmarshal(text, &e); err != nil {
+		return nil, err
+	}
+	wantFormat := formatWithoutChecksum
+	if e.Backup != nil {
+		if sum(e.Backup) != e.SHA256 {
+			return nil, errSum
+		}
+		text = e.Backup
+		wantFormat = format
+	}
+	b := &Backup{}
+	if err := json.Unmarshal(text, b); err != nil {
+		return nil, err
+	}
+	switch {
+	case b.Format > format:
+		return nil, errors.New("this version of rondo cannot read it: use the later one that wrote it")
+	case b.Format != wantFormat:
+		return nil, errors.New("it is not a manifest")
+	case b.Number < 1:
+		return nil, errors.New("it has no backup number")
+	case b.path() != name:
+		return nil, fmt.Errorf("it was renamed from %s", b.path())
+	}
+	return b, nil
+}
+
+// All reads the manifests in a store. It returns the intact backups, oldest first, and the
+// manifests that cannot be used.
+func All(ctx context.Context, s store.Store) (intact []*Backup, damaged []*Damaged, err error) {
+	files, err := s.List(ctx, manifests)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, f := range files {
+		if !manifestName.MatchString(f.Name) {
+			continue
+		}
+		text, err := s.Get(ctx, f.Name)
+		switch {
+		case errors.Is(err, store.ErrNotFound):
+			continue // another process has just removed it
+		case errors.Is(err, store.ErrUnreadable):
+			damaged = append(damaged, &Damaged{f.Name, err})
+			continue
+		case err != nil:
+			return nil, nil, err
+		}
+		b, err := decodeManifest(f.Name, text)
+		if err != nil {
+			damaged = append(damaged, &Damaged{f.Name, err})
+			continue
+		}
+		intact = append(intact, b)
+	}
+	slices.SortFunc(intact, func(a, b *Backup) int {
+		return cmp.Or(cmp.Compare(a.Number, b.Number), a.Ended.Compare(b.Ended))
+	})
+	return intact, damaged, nil
+}

@@ -1,0 +1,107 @@
+package backup
+
+import (
+	"bytes"
+	"encoding/json"
+	"maps"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func mustWrite(t *testing.T, keys *table, s *memory, keep string) *Backup {
+	t.Helper()
+	_, b, err := keys.write(s, keep)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func TestForeignFilesStay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemory()
+		foreign := []string{
+			"data/LOCK", "data/dump.zst", "data/sub/" + strings.Repeat("a", 64) + ".zst",
+			"backups/settings.json", "backups/2000-01-01T00-00-00Z-1 copy.json",
+		}
+		for _, name := range foreign {
+			if err := s.Put(t.Context(), name, []byte("{}")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(2 * youngFor)
+		mustWrite(t, newTable(3, 10), s, "1d")
+		for _, name := range foreign {
+			if s.files[name] == nil {
+				t.Errorf("%s was removed", name)
+			}
+		}
+		all, damaged, err := All(t.Context(), s)
+		if err != nil || len(all) != 1 || len(damaged) != 0 {
+			t.Errorf("got %d backups, damaged %v, error %v", len(all), damaged, err)
+		}
+	})
+}
+
+// No flipped bit changes what a manifest says without being noticed.
+func TestManifestChecksum(t *testing.T) {
+	s := newMemory()
+	b := mustWrite(t, newTable(1, 10), s, "")
+	original := s.files[b.path()]
+	for i := range original {
+		text := bytes.Clone(original)
+		text[i] ^= 1
+		if _, err := decodeManifest(b.path(), text); err == nil {
+			t.Fatalf("a flipped bit in byte %d was not noticed: %s", i, text)
+		}
+	}
+	b.Format = formatWithoutChecksum
+	text, err := json.Marshal(b)
+	if err == nil {
+		_, err = decodeManifest(b.path(), text)
+	}
+	if err != nil {
+		t.Errorf("the manifest of a development build: %v", err)
+	}
+}
+
+// A damaged manifest stops no other backup, and its files stay until it is removed.
+func TestDamagedManifest(t *testing.T) {
+	for name, text := range map[string]string{
+		"truncated":      `{"sha256":`,
+		"without number": `{"format":1}`,
+		"later format":   `{"format":99}`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newMemory()
+				oldKeys := newTable(3, 10)
+				old := mustWrite(t, oldKeys, s, "")
+				s.files[old.path()] = []byte(text)
+				time.Sleep(2 * youngFor)
+
+				keys := newTable(3, 20)
+				mustWrite(t, keys, s, "1d")
+				all, damaged, err := All(t.Context(), s)
+				if err != nil || len(all) != 1 || len(damaged) != 1 || damaged[0].File != old.path() {
+					t.Fatalf("got %d backups, damaged %v, error %v", len(all), damaged, err)
+				}
+				if !maps.Equal(restore(t, s, all[0]), keys.values) || !maps.Equal(restore(t, s, old), oldKeys.values) {
+					t.Error("a backup has other keys")
+				}
+				keep := Keep{{1, 'd'}}
+				held, err := keep.Prune(t.Context(), s)
+				if err != nil || held.HeldBytes == 0 || held.Bytes != 0 {
+					t.Errorf("with the damaged manifest: %+v, %v", held, err)
+				}
+				delete(s.files, old.path())
+				freed, err := keep.Prune(t.Context(), s)
+				if err != nil || freed != (Pruned{Bytes: held.HeldBytes}) {
+					t.Errorf("without it: %+v, %v", freed, err)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,4 @@
+package store
+
+// NewS3 lets tests replace the network.
+var NewS3 = newS3
