@@ -12,6 +12,7 @@ type Budget struct {
 	limit  int64
 	used   int64
 	held   int64 // of used, by callers that wait for more
+	excess int64 // of used, what accounts hold beyond their half; see Account
 	closed bool
 }
 
@@ -39,7 +40,52 @@ func (b *Budget) TryAcquire(n, before int64) (taken int64, ok bool) {
 }
 
 func (b *Budget) free(n, before int64) bool {
-	return b.used+n <= b.limit || b.used-before < b.limit/2
+	used := b.used - b.excess
+	return used+n <= b.limit || used-before < b.limit/2
+}
+
+// Account is what the requests of one user hold of a budget. Together they get less than remains
+// free, which is less than half of the budget. A request that is alone in its account may take
+// more, or large values could never be read or written. That excess does not count against others.
+//
+// The zero value is ready. An account must be used with only one budget, whose lock guards it.
+type Account struct{ used int64 }
+
+// tryAcquireFor is TryAcquire for a request of an account.
+func (b *Budget) tryAcquireFor(a *Account, n, before int64) (taken int64, ok bool) {
+	if a == nil || b == nil || n <= b.limit/4096 {
+		return b.TryAcquire(n, before)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	alone := a.used == before
+	remaining := b.limit - (b.used - b.excess) - n
+	if !b.free(n, before) || !alone && a.used+n >= remaining {
+		return 0, false
+	}
+	b.charge(a, n)
+	return n, true
+}
+
+// charge adds n bytes, which may be negative, to an account. The caller holds mu.
+func (b *Budget) charge(a *Account, n int64) {
+	half := b.limit/2 - 1 // just below, so that free still admits a large request of another user
+	b.excess -= max(0, a.used-half)
+	a.used += n
+	b.excess += max(0, a.used-half)
+	b.used += n
+}
+
+// releaseFor is Release for a request of an account.
+func (b *Budget) releaseFor(a *Account, n int64) {
+	if a == nil || n == 0 {
+		b.Release(n)
+		return
+	}
+	b.mu.Lock()
+	b.charge(a, -n)
+	b.freed.Broadcast()
+	b.mu.Unlock()
 }
 
 // Acquire takes n bytes, however few, for a request that has taken before bytes already, once they
@@ -73,19 +119,23 @@ func (b *Budget) Release(n int64) {
 
 // Share is what one request has taken of a budget. Not safe for concurrent use.
 type Share struct {
-	of    *Budget
-	Taken int64 // read-only
+	of      *Budget
+	account *Account // nil = none
+	Taken   int64    // read-only
 }
 
 // Share returns an empty share.
 func (b *Budget) Share() Share { return Share{of: b} }
 
-// Another returns an empty share of the same budget.
+// ShareFor returns an empty share that is charged to an account. It must not be used with Wait.
+func (b *Budget) ShareFor(a *Account) Share { return Share{of: b, account: a} }
+
+// Another returns an empty share of the same budget and account.
 func (s *Share) Another() Share {
 	if s == nil {
 		return Share{}
 	}
-	return Share{of: s.of}
+	return Share{of: s.of, account: s.account}
 }
 
 // Grow extends the share to bytes in all, if that is free, and reports whether it has. A nil Share
@@ -94,7 +144,7 @@ func (s *Share) Grow(bytes int64) bool {
 	if s == nil {
 		return true
 	}
-	taken, ok := s.of.TryAcquire(bytes-s.Taken, s.Taken)
+	taken, ok := s.of.tryAcquireFor(s.account, bytes-s.Taken, s.Taken)
 	s.Taken += taken
 	return ok
 }
@@ -109,9 +159,9 @@ func (s *Share) Wait(bytes int64) bool {
 	return true
 }
 
-// End gives everything back.
+// Release gives everything back.
 func (s *Share) Release() {
-	s.of.Release(s.Taken)
+	s.of.releaseFor(s.account, s.Taken)
 	s.Taken = 0
 }
 

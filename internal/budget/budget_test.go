@@ -59,3 +59,33 @@ func TestAllWaitForMore(t *testing.T) {
 		}
 	})
 }
+
+// However an account takes memory, a request of any size fits beside it.
+func TestAccountLeavesRoom(t *testing.T) {
+	for _, size := range []int64{10, 500, 900, 5000} {
+		b := New(1000)
+		var greedy, other Account
+		first := b.ShareFor(&greedy)
+		if !first.Grow(size) {
+			t.Fatalf("%d bytes: refused in an empty budget", size)
+		}
+		held := []Share{first}
+		for next := first.Another(); next.Grow(size); next = first.Another() {
+			held = append(held, next)
+		}
+		if len(held) > 1 && b.Used() >= 500 {
+			t.Errorf("%d bytes: the account holds %d", size, b.Used())
+		}
+		large := b.ShareFor(&other)
+		if !large.Grow(700) {
+			t.Errorf("%d bytes: another account is refused", size)
+		}
+		large.Release()
+		for _, s := range held {
+			s.Release()
+		}
+		if b.used != 0 || b.excess != 0 || greedy.used != 0 {
+			t.Errorf("%d bytes: %d are left, %d in excess, %d in the account", size, b.used, b.excess, greedy.used)
+		}
+	}
+}
