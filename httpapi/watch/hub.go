@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// maxTopics bounds the buckets that are watched on one node, and with them the questions.
-	maxTopics = 1000
+	// MaxBuckets bounds the buckets that are watched on one node, and with them the questions.
+	MaxBuckets = 1000
 
 	askEvery   = 200 * time.Millisecond // pause between questions to a node while nothing changes
 	askSoonest = 10 * time.Millisecond  // pause while much does: then answers are worth it
@@ -27,7 +27,7 @@ const (
 
 // Errors of Watch.
 var (
-	ErrTooMany = fmt.Errorf("%d buckets are watched on this node, its limit", maxTopics)
+	ErrTooMany = fmt.Errorf("%d buckets are watched on this node, its limit", MaxBuckets)
 	ErrDeaf    = errors.New("too few owners of the bucket's keys say what changes")
 	ErrClosed  = errors.New("this node is shutting down")
 )

@@ -67,8 +67,8 @@ func (s *Source) Handle(payload []byte) ([]byte, error) {
 	if err := wire.Unmarshal(r, &q); err != nil {
 		return nil, err
 	}
-	if s.Watched()+len(q.buckets) > maxWatched {
-		return nil, fmt.Errorf("%d buckets are watched already", s.Watched())
+	if len(q.buckets) > MaxBuckets {
+		return nil, fmt.Errorf("%w: %d buckets", errMalformed, len(q.buckets))
 	}
 	a := s.answer(&q)
 	return wire.Marshal([]byte{wireVersion}, &a), nil
@@ -84,6 +84,9 @@ func (s *Source) answer(q *question) answer {
 			added[b.name] = newRecent()
 		}
 		s.asked[b.name] = now
+	}
+	if len(added) > 0 {
+		s.makeRoom(now)
 	}
 	watched := s.buckets.Load()
 	if len(added) > 0 {
@@ -128,15 +131,29 @@ func (s *Source) Run(
 			log.Warn("watchers may hear late of values that have expired", "error", err)
 		}
 		failing = err != nil
+		s.mu.Lock()
 		s.forget(time.Now().Add(-kept))
+		s.mu.Unlock()
 		_ = pacing.Sleep(ctx, time.Second) // the loop sees its error
 	}
 }
 
-// forget removes the buckets for which nobody has asked since a time.
+// makeRoom forgets buckets early when there are many, so that a client who watches ever new ones
+// cannot crowd out those that hubs still ask for. The caller holds mu.
+func (s *Source) makeRoom(now time.Time) {
+	if s.Watched() > MaxBuckets {
+		s.forget(now.Add(-deafAfter))
+	}
+	for age := deafAfter / 2; age > 0 && s.Watched() > maxWatched; age /= 2 {
+		s.forget(now.Add(-age))
+	}
+}
+
+// forget removes the buckets for which nobody has asked since a time. The caller holds mu.
 func (s *Source) forget(before time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	if s.Watched() == 0 {
+		return
+	}
 	left := map[string]*recent{}
 	for name, r := range *s.buckets.Load() {
 		if s.asked[name].After(before) {

@@ -277,3 +277,34 @@ func BenchmarkChangedForNobody(b *testing.B) {
 		s.Changed("flags", "dark-mode")
 	}
 }
+
+// Buckets that nobody watches any more make room for new ones, on the hub and on all sources.
+func TestIdleBucketsMakeRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNodes(t)
+		h := n.hub()
+		defer h.Close()
+		w := watchPrefix(t, h, "", "")
+		w.Take()
+		expired, cancel := context.WithCancel(t.Context())
+		cancel()
+		for round := range 4 {
+			for i := range MaxBuckets {
+				idle, err := h.Key(expired, fmt.Sprint(round, "-", i), "k")
+				if errors.Is(err, ErrTooMany) {
+					t.Fatalf("round %d, bucket %d: %v", round, i, err)
+				}
+				if err == nil {
+					idle.Close()
+				}
+			}
+			time.Sleep(deafAfter)
+		}
+		if got := n.sources[b].Watched(); got > 3*MaxBuckets {
+			t.Errorf("a source keeps %d buckets", got)
+		}
+		n.change("k", a, b)
+		time.Sleep(time.Second)
+		hears(t, "the bucket that was watched all along", w, false, "k")
+	})
+}

@@ -81,7 +81,7 @@ func (h *Hub) watch(
 	case h.closed:
 		h.mu.Unlock()
 		return nil, ErrClosed
-	case t == nil && len(h.topics) == maxTopics:
+	case t == nil && !h.makeRoom():
 		h.mu.Unlock()
 		return nil, ErrTooMany
 	case t == nil:
@@ -111,6 +111,27 @@ func (h *Hub) watch(
 		w.Close()
 		return nil, ErrClosed
 	}
+}
+
+// makeRoom reports whether another topic fits. At the limit, it drops the one that has had no
+// watchers for the longest time. The caller holds mu.
+func (h *Hub) makeRoom() bool {
+	if len(h.topics) < MaxBuckets {
+		return true
+	}
+	var oldest *topic
+	var bucket string
+	for name, t := range h.topics {
+		if len(t.watchers) == 0 && (oldest == nil || t.left.Before(oldest.left)) {
+			oldest = t
+			bucket = name
+		}
+	}
+	if oldest == nil {
+		return false
+	}
+	delete(h.topics, bucket)
+	return true
 }
 
 // Close ends a watcher.
