@@ -40,19 +40,29 @@ type session struct {
 	user     *auth.User
 	until    time.Time // when the password stops working; zero = never
 	password string    // only of the built-in user, whose password may change at any time
+	quota    *quota    // nil = none
+
+	// The latest list that still gives the user all its grants, and when the password stops working
+	// by that list. Only revokeLoop uses them.
+	checkedList  *auth.List
+	checkedUntil time.Time
 }
 
 // knownUsers are the users that belong to a layout.
 type knownUsers struct {
-	layout *ring.Layout
-	list   *auth.List
+	layout   *ring.Layout
+	list     *auth.List
+	keyUsers int // see countKeyUsers
 }
 
 // usersOf returns the users of a layout.
-func (s *Server) usersOf(layout *ring.Layout) *auth.List {
+func (s *Server) usersOf(layout *ring.Layout) *auth.List { return s.knownUsersOf(layout).list }
+
+// knownUsersOf decodes the users of a layout, unless they are the same as at the last call.
+func (s *Server) knownUsersOf(layout *ring.Layout) *knownUsers {
 	known := s.users.Load()
 	if known != nil && known.layout == layout {
-		return known.list
+		return known
 	}
 	part := layout.Part(ring.Users)
 	next := &knownUsers{layout: layout}
@@ -66,9 +76,11 @@ func (s *Server) usersOf(layout *ring.Layout) *auth.List {
 				err)
 			next.list, _ = auth.Decode(nil)
 		}
+		s.forgetQuotas(next.list)
 	}
+	next.keyUsers = s.countKeyUsers(next.list)
 	s.users.Store(next)
-	return next.list
+	return next
 }
 
 // login finds out whose request this is. It refuses wrong credentials, and users who may do nothing
@@ -84,24 +96,45 @@ func (x *request) login(to need) error {
 				"with curl -u NAME:PASSWORD, or with RONDO_USER and RONDO_PASSWORD for the " +
 				"commands of rondo")
 		}
+		if layout := x.Node.Layout(); layout != nil {
+			x.admit(x.anonymous, x.quotaOf(x.anonymous, x.knownUsersOf(layout)))
+		}
 		return nil
 	}
 	if len(values) > 1 {
 		return invalid("there are %d Authorization headers: send one", len(values))
 	}
-	c := callerOf(x.r)
-	if c != nil && c.session != nil && x.continues(c.session, values[0]) {
-		x.user = c.session.user
-		return nil
-	}
-	next, err := x.authenticate(values[0])
+	s, err := x.sessionFor(values[0])
 	if err != nil {
 		return err
 	}
-	if x.user = next.user; c != nil {
-		c.session = next
+	x.admit(s.user, s.quota)
+	if x.caller != nil {
+		x.caller.session = s
+		x.caller.running.Store(s)
 	}
 	return nil
+}
+
+// admit charges the request and its connection to a user. The quota may be nil.
+func (x *request) admit(user *auth.User, q *quota) {
+	x.user = user
+	x.quota = q
+	if q != nil {
+		x.memory = x.Memory.ShareFor(&q.memory)
+	}
+	if c := x.caller; c != nil && c.user != user {
+		c.user = user
+		c.SetUser(user.Name)
+	}
+}
+
+// sessionFor returns the connection's session if that is still good, or else a new one.
+func (x *request) sessionFor(header string) (*session, error) {
+	if c := x.caller; c != nil && c.session != nil && x.continues(c.session, header) {
+		return c.session, nil
+	}
+	return x.authenticate(header)
 }
 
 // continues reports whether a session is still good for a request with this header.
@@ -113,18 +146,10 @@ func (x *request) continues(s *session, header string) bool {
 		return x.IsAdmin(s.password)
 	}
 	layout := x.Node.Layout()
-	return layout != nil && x.usersOf(layout) == s.list && x.inTime(s.until)
+	return layout != nil && x.usersOf(layout) == s.list && inTime(s.until)
 }
 
-func (x *request) inTime(until time.Time) bool { return until.IsZero() || time.Now().Before(until) }
-
-// authorizeAgain returns an error if the user may no longer make this request, which takes long.
-func (x *request) authorizeAgain() error {
-	if err := x.login(x.need); err != nil {
-		return err
-	}
-	return x.authorize(x.need)
-}
+func inTime(until time.Time) bool { return until.IsZero() || time.Now().Before(until) }
 
 // admin is the built-in user.
 var admin = &auth.User{
@@ -145,7 +170,8 @@ func (x *request) authenticate(header string) (*session, error) {
 	if layout == nil { // without a ring, nobody knows the users
 		return nil, x.notReady()
 	}
-	s := &session{header: header, list: x.usersOf(layout)}
+	users := x.knownUsersOf(layout)
+	s := &session{header: header, list: users.list}
 	if s.user, s.until = s.list.Login(name, password); s.user == nil {
 		_, known := s.list.User(name)
 		if known || name == auth.AdminName || auth.MayHaveBeen(name, password) {
@@ -153,11 +179,12 @@ func (x *request) authenticate(header string) (*session, error) {
 		}
 		return nil, x.unauthenticated("there is no user with this name and password")
 	}
-	if !x.inTime(s.until) {
+	if !inTime(s.until) {
 		x.claimed = s.user.Name
 		return nil, x.unauthenticated("the password of user %s has expired at %s", s.user.Name,
 			s.until.Format(time.RFC3339))
 	}
+	s.quota = x.quotaOf(s.user, users)
 	return s, nil
 }
 

@@ -351,31 +351,6 @@ func (l listings) List(
 	return l.replica.List(ctx, bucket, o)
 }
 
-// A request that deletes many keys ends soon after its user has lost the right to do so.
-func TestDeletingEndsWithItsUser(t *testing.T) {
-	f := newReplica(t)
-	password := f.addUser(t, "alice", time.Time{}, "write b")
-	for i := range 3 * api.MaxPage {
-		f.objects[ring.NewKey("b", fmt.Sprint(i))] = oneValue("1")
-	}
-	url, _ := serve(t, f, func(c *Config) {
-		c.Anonymous = 0
-		c.Coordinator = listings{f, func() { f.addUser(t, "alice", time.Time{}, "read b") }}
-	})
-	r, err := http.NewRequest(http.MethodDelete, url+"/v1/kv/b?prefix=", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.SetBasicAuth("alice", password)
-	_, body := send(t, r)
-	lines := strings.Split(strings.TrimSpace(body), "\n")
-	var last api.Emptied
-	if err := json.Unmarshal([]byte(lines[len(lines)-1]), &last); err != nil ||
-		last.Deleted != api.MaxPage || last.OK || last.Error == "" {
-		t.Errorf("got %v, %s", err, body)
-	}
-}
-
 // Profiles are for admin. Without a secret, this machine has them, too.
 func TestProfiles(t *testing.T) {
 	for anonymous, want := range map[auth.Action]int{
@@ -387,34 +362,5 @@ func TestProfiles(t *testing.T) {
 			t.Errorf("without a password, and right %v: got %d, want %d", anonymous,
 				resp.StatusCode, want)
 		}
-	}
-}
-
-// A stream ends soon after its user has lost the right to read.
-func TestWatchingEndsWithItsUser(t *testing.T) {
-	f := newReplica(t)
-	password := f.addUser(t, "alice", time.Time{}, "read b")
-	url, _ := serve(t, f, func(c *Config) { c.Anonymous = 0 })
-	r, err := http.NewRequest(http.MethodGet, url+"/v1/watch/b", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.SetBasicAuth("alice", password)
-	response, err := http.DefaultClient.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer response.Body.Close()
-	lines := bufio.NewScanner(response.Body)
-	if !lines.Scan() || !strings.Contains(lines.Text(), "reset") {
-		t.Fatalf("the stream begins with %q %v", lines.Text(), lines.Err())
-	}
-	f.addUser(t, "alice", time.Time{}, "read other")
-	if _, err := f.Put(t.Context(), ring.NewKey("b", "k"), quorum.Value{Bytes: []byte("secret")},
-		quorum.WriteOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	for lines.Scan() {
-		t.Errorf("the stream goes on with %s", lines.Text())
 	}
 }

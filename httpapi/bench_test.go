@@ -17,6 +17,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/httpapi/port"
+	"github.com/rondodb/rondo/internal/test/memnet"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -51,7 +52,8 @@ func drive(b *testing.B, h http.Handler, method, target string, body []byte, hea
 	}
 	ctx, cancel := context.WithCancel(context.Background()) // as net/http gives it
 	defer cancel()
-	r = r.WithContext(context.WithValue(ctx, callerKey{}, &caller{Conn: new(port.Conn)}))
+	c := &caller{Conn: acceptedConn(b)}
+	r = r.WithContext(context.WithValue(ctx, callerKey{}, c))
 	w := &sinkWriter{h: http.Header{}}
 	b.ReportAllocs()
 	for b.Loop() {
@@ -62,6 +64,18 @@ func drive(b *testing.B, h http.Handler, method, target string, body []byte, hea
 	if w.n == 0 || w.status >= 400 {
 		b.Fatalf("%d bytes were answered, with status %d", w.n, w.status)
 	}
+}
+
+// acceptedConn returns a connection of a port.
+func acceptedConn(b *testing.B) *port.Conn {
+	pipes := memnet.NewPipes()
+	b.Cleanup(func() { pipes.Close() })
+	go pipes.Dial()
+	c, err := port.New(port.Config{MaxConnections: 1}).Listen(pipes).Accept()
+	if err != nil {
+		b.Fatal(err)
+	}
+	return c.(*port.Conn)
 }
 
 // instant is a coordinator that answers at once.

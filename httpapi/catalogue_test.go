@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/rondodb/rondo/httpapi/watch"
 	"github.com/rondodb/rondo/internal/test/memnet"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
@@ -29,6 +30,7 @@ func inBubble(
 	t *testing.T, f *replica, change func(*Config), run func(t *testing.T, p *pipes, s *Server),
 ) {
 	synctest.Test(t, func(t *testing.T) {
+		f.changes = watch.NewSource() // waiting on a channel from outside would stop virtual time
 		s := newServer(t, f, change)
 		p := &pipes{memnet.NewPipes()}
 		done := make(chan error, 1)
@@ -217,13 +219,11 @@ func TestSlowClients(t *testing.T) {
 	})
 }
 
-// F40: silent clients hold every connection that the node takes. Others get through as soon as
-// those time out.
+// F40: silent clients hold every connection that the node takes. Others get through at once.
 func TestSilentClientsHoldEveryConnection(t *testing.T) {
 	inBubble(t, newReplica(t), func(c *Config) { c.MaxConnections = 50 },
 		func(t *testing.T, p *pipes, s *Server) {
 			var silent []net.Conn
-			// two thirds of them wait in the queue, and then hold a slot in their turn
 			for range 150 {
 				silent = append(silent, p.Dial())
 				synctest.Wait()
@@ -235,7 +235,7 @@ func TestSilentClientsHoldEveryConnection(t *testing.T) {
 			if resp, body, err := p.ask("GET", "/livez", ""); err != nil || resp.StatusCode != 200 {
 				t.Error(err, body)
 			}
-			if took := time.Since(began); took > 16*time.Second {
+			if took := time.Since(began); took > 0 {
 				t.Errorf("answered after %v", took)
 			}
 			for _, c := range silent {

@@ -58,6 +58,9 @@ func (x *request) backup(ctx context.Context) error {
 		if ended.After(x.began.Add(time.Minute)) { // or no later backup would count
 			ended = x.began.UTC().Truncate(time.Second)
 		}
+		if err := x.beginAgreedChange(); err != nil {
+			return err
+		}
 		err := x.Ring.ChangePart(ctx, ring.LastBackup, func(now []byte) ([]byte, error) {
 			if last = backupTime(now); last != nil && !ended.After(*last) {
 				return nil, errLaterBackup

@@ -58,7 +58,7 @@ func TestWatchSendsJSONWithLineBreaksInOneLine(t *testing.T) {
 
 func TestEventStreamSurvivesTemporaryErrors(t *testing.T) {
 	url, s := serve(t, newReplica(t), nil)
-	s.watching.Store(int64(s.MaxConnections)) // further watchers get 503
+	s.used.slots[watcherSlot].Store(int64(s.MaxConnections)) // further watchers get 503
 	for _, path := range []string{"/v1/watch/b", "/v1/watch"} {
 		req, _ := http.NewRequest(http.MethodGet, url+path, nil)
 		req.Header.Set("Accept", typeEvents[0])

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"net/http"
 	"strings"
@@ -54,7 +53,7 @@ func TestOverload(t *testing.T) {
 	}
 	close(leave)
 	group.Wait()
-	if n := s.requests.Load(); n != 0 {
+	if n := s.used.slots[requestSlot].Load(); n != 0 {
 		t.Errorf("%d requests in flight after all", n)
 	}
 }
@@ -189,53 +188,6 @@ func TestExpectContinue(t *testing.T) {
 			t.Errorf("%q: got %q, %v", query, got, err)
 		}
 		c.Close()
-	}
-}
-
-// More connections than the limit wait; they are not refused, and not served before another one
-// ends. The log says what to do.
-func TestConnectionLimit(t *testing.T) {
-	var logs bytes.Buffer
-	url, s := serve(t, newReplica(t), func(c *Config) {
-		c.MaxConnections, c.Logger = 2, slog.New(slog.NewTextHandler(&logs, nil))
-	})
-	addr := strings.TrimPrefix(url, "http://")
-	ask := func(c net.Conn) error {
-		fmt.Fprintf(c, "GET /livez HTTP/1.1\r\nHost: x\r\n\r\n")
-		_, err := http.ReadResponse(bufio.NewReader(c), nil)
-		return err
-	}
-	var conns []net.Conn
-	for range 3 {
-		c, err := net.Dial("tcp", addr)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer c.Close()
-		conns = append(conns, c)
-	}
-	for _, c := range conns[:2] {
-		if err := ask(c); err != nil {
-			t.Fatal(err)
-		}
-	}
-	third := make(chan error, 1)
-	go func() { third <- ask(conns[2]) }()
-	select {
-	case err := <-third:
-		t.Errorf("a connection beyond the limit was served: %v", err)
-	case <-time.After(50 * time.Millisecond): // long enough to be served, were it accepted
-	}
-	conns[0].Close()
-	if err := <-third; err != nil {
-		t.Error(err)
-	}
-	if n := s.port.Open(); n > 2 {
-		t.Errorf("%d connections are open", n)
-	}
-	if got := logs.String(); strings.Count(got, "\n") != 1 ||
-		!strings.Contains(got, "LimitNOFILE") {
-		t.Errorf("the log has: %s", got)
 	}
 }
 

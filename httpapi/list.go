@@ -1,10 +1,8 @@
 package httpapi
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"time"
 
@@ -107,11 +105,10 @@ func (x *request) empty() (err error) {
 	if err != nil {
 		return err
 	}
-	if n := x.emptying.Add(1); n > maxEmptying {
-		x.emptying.Add(-1)
-		return quorum.Overloaded(fmt.Sprintf("%d requests that delete many keys", maxEmptying))
+	if err := x.acquire(emptyingSlot, maxEmptying, "requests that delete many keys"); err != nil {
+		return err
 	}
-	defer x.emptying.Add(-1)
+	defer x.release(emptyingSlot)
 	ctx, cancel := context.WithCancelCause(x.r.Context())
 	defer cancel(nil)
 	defer context.AfterFunc(x.stopping, func() { cancel(errDraining) })()
@@ -141,7 +138,7 @@ func (x *request) empty() (err error) {
 // emptyPage deletes the keys of one page. After an error, the same page is to be listed again, and
 // then has only the keys that are left.
 func (x *request) emptyPage(ctx context.Context, cursor string) (int, string, error) {
-	if err := cmp.Or(x.authorizeAgain(), x.mayChange()); err != nil {
+	if err := x.mayChange(); err != nil {
 		return 0, "", err
 	}
 	options := quorum.ListOptions{

@@ -2,15 +2,21 @@ package httpapi
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"net"
 	"net/http"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 )
@@ -23,23 +29,37 @@ type Audit int
 
 const (
 	AuditNone    Audit = iota
-	AuditChanges       // of the ring, buckets and users, and what was refused
+	AuditChanges       // of the cluster, its buckets and users, and what was refused
 	AuditWrites        // of keys
 	AuditAll
 )
 
 const (
 	maxWaitingAudits = 4096
-	// refused requests per second that are logged, so that strangers can neither fill the log nor
-	// keep others out of it
-	maxRefusedAudits = 100
-	droppedTick      = 10 * time.Second // how often the log says what it lacks
+	// reservedAudits of these are for changes, which must get through a flood of reads and writes.
+	reservedAudits = 512
+	droppedTick    = 10 * time.Second // how often the log says what it lacks
+
+	// Lines that clients without admin rights can cause at the default setting are limited in
+	// number and length, so that nobody can fill the log, or keep others out of it.
+	auditsPerMinute         = 100 // for each allowance
+	strangerAuditsPerMinute = 300 // for all addresses of unauthenticated clients together
+	maxRefusedText          = 64  // bytes of what the client chose, in the line of a refused request
+	maxChangeText           = 256 // the same in the line of a change
 )
 
 // auditLine is a line that waits to be written.
 type auditLine struct {
 	at                                          time.Time
 	user, address, action, bucket, key, outcome string
+	change                                      string // the new grants or settings, as JSON; "" = none
+}
+
+// allowance names a series of audit lines that is limited to auditsPerMinute.
+type allowance struct {
+	user string // "" = not authenticated
+	host string // only if there is no user
+	op   string // of a change; "" = refused requests
 }
 
 // auditLog writes lines in its own goroutine, so that no request waits for the log.
@@ -48,10 +68,15 @@ type auditLog struct {
 	end     chan struct{} // closed when no more lines come
 	ended   chan struct{} // closed when all lines are written
 	dropped atomic.Uint64
-	refused perSecond // requests
+
+	mu        sync.Mutex // guards what follows
+	minute    int64      // since 1970, to which the counts belong
+	counts    map[allowance]int
+	strangers int // the sum of the counts without a user
 }
 
 func (a *auditLog) init() {
+	a.counts = map[allowance]int{}
 	a.waiting = make(chan auditLine, maxWaitingAudits)
 	a.end, a.ended = make(chan struct{}), make(chan struct{})
 }
@@ -65,9 +90,29 @@ func (a *auditLog) close() {
 	}
 }
 
-// add takes a line, or drops it if the log is too slow.
-func (a *auditLog) add(line auditLine, refused bool) {
-	if refused && !a.refused.allow(uint64(line.at.Unix()), maxRefusedAudits) {
+// allow counts one more line, unless its allowance for this minute is used up.
+func (a *auditLog) allow(of allowance) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if minute := time.Now().Unix() / 60; minute != a.minute {
+		a.minute = minute
+		a.strangers = 0
+		clear(a.counts)
+	}
+	isStranger := of.user == ""
+	if a.counts[of] == auditsPerMinute || isStranger && a.strangers == strangerAuditsPerMinute {
+		return false
+	}
+	a.counts[of]++
+	if isStranger {
+		a.strangers++
+	}
+	return true
+}
+
+// add takes a line, or drops it if the log is too slow. It leaves room for so many other lines.
+func (a *auditLog) add(line auditLine, leave int) {
+	if len(a.waiting) >= maxWaitingAudits-leave {
 		a.dropped.Add(1)
 		return
 	}
@@ -114,6 +159,9 @@ func (l *auditLine) write(log *slog.Logger) {
 	r.AddAttrs(slog.String("user", l.user), slog.String("address", l.address),
 		slog.String("action", l.action), slog.String("bucket", l.bucket), slog.String("key", l.key),
 		slog.String("outcome", l.outcome))
+	if l.change != "" {
+		r.AddAttrs(slog.String("change", l.change))
+	}
 	_ = log.Handler().Handle(context.Background(), r) // as slog.Logger does
 }
 
@@ -123,6 +171,8 @@ func (x *request) audited() Audit {
 	case x.need == nothing:
 		return AuditAll + 1
 	case x.need == administer && x.writes(), x.need == writePrefix: // which may empty a bucket
+		return AuditChanges
+	case x.agreed:
 		return AuditChanges
 	case x.need == writeKey:
 		return AuditWrites
@@ -165,7 +215,7 @@ func (x *request) auditPart(key string, write bool, err error) {
 	} else if err != nil {
 		code = api.CodeInternal
 	}
-	refused := code == codeDenied
+	refused := code == codeNobody || code == codeDenied
 	if refused || x.Audit == AuditAll || x.Audit == AuditWrites && write {
 		x.addAudit(key, code, refused)
 	}
@@ -184,7 +234,105 @@ func (x *request) addAudit(key string, code quorum.Code, refused bool) {
 	}
 	path, _, _ := strings.Cut(strings.Replace(x.pattern, "/{name}", "", 1), "{")
 	line.action = x.r.Method + " " + strings.TrimRight(path, "/*")
-	x.audits.add(line, refused)
+	if refused {
+		x.addRefusal(line)
+		return
+	}
+	if x.audited() == AuditChanges {
+		x.addChange(line)
+		return
+	}
+	x.audits.add(line, reservedAudits)
+}
+
+// addRefusal logs a refused request, within the allowance of its user or address.
+func (x *request) addRefusal(line auditLine) {
+	if !x.audits.allow(x.allowance("")) {
+		x.audits.dropped.Add(1)
+		return
+	}
+	line.clip(maxRefusedText)
+	x.audits.add(line, reservedAudits)
+}
+
+// addChange logs a change. Those of admins are not limited.
+func (x *request) addChange(line auditLine) {
+	line.change = x.describeChange()
+	if x.isAdmin() {
+		x.audits.add(line, 0)
+		return
+	}
+	// A delete by prefix is a write of keys, and a user could make those one by one without a line.
+	if !x.agreed && x.Audit == AuditChanges && !x.audits.allow(x.allowance(x.op)) {
+		x.audits.dropped.Add(1)
+		return
+	}
+	line.clip(maxChangeText)
+	if x.agreed {
+		x.audits.add(line, 0)
+		return
+	}
+	x.audits.add(line, reservedAudits)
+}
+
+// beginAgreedChange must be called before the members are asked to agree on a change that needs no
+// admin rights. No such change may go unlogged, so one beyond the user's allowance is refused.
+func (x *request) beginAgreedChange() error {
+	if x.Audit != AuditNone && !x.isAdmin() && !x.audits.allow(x.allowance(x.op)) {
+		return quorum.Overloaded(fmt.Sprintf("%d such changes by this user in a minute", auditsPerMinute))
+	}
+	x.agreed = true
+	return nil
+}
+
+func (x *request) isAdmin() bool { return x.user != nil && x.user.May(auth.Admin, "", "") }
+
+// allowance returns what the request's line counts against. A name with a wrong password is no
+// user: anybody could use up that user's allowance.
+func (x *request) allowance(op string) allowance {
+	if x.user != nil && x.user.Name != "" {
+		return allowance{user: x.user.Name, op: op}
+	}
+	host, _, _ := net.SplitHostPort(x.r.RemoteAddr) // addresses without a port share ""
+	return allowance{host: host, op: op}
+}
+
+// clip shortens everything in the line that the client has chosen.
+func (l *auditLine) clip(limit int) {
+	for _, text := range []*string{&l.action, &l.bucket, &l.key, &l.change} {
+		if len(*text) > limit {
+			*text = (*text)[:limit] + "…"
+		}
+	}
+}
+
+// auditedFields are the fields of a request body that the audit log may show, for the operations
+// whose bodies can also contain credentials.
+var auditedFields = map[string][]string{
+	"users": {"grants", "expires", "keep"},
+	"link":  {"name", "nodes", "user", "why"},
+}
+
+// describeChange returns what a change asked for, as JSON. It returns "" for a request that was
+// rejected, whose body may contain anything.
+func (x *request) describeChange() string {
+	if x.status >= http.StatusBadRequest && x.status < http.StatusInternalServerError {
+		return ""
+	}
+	var fields map[string]json.RawMessage
+	if json.Unmarshal(x.body, &fields) != nil {
+		return ""
+	}
+	if shown, restricted := auditedFields[x.op]; restricted {
+		maps.DeleteFunc(fields, func(name string, _ json.RawMessage) bool {
+			return !slices.Contains(shown, name)
+		})
+	}
+	if len(fields) == 0 {
+		return ""
+	}
+	text, _ := json.Marshal(fields) // cannot fail: it was just parsed
+	return string(text)
 }
 
 // maxSlowLines is how many slow requests the log explains in a second. When all are slow, ten say
@@ -264,6 +412,7 @@ var actions = map[string]string{
 	"DELETE /v1/cluster/ring/change":   "cancelled the change of the ring",
 	"PUT /v1/cluster/ring/limit":       "limited how fast data moves",
 	"PUT /v1/cluster/read-only":        "changed whether clients may write",
+	"PUT /v1/cluster/backup":           "recorded a backup",
 	"PUT /v1/link":                     "had this cluster follow another one",
 	"DELETE /v1/link":                  "ended the link to another cluster",
 	"PUT " + bucketsPrefix + "*":       "changed the settings of bucket",
@@ -280,8 +429,7 @@ var actions = map[string]string{
 
 // remember notes a change that an operator has made.
 func (x *request) remember() {
-	if x.need != administer && x.op != "empty" || x.code != "" || x.dryRun ||
-		x.status >= http.StatusBadRequest {
+	if x.audited() != AuditChanges || x.code != "" || x.dryRun || x.status >= http.StatusBadRequest {
 		return // nearly all requests are none of these
 	}
 	if action := actions[x.r.Method+" "+x.pattern]; action != "" {

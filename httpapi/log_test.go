@@ -3,11 +3,13 @@ package httpapi
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -40,8 +42,8 @@ func TestAudit(t *testing.T) {
 	const value = "a-secret-value"
 	for audit, want := range map[Audit]string{
 		AuditNone: "",
-		AuditChanges: `user=admin action="PUT /v1/buckets" bucket=b key="" outcome=ok
-user=admin action="POST /v1/users" bucket="" key=bob outcome=ok
+		AuditChanges: `user=admin action="PUT /v1/buckets" bucket=b key="" outcome=ok change="{\"w\":\"all\"}"
+user=admin action="POST /v1/users" bucket="" key=bob outcome=ok change="{\"grants\":[]}"
 user=alice action="GET /v1/kv" bucket=staff key=k outcome=permission_denied
 user=alice action="POST /v1/kv" bucket=b key=x outcome=permission_denied
 user="" action="GET /v1/kv" bucket=b key=k outcome=unauthenticated
@@ -122,7 +124,7 @@ func (s standstill) Write(b []byte) (int, error) {
 }
 
 // A log that stands still delays no request. What it misses is counted, and so are refusals beyond
-// what one second may have.
+// their allowance.
 func TestAuditNeverWaits(t *testing.T) {
 	log := standstill{make(chan struct{})}
 	inBubble(t, newReplica(t), func(c *Config) {
@@ -130,22 +132,25 @@ func TestAuditNeverWaits(t *testing.T) {
 		c.Logger = slog.New(slog.NewTextHandler(log, nil))
 	}, func(t *testing.T, p *pipes, s *Server) {
 		defer close(log.release)
-		for range 2 * maxRefusedAudits {
+		for range 2 * auditsPerMinute {
 			resp, _, err := p.ask("PUT", "/v1/kv/b/k", "")
 			if err != nil || resp.StatusCode != 401 {
 				t.Fatal(resp, err)
 			}
 		}
-		if n := s.audits.dropped.Load(); n != maxRefusedAudits {
-			t.Errorf("%d refusals were dropped, want %d", n, maxRefusedAudits)
+		if n := s.audits.dropped.Load(); n != auditsPerMinute {
+			t.Errorf("%d refusals were dropped, want %d", n, auditsPerMinute)
 		}
 		for range maxWaitingAudits {
 			if _, _, err := p.ask("GET", "/v1/kv/b/k", ""); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if n := s.audits.dropped.Load(); n < 2*maxRefusedAudits-2 {
+		if n := s.audits.dropped.Load(); n < 2*auditsPerMinute-2 {
 			t.Errorf("%d lines were dropped", n)
+		}
+		if room := maxWaitingAudits - len(s.audits.waiting); room < reservedAudits {
+			t.Errorf("there is room for %d changes", room)
 		}
 	})
 }
@@ -207,4 +212,65 @@ func TestSlowRequests(t *testing.T) {
 	if allowed != maxSlowLines || !rate.allow(1_800_000_001, maxSlowLines) {
 		t.Errorf("%d lines in a second, want %d", allowed, maxSlowLines)
 	}
+}
+
+// Floods of refusals and changes are cut short, and hide neither other users' lines nor any change
+// that the members agree on.
+func TestAuditAllowances(t *testing.T) {
+	f := newReplica(t)
+	log := &lockedBuffer{}
+	guest := f.addUser(t, "guest", time.Time{}, "read *", "write b")
+	shop := f.addUser(t, "shop", time.Time{}, "read b")
+	inBubble(t, f, func(c *Config) {
+		c.Anonymous = 0
+		c.Audit = AuditChanges
+		c.IsAdmin = func(password string) bool { return password == "secret" }
+		c.Logger = slog.New(slog.NewTextHandler(log, nil))
+	}, func(t *testing.T, p *pipes, _ *Server) {
+		long := strings.Repeat("%00", 1000)
+		for i := range auditsPerMinute + 5 {
+			p.status(rawRequest("", "GET /v1/kv/b/"+long, ""))
+			p.status(rawRequest(guest, "PUT /v1/kv/other/"+long, ""))
+			p.status(rawRequest(guest, "DELETE /v1/kv/b?prefix="+long, ""))
+			got := p.status(rawRequest(guest, "PUT /v1/cluster/backup", `{"ended":"1999-01-01T00:00:00Z"}`))
+			if (got == http.StatusOK) != (i < auditsPerMinute) {
+				t.Fatalf("backup %d: got %d", i, got)
+			}
+		}
+		p.status(rawRequest(shop, "PUT /v1/kv/b/k", ""))
+		p.status(rawRequest("secret", "PUT /v1/link", `{"name":"eu","nodes":["https://eu"],"password":"hidden"}`))
+		p.status(rawRequest("secret", "PUT /v1/buckets/b", `{"mistake":"hidden"}`))
+	})
+	got := log.String()
+	for text, want := range map[string]int{
+		"outcome=unauthenticated":                   auditsPerMinute,
+		"outcome=permission_denied":                 auditsPerMinute + 1,
+		`action="DELETE /v1/kv"`:                    auditsPerMinute,
+		`change="{\"ended\":\"1999-01-01T00:00:00Z`: auditsPerMinute,
+		"user=shop":       1,
+		`\"name\":\"eu\"`: 1,
+		"hidden":          0,
+	} {
+		if n := strings.Count(got, text); n != want {
+			t.Errorf("%d lines have %s, want %d", n, text, want)
+		}
+	}
+	if len(got) > 300_000 {
+		t.Errorf("the log has %d bytes", len(got))
+	}
+}
+
+func TestAuditAllowanceOfAllStrangers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var audits auditLog
+		audits.init()
+		for range 2 {
+			for i := range strangerAuditsPerMinute + 1 {
+				if audits.allow(allowance{host: fmt.Sprint(i)}) != (i < strangerAuditsPerMinute) {
+					t.Fatalf("wrong decision for address %d", i)
+				}
+			}
+			time.Sleep(time.Minute)
+		}
+	})
 }

@@ -244,11 +244,11 @@ func (nodeCollector) Describe(ch chan<- *prometheus.Desc) {
 func (f nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	send := func(name string, value any, labels ...string) { ch <- newMetric(name, value, labels) }
 	send("rondo_build_info", 1, "version", f.Version)
-	send("rondo_http_in_flight", f.requests.Load())
+	send("rondo_http_in_flight", f.used.slots[requestSlot].Load())
 	send("rondo_http_connections", f.port.Open())
 	send("rondo_http_body_bytes", f.Memory.Used())
 	send("rondo_audit_dropped_total", f.audits.dropped.Load())
-	send("rondo_watchers", f.watching.Load())
+	send("rondo_watchers", f.used.slots[watcherSlot].Load())
 	watched := f.Watchers.Stats()
 	send("rondo_watched_buckets", watched.Buckets)
 	send("rondo_watch_resets_total", watched.Resets)
@@ -298,7 +298,7 @@ type Load struct {
 // Load returns what clients have asked of this node. It is cheap enough for every second.
 func (s *Server) Load() Load {
 	out := Load{
-		InFlight: s.requests.Load(), Connections: int64(s.port.Open()), Events: map[string]uint64{},
+		InFlight: s.used.slots[requestSlot].Load(), Connections: int64(s.port.Open()), Events: map[string]uint64{},
 	}
 	measured := map[string]bool{}
 	for of, one := range *s.Metrics.requests.known.Load() {

@@ -164,10 +164,6 @@ const (
 	smallBody = 64 << 10
 )
 
-// slowBody is how long a body may take before its user is looked up once more: the user may have
-// been removed meanwhile.
-const slowBody = time.Second
-
 // bodyCopies is how many copies of a large body are in memory while it is written: as received, as
 // stored, and on the way to two other nodes.
 const bodyCopies = 4
@@ -228,11 +224,6 @@ func (x *request) readBody(limit int64) error {
 	x.bodyEnds()
 	if len(b) > eagerBody && !x.memory.Grow(bodyCopies*int64(len(b))) {
 		return quorum.Overloaded(quorum.TooManyBytes)
-	}
-	if time.Since(x.began) > slowBody {
-		if err := x.authorizeAgain(); err != nil {
-			return err
-		}
 	}
 	return x.count()
 }

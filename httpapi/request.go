@@ -30,6 +30,7 @@ type request struct {
 	*Server
 	w         http.ResponseWriter
 	r         *http.Request
+	caller    *caller // nil = the request did not come through Serve
 	op        string
 	began     time.Time
 	status    int  // of the answer; 0 while there is none
@@ -38,6 +39,7 @@ type request struct {
 	broken    bool // the client is gone
 	counts    bool // it counts as a client request in flight
 	unread    bool // the body was not read to its end
+	agreed    bool // see beginAgreedChange
 	dryRun    bool // nothing was changed, even if it fails
 	// the answer is a stream of lines, so embedded values must not contain line breaks
 	lineFramed bool
@@ -49,6 +51,7 @@ type request struct {
 	pattern     string      // of the route
 	code        quorum.Code // of the problem in the answer; "" = none
 	user        *auth.User  // nil where everybody is served
+	quota       *quota      // of the user; nil = none
 	claimed     string      // a user's name that came with a wrong password
 	bucket, key string
 	linear      bool // the bucket is linearizable
@@ -71,6 +74,7 @@ func (s *Server) run(w http.ResponseWriter, r *http.Request, to route) {
 	x := s.exchanges.Get().(*request)
 	x.Server, x.w, x.r, x.op, x.began, x.unread = s, w, r, to.op, time.Now(), r.ContentLength != 0
 	x.need, x.pattern = to.need, to.pattern
+	x.caller = callerOf(r)
 	x.memory = s.Memory.Share()
 	defer x.end()
 	w.Header()["Cache-Control"] = noCache
@@ -108,24 +112,21 @@ func (x *request) count() error {
 	if !isLoad(x.op) {
 		return nil
 	}
-	x.counts = true
-	if x.requests.Add(1) > int64(x.MaxRequests) {
-		return quorum.Overloaded(fmt.Sprintf("%d requests in flight", x.MaxRequests))
-	}
-	return nil
+	err := x.acquire(requestSlot, x.MaxRequests, "requests in flight")
+	x.counts = err == nil
+	return err
 }
 
 // end counts the request, turns a panic into a 500, and returns the buffers.
 func (x *request) end() {
 	s, panicked := x.Server, recover()
 	if x.counts {
-		s.requests.Add(-1)
+		x.release(requestSlot)
 	}
+	x.stopRevocation()
 	x.memory.Release()
-	if x.unread {
-		if c := callerOf(x.r); c != nil {
-			c.LeaveUnread()
-		}
+	if x.unread && x.caller != nil {
+		x.caller.LeaveUnread()
 	}
 	if panicked != nil {
 		s.Metrics.panics.Inc()
@@ -216,10 +217,8 @@ func (x *request) deadline() (context.Context, context.CancelFunc) {
 		until = at
 	}
 	ctx, cancel := context.WithDeadline(x.r.Context(), until)
-	if x.writes() {
-		if c := callerOf(x.r); c != nil && c.Disconnected() {
-			cancel()
-		}
+	if x.writes() && x.caller != nil && x.caller.Disconnected() {
+		cancel()
 	}
 	return ctx, cancel
 }

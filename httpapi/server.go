@@ -28,8 +28,8 @@ import (
 	"github.com/rondodb/rondo/httpapi/port"
 )
 
-// Server is the API of one node. Used as a handler, it lacks the limits on connections that Serve
-// adds. It is safe for concurrent use.
+// Server is the API of one node. Used as a handler, it lacks what Serve adds: the limits on
+// connections, and the end of requests whose rights are revoked. It is safe for concurrent use.
 type Server struct {
 	Config
 	router      *chi.Mux
@@ -49,10 +49,11 @@ type Server struct {
 	stop        context.CancelFunc // ends stopping
 	exchanges   sync.Pool
 	crossOrigin http.CrossOriginProtection
-	requests    atomic.Int64  // client requests in flight
+	callers     callers
+	used        usage         // by all users together
+	quotas      sync.Map      // *quota by user name
+	watchedMu   sync.Mutex    // guards usage.watched, in used and in quotas
 	repairs     atomic.Int64  // started by operators, running now
-	emptying    atomic.Int64  // requests that delete many keys, running now
-	watching    atomic.Int64  // requests that wait for changes
 	watchReads  chan struct{} // has an element for each read for them
 	draining    atomic.Bool   // Drain was called
 }
@@ -68,6 +69,7 @@ func New(config Config) (*Server, error) {
 		Certificate: config.Certificate, Replace: replaceRejection,
 	})
 	s.audits.init()
+	s.callers.all = map[*port.Conn]*caller{}
 	s.watchReads = make(chan struct{}, maxWatchReads)
 	drained := make(chan struct{})
 	s.drained, s.drain = drained, sync.OnceFunc(func() { close(drained) })
@@ -91,11 +93,14 @@ func New(config Config) (*Server, error) {
 		ErrorLog:       slog.NewLogLogger(s.Logger.Handler(), slog.LevelWarn),
 		BaseContext:    func(net.Listener) context.Context { return ctx },
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			return context.WithValue(ctx, callerKey{}, &caller{Conn: c.(*port.Conn)})
+			return s.callers.add(ctx, c.(*port.Conn))
 		},
 		ConnState: func(c net.Conn, state http.ConnState) {
-			if state == http.StateIdle {
+			switch state {
+			case http.StateIdle:
 				c.(*port.Conn).Reset()
+			case http.StateClosed:
+				s.callers.remove(c.(*port.Conn))
 			}
 		},
 	}
@@ -105,7 +110,10 @@ func New(config Config) (*Server, error) {
 // caller is who sends the requests of one connection.
 type caller struct {
 	*port.Conn
-	session *session // of the last request with credentials; only the handler uses it
+	session *session                // of the last request with credentials; only the handler uses it
+	user    *auth.User              // whom the connection is attributed to; only the handler uses it
+	running atomic.Pointer[session] // of the running request; nil = nothing to revoke
+	cancel  context.CancelFunc      // ends the connection's requests
 }
 
 type callerKey struct{}
@@ -122,6 +130,11 @@ func (s *Server) Serve(l net.Listener) error {
 		go s.audits.write(s.Logger)
 		defer s.audits.close()
 	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var revoking sync.WaitGroup
+	revoking.Go(func() { s.revokeLoop(ctx) })
+	defer revoking.Wait()
+	defer cancel()
 	err := s.http.Serve(s.port.Listen(l))
 	if s.stopping.Err() != nil {
 		<-s.drained

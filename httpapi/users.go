@@ -200,6 +200,7 @@ func (x *request) userRemove(ctx context.Context) error {
 func (x *request) changeUsers(
 	ctx context.Context, change func(now *auth.List) (*auth.List, error),
 ) error {
+	x.stopRevocation() // admins who change their own password need the answer
 	return x.Ring.ChangePart(ctx, ring.Users, func(now []byte) ([]byte, error) {
 		list, err := auth.Decode(now)
 		if err == nil {

@@ -47,24 +47,32 @@ const (
 
 // beginWatch admits a watcher. If it returns nil, endWatch must follow.
 func (x *request) beginWatch() error {
-	if n := x.watching.Add(1); n > int64(x.MaxConnections)/2 { // the rest is for requests
-		x.watching.Add(-1)
-		return quorum.Overloaded("half of its connections used by watchers")
+	// the other half of the connections is for requests
+	if err := x.acquire(watcherSlot, x.MaxConnections/2, "watchers"); err != nil {
+		return err
 	}
-	if x.op = "watch"; x.counts { // it does nothing most of the time
+	if err := x.acquireBucket(); err != nil {
+		x.release(watcherSlot)
+		return err
+	}
+	x.op = "watch"
+	if x.counts { // it does nothing most of the time
 		x.counts = false
-		x.requests.Add(-1)
+		x.release(requestSlot)
 	}
 	return nil
 }
 
-func (x *request) endWatch() { x.watching.Add(-1) }
+func (x *request) endWatch() {
+	x.releaseBucket()
+	x.release(watcherSlot)
+}
 
 // watchError converts an error of package watch.
 func watchError(err error) error {
 	switch {
 	case errors.Is(err, watch.ErrTooMany):
-		return quorum.Overloaded(err.Error())
+		return quorum.Overloaded(fmt.Sprintf("%d watched buckets", watch.MaxBuckets))
 	case errors.Is(err, watch.ErrClosed):
 		return refusal(quorum.CodeNotReady, "%v", err)
 	}
@@ -91,7 +99,7 @@ func (x *request) getChanged(options quorum.ReadOptions) (result quorum.ReadResu
 	defer end.Stop()
 	for last := false; ; {
 		w.Take()
-		if err = cmp.Or(x.authorizeAgain(), x.checkAge()); err != nil { // the last look is long ago
+		if err = x.checkAge(); err != nil { // the last look is long ago
 			return result, err
 		}
 		result, err = x.readChanged(ctx, x.key, options)
@@ -260,7 +268,7 @@ func (s *stream) run(ctx context.Context, w *watch.Watcher) {
 			took = time.Since(asked)
 		}
 		news := w.Take()
-		if s.authorizeAgain() != nil || w.Deaf() {
+		if w.Deaf() {
 			return
 		}
 		for _, key := range news.Keys {

@@ -2,6 +2,7 @@ package port
 
 import (
 	"bytes"
+	"container/list"
 	"crypto/tls"
 	"io"
 	"net"
@@ -22,6 +23,10 @@ type Conn struct {
 	served   atomic.Bool // a handler has begun to answer the present request
 	unread   atomic.Bool // the present request was answered without reading its body
 	seen     time.Time   // when the client was last there; only the handler uses it
+
+	// guarded by owners.mu
+	owner   owner
+	element *list.Element // in the list of its owner; nil = evicted or closed
 }
 
 // seenFor is how long a client that was there is not looked for again, because a look costs as much
@@ -33,6 +38,15 @@ const LingerTime = 2 * time.Second
 
 // Begin must be called when a handler has a request, before it answers.
 func (c *Conn) Begin() { c.served.Store(true) }
+
+// SetUser attributes the connection to a user, who has authenticated on it.
+func (c *Conn) SetUser(name string) { c.port.owners.move(c, owner{name: name, authenticated: true}) }
+
+// Abort closes the socket at once, which fails all reads and writes. Close must still be called.
+// Any goroutine may call Abort.
+func (c *Conn) Abort() {
+	_ = c.Conn.Close() // fails only if it is closed already
+}
 
 // LeaveUnread must be called when a request was answered without reading all of its body.
 func (c *Conn) LeaveUnread() { c.unread.Store(true) }
@@ -47,7 +61,7 @@ func (c *Conn) Reset() {
 // Encrypted reports whether the client uses HTTPS.
 func (c *Conn) Encrypted() bool { return c.secure.Load() != nil }
 
-// Close returns the slot, once. The last record of HTTPS may have to wait for the client, and must
+// Close closes the connection. The last record of HTTPS may have to wait for the client, and must
 // not delay Shutdown.
 func (c *Conn) Close() error {
 	if !c.closed.CompareAndSwap(false, true) {
@@ -76,8 +90,8 @@ func (c *Conn) end() error {
 		_ = secure.Close() // says that this is the end; Conn is closed again below
 	}
 	err := c.Conn.Close()
+	c.port.owners.remove(c)
 	c.port.open.Add(-1)
-	<-c.port.slots
 	return err
 }
 

@@ -4,10 +4,10 @@
 package port
 
 import (
+	"container/list"
 	"crypto/tls"
 	"log/slog"
 	"net"
-	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -31,14 +31,16 @@ type Config struct {
 type Port struct {
 	config Config
 	tls    *tls.Config // nil = HTTP only
-	slots  chan struct{}
+	owners owners
 	open   atomic.Int64
 	force  atomic.Bool // connections are closed without waiting for their clients
 }
 
 // New returns a port without a listener.
 func New(config Config) *Port {
-	p := &Port{config: config, slots: make(chan struct{}, config.MaxConnections)}
+	p := &Port{config: config}
+	p.owners.limit = config.MaxConnections
+	p.owners.conns = map[owner]*list.List{}
 	if config.Certificate != nil {
 		p.tls = tlsConfig(config.Certificate)
 	}
@@ -51,46 +53,33 @@ func (p *Port) Open() int { return int(p.open.Load()) }
 // Cut has connections end at once from now on, even if that cuts off an answer.
 func (p *Port) Cut() { p.force.Store(true) }
 
-// Listen returns a listener whose connections are of type *Conn. It accepts no more of them while
-// as many are open as the port allows. Further ones wait in the kernel's queue.
-func (p *Port) Listen(l net.Listener) net.Listener {
-	closed := make(chan struct{})
-	return &listener{
-		Listener: l, Port: p, closed: closed, end: sync.OnceFunc(func() { close(closed) }),
-	}
-}
+// Listen returns a listener whose connections are of type *Conn. At the connection limit, each new
+// connection evicts one of whoever has the most, so that nobody can lock others out.
+func (p *Port) Listen(l net.Listener) net.Listener { return &listener{Listener: l, Port: p} }
 
 type listener struct {
 	net.Listener
 	*Port
-	lastWarned time.Time // when the log last said that no slot was free
-	closed     <-chan struct{}
-	end        func() // closes closed
+	lastWarned time.Time // when the log last said that the limit is reached
 }
 
-// Accept waits for a free slot, then for a connection. One goroutine calls it.
+// Accept waits for a connection. One goroutine calls it.
 func (l *listener) Accept() (net.Conn, error) {
-	if now := time.Now(); len(l.slots) == cap(l.slots) && now.Sub(l.lastWarned) > time.Minute {
-		l.lastWarned = now
-		l.config.Logger.Warn("no more connections are accepted until one ends: let clients keep "+
-			"fewer open, or the process open more files (LimitNOFILE, ulimit -Hn)",
-			"connections", cap(l.slots))
-	}
-	select {
-	case l.slots <- struct{}{}:
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-	c, err := l.Listener.Accept()
+	raw, err := l.Listener.Accept()
 	if err != nil {
-		<-l.slots
 		return nil, err
 	}
 	l.open.Add(1)
-	return &Conn{Conn: c, port: l.Port}, nil
-}
-
-func (l *listener) Close() error {
-	l.end()
-	return l.Listener.Close()
+	c := &Conn{Conn: raw, port: l.Port}
+	evicted := l.owners.add(c)
+	if evicted == nil {
+		return c, nil
+	}
+	evicted.Abort()
+	if time.Since(l.lastWarned) > time.Minute {
+		l.lastWarned = time.Now()
+		l.config.Logger.Warn("connection limit reached; closing connections of the client that has the most: let clients keep fewer open, or raise the open file limit (LimitNOFILE, ulimit -Hn)",
+			"connections", l.config.MaxConnections, "client", evicted.RemoteAddr())
+	}
+	return c, nil
 }

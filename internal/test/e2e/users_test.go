@@ -164,6 +164,11 @@ func (c *closed) refused(u *api.User, nodes ...*process) (since func(time.Time))
 	for _, p := range nodes {
 		go func() {
 			_, err := c.use(c.t.Context(), p, u)
+			var refusal *client.Error
+			if !errors.As(err, &refusal) || refusal.Err != nil {
+				// The node closes the connection of a slow request that has lost its rights.
+				_, err = c.use(c.t.Context(), p, u)
+			}
 			ends <- end{p.Name, time.Now(), err}
 		}()
 	}

@@ -1,0 +1,208 @@
+package httpapi
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/httpapi/watch"
+	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/ring"
+)
+
+// rawRequest formats a request. line is its method and target; an empty password sends none.
+func rawRequest(password, line, body string, headers ...string) string {
+	if password != "" {
+		headers = append(headers, "Authorization: Bearer "+password)
+	}
+	headers = append(headers, "Host: x", fmt.Sprint("Content-Length: ", len(body)))
+	return line + " HTTP/1.1\r\n" + strings.Join(headers, "\r\n") + "\r\n\r\n" + body
+}
+
+// hold sends a request on a new connection, and does not read the response.
+func (p *pipes) hold(request string) net.Conn {
+	c := p.Dial()
+	go io.WriteString(c, request)
+	synctest.Wait()
+	return c
+}
+
+// statusOn reads the head of a response, and returns its status; 0 = the connection was closed.
+func statusOn(c net.Conn) int {
+	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+	if err != nil {
+		return 0
+	}
+	return resp.StatusCode
+}
+
+// status sends a request on a connection of its own.
+func (p *pipes) status(request string) int {
+	c := p.hold(request)
+	defer c.Close()
+	return statusOn(c)
+}
+
+// connSet collects connections, to close them at the end of a test.
+type connSet []net.Conn
+
+func (s *connSet) add(c net.Conn) net.Conn {
+	*s = append(*s, c)
+	return c
+}
+
+func (s *connSet) close() {
+	for _, c := range *s {
+		c.Close()
+	}
+}
+
+// One user and one stranger try for a minute to take all memory, connections and watch slots, and
+// to fill the log. The stranger is tried without rights and with anonymous read access.
+func TestOthersAreServedDuringAnAttack(t *testing.T) {
+	for _, anonymous := range []auth.Action{0, auth.Read} {
+		f := newReplica(t)
+		log := &lockedBuffer{}
+		guest := f.addUser(t, "guest", time.Time{}, "read files")
+		shop := f.addUser(t, "shop", time.Time{}, "write orders")
+		large := oneValue(strings.Repeat("x", 100<<10))
+		f.get = func(_ context.Context, key ring.Key, o quorum.ReadOptions) (quorum.ReadResult, error) {
+			if key.Name == "large" && !o.Memory.Grow(100<<10) {
+				return quorum.ReadResult{}, quorum.Overloaded(quorum.TooManyBytes)
+			}
+			return quorum.ReadResult{Object: large, Receipt: f.receipt(2)}, nil
+		}
+		inBubble(t, f, func(c *Config) {
+			c.Anonymous = anonymous
+			c.IsAdmin = func(password string) bool { return password == "secret" }
+			c.MaxConnections = 32
+			c.MaxRequests = 12
+			c.Memory = budget.New(500 << 10)
+			c.Audit = AuditChanges
+			c.Logger = slog.New(slog.NewTextHandler(log, nil))
+		}, func(t *testing.T, p *pipes, _ *Server) {
+			var held connSet
+			defer held.close()
+			attacks := []string{
+				"GET /v1/kv/files/large?raw=true", "GET /v1/kv/files/small?raw=true", "GET /v1/watch/files",
+				"GET /livez", "PUT /v1/kv/files/" + strings.Repeat("\x80", 1000),
+			}
+			for round := range 2 * len(attacks) {
+				for range 36 {
+					held.add(p.hold(rawRequest(guest, attacks[round%len(attacks)], "")))
+					held.add(p.hold(rawRequest("", attacks[round%len(attacks)], "")))
+				}
+				for _, request := range []string{
+					rawRequest(shop, "PUT /v1/kv/orders/k", strings.Repeat("x", 20<<10)),
+					rawRequest(shop, "GET /v1/watch/orders", ""),
+					rawRequest("", "GET /livez", ""),
+					rawRequest("secret", "GET /v1/cluster", ""),
+				} {
+					began := time.Now()
+					if got := p.status(request); got != http.StatusOK || time.Since(began) > time.Second {
+						t.Errorf("anonymous %v, round %d: %.30s: got %d after %v", anonymous, round, request, got, time.Since(began))
+					}
+				}
+				time.Sleep(6 * time.Second)
+			}
+		})
+		if n := len(log.String()); n > 200_000 {
+			t.Errorf("anonymous %v: the log has %d bytes", anonymous, n)
+		}
+	}
+}
+
+func TestQuotaAppliesOnlyAmongSeveralUsers(t *testing.T) {
+	for _, c := range []struct {
+		grant, other string
+		want         int
+	}{
+		{"write *", "observe", 8},
+		{"admin", "read b", 8},
+		{"write *", "read b", 4},
+	} {
+		f := newReplica(t)
+		password := f.addUser(t, "app", time.Time{}, c.grant)
+		f.addUser(t, "other", time.Time{}, c.other)
+		inBubble(t, f, func(c *Config) {
+			c.Anonymous = 0
+			c.MaxConnections = 16
+		}, func(t *testing.T, p *pipes, _ *Server) {
+			var held connSet
+			defer held.close()
+			watchers := 0
+			for statusOn(held.add(p.hold(rawRequest(password, "GET /v1/watch/b", "")))) == http.StatusOK {
+				watchers++
+			}
+			if watchers != c.want {
+				t.Errorf("%+v: got %d watchers", c, watchers)
+			}
+		})
+	}
+}
+
+func TestQuotaOfWatchedBuckets(t *testing.T) {
+	s := newServer(t, newReplica(t), nil)
+	greedy := &request{Server: s, quota: new(quota)}
+	for i := range watch.MaxBuckets {
+		greedy.bucket = fmt.Sprint(i)
+		if err := greedy.acquireBucket(); (err == nil) != (i < watch.MaxBuckets/2) {
+			t.Fatalf("bucket %d: got %v", i, err)
+		}
+	}
+	greedy.bucket = "0"
+	greedy.releaseBucket()
+	greedy.bucket = "new"
+	if err := greedy.acquireBucket(); err != nil {
+		t.Errorf("after a release: %v", err)
+	}
+	other := &request{Server: s, quota: new(quota), bucket: "other"}
+	if err := other.acquireBucket(); err != nil {
+		t.Errorf("another user: %v", err)
+	}
+}
+
+// New connections get in at the limit, and a user with few connections keeps them.
+func TestConnectionLimit(t *testing.T) {
+	f := newReplica(t)
+	log := &lockedBuffer{}
+	shop := rawRequest(f.addUser(t, "shop", time.Time{}, "read b"), "HEAD /v1/kv/b/k", "")
+	guest := rawRequest(f.addUser(t, "guest", time.Time{}, "read b"), "HEAD /v1/kv/b/k", "")
+	inBubble(t, f, func(c *Config) {
+		c.Anonymous = 0
+		c.MaxConnections = 16
+		c.Logger = slog.New(slog.NewTextHandler(log, nil))
+	}, func(t *testing.T, p *pipes, s *Server) {
+		var held connSet
+		defer held.close()
+		oldest := held.add(p.hold(shop))
+		statusOn(oldest)
+		for _, request := range []string{rawRequest("", "HEAD /livez", ""), guest} {
+			for range 32 {
+				if statusOn(held.add(p.hold(request))) == 0 {
+					t.Fatalf("no response to %s", request)
+				}
+			}
+		}
+		go io.WriteString(oldest, shop)
+		if got := statusOn(oldest); got != http.StatusNotFound {
+			t.Errorf("on the oldest connection: got %d", got)
+		}
+		if n := s.port.Open(); n != 16 {
+			t.Errorf("%d connections are open", n)
+		}
+	})
+	if got := log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "LimitNOFILE") {
+		t.Errorf("the log has: %s", got)
+	}
+}

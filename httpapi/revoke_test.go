@@ -1,0 +1,110 @@
+package httpapi
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/ring"
+)
+
+// regrant changes the grants of alice, who keeps her password.
+func (f *replica) regrant(t *testing.T, expires time.Time, grants ...auth.Grant) {
+	t.Helper()
+	list, _ := auth.Decode(f.layout.Load().Part(ring.Users))
+	alice, _ := list.User("alice")
+	list, err := list.With(alice.WithGrants(grants, expires))
+	if err != nil {
+		t.Fatal(err)
+	}
+	layout, err := f.layout.Load().WithPart(ring.Users, list.Encode())
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.layout.Store(layout)
+}
+
+// stalledListings is a coordinator whose listings never finish.
+type stalledListings struct{ *replica }
+
+func (stalledListings) List(ctx context.Context, _ string, _ quorum.ListOptions) (quorum.ListPage, error) {
+	<-ctx.Done()
+	return quorum.ListPage{}, ctx.Err()
+}
+
+func TestRequestsEndWithTheirRights(t *testing.T) {
+	write := auth.Grant{Action: auth.Write, Bucket: "b"}
+	for _, c := range []struct {
+		name   string
+		change func(t *testing.T, f *replica)
+		ends   bool
+	}{
+		{"new password", func(t *testing.T, f *replica) { f.addUser(t, "alice", time.Time{}, "write b") }, true},
+		{"expired", func(t *testing.T, f *replica) { f.regrant(t, time.Now().Add(time.Second), write) }, true},
+		{"reduced", func(t *testing.T, f *replica) {
+			f.regrant(t, time.Time{}, auth.Grant{Action: auth.Write, Bucket: "b", Prefix: "other"})
+		}, true},
+		{"extended", func(t *testing.T, f *replica) { f.regrant(t, time.Time{}, auth.Grant{Action: auth.Write}) }, false},
+		{"another user", func(t *testing.T, f *replica) { f.addUser(t, "bob", time.Time{}, "read b") }, false},
+	} {
+		f := newReplica(t)
+		alice := f.addUser(t, "alice", time.Time{}, "write b")
+		f.objects[ring.NewKey("b", "large")] = oneValue(strings.Repeat("x", 100<<10))
+		inBubble(t, f, func(c *Config) {
+			c.Anonymous = 0
+			c.Coordinator = stalledListings{f}
+		}, func(t *testing.T, p *pipes, s *Server) {
+			var held connSet
+			defer held.close()
+			upload := rawRequest(alice, "PUT /v1/kv/b/k?timeout=60s", strings.Repeat("x", 100<<10))
+			for _, request := range []string{
+				rawRequest(alice, "GET /v1/watch/b", ""), // a stream that is not read
+				rawRequest(alice, "GET /v1/kv/b/k?wait=30s", "", "If-None-Match: "+noValue),
+				rawRequest(alice, "GET /v1/kv/b/large?raw=true", ""),
+				rawRequest(alice, "DELETE /v1/kv/b?prefix=", ""),
+				upload[:len(upload)-1],
+			} {
+				held.add(p.hold(request))
+			}
+			go io.Copy(io.Discard, held.add(p.hold(rawRequest(alice, "GET /v1/watch/b", ""))))
+			time.Sleep(time.Second)
+			c.change(t, f)
+			time.Sleep(2 * time.Second)
+			synctest.Wait()
+			want := len(held)
+			if c.ends {
+				want = 0
+			}
+			if got := s.port.Open(); got != want {
+				t.Errorf("%s: %d requests go on, want %d", c.name, got, want)
+			}
+			if used := s.Memory.Used(); c.ends && used != 0 {
+				t.Errorf("%s: %d bytes are still held", c.name, used)
+			}
+		})
+	}
+}
+
+// slowAgreement is an agreement that reports its success late.
+type slowAgreement struct{ *fakeRing }
+
+func (r slowAgreement) ChangePart(ctx context.Context, number ring.Part, change func([]byte) ([]byte, error)) error {
+	defer time.Sleep(3 * time.Second)
+	return r.fakeRing.ChangePart(ctx, number, change)
+}
+
+func TestAdminGetsOwnNewPassword(t *testing.T) {
+	f := newReplica(t)
+	alice := f.addUser(t, "alice", time.Time{}, "admin")
+	inBubble(t, f, func(c *Config) { c.Ring = slowAgreement{&fakeRing{f: f}} }, func(t *testing.T, p *pipes, _ *Server) {
+		if got := p.status(rawRequest(alice, "PUT /v1/users/alice/password", "{}")); got != http.StatusOK {
+			t.Errorf("got %d", got)
+		}
+	})
+}
