@@ -3,7 +3,7 @@
 // Keys are bytes. Here, a key is what stands for it in a path: percent-encoded, as
 // encodeURIComponent would write it.
 
-import { ask, get } from './api.js'
+import { ask, get, nodeTime } from './api.js'
 import { confirmed } from './confirm.js'
 import { h } from './dom.js'
 import { bytes, colour, count, ms, plural } from './format.js'
@@ -27,7 +27,7 @@ export function page(redraw, [bucket, ...key]) {
     h('section', { class: 'card' }, bucket ? keyList(redraw, bucket, key) : bucketList()),
     key ? value(redraw) : h('p', { class: 'soft empty' }, bucket
       ? 'Choose a key, or open one with the field above.'
-      : 'Choose a bucket. One needs no creating: write a key, and it is there.'))
+      : 'Choose a bucket. Buckets are created on first write.'))
 }
 
 // --- Names --------------------------------------------------------------------------------------
@@ -185,16 +185,30 @@ function version(text) {
   return out
 }
 
+const maxTTL = 87600 * 3600 // seconds; mirrors quorum.MaxTTL
+
+/**
+ * The query with which a write keeps the expiry of the versions that it stems from: the latest of
+ * them. Without it, the value would get the bucket's TTL, which is right only for a new key.
+ */
+function keepExpiry(versions) {
+  if (!versions.length) return ''
+  if (versions.some((v) => !v.expires)) return '?ttl=0'
+  const expires = Math.max(...versions.map((v) => Date.parse(v.expires)))
+  const left = Math.floor((expires - nodeTime()) / 1000)
+  return `?ttl=${Math.min(Math.max(left, 1), maxTTL)}s`
+}
+
 function value(redraw) {
   const { bucket, key, values } = open
   if (open.busy && !open.loaded) return h('section', { class: 'card', 'aria-busy': 'true' },
     h('h2', { class: 'key' }, h('bdi', {}, shown(key))))
   const again = () => loadKey(redraw, bucket, key)
-  const change = async (method, body, type) => {
+  const change = async (method, query = '', body, type) => {
     const headers = { 'Rondo-Context': open.context || 'none' } // only what this page has shown
     if (type) headers['Content-Type'] = type
     try {
-      await ask(urlOf(bucket, key), { method, headers, body })
+      await ask(urlOf(bucket, key) + query, { method, headers, body })
       again()
     } catch (e) {
       const sure = e.document?.outcome === 'not_applied' || (e.status >= 400 && e.status < 500)
@@ -202,6 +216,7 @@ function value(redraw) {
       redraw()
     }
   }
+  const write = (body, type, from) => change('PUT', keepExpiry(from), body, type)
   const remove = async () => {
     if (await confirmed(`Delete ${shown(key)}?`, values.length > 1
       ? `All ${values.length} versions that you see.` : 'Later writes of others stay.',
@@ -211,7 +226,10 @@ function value(redraw) {
   const editable = open.missing || (open.loaded && values.every((v) => v.text !== undefined))
   const draft = open.draft ?? (only?.text === undefined ? '' : only.json ? pretty(only.text)
     : only.text)
-  const type = only && only.type !== 'application/json' ? only.type : undefined
+  // The field starts empty for siblings, so saving it as it is would erase all of them.
+  const edited = open.draft !== null && (values.length < 2 || open.draft.trim() !== '')
+  const types = [...new Set(values.map((v) => v.type))]
+  const type = types.length === 1 && types[0] !== 'application/json' ? types[0] : undefined
   return h('section', { class: 'card value', key: bucket + '/' + key },
     h('h2', { class: 'key' }, h('bdi', {}, shown(key))),
     open.problem && h('p', { class: 'bad', role: 'alert' }, open.problem.message),
@@ -228,19 +246,23 @@ function value(redraw) {
         : h('pre', { dir: 'auto' }, excerpt(v)),
       h('p', { class: 'soft' }, v.modified && new Date(v.modified).toLocaleString('en-GB'),
         v.expires && `, until ${new Date(v.expires).toLocaleString('en-GB')}`),
-      values.length > 1 && h('button', { onclick: () => change('PUT', v.data ?? v.text, v.type) },
+      values.length > 1 && h('button', { onclick: () => write(v.data ?? v.text, v.type, [v]) },
         'Keep this one'),
       v.text === undefined && h('button', { onclick: () => download(v, key) }, 'Download')))),
     editable && !open.problem && [
       h('textarea', {
         'aria-label': 'New value', value: draft, spellcheck: 'false',
         rows: Math.min(16, draft.split('\n').length + 1),
-        oninput: (e) => { open.draft = e.target.value }, placeholder: values.length > 1
-          ? 'What they should become' : 'JSON or text',
+        placeholder: values.length > 1 ? 'What they should become' : 'JSON or text',
+        oninput: (e) => {
+          open.draft = e.target.value
+          redraw()
+        },
       }),
       h('p', { class: 'actions' },
-        h('button', { class: 'main', onclick: () => change('PUT', open.draft ?? draft, type) },
-        'Save'),
+        h('button', {
+          class: 'main', disabled: !edited, onclick: () => write(open.draft, type, values),
+        }, 'Save'),
         !open.missing && h('button', { onclick: remove }, 'Delete'),
         h('span', { class: 'soft' }, open.missing ? ''
           : 'replaces what you see here, and nothing that others have written since'))],
@@ -265,7 +287,7 @@ function download(v, key) {
 
 /** Where the key is, and whether its replicas agree. */
 function replicas(where) {
-  if (where.problem) return null // it takes a right of its own
+  if (where.problem) return null // the value is worth showing without it
   const all = (where.replicas ?? []).filter((r) => r.role === 'owner' || r.found),
     answered = all.filter((r) => r.ok && r.role === 'owner')
   const same = new Set(answered.map((r) => r.digest)).size < 2

@@ -272,11 +272,7 @@ func TestSave(t *testing.T) {
 	b := open(t, nodes[0].URL()+"/#/data/b/new", "status of 404", "ERR_")
 	b.shows("Nobody has written it.")
 	request(t, "PUT", key, `"theirs"`)
-	eval[any](b, `(() => {
-		const field = document.querySelector('textarea')
-		field.value = '"mine"'
-		field.dispatchEvent(new Event('input'))
-	})()`)
+	b.edit(`"mine"`)
 	b.press("Save")
 	b.shows("2 versions")
 	if got := request(t, "GET", key, ""); !strings.Contains(got, "theirs") ||
@@ -286,8 +282,63 @@ func TestSave(t *testing.T) {
 	if err := nodes[0].Kill(); err != nil {
 		t.Fatal(err)
 	}
+	b.edit(`"both"`)
 	b.press("Save")
 	b.shows("It may be saved all the same.")
+}
+
+// edit types a new value for the open key.
+func (b *tab) edit(text string) {
+	b.t.Helper()
+	eval[any](b, fmt.Sprintf(`(() => {
+		const field = document.querySelector('textarea')
+		field.value = %q
+		field.dispatchEvent(new Event('input'))
+	})()`, text))
+}
+
+// Save does not replace siblings by an empty value, and no write changes when a key expires.
+func TestSaveDestroysNothing(t *testing.T) {
+	node := cluster(t, 1, nil)[0].URL()
+	request(t, "PUT", node+"/v1/buckets/b", `{"ttl":"24h"}`)
+	at := node + "/v1/kv/b/"
+	request(t, "PUT", at+"session?ttl=30m", `"old"`)
+	request(t, "PUT", at+"forever?ttl=0", `"old"`)
+	for _, value := range []string{`"one"`, `"two"`} {
+		request(t, "PUT", at+"siblings?ttl=30m", value, "Rondo-Context", "none")
+	}
+	expires := func(key string) time.Time {
+		t.Helper()
+		var answer struct{ Values []struct{ Expires time.Time } }
+		if err := json.Unmarshal([]byte(request(t, "GET", at+key, "")), &answer); err != nil {
+			t.Fatal(err)
+		}
+		return answer.Values[0].Expires
+	}
+	before := map[string]time.Time{}
+	for _, key := range []string{"session", "forever", "siblings"} {
+		before[key] = expires(key)
+	}
+
+	b := open(t, node+"/#/data/b/siblings")
+	b.shows("2 versions")
+	if !eval[bool](b, "document.querySelector('.value button.main').disabled") {
+		t.Error("Save would replace both versions by nothing")
+	}
+	b.press("Keep this one")
+	b.until("document.querySelectorAll('article').length === 1")
+	for _, key := range []string{"session", "forever"} {
+		b.visit("#/data/b/" + key)
+		b.shows(`"old"`)
+		b.edit(fmt.Sprintf("%q", "new "+key))
+		b.press("Save")
+		b.until(fmt.Sprintf("!!document.querySelector('article pre')?.textContent.includes(%q)", "new "+key))
+	}
+	for key, want := range before {
+		if got := expires(key); got.Sub(want).Abs() > 5*time.Minute {
+			t.Errorf("%s expires at %v, want %v", key, got, want)
+		}
+	}
 }
 
 // Ten thousand buckets are a list like any other.
