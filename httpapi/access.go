@@ -160,8 +160,7 @@ var admin = &auth.User{
 func (x *request) authenticate(header string) (*session, error) {
 	name, password, ok := parseCredentials(header)
 	if !ok {
-		return nil, x.unauthenticated("the header Authorization is not of the form " +
-			`"Basic …" or "Bearer PASSWORD"`)
+		return nil, x.unauthenticated(`the header Authorization is not of the form "Basic …" or "Bearer PASSWORD"%s`, x.proxyHint())
 	}
 	if (name == "" || name == auth.AdminName) && x.IsAdmin != nil && x.IsAdmin(password) {
 		return &session{header: header, user: admin, password: password}, nil
@@ -177,7 +176,7 @@ func (x *request) authenticate(header string) (*session, error) {
 		if known || name == auth.AdminName || auth.MayHaveBeen(name, password) {
 			x.claimed = name // others may have written their password there
 		}
-		return nil, x.unauthenticated("there is no user with this name and password")
+		return nil, x.unauthenticated("there is no user with this name and password%s", x.proxyHint())
 	}
 	if !inTime(s.until) {
 		x.claimed = s.user.Name
@@ -186,6 +185,15 @@ func (x *request) authenticate(header string) (*session, error) {
 	}
 	s.quota = x.quotaOf(s.user, users)
 	return s, nil
+}
+
+// proxyHint is for credentials that mean nothing to a node which serves clients without any. They
+// are often those of a proxy that has its own login.
+func (x *request) proxyHint() string {
+	if len(x.anonymous.Grants) == 0 {
+		return ""
+	}
+	return "; this node also serves requests without credentials: if these are for a proxy, have it remove the Authorization header"
 }
 
 // parseCredentials reads an Authorization header: a name and a password, or a password alone.
@@ -210,6 +218,9 @@ func parseCredentials(header string) (name, password string, ok bool) {
 func (x *request) keysPath() string {
 	if strings.HasPrefix(x.pattern, watchPath) {
 		return watchPath
+	}
+	if strings.HasPrefix(x.pattern, explainPrefix) {
+		return explainPrefix
 	}
 	return kvPrefix
 }

@@ -218,14 +218,16 @@ func TestWhatGrantsFilter(t *testing.T) {
 		{eu, "GET /v1/buckets", "", 200, `"carts":{"keys":1`, `"orders":{"keys"`},
 		{eu, "GET /v1/buckets/", "", 200, "orders", "staff"},
 		{eu, "GET /v1/buckets/staff", "", 403, "staff", ""},
-		{eu, "GET /v1/explain/orders/eu/1", "", 403, "observe", "secret"},
+		{eu, "GET /v1/explain/orders/eu/1", "", 200, "secret", ""},
+		{eu, "GET /v1/explain/orders/us/1", "", 403, "read this key", "digest"},
 		{eu, "GET /v1/kv/orders%2Feu/1", "", 400, "", "secret"},
 		{eu, "GET /v1/kv/orders/eu/%2E%2E/us/1", "", 404, "", "secret"}, // a key of this very name
-		{watch, "GET /v1/explain/orders/eu/1", "", 200, `"values":[]`, "secret"},
+		{watch, "GET /v1/explain/orders/eu/1", "", 403, "read this key", "digest"},
 		{watch, "GET /v1/buckets", "", 200, `"staff":{"keys":1`, ""},
 		{"", "GET /v1/kv/orders/us/1", "", 200, "secret", ""},
 		{"", "PUT /v1/kv/orders/us/1", "1", 401, "no credentials", ""},
 		{"rondo_00", "GET /v1/kv/orders/us/1", "", 401, "no user with this", "secret"},
+		{"of-a-proxy", "GET /v1/kv/orders/us/1", "", 401, "remove the Authorization header", "secret"},
 	} {
 		method, path, _ := strings.Cut(c.request, " ")
 		r, err := http.NewRequest(method, url+path, strings.NewReader(c.body))

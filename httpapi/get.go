@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -214,7 +213,8 @@ func (p partial) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// explain answers with where a key lives, and what each replica holds now.
+// explain answers with where a key lives, and what each replica holds now. It needs the right to
+// read the key: even without the values, a digest would let anybody test guesses of them.
 func (x *request) explain() error {
 	if err := x.openKey(explainPrefix); err != nil {
 		return err
@@ -225,7 +225,6 @@ func (x *request) explain() error {
 	if err != nil {
 		return err
 	}
-	shown := x.user.May(auth.Read, x.bucket, x.key)
 	size := int64(0)
 	for i := range a.Replicas {
 		size += valueBytes(a.Replicas[i].Object)
@@ -246,9 +245,7 @@ func (x *request) explain() error {
 		}
 		x.buf = append(x.buf, openJSON(stateOf(&a.Replicas[i]))...)
 		x.buf = append(x.buf, `,"values":[`...)
-		if shown {
-			x.appendValues(a.Replicas[i].Object)
-		}
+		x.appendValues(a.Replicas[i].Object)
 		x.buf = append(x.buf, "]}"...)
 	}
 	x.buf = append(x.buf, "]}\n"...)

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// A web page of another site changes nothing through its reader's browser, and reads nothing under
+// A web page of another site changes and reads nothing through its reader's browser, not even under
 // a name that it has pointed here. Who has no browser notices nothing of that.
 func TestPagesOfOthers(t *testing.T) {
 	url, _ := serve(t, newReplica(t), func(c *Config) {
@@ -20,6 +20,12 @@ func TestPagesOfOthers(t *testing.T) {
 		{"POST /v1/hints", "", "Content-Type: text/plain, Origin: https://evil.example", "another site"},
 		{"POST /v1/cluster/ring", "", "Content-Type: text/plain, Origin: null", "another site"},
 		{"PUT /v1/kv/b/k", "", "Sec-Fetch-Site: same-site, Origin: http://localhost:3000", "another site"},
+		{"GET /v1/kv/b/k?raw=true", "", "Sec-Fetch-Site: cross-site, Sec-Fetch-Dest: script", "another site"},
+		{"GET /v1/kv/b/k", "", "Sec-Fetch-Site: cross-site, Sec-Fetch-Dest: document", "another site"},
+		{"GET /v1/kv/b/k", "", "Origin: https://evil.example", "another site"},
+		{"GET /", "", "Sec-Fetch-Site: cross-site, Sec-Fetch-Dest: iframe", "another site"},
+		{"GET /", "", "Sec-Fetch-Site: cross-site, Sec-Fetch-Dest: document", ""}, // a link
+		{"GET /v1/kv/b/k", "", "Sec-Fetch-Site: none, Sec-Fetch-Dest: document", ""},
 		{"GET /v1/kv/b/k", "evil.example:7070", "", `evil.example`},
 		{"PUT /v1/kv/b/k", "evil.example:7070", "Origin: http://evil.example:7070, Sec-Fetch-Site: same-origin", "--http-names"},
 		{"GET /livez", "127.0.0.1.evil.example", "", "evil.example"},
@@ -51,6 +57,9 @@ func TestPagesOfOthers(t *testing.T) {
 			!strings.Contains(body, c.denied) {
 			t.Errorf("%s, host %q, %s: got %d %s", c.request, c.host, c.headers, resp.StatusCode,
 				body)
+		}
+		if got := resp.Header.Get("Cross-Origin-Resource-Policy"); got != "same-origin" {
+			t.Errorf("%s: other pages may embed the answer: %q", c.request, got)
 		}
 	}
 }

@@ -78,6 +78,7 @@ func (s *Server) run(w http.ResponseWriter, r *http.Request, to route) {
 	x.memory = s.Memory.Share()
 	defer x.end()
 	w.Header()["Cache-Control"] = noCache
+	w.Header()["Cross-Origin-Resource-Policy"] = sameOrigin
 	if x.unread { // to keep the connection, net/http would read all of the body before it answers
 		w.Header()["Connection"] = closes
 		x.readUntil(x.began.Add(port.LingerTime))
@@ -238,6 +239,9 @@ var (
 	closes   = []string{"close"}
 
 	acceptRanges = []string{"bytes"}
+	// Over plain HTTP to another machine, browsers do not say which page asks, so checkOrigin
+	// cannot refuse. With this, they withhold the answer from pages of other origins.
+	sameOrigin = []string{"same-origin"}
 )
 
 // document answers with a JSON document. Most answers about keys are appended to buf by hand
@@ -327,7 +331,7 @@ func (x *request) length(n int64) {
 }
 
 // A browser runs whatever page its user opens, on a machine that may reach this node. So this node
-// takes no request that changes something from a page of another site. But a page can make its own
+// takes no request from a page of another site. But a page can make its own
 // name point to this node (DNS rebinding), and then it is not of another site. So a name counts
 // only if nobody on the internet can have it, or if the operator has set it.
 
@@ -337,20 +341,45 @@ var localNames = []string{".local", ".internal", ".test", ".localhost", ".lan", 
 // checkOrigin returns an error if a request may come from a web page of another site. A page that
 // has pointed its own name here has no credentials, and wrong ones are refused later.
 func (s *Server) checkOrigin(r *http.Request) error {
-	if host := hostname(r.Host); len(r.Header["Authorization"]) == 0 && !needsNoName(host) &&
-		!matchesName(host, localNames) && !matchesName(host, s.Names) {
+	if host := hostname(r.Host); len(r.Header["Authorization"]) == 0 && !ServedAs(host, s.Names) {
 		return refusal(codeDenied, "this node is not served under the name %s, for a web page "+
 			"could have made it up: use the node's address, or start it with that name in "+
 			"--http-names", quoted(host))
 	}
-	if err := s.crossOrigin.Check(r); err != nil {
-		from, err := url.Parse(r.Header.Get("Origin"))
-		if err != nil || !matchesName(from.Hostname(), s.Names) {
-			return refusal(codeDenied, "the request comes from a web page of another site: where "+
-				"that is yours, start the node with its name in --http-names")
-		}
+	if !s.isCrossOrigin(r) || opensPage(r) {
+		return nil
+	}
+	from, err := url.Parse(r.Header.Get("Origin"))
+	if err != nil || !matchesName(from.Hostname(), s.Names) {
+		return refusal(codeDenied, "the request comes from a web page of another site: where that is yours, start the node with its name in --http-names")
 	}
 	return nil
+}
+
+// isCrossOrigin reports whether a browser says that a page of another origin has caused a request.
+func (s *Server) isCrossOrigin(r *http.Request) bool {
+	if len(r.Header["Sec-Fetch-Site"]) == 0 && len(r.Header["Origin"]) == 0 {
+		return false
+	}
+	// net/http lets all reads pass. But a page can embed a value as a script or a picture, and see
+	// whether it loads, so reads are checked like writes.
+	asWrite := *r
+	asWrite.Method = http.MethodPost
+	return s.crossOrigin.Check(&asWrite) != nil
+}
+
+// opensPage reports whether somebody follows a link to the console, or to another page without data.
+func opensPage(r *http.Request) bool {
+	if r.Method != http.MethodGet || r.Header.Get("Sec-Fetch-Dest") != "document" {
+		return false
+	}
+	return r.URL.Path == "/" || strings.HasPrefix(r.URL.Path, problemsPrefix)
+}
+
+// ServedAs reports whether a node with these Config.Names may be known under a host name: the name
+// is one of them, or no site on the internet can have it.
+func ServedAs(host string, names []string) bool {
+	return needsNoName(host) || matchesName(host, localNames) || matchesName(host, names)
 }
 
 // hostname returns a Host header without the port.

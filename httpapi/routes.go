@@ -59,7 +59,7 @@ func table() []route {
 		{http.MethodGet, watchPath + "{bucket}", "watch", readPrefix, []string{"prefix", "since", "timeout", "wait"}, (*request).watch},
 		{http.MethodGet, watchAllPath, "watch", readAll, []string{"since", "beat", "cluster", "timeout", "wait"}, (*request).watchAll},
 		{http.MethodGet, "/v1/sums", "sums", readAll, []string{"range", "cluster", "timeout"}, (*request).sumsOf},
-		{http.MethodGet, explainPrefix + "*", "explain", observe, timeout, (*request).explain},
+		{http.MethodGet, explainPrefix + "*", "explain", readKey, timeout, (*request).explain},
 
 		{http.MethodGet, "/v1/buckets", "buckets", seeSome, []string{"cluster", "timeout"}, (*request).bucketList},
 		{http.MethodGet, bucketsPrefix + "*", "buckets", seeBucket, []string{"cluster", "timeout"}, (*request).bucketGet},

@@ -77,6 +77,7 @@ func TestGrantsThatAreNone(t *testing.T) {
 		"", " ", "read", "read ", "write /x", "read */x", "observe a", "admin *", "own a", "Read a",
 		"read a b", "read a\x00", "read a/\xff", "read " + strings.Repeat("a", maxBucket+1),
 		"read a/" + strings.Repeat("x", maxPrefix+1),
+		"read a/*", "write a/x*", "read a/*/x", "read a*", "read a,b", "read _a", "read .a",
 	} {
 		if g, err := ParseGrant(text); err == nil {
 			t.Errorf("%q is read as %q", text, g)

@@ -60,10 +60,28 @@ func ParseGrant(s string) (Grant, error) {
 			return Grant{}, fmt.Errorf("grant %q: %s", s, grantForm)
 		}
 	}
-	if err := g.check(); err != nil {
+	if err := cmp.Or(g.checkIntent(), g.check()); err != nil {
 		return Grant{}, fmt.Errorf("grant %q: %w", s, err)
 	}
 	return g, nil
+}
+
+// checkIntent refuses patterns and lists, which would allow something else than their author means,
+// and buckets that no client can use.
+func (g Grant) checkIntent() error {
+	switch {
+	case strings.Contains(g.Bucket, ","):
+		return errors.New("a grant names one bucket: give one grant for each")
+	case strings.Contains(g.Bucket, "*"):
+		return errors.New("bucket names have no wildcards: name one bucket, or * alone for all keys of all buckets")
+	case strings.Contains(g.Prefix, "*"):
+		prefix, _, _ := strings.Cut(g.Prefix, "*")
+		meant := Grant{Action: g.Action, Bucket: g.Bucket, Prefix: prefix}
+		return fmt.Errorf("prefixes have no wildcards: %q covers all keys that begin that way", meant)
+	case strings.HasPrefix(g.Bucket, "."), strings.HasPrefix(g.Bucket, "_"):
+		return errors.New("buckets whose names begin with . or _ are reserved for the system")
+	}
+	return nil
 }
 
 // String returns the grant in the form that ParseGrant reads.
