@@ -75,3 +75,28 @@ func TestCertificates(t *testing.T) {
 		}
 	}
 }
+
+// A stranger cannot have a node certify itself for the name of another site.
+func TestCertifiedNames(t *testing.T) {
+	cluster, err := secret.New(fmt.Appendf(nil, "%064x", 1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	get := (&life{secret: cluster}).certificates([]string{"n1", "db.example.org", ".example.com"})
+	for name, want := range map[string]bool{
+		"n1": true, "balancer": true, "db.example.org": true, "a.example.com": true,
+		"rondo.shop.svc": true, "www.bank.example": false, "example.org": false,
+	} {
+		got, err := get(&tls.ClientHelloInfo{ServerName: name})
+		if err != nil {
+			t.Fatal(err)
+		}
+		leaf, err := x509.ParseCertificate(got.Certificate[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := leaf.VerifyHostname(name); (err == nil) != want {
+			t.Errorf("%s: got %v, want valid: %v", name, err, want)
+		}
+	}
+}

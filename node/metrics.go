@@ -22,6 +22,9 @@ func (l *life) Metrics(send sender) {
 	sendRing(send, l.Layout(), l.topology.LocalProgress(), l.store.NodeID())
 	l.sendPeers(send)
 	sendStore(send, l.store.Stats(), l.reopened)
+	if l.https != nil {
+		send("rondo_http_certificate_expiry_seconds", time.Until(l.https.Expires()).Seconds())
+	}
 	l.sendHints(send, status.Hints)
 	send("rondo_large_groups", len(l.groups.large()))
 	sendRepair(send, status.Repair, status.Tombstones, time.Since(l.began))

@@ -60,7 +60,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	// These have nothing to show in a healthy, small cluster.
 	quiet := map[string]bool{
 		"rondo_clock_skew_seconds": true, "rondo_leveldb_level_bytes": true,
-		"rondo_leveldb_level_tables": true,
+		"rondo_leveldb_level_tables": true, "rondo_http_certificate_expiry_seconds": true,
 	}
 	for name := range documented {
 		if served[name] == "" && !quiet[name] {

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/rondodb/rondo/httpapi/history"
@@ -61,6 +62,15 @@ func New(config Config, logger *slog.Logger) (*Node, error) {
 // changes nothing.
 func CheckDataFormat(dir string) error { return storage.CheckFormat(dir) }
 
+// explainReadOnly names the usual reason why a data directory is read-only: the sandbox of the
+// systemd unit, which nobody sees from a shell.
+func explainReadOnly(err error) error {
+	if !errors.Is(err, syscall.EROFS) {
+		return err
+	}
+	return fmt.Errorf("%w; under systemd, add the data directory to ReadWritePaths= with \"systemctl edit rondo\"", err)
+}
+
 // Open starts the node: store, listeners, membership, API. When it returns nil the node serves,
 // though it may still be waiting for its ring (see Ready). After an error, everything it had opened
 // is closed again.
@@ -97,7 +107,7 @@ func (n *Node) Open() (err error) {
 	}
 	if err != nil {
 		close(n.done)
-		return err
+		return explainReadOnly(err)
 	}
 	n.setLife(l)
 	n.openHistory(l)
@@ -105,6 +115,9 @@ func (n *Node) Open() (err error) {
 	n.cancel = cancel
 	if n.secret != nil {
 		n.following.Go(func() { n.secret.Follow(ctx) })
+	}
+	if n.https != nil {
+		n.following.Go(func() { n.https.Follow(ctx) })
 	}
 	n.following.Go(func() { n.history.Run(ctx) })
 	go n.supervise(ctx, l)

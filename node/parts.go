@@ -217,9 +217,17 @@ func (l *life) certificates(
 ) func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	var derived func(*tls.ClientHelloInfo) (*tls.Certificate, error)
 	if l.secret != nil {
-		derived = l.secret.Server(slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		issuer := l.secret.Server(slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 			return strings.HasPrefix(name, ".") // a client that asks for such a name gets it
-		})).Certificate
+		}))
+		derived = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+			if !httpapi.ServedAs(hello.ServerName, names) {
+				// Otherwise anybody who can redirect traffic could pass this node off as any site.
+				// The certificate for the node's own names gives the client a clear error.
+				hello = &tls.ClientHelloInfo{Conn: hello.Conn}
+			}
+			return issuer.Certificate(hello)
+		}
 	}
 	if l.https == nil {
 		return derived

@@ -129,7 +129,11 @@ func TestCertificateFiles(t *testing.T) {
 		certificate, key := inspect.Certificate(t, newSecret(t), "x")
 		return [2][]byte{certificate, key}
 	}
-	first, second := pair(), pair()
+	var first, second [2][]byte
+	synctest.Test(t, func(*testing.T) { // valid by the clock of the test below
+		first = pair()
+		second = pair()
+	})
 	write := func(which int, b []byte) {
 		if err := os.WriteFile(files[which], b, 0o600); err != nil {
 			t.Fatal(err)

@@ -103,9 +103,8 @@ const (
 // authority can use it in place of whatever address it knows a node by.
 const ServerName = "rondo"
 
-// Server issues the certificates of one node's HTTP API. A client may know the node by any name, so
-// each gets a certificate for the name that it asked for: whoever can reach the node under that
-// name, and trusts the cluster's authority, is where it wants to be.
+// Server issues the certificates of one node's HTTP API. Each client gets a certificate for the name
+// that it asked for, so the caller must not pass on names that belong to other sites.
 type Server struct {
 	secret *Secret
 	hosts  []string

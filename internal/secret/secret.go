@@ -61,7 +61,7 @@ func Open(path string, log *slog.Logger) (*Secret, error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if err := create(path); err != nil && !errors.Is(err, fs.ErrExist) {
-			return nil, fmt.Errorf("make a cluster secret: %w", err)
+			return nil, fmt.Errorf("the cluster secret %s does not exist (check --secret-file), and cannot be created: %w", path, err)
 		}
 		b, err = os.ReadFile(path)
 		log.Warn("a new cluster secret was made: give the same file to every node", "file", path)

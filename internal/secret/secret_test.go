@@ -360,3 +360,11 @@ func TestFollow(t *testing.T) {
 		}
 	})
 }
+
+// A misspelt path is more likely than the wish for a new secret in a place that cannot be written.
+func TestMissingFileIsNamed(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "misspelt", "secret")
+	if _, err := Open(path, nil); err == nil || !strings.Contains(err.Error(), path+" does not exist") {
+		t.Errorf("got %v", err)
+	}
+}
