@@ -142,6 +142,7 @@ func bucketSet(s *shell.Session) *cobra.Command {
 		if err := errors.Join(err, json.Unmarshal(change, want)); err != nil {
 			return fmt.Errorf("change settings: %w", err)
 		}
+		want.TTL = shell.ExpandDays(want.TTL)
 		want.Index = slices.DeleteFunc(want.Index, func(index string) bool { return index == "" })
 		if !flags.Changed("dw") && want.DW.Count(want.N) > want.W.Count(want.N) {
 			want.DW = "" // the node then lowers it to w

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -97,7 +96,7 @@ func (f *keyFlags) request(arg string) (key string, o client.Options, err error)
 			"command that should have printed it fail?"))
 	}
 	if f.ttl != "" {
-		if o.TTL, err = time.ParseDuration(f.ttl); err != nil {
+		if o.TTL, err = shell.ParseDuration(f.ttl); err != nil {
 			return "", o, shell.UsageError(fmt.Errorf("--ttl: %w", err))
 		}
 		o.TTL = cmp.Or(o.TTL, -1) // forever

@@ -92,6 +92,7 @@ func newRootCommand(s *shell.Session) *cobra.Command {
 		}
 	}
 	describe(root)
+	shell.AcceptDays(root)
 	return root
 }
 

@@ -70,12 +70,12 @@ func addRights(flags *pflag.FlagSet) rights {
 			"metrics, but no values"),
 		admin: flags.Bool("admin", false, "let the user do everything"),
 		expires: flags.String("expires", "never", "`TIME` from now after which the user is "+
-			"refused, such as 720h"),
+			"refused, such as 30d"),
 	}
 }
 
 // change returns what the flags ask for. What none of them is about stays as it was.
-func (r rights) change(now api.UserChange) (api.UserChange, error) {
+func (r rights) change(s *shell.Session, now api.UserChange) (api.UserChange, error) {
 	if slices.ContainsFunc([]string{"read", "write", "observe", "admin"}, r.flags.Changed) {
 		now.Grants = []string{}
 		for _, on := range *r.read {
@@ -83,6 +83,12 @@ func (r rights) change(now api.UserChange) (api.UserChange, error) {
 		}
 		for _, on := range *r.write {
 			now.Grants = append(now.Grants, "write "+on)
+		}
+		for _, on := range slices.Concat(*r.read, *r.write) {
+			// Keys may contain commas, so this cannot be refused.
+			if _, prefix, _ := strings.Cut(on, "/"); strings.Contains(prefix, ",") {
+				s.Note("note: %q is one prefix, including the comma; repeat the flag to grant several", prefix)
+			}
 		}
 		if *r.observe {
 			now.Grants = append(now.Grants, "observe")
@@ -94,10 +100,9 @@ func (r rights) change(now api.UserChange) (api.UserChange, error) {
 	if r.flags.Changed("expires") {
 		now.Expires = nil
 		if *r.expires != "never" {
-			after, err := time.ParseDuration(*r.expires)
+			after, err := shell.ParseDuration(*r.expires)
 			if err != nil || after <= 0 {
-				return now, shell.UsageError(fmt.Errorf("--expires %q: use a duration such as "+
-					"720h, or never", *r.expires))
+				return now, shell.UsageError(fmt.Errorf("--expires %q: use a duration such as 30d or 12h, or never", *r.expires))
 			}
 			at := time.Now().Add(after).UTC().Truncate(time.Second)
 			now.Expires = &at
@@ -113,7 +118,7 @@ func userAdd(s *shell.Session) *cobra.Command {
 	r := addRights(cmd.Flags())
 	save := addSave(cmd.Flags())
 	cmd.RunE = s.Ask(func(cmd *cobra.Command, args []string, c *client.Client) error {
-		to, err := r.change(api.UserChange{})
+		to, err := r.change(s, api.UserChange{})
 		if err == nil && len(to.Grants) == 0 {
 			err = shell.UsageError(errors.New("say what the user may do, with at least one of " +
 				"--read, --write, --observe, --admin"))
@@ -184,7 +189,7 @@ func userSet(s *shell.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		to, err := r.change(api.UserChange{Grants: u.Grants, Expires: u.Expires})
+		to, err := r.change(s, api.UserChange{Grants: u.Grants, Expires: u.Expires})
 		if err != nil {
 			return err
 		}

@@ -36,7 +36,7 @@ func TestUserCommands(t *testing.T) {
 			"rondo_1\n", "n3 did not answer", 0,
 		},
 		{"user add alice", "", "", "--write", shell.ExitUsage},
-		{"user add alice --admin --expires soon", "", "", "720h", shell.ExitUsage},
+		{"user add alice --admin --expires soon", "", "", "30d", shell.ExitUsage},
 		{
 			"user set alice --expires never", `PUT /v1/users/alice {"grants":["read a"]}`,
 			"2040", "", 0,

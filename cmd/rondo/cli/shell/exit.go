@@ -106,8 +106,7 @@ func usageText(cmd *cobra.Command) string {
 
 // advice says what to do about a problem, by its code. nextStep has more specific advice for some.
 var advice = map[api.Code]string{
-	client.CodeUnreachable: "is a node running there? start a cluster with \"rondo dev\", or " +
-		"name a node with --node or RONDO_NODE",
+	client.CodeUnreachable: "is a node running there? give its --http address with --node or RONDO_NODE; if you have no cluster yet, try \"rondo dev\"",
 	client.CodeNoAnswer: "try again, with a longer --timeout or another --node; it must be the " +
 		"--http address of a node",
 	api.CodeTooManySiblings: "get the key with --context-file, merge its versions, put the " +

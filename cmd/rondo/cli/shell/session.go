@@ -279,7 +279,7 @@ func AddLimit(flags *pflag.FlagSet) *time.Duration {
 	var limit time.Duration
 	flags.Func("timeout", "`TIME` to wait at most, such as 10m (default: as long as it takes)",
 		func(text string) (err error) {
-			if limit, err = time.ParseDuration(text); err == nil && limit < 0 {
+			if limit, err = ParseDuration(text); err == nil && limit < 0 {
 				err = errors.New("must not be negative")
 			}
 			return err

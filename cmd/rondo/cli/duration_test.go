@@ -1,0 +1,40 @@
+package cli
+
+import (
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+func TestDurationsHaveDaysAndWeeks(t *testing.T) {
+	s := &shell.Session{}
+	var check func(cmd *cobra.Command)
+	check = func(cmd *cobra.Command) {
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			if f.Value.Type() != "duration" {
+				return
+			}
+			if err := f.Value.Set("1w1.5d30m"); err != nil || f.Value.String() != "204h30m0s" {
+				t.Errorf("%s --%s: got %s, %v", cmd.CommandPath(), f.Name, f.Value, err)
+			}
+		})
+		for _, sub := range cmd.Commands() {
+			check(sub)
+		}
+	}
+	check(newRootCommand(s))
+
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	r := addRights(flags)
+	if err := flags.Set("expires", "30d"); err != nil {
+		t.Fatal(err)
+	}
+	user, err := r.change(s, api.UserChange{})
+	if err != nil || time.Until(*user.Expires).Round(24*time.Hour) != 30*24*time.Hour {
+		t.Errorf("--expires 30d: got %v, %v", user.Expires, err)
+	}
+}
