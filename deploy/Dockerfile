@@ -8,12 +8,13 @@ RUN go mod download
 COPY . .
 # The final stage has no shell, so the directories are made here and copied with their owner. A new volume on /secret or
 # /data gets the same owner.
-RUN CGO_ENABLED=0 go build -trimpath -ldflags="-s -w" -o /out/rondo ./cmd/rondo && mkdir -p /out/data /out/secret
+RUN CGO_ENABLED=0 go build -trimpath -ldflags="-s -w" -o /out/rondo ./cmd/rondo && mkdir -p /out/data /out/secret /out/tmp
 
 FROM scratch
 COPY --from=build /out/rondo /rondo
 COPY --from=build --chown=65532:65532 /out/data /data
 COPY --from=build --chown=65532:65532 /out/secret /secret
+COPY --from=build --chown=65532:65532 /out/tmp /tmp
 USER 65532:65532
 # Clients and other nodes must reach the node from outside the container. So it does not start without a cluster secret
 # (RONDO_SECRET_FILE), or RONDO_INSECURE=true.

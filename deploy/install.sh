@@ -80,6 +80,7 @@ for unit in rondo.service rondo-backup.service rondo-backup.timer; do
 	place 644 "$unit" "/usr/local/lib/systemd/system/$unit"
 done
 [ -e "$dest/etc/rondo/rondo.env" ] || place 644 rondo.env /etc/rondo/rondo.env
+[ -e "$dest/etc/rondo/backup.env" ] || place 600 backup.env /etc/rondo/backup.env
 if [ -z "$dest" ]; then
 	systemctl daemon-reload
 	if systemctl --quiet is-active rondo; then

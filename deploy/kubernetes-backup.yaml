@@ -1,10 +1,11 @@
 # A backup to S3 every night, of the cluster in kubernetes.yaml. It needs a user who may read
 # everything, the authority of the cluster, and access to the place in S3:
 #
-#   kubectl create secret generic rondo-backup \
-#     --from-literal=password="$(kubectl exec rondo-0 -- /rondo user add backup --read '*')" \
-#     --from-literal=ca="$(kubectl exec rondo-0 -- /rondo ca)" \
-#     --from-literal=access-key-id=… --from-literal=secret-access-key=…
+#   mkdir -m 700 access     # files, because other users of the machine can see arguments
+#   kubectl exec rondo-0 -- /rondo user add backup --read '*' > access/password
+#   kubectl exec rondo-0 -- /rondo ca > access/ca
+#   (write the S3 key to access/access-key-id and access/secret-access-key, without a newline)
+#   kubectl create secret generic rondo-backup --from-file=access && rm -r access
 #   kubectl apply -f deploy/kubernetes-backup.yaml
 #   kubectl create job --from=cronjob/rondo-backup first-backup     # now, to see that it works
 apiVersion: batch/v1
@@ -18,6 +19,7 @@ spec:
   startingDeadlineSeconds: 3600
   jobTemplate:
     spec:
+      activeDeadlineSeconds: 72000 # a job that hangs must not block the next night's
       backoffLimit: 3 # the next attempt uses what the last one has written
       template:
         metadata:
@@ -34,7 +36,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: backup
-              image: rondo:latest # the same as that of the nodes
+              image: rondo:0.1.0 # the same as that of the nodes
               imagePullPolicy: IfNotPresent
               command: [/rondo, backup, "s3://my-bucket/rondo", --keep, "24h,7d,12w"]
               env:

@@ -12,11 +12,11 @@ apiVersion: v1
 kind: Service
 metadata:
   name: rondo-nodes
-  labels: {app.kubernetes.io/name: rondo}
+  labels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: rondo}
+  selector: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
   ports:
     - {name: http, port: 7070}
     - {name: peer, port: 7071}
@@ -28,13 +28,30 @@ apiVersion: v1
 kind: Service
 metadata:
   name: rondo
-  labels: {app.kubernetes.io/name: rondo}
+  labels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
 spec:
-  selector: {app.kubernetes.io/name: rondo}
+  selector: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
   ports:
     - {name: http, port: 7070, targetPort: http}
 ---
-# Whoever empties machines may take one node at a time.
+# Only the nodes reach each other's replica and gossip ports. Add "from" to the first rule to limit
+# who reaches the API.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: rondo
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 7070}]
+    - ports: [{port: 7071}, {port: 7072}, {port: 7072, protocol: UDP}]
+      from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
+---
+# Node drains evict one pod at a time. This does not limit scaling down.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -42,22 +59,24 @@ metadata:
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {app.kubernetes.io/name: rondo}
+    matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: rondo
-  labels: {app.kubernetes.io/name: rondo}
+  labels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
 spec:
+  # Change the number here, never with "kubectl scale": the next apply would undo that, and remove
+  # pods that still own data. Lower it by one at a time, after "rondo leave" in the last pod.
   replicas: 3
   serviceName: rondo-nodes
   podManagementPolicy: Parallel # a node is ready only when it has reached others
   selector:
-    matchLabels: {app.kubernetes.io/name: rondo}
+    matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: rondo}
+      labels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
     spec:
       # Time for the preStop command, and 15 s for the node to drain.
       terminationGracePeriodSeconds: 320
@@ -70,21 +89,22 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      # Where there are enough machines and zones, DoNotSchedule makes sure of it.
+      # Pods share a machine only if there are fewer machines than pods. Zones are a preference.
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
-            matchLabels: {app.kubernetes.io/name: rondo}
+            matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor # machines that cannot take the pod do not count
           labelSelector:
-            matchLabels: {app.kubernetes.io/name: rondo}
+            matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
       containers:
         - name: rondo
-          image: rondo:latest # from your registry, with a version
+          image: rondo:0.1.0 # from your registry; to upgrade, change the version and apply
           imagePullPolicy: IfNotPresent
           env:
             - {name: RONDO_JOIN, value: "rondo-nodes:7072"}
@@ -117,6 +137,7 @@ spec:
             failureThreshold: 2
           lifecycle:
             # A rolling update, or an eviction, waits until every quorum can be met without this node.
+            # It protects against one stop at a time, and after five minutes the pod stops anyway.
             preStop:
               exec: {command: [/rondo, safe-to-stop, --wait, --timeout=5m]}
           resources:
@@ -137,5 +158,6 @@ spec:
         name: data
       spec:
         accessModes: [ReadWriteOnce]
+        # storageClassName: ssd # without it, the default class
         resources:
           requests: {storage: 20Gi}

@@ -20,6 +20,22 @@ import (
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
+// Outages, missing backups and expiring certificates fire the alerts that they should, and no others.
+func TestAlertRules(t *testing.T) {
+	t.Parallel()
+	promtool, err := exec.LookPath("promtool")
+	if err != nil {
+		effort.Missing(t, "there is no promtool; Debian has it in the package prometheus")
+	}
+	const cases = "prometheus/rules_test.yaml"
+	for _, name := range []string{rules, cases} {
+		read(t, name) // so that go test does not reuse its result after a change
+	}
+	if out, err := exec.CommandContext(t.Context(), promtool, "test", "rules", cases).CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
 // A real Prometheus scrapes a real cluster. A node is killed: its alert fires, and ends when the
 // node is back. The rules are those of the file, but for the times, which are shorter.
 func TestAlertsOfPrometheus(t *testing.T) {
@@ -91,7 +107,9 @@ func TestAlertsOfPrometheus(t *testing.T) {
 		}
 		t.Fatalf("never %s; at the end: %s", what, seen)
 	}
-	await("quiet", func(up int, firing []string) bool { return up == 3 && len(firing) == 0 })
+	await("quiet", func(up int, firing []string) bool {
+		return up == 3 && slices.Equal(firing, []string{"RondoBackupMissing"}) // nobody has made one
+	})
 	if err := nodes[1].Kill(); err != nil {
 		t.Fatal(err)
 	}

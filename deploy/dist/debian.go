@@ -14,6 +14,7 @@ var places = map[string]string{
 	"rondo":                  "usr/bin/rondo",
 	"rondo.service":          "usr/lib/systemd/system/rondo.service",
 	"rondo.env":              "etc/rondo/rondo.env",
+	"backup.env":             "etc/rondo/backup.env",
 	"rondo-backup.service":   "usr/lib/systemd/system/rondo-backup.service",
 	"rondo-backup.timer":     "usr/lib/systemd/system/rondo-backup.timer",
 	"LICENSE":                "usr/share/doc/rondo/copyright",
@@ -41,7 +42,7 @@ func (b *builder) debian(arch string, files []file) ([]byte, error) {
 		size += len(f.data)
 	}
 	control := []file{
-		{"md5sums", 0o644, sums.Bytes()}, {"conffiles", 0o644, []byte("/etc/rondo/rondo.env\n")},
+		{"md5sums", 0o644, sums.Bytes()}, {"conffiles", 0o644, []byte("/etc/rondo/rondo.env\n/etc/rondo/backup.env\n")},
 	}
 	for _, name := range []string{"control", "postinst", "prerm", "postrm"} {
 		text, err := os.ReadFile(filepath.Join(b.source, "deploy", "debian", name))

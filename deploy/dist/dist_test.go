@@ -166,7 +166,7 @@ func TestInstall(t *testing.T) {
 	for _, name := range []string{
 		"usr/local/share/bash-completion/completions/rondo", "usr/local/share/doc/rondo/NOTICES",
 		"usr/local/lib/systemd/system/rondo.service", "etc/rondo/rondo.env",
-		"usr/local/lib/systemd/system/rondo-backup.timer",
+		"usr/local/lib/systemd/system/rondo-backup.timer", "etc/rondo/backup.env",
 	} {
 		if info, err := os.Stat(filepath.Join(root, name)); err != nil || info.Size() == 0 {
 			t.Errorf("%s: %v", name, err)
@@ -242,7 +242,7 @@ func TestDebianPackage(t *testing.T) {
 		}
 	}
 	if b, _ := os.ReadFile(filepath.Join(control, "conffiles")); string(b) !=
-		"/etc/rondo/rondo.env\n" {
+		"/etc/rondo/rondo.env\n/etc/rondo/backup.env\n" {
 		t.Errorf("conffiles: %q", b)
 	}
 }

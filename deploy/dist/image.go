@@ -42,13 +42,13 @@ func (b *builder) image(arch string, files []file, tags ...string) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	content := []file{{"data/", 0o755, nil}, {"secret/", 0o700, nil}}
+	content := []file{{"data/", 0o755, nil}, {"secret/", 0o700, nil}, {"tmp/", 0o755, nil}}
 	for _, f := range files {
 		if f.name == "rondo" || f.name == "LICENSE" || f.name == "NOTICES" {
 			content = append(content, f)
 		}
 	}
-	layer, err := archived(b.time, content, map[string]int{"data/": user, "secret/": user})
+	layer, err := archived(b.time, content, map[string]int{"data/": user, "secret/": user, "tmp/": user})
 	if err != nil {
 		return nil, err
 	}

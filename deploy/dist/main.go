@@ -221,13 +221,17 @@ func (b *builder) pack(system, arch, binary string) error {
 	files = append(files, b.shared...)
 	if system == "linux" {
 		for _, name := range []string{
-			"rondo.service", "rondo.env", "rondo-backup.service", "rondo-backup.timer",
+			"rondo.service", "rondo.env", "rondo-backup.service", "rondo-backup.timer", "backup.env",
 		} {
 			text, err := os.ReadFile(filepath.Join(b.source, "deploy", name))
 			if err != nil {
 				return err
 			}
-			files = append(files, file{name, 0o644, text})
+			f := file{name, 0o644, text}
+			if name == "backup.env" {
+				f.mode = 0o600 // operators put keys into it
+			}
+			files = append(files, f)
 		}
 	}
 	base := fmt.Sprintf("rondo_%s_%s_%s", b.version, system, arch)

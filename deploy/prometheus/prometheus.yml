@@ -15,7 +15,7 @@ scrape_configs:
     #   rondo ca > ca.pem
     # scheme: https
     # basic_auth: {username: prometheus, password_file: prometheus.password}
-    # tls_config: {ca_file: ca.pem}
+    # tls_config: {ca_file: ca.pem, server_name: rondo}
 
   # One DNS name for all nodes, as in compose.scale.yaml or a headless Kubernetes service:
   # - job_name: rondo

@@ -6,6 +6,36 @@ groups:
     rules:
       # Somebody should get up.
 
+      # These two need no metric from a node. The first also fires if discovery finds no node.
+      - alert: RondoClusterDown
+        expr: absent(up{job="rondo"} == 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No node of the cluster answers.
+          description: >-
+            Start all nodes at the same time. If they are running, check the network, their
+            certificates, and the password of Prometheus.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations.md#stopping-and-starting
+
+      - alert: RondoMajorityDown
+        expr: avg(up{job="rondo"}) > 0 <= 0.5
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: At least half of the nodes do not answer, so quorums are likely to fail.
+          description: >-
+            "rondo status" says which nodes are down. Start them, or reconnect them.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations.md#what-breaks-and-what-to-do
+
+      - alert: RondoCertificateExpired
+        expr: rondo_http_certificate_expiry_seconds <= 0
+        labels: {severity: critical}
+        annotations:
+          summary: The TLS certificate of {{ $labels.instance }} has expired, and clients refuse it.
+          description: Replace the files in --http-cert and --http-key. No restart is needed.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations.md#https
+
       - alert: RondoRequestsFail
         expr: >-
           sum by (op) (rate(rondo_quorum_operations_total{outcome=~"quorum_unavailable|quorum_timeout|not_ready"}[5m])) > 0.1
@@ -46,9 +76,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: >-
-            {{ $labels.instance }} does not answer. Reads and writes go on, but another failure
-            may stop some.
+          summary: "{{ $labels.instance }} does not answer."
           description: >-
             Start it, or check its machine and network. What it misses is delivered when it is
             back.
@@ -144,6 +172,28 @@ groups:
             Nothing has made a backup since. Look at what should: "systemctl status rondo-backup",
             or "kubectl get jobs".
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations.md#back-up-every-night
+
+      # The age is missing until the first backup succeeds, so RondoBackupOld cannot see this.
+      - alert: RondoBackupMissing
+        expr: absent(rondo_backup_age_seconds) and on() max(up{job="rondo"}) == 1
+        for: 26h
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster has never been backed up.
+          description: >-
+            Set up a nightly backup, or find out why it fails: "systemctl status rondo-backup", or
+            "kubectl get jobs".
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations.md#back-up-every-night
+
+      - alert: RondoCertificateExpiresSoon
+        expr: rondo_http_certificate_expiry_seconds > 0 < 14 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
+          description: Renew the files in --http-cert and --http-key. No restart is needed.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations.md#https
 
       - alert: RondoCopyOld
         expr: max(rondo_link_age_seconds) > 60

@@ -37,6 +37,7 @@ const controlVariable = "RECIPE_CONTROL"
 const words = `
 start()   { "$HELPER" start "$1"; }
 stop()    { "$HELPER" stop "$1"; }
+release() { rondo version | sed -nE 's/^rondo ([0-9.]+).*/\1/p'; }
 install() { "$HELPER" install "$1"; }
 wipe()    { "$HELPER" wipe "$1"; }
 url()     { "$HELPER" url "$1"; }

@@ -17,6 +17,7 @@ import (
 	apps "k8s.io/api/apps/v1"
 	batch "k8s.io/api/batch/v1"
 	core "k8s.io/api/core/v1"
+	networking "k8s.io/api/networking/v1"
 	policy "k8s.io/api/policy/v1"
 	"sigs.k8s.io/yaml"
 )
@@ -90,6 +91,8 @@ func (m *manifest) add(text []byte) error {
 		var o policy.PodDisruptionBudget
 		err = yaml.UnmarshalStrict(text, &o)
 		m.Budgets[o.Name] = &o
+	case "networking.k8s.io/v1 NetworkPolicy":
+		err = yaml.UnmarshalStrict(text, &networking.NetworkPolicy{})
 	case "apps/v1 StatefulSet":
 		var o apps.StatefulSet
 		err = yaml.UnmarshalStrict(text, &o)

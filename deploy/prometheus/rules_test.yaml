@@ -1,0 +1,89 @@
+# Which alerts fire in which situation: promtool test rules rules_test.yaml
+rule_files: [rules.yaml]
+evaluation_interval: 1m
+
+tests:
+  - name: all nodes are down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1 0x10}
+      - {series: 'up{job="rondo", instance="n2"}', values: 1 0x10}
+      - {series: 'up{job="rondo", instance="n3"}', values: 1 0x10}
+    promql_expr_test:
+      - expr: &firing count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 0m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="RondoClusterDown", severity="critical"}', value: 1}
+          - {labels: '{alertname="RondoNodeDown", severity="warning"}', value: 3}
+
+  - name: discovery finds no node
+    interval: 1m
+    input_series: []
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="RondoClusterDown", severity="critical"}', value: 1}
+
+  - name: two of three nodes are down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x10}
+      - {series: 'up{job="rondo", instance="n2"}', values: 0x10}
+      - {series: 'up{job="rondo", instance="n3"}', values: 0x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="RondoMajorityDown", severity="critical"}', value: 1}
+          - {labels: '{alertname="RondoNodeDown", severity="warning"}', value: 2}
+
+  - name: one of three nodes is down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x10}
+      - {series: 'up{job="rondo", instance="n2"}', values: 1x10}
+      - {series: 'up{job="rondo", instance="n3"}', values: 0x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="RondoNodeDown", severity="warning"}', value: 1}
+
+  - name: the first backup succeeds only after 28 hours
+    interval: 4m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x450}
+      - {series: 'rondo_backup_age_seconds', values: _x420 0+240x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 25h
+        exp_samples: []
+      - expr: *firing
+        eval_time: 27h
+        exp_samples:
+          - {labels: '{alertname="RondoBackupMissing", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 29h
+        exp_samples: []
+
+  - name: a certificate runs out
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x60}
+      - {series: 'rondo_http_certificate_expiry_seconds', values: 2000000x19 1000x19 0-60x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="RondoCertificateExpiresSoon", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 45m
+        exp_samples:
+          - {labels: '{alertname="RondoCertificateExpired", severity="critical"}', value: 1}
