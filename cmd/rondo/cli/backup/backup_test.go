@@ -138,7 +138,7 @@ func (t *table) write(s store.Store, keep string) (w *Writer, b *Backup, err err
 	if err := rules.Set(keep); err != nil {
 		return w, b, err
 	}
-	_, err = rules.Prune(ctx, s)
+	_, err = rules.Prune(ctx, s, "c")
 	return w, b, err
 }
 

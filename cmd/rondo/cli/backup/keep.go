@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -81,19 +82,21 @@ type Pruned struct {
 	HeldBytes int64
 }
 
-// Prune removes the backups that the rules do not keep, and the data files that no backup needs.
+// Prune removes the backups of a cluster that the rules do not keep, and the data files that no
+// backup needs. Backups of other clusters stay: two first runs at once can leave them in one place.
 // Files that are younger than a day may belong to a backup that still runs, and are left for the
 // next time. While a manifest is damaged, nobody knows which files it needs, so all of them stay.
-func (k *Keep) Prune(ctx context.Context, s store.Store) (Pruned, error) {
+func (k *Keep) Prune(ctx context.Context, s store.Store, cluster string) (Pruned, error) {
 	var pruned Pruned
 	all, damaged, err := All(ctx, s)
 	if err != nil {
 		return pruned, err
 	}
-	stay := k.selectOf(all)
+	isForeign := func(b *Backup) bool { return b.Cluster != cluster }
+	stay := k.selectOf(slices.DeleteFunc(slices.Clone(all), isForeign))
 	needed := map[string]bool{}
 	for _, b := range all {
-		if !stay[b] {
+		if !stay[b] && !isForeign(b) {
 			if err := s.Remove(ctx, b.path()); err != nil {
 				return pruned, err
 			}

@@ -57,7 +57,7 @@ func decodeManifest(name string, text []byte) (*Backup, error) {
 	}
 	switch {
 	case b.Format > format:
-		return nil, errors.New("this version of rondo cannot read it: use the later one that wrote it")
+		return nil, fmt.Errorf("it %w by this version of rondo: use the later one that wrote it", store.ErrUnreadable)
 	case b.Format != wantFormat:
 		return nil, errors.New("it is not a manifest")
 	case b.Number < 1:

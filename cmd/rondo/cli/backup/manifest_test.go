@@ -3,11 +3,14 @@ package backup
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"maps"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
 )
 
 func mustWrite(t *testing.T, keys *table, s *memory, keep string) *Backup {
@@ -92,16 +95,49 @@ func TestDamagedManifest(t *testing.T) {
 					t.Error("a backup has other keys")
 				}
 				keep := Keep{{1, 'd'}}
-				held, err := keep.Prune(t.Context(), s)
+				held, err := keep.Prune(t.Context(), s, "c")
 				if err != nil || held.HeldBytes == 0 || held.Bytes != 0 {
 					t.Errorf("with the damaged manifest: %+v, %v", held, err)
 				}
 				delete(s.files, old.path())
-				freed, err := keep.Prune(t.Context(), s)
+				freed, err := keep.Prune(t.Context(), s, "c")
 				if err != nil || freed != (Pruned{Bytes: held.HeldBytes}) {
 					t.Errorf("without it: %+v, %v", freed, err)
 				}
 			})
 		})
+	}
+}
+
+func TestBackupsOfOtherClustersStay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemory()
+		foreignKeys := newTable(3, 10)
+		foreign := mustWrite(t, foreignKeys, s, "")
+		foreign.Cluster = "other"
+		text, err := encodeManifest(foreign)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.files[foreign.path()] = text
+		time.Sleep(2 * youngFor)
+
+		for range 3 {
+			mustWrite(t, newTable(4, 200), s, "1d")
+		}
+		if s.files[foreign.path()] == nil {
+			t.Fatal("the other cluster's backup was removed")
+		}
+		if !maps.Equal(restore(t, s, foreign), foreignKeys.values) {
+			t.Error("the other cluster's backup has other keys")
+		}
+	})
+}
+
+// Verify advises to remove damaged files, unless they are unreadable.
+func TestLaterFormatIsUnreadable(t *testing.T) {
+	_, err := decodeManifest("", []byte(`{"format":99}`))
+	if !errors.Is(err, store.ErrUnreadable) {
+		t.Errorf("got %v", err)
 	}
 }

@@ -226,6 +226,7 @@ func (c contents) changesTo(others contents) contents {
 }
 
 // put encrypts and writes a file, unless an earlier run that was interrupted has just done so.
+// Encrypted files never match those of an earlier run, because encryption is randomized.
 func (w *Writer) put(ctx context.Context, packed []byte) (File, error) {
 	if w.recipients.Encrypts() {
 		var err error

@@ -205,7 +205,7 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, options backu
 	if options.keep == nil {
 		return nil
 	}
-	pruned, err := options.keep.Prune(ctx, to)
+	pruned, err := options.keep.Prune(ctx, to, cluster.Cluster)
 	if err != nil {
 		return fmt.Errorf("the backup is complete, but old ones could not be removed: %w", err)
 	}

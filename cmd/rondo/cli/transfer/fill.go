@@ -38,8 +38,9 @@ const listedFailures = 20
 // tally counts keys. Several fillers may share it.
 type tally struct {
 	copied, same, kept, bytes atomic.Int64
-	wrote                     atomic.Bool // something may be written
-	clockBehind               atomic.Bool // a restored revision was ahead of the cluster's clock
+	expired                   atomic.Int64 // by the clock of this machine
+	wrote                     atomic.Bool  // something may be written
+	clockBehind               atomic.Bool  // a restored revision was ahead of the cluster's clock
 
 	mu       sync.Mutex // guards the next two
 	failed   int
@@ -76,6 +77,9 @@ func (t *tally) report(s *shell.Session) error {
 	if t.clockBehind.Load() {
 		s.Note("warning: the clocks of this cluster are behind the revisions that were written. Correct them before you use locks: keys that were not written, such as released locks, get their revisions from the clock")
 	}
+	if n := t.expired.Load(); n > 0 {
+		s.Note("left out %s: expired, by the clock of this machine", shell.Plural(n, "key"))
+	}
 	if t.failed == 0 {
 		return nil
 	}
@@ -108,8 +112,12 @@ func (x *filler) aim(c *client.Client, settings api.Bucket) {
 func (x *filler) fill(ctx context.Context, objects []api.Object) error {
 	left := pending{}
 	for _, o := range objects {
-		if versions := unexpired(o.Values, time.Now()); len(versions) > 0 {
+		versions := unexpired(o.Values, time.Now())
+		switch {
+		case len(versions) > 0:
 			left[o.Key] = &pendingKey{versions: versions}
+		case len(o.Values) > 0:
+			x.expired.Add(1)
 		}
 	}
 	total := len(left)
@@ -205,9 +213,13 @@ func (x *filler) decide(left pending, there *api.Object) (write api.Operation, n
 
 // batchLength returns how many of the writes go into the next request. A large one goes alone.
 func batchLength(writes []api.Operation) int {
+	const versionOverhead = 100 // bytes of field names, expiry and revision
 	size := 0
 	for i, write := range writes {
-		size += len(write.Key) + dataSize(write.Restore)
+		size += len(write.Key)
+		for _, v := range write.Restore {
+			size += versionOverhead + len(v.ContentType) + len(v.Data)
+		}
 		if size > batchBytes {
 			return max(i, 1)
 		}

@@ -1,4 +1,5 @@
-// Package transfer has the commands that import and export keys and values.
+// Package transfer has the commands that move many keys: import, export, copy, empty, backup and
+// restore.
 package transfer
 
 import (

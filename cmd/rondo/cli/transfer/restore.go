@@ -25,6 +25,7 @@ type restorer struct {
 	overwrite, dry         bool
 	keepSettings           bool
 	refused                []error // why buckets were left out
+	failedUsers            int
 	tally
 }
 
@@ -170,6 +171,10 @@ func (x *restorer) restore(
 	if n := len(x.refused); n > 0 {
 		return shell.Fail(shell.ExitFailure, fmt.Errorf("%s could not be restored", shell.Plural(n, "bucket")),
 			"restore under a new name with --bucket BUCKET --as NEW, or accept the present settings with --keep-settings")
+	}
+	if failure == nil && x.failedUsers > 0 {
+		return shell.Fail(shell.ExitFailure, fmt.Errorf("%s could not be restored", shell.Plural(x.failedUsers, "user")),
+			"create them with rondo user add")
 	}
 	return failure
 }

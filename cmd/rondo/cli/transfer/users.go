@@ -31,6 +31,7 @@ func readUsers(ctx context.Context, c *client.Client) ([]api.User, error) {
 
 // restoreUsers creates the users of a backup that the cluster lacks. It never changes an existing
 // user: that could bring back a password that was replaced, or lock out whoever runs the restore.
+// Users that cannot be created are reported and counted, so that the keys are restored all the same.
 func (x *restorer) restoreUsers(ctx context.Context, s *shell.Session, r *backup.Reader) error {
 	users, err := r.Users(ctx)
 	if err != nil {
@@ -50,7 +51,6 @@ func (x *restorer) restoreUsers(ctx context.Context, s *shell.Session, r *backup
 		exists[u.Name] = true
 	}
 	var restored, existing, expired int
-	var failures []error
 	for _, u := range users {
 		if exists[u.Name] {
 			existing++
@@ -69,17 +69,19 @@ func (x *restorer) restoreUsers(ctx context.Context, s *shell.Session, r *backup
 			restored++
 			continue
 		}
-		failures = append(failures, fmt.Errorf("restore user %s: %w", u.Name, err))
 		if ctx.Err() != nil || client.IsTemporary(err) {
-			break // the other users would fail in the same way
+			// The other users and the keys would fail in the same way.
+			return fmt.Errorf("restore user %s: %w", u.Name, err)
 		}
+		s.Note("user %s: %v", u.Name, err)
+		x.failedUsers++
 	}
 	did := "restored"
 	if x.dry {
 		did = "would restore"
 	}
 	summary := fmt.Sprintf("%s %s; skipped %d that exist and %d that have expired\n", did, shell.Plural(restored, "user"), existing, expired)
-	return errors.Join(append(failures, s.Say(summary))...)
+	return s.Say(summary)
 }
 
 // addUser creates a user with its password hash.

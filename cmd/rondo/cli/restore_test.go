@@ -1,0 +1,61 @@
+package cli
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/cli/backup"
+	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+)
+
+// backupOfOneKey writes a backup with the key k of bucket b and one user, and returns its place.
+func backupOfOneKey(t *testing.T, expires time.Time) string {
+	t.Helper()
+	place := t.TempDir()
+	w, err := backup.NewWriter(t.Context(), store.Folder(place), "c", nil, backup.Recipients{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := w.AddUsers(t.Context(), []api.User{{Name: "alice", Grants: []string{"read b/a*"}}}); err != nil {
+		t.Fatal(err)
+	}
+	w.Bucket("b", api.DefaultBucket)
+	value := api.Value{Data: []byte("1"), ContentType: "application/json", Expires: expires}
+	if err := w.Add(t.Context(), "k", []api.Value{value}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := w.Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	return place
+}
+
+func TestRefusedUserDoesNotStopRestore(t *testing.T) {
+	f := newFake(t)
+	f.pages["/v1/users"] = `{"users":[]}`
+	f.refuse = func(r *http.Request) (int, string) {
+		if r.URL.Path == "/v1/users/alice" {
+			return http.StatusBadRequest, "invalid_argument"
+		}
+		return 0, ""
+	}
+	_, stderr, code := rondo(t, f, "", "restore", backupOfOneKey(t, time.Time{}), "--users")
+	if code != shell.ExitFailure || !strings.Contains(stderr, "1 user could not be restored") {
+		t.Errorf("got exit %d:\n%s", code, stderr)
+	}
+	if got := f.value(t, "b", "k"); string(got) != "1" {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestRestoreReportsExpiredKeys(t *testing.T) {
+	place := backupOfOneKey(t, time.Now().Add(-time.Hour))
+	_, stderr, code := rondo(t, newFake(t), "", "restore", place)
+	if code != shell.ExitOK || !strings.Contains(stderr, "left out 1 key: expired") {
+		t.Errorf("got exit %d:\n%s", code, stderr)
+	}
+}

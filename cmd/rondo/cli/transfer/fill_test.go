@@ -1,0 +1,20 @@
+package transfer
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/rondodb/rondo/api"
+)
+
+// A batch that is too large is refused as a whole, so some keys would keep others from coming back.
+func TestBatchOfEmptySiblingsFits(t *testing.T) {
+	empty := api.Value{ContentType: "text/" + strings.Repeat("x", 250)}
+	write := api.Operation{Key: "k", Restore: slices.Repeat([]api.Value{empty}, 100)}
+	writes := slices.Repeat([]api.Operation{write}, api.MaxBatch)
+	size := batchLength(writes) * len(api.AppendOperation(nil, &write))
+	if size > api.MaxBatchBytes {
+		t.Errorf("the batch has %d bytes", size)
+	}
+}
