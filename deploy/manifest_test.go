@@ -19,3 +19,13 @@ func TestManifestsCanBeAppliedAgain(t *testing.T) {
 		t.Errorf("the images are %s and %s, want the same version", nodes, backup)
 	}
 }
+
+// Operators edit rondo.env. When a release changes it too, dpkg asks which one to keep, in spite of
+// -y, and fails if there is nobody to answer.
+func TestUpgradeKeepsEditedSettings(t *testing.T) {
+	for line := range strings.Lines(read(t, "../docs/operations.md")) {
+		if strings.HasPrefix(line, "install()") && !strings.Contains(line, "--force-confold") {
+			t.Errorf("the upgrade may stop at a question: %s", line)
+		}
+	}
+}

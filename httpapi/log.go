@@ -234,7 +234,8 @@ func (x *request) addAudit(key string, code quorum.Code, refused bool) {
 	}
 	path, _, _ := strings.Cut(strings.Replace(x.pattern, "/{name}", "", 1), "{")
 	line.action = x.r.Method + " " + strings.TrimRight(path, "/*")
-	if refused {
+	// Anybody can make a request fail before its rights are checked, such as with a malformed header.
+	if refused || !x.authorized {
 		x.addRefusal(line)
 		return
 	}
@@ -323,10 +324,14 @@ func (x *request) describeChange() string {
 	if json.Unmarshal(x.body, &fields) != nil {
 		return ""
 	}
+	_, setsPassword := fields["password_hash"]
 	if shown, restricted := auditedFields[x.op]; restricted {
 		maps.DeleteFunc(fields, func(name string, _ json.RawMessage) bool {
 			return !slices.Contains(shown, name)
 		})
+	}
+	if setsPassword { // or it would pass for a mere change of grants
+		fields["password_hash"] = json.RawMessage(`"(hidden)"`)
 	}
 	if len(fields) == 0 {
 		return ""

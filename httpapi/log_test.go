@@ -274,3 +274,30 @@ func TestAuditAllowanceOfAllStrangers(t *testing.T) {
 		}
 	})
 }
+
+// A request that fails before its rights are checked counts as a refusal, whatever its error is.
+func TestAuditLimitsUnauthorizedRequests(t *testing.T) {
+	f := newReplica(t)
+	log := &lockedBuffer{}
+	reader := f.addUser(t, "reader", time.Time{}, "read b")
+	inBubble(t, f, func(c *Config) {
+		c.Anonymous = 0
+		c.Audit = AuditWrites
+		c.Logger = slog.New(slog.NewTextHandler(log, nil))
+	}, func(t *testing.T, p *pipes, _ *Server) {
+		for range auditsPerMinute + 5 {
+			p.status(rawRequest("one", "PUT /v1/kv/b/k", "", "Authorization: Bearer another"))
+			p.status(rawRequest(reader, "PUT /v1/kv/b/k?unknown=1", ""))
+		}
+	})
+	if n := strings.Count(log.String(), "msg=audit"); n != 2*auditsPerMinute {
+		t.Errorf("got %d lines, want %d", n, 2*auditsPerMinute)
+	}
+}
+
+func TestAuditShowsThatPasswordIsSet(t *testing.T) {
+	x := &request{op: "users", status: http.StatusOK, body: []byte(`{"grants":[],"password_hash":"abcd"}`)}
+	if got, want := x.describeChange(), `{"grants":[],"password_hash":"(hidden)"}`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/httpapi/watch"
 	"github.com/rondodb/rondo/internal/budget"
@@ -204,5 +205,18 @@ func TestConnectionLimit(t *testing.T) {
 	})
 	if got := log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "LimitNOFILE") {
 		t.Errorf("the log has: %s", got)
+	}
+}
+
+func TestLargeBatchNeedsWriteAccess(t *testing.T) {
+	for action, want := range map[auth.Action]int64{
+		auth.Read:  api.MaxBatchBytes,
+		auth.Write: api.MaxRestoreBytes,
+	} {
+		user := &auth.User{Name: "app", Grants: []auth.Grant{{Action: action, Bucket: "b"}}}
+		x := &request{user: user, bucket: "b", params: params{large: true}}
+		if got := x.batchLimit(); got != want {
+			t.Errorf("%v: got %d, want %d", action, got, want)
+		}
 	}
 }

@@ -41,6 +41,8 @@ type request struct {
 	unread    bool // the body was not read to its end
 	agreed    bool // see beginAgreedChange
 	dryRun    bool // nothing was changed, even if it fails
+	// the user has the rights that the route needs
+	authorized bool
 	// the answer is a stream of lines, so embedded values must not contain line breaks
 	lineFramed bool
 	memory     budget.Share
@@ -95,6 +97,7 @@ func (s *Server) run(w http.ResponseWriter, r *http.Request, to route) {
 	}
 	if err == nil {
 		err = x.authorize(to.need)
+		x.authorized = err == nil
 	}
 	if err == nil {
 		err = x.checkCopy()

@@ -11,9 +11,10 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// batchLimit returns how many bytes the body of a batch may have.
+// batchLimit returns how many bytes the body of a batch may have. A large one costs several times
+// the node's memory budget, so it is only for users who could restore something.
 func (x *request) batchLimit() int64 {
-	if x.params.large {
+	if x.params.large && (x.isAdmin() || len(x.user.Within(auth.Write, x.bucket)) > 0) {
 		return api.MaxRestoreBytes
 	}
 	return api.MaxBatchBytes

@@ -51,39 +51,52 @@ func (b *Budget) free(n, before int64) bool {
 // The zero value is ready. An account must be used with only one budget, whose lock guards it.
 type Account struct{ used int64 }
 
-// tryAcquireFor is TryAcquire for a request of an account.
-func (b *Budget) tryAcquireFor(a *Account, n, before int64) (taken int64, ok bool) {
+// tryAcquireFor is TryAcquire for a share, which may have an account.
+func (b *Budget) tryAcquireFor(s *Share, n int64) (taken int64, ok bool) {
+	a := s.account
+	before := s.Taken
 	if a == nil || b == nil || n <= b.limit/4096 {
 		return b.TryAcquire(n, before)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	alone := a.used == before
-	remaining := b.limit - (b.used - b.excess) - n
-	if !b.free(n, before) || !alone && a.used+n >= remaining {
+	// An account's own excess does count against it, or a request could take any number of shares.
+	excess := b.excessOf(a)
+	if !b.free(n+excess, before-excess) {
 		return 0, false
 	}
-	b.charge(a, n)
+	alone := a.used == s.first().total
+	remaining := b.limit - (b.used - b.excess) - n
+	if !alone && a.used+n >= remaining {
+		return 0, false
+	}
+	b.charge(s, n)
 	return n, true
 }
 
-// charge adds n bytes, which may be negative, to an account. The caller holds mu.
-func (b *Budget) charge(a *Account, n int64) {
+// excessOf returns what an account holds beyond its half. The caller holds mu.
+func (b *Budget) excessOf(a *Account) int64 {
 	half := b.limit/2 - 1 // just below, so that free still admits a large request of another user
-	b.excess -= max(0, a.used-half)
-	a.used += n
-	b.excess += max(0, a.used-half)
+	return max(0, a.used-half)
+}
+
+// charge adds n bytes, which may be negative, to a share's request and account. The caller holds mu.
+func (b *Budget) charge(s *Share, n int64) {
+	b.excess -= b.excessOf(s.account)
+	s.account.used += n
+	b.excess += b.excessOf(s.account)
+	s.first().total += n
 	b.used += n
 }
 
-// releaseFor is Release for a request of an account.
-func (b *Budget) releaseFor(a *Account, n int64) {
-	if a == nil || n == 0 {
-		b.Release(n)
+// releaseFor is Release for all of a share, which may have an account.
+func (b *Budget) releaseFor(s *Share) {
+	if s.account == nil || s.Taken == 0 {
+		b.Release(s.Taken)
 		return
 	}
 	b.mu.Lock()
-	b.charge(a, -n)
+	b.charge(s, -s.Taken)
 	b.freed.Broadcast()
 	b.mu.Unlock()
 }
@@ -121,7 +134,17 @@ func (b *Budget) Release(n int64) {
 type Share struct {
 	of      *Budget
 	account *Account // nil = none
+	origin  *Share   // the first share of the same request; nil = this one
+	total   int64    // in a first share with an account: of all the request's shares; guarded by of.mu
 	Taken   int64    // read-only
+}
+
+// first returns the first share of the same request.
+func (s *Share) first() *Share {
+	if s.origin != nil {
+		return s.origin
+	}
+	return s
 }
 
 // Share returns an empty share.
@@ -130,12 +153,13 @@ func (b *Budget) Share() Share { return Share{of: b} }
 // ShareFor returns an empty share that is charged to an account. It must not be used with Wait.
 func (b *Budget) ShareFor(a *Account) Share { return Share{of: b, account: a} }
 
-// Another returns an empty share of the same budget and account.
+// Another returns one more empty share for the same request. s must not be moved or overwritten
+// until that is released.
 func (s *Share) Another() Share {
 	if s == nil {
 		return Share{}
 	}
-	return Share{of: s.of, account: s.account}
+	return Share{of: s.of, account: s.account, origin: s.first()}
 }
 
 // Grow extends the share to bytes in all, if that is free, and reports whether it has. A nil Share
@@ -144,7 +168,7 @@ func (s *Share) Grow(bytes int64) bool {
 	if s == nil {
 		return true
 	}
-	taken, ok := s.of.tryAcquireFor(s.account, bytes-s.Taken, s.Taken)
+	taken, ok := s.of.tryAcquireFor(s, bytes-s.Taken)
 	s.Taken += taken
 	return ok
 }
@@ -161,7 +185,7 @@ func (s *Share) Wait(bytes int64) bool {
 
 // Release gives everything back.
 func (s *Share) Release() {
-	s.of.releaseFor(s.account, s.Taken)
+	s.of.releaseFor(s)
 	s.Taken = 0
 }
 

@@ -70,7 +70,7 @@ func TestAccountLeavesRoom(t *testing.T) {
 			t.Fatalf("%d bytes: refused in an empty budget", size)
 		}
 		held := []Share{first}
-		for next := first.Another(); next.Grow(size); next = first.Another() {
+		for next := b.ShareFor(&greedy); next.Grow(size); next = b.ShareFor(&greedy) {
 			held = append(held, next)
 		}
 		if len(held) > 1 && b.Used() >= 500 {
@@ -87,5 +87,28 @@ func TestAccountLeavesRoom(t *testing.T) {
 		if b.used != 0 || b.excess != 0 || greedy.used != 0 {
 			t.Errorf("%d bytes: %d are left, %d in excess, %d in the account", size, b.used, b.excess, greedy.used)
 		}
+	}
+}
+
+// A listing holds a value twice: in the share of the read, and in that of the page. As a user's only
+// request, it gets as much as it would without an account, and no more.
+func TestSharesOfOneRequestCountAsOne(t *testing.T) {
+	b := New(1000)
+	var account Account
+	page := b.ShareFor(&account)
+	read := page.Another()
+	if !read.Grow(400) || !page.Grow(400) {
+		t.Fatal("the only request of an account is refused")
+	}
+	if more := read.Another(); more.Grow(400) {
+		t.Error("further shares of a request exceed the budget")
+	}
+	if second := b.ShareFor(&account); second.Grow(100) {
+		t.Error("a second request exceeds the account's half")
+	}
+	read.Release()
+	page.Release()
+	if b.used != 0 || b.excess != 0 || page.total != 0 {
+		t.Errorf("%d bytes are left, %d in excess, %d in the request", b.used, b.excess, page.total)
 	}
 }
