@@ -394,6 +394,7 @@ func (w *walk) readKeys(ctx context.Context, keys []listKey) {
 			if !w.options.Values || !k.live {
 				return
 			}
+			own.Release() // the page takes over; counted twice, a large key would never fit
 			taking.Lock()
 			defer taking.Unlock()
 			w.taken += int64(vclock.EncodedSize(o))

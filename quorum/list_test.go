@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -252,5 +253,17 @@ func TestListWithLittleMemory(t *testing.T) {
 	}
 	if page.Size > 3*size || memory.Used() > 8*size {
 		t.Errorf("a page of %d bytes, and %d in use", page.Size, memory.Used())
+	}
+}
+
+// A key that takes most of the memory budget can be read, so it must also be possible to back it up.
+func TestLargeKeyIsListed(t *testing.T) {
+	c := newCluster(t, 3)
+	defer c.close()
+	mustWrite(t, c.node(1), ring.NewKey("b", "k"), text(strings.Repeat("x", 60_000)), WriteOptions{W: All})
+	memory := budget.New(100_000).Share()
+	page, err := c.node(1).coordinator.List(t.Context(), "b", ListOptions{Limit: 10, Values: true, Memory: &memory})
+	if err != nil || len(page.Keys) != 1 {
+		t.Errorf("%q, %v", page.Keys, err)
 	}
 }

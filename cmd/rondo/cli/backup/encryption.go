@@ -75,6 +75,9 @@ func ReadIdentities(path string) (Identities, error) {
 	if path == "" {
 		return nil, nil
 	}
+	if strings.HasPrefix(path, "AGE-SECRET-KEY-") { // the error of ReadFile would show it
+		return nil, errors.New("--identity takes the name of a file, not the private key itself")
+	}
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("read identity: %w", err)
