@@ -39,11 +39,11 @@ func TestDescribedRequests(t *testing.T) {
 		"name": "n1", "bucket": "b", "key": "k", "node": "n1", "code": "conflict",
 	}
 	// No schema knows what the nodes have given out, how many partitions there are, nor which
-	// buckets have groups or indexes.
+	// buckets have groups or indexes, nor that large=true needs a batch of one restore.
 	given := map[string]string{
 		"context": token, "Rondo-Context": token, "cursor": "", "partition": "0", "from": "",
 		"to": "", "reverse": "false", "by": "", "Idempotency-Key": requestID(time.Now()),
-		"wait": "1ms",
+		"wait": "1ms", "large": "false",
 	}
 	sent := 0
 	for path, item := range v.doc.Paths.Map() {
