@@ -26,7 +26,7 @@ import (
 //
 // The lines to replace must be in the file exactly once, in one function. Where the code has
 // moved on, so must they. Flags may follow the test, such as -rapid.nofailfile where a property
-// would leave a file behind.
+// would leave a file behind, or -test.count where finding the bug depends on scheduling.
 type mutant struct {
 	name, where, test, path, before, after string
 	flags                                  []string
