@@ -369,12 +369,15 @@ const clocksApart = 5 * time.Second
 
 // unannouncedExpiry returns the next expiry in an object that the owners may not announce, in
 // nanoseconds since 1970, or 0. They announce only the end of the last value, and may have done so
-// already.
+// already. The result may be in the past: a value can expire after the read that showed it.
 func unannouncedExpiry(o vclock.Object, now time.Time) (next int64) {
 	for i := range o.Siblings {
 		at := int64(o.Siblings[i].Expiry)
+		if at == 0 || o.Siblings[i].Tombstone {
+			continue
+		}
 		announced := o.Values() == 1 && at >= now.Add(clocksApart).UnixNano()
-		if at > now.UnixNano() && !announced && (next == 0 || at < next) {
+		if !announced && (next == 0 || at < next) {
 			next = at
 		}
 	}

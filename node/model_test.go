@@ -176,15 +176,15 @@ func (r *modelRun) checkTransfers() {
 	for _, bucket := range r.buckets {
 		restored := string(bucket.kind)
 		r.checkTransferred(c, restored, bucket)
-		if len(bucket.list("", time.Now())) == 0 {
-			continue
-		}
 
 		imported := "imported-" + restored
 		if err := target.setBucket("n1", imported, bucket.settings()); err != nil {
 			r.t.Fatal(err)
 		}
 		r.avoidExpiry(bucket, modelMargin)
+		if len(bucket.list("", time.Now())) == 0 { // export refuses an empty bucket
+			continue
+		}
 		file := filepath.Join(r.s.dir, imported)
 		run(r.s, source, "export", restored, file)
 		run(target, target.hosts[0], "import", imported, file)
