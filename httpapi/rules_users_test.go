@@ -38,6 +38,10 @@ func testUsers(c *client) {
 		ask(400, "POST", path, body)
 	}
 	ask(400, "POST", "/v1/users/admin", `{"grants":[]}`)
+	builtIn := c.want(404, Request{Method: "PUT", Target: "/v1/users/admin/password", Body: []byte(`{}`)})
+	if !strings.Contains(string(builtIn.Body), "rondo user add NAME --admin") {
+		c.t.Errorf("the error offers no alternative: %s", builtIn.Body)
+	}
 	ask(400, "POST", "/v1/users/a:b", `{"grants":[]}`)
 	u := ask(200, "POST", path, `{"grants":["write b/x/","read a","read a"]}`)
 	if strings.Join(u.Grants, ",") != "read a,write b/x/" || u.Expires != nil ||

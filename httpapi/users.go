@@ -51,6 +51,9 @@ func (x *request) userGet(context.Context) error {
 func (x *request) userName() string { return x.r.PathValue("name") }
 
 func noUser(name string) error {
+	if name == auth.AdminName {
+		return refusal(api.CodeUserNotFound, "admin is built in and cannot be shown or changed: its password comes from the cluster secret. To log in as an admin, create a user with: rondo user add NAME --admin")
+	}
 	return refusal(api.CodeUserNotFound, "there is no user %s", quoted(name))
 }
 
