@@ -341,7 +341,7 @@ func verifyBackups(ctx context.Context, s *shell.Session, url, identity string) 
 	case err != nil:
 		return fmt.Errorf("verify: %w", err)
 	}
-	next := "remove these files: the next backup writes what is missing anew"
+	next := "remove those of these files that still exist, and make a new backup: it writes anew what it needs. Older backups that need a missing file stay damaged until --keep removes them"
 	for _, d := range damaged {
 		s.Note("%v", d)
 		if errors.Is(d, store.ErrUnreadable) {

@@ -200,7 +200,7 @@ func (x *filler) decide(left pending, there *api.Object) (write api.Operation, n
 		delete(left, there.Key)
 		x.kept.Add(1)
 	case len(key.versions) > 1 && !holdsSiblings:
-		x.fail(left, there.Key, fmt.Errorf("it has %d versions, and this bucket holds only one of each key: merge them, or use a bucket with resolve=siblings", len(key.versions)))
+		x.fail(left, there.Key, fmt.Errorf("it has %d versions, and this bucket holds only one of each key: use a bucket with resolve=siblings; from there, export --siblings newest and import bring one version here", len(key.versions)))
 	case x.dry:
 		x.written(left, there.Key)
 	case len(there.Values) == 0:
