@@ -9,15 +9,17 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"syscall"
 	"time"
 )
 
 // ErrNotFound is the error of Get for a file that is not there.
 var ErrNotFound = fs.ErrNotExist
 
-// ErrUnreadable marks an error of Get that concerns this one file and will not pass, such as a bad
-// sector or a missing permission.
+// ErrUnreadable marks an error of Get that concerns this one file and that a retry will not fix,
+// such as a bad sector or a missing permission. The content of the file may be intact.
 var ErrUnreadable = errors.New("cannot be read")
 
 // Store keeps files. Names have one slash, between a folder and the rest. Stores are safe for
@@ -125,10 +127,18 @@ func syncFolder(path string) error {
 // Get reads a file.
 func (f Folder) Get(_ context.Context, name string) ([]byte, error) {
 	data, err := os.ReadFile(f.path(name))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if concernsOneFile(err) {
 		return nil, fmt.Errorf("%w: %w", ErrUnreadable, err)
 	}
 	return data, err
+}
+
+// concernsOneFile tells a fault of a file from one of the process or the mount, such as too many
+// open files or a stale NFS handle.
+func concernsOneFile(err error) bool {
+	// Some file systems report a wrong checksum as EBADMSG.
+	faults := []error{fs.ErrPermission, syscall.EIO, syscall.EBADMSG, syscall.EISDIR, syscall.ELOOP}
+	return slices.ContainsFunc(faults, func(fault error) bool { return errors.Is(err, fault) })
 }
 
 // List returns the files of a folder, and removes what a process has left that was killed while it
