@@ -42,8 +42,8 @@ func TestEncryptedBackupWithUsers(t *testing.T) {
 	run(shell.ExitOK, "only checksums", "backup", "verify", place)
 	run(shell.ExitOK, "nothing is damaged", "backup", "verify", place, "--identity", identity)
 
-	must(os.WriteFile(filepath.Join(place, "backups", "2020-01-01T00-00-00Z.json"), []byte(`{"format":1}`), 0o600))
-	run(shell.ExitFailure, "has no backup number", "backup", "verify", place)
+	must(os.WriteFile(filepath.Join(place, "backups", "2020-01-01T00-00-00Z-1.json"), []byte(`{}`), 0o600))
+	run(shell.ExitFailure, "is not a manifest", "backup", "verify", place)
 	run(shell.ExitOK, "warning: skipping a backup", "backup", "list", place)
 
 	run(shell.ExitOK, "", "user", "remove", "alice")

@@ -16,11 +16,21 @@ import (
 func backupOfOneKey(t *testing.T, expires time.Time) string {
 	t.Helper()
 	place := t.TempDir()
-	w, err := backup.NewWriter(t.Context(), store.Folder(place), "c", nil, backup.Recipients{})
+	addBackupOfOneKey(t, place, expires)
+	return place
+}
+
+func addBackupOfOneKey(t *testing.T, place string, expires time.Time) {
+	t.Helper()
+	catalog, err := backup.ReadCatalog(t.Context(), store.Folder(place))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := w.AddUsers(t.Context(), []api.User{{Name: "alice", Grants: []string{"read b/a*"}}}); err != nil {
+	w, err := backup.NewWriter(t.Context(), store.Folder(place), "c", catalog, backup.Recipients{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := w.AddUsers(t.Context(), []api.User{{Name: "alice", Grants: []string{"read b/a*"}, PasswordHash: "saved"}}); err != nil {
 		t.Fatal(err)
 	}
 	w.Bucket("b", api.DefaultBucket)
@@ -31,7 +41,6 @@ func backupOfOneKey(t *testing.T, expires time.Time) string {
 	if _, err := w.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	return place
 }
 
 func TestRefusedUserDoesNotStopRestore(t *testing.T) {

@@ -64,7 +64,7 @@ var allowedImports = map[string][]string{
 		"cmd/rondo/cli/dev", "cmd/rondo/cli/link", "cmd/rondo/cli/ring", "cmd/rondo/cli/serve",
 		"cmd/rondo/cli/transfer", "cmd/rondo/cli/verify",
 	},
-	"cmd/rondo/cli/backup":       {"api", "cmd/rondo/cli/backup/store"},
+	"cmd/rondo/cli/backup":       {"api", "cmd/rondo/cli/backup/store", "internal/pacing"},
 	"cmd/rondo/cli/backup/store": nil,
 
 	"cmd/rondo/cli/shell":    {"api", "client", "httpapi/auth", "cmd/rondo/admin", "internal/secret", "internal/humanize"},

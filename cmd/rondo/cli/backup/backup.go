@@ -41,7 +41,7 @@ const (
 type Backup struct {
 	Format  int    `json:"format"`
 	Cluster string `json:"cluster"` // as in api.LastBackup
-	// Number is one more than that of the backup before, whatever the clocks say.
+	// Number is one more than that of the manifest before, even a damaged one, whatever the clocks say.
 	Number int64 `json:"number"`
 	// A backup has each key as it was at some moment between these two.
 	Began time.Time `json:"began"`
@@ -133,31 +133,50 @@ func newPacker(identities Identities) (packer, error) {
 	return packer{in, out, identities}, nil
 }
 
-// Damaged is the error for a file that is missing or is not what was written.
-type Damaged struct {
+// FileError is the error for a file that cannot be used. The file is either damaged, which means
+// missing or not what was written, or unreadable.
+type FileError struct {
 	File string // its name in the store
 	Err  error
 }
 
-func (d *Damaged) Error() string { return fmt.Sprintf("%s is damaged: %v", d.File, d.Err) }
+func (e *FileError) Error() string {
+	if e.Unreadable() {
+		return fmt.Sprintf("%s: %v", e.File, e.Err)
+	}
+	return fmt.Sprintf("%s is damaged: %v", e.File, e.Err)
+}
 
 // Unwrap returns what is wrong.
-func (d *Damaged) Unwrap() error { return d.Err }
+func (e *FileError) Unwrap() error { return e.Err }
+
+// Unreadable reports whether the content of the file is unknown, and so may be intact.
+func (e *FileError) Unreadable() bool { return errors.Is(e.Err, store.ErrUnreadable) }
+
+var errMissing = errors.New("it is missing")
 
 var errSum = errors.New("it does not have the SHA-256 that it should")
 
-// read reads the bytes of a file, and checks them.
-func read(ctx context.Context, s store.Store, f File) ([]byte, error) {
-	packed, err := s.Get(ctx, f.path())
+// get reads the bytes of a file. It returns a *FileError if the file is missing or unreadable.
+func get(ctx context.Context, s store.Store, path string) ([]byte, error) {
+	content, err := s.Get(ctx, path)
 	switch {
 	case errors.Is(err, store.ErrNotFound):
-		return nil, &Damaged{f.path(), errors.New("it is missing")}
+		return nil, &FileError{path, errMissing}
 	case errors.Is(err, store.ErrUnreadable):
-		return nil, &Damaged{f.path(), err}
-	case err != nil:
+		return nil, &FileError{path, err}
+	}
+	return content, err
+}
+
+// read reads the bytes of a data file, and checks them.
+func read(ctx context.Context, s store.Store, f File) ([]byte, error) {
+	packed, err := get(ctx, s, f.path())
+	if err != nil {
 		return nil, err
-	case sum(packed) != f.Name:
-		return nil, &Damaged{f.path(), errSum}
+	}
+	if sum(packed) != f.Name {
+		return nil, &FileError{f.path(), errSum}
 	}
 	return packed, nil
 }
@@ -184,7 +203,7 @@ func (p packer) unpack(ctx context.Context, s store.Store, f File) ([]byte, erro
 	}
 	text, err := p.DecodeAll(packed, nil)
 	if err != nil {
-		return nil, &Damaged{f.path(), err}
+		return nil, &FileError{f.path(), err}
 	}
 	return text, nil
 }
@@ -224,7 +243,7 @@ func (p packer) read(ctx context.Context, s store.Store, r *Range) (contents, er
 		}
 	}
 	if sum(all.text()) != r.Sum {
-		return nil, &Damaged{r.File.path(), errors.New("with its changes, it does not give the " +
+		return nil, &FileError{r.File.path(), errors.New("with its changes, it does not give the " +
 			"keys that it should")}
 	}
 	return all, nil
@@ -258,17 +277,6 @@ func keyOf(line []byte) string {
 func deleted(key string) []byte { return []byte(key + "}\n") }
 
 func isDeleted(line []byte) bool { return !bytes.Contains(line, []byte(values)) }
-
-// At returns the newest backup that was complete by then; with a zero time, the newest one. There
-// may be none: nil.
-func At(all []*Backup, then time.Time) *Backup {
-	for _, b := range slices.Backward(all) {
-		if then.IsZero() || !b.Ended.After(then) {
-			return b
-		}
-	}
-	return nil
-}
 
 // path returns the name of the manifest in a store.
 func (b *Backup) path() string {

@@ -106,11 +106,11 @@ func newTable(keys, size int) *table {
 // write makes a backup as the command does.
 func (t *table) write(s store.Store, keep string) (w *Writer, b *Backup, err error) {
 	ctx := context.Background()
-	all, _, err := All(ctx, s)
+	catalog, err := ReadCatalog(ctx, s)
 	if err != nil {
 		return nil, nil, err
 	}
-	if w, err = NewWriter(ctx, s, "c", At(all, time.Time{}), t.recipients); err != nil {
+	if w, err = NewWriter(ctx, s, "c", catalog, t.recipients); err != nil {
 		return nil, nil, err
 	}
 	w.rangeBits = t.rangeBits
@@ -249,7 +249,8 @@ func TestKilledAtAnyMoment(t *testing.T) {
 				t.Fatal(err)
 			}
 			killed.left = -1
-			all, _, err := All(t.Context(), killed)
+			catalog, err := ReadCatalog(t.Context(), killed)
+			all := catalog.Intact()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -289,22 +290,22 @@ func TestKilledAtAnyMoment(t *testing.T) {
 func TestOnceAhead(t *testing.T) {
 	s := newMemory()
 	ahead := &Backup{Format: format, Number: 7, Ended: time.Now().AddDate(1, 0, 0)}
-	w, err := NewWriter(t.Context(), s, "", ahead, Recipients{})
+	ahead.Ended = ahead.Ended.Truncate(time.Second)
+	text, err := encodeManifest(ahead)
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := w.Close(t.Context())
-	if err != nil || time.Until(b.Ended) > time.Minute {
-		t.Fatalf("the next backup ended at %v: %v", b.Ended, err)
+	s.files[ahead.path()] = text
+	b := mustWrite(t, newTable(1, 10), s, "")
+	if time.Until(b.Ended) > time.Second {
+		t.Fatalf("the next backup ended at %v", b.Ended)
 	}
-	text, err := encodeManifest(ahead)
-	if err == nil {
-		err = s.Put(t.Context(), ahead.path(), text)
+	catalog, err := ReadCatalog(t.Context(), s)
+	if err != nil || len(catalog) != 2 || catalog.LastIntact().Number != 8 {
+		t.Fatalf("got %d backups, %v", len(catalog), err)
 	}
-	all, _, wrong := All(t.Context(), s)
-	if err := errors.Join(err, wrong); err != nil || len(all) != 2 ||
-		At(all, time.Time{}).Number != 8 {
-		t.Errorf("got %d backups, %v", len(all), err)
+	if chosen := catalog.Until(ahead.Ended).LastIntact(); chosen.Number != 7 {
+		t.Errorf("the time of backup 7 selects backup %d", chosen.Number)
 	}
 }
 
@@ -358,7 +359,8 @@ func TestPrune(t *testing.T) {
 			}
 			time.Sleep(25 * time.Hour)
 		}
-		all, _, err := All(t.Context(), s)
+		catalog, err := ReadCatalog(t.Context(), s)
+		all := catalog.Intact()
 		if err != nil || len(all) != 2 {
 			t.Errorf("%d backups, %v", len(all), err)
 		}
@@ -383,13 +385,14 @@ func TestVerify(t *testing.T) {
 			time.Sleep(24 * time.Hour)
 		}
 		verify := func() (files int, wrong []string) {
-			all, _, err := All(t.Context(), s)
+			catalog, err := ReadCatalog(t.Context(), s)
+			all := catalog.Intact()
 			if err != nil {
 				t.Fatal(err)
 			}
 			var mu sync.Mutex
 			err = Verify(t.Context(), s, all, nil, func(File) { mu.Lock(); files++; mu.Unlock() },
-				func(d *Damaged) { wrong = append(wrong, d.File) })
+				func(d *FileError) { wrong = append(wrong, d.File) })
 			if err != nil {
 				t.Fatal(err)
 			}

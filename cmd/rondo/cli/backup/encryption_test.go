@@ -68,7 +68,7 @@ func TestEncryptedBackups(t *testing.T) {
 		if err == nil {
 			_, err = r.Read(t.Context(), &third.Ranges[0])
 		}
-		if err == nil || errors.As(err, new(*Damaged)) {
+		if err == nil || errors.As(err, new(*FileError)) {
 			t.Errorf("a wrong key must be an error, but not damage: %v", err)
 		}
 
@@ -87,4 +87,19 @@ func TestWrongRecipients(t *testing.T) {
 			t.Errorf("%q: got %v", wrong, err)
 		}
 	}
+}
+
+// An older, unencrypted backup does not prove that the damaged one after it was unencrypted too.
+func TestFirstEncryptedManifestIsDamaged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemory()
+		keys := newTable(3, 10)
+		mustWrite(t, keys, s, "")
+		_, keys.recipients = newKey(t)
+		s.files[mustWrite(t, keys, s, "").path()] = []byte("{")
+		keys.recipients = Recipients{}
+		if _, _, err := keys.write(s, ""); !errors.Is(err, ErrEncryptionUnknown) {
+			t.Errorf("got %v", err)
+		}
+	})
 }

@@ -86,12 +86,18 @@ type Pruned struct {
 // backup needs. Backups of other clusters stay: two first runs at once can leave them in one place.
 // Files that are younger than a day may belong to a backup that still runs, and are left for the
 // next time. While a manifest is damaged, nobody knows which files it needs, so all of them stay.
+// While one is unreadable, Prune fails and removes nothing.
 func (k *Keep) Prune(ctx context.Context, s store.Store, cluster string) (Pruned, error) {
 	var pruned Pruned
-	all, damaged, err := All(ctx, s)
+	catalog, err := ReadCatalog(ctx, s)
 	if err != nil {
 		return pruned, err
 	}
+	if err := catalog.CheckReadable(); err != nil {
+		return pruned, err
+	}
+	all := catalog.Intact()
+	damaged := catalog.Unusable()
 	isForeign := func(b *Backup) bool { return b.Cluster != cluster }
 	stay := k.selectOf(slices.DeleteFunc(slices.Clone(all), isForeign))
 	needed := map[string]bool{}

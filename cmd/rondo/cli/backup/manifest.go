@@ -1,21 +1,18 @@
 package backup
 
 import (
-	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"regexp"
-	"slices"
 
 	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
 )
 
 // The names that backups give their files. All other files belong to somebody else, and are never
-// read or removed. Early builds wrote manifests without a number.
+// read or removed.
 var (
-	manifestName = regexp.MustCompile(`^backups/\d{4}-\d\d-\d\dT\d\d-\d\d-\d\dZ(-\d+)?\.json$`)
+	manifestName = regexp.MustCompile(`^backups/(\d{4}-\d\d-\d\dT\d\d-\d\d-\d\dZ)-([1-9]\d*)\.json$`)
 	dataName     = regexp.MustCompile(`^data/[0-9a-f]{64}\.zst(\.age)?$`)
 )
 
@@ -57,47 +54,11 @@ func decodeManifest(name string, text []byte) (*Backup, error) {
 	}
 	switch {
 	case b.Format > format:
-		return nil, fmt.Errorf("it %w by this version of rondo: use the later one that wrote it", store.ErrUnreadable)
+		return nil, fmt.Errorf("%w by this version of rondo: use the later one that wrote it", store.ErrUnreadable)
 	case b.Format != wantFormat:
 		return nil, errors.New("it is not a manifest")
-	case b.Number < 1:
-		return nil, errors.New("it has no backup number")
 	case b.path() != name:
 		return nil, fmt.Errorf("it was renamed from %s", b.path())
 	}
 	return b, nil
-}
-
-// All reads the manifests in a store. It returns the intact backups, oldest first, and the
-// manifests that cannot be used.
-func All(ctx context.Context, s store.Store) (intact []*Backup, damaged []*Damaged, err error) {
-	files, err := s.List(ctx, manifests)
-	if err != nil {
-		return nil, nil, err
-	}
-	for _, f := range files {
-		if !manifestName.MatchString(f.Name) {
-			continue
-		}
-		text, err := s.Get(ctx, f.Name)
-		switch {
-		case errors.Is(err, store.ErrNotFound):
-			continue // another process has just removed it
-		case errors.Is(err, store.ErrUnreadable):
-			damaged = append(damaged, &Damaged{f.Name, err})
-			continue
-		case err != nil:
-			return nil, nil, err
-		}
-		b, err := decodeManifest(f.Name, text)
-		if err != nil {
-			damaged = append(damaged, &Damaged{f.Name, err})
-			continue
-		}
-		intact = append(intact, b)
-	}
-	slices.SortFunc(intact, func(a, b *Backup) int {
-		return cmp.Or(cmp.Compare(a.Number, b.Number), a.Ended.Compare(b.Ended))
-	})
-	return intact, damaged, nil
 }

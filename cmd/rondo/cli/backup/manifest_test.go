@@ -28,6 +28,8 @@ func TestForeignFilesStay(t *testing.T) {
 		foreign := []string{
 			"data/LOCK", "data/dump.zst", "data/sub/" + strings.Repeat("a", 64) + ".zst",
 			"backups/settings.json", "backups/2000-01-01T00-00-00Z-1 copy.json",
+			"backups/2000-01-01T00-00-00Z.json", "backups/2000-01-01T00-00-00Z-0.json",
+			"backups/2000-13-01T00-00-00Z-1.json",
 		}
 		for _, name := range foreign {
 			if err := s.Put(t.Context(), name, []byte("{}")); err != nil {
@@ -41,7 +43,9 @@ func TestForeignFilesStay(t *testing.T) {
 				t.Errorf("%s was removed", name)
 			}
 		}
-		all, damaged, err := All(t.Context(), s)
+		catalog, err := ReadCatalog(t.Context(), s)
+		all := catalog.Intact()
+		damaged := catalog.Unusable()
 		if err != nil || len(all) != 1 || len(damaged) != 0 {
 			t.Errorf("got %d backups, damaged %v, error %v", len(all), damaged, err)
 		}
@@ -75,7 +79,6 @@ func TestDamagedManifest(t *testing.T) {
 	for name, text := range map[string]string{
 		"truncated":      `{"sha256":`,
 		"without number": `{"format":1}`,
-		"later format":   `{"format":99}`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -87,7 +90,9 @@ func TestDamagedManifest(t *testing.T) {
 
 				keys := newTable(3, 20)
 				mustWrite(t, keys, s, "1d")
-				all, damaged, err := All(t.Context(), s)
+				catalog, err := ReadCatalog(t.Context(), s)
+				all := catalog.Intact()
+				damaged := catalog.Unusable()
 				if err != nil || len(all) != 1 || len(damaged) != 1 || damaged[0].File != old.path() {
 					t.Fatalf("got %d backups, damaged %v, error %v", len(all), damaged, err)
 				}
@@ -134,10 +139,31 @@ func TestBackupsOfOtherClustersStay(t *testing.T) {
 	})
 }
 
-// Verify advises to remove damaged files, unless they are unreadable.
+// A manifest of a later version is unreadable, not damaged: nothing is written or removed beside it.
 func TestLaterFormatIsUnreadable(t *testing.T) {
-	_, err := decodeManifest("", []byte(`{"format":99}`))
-	if !errors.Is(err, store.ErrUnreadable) {
-		t.Errorf("got %v", err)
+	s := newMemory()
+	keys := newTable(1, 10)
+	s.files[mustWrite(t, keys, s, "").path()] = []byte(`{"format":99}`)
+	if _, _, err := keys.write(s, ""); !errors.Is(err, store.ErrUnreadable) {
+		t.Errorf("backup: got %v", err)
 	}
+	keep := Keep{{1, 'd'}}
+	if _, err := keep.Prune(t.Context(), s, "c"); !errors.Is(err, store.ErrUnreadable) {
+		t.Errorf("prune: got %v", err)
+	}
+}
+
+// Each backup has its own time for --at, and that time is only rounded up.
+func TestQuickBackupsHaveTrueTimes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemory()
+		var last time.Time
+		for range 4 {
+			b := mustWrite(t, newTable(1, 10), s, "")
+			if ahead := time.Until(b.Ended); ahead < 0 || ahead >= time.Second || !b.Ended.After(last) {
+				t.Errorf("backup %d ended at %v, which is %v from now", b.Number, b.Ended, ahead)
+			}
+			last = b.Ended
+		}
+	})
 }

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
@@ -48,7 +47,7 @@ func (r *Reader) Users(ctx context.Context) ([]api.User, error) {
 	}
 	var users []api.User
 	if err := json.Unmarshal(text, &users); err != nil {
-		return nil, &Damaged{f.path(), err}
+		return nil, &FileError{f.path(), err}
 	}
 	return users, nil
 }
@@ -75,7 +74,7 @@ func (r *Reader) Read(ctx context.Context, part *Range) ([]api.Object, error) {
 	for _, line := range slices.SortedFunc(maps.Values(all), bytes.Compare) {
 		var o api.Object
 		if err := json.Unmarshal(line, &o); err != nil {
-			return nil, &Damaged{part.File.path(), err}
+			return nil, &FileError{part.File.path(), err}
 		}
 		objects = append(objects, o)
 	}
@@ -83,24 +82,24 @@ func (r *Reader) Read(ctx context.Context, part *Range) ([]api.Object, error) {
 }
 
 // Verify checks all files that backups need, and decodes the keys of the newest one, unless that is
-// encrypted and there are no identities. It calls damaged for each file that is not as it was
-// written, and done after each file.
+// encrypted and there are no identities. all is sorted from the oldest to the newest. It calls
+// failed for each file that is damaged or unreadable, and done after each file.
 func Verify(
-	ctx context.Context, s store.Store, all []*Backup, identities Identities, done func(File), damaged func(*Damaged),
+	ctx context.Context, s store.Store, all []*Backup, identities Identities, done func(File), failed func(*FileError),
 ) error {
-	newest := At(all, time.Time{})
-	if newest == nil {
+	if len(all) == 0 {
 		return nil
 	}
+	newest := all[len(all)-1]
 	var mu sync.Mutex
 	check := func(err error) error {
-		var d *Damaged
+		var d *FileError
 		if !errors.As(err, &d) {
 			return err
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		damaged(d)
+		failed(d)
 		return nil
 	}
 	unchecked := map[File]bool{}

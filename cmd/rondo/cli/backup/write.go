@@ -8,12 +8,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
+	"github.com/rondodb/rondo/internal/pacing"
 )
 
 const (
@@ -38,7 +40,7 @@ type Writer struct {
 	rangeBits  int
 	last       map[string]*Range // ranges of the last backup, by their cuts
 	lastEnded  time.Time
-	there      map[string]store.File // by name
+	stored     map[string]store.File // the data files in the store, by name
 
 	now           contents // the range in the making
 	size          int      // bytes of its lines
@@ -54,38 +56,50 @@ type Writer struct {
 
 // ErrNeedsRecipients is the error of NewWriter for an unencrypted backup after an encrypted one.
 // A forgotten option must not expose the data.
-var ErrNeedsRecipients = errors.New("the last backup in this place is encrypted, and this one would not be")
+var ErrNeedsRecipients = errors.New("the last backup in this location is encrypted, and this one would not be")
 
-// NewWriter begins a backup of a cluster. last is the newest one that is there; nil = none.
+// ErrEncryptionUnknown is the error of NewWriter for an unencrypted backup after one that may have
+// been encrypted.
+var ErrEncryptionUnknown = errors.New("the newest manifest in this location is damaged, and its backup may be encrypted, while this one would not be")
+
+// NewWriter begins a backup of a cluster, after those in the catalog of the store. It fails if a
+// manifest is unreadable.
 func NewWriter(
-	ctx context.Context, s store.Store, cluster string, last *Backup, recipients Recipients,
+	ctx context.Context, s store.Store, cluster string, catalog Catalog, recipients Recipients,
 ) (*Writer, error) {
-	if last != nil && last.Encrypted && !recipients.Encrypts() {
-		return nil, ErrNeedsRecipients
+	if err := catalog.CheckReadable(); err != nil {
+		return nil, err
+	}
+	packer, err := newPacker(nil)
+	if err != nil {
+		return nil, err
 	}
 	w := &Writer{
-		store: s, now: contents{}, last: map[string]*Range{}, there: map[string]store.File{},
+		store: s, packer: packer, now: contents{}, last: map[string]*Range{},
 		places: make(chan struct{}, parallel), rangeBits: rangeBits, recipients: recipients,
 		backup: Backup{
 			Format: format, Cluster: cluster, Number: 1, Began: time.Now().UTC(),
 			Buckets: map[string]api.Bucket{}, Encrypted: recipients.Encrypts(),
 		},
 	}
-	var err error
-	if w.packer, err = newPacker(nil); err != nil {
+	if err := w.listStored(ctx); err != nil {
 		return nil, err
 	}
-	files, err := s.List(ctx, data)
-	if err != nil {
-		return nil, err
+	if len(catalog) == 0 {
+		return w, nil
 	}
-	for _, f := range files {
-		w.there[f.Name] = f
+	if !recipients.Encrypts() {
+		if err := w.checkUnencrypted(catalog); err != nil {
+			return nil, err
+		}
 	}
+	newest := catalog[len(catalog)-1]
+	w.backup.Number = newest.Number + 1
+	w.lastEnded = newest.Ended
+	last := catalog.LastIntact()
 	if last == nil {
 		return w, nil
 	}
-	w.backup.Number, w.lastEnded = last.Number+1, last.Ended
 	for i := range last.Ranges {
 		r := &last.Ranges[i]
 		if w.has(r.files()) { // others were removed by hand, because they were damaged
@@ -95,10 +109,47 @@ func NewWriter(
 	return w, nil
 }
 
+// listStored notes which data files the store has now.
+func (w *Writer) listStored(ctx context.Context) error {
+	files, err := w.store.List(ctx, data)
+	if err != nil {
+		return err
+	}
+	w.stored = map[string]store.File{}
+	for _, f := range files {
+		if dataName.MatchString(f.Name) {
+			w.stored[f.Name] = f
+		}
+	}
+	return nil
+}
+
+// checkUnencrypted fails unless the newest backup of a catalog, which is not empty, is known to be
+// unencrypted.
+func (w *Writer) checkUnencrypted(catalog Catalog) error {
+	last := catalog.LastIntact()
+	if last != nil && last.Encrypted {
+		return ErrNeedsRecipients
+	}
+	if catalog[len(catalog)-1].Backup != nil {
+		return nil
+	}
+	// Encryption may have begun with the damaged backup. Only the names of the data files tell.
+	if last == nil && len(w.stored) == 0 {
+		return ErrEncryptionUnknown
+	}
+	for name := range w.stored {
+		if strings.HasSuffix(name, encryptedEnd) {
+			return ErrEncryptionUnknown
+		}
+	}
+	return nil
+}
+
 // has reports whether files are in the store.
 func (w *Writer) has(files []File) bool {
 	for _, f := range files {
-		if there, ok := w.there[f.path()]; !ok || there.Size != f.Size {
+		if stored, ok := w.stored[f.path()]; !ok || stored.Size != f.Size {
 			return false
 		}
 	}
@@ -187,7 +238,7 @@ func (w *Writer) write(ctx context.Context, r *Range, all contents) error {
 	// Finding the changes means reading the old file, which a public key cannot decrypt.
 	if last != nil && !w.recipients.Encrypts() {
 		base, err := w.packer.lines(ctx, w.store, last.File)
-		if err != nil && !errors.As(err, new(*Damaged)) {
+		if err != nil && !errors.As(err, new(*FileError)) {
 			return err
 		}
 		lines := base.changesTo(all)
@@ -236,8 +287,8 @@ func (w *Writer) put(ctx context.Context, packed []byte) (File, error) {
 		}
 	}
 	f := File{Name: sum(packed), Size: int64(len(packed)), Encrypted: w.recipients.Encrypts()}
-	if there, ok := w.there[f.path()]; ok && there.Size == f.Size &&
-		time.Since(there.Modified) < youngFor/2 {
+	stored, ok := w.stored[f.path()]
+	if ok && stored.Size == f.Size && time.Since(stored.Modified) < youngFor/2 {
 		return f, nil
 	}
 	w.Files.Add(1)
@@ -258,24 +309,22 @@ func (w *Writer) Close(ctx context.Context) (*Backup, error) {
 	}
 	b := &w.backup
 	b.Keys, b.Bytes = w.Keys.Load(), w.Bytes.Load()
-	files, err := w.store.List(ctx, data)
-	if err != nil {
+	if err := w.listStored(ctx); err != nil {
 		return nil, err
-	}
-	clear(w.there)
-	for _, f := range files {
-		w.there[f.Name] = f
 	}
 	for f := range b.Files() {
 		if !w.has([]File{f}) {
-			return nil, fmt.Errorf("%s was removed while this backup ran: is there another one "+
-				"to the same place?", f.path())
+			return nil, fmt.Errorf("%s was removed while this backup ran: is another backup writing to the same location?", f.path())
+		}
+	}
+	// People choose backups by their times, so no two may end in the same second. A longer wait
+	// would mean that the clock of the last backup was ahead.
+	if wait := time.Until(w.lastEnded); wait >= 0 && wait < time.Second {
+		if err := pacing.Sleep(ctx, wait+time.Millisecond); err != nil {
+			return nil, err
 		}
 	}
 	b.Ended = time.Now().UTC().Add(time.Second - 1).Truncate(time.Second) // not before the end
-	if after := w.lastEnded.Sub(b.Ended); after >= 0 && after < time.Minute {
-		b.Ended = w.lastEnded.Add(time.Second) // people choose backups by their times
-	}
 	text, err := encodeManifest(b)
 	if err != nil {
 		return nil, err

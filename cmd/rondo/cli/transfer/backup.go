@@ -54,11 +54,15 @@ func NewBackup(s *shell.Session) *cobra.Command {
 	}
 	s.AddOutput(list.Flags(), "table", "json")
 	list.RunE = func(cmd *cobra.Command, args []string) error {
-		all, _, err := openBackups(cmd.Context(), s, args[0])
+		catalog, _, err := openBackups(cmd.Context(), s, args[0])
 		if err != nil {
 			return err
 		}
-		return showBackups(s, all)
+		warnOfSkipped(s, catalog)
+		if catalog.LastIntact() == nil {
+			return shell.Fail(shell.ExitFailure, fmt.Errorf("no backup in %s can be used", args[0]), "rondo backup verify "+args[0]+" says what to do")
+		}
+		return showBackups(s, catalog.Intact())
 	}
 	verify := &cobra.Command{
 		Use: "verify URL", Short: "Read all backups, and check that nothing is damaged",
@@ -83,33 +87,31 @@ func openStore(s *shell.Session, url string) (store.Store, error) {
 	return at, nil
 }
 
-// intactBackups returns the backups in a store, and warns of each manifest that it skips.
-func intactBackups(ctx context.Context, s *shell.Session, at store.Store) ([]*backup.Backup, error) {
-	all, damaged, err := backup.All(ctx, at)
-	for _, d := range damaged {
-		s.Note("warning: skipping a backup: %v", d)
+// adviceUnreadable says what to do about store.ErrUnreadable.
+const adviceUnreadable = "a file that cannot be read may be intact: check the permissions and the storage, and run the command again"
+
+// warnOfSkipped warns of each manifest that a command goes on without.
+func warnOfSkipped(s *shell.Session, catalog backup.Catalog) {
+	for _, err := range catalog.Unusable() {
+		s.Note("warning: skipping a backup: %v", err)
 	}
-	return all, err
 }
 
-// openBackups returns the intact backups at a URL. It fails if there are none.
-func openBackups(
-	ctx context.Context, s *shell.Session, url string,
-) ([]*backup.Backup, store.Store, error) {
+// openBackups returns the catalog of the backups at a URL. It fails if that is empty.
+func openBackups(ctx context.Context, s *shell.Session, url string) (backup.Catalog, store.Store, error) {
 	from, err := openStore(s, url)
 	if err != nil {
 		return nil, nil, err
 	}
-	all, err := intactBackups(ctx, s, from)
-	if err == nil && len(all) == 0 {
-		err = noBackup(url)
+	catalog, err := backup.ReadCatalog(ctx, from)
+	if err != nil {
+		return nil, nil, err
 	}
-	return all, from, err
-}
-
-func noBackup(url string) error {
-	return shell.Fail(shell.ExitNotFound, fmt.Errorf("there is no backup in %s", url),
-		"is the address right? rondo backup "+url+" makes a first one")
+	if len(catalog) == 0 {
+		return nil, nil, shell.Fail(shell.ExitNotFound, fmt.Errorf("there is no backup in %s", url),
+			"is the address right? rondo backup "+url+" makes a first one")
+	}
+	return catalog, from, nil
 }
 
 // openReader opens a backup with the private key in the file identity; "" = none.
@@ -130,6 +132,10 @@ func backupFailed(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(err, backup.ErrNeedsRecipients):
 		next = "add --encrypt-to, or choose another place for unencrypted backups"
+	case errors.Is(err, backup.ErrEncryptionUnknown):
+		next = "add --encrypt-to; if unencrypted backups are intended, move the damaged manifest away"
+	case errors.Is(err, store.ErrUnreadable):
+		next = adviceUnreadable + "; if the file is lost, move it away"
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		next = "give this user write access to the place, or choose another place"
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
@@ -151,11 +157,15 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, options backu
 		return err
 	}
 	defer c.Close()
-	all, err := intactBackups(ctx, s, to)
+	catalog, err := backup.ReadCatalog(ctx, to)
 	if err != nil {
 		return backupFailed(ctx, err)
 	}
-	last := backup.At(all, time.Time{})
+	if err := catalog.CheckReadable(); err != nil {
+		return backupFailed(ctx, err)
+	}
+	warnOfSkipped(s, catalog)
+	last := catalog.LastIntact()
 	// This also checks that nothing will be missing because the user may not see it.
 	cluster, err := admin.TellBackup(ctx, c, nil)
 	if err != nil {
@@ -170,7 +180,7 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, options backu
 			"cluster, or of this one before it was made anew"), "choose another place, such as "+
 			"a new folder beside it")
 	}
-	w, err := backup.NewWriter(ctx, to, cluster.Cluster, last, recipients)
+	w, err := backup.NewWriter(ctx, to, cluster.Cluster, catalog, recipients)
 	if err != nil {
 		return backupFailed(ctx, err)
 	}
@@ -207,7 +217,11 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, options backu
 	}
 	pruned, err := options.keep.Prune(ctx, to, cluster.Cluster)
 	if err != nil {
-		return fmt.Errorf("the backup is complete, but old ones could not be removed: %w", err)
+		err = fmt.Errorf("the backup is complete, but old ones could not be removed: %w", err)
+		if errors.Is(err, store.ErrUnreadable) {
+			return shell.Fail(shell.ExitFailure, err, adviceUnreadable)
+		}
+		return err
 	}
 	if pruned.HeldBytes > 0 {
 		s.Note("warning: keeping %s of old files that a damaged manifest may need; repair or remove that manifest to free them", shell.Bytes(pruned.HeldBytes))
@@ -309,17 +323,12 @@ func verifyBackups(ctx context.Context, s *shell.Session, url, identity string) 
 	if err != nil {
 		return err
 	}
-	from, err := openStore(s, url)
+	catalog, from, err := openBackups(ctx, s, url)
 	if err != nil {
 		return err
 	}
-	all, damaged, err := backup.All(ctx, from)
-	if err != nil {
-		return err
-	}
-	if len(all)+len(damaged) == 0 {
-		return noBackup(url)
-	}
+	all := catalog.Intact()
+	damaged := catalog.Unusable()
 	var mu sync.Mutex // guards the figures
 	files, bytes := 0, int64(0)
 	text := func() string {
@@ -333,7 +342,7 @@ func verifyBackups(ctx context.Context, s *shell.Session, url, identity string) 
 		mu.Lock()
 		defer mu.Unlock()
 		files, bytes = files+1, bytes+f.Size
-	}, func(d *backup.Damaged) { damaged = append(damaged, d) })
+	}, func(d *backup.FileError) { damaged = append(damaged, d) })
 	end()
 	switch {
 	case ctx.Err() != nil:
@@ -344,15 +353,15 @@ func verifyBackups(ctx context.Context, s *shell.Session, url, identity string) 
 	next := "remove those of these files that still exist, and make a new backup: it writes anew what it needs. Older backups that need a missing file stay damaged until --keep removes them"
 	for _, d := range damaged {
 		s.Note("%v", d)
-		if errors.Is(d, store.ErrUnreadable) {
+		if d.Unreadable() {
 			next = "check the permissions and the storage before you remove anything: a file that cannot be read may be intact"
 		}
 	}
 	if len(damaged) > 0 {
-		return shell.Fail(shell.ExitFailure, fmt.Errorf("%s of %s damaged",
+		return shell.Fail(shell.ExitFailure, fmt.Errorf("%s of %s damaged or unreadable",
 			shell.Plural(len(damaged), "file"), text()), next)
 	}
-	if backup.At(all, time.Time{}).Encrypted && identity == "" {
+	if catalog.LastIntact().Encrypted && identity == "" {
 		s.Note("note: only checksums were compared; add --identity to check that your private key decrypts the newest backup")
 	}
 	return s.Say("nothing is damaged: read " + text() + "\n")

@@ -15,6 +15,7 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/admin"
 	"github.com/rondodb/rondo/cmd/rondo/cli/backup"
+	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/spf13/cobra"
 )
@@ -60,15 +61,15 @@ func NewRestore(s *shell.Session) *cobra.Command {
 		}
 		ctx, stop := shell.Interruptible(cmd.Context(), 0)
 		defer stop()
-		all, from, err := openBackups(ctx, s, args[0])
+		catalog, from, err := openBackups(ctx, s, args[0])
 		if err != nil {
 			return err
 		}
-		b := backup.At(all, then)
-		if b == nil {
-			return shell.Fail(shell.ExitNotFound, fmt.Errorf("there was no backup by %s: the "+
-				"first one was complete at %s", x.at, all[0].Name()), "")
+		b, err := chooseBackup(catalog, then)
+		if err != nil {
+			return err
 		}
+		warnOfSkipped(s, catalog)
 		if _, there := b.Buckets[x.bucket]; !there && x.bucket != "" {
 			return shell.Fail(shell.ExitNotFound, fmt.Errorf("the backup of %s has no bucket "+
 				"%s", b.Name(), x.bucket), "it has "+
@@ -86,6 +87,35 @@ func NewRestore(s *shell.Session) *cobra.Command {
 		return x.restore(ctx, s, r, b)
 	}
 	return cmd
+}
+
+// chooseBackup returns the backup that --at selects; then is zero without that flag. It never falls
+// back to an older backup, whose values could replace newer ones: only the user may decide that.
+func chooseBackup(catalog backup.Catalog, then time.Time) (*backup.Backup, error) {
+	candidates := catalog.Until(then)
+	if len(candidates) == 0 {
+		err := fmt.Errorf("there was no backup by %s: the first one was complete at %s", then.Format(time.RFC3339), catalog[0].Ended.Format(time.RFC3339))
+		return nil, shell.Fail(shell.ExitNotFound, err, "")
+	}
+	chosen := candidates[len(candidates)-1]
+	var err error
+	switch {
+	case chosen.Err != nil:
+		err = chosen.Err
+	case then.IsZero():
+		err = catalog.CheckReadable()
+	}
+	if err == nil {
+		return chosen.Backup, nil
+	}
+	next := "put back a copy of the manifest"
+	if errors.Is(err, store.ErrUnreadable) {
+		next = adviceUnreadable
+	}
+	if intact := candidates.LastIntact(); intact != nil {
+		next += "; or choose an intact backup with --at " + intact.Name()
+	}
+	return nil, shell.Fail(shell.ExitFailure, fmt.Errorf("nothing was restored: %w", err), next)
 }
 
 // parseTime reads a time. A day counts to its end, UTC; "" is the zero time.
@@ -124,10 +154,10 @@ func (x *restorer) restore(
 			shell.Count(int64(shell.Rate(x.done(), began))))
 	})
 	var mu sync.Mutex // guards damaged
-	var damaged []*backup.Damaged
+	var damaged []*backup.FileError
 	err = backup.Each(ctx, parallel, r.Select(x.bucket), func(part *backup.Range) error {
 		objects, err := r.Read(ctx, part)
-		var d *backup.Damaged
+		var d *backup.FileError
 		if errors.As(err, &d) { // the other ranges are restored all the same
 			mu.Lock()
 			defer mu.Unlock()
@@ -163,10 +193,8 @@ func (x *restorer) restore(
 	for _, err := range x.refused {
 		s.Note("%v", err)
 	}
-	if n := len(damaged); n > 0 {
-		return shell.Fail(shell.ExitFailure, fmt.Errorf("what is in %s of the backup is "+
-			"missing, because files are damaged", shell.Plural(n, "range")),
-			"take it from an older backup, with --at")
+	if len(damaged) > 0 {
+		return rangesNotRestored(damaged)
 	}
 	if n := len(x.refused); n > 0 {
 		return shell.Fail(shell.ExitFailure, fmt.Errorf("%s could not be restored", shell.Plural(n, "bucket")),
@@ -177,6 +205,15 @@ func (x *restorer) restore(
 			"create them with rondo user add")
 	}
 	return failure
+}
+
+// rangesNotRestored returns the error of a restore that skipped one range for each of these files.
+func rangesNotRestored(files []*backup.FileError) error {
+	ranges := shell.Plural(len(files), "range")
+	if slices.ContainsFunc(files, (*backup.FileError).Unreadable) {
+		return shell.Fail(shell.ExitFailure, fmt.Errorf("%s of keys could not be restored, because files cannot be read", ranges), adviceUnreadable)
+	}
+	return shell.Fail(shell.ExitFailure, fmt.Errorf("%s of keys could not be restored, because files are damaged", ranges), "take them from an older backup, with --at")
 }
 
 // prepare sets up the buckets, and returns what writes to each of them.

@@ -10,6 +10,7 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/admin"
 	"github.com/rondodb/rondo/cmd/rondo/cli/backup"
+	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -34,6 +35,9 @@ func readUsers(ctx context.Context, c *client.Client) ([]api.User, error) {
 // Users that cannot be created are reported and counted, so that the keys are restored all the same.
 func (x *restorer) restoreUsers(ctx context.Context, s *shell.Session, r *backup.Reader) error {
 	users, err := r.Users(ctx)
+	if errors.Is(err, store.ErrUnreadable) {
+		return shell.Fail(shell.ExitFailure, err, adviceUnreadable)
+	}
 	if err != nil {
 		return shell.Fail(shell.ExitFailure, err, "leave out --users, or choose another backup with --at")
 	}

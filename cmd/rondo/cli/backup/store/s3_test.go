@@ -120,7 +120,9 @@ func TestUnreliableProxy(t *testing.T) {
 		ctx := t.Context()
 		for round := range 4 {
 			fault.Store(int64(round))
-			w, err := backup.NewWriter(ctx, s, "c", &backup.Backup{Number: int64(round)}, backup.Recipients{})
+			catalog, err := backup.ReadCatalog(ctx, s)
+			must(t, err)
+			w, err := backup.NewWriter(ctx, s, "c", catalog, backup.Recipients{})
 			must(t, err)
 			w.Bucket("b", api.DefaultBucket)
 			want := map[string]string{}
@@ -135,7 +137,9 @@ func TestUnreliableProxy(t *testing.T) {
 			// The fault moves through all requests of a restore.
 			for offset := range 10 {
 				requests.Store(int64(offset))
-				all, damaged, err := backup.All(ctx, s)
+				catalog, err := backup.ReadCatalog(ctx, s)
+				all := catalog.Intact()
+				damaged := catalog.Unusable()
 				if err != nil || len(all) != round+1 || len(damaged) != 0 {
 					t.Fatalf("got %d backups, damaged %v, error %v", len(all), damaged, err)
 				}

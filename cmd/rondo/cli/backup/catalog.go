@@ -1,0 +1,149 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
+)
+
+// Catalog lists all manifests in a store, oldest first. It includes those that cannot be used, so
+// that nobody takes an older backup for the newest one.
+type Catalog []Entry
+
+// Entry is one manifest. Exactly one of Backup and Err is set.
+type Entry struct {
+	// Number and Ended come from the file name, so they are known whatever the content is.
+	Number int64
+	Ended  time.Time
+
+	Backup *Backup
+	Err    *FileError
+
+	path string
+}
+
+// parseManifestName returns the entry for a file name, or false if the file is somebody else's.
+func parseManifestName(name string) (Entry, bool) {
+	match := manifestName.FindStringSubmatch(name)
+	if match == nil {
+		return Entry{}, false
+	}
+	ended, err := time.Parse(nameFormat, match[1])
+	if err != nil {
+		return Entry{}, false
+	}
+	number, err := strconv.ParseInt(match[2], 10, 64)
+	if err != nil {
+		return Entry{}, false
+	}
+	return Entry{Number: number, Ended: ended, path: name}, true
+}
+
+// ReadCatalog reads the manifests in a store. A damaged or unreadable one is no error here.
+func ReadCatalog(ctx context.Context, s store.Store) (Catalog, error) {
+	files, err := s.List(ctx, manifests)
+	if err != nil {
+		return nil, err
+	}
+	var listed []Entry
+	for _, f := range files {
+		if entry, ok := parseManifestName(f.Name); ok {
+			listed = append(listed, entry)
+		}
+	}
+	slices.SortFunc(listed, func(a, b Entry) int {
+		return cmp.Or(cmp.Compare(a.Number, b.Number), a.Ended.Compare(b.Ended))
+	})
+	var catalog Catalog
+	for i, entry := range listed {
+		entry.Backup, err = readManifest(ctx, s, entry.path)
+		if errors.Is(err, errMissing) && i < len(listed)-1 {
+			continue // another process has just pruned it; that never happens to the newest
+		}
+		if err != nil && !errors.As(err, &entry.Err) {
+			return nil, err
+		}
+		catalog = append(catalog, entry)
+	}
+	return catalog, nil
+}
+
+// readManifest returns a *FileError if the fault lies with this one file.
+func readManifest(ctx context.Context, s store.Store, path string) (*Backup, error) {
+	text, err := get(ctx, s, path)
+	if err != nil {
+		return nil, err
+	}
+	b, err := decodeManifest(path, text)
+	if err != nil {
+		return nil, &FileError{path, err}
+	}
+	return b, nil
+}
+
+// Intact returns the backups whose manifests can be used, oldest first.
+func (c Catalog) Intact() []*Backup {
+	var intact []*Backup
+	for _, entry := range c {
+		if entry.Backup != nil {
+			intact = append(intact, entry.Backup)
+		}
+	}
+	return intact
+}
+
+// LastIntact returns the newest of Intact, or nil if there is none.
+func (c Catalog) LastIntact() *Backup {
+	intact := c.Intact()
+	if len(intact) == 0 {
+		return nil
+	}
+	return intact[len(intact)-1]
+}
+
+// Unusable returns the errors of the manifests that are damaged or unreadable.
+func (c Catalog) Unusable() []*FileError {
+	var unusable []*FileError
+	for _, entry := range c {
+		if entry.Err != nil {
+			unusable = append(unusable, entry.Err)
+		}
+	}
+	return unusable
+}
+
+// CheckReadable returns a *FileError if a manifest is unreadable. Unlike a damaged one, it may
+// describe a good backup, whose cluster, encryption and files are then unknown.
+func (c Catalog) CheckReadable() error {
+	for _, err := range c.Unusable() {
+		if err.Unreadable() {
+			return err
+		}
+	}
+	return nil
+}
+
+// Until returns the catalog up to the backup that a time selects: the newest one that was complete
+// by then. The exact time of an intact backup always selects that backup, even if clocks went back
+// afterwards. The zero time selects the newest. The result is empty if there is no such backup.
+func (c Catalog) Until(then time.Time) Catalog {
+	if then.IsZero() {
+		return c
+	}
+	for i, entry := range slices.Backward(c) {
+		if entry.Backup != nil && entry.Ended.Equal(then) {
+			return c[:i+1]
+		}
+	}
+	for i, entry := range slices.Backward(c) {
+		if !entry.Ended.After(then) {
+			return c[:i+1]
+		}
+	}
+	return nil
+}
