@@ -68,3 +68,27 @@ func TestRestoreReportsExpiredKeys(t *testing.T) {
 		t.Errorf("got exit %d:\n%s", code, stderr)
 	}
 }
+
+// After a conflict, only the password hash tells whether this restore has created the user.
+func TestRestoreOfUserWithConflict(t *testing.T) {
+	place := backupOfOneKey(t, time.Time{})
+	for hash, want := range map[string]string{
+		"saved": "restored 1 user; skipped 0 that exist",
+		"other": "restored 0 users; skipped 1 that exist",
+	} {
+		f := newFake(t)
+		f.pages["/v1/users"] = `{"users":[]}`
+		f.refuse = func(r *http.Request) (int, string) {
+			if r.Method != http.MethodPost || r.URL.Path != "/v1/users/alice" {
+				return 0, ""
+			}
+			f.pages["/v1/users"] = `{"users":[{"name":"alice","password_hash":"` + hash + `"}]}`
+			f.pages["/v1/users/alice"] = `{"name":"alice"}`
+			return http.StatusConflict, "conflict"
+		}
+		stdout, stderr, code := rondo(t, f, "", "restore", place, "--users")
+		if code != shell.ExitOK || !strings.Contains(stdout+stderr, want) {
+			t.Errorf("hash %s: got exit %d, want %q:\n%s%s", hash, code, want, stdout, stderr)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -73,6 +74,10 @@ func (x *restorer) restoreUsers(ctx context.Context, s *shell.Session, r *backup
 			restored++
 			continue
 		}
+		if errors.Is(err, errUserExists) {
+			existing++
+			continue
+		}
 		if ctx.Err() != nil || client.IsTemporary(err) {
 			// The other users and the keys would fail in the same way.
 			return fmt.Errorf("restore user %s: %w", u.Name, err)
@@ -88,16 +93,31 @@ func (x *restorer) restoreUsers(ctx context.Context, s *shell.Session, r *backup
 	return s.Say(summary)
 }
 
+// errUserExists means that somebody else has created the user during the restore.
+var errUserExists = errors.New("the user exists")
+
 // addUser creates a user with its password hash.
 func addUser(ctx context.Context, c *client.Client, u api.User) error {
 	change := api.UserChange{Grants: u.Grants, Expires: u.Expires, PasswordHash: &u.PasswordHash}
-	return retry(ctx, maxAttempts, func() error {
+	err := retry(ctx, maxAttempts, func() error {
 		_, err := admin.AddUser(ctx, c, u.Name, change)
-		var problem *client.Error
-		if errors.As(err, &problem) && problem.Code == api.CodeConflict {
-			// An attempt whose answer was lost may have created it.
-			_, err = admin.User(ctx, c, u.Name)
-		}
 		return err
 	})
+	var problem *client.Error
+	if !errors.As(err, &problem) || problem.Code != api.CodeConflict {
+		return err
+	}
+	// An attempt whose answer was lost may have created the user. Then it has the saved hash.
+	present, err := readUsers(ctx, c)
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(present, func(other api.User) bool { return other.Name == u.Name })
+	if i < 0 {
+		return problem
+	}
+	if present[i].PasswordHash != u.PasswordHash {
+		return errUserExists
+	}
+	return nil
 }
