@@ -1,6 +1,7 @@
 // Package pacing slows down background work, so that client requests do not wait for it. Work rests
 // after each piece, for longer the slower requests are (Load.Rest, Pieces). What a ring change
-// moves is bounded in bytes per second (Governor, Limit).
+// moves is bounded in bytes per second (Governor, Limit). Operations that fail are repeated with
+// backoff (Retry).
 package pacing
 
 import (

@@ -65,7 +65,7 @@ var allowedImports = map[string][]string{
 		"cmd/rondo/cli/transfer", "cmd/rondo/cli/verify",
 	},
 	"cmd/rondo/cli/backup":       {"api", "cmd/rondo/cli/backup/store", "internal/pacing"},
-	"cmd/rondo/cli/backup/store": nil,
+	"cmd/rondo/cli/backup/store": {"internal/pacing"},
 
 	"cmd/rondo/cli/shell":    {"api", "client", "httpapi/auth", "cmd/rondo/admin", "internal/secret", "internal/humanize"},
 	"cmd/rondo/cli/dev":      {"node", "cmd/rondo/lab/chaos", "cmd/rondo/lab/proc", "cmd/rondo/lab/verify", "cmd/rondo/cli/shell", "cmd/rondo/cli/serve", "cmd/rondo/cli/verify", "httpapi/web"},

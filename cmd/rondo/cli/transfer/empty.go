@@ -80,7 +80,7 @@ func empty(ctx context.Context, s *shell.Session, bucket, prefix string) error {
 			errors.As(err, &problem) && !client.IsTemporary(err) {
 			break
 		}
-		_ = pacing.Sleep(ctx, backoff(attempt, err)) // the loop looks at ctx
+		_ = pacing.Sleep(ctx, nodeRetry.Backoff(attempt, err)) // the loop looks at ctx
 	}
 	_ = show.Draw("", "")
 	again := shell.Plural(before, "key") + " deleted so far, or more; run the same command to " +

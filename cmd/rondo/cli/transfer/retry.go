@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"math/rand/v2"
 	"net/url"
 	"strconv"
 	"time"
@@ -16,34 +15,34 @@ import (
 	"github.com/rondodb/rondo/internal/pacing"
 )
 
-const (
-	maxAttempts  = 20 // how often in a row a request may fail before a command gives up
-	firstBackoff = 50 * time.Millisecond
-	lastBackoff  = 5 * time.Second
-)
+// maxAttempts is how often in a row a request may fail before a command gives up.
+const maxAttempts = 20
 
-// retry repeats what fails for the moment, and gives up after so many attempts.
-func retry(ctx context.Context, attempts int, do func() error) error {
-	for attempt := 1; ; attempt++ {
-		err := do()
-		if err == nil || !client.IsTemporary(err) || attempt == attempts {
-			return err
-		}
-		if pacing.Sleep(ctx, backoff(attempt, err)) != nil {
-			return shell.ErrInterrupted
-		}
-	}
+// nodeRetry is the policy for requests to nodes.
+var nodeRetry = pacing.Retry{
+	First:       100 * time.Millisecond,
+	Longest:     5 * time.Second,
+	IsTemporary: client.IsTemporary,
+	RetryAfter:  retryAfter,
 }
 
-// backoff returns how long to wait before the next attempt. The time doubles each time, has jitter,
-// and is at least about as long as the node asks for.
-func backoff(attempt int, err error) time.Duration {
-	wait := min(firstBackoff<<min(attempt, 10), lastBackoff)
+func retryAfter(err error) time.Duration {
 	var problem *client.Error
 	if errors.As(err, &problem) {
-		wait = max(wait, min(problem.RetryAfter, lastBackoff))
+		return problem.RetryAfter
 	}
-	return wait/2 + rand.N(wait)
+	return 0
+}
+
+// retry repeats a request that fails temporarily, and gives up after so many attempts.
+func retry(ctx context.Context, attempts int, do func() error) error {
+	policy := nodeRetry
+	policy.Attempts = attempts
+	err := policy.Do(ctx, func() (bool, error) { return false, do() })
+	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
+		return shell.ErrInterrupted
+	}
+	return err
 }
 
 // eachPage calls do for all keys of a bucket that begin with a prefix, with their values. While do

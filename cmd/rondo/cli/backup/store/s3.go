@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"os"
@@ -19,12 +18,14 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
+	"github.com/rondodb/rondo/internal/pacing"
 )
 
 const (
 	// maxAttempts is how often in a row an operation may fail without making progress.
-	maxAttempts  = 6
-	firstBackoff = 500 * time.Millisecond
+	maxAttempts    = 6
+	firstBackoff   = 500 * time.Millisecond
+	longestBackoff = 8 * time.Second
 	// requestsPerAttempt limits the retries of the S3 library, which do not cover response bodies.
 	// It needs a second request to follow a bucket to its region.
 	requestsPerAttempt = 2
@@ -222,26 +223,12 @@ func (o *objects) Remove(ctx context.Context, name string) error {
 // retry repeats an operation until it succeeds, fails permanently, or has failed maxAttempts times
 // in a row without progress.
 func retry(ctx context.Context, attempt func() (progressed bool, err error)) error {
-	failures := 0
-	for {
-		progressed, err := attempt()
-		if err == nil || !isTransient(err) {
-			return err
-		}
-		if progressed {
-			failures = 0
-		}
-		failures++
-		if failures == maxAttempts {
-			return fmt.Errorf("giving up after %d attempts: %w", maxAttempts, err)
-		}
-		backoff := firstBackoff << (failures - 1)
-		select {
-		case <-time.After(backoff/2 + rand.N(backoff)):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+	policy := pacing.Retry{Attempts: maxAttempts, First: firstBackoff, Longest: longestBackoff, IsTemporary: isTransient}
+	err := policy.Do(ctx, attempt)
+	if err != nil && ctx.Err() == nil && isTransient(err) {
+		return fmt.Errorf("giving up after %d attempts: %w", maxAttempts, err)
 	}
+	return err
 }
 
 // isTransient reports whether another attempt may succeed.
