@@ -12,7 +12,7 @@ type Budget struct {
 	limit  int64
 	used   int64
 	held   int64 // of used, by callers that wait for more
-	excess int64 // of used, what accounts hold beyond their half; see Account
+	excess int64 // of used, what accounts hold beyond their fair share; see Account
 	closed bool
 }
 
@@ -44,12 +44,16 @@ func (b *Budget) free(n, before int64) bool {
 	return used+n <= b.limit || used-before < b.limit/2
 }
 
-// Account is what the requests of one user hold of a budget. Together they get less than remains
-// free, which is less than half of the budget. A request that is alone in its account may take
-// more, or large values could never be read or written. That excess does not count against others.
+// Account is what the requests of one user hold of a budget. Together they get a fair share: less
+// than remains free, so half of the budget for the first user, and half of the rest for the second.
+// A request that is alone in its account may take more, or large values could never be read or
+// written. That excess does not count against others, so some room always remains for them.
 //
 // The zero value is ready. An account must be used with only one budget, whose lock guards it.
-type Account struct{ used int64 }
+type Account struct {
+	used   int64
+	excess int64 // of used
+}
 
 // tryAcquireFor is TryAcquire for a share, which may have an account.
 func (b *Budget) tryAcquireFor(s *Share, n int64) (taken int64, ok bool) {
@@ -61,8 +65,7 @@ func (b *Budget) tryAcquireFor(s *Share, n int64) (taken int64, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	// An account's own excess does count against it, or a request could take any number of shares.
-	excess := b.excessOf(a)
-	if !b.free(n+excess, before-excess) {
+	if !b.free(n+a.excess, before-a.excess) {
 		return 0, false
 	}
 	alone := a.used == s.first().total
@@ -74,19 +77,23 @@ func (b *Budget) tryAcquireFor(s *Share, n int64) (taken int64, ok bool) {
 	return n, true
 }
 
-// excessOf returns what an account holds beyond its half. The caller holds mu.
-func (b *Budget) excessOf(a *Account) int64 {
-	half := b.limit/2 - 1 // just below, so that free still admits a large request of another user
-	return max(0, a.used-half)
-}
-
 // charge adds n bytes, which may be negative, to a share's request and account. The caller holds mu.
 func (b *Budget) charge(s *Share, n int64) {
-	b.excess -= b.excessOf(s.account)
-	s.account.used += n
-	b.excess += b.excessOf(s.account)
-	s.first().total += n
+	a := s.account
+	counted := a.used - a.excess
+	others := b.used - b.excess - counted
+	// Just below half, so that free still admits a large request beside the first one.
+	fair := (b.limit - others - 1) / 2
+	// What was within the fair share stays so when others take more.
+	excess := max(0, a.used+n-max(fair, counted))
+	if n < 0 {
+		excess = max(0, a.excess+n)
+	}
+	b.excess += excess - a.excess
 	b.used += n
+	a.excess = excess
+	a.used += n
+	s.first().total += n
 }
 
 // releaseFor is Release for all of a share, which may have an account.

@@ -112,3 +112,32 @@ func TestSharesOfOneRequestCountAsOne(t *testing.T) {
 		t.Errorf("%d bytes are left, %d in excess, %d in the request", b.used, b.excess, page.total)
 	}
 }
+
+// Users with one large request each leave room for the others, and at most two exceed the budget.
+func TestLargeRequestsLeaveRoom(t *testing.T) {
+	for _, sizes := range [][]int64{{5000, 5000}, {499, 499}, {5000, 5000, 250}} {
+		b := New(1000)
+		var held []Share
+		for _, size := range sizes {
+			s := b.ShareFor(new(Account))
+			if !s.Grow(size) {
+				t.Fatalf("%v: %d bytes are refused", sizes, size)
+			}
+			held = append(held, s)
+		}
+		if large := b.ShareFor(new(Account)); large.Grow(5000) {
+			t.Errorf("%v: one more request exceeds the budget", sizes)
+		}
+		user := b.ShareFor(new(Account))
+		admin := b.Share()
+		if !user.Grow(50) || !admin.Grow(50) {
+			t.Errorf("%v: small requests are refused", sizes)
+		}
+		for _, s := range append(held, user, admin) {
+			s.Release()
+		}
+		if b.used != 0 || b.excess != 0 {
+			t.Errorf("%v: %d bytes are left, %d in excess", sizes, b.used, b.excess)
+		}
+	}
+}
