@@ -48,6 +48,9 @@ const (
 	maxChangeText           = 256 // the same in the line of a change
 )
 
+// outcomeAborted is the outcome of a request whose connection was cut instead of an answer.
+const outcomeAborted quorum.Code = "aborted"
+
 // auditLine is a line that waits to be written.
 type auditLine struct {
 	at                                          time.Time
@@ -68,6 +71,7 @@ type auditLog struct {
 	end     chan struct{} // closed when no more lines come
 	ended   chan struct{} // closed when all lines are written
 	dropped atomic.Uint64
+	failed  atomic.Uint64 // lines that the log returned an error for
 
 	mu        sync.Mutex // guards what follows
 	minute    int64      // since 1970, to which the counts belong
@@ -140,21 +144,20 @@ func (a *auditLog) write(log *slog.Logger) {
 	for {
 		select {
 		case line := <-a.waiting:
-			line.write(log)
+			a.writeLine(log, line)
 		case <-tick.C:
 			count()
 		case <-a.end:
 			for len(a.waiting) > 0 {
-				line := <-a.waiting
-				line.write(log)
+				a.writeLine(log, <-a.waiting)
 			}
 			return
 		}
 	}
 }
 
-// write writes the line whatever the level of the log, because the audit log has its own setting.
-func (l *auditLine) write(log *slog.Logger) {
+// writeLine writes a line whatever the level of the log, because the audit log has its own setting.
+func (a *auditLog) writeLine(log *slog.Logger, l auditLine) {
 	r := slog.NewRecord(l.at, slog.LevelInfo, "audit", 0)
 	r.AddAttrs(slog.String("user", l.user), slog.String("address", l.address),
 		slog.String("action", l.action), slog.String("bucket", l.bucket), slog.String("key", l.key),
@@ -162,7 +165,9 @@ func (l *auditLine) write(log *slog.Logger) {
 	if l.change != "" {
 		r.AddAttrs(slog.String("change", l.change))
 	}
-	_ = log.Handler().Handle(context.Background(), r) // as slog.Logger does
+	if err := log.Handler().Handle(context.Background(), r); err != nil {
+		a.failed.Add(1) // only a metric can report a broken log
+	}
 }
 
 // audited returns from which setting on a request that was served is in the audit log.
@@ -173,6 +178,8 @@ func (x *request) audited() Audit {
 	case x.need == administer && x.writes(), x.need == writePrefix: // which may empty a bucket
 		return AuditChanges
 	case x.agreed:
+		return AuditChanges
+	case x.params.hashes: // exports the credentials of all users
 		return AuditChanges
 	case x.need == writeKey:
 		return AuditWrites
@@ -234,6 +241,9 @@ func (x *request) addAudit(key string, code quorum.Code, refused bool) {
 	}
 	path, _, _ := strings.Cut(strings.Replace(x.pattern, "/{name}", "", 1), "{")
 	line.action = x.r.Method + " " + strings.TrimRight(path, "/*")
+	if x.params.hashes {
+		line.action += "?hashes=true"
+	}
 	// Anybody can make a request fail before its rights are checked, such as with a malformed header.
 	if refused || !x.authorized {
 		x.addRefusal(line)

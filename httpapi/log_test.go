@@ -3,6 +3,7 @@ package httpapi
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -300,4 +301,58 @@ func TestAuditShowsThatPasswordIsSet(t *testing.T) {
 	if got, want := x.describeChange(), `{"grants":[],"password_hash":"(hidden)"}`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
+}
+
+func TestAuditOfPasswordHashes(t *testing.T) {
+	log := &lockedBuffer{}
+	inBubble(t, newReplica(t), func(c *Config) {
+		c.Audit = AuditChanges
+		c.IsAdmin = func(password string) bool { return password == "secret" }
+		c.Logger = slog.New(slog.NewTextHandler(log, nil))
+	}, func(t *testing.T, p *pipes, _ *Server) {
+		p.status(rawRequest("secret", "GET /v1/users", ""))
+		p.status(rawRequest("secret", "GET /v1/users?hashes=true", ""))
+	})
+	got := log.String()
+	if strings.Count(got, "msg=audit") != 1 || !strings.Contains(got, `action="GET /v1/users?hashes=true"`) {
+		t.Errorf("the log has:\n%s", got)
+	}
+}
+
+func TestAuditOfAbortedRequest(t *testing.T) {
+	f := newReplica(t)
+	f.put = func(context.Context, ring.Key, quorum.Value, quorum.WriteOptions) (quorum.WriteResult, error) {
+		panic(http.ErrAbortHandler)
+	}
+	log := &lockedBuffer{}
+	inBubble(t, f, func(c *Config) {
+		c.Audit = AuditWrites
+		c.Logger = slog.New(slog.NewTextHandler(log, nil))
+	}, func(t *testing.T, p *pipes, _ *Server) {
+		if _, _, err := p.ask("PUT", "/v1/kv/b/k", "1"); err == nil {
+			t.Error("the connection was not cut")
+		}
+	})
+	if got := log.String(); !strings.Contains(got, "key=k outcome=aborted") {
+		t.Errorf("the log has:\n%s", got)
+	}
+}
+
+// fullDisk is a log that cannot be written.
+type fullDisk struct{}
+
+func (fullDisk) Write([]byte) (int, error) { return 0, errors.New("no space left on device") }
+
+func TestAuditCountsWriteErrors(t *testing.T) {
+	inBubble(t, newReplica(t), func(c *Config) {
+		c.Audit = AuditWrites
+		c.Logger = slog.New(slog.NewTextHandler(fullDisk{}, nil))
+	}, func(t *testing.T, p *pipes, _ *Server) {
+		p.status(rawRequest("", "PUT /v1/kv/b/k", "1"))
+		synctest.Wait()
+		_, body, err := p.ask("GET", "/metrics", "")
+		if err != nil || !strings.Contains(body, "rondo_audit_write_errors_total 1\n") {
+			t.Errorf("the write error is not counted: %v", err)
+		}
+	})
 }

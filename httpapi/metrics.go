@@ -248,6 +248,7 @@ func (f nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	send("rondo_http_connections", f.port.Open())
 	send("rondo_http_body_bytes", f.Memory.Used())
 	send("rondo_audit_dropped_total", f.audits.dropped.Load())
+	send("rondo_audit_write_errors_total", f.audits.failed.Load())
 	send("rondo_watchers", f.used.slots[watcherSlot].Load())
 	watched := f.Watchers.Stats()
 	send("rondo_watched_buckets", watched.Buckets)

@@ -141,6 +141,8 @@ func (x *request) end() {
 		}
 		if x.wrote || panicked == http.ErrAbortHandler {
 			s.Metrics.http(x.op, http.StatusInternalServerError, time.Since(x.began))
+			x.code = cmp.Or(x.code, outcomeAborted)
+			x.audit()
 			// cuts the connection, so that nobody takes half an answer for a whole one
 			panic(http.ErrAbortHandler)
 		}
