@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -18,21 +18,21 @@ type CertificateFiles struct {
 	certificate, key string // names of the files
 	log              *slog.Logger
 
-	mu     sync.Mutex
-	looked time.Time // when the files were last read
-	read   []byte    // what they had
-	now    *tls.Certificate
+	// current is all that handshakes touch, so that they never wait for the disk or the log.
+	current atomic.Pointer[tls.Certificate]
+
+	// After LoadCertificate, only Follow uses these.
+	read   []byte    // what the files had
 	fault  string    // why the files cannot be used now, as logged
 	warned time.Time // when the log last said that the certificate expires, or is not valid
 }
 
-// filesTick is the shortest time between two looks at the files.
+// filesTick is the time between two looks at the files.
 const filesTick = time.Second
 
 const (
 	expiryWarning = 14 * 24 * time.Hour // how long before its end the log warns of a certificate
 	warnAgain     = time.Hour
-	followTick    = time.Minute
 )
 
 // LoadCertificate reads a certificate, with those between it and its authority, and its key. A nil
@@ -51,7 +51,6 @@ func LoadCertificate(certificate, key string, log *slog.Logger) (*CertificateFil
 
 // load reads the files, and replaces the certificate if they have changed.
 func (f *CertificateFiles) load() error {
-	f.looked = time.Now()
 	certificate, err := os.ReadFile(f.certificate)
 	if err != nil {
 		return fmt.Errorf("read the certificate for HTTPS: %w", err)
@@ -68,11 +67,12 @@ func (f *CertificateFiles) load() error {
 	if err != nil {
 		return fmt.Errorf("certificate %s with key %s: %w", f.certificate, f.key, err)
 	}
-	if err := checkValidity(&pair); err != nil && f.now != nil && checkValidity(f.now) == nil {
+	old := f.current.Load()
+	if err := checkValidity(&pair); err != nil && old != nil && checkValidity(old) == nil {
 		return fmt.Errorf("certificate %s: %w", f.certificate, err)
 	}
 	f.read = read
-	f.now = &pair
+	f.current.Store(&pair)
 	f.warned = time.Time{}
 	return nil
 }
@@ -94,60 +94,55 @@ func (f *CertificateFiles) warn() {
 	if time.Since(f.warned) < warnAgain {
 		return
 	}
-	if err := checkValidity(f.now); err != nil {
+	current := f.current.Load()
+	if err := checkValidity(current); err != nil {
 		f.log.Error("clients refuse the certificate for HTTPS: replace it", "file", f.certificate, "error", err)
 		f.warned = time.Now()
 		return
 	}
-	if time.Until(f.now.Leaf.NotAfter) < expiryWarning {
-		f.log.Warn("the certificate for HTTPS expires soon: renew it", "file", f.certificate, "expires", f.now.Leaf.NotAfter)
+	if time.Until(current.Leaf.NotAfter) < expiryWarning {
+		f.log.Warn("the certificate for HTTPS expires soon: renew it", "file", f.certificate, "expires", current.Leaf.NotAfter)
 		f.warned = time.Now()
 	}
 }
 
-// Follow looks at the files and at the certificate's dates until ctx ends, so that the log warns
-// even while no client connects.
+// Follow reloads the files every second, and warns of the certificate's dates, until ctx ends. Only
+// one call may run at a time.
 func (f *CertificateFiles) Follow(ctx context.Context) {
-	ticker := time.NewTicker(followTick)
+	ticker := time.NewTicker(filesTick)
 	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
-			f.current()
+			f.reload()
+			f.warn()
 		}
 	}
 }
 
-// Expires returns when the certificate in use expires.
-func (f *CertificateFiles) Expires() time.Time { return f.current().Leaf.NotAfter }
-
-// Certificate returns the certificate, for tls.Config.GetCertificate. It notices new files within a
-// second. While they cannot be used, it returns the certificate that was there before.
-func (f *CertificateFiles) Certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-	return f.current(), nil
+// reload loads the files, and logs the outcome if it is new.
+func (f *CertificateFiles) reload() {
+	before := f.current.Load()
+	if err := f.load(); err != nil {
+		if err.Error() != f.fault {
+			f.log.Error("the new certificate for HTTPS cannot be used: the node keeps the one that it has", "error", err)
+		}
+		f.fault = err.Error()
+		return
+	}
+	f.fault = ""
+	if after := f.current.Load(); after != before {
+		f.log.Info("the certificate for HTTPS was replaced", "file", f.certificate, "valid until", after.Leaf.NotAfter)
+	}
 }
 
-func (f *CertificateFiles) current() *tls.Certificate {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if time.Since(f.looked) < filesTick {
-		return f.now
-	}
-	before, fault := f.now, ""
-	if err := f.load(); err != nil {
-		fault = err.Error()
-	}
-	switch {
-	case fault != "" && fault != f.fault:
-		f.log.Error("the new certificate for HTTPS cannot be used: the node keeps the one that it "+
-			"has", "error", fault)
-	case f.now != before:
-		f.log.Info("the certificate for HTTPS was replaced", "file", f.certificate, "valid until",
-			f.now.Leaf.NotAfter)
-	}
-	f.fault = fault
-	f.warn()
-	return f.now
+// Expires returns when the certificate in use expires.
+func (f *CertificateFiles) Expires() time.Time { return f.current.Load().Leaf.NotAfter }
+
+// Certificate returns the certificate that was last loaded, for tls.Config.GetCertificate. It never
+// blocks. New files take effect only while Follow runs.
+func (f *CertificateFiles) Certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+	return f.current.Load(), nil
 }

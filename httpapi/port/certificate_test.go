@@ -44,7 +44,7 @@ func TestCertificateExpires(t *testing.T) {
 			t.Fatal(err)
 		}
 		follow := func() {
-			ctx, cancel := context.WithTimeout(t.Context(), 3*followTick)
+			ctx, cancel := context.WithTimeout(t.Context(), 3*filesTick)
 			defer cancel()
 			f.Follow(ctx)
 		}
@@ -68,6 +68,49 @@ func TestCertificateExpires(t *testing.T) {
 		logged("it expired at")
 		if f.Expires().Before(time.Now()) {
 			t.Error("an expired certificate has replaced a valid one")
+		}
+	})
+}
+
+// stalledLog blocks each write until it is closed.
+type stalledLog chan struct{}
+
+func (s stalledLog) Write(b []byte) (int, error) {
+	<-s
+	return len(b), nil
+}
+
+// Handshakes go on while a reload is stuck. A stalled log stands in for a stalled disk.
+func TestHandshakesDoNotWaitForReload(t *testing.T) {
+	dir := t.TempDir()
+	certificateFile := filepath.Join(dir, "tls.crt")
+	keyFile := filepath.Join(dir, "tls.key")
+	synctest.Test(t, func(t *testing.T) {
+		certificate, key := inspect.Certificate(t, newSecret(t), "x")
+		if err := errors.Join(os.WriteFile(certificateFile, certificate, 0o600), os.WriteFile(keyFile, key, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		log := make(stalledLog)
+		defer close(log)
+		f, err := LoadCertificate(certificateFile, keyFile, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		f.log = slog.New(slog.NewTextHandler(log, nil))
+		if err := os.Remove(keyFile); err != nil {
+			t.Fatal(err)
+		}
+		go f.Follow(t.Context())
+		time.Sleep(2 * filesTick)
+
+		served := make(chan bool, 1)
+		go func() {
+			got, err := f.Certificate(nil)
+			served <- err == nil && got != nil && !f.Expires().IsZero()
+		}()
+		synctest.Wait()
+		if len(served) == 0 || !<-served {
+			t.Error("a handshake gets no certificate")
 		}
 	})
 }

@@ -2,6 +2,7 @@ package port
 
 import (
 	"bytes"
+	"context"
 	"crypto/tls"
 	"encoding/pem"
 	"fmt"
@@ -167,7 +168,9 @@ func TestCertificateFiles(t *testing.T) {
 			{1, nil, second, 3},
 		} {
 			write(step.which, step.b)
-			time.Sleep(2 * filesTick)
+			ctx, cancel := context.WithTimeout(t.Context(), 2*filesTick)
+			f.Follow(ctx)
+			cancel()
 			got, err := f.Certificate(nil)
 			want, _ := pem.Decode(step.now[0])
 			if err != nil || !bytes.Equal(got.Certificate[0], want.Bytes) {
