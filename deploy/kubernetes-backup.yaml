@@ -38,6 +38,7 @@ spec:
             - name: backup
               image: rondo:0.1.0 # the same as that of the nodes
               imagePullPolicy: IfNotPresent
+              # To encrypt, add: --encrypt-to, "age1...". To include users, add --users; that needs an admin.
               command: [/rondo, backup, "s3://my-bucket/rondo", --keep, "24h,7d,12w"]
               env:
                 - {name: RONDO_NODE, value: "https://rondo:7070"}
