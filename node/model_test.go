@@ -166,8 +166,15 @@ func (r *modelRun) checkTransfers() {
 
 	r.avoidAllExpiry()
 	place := "file://" + filepath.ToSlash(filepath.Join(r.s.dir, "backup"))
-	run(r.s, source, "backup", place)
-	run(target, target.hosts[0], "restore", place)
+	backup := []string{"backup", place}
+	restore := []string{"restore", place}
+	if r.random.IntN(2) == 0 {
+		publicKey, identityFile := newBackupKey(r.t)
+		backup = append(backup, "--encrypt-to", publicKey)
+		restore = append(restore, "--identity", identityFile)
+	}
+	run(r.s, source, backup...)
+	run(target, target.hosts[0], restore...)
 	c, err := target.client("n1")
 	if err != nil {
 		r.t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"filippo.io/age"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/cmd/rondo/cli/transfer"
 	"github.com/spf13/cobra"
@@ -82,6 +83,20 @@ func (a *apiTest) rondo(wantCode int, wantOutput string, args ...string) string 
 		a.t.Errorf("rondo %s: got exit %d, want %d and %q:\n%s", strings.Join(args, " "), code, wantCode, wantOutput, out)
 	}
 	return out
+}
+
+// newBackupKey returns a public key for --encrypt-to, and the file for --identity.
+func newBackupKey(t *testing.T) (publicKey, identityFile string) {
+	t.Helper()
+	key, err := age.GenerateX25519Identity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	identityFile = filepath.Join(t.TempDir(), "key.txt")
+	if err := os.WriteFile(identityFile, []byte(key.String()+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return key.Recipient().String(), identityFile
 }
 
 // backUp makes a backup, and returns its URL.
