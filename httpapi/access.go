@@ -225,10 +225,13 @@ func (x *request) keysPath() string {
 	return kvPrefix
 }
 
+// isAdmin reports whether the request comes from a user with admin rights.
+func (x *request) isAdmin() bool { return x.user != nil && x.user.May(auth.Admin, "", "") }
+
 // authorize refuses a request that its user may not make. It comes before the body is read and
 // before anything is looked up, so the answer says nothing about what there is.
 func (x *request) authorize(to need) error {
-	if to == nothing || x.user.May(auth.Admin, "", "") {
+	if to == nothing || x.isAdmin() {
 		return nil
 	}
 	switch to {

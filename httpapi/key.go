@@ -188,8 +188,7 @@ func requestName(h http.Header) (id register.ID, err error) {
 		return id, invalid("Idempotency-Key: %s: %v", quoted(names[0]), err)
 	}
 	if ahead := time.Until(id.Time()); ahead > register.MaxAhead {
-		return id, invalid(api.IdempotencyKeyDetail+"%s was made %v in the future: check the clock of the "+
-			"machine that made it, and of this node", quoted(names[0]), ahead.Round(time.Second))
+		return id, invalid(api.IdempotencyKeyDetail+"%s was made %v in the future: check the clock of the machine that made it, and of this node", quoted(names[0]), ahead.Round(time.Second))
 	}
 	return id, nil
 }

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 )
@@ -38,7 +37,7 @@ const (
 	maxWaitingAudits = 4096
 	// reservedAudits of these are for changes, which must get through a flood of reads and writes.
 	reservedAudits = 512
-	droppedTick    = 10 * time.Second // how often the log says what it lacks
+	droppedTick    = 10 * time.Second // how often the log reports dropped lines
 
 	// Lines that clients without admin rights can cause at the default setting are limited in
 	// number and length, so that nobody can fill the log, or keep others out of it.
@@ -85,7 +84,7 @@ func (a *auditLog) init() {
 	a.end, a.ended = make(chan struct{}), make(chan struct{})
 }
 
-// close waits until all lines are written, unless the log stands still.
+// close waits until all lines are written, unless the log stalls.
 func (a *auditLog) close() {
 	close(a.end)
 	select {
@@ -135,8 +134,7 @@ func (a *auditLog) write(log *slog.Logger) {
 	told := uint64(0)
 	count := func() {
 		if n := a.dropped.Load(); n > told {
-			log.Warn("the audit log lacks requests, because there were too many at once",
-				"dropped", n-told)
+			log.Warn("dropped audit log lines: too many requests at once", "dropped", n-told)
 			told = n
 		}
 	}
@@ -177,7 +175,7 @@ func (x *request) audited() Audit {
 		return AuditAll + 1
 	case x.need == administer && x.writes(), x.need == writePrefix: // which may empty a bucket
 		return AuditChanges
-	case x.agreed:
+	case x.mustAudit:
 		return AuditChanges
 	case x.params.hashes: // exports the credentials of all users
 		return AuditChanges
@@ -274,12 +272,12 @@ func (x *request) addChange(line auditLine) {
 		return
 	}
 	// A delete by prefix is a write of keys, and a user could make those one by one without a line.
-	if !x.agreed && x.Audit == AuditChanges && !x.audits.allow(x.allowance(x.op)) {
+	if !x.mustAudit && x.Audit == AuditChanges && !x.audits.allow(x.allowance(x.op)) {
 		x.audits.dropped.Add(1)
 		return
 	}
 	line.clip(maxChangeText)
-	if x.agreed {
+	if x.mustAudit {
 		x.audits.add(line, 0)
 		return
 	}
@@ -292,11 +290,9 @@ func (x *request) beginAgreedChange() error {
 	if x.Audit != AuditNone && !x.isAdmin() && !x.audits.allow(x.allowance(x.op)) {
 		return quorum.Overloaded(fmt.Sprintf("%d such changes by this user in a minute", auditsPerMinute))
 	}
-	x.agreed = true
+	x.mustAudit = true
 	return nil
 }
-
-func (x *request) isAdmin() bool { return x.user != nil && x.user.May(auth.Admin, "", "") }
 
 // allowance returns what the request's line counts against. A name with a wrong password is no
 // user: anybody could use up that user's allowance.

@@ -39,7 +39,7 @@ type request struct {
 	broken    bool // the client is gone
 	counts    bool // it counts as a client request in flight
 	unread    bool // the body was not read to its end
-	agreed    bool // see beginAgreedChange
+	mustAudit bool // no allowance may drop its audit line; see beginAgreedChange
 	dryRun    bool // nothing was changed, even if it fails
 	// the user has the rights that the route needs
 	authorized bool

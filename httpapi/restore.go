@@ -33,7 +33,6 @@ func (all *operations) isOneRestore() bool {
 // what a PUT can do: otherwise any writer could evade --max-value, or make a key refuse all
 // idempotency keys for years.
 func (x *request) parseRestore(values []api.Value) (quorum.Value, error) {
-	isAdmin := x.user.May(auth.Admin, "", "")
 	versions := make([]vclock.Sibling, len(values))
 	for i := range values {
 		var err error
@@ -41,7 +40,7 @@ func (x *request) parseRestore(values []api.Value) (quorum.Value, error) {
 		if err != nil {
 			return quorum.Value{}, err
 		}
-		if size := int64(len(values[i].Data)); size > x.MaxValue && !isAdmin {
+		if size := int64(len(values[i].Data)); size > x.MaxValue && !x.isAdmin() {
 			return quorum.Value{}, refusal(quorum.CodeTooLarge, "the value has %d bytes, and the limit is %d (--max-value): only an admin can restore it", size, x.MaxValue)
 		}
 	}
@@ -49,7 +48,7 @@ func (x *request) parseRestore(values []api.Value) (quorum.Value, error) {
 	if x.linear {
 		revision = values[0].Revision()
 	}
-	if revision > uint64(time.Now().Add(register.MaxAhead).UnixNano()) && !isAdmin {
+	if revision > uint64(time.Now().Add(register.MaxAhead).UnixNano()) && !x.isAdmin() {
 		return quorum.Value{}, invalid("revision %d is ahead of this node's clock: correct the clock, or restore as an admin", revision)
 	}
 	return quorum.RestoreValue(versions, revision), nil

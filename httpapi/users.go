@@ -103,7 +103,7 @@ func (x *request) setUser(
 	var expires time.Time
 	if to.Expires != nil {
 		if expires = *to.Expires; expires.Before(x.began) {
-			return invalid("expires %s is over already", expires.Format(time.RFC3339))
+			return invalid("expires %s is in the past", expires.Format(time.RFC3339))
 		}
 	}
 	return x.changeUser(ctx, func(u auth.User, known bool) (auth.User, string, error) {
