@@ -29,7 +29,7 @@ const (
 
 // sender is a sequence of writes. A key of a linearizable bucket remembers only the last write of
 // each sender, so a sender has one write in flight at a time, and its UUIDs grow. It belongs to
-// whoever took it from the pool.
+// the goroutine that took it from the pool.
 type sender struct {
 	name string // "" = not used yet
 	last uint64 // the time in its last UUID, in ticks since 1970
