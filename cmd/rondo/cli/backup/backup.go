@@ -68,10 +68,11 @@ type Range struct {
 
 	File    File  `json:"file"`
 	Changes *File `json:"changes,omitempty"` // lines that replace or delete some of File
-	Spent   int64 `json:"spent,omitempty"`   // bytes of all changes that were written since File
+	// ChangeBytes is the total size of all files with changes that were written since File.
+	ChangeBytes int64 `json:"spent,omitempty"`
 }
 
-// File is a file with lines.
+// File refers to a data file, which holds the lines of a range, changes to them, or the users.
 type File struct {
 	Name      string `json:"name"` // SHA-256 of its bytes
 	Size      int64  `json:"size"`
@@ -237,14 +238,14 @@ func (p packer) read(ctx context.Context, s store.Store, r *Range) (contents, er
 			return nil, err
 		}
 		for key, line := range changes {
-			if all[key] = line; isDeleted(line) {
+			all[key] = line
+			if isDeleted(line) {
 				delete(all, key)
 			}
 		}
 	}
 	if sum(all.text()) != r.Sum {
-		return nil, &FileError{r.File.path(), errors.New("with its changes, it does not give the " +
-			"keys that it should")}
+		return nil, &FileError{r.File.path(), errors.New("with its changes, it does not give the keys that it should")}
 	}
 	return all, nil
 }

@@ -351,7 +351,7 @@ func TestPrune(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, keys := newMemory(), newTable(20, 1000)
 		for i := range 10 {
-			// so much that all is written anew
+			// so much that all is rewritten
 			keys.values[keys.keys[0]] = strings.Repeat(fmt.Sprint(i), 3000)
 			keys.values[keys.keys[9]] = newTable(1, 3000+i).values["b0/key-0"]
 			if _, _, err := keys.write(s, "2d"); err != nil {
@@ -373,7 +373,7 @@ func TestPrune(t *testing.T) {
 	})
 }
 
-// What is damaged is found, and written anew once it is removed.
+// What is damaged is found, and rewritten once it is removed.
 func TestVerify(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, keys := newMemory(), newTable(1000, 1000)

@@ -61,7 +61,7 @@ func (r Recipients) encrypt(plain []byte) ([]byte, error) {
 		return nil, fmt.Errorf("encrypt: %w", err)
 	}
 	_, err = w.Write(plain)
-	if err = errors.Join(err, w.Close()); err != nil {
+	if err := errors.Join(err, w.Close()); err != nil {
 		return nil, fmt.Errorf("encrypt: %w", err)
 	}
 	return encrypted.Bytes(), nil

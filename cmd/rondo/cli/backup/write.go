@@ -218,7 +218,8 @@ func (w *Writer) cut(ctx context.Context, end uint64) error {
 		err := w.write(ctx, &r, all)
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if w.backup.Ranges[at] = r; w.err == nil {
+		w.backup.Ranges[at] = r
+		if w.err == nil {
 			w.err = err
 		}
 		<-w.places
@@ -232,7 +233,9 @@ func (w *Writer) write(ctx context.Context, r *Range, all contents) error {
 	r.Sum = hex.EncodeToString(w.recipients.hash(text))
 	last := w.last[r.Cut]
 	if last != nil && last.Sum == r.Sum {
-		r.File, r.Changes, r.Spent = last.File, last.Changes, last.Spent
+		r.File = last.File
+		r.Changes = last.Changes
+		r.ChangeBytes = last.ChangeBytes
 		return nil
 	}
 	// Finding the changes means reading the old file, which a public key cannot decrypt.
@@ -243,14 +246,16 @@ func (w *Writer) write(ctx context.Context, r *Range, all contents) error {
 		}
 		lines := base.changesTo(all)
 		if err == nil && len(lines) == 0 { // what had changed is as it was
-			r.File, r.Spent = last.File, last.Spent
+			r.File = last.File
+			r.ChangeBytes = last.ChangeBytes
 			return nil
 		}
 		changes := w.packer.EncodeAll(lines.text(), nil)
-		// Once the changes have cost as much as the whole range, that is written anew. So it is if
-		// its file is damaged.
-		if spent := last.Spent + int64(len(changes)); err == nil && spent <= last.File.Size {
-			r.File, r.Spent = last.File, spent
+		// The whole range is rewritten once its changes have cost as much, or if its file is damaged.
+		changeBytes := last.ChangeBytes + int64(len(changes))
+		if err == nil && changeBytes <= last.File.Size {
+			r.File = last.File
+			r.ChangeBytes = changeBytes
 			f, err := w.put(ctx, changes)
 			r.Changes = &f
 			return err

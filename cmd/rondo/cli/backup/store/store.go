@@ -25,8 +25,8 @@ var ErrUnreadable = errors.New("cannot be read")
 // Store keeps files. Names have one slash, between a folder and the rest. Stores are safe for
 // concurrent use.
 type Store interface {
-	// Put writes a file, which has at least one byte. Once it returns nil, the file is there for
-	// good. There is never a part of one.
+	// Put writes a file, which has at least one byte. Once it returns nil, the file is
+	// durable. Readers never see a partial file.
 	Put(ctx context.Context, name string, data []byte) error
 	Get(ctx context.Context, name string) ([]byte, error)
 	// List returns the files of a folder, without subfolders. One that does not exist has none.
@@ -58,7 +58,7 @@ func Open(location string, env func(string) (string, bool)) (Store, error) {
 	u, err := url.Parse(location)
 	switch {
 	case err != nil || u.User != nil: // it may have a password
-		return nil, errors.New("the place of backups is no URL that can be used: " + forms)
+		return nil, errors.New("the backup location is not a valid URL, or contains credentials: " + forms)
 	case u.RawQuery != "" || u.Fragment != "":
 	case u.Scheme == "s3" && u.Host != "":
 		return openS3(u.Host, strings.Trim(u.Path, "/"), env)
@@ -103,7 +103,8 @@ func (f Folder) Put(_ context.Context, name string, data []byte) error {
 	if err == nil {
 		err = part.Sync()
 	}
-	if err = errors.Join(err, part.Close()); err == nil {
+	err = errors.Join(err, part.Close())
+	if err == nil {
 		err = os.Rename(part.Name(), path)
 	}
 	if err != nil {
