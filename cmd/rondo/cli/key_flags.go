@@ -32,8 +32,7 @@ type keyFlags struct {
 func (f *keyFlags) addTo(cmd *cobra.Command, writes bool) {
 	flags := cmd.Flags()
 	flags.SortFlags, f.given, f.writes = false, flags, writes
-	flags.StringVar(&f.contextFile, "context-file", "", "`FILE` with the causal context of the "+
-		"key: its context is sent, and replaced by the new one")
+	flags.StringVar(&f.contextFile, "context-file", "", "`FILE` with the causal context of the key: its context is sent, and replaced by the new one")
 	flags.BoolVar(&f.receipt, "receipt", false, "print on standard error what each replica did")
 	flags.BoolVar(&f.base64, "key-base64", false, "KEY is base64, for keys that hold any bytes")
 	f.options = shell.AddReplicaFlags(flags, !writes, writes)
@@ -45,12 +44,9 @@ func (f *keyFlags) addTo(cmd *cobra.Command, writes bool) {
 
 func (f *keyFlags) addToWrite(s *shell.Session, cmd *cobra.Command) {
 	f.addTo(cmd, true)
-	cmd.Flags().BoolVar(&f.options.IfAbsent, "if-absent", false, "write only if the key does "+
-		"not exist; in linearizable buckets")
-	cmd.Flags().StringVar(&f.options.IfMatch, "if-match", "", "write only if the key still has "+
-		"this `REVISION`, which -o raw prints; in linearizable buckets")
-	cmd.Flags().BoolVar(&f.options.Once, "once", false, "repeat the change until it is answered: "+
-		"it counts once; in linearizable buckets")
+	cmd.Flags().BoolVar(&f.options.IfAbsent, "if-absent", false, "write only if the key does not exist; in linearizable buckets")
+	cmd.Flags().StringVar(&f.options.IfMatch, "if-match", "", "write only if the key still has this `REVISION`, which -o raw prints; in linearizable buckets")
+	cmd.Flags().BoolVar(&f.options.Once, "once", false, "repeat the change until it is answered: it counts once; in linearizable buckets")
 	s.AddOutput(cmd.Flags(), "table (a sentence)", "json (the node's answer)",
 		"raw (the new context)")
 }
@@ -85,18 +81,19 @@ func (f *keyFlags) key(arg string) (string, error) {
 
 // request returns the key for KEY, and the options of the request but for the context.
 func (f *keyFlags) request(arg string) (key string, o client.Options, err error) {
-	if key, err = f.key(arg); err != nil {
+	key, err = f.key(arg)
+	if err != nil {
 		return "", o, err
 	}
 	o = *f.options
 	o.FullReceipt = f.receipt
 	// a script goes on although somebody else was first: it would write without a condition
 	if o.IfMatch == "" && f.given.Changed("if-match") {
-		return "", o, shell.UsageError(errors.New("--if-match: the revision is empty: did the " +
-			"command that should have printed it fail?"))
+		return "", o, shell.UsageError(errors.New("--if-match: the revision is empty: did the command that should have printed it fail?"))
 	}
 	if f.ttl != "" {
-		if o.TTL, err = shell.ParseDuration(f.ttl); err != nil {
+		o.TTL, err = shell.ParseDuration(f.ttl)
+		if err != nil {
 			return "", o, shell.UsageError(fmt.Errorf("--ttl: %w", err))
 		}
 		o.TTL = cmp.Or(o.TTL, -1) // forever
@@ -133,14 +130,11 @@ func (f *keyFlags) context() (string, error) {
 	}
 	token := strings.TrimSpace(string(b))
 	if len(token) > 4096 || strings.ContainsAny(token, " \t\r\n") {
-		return "", shell.UsageError(fmt.Errorf("%s is not a context file: it should hold one "+
-			"token and nothing else", f.contextFile))
+		return "", shell.UsageError(fmt.Errorf("%s is not a context file: it should hold one token and nothing else", f.contextFile))
 	}
 	// a script goes on although the file was not filled: it would replace what nobody has seen
 	if token == "" && !missing && f.writes && !f.fresh {
-		return "", shell.Fail(shell.ExitUsage, fmt.Errorf("%s is empty: did the command that "+
-			"should have filled it fail?", f.contextFile), "get the key with the same "+
-			"--context-file, or remove the file to replace whatever is there")
+		return "", shell.Fail(shell.ExitUsage, fmt.Errorf("%s is empty: did the command that should have filled it fail?", f.contextFile), "get the key with the same --context-file, or remove the file to replace whatever is there")
 	}
 	return token, nil
 }
@@ -172,8 +166,7 @@ func readValue(s *shell.Session, args []string) ([]byte, error) {
 	}
 	// a script forgot the value, or the program that should write it failed
 	if len(b) == 0 && len(args) == 0 {
-		return nil, shell.UsageError(errors.New("there is no value, and standard input is " +
-			"empty: for an empty value, write ''"))
+		return nil, shell.UsageError(errors.New("there is no value, and standard input is empty: for an empty value, write ''"))
 	}
 	if len(b) > most {
 		return nil,

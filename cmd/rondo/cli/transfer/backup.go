@@ -36,8 +36,7 @@ func NewBackup(s *shell.Session) *cobra.Command {
 		Short: "Back up all buckets to a folder or to S3",
 		Args:  cobra.ExactArgs(1),
 	}
-	cmd.Flags().Var(&options.keep, "keep", "remove old backups by `RULES` such as 24h,7d,12w: keep the "+
-		"newest of each of the last 24 hours, 7 days and 12 weeks (default: keep all)")
+	cmd.Flags().Var(&options.keep, "keep", "remove old backups by `RULES` such as 24h,7d,12w: keep the newest of each of the last 24 hours, 7 days and 12 weeks (default: keep all)")
 	cmd.Flags().StringArrayVar(&options.encryptTo, "encrypt-to", nil, "encrypt the backup to this age public `KEY`; repeat it for several keys")
 	cmd.Flags().BoolVar(&options.users, "users", false, "include the users and their password hashes; needs an admin")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -78,7 +77,7 @@ func NewBackup(s *shell.Session) *cobra.Command {
 	return cmd
 }
 
-// openStore opens the place of backups.
+// openStore opens a backup location.
 func openStore(s *shell.Session, url string) (store.Store, error) {
 	at, err := store.Open(url, s.Env)
 	if err != nil {
@@ -128,20 +127,20 @@ func backupFailed(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		err = shell.ErrInterrupted
 	}
-	next := "run the same command again; older backups are whole"
+	next := "run the same command again; older backups are intact"
 	switch {
 	case errors.Is(err, backup.ErrNeedsRecipients):
-		next = "add --encrypt-to, or choose another place for unencrypted backups"
+		next = "add --encrypt-to, or choose another location for unencrypted backups"
 	case errors.Is(err, backup.ErrEncryptionUnknown):
 		next = "add --encrypt-to; if unencrypted backups are intended, move the damaged manifest away"
 	case errors.Is(err, store.ErrUnreadable):
 		next = adviceUnreadable + "; if the file is lost, move it away"
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
-		next = "give this user write access to the place, or choose another place"
+		next = "give this user write access to the location, or choose another location"
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		next = "free some space, or choose another place; older backups are whole"
+		next = "free some space, or choose another location; older backups are intact"
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
-		next = "check the path: the folder above the place must exist"
+		next = "check the path: the folder above the location must exist"
 	}
 	return shell.Fail(shell.ExitCode(err), fmt.Errorf("no backup was made: %w", err), next)
 }
@@ -170,15 +169,12 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, options backu
 	cluster, err := admin.TellBackup(ctx, c, nil)
 	if err != nil {
 		if isForbidden(err) {
-			return shell.Fail(shell.ExitFailure, err, "give the user the right to read "+
-				"everything: rondo user set NAME --read '*'")
+			return shell.Fail(shell.ExitFailure, err, "give the user the right to read everything: rondo user set NAME --read '*'")
 		}
 		return err
 	}
 	if last != nil && last.Cluster != cluster.Cluster {
-		return shell.Fail(shell.ExitFailure, errors.New("this place has backups of another "+
-			"cluster, or of this one before it was made anew"), "choose another place, such as "+
-			"a new folder beside it")
+		return shell.Fail(shell.ExitFailure, errors.New("this location has backups of another cluster, or of this one before it was rebuilt"), "choose another location, such as a new folder beside it")
 	}
 	w, err := backup.NewWriter(ctx, to, cluster.Cluster, catalog, recipients)
 	if err != nil {
@@ -240,7 +236,8 @@ func readAll(
 	defer w.Abort()
 	var answer *api.Buckets
 	err := retry(ctx, maxAttempts, func() (err error) {
-		if answer, err = admin.Buckets(ctx, c); err == nil && answer.Partial {
+		answer, err = admin.Buckets(ctx, c)
+		if err == nil && answer.Partial {
 			err = &client.Error{Problem: api.Problem{
 				Status: http.StatusServiceUnavailable, Code: api.CodeQuorumUnavailable,
 				Detail: "some buckets may be missing: too few nodes say which ones they have",
@@ -350,7 +347,7 @@ func verifyBackups(ctx context.Context, s *shell.Session, url, identity string) 
 	case err != nil:
 		return fmt.Errorf("verify: %w", err)
 	}
-	next := "remove those of these files that still exist, and make a new backup: it writes anew what it needs. Older backups that need a missing file stay damaged until --keep removes them"
+	next := "remove those of these files that still exist, and make a new backup: it rewrites what it needs. Older backups that need a missing file stay damaged until --keep removes them"
 	for _, d := range damaged {
 		s.Note("%v", d)
 		if d.Unreadable() {

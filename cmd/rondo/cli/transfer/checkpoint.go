@@ -56,20 +56,18 @@ func (c *checkpoint) load(path string, in io.ReaderAt) error {
 			fmt.Errorf("%s is not a checkpoint of an import: remove it to start over", path))
 	}
 	if last.Bucket != c.Bucket || last.KeyField != c.KeyField {
-		return shell.UsageError(fmt.Errorf("%s belongs to an import into bucket %q with key "+
-			"field %q: use another file, or remove it to start over", path, last.Bucket,
+		return shell.UsageError(fmt.Errorf("%s belongs to an import into bucket %q with key field %q: use another file, or remove it to start over", path, last.Bucket,
 			last.KeyField))
 	}
 	if tail, err := tailDigest(in, last.Offset); err != nil || tail != last.Tail {
-		return shell.UsageError(errors.Join(errors.New("the input is not the file that the "+
-			"checkpoint was made of: remove the checkpoint to start over"), err))
+		return shell.UsageError(errors.Join(errors.New("the input is not the file that the checkpoint was made of: remove the checkpoint to start over"), err))
 	}
 	*c = last
 	return nil
 }
 
 // check fails if the lines that are done were stored in another cluster, or in this one before it
-// was made anew.
+// was rebuilt.
 func (c *checkpoint) check(ctx context.Context, to *client.Client, path string) error {
 	if c.Sample == nil {
 		return nil
@@ -81,8 +79,7 @@ func (c *checkpoint) check(ctx context.Context, to *client.Client, path string) 
 	})
 	var e *client.Error
 	if errors.As(err, &e) && e.Code == api.CodeInvalidArgument {
-		return shell.UsageError(fmt.Errorf("%s belongs to an import into another cluster, or "+
-			"into this one before it was made anew: use another file, or remove it to start over",
+		return shell.UsageError(fmt.Errorf("%s belongs to an import into another cluster, or into this one before it was rebuilt: use another file, or remove it to start over",
 			path))
 	}
 	return nil // the import itself says what else is wrong

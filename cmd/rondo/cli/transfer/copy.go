@@ -54,7 +54,7 @@ func (x *copier) copyAll(ctx context.Context, s *shell.Session) error {
 	if err != nil {
 		return err
 	}
-	x.aim(c, *settings)
+	x.setTarget(c, *settings)
 	began := time.Now()
 	end := s.Progress(func() string { return "copy: " + x.String() })
 	err = eachPage(ctx, x.client, maxAttempts, x.from, x.prefix, "",

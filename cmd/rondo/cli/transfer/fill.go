@@ -100,8 +100,8 @@ type pendingKey struct {
 	sent     bool        // this run may have written them, without getting an answer
 }
 
-// aim has the filler write to a bucket with these settings.
-func (x *filler) aim(c *client.Client, settings api.Bucket) {
+// setTarget makes the filler write to a bucket with these settings.
+func (x *filler) setTarget(c *client.Client, settings api.Bucket) {
 	x.settings = settings
 	// With less, a read could miss a value, and the key would be taken for missing.
 	x.client = c.With(client.Options{R: "quorum", W: "quorum"})
@@ -153,16 +153,16 @@ func (x *filler) round(ctx context.Context, left pending) error {
 	}
 	var writes []api.Operation
 	var temporary error
-	for there, err := range x.client.GetAll(ctx, x.to, keys) {
+	for current, err := range x.client.GetAll(ctx, x.to, keys) {
 		switch {
 		case err == nil:
-			if write, needed := x.decide(left, there); needed {
+			if write, needed := x.decide(left, current); needed {
 				writes = append(writes, write)
 			}
 		case client.IsTemporary(err):
 			temporary = err
 		case concernsKey(err):
-			x.fail(left, there.Key, err)
+			x.fail(left, current.Key, err)
 		default:
 			return err
 		}
@@ -186,27 +186,27 @@ func concernsKey(err error) bool {
 }
 
 // decide returns the write that a key needs, given what the bucket has. If it needs none, it is done.
-func (x *filler) decide(left pending, there *api.Object) (write api.Operation, needed bool) {
-	key := left[there.Key]
+func (x *filler) decide(left pending, current *api.Object) (write api.Operation, needed bool) {
+	key := left[current.Key]
 	holdsSiblings := x.settings.Resolve == api.DefaultBucket.Resolve && x.settings.Consistency != api.Linearizable
-	same := sameVersions(key.versions, there.Values, x.settings)
+	same := sameVersions(key.versions, current.Values, x.settings)
 	switch {
 	case same && key.sent:
-		x.written(left, there.Key)
+		x.written(left, current.Key)
 	case same:
-		delete(left, there.Key)
+		delete(left, current.Key)
 		x.same.Add(1)
-	case len(there.Values) > 0 && !x.overwrite:
-		delete(left, there.Key)
+	case len(current.Values) > 0 && !x.overwrite:
+		delete(left, current.Key)
 		x.kept.Add(1)
 	case len(key.versions) > 1 && !holdsSiblings:
-		x.fail(left, there.Key, fmt.Errorf("it has %d versions, and this bucket holds only one of each key: use a bucket with resolve=siblings; from there, export --siblings newest and import bring one version here", len(key.versions)))
+		x.fail(left, current.Key, fmt.Errorf("it has %d versions, and this bucket holds only one of each key: use a bucket with resolve=siblings; from there, export --siblings newest and import bring one version here", len(key.versions)))
 	case x.dry:
-		x.written(left, there.Key)
-	case len(there.Values) == 0:
-		return api.Operation{Key: there.Key, Restore: key.versions, Context: client.NoContext}, true
+		x.written(left, current.Key)
+	case len(current.Values) == 0:
+		return api.Operation{Key: current.Key, Restore: key.versions, Context: client.NoContext}, true
 	default:
-		return api.Operation{Key: there.Key, Restore: key.versions, Context: there.Context}, true
+		return api.Operation{Key: current.Key, Restore: key.versions, Context: current.Context}, true
 	}
 	return api.Operation{}, false
 }

@@ -40,8 +40,7 @@ func NewRestore(s *shell.Session) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&x.at, "at", "", "take the newest backup that was complete by this `TIME`, "+
-		"such as 2026-12-24 (that day's last one) or 2026-12-24T14:00:00Z (default: the newest)")
+	flags.StringVar(&x.at, "at", "", "take the newest backup that was complete by this `TIME`, such as 2026-12-24 (that day's last one) or 2026-12-24T14:00:00Z (default: the newest)")
 	flags.StringVar(&x.bucket, "bucket", "", "only this `BUCKET` (default: all)")
 	flags.StringVar(&x.as, "as", "", "restore the bucket as `NEW`, beside what is there")
 	flags.StringVar(&x.prefix, "prefix", "", "only keys of the bucket that begin with `PREFIX`")
@@ -70,9 +69,8 @@ func NewRestore(s *shell.Session) *cobra.Command {
 			return err
 		}
 		warnOfSkipped(s, catalog)
-		if _, there := b.Buckets[x.bucket]; !there && x.bucket != "" {
-			return shell.Fail(shell.ExitNotFound, fmt.Errorf("the backup of %s has no bucket "+
-				"%s", b.Name(), x.bucket), "it has "+
+		if _, found := b.Buckets[x.bucket]; !found && x.bucket != "" {
+			return shell.Fail(shell.ExitNotFound, fmt.Errorf("the backup of %s has no bucket %s", b.Name(), x.bucket), "it has "+
 				shell.AndList(slices.Sorted(maps.Keys(b.Buckets))))
 		}
 		r, err := openReader(from, b, *identity)
@@ -128,8 +126,7 @@ func parseTime(text string) (time.Time, error) {
 	}
 	then, err := time.Parse(time.RFC3339, text)
 	if err != nil {
-		return then, fmt.Errorf("--at %s: use a time such as 2026-12-24T14:00:00Z, or a day such "+
-			"as 2026-12-24", text)
+		return then, fmt.Errorf("--at %s: use a time such as 2026-12-24T14:00:00Z, or a day such as 2026-12-24", text)
 	}
 	return then, nil
 }
@@ -158,7 +155,7 @@ func (x *restorer) restore(
 	err = backup.Each(ctx, parallel, r.Select(x.bucket), func(part *backup.Range) error {
 		objects, err := r.Read(ctx, part)
 		var d *backup.FileError
-		if errors.As(err, &d) { // the other ranges are restored all the same
+		if errors.As(err, &d) { // the other ranges are still restored
 			mu.Lock()
 			defer mu.Unlock()
 			damaged = append(damaged, d)
@@ -180,8 +177,7 @@ func (x *restorer) restore(
 	said := fmt.Sprintf("%s %s, from the backup of %s, in %s\n", did, x, b.Name(),
 		shell.Duration(time.Since(began)))
 	if n := x.kept.Load(); n > 0 {
-		said += fmt.Sprintf("left %s as they are: they have other values now, and --overwrite "+
-			"puts back the old ones\n", shell.Plural(n, "key"))
+		said += fmt.Sprintf("left %s as they are: they have other values now, and --overwrite puts back the old ones\n", shell.Plural(n, "key"))
 	}
 	if err := s.Say(said); err != nil {
 		return err
@@ -239,7 +235,7 @@ func (x *restorer) prepare(
 			return nil, err
 		}
 		f := &filler{tally: &x.tally, to: to, overwrite: x.overwrite, dry: x.dry}
-		f.aim(c, settings)
+		f.setTarget(c, settings)
 		fillers[name] = f
 	}
 	return fillers, nil

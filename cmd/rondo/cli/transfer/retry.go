@@ -95,11 +95,13 @@ func eachPageOf(
 		if a.err != nil {
 			return a.err
 		}
-		if next = nil; a.page.Cursor != "" {
+		next = nil
+		if a.page.Cursor != "" {
 			next = read(a.page.Cursor)
 		}
 		if err := do(a.page.Keys); err != nil {
-			if cancel(); next != nil {
+			cancel()
+			if next != nil {
 				<-next
 			}
 			return err

@@ -32,8 +32,8 @@ func readUsers(ctx context.Context, c *client.Client) ([]api.User, error) {
 }
 
 // restoreUsers creates the users of a backup that the cluster lacks. It never changes an existing
-// user: that could bring back a password that was replaced, or lock out whoever runs the restore.
-// Users that cannot be created are reported and counted, so that the keys are restored all the same.
+// user: that could bring back a password that was replaced, or lock out the admin who restores.
+// Users that cannot be created are reported and counted, so that the keys are still restored.
 func (x *restorer) restoreUsers(ctx context.Context, s *shell.Session, r *backup.Reader) error {
 	users, err := r.Users(ctx)
 	if errors.Is(err, store.ErrUnreadable) {
