@@ -305,7 +305,7 @@ func (r *Repairer) answerPush(
 		}
 		return nil
 	}
-	work := r.change.speed.Pieces(l.Phase() == ring.Stable && l.IsVoter(from))
+	work := r.change.speed.Pieces(l.Phase() == ring.Stable && l.IsMember(from))
 	merged := false
 	for i, o := range m.objects {
 		if err := ctx.Err(); err != nil {

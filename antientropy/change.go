@@ -23,7 +23,8 @@ import (
 // only the differences. The group then gets its vote and its collection timestamps, on disk. Once
 // everyone has acknowledged Joint, this node syncs with all of them again, in new exchanges: from
 // then on every write has a quorum among the new owners, so nothing else can be missed. A restart
-// repeats this step. See clearLeftovers for what happens under the stable ring that follows.
+// repeats this step. If the primary regions change, the owners that stay take this second step too,
+// without giving up their votes. See clearLeftovers for what happens under the stable ring that follows.
 type change struct {
 	rate  pacing.Limit // the operator's limit on what this node receives
 	speed *pacing.Governor
@@ -45,8 +46,8 @@ type change struct {
 	lastLog time.Time // when progress was last logged
 }
 
-// move is a group to be made equal with other nodes: one that this node gains, or one that it holds
-// but does not own.
+// move is a group to be made equal with other nodes: one that this node gains or catches up in, or
+// one that it holds but does not own.
 type move struct {
 	group ring.ReplicaGroup
 	with  []ring.NodeID // in the order in which to ask them for the whole group
@@ -150,24 +151,27 @@ func (r *Repairer) beginChange(l *ring.Layout) {
 	}
 }
 
-// gained lists the groups that this node gains, for every replica count that a bucket may have.
-// Sources in this node's zone come first. The others follow the preference list, from a different
+// gained lists the groups that this node gains or catches up in, for every replica count that a
+// bucket may have. Sources in this node's zone come first, then those in its region. The others follow the preference list, from a different
 // start for each partition, to spread the load.
 func (r *Repairer) gained(l *ring.Layout) (moves []move) {
 	me, _ := l.Member(r.self)
 	far := func(id ring.NodeID) int {
-		if m, _ := l.Member(id); m.Zone == me.Zone {
-			return 0
+		switch m, _ := l.Member(id); {
+		case m.Region != me.Region:
+			return 2
+		case m.Zone != me.Zone:
+			return 1
 		}
-		return 1
+		return 0
 	}
 	for p := range l.Partitions() {
 		for n := 1; n <= ring.MaxReplicas && l.Phase() != ring.Stable; n++ {
 			g := ring.ReplicaGroup{Partition: p, N: n}
-			if !gains(l, g, r.self) {
+			if !gains(l, g, r.self) && !catchesUp(l, g, r.self) {
 				continue
 			}
-			with := sources(l, g, r.self)
+			with := remaining(l, g, r.self)
 			if len(with) > 0 {
 				at := int(ring.Digest([]byte{byte(p >> 8), byte(p)}) % uint64(len(with)))
 				with = slices.Concat(with[at:], with[:at])
@@ -190,8 +194,9 @@ func (r *Repairer) isEqual(g ring.ReplicaGroup, id ring.NodeID) bool {
 // equal with all its sources since everyone acknowledged the joint version. For a group that this
 // node holds but does not own, the owners must have everything. The caller holds votes.mu.
 func (r *Repairer) isDone(m move) bool {
-	if r.change.layout.Phase() != ring.Stable {
-		if r.votes.unsynced[m.group] || !r.votes.looked {
+	if l := r.change.layout; l.Phase() != ring.Stable {
+		// An owner that catches up may get a lost vote back only after the change: see incomplete.
+		if r.votes.unsynced[m.group] && gains(l, m.group, r.self) || !r.votes.looked {
 			return false
 		}
 		if r.change.since == 0 {
@@ -290,7 +295,7 @@ func (r *Repairer) isSynced(
 	ctx context.Context, l *ring.Layout, left []move, copies int64, known bool,
 ) (why string, synced bool) {
 	change := &r.change
-	leaves := l.IsVoter(r.self) && !l.WillBeMember(r.self)
+	leaves := l.IsMember(r.self) && !l.WillBeMember(r.self)
 	lost := r.incomplete(l)
 	switch {
 	case len(left) > 0:

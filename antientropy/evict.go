@@ -39,7 +39,7 @@ func (r *Repairer) clearLeftovers(ctx context.Context, l *ring.Layout) {
 			"be tried again", "error", err)
 	}
 	copies, known := r.lastCopies(l)
-	if len(change.moves) == 0 && copies > 0 && !l.IsVoter(r.self) {
+	if len(change.moves) == 0 && copies > 0 && !l.IsMember(r.self) {
 		why = r.hints.Blocker()
 	}
 	change.fillStatus.update(func(s *topology.Fill) {

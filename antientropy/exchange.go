@@ -36,7 +36,7 @@ type role uint8
 
 const (
 	mutual role = iota // both own the groups
-	// this node will own the groups after the ring change; the other side owns them now
+	// this node gains the groups in a ring change, or catches up in them; the other side owns them now
 	gaining
 	// only the other side owns the groups: it gets what it lacks, and sends nothing back
 	former

@@ -36,7 +36,7 @@ func relationOf(l *ring.Layout, g ring.ReplicaGroup, self, from ring.NodeID) rel
 func (r role) fits(l *ring.Layout, g ring.ReplicaGroup, self, peer ring.NodeID) bool {
 	switch r {
 	case gaining:
-		return gains(l, g, self) && owns(l, g, peer)
+		return (gains(l, g, self) || catchesUp(l, g, self)) && owns(l, g, peer)
 	case former:
 		return l.Phase() == ring.Stable && g.Partition < l.Partitions() && !owns(l, g, self) &&
 			owns(l, g, peer)
@@ -67,6 +67,22 @@ func holds(l *ring.Layout, g ring.ReplicaGroup, id ring.NodeID) bool {
 // gains reports whether a node will own a group, but does not yet.
 func gains(l *ring.Layout, g ring.ReplicaGroup, id ring.NodeID) bool {
 	return l.Phase() != ring.Stable && holds(l, g, id) && !owns(l, g, id)
+}
+
+// catchesUp reports whether a node keeps a group, and must sync it with all other owners because the
+// primary regions change: see ring.Layout.NeedsCatchUp.
+func catchesUp(l *ring.Layout, g ring.ReplicaGroup, id ring.NodeID) bool {
+	return l.NeedsCatchUp() && owns(l, g, id) && slices.Contains(l.Pending(g.Partition, g.N), id)
+}
+
+// countIn returns how many of the nodes are among the owners.
+func countIn(owners, nodes []ring.NodeID) (n int) {
+	for _, id := range nodes {
+		if slices.Contains(owners, id) {
+			n++
+		}
+	}
+	return n
 }
 
 // began returns the oldest version of the ring whose exchanges count for the change under way. Each

@@ -132,7 +132,7 @@ func (r *Repairer) StopRisks(node ring.NodeID) []string {
 	}
 	stats, _ := r.config.Store.HintStats()
 	for _, s := range stats {
-		if len(s.Divergent) > 0 && l.IsVoter(s.Target) {
+		if len(s.Divergent) > 0 && l.IsMember(s.Target) {
 			out = append(out, fmt.Sprintf("%s lacks writes in %s of which %s has not told it, "+
 				"because there were too many: wait for the next exchange between the two",
 				r.config.Name(s.Target), count(len(s.Divergent), "partition"), name))

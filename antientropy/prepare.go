@@ -38,11 +38,14 @@ func (r *Repairer) Prepare(old, next *ring.Layout) error {
 //     stays as it is from step to step of a change, and when another change takes over.
 //   - Every group that it owns, if the owners came from a change whose end this node has missed
 //     (Layout.MinVersion). Nobody waited for it, so others may have agreed without it.
+//   - Likewise if a forced failover was based on an older ring than this node had reached. It may have
+//     dropped what the failover takes it to own.
 func GroupsToSync(old, next *ring.Layout, self ring.NodeID) []ring.ReplicaGroup {
 	if next.Version() == 1 { // nothing was written before
 		return nil
 	}
 	missed := old == nil || old.Version() < next.MinVersion()
+	missed = missed || old.Epoch() != next.Epoch() && old.Version() > next.ForkVersion()
 	goesOn := continues(old, next)
 	var out []ring.ReplicaGroup
 	for p := range next.Partitions() {

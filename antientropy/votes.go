@@ -233,7 +233,7 @@ func (r *Repairer) raiseTimestamps(groups []ring.ReplicaGroup) (raised []ring.Re
 
 // synced reports whether a group may vote again. whole means that nothing of it can have been lost.
 //
-// An acknowledged write is on a majority of the owners. If a majority has lost data, the write may
+// An acknowledged write is on a majority of the owners in some primary region. If such a majority has lost data, the write may
 // have been on these alone, so they must not vouch for each other. Then the operator decides, or
 // has decided already by restoring copies on all of them. Groups that this node gains have their
 // own rule: see exchange.missing. The caller holds votes.mu.
@@ -252,8 +252,10 @@ func (r *Repairer) synced(l *ring.Layout, g ring.ReplicaGroup, copied, whole boo
 			copied = copied && s.copied
 		}
 	}
-	if whole || copied || gains(l, g, r.self) ||
-		2*(1+len(without)) <= len(l.Owners(g.Partition, g.N)) {
+	hasLostMajority := func(owners []ring.NodeID) bool {
+		return 2*countIn(owners, append(without, r.self)) > len(owners)
+	}
+	if whole || copied || gains(l, g, r.self) || !slices.ContainsFunc(l.PrimaryOwners(g.Partition, g.N), hasLostMajority) {
 		return true
 	}
 	r.peerSyncs.invalidate(g, without) // ask again: one of them may have its vote back by then
@@ -329,23 +331,26 @@ func (x *exchange) missing(g ring.ReplicaGroup) bool {
 	if x.layout.AcceptsLoss() || !slices.Contains(x.config.Counts(), g.N) {
 		return false
 	}
-	owners, lost, without := x.layout.Owners(g.Partition, g.N), 0, []ring.NodeID{x.peer}
-	for _, id := range owners {
-		switch {
-		case slices.Contains(x.layout.Lost(), id):
-			lost++
-		case id != x.peer && x.peerSyncs.get(g, id).without:
+	lostMembers := x.layout.Lost()
+	without := []ring.NodeID{x.peer}
+	for _, id := range remaining(x.layout, g, x.peer) {
+		if x.peerSyncs.get(g, id).without {
 			without = append(without, id)
 		}
 	}
 	empty := slices.Contains(x.config.Store.Unsynced(), g)
-	if !empty && lost > 0 && 2*len(without) <= len(owners) {
-		// This node was filled before these owners lost their data. Every write since then was sent
-		// to this node too, and is on a majority of the owners, so one of the others has it. Writes
-		// that only a lost member took, before it came back, are given up.
-		return false
+	mayLoseData := func(owners []ring.NodeID) bool {
+		lost := countIn(owners, lostMembers)
+		unsynced := countIn(owners, without)
+		if !empty && lost > 0 && 2*unsynced <= len(owners) {
+			// This node was filled before these owners lost their data. Every write since then was
+			// sent to this node too, and is on a majority of the owners, so one of the others has it.
+			// Writes that only a lost member took, before it came back, are given up.
+			return false
+		}
+		return ring.MayLoseData(len(owners), lost, unsynced)
 	}
-	if !ring.MayLoseData(len(owners), lost, len(without)) {
+	if !slices.ContainsFunc(x.layout.PrimaryOwners(g.Partition, g.N), mayLoseData) {
 		return false
 	}
 	x.peerSyncs.invalidate(g, without)

@@ -70,7 +70,7 @@ func (b *Buckets) All() map[string]Bucket {
 	return all
 }
 
-// Level is a number of replicas: a number, or one, quorum or all. In JSON, a number may be a string
+// Level is a number of replicas: a number, or one, local, quorum, each or all. In JSON, a number may be a string
 // or a number.
 type Level string
 
@@ -90,13 +90,13 @@ func (l *Level) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// Count returns the number of replicas that a level means if there are n; 0 if the level is
+// Count returns the number of replicas that a level means if there are n in one region; 0 if the level is
 // invalid. "" is the default.
 func (l Level) Count(n int) int {
 	switch l {
 	case "one":
 		return 1
-	case "quorum", "":
+	case "quorum", "local", "each", "":
 		return n/2 + 1
 	case "all":
 		return n

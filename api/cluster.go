@@ -8,12 +8,38 @@ type Cluster struct {
 	Name         string   `json:"cluster"` // name of the cluster
 	Ring         uint64   `json:"ring"`    // version of the ring; 0 = none yet
 	Members      []Member `json:"members"`
+	Regions      []Region `json:"regions"`       // of the ring: primary regions first, then by name
 	HintsPending int      `json:"hints_pending"` // on the node that answers
 	// on the node that answers: partitions not known to be equal on all owners since its process
 	// started, or for which hints were dropped
 	DivergentPartitions int `json:"divergent_partitions"`
 	// when the last backup was complete; nil = nobody has told the cluster of one
 	LastBackup *time.Time `json:"last_backup,omitempty"`
+}
+
+// RegionRole says whether a region takes writes.
+type RegionRole string
+
+// The roles of a region.
+const (
+	RolePrimary RegionRole = "primary" // takes writes, and votes on the ring
+	RoleReplica RegionRole = "replica" // serves reads, and forwards writes to a primary region
+)
+
+// RoleOf returns the role of a region that is, or is not, a read replica.
+func RoleOf(readReplica bool) RegionRole {
+	if readReplica {
+		return RoleReplica
+	}
+	return RolePrimary
+}
+
+// Region is a group of members that has n replicas of every key.
+type Region struct {
+	Name    string     `json:"name"`
+	Role    RegionRole `json:"role"`
+	Members int        `json:"members"`
+	Alive   int        `json:"alive"` // of Members, as the node that answers sees them
 }
 
 // LastBackup is the answer to PUT /v1/cluster/backup.
@@ -30,6 +56,7 @@ type Member struct {
 	HTTP   string `json:"http"`
 	Peer   string `json:"peer"`
 	Gossip string `json:"gossip"`
+	Region string `json:"region"`
 	Zone   string `json:"zone"`
 	Weight int    `json:"weight"`
 	// member, joining, leaving, lost (leaving and dead, so nobody waits for it) or none
@@ -54,6 +81,7 @@ type Node struct {
 	HTTP        string  `json:"http"`
 	Peer        string  `json:"peer"`
 	Gossip      string  `json:"gossip"`
+	Region      string  `json:"region"`
 	Zone        string  `json:"zone"`
 	Weight      int     `json:"weight"`
 	Version     string  `json:"version"`

@@ -27,7 +27,7 @@ type Object struct {
 
 // Receipt says what an answer is based on. It counts the owners of the key, and stand-ins for them.
 type Receipt struct {
-	N        int  `json:"n"`        // replicas of the key
+	N        int  `json:"n"`        // replicas of the key that the level counts
 	Required int  `json:"required"` // how many had to answer
 	Acked    int  `json:"acked"`    // writes: replicas that have it
 	Durable  int  `json:"durable"`  // writes: of these, synced to disk
@@ -40,13 +40,15 @@ type Receipt struct {
 	Standins    int              `json:"standins"`
 	Ring        uint64           `json:"ring"`
 	Coordinator string           `json:"coordinator"` // node name
+	Region      string           `json:"region"`      // of the coordinator
 	Replicas    []ReplicaReceipt `json:"replicas,omitempty"`
 }
 
 // Replica is one replica that was asked.
 type Replica struct {
-	Node string `json:"node"`
-	Zone string `json:"zone"`
+	Node   string `json:"node"`
+	Region string `json:"region"`
+	Zone   string `json:"zone"`
 	// owner, standin, or incoming (an owner after the ring change)
 	Role  string  `json:"role"`
 	OK    bool    `json:"ok"`

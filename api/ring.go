@@ -34,6 +34,18 @@ type RingChange struct {
 	Replace []Replacement          `json:"replace,omitempty"`
 	Set     map[string]RingSetting `json:"set,omitempty"`
 
+	// Regions adds regions, removes them or changes their roles, by name.
+	Regions map[string]RegionChange `json:"regions,omitempty"`
+
+	// Promote makes a region the only primary one. The other regions become read replicas.
+	Promote string `json:"promote,omitempty"`
+
+	// Force makes Promote a forced failover, which needs no majority of the members. Members that do
+	// not answer, and regions in which no majority does, are removed and fenced permanently. Writes
+	// that only they hold are lost. The other regions keep their roles. Only Plan and DryRun may be
+	// set besides.
+	Force bool `json:"force,omitempty"`
+
 	// AcceptLoss makes the change even if it loses data: if more than half of a partition's owners
 	// are dead or have lost their data, or if a partition moves away from an only owner that has.
 	// What only those owners acknowledged is then gone, and reads as never written.
@@ -44,6 +56,16 @@ type RingChange struct {
 	Plan string `json:"plan,omitempty"`
 
 	DryRun bool `json:"dry_run,omitempty"` // only return the plan
+}
+
+// RegionChange changes one region. Remove excludes the other fields.
+type RegionChange struct {
+	// Add adds a new region, with all live nodes that were started in it.
+	Add bool `json:"add,omitempty"`
+	// Remove removes the region with all its members.
+	Remove bool `json:"remove,omitempty"`
+	// Role is the region's role after the change; "" = primary, for a new region.
+	Role RegionRole `json:"role,omitempty"`
 }
 
 // Replacement replaces an old node with a new one.
@@ -72,13 +94,14 @@ type RingPlan struct {
 	Ring       uint64 `json:"ring"`       // the version to be changed
 	Partitions int    `json:"partitions"` // of the ring
 	// replicas that move to another owner, with the default n
-	Moves        int        `json:"moves"`
-	MinimumMoves int        `json:"minimum_moves"`
-	Bytes        int64      `json:"bytes"` // to copy over the network, for all replica counts
-	Objects      int64      `json:"objects"`
-	Nodes        []PlanNode `json:"nodes"`
-	Zones        []PlanZone `json:"zones"`
-	Balance      Balance    `json:"balance"`
+	Moves        int          `json:"moves"`
+	MinimumMoves int          `json:"minimum_moves"`
+	Bytes        int64        `json:"bytes"` // to copy over the network, for all replica counts
+	Objects      int64        `json:"objects"`
+	Nodes        []PlanNode   `json:"nodes"`
+	Regions      []PlanRegion `json:"regions"`
+	Zones        []PlanZone   `json:"zones"`
+	Balance      Balance      `json:"balance"`
 	// a sentence: whether partitions have fewer copies during or after the change
 	Redundancy string `json:"redundancy"`
 	Risk       string `json:"risk"` // a sentence: what can go wrong
@@ -95,6 +118,7 @@ type PlanNode struct {
 	ID   string `json:"id"`
 	// stays, joins, leaves or lost (leaves and is dead, so nobody waits for it)
 	State            string `json:"state"`
+	Region           string `json:"region"`
 	Zone             string `json:"zone"` // after the change; before it if the node leaves
 	Weight           int    `json:"weight"`
 	PartitionsBefore int    `json:"partitions_before"` // with the default n
@@ -105,8 +129,18 @@ type PlanNode struct {
 	BytesAfter       int64  `json:"bytes_after"`
 }
 
+// PlanRegion is a region before and after the change. A role is "" if the region does not exist then.
+type PlanRegion struct {
+	Region      string     `json:"region"`
+	RoleBefore  RegionRole `json:"role_before"`
+	RoleAfter   RegionRole `json:"role_after"`
+	NodesBefore int        `json:"nodes_before"`
+	NodesAfter  int        `json:"nodes_after"`
+}
+
 // PlanZone is a zone before and after the change.
 type PlanZone struct {
+	Region           string `json:"region"`
 	Zone             string `json:"zone"`
 	NodesBefore      int    `json:"nodes_before"`
 	NodesAfter       int    `json:"nodes_after"`

@@ -30,7 +30,7 @@ var pastNames = [...]string{
 func (m *Membership) pastIn(old, next *ring.Layout) int {
 	self := m.config.Self
 	switch {
-	case old != nil && old.IsVoter(self) || next != nil && next.IsVoter(self):
+	case old != nil && old.IsMember(self) || next != nil && next.IsMember(self):
 		return wasMember
 	case isMember(old, self) && !isMember(next, self) && next.Phase() == ring.Stable &&
 		next.MinVersion() == old.MinVersion():

@@ -44,6 +44,7 @@ const (
 type Config struct {
 	Self     ring.NodeID
 	Name     string // 1 to 64 bytes, for people
+	Region   string // at most 64 bytes
 	Zone     string // at most 64 bytes
 	Cluster  string // 1 to 64 bytes; nodes with another cluster name are ignored
 	Version  string // of the build; cut to 32 bytes
@@ -141,7 +142,7 @@ func (c *Config) validate() error {
 	for _, f := range []struct {
 		what, value string
 		least       int
-	}{{"name", c.Name, 1}, {"zone", c.Zone, 0}, {"cluster name", c.Cluster, 1}} {
+	}{{"name", c.Name, 1}, {"region", c.Region, 0}, {"zone", c.Zone, 0}, {"cluster name", c.Cluster, 1}} {
 		if len(f.value) < f.least || len(f.value) > ring.MaxName || !utf8.ValidString(f.value) {
 			return fmt.Errorf("%s %q: want %d to %d bytes of UTF-8", f.what, f.value, f.least,
 				ring.MaxName)
@@ -198,13 +199,12 @@ func (c *Config) validateNumbers() error {
 		c.Version = c.Version[:maxVersion]
 	}
 	widest := meta{
-		Name: c.Name, Zone: c.Zone, HTTPAddr: c.HTTPAddr, PeerAddr: c.PeerAddr, Version: c.Version,
+		Name: c.Name, Region: c.Region, Zone: c.Zone, HTTPAddr: c.HTTPAddr, PeerAddr: c.PeerAddr, Version: c.Version,
 		Secret: string(make([]byte, maxSecretLines*fingerprintSize)),
 	}
 	if n := len(widest.append(nil, maxPad)) + ring.MaxName; n > memberlist.MetaMaxSize {
-		return fmt.Errorf("name (%d bytes), zone (%d), HTTP address (%d) and peer address (%d) "+
-			"are %d bytes too long together to be gossiped",
-			len(c.Name), len(c.Zone), len(c.HTTPAddr), len(c.PeerAddr), n-memberlist.MetaMaxSize)
+		return fmt.Errorf("name (%d bytes), region (%d), zone (%d), HTTP address (%d) and peer address (%d) are %d bytes too long together to be gossiped",
+			len(c.Name), len(c.Region), len(c.Zone), len(c.HTTPAddr), len(c.PeerAddr), n-memberlist.MetaMaxSize)
 	}
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.Rand = cmp.Or(c.Rand, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())))

@@ -16,6 +16,7 @@ type delegate Membership
 
 var (
 	errOtherRing = errors.New("it belongs to another ring with the same cluster name")
+	errLeftOut   = errors.New("a forced failover has left it out")
 	errNotAnID   = errors.New("its name is not a node id")
 )
 
@@ -55,6 +56,10 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if isLeftOut(m.layout.Load(), ring.NodeID(n.Name), &described) {
+		m.rejectLeftOut(n, &described)
+		return errLeftOut
+	}
 	if m.isForeign(ring.NodeID(n.Name), &described) {
 		m.rejectForeign(n, &described)
 		return errOtherRing
@@ -77,18 +82,30 @@ func (m *Membership) logUnreadable(n *memberlist.Node, err error) {
 	m.log.Warn("ignoring a node with malformed gossip metadata", "id", n.Name, "addr", n.Address(), "error", err)
 }
 
-// isForeign reports whether a node belongs to another ring. A node never changes its ring. The
-// caller holds mu.
+// isForeign reports whether a node belongs to another ring, or a forced failover has left it out of
+// this one. A node never changes its ring. The caller holds mu.
 func (m *Membership) isForeign(id ring.NodeID, described *meta) bool {
 	l := m.layout.Load()
 	if l == nil {
 		return false
 	}
 	if described.ClusterID != "" {
-		return described.ClusterID != l.ClusterID()
+		return described.ClusterID != l.ClusterID() || isLeftOut(l, id, described)
 	}
 	theirs, known := m.foreign[id]
 	return known && theirs != l.ClusterID()
+}
+
+// rejectLeftOut records a node that a forced failover has left out. The caller holds mu.
+func (m *Membership) rejectLeftOut(n *memberlist.Node, described *meta) {
+	m.Stats.Refused.Add(1)
+	if e := m.table[ring.NodeID(n.Name)]; e != nil && e.meta.position() != described.position() {
+		e.meta = *described // it may have been accepted before it had this layout
+		m.refresh()
+	}
+	if m.firstTime("left out " + n.Name) {
+		m.log.Warn("refused a node that a forced failover has left out: it can only come back with an empty data directory", "id", n.Name, "name", described.Name, "addr", n.Address())
+	}
 }
 
 // rejectForeign records a node of another ring. The caller holds mu.

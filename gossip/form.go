@@ -118,7 +118,7 @@ func (m *Membership) propose(v *view, members []ring.NodeID) error {
 	list := make([]ring.Member, len(members))
 	for i, id := range members {
 		n := v.nodes[id]
-		list[i] = ring.Member{ID: id, Name: n.Name, Zone: n.Zone, Weight: n.Weight}
+		list[i] = ring.Member{ID: id, Name: n.Name, Region: n.Region, Zone: n.Zone, Weight: n.Weight}
 	}
 	l, err := ring.NewLayout(ringID, m.config.Partitions, list)
 	if err != nil {

@@ -48,7 +48,8 @@ type Membership struct {
 	// this node's past in the ring: neverMember to wasMember
 	past atomic.Uint32
 	// the newest revision from AdoptLayout, not from another node; written under form.mu
-	decided atomic.Uint64
+	decided  atomic.Uint64
+	fencedBy atomic.Uint64 // the newest epoch that has left this node out; 0 = none
 
 	mu        sync.Mutex
 	own       meta // this node's description
@@ -99,7 +100,7 @@ func New(config Config) (*Membership, error) {
 	m.own = meta{
 		Weight: uint16(config.Weight), Expect: uint16(config.Expect),
 		Partitions: uint32(config.Partitions), Process: m.process, Name: config.Name,
-		Zone: config.Zone, HTTPAddr: config.HTTPAddr, PeerAddr: config.PeerAddr,
+		Region: config.Region, Zone: config.Zone, HTTPAddr: config.HTTPAddr, PeerAddr: config.PeerAddr,
 		Version: config.Version, Protocol: uint8(config.Protocol),
 	}
 	m.describeSecret()
@@ -135,6 +136,9 @@ func (m *Membership) load() error {
 	if err := m.loadPast(); err != nil {
 		return err
 	}
+	if err := m.loadFenced(); err != nil {
+		return err
+	}
 	if err := m.loadForm(); err != nil {
 		return err
 	}
@@ -144,6 +148,7 @@ func (m *Membership) load() error {
 // The names of this package's records in MetaStore.
 const (
 	metaLayout = "gossip/layout"
+	metaFenced = "gossip/fenced" // see Membership.fencedBy
 	metaForm   = "gossip/form"
 	metaPeers  = "gossip/peers"
 	metaAddr   = "gossip/address" // this node's address at its last start

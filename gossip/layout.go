@@ -12,7 +12,7 @@ import (
 // AdoptLayout puts a decided layout in force: it writes the layout to disk, starts using it,
 // announces it, and sends it directly to many nodes. It returns false if the layout is not newer
 // than the one in force. It returns an error if the layout is of another ring, differs from the one
-// in force at the same revision, or conflicts with a lock of the forming protocol. If only
+// in force at the same revision, fences this node, or conflicts with a lock of the forming protocol. If only
 // Config.Prepare or the disk failed, it also returns an error, and this node retries by itself.
 // AdoptLayout blocks while it writes to disk.
 func (m *Membership) AdoptLayout(l *ring.Layout, why string) (bool, error) {
@@ -39,13 +39,15 @@ func (m *Membership) adoptLocked(l *ring.Layout, why string) (bool, error) {
 	switch {
 	case old != nil && old.ClusterID() != l.ClusterID():
 		return false, fmt.Errorf("adopt layout %d: %w", l.Version(), errOtherRing)
-	case old != nil && old.Revision() == l.Revision() && !old.Equal(l):
+	case old != nil && positionOf(old) == positionOf(l) && !old.Equal(l):
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.reportTwoLayouts(why, "", l.Hash(), old)
 		return false, fmt.Errorf("adopt layout %d: %w", l.Version(), errTwoLayouts)
-	case old != nil && old.Revision() >= l.Revision():
+	case old != nil && old.Succession(l, m.config.Self) == ring.Ignore:
 		return false, nil
+	case old != nil && old.Succession(l, m.config.Self) == ring.Fence:
+		return false, m.fence(l)
 	case old == nil && lock != nil && lock.Ring != l.ClusterID():
 		return false, fmt.Errorf("adopt layout %d: this node is bound by an attempt to form "+
 			"another ring", l.Version())
@@ -56,7 +58,7 @@ func (m *Membership) adoptLocked(l *ring.Layout, why string) (bool, error) {
 	}
 	m.layout.Store(l)
 	m.past.Store(max(m.past.Load(), uint32(m.pastIn(old, l))))
-	if m.form.pending != nil && m.form.pending.Revision() <= l.Revision() {
+	if m.form.pending != nil && !positionOf(l).before(positionOf(m.form.pending)) {
 		m.form.pending = nil
 	}
 	m.form.reset() // the state on disk is ignored once there is a layout
@@ -70,7 +72,7 @@ func (m *Membership) adoptLocked(l *ring.Layout, why string) (bool, error) {
 		return true, nil
 	}
 	m.log.Info("ring is in force", "ring", l.Version(), "phase", l.Phase(),
-		"members", len(l.Members()), "member", l.IsVoter(m.config.Self), "reason", why,
+		"members", len(l.Members()), "member", l.IsMember(m.config.Self), "reason", why,
 		"cluster_id", l.ClusterID(), "hash", fmt.Sprintf("%016x", l.Hash()))
 	return true, nil
 }
@@ -100,7 +102,7 @@ func (m *Membership) keepLayout(old, l *ring.Layout) error {
 // it: it fetches the layout again or is locked on it. The caller holds form.mu.
 func (m *Membership) postpone(old, l *ring.Layout, err error) {
 	m.form.tried = time.Now()
-	if old != nil && (m.form.pending == nil || m.form.pending.Revision() < l.Revision()) {
+	if old != nil && (m.form.pending == nil || positionOf(m.form.pending).before(positionOf(l))) {
 		m.form.pending = l
 	}
 	m.mu.Lock()
@@ -145,7 +147,7 @@ func (m *Membership) nodesWithNewer() []*nodeState {
 			n := v.nodes[id]
 			if !n.up || n.meta.fresh() || own == nil && n.meta.yields() || id == m.config.Self ||
 				cluster != "" && n.meta.ClusterID != cluster ||
-				own != nil && n.meta.revision() <= own.Revision() {
+				own != nil && !m.isNews(own, &n.meta) {
 				continue
 			}
 			cluster = n.meta.ClusterID
@@ -168,17 +170,26 @@ func (m *Membership) nodesWithNewer() []*nodeState {
 		}
 	}
 	m.shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
-	best := uint64(0)
+	var best position
 	for _, n := range out {
-		best = max(best, n.meta.revision())
+		if best.before(n.meta.position()) {
+			best = n.meta.position()
+		}
 	}
 	newest := out[:0]
 	for _, n := range out {
-		if n.meta.revision() == best {
+		if n.meta.position() == best {
 			newest = append(newest, n)
 		}
 	}
 	return newest
+}
+
+// isNews reports whether a node announces a layout that this one should fetch. A fenced node has seen
+// enough of the epoch that has left it out.
+func (m *Membership) isNews(own *ring.Layout, described *meta) bool {
+	hasFenced := described.Epoch > uint64(own.Epoch()) && described.Epoch == m.fencedBy.Load()
+	return positionOf(own).before(described.position()) && !hasFenced
 }
 
 // fetch gets a newer layout from a node that announces one. It reports whether any node does.
@@ -229,7 +240,7 @@ func (m *Membership) fetchFrom(n *nodeState) (*ring.Layout, error) {
 // holds mu.
 func (m *Membership) checkLayout(id ring.NodeID, e *entry) {
 	l := m.layout.Load()
-	if l == nil || e.meta.ClusterID != l.ClusterID() || e.meta.revision() != l.Revision() ||
+	if l == nil || e.meta.ClusterID != l.ClusterID() || e.meta.position() != positionOf(l) ||
 		e.meta.LayoutHash == l.Hash() {
 		return
 	}

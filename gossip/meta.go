@@ -14,8 +14,8 @@ import (
 // store part of it on disk as JSON. The encoding uses big-endian integers:
 //
 //	format 1 byte · flags 1 · weight 2 · expect 2 · partitions 4 · layout version 8 · layout hash 8 ·
-//	  settings 8 · hash of the visible new nodes 8 · process 8 · protocol 1 ·
-//	name, zone, HTTP address, peer address, version, cluster identity, each with a 1-byte length ·
+//	  settings 8 · hash of the visible new nodes 8 · process 8 · epoch 8 · protocol 1 ·
+//	name, region, zone, HTTP address, peer address, version, cluster identity, each with a 1-byte length ·
 //	padding and the fingerprints of the cluster secret, likewise
 //
 // The padding gives messages different lengths. memberlist's queue (v0.7.0) loses one of two
@@ -31,11 +31,13 @@ type meta struct {
 	Partitions    uint32 `json:"-"`
 	LayoutVersion uint64 `json:"-"` // 0 = no ring yet
 	LayoutHash    uint64 `json:"-"`
-	Settings      uint64 `json:"-"` // version of the bucket settings in the layout
+	Settings      uint64 `json:"-"`               // version of the bucket settings in the layout
+	Epoch         uint64 `json:"epoch,omitempty"` // of the layout
 	// hash of the ids of all new nodes that this one sees, itself included; 0 = cannot form a ring
 	FreshSet  uint64 `json:"-"`
 	Process   uint64 `json:"-"` // random, new at each start
 	Name      string `json:"name"`
+	Region    string `json:"region,omitempty"`
 	Zone      string `json:"zone,omitempty"`
 	HTTPAddr  string `json:"http"`
 	PeerAddr  string `json:"peer"`
@@ -49,7 +51,7 @@ type meta struct {
 
 const (
 	metaFormat = 1
-	metaFixed  = 1 + 1 + 2 + 2 + 4 + 5*8 + 1
+	metaFixed  = 1 + 1 + 2 + 2 + 4 + 6*8 + 1
 )
 
 // Flags of meta.
@@ -83,8 +85,8 @@ func (m *meta) set(flag uint8, on bool) {
 	}
 }
 
-func (m *meta) texts() [6]*string {
-	return [6]*string{&m.Name, &m.Zone, &m.HTTPAddr, &m.PeerAddr, &m.Version, &m.ClusterID}
+func (m *meta) texts() [7]*string {
+	return [7]*string{&m.Name, &m.Region, &m.Zone, &m.HTTPAddr, &m.PeerAddr, &m.Version, &m.ClusterID}
 }
 
 const maxPad = 15
@@ -96,7 +98,7 @@ func (m *meta) append(b []byte, pad int) []byte {
 	b = binary.BigEndian.AppendUint16(b, m.Weight)
 	b = binary.BigEndian.AppendUint16(b, m.Expect)
 	b = binary.BigEndian.AppendUint32(b, m.Partitions)
-	for _, v := range []uint64{m.LayoutVersion, m.LayoutHash, m.Settings, m.FreshSet, m.Process} {
+	for _, v := range []uint64{m.LayoutVersion, m.LayoutHash, m.Settings, m.FreshSet, m.Process, m.Epoch} {
 		b = binary.BigEndian.AppendUint64(b, v)
 	}
 	b = append(b, m.Protocol)
@@ -122,7 +124,7 @@ func decodeMeta(b []byte) (meta, error) {
 	m.Expect = binary.BigEndian.Uint16(b[4:])
 	m.Partitions = binary.BigEndian.Uint32(b[6:])
 	for i, v := range []*uint64{
-		&m.LayoutVersion, &m.LayoutHash, &m.Settings, &m.FreshSet, &m.Process,
+		&m.LayoutVersion, &m.LayoutHash, &m.Settings, &m.FreshSet, &m.Process, &m.Epoch,
 	} {
 		*v = binary.BigEndian.Uint64(b[10+8*i:])
 	}
@@ -142,8 +144,8 @@ func decodeMeta(b []byte) (meta, error) {
 	}
 	switch {
 	case m.Name == "" || len(m.Name) > ring.MaxName || len(m.Zone) > ring.MaxName ||
-		len(m.ClusterID) > ring.MaxName:
-		return meta{}, fmt.Errorf("%w: name, zone or cluster identity", errMeta)
+		len(m.Region) > ring.MaxName || len(m.ClusterID) > ring.MaxName:
+		return meta{}, fmt.Errorf("%w: name, region, zone or cluster identity", errMeta)
 	case m.Weight < 1 || m.Weight > ring.MaxWeight || m.Expect < 1:
 		return meta{}, fmt.Errorf("%w: weight %d, expect %d", errMeta, m.Weight, m.Expect)
 	case (m.LayoutVersion == 0) != (m.ClusterID == ""):

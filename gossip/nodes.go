@@ -21,8 +21,8 @@ const (
 
 // Node describes a node.
 type Node struct {
-	ID         ring.NodeID
-	Name, Zone string
+	ID                 ring.NodeID
+	Name, Region, Zone string
 	// the last known host:port; "" = unknown
 	HTTPAddr   string
 	PeerAddr   string
@@ -81,6 +81,7 @@ func (m *Membership) refresh() {
 		m.own.LayoutVersion, m.own.LayoutHash, m.own.ClusterID = l.Version(), l.Hash(),
 			l.ClusterID()
 		m.own.Settings, _ = l.Settings()
+		m.own.Epoch = uint64(l.Epoch())
 	}
 	m.own.Expect = uint16(m.config.Expect)
 	if l != nil {
@@ -112,13 +113,13 @@ func (m *Membership) refresh() {
 			if n == nil { // never heard from
 				n = &nodeState{
 					Node: Node{
-						ID: member.ID, Name: member.Name, Zone: member.Zone, Weight: member.Weight,
+						ID: member.ID, Name: member.Name, Region: member.Region, Zone: member.Zone, Weight: member.Weight,
 						Health: Dead,
 					},
 				}
 				v.nodes[member.ID] = n
 			}
-			n.Member = l.IsVoter(member.ID)
+			n.Member = l.IsMember(member.ID)
 			n.Joining = !n.Member
 		}
 	}
@@ -142,7 +143,7 @@ func (m *Membership) refresh() {
 func (e *entry) view(id ring.NodeID) *nodeState {
 	n := &nodeState{
 		Node: Node{
-			ID: id, Name: e.meta.Name, Zone: e.meta.Zone, HTTPAddr: e.meta.HTTPAddr,
+			ID: id, Name: e.meta.Name, Region: e.meta.Region, Zone: e.meta.Zone, HTTPAddr: e.meta.HTTPAddr,
 			PeerAddr: e.meta.PeerAddr, GossipAddr: e.gossip, Version: e.meta.Version,
 			Weight: int(e.meta.Weight), Health: Dead, Draining: e.meta.draining(),
 			LayoutVersion: e.meta.LayoutVersion, LayoutHash: e.meta.LayoutHash,

@@ -33,10 +33,13 @@ func (m *Membership) Ready() (bool, string) {
 				", or with a secret, have called"
 		}
 		return false, reason
-	case l.IsVoter(m.config.Self) && m.cutOff(l):
-		return false, "cut off from most members: quorums fail here, and r=1 still reads " +
-			"what is here" + m.unreachable()
-	case l.IsVoter(m.config.Self):
+	case l.IsMember(m.config.Self) && m.cutOff(l):
+		members := "members"
+		if len(l.Regions()) > 1 {
+			members = "members of region " + l.RegionOf(m.config.Self)
+		}
+		return false, "cut off from most " + members + ": quorums fail here, and r=1 still reads what is here" + m.unreachable()
+	case l.IsMember(m.config.Self):
 		return true, ""
 	case isMember(l, m.config.Self):
 		return false, fmt.Sprintf("joining ring %d: this node is being filled", l.Version())
@@ -44,13 +47,19 @@ func (m *Membership) Ready() (bool, string) {
 	return false, m.notMemberReason(l)
 }
 
-// cutOff reports whether this node reaches too few members for most quorums: fewer than half of
-// them, or no other one. Other nodes can then serve clients better, if any can.
+// cutOff reports whether this node reaches too few members of its region for most quorums: fewer
+// than half of them, or no other one. Other nodes can then serve clients better, if any can. Other
+// regions do not count, because local requests need none of them.
 func (m *Membership) cutOff(l *ring.Layout) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	up, members := 0, len(l.Members())
+	up, members := 0, 0
+	region := l.RegionOf(m.config.Self)
 	for _, member := range l.Members() {
+		if member.Region != region {
+			continue
+		}
+		members++
 		e := m.table[member.ID]
 		if member.ID == m.config.Self || e != nil && (e.up ||
 			!e.since.IsZero() && time.Since(e.since) < cutFor) {

@@ -55,6 +55,9 @@ func (m *Membership) MarkHasData() {
 
 // ReadOnlyReason returns why this node takes no writes; "" = it does. It never blocks.
 func (m *Membership) ReadOnlyReason() string {
+	if m.Fenced() {
+		return fencedReason
+	}
 	if why := m.otherRing.closed.Load(); why != nil {
 		return *why
 	}
@@ -89,7 +92,7 @@ func (m *Membership) compareRings(l *ring.Layout) {
 			(len(m.config.Join) > 0 || !used)
 	}
 	m.own.set(flagUsed, used)
-	m.own.set(flagYields, yields)
+	m.own.set(flagYields, yields || m.Fenced()) // new nodes must not follow a fenced one
 	if !yields {
 		r.closed.Store(nil)
 		return
@@ -114,7 +117,7 @@ func (m *Membership) compareRings(l *ring.Layout) {
 func (m *Membership) yieldRing() {
 	m.mu.Lock()
 	l, r := m.layout.Load(), &m.otherRing
-	if l == nil || r.cluster == "" || m.config.LeaveRing == nil {
+	if l == nil || r.cluster == "" || m.Fenced() || m.config.LeaveRing == nil {
 		m.mu.Unlock()
 		return
 	}

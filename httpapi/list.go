@@ -142,7 +142,7 @@ func (x *request) emptyPage(ctx context.Context, cursor string) (int, string, er
 		return 0, "", err
 	}
 	options := quorum.ListOptions{
-		Prefix: x.params.prefix, Limit: api.MaxPage, Cursor: cursor, R: quorum.Quorum,
+		Prefix: x.params.prefix, Limit: api.MaxPage, Cursor: cursor, R: quorum.EachQuorum,
 	}
 	bucket := x.Buckets.Get(x.bucket)
 	var page quorum.ListPage
@@ -188,12 +188,12 @@ func (x *request) emptyPage(ctx context.Context, cursor string) (int, string, er
 }
 
 // prefixDeleteOptions returns the options for the deletes of emptyPage. A blind delete replaces only
-// what the replicas that it waits for have. With less than a strict quorum, it could miss the
+// what the replicas that it waits for have. With less than a strict quorum in each region, it could miss the
 // version that the listing has found, and the key would survive.
 func prefixDeleteOptions(bucket quorum.Bucket) quorum.WriteOptions {
 	options := quorum.WriteOptions{Sloppy: quorum.No}
-	if bucket.W.Count(bucket.N) < quorum.Quorum.Count(bucket.N) {
-		options.W = quorum.Quorum
+	if !bucket.Linear && bucket.W != quorum.All && bucket.W.Count(bucket.N) <= quorum.EachQuorum.Count(bucket.N) {
+		options.W = quorum.EachQuorum
 	}
 	return options
 }

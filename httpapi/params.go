@@ -99,7 +99,7 @@ func (p *params) set(name, value string) (err error) {
 	case "dw":
 		p.dw, err = parseLevel(name, value, true)
 	case "consistency":
-		if err = oneOf(name, value, "one", "quorum", "all"); err == nil {
+		if err = oneOf(name, value, "one", "local", "quorum", "each", "all"); err == nil {
 			p.preset, err = parseLevel(name, value, false)
 		}
 	case "sloppy":

@@ -79,7 +79,7 @@ func (x *request) ringNow(ctx context.Context) api.Ring {
 	}
 	return api.Ring{
 		Ring: layout.Version(), Hash: fmt.Sprintf("%016x", layout.Hash()),
-		N: min(n, len(layout.Members())), Phase: layout.Phase().String(),
+		N: len(layout.Owners(0, n)), Phase: layout.Phase().String(),
 		Barrier: layout.MinVersion(), Change: progress, Partitions: partitions,
 	}
 }

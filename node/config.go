@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"regexp"
 	"strings"
 	"time"
 
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/ring"
 )
 
 // Config configures one node. The zero value of each field means its default. Settings lists them
@@ -29,7 +31,8 @@ type Config struct {
 	Advertise  string   // host that others dial, or host:http,peer,gossip; "" = the bind address
 	Join       []string // gossip addresses or DNS names of nodes to join
 	Expect     int      // how many fresh nodes form the first ring together
-	Zone       string   // failure domain
+	Region     string   // data center; fixed once the node is a member
+	Zone       string   // failure domain within the region
 	Weight     int      // share of partitions relative to other nodes
 	SecretFile string   // of the cluster secret; "" = the cluster has none
 	Insecure   bool     // nodes and clients without the cluster secret are welcome
@@ -91,6 +94,7 @@ func (c *Config) settings() []Setting {
 		{"advertise", "HOST[:PORTS]", "", text(&c.Advertise)},
 		{"join", "HOST:PORT,…", "", list(&c.Join)},
 		{"expect", "N", "1", number(&c.Expect, 1000)},
+		{"region", "REGION", ring.DefaultRegion, text(&c.Region)},
 		{"zone", "ZONE", "", text(&c.Zone)},
 		{"weight", "N", "1", number(&c.Weight, 1000)},
 		{"secret-file", "FILE", "", text(&c.SecretFile)},
@@ -140,6 +144,9 @@ func (c *Config) validate() error {
 	}
 	if len(c.Name) > maxNameLen || len(c.Zone) > maxNameLen || len(c.Cluster) > maxNameLen {
 		return fmt.Errorf("--name, --zone and --cluster are at most %d bytes each", maxNameLen)
+	}
+	if !regionName.MatchString(c.Region) {
+		return fmt.Errorf("--region %q: use 1 to 32 letters, digits, dots, dashes and underscores, beginning with a letter or digit", c.Region)
 	}
 	if c.Partitions&(c.Partitions-1) != 0 {
 		return fmt.Errorf("--partitions %d is not a power of two", c.Partitions)
@@ -227,3 +234,6 @@ func loopback(addr string) bool {
 	ip := net.ParseIP(host)
 	return ip != nil && ip.IsLoopback()
 }
+
+// regionName matches the names of regions, which appear in commands, metrics and the gossip metadata.
+var regionName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,31}$`)

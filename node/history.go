@@ -127,7 +127,7 @@ func (l *life) others() (out []history.Node) {
 // isVoter reports whether this node is a member of the ring.
 func (l *life) isVoter() bool {
 	layout := l.members.Membership.Layout()
-	return layout != nil && layout.IsVoter(l.store.NodeID())
+	return layout != nil && layout.IsMember(l.store.NodeID())
 }
 
 // describe says how this node sees the cluster.

@@ -70,7 +70,7 @@ func (l *life) connect(peerListener net.Listener) (err error) {
 		return fmt.Errorf("set up replica protocol: %w", err)
 	}
 	gossipConfig := gossip.Config{
-		Self: l.store.NodeID(), Name: l.config.Name, Zone: l.config.Zone, Cluster: l.config.Cluster,
+		Self: l.store.NodeID(), Name: l.config.Name, Region: l.config.Region, Zone: l.config.Zone, Cluster: l.config.Cluster,
 		Version: Version(), HTTPAddr: l.announced.http, PeerAddr: l.announced.peer,
 		Bind: l.config.Gossip, Advertise: l.announced.gossip, Join: l.config.Join,
 		Expect: l.config.Expect, Partitions: l.config.Partitions, Weight: l.config.Weight,
@@ -93,6 +93,9 @@ func (l *life) connect(peerListener net.Listener) (err error) {
 		return fmt.Errorf("set up membership: %w", err)
 	}
 	l.members = &members{Membership: joined, store: l.store, log: l.log}
+	if err := l.checkRegion(joined.Layout()); err != nil {
+		return err
+	}
 	if err := l.confirm(joined.Layout()); err != nil {
 		return err
 	}
@@ -108,7 +111,7 @@ func (l *life) connect(peerListener net.Listener) (err error) {
 	l.coordinator, err = quorum.New(quorum.Config{
 		Local: l.store, Peers: l.client, Membership: l.members, Buckets: l.buckets,
 		Observer: metrics, Logger: l.log, Incarnation: l.store.Incarnation(),
-		WritesClosed: joined.ReadOnlyReason, Name: l.config.Name, Now: l.config.machine.now,
+		WritesClosed: joined.ReadOnlyReason, Name: l.config.Name, Region: l.config.Region, Now: l.config.machine.now,
 		MaxValue: int(l.config.MaxValue), Memory: inFlight, PromisesFrom: func() uint64 { return l.topology.PromisesFrom() },
 	})
 	if err != nil {
@@ -140,7 +143,7 @@ func (l *life) connect(peerListener net.Listener) (err error) {
 		Data: ringData{l.repairer, l.store}, Requests: ringRequests{l.coordinator, l.buckets},
 		Logger: l.log, Rand: newRand(), DataLoss: l.store.LossOfAllVotes(),
 		Registers: l.buckets.Registers, AcceptLoss: l.config.AcceptLoss,
-		AutoReplace: l.config.AutoReplace,
+		AutoReplace: l.config.AutoReplace, Fenced: joined.Fenced, QuorumBuckets: l.quorumBuckets,
 	}))
 	if err != nil {
 		return fmt.Errorf("set up changes of the ring: %w", err)

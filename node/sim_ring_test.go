@@ -104,7 +104,7 @@ func (s *simulation) newestRing() *ring.Layout {
 // outside reports whether a node is no member of the newest ring.
 func (s *simulation) outside(h *simHost) bool {
 	l := s.newestRing()
-	return l != nil && !l.IsVoter(h.id)
+	return l != nil && !l.IsMember(h.id)
 }
 
 // held does something while no fault begins or ends.

@@ -127,16 +127,16 @@ func inRing(l *ring.Layout, itself ring.Member) ring.Member {
 // Cluster returns the members of the ring and every other node that was seen.
 func (l *life) Cluster() api.Cluster {
 	layout := l.Layout()
-	out := api.Cluster{Name: l.config.Cluster, Members: []api.Member{}}
+	out := api.Cluster{Name: l.config.Cluster, Members: []api.Member{}, Regions: l.regions(layout)}
 	if layout != nil {
 		out.Ring = layout.Version()
 	}
 	partitions := owned(layout)
 	for _, n := range l.members.Nodes() {
-		known := inRing(layout, ring.Member{ID: n.ID, Name: n.Name, Zone: n.Zone, Weight: n.Weight})
+		known := inRing(layout, ring.Member{ID: n.ID, Name: n.Name, Region: n.Region, Zone: n.Zone, Weight: n.Weight})
 		m := api.Member{
 			Name: known.Name, ID: string(n.ID), HTTP: n.HTTPAddr, Peer: n.PeerAddr,
-			Gossip: n.GossipAddr, Zone: known.Zone, Weight: known.Weight,
+			Gossip: n.GossipAddr, Region: known.Region, Zone: known.Zone, Weight: known.Weight,
 			State: state(layout, n.ID), Health: n.Health,
 			Partitions: partitions[n.ID], Version: n.Version, Secret: n.Secret,
 		}
@@ -153,18 +153,36 @@ func (l *life) Cluster() api.Cluster {
 	return out
 }
 
+// regions describes the regions of a ring, which may be nil.
+func (l *life) regions(layout *ring.Layout) []api.Region {
+	out := []api.Region{}
+	if layout == nil {
+		return out
+	}
+	for _, r := range layout.Regions() {
+		region := api.Region{Name: r.Name, Role: api.RoleOf(r.ReadReplica), Members: r.Members}
+		for _, m := range layout.Members() {
+			if m.Region == r.Name && l.members.Alive(m.ID) {
+				region.Alive++
+			}
+		}
+		out = append(out, region)
+	}
+	return out
+}
+
 // Status describes this node.
 func (l *life) Status() api.Node {
 	ready, why := l.Ready()
 	stats := l.store.Stats()
 	layout, status := l.Layout(), l.repairer.Status()
 	known := inRing(layout, ring.Member{
-		ID: l.store.NodeID(), Name: l.config.Name, Zone: l.config.Zone, Weight: l.config.Weight,
+		ID: l.store.NodeID(), Name: l.config.Name, Region: l.config.Region, Zone: l.config.Zone, Weight: l.config.Weight,
 	})
 	out := api.Node{
 		Name: known.Name, ID: string(l.store.NodeID()), Cluster: l.config.Cluster,
 		HTTP: l.announced.http, Peer: l.announced.peer, Gossip: l.members.GossipAddr(),
-		Zone: known.Zone, Weight: known.Weight,
+		Region: known.Region, Zone: known.Zone, Weight: known.Weight,
 		Version: Version(), Incarnation: fmt.Sprintf("%016x", uint64(l.store.Incarnation())),
 		Ready: ready, Reason: why, UptimeS: time.Since(l.began).Seconds(), Keys: stats.LiveKeys,
 		DiskBytes: stats.DiskBytes, Hints: status.Hints.Targets, Repair: status.Repair,
@@ -193,10 +211,10 @@ func (l *life) Status() api.Node {
 	return out
 }
 
-// cutOffFor returns how long ago a majority of the members was last alive; 0 = it is now.
+// cutOffFor returns how long ago a majority of the voters was last alive; 0 = it is now.
 func cutOffFor(l *ring.Layout, deadFor func(id ring.NodeID) time.Duration) time.Duration {
 	var all []time.Duration
-	for _, m := range l.Members() {
+	for _, m := range l.Voters() {
 		all = append(all, deadFor(m.ID))
 	}
 	slices.Sort(all)

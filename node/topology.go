@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -30,7 +31,7 @@ func (m ringMembers) Nodes() []topology.Node {
 	out := make([]topology.Node, 0, len(seen))
 	for _, n := range seen {
 		out = append(out, topology.Node{
-			ID: n.ID, Name: n.Name, Zone: n.Zone, Weight: n.Weight, Alive: m.Alive(n.ID),
+			ID: n.ID, Name: n.Name, Region: n.Region, Zone: n.Zone, Weight: n.Weight, Alive: m.Alive(n.ID),
 			DeadFor:  n.DeadFor,
 			Draining: n.Draining, Joins: n.Joins, Ring: n.LayoutVersion,
 		})
@@ -125,13 +126,38 @@ func (l *life) prepare(old, next *ring.Layout) error {
 	return l.repairer.Prepare(old, next)
 }
 
+// quorumBuckets lists, by name, the buckets with keys or settings whose requests count the replicas of
+// all primary regions unless they ask for something else.
+func (l *life) quorumBuckets(ctx context.Context) []string {
+	sizes, _ := l.BucketSizes(ctx) // an incomplete list is still useful advice
+	names := slices.Collect(maps.Keys(sizes))
+	names = slices.AppendSeq(names, maps.Keys(l.buckets.All()))
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool {
+		bucket := l.buckets.Get(name)
+		return !bucket.SpansRegions()
+	})
+}
+
+// checkRegion refuses a --region that contradicts the ring, which may be nil.
+func (l *life) checkRegion(layout *ring.Layout) error {
+	if layout == nil || l.config.Region == ring.DefaultRegion {
+		return nil
+	}
+	m, member := layout.Member(l.store.NodeID())
+	if !member || m.Region == l.config.Region {
+		return nil
+	}
+	return fmt.Errorf("--region is %s, but this node is a member in region %s, and a member cannot change its region: start it with --region %s; to move it, remove it from the ring and empty its data directory", l.config.Region, m.Region, m.Region)
+}
+
 // state returns a node's part in the ring, as GET /v1/cluster shows it.
 func state(l *ring.Layout, id ring.NodeID) string {
 	switch {
 	case l == nil ||
 		!slices.ContainsFunc(l.AllMembers(), func(m ring.Member) bool { return m.ID == id }):
 		return "none"
-	case !l.IsVoter(id):
+	case !l.IsMember(id):
 		return "joining"
 	case slices.Contains(l.Lost(), id):
 		return "lost"

@@ -143,9 +143,8 @@ func (c *Coordinator) getTogether(
 			alone = append(alone, r)
 			continue
 		}
-		a := &readTogether{of: r, attempt: attempt{
-			c: c, t: t, key: t.key, options: r.Options, tally: tally.Read{Needs: need}, began: now,
-		}}
+		a := &readTogether{of: r, attempt: c.newAttempt(&t, need, r.Options)}
+		a.began = now
 		a.options.Memory = nil
 		if a.ranking = c.rank(&a.t, now, "read"); need.Short(a.ranking.can) != 0 {
 			alone = append(alone, r)
@@ -156,7 +155,7 @@ func (c *Coordinator) getTogether(
 		for _, i := range a.ranking.order[:a.ranking.usable] {
 			if a.tally.Short().Has(int(i)) {
 				a.tally.Ask(int(i))
-				a.all[i].asked = now
+				a.parts[i].asked = now
 				messages = addRead(messages, a, int(i), full)
 				full = false
 			}

@@ -239,9 +239,9 @@ func (e *bucketEntry) Wire(c *wire.Codec) {
 func (b *Bucket) wire(c *wire.Codec) {
 	c.Bools(&b.Sloppy, &b.LWW, &b.Merge, &b.Linear)
 	wire.Int(c, &b.N, 0, ring.MaxReplicas)
-	wire.Int(c, &b.R, None, ring.MaxReplicas)
-	wire.Int(c, &b.W, None, ring.MaxReplicas)
-	wire.Int(c, &b.DW, None, ring.MaxReplicas)
+	wire.Int(c, &b.R, lowestLevel, ring.MaxReplicas)
+	wire.Int(c, &b.W, lowestLevel, ring.MaxReplicas)
+	wire.Int(c, &b.DW, lowestLevel, ring.MaxReplicas)
 	wire.Int(c, &b.TTL, 0, MaxTTL)
 	wire.Text(c, &b.Group)
 	wire.Text(c, &b.Index)
@@ -325,8 +325,9 @@ func (b Bucket) check() error {
 	if b.LWW && b.Merge {
 		return errors.New("a bucket resolves conflicts by last write wins or by merging, not both")
 	}
-	if b.Linear && (b.LWW || b.Merge || b.Sloppy || b.R.Count(b.N) != Quorum.Count(b.N) ||
-		b.W.Count(b.N) != Quorum.Count(b.N) || b.DW.Count(b.N) != Quorum.Count(b.N)) {
+	isMajority := func(l Level) bool { return l != LocalQuorum && l != EachQuorum && l.Count(b.N) == Quorum.Count(b.N) }
+	allMajorities := isMajority(b.R) && isMajority(b.W) && isMajority(b.DW)
+	if b.Linear && (b.LWW || b.Merge || b.Sloppy || !allMajorities) {
 		return errors.New("a linearizable bucket always asks a majority: leave out r, w, dw, " +
 			"sloppy and resolve")
 	}

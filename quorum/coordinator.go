@@ -29,6 +29,8 @@ type Config struct {
 	WritesClosed func() string
 	// this node's name in receipts while it is not a member of the ring; "" = its id
 	Name string
+	// this node's region while it is not a member of the ring
+	Region string
 
 	// MaxValue is the largest value that a PATCH may produce, in bytes; 0 = 16 MiB. The API applies
 	// the same limit to the body of a PUT.

@@ -2,7 +2,6 @@ package quorum
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/rondodb/rondo/quorum/health"
@@ -54,9 +53,13 @@ func (c *Coordinator) get(ctx context.Context, key ring.Key, o ReadOptions) (Rea
 		if t.bucket.Linear {
 			o.Session = nil // nothing is older than the newest version
 		}
-		a := attempt{
-			c: c, t: t, key: t.key, options: o, tally: tally.Read{Needs: need}, wide: wide,
-			repairs: wide || o.forWrite, known: known, last: hintless == t.layout,
+		a := c.newAttempt(&t, need, o)
+		a.wide = wide
+		a.repairs = wide || o.forWrite
+		a.known = known
+		a.last = hintless == t.layout
+		if known != nil || o.everyOwner && o.R != LocalQuorum {
+			a.scope = tally.First(len(t.holders))
 		}
 		result, e := a.run(ctx)
 		if a.differ {
@@ -89,7 +92,7 @@ func (c *Coordinator) get(ctx context.Context, key ring.Key, o ReadOptions) (Rea
 			pause = min(2*pause, 200*time.Millisecond)
 			continue
 		case ctx.Err() == nil:
-			if newer, found := stale(a.parts(), tally.First(len(t.holders))); found &&
+			if newer, found := stale(a.parts, tally.First(len(t.holders))); found &&
 				c.awaitLayout(ctx, &p, t.layout.Version(), newer) {
 				continue
 			}
@@ -110,9 +113,11 @@ type attempt struct {
 	known   map[uint64]vclock.Object // by digest: need not be fetched again
 	last    bool                     // versions that no owner has are lost
 
+	// scope has the holders that may be asked. Those that the level does not count, which are in other
+	// regions, are only asked for what a session has seen, or if every owner is wanted.
+	scope   tally.Set
 	tally   tally.Read
-	all     [tally.MaxHolders]part   // see parts
-	times   [tally.MaxHolders]uint64 // the wall clocks of the replicas that answered
+	parts   []part // by holder
 	ranking ranking
 	behind  *standins // sloppy: nodes to ask in place of owners that are down; nil until one is
 	calls   int       // to stand-ins
@@ -130,6 +135,13 @@ type attempt struct {
 	older    bool // the session has seen more than the replicas asked
 }
 
+func (c *Coordinator) newAttempt(t *target, need tally.Needs, o ReadOptions) attempt {
+	return attempt{
+		c: c, t: *t, key: t.key, options: o, scope: need.Counted(),
+		tally: tally.Read{Needs: need}, parts: make([]part, len(t.holders)),
+	}
+}
+
 // stands reports whether the answer is still valid under the ring that is known now.
 func (a *attempt) stands() bool {
 	l := a.c.config.Membership.Layout()
@@ -137,12 +149,11 @@ func (a *attempt) stands() bool {
 		a.c.config.Buckets.keeps(l, a.key.Bucket, &a.t.bucket)
 }
 
-func (a *attempt) parts() []part { return a.all[:len(a.t.holders)] }
-
 // run asks, waits, merges, repairs and answers.
 func (a *attempt) run(ctx context.Context) (ReadResult, *Error) {
 	a.began = time.Now()
 	a.ranking = a.c.rank(&a.t, a.began, "read")
+	a.ranking.keep(a.scope)
 	if a.tally.Needs.Short(a.ranking.can) != 0 {
 		if e := a.c.checkQuorum(&a.t, a.tally.Needs, toRead); e != nil {
 			return ReadResult{}, e
@@ -251,13 +262,16 @@ func (a *attempt) awaitEveryOwner(ctx context.Context) {
 
 // unrepaired returns the result of a read that precedes a write.
 func (a *attempt) unrepaired(object vclock.Object) ReadResult {
-	result := ReadResult{Object: object, latestTime: slices.Max(a.times[:])}
+	result := ReadResult{Object: object}
+	for i := range a.parts {
+		result.latestTime = max(result.latestTime, a.parts[i].clock)
+	}
 	if !a.options.everyOwner {
 		return result
 	}
 	all := a.tally.Covered == tally.First(len(a.t.holders)) && a.t.layout.Phase() == ring.Stable
 	for i := range a.tally.Covered.All() {
-		result.times = append(result.times, a.times[i])
+		result.times = append(result.times, a.parts[i].clock)
 		if all {
 			result.ownerClocks = append(result.ownerClocks, a.tally.ObjectOf(i).Clock)
 		}
@@ -310,7 +324,7 @@ func (a *attempt) askNext(ctx context.Context) bool {
 // one gets half of the remaining time.
 func (a *attempt) send(ctx context.Context, i int, full bool, now time.Time) {
 	a.tally.Ask(i)
-	a.all[i].asked = now
+	a.parts[i].asked = now
 	until := now.Add(a.c.config.Timeout)
 	if at, ok := ctx.Deadline(); ok {
 		if until = at; a.pick() >= 0 {
@@ -376,7 +390,7 @@ func (a *attempt) patience(i int) time.Duration {
 func (a *attempt) late(ctx context.Context) {
 	now, next := time.Now(), a.pick()
 	for i := range a.tally.Open().All() {
-		a.c.nodes.Of(a.node(i)).Late(now, "read", now.Sub(a.all[i].asked))
+		a.c.nodes.Of(a.node(i)).Late(now, "read", now.Sub(a.parts[i].asked))
 	}
 	if silence := health.FailAfter(a.patience(next)) - now.Sub(a.began); silence > 0 {
 		if !a.c.hedges.Spend() {
@@ -393,7 +407,7 @@ func (a *attempt) late(ctx context.Context) {
 
 // node returns the node that answers in place i: the holder, or its stand-in.
 func (a *attempt) node(i int) ring.NodeID {
-	if id := a.all[i].standin; id != "" {
+	if id := a.parts[i].standin; id != "" {
 		return id
 	}
 	return a.t.holders[i]
@@ -403,9 +417,9 @@ func (a *attempt) node(i int) ring.NodeID {
 // a missing key.
 func (a *attempt) note(r readReply) {
 	i := int(r.index)
-	p := &a.all[i]
+	p := &a.parts[i]
 	p.took, p.err = r.took, r.err
-	a.times[i] = r.Time
+	p.clock = r.Time
 	a.volatile &^= 1 << i
 	if r.Volatile && a.tally.Owners.Need > 1 {
 		a.volatile |= 1 << i

@@ -45,7 +45,7 @@ func (c *Coordinator) knownLeader(t *target) register.Promise {
 func (c *Coordinator) leader(t *target) int {
 	now := time.Now()
 	healthy := func(id ring.NodeID) bool {
-		if id == c.self && c.checkHolds(t) != nil {
+		if !t.counted.Has(slices.Index(t.holders, id)) || id == c.self && c.checkHolds(t) != nil {
 			return false
 		}
 		return c.unusable(t, id, now, toWrite) == nil && !c.suspects.has(id, now)
@@ -126,8 +126,9 @@ func (c *Coordinator) routeToLeader(ctx context.Context, p *plan) (WriteResult, 
 func (c *Coordinator) successor(t *target, u use, failed tally.Set) int {
 	now := time.Now()
 	best, bestRank := -1, 0
-	for i, id := range t.owners() {
-		if failed.Has(i) || c.unusable(t, id, now, u) != nil || id == c.self && c.checkHolds(t) != nil {
+	for i := range (t.counted &^ failed).All() {
+		id := t.holders[i]
+		if c.unusable(t, id, now, u) != nil || id == c.self && c.checkHolds(t) != nil {
 			continue
 		}
 		rank := 0
@@ -175,7 +176,8 @@ func (c *Coordinator) probeLeader(t *target, leader int) {
 		return
 	}
 	replies := make(chan readReply, t.n)
-	for i := range t.n {
+	// Owners in other regions are nearer or farther, which says nothing about the leader's health.
+	for i := range t.inRegion(t.counted, t.layout.RegionOf(t.holders[leader])).All() {
 		if i == t.self {
 			continue
 		}

@@ -131,7 +131,7 @@ func (w *walk) round(ctx context.Context) *Error {
 			t, need, _ := w.target(layout, w.at.partition)
 			return &Error{
 				Code: CodeTimeout, Detail: "the replicas did not answer in time: ask for fewer " +
-					"keys, or give it more time", N: t.n, Required: need.Owners.Need,
+					"keys, or give it more time", N: t.counted.Count(), Required: need.Owners.Need,
 				Err: ctx.Err(),
 			}
 		}
@@ -176,6 +176,7 @@ func everyPartition(l *ring.Layout) []int {
 
 func (w *walk) target(layout *ring.Layout, partition int) (target, tally.Needs, *Error) {
 	t := targetUnder(layout, w.c.config.Buckets.Get(w.bucket), partition, w.c.self)
+	t.region = w.c.region(layout)
 	t.readable(w.c.self)
 	need, e := t.readNeeds(w.options.R) // per partition: only some change owners
 	return t, need, e
@@ -209,15 +210,12 @@ func (w *walk) plan(layout *ring.Layout) (map[ring.NodeID][]int, *Error) {
 
 // tooFew returns why a partition cannot be listed now: too few nodes of a group can be asked.
 func (w *walk) tooFew(t *target, need tally.Needs, asked tally.Set, now time.Time) *Error {
-	group, whose := need.Owners, "replicas"
-	if (asked & group.In).Count() >= group.Need {
-		group, whose = need.PendingOwners, pendingOwners
-	}
-	found := (asked & group.In).Count()
+	short := t.shortfall(need, asked)
+	found := short.count(asked)
+	detail := fmt.Sprintf("partition %d needs %d of its %d %s to be listed, and only %d can be reached", t.partition, short.need, short.in.Count(), short.replicas(), found)
 	return &Error{
-		Code: CodeUnavailable, N: t.n, Required: group.Need, Acked: found,
-		Detail: fmt.Sprintf("partition %d needs %d of its %d %s to be listed, and only %d can be "+
-			"reached", t.partition, group.Need, group.In.Count(), whose, found),
+		Code: CodeUnavailable, N: t.counted.Count(), Required: short.need, Acked: found,
+		Detail: detail + t.regionAdvice(short, toRead),
 		Replicas: t.excluded(func(id ring.NodeID) error {
 			return cmp.Or(w.mute[voter{id, t.partition}], w.c.unusable(t, id, now, toRead))
 		}),

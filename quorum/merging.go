@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -40,15 +41,17 @@ type documentBase struct {
 	ownerClocks []vclock.Clock
 }
 
-// baseReadOptions returns how a write in a merge bucket reads first: from as many replicas as it
-// needs itself, but at most from a quorum.
-func baseReadOptions(t *target, w int, o *WriteOptions) ReadOptions {
-	return ReadOptions{R: Level(min(w, Quorum.Count(t.n))), Sloppy: o.Sloppy, Session: o.Context, forWrite: true}
+// baseReadOptions returns how a write in a merge bucket reads first.
+func baseReadOptions(t *target, need tally.Needs, o *WriteOptions) ReadOptions {
+	read := t.precedingRead(need, o)
+	read.Session = o.Context
+	read.forWrite = true
+	return read
 }
 
 // readBase reads the document that the write will change.
 func (w *write) readBase(ctx context.Context) *Error {
-	found, e := w.c.get(ctx, w.key, baseReadOptions(&w.t, w.need.Owners.Need, &w.options))
+	found, e := w.c.get(ctx, w.key, baseReadOptions(&w.t, w.need, &w.options))
 	if e == nil {
 		found, e = w.confirmBase(ctx, found)
 	}
@@ -67,10 +70,13 @@ func (w *write) readBase(ctx context.Context) *Error {
 // quorum, or has removed counters to drop, which can wait.
 func (w *write) confirmBase(ctx context.Context, found ReadResult) (ReadResult, *Error) {
 	required := !w.replacesAll() && w.c.seemsExpired(found)
-	if !required && !w.c.canForgetCounters(&w.t, found.Object) {
+	if !required && !w.c.canForgetCounters(&w.t, &w.options, found.Object) {
 		return found, nil
 	}
-	options := ReadOptions{R: Quorum, Sloppy: No, Session: w.options.Context, forWrite: true, everyOwner: true}
+	options := baseReadOptions(&w.t, w.need, &w.options)
+	options.R = w.t.majorityLevel(&w.options)
+	options.Sloppy = No
+	options.everyOwner = true
 	if required {
 		return w.c.get(ctx, w.key, options)
 	}
@@ -105,9 +111,9 @@ func (c *Coordinator) seemsExpired(found ReadResult) bool {
 }
 
 // canForgetCounters reports whether a document has many removed counters, and all owners are likely
-// to answer.
-func (c *Coordinator) canForgetCounters(t *target, o vclock.Object) bool {
-	return removedCounters(o) >= forgetAfter && c.ownersRespond(t)
+// to answer. A local write does not ask them, because it must not wait for other regions.
+func (c *Coordinator) canForgetCounters(t *target, options *WriteOptions, o vclock.Object) bool {
+	return removedCounters(o) >= forgetAfter && t.majorityLevel(options) != LocalQuorum && c.ownersRespond(t)
 }
 
 func removedCounters(o vclock.Object) (most int) {

@@ -160,8 +160,9 @@ func (w *walk) noteReceipt(a *pageAttempt) {
 		r = &Receipt{Agreed: true, Replied: replied}
 		w.page.Receipt = r
 	}
-	r.N, r.Required, r.Replied = a.t.n, a.need.Owners.Need, min(replied, r.Replied)
+	r.N, r.Required, r.Replied = a.t.counted.Count(), a.need.Owners.Need, min(replied, r.Replied)
 	r.Ring, r.Coordinator = a.t.layout.Version(), w.c.name(a.t.layout)
+	r.Region = a.t.region
 }
 
 // pageAttempt is one question to the owners of a group, under one layout.
@@ -325,16 +326,12 @@ func (a *pageAttempt) note(r pageReply) {
 // failure returns why too few owners have answered.
 func (a *pageAttempt) failure(cause error) *Error {
 	code, why := whyTooFew(a.parts, cause)
-	group, whose := a.need.Owners, "replicas"
-	if (a.held & group.In).Count() >= group.Need {
-		group, whose = a.need.PendingOwners, pendingOwners
-	}
-	got := (a.held & group.In).Count()
+	short := a.t.shortfall(a.need, a.held)
+	got := short.count(a.held)
 	return &Error{
-		Code: code, N: a.t.n, Required: group.Need, Acked: got, Err: cause,
+		Code: code, N: a.t.counted.Count(), Required: short.need, Acked: got, Err: cause,
 		Replicas: a.w.c.receipts(a.t, a.parts, a.held, 0, true),
-		Detail: fmt.Sprintf("%d of the %d %s needed answered for the group: %s", got, group.Need,
-			whose, why),
+		Detail:   fmt.Sprintf("%d of the %d %s needed answered for the group: %s", got, short.need, short.replicas(), why),
 	}
 }
 

@@ -227,7 +227,7 @@ func (w *write) prepare(ctx context.Context) *Error {
 	replies, sent := make(chan reply, len(t.holders)), time.Now()
 	until, _ := ctx.Deadline()
 	question := prepareRequest{r.ballot, t.key}
-	for i := range t.counting().All() {
+	for i := range need.Counted().All() {
 		parts[i].asked = sent
 		c.life.run(func() {
 			answer, err := c.askPromise(deadline{until}, t, i, &question)
@@ -259,17 +259,17 @@ func (w *write) prepare(ctx context.Context) *Error {
 		c.ballots.observe(t.group(), by)
 		c.ballots.overtaken(t.group(), r.ballot)
 		return &Error{
-			Code: CodeUnavailable, Outcome: NotApplied, N: t.n, Required: need.Owners.Need,
+			Code: CodeUnavailable, Outcome: NotApplied, N: t.counted.Count(), Required: need.Owners.Need,
 			Detail: "another owner is changing this key: nothing was written", remedy: remedyBallot,
 		}
 	}
 	if votes.Verdict() == tally.Lost {
 		e := &Error{
-			Code: CodeUnavailable, Outcome: NotApplied, N: t.n, Required: need.Owners.Need,
+			Code: CodeUnavailable, Outcome: NotApplied, N: t.counted.Count(), Required: need.Owners.Need,
 			Acked: votes.Held.Count(), Detail: "too few replicas can take the write: nothing was " +
 				"written", Replicas: c.receipts(t, parts, votes.Held, 0, true),
 		}
-		if _, found := stale(parts, t.counting()); found {
+		if _, found := stale(parts, need.Counted()); found {
 			e.remedy = remedyBallot
 		}
 		return e

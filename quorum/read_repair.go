@@ -49,10 +49,8 @@ func (c *Coordinator) joinRepair(
 	mine := m == nil || m.running
 	if mine {
 		last := m
-		m = &readRepair{done: make(chan struct{}), attempt: attempt{
-			c: c, t: a.t, key: a.key, options: ReadOptions{FullReceipt: true},
-			tally: tally.Read{Needs: a.tally.Needs}, repairs: true,
-		}}
+		m = &readRepair{done: make(chan struct{}), attempt: c.newAttempt(&a.t, a.tally.Needs, ReadOptions{FullReceipt: true})}
+		m.repairs = true
 		if c.readRepairs.newest == nil {
 			c.readRepairs.newest = map[readRepairKey]*readRepair{}
 		}
@@ -71,7 +69,8 @@ func (c *Coordinator) joinRepair(
 			"versions, and were not brought up to date in time: try again, or give it more "+
 			"time"), false
 	}
-	a.tally, a.all = m.tally, m.all
+	a.tally = m.tally
+	a.parts = m.parts
 	if m.e != nil {
 		e := *m.e // each caller changes its own
 		return ReadResult{}, &e, !mine && e.Code == CodeTimeout && ctx.Err() == nil
@@ -153,13 +152,13 @@ func (a *attempt) answer(ctx context.Context, object vclock.Object) (ReadResult,
 func (a *attempt) repair(ctx context.Context, encoded []byte, digest uint64) *Error {
 	need, holding, standins := a.tally.Needs, a.tally.Holding(digest),
 		a.tally.Covered&a.tally.Standins
-	if standins != 0 {
-		need.Owners.Need -= (standins &^ holding).Count()
-		need.PendingOwners.Need = 0
-	}
 	held := holding &^ a.volatile // and on disk
+	if standins != 0 {
+		held |= standins &^ holding
+		need.PendingOwners = tally.Group{}
+	}
 	var tried, waiting tally.Set
-	replies, now := make(chan writeReply, len(a.parts())), time.Now()
+	replies, now := make(chan writeReply, len(a.parts)), time.Now()
 	message := deadline{now.Add(lateTime)}
 	begin := func(i int) {
 		tried |= 1 << i
@@ -193,7 +192,7 @@ func (a *attempt) repair(ctx context.Context, encoded []byte, digest uint64) *Er
 				held |= 1 << reply.index
 				a.repaired++
 			} else {
-				a.all[reply.index].err = reply.err
+				a.parts[reply.index].err = reply.err
 			}
 		case <-slow.C: // a replica is slow: another one may hold the object instead
 			if i := a.substitute(need.Short(held) &^ (tried | held)); i >= 0 {
@@ -229,10 +228,6 @@ func (a *attempt) substitute(among tally.Set) int {
 }
 
 func (a *attempt) repairError(need tally.Needs, held tally.Set, cause error) *Error {
-	group, whose := need.Owners, "needed"
-	if (held & group.In).Count() >= group.Need {
-		group, whose = need.PendingOwners, pendingOwners
-	}
-	return a.fail(CodeTimeout, cause, fmt.Sprintf("only %d of the %d %s could be brought up to "+
-		"date, and on disk", (held&group.In).Count(), group.Need, whose))
+	short := a.t.shortfall(need, held)
+	return a.fail(CodeTimeout, cause, fmt.Sprintf("only %d of the %d %s needed could be brought up to date, and on disk", short.count(held), short.need, short.replicas()))
 }

@@ -21,6 +21,7 @@ type part struct {
 	err     error       // why it has done nothing
 	standin ring.NodeID // "" = none was asked
 	away    error       // why one was asked
+	clock   uint64      // reads: its wall clock when it answered
 }
 
 // pendingOwners is how error messages describe the pending owners.
@@ -30,7 +31,9 @@ const pendingOwners = "replicas that are to own the key when the change of the r
 func (t *target) receipt(id ring.NodeID) ReplicaReceipt {
 	r := ReplicaReceipt{Replica: api.Replica{Node: string(id), Role: "owner"}}
 	if m, ok := t.layout.Member(id); ok {
-		r.Node, r.Zone = m.Name, m.Zone
+		r.Node = m.Name
+		r.Region = m.Region
+		r.Zone = m.Zone
 	}
 	return r
 }
@@ -81,6 +84,8 @@ func (c *Coordinator) receipts(
 		case r.OK:
 		case p.err != nil:
 			r.Error = p.err.Error()
+		case p.asked.IsZero() && i < t.n && !t.counted.Has(i):
+			continue
 		case p.asked.IsZero():
 			r.Error = "not asked"
 			if why := c.unusable(t, t.holders[i], now, toRead); why != nil {
@@ -127,13 +132,13 @@ func stale(parts []part, of tally.Set) (newer uint64, found bool) {
 // answer also rests during a ring change.
 func (a *attempt) receipt() Receipt {
 	r := Receipt{
-		N: a.t.n, Required: a.tally.Owners.Need, Replied: a.tally.Replied(),
+		N: a.t.counted.Count(), Required: a.tally.Owners.Need, Replied: a.tally.Replied(),
 		Agreed: a.tally.Agreed(), Repaired: a.repaired, Lost: a.lost,
 		Standins: (a.tally.Covered & a.tally.Standins).Count(),
-		Ring:     a.t.layout.Version(), Coordinator: a.c.name(a.t.layout),
+		Ring:     a.t.layout.Version(), Coordinator: a.c.name(a.t.layout), Region: a.c.region(a.t.layout),
 	}
 	if a.options.FullReceipt {
-		r.Replicas = a.c.receipts(&a.t, a.parts(), a.tally.Covered, 0, false)
+		r.Replicas = a.c.receipts(&a.t, a.parts, a.tally.Covered, 0, false)
 	}
 	return r
 }
@@ -141,23 +146,18 @@ func (a *attempt) receipt() Receipt {
 // fail returns the error of a read that is given up; cause is the error of ctx, or nil.
 func (a *attempt) fail(code Code, cause error, detail string) *Error {
 	return &Error{
-		Code: code, N: a.t.n, Required: a.tally.Owners.Need, Acked: a.tally.Replied(),
+		Code: code, N: a.t.counted.Count(), Required: a.tally.Owners.Need, Acked: a.tally.Replied(),
 		Detail: detail, Err: cause,
-		Replicas: a.c.receipts(&a.t, a.parts(), a.tally.Covered, 0, true),
+		Replicas: a.c.receipts(&a.t, a.parts, a.tally.Covered, 0, true),
 	}
 }
 
 // failure returns the error of a read that got too few replies.
 func (a *attempt) failure(cause error) *Error {
-	code, why := whyTooFew(a.parts(), cause)
-	got, need, whose := a.tally.Replied(), a.tally.Owners.Need, "replicas"
-	if got >= need {
-		got, need, whose = (a.tally.Covered & a.tally.PendingOwners.In).Count(),
-			a.tally.PendingOwners.Need,
-			pendingOwners
-	}
-	return a.fail(code, cause,
-		fmt.Sprintf("%d of the %d %s needed answered: %s", got, need, whose, why))
+	code, why := whyTooFew(a.parts, cause)
+	short := a.t.shortfall(a.tally.Needs, a.tally.Covered)
+	detail := fmt.Sprintf("%d of the %d %s needed answered: %s", short.count(a.tally.Covered), short.need, short.replicas(), why)
+	return a.fail(code, cause, detail+a.t.regionAdvice(short, toRead))
 }
 
 func (a *attempt) sessionError(cause error) *Error {
@@ -170,9 +170,9 @@ func (a *attempt) sessionError(cause error) *Error {
 func (f *fanOut) receipt(full bool) Receipt {
 	owners := f.tally.Owners
 	r := Receipt{
-		N: f.t.n, Required: owners.Need, Acked: (f.tally.Held & owners.In).Count(),
+		N: f.t.counted.Count(), Required: owners.Need, Acked: (f.tally.Held & owners.In).Count(),
 		Durable: (f.tally.Durable & owners.In).Count(), Standins: f.tally.Standins.Count(),
-		Ring: f.t.layout.Version(), Coordinator: f.c.name(f.t.layout),
+		Ring: f.t.layout.Version(), Coordinator: f.c.name(f.t.layout), Region: f.c.region(f.t.layout),
 	}
 	if full {
 		r.Replicas = f.c.receipts(&f.t, f.parts, f.tally.Held, f.tally.Durable, false)
@@ -185,18 +185,24 @@ func (f *fanOut) receipt(full bool) Receipt {
 func (f *fanOut) failure(cause error) *Error {
 	r := f.receipt(false)
 	code, why := whyTooFew(f.parts, cause)
-	group, whose := f.tally.Owners, "replicas"
-	held, durable := r.Acked, r.Durable
-	if held >= group.Need && durable >= group.Disk {
-		group, whose = f.tally.PendingOwners, pendingOwners
-		held, durable = (f.tally.Held & group.In).Count(), (f.tally.Durable & group.In).Count()
+	needs := f.tally.Needs
+	if f.tally.Met(&needs.Owners) {
+		needs.Owners = tally.Group{}
+	}
+	short := f.t.shortfall(needs, f.tally.Held)
+	if needs.Short(f.tally.Held) == 0 { // only syncs are missing
+		short = f.t.shortfall(needs, f.tally.Durable)
+	}
+	disk := min(needs.Owners.Disk, short.need)
+	if short.pending {
+		disk = min(needs.PendingOwners.Disk, short.need)
 	}
 	return &Error{
 		Code: code, Outcome: Unknown, N: r.N, Required: r.Required, Acked: r.Acked,
 		Durable: r.Durable, Err: cause,
 		Replicas: f.c.receipts(&f.t, f.parts, f.tally.Held, f.tally.Durable, true),
-		Detail: fmt.Sprintf("%d of the %d %s needed hold the write, %d of the %d needed on disk: "+
-			"%s; the write may stay", held, group.Need, whose, durable, group.Disk, why),
+		Detail: fmt.Sprintf("%d of the %d %s needed hold the write, %d of the %d needed on disk: %s; the write may stay",
+			short.count(f.tally.Held), short.need, short.replicas(), short.count(f.tally.Durable), disk, why),
 	}
 }
 

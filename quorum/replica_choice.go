@@ -2,7 +2,6 @@ package quorum
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/rondodb/rondo/quorum/health"
@@ -37,11 +36,14 @@ func (c *Coordinator) unusable(t *target, id ring.NodeID, now time.Time, u use) 
 	return nil
 }
 
-// anotherOwner reports whether another owner can take a client's write now.
+// anotherOwner reports whether another owner can coordinate a client's write now.
 func (c *Coordinator) anotherOwner(t *target, now time.Time) bool {
-	return slices.ContainsFunc(t.owners(), func(id ring.NodeID) bool {
-		return id != c.self && c.unusable(t, id, now, toWrite) == nil
-	})
+	for i := range t.counted.All() {
+		if i != t.self && c.unusable(t, t.holders[i], now, toWrite) == nil {
+			return true
+		}
+	}
+	return false
 }
 
 // checkQuorum fails at once if it is already clear that the replicas needed will not answer.
@@ -67,52 +69,42 @@ func (c *Coordinator) checkQuorum(t *target, need tally.Needs, u use) *Error {
 	if need.Short(usable) == 0 {
 		return nil
 	}
-	standins, owners := 0, (usable & need.Owners.In).Count()
+	var standins tally.Set
 	if t.sloppy {
-		standins = c.newStandins(t).count((down & need.Owners.In).Count(), now)
+		standins = c.replaceable(t, down&need.Owners.In, now)
 	}
-	met := owners >= need.Owners.Need ||
-		owners+standins >= need.Owners.Need && (owners > 0 || u == toRead)
-	if met && standins > 0 {
+	noCoordinator := usable&need.Owners.In == 0 && u != toRead
+	if standins != 0 && need.Owners.Short(usable|standins) == 0 && !noCoordinator {
 		return nil
 	}
+
+	short := t.shortfall(need, usable)
 	e := &Error{
-		Code: CodeUnavailable, Outcome: NotApplied, N: t.n,
+		Code: CodeUnavailable, Outcome: NotApplied, N: t.counted.Count(), Required: short.need,
 		Replicas: t.excluded(func(id ring.NodeID) error { return c.unusable(t, id, now, u) }),
 	}
-	group, replicas := need.Owners, fmt.Sprintf("the key's %d replicas", t.n)
-	if met {
-		group, replicas = need.PendingOwners,
-			fmt.Sprintf("the %d %s", need.PendingOwners.In.Count(), pendingOwners)
+	replicas := fmt.Sprintf("the key's %d %s", short.in.Count(), short.replicas())
+	if short.pending {
+		replicas = fmt.Sprintf("the %d %s", short.in.Count(), short.replicas())
 	}
-	e.tooFew(u, group, replicas, standins, (usable & group.In).Count(), (full & group.In).Count())
-	switch {
-	case met || !t.sloppy || e.Code == CodeFull:
-	case owners == 0 && u != toRead:
-		e.Detail = fmt.Sprintf("none of %s can be reached, and one of them must coordinate the "+
-			"write", replicas)
-	default:
-		e.Detail += fmt.Sprintf(", with %d nodes that could stand in for others", standins)
-	}
-	e.Detail += ": nothing was sent"
-	return e
-}
-
-// tooFew makes e say that a group has too few usable replicas.
-func (e *Error) tooFew(u use, group tally.Group, replicas string, standins, usable, full int) {
-	e.Required = group.Need
-	if full > 0 && usable+standins+full >= group.Need {
-		e.Code = CodeFull
-		e.Detail = fmt.Sprintf("the write needs %d of %s, and %d of them have no space left on "+
-			"their disks", group.Need, replicas, full)
-		return
-	}
-	what := "write"
+	operation := "write"
 	if u == toRead {
-		what = "read"
+		operation = "read"
 	}
-	e.Detail = fmt.Sprintf("the %s needs %d of %s, and only %d can be reached", what, group.Need,
-		replicas, usable)
+	e.Detail = fmt.Sprintf("the %s needs %d of %s, and only %d can be reached", operation, short.need, replicas, short.count(usable))
+	switch {
+	case short.count(full) > 0 && short.count(usable|standins|full) >= short.need:
+		e.Code = CodeFull
+		e.Detail = fmt.Sprintf("the write needs %d of %s, and %d of them have no space left on their disks: nothing was sent", short.need, replicas, short.count(full))
+		return e
+	case short.pending || !t.sloppy:
+	case noCoordinator:
+		e.Detail = fmt.Sprintf("none of %s can be reached, and one of them must coordinate the write", replicas)
+	default:
+		e.Detail += fmt.Sprintf(", with %d nodes that could stand in for others", short.count(standins))
+	}
+	e.Detail += ": nothing was sent" + t.regionAdvice(short, u)
+	return e
 }
 
 // ranking is the places of a target, in the order in which to ask them.
@@ -123,10 +115,26 @@ type ranking struct {
 	can    tally.Set // and their places
 }
 
+// keep removes all places but these.
+func (r *ranking) keep(places tally.Set) {
+	kept := 0
+	for _, i := range r.order[:r.n] {
+		if places.Has(int(i)) {
+			r.order[kept] = i
+			kept++
+		}
+	}
+	r.n = kept
+	r.can &= places
+	r.usable = r.can.Count()
+}
+
 // Penalties on what a request costs, in nanoseconds.
 const (
-	costOfOneGroup = 1e15 // the node counts for one group only, others for both
-	costOfUnusable = 1e18
+	// Estimates of latency decay, so that slow nodes are tried again. Another region stays slow.
+	costOfOtherRegion = float64(100 * time.Millisecond)
+	costOfOneGroup    = 1e15 // the node counts for one group only, others for both
+	costOfUnusable    = 1e18
 )
 
 // costOf returns how long another node should take for a request of a class, and whether it can be
@@ -136,7 +144,11 @@ func (c *Coordinator) costOf(
 	l *ring.Layout, me ring.Member, id ring.NodeID, now time.Time, class string,
 ) (cost float64, usable bool) {
 	cost, usable = c.nodes.Of(id).Cost(now, class)
-	if m, ok := l.Member(id); ok && me.ID != "" && m.Zone != me.Zone {
+	switch m, ok := l.Member(id); {
+	case !ok:
+	case len(l.Regions()) > 1 && m.Region != c.region(l):
+		cost += costOfOtherRegion
+	case me.ID != "" && m.Zone != me.Zone:
 		cost = 2*cost + float64(time.Millisecond)
 	}
 	return cost, usable && c.config.Membership.Alive(id)

@@ -286,8 +286,8 @@ func (c *Coordinator) documents(r *Read, index string) []map[string]json.RawMess
 func (w *walk) beginReceipt(t *target, need tally.Needs) {
 	if w.page.Receipt == nil {
 		w.page.Receipt = &Receipt{
-			N: t.n, Required: need.Owners.Need, Replied: need.Owners.Need, Agreed: true,
-			Coordinator: w.c.name(t.layout),
+			N: t.counted.Count(), Required: need.Owners.Need, Replied: need.Owners.Need, Agreed: true,
+			Coordinator: w.c.name(t.layout), Region: t.region,
 		}
 	}
 	w.page.Receipt.Ring = t.layout.Version()

@@ -10,12 +10,13 @@ import (
 
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/ring"
 )
 
 // Stand-ins take the place of owners that are down, if a request allows it (DeCandia et al.,
 // section 4.6). They are the next usable nodes of the preference list after the owners, one for
-// each owner that is down. What a stand-in keeps is a hint for that owner: it is handed over when
+// each owner that is down, and in the same region. What a stand-in keeps is a hint for that owner: it is handed over when
 // the owner is back, and is no replica of the key until then.
 
 // maxStandinCalls bounds the calls to stand-ins in one attempt of a read, including those that
@@ -32,41 +33,47 @@ type standins struct {
 	c      *Coordinator
 	layout *ring.Layout
 	nodes  []ring.NodeID
-	taken  atomic.Int32
+	taken  [ring.MaxRegions]atomic.Int32 // by region: how many nodes were considered
 }
 
 func (c *Coordinator) newStandins(t *target) *standins {
 	return &standins{c: c, layout: t.layout, nodes: t.layout.Preference(t.partition)[t.n:]}
 }
 
-// take returns the next node that can be asked now, "" if none is left.
-func (s *standins) take(now time.Time) ring.NodeID {
+// take returns the next node in an owner's region that can be asked now, "" if none is left.
+func (s *standins) take(owner ring.NodeID, now time.Time) ring.NodeID {
+	region := s.layout.RegionOf(owner)
+	taken := &s.taken[slices.IndexFunc(s.layout.Regions(), func(r ring.Region) bool { return r.Name == region })]
 	for {
-		i := int(s.taken.Add(1)) - 1
+		i := int(taken.Add(1)) - 1
 		if i >= len(s.nodes) {
 			return ""
 		}
-		if id := s.nodes[i]; s.layout.WillBeMember(id) && s.c.unreachable(id, now) == nil {
+		id := s.nodes[i]
+		if s.layout.RegionOf(id) == region && s.layout.WillBeMember(id) && s.c.unreachable(id, now) == nil {
 			return id
 		}
 	}
 }
 
-// count takes up to limit nodes, and returns how many there were.
-func (s *standins) count(limit int, now time.Time) (n int) {
-	for n < limit && s.take(now) != "" {
-		n++
+// replaceable returns those of some owners, which are down, for which there are stand-ins.
+func (c *Coordinator) replaceable(t *target, down tally.Set, now time.Time) (replaced tally.Set) {
+	behind := c.newStandins(t)
+	for i := range down.All() {
+		if behind.take(t.holders[i], now) != "" {
+			replaced |= 1 << i
+		}
 	}
-	return n
+	return replaced
 }
 
 // standIn has a node behind the owners keep the object for an owner that is down; r is that owner's
 // reply. It returns false if that is not allowed or no node is left. Otherwise one reply follows.
 func (f *fanOut) standIn(r writeReply) bool {
-	if f.behind == nil || r.index >= f.t.n {
+	if f.behind == nil || !f.t.counted.Has(r.index) {
 		return false
 	}
-	id := f.behind.take(time.Now())
+	id := f.behind.take(f.t.holders[r.index], time.Now())
 	if id == "" {
 		return false
 	}
@@ -77,7 +84,7 @@ func (f *fanOut) standIn(r writeReply) bool {
 	c.life.run(func() {
 		began := time.Now()
 		r := writeReply{index: r.index, disk: r.disk, part: part{away: r.err}}
-		for now := began; id != ""; id = behind.take(now) {
+		for now := began; id != ""; id = behind.take(owner, now) {
 			limit := until
 			if left := client.Sub(now); left > 0 { // leave time for another one
 				limit = now.Add(left / 2)
@@ -118,14 +125,14 @@ func (a *attempt) askStandins(ctx context.Context) bool {
 		if why == nil || a.calls >= maxStandinCalls {
 			continue
 		}
-		id := a.behind.take(now)
+		id := a.behind.take(a.t.holders[i], now)
 		if id == "" {
-			break
+			continue // another region may have one
 		}
 		a.calls++
 		asked = true
 		a.tally.Replace(i)
-		a.all[i] = part{asked: now, standin: id, away: why}
+		a.parts[i] = part{asked: now, standin: id, away: why}
 		a.askStandin(ctx, i, id)
 	}
 	return asked
@@ -133,7 +140,7 @@ func (a *attempt) askStandins(ctx context.Context) bool {
 
 // away returns why a stand-in may answer in place i: its owner is down. Otherwise it returns nil.
 func (a *attempt) away(i int, now time.Time) error {
-	p, id := &a.all[i], a.t.holders[i]
+	p, id := &a.parts[i], a.t.holders[i]
 	switch {
 	case id == a.c.self:
 		return nil
@@ -151,7 +158,7 @@ func (a *attempt) away(i int, now time.Time) error {
 // askStandin asks one node what it keeps. The node gets half of the remaining time, which leaves
 // time for another one.
 func (a *attempt) askStandin(ctx context.Context, i int, id ring.NodeID) {
-	c, key, layout, asked := a.c, a.key, a.t.layout.Version(), a.all[i].asked
+	c, key, layout, asked := a.c, a.key, a.t.layout.Version(), a.parts[i].asked
 	until := asked.Add(c.config.Timeout)
 	if at, ok := ctx.Deadline(); ok {
 		until = asked.Add(at.Sub(asked) / 2)

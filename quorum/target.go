@@ -1,8 +1,8 @@
 package quorum
 
 import (
+	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
@@ -15,12 +15,15 @@ type target struct {
 	layout    *ring.Layout
 	key       ring.Key // with its token
 	bucket    Bucket
-	n         int // number of owners: the bucket's n, or all members if there are fewer
+	n         int    // number of owners in all regions: see ring.Layout.Owners
+	region    string // of the node that the client has asked
 	partition int
 	// the owners, then the pending owners that are not owners yet; a place is an index into this
 	holders []ring.NodeID
 	self    int // this node's place, -1 = none
-	// all pending owners, if they differ from the owners and have a say; otherwise empty
+	// the owners that the operation's level counts; set by readNeeds and writeNeeds
+	counted tally.Set
+	// all pending owners, if they may have other quorums than the owners; otherwise empty
 	next   tally.Set
 	sloppy bool // stand-ins may take the place of owners that are down
 }
@@ -34,8 +37,9 @@ func (t *target) group() ring.ReplicaGroup {
 }
 
 // coordinates reports whether this node may coordinate a write of the key. Until a ring change is
-// over, only the present owners do.
-func (t *target) coordinates() bool { return t.self >= 0 && t.self < t.n }
+// over, only the present owners do. It takes an owner that the write's level counts, so a local
+// write never leaves its region to be coordinated, and a read replica coordinates none.
+func (t *target) coordinates() bool { return t.self >= 0 && t.counted.Has(t.self) }
 
 // target returns where a key is. The key's own token does not matter: the settings of the bucket
 // decide.
@@ -48,7 +52,16 @@ func (c *Coordinator) target(key ring.Key) (target, *Error) {
 	key = bucket.place(layout, key.Bucket, key.Name)
 	t := targetUnder(layout, bucket, layout.Partition(key.Token), c.self)
 	t.key = key
+	t.region = c.region(layout)
 	return t, nil
+}
+
+// region returns this node's region. The layout knows it for members.
+func (c *Coordinator) region(l *ring.Layout) string {
+	if m, ok := l.Member(c.self); ok {
+		return m.Region
+	}
+	return c.config.Region
 }
 
 // readTarget returns where a read goes, and how many replicas it needs.
@@ -61,7 +74,8 @@ func (c *Coordinator) readTarget(
 	if t, e = c.target(key); e == nil {
 		t.readable(c.self)
 		t.sloppy = o.Sloppy.Or(t.bucket.Sloppy)
-		if t.bucket.Linear && !o.salvage && (t.sloppy || !o.R.allowsMajority()) {
+		t.region = cmp.Or(o.region, t.region)
+		if t.bucket.Linear && !o.salvage && (t.sloppy || !o.R.allowsMajority() && o.R != EachQuorum) {
 			return t, need, reject(CodeInvalid, "a linearizable bucket always reads from a majority: leave out sloppy, and set r and consistency to quorum or not at all; if a majority is lost, use rondo export --salvage")
 		}
 		need, e = t.readNeeds(o.R)
@@ -75,6 +89,7 @@ func (c *Coordinator) writeTarget(
 ) (t target, need tally.Needs, e *Error) {
 	if t, e = c.target(key); e == nil {
 		t.sloppy = o.Sloppy.Or(t.bucket.Sloppy)
+		t.region = cmp.Or(o.region, t.region)
 		need, e = t.writeNeeds(o)
 	}
 	return t, need, e
@@ -84,6 +99,7 @@ func targetUnder(layout *ring.Layout, bucket Bucket, partition int, self ring.No
 	t := target{layout: layout, bucket: bucket, partition: partition}
 	t.holders = layout.Owners(partition, bucket.N)
 	t.n = len(t.holders)
+	t.counted = tally.First(t.n)
 	if layout.Phase() != ring.Stable {
 		t.widen()
 	}
@@ -91,8 +107,8 @@ func targetUnder(layout *ring.Layout, bucket Bucket, partition int, self ring.No
 	return t
 }
 
-// widen adds the pending owners. If they are the same as the present owners there is nothing to
-// add: what one group needs, the other one needs too.
+// widen adds the pending owners. If they are the same as the present owners, and there is one
+// region, there is nothing to add: what one group needs, the other one needs too.
 func (t *target) widen() {
 	pending := t.layout.Pending(t.partition, t.bucket.N)
 	all := slices.Clone(t.holders)
@@ -104,7 +120,8 @@ func (t *target) widen() {
 		}
 		next |= 1 << i
 	}
-	if t.holders = all; next != tally.First(t.n) {
+	t.holders = all
+	if next != tally.First(t.n) || len(t.layout.Regions()) > 1 {
 		t.next = next
 	}
 }
@@ -119,81 +136,13 @@ func (t *target) readable(self ring.NodeID) {
 	t.self = slices.Index(t.holders, self)
 }
 
-// counting returns the places whose answers may be needed, without nodes that are being filled.
-func (t *target) counting() tally.Set {
+// serving returns the places of the nodes that may answer reads, without those that are being
+// filled. They sync writes, and get hints for those that they miss.
+func (t *target) serving() tally.Set {
 	if t.layout.Phase() == ring.Joint {
 		return tally.First(len(t.holders))
 	}
 	return tally.First(t.n)
-}
-
-// required returns the number of owners that an operation needs, by the request's level or else the
-// bucket's. If that cannot be met, the error contains the arithmetic.
-func (t *target) required(name string, asked, standard Level) (int, *Error) {
-	level, whose, code := standard, "the bucket's ", CodeUnavailable
-	if asked != Unset {
-		level, whose, code = asked, "", CodeInvalid
-	}
-	k := level.Count(t.n)
-	if k <= t.n {
-		return k, nil
-	}
-	detail := fmt.Sprintf("%s%s=%v cannot be met: the key has n=%d replicas", whose, name, level,
-		t.n)
-	if t.n < t.bucket.N {
-		detail += fmt.Sprintf(", because the ring has %d members (the bucket's n is %d)", t.n,
-			t.bucket.N)
-	}
-	return 0, &Error{Code: code, Detail: detail, Outcome: NotApplied, N: t.n, Required: k}
-}
-
-// pendingNeed returns what the same level means for the pending owners, at most all of them. It is
-// 0 while they are being filled, so that nothing depends on a joining node for as long as that
-// takes. Once all members know that the pending owners have a say, these are compared with every
-// owner again, which finds what they missed.
-func (t *target) pendingNeed(asked, standard Level) int {
-	if t.layout.Phase() != ring.Joint {
-		return 0
-	}
-	if asked == Unset {
-		asked = standard
-	}
-	return min(asked.Count(t.next.Count()), t.next.Count())
-}
-
-// readNeeds returns how many replicas must answer a read.
-func (t *target) readNeeds(asked Level) (tally.Needs, *Error) {
-	r, e := t.required("r", asked, t.bucket.R)
-	return tally.Needs{
-		Owners:        tally.Group{In: tally.First(t.n), Need: r},
-		PendingOwners: tally.Group{In: t.next, Need: t.pendingNeed(asked, t.bucket.R)},
-	}, e
-}
-
-// writeNeeds returns how many replicas must hold a write, and how many of them on disk.
-func (t *target) writeNeeds(o WriteOptions) (need tally.Needs, e *Error) {
-	if o.W == None {
-		return need, reject(CodeInvalid, "w must be at least 1")
-	}
-	owners, next := &need.Owners, &need.PendingOwners
-	if owners.Need, e = t.required("w", o.W, t.bucket.W); e != nil {
-		return need, e
-	}
-	owners.In, next.In = tally.First(t.n), t.next
-	next.Need = t.pendingNeed(o.W, t.bucket.W)
-	next.Disk = min(t.pendingNeed(o.DW, t.bucket.DW), next.Need)
-	if o.DW == Unset { // the bucket's, but at most w
-		owners.Disk = min(t.bucket.DW.Count(t.n), owners.Need)
-		return need, nil
-	}
-	if owners.Disk, e = t.required("dw", o.DW, t.bucket.DW); e == nil && owners.Disk > owners.Need {
-		e = &Error{
-			Code: CodeInvalid, Outcome: NotApplied, N: t.n, Required: owners.Need,
-			Detail: fmt.Sprintf("dw=%d is more than w=%d: only acknowledged writes can be "+
-				"counted as synced", owners.Disk, owners.Need),
-		}
-	}
-	return need, e
 }
 
 // patience is how long one operation waits for layouts, over all its attempts.

@@ -127,7 +127,7 @@ func (w *write) failed(err error) *Error {
 		return known
 	}
 	e := &Error{
-		Code: CodeInternal, Detail: "the local store failed", Outcome: Unknown, N: w.t.n,
+		Code: CodeInternal, Detail: "the local store failed", Outcome: Unknown, N: w.t.counted.Count(),
 		Required: w.need.Owners.Need, Err: err,
 	}
 	switch {
@@ -173,7 +173,7 @@ func (w *write) spread(ctx context.Context, f *fanOut) (_ Receipt, more bool, _ 
 			e.remedy = remedyBallot
 			return Receipt{}, false, e
 		case v == tally.Lost && ctx.Err() == nil:
-			if newer, found := stale(f.parts, f.t.counting()&^f.tally.Held); found &&
+			if newer, found := stale(f.parts, f.tally.Counted()&^f.tally.Held); found &&
 				w.c.awaitLayout(ctx, &p, w.t.layout.Version(), newer) {
 				if t, need, e := w.c.writeTarget(w.key, w.options); e == nil {
 					w.t, w.need = t, need
@@ -264,7 +264,7 @@ func (f *fanOut) send(ctx context.Context, object []byte, post *post) (left bool
 		if i == self || f.failed != nil {
 			continue
 		}
-		r := writeReply{index: i, disk: f.disk && f.t.counting().Has(i)}
+		r := writeReply{index: i, disk: f.disk && f.t.serving().Has(i)}
 		if post != nil {
 			r.err = post.add(f, r, object, replies)
 		} else {
@@ -304,9 +304,9 @@ func (f *fanOut) note(r writeReply) {
 	}
 	r.asked = f.sent
 	f.parts[i] = r.part
-	f.more = f.more || r.more && f.t.counting().Has(i)
+	f.more = f.more || r.more && f.tally.Counted().Has(i)
 	if r.err != nil {
-		f.overtaken = f.overtaken || f.t.counting().Has(i) && outcomeOf(r.err) == outcomeStale
+		f.overtaken = f.overtaken || f.tally.Counted().Has(i) && outcomeOf(r.err) == outcomeStale
 		f.tally.Fail(i)
 		return
 	}
@@ -332,7 +332,7 @@ func (f *fanOut) drain() {
 // is only found out after the request, it is left to anti-entropy.
 func (f *fanOut) leaveHints(ctx context.Context) {
 	for i := range f.lacking.All() {
-		if f.t.self >= 0 && f.t.counting().Has(i) { // a node that is being filled gets it that way
+		if f.t.self >= 0 && f.t.serving().Has(i) { // a node that is being filled gets it that way
 			f.c.leaveHint(ctx, f.t.holders[i], f.key)
 		}
 	}

@@ -47,10 +47,12 @@ func (p Phase) String() string {
 type change struct {
 	phase        Phase
 	lossAccepted bool // see AcceptLoss
+	forced       bool // see ForceFailover
 	minVersion   uint64
 	next         *placement // nil if the phase is Stable
 	lost         []NodeID   // by id
 	all          []Member   // of both placements, by id
+	voters       []Member   // by id
 }
 
 // ErrStable means that no ring change is under way.
@@ -64,7 +66,7 @@ var ErrStable = errors.New("no change of the ring is under way")
 // them. Begin fails if a limit of this package is exceeded.
 func (l *Layout) Begin(members []Member, lost []NodeID) (*Layout, error) {
 	from := *l
-	from.change.lossAccepted = false // that was about another loss
+	from.change.lossAccepted = l.change.forced // any other consent was about another loss
 	if l.change.next != nil {
 		from.placement = *l.change.next
 	}
@@ -109,7 +111,8 @@ func (l *Layout) AcceptsLoss() bool { return l.change.lossAccepted }
 
 // MayLoseData reports whether acknowledged data of a partition may be missing on all remaining
 // owners. Of its owners, lost are dead for good (see Layout.Lost), and without have lost data and
-// do not know which. A write is acknowledged by a majority of the owners. If no owner is dead for
+// do not know which. The owners are those of one primary region (see Layout.PrimaryOwners), a
+// majority of which acknowledges a write. If no owner is dead for
 // good, an owner can recover its data from the others, unless it is the only one.
 func MayLoseData(owners, lost, without int) bool {
 	return lost > 0 && 2*(lost+without) > owners || owners == 1 && without == 1
@@ -124,8 +127,12 @@ func (l *Layout) Renew() (*Layout, error) {
 }
 
 // Cancel returns the layout that undoes the change: Stable, with the old owners. This is safe at
-// any time before the change is over. It returns ErrStable if no change is under way.
+// any time before the change is over. It returns ErrStable if no change is under way, and ErrForced
+// during a forced failover.
 func (l *Layout) Cancel() (*Layout, error) {
+	if l.change.forced {
+		return nil, ErrForced
+	}
 	if l.change.phase == Stable {
 		return nil, fmt.Errorf("cancel the change of ring %d: %w", l.version, ErrStable)
 	}
@@ -141,11 +148,12 @@ func (l *Layout) successor(
 	}
 	out := &Layout{
 		version: l.version + 1, cluster: l.cluster, partitions: l.partitions, placement: now,
-		change:   change{phase: phase, minVersion: minVersion, next: next, lost: lost},
-		settings: l.settings,
+		change:  change{phase: phase, minVersion: minVersion, next: next, lost: lost},
+		lineage: l.lineage, settings: l.settings,
 	}
 	if phase != Stable {
 		out.change.lossAccepted = l.change.lossAccepted // kept from step to step
+		out.change.forced = l.change.forced
 		if err := out.change.check(out); err != nil {
 			return nil, fmt.Errorf("make layout %d: %w", out.version, err)
 		}
@@ -154,8 +162,20 @@ func (l *Layout) successor(
 	return out, nil
 }
 
-// check validates the lost members.
+// check validates the lost members, and that the change leaves voters and moves no member to another
+// region.
 func (c *change) check(l *Layout) error {
+	hasVoter := !c.forced
+	for _, m := range c.next.members {
+		i, member := l.index[m.ID]
+		if member && l.members[i].Region != m.Region {
+			return fmt.Errorf("%w: member %s changes its region", ErrEncoding, m.ID)
+		}
+		hasVoter = hasVoter || member && !m.ReadReplica
+	}
+	if !hasVoter {
+		return fmt.Errorf("%w: no survivor of the forced failover stays in a primary region", ErrEncoding)
+	}
 	for i, id := range c.lost {
 		_, member := l.index[id]
 		_, stays := c.next.index[id]
@@ -169,12 +189,13 @@ func (c *change) check(l *Layout) error {
 
 // derive computes the fields that are not encoded.
 func (c *change) derive(l *Layout) {
+	c.voters = slices.DeleteFunc(slices.Clone(l.members), func(m Member) bool { return !l.IsVoter(m.ID) })
 	c.all = l.members
 	if c.next == nil {
 		return
 	}
 	if c.next.preference == nil { // otherwise it is shared with another layout, which may be in use
-		c.next.preference = preferences(l.partitions, c.next.members, c.next.table)
+		c.next.preference = c.next.preferenceLists(l.partitions)
 	}
 	c.all = slices.Clone(l.members)
 	for _, m := range c.next.members {
@@ -259,8 +280,8 @@ func (l *Layout) WillBeMember(id NodeID) bool {
 	return ok
 }
 
-// IsVoter reports whether the node is in Members, and so has a vote on the next version.
-func (l *Layout) IsVoter(id NodeID) bool {
+// IsMember reports whether the node is in Members. A joining node is not.
+func (l *Layout) IsMember(id NodeID) bool {
 	_, ok := l.index[id]
 	return ok
 }

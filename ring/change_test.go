@@ -49,7 +49,7 @@ func TestChangeStepByStep(t *testing.T) {
 				step.l.Lost(), len(step.l.Members()))
 		}
 		for _, m := range step.members {
-			if !step.l.IsVoter(m.ID) {
+			if !step.l.IsMember(m.ID) {
 				t.Errorf("step %d: %s has no vote", i, m.Name)
 			}
 		}
@@ -71,7 +71,7 @@ func TestChangeStepByStep(t *testing.T) {
 			t.Errorf("after %v: %+v", l.Phase(), after)
 		}
 		if l.WillBeMember(members[0].ID) || !l.WillBeMember(members[3].ID) ||
-			l.IsVoter(members[3].ID) ||
+			l.IsMember(members[3].ID) ||
 			len(l.AllMembers()) != 4 {
 			t.Errorf("%v: who stays, decides, and everyone: %v", l.Phase(), l.AllMembers())
 		}
@@ -351,7 +351,7 @@ func TestChangeInvariants(t *testing.T) {
 					}
 				}
 				for _, id := range owners {
-					if !l.IsVoter(id) {
+					if !l.IsMember(id) {
 						t.Fatalf("partition %d, n=%d: the owner %s has no vote", p, n, id)
 					}
 				}
@@ -363,13 +363,13 @@ func TestChangeInvariants(t *testing.T) {
 			}
 		}
 		for _, m := range l.AllMembers() {
-			if !l.IsVoter(m.ID) && !l.WillBeMember(m.ID) {
+			if !l.IsMember(m.ID) && !l.WillBeMember(m.ID) {
 				t.Fatalf("%s is neither of the old nor of the new members", m.Name)
 			}
 		}
 		for _, id := range l.Lost() {
-			if !l.IsVoter(id) || l.WillBeMember(id) {
-				t.Fatalf("lost %s: decides %v, stays %v", id, l.IsVoter(id), l.WillBeMember(id))
+			if !l.IsMember(id) || l.WillBeMember(id) {
+				t.Fatalf("lost %s: decides %v, stays %v", id, l.IsMember(id), l.WillBeMember(id))
 			}
 		}
 		if !slices.IsSortedFunc(l.AllMembers(),

@@ -14,16 +14,33 @@ import (
 // sizes in bytes, and a text is its length (1) followed by its bytes.
 //
 //	head:      format 1 · version 8 · partitions 4 · member count 2 · cluster (text)
-//	placement: each member, by id: id 16 · weight 2 · auto-joined 1 · name (text) · zone (text)
-//	           owners' table: partitions × min(tableDepth, members) member indexes of 2 bytes each,
-//	           or of 1 byte with up to 256 members
-//	change:    phase 1 · loss accepted 1 · minimum version 8
+//	placement: each member, by id: id 16 · weight 2 · flags 1 · name (text) · zone (text) ·
+//	           region (text), if its flag is set
+//	           the owners' table of each region, in the order of Regions: partitions ×
+//	           min(tableDepth, its members) indexes of its members, of 2 bytes each, or of 1 byte
+//	           with up to 256 members
+//	change:    phase 1 · flags 1 · minimum version 8 ·
+//	           epoch 8 · parent epoch 8 · fork version 8, if their flag is set
 //	           unless the phase is Stable: member count 2 · placement of the pending owners ·
 //	           lost count 2 · each lost member's id 16
 //	settings:  version 8 · transfer limit 8 · length 4 · bucket settings ·
 //	           part count 1 · each part, by number: number 1 · length 4 · bytes
 //	hash 8, of everything before it
 const layoutFormat = 1
+
+// Flags of a member.
+const (
+	flagAutoJoined = 1 << iota
+	flagRegion
+	flagReadReplica
+)
+
+// Flags of a change.
+const (
+	flagLossAccepted = 1 << iota
+	flagForced
+	flagLineage
+)
 
 // Sizes in bytes. Those of members, changes and settings are minimums.
 const (
@@ -33,8 +50,8 @@ const (
 	changeBytes   = 1 + 1 + 8
 	settingsBytes = 8 + 8 + 4 + 1
 
-	maxPlacementBytes = MaxMembers*(memberBytes+2*MaxName) + 2*tableDepth*MaxPartitions
-	maxChangeBytes    = changeBytes + 2 + maxPlacementBytes + 2 + MaxMembers*idDigits/2
+	maxPlacementBytes = MaxMembers*(memberBytes+1+3*MaxName) + 2*tableDepth*MaxPartitions*MaxRegions
+	maxChangeBytes    = changeBytes + 3*8 + 2 + maxPlacementBytes + 2 + MaxMembers*idDigits/2
 	maxSettingsBytes  = settingsBytes + MaxSettings + math.MaxUint8*(1+4) + MaxParts
 	maxEncoded        = headBytes + MaxName + maxPlacementBytes + maxChangeBytes + maxSettingsBytes + hashBytes
 )
@@ -48,7 +65,7 @@ func (l *Layout) Encode() []byte { return bytes.Clone(l.encoded) }
 
 func (l *Layout) encode() []byte {
 	size := headBytes + MaxName + changeBytes + hashBytes
-	size += len(l.members)*(memberBytes+2*MaxName) + 2*len(l.table.owner)
+	size += len(l.members)*(memberBytes+2*MaxName) + tableDepth*l.partitions*len(l.regions)
 	size += settingsBytes + len(l.settings.encoded) + l.settings.partsSize()
 
 	b := make([]byte, 0, size)
@@ -58,21 +75,32 @@ func (l *Layout) encode() []byte {
 	b = binary.BigEndian.AppendUint16(b, uint16(len(l.members)))
 	b = appendText(b, l.cluster)
 	b = l.placement.append(b)
-	b = l.change.append(b)
+	b = l.change.append(b, l.lineage)
 	b = l.settings.append(b)
 	return binary.BigEndian.AppendUint64(b, Digest(b))
 }
 
-// append appends the members and the table to b.
+// append appends the members and the tables to b.
 func (l *placement) append(b []byte) []byte {
 	for _, m := range l.members {
 		id := rawID(m.ID)
 		b = append(b, id[:]...)
 		b = binary.BigEndian.AppendUint16(b, uint16(m.Weight))
-		b = appendBool(b, m.AutoJoined)
+		b = append(b, flagIf(m.AutoJoined, flagAutoJoined)|flagIf(m.Region != "", flagRegion)|flagIf(m.ReadReplica, flagReadReplica))
 		b = appendText(b, m.Name)
 		b = appendText(b, m.Zone)
+		if m.Region != "" {
+			b = appendText(b, m.Region)
+		}
 	}
+	for i := range l.regions {
+		b = l.regions[i].appendTable(b)
+	}
+	return b
+}
+
+// appendTable appends the owners' table to b.
+func (l *regionPlacement) appendTable(b []byte) []byte {
 	for _, m := range l.table.owner {
 		if len(l.members) <= 256 {
 			b = append(b, byte(m))
@@ -83,11 +111,16 @@ func (l *placement) append(b []byte) []byte {
 	return b
 }
 
-// append appends the change to b.
-func (c *change) append(b []byte) []byte {
+// append appends the change and the lineage of its layout to b.
+func (c *change) append(b []byte, from lineage) []byte {
 	b = append(b, byte(c.phase))
-	b = appendBool(b, c.lossAccepted)
+	b = append(b, flagIf(c.lossAccepted, flagLossAccepted)|flagIf(c.forced, flagForced)|flagIf(from.epoch != 0, flagLineage))
 	b = binary.BigEndian.AppendUint64(b, c.minVersion)
+	if from.epoch != 0 {
+		b = binary.BigEndian.AppendUint64(b, uint64(from.epoch))
+		b = binary.BigEndian.AppendUint64(b, uint64(from.parent))
+		b = binary.BigEndian.AppendUint64(b, from.forkAt)
+	}
 	if c.phase == Stable {
 		return b
 	}
@@ -101,11 +134,11 @@ func (c *change) append(b []byte) []byte {
 	return b
 }
 
-func appendBool(b []byte, v bool) []byte {
-	if v {
-		return append(b, 1)
+func flagIf(set bool, flag byte) byte {
+	if set {
+		return flag
 	}
-	return append(b, 0)
+	return 0
 }
 
 func appendText(b []byte, s string) []byte { return append(append(b, byte(len(s))), s...) }
@@ -175,7 +208,7 @@ func decode(known *Layout, b []byte) (*Layout, error) {
 		}
 	}
 	l.derive()
-	if !bytes.Equal(l.encoded, b) { // members out of order, or a boolean that is neither 0 nor 1
+	if !bytes.Equal(l.encoded, b) { // members out of order, or an unknown flag
 		return nil, fmt.Errorf("%w: not the canonical encoding", ErrEncoding)
 	}
 	return l, nil
@@ -183,8 +216,11 @@ func decode(known *Layout, b []byte) (*Layout, error) {
 
 // reusePreferences takes the preference lists of o if both placements are equal. Both may be nil.
 func (l *placement) reusePreferences(o *placement) {
-	if l != nil && o != nil && slices.Equal(l.members, o.members) &&
-		slices.Equal(l.table.owner, o.table.owner) {
+	if l == nil || o == nil || !slices.Equal(l.members, o.members) {
+		return
+	}
+	sameTable := func(a, b regionPlacement) bool { return slices.Equal(a.table.owner, b.table.owner) }
+	if slices.EqualFunc(l.regions, o.regions, sameTable) {
 		l.preference = o.preference
 	}
 }
@@ -204,11 +240,16 @@ func (l *placement) read(r *reader, count, partitions int) error {
 	if err := l.setMembers(members, partitions); err != nil {
 		return err
 	}
-	return l.readTable(r, partitions)
+	for i := range l.regions {
+		if err := l.regions[i].readTable(r, partitions); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // readTable decodes and validates the owners' table.
-func (l *placement) readTable(r *reader, partitions int) error {
+func (l *regionPlacement) readTable(r *reader, partitions int) error {
 	width := 1
 	if len(l.members) > 256 {
 		width = 2
@@ -245,8 +286,13 @@ func (l *placement) readTable(r *reader, partitions int) error {
 // read decodes and validates a change.
 func (c *change) read(r *reader, l *Layout) error {
 	c.phase = Phase(r.byte())
-	c.lossAccepted = r.bool()
+	flags := r.byte()
+	c.lossAccepted = flags&flagLossAccepted != 0
+	c.forced = flags&flagForced != 0
 	c.minVersion = r.uint64()
+	if flags&flagLineage != 0 {
+		l.lineage = lineage{epoch: Epoch(r.uint64()), parent: Epoch(r.uint64()), forkAt: r.uint64()}
+	}
 	switch {
 	case r.short:
 		return fmt.Errorf("%w: too short", ErrEncoding)
@@ -254,6 +300,10 @@ func (c *change) read(r *reader, l *Layout) error {
 		return fmt.Errorf("%w: phase %d", ErrEncoding, c.phase)
 	case c.phase == Stable && c.lossAccepted:
 		return fmt.Errorf("%w: a stable ring accepts a loss", ErrEncoding)
+	case c.forced && (!c.lossAccepted || l.Epoch() == 0):
+		return fmt.Errorf("%w: a forced failover must accept a loss and have an epoch", ErrEncoding)
+	case l.Epoch() != 0 && (l.Epoch().Failovers() != l.ParentEpoch().Failovers()+1 || l.ForkVersion() >= l.version):
+		return fmt.Errorf("%w: epoch %x does not follow epoch %x at version %d", ErrEncoding, l.Epoch(), l.ParentEpoch(), l.ForkVersion())
 	case c.minVersion >= l.version:
 		return fmt.Errorf("%w: minimum version %d in version %d", ErrEncoding, c.minVersion,
 			l.version)
@@ -293,7 +343,6 @@ func (r *reader) take(n int) []byte {
 }
 
 func (r *reader) byte() byte     { return r.take(1)[0] }
-func (r *reader) bool() bool     { return r.byte() != 0 }
 func (r *reader) uint16() uint16 { return binary.BigEndian.Uint16(r.take(2)) }
 func (r *reader) uint32() uint32 { return binary.BigEndian.Uint32(r.take(4)) }
 func (r *reader) uint64() uint64 { return binary.BigEndian.Uint64(r.take(8)) }
@@ -302,8 +351,13 @@ func (r *reader) text() string   { return string(r.take(int(r.byte()))) }
 func (r *reader) member() Member {
 	m := Member{ID: NodeID(hex.EncodeToString(r.take(idDigits / 2)))}
 	m.Weight = int(r.uint16())
-	m.AutoJoined = r.bool()
+	flags := r.byte()
+	m.AutoJoined = flags&flagAutoJoined != 0
+	m.ReadReplica = flags&flagReadReplica != 0
 	m.Name = r.text()
 	m.Zone = r.text()
+	if flags&flagRegion != 0 {
+		m.Region = r.text()
+	}
 	return m
 }

@@ -95,10 +95,10 @@ func TestEarlierPlacementStaysValid(t *testing.T) {
 		t.Fatal(err)
 	}
 	alone := earlier.index[members[6].ID]
-	earlier.table.depth = 7
+	earlier.regions[0].table.depth = 7
 	for p := range 16 {
 		for k := range 7 {
-			earlier.table.owner = append(earlier.table.owner, int16((alone+k*(p%6+1))%7))
+			earlier.regions[0].table.owner = append(earlier.regions[0].table.owner, int16((alone+k*(p%6+1))%7))
 		}
 	}
 	earlier.derive()
@@ -145,7 +145,8 @@ func TestDecodeRefusesChanges(t *testing.T) {
 	}{
 		"unknown phase":                    {patch(whole, phase, 3), "phase 3"},
 		"stable, and accepts a loss":       {patch(stable, stablePhase+1, 1), "accepts a loss"},
-		"loss accepted is no boolean":      {patch(whole, phase+1, 2), "canonical"},
+		"unknown flag":                     {patch(whole, phase+1, 0x80), "canonical"},
+		"forced without an epoch":          {patch(whole, phase+1, 3), "epoch"},
 		"phase without what belongs to it": {patch(stable, stablePhase, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1), "too short"},
 		"stable with what does not belong": {patch(whole, phase, 0), ""},
 		"another format":                   {patch(whole, 0, 2), "format 2"},

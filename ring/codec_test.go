@@ -87,8 +87,8 @@ func TestHashChangesWithAnyField(t *testing.T) {
 		t.Fatal(err)
 	}
 	swapped := *base
-	swapped.table = table{base.table.depth, slices.Clone(base.table.owner)}
-	swapped.table.owner[0], swapped.table.owner[1] = swapped.table.owner[1], swapped.table.owner[0]
+	swapped.regions[0].table = table{base.regions[0].table.depth, slices.Clone(base.regions[0].table.owner)}
+	swapped.regions[0].table.owner[0], swapped.regions[0].table.owner[1] = swapped.regions[0].table.owner[1], swapped.regions[0].table.owner[0]
 	swapped.derive()
 	seen := map[uint64]string{base.Hash(): "base"}
 	for what, l := range map[string]*Layout{
@@ -133,7 +133,7 @@ func TestDecodeRefuses(t *testing.T) {
 	unsorted := slices.Concat(whole[:first], whole[second:second+(second-first)],
 		whole[first:second],
 		whole[second+(second-first):])
-	row := l.table.row(0)
+	row := l.regions[0].table.row(0)
 	tests := map[string]struct {
 		b    []byte
 		want string
@@ -153,7 +153,7 @@ func TestDecodeRefuses(t *testing.T) {
 		"weight":            {patch(first+16, 0, 0), "weight 0"},
 		"member not there":  {patch(table, 4), "member 4 of 4"},
 		"same owner twice":  {patch(table, byte(row[2]), byte(row[1]), byte(row[2])), ""},
-		"auto-joined":       {patch(first+18, 2), "canonical"},
+		"unknown flag":      {patch(first+18, 0x80), "canonical"},
 		"members unordered": {seal(unsorted), ""},
 	}
 	for name, test := range tests {

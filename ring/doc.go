@@ -10,7 +10,7 @@
 // leaves. So a layout stores its table of owners, and the next table is a pure function of this one
 // and the new members.
 //
-// One invariant holds for every replica count n: the first n members of a partition's preference
-// list are distinct, and are in as many zones, up to n, as can carry a replica of the partition.
+// Each region is placed on its own. Within a region, one invariant holds for every replica count n:
+// the first n members of a partition's preference list are distinct, and are in as many zones, up to n, as can carry a replica of the partition.
 // All arithmetic uses integers, so every machine computes the same layout from the same input.
 package ring

@@ -26,10 +26,13 @@ const (
 type Member struct {
 	ID     NodeID
 	Name   string // for people; unique, 1 to MaxName bytes of UTF-8
-	Zone   string // failure domain, at most MaxName bytes of UTF-8; "" is a zone too
+	Region string // at most MaxName bytes of UTF-8; "" is a region too
+	Zone   string // failure domain within the region, at most MaxName bytes of UTF-8; "" is a zone too
 	Weight int    // share of the partitions relative to other members, 1 to MaxWeight
 	// AutoJoined is set if the node joined by itself and no operator has named it since.
 	AutoJoined bool
+	// ReadReplica is the role of the member's region: see Region. All its members have the same.
+	ReadReplica bool
 }
 
 // Layout is one agreed version of the ring: which nodes own which partitions, and the change under
@@ -41,6 +44,7 @@ type Layout struct {
 	shift      uint // token >> shift = partition
 	placement       // of the owners
 	change     change
+	lineage    lineage
 	settings   settings
 	encoded    []byte
 	hash       uint64
@@ -50,7 +54,8 @@ type Layout struct {
 type placement struct {
 	members    []Member // by id
 	index      map[NodeID]int
-	table      table
+	regions    []regionPlacement // in the order of summaries
+	summaries  []Region
 	preference [][]NodeID
 }
 
@@ -65,7 +70,7 @@ func NewLayout(cluster string, partitions int, members []Member) (*Layout, error
 	if err := l.setMembers(members, partitions); err != nil {
 		return nil, fmt.Errorf("make layout: %w", err)
 	}
-	l.table = place(partitions, l.members, nil)
+	l.place(partitions, nil)
 	l.derive()
 	return l, nil
 }
@@ -78,27 +83,13 @@ func (l *Layout) WithMembers(members []Member) (*Layout, error) {
 	if l.version == math.MaxUint64 {
 		return nil, fmt.Errorf("make layout: no version follows %d", l.version)
 	}
-	next := &Layout{version: l.version + 1, cluster: l.cluster, partitions: l.partitions}
+	next := &Layout{version: l.version + 1, cluster: l.cluster, partitions: l.partitions, lineage: l.lineage}
 	if err := next.setMembers(members, l.partitions); err != nil {
 		return nil, fmt.Errorf("make layout %d: %w", next.version, err)
 	}
-	next.table = place(l.partitions, next.members, l.tableFor(&next.placement))
+	next.place(l.partitions, &l.placement)
 	next.derive()
 	return next, nil
-}
-
-// tableFor returns this placement's table with the member indexes of next. Owners that are no
-// longer members become holes.
-func (l *placement) tableFor(next *placement) *table {
-	old := table{depth: l.table.depth, owner: make([]int16, len(l.table.owner))}
-	for i, m := range l.table.owner {
-		if at, ok := next.index[l.members[m].ID]; ok {
-			old.owner[i] = int16(at)
-		} else {
-			old.owner[i] = hole
-		}
-	}
-	return &old
 }
 
 // check validates everything except the members.
@@ -138,7 +129,7 @@ func (l *placement) setMembers(members []Member, partitions int) error {
 		l.index[m.ID] = i
 		names[m.Name] = m.ID
 	}
-	return nil
+	return l.setRegions()
 }
 
 // Check returns an error if the member cannot be part of a layout.
@@ -147,6 +138,9 @@ func (m Member) Check() error {
 		return fmt.Errorf("id %q: want %d lower-case hexadecimal digits", m.ID, idDigits)
 	}
 	if err := checkText("name", m.Name, 1); err != nil {
+		return err
+	}
+	if err := checkText("region", m.Region, 0); err != nil {
 		return err
 	}
 	return m.CheckSettings()
@@ -181,7 +175,7 @@ func checkText(what, s string, least int) error {
 func (l *Layout) derive() {
 	l.shift = 64 - uint(bits.TrailingZeros(uint(l.partitions)))
 	if l.preference == nil { // otherwise it is shared with a layout that has the same owners
-		l.preference = preferences(l.partitions, l.members, l.table)
+		l.preference = l.preferenceLists(l.partitions)
 	}
 	l.change.derive(l)
 	l.updateEncoding()
@@ -209,7 +203,7 @@ func (l *Layout) PublicID() string { return fmt.Sprintf("%016x", Digest([]byte(l
 // Partitions returns the number of partitions, a power of two that never changes in a cluster.
 func (l *Layout) Partitions() int { return l.partitions }
 
-// Members lists the members, by id. They own the partitions and vote on the next version. During a
+// Members lists the members, by id. They own the partitions. During a
 // change these are the members before it. The caller must not modify the slice.
 func (l *Layout) Members() []Member { return l.members }
 
@@ -234,12 +228,15 @@ func (l *Layout) Partition(token uint64) int { return int(token >> l.shift) }
 // slice. Preference panics if the partition does not exist.
 func (l *Layout) Preference(partition int) []NodeID { return l.preference[partition] }
 
-// Owners returns the first n nodes of Preference, or all members if there are fewer. During a
-// change these are the old owners, and every read and write needs a quorum of them until the change
-// is over. See Pending for the new ones.
+// Owners returns the start of Preference: n members of each region, or all members of a region that
+// has fewer. During a change these are the old owners, and every read and write needs a quorum of
+// them until the change is over. See Pending for the new ones.
 func (l *placement) Owners(partition, n int) []NodeID {
-	p := l.preference[partition]
-	return p[:min(n, len(p)):min(n, len(p))]
+	count := 0
+	for i := range l.summaries {
+		count += min(n, l.summaries[i].Members)
+	}
+	return l.preference[partition][:count:count]
 }
 
 // Owns reports whether the node is in Owners(partition, n).

@@ -180,7 +180,7 @@ func (h *Hub) question(id ring.NodeID, now time.Time) (*question, uint64) {
 		h.listenToAll()
 	}
 	if h.closed || len(h.topics) == 0 || layout == nil || !self && !layout.WillBeMember(id) &&
-		!layout.IsVoter(id) {
+		!layout.IsMember(id) {
 		delete(h.listeners, id)
 		return nil, 0
 	}

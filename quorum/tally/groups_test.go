@@ -28,8 +28,8 @@ func TestWriteInTwoGroups(t *testing.T) {
 			rapid.IntRange(1, in.Count()).Draw(t, "next w")
 		tally := Write{
 			Needs: Needs{
-				Owners:        Group{First(n), w, rapid.IntRange(0, w).Draw(t, "dw")},
-				PendingOwners: Group{in, next, rapid.IntRange(0, next).Draw(t, "next dw")},
+				Owners:        Group{In: First(n), Need: w, Disk: rapid.IntRange(0, w).Draw(t, "dw")},
+				PendingOwners: Group{In: in, Need: next, Disk: rapid.IntRange(0, next).Draw(t, "next dw")},
 			},
 			Sloppy: rapid.Bool().Draw(t, "sloppy"),
 		}

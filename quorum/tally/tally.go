@@ -11,12 +11,12 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// MaxHolders is how many nodes can hold a key: during a ring change, its owners and as many pending
-// owners.
-const MaxHolders = 2 * ring.MaxReplicas
+// MaxHolders is how many nodes can hold a key: during a ring change, its owners in all regions and as
+// many pending owners.
+const MaxHolders = 2 * ring.MaxReplicas * ring.MaxRegions
 
 // Set is a set of places.
-type Set uint16
+type Set uint64
 
 // First returns the set of the places below n.
 func First(n int) Set { return 1<<n - 1 }
@@ -25,10 +25,13 @@ func First(n int) Set { return 1<<n - 1 }
 func (s Set) Has(i int) bool { return s&(1<<i) != 0 }
 
 // Count returns the number of places.
-func (s Set) Count() int { return bits.OnesCount16(uint16(s)) }
+func (s Set) Count() int { return bits.OnesCount64(uint64(s)) }
+
+// Majority returns the size of a majority of the set.
+func (s Set) Majority() int { return s.Count()/2 + 1 }
 
 // first returns the first place of a set that is not empty.
-func (s Set) first() int { return bits.TrailingZeros16(uint16(s)) }
+func (s Set) first() int { return bits.TrailingZeros64(uint64(s)) }
 
 // All yields the places in order.
 func (s Set) All() iter.Seq[int] {
@@ -59,20 +62,57 @@ type Group struct {
 	In   Set
 	Need int // how many must answer a read, or hold a write
 	Disk int // how many must have it on disk; writes only
+	// Regions, if any is set, divides In, and a majority of each is needed. Need is then the sum of
+	// these majorities. If Disk equals Need, the majorities must also have a write on disk.
+	Regions [ring.MaxRegions]Set
+}
+
+// Short returns the nodes that can help if too few are in have, and nothing if there are enough.
+func (g *Group) Short(have Set) (in Set) {
+	if g.Regions[0] == 0 {
+		if (g.In & have).Count() < g.Need {
+			return g.In
+		}
+		return 0
+	}
+	for _, region := range g.Regions {
+		if region != 0 && (region&have).Count() < region.Majority() {
+			in |= region
+		}
+	}
+	return in
+}
+
+// verdict returns the verdict if need nodes of the group must do something: did have done it, and
+// never will not.
+func (g *Group) verdict(need int, did, never Set) Verdict {
+	v := met(g.In, need, did, never)
+	if g.Regions[0] == 0 || need < g.Need {
+		return v
+	}
+	for _, region := range g.Regions {
+		if region != 0 {
+			v = max(v, met(region, region.Majority(), did, never))
+		}
+	}
+	return v
 }
 
 // Needs is what an operation needs: a quorum of the owners of its key and, when the ring is about
 // to change, one of the pending owners.
 type Needs struct{ Owners, PendingOwners Group }
 
-// Short returns the nodes of every group of which too few are in have.
-func (n Needs) Short(have Set) (in Set) {
-	for _, g := range [...]Group{n.Owners, n.PendingOwners} {
-		if (g.In & have).Count() < g.Need {
-			in |= g.In
-		}
+// Short returns the nodes of every group, or region of a group, of which too few are in have.
+func (n *Needs) Short(have Set) Set {
+	return n.Owners.Short(have) | n.PendingOwners.Short(have)
+}
+
+// Counted returns the nodes whose replies count.
+func (n *Needs) Counted() Set {
+	if n.PendingOwners.Need == 0 {
+		return n.Owners.In
 	}
-	return in
+	return n.Owners.In | n.PendingOwners.In
 }
 
 // met returns the verdict for a group in which need nodes must do something: did have done it, and
@@ -138,13 +178,15 @@ func (t *Write) Fail(i int) {
 // and Lost as soon as the replies still to come cannot achieve that.
 func (t *Write) Verdict() Verdict {
 	open := t.Owners.In &^ (t.Held | t.Failed)
-	return both(t.of(t.Owners), t.of(t.PendingOwners), t.Standins != 0, t.Sloppy && open != 0)
+	return both(t.of(&t.Owners), t.of(&t.PendingOwners), t.Standins != 0, t.Sloppy && open != 0)
 }
 
-func (t *Write) of(g Group) Verdict {
+// Met reports whether enough nodes of a group hold the write, and enough have it on disk.
+func (t *Write) Met(g *Group) bool { return t.of(g) == Won }
+
+func (t *Write) of(g *Group) Verdict {
 	memoryOnly := t.Held &^ (t.Durable | t.Syncing)
-	return max(met(g.In, g.Need, t.Held, t.Failed),
-		met(g.In, g.Disk, t.Durable, t.Failed|memoryOnly))
+	return max(g.verdict(g.Need, t.Held, t.Failed), g.verdict(g.Disk, t.Durable, t.Failed|memoryOnly))
 }
 
 // Read collects the replies to one read: digests and objects of the holders of a key, or of
@@ -158,10 +200,10 @@ type Read struct {
 	Covered  Set // of Asked
 	Standins Set // of Asked: a stand-in was asked in place of the owner
 
-	known    Set // their digests are known
-	full     Set // their objects are known
-	fetching Set // their objects were asked for after their digests
-	replies  [MaxHolders]reply
+	known    Set     // their digests are known
+	full     Set     // their objects are known
+	fetching Set     // their objects were asked for after their digests
+	replies  []reply // by place; grows as needed
 }
 
 type reply struct {
@@ -201,6 +243,10 @@ func (t *Read) Object(i int, digest uint64, o vclock.Object, stable uint64) {
 
 func (t *Read) reply(i int, r reply) {
 	t.known |= 1 << i
+	if i >= len(t.replies) {
+		places := max(i+1, bits.Len64(uint64(t.Owners.In|t.PendingOwners.In)))
+		t.replies = append(t.replies, make([]reply, places-len(t.replies))...)
+	}
 	t.replies[i] = r
 	if same := t.Holding(r.digest); same&t.full != 0 {
 		t.Covered |= same
@@ -219,14 +265,13 @@ func (t *Read) Fail(i int) {
 
 // Verdict returns the verdict of both groups together.
 func (t *Read) Verdict() Verdict {
-	next := t.PendingOwners
-	next.In &^= t.Standins
-	return both(t.of(t.Owners), t.of(next), t.Covered&t.Standins != 0, t.Standins&^t.Failed != 0)
+	return both(t.of(&t.Owners, 0), t.of(&t.PendingOwners, t.Standins), t.Covered&t.Standins != 0, t.Standins&^t.Failed != 0)
 }
 
-func (t *Read) of(g Group) Verdict {
-	v := met(g.In, g.Need, t.Covered, t.Failed)
-	if v == Pending && (g.In&t.known).Count() >= g.Need && t.Wanted() != 0 {
+// of returns the verdict of one group, in which the excluded places do not count.
+func (t *Read) of(g *Group, excluded Set) Verdict {
+	v := g.verdict(g.Need, t.Covered&^excluded, t.Failed|excluded)
+	if v == Pending && g.verdict(g.Need, t.known&^excluded, 0) == Won && t.Wanted() != 0 {
 		return Fetch
 	}
 	return v
@@ -242,11 +287,11 @@ func (t *Read) Short() Set { return t.short(t.Asked &^ t.Failed) }
 func (t *Read) Lacking() Set { return t.short(t.Covered) }
 
 func (t *Read) short(have Set) Set {
-	needs := t.Needs
-	if needs.PendingOwners.In &^= t.Standins; t.Covered&t.Standins != 0 {
-		needs.PendingOwners = Group{}
+	short := t.Owners.Short(have)
+	if t.Covered&t.Standins != 0 {
+		return short
 	}
-	return needs.Short(have)
+	return short | t.PendingOwners.Short(have&^t.Standins)&^t.Standins
 }
 
 // Wanted returns one replica for each digest whose object is neither known nor on its way.

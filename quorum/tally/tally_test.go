@@ -63,7 +63,7 @@ type script struct {
 	next  int // of the replicas of a write
 }
 
-func of(n, need, disk int) Needs { return Needs{Owners: Group{First(n), need, disk}} }
+func of(n, need, disk int) Needs { return Needs{Owners: Group{In: First(n), Need: need, Disk: disk}} }
 
 func (s *script) step(t *testing.T, line string) string {
 	t.Helper()
@@ -285,6 +285,7 @@ func (w *readWalk) walk(tally Read, answered Set) {
 		}
 		for _, fail := range []bool{false, true} {
 			next := tally
+			next.replies = slices.Clone(tally.replies)
 			for i := range list.All() {
 				if fail {
 					next.Fail(i)
@@ -305,6 +306,7 @@ func (w *readWalk) walk(tally Read, answered Set) {
 			continue
 		}
 		next := tally
+		next.replies = slices.Clone(tally.replies)
 		w.reply(&next, i, answered == 0) // whoever is first sends the object, the others digests
 		w.walk(next, answered|1<<i)
 	}

@@ -47,8 +47,12 @@ func (m *Manager) admit(name string, instance uint64, from string, about []byte)
 			"ring", l.Version(), "revision", revision, "hash", fmt.Sprintf("%016x", l.Hash()),
 			"other", fmt.Sprintf("%016x", hash), "node", from)
 		return paxos.Admission{Refused: fmt.Sprintf("has another ring %d", l.Version())}
-	case !l.IsVoter(m.self):
+	case !l.IsMember(m.self):
 		return paxos.Admission{Refused: fmt.Sprintf("is no member of ring %d", l.Version())}
+	case !l.IsVoter(m.self):
+		return paxos.Admission{Refused: fmt.Sprintf("is in a read replica, and has no vote in ring %d", l.Version())}
+	case m.config.Fenced():
+		return paxos.Admission{Refused: "is fenced"}
 	case m.mayHaveLostVotes.Load() && m.onlyRevision.Load() != instance:
 		return paxos.Admission{
 			Refused: "may have lost what it has promised, and takes part again when it has heard " +
@@ -73,8 +77,7 @@ func (m *Manager) agree(ctx context.Context, now, next *ring.Layout, why string)
 		// Retry the step on top of the new settings, unless a change was planned for the old ones.
 		_, planned := m.config.Requests.Replicas(now)
 		most, used := m.config.Requests.Replicas(l)
-		if after := next.Target(); after != nil && (!slices.Equal(used, planned) ||
-			len(after.Members()) < min(most, len(next.Members()))) {
+		if next.Phase() != ring.Stable && (!slices.Equal(used, planned) || len(tooSmall(next, most)) > 0) {
 			return err
 		}
 		now, next = l, next.WithSettingsOf(l)
@@ -93,8 +96,8 @@ func (m *Manager) decide(
 		return nil, false, fail(Unavailable,
 			"another step of the ring is being agreed on: try again in a moment").because(ctx.Err())
 	}
-	voters := make([]string, 0, len(now.Members()))
-	for _, v := range now.Members() {
+	voters := make([]string, 0, len(now.Voters()))
+	for _, v := range now.Voters() {
 		voters = append(voters, string(v.ID))
 	}
 	ctx, cancel := context.WithTimeout(ctx, decideTimeout)
@@ -110,7 +113,7 @@ func (m *Manager) decide(
 		return nil, false, fail(Conflict, "this ring cannot be agreed on").because(err)
 	case err != nil && !errors.Is(err, paxos.ErrUndecided):
 		return nil, false, fail(Unavailable, "a majority of the %s of ring %d has to agree, and %s",
-			count(len(voters), "member"), now.Version(), m.view().noMajority(now)).because(err)
+			count(len(voters), voterNoun(now)), now.Version(), m.view().noMajority(now)).because(err)
 	case err != nil && m.config.Membership.Layout().Revision() >= next.Revision():
 		return m.config.Membership.Layout(), true, nil // learned in the meantime
 	case err != nil:
@@ -201,8 +204,9 @@ func describe(l *ring.Layout) string {
 		return fmt.Sprintf("ring %d, in which no change is under way", l.Version())
 	}
 	adds, removes := changed(l)
-	var what []string
+	what := describeRoles(l)
 	switch {
+	case len(adds)+len(removes) == 0 && len(what) > 0:
 	case len(adds)+len(removes) == 0:
 		what = append(what, "has the same members")
 	case slices.Equal(adds, removes):

@@ -39,11 +39,23 @@ func (m *Manager) BucketSizes(
 	}
 	for name, sum := range out {
 		// the nodes that did not answer hold as much as the others
-		copies := float64(min(replicas(name), len(members))*len(answers)) / float64(len(members))
+		copies := float64(replicaCount(members, replicas(name))*len(answers)) / float64(len(members))
 		out[name] = api.BucketSize{
 			Keys:  max(1, int64(math.Round(float64(sum.Keys)/copies))),
 			Bytes: int64(float64(sum.Bytes) / copies),
 		}
 	}
-	return out, len(members)-len(answers) < min(api.DefaultBucket.N, len(members))
+	return out, len(members)-len(answers) < replicaCount(members, api.DefaultBucket.N)
+}
+
+// replicaCount returns how many of the members hold a key that has n replicas in each region.
+func replicaCount(members []ring.Member, n int) (replicas int) {
+	inRegion := map[string]int{}
+	for _, m := range members {
+		inRegion[m.Region]++
+		if inRegion[m.Region] <= n {
+			replicas++
+		}
+	}
+	return replicas
 }

@@ -87,6 +87,11 @@ type Config struct {
 	// a version of the ring: see Manager.PromisesFrom.
 	Registers func() bool
 
+	// Fenced reports whether a forced failover has left this node out; nil = no.
+	Fenced func() bool
+	// QuorumBuckets lists, by name, the buckets whose settings count the replicas of all primary
+	// regions. A plan that adds a primary region names them. nil = none.
+	QuorumBuckets func(ctx context.Context) []string
 	// DataLoss identifies the event in which the store lost data or was rolled back, as detected at
 	// this start; "" = none. This node's acceptor may then have lost promises.
 	DataLoss string
@@ -106,6 +111,9 @@ func (c *Config) validate() error {
 	}
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.Rand = cmp.Or(c.Rand, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())))
+	if c.Fenced == nil {
+		c.Fenced = func() bool { return false }
+	}
 	c.AutoReplace = cmp.Or(c.AutoReplace, defaultAutoReplace)
 	return nil
 }
@@ -170,6 +178,7 @@ type Progress struct {
 type Node struct {
 	ID       ring.NodeID
 	Name     string
+	Region   string
 	Zone     string
 	Weight   int
 	Alive    bool

@@ -21,18 +21,12 @@ func (s *situation) lossRisk(next *ring.Layout) string {
 	for _, n := range s.replicaCounts() {
 		partitions, dead, mute := 0, false, map[ring.NodeID]bool{}
 		for p := range next.Partitions() {
-			owners, lost := next.Owners(p, n), 0
-			for _, id := range owners {
-				if slices.Contains(next.Lost(), id) {
-					lost++
-				}
-			}
-			without := s.withoutVotes(next, ring.ReplicaGroup{Partition: p, N: n})
-			if !ring.MayLoseData(len(owners), lost, len(without)) || lost == 0 &&
-				len(next.NewOwners(p, n)) == 0 {
+			lost, without := s.endangered(next, ring.ReplicaGroup{Partition: p, N: n})
+			if lost+len(without) == 0 {
 				continue
 			}
-			partitions, dead = partitions+1, dead || lost > 0
+			partitions++
+			dead = dead || lost > 0
 			for _, id := range without {
 				mute[id] = true
 			}
@@ -52,11 +46,31 @@ func (s *situation) lossRisk(next *ring.Layout) string {
 		if who != "" {
 			who = " or " + who
 		}
-		return fmt.Sprintf("%s lose more than half of their owners, which are dead%s: what was "+
+		where := ""
+		if len(next.Regions()) > 1 {
+			where = " in a primary region"
+		}
+		return fmt.Sprintf("%s lose more than half of their owners%s, which are dead%s: what was "+
 			"acknowledged may be on those alone; start %s, or accept the loss (--accept-loss, "+
-			"accept_loss)", what, who, oneOf(s.names(next.Lost())))
+			"accept_loss)", what, where, who, oneOf(s.names(next.Lost())))
 	}
 	return ""
+}
+
+// endangered looks for a primary region in which a change might lose acknowledged data of a group. It
+// returns how many of the owners there are lost, and which have no vote. If there is no such region,
+// it returns neither.
+func (s *situation) endangered(next *ring.Layout, g ring.ReplicaGroup) (lost int, without []ring.NodeID) {
+	moves := len(next.NewOwners(g.Partition, g.N)) > 0 || next.NeedsCatchUp()
+	for _, owners := range next.PrimaryOwners(g.Partition, g.N) {
+		elsewhere := func(id ring.NodeID) bool { return !slices.Contains(owners, id) }
+		lost = len(slices.DeleteFunc(slices.Clone(next.Lost()), elsewhere))
+		without = slices.DeleteFunc(s.withoutVotes(next, g), elsewhere)
+		if ring.MayLoseData(len(owners), lost, len(without)) && (lost > 0 || moves) {
+			return lost, without
+		}
+	}
+	return 0, nil
 }
 
 // withoutVotes lists the live owners of a group that may have lost data. That includes owners that

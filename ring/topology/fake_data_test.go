@@ -144,7 +144,7 @@ func (p *process) sources(l *ring.Layout) bool {
 		return false
 	}
 	for _, id := range newRoles(l).mustAck {
-		if l.IsVoter(id) && (!w.hosts[id].up() || !w.reach(id, p.h.node.ID)) {
+		if l.IsMember(id) && (!w.hosts[id].up() || !w.reach(id, p.h.node.ID)) {
 			return false
 		}
 	}

@@ -30,6 +30,7 @@ func (s *situation) buildPlan(next *ring.Layout) *api.RingPlan {
 		p.MinimumMoves += max(0, n.PartitionsAfter-n.PartitionsBefore)
 	}
 	s.estimateMoves(p, next, at)
+	p.Regions = planRegions(next)
 	s.planZones(p, after)
 	p.Balance = api.Balance{
 		Before: fullest(p.Nodes, next, func(n api.PlanNode) int { return n.PartitionsBefore }),
@@ -49,12 +50,12 @@ func (s *situation) planNodes(p *api.RingPlan, next, after *ring.Layout) map[rin
 	at := map[ring.NodeID]int{}
 	for _, m := range next.AllMembers() {
 		n := api.PlanNode{
-			Name: m.Name, ID: string(m.ID), State: "stays", Zone: m.Zone, Weight: m.Weight,
+			Name: m.Name, ID: string(m.ID), State: "stays", Region: m.Region, Zone: m.Zone, Weight: m.Weight,
 		}
 		switch will, stays := after.Member(m.ID); {
 		case stays:
 			n.Zone, n.Weight = will.Zone, will.Weight
-			if !next.IsVoter(m.ID) {
+			if !next.IsMember(m.ID) {
 				n.State = "joins"
 			}
 		case slices.Contains(next.Lost(), m.ID):
@@ -145,20 +146,21 @@ func (s *situation) receives() map[ring.NodeID]int64 {
 
 func (s *situation) planZones(p *api.RingPlan, after *ring.Layout) {
 	zones := map[string]*api.PlanZone{}
-	zone := func(name string) *api.PlanZone {
+	zone := func(m ring.Member) *api.PlanZone {
+		name := m.Region + "\x00" + m.Zone
 		if zones[name] == nil {
-			zones[name] = &api.PlanZone{Zone: name}
+			zones[name] = &api.PlanZone{Region: m.Region, Zone: m.Zone}
 		}
 		return zones[name]
 	}
 	for _, n := range p.Nodes {
 		if m, was := s.layout.Member(ring.NodeID(n.ID)); was {
-			z := zone(m.Zone)
+			z := zone(m)
 			z.NodesBefore++
 			z.PartitionsBefore += n.PartitionsBefore
 		}
 		if m, is := after.Member(ring.NodeID(n.ID)); is {
-			z := zone(m.Zone)
+			z := zone(m)
 			z.NodesAfter++
 			z.PartitionsAfter += n.PartitionsAfter
 		}
@@ -168,14 +170,20 @@ func (s *situation) planZones(p *api.RingPlan, after *ring.Layout) {
 	}
 }
 
-// fullest returns the highest ratio between a member's partitions and its fair share by weight.
+// fullest returns the highest ratio between a member's partitions and its fair share by weight,
+// within its region.
 func fullest(nodes []api.PlanNode, l *ring.Layout, holds func(api.PlanNode) int) float64 {
-	most, slots, weights := 0.0, 0, 0
-	for _, n := range nodes {
-		if m, _ := l.Member(ring.NodeID(n.ID)); l.IsVoter(m.ID) {
-			slots, weights = slots+holds(n), weights+m.Weight
-			most = max(most, float64(holds(n))/float64(m.Weight))
+	highest := 0.0
+	for _, region := range l.Regions() {
+		most, slots, weights := 0.0, 0, 0
+		for _, n := range nodes {
+			if m, _ := l.Member(ring.NodeID(n.ID)); l.IsMember(m.ID) && m.Region == region.Name {
+				slots += holds(n)
+				weights += m.Weight
+				most = max(most, float64(holds(n))/float64(m.Weight))
+			}
 		}
+		highest = max(highest, most*float64(weights)/float64(slots))
 	}
-	return most * float64(weights) / float64(slots)
+	return highest
 }

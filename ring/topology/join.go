@@ -116,7 +116,7 @@ func (m *Manager) nextRepair(v *view, r *roles) (string, func(context.Context) e
 	var c api.RingChange
 	for _, n := range r.deadNodes(v) {
 		if !n.Alive && n.DeadFor >= m.config.AutoReplace &&
-			!(v.layout.IsVoter(n.ID) && v.layout.WillBeMember(n.ID)) {
+			!(v.layout.IsMember(n.ID) && v.layout.WillBeMember(n.ID)) {
 			c.Remove = append(c.Remove, string(n.ID))
 		}
 	}
@@ -143,7 +143,7 @@ func (m *Manager) nextRepair(v *view, r *roles) (string, func(context.Context) e
 // track updates the list of nodes that want to join.
 func (j *joins) track(v *view, now time.Time) {
 	for id := range j.seen {
-		if n := v.node(id); !n.Joins || !n.Alive || v.layout.IsVoter(id) {
+		if n := v.node(id); !n.Joins || !n.Alive || v.layout.IsMember(id) {
 			delete(j.seen, id)
 		}
 	}
@@ -151,11 +151,11 @@ func (j *joins) track(v *view, now time.Time) {
 		j.refusals = 0
 	}
 	for _, n := range v.nodes {
-		if !n.Joins || !n.Alive || v.layout.IsVoter(n.ID) {
+		if !n.Joins || !n.Alive || v.layout.IsMember(n.ID) {
 			continue
 		}
 		plain := Node{
-			ID: n.ID, Name: n.Name, Zone: n.Zone, Weight: n.Weight, Draining: n.Draining,
+			ID: n.ID, Name: n.Name, Region: n.Region, Zone: n.Zone, Weight: n.Weight, Draining: n.Draining,
 		}
 		was, there := j.seen[n.ID]
 		switch {
@@ -173,6 +173,9 @@ func (m *Manager) mayJoin(v *view, n Node) (old ring.NodeID, why string) {
 	if n.Draining {
 		return "", "it is about to stop"
 	}
+	if _, known := ring.FindRegion(v.layout.Regions(), n.Region); !known {
+		return "", unknownRegion(n, v.layout.Regions())
+	}
 	for _, was := range v.layout.Members() {
 		if was.Name != n.Name {
 			continue
@@ -182,6 +185,8 @@ func (m *Manager) mayJoin(v *view, n Node) (old ring.NodeID, why string) {
 		case twin.Alive:
 			return "", fmt.Sprintf("a member that is alive has the name %s (%s): start the new "+
 				"node with another --name, or stop that one", n.Name, was.ID)
+		case was.Region != n.Region:
+			return "", fmt.Sprintf("the member %s (%s) is in region %s, and the new node in region %s: start it with --region %s, or with another --name", n.Name, was.ID, was.Region, n.Region, was.Region)
 		case m.config.AutoReplace < 0 || !n.Joins:
 			return "", fmt.Sprintf("the member %s (%s) is dead, and is not replaced by itself: "+
 				"rondo ring replace does it", n.Name, was.ID)
@@ -217,8 +222,8 @@ func (m *Manager) mayJoin(v *view, n Node) (old ring.NodeID, why string) {
 // must stay in the majority, to be able to remove the dead ones. The first few members count as
 // added by an operator, however they joined.
 func autoJoinCapacity(l *ring.Layout) int {
-	members, autoJoined := len(l.Members()), 0
-	for _, m := range l.Members() {
+	members, autoJoined := len(l.Voters()), 0
+	for _, m := range l.Voters() {
 		if m.AutoJoined {
 			autoJoined++
 		}
@@ -231,7 +236,7 @@ func autoJoinCapacity(l *ring.Layout) int {
 func (m *Manager) willBeReplaced(v *view, was ring.Member) bool {
 	return v.node(was.ID).DeadFor >= m.config.AutoReplace && slices.ContainsFunc(v.nodes,
 		func(n Node) bool {
-			return n.Name == was.Name && n.Joins && n.Alive && !n.Draining && !v.layout.IsVoter(n.ID)
+			return n.Name == was.Name && n.Joins && n.Alive && !n.Draining && !v.layout.IsMember(n.ID)
 		})
 }
 
@@ -284,7 +289,7 @@ func refusal(reports map[ring.NodeID]report) string {
 func (m *Manager) JoinReason() string {
 	v := m.view()
 	n := v.node(v.self)
-	if v.layout == nil || v.layout.IsVoter(v.self) {
+	if v.layout == nil || v.layout.IsMember(v.self) {
 		return ""
 	}
 	if _, joining := v.layout.Member(v.self); joining {

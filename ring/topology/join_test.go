@@ -80,7 +80,7 @@ func TestFreshNodeReplacesItsDeadNamesake(t *testing.T) {
 			t.Errorf("ring %d, reason: %s", w.newest().Version(), why)
 		}
 		w.until(5*time.Minute, "n2 is replaced", func() bool { return w.newest().Version() == 4 })
-		if l := w.newest(); l.IsVoter(testID(2)) || !l.IsVoter(testID(4)) ||
+		if l := w.newest(); l.IsMember(testID(2)) || !l.IsMember(testID(4)) ||
 			!slices.Equal(w.version(2).Lost(), []ring.NodeID{testID(2)}) {
 			t.Errorf("members %v, lost %v", l.Members(), w.version(2).Lost())
 		}
@@ -131,7 +131,7 @@ func TestTwoDeadMembersAreReplacedTogether(t *testing.T) {
 		}
 		w.joins(7)
 		w.until(5*time.Minute, "both are replaced", func() bool {
-			return w.newest().IsVoter(testID(6)) && w.newest().IsVoter(testID(7))
+			return w.newest().IsMember(testID(6)) && w.newest().IsMember(testID(7))
 		})
 	}))
 }
@@ -230,7 +230,7 @@ func TestWhoIsGoneForGoodHoldsNobodyUp(t *testing.T) {
 				w.with(func() { w.host(1).noFill = false })
 				w.joins(6)
 				w.until(5*time.Minute, "n6 is a member", func() bool {
-					return w.newest().Phase() == ring.Stable && w.newest().IsVoter(testID(6))
+					return w.newest().Phase() == ring.Stable && w.newest().IsMember(testID(6))
 				})
 			}))
 		})
@@ -264,7 +264,7 @@ func TestNodeWithAClosedPortIsNotAdded(t *testing.T) {
 		}
 		w.with(func() { w.host(4).shut = nil })
 		w.until(time.Minute, "n4 is a member", func() bool {
-			return w.newest().Phase() == ring.Stable && w.newest().IsVoter(testID(4))
+			return w.newest().Phase() == ring.Stable && w.newest().IsMember(testID(4))
 		})
 		if p := w.manager(2).Progress(t.Context()); p != nil &&
 			strings.Contains(strings.Join(p.WaitsFor, ";"), why) {
@@ -287,7 +287,7 @@ func TestNodeWithAClosedPortKeepsOutNobody(t *testing.T) {
 		w.joins(4, 5, 6)
 		w.until(5*time.Minute, "n4 and n6 are members", func() bool {
 			l := w.newest()
-			return l.Phase() == ring.Stable && l.IsVoter(testID(4)) && l.IsVoter(testID(6))
+			return l.Phase() == ring.Stable && l.IsMember(testID(4)) && l.IsMember(testID(6))
 		})
 	}))
 }

@@ -158,6 +158,9 @@ func (m *Manager) changeableView(ctx context.Context) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
+	if m.config.Fenced() {
+		return nil, errFenced()
+	}
 	if r := m.rolesOf(v.layout); v.layout.Phase() != ring.Stable && len(r.deadNodes(v)) == 0 {
 		v.applyReports(m.askReports(ctx, alive(v)))
 		what := append([]string{describe(v.layout)}, r.waitReasons(v, nil)...)
@@ -170,6 +173,10 @@ func (m *Manager) changeableView(ctx context.Context) (*view, error) {
 
 // Plan returns what a change would do. Errors are of type *Error.
 func (m *Manager) Plan(ctx context.Context, c api.RingChange) (*api.RingPlan, error) {
+	if c.Force {
+		p, _, err := m.planFailover(ctx, c)
+		return p, err
+	}
 	p, now, _, err := m.plan(ctx, c, false)
 	if err != nil {
 		return nil, err
@@ -205,12 +212,18 @@ func (m *Manager) plan(
 	s.unsynced = m.unsyncedAll(ctx, v)
 	asking.Wait()
 	s.sizes = m.groupSizes(ctx, v) // last, because it is expensive for them
+	if addsPrimary(next) && m.config.QuorumBuckets != nil {
+		s.quorumBuckets = m.config.QuorumBuckets(ctx)
+	}
 	p, next, err = s.plan(c)
 	return p, v.layout, next, err
 }
 
 // Change begins a change, and returns its plan and first version. Errors are of type *Error.
 func (m *Manager) Change(ctx context.Context, c api.RingChange) (*api.RingPlan, uint64, error) {
+	if c.Force {
+		return m.failover(ctx, c)
+	}
 	return m.change(ctx, c, false)
 }
 
@@ -223,10 +236,7 @@ func (m *Manager) change(
 		return nil, 0, err
 	}
 	if len(p.Refused) > 0 {
-		return nil, 0, &Error{
-			Code: Conflict, Detail: "the ring is not changed: " + strings.Join(p.Refused, "; "),
-			Plan: p,
-		}
+		return nil, 0, refusedPlan(p)
 	}
 	if err := m.agree(ctx, now, next, "a change of the ring begins"); err != nil {
 		return nil, 0, err
@@ -234,6 +244,10 @@ func (m *Manager) change(
 	m.config.Logger.Info("a change of the ring begins", "ring", next.Version(), "what",
 		describe(next), "moves", p.Moves, "bytes", p.Bytes)
 	return p, next.Version(), nil
+}
+
+func refusedPlan(p *api.RingPlan) *Error {
+	return &Error{Code: Conflict, Detail: "the ring is not changed: " + strings.Join(p.Refused, "; "), Plan: p}
 }
 
 // Cancel undoes the change under way, and returns the version of the ring that does so. Errors are

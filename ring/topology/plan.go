@@ -23,13 +23,17 @@ type situation struct {
 	// new nodes, and members to be given up as dead, that answer at their replica port; nil =
 	// nobody was asked
 	answering map[ring.NodeID]report
+	// see Config.QuorumBuckets; only set if the change adds a primary region
+	quorumBuckets []string
 }
 
 // resolvedChange is a change with node names resolved to members.
 type resolvedChange struct {
 	before, after map[ring.NodeID]ring.Member
 	// members after the change under way; equal to before if there is none
-	wanted  map[ring.NodeID]ring.Member
+	wanted map[ring.NodeID]ring.Member
+	// the regions that nodes may be in after the change
+	roles   map[string]api.RegionRole
 	named   map[ring.NodeID]bool
 	lost    []ring.NodeID
 	refused []string
@@ -48,16 +52,14 @@ func (s *situation) plan(c api.RingChange) (*api.RingPlan, *ring.Layout, error) 
 	if err != nil {
 		return nil, nil, fail(Conflict, "this ring cannot be made").because(err)
 	}
-	if at := s.lossRisk(next); at != "" && !c.AcceptLoss {
+	for _, region := range tooSmall(next, s.most) {
+		e.refuse("%s would stay%s, and there are buckets with n=%d: add %s first, or replace instead of removing", count(region.Members, "member"), inRegion(next, region.Name), s.most, count(s.most-region.Members, "node"))
+	}
+	if at := s.lossRisk(next); at != "" && !c.AcceptLoss && !next.Forced() {
 		e.refuse("%s", at)
 	}
 	p := s.buildPlan(next)
-	// the id does not depend on bucket settings
-	if p.ID = fmt.Sprintf("%016x", next.WithSettingsOf(&ring.Layout{}).Hash()); c.Plan != "" &&
-		c.Plan != p.ID {
-		e.refuse("things have changed since the plan was made that you have seen: " +
-			"look at this one, and ask again")
-	}
+	identify(p, next, c.Plan)
 	for _, n := range p.Nodes {
 		if room := s.answering[ring.NodeID(n.ID)].FreeSpace; room > 0 && n.ReceivesBytes > room {
 			short := fmt.Sprintf("%s has room for %d MiB, and is to get %d", n.Name, room>>20,
@@ -80,10 +82,19 @@ func (s *situation) plan(c api.RingChange) (*api.RingPlan, *ring.Layout, error) 
 	return p, next, nil
 }
 
+// identify sets the id of the plan that begins with next. It refuses the plan if the operator has seen
+// another one. The id does not depend on bucket settings.
+func identify(p *api.RingPlan, next *ring.Layout, seen string) {
+	p.ID = fmt.Sprintf("%016x", next.WithSettingsOf(&ring.Layout{}).Hash())
+	if seen != "" && seen != p.ID {
+		p.Refused = append(p.Refused, "things have changed since the plan was made that you have seen: look at this one, and ask again")
+	}
+}
+
 // edit resolves the names in a change.
 func (s *situation) edit(c api.RingChange) (*resolvedChange, error) {
-	if len(c.Add)+len(c.Remove)+len(c.Replace)+len(c.Set) == 0 {
-		return nil, fail(Invalid, "an empty change: say which nodes to add, remove, replace or set")
+	if len(c.Add)+len(c.Remove)+len(c.Replace)+len(c.Set)+len(c.Regions) == 0 && c.Promote == "" {
+		return nil, fail(Invalid, "an empty change: say which nodes to add, remove, replace or set, or which regions to change")
 	}
 	e := &resolvedChange{
 		before: map[ring.NodeID]ring.Member{}, wanted: map[ring.NodeID]ring.Member{},
@@ -97,6 +108,9 @@ func (s *situation) edit(c api.RingChange) (*resolvedChange, error) {
 		e.wanted[m.ID] = m
 	}
 	e.after = maps.Clone(e.wanted)
+	if err := s.editRegions(e, c); err != nil {
+		return nil, err
+	}
 	for _, name := range c.Remove {
 		if _, err := s.remove(e, name); err != nil {
 			return nil, err
@@ -123,6 +137,9 @@ func (s *situation) edit(c api.RingChange) (*resolvedChange, error) {
 	}
 	if len(e.after) == 0 {
 		return nil, fail(Invalid, "nobody would be left in the ring")
+	}
+	if err := e.assignRoles(); err != nil {
+		return nil, err
 	}
 	for id := range e.before {
 		if _, stays := e.after[id]; !stays && !s.node(id).Alive {
@@ -157,7 +174,7 @@ func (s *situation) remove(e *resolvedChange, name string) (ring.Member, error) 
 	case !there:
 		return ring.Member{}, fail(Conflict, "%s is no member of ring %d: there is nothing to "+
 			"remove", name, s.layout.Version())
-	case n.Alive && !s.layout.IsVoter(n.ID): // if it were left out, it would join again by itself
+	case n.Alive && !s.layout.IsMember(n.ID): // if it were left out, it would join again by itself
 		return ring.Member{}, fail(Conflict,
 			"%s is being added: stop it first, or take the change back (rondo ring "+"cancel)",
 			name)
@@ -183,11 +200,17 @@ func (s *situation) add(e *resolvedChange, name string, old *ring.Member, autoJo
 	if !n.Alive {
 		return fail(NotFound, "%s is not alive: start it first", name)
 	}
+	if old != nil && old.Region != n.Region {
+		return fail(Conflict, "%s is in region %s, and cannot replace %s in region %s: start it with --region %s", name, n.Region, old.Name, old.Region, old.Region)
+	}
+	if e.roles[n.Region] == "" {
+		return fail(Conflict, "%s cannot be added: %s", name, unknownRegion(n, s.layout.Regions()))
+	}
 	if err := e.nameOnce(n, name); err != nil {
 		return err
 	}
 	m := ring.Member{
-		ID: n.ID, Name: n.Name, Zone: n.Zone, Weight: max(n.Weight, 1),
+		ID: n.ID, Name: n.Name, Region: n.Region, Zone: n.Zone, Weight: max(n.Weight, 1),
 		AutoJoined: autoJoined && len(e.before) >= defaultReplicas,
 	}
 	if old != nil {
@@ -285,10 +308,8 @@ func (s *situation) refuse(e *resolvedChange, c api.RingChange) {
 	if maps.Equal(e.wanted, e.after) && slices.Equal(e.lost, s.layout.Lost()) {
 		e.refuse("this changes nothing: the ring is so already")
 	}
-	if len(e.after) < len(e.before) && len(e.after) < s.most {
-		e.refuse("%s would stay, and there are buckets with n=%d: add %s first, or replace "+
-			"instead of removing", count(len(e.after), "member"), s.most,
-			count(s.most-len(e.after), "node"))
+	if len(c.Regions) > 0 || c.Promote != "" {
+		s.refuseWhileDead(e)
 	}
 	for _, id := range slices.Sorted(maps.Keys(e.before)) {
 		if s.silent(e, id) {

@@ -11,13 +11,29 @@ import (
 // redundancy describes whether any partition has fewer copies during or after the change, for the
 // default replica count.
 func (s *situation) redundancy(next, end *ring.Layout) string {
-	members, after := len(next.Members()), len(end.Members())
-	before, then := min(defaultReplicas, members), min(defaultReplicas, after)
+	if len(next.Regions()) == 1 && len(end.Regions()) == 1 && next.Regions()[0].Name == end.Regions()[0].Name {
+		return s.regionRedundancy(next, end, next.Regions()[0], end.Regions()[0])
+	}
+	var out []string
+	for _, after := range end.Regions() {
+		text := fmt.Sprintf("gets %s of every partition", count(min(defaultReplicas, after.Members), "replica"))
+		if before, existed := ring.FindRegion(next.Regions(), after.Name); existed {
+			text = s.regionRedundancy(next, end, before, after)
+		}
+		out = append(out, "region "+after.Name+": "+text)
+	}
+	return strings.Join(out, "; ")
+}
+
+// regionRedundancy is redundancy for a region that exists before and after the change.
+func (s *situation) regionRedundancy(next, end *ring.Layout, region, after ring.Region) string {
+	before := min(defaultReplicas, region.Members)
+	then := min(defaultReplicas, after.Members)
 	// the lowest number of live copies of any partition, and how many partitions have it
 	least, fewer := before, 0
 	for p := range next.Partitions() {
 		alive := 0
-		for _, id := range next.Owners(p, defaultReplicas) {
+		for _, id := range next.InRegion(next.Owners(p, defaultReplicas), region.Name) {
 			if s.node(id).Alive {
 				alive++
 			}
@@ -64,6 +80,9 @@ func survives(alive, of int) string {
 
 // risk describes what can go wrong.
 func (s *situation) risk(next, end *ring.Layout) string {
+	if next.Forced() {
+		return s.failoverRisk(next)
+	}
 	var dead []string
 	for _, m := range next.AllMembers() {
 		if !s.node(m.ID).Alive && !slices.Contains(next.Lost(), m.ID) {
@@ -81,11 +100,14 @@ func (s *situation) risk(next, end *ring.Layout) string {
 	if len(dead) > 0 {
 		out = append(out, fmt.Sprintf("the change cannot end while %s dead", isAre(dead)))
 	}
-	if before, after := zones(next.Members()), zones(end.Members()); after < min(before,
-		defaultReplicas) {
-		out = append(out,
-			fmt.Sprintf("copies are spread over %s instead of %d", count(after, "zone"), before))
+	for _, region := range end.Regions() {
+		before := zones(next.Members(), region.Name)
+		after := zones(end.Members(), region.Name)
+		if after < min(before, defaultReplicas) {
+			out = append(out, fmt.Sprintf("copies%s are spread over %s instead of %d", inRegion(end, region.Name), count(after, "zone"), before))
+		}
 	}
+	out = append(out, s.regionRisks(next)...)
 	if len(out) == 0 {
 		out = append(out, "none known: the change waits wherever a node fails")
 	}
@@ -98,10 +120,13 @@ func (s *situation) allAlive(l *ring.Layout) bool {
 		func(m ring.Member) bool { return !s.node(m.ID).Alive })
 }
 
-func zones(members []ring.Member) int {
+// zones counts the zones of a region.
+func zones(members []ring.Member, region string) int {
 	seen := map[string]bool{}
 	for _, m := range members {
-		seen[m.Zone] = true
+		if m.Region == region {
+			seen[m.Zone] = true
+		}
 	}
 	return len(seen)
 }

@@ -17,7 +17,7 @@ type roles struct {
 	layout *ring.Layout
 	// by id: nodes that must acknowledge the joint version, which is everyone not lost
 	mustAck   []ring.NodeID
-	mustSync  []ring.NodeID // nodes that gain data, or must hand over what they keep
+	mustSync  []ring.NodeID // nodes that gain data, catch up, or must hand over what they keep
 	receivers []ring.NodeID // nodes that gain data
 }
 
@@ -40,7 +40,7 @@ func newRoles(l *ring.Layout) *roles {
 			continue
 		}
 		r.mustAck = append(r.mustAck, m.ID)
-		if gains[m.ID] || !l.WillBeMember(m.ID) {
+		if gains[m.ID] || l.NeedsCatchUp() || !l.WillBeMember(m.ID) {
 			r.mustSync = append(r.mustSync, m.ID)
 		}
 		if gains[m.ID] {
@@ -54,7 +54,7 @@ func newRoles(l *ring.Layout) *roles {
 func changed(l *ring.Layout) (adds, removes []string) {
 	adds, removes = []string{}, []string{}
 	for _, m := range l.AllMembers() {
-		if !l.IsVoter(m.ID) {
+		if !l.IsMember(m.ID) {
 			adds = append(adds, m.Name)
 		} else if !l.WillBeMember(m.ID) {
 			removes = append(removes, m.Name)

@@ -27,7 +27,7 @@ func (m *Manager) SafeToStop(ctx context.Context, node string) (api.Safety, erro
 			fmt.Sprintf("%s takes part in the change of the ring under way: %s", out.Node,
 				describe(v.layout)))
 	}
-	if v.layout.IsVoter(n.ID) && len(v.layout.Members()) == 1 {
+	if v.layout.IsMember(n.ID) && len(v.layout.Members()) == 1 {
 		out.Reasons = append(out.Reasons, fmt.Sprintf("%s is the only member", out.Node))
 	} else {
 		// An empty bucket with few replicas does not matter.
@@ -49,7 +49,8 @@ func (s *situation) quorums(without ring.NodeID) []string {
 	for _, n := range s.replicaCounts() {
 		worst, of, bad := 0, 0, 0
 		for p := range s.layout.Partitions() {
-			owners := s.layout.Owners(p, n)
+			// A majority in each region is also a majority of all primary regions together.
+			owners := s.layout.InRegion(s.layout.Owners(p, n), s.layout.RegionOf(without))
 			if !s.layout.Owns(without, p, n) {
 				continue
 			}
@@ -70,9 +71,8 @@ func (s *situation) quorums(without ring.NodeID) []string {
 		}
 		if bad > 0 {
 			out = append(out, fmt.Sprintf(
-				"without %s, %s (n=%d) would have %d of %d owners that serve, and a quorum "+
-					"needs %d",
-				s.name(without), count(bad, "partition"), n, worst, of, of/2+1))
+				"without %s, %s (n=%d) would have %d of %d owners%s that serve, and a quorum needs %d",
+				s.name(without), count(bad, "partition"), n, worst, of, inRegion(s.layout, s.layout.RegionOf(without)), of/2+1))
 		}
 	}
 	return out

@@ -24,6 +24,8 @@ func (m *Manager) report() report {
 	}
 	if l := m.config.Membership.Layout(); l != nil {
 		p.Ring, p.SinceS = l.Version(), time.Since(m.since(l)).Seconds()
+		p.Revision = l.Revision()
+		p.Epoch = l.Epoch()
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if time.Since(m.joins.pause) < joinPause {
@@ -62,8 +64,12 @@ func (m *Manager) askReports(ctx context.Context, ids []ring.NodeID) map[ring.No
 			return m.report(), nil
 		}
 		var p report
-		err := m.ask(ctx, id, kindProgress, known{m.allAcked.Load()}, &p, progressTimeout)
+		epoch := m.epoch()
+		err := m.ask(ctx, id, kindProgress, known{Epoch: epoch, AllAcked: m.allAcked.Load()}, &p, progressTimeout)
 		p.clamp()
+		if p.Epoch != epoch {
+			p.Progress = Progress{} // its versions are those of another history
+		}
 		return p, err
 	})
 }
@@ -254,7 +260,7 @@ func nodeProgress(v *view, n Node, p report) api.NodeProgress {
 		Name: v.name(n.ID), ID: string(n.ID), State: "member", Health: "dead", Ring: n.Ring,
 	}
 	switch {
-	case l.Phase() != ring.Stable && !l.IsVoter(n.ID) && l.WillBeMember(n.ID):
+	case l.Phase() != ring.Stable && !l.IsMember(n.ID) && l.WillBeMember(n.ID):
 		out.State = "joining"
 	case slices.Contains(l.Lost(), n.ID):
 		out.State = "lost"

@@ -32,7 +32,7 @@ func (r *roles) waitReasons(v *view, trouble map[ring.NodeID]string) []string {
 			case stuck: // no majority to agree on anything
 				return "dead; to be brought back, or the change cancelled when a majority of the " +
 					"members is up"
-			case r.layout.IsVoter(n.ID):
+			case r.layout.IsMember(n.ID):
 				return "dead; to be brought back, removed or replaced"
 			}
 			return "dead; left out of the change if that stays so"
@@ -54,6 +54,8 @@ func (r *roles) waitReasons(v *view, trouble map[ring.NodeID]string) []string {
 			return "reaching everyone who gains partitions"
 		case !r.layout.WillBeMember(n.ID):
 			return "handing over what is kept for others"
+		case joint && r.layout.NeedsCatchUp():
+			return "catching up with the other replicas"
 		case joint:
 			return "comparing with the former owners once more"
 		}
@@ -81,8 +83,8 @@ func (v *view) groupByReason(nodes []Node, say func(Node) string) []string {
 // minority returns why no ring change can begin if too few members are alive, and what to do; "" =
 // enough are alive.
 func (v *view) minority(l *ring.Layout) string {
-	alive, needed := 0, len(l.Members())/2+1
-	for _, m := range l.Members() {
+	alive, needed := 0, len(l.Voters())/2+1
+	for _, m := range l.Voters() {
 		if v.node(m.ID).Alive {
 			alive++
 		}
@@ -90,19 +92,18 @@ func (v *view) minority(l *ring.Layout) string {
 	if alive >= needed {
 		return ""
 	}
-	return fmt.Sprintf("a majority of the %s has to agree, and %s: bring members back until %d "+
-		"are up", count(len(l.Members()), "member"), v.noMajority(l), needed)
+	return fmt.Sprintf("a majority of the %s has to agree, and %s: bring members back until %d are up%s", count(len(l.Voters()), voterNoun(l)), v.noMajority(l), needed, v.failoverAdvice())
 }
 
 // noMajority returns why a majority of a ring's members does not answer, as far as that is known.
 func (v *view) noMajority(l *ring.Layout) string {
 	var dead []string
-	for _, m := range l.Members() {
+	for _, m := range l.Voters() {
 		if !v.node(m.ID).Alive {
 			dead = append(dead, m.Name)
 		}
 	}
-	if 2*len(dead) < len(l.Members()) {
+	if 2*len(dead) < len(l.Voters()) {
 		return "too few of those that are alive can vote now: their logs say why"
 	}
 	slices.Sort(dead)

@@ -22,7 +22,7 @@ func newView(self ring.NodeID, layout *ring.Layout, nodes []Node, own Progress) 
 	all := map[ring.NodeID]Node{}
 	if layout != nil {
 		for _, m := range layout.AllMembers() {
-			all[m.ID] = Node{ID: m.ID, Name: m.Name, Zone: m.Zone, Weight: m.Weight}
+			all[m.ID] = Node{ID: m.ID, Name: m.Name, Region: m.Region, Zone: m.Zone, Weight: m.Weight}
 		}
 	}
 	for _, n := range nodes {
@@ -110,9 +110,9 @@ func (v *view) lost(id ring.NodeID) bool { return slices.Contains(v.layout.Lost(
 
 // rank returns this node's position in the order in which members take steps: the number of live
 // members before it. Lost members are skipped. A lost member that is back still takes steps, since
-// it has a vote. It returns false if this node is not a member.
+// it has a vote. Members of read replicas have none, but can propose. It returns false if this node is not a member.
 func (v *view) rank() (int, bool) {
-	if v.layout == nil || !v.layout.IsVoter(v.self) {
+	if v.layout == nil || !v.layout.IsMember(v.self) {
 		return 0, false
 	}
 	rank := 0
@@ -156,7 +156,7 @@ func (v *view) resolve(name string, want nodeKind) (Node, error) {
 	if want == newcomer {
 		found = prefer(found, alive)
 	}
-	found = prefer(found, func(n Node) bool { return v.layout.IsVoter(n.ID) == (want == member) })
+	found = prefer(found, func(n Node) bool { return v.layout.IsMember(n.ID) == (want == member) })
 	found = prefer(found, func(n Node) bool { return v.name(n.ID) == name })
 	found = prefer(found, alive)
 	switch len(found) {

@@ -31,6 +31,9 @@ import (
 // The node then abstains from the next revision and has the others decide it (ring.Layout.Renew),
 // so that its vote is not missing when another node fails.
 //
+// Only voters are asked. A member of a read replica has no vote to lose, but recovers in the same way:
+// it may have had one, and may get one.
+//
 // Sometimes the others are too few to decide anything without this node: there is at most one, or
 // others are recovering or abstaining too. Waiting would then never end. In that case the node
 // votes again once every other member has answered and all proposals from before its start have
@@ -143,7 +146,7 @@ func (m *Manager) knownRevisions() knownRevisions {
 // recoverVote asks the other members which revisions may exist, and abstains from those that this
 // node may have voted on.
 func (m *Manager) recoverVote(ctx context.Context, v *view) {
-	if !m.mayHaveLostVotes.Load() || !v.layout.IsVoter(v.self) {
+	if !m.mayHaveLostVotes.Load() || !v.layout.IsMember(v.self) {
 		return
 	}
 	m.startJob("doubt", func() {
@@ -175,7 +178,7 @@ func (m *Manager) recoverVote(ctx context.Context, v *view) {
 // still matters; 0 = none.
 func (m *Manager) mayHavePromised(ctx context.Context, v *view) (uint64, error) {
 	var others []ring.NodeID
-	for _, o := range v.layout.Members() {
+	for _, o := range v.layout.Voters() {
 		if o.ID != v.self {
 			others = append(others, o.ID)
 		}
@@ -202,7 +205,7 @@ func (m *Manager) mayHavePromised(ctx context.Context, v *view) (uint64, error) 
 		}
 	}
 	open := pending > v.layout.Revision()
-	switch enough := sure > len(v.layout.Members())/2; {
+	switch enough := sure > len(v.layout.Voters())/2; {
 	// the others can decide without this node, and every majority that included it has one of them
 	case enough && open:
 		return 0, fmt.Errorf("a member has voted on ring %d, and the others are about to find "+

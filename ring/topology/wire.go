@@ -33,21 +33,25 @@ const (
 	kindUnsynced                  // in which groups do you have no vote? groups without votes
 	kindHeld                      // have you ever held a key of a bucket? question, true or false
 	kindBuckets                   // how much do you hold of each bucket? api.BucketSize by name
+	kindFailover                  // put this forced failover in force: its layout, nothing
 )
 
 // report is the progress of one node.
 type report struct {
-	Ring      uint64   `json:"ring"`
-	SinceS    float64  `json:"since_s"` // how long it has known that version
-	Progress  Progress `json:"progress"`
-	Fill      Fill     `json:"fill"`
-	Refused   string   `json:"refused"`    // why it does not add nodes that want to join
-	FreeSpace int64    `json:"free_space"` // see Data.FreeSpace
+	Ring      uint64     `json:"ring"`
+	Revision  uint64     `json:"revision"`
+	Epoch     ring.Epoch `json:"epoch"`
+	SinceS    float64    `json:"since_s"` // how long it has known that version
+	Progress  Progress   `json:"progress"`
+	Fill      Fill       `json:"fill"`
+	Refused   string     `json:"refused"`    // why it does not add nodes that want to join
+	FreeSpace int64      `json:"free_space"` // see Data.FreeSpace
 }
 
 // known is sent with a request for a report.
 type known struct {
-	AllAcked uint64 `json:"all_acked"` // the newest joint version that all nodes have acknowledged
+	Epoch    ring.Epoch `json:"epoch"`
+	AllAcked uint64     `json:"all_acked"` // the newest joint version that all nodes have acknowledged
 }
 
 // question is about a bucket; "" = none. The node answers once it has this revision of the layout.
@@ -101,7 +105,9 @@ func (m *Manager) Handle(ctx context.Context, from ring.NodeID, payload []byte) 
 		return appendSizes([]byte{wireVersion}, ws), nil
 	case kindProgress:
 		return reply(body, func(k known) (report, error) {
-			m.allAcked.Store(max(m.allAcked.Load(), k.AllAcked))
+			if k.Epoch == m.epoch() {
+				m.allAcked.Store(max(m.allAcked.Load(), k.AllAcked))
+			}
 			return m.report(), nil
 		})
 	case kindStopRisks:
@@ -117,6 +123,8 @@ func (m *Manager) Handle(ctx context.Context, from ring.NodeID, payload []byte) 
 		return reply(body, func(struct{}) (map[string]api.BucketSize, error) {
 			return m.config.Data.BucketSizes(ctx)
 		})
+	case kindFailover:
+		return m.handleFailover(ctx, body)
 	case kindUnsynced:
 		l := m.config.Membership.Layout()
 		if l == nil { // then this node does not know what it should hold

@@ -1,0 +1,80 @@
+package gossip
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/rondodb/rondo/ring"
+)
+
+// A forced failover begins a new epoch of the ring without some members (see ring.Epoch). They may
+// still be running, or come back with their disks. The survivors treat them like nodes of another
+// ring. A node that was left out keeps its old layout, so that its data can still be read. Once it
+// has seen the new layout it is fenced: it takes no more writes, even after a restart.
+
+var errFenced = errors.New("a forced failover has left this node out of the cluster")
+
+const fencedReason = "this node is fenced: a forced failover has left it out of the cluster, and it takes no writes; save what only it may have (rondo export --salvage), then empty its data directory and start it again"
+
+// Fenced reports whether this node knows that a forced failover has left it out. It never blocks.
+func (m *Membership) Fenced() bool {
+	l := m.layout.Load()
+	return l != nil && ring.Epoch(m.fencedBy.Load()) > l.Epoch()
+}
+
+// fence records that the epoch of a layout excludes this node. The caller holds form.mu.
+func (m *Membership) fence(by *ring.Layout) error {
+	epoch := uint64(by.Epoch())
+	if m.fencedBy.Load() >= epoch {
+		return errFenced
+	}
+	if err := m.config.Meta.PutMeta(metaFenced, binary.BigEndian.AppendUint64(nil, epoch)); err != nil {
+		return fmt.Errorf("record that this node is fenced: %w", err)
+	}
+	m.fencedBy.Store(epoch)
+	m.log.Error(fencedReason, "ring", by.Version())
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.refresh()
+	m.announce.Ring()
+	return errFenced
+}
+
+func (m *Membership) loadFenced() error {
+	b, err := m.config.Meta.GetMeta(metaFenced)
+	switch {
+	case err != nil:
+		return fmt.Errorf("load whether this node is fenced: %w", err)
+	case b == nil:
+		return nil
+	case len(b) != 8:
+		return fmt.Errorf("load whether this node is fenced: the record has %d bytes", len(b))
+	}
+	m.fencedBy.Store(binary.BigEndian.Uint64(b))
+	return nil
+}
+
+// isLeftOut reports whether a node of this cluster is in an older epoch than l, which may be nil, and
+// will never enter that of l.
+func isLeftOut(l *ring.Layout, id ring.NodeID, described *meta) bool {
+	if l == nil || described.ClusterID != l.ClusterID() || ring.Epoch(described.Epoch) >= l.Epoch() {
+		return false
+	}
+	return ring.Epoch(described.Epoch) != l.ParentEpoch() || !l.Survives(id)
+}
+
+// position orders the layouts of a cluster: by epoch, then by revision.
+type position struct{ epoch, revision uint64 }
+
+func positionOf(l *ring.Layout) position { return position{uint64(l.Epoch()), l.Revision()} }
+
+func (m *meta) position() position { return position{m.Epoch, m.revision()} }
+
+func (p position) before(q position) bool {
+	if p.epoch != q.epoch {
+		return p.epoch < q.epoch
+	}
+	return p.revision < q.revision
+}

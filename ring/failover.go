@@ -1,0 +1,113 @@
+package ring
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+)
+
+// Epoch identifies a history of layouts. Within an epoch, the voters agree on every revision. A
+// forced failover begins another epoch without their agreement, while the old one may continue on
+// the other side of a network partition. The first epoch is 0.
+//
+// The upper 32 bits count the forced failovers. The lower ones are random, so that two failovers
+// from the same layout begin different epochs.
+type Epoch uint64
+
+// Failovers returns the number of forced failovers that led to the epoch.
+func (e Epoch) Failovers() int { return int(e >> 32) }
+
+// lineage is where an epoch comes from. It is zero in the first one.
+type lineage struct {
+	epoch  Epoch
+	parent Epoch
+	forkAt uint64 // the version of the parent epoch on which the failover was based
+}
+
+// failoverGap is how many versions a forced failover skips. The old epoch may still produce versions,
+// but never this many. So the rules for outdated versions reject all its replica messages, and its
+// ballots are lower than all in the new epoch.
+const failoverGap = 10_000
+
+// ErrForced means that the change under way is a forced failover, which cannot be undone.
+var ErrForced = errors.New("a forced failover cannot be cancelled: the old members are fenced")
+
+// Epoch returns the layout's epoch.
+func (l *Layout) Epoch() Epoch { return l.lineage.epoch }
+
+// ParentEpoch returns the epoch in which the last forced failover began.
+func (l *Layout) ParentEpoch() Epoch { return l.lineage.parent }
+
+// ForkVersion returns the version on which the last forced failover was based; 0 = there was none.
+func (l *Layout) ForkVersion() uint64 { return l.lineage.forkAt }
+
+// Forced reports whether the change under way is a forced failover.
+func (l *Layout) Forced() bool { return l.change.forced }
+
+// ForceFailover returns the first layout of a new epoch: a change to the survivors, who must be
+// Members, in which all other members are lost and the loss of data is accepted. It replaces a
+// change that is under way. Nonce must be random.
+func (l *Layout) ForceFailover(survivors []Member, nonce uint32) (*Layout, error) {
+	if l.Revision() > math.MaxUint64-2*failoverGap || l.Epoch().Failovers() == math.MaxUint32 {
+		return nil, fmt.Errorf("force a failover: no epoch follows ring %d", l.version)
+	}
+	to, err := l.WithMembers(survivors)
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range survivors {
+		if !l.IsMember(m.ID) {
+			return nil, fmt.Errorf("force a failover: %s is not a member of ring %d", m.Name, l.version)
+		}
+	}
+	var lost []NodeID
+	for _, m := range l.members {
+		if !to.IsMember(m.ID) {
+			lost = append(lost, m.ID)
+		}
+	}
+
+	from := *l
+	from.version += failoverGap - 1
+	from.lineage = lineage{
+		epoch:  Epoch(l.Epoch().Failovers()+1)<<32 | Epoch(nonce),
+		parent: l.Epoch(),
+		forkAt: l.version,
+	}
+	from.change.forced = true
+	from.change.lossAccepted = true
+	return from.successor(Filling, l.placement, &to.placement, lost, l.change.minVersion)
+}
+
+// Succession is what a node does about a layout of its cluster that it learns of.
+type Succession uint8
+
+// The successions.
+const (
+	Ignore Succession = iota // the layout is older, or of a superseded epoch
+	Adopt                    // the layout replaces the node's own
+	Fence                    // a forced failover has left the node out: it must take no more writes
+)
+
+// Succession decides what a node that has this layout does about another one.
+//
+// A node enters an epoch only from its parent epoch, and only as a survivor. So it follows at most one
+// of two failovers from the same epoch. A failover completes only when all its survivors have
+// followed it, so two that share a survivor never both complete, unless an operator removes that node.
+func (l *Layout) Succession(other *Layout, self NodeID) Succession {
+	switch {
+	case other.Epoch() == l.Epoch() && other.Revision() > l.Revision():
+		return Adopt
+	case other.Epoch() <= l.Epoch():
+		return Ignore
+	case other.ParentEpoch() == l.Epoch() && other.Survives(self):
+		return Adopt
+	}
+	return Fence
+}
+
+// Survives reports whether the node is a member that the change under way, if any, has not given up.
+func (l *Layout) Survives(id NodeID) bool {
+	return l.IsMember(id) && !slices.Contains(l.change.lost, id)
+}

@@ -1,0 +1,246 @@
+package topology
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/ring"
+)
+
+// maxNamedBuckets is how many buckets a plan names.
+const maxNamedBuckets = 20
+
+// editRegions applies the part of a change that is about whole regions.
+func (s *situation) editRegions(e *resolvedChange, c api.RingChange) error {
+	e.roles = map[string]api.RegionRole{}
+	for _, m := range e.after {
+		e.roles[m.Region] = api.RoleOf(m.ReadReplica)
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.Regions)) {
+		if err := s.editRegion(e, name, c.Regions[name]); err != nil {
+			return err
+		}
+	}
+	if c.Promote == "" {
+		return nil
+	}
+	if e.roles[c.Promote] == "" {
+		return noSuchRegion(c.Promote, s.layout)
+	}
+	for name := range e.roles {
+		if c.Regions[name].Role != "" {
+			return fail(Invalid, "promote sets the role of every region: leave out the role of %s", name)
+		}
+		e.roles[name] = api.RoleOf(name != c.Promote)
+	}
+	return nil
+}
+
+func (s *situation) editRegion(e *resolvedChange, name string, c api.RegionChange) error {
+	exists := e.roles[name] != ""
+	switch {
+	case c.Role != "" && c.Role != api.RolePrimary && c.Role != api.RoleReplica:
+		return fail(Invalid, "region %s: %q is not a role: use primary or replica", name, c.Role)
+	case c == api.RegionChange{}, c.Remove && c != api.RegionChange{Remove: true}:
+		return fail(Invalid, "region %s: either add it, remove it, or set its role", name)
+	case c.Add && exists:
+		return fail(Conflict, "region %s exists already: add nodes to it with rondo ring add, or change its role with rondo region set", name)
+	case c.Add:
+		return s.addRegion(e, name, cmp.Or(c.Role, api.RolePrimary))
+	case !exists:
+		return noSuchRegion(name, s.layout)
+	case c.Remove:
+		delete(e.roles, name)
+		maps.DeleteFunc(e.after, func(_ ring.NodeID, m ring.Member) bool { return m.Region == name })
+		return nil
+	}
+	e.roles[name] = c.Role
+	return nil
+}
+
+// addRegion adds all live nodes that were started in a new region.
+func (s *situation) addRegion(e *resolvedChange, name string, role api.RegionRole) error {
+	e.roles[name] = role
+	added := 0
+	for _, n := range s.nodes {
+		if _, member := e.before[n.ID]; member || n.Region != name || !n.Alive {
+			continue
+		}
+		if err := s.add(e, string(n.ID), nil, false); err != nil {
+			return err
+		}
+		added++
+	}
+	if added == 0 {
+		return fail(NotFound, "no new node is running in region %s: start its nodes with --region %s and --join first", name, name)
+	}
+	return nil
+}
+
+// assignRoles gives the members after the change the roles of their regions.
+func (e *resolvedChange) assignRoles() error {
+	regions := map[string]bool{}
+	hasPrimary := false
+	for id, m := range e.after {
+		m.ReadReplica = e.roles[m.Region] == api.RoleReplica
+		e.after[id] = m
+		regions[m.Region] = true
+		hasPrimary = hasPrimary || !m.ReadReplica
+	}
+	if len(regions) > ring.MaxRegions {
+		return fail(Conflict, "a cluster has at most %d regions: remove one first", ring.MaxRegions)
+	}
+	if !hasPrimary {
+		return fail(Conflict, "no primary region would be left: promote another region first (rondo region promote)")
+	}
+	return nil
+}
+
+// refuseWhileDead refuses a change of regions while a member that stays is dead. It could not finish,
+// and an operator who is failing over would take it for progress.
+func (s *situation) refuseWhileDead(e *resolvedChange) {
+	var dead []ring.NodeID
+	for id := range e.after {
+		if !s.node(id).Alive {
+			dead = append(dead, id)
+		}
+	}
+	if len(dead) > 0 {
+		e.refuse("%s dead, and every member takes part in a change of regions: bring back, remove or replace the dead members first%s", isAre(s.names(dead)), s.failoverAdvice())
+	}
+}
+
+// failoverAdvice names the way out if this node's region has a live majority and another one does not.
+// Otherwise it is "".
+func (v *view) failoverAdvice() string {
+	gone := regionsWithoutMajority(v.layout, func(id ring.NodeID) bool { return v.node(id).Alive })
+	own := v.layout.RegionOf(v.self)
+	if len(gone) == 0 || !v.layout.IsMember(v.self) || slices.Contains(gone, own) {
+		return ""
+	}
+	return fmt.Sprintf("; if region %s is permanently gone, see rondo region promote %s --force", list(gone), own)
+}
+
+// regionsWithoutMajority lists the regions in which at most half of the members are up.
+func regionsWithoutMajority(l *ring.Layout, isUp func(ring.NodeID) bool) (names []string) {
+	for _, region := range l.Regions() {
+		up := 0
+		for _, m := range l.Members() {
+			if m.Region == region.Name && isUp(m.ID) {
+				up++
+			}
+		}
+		if 2*up <= region.Members {
+			names = append(names, region.Name)
+		}
+	}
+	return names
+}
+
+// tooSmall lists the regions, as they are after a change, that it shrinks below n members. Their
+// quorums before and after the change might not overlap.
+func tooSmall(next *ring.Layout, n int) (regions []ring.Region) {
+	for _, after := range next.PendingRegions() {
+		before, _ := ring.FindRegion(next.Regions(), after.Name)
+		if after.Members < min(n, before.Members) {
+			regions = append(regions, after)
+		}
+	}
+	return regions
+}
+
+// addsPrimary reports whether a change results in several primary regions, and more than before.
+func addsPrimary(next *ring.Layout) bool {
+	primaries := func(regions []ring.Region) (n int) {
+		for _, r := range regions {
+			if !r.ReadReplica {
+				n++
+			}
+		}
+		return n
+	}
+	return primaries(next.PendingRegions()) > primaries(next.Regions())
+}
+
+// regionRisks describes what a change of regions means for requests.
+func (s *situation) regionRisks(next *ring.Layout) (risks []string) {
+	if addsPrimary(next) {
+		risk := "requests with the level quorum, which is the default, will wait for another region, and so will linearizable buckets"
+		if names := s.quorumBuckets; len(names) > 0 {
+			if len(names) > maxNamedBuckets {
+				names = append(names[:maxNamedBuckets:maxNamedBuckets], fmt.Sprintf("%d more", len(names)-maxNamedBuckets))
+			}
+			risk += " (affected buckets: " + list(names) + ")"
+		}
+		risks = append(risks, risk+": set r and w to local where that is not wanted")
+	}
+	for _, after := range next.PendingRegions() {
+		before, existed := ring.FindRegion(next.Regions(), after.Name)
+		if after.Members < s.most && (!existed || before.ReadReplica && !after.ReadReplica) {
+			risks = append(risks, fmt.Sprintf("region %s has %s, so it holds fewer than n=%d replicas", after.Name, count(after.Members, "member"), s.most))
+		}
+	}
+	return risks
+}
+
+// planRegions describes the regions before and after a change, by name.
+func planRegions(next *ring.Layout) []api.PlanRegion {
+	byName := map[string]api.PlanRegion{}
+	for _, r := range next.Regions() {
+		byName[r.Name] = api.PlanRegion{Region: r.Name, RoleBefore: api.RoleOf(r.ReadReplica), NodesBefore: r.Members}
+	}
+	for _, r := range next.PendingRegions() {
+		p := byName[r.Name]
+		p.Region = r.Name
+		p.RoleAfter = api.RoleOf(r.ReadReplica)
+		p.NodesAfter = r.Members
+		byName[r.Name] = p
+	}
+	return slices.SortedFunc(maps.Values(byName), func(a, b api.PlanRegion) int { return cmp.Compare(a.Region, b.Region) })
+}
+
+// describeRoles says which roles the change under way changes.
+func describeRoles(l *ring.Layout) (changes []string) {
+	for _, r := range planRegions(l) {
+		if r.RoleBefore != "" && r.RoleAfter != "" && r.RoleBefore != r.RoleAfter {
+			changes = append(changes, fmt.Sprintf("makes region %s a %s", r.Region, r.RoleAfter))
+		}
+	}
+	return changes
+}
+
+// inRegion returns " in region NAME" for a message, or "" if there is only one region.
+func inRegion(l *ring.Layout, name string) string {
+	if len(l.Regions()) == 1 && len(l.PendingRegions()) <= 1 {
+		return ""
+	}
+	return " in region " + name
+}
+
+// voterNoun is what messages call a voter.
+func voterNoun(l *ring.Layout) string {
+	if len(l.Voters()) == len(l.Members()) {
+		return "member"
+	}
+	return "voting member"
+}
+
+func regionNames(regions []ring.Region) string {
+	var names []string
+	for _, r := range regions {
+		names = append(names, r.Name)
+	}
+	return list(names)
+}
+
+func noSuchRegion(name string, l *ring.Layout) *Error {
+	return fail(NotFound, "there is no region %q: the cluster has %s", name, regionNames(l.Regions()))
+}
+
+// unknownRegion says why a node cannot join by itself. A misspelled --region must not add a region.
+func unknownRegion(n Node, regions []ring.Region) string {
+	return fmt.Sprintf("its region %s is not part of the cluster, which has %s: correct its --region, or start all nodes of the new region and run rondo region add %s", n.Region, regionNames(regions), n.Region)
+}
