@@ -2,8 +2,6 @@
 // clients and tests read them. httpapi/openapi.json describes the same documents.
 package api
 
-import "time"
-
 // Answer is a document that a node sent: any type that embeds Source.
 type Answer interface {
 	// Origin returns where the document came from. The client that read it fills this in.
@@ -14,9 +12,6 @@ type Answer interface {
 type Source struct {
 	From string `json:"-"` // base URL of the node
 	Raw  []byte `json:"-"` // the document as received
-	// Age is how old the answer may be if the cluster follows another one: it has everything that
-	// was acknowledged there earlier. 0 = the cluster follows none.
-	Age time.Duration `json:"-"`
 }
 
 // Origin makes every document that embeds a Source an Answer.

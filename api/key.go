@@ -74,10 +74,8 @@ type Page[T any] struct {
 	Receipt *Receipt `json:"receipt,omitempty"`
 }
 
-// Watched is one line of the answer to GET of a watched bucket, or of /v1/watch: a key that has
-// changed, or a mark.
+// Watched is one line of the answer to GET of a watched bucket: a key that has changed, or a mark.
 type Watched struct {
-	Bucket  string  `json:"bucket,omitempty"` // only from /v1/watch, which sends no values
 	Key     Key     `json:"key,omitempty"`
 	Context string  `json:"context,omitempty"`
 	Values  []Value `json:"values,omitempty"` // none = deleted or expired
@@ -85,11 +83,6 @@ type Watched struct {
 	Reset bool `json:"reset,omitempty"`
 	// where another request to the same node can go on; "" = not here
 	Mark string `json:"mark,omitempty"`
-	// beside a mark of /v1/watch: everything was sent that was acknowledged earlier than so many
-	// seconds after the request began; 0 = unknown
-	Told float64 `json:"told,omitempty"`
-	// beside a mark of /v1/watch: grows with each change of the settings of buckets
-	Settings uint64 `json:"settings,omitempty"`
 }
 
 // Emptied is one line of the answer to DELETE of a bucket's keys: the progress so far.

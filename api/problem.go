@@ -24,8 +24,6 @@ const (
 	CodeQuorumTimeout       Code = "quorum_timeout"
 	CodeInsufficientStorage Code = "insufficient_storage"
 	CodeReadOnly            Code = "read_only"
-	CodeTooOld              Code = "too_old"
-	CodeWrongCluster        Code = "wrong_cluster"
 	CodeInternal            Code = "internal"
 )
 

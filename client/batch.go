@@ -120,7 +120,6 @@ func (c *Client) sendBatch(
 	}
 	for i := range answer.Results {
 		answer.Results[i].From = answer.From
-		answer.Results[i].Age = answer.Age
 	}
 	return answer.Results, nil
 }

@@ -136,8 +136,6 @@ func TestProblems(t *testing.T) {
 		{503, "", `{"code":"not_ready","detail":"no ring yet","outcome":"not_applied"}`, "not_ready", "not_applied", "no ring yet (503 not_ready; nothing was changed)"},
 		{409, "", `{"code":"too_many_siblings","outcome":"not_applied"}`, "too_many_siblings", "not_applied", ""},
 		{409, "", `{"code":"read_only","detail":"write to eu","outcome":"not_applied"}`, "read_only", "not_applied", "write to eu (409 read_only)"},
-		{409, "", `{"code":"wrong_cluster","detail":"it is c2","outcome":"not_applied"}`, "wrong_cluster", "not_applied", "it is c2 (409 wrong_cluster)"},
-		{503, "2", `{"code":"too_old","detail":"3 s old","outcome":"not_applied"}`, "too_old", "not_applied", "3 s old (503 too_old)"},
 		{502, "", "<html>bad gateway</html>", "", "unknown", ""},
 		{413, "", "too large", "", "", ""},
 		{302, "", "", "", "", ""},
@@ -176,43 +174,6 @@ func TestProblems(t *testing.T) {
 	}
 }
 
-// Every way to read says how old the answer may be, and asks for what is new enough.
-func TestAge(t *testing.T) {
-	const object = `{"key":"k","context":"T","values":[{"value":1}]}`
-	answers := map[string]string{
-		"GET /v1/kv/b/k":    object,
-		"GET /v1/kv/b/none": `{"code":"key_not_found","receipt":{}}`,
-		"GET /v1/kv/b":      `{"keys":[` + object + `],"receipt":{}}`,
-		"POST /v1/kv/b":     `{"results":[{"status":200,"context":"T","values":[],"receipt":{}}]}`,
-	}
-	c := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if got := r.URL.Query().Get("max_age"); got != "2s" {
-			t.Errorf("%s %s has max_age %q", r.Method, r.URL, got)
-		}
-		w.Header().Set("Rondo-Age", "1.3")
-		if strings.HasSuffix(r.URL.Path, "none") {
-			w.WriteHeader(404)
-		}
-		io.WriteString(w, answers[r.Method+" "+r.URL.Path])
-	}).With(Options{MaxAge: 2 * time.Second})
-	check := func(what string, object *api.Object, err error) {
-		t.Helper()
-		if err != nil || object.Age != 1300*time.Millisecond || object.From == "" {
-			t.Errorf("%s: got %+v, %v", what, object, err)
-		}
-	}
-	for _, key := range []string{"k", "none"} {
-		object, err := c.Get(t.Context(), "b", key)
-		check("get "+key, object, err)
-	}
-	for object, err := range c.GetAll(t.Context(), "b", []string{"k"}) {
-		check("get all", object, err)
-	}
-	for object, err := range c.Group(t.Context(), "b", "k/", Range{}) {
-		check("group", object, err)
-	}
-}
-
 // A key that is not there is an answer, with the context of its delete.
 func TestNotFound(t *testing.T) {
 	c := serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -247,7 +208,6 @@ func TestFailover(t *testing.T) {
 		unclear = `{"code":"insufficient_storage","detail":"full","outcome":"unknown"}`
 		starts  = `{"code":"not_ready"}`
 		quorum  = `{"code":"quorum_unavailable","outcome":"not_applied"}`
-		old     = `{"code":"too_old"}`
 		good    = `{"context":"c"}`
 	)
 	for name, test := range map[string]struct {
@@ -268,7 +228,6 @@ func TestFailover(t *testing.T) {
 		"the next breaks off":      {"PUT", []int{507, 0, 200}, []string{full, "", good}, []int{1, 1, 0}, CodeNoAnswer, api.Unknown},
 		"the next has no quorum":   {"PUT", []int{507, 503, 200}, []string{full, quorum, good}, []int{1, 1, 1}, "", ""},
 		"one is starting":          {"GET", []int{503, 200}, []string{starts, good}, []int{1, 1}, "", ""},
-		"the copy of one is old":   {"GET", []int{503, 200}, []string{old, good}, []int{1, 1}, "", ""},
 	} {
 		calls := make([]atomic.Int64, len(test.statuses))
 		var urls []string

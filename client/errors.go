@@ -60,7 +60,7 @@ func (e *Error) Error() string {
 	case e.Outcome == api.Unknown:
 		text += "; outcome unknown: some replica may have it"
 	case e.Code == api.CodeInvalidArgument, e.Code == api.CodePreconditionFailed,
-		e.Code == api.CodeReadOnly, e.Code == api.CodeWrongCluster, e.Code == api.CodeTooOld:
+		e.Code == api.CodeReadOnly:
 		// clearly, nothing was done
 	case e.Outcome == api.NotApplied:
 		text += "; nothing was changed"
@@ -136,6 +136,6 @@ func problem(from string, r Request, resp *http.Response, body []byte) *Error {
 		(e.Status >= 500 || e.Status == http.StatusRequestTimeout) {
 		e.Outcome = api.Unknown // the answer of a proxy, which does not know either
 	}
-	e.Source = sourceOf(from, resp, body)
+	e.Source = api.Source{From: from, Raw: body}
 	return e
 }

@@ -260,7 +260,7 @@ func (e *Error) blamesNode() bool {
 	if e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden {
 		return true // a partitioned node has not heard of new passwords and grants
 	}
-	return e.nodeFailed() || e.Code == api.CodeWrongCluster
+	return e.nodeFailed()
 }
 
 // nodeFailed reports whether the node did not answer, or answered with a 5xx status.

@@ -41,9 +41,6 @@ type Options struct {
 	Context string
 	// FullReceipt adds each replica's part to Object.Receipt.
 	FullReceipt bool
-	// MaxAge is how old a read may be in a cluster that follows another one; 0 = any age. Nodes
-	// whose copy may be older answer with api.CodeTooOld. Object.Age says how old the copy may be.
-	MaxAge time.Duration
 	// ReturnValue has writes answer with the versions that are there afterwards. See also
 	// ErrValueForgotten.
 	ReturnValue bool
@@ -83,9 +80,6 @@ func (c *Client) request(method, bucket, key string) Request {
 	}
 	if o.FullReceipt {
 		r.Query.Set("receipt", "full")
-	}
-	if o.MaxAge != 0 && (isRead(method) || method == http.MethodPost) {
-		r.Query.Set("max_age", o.MaxAge.String())
 	}
 	if o.ReturnValue && method != http.MethodPost {
 		r.Query.Set("return", "value")

@@ -17,7 +17,7 @@ import (
 // List yields the keys of a bucket that begin with a prefix, in an order that the cluster chooses.
 // A key that exists all the time is yielded exactly once. An error is the last element.
 //
-// List, Group and Find honor the options R, Sloppy and MaxAge. They refuse IfAbsent, IfMatch,
+// List, Group and Find honor the options R and Sloppy. They refuse IfAbsent, IfMatch,
 // Context, Once, ReturnValue and FullReceipt.
 func (c *Client) List(ctx context.Context, bucket, prefix string) iter.Seq2[string, error] {
 	query := url.Values{"prefix": {prefix}}
@@ -105,9 +105,6 @@ func pages[T any](
 		if c.options.R != "" {
 			query.Set("r", c.options.R)
 		}
-		if c.options.MaxAge != 0 {
-			query.Set("max_age", c.options.MaxAge.String())
-		}
 		for left := limit; left > 0; {
 			query.Set("limit", strconv.Itoa(min(left, size)))
 			var page api.Page[T]
@@ -127,7 +124,7 @@ func pages[T any](
 			}
 			for _, element := range page.Keys {
 				if object, ok := any(&element).(api.Answer); ok {
-					*object.Origin() = api.Source{From: page.From, Age: page.Age}
+					*object.Origin() = api.Source{From: page.From}
 				}
 				if !yield(element, nil) {
 					return

@@ -56,8 +56,8 @@ type Lock struct {
 // ctx limits only the wait, not how long the lock is held. Lock keeps waiting through temporary
 // errors. Those who have waited longer get the lock first as a rule, but not strictly in order.
 //
-// Lock refuses the options IfAbsent, IfMatch, Context, ReturnValue, FullReceipt and MaxAge, and a
-// negative TTL. After an error, this program may still hold the lock until the key expires.
+// Lock refuses the options IfAbsent, IfMatch, Context, ReturnValue and FullReceipt, and a negative
+// TTL. After an error, this program may still hold the lock until the key expires.
 func (c *Client) Lock(ctx context.Context, bucket, key string, value []byte) (*Lock, error) {
 	if err := c.options.checkLock(); err != nil {
 		return nil, err

@@ -54,8 +54,6 @@ func (o *Options) checkWatch() error {
 		return unsupported(call, "R", advice)
 	case o.Sloppy != nil:
 		return unsupported(call, "Sloppy", advice)
-	case o.MaxAge != 0:
-		return unsupported(call, "MaxAge", advice)
 	}
 	return o.checkListing(call)
 }
@@ -65,8 +63,6 @@ func (o *Options) checkLock() error {
 	switch {
 	case o.TTL < 0:
 		return invalidArgument("Lock does not support a negative Options.TTL: a lock must expire if its holder dies")
-	case o.MaxAge != 0:
-		return unsupported(call, "MaxAge", "leave it out")
 	case o.FullReceipt:
 		return unsupported(call, "FullReceipt", "leave it out")
 	}

@@ -10,12 +10,10 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"math"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
 	"slices"
-	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -103,7 +101,7 @@ func (c *Client) Do(ctx context.Context, r Request, out api.Answer) error {
 	if err := json.Unmarshal(a.body, out); err != nil {
 		return fmt.Errorf("answer of %s to %s %s: decode JSON: %w", from, r.Method, r.Path, err)
 	}
-	*out.Origin() = sourceOf(from, a.response, a.body)
+	*out.Origin() = api.Source{From: from, Raw: a.body}
 
 	// A partitioned node answers a batch with 200, and has its 5xx statuses in the results.
 	if batch, ok := out.(*api.Results); ok && slices.ContainsFunc(batch.Results, isServerError) {
@@ -243,16 +241,6 @@ func (r progressReader) Read(b []byte) (int, error) {
 		r.progress.Store(true)
 	}
 	return n, err
-}
-
-// sourceOf says where an answer came from.
-func sourceOf(from string, resp *http.Response, body []byte) api.Source {
-	s := api.Source{From: from, Raw: body}
-	age, err := strconv.ParseFloat(resp.Header.Get("Rondo-Age"), 64)
-	if err == nil && age >= 0 && age < math.MaxInt64/float64(time.Second) {
-		s.Age = max(time.Duration(age*float64(time.Second)), 1) // 0 would mean that it is no copy
-	}
-	return s
 }
 
 // readAll reads a body of at most maxAnswer bytes, in one allocation if its length is known.

@@ -29,7 +29,7 @@ func TestRules(t *testing.T) {
 	f := newReplica(t)
 	const largest = 4 << 20
 	url, _ := serve(t, f, func(c *Config) {
-		c.Ring, c.Links, c.Sums = &fakeRing{f: f}, &fakeLinks{}, &fakeSums{f: f}
+		c.Ring = &fakeRing{f: f}
 		c.MaxValue = largest
 	})
 	Rules(t, []string{url}, largest)

@@ -14,8 +14,8 @@ import (
 	"github.com/rondodb/rondo/storage/fields"
 )
 
-// SettingsOf returns a bucket's settings in the form of the API.
-func SettingsOf(b quorum.Bucket) api.Bucket {
+// settingsOf returns a bucket's settings in the form of the API.
+func settingsOf(b quorum.Bucket) api.Bucket {
 	s := api.Bucket{
 		N: b.N, R: api.Level(b.R.String()), W: api.Level(b.W.String()),
 		DW:     api.Level(b.DW.String()),
@@ -37,19 +37,19 @@ func SettingsOf(b quorum.Bucket) api.Bucket {
 // parseSettings reads a bucket's settings, and checks them against each other. Missing ones get
 // their defaults; the default dw is lowered to w if that is less.
 func parseSettings(body []byte) (quorum.Bucket, error) {
-	s := SettingsOf(quorum.DefaultBucket)
+	s := settingsOf(quorum.DefaultBucket)
 	s.DW = ""
 	if err := decode(body, &s, `the settings of a bucket are a JSON object such as `+
 		`{"n":3,"r":"quorum","w":"quorum","sloppy":false,"resolve":"siblings","ttl":"24h"}`,
 	); err != nil {
 		return quorum.Bucket{}, err
 	}
-	return ParseSettings(s)
+	return checkSettings(s)
 }
 
-// ParseSettings checks a bucket's settings against each other. If dw is missing, it is the default,
+// checkSettings checks a bucket's settings against each other. If dw is missing, it is the default,
 // or w if that is less.
-func ParseSettings(s api.Bucket) (quorum.Bucket, error) {
+func checkSettings(s api.Bucket) (quorum.Bucket, error) {
 	given := params{dw: quorum.Unset}
 	n, wrongN := parseNumber("n", strconv.Itoa(s.N), 1, ring.MaxReplicas)
 	err := cmp.Or(wrongN, oneOf("resolve", s.Resolve, "siblings", "lww", "merge"),
@@ -98,7 +98,7 @@ func (x *request) bucketList() error {
 	all := map[string]api.Bucket{}
 	for name, b := range x.Buckets.All() {
 		if x.sees(name) {
-			all[name] = SettingsOf(b)
+			all[name] = settingsOf(b)
 		}
 	}
 	ctx, cancel := x.deadline()
@@ -174,5 +174,5 @@ func (x *request) parseBucket() (err error) {
 
 // answerSettings answers with what applies to the bucket now.
 func (x *request) answerSettings() error {
-	return x.document(http.StatusOK, SettingsOf(x.Buckets.Get(x.bucket)))
+	return x.document(http.StatusOK, settingsOf(x.Buckets.Get(x.bucket)))
 }

@@ -112,8 +112,6 @@ type Config struct {
 	Ring        RingControl
 	Watchers    *watch.Hub
 	History     History      // nil = nothing is remembered
-	Links       Links        // nil = this cluster follows none
-	Sums        Sums         // nil = they are not told
 	Metrics     *Metrics     // nil = a new one
 	Logger      *slog.Logger // nil = discard
 	Version     string       // of the build
@@ -155,9 +153,6 @@ func (c *Config) validate() error {
 	}
 	if c.History == nil {
 		c.History = forgetful{}
-	}
-	if c.Links == nil {
-		c.Links = alone{}
 	}
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.MaxValue = cmp.Or(c.MaxValue, DefaultMaxValue)

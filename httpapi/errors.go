@@ -52,8 +52,6 @@ var kinds = map[quorum.Code]struct {
 	quorum.CodePrecondition: {http.StatusPreconditionFailed, "Precondition failed", true},
 	quorum.CodeForgotten:    {http.StatusConflict, "Outcome forgotten", true},
 	api.CodeReadOnly:        {http.StatusConflict, "Read-only", true},
-	api.CodeWrongCluster:    {http.StatusConflict, "Another cluster", true},
-	api.CodeTooOld:          {http.StatusServiceUnavailable, "Too old", true},
 	quorum.CodeTooLarge:     {http.StatusRequestEntityTooLarge, "Too large", true},
 	quorum.CodeUnavailable:  {http.StatusServiceUnavailable, "Quorum unavailable", false},
 	api.CodeRingUnavailable: {http.StatusServiceUnavailable, "Ring unavailable", false},

@@ -5,11 +5,9 @@ import (
 	"cmp"
 	"context"
 	"encoding/base64"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"net"
 	"net/http/httptest"
 	"slices"
@@ -19,7 +17,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/antientropy/sums"
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/httpapi/watch"
@@ -621,74 +618,6 @@ func (f *replica) Repair(
 }
 
 // serve runs a server over loopback sockets, with its own limits on connections.
-// fakeLinks is what the members have agreed on about other clusters, without any other cluster.
-type fakeLinks struct {
-	mu   sync.Mutex
-	link api.Link
-	age  time.Duration
-}
-
-func (l *fakeLinks) ReadOnly() string { return l.Link().ReadOnly }
-
-func (l *fakeLinks) Age() (time.Duration, bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.age, l.link.Name != ""
-}
-
-func (l *fakeLinks) Link() api.Link {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.link
-}
-
-func (l *fakeLinks) Begin(_ context.Context, to api.LinkRequest) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.age = math.MaxInt64
-	l.link = api.Link{
-		Name: to.Name, Nodes: to.Nodes, User: to.User, Since: time.Now().UTC(),
-		State: api.LinkCopying, ReadOnly: "write to " + to.Name + " at " + to.Nodes[0],
-	}
-	return nil
-}
-
-func (l *fakeLinks) End(context.Context) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.link.Name == "" {
-		return refusal(quorum.CodeConflict, "this cluster follows none")
-	}
-	l.link = api.Link{}
-	return nil
-}
-
-func (l *fakeLinks) SetReadOnly(_ context.Context, why string) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.link.ReadOnly = why
-	return nil
-}
-
-// fakeSums are those of an empty cluster. They cannot be told while down is true.
-type fakeSums struct {
-	f    *replica
-	down bool
-}
-
-func (s *fakeSums) Range(_ context.Context, name string) (*api.Sums, error) {
-	out := &api.Sums{Cluster: s.f.layout.Load().PublicID(), Range: name}
-	switch _, err := hex.DecodeString(name); {
-	case err != nil || len(name) > 4 || name != strings.ToLower(name):
-		return nil, sums.ErrRange
-	case s.down:
-		return nil, fmt.Errorf("%w: too few owners", sums.ErrUnavailable)
-	case len(name) < 4:
-		out.Parts = make([]string, 256)
-	}
-	return out, nil
-}
-
 func serve(t testing.TB, f *replica, change func(*Config)) (url string, s *Server) {
 	t.Helper()
 	return serveOn(t, httptest.NewUnstartedServer(nil).Listener, f, change)

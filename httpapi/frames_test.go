@@ -59,20 +59,19 @@ func TestWatchSendsJSONWithLineBreaksInOneLine(t *testing.T) {
 func TestEventStreamSurvivesTemporaryErrors(t *testing.T) {
 	url, s := serve(t, newReplica(t), nil)
 	s.used.slots[watcherSlot].Store(int64(s.MaxConnections)) // further watchers get 503
-	for _, path := range []string{"/v1/watch/b", "/v1/watch"} {
-		req, _ := http.NewRequest(http.MethodGet, url+path, nil)
-		req.Header.Set("Accept", typeEvents[0])
-		req.Close = true
-		resp, body := send(t, req)
-		if resp.StatusCode != 200 || resp.Header.Get("Content-Type") != typeEvents[0] {
-			t.Fatalf("%s: got %d %s", path, resp.StatusCode, body)
-		}
-		data, _ := strings.CutPrefix(body, "retry: 2000\nevent: problem\ndata: ")
-		var p api.Problem
-		err := json.Unmarshal([]byte(data), &p)
-		if err != nil || p.Code != api.CodeOverloaded || !strings.HasSuffix(data, "}\n\n") {
-			t.Errorf("%s: got %q", path, body)
-		}
+	const path = "/v1/watch/b"
+	req, _ := http.NewRequest(http.MethodGet, url+path, nil)
+	req.Header.Set("Accept", typeEvents[0])
+	req.Close = true
+	resp, body := send(t, req)
+	if resp.StatusCode != 200 || resp.Header.Get("Content-Type") != typeEvents[0] {
+		t.Fatalf("%s: got %d %s", path, resp.StatusCode, body)
+	}
+	data, _ := strings.CutPrefix(body, "retry: 2000\nevent: problem\ndata: ")
+	var p api.Problem
+	err := json.Unmarshal([]byte(data), &p)
+	if err != nil || p.Code != api.CodeOverloaded || !strings.HasSuffix(data, "}\n\n") {
+		t.Errorf("%s: got %q", path, body)
 	}
 	if got := openWatch(t, url+"/v1/watch/b", typeLines[0]).StatusCode; got != 503 {
 		t.Errorf("NDJSON: got %d, want 503", got)

@@ -125,7 +125,7 @@ func FuzzSettings(f *testing.F) {
 			b.W.Count(b.N) > b.N || b.DW.Count(b.N) > b.W.Count(b.N) {
 			t.Fatalf("%q: %+v", body, b)
 		}
-		shown, err := json.Marshal(SettingsOf(b))
+		shown, err := json.Marshal(settingsOf(b))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -235,7 +235,7 @@ func (x *request) explain() error {
 	x.buf = append(x.buf[:0], openJSON(api.Explanation{
 		Bucket: x.bucket, Key: api.Key(x.key), Partition: a.Partition,
 		Token: fmt.Sprintf("%016x", a.Token), Ring: a.Ring, N: min(a.Bucket.N, len(a.Preference)),
-		Settings: SettingsOf(a.Bucket), Preference: a.Preference,
+		Settings: settingsOf(a.Bucket), Preference: a.Preference,
 	})...)
 	x.json(http.StatusOK)
 	x.buf = append(x.buf, `,"replicas":[`...)

@@ -317,7 +317,6 @@ func (l *auditLine) clip(limit int) {
 // whose bodies can also contain credentials.
 var auditedFields = map[string][]string{
 	"users": {"grants", "expires", "keep"},
-	"link":  {"name", "nodes", "user", "why"},
 }
 
 // describeChange returns what a change asked for, as JSON. It returns "" for a request that was
@@ -424,8 +423,6 @@ var actions = map[string]string{
 	"PUT /v1/cluster/ring/limit":       "limited how fast data moves",
 	"PUT /v1/cluster/read-only":        "changed whether clients may write",
 	"PUT /v1/cluster/backup":           "recorded a backup",
-	"PUT /v1/link":                     "had this cluster follow another one",
-	"DELETE /v1/link":                  "ended the link to another cluster",
 	"PUT " + bucketsPrefix + "*":       "changed the settings of bucket",
 	"DELETE " + bucketsPrefix + "*":    "reset the settings of bucket",
 	"DELETE " + kvPrefix + "{bucket}":  "deleted keys of bucket",

@@ -21,9 +21,6 @@ type params struct {
 	timeout    time.Duration // 0 = the default
 	deadline   time.Time     // zero = only the timeout
 	wait       time.Duration // for a change; 0 = do not wait
-	beat       time.Duration // the longest silence of a stream; 0 = the default
-	maxAge     time.Duration // of a copy of another cluster; 0 = any
-	cluster    string        // to which the node must belong; "" = any
 	context    string
 	hasContext bool
 	raw        bool
@@ -43,7 +40,6 @@ type params struct {
 	salvage        bool
 	large          bool // a batch of one restore
 
-	tokens    string // a range of them
 	n         int
 	partition int // negative = all
 	merkle    bool
@@ -110,22 +106,11 @@ func (p *params) set(name, value string) (err error) {
 		p.timeout, err = parseTimeout(name, value)
 	case "wait":
 		p.wait, err = parseTimeout(name, value)
-	case "beat":
-		p.beat, err = parseTimeout(name, value)
 	case "deadline":
 		if p.deadline, err = time.Parse(time.RFC3339, value); err != nil {
 			err = invalid("deadline=%s: use a time in UTC, such as 2026-11-21T10:00:00.5Z",
 				quoted(value))
 		}
-	case "max_age":
-		p.maxAge, err = time.ParseDuration(value)
-		if err != nil || p.maxAge <= 0 {
-			err = invalid("max_age=%s: use a duration such as 500ms or 5s", quoted(value))
-		}
-	case "cluster":
-		p.cluster = value
-	case "range":
-		p.tokens = value
 	case "context":
 		p.context, p.hasContext = value, true
 	case "raw":

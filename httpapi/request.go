@@ -100,7 +100,7 @@ func (s *Server) run(w http.ResponseWriter, r *http.Request, to route) {
 		x.authorized = err == nil
 	}
 	if err == nil {
-		err = x.checkCopy()
+		err = x.checkReadOnly()
 	}
 	if err == nil {
 		err = to.handle(x)
@@ -204,7 +204,7 @@ func (x *request) writes() bool {
 }
 
 // agrees reports whether the members may have to agree before the answer.
-func (x *request) agrees() bool { return x.op == "ring" || x.op == "users" || x.op == "link" }
+func (x *request) agrees() bool { return x.op == "ring" || x.op == "users" || x.op == "read_only" }
 
 // timeout returns how long the request may take, from its first byte on.
 func (x *request) timeout() time.Duration {

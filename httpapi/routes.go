@@ -38,14 +38,13 @@ func table() []route {
 			"r", "w", "dw", "sloppy", "consistency", "timeout", "deadline", "context", "raw",
 			"receipt", "return", "ttl",
 		}
-		onRead = append([]string{"wait", "max_age"}, onKey...)
+		onRead = append([]string{"wait"}, onKey...)
 		many   = []string{
-			"r", "w", "dw", "sloppy", "consistency", "timeout", "deadline", "receipt", "max_age",
-			"cluster", "large",
+			"r", "w", "dw", "sloppy", "consistency", "timeout", "deadline", "receipt", "large",
 		}
 		listing = []string{
 			"r", "sloppy", "consistency", "timeout", "prefix", "by", "is", "from", "to",
-			"reverse", "limit", "cursor", "values", "max_age", "salvage",
+			"reverse", "limit", "cursor", "values", "salvage",
 		}
 	)
 	return []route{
@@ -57,12 +56,10 @@ func table() []route {
 		{http.MethodPost, kvPrefix + "{bucket}", "batch", someKeys, many, (*request).batch},
 		{http.MethodDelete, kvPrefix + "{bucket}", "empty", writePrefix, []string{"prefix", "cursor"}, (*request).empty},
 		{http.MethodGet, watchPath + "{bucket}", "watch", readPrefix, []string{"prefix", "since", "timeout", "wait"}, (*request).watch},
-		{http.MethodGet, watchAllPath, "watch", readAll, []string{"since", "beat", "cluster", "timeout", "wait"}, (*request).watchAll},
-		{http.MethodGet, "/v1/sums", "sums", readAll, []string{"range", "cluster", "timeout"}, (*request).sumsOf},
 		{http.MethodGet, explainPrefix + "*", "explain", readKey, timeout, (*request).explain},
 
-		{http.MethodGet, "/v1/buckets", "buckets", seeSome, []string{"cluster", "timeout"}, (*request).bucketList},
-		{http.MethodGet, bucketsPrefix + "*", "buckets", seeBucket, []string{"cluster", "timeout"}, (*request).bucketGet},
+		{http.MethodGet, "/v1/buckets", "buckets", seeSome, timeout, (*request).bucketList},
+		{http.MethodGet, bucketsPrefix + "*", "buckets", seeBucket, timeout, (*request).bucketGet},
 		{http.MethodPut, bucketsPrefix + "*", "bucket_put", administer, timeout, (*request).bucketPut},
 		{http.MethodDelete, bucketsPrefix + "*", "bucket_delete", administer, timeout, (*request).bucketDelete},
 
@@ -82,10 +79,8 @@ func table() []route {
 		{http.MethodDelete, "/v1/cluster/ring/change", "ring", administer, timeout, withRing((*request).cancelChange)},
 		{http.MethodPut, "/v1/cluster/ring/limit", "ring", administer, timeout, withRing((*request).limitRing)},
 		{http.MethodPut, "/v1/cluster/backup", "backup", readAll, timeout, withRing((*request).backup)},
-		{http.MethodPut, "/v1/cluster/read-only", "link", administer, timeout, withRing((*request).readOnly)},
-		{http.MethodGet, "/v1/link", "link", observe, none, (*request).link},
-		{http.MethodPut, "/v1/link", "link", administer, timeout, withRing((*request).follow)},
-		{http.MethodDelete, "/v1/link", "link", administer, timeout, withRing((*request).unfollow)},
+		{http.MethodGet, "/v1/cluster/read-only", "cluster", observe, none, (*request).readOnly},
+		{http.MethodPut, "/v1/cluster/read-only", "read_only", administer, timeout, withRing((*request).setReadOnly)},
 		{http.MethodGet, "/v1/cluster/safe-to-stop", "ring", observe, []string{"node", "timeout"}, withRing((*request).safeToStop)},
 
 		{http.MethodGet, "/v1/node", "cluster", observe, []string{"merkle"}, (*request).node},

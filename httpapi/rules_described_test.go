@@ -30,7 +30,7 @@ func TestDescribedRequests(t *testing.T) {
 		N: 7, R: quorum.Quorum, W: quorum.Quorum, DW: quorum.Quorum, Linear: true,
 	}
 	node, _ := serve(t, f, func(c *Config) {
-		c.Ring, c.Sums = &fakeRing{f: f}, &fakeSums{f: f}
+		c.Ring = &fakeRing{f: f}
 	})
 	c := newClient(t, []string{node}, 0)
 	v := c.validator

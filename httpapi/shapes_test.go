@@ -16,7 +16,7 @@ import (
 
 // Clients and coordinators have the same defaults.
 func TestDefaultBucket(t *testing.T) {
-	if got := SettingsOf(quorum.DefaultBucket); !reflect.DeepEqual(got, api.DefaultBucket) {
+	if got := settingsOf(quorum.DefaultBucket); !reflect.DeepEqual(got, api.DefaultBucket) {
 		t.Errorf("quorum has %+v, api %+v", got, api.DefaultBucket)
 	}
 }
@@ -54,9 +54,7 @@ var shapes = []struct {
 	{api.User{}, "User"},
 	{api.UserChange{}, "UserChange"},
 	{api.Watched{}, "Watched"},
-	{api.Link{}, "Link"},
-	{api.LinkRequest{}, "LinkRequest"},
-	{api.Sums{}, "Sums"},
+	{api.ReadOnly{}, "ReadOnly"},
 	{api.Problem{}, "Problem"},
 }
 

@@ -1,13 +1,11 @@
 package httpapi
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
-	"strconv"
 	"strings"
 	"time"
 
@@ -19,10 +17,8 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-const (
-	watchAllPath = "/v1/watch"        // watches all buckets
-	watchPath    = watchAllPath + "/" // is followed by the bucket to watch
-)
+// watchPath is followed by the bucket to watch.
+const watchPath = "/v1/watch/"
 
 // noValue is the tag, for If-None-Match, of a key without a value.
 const noValue = `"none"`
@@ -97,24 +93,17 @@ func (x *request) getChanged(options quorum.ReadOptions) (result quorum.ReadResu
 	defer cancel()
 	end := time.NewTimer(x.params.wait - time.Since(x.began))
 	defer end.Stop()
-	for last := false; ; {
+	for {
 		w.Take()
-		if err = x.checkAge(); err != nil { // the last look is long ago
-			return result, err
-		}
 		result, err = x.readChanged(ctx, x.key, options)
-		if err != nil || last ||
-			!etagMatches(x.r.Header["If-None-Match"], x.tagOf(x.key, result.Object)) {
+		if err != nil || !etagMatches(x.r.Header["If-None-Match"], x.tagOf(x.key, result.Object)) {
 			return result, err
 		}
 		select {
 		case <-w.Bell:
 			_ = pacing.Sleep(ctx, gatherTime) // ctx is looked at below
 		case <-end.C:
-			if x.w.Header()["Rondo-Age"] == nil {
-				return result, nil
-			}
-			last = true // what was read is as old as the wait
+			return result, nil
 		case <-ctx.Done():
 			return result, nil
 		}
@@ -153,23 +142,6 @@ func (x *request) watch() (err error) {
 	if err != nil {
 		return err
 	}
-	return x.stream(func(ctx context.Context, since string) (*watch.Watcher, error) {
-		return x.Watchers.Prefix(ctx, x.bucket, x.params.prefix, since)
-	})
-}
-
-// watchAll streams the names of the keys that change, of all buckets.
-func (x *request) watchAll() error {
-	if x.layout() == nil {
-		return x.notReady()
-	}
-	return x.stream(x.Watchers.All)
-}
-
-// stream sends what a watcher hears until the client leaves.
-func (x *request) stream(
-	open func(ctx context.Context, since string) (*watch.Watcher, error),
-) error {
 	if err := x.beginWatch(); err != nil {
 		return err
 	}
@@ -179,7 +151,7 @@ func (x *request) stream(
 		since = last
 	}
 	opening, cancel := x.deadline()
-	w, err := open(opening, since)
+	w, err := x.Watchers.Prefix(opening, x.bucket, x.params.prefix, since)
 	cancel()
 	if err != nil {
 		return watchError(err)
@@ -195,7 +167,6 @@ func (x *request) stream(
 		request: x, control: http.NewResponseController(x.w), mark: since,
 		shown: map[string]string{}, ending: map[string]int64{},
 		events: x.wantsEvents(),
-		all:    x.bucket == "", beat: min(cmp.Or(x.params.beat, beatTime), beatTime),
 	}
 	x.status = http.StatusOK
 	x.lineFramed = true
@@ -217,8 +188,7 @@ const eventRetry = 2 * time.Second
 
 // wantsEvents reports whether the request is for a watch stream of server-sent events.
 func (x *request) wantsEvents() bool {
-	path := x.r.URL.Path
-	isStream := path == watchAllPath || strings.HasPrefix(path, watchPath)
+	isStream := strings.HasPrefix(x.r.URL.Path, watchPath)
 	return isStream && strings.Contains(x.r.Header.Get("Accept"), typeEvents[0])
 }
 
@@ -237,14 +207,10 @@ func (x *request) failWithEvent(p *api.Problem) {
 type stream struct {
 	*request
 	control *http.ResponseController
-	events  bool          // lines are server-sent events
-	all     bool          // the keys are those of all buckets, and come without values
-	beat    time.Duration // the longest silence
-	// since the request began: what was acknowledged earlier was sent before the mark; 0 = unknown
-	told  time.Duration
-	mark  string            // everything before it was sent
-	news  bool              // the client has got keys since its last mark
-	shown map[string]string // tags of what was sent lately; other owners tell of the same change
+	events  bool              // lines are server-sent events
+	mark    string            // everything before it was sent
+	news    bool              // the client has got keys since its last mark
+	shown   map[string]string // tags of what was sent lately; other owners tell of the same change
 	// keys to read again because a value expires, and when, in nanoseconds since 1970
 	ending map[string]int64
 }
@@ -255,18 +221,7 @@ func (s *stream) run(ctx context.Context, w *watch.Watcher) {
 	left := map[string]bool{} // keys to send
 	beat := false
 	said := time.Now() // the last mark
-	var asked time.Time
-	var told, took time.Duration
 	for pause := watchFirst; ; {
-		if s.all && time.Since(asked) > 20*took { // it takes long where there are many partitions
-			asked = time.Now()
-			told = time.Since(s.began) // before Behind, and that before Take: they may tell more
-			told -= w.Behind()
-			if age, follows := s.Links.Age(); follows { // this cluster has it from another one
-				told -= age
-			}
-			took = time.Since(asked)
-		}
 		news := w.Take()
 		if w.Deaf() {
 			return
@@ -277,7 +232,7 @@ func (s *stream) run(ctx context.Context, w *watch.Watcher) {
 		if news.Reset || len(left) > maxLeft {
 			clear(left)
 			clear(s.shown)
-			s.mark, s.told = news.Mark, 0
+			s.mark = news.Mark
 			s.begin()
 			s.buf = append(s.buf, `{"reset":true`...)
 			s.end(true)
@@ -289,7 +244,7 @@ func (s *stream) run(ctx context.Context, w *watch.Watcher) {
 			}
 		}
 		for key := range left {
-			if s.all && s.name(key) || !s.all && s.send(ctx, key) {
+			if s.send(ctx, key) {
 				delete(left, key)
 			}
 			if s.broken || ctx.Err() != nil {
@@ -297,13 +252,13 @@ func (s *stream) run(ctx context.Context, w *watch.Watcher) {
 			}
 		}
 		// many streams wake the processor at once: that is cheaper than one after the other
-		wait := s.beat - time.Duration(time.Now().UnixNano())%min(beatStep, s.beat/2)
+		wait := beatTime - time.Duration(time.Now().UnixNano())%beatStep
 		if len(s.ending) > 0 {
 			wait = min(wait, time.Second)
 		}
 		if len(left) > 0 { // their partitions lack a quorum; others must not wait for them
 			wait, pause = pause, min(2*pause, watchLast)
-			if time.Since(said) > s.beat { // or the client would take this node for dead
+			if time.Since(said) > beatTime { // or the client would take this node for dead
 				news := s.news
 				s.begin()
 				s.buf = append(s.buf, '{')
@@ -312,7 +267,8 @@ func (s *stream) run(ctx context.Context, w *watch.Watcher) {
 			}
 		} else {
 			said = time.Now()
-			pause, s.mark, s.told = watchFirst, news.Mark, told
+			pause = watchFirst
+			s.mark = news.Mark
 			if s.news || beat {
 				s.begin()
 				s.buf = append(s.buf, '{')
@@ -384,16 +340,6 @@ func unannouncedExpiry(o vclock.Object, now time.Time) (next int64) {
 	return next
 }
 
-// name sends the name of a key that follows that of its bucket. Reading it is up to the client.
-func (s *stream) name(key string) bool {
-	bucket, key, _ := strings.Cut(key, "\x00")
-	s.begin()
-	s.buf = append(api.AppendString(append(s.buf, `{"bucket":`...), bucket), `,"key":`...)
-	s.buf = api.AppendKey(s.buf, key)
-	s.end(false)
-	return true
-}
-
 // begin begins a line. Its JSON document follows, without the closing brace.
 func (s *stream) begin() {
 	if err := s.control.SetWriteDeadline(time.Now().Add(lineTime)); err != nil &&
@@ -412,13 +358,6 @@ func (s *stream) end(marked bool) {
 			s.buf = append(s.buf, ',')
 		}
 		s.buf = append(append(append(s.buf, `"mark":"`...), s.mark...), '"')
-		if told := s.told.Truncate(time.Millisecond); told > 0 {
-			s.buf = strconv.AppendFloat(append(s.buf, `,"told":`...), told.Seconds(), 'f', 3, 64)
-		}
-		if layout := s.Node.Layout(); s.all && layout != nil {
-			version, _ := layout.Settings()
-			s.buf = strconv.AppendUint(append(s.buf, `,"settings":`...), version, 10)
-		}
 	}
 	s.buf = append(s.buf, "}\n"...)
 	if s.events && marked {

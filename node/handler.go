@@ -46,10 +46,6 @@ func (h *handler) Call(
 		return h.node.history.Answer(body)
 	case peer.OpChanges:
 		return h.node.changes.Handle(body)
-	case peer.OpSums:
-		return h.node.sums.Handle(ctx, body)
-	case peer.OpFollow:
-		return h.node.follower.Handle(ctx, body)
 	}
 	return nil, fmt.Errorf("message type %d is unknown to this version", op)
 }

@@ -6,7 +6,6 @@ import (
 	"runtime/metrics"
 	"slices"
 
-	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/httpapi/history"
@@ -146,11 +145,7 @@ func (l *life) describe(s *history.State, store *storage.Stats) {
 			s.Waiting[l.nodeName(h.Target)] += h.Count
 		}
 	}
-	link := l.follower.Link()
-	s.Follows, s.Whole = link.Name, link.State == api.LinkFollowing
-	if link.Name == "" {
-		s.ReadOnly = link.ReadOnly
-	}
+	s.ReadOnly = httpapi.ReadOnlyReason(l.Layout())
 	s.DiskFull, s.Loss = store.Full, store.Damage
 	// a node that joins has no votes either, until it has everything
 	if store.Restored && store.Unsynced != 0 && s.Stable && l.isVoter() {

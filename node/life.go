@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/antientropy"
-	"github.com/rondodb/rondo/antientropy/follow"
-	"github.com/rondodb/rondo/antientropy/sums"
 	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/httpapi/history"
 	"github.com/rondodb/rondo/httpapi/port"
@@ -50,8 +48,6 @@ type life struct {
 	groups      groupCensus
 	changes     *watch.Source // of the store
 	watchers    *watch.Hub
-	sums        *sums.Cluster
-	follower    *follow.Follower
 	api         *httpapi.Server
 	bound       addresses // the gossip port may be 0
 	announced   addresses
@@ -150,7 +146,6 @@ func (l *life) open() (err error) {
 	l.loops.Go(func() { l.repairer.Run(ctx) })
 	l.loops.Go(func() { l.groups.run(ctx) })
 	l.loops.Go(func() { l.changes.Run(ctx, l.log, l.store.ExpiredSince) })
-	l.loops.Go(func() { l.follower.Run(ctx) })
 	l.loops.Go(func() {
 		if err := l.topology.Run(ctx); err != nil {
 			l.fail(fmt.Errorf("changes of the ring: %w", err))

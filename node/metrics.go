@@ -18,7 +18,6 @@ type sender = func(name string, value any, labels ...string)
 func (l *life) Metrics(send sender) {
 	status := l.repairer.Status()
 	l.sendCluster(send)
-	sendLink(send, l.follower.Link())
 	sendRing(send, l.Layout(), l.topology.LocalProgress(), l.store.NodeID())
 	l.sendPeers(send)
 	sendStore(send, l.store.Stats(), l.reopened)
@@ -34,6 +33,7 @@ func (l *life) sendCluster(send sender) {
 	ready, _ := l.Ready()
 	cluster, gossip := l.Cluster(), &l.members.Stats
 	send("rondo_ready", ready)
+	send("rondo_read_only", httpapi.ReadOnlyReason(l.Layout()) != "")
 	send("rondo_ring_version", cluster.Ring)
 	if last := httpapi.LastBackup(l.Layout()); last != nil {
 		send("rondo_backup_age_seconds", time.Since(*last).Seconds())
@@ -51,23 +51,6 @@ func (l *life) sendCluster(send sender) {
 	for k, n := range counts {
 		send("rondo_members", n, "health", k.health, "state", k.state)
 	}
-}
-
-// sendLink shows how far this cluster has copied another one. All of them always exist, so that
-// alerts can rely on them. Until everything has come once, the copy is as old as the link.
-func sendLink(send sender, l api.Link) {
-	age := 0.0
-	switch {
-	case l.Age != nil:
-		age = *l.Age
-	case l.Name != "":
-		age = time.Since(l.Since).Seconds()
-	}
-	send("rondo_link_age_seconds", age)
-	send("rondo_link_copied_keys_total", l.Copied)
-	send("rondo_link_failing", l.Error != "")
-	send("rondo_link_waiting_keys", l.Waiting)
-	send("rondo_read_only", l.ReadOnly != "")
 }
 
 // sendRing shows how far the ring change under way has come on this node. All of them always

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"crypto/tls"
 	"fmt"
 	"math/rand/v2"
@@ -10,9 +9,6 @@ import (
 	"strings"
 
 	"github.com/rondodb/rondo/antientropy"
-	"github.com/rondodb/rondo/antientropy/follow"
-	"github.com/rondodb/rondo/antientropy/sums"
-	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/httpapi/watch"
@@ -120,7 +116,6 @@ func (l *life) connect(peerListener net.Listener) (err error) {
 	l.watchers = watch.New(watch.Config{
 		Source: l.changes, Peers: l.client, Membership: l.members,
 		Replicas: func(bucket string) int { return l.buckets.Get(bucket).N },
-		Counts:   func() []int { _, used := l.buckets.ReplicaCounts(nil); return used },
 	})
 	l.repairer = antientropy.New(adjusted(l.config.machine, antientropy.Config{
 		Store: l.store, Peers: calls{l}, Membership: l.members, Name: l.nodeName,
@@ -149,7 +144,6 @@ func (l *life) connect(peerListener net.Listener) (err error) {
 		return fmt.Errorf("set up changes of the ring: %w", err)
 	}
 	handler.Replica = l.coordinator.Replica()
-	l.connectLinks()
 	handles, err := storage.FreeHandles()
 	if err != nil {
 		return err
@@ -167,7 +161,7 @@ func (l *life) connect(peerListener net.Listener) (err error) {
 		Anonymous: l.config.anonymous(), IsAdmin: isAdmin, Audit: l.config.audit(),
 		Slow:        l.config.Slow,
 		Coordinator: l.coordinator, Buckets: l.buckets, Node: l, Metrics: metrics,
-		Watchers: l.watchers, Links: l.follower, Sums: l.sums,
+		Watchers: l.watchers,
 		MaxValue: l.config.MaxValue, Version: Version(),
 		Logger: l.log, Ring: l.topology, Memory: inFlight, History: l.history,
 		Names:       names,
@@ -180,36 +174,6 @@ func (l *life) connect(peerListener net.Listener) (err error) {
 		return fmt.Errorf("set up API: %w", err)
 	}
 	return nil
-}
-
-// connectLinks builds the parts that compare this cluster with others, and follow them.
-func (l *life) connectLinks() {
-	load := &pacing.Load{
-		Pressure: l.coordinator.Pressure, Served: l.coordinator.Served, Flushing: l.store.Flushing,
-	}
-	l.sums = sums.New(sums.Config{
-		Store: l.store, Peers: l.client, Membership: l.members, Shown: l.coordinator.Shown,
-		Counts: func() []int { _, used := l.buckets.ReplicaCounts(nil); return used },
-		Now:    func() uint64 { return uint64(l.config.machine.now().UnixNano()) },
-		Rest:   load.Pieces(false).Next,
-	})
-	l.follower = follow.New(adjusted(l.config.machine, follow.Config{
-		Membership: l.members, Peers: l.client, Keys: l.coordinator, Logger: l.log,
-		Name: l.nodeName, Sums: l.sums.Range, Now: l.config.machine.now,
-		Settings: func(bucket string) api.Bucket {
-			return httpapi.SettingsOf(l.buckets.Get(bucket))
-		},
-		SetUp: func(ctx context.Context, bucket string, settings api.Bucket) error {
-			parsed, err := httpapi.ParseSettings(settings)
-			if err != nil {
-				return err
-			}
-			return l.buckets.Set(ctx, bucket, parsed)
-		},
-		Agree: func(ctx context.Context, change func([]byte) ([]byte, error)) error {
-			return l.topology.ChangePart(ctx, ring.Link, change)
-		},
-	}))
 }
 
 // certificates returns the source of certificates for HTTPS; nil = there is none. Clients that

@@ -24,7 +24,6 @@ import (
 	leveldb "github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/antientropy"
-	"github.com/rondodb/rondo/antientropy/follow"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 	"github.com/rondodb/rondo/gossip"
@@ -434,10 +433,6 @@ func (s *simulation) open(h *simHost) error {
 					*c = "" // thousands of runs would wait for the real disk
 				case *antientropy.Config:
 					repair.apply(c)
-				case *follow.Config:
-					c.Dial = func(ctx context.Context, _, addr string) (net.Conn, error) {
-						return handle.Dial(ctx, addr)
-					}
 				case *peer.Config:
 					c.Dial = s.dialPeer(handle)
 					c.Rand = rand.New(rand.NewPCG(seed, 2))

@@ -73,7 +73,7 @@ func TestLayoutGoldenBytes(t *testing.T) {
 	l = must(t)(l.AcceptLoss())
 	l = must(t)(l.WithBucketSettings([]byte("b")))
 	l = must(t)(l.WithLimit(7))
-	l = must(t)(l.WithPart(Link, []byte("l")))
+	l = must(t)(l.WithPart(ReadOnly, []byte("l")))
 	want = "01" + "0000000000000002" + "00000004" + "0003" + "0163" + placement +
 		"01" + "01" + "0000000000000000" + // change
 		"0001" + "00000000000000000000000000000001" + "0001" + "01" + "026e31" + "0161" + "00000000" + // pending

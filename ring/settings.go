@@ -23,7 +23,7 @@ type Part byte
 const (
 	Users      Part = 1 // who may use the HTTP API
 	LastBackup Part = 2 // when the last backup was complete
-	Link       Part = 3 // whether clients may write, and which cluster this one follows
+	ReadOnly   Part = 3 // why clients may not write, as plain text; absent = they may
 )
 
 // settings are agreed on by the members and distributed together with the ring.

@@ -195,27 +195,6 @@ groups:
           description: Renew the files in --http-cert and --http-key. No restart is needed.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations.md#https
 
-      - alert: RondoCopyOld
-        expr: max(rondo_link_age_seconds) > 60
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: The copy of another cluster is {{ $value | humanizeDuration }} old.
-          description: >-
-            Look at the line between the clusters, and at what "rondo link" says. While
-            everything comes for the first time, this counts from the beginning: wait.
-          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations.md#a-copy-in-another-region
-
-      - alert: RondoCopyFails
-        expr: max(rondo_link_failing) > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: Something is wrong with copying from another cluster.
-          description: >-
-            "rondo link" says what. Nodes try again all the time.
-          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations.md#a-copy-in-another-region
-
       - alert: RondoClockWrong
         expr: abs(rondo_clock_skew_seconds) > 10
         for: 10m

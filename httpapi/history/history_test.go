@@ -269,17 +269,14 @@ func TestEventsOfANodeThatJoins(t *testing.T) {
 	}
 }
 
-// The members agree to follow another cluster, to end that, and to let no client write. What was so
-// when a node started is no event.
-func TestEventsOfALink(t *testing.T) {
+// What was so when a node started is no event.
+func TestEventsOfReadOnly(t *testing.T) {
 	w, now := watcher{}, time.Now()
 	var got []string
 	for _, s := range []State{
 		{},
-		{Ring: 1, Stable: true, Follows: "us", Whole: true},
+		{Ring: 1, Stable: true, ReadOnly: "since the start"},
 		{Ring: 1, Stable: true, ReadOnly: "we move"},
-		{Ring: 1, Stable: true, Follows: "eu"},
-		{Ring: 1, Stable: true, Follows: "eu", Whole: true},
 		{Ring: 1, Stable: true, ReadOnly: "we move"},
 		{Ring: 1, Stable: true},
 	} {
@@ -291,12 +288,7 @@ func TestEventsOfALink(t *testing.T) {
 		}
 		now = now.Add(time.Minute)
 	}
-	want := []string{
-		"This cluster does not follow us any more.", "Clients may not write: we move.",
-		"This cluster follows eu.", "Everything has come from eu after 1m0s.",
-		"This cluster does not follow eu any more.", "Clients may not write: we move.",
-		"Clients may write again.",
-	}
+	want := []string{"Clients may not write: we move.", "Clients may write again."}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}

@@ -66,13 +66,6 @@ func describe(e *api.Event) {
 		e.Text = fmt.Sprintf("%s lacks data, and gets it back from other nodes%s.", name, because)
 	case dataRestored:
 		e.Mood, e.Text = mended, name+" has all its data again"+after+"."
-	case linkBegan:
-		e.Text = "This cluster follows " + humanize.Quote(e.Detail) + "."
-	case linkWhole:
-		e.Mood = mended
-		e.Text = "Everything has come from " + humanize.Quote(e.Detail) + after + "."
-	case linkEnded:
-		e.Text = "This cluster does not follow " + humanize.Quote(e.Detail) + " any more."
 	case readOnly:
 		e.Text = "Clients may not write" + because + "."
 	case writesAllowed:

@@ -24,9 +24,6 @@ const (
 	damageFound     = "damage_found"
 	dataLost        = "data_lost"
 	dataRestored    = "data_restored"
-	linkBegan       = "link_began"
-	linkWhole       = "link_whole" // everything has come once
-	linkEnded       = "link_ended"
 	readOnly        = "read_only"
 	writesAllowed   = "writes_allowed"
 	operatorAction  = "operator"
@@ -51,8 +48,6 @@ type State struct {
 	DiskFull bool
 	Loss     string // what is missing here, until other nodes have brought it back; "" = nothing
 	Damaged  uint64 // objects that were found damaged since the start
-	Follows  string // name of the cluster that this one follows; "" = none
-	Whole    bool   // everything has come from there once
 	ReadOnly string // why an operator lets no client write; "" = they may
 }
 
@@ -88,7 +83,6 @@ type watcher struct {
 	members     []string
 	full        episode
 	loss        episode
-	linked      episode // to another cluster
 }
 
 // look compares a state with the last one. failed counts the requests that failed in between.
@@ -107,10 +101,7 @@ func (w *watcher) look(now time.Time, s State, failed uint64) (events []api.Even
 		for _, n := range s.Nodes {
 			w.alive[n.ID] = n.Alive
 		}
-		w.state = State{
-			Ring: s.Ring, Stable: true, Damaged: s.Damaged, Follows: s.Follows, Whole: s.Whole,
-			ReadOnly: s.ReadOnly,
-		}
+		w.state = State{Ring: s.Ring, Stable: true, Damaged: s.Damaged, ReadOnly: s.ReadOnly}
 	}
 	w.nodes(now, s, add)
 	w.ring(now, s, add)
@@ -135,7 +126,7 @@ func (w *watcher) look(now time.Time, s State, failed uint64) (events []api.Even
 	}
 	w.disk(now, s, add)
 	if w.state.Ring != 0 { // before, this node did not know what the members have agreed on
-		w.link(now, s, add)
+		w.readOnly(s, add)
 	}
 	w.state = s
 	return events
@@ -229,23 +220,10 @@ func difference(before, after []string) string {
 	return strings.Join(parts, ", ")
 }
 
-// link finds changes of what this cluster follows, and of whether clients may write.
-func (w *watcher) link(now time.Time, s State, add adder) {
+// readOnly finds changes of whether clients may write.
+func (w *watcher) readOnly(s State, add adder) {
 	was := &w.state
-	if was.Follows != s.Follows {
-		if was.Follows != "" {
-			add(linkEnded, "", episode{}, api.Event{Detail: was.Follows})
-		}
-		if s.Follows != "" {
-			w.linked.since = now
-			add(linkBegan, "", episode{}, api.Event{Detail: s.Follows})
-		}
-	}
-	if s.Whole && (!was.Whole || was.Follows != s.Follows) {
-		add(linkWhole, "", w.linked, api.Event{Detail: s.Follows})
-	}
 	switch {
-	case s.Follows != "": // clients never write there
 	case s.ReadOnly != "" && s.ReadOnly != was.ReadOnly:
 		add(readOnly, "", episode{}, api.Event{Detail: s.ReadOnly})
 	case s.ReadOnly == "" && was.ReadOnly != "":

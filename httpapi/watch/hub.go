@@ -50,7 +50,6 @@ type Config struct {
 	Peers      Peers
 	Membership Membership
 	Replicas   func(bucket string) int // the n of a bucket
-	Counts     func() []int            // every n that a bucket has or had; nil = as Replicas says
 }
 
 // Hub hears from all nodes what changes, and tells the watchers of this one. It does nothing while
@@ -212,9 +211,9 @@ func (h *Hub) take(id ring.NodeID, q *question, a answer, sent time.Time) (chang
 		}
 		s := t.sources[id]
 		before := s.at
-		if s.id, s.next, s.at = n.id, n.next, sent; !a.more {
-			s.whole = sent
-		}
+		s.id = n.id
+		s.next = n.next
+		s.at = sent
 		if !n.known {
 			s.gap = time.Now()
 		}
@@ -222,7 +221,7 @@ func (h *Hub) take(id ring.NodeID, q *question, a answer, sent time.Time) (chang
 		switch {
 		case !t.started():
 			t.start(layout, replicas)
-		case !n.known && (b.name == everything || !t.covers(layout, replicas, before, id)):
+		case !n.known && !t.covers(layout, replicas, before, id):
 			h.resets.Add(1)
 			t.reset()
 		}

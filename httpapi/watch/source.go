@@ -48,16 +48,8 @@ func (s *Source) Changed(bucket, name string) {
 			r.add(name, maxRecent/len(*watched))
 			s.news.Ring()
 		}
-		if r := (*watched)[everything]; r != nil {
-			r.add(bucket+"\x00"+name, maxRecent/len(*watched))
-			s.news.Ring()
-		}
 	}
 }
-
-// everything stands for all buckets. Its changes are the names of buckets and keys, with a zero
-// byte between.
-const everything = ""
 
 // Handle answers another node's question for changes.
 func (s *Source) Handle(payload []byte) ([]byte, error) {

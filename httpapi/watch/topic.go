@@ -1,9 +1,6 @@
 package watch
 
 import (
-	"math"
-	"slices"
-	"sort"
 	"time"
 
 	"github.com/rondodb/rondo/ring"
@@ -32,7 +29,6 @@ type interest struct {
 type heard struct {
 	id, next uint64
 	at       time.Time // it has answered since
-	whole    time.Time // everything up to here was heard
 	gap      time.Time // some changes up to here may not have been heard
 }
 
@@ -79,25 +75,6 @@ func (t *topic) check(layout *ring.Layout, replicas int, now time.Time) {
 	}) {
 		t.fresh = now
 	}
-}
-
-// behind returns how long ago enough owners were heard of everything that had happened to them.
-func (t *topic) behind(layout *ring.Layout, replicas int, now time.Time) time.Duration {
-	times := make([]time.Time, 0, len(t.sources))
-	for _, s := range t.sources {
-		times = append(times, s.whole)
-	}
-	slices.SortFunc(times, func(a, b time.Time) int { return b.Compare(a) })
-	at := sort.Search(len(times), func(i int) bool {
-		return enough(layout, replicas, func(id ring.NodeID) bool {
-			s := t.sources[id]
-			return s != nil && !s.whole.Before(times[i])
-		})
-	})
-	if at == len(times) || times[at].IsZero() {
-		return math.MaxInt64
-	}
-	return now.Sub(times[at])
 }
 
 // covers reports whether what one node did after a time, and has forgotten, was heard from others:

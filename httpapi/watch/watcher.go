@@ -48,28 +48,6 @@ func (h *Hub) Prefix(ctx context.Context, bucket, prefix, mark string) (*Watcher
 	return h.watch(ctx, bucket, interest{prefix, false}, mark)
 }
 
-// All watches the keys of all buckets; see Prefix. Their names follow those of the buckets, with a
-// zero byte between. It begins anew whenever a node has forgotten what changed there, for a bucket
-// may have its keys on that node alone.
-func (h *Hub) All(ctx context.Context, mark string) (*Watcher, error) {
-	return h.watch(ctx, everything, interest{"", false}, mark)
-}
-
-// Behind returns an age: a watcher of All has been told of everything that was acknowledged
-// earlier. It is meant for some calls a second.
-func (w *Watcher) Behind() time.Duration {
-	w.hub.mu.Lock()
-	defer w.hub.mu.Unlock()
-	layout, now := w.hub.config.Membership.Layout(), time.Now()
-	behind := w.topic.behind(layout, w.hub.config.Replicas(everything), now)
-	if w.hub.config.Counts != nil {
-		for _, n := range w.hub.config.Counts() { // other owners have the keys of other buckets
-			behind = max(behind, w.topic.behind(layout, n, now))
-		}
-	}
-	return behind
-}
-
 // watch returns a watcher once it will hear of everything that is acknowledged from then on.
 func (h *Hub) watch(
 	ctx context.Context, bucket string, what interest, mark string,

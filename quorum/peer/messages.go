@@ -34,9 +34,7 @@ const (
 	OpReads      Op = 14 // Call: read many keys
 	OpHistory    Op = 15 // Call: what a node remembers
 	OpChanges    Op = 16 // Call: which keys have changed
-	OpSums       Op = 17 // Call: hashes over what a node shows
-	OpFollow     Op = 18 // Call: how far this cluster follows another one
-	OpBundle     Op = 19 // Call: coordinate many writes of a batch
+	OpBundle     Op = 17 // Call: coordinate many writes of a batch
 )
 
 var opNames = [...]string{
@@ -57,8 +55,6 @@ var opNames = [...]string{
 	OpReads:      "reads",
 	OpHistory:    "history",
 	OpChanges:    "changes",
-	OpSums:       "sums",
-	OpFollow:     "follow",
 	OpBundle:     "bundle",
 }
 

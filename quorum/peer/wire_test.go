@@ -57,8 +57,7 @@ func TestGoldenBytes(t *testing.T) {
 	for op, want := range map[Op]string{
 		0: "none", 1: "read", 2: "write", 3: "coordinate", 4: "list", 5: "layout", 6: "form",
 		7: "prepare", 8: "ping", 9: "refuse", 10: "exchange", 11: "standin", 12: "ring",
-		13: "batch", 14: "reads", 15: "history", 16: "changes", 17: "sums", 18: "follow",
-		19: "bundle", 77: "op 77",
+		13: "batch", 14: "reads", 15: "history", 16: "changes", 17: "bundle", 77: "op 77",
 	} {
 		if got := op.String(); got != want {
 			t.Errorf("op %d: got %q, want %q", op, got, want)

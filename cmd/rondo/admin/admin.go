@@ -225,39 +225,17 @@ func changeUser(
 	return do[api.User](ctx, c, r, document)
 }
 
-const linkPath = "/v1/link"
+const readOnlyPath = "/v1/cluster/read-only"
 
-// Link reads whether clients may write, and which cluster this one follows.
-func Link(ctx context.Context, c *client.Client) (*api.Link, error) {
-	return get[api.Link](ctx, c, linkPath)
-}
-
-// Follow has the cluster hold what another one holds.
-func Follow(ctx context.Context, c *client.Client, to api.LinkRequest) (*api.Link, error) {
-	return do[api.Link](ctx, c, client.Request{
-		Method: http.MethodPut, Path: linkPath, Timed: true,
-	}, to)
-}
-
-// Unfollow ends that at once. What has not come yet is missing.
-func Unfollow(ctx context.Context, c *client.Client) (*api.Link, error) {
-	return do[api.Link](ctx, c, client.Request{
-		Method: http.MethodDelete, Path: linkPath, Timed: true,
-	}, nil)
+// ReadOnly reads whether clients may write.
+func ReadOnly(ctx context.Context, c *client.Client) (*api.ReadOnly, error) {
+	return get[api.ReadOnly](ctx, c, readOnlyPath)
 }
 
 // SetReadOnly has all nodes refuse the writes of clients, and say why; "" = take them again.
-func SetReadOnly(ctx context.Context, c *client.Client, why string) (*api.Link, error) {
-	return do[api.Link](ctx, c, client.Request{
-		Method: http.MethodPut, Path: "/v1/cluster/read-only", Timed: true,
-	}, map[string]string{"why": why})
-}
-
-// Sums reads the hashes of a range of keys; "" = all. It needs the right to read all buckets.
-func Sums(ctx context.Context, c *client.Client, part string) (*api.Sums, error) {
-	return do[api.Sums](ctx, c, client.Request{
-		Path: "/v1/sums", Query: url.Values{"range": {part}}, Timed: true,
-	}, nil)
+func SetReadOnly(ctx context.Context, c *client.Client, why string) (*api.ReadOnly, error) {
+	r := client.Request{Method: http.MethodPut, Path: readOnlyPath, Timed: true}
+	return do[api.ReadOnly](ctx, c, r, map[string]string{"why": why})
 }
 
 const ringPath = "/v1/cluster/ring"

@@ -36,10 +36,6 @@ func (f *keyFlags) addTo(cmd *cobra.Command, writes bool) {
 	flags.BoolVar(&f.receipt, "receipt", false, "print on standard error what each replica did")
 	flags.BoolVar(&f.base64, "key-base64", false, "KEY is base64, for keys that hold any bytes")
 	f.options = shell.AddReplicaFlags(flags, !writes, writes)
-	if !writes {
-		flags.DurationVar(&f.options.MaxAge, "max-age", 0, "how old the answer may be in a "+
-			"cluster that follows another one (default: any age)")
-	}
 }
 
 func (f *keyFlags) addToWrite(s *shell.Session, cmd *cobra.Command) {

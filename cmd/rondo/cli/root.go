@@ -9,7 +9,6 @@ import (
 
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/cli/dev"
-	"github.com/rondodb/rondo/cmd/rondo/cli/link"
 	"github.com/rondodb/rondo/cmd/rondo/cli/ring"
 	"github.com/rondodb/rondo/cmd/rondo/cli/serve"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
@@ -59,8 +58,7 @@ func commandGroups(s *shell.Session) []commandGroup {
 		{"Operate a cluster:", []*cobra.Command{
 			newStatusCommand(s), newEventsCommand(s), newHealthCommand(s),
 			ring.New(s), ring.NewLeave(s),
-			newSafeToStopCommand(s),
-			link.New(s), link.NewReadOnly(s), link.NewDiff(s),
+			newSafeToStopCommand(s), newReadOnlyCommand(s),
 			newRepairCommand(s), newHintsCommand(s), newTombstonesCommand(s),
 			newAcceptLossCommand(s), newUserCommand(s), newAuthorityCommand(s),
 		}},

@@ -40,8 +40,8 @@ func TestSessions(t *testing.T) {
 			if strings.HasSuffix(file, "ring.txt") {
 				f.answer = growing().answer
 			}
-			if strings.HasSuffix(file, "link.txt") {
-				f.answer = (&linkStory{}).answer
+			if strings.HasSuffix(file, "read_only.txt") {
+				f.answer = (&readOnlyStory{}).answer
 			}
 			dir := t.TempDir()
 			var got strings.Builder

@@ -64,11 +64,11 @@ func newStatusCommand(s *shell.Session) *cobra.Command {
 // overview is the current state of the cluster.
 type overview struct {
 	api.Verdict
-	Phase   string                        `json:"phase,omitempty"`  // of the ring
-	Change  *api.RingProgress             `json:"change,omitempty"` // of the ring
-	Cluster *api.Cluster                  `json:"cluster"`
-	Nodes   []shell.NodeAnswer[*api.Node] `json:"nodes"`
-	Link    *api.Link                     `json:"link,omitempty"` // to another cluster
+	Phase    string                        `json:"phase,omitempty"`  // of the ring
+	Change   *api.RingProgress             `json:"change,omitempty"` // of the ring
+	Cluster  *api.Cluster                  `json:"cluster"`
+	Nodes    []shell.NodeAnswer[*api.Node] `json:"nodes"`
+	ReadOnly string                        `json:"read_only,omitempty"` // why clients may not write
 
 	partitions int          // of the ring
 	history    *api.History // of the last seconds
@@ -90,8 +90,8 @@ func look(ctx context.Context, s *shell.Session, c *client.Client, all bool) (ov
 	if now.history, err = admin.History(ctx, c, 10*time.Second); err != nil {
 		now.history = &api.History{} // the verdict matters more
 	}
-	if now.Link, err = admin.Link(ctx, c); err != nil { // likewise
-		now.Link = nil
+	if state, err := admin.ReadOnly(ctx, c); err == nil { // likewise
+		now.ReadOnly = state.Why
 	}
 	now.Verdict = verdict.Of(now.Cluster, ring, now.history.Nodes)
 	now.Phase, now.Change = ring.Phase, ring.Change
@@ -127,17 +127,15 @@ func (now *overview) exit(err error) error {
 	return shell.Fail(2, nil, "")
 }
 
-// sentences returns the verdict and, on lines of their own, the ring change, the link to another
-// cluster, and who is slow.
+// sentences returns the verdict and, on lines of their own, the ring change, why the cluster is
+// read-only, and who is slow.
 func (now *overview) sentences() string {
 	text := now.Sentence + "\n"
 	if now.RingSentence != "" {
 		text += now.RingSentence + "\n"
 	}
-	if now.Link != nil {
-		if about := verdict.LinkText(now.Link); about != "" {
-			text += about + "\n"
-		}
+	if now.ReadOnly != "" {
+		text += readOnlySentence(now.ReadOnly)
 	}
 	for _, name := range now.Slow {
 		text += shell.Quote(name) + " is slower than the others.\n"

@@ -24,7 +24,7 @@ export function page(redraw) {
   }
   return [
     h('div', { class: 'headline' }, headline(), h('p', { class: 'soft' }, repairs(), backup(c))),
-    link(c),
+    readOnly(),
     h('div', { class: 'overview' },
       h('section', { class: 'card' }, ringPicture(picked, pick)),
       h('div', { class: 'charts' },
@@ -90,23 +90,10 @@ function repairs() {
 const backup = (c) => c.last_backup
   && ` Your last backup is ${age((nodeTime() - Date.parse(c.last_backup)) / 1000)} old.`
 
-/** Whom this cluster follows, and whether clients may write. */
-function link(c) {
-  const l = now.link
-  if (!l?.name) {
-    return l?.read_only && h('section', { class: 'card', key: 'link' },
-      h('h2', { class: 'warn' }, 'Clients may not write'), h('p', {}, l.read_only))
-  }
-  const copying = l.state === 'copying'
-  return h('section', { class: 'card', key: 'link' },
-    h('h2', {}, `${l.name} → ${c.cluster}`),
-    h('p', {}, copying ? `This cluster copies ${l.name}, and answers no reads yet: ` +
-      `${plural(l.copied ?? 0, 'key')} copied, ${Math.floor(100 * (l.share ?? 0))} % compared.`
-      : l.age === undefined ? `This cluster follows ${l.name}. Nobody knows how old the copy is.`
-        : `This cluster follows ${l.name}. The copy is ${l.age < 60
-          ? ms(1000 * Math.max(l.age, 0.001)) : span(l.age)} old.`),
-    l.error && h('p', { class: 'bad' }, `Something is wrong: ${l.error}`),
-    h('p', { class: 'soft' }, `Clients write to ${l.name}, at ${list(l.nodes)}.`))
+/** Why clients may not write, if an operator has made the cluster read-only. */
+function readOnly() {
+  return now.readOnly && h('section', { class: 'card', key: 'read-only' },
+    h('h2', { class: 'warn' }, 'Clients may not write'), h('p', {}, now.readOnly))
 }
 
 const columns = [

@@ -8,7 +8,7 @@ export const now = {
   cluster: null, // GET /v1/cluster
   ring: null, // GET /v1/cluster/ring
   verdict: null, // GET /v1/cluster/verdict
-  link: null, // GET /v1/link
+  readOnly: null, // why clients may not write, from GET /v1/cluster/read-only
   seconds: [], // points of GET /v1/history
   minutes: [],
   nodes: new Map(), // the latest figures by node name
@@ -70,9 +70,9 @@ async function step() {
 async function cluster(mine) {
   const before = JSON.stringify(now.verdict)
   const verdict = get('/v1/cluster/verdict').then((v) => { now.verdict = v })
-  const link = get('/v1/link').then((l) => { now.link = l })
+  const readOnly = get('/v1/cluster/read-only').then((r) => { now.readOnly = r.why })
   const first = mine === 0 && members() // the first picture waits for nothing else
-  await Promise.all([verdict, link, first])
+  await Promise.all([verdict, readOnly, first])
   if (first || JSON.stringify(now.verdict) === before && mine % 10) return
   await Promise.all([members(), events()]) // which say why
 }

@@ -34,10 +34,8 @@ var allowedImports = map[string][]string{
 	"httpapi/history":     {"api", "internal/wire", "internal/humanize"},
 	"httpapi/web":         nil,
 	"httpapi/watch":       {"ring", "internal/pacing", "internal/wire"},
-	"antientropy/sums":    {"api", "ring", "storage/vclock", "internal/wire"},
-	"antientropy/follow":  {"api", "client", "quorum", "ring", "antientropy/sums", "storage/vclock", "internal/budget", "internal/pacing", "internal/secret"},
-	"httpapi":             {"api", "docs", "httpapi/port", "quorum", "storage/register", "antientropy/sums", "ring/topology", "storage/vclock", "ring", "httpapi/watch", "httpapi/web", "httpapi/auth", "internal/budget", "storage/fields", "internal/pacing", "httpapi/verdict"},
-	"node":                {"api", "docs", "storage/vclock", "ring", "quorum", "quorum/peer", "storage", "gossip", "httpapi/history", "httpapi", "httpapi/port", "antientropy", "antientropy/follow", "ring/paxos", "antientropy/sums", "ring/topology", "httpapi/watch", "httpapi/auth", "internal/budget", "internal/pacing", "internal/secret"},
+	"httpapi":             {"api", "docs", "httpapi/port", "quorum", "storage/register", "ring/topology", "storage/vclock", "ring", "httpapi/watch", "httpapi/web", "httpapi/auth", "internal/budget", "storage/fields", "internal/pacing", "httpapi/verdict"},
+	"node":                {"api", "docs", "storage/vclock", "ring", "quorum", "quorum/peer", "storage", "gossip", "httpapi/history", "httpapi", "httpapi/port", "antientropy", "ring/paxos", "ring/topology", "httpapi/watch", "httpapi/auth", "internal/budget", "internal/pacing", "internal/secret"},
 
 	"httpapi/port": nil,
 	"quorum": {
@@ -61,7 +59,7 @@ var allowedImports = map[string][]string{
 		"api", "client", "docs", "node", "ring/topology", "cmd/rondo/admin", "cmd/rondo/lab/load",
 		"httpapi/verdict",
 		"cmd/rondo/cli/shell",
-		"cmd/rondo/cli/dev", "cmd/rondo/cli/link", "cmd/rondo/cli/ring", "cmd/rondo/cli/serve",
+		"cmd/rondo/cli/dev", "cmd/rondo/cli/ring", "cmd/rondo/cli/serve",
 		"cmd/rondo/cli/transfer", "cmd/rondo/cli/verify",
 	},
 	"cmd/rondo/cli/backup":       {"api", "cmd/rondo/cli/backup/store", "internal/pacing"},
@@ -69,7 +67,6 @@ var allowedImports = map[string][]string{
 
 	"cmd/rondo/cli/shell":    {"api", "client", "httpapi/auth", "cmd/rondo/admin", "internal/secret", "internal/humanize"},
 	"cmd/rondo/cli/dev":      {"node", "cmd/rondo/lab/chaos", "cmd/rondo/lab/proc", "cmd/rondo/lab/verify", "cmd/rondo/cli/shell", "cmd/rondo/cli/serve", "cmd/rondo/cli/verify", "httpapi/web"},
-	"cmd/rondo/cli/link":     {"api", "client", "antientropy/sums", "cmd/rondo/admin", "cmd/rondo/cli/shell", "internal/pacing", "internal/secret", "httpapi/verdict"},
 	"cmd/rondo/cli/ring":     {"node", "ring/topology", "client", "cmd/rondo/cli/shell", "api", "cmd/rondo/admin", "httpapi/verdict"},
 	"cmd/rondo/cli/serve":    {"api", "node", "cmd/rondo/cli/shell", "cmd/rondo/admin"},
 	"cmd/rondo/cli/transfer": {"cmd/rondo/cli/backup", "cmd/rondo/cli/backup/store", "internal/budget", "internal/pacing", "client", "cmd/rondo/cli/shell", "api", "cmd/rondo/admin"},
@@ -112,7 +109,7 @@ var libraries = map[string]string{
 
 // standardOnly are packages that import the standard library and what allowedImports says, nothing else.
 var standardOnly = []string{
-	"api", "storage/vclock", "ring/paxos", "ring/topology", "httpapi/history", "httpapi/watch", "antientropy/sums", "antientropy/follow", "httpapi/web",
+	"api", "storage/vclock", "ring/paxos", "ring/topology", "httpapi/history", "httpapi/watch", "httpapi/web",
 	"quorum", "storage/document",
 	"quorum/health", "quorum/tally",
 	"antientropy",

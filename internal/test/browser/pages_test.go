@@ -137,30 +137,16 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// A cluster that follows another one says so, how old it is, and what is wrong. The other one says
-// that its clients may not write, and how old its last backup is.
-func TestCopy(t *testing.T) {
-	source, copies := cluster(t, 1, nil)[0].URL(), cluster(t, 1, nil)[0].URL()
-	request(t, "PUT", source+"/v1/kv/carts/bob", `["tea"]`)
-	request(t, "PUT", source+"/v1/cluster/backup", fmt.Sprintf(`{"ended":%q}`,
+// The first page says that clients may not write, and how old the last backup is.
+func TestReadOnlyAndBackupAge(t *testing.T) {
+	node := cluster(t, 1, nil)[0].URL()
+	request(t, "PUT", node+"/v1/cluster/backup", fmt.Sprintf(`{"ended":%q}`,
 		time.Now().Add(-26*time.Hour).UTC().Format(time.RFC3339)))
-	request(t, "PUT", copies+"/v1/link", fmt.Sprintf(`{"name":"eu","nodes":[%q]}`, source))
-	request(t, "PUT", source+"/v1/cluster/read-only", `{"why":"we move to another region"}`)
-	b := open(t, copies)
-	b.shows("eu → shop")
-	b.until(`/The copy is [0-9.]+ m?s old/.test(document.getElementById('page').innerText)`)
-	b.shows("This cluster follows eu.") // as an event
-	for _, width := range []int64{1280, 390} {
-		b.look("light", width)
-		if wrong := eval[string](b, check); wrong != "" {
-			t.Errorf("%d pixels:\n%s", width, wrong)
-		}
-		b.shot(fmt.Sprintf("copy-%d", width))
-	}
-	b = open(t, source)
+	request(t, "PUT", node+"/v1/cluster/read-only", `{"why":"maintenance until 10:00 UTC"}`)
+	b := open(t, node)
 	b.shows("Your last backup is 26 hours old.")
 	b.shows("Clients may not write")
-	b.shows("we move to another region")
+	b.shows("maintenance until 10:00 UTC")
 	b.shot("read-only")
 }
 

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -134,4 +135,19 @@ func (k *kitchen) hasCarts() {
 	if got := k.backups.sum("carts"); got != k.carts {
 		k.t.Errorf("the carts are %s, want %s", got, k.carts)
 	}
+}
+
+// connect returns a client for all these nodes that starts at the first one.
+func connect(t *testing.T, nodes ...*process) *client.Client {
+	t.Helper()
+	config := client.Config{Timeout: 5 * time.Second}
+	for _, p := range nodes {
+		config.Nodes = append(config.Nodes, p.url)
+	}
+	c, err := client.New(config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	return c.Prefer(0)
 }

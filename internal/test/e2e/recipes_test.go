@@ -44,7 +44,6 @@ url()     { "$HELPER" url "$1"; }
 setting() { "$HELPER" setting "$1" "$2"; }
 secret()  { "$HELPER" secret "$1" < "$2"; }
 backups() { echo "$BACKUPS"; }
-clients() { "$HELPER" clients "$1"; }
 `
 
 func init() {
@@ -114,7 +113,6 @@ type place struct {
 	before  func(k *kitchen)    // what has happened; nil = nothing
 	after   []string            // the owners in the end
 	more    func(k *kitchen)    // what else must hold in the end; nil = nothing
-	copies  bool                // m1, m2 and m3 are another cluster; see region
 	closed  bool                // the nodes have a cluster secret, and so has who runs the recipe
 	// requests that may fail because a node is killed, or closes a connection while one is on its
 	// way
@@ -151,8 +149,6 @@ var places = map[string]place{
 		members: 3, before: (*kitchen).deleteCarts, after: []string{"n1", "n2", "n3"},
 		more: (*kitchen).hasCarts,
 	},
-	"Move to another region without downtime": {members: 3, copies: true},
-	"A region is gone":                        {members: 3, copies: true, before: (*kitchen).loseRegion},
 	"Lose a zone": {
 		members: 6, zones: true, before: func(k *kitchen) { k.kill("n5", "n6") },
 		after: []string{"n1", "n2", "n3", "n4", "n5", "n6"}, inHand: 16,
@@ -166,8 +162,7 @@ type kitchen struct {
 	nodes   []*process
 	clients *clients
 	backups *backups
-	carts   string  // a digest of what was deleted
-	region  *region // nil = there is only one cluster
+	carts   string // a digest of what was deleted
 	mu      sync.Mutex
 	newer   map[string]bool // that were given the newer program
 }
@@ -200,11 +195,7 @@ func TestRecipes(t *testing.T) {
 		seen[r.name] = true
 		t.Run(r.name, func(t *testing.T) {
 			t.Parallel()
-			if k := newKitchen(t, p); p.copies {
-				k.cookInTwoRegions(r.script)
-			} else {
-				k.cook(r.script)
-			}
+			newKitchen(t, p).cook(r.script)
 		})
 	}
 	if len(seen) != len(places) {
@@ -297,9 +288,7 @@ func (k *kitchen) run(script string) {
 	}
 	var urls []string
 	for _, p := range k.nodes {
-		if k.region == nil || !slices.Contains(k.region.copies, p) {
-			urls = append(urls, strings.TrimPrefix(p.url, "http://"))
-		}
+		urls = append(urls, strings.TrimPrefix(p.url, "http://"))
 	}
 	cmd := exec.CommandContext(ctx, "bash", "-euo", "pipefail", "-c", words+script)
 	cmd.Dir = t.TempDir() // a recipe may leave files
@@ -337,10 +326,6 @@ func (k *kitchen) serve(w http.ResponseWriter, r *http.Request) {
 	defer k.mu.Unlock()
 	word, name, _ := strings.Cut(strings.Trim(r.URL.Path, "/"), "/")
 	name, setting, _ := strings.Cut(name, "/")
-	if word == "clients" {
-		k.region.send(strings.Split(name, ","))
-		return
-	}
 	p := k.named(name)
 	if p == nil {
 		http.Error(w, "there is no machine "+name, http.StatusNotFound)

@@ -116,8 +116,7 @@ var advice = map[api.Code]string{
 	api.CodeOutcomeForgotten:   "get the key to see whether it has the change",
 	api.CodeConflict: "this cannot be done at present: rondo ring status and rondo buckets show " +
 		"why",
-	api.CodeReadOnly: "rondo link shows which cluster this one follows",
-	api.CodeTooOld:   "rondo link shows how far the copy is",
+	api.CodeReadOnly: "rondo read-only off makes the cluster accept writes again",
 	api.CodeNodeNotFound: "rondo status lists the nodes; a node that was just started appears " +
 		"within seconds",
 	api.CodeUserNotFound:  "rondo user shows who there is",
@@ -158,9 +157,6 @@ func nextStep(cmd *cobra.Command, err error) string {
 	name := cmd.Name()
 	code, writes := problem.Code, name == "put" || name == "patch" || name == "delete"
 	switch {
-	case cmd.HasParent() && cmd.Parent().Name() == "link" && (code == api.CodeInvalidArgument ||
-		code == api.CodeConflict || code == api.CodeQuorumUnavailable):
-		return "" // about the other cluster, as the detail says
 	case name == "patch" && problem.Outcome == api.Unknown:
 		return "the patch may have been applied: read the key before you repeat it, or $add may count twice; in a linearizable bucket, --once makes retries safe"
 	case writes && problem.Outcome == api.Unknown:

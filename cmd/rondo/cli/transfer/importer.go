@@ -301,8 +301,7 @@ func (r refused) Unwrap() error { return r.error }
 func refusesAll(err error) bool {
 	var e *client.Error
 	return errors.As(err, new(refused)) || errors.As(err, &e) &&
-		(e.Status == http.StatusUnauthorized || e.Code == api.CodeReadOnly ||
-			e.Code == api.CodeWrongCluster)
+		(e.Status == http.StatusUnauthorized || e.Code == api.CodeReadOnly)
 }
 
 func isForbidden(err error) bool {

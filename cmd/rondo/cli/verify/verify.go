@@ -49,8 +49,6 @@ func New(s *shell.Session) *cobra.Command {
 			"linearizable, expiring (default: all but the last)")
 	f.options = shell.AddReplicaFlags(flags, true, true)
 	flags.StringVar(&c.Bucket, "bucket", "verify", "`BUCKET` to use; one that keeps siblings")
-	flags.StringSliceVar(&c.Copies, "copy", nil,
-		"`ADDRESS`es of nodes of a cluster that follows this one: clients also read there")
 	flags.BoolVar(&c.Stick, "stick", false,
 		"each client stays with one node, and moves on only if that fails (default: any node, at "+
 			"random)")

@@ -93,9 +93,6 @@ type Op struct {
 	// Final marks a read after all faults were over and all replicas had time to agree, through a
 	// quorum or from one replica alone. All final reads of a key must show the same.
 	Final bool `json:"final,omitempty"`
-	// Copy marks a read in a cluster that follows the one with the writes. It may show a version
-	// beside one that replaced it, until the copying of the key is complete.
-	Copy bool `json:"copy,omitempty"`
 	// Digest belongs to a final read from one replica alone, which Node names. Two digests are
 	// equal if and only if the stored objects are, including what no answer shows, such as deletes.
 	// "" = not taken; a replica that holds nothing needs a digest of its own.

@@ -312,7 +312,7 @@ func (h *history) coverShown(op, invoked int) bounds {
 	}
 	for _, n := range numbers {
 		for _, by := range numbers {
-			if h.past[by].least.has(n) && (!o.Copy || o.Final) {
+			if h.past[by].least.has(n) {
 				h.blame(Stale,
 					fmt.Sprintf("%s is shown beside %s, which replaced it", h.name(n), h.name(by)),
 					op, h.writes[n], h.writes[by])

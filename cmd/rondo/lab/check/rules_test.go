@@ -20,7 +20,6 @@ func TestReceiptsDigestsAndSets(t *testing.T) {
 		return final(o)
 	}
 	weak := func(o Op) Op { o.Strict = false; return o }
-	copied := func(o Op) Op { o.Strict, o.Copy, o.Session = false, true, "s"; return o }
 	unknown := func(o Op) Op { o.Outcome, o.ContextOut = Unknown, ""; return o }
 	a, b := add(0, "u", "a", Fresh, "1"), add(10, "u", "b", "1", "2") // b replaces a and carries it
 	values := func(v ...string) []string { return v }
@@ -78,18 +77,6 @@ func TestReceiptsDigestsAndSets(t *testing.T) {
 		{"older than its context, which it gives back", []Op{
 			put(0, "a", "x", Fresh, "1"), put(10, "a", "y", "1", "2"),
 			with(get(20, "b", "2", "x"), func(o *Op) { o.Strict, o.ContextIn = false, "2" }),
-		}, []Rule{Session}},
-		{"a copy that is being made may show both", []Op{
-			put(0, "a", "x", Fresh, "1"), put(10, "a", "y", "1", "2"),
-			copied(get(20, "b", "", "x", "y")),
-		}, nil},
-		{"a copy may be old", []Op{
-			put(0, "a", "x", Fresh, "1"), put(10, "a", "y", "1", "2"),
-			copied(get(20, "b", "", "x")),
-		}, nil},
-		{"a copy must not grow older", []Op{
-			put(0, "a", "x", Fresh, "1"), put(10, "a", "y", "1", "2"),
-			copied(get(20, "b", "", "y")), copied(get(30, "b", "", "x")),
 		}, []Rule{Session}},
 		{"the same by the client who wrote", []Op{
 			put(0, "a", "x", Fresh, "1"), put(10, "a", "y", "1", "2"),

@@ -19,7 +19,7 @@ func (h *history) staleness(s *Staleness) []time.Duration {
 	slices.SortStableFunc(acknowledged, func(a, b int) int { return cmp.Compare(at(a), at(b)) })
 	var ages []time.Duration
 	for i, o := range h.ops {
-		if o.Kind != Read || o.Outcome != OK || o.Strict || o.Linearizable || o.Final || o.Copy ||
+		if o.Kind != Read || o.Outcome != OK || o.Strict || o.Linearizable || o.Final ||
 			o.ContextIn != "" {
 			continue
 		}

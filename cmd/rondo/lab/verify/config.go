@@ -37,8 +37,6 @@ type Config struct {
 	Names []string // names of the nodes, for histories; nil = host:port
 	// Client has the credentials, and what the nodes must prove. Its other fields do not count.
 	Client client.Config
-	// Copies are nodes of a cluster that follows this one. Clients also read there.
-	Copies []string
 	// Dial replaces TCP, for clusters that are not on a network; nil = TCP.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// must resolve to siblings; "" = "verify". Counters and Ranges use buckets beside it, with the

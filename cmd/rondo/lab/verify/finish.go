@@ -63,7 +63,6 @@ func (v *Verifier) Finish(ctx context.Context) (*Result, error) {
 			}
 		}
 		r.NotRead = append(r.NotRead, v.finalReads(ctx, by, readable)...)
-		r.NotRead = append(r.NotRead, v.finalCopies(ctx)...)
 		v.startPhase(PhaseJudge, 0)
 		r.History = v.record.History()
 		r.Summary, r.Report = check.Summarize(r.History)

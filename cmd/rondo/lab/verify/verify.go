@@ -3,7 +3,6 @@ package verify
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,8 +15,7 @@ import (
 type Verifier struct {
 	config  Config
 	targets []*target
-	copies  []*target // of a cluster that follows this one
-	main    *bucket   // of most workloads
+	main    *bucket // of most workloads
 	pools   []*pool
 	record  *record
 	loads   int
@@ -42,10 +40,6 @@ func New(config Config) (*Verifier, error) {
 		}
 		v.targets = append(v.targets, t)
 	}
-	var err error
-	if v.copies, err = newCopies(v.config); err != nil {
-		return nil, fmt.Errorf("configure verify: %w", err)
-	}
 	v.main = &bucket{name: config.Bucket}
 	for _, w := range config.Workloads {
 		in := v.main
@@ -61,7 +55,7 @@ func New(config Config) (*Verifier, error) {
 
 // Close drops the connections. Call it after Load and Finish have returned.
 func (v *Verifier) Close() {
-	for _, t := range slices.Concat(v.targets, v.copies) {
+	for _, t := range v.targets {
 		t.client.Close()
 	}
 }
@@ -102,13 +96,7 @@ func (v *Verifier) Load(ctx context.Context) error {
 				full[i] = w.full
 			})
 		}
-		reading, stop := context.WithCancel(ctx)
-		defer stop()
-		var readers sync.WaitGroup
-		readers.Go(func() { v.readCopies(reading) })
 		clients.Wait()
-		stop()
-		readers.Wait()
 		if full[0] {
 			v.Note(fmt.Sprintf("the history is full with %d operations: the load ends", MaxOps))
 		}

@@ -64,7 +64,6 @@ func TestPass(t *testing.T) {
 		{"values expire", func(c *Config) { c.TTL, c.Skew = time.Second, 10*time.Millisecond }, 4},
 		{"stand-ins", func(c *Config) { c.SloppyPercent = 50 }, 4},
 		{"only stand-ins", func(c *Config) { c.Options.Sloppy = new(true) }, 4},
-		{"a copy is read too", func(c *Config) { c.Copies = c.Nodes }, 4},
 		{"nobody reads in the end", func(c *Config) { c.Quiet = true }, 4},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -1,7 +1,8 @@
-package link
+package cli
 
 import (
 	"errors"
+	"strings"
 
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/admin"
@@ -9,28 +10,31 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// NewReadOnly returns the command "rondo read-only".
-func NewReadOnly(s *shell.Session) *cobra.Command {
+// newReadOnlyCommand returns the command "rondo read-only".
+func newReadOnlyCommand(s *shell.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "read-only",
 		Short: "Show whether clients may write, and change that",
 		Args:  cobra.NoArgs,
 		RunE: s.Ask(func(cmd *cobra.Command, _ []string, c *client.Client) error {
-			l, err := admin.Link(cmd.Context(), c)
+			state, err := admin.ReadOnly(cmd.Context(), c)
 			if err != nil {
 				return err
 			}
-			return s.Show(l, writers(l)+"\n")
+			return s.Show(state, readOnlySentence(state.Why))
 		}),
 	}
 	s.AddOutput(cmd.PersistentFlags(), "table", "json (the node's answer)")
 	set := func(cmd *cobra.Command, c *client.Client, why string) error {
-		l, err := admin.SetReadOnly(cmd.Context(), c, why)
+		state, err := admin.SetReadOnly(cmd.Context(), c, why)
 		if err != nil {
 			return err
 		}
-		noteUnreached(s, l)
-		return s.Show(l, writers(l)+"\n")
+		if len(state.Unreached) > 0 {
+			s.Note("note: %s did not answer, and will know this once the other members reach them",
+				shell.AndList(state.Unreached))
+		}
+		return s.Show(state, readOnlySentence(state.Why))
 	}
 	on := &cobra.Command{
 		Use: "on", Short: "Have all nodes refuse the writes of clients", Args: cobra.NoArgs,
@@ -50,4 +54,12 @@ func NewReadOnly(s *shell.Session) *cobra.Command {
 	}
 	cmd.AddCommand(on, off)
 	return cmd
+}
+
+// readOnlySentence returns a line that says whether clients may write, and if not, why.
+func readOnlySentence(why string) string {
+	if why == "" {
+		return "Clients may write.\n"
+	}
+	return "Clients may not write: " + strings.TrimSuffix(why, ".") + ".\n"
 }

@@ -1,0 +1,158 @@
+package httpapi
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/ring"
+)
+
+// readOnly has every node refuse writes, or take them again.
+func (c *client) readOnly(why string) {
+	c.t.Helper()
+	body, err := json.Marshal(map[string]string{"why": why})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	var now api.ReadOnly
+	read := func(a Answer) {
+		c.t.Helper()
+		now = api.ReadOnly{}
+		if err := json.Unmarshal(a.Body, &now); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+	read(c.want(200, put("/v1/cluster/read-only", string(body))))
+	end := time.Now() // all nodes know it, but for those that were too busy to say so
+	if len(now.Unreached) > 0 {
+		end = end.Add(20 * time.Second)
+	}
+	for node := range c.nodes {
+		for read(c.at(node, get("/v1/cluster/read-only"))); now.Why != why; time.Sleep(time.Millisecond) {
+			if time.Now().After(end) {
+				c.t.Fatalf("node %d has not heard of %s: %+v", node, body, now)
+			}
+			read(c.at(node, get("/v1/cluster/read-only")))
+		}
+	}
+}
+
+func testReadOnly(c *client) {
+	bucket := fresh("closed-")
+	path, settings := "/v1/kv/"+bucket, "/v1/buckets/"+bucket
+	c.want(200, put(path+"/there", `{"a":1}`))
+	const why = "we move to eu: write to https://eu.example:7070"
+	c.readOnly(why)
+	defer c.readOnly("")
+	for _, r := range []Request{
+		put(path+"/new", "1"),
+		{Method: http.MethodPatch, Target: path + "/there", Body: []byte(`{"a":2}`)},
+		del(path + "/there"),
+		del(path + "?prefix="),
+		put(settings, `{"ttl":"1h"}`),
+		del(settings),
+	} {
+		var p Problem
+		a := c.want(409, r)
+		if err := json.Unmarshal(a.Body, &p); err != nil || p.Code != "read_only" ||
+			p.Detail != why || p.Outcome != "not_applied" {
+			c.t.Errorf("%s %s: got %s", r.Method, r.Target, a.Body)
+		}
+	}
+	a := c.want(200, Request{Method: http.MethodPost, Target: path, Body: []byte(
+		`[{"put":"new","value":1},{"get":"there"},{"delete":"there"},{"patch":"x","value":{}}]`,
+	)})
+	var all api.Results
+	if err := json.Unmarshal(a.Body, &all); err != nil || len(all.Results) != 4 {
+		c.t.Fatalf("%v: %s", err, a.Body)
+	}
+	for i, r := range all.Results {
+		if i == 1 && r.Status != 200 ||
+			i != 1 && (r.Code != api.CodeReadOnly || r.Detail != why) {
+			c.t.Errorf("operation %d: got %+v", i, r)
+		}
+	}
+	c.want(404, get(path+"/new"))
+	if got := c.want(200, get(path+"/there?raw=true")).Body; string(got) != `{"a":1}` {
+		c.t.Errorf("the key is now %s", got)
+	}
+	c.readOnly("")
+	c.want(200, put(path+"/new", "1"))
+	for _, body := range []string{"", "{}", `{"why":1}`, `{"why":null}`, `{"who":""}`} {
+		c.refused(put("/v1/cluster/read-only", body), "")
+	}
+}
+
+// setReadOnly flips the read-only switch of a fake node. It may be called from any goroutine.
+func setReadOnly(t *testing.T, f *replica, why string) {
+	layout, err := f.layout.Load().WithPart(ring.ReadOnly, []byte(why))
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	f.layout.Store(layout)
+}
+
+// What began while clients could write ends once they may not: a body that comes slowly, and the
+// deletion of many keys.
+func TestReadOnlyEndsWhatHasBegun(t *testing.T) {
+	f := newReplica(t)
+	for i := range 3 * api.MaxPage {
+		f.objects[ring.NewKey("b", fmt.Sprint(i))] = oneValue("1")
+	}
+	end := func() { setReadOnly(t, f, "we move") }
+	url, _ := serve(t, f, func(c *Config) { c.Coordinator = listings{f, end} })
+	_, body := call(t, "DELETE", url+"/v1/kv/b?prefix=", "")
+	if !strings.Contains(body, fmt.Sprintf(`"deleted":%d,`, api.MaxPage)) ||
+		!strings.Contains(body, "we move") {
+		t.Errorf("the deletion ended with %s", body)
+	}
+	setReadOnly(t, f, "")
+	slow, rest := io.Pipe()
+	go func() {
+		_, _ = rest.Write([]byte("1")) // the node has begun to read it
+		time.Sleep(50 * time.Millisecond)
+		end()
+		_, _ = rest.Write([]byte("2"))
+		_ = rest.Close()
+	}()
+	r, err := http.NewRequest(http.MethodPut, url+"/v1/kv/b/slow", slow)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if resp, body := send(t, r); resp.StatusCode != http.StatusConflict {
+		t.Errorf("a slow body: got %d %s", resp.StatusCode, body)
+	}
+}
+
+// A write that ends after clients may not write is not acknowledged: a backup may have begun
+// without it.
+func TestReadOnlyMeetsWrites(t *testing.T) {
+	f := newReplica(t)
+	f.put = func(
+		_ context.Context, _ ring.Key, _ quorum.Value, _ quorum.WriteOptions,
+	) (quorum.WriteResult, error) {
+		setReadOnly(t, f, "we move")
+		return quorum.WriteResult{}, nil
+	}
+	url, _ := serve(t, f, nil)
+	for _, r := range [][3]string{
+		{"PUT", "/v1/kv/b/k", "1"},
+		{"DELETE", "/v1/kv/b/k", ""},
+		{"POST", "/v1/kv/b", `[{"put":"k","value":1}]`},
+	} {
+		setReadOnly(t, f, "")
+		_, body := call(t, r[0], url+r[1], r[2])
+		if !strings.Contains(body, `"outcome":"unknown"`) || !strings.Contains(body, "we move") {
+			t.Errorf("%s: got %s", r[0], body)
+		}
+	}
+}
