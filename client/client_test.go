@@ -13,10 +13,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/rondodb/rondo/api"
 	"pgregory.net/rapid"
+
+	"github.com/rondodb/rondo/api"
 )
 
 // serve starts a server and a client for it, with more nodes before it if given. The handler does
@@ -385,6 +387,10 @@ func TestGroupNeedsTheDelimiter(t *testing.T) {
 
 // Nothing was sent where no connection came about, whatever the reason: the next node is asked.
 func TestNoConnectionMeansNotApplied(t *testing.T) {
+	synctest.Test(t, testNoConnectionMeansNotApplied) // the deadline must not pass before n1 has refused
+}
+
+func testNoConnectionMeansNotApplied(t *testing.T) {
 	reason := errors.New("no way there")
 	c, err := New(Config{
 		Nodes: []string{"n1", "n2"},
@@ -399,6 +405,7 @@ func TestNoConnectionMeansNotApplied(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	defer c.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
 	_, err = c.Prefer(0).Put(ctx, "b", "k", nil)

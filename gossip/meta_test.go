@@ -66,12 +66,12 @@ func TestMetaRoundTrip(t *testing.T) {
 func TestMetaGoldenBytes(t *testing.T) {
 	m := meta{
 		Flags: flagJoins, Weight: 2, Expect: 3, Partitions: 256, LayoutVersion: 4, LayoutHash: 5,
-		Settings: 6, FreshSet: 7, Process: 8, Protocol: 1, Name: "n", Zone: "z", HTTPAddr: "h:1",
+		Settings: 6, FreshSet: 7, Process: 8, Epoch: 9, Protocol: 1, Name: "n", Region: "r", Zone: "z", HTTPAddr: "h:1",
 		PeerAddr: "p:2", Version: "v", ClusterID: "c", Secret: "abcd",
 	}
 	const want = "01" + "04" + "0002" + "0003" + "00000100" + "0000000000000004" + "0000000000000005" +
-		"0000000000000006" + "0000000000000007" + "0000000000000008" + "01" +
-		"016e" + "017a" + "03683a31" + "03703a32" + "0176" + "0163" + "0100" + "0461626364"
+		"0000000000000006" + "0000000000000007" + "0000000000000008" + "0000000000000009" + "01" +
+		"016e" + "0172" + "017a" + "03683a31" + "03703a32" + "0176" + "0163" + "0100" + "0461626364"
 	b := m.append(nil, 1)
 	if got := hex.EncodeToString(b); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)

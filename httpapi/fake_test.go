@@ -496,7 +496,7 @@ func (f *replica) Layout() *ring.Layout {
 
 func (f *replica) Formed() <-chan struct{} { return f.formed }
 func (f *replica) Cluster() api.Cluster {
-	v := api.Cluster{Name: "test", Ring: 1}
+	v := api.Cluster{Name: "test", Ring: 1, Regions: []api.Region{}}
 	for _, m := range f.layout.Load().Members() {
 		v.Members = append(v.Members, api.Member{
 			Name: m.Name, ID: string(m.ID), HTTP: "127.0.0.1:1", Peer: "127.0.0.1:2",

@@ -123,8 +123,9 @@ func TestPrefixDeleteOptions(t *testing.T) {
 		w      quorum.Level
 		sloppy quorum.Choice
 	}{
-		{quorum.Bucket{N: 3, W: 1, Sloppy: true}, quorum.Quorum, quorum.No},
-		{quorum.Bucket{N: 5, W: 4}, quorum.Unset, quorum.No},
+		{quorum.Bucket{N: 3, W: 1, Sloppy: true}, quorum.EachQuorum, quorum.No},
+		{quorum.Bucket{N: 5, W: 4}, quorum.EachQuorum, quorum.No},
+		{quorum.Bucket{N: 3, W: quorum.Quorum, Linear: true}, quorum.Unset, quorum.No},
 		{quorum.Bucket{N: 3, W: quorum.All}, quorum.Unset, quorum.No},
 	} {
 		if got := prefixDeleteOptions(c.bucket); got.W != c.w || got.Sloppy != c.sloppy {

@@ -192,7 +192,7 @@ func (x *request) emptyPage(ctx context.Context, cursor string) (int, string, er
 // version that the listing has found, and the key would survive.
 func prefixDeleteOptions(bucket quorum.Bucket) quorum.WriteOptions {
 	options := quorum.WriteOptions{Sloppy: quorum.No}
-	if !bucket.Linear && bucket.W != quorum.All && bucket.W.Count(bucket.N) <= quorum.EachQuorum.Count(bucket.N) {
+	if !bucket.Linear && bucket.W != quorum.All {
 		options.W = quorum.EachQuorum
 	}
 	return options

@@ -44,7 +44,7 @@ func testRingChanges(c *client) {
 		`{"add":null}`,
 		`{"add":[null]}`, `{"add":[""]}`, `{"add":[4]}`, `{"add":["x"],"add":["y"]}`,
 		`{"Add":["x"]}`,
-		`{"remove":{"n1":true}}`, `{"add":["x"],"force":true}`, `{"add":["x"]} {}`,
+		`{"remove":{"n1":true}}`, `{"add":["x"],"urgent":true}`, `{"add":["x"]} {}`,
 		`{"add":["x"],"dry_run":1}`, `{"add":["x"],"dry_run":"true"}`,
 		`{"add":["x"],"dry_run":null}`,
 		`{"add":["x"],"plan":7}`, `{"add":["x"],"plan":null}`, "{\"add\":[\"\xff\"]}",

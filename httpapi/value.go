@@ -210,6 +210,8 @@ func appendReceipt(dst []byte, r *quorum.Receipt, write, full bool) []byte {
 	dst = strconv.AppendUint(dst, r.Ring, 10)
 	dst = append(dst, `,"coordinator":`...)
 	dst = appendString(dst, r.Coordinator)
+	dst = append(dst, `,"region":`...)
+	dst = appendString(dst, r.Region)
 	if full {
 		replicas, _ := json.Marshal(r.Replicas) // cannot fail
 		dst = append(append(dst, `,"replicas":`...), replicas...)

@@ -303,7 +303,7 @@ func (s *simulation) boot(h *simHost) error {
 	if h.dir == "" { // the seed fixes identities, and with them the ring
 		id := fmt.Sprintf("%016x%016x", s.random.Uint64(), s.random.Uint64())
 		h.id = ring.NodeID(id)
-		identity := fmt.Sprintf(`{"format":2,"id":%q,"created":%q}`, id,
+		identity := fmt.Sprintf(`{"format":3,"id":%q,"created":%q}`, id,
 			time.Now().UTC().Format(time.RFC3339))
 		if err := os.WriteFile(filepath.Join(dir, identityFile), []byte(identity), 0o600); err !=
 			nil {

@@ -92,11 +92,11 @@ func TestVolumeThatIsNotMounted(t *testing.T) {
 func TestForeignDirectoryIsRefusedUntouched(t *testing.T) {
 	const id = `"id":"0123456789abcdef0123456789abcdef"`
 	for name, files := range map[string]map[string]string{
-		"later format":     {identityName: `{"format":3,` + id + `}`, "db/CURRENT": "x"},
+		"later format":     {identityName: `{"format":4,` + id + `}`, "db/CURRENT": "x"},
 		"pre-release":      {identityName: `{"format":1,"database":true,"loss":"x",` + id + `}`, "db/CURRENT": "x"},
 		"no format":        {identityName: `{` + id + `}`},
 		"not JSON":         {identityName: "\x00\x00"},
-		"malformed id":     {identityName: `{"format":2,"id":"ABC"}`},
+		"malformed id":     {identityName: `{"format":3,"id":"ABC"}`},
 		"somebody else's":  {"photo.jpg": "x"},
 		"identity removed": {"db/CURRENT": "MANIFEST-000000\n"},
 	} {

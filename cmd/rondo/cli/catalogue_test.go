@@ -34,7 +34,7 @@ func TestServeRefusesToStart(t *testing.T) {
 		serveAs(t, os.Getenv(envCase), dir)
 		return
 	}
-	const identity = `{"format":2,"id":"0123456789abcdef0123456789abcdef"}`
+	const identity = `{"format":3,"id":"0123456789abcdef0123456789abcdef"}`
 	for name, c := range map[string]struct {
 		files map[string]string
 		says  string

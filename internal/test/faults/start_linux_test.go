@@ -20,7 +20,7 @@ func TestServeRefusesUnwritableDirectory(t *testing.T) {
 	t.Parallel()
 	needMounts(t, "unshare", "setpriv")
 	const (
-		identity = `{"format":2,"id":"0123456789abcdef0123456789abcdef"}`
+		identity = `{"format":3,"id":"0123456789abcdef0123456789abcdef"}`
 		// The scripts run in a private mount namespace, with the data directory as $0.
 		readOnly  = `mount --bind -o ro "$0" "$0" && exec "$@"`
 		otherUser = `exec setpriv --reuid 65534 --regid 65534 --clear-groups "$@"`

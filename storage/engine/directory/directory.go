@@ -30,9 +30,7 @@ const (
 
 	// Format is the version of everything that is stored in the directory. A build refuses every
 	// other format, because it would mistake unknown data for damage.
-	Format = 2
-	// prereleaseFormat is what all builds before the first release wrote, whatever they stored.
-	prereleaseFormat = 1
+	Format = 3
 
 	maxStarts = 16 // starts that are remembered
 	// seconds since 1970 (in 2097); limits the numbers that a wrong clock can produce
@@ -298,7 +296,7 @@ func checkFormat(path string, format int) error {
 		return nil
 	case 0:
 		return fmt.Errorf("%w: %s in %s names no format, so it is damaged or belongs to another program", ErrForeign, identityName, path)
-	case prereleaseFormat:
+	case 1, 2: // the formats of builds before the first release
 		return fmt.Errorf(`%w: %s was written by an older, pre-release build (format %d, this build reads %d) and is unchanged: start it with the build that wrote it, run "rondo backup", then "rondo restore" into a new cluster with empty data directories (see "Migrating from a pre-release build" in docs/operations.md)`,
 			ErrForeign, path, format, Format)
 	}
