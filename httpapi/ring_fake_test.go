@@ -62,7 +62,8 @@ func (r *fakeRing) Plan(ctx context.Context, c api.RingChange) (*api.RingPlan, e
 	}
 	layout := r.f.layout.Load()
 	p := &api.RingPlan{
-		Ring: layout.Version(), Partitions: layout.Partitions(), Bytes: 1 << 30,
+		Regions: []api.PlanRegion{},
+		Ring:    layout.Version(), Partitions: layout.Partitions(), Bytes: 1 << 30,
 		Balance: api.Balance{Before: 1, After: 1}, Redundancy: "Every partition keeps its copies.",
 		Risk: "None.", Refused: []string{}, Unknown: []string{},
 	}
