@@ -3,8 +3,8 @@ package quorum
 import (
 	"fmt"
 	"slices"
-	"strings"
 
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/ring"
 )
@@ -29,8 +29,8 @@ func (t *target) writeNeeds(o WriteOptions) (tally.Needs, *Error) {
 		return need, e
 	}
 	dw := t.level(o.DW, t.bucket.DW)
-	need.Owners.Disk = onDisk(dw, w, need.Owners)
-	need.PendingOwners.Disk = onDisk(dw, w, need.PendingOwners)
+	need.Owners.Disk = t.onDisk(dw, w, need.Owners)
+	need.PendingOwners.Disk = t.onDisk(dw, w, need.PendingOwners)
 	if o.DW == Unset { // the bucket's dw is lowered to w
 		return need, nil
 	}
@@ -127,11 +127,22 @@ func (t *target) inRegion(holders tally.Set, region string) (in tally.Set) {
 }
 
 // onDisk returns how many replicas of the group of a write must sync it, at most all that it needs.
-func onDisk(dw, w Level, g tally.Group) int {
-	if w == EachQuorum && (dw == Quorum || dw == LocalQuorum || dw == EachQuorum) {
-		return g.Need // otherwise a power loss could take the write from the majority of a region
+func (t *target) onDisk(dw, w Level, g tally.Group) int {
+	if t.hasRegions() && syncsEveryRegion(dw, w) {
+		return g.Need // a smaller count could leave the majority of some region without a sync
 	}
 	return min(dw.Count(g.In.Count()), g.Need)
+}
+
+// syncsEveryRegion reports whether a write must be on the disks of a majority in each primary region.
+func syncsEveryRegion(dw, w Level) bool {
+	switch w {
+	case EachQuorum:
+		return dw == Quorum || dw == LocalQuorum || dw == EachQuorum
+	case All:
+		return dw == LocalQuorum || dw == EachQuorum
+	}
+	return false
 }
 
 // checkLevel returns an error with the arithmetic if a group has fewer replicas than it needs. The
@@ -172,7 +183,7 @@ func (t *target) checkDurability(dw, w Level, held tally.Group) *Error {
 	switch {
 	case synced.Need > held.Need:
 		e.Detail = fmt.Sprintf("dw=%d is more than w=%d: only acknowledged writes can be counted as synced", synced.Need, held.Need)
-	case !sameReplicas && w != EachQuorum:
+	case !sameReplicas && !syncsEveryRegion(dw, w):
 		e.Detail = fmt.Sprintf("dw=%v counts the replicas of other regions than w=%v: give dw the same level as w, or a number", dw, w)
 	default:
 		return nil
@@ -203,6 +214,11 @@ func (t *target) majorityLevel(o *WriteOptions) Level {
 	return Quorum
 }
 
+// hasRegions reports whether there are several regions, or will be after the ring change.
+func (t *target) hasRegions() bool {
+	return len(t.layout.Regions()) > 1 || len(t.layout.PendingRegions()) > 1
+}
+
 // regionNames lists the regions of some holders for a message.
 func (t *target) regionNames(holders tally.Set) string {
 	var names []string
@@ -210,7 +226,7 @@ func (t *target) regionNames(holders tally.Set) string {
 		names = append(names, t.layout.RegionOf(t.holders[i]))
 	}
 	slices.Sort(names)
-	return strings.Join(slices.Compact(names), " and ")
+	return humanize.AndList(slices.Compact(names))
 }
 
 // shortfall is the part of what an operation needs that too few replicas have done.
@@ -218,7 +234,7 @@ type shortfall struct {
 	in      tally.Set
 	need    int
 	pending bool   // in are pending owners
-	where   string // " in region eu", or "" if there is one region
+	where   string // " in eu", or "" if there is one region
 }
 
 // shortfall returns the first group, or region of a group, of which too few are in have. If enough
@@ -237,11 +253,8 @@ func (t *target) shortfall(need tally.Needs, have tally.Set) shortfall {
 			break
 		}
 	}
-	if len(t.layout.Regions()) > 1 || len(t.layout.PendingRegions()) > 1 {
-		s.where = " in region " + t.regionNames(s.in)
-		if strings.Contains(s.where, " and ") {
-			s.where = " in regions " + t.regionNames(s.in)
-		}
+	if t.hasRegions() {
+		s.where = " in " + t.regionNames(s.in)
 	}
 	return s
 }

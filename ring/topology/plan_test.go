@@ -22,7 +22,7 @@ func testNode(i int) Node {
 }
 
 func memberOf(n Node) ring.Member {
-	return ring.Member{ID: n.ID, Name: n.Name, Zone: n.Zone, Weight: max(n.Weight, 1)}
+	return ring.Member{ID: n.ID, Name: n.Name, Region: n.Region, Zone: n.Zone, Weight: max(n.Weight, 1)}
 }
 
 // fatal is what helpers need of a test.

@@ -40,7 +40,7 @@ var allowedImports = map[string][]string{
 	"httpapi/port": nil,
 	"quorum": {
 		"api", "storage/vclock", "ring", "storage/register", "storage/document", "quorum/health", "quorum/tally",
-		"internal/budget", "storage/fields", "quorum/message",
+		"internal/budget", "internal/humanize", "storage/fields", "quorum/message",
 		"internal/pacing", "internal/wire",
 	},
 	"storage/document": {"storage/vclock", "internal/wire"},

@@ -1,0 +1,227 @@
+package quorum
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"pgregory.net/rapid"
+
+	"github.com/rondodb/rondo/quorum/tally"
+	"github.com/rondodb/rondo/ring"
+)
+
+// inRegions returns members for a description such as "eu=3 us=3r", in which r marks a read replica.
+// The same region always gets the same ids.
+func inRegions(description string) (members []ring.Member) {
+	for region := range strings.FieldsSeq(description) {
+		name, size, _ := strings.Cut(region, "=")
+		for i := range int(size[0] - '0') {
+			members = append(members, ring.Member{
+				ID: nodeID(100*int(name[0]) + i), Name: fmt.Sprint(name, i), Weight: 1,
+				Region: name, ReadReplica: strings.HasSuffix(size, "r"),
+			})
+		}
+	}
+	return members
+}
+
+func targetIn(l *ring.Layout, region string, n int) target {
+	bucket := DefaultBucket
+	bucket.N = n
+	t := targetUnder(l, bucket, 0, "")
+	t.region = region
+	return t
+}
+
+func TestLevelsWithRegions(t *testing.T) {
+	for _, c := range []struct {
+		regions, from string
+		level         Level
+		write, read   string
+	}{
+		{"eu=3", "eu", LocalQuorum, "2 of 3 in eu", "2 of 3 in eu"},
+		{"eu=3", "elsewhere", EachQuorum, "2 of 3 in eu", "2 of 3 in eu"},
+		{"eu=3 us=4", "us", 1, "1 of 6 in eu and us", "1 of 6 in eu and us"},
+		{"eu=3 us=4", "us", 3, "3 of 3 in us", "3 of 3 in us"},
+		{"eu=3 us=4", "us", LocalQuorum, "2 of 3 in us", "2 of 3 in us"},
+		{"eu=3 us=4", "us", Quorum, "4 of 6 in eu and us", "4 of 6 in eu and us"},
+		{"eu=3 us=4", "us", All, "6 of 6 in eu and us", "6 of 6 in eu and us"},
+		{"eu=3 us=4", "elsewhere", LocalQuorum, "2 of 3 in eu", "2 of 3 in eu"},
+		{"ap=3 eu=3 us=3", "us", EachQuorum, "6 of 9 in ap, eu and us", "6 of 9 in ap, eu and us"},
+		{"ap=3r eu=3", "ap", 1, "1 of 3 in eu", "1 of 6 in ap and eu"},
+		{"ap=3r eu=3", "ap", 2, "2 of 3 in eu", "2 of 3 in eu"},
+		{"ap=3r eu=3", "ap", LocalQuorum, "2 of 3 in eu", "2 of 3 in ap"},
+		{"ap=3r eu=3", "ap", Quorum, "2 of 3 in eu", "2 of 3 in eu"},
+		{"ap=3r eu=3", "ap", EachQuorum, "2 of 3 in eu", "2 of 3 in eu"},
+		{"ap=3r eu=3", "eu", All, "3 of 3 in eu", "3 of 3 in eu"},
+	} {
+		l, err := ring.NewLayout("c", 1, inRegions(c.regions))
+		if err != nil {
+			t.Fatal(err)
+		}
+		target := targetIn(l, c.from, 3)
+		for u, want := range map[use]string{toWrite: c.write, toRead: c.read} {
+			g := target.needs(c.level, u).Owners
+			if got := fmt.Sprintf("%d of %d in %s", g.Need, g.In.Count(), target.regionNames(g.In)); got != want {
+				t.Errorf("%s, %v from %s, use %d: got %s, want %s", c.regions, c.level, c.from, u, got, want)
+			}
+		}
+	}
+}
+
+func TestDurabilityWithRegions(t *testing.T) {
+	l, err := ring.NewLayout("c", 1, inRegions("ap=3 eu=3 us=3"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	const refused = -1
+	for _, c := range []struct {
+		w, dw Level
+		disks int
+	}{
+		{LocalQuorum, Unset, 2},
+		{LocalQuorum, LocalQuorum, 2},
+		{LocalQuorum, 1, 1},
+		{LocalQuorum, None, 0},
+		{LocalQuorum, Quorum, refused},
+		{LocalQuorum, 3, refused},
+		{Quorum, Unset, 5},
+		{Quorum, LocalQuorum, refused}, // five replicas may not include two of this region
+		{EachQuorum, Unset, 6},
+		{EachQuorum, LocalQuorum, 6},
+		{All, LocalQuorum, 9},
+		{All, EachQuorum, 9},
+		{All, Quorum, 5},
+	} {
+		target := targetIn(l, "eu", 3)
+		need, e := target.writeNeeds(WriteOptions{W: c.w, DW: c.dw})
+		got := need.Owners.Disk
+		if e != nil {
+			got = refused
+		}
+		if got != c.disks {
+			t.Errorf("w=%v dw=%v: %d on disk, want %d (%v)", c.w, c.dw, got, c.disks, e)
+		}
+	}
+}
+
+func TestEachNeedsEveryRegion(t *testing.T) {
+	l, err := ring.NewLayout("c", 1, inRegions("eu=3 us=3"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	target := targetIn(l, "eu", 3)
+	need, e := target.writeNeeds(WriteOptions{W: EachQuorum})
+	if e != nil {
+		t.Fatal(e)
+	}
+	us := slices.Collect(target.inRegion(tally.First(6), "us").All())
+	write := tally.Write{Needs: need}
+	read := tally.Read{Needs: need}
+	for i := range (target.inRegion(tally.First(6), "eu") | 1<<us[0]).All() {
+		write.Hold(i, true)
+		read.Object(i, 1, sample("a"), 0)
+	}
+	if write.Verdict() != tally.Pending || read.Verdict() != tally.Pending {
+		t.Errorf("three in eu and one in us: write %v, read %v", write.Verdict(), read.Verdict())
+	}
+	write.Sync(us[1])
+	if write.Verdict() != tally.Pending {
+		t.Errorf("the second one in us has not synced: write %v", write.Verdict())
+	}
+	write.Hold(us[1], true)
+	read.Fail(us[1])
+	read.Fail(us[2])
+	if write.Verdict() != tally.Won || read.Verdict() != tally.Lost {
+		t.Errorf("write %v, want won; read %v, want lost", write.Verdict(), read.Verdict())
+	}
+}
+
+// After any change of regions and roles, a read finds a write that was acknowledged before the change
+// or in its joint phase, if their levels promise that. The write is on a minimal quorum. If it came
+// before the joint phase, it is also on the nodes that have synced.
+func TestQuorumsOverlapAcrossChangesOfRegions(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		n := rapid.IntRange(1, 3).Draw(t, "n")
+		names := []string{"ap", "eu", "us"}
+		draw := func() []ring.Member {
+			description := ""
+			primary := rapid.SampledFrom(names).Draw(t, "primary")
+			for _, name := range names {
+				role := rapid.SampledFrom([]string{"", "r", "absent"}).Draw(t, name)
+				if name == primary {
+					role = ""
+				}
+				if role != "absent" {
+					description += fmt.Sprintf(" %s=%d%s", name, rapid.IntRange(n, 4).Draw(t, "size"), role)
+				}
+			}
+			return inRegions(description)
+		}
+		before, err := ring.NewLayout("c", 1, draw())
+		if err != nil {
+			t.Fatal(err)
+		}
+		filling, err := before.Begin(draw(), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		joint, err := filling.Advance()
+		if err != nil {
+			t.Fatal(err)
+		}
+		after := joint.Target()
+
+		from := rapid.SampledFrom(names).Draw(t, "region of the client")
+		for _, under := range []*ring.Layout{filling, joint} {
+			for w, reads := range map[Level][]Level{
+				LocalQuorum: {LocalQuorum, EachQuorum},
+				Quorum:      {Quorum, EachQuorum},
+				EachQuorum:  {LocalQuorum, Quorum, EachQuorum},
+			} {
+				holders := minimalQuorum(t, targetIn(under, from, n), w)
+				if under == filling {
+					holders = append(holders, filling.NewOwners(0, n)...)
+				}
+				if under == filling && filling.NeedsCatchUp() {
+					holders = append(holders, after.Owners(0, n)...)
+				}
+				for _, r := range reads {
+					reader := ring.WriteRegion(after.Regions(), from) // read replicas promise nothing
+					if canMiss(targetIn(after, reader, n), r, holders) {
+						t.Fatalf("r=%v can miss w=%v from %s in phase %v: %v to %v", r, w, from, under.Phase(), before.Regions(), after.Regions())
+					}
+				}
+			}
+		}
+	})
+}
+
+// minimalQuorum returns random nodes that are enough for a write, and none of which can be left out.
+func minimalQuorum(t *rapid.T, target target, w Level) (nodes []ring.NodeID) {
+	need := target.needs(w, toWrite)
+	have := tally.First(len(target.holders))
+	for _, i := range rapid.Permutation(slices.Collect(have.All())).Draw(t, "order") {
+		if need.Short(have&^(1<<i)) == 0 {
+			have &^= 1 << i
+		}
+	}
+	for i := range have.All() {
+		nodes = append(nodes, target.holders[i])
+	}
+	return nodes
+}
+
+// canMiss reports whether a read can have its quorum without any of the holders.
+func canMiss(target target, r Level, holders []ring.NodeID) bool {
+	need := target.needs(r, toRead)
+	var others tally.Set
+	for i, id := range target.holders {
+		if !slices.Contains(holders, id) {
+			others |= 1 << i
+		}
+	}
+	return need.Short(others) == 0
+}

@@ -1,0 +1,137 @@
+package topology
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/ring"
+)
+
+// regionSituation has n1 to n3 in eu, n4 to n6 in us, and new nodes n7 to n9 in ap.
+func regionSituation(t *testing.T, usRole api.RegionRole, deadNodes ...int) *situation {
+	t.Helper()
+	s := testSituation(t, 16, 6, 9, func(i int, n *Node) {
+		n.Region = []string{"eu", "us", "ap"}[(i-1)/3]
+		dead(deadNodes...)(i, n)
+	})
+	members := slices.Clone(s.layout.Members())
+	for i, m := range members {
+		members[i].ReadReplica = m.Region == "us" && usRole == api.RoleReplica
+	}
+	l, err := ring.NewLayout("c", 16, members)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.layout = l
+	return s
+}
+
+func TestPlansOfRegions(t *testing.T) {
+	type regions = map[string]api.RegionChange
+	const primary, replica = api.RolePrimary, api.RoleReplica
+	for name, c := range map[string]struct {
+		us     api.RegionRole
+		dead   []int
+		change api.RingChange
+		want   string // in the error or the refusals, or else the regions after the change
+	}{
+		"add":                     {primary, nil, api.RingChange{Regions: regions{"ap": {Add: true}}}, "[{ap false 3} {eu false 3} {us false 3}]"},
+		"add a read replica":      {primary, nil, api.RingChange{Regions: regions{"ap": {Add: true, Role: replica}}}, "[{eu false 3} {us false 3} {ap true 3}]"},
+		"add without nodes":       {primary, nil, api.RingChange{Regions: regions{"sa": {Add: true}}}, "no new node is running in region sa"},
+		"add again":               {primary, nil, api.RingChange{Regions: regions{"us": {Add: true}}}, "exists already"},
+		"add one node of it":      {primary, nil, api.RingChange{Add: []string{"n7"}}, "rondo region add ap"},
+		"replace across regions":  {primary, []int{4}, api.RingChange{Replace: []api.Replacement{{Old: "n4", New: "n7"}}}, "start it with --region us"},
+		"remove":                  {primary, nil, api.RingChange{Regions: regions{"eu": {Remove: true}}}, "[{us false 3}]"},
+		"remove the only primary": {replica, nil, api.RingChange{Regions: regions{"eu": {Remove: true}}}, "no primary region would be left"},
+		"remove a dead primary":   {primary, []int{4, 5, 6}, api.RingChange{Regions: regions{"us": {Remove: true}}}, "accept the loss"},
+		"remove a dead replica":   {replica, []int{4, 5, 6}, api.RingChange{Regions: regions{"us": {Remove: true}}}, "[{eu false 3}]"},
+		"shrink below n":          {primary, nil, api.RingChange{Remove: []string{"n4"}}, "2 members would stay in region us"},
+		"two of three owners":     {primary, []int{4, 5}, api.RingChange{Remove: []string{"n4", "n5"}}, "more than half of their owners in a primary region"},
+		"set a role":              {replica, nil, api.RingChange{Regions: regions{"us": {Role: primary}}}, "[{eu false 3} {us false 3}]"},
+		"set the same role":       {replica, nil, api.RingChange{Regions: regions{"us": {Role: replica}}}, "changes nothing"},
+		"unknown role":            {replica, nil, api.RingChange{Regions: regions{"us": {Role: "leader"}}}, "use primary or replica"},
+		"remove with a role":      {replica, nil, api.RingChange{Regions: regions{"us": {Remove: true, Role: replica}}}, "either add it"},
+		"promote":                 {replica, nil, api.RingChange{Promote: "us"}, "[{us false 3} {eu true 3}]"},
+		"promote and remove":      {replica, nil, api.RingChange{Promote: "us", Regions: regions{"eu": {Remove: true}}}, "[{us false 3}]"},
+		"promote an unknown one":  {replica, nil, api.RingChange{Promote: "ap"}, "the cluster has eu and us"},
+		"promote beside the dead": {replica, []int{2}, api.RingChange{Promote: "us"}, "n2 is dead"},
+	} {
+		p, next, err := regionSituation(t, c.us, c.dead...).plan(c.change)
+		got := fmt.Sprint(err)
+		if err == nil {
+			got = strings.Join(p.Refused, "; ")
+		}
+		if got == "" {
+			got = fmt.Sprint(next.PendingRegions())
+		}
+		if !strings.Contains(got, c.want) {
+			t.Errorf("%s: got %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestPlanNamesBucketsThatBecomeSlow(t *testing.T) {
+	for role, named := range map[api.RegionRole]bool{api.RolePrimary: true, api.RoleReplica: false} {
+		s := regionSituation(t, api.RoleReplica)
+		s.quorumBuckets = []string{"carts", "locks"}
+		p, _, err := s.plan(api.RingChange{Regions: map[string]api.RegionChange{"ap": {Add: true, Role: role}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(p.Risk, "carts and locks") != named {
+			t.Errorf("a new %s region: %s", role, p.Risk)
+		}
+	}
+}
+
+// Four of six owners would be left, but local requests need two of three.
+func TestSafeToStopCountsInEachRegion(t *testing.T) {
+	s := regionSituation(t, api.RolePrimary, 4)
+	if reasons := s.quorums(testID(5)); len(reasons) != 1 || !strings.Contains(reasons[0], "1 of 3 owners in region us") {
+		t.Errorf("n5: %q", reasons)
+	}
+	if reasons := s.quorums(testID(2)); len(reasons) > 0 {
+		t.Errorf("n2: %q", reasons)
+	}
+}
+
+func TestSurvivorsOfAForcedFailover(t *testing.T) {
+	for name, c := range map[string]struct {
+		dead []int
+		want string
+	}{
+		"the region is gone":     {[]int{1, 2, 3}, "n4 n5 n6"},
+		"its minority is alive":  {[]int{1, 2}, "n4 n5 n6"},
+		"a survivor is dead too": {[]int{1, 2, 3, 6}, "n4 n5"},
+		"its majority is alive":  {[]int{1}, "no region is gone"},
+		"no majority to promote": {[]int{1, 2, 3, 5, 6}, "a majority of the members of region us must answer"},
+	} {
+		s := regionSituation(t, api.RoleReplica, c.dead...)
+		s.self = testID(4)
+		s.answering = map[ring.NodeID]report{}
+		for i := 1; i <= 6; i++ {
+			if !slices.Contains(c.dead, i) {
+				s.answering[testID(i)] = report{}
+			}
+		}
+		f, err := s.chooseSurvivors("us")
+		if err != nil {
+			if !strings.Contains(err.Error(), c.want) {
+				t.Errorf("%s: got %v, want %s", name, err, c.want)
+			}
+			continue
+		}
+		var primaries []string
+		for _, m := range f.survivors {
+			if !m.ReadReplica {
+				primaries = append(primaries, m.Name)
+			}
+		}
+		if got := strings.Join(primaries, " "); got != c.want || len(primaries) != len(f.survivors) {
+			t.Errorf("%s: got %v, want %s", name, f.survivors, c.want)
+		}
+	}
+}
