@@ -143,6 +143,11 @@ func TestEachNeedsEveryRegion(t *testing.T) {
 // or in its joint phase, if their levels promise that. The write is on a minimal quorum. If it came
 // before the joint phase, it is also on the nodes that have synced.
 func TestQuorumsOverlapAcrossChangesOfRegions(t *testing.T) {
+	seenBy := map[Level][]Level{
+		LocalQuorum: {LocalQuorum, EachQuorum},
+		Quorum:      {Quorum, EachQuorum},
+		EachQuorum:  {LocalQuorum, Quorum, EachQuorum},
+	}
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(1, 3).Draw(t, "n")
 		names := []string{"ap", "eu", "us"}
@@ -176,11 +181,7 @@ func TestQuorumsOverlapAcrossChangesOfRegions(t *testing.T) {
 
 		from := rapid.SampledFrom(names).Draw(t, "region of the client")
 		for _, under := range []*ring.Layout{filling, joint} {
-			for w, reads := range map[Level][]Level{
-				LocalQuorum: {LocalQuorum, EachQuorum},
-				Quorum:      {Quorum, EachQuorum},
-				EachQuorum:  {LocalQuorum, Quorum, EachQuorum},
-			} {
+			for _, w := range []Level{LocalQuorum, Quorum, EachQuorum} {
 				holders := minimalQuorum(t, targetIn(under, from, n), w)
 				if under == filling {
 					holders = append(holders, filling.NewOwners(0, n)...)
@@ -188,7 +189,7 @@ func TestQuorumsOverlapAcrossChangesOfRegions(t *testing.T) {
 				if under == filling && filling.NeedsCatchUp() {
 					holders = append(holders, after.Owners(0, n)...)
 				}
-				for _, r := range reads {
+				for _, r := range seenBy[w] {
 					reader := ring.WriteRegion(after.Regions(), from) // read replicas promise nothing
 					if canMiss(targetIn(after, reader, n), r, holders) {
 						t.Fatalf("r=%v can miss w=%v from %s in phase %v: %v to %v", r, w, from, under.Phase(), before.Regions(), after.Regions())

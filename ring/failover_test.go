@@ -198,7 +198,7 @@ func TestFailoverModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := newFailoverModel(first)
 		actions := []func(*rapid.T){m.force, m.step, m.step, m.spread, m.spread, m.spread}
-		for range 40 {
+		for range 100 {
 			actions[rapid.IntRange(0, len(actions)-1).Draw(t, "action")](t)
 			m.check(t)
 		}
