@@ -33,6 +33,9 @@
 // knows of. In these cases, the package keeps a lower and an upper bound, and never raises a false
 // alarm. It judges histories most strictly that have few such operations.
 //
+// With several regions, the rules about strict operations only apply between those whose scopes
+// overlap: see Op.Scope.
+//
 // Operations in which stand-ins took part have to keep fewer promises. A write that was
 // acknowledged with their help arrives eventually, and is not undone. A read that they answered
 // shows nothing that does not exist, and nothing older than its context. It makes no visible

@@ -59,7 +59,8 @@ func (h *history) judgeQuorum(op int, at floor) {
 	if n, missing := at.included.missing(most); missing && !h.ops[op].Minority {
 		earlier := h.witness(n, func(i int) bool {
 			o := h.ops[i]
-			return o.Kind == Read && o.Strict && !o.Minority && o.Return <= h.ops[op].Invoke
+			isMajorityRead := o.Kind == Read && o.Strict && !o.Minority
+			return isMajorityRead && o.Return <= h.ops[op].Invoke && scopesOverlap(o.Scope, h.ops[op].Scope)
 		})
 		h.blame(Backwards, fmt.Sprintf("the read does not include %s, as a read before it did",
 			h.name(n)), append(earlier, op, h.writes[n])...)

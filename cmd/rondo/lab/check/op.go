@@ -85,6 +85,10 @@ type Op struct {
 	// Strict means that the operation used r+w>n and counted only owners, so the quorum rules
 	// apply.
 	Strict bool `json:"strict,omitempty"`
+	// Scope limits the quorum rules in a cluster with several regions. They apply between two strict
+	// operations that have the same scope, or of which one has none. So an operation with the level
+	// local has its region as its scope, and one with the level each has none.
+	Scope string `json:"scope,omitempty"`
 	// Minority means that a strict operation asked at most half of the replicas. Such a read
 	// includes every acknowledged write. But if it also shows an unfinished write on a single
 	// replica, a later read may miss that write. Writes without a context may miss a write of this
@@ -150,6 +154,7 @@ func (o Op) String() string {
 	say(o.Outcome != Unknown, " to %v", time.Duration(o.Return))
 	say(true, "]")
 	say(o.Strict, " strict")
+	say(o.Scope != "", " in %s", o.Scope)
 	say(o.Final, " final")
 	return b.String()
 }
@@ -163,6 +168,9 @@ func clip(token string) string {
 }
 
 func (o Op) write() bool { return o.Kind != Read }
+
+// scopesOverlap reports whether strict operations with these scopes have a replica in common.
+func scopesOverlap(a, b string) bool { return a == b || a == "" || b == "" }
 
 // sendsToken reports whether o sent a context that came from an answer.
 func (o Op) sendsToken() bool { return o.ContextIn != "" && o.ContextIn != Fresh }
@@ -187,6 +195,8 @@ func (o Op) validate() error {
 		return errors.New("a receipt below zero")
 	case o.Strict && o.Standins > 0:
 		return errors.New("an operation that stand-ins took part in is not strict")
+	case o.Scope != "" && !o.Strict:
+		return errors.New("only a strict operation has a scope")
 	case (o.Expires != 0 || o.Skew != 0) && o.Kind != Put:
 		return errors.New("only what is put expires")
 	case o.Skew < 0:

@@ -59,24 +59,52 @@ func (h *history) expiries() []expiry {
 
 // floor is what a read must include, or must not show, as of its beginning.
 type floor struct {
-	written      set // strict writes acknowledged so far
+	quorumState
 	acknowledged set // writes acknowledged so far
-	included     set // what strict reads have included so far
-	erased       set // what was replaced by strict deletes and plain writes acknowledged so far
+}
+
+// quorumState is what strict operations have established.
+type quorumState struct {
+	written  set // strict writes acknowledged so far
+	settled  set // those of them that a majority has acknowledged
+	included set // what strict reads have included so far
+	erased   set // what was replaced by strict deletes and plain writes acknowledged so far
 }
 
 // progress is the state of the replay at one moment.
 type progress struct {
-	floor
-	invoked int // number of writes
-	settled set // writes acknowledged so far by a majority
-	plain   set // puts without a context that have begun
+	scopes       map[string]*quorumState // by Op.Scope
+	acknowledged set                     // writes acknowledged so far
+	invoked      int                     // number of writes
+	plain        set                     // puts without a context that have begun
 	// deletes that have begun and may have happened, puts that may have expired, and everything
 	// that either may have replaced
 	deleted  set
 	dropped  set // what writes that have begun may have replaced without keeping its elements
 	sessions map[string]*set
 	waiting  map[int]start // reads in progress
+}
+
+// scope returns what the operations of exactly this scope have established.
+func (p *progress) scope(name string) *quorumState {
+	if p.scopes[name] == nil {
+		p.scopes[name] = new(quorumState)
+	}
+	return p.scopes[name]
+}
+
+// visibleIn returns a copy of what the operations have established whose scopes overlap this one.
+func (p *progress) visibleIn(scope string) quorumState {
+	var all quorumState
+	for name, q := range p.scopes {
+		if scopesOverlap(name, scope) {
+			all.written.join(q.written)
+			all.settled.join(q.settled)
+			all.included.join(q.included)
+			all.erased.join(q.erased)
+		}
+	}
+	return all
 }
 
 // start is the state at the beginning of a read.
@@ -88,7 +116,7 @@ type start struct {
 // replay goes through the history in order of time, determines what each operation covers, and
 // judges each read.
 func (h *history) replay() {
-	p := &progress{sessions: map[string]*set{}, waiting: map[int]start{}}
+	p := &progress{scopes: map[string]*quorumState{}, sessions: map[string]*set{}, waiting: map[int]start{}}
 	passing := h.expiries()
 	for _, e := range h.events() {
 		for ; len(passing) > 0 && passing[0].at <= e.at &&
@@ -115,7 +143,7 @@ func (h *history) replay() {
 func (h *history) floor(p *progress, op int) floor {
 	var f floor
 	if h.ops[op].Strict {
-		f.written, f.included, f.erased = p.written.clone(), p.included.clone(), p.erased.clone()
+		f.quorumState = p.visibleIn(h.ops[op].Scope)
 	}
 	if h.ops[op].Final {
 		f.acknowledged = p.acknowledged.clone()
@@ -128,9 +156,10 @@ func (h *history) beginWrite(p *progress, op int) {
 	p.invoked++
 	h.past[n] = h.replaced(p, op)
 	if o.ContextIn == "" {
-		h.plain[n] = p.included.clone()
+		visible := p.visibleIn(o.Scope)
+		h.plain[n] = visible.included
 		h.plain[n].subtract(h.mayRewrite(p, op))
-		h.plain[n].join(p.settled)
+		h.plain[n].join(visible.settled)
 		p.plain.add(n)
 	}
 	if o.Kind == Delete && o.Outcome != Fail {
@@ -164,14 +193,15 @@ func (h *history) endWrite(p *progress, op int) {
 		h.plain[n] = nil
 	}
 	if o.Strict {
-		p.written.add(n)
+		q := p.scope(o.Scope)
+		q.written.add(n)
 		if !o.Minority {
-			p.settled.add(n)
+			q.settled.add(n)
 		}
 		if o.Kind == Delete {
-			p.erased.join(h.past[n].least)
+			q.erased.join(h.past[n].least)
 		}
-		p.erased.join(h.plain[n])
+		q.erased.join(h.plain[n])
 	}
 	if o.Session != "" {
 		p.session(o.Session).join(c.least)
@@ -190,7 +220,7 @@ func (h *history) endRead(p *progress, op int, began start) {
 		h.report.StrictReads++
 		h.judgeQuorum(op, began.floor)
 		if !o.Minority {
-			p.included.join(c.least)
+			p.scope(o.Scope).included.join(c.least)
 		}
 	}
 	if o.Session != "" {
