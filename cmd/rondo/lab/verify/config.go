@@ -50,6 +50,9 @@ type Config struct {
 	Timeout time.Duration // of one request; 0 = 2 s
 	// R, W, DW and Sloppy of all requests except weak reads, which use r=1
 	Options client.Options
+	// Regions has the role of each region, if there are several. A region that is a read replica at
+	// any time of the run counts as one. nil = there is one region.
+	Regions map[string]api.RegionRole
 	// nil = Workloads(), plus Expiring if TTL is set. Of these, Load leaves out those whose bucket
 	// it cannot set up, and notes it.
 	Workloads []Workload

@@ -74,6 +74,7 @@ func (w *worker) readPage(p *pool) {
 			return // one is enough
 		}
 		op.Want, op.Acked, op.Strict = l.reads, receipt.Replied, l.strict()
+		v.limitToScope(&op, v.config.Options, &p.in.settings, &receipt)
 		// A key whose delete was not acknowledged can be missing here, and be in the next answer.
 		op.Minority = true
 		for _, o := range found {

@@ -214,6 +214,7 @@ func (v *Verifier) recordAnswer(op *check.Op, r *request, got *api.Object, o cli
 		op.WantDurable, op.Durable = l.durable, receipt.Durable
 	}
 	op.Strict = !r.weak && op.Standins == 0 && l.strict()
+	v.limitToScope(op, o, &r.key.in.settings, receipt)
 	// Where a write was not acknowledged, one search may miss the key, and the next one find it.
 	op.Minority = op.Strict && 2*op.Want <= l.n || r.notFound
 	if op.Kind == check.Read {
