@@ -24,6 +24,7 @@ import (
 	leveldb "github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/antientropy"
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 	"github.com/rondodb/rondo/gossip"
@@ -41,7 +42,6 @@ type simulation struct {
 	dir     string // for the nodes' identities, which are small real files
 	random  *rand.Rand
 	network *memnet.Network
-	subnet  string // of its addresses
 	clients *memnet.Host
 	hosts   []*simHost
 	log     *simLog
@@ -72,6 +72,8 @@ type simulation struct {
 	began    time.Time
 	onClose  []func() // stop clients before the nodes stop
 
+	roles map[string]api.RegionRole // see verify.Config.Regions
+
 	secretFile string // of the cluster; "" = it has none
 	secretLine int    // that the nodes use
 	rotating   bool   // the secret is being replaced
@@ -88,6 +90,7 @@ type simHost struct {
 	id       ring.NodeID
 	former   []ring.NodeID // identities that its disk had before it was wiped
 	absent   bool          // it has never been started
+	region   string        // "" = the default
 	zone     string
 	weight   int
 	net      *memnet.Host // of this boot
@@ -158,16 +161,12 @@ func (l *simLog) tail(n int) string {
 
 // newSimulation must be called in the bubble.
 func newSimulation(dir string, seed uint64) *simulation {
-	return newRegion(dir, seed, memnet.New(seed), "10.0.0.")
-}
-
-// newRegion makes a simulation in a network that it may share with others.
-func newRegion(dir string, seed uint64, network *memnet.Network, subnet string) *simulation {
+	network := memnet.New(seed)
 	return &simulation{
-		dir: dir, random: rand.New(rand.NewPCG(seed, 1)), network: network, subnet: subnet,
+		dir: dir, random: rand.New(rand.NewPCG(seed, 1)), network: network,
 		log: &simLog{}, met: simSeen{}, tokens: map[string]string{}, busy: make(chan struct{}, 1),
 		ended: make(chan struct{}), began: time.Now(), parts: 16,
-		clients: network.Host(subnet + simClient),
+		clients: network.Host(simClient),
 	}
 }
 
@@ -187,8 +186,10 @@ func simulated(t *testing.T, test func(t *testing.T, s *simulation)) {
 	})
 }
 
-// simClient ends the address of the machine of the clients.
-const simClient = "99"
+const (
+	simSubnet = "10.0.0."
+	simClient = simSubnet + "99" // the machine of the clients, which is near all regions
+)
 
 // note writes into the log of the run, and into that of the load.
 func (s *simulation) note(format string, args ...any) {
@@ -207,10 +208,15 @@ func (s *simulation) problem(format string, args ...any) {
 // start makes a cluster of count nodes and waits until each is ready. Spare ones are known to
 // clients, and not started yet.
 func (s *simulation) start(count, spare int) error {
-	s.expect = count
 	for i := range count + spare {
 		s.add().absent = i >= count
 	}
+	return s.form()
+}
+
+// form starts the machines that are not absent, and waits until they have formed the first ring.
+func (s *simulation) form() error {
+	s.expect = len(s.present())
 	s.relink()
 	for _, h := range s.present() {
 		if err := s.boot(h); err != nil {
@@ -223,7 +229,7 @@ func (s *simulation) start(count, spare int) error {
 // add makes the next machine.
 func (s *simulation) add() *simHost {
 	n := strconv.Itoa(len(s.hosts) + 1)
-	h := &simHost{name: "n" + n, ip: s.subnet + n, index: len(s.hosts), disk: memdisk.New()}
+	h := &simHost{name: "n" + n, ip: simSubnet + n, index: len(s.hosts), disk: memdisk.New()}
 	s.hosts = append(s.hosts, h)
 	return h
 }
@@ -242,7 +248,7 @@ type linkFault struct {
 
 // relink gives every link the rule that follows from the faults at present.
 func (s *simulation) relink() {
-	names, closed := map[string]string{s.subnet + simClient: ""}, map[string]bool{}
+	names, closed := map[string]string{simClient: ""}, map[string]bool{}
 	for _, f := range s.faults {
 		closed[f.closes] = true
 	}
@@ -256,6 +262,9 @@ func (s *simulation) relink() {
 				continue
 			}
 			r := memnet.Rule{Delay: simDelay, Jitter: simJitter}
+			if s.crossesRegions(fromName, toName) {
+				r.Delay += simRegionDelay
+			}
 			for _, f := range s.faults {
 				if f.change != nil {
 					f.change(fromName, toName, &r)
@@ -418,7 +427,7 @@ func (s *simulation) open(h *simHost) error {
 	var transport *memnet.Transport
 	n, err := New(Config{
 		Data: h.dir, Name: h.name, Cluster: "sim", HTTP: h.ip + ":7070", Peer: h.ip + ":7071",
-		Gossip: h.ip + ":7072", Join: join, Expect: expect, Zone: h.zone, Weight: h.weight,
+		Gossip: h.ip + ":7072", Join: join, Expect: expect, Region: h.region, Zone: h.zone, Weight: h.weight,
 		SecretFile: s.secretFile, Insecure: s.secretFile == "", PlainHTTP: true,
 		Anonymous: "admin", Partitions: s.parts, Cache: minCache, HintLimit: repair.hintLimit,
 		AutoReplace: simReplace, MaxValue: s.maxValue,
@@ -603,6 +612,7 @@ func (s *simulation) startLoad(c verify.Config) error {
 	}
 	c.Nodes, c.Names = s.urls()
 	c.Dial = s.dialFromClients
+	c.Regions = s.roles
 	var err error
 	s.loaded = time.Now()
 	if s.load, err = verify.New(c); err != nil {

@@ -150,6 +150,10 @@ func (s *simulation) ringRequestOf(name string, args []string) (r ringRequest, e
 		if r.body["set"], err = settingsOf(args); err != nil {
 			return r, err
 		}
+	case "region":
+		if err := regionChangeOf(args, r.body); err != nil {
+			return r, err
+		}
 	case "cancel":
 		r.method, r.path, r.body = http.MethodDelete, "/v1/cluster/ring/change", nil
 	case "limit":

@@ -23,14 +23,18 @@ import (
 )
 
 // simCommands are what scripts and seeded plans are made of. Faults that take "for D" end by
-// themselves after that time; the script goes on at once. Nodes are n1, n2, …; "all" means each.
+// themselves after that time; the script goes on at once. Nodes are n1, n2, …; "all" means each, and
+// the name of a region means its nodes.
 //
 //	cluster 3 [spare=2]               three nodes, ready; clients know of two more that are started
 //	                                  later
+//	regions eu=3 us=3 [spare=eu,ap]   the same with regions, 80 ms apart: n1 to n3 are in eu. Spare
+//	                                  nodes follow, each in the region named
 //	secret                            nodes that start from now on have a cluster secret
 //	rotate                            it is replaced in three steps
 //	load clients=6 pace=50ms          clients begin to work; with sums, others add to documents; with
-//	                                  search, they find some keys by an index
+//	                                  search, they find some keys by an index; replicas=us names the
+//	                                  regions that are read replicas at some time
 //	reindex n1                        the index is removed, and comes back some seconds later
 //	wait 10s
 //	crash n1 n2 [for 5s]              kill -9
@@ -53,6 +57,10 @@ import (
 //	isolate n1 [for 5s]               nobody hears n1, nor n1 anybody, clients neither
 //	mute n1 [for 5s]                  the other nodes do not hear n1
 //	split n1 / n2 n3 [for 5s]         the groups do not hear each other
+//	cut-region eu [for 5s]            it and the other regions do not hear each other
+//	mute-region eu [for 5s]           the other regions do not hear it
+//	slow-region eu 200ms [for 5s]     what it sends to other regions takes longer
+//	abandon n1                        it is killed, and never comes back with its disk
 //	flap n1 n2 every 2s for 30s       cut and healed in turn
 //	slow n1 500ms [for 5s]            whatever n1 sends and is sent takes longer
 //	lossy 30% [for 5s]                of all packets are lost
@@ -74,6 +82,8 @@ import (
 //	leave n4                          the same, of itself
 //	replace n3 n4 [via n1]
 //	set n1 weight=2 zone=b [n2 …]     of members
+//	region add us [replica] [via n1]  also: remove us [accept-loss], set us primary|replica,
+//	                                  promote us [force]
 //	cancel [via n1]                   the change under way
 //	limit 100000|none                 bytes per second that a node takes in for a change
 //	refused remove n4                 why the ring cannot be changed so
@@ -180,7 +190,7 @@ func (s *simulation) run(line string) (out string, err error) {
 		return s.votes(args)
 	case "synced":
 		return s.await(name, s.unsynced), nil
-	case "join", "remove", "leave", "replace", "cancel", "limit", "refused":
+	case "join", "remove", "leave", "replace", "cancel", "limit", "refused", "region":
 		return s.operate(name, args)
 	case "together":
 		return s.together(args)
@@ -208,7 +218,7 @@ func (s *simulation) run(line string) (out string, err error) {
 		s.note("whole after %v", time.Since(began).Round(time.Millisecond))
 		return "within a minute", nil
 	}
-	if name != "cluster" && name != "load" {
+	if name != "cluster" && name != "regions" && name != "load" {
 		s.note("%s", line)
 	}
 	s.busy <- struct{}{}
@@ -228,6 +238,10 @@ func (s *simulation) breakIt(name string, args []string) error {
 	switch name {
 	case "cluster":
 		return s.cluster(args)
+	case "regions":
+		return s.regions(args)
+	case "cut-region", "mute-region", "slow-region":
+		return s.breakRegion(name, args, lasts)
 	case "secret":
 		return s.getSecret()
 	case "rotate":
@@ -241,7 +255,7 @@ func (s *simulation) breakIt(name string, args []string) error {
 	case "stop-at":
 		return s.stopAt(args, lasts)
 	case "snapshot", "restore", "rollback", "rsync", "crash", "power", "blackout", "lose", "wipe",
-		"drain", "pause", "full", "eio", "unreadable", "closed", "joinless", "isolate", "mute":
+		"drain", "pause", "full", "eio", "unreadable", "closed", "joinless", "isolate", "mute", "abandon":
 		return s.eachHost(name, args, lasts)
 	case "cut", "oneway", "flap", "reset":
 		return s.pair(name, args, every, lasts)
@@ -326,6 +340,10 @@ func (s *simulation) eachHost(name string, args []string, lasts time.Duration) e
 			hosts = s.present()
 			break
 		}
+		if in := s.inRegion(arg); len(in) > 0 {
+			hosts = append(hosts, in...)
+			continue
+		}
 		h, err := s.host(arg)
 		if err != nil {
 			return err
@@ -388,6 +406,10 @@ func (s *simulation) oneHost(name string, h *simHost, lasts time.Duration) error
 			return s.boot(h)
 		}
 		s.after(lasts, func() error { return s.boot(h) })
+	case "abandon":
+		s.crash(h, true)
+		s.forget(h)
+		h.absent = true
 	case "pause":
 		s.pause(h)
 		boot := h.boots
@@ -672,6 +694,8 @@ func (s *simulation) loadFrom(args []string) error {
 			c.Options.R = value
 		case "dw":
 			c.Options.DW = value
+		case "replicas":
+			s.mayBeReplicas(strings.Split(value, ","))
 		case "work":
 			for _, w := range strings.Split(value, ",") {
 				c.Workloads = append(c.Workloads, verify.Workload(w))

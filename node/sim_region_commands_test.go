@@ -1,0 +1,122 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/memnet"
+)
+
+// simRegionDelay is how long a message takes from one region to another.
+const simRegionDelay = 40 * time.Millisecond
+
+// regions starts the first nodes of a cluster with regions, all of which are primary.
+func (s *simulation) regions(args []string) error {
+	s.roles = map[string]api.RegionRole{}
+	add := func(region string) *simHost {
+		s.roles[region] = api.RolePrimary
+		h := s.add()
+		h.region = region
+		return h
+	}
+	for _, arg := range args {
+		name, value, _ := strings.Cut(arg, "=")
+		if name == "spare" {
+			for region := range strings.SplitSeq(value, ",") {
+				add(region).absent = true
+			}
+			continue
+		}
+		count, err := strconv.Atoi(value)
+		if err != nil {
+			return fmt.Errorf("regions %s: %w", arg, err)
+		}
+		for range count {
+			add(name)
+		}
+	}
+	return s.form()
+}
+
+// mayBeReplicas tells the judge of the load which regions are read replicas at some time.
+func (s *simulation) mayBeReplicas(regions []string) {
+	for _, name := range regions {
+		s.roles[name] = api.RoleReplica
+	}
+}
+
+// inRegion returns the machines of a region that have been started.
+func (s *simulation) inRegion(region string) []*simHost {
+	return slices.DeleteFunc(s.present(), func(h *simHost) bool { return h.region != region })
+}
+
+// regionOf returns the region of a node. It is "" for the clients, and in a cluster without regions.
+func (s *simulation) regionOf(name string) string {
+	for _, h := range s.hosts {
+		if h.name == name {
+			return h.region
+		}
+	}
+	return ""
+}
+
+// crossesRegions reports whether a link joins nodes of different regions.
+func (s *simulation) crossesRegions(from, to string) bool {
+	return from != "" && to != "" && s.regionOf(from) != s.regionOf(to)
+}
+
+// breakRegion breaks the links between one region and the others. Clients still reach all nodes.
+func (s *simulation) breakRegion(name string, args []string, lasts time.Duration) error {
+	if len(args) == 0 || s.roles[args[0]] == "" {
+		return fmt.Errorf("%s needs a region", name)
+	}
+	region := args[0]
+	var delay time.Duration
+	if name == "slow-region" {
+		var err error
+		if delay, err = oneDuration(args[1:]); err != nil {
+			return err
+		}
+	}
+	s.breakLinks(lasts, func(from, to string, r *memnet.Rule) {
+		leaves := s.regionOf(from) == region
+		enters := s.regionOf(to) == region
+		switch {
+		case !s.crossesRegions(from, to):
+		case leaves && name == "slow-region":
+			r.Delay += delay
+		case leaves, enters && name == "cut-region":
+			r.Cut = true
+		}
+	})
+	return nil
+}
+
+// regionChangeOf adds a command such as "add us replica" to the body of a ring change.
+func regionChangeOf(args []string, body map[string]any) error {
+	if len(args) < 2 {
+		return fmt.Errorf("region %q: want a verb and a region", args)
+	}
+	region := args[1]
+	option := strings.Join(args[2:], " ")
+	var change api.RegionChange
+	switch verb := args[0]; {
+	case verb == "promote" && (option == "" || option == "force"):
+		body["promote"] = region
+		body["force"] = option == "force"
+		return nil
+	case verb == "remove" && option == "":
+		change.Remove = true
+	case verb == "add", verb == "set":
+		change.Add = verb == "add"
+		change.Role = api.RegionRole(option)
+	default:
+		return fmt.Errorf("region %q: unknown change", args)
+	}
+	body["regions"] = map[string]api.RegionChange{region: change}
+	return nil
+}
