@@ -254,10 +254,20 @@ func (p *Collector) ringChange(layout *ring.Layout) string {
 	return "a change of the ring is under way"
 }
 
+// unreachable reports whether all members of a region are dead.
+func (p *Collector) unreachable(layout *ring.Layout, region string) bool {
+	return !slices.ContainsFunc(layout.Members(), func(m ring.Member) bool {
+		return m.Region == region && (m.ID == p.self || p.config.Membership.Alive(m.ID))
+	})
+}
+
 // deadOwner returns why nothing of a group can be collected now, or "" if every owner is alive.
 func (p *Collector) deadOwner(layout *ring.Layout, g ring.ReplicaGroup) string {
 	for _, id := range layout.Owners(g.Partition, g.N) {
 		if id != p.self && !p.config.Membership.Alive(id) {
+			if region := layout.RegionOf(id); p.unreachable(layout, region) {
+				return "region " + region + " is unreachable and may still hold what was deleted: reconnect it or remove it"
+			}
 			return p.config.Name(id) + " is dead, its tombstones cannot be known to be " +
 				"everywhere: bring it back or replace it"
 		}
