@@ -110,6 +110,9 @@ func (r *Repairer) exchange(
 	err = x.run(groups, report)
 	result := x.result(err)
 	r.peerSyncs.record(peer, &result)
+	if role == mutual && groups == nil && result.firstError(err) == "" {
+		r.lag.Synced(peer, result.Began)
+	}
 	if l := r.config.Membership.Layout(); l != nil {
 		r.undiverge(l, peer, &result)
 	}

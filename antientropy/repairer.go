@@ -8,6 +8,7 @@ import (
 
 	"github.com/rondodb/rondo/antientropy/gc"
 	"github.com/rondodb/rondo/antientropy/handoff"
+	"github.com/rondodb/rondo/antientropy/lag"
 	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 )
@@ -27,6 +28,7 @@ type Repairer struct {
 
 	hints *handoff.Delivery
 	gc    *gc.Collector
+	lag   *lag.Monitor
 
 	sequence atomic.Uint64 // orders exchanges and losses of votes
 	unsynced atomic.Int64  // groups without a vote at the last check; -1 = not checked yet
@@ -61,15 +63,22 @@ func New(config Config) *Repairer {
 		Exchange: r.equalize, Votes: &r.votes.mu, Name: config.Name, Logger: config.Logger,
 		Load: &r.config.Load, Now: config.Now, Every: config.PurgeEvery, Off: config.NoPurge,
 	})
+	r.lag = lag.New(lag.Config{
+		Peers: config.Peers, Membership: config.Membership, ExchangeSoon: r.exchangeSoon,
+		CoOwners: func(l *ring.Layout) []ring.NodeID { return peersOf(l, r.self, 0, l.Partitions()) },
+	})
 	return r
 }
+
+// Lag returns the monitor of the replication lag between regions.
+func (r *Repairer) Lag() *lag.Monitor { return r.lag }
 
 // Run repairs until ctx ends, and returns when everything has stopped. Call it once.
 func (r *Repairer) Run(ctx context.Context) {
 	var parts sync.WaitGroup
 	defer parts.Wait()
 	for _, run := range []func(context.Context){
-		r.runExchanges, r.runChanges, r.runVerify, r.hints.Run, r.gc.Run,
+		r.runExchanges, r.runChanges, r.runVerify, r.hints.Run, r.gc.Run, r.lag.Run,
 	} {
 		parts.Go(func() { run(ctx) })
 	}
@@ -87,6 +96,7 @@ func (r *Repairer) NodeConnected(id ring.NodeID) {
 func (r *Repairer) LayoutChanged() {
 	r.schedule.wake()
 	r.hints.Wake()
+	r.lag.LayoutChanged()
 }
 
 // PauseHints pauses or resumes the delivery of hints. They are kept all the same. A restart ends
@@ -97,6 +107,9 @@ func (r *Repairer) PauseHints(paused bool) { r.hints.Pause(paused) }
 func (r *Repairer) Handle(
 	ctx context.Context, from ring.NodeID, layout uint64, request []byte,
 ) ([]byte, error) {
+	if len(request) > 0 && request[0] == lag.Kind {
+		return r.lag.Handle(from, request[1:])
+	}
 	l := r.config.Membership.Layout()
 	if err := message.SameLayout(l, layout); err != nil {
 		return nil, err

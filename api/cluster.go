@@ -13,6 +13,9 @@ type Cluster struct {
 	// on the node that answers: partitions not known to be equal on all owners since its process
 	// started, or for which hints were dropped
 	DivergentPartitions int `json:"divergent_partitions"`
+	// a forced failover has left the node that answers out of the cluster: it takes no writes, and
+	// the other fields describe the cluster as it was before
+	Fenced bool `json:"fenced,omitempty"`
 	// when the last backup was complete; nil = nobody has told the cluster of one
 	LastBackup *time.Time `json:"last_backup,omitempty"`
 }
@@ -40,6 +43,9 @@ type Region struct {
 	Role    RegionRole `json:"role"`
 	Members int        `json:"members"`
 	Alive   int        `json:"alive"` // of Members, as the node that answers sees them
+	// LagS is the replication lag in seconds: the region has every write of the other regions that is
+	// older. It is 0 if no other region takes writes, and nil if the node has not measured it yet.
+	LagS *float64 `json:"lag_s"`
 }
 
 // LastBackup is the answer to PUT /v1/cluster/backup.

@@ -108,7 +108,8 @@ func (l *life) connect(peerListener net.Listener) (err error) {
 		Local: l.store, Peers: l.client, Membership: l.members, Buckets: l.buckets,
 		Observer: metrics, Logger: l.log, Incarnation: l.store.Incarnation(),
 		WritesClosed: joined.ReadOnlyReason, Name: l.config.Name, Region: l.config.Region, Now: l.config.machine.now,
-		MaxValue: int(l.config.MaxValue), Memory: inFlight, PromisesFrom: func() uint64 { return l.topology.PromisesFrom() },
+		Replicating: func(to ring.NodeID) func(error) { return l.repairer.Lag().Sending(to) },
+		MaxValue:    int(l.config.MaxValue), Memory: inFlight, PromisesFrom: func() uint64 { return l.topology.PromisesFrom() },
 	})
 	if err != nil {
 		return fmt.Errorf("set up coordinator: %w", err)

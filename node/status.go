@@ -131,6 +131,7 @@ func (l *life) Cluster() api.Cluster {
 	if layout != nil {
 		out.Ring = layout.Version()
 	}
+	out.Fenced = l.members.Fenced()
 	partitions := owned(layout)
 	for _, n := range l.members.Nodes() {
 		known := inRing(layout, ring.Member{ID: n.ID, Name: n.Name, Region: n.Region, Zone: n.Zone, Weight: n.Weight})
@@ -165,6 +166,10 @@ func (l *life) regions(layout *ring.Layout) []api.Region {
 			if m.Region == r.Name && l.members.Alive(m.ID) {
 				region.Alive++
 			}
+		}
+		if lag, known := l.repairer.Lag().Of(layout, r.Name); known {
+			seconds := lag.Round(time.Millisecond).Seconds()
+			region.LagS = &seconds
 		}
 		out = append(out, region)
 	}

@@ -104,20 +104,33 @@ func (c *Coordinator) write(
 		})
 		return nil
 	}
+	done := c.trackLag(t.layout, id)
 	if !c.config.Membership.Alive(id) {
+		done(errNotAlive)
 		return errNotAlive
 	}
 	node := c.nodes.Of(id)
 	if err := node.Begin(now); err != nil {
+		done(err)
 		return err
 	}
 	c.life.more()
 	c.config.Peers.Write(ctx, id, layout, key, object, disk, repair, func(more bool, err error) {
+		done(err)
 		took := c.settled(node, id, "write", now, err)
 		replies <- writeReply{index, disk, more, part{err: err, took: took}}
 		c.life.end()
 	})
 	return nil
+}
+
+// trackLag reports a write to Config.Replicating if it goes to another region. The caller must call
+// done once, with the result of the write.
+func (c *Coordinator) trackLag(l *ring.Layout, to ring.NodeID) (done func(error)) {
+	if len(l.Regions()) == 1 || c.config.Replicating == nil || l.RegionOf(to) == l.RegionOf(c.self) {
+		return func(error) {}
+	}
+	return c.config.Replicating(to)
 }
 
 // sync syncs what the local store holds of a key. done is called once.

@@ -31,6 +31,9 @@ type Config struct {
 	Name string
 	// this node's region while it is not a member of the ring
 	Region string
+	// Replicating is called for each write to a node of another region, to measure the lag. Its result
+	// is called once, with nil if the node has acknowledged the write. Neither may block. nil = none.
+	Replicating func(to ring.NodeID) (done func(error))
 
 	// MaxValue is the largest value that a PATCH may produce, in bytes; 0 = 16 MiB. The API applies
 	// the same limit to the body of a PUT.

@@ -21,8 +21,8 @@ const (
 // ErrMalformed marks a message that cannot be read.
 var ErrMalformed = errors.New("malformed message")
 
-// Request encodes a request. Kinds 1 to 9 are for anti-entropy, 10 for handoff, and 11 to 14 for
-// garbage collection.
+// Request encodes a request. Kinds 1 to 9 are for anti-entropy, 10 for handoff, 11 to 14 for
+// garbage collection, and 15 for replication lag.
 func Request(kind byte, m wire.Message) []byte {
 	return wire.Marshal([]byte{kind, version}, m)
 }

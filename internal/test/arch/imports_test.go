@@ -21,7 +21,8 @@ const root = "../../.."
 // here may have none. Test files may import any package of the module.
 var allowedImports = map[string][]string{
 	"storage/vclock":      {"internal/wire"},
-	"antientropy":         {"api", "antientropy/gc", "antientropy/handoff", "ring", "storage", "ring/topology", "quorum/message", "internal/pacing", "internal/wire"},
+	"antientropy":         {"api", "antientropy/gc", "antientropy/handoff", "antientropy/lag", "ring", "storage", "ring/topology", "quorum/message", "internal/pacing", "internal/wire"},
+	"antientropy/lag":     {"ring", "quorum/message", "internal/pacing", "internal/wire"},
 	"antientropy/handoff": {"api", "storage/vclock", "ring", "storage", "quorum/message", "internal/pacing", "internal/wire"},
 	"antientropy/gc":      {"api", "ring", "storage", "quorum/message", "internal/pacing", "internal/wire"},
 	"ring":                nil,
@@ -113,7 +114,7 @@ var standardOnly = []string{
 	"quorum", "storage/document",
 	"quorum/health", "quorum/tally",
 	"antientropy",
-	"antientropy/handoff", "antientropy/gc", "quorum/peer", "internal/budget", "storage/fields", "internal/wire",
+	"antientropy/handoff", "antientropy/gc", "antientropy/lag", "quorum/peer", "internal/budget", "storage/fields", "internal/wire",
 	"quorum/message",
 	"internal/pacing",
 	"client",

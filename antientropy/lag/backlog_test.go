@@ -1,0 +1,39 @@
+package lag
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestBacklog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ago := func(seconds time.Duration) time.Time { return time.Now().Add(-seconds * time.Second) }
+		b := backlog{started: ago(100)}
+		want := func(what string, seconds time.Duration) {
+			t.Helper()
+			if age, known := b.age(); !known || age != seconds*time.Second {
+				t.Errorf("%s: age %v, known %t; want %v", what, age, known, seconds*time.Second)
+			}
+		}
+
+		b.sync(ago(101))
+		if _, known := b.age(); known {
+			t.Error("an exchange from before the start says nothing about the time in between")
+		}
+		b.sync(ago(90))
+		want("after the first exchange", 0)
+		b.miss(ago(91))
+		want("a write fails that the exchange has covered", 0)
+		b.miss(ago(50))
+		b.miss(ago(80))
+		want("two writes fail out of order", 80)
+		b.sync(ago(60))
+		want("an exchange began between them", 60)
+		b.sync(ago(40))
+		want("an exchange began after them", 0)
+		b.inFlight.PushBack(ago(3))
+		b.inFlight.PushBack(ago(1))
+		want("two writes are in flight", 3)
+	})
+}
