@@ -25,7 +25,7 @@ const (
 // lately. It is valid for buckets with the default n and quorums. A node that is not in nodes, or
 // did not answer, counts as neither full nor slow.
 func Of(cluster *api.Cluster, now *api.Ring, nodes []api.NodeHistory) api.Verdict {
-	v := judgement{Down: []string{}}
+	v := judgement{Verdict: api.Verdict{Down: []string{}}, regions: newRegions(cluster)}
 	alive := map[string]bool{} // live owners
 	then := map[string]bool{}  // live owners after the change in progress
 	figures := map[string]*api.Moment{}
@@ -59,19 +59,31 @@ func Of(cluster *api.Cluster, now *api.Ring, nodes []api.NodeHistory) api.Verdic
 		v.State = Unformed
 		v.Sentence = "Not ready: no ring has formed yet; a fresh cluster needs as many nodes as " +
 			"--expect says, and they must reach each other."
-		return api.Verdict(v)
+		return v.Verdict
 	}
 	v.Slow = slow(cluster.Members, figures)
 	reads, writes := v.countVotes(now, alive, then)
-	v.writeSentence(reads, writes)
+	if cluster.Fenced {
+		v.State = Unavailable
+		v.Sentence = fencedSentence
+		return v.Verdict
+	}
+	local := ""
+	if v.regions.several() {
+		local = v.regions.localText(now, alive, v.Full)
+	}
+	v.writeSentence(reads, writes, local)
 	if now.Changing() || now.Change != nil {
 		v.RingSentence = ChangeText(now)
 	}
-	return api.Verdict(v)
+	return v.Verdict
 }
 
 // judgement is a verdict in the making.
-type judgement api.Verdict
+type judgement struct {
+	api.Verdict
+	regions regions
+}
 
 // countVotes determines which quorums can be met, and which would fail after one more failure. A
 // node without a vote does not count for reads, and one with a full disk not for writes. In the
@@ -83,6 +95,10 @@ func (v *judgement) countVotes(ring *api.Ring, alive, then map[string]bool) (rea
 	for _, p := range ring.Partitions {
 		voters, spare := []string(nil), math.MaxInt // of the quorum that is nearest to failing
 		count := func(owners []string, up map[string]bool) {
+			owners = v.regions.quorumOwners(owners)
+			if len(owners) == 0 { // the ring change removes all regions that are primary now
+				return
+			}
 			for _, c := range []struct {
 				mute []string
 				fail *bool
@@ -132,7 +148,6 @@ func (v *judgement) countVotes(ring *api.Ring, alive, then map[string]bool) (rea
 // votesOf returns the owners of a partition that vote, and how many of them may fail before it has
 // no quorum; negative if it has none.
 func votesOf(owners, mute []string, up map[string]bool) (voters []string, spare int) {
-	owners = owners[:min(api.DefaultBucket.N, len(owners))]
 	for _, o := range owners {
 		if up[o] && !slices.Contains(mute, o) {
 			voters = append(voters, o)
@@ -142,11 +157,11 @@ func votesOf(owners, mute []string, up map[string]bool) (voters []string, spare 
 }
 
 // writeSentence sets the state and the sentence of the verdict. reads and writes say which of them
-// fail for some keys.
-func (v *judgement) writeSentence(reads, writes bool) {
-	why := []string{}
-	if len(v.Down) > 0 {
-		why = append(why, humanize.AndList(v.Down)+isOrAre(v.Down)+"down")
+// fail for some keys. local says where local requests succeed; it is "" with one region.
+func (v *judgement) writeSentence(reads, writes bool, local string) {
+	why, down := v.regions.problems(v.Down)
+	if len(down) > 0 {
+		why = append(why, humanize.AndList(down)+isOrAre(down)+"down")
 	}
 	if len(v.WithoutVotes) > 0 {
 		why = append(why, humanize.AndList(v.WithoutVotes)+" cannot vote (data lost, or not "+
@@ -156,21 +171,38 @@ func (v *judgement) writeSentence(reads, writes bool) {
 		disks := map[bool]string{true: "the disk of ", false: "the disks of "}[len(v.Full) == 1]
 		why = append(why, disks+humanize.AndList(v.Full)+isOrAre(v.Full)+"full")
 	}
+	causes := strings.Join(why, ", and ")
+	if local != "" {
+		causes += "; " + local
+	}
 	switch {
 	case v.Lost > 0:
 		v.State = Unavailable
-		v.Sentence = fmt.Sprintf("Unavailable: %s fail for %s: %s; %s.", requests(reads, writes),
-			shareOfKeys(v.Lost), strings.Join(why, ", and "), v.remedy())
+		what := requests(reads, writes)
+		if v.regions.several() && reads && writes {
+			what = "quorum and linearizable requests"
+		}
+		v.Sentence = fmt.Sprintf("Unavailable: %s fail for %s: %s; %s.", what, shareOfKeys(v.Lost), causes, v.remedy(down))
 	case len(why) == 0:
 		v.State = Healthy
-		v.Sentence = fmt.Sprintf("Healthy: %d of %d nodes up, every key has %s; %s.", v.Up, v.Count,
-			humanize.Plural(min(api.DefaultBucket.N, v.Count), "replica"), v.sparesText())
+		replicas := humanize.Plural(min(api.DefaultBucket.N, v.Count), "replica")
+		spares := v.sparesText()
+		if v.regions.several() {
+			replicas = v.regions.replicasText()
+			if v.Failures > 0 { // local requests may survive fewer
+				spares += " without stopping quorum requests"
+			}
+		}
+		v.Sentence = fmt.Sprintf("Healthy: %d of %d nodes up, every key has %s; %s.", v.Up, v.Count, replicas, spares)
 	default:
 		v.State = Degraded
 		// nodes without votes accept writes, and those with full disks answer reads
 		what := requests(len(v.WithoutVotes) > 0, len(v.Full) > 0)
-		v.Sentence = fmt.Sprintf("Degraded: %s; %s go on; %s.", strings.Join(why, ", and "), what,
-			v.nextFailureText(what))
+		working := what + " go on"
+		if v.regions.several() {
+			working = "quorum and linearizable requests continue"
+		}
+		v.Sentence = fmt.Sprintf("Degraded: %s; %s; %s.", causes, working, v.nextFailureText(what))
 	}
 }
 
@@ -185,16 +217,18 @@ func requests(reads, writes bool) string {
 	return "quorum reads and writes"
 }
 
-// remedy says what to do where quorums fail.
-func (v *judgement) remedy() string {
+// remedy says what to do where quorums fail. down leaves out the nodes of unreachable regions.
+func (v *judgement) remedy(down []string) string {
 	others := len(v.WithoutVotes) + len(v.Full) // that are up, and of little help
 	switch {
-	case len(v.Down) == 1 && others == 0:
+	case v.regions.primaryUnreachable():
+		return "reconnect the region or, if it is permanently lost, see rondo region promote --force"
+	case len(down) == 1 && others == 0:
 		return "bring it back"
-	case len(v.Down) > 0 && others == 0:
+	case len(down) > 0 && others == 0:
 		return "bring one of them back"
-	case len(v.Down) > 0:
-		return "bring " + humanize.AndList(v.Down) + " back"
+	case len(down) > 0:
+		return "bring " + humanize.AndList(down) + " back"
 	case len(v.WithoutVotes) == 0:
 		return "delete keys, or enlarge the volumes"
 	}

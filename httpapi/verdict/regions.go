@@ -1,0 +1,141 @@
+package verdict
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/humanize"
+)
+
+// highLagS is the replication lag, in seconds, above which a cluster is degraded. The alert
+// RondoReplicationLagHigh has the same limit.
+const highLagS = 60
+
+const fencedSentence = "Unavailable: this node is fenced: a forced failover has left it out of the cluster, and it takes no writes; ask a node of the surviving region."
+
+// regions is what a verdict needs to know of a cluster's regions.
+type regions struct {
+	all      []api.Region
+	regionOf map[string]string // by the name of a member
+}
+
+func newRegions(cluster *api.Cluster) regions {
+	r := regions{all: cluster.Regions, regionOf: map[string]string{}}
+	for _, m := range cluster.Members {
+		if m.State != "none" {
+			r.regionOf[m.Name] = m.Region
+		}
+	}
+	return r
+}
+
+func (r regions) several() bool { return len(r.all) > 1 }
+
+// ownersIn returns the owners in one region, for the default n.
+func (r regions) ownersIn(region string, owners []string) []string {
+	var out []string
+	for _, name := range owners {
+		if r.regionOf[name] == region && len(out) < api.DefaultBucket.N {
+			out = append(out, name)
+		}
+	}
+	return out
+}
+
+// quorumOwners returns the owners of which the level quorum needs a majority: those in primary
+// regions, for the default n. Roles that a ring change has yet to assign are not known here.
+func (r regions) quorumOwners(owners []string) []string {
+	if len(r.all) == 0 {
+		return owners[:min(api.DefaultBucket.N, len(owners))]
+	}
+	var out []string
+	for _, region := range r.all {
+		if region.Role == api.RolePrimary {
+			out = append(out, r.ownersIn(region.Name, owners)...)
+		}
+	}
+	return out
+}
+
+// problems describes the regions that are unreachable or far behind. It also returns those of the
+// nodes that are down for which this is no explanation.
+func (r regions) problems(down []string) (problems, otherDown []string) {
+	if !r.several() {
+		return nil, down
+	}
+	otherDown = slices.Clone(down)
+	var lagging []string
+	for _, region := range r.all {
+		switch {
+		case region.Alive == 0:
+			problems = append(problems, "region "+region.Name+" is unreachable")
+			otherDown = slices.DeleteFunc(otherDown, func(name string) bool { return r.regionOf[name] == region.Name })
+		case region.LagS != nil && *region.LagS > highLagS:
+			lagging = append(lagging, fmt.Sprintf("region %s is %s behind", region.Name, humanize.Seconds(*region.LagS)))
+		}
+	}
+	if len(problems) == 0 { // otherwise the lag says nothing new
+		problems = lagging
+	}
+	return problems, otherDown
+}
+
+// primaryUnreachable reports whether a whole primary region is down.
+func (r regions) primaryUnreachable() bool {
+	return r.several() && slices.ContainsFunc(r.all, func(region api.Region) bool {
+		return region.Role == api.RolePrimary && region.Alive == 0
+	})
+}
+
+// localText says in which of the reachable regions requests with the level local succeed.
+func (r regions) localText(ring *api.Ring, up map[string]bool, fullDisks []string) string {
+	var parts, serving []string
+	firstPrimaryWrites := false // it takes the writes of read replicas
+	for i, region := range r.all {
+		if region.Alive == 0 {
+			continue
+		}
+		noReads, noWrites := 0, 0
+		for _, p := range ring.Partitions {
+			owners := r.ownersIn(region.Name, p.Owners)
+			if _, spare := votesOf(owners, p.WithoutVotes, up); spare < 0 {
+				noReads++
+			}
+			if _, spare := votesOf(owners, fullDisks, up); spare < 0 && region.Role == api.RolePrimary {
+				noWrites++
+			}
+		}
+		if i == 0 {
+			firstPrimaryWrites = noWrites == 0
+		}
+		switch failing := max(noReads, noWrites); {
+		case failing > 0:
+			what := "requests"
+			if noReads == 0 {
+				what = "writes"
+			}
+			share := shareOfKeys(float64(failing) / float64(len(ring.Partitions)))
+			parts = append(parts, fmt.Sprintf("local %s fail in %s for %s", what, region.Name, share))
+		case region.Role == api.RoleReplica && !firstPrimaryWrites:
+			parts = append(parts, "local reads continue in "+region.Name)
+		default:
+			serving = append(serving, region.Name)
+		}
+	}
+	if len(serving) > 0 {
+		parts = slices.Insert(parts, 0, "local requests continue in "+humanize.AndList(serving))
+	}
+	return strings.Join(parts, "; ")
+}
+
+// replicasText says how many replicas a key has with the default n.
+func (r regions) replicasText() string {
+	var parts []string
+	for _, region := range r.all {
+		replicas := min(api.DefaultBucket.N, region.Members)
+		parts = append(parts, humanize.Plural(replicas, "replica")+" in "+region.Name)
+	}
+	return strings.Join(parts, " and ")
+}

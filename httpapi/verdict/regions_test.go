@@ -1,0 +1,76 @@
+package verdict
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/rondodb/rondo/api"
+)
+
+// regionsOf makes a cluster from a text such as "eu=aaa us:replica=add", with a letter for the
+// health of each member as in clusterOf.
+func regionsOf(text string) (*api.Cluster, *api.Ring) {
+	cluster := &api.Cluster{Name: "c", Ring: 1}
+	ring := &api.Ring{Ring: 1, Partitions: make([]api.Partition, 12)}
+	for field := range strings.FieldsSeq(text) {
+		name, health, _ := strings.Cut(field, "=")
+		name, replica := strings.CutSuffix(name, ":replica")
+		cluster.Regions = append(cluster.Regions, api.Region{
+			Name: name, Role: api.RoleOf(replica), Members: len(health), Alive: strings.Count(health, "a"),
+		})
+		one, _ := clusterOf(health)
+		for i, m := range one.Members {
+			m.Name = fmt.Sprint(name, i+1)
+			m.ID = "id-" + m.Name
+			m.Region = name
+			cluster.Members = append(cluster.Members, m)
+		}
+		for p := range ring.Partitions {
+			for i := range min(3, len(health)) {
+				ring.Partitions[p].Owners = append(ring.Partitions[p].Owners, fmt.Sprint(name, (p+i)%len(health)+1))
+			}
+		}
+	}
+	return cluster, ring
+}
+
+func TestVerdictsWithRegions(t *testing.T) {
+	for text, want := range map[string]string{
+		"eu=aaa us=aaa":         "Healthy: 6 of 6 nodes up, every key has 3 replicas in eu and 3 replicas in us; any 2 nodes can fail without stopping quorum requests.",
+		"eu=aaa us:replica=a":   "Healthy: 4 of 4 nodes up, every key has 3 replicas in eu and 1 replica in us; any one node can fail without stopping quorum requests.",
+		"eu=aaa us:replica=ddd": "Degraded: region us is unreachable; local requests continue in eu; quorum and linearizable requests continue; any one more node can fail.",
+		"eu=aad us:replica=ddd": "Degraded: region us is unreachable, and eu3 is down; local requests continue in eu; quorum and linearizable requests continue; one more failure may stop quorum reads and writes for all keys.",
+		"eu=aaa us=ddaa":        "Degraded: us1 and us2 are down; local requests continue in eu; local requests fail in us for 50 % of the keys; quorum and linearizable requests continue; one more failure may stop quorum reads and writes for 50 % of the keys.",
+		"ap=aaa eu=aaa us=ddd":  "Degraded: region us is unreachable; local requests continue in ap and eu; quorum and linearizable requests continue; any one more node can fail.",
+		"eu=aaa us=ddd":         "Unavailable: quorum and linearizable requests fail for all keys: region us is unreachable; local requests continue in eu; reconnect the region or, if it is permanently lost, see rondo region promote --force.",
+		"eu=ddd us:replica=aaa": "Unavailable: quorum and linearizable requests fail for all keys: region eu is unreachable; local reads continue in us; reconnect the region or, if it is permanently lost, see rondo region promote --force.",
+		"eu=add us:replica=aaa": "Unavailable: quorum and linearizable requests fail for all keys: eu2 and eu3 are down; local requests fail in eu for all keys; local reads continue in us; bring one of them back.",
+		"eu=add us:replica=ddd": "Unavailable: quorum and linearizable requests fail for all keys: region us is unreachable, and eu2 and eu3 are down; local requests fail in eu for all keys; bring one of them back.",
+	} {
+		v := of(regionsOf(text))
+		if v.Sentence != want || !strings.HasPrefix(strings.ToLower(want), v.State) {
+			t.Errorf("%s is %s:\ngot  %s\nwant %s", text, v.State, v.Sentence, want)
+		}
+	}
+}
+
+func TestHighLagDegrades(t *testing.T) {
+	cluster, ring := regionsOf("eu=aaa us:replica=aaa")
+	cluster.Regions[1].LagS = new(59.0)
+	if v := of(cluster, ring); v.State != Healthy {
+		t.Errorf("with a lag of 59 s: %s", v.Sentence)
+	}
+	cluster.Regions[1].LagS = new(300.0)
+	if v := of(cluster, ring); !strings.HasPrefix(v.Sentence, "Degraded: region us is 5m") {
+		t.Errorf("with a lag of 300 s: %s", v.Sentence)
+	}
+}
+
+func TestFencedNodeIsUnavailable(t *testing.T) {
+	cluster, ring := regionsOf("eu=aaa us:replica=ddd")
+	cluster.Fenced = true
+	if v := of(cluster, ring); v.State != Unavailable || v.Sentence != fencedSentence {
+		t.Errorf("%s: %s", v.State, v.Sentence)
+	}
+}
