@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -179,16 +180,46 @@ func (now *overview) text(partitions bool) string {
 	text += fmt.Sprintf("\nCluster %s, ring %d, %s, as seen by %s\n\n",
 		shell.Quote(now.Cluster.Name), now.Cluster.Ring,
 		shell.Plural(now.partitions, "partition"), now.Cluster.From)
-	members := shell.NewTable("NODE", "STATE", "HEALTH", "ZONE", "WEIGHT", "PARTITIONS", "HTTP",
-		"VERSION")
-	for _, m := range now.Cluster.Members {
+	if len(now.Cluster.Regions) > 1 {
+		text += regionsText(now.Cluster.Regions) + "\n"
+	}
+	return text + now.membersText() + "\n" + debtText(now.Nodes)
+}
+
+// regionsText returns a table of the regions.
+func regionsText(regions []api.Region) string {
+	table := shell.NewTable("REGION", "ROLE", "NODES UP", "LAG")
+	for _, r := range regions {
+		lag := "unknown"
+		if r.LagS != nil {
+			lag = shell.Seconds(*r.LagS)
+		}
+		table.Row(r.Name, string(r.Role), fmt.Sprintf("%d of %d", r.Alive, r.Members), lag)
+	}
+	return table.String()
+}
+
+// membersText returns a table of the nodes. It names their regions if there are several, as there
+// are when the nodes of a new region wait to be added.
+func (now *overview) membersText() string {
+	const regionColumn = 3
+	members := now.Cluster.Members
+	showRegions := slices.ContainsFunc(members, func(m api.Member) bool { return m.Region != members[0].Region })
+	columns := func(cells ...any) []any {
+		if showRegions {
+			return cells
+		}
+		return slices.Delete(cells, regionColumn, regionColumn+1)
+	}
+	table := shell.NewTable(columns("NODE", "STATE", "HEALTH", "REGION", "ZONE", "WEIGHT", "PARTITIONS", "HTTP", "VERSION")...)
+	for _, m := range members {
 		share := fmt.Sprint(m.Partitions)
 		if now.partitions > 0 {
 			share += fmt.Sprintf(" (%d%%)", 100*m.Partitions/now.partitions)
 		}
-		members.Row(m.Name, m.State, m.Health, m.Zone, m.Weight, share, m.HTTP, m.Version)
+		table.Row(columns(m.Name, m.State, m.Health, m.Region, m.Zone, m.Weight, share, m.HTTP, m.Version)...)
 	}
-	return text + members.String() + "\n" + debtText(now.Nodes)
+	return table.String()
 }
 
 // roughly formats an age in whole minutes, hours or days.

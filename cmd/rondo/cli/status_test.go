@@ -130,3 +130,27 @@ func TestStatusWatchAsksForWhatItShows(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusShowsRegions(t *testing.T) {
+	f := newFake(t)
+	f.pages = fixtures()
+	f.pages["/v1/cluster"] = `{"cluster":"shop","ring":4,"members":[
+ {"name":"n1","region":"eu","state":"member","health":"alive"},
+ {"name":"n2","region":"us","state":"member","health":"dead"},
+ {"name":"n3","region":"ap","state":"member","health":"alive"}],"regions":[
+ {"name":"eu","role":"primary","members":1,"alive":1,"lag_s":0},
+ {"name":"ap","role":"replica","members":1,"alive":1,"lag_s":null},
+ {"name":"us","role":"replica","members":1,"alive":0,"lag_s":92.4}]}`
+	stdout, _, code := rondo(t, f, "", "status")
+	words := strings.Join(strings.Fields(stdout), " ")
+	for _, want := range []string{
+		"Degraded: region us is unreachable",
+		"REGION ROLE NODES UP LAG eu primary 1 of 1 0s ap replica 1 of 1 unknown us replica 0 of 1 1m32s",
+		"NODE STATE HEALTH REGION ZONE",
+		"n2 member dead us",
+	} {
+		if code != 1 || !strings.Contains(words, want) {
+			t.Errorf("want exit 1 and %q, got exit %d:\n%s", want, code, stdout)
+		}
+	}
+}
