@@ -46,10 +46,25 @@ func (l *life) sendCluster(send sender) {
 	counts := map[kind]int{}
 	for _, m := range cluster.Members {
 		counts[kind{m.Health, m.State}]++
-		send("rondo_member_info", 1, "id", m.ID, "name", m.Name, "zone", m.Zone)
+		send("rondo_member_info", 1, "id", m.ID, "name", m.Name, "region", m.Region, "zone", m.Zone)
 	}
 	for k, n := range counts {
 		send("rondo_members", n, "health", k.health, "state", k.state)
+	}
+	send("rondo_fenced", cluster.Fenced)
+	if !cluster.Fenced { // or it would report the regions that have left it behind as unreachable
+		sendRegions(send, cluster.Regions)
+	}
+}
+
+func sendRegions(send sender, regions []api.Region) {
+	for _, r := range regions {
+		labels := []string{"region", r.Name, "role", string(r.Role)}
+		send("rondo_region_members", r.Members, labels...)
+		send("rondo_region_alive_members", r.Alive, labels...)
+		if r.LagS != nil {
+			send("rondo_region_lag_seconds", *r.LagS, labels...)
+		}
 	}
 }
 

@@ -18,12 +18,17 @@ groups:
             certificates, and the password of Prometheus.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations.md#stopping-and-starting
 
+      # Read replicas count in no quorum, and only the nodes know who is one. Scrapes are counted
+      # while no node that knows a ring answers.
       - alert: RondoMajorityDown
-        expr: avg(up{job="rondo"}) > 0 <= 0.5
+        expr: >-
+          max(sum by (instance) (rondo_region_alive_members{role="primary"})
+          / sum by (instance) (rondo_region_members{role="primary"})) <= 0.5
+          or (avg(up{job="rondo"}) > 0 <= 0.5 unless on() rondo_region_members)
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: At least half of the nodes do not answer, so quorums are likely to fail.
+          summary: At least half of the nodes in primary regions do not answer, so quorums are likely to fail.
           description: >-
             "rondo status" says which nodes are down. Start them, or reconnect them.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations.md#what-breaks-and-what-to-do
@@ -69,7 +74,39 @@ groups:
             decide.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations.md#lost-and-damaged-data
 
+      - alert: RondoNodeFenced
+        expr: rondo_fenced == 1
+        labels: {severity: critical}
+        annotations:
+          summary: A forced failover has left {{ $labels.instance }} out of the cluster, and it takes no writes.
+          description: >-
+            Send its clients to the surviving region. Save what only this node has with "rondo
+            export --salvage", then empty its data directory.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations.md#region-alerts
+
       # It can wait until the morning.
+
+      # A node that is not ready may be cut off from everybody, so its view does not count.
+      - alert: RondoRegionUnreachable
+        expr: count by (region) (rondo_region_alive_members == 0 and on(instance) rondo_ready == 1)
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Region {{ $labels.region }} is down, or cut off from another region.
+          description: >-
+            "rondo status" says which requests continue. Check the network between the regions.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations.md#region-alerts
+
+      - alert: RondoReplicationLagHigh
+        expr: max by (region) (rondo_region_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Region {{ $labels.region }} is {{ $value | humanizeDuration }} behind the other regions.
+          description: >-
+            Its local reads are stale, and a forced failover to it would lose the writes of that
+            time. Check the bandwidth between the regions, and the disks in this one.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations.md#region-alerts
 
       - alert: RondoNodeDown
         expr: up{job="rondo"} == 0

@@ -87,3 +87,105 @@ tests:
         eval_time: 45m
         exp_samples:
           - {labels: '{alertname="RondoCertificateExpired", severity="critical"}', value: 1}
+
+  - name: a read replica is down, which stops no quorum
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="eu1"}', values: 1x10}
+      - {series: 'rondo_ready{instance="eu1"}', values: 1x10}
+      - {series: 'rondo_region_members{instance="eu1", region="eu", role="primary"}', values: 3x10}
+      - {series: 'rondo_region_alive_members{instance="eu1", region="eu", role="primary"}', values: 3x10}
+      - {series: 'rondo_region_members{instance="eu1", region="us", role="replica"}', values: 3x10}
+      - {series: 'rondo_region_alive_members{instance="eu1", region="us", role="replica"}', values: 0x10}
+      - {series: 'up{job="rondo", instance="us1"}', values: 0x10}
+      - {series: 'rondo_region_lag_seconds{instance="eu1", region="us", role="replica"}', values: 0+60x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RondoNodeDown", severity="warning"}', value: 1}
+          - {labels: '{alertname="RondoRegionUnreachable", severity="warning"}', value: 1}
+          - {labels: '{alertname="RondoReplicationLagHigh", severity="warning"}', value: 1}
+
+  - name: most nodes are up, but only one in the primary region
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="us1"}', values: 1x10}
+      - {series: 'rondo_ready{instance="us1"}', values: 1x10}
+      - {series: 'rondo_region_members{instance="us1", region="eu", role="primary"}', values: 3x10}
+      - {series: 'rondo_region_alive_members{instance="us1", region="eu", role="primary"}', values: 1x10}
+      - {series: 'rondo_region_members{instance="us1", region="us", role="replica"}', values: 3x10}
+      - {series: 'rondo_region_alive_members{instance="us1", region="us", role="replica"}', values: 3x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RondoMajorityDown", severity="critical"}', value: 1}
+
+  - name: two primary regions are cut off from each other
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="eu1"}', values: 1x10}
+      - {series: 'rondo_ready{instance="eu1"}', values: 1x10}
+      - {series: 'rondo_region_members{instance="eu1", region="eu", role="primary"}', values: 3x10}
+      - {series: 'rondo_region_alive_members{instance="eu1", region="eu", role="primary"}', values: 3x10}
+      - {series: 'rondo_region_members{instance="eu1", region="us", role="primary"}', values: 3x10}
+      - {series: 'rondo_region_alive_members{instance="eu1", region="us", role="primary"}', values: 0x10}
+      - {series: 'up{job="rondo", instance="us1"}', values: 1x10}
+      - {series: 'rondo_ready{instance="us1"}', values: 1x10}
+      - {series: 'rondo_region_members{instance="us1", region="eu", role="primary"}', values: 3x10}
+      - {series: 'rondo_region_alive_members{instance="us1", region="eu", role="primary"}', values: 0x10}
+      - {series: 'rondo_region_members{instance="us1", region="us", role="primary"}', values: 3x10}
+      - {series: 'rondo_region_alive_members{instance="us1", region="us", role="primary"}', values: 3x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RondoMajorityDown", severity="critical"}', value: 1}
+          - {labels: '{alertname="RondoRegionUnreachable", severity="warning"}', value: 2}
+
+  - name: one node is cut off from everybody, and its region is not to blame
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="eu1"}', values: 1x10}
+      - {series: 'rondo_ready{instance="eu1"}', values: 1x10}
+      - {series: 'rondo_region_members{instance="eu1", region="eu", role="primary"}', values: 3x10}
+      - {series: 'rondo_region_alive_members{instance="eu1", region="eu", role="primary"}', values: 3x10}
+      - {series: 'rondo_region_members{instance="eu1", region="us", role="replica"}', values: 3x10}
+      - {series: 'rondo_region_alive_members{instance="eu1", region="us", role="replica"}', values: 2x10}
+      - {series: 'up{job="rondo", instance="us1"}', values: 1x10}
+      - {series: 'rondo_ready{instance="us1"}', values: 0x10}
+      - {series: 'rondo_region_members{instance="us1", region="eu", role="primary"}', values: 3x10}
+      - {series: 'rondo_region_alive_members{instance="us1", region="eu", role="primary"}', values: 0x10}
+      - {series: 'rondo_region_members{instance="us1", region="us", role="replica"}', values: 3x10}
+      - {series: 'rondo_region_alive_members{instance="us1", region="us", role="replica"}', values: 1x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: []
+
+  - name: a short rise of the lag
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="eu1"}', values: 1x10}
+      - {series: 'rondo_ready{instance="eu1"}', values: 1x10}
+      - {series: 'rondo_region_members{instance="eu1", region="eu", role="primary"}', values: 3x10}
+      - {series: 'rondo_region_alive_members{instance="eu1", region="eu", role="primary"}', values: 3x10}
+      - {series: 'rondo_region_members{instance="eu1", region="us", role="replica"}', values: 3x10}
+      - {series: 'rondo_region_alive_members{instance="eu1", region="us", role="replica"}', values: 3x10}
+      - {series: 'rondo_region_lag_seconds{instance="eu1", region="us", role="replica"}', values: 0x6 120x2 0}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+
+  - name: a node is fenced
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="eu1"}', values: 1x10}
+      - {series: 'rondo_fenced{instance="eu1"}', values: 1x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RondoNodeFenced", severity="critical"}', value: 1}
