@@ -103,7 +103,7 @@ const columns = [
 ]
 
 function nodeTable(c, pick) {
-  const rows = c.members.map((m) => {
+  const row = (m) => {
     const n = now.nodes.get(m.name), f = n?.now
     const dead = m.health === 'dead'
     const state = dead ? ['bad', silenceText(m.name)]
@@ -128,12 +128,38 @@ function nodeTable(c, pick) {
         h('span', { style: { width: used.replace(' ', '') }, class: f.disk_used > 0.9 && 'bad' })),
       used,
     ]))
-  })
+  }
+  const regions = [...new Set([...c.regions.map((r) => r.name), ...c.members.map((m) => m.region)])]
+  const groups = regions.map((name) => h('tbody', { key: name },
+    regions.length > 1 && regionRow(c, name),
+    c.members.filter((m) => m.region === name).map(row)))
   return h('section', { class: 'card table' }, h('table', {},
     h('caption', { class: 'unseen' }, 'The nodes, and what they did in the last ten seconds'),
     h('thead', {},
       h('tr', {}, columns.map(([name, kind]) => h('th', { scope: 'col', class: kind }, name)))),
-    h('tbody', {}, rows)))
+    groups))
+}
+
+const highLag = 60 // seconds, as in the verdict
+
+/** The heading of a region's nodes: its role, how many are up, and its replication lag. */
+function regionRow(c, name) {
+  const heading = (...parts) => h('tr', { key: 'region', class: 'region' },
+    h('th', { scope: 'rowgroup', colspan: columns.length }, 'Region ' + name, parts))
+  const region = c.regions.find((r) => r.name === name)
+  if (!region) return heading(h('span', { class: 'soft' }, 'not in the ring yet'))
+  const receivesWrites = c.regions.some((r) => r !== region && r.role === 'primary')
+  return heading(
+    h('span', { class: 'soft' }, region.role === 'primary' ? 'primary' : 'read replica'),
+    region.alive ? h('span', { class: 'soft' }, `${region.alive} of ${region.members} up`)
+      : h('span', { class: 'bad' }, 'unreachable'),
+    receivesWrites && h('span', { class: region.lag_s > highLag ? 'warn' : 'soft' },
+      'lag ' + lagText(region.lag_s)))
+}
+
+function lagText(seconds) {
+  if (seconds === null) return 'unknown'
+  return seconds < 10 ? ms(Math.max(1, 1000 * seconds)) : span(seconds)
 }
 
 function lately(events) {

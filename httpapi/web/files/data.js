@@ -8,7 +8,7 @@ import { confirmed } from './confirm.js'
 import { h } from './dom.js'
 import { bytes, colour, count, ms, plural } from './format.js'
 import { parts, pretty } from './json.js'
-import { silenceText } from './state.js'
+import { regionOf, silenceText } from './state.js'
 
 const largest = 256 << 10 // bytes of an answer that is loaded without being asked for
 
@@ -294,6 +294,7 @@ function replicas(where) {
   return [h('h2', {}, 'Where it is'),
     h('ul', { class: 'replicas' }, all.map((r) => h('li', { key: r.node },
       h('span', { class: 'dot', style: { '--c': colour(r.node) } }), h('b', {}, r.node),
+      regionOf(r.node) && h('span', { class: 'soft' }, 'in ' + regionOf(r.node)),
       h('span', { class: r.ok ? 'soft' : 'bad', title: r.error }, !r.ok ? silenceText(r.node)
         : !r.found ? 'has nothing'
         : r.role !== 'owner' ? 'keeps it for an owner' : r.values.length ? plural(r.values.length,

@@ -131,7 +131,7 @@ function planCard(redraw, wished) {
 }
 
 /** The command that starts another node, here or on a machine of its own. */
-function joinCommand({ cluster, members }, here, closed) {
+function joinCommand({ cluster, members, regions }, here, closed) {
   const line = ['rondo serve']
   let address = '0.0.0.0:', port = 7070
   if (here) {
@@ -147,6 +147,7 @@ function joinCommand({ cluster, members }, here, closed) {
   line.push(`--cluster '${cluster.replaceAll("'", `'\\''`)}'`, `--http ${address}${port}`,
     `--peer ${address}${port + 1}`, `--gossip ${address}${port + 2}`, '--join ' +
       members.filter((m) => m.health === 'alive').slice(0, 3).map((m) => m.gossip).join())
+  if (regions.length > 1 || regions[0].name !== 'default') line.push('--region ' + regions[0].name)
   if (closed) line.push('--secret-file ./secret')
   else if (!here) line.push('--insecure')
   return line.join(' \\\n  ')

@@ -25,6 +25,10 @@ export function silenceText(name) {
   return 'does not answer' + (last && last.kind !== 'node_up' ? ' since ' + hour(last.at) : '')
 }
 
+/** The region of a node, if the cluster has several. */
+export const regionOf = (name) => now.cluster?.regions.length > 1
+  && now.cluster.members.find((m) => m.name === name)?.region
+
 const secondsKept = 600
 let show = () => {}
 let timer = 0
@@ -72,17 +76,20 @@ async function cluster(mine) {
   const verdict = get('/v1/cluster/verdict').then((v) => { now.verdict = v })
   const readOnly = get('/v1/cluster/read-only').then((r) => { now.readOnly = r.why })
   const first = mine === 0 && members() // the first picture waits for nothing else
-  await Promise.all([verdict, readOnly, first])
+  const lag = !first && now.cluster?.regions.length > 1 && nodesAndRegions()
+  await Promise.all([verdict, readOnly, first, lag])
   if (first || JSON.stringify(now.verdict) === before && mine % 10) return
   await Promise.all([members(), events()]) // which say why
 }
 
+const nodesAndRegions = () => get('/v1/cluster').then((c) => {
+  assignColours(c.members.map((m) => m.name))
+  now.cluster = c
+  show()
+})
+
 const members = () => Promise.all([
-  get('/v1/cluster').then((c) => {
-    assignColours(c.members.map((m) => m.name))
-    now.cluster = c
-    show()
-  }),
+  nodesAndRegions(),
   get('/v1/cluster/ring').then((r) => { now.ring = r }, (e) => {
     if (e.status !== 503) throw e // no ring has formed yet, as the verdict says
   }),

@@ -150,6 +150,37 @@ func TestReadOnlyAndBackupAge(t *testing.T) {
 	b.shot("read-only")
 }
 
+// Nodes are grouped by region, and the lag of a region that is down grows on the open page.
+func TestRegions(t *testing.T) {
+	nodes := cluster(t, 3, func(all []*proc.Process) {
+		for i, region := range []string{"eu", "eu", "us"} {
+			all[i].Args = append(all[i].Args, "--region", region)
+		}
+	})
+	node := nodes[0].URL()
+	request(t, "PUT", node+"/v1/kv/carts/alice?w=each", "1")
+	request(t, "POST", node+"/v1/cluster/ring", `{"promote":"eu"}`)
+	b := open(t, node)
+	showsRegion := func(pattern string) {
+		t.Helper()
+		b.until(`[...document.querySelectorAll('tr.region')].some((row) => /` + pattern + `/.test(row.textContent))`)
+	}
+	showsRegion(`^Region euprimary2 of 2 up$`)
+	showsRegion(`^Region usread replica1 of 1 uplag \d`)
+	b.shot("regions")
+	b.visit("#/data/carts/alice")
+	b.shows("in us")
+	b.shot("regions-key")
+
+	b.visit("#/")
+	if err := nodes[2].Kill(); err != nil {
+		t.Fatal(err)
+	}
+	b.shows("region us is unreachable; local requests continue in eu")
+	showsRegion(`unreachablelag [\d.]+ s`)
+	b.shot("region-down")
+}
+
 // The first picture needs few bytes, and nothing but the node is asked. The test logs its latency.
 func TestFirstPicture(t *testing.T) {
 	nodes := cluster(t, 3, nil)
