@@ -165,6 +165,14 @@ func noteFewMembers(ctx context.Context, s *shell.Session, c *client.Client, n i
 	if err != nil {
 		return // the settings were changed anyway
 	}
+	if len(cluster.Regions) > 1 { // n counts in each region
+		for _, r := range cluster.Regions {
+			if r.Members < n {
+				s.Note("note: region %s has %s, so keys have only as many replicas there until it has %d. The first key fixes n", r.Name, shell.Plural(r.Members, "member"), n)
+			}
+		}
+		return
+	}
 	members := 0
 	for _, m := range cluster.Members {
 		if m.State == "member" {

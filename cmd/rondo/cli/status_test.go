@@ -154,3 +154,13 @@ func TestStatusShowsRegions(t *testing.T) {
 		}
 	}
 }
+
+func TestReplicaCountIsComparedWithEachRegion(t *testing.T) {
+	f := newFake(t)
+	f.pages = fixtures()
+	f.pages["/v1/cluster"] = `{"regions":[{"name":"eu","members":3},{"name":"us","members":1}]}`
+	_, stderr, code := rondo(t, f, "", "buckets", "set", "carts", "--n", "2")
+	if code != 0 || !strings.Contains(stderr, "region us has 1 member") || strings.Contains(stderr, "region eu") {
+		t.Errorf("got exit %d:\n%s", code, stderr)
+	}
+}
