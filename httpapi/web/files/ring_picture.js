@@ -3,7 +3,7 @@
 
 import { h } from './dom.js'
 import { colour, plural } from './format.js'
-import { now } from './state.js'
+import { now, regionOf } from './state.js'
 
 const inner = 92, outer = 186, gap = 3
 
@@ -51,9 +51,15 @@ function copies(ring, dead) {
   return up < ring.n ? `≥ ${up} of ${ring.n} copies up` : `${ring.n} copies of each key`
 }
 
+/** A partition with the owners of each region side by side, primary regions innermost. */
+function groupedByRegion(partition) {
+  const rank = (name) => now.cluster.regions.findIndex((r) => r.name === regionOf(name))
+  return { ...partition, owners: [...partition.owners].sort((a, b) => rank(a) - rank(b)) }
+}
+
 /** For each node, the path of its copies, and of those that are on their way to it. */
 function sectors(ring) {
-  const order = [...ring.partitions].sort((a, b) => {
+  const order = ring.partitions.map(groupedByRegion).sort((a, b) => {
     for (let i = 0; i < a.owners.length; i++) {
       const d = a.owners[i].localeCompare(b.owners[i] ?? '', 'en', { numeric: true })
       if (d) return d

@@ -169,7 +169,7 @@ func TestRegions(t *testing.T) {
 	showsRegion(`^Region usread replica1 of 1 uplag \d`)
 	b.shot("regions")
 	b.visit("#/data/carts/alice")
-	b.shows("in us")
+	b.until(`/n3in us/.test(document.querySelector('.replicas')?.textContent)`)
 	b.shot("regions-key")
 
 	b.visit("#/")
