@@ -91,6 +91,9 @@ type Config struct {
 	Peers     FormPeers
 	Identity  Identity             // secures gossip; nil = the cluster has no secret
 	Transport memberlist.Transport // nil = sockets at Bind
+	// Route returns the address to use instead of another node's, on the network "tcp" or "udp". It
+	// is for simulated networks; nil = the address itself. Unused if Transport is set.
+	Route func(network, addr string) string
 	// Resolve returns the addresses of a host name; nil = the system's resolver.
 	Resolve func(ctx context.Context, host string) ([]net.IP, error)
 	Logger  *slog.Logger // nil = no logs

@@ -169,6 +169,9 @@ func (m *Membership) Open() error {
 			return fmt.Errorf("open membership: %w", err)
 		}
 		transport = s
+		if m.config.Route != nil {
+			transport = routedSockets{sockets: s, route: m.config.Route}
+		}
 	}
 	if m.config.Identity != nil {
 		transport = m.secure(transport)

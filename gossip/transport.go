@@ -122,6 +122,28 @@ func (s *sockets) Shutdown() error {
 	return s.NetTransport.Shutdown()
 }
 
+// routedSockets sends everything to the addresses that Config.Route returns.
+type routedSockets struct {
+	*sockets
+	route func(network, addr string) string
+}
+
+func (r routedSockets) WriteTo(b []byte, addr string) (time.Time, error) {
+	return r.sockets.WriteTo(b, r.route("udp", addr))
+}
+
+func (r routedSockets) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
+	return r.WriteTo(b, a.Addr)
+}
+
+func (r routedSockets) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+	return r.sockets.DialTimeout(r.route("tcp", addr), timeout)
+}
+
+func (r routedSockets) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
+	return r.DialTimeout(a.Addr, timeout)
+}
+
 // dialed is a connection that Shutdown closes.
 type dialed struct {
 	net.Conn

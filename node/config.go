@@ -69,6 +69,10 @@ type machine struct {
 	adjust func(part any)
 }
 
+func realMachine() machine {
+	return machine{listen: net.Listen, now: time.Now, adjust: func(any) {}}
+}
+
 // adjusted returns the configuration of a part after machine.adjust.
 func adjusted[C any](m machine, part C) C {
 	m.adjust(&part)
@@ -145,8 +149,8 @@ func (c *Config) validate() error {
 	if len(c.Name) > maxNameLen || len(c.Zone) > maxNameLen || len(c.Cluster) > maxNameLen {
 		return fmt.Errorf("--name, --zone and --cluster are at most %d bytes each", maxNameLen)
 	}
-	if !regionName.MatchString(c.Region) {
-		return fmt.Errorf("--region %q: use 1 to 32 letters, digits, dots, dashes and underscores, beginning with a letter or digit", c.Region)
+	if err := CheckRegionName(c.Region); err != nil {
+		return fmt.Errorf("--region %w", err)
 	}
 	if c.Partitions&(c.Partitions-1) != 0 {
 		return fmt.Errorf("--partitions %d is not a power of two", c.Partitions)
@@ -164,7 +168,7 @@ func (c *Config) validate() error {
 	}
 	c.Cache = max(c.Cache, minCache)
 	if c.machine.now == nil {
-		c.machine = machine{net.Listen, time.Now, func(any) {}}
+		c.machine = realMachine()
 	}
 	for _, a := range []struct{ flag, addr string }{
 		{"http", c.HTTP}, {"peer", c.Peer}, {"gossip", c.Gossip},
@@ -233,6 +237,14 @@ func loopback(addr string) bool {
 	}
 	ip := net.ParseIP(host)
 	return ip != nil && ip.IsLoopback()
+}
+
+// CheckRegionName returns an error if a region cannot have this name.
+func CheckRegionName(name string) error {
+	if !regionName.MatchString(name) {
+		return fmt.Errorf("%q: use 1 to 32 letters, digits, dots, dashes and underscores, beginning with a letter or digit", name)
+	}
+	return nil
 }
 
 // regionName matches the names of regions, which appear in commands, metrics and the gossip metadata.

@@ -25,6 +25,7 @@ const DrainTime = 10 * time.Second
 
 // New returns the command "rondo serve", which runs one node until SIGTERM or Ctrl-C.
 func New(s *shell.Session) *cobra.Command {
+	var relays map[string]string
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run one node",
@@ -34,10 +35,15 @@ func New(s *shell.Session) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if len(relays) > 0 {
+				config.Reroute(routes(relays).find)
+			}
 			return serve(cmd.Context(), config, cmd.ErrOrStderr())
 		},
 	}
 	addSettings(cmd)
+	cmd.Flags().StringToStringVar(&relays, rerouteFlag, nil, "for rondo dev: use a relay instead of an address")
+	cmd.Flags().Lookup(rerouteFlag).Hidden = true
 	return cmd
 }
 
