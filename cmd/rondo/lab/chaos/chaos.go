@@ -1,5 +1,6 @@
 // Package chaos breaks a cluster of child processes, according to a plan that follows from a seed.
-// It kills, pauses and drains nodes, and brings each back after a while. Between two rounds of
+// It kills, pauses and drains nodes, and brings each back after a while. It also cuts the link
+// between regions, if there is one. Between two rounds of
 // faults, every node is ready and sees all others alive. It is an error if a node does not come
 // back, or ends by itself.
 package chaos
@@ -12,11 +13,13 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/cmd/rondo/lab/wan"
 )
 
 // Config says what to break, and how.
 type Config struct {
 	Nodes []*proc.Process // all nodes of the cluster, running
+	Link  *wan.Link       // between the regions; nil = there is none to cut
 	Seed  uint64          // of the plan
 	Level Level           // "" = Gentle
 	// mean time from one fault to the next, without restarts; 0 = DefaultEvery
@@ -29,7 +32,7 @@ type Config struct {
 // Event is the beginning or the end of a fault.
 type Event struct {
 	At     time.Duration // since Break began
-	Node   string        // name of the node
+	Node   string        // name of the node; "" for Cut
 	Method Method
 	// how long the fault will last; if Over, how long it took until the node was ready
 	For  time.Duration
@@ -54,6 +57,7 @@ func New(c Config) (*Chaos, error) {
 	if err != nil {
 		return nil, fmt.Errorf("plan faults: %w", err)
 	}
+	plan.cutsLink = c.Link != nil
 	return &Chaos{config: c, plan: plan, broken: map[*proc.Process]func() error{}}, nil
 }
 
@@ -88,9 +92,12 @@ func (c *Chaos) Break(ctx context.Context) error {
 	return nil
 }
 
-// Heal resumes or restarts all broken nodes, and returns when every node is ready and sees all
-// others alive. It fails if ctx ends first.
+// Heal restores the link, resumes or restarts all broken nodes, and returns when every node is ready
+// and sees all others alive. It fails if ctx ends first.
 func (c *Chaos) Heal(ctx context.Context) error {
+	if c.config.Link != nil {
+		c.config.Link.Restore()
+	}
 	var errs []error
 	for _, p := range c.config.Nodes {
 		errs = append(errs, c.restoreNode(p))

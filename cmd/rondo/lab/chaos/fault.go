@@ -20,6 +20,10 @@ const (
 
 // fault breaks a node and brings it back, unless ctx ends first.
 func (c *Chaos) fault(ctx context.Context, f Fault) error {
+	if f.Method == Cut {
+		c.cutLink(ctx, f.For)
+		return nil
+	}
 	p := c.config.Nodes[f.Node]
 	if !sleep(ctx, f.After) {
 		return nil
@@ -45,6 +49,19 @@ func (c *Chaos) fault(ctx context.Context, f Fault) error {
 	defer c.mu.Unlock()
 	c.report(Event{Node: p.Name, Method: f.Method, For: time.Since(began), Over: true})
 	return nil
+}
+
+// cutLink cuts the link between the regions and restores it, unless ctx ends first.
+func (c *Chaos) cutLink(ctx context.Context, length time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock() // no other fault is in its round
+	c.report(Event{Method: Cut, For: length})
+	c.config.Link.Cut()
+	if !sleep(ctx, length) {
+		return
+	}
+	c.config.Link.Restore()
+	c.report(Event{Method: Cut, For: length, Over: true})
 }
 
 // breakNode breaks a node. It fails if the node has ended by itself, because a restart would hide

@@ -16,7 +16,7 @@ const (
 	Harsh  Level = "harsh"  // sometimes several or all at a time
 )
 
-// Method is a way to break a node.
+// Method is a way to break a node, or the network.
 type Method string
 
 // Methods.
@@ -24,7 +24,11 @@ const (
 	Kill  Method = "kill"  // kill -9, restarted later
 	Pause Method = "pause" // SIGSTOP, resumed later
 	Drain Method = "drain" // SIGTERM, restarted later
+	Cut   Method = "cut"   // a network partition between all regions
 )
+
+// cutEvery is how often a round cuts the link between regions: the first one does, and then every third.
+const cutEvery = 3
 
 // DefaultEvery is the default mean time from one fault to the next.
 const DefaultEvery = 8 * time.Second
@@ -38,9 +42,9 @@ const (
 // methods has each method as often as its share of the faults.
 var methods = []Method{Kill, Kill, Pause, Pause, Drain}
 
-// Fault is a fault of one node.
+// Fault is a fault of one node, or of the link between regions.
 type Fault struct {
-	Node   int // index of the node
+	Node   int // index of the node; unused for Cut
 	Method Method
 	After  time.Duration // from the start of the round
 	For    time.Duration // until the node is restarted or resumed
@@ -61,6 +65,9 @@ type Plan struct {
 	next  int   // index in nodes
 	every time.Duration
 	rand  *rand.Rand
+
+	cutsLink bool // there is a link between regions
+	rounds   int  // so far
 }
 
 // NewPlan returns the plan for a number of nodes. every is the mean time from the start of one
@@ -93,6 +100,11 @@ func (p *Plan) Next() Round {
 	// The mean time minus the mean fault, at most four times as long.
 	rest := (1 - (shortest+longest)/2) * float64(p.every)
 	r := Round{Wait: time.Duration(min(p.rand.ExpFloat64(), 4) * rest)}
+	p.rounds++
+	if p.cutsLink && p.rounds%cutEvery == 1 {
+		r.Faults = []Fault{{Method: Cut, For: p.length()}}
+		return r
+	}
 	count, together := p.size()
 	first := p.length()
 	for i := range count {

@@ -33,6 +33,7 @@ type Spec struct {
 	Prefix  []string
 	Name    string   // of the node
 	Cluster string   // name of the cluster
+	Region  string   // "" = the default region
 	Host    string   // address to bind to
 	HTTP    int      // port of the API
 	Peer    int      // port of the replica protocol
@@ -98,6 +99,9 @@ func (p *Process) command() []string {
 		at(p.Peer), "--gossip", at(p.Gossip))
 	if len(p.Join) > 0 {
 		line = append(line, "--join", strings.Join(p.Join, ","))
+	}
+	if p.Region != "" {
+		line = append(line, "--region", p.Region)
 	}
 	if p.Expect > 0 {
 		line = append(line, "--expect", strconv.Itoa(p.Expect))
