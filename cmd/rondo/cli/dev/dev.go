@@ -16,13 +16,16 @@ import (
 )
 
 const (
-	maxNodes = 9
+	maxNodes = 9  // in each region
 	stride   = 10 // ports from one node to the next
 )
 
 // options are the flags of "rondo dev".
 type options struct {
-	nodes, port int
+	nodes       int // in each region
+	port        int
+	regions     []region      // nil = one region
+	regionDelay time.Duration // of a round trip
 	data        string
 	verbose     bool
 	closed      bool        // with a cluster secret
@@ -33,11 +36,15 @@ type options struct {
 	duration    time.Duration // of the load for --verify
 }
 
+// totalNodes returns the number of nodes in all regions.
+func (o *options) totalNodes() int { return o.nodes * max(len(o.regions), 1) }
+
 // New returns the command "rondo dev", which runs a whole cluster on this machine.
 func New() *cobra.Command {
 	var (
-		o     options
-		level string
+		o       options
+		level   string
+		regions []string
 	)
 	cmd := &cobra.Command{
 		Use:   "dev",
@@ -52,6 +59,12 @@ func New() *cobra.Command {
 			if o.chaos = chaos.Level(level); o.verify && !cmd.Flags().Changed("chaos") {
 				o.chaos = chaos.Gentle
 			}
+			if cmd.Flags().Changed("regions") {
+				var err error
+				if o.regions, err = parseRegions(regions); err != nil {
+					return shell.UsageError(fmt.Errorf("--regions: %w", err))
+				}
+			}
 			if err := o.validate(cmd); err != nil {
 				return shell.UsageError(err)
 			}
@@ -64,7 +77,9 @@ func New() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.IntVar(&o.nodes, "nodes", 3, "`N` nodes")
+	flags.IntVar(&o.nodes, "nodes", 3, "`N` nodes; with --regions, in each region")
+	flags.StringSliceVar(&regions, "regions", nil, "run two or three `REGIONS`, as in eu,us; eu,us:replica makes us a read replica")
+	flags.DurationVar(&o.regionDelay, "region-delay", 80*time.Millisecond, "simulated round-trip `TIME` between regions")
 	flags.IntVar(&o.port, "port", 7070,
 		"HTTP `PORT` of the first node; the next ones follow ten apart; 0 picks free ones")
 	flags.StringVar(&o.data, "data", "",
@@ -93,8 +108,12 @@ func (o *options) validate(cmd *cobra.Command) error {
 	switch {
 	case o.nodes < 1 || o.nodes > maxNodes:
 		return fmt.Errorf("--nodes %d: use 1 to %d", o.nodes, maxNodes)
-	case o.port < 0 || o.port > 65535-stride*o.nodes:
-		return fmt.Errorf("--port %d: use 0 (any free ports) to %d", o.port, 65535-stride*o.nodes)
+	case o.port < 0 || o.port > 65535-stride*o.totalNodes():
+		return fmt.Errorf("--port %d: use 0 (any free ports) to %d", o.port, 65535-stride*o.totalNodes())
+	case o.regions == nil && changed("region-delay"):
+		return errors.New("--region-delay is the delay between regions: add --regions eu,us")
+	case o.regionDelay < 0 || o.regionDelay > maxRegionDelay:
+		return fmt.Errorf("--region-delay %v: use 0 to %v", o.regionDelay, maxRegionDelay)
 	case !o.verify && changed("duration"):
 		return errors.New("--duration says how long --verify loads the cluster: add --verify")
 	case !breaks && (changed("every") || changed("seed")):

@@ -15,13 +15,16 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/cmd/rondo/lab/wan"
 	"github.com/rondodb/rondo/httpapi/web"
 )
 
-// playground serves the console with the page "Play", on which a click freezes or kills a node. It
-// has an address of its own, since any node may be down: it passes requests on to one that is up.
+// playground serves the console with the page "Play", on which a click freezes or kills a node, or
+// cuts the link between regions. It has an address of its own, since any node may be down: it
+// passes requests on to one that is up.
 type playground struct {
 	nodes       []*proc.Process
+	link        *wan.Link // nil = one region
 	url         string
 	crossOrigin http.CrossOriginProtection
 
@@ -30,8 +33,8 @@ type playground struct {
 }
 
 // openPlayground listens on a port of this machine, or on another one if that is taken.
-func openPlayground(ctx context.Context, nodes []*proc.Process, port int) (*playground, error) {
-	p := &playground{nodes: nodes, killed: map[string]bool{}}
+func openPlayground(ctx context.Context, nodes []*proc.Process, link *wan.Link, port int) (*playground, error) {
+	p := &playground{nodes: nodes, link: link, killed: map[string]bool{}}
 	var config net.ListenConfig
 	l, err := config.Listen(ctx, "tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
 	if err != nil {
@@ -44,6 +47,8 @@ func openPlayground(ctx context.Context, nodes []*proc.Process, port int) (*play
 	own := http.NewServeMux()
 	own.HandleFunc("GET /play/nodes", p.list)
 	own.HandleFunc("POST /play/nodes/{name}/{action}", p.act)
+	own.HandleFunc("GET /play/link", p.showLink)
+	own.HandleFunc("POST /play/link/{action}", p.changeLink)
 	handler := p.local(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.URL.Path == "/" && strings.Contains(r.Header.Get("Accept"), "text/html"):
@@ -89,12 +94,13 @@ func (p *playground) state(n *proc.Process) string {
 // list answers with the state of each node.
 func (p *playground) list(w http.ResponseWriter, _ *http.Request) {
 	type node struct {
-		Name  string `json:"name"`
-		State string `json:"state"` // up, frozen or killed
+		Name   string `json:"name"`
+		Region string `json:"region,omitempty"`
+		State  string `json:"state"` // up, frozen or killed
 	}
 	all := []node{}
 	for _, n := range p.nodes {
-		all = append(all, node{n.Name, p.state(n)})
+		all = append(all, node{n.Name, n.Region, p.state(n)})
 	}
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(all) // the page may be gone
@@ -128,6 +134,38 @@ func (p *playground) act(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	p.list(w, r)
+}
+
+// showLink answers with the state of the link between regions, or null if there is one region.
+func (p *playground) showLink(w http.ResponseWriter, _ *http.Request) {
+	type link struct {
+		Cut       bool    `json:"cut"`
+		RoundTrip float64 `json:"round_trip_ms"`
+	}
+	var state *link
+	if p.link != nil {
+		state = &link{Cut: p.link.IsCut(), RoundTrip: float64(p.link.RoundTrip()) / float64(time.Millisecond)}
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(state) // the page may be gone
+}
+
+// changeLink cuts or restores the link between regions.
+func (p *playground) changeLink(w http.ResponseWriter, r *http.Request) {
+	if p.link == nil {
+		http.Error(w, "there is only one region: start rondo dev with --regions eu,us", http.StatusBadRequest)
+		return
+	}
+	switch r.PathValue("action") {
+	case "cut":
+		p.link.Cut()
+	case "restore":
+		p.link.Restore()
+	default:
+		http.Error(w, "use cut or restore", http.StatusBadRequest)
+		return
+	}
+	p.showLink(w, r)
 }
 
 func (p *playground) mark(n *proc.Process, killed bool) {

@@ -28,7 +28,7 @@ func TestPlayground(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := proc.New(proc.Spec{Name: "n1", Host: at.Hostname(), HTTP: port})
-	p, err := openPlayground(t.Context(), []*proc.Process{n}, 0)
+	p, err := openPlayground(t.Context(), []*proc.Process{n}, nil, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,6 +41,8 @@ func TestPlayground(t *testing.T) {
 		{"GET", "/v1/kv/b/k", "", "no node is up", 503}, // proc did not start it
 		{"GET", "/", "Accept: text/html", "data-play", 200},
 		{"GET", "/play/nodes", "", `[{"name":"n1","state":"killed"}]`, 200},
+		{"GET", "/play/link", "", "null", 200},
+		{"POST", "/play/link/cut", "", "there is only one region", 400},
 		{"POST", "/play/nodes/n2/kill", "", "there is no such node", 400},
 		{"POST", "/play/nodes/n1/kill", "Origin: https://evil.example", "only for pages of", 403},
 		{"GET", "/play/nodes", "Host: evil.example:80", "only for pages of", 403},

@@ -16,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/cmd/rondo/lab/chaos"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/cmd/rondo/lab/wan"
 	"github.com/rondodb/rondo/node"
 )
 
@@ -48,6 +49,14 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
+	var link *wan.Link // nil = one region
+	if o.regions != nil {
+		link = wan.New(o.regionDelay)
+		defer link.Close()
+		if err := connectRegions(nodes, link); err != nil {
+			return err
+		}
+	}
 	ctx, stop := context.WithCancel(ctx)
 	hard, kill := context.WithCancel(context.WithoutCancel(ctx))
 	signals := make(chan os.Signal, 2)
@@ -79,19 +88,25 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 		}
 		return fmt.Errorf("%w\n(is another cluster running? try --port 8070)", err)
 	}
+	if err := assignRoles(starting, nodes, o.regions); err != nil {
+		if ctx.Err() != nil {
+			return nil // interrupted
+		}
+		return err
+	}
 	ready = true
 	var play *playground
 	if !o.closed {
-		if play, err = openPlayground(ctx, nodes, max(o.port-1, 0)); err != nil {
+		if play, err = openPlayground(ctx, nodes, link, max(o.port-1, 0)); err != nil {
 			return err
 		}
 	}
 	greet(out, o, nodes, play, time.Since(began))
 	switch {
 	case o.verify:
-		err = verifyBroken(ctx, hard, o, nodes, out)
+		err = verifyBroken(ctx, hard, o, nodes, link, out)
 	case o.chaos != "":
-		err = breakNodes(ctx, o, nodes, out)
+		err = breakNodes(ctx, o, nodes, link, out)
 	default:
 		err = watch(ctx, nodes, play)
 	}
@@ -105,7 +120,7 @@ func processes(o options) ([]*proc.Process, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find this program: %w", err)
 	}
-	nodes, err := proc.Loopback(self, o.data, "dev", o.nodes)
+	nodes, err := proc.Loopback(self, o.data, "dev", o.totalNodes())
 	if err != nil {
 		return nil, err
 	}
@@ -123,6 +138,9 @@ func processes(o options) ([]*proc.Process, error) {
 	for i, n := range nodes {
 		n.Args = []string{"--cache", fmt.Sprint(cache), "--log-level", level}
 		n.Env = []string{audit + "=" + os.Getenv(audit)}
+		if o.regions != nil {
+			n.Region = o.regions[i/o.nodes].name
+		}
 		if o.port != 0 {
 			n.Host, n.HTTP = "127.0.0.1", o.port+i*stride
 			n.Peer, n.Gossip = n.HTTP+1, n.HTTP+2
@@ -177,10 +195,10 @@ func unexpectedEnd(n *proc.Process, play *playground) error {
 }
 
 // breakNodes breaks nodes until ctx ends, and leaves them as they are then.
-func breakNodes(ctx context.Context, o options, nodes []*proc.Process, out io.Writer) error {
+func breakNodes(ctx context.Context, o options, nodes []*proc.Process, link *wan.Link, out io.Writer) error {
 	down := map[string]bool{}
 	breaker, err := chaos.New(chaos.Config{
-		Nodes: nodes, Seed: o.seed, Level: o.chaos, Every: o.every,
+		Nodes: nodes, Link: link, Seed: o.seed, Level: o.chaos, Every: o.every,
 		Event: func(e chaos.Event) {
 			down[e.Node] = !e.Over
 			states := ""
@@ -199,6 +217,12 @@ func breakNodes(ctx context.Context, o options, nodes []*proc.Process, out io.Wr
 
 // eventText describes a fault.
 func eventText(e chaos.Event) string {
+	if e.Method == chaos.Cut && e.Over {
+		return fmt.Sprintf("link is back after %.1f s", e.For.Seconds())
+	}
+	if e.Method == chaos.Cut {
+		return fmt.Sprintf("link between regions cut for %.1f s", e.For.Seconds())
+	}
 	text := map[chaos.Method]string{
 		chaos.Kill:  "%s: kill -9, restart in %.1f s",
 		chaos.Pause: "%s: frozen (SIGSTOP) for %.1f s",
@@ -217,9 +241,16 @@ func greet(
 	fmt.Fprintf(w, "Rondo is ready: %d nodes, formed in %d ms. Data and logs: %s\n\n", len(nodes),
 		took.Milliseconds(), o.data)
 	var urls []string
-	for _, n := range nodes {
+	for i, n := range nodes {
 		urls = append(urls, n.URL())
-		fmt.Fprintf(w, "  %-4s %s\n", n.Name, n.URL())
+		where := ""
+		if o.regions != nil {
+			where = fmt.Sprintf("  %s (%s)", n.Region, o.regions[i/o.nodes].role)
+		}
+		fmt.Fprintf(w, "  %-4s %s%s\n", n.Name, n.URL(), where)
+	}
+	if o.regions != nil {
+		fmt.Fprintf(w, "\nA round trip between regions takes %v (--region-delay).\n", o.regionDelay)
 	}
 	if play != nil {
 		fmt.Fprintf(w, "\nSee it, and break it, in a browser: %s\n", play.url)
@@ -231,9 +262,12 @@ func greet(
 			"the verdict now. Twice: stop at once.\n\n", faults, o.duration)
 		return
 	}
-	if o.closed {
+	switch {
+	case o.closed:
 		greetClosed(w, nodes[0])
-	} else {
+	case o.regions != nil:
+		greetRegions(w, o, nodes, play)
+	default:
 		greetOpen(w, urls)
 	}
 	if o.chaos == "" {

@@ -13,11 +13,12 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/chaos"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/cmd/rondo/lab/wan"
 )
 
 // verifyBroken breaks the nodes for o.duration, or until soft ends, while clients write and read.
 // Then it heals them all, and shows the verdict. hard ends everything at once.
-func verifyBroken(soft, hard context.Context, o options, nodes []*proc.Process, w io.Writer) error {
+func verifyBroken(soft, hard context.Context, o options, nodes []*proc.Process, link *wan.Link, w io.Writer) error {
 	view := report.NewView(w, o.duration)
 	// A client that stays with one node notices only the problems of that node, and not for long.
 	config := verify.Config{
@@ -35,7 +36,7 @@ func verifyBroken(soft, hard context.Context, o options, nodes []*proc.Process, 
 		return err
 	}
 	defer v.Close()
-	result, err := loadBroken(soft, hard, o, nodes, v)
+	result, err := loadBroken(soft, hard, o, nodes, link, v)
 	view.Finish()
 	if hard.Err() != nil {
 		return shell.ErrInterrupted // there is nothing to judge
@@ -65,12 +66,12 @@ func judge(r *verify.Result, data string, out io.Writer) error {
 
 // loadBroken loads the cluster while nodes break, heals it, and returns the result.
 func loadBroken(
-	soft, hard context.Context, o options, nodes []*proc.Process, v *verify.Verifier,
+	soft, hard context.Context, o options, nodes []*proc.Process, link *wan.Link, v *verify.Verifier,
 ) (*verify.Result, error) {
 	breaker, err := chaos.New(chaos.Config{
-		Nodes: nodes, Seed: o.seed, Level: o.chaos, Every: o.every,
+		Nodes: nodes, Link: link, Seed: o.seed, Level: o.chaos, Every: o.every,
 		Event: func(e chaos.Event) {
-			if !e.Over { // the verification notices by itself when a node is back
+			if !e.Over || e.Method == chaos.Cut { // the verification notices by itself when a node is back
 				v.Note(eventText(e))
 			}
 		},

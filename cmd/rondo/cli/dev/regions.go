@@ -1,0 +1,190 @@
+package dev
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/cli/serve"
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/cmd/rondo/lab/wan"
+	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/node"
+	"github.com/rondodb/rondo/ring"
+)
+
+// maxRegionDelay leaves a margin below the half second after which gossip gives up a probe.
+const maxRegionDelay = 300 * time.Millisecond
+
+// region is one item of --regions.
+type region struct {
+	name string
+	role api.RegionRole
+}
+
+func (r region) isPrimary() bool { return r.role == api.RolePrimary }
+
+// parseRegions parses items of the form NAME, NAME:primary or NAME:replica.
+func parseRegions(items []string) ([]region, error) {
+	if len(items) < 2 || len(items) > ring.MaxRegions {
+		return nil, fmt.Errorf("name 2 to %d regions, as in eu,us or eu,us:replica", ring.MaxRegions)
+	}
+	var regions []region
+	for _, item := range items {
+		name, role, hasRole := strings.Cut(item, ":")
+		r := region{name: name, role: api.RolePrimary}
+		if hasRole {
+			r.role = api.RegionRole(role)
+		}
+		if err := node.CheckRegionName(name); err != nil {
+			return nil, err
+		}
+		if r.role != api.RolePrimary && r.role != api.RoleReplica {
+			return nil, fmt.Errorf("%q is not a role: use primary or replica", role)
+		}
+		if slices.ContainsFunc(regions, func(other region) bool { return other.name == name }) {
+			return nil, fmt.Errorf("%s is named twice", name)
+		}
+		regions = append(regions, r)
+	}
+	if !slices.ContainsFunc(regions, region.isPrimary) {
+		return nil, errors.New("all regions are read replicas: leave out :replica for one of them")
+	}
+	return regions, nil
+}
+
+// connectRegions makes the nodes, which are not started yet, reach those of other regions through link.
+func connectRegions(nodes []*proc.Process, link *wan.Link) error {
+	for _, target := range nodes {
+		for _, socket := range []struct {
+			network string
+			port    int
+			relay   func(string) (string, error)
+		}{
+			{"tcp", target.Peer, link.RelayTCP},
+			{"tcp", target.Gossip, link.RelayTCP},
+			{"udp", target.Gossip, link.RelayUDP},
+		} {
+			addr := net.JoinHostPort(target.Host, strconv.Itoa(socket.port))
+			relay, err := socket.relay(addr)
+			if err != nil {
+				return err
+			}
+			for _, n := range nodes {
+				if n.Region != target.Region {
+					n.Args = append(n.Args, serve.RerouteFlag(socket.network, addr, relay))
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// assignRoles gives the regions their roles, and waits until every node has finished that change. A new
+// cluster forms with primary regions only.
+func assignRoles(ctx context.Context, nodes []*proc.Process, regions []region) error {
+	if regions == nil {
+		return nil
+	}
+	for _, n := range nodes {
+		if err := assignRolesThrough(ctx, n, regions); err != nil {
+			return fmt.Errorf("set the roles of the regions through %s: %w", n.Name, err)
+		}
+	}
+	return nil
+}
+
+func assignRolesThrough(ctx context.Context, n *proc.Process, regions []region) error {
+	config, err := n.Client()
+	if err != nil {
+		return err
+	}
+	c, err := client.New(config)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	for {
+		// In this order, a change that ends between the two requests is not begun again.
+		layout, err := admin.Ring(ctx, c)
+		if err != nil {
+			return err
+		}
+		cluster, err := admin.Cluster(ctx, c)
+		if err != nil {
+			return err
+		}
+		changes := roleChanges(cluster.Regions, regions)
+		allAlive := !slices.ContainsFunc(cluster.Members, func(m api.Member) bool { return m.Health != "alive" })
+		switch {
+		case layout.Change != nil:
+		case len(changes) == 0:
+			return nil
+		case allAlive: // a change of regions needs every member
+			if _, err := admin.ChangeRing(ctx, c, api.RingChange{Regions: changes}, false); err != nil {
+				return err
+			}
+		}
+		if err := pacing.Sleep(ctx, 50*time.Millisecond); err != nil {
+			return err
+		}
+	}
+}
+
+// roleChanges returns the changes that give regions the roles that are wanted.
+func roleChanges(have []api.Region, want []region) map[string]api.RegionChange {
+	changes := map[string]api.RegionChange{}
+	for _, r := range want {
+		if !slices.ContainsFunc(have, func(h api.Region) bool { return h.Name == r.name && h.Role == r.role }) {
+			changes[r.name] = api.RegionChange{Role: r.role}
+		}
+	}
+	return changes
+}
+
+// greetRegions prints commands that show what the distance between regions costs, and what a network
+// partition does.
+func greetRegions(w io.Writer, o options, nodes []*proc.Process, play *playground) {
+	primary := slices.IndexFunc(o.regions, region.isPrimary)
+	other := (primary + 1) % len(o.regions)
+	here := nodes[primary*o.nodes]
+	there := nodes[other*o.nodes]
+	const timed = `curl -s -o /dev/null -w '%{http_code} in %{time_total} s\n'`
+	write := func(level string) string {
+		return fmt.Sprintf(`%s -X PUT '%s/v1/kv/carts/alice?consistency=%s' -d '["tea"]'`, timed, here.URL(), level)
+	}
+	read := func(level string) string {
+		return fmt.Sprintf(`%s '%s/v1/kv/carts/alice?consistency=%s'`, timed, there.URL(), level)
+	}
+	// With one primary region, only the requests of a read replica cross the link.
+	crossing := read("quorum")
+	if o.regions[other].isPrimary() {
+		crossing = write("quorum")
+	}
+	fmt.Fprintf(w, `
+Paste into another terminal:
+
+  # write in %[1]s and read in %[2]s: local waits for no other region
+  %[3]s
+  sleep 1; %[4]s
+
+  # quorum waits for a round trip between regions
+  %[5]s
+
+  # cut the link between the regions: local still works, quorum fails
+  curl -s -X POST %[6]s/play/link/cut
+  %[3]s
+  %[5]s
+  curl -s -X POST %[6]s/play/link/restore
+
+`, here.Region, there.Region, write("local"), read("local"), crossing, play.url)
+}
