@@ -5,6 +5,7 @@ package deploy_test
 import (
 	"encoding/json"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 )
@@ -92,6 +93,32 @@ func TestCompose(t *testing.T) {
 		p.get(t, c, "alice", `{"items":["tea"]}`)
 		p.get(t, c, "bob", `["milk"]`)
 	}
+}
+
+// The six nodes form one cluster with two regions, and one region serves local requests without the other.
+func TestComposeRegions(t *testing.T) {
+	t.Parallel()
+	p := newEngine(t).up(t, "compose.regions.yaml")
+	var nodes []string
+	for _, service := range []string{"eu1", "eu2", "eu3", "us1", "us2", "us3"} {
+		container := p.container(t, service, 1)
+		p.waitReady(t, container)
+		nodes = append(nodes, container)
+	}
+	eu := p.url(t, nodes[0]) + "/v1/kv/carts/alice?timeout=10s&consistency="
+	us := p.url(t, nodes[3]) + "/v1/kv/carts/alice?timeout=10s&consistency="
+	succeeds := func(method, url, value, want string) {
+		t.Helper()
+		status, body, err := request(method, url, value)
+		if err != nil || status != http.StatusOK || !strings.Contains(body, want) {
+			t.Fatalf("%s %s: got %d %s %v, want 200 with %s", method, url, status, body, err, want)
+		}
+	}
+	succeeds(http.MethodPut, eu+"each", `["tea"]`, `"n":6`)
+
+	p.run(t, append([]string{"docker", "kill"}, nodes[:3]...)...)
+	succeeds(http.MethodGet, us+"local", "", `["tea"]`)
+	succeeds(http.MethodPut, us+"local", `["milk"]`, `"region":"us"`)
 }
 
 // waitHealthy waits for Docker's own verdict, which is the HEALTHCHECK's.

@@ -136,7 +136,7 @@ func (e *engine) up(t *testing.T, file string, args ...string) *project {
 		engine: &engine{
 			compose: e.compose, env: []string{
 				"RONDO_IMAGE=" + image.name, "RONDO_PORT_1=", "RONDO_PORT_2=", "RONDO_PORT_3=",
-				"RONDO_PORTS=",
+				"RONDO_PORT_4=", "RONDO_PORT_5=", "RONDO_PORT_6=", "RONDO_PORTS=",
 			},
 		},
 		name: fmt.Sprint("rondo", os.Getpid(), strings.ToLower(t.Name())),
