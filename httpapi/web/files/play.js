@@ -8,10 +8,13 @@ import { now } from './state.js'
 
 const kept = 90 // answers in the picture
 const path = '/v1/kv/play/counter'
-const levels = [['one', '1'], ['quorum', 'most'], ['all', 'all']]
+const levels = [['one', '1'], ['quorum', 'quorum'], ['all', 'all']]
+const regionLevels = [['one', '1'], ['local', 'local quorum'], ['quorum', 'quorum'],
+  ['each', 'quorum in each region'], ['all', 'all']]
 
 const choice = { w: 'quorum', dw: 'quorum', r: 'quorum' }
 let nodes = [] // of GET /play/nodes
+let link = null // of GET /play/link; null = there is one region
 let answers = [] // the oldest first
 let running = true, looping = false
 let written = 0, acknowledged = 0, turn = 0
@@ -24,15 +27,16 @@ export function page(redraw) {
     h('div', { class: 'headline' }, h('h1', {}, 'Break it, and see what holds.'),
       h('p', { class: 'soft' },
         'This page writes a number and reads it back, each time through another node. ' +
-      'Freeze or kill one, and watch.')),
+      (link ? 'Freeze or kill one, or cut the link between the regions, and watch.'
+        : 'Freeze or kill one, and watch.'))),
     h('section', { class: 'card' },
       h('div', { class: 'levels' }, level(redraw, 'w', 'A write waits for'),
         level(redraw, 'dw', 'of them on disk'), level(redraw, 'r', 'A read asks'),
         h('button', { onclick: () => { running = !running; redraw() } }, running ? 'Pause'
           : 'Go on')),
-      h('p', { class: 'promise', 'aria-live': 'polite' }, promise(n))),
+      h('p', { class: 'promise', 'aria-live': 'polite' }, link ? regionPromise() : promise(n))),
     h('section', { class: 'card' },
-      h('ul', { class: 'lanes' }, nodes.map((node) => lane(redraw, node)),
+      h('ul', { class: 'lanes' }, lanes(redraw),
         h('li', { key: ' result' }, h('span', { class: 'who soft' }, 'The answer'),
           h('div', { class: 'cells' }, answers.map((a) => h('span', {
           key: a.id, class: 'cell result ' + a.mood, title: a.text,
@@ -55,14 +59,26 @@ export function page(redraw) {
 const sum = (n, what, kind) => h('div', { class: 'card sum', key: what },
   h('b', { class: n ? kind : 'soft' }, count(n)), h('span', { class: 'soft' }, what))
 
+function levelOptions(name) {
+  if (name !== 'dw') return link ? regionLevels : levels
+  // With regions, dw must count the same replicas as w: see writeQuery.
+  return link ? [['0', 'none'], ['one', '1'], ['quorum', 'all']] : [['0', 'none'], ...levels]
+}
+
+function writeQuery() {
+  const dw = link && choice.dw === 'quorum' ? choice.w : choice.dw
+  return `w=${choice.w}&dw=${dw}`
+}
+
 function level(redraw, name, text) {
-  const options = name === 'dw' ? [['0', 'none'], ...levels] : levels
+  const options = levelOptions(name)
   return h('label', {}, text, ' ', h('select', {
     value: choice[name], onchange: (e) => {
       choice[name] = e.target.value
       const order = ['0', 'one', 'quorum', 'all']
-      if (order.indexOf(choice.dw) > order.indexOf(choice.w)) choice[name === 'w' ? 'dw' : 'w'] =
-        choice[name]
+      if (!link && order.indexOf(choice.dw) > order.indexOf(choice.w)) {
+        choice[name === 'w' ? 'dw' : 'w'] = choice[name]
+      }
       redraw()
     },
   }, options.map(([value, label]) => h('option', { value, selected: choice[name] === value },
@@ -84,6 +100,60 @@ function promise(n) {
     : ' No copy may be away.']
 }
 
+const regions = () => now.cluster?.regions ?? []
+
+/** What these levels promise in a cluster with several regions. */
+function regionPromise() {
+  const { w, r } = choice
+  const primaries = regions().filter((region) => region.role === 'primary').length
+  const majorities = w !== 'one' && r !== 'one'
+  const hasReadReplica = primaries < regions().length
+  // Reads with these levels may be answered by a read replica, which no write waits for.
+  const fromReadReplica = hasReadReplica && (r === 'one' || r === 'local')
+  const overlap = w === 'all' || r === 'all' || majorities &&
+    (primaries === 1 || w === 'each' || r === 'each' || w === 'quorum' && r === 'quorum')
+
+  let sees = [h('b', { class: 'warn' }, 'A read may miss the last write'), '.']
+  if (overlap && !fromReadReplica) {
+    sees = [h('b', { class: 'good' }, 'Every read sees the last write'), '.']
+  } else if (overlap) {
+    sees = [h('b', { class: 'warn' }, 'A read in a read replica may miss the last write'), '.']
+  } else if (w === 'local' && r === 'local') {
+    sees = [h('b', { class: 'warn' }, 'A read may miss the last write of another region'),
+      ', but not that of its own primary region.']
+  }
+  const isLocal = (level) => level === 'one' || level === 'local'
+  const crossing = (what, crosses) => !crosses ? ` ${what} wait for no other region.`
+    : primaries > 1 ? ` ${what} may wait for another region.`
+      : ` ${what} through a read replica wait for the primary region.`
+  return [...sees, crossing('Writes', !isLocal(w) || hasReadReplica), crossing('Reads', !isLocal(r))]
+}
+
+/** A lane for each node, and one for the link wherever the next region begins. */
+function lanes(redraw) {
+  return nodes.flatMap((node, i) => i > 0 && link && node.region !== nodes[i - 1].region
+    ? [linkLane(redraw, node.region), lane(redraw, node)] : [lane(redraw, node)])
+}
+
+function linkLane(redraw, before) {
+  const act = (what) => async () => {
+    link = await (await ask(`/play/link/${what}`, { method: 'POST' })).json()
+    redraw()
+  }
+  return h('li', { key: ' link ' + before, class: link.cut ? 'region-link cut' : 'region-link' },
+    h('span', { class: 'who soft' }, 'Link'),
+    h('span', { class: 'wire' }, link.cut ? h('b', { class: 'bad' }, 'cut: the regions cannot reach each other')
+      : h('span', { class: 'soft' }, `${link.round_trip_ms} ms round trip`)),
+    h('span', { class: 'do' }, link.cut
+      ? h('button', { class: 'main', onclick: act('restore') }, 'Restore the link')
+      : h('button', { onclick: act('cut') }, 'Cut the link')))
+}
+
+function regionText(node) {
+  const role = regions().find((region) => region.name === node.region)?.role
+  return role === 'replica' ? `${node.region}, read replica` : node.region
+}
+
 function lane(redraw, node) {
   const act = (what) => async () => {
     nodes = await (await ask(`/play/nodes/${node.name}/${what}`, { method: 'POST' })).json()
@@ -91,7 +161,8 @@ function lane(redraw, node) {
   }
   return h('li', { key: node.name, class: node.state },
     h('span', { class: 'who' }, h('span', { class: 'dot', style: { '--c': colour(node.name) } }),
-      h('b', {}, node.name), h('span', { class: 'soft' }, node.state === 'up' ? '' : node.state)),
+      h('b', {}, node.name), h('span', { class: 'soft' }, node.state === 'up' ? '' : node.state),
+      node.region ? h('small', { class: 'soft' }, regionText(node)) : ''),
     h('div', { class: 'cells', style: { '--c': colour(node.name) } }, answers.map((a) => {
       const r = a.replicas?.find((r) => r.node === node.name)
       const kind = !r ? '' : !r.ok ? a.up.has(node.name) ? 'late' : 'silent' : a.write ? 'has' +
@@ -111,6 +182,7 @@ async function loop(redraw) {
     const began = Date.now()
     try {
       nodes = await get('/play/nodes')
+      link = await get('/play/link')
       if (running && !document.hidden) {
         await operate(true)
         redraw()
@@ -129,13 +201,18 @@ const hasOrHave = (names) => names.length > 1 ? 'have' : 'has'
 async function operate(write) {
   const up = nodes.filter((n) => n.state === 'up')
   if (!up.length) return
-  const through = up[turn++ % up.length].name
-  const query = write ? `w=${choice.w}&dw=${choice.dw}` : `r=${choice.r}`
-  const a = { id: turn, write, up: new Set(up.map((n) => n.name)) }
+  // With an even number of nodes, skip one after each round, so that all of them get to write.
+  const skipped = up.length % 2 ? 0 : Math.floor(turn / up.length)
+  const { name: through, region } = up[(turn++ + skipped) % up.length]
+  const query = write ? writeQuery() : `r=${choice.r}`
+  const reachable = up.filter((n) => !link?.cut || n.region === region)
+  const a = { id: turn, write, up: new Set(reachable.map((n) => n.name)) }
+  const began = performance.now()
   try {
     const answer = await (await ask(`/at/${through}${path}?${query}&receipt=full&timeout=1s`, write
       ? { method: 'PUT', body: String(++written), headers: { 'Content-Type': 'application/json' } }
         : {})).json()
+    const took = ms(performance.now() - began)
     a.replicas = answer.receipt.replicas
     const who = a.replicas.filter((r) => r.ok).map((r) => r.node)
     if (write) {
@@ -143,14 +220,14 @@ async function operate(write) {
       sums.writes++
       if (answer.receipt.durable === 1) sums.oneDisk++
       a.mood = 'good'
-      a.text = `Wrote ${written} through ${through}: ${list(who)} ${hasOrHave(who)} it, ` +
+      a.text = `Wrote ${written} through ${through} in ${took}: ${list(who)} ${hasOrHave(who)} it, ` +
         `${answer.receipt.durable} of them on disk.`
     } else {
       const got = Math.max(...answer.values.map((v) => v.value))
       const stale = got < acknowledged
       sums[stale ? 'stale' : 'reads']++
       a.mood = stale ? 'warn' : 'good'
-      a.text = `Read ${got} through ${through}: ${list(who)} answered. ` +
+      a.text = `Read ${got} through ${through} in ${took}: ${list(who)} answered. ` +
         (stale ? `The last write was ${acknowledged}, so this is stale.` : 'That is the newest.')
     }
   } catch (e) {

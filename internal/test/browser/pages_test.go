@@ -540,9 +540,9 @@ func TestOpenForLong(t *testing.T) {
 	}
 }
 
-// "rondo dev" prints an address. There, nodes can be broken, and the page shows what that does.
-func TestPlay(t *testing.T) {
-	cmd := exec.Command(binary, "dev", "--port", "0")
+// openPlay runs "rondo dev" with these arguments, and opens the Play page at the address that it prints.
+func openPlay(t *testing.T, args ...string) *tab {
+	cmd := exec.Command(binary, append([]string{"dev", "--port", "0"}, args...)...)
 	var out bytes.Buffer
 	read, write := io.Pipe()
 	cmd.Stdout, cmd.Stderr = io.MultiWriter(&out, write), os.Stderr
@@ -569,7 +569,42 @@ func TestPlay(t *testing.T) {
 		}
 	}
 	go func() { _, _ = io.Copy(io.Discard, read) }()
-	b := open(t, address+"/#/play", "status of 502", "status of 503", "status of 504")
+	return open(t, address+"/#/play", "status of 502", "status of 503", "status of 504")
+}
+
+// With regions, the link can be cut. Then quorum fails, and local succeeds but misses the writes of
+// the other region.
+func TestPlayWithRegions(t *testing.T) {
+	b := openPlay(t, "--regions", "eu,us", "--nodes", "2")
+	last := func(mood string) {
+		t.Helper()
+		b.until("!!document.querySelector('.lanes .result." + mood + ":last-child')")
+	}
+	b.shows("80 ms round trip")
+	b.shows("Every read sees the last write")
+	last("good")
+	b.press("Cut the link")
+	b.shows("the regions cannot reach each other")
+	last("bad")
+	eval[any](b, `for (const i of [0, 2]) {
+		const select = document.querySelectorAll('.levels select')[i]
+		select.value = 'local'
+		select.dispatchEvent(new Event('change'))
+	}`)
+	b.shows("A read may miss the last write of another region")
+	last("good")
+	last("warn")
+	b.shot("play-regions")
+	if wrong := eval[string](b, check); wrong != "" {
+		t.Error(wrong)
+	}
+	b.press("Restore the link")
+	b.shows("80 ms round trip")
+}
+
+// On the Play page, nodes can be broken, and the page shows what that does.
+func TestPlay(t *testing.T) {
+	b := openPlay(t)
 	b.shows("Every read sees the last write")
 	b.until("document.querySelectorAll('.cell.has').length > 10")
 	b.press("Freeze")
