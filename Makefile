@@ -134,7 +134,7 @@ e2e: ## commands, documented examples and ring changes on real processes; needs 
 	$(SYSTEM_TEST) -parallel 6 ./internal/test/e2e
 
 .PHONY: faults
-faults: ## kills, partitions, full disks and power loss; needs root, ip, nft, mkfs.ext4
+faults: ## kills, partitions, full disks and power loss; needs root, ip, tc, nft, mkfs.ext4
 	$(SYSTEM_TEST) -parallel 8 ./internal/test/faults
 
 .PHONY: deploy-test

@@ -1,0 +1,248 @@
+//go:build system
+
+package faults
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/test/effort"
+)
+
+// The link between two regions carries a small part of what is written. Local requests still succeed
+// in both, the backlog does not pile up in memory, and no node takes a node of its own region for
+// dead. Once the link is wide again, all owners become equal without being read.
+func TestThinLinkBetweenRegions(t *testing.T) {
+	t.Parallel()
+	const (
+		valueSize = 48 << 10 // bytes
+		pause     = 10 * time.Millisecond
+		maxMemory = 400 << 20 // bytes
+	)
+	n, c := namespaces(t, 6)
+	eu := c.nodes[:3]
+	us := c.nodes[3:]
+	for i := range eu {
+		eu[i].Region = "eu"
+		us[i].Region = "us"
+	}
+	link := n.separate(us, 40*time.Millisecond)
+	c.start()
+	inEU := c.through(eu[0])
+	inUS := c.through(us[0])
+
+	local := c.medianWrite(inEU, "local", 100, times(50))
+	quorum := c.medianWrite(inEU, "quorum", 100, times(10))
+	t.Logf("wide link, median of small writes: local %v, quorum %v", local, quorum)
+
+	link.limit("1mbit")
+	began := time.Now()
+	flood, endFlood := context.WithCancel(t.Context())
+	duringFlood := func(int) bool { return wait(flood, 5*pause) }
+	var smallInEU, smallInUS time.Duration
+	var observers sync.WaitGroup
+	observers.Go(func() { smallInEU = c.medianWrite(inEU, "local", 100, duringFlood) })
+	observers.Go(func() { smallInUS = c.medianWrite(inUS, "local", 101, duringFlood) })
+	observers.Go(func() {
+		for wait(flood, 2*pollTick) {
+			if err := errors.Join(noneDead(t.Context(), eu), noneDead(t.Context(), us)); err != nil {
+				t.Error(err)
+				return
+			}
+		}
+	})
+	// One node coordinates all large writes, so the whole backlog is its own.
+	writes := effort.PickNightly(1000, 10_000)
+	large := c.medianWrite(inEU, "local", valueSize, func(i int) bool { return i < writes && wait(flood, pause) })
+	endFlood()
+	observers.Wait()
+	t.Logf("thin link for %v, median of local writes: small %v in eu and %v in us, large %v", time.Since(began), smallInEU, smallInUS, large)
+
+	if dropped := link.dropped(); dropped == 0 {
+		t.Error("the link dropped no packet, so it was not too thin")
+	}
+	link.unlimit()
+	t.Logf("all owners are equal %v after the limit was lifted", c.equal(2*repairTime))
+	for _, p := range c.nodes {
+		peak := peakMemory(t, p)
+		t.Logf("%s used at most %d MiB", p.Name, peak>>20)
+		if peak > maxMemory {
+			t.Errorf("%s used %d MiB of memory, want at most %d", p.Name, peak>>20, maxMemory>>20)
+		}
+	}
+}
+
+func times(count int) func(int) bool {
+	return func(i int) bool { return i < count }
+}
+
+// medianWrite writes random values of a size and reads them back, while more returns true for the
+// number of writes so far. It returns the median latency of the writes. No request may fail. Callers
+// that run concurrently must use different sizes, because the size selects the keys.
+func (c *cluster) medianWrite(through *client.Client, level string, size int, more func(int) bool) time.Duration {
+	const keys = 50 // few, so that catching up takes little time
+	ctx := c.t.Context()
+	through = through.With(client.Options{R: level, W: level})
+	value := make([]byte, size)
+	var latencies []time.Duration
+	for i := 0; more(i); i++ {
+		key := fmt.Sprint(level, "-", size, "-", i%keys)
+		rand.Read(value)
+		began := time.Now()
+		if _, err := through.Put(ctx, loadBucket, key, value); err != nil {
+			c.t.Errorf("write %d, of %s: %v", i, key, err)
+			return 0
+		}
+		latencies = append(latencies, time.Since(began))
+		got, err := through.Get(ctx, loadBucket, key)
+		if err != nil {
+			c.t.Errorf("read %d, of %s: %v", i, key, err)
+			return 0
+		}
+		if len(got.Values) != 1 || !bytes.Equal(got.Values[0].Data, value) {
+			c.t.Errorf("read %d, of %s: got %d versions, want only the one just written", i, key, len(got.Values))
+			return 0
+		}
+	}
+	return check.NewQuantiles(latencies).P50
+}
+
+// noneDead returns an error if one of the nodes takes another one of them for dead.
+func noneDead(ctx context.Context, nodes []*proc.Process) error {
+	for _, p := range nodes {
+		all, err := members(ctx, p)
+		if err != nil {
+			return err
+		}
+		for _, m := range all {
+			if m.Region == p.Region && m.Health == "dead" {
+				return fmt.Errorf("%s takes %s, of its own region, for dead", p.Name, m.Name)
+			}
+		}
+	}
+	return nil
+}
+
+// peakMemory returns the largest resident set that a process has had, in bytes.
+func peakMemory(t *testing.T, p *proc.Process) int {
+	t.Helper()
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return numberAfter(t, "VmHWM:", string(status)) << 10
+}
+
+// numberAfter returns the number that follows the first occurrence of a label in a text.
+func numberAfter(t *testing.T, label, text string) (number int) {
+	t.Helper()
+	_, rest, _ := strings.Cut(text, label)
+	if _, err := fmt.Sscanf(rest, "%d", &number); err != nil {
+		t.Fatalf("no number after %q: %v\n%s", label, err, text)
+	}
+	return number
+}
+
+// regionLink connects the switch of one region with that of the other.
+type regionLink struct {
+	n       *network
+	lobby   string   // namespace of the switches
+	devices []string // packets leave a region through one of these
+}
+
+// separate moves nodes to a switch of their own, which is connected to the first one by a link with this
+// delay in each direction. The delay comes from a slowLine, because not every kernel has netem. The test
+// is plugged into both switches, so its requests do not cross the link.
+func (n *network) separate(nodes []*proc.Process, delay time.Duration) *regionLink {
+	n.t.Helper()
+	if _, err := exec.LookPath("tc"); err != nil {
+		effort.Missing(n.t, "the program tc (iproute2) is needed: "+err.Error())
+	}
+	lobby := n.prefix + ".switch"
+	outer, inner, err := n.taps(lobby)
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	line := slowLine{delay: delay}
+	var copiers sync.WaitGroup
+	copiers.Go(func() { line.carry(outer, inner, n.t.Error) })
+	copiers.Go(func() { line.carry(inner, outer, n.t.Error) })
+	n.t.Cleanup(func() {
+		if err := errors.Join(outer.Close(), inner.Close()); err != nil {
+			n.t.Error(err)
+		}
+		copiers.Wait()
+	})
+
+	plug := n.prefix + "t" // goes with the namespace of its other end
+	source := nth(n.net, 2).String()
+	commands := []string{
+		"ip -n " + lobby + " link add bridge1 type bridge",
+		"ip -n " + lobby + " link set bridge1 up",
+		"ip -n " + lobby + " link set " + n.prefix + "o master bridge0 up",
+		"ip -n " + lobby + " link set " + n.prefix + "i master bridge1 up",
+		"ip link add " + plug + " type veth peer name test1 netns " + lobby,
+		"ip -n " + lobby + " link set test1 master bridge1 up",
+		"ip addr add " + source + "/32 dev " + plug,
+		"ip link set " + plug + " up",
+	}
+	for _, p := range nodes {
+		commands = append(commands,
+			"ip -n "+lobby+" link set "+p.Name+" master bridge1",
+			"ip route add "+p.Host+" dev "+plug+" src "+source)
+	}
+	if err := inTurn(commands...); err != nil {
+		n.t.Fatal(err)
+	}
+	for _, device := range []string{n.prefix, plug} {
+		// Otherwise each device also answers for the address of the other, from across the link.
+		if err := os.WriteFile("/proc/sys/net/ipv4/conf/"+device+"/arp_ignore", []byte("1"), 0o644); err != nil {
+			n.t.Fatal(err)
+		}
+	}
+	return &regionLink{n: n, lobby: lobby, devices: []string{n.prefix + "o", n.prefix + "i"}}
+}
+
+// limit restricts each direction to a rate, such as 1mbit. Packets queue for up to 200 ms.
+func (l *regionLink) limit(rate string) {
+	l.n.t.Helper()
+	for _, device := range l.devices {
+		if err := inTurn("tc -n " + l.lobby + " qdisc add dev " + device + " root tbf rate " + rate + " burst 16k latency 200ms"); err != nil {
+			effort.Missing(l.n.t, "cannot limit a link with tbf: "+err.Error())
+		}
+	}
+}
+
+// dropped returns how many packets the limit has dropped.
+func (l *regionLink) dropped() (packets int) {
+	l.n.t.Helper()
+	for _, device := range l.devices {
+		statistics, err := output("", "tc", "-n", l.lobby, "-s", "qdisc", "show", "dev", device)
+		if err != nil {
+			l.n.t.Fatal(err)
+		}
+		packets += numberAfter(l.n.t, "dropped", statistics)
+	}
+	return packets
+}
+
+func (l *regionLink) unlimit() {
+	l.n.t.Helper()
+	for _, device := range l.devices {
+		if err := inTurn("tc -n " + l.lobby + " qdisc del dev " + device + " root"); err != nil {
+			l.n.t.Fatal(err)
+		}
+	}
+}
