@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	report "github.com/rondodb/rondo/cmd/rondo/cli/verify"
 	"github.com/rondodb/rondo/cmd/rondo/lab/chaos"
@@ -26,6 +28,15 @@ func verifyBroken(soft, hard context.Context, o options, nodes []*proc.Process, 
 	}
 	for _, n := range nodes {
 		config.Nodes, config.Names = append(config.Nodes, n.URL()), append(config.Names, n.Name)
+	}
+	if o.regions != nil {
+		var regions []api.Region
+		for _, r := range o.regions {
+			regions = append(regions, api.Region{Name: r.name, Role: r.role})
+		}
+		config.SetRegions(regions)
+		// This level keeps working while the link is cut, so the regions diverge and have to converge.
+		config.Options = client.Options{R: "local", W: "local"}
 	}
 	var err error
 	if config.Client, err = nodes[0].Client(); err != nil {

@@ -75,3 +75,17 @@ func findNodes(
 	}
 	return found, why, nil
 }
+
+// findRegions returns the regions of the cluster, according to the first of the nodes that answers.
+func findRegions(ctx context.Context, s *shell.Session, nodes []shell.Node) ([]api.Region, error) {
+	answers, err := shell.AskEach(ctx, s, nodes, admin.Cluster)
+	if err != nil {
+		return nil, err
+	}
+	for _, a := range answers {
+		if a.Err == nil && len(a.Answer.Regions) > 0 {
+			return a.Answer.Regions, nil
+		}
+	}
+	return nil, nil // none of them has a ring yet
+}

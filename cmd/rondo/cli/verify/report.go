@@ -125,11 +125,10 @@ func text(r *verify.Result) string {
 	row("Judged", "%s, %s, final reads of %s", shell.Plural(report.StrictReads, "strict read"),
 		shell.Plural(report.Elements, "set element"), shell.Plural(report.Finals, "key"))
 	if !r.Strict {
-		row("", "r+w is not more than n, so quorum reads need not see quorum writes, and this "+
-			"was not judged")
+		row("", "at these levels a read need not share a replica with a write, so whether reads see writes was not judged")
 	}
 	if n := s.Staleness.Reads; n > 0 {
-		row("Staleness", "%s of %s at r=1 without a context missed an acknowledged write; age of "+
+		row("Staleness", "%s of %s without a quorum promise or a context missed an acknowledged write; age of "+
 			"what they missed: %s", shell.Count(s.Staleness.Stale), shell.Plural(n, "read"),
 			quantiles(s.Staleness.Age))
 	}

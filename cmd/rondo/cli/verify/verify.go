@@ -143,6 +143,11 @@ func load(ctx context.Context, s *shell.Session, f *verifyFlags) (*verify.Result
 	for _, n := range found {
 		c.Names = append(c.Names, n.Name)
 	}
+	regions, err := findRegions(ctx, s, found)
+	if err != nil {
+		return nil, err
+	}
+	c.SetRegions(regions)
 	view := NewView(s.Stderr, f.duration)
 	c.Progress = view.Show
 	v, err := verify.New(c)

@@ -53,6 +53,10 @@ type Config struct {
 	// Regions has the role of each region, if there are several. A region that is a read replica at
 	// any time of the run counts as one. nil = there is one region.
 	Regions map[string]api.RegionRole
+	// SinglePrimary means that the same one of the Regions is the only primary during the whole run.
+	// Then all levels count its replicas, so more is promised.
+	SinglePrimary bool
+	distant       bool // SetRegions has found several regions, so some requests take a long round trip
 	// nil = Workloads(), plus Expiring if TTL is set. Of these, Load leaves out those whose bucket
 	// it cannot set up, and notes it.
 	Workloads []Workload

@@ -16,7 +16,8 @@ import (
 
 // Limits of Finish.
 const (
-	parallelKeys = 8 // keys at a time
+	parallelKeys        = 8  // keys at a time
+	parallelDistantKeys = 32 // the same with regions, where reads mostly wait
 	// between two rounds over the keys whose replicas do not agree yet
 	roundPause = 100 * time.Millisecond
 	// finalTries is how often a final read is tried at least. The cluster is whole again, but may
@@ -65,6 +66,9 @@ func (v *Verifier) Finish(ctx context.Context) (*Result, error) {
 		r.NotRead = append(r.NotRead, v.finalReads(ctx, by, readable)...)
 		v.startPhase(PhaseJudge, 0)
 		r.History = v.record.History()
+		if v.config.Regions != nil {
+			r.Strict = hasOverlappingQuorums(r.History)
+		}
 		r.Summary, r.Report = check.Summarize(r.History)
 	})
 	r.Events = v.record.all()
@@ -81,7 +85,7 @@ func (v *Verifier) settle(ctx context.Context, keys []*key) map[*key]error {
 		for i := range found {
 			found[i] = errUnasked
 		}
-		forEach(ctx, len(keys), func(i int) {
+		v.forEach(ctx, len(keys), func(i int) {
 			if found[i] = v.compareReplicas(ctx, i, keys[i]); found[i] == nil {
 				v.phase.Load().done.Add(1)
 			}
@@ -100,10 +104,14 @@ func (v *Verifier) settle(ctx context.Context, keys []*key) map[*key]error {
 }
 
 // forEach calls work for 0 to n-1, a few at a time, until ctx ends.
-func forEach(ctx context.Context, n int, work func(i int)) {
+func (v *Verifier) forEach(ctx context.Context, n int, work func(i int)) {
+	parallel := parallelKeys
+	if v.config.distant {
+		parallel = parallelDistantKeys
+	}
 	next := make(chan int)
 	var group sync.WaitGroup
-	for range min(n, parallelKeys) {
+	for range min(n, parallel) {
 		group.Go(func() {
 			for i := range next {
 				work(i)
@@ -175,7 +183,7 @@ func (v *Verifier) finalReads(ctx context.Context, by time.Time, keys []*key) (f
 		return !t.currentState().Ready
 	})
 	read := make([]bool, len(keys))
-	forEach(ctx, len(keys), func(i int) {
+	v.forEach(ctx, len(keys), func(i int) {
 		count, k := 0, keys[i]
 		for _, t := range ready {
 			if v.retry(ctx, by, func(ctx context.Context) error { return v.finalRead(ctx, t, k) }) {

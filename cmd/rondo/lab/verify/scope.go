@@ -36,6 +36,9 @@ func (v *Verifier) limitToScope(op *check.Op, o client.Options, b *api.Bucket, r
 		op.Scope = "region " + receipt.Region
 		mayBeStale = regions[receipt.Region] == api.RoleReplica
 	}
+	if v.config.SinglePrimary {
+		op.Scope = ""
+	}
 	if isRead && mayBeStale {
 		op.Strict = false
 		op.Scope = ""

@@ -18,6 +18,7 @@ import (
 type worker struct {
 	v       *Verifier
 	random  *rand.Rand
+	pools   []*pool
 	name    string // changes after a write whose outcome is unknown
 	base    string
 	lives   int
@@ -40,6 +41,7 @@ func newWorker(v *Verifier, i int) *worker {
 	}
 	return &worker{
 		v: v, base: base, name: base, at: i % len(v.targets), ignoresHealth: i == 0,
+		pools:  v.poolsOf(i),
 		tokens: map[string]string{},
 		random: rand.New(rand.NewPCG(v.config.Seed, uint64(v.loads)<<32|uint64(i))),
 	}
@@ -49,7 +51,7 @@ func newWorker(v *Verifier, i int) *worker {
 func (w *worker) run(ctx context.Context) {
 	for ctx.Err() == nil && !w.full {
 		w.refused = false
-		if p := w.v.pools[w.random.IntN(len(w.v.pools))]; p.plan.step != nil {
+		if p := w.pools[w.random.IntN(len(w.pools))]; p.plan.step != nil {
 			p.plan.step(w, p)
 		} else {
 			w.mixedStep(p)

@@ -1,0 +1,62 @@
+package verify
+
+import (
+	"slices"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+)
+
+// SetRegions sets Regions and SinglePrimary for a cluster whose regions keep their roles during the run.
+// It also adapts the load and the final reads to the latency between regions.
+func (c *Config) SetRegions(regions []api.Region) {
+	if len(regions) < 2 {
+		return
+	}
+	c.distant = true
+	c.Regions = map[string]api.RegionRole{}
+	primaries := 0
+	for _, r := range regions {
+		c.Regions[r.Name] = r.Role
+		if r.Role == api.RolePrimary {
+			primaries++
+		}
+	}
+	c.SinglePrimary = primaries == 1
+}
+
+// poolsOf returns the pools that the client with this index uses. With regions, only every fourth client
+// uses the linearizable one. Otherwise all would soon wait for it during a network partition, and local
+// requests would go untested when they matter most.
+func (v *Verifier) poolsOf(client int) []*pool {
+	if !v.config.distant || client%4 == 0 || len(v.pools) == 1 {
+		return v.pools
+	}
+	return slices.DeleteFunc(slices.Clone(v.pools), func(p *pool) bool { return p.in.linear })
+}
+
+// hasOverlappingQuorums reports whether the load had a read and a write between which the quorum rules
+// apply. With regions, that depends on the levels and also on the nodes that were asked.
+func hasOverlappingQuorums(history []check.Op) bool {
+	var writeScopes, readScopes []string
+	for _, op := range history {
+		if !op.Strict || op.Final || op.Linearizable {
+			continue
+		}
+		scopes := &writeScopes
+		if op.Kind == check.Read {
+			scopes = &readScopes
+		}
+		if !slices.Contains(*scopes, op.Scope) {
+			*scopes = append(*scopes, op.Scope)
+		}
+	}
+	for _, read := range readScopes {
+		for _, write := range writeScopes {
+			if read == write || read == "" || write == "" {
+				return true
+			}
+		}
+	}
+	return false
+}
