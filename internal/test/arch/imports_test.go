@@ -67,7 +67,7 @@ var allowedImports = map[string][]string{
 	"cmd/rondo/cli/backup/store": {"internal/pacing"},
 
 	"cmd/rondo/cli/shell":    {"api", "client", "httpapi/auth", "cmd/rondo/admin", "internal/secret", "internal/humanize"},
-	"cmd/rondo/cli/dev":      {"node", "cmd/rondo/lab/chaos", "cmd/rondo/lab/proc", "cmd/rondo/lab/verify", "cmd/rondo/cli/shell", "cmd/rondo/cli/serve", "cmd/rondo/cli/verify", "httpapi/web"},
+	"cmd/rondo/cli/dev":      {"api", "client", "ring", "internal/pacing", "cmd/rondo/admin", "cmd/rondo/lab/wan", "node", "cmd/rondo/lab/chaos", "cmd/rondo/lab/proc", "cmd/rondo/lab/verify", "cmd/rondo/cli/shell", "cmd/rondo/cli/serve", "cmd/rondo/cli/verify", "httpapi/web"},
 	"cmd/rondo/cli/ring":     {"node", "ring/topology", "client", "cmd/rondo/cli/shell", "api", "cmd/rondo/admin", "httpapi/verdict"},
 	"cmd/rondo/cli/serve":    {"api", "node", "cmd/rondo/cli/shell", "cmd/rondo/admin"},
 	"cmd/rondo/cli/transfer": {"cmd/rondo/cli/backup", "cmd/rondo/cli/backup/store", "internal/budget", "internal/pacing", "client", "cmd/rondo/cli/shell", "api", "cmd/rondo/admin"},
@@ -89,7 +89,8 @@ var allowedImports = map[string][]string{
 	"quorum/message":         {"ring", "internal/wire"},
 	"cmd/rondo/lab/verify":   {"client", "cmd/rondo/lab/check", "api", "cmd/rondo/admin", "internal/pacing", "internal/humanize"},
 	"cmd/rondo/lab/proc":     {"client", "httpapi/auth", "cmd/rondo/admin", "internal/secret"},
-	"cmd/rondo/lab/chaos":    {"client", "cmd/rondo/lab/proc", "cmd/rondo/admin", "internal/pacing"},
+	"cmd/rondo/lab/wan":      {"internal/pacing"},
+	"cmd/rondo/lab/chaos":    {"cmd/rondo/lab/wan", "client", "cmd/rondo/lab/proc", "cmd/rondo/admin", "internal/pacing"},
 
 	"internal/test/inspect": {"api", "client", "ring", "ring/topology", "cmd/rondo/admin", "cmd/rondo/lab/proc", "internal/secret"},
 }
@@ -119,7 +120,7 @@ var standardOnly = []string{
 	"internal/pacing",
 	"client",
 	"httpapi/port", "storage/engine/cache", "internal/secret", "internal/preauth", "httpapi/auth",
-	"cmd/rondo/lab/verify", "cmd/rondo/lab/proc", "cmd/rondo/lab/chaos",
+	"cmd/rondo/lab/verify", "cmd/rondo/lab/proc", "cmd/rondo/lab/chaos", "cmd/rondo/lab/wan",
 	"httpapi/verdict", "internal/humanize",
 }
 

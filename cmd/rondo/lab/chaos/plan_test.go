@@ -154,3 +154,20 @@ func TestPlanRejects(t *testing.T) {
 		}
 	}
 }
+
+// A cut is alone in its round, so that gentle chaos still has one fault at a time.
+func TestPlanCutsTheLink(t *testing.T) {
+	for _, hasLink := range []bool{false, true} {
+		plan, err := NewPlan(Gentle, 6, 0, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		plan.cutsLink = hasLink
+		for i := range 9 {
+			faults := plan.Next().Faults
+			if wantCut := hasLink && i%3 == 0; len(faults) != 1 || (faults[0].Method == Cut) != wantCut {
+				t.Errorf("link %v, round %d: got %v, want one fault, and a cut: %v", hasLink, i, faults, wantCut)
+			}
+		}
+	}
+}
