@@ -63,8 +63,9 @@ func TestThinLinkBetweenRegions(t *testing.T) {
 			}
 		}
 	})
-	// One node coordinates all large writes, so the whole backlog is its own.
-	writes := effort.PickNightly(1000, 10_000)
+	// One node coordinates all large writes, so the whole backlog is its own. Only the nightly
+	// backlog is larger than maxMemory.
+	writes := effort.PickNightly(700, 10_000)
 	large := c.medianWrite(inEU, "local", valueSize, func(i int) bool { return i < writes && wait(flood, pause) })
 	endFlood()
 	observers.Wait()
