@@ -40,8 +40,8 @@ func TestServeRefusesToStart(t *testing.T) {
 		says  string
 	}{
 		"used by another process": {map[string]string{"node.json": identity}, "in use"},
-		"of a later format":       {map[string]string{"node.json": strings.Replace(identity, `:2`, `:3`, 1)}, "format 3"},
-		"of a pre-release build":  {map[string]string{"node.json": strings.Replace(identity, `:2`, `:1`, 1), "db/CURRENT": "x"}, `start it with the build that wrote it, run "rondo backup"`},
+		"of a later format":       {map[string]string{"node.json": strings.Replace(identity, `:3`, `:4`, 1)}, "format 4"},
+		"of a pre-release build":  {map[string]string{"node.json": strings.Replace(identity, `:3`, `:2`, 1), "db/CURRENT": "x"}, `start it with the build that wrote it, run "rondo backup"`},
 		"holding other files":     {map[string]string{"photo.jpg": "x"}, `"photo.jpg"`},
 		"without its identity":    {map[string]string{"db/CURRENT": "MANIFEST-000000\n"}, "no node.json"},
 		"a file":                  {nil, "not a directory"},
