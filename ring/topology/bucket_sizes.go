@@ -45,7 +45,27 @@ func (m *Manager) BucketSizes(
 			Bytes: int64(float64(sum.Bytes) / copies),
 		}
 	}
-	return out, len(members)-len(answers) < replicaCount(members, api.DefaultBucket.N)
+	return out, hearsOfEveryBucket(v.layout, func(id ring.NodeID) bool {
+		_, answered := answers[id]
+		return answered
+	})
+}
+
+// hearsOfEveryBucket reports whether the nodes that answered include, in each primary region, an owner
+// of every key with the default n. A bucket with only local writes may be unknown to other regions.
+func hearsOfEveryBucket(l *ring.Layout, answered func(ring.NodeID) bool) bool {
+	silent := map[string]int{} // by region
+	for _, m := range l.Members() {
+		if !answered(m.ID) {
+			silent[m.Region]++
+		}
+	}
+	for _, r := range l.Regions() {
+		if !r.ReadReplica && silent[r.Name] >= min(r.Members, api.DefaultBucket.N) {
+			return false
+		}
+	}
+	return true
 }
 
 // replicaCount returns how many of the members hold a key that has n replicas in each region.
