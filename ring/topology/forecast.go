@@ -42,6 +42,7 @@ func (s *situation) buildPlan(next *ring.Layout) *api.RingPlan {
 			p.Unknown = append(p.Unknown, m.Name)
 		}
 	}
+	slices.Sort(p.Unknown)
 	return p
 }
 
