@@ -86,11 +86,15 @@ func (f *replica) hub(t testing.TB) *watch.Hub {
 	peers := heardPeers{f, f.layout.Load()}
 	h := watch.New(watch.Config{
 		Source: f.changes, Peers: peers, Membership: peers,
-		Replicas: func(string) int { return 3 },
+		Replicas: func(string) int { return 3 }, Region: f.Region,
 	})
 	t.Cleanup(h.Close)
 	return h
 }
+
+func (f *replica) Region() string { return ring.DefaultRegion }
+
+func (heardPeers) Fenced() bool { return false }
 
 // heardPeers are the members of the replica's first ring, which all have the same changes.
 type heardPeers struct {

@@ -55,7 +55,7 @@ func table() []route {
 		{http.MethodGet, kvPrefix + "{bucket}", "list", readPrefix, listing, (*request).list},
 		{http.MethodPost, kvPrefix + "{bucket}", "batch", someKeys, many, (*request).batch},
 		{http.MethodDelete, kvPrefix + "{bucket}", "empty", writePrefix, []string{"prefix", "cursor"}, (*request).empty},
-		{http.MethodGet, watchPath + "{bucket}", "watch", readPrefix, []string{"prefix", "since", "timeout", "wait"}, (*request).watch},
+		{http.MethodGet, watchPath + "{bucket}", "watch", readPrefix, []string{"prefix", "since", "r", "consistency", "timeout", "wait"}, (*request).watch},
 		{http.MethodGet, explainPrefix + "*", "explain", readKey, timeout, (*request).explain},
 
 		{http.MethodGet, "/v1/buckets", "buckets", seeSome, timeout, (*request).bucketList},

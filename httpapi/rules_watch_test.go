@@ -83,6 +83,10 @@ func testWatching(c *client) {
 	if lines = c.watchOnce(0, stream+"&since=x%22%0A-0", func() {}); !lines[0].Reset {
 		c.t.Errorf("from no mark of this node: got %+v", lines)
 	}
+	lines = c.watchOnce(0, stream+"&consistency=local", func() { write("room%2F4", "4") })
+	if !slices.ContainsFunc(lines, func(w watched) bool { return w.Key == "room/4" }) {
+		c.t.Errorf("with consistency=local: got %+v", lines)
+	}
 	c.untouched = true // the body is text to the document
 	events := c.at(0, get(stream+"&wait=50ms", "Accept", "text/event-stream"))
 	c.untouched = false
@@ -121,6 +125,7 @@ func testWatching(c *client) {
 	for target, detail := range map[string]string{
 		path + "/later?wait=0": "wait=", path + "/later?wait=61s": "wait=",
 		stream + "&wait=x": "wait=", stream + "&limit=1": "unknown",
+		stream + "&consistency=one": "majority", stream + "&r=2": "majority",
 	} {
 		c.refused(get(target), detail)
 	}

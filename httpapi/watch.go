@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -75,6 +76,44 @@ func watchError(err error) error {
 	return refusal(quorum.CodeUnavailable, "%v: ask another node", err)
 }
 
+// scopeOf returns the owners that answer reads at a level.
+func scopeOf(level quorum.Level) watch.Scope {
+	switch level {
+	case quorum.Quorum:
+		return watch.AllPrimaries
+	case quorum.EachQuorum, quorum.All:
+		return watch.EachPrimary
+	case quorum.LocalQuorum, 1:
+		return watch.OwnRegion
+	}
+	return watch.WriteRegion
+}
+
+// readLevel returns the level of the request's reads, or else the bucket's.
+func (x *request) readLevel() quorum.Level {
+	if x.linear { // its settings may spell the majority as a number
+		return cmp.Or(x.params.r, quorum.Quorum)
+	}
+	return cmp.Or(x.params.r, x.Buckets.Get(x.bucket).R)
+}
+
+// streamLevel returns the level at which a stream reads. It is at least a majority: a single replica
+// could lack a change that all owners that are heard have reported, and the stream would never show it.
+func (x *request) streamLevel() (quorum.Level, error) {
+	level := x.readLevel()
+	switch {
+	case level == quorum.Quorum, level == quorum.EachQuorum:
+		return level, nil
+	case x.linear:
+		return 0, invalid("a linearizable bucket always reads from a majority: set r and consistency to quorum or not at all")
+	case level == quorum.LocalQuorum, level == quorum.All:
+		return level, nil
+	case x.params.r != quorum.Unset:
+		return 0, invalid("r=%v: a watch reads from a majority, or it could miss a change: use local, quorum, each or all", level)
+	}
+	return quorum.LocalQuorum, nil
+}
+
 // getChanged reads a key once it differs from what If-None-Match names, or at the end of the time
 // that the client waits.
 func (x *request) getChanged(options quorum.ReadOptions) (result quorum.ReadResult, err error) {
@@ -83,7 +122,7 @@ func (x *request) getChanged(options quorum.ReadOptions) (result quorum.ReadResu
 	}
 	defer x.endWatch()
 	opening, cancel := x.deadline()
-	w, err := x.Watchers.Key(opening, x.bucket, x.key)
+	w, err := x.Watchers.Key(opening, x.bucket, x.key, scopeOf(x.readLevel()))
 	cancel()
 	if err != nil {
 		return result, watchError(err)
@@ -142,6 +181,10 @@ func (x *request) watch() (err error) {
 	if err != nil {
 		return err
 	}
+	level, err := x.streamLevel()
+	if err != nil {
+		return err
+	}
 	if err := x.beginWatch(); err != nil {
 		return err
 	}
@@ -151,7 +194,7 @@ func (x *request) watch() (err error) {
 		since = last
 	}
 	opening, cancel := x.deadline()
-	w, err := x.Watchers.Prefix(opening, x.bucket, x.params.prefix, since)
+	w, err := x.Watchers.Prefix(opening, x.bucket, x.params.prefix, since, scopeOf(level))
 	cancel()
 	if err != nil {
 		return watchError(err)
@@ -166,7 +209,7 @@ func (x *request) watch() (err error) {
 	s := stream{
 		request: x, control: http.NewResponseController(x.w), mark: since,
 		shown: map[string]string{}, ending: map[string]int64{},
-		events: x.wantsEvents(),
+		events: x.wantsEvents(), level: level,
 	}
 	x.status = http.StatusOK
 	x.lineFramed = true
@@ -207,6 +250,7 @@ func (x *request) failWithEvent(p *api.Problem) {
 type stream struct {
 	*request
 	control *http.ResponseController
+	level   quorum.Level      // of its reads, even if the bucket's r changes
 	events  bool              // lines are server-sent events
 	mark    string            // everything before it was sent
 	news    bool              // the client has got keys since its last mark
@@ -298,7 +342,7 @@ func (s *stream) run(ctx context.Context, w *watch.Watcher) {
 func (s *stream) send(ctx context.Context, key string) bool {
 	memory := s.memory.Another()
 	defer memory.Release()
-	result, err := s.readChanged(ctx, key, quorum.ReadOptions{Memory: &memory})
+	result, err := s.readChanged(ctx, key, quorum.ReadOptions{R: s.level, Memory: &memory})
 	if err != nil {
 		return false
 	}

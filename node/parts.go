@@ -115,7 +115,7 @@ func (l *life) connect(peerListener net.Listener) (err error) {
 		return fmt.Errorf("set up coordinator: %w", err)
 	}
 	l.watchers = watch.New(watch.Config{
-		Source: l.changes, Peers: l.client, Membership: l.members,
+		Source: l.changes, Peers: l.client, Membership: l.members, Region: l.Region,
 		Replicas: func(bucket string) int { return l.buckets.Get(bucket).N },
 	})
 	l.repairer = antientropy.New(adjusted(l.config.machine, antientropy.Config{

@@ -95,6 +95,11 @@ func (l *life) AcceptLoss(loss string) error {
 // Layout returns the ring, nil until one is known.
 func (l *life) Layout() *ring.Layout { return l.members.Layout() }
 
+// Region returns this node's region. The ring knows it for members.
+func (l *life) Region() string {
+	return inRing(l.Layout(), ring.Member{ID: l.store.NodeID(), Region: l.config.Region}).Region
+}
+
 // Formed returns a channel that is closed once Layout is known and this node has met the other
 // members, or has had time to.
 func (l *life) Formed() <-chan struct{} { return l.formed }

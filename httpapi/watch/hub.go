@@ -29,6 +29,7 @@ const (
 var (
 	ErrTooMany = fmt.Errorf("%d buckets are watched on this node, its limit", MaxBuckets)
 	ErrDeaf    = errors.New("too few owners of the bucket's keys say what changes")
+	ErrFenced  = errors.New("this node is fenced, and hears of no more changes")
 	ErrClosed  = errors.New("this node is shutting down")
 )
 
@@ -42,6 +43,7 @@ type Peers interface {
 type Membership interface {
 	Self() ring.NodeID
 	Layout() *ring.Layout // nil until a ring is known
+	Fenced() bool         // a forced failover has left this node out
 }
 
 // Config configures a Hub.
@@ -50,6 +52,7 @@ type Config struct {
 	Peers      Peers
 	Membership Membership
 	Replicas   func(bucket string) int // the n of a bucket
+	Region     func() string           // of this node
 }
 
 // Hub hears from all nodes what changes, and tells the watchers of this one. It does nothing while
@@ -63,7 +66,7 @@ type Hub struct {
 
 	mu        sync.Mutex // guards what follows, and all topics with their watchers
 	closed    bool
-	topics    map[string]*topic           // by bucket
+	topics    map[subject]*topic
 	listeners map[ring.NodeID]pacing.Bell // one for each node that is asked
 	watchers  int
 }
@@ -71,7 +74,7 @@ type Hub struct {
 // New returns a hub. It starts nothing; the first watcher does.
 func New(config Config) *Hub {
 	h := &Hub{
-		config: config, topics: map[string]*topic{}, listeners: map[ring.NodeID]pacing.Bell{},
+		config: config, topics: map[subject]*topic{}, listeners: map[ring.NodeID]pacing.Bell{},
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	return h
@@ -170,12 +173,7 @@ func (h *Hub) question(id ring.NodeID, now time.Time) (*question, uint64) {
 	defer h.mu.Unlock()
 	layout, self := h.config.Membership.Layout(), id == h.config.Membership.Self()
 	if self && !h.closed {
-		for name, t := range h.topics {
-			if len(t.watchers) == 0 && now.Sub(t.left) > kept {
-				delete(h.topics, name)
-			}
-			t.check(layout, h.config.Replicas(name), now)
-		}
+		h.checkTopics(layout, now)
 		h.listenToAll()
 	}
 	if h.closed || len(h.topics) == 0 || layout == nil || !self && !layout.WillBeMember(id) &&
@@ -184,15 +182,36 @@ func (h *Hub) question(id ring.NodeID, now time.Time) (*question, uint64) {
 		return nil, 0
 	}
 	q := &question{buckets: make([]position, 0, len(h.topics))}
-	for name, t := range h.topics {
+	for subject, t := range h.topics {
 		s := t.sources[id]
 		if s == nil {
 			s = &heard{at: now}
 			t.sources[id] = s
 		}
-		q.buckets = append(q.buckets, position{name, s.id, s.next})
+		q.buckets = append(q.buckets, position{name: subject.bucket, scope: subject.scope, id: s.id, next: s.next})
 	}
 	return q, layout.Version()
+}
+
+// checkTopics drops the topics that nobody wants any more, and checks the others. The caller holds mu.
+func (h *Hub) checkTopics(layout *ring.Layout, now time.Time) {
+	for subject, t := range h.topics {
+		if len(t.watchers) == 0 && now.Sub(t.left) > kept {
+			delete(h.topics, subject)
+			continue
+		}
+		if t.started() && layout != nil && layout.Epoch() != t.epoch {
+			// A forced failover may have lost writes that watchers have seen, and no store reports that.
+			t.epoch = layout.Epoch()
+			h.resets.Add(1)
+			t.reset()
+		}
+		t.check(h.readers(layout, subject), now)
+	}
+}
+
+func (h *Hub) readers(layout *ring.Layout, s subject) readers {
+	return readers{layout: layout, replicas: h.config.Replicas(s.bucket), scope: s.scope, region: h.config.Region()}
 }
 
 // take passes an answer on to the watchers, and reports whether there was anything in it.
@@ -201,7 +220,8 @@ func (h *Hub) take(id ring.NodeID, q *question, a answer, sent time.Time) (chang
 	defer h.mu.Unlock()
 	layout := h.config.Membership.Layout()
 	for i, b := range q.buckets {
-		t, n := h.topics[b.name], &a.buckets[i]
+		subject := subject{b.name, b.scope}
+		t, n := h.topics[subject], &a.buckets[i]
 		if t == nil || t.sources[id] == nil || t.sources[id].id != b.id {
 			continue // it has ended meanwhile, and perhaps begun again
 		}
@@ -217,11 +237,11 @@ func (h *Hub) take(id ring.NodeID, q *question, a answer, sent time.Time) (chang
 		if !n.known {
 			s.gap = time.Now()
 		}
-		replicas := h.config.Replicas(b.name)
+		readers := h.readers(layout, subject)
 		switch {
 		case !t.started():
-			t.start(layout, replicas)
-		case !n.known && !t.covers(layout, replicas, before, id):
+			t.start(readers)
+		case !n.known && !t.covers(readers, before, id):
 			h.resets.Add(1)
 			t.reset()
 		}

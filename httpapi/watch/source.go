@@ -185,6 +185,7 @@ type question struct{ buckets []position }
 type position struct {
 	name     string
 	id, next uint64 // as in recent; 0 = nothing was heard yet
+	scope    Scope  // of the hub's topic; it is not sent
 }
 
 func (q *question) Wire(c *wire.Codec) {

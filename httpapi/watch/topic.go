@@ -1,14 +1,23 @@
 package watch
 
 import (
+	"slices"
 	"time"
 
 	"github.com/rondodb/rondo/ring"
 )
 
+// subject identifies a topic. Watchers with different scopes begin, go deaf and are reset at different
+// times, so they share none.
+type subject struct {
+	bucket string
+	scope  Scope
+}
+
 // topic is a bucket that is watched on this node. Hub.mu guards it.
 type topic struct {
-	recent  *recent // what was heard of all nodes, for watchers that come back with a mark
+	epoch   ring.Epoch // of the ring under which the watchers have read
+	recent  *recent    // what was heard of all nodes, for watchers that come back with a mark
 	sources map[ring.NodeID]*heard
 	ready   chan struct{} // closed when enough owners are heard
 	fresh   time.Time     // when enough owners were heard last
@@ -50,8 +59,8 @@ func (t *topic) started() bool {
 }
 
 // start lets the watchers begin once enough owners are heard.
-func (t *topic) start(layout *ring.Layout, replicas int) {
-	if !enough(layout, replicas, func(id ring.NodeID) bool {
+func (t *topic) start(r readers) {
+	if !r.enough(func(id ring.NodeID) bool {
 		s := t.sources[id]
 		return s != nil && s.id != 0
 	}) {
@@ -60,16 +69,17 @@ func (t *topic) start(layout *ring.Layout, replicas int) {
 	for _, s := range t.sources {
 		s.gap = time.Time{} // nobody has missed anything
 	}
+	t.epoch = r.layout.Epoch()
 	t.fresh = time.Now()
 	close(t.ready)
 }
 
 // check notes whether enough owners are heard at present. It is done once a second.
-func (t *topic) check(layout *ring.Layout, replicas int, now time.Time) {
+func (t *topic) check(r readers, now time.Time) {
 	if now.Sub(t.fresh) < time.Second || !t.started() {
 		return
 	}
-	if enough(layout, replicas, func(id ring.NodeID) bool {
+	if r.enough(func(id ring.NodeID) bool {
 		s := t.sources[id]
 		return s != nil && now.Sub(s.at) < deafAfter
 	}) {
@@ -78,40 +88,15 @@ func (t *topic) check(layout *ring.Layout, replicas int, now time.Time) {
 }
 
 // covers reports whether what one node did after a time, and has forgotten, was heard from others:
-// enough owners of each partition were heard all that time.
-func (t *topic) covers(
-	layout *ring.Layout, replicas int, after time.Time, forgetful ring.NodeID,
-) bool {
-	return enough(layout, replicas, func(id ring.NodeID) bool {
+// wherever reads ask that node, enough other owners were heard all that time.
+func (t *topic) covers(r readers, after time.Time, forgetful ring.NodeID) bool {
+	wasHeard := func(id ring.NodeID) bool {
 		s := t.sources[id]
 		return id != forgetful && s != nil && !s.gap.After(after)
+	}
+	return r.all(func(owners []ring.NodeID) bool {
+		return !slices.Contains(owners, forgetful) || meetsEveryMajority(owners, wasHeard)
 	})
-}
-
-// enough reports whether the nodes that are heard include an owner of every key that has any write
-// which a majority of the owners has acknowledged. In the last phase of a ring change, that goes
-// for the pending owners too.
-func enough(layout *ring.Layout, replicas int, isHeard func(ring.NodeID) bool) bool {
-	if layout == nil {
-		return false
-	}
-	suffices := func(owners []ring.NodeID) bool {
-		n := 0
-		for _, id := range owners {
-			if isHeard(id) {
-				n++
-			}
-		}
-		majority := len(owners)/2 + 1
-		return n+majority > len(owners)
-	}
-	for p := range layout.Partitions() {
-		if !suffices(layout.Owners(p, replicas)) ||
-			layout.Phase() == ring.Joint && !suffices(layout.Pending(p, replicas)) {
-			return false
-		}
-	}
-	return true
 }
 
 // tell passes a change on to the watchers of its key.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -28,7 +29,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // nodes is a cluster without stores: a test says what changes where.
 type nodes struct {
 	t      *testing.T
-	layout *ring.Layout
+	layout atomic.Pointer[ring.Layout]
+	fenced atomic.Bool
 
 	mu      sync.Mutex // guards what follows
 	sources map[ring.NodeID]*Source
@@ -48,21 +50,30 @@ func (n *nodes) set(down, fresh bool, ids ...ring.NodeID) {
 
 func newNodes(t *testing.T) *nodes {
 	t.Helper()
-	n := &nodes{t: t, sources: map[ring.NodeID]*Source{}, down: map[ring.NodeID]bool{}}
 	var members []ring.Member
 	for _, id := range []ring.NodeID{a, b, c} {
 		members = append(members, ring.Member{ID: id, Name: string(id[:1]), Weight: 1})
-		n.sources[id] = NewSource()
 	}
-	var err error
-	if n.layout, err = ring.NewLayout("test", 16, members); err != nil {
+	return newNodesOf(t, members)
+}
+
+func newNodesOf(t *testing.T, members []ring.Member) *nodes {
+	t.Helper()
+	n := &nodes{t: t, sources: map[ring.NodeID]*Source{}, down: map[ring.NodeID]bool{}}
+	for _, m := range members {
+		n.sources[m.ID] = NewSource()
+	}
+	layout, err := ring.NewLayout("test", 16, members)
+	if err != nil {
 		t.Fatal(err)
 	}
+	n.layout.Store(layout)
 	return n
 }
 
 func (n *nodes) Self() ring.NodeID    { return a }
-func (n *nodes) Layout() *ring.Layout { return n.layout }
+func (n *nodes) Layout() *ring.Layout { return n.layout.Load() }
+func (n *nodes) Fenced() bool         { return n.fenced.Load() }
 
 func (n *nodes) Ask(
 	ctx context.Context, to ring.NodeID, _ uint64, class string, request []byte,
@@ -84,6 +95,7 @@ func (n *nodes) hub() *Hub {
 	return New(Config{
 		Source: n.sources[a], Peers: n, Membership: n,
 		Replicas: func(string) int { return 3 },
+		Region:   func() string { return n.Layout().RegionOf(a) },
 	})
 }
 
@@ -117,7 +129,7 @@ func mustWatch(t *testing.T, w *Watcher, err error) *Watcher {
 
 func watchPrefix(t *testing.T, h *Hub, prefix, mark string) *Watcher {
 	t.Helper()
-	w, err := h.Prefix(t.Context(), "flags", prefix, mark)
+	w, err := h.Prefix(t.Context(), "flags", prefix, mark, AllPrimaries)
 	return mustWatch(t, w, err)
 }
 
@@ -128,7 +140,7 @@ func TestWatchersHearTheirKeys(t *testing.T) {
 		defer h.Close()
 		n.change("before", a, b, c)
 		all, rooms := watchPrefix(t, h, "", ""), watchPrefix(t, h, "room", "")
-		one, err := h.Key(t.Context(), "flags", "room1")
+		one, err := h.Key(t.Context(), "flags", "room1", AllPrimaries)
 		mustWatch(t, one, err)
 		hears(t, "the beginning", all, true)
 		hears(t, "the beginning of a prefix", rooms, true)
@@ -200,7 +212,7 @@ func TestTooFewNodesAreHeard(t *testing.T) {
 		n.set(true, false, b, c)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		if _, err := h.Prefix(ctx, "flags", "", ""); !errors.Is(err, ErrDeaf) {
+		if _, err := h.Prefix(ctx, "flags", "", "", AllPrimaries); !errors.Is(err, ErrDeaf) {
 			t.Errorf("got %v, want %v", err, ErrDeaf)
 		}
 		n.set(false, false, b)
@@ -290,7 +302,7 @@ func TestIdleBucketsMakeRoom(t *testing.T) {
 		cancel()
 		for round := range 4 {
 			for i := range MaxBuckets {
-				idle, err := h.Key(expired, fmt.Sprint(round, "-", i), "k")
+				idle, err := h.Key(expired, fmt.Sprint(round, "-", i), "k", AllPrimaries)
 				if errors.Is(err, ErrTooMany) {
 					t.Fatalf("round %d, bucket %d: %v", round, i, err)
 				}

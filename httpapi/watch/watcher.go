@@ -38,33 +38,34 @@ type News struct {
 }
 
 // Key watches one key. Close must follow, unless there is an error.
-func (h *Hub) Key(ctx context.Context, bucket, name string) (*Watcher, error) {
-	return h.watch(ctx, bucket, interest{name, true}, "")
+func (h *Hub) Key(ctx context.Context, bucket, name string, scope Scope) (*Watcher, error) {
+	return h.watch(ctx, subject{bucket, scope}, interest{name, true}, "")
 }
 
 // Prefix watches the keys that begin with a prefix, from a mark on, or from now on if that is "".
 // Close must follow, unless there is an error.
-func (h *Hub) Prefix(ctx context.Context, bucket, prefix, mark string) (*Watcher, error) {
-	return h.watch(ctx, bucket, interest{prefix, false}, mark)
+func (h *Hub) Prefix(ctx context.Context, bucket, prefix, mark string, scope Scope) (*Watcher, error) {
+	return h.watch(ctx, subject{bucket, scope}, interest{prefix, false}, mark)
 }
 
 // watch returns a watcher once it will hear of everything that is acknowledged from then on.
-func (h *Hub) watch(
-	ctx context.Context, bucket string, what interest, mark string,
-) (*Watcher, error) {
+func (h *Hub) watch(ctx context.Context, subject subject, what interest, mark string) (*Watcher, error) {
 	w := &Watcher{Bell: pacing.NewBell(), hub: h, interest: what}
 	h.mu.Lock()
-	t := h.topics[bucket]
+	t := h.topics[subject]
 	switch {
 	case h.closed:
 		h.mu.Unlock()
 		return nil, ErrClosed
+	case h.config.Membership.Fenced():
+		h.mu.Unlock()
+		return nil, ErrFenced
 	case t == nil && !h.makeRoom():
 		h.mu.Unlock()
 		return nil, ErrTooMany
 	case t == nil:
 		t = newTopic()
-		h.topics[bucket] = t
+		h.topics[subject] = t
 		h.listenToAll()
 		for _, bell := range h.listeners {
 			bell.Ring()
@@ -98,17 +99,17 @@ func (h *Hub) makeRoom() bool {
 		return true
 	}
 	var oldest *topic
-	var bucket string
-	for name, t := range h.topics {
+	var oldestSubject subject
+	for subject, t := range h.topics {
 		if len(t.watchers) == 0 && (oldest == nil || t.left.Before(oldest.left)) {
 			oldest = t
-			bucket = name
+			oldestSubject = subject
 		}
 	}
 	if oldest == nil {
 		return false
 	}
-	delete(h.topics, bucket)
+	delete(h.topics, oldestSubject)
 	return true
 }
 
@@ -129,12 +130,12 @@ func (w *Watcher) Take() News {
 	return n
 }
 
-// Deaf reports whether this node has not heard enough others for some seconds. The watcher misses
-// nothing, but another node may know more.
+// Deaf reports whether this node has not heard enough others for some seconds, or is fenced. The
+// watcher misses nothing, but another node may know more.
 func (w *Watcher) Deaf() bool {
 	w.hub.mu.Lock()
 	defer w.hub.mu.Unlock()
-	return time.Since(w.topic.fresh) > 2*deafAfter
+	return time.Since(w.topic.fresh) > 2*deafAfter || w.hub.config.Membership.Fenced()
 }
 
 // add notes a change for the next call of Take.
