@@ -54,7 +54,11 @@ var keepAlive = net.KeepAliveConfig{
 type Config struct {
 	// base URLs: "https://host:port", "host:port" for HTTP or, with TLS, for HTTPS, or "host" for
 	// port 7070
-	Nodes       []string
+	Nodes []string
+	// Region makes requests go to those of Nodes that are in this region, and to the others only if
+	// none of them is ready or can serve the request. The consistency level "local" then refers to the
+	// region of the node that answers, so a read may miss local writes of this one. "" = any node.
+	Region      string
 	Timeout     time.Duration // for one request, also sent to the nodes; 0 = the node's own
 	Connections int           // idle connections kept per node; 0 = 64
 	UserAgent   string        // "" = "rondo-client"
@@ -81,6 +85,7 @@ type Client struct {
 	proof    string // value of the header Authorization; "" = none
 	http     *http.Client
 	rotation *rotation
+	locator  *locator // nil = no region is preferred
 	options  Options
 	session  *session // nil = none
 	senders  *senderPool
@@ -113,6 +118,9 @@ func New(config Config) (*Client, error) {
 	case config.User != "":
 		c.proof = "Basic " +
 			base64.StdEncoding.EncodeToString([]byte(config.User+":"+config.Password))
+	}
+	if config.Region != "" {
+		c.locator = newLocator(config.Region, len(config.Nodes))
 	}
 	scheme := "http"
 	if config.TLS != nil {
@@ -205,9 +213,11 @@ func (c *Client) With(o Options) *Client {
 }
 
 // Prefer returns a client that starts at node i (modulo their number) instead of a random one, and
-// shares the connections. It fails over like any client, but independently of c.
+// shares the connections. It fails over like any client, but independently of c, and without regard
+// to Config.Region.
 func (c *Client) Prefer(i int) *Client {
 	other := *c
 	other.rotation = newRotation(len(c.nodes), i%len(c.nodes))
+	other.locator = nil
 	return &other
 }

@@ -59,10 +59,14 @@ type failover struct {
 // send returns the attempt that succeeded, which the caller must cancel when it has read the
 // response. All other attempts have ended when it returns.
 func (c *Client) send(ctx context.Context, r Request) (*attempt, error) {
+	order, err := c.nodeOrder(ctx)
+	if err != nil {
+		return nil, err
+	}
 	f := &failover{
 		client:   c,
 		request:  r,
-		order:    c.rotation.order(),
+		order:    order,
 		finished: make(chan *attempt, len(c.nodes)),
 	}
 	decisive := f.run(ctx)
@@ -100,6 +104,7 @@ func (f *failover) run(ctx context.Context) *attempt {
 			if !latest.late && !latest.done {
 				latest.late = true
 				f.client.rotation.demoteSilent(latest.node)
+				f.client.locator.probeSoon()
 			}
 			switch {
 			case !f.hasNext(ctx):
@@ -160,6 +165,7 @@ func (f *failover) rankNode(ctx context.Context, a *attempt) {
 	if a.err != nil && a.err.Status == 0 {
 		if ctx.Err() == nil { // otherwise the caller has given up, which is not the node's fault
 			rotation.demoteSilent(a.node)
+			f.client.locator.probeSoon()
 		}
 		return
 	}

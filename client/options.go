@@ -45,15 +45,9 @@ func (o *Options) checkListing(call string) error {
 }
 
 func (o *Options) checkWatch() error {
-	const (
-		call   = "Watch"
-		advice = "leave it out; the nodes decide how changes are read"
-	)
-	switch {
-	case o.R != "":
-		return unsupported(call, "R", advice)
-	case o.Sloppy != nil:
-		return unsupported(call, "Sloppy", advice)
+	const call = "Watch"
+	if o.Sloppy != nil {
+		return unsupported(call, "Sloppy", "leave it out; the bucket's settings decide that")
 	}
 	return o.checkListing(call)
 }

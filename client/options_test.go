@@ -43,7 +43,7 @@ func TestUnsupportedOptionsAreRefused(t *testing.T) {
 			"ReturnValue": {Options{ReturnValue: true}, "Batch GetAll List Group Watch Lock"},
 			"Once":        {Options{Once: true}, "Batch GetAll List Group Watch"},
 			"FullReceipt": {Options{FullReceipt: true}, "List Group Watch Lock"},
-			"R":           {Options{R: "one"}, "Watch"},
+			"R":           {Options{R: "one"}, ""},
 			"Sloppy":      {Options{Sloppy: new(true)}, "Watch"},
 			"TTL":         {Options{TTL: -1}, "Lock"},
 		} {

@@ -46,6 +46,13 @@ func (r *rotation) orderLocked() []int {
 	return append(order, silent...)
 }
 
+// startAt makes later requests start at a node.
+func (r *rotation) startAt(node int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.first = node
+}
+
 // demote makes later requests start at another node, unless they have left this one already.
 func (r *rotation) demote(node int) {
 	r.mu.Lock()

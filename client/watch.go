@@ -30,7 +30,8 @@ const silence = 22 * time.Second
 //
 // Watch ends with ctx, or with the loop. An error means that no node can tell what changes now, or
 // that a change could not be decoded. If the loop goes on, Watch tries again, unless the request
-// itself is wrong, or a right is missing. It refuses all options that concern reads.
+// itself is wrong, or a right is missing. Of the options that concern reads, it honors only R,
+// which must be "local", "quorum", "each" or "all".
 func (c *Client) Watch(
 	ctx context.Context, bucket, prefix string,
 ) iter.Seq2[*api.Object, error] {
@@ -97,10 +98,14 @@ func (w *watcher) follow(ctx context.Context) error {
 	defer cancel()
 	silent := time.AfterFunc(silence, cancel)
 	defer silent.Stop()
+	query := url.Values{"prefix": {w.prefix}, "since": {w.mark}}
+	if w.options.R != "" {
+		query.Set("r", w.options.R)
+	}
 	node, err := w.stream(ctx, Request{
 		Method: http.MethodGet,
 		Path:   "/v1/watch/" + url.PathEscape(w.bucket),
-		Query:  url.Values{"prefix": {w.prefix}, "since": {w.mark}},
+		Query:  query,
 		Each: func(line []byte) error {
 			silent.Stop()
 			defer silent.Reset(silence)

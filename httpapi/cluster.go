@@ -139,7 +139,8 @@ func (x *request) livez() error {
 	return x.document(http.StatusOK, map[string]string{"status": "alive", "version": x.Version})
 }
 
-// readyz reports whether the node can serve.
+// readyz reports whether the node can serve. It names the region for clients that prefer their own,
+// whatever their rights are.
 func (x *request) readyz() error {
 	if x.draining.Load() {
 		return refusal(quorum.CodeNotReady, "%v", errDraining)
@@ -147,7 +148,7 @@ func (x *request) readyz() error {
 	if ok, _ := x.Node.Ready(); !ok {
 		return x.notReady()
 	}
-	return x.document(http.StatusOK, map[string]string{"status": "ready"})
+	return x.document(http.StatusOK, map[string]string{"status": "ready", "region": x.Node.Region()})
 }
 
 // History remembers what the cluster did. It is safe for concurrent use.

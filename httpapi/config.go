@@ -47,6 +47,8 @@ type Node interface {
 	Ready() (ok bool, why string)
 	// Layout returns the ring, or nil while none is known. Every request calls it.
 	Layout() *ring.Layout
+	// Region returns this node's region.
+	Region() string
 	// Formed is closed when Layout is known and the node has looked for its members. From then on,
 	// requests are served.
 	Formed() <-chan struct{}

@@ -17,6 +17,7 @@ func newWatchCommand(s *shell.Session) *cobra.Command {
 		Args:  cobra.RangeArgs(1, 2),
 	}
 	limit := cmd.Flags().Int("limit", 0, "end after `N` keys (default: never)")
+	level := cmd.Flags().String("consistency", "", "`LEVEL` at which keys are read: local, quorum, each or all (default: the bucket's)")
 	s.AddOutput(cmd.Flags(), "table", "json")
 	cmd.RunE = s.Ask(func(cmd *cobra.Command, args []string, c *client.Client) error {
 		if *limit < 0 {
@@ -26,7 +27,7 @@ func newWatchCommand(s *shell.Session) *cobra.Command {
 		if len(args) > 1 {
 			prefix = args[1]
 		}
-		for object, err := range c.Watch(cmd.Context(), args[0], prefix) {
+		for object, err := range c.With(client.Options{R: *level}).Watch(cmd.Context(), args[0], prefix) {
 			switch {
 			case err != nil && !client.IsTemporary(err):
 				return err

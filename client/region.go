@@ -1,0 +1,154 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	probeInterval = 5 * time.Second // between rounds of probes, while the client makes requests
+	probeTimeout  = 2 * time.Second
+)
+
+// locator finds the nodes that are ready in the client's region. It asks /readyz, which needs no
+// rights. It is safe for concurrent use.
+//
+// Only probes decide this, not failed requests: in a network partition, requests that need another
+// region fail on all nodes of this one, and local requests must stay here nevertheless.
+type locator struct {
+	region string
+	// located is closed once a node of the region has answered, or the first round has ended.
+	located     chan struct{}
+	markLocated func()
+
+	mu      sync.Mutex
+	regions []string  // by node, from its last probe; "" = it is not ready, or did not answer
+	found   bool      // some node has been in the region
+	due     time.Time // of the next round
+	probing bool
+}
+
+func newLocator(region string, nodes int) *locator {
+	l := &locator{region: region, located: make(chan struct{}), regions: make([]string, nodes)}
+	l.markLocated = sync.OnceFunc(func() { close(l.located) })
+	return l
+}
+
+// nodeOrder returns all nodes, in the order in which a request tries them.
+func (c *Client) nodeOrder(ctx context.Context) ([]int, error) {
+	l := c.locator
+	if l == nil {
+		return c.rotation.order(), nil
+	}
+	if l.beginRound() {
+		go c.probeAll()
+	}
+	patience := time.NewTimer(c.hedgeDelay(ctx, Request{}))
+	defer patience.Stop()
+	select {
+	case <-l.located:
+	case <-patience.C:
+	case <-ctx.Done(): // the attempt reports it
+	}
+	anyRegion := c.rotation.order()
+	order, err := l.regionFirst(anyRegion)
+	if err == nil && order[0] != anyRegion[0] {
+		c.rotation.startAt(order[0]) // it demotes only the node at which it starts
+	}
+	return order, err
+}
+
+// beginRound reports whether the caller is to probe the nodes now.
+func (l *locator) beginRound() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.probing || time.Now().Before(l.due) {
+		return false
+	}
+	l.probing = true
+	l.due = time.Now().Add(probeInterval)
+	return true
+}
+
+// probeSoon makes the next request begin a round. The locator may be nil.
+func (l *locator) probeSoon() {
+	if l == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.due = time.Time{}
+}
+
+// probeAll probes all nodes in parallel. It outlives the request that has started it, by at most
+// probeTimeout.
+func (c *Client) probeAll() {
+	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
+	defer cancel()
+	l := c.locator
+	var probes sync.WaitGroup
+	for node := range c.nodes {
+		probes.Go(func() { l.record(node, c.probe(ctx, node)) })
+	}
+	probes.Wait()
+	l.markLocated()
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.probing = false
+}
+
+// probe returns the region of a node, or "" unless it says that it is ready. Why it does not is left
+// to the requests that reach it.
+func (c *Client) probe(ctx context.Context, node int) string {
+	a := &attempt{node: node}
+	if err := c.roundTrip(ctx, a, Request{Method: http.MethodGet, Path: "/readyz"}); err != nil {
+		return ""
+	}
+	var ready struct {
+		Region string `json:"region"`
+	}
+	if err := json.Unmarshal(a.body, &ready); err != nil {
+		return ""
+	}
+	return ready.Region
+}
+
+func (l *locator) record(node int, region string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.regions[node] = region
+	if region == l.region {
+		l.found = true
+		l.markLocated()
+	}
+}
+
+// regionFirst moves the ready nodes of the region to the front, and nodes that are not ready to the
+// end. It fails if the region is certainly that of no node.
+func (l *locator) regionFirst(order []int) ([]int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.found && !slices.Contains(l.regions, "") {
+		regions := slices.Compact(slices.Sorted(slices.Values(l.regions)))
+		return nil, invalidArgument(fmt.Sprintf("Config.Region is %q, but all of Config.Nodes are in %s: correct the name, or add the nodes of that region", l.region, strings.Join(regions, ", ")))
+	}
+	var near, far, notReady []int
+	for _, node := range order {
+		switch l.regions[node] {
+		case l.region:
+			near = append(near, node)
+		case "":
+			notReady = append(notReady, node)
+		default:
+			far = append(far, node)
+		}
+	}
+	return slices.Concat(near, far, notReady), nil
+}

@@ -1,0 +1,119 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+)
+
+// regionNode is a node that counts the requests that it serves.
+type regionNode struct {
+	region                  string
+	hangs, fenced, noQuorum atomic.Bool
+	served                  atomic.Int64
+}
+
+func (n *regionNode) serve(w http.ResponseWriter, r *http.Request) {
+	switch {
+	case n.hangs.Load():
+		<-r.Context().Done()
+	case r.URL.Path == "/readyz" && n.fenced.Load():
+		respond(503, `{"code":"not_ready"}`)(w, r)
+	case r.URL.Path == "/readyz":
+		fmt.Fprintf(w, `{"status":"ready","region":%q}`, n.region)
+	case n.noQuorum.Load():
+		respond(503, problemNotApplied)(w, r)
+	default:
+		n.served.Add(1)
+		respond(200, `{}`)(w, r)
+	}
+}
+
+// inRegion returns a client that prefers a region, and would otherwise start at the first node.
+func inRegion(t *testing.T, region string, nodes ...*regionNode) *Client {
+	t.Helper()
+	var handlers []http.HandlerFunc
+	for _, n := range nodes {
+		handlers = append(handlers, n.serve)
+	}
+	c := cluster(t, handlers...)
+	c.locator = newLocator(region, len(nodes))
+	return c
+}
+
+func TestRegionIsPreferred(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		us1, eu1, us2, eu2 := &regionNode{region: "us"}, &regionNode{region: "eu"}, &regionNode{region: "us"}, &regionNode{region: "eu"}
+		c := inRegion(t, "eu", us1, eu1, us2, eu2)
+		// read wants a read to be served in a region without waiting for a silent node.
+		read := func(what, region string) {
+			t.Helper()
+			before := eu1.served.Load() + eu2.served.Load()
+			began := time.Now()
+			if err := get(t.Context(), c); err != nil {
+				t.Fatalf("%s: %v", what, err)
+			}
+			inEU := eu1.served.Load()+eu2.served.Load() > before
+			if took := time.Since(began); inEU != (region == "eu") || took > 0 {
+				t.Errorf("%s: served in eu: %t after %v, want %s at once", what, inEU, took, region)
+			}
+			synctest.Wait()
+		}
+		// notice lets the client find out what has changed.
+		notice := func() {
+			t.Helper()
+			time.Sleep(probeInterval)
+			if err := get(t.Context(), c); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(2 * probeTimeout)
+		}
+
+		us1.hangs.Store(true)
+		read("the first request", "eu")
+		us1.hangs.Store(false)
+
+		eu1.noQuorum.Store(true)
+		read("one node fails", "eu")
+		eu2.noQuorum.Store(true)
+		read("both nodes fail", "us")
+		eu1.noQuorum.Store(false)
+		eu2.noQuorum.Store(false)
+		read("the request after that", "eu")
+
+		eu1.hangs.Store(true)
+		eu2.hangs.Store(true)
+		notice()
+		for range 20 {
+			read("the region is unreachable", "us")
+			time.Sleep(probeInterval)
+		}
+		eu2.hangs.Store(false)
+		notice()
+		read("one node is back", "eu")
+
+		eu2.fenced.Store(true)
+		notice()
+		read("it is fenced, and would still serve reads", "us")
+	})
+}
+
+func TestUnknownRegionIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		us1, us2 := &regionNode{region: "us"}, &regionNode{region: "us"}
+		var e *Error
+		if err := get(t.Context(), inRegion(t, "ue", us1, us2)); !errors.As(err, &e) || e.Code != api.CodeInvalidArgument {
+			t.Errorf("got %v, want %s", err, api.CodeInvalidArgument)
+		}
+		us2.hangs.Store(true)
+		if err := get(t.Context(), inRegion(t, "eu", us1, us2)); err != nil {
+			t.Errorf("the node that does not answer may be in the region: got %v", err)
+		}
+	})
+}

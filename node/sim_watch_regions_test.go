@@ -1,0 +1,96 @@
+package node
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/client"
+)
+
+// Local watchers continue on both sides of a network partition, also in a read replica, and get the
+// other side's writes when it ends. A forced failover takes back what it has lost.
+func TestWatchersInRegions(t *testing.T) {
+	simulated(t, func(t *testing.T, s *simulation) {
+		do := func(lines ...string) {
+			t.Helper()
+			for _, line := range lines {
+				if _, err := s.run(line); err != nil {
+					t.Fatalf("%s: %v\n%s", line, err, s.log.tail(50))
+				}
+			}
+		}
+		do("regions eu=3 us=3")
+		nodes, _ := s.urls()
+		connect := func(region, level string, nodes ...string) *client.Client {
+			t.Helper()
+			c, err := client.New(client.Config{Nodes: nodes, Region: region, Dial: s.dialFromClients, Timeout: time.Second})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(c.Close)
+			return c.With(client.Options{R: level, W: level})
+		}
+		eu := connect("eu", "local", nodes...)
+		us := connect("us", "local", nodes...)
+		put := func(c *client.Client, key, value string) {
+			t.Helper()
+			if _, err := c.Put(t.Context(), "watched", key, []byte(value)); err != nil {
+				t.Fatalf("put %s: %v", key, err)
+			}
+		}
+
+		ctx, cancel := context.WithCancel(t.Context())
+		var watchers sync.WaitGroup
+		defer watchers.Wait()
+		defer cancel()
+		watch := func(name string, c *client.Client) *view {
+			v := &view{name: name, keys: map[string]string{}}
+			watchers.Go(func() {
+				for o, err := range c.Watch(ctx, "watched", "") {
+					v.set(o, err)
+				}
+			})
+			return v
+		}
+		type keys = map[string]string
+		knows := func(when string, want keys, views ...*view) {
+			t.Helper()
+			for _, v := range views {
+				v.mu.Lock()
+				if !maps.Equal(v.keys, want) {
+					t.Errorf("%s: the %s knows %v, want %v", when, v.name, v.keys, want)
+				}
+				v.mu.Unlock()
+			}
+		}
+		inEU := watch("local watcher in eu", eu)
+		inUS := watch("local watcher in us", us)
+		everywhere := watch("watcher of each region", connect("us", "each", nodes[3:]...))
+
+		// With one more node down, two of six owners are left for the watcher in us.
+		do("wait 1s", "cut-region eu", "crash n6", "wait 15s")
+		put(eu, "a", "eu")
+		put(us, "b", "us")
+		do("wait 1s")
+		knows("two primary regions are apart", keys{"a": "eu"}, inEU)
+		knows("two primary regions are apart", keys{"b": "us"}, inUS)
+		do("heal", "whole", "digests", "wait 2s")
+		both := keys{"a": "eu", "b": "us"}
+		knows("they have met again", both, inEU, inUS, everywhere)
+
+		do("region set us replica", "until stable n1", "wait 1s", "cut-region eu", "wait 15s")
+		put(eu, "a", "lost")
+		late := watch("new watcher in the read replica", us)
+		do("wait 1s")
+		knows("the read replica is cut off", both, inUS, late)
+		knows("the read replica is cut off", keys{"a": "lost", "b": "us"}, inEU)
+
+		do("region promote us force via n4", "until stable n4", "heal", "wait 40s")
+		put(us, "c", "new")
+		do("wait 1s")
+		knows("eu is fenced", keys{"a": "eu", "b": "us", "c": "new"}, inEU, inUS, late, everywhere)
+	})
+}
