@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"maps"
 	"net/http"
+	"net/url"
 	"slices"
 	"sync"
 	"syscall"
@@ -26,6 +27,33 @@ type backupOptions struct {
 	keep      backup.Keep
 	encryptTo []string // age public keys
 	users     bool
+	level     string // of the reads
+	salvage   bool   // read linearizable buckets from a single replica
+}
+
+// mayMissWrites reports whether the backup may lack writes that were acknowledged before it began.
+func (o *backupOptions) mayMissWrites() bool { return !isComplete(o.level) || o.salvage }
+
+func (o *backupOptions) check() error {
+	if !slices.Contains([]string{"local", "quorum", "each", "all"}, o.level) {
+		return fmt.Errorf("--consistency %s: use local, quorum, each or all", o.level)
+	}
+	if o.keep != nil && o.mayMissWrites() {
+		return errors.New("--keep could remove complete backups for one that may miss writes: leave it out with --salvage, and with --consistency local or quorum")
+	}
+	return nil
+}
+
+// query returns the query that lists the keys of a bucket.
+func (o *backupOptions) query(bucket api.Bucket) url.Values {
+	if bucket.Consistency != api.Linearizable {
+		return listQuery("", o.level)
+	}
+	query := listQuery("", "") // it always asks a majority
+	if o.salvage {
+		query.Set("salvage", "true")
+	}
+	return query
 }
 
 // NewBackup returns the command "rondo backup" with its subcommands.
@@ -39,7 +67,12 @@ func NewBackup(s *shell.Session) *cobra.Command {
 	cmd.Flags().Var(&options.keep, "keep", "remove old backups by `RULES` such as 24h,7d,12w: keep the newest of each of the last 24 hours, 7 days and 12 weeks (default: keep all)")
 	cmd.Flags().StringArrayVar(&options.encryptTo, "encrypt-to", nil, "encrypt the backup to this age public `KEY`; repeat it for several keys")
 	cmd.Flags().BoolVar(&options.users, "users", false, "include the users and their password hashes; needs an admin")
+	cmd.Flags().StringVar(&options.level, "consistency", completeLevel, "`LEVEL` of the reads: each or all; while a region is down, local or quorum, which may miss its latest writes")
+	cmd.Flags().BoolVar(&options.salvage, "salvage", false, "read linearizable buckets from a single replica: for when their majority is down")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := options.check(); err != nil {
+			return shell.UsageError(err)
+		}
 		ctx, stop := shell.Interruptible(cmd.Context(), 0)
 		defer stop()
 		to, err := openStore(s, args[0])
@@ -129,6 +162,8 @@ func backupFailed(ctx context.Context, err error) error {
 	}
 	next := "run the same command again; older backups are intact"
 	switch {
+	case isQuorumLost(err):
+		next += "; if a region is down, --consistency local backs up without it, and --salvage without the majority of linearizable buckets"
 	case errors.Is(err, backup.ErrNeedsRecipients):
 		next = "add --encrypt-to, or choose another location for unencrypted backups"
 	case errors.Is(err, backup.ErrEncryptionUnknown):
@@ -156,6 +191,10 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, options backu
 		return err
 	}
 	defer c.Close()
+	warnIfIncomplete(s, options.level)
+	if options.salvage {
+		s.Note("warning: --salvage backs up what a single replica has of linearizable buckets: acknowledged writes may be missing, and writes that never took effect may be included")
+	}
 	catalog, err := backup.ReadCatalog(ctx, to)
 	if err != nil {
 		return backupFailed(ctx, err)
@@ -196,7 +235,7 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, options backu
 			shell.Bytes(w.Written.Load()), shell.Plural(w.Files.Load(), "new file"))
 	}
 	end := s.Progress(func() string { return "backup: " + text() })
-	done, err := readAll(ctx, c, w, last)
+	done, err := readAll(ctx, c, w, last, options)
 	end()
 	if err != nil {
 		return backupFailed(ctx, err)
@@ -204,6 +243,11 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, options backu
 	if err := s.Say(fmt.Sprintf("backed up %s, in %s\n", text(),
 		shell.Duration(time.Since(began)))); err != nil {
 		return err
+	}
+	if options.mayMissWrites() {
+		// The alert for old backups must go on until there is a complete one.
+		s.Note("note: \"rondo status\" does not count this backup, because it may miss writes")
+		return nil
 	}
 	if _, err := admin.TellBackup(ctx, c, &done.Ended); err != nil {
 		s.Note("note: the backup is complete, but \"rondo status\" does not know of it: %v", err)
@@ -231,13 +275,13 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, options backu
 
 // readAll gives all buckets to the writer, and completes the backup.
 func readAll(
-	ctx context.Context, c *client.Client, w *backup.Writer, last *backup.Backup,
+	ctx context.Context, c *client.Client, w *backup.Writer, last *backup.Backup, options backupOptions,
 ) (*backup.Backup, error) {
 	defer w.Abort()
 	var answer *api.Buckets
 	err := retry(ctx, maxAttempts, func() (err error) {
 		answer, err = admin.Buckets(ctx, c)
-		if err == nil && answer.Partial {
+		if err == nil && answer.Partial && isComplete(options.level) {
 			err = &client.Error{Problem: api.Problem{
 				Status: http.StatusServiceUnavailable, Code: api.CodeQuorumUnavailable,
 				Detail: "some buckets may be missing: too few nodes say which ones they have",
@@ -263,11 +307,7 @@ func readAll(
 	}
 	for _, name := range slices.Sorted(maps.Keys(buckets)) {
 		w.Bucket(name, buckets[name])
-		r := "quorum"
-		if buckets[name].Consistency != "" {
-			r = "" // it always asks a majority
-		}
-		err := eachPage(ctx, c, maxAttempts, name, "", r, func(objects []api.Object) error {
+		err := eachPageOf(ctx, c, maxAttempts, name, options.query(buckets[name]), func(objects []api.Object) error {
 			for i := range objects {
 				if len(objects[i].Values) == 0 {
 					continue // deleted since the page began

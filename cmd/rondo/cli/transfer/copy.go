@@ -50,14 +50,18 @@ func (x *copier) copyAll(ctx context.Context, s *shell.Session) error {
 		return err
 	}
 	defer c.Close()
-	settings, err := x.prepare(ctx, s, c)
+	from, err := admin.Bucket(ctx, c, x.from)
+	if err != nil {
+		return err
+	}
+	settings, err := x.prepare(ctx, s, c, from.Bucket)
 	if err != nil {
 		return err
 	}
 	x.setTarget(c, *settings)
 	began := time.Now()
 	end := s.Progress(func() string { return "copy: " + x.String() })
-	err = eachPage(ctx, x.client, maxAttempts, x.from, x.prefix, "",
+	err = eachPage(ctx, x.client, maxAttempts, x.from, x.prefix, completeLevelOf(from.Bucket),
 		func(objects []api.Object) error { return x.fill(ctx, objects) })
 	end()
 	if err := x.ended(ctx, "copy", err); err != nil {
@@ -76,18 +80,12 @@ func (x *copier) copyAll(ctx context.Context, s *shell.Session) error {
 }
 
 // prepare returns the settings of the new bucket.
-func (x *copier) prepare(
-	ctx context.Context, s *shell.Session, c *client.Client,
-) (*api.Bucket, error) {
-	from, err := admin.Bucket(ctx, c, x.from)
-	if err != nil {
-		return nil, err
-	}
+func (x *copier) prepare(ctx context.Context, s *shell.Session, c *client.Client, from api.Bucket) (*api.Bucket, error) {
 	all, err := admin.Buckets(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	return adopt(ctx, s, c, all, x.to, from.Bucket, x.from)
+	return adopt(ctx, s, c, all, x.to, from, x.from)
 }
 
 // adopt returns the settings of a bucket. If it was never used or set up, it gets those that its

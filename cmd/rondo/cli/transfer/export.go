@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"bufio"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"errors"
@@ -32,12 +33,15 @@ func NewExport(s *shell.Session) *cobra.Command {
 		"write the bytes of each value and nothing else")
 	cmd.Flags().StringVar(&x.siblings, "siblings", "all",
 		"`WHAT` to write of a key with siblings: all, newest, or fail")
-	cmd.Flags().StringVar(&x.r, "r", "",
-		"`COUNT` of replicas that must answer: 1 to n, one, quorum or all")
+	cmd.Flags().StringVar(&x.r, "consistency", "", "`LEVEL` of the reads: 1 to n, one, local, quorum, each or all (default: each)")
+	cmd.Flags().StringVar(&x.r, "r", "", "the same as --consistency `LEVEL`")
 	cmd.Flags().BoolVar(&x.salvage, "salvage", false, "read from a single replica, even in a linearizable bucket: for when most nodes are lost")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if x.salvage && x.r != "" {
-			return shell.UsageError(errors.New("--salvage reads from a single replica: leave out --r"))
+			return shell.UsageError(errors.New("--salvage reads from a single replica: leave out --r and --consistency"))
+		}
+		if !x.salvage {
+			x.r = cmp.Or(x.r, completeLevel)
 		}
 		if x.siblings != "all" && x.siblings != "newest" && x.siblings != "fail" {
 			return shell.UsageError(fmt.Errorf("--siblings %s: use all, newest or fail",
@@ -71,6 +75,8 @@ func (x *exporter) exportFile(ctx context.Context, s *shell.Session, bucket, pat
 	defer c.Close()
 	if x.salvage {
 		s.Note("warning: --salvage exports what a single replica has: acknowledged writes may be missing, deleted keys may return, and writes that never took effect may be included")
+	} else {
+		warnIfIncomplete(s, x.r)
 	}
 	write := func(w io.Writer) error {
 		if err := x.run(ctx, c, bucket, path, w); err != nil || x.keys.Load() > 0 {
@@ -95,7 +101,7 @@ func (x *exporter) exportFile(ctx context.Context, s *shell.Session, bucket, pat
 	case ctx.Err() != nil:
 		return shell.ErrInterrupted
 	case isQuorumLost(err) && !x.salvage:
-		return shell.Fail(shell.ExitCode(err), fmt.Errorf("export: %w", err), "rondo status shows what is down; if it will not come back, --salvage exports what is left")
+		return shell.Fail(shell.ExitCode(err), fmt.Errorf("export: %w", err), "rondo status shows what is down; if that is another region, --consistency local exports without it; if it will not come back, --salvage exports what is left")
 	case err != nil:
 		return fmt.Errorf("export: %w", err)
 	}
@@ -107,11 +113,6 @@ func (x *exporter) exportFile(ctx context.Context, s *shell.Session, bucket, pat
 			"export without --values-only")
 	}
 	return nil
-}
-
-func isQuorumLost(err error) bool {
-	var e *client.Error
-	return errors.As(err, &e) && e.Code == api.CodeQuorumUnavailable
 }
 
 // exportAttempts is how often a page is asked for.

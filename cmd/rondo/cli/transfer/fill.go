@@ -103,8 +103,10 @@ type pendingKey struct {
 // setTarget makes the filler write to a bucket with these settings.
 func (x *filler) setTarget(c *client.Client, settings api.Bucket) {
 	x.settings = settings
-	// With less, a read could miss a value, and the key would be taken for missing.
-	x.client = c.With(client.Options{R: "quorum", W: "quorum"})
+	// With less, a read could miss a value, and the key would be taken for missing. Writes need it
+	// too, or local reads in another region could still return what was overwritten.
+	level := completeLevelOf(settings)
+	x.client = c.With(client.Options{R: level, W: level})
 }
 
 // fill writes some keys. Those that cannot be written are counted as failed. An error means that
