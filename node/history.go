@@ -6,6 +6,7 @@ import (
 	"runtime/metrics"
 	"slices"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/httpapi/history"
@@ -138,7 +139,17 @@ func (l *life) describe(s *history.State, store *storage.Stats) {
 			s.Members = append(s.Members, m.Name)
 		}
 		slices.Sort(s.Members)
+		s.Regions = map[string]api.RegionRole{}
+		for _, r := range layout.Regions() {
+			s.Regions[r.Name] = api.RoleOf(r.ReadReplica)
+		}
+		s.Failovers = layout.Epoch().Failovers()
+		for _, id := range layout.Lost() {
+			s.Lost = append(s.Lost, l.nodeName(id))
+		}
+		slices.Sort(s.Lost)
 	}
+	s.Fenced = l.members.Fenced()
 	if hints, known := l.store.HintStats(); known {
 		s.Waiting = map[string]int64{}
 		for _, h := range hints {

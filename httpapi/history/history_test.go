@@ -499,3 +499,34 @@ func TestKindsAreDocumented(t *testing.T) {
 		}
 	}
 }
+
+func TestRegionEvents(t *testing.T) {
+	const primary, replica = api.RolePrimary, api.RoleReplica
+	type roles = map[string]api.RegionRole
+	both := []string{"eu1", "us1"}
+	w := watcher{self: "us1"}
+	for i, step := range []struct {
+		state State
+		want  string
+	}{
+		{State{Ring: 1, Stable: true, Members: both[:1], Regions: roles{"eu": primary}}, ""},
+		{State{Ring: 4, Stable: true, Members: both, Regions: roles{"eu": primary, "us": replica}}, "Ring 4 is complete: region us was added as a replica, us1 joined."},
+		{State{Ring: 7, Stable: true, Members: both, Regions: roles{"eu": replica, "us": primary}}, "Ring 7 is complete: region eu became a read replica, region us was promoted to primary."},
+		{State{Ring: 10009, Stable: true, Members: both[1:], Regions: roles{"us": primary}, Failovers: 1}, "A forced failover has fenced eu1: writes that only they held are lost. Ring 10009 is complete: region eu was removed, eu1 left."},
+		{State{Ring: 10009, Stable: true, Members: both[1:], Regions: roles{"us": primary}, Failovers: 1, Fenced: true}, "us1 is fenced: a forced failover has left it out of the cluster."},
+	} {
+		var got []string
+		for _, e := range w.look(time.Unix(int64(i), 0), step.state, 0) {
+			describe(&e)
+			got = append(got, e.Text)
+		}
+		if text := strings.Join(got, " "); text != step.want {
+			t.Errorf("step %d: got %q, want %q", i, text, step.want)
+		}
+	}
+
+	restarted := watcher{self: "eu1"}
+	if events := restarted.look(time.Unix(0, 0), State{Ring: 7, Stable: true, Fenced: true}, 0); len(events) != 1 || events[0].Kind != nodeFenced {
+		t.Errorf("a node that is fenced before its first look: got %+v", events)
+	}
+}

@@ -53,6 +53,12 @@ func describe(e *api.Event) {
 	case ringChanged:
 		e.Mood = mended
 		e.Text = fmt.Sprintf("Ring %d is complete%s%s.", e.Ring, after, because)
+	case forcedFailover:
+		e.Mood = trouble
+		e.Text = "A forced failover has fenced " + e.Detail + ": writes that only they held are lost."
+	case nodeFenced:
+		e.Mood = trouble
+		e.Text = name + " is fenced: a forced failover has left it out of the cluster."
 	case diskFull:
 		e.Mood, e.Text = trouble, "The disk of "+name+" is full: it takes no new values."
 	case diskHasRoom:

@@ -1,6 +1,8 @@
 package history
 
 import (
+	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -19,6 +21,8 @@ const (
 	ringFormed      = "ring_formed"
 	ringChanging    = "ring_changing"
 	ringChanged     = "ring_changed"
+	forcedFailover  = "forced_failover"
+	nodeFenced      = "node_fenced"
 	diskFull        = "disk_full"
 	diskHasRoom     = "disk_has_room"
 	damageFound     = "damage_found"
@@ -38,10 +42,16 @@ type Node struct {
 
 // State is what a node knows at one moment. Events are its changes.
 type State struct {
-	Nodes   []Node   // the other ones
-	Ring    uint64   // version; 0 = none
-	Stable  bool     // no change of the ring is under way
-	Members []string // names, in order
+	Nodes   []Node                    // the other ones
+	Ring    uint64                    // version; 0 = none
+	Stable  bool                      // no change of the ring is under way
+	Members []string                  // names, in order
+	Regions map[string]api.RegionRole // of the Members, by name
+	// Failovers counts the forced failovers that led to the ring. While one is under way, Lost has the
+	// members that it leaves out.
+	Failovers int
+	Lost      []string
+	Fenced    bool // a forced failover has left this node out
 	// Waiting has the nodes that lack something which this one keeps for them or has given up to
 	// keep, by name, with the number of writes that it keeps; nil = not known yet.
 	Waiting  map[string]int64
@@ -78,9 +88,10 @@ type watcher struct {
 	away        map[string]episode // nodes that went away while this process watched, by id
 	waits       map[string]episode // writes that wait for a node, by name
 	failures    episode
-	reportAfter time.Duration // how long failures may go on until they are an event
-	changing    episode       // of the ring
-	members     []string
+	reportAfter time.Duration             // how long failures may go on until they are an event
+	changing    episode                   // of the ring
+	members     []string                  // of the last stable ring
+	regions     map[string]api.RegionRole // of the last stable ring
 	full        episode
 	loss        episode
 }
@@ -97,13 +108,15 @@ func (w *watcher) look(now time.Time, s State, failed uint64) (events []api.Even
 	if !w.known {
 		w.known, w.alive = true, map[string]bool{}
 		w.away, w.waits = map[string]episode{}, map[string]episode{}
-		w.members, w.reportAfter = s.Members, lasting
+		w.reportAfter = lasting
+		w.rememberRing(s)
 		for _, n := range s.Nodes {
 			w.alive[n.ID] = n.Alive
 		}
-		w.state = State{Ring: s.Ring, Stable: true, Damaged: s.Damaged, ReadOnly: s.ReadOnly}
+		w.state = State{Ring: s.Ring, Stable: true, Damaged: s.Damaged, ReadOnly: s.ReadOnly, Failovers: s.Failovers}
 	}
 	w.nodes(now, s, add)
+	w.failover(s, add)
 	w.ring(now, s, add)
 	if s.Waiting != nil {
 		w.waiting(now, s, add)
@@ -187,25 +200,66 @@ func (w *watcher) ring(now time.Time, s State, add adder) {
 	switch {
 	case s.Ring == 0 || s.Ring == w.state.Ring && s.Stable == w.state.Stable:
 	case w.state.Ring == 0 && s.Ring > 1: // this node joins a ring that is there
-		w.members = s.Members
+		w.rememberRing(s)
 	case w.state.Ring == 0:
 		add(ringFormed, "", episode{}, api.Event{
 			Ring: s.Ring, Detail: strings.Join(s.Members, ", "),
 		})
-		w.members = s.Members
+		w.rememberRing(s)
 	case !s.Stable && w.changing.since.IsZero():
 		w.changing.since = now
 		add(ringChanging, "", episode{}, api.Event{Ring: s.Ring})
 	case s.Stable:
-		add(ringChanged, "", w.changing, api.Event{
-			Ring: s.Ring, Detail: difference(w.members, s.Members),
-		})
-		w.changing, w.members = episode{}, s.Members
+		changes := append(regionChanges(w.regions, s.Regions), memberChanges(w.members, s.Members)...)
+		add(ringChanged, "", w.changing, api.Event{Ring: s.Ring, Detail: strings.Join(changes, ", ")})
+		w.changing = episode{}
+		w.rememberRing(s)
 	}
 }
 
-// difference says who has joined and who has left.
-func difference(before, after []string) string {
+func (w *watcher) rememberRing(s State) {
+	w.members = s.Members
+	w.regions = s.Regions
+}
+
+// failover finds a forced failover, on either side of it.
+func (w *watcher) failover(s State, add adder) {
+	if s.Fenced && !w.state.Fenced {
+		add(nodeFenced, w.self, episode{}, api.Event{})
+	}
+	if w.state.Ring == 0 || s.Failovers <= w.state.Failovers {
+		return
+	}
+	lost := s.Lost
+	if s.Stable { // it began and ended since the last look
+		lost = slices.DeleteFunc(slices.Clone(w.members), func(name string) bool { return slices.Contains(s.Members, name) })
+	}
+	add(forcedFailover, "", episode{}, api.Event{Detail: strings.Join(lost, ", ")})
+}
+
+// regionChanges says which regions were added or removed, or have another role.
+func regionChanges(before, after map[string]api.RegionRole) (changes []string) {
+	for _, name := range slices.Sorted(maps.Keys(after)) {
+		switch role := after[name]; {
+		case before[name] == role:
+		case before[name] == "":
+			changes = append(changes, fmt.Sprintf("region %s was added as a %s", name, role))
+		case role == api.RolePrimary:
+			changes = append(changes, fmt.Sprintf("region %s was promoted to primary", name))
+		default:
+			changes = append(changes, fmt.Sprintf("region %s became a read replica", name))
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(before)) {
+		if after[name] == "" {
+			changes = append(changes, fmt.Sprintf("region %s was removed", name))
+		}
+	}
+	return changes
+}
+
+// memberChanges says who has joined and who has left.
+func memberChanges(before, after []string) []string {
 	var parts []string
 	for _, list := range []struct {
 		from, to []string
@@ -217,7 +271,7 @@ func difference(before, after []string) string {
 			}
 		}
 	}
-	return strings.Join(parts, ", ")
+	return parts
 }
 
 // readOnly finds changes of whether clients may write.
