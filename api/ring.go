@@ -5,7 +5,7 @@ type Ring struct {
 	Source
 	Ring  uint64 `json:"ring"`
 	Hash  string `json:"hash"`  // 16 hexadecimal digits
-	N     int    `json:"n"`     // how many owners of each partition are listed
+	N     int    `json:"n"`     // how many owners of each partition are listed, in all regions together
 	Phase string `json:"phase"` // stable, filling or joint
 	// the joint version that led to the present owners; 0 = they are the first ones
 	Barrier uint64 `json:"barrier"`
@@ -162,7 +162,8 @@ type RingProgress struct {
 	SinceS     float64        `json:"since_s"`
 	Adds       []string       `json:"adds"` // names
 	Removes    []string       `json:"removes"`
-	Lost       []string       `json:"lost"` // of Removes: dead, so nobody waits for them
+	Lost       []string       `json:"lost"`              // of Removes: dead, so nobody waits for them
+	Regions    []PlanRegion   `json:"regions,omitempty"` // before and after the change; nil = there is only one, or the change is over
 	BytesDone  int64          `json:"bytes_done"`
 	BytesTotal int64          `json:"bytes_total"` // an estimate, at least BytesDone
 	Rate       float64        `json:"bytes_per_s"`

@@ -30,7 +30,7 @@ func ChangeLine(ring *api.Ring) string {
 		return slices.Contains(p.Lost, name)
 	})
 	text := fmt.Sprintf("Ring %d, %s for %s: %s; ", ring.Ring, ring.Phase,
-		humanize.Seconds(p.SinceS), Members(p.Adds, leaves, p.Lost))
+		humanize.Seconds(p.SinceS), describeChange(p.Regions, p.Adds, leaves, p.Lost))
 	if ring.Phase == "joint" {
 		return text + "all members switch over to the new owners."
 	}
@@ -69,8 +69,36 @@ func ChangeText(ring *api.Ring) string {
 	return strings.TrimSpace(ChangeLine(ring) + " " + WaitsLine(ring))
 }
 
-// Members says which nodes join and leave. lost nodes are dead, and leave too.
-func Members(joins, leaves, lost []string) string {
+// PlanLine says what a plan changes: which regions, and which nodes join and leave.
+func PlanLine(p *api.RingPlan) string {
+	names := map[string][]string{} // by state
+	for _, n := range p.Nodes {
+		names[n.State] = append(names[n.State], n.Name)
+	}
+	return describeChange(p.Regions, names["joins"], names["leaves"], names["lost"])
+}
+
+func describeChange(regions []api.PlanRegion, joins, leaves, lost []string) string {
+	var parts []string
+	for _, r := range regions {
+		switch {
+		case r.RoleBefore == r.RoleAfter:
+		case r.RoleBefore == "":
+			parts = append(parts, fmt.Sprintf("region %s is added as a %s", r.Region, r.RoleAfter))
+		case r.RoleAfter == "":
+			parts = append(parts, fmt.Sprintf("region %s is removed", r.Region))
+		default:
+			parts = append(parts, fmt.Sprintf("region %s becomes a %s", r.Region, r.RoleAfter))
+		}
+	}
+	if len(parts) == 0 || len(joins)+len(leaves)+len(lost) > 0 {
+		parts = append(parts, describeMembers(joins, leaves, lost))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// describeMembers says which nodes join and leave. lost nodes are dead, and leave too.
+func describeMembers(joins, leaves, lost []string) string {
 	if len(joins)+len(leaves)+len(lost) == 0 {
 		return "the same members, with other shares or zones"
 	}

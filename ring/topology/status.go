@@ -186,6 +186,9 @@ func (m *Manager) progress(v *view, reports map[ring.NodeID]report) *api.RingPro
 	}
 	trouble := map[ring.NodeID]string{}
 	stable := l.Phase() == ring.Stable
+	if regions := planRegions(l); !stable && len(regions) > 1 {
+		p.Regions = regions
+	}
 	for _, n := range v.nodes {
 		part := reports[n.ID]
 		_, concerned := l.Member(n.ID)

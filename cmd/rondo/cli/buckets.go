@@ -108,18 +108,17 @@ func bucketSet(s *shell.Session) *cobra.Command {
 	flags.SortFlags = false
 	standard := api.DefaultBucket
 	values := map[string]any{ // by their names in JSON
-		"n": flags.Int("n", standard.N, "replicas of each key, 1 to 7"),
+		"n": flags.Int("n", standard.N, "replicas of each key in each region, 1 to 7"),
 		"r": flags.String("r", string(standard.R),
-			"`COUNT` of replicas that must answer a read: 1 to n, one, quorum or all"),
+			"`COUNT` of replicas that must answer a read: 1 to n, one, local, quorum, each or all"),
 		"w": flags.String("w", string(standard.W),
 			"`COUNT` of replicas that must acknowledge a write"),
 		"dw": flags.String("dw", string(standard.DW),
 			"`COUNT` of replicas that must have a write synced to disk: 0 to w"),
 		"resolve": flags.String("resolve", standard.Resolve,
 			"`RULE` for concurrent writes: siblings, lww or merge"),
-		"consistency": flags.String("consistency", "quorum", "`LEVEL` of all requests: quorum (as "+
-			"r and w say), or linearizable, for locks, unique names and exact counts"),
-		"sloppy": flags.Bool("sloppy", false, "let stand-ins count for owners that are down"),
+		"consistency": flags.String("consistency", "quorum", "`LEVEL` of all requests: one, local, quorum, each or all, which sets r and w; or linearizable, for locks, unique names and exact counts"),
+		"sloppy":      flags.Bool("sloppy", false, "let stand-ins count for owners that are down"),
 		"ttl": flags.String("ttl", "0",
 			"`TIME` to live of values written without one, such as 24h, at least 1s; 0: forever. "+
 				"Existing values keep theirs"),
@@ -136,6 +135,11 @@ func bucketSet(s *shell.Session) *cobra.Command {
 		if len(values) == 0 {
 			return shell.UsageError(errors.New("nothing to change: give at least one of --n, " +
 				"--r, --w, --dw, --resolve, --consistency, --sloppy, --ttl, --group, --index"))
+		}
+		if flags.Changed("consistency") {
+			if err := expandConsistency(values, flags.Lookup("consistency").Value.String()); err != nil {
+				return shell.UsageError(err)
+			}
 		}
 		change, err := json.Marshal(values)
 		want := &settings.Bucket // settings without a flag stay as they are
@@ -156,6 +160,25 @@ func bucketSet(s *shell.Session) *cobra.Command {
 		return s.Show(settings, settingsText(args[0], settings))
 	})
 	return cmd
+}
+
+// expandConsistency turns a level in --consistency into the settings r and w, unless they have flags of
+// their own. The setting consistency only says whether a bucket is linearizable.
+func expandConsistency(values map[string]any, level string) error {
+	switch level {
+	case api.Linearizable:
+		return nil
+	case "one", "local", "quorum", "each", "all":
+	default:
+		return fmt.Errorf("--consistency %s: use one, local, quorum, each, all or linearizable", level)
+	}
+	values["consistency"] = "quorum"
+	for _, name := range []string{"r", "w"} {
+		if _, given := values[name]; !given {
+			values[name] = level
+		}
+	}
+	return nil
 }
 
 // noteFewMembers warns of an n for which the ring has too few members, because the first key fixes

@@ -297,6 +297,7 @@ func TestHelpHasExamples(t *testing.T) {
 	for _, args := range []string{
 		"put", "get", "delete", "list", "buckets", "buckets set", "buckets get", "buckets delete",
 		"buckets list", "status", "ring", "ring add", "ring remove", "ring replace", "ring set",
+		"region", "region list", "region add", "region remove", "region set", "region promote",
 		"read-only", "read-only on", "read-only off",
 		"ring status", "ring cancel", "ring limit", "leave", "safe-to-stop", "repair", "hints",
 		"hints list", "hints pause", "hints resume", "tombstones", "explain", "import", "export",

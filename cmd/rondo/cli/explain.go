@@ -42,6 +42,9 @@ func newExplainCommand(s *shell.Session) *cobra.Command {
 func explainText(bucket, key string, e *api.Explanation) string {
 	table := shell.NewTable("NODE", "ROLE", "HOLDS", "DIGEST", "NEWEST VERSION", "MS",
 		"ERROR", "VALUE")
+	if slices.ContainsFunc(e.Replicas, func(r api.ReplicaState) bool { return r.Region != e.Replicas[0].Region }) {
+		table.AddRegions()
+	}
 	for _, r := range e.Replicas {
 		var holds []string
 		if len(r.Values) > 0 {
@@ -69,7 +72,7 @@ func explainText(bucket, key string, e *api.Explanation) string {
 				holds = append(holds, verb+v.Expires.UTC().Format(time.RFC3339))
 			}
 		}
-		table.Row(r.Node, r.Role, strings.Join(holds, ", "), r.Digest, newest,
+		table.RegionRow(r.Region, r.Node, r.Role, strings.Join(holds, ", "), r.Digest, newest,
 			fmt.Sprintf("%.2f", r.MS), r.Error, value)
 	}
 	place := fmt.Sprintf("partition %d", e.Partition)

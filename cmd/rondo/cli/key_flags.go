@@ -8,11 +8,13 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/ring"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
@@ -180,8 +182,11 @@ func printReceipt(s *shell.Session, r api.Receipt) {
 			r.Acked, r.N, r.Required, r.Durable)
 	}
 	s.Note("receipt: %s; stand-ins: %d; ring %d; coordinator %s", what, r.Standins, r.Ring,
-		r.Coordinator)
+		coordinatorText(r))
 	table := shell.NewTable("NODE", "ZONE", "ROLE", "MS", "RESULT")
+	if slices.ContainsFunc(r.Replicas, func(p api.ReplicaReceipt) bool { return isNamed(p.Region) }) {
+		table.AddRegions()
+	}
 	for _, p := range r.Replicas {
 		state := "no answer"
 		switch {
@@ -192,12 +197,24 @@ func printReceipt(s *shell.Session, r api.Receipt) {
 		case p.OK:
 			state = "ok"
 		}
-		table.Row(p.Node, p.Zone, p.Role, fmt.Sprintf("%.2f", p.MS), state)
+		table.RegionRow(p.Region, p.Node, p.Zone, p.Role, fmt.Sprintf("%.2f", p.MS), state)
 	}
 	if text := table.String(); text != "" {
 		s.Note("%s", strings.TrimRight(shell.Layout(text, shell.Width(s.Stderr)), "\n"))
 	}
 }
+
+// coordinatorText names the coordinator of a request, with its region.
+func coordinatorText(r api.Receipt) string {
+	if !isNamed(r.Region) {
+		return r.Coordinator
+	}
+	return r.Coordinator + " in region " + r.Region
+}
+
+// isNamed reports whether an operator has named a region. A receipt does not say how many regions
+// there are, but a cluster that uses none has only the default one.
+func isNamed(region string) bool { return region != "" && region != ring.DefaultRegion }
 
 // keyText returns a key as an argument for commands, with --key-base64 if it cannot be typed.
 func keyText(key string) string {

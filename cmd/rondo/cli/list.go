@@ -39,7 +39,7 @@ func newListCommand(s *shell.Session) *cobra.Command {
 	cursor := cmd.Flags().String("cursor", "", "continue where a listing ended")
 	values := cmd.Flags().Bool("values", false, "read each key too, and show its newest version")
 	r := cmd.Flags().String("r",
-		"", "`COUNT` of replicas that must answer: 1 to n, one, quorum or all")
+		"", "`COUNT` of replicas that must answer: 1 to n, one, local, quorum, each or all")
 	s.AddOutput(cmd.Flags(), "table", "json", "raw")
 	cmd.RunE = s.Ask(func(cmd *cobra.Command, args []string, c *client.Client) error {
 		switch {

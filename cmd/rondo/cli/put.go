@@ -142,7 +142,7 @@ func printWritten(s *shell.Session, verb, bucket, key string, w *api.Object, f *
 	if n := w.Receipt.Standins; n > 0 {
 		text += ", " + shell.Plural(n, "stand-in") + " among them"
 	}
-	text += fmt.Sprintf("; ring %d, coordinator %s", w.Receipt.Ring, w.Receipt.Coordinator)
+	text += fmt.Sprintf("; ring %d, coordinator %s", w.Receipt.Ring, coordinatorText(w.Receipt))
 	if w.Version == w.Context { // in a linearizable bucket
 		text += "; revision " + w.Context
 	}

@@ -57,7 +57,7 @@ func commandGroups(s *shell.Session) []commandGroup {
 		}},
 		{"Operate a cluster:", []*cobra.Command{
 			newStatusCommand(s), newEventsCommand(s), newHealthCommand(s),
-			ring.New(s), ring.NewLeave(s),
+			ring.New(s), ring.NewRegion(s), ring.NewLeave(s),
 			newSafeToStopCommand(s), newReadOnlyCommand(s),
 			newRepairCommand(s), newHintsCommand(s), newTombstonesCommand(s),
 			newAcceptLossCommand(s), newUserCommand(s), newAuthorityCommand(s),

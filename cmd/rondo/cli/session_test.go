@@ -40,6 +40,9 @@ func TestSessions(t *testing.T) {
 			if strings.HasSuffix(file, "ring.txt") {
 				f.answer = growing().answer
 			}
+			if strings.HasSuffix(file, "region.txt") {
+				f.answer = (&regionStory{}).answer
+			}
 			if strings.HasSuffix(file, "read_only.txt") {
 				f.answer = (&readOnlyStory{}).answer
 			}

@@ -57,7 +57,7 @@ var allowedImports = map[string][]string{
 
 	"cmd/rondo": {"cmd/rondo/cli"},
 	"cmd/rondo/cli": {
-		"api", "client", "docs", "node", "ring/topology", "cmd/rondo/admin", "cmd/rondo/lab/load",
+		"api", "client", "docs", "node", "ring", "ring/topology", "cmd/rondo/admin", "cmd/rondo/lab/load",
 		"httpapi/verdict",
 		"cmd/rondo/cli/shell",
 		"cmd/rondo/cli/dev", "cmd/rondo/cli/ring", "cmd/rondo/cli/serve",

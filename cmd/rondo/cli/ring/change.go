@@ -113,8 +113,7 @@ func changeRing(
 		if err != nil || f.dryRun {
 			return err
 		}
-		question := "Move about " + shell.Bytes(planned.Plan.Bytes) + " and change the ring?"
-		if err := s.Confirm(cmd, question); err != nil {
+		if err := s.Confirm(cmd, question(change, &planned.Plan)); err != nil {
 			return err
 		}
 		change.Plan = planned.Plan.ID
@@ -139,10 +138,39 @@ func changeRing(
 	if f.wait {
 		return await(ctx, s, c, planned)
 	}
-	if !s.JSON {
+	switch {
+	case s.JSON:
+	case change.Force: // it cannot be cancelled
+		s.Note("\"rondo ring status --watch\" follows it.")
+	default:
 		s.Note("\"rondo ring status --watch\" follows it, \"rondo ring cancel\" undoes it.")
 	}
 	return nil
+}
+
+// question returns what the operator must confirm. That of a forced failover names the loss itself,
+// because -o json shows no plan before it.
+func question(change api.RingChange, plan *api.RingPlan) string {
+	if !change.Force {
+		return "Move about " + shell.Bytes(plan.Bytes) + " and change the ring?"
+	}
+	var fenced []string
+	for _, n := range plan.Nodes {
+		if n.State == "lost" {
+			fenced = append(fenced, shell.Quote(n.Name))
+		}
+	}
+	return fmt.Sprintf("Fence %s permanently, lose the acknowledged writes that only they hold, and fail over to region %s?", shell.AndList(fenced), change.Promote)
+}
+
+// addsNodes reports whether a change needs nodes that are not members yet.
+func addsNodes(change api.RingChange) bool {
+	for _, region := range change.Regions {
+		if region.Add {
+			return true
+		}
+	}
+	return len(change.Add)+len(change.Replace) > 0
 }
 
 // maxNodeChecks is how often --wait looks for joining nodes, every two seconds, before it gives up.
@@ -155,7 +183,7 @@ func request(
 	ctx context.Context, s *shell.Session, c *client.Client, wait bool, change api.RingChange,
 	dryRun bool,
 ) (planned *api.RingChanged, err error) {
-	wait = wait && len(change.Add)+len(change.Replace) > 0
+	wait = wait && addsNodes(change)
 	looks := 0
 	err = s.Poll(ctx, func() (bool, error) {
 		var failed error

@@ -1,6 +1,7 @@
 package ring
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -14,12 +15,7 @@ import (
 // why it is refused.
 func planText(p *api.RingPlan) string {
 	var out strings.Builder
-	names := map[string][]string{} // by state
-	for _, n := range p.Nodes {
-		names[n.State] = append(names[n.State], n.Name)
-	}
-	fmt.Fprintf(&out, "Ring %d: %s.\n", p.Ring,
-		verdict.Members(names["joins"], names["leaves"], names["lost"]))
+	fmt.Fprintf(&out, "Ring %d: %s.\n", p.Ring, verdict.PlanLine(p))
 	if len(p.Refused) > 0 {
 		for _, why := range p.Refused {
 			fmt.Fprintf(&out, "Refused: %s\n", why)
@@ -27,7 +23,10 @@ func planText(p *api.RingPlan) string {
 		return out.String()
 	}
 	out.WriteString(movesText(p) + "\n\n" + nodesText(p))
-	if len(p.Zones) > 1 {
+	if len(p.Regions) > 1 {
+		out.WriteString("\n" + planRegionsText(p))
+	}
+	if len(p.Zones) > max(1, len(p.Regions)) { // some region has several
 		out.WriteString("\n" + zonesText(p))
 	}
 	balance := "every node has its fair share of partitions"
@@ -74,8 +73,11 @@ func movesText(p *api.RingPlan) string {
 func nodesText(p *api.RingPlan) string {
 	table := shell.NewTable("NODE", "STATE", "ZONE", "WEIGHT", "PARTITIONS", "RECEIVES", "SENDS",
 		"HOLDS")
+	if len(p.Regions) > 1 {
+		table.AddRegions()
+	}
 	for _, n := range p.Nodes {
-		table.Row(shell.Quote(n.Name), n.State, n.Zone, n.Weight,
+		table.RegionRow(n.Region, shell.Quote(n.Name), n.State, n.Zone, n.Weight,
 			beforeAfter(shell.Count(n.PartitionsBefore), shell.Count(n.PartitionsAfter)),
 			shell.Bytes(n.ReceivesBytes), shell.Bytes(n.SendsBytes),
 			beforeAfter(shell.Bytes(n.BytesBefore), shell.Bytes(n.BytesAfter)))
@@ -83,10 +85,22 @@ func nodesText(p *api.RingPlan) string {
 	return table.String()
 }
 
+func planRegionsText(p *api.RingPlan) string {
+	table := shell.NewTable("REGION", "ROLE", "NODES")
+	for _, r := range p.Regions {
+		role := beforeAfter(cmp.Or(string(r.RoleBefore), "none"), cmp.Or(string(r.RoleAfter), "none"))
+		table.Row(r.Region, role, beforeAfter(fmt.Sprint(r.NodesBefore), fmt.Sprint(r.NodesAfter)))
+	}
+	return table.String()
+}
+
 func zonesText(p *api.RingPlan) string {
 	table := shell.NewTable("ZONE", "NODES", "PARTITIONS")
+	if len(p.Regions) > 1 {
+		table.AddRegions()
+	}
 	for _, z := range p.Zones {
-		table.Row(z.Zone, beforeAfter(fmt.Sprint(z.NodesBefore), fmt.Sprint(z.NodesAfter)),
+		table.RegionRow(z.Region, z.Zone, beforeAfter(fmt.Sprint(z.NodesBefore), fmt.Sprint(z.NodesAfter)),
 			beforeAfter(shell.Count(z.PartitionsBefore), shell.Count(z.PartitionsAfter)))
 	}
 	return table.String()

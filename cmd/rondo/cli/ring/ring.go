@@ -1,7 +1,9 @@
-// Package ring has the commands that show and change the ring.
+// Package ring has the commands that show and change the ring and its regions.
 package ring
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -32,8 +34,12 @@ func New(s *shell.Session) *cobra.Command {
 		if *partitions {
 			return s.Show(ring, partitionsText(ring))
 		}
+		regions, err := regionsOfNodes(cmd.Context(), c)
+		if err != nil {
+			return err
+		}
 		text := fmt.Sprintf("Ring %d, %s, hash %s\n\n%s", ring.Ring,
-			shell.Plural(len(ring.Partitions), "partition"), ring.Hash, ranksText(ring))
+			shell.Plural(len(ring.Partitions), "partition"), ring.Hash, ranksText(ring, regions))
 		if ring.Changing() || ring.Change != nil {
 			text += "\n" + verdict.ChangeText(ring) + "\n"
 		}
@@ -46,20 +52,36 @@ func New(s *shell.Session) *cobra.Command {
 	return cmd
 }
 
-// ranksText returns a table with the number of partitions for which each node is the first owner,
-// the second, and so on.
-func ranksText(ring *api.Ring) string {
-	ranks := 0
-	for _, p := range ring.Partitions {
-		ranks = max(ranks, len(p.Owners))
+// regionsOfNodes returns the regions of the members by their names, or nil if there is only one region.
+func regionsOfNodes(ctx context.Context, c *client.Client) (map[string]string, error) {
+	cluster, err := admin.Cluster(ctx, c)
+	if err != nil || len(cluster.Regions) < 2 {
+		return nil, err
 	}
+	regions := map[string]string{}
+	for _, m := range cluster.Members {
+		if m.State != "none" && m.State != "joining" {
+			regions[m.Name] = m.Region
+		}
+	}
+	return regions, nil
+}
+
+// ranksText returns a table with the number of partitions for which each node is the first owner in
+// its region, the second, and so on.
+func ranksText(ring *api.Ring, regions map[string]string) string {
+	ranks := 0
 	counts := map[string][]int{}
 	for _, p := range ring.Partitions {
-		for i, o := range p.Owners {
+		before := map[string]int{} // owners so far, by region
+		for _, o := range p.Owners {
 			if counts[o] == nil {
-				counts[o] = make([]int, ranks)
+				counts[o] = make([]int, len(p.Owners))
 			}
-			counts[o][i]++
+			rank := before[regions[o]]
+			before[regions[o]]++
+			counts[o][rank]++
+			ranks = max(ranks, rank+1)
 		}
 	}
 	header := []any{"NODE"}
@@ -67,13 +89,17 @@ func ranksText(ring *api.Ring) string {
 		header = append(header, fmt.Sprintf("#%d", i+1))
 	}
 	table := shell.NewTable(append(header, "TOTAL", "OF PARTITIONS")...)
-	for _, name := range slices.Sorted(maps.Keys(counts)) {
+	if regions != nil {
+		table.AddRegions()
+	}
+	byRegion := func(a, b string) int { return cmp.Or(cmp.Compare(regions[a], regions[b]), cmp.Compare(a, b)) }
+	for _, name := range slices.SortedFunc(maps.Keys(counts), byRegion) {
 		row, total := []any{shell.Quote(name)}, 0
-		for _, n := range counts[name] {
+		for _, n := range counts[name][:ranks] {
 			row, total = append(row, n), total+n
 		}
 		share := 100 * float64(total) / float64(len(ring.Partitions))
-		table.Row(append(row, total, fmt.Sprintf("%.1f%%", share))...)
+		table.RegionRow(regions[name], append(row, total, fmt.Sprintf("%.1f%%", share))...)
 	}
 	return table.String()
 }

@@ -308,15 +308,15 @@ func AddReplicaFlags(flags *pflag.FlagSet, reads, writes bool) *client.Options {
 	o := &client.Options{}
 	if reads {
 		flags.StringVar(&o.R, "r", "",
-			"`COUNT` of replicas that must answer a read: 1 to n, one, quorum or all")
+			"`COUNT` of replicas that must answer a read: 1 to n, one, local, quorum, each or all")
 	}
 	if writes {
 		flags.StringVar(&o.W, "w", "",
-			"`COUNT` of replicas that must acknowledge a write: 1 to n, one, quorum or all")
+			"`COUNT` of replicas that must acknowledge a write: 1 to n, one, local, quorum, each or all")
 		flags.StringVar(&o.DW, "dw", "",
-			"`COUNT` of replicas that must have a write synced to disk: 0 to w, one, quorum or all")
+			"`COUNT` of replicas that must have a write synced to disk: 0 to w, one, local, quorum, each or all")
 	}
-	flags.Func("consistency", "`LEVEL` for r and w: one, quorum or all (default: the bucket's)",
+	flags.Func("consistency", "`LEVEL` for r and w: one, local, quorum, each or all (default: the bucket's)",
 		func(level string) error {
 			if reads {
 				o.R = cmp.Or(o.R, level)

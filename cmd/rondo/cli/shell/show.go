@@ -65,8 +65,9 @@ func (s *Session) Show(document any, text string) error {
 // Table is text with tabs between cells, which Say aligns in columns. A table without rows is
 // empty.
 type Table struct {
-	header string
-	rows   strings.Builder
+	header     string
+	rows       strings.Builder
+	hasRegions bool
 }
 
 // NewTable returns a table with this header.
@@ -89,6 +90,20 @@ func (t *Table) Row(cells ...any) {
 		t.rows.WriteString(cmp.Or(oneLine(fmt.Sprint(cell)), "-"))
 	}
 	t.rows.WriteByte('\n')
+}
+
+// AddRegions gives the table a first column for regions. Call it before the first row.
+func (t *Table) AddRegions() {
+	t.header = "REGION\t" + t.header
+	t.hasRegions = true
+}
+
+// RegionRow is Row for a table that may have a column for regions.
+func (t *Table) RegionRow(region string, cells ...any) {
+	if t.hasRegions {
+		cells = append([]any{region}, cells...)
+	}
+	t.Row(cells...)
 }
 
 // oneLine returns a text on one line, without characters that move the cursor or cannot be shown.

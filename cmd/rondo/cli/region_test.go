@@ -1,0 +1,130 @@
+package cli
+
+import (
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+)
+
+// regionStory is a cluster in which the primary region eu is gone, and us is a read replica.
+type regionStory struct{ posted []string }
+
+func (y *regionStory) answer(r *http.Request, body string) (int, string) {
+	const plan = `{"ring":7,"id":"5be0","partitions":2,"regions":[
+	 {"region":"eu","role_before":"primary","role_after":"","nodes_before":2,"nodes_after":0},
+	 {"region":"us","role_before":"replica","role_after":"primary","nodes_before":1,"nodes_after":1}],
+	 "nodes":[{"name":"eu1","region":"eu","state":"lost","weight":1,"partitions_before":2},
+	 {"name":"eu2","region":"eu","state":"lost","weight":1,"partitions_before":2},
+	 {"name":"us1","region":"us","state":"stays","weight":1,"partitions_before":2,"partitions_after":2}],
+	 "zones":[{"region":"eu"},{"region":"us"}],"balance":{"before":1,"after":1},
+	 "risk":"acknowledged writes that only eu1 and eu2 hold are lost"}`
+	const replicas = `[{"node":"eu1","region":"eu","role":"owner","ok":true},{"node":"us1","region":"us","role":"owner","ok":true}]`
+	switch r.Method + " " + r.URL.Path {
+	case "GET /v1/cluster":
+		return 200, `{"regions":[{"name":"eu","role":"primary","members":2,"alive":0},{"name":"us","role":"replica","members":1,"alive":1}],
+		 "members":[{"name":"ap1","region":"ap","state":"none","health":"alive"},{"name":"ap2","region":"ap","state":"none","health":"dead"},
+		 {"name":"eu1","region":"eu","state":"member","health":"dead"},{"name":"eu2","region":"eu","state":"member","health":"dead"},
+		 {"name":"us1","region":"us","state":"member","health":"alive"}]}`
+	case "GET /v1/cluster/ring":
+		return 200, `{"ring":7,"hash":"0a","n":3,"phase":"stable","partitions":[{"id":0,"owners":["eu1","us1","eu2"]},{"id":1,"owners":["eu2","us1","eu1"]}]}`
+	case "POST /v1/cluster/ring":
+		if strings.Contains(body, `"dry_run":true`) {
+			return 200, `{"dry_run":true,"plan":` + plan + `}`
+		}
+		y.posted = append(y.posted, body)
+		return 202, `{"ring":10007,"plan":` + plan + `}`
+	case "PUT /v1/kv/carts/alice":
+		return 200, `{"context":"c","receipt":{"n":2,"required":2,"acked":2,"ring":7,"coordinator":"eu1","region":"eu","replicas":` + replicas + `}}`
+	case "GET /v1/explain/carts/alice":
+		return 200, `{"token":"0f","preference":["eu1","us1"],"replicas":` + replicas + `}`
+	}
+	return 0, ""
+}
+
+func TestRegionCommandsSay(t *testing.T) {
+	for args, want := range map[string]string{
+		"add ap":                  `{"regions":{"ap":{"add":true,"role":"primary"}}}`,
+		"add ap --role replica":   `{"regions":{"ap":{"add":true,"role":"replica"}}}`,
+		"remove eu --accept-loss": `{"regions":{"eu":{"remove":true}},"accept_loss":true}`,
+		"set us --role primary":   `{"regions":{"us":{"role":"primary"}}}`,
+		"promote us":              `{"promote":"us"}`,
+		"promote us --force":      `{"promote":"us","force":true}`,
+		"set us":                  "",
+		"add ap --role follower":  "",
+	} {
+		y := &regionStory{}
+		f := newFake(t)
+		f.answer = y.answer
+		_, stderr, code := rondo(t, f, "", strings.Fields("region "+args+" --yes")...)
+		if got := strings.Join(y.posted, " "); got != want || (code == shell.ExitUsage) != (want == "") {
+			t.Errorf("%s: got exit %d and %s, want %s\n%s", args, code, got, want, stderr)
+		}
+	}
+}
+
+// Even with -o json, which shows no plan, the operator is told of the loss, and confirms only that plan.
+func TestForcedFailoverAsks(t *testing.T) {
+	for answer, want := range map[string]string{"y\n": `{"promote":"us","force":true,"plan":"5be0"}`, "\n": ""} {
+		y := &regionStory{}
+		f := newFake(t)
+		f.answer = y.answer
+		_, stderr, _ := atTerminal(t, f, answer, "region", "promote", "us", "--force", "-o", "json")
+		has(t, "the question", stderr, "Fence eu1 and eu2 permanently, lose the acknowledged writes that only they hold")
+		if got := strings.Join(y.posted, " "); got != want {
+			t.Errorf("answer %q: got the change %s, want %s", answer, got, want)
+		}
+	}
+}
+
+// Commands that move many keys must not miss the local writes of other regions, unless they warn.
+func TestTransfersReadAllRegions(t *testing.T) {
+	f := newFake(t)
+	f.pages["/v1/cluster/backup"] = `{"cluster":"c"}`
+	rondo(t, f, "", "put", "carts", "alice", "1")
+	place := t.TempDir()
+	for _, test := range []struct {
+		args   []string
+		levels string // r and w of all requests for keys
+		warns  bool
+	}{
+		{[]string{"backup", filepath.Join(t.TempDir(), "weak"), "--consistency", "local"}, "local/", true},
+		{[]string{"backup", place}, "each/", false},
+		{[]string{"export", "carts"}, "each/", false},
+		{[]string{"export", "carts", "--consistency", "local"}, "local/", true},
+		{[]string{"copy", "carts", "new"}, "each/ each/each", false},
+		{[]string{"restore", place, "--bucket", "carts", "--as", "old", "--overwrite"}, "each/each", false},
+	} {
+		var levels []string
+		f.answer = func(r *http.Request, _ string) (int, string) {
+			level := r.URL.Query().Get("r") + "/" + r.URL.Query().Get("w")
+			if strings.HasPrefix(r.URL.Path, "/v1/kv/") && (levels == nil || levels[len(levels)-1] != level) {
+				levels = append(levels, level)
+			}
+			return 0, ""
+		}
+		_, stderr, code := rondo(t, f, "", test.args...)
+		warns := strings.Contains(stderr, "acknowledged writes may be missing")
+		if got := strings.Join(levels, " "); code != 0 || got != test.levels || warns != test.warns {
+			t.Errorf("%v: got exit %d and the levels %q, want %q:\n%s", test.args, code, got, test.levels, stderr)
+		}
+	}
+	if _, stderr, code := rondo(t, f, "", "backup", place, "--consistency", "local", "--keep", "7d"); code != shell.ExitUsage {
+		t.Errorf("a backup that may miss writes removes complete ones: got exit %d:\n%s", code, stderr)
+	}
+}
+
+func TestConsistencySetsBothLevels(t *testing.T) {
+	f := newFake(t)
+	for args, want := range map[string][2]api.Level{
+		"--consistency local":          {"local", "local"},
+		"--consistency local --w each": {"local", "each"},
+		"--consistency quorum":         {"quorum", "quorum"},
+	} {
+		stdout, stderr, _ := rondo(t, f, "", strings.Fields("buckets set carts -o json "+args)...)
+		has(t, args+stderr, stdout, `"r":"`+string(want[0])+`"`, `"w":"`+string(want[1])+`"`)
+	}
+}
