@@ -55,6 +55,7 @@ type auditLine struct {
 	at                                          time.Time
 	user, address, action, bucket, key, outcome string
 	change                                      string // the new grants or settings, as JSON; "" = none
+	effect                                      string // what a change of the ring does to regions and nodes; "" = none
 }
 
 // allowance names a series of audit lines that is limited to auditsPerMinute.
@@ -163,6 +164,9 @@ func (a *auditLog) writeLine(log *slog.Logger, l auditLine) {
 	if l.change != "" {
 		r.AddAttrs(slog.String("change", l.change))
 	}
+	if l.effect != "" {
+		r.AddAttrs(slog.String("effect", l.effect))
+	}
 	if err := log.Handler().Handle(context.Background(), r); err != nil {
 		a.failed.Add(1) // only a metric can report a broken log
 	}
@@ -267,6 +271,7 @@ func (x *request) addRefusal(line auditLine) {
 // addChange logs a change. Those of admins are not limited.
 func (x *request) addChange(line auditLine) {
 	line.change = x.describeChange()
+	line.effect = x.effect
 	if x.isAdmin() {
 		x.audits.add(line, 0)
 		return

@@ -61,6 +61,7 @@ type request struct {
 	tokens      *vclock.TokenCodec
 	asked       time.Time               // when the replicas were, in operations on one key
 	replicas    []quorum.ReplicaReceipt // what they did, if somebody wants to know
+	effect      string                  // what a change of the ring does, for the audit log
 	failure     error                   // why there is no success
 	id          string                  // of the request; "" = not needed yet
 	buf         []byte                  // the part of the answer that was not written yet

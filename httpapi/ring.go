@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/httpapi/verdict"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -108,6 +109,7 @@ func (x *request) changeRing(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	x.effect = verdict.PlanLine(plan)
 	return x.document(http.StatusAccepted, api.RingChanged{Ring: version, Plan: *plan})
 }
 
