@@ -78,16 +78,16 @@ var (
 	function   = regexp.MustCompile(`(?m)^([a-z]+)\(\)`)
 )
 
-// readRecipes takes the document apart: the words that installations define, and the recipes.
-func readRecipes(t *testing.T) (defined string, all []recipe) {
+// readRecipes takes a document apart: the words that installations define, and the recipes.
+func readRecipes(t *testing.T, page string) (defined string, all []recipe) {
 	t.Helper()
-	b, err := os.ReadFile(operations)
+	b, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, doc, found := strings.Cut(string(b), "\n## Recipes\n")
 	if !found {
-		t.Fatalf("%s has no recipes", operations)
+		t.Fatalf("%s has no recipes", page)
 	}
 	doc, _, _ = strings.Cut(doc, "\n## ")
 	parts := strings.Split(doc, "\n### ")
@@ -172,7 +172,7 @@ type kitchen struct {
 // owners that it should, and no copies are left elsewhere.
 func TestRecipes(t *testing.T) {
 	t.Parallel()
-	defined, all := readRecipes(t)
+	defined, all := readRecipes(t, operations)
 	var theirs, ours []string
 	for _, m := range function.FindAllStringSubmatch(defined, -1) {
 		theirs = append(theirs, m[1])

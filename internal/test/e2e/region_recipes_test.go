@@ -1,0 +1,235 @@
+//go:build system
+
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+)
+
+const regionsGuide = "../../../docs/regions.md"
+
+// The recipes of docs/regions.md are run as they are written, in order, on one cluster. Planned changes
+// fail no request, and no acknowledged write is lost but those that the forced failover gives up.
+func TestRegionRecipes(t *testing.T) {
+	t.Parallel()
+	_, recipes := readRecipes(t, regionsGuide)
+	run := func(k *kitchen, name string) {
+		t.Helper()
+		if len(recipes) == 0 || recipes[0].name != name {
+			t.Fatalf("the next recipe of %s is not %q", regionsGuide, name)
+		}
+		t.Log(name)
+		k.run(recipes[0].script)
+		recipes = recipes[1:]
+	}
+	k := newRegionKitchen(t, "eu", "us", "ap")
+	eu, us, ap := k.nodes[0:3], k.nodes[3:6], k.nodes[6:9]
+	eu[0].cli("buckets", "set", "locks", "--consistency", "linearizable")
+	eu[0].cli("put", "locks", "report", "worker 7")
+	written := &ledger{t: t}
+
+	written.during(regionClient(t, "eu", k.nodes), func() { run(k, "Add a read replica") })
+	wantRegions(us[0], "eu primary 3 of 3", "us replica 3 of 3")
+	written.check(us[0], "local")
+
+	written.during(regionClient(t, "us", k.nodes), func() { run(k, "Move to another region without downtime") })
+	wantRegions(us[0], "us primary 3 of 3")
+	written.check(us[0], "local")
+
+	written.during(regionClient(t, "us", k.nodes), func() { run(k, "Add a primary region") })
+	wantRegions(ap[0], "ap primary 3 of 3", "us primary 3 of 3")
+	wantOutput(ap[0], []string{"put", "carts", "receipt", "1"}, "of 3 replicas", "in region ap")
+	written.check(ap[0], "each")
+
+	// A restore replaces the local writes of both regions.
+	backup := t.TempDir()
+	us[0].cli("backup", backup)
+	us[0].cli("put", "carts", "k0", "changed in us")
+	ap[0].cli("put", "carts", "k1", "changed in ap")
+	wantOutput(us[0], []string{"restore", backup, "--overwrite"}, "restored 2 keys")
+	written.check(ap[0], "local")
+
+	// Region us is lost with a write that has not left it.
+	for _, p := range ap {
+		p.drain()
+	}
+	us[0].cli("put", "carts", "only-in-us", "1")
+	for _, p := range us {
+		p.kill()
+	}
+	for _, p := range ap {
+		p.start()
+	}
+	for _, p := range ap {
+		p.waitReady(30 * time.Second)
+	}
+	written.during(regionClient(t, "us", k.nodes), func() {
+		run(k, "Back up while a region is down")
+		run(k, "Fail over when a region is gone")
+	})
+	wantRegions(ap[0], "ap primary 3 of 3")
+	written.check(ap[0], "local")
+	wantOutput(ap[0], []string{"get", "locks", "report"}, "worker 7")
+
+	run(k, "Recover writes from fenced nodes")
+	wantOutput(ap[0], []string{"list", "carts-of-us", "--prefix", "only"}, "only-in-us")
+	wantOutput(us[0], []string{"export", "locks", "--salvage"}, "worker 7")
+	if out := ap[0].cli("list", "carts", "--prefix", "only"); strings.Contains(out, "only-in-us") {
+		t.Errorf("a write of the fenced region has reached the cluster: %s", out)
+	}
+	if _, err := regionClient(t, "", us).Put(t.Context(), "carts", "late", []byte("1")); err == nil {
+		t.Error("a fenced node has taken a write")
+	}
+
+	written.during(regionClient(t, "ap", ap), func() { run(k, "Bring a fenced region back") })
+	wantRegions(us[0], "ap primary 3 of 3", "us replica 3 of 3")
+	settled(t, slices.Concat(ap, us)...)
+	written.check(us[0], "local")
+	holdFor(t, 30*time.Second, func(context.Context) error { // nodes look for events once a second
+		if out := ap[0].cli("events"); !strings.Contains(out, "region us was added as a replica") {
+			return fmt.Errorf("the events lack the last change:\n%s", out)
+		}
+		return nil
+	})
+	wantOutput(ap[0], []string{"events"}, "A forced failover has fenced us1, us2, us3", "region us was removed")
+	const audited = "region us is removed, us1, us2 and us3 are dead and leave"
+	if !slices.ContainsFunc(ap, func(p *process) bool { return strings.Contains(p.LogTail(10_000), audited) }) {
+		t.Errorf("no audit log says %q", audited)
+	}
+
+	if len(recipes) > 0 {
+		t.Errorf("this test does not run the recipe %q", recipes[0].name)
+	}
+}
+
+// newRegionKitchen returns three machines for each region, named after it. A cluster runs on those of
+// the first one.
+func newRegionKitchen(t *testing.T, regions ...string) *kitchen {
+	t.Helper()
+	const size = 3
+	rename := func(i int, p *proc.Process) {
+		p.Name = regions[i/size] + strconv.Itoa(1+i%size)
+		p.Data = filepath.Join(filepath.Dir(p.Data), p.Name)
+		p.Log = p.Data + ".log"
+	}
+	k := &kitchen{t: t}
+	k.nodes = startClusterWith(t, size, func(i int, p *proc.Process) {
+		rename(i, p)
+		p.Args = []string{"--cache", "16MiB", "--partitions", "16"}
+		p.Env = append(p.Env, "RONDO_REGION="+regions[0])
+	})
+	for i := size; i < size*len(regions); i++ {
+		p := another(t, k.nodes[0], i+1)
+		rename(i, p.Process)
+		p.Expect = 0
+		k.nodes = append(k.nodes, p)
+	}
+	var join []string
+	for _, p := range k.nodes {
+		join = append(join, net.JoinHostPort(p.Host, strconv.Itoa(p.Gossip)))
+	}
+	for _, p := range k.nodes[size:] {
+		p.Join = join
+	}
+	k.backups = newBackups(t, k.nodes...)
+	return k
+}
+
+// regionClient returns a client that prefers a region, and makes local requests.
+func regionClient(t *testing.T, region string, nodes []*process) *client.Client {
+	t.Helper()
+	config := client.Config{Region: region, Timeout: 10 * time.Second}
+	for _, p := range nodes {
+		config.Nodes = append(config.Nodes, p.url)
+	}
+	c, err := client.New(config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	return c.With(client.Options{R: "local", W: "local"})
+}
+
+func wantRegions(p *process, want ...string) {
+	p.t.Helper()
+	out := p.cli("region")
+	var got []string
+	for _, line := range strings.Split(strings.TrimSpace(out), "\n")[1:] {
+		if !strings.HasPrefix(line, "Region ") { // those that are not part of the cluster
+			got = append(got, strings.Join(strings.Fields(line), " "))
+		}
+	}
+	if !slices.Equal(got, want) {
+		p.t.Fatalf("%s has the regions\n%s\nwant %q", p.Name, out, want)
+	}
+}
+
+// wantOutput runs a command, and wants each of some texts in its output.
+func wantOutput(p *process, args []string, texts ...string) {
+	p.t.Helper()
+	out := p.cli(args...)
+	for _, text := range texts {
+		if !strings.Contains(out, text) {
+			p.t.Errorf("rondo %s: got\n%s\nwant %q in it", strings.Join(args, " "), out, text)
+		}
+	}
+}
+
+// ledger has the keys of the bucket carts whose writes were acknowledged.
+type ledger struct {
+	t    *testing.T
+	keys []string
+}
+
+// during writes new keys while do runs, and wants every write to succeed.
+func (l *ledger) during(c *client.Client, do func()) {
+	l.t.Helper()
+	ctx, cancel := context.WithCancel(l.t.Context())
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	defer cancel()
+	writer.Go(func() {
+		for {
+			key := "k" + strconv.Itoa(len(l.keys))
+			if _, err := c.Put(l.t.Context(), "carts", key, []byte(key)); err != nil {
+				l.t.Errorf("write %s: %v", key, err)
+				return
+			}
+			l.keys = append(l.keys, key)
+			if !pause(ctx, pace()) {
+				return
+			}
+		}
+	})
+	do()
+}
+
+// check wants a node to show all keys at a level. Local reads in a read replica may lag.
+func (l *ledger) check(p *process, level string) {
+	l.t.Helper()
+	c := regionClient(l.t, "", []*process{p}).With(client.Options{R: level})
+	holdFor(l.t, 30*time.Second, func(ctx context.Context) error {
+		for object, err := range c.GetAll(ctx, "carts", l.keys) {
+			if err != nil {
+				return err
+			}
+			if len(object.Values) != 1 || string(object.Values[0].Data) != string(object.Key) {
+				return fmt.Errorf("%s shows %v for the acknowledged key %s", p.Name, object.Values, object.Key)
+			}
+		}
+		return nil
+	})
+	l.t.Logf("%s shows all %d keys", p.Name, len(l.keys))
+}
