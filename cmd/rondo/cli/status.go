@@ -12,6 +12,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/cli/ring"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/httpapi/verdict"
 	"github.com/spf13/cobra"
@@ -181,22 +182,9 @@ func (now *overview) text(partitions bool) string {
 		shell.Quote(now.Cluster.Name), now.Cluster.Ring,
 		shell.Plural(now.partitions, "partition"), now.Cluster.From)
 	if len(now.Cluster.Regions) > 1 {
-		text += regionsText(now.Cluster.Regions) + "\n"
+		text += ring.RegionTable(now.Cluster.Regions) + "\n"
 	}
 	return text + now.membersText() + "\n" + debtText(now.Nodes)
-}
-
-// regionsText returns a table of the regions.
-func regionsText(regions []api.Region) string {
-	table := shell.NewTable("REGION", "ROLE", "NODES UP", "LAG")
-	for _, r := range regions {
-		lag := "unknown"
-		if r.LagS != nil {
-			lag = shell.Seconds(*r.LagS)
-		}
-		table.Row(r.Name, string(r.Role), fmt.Sprintf("%d of %d", r.Alive, r.Members), lag)
-	}
-	return table.String()
 }
 
 // membersText returns a table of the nodes. It names their regions if there are several, as there

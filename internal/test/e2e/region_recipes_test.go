@@ -168,7 +168,8 @@ func wantRegions(p *process, want ...string) {
 	var got []string
 	for _, line := range strings.Split(strings.TrimSpace(out), "\n")[1:] {
 		if !strings.HasPrefix(line, "Region ") { // those that are not part of the cluster
-			got = append(got, strings.Join(strings.Fields(line), " "))
+			cells := strings.Fields(line)[:5] // without the lag
+			got = append(got, strings.Join(cells, " "))
 		}
 	}
 	if !slices.Equal(got, want) {

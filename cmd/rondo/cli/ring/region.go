@@ -40,11 +40,6 @@ func regionsText(cluster *api.Cluster) string {
 	if len(cluster.Regions) == 0 {
 		return "No ring has formed yet: rondo status says why.\n"
 	}
-	table := shell.NewTable("REGION", "ROLE", "NODES UP")
-	for _, r := range cluster.Regions {
-		table.Row(r.Name, r.Role, fmt.Sprintf("%d of %d", r.Alive, r.Members))
-	}
-
 	outside := map[string][]api.Member{} // by region
 	for _, m := range cluster.Members {
 		inRing := slices.ContainsFunc(cluster.Regions, func(r api.Region) bool { return r.Name == m.Region })
@@ -52,7 +47,7 @@ func regionsText(cluster *api.Cluster) string {
 			outside[m.Region] = append(outside[m.Region], m)
 		}
 	}
-	text := table.String()
+	text := RegionTable(cluster.Regions)
 	for _, name := range slices.Sorted(maps.Keys(outside)) {
 		state := "is not part of the cluster"
 		if slices.ContainsFunc(outside[name], func(m api.Member) bool { return m.State == "joining" }) {
@@ -61,6 +56,19 @@ func regionsText(cluster *api.Cluster) string {
 		text += fmt.Sprintf("Region %s has %s running, and %s.\n", shell.Quote(name), shell.Plural(len(outside[name]), "node"), state)
 	}
 	return text
+}
+
+// RegionTable returns a table of the regions, with their replication lag.
+func RegionTable(regions []api.Region) string {
+	table := shell.NewTable("REGION", "ROLE", "NODES UP", "LAG")
+	for _, r := range regions {
+		lag := "unknown"
+		if r.LagS != nil {
+			lag = shell.Seconds(*r.LagS)
+		}
+		table.Row(r.Name, string(r.Role), fmt.Sprintf("%d of %d", r.Alive, r.Members), lag)
+	}
+	return table.String()
 }
 
 func newRegionAdd(s *shell.Session) *cobra.Command {
