@@ -11,6 +11,9 @@ import (
 // redundancy describes whether any partition has fewer copies during or after the change, for the
 // default replica count.
 func (s *situation) redundancy(next, end *ring.Layout) string {
+	if next.Forced() {
+		return fmt.Sprintf("only the replicas in %s remain, %d of every partition", regionNames(end.Regions()), len(end.Owners(0, defaultReplicas)))
+	}
 	if len(next.Regions()) == 1 && len(end.Regions()) == 1 && next.Regions()[0].Name == end.Regions()[0].Name {
 		return s.regionRedundancy(next, end, next.Regions()[0], end.Regions()[0])
 	}

@@ -112,6 +112,15 @@ func TestTransfersReadAllRegions(t *testing.T) {
 			t.Errorf("%v: got exit %d and the levels %q, want %q:\n%s", test.args, code, got, test.levels, stderr)
 		}
 	}
+	weak := filepath.Join(t.TempDir(), "weak")
+	if _, stderr, code := rondo(t, f, "", "backup", weak, "--consistency", "local"); code != 0 {
+		t.Fatalf("exit %d: %s", code, stderr)
+	}
+	for _, args := range [][]string{{"backup", "list", weak}, {"restore", weak, "--dry-run"}} {
+		if _, stderr, _ := rondo(t, f, "", args...); !strings.Contains(stderr, "may miss acknowledged writes") {
+			t.Errorf("%q does not warn: %s", args, stderr)
+		}
+	}
 	if _, stderr, code := rondo(t, f, "", "backup", place, "--consistency", "local", "--keep", "7d"); code != shell.ExitUsage {
 		t.Errorf("a backup that may miss writes removes complete ones: got exit %d:\n%s", code, stderr)
 	}

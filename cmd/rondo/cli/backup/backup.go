@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/klauspost/compress/zstd"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
 )
@@ -54,6 +55,9 @@ type Backup struct {
 
 	Encrypted bool  `json:"encrypted,omitempty"` // whether its files are
 	Users     *File `json:"users,omitempty"`     // a JSON list of api.User; nil = not backed up
+
+	// MayMissWrites is set if the keys were read from too few replicas to include every acknowledged write.
+	MayMissWrites bool `json:"may_miss_writes,omitempty"`
 }
 
 // Range is a part of the keys.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"filippo.io/age"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -342,6 +343,24 @@ func TestKeep(t *testing.T) {
 	for _, wrong := range []string{"", "7", "d", "0d", "-1d", "7x", "7d,,3w"} {
 		if err := new(Keep).Set(wrong); err == nil {
 			t.Errorf("%q is taken", wrong)
+		}
+	}
+}
+
+func TestKeepPrefersCompleteBackups(t *testing.T) {
+	at := func(day, hour int) time.Time { return time.Date(2026, 11, day, hour, 0, 0, 0, time.UTC) }
+	all := []*Backup{
+		{Ended: at(1, 1)},
+		{Ended: at(1, 2), MayMissWrites: true},
+		{Ended: at(2, 1), MayMissWrites: true},
+		{Ended: at(2, 2), MayMissWrites: true},
+		{Ended: at(3, 1)},
+		{Ended: at(3, 2)},
+	}
+	stay := (&Keep{{count: 3, unit: 'd'}}).selectOf(all)
+	for i, want := range []bool{true, false, false, true, true, true} {
+		if stay[all[i]] != want {
+			t.Errorf("backup %d stays: %t, want %t", i, stay[all[i]], want)
 		}
 	}
 }

@@ -51,23 +51,27 @@ func (k *Keep) Set(text string) error {
 }
 
 // selectOf returns the backups that stay, of all, which are sorted from the oldest to the newest.
-// The newest two always do: another run may rest on the last one but one.
+// The newest two always do: another run may rest on the last one but one. Of each hour, day or week,
+// the newest backup stays, but one that may miss writes never displaces one that does not.
 func (k *Keep) selectOf(all []*Backup) map[*Backup]bool {
 	stay := map[*Backup]bool{}
 	for _, b := range all[max(0, len(all)-2):] {
 		stay[b] = true
 	}
 	for _, rule := range *k {
-		var slot time.Time
-		for i, left := len(all)-1, rule.count; i >= 0; i-- {
-			at := all[i].Ended.Truncate(units[rule.unit])
-			if at.Equal(slot) {
-				continue
+		var slots []time.Time // oldest first
+		best := map[time.Time]*Backup{}
+		for _, b := range all {
+			slot := b.Ended.Truncate(units[rule.unit])
+			if best[slot] == nil {
+				slots = append(slots, slot)
 			}
-			if left--; left < 0 {
-				break
+			if best[slot] == nil || best[slot].MayMissWrites || !b.MayMissWrites {
+				best[slot] = b
 			}
-			slot, stay[all[i]] = at, true
+		}
+		for _, slot := range slots[max(0, len(slots)-rule.count):] {
+			stay[best[slot]] = true
 		}
 	}
 	return stay

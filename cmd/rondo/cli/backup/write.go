@@ -109,6 +109,9 @@ func NewWriter(
 	return w, nil
 }
 
+// MarkMayMissWrites records that the keys are read from too few replicas. Call it before Close.
+func (w *Writer) MarkMayMissWrites() { w.backup.MayMissWrites = true }
+
 // listStored notes which data files the store has now.
 func (w *Writer) listStored(ctx context.Context) error {
 	files, err := w.store.List(ctx, data)

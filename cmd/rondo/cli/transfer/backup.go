@@ -13,13 +13,14 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/admin"
 	"github.com/rondodb/rondo/cmd/rondo/cli/backup"
 	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
-	"github.com/spf13/cobra"
 )
 
 // backupOptions are the flags of "rondo backup".
@@ -219,6 +220,9 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, options backu
 	if err != nil {
 		return backupFailed(ctx, err)
 	}
+	if options.mayMissWrites() {
+		w.MarkMayMissWrites()
+	}
 	if options.users {
 		users, err := readUsers(ctx, c)
 		if err != nil {
@@ -337,6 +341,8 @@ func showBackups(s *shell.Session, all []*backup.Backup) error {
 		Stored    int64     `json:"stored_bytes"` // other backups share some of these
 		Encrypted bool      `json:"encrypted"`
 		Users     bool      `json:"users"`
+
+		MayMissWrites bool `json:"may_miss_writes,omitempty"`
 	}
 	var rows []row
 	table := shell.NewTable("COMPLETE", "TOOK", "BUCKETS", "KEYS", "BYTES", "IN FILES")
@@ -347,11 +353,20 @@ func showBackups(s *shell.Session, all []*backup.Backup) error {
 		}
 		rows = append(rows, row{
 			b.Began, b.Ended, b.Keys, b.Bytes, slices.Sorted(maps.Keys(b.Buckets)), stored, b.Encrypted, b.Users != nil,
+			b.MayMissWrites,
 		})
+		warnIfMissingWrites(s, b)
 		table.Row(b.Name(), b.Ended.Sub(b.Began).Round(time.Second), len(b.Buckets),
 			shell.Count(b.Keys), shell.Bytes(b.Bytes), shell.Bytes(stored))
 	}
 	return s.Show(map[string]any{"backups": rows}, table.String())
+}
+
+// warnIfMissingWrites warns of a backup that was read from too few replicas.
+func warnIfMissingWrites(s *shell.Session, b *backup.Backup) {
+	if b.MayMissWrites {
+		s.Note("warning: the backup of %s may miss acknowledged writes: it was made with a weaker --consistency, or with --salvage", b.Name())
+	}
 }
 
 // verifyBackups reads all files, and reports those that are damaged.

@@ -11,13 +11,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/admin"
 	"github.com/rondodb/rondo/cmd/rondo/cli/backup"
 	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
-	"github.com/spf13/cobra"
 )
 
 // restorer writes the keys of a backup.
@@ -69,6 +70,7 @@ func NewRestore(s *shell.Session) *cobra.Command {
 			return err
 		}
 		warnOfSkipped(s, catalog)
+		warnIfMissingWrites(s, b)
 		if _, found := b.Buckets[x.bucket]; !found && x.bucket != "" {
 			return shell.Fail(shell.ExitNotFound, fmt.Errorf("the backup of %s has no bucket %s", b.Name(), x.bucket), "it has "+
 				shell.AndList(slices.Sorted(maps.Keys(b.Buckets))))
