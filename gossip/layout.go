@@ -46,7 +46,7 @@ func (m *Membership) adoptLocked(l *ring.Layout, why string) (bool, error) {
 		return false, fmt.Errorf("adopt layout %d: %w", l.Version(), errTwoLayouts)
 	case old != nil && old.Succession(l, m.config.Self) == ring.Ignore:
 		return false, nil
-	case old != nil && old.Succession(l, m.config.Self) == ring.Fence:
+	case old != nil && old.Succession(l, m.config.Self) == ring.Fence && m.tookPartIn(old):
 		return false, m.fence(l)
 	case old == nil && lock != nil && lock.Ring != l.ClusterID():
 		return false, fmt.Errorf("adopt layout %d: this node is bound by an attempt to form "+
