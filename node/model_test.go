@@ -26,7 +26,7 @@ import (
 )
 
 // TestReferenceModel sends random sequential requests at quorum through random nodes, while one node
-// lags, restarts, has a wrong clock, loses its leadership or is removed.
+// lags, restarts, has a wrong clock, loses its leadership or is removed. Some seeds have two regions.
 // Every answer must equal that of the model in
 // model_reference_test.go. A feature of the data API is added to both files.
 func TestReferenceModel(t *testing.T) {
@@ -67,12 +67,34 @@ const (
 // modelFaults has the fault of each seed, modulo its length.
 var modelFaults = []modelFault{replicaLags, replicaRestarts, clockIsOff, clockIsFarOff, replicaLags, replicaRestarts, leaderIsDeposed, memberIsRemoved}
 
+// modelRegions is the regions of a run.
+type modelRegions int
+
+const (
+	oneRegion modelRegions = iota
+	twoPrimaries
+	primaryAndReplica
+)
+
+// regionsOf returns the regions of a seed. Of every 40 seeds, three have two primary regions and three a
+// read replica. The faults that need a ring of a certain size always have one region.
+func regionsOf(seed uint64) modelRegions {
+	switch seed % 40 {
+	case 25, 26, 28:
+		return twoPrimaries
+	case 32, 33, 35:
+		return primaryAndReplica
+	}
+	return oneRegion
+}
+
 // modelRun is one seed of TestReferenceModel.
 type modelRun struct {
 	t       *testing.T
 	s       *simulation
 	random  *rand.Rand
 	fault   modelFault
+	regions modelRegions
 	faulty  *simHost
 	skew    time.Duration // of the faulty node's clock
 	clients map[*simHost]*client.Client
@@ -109,6 +131,7 @@ func newModelRun(t *testing.T, s *simulation, seed uint64) *modelRun {
 		s:        s,
 		random:   rand.New(rand.NewPCG(seed, 0)),
 		fault:    modelFaults[seed%uint64(len(modelFaults))],
+		regions:  regionsOf(seed),
 		clients:  map[*simHost]*client.Client{},
 		reads:    map[modelName][]modelRead{},
 		revision: map[modelName]uint64{},
@@ -271,7 +294,17 @@ func (r *modelRun) startCluster() {
 	case memberIsRemoved:
 		nodes = 4
 	}
-	r.do(fmt.Sprint("cluster ", nodes))
+	if r.regions == oneRegion {
+		r.do(fmt.Sprint("cluster ", nodes))
+	} else {
+		r.do(fmt.Sprintf("regions eu=%d us=3", nodes))
+	}
+	if r.regions == primaryAndReplica {
+		r.do("region set us replica")
+		if wrong := r.s.awaitRing(nil, settleTime, nil); wrong != "" || !r.s.newestRing().Regions()[1].ReadReplica {
+			r.failf("us has not become a read replica: %s", wrong)
+		}
+	}
 	for _, h := range r.s.hosts {
 		c, err := client.New(client.Config{Nodes: []string{h.ip}, Dial: r.s.dialFromClients})
 		if err != nil {
