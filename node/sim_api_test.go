@@ -105,12 +105,17 @@ func summaryOf(err error) string {
 }
 
 // call makes a request. path follows /v1/, and header has names and values in turn.
-func (a *apiTest) call(node, method, path, body string, header ...string) (r apiResponse) {
+func (a *apiTest) call(node, method, path, body string, header ...string) apiResponse {
+	return a.callPath(node, method, "/v1/"+path, body, header...)
+}
+
+// callPath is call with a whole path.
+func (a *apiTest) callPath(node, method, path, body string, header ...string) (r apiResponse) {
 	h, err := a.s.host(node)
 	if err != nil {
 		panic(err)
 	}
-	request, err := http.NewRequest(method, "http://"+h.ip+":7070/v1/"+path, strings.NewReader(body))
+	request, err := http.NewRequest(method, "http://"+h.ip+":7070"+path, strings.NewReader(body))
 	if err != nil {
 		panic(err)
 	}

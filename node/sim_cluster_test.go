@@ -72,7 +72,8 @@ type simulation struct {
 	began    time.Time
 	onClose  []func() // stop clients before the nodes stop
 
-	roles map[string]api.RegionRole // see verify.Config.Regions
+	roles  map[string]api.RegionRole // see verify.Config.Regions
+	fenced []string                  // names of the nodes that a forced failover has left out
 
 	secretFile string // of the cluster; "" = it has none
 	secretLine int    // that the nodes use
@@ -753,11 +754,19 @@ func (s *simulation) finish() (*verify.Result, error) {
 		}
 	}
 	result, err := s.load.Finish(context.Background())
-	if err == nil && len(s.clocks) > 0 {
+	if err != nil {
+		return nil, err
+	}
+	if len(s.clocks) > 0 {
 		s.expiries(result.History)
+	}
+	if len(s.fenced) > 0 {
+		s.excuseLostContexts(result.History)
+	}
+	if len(s.clocks) > 0 || len(s.fenced) > 0 {
 		result.Report = check.History(result.History)
 	}
-	return result, err
+	return result, nil
 }
 
 // close stops everything; the bubble is empty afterwards.

@@ -282,7 +282,7 @@ func (p *planner) groups() string {
 // isFault reports whether a line of a script breaks something, so that it may be left out.
 func isFault(line string) bool {
 	switch word, _, _ := strings.Cut(line, " "); word {
-	case "secret", "cluster", "regions", "load", "wait", "finish":
+	case "secret", "cluster", "regions", "failover", "abandon", "load", "wait", "finish":
 		return false
 	}
 	return true

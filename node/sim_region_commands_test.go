@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/internal/test/memnet"
 )
 
@@ -94,6 +95,54 @@ func (s *simulation) breakRegion(name string, args []string, lasts time.Duration
 		}
 	})
 	return nil
+}
+
+// failover forces a failover to a region, through its first node that is up.
+func (s *simulation) failover(args []string) error {
+	region := strings.Join(args, " ")
+	var up []*simHost
+	s.held(func() { up = s.up() })
+	at := slices.IndexFunc(up, func(h *simHost) bool { return h.region == region })
+	if at < 0 {
+		return fmt.Errorf("no node of region %q is up", region)
+	}
+	answer, err := s.operate("region", []string{"promote", region, "force", "via", up[at].name})
+	if err != nil {
+		return err
+	}
+	if answer != "agreed" {
+		return fmt.Errorf("the failover was answered with %s", answer)
+	}
+	layout := up[at].running().members.Layout()
+	for _, h := range s.present() {
+		if !layout.Survives(h.id) {
+			s.fenced = append(s.fenced, h.name)
+		}
+	}
+	return nil
+}
+
+// excuseLostContexts removes the contexts and sessions of reads that may name a write which was lost with
+// its region. A weak read there may have shown it, although it was never acknowledged. Once the survivors
+// have collected garbage, they take it for deleted, and no longer report it as lost.
+func (s *simulation) excuseLostContexts(history []check.Op) {
+	tokens := map[string]bool{}
+	sessions := map[string]bool{}
+	for _, o := range history {
+		if o.Kind == check.Read && !o.Strict && slices.Contains(s.fenced, o.Node) {
+			tokens[o.ContextOut] = true
+			sessions[o.Session] = true
+		}
+	}
+	for i := range history {
+		o := &history[i]
+		if o.Kind == check.Read && tokens[o.ContextIn] {
+			o.ContextIn = ""
+		}
+		if sessions[o.Session] {
+			o.Session = ""
+		}
+	}
 }
 
 // regionChangeOf adds a command such as "add us replica" to the body of a ring change.

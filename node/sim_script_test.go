@@ -84,6 +84,7 @@ import (
 //	set n1 weight=2 zone=b [n2 …]     of members
 //	region add us [replica] [via n1]  also: remove us [accept-loss], set us primary|replica,
 //	                                  promote us [force]
+//	failover us                       region promote us force, of a node in us; it must be agreed
 //	cancel [via n1]                   the change under way
 //	limit 100000|none                 bytes per second that a node takes in for a change
 //	refused remove n4                 why the ring cannot be changed so
@@ -192,6 +193,8 @@ func (s *simulation) run(line string) (out string, err error) {
 		return s.await(name, s.unsynced), nil
 	case "join", "remove", "leave", "replace", "cancel", "limit", "refused", "region":
 		return s.operate(name, args)
+	case "failover":
+		return "", s.failover(args)
 	case "together":
 		return s.together(args)
 	case "ring":

@@ -189,8 +189,9 @@ func explain(t *testing.T, seed uint64, script []string, r *simRun) string {
 		}
 	}
 	fmt.Fprintf(&b, "\nthe last of what the nodes logged:\n%s\n", r.log)
+	test, _, _ := strings.Cut(t.Name(), "/")
 	fmt.Fprintf(&b, "\nrun it again (the seed fixes script and clients, not the order of goroutines; hence the count):\n")
-	fmt.Fprintf(&b, "  go test ./node -run 'TestSimulation$' -count=20 -seed=%d\n", seed)
+	fmt.Fprintf(&b, "  go test ./node -run '%s$' -count=20 -seed=%d\n", test, seed)
 	return b.String()
 }
 

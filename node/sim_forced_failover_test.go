@@ -1,0 +1,332 @@
+package node
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/storage"
+)
+
+// failoverCase is one way to lose the region eu, which has the nodes n1 to n3, and to continue in us,
+// which has n4 to n6.
+type failoverCase struct {
+	effort        effort.Level
+	regions       string
+	readReplica   bool     // us is one
+	before        []string // commands that begin a ring change just before eu is lost
+	keepsAlive    bool     // eu keeps running behind a network partition; otherwise it loses its power
+	during        []string // commands that stop a survivor at a step of the failover
+	oldRegionAsks string   // a ring change in eu after the failover, if eu runs and has all votes
+	dead          string   // a node of us that is lost too
+}
+
+func TestForcedFailover(t *testing.T) {
+	for name, c := range map[string]failoverCase{
+		"to a read replica": {
+			effort: effort.Quick, regions: "eu=3 us=3", readReplica: true, keepsAlive: true,
+			oldRegionAsks: "set n1 weight=2 via n1",
+		},
+		"to the other primary": {
+			effort: effort.Full, regions: "eu=3 us=3",
+		},
+		"with two of three nodes": {
+			effort: effort.Full, regions: "eu=3 us=3", dead: "n6",
+		},
+		"during a ring change": {
+			effort: effort.Full, regions: "eu=3 us=4", keepsAlive: true,
+			before: []string{"set n4 weight=3", "until joint n4"},
+		},
+		"during a promotion": {
+			effort: effort.Nightly, regions: "eu=3 us=3", readReplica: true,
+			before: []string{"region promote us", "until filling n4"},
+		},
+		"from a running primary": {
+			effort: effort.Nightly, regions: "eu=3 us=3", keepsAlive: true,
+		},
+		"from a primary that removes the replica": {
+			effort: effort.Nightly, regions: "eu=3 us=3", readReplica: true, keepsAlive: true,
+			oldRegionAsks: "region remove us via n1",
+		},
+		"with three regions": {
+			effort: effort.Nightly, regions: "eu=3 us=3 ap=3", keepsAlive: true,
+		},
+		"with three of four nodes": {
+			effort: effort.Nightly, regions: "eu=3 us=4", readReplica: true, dead: "n7",
+		},
+		"while a survivor restarts": {
+			effort: effort.Nightly, regions: "eu=3 us=3", readReplica: true,
+			during: []string{"stop-at joint n5 power for 5s"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			effort.Require(t, c.effort)
+			// Without hints and periodic exchanges, only the failover spreads what one survivor has.
+			withAPI(t, []string{"set hints=off exchange=off", "regions " + c.regions}, func(_ *testing.T, a *apiTest) {
+				c.run(a)
+			})
+		})
+	}
+}
+
+func (c failoverCase) run(a *apiTest) {
+	if c.readReplica {
+		a.change("region set us replica")
+	}
+	lock := a.takeLock("n1")
+	a.want("puts n1 everywhere 20 v w=all", "20 times ok")
+	a.want("puts n1 deleted 20 v w=all", "20 times ok")
+	a.do("wait 1s") // no level waits for a read replica
+	reached := c.writeToOneSurvivor(a)
+	a.do(c.before...)
+
+	a.do("cut-region eu")
+	if !c.keepsAlive {
+		a.do("power eu")
+	}
+	if c.dead != "" {
+		a.do("power " + c.dead)
+	}
+	a.do("wait 30s")
+	if c.keepsAlive {
+		a.want("puts n1 stranded 20 v w=local", "20 times ok")
+	}
+	var lostToken string
+	if c.keepsAlive && c.readReplica { // eu has all votes
+		lostToken = a.ok("n1", "PUT", "kv/locks/stranded", "1", "If-None-Match", "*").Context
+		a.ok("n1", "PUT", "buckets/stranded", `{"ttl":"1h"}`)
+	}
+	if len(c.before) > 0 && a.s.newestRing().Target() == nil {
+		a.t.Fatal("no ring change is under way")
+	}
+	a.do(c.during...)
+	a.do("failover us")
+	survivors := slices.DeleteFunc(a.s.present(), func(h *simHost) bool { return h.region == "eu" || h.name == c.dead })
+	a.awaitFailover(survivors)
+	if len(c.during) > 0 && a.s.seen()["participants broken at a step"] == 0 {
+		a.t.Fatal("no survivor was stopped during the failover")
+	}
+
+	for _, key := range reached {
+		a.wantValue("n5", "kv/script/"+key+"?r=local", "1")
+	}
+	a.want("gets n5 everywhere 20", "20 times v")
+	a.want("puts n4 after 20 v w=all", "20 times ok")
+	a.want("deletes n4 deleted 20 w=all", "20 times ok")
+	lock.check("n5")
+	a.ok("n4", "PUT", "buckets/after", `{"ttl":"1h"}`)
+	if c.keepsAlive && c.readReplica {
+		a.wantHigherToken(a.ok("n4", "PUT", "kv/locks/stranded", "2", "If-None-Match", "*").Context, lostToken)
+		for _, ttl := range []string{"2h", "3h"} {
+			a.ok("n1", "PUT", "buckets/stranded", `{"ttl":"`+ttl+`"}`)
+		}
+		a.want(c.oldRegionAsks, "agreed")
+		a.do("wait 10s")
+	}
+
+	c.checkFencing(a, survivors)
+	lock.check("n4")
+	c.checkRecovery(a)
+	lock.check("n1")
+}
+
+// writeToOneSurvivor makes writes in eu that reach only n4 outside of it. It returns those that n4 owns.
+func (c failoverCase) writeToOneSurvivor(a *apiTest) (reached []string) {
+	for _, h := range a.s.hosts[4:] {
+		a.do("closed " + h.name)
+	}
+	n4 := a.s.hosts[3]
+	for i := range 20 {
+		key := fmt.Sprint("reached", i)
+		a.ok("n1", "PUT", "kv/script/"+key+"?w=local", "1")
+		if owners, _ := a.s.owners([]string{key}); strings.Contains(owners, n4.name) {
+			reached = append(reached, key)
+		}
+	}
+	a.do("wait 1s", "heal")
+	if len(c.before) > 0 {
+		a.do("wait 10s") // a ring change needs all connections
+	}
+	return reached
+}
+
+// awaitFailover waits until all survivors have a stable ring of which they are the members.
+func (a *apiTest) awaitFailover(survivors []*simHost) {
+	a.t.Helper()
+	a.wantWithinMinute("the failover is complete", func() string {
+		for _, h := range survivors {
+			if h.running() == nil {
+				return h.name + " is down"
+			}
+			l := h.running().members.Layout()
+			if l.Target() != nil || len(l.Members()) != len(survivors) {
+				return h.name + " has " + a.s.describeRing(l)
+			}
+		}
+		return ""
+	})
+}
+
+// checkFencing brings eu back with its disks.
+func (c failoverCase) checkFencing(a *apiTest, survivors []*simHost) {
+	ringBefore := survivors[0].running().members.Layout()
+	a.do("set hints=on exchange=on", "crash eu", "start n1 n2 n3", "wait 5s")
+	for _, h := range survivors {
+		a.do("drain " + h.name)
+		a.restart(h.name)
+	}
+	// eu has not heard of the failover yet, and keeps hints of these writes for the survivors.
+	a.want("puts n2 stranded 20 v w=local", "20 times ok")
+	a.want("deletes n2 everywhere 10 w=local", "10 times ok")
+	a.do("heal")
+	if c.dead != "" {
+		a.do("start " + c.dead)
+	}
+	for range 20 { // while it finds out
+		a.call("n3", "PUT", "kv/script/stranded0?w=local", "v")
+		a.call("n3", "PUT", "kv/locks/lock", "3")
+		time.Sleep(time.Second)
+	}
+	a.do("wait 30s")
+	a.wantFenced("n1", "n2", "n3")
+	if c.dead != "" {
+		a.wantFenced(c.dead)
+	}
+	a.do("cut-region eu", "crash eu", "start n1 n2 n3", "wait 10s")
+	a.wantFenced("n1", "n2", "n3")
+	a.do("heal", "wait 10s")
+
+	a.wantAbsent("n4", "stranded", "all")
+	a.wantAbsent("n4", "deleted", "all")
+	a.want("gets n4 everywhere 20 r=all", "20 times v")
+	a.want("gets n1 stranded 20 r=local", "20 times v")
+	a.wantAbsent("n1", "after", "local")
+	if r := a.ok("n4", "GET", "buckets", ""); strings.Contains(r.Body, "stranded") || !strings.Contains(r.Body, "after") {
+		a.t.Errorf("the survivors have the buckets %s", r.Body)
+	}
+	for _, h := range survivors {
+		if l := h.running().members.Layout(); !l.Equal(ringBefore) {
+			a.t.Errorf("%s now has %s", h.name, a.s.describeRing(l))
+		}
+		for _, old := range a.s.inRegion("eu") {
+			if h.running().members.Alive(old.id) {
+				a.t.Errorf("%s has let %s back in", h.name, old.name)
+			}
+		}
+	}
+}
+
+// wantAbsent checks that none of the 20 keys with a prefix has a value.
+func (a *apiTest) wantAbsent(node, prefix, level string) {
+	a.t.Helper()
+	for i := range 20 {
+		a.wantValue(node, fmt.Sprintf("kv/script/%s%d?r=%s", prefix, i, level), "404 key_not_found")
+	}
+}
+
+func (a *apiTest) wantFenced(nodes ...string) {
+	a.t.Helper()
+	for _, node := range nodes {
+		if status, why := a.readiness(node); status != http.StatusServiceUnavailable || !strings.Contains(why, "forced failover") {
+			a.t.Fatalf("/readyz of %s: %d %s\n%s", node, status, why, a.s.log.tail(60))
+		}
+		for _, path := range []string{"kv/script/k?w=local", "kv/script/k?w=one", "kv/locks/lock"} {
+			if r := a.call(node, "PUT", path, "1"); r.Outcome != "not_applied" || !strings.Contains(r.Detail, "fenced") {
+				a.t.Errorf("PUT %s through %s: %s: %s", path, node, r.summary(), r.Detail)
+			}
+		}
+	}
+}
+
+// checkRecovery checks that the survivors are an ordinary cluster, to which eu can return empty.
+func (c failoverCase) checkRecovery(a *apiTest) {
+	if c.dead != "" {
+		a.do("abandon "+c.dead, "start "+c.dead)
+		a.awaitMember(c.dead)
+	}
+	a.wantWithinMinute("collection", func() string {
+		for _, h := range a.s.inRegion("us") {
+			if slices.ContainsFunc(h.running().store.Tombstones(), func(s storage.TombstoneStat) bool { return s.Count > 0 }) {
+				return h.name + " has tombstones"
+			}
+		}
+		return ""
+	})
+
+	// Each fresh node also meets those that are still fenced.
+	a.do("wipe n1", "wait 15s", "wipe n2", "wait 15s", "wipe n3", "wait 5s")
+	a.change("region add eu via n4")
+	a.want("gets n1 after 20 r=local", "20 times v")
+	a.wantAbsent("n1", "stranded", "local")
+
+	a.do("wipe n5")
+	a.awaitMember("n5")
+	a.settle()
+	a.want("digests", "within a minute")
+}
+
+// awaitMember waits until a fresh node has joined the ring automatically.
+func (a *apiTest) awaitMember(node string) {
+	a.t.Helper()
+	h, err := a.s.host(node)
+	if err != nil {
+		a.t.Fatal(err)
+	}
+	a.wantWithinMinute(node+" is a member", func() string {
+		if a.s.outside(h) {
+			return a.s.describeRing(a.s.newestRing())
+		}
+		return ""
+	})
+}
+
+// wantWithinMinute polls until wrong returns "".
+func (a *apiTest) wantWithinMinute(what string, wrong func() string) {
+	a.t.Helper()
+	if out := a.s.await(what, wrong); out != "within a minute" {
+		a.t.Fatalf("%s: %s\n%s", what, out, a.s.log.tail(60))
+	}
+}
+
+// Operators on both sides of a network partition force a failover. When the two clusters meet, one of
+// them is fenced and the other one is unaffected.
+func TestForcedFailoverOnBothSides(t *testing.T) {
+	effort.Require(t, effort.Full)
+	withAPI(t, []string{"regions eu=3 us=3", "cut-region eu", "wait 30s"}, func(t *testing.T, a *apiTest) {
+		for _, region := range []string{"eu", "us"} {
+			a.do("failover " + region)
+			a.awaitFailover(a.s.inRegion(region))
+			a.want("puts "+a.s.inRegion(region)[0].name+" "+region+" 20 v", "20 times ok")
+		}
+		winner := a.s.inRegion("eu")
+		loser := a.s.inRegion("us")
+		if winner[0].running().members.Layout().Epoch() < loser[0].running().members.Layout().Epoch() {
+			winner, loser = loser, winner
+		}
+
+		a.do("heal", "wait 1m")
+		for _, h := range loser {
+			a.wantFenced(h.name)
+		}
+		for _, h := range winner {
+			a.want("gets "+h.name+" "+h.region+" 20 r=all", "20 times v")
+			a.wantAbsent(h.name, loser[0].region, "all")
+			a.want("put "+h.name+" k v w=all", "ok")
+		}
+	})
+}
+
+// A new node is waiting in the surviving region, because it cannot join while eu is unreachable.
+func TestWaitingNodeJoinsAfterForcedFailover(t *testing.T) {
+	effort.Require(t, effort.Full)
+	withAPI(t, []string{"regions eu=3 us=3 spare=us", "power eu", "wait 30s", "start n7", "wait 10s"}, func(_ *testing.T, a *apiTest) {
+		a.do("failover us")
+		a.awaitMember("n7")
+		a.settle()
+		a.wantReady()
+	})
+}
