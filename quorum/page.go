@@ -154,15 +154,26 @@ func (w *walk) show(k *listKey) bool {
 
 // noteReceipt adds a round to the receipt of the page.
 func (w *walk) noteReceipt(a *pageAttempt) {
-	replied := (a.held & a.need.Owners.In).Count()
-	r := w.page.Receipt
-	if r == nil {
-		r = &Receipt{Agreed: true, Replied: replied}
-		w.page.Receipt = r
+	round := &Receipt{
+		N: a.t.counted.Count(), Required: a.need.Owners.Need, Replied: (a.held & a.need.Owners.In).Count(), Agreed: true,
 	}
-	r.N, r.Required, r.Replied = a.t.counted.Count(), a.need.Owners.Need, min(replied, r.Replied)
+	if w.page.Receipt == nil {
+		w.page.Receipt = round
+	}
+	r := w.page.Receipt
+	keepWeakest(r, round)
 	r.Ring, r.Coordinator = a.t.layout.Version(), w.c.name(a.t.layout)
 	r.Region = a.t.region
+}
+
+// keepWeakest gives the receipt of a page the counts of one of its reads, if fewer replicas have answered
+// that. The counts stay together, because a change of regions alters all of them while a page is read.
+func keepWeakest(page, read *Receipt) {
+	if read.Replied < page.Replied {
+		page.N = read.N
+		page.Required = read.Required
+		page.Replied = read.Replied
+	}
 }
 
 // pageAttempt is one question to the owners of a group, under one layout.

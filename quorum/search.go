@@ -296,7 +296,8 @@ func (w *walk) beginReceipt(t *target, need tally.Needs) {
 // addReceipt adds a read to the receipt of the page.
 func (w *walk) addReceipt(r *Receipt) {
 	all := w.page.Receipt
-	all.Replied, all.Agreed = min(all.Replied, r.Replied), all.Agreed && r.Agreed
+	keepWeakest(all, r)
+	all.Agreed = all.Agreed && r.Agreed
 	all.Repaired, all.Standins = all.Repaired+r.Repaired, max(all.Standins, r.Standins)
 }
 
