@@ -368,6 +368,9 @@ func (r *modelRun) stopOrStart() {
 	if r.faulty.node != nil {
 		r.do(pick(r.random, "drain ", "crash ") + r.faulty.name)
 		time.Sleep(10 * time.Millisecond) // a write on a connection that is just breaking has no certain outcome
+		if r.regions != oneRegion {
+			time.Sleep(simRegionDelay)
+		}
 		return
 	}
 	r.do("start " + r.faulty.name)
