@@ -90,11 +90,10 @@ func TestConcurrentDeletesLeaveNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, key := newMerging(t, 3)
 		defer c.close()
-		c.setFates(func(_, _ ring.NodeID, class string) (f fate) {
-			if class == "write" { // both read before either write arrives
-				f.delay = 10 * time.Millisecond
-			}
-			return f
+		// Both reads are served before either coordinator stores its write, and both writes are stored
+		// before either arrives.
+		c.setFates(func(_, _ ring.NodeID, _ string) fate {
+			return fate{delay: 10 * time.Millisecond, back: 10 * time.Millisecond}
 		})
 		var deletes sync.WaitGroup
 		var written [2]WriteResult
