@@ -152,8 +152,8 @@ func (r *Repairer) beginChange(l *ring.Layout) {
 }
 
 // gained lists the groups that this node gains or catches up in, for every replica count that a
-// bucket may have. Sources in this node's zone come first, then those in its region. The others follow the preference list, from a different
-// start for each partition, to spread the load.
+// bucket may have. Sources in this node's zone come first, then those in its region. The others follow
+// the preference list, from a different start for each partition, to spread the load.
 func (r *Repairer) gained(l *ring.Layout) (moves []move) {
 	me, _ := l.Member(r.self)
 	far := func(id ring.NodeID) int {

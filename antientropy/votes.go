@@ -233,8 +233,9 @@ func (r *Repairer) raiseTimestamps(groups []ring.ReplicaGroup) (raised []ring.Re
 
 // synced reports whether a group may vote again. whole means that nothing of it can have been lost.
 //
-// An acknowledged write is on a majority of the owners in some primary region. If such a majority has lost data, the write may
-// have been on these alone, so they must not vouch for each other. Then the operator decides, or
+// An acknowledged write is on a majority of the owners in some primary region. If such a majority has
+// lost data, the write may have been on these alone, so they must not vouch for each other.
+// Then the operator decides, or
 // has decided already by restoring copies on all of them. Groups that this node gains have their
 // own rule: see exchange.missing. The caller holds votes.mu.
 func (r *Repairer) synced(l *ring.Layout, g ring.ReplicaGroup, copied, whole bool) bool {

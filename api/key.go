@@ -104,7 +104,7 @@ type Explanation struct {
 	Partition  int            `json:"partition"`
 	Token      string         `json:"token"` // 16 hexadecimal digits
 	Ring       uint64         `json:"ring"`
-	N          int            `json:"n"`
+	N          int            `json:"n"` // owners in all regions together
 	Settings   Bucket         `json:"settings"`
 	Preference []string       `json:"preference"` // node names; the first N own the key
 	Replicas   []ReplicaState `json:"replicas,omitzero"`

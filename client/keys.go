@@ -26,7 +26,7 @@ const NoContext = "none"
 // Otherwise, a call that cannot honor an option fails with api.CodeInvalidArgument.
 type Options struct {
 	// R, W and DW are how many replicas must answer a read, acknowledge a write, and have it synced
-	// to disk: a number, or "one", "quorum" or "all".
+	// to disk: a number, or "one", "local", "quorum", "each" or "all".
 	R, W, DW string
 	// Sloppy lets other nodes stand in for owners that are down; nil = the bucket's setting.
 	Sloppy *bool

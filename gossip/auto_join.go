@@ -32,7 +32,7 @@ func (m *Membership) pastIn(old, next *ring.Layout) int {
 	switch {
 	case old != nil && old.IsMember(self) || next != nil && next.IsMember(self):
 		return wasMember
-	case isMember(old, self) && !isMember(next, self) && next.Phase() == ring.Stable &&
+	case isMemberOrJoining(old, self) && !isMemberOrJoining(next, self) && next.Phase() == ring.Stable &&
 		next.MinVersion() == old.MinVersion():
 		return wasJoining
 	}
@@ -79,7 +79,7 @@ func (m *Membership) savePast(old, next *ring.Layout) error {
 // does: before that, it may still be locked on an attempt to form another ring. The caller holds
 // mu.
 func (m *Membership) wantsToJoin(l *ring.Layout) bool {
-	return m.config.AutoJoin && len(m.config.Join) > 0 && l != nil && !isMember(l, m.config.Self) &&
+	return m.config.AutoJoin && len(m.config.Join) > 0 && l != nil && !isMemberOrJoining(l, m.config.Self) &&
 		m.past.Load() == neverMember &&
 		m.conflict == nil && !m.own.draining() && !m.namesakeWasAlive(l)
 }

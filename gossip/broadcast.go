@@ -85,7 +85,7 @@ func (m *Membership) broadcastTargets(l *ring.Layout) []*nodeState {
 	for _, id := range v.ids {
 		n := v.nodes[id]
 		// a member that has just formed the ring may not have announced it yet
-		ours := n.meta.ClusterID == l.ClusterID() || isMember(l, id)
+		ours := n.meta.ClusterID == l.ClusterID() || isMemberOrJoining(l, id)
 		if id != m.config.Self && n.up && ours && n.meta.position().before(positionOf(l)) {
 			out = append(out, n)
 		}

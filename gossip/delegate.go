@@ -189,7 +189,7 @@ func (m *Membership) evictOldest() {
 	l := m.layout.Load()
 	var oldest ring.NodeID
 	for id, e := range m.table {
-		if e.up || isMember(l, id) {
+		if e.up || isMemberOrJoining(l, id) {
 			continue
 		}
 		if oldest == "" || e.seen.Before(m.table[oldest].seen) {
@@ -201,8 +201,8 @@ func (m *Membership) evictOldest() {
 
 const maxTable = 4096
 
-// isMember reports whether the node is a member or is joining.
-func isMember(l *ring.Layout, id ring.NodeID) bool {
+// isMemberOrJoining reports whether the node is a member or is joining.
+func isMemberOrJoining(l *ring.Layout, id ring.NodeID) bool {
 	if l == nil {
 		return false
 	}
@@ -223,7 +223,7 @@ func (m *Membership) logLiveness(id ring.NodeID, e *entry) {
 		what = "node has left"
 	}
 	m.log.Info(what, "name", e.meta.Name, "id", id, "gossip", e.gossip,
-		"member", isMember(m.layout.Load(), id))
+		"member", isMemberOrJoining(m.layout.Load(), id))
 }
 
 // checkName warns if two live nodes have the same name. The caller holds mu.

@@ -26,7 +26,7 @@ func (m *Membership) Fenced() bool {
 // tookPartIn reports whether this node may hold data of the epoch of its layout. A node that is only
 // waiting to join holds none, so it need not be fenced, and follows a forced failover.
 func (m *Membership) tookPartIn(l *ring.Layout) bool {
-	return isMember(l, m.config.Self) || m.past.Load() != neverMember
+	return isMemberOrJoining(l, m.config.Self) || m.past.Load() != neverMember
 }
 
 // fence records that the epoch of a layout excludes this node. The caller holds form.mu.

@@ -96,7 +96,7 @@ func (m *Membership) readAsk(from ring.NodeID, r *formRequest) (*formLock, error
 	switch {
 	case from != r.Proposer:
 		return nil, fmt.Errorf("%s asks for an attempt of %s", from, r.Proposer)
-	case l.Version() != 1 || !isMember(l, m.config.Self) || !isMember(l, from):
+	case l.Version() != 1 || !isMemberOrJoining(l, m.config.Self) || !isMemberOrJoining(l, from):
 		return nil, fmt.Errorf("layout %d, proposed by %s to this node, is not a first one with "+
 			"both as members", l.Version(), from)
 	case l.Partitions() != m.config.Partitions:

@@ -41,7 +41,7 @@ func (m *Membership) Ready() (bool, string) {
 		return false, "cut off from most " + members + ": quorums fail here, and r=1 still reads what is here" + m.unreachable()
 	case l.IsMember(m.config.Self):
 		return true, ""
-	case isMember(l, m.config.Self):
+	case isMemberOrJoining(l, m.config.Self):
 		return false, fmt.Sprintf("joining ring %d: this node is being filled", l.Version())
 	}
 	return false, m.notMemberReason(l)
@@ -53,19 +53,13 @@ func (m *Membership) Ready() (bool, string) {
 func (m *Membership) cutOff(l *ring.Layout) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	up, members := 0, 0
-	region := l.RegionOf(m.config.Self)
-	for _, member := range l.Members() {
-		if member.Region != region {
-			continue
+	up, members := l.CountInRegion(l.RegionOf(m.config.Self), func(id ring.NodeID) bool {
+		if id == m.config.Self {
+			return true
 		}
-		members++
-		e := m.table[member.ID]
-		if member.ID == m.config.Self || e != nil && (e.up ||
-			!e.since.IsZero() && time.Since(e.since) < cutFor) {
-			up++
-		}
-	}
+		e := m.table[id]
+		return e != nil && (e.up || !e.since.IsZero() && time.Since(e.since) < cutFor)
+	})
 	return up < max((members+1)/2, min(members, 2))
 }
 

@@ -220,7 +220,7 @@ func (m *Membership) joinTargets(seeds []string) []string {
 			known = append(known, e.gossip)
 		case e.up:
 			alive[e.gossip] = true
-		case l == nil || isMember(l, id) || m.view.Load().others == 0 ||
+		case l == nil || isMemberOrJoining(l, id) || m.view.Load().others == 0 ||
 			time.Since(e.seen) < rememberDead:
 			known = append(known, e.gossip)
 		}

@@ -83,7 +83,7 @@ func (m *Membership) compareRings(l *ring.Layout) {
 	used, yields := r.used, false
 	if l != nil {
 		for id, e := range m.table {
-			used = used || isMember(l, id) && e.up && e.meta.ClusterID == l.ClusterID() &&
+			used = used || isMemberOrJoining(l, id) && e.up && e.meta.ClusterID == l.ClusterID() &&
 				e.meta.used()
 		}
 		own := ringRank{used, len(l.Members()), l.ClusterID()}

@@ -80,7 +80,7 @@ func (m *Membership) savePeers() {
 		}
 		switch {
 		case m.isForeign(id, &e.meta):
-		case isMember(l, id):
+		case isMemberOrJoining(l, id):
 			members = append(members, r)
 		case e.up || time.Since(e.seen) < keepOther:
 			others = append(others, r)

@@ -80,12 +80,27 @@ func checkSettings(s api.Bucket) (quorum.Bucket, error) {
 	if err == nil {
 		err = given.checkCounts(n, b)
 	}
+	if err == nil {
+		err = checkDurabilityScope(b.DW, b.W)
+	}
 	if b.DW == quorum.Unset {
 		if b.DW = quorum.DefaultBucket.DW; b.DW.Count(n) > b.W.Count(n) {
 			b.DW = b.W
 		}
 	}
 	return b, err
+}
+
+// checkDurabilityScope refuses a bucket's dw that names regions which its w does not wait for. It does
+// so with one region too, because settings outlive the addition of another.
+func checkDurabilityScope(dw, w quorum.Level) error {
+	switch {
+	case w == quorum.EachQuorum, w == quorum.All:
+		return nil
+	case dw == quorum.EachQuorum, dw == quorum.LocalQuorum && w == quorum.Quorum:
+		return invalid("dw=%v and w=%v count replicas in different regions: give dw the same level as w, or a number", dw, w)
+	}
+	return nil
 }
 
 // bucketList answers with the buckets that have settings of their own or keys, and how much they

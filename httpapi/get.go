@@ -234,7 +234,7 @@ func (x *request) explain() error {
 	}
 	x.buf = append(x.buf[:0], openJSON(api.Explanation{
 		Bucket: x.bucket, Key: api.Key(x.key), Partition: a.Partition,
-		Token: fmt.Sprintf("%016x", a.Token), Ring: a.Ring, N: min(a.Bucket.N, len(a.Preference)),
+		Token: fmt.Sprintf("%016x", a.Token), Ring: a.Ring, N: a.Owners,
 		Settings: settingsOf(a.Bucket), Preference: a.Preference,
 	})...)
 	x.json(http.StatusOK)

@@ -145,6 +145,9 @@ func (x *request) emptyPage(ctx context.Context, cursor string) (int, string, er
 		Prefix: x.params.prefix, Limit: api.MaxPage, Cursor: cursor, R: quorum.EachQuorum,
 	}
 	bucket := x.Buckets.Get(x.bucket)
+	if bucket.Linear { // it has no local writes, and a majority may remain while a region is down
+		options.R = quorum.Quorum
+	}
 	var page quorum.ListPage
 	var err error
 	for try := 1; ; try++ {

@@ -43,7 +43,7 @@ func (x *request) tooLate() error {
 	if why := ReadOnlyReason(x.Node.Layout()); why != "" {
 		return &quorum.Error{
 			Code: quorum.CodeUnavailable, Outcome: quorum.Unknown,
-			Detail: "clients may not write any more since this write began: " + why,
+			Detail: "writes were disabled while this one was in progress: " + why,
 		}
 	}
 	return nil

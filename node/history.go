@@ -124,8 +124,8 @@ func (l *life) others() (out []history.Node) {
 	return out
 }
 
-// isVoter reports whether this node is a member of the ring.
-func (l *life) isVoter() bool {
+// isMember reports whether this node is a member of the ring.
+func (l *life) isMember() bool {
 	layout := l.members.Membership.Layout()
 	return layout != nil && layout.IsMember(l.store.NodeID())
 }
@@ -159,7 +159,7 @@ func (l *life) describe(s *history.State, store *storage.Stats) {
 	s.ReadOnly = httpapi.ReadOnlyReason(l.Layout())
 	s.DiskFull, s.Loss = store.Full, store.Damage
 	// a node that joins has no votes either, until it has everything
-	if store.Restored && store.Unsynced != 0 && s.Stable && l.isVoter() {
+	if store.Restored && store.Unsynced != 0 && s.Stable && l.isMember() {
 		s.Loss = "it is an old copy"
 	}
 	s.Damaged = store.CorruptObjects + uint64(l.repairer.Totals().DamagedObjects)

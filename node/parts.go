@@ -139,7 +139,7 @@ func (l *life) connect(peerListener net.Listener) (err error) {
 		Data: ringData{l.repairer, l.store}, Requests: ringRequests{l.coordinator, l.buckets},
 		Logger: l.log, Rand: newRand(), DataLoss: l.store.LossOfAllVotes(),
 		Registers: l.buckets.Registers, AcceptLoss: l.config.AcceptLoss,
-		AutoReplace: l.config.AutoReplace, Fenced: joined.Fenced, QuorumBuckets: l.quorumBuckets,
+		AutoReplace: l.config.AutoReplace, Fenced: joined.Fenced, CrossRegionBuckets: l.crossRegionBuckets,
 	}))
 	if err != nil {
 		return fmt.Errorf("set up changes of the ring: %w", err)

@@ -353,3 +353,24 @@ func TestReadReplicaIsCutOff(t *testing.T) {
 		}
 	})
 }
+
+// A linearizable bucket keeps its majority when one of three primary regions is cut off.
+func TestThreePrimaryRegions(t *testing.T) {
+	withAPI(t, []string{"regions eu=1 us=1 ap=1"}, func(t *testing.T, a *apiTest) {
+		a.createBucket("locks", linearizableSettings)
+		a.ok("n1", "PUT", "kv/locks/k", "1")
+		if r := a.ok("n1", "GET", "explain/locks/k", ""); !strings.Contains(r.Body, `"n":3,"settings"`) {
+			t.Errorf("the key has one owner in each of three regions: %s", r.Body)
+		}
+		for _, settings := range []string{`{"dw":"local"}`, `{"dw":"each"}`, `{"w":"local","dw":"each"}`} {
+			if r := a.call("n1", "PUT", "buckets/b", settings); !strings.Contains(r.Detail, "in different regions") {
+				t.Errorf("%s: %s", settings, r.summary())
+			}
+		}
+
+		a.do("cut-region ap", "wait 30s")
+		if r := a.ok("n1", "DELETE", "kv/locks?prefix=", ""); !strings.Contains(r.Body, `"ok":true`) {
+			t.Errorf("delete by prefix: %s", r.Body)
+		}
+	})
+}

@@ -167,11 +167,7 @@ func (l *life) regions(layout *ring.Layout) []api.Region {
 	}
 	for _, r := range layout.Regions() {
 		region := api.Region{Name: r.Name, Role: api.RoleOf(r.ReadReplica), Members: r.Members}
-		for _, m := range layout.Members() {
-			if m.Region == r.Name && l.members.Alive(m.ID) {
-				region.Alive++
-			}
-		}
+		region.Alive, _ = layout.CountInRegion(r.Name, l.members.Alive)
 		if lag, known := l.repairer.Lag().Of(layout, r.Name); known {
 			seconds := lag.Round(time.Millisecond).Seconds()
 			region.LagS = &seconds

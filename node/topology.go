@@ -126,9 +126,9 @@ func (l *life) prepare(old, next *ring.Layout) error {
 	return l.repairer.Prepare(old, next)
 }
 
-// quorumBuckets lists, by name, the buckets with keys or settings whose requests count the replicas of
+// crossRegionBuckets lists, by name, the buckets with keys or settings whose requests count the replicas of
 // all primary regions unless they ask for something else.
-func (l *life) quorumBuckets(ctx context.Context) []string {
+func (l *life) crossRegionBuckets(ctx context.Context) []string {
 	sizes, _ := l.BucketSizes(ctx) // an incomplete list is still useful advice
 	names := slices.Collect(maps.Keys(sizes))
 	names = slices.AppendSeq(names, maps.Keys(l.buckets.All()))
@@ -139,7 +139,8 @@ func (l *life) quorumBuckets(ctx context.Context) []string {
 	})
 }
 
-// checkRegion refuses a --region that contradicts the ring, which may be nil.
+// checkRegion refuses a --region that contradicts the ring, which may be nil. A member that is started
+// without --region keeps the region that the ring has for it.
 func (l *life) checkRegion(layout *ring.Layout) error {
 	if layout == nil || l.config.Region == ring.DefaultRegion {
 		return nil

@@ -19,7 +19,7 @@ import (
 
 // Agreement lets the members agree on bucket settings.
 type Agreement interface {
-	// ChangeSettings has a majority of the members agree on the settings that change returns for a
+	// ChangeSettings has a majority of the voters agree on the settings that change returns for a
 	// layout, and returns once they are in force here. If the members agree on something else
 	// first, change is called again. Its errors are returned as they are; others are of type *Error,
 	// with an outcome.

@@ -204,11 +204,8 @@ func (b *Buckets) awaitSettled(ctx context.Context, name string, write bool) *Er
 // quorums before and after the change might not overlap.
 func (b *Buckets) refuseMove(ctx context.Context, name string, to *Bucket) error {
 	layout, n := b.config.Membership.Layout(), to.N
-	for _, after := range layout.PendingRegions() {
-		before, _ := ring.FindRegion(layout.Regions(), after.Name)
-		if after.Members < min(n, before.Members) {
-			return reject(CodeConflict, "the change of the ring under way leaves fewer members than n=%d: wait until it is over", n)
-		}
+	if len(layout.RegionsShrunkBelow(n)) > 0 {
+		return reject(CodeConflict, "the change of the ring under way leaves fewer members than n=%d: wait until it is over", n)
 	}
 	held, silent := b.config.Agreement.Held(ctx, name)
 	switch everyone := len(layout.AllMembers()); {

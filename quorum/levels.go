@@ -11,7 +11,7 @@ import (
 
 // This file turns the consistency levels of a request into the replicas that must answer it.
 
-// readNeeds returns which replicas must answer a read.
+// readNeeds returns which replicas must answer a read. Like writeNeeds, it sets t.counted.
 func (t *target) readNeeds(asked Level) (tally.Needs, *Error) {
 	level := t.level(asked, t.bucket.R)
 	need := t.needs(level, toRead)
@@ -184,7 +184,7 @@ func (t *target) checkDurability(dw, w Level, held tally.Group) *Error {
 	case synced.Need > held.Need:
 		e.Detail = fmt.Sprintf("dw=%d is more than w=%d: only acknowledged writes can be counted as synced", synced.Need, held.Need)
 	case !sameReplicas && !syncsEveryRegion(dw, w):
-		e.Detail = fmt.Sprintf("dw=%v counts the replicas of other regions than w=%v: give dw the same level as w, or a number", dw, w)
+		e.Detail = fmt.Sprintf("dw=%v and w=%v count replicas in different regions: give dw the same level as w, or a number", dw, w)
 	default:
 		return nil
 	}
@@ -206,7 +206,7 @@ func (t *target) majorityLevel(o *WriteOptions) Level {
 	switch w := t.level(o.W, t.bucket.W); {
 	case len(t.layout.Regions()) == 1:
 		return Quorum
-	case w.isRegional():
+	case w.isRegional(), w == 1: // w=one must not wait for more regions than w=local
 		return LocalQuorum
 	case w == EachQuorum, w == All:
 		return EachQuorum

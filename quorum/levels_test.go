@@ -226,3 +226,16 @@ func canMiss(target target, r Level, holders []ring.NodeID) bool {
 	}
 	return need.Short(others) == 0
 }
+
+func TestWeakWritesConfirmInTheirRegion(t *testing.T) {
+	l, err := ring.NewLayout("c", 1, inRegions("eu=3 us=3"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	target := targetIn(l, "eu", 3)
+	for w, want := range map[Level]Level{1: LocalQuorum, 2: LocalQuorum, LocalQuorum: LocalQuorum, Quorum: Quorum, All: EachQuorum} {
+		if got := target.majorityLevel(&WriteOptions{W: w}); got != want {
+			t.Errorf("w=%v reads with r=%v, want %v", w, got, want)
+		}
+	}
+}

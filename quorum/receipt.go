@@ -229,7 +229,7 @@ func (c *Coordinator) Explain(ctx context.Context, key ring.Key) (Explanation, e
 	defer cancel()
 	preference := t.layout.Preference(t.partition)
 	out := Explanation{
-		Partition: t.partition, Token: t.key.Token, Ring: t.layout.Version(), Bucket: t.bucket,
+		Partition: t.partition, Token: t.key.Token, Ring: t.layout.Version(), Bucket: t.bucket, Owners: t.n,
 	}
 	for _, id := range preference {
 		out.Preference = append(out.Preference, t.receipt(id).Node)

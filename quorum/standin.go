@@ -16,8 +16,8 @@ import (
 
 // Stand-ins take the place of owners that are down, if a request allows it (DeCandia et al.,
 // section 4.6). They are the next usable nodes of the preference list after the owners, one for
-// each owner that is down, and in the same region. What a stand-in keeps is a hint for that owner: it is handed over when
-// the owner is back, and is no replica of the key until then.
+// each owner that is down, and in the same region. What a stand-in keeps is a hint for that owner:
+// it is handed over when the owner is back, and is no replica of the key until then.
 
 // maxStandinCalls bounds the calls to stand-ins in one attempt of a read, including those that
 // fail.

@@ -65,7 +65,7 @@ func (l *Layout) Encode() []byte { return bytes.Clone(l.encoded) }
 
 func (l *Layout) encode() []byte {
 	size := headBytes + MaxName + changeBytes + hashBytes
-	size += len(l.members)*(memberBytes+2*MaxName) + tableDepth*l.partitions*len(l.regions)
+	size += len(l.members)*(memberBytes+2*MaxName) + tableDepth*l.partitions*len(l.placements)
 	size += settingsBytes + len(l.settings.encoded) + l.settings.partsSize()
 
 	b := make([]byte, 0, size)
@@ -93,8 +93,8 @@ func (l *placement) append(b []byte) []byte {
 			b = appendText(b, m.Region)
 		}
 	}
-	for i := range l.regions {
-		b = l.regions[i].appendTable(b)
+	for i := range l.placements {
+		b = l.placements[i].appendTable(b)
 	}
 	return b
 }
@@ -220,7 +220,7 @@ func (l *placement) reusePreferences(o *placement) {
 		return
 	}
 	sameTable := func(a, b regionPlacement) bool { return slices.Equal(a.table.owner, b.table.owner) }
-	if slices.EqualFunc(l.regions, o.regions, sameTable) {
+	if slices.EqualFunc(l.placements, o.placements, sameTable) {
 		l.preference = o.preference
 	}
 }
@@ -240,8 +240,8 @@ func (l *placement) read(r *reader, count, partitions int) error {
 	if err := l.setMembers(members, partitions); err != nil {
 		return err
 	}
-	for i := range l.regions {
-		if err := l.regions[i].readTable(r, partitions); err != nil {
+	for i := range l.placements {
+		if err := l.placements[i].readTable(r, partitions); err != nil {
 			return err
 		}
 	}

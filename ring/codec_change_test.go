@@ -95,10 +95,10 @@ func TestEarlierPlacementStaysValid(t *testing.T) {
 		t.Fatal(err)
 	}
 	alone := earlier.index[members[6].ID]
-	earlier.regions[0].table.depth = 7
+	earlier.placements[0].table.depth = 7
 	for p := range 16 {
 		for k := range 7 {
-			earlier.regions[0].table.owner = append(earlier.regions[0].table.owner, int16((alone+k*(p%6+1))%7))
+			earlier.placements[0].table.owner = append(earlier.placements[0].table.owner, int16((alone+k*(p%6+1))%7))
 		}
 	}
 	earlier.derive()

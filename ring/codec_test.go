@@ -87,8 +87,8 @@ func TestHashChangesWithAnyField(t *testing.T) {
 		t.Fatal(err)
 	}
 	swapped := *base
-	swapped.regions[0].table = table{base.regions[0].table.depth, slices.Clone(base.regions[0].table.owner)}
-	swapped.regions[0].table.owner[0], swapped.regions[0].table.owner[1] = swapped.regions[0].table.owner[1], swapped.regions[0].table.owner[0]
+	swapped.placements[0].table = table{base.placements[0].table.depth, slices.Clone(base.placements[0].table.owner)}
+	swapped.placements[0].table.owner[0], swapped.placements[0].table.owner[1] = swapped.placements[0].table.owner[1], swapped.placements[0].table.owner[0]
 	swapped.derive()
 	seen := map[uint64]string{base.Hash(): "base"}
 	for what, l := range map[string]*Layout{
@@ -133,7 +133,7 @@ func TestDecodeRefuses(t *testing.T) {
 	unsorted := slices.Concat(whole[:first], whole[second:second+(second-first)],
 		whole[first:second],
 		whole[second+(second-first):])
-	row := l.regions[0].table.row(0)
+	row := l.placements[0].table.row(0)
 	tests := map[string]struct {
 		b    []byte
 		want string

@@ -54,8 +54,8 @@ type Layout struct {
 type placement struct {
 	members    []Member // by id
 	index      map[NodeID]int
-	regions    []regionPlacement // in the order of summaries
-	summaries  []Region
+	regions    []Region
+	placements []regionPlacement // in the order of regions
 	preference [][]NodeID
 }
 
@@ -233,8 +233,8 @@ func (l *Layout) Preference(partition int) []NodeID { return l.preference[partit
 // them until the change is over. See Pending for the new ones.
 func (l *placement) Owners(partition, n int) []NodeID {
 	count := 0
-	for i := range l.summaries {
-		count += min(n, l.summaries[i].Members)
+	for i := range l.regions {
+		count += min(n, l.regions[i].Members)
 	}
 	return l.preference[partition][:count:count]
 }

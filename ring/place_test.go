@@ -399,9 +399,9 @@ func TestBalanceOfEveryN(t *testing.T) {
 // spansMostZones reports whether the owners of each partition are in as many zones as possible.
 func (l *placement) spansMostZones() bool {
 	zone, zones := zonesOf(l.members)
-	first := min(l.regions[0].table.depth, zones)
-	for i := 0; i < len(l.regions[0].table.owner); i += l.regions[0].table.depth {
-		if countZones(l.regions[0].table.owner[i:i+first], zone) < first {
+	first := min(l.placements[0].table.depth, zones)
+	for i := 0; i < len(l.placements[0].table.owner); i += l.placements[0].table.depth {
+		if countZones(l.placements[0].table.owner[i:i+first], zone) < first {
 			return false
 		}
 	}

@@ -31,32 +31,32 @@ type regionPlacement struct {
 
 // setRegions groups the members by region. It leaves the tables empty.
 func (l *placement) setRegions() error {
-	l.summaries = nil
+	l.regions = nil
 	for _, m := range l.members {
-		i := slices.IndexFunc(l.summaries, func(r Region) bool { return r.Name == m.Region })
+		i := slices.IndexFunc(l.regions, func(r Region) bool { return r.Name == m.Region })
 		if i < 0 {
-			i = len(l.summaries)
-			l.summaries = append(l.summaries, Region{Name: m.Region, ReadReplica: m.ReadReplica})
+			i = len(l.regions)
+			l.regions = append(l.regions, Region{Name: m.Region, ReadReplica: m.ReadReplica})
 		}
-		if l.summaries[i].ReadReplica != m.ReadReplica {
+		if l.regions[i].ReadReplica != m.ReadReplica {
 			return fmt.Errorf("the members of region %q have different roles", m.Region)
 		}
-		l.summaries[i].Members++
+		l.regions[i].Members++
 	}
-	slices.SortFunc(l.summaries, compareRegions)
-	if len(l.summaries) > MaxRegions {
-		return fmt.Errorf("%d regions: want at most %d", len(l.summaries), MaxRegions)
+	slices.SortFunc(l.regions, compareRegions)
+	if len(l.regions) > MaxRegions {
+		return fmt.Errorf("%d regions: want at most %d", len(l.regions), MaxRegions)
 	}
-	if l.summaries[0].ReadReplica {
+	if l.regions[0].ReadReplica {
 		return fmt.Errorf("all regions are read replicas: want at least one primary region")
 	}
 
-	l.regions = make([]regionPlacement, len(l.summaries))
-	for i, summary := range l.summaries {
-		l.regions[i].name = summary.Name
+	l.placements = make([]regionPlacement, len(l.regions))
+	for i, region := range l.regions {
+		l.placements[i].name = region.Name
 		for _, m := range l.members {
-			if m.Region == summary.Name {
-				l.regions[i].members = append(l.regions[i].members, m)
+			if m.Region == region.Name {
+				l.placements[i].members = append(l.placements[i].members, m)
 			}
 		}
 	}
@@ -77,8 +77,8 @@ func compareRegions(a, b Region) int {
 // place computes the table of each region, moving as few slots as possible compared to before,
 // which may be nil.
 func (l *placement) place(partitions int, before *placement) {
-	for i := range l.regions {
-		r := &l.regions[i]
+	for i := range l.placements {
+		r := &l.placements[i]
 		r.table = place(partitions, r.members, before.tableFor(r))
 	}
 }
@@ -89,11 +89,11 @@ func (l *placement) tableFor(next *regionPlacement) *table {
 	if l == nil {
 		return nil
 	}
-	at := slices.IndexFunc(l.regions, func(r regionPlacement) bool { return r.name == next.name })
+	at := slices.IndexFunc(l.placements, func(r regionPlacement) bool { return r.name == next.name })
 	if at < 0 {
 		return nil
 	}
-	before := &l.regions[at]
+	before := &l.placements[at]
 	indexes := make([]int16, len(before.members))
 	for i, m := range before.members {
 		indexes[i] = hole
@@ -111,8 +111,8 @@ func (l *placement) tableFor(next *regionPlacement) *table {
 // preferenceLists merges the preference lists of the regions by taking one member of each in turn.
 // So for every n, a prefix of the result consists of the first n members of each region.
 func (l *placement) preferenceLists(partitions int) [][]NodeID {
-	byRegion := make([][][]NodeID, len(l.regions))
-	for i, r := range l.regions {
+	byRegion := make([][][]NodeID, len(l.placements))
+	for i, r := range l.placements {
 		byRegion[i] = preferences(partitions, r.members, r.table)
 	}
 	if len(byRegion) == 1 {
@@ -135,14 +135,14 @@ func (l *placement) preferenceLists(partitions int) [][]NodeID {
 
 // Regions lists the regions of the Members: first the primary regions, of which there is at least
 // one, then the read replicas, each by name. The caller must not modify the slice.
-func (l *placement) Regions() []Region { return l.summaries }
+func (l *placement) Regions() []Region { return l.regions }
 
 // PendingRegions is Regions after the change under way, or nil if there is none.
 func (l *Layout) PendingRegions() []Region {
 	if l.change.next == nil {
 		return nil
 	}
-	return l.change.next.summaries
+	return l.change.next.regions
 }
 
 // FindRegion returns the region with a name.
@@ -179,6 +179,32 @@ func (l *Layout) RegionOf(id NodeID) string {
 	return m.Region
 }
 
+// CountInRegion returns for how many Members of a region holds is true, and how many it has.
+func (l *Layout) CountInRegion(region string, holds func(NodeID) bool) (count, members int) {
+	for _, m := range l.members {
+		if m.Region != region {
+			continue
+		}
+		members++
+		if holds(m.ID) {
+			count++
+		}
+	}
+	return count, members
+}
+
+// RegionsShrunkBelow lists the regions, as they will be, that the change under way shrinks to fewer
+// than n members. With n replicas, their quorums before and after the change might not overlap.
+func (l *Layout) RegionsShrunkBelow(n int) (regions []Region) {
+	for _, after := range l.PendingRegions() {
+		before, _ := FindRegion(l.regions, after.Name)
+		if after.Members < min(n, before.Members) {
+			regions = append(regions, after)
+		}
+	}
+	return regions
+}
+
 // InRegion returns those of the nodes that are in a region, in the same order. The caller must not
 // modify the slice.
 func (l *Layout) InRegion(nodes []NodeID, region string) []NodeID {
@@ -194,7 +220,7 @@ func (l *Layout) InRegion(nodes []NodeID, region string) []NodeID {
 // must count in each of them. The caller must not modify the lists.
 func (l *Layout) PrimaryOwners(partition, n int) [][]NodeID {
 	var out [][]NodeID
-	for _, r := range l.summaries {
+	for _, r := range l.regions {
 		if !r.ReadReplica {
 			out = append(out, l.InRegion(l.Owners(partition, n), r.Name))
 		}
@@ -227,10 +253,11 @@ func (l *Layout) NeedsCatchUp() bool {
 	if l.change.next == nil {
 		return false
 	}
-	for _, before := range l.summaries {
-		after, stays := FindRegion(l.change.next.summaries, before.Name)
+	for _, before := range l.regions {
+		after, stays := FindRegion(l.change.next.regions, before.Name)
+		wasPrimary := !before.ReadReplica
 		willBePrimary := stays && !after.ReadReplica
-		if willBePrimary == before.ReadReplica {
+		if wasPrimary != willBePrimary {
 			return true
 		}
 	}

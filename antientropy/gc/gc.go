@@ -256,9 +256,10 @@ func (p *Collector) ringChange(layout *ring.Layout) string {
 
 // unreachable reports whether all members of a region are dead.
 func (p *Collector) unreachable(layout *ring.Layout, region string) bool {
-	return !slices.ContainsFunc(layout.Members(), func(m ring.Member) bool {
-		return m.Region == region && (m.ID == p.self || p.config.Membership.Alive(m.ID))
+	alive, _ := layout.CountInRegion(region, func(id ring.NodeID) bool {
+		return id == p.self || p.config.Membership.Alive(id)
 	})
+	return alive == 0
 }
 
 // deadOwner returns why nothing of a group can be collected now, or "" if every owner is alive.

@@ -274,16 +274,9 @@ func (m *Monitor) counted(layout *ring.Layout, region string) []*peer {
 
 // hasMajority reports whether a majority of the members of a region is alive.
 func (m *Monitor) hasMajority(layout *ring.Layout, region string) bool {
-	members, alive := 0, 0
-	for _, member := range layout.Members() {
-		if member.Region != region {
-			continue
-		}
-		members++
-		if member.ID == m.self || m.config.Membership.Alive(member.ID) {
-			alive++
-		}
-	}
+	alive, members := layout.CountInRegion(region, func(id ring.NodeID) bool {
+		return id == m.self || m.config.Membership.Alive(id)
+	})
 	return alive > members/2
 }
 

@@ -137,5 +137,5 @@ func (r regions) replicasText() string {
 		replicas := min(api.DefaultBucket.N, region.Members)
 		parts = append(parts, humanize.Plural(replicas, "replica")+" in "+region.Name)
 	}
-	return strings.Join(parts, " and ")
+	return humanize.AndList(parts)
 }

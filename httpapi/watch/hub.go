@@ -29,7 +29,7 @@ const (
 var (
 	ErrTooMany = fmt.Errorf("%d buckets are watched on this node, its limit", MaxBuckets)
 	ErrDeaf    = errors.New("too few owners of the bucket's keys say what changes")
-	ErrFenced  = errors.New("this node is fenced, and hears of no more changes")
+	ErrFenced  = errors.New("this node is fenced, and receives no more changes")
 	ErrClosed  = errors.New("this node is shutting down")
 )
 
@@ -206,12 +206,12 @@ func (h *Hub) checkTopics(layout *ring.Layout, now time.Time) {
 			h.resets.Add(1)
 			t.reset()
 		}
-		t.check(h.readers(layout, subject), now)
+		t.check(h.readSets(layout, subject), now)
 	}
 }
 
-func (h *Hub) readers(layout *ring.Layout, s subject) readers {
-	return readers{layout: layout, replicas: h.config.Replicas(s.bucket), scope: s.scope, region: h.config.Region()}
+func (h *Hub) readSets(layout *ring.Layout, s subject) readSets {
+	return readSets{layout: layout, replicas: h.config.Replicas(s.bucket), scope: s.scope, region: h.config.Region()}
 }
 
 // take passes an answer on to the watchers, and reports whether there was anything in it.
@@ -237,11 +237,11 @@ func (h *Hub) take(id ring.NodeID, q *question, a answer, sent time.Time) (chang
 		if !n.known {
 			s.gap = time.Now()
 		}
-		readers := h.readers(layout, subject)
+		readSets := h.readSets(layout, subject)
 		switch {
 		case !t.started():
-			t.start(readers)
-		case !n.known && !t.covers(readers, before, id):
+			t.start(readSets)
+		case !n.known && !t.covers(readSets, before, id):
 			h.resets.Add(1)
 			t.reset()
 		}

@@ -16,34 +16,34 @@ const (
 	WriteRegion               // the owners in the region that takes this node's local writes
 )
 
-// readers are the replicas from which the watchers of a topic read, under one layout.
-type readers struct {
+// readSets are the replicas from which the watchers of a topic read, under one layout.
+type readSets struct {
 	layout   *ring.Layout // nil = none is known
 	replicas int          // the bucket's n
 	scope    Scope
 	region   string // of this node
 }
 
-// all reports whether holds is true for every set of owners of which a read needs a majority. In the
+// everySet reports whether holds is true for every set of owners of which a read needs a majority. In the
 // last phase of a ring change, reads also need the pending owners, with their future roles.
-func (r readers) all(holds func(owners []ring.NodeID) bool) bool {
+func (r readSets) everySet(holds func(owners []ring.NodeID) bool) bool {
 	l := r.layout
 	if l == nil {
 		return false
 	}
 	for p := range l.Partitions() {
-		if !r.allOf(l.Owners(p, r.replicas), l.Regions(), holds) {
+		if !r.everySetOf(l.Owners(p, r.replicas), l.Regions(), holds) {
 			return false
 		}
-		if l.Phase() == ring.Joint && !r.allOf(l.Pending(p, r.replicas), l.PendingRegions(), holds) {
+		if l.Phase() == ring.Joint && !r.everySetOf(l.Pending(p, r.replicas), l.PendingRegions(), holds) {
 			return false
 		}
 	}
 	return true
 }
 
-// allOf is all for the owners of one partition.
-func (r readers) allOf(owners []ring.NodeID, regions []ring.Region, holds func([]ring.NodeID) bool) bool {
+// everySetOf is everySet for the owners of one partition.
+func (r readSets) everySetOf(owners []ring.NodeID, regions []ring.Region, holds func([]ring.NodeID) bool) bool {
 	switch {
 	case len(regions) == 1:
 		return holds(owners)
@@ -68,8 +68,8 @@ func (r readers) allOf(owners []ring.NodeID, regions []ring.Region, holds func([
 
 // enough reports whether every read of the watchers asks an owner that is heard. The last of those to
 // receive a write then reports it at a time when every read shows it.
-func (r readers) enough(isHeard func(ring.NodeID) bool) bool {
-	return r.all(func(owners []ring.NodeID) bool { return meetsEveryMajority(owners, isHeard) })
+func (r readSets) enough(isHeard func(ring.NodeID) bool) bool {
+	return r.everySet(func(owners []ring.NodeID) bool { return meetsEveryMajority(owners, isHeard) })
 }
 
 func meetsEveryMajority(owners []ring.NodeID, isHeard func(ring.NodeID) bool) bool {

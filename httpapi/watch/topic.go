@@ -59,7 +59,7 @@ func (t *topic) started() bool {
 }
 
 // start lets the watchers begin once enough owners are heard.
-func (t *topic) start(r readers) {
+func (t *topic) start(r readSets) {
 	if !r.enough(func(id ring.NodeID) bool {
 		s := t.sources[id]
 		return s != nil && s.id != 0
@@ -75,7 +75,7 @@ func (t *topic) start(r readers) {
 }
 
 // check notes whether enough owners are heard at present. It is done once a second.
-func (t *topic) check(r readers, now time.Time) {
+func (t *topic) check(r readSets, now time.Time) {
 	if now.Sub(t.fresh) < time.Second || !t.started() {
 		return
 	}
@@ -89,12 +89,12 @@ func (t *topic) check(r readers, now time.Time) {
 
 // covers reports whether what one node did after a time, and has forgotten, was heard from others:
 // wherever reads ask that node, enough other owners were heard all that time.
-func (t *topic) covers(r readers, after time.Time, forgetful ring.NodeID) bool {
+func (t *topic) covers(r readSets, after time.Time, forgetful ring.NodeID) bool {
 	wasHeard := func(id ring.NodeID) bool {
 		s := t.sources[id]
 		return id != forgetful && s != nil && !s.gap.After(after)
 	}
-	return r.all(func(owners []ring.NodeID) bool {
+	return r.everySet(func(owners []ring.NodeID) bool {
 		return !slices.Contains(owners, forgetful) || meetsEveryMajority(owners, wasHeard)
 	})
 }

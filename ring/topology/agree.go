@@ -77,7 +77,7 @@ func (m *Manager) agree(ctx context.Context, now, next *ring.Layout, why string)
 		// Retry the step on top of the new settings, unless a change was planned for the old ones.
 		_, planned := m.config.Requests.Replicas(now)
 		most, used := m.config.Requests.Replicas(l)
-		if next.Phase() != ring.Stable && (!slices.Equal(used, planned) || len(tooSmall(next, most)) > 0) {
+		if next.Phase() != ring.Stable && (!slices.Equal(used, planned) || len(next.RegionsShrunkBelow(most)) > 0) {
 			return err
 		}
 		now, next = l, next.WithSettingsOf(l)

@@ -89,9 +89,9 @@ type Config struct {
 
 	// Fenced reports whether a forced failover has left this node out; nil = no.
 	Fenced func() bool
-	// QuorumBuckets lists, by name, the buckets whose settings count the replicas of all primary
+	// CrossRegionBuckets lists, by name, the buckets whose settings count the replicas of all primary
 	// regions. A plan that adds a primary region names them. nil = none.
-	QuorumBuckets func(ctx context.Context) []string
+	CrossRegionBuckets func(ctx context.Context) []string
 	// DataLoss identifies the event in which the store lost data or was rolled back, as detected at
 	// this start; "" = none. This node's acceptor may then have lost promises.
 	DataLoss string

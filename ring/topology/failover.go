@@ -89,7 +89,7 @@ type failover struct {
 func (f *failover) begin(nonce uint32) (*ring.Layout, error) {
 	next, err := f.from.ForceFailover(f.survivors, nonce)
 	if err != nil {
-		return nil, fail(Conflict, "this ring cannot be made").because(err)
+		return nil, fail(Conflict, "cannot build the layout of the failover").because(err)
 	}
 	return next, nil
 }
@@ -109,6 +109,8 @@ func (s *situation) chooseSurvivors(promote string) (*failover, error) {
 		return nil, fail(Conflict, "this node would be fenced with its region: ask a member of region %s", promote)
 	case len(gone) == 0:
 		return nil, fail(Conflict, "no region is gone, a majority of each one answers: promote region %s without force, which loses nothing", promote)
+	case needsNoFailover(s.layout, gone):
+		return nil, fail(Conflict, "no primary region is gone, so no failover is needed: remove the read replica with rondo region remove %s, which loses nothing", gone[0])
 	}
 	f := &failover{from: s.layout}
 	for _, member := range s.layout.Members() {
@@ -124,12 +126,12 @@ func (s *situation) chooseSurvivors(promote string) (*failover, error) {
 func (s *situation) failoverObstacles(f *failover) (reasons []string) {
 	for _, member := range s.layout.Members() {
 		if _, answers := s.answering[member.ID]; !answers && s.node(member.ID).Alive {
-			reasons = append(reasons, fmt.Sprintf("%s does not answer, and is not known to be dead yet: try again in some seconds", member.Name))
+			reasons = append(reasons, fmt.Sprintf("%s does not answer, and is not known to be dead yet: try again in a few seconds", member.Name))
 		}
 	}
 	for _, member := range f.survivors {
 		if r := s.answering[member.ID]; r.Epoch != s.layout.Epoch() || r.Revision != s.layout.Revision() {
-			reasons = append(reasons, fmt.Sprintf("%s knows another revision of the ring than this node: try again in a moment", member.Name))
+			reasons = append(reasons, fmt.Sprintf("%s has a different ring revision from this node: try again in a moment", member.Name))
 		}
 	}
 	return reasons

@@ -212,8 +212,8 @@ func (m *Manager) plan(
 	s.unsynced = m.unsyncedAll(ctx, v)
 	asking.Wait()
 	s.sizes = m.groupSizes(ctx, v) // last, because it is expensive for them
-	if addsPrimary(next) && m.config.QuorumBuckets != nil {
-		s.quorumBuckets = m.config.QuorumBuckets(ctx)
+	if addsPrimary(next) && m.config.CrossRegionBuckets != nil {
+		s.crossRegionBuckets = m.config.CrossRegionBuckets(ctx)
 	}
 	p, next, err = s.plan(c)
 	return p, v.layout, next, err

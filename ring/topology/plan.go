@@ -23,8 +23,8 @@ type situation struct {
 	// new nodes, and members to be given up as dead, that answer at their replica port; nil =
 	// nobody was asked
 	answering map[ring.NodeID]report
-	// see Config.QuorumBuckets; only set if the change adds a primary region
-	quorumBuckets []string
+	// see Config.CrossRegionBuckets; only set if the change adds a primary region
+	crossRegionBuckets []string
 }
 
 // resolvedChange is a change with node names resolved to members.
@@ -52,7 +52,7 @@ func (s *situation) plan(c api.RingChange) (*api.RingPlan, *ring.Layout, error) 
 	if err != nil {
 		return nil, nil, fail(Conflict, "this ring cannot be made").because(err)
 	}
-	for _, region := range tooSmall(next, s.most) {
+	for _, region := range next.RegionsShrunkBelow(s.most) {
 		e.refuse("%s would stay%s, and there are buckets with n=%d: add %s first, or replace instead of removing", count(region.Members, "member"), inRegion(next, region.Name), s.most, count(s.most-region.Members, "node"))
 	}
 	if at := s.lossRisk(next); at != "" && !c.AcceptLoss && !next.Forced() {

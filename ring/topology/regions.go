@@ -121,35 +121,27 @@ func (v *view) failoverAdvice() string {
 	if len(gone) == 0 || !v.layout.IsMember(v.self) || slices.Contains(gone, own) {
 		return ""
 	}
+	if needsNoFailover(v.layout, gone) {
+		return fmt.Sprintf("; if region %s is permanently gone, see rondo region remove %s", list(gone), gone[0])
+	}
 	return fmt.Sprintf("; if region %s is permanently gone, see rondo region promote %s --force", list(gone), own)
+}
+
+// needsNoFailover reports whether the regions that are gone are all read replicas, which the voters can
+// remove without loss. During a ring change, one of them may be about to become the primary region.
+func needsNoFailover(l *ring.Layout, gone []string) bool {
+	isPrimaryAndGone := func(r ring.Region) bool { return !r.ReadReplica && slices.Contains(gone, r.Name) }
+	return !slices.ContainsFunc(l.Regions(), isPrimaryAndGone) && !slices.ContainsFunc(l.PendingRegions(), isPrimaryAndGone)
 }
 
 // regionsWithoutMajority lists the regions in which at most half of the members are up.
 func regionsWithoutMajority(l *ring.Layout, isUp func(ring.NodeID) bool) (names []string) {
 	for _, region := range l.Regions() {
-		up := 0
-		for _, m := range l.Members() {
-			if m.Region == region.Name && isUp(m.ID) {
-				up++
-			}
-		}
-		if 2*up <= region.Members {
+		if up, members := l.CountInRegion(region.Name, isUp); 2*up <= members {
 			names = append(names, region.Name)
 		}
 	}
 	return names
-}
-
-// tooSmall lists the regions, as they are after a change, that it shrinks below n members. Their
-// quorums before and after the change might not overlap.
-func tooSmall(next *ring.Layout, n int) (regions []ring.Region) {
-	for _, after := range next.PendingRegions() {
-		before, _ := ring.FindRegion(next.Regions(), after.Name)
-		if after.Members < min(n, before.Members) {
-			regions = append(regions, after)
-		}
-	}
-	return regions
 }
 
 // addsPrimary reports whether a change results in several primary regions, and more than before.
@@ -169,13 +161,13 @@ func addsPrimary(next *ring.Layout) bool {
 func (s *situation) regionRisks(next *ring.Layout) (risks []string) {
 	if addsPrimary(next) {
 		risk := "requests with the level quorum, which is the default, will wait for another region, and so will linearizable buckets"
-		if names := s.quorumBuckets; len(names) > 0 {
+		if names := s.crossRegionBuckets; len(names) > 0 {
 			if len(names) > maxNamedBuckets {
 				names = append(names[:maxNamedBuckets:maxNamedBuckets], fmt.Sprintf("%d more", len(names)-maxNamedBuckets))
 			}
 			risk += " (affected buckets: " + list(names) + ")"
 		}
-		risks = append(risks, risk+": set r and w to local where that is not wanted")
+		risks = append(risks, risk+": to keep the latency of a bucket that is not linearizable, run rondo buckets set NAME --consistency local")
 	}
 	for _, after := range next.PendingRegions() {
 		before, existed := ring.FindRegion(next.Regions(), after.Name)

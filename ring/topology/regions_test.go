@@ -38,26 +38,28 @@ func TestPlansOfRegions(t *testing.T) {
 		change api.RingChange
 		want   string // in the error or the refusals, or else the regions after the change
 	}{
-		"add":                     {primary, nil, api.RingChange{Regions: regions{"ap": {Add: true}}}, "[{ap false 3} {eu false 3} {us false 3}]"},
-		"add a read replica":      {primary, nil, api.RingChange{Regions: regions{"ap": {Add: true, Role: replica}}}, "[{eu false 3} {us false 3} {ap true 3}]"},
-		"add without nodes":       {primary, nil, api.RingChange{Regions: regions{"sa": {Add: true}}}, "no new node is running in region sa"},
-		"add again":               {primary, nil, api.RingChange{Regions: regions{"us": {Add: true}}}, "exists already"},
-		"add one node of it":      {primary, nil, api.RingChange{Add: []string{"n7"}}, "rondo region add ap"},
-		"replace across regions":  {primary, []int{4}, api.RingChange{Replace: []api.Replacement{{Old: "n4", New: "n7"}}}, "start it with --region us"},
-		"remove":                  {primary, nil, api.RingChange{Regions: regions{"eu": {Remove: true}}}, "[{us false 3}]"},
-		"remove the only primary": {replica, nil, api.RingChange{Regions: regions{"eu": {Remove: true}}}, "no primary region would be left"},
-		"remove a dead primary":   {primary, []int{4, 5, 6}, api.RingChange{Regions: regions{"us": {Remove: true}}}, "accept the loss"},
-		"remove a dead replica":   {replica, []int{4, 5, 6}, api.RingChange{Regions: regions{"us": {Remove: true}}}, "[{eu false 3}]"},
-		"shrink below n":          {primary, nil, api.RingChange{Remove: []string{"n4"}}, "2 members would stay in region us"},
-		"two of three owners":     {primary, []int{4, 5}, api.RingChange{Remove: []string{"n4", "n5"}}, "more than half of their owners in a primary region"},
-		"set a role":              {replica, nil, api.RingChange{Regions: regions{"us": {Role: primary}}}, "[{eu false 3} {us false 3}]"},
-		"set the same role":       {replica, nil, api.RingChange{Regions: regions{"us": {Role: replica}}}, "changes nothing"},
-		"unknown role":            {replica, nil, api.RingChange{Regions: regions{"us": {Role: "leader"}}}, "use primary or replica"},
-		"remove with a role":      {replica, nil, api.RingChange{Regions: regions{"us": {Remove: true, Role: replica}}}, "either add it"},
-		"promote":                 {replica, nil, api.RingChange{Promote: "us"}, "[{us false 3} {eu true 3}]"},
-		"promote and remove":      {replica, nil, api.RingChange{Promote: "us", Regions: regions{"eu": {Remove: true}}}, "[{us false 3}]"},
-		"promote an unknown one":  {replica, nil, api.RingChange{Promote: "ap"}, "the cluster has eu and us"},
-		"promote beside the dead": {replica, []int{2}, api.RingChange{Promote: "us"}, "n2 is dead"},
+		"add":                         {primary, nil, api.RingChange{Regions: regions{"ap": {Add: true}}}, "[{ap false 3} {eu false 3} {us false 3}]"},
+		"add a read replica":          {primary, nil, api.RingChange{Regions: regions{"ap": {Add: true, Role: replica}}}, "[{eu false 3} {us false 3} {ap true 3}]"},
+		"add without nodes":           {primary, nil, api.RingChange{Regions: regions{"sa": {Add: true}}}, "no new node is running in region sa"},
+		"add again":                   {primary, nil, api.RingChange{Regions: regions{"us": {Add: true}}}, "exists already"},
+		"add one node of it":          {primary, nil, api.RingChange{Add: []string{"n7"}}, "rondo region add ap"},
+		"replace across regions":      {primary, []int{4}, api.RingChange{Replace: []api.Replacement{{Old: "n4", New: "n7"}}}, "start it with --region us"},
+		"remove":                      {primary, nil, api.RingChange{Regions: regions{"eu": {Remove: true}}}, "[{us false 3}]"},
+		"remove the only primary":     {replica, nil, api.RingChange{Regions: regions{"eu": {Remove: true}}}, "no primary region would be left"},
+		"remove a dead primary":       {primary, []int{4, 5, 6}, api.RingChange{Regions: regions{"us": {Remove: true}}}, "accept the loss"},
+		"remove a dead replica":       {replica, []int{4, 5, 6}, api.RingChange{Regions: regions{"us": {Remove: true}}}, "[{eu false 3}]"},
+		"shrink below n":              {primary, nil, api.RingChange{Remove: []string{"n4"}}, "2 members would stay in region us"},
+		"two of three owners":         {primary, []int{4, 5}, api.RingChange{Remove: []string{"n4", "n5"}}, "more than half of their owners in a primary region"},
+		"set a role":                  {replica, nil, api.RingChange{Regions: regions{"us": {Role: primary}}}, "[{eu false 3} {us false 3}]"},
+		"set the same role":           {replica, nil, api.RingChange{Regions: regions{"us": {Role: replica}}}, "changes nothing"},
+		"unknown role":                {replica, nil, api.RingChange{Regions: regions{"us": {Role: "leader"}}}, "use primary or replica"},
+		"remove with a role":          {replica, nil, api.RingChange{Regions: regions{"us": {Remove: true, Role: replica}}}, "either add it"},
+		"promote":                     {replica, nil, api.RingChange{Promote: "us"}, "[{us false 3} {eu true 3}]"},
+		"promote and remove":          {replica, nil, api.RingChange{Promote: "us", Regions: regions{"eu": {Remove: true}}}, "[{us false 3}]"},
+		"promote an unknown one":      {replica, nil, api.RingChange{Promote: "ap"}, "the cluster has eu and us"},
+		"add while a replica is gone": {replica, []int{4, 5, 6}, api.RingChange{Regions: regions{"ap": {Add: true}}}, "see rondo region remove us"},
+		"add while a primary is gone": {primary, []int{4, 5, 6}, api.RingChange{Regions: regions{"ap": {Add: true}}}, "see rondo region promote eu --force"},
+		"promote beside the dead":     {replica, []int{2}, api.RingChange{Promote: "us"}, "n2 is dead"},
 	} {
 		p, next, err := regionSituation(t, c.us, c.dead...).plan(c.change)
 		got := fmt.Sprint(err)
@@ -76,7 +78,7 @@ func TestPlansOfRegions(t *testing.T) {
 func TestPlanNamesBucketsThatBecomeSlow(t *testing.T) {
 	for role, named := range map[api.RegionRole]bool{api.RolePrimary: true, api.RoleReplica: false} {
 		s := regionSituation(t, api.RoleReplica)
-		s.quorumBuckets = []string{"carts", "locks"}
+		s.crossRegionBuckets = []string{"carts", "locks"}
 		p, _, err := s.plan(api.RingChange{Regions: map[string]api.RegionChange{"ap": {Add: true, Role: role}}})
 		if err != nil {
 			t.Fatal(err)
@@ -133,5 +135,13 @@ func TestSurvivorsOfAForcedFailover(t *testing.T) {
 		if got := strings.Join(primaries, " "); got != c.want || len(primaries) != len(f.survivors) {
 			t.Errorf("%s: got %v, want %s", name, f.survivors, c.want)
 		}
+	}
+}
+
+func TestNoFailoverForALostReadReplica(t *testing.T) {
+	s := regionSituation(t, api.RoleReplica, 4, 5, 6)
+	s.answering = map[ring.NodeID]report{testID(1): {}, testID(2): {}, testID(3): {}}
+	if _, err := s.chooseSurvivors("eu"); err == nil || !strings.Contains(err.Error(), "rondo region remove us") {
+		t.Errorf("got %v, want the advice to remove us", err)
 	}
 }

@@ -29,6 +29,8 @@ func (r *roles) waitReasons(v *view, trouble map[ring.NodeID]string) []string {
 		stuck := v.minority(r.layout) != ""
 		return v.groupByReason(dead, func(n Node) string {
 			switch {
+			case stuck && r.layout.Forced():
+				return "dead; to be brought back, because a forced failover cannot be cancelled"
 			case stuck: // no majority to agree on anything
 				return "dead; to be brought back, or the change cancelled when a majority of the " +
 					"members is up"
