@@ -11,11 +11,12 @@ import (
 // A forced failover begins a new epoch of the ring without some members (see ring.Epoch). They may
 // still be running, or come back with their disks. The survivors treat them like nodes of another
 // ring. A node that was left out keeps its old layout, so that its data can still be read. Once it
-// has seen the new layout it is fenced: it takes no more writes, even after a restart.
+// has seen the new layout it is fenced: it takes no more writes, and
+// serves only reads that salvage its data, even after a restart.
 
 var errFenced = errors.New("a forced failover has left this node out of the cluster")
 
-const fencedReason = "this node is fenced: a forced failover has left it out of the cluster, and it takes no writes; save what only it may have (rondo export --salvage), then empty its data directory and start it again"
+const fencedReason = "this node is fenced: a forced failover has left it out of the cluster, and it serves neither reads nor writes; save what only it may have (rondo export --salvage), then empty its data directory and start it again"
 
 // Fenced reports whether this node knows that a forced failover has left it out. It never blocks.
 func (m *Membership) Fenced() bool {

@@ -107,7 +107,7 @@ func (l *life) connect(peerListener net.Listener) (err error) {
 	l.coordinator, err = quorum.New(quorum.Config{
 		Local: l.store, Peers: l.client, Membership: l.members, Buckets: l.buckets,
 		Observer: metrics, Logger: l.log, Incarnation: l.store.Incarnation(),
-		WritesClosed: joined.ReadOnlyReason, Name: l.config.Name, Region: l.config.Region, Now: l.config.machine.now,
+		WritesClosed: joined.ReadOnlyReason, Fenced: joined.Fenced, Name: l.config.Name, Region: l.config.Region, Now: l.config.machine.now,
 		Replicating: func(to ring.NodeID) func(error) { return l.repairer.Lag().Sending(to) },
 		MaxValue:    int(l.config.MaxValue), Memory: inFlight, PromisesFrom: func() uint64 { return l.topology.PromisesFrom() },
 	})

@@ -27,6 +27,9 @@ type Config struct {
 	Incarnation vclock.Actor // of the local store: the actor of the dots made here
 	// why no writes are accepted at all, "" = they are; nil = always ""
 	WritesClosed func() string
+	// Fenced reports whether a forced failover has left this node out. Its data is then outdated for
+	// good, so it serves only reads that salvage it. nil = never.
+	Fenced func() bool
 	// this node's name in receipts while it is not a member of the ring; "" = its id
 	Name string
 	// this node's region while it is not a member of the ring

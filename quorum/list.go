@@ -70,6 +70,9 @@ func (c *Coordinator) list(ctx context.Context, bucket string, o ListOptions) (L
 		}
 		o.R = 1
 	}
+	if e := c.checkFenced(o.Salvage); e != nil {
+		return ListPage{}, e
+	}
 	w, e := c.newWalk(bucket, o)
 	if e != nil {
 		return ListPage{}, e

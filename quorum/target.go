@@ -71,6 +71,9 @@ func (c *Coordinator) readTarget(
 	if o.R == None {
 		return t, need, &Error{Code: CodeInvalid, Detail: "r must be at least 1"}
 	}
+	if e := c.checkFenced(o.salvage); e != nil {
+		return t, need, e
+	}
 	if t, e = c.target(key); e == nil {
 		t.readable(c.self)
 		t.sloppy = o.Sloppy.Or(t.bucket.Sloppy)
@@ -81,6 +84,14 @@ func (c *Coordinator) readTarget(
 		need, e = t.readNeeds(o.R)
 	}
 	return t, need, e
+}
+
+// checkFenced refuses a read on a fenced node, so that the client asks a node of the surviving cluster.
+func (c *Coordinator) checkFenced(salvage bool) *Error {
+	if salvage || c.config.Fenced == nil || !c.config.Fenced() {
+		return nil
+	}
+	return notReady(c.config.Membership)
 }
 
 // writeTarget returns where a write goes, and how many replicas it needs.

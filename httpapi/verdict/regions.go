@@ -13,7 +13,7 @@ import (
 // RondoReplicationLagHigh has the same limit.
 const highLagS = 60
 
-const fencedSentence = "Unavailable: this node is fenced: a forced failover has left it out of the cluster, and it takes no writes; ask a node of the surviving region."
+const fencedSentence = "Unavailable: this node is fenced: a forced failover has left it out of the cluster, and it serves neither reads nor writes; ask a node of the surviving region."
 
 // regions is what a verdict needs to know of a cluster's regions.
 type regions struct {
