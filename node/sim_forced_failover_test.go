@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -203,8 +204,9 @@ func (c failoverCase) checkFencing(a *apiTest, survivors []*simHost) {
 	a.wantAbsent("n4", "stranded", "all")
 	a.wantAbsent("n4", "deleted", "all")
 	a.want("gets n4 everywhere 20 r=all", "20 times v")
-	a.want("gets n1 stranded 20 r=local", "20 times v")
-	a.wantAbsent("n1", "after", "local")
+	if r := a.ok("n1", "GET", "kv/script?salvage=true&values=true", ""); strings.Count(r.Body, `"stranded`) != 20 || strings.Contains(r.Body, `"after`) {
+		a.t.Errorf("a fenced node has %s", r.Body)
+	}
 	if r := a.ok("n4", "GET", "buckets", ""); strings.Contains(r.Body, "stranded") || !strings.Contains(r.Body, "after") {
 		a.t.Errorf("the survivors have the buckets %s", r.Body)
 	}
@@ -237,6 +239,11 @@ func (a *apiTest) wantFenced(nodes ...string) {
 		for _, path := range []string{"kv/script/k?w=local", "kv/script/k?w=one", "kv/locks/lock"} {
 			if r := a.call(node, "PUT", path, "1"); r.Outcome != "not_applied" || !strings.Contains(r.Detail, "fenced") {
 				a.t.Errorf("PUT %s through %s: %s: %s", path, node, r.summary(), r.Detail)
+			}
+		}
+		for _, path := range []string{"kv/script/k?r=one", "kv/script/k?r=all", "kv/script", "kv/locks/lock"} {
+			if r := a.call(node, "GET", path, ""); r.Status != http.StatusServiceUnavailable || !strings.Contains(r.Detail, "fenced") {
+				a.t.Errorf("GET %s through %s: %s: %s", path, node, r.summary(), r.Detail)
 			}
 		}
 	}
@@ -328,5 +335,81 @@ func TestWaitingNodeJoinsAfterForcedFailover(t *testing.T) {
 		a.awaitMember("n7")
 		a.settle()
 		a.wantReady()
+	})
+}
+
+// The node that was asked for a failover loses its power during the agreement. The others either complete
+// the failover, or it never happens: the node's return changes nothing.
+func TestInterruptedForcedFailover(t *testing.T) {
+	const hop = 20 * time.Millisecond
+	for name, c := range map[string]struct {
+		hops          float64 // since it sent its first message
+		began, repeat bool
+	}{
+		"all have promised":           {hops: 1.5},
+		"only it has voted":           {hops: 2.5},
+		"only it has voted, repeated": {hops: 2.5, repeat: true},
+		"all have voted":              {hops: 3.5, began: true, repeat: true},
+		"only it has adopted":         {hops: 4.5, began: true, repeat: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withAPI(t, []string{"regions eu=1 us=3"}, func(t *testing.T, a *apiTest) {
+				a.change("region set us replica")
+				a.do("power eu", "wait 30s")
+				a.s.delayPeers("n2", hop)
+				asked := a.s.hosts[1].running()
+				var request sync.WaitGroup
+				request.Go(func() { a.call("n2", "POST", "cluster/ring", `{"promote":"us","force":true}`) })
+				a.awaitMeta(asked, "paxos/failover")
+				time.Sleep(time.Duration(c.hops * float64(hop)))
+				a.do("isolate n2", "power n2")
+				request.Wait()
+				a.do("wait 30s")
+				if began := a.s.hosts[2].running().members.Layout().Epoch() != 0; began != c.began {
+					t.Fatalf("the failover has begun: %t, want %t", began, c.began)
+				}
+
+				writer := "n1"
+				if c.repeat {
+					writer = "n3"
+					a.do("failover us")
+					a.awaitFailover(a.s.hosts[2:])
+				} else {
+					a.do("start n1", "wait 10s")
+				}
+				a.do("heal", "start n2", "wait 1m")
+				a.http.CloseIdleConnections()
+				a.ok(writer, "PUT", "kv/b/k", "1")
+				a.wantValue("n4", "kv/b/k", "1")
+			})
+		})
+	}
+}
+
+// awaitMeta waits until a node has stored a record.
+func (a *apiTest) awaitMeta(l *life, name string) {
+	a.t.Helper()
+	for range 20_000 {
+		record, err := l.store.GetMeta(name)
+		if err != nil {
+			a.t.Fatal(err)
+		}
+		if record != nil {
+			return
+		}
+		time.Sleep(time.Millisecond)
+	}
+	a.t.Fatalf("%s was not stored", name)
+}
+
+// The surviving region has lost a node too, so the failover has to copy data.
+func TestForcedFailoverIgnoresTheTransferLimit(t *testing.T) {
+	effort.Require(t, effort.Full)
+	withAPI(t, []string{"regions eu=1 us=4"}, func(_ *testing.T, a *apiTest) {
+		a.change("region set us replica")
+		a.want("puts n1 k 500 "+strings.Repeat("v", 1000), "500 times ok")
+		a.want("limit 1024", "agreed")
+		a.do("wait 1s", "power eu", "power n5", "wait 30s", "failover us")
+		a.awaitFailover(a.s.hosts[1:4])
 	})
 }

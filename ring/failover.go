@@ -11,12 +11,13 @@ import (
 // forced failover begins another epoch without their agreement, while the old one may continue on
 // the other side of a network partition. The first epoch is 0.
 //
-// The upper 32 bits count the forced failovers. The lower ones are random, so that two failovers
-// from the same layout begin different epochs.
+// The upper 16 bits count the forced failovers. The lower ones order the failovers from one epoch.
 type Epoch uint64
 
+const epochOrderBits = 48
+
 // Failovers returns the number of forced failovers that led to the epoch.
-func (e Epoch) Failovers() int { return int(e >> 32) }
+func (e Epoch) Failovers() int { return int(e >> epochOrderBits) }
 
 // lineage is where an epoch comes from. It is zero in the first one.
 type lineage struct {
@@ -47,9 +48,10 @@ func (l *Layout) Forced() bool { return l.change.forced }
 
 // ForceFailover returns the first layout of a new epoch: a change to the survivors, who must be
 // Members, in which all other members are lost and the loss of data is accepted. It replaces a
-// change that is under way. Nonce must be random.
-func (l *Layout) ForceFailover(survivors []Member, nonce uint32) (*Layout, error) {
-	if l.Revision() > math.MaxUint64-2*failoverGap || l.Epoch().Failovers() == math.MaxUint32 {
+// change that is under way. Order has 48 bits, and must differ from that of any other failover from
+// this epoch: if two of them meet, the one with the lower order is fenced.
+func (l *Layout) ForceFailover(survivors []Member, order uint64) (*Layout, error) {
+	if l.Revision() > math.MaxUint64-2*failoverGap || l.Epoch().Failovers() == math.MaxUint16 || order>>epochOrderBits != 0 {
 		return nil, fmt.Errorf("force a failover: no epoch follows ring %d", l.version)
 	}
 	to, err := l.WithMembers(survivors)
@@ -71,7 +73,7 @@ func (l *Layout) ForceFailover(survivors []Member, nonce uint32) (*Layout, error
 	from := *l
 	from.version += failoverGap - 1
 	from.lineage = lineage{
-		epoch:  Epoch(l.Epoch().Failovers()+1)<<32 | Epoch(nonce),
+		epoch:  Epoch(l.Epoch().Failovers()+1)<<epochOrderBits | Epoch(order),
 		parent: l.Epoch(),
 		forkAt: l.version,
 	}

@@ -117,8 +117,8 @@ func (m *failoverModel) force(t *rapid.T) {
 		member.ReadReplica = member.ReadReplica && member.Region != base.RegionOf(id)
 		survivors = append(survivors, member)
 	}
-	nonce := uint32(rapid.IntRange(0, 3).Draw(t, "nonce")<<16 + len(m.sent))
-	forced, err := base.ForceFailover(survivors, nonce)
+	order := uint64(rapid.IntRange(0, 3).Draw(t, "order")<<16 + len(m.sent))
+	forced, err := base.ForceFailover(survivors, order)
 	if err != nil {
 		t.Fatal(err)
 	}

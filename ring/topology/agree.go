@@ -21,7 +21,7 @@ func layoutStamp(l *ring.Layout) []byte {
 
 // admit decides whether this node's acceptor answers for a revision of the layout.
 func (m *Manager) admit(name string, instance uint64, from string, about []byte) paxos.Admission {
-	if name != register || len(about) != 16 {
+	if name != register && name != failoverRegister || len(about) != 16 {
 		return paxos.Admission{Refused: fmt.Sprintf("there is no register %q of this form", name)}
 	}
 	revision, hash := binary.BigEndian.Uint64(about), binary.BigEndian.Uint64(about[8:])
@@ -49,10 +49,13 @@ func (m *Manager) admit(name string, instance uint64, from string, about []byte)
 		return paxos.Admission{Refused: fmt.Sprintf("has another ring %d", l.Version())}
 	case !l.IsMember(m.self):
 		return paxos.Admission{Refused: fmt.Sprintf("is no member of ring %d", l.Version())}
-	case !l.IsVoter(m.self):
-		return paxos.Admission{Refused: fmt.Sprintf("is in a read replica, and has no vote in ring %d", l.Version())}
 	case m.config.Fenced():
 		return paxos.Admission{Refused: "is fenced"}
+	case name == failoverRegister:
+		// A member that may have lost promises takes part, because it cannot regain its vote while a
+		// region is gone. At worst two failovers begin, and the earlier one is fenced.
+	case !l.IsVoter(m.self):
+		return paxos.Admission{Refused: fmt.Sprintf("is in a read replica, and has no vote in ring %d", l.Version())}
 	case m.mayHaveLostVotes.Load() && m.onlyRevision.Load() != instance:
 		return paxos.Admission{
 			Refused: "may have lost what it has promised, and takes part again when it has heard " +

@@ -41,6 +41,8 @@ type loop struct {
 	fencing       uint64
 	unfence       context.CancelFunc
 	limit         int64 // the transfer limit in force on this node
+
+	failoverCheckedAt time.Time
 }
 
 // Run takes changes from step to step until ctx ends, and then waits for its goroutines. Call it
@@ -92,11 +94,16 @@ func (m *Manager) check(ctx context.Context, loop *loop) {
 	}
 	r := m.rolesOf(v.layout)
 	m.observe(v)
-	if limit := v.layout.Limit(); limit != loop.limit {
+	limit := v.layout.Limit()
+	if v.layout.Forced() { // requests may fail until it is complete
+		limit = 0
+	}
+	if limit != loop.limit {
 		loop.limit = limit
 		m.config.Data.SetTransferLimit(limit)
 	}
 	m.recoverVote(ctx, v)
+	m.finishFailover(ctx, loop, v.layout)
 	if v.layout.Version() != loop.fencing {
 		loop.unfence()
 	}

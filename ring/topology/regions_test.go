@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
@@ -143,5 +144,48 @@ func TestNoFailoverForALostReadReplica(t *testing.T) {
 	s.answering = map[ring.NodeID]report{testID(1): {}, testID(2): {}, testID(3): {}}
 	if _, err := s.chooseSurvivors("eu"); err == nil || !strings.Contains(err.Error(), "rondo region remove us") {
 		t.Errorf("got %v, want the advice to remove us", err)
+	}
+}
+
+func TestRepeatedFailover(t *testing.T) {
+	s := regionSituation(t, api.RolePrimary, 4, 5, 6)
+	answer := report{Revision: s.layout.Revision()}
+	s.answering = map[ring.NodeID]report{testID(1): answer, testID(2): answer, testID(3): answer}
+	f, err := s.chooseSurvivors("eu")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for keeps, obstacles := range map[string]int{"eu": 0, "us": 1} {
+		answer.FailoverKeeps = []string{keeps}
+		s.answering[testID(2)] = answer
+		if reasons := s.failoverObstacles(f); len(reasons) != obstacles {
+			t.Errorf("after an interrupted failover that keeps %s: %q", keeps, reasons)
+		}
+	}
+
+	s.layout, err = f.begin(time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.chooseSurvivors("eu"); err == nil || !strings.Contains(err.Error(), "under way already") {
+		t.Errorf("got %v, want that it is under way", err)
+	}
+}
+
+func TestFailoverPlanNamesSurvivorsThatHaveLostData(t *testing.T) {
+	s := regionSituation(t, api.RoleReplica, 1, 2, 3)
+	s.self = testID(4)
+	s.answering = map[ring.NodeID]report{testID(4): {}, testID(5): {}, testID(6): {}}
+	s.unsynced = map[ring.NodeID]unsynced{testID(4): {0}, testID(5): {1 << 3}}
+	f, err := s.chooseSurvivors("us")
+	if err != nil {
+		t.Fatal(err)
+	}
+	next, err := f.begin(time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if risk := s.failoverRisk(next); !strings.Contains(risk, "; n5 may have lost data") {
+		t.Error(risk)
 	}
 }

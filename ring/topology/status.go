@@ -26,6 +26,9 @@ func (m *Manager) report() report {
 		p.Ring, p.SinceS = l.Version(), time.Since(m.since(l)).Seconds()
 		p.Revision = l.Revision()
 		p.Epoch = l.Epoch()
+		if next, _ := m.votedFailover(l); next != nil {
+			p.FailoverKeeps = regionsOf(next.Target().Members())
+		}
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if time.Since(m.joins.pause) < joinPause {

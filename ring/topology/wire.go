@@ -33,7 +33,6 @@ const (
 	kindUnsynced                  // in which groups do you have no vote? groups without votes
 	kindHeld                      // have you ever held a key of a bucket? question, true or false
 	kindBuckets                   // how much do you hold of each bucket? api.BucketSize by name
-	kindFailover                  // put this forced failover in force: its layout, nothing
 )
 
 // report is the progress of one node.
@@ -46,6 +45,8 @@ type report struct {
 	Fill      Fill       `json:"fill"`
 	Refused   string     `json:"refused"`    // why it does not add nodes that want to join
 	FreeSpace int64      `json:"free_space"` // see Data.FreeSpace
+	// the surviving regions of a forced failover that it has voted for without knowing the outcome
+	FailoverKeeps []string `json:"failover_keeps,omitempty"`
 }
 
 // known is sent with a request for a report.
@@ -123,8 +124,6 @@ func (m *Manager) Handle(ctx context.Context, from ring.NodeID, payload []byte) 
 		return reply(body, func(struct{}) (map[string]api.BucketSize, error) {
 			return m.config.Data.BucketSizes(ctx)
 		})
-	case kindFailover:
-		return m.handleFailover(ctx, body)
 	case kindUnsynced:
 		l := m.config.Membership.Layout()
 		if l == nil { // then this node does not know what it should hold
@@ -283,6 +282,7 @@ func (p *report) clamp() {
 	}
 	f.Error, p.Refused = truncate(f.Error, mostError), truncate(p.Refused, mostError)
 	p.SinceS = min(max(p.SinceS, 0), mostSince)
+	p.FailoverKeeps = p.FailoverKeeps[:min(len(p.FailoverKeeps), ring.MaxRegions)]
 }
 
 func truncate(s string, most int) string {

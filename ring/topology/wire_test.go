@@ -110,7 +110,7 @@ func TestWhatOthersSayIsBounded(t *testing.T) {
 	p.clamp()
 	if want := (report{
 		Fill: Fill{Bytes: mostAmount, Error: strings.Repeat("x", mostError)},
-	}); p != want {
+	}); !reflect.DeepEqual(p, want) {
 		t.Errorf("got %+v", p)
 	}
 }
