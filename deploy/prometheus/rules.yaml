@@ -78,7 +78,7 @@ groups:
         expr: rondo_fenced == 1
         labels: {severity: critical}
         annotations:
-          summary: A forced failover has left {{ $labels.instance }} out of the cluster, and it takes no writes.
+          summary: A forced failover has left {{ $labels.instance }} out of the cluster, and it refuses reads and writes.
           description: >-
             Send its clients to the surviving region. Save what only this node has with "rondo
             export --salvage", then empty its data directory.
