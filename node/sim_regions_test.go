@@ -374,3 +374,25 @@ func TestThreePrimaryRegions(t *testing.T) {
 		}
 	})
 }
+
+func TestFirstLocalWriteToABucketDuringAPartition(t *testing.T) {
+	withAPI(t, []string{"regions eu=3 us=3"}, func(t *testing.T, a *apiTest) {
+		a.createBucket("two", `{"n":2,"r":"local","w":"local"}`)
+		a.createBucket("merged", `{"resolve":"merge","r":"local","w":"local"}`)
+		a.createBucket("grouped", `{"group":"/","r":"local","w":"local"}`)
+		a.do("cut-region eu")
+		a.ok("n1", "PUT", "kv/two/k", "1")
+		a.ok("n1", "PUT", "kv/merged/k", "{}", "Content-Type", "application/json")
+		a.ok("n1", "PUT", "kv/grouped/k", "1")
+	})
+}
+
+func TestRepeatedPromotionNamesTheChangeUnderWay(t *testing.T) {
+	withAPI(t, []string{"regions eu=3 us=3"}, func(t *testing.T, a *apiTest) {
+		a.call("n1", "POST", "cluster/ring", `{"promote":"us"}`)
+		r := a.call("n1", "POST", "cluster/ring", `{"promote":"us"}`)
+		if r.Status != 409 || !strings.Contains(r.Detail, "rondo ring status --watch") {
+			t.Errorf("got %s: %s", r.summary(), r.Detail)
+		}
+	})
+}

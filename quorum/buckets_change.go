@@ -66,13 +66,20 @@ func (b *Buckets) change(ctx context.Context, name string, to bucketEntry) error
 // replace changes settings that do not say how keys are stored.
 func (b *Buckets) replace(ctx context.Context, name string, to bucketEntry) error {
 	return b.changeSettings(ctx, name,
-		func(_ *ring.Layout, have bucketEntry) (bucketEntry, error) {
+		func(l *ring.Layout, have bucketEntry) (bucketEntry, error) {
 			if have.resizing || !have.settings.storesLike(&to.settings) {
 				return have, errAgain
 			}
-			to.unused = have.unused
+			to.unused = have.unused && marksUnused(l)
 			return to, nil
 		})
+}
+
+// marksUnused reports whether a bucket may be marked as unused. Removing the mark needs the members to
+// agree, and a local write must not wait for another region. A bucket without the mark is always safe:
+// ring changes and recovery then assume that it holds keys.
+func marksUnused(l *ring.Layout) bool {
+	return len(l.Regions()) == 1 && len(l.PendingRegions()) <= 1
 }
 
 // endTime bounds the second step of a change of n, which outlives its request.
@@ -116,7 +123,7 @@ func (b *Buckets) move(ctx context.Context, name string, to bucketEntry) error {
 		if refused != nil {
 			return before, nil
 		}
-		to.unused = to.settings.N != DefaultBucket.N
+		to.unused = to.settings.N != DefaultBucket.N && marksUnused(l)
 		return to, nil
 	})
 	err = cmp.Or(err, refused)
