@@ -41,11 +41,14 @@ func (s *situation) editRegions(e *resolvedChange, c api.RingChange) error {
 
 func (s *situation) editRegion(e *resolvedChange, name string, c api.RegionChange) error {
 	exists := e.roles[name] != ""
+	_, established := ring.FindRegion(s.layout.Regions(), name)
 	switch {
 	case c.Role != "" && c.Role != api.RolePrimary && c.Role != api.RoleReplica:
 		return fail(Invalid, "region %s: %q is not a role: use primary or replica", name, c.Role)
 	case c == api.RegionChange{}, c.Remove && c != api.RegionChange{Remove: true}:
 		return fail(Invalid, "region %s: either add it, remove it, or set its role", name)
+	case c.Add && exists && !established:
+		return fail(Conflict, "region %s is being added already: rondo ring status --watch follows the change", name)
 	case c.Add && exists:
 		return fail(Conflict, "region %s exists already: add nodes to it with rondo ring add, or change its role with rondo region set", name)
 	case c.Add:
@@ -74,10 +77,14 @@ func (s *situation) addRegion(e *resolvedChange, name string, role api.RegionRol
 		}
 		added++
 	}
-	if added == 0 {
-		return fail(NotFound, "no new node is running in region %s: start its nodes with --region %s and --join first", name, name)
+	if added > 0 {
+		return nil
 	}
-	return nil
+	fenced := ""
+	if s.layout.Epoch() != 0 {
+		fenced = "; nodes that were fenced must be restarted with empty data directories"
+	}
+	return fail(NotFound, "no new node is running in region %s: start its nodes with --region %s and --join first%s", name, name, fenced)
 }
 
 // assignRoles gives the members after the change the roles of their regions.
@@ -234,5 +241,5 @@ func noSuchRegion(name string, l *ring.Layout) *Error {
 
 // unknownRegion says why a node cannot join by itself. A misspelled --region must not add a region.
 func unknownRegion(n Node, regions []ring.Region) string {
-	return fmt.Sprintf("its region %s is not part of the cluster, which has %s: correct its --region, or start all nodes of the new region and run rondo region add %s", n.Region, regionNames(regions), n.Region)
+	return fmt.Sprintf("region %s is not part of the cluster, which has %s: correct --region, or start all nodes of the new region and run rondo region add %s", n.Region, regionNames(regions), n.Region)
 }

@@ -189,3 +189,56 @@ func TestFailoverPlanNamesSurvivorsThatHaveLostData(t *testing.T) {
 		t.Error(risk)
 	}
 }
+
+func TestRemovingADeadReadReplicaGivesUpNoWrites(t *testing.T) {
+	for role, want := range map[api.RegionRole]bool{api.RolePrimary: true, api.RoleReplica: false} {
+		p, _, err := regionSituation(t, role, 4, 5, 6).plan(api.RingChange{Regions: map[string]api.RegionChange{"us": {Remove: true}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(p.Risk, "is given up") != want {
+			t.Errorf("a dead %s region: %s", role, p.Risk)
+		}
+	}
+}
+
+func TestAddingARegionAfterAFailoverNamesFencedNodes(t *testing.T) {
+	s := regionSituation(t, api.RolePrimary, 4, 5, 6)
+	add := api.RingChange{Regions: map[string]api.RegionChange{"sa": {Add: true}}}
+	if _, _, err := s.plan(add); strings.Contains(fmt.Sprint(err), "fenced") {
+		t.Errorf("before a failover: %v", err)
+	}
+	next, err := s.layout.ForceFailover(s.layout.Members()[:3], 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.layout = next
+	if _, _, err := s.plan(add); !strings.Contains(fmt.Sprint(err), "empty data directories") {
+		t.Errorf("after a failover: %v", err)
+	}
+}
+
+// A change that waits for a dead node can be replaced, so it does not refuse the repetition itself.
+func TestAddingARegionAgainNamesTheChangeUnderWay(t *testing.T) {
+	s := regionSituation(t, api.RolePrimary)
+	add := api.RingChange{Regions: map[string]api.RegionChange{"ap": {Add: true}}}
+	_, next, err := s.plan(add)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.layout = next
+	if _, _, err := s.plan(add); !strings.Contains(fmt.Sprint(err), "rondo ring status --watch") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestNodesOfANewRegionShareASentence(t *testing.T) {
+	s := regionSituation(t, api.RolePrimary)
+	for i := range s.nodes {
+		s.nodes[i].Joins = true
+	}
+	got := new(Manager).joinObstacles(s.view)
+	if len(got) != 1 || !strings.HasPrefix(got[0], "n7, n8 and n9 are not added: region ap is not part") {
+		t.Errorf("got %q", got)
+	}
+}

@@ -96,9 +96,8 @@ func (s *situation) risk(next, end *ring.Layout) string {
 	if stake := s.lossRisk(next); stake != "" {
 		out = append(out, stake)
 	}
-	if len(next.Lost()) > 0 {
-		out = append(out, fmt.Sprintf("what only %s may hold is given up: writes that asked for "+
-			"fewer acknowledgements than a quorum", list(s.names(next.Lost()))))
+	if lost := lostPrimaries(next); len(lost) > 0 {
+		out = append(out, fmt.Sprintf("what only %s may hold is given up: writes that asked for fewer acknowledgements than a quorum", list(s.names(lost))))
 	}
 	if len(dead) > 0 {
 		out = append(out, fmt.Sprintf("the change cannot end while %s dead", isAre(dead)))
@@ -116,6 +115,15 @@ func (s *situation) risk(next, end *ring.Layout) string {
 	}
 	return strings.Join(out, "; ") +
 		"; until it is over it can be cancelled, and nothing written meanwhile is lost"
+}
+
+// lostPrimaries returns the lost members in primary regions. A read replica counts for no write, so it
+// never has the only replica of an acknowledged one.
+func lostPrimaries(next *ring.Layout) []ring.NodeID {
+	return slices.DeleteFunc(slices.Clone(next.Lost()), func(id ring.NodeID) bool {
+		region, _ := ring.FindRegion(next.Regions(), next.RegionOf(id))
+		return region.ReadReplica
+	})
 }
 
 func (s *situation) allAlive(l *ring.Layout) bool {

@@ -219,14 +219,7 @@ func (m *Manager) progress(v *view, reports map[ring.NodeID]report) *api.RingPro
 			trouble[n.ID] = f.Error
 		}
 	}
-	for _, n := range v.nodes {
-		if _, there := l.Member(n.ID); there || !n.Joins || !n.Alive {
-			continue
-		}
-		if _, why := m.mayJoin(v, n); why != "" {
-			p.WaitsFor = append(p.WaitsFor, fmt.Sprintf("%s is not added: %s", n.Name, why))
-		}
-	}
+	p.WaitsFor = append(p.WaitsFor, m.joinObstacles(v)...)
 	if refused := refusal(reports); refused != "" {
 		p.WaitsFor = append(p.WaitsFor, refused)
 	}
@@ -238,6 +231,31 @@ func (m *Manager) progress(v *view, reports map[ring.NodeID]report) *api.RingPro
 	})
 	p.WaitsFor = append(p.WaitsFor, r.waitReasons(v, trouble)...)
 	return p
+}
+
+// joinObstacles says why nodes that want to join are not added. Nodes with the same reason, such as
+// those of a new region, share a sentence.
+func (m *Manager) joinObstacles(v *view) []string {
+	var reasons []string
+	names := map[string][]string{} // by reason
+	for _, n := range v.nodes {
+		if _, there := v.layout.Member(n.ID); there || !n.Joins || !n.Alive {
+			continue
+		}
+		_, why := m.mayJoin(v, n)
+		if why == "" {
+			continue
+		}
+		if names[why] == nil {
+			reasons = append(reasons, why)
+		}
+		names[why] = append(names[why], n.Name)
+	}
+	var sentences []string
+	for _, why := range reasons {
+		sentences = append(sentences, fmt.Sprintf("%s not added: %s", isAre(names[why]), why))
+	}
+	return sentences
 }
 
 // onward returns what a node does next, or why it cannot.
