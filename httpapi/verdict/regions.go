@@ -89,6 +89,16 @@ func (r regions) primaryUnreachable() bool {
 	})
 }
 
+// survivor returns a region that a forced failover can promote, a primary one if possible; "" = none.
+func (r regions) survivor() string {
+	for _, region := range r.all {
+		if 2*region.Alive > region.Members {
+			return region.Name
+		}
+	}
+	return ""
+}
+
 // localText says in which of the reachable regions requests with the level local succeed.
 func (r regions) localText(ring *api.Ring, up map[string]bool, fullDisks []string) string {
 	var parts, serving []string

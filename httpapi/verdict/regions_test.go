@@ -43,8 +43,9 @@ func TestVerdictsWithRegions(t *testing.T) {
 		"eu=aad us:replica=ddd": "Degraded: region us is unreachable, and eu3 is down; local requests continue in eu; quorum and linearizable requests continue; one more failure may stop quorum reads and writes for all keys.",
 		"eu=aaa us=ddaa":        "Degraded: us1 and us2 are down; local requests continue in eu; local requests fail in us for 50 % of the keys; quorum and linearizable requests continue; one more failure may stop quorum reads and writes for 50 % of the keys.",
 		"ap=aaa eu=aaa us=ddd":  "Degraded: region us is unreachable; local requests continue in ap and eu; quorum and linearizable requests continue; any one more node can fail.",
-		"eu=aaa us=ddd":         "Unavailable: quorum and linearizable requests fail for all keys: region us is unreachable; local requests continue in eu; reconnect the region or, if it is permanently lost, see rondo region promote --force.",
-		"eu=ddd us:replica=aaa": "Unavailable: quorum and linearizable requests fail for all keys: region eu is unreachable; local reads continue in us; reconnect the region or, if it is permanently lost, see rondo region promote --force.",
+		"eu=aaa us=ddd":         "Unavailable: quorum and linearizable requests fail for all keys: region us is unreachable; local requests continue in eu; reconnect the region or, if it is permanently lost, see rondo region promote eu --force.",
+		"eu=ddd us:replica=aaa": "Unavailable: quorum and linearizable requests fail for all keys: region eu is unreachable; local reads continue in us; reconnect the region or, if it is permanently lost, see rondo region promote us --force.",
+		"eu=ddd us:replica=add": "Unavailable: quorum and linearizable requests fail for all keys: region eu is unreachable, and us2 and us3 are down; local requests fail in us for all keys; reconnect the region, and bring the other nodes back.",
 		"eu=add us:replica=aaa": "Unavailable: quorum and linearizable requests fail for all keys: eu2 and eu3 are down; local requests fail in eu for all keys; local reads continue in us; bring one of them back.",
 		"eu=add us:replica=ddd": "Unavailable: quorum and linearizable requests fail for all keys: region us is unreachable, and eu2 and eu3 are down; local requests fail in eu for all keys; bring one of them back.",
 	} {

@@ -221,8 +221,10 @@ func requests(reads, writes bool) string {
 func (v *judgement) remedy(down []string) string {
 	others := len(v.WithoutVotes) + len(v.Full) // that are up, and of little help
 	switch {
+	case v.regions.primaryUnreachable() && v.regions.survivor() == "":
+		return "reconnect the region, and bring the other nodes back"
 	case v.regions.primaryUnreachable():
-		return "reconnect the region or, if it is permanently lost, see rondo region promote --force"
+		return fmt.Sprintf("reconnect the region or, if it is permanently lost, see rondo region promote %s --force", v.regions.survivor())
 	case len(down) == 1 && others == 0:
 		return "bring it back"
 	case len(down) > 0 && others == 0:
