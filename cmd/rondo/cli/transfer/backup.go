@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -43,6 +44,24 @@ func (o *backupOptions) check() error {
 		return errors.New("--keep could remove complete backups for one that may miss writes: leave it out with --salvage, and with --consistency local or quorum")
 	}
 	return nil
+}
+
+// quorumAdvice says what to do if too few replicas answer. It names only flags that would change something.
+func (o *backupOptions) quorumAdvice() string {
+	var flags []string
+	if o.level != "local" {
+		flags = append(flags, "with --consistency local")
+	}
+	if !o.salvage {
+		flags = append(flags, "with --salvage for linearizable buckets")
+	}
+	if len(flags) == 0 {
+		return adviceNodesDown + ": bring them back first"
+	}
+	if o.keep != nil {
+		flags = append(flags, "without --keep")
+	}
+	return adviceNodesDown + "; if that is another region, back up " + strings.Join(flags, " and ")
 }
 
 // query returns the query that lists the keys of a bucket.
@@ -157,14 +176,14 @@ func openReader(from store.Store, b *backup.Backup, identity string) (*backup.Re
 }
 
 // backupFailed returns the error of a backup that was not completed, with what to do about it.
-func backupFailed(ctx context.Context, err error) error {
+func backupFailed(ctx context.Context, options backupOptions, err error) error {
 	if ctx.Err() != nil {
 		err = shell.ErrInterrupted
 	}
 	next := "run the same command again; older backups are intact"
 	switch {
 	case isQuorumLost(err):
-		next += "; if a region is down, --consistency local backs up without it, and --salvage without the majority of linearizable buckets"
+		next = options.quorumAdvice() + "; older backups are intact"
 	case errors.Is(err, backup.ErrNeedsRecipients):
 		next = "add --encrypt-to, or choose another location for unencrypted backups"
 	case errors.Is(err, backup.ErrEncryptionUnknown):
@@ -198,10 +217,10 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, options backu
 	}
 	catalog, err := backup.ReadCatalog(ctx, to)
 	if err != nil {
-		return backupFailed(ctx, err)
+		return backupFailed(ctx, options, err)
 	}
 	if err := catalog.CheckReadable(); err != nil {
-		return backupFailed(ctx, err)
+		return backupFailed(ctx, options, err)
 	}
 	warnOfSkipped(s, catalog)
 	last := catalog.LastIntact()
@@ -218,7 +237,7 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, options backu
 	}
 	w, err := backup.NewWriter(ctx, to, cluster.Cluster, catalog, recipients)
 	if err != nil {
-		return backupFailed(ctx, err)
+		return backupFailed(ctx, options, err)
 	}
 	if options.mayMissWrites() {
 		w.MarkMayMissWrites()
@@ -229,7 +248,7 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, options backu
 			return err
 		}
 		if err := w.AddUsers(ctx, users); err != nil {
-			return backupFailed(ctx, err)
+			return backupFailed(ctx, options, err)
 		}
 	}
 	began := time.Now()
@@ -239,10 +258,10 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, options backu
 			shell.Bytes(w.Written.Load()), shell.Plural(w.Files.Load(), "new file"))
 	}
 	end := s.Progress(func() string { return "backup: " + text() })
-	done, err := readAll(ctx, c, w, last, options)
+	done, err := readAll(ctx, s, c, w, last, options)
 	end()
 	if err != nil {
-		return backupFailed(ctx, err)
+		return backupFailed(ctx, options, err)
 	}
 	if err := s.Say(fmt.Sprintf("backed up %s, in %s\n", text(),
 		shell.Duration(time.Since(began)))); err != nil {
@@ -279,11 +298,12 @@ func backUp(ctx context.Context, s *shell.Session, to store.Store, options backu
 
 // readAll gives all buckets to the writer, and completes the backup.
 func readAll(
-	ctx context.Context, c *client.Client, w *backup.Writer, last *backup.Backup, options backupOptions,
+	ctx context.Context, s *shell.Session, c *client.Client, w *backup.Writer, last *backup.Backup, options backupOptions,
 ) (*backup.Backup, error) {
 	defer w.Abort()
+	retries := reportingRetrier(s, maxAttempts, options.quorumAdvice())
 	var answer *api.Buckets
-	err := retry(ctx, maxAttempts, func() (err error) {
+	err := retries.do(ctx, func() (err error) {
 		answer, err = admin.Buckets(ctx, c)
 		if err == nil && answer.Partial && isComplete(options.level) {
 			err = &client.Error{Problem: api.Problem{
@@ -311,7 +331,7 @@ func readAll(
 	}
 	for _, name := range slices.Sorted(maps.Keys(buckets)) {
 		w.Bucket(name, buckets[name])
-		err := eachPageOf(ctx, c, maxAttempts, name, options.query(buckets[name]), func(objects []api.Object) error {
+		err := eachPageOf(ctx, c, retries, name, options.query(buckets[name]), func(objects []api.Object) error {
 			for i := range objects {
 				if len(objects[i].Values) == 0 {
 					continue // deleted since the page began

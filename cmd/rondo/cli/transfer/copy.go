@@ -61,7 +61,7 @@ func (x *copier) copyAll(ctx context.Context, s *shell.Session) error {
 	x.setTarget(c, *settings)
 	began := time.Now()
 	end := s.Progress(func() string { return "copy: " + x.String() })
-	err = eachPage(ctx, x.client, maxAttempts, x.from, x.prefix, completeLevelOf(from.Bucket),
+	err = eachPage(ctx, x.client, reportingRetrier(s, maxAttempts, adviceNodesDown), x.from, x.prefix, completeLevelOf(from.Bucket),
 		func(objects []api.Object) error { return x.fill(ctx, objects) })
 	end()
 	if err := x.ended(ctx, "copy", err); err != nil {

@@ -78,8 +78,9 @@ func (x *exporter) exportFile(ctx context.Context, s *shell.Session, bucket, pat
 	} else {
 		warnIfIncomplete(s, x.r)
 	}
+	retries := reportingRetrier(s, exportAttempts, x.quorumAdvice())
 	write := func(w io.Writer) error {
-		if err := x.run(ctx, c, bucket, path, w); err != nil || x.keys.Load() > 0 {
+		if err := x.run(ctx, c, retries, bucket, path, w); err != nil || x.keys.Load() > 0 {
 			return err
 		}
 		return s.HasKeys(ctx, bucket)
@@ -100,8 +101,8 @@ func (x *exporter) exportFile(ctx context.Context, s *shell.Session, bucket, pat
 	switch {
 	case ctx.Err() != nil:
 		return shell.ErrInterrupted
-	case isQuorumLost(err) && !x.salvage:
-		return shell.Fail(shell.ExitCode(err), fmt.Errorf("export: %w", err), "rondo status shows what is down; if that is another region, --consistency local exports without it; if it will not come back, --salvage exports what is left")
+	case isQuorumLost(err):
+		return shell.Fail(shell.ExitCode(err), fmt.Errorf("export: %w", err), x.quorumAdvice())
 	case err != nil:
 		return fmt.Errorf("export: %w", err)
 	}
@@ -115,13 +116,24 @@ func (x *exporter) exportFile(ctx context.Context, s *shell.Session, bucket, pat
 	return nil
 }
 
+// quorumAdvice says what to do if too few replicas answer. It names only flags that would change something.
+func (x *exporter) quorumAdvice() string {
+	switch {
+	case x.salvage:
+		return adviceNodesDown
+	case x.r == "local" || x.r == "one":
+		return "rondo status shows what is down; if it will not come back, --salvage exports what is left"
+	}
+	return "rondo status shows what is down; if that is another region, --consistency local exports without it, unless the bucket is linearizable; if it will not come back, --salvage exports what is left"
+}
+
 // exportAttempts is how often a page is asked for.
 const exportAttempts = 6
 
 // run writes the keys of all pages, compressed if the extension of name says so. The nodes limit
 // the size of pages.
 func (x *exporter) run(
-	ctx context.Context, c *client.Client, bucket, name string, w io.Writer,
+	ctx context.Context, c *client.Client, retries retrier, bucket, name string, w io.Writer,
 ) error {
 	var pack io.WriteCloser
 	switch filepath.Ext(name) {
@@ -141,7 +153,7 @@ func (x *exporter) run(
 	if x.salvage {
 		query.Set("salvage", "true")
 	}
-	err := eachPageOf(ctx, c, exportAttempts, bucket, query,
+	err := eachPageOf(ctx, c, retries, bucket, query,
 		func(objects []api.Object) error {
 			for i := range objects {
 				if err := x.write(out, &objects[i]); err != nil {

@@ -12,6 +12,9 @@ import (
 // every region. With one region, it is the same as quorum.
 const completeLevel = "each"
 
+// adviceNodesDown says what to do about a lost quorum if no flag helps.
+const adviceNodesDown = "rondo status shows which nodes are down"
+
 // completeLevelOf is completeLevel for a bucket whose settings are known. A linearizable one has no
 // local writes, so a majority is enough, and is still there when one of three regions is down.
 func completeLevelOf(bucket api.Bucket) string {

@@ -36,9 +36,40 @@ func retryAfter(err error) time.Duration {
 
 // retry repeats a request that fails temporarily, and gives up after so many attempts.
 func retry(ctx context.Context, attempts int, do func() error) error {
+	return retrier{attempts: attempts}.do(ctx, do)
+}
+
+// retrier repeats requests that fail temporarily.
+type retrier struct {
+	attempts int
+	// report gets the first failure of a request, before it is repeated. It may be nil.
+	report func(error)
+}
+
+// reportingRetrier returns a retrier that says at once why a command makes no progress, because all
+// attempts together can take more than a minute. quorumAdvice says what to do if a quorum is lost.
+func reportingRetrier(s *shell.Session, attempts int, quorumAdvice string) retrier {
+	report := func(err error) {
+		s.Note("warning: %v; retrying", err)
+		if isQuorumLost(err) {
+			s.Note("note: %s", quorumAdvice)
+		}
+	}
+	return retrier{attempts: attempts, report: report}
+}
+
+func (r retrier) do(ctx context.Context, request func() error) error {
 	policy := nodeRetry
-	policy.Attempts = attempts
-	err := policy.Do(ctx, func() (bool, error) { return false, do() })
+	policy.Attempts = r.attempts
+	mustReport := r.report != nil
+	err := policy.Do(ctx, func() (bool, error) {
+		err := request()
+		if err != nil && mustReport && ctx.Err() == nil && policy.IsTemporary(err) {
+			mustReport = false
+			r.report(err)
+		}
+		return false, err
+	})
 	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		return shell.ErrInterrupted
 	}
@@ -46,12 +77,12 @@ func retry(ctx context.Context, attempts int, do func() error) error {
 }
 
 // eachPage calls do for all keys of a bucket that begin with a prefix, with their values. While do
-// runs, it reads the next page. attempts is how often it asks for one. r is as in client.Options.
+// runs, it reads the next page. r is as in client.Options.
 func eachPage(
-	ctx context.Context, c *client.Client, attempts int, bucket, prefix, r string,
+	ctx context.Context, c *client.Client, retries retrier, bucket, prefix, r string,
 	do func([]api.Object) error,
 ) error {
-	return eachPageOf(ctx, c, attempts, bucket, listQuery(prefix, r), do)
+	return eachPageOf(ctx, c, retries, bucket, listQuery(prefix, r), do)
 }
 
 // listQuery returns the query that lists keys with their values.
@@ -65,7 +96,7 @@ func listQuery(prefix, r string) url.Values {
 
 // eachPageOf is eachPage for any query that is based on listQuery.
 func eachPageOf(
-	ctx context.Context, c *client.Client, attempts int, bucket string, first url.Values,
+	ctx context.Context, c *client.Client, retries retrier, bucket string, first url.Values,
 	do func([]api.Object) error,
 ) error {
 	ctx, cancel := context.WithCancel(ctx)
@@ -82,7 +113,7 @@ func eachPageOf(
 		next := make(chan answer, 1)
 		go func() {
 			var a answer
-			a.err = retry(ctx, attempts, func() (err error) {
+			a.err = retries.do(ctx, func() (err error) {
 				a.page, err = admin.Page[api.Object](ctx, c, bucket, query)
 				return err
 			})
