@@ -241,7 +241,7 @@ func TestBackupToS3(t *testing.T) {
 		return value, set
 	}
 	for _, step := range []struct{ args, want string }{
-		{"buckets set locks --consistency linearizable", "linearizable"},
+		{"buckets set locks --consistency linearizable", "LINEARIZABLE"},
 		{"put locks a 1", ""},
 		{"put carts alice 1", ""},
 		{"backup s3://safe/rondo --keep 7d", "backed up 2 keys"},

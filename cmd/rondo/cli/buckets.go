@@ -41,7 +41,7 @@ func bucketTable(list map[string]api.Bucket, sizes map[string]api.BucketSize) st
 		indexed, linear = indexed || len(b.Index) > 0, linear || b.Consistency != ""
 	}
 	if linear {
-		header = append(header, "CONSISTENCY")
+		header = append(header, "LINEARIZABLE")
 	}
 	if indexed {
 		header = append(header, "INDEX")
@@ -60,7 +60,7 @@ func bucketTable(list map[string]api.Bucket, sizes map[string]api.BucketSize) st
 		}
 		row := []any{name, b.N, b.R, b.W, b.DW, b.Sloppy, b.Resolve, b.TTL, b.Group}
 		if linear {
-			row = append(row, cmp.Or(b.Consistency, "quorum"))
+			row = append(row, b.Consistency == api.Linearizable)
 		}
 		if indexed {
 			row = append(row, strings.Join(b.Index, " "))
