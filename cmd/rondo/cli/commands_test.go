@@ -202,7 +202,6 @@ func TestExitCodes(t *testing.T) {
 		{400, "invalid_argument", shell.ExitUsage, "--help"},
 		{404, "key_not_found", shell.ExitNotFound, "rondo list b"},
 		{409, "too_many_siblings", shell.ExitFailure, "merge"},
-		{409, "conflict", shell.ExitFailure, "rondo buckets"},
 		{404, "node_not_found", shell.ExitFailure, "rondo status"},
 		{404, "user_not_found", shell.ExitFailure, "rondo user"},
 		{409, "index_building", shell.ExitFailure, "later"},

@@ -114,19 +114,15 @@ var advice = map[api.Code]string{
 	api.CodeTooLarge:           "store less in one value, or raise --max-value of the nodes",
 	api.CodePreconditionFailed: "somebody else was first: get the key, and decide again",
 	api.CodeOutcomeForgotten:   "get the key to see whether it has the change",
-	api.CodeConflict: "this cannot be done at present: rondo ring status and rondo buckets show " +
-		"why",
-	api.CodeReadOnly: "rondo read-only off makes the cluster accept writes again",
+	api.CodeReadOnly:           "rondo read-only off makes the cluster accept writes again",
 	api.CodeNodeNotFound: "rondo status lists the nodes; a node that was just started appears " +
 		"within seconds",
 	api.CodeUserNotFound:  "rondo user shows who there is",
 	api.CodeIndexBuilding: "try again later: rondo status shows how far the nodes are",
 	api.CodeRingUnavailable: "rondo status shows which members are down; try again when a " +
 		"majority of them is up",
-	api.CodeQuorumUnavailable: "rondo status shows which nodes are down; if fewer replicas are " +
-		"enough, use --r one, --w one",
-	api.CodeQuorumTimeout: "try again with a longer --timeout, or with fewer replicas; rondo " +
-		"status shows what is slow or down",
+	api.CodeQuorumUnavailable:   "rondo status shows which nodes are down",
+	api.CodeQuorumTimeout:       "try again with a longer --timeout; rondo status shows what is slow or down",
 	api.CodeInsufficientStorage: "free space on the disks; rondo status --all shows what is left",
 	api.CodeOverloaded:          "try again in a moment, with fewer requests at once",
 	api.CodeNotReady: "wait until \"rondo health --ready\" succeeds, or name another " +
@@ -172,8 +168,8 @@ func nextStep(cmd *cobra.Command, err error) string {
 		return cmd.CommandPath() + " --help"
 	case code == api.CodeQuorumTimeout && contexts != "":
 		return "if no node has what " + contexts + " covers any more, get the key without it"
-	case code == api.CodeConflict && writes:
-		return "" // about the value, as the detail says
+	case code == api.CodeConflict:
+		return "" // the reasons have nothing in common, and the detail names the one that applies
 	case code == api.CodeKeyNotFound && problem.Reason == "deleted":
 		return "rondo put writes it again"
 	case code == api.CodeKeyNotFound:
@@ -202,6 +198,14 @@ func nextStep(cmd *cobra.Command, err error) string {
 			"nginx"
 	case code == "" && problem.Status > http.StatusNotImplemented:
 		return "a proxy got no answer from a node: check that the nodes run, or ask one with --node"
+	case (code == api.CodeQuorumUnavailable || code == api.CodeQuorumTimeout) && choosesLevel(cmd):
+		return advice[code] + "; unless the bucket is linearizable, a weaker --consistency (local or one) needs fewer replicas"
 	}
 	return advice[code]
+}
+
+// choosesLevel reports whether --consistency sets the level of a command's own requests.
+func choosesLevel(cmd *cobra.Command) bool {
+	changesSettings := cmd.HasParent() && cmd.Parent().Name() == "buckets"
+	return cmd.Flags().Lookup("consistency") != nil && !changesSettings
 }
