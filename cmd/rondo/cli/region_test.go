@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"net"
 	"net/http"
 	"path/filepath"
 	"strings"
@@ -135,5 +136,89 @@ func TestConsistencySetsBothLevels(t *testing.T) {
 	} {
 		stdout, stderr, _ := rondo(t, f, "", strings.Fields("buckets set carts -o json "+args)...)
 		has(t, args+stderr, stdout, `"r":"`+string(want[0])+`"`, `"w":"`+string(want[1])+`"`)
+	}
+}
+
+func TestRegionOfAFencedNodeFails(t *testing.T) {
+	f := newFake(t)
+	f.pages["/v1/cluster"] = `{"fenced":true,"regions":[{"name":"eu","role":"primary","members":3,"alive":3}]}`
+	stdout, stderr, code := rondo(t, f, "", "region")
+	if code != shell.ExitUnavailable || stdout != "" || !strings.Contains(stderr, "is fenced") {
+		t.Errorf("got exit %d:\n%s%s", code, stdout, stderr)
+	}
+}
+
+// The first node hangs, the second one is in another region, and the third one is not a member.
+func TestForcedFailoverPicksASurvivor(t *testing.T) {
+	frozen, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer frozen.Close()
+	urls := []string{"http://" + frozen.Addr().String()}
+	var stories []*regionStory
+	for _, node := range []string{`{"region":"eu","partitions":2}`, `{"region":"us"}`, `{"region":"us","partitions":2}`} {
+		y := &regionStory{}
+		f := newFake(t)
+		f.answer = y.answer
+		f.pages["/v1/node"] = node
+		urls = append(urls, f.url)
+		stories = append(stories, y)
+	}
+	_, stderr, code := rondo(t, newFake(t), "", "region", "promote", "us", "--force", "--yes", "--timeout", "500ms", "--node", strings.Join(urls, ","))
+	if code != 0 || len(stories[2].posted) != 1 {
+		t.Errorf("got exit %d, and the member of us got %q:\n%s", code, stories[2].posted, stderr)
+	}
+}
+
+func TestForcedFailoverShowsTheLagBeforeItAsks(t *testing.T) {
+	f := newFake(t)
+	f.answer = func(r *http.Request, body string) (int, string) {
+		if r.URL.Path == "/v1/cluster" {
+			return 200, `{"regions":[{"name":"eu","lag_s":0},{"name":"us","lag_s":42}]}`
+		}
+		return new(regionStory).answer(r, body)
+	}
+	_, stderr, _ := atTerminal(t, f, "\n", "region", "promote", "us", "--force")
+	before, _, _ := strings.Cut(stderr, "[y/N]")
+	has(t, "before the question", before, "writes of the last "+shell.Seconds(42)+" may be missing in region us")
+}
+
+func TestBackupSaysAtOnceWhyItRetries(t *testing.T) {
+	for flags, want := range map[string]string{
+		"":                              "back up with --consistency local and with --salvage for",
+		"--keep 7d":                     "and without --keep",
+		"--consistency local":           "back up with --salvage for",
+		"--consistency local --salvage": "bring them back",
+	} {
+		f := newFake(t)
+		f.pages["/v1/cluster/backup"] = `{"cluster":"c"}`
+		rondo(t, f, "", "put", "carts", "alice", "1")
+		failed := false
+		f.answer = func(r *http.Request, _ string) (int, string) {
+			if failed || !strings.HasPrefix(r.URL.Path, "/v1/kv/") {
+				return 0, ""
+			}
+			failed = true
+			return 503, `{"status":503,"code":"quorum_unavailable","detail":"region us is unreachable"}`
+		}
+		_, stderr, _ := rondo(t, f, "", append([]string{"backup", t.TempDir()}, strings.Fields(flags)...)...)
+		has(t, "backup "+flags, stderr, "warning: region us is unreachable", "; retrying", want)
+	}
+}
+
+func TestAdviceFitsTheCommand(t *testing.T) {
+	const unavailable = `503 {"status":503,"code":"quorum_unavailable","detail":"too few"}`
+	for _, test := range []struct{ args, answer, want string }{
+		{"get locks a", unavailable, "rondo status shows which nodes are down; unless the bucket is linearizable, a weaker --consistency (local or one) needs fewer replicas\n"},
+		{"buckets set carts --n 2", unavailable, "rondo status shows which nodes are down\n"},
+		{"region promote us --force --yes", `409 {"status":409,"code":"conflict","detail":"no region is gone"}`, ""},
+	} {
+		f := newFake(t)
+		f.answer = func(*http.Request, string) (int, string) { return status(test.answer) }
+		_, stderr, _ := rondo(t, f, "", strings.Fields(test.args)...)
+		if _, got, _ := strings.Cut(stderr, "next:  "); got != test.want {
+			t.Errorf("%s: got %q, want %q", test.args, got, test.want)
+		}
 	}
 }

@@ -39,7 +39,11 @@ func changeCommand(
 			return shell.UsageError(err)
 		}
 		change.AcceptLoss = f.acceptLoss
-		return changeRing(s, c, cmd, f, change)
+		region := ""
+		if change.Force { // only a survivor can begin it
+			region = change.Promote
+		}
+		return changeRing(s, s.PreferAnswering(cmd.Context(), c, region), cmd, f, change)
 	})
 	return cmd
 }
@@ -94,6 +98,10 @@ func changeRing(
 	s *shell.Session, c *client.Client, cmd *cobra.Command, f changeFlags, change api.RingChange,
 ) error {
 	asks := !f.yes && !f.dryRun
+	lagWarning := ""
+	if change.Force { // afterwards, the region is primary and has no lag
+		lagWarning = failoverLag(cmd.Context(), c, change.Promote)
+	}
 	if f.dryRun || asks {
 		planned, err := request(cmd.Context(), s, c, f.wait, change, true)
 		if err != nil {
@@ -110,8 +118,14 @@ func changeRing(
 		if err == nil && refused != "" {
 			err = shell.Fail(shell.ExitFailure, nil, "")
 		}
-		if err != nil || f.dryRun {
+		if err != nil {
 			return err
+		}
+		if change.Force {
+			s.Note("%s", lagWarning)
+		}
+		if f.dryRun {
+			return nil
 		}
 		if err := s.Confirm(cmd, question(change, &planned.Plan)); err != nil {
 			return err
@@ -135,6 +149,9 @@ func changeRing(
 	if err := s.Show(planned, text); err != nil {
 		return err
 	}
+	if change.Force && !asks {
+		s.Note("%s", lagWarning)
+	}
 	if f.wait {
 		return await(ctx, s, c, planned)
 	}
@@ -146,6 +163,21 @@ func changeRing(
 		s.Note("\"rondo ring status --watch\" follows it, \"rondo ring cancel\" undoes it.")
 	}
 	return nil
+}
+
+// failoverLag says how much a forced failover to a region may lose.
+func failoverLag(ctx context.Context, c *client.Client, region string) string {
+	unknown := fmt.Sprintf("warning: the replication lag of region %s is unknown: writes of any age may be missing there", region)
+	cluster, err := admin.Cluster(ctx, c)
+	if err != nil {
+		return unknown // this must not prevent a failover
+	}
+	for _, r := range cluster.Regions {
+		if r.Name == region && r.LagS != nil {
+			return fmt.Sprintf("warning: writes of the last %s may be missing in region %s: that is its replication lag", shell.Seconds(*r.LagS), region)
+		}
+	}
+	return unknown
 }
 
 // question returns what the operator must confirm. That of a forced failover names the loss itself,

@@ -30,7 +30,16 @@ func newRegionList(s *shell.Session, use, short string) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return s.Show(map[string]any{"regions": cluster.Regions}, regionsText(cluster))
+		document := map[string]any{"regions": cluster.Regions}
+		if !cluster.Fenced {
+			return s.Show(document, regionsText(cluster))
+		}
+		document["fenced"] = true
+		if err := s.Show(document, ""); err != nil { // a table of the old regions would look healthy
+			return err
+		}
+		err = fmt.Errorf("the node at %s is fenced: a forced failover has left it out of the cluster", cluster.From)
+		return shell.Fail(shell.ExitUnavailable, err, "ask a node of the surviving region with --node")
 	})
 	return cmd
 }

@@ -82,6 +82,54 @@ func (s *Session) TargetNodes(ctx context.Context, all bool) ([]Node, error) {
 	return out, nil
 }
 
+// PreferAnswering returns a client that begins with the first node of --node that answers. A change is
+// not sent again after a timeout, so it would fail at a node that hangs. If region is not "", a member of
+// that region comes first. If no node answers, it returns c. c must be for all nodes of --node.
+func (s *Session) PreferAnswering(ctx context.Context, c *client.Client, region string) *client.Client {
+	urls := s.NodeList()
+	if len(urls) == 1 {
+		return c
+	}
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(s.Timeout, askTimeout))
+	defer cancel()
+	answers := make([]chan *api.Node, len(urls))
+	for i, url := range urls {
+		answers[i] = make(chan *api.Node, 1)
+		asking.Go(func() { answers[i] <- s.describeNode(ctx, url) })
+	}
+	var answering []int
+	for i, answer := range answers {
+		node := <-answer
+		if node == nil {
+			continue
+		}
+		if region == "" || node.Region == region && node.Partitions > 0 {
+			return c.Prefer(i)
+		}
+		answering = append(answering, i)
+	}
+	if len(answering) == 0 {
+		return c
+	}
+	return c.Prefer(answering[0])
+}
+
+// describeNode returns what a node says of itself, or nil if it does not answer.
+func (s *Session) describeNode(ctx context.Context, url string) *api.Node {
+	c, err := s.Dial(1, Node{URL: url})
+	if err != nil {
+		return nil
+	}
+	defer c.Close()
+	node, err := admin.Node(ctx, c)
+	if err != nil {
+		return nil
+	}
+	return node
+}
+
 // AskEach asks nodes in parallel. Failures are part of the answers. Only if no node answers, it
 // also returns the first failure.
 func AskEach[T any](
