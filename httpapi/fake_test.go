@@ -402,7 +402,7 @@ func (f *replica) Explain(ctx context.Context, key ring.Key) (quorum.Explanation
 	object := f.objects[key]
 	e := quorum.Explanation{
 		Partition: f.layout.Load().Partition(key.Token), Token: key.Token, Ring: 1,
-		Bucket: f.settingsOf(key.Bucket), Preference: []string{"n1", "n2", "n3"},
+		Bucket: f.settingsOf(key.Bucket), Owners: 3, Preference: []string{"n1", "n2", "n3"},
 	}
 	for _, name := range e.Preference {
 		e.Replicas = append(e.Replicas, quorum.ReplicaState{

@@ -97,7 +97,8 @@ func (s *simulation) breakRegion(name string, args []string, lasts time.Duration
 	return nil
 }
 
-// failover forces a failover to a region, through its first node that is up.
+// failover forces a failover to a region, through its first node that is up. Like an operator, it first
+// waits until gossip has declared the other nodes dead.
 func (s *simulation) failover(args []string) error {
 	region := strings.Join(args, " ")
 	var up []*simHost
@@ -106,7 +107,18 @@ func (s *simulation) failover(args []string) error {
 	if at < 0 {
 		return fmt.Errorf("no node of region %q is up", region)
 	}
-	answer, err := s.operate("region", []string{"promote", region, "force", "via", up[at].name})
+	promote := []string{"region", "promote", region, "force", "via", up[at].name}
+	for range 60 {
+		refusals, err := s.operate("refused", promote)
+		if err != nil {
+			return err
+		}
+		if !strings.Contains(refusals, "not known to be dead yet") {
+			break
+		}
+		time.Sleep(time.Second)
+	}
+	answer, err := s.operate(promote[0], promote[1:])
 	if err != nil {
 		return err
 	}

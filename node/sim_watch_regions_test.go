@@ -88,7 +88,7 @@ func TestWatchersInRegions(t *testing.T) {
 		knows("the read replica is cut off", both, inUS, late)
 		knows("the read replica is cut off", keys{"a": "lost", "b": "us"}, inEU)
 
-		do("region promote us force via n4", "until stable n4", "heal", "wait 40s")
+		do("failover us", "until stable n4", "heal", "wait 40s")
 		put(us, "c", "new")
 		do("wait 1s")
 		knows("eu is fenced", keys{"a": "eu", "b": "us", "c": "new"}, inEU, inUS, late, everywhere)
