@@ -3,6 +3,7 @@
 package faults
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,13 +19,20 @@ func TestPlainWrites(t *testing.T) {
 	t.Parallel()
 	n, c := namespaces(t, 3)
 	c.start()
+	var succeeded atomic.Int64
 	l := c.newLoad(func(config *verify.Config) {
 		config.Workloads, config.Clients = []verify.Workload{verify.Plain}, 12
 		config.Pace, config.Keys = 5*time.Millisecond, 200
+		config.Progress = func(p verify.Progress) { succeeded.Add(int64(p.OK)) }
 	})
 	l.begin()
 	began := time.Now()
-	for i := 0; time.Since(began) < effort.PickNightly(15*time.Second, 45*time.Second); i++ {
+	// A busy machine needs longer for enough operations, of which about a third are writes.
+	isEnough := func() bool {
+		took := time.Since(began)
+		return took > 2*time.Minute || took > effort.PickNightly(15*time.Second, 45*time.Second) && succeeded.Load() >= 3500
+	}
+	for i := 0; !isEnough(); i++ {
 		victim := c.nodes[i%3]
 		one, rest := []*proc.Process{victim}, c.others(victim)
 		switch i % 5 {
