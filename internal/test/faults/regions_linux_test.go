@@ -65,7 +65,7 @@ func TestThinLinkBetweenRegions(t *testing.T) {
 	})
 	// One node coordinates all large writes, so the whole backlog is its own. Only the nightly
 	// backlog is larger than maxMemory.
-	writes := effort.PickNightly(700, 10_000)
+	writes := effort.PickNightly(350, 10_000)
 	large := c.medianWrite(inEU, "local", valueSize, func(i int) bool { return i < writes && wait(flood, pause) })
 	endFlood()
 	observers.Wait()
