@@ -214,7 +214,14 @@ func TestFullDiskOfTheOnlyNode(t *testing.T) {
 	c.put(one, "key", "key", client.Options{})
 	filler, err := ballast(dir, 1<<20)
 	c.must(err)
-	c.until(readyTime, func(ctx context.Context) error { return full(ctx, p, true) })
+	// A node that has measured while the ballast was growing is full too, but still accepts deletes.
+	c.until(readyTime, func(ctx context.Context) error {
+		a, err := inspect.Ask(ctx, page(p), admin.Trees)
+		if err == nil && (!a.Disk.Full || a.Disk.FreeBytes > 2<<20) {
+			err = fmt.Errorf("%s has not seen all of the ballast: %+v", p.Name, a.Disk)
+		}
+		return err
+	})
 	for _, err := range []error{
 		second(one.Put(t.Context(), loadBucket, "key", []byte("other"))),
 		second(one.Put(t.Context(), loadBucket, "new", []byte("new"))),
