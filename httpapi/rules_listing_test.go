@@ -254,7 +254,8 @@ func testSettings(c *client) {
 		if err := json.Unmarshal(c.at(node, get("/v1/buckets")).Body, &all); err != nil {
 			c.t.Fatal(err)
 		}
-		if got := all.Estimates[unset]; got.Keys != 1 || got.Bytes < 1 || got.Bytes > 1000 {
+		// Sampling has a time limit, so a busy node may report 0 bytes. storage.TestBucketSizes has none.
+		if got := all.Estimates[unset]; got.Keys != 1 || got.Bytes > 1000 {
 			c.t.Errorf("a bucket with one key: got %+v", got)
 		}
 	}
