@@ -50,9 +50,7 @@ func (s *situation) lossRisk(next *ring.Layout) string {
 		if len(next.Regions()) > 1 {
 			where = " in a primary region"
 		}
-		return fmt.Sprintf("%s lose more than half of their owners%s, which are dead%s: what was "+
-			"acknowledged may be on those alone; start %s, or accept the loss (--accept-loss, "+
-			"accept_loss)", what, where, who, oneOf(s.names(next.Lost())))
+		return fmt.Sprintf("%s lose more than half of their owners%s, which are dead%s: what was acknowledged may be on those alone; start %s, or accept the loss (--accept-loss, accept_loss)", what, where, who, oneOf(s.names(next.Lost())))
 	}
 	return ""
 }

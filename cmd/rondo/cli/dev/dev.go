@@ -61,7 +61,8 @@ func New() *cobra.Command {
 			}
 			if cmd.Flags().Changed("regions") {
 				var err error
-				if o.regions, err = parseRegions(regions); err != nil {
+				o.regions, err = parseRegions(regions)
+				if err != nil {
 					return shell.UsageError(fmt.Errorf("--regions: %w", err))
 				}
 			}

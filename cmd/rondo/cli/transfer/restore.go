@@ -72,8 +72,7 @@ func NewRestore(s *shell.Session) *cobra.Command {
 		warnOfSkipped(s, catalog)
 		warnIfMissingWrites(s, b)
 		if _, found := b.Buckets[x.bucket]; !found && x.bucket != "" {
-			return shell.Fail(shell.ExitNotFound, fmt.Errorf("the backup of %s has no bucket %s", b.Name(), x.bucket), "it has "+
-				shell.AndList(slices.Sorted(maps.Keys(b.Buckets))))
+			return shell.Fail(shell.ExitNotFound, fmt.Errorf("the backup of %s has no bucket %s", b.Name(), x.bucket), "it has "+shell.AndList(slices.Sorted(maps.Keys(b.Buckets))))
 		}
 		r, err := openReader(from, b, *identity)
 		if err != nil {

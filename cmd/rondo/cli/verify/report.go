@@ -128,8 +128,8 @@ func text(r *verify.Result) string {
 		row("", "at these levels a read need not share a replica with a write, so whether reads see writes was not judged")
 	}
 	if n := s.Staleness.Reads; n > 0 {
-		row("Staleness", "%s of %s without a quorum promise or a context missed an acknowledged write; age of "+
-			"what they missed: %s", shell.Count(s.Staleness.Stale), shell.Plural(n, "read"),
+		row("Staleness", "%s of %s without a quorum promise or a context missed an acknowledged write; age of what they missed: %s",
+			shell.Count(s.Staleness.Stale), shell.Plural(n, "read"),
 			quantiles(s.Staleness.Age))
 	}
 	switch { // unknown for a history from a file
