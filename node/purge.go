@@ -40,10 +40,11 @@ func (in *instance) purgeBuckets(ctx context.Context) {
 			backoff.Reset()
 			continue
 		}
-		if ctx.Err() == nil {
+		isExpected := ctx.Err() != nil || errors.Is(err, storage.ErrTreeNotReady)
+		if !isExpected {
 			in.log.Warn("cannot save or delete the keys of a dropped or re-created bucket; retrying", "error", err)
-			in.layoutRevised.Wait(ctx, backoff.Next())
 		}
+		in.layoutRevised.Wait(ctx, backoff.Next())
 	}
 }
 
@@ -52,7 +53,7 @@ func (in *instance) purgeOnce(ctx context.Context) error {
 	slicer := load.NewTimeSlicer(false)
 	lastProgress := time.Now()
 	reported := map[string]bool{} // by bucket ID
-	return in.store.PurgeEndedGenerations(storage.PurgeOptions{
+	return in.store.PurgeEndedGenerations(ctx, storage.PurgeOptions{
 		Save: func(key ring.Key, object vclock.Object) error {
 			visible := in.coordinator.VisibleObject(object)
 			if visible.CountValues() == 0 {
@@ -70,13 +71,12 @@ func (in *instance) purgeOnce(ctx context.Context) error {
 			}
 			return nil
 		},
-		Pace: func() error {
+		Pace: func() {
 			slicer.Yield()
 			if time.Since(lastProgress) >= purgeProgressInterval {
 				lastProgress = time.Now()
 				in.log.Info("deleting the keys of dropped buckets", "remaining", in.store.KeysToPurge())
 			}
-			return ctx.Err()
 		},
 		Done: func(bucket string, objects int) {
 			level := slog.LevelInfo

@@ -39,6 +39,11 @@ func (l *ListingIndex) HadKeys(bucket string) (bool, error) {
 // Buckets returns the sorted names of at most limit buckets of which this store holds or has held
 // keys. It reads one key per bucket and partition.
 func (l *ListingIndex) Buckets(limit int) ([]string, error) {
+	return l.buckets(context.Background(), limit)
+}
+
+// buckets is Buckets, but stops when ctx ends.
+func (l *ListingIndex) buckets(ctx context.Context, limit int) ([]string, error) {
 	if !l.db.refs.acquire() {
 		return nil, ErrClosed
 	}
@@ -58,6 +63,9 @@ func (l *ListingIndex) Buckets(limit int) ([]string, error) {
 
 	ok := iter.Seek([]byte{record.SpaceListing})
 	for ok && iter.Key()[0] == record.SpaceListing && len(names) < limit {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
 		partition, bucket, _, err := record.ParseListingKey(iter.Key())
 		if err != nil {
 			return nil, l.db.reportCorruptMetadata(err)

@@ -1,12 +1,15 @@
 package storage
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
@@ -53,8 +56,8 @@ type PurgeOptions struct {
 	// deleted only if Save returns nil.
 	Save func(key ring.Key, object vclock.Object) error
 
-	// Pace is called after each deletion. An error ends the purge of that generation.
-	Pace func() error
+	// Pace is called after each deletion, and may wait.
+	Pace func()
 
 	// Done is called for each generation of which nothing is left, with the number of objects deleted.
 	Done func(bucket string, objects int)
@@ -65,36 +68,39 @@ type PurgeOptions struct {
 // error or a crash, another call continues the work. Calls must not overlap.
 //
 // It reads the listing index, the garbage collection queue and the hints, but no objects of other
-// buckets.
-func (s *Store) PurgeEndedGenerations(options PurgeOptions) error {
+// buckets. It returns ErrTreeNotReady while those indexes are being rebuilt, and ctx's error soon after
+// ctx ends.
+func (s *Store) PurgeEndedGenerations(ctx context.Context, options PurgeOptions) error {
 	if err := s.db.beginOperation("purge buckets"); err != nil {
 		return err
 	}
 	defer s.db.refs.release()
 
-	if err := s.trees.rebuildOutdatedPartitions(); err != nil { // until then, the indexes may lack keys
-		return fmt.Errorf("purge buckets: %w", err)
+	if s.trees.countRebuildingPartitions() > 0 {
+		return fmt.Errorf("purge buckets: %w", ErrTreeNotReady)
 	}
 	// Only writes that are still in progress can add to the generations that have ended by now.
 	s.db.drainWrites(0, ring.Leaves)
-	buckets, err := s.listing.Buckets(math.MaxInt)
+	buckets, err := s.listing.buckets(ctx, math.MaxInt)
 	if err != nil {
 		return fmt.Errorf("purge buckets: %w", err)
 	}
-	buckets = slices.DeleteFunc(buckets, func(bucket string) bool { return !s.groups.generationState(bucket).HasEnded() })
+	p := purge{store: s, options: options, deleted: map[string]int{}}
+	for _, bucket := range buckets {
+		if s.groups.generationState(bucket).HasEnded() {
+			p.deleted[bucket] = 0
+		}
+	}
+	if len(p.deleted) == 0 {
+		return nil
+	}
 	// A generation may have ended after the first call.
 	s.db.drainWrites(0, ring.Leaves)
 
-	var errs []error
-	for _, bucket := range buckets {
-		p := purge{store: s, options: options, bucket: bucket}
-		if err := p.run(); err != nil {
-			errs = append(errs, fmt.Errorf("purge bucket %q: %w", ring.BucketName(bucket), err))
-			continue
-		}
-		options.Done(bucket, p.objects)
+	if err := p.run(ctx); err != nil {
+		return fmt.Errorf("purge buckets: %w", err)
 	}
-	return errors.Join(errs...)
+	return errors.Join(p.failures...)
 }
 
 // KeysToPurge counts the keys with a value that PurgeEndedGenerations has not deleted yet. It does no
@@ -110,67 +116,107 @@ func (s *Store) KeysToPurge() int64 {
 	return total
 }
 
-// purge deletes one generation of a bucket, to which nothing can be written.
+// purge deletes generations of buckets, to which nothing can be written. It scans the hints and the
+// garbage collection queue once for all of them.
 type purge struct {
 	store   *Store
 	options PurgeOptions
-	bucket  string
-	objects int // deleted so far
+
+	deleted  map[string]int // objects deleted so far, by bucket ID; has the generations that have not failed
+	failures []error        // of the other generations
 }
 
-func (p *purge) run() error {
-	if err := p.deleteHints(); err != nil {
+// run returns the errors that concern all generations. It collects the others in p.failures.
+func (p *purge) run(ctx context.Context) error {
+	if err := p.deleteHints(ctx); err != nil {
 		return err
 	}
-	if err := p.deleteKeysWithValues(); err != nil {
-		return err
-	}
-	if err := p.deleteTombstones(); err != nil {
-		return err
-	}
-
-	// Each deletion has written this marker, by which the next call would find unfinished work.
-	var batch leveldb.Batch
-	batch.Delete(record.MetadataKey(record.MetaHadKeys + p.bucket))
-	return p.store.db.write(&batch)
-}
-
-func (p *purge) deleteHints() error {
-	db := p.store.db
-	return db.scan(record.KeySpaceRange(record.SpaceHint), func(dbKey, value []byte) error {
-		target, key, err := record.ParseHint(dbKey, value)
-		if err != nil {
-			return db.reportCorruptObject(key, err)
-		}
-		if key.Bucket != p.bucket {
-			return nil
-		}
-
-		object, err := record.ParseObject(dbKey, value)
-		if err != nil {
-			return db.reportCorruptObject(key, err)
-		}
-		if object != nil && p.mustSave() {
-			if err := p.options.Save(key, *object); err != nil {
-				return err
-			}
-		}
-		if err := p.store.hints.DropHint(target, key, record.HintVersion(value)); err != nil {
+	for _, bucket := range p.remainingBuckets() {
+		p.abandonOnError(bucket, p.deleteKeysWithValues(ctx, bucket))
+		if err := ctx.Err(); err != nil {
 			return err
 		}
-		return p.options.Pace()
+	}
+	if err := p.deleteTombstones(ctx); err != nil {
+		return err
+	}
+
+	for _, bucket := range p.remainingBuckets() {
+		// Each deletion has written this marker, by which the next call would find unfinished work.
+		var batch leveldb.Batch
+		batch.Delete(record.MetadataKey(record.MetaHadKeys + bucket))
+		if err := p.store.db.write(&batch); err != nil {
+			return err
+		}
+		p.options.Done(bucket, p.deleted[bucket])
+	}
+	return nil
+}
+
+func (p *purge) remainingBuckets() []string { return slices.Sorted(maps.Keys(p.deleted)) }
+
+func (p *purge) includes(bucket string) bool {
+	_, found := p.deleted[bucket]
+	return found
+}
+
+// abandonOnError leaves the rest of a generation to a later purge if err is not nil.
+func (p *purge) abandonOnError(bucket string, err error) {
+	if err == nil {
+		return
+	}
+	delete(p.deleted, bucket)
+	p.failures = append(p.failures, fmt.Errorf("purge bucket %q: %w", ring.BucketName(bucket), err))
+}
+
+// scan is database.scan, but also stops when ctx ends.
+func (p *purge) scan(ctx context.Context, keys *util.Range, visit func(dbKey, value []byte) error) error {
+	return p.store.db.scan(keys, func(dbKey, value []byte) error {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		return visit(dbKey, value)
 	})
 }
 
-func (p *purge) deleteKeysWithValues() error {
-	db := p.store.db
+func (p *purge) deleteHints(ctx context.Context) error {
+	return p.scan(ctx, record.KeySpaceRange(record.SpaceHint), func(dbKey, value []byte) error {
+		target, key, err := record.ParseHint(dbKey, value)
+		if err != nil {
+			return p.store.db.reportCorruptObject(key, err)
+		}
+		if p.includes(key.Bucket) {
+			p.abandonOnError(key.Bucket, p.deleteHint(target, key, dbKey, value))
+		}
+		return nil
+	})
+}
+
+func (p *purge) deleteHint(target ring.NodeID, key ring.Key, dbKey, value []byte) error {
+	object, err := record.ParseObject(dbKey, value)
+	if err != nil {
+		return p.store.db.reportCorruptObject(key, err)
+	}
+	if object != nil && p.mustSave(key.Bucket) {
+		if err := p.options.Save(key, *object); err != nil {
+			return err
+		}
+	}
+	if err := p.store.hints.DropHint(target, key, record.HintVersion(value)); err != nil {
+		return err
+	}
+	p.options.Pace()
+	return nil
+}
+
+func (p *purge) deleteKeysWithValues(ctx context.Context, bucket string) error {
 	for partition := range p.store.groups.partitions {
-		err := db.scan(record.ListingRange(partition, p.bucket), func(dbKey, _ []byte) error {
+		err := p.scan(ctx, record.ListingRange(partition, bucket), func(dbKey, _ []byte) error {
 			_, _, name, err := record.ParseListingKey(dbKey)
 			if err != nil {
-				return db.reportCorruptMetadata(err)
+				return p.store.db.reportCorruptMetadata(err)
 			}
-			return p.deleteObject(p.store.groups.keyInPartition(partition, p.bucket, name))
+			return p.deleteObject(p.store.groups.keyInPartition(partition, bucket, name))
 		})
 		if err != nil {
 			return err
@@ -181,22 +227,21 @@ func (p *purge) deleteKeysWithValues() error {
 
 // deleteTombstones deletes the objects that have no listing entry. Garbage collection would remove them
 // too, but only once all owners are up.
-func (p *purge) deleteTombstones() error {
-	db := p.store.db
-	return db.scan(record.KeySpaceRange(record.SpaceGCQueue), func(dbKey, _ []byte) error {
+func (p *purge) deleteTombstones(ctx context.Context) error {
+	return p.scan(ctx, record.KeySpaceRange(record.SpaceGCQueue), func(dbKey, _ []byte) error {
 		group, _, bucket, name, err := record.ParseGCKey(dbKey)
 		if err != nil {
-			return db.reportCorruptMetadata(err)
+			return p.store.db.reportCorruptMetadata(err)
 		}
-		if bucket != p.bucket {
-			return nil
+		if p.includes(bucket) {
+			p.abandonOnError(bucket, p.deleteObject(p.store.groups.keyInPartition(group.Partition, bucket, name)))
 		}
-		return p.deleteObject(p.store.groups.keyInPartition(group.Partition, bucket, name))
+		return nil
 	})
 }
 
 func (p *purge) deleteObject(key ring.Key) error {
-	if p.mustSave() {
+	if p.mustSave(key.Bucket) {
 		if err := p.saveObject(key); err != nil {
 			return err
 		}
@@ -208,9 +253,10 @@ func (p *purge) deleteObject(key ring.Key) error {
 		return err
 	}
 	if removed {
-		p.objects++
+		p.deleted[key.Bucket]++
 	}
-	return p.options.Pace()
+	p.options.Pace()
+	return nil
 }
 
 func (p *purge) saveObject(key ring.Key) error {
@@ -225,7 +271,7 @@ func (p *purge) saveObject(key ring.Key) error {
 	return p.options.Save(key, object)
 }
 
-// mustSave reports whether the generation is superseded. It may be dropped while it is being purged.
-func (p *purge) mustSave() bool {
-	return p.store.groups.generationState(p.bucket) != ring.GenerationDropped
+// mustSave reports whether a generation is superseded. It may be dropped while it is being purged.
+func (p *purge) mustSave(bucket string) bool {
+	return p.store.groups.generationState(bucket) != ring.GenerationDropped
 }

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -38,7 +39,7 @@ func purgeFixture(t *testing.T, state ring.GenerationState) (*Store, Config) {
 }
 
 func purgeOptions(save func(ring.Key, vclock.Object) error) PurgeOptions {
-	return PurgeOptions{Save: save, Pace: func() error { return nil }, Done: func(string, int) {}}
+	return PurgeOptions{Save: save, Pace: func() {}, Done: func(string, int) {}}
 }
 
 // wantOnlyKept checks that nothing of bucket "old" is left, and that the Merkle trees agree.
@@ -67,23 +68,45 @@ func TestPurgeContinuesAfterARestart(t *testing.T) {
 	s, config := purgeFixture(t, ring.GenerationDropped)
 	options := purgeOptions(func(key ring.Key, _ vclock.Object) error { return fmt.Errorf("dropped key %v was saved", key) })
 	interrupted := options
-	errInterrupted := errors.New("interrupted")
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
 	steps := 0
-	interrupted.Pace = func() error {
+	interrupted.Pace = func() {
 		steps++
 		if steps == 11 { // only the tombstone is left, which has no listing entry
-			return errInterrupted
+			cancel()
 		}
-		return nil
 	}
-	if err := s.PurgeEndedGenerations(interrupted); !errors.Is(err, errInterrupted) {
-		t.Fatal(err)
+	if err := s.PurgeEndedGenerations(ctx, interrupted); !errors.Is(err, context.Canceled) || steps != 11 {
+		t.Fatalf("after %d deletions: %v", steps, err)
 	}
 	mustClose(t, s)
 
 	s = mustOpen(t, config)
 	defer mustClose(t, s)
-	if err := s.PurgeEndedGenerations(options); err != nil {
+	if err := s.PurgeEndedGenerations(t.Context(), options); err != nil {
+		t.Fatal(err)
+	}
+	wantOnlyKept(t, s)
+}
+
+// A shutdown waits for the purge, so the purge must not wait for a rebuild, or do it.
+func TestPurgeLeavesOutdatedIndexesToTheRebuild(t *testing.T) {
+	s, _ := purgeFixture(t, ring.GenerationDropped)
+	defer mustClose(t, s)
+	s.trees.rebuildMu.Lock() // keeps the first background rebuild from finding the partition
+	s.groups.rebuilt[0].Store(false)
+
+	options := purgeOptions(nil)
+	err := s.PurgeEndedGenerations(t.Context(), options)
+	s.trees.rebuildMu.Unlock()
+	if !errors.Is(err, ErrTreeNotReady) {
+		t.Fatalf("got %v, want ErrTreeNotReady", err)
+	}
+	if err := s.trees.rebuildOutdatedPartitions(); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.PurgeEndedGenerations(t.Context(), options); err != nil {
 		t.Fatal(err)
 	}
 	wantOnlyKept(t, s)
@@ -95,7 +118,7 @@ func TestPurgeDeletesSupersededKeysOnlyAfterSavingThem(t *testing.T) {
 	errUnavailable := errors.New("unavailable")
 	saved := map[string]bool{}
 	for failAt := range 12 {
-		err := s.PurgeEndedGenerations(purgeOptions(func(key ring.Key, _ vclock.Object) error {
+		err := s.PurgeEndedGenerations(t.Context(), purgeOptions(func(key ring.Key, _ vclock.Object) error {
 			if len(saved) == failAt {
 				return errUnavailable
 			}
@@ -107,7 +130,7 @@ func TestPurgeDeletesSupersededKeysOnlyAfterSavingThem(t *testing.T) {
 		}
 	}
 
-	err := s.PurgeEndedGenerations(purgeOptions(func(key ring.Key, _ vclock.Object) error {
+	err := s.PurgeEndedGenerations(t.Context(), purgeOptions(func(key ring.Key, _ vclock.Object) error {
 		saved[key.Name] = true
 		return nil
 	}))
