@@ -19,6 +19,9 @@ type User struct {
 
 	// Password is returned only by the request that generated it.
 	Password string `json:"password,omitempty"`
+	// AccessKey comes with Password. In DynamoDB's API, it is the access key ID, and Password is the
+	// secret access key.
+	AccessKey string `json:"access_key,omitempty"`
 	// PasswordHash is returned only by GET /v1/users?hashes=true.
 	PasswordHash string `json:"password_hash,omitempty"`
 	// Unreachable lists members that did not confirm the change. They apply it when they are back.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/httpapi/auth"
 )
 
 // testUsers creates, changes and removes a user.
@@ -22,6 +23,9 @@ func testUsers(c *client) {
 			if err := json.Unmarshal(a.Body, &u); err != nil {
 				c.t.Fatal(err)
 			}
+		}
+		if want, _ := auth.AccessKey(u.Name, u.Password); u.AccessKey != want { // none without a password
+			c.t.Errorf("%s %s: got the access key %q, want %q", method, target, u.AccessKey, want)
 		}
 		return u
 	}

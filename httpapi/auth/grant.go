@@ -5,8 +5,8 @@
 // Passwords are generated, never chosen: each has 256 random bits, so an unsalted SHA-256 is enough to
 // protect it.
 //
-// grant.go has the permissions, user.go a user and its passwords, list.go the list of all users, and
-// wire.go its encoding.
+// grant.go has the permissions, user.go a user and its passwords, access_key.go the access keys of
+// DynamoDB's API, list.go the list of all users, and wire.go its encoding.
 package auth
 
 import (

@@ -89,7 +89,7 @@ func (u User) WithGrants(grants []Grant, expires time.Time) User {
 func (u User) WithRandomPassword(graceEnd time.Time) (User, string) {
 	var random [passwordBytes]byte
 	rand.Read(random[:]) // never fails
-	password := passwordPrefix + hex.EncodeToString(random[:])
+	password := formatPassword(random)
 
 	u.OldPasswordExpires = truncateToSeconds(graceEnd)
 	u.oldPasswordHash = hash{}
@@ -100,7 +100,8 @@ func (u User) WithRandomPassword(graceEnd time.Time) (User, string) {
 	return u, password
 }
 
-// PasswordHash returns the SHA-256 of the current password in hexadecimal. It cannot be used to log in.
+// PasswordHash returns the SHA-256 of the current password in hexadecimal. It cannot be used to log in
+// without the access key.
 func (u *User) PasswordHash() string { return hex.EncodeToString(u.passwordHash[:]) }
 
 // WithPasswordHash returns a copy whose only password is the one with the given PasswordHash.
@@ -123,10 +124,28 @@ func (u *User) IsCurrentPassword(password string) bool {
 // LooksLikeCredentials reports whether name and password are well-formed, so that they could belong to
 // a former user. If so, name is safe to log: a password in its place would be too long for a name.
 func LooksLikeCredentials(name, password string) bool {
-	digits, hasPrefix := strings.CutPrefix(password, passwordPrefix)
-	random, err := hex.DecodeString(digits)
-	isPassword := hasPrefix && err == nil && len(random) == passwordBytes
+	_, isPassword := parsePassword(password)
 	return isPassword && isUserName(name)
+}
+
+func formatPassword(random [passwordBytes]byte) string {
+	return passwordPrefix + hex.EncodeToString(random[:])
+}
+
+// parsePassword is the inverse of formatPassword.
+func parsePassword(password string) (random [passwordBytes]byte, ok bool) {
+	digits, hasPrefix := strings.CutPrefix(password, passwordPrefix)
+	random, ok = parsePasswordDigits(digits)
+	return random, ok && hasPrefix
+}
+
+// parsePasswordDigits decodes exactly passwordBytes bytes from hexadecimal digits in lower case.
+func parsePasswordDigits(digits string) (decoded [passwordBytes]byte, ok bool) {
+	if len(digits) != hex.EncodedLen(passwordBytes) || digits != strings.ToLower(digits) {
+		return decoded, false
+	}
+	_, err := hex.Decode(decoded[:], []byte(digits))
+	return decoded, err == nil
 }
 
 // validate checks the invariants of a stored user.

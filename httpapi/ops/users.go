@@ -234,7 +234,13 @@ func (s *Service) updateUser(ctx context.Context, name string, update userUpdate
 	}
 
 	response := formatUser(&updated)
-	response.Password = password
+	if password != "" {
+		response.Password = password
+		response.AccessKey, err = auth.AccessKey(name, password)
+		if err != nil {
+			return api.User{}, err
+		}
+	}
 	response.Unreachable = s.awaitPropagation(ctx)
 	return response, nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/admin"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/httpapi/auth"
 )
 
 const userHelp = `Manage users and their permissions. Create one user for each application and
@@ -64,7 +65,7 @@ func newUserCommand(s *shell.Session) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE:    listUsers,
 	}
-	cmd.AddCommand(list, newUserAddCommand(s), newUserSetCommand(s), newUserPasswordCommand(s), newUserRemoveCommand(s))
+	cmd.AddCommand(list, newUserAddCommand(s), newUserSetCommand(s), newUserPasswordCommand(s), newUserAccessKeyCommand(s), newUserRemoveCommand(s))
 	s.AddOutputFlag(cmd.PersistentFlags(), "table", "json")
 	return cmd
 }
@@ -153,7 +154,8 @@ func (f *grantFlags) grants() []string {
 }
 
 const userAddHelp = `Create a user, and print the generated password or save it to a file. The
-password cannot be displayed again.
+password cannot be displayed again. The access key for DynamoDB's API is shown on
+a terminal and with -o json; "rondo user access-key" prints it at any time.
 
 --write includes --read. A grant with a prefix, such as orders/eu/, covers only
 the keys that start with it. Prefixes do not support wildcards. Repeat the flag
@@ -203,6 +205,9 @@ func issuePassword(s *shell.Session, savePath string, generate func() (*api.User
 	user, err := generate()
 	if err != nil {
 		return err
+	}
+	if s.ShowsText(s.Stdout) { // in a script, standard error often goes to a log
+		s.Logf("the access key for DynamoDB's API is %s", user.AccessKey)
 	}
 	s.Logf("this is the password of %s; it is not stored and cannot be shown again", user.Name)
 	warnUnreachable(s, user.Unreachable)
@@ -305,6 +310,36 @@ func newUserPasswordCommand(s *shell.Session) *cobra.Command {
 		})
 	})
 	return cmd
+}
+
+const userAccessKeyHelp = `Print the access key that goes with a user's password. Clients of DynamoDB's API
+use it as the access key ID, and the password as the secret access key. A new
+password has a new access key.
+
+The password is read from --password-file, RONDO_PASSWORD or the terminal. The
+command contacts no node, so it does not check that the password is valid.`
+
+const userAccessKeyExamples = `  export AWS_ACCESS_KEY_ID=$(rondo user access-key shop --password-file shop.password)`
+
+func newUserAccessKeyCommand(s *shell.Session) *cobra.Command {
+	return &cobra.Command{
+		Use:     "access-key NAME",
+		Short:   "Print a user's access key for DynamoDB's API",
+		Long:    userAccessKeyHelp,
+		Example: userAccessKeyExamples,
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			password, err := s.UserPassword(args[0])
+			if err != nil {
+				return shell.ErrorWithExitCode(shell.ExitUsage, err, "")
+			}
+			accessKey, err := auth.AccessKey(args[0], password)
+			if err != nil {
+				return shell.ErrorWithExitCode(shell.ExitUsage, err, "")
+			}
+			return s.PrintResult(map[string]string{"name": args[0], "access_key": accessKey}, accessKey+"\n")
+		},
+	}
 }
 
 const userRemoveHelp = `Remove a user. Every reachable node rejects the user immediately. A node that is

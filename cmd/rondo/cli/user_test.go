@@ -6,8 +6,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/httpapi/auth"
 )
 
 // Each command sends the request that its flags describe, and standard output has only the
@@ -90,5 +92,27 @@ func TestSavePassword(t *testing.T) {
 	}
 	if left, err := os.ReadDir(filepath.Dir(file)); err != nil || len(left) != 1 {
 		t.Errorf("left behind: %v, %v", left, err)
+	}
+}
+
+func TestAccessKeyOfSavedPassword(t *testing.T) {
+	_, password := auth.User{}.WithRandomPassword(time.Time{})
+	want, err := auth.AccessKey("shop", password)
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "password")
+	if err := os.WriteFile(file, []byte(password+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	f := newFake(t)
+	stdout, stderr, code := rondo(t, f, "", "user", "access-key", "shop", "--password-file", file)
+	if stdout != want+"\n" || stderr != "" || code != shell.ExitOK {
+		t.Errorf("exit %d: %s%s", code, stdout, stderr)
+	}
+	stdout, stderr, code = rondo(t, f, "", "user", "access-key", "shop")
+	if stdout != "" || !strings.Contains(stderr, "--password-file") || code != shell.ExitUsage {
+		t.Errorf("without a password: exit %d: %s%s", code, stdout, stderr)
 	}
 }

@@ -45,6 +45,8 @@ var allowedImports = map[string][]string{
 	"node":                {"api", "storage/vclock", "ring", "quorum", "quorum/request", "quorum/bucket", "quorum/replica", "quorum/peer", "quorum/message", "storage", "gossip", "httpapi/history", "httpapi", "httpapi/kv", "httpapi/metrics", "httpapi/ops", "httpapi/port", "antientropy", "ring/paxos", "ring/topology", "httpapi/watch", "httpapi/auth", "internal/budget", "internal/pacing", "internal/secret"},
 
 	"httpapi/port": nil,
+
+	"httpapi/dynamodb/sigv4": nil,
 	"quorum": {
 		"api", "storage/vclock", "ring", "storage/register", "storage/document", "quorum/health", "quorum/tally",
 		"quorum/bucket", "quorum/peer", "quorum/replica", "quorum/request", "quorum/version",
@@ -72,6 +74,7 @@ var allowedImports = map[string][]string{
 
 	"cmd/rondo": {"cmd/rondo/cli"},
 	"cmd/rondo/cli": {
+		"httpapi/auth",
 		"api", "client", "node", "ring", "ring/topology", "cmd/rondo/admin", "cmd/rondo/lab/load",
 		"httpapi/verdict",
 		"cmd/rondo/cli/shell",

@@ -113,7 +113,7 @@ func (s *Session) loadCredentials() (config client.Config, err error) {
 	}
 
 	if config.User != "" && config.Password == "" {
-		config.Password, err = s.userPassword(config.User)
+		config.Password, err = s.UserPassword(config.User)
 	}
 	return config, err
 }
@@ -144,9 +144,9 @@ func readCAFile(path string) (*tls.Config, error) {
 	return config, nil
 }
 
-// userPassword returns the password from the first of these sources that is set: --password-file,
+// UserPassword returns the password from the first of these sources that is set: --password-file,
 // RONDO_PASSWORD, RONDO_PASSWORD_FILE, and the terminal.
-func (s *Session) userPassword(user string) (string, error) {
+func (s *Session) UserPassword(user string) (string, error) {
 	if password, isSet := s.Env(envPassword); isSet && s.PasswordFile == "" {
 		return password, nil
 	}
