@@ -193,9 +193,16 @@ fuzz: ## run every fuzz target for FUZZTIME
 	done <<< "$$targets"
 
 .PHONY: bench
-bench: ## measure the tables of docs/benchmarks.md; BENCH=TestTable runs one measurement
+bench: ## measure the cost of single operations; BENCH=TestTable runs one measurement
 	$(GO) test -tags system -count=1 -v -timeout 60m -run '$(BENCH)' ./internal/test/perf -rounds=$(ROUNDS) $(BENCHFLAGS)
 	$(if $(filter .,$(BENCH)),$(GO) test -run '^$$' -bench Ratio ./quorum/peer)
+
+.PHONY: bench-ycsb
+bench-ycsb: build ## compare with etcd under YCSB, and update docs/benchmarks.md; takes 11 minutes. BENCHFLAGS=-h
+	CGO_ENABLED=0 $(GO) -C internal/test/ycsb/etcd build -trimpath -o $(CURDIR)/bin/etcd go.etcd.io/etcd/server/v3
+	CGO_ENABLED=0 $(GO) -C internal/test/ycsb test -trimpath .
+	CGO_ENABLED=0 $(GO) -C internal/test/ycsb build -trimpath -o $(CURDIR)/bin/ycsb .
+	bin/ycsb -save $(BENCHFLAGS)
 
 .PHONY: bench-large
 bench-large: ## measure one node with 8 GB of data; takes half an hour and 20 GB in TMPDIR

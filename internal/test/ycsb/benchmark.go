@@ -1,0 +1,342 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"math"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+)
+
+const (
+	// warmUp is how long a workload runs before its throughput is measured.
+	warmUp = 500 * time.Millisecond
+
+	// The kill part runs for beforeKill, kills a node, and goes on for afterKill. It counts the
+	// operations that end in each killInterval.
+	beforeKill   = 2 * time.Second
+	afterKill    = 8 * time.Second
+	killInterval = 250 * time.Millisecond
+	// killTimeout is the deadline of each operation in the kill part. Without one, all threads would
+	// wait for requests that were lost with the node, long after the cluster has recovered.
+	killTimeout = time.Second
+)
+
+// measure runs the selected parts. The systems take turns, and each turn starts with another one,
+// so that a machine whose speed drifts favours none of them.
+func measure(ctx context.Context, opts options) (results, error) {
+	setting, err := describeSetting(opts)
+	if err != nil {
+		return results{}, err
+	}
+	var measured results
+	if slices.Contains(opts.parts, partThroughput) {
+		measured.Throughput = &part[throughputRun]{Setting: setting}
+	}
+	if slices.Contains(opts.parts, partLatency) {
+		measured.Latency = &part[latencyRun]{Setting: setting}
+	}
+	if slices.Contains(opts.parts, partKill) {
+		measured.Kill = &part[killRun]{Setting: setting}
+	}
+
+	for number := range opts.turns {
+		for i := range opts.systems {
+			t := turn{
+				runID:   runID{System: opts.systems[(number+i)%len(opts.systems)], Turn: number + 1},
+				opts:    opts,
+				results: measured,
+			}
+			if err := t.run(ctx); err != nil {
+				return results{}, fmt.Errorf("turn %d of %s: %w", t.Turn, t.System, err)
+			}
+		}
+	}
+	return measured, nil
+}
+
+// describeSetting fails if the binary of a selected system cannot be run.
+func describeSetting(opts options) (setting, error) {
+	s := setting{
+		Date:    time.Now().Format(time.DateOnly),
+		Go:      runtime.Version(),
+		Cores:   runtime.NumCPU(),
+		Turns:   opts.turns,
+		Records: opts.records,
+		Threads: opts.threads,
+	}
+	for _, system := range opts.systems {
+		if system != systemEtcd {
+			if _, err := exec.LookPath(opts.rondoBinary); err != nil {
+				return s, fmt.Errorf("%w; run \"make bench-ycsb\", or set -rondo", err)
+			}
+			continue
+		}
+		output, err := exec.Command(opts.etcdBinary, "--version").Output()
+		if err != nil {
+			return s, fmt.Errorf("%w; run \"make bench-ycsb\", or set -etcd", err)
+		}
+		firstLine, _, _ := strings.Cut(string(output), "\n")
+		s.Etcd = strings.TrimPrefix(firstLine, "etcd Version: ")
+	}
+	return s, nil
+}
+
+// turn is one turn of one system.
+type turn struct {
+	runID
+	opts    options
+	results results // the turn adds its runs to the parts that are not nil
+}
+
+func (t turn) logf(format string, args ...any) {
+	log.Printf("turn %d/%d  %-12s  %s", t.Turn, t.opts.turns, t.System, fmt.Sprintf(format, args...))
+}
+
+// logFailures shows why operations failed. The results only keep their number.
+func (t turn) logFailures(o outcome) {
+	if o.failed > 0 {
+		t.logf("      %d operations failed, the first with: %v", o.failed, o.firstError)
+	}
+}
+
+// selected reports whether the throughput of a workload is to be measured.
+func (t turn) selected(w workload) bool {
+	return t.results.Throughput != nil && slices.Contains(t.opts.workloads, w.name)
+}
+
+func (t turn) run(ctx context.Context) error {
+	// D is last, as YCSB recommends, because it adds records.
+	workloads := filter([]workload{workloadA, workloadB, workloadC, workloadF, workloadD}, t.selected)
+	needsCluster := t.selected(workloadLoad) || len(workloads) > 0 || t.results.Latency != nil || t.results.Kill != nil
+	if needsCluster {
+		t.logf("starting a cluster and loading %d records", t.opts.records)
+		err := withCluster(ctx, t.opts, t.System, hashedKeys, func(c cluster) error {
+			return t.runKeyOperations(ctx, c, workloads)
+		})
+		if err != nil {
+			return err
+		}
+	}
+
+	if !t.selected(workloadE) {
+		return nil
+	}
+	if t.System == systemEtcd {
+		t.logf("E     skipped: go-ycsb's binding for etcd cannot scan")
+		return nil
+	}
+	t.logf("starting a cluster and loading %d records into one key group", t.opts.records)
+	return withCluster(ctx, t.opts, t.System, sortedKeys, func(c cluster) error {
+		if err := t.loadUnmeasured(ctx, c); err != nil {
+			return err
+		}
+		return t.measureWorkload(ctx, c, workloadE)
+	})
+}
+
+// runKeyOperations runs everything but the scans on one cluster, and kills a node last.
+func (t turn) runKeyOperations(ctx context.Context, c cluster, workloads []workload) error {
+	load := t.loadUnmeasured
+	if t.selected(workloadLoad) {
+		load = t.measureLoad
+	}
+	if err := load(ctx, c); err != nil {
+		return err
+	}
+	for _, w := range workloads {
+		if err := t.measureWorkload(ctx, c, w); err != nil {
+			return err
+		}
+	}
+	if t.results.Latency != nil {
+		if err := t.measureLatency(ctx, c); err != nil {
+			return err
+		}
+	}
+	if t.results.Kill != nil {
+		return t.measureKill(ctx, c)
+	}
+	return nil
+}
+
+func (t turn) newDriver(c cluster, w workload) (driver, error) {
+	generator, err := w.newGenerator(t.opts.records)
+	return driver{generator: generator, db: c.binding(), threads: t.opts.threads}, err
+}
+
+// loadUnmeasured fails if an insert does, because no result would show that.
+func (t turn) loadUnmeasured(ctx context.Context, c cluster) error {
+	d, err := t.newDriver(c, workloadLoad)
+	if err != nil {
+		return err
+	}
+	o := d.insert(ctx, t.opts.records)
+	if o.failed > 0 {
+		return fmt.Errorf("load the records: %d inserts failed, the first with: %w", o.failed, o.firstError)
+	}
+	return ctx.Err()
+}
+
+func (t turn) measureLoad(ctx context.Context, c cluster) error {
+	d, err := t.newDriver(c, workloadLoad)
+	if err != nil {
+		return err
+	}
+	return t.measureThroughput(ctx, c, workloadLoad, func() outcome {
+		return d.insert(ctx, t.opts.records)
+	})
+}
+
+func (t turn) measureWorkload(ctx context.Context, c cluster, w workload) error {
+	d, err := t.newDriver(c, w)
+	if err != nil {
+		return err
+	}
+	warm := d.closedLoop(ctx, warmUp)
+	return t.measureThroughput(ctx, c, w, func() outcome {
+		o := d.closedLoop(ctx, t.opts.duration)
+		o.failed += warm.failed
+		if warm.firstError != nil {
+			o.firstError = warm.firstError
+		}
+		return o
+	})
+}
+
+// measureThroughput records the throughput and CPU time of drive.
+func (t turn) measureThroughput(ctx context.Context, c cluster, w workload, drive func() outcome) error {
+	work := func() error {
+		before, err := readCPUUsage(c)
+		if err != nil {
+			return err
+		}
+		o := drive()
+		after, err := readCPUUsage(c)
+		if err := errors.Join(err, ctx.Err()); err != nil {
+			return err
+		}
+		if len(o.succeeded) == 0 {
+			return fmt.Errorf("workload %s: every operation failed, the first with: %w", w.title, o.firstError)
+		}
+
+		operations := float64(len(o.succeeded))
+		run := throughputRun{
+			runID:        t.runID,
+			Workload:     w.name,
+			OpsPerSecond: math.Round(o.rate()),
+			ServerMicros: math.Round(float64((after.servers - before.servers).Microseconds()) / operations),
+			ClientMicros: math.Round(float64((after.client - before.client).Microseconds()) / operations),
+			Failed:       o.failed,
+		}
+		t.results.Throughput.add(run)
+		t.logf("%-4s  %6.0f ops/s  CPU per operation: servers %.0f µs, client %.0f µs", w.title, run.OpsPerSecond, run.ServerMicros, run.ClientMicros)
+		t.logFailures(o)
+		return nil
+	}
+	if t.opts.profileDir == "" {
+		return work()
+	}
+	pathPrefix := filepath.Join(t.opts.profileDir, fmt.Sprintf("%s-%s-%d", t.System, w.name, t.Turn))
+	return withProfiles(ctx, c, pathPrefix, t.opts.duration, work)
+}
+
+// measureLatency runs workload A at each rate.
+func (t turn) measureLatency(ctx context.Context, c cluster) error {
+	d, err := t.newDriver(c, workloadA)
+	if err != nil {
+		return err
+	}
+	for _, rate := range t.opts.rates {
+		o := d.openLoop(ctx, rate, t.opts.duration)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if len(o.succeeded) == 0 {
+			return fmt.Errorf("latency at %d ops/s: every operation failed, the first with: %w", rate, o.firstError)
+		}
+		run := latencyRun{
+			runID:        t.runID,
+			Rate:         rate,
+			OpsPerSecond: math.Round(o.rate()),
+			P50Millis:    percentileMillis(o.succeeded, 50),
+			P99Millis:    percentileMillis(o.succeeded, 99),
+			Failed:       o.failed,
+		}
+		t.results.Latency.add(run)
+		t.logf("A at %d ops/s: achieved %.0f ops/s, p50 %.2f ms, p99 %.2f ms", rate, run.OpsPerSecond, run.P50Millis, run.P99Millis)
+		t.logFailures(o)
+	}
+	return nil
+}
+
+// percentileMillis returns a percentile of the latencies by the nearest-rank method, in
+// milliseconds with two decimals. There must be at least one sample.
+func percentileMillis(samples []sample, percent int) float64 {
+	latencies := make([]time.Duration, len(samples))
+	for i, s := range samples {
+		latencies[i] = s.latency
+	}
+	slices.Sort(latencies)
+	rank := (len(latencies)*percent + 99) / 100
+	return math.Round(float64(latencies[rank-1].Microseconds())/10) / 100
+}
+
+// measureKill runs workload A, and meanwhile kills the busiest node.
+func (t turn) measureKill(ctx context.Context, c cluster) error {
+	d, err := t.newDriver(c, workloadA)
+	if err != nil {
+		return err
+	}
+	d.timeout = killTimeout
+
+	t.logf("running A for %v, and killing a node after %v", beforeKill+afterKill, beforeKill)
+	killed := make(chan error, 1)
+	go func() { killed <- killBusiestNode(ctx, c, time.Now().Add(beforeKill)) }()
+	o := d.closedLoop(ctx, beforeKill+afterKill)
+	if err := errors.Join(<-killed, ctx.Err()); err != nil {
+		return fmt.Errorf("kill a node: %w", err)
+	}
+
+	run := killRun{runID: t.runID, OpsPerSecond: ratesByInterval(o.succeeded), Failed: o.failed}
+	t.results.Kill.add(run)
+	t.logf("%.0f ops/s before the kill, %.0f at the end, %.2f s below half", run.rateBefore(), run.rateAtEnd(), run.secondsBelowHalf())
+	t.logFailures(o)
+	return nil
+}
+
+func killBusiestNode(ctx context.Context, c cluster, at time.Time) error {
+	// Ask shortly before, so that the answer is current and the kill is on time.
+	select {
+	case <-time.After(time.Until(at) - killInterval):
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	ctx, cancel := context.WithTimeout(ctx, killTimeout)
+	defer cancel()
+	victim, err := c.busiestNode(ctx)
+	if err != nil {
+		return err
+	}
+	time.Sleep(time.Until(at))
+	return syscall.Kill(victim.pid, syscall.SIGKILL)
+}
+
+// ratesByInterval returns the operations per second in each killInterval of the kill part.
+func ratesByInterval(samples []sample) []float64 {
+	rates := make([]float64, (beforeKill+afterKill)/killInterval)
+	for _, s := range samples {
+		interval := int(s.end / killInterval)
+		if interval < len(rates) {
+			rates[interval] += 1 / killInterval.Seconds()
+		}
+	}
+	return rates
+}

@@ -1,0 +1,81 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/pingcap/go-ycsb/pkg/ycsb"
+)
+
+// The systems, by their names in flags and results.
+const (
+	systemRondo        = "rondo"
+	systemLinearizable = "linearizable"
+	systemEtcd         = "etcd"
+)
+
+var (
+	allSystems = []string{systemRondo, systemLinearizable, systemEtcd}
+
+	systemTitles = map[string]string{
+		systemRondo:        "Rondo",
+		systemLinearizable: "Rondo, linearizable",
+		systemEtcd:         "etcd",
+	}
+)
+
+const (
+	clusterSize  = 3
+	startTimeout = time.Minute
+)
+
+// cluster is a system that runs on three local processes, with a client.
+type cluster interface {
+	// binding returns the client, which all threads share.
+	binding() ycsb.DB
+	nodes() []node
+	// busiestNode returns the node whose loss disturbs the client most.
+	busiestNode(ctx context.Context) (node, error)
+	// stop closes the client, and returns when all nodes have ended.
+	stop() error
+}
+
+// node is a process of a cluster.
+type node struct {
+	name string
+	url  string // of its client API
+	pid  int
+}
+
+// keyLayout says how a system arranges the records.
+type keyLayout int
+
+const (
+	hashedKeys keyLayout = iota
+	sortedKeys           // as scans need them
+)
+
+// withCluster starts a new cluster, calls use, and then removes the processes and their data.
+func withCluster(ctx context.Context, opts options, system string, layout keyLayout, use func(cluster) error) (err error) {
+	dir, err := os.MkdirTemp("", "rondo-ycsb-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+
+	startCtx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	var c cluster
+	if system == systemEtcd {
+		c, err = startEtcd(startCtx, opts, dir)
+	} else {
+		c, err = startRondo(startCtx, opts, dir, system, layout)
+	}
+	if err != nil {
+		return fmt.Errorf("start the cluster: %w", err)
+	}
+	return errors.Join(use(c), c.stop())
+}

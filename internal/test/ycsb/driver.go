@@ -1,0 +1,152 @@
+package main
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/pingcap/go-ycsb/pkg/ycsb"
+)
+
+// stallLimit is how long a run may go without completing any operation. Its operations are then
+// canceled and fail, so that a system that hangs does not hang the benchmark.
+const stallLimit = 30 * time.Second
+
+// driver sends the operations of a generator to a database from several threads. It replaces
+// go-ycsb's own runner, which counts failed operations as done and has no open loop.
+type driver struct {
+	generator ycsb.Workload
+	db        ycsb.DB
+	threads   int
+	timeout   time.Duration // per operation; 0 = none
+}
+
+// sample describes one operation.
+type sample struct {
+	end     time.Duration // since the start of the run
+	latency time.Duration // since the operation was due
+}
+
+// outcome is what a run did.
+type outcome struct {
+	succeeded  []sample
+	failed     int
+	firstError error // of one of the failed operations
+	elapsed    time.Duration
+}
+
+// rate returns the successful operations per second.
+func (o outcome) rate() float64 {
+	return float64(len(o.succeeded)) / o.elapsed.Seconds()
+}
+
+// schedule blocks until a thread should start its next operation, and returns when that operation
+// was due. It returns false at the end of the run. It is called by all threads.
+type schedule func() (due time.Time, ok bool)
+
+// insert inserts count records as fast as possible.
+func (d driver) insert(ctx context.Context, count int) outcome {
+	var started atomic.Int64
+	return d.run(ctx, d.generator.DoInsert, func() (time.Time, bool) {
+		return time.Now(), started.Add(1) <= int64(count)
+	})
+}
+
+// closedLoop lets each thread start an operation as soon as its previous one has returned.
+func (d driver) closedLoop(ctx context.Context, duration time.Duration) outcome {
+	end := time.Now().Add(duration)
+	return d.run(ctx, d.generator.DoTransaction, func() (time.Time, bool) {
+		now := time.Now()
+		return now, now.Before(end)
+	})
+}
+
+// openLoop makes operations due at a fixed rate per second, however the database responds. The time
+// that an operation waits for a free thread is part of its latency, which avoids coordinated
+// omission. The run lasts longer than duration if the database falls behind.
+func (d driver) openLoop(ctx context.Context, rate int, duration time.Duration) outcome {
+	count := int(float64(rate) * duration.Seconds())
+	queue := make(chan time.Time, count)
+	go func() {
+		defer close(queue)
+		start := time.Now()
+		for i := 0; i < count && ctx.Err() == nil; i++ {
+			due := start.Add(time.Duration(i) * time.Second / time.Duration(rate))
+			sleepUntil(due)
+			queue <- due
+		}
+	}()
+	return d.run(ctx, d.generator.DoTransaction, func() (time.Time, bool) {
+		due, ok := <-queue
+		return due, ok
+	})
+}
+
+// sleepUntil sleeps in the kernel. Go's timers fire up to a millisecond late in an idle process,
+// which is as long as the latencies to be measured.
+func sleepUntil(t time.Time) {
+	for left := time.Until(t); left > 0; left = time.Until(t) {
+		request := syscall.NsecToTimespec(left.Nanoseconds())
+		_ = syscall.Nanosleep(&request, nil) // if a signal interrupts it, the loop sleeps again
+	}
+}
+
+// operation is a method of ycsb.Workload that performs one operation.
+type operation func(context.Context, ycsb.DB) error
+
+func (d driver) run(ctx context.Context, do operation, next schedule) outcome {
+	// Only operations are canceled by a stall. The threads go on, and count the rest as failed.
+	operationCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watchdog := time.AfterFunc(stallLimit, cancel)
+	defer watchdog.Stop()
+
+	var (
+		threads sync.WaitGroup
+		mu      sync.Mutex // guards total
+		total   outcome
+	)
+	start := time.Now()
+	record := func(due time.Time, err error) {
+		now := time.Now()
+		mu.Lock()
+		defer mu.Unlock()
+		watchdog.Reset(stallLimit)
+		if err == nil {
+			total.succeeded = append(total.succeeded, sample{end: now.Sub(start), latency: now.Sub(due)})
+			return
+		}
+		total.failed++
+		if total.firstError == nil {
+			total.firstError = err
+		}
+	}
+	for id := range d.threads {
+		threadCtx := d.generator.InitThread(operationCtx, id, d.threads)
+		threadCtx = d.db.InitThread(threadCtx, id, d.threads)
+		threads.Go(func() {
+			defer d.db.CleanupThread(threadCtx)
+			for ctx.Err() == nil {
+				due, ok := next()
+				if !ok {
+					return
+				}
+				record(due, d.attempt(threadCtx, do))
+			}
+		})
+	}
+	threads.Wait()
+	total.elapsed = time.Since(start)
+	return total
+}
+
+func (d driver) attempt(ctx context.Context, do operation) error {
+	if d.timeout == 0 {
+		return do(ctx, d.db)
+	}
+	ctx, cancel := context.WithTimeout(ctx, d.timeout)
+	defer cancel()
+	return do(ctx, d.db)
+}

@@ -1,0 +1,186 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/magiconair/properties"
+	_ "github.com/pingcap/go-ycsb/db/etcd" // registers the binding
+	"github.com/pingcap/go-ycsb/pkg/ycsb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+)
+
+// etcdCluster is a cluster of etcd with default settings, and go-ycsb's own binding.
+//
+// That binding cannot scan. It compares the number of records that it asked for with the response's
+// Count, which is the number of all keys in the range regardless of the limit, and so fails.
+type etcdCluster struct {
+	members []*etcdMember
+	admin   *clientv3.Client // asks for the members' status
+	db      ycsb.DB
+}
+
+type etcdMember struct {
+	node
+	logPath string
+	process *os.Process
+	exited  chan struct{} // closed when the process has ended
+}
+
+func startEtcd(ctx context.Context, opts options, dir string) (cluster, error) {
+	c := &etcdCluster{}
+	if err := c.start(ctx, opts, dir); err != nil {
+		return nil, errors.Join(err, c.stop())
+	}
+	return c, nil
+}
+
+func (c *etcdCluster) start(ctx context.Context, opts options, dir string) error {
+	ports, err := proc.FreePorts(2 * clusterSize)
+	if err != nil {
+		return err
+	}
+	var names, clientURLs, peerURLs, initialCluster []string
+	for i := range clusterSize {
+		names = append(names, fmt.Sprintf("n%d", i+1))
+		clientURLs = append(clientURLs, fmt.Sprintf("http://127.0.0.1:%d", ports[2*i]))
+		peerURLs = append(peerURLs, fmt.Sprintf("http://127.0.0.1:%d", ports[2*i+1]))
+		initialCluster = append(initialCluster, names[i]+"="+peerURLs[i])
+	}
+	for i, name := range names {
+		member := &etcdMember{
+			node:    node{name: name, url: clientURLs[i]},
+			logPath: filepath.Join(dir, name+".log"),
+		}
+		err := member.start(opts.etcdBinary,
+			"--name", name,
+			"--data-dir", filepath.Join(dir, name),
+			"--listen-client-urls", clientURLs[i],
+			"--advertise-client-urls", clientURLs[i],
+			"--listen-peer-urls", peerURLs[i],
+			"--initial-advertise-peer-urls", peerURLs[i],
+			"--initial-cluster", strings.Join(initialCluster, ","),
+			fmt.Sprintf("--enable-pprof=%t", opts.profileDir != ""),
+		)
+		if err != nil {
+			return err
+		}
+		c.members = append(c.members, member)
+	}
+
+	// The client would log each failed request, and the binding has no setting for that.
+	if err := os.Setenv("ETCD_CLIENT_DEBUG", "error"); err != nil {
+		return err
+	}
+	c.admin, err = clientv3.New(clientv3.Config{Endpoints: clientURLs})
+	if err != nil {
+		return err
+	}
+	for _, member := range c.members {
+		if err := c.waitForLeader(ctx, member); err != nil {
+			return err
+		}
+	}
+	settings := map[string]string{"etcd.endpoints": strings.Join(clientURLs, ",")}
+	c.db, err = ycsb.GetDBCreator("etcd").Create(properties.LoadMap(settings))
+	return err
+}
+
+// start runs the member's process, which ends with this one.
+func (m *etcdMember) start(binary string, args ...string) error {
+	logFile, err := os.Create(m.logPath)
+	if err != nil {
+		return err
+	}
+	defer logFile.Close()
+
+	cmd := exec.Command(binary, args...)
+	cmd.Stdout = logFile
+	cmd.Stderr = logFile
+	cmd.Env = filter(os.Environ(), func(variable string) bool { return !strings.HasPrefix(variable, "ETCD_") })
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	m.process = cmd.Process
+	m.pid = cmd.Process.Pid
+	m.exited = make(chan struct{})
+	go func() {
+		_ = cmd.Wait() // it always ends by being killed
+		close(m.exited)
+	}()
+	return nil
+}
+
+// waitForLeader returns when a member serves clients and knows a leader.
+func (c *etcdCluster) waitForLeader(ctx context.Context, member *etcdMember) error {
+	for {
+		attemptCtx, cancel := context.WithTimeout(ctx, 250*time.Millisecond)
+		status, err := c.admin.Status(attemptCtx, member.url)
+		cancel()
+		if err == nil && status.Leader != 0 {
+			return nil
+		}
+		select {
+		case <-member.exited:
+			output, err := os.ReadFile(member.logPath)
+			return errors.Join(fmt.Errorf("%s has ended before it was ready; its output:\n%s", member.name, output), err)
+		case <-ctx.Done():
+			return errors.Join(fmt.Errorf("%s has no leader: %w", member.name, ctx.Err()), err)
+		case <-time.After(50 * time.Millisecond):
+		}
+	}
+}
+
+func (c *etcdCluster) binding() ycsb.DB { return c.db }
+
+func (c *etcdCluster) nodes() []node {
+	var nodes []node
+	for _, member := range c.members {
+		nodes = append(nodes, member.node)
+	}
+	return nodes
+}
+
+// busiestNode returns the leader. The client spreads its requests over all members.
+func (c *etcdCluster) busiestNode(ctx context.Context) (node, error) {
+	for _, member := range c.members {
+		status, err := c.admin.Status(ctx, member.url)
+		if err != nil {
+			return node{}, err
+		}
+		if status.Leader == status.Header.MemberId {
+			return member.node, nil
+		}
+	}
+	return node{}, errors.New("no member is the leader")
+}
+
+// stop also accepts a cluster that has only partly started.
+func (c *etcdCluster) stop() error {
+	var errs []error
+	if c.db != nil {
+		errs = append(errs, c.db.Close())
+	}
+	if c.admin != nil {
+		errs = append(errs, c.admin.Close())
+	}
+	for _, member := range c.members {
+		err := member.process.Kill()
+		if err != nil && !errors.Is(err, os.ErrProcessDone) {
+			errs = append(errs, err)
+			continue
+		}
+		<-member.exited
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,297 @@
+package main
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+const (
+	// sectionCPU is the second section of the throughput part. The others are named after their parts.
+	sectionCPU = "cpu"
+
+	// notMeasured fills a cell without a result.
+	notMeasured = "–"
+
+	// minAchievedShare is the share of an offered rate that a system must achieve. Below it, the
+	// latency mostly tells how long the run was.
+	minAchievedShare = 0.95
+)
+
+// section is generated Markdown for a place in the page.
+type section struct {
+	name     string
+	markdown string
+}
+
+func (r results) sections() []section {
+	var sections []section
+	if r.Throughput != nil {
+		sections = append(sections,
+			section{partThroughput, throughputTables(r.Throughput.Runs) + "\n" + r.Throughput.Setting.sentence()},
+			section{sectionCPU, cpuTable(r.Throughput.Runs)},
+		)
+	}
+	if r.Latency != nil {
+		sections = append(sections, section{partLatency, latencyTable(r.Latency.Runs) + "\n" + r.Latency.Setting.sentence()})
+	}
+	if r.Kill != nil {
+		sections = append(sections, section{partKill, killTable(r.Kill.Runs) + "\n" + r.Kill.Setting.sentence()})
+	}
+	return sections
+}
+
+func (s setting) sentence() string {
+	turns := fmt.Sprintf("Medians of %d turns", s.Turns)
+	if s.Turns == 1 {
+		turns = "One turn"
+	}
+	versions := "Go " + strings.TrimPrefix(s.Go, "go")
+	if s.Etcd != "" {
+		versions += " and etcd " + s.Etcd
+	}
+	return fmt.Sprintf("%s with %s records and %d threads.\nMeasured on %s, on %d cores, with %s.\n", turns, formatCount(float64(s.Records)), s.Threads, s.Date, s.Cores, versions)
+}
+
+// table builds a Markdown table.
+type table struct {
+	strings.Builder
+}
+
+func newTable(headings ...string) *table {
+	t := &table{}
+	t.row(headings...)
+	t.row(slices.Repeat([]string{"---"}, len(headings))...)
+	return t
+}
+
+func (t *table) row(cells ...string) {
+	for _, cell := range cells {
+		t.WriteString(strings.TrimRight("| "+cell, " ") + " ")
+	}
+	t.WriteString("|\n")
+}
+
+func throughputRuns(runs []throughputRun, system string, w workload) []throughputRun {
+	return filter(runs, func(r throughputRun) bool { return r.System == system && r.Workload == w.name })
+}
+
+// measuredWorkloads returns the workloads that have a run.
+func measuredWorkloads(runs []throughputRun) []workload {
+	return filter(allWorkloads, func(w workload) bool {
+		return slices.ContainsFunc(runs, func(r throughputRun) bool { return r.Workload == w.name })
+	})
+}
+
+// measuredSystems returns the systems that have a run.
+func measuredSystems[Run interface{ system() string }](runs []Run) []string {
+	return filter(allSystems, func(system string) bool {
+		return slices.ContainsFunc(runs, func(r Run) bool { return r.system() == system })
+	})
+}
+
+func (id runID) system() string { return id.System }
+
+func medianThroughput(runs []throughputRun) float64 {
+	return medianOf(runs, func(r throughputRun) float64 { return r.OpsPerSecond })
+}
+
+// throughputTables compares each kind of bucket with etcd.
+func throughputTables(runs []throughputRun) string {
+	systems := filter(measuredSystems(runs), func(system string) bool { return system != systemEtcd })
+	if len(systems) == 0 {
+		systems = []string{systemRondo} // for the column of etcd
+	}
+	var tables []string
+	for _, system := range systems {
+		t := newTable("Workload", systemTitles[system]+" (ops/s)", "etcd (ops/s)", "Ratio", "Ratio in each turn", "Required", "Goal", "Failed (Rondo / etcd)")
+		for _, w := range measuredWorkloads(runs) {
+			t.row(throughputRow(runs, system, w)...)
+		}
+		tables = append(tables, t.String())
+	}
+	return strings.Join(tables, "\n")
+}
+
+func throughputRow(runs []throughputRun, system string, w workload) []string {
+	ours := throughputRuns(runs, system, w)
+	theirs := throughputRuns(runs, systemEtcd, w)
+	row := []string{fmt.Sprintf("%s (%s)", w.title, w.mix), throughputCell(ours), throughputCell(theirs)}
+	failed := failuresCell(ours) + " / " + failuresCell(theirs)
+	if len(ours) == 0 || len(theirs) == 0 {
+		return append(row, "", "", "", "", failed)
+	}
+
+	var ratios []float64
+	var ratioTexts []string
+	for turn := range ours {
+		ratio := ours[turn].OpsPerSecond / theirs[turn].OpsPerSecond
+		ratios = append(ratios, ratio)
+		ratioTexts = append(ratioTexts, formatRatio(ratio))
+	}
+	ratio := median(ratios)
+	required := w.required
+	goal := w.goal
+	if system == systemLinearizable {
+		required = w.linearizableRequired
+		goal = 0
+	}
+	return append(row, "**"+formatRatio(ratio)+"**", strings.Join(ratioTexts, ", "), boundCell(ratio, required), boundCell(ratio, goal), failed)
+}
+
+func throughputCell(runs []throughputRun) string {
+	if len(runs) == 0 {
+		return notMeasured
+	}
+	return formatCount(medianThroughput(runs))
+}
+
+// failuresCell shows the total of all turns, because a median could hide failures.
+func failuresCell(runs []throughputRun) string {
+	if len(runs) == 0 {
+		return notMeasured
+	}
+	total := 0
+	for _, r := range runs {
+		total += r.Failed
+	}
+	return formatCount(float64(total))
+}
+
+// boundCell shows a lower bound, and whether the ratio meets it. A bound of 0 is none.
+func boundCell(ratio, bound float64) string {
+	switch {
+	case bound == 0:
+		return ""
+	case ratio < bound:
+		return fmt.Sprintf("≥ %g, **missed**", bound)
+	default:
+		return fmt.Sprintf("≥ %g, met", bound)
+	}
+}
+
+func cpuTable(runs []throughputRun) string {
+	systems := measuredSystems(runs)
+	headings := []string{"CPU per operation (µs), servers + client"}
+	for _, system := range systems {
+		headings = append(headings, systemTitles[system])
+	}
+	t := newTable(headings...)
+	for _, w := range measuredWorkloads(runs) {
+		row := []string{w.title}
+		for _, system := range systems {
+			row = append(row, cpuCell(throughputRuns(runs, system, w)))
+		}
+		t.row(row...)
+	}
+	return t.String()
+}
+
+func cpuCell(runs []throughputRun) string {
+	if len(runs) == 0 {
+		return notMeasured
+	}
+	servers := medianOf(runs, func(r throughputRun) float64 { return r.ServerMicros })
+	client := medianOf(runs, func(r throughputRun) float64 { return r.ClientMicros })
+	return formatCount(servers) + " + " + formatCount(client)
+}
+
+// measuredRates returns the offered rates in ascending order.
+func measuredRates(runs []latencyRun) []int {
+	var rates []int
+	for _, r := range runs {
+		rates = append(rates, r.Rate)
+	}
+	slices.Sort(rates)
+	return slices.Compact(rates)
+}
+
+// summarizeLatency returns the medians over the turns, and the total of the failed operations.
+func summarizeLatency(runs []latencyRun, system string, rate int) latencyRun {
+	runs = filter(runs, func(r latencyRun) bool { return r.System == system && r.Rate == rate })
+	summary := latencyRun{
+		Rate:         rate,
+		OpsPerSecond: medianOf(runs, func(r latencyRun) float64 { return r.OpsPerSecond }),
+		P50Millis:    medianOf(runs, func(r latencyRun) float64 { return r.P50Millis }),
+		P99Millis:    medianOf(runs, func(r latencyRun) float64 { return r.P99Millis }),
+	}
+	for _, r := range runs {
+		summary.Failed += r.Failed
+	}
+	return summary
+}
+
+func (r latencyRun) overloaded() bool { return r.OpsPerSecond < minAchievedShare*float64(r.Rate) }
+
+func latencyTable(runs []latencyRun) string {
+	systems := measuredSystems(runs)
+	headings := []string{"Offered rate (ops/s)"}
+	for _, system := range systems {
+		headings = append(headings, systemTitles[system]+": p50 / p99 (ms)")
+	}
+	t := newTable(append(headings, "Failed")...)
+	for _, rate := range measuredRates(runs) {
+		row := []string{formatCount(float64(rate))}
+		var failed []string
+		for _, system := range systems {
+			summary := summarizeLatency(runs, system, rate)
+			cell := fmt.Sprintf("%.1f / %.1f", summary.P50Millis, summary.P99Millis)
+			if summary.overloaded() {
+				cell = fmt.Sprintf("Overloaded: achieved %s ops/s", formatCount(summary.OpsPerSecond))
+			}
+			row = append(row, cell)
+			failed = append(failed, formatCount(float64(summary.Failed)))
+		}
+		t.row(append(row, strings.Join(failed, " / "))...)
+	}
+	return t.String()
+}
+
+// killedNodes says in words what cluster.busiestNode returns.
+var killedNodes = map[string]string{
+	systemRondo:        "coordinator",
+	systemLinearizable: "coordinator",
+	systemEtcd:         "leader",
+}
+
+func killRuns(runs []killRun, system string) []killRun {
+	return filter(runs, func(r killRun) bool { return r.System == system })
+}
+
+func killTable(runs []killRun) string {
+	t := newTable("System", "Killed node", "Before (ops/s)", "Last 2 s (ops/s)", "Time below half, in each turn (s)", "Failed, in each turn")
+	for _, system := range measuredSystems(runs) {
+		turns := killRuns(runs, system)
+		var slow, failed []string
+		for _, r := range turns {
+			slow = append(slow, fmt.Sprintf("%g", r.secondsBelowHalf()))
+			failed = append(failed, strconv.Itoa(r.Failed))
+		}
+		t.row(
+			systemTitles[system],
+			"The "+killedNodes[system],
+			formatCount(medianOf(turns, killRun.rateBefore)),
+			formatCount(medianOf(turns, killRun.rateAtEnd)),
+			strings.Join(slow, ", "),
+			strings.Join(failed, ", "),
+		)
+	}
+	return t.String()
+}
+
+// formatRatio rounds down, so that a ratio that misses a bound never looks as if it met it.
+func formatRatio(ratio float64) string {
+	const floatingPointError = 1e-9
+	return fmt.Sprintf("%.2f", math.Floor(ratio*100+floatingPointError)/100)
+}
+
+// formatCount rounds a number that is not negative, and separates its thousands with commas.
+func formatCount(value float64) string {
+	text := fmt.Sprintf("%.0f", value)
+	for i := len(text) - 3; i > 0; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text
+}
