@@ -2,61 +2,100 @@
 // itself, so the browser never attaches the credentials to requests from other pages. They are
 // kept in session storage, and discarded when the tab is closed.
 
-const loginKey = 'rondo-login' // in the storage of the tab
+const credentialsKey = 'rondo-login'
 
+// Longer than the longest timeout that a node accepts, so that its own error arrives first.
+const timeoutMs = 70_000
+
+/** A failed request. */
 export class Problem extends Error {
-  constructor(status, detail, document) {
+  /**
+   * status is the HTTP status, or 0 if there was no response. document is the problem document of
+   * the API; it is empty if the response had none.
+   */
+  constructor(status, detail, document = {}) {
     super(detail)
-    Object.assign(this, { status, document })
+    this.status = status
+    this.document = document
+  }
+
+  /** Whether a write that failed like this may have been applied, or may be applied later. */
+  get hasUnknownOutcome() {
+    if (this.document.outcome) return this.document.outcome === 'unknown'
+    return this.status === 0 || this.status >= 500
   }
 }
 
-let login = sessionStorage.getItem(loginKey)
+let credentials = sessionStorage.getItem(credentialsKey) // NAME:PASSWORD in base64, or null
+let nodeClockAheadMs = 0
 
-let clockAhead = 0 // how far the node's clock is ahead of this machine's, in milliseconds
+/** The current time on the node's clock, in milliseconds. The browser's clock may be wrong. */
+export function nodeTime() {
+  return Date.now() + nodeClockAheadMs
+}
 
-/** The current time on the node's clock; the browser's clock may be wrong. */
-export const nodeTime = () => Date.now() + clockAhead
+/** The name that was entered in the login form, or null. */
+export function loginName() {
+  return credentials && atob(credentials).split(':')[0]
+}
 
-export const user = () => login && atob(login).split(':')[0]
+/** Sets the credentials for later requests. */
+export function setCredentials(name, password) {
+  const encoded = new TextEncoder().encode(`${name}:${password}`)
+  credentials = btoa(String.fromCharCode(...encoded))
+  sessionStorage.setItem(credentialsKey, credentials)
+}
 
-/** Sets the credentials for later requests, or clears them if name is empty. */
-export function setUser(name, password) {
-  if (name) {
-    login = btoa(String.fromCharCode(...new TextEncoder().encode(name + ':' + password)))
-    sessionStorage.setItem(loginKey, login)
-  } else {
-    login = null
-    sessionStorage.removeItem(loginKey)
-  }
+export function clearCredentials() {
+  credentials = null
+  sessionStorage.removeItem(credentialsKey)
 }
 
 /** Sends a request. Returns the response if it is successful, and throws a Problem otherwise. */
-export async function ask(path, { method = 'GET', headers = {}, body, signal } = {}) {
-  if (login) headers = { ...headers, Authorization: 'Basic ' + login }
-  let answer
-  try {
-    answer = await fetch(path, {
-      method, headers, body, credentials: 'omit', cache: 'no-store',
-      signal: signal ?? AbortSignal.timeout(70_000),
-    })
-  } catch (e) {
-    throw new Problem(0, e.name === 'AbortError' ? 'canceled' : 'the node is unreachable')
+export async function request(path, { method = 'GET', headers = {}, body } = {}) {
+  const authorization = credentials ? { Authorization: `Basic ${credentials}` } : {}
+  const options = {
+    method,
+    headers: { ...headers, ...authorization },
+    body,
+    credentials: 'omit',
+    cache: 'no-store',
+    signal: AbortSignal.timeout(timeoutMs),
   }
-  const date = Date.parse(answer.headers.get('Date')) // without it, a proxy has answered
-  if (date) clockAhead = date - Date.now()
-  if (answer.ok) return answer
-  let problem = {}
+  let response
   try {
-    problem = await answer.json()
-  } catch { /* a proxy has answered */ }
-  throw new Problem(answer.status, problem.detail
-    ?? `HTTP ${answer.status} ${answer.statusText}`, problem)
+    response = await fetch(path, options)
+  } catch {
+    throw new Problem(0, 'the node is unreachable')
+  }
+
+  const date = Date.parse(response.headers.get('Date'))
+  if (date) nodeClockAheadMs = date - Date.now()
+  if (response.ok) return response
+
+  // An error from a proxy is not a problem document.
+  const document = await response.json().catch(() => ({}))
+  const detail = document.detail ?? `HTTP ${response.status} ${response.statusText}`
+  throw new Problem(response.status, detail, document)
 }
 
-export const get = async (path, options) => (await ask(path, options)).json()
+/** Reads the JSON body of a response. Throws a Problem if the connection breaks. */
+export async function readJSON(response) {
+  try {
+    return await response.json()
+  } catch {
+    throw new Problem(0, 'the response is incomplete')
+  }
+}
 
-export const send = async (method, path, document) => (await ask(path, {
-  method, headers: { 'Content-Type': 'application/json' }, body: document
-    && JSON.stringify(document),
-})).json()
+/** Sends a GET request, and returns the JSON response. */
+export async function get(path) {
+  return readJSON(await request(path))
+}
+
+/** Sends a request with an optional JSON body, and returns the JSON response. */
+export async function send(method, path, document) {
+  const headers = { 'Content-Type': 'application/json' }
+  const body = document && JSON.stringify(document)
+  return readJSON(await request(path, { method, headers, body }))
+}

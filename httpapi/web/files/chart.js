@@ -1,130 +1,225 @@
-// Lines over time. The picture stretches to the width that there is; texts do not.
+// Line charts over time. The SVG stretches to the available width. Labels are HTML elements on top
+// of it, so that they are not stretched.
 
-import { h } from './dom.js'
+import { h, redraw } from './dom.js'
 import { hour, time } from './format.js'
 
-const W = 1000, H = 100
+// The coordinate system of the SVG.
+const width = 1000
+const height = 100
+const topMargin = 6
 
-/** The next round number: 1, 2 or 5 with zeros. */
-function ceiling(v) {
-  const step = 10 ** Math.floor(Math.log10(v))
-  return [1, 2, 5, 10].find((n) => n * step >= v * 0.999) * step
-}
-
-let pointer = null // where somebody points at, in any chart
-
-const scales = {
-  /** Even steps from 0 on. */
-  even: (most, least) => {
-    const top = ceiling(Math.max(most, least))
-    return { place: (v) => v / top, steps: [top, top / 2] }
-  },
-  /** Each line is ten times the one below: for times, which may differ by a thousand times. */
-  tenfold: (most, least) => {
-    const top = Math.max(Math.ceil(Math.log10(Math.max(most, 1)) - 1e-9), Math.log10(least) + 3),
-      low = Math.log10(least)
-    return {
-      place: (v) => Math.max(0, (Math.log10(Math.max(v, 1e-9)) - low) / (top - low)),
-      steps: Array.from({ length: top - low }, (_, i) => 10 ** (top - i)).filter((_, i) =>
-        top - low < 5 || i % 2 === 0),
-    }
-  },
-}
+// Where the pointer is, as a fraction of the width, or null. All charts show the same moment.
+let pointerFraction = null
 
 /**
- * A chart with a title, lines and events.
- * lines: [{ name, key, kind }], where key is a member of the points; unit formats a value.
- * scale is even or tenfold. least is the lowest top of an even scale, and the bottom of a tenfold
- * one.
+ * Returns a card with a chart.
+ *
+ *   title     also identifies the chart on its page
+ *   points    oldest first; each has t, its time in milliseconds
+ *   lines     a list of { name, key, kind }: key is the field of the points to draw, and kind is
+ *             'first', 'second', or 'bad' for a line that is drawn only where it is not zero
+ *   unit      formats a value
+ *   from, to  the time range in milliseconds
+ *   scale     'linear', or 'log', on which zero means that there is no value
+ *   least     the lowest top of a linear scale, or the bottom of a log scale (a power of ten)
+ *   events    cluster events to mark, newest first
  */
-export function chart({ title, points, lines, unit, from, to, scale = 'even', least, events = [],
-  redraw }) {
-  const inside = points.filter((p) => p.t > from - 60_000 && p.t <= to)
-  const step = points.length > 1 ? points.at(-1).t - points.at(-2).t : 1000
-  let most = 0
-  for (const p of inside) for (const l of lines) most = Math.max(most, p[l.key] ?? 0)
-  const { place, steps } = scales[scale](most, least)
-  const x = (t) => ((t - from) / (to - from) * W).toFixed(1)
-  const y = (v) => (H - place(v) * (H - 6)).toFixed(1)
-  const at = pointer === null ? to : from + pointer * (to - from)
-  const shown = pointer === null ? inside.at(-1)
-    : inside.reduce((best, p) => Math.abs(p.t - at) < Math.abs((best?.t ?? 0) - at) ? p : best,
-      null)
+export function chart(options) {
+  const { title, points, lines, unit, from, to, scale = 'linear', least, events = [] } = options
+  const visible = points.filter((point) => point.t > from - 60_000 && point.t <= to)
+  const highest = Math.max(0, ...lines.map((line) => maximum(visible, line)))
+  const axis = scale === 'log' ? logAxis(highest, least) : linearAxis(highest, least)
+  const plot = {
+    points: visible,
+    from,
+    to,
+    isLog: scale === 'log',
+    intervalMs: points.length > 1 ? points.at(-1).t - points.at(-2).t : 1000,
+    x: (t) => round(((t - from) / (to - from)) * width),
+    y: (value) => round(height - axis.fraction(value) * (height - topMargin)),
+  }
+  const pointed = pointedAt(plot)
+  const shown = pointed ?? visible.at(-1)
 
-  const move = (e) => {
-    const box = e.currentTarget.getBoundingClientRect()
-    pointer = Math.min(1, Math.max(0, (e.clientX - box.left) / box.width))
-    redraw()
-  }
-  const leave = () => {
-    pointer = null
-    redraw()
-  }
-  return h('section', { class: 'card chart', key: title },
-    h('h2', {}, title, h('span', { class: 'soft' }, pointer !== null && shown ? ' at ' +
-      time(shown.t) : '')),
-    h('ul', { class: 'legend' }, lines.map((l) => h('li', { class: 'line ' + l.kind },
-      l.name, ' ', h('b', {}, unit(shown?.[l.key] ?? 0))))),
-    h('div', { class: 'plot', onpointermove: move, onpointerleave: leave },
-      h('svg', { viewBox: `0 0 ${W} ${H}`, preserveAspectRatio: 'none', role: 'img',
-        'aria-label': summary(title, inside, lines, unit) },
-        outages(events, from, to).map((o) => h('rect', {
-          key: 'o' + o.t, class: 'outage', x: x(o.t), y: 0, width: Math.max(1.5, x(o.end) - x(o.t)),
-          height: H,
-        })),
-        h('path', { class: 'grid', d: [...steps.map(y), H].map((at) => `M0 ${at}H${W}`).join('') }),
-        lines.map((l) => h('path', { key: l.key, class: 'line ' + l.kind,
-          d: trace(inside, l, x, y, step, scale === 'tenfold') })),
-        pointer !== null && shown
-          && h('path', { key: 'pointer', class: 'pointer', d: `M${x(shown.t)} 0V${H}` })),
-      steps.map((v) => h('span', { key: 's' + v, class: 'step', 'aria-hidden': 'true',
-        style: { top: y(v) / H * 100 + '%' } }, unit(v))),
-      events.filter((e) => e.t > from && e.t <= to).map((e) => h('a', {
-        key: 'e' + e.at + e.text, class: 'mark ' + e.severity, href: '#/events', title: time(e.t) +
-          ' ' + e.text,
-        'aria-label': time(e.t) + ' ' + e.text, style: { left: x(e.t) / W * 100 + '%' },
-      }))),
-    h('div', { class: 'times', 'aria-hidden': 'true' }, ticks(from, to).map((t) => h('span', {
-      key: 't' + t, style: { left: x(t) / W * 100 + '%' },
-    }, hour(t)))))
+  const legendEntry = (line) =>
+    h('li', { class: `line ${line.kind}` },
+      `${line.name} `,
+      h('b', {}, unit(shown?.[line.key] ?? 0)),
+    )
+  const picture = h(
+    'svg',
+    {
+      viewBox: `0 0 ${width} ${height}`,
+      preserveAspectRatio: 'none',
+      role: 'img',
+      'aria-label': describe(title, visible, lines, unit),
+    },
+    outages(events, from, to).map((outage) => outageBand(plot, outage)),
+    gridLines(plot, axis.ticks),
+    lines.map((line) => h('path', { class: `line ${line.kind}`, d: linePath(plot, line) })),
+    pointed && h('path', { class: 'pointer', d: `M${plot.x(pointed.t)} 0V${height}` }),
+  )
+
+  return h('section', { key: title, class: 'card chart' },
+    h('h2', {}, title, pointed && h('span', { class: 'soft' }, ` at ${time(pointed.t)}`)),
+    h('ul', { class: 'legend' }, lines.map(legendEntry)),
+    h('div', { class: 'plot', onpointermove: movePointer, onpointerleave: removePointer },
+      picture,
+      valueLabels(plot, axis.ticks, unit),
+      eventMarks(plot, events),
+    ),
+    timeLabels(plot),
+  )
 }
 
-/** A line with gaps where nothing is known. An error line is drawn only where errors occurred. */
-function trace(points, { key, kind }, x, y, step, times) {
-  let d = '', last = -Infinity
-  for (const [i, p] of points.entries()) {
-    if (kind === 'bad' && !p[key] && !points[i - 1]?.[key] && !points[i + 1]?.[key]) continue
-    if (times && !p[key]) continue // there was no request
-    d += (p.t - last > (times ? 15 : 2.5) * step ? 'M' : 'L') + x(p.t) + ' ' + y(p[key] ?? 0)
-    last = p.t
-  }
-  return d
+function round(coordinate) {
+  return Math.round(coordinate * 10) / 10
 }
 
-/** The times when a node was away. */
+function percent(coordinate, extent) {
+  return `${(100 * coordinate) / extent}%`
+}
+
+function maximum(points, line) {
+  return points.reduce((highest, point) => Math.max(highest, point[line.key] ?? 0), 0)
+}
+
+// An axis has the values of its grid lines, and maps a value to a fraction of the height.
+
+/** An axis from zero to a round number: 1, 2 or 5 times a power of ten. */
+function linearAxis(highest, least) {
+  const needed = Math.max(highest, least)
+  const magnitude = 10 ** Math.floor(Math.log10(needed))
+  const top = magnitude * [1, 2, 5, 10].find((factor) => factor * magnitude >= needed * 0.999)
+  return { ticks: [top, top / 2], fraction: (value) => value / top }
+}
+
+/** An axis of at least three powers of ten, for latencies. */
+function logAxis(highest, least) {
+  const bottom = Math.log10(least)
+  const needed = Math.ceil(Math.log10(Math.max(highest, 1)) - 1e-9)
+  const top = Math.max(needed, bottom + 3)
+
+  const ticks = []
+  const stride = top - bottom < 5 ? 1 : 2
+  for (let exponent = top; exponent > bottom; exponent -= stride) ticks.push(10 ** exponent)
+  const fraction = (value) => (Math.log10(Math.max(value, least)) - bottom) / (top - bottom)
+  return { ticks, fraction }
+}
+
+function movePointer(event) {
+  const box = event.currentTarget.getBoundingClientRect()
+  pointerFraction = Math.min(1, Math.max(0, (event.clientX - box.left) / box.width))
+  redraw()
+}
+
+function removePointer() {
+  pointerFraction = null
+  redraw()
+}
+
+/** The point that is nearest to the pointer, or null. */
+function pointedAt({ points, from, to }) {
+  if (pointerFraction === null || points.length === 0) return null
+  const target = from + pointerFraction * (to - from)
+  const distance = (point) => Math.abs(point.t - target)
+  return points.reduce((nearest, point) => (distance(point) < distance(nearest) ? point : nearest))
+}
+
+/** The SVG path of a line, with gaps where points are missing. */
+function linePath(plot, { key, kind }) {
+  const { points } = plot
+  // Latencies exist only for moments with requests, so their line bridges longer gaps.
+  const maxGapMs = (plot.isLog ? 15 : 2.5) * plot.intervalMs
+  let path = ''
+  let previousTime = -Infinity
+  for (const [index, point] of points.entries()) {
+    const value = point[key] ?? 0
+    const isNearNonZero = value || points[index - 1]?.[key] || points[index + 1]?.[key]
+    if (kind === 'bad' && !isNearNonZero) continue
+    if (plot.isLog && !value) continue
+
+    const command = point.t - previousTime > maxGapMs ? 'M' : 'L'
+    path += `${command}${plot.x(point.t)} ${plot.y(value)}`
+    previousTime = point.t
+  }
+  return path
+}
+
+function gridLines(plot, ticks) {
+  const levels = [...ticks.map(plot.y), height]
+  return h('path', { class: 'grid', d: levels.map((y) => `M0 ${y}H${width}`).join('') })
+}
+
+function valueLabels(plot, ticks, unit) {
+  return ticks.map((value) => {
+    const style = { top: percent(plot.y(value), height) }
+    return h('span', { class: 'step', 'aria-hidden': 'true', style }, unit(value))
+  })
+}
+
+/** The periods in which a node was down, clipped to the time range. */
 function outages(events, from, to) {
-  const out = [], back = new Map()
-  for (const e of events) { // the newest first
-    if (e.kind === 'node_up') back.set(e.node, e.t)
-    if (e.kind === 'node_down' || e.kind === 'node_stopped') {
-      const end = back.get(e.node) ?? to
-      back.delete(e.node)
-      if (end > from && e.t < to) out.push({ t: Math.max(e.t, from), end: Math.min(end, to) })
+  const periods = []
+  const returnTimes = new Map() // by node; events are newest first, so a return precedes its outage
+  for (const event of events) {
+    if (event.kind === 'node_up') returnTimes.set(event.node, event.t)
+    if (event.kind !== 'node_down' && event.kind !== 'node_stopped') continue
+
+    const end = returnTimes.get(event.node) ?? to
+    returnTimes.delete(event.node)
+    if (end > from && event.t < to) {
+      periods.push({ start: Math.max(event.t, from), end: Math.min(end, to) })
     }
   }
-  return out
+  return periods
 }
 
-function ticks(from, to) {
-  const step = [1, 2, 5, 10, 30, 60, 120, 240].map((m) => m * 60_000).find(
-    (s) => (to - from) / s <= 6) ?? 14_400_000
-  const out = [], zone = new Date(to).getTimezoneOffset() * 60_000
-  for (let t = Math.ceil((from - zone) / step) * step +
-    zone; t < to - step / 4; t += step) out.push(t)
-  return out.filter((t) => (t - from) / (to - from) > 0.03)
+function outageBand(plot, { start, end }) {
+  const bandWidth = Math.max(1.5, plot.x(end) - plot.x(start))
+  return h('rect', { class: 'outage', x: plot.x(start), y: 0, width: bandWidth, height })
 }
 
-const summary = (title, points, lines, unit) => title + '. ' + lines.map((l) => {
-  const most = Math.max(0, ...points.map((p) => p[l.key] ?? 0))
-  return `${l.name}: ${unit(points.at(-1)?.[l.key] ?? 0)} now, at most ${unit(most)}`
-}).join('; ')
+function eventMarks(plot, events) {
+  const visible = events.filter((event) => event.t > plot.from && event.t <= plot.to)
+  return visible.map((event) => {
+    const label = `${time(event.t)} ${event.text}`
+    return h('a', {
+      key: event.at + event.text,
+      class: `mark ${event.severity}`,
+      href: '#/events',
+      title: label,
+      'aria-label': label,
+      style: { left: percent(plot.x(event.t), width) },
+    })
+  })
+}
+
+function timeLabels(plot) {
+  const label = (t) => h('span', { style: { left: percent(plot.x(t), width) } }, hour(t))
+  return h('div', { class: 'times', 'aria-hidden': 'true' }, timeTicks(plot).map(label))
+}
+
+/** At most six round times in the browser's time zone, none of them close to an edge. */
+function timeTicks({ from, to }) {
+  const steps = [1, 2, 5, 10, 30, 60, 120, 240].map((minutes) => minutes * 60_000)
+  const step = steps.find((candidate) => (to - from) / candidate <= 6) ?? steps.at(-1)
+  const zoneOffset = new Date(to).getTimezoneOffset() * 60_000
+  const first = Math.ceil((from - zoneOffset) / step) * step + zoneOffset
+
+  const ticks = []
+  for (let t = first; t < to - step / 4; t += step) {
+    if ((t - from) / (to - from) > 0.03) ticks.push(t)
+  }
+  return ticks
+}
+
+/** The text for screen readers. */
+function describe(title, points, lines, unit) {
+  const parts = lines.map((line) => {
+    const latest = points.at(-1)?.[line.key] ?? 0
+    return `${line.name}: ${unit(latest)} now, at most ${unit(maximum(points, line))}`
+  })
+  return `${title}. ${parts.join('; ')}`
+}

@@ -3,174 +3,238 @@
 import { nodeTime } from './api.js'
 import { chart } from './chart.js'
 import { h } from './dom.js'
-import { age, bytes, colour, count, hour, list, ms, plural, span } from './format.js'
-import { ringPicture } from './ring_picture.js'
+import { age, bytes, count, duration, hour, latency, list, plural } from './format.js'
+import { highlightOnHover, isHighlighted, ringPicture } from './ring_picture.js'
 import { groupStartEvents } from './start_events.js'
-import { now, unreachableText } from './state.js'
+import { state, unreachableText } from './state.js'
+import { choiceButtons, headline, loading, nodeDot } from './widgets.js'
 
-let day = false // the charts show a day, not ten minutes
-let picked = null // the highlighted node
+const highLagSeconds = 60 // the threshold of the verdict
 
-export function page(redraw) {
-  const c = now.cluster
-  if (!c) return !now.problem && h('p', { class: 'soft wait' }, 'Loading …')
-  const points = day ? now.minutes : now.seconds, to = points.at(-1)?.t ?? nodeTime()
-  const common = { points, from: chartStart(points, to), to, events: now.events, redraw }
-  const pick = (name) => {
-    if (picked !== name) {
-      picked = name
-      redraw()
-    }
-  }
+export const requestLines = [
+  { name: 'reads', key: 'reads', kind: 'first' },
+  { name: 'writes', key: 'writes', kind: 'second' },
+  { name: 'failed', key: 'failed', kind: 'bad' },
+]
+const latencyLines = [
+  { name: 'reads', key: 'read_p99_ms', kind: 'first' },
+  { name: 'writes', key: 'write_p99_ms', kind: 'second' },
+]
+const timeRanges = [['10 minutes', 'seconds'], ['24 hours', 'minutes']]
+
+let resolution = 'seconds' // the field of state that the charts show
+
+export function page() {
+  if (!state.cluster) return !state.problem && loading()
   return [
-    h('div', { class: 'headline' }, headline(), h('p', { class: 'soft' }, repairs(), backup(c))),
-    readOnly(),
-    h('div', { class: 'overview' },
-      h('section', { class: 'card' }, ringPicture(picked, pick)),
-      h('div', { class: 'charts' },
-        h('div', { class: 'choice', role: 'group', 'aria-label': 'Time range' },
-          [['10 minutes', false], ['24 hours', true]].map(([name, value]) => h('button', {
-            'aria-pressed': String(day === value), onclick: () => { day = value; redraw() },
-          }, name))),
-        chart({
-          ...common, title: 'Requests per second', unit: count, least: 10, lines: [
-            { name: 'reads', key: 'reads', kind: 'first' }, { name: 'writes', key: 'writes',
-              kind: 'second' },
-            { name: 'failed', key: 'failed', kind: 'bad' },
-          ],
-        }),
-        chart({
-          ...common, title: 'Latency (p99)', unit: ms, scale: 'tenfold', least: 0.1,
-          lines: [
-            { name: 'reads', key: 'read_p99_ms', kind: 'first' },
-            { name: 'writes', key: 'write_p99_ms', kind: 'second' },
-          ],
-        }))),
-    nodeTable(c, pick),
-    recentEvents(now.events),
+    headline(verdictTitle(), repairText(), backupText()),
+    state.readOnlyReason && readOnlyCard(),
+    h('div', { class: 'overview' }, h('section', { class: 'card' }, ringPicture()), charts()),
+    nodeTable(),
+    recentEvents(),
   ]
 }
 
-/** The start of a chart: the oldest point, but at least two minutes (or one hour) back. */
-const chartStart = (points, to) => Math.min(points[0]?.t ?? to, to - (day ? 3_600_000 : 120_000))
-
-/** The health summary of "rondo status", with its first word coloured. */
-function headline() {
-  const v = now.verdict
-  if (!v) return h('h1', {}, ' ')
-  const [word, ...rest] = v.message.split(':')
-  const kind = { healthy: 'good', degraded: 'warn' }[v.verdict] ?? 'bad'
-  return h('h1', {}, h('span', { class: kind }, word + ':'), rest.join(':'))
+/** The health summary of "rondo status", with its first word colored. */
+function verdictTitle() {
+  if (!state.verdict) return '\u00a0' // keeps the height of the line
+  const [word, ...rest] = state.verdict.message.split(':')
+  const tone = { healthy: 'good', degraded: 'warn' }[state.verdict.verdict] ?? 'bad'
+  return [h('span', { class: tone }, `${word}:`), rest.join(':')]
 }
 
-/** What is being repaired, and who is slow. */
-function repairs() {
-  const parts = []
-  if (now.verdict?.removal_message) parts.push(now.verdict.removal_message)
-  if (now.verdict?.ring_message) parts.push(now.verdict.ring_message)
-  const point = now.seconds.at(-1)
-  const waiting = point?.hints_pending ?? 0
-  if (waiting) {
-    const down = now.verdict?.down ?? []
-    const hints = plural(waiting, 'hint')
-    parts.push(down.length ? `Hinted handoff: ${hints} pending for ${list(down)}.`
-      : `Hinted handoff: delivering ${hints}.`)
+/** What is being repaired, and which nodes are slow. */
+function repairText() {
+  const verdict = state.verdict ?? {}
+  const latest = state.seconds.at(-1) ?? {}
+  const sentences = [verdict.removal_message, verdict.ring_message].filter(Boolean)
+
+  if (latest.hints_pending) {
+    const hints = plural(latest.hints_pending, 'hint')
+    if (verdict.down?.length) {
+      sentences.push(`Hinted handoff: ${hints} pending for ${list(verdict.down)}.`)
+    } else {
+      sentences.push(`Hinted handoff: delivering ${hints}.`)
+    }
   }
-  const unequal = now.cluster.divergent_partitions
-  if (unequal) parts.push(`Anti-entropy repair is pending for ${plural(unequal, 'partition')}.`)
-  if (point?.recovering && now.ring?.phase === 'stable') { // otherwise these belong to a joining node
-    const some = plural(point.recovering, 'partition')
-    parts.push(`Recovering ${some} from other replicas after data loss.`)
+  const divergent = state.cluster.divergent_partitions
+  if (divergent) {
+    sentences.push(`Anti-entropy repair is pending for ${plural(divergent, 'partition')}.`)
   }
-  const behind = now.verdict?.catching_up ?? []
-  if (behind.length) parts.push(`Reads with r=1 avoid ${list(behind)} until repair has finished.`)
-  for (const name of now.verdict?.slow ?? []) parts.push(`${name} is slower than the others.`)
-  return parts.join(' ') || 'No repairs pending.'
+
+  // During a ring change, the recovering partitions are those of a joining node.
+  if (latest.recovering && state.ring?.phase === 'stable') {
+    const partitions = plural(latest.recovering, 'partition')
+    sentences.push(`Recovering ${partitions} from other replicas after data loss.`)
+  }
+  if (verdict.catching_up?.length) {
+    sentences.push(`Reads with r=1 avoid ${list(verdict.catching_up)} until repair has finished.`)
+  }
+  for (const name of verdict.slow ?? []) sentences.push(`${name} is slower than the others.`)
+  return sentences.join(' ') || 'No repairs pending.'
 }
 
-/** How old the last backup is, if there ever was one. */
-const backup = (c) => c.last_backup
-  && ` The last backup is ${age((nodeTime() - Date.parse(c.last_backup)) / 1000)} old.`
-
-/** Why clients may not write, if an operator has made the cluster read-only. */
-function readOnly() {
-  return now.readOnly && h('section', { class: 'card', key: 'read-only' },
-    h('h2', { class: 'warn' }, 'The cluster is read-only'), h('p', {}, now.readOnly))
+function backupText() {
+  const ended = state.cluster.last_backup
+  if (!ended) return null
+  return ` The last backup is ${age((nodeTime() - Date.parse(ended)) / 1000)} old.`
 }
 
-const columns = [
-  ['Node'], ['State'], ['Reads / s', 'n'], ['Writes / s', 'n'],
-  ['Read p99', 'n wide'], ['Write p99', 'n wide'],
-  ['Keys', 'n wide'], ['Data', 'n wide'], ['Disk used', 'wide'],
+function readOnlyCard() {
+  return h('section', { class: 'card' },
+    h('h2', { class: 'warn' }, 'The cluster is read-only'),
+    h('p', {}, state.readOnlyReason),
+  )
+}
+
+function charts() {
+  const points = state[resolution]
+  const to = points.at(-1)?.t ?? nodeTime()
+  const shortestRangeMs = resolution === 'minutes' ? 3_600_000 : 120_000
+  const from = Math.min(points[0]?.t ?? to, to - shortestRangeMs)
+  const common = { points, from, to, events: state.events }
+
+  function chooseResolution(chosen) {
+    resolution = chosen
+  }
+  return h('div', { class: 'charts' },
+    h('div', { class: 'choice', role: 'group', 'aria-label': 'Time range' },
+      choiceButtons(timeRanges, resolution, chooseResolution),
+    ),
+    chart({ ...common, title: 'Requests per second', lines: requestLines, unit: count, least: 10 }),
+    chart({
+      ...common,
+      title: 'Latency (p99)',
+      lines: latencyLines,
+      unit: latency,
+      scale: 'log',
+      least: 0.1,
+    }),
+  )
+}
+
+// Columns with the class "wide" are hidden on phones.
+const metricColumns = [
+  { title: 'Reads / s', class: 'number', cell: (metrics) => count(metrics.reads) },
+  { title: 'Writes / s', class: 'number', cell: (metrics) => count(metrics.writes) },
+  { title: 'Read p99', class: 'number wide', cell: (metrics) => latency(metrics.read_p99_ms) },
+  { title: 'Write p99', class: 'number wide', cell: (metrics) => latency(metrics.write_p99_ms) },
+  { title: 'Keys', class: 'number wide', cell: (metrics) => count(metrics.keys) },
+  { title: 'Data', class: 'number wide', cell: (metrics) => bytes(metrics.disk_bytes) },
+  { title: 'Disk used', class: 'disk wide', cell: (metrics) => diskGauge(metrics.disk_used ?? 0) },
 ]
+const columns = [{ title: 'Node' }, { title: 'State' }, ...metricColumns]
 
-function nodeTable(c, pick) {
-  const row = (m) => {
-    const n = now.nodes.get(m.name), f = n?.now
-    const dead = m.health === 'dead'
-    const state = dead ? ['bad', unreachableText(m.name)]
-      : m.health === 'suspect' ? ['warn', 'suspect']
-        : now.verdict?.slow?.includes(m.name) ? ['warn', 'slow']
-          : m.state === 'member' ? ['good', 'up']
-            : ['warn', m.state === 'none' ? 'not in the ring' : m.state]
-    const used = Math.round(100 * (f?.disk_used ?? 0)) + ' %'
-    const cell = (value, more = '') => h('td', { class: 'n ' + more }, f && !dead ? value : '–')
-    return h('tr', {
-      key: m.id, onpointerenter: () => pick(m.name), onpointerleave: () => pick(null),
-      class: picked === m.name && 'picked',
-    },
-    h('th', { scope: 'row' }, h('span', { class: 'dot', style: { '--c': colour(m.name) } }), m.name,
-      h('span', { class: 'soft wide' }, ' ' + m.http)),
-    h('td', {}, h('span', { class: 'state ' + state[0] }, state[1])),
-    cell(count(f?.reads)), cell(count(f?.writes)),
-    cell(ms(f?.read_p99_ms), 'wide'), cell(ms(f?.write_p99_ms), 'wide'),
-    cell(count(f?.keys), 'wide'), cell(bytes(f?.disk_bytes), 'wide'),
-    h('td', { class: 'wide' }, f && !dead && [
-      h('span', { class: 'fill' },
-        h('span', { style: { width: used.replace(' ', '') }, class: f.disk_used > 0.9 && 'bad' })),
-      used,
-    ]))
-  }
-  const regions = [...new Set([...c.regions.map((r) => r.name), ...c.members.map((m) => m.region)])]
-  const groups = regions.map((name) => h('tbody', { key: name },
-    regions.length > 1 && regionRow(c, name),
-    c.members.filter((m) => m.region === name).map(row)))
-  return h('section', { class: 'card table' }, h('table', {},
-    h('caption', { class: 'unseen' }, 'Nodes, with their metrics for the last ten seconds'),
-    h('thead', {},
-      h('tr', {}, columns.map(([name, kind]) => h('th', { scope: 'col', class: kind }, name)))),
-    groups))
+function nodeTable() {
+  const { members, regions } = state.cluster
+  // A region that is not in the ring yet is known only from its nodes.
+  const regionNames = new Set([
+    ...regions.map((region) => region.name),
+    ...members.map((member) => member.region),
+  ])
+  const groups = [...regionNames].map((name) =>
+    h('tbody', { key: name },
+      regionNames.size > 1 && regionRow(name),
+      members.filter((member) => member.region === name).map(nodeRow),
+    ),
+  )
+  const headings = columns.map((column) =>
+    h('th', { scope: 'col', class: column.class }, column.title),
+  )
+
+  return h('section', { class: 'card table' },
+    h('table', {},
+      h('caption', { class: 'unseen' }, 'Nodes, with their metrics for the last ten seconds'),
+      h('thead', {}, h('tr', {}, headings)),
+      groups,
+    ),
+  )
 }
 
-const highLag = 60 // seconds, as in the verdict
+function nodeRow(member) {
+  const metrics = member.health !== 'dead' && state.nodes.get(member.name)?.now
+  const { tone, text } = nodeStatus(member)
+  const props = {
+    key: member.id,
+    class: isHighlighted(member.name) && 'picked',
+    ...highlightOnHover(member.name),
+  }
+  return h('tr', props,
+    h('th', { scope: 'row' },
+      nodeDot(member.name),
+      member.name,
+      h('span', { class: 'soft wide' }, ` ${member.http}`),
+    ),
+    h('td', {}, h('span', { class: `state ${tone}` }, text)),
+    metricColumns.map((column) =>
+      h('td', { class: column.class }, metrics ? column.cell(metrics) : '–'),
+    ),
+  )
+}
 
-/** The heading of a region's nodes: its role, how many are up, and its replication lag. */
-function regionRow(c, name) {
-  const heading = (...parts) => h('tr', { key: 'region', class: 'region' },
-    h('th', { scope: 'rowgroup', colspan: columns.length }, 'Region ' + name, parts))
-  const region = c.regions.find((r) => r.name === name)
-  if (!region) return heading(h('span', { class: 'soft' }, 'not in the ring yet'))
-  const receivesWrites = c.regions.some((r) => r !== region && r.role === 'primary')
-  return heading(
+function nodeStatus(member) {
+  if (member.health === 'dead') return { tone: 'bad', text: unreachableText(member.name) }
+  if (member.health === 'suspect') return { tone: 'warn', text: 'suspect' }
+  if (state.verdict?.slow?.includes(member.name)) return { tone: 'warn', text: 'slow' }
+  if (member.state === 'member') return { tone: 'good', text: 'up' }
+  if (member.state === 'none') return { tone: 'warn', text: 'not in the ring' }
+  return { tone: 'warn', text: member.state }
+}
+
+function diskGauge(usedFraction) {
+  const percent = Math.round(100 * usedFraction)
+  const bar = h('span', { class: usedFraction > 0.9 && 'bad', style: { width: `${percent}%` } })
+  return [h('span', { class: 'fill' }, bar), `${percent} %`]
+}
+
+function regionRow(name) {
+  const heading = h('th', { scope: 'rowgroup', colspan: columns.length },
+    `Region ${name}`,
+    regionStatus(name),
+  )
+  return h('tr', { class: 'region' }, heading)
+}
+
+/** A region's role, how many of its nodes are up, and its replication lag. */
+function regionStatus(name) {
+  const { regions } = state.cluster
+  const region = regions.find((candidate) => candidate.name === name)
+  if (!region) return h('span', { class: 'soft' }, 'not in the ring yet')
+
+  const receivesWrites = regions.some((other) => other !== region && other.role === 'primary')
+  return [
     h('span', { class: 'soft' }, region.role === 'primary' ? 'primary' : 'read replica'),
-    region.alive ? h('span', { class: 'soft' }, `${region.alive} of ${region.members} up`)
+    region.alive
+      ? h('span', { class: 'soft' }, `${region.alive} of ${region.members} up`)
       : h('span', { class: 'bad' }, 'unreachable'),
-    receivesWrites && h('span', { class: region.lag_s > highLag ? 'warn' : 'soft' },
-      'lag ' + lagText(region.lag_s)))
+    receivesWrites &&
+      h('span', { class: region.lag_s > highLagSeconds ? 'warn' : 'soft' },
+        `lag ${lagText(region.lag_s)}`,
+      ),
+  ]
 }
 
 function lagText(seconds) {
   if (seconds === null) return 'unknown'
-  return seconds < 10 ? ms(Math.max(1, 1000 * seconds)) : span(seconds)
+  if (seconds < 10) return latency(Math.max(1, 1000 * seconds))
+  return duration(seconds)
 }
 
-function recentEvents(events) {
-  const at = nodeTime()
-  return h('section', { class: 'card' }, h('h2', {}, 'Recent events'),
-    events.length ? h('ol', { class: 'events short' },
-      groupStartEvents(events).slice(0, 5).map((e) => h('li', { key: e.at + e.text, class: e.severity },
-      h('time', { datetime: e.at }, at - e.t < 60_000
-        ? span(Math.max(0, at - e.t) / 1000) + ' ago' : hour(e.t)), h('span', {}, e.text))))
-      : h('p', { class: 'soft' }, 'No events yet.'),
-    h('p', {}, h('a', { href: '#/events' }, 'All events')))
+function recentEvents() {
+  const events = groupStartEvents(state.events).slice(0, 5)
+  return h('section', { class: 'card' },
+    h('h2', {}, 'Recent events'),
+    events.length === 0 && h('p', { class: 'soft' }, 'No events yet.'),
+    h('ol', { class: 'events short' }, events.map(eventItem)),
+    h('p', {}, h('a', { href: '#/events' }, 'All events')),
+  )
+}
+
+function eventItem(event) {
+  const ageSeconds = Math.max(0, nodeTime() - event.t) / 1000
+  const when = ageSeconds < 60 ? `${duration(ageSeconds)} ago` : hour(event.t)
+  return h('li', { key: event.at + event.text, class: event.severity },
+    h('time', { datetime: event.at }, when),
+    h('span', {}, event.text),
+  )
 }

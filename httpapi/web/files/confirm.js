@@ -1,14 +1,48 @@
-// The confirmation dialog for ring changes and deletes.
+// The confirmation dialog for actions that cannot be undone.
 
-import { draw, h } from './dom.js'
+import { h, render } from './dom.js'
 
-/** Asks whether to do something, and resolves to the answer. */
-export function confirmed(question, detail, yes) {
+/**
+ * Asks a question, and resolves to whether the user has pressed the button named action. If
+ * mustType is given, that button stays disabled until the user has typed this text.
+ */
+export function confirmed({ question, detail, action, mustType }) {
   const dialog = document.getElementById('ask')
-  draw(dialog, h('form', { method: 'dialog' }, h('h2', {}, question), h('p', {}, detail),
-    h('p', { class: 'actions' }, h('button', { value: 'yes', class: 'main' }, yes),
-      h('button', { value: 'no', autofocus: true }, 'Go back'))))
+  let typed = ''
+
+  function onInput(event) {
+    typed = event.target.value
+    renderDialog()
+  }
+
+  function renderDialog() {
+    const isLocked = mustType !== undefined && typed !== mustType
+    const input = h('input', {
+      oninput: onInput,
+      autofocus: true,
+      autocomplete: 'off',
+      spellcheck: 'false',
+    })
+    render(
+      dialog,
+      h('form', { method: 'dialog' },
+        h('h2', { id: 'question' }, question),
+        h('p', {}, detail),
+        mustType !== undefined &&
+          h('label', {}, 'Type ', h('code', {}, mustType), ' to confirm', input),
+        h('p', { class: 'actions' },
+          h('button', { value: 'yes', class: 'main', disabled: isLocked }, action),
+          h('button', { value: 'no', autofocus: mustType === undefined }, 'Go back'),
+        ),
+      ),
+    )
+  }
+
+  dialog.replaceChildren() // forget what was typed into the previous dialog
+  renderDialog()
   dialog.returnValue = ''
   dialog.showModal()
-  return new Promise((resolve) => { dialog.onclose = () => resolve(dialog.returnValue === 'yes') })
+  return new Promise((resolve) => {
+    dialog.onclose = () => resolve(dialog.returnValue === 'yes')
+  })
 }

@@ -3,10 +3,10 @@
 // Keys are bytes. Here, a key is what stands for it in a path: percent-encoded, as
 // encodeURIComponent would write it.
 
-import { ask, get, nodeTime } from './api.js'
+import { request, get, nodeTime } from './api.js'
 import { confirmed } from './confirm.js'
-import { h } from './dom.js'
-import { bytes, colour, count, ms, plural } from './format.js'
+import { h, redraw } from './dom.js'
+import { bytes, nodeColor, count, latency, plural } from './format.js'
 import { parts, pretty } from './json.js'
 import { regionOf, unreachableText } from './state.js'
 
@@ -16,9 +16,9 @@ let buckets = null, problem = null
 let keys = {} // of one bucket: { bucket, prefix, list, cursor, problem }
 let open = {} // one key: { bucket, key, values, context, … }
 
-export function page(redraw, [bucket, ...key]) {
+export function page({ path: [bucket, ...key] }) {
   bucket = bucket ? decode(bucket) : ''
-  key = key.length ? encode(key.join('/')) : null
+  key = key.join('') ? encode(key.join('/')) : null
   if (!buckets && !problem) loadBuckets(redraw)
   if (bucket && keys.bucket !== bucket) loadKeys(redraw, bucket, '')
   if (key !== null && key !== '' && (open.bucket !== bucket || open.key !== key)) loadKey(redraw,
@@ -143,12 +143,12 @@ async function loadKey(redraw, bucket, key, anyway = false) {
   try {
     if (/^(\.|%2E){1,2}$/i.test(key)) throw new Error(
       'Browsers cannot request this key, because they treat it as a relative path. Use rondo get.')
-    const head = await ask(url, { method: 'HEAD' })
+    const head = await request(url, { method: 'HEAD' })
     mine.size = +head.headers.get('Content-Length')
     mine.siblings = +head.headers.get('Rondo-Siblings')
     mine.context = head.headers.get('Rondo-Context')
     if (mine.size <= largest || anyway) {
-      const answer = await ask(url), text = await answer.text(), document = parts(text)
+      const answer = await request(url), text = await answer.text(), document = parts(text)
       mine.context = JSON.parse(document.get('context'))
       mine.values = parts(document.get('values')).map(version)
       mine.loaded = true
@@ -208,7 +208,7 @@ function value(redraw) {
     const headers = { 'Rondo-Context': open.context || 'none' } // only what this page has shown
     if (type) headers['Content-Type'] = type
     try {
-      await ask(urlOf(bucket, key) + query, { method, headers, body })
+      await request(urlOf(bucket, key) + query, { method, headers, body })
       again()
     } catch (e) {
       const sure = e.document?.outcome === 'not_applied' || (e.status >= 400 && e.status < 500)
@@ -218,9 +218,9 @@ function value(redraw) {
   }
   const write = (body, type, from) => change('PUT', keepExpiry(from), body, type)
   const remove = async () => {
-    if (await confirmed(`Delete ${shown(key)}?`, values.length > 1
+    if (await confirmed({ question: `Delete ${shown(key)}?`, detail: values.length > 1
       ? `All ${values.length} siblings shown here are deleted.` : 'Concurrent writes by other clients are kept.',
-      'Delete')) change('DELETE')
+      action: 'Delete' })) change('DELETE')
   }
   const only = values.length === 1 ? values[0] : null
   const editable = open.missing || (open.loaded && values.every((v) => v.text !== undefined))
@@ -293,14 +293,16 @@ function replicas(where) {
   const same = new Set(answered.map((r) => r.digest)).size < 2
   return [h('h2', {}, 'Replicas'),
     h('ul', { class: 'replicas' }, all.map((r) => h('li', { key: r.node },
-      h('span', { class: 'dot', style: { '--c': colour(r.node) } }), h('b', {}, r.node),
+      h('span', { class: 'dot', style: { '--c': nodeColor(r.node) } }), h('b', {}, r.node),
       regionOf(r.node) && h('span', { class: 'soft' }, 'in ' + regionOf(r.node)),
       h('span', { class: r.ok ? 'soft' : 'bad', title: r.error }, !r.ok ? unreachableText(r.node)
         : !r.found ? 'not found'
         : r.role !== 'owner' ? 'fallback replica' : r.values.length ? plural(r.values.length,
           'version') : r.tombstones ? 'tombstone' : 'found'),
-      h('span', { class: 'soft n' }, r.ok ? ms(r.ms) : '')))),
+      h('span', { class: 'soft number' }, r.ok ? latency(r.ms) : '')))),
     h('p', { class: 'soft' },
       (same ? answered.length > 1 ? `All ${answered.length} replicas that responded agree.` : ''
       : 'The replicas differ; read repair will reconcile them.') + ` Partition ${where.partition}.`)]
 }
+
+export const apiPath = ({ path }) => path[0] ? '/v1/kv/' + path.join('/') : '/v1/buckets'

@@ -1,91 +1,152 @@
-// A page is a function of what is known: it returns a tree of h(), and draw() changes the document
-// to match. Text stays text: there is no way to markup from here.
+// A small virtual DOM. A page is a function of the current state that returns a tree of h(), and
+// render() updates the document to match. Strings always become text nodes, never markup.
 
+const svgNamespace = 'http://www.w3.org/2000/svg'
 const svgTags = new Set([
-  'svg', 'g', 'path', 'line', 'rect', 'circle', 'text', 'tspan', 'polyline', 'title', 'desc',
-  'defs', 'clipPath',
+  'svg',
+  'g',
+  'path',
+  'line',
+  'rect',
+  'circle',
+  'text',
+  'tspan',
+  'polyline',
+  'title',
 ])
 
 /**
- * An element. Properties that begin with "on" are listeners; "style" is an object; "key" finds the
- * element again among its siblings; false and null leave an attribute out. Children are elements,
- * texts, lists of them, or nothing.
+ * Describes an element. Its props are attributes, with these exceptions:
+ *
+ *   key             identifies the element among its siblings; the default is its position
+ *   onclick, on…    event listeners
+ *   style           an object with CSS properties
+ *   value, checked  the state of a form control, which its listener must store for the next redraw
+ *
+ * An attribute that is false, null or undefined is omitted. Children are elements, strings, numbers
+ * or arrays of them. Booleans, null and undefined are skipped, so `condition && h(…)` works.
  */
 export function h(tag, props, ...children) {
-  return { tag, props: props ?? {}, children: flat(children, []) }
+  return { tag, props: props ?? {}, children }
 }
 
-function flat(children, out) {
-  for (const c of children) {
-    if (Array.isArray(c)) flat(c, out)
-    else if (c !== null && c !== undefined && c !== false && c !== true) {
-      out.push(typeof c === 'object' ? c : String(c))
-    }
-  }
-  return out
+/** Joins the class names that are not falsy. */
+export function classes(...names) {
+  return names.filter(Boolean).join(' ')
 }
 
-/** Makes the children of an element those that are given, and keeps what is there already. */
-export function draw(parent, ...children) {
-  children = flat(children, [])
-  const keyed = new Map()
-  for (const node of parent.childNodes) {
-    if (node.key !== undefined) keyed.set(node.key, node)
+let renderApp = null
+let isRedrawScheduled = false
+
+/** Sets the function that renders the whole console, and calls it. */
+export function mount(renderer) {
+  renderApp = renderer
+  renderApp()
+}
+
+/** Schedules a redraw after the state has changed. Calls within one frame are coalesced. */
+export function redraw() {
+  if (isRedrawScheduled) return
+  isRedrawScheduled = true
+  requestAnimationFrame(() => {
+    isRedrawScheduled = false
+    renderApp()
+  })
+}
+
+/** Updates the children of an element. Nodes are reused, so they keep focus and scroll position. */
+export function render(parent, ...children) {
+  const reusable = new Map()
+  for (const node of parent.childNodes) reusable.set(node.identity, node)
+
+  const nodes = new Map() // from each DOM node to its description, in order
+  for (const { identity, child } of flatten(children, 'position')) {
+    const existing = reusable.get(identity)
+    reusable.delete(identity)
+    const node = existing && isSameKind(existing, child) ? existing : createNode(child)
+    node.identity = identity
+    nodes.set(node, child)
   }
-  let at = parent.firstChild
-  for (const c of children) {
-    const key = c.props?.key
-    let node = key !== undefined ? keyed.get(key) : at
-    if (node && key === undefined && node.key !== undefined) node = null
-    if (!node || !fits(node, c)) node = create(c)
-    if (node !== at) parent.insertBefore(node, at)
-    else at = at.nextSibling
-    update(node, c)
+
+  // Remove first: moving an element past an obsolete one would take the focus from it.
+  for (const node of [...parent.childNodes]) {
+    if (!nodes.has(node)) node.remove()
   }
-  while (at) {
-    const next = at.nextSibling
-    at.remove()
-    at = next
+  let next = parent.firstChild
+  for (const [node, child] of nodes) {
+    if (node === next) next = next.nextSibling
+    else parent.insertBefore(node, next)
+    updateNode(node, child)
   }
 }
 
-const fits = (node, c) => typeof c === 'string' ? node.nodeType === 3
-  : node.nodeType === 1 && node.localName === c.tag && node.key === c.props.key
-
-function create(c) {
-  if (typeof c === 'string') return document.createTextNode(c)
-  const node = svgTags.has(c.tag) ? document.createElementNS('http://www.w3.org/2000/svg', c.tag)
-    : document.createElement(c.tag)
-  node.key = c.props.key
-  node.props = {}
-  return node
+/**
+ * Yields the children that are not skipped, each with its identity. Skipped children and arrays
+ * count as one position, so that they do not change the identity of what follows them.
+ */
+function* flatten(children, path) {
+  for (const [index, child] of children.entries()) {
+    if (child === null || child === undefined || typeof child === 'boolean') continue
+    const position = `${path} ${index}`
+    if (Array.isArray(child)) yield* flatten(child, position)
+    else if (typeof child !== 'object') yield { identity: position, child: String(child) }
+    else if (child.props.key === undefined) yield { identity: position, child }
+    else yield { identity: `key ${child.props.key}`, child }
+  }
 }
 
-function update(node, c) {
-  if (typeof c === 'string') {
-    if (node.data !== c) node.data = c
+function isSameKind(node, child) {
+  if (typeof child === 'string') return node.nodeType === Node.TEXT_NODE
+  return node.localName === child.tag
+}
+
+function createNode(child) {
+  if (typeof child === 'string') return document.createTextNode(child)
+  if (svgTags.has(child.tag)) return document.createElementNS(svgNamespace, child.tag)
+  return document.createElement(child.tag)
+}
+
+function updateNode(node, child) {
+  if (typeof child === 'string') {
+    if (node.data !== child) node.data = child
     return
   }
-  const old = node.props
-  node.props = c.props
-  for (const name in old) if (!(name in c.props)) set(node, name, null, old[name])
-  for (const name in c.props) {
-    if (name === 'style' || c.props[name] !== old[name]) set(node, name, c.props[name], old[name])
+
+  render(node, ...child.children) // first, because the value of a select must be among its options
+  const previous = node.props ?? {}
+  node.props = child.props
+  for (const name of Object.keys({ ...previous, ...child.props })) {
+    updateProp(node, name, child.props[name], previous[name])
   }
-  if (!c.props.own) draw(node, c.children) // else a script of the page fills it
 }
 
-function set(node, name, value, old) {
-  if (name === 'key' || name === 'own') return
-  if (name.startsWith('on')) node[name] = value
-  else if (name === 'style') {
-    for (const p in old ?? {}) if (!value || !(p in value)) node.style.removeProperty(p)
-    for (const p in value ?? {}) {
-      if (old?.[p] !== value[p]) node.style.setProperty(p, value[p])
-    }
+function updateProp(node, name, value, previous) {
+  if (name === 'key') return
+  if (name === 'style') {
+    updateStyle(node, value ?? {}, previous ?? {})
   } else if (name === 'value') {
-    // what somebody types is theirs: only a new value from the page replaces it
-    if (value !== old) node.value = value ?? ''
-  } else if (value === null || value === undefined || value === false) node.removeAttribute(name)
+    const text = String(value ?? '')
+    if (String(node.value) !== text) node.value = text
+  } else if (name === 'checked') {
+    node.checked = Boolean(value)
+  } else if (name.startsWith('on')) {
+    node[name] = value ?? null
+  } else if (value !== previous) {
+    updateAttribute(node, name, value)
+  }
+}
+
+// The Content-Security-Policy forbids the style attribute, but allows setting single properties.
+function updateStyle(node, style, previous) {
+  for (const property of Object.keys(previous)) {
+    if (!(property in style)) node.style.removeProperty(property)
+  }
+  for (const [property, value] of Object.entries(style)) {
+    if (previous[property] !== value) node.style.setProperty(property, value)
+  }
+}
+
+function updateAttribute(node, name, value) {
+  if (value === null || value === undefined || value === false) node.removeAttribute(name)
   else node.setAttribute(name, value === true ? '' : value)
 }

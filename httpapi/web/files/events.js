@@ -2,21 +2,21 @@
 
 import { get, nodeTime } from './api.js'
 import { chart } from './chart.js'
-import { h } from './dom.js'
-import { colour, count, date, list, plural, span, time } from './format.js'
+import { h, redraw } from './dom.js'
+import { nodeColor, count, date, list, plural, duration, time } from './format.js'
 import { groupStartEvents } from './start_events.js'
-import { now, unreachableText } from './state.js'
+import { state, unreachableText } from './state.js'
 
 const spans = [['1 hour', 3600], ['24 hours', 86_400], ['7 days', 604_800], ['All', 0]]
 let back = 86_400
 let problemsOnly = false
 let all = null // more than state.js keeps, once somebody has asked for it
 
-export function page(redraw) {
+export function page() {
   const from = back ? nodeTime() - back * 1000 : 0
-  const known = merge(all ?? [], now.events)
+  const known = merge(all ?? [], state.events)
   const events = known.filter((e) => e.t >= from && (!problemsOnly || e.severity !== 'info'))
-  const to = now.minutes.at(-1)?.t ?? nodeTime()
+  const to = state.minutes.at(-1)?.t ?? nodeTime()
   return [
     h('div', { class: 'headline' }, h('h1', {}, summary(known, from)),
       h('p', { class: 'soft' }, impactText(known, from))),
@@ -24,13 +24,12 @@ export function page(redraw) {
       spans.map(([name, s]) => h('button', { 'aria-pressed': String(back === s),
         onclick: () => { back = s; redraw() } }, name)),
       h('label', {},
-        h('input', { type: 'checkbox',
+        h('input', { type: 'checkbox', checked: problemsOnly,
         onchange: (e) => { problemsOnly = e.target.checked; redraw() } }),
         ' problems only')),
-    now.minutes.length > 1 && h('div', { class: 'charts one' }, chart({
-      title: 'Requests per second', points: now.minutes, unit: count, least: 10, events: known,
-      redraw,
-      from: Math.max(to - (back || 86_400) * 1000, Math.min(now.minutes[0].t, to - 3_600_000)), to,
+    state.minutes.length > 1 && h('div', { class: 'charts one' }, chart({
+      title: 'Requests per second', points: state.minutes, unit: count, least: 10, events: known,
+      from: Math.max(to - (back || 86_400) * 1000, Math.min(state.minutes[0].t, to - 3_600_000)), to,
       lines: [{ name: 'reads', key: 'reads', kind: 'first' }, { name: 'writes', key: 'writes',
         kind: 'second' },
         { name: 'failed', key: 'failed', kind: 'bad' }],
@@ -41,18 +40,18 @@ export function page(redraw) {
       h('ol', { class: 'events' }, of.map((e) => h('li', { key: e.at + e.text, class: e.severity },
         h('time', { datetime: e.at }, time(e.t)),
         h('span', {}, e.node && !e.nodes
-          && h('span', { class: 'dot', style: { '--c': colour(e.node) } }), e.text),
+          && h('span', { class: 'dot', style: { '--c': nodeColor(e.node) } }), e.text),
         h('span', { class: 'soft wide' }, e.seen_by.some((n) => n !== e.node) && !e.nodes
           ? 'seen by ' + list(e.seen_by) : '')))))),
     !events.length && h('p', { class: 'soft' }, 'No events in this period.'),
-    !all && now.events.length >= 200 && h('button', {
+    !all && state.events.length >= 200 && h('button', {
       onclick: async () => {
         all = (await get('/v1/events?limit=1000')).events
         for (const e of all) e.t = Date.parse(e.at)
         redraw()
       },
     }, 'Show older events'),
-    Object.entries(now.silent).map(([name, why]) => h('p', { class: 'soft', title: why },
+    Object.entries(state.silentNodes).map(([name, why]) => h('p', { class: 'soft', title: why },
       `${name} ${unreachableText(name)}, so its events are missing.`))),
   ]
 }
@@ -76,7 +75,7 @@ function summary(events, from) {
       if (!over.has(ends[e.kind] + e.node) && !over.has('node_started' + e.node)) open.add(e.node)
     } else over.add(e.kind + e.node)
   }
-  const bad = [...open].filter((n) => n !== undefined && (now.cluster?.members ?? []).some((m) =>
+  const bad = [...open].filter((n) => n !== undefined && (state.cluster?.members ?? []).some((m) =>
     m.name === n))
   if (bad.length) return [h('span', { class: 'warn' }, 'Unresolved:'),
     ` ${list(bad)} ${bad.length > 1 ? 'need' : 'needs'} attention.`]
@@ -94,7 +93,7 @@ function impactText(events, from) {
   const parts = []
   if (ups.length) {
     const names = [...new Set(ups.map((e) => e.node))]
-    const away = span(ups.reduce((s, e) => s + (e.duration_s ?? 0), 0))
+    const away = duration(ups.reduce((s, e) => s + (e.duration_s ?? 0), 0))
     parts.push(names.length > 1 ? `${list(names)} were down for ${away} in total.`
       : `${names[0]} was down for ${away}.`)
   }

@@ -1,10 +1,10 @@
 // The Play page writes and reads at the chosen consistency levels, injects faults, and shows which
 // replicas served each request. Only "rondo dev" serves it, because only it controls its nodes.
 
-import { ask, get } from './api.js'
-import { h } from './dom.js'
-import { colour, count, list, ms, plural } from './format.js'
-import { now } from './state.js'
+import { request, get } from './api.js'
+import { h, redraw } from './dom.js'
+import { nodeColor, count, list, latency, plural } from './format.js'
+import { state } from './state.js'
 
 const kept = 90 // answers in the picture
 const path = '/v1/kv/play/counter'
@@ -20,7 +20,7 @@ let running = true, looping = false
 let written = 0, acknowledged = 0, turn = 0
 const sums = { writes: 0, unanswered: 0, oneDisk: 0, reads: 0, stale: 0, failed: 0 }
 
-export function page(redraw) {
+export function page() {
   if (!looping) loop(redraw)
   const n = Math.min(3, nodes.length || 3)
   return [
@@ -52,7 +52,7 @@ export function page(redraw) {
       sum(sums.oneDisk, 'writes acknowledged with only one durable replica', 'warn'),
       sum(sums.reads, 'up-to-date reads', 'good'),
       sum(sums.stale, 'stale reads', 'warn'), sum(sums.failed, 'failed reads', 'bad'),
-      sum(now.seconds.at(-1)?.hints_pending ?? 0, 'hints pending', '')),
+      sum(state.seconds.at(-1)?.hints_pending ?? 0, 'hints pending', '')),
   ]
 }
 
@@ -99,7 +99,7 @@ function guarantee(n) {
     : ' No replica can fail.']
 }
 
-const regions = () => now.cluster?.regions ?? []
+const regions = () => state.cluster?.regions ?? []
 
 /** What these levels promise in a cluster with several regions. */
 function regionGuarantee() {
@@ -136,7 +136,7 @@ function lanes(redraw) {
 
 function linkLane(redraw, before) {
   const act = (what) => async () => {
-    link = await (await ask(`/play/link/${what}`, { method: 'POST' })).json()
+    link = await (await request(`/play/link/${what}`, { method: 'POST' })).json()
     redraw()
   }
   return h('li', { key: ' link ' + before, class: link.cut ? 'region-link cut' : 'region-link' },
@@ -155,19 +155,19 @@ function regionText(node) {
 
 function lane(redraw, node) {
   const act = (what) => async () => {
-    nodes = await (await ask(`/play/nodes/${node.name}/${what}`, { method: 'POST' })).json()
+    nodes = await (await request(`/play/nodes/${node.name}/${what}`, { method: 'POST' })).json()
     redraw()
   }
   return h('li', { key: node.name, class: node.state },
-    h('span', { class: 'who' }, h('span', { class: 'dot', style: { '--c': colour(node.name) } }),
+    h('span', { class: 'who' }, h('span', { class: 'dot', style: { '--c': nodeColor(node.name) } }),
       h('b', {}, node.name), h('span', { class: 'soft' }, node.state === 'up' ? '' : node.state),
       node.region ? h('small', { class: 'soft' }, regionText(node)) : ''),
-    h('div', { class: 'cells', style: { '--c': colour(node.name) } }, answers.map((a) => {
+    h('div', { class: 'cells', style: { '--c': nodeColor(node.name) } }, answers.map((a) => {
       const r = a.replicas?.find((r) => r.node === node.name)
       const kind = !r ? '' : !r.ok ? a.up.has(node.name) ? 'late' : 'silent' : a.write ? 'has' +
         (r.durable ? '' : ' loose') : 'answered'
       return h('span', { key: a.id, class: 'cell ' + kind, title: r
-        ? `${node.name}: ${r.ok ? ms(r.ms) : r.error}` : '' })
+        ? `${node.name}: ${r.ok ? latency(r.ms) : r.error}` : '' })
     })),
     h('span', { class: 'do' }, node.state === 'up'
       ? [h('button', { onclick: act('freeze') }, 'Freeze'), h('button', { onclick: act('kill') },
@@ -208,10 +208,10 @@ async function operate(write) {
   const a = { id: turn, write, up: new Set(reachable.map((n) => n.name)) }
   const began = performance.now()
   try {
-    const answer = await (await ask(`/at/${through}${path}?${query}&receipt=full&timeout=1s`, write
+    const answer = await (await request(`/at/${through}${path}?${query}&receipt=full&timeout=1s`, write
       ? { method: 'PUT', body: String(++written), headers: { 'Content-Type': 'application/json' } }
         : {})).json()
-    const took = ms(performance.now() - began)
+    const took = latency(performance.now() - began)
     a.replicas = answer.receipt.replicas
     const who = a.replicas.filter((r) => r.ok).map((r) => r.node)
     if (write) {

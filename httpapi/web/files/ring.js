@@ -2,10 +2,10 @@
 
 import { send } from './api.js'
 import { confirmed } from './confirm.js'
-import { h } from './dom.js'
-import { bytes, colour, list, plural } from './format.js'
+import { h, redraw } from './dom.js'
+import { bytes, nodeColor, list, plural } from './format.js'
 import { ringPicture } from './ring_picture.js'
-import { again, now } from './state.js'
+import { refresh, state } from './state.js'
 
 const draft = { add: new Set(), remove: new Set(), weight: new Map() } // the change being planned
 let plan = null, problem = null, asked = 0
@@ -17,8 +17,8 @@ const change = () => ({
   set: Object.fromEntries([...draft.weight].map(([name, weight]) => [name, { weight }])),
 })
 
-export function page(redraw) {
-  const c = now.cluster, ring = now.ring
+export function page() {
+  const c = state.cluster, ring = state.ring
   if (!c || !ring) return h('p', { class: 'soft wait' }, 'Loading …')
   if (ring.phase !== 'stable') return progress(ring, redraw)
   const editDraft = async (edit) => {
@@ -69,7 +69,7 @@ function shares(c, editDraft) {
       })
       const flip = (set) => () => editDraft(() => set.delete(m.name) || set.add(m.name))
       return h('tr', { key: m.id },
-        h('th', { scope: 'row' }, h('span', { class: 'dot', style: { '--c': colour(m.name) } }),
+        h('th', { scope: 'row' }, h('span', { class: 'dot', style: { '--c': nodeColor(m.name) } }),
           m.name,
           m.health === 'dead' && h('span', { class: 'state bad' }, 'unreachable')),
         h('td', { class: 'weight' }, there && [
@@ -78,10 +78,10 @@ function shares(c, editDraft) {
           h('b', {}, weight),
           h('button', { onclick: weigh(1), disabled: draft.remove.has(m.name),
             'aria-label': `more weight for ${m.name}` }, '+')]),
-        h('td', { class: 'grow' }, h('span', { class: 'bars', style: { '--c': colour(m.name) } },
+        h('td', { class: 'grow' }, h('span', { class: 'bars', style: { '--c': nodeColor(m.name) } },
           bar(n.partitions_before, 'today'), bar(n.partitions_after, 'then'))),
-        h('td', { class: 'n' }, n.partitions_after),
-        h('td', { class: 'n' }, there
+        h('td', { class: 'number' }, n.partitions_after),
+        h('td', { class: 'number' }, there
           ? h('button', { onclick: flip(draft.remove),
           'aria-pressed': String(draft.remove.has(m.name)) }, draft.remove.has(m.name) ? 'Keep'
           : 'Remove')
@@ -96,26 +96,24 @@ function planCard(redraw, editDraft) {
     'Cancel')
   const refused = plan?.refused?.length ? plan.refused : problem ? [problem.message] : []
   if (empty()) {
-    const { members } = now.cluster, closed = members.some((m) => m.secret)
+    const { members } = state.cluster, closed = members.some((m) => m.secret)
     const here = members.every((m) => /^(127\.|\[::1\]|localhost:)/.test(m.http))
     return [h('h2', {}, 'Add a node'), h('p', {}, here
       ? 'A new node joins automatically. Run this on the same machine:'
       : 'A new node joins automatically. Run this on another machine:'),
-    h('pre', { class: 'code' }, joinCommand(now.cluster, here, closed)),
+    h('pre', { class: 'code' }, joinCommand(state.cluster, here, closed)),
     closed && h('p', { class: 'soft' }, './secret is the file with the secret of this cluster.')]
   }
   if (refused.length) return [h('h2', { class: 'warn' }, 'This change is not possible'),
     refused.map((r) => h('p', {}, r)), drop]
   if (!plan) return h('p', { class: 'soft' }, 'Planning …')
   const begin = async () => {
-    if (!await confirmed('Change the ring?',
-      `${draftText()}. ${bytes(plan.bytes)} will be transferred. You can cancel the change until it is complete.`,
-      'Start')) return
+    if (!await confirmed({ question: 'Change the ring?', detail: `${draftText()}. ${bytes(plan.bytes)} will be transferred. You can cancel the change until it is complete.`, action: 'Start' })) return
     try {
       await send('POST', '/v1/cluster/ring', { ...change(), plan: plan.id })
       draft.add.clear(); draft.remove.clear(); draft.weight.clear()
       plan = null
-      again()
+      refresh()
     } catch (e) {
       problem = e
     }
@@ -164,33 +162,26 @@ function draftText() {
   return parts.join(', ')
 }
 
-let picked = null // the highlighted node
-
 /** A change that is under way. */
 function progress(ring, redraw) {
   const p = ring.change, done = p?.bytes_total ? p.bytes_done / p.bytes_total : 0
   const cancel = async () => {
-    if (!await confirmed('Cancel this change?',
-      'The previous ring is restored. No writes are lost.',
-      'Cancel the change')) return
+    if (!await confirmed({ question: 'Cancel this change?', detail: 'The previous ring is restored. No writes are lost.', action: 'Cancel the change' })) return
     await send('DELETE', '/v1/cluster/ring/change').catch((e) => { problem = e })
-    again()
+    refresh()
   }
   const movers = (p?.nodes ?? []).filter((n) => n.expected_bytes || n.replica_groups_left)
   return [
     h('div', { class: 'headline' }, h('h1', {}, 'The ring is changing.'),
-      h('p', { class: 'soft' }, now.verdict?.ring_message ?? '')),
+      h('p', { class: 'soft' }, state.verdict?.ring_message ?? '')),
     h('div', { class: 'overview' },
-      h('section', { class: 'card' }, ringPicture(picked, (name) => {
-        picked = name
-        redraw()
-      })),
+      h('section', { class: 'card' }, ringPicture()),
       h('section', { class: 'card' },
         h('progress', { max: 1, value: String(done), 'aria-label': 'Data moved' }),
         h('p', {}, h('b', {}, Math.floor(100 * done) + ' %'), ` of ${bytes(p?.bytes_total)} moved`,
           p?.bytes_per_s ? `, ${bytes(p.bytes_per_s)}/s` : ''),
         h('ul', { class: 'movers' }, movers.map((n) => h('li', { key: n.id },
-          h('span', { class: 'dot', style: { '--c': colour(n.name) } }), h('b', {}, n.name),
+          h('span', { class: 'dot', style: { '--c': nodeColor(n.name) } }), h('b', {}, n.name),
           ` ${n.state}, received ${bytes(n.received_bytes)}`,
           n.replica_groups_left ? `, ${plural(n.replica_groups_left, 'partition')} to go` : '',
           n.error && h('span', { class: 'warn' }, ' ' + n.error)))),

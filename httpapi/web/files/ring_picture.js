@@ -1,106 +1,213 @@
-// The ring diagram. Each sector is a partition, and each band in it is a replica in the colour of
+// The ring diagram. Each sector is a partition, and each band in it is a replica in the color of
 // its node. Partitions with the same owners are drawn next to each other.
 
-import { h } from './dom.js'
-import { colour, plural } from './format.js'
-import { now, regionOf } from './state.js'
+import { classes, h, redraw } from './dom.js'
+import { compareNames, nodeColor, plural } from './format.js'
+import { regionOf, state } from './state.js'
+import { nodeDot } from './widgets.js'
 
-const inner = 92, outer = 186, gap = 3
+// In the coordinates of the SVG.
+const center = 200
+const innerRadius = 92
+const outerRadius = 186
+const bandGap = 3
 
-let drawn = {} // the last picture, since a ring of thousands of partitions takes a while
+let highlighted = null // a node name
 
-export function ringPicture(picked, pick) {
-  const ring = now.ring, members = now.cluster.members
-  const up = members.filter((m) => m.health !== 'dead' && m.state !== 'none')
-  const all = members.filter((m) => m.state !== 'none')
-  const dead = new Set(members.filter((m) => m.health === 'dead').map((m) => m.name))
-  if (ring && drawn.of !== ring) drawn = { of: ring, ...sectors(ring) }
-  const owner = members.find((m) => m.name === picked)
-  const [large, small, line] = owner
-    ? [picked, '', `replicates ${plural(owner.partitions, 'partition')}`]
-    : [up.length, ' / ' + all.length, 'nodes up']
+// The paths of the latest ring, because those of thousands of partitions are slow to compute.
+let cached = { ring: null, replicas: new Map(), transfers: new Map() }
+
+export function isHighlighted(name) {
+  return highlighted === name
+}
+
+function highlight(name) {
+  highlighted = name
+  redraw()
+}
+
+/** The props of an element that highlights a node while the pointer is on it. */
+export function highlightOnHover(name) {
+  return { onpointerenter: () => highlight(name), onpointerleave: () => highlight(null) }
+}
+
+/** The diagram with its legend. It needs state.cluster. */
+export function ringPicture() {
+  const { ring } = state
+  const { members } = state.cluster
+  if (ring && cached.ring !== ring) cached = { ring, ...ringPaths(ring) }
+
+  const dead = new Set(
+    members.filter((member) => member.health === 'dead').map((member) => member.name),
+  )
+  const owners = members.filter((member) => member.state !== 'none')
+  const upCount = owners.filter((member) => !dead.has(member.name)).length
+  const shares = members.map((member) => `${member.name} ${shareText(member)}`)
+  const description = `${upCount} of ${owners.length} nodes are up. ${shares.join(', ')}`
+
   return h('figure', { class: 'ring' },
-    h('svg', { viewBox: '0 0 400 400', role: 'img',
-      'aria-label': `${up.length} of ${all.length} nodes are up. ` +
-      members.map((m) => `${m.name} replicates ${plural(m.partitions, 'partition')}`).join(
-        ', ') },
-    Object.entries(drawn.paths ?? {}).map(([name, d]) => h('path', {
-      key: name, d, class: 'copies' + (dead.has(name) ? ' dead' : '') + (picked && picked !== name
-        ? ' other' : ''),
-      style: { '--c': colour(name) }, onpointerenter: () => pick(name), onpointerleave: () =>
-        pick(null),
-    }, h('title', {}, name))),
-    Object.entries(drawn.moves ?? {}).map(([name, d]) =>
-      h('path', { key: 'to ' + name, d, class: 'moves', style: { '--c': colour(name) } })),
-    h('text', { x: 200, y: 205, class: 'large' + (String(large).length > 8 ? ' long' : '') }, large,
-      h('tspan', {}, small)),
-    h('text', { x: 200, y: 228 }, line),
-    !owner && ring && h('text', { x: 200, y: 246 }, replicationText(ring, dead))),
-    h('figcaption', {}, members.map((m) => h('button', {
-      key: m.id, class: 'name' + (dead.has(m.name) ? ' dead' : ''),
-      'aria-pressed': String(picked === m.name),
-      onfocus: () => pick(m.name), onblur: () => pick(null), onpointerenter: () => pick(m.name),
-      onpointerleave: () => pick(null),
-    }, h('span', { class: 'dot', style: { '--c': colour(m.name) } }), m.name))))
+    h('svg', { viewBox: '0 0 400 400', role: 'img', 'aria-label': description },
+      [...cached.replicas].map(([name, path]) => replicaShape(name, path, dead.has(name))),
+      [...cached.transfers].map(([name, path]) =>
+        h('path', { class: 'moves', d: path, style: { '--c': nodeColor(name) } }),
+      ),
+      centerText(upCount, owners.length, dead),
+    ),
+    h('figcaption', {},
+      h('div', { class: 'names' },
+        members.map((member) => nodeButton(member, dead.has(member.name))),
+      ),
+      ring && legend(ring, dead),
+    ),
+  )
+}
+
+function shareText(member) {
+  return `replicates ${plural(member.partitions, 'partition')}`
+}
+
+function replicaShape(name, path, isDead) {
+  const isDimmed = highlighted !== null && highlighted !== name
+  const props = {
+    key: name,
+    d: path,
+    class: classes('copies', isDead && 'dead', isDimmed && 'other'),
+    style: { '--c': nodeColor(name) },
+    ...highlightOnHover(name),
+  }
+  return h('path', props, h('title', {}, name))
+}
+
+function centerText(upCount, total, dead) {
+  const member = state.cluster.members.find((candidate) => candidate.name === highlighted)
+  if (member) {
+    return [
+      h('text', { x: center, y: 205, class: classes('large', member.name.length > 8 && 'long') },
+        member.name,
+      ),
+      h('text', { x: center, y: 228 }, shareText(member)),
+    ]
+  }
+  return [
+    h('text', { x: center, y: 205, class: 'large' }, upCount, h('tspan', {}, ` / ${total}`)),
+    h('text', { x: center, y: 228 }, 'nodes up'),
+    state.ring && h('text', { x: center, y: 246 }, replicationText(state.ring, dead)),
+  ]
 }
 
 /** The replication factor, or the lowest number of live replicas if a node is down. */
 function replicationText(ring, dead) {
-  const up = ring.partitions.reduce((least, p) =>
-    Math.min(least, p.owners.filter((name) => !dead.has(name)).length), ring.n)
-  return up < ring.n ? `≥ ${up} of ${ring.n} replicas up` : `${ring.n} replicas per key`
+  let fewest = ring.n
+  for (const partition of ring.partitions) {
+    fewest = Math.min(fewest, partition.owners.filter((name) => !dead.has(name)).length)
+  }
+  if (fewest < ring.n) return `≥ ${fewest} of ${ring.n} replicas up`
+  return `${plural(ring.n, 'replica')} per key`
 }
 
-/** A partition with the owners of each region side by side, primary regions innermost. */
-function groupedByRegion(partition) {
-  const rank = (name) => now.cluster.regions.findIndex((r) => r.name === regionOf(name))
-  return { ...partition, owners: [...partition.owners].sort((a, b) => rank(a) - rank(b)) }
+function nodeButton(member, isDead) {
+  const props = {
+    key: member.id,
+    class: classes('name', isDead && 'dead'),
+    'aria-pressed': String(isHighlighted(member.name)),
+    onfocus: () => highlight(member.name),
+    onblur: () => highlight(null),
+    ...highlightOnHover(member.name),
+  }
+  return h('button', props, nodeDot(member.name), member.name)
+}
+
+function legend(ring, dead) {
+  const entry = (symbol, text) => h('li', {}, h('span', { class: `symbol ${symbol}` }), text)
+  return h('ul', { class: 'ring-legend soft' },
+    entry(
+      'around',
+      `Around the ring: ${plural(ring.partitions.length, 'partition')}, grouped by owners`,
+    ),
+    entry('bands', 'Each circle: one replica, in the color of its node'),
+    dead.size > 0 && entry('down', 'Gray: the node is down'),
+    cached.transfers.size > 0 && entry('moving', 'Pulsing: moving to a new owner'),
+  )
 }
 
 /** The SVG paths of each node's replicas, and of the replicas being transferred to it. */
-function sectors(ring) {
-  const order = ring.partitions.map(groupedByRegion).sort((a, b) => {
-    for (let i = 0; i < a.owners.length; i++) {
-      const d = a.owners[i].localeCompare(b.owners[i] ?? '', 'en', { numeric: true })
-      if (d) return d
-    }
-    return a.id - b.id
-  })
-  const paths = {}, moves = {}, n = order.length
-  const tracks = Math.max(1, ring.n), width = (outer - inner - gap * (tracks - 1)) / tracks
-  const run = (into, name, track, from, to) => {
-    into[name] = (into[name] ?? '') + arc(inner + track * (width + gap), width, from / n, to / n)
+function ringPaths(ring) {
+  const partitions = ring.partitions.map(withOwnersByRegion).sort(compareByOwners)
+  const bandCount = Math.max(1, ring.n)
+  const bandWidth = (outerRadius - innerRadius - bandGap * (bandCount - 1)) / bandCount
+
+  function addArc(paths, name, band, start, end) {
+    const radius = innerRadius + band * (bandWidth + bandGap)
+    const arc = arcPath(radius, bandWidth, start / partitions.length, end / partitions.length)
+    paths.set(name, (paths.get(name) ?? '') + arc)
   }
-  for (let track = 0; track < tracks; track++) {
-    for (let i = 0; i < n;) {
-      // neighbours of the same owners so far are one piece
-      const same = (j) => order[j].owners.slice(0, track + 1).join('\n') === order[i].owners.slice(
-        0, track + 1).join('\n')
-      let j = i + 1
-      while (j < n && same(j)) j++
-      if (order[i].owners[track]) run(paths, order[i].owners[track], track, i, j)
-      i = j
+
+  const replicas = new Map()
+  for (let band = 0; band < bandCount; band++) {
+    for (const { start, end } of runsWithSameOwners(partitions, band + 1)) {
+      const owner = partitions[start].owners[band]
+      if (owner) addArc(replicas, owner, band, start, end)
     }
   }
-  order.forEach((p, i) => {
-    const fresh = (p.pending ?? []).filter((name) => !p.owners.includes(name))
-    const left = p.owners.map((name, t) => [name, t]).filter(([name]) =>
-      !(p.pending ?? p.owners).includes(name))
-    fresh.forEach((name, k) => run(moves, name, left[k]?.[1] ?? tracks - 1, i, i + 1))
-  })
-  return { paths, moves }
+
+  const transfers = new Map()
+  for (const [index, { owners, pending }] of partitions.entries()) {
+    if (!pending) continue
+    const arriving = pending.filter((name) => !owners.includes(name))
+    const leaving = owners.filter((name) => !pending.includes(name))
+    for (const [position, name] of arriving.entries()) {
+      // A new owner is drawn on top of the one that it replaces.
+      const band = position < leaving.length ? owners.indexOf(leaving[position]) : bandCount - 1
+      addArc(transfers, name, band, index, index + 1)
+    }
+  }
+  return { replicas, transfers }
 }
 
-/** A piece of a ring, from and to as parts of a turn. */
-function arc(radius, width, from, to) {
-  const pad = Math.min(0.0012, (to - from) / 6)
-  from += pad
-  to = Math.min(to - pad, from + 0.9999)
-  const point = (r, turn) => {
-    const angle = turn * 2 * Math.PI
-    return (200 + r * Math.sin(angle)).toFixed(2) + ' ' + (200 - r * Math.cos(angle)).toFixed(2)
+/** A partition with the owners of each region side by side, primary regions innermost. */
+function withOwnersByRegion(partition) {
+  const rank = (name) => state.cluster.regions.findIndex((region) => region.name === regionOf(name))
+  return { ...partition, owners: partition.owners.toSorted((a, b) => rank(a) - rank(b)) }
+}
+
+function compareByOwners(a, b) {
+  for (const [index, owner] of a.owners.entries()) {
+    const order = compareNames(owner, b.owners[index] ?? '')
+    if (order !== 0) return order
   }
-  const large = to - from > 0.5 ? 1 : 0, far = radius + width
-  return `M${point(radius, from)}A${radius} ${radius} 0 ${large} 1 ${point(radius, to)}` +
-    `L${point(far, to)}A${far} ${far} 0 ${large} 0 ${point(far, from)}Z`
+  return a.id - b.id
+}
+
+/** Splits sorted partitions into index ranges in which the first ownerCount owners are the same. */
+function runsWithSameOwners(partitions, ownerCount) {
+  const runs = []
+  for (const [index, partition] of partitions.entries()) {
+    const owners = partition.owners.slice(0, ownerCount).join('\n')
+    if (runs.at(-1)?.owners === owners) runs.at(-1).end = index + 1
+    else runs.push({ owners, start: index, end: index + 1 })
+  }
+  return runs
+}
+
+/** The SVG path of a piece of a band. start and end are fractions of a full turn. */
+function arcPath(radius, bandWidth, start, end) {
+  const padding = Math.min(0.0012, (end - start) / 6)
+  const from = start + padding
+  const to = end - padding
+  const outer = radius + bandWidth
+  const largeArcFlag = to - from > 0.5 ? 1 : 0
+  return [
+    `M${pointOnCircle(radius, from)}`,
+    `A${radius} ${radius} 0 ${largeArcFlag} 1 ${pointOnCircle(radius, to)}`,
+    `L${pointOnCircle(outer, to)}`,
+    `A${outer} ${outer} 0 ${largeArcFlag} 0 ${pointOnCircle(outer, from)}`,
+    'Z',
+  ].join('')
+}
+
+function pointOnCircle(radius, turn) {
+  const angle = turn * 2 * Math.PI
+  const x = center + radius * Math.sin(angle)
+  const y = center - radius * Math.cos(angle)
+  return `${x.toFixed(2)} ${y.toFixed(2)}`
 }

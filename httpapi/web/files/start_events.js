@@ -1,18 +1,35 @@
-import { list } from './format.js'
+// Shortens the event log, in which a cluster start would otherwise take one line for each node.
 
-/** Combines the start events of nodes that started at about the same time. */
+import { compareNames, list } from './format.js'
+
+const maxStartSpreadMs = 30_000
+
+/**
+ * Combines the start events of nodes that started at about the same time. A combined event has the
+ * field nodes. events must be sorted newest first.
+ */
 export function groupStartEvents(events) {
-  const out = []
-  for (const e of events) {
-    const last = out.at(-1)
-    if (e.kind === 'node_started' && last?.kind === e.kind && last.detail === e.detail
-      && last.t - e.t < 30_000) {
-      const nodes = [...new Set([...last.nodes ?? [last.node], e.node])].sort()
-      out[out.length - 1] = {
-        ...last, nodes, text: nodes.length === 1 ? last.text
-          : `${list(nodes)} started${e.detail ? ' after an unclean shutdown' : ''}.`,
-      }
-    } else out.push(e)
+  const grouped = []
+  for (const event of events) {
+    const previous = grouped.at(-1)
+    if (previous && isSameStart(previous, event)) {
+      grouped[grouped.length - 1] = combine(previous, event)
+    } else {
+      grouped.push(event)
+    }
   }
-  return out
+  return grouped
+}
+
+function isSameStart(later, earlier) {
+  const areStarts = later.kind === 'node_started' && earlier.kind === 'node_started'
+  return areStarts && later.detail === earlier.detail && later.t - earlier.t < maxStartSpreadMs
+}
+
+function combine(group, event) {
+  const names = new Set(group.nodes ?? [group.node]).add(event.node)
+  const nodes = [...names].sort(compareNames)
+  if (nodes.length === 1) return { ...group, nodes }
+  const circumstance = event.detail ? ' after an unclean shutdown' : ''
+  return { ...group, nodes, text: `${list(nodes)} started${circumstance}.` }
 }

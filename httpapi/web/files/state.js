@@ -1,121 +1,164 @@
 // The cluster state that all pages share. One loop polls the node while the tab is visible.
 
 import { get, nodeTime } from './api.js'
-import { assignColours, hour } from './format.js'
+import { redraw } from './dom.js'
+import { assignNodeColors, hour } from './format.js'
 
-/** Everything here is replaced and never grows: at most ten minutes, a day, and 200 events. */
-export const now = {
+const maxSecondPoints = 600
+export const maxEvents = 200
+
+/**
+ * The latest responses. Their size is bounded, however long the page stays open. Points and events
+ * have an additional field t, their time in milliseconds.
+ */
+export const state = {
   cluster: null, // GET /v1/cluster
   ring: null, // GET /v1/cluster/ring
   verdict: null, // GET /v1/cluster/verdict
-  readOnly: null, // why clients may not write, from GET /v1/cluster/read-only
-  seconds: [], // points of GET /v1/history
-  minutes: [],
-  nodes: new Map(), // the latest figures by node name
-  events: [], // the newest first; here and in the points, t is the time in milliseconds
-  silent: {}, // nodes that did not tell their events
-  problem: null, // why there is no answer
-  asked: 0, // when there was one, by the node's clock
+  readOnlyReason: null, // set while the cluster rejects writes
+  seconds: [], // points of GET /v1/history for the last ten minutes, oldest first
+  minutes: [], // the same for the last day
+  nodes: new Map(), // the latest metrics of each node, by name
+  events: [], // newest first
+  silentNodes: {}, // the nodes whose events are missing, each with the reason
+  problem: null, // why the last polling round failed
+  lastResponse: 0, // when a round last succeeded, by the node's clock
 }
 
-/** The label of an unreachable node, with the time of the outage if it is known. */
+/** The label of an unreachable node, with the start of the outage if it is known. */
 export function unreachableText(name) {
-  const last = now.events.find((e) => e.node === name
-    && ['node_up', 'node_down', 'node_stopped'].includes(e.kind))
-  return 'unreachable' + (last && last.kind !== 'node_up' ? ' since ' + hour(last.at) : '')
+  const kinds = ['node_up', 'node_down', 'node_stopped']
+  const last = state.events.find((event) => event.node === name && kinds.includes(event.kind))
+  if (!last || last.kind === 'node_up') return 'unreachable'
+  return `unreachable since ${hour(last.t)}`
 }
 
-/** The region of a node, if the cluster has several. */
-export const regionOf = (name) => now.cluster?.regions.length > 1
-  && now.cluster.members.find((m) => m.name === name)?.region
+/** The region of a node, or undefined unless the cluster has several. */
+export function regionOf(name) {
+  if (!state.cluster || state.cluster.regions.length < 2) return undefined
+  return state.cluster.members.find((member) => member.name === name)?.region
+}
 
-const secondsKept = 600
-let show = () => {}
 let timer = 0
-let round = 0
+let nextRound = 0
 
-/** Calls show after each answer, from now on. */
-export function follow(redraw) {
-  show = redraw
-  document.addEventListener('visibilitychange', () => document.hidden || again())
-  again()
+export function startPolling() {
+  document.addEventListener('visibilitychange', () => {
+    if (!document.hidden) refresh()
+  })
+  refresh()
 }
 
-/** Asks for everything at once, for instance after a change. */
-export function again() {
+/** Requests everything now, for example after a change. */
+export function refresh() {
+  nextRound = 0
+  return poll()
+}
+
+/** Runs one polling round, and schedules the next. */
+async function poll() {
   clearTimeout(timer)
-  round = 0
-  step()
+  const started = Date.now()
+  const round = nextRound
+  nextRound++
+
+  state.problem = await loadRound(round)
+  if (!state.problem) state.lastResponse = nodeTime()
+  redraw()
+
+  const isRefused = state.problem?.status === 401 || state.problem?.status === 403
+  if (document.hidden || isRefused) return
+
+  // The node forwards most requests to all members, so large clusters are polled less often.
+  const intervalMs = 2000 + 50 * (state.cluster?.members.length ?? 0)
+  clearTimeout(timer) // a refresh may have overlapped with this round
+  timer = setTimeout(poll, Math.max(200, intervalMs - (Date.now() - started)))
 }
 
-/** One polling round. Each request costs the node a few milliseconds, so not all run every time. */
-async function step() {
-  clearTimeout(timer)
-  const began = Date.now(), mine = round++
-  const asking = [history(false)]
-  if (mine % 2 === 0) asking.push(cluster(mine))
-  if (mine % 5 === 0) asking.push(events())
-  if (mine % 30 === 0) asking.push(history(true))
-  const results = await Promise.allSettled(asking)
-  const failed = results.find((r) => r.status === 'rejected')?.reason
-  if (failed) now.problem = failed
-  else {
-    now.problem = null
-    now.asked = nodeTime()
-  }
-  show()
-  if (document.hidden || failed?.status === 401 || failed?.status === 403) return
-  clearTimeout(timer)
-  const nodes = now.cluster?.members.length ?? 0 // each question goes to all of them
-  timer = setTimeout(step, Math.max(200, 2000 + 50 * nodes - (Date.now() - began)))
+/** Sends the requests that are due in a round. Returns the first Problem, or null. */
+async function loadRound(round) {
+  const requests = [loadSeconds()]
+  if (round % 2 === 0) requests.push(loadHealth(round))
+  if (round % 5 === 0) requests.push(loadEvents())
+  if (round % 30 === 0) requests.push(loadMinutes())
+  const results = await Promise.allSettled(requests)
+  return results.find((result) => result.status === 'rejected')?.reason ?? null
 }
 
-/** The verdict, and everything that it is about if that has changed. */
-async function cluster(mine) {
-  const before = JSON.stringify(now.verdict)
-  const verdict = get('/v1/cluster/verdict').then((v) => { now.verdict = v })
-  const readOnly = get('/v1/cluster/read-only').then((r) => { now.readOnly = r.reason })
-  const first = mine === 0 && members() // the first picture waits for nothing else
-  const lag = !first && now.cluster?.regions.length > 1 && nodesAndRegions()
-  await Promise.all([verdict, readOnly, first, lag])
-  if (first || JSON.stringify(now.verdict) === before && mine % 10) return
-  await Promise.all([members(), events()]) // which say why
-}
-
-const nodesAndRegions = () => get('/v1/cluster').then((c) => {
-  assignColours(c.members.map((m) => m.name))
-  now.cluster = c
-  show()
-})
-
-const members = () => Promise.all([
-  nodesAndRegions(),
-  get('/v1/cluster/ring').then((r) => { now.ring = r }, (e) => {
-    if (e.status !== 503) throw e // no ring has formed yet, as the verdict says
-  }),
-])
-
-async function events() {
-  const { events, silent = {} } = await get('/v1/events?limit=200')
-  for (const e of events) e.t = Date.parse(e.at)
-  const kept = now.events.filter((e) => e.seen_by.every((name) => name in silent))
-  now.events = [...events, ...kept].sort((a, b) => b.t - a.t).slice(0, 200)
-  now.silent = silent
-}
-
-async function history(minutes) {
-  const old = minutes ? now.minutes : now.seconds
-  const last = old.at(-1)?.t ?? 0, missing = Math.ceil((nodeTime() - last) / 1000) + 5
-  const some = missing > 0 && missing < secondsKept // else a clock was set back, or all is missing
-  const h = await get(minutes ? '/v1/history?step=minute'
-    : `/v1/history${some ? `?span=${missing}s` : ''}`)
-  for (const p of h.points) p.t = Date.parse(p.at)
-  if (minutes) {
-    now.minutes = h.points
+/** Loads the verdict and, if it has changed, the details that explain it. */
+async function loadHealth(round) {
+  if (round === 0) {
+    await Promise.all([loadVerdict(), loadReadOnlyReason(), loadCluster(), loadRing()])
     return
   }
-  // the last seconds may have come without a node that was late
-  const first = h.points[0]?.t ?? Infinity
-  now.seconds = [...old.filter((p) => p.t < first), ...h.points].slice(-secondsKept)
-  now.nodes = new Map(h.nodes.map((n) => [n.node, n]))
+
+  const previous = JSON.stringify(state.verdict)
+  const requests = [loadVerdict(), loadReadOnlyReason()]
+  // The lag of regions changes without a change of the verdict.
+  if (state.cluster?.regions.length > 1) requests.push(loadCluster())
+  await Promise.all(requests)
+
+  if (JSON.stringify(state.verdict) !== previous || round % 10 === 0) {
+    await Promise.all([loadCluster(), loadRing(), loadEvents()])
+  }
+}
+
+async function loadVerdict() {
+  state.verdict = await get('/v1/cluster/verdict')
+}
+
+async function loadReadOnlyReason() {
+  const { reason } = await get('/v1/cluster/read-only')
+  state.readOnlyReason = reason
+}
+
+async function loadCluster() {
+  const cluster = await get('/v1/cluster')
+  assignNodeColors(cluster.members.map((member) => member.name))
+  state.cluster = cluster
+  redraw() // the first paint does not wait for the slower requests
+}
+
+async function loadRing() {
+  try {
+    state.ring = await get('/v1/cluster/ring')
+  } catch (problem) {
+    // 503 means that no ring has formed yet, which the verdict reports.
+    if (problem.status !== 503) throw problem
+  }
+}
+
+async function loadEvents() {
+  const { events, silent = {} } = await get(`/v1/events?limit=${maxEvents}`)
+  // Keep what only unreachable nodes know, or the past would change during an outage.
+  const kept = state.events.filter((event) => event.seen_by.every((name) => name in silent))
+  const all = [...withTimes(events), ...kept]
+  state.events = all.sort((a, b) => b.t - a.t).slice(0, maxEvents)
+  state.silentNodes = silent
+}
+
+async function loadMinutes() {
+  const history = await get('/v1/history?step=minute')
+  state.minutes = withTimes(history.points)
+}
+
+/** Loads the points since the previous round. */
+async function loadSeconds() {
+  // Request the last few seconds again, because a slow node may have been missing from them.
+  const overlapSeconds = 5
+  const lastTime = state.seconds.at(-1)?.t ?? 0
+  const spanSeconds = Math.ceil((nodeTime() - lastTime) / 1000) + overlapSeconds
+  const isIncremental = spanSeconds > 0 && spanSeconds < maxSecondPoints // a clock may be set back
+  const history = await get(isIncremental ? `/v1/history?span=${spanSeconds}s` : '/v1/history')
+
+  const points = withTimes(history.points)
+  const firstTime = points[0]?.t ?? Infinity
+  const older = state.seconds.filter((point) => point.t < firstTime)
+  state.seconds = [...older, ...points].slice(-maxSecondPoints)
+  state.nodes = new Map(history.nodes.map((node) => [node.node, node]))
+}
+
+/** Adds the field t to points or events. */
+export function withTimes(items) {
+  return items.map((item) => ({ ...item, t: Date.parse(item.at) }))
 }
