@@ -2,7 +2,6 @@ package api
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -34,7 +33,7 @@ func CheckJSON(b []byte) error {
 	switch {
 	case exceedsMaxDepth(b):
 		return errJSONDepth
-	case !json.Valid(b):
+	case !hasJSONSyntax(b):
 		return errJSONSyntax
 	case !utf8.Valid(b):
 		return errJSONEncoding

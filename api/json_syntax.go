@@ -1,0 +1,176 @@
+package api
+
+import "bytes"
+
+// This file checks the grammar of RFC 8259. It accepts the same texts as json.Valid, which makes an
+// indirect call for each byte and is several times slower. Every write of a JSON value runs it.
+//
+// Each skip function takes the position at which its element begins, and returns the position after
+// it, or malformed.
+
+const malformed = -1
+
+// hasJSONSyntax reports whether b is one JSON value. It recurses once for each level of nesting,
+// which the caller must limit.
+func hasJSONSyntax(b []byte) bool { return skipJSONValue(b, 0) == len(b) }
+
+// byteAt returns the byte at a position, or 0 if there is none. No rule of the grammar accepts 0.
+func byteAt(b []byte, i int) byte {
+	if i < 0 || i >= len(b) {
+		return 0
+	}
+	return b[i]
+}
+
+// skipJSONSpace skips optional white space. It passes malformed on.
+func skipJSONSpace(b []byte, i int) int {
+	for {
+		switch byteAt(b, i) {
+		case ' ', '\t', '\n', '\r':
+			i++
+		default:
+			return i
+		}
+	}
+}
+
+// skipJSONValue skips a value and the white space around it.
+func skipJSONValue(b []byte, i int) int {
+	i = skipJSONSpace(b, i)
+	switch byteAt(b, i) {
+	case '"':
+		i = skipJSONString(b, i)
+	case '{':
+		i = skipJSONList(b, i, '}', skipJSONField)
+	case '[':
+		i = skipJSONList(b, i, ']', skipJSONValue)
+	case 't':
+		i = skipJSONLiteral(b, i, "true")
+	case 'f':
+		i = skipJSONLiteral(b, i, "false")
+	case 'n':
+		i = skipJSONLiteral(b, i, "null")
+	default:
+		i = skipJSONNumber(b, i)
+	}
+	return skipJSONSpace(b, i)
+}
+
+// skipJSONList skips an object or an array.
+func skipJSONList(b []byte, i int, closing byte, skipElement func([]byte, int) int) int {
+	i = skipJSONSpace(b, i+1)
+	if byteAt(b, i) == closing {
+		return i + 1
+	}
+	for {
+		i = skipElement(b, i)
+		switch byteAt(b, i) {
+		case ',':
+			i++
+		case closing:
+			return i + 1
+		default:
+			return malformed
+		}
+	}
+}
+
+// skipJSONField skips a name, a colon and a value, and the white space around them.
+func skipJSONField(b []byte, i int) int {
+	i = skipJSONSpace(b, i)
+	if byteAt(b, i) != '"' {
+		return malformed
+	}
+	i = skipJSONSpace(b, skipJSONString(b, i))
+	if byteAt(b, i) != ':' {
+		return malformed
+	}
+	return skipJSONValue(b, i+1)
+}
+
+func skipJSONLiteral(b []byte, i int, literal string) int {
+	if !bytes.HasPrefix(b[i:], []byte(literal)) {
+		return malformed
+	}
+	return i + len(literal)
+}
+
+// needsEscape holds the bytes that do not stand for themselves in a string.
+var needsEscape = func() (table [256]bool) {
+	for c := range ' ' {
+		table[c] = true
+	}
+	table['"'] = true
+	table['\\'] = true
+	return table
+}()
+
+func skipJSONString(b []byte, i int) int {
+	i++
+	for i != malformed {
+		for i < len(b) && !needsEscape[b[i]] {
+			i++
+		}
+		if byteAt(b, i) == '"' {
+			return i + 1
+		}
+		i = skipJSONEscape(b, i)
+	}
+	return malformed
+}
+
+func skipJSONEscape(b []byte, i int) int {
+	if byteAt(b, i) != '\\' {
+		return malformed
+	}
+	switch byteAt(b, i+1) {
+	case '"', '\\', '/', 'b', 'f', 'n', 'r', 't':
+		return i + 2
+	case 'u':
+		for digit := range 4 {
+			if !isHexDigit(byteAt(b, i+2+digit)) {
+				return malformed
+			}
+		}
+		return i + 6
+	}
+	return malformed
+}
+
+func skipJSONNumber(b []byte, i int) int {
+	if byteAt(b, i) == '-' {
+		i++
+	}
+	if byteAt(b, i) == '0' {
+		i++
+	} else {
+		i = skipDigits(b, i)
+	}
+
+	if byteAt(b, i) == '.' {
+		i = skipDigits(b, i+1)
+	}
+	if c := byteAt(b, i); c != 'e' && c != 'E' {
+		return i
+	}
+	i++
+	if sign := byteAt(b, i); sign == '+' || sign == '-' {
+		i++
+	}
+	return skipDigits(b, i)
+}
+
+// skipDigits skips one or more digits.
+func skipDigits(b []byte, i int) int {
+	if !isDigit(byteAt(b, i)) {
+		return malformed
+	}
+	for isDigit(byteAt(b, i)) {
+		i++
+	}
+	return i
+}
+
+func isDigit(c byte) bool { return '0' <= c && c <= '9' }
+
+func isHexDigit(c byte) bool { return isDigit(c) || 'a' <= c && c <= 'f' || 'A' <= c && c <= 'F' }
