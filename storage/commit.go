@@ -7,13 +7,14 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 
+	"github.com/rondodb/rondo/internal/buffers"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// maxPooledBuffer is the size in bytes of the largest buffer that is kept for reuse.
-const maxPooledBuffer = 256 << 10
+// derivedRecordBytes is the room that a batch reserves for an object's key and derived records.
+const derivedRecordBytes = 4 << 10
 
 // keyWrite holds the state and the reusable buffers of a write to one key. It is in use only while
 // the key's stripe is locked.
@@ -30,7 +31,6 @@ type keyWrite struct {
 	batch  leveldb.Batch // used if shared is nil
 	shared *sharedBatch  // the batch of WriteAll that this write belongs to, or nil
 
-	batchIsLarge bool // batch has outgrown maxPooledBuffer
 	skipOnChange bool // do not call Objects.onChange
 }
 
@@ -84,12 +84,23 @@ func (o *Objects) newKeyWrite(key ring.Key) *keyWrite {
 // endWrite unlocks the key's stripe and recycles w.
 func (o *Objects) endWrite(w *keyWrite) {
 	stripe := o.db.stripeOf(w.key)
-	if !w.batchIsLarge && cap(w.oldValue) <= maxPooledBuffer && cap(w.newValue) <= maxPooledBuffer {
-		w.batch.Reset()
-		w.shared = nil
-		o.writePool.Put(w)
-	}
+	w.oldValue = buffers.Recycle(w.oldValue)
+	w.newValue = buffers.Recycle(w.newValue)
+	recycleBatch(&w.batch)
+	w.shared = nil
+	o.writePool.Put(w)
 	stripe.Unlock()
+}
+
+// resetBatch empties a batch, and makes room for size bytes. goleveldb would grow it in two steps, to
+// twice that size.
+func resetBatch(batch *leveldb.Batch, size int) {
+	_ = batch.Load(buffers.Grow(batch.Dump()[:0], size)) // an empty buffer is always valid
+}
+
+// recycleBatch empties a batch that goleveldb no longer uses, and gives up its buffer if that is large.
+func recycleBatch(batch *leveldb.Batch) {
+	_ = batch.Load(buffers.Recycle(batch.Dump())) // an empty buffer is always valid
 }
 
 // loadOldValue sets w.oldValue.
@@ -158,7 +169,6 @@ func (o *Objects) replaceObject(w *keyWrite, value []byte, old, new vclock.Objec
 func (o *Objects) commitChange(w *keyWrite, c change) error {
 	oldLeafHash := o.groups.getOrCreate(w.group).leafHash(ring.Leaf(w.key.Token))
 	staged := stagedChange{change: c, write: w, newLeafHash: oldLeafHash ^ c.before.leafHash ^ c.after.leafHash}
-	w.batchIsLarge = len(c.value) > maxPooledBuffer
 	if shared := w.shared; shared != nil {
 		o.addToBatch(&shared.batch, staged)
 		shared.changes = append(shared.changes, staged)
@@ -166,7 +176,7 @@ func (o *Objects) commitChange(w *keyWrite, c change) error {
 		return nil
 	}
 
-	w.batch.Reset()
+	resetBatch(&w.batch, len(c.value)+derivedRecordBytes)
 	o.addToBatch(&w.batch, staged)
 	if err := o.db.write(&w.batch); err != nil {
 		return err

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/rondodb/rondo/internal/buffers"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/engine/disk"
@@ -113,7 +114,8 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte) (more, objectsMissing
 	asReceived := len(incoming.Siblings) == len(received.Siblings)
 	dropsSiblings := lastWriteWins && len(incoming.Siblings) > 1
 	result := incoming
-	w.newValue = append(w.newValue[:0], absentValue...) // room for the digest
+	w.newValue = buffers.Grow(w.newValue[:0], record.DigestLen+len(encoded))
+	w.newValue = append(w.newValue, absentValue...) // room for the digest
 	if asReceived && !dropsSiblings && supersedes(incoming, old) {
 		w.newValue = append(w.newValue, encoded...) // saves encoding it again
 	} else {

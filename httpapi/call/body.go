@@ -10,6 +10,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/internal/buffers"
 	"github.com/rondodb/rondo/quorum/request"
 )
 
@@ -84,6 +85,7 @@ func (c *Call) receiveBody(declared, limit int64) ([]byte, error) {
 	}
 
 	body := c.Body[:0]
+	c.Body = nil // Grow may give up the buffer
 	capacity := min(maxSize, unchargedBody)
 	for int64(len(body)) < maxSize {
 		if int64(len(body)) == capacity {
@@ -96,9 +98,7 @@ func (c *Call) receiveBody(declared, limit int64) ([]byte, error) {
 				return nil, request.OverloadedError(request.TooManyBytes)
 			}
 		}
-		if int64(cap(body)) < capacity {
-			body = append(make([]byte, 0, capacity), body...)
-		}
+		body = buffers.Grow(body, int(capacity)-len(body))
 
 		n, err := reader.Read(body[len(body):capacity])
 		body = body[:len(body)+n]

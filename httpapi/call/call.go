@@ -12,6 +12,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/internal/buffers"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -166,7 +167,7 @@ func (c *Call) Recycled() Call {
 	return Call{
 		Response: Response{Buf: recycleBuffer(c.Response.Buf)},
 		Query:    c.Query.recycled(),
-		Body:     recycleBuffer(c.Body),
+		Body:     buffers.Recycle(c.Body),
 		Scratch:  recycleBuffer(c.Scratch),
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/rondodb/rondo/quorum/message"
@@ -131,7 +130,7 @@ func (c *clientConn) send(r *request, now int64, remaining time.Duration) (t cal
 	c.earliestDeadline = min(c.earliestDeadline, s.deadline)
 
 	// Encode the frame.
-	c.out = slices.Grow(c.out, size)
+	c.makeRoom(size)
 	start := len(c.out)
 	timeout := uint32(min(max(remaining/time.Microsecond, 1), math.MaxUint32))
 	c.out = beginFrame(c.out, header{op: r.op, flags: r.flags, id: id, timeout: timeout, ringVersion: r.ringVersion})

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/rondodb/rondo/internal/buffers"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -158,31 +159,34 @@ func (f *frameReader) next() (frame, error) {
 	}
 }
 
-// readLarge reads a frame of n bytes, which has filled buf, into a new allocation. That is at most
-// twice the size of what has arrived, so a peer cannot use up memory just by sending a large
+// readLarge reads a frame of n bytes, which has filled buf, into a buffer of its own. That is about
+// twice the size of what has arrived at most, so a peer cannot use up memory just by sending a large
 // length.
 func (f *frameReader) readLarge(n int) (frame, error) {
-	raw := f.buf[f.start:f.end:f.end]
+	arrived := f.buf[f.start:f.end]
 	f.start = 0
 	f.end = 0
-	for len(raw) < n {
-		if len(raw) == cap(raw) {
-			grown := min(n, 2*cap(raw))
-			if f.reserve != nil {
-				if err := f.reserve(grown); err != nil {
-					return frame{}, err
-				}
+
+	var raw []byte
+	for len(arrived) < n {
+		size := min(n, 2*len(arrived))
+		if f.reserve != nil {
+			if err := f.reserve(size); err != nil {
+				return frame{}, err
 			}
-			raw = append(make([]byte, 0, grown), raw...)
 		}
-		m, err := f.src.Read(raw[len(raw):cap(raw)])
-		raw = raw[:len(raw)+m]
-		if m == 0 && err != nil {
-			if err == io.EOF {
-				err = io.ErrUnexpectedEOF
-			}
+		grown := append(buffers.Get(size), arrived...)[:size]
+		buffers.Put(raw)
+		raw = grown
+
+		_, err := io.ReadFull(f.src, raw[len(arrived):])
+		if err == io.EOF {
+			err = io.ErrUnexpectedEOF
+		}
+		if err != nil {
 			return frame{}, err
 		}
+		arrived = raw
 	}
 	fr, err := parseFrame(raw)
 	fr.owned = true

@@ -6,11 +6,9 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/internal/buffers"
 	"github.com/rondodb/rondo/ring"
 )
-
-// maxReusedPayload is the largest payload, in bytes, whose memory is reused for the next job.
-const maxReusedPayload = 64 << 10
 
 // job is a request for a worker to serve. Jobs and their payload buffers are pooled.
 type job struct {
@@ -20,7 +18,7 @@ type job struct {
 	deadline   int64    // nanoseconds on the server's clock
 	key        ring.Key // for OpRead and OpWrite
 	payload    []byte
-	buffer     []byte                     // reusable buffer for small payloads
+	buffer     []byte                     // holds a payload that the handler does not keep
 	memory     budget.Share               // the payload's share of Config.MaxInFlight
 	unfinished atomic.Bool                // no response has been sent yet
 	done       func(more bool, err error) // j.writeDone, bound once to avoid an allocation per write
@@ -42,10 +40,11 @@ func (s *Server) newJob(c *serverConn, f frame, deadline int64) *job {
 // handler may keep it, so that it must not be in the reusable buffer.
 func (j *job) setPayload(payload []byte, owned, retainable bool) {
 	switch {
-	case owned:
-		j.payload = payload
 	case retainable:
-		j.payload = append([]byte(nil), payload...)
+		j.payload = ownedCopy(payload, owned)
+	case owned:
+		j.buffer = payload
+		j.payload = payload
 	default:
 		j.buffer = append(j.buffer[:0], payload...)
 		j.payload = j.buffer
@@ -105,10 +104,7 @@ func (j *job) finish(respond func()) {
 	s := j.server
 	respond()
 	j.memory.Release()
-	if cap(j.buffer) > maxReusedPayload {
-		j.buffer = nil
-	}
-	*j = job{buffer: j.buffer, done: j.done}
+	*j = job{buffer: buffers.Recycle(j.buffer), done: j.done}
 	s.jobs.Put(j)
 	s.jobFinished()
 }

@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
+
+	"github.com/rondodb/rondo/internal/buffers"
 )
 
 // maxReusedBuffer is the largest send buffer, in bytes, that is reused for the next batch.
@@ -106,6 +108,13 @@ func (o *outbox) waitForRoom(n int) bool {
 	return !o.closed
 }
 
+// makeRoom makes room for n more bytes in the next batch. The caller holds mu.
+func (o *outbox) makeRoom(n int) {
+	if cap(o.out)-len(o.out) < n {
+		o.out = buffers.Grow(o.out, max(n, len(o.out)/4))
+	}
+}
+
 // flushAndUnlock wakes the writer if there is something to send. The caller holds mu, which this
 // releases.
 func (o *outbox) flushAndUnlock() {
@@ -166,6 +175,8 @@ func (o *outbox) writeLoop() {
 		o.busy = false
 		if cap(batch) <= maxReusedBuffer {
 			o.spare = batch[:0]
+		} else {
+			buffers.Put(batch)
 		}
 		if o.waiting > 0 {
 			o.batchWritten.Broadcast()

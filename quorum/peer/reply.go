@@ -3,7 +3,6 @@ package peer
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/rondodb/rondo/quorum/message"
 )
@@ -96,7 +95,7 @@ func (c *serverConn) lockAndAppend(h header, flags byte, head, body []byte) bool
 		body = appendWireError(nil, substitute)
 	}
 
-	c.out = slices.Grow(c.out, frameOverhead+len(head)+len(body))
+	c.makeRoom(frameOverhead + len(head) + len(body))
 	c.out = beginFrame(c.out, header{op: h.op, flags: flagReply | flags, id: h.id})
 	c.out = append(c.out, head...)
 	c.out = append(c.out, body...)

@@ -3,12 +3,12 @@ package lookup
 import (
 	"encoding/binary"
 	"io"
-	"slices"
 	"sync"
 
 	"github.com/golang/snappy"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/rondodb/rondo/internal/buffers"
 	"github.com/rondodb/rondo/storage/engine/disk"
 )
 
@@ -18,8 +18,8 @@ const (
 	snappyBlock       = 1
 )
 
-// maxPooledBuffer is the size in bytes of the largest buffer that is reused.
-const maxPooledBuffer = 64 << 10
+// maxPooledBuffer is the size in bytes of the largest buffer that stays in a blockBuffer.
+const maxPooledBuffer = buffers.Large
 
 // blockBuffer holds the memory for reading one block at a time.
 type blockBuffer struct {
@@ -50,7 +50,7 @@ func detachFromBuffer(value []byte) []byte {
 // read reads, verifies and decompresses a block. The result is valid until the next read.
 func (b *blockBuffer) read(file io.ReaderAt, handle disk.BlockHandle) (block []byte, err error) {
 	size := int(handle.Len) + disk.TrailerLen
-	b.stored = slices.Grow(b.stored[:0], size)[:size]
+	b.stored = reuseFor(b.stored, size)
 	if n, err := file.ReadAt(b.stored, int64(handle.Offset)); n < size {
 		return nil, err
 	}
@@ -65,10 +65,29 @@ func (b *blockBuffer) read(file io.ReaderAt, handle disk.BlockHandle) (block []b
 	case uncompressedBlock:
 		return block, nil
 	case snappyBlock:
-		b.decompressed, err = snappy.Decode(b.decompressed[:cap(b.decompressed)], block)
-		return b.decompressed, err
+		return b.decompress(block)
 	}
 	return nil, errFormat
+}
+
+// decompress decompresses a block in b.stored, and gives up that buffer if it is large.
+func (b *blockBuffer) decompress(block []byte) ([]byte, error) {
+	size, err := snappy.DecodedLen(block)
+	if err != nil {
+		return nil, err
+	}
+	b.decompressed, err = snappy.Decode(reuseFor(b.decompressed, size), block)
+	b.stored = buffers.Recycle(b.stored)
+	return b.decompressed, err
+}
+
+// reuseFor returns a buffer of the given length, with arbitrary contents. It is buffer if that is large
+// enough.
+func reuseFor(buffer []byte, length int) []byte {
+	if cap(buffer) < length {
+		buffer = buffers.Get(length)
+	}
+	return buffer[:length]
 }
 
 // blockIterator iterates over the entries of a block.

@@ -1,6 +1,7 @@
 package lookup
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"log/slog"
@@ -113,7 +114,8 @@ func (db *DB) Write(batch *leveldb.Batch, wo *opt.WriteOptions) error {
 	if err := batch.Replay(filter); err != nil {
 		return err
 	}
-	return db.DB.Write(batch, wo)
+	writeErr := db.DB.Write(batch, wo)
+	return cmp.Or(writeErr, db.carryOver(batch, filter))
 }
 
 // Put sets the value of a key.

@@ -286,8 +286,11 @@ func TestWriteThatWaits(t *testing.T) {
 	must(t, db.CompactRange(util.Range{})) // flushes the journal with which it began
 	must(t, db.Put(nthKey(8), nil, nil))
 	must(t, db.CompactRange(util.Range{}))
-	must(t, db.DB.Put(key, []byte("late"), nil))
+	var batch leveldb.Batch
+	batch.Put(key, []byte("late"))
+	must(t, db.DB.Write(&batch, nil))
 	want(t, db, key, []byte("late"))
+	must(t, db.carryOver(&batch, r))
 	db.endWrite(r)
 	db.applyEdit(disk.ManifestEdit{Journal: db.cfg.Disk.NewestJournal()}) // a flush of the journal before its own
 	want(t, db, key, []byte("late"))

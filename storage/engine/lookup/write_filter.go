@@ -3,19 +3,19 @@ package lookup
 import (
 	"slices"
 	"sync/atomic"
+
+	"github.com/syndtr/goleveldb/leveldb"
 )
 
-// writeFilter is a Bloom filter of the tokens whose writes began while one journal was the newest.
-// Their records may still be in a memtable. All bits of a token are in one word, so that it can be
-// added without a lock.
+// writeFilter is a Bloom filter of the tokens whose writes began or ended while one journal was the
+// newest. Their records may still be in a memtable. All bits of a token are in one word, so that it
+// can be added without a lock.
 type writeFilter struct {
-	db    *DB
-	words []atomic.Uint64
+	db      *DB
+	words   []atomic.Uint64
+	journal int64
 
-	// These are guarded by DB.mu.
-	firstJournal int64 // the newest journal when the writes began
-	lastJournal  int64 // the newest journal when the last of them ended
-	activeWrites int
+	activeWrites int // guarded by DB.mu
 }
 
 // bytesPerWord is how many bytes of a memtable share a word of its filter. With writes of 1 KB, about
@@ -45,10 +45,10 @@ func (f *writeFilter) Delete(key []byte) {
 	}
 }
 
-// isFlushed reports whether all writes of the filter are in tables, given the oldest journal that has
-// not been flushed.
+// isFlushed reports whether all writes of the filter are in tables or in a later filter, given the
+// oldest journal that has not been flushed.
 func (f *writeFilter) isFlushed(oldestJournal int64) bool {
-	return f.activeWrites == 0 && f.lastJournal < oldestJournal
+	return f.activeWrites == 0 && f.journal < oldestJournal
 }
 
 // beginWrite returns the filter to which a write must add its keys before it reaches the database, or
@@ -63,9 +63,9 @@ func (db *DB) beginWrite() *writeFilter {
 
 	filters := current.writeFilters
 	journal := db.cfg.Disk.NewestJournal()
-	if len(filters) == 0 || filters[len(filters)-1].firstJournal != journal {
+	if len(filters) == 0 || filters[len(filters)-1].journal != journal {
 		words := make([]atomic.Uint64, db.cfg.WriteBuffer/bytesPerWord+1)
-		filters = append(slices.Clip(filters), &writeFilter{db: db, words: words, firstJournal: journal})
+		filters = append(slices.Clip(filters), &writeFilter{db: db, words: words, journal: journal})
 		db.view.Store(&view{levels: current.levels, writeFilters: filters})
 	}
 	filter := filters[len(filters)-1]
@@ -73,11 +73,24 @@ func (db *DB) beginWrite() *writeFilter {
 	return filter
 }
 
-// endWrite records the latest journal that may contain the write. That can be a later one than at
-// beginWrite, because the write may have waited for space in the memtable.
+// carryOver adds a batch that has been written to the newest filter, if the journal has changed since
+// the write began with filter. The batch may then be in a later journal, and its keys must outlast
+// filter. It must be called before endWrite.
+func (db *DB) carryOver(batch *leveldb.Batch, filter *writeFilter) error {
+	if db.cfg.Disk.NewestJournal() == filter.journal {
+		return nil
+	}
+	newest := db.beginWrite()
+	if newest == nil {
+		return leveldb.ErrClosed
+	}
+	defer db.endWrite(newest)
+	return batch.Replay(newest)
+}
+
+// endWrite allows the filter to leave the view once its journal is flushed.
 func (db *DB) endWrite(filter *writeFilter) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	filter.activeWrites--
-	filter.lastJournal = db.cfg.Disk.NewestJournal()
 }

@@ -1,0 +1,94 @@
+package buffers
+
+import (
+	"bytes"
+	"runtime"
+	"runtime/debug"
+	"testing"
+	"weak"
+)
+
+// startEmpty empties the free list, and keeps the garbage collector from doing so during the test.
+func startEmpty(t *testing.T) {
+	percent := debug.SetGCPercent(-1)
+	t.Cleanup(func() { debug.SetGCPercent(percent) })
+	free = nil
+}
+
+func sameMemory(a, b []byte) bool { return &a[:1][0] == &b[:1][0] }
+
+func TestBufferIsReusedOnceAndForSimilarSizes(t *testing.T) {
+	startEmpty(t)
+	const size = 4 * Large
+	buffer := append(make([]byte, 0, size), "old"...)
+	Put(buffer)
+
+	for _, other := range []int{size + 1, size * 3 / 4, Large} {
+		if got := Get(other); sameMemory(got, buffer) || cap(got) < other {
+			t.Errorf("Get(%d) returned a buffer of %d bytes", other, cap(got))
+		}
+	}
+	if got := Get(size - 100); !sameMemory(got, buffer) || len(got) != 0 {
+		t.Errorf("Get did not return the free buffer emptied: length %d, capacity %d", len(got), cap(got))
+	}
+	if sameMemory(Get(size), buffer) {
+		t.Error("Get returned one buffer twice")
+	}
+}
+
+func TestFreeBuffersAreGarbage(t *testing.T) {
+	startEmpty(t)
+	buffer := Get(2 * Large)
+	memory := weak.Make(&buffer[:1][0])
+	Put(buffer)
+	runtime.GC()
+
+	if memory.Value() != nil {
+		t.Error("a free buffer survived a garbage collection")
+	}
+	if got := Get(2 * Large); cap(got) < 2*Large {
+		t.Errorf("Get returned a buffer of %d bytes after the collection", cap(got))
+	}
+}
+
+func TestFreeListIsBounded(t *testing.T) {
+	startEmpty(t)
+	for range maxFree + 1 {
+		Put(make([]byte, Large+1))
+	}
+	if len(free) != maxFree {
+		t.Errorf("the free list has %d entries, want %d", len(free), maxFree)
+	}
+}
+
+func TestGrowKeepsContents(t *testing.T) {
+	startEmpty(t)
+	var buffer, want []byte
+	for i := range 10 {
+		piece := bytes.Repeat([]byte{byte(i)}, Large/2)
+		buffer = Grow(buffer, len(piece))
+		if room := cap(buffer) - len(buffer); room < len(piece) {
+			t.Fatalf("Grow made room for %d bytes, want %d", room, len(piece))
+		}
+		buffer = append(buffer, piece...)
+		want = append(want, piece...)
+
+		other := Get(len(buffer))
+		clear(other[:cap(other)])
+	}
+	if !bytes.Equal(buffer, want) {
+		t.Error("the contents have changed")
+	}
+}
+
+func TestRecycleKeepsOnlySmallBuffers(t *testing.T) {
+	startEmpty(t)
+	small := make([]byte, Large)
+	if got := Recycle(small); !sameMemory(got, small) || len(got) != 0 {
+		t.Error("Recycle did not return the small buffer emptied")
+	}
+	large := make([]byte, Large+1)
+	if Recycle(large) != nil || !sameMemory(Get(Large+1), large) {
+		t.Error("Recycle did not give up the large buffer")
+	}
+}
