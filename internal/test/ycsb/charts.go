@@ -174,10 +174,9 @@ func latencyChart(runs []latencyRun) (chart, error) {
 		ticks = append(ticks, plot.Tick{Value: float64(rate), Label: formatCount(float64(rate))})
 	}
 	for _, p := range c.plots {
-		p.X.Scale = plot.LogScale{}
 		p.X.Tick.Marker = ticks
-		p.X.Min = float64(rates[0]) / 1.2
-		p.X.Max = float64(rates[len(rates)-1]) * 1.2
+		p.X.Min = 0
+		p.X.Max = float64(rates[len(rates)-1]) * 1.05
 		scaleLogarithmically(&p.Y)
 	}
 	return c, nil

@@ -134,11 +134,11 @@ func parseFlags(args []string) (options, error) {
 	parts := flags.String("parts", strings.Join(allParts, ","), "what to measure")
 	systems := flags.String("systems", strings.Join(allSystems, ","), "systems to measure; rondo and linearizable are Rondo with an ordinary and a linearizable bucket")
 	workloads := flags.String("workloads", strings.Join(workloadNames(), ","), "workloads of the throughput part")
-	rates := flags.String("rates", "1000,2000,4000,8000", "rates of the latency part, in operations per second")
+	rates := flags.String("rates", "1000,2000,3000,6000", "rates of the latency part, in operations per second")
 	flags.IntVar(&opts.turns, "turns", 3, "how often each system is measured, each time on a new cluster")
 	flags.IntVar(&opts.records, "records", 50_000, "records of 1 KB to load")
 	flags.IntVar(&opts.threads, "threads", 64, "client threads")
-	flags.DurationVar(&opts.duration, "duration", 4*time.Second, "how long to measure each workload and each rate")
+	flags.DurationVar(&opts.duration, "duration", 3*time.Second, "how long to measure each workload and each rate")
 	flags.StringVar(&opts.rondoBinary, "rondo", "bin/rondo", "`path` of the Rondo binary")
 	flags.StringVar(&opts.etcdBinary, "etcd", "bin/etcd", "`path` of the etcd binary")
 	flags.StringVar(&opts.profileDir, "profiles", "", "write CPU profiles of the client and the nodes to this `directory`, for each workload of the throughput part")
@@ -176,7 +176,29 @@ func parseFlags(args []string) (options, error) {
 		return opts, err
 	}
 	opts.rates, err = parseRates(*rates)
-	return opts, err
+	if err != nil {
+		return opts, err
+	}
+	return opts, checkCombination(flags, opts)
+}
+
+// checkCombination refuses flags that would have no effect.
+func checkCombination(flags *flag.FlagSet, opts options) error {
+	partOfFlag := map[string]string{"workloads": partThroughput, "profiles": partThroughput, "rates": partLatency}
+	var errs []error
+	flags.Visit(func(f *flag.Flag) {
+		part, needsPart := partOfFlag[f.Name]
+		switch {
+		case opts.renderOnly && !slices.Contains([]string{"render", "docs", "save"}, f.Name):
+			errs = append(errs, fmt.Errorf("-render measures nothing, so it cannot be combined with -%s", f.Name))
+		case needsPart && !slices.Contains(opts.parts, part):
+			errs = append(errs, fmt.Errorf("-%s needs %s among the -parts", f.Name, part))
+		}
+	})
+	if slices.Equal(opts.systems, []string{systemEtcd}) && slices.Equal(opts.workloads, []string{workloadE.name}) {
+		errs = append(errs, errors.New("go-ycsb's binding for etcd cannot run workload E; select another system or workload"))
+	}
+	return errors.Join(errs...)
 }
 
 // parseSelection returns the choices that a comma-separated list names, in the order of choices.

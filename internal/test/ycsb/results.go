@@ -53,6 +53,8 @@ type runID struct {
 	Turn   int    `json:"turn"` // from 1
 }
 
+func (id runID) system() string { return id.System }
+
 // throughputRun is a workload in a closed loop. Only successful operations count in its rates.
 type throughputRun struct {
 	runID

@@ -92,8 +92,6 @@ func measuredSystems[Run interface{ system() string }](runs []Run) []string {
 	})
 }
 
-func (id runID) system() string { return id.System }
-
 func medianThroughput(runs []throughputRun) float64 {
 	return medianOf(runs, func(r throughputRun) float64 { return r.OpsPerSecond })
 }

@@ -1,3 +1,4 @@
+// This module builds the etcd server for the benchmark, with the dependencies of its release.
 module github.com/rondodb/rondo/internal/test/ycsb/etcd
 
 go 1.26.0

@@ -1,0 +1,24 @@
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestBadFlagsAreRefused(t *testing.T) {
+	cases := map[string]string{
+		"-systems rondo,redis":       `unknown name "redis"`,
+		"-rates 1000,0":              `"0" is not a positive whole number`,
+		"-turns 0":                   "at least 1",
+		"-parts kill -workloads a":   "-workloads needs throughput",
+		"-render -turns 1":           "cannot be combined with -turns",
+		"-save -profiles dir":        "cannot be combined with -save",
+		"-systems etcd -workloads e": "cannot run workload E",
+	}
+	for args, want := range cases {
+		_, err := parseFlags(strings.Fields(args))
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: error %v, want one with %q", args, err, want)
+		}
+	}
+}

@@ -1,0 +1,115 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// throughputInTurns returns a run for each rate, of which each has one failed operation.
+func throughputInTurns(system string, w workload, rates ...float64) []throughputRun {
+	var runs []throughputRun
+	for i, rate := range rates {
+		runs = append(runs, throughputRun{runID: runID{system, i + 1}, Workload: w.name, OpsPerSecond: rate, Failed: 1})
+	}
+	return runs
+}
+
+// killWithOutage returns a run at 1,000 ops/s that stops for some intervals, and resumes at 800.
+func killWithOutage(system string, intervals int) killRun {
+	rates := slices.Concat(
+		slices.Repeat([]float64{1000}, killIndex),
+		slices.Repeat([]float64{0}, intervals),
+		slices.Repeat([]float64{800}, int(afterKill/killInterval)-intervals),
+	)
+	return killRun{runID: runID{system, 1}, OpsPerSecond: rates, Failed: 64}
+}
+
+func checkContains(t *testing.T, text string, wanted ...string) {
+	t.Helper()
+	for _, want := range wanted {
+		if !strings.Contains(text, want) {
+			t.Errorf("%q is missing from:\n%s", want, text)
+		}
+	}
+}
+
+func TestThroughputTables(t *testing.T) {
+	runs := slices.Concat(
+		// The median of the ratios is 2, and the ratio of the medians 1.5.
+		throughputInTurns(systemRondo, workloadA, 2000, 3000, 8000),
+		throughputInTurns(systemLinearizable, workloadA, 999, 1999, 3999),
+		throughputInTurns(systemEtcd, workloadA, 1000, 2000, 4000),
+		throughputInTurns(systemRondo, workloadE, 100, 200, 300),
+	)
+	checkContains(t, throughputTables(runs),
+		"| A (50% updates) | 3,000 | 2,000 | **2.00** | 2.00, 1.50, 2.00 | ≥ 1.7, met | ≥ 2.5, **missed** | 3 / 3 |\n",
+		"| A (50% updates) | 1,999 | 2,000 | **0.99** | 0.99, 0.99, 0.99 | ≥ 1, **missed** | | 3 / 3 |\n",
+		"| E (short scans) | 200 | – | | | | | 3 / – |\n",
+	)
+}
+
+func TestLatencyTable(t *testing.T) {
+	runs := []latencyRun{
+		{runID: runID{systemRondo, 1}, Rate: 4000, OpsPerSecond: 3990, P50Millis: 1.5, P99Millis: 12},
+		{runID: runID{systemEtcd, 1}, Rate: 4000, OpsPerSecond: 3000, P50Millis: 500, P99Millis: 990, Failed: 2},
+	}
+	checkContains(t, latencyTable(runs), "| 4,000 | 1.5 / 12.0 | Overloaded: achieved 3,000 ops/s | 0 / 2 |\n")
+}
+
+func TestKillTable(t *testing.T) {
+	runs := []killRun{killWithOutage(systemEtcd, 5), killWithOutage(systemEtcd, 8)}
+	checkContains(t, killTable(runs), "| etcd | The leader | 1,000 | 800 | 1.25, 2 | 64, 64 |\n")
+}
+
+func TestPublishReplacesOnlyTheMeasuredParts(t *testing.T) {
+	docs := t.TempDir()
+	var page string
+	for _, name := range []string{partThroughput, sectionCPU, partLatency, partKill} {
+		page += fmt.Sprintf("Text before %[1]s.\n<!-- begin ycsb %[1]s -->\nstale\n<!-- end ycsb %[1]s -->\n", name)
+	}
+	if err := os.WriteFile(filepath.Join(docs, pageFile), []byte(page), 0o644); err != nil {
+		t.Fatal(err)
+	}
+
+	want := results{
+		Throughput: &part[throughputRun]{Runs: throughputInTurns(systemRondo, workloadA, 1234)},
+		// The only rate is overloaded, which leaves the chart without a point.
+		Latency: &part[latencyRun]{Runs: []latencyRun{{runID: runID{systemRondo, 1}, Rate: 1000, OpsPerSecond: 10}}},
+		Kill:    &part[killRun]{Runs: []killRun{killWithOutage(systemRondo, 1)}},
+	}
+	if err := publish(docs, want); err != nil {
+		t.Fatal(err)
+	}
+	want.Kill = &part[killRun]{Runs: []killRun{killWithOutage(systemEtcd, 5)}}
+	if err := publish(docs, results{Kill: want.Kill}); err != nil {
+		t.Fatal(err)
+	}
+
+	saved, err := readResults(docs)
+	if err != nil || !reflect.DeepEqual(saved, want) {
+		t.Errorf("saved %+v with error %v, want %+v", saved, err, want)
+	}
+	content, err := os.ReadFile(filepath.Join(docs, pageFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	page = string(content)
+	checkContains(t, page, "Text before throughput.", "| 1,234 |", "Text before kill.", "| etcd | The leader |")
+	if strings.Contains(page, "stale") || strings.Contains(page, "The coordinator") {
+		t.Errorf("the page still has replaced results:\n%s", page)
+	}
+}
+
+func TestPageHasAllMarkers(t *testing.T) {
+	if err := checkPublishable("../../../docs"); err != nil {
+		t.Error(err)
+	}
+	if _, err := replaceSection("<!-- begin ycsb kill -->\n", section{name: partKill}); err == nil {
+		t.Error("a section without an end marker was replaced")
+	}
+}
