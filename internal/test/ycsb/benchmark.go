@@ -65,12 +65,13 @@ func measure(ctx context.Context, opts options) (results, error) {
 // describeSetting fails if the binary of a selected system cannot be run.
 func describeSetting(opts options) (setting, error) {
 	s := setting{
-		Date:    time.Now().Format(time.DateOnly),
-		Go:      runtime.Version(),
-		Cores:   runtime.NumCPU(),
-		Turns:   opts.turns,
-		Records: opts.records,
-		Threads: opts.threads,
+		Date:     time.Now().Format(time.DateOnly),
+		Go:       runtime.Version(),
+		Cores:    runtime.NumCPU(),
+		Turns:    opts.turns,
+		Records:  opts.records,
+		Threads:  opts.threads,
+		Duration: opts.duration.String(),
 	}
 	for _, system := range opts.systems {
 		if system != systemEtcd {

@@ -42,7 +42,7 @@ var (
 	}
 
 	inkColor  = color.Gray{Y: 0x30}
-	gridColor = color.Gray{Y: 0xe0}
+	gridColor = color.Gray{Y: 0xd0}
 )
 
 // chart is a row of plots with a common title and legend.
@@ -128,6 +128,7 @@ func throughputChart(p *part[throughputRun]) (chart, error) {
 		names = append(names, w.title+"\n"+w.mix)
 	}
 	bars.NominalX(names...)
+	bars.X.Tick.Label.Font.Size = 9
 	bars.X.Min = -0.5
 	bars.X.Max = float64(len(workloads)) - 0.5
 	scaleFromZero(&bars.Y)
@@ -186,7 +187,7 @@ func latencyChart(runs []latencyRun) (chart, error) {
 // interval would show a recovery that never happened.
 func killChart(runs []killRun) (chart, error) {
 	c := chart{title: "Throughput of workload A while one of three nodes is killed"}
-	p := newPlot("Time since SIGKILL (s)", "Successful operations per second")
+	p := newPlot("Time since SIGKILL (s)", "Operations per second")
 	c.plots = []*plot.Plot{p}
 
 	for _, system := range measuredSystems(runs) {
@@ -314,8 +315,9 @@ func (c chart) write(path string) error {
 	c.drawLegend(canvas, canvas.Max.Y-32)
 	area := draw.Crop(canvas, 0, 0, 0, -legendHeight)
 	tiles := draw.Tiles{Rows: 1, Cols: len(c.plots), PadX: 2 * chartMargin}
+	canvases := plot.Align([][]*plot.Plot{c.plots}, tiles, area)[0]
 	for i, p := range c.plots {
-		p.Draw(tiles.At(area, i, 0))
+		p.Draw(canvases[i])
 	}
 
 	var content bytes.Buffer
@@ -332,6 +334,8 @@ func (c chart) drawLegend(canvas draw.Canvas, y vg.Length) {
 	const (
 		thumbnailWidth  = 22
 		thumbnailHeight = 9
+		// A browser may draw the labels in a font that is wider than the one measured here.
+		widestFallbackFont = 1.2
 	)
 	style := textStyle(10)
 	x := canvas.Min.X
@@ -345,6 +349,6 @@ func (c chart) drawLegend(canvas draw.Canvas, y vg.Length) {
 		}
 		x += thumbnailWidth + 5
 		canvas.FillText(style, vg.Point{X: x, Y: y}, entry.label)
-		x += style.Width(entry.label) + 16
+		x += style.Width(entry.label)*widestFallbackFont + 10
 	}
 }

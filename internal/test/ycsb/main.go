@@ -134,7 +134,7 @@ func parseFlags(args []string) (options, error) {
 	parts := flags.String("parts", strings.Join(allParts, ","), "what to measure")
 	systems := flags.String("systems", strings.Join(allSystems, ","), "systems to measure; rondo and linearizable are Rondo with an ordinary and a linearizable bucket")
 	workloads := flags.String("workloads", strings.Join(workloadNames(), ","), "workloads of the throughput part")
-	rates := flags.String("rates", "1000,2000,3000,6000", "rates of the latency part, in operations per second")
+	rates := flags.String("rates", "500,1500,3000,6000", "rates of the latency part, in operations per second")
 	flags.IntVar(&opts.turns, "turns", 3, "how often each system is measured, each time on a new cluster")
 	flags.IntVar(&opts.records, "records", 50_000, "records of 1 KB to load")
 	flags.IntVar(&opts.threads, "threads", 64, "client threads")

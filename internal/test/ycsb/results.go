@@ -46,6 +46,8 @@ type setting struct {
 	Turns   int    `json:"turns"`
 	Records int    `json:"records"`
 	Threads int    `json:"threads"`
+	// Duration is how long each workload and each rate was measured.
+	Duration string `json:"duration"`
 }
 
 type runID struct {
