@@ -15,6 +15,9 @@
 // client never retries a write that could then be applied twice. It returns an [Error] with the
 // outcome api.Unknown instead, and the caller decides what to do.
 //
+// Small requests for one key are pipelined automatically: they share one connection to each node,
+// but not their deadlines or their errors. See Config.DisablePipelining.
+//
 // Linearizable buckets also support conditional writes (Options.IfAbsent, Options.IfMatch),
 // idempotent retries (Options.Once), and locks ([Client.Lock]).
 package client
@@ -79,15 +82,23 @@ type Config struct {
 	PlainHTTP bool
 	// Dial replaces the default TCP dialer if it is not nil.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
+	// DisablePipelining sends every call as an ordinary HTTP request. Otherwise, once a node has
+	// answered a few calls, small requests for one key share a single upgraded connection to it,
+	// which costs much less CPU on both ends. If a proxy does not forward the upgrade, the client
+	// keeps sending ordinary requests.
+	DisablePipelining bool
 }
 
 // Client sends requests to a cluster. It is safe for concurrent use. Close drops its connections.
 type Client struct {
 	nodes         []*url.URL
+	names         []string      // nodes as strings
 	timeout       time.Duration // Config.Timeout
 	userAgent     string        // the User-Agent header
 	authorization string        // the Authorization header; "" if anonymous
 	http          *http.Client
+	upgrader      *http.Client   // opens pipelines, without taking the idle connections of http
+	pipelines     []nodePipeline // by node; nil if pipelining is disabled
 	rotation      *nodeRotation
 	locator       *regionLocator // nil if no region is preferred
 	options       Options
@@ -138,8 +149,14 @@ func New(config Config) (*Client, error) {
 			return nil, fmt.Errorf("%s: the password would cross the network without encryption: use https://%s", u, u.Host)
 		}
 		c.nodes = append(c.nodes, u)
+		c.names = append(c.names, u.String())
 	}
 	c.http = newHTTPClient(config)
+	if !config.DisablePipelining {
+		config.Connections = -1 // keeps none
+		c.upgrader = newHTTPClient(config)
+		c.pipelines = make([]nodePipeline, len(c.nodes))
+	}
 	return c, nil
 }
 
@@ -208,8 +225,17 @@ func parseNodeURL(s, scheme string) (*url.URL, error) {
 }
 
 // Close closes idle connections, including those of clients derived from this one. It does not
-// interrupt requests.
-func (c *Client) Close() { c.http.CloseIdleConnections() }
+// interrupt requests: a pipeline is closed when its calls have ended.
+func (c *Client) Close() {
+	c.http.CloseIdleConnections()
+	if c.pipelines == nil {
+		return
+	}
+	for i := range c.pipelines {
+		c.pipelines[i].close()
+	}
+	c.upgrader.CloseIdleConnections() // also ends its dials
+}
 
 // With returns a client that makes its requests with these options, and shares the connections.
 func (c *Client) With(o Options) *Client {

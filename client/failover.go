@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/pipeline"
 )
 
 // maxHedgeDelay is the longest time that the client waits for one node before it tries the next.
@@ -27,19 +28,33 @@ func (c *Client) hedgeDelay(ctx context.Context, r Request) time.Duration {
 
 // attempt is a request to one node.
 type attempt struct {
-	node   int // index in Client.nodes
-	cancel context.CancelFunc
-	late   bool // it was silent for the hedge delay
-	done   bool // failover has taken it from the channel finished
+	node int  // index in Client.nodes
+	late bool // it was silent for the hedge delay
+	done bool // failover has taken it from the channel finished
 
-	// The attempt's goroutine sets these while it runs.
+	// An attempt is a call on a pipeline, or else an ordinary request in a goroutine of its own.
+	pipeline      *pipeline.Conn // nil for an ordinary request
+	call          pipeline.Call
+	cancelRequest context.CancelFunc
+
+	// These are set while the attempt runs.
 	connected atomic.Bool // the node may have received the request
 	receiving atomic.Bool // more of the response has arrived since the last check
 
 	// These are valid once the attempt has finished.
-	response *http.Response // of a success; the body is still open if it is a stream
+	response *http.Response // of a successful ordinary request; a stream's body is still open
 	body     []byte         // of a success that is not a stream
 	err      *Error
+}
+
+// cancel ends the attempt, unless it has ended, and releases its resources. A pipelined call fails
+// with cause.
+func (a *attempt) cancel(cause error) {
+	if a.pipeline != nil {
+		a.pipeline.Cancel(&a.call, cause)
+		return
+	}
+	a.cancelRequest()
 }
 
 // failover sends one request to each node at most once, until it has a definite response. Requests
@@ -84,10 +99,22 @@ func (f *failover) run(ctx context.Context) *attempt {
 	defer silence.Stop()
 
 	latest := f.startNext(ctx)
+	ended := ctx.Done()
 	for f.running > 0 {
 		select {
+		case <-ended:
+			ended = nil
+			for _, a := range f.attempts {
+				a.cancel(context.Cause(ctx))
+			}
+
 		case a := <-f.finished:
+			if a.needsOrdinaryRequest(&f.request) {
+				f.startOrdinary(ctx, a)
+				continue
+			}
 			f.recordAttempt(a)
+			f.client.recordResponse(a, &f.request)
 			f.updateNodeOrder(ctx, a)
 			if a.err == nil || !a.err.canRetryOnOtherNode(f.request) {
 				return a
@@ -115,7 +142,7 @@ func (f *failover) run(ctx context.Context) *attempt {
 				latest = f.startNext(ctx)
 			case !latest.connected.Load():
 				// Nothing was sent yet. The next node starts when the attempt has confirmed that.
-				latest.cancel()
+				latest.cancel(context.Canceled)
 			}
 		}
 		silence.Reset(delay)
@@ -139,22 +166,35 @@ func (f *failover) hasNext(ctx context.Context) bool {
 }
 
 func (f *failover) startNext(ctx context.Context) *attempt {
-	ctx, cancel := context.WithCancel(ctx)
-	a := &attempt{node: f.order[len(f.attempts)], cancel: cancel}
+	a := &attempt{node: f.order[len(f.attempts)]}
 	f.attempts = append(f.attempts, a)
 	f.running++
+	if !f.startPipelined(ctx, a) {
+		f.startOrdinary(ctx, a)
+	}
+	return a
+}
+
+// startOrdinary starts an attempt as an ordinary request, possibly in place of its pipelined call.
+func (f *failover) startOrdinary(ctx context.Context, a *attempt) {
+	ctx, cancel := context.WithCancel(ctx)
+	a.cancelRequest = cancel
+	a.pipeline = nil
+	a.connected.Store(false)
 	go func() {
 		a.err = f.client.roundTrip(ctx, a, f.request)
 		f.finished <- a
 	}()
-	return a
 }
 
 func (f *failover) recordAttempt(a *attempt) {
 	f.running--
 	a.done = true
+	if a.pipeline != nil {
+		f.finishPipelined(a)
+	}
 	if a.err != nil {
-		a.cancel()
+		a.cancel(context.Canceled)
 		f.failures = append(f.failures, a.err)
 	}
 }
@@ -189,7 +229,7 @@ func (f *failover) shouldRestart() bool {
 func (f *failover) cancelOthers(decisive *attempt) *attempt {
 	for _, a := range f.attempts {
 		if a != decisive {
-			a.cancel()
+			a.cancel(context.Canceled)
 		}
 	}
 	for f.running > 0 {
@@ -258,7 +298,7 @@ func (a *attempt) closesConnection() bool {
 	if a.err != nil {
 		return a.err.closesConnection
 	}
-	return a.response.Close
+	return a.response != nil && a.response.Close
 }
 
 // isNodeSpecific reports whether another node might not have failed like this.

@@ -71,9 +71,9 @@ func (c *Client) newKeyRequest(method, bucket, key string) Request {
 		Query:  url.Values{},
 		Header: http.Header{},
 	}
-	for name, value := range map[string]string{"r": o.R, "w": o.W, "dw": o.DW} {
-		if value != "" {
-			r.Query.Set(name, value)
+	for _, level := range [...]struct{ name, value string }{{"r", o.R}, {"w", o.W}, {"dw", o.DW}} {
+		if level.value != "" {
+			r.Query.Set(level.name, level.value)
 		}
 	}
 	if o.Sloppy != nil {

@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -56,8 +55,11 @@ func (r Request) isIdempotent() bool { return r.isReadOnly() || r.hasIdempotency
 // longPollWait returns how long the request asks the node to hold back its response. Streams send their
 // headers at once.
 func (r Request) longPollWait() time.Duration {
+	if !r.Query.Has("wait") || r.Each != nil {
+		return 0
+	}
 	wait, err := time.ParseDuration(r.Query.Get("wait"))
-	if err != nil || r.Each != nil {
+	if err != nil {
 		return 0
 	}
 	return max(wait, 0)
@@ -93,12 +95,12 @@ func (c *Client) Do(ctx context.Context, r Request, out api.Response) error {
 	if err != nil {
 		return err
 	}
-	a.cancel()
+	a.cancel(context.Canceled)
 	if out == nil {
 		return nil
 	}
-	from := c.nodes[a.node].String()
-	if err := json.Unmarshal(a.body, out); err != nil {
+	from := c.names[a.node]
+	if err := decodeResponse(a.body, out); err != nil {
 		return fmt.Errorf("response from %s to %s %s: decode JSON: %w", from, r.Method, r.Path, err)
 	}
 	*out.Meta() = api.ResponseMeta{From: from, Raw: a.body}
@@ -125,10 +127,10 @@ func (c *Client) streamLines(ctx context.Context, r Request) (node int, err erro
 	if err != nil {
 		return 0, err
 	}
-	defer a.cancel()
+	defer a.cancel(context.Canceled)
 	defer a.response.Body.Close()
 
-	from := c.nodes[a.node].String()
+	from := c.names[a.node]
 	lines := bufio.NewScanner(a.response.Body)
 	lines.Buffer(nil, maxResponseBytes)
 	lines.Split(func(data []byte, atEOF bool) (int, []byte, error) {
@@ -168,7 +170,7 @@ func (c *Client) roundTrip(ctx context.Context, a *attempt, r Request) *Error {
 		},
 	})
 
-	from := c.nodes[a.node].String()
+	from := c.names[a.node]
 	resp, err := c.http.Do(c.httpRequest(ctx, c.nodes[a.node], r))
 	if err != nil && a.connected.Load() {
 		return noResponseError(from, r, CodeNoAnswer, err)

@@ -59,8 +59,9 @@ func (x *exchange) authenticate() error {
 	}
 	x.attributeToUser(session.user, session.account)
 	if x.conn != nil {
-		x.conn.lastSession = session
-		x.conn.activeSession.Store(session)
+		x.conn.lastSession.Store(session)
+		x.conn.countActive(session, 1)
+		x.revocable = session
 	}
 	return nil
 }
@@ -80,16 +81,19 @@ func (x *exchange) authenticateAnonymous() error {
 // attributeToUser charges the request and its connection to a user. account may be nil.
 func (x *exchange) attributeToUser(user *auth.User, account *quota.Account) {
 	x.SetUser(user, account)
-	if x.conn != nil && x.conn.user != user {
-		x.conn.user = user
+	if x.conn != nil && x.conn.user.Load() != user {
+		x.conn.user.Store(user)
 		x.conn.SetUser(user.Name)
 	}
 }
 
 // sessionFor returns the connection's session if that is still valid, and a new one otherwise.
 func (x *exchange) sessionFor(header string) (*authSession, error) {
-	if x.conn != nil && x.server.canReuseSession(x.conn.lastSession, header) {
-		return x.conn.lastSession, nil
+	if x.conn == nil {
+		return x.newSession(header)
+	}
+	if last := x.conn.lastSession.Load(); x.server.canReuseSession(last, header) {
+		return last, nil
 	}
 	return x.newSession(header)
 }

@@ -2,8 +2,10 @@ package httpapi
 
 import (
 	"context"
+	"maps"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -16,15 +18,35 @@ import (
 type connection struct {
 	*port.Conn
 
-	// cancel cancels the connection's requests.
-	cancel context.CancelFunc
+	ctx    context.Context    // the parent of its requests' contexts
+	cancel context.CancelFunc // cancels ctx
 
-	// activeSession is the session of the request in progress, or nil if there is nothing to revoke.
-	activeSession atomic.Pointer[authSession]
+	lastSession atomic.Pointer[authSession] // of the last authenticated request
+	user        atomic.Pointer[auth.User]   // to whom it is attributed under the connection limit
 
-	// Only the goroutine that serves the connection's requests uses these.
-	lastSession *authSession // of the last authenticated request
-	user        *auth.User   // to whom the connection is attributed under the connection limit
+	// activeSessions counts, by session, the requests in progress that can be revoked. Only a pipeline
+	// has several. It has no zero entries.
+	activeSessions   map[*authSession]int
+	activeSessionsMu sync.Mutex
+}
+
+// countActive adds delta to the requests that are in progress under a session.
+func (c *connection) countActive(session *authSession, delta int) {
+	c.activeSessionsMu.Lock()
+	defer c.activeSessionsMu.Unlock()
+	count := c.activeSessions[session] + delta
+	if count == 0 {
+		delete(c.activeSessions, session)
+		return
+	}
+	c.activeSessions[session] = count
+}
+
+// sessionsInUse returns the sessions that have a request in progress.
+func (c *connection) sessionsInUse() []*authSession {
+	c.activeSessionsMu.Lock()
+	defer c.activeSessionsMu.Unlock()
+	return slices.Collect(maps.Keys(c.activeSessions))
 }
 
 // connectionKey is the context key for the *connection of a request.
@@ -58,7 +80,8 @@ type connectionSet struct {
 // add registers a new connection, and returns the context for its requests.
 func (s *connectionSet) add(ctx context.Context, raw *port.Conn) context.Context {
 	ctx, cancel := context.WithCancel(ctx)
-	conn := &connection{Conn: raw, cancel: cancel}
+	conn := &connection{Conn: raw, cancel: cancel, activeSessions: map[*authSession]int{}}
+	conn.ctx = context.WithValue(ctx, connectionKey{}, conn)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -66,7 +89,7 @@ func (s *connectionSet) add(ctx context.Context, raw *port.Conn) context.Context
 		s.open = map[*port.Conn]*connection{}
 	}
 	s.open[raw] = conn
-	return context.WithValue(ctx, connectionKey{}, conn)
+	return conn.ctx
 }
 
 // remove unregisters a closed connection.

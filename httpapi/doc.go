@@ -23,6 +23,7 @@
 //	routes.go        the route table and routing
 //	exchange.go      the life cycle of one request
 //	connection.go    the state of client connections
+//	pipeline.go      the upgrade to a pipeline, whose calls also pass through these steps
 //	origin.go        protection against cross-site requests and DNS rebinding
 //	authenticate.go  credentials and sessions; users.go caches users and assigns quotas
 //	authorize.go     the permission that each route requires

@@ -9,6 +9,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/internal/pipeline"
 	"github.com/rondodb/rondo/quorum/request"
 )
 
@@ -25,6 +26,9 @@ type exchange struct {
 	server *Server
 	route  route
 	conn   *connection // nil if the request did not come through Server.Serve
+
+	// revocable is the session under which conn counts the request as active, or nil.
+	revocable *authSession
 
 	claimedUser   string // the name in rejected credentials, if it is safe to log
 	authorized    bool   // the user has the permission that the route requires
@@ -59,7 +63,7 @@ func (x *exchange) begin(s *Server, w http.ResponseWriter, r *http.Request, rout
 	if x.NeedsConsensus {
 		x.Timeout = consensusTimeout
 	}
-	if x.conn != nil {
+	if x.conn != nil && !pipeline.IsCall(w) { // a pipeline cancels its calls itself
 		x.Conn = x.conn.Conn
 	}
 }

@@ -42,6 +42,7 @@ func (s *Server) stats() metrics.ServerStats {
 		Version:          s.config.Version,
 		InFlight:         s.quotas.InUse(quota.Requests),
 		Connections:      s.port.OpenConnections(),
+		PipelinedCalls:   s.pipelines.Served(),
 		BodyBytes:        s.config.Memory.Used(),
 		AuditDropped:     s.auditLog.dropped.Load(),
 		AuditWriteErrors: s.auditLog.writeErrors.Load(),

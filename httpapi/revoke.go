@@ -38,9 +38,10 @@ func (s *Server) revokedSessions() map[*authSession]*connection {
 	defer s.connections.mu.Unlock()
 	revoked := map[*authSession]*connection{}
 	for _, conn := range s.connections.open {
-		session := conn.activeSession.Load()
-		if session != nil && s.isRevoked(session) {
-			revoked[session] = conn
+		for _, session := range conn.sessionsInUse() {
+			if s.isRevoked(session) {
+				revoked[session] = conn
+			}
 		}
 	}
 	return revoked
@@ -78,7 +79,8 @@ func (s *Server) isRevoked(session *authSession) bool {
 
 // DisableRevocation implements call.Hooks.
 func (x *exchange) DisableRevocation() {
-	if x.conn != nil {
-		x.conn.activeSession.Store(nil)
+	if x.revocable != nil {
+		x.conn.countActive(x.revocable, -1)
+		x.revocable = nil
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/httpapi/ops"
 	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/internal/pipeline"
 )
 
 // route is one operation of the API.
@@ -45,6 +46,7 @@ func (s *Server) routes() []route {
 		{http.MethodDelete, bucketPattern, "empty", writePrefix, call.Handle(kv.ParseDeletePrefixQuery, s.kv.DeletePrefix)},
 		{http.MethodGet, call.WatchPrefix + "{bucket}", "watch", readPrefix, call.Handle(kv.ParseWatchQuery, s.kv.Watch)},
 		{http.MethodGet, call.ExplainPrefix + "*", "explain", readKey, call.HandleWithTimeout(s.kv.Explain)},
+		{http.MethodGet, pipeline.Path, "pipeline", anyUser, call.Handle(noParameters, s.servePipeline)},
 
 		// Buckets.
 		{http.MethodGet, "/v1/buckets", "buckets", anyUser, call.HandleWithTimeout(s.kv.ListBuckets)},

@@ -51,6 +51,9 @@ func TestDescribedRequests(t *testing.T) {
 			if operation.OperationID == "acceptLoss" { // likewise
 				continue
 			}
+			if operation.OperationID == "pipeline" { // OpenAPI cannot describe an upgrade
+				continue
+			}
 			parameters := slices.Concat(item.Parameters, operation.Parameters)
 			send := func(body []byte, name, value string) {
 				r := Request{Method: method, Target: path, Body: body}

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/ops"
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/httpapi/quota"
+	"github.com/rondodb/rondo/internal/pipeline"
 )
 
 const (
@@ -59,6 +61,7 @@ type Server struct {
 	// Connections and requests.
 	port        *port.Port
 	http        *http.Server
+	pipelines   *pipeline.Server
 	connections connectionSet
 	exchanges   sync.Pool // of *exchange
 
@@ -103,6 +106,14 @@ func New(config Config) (*Server, error) {
 	s.cancelRequests = cancelRequests
 	s.cancelStreams = cancelStreams
 	s.http = s.newHTTPServer(requestsCtx)
+	s.pipelines = pipeline.NewServer(pipeline.ServerConfig{
+		Logger:       config.Logger,
+		IdleTimeout:  idleTimeout,
+		WriteTimeout: writeTimeout,
+	})
+	// Pipelines end only once the listener is closed. The calls that they turn away then cannot
+	// connect, and so are certainly not applied.
+	s.http.RegisterOnShutdown(s.pipelines.GoAway)
 
 	s.initHandlers(streamsCtx)
 	s.initRouter()
@@ -192,17 +203,22 @@ func (s *Server) Serve(listener net.Listener) error {
 // Drain prepares for Shutdown: /readyz fails, and every response has "Connection: close", so that
 // clients disconnect between two requests. Idle connections stay open. Closing one would race with the
 // client's next request, and the client could not tell whether that request was applied.
-func (s *Server) Drain() { s.draining.Store(true) }
+// Pipelines end, so that their clients get such a response too.
+func (s *Server) Drain() {
+	s.draining.Store(true)
+	s.pipelines.GoAway()
+}
 
 // Shutdown stops accepting connections, and cancels long-running requests such as watches and repairs.
 // Other requests may finish until ctx ends, and are then aborted. Shutdown returns when all
 // connections are closed.
 func (s *Server) Shutdown(ctx context.Context) error {
 	defer s.stoppedOnce.Do(func() { close(s.stopped) })
-	s.Drain()
+	s.draining.Store(true)
 	s.cancelStreams()
 
 	err := s.http.Shutdown(ctx)
+	err = cmp.Or(err, s.pipelines.Shutdown(ctx))
 	s.cancelRequests()
 	if err != nil {
 		s.port.DisableLinger()

@@ -17,6 +17,7 @@ type ServerStats struct {
 	Version          string // of the build
 	InFlight         int64  // client requests
 	Connections      int
+	PipelinedCalls   uint64
 	BodyBytes        int64 // charged to the memory budget
 	AuditDropped     uint64
 	AuditWriteErrors uint64
@@ -29,6 +30,7 @@ var serverMetrics = []Definition{
 	Build.Gauge("rondo_build_info", "Always 1. The version label has the version of the build."),
 	Requests.Gauge("rondo_http_in_flight", "Client requests in flight."),
 	Requests.Gauge("rondo_http_connections", "Open client connections."),
+	Requests.Counter("rondo_http_pipelined_requests_total", "Requests that arrived on a pipeline. They are also counted in the other request metrics."),
 	Requests.Gauge("rondo_http_body_bytes", "Memory in use for large request and response bodies."),
 	Requests.Counter("rondo_audit_dropped_total", "Audit records dropped because the log was too slow, or because a client exceeded its rate limit for audit records."),
 	Requests.Counter("rondo_audit_write_errors_total", "Audit records lost to write errors, such as a full disk."),
@@ -41,6 +43,7 @@ func (s ServerStats) send(send SampleFunc) {
 	send("rondo_build_info", 1, "version", s.Version)
 	send("rondo_http_in_flight", s.InFlight)
 	send("rondo_http_connections", s.Connections)
+	send("rondo_http_pipelined_requests_total", s.PipelinedCalls)
 	send("rondo_http_body_bytes", s.BodyBytes)
 	send("rondo_audit_dropped_total", s.AuditDropped)
 	send("rondo_audit_write_errors_total", s.AuditWriteErrors)

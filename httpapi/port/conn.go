@@ -88,6 +88,13 @@ func (c *Conn) IsDisconnected() bool {
 	return false
 }
 
+// HasInput reports whether the kernel holds bytes, or the end of the stream, that were not read yet.
+// It returns false if that cannot be known.
+func (c *Conn) HasInput() bool {
+	socket, ok := c.Conn.(syscall.Conn)
+	return ok && isReadable(socket)
+}
+
 // Read reads plaintext from the client. If a request has more than MaxHeaderLines header lines, it
 // responds with 431 and returns io.EOF.
 func (c *Conn) Read(buf []byte) (int, error) {

@@ -25,6 +25,17 @@ func isDisconnected(conn syscall.Conn) bool {
 	return isClosed
 }
 
+// isReadable reports whether a read would return at once. It consumes no input.
+func isReadable(conn syscall.Conn) bool {
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return true
+	}
+	readable := true // Control fails, without calling the function, only if the socket is closed
+	raw.Control(func(fd uintptr) { readable = hasInput(fd) })
+	return readable
+}
+
 // awaitInput blocks until a connection is readable or has ended. It consumes no input.
 func awaitInput(conn syscall.RawConn) error {
 	return conn.Read(hasInput)

@@ -21,9 +21,10 @@ type Resource int
 
 // The limited resources.
 const (
-	Requests      Resource = iota // client requests in flight
-	PrefixDeletes                 // requests that delete all keys with a prefix
-	Watchers                      // watch streams and long polls
+	Requests       Resource = iota // client requests in flight
+	PrefixDeletes                  // requests that delete all keys with a prefix
+	Watchers                       // watch streams and long polls
+	PipelinedCalls                 // calls on pipelines, until their responses are written
 	resourceCount
 )
 
@@ -34,6 +35,8 @@ func (r Resource) String() string {
 		return "concurrent deletes by prefix"
 	case Watchers:
 		return "watchers"
+	case PipelinedCalls:
+		return "pipelined calls"
 	}
 	return "requests in flight"
 }

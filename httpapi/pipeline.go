@@ -1,0 +1,63 @@
+package httpapi
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/httpapi/quota"
+	"github.com/rondodb/rondo/internal/pipeline"
+)
+
+// pipelinedCallsPerRequest is the limit of pipelined calls, as a multiple of Config.MaxRequests. It
+// is the higher limit, because a call also counts while its response waits to be written.
+const pipelinedCallsPerRequest = 2
+
+// servePipeline upgrades the connection to a pipeline. Its calls pass through Server.ServeHTTP like
+// any other request, each with the credentials of this one.
+func (s *Server) servePipeline(c *call.Call, _ struct{}) error {
+	conn := connectionOf(c.Request)
+	if conn == nil || !pipeline.IsUpgrade(c.Request) {
+		return problem.Invalid(`this path starts a pipeline: send a GET with the headers "Connection: Upgrade" and "Upgrade: %s" over HTTP/1.1, and let proxies forward both`, pipeline.Protocol)
+	}
+
+	handler := &pipelineHandler{server: s, conn: conn, account: c.QuotaAccount()}
+	err := s.pipelines.Upgrade(conn.ctx, c.Response.Writer(), c.Request, conn.Conn, handler)
+	if errors.Is(err, pipeline.ErrGoingAway) {
+		return problem.Reject(api.CodeNotReady, "%v", call.ErrShuttingDown)
+	}
+	if err != nil {
+		return err
+	}
+	c.Response.MarkStarted(http.StatusSwitchingProtocols)
+	return nil
+}
+
+func noParameters(*call.Call) struct{} { return struct{}{} }
+
+// pipelineHandler implements pipeline.Handler for one connection.
+type pipelineHandler struct {
+	server  *Server
+	conn    *connection
+	account *quota.Account // of the user when the pipeline started; nil if there was no quota
+}
+
+// Admit accepts requests for one key. Other responses may be streams, or depend on the connection.
+func (h *pipelineHandler) Admit(r *http.Request) bool {
+	rest, isKV := strings.CutPrefix(call.RawPath(r.URL), call.KVPrefix)
+	_, key, _ := strings.Cut(rest, "/")
+	if !isKV || key == "" {
+		return false
+	}
+	limit := pipelinedCallsPerRequest * h.server.config.MaxRequests
+	return h.server.quotas.Acquire(h.account, quota.PipelinedCalls, limit) == nil
+}
+
+func (h *pipelineHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) { h.server.ServeHTTP(w, r) }
+
+func (h *pipelineHandler) Release() { h.server.quotas.Release(h.account, quota.PipelinedCalls) }
+
+func (h *pipelineHandler) Closed() { h.server.connections.remove(h.conn.Conn) }

@@ -1,0 +1,192 @@
+package pipeline
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// ErrGoingAway is the error of Server.Upgrade after Server.GoAway.
+var ErrGoingAway = errors.New("the server accepts no more pipelines")
+
+// Handler serves the calls of one connection. It must be safe for concurrent use.
+type Handler interface {
+	// Admit reserves a slot for a call, or returns false to refuse it. It must not block. The slots of
+	// all connections together bound the server's goroutines and memory.
+	Admit(r *http.Request) bool
+
+	// ServeHTTP serves an admitted call. It must not modify the request's headers. A response with
+	// status 401 makes the connection go away, because its client has become a stranger.
+	http.Handler
+
+	// Release frees a slot, once the response has been written or dropped.
+	Release()
+
+	// Closed is called when the connection is closed, and all its slots are free.
+	Closed()
+}
+
+// Socket is a client's connection.
+type Socket interface {
+	net.Conn
+
+	// HasInput reports whether the kernel holds bytes, or the end of the stream, that were not read.
+	HasInput() bool
+
+	// Abort makes all reads and writes fail at once.
+	Abort()
+}
+
+// ServerConfig configures a Server. All fields are required.
+type ServerConfig struct {
+	Logger *slog.Logger
+	// IdleTimeout is how long a client may take for its next frame.
+	IdleTimeout time.Duration
+	// WriteTimeout is how long a client may take to receive a response.
+	WriteTimeout time.Duration
+}
+
+// Server serves the pipelines of one HTTP server. It is safe for concurrent use.
+type Server struct {
+	config ServerConfig
+	served atomic.Uint64
+
+	// work hands calls to idle workers. Those are reused, because growing the stack of a new goroutine
+	// costs a good part of a read. They end when work is closed, together with ended.
+	work  chan *serverCall
+	ended chan struct{} // closed after GoAway, when no connection is left
+
+	mu        sync.Mutex // guards the fields below
+	conns     map[*serverConn]struct{}
+	goingAway bool
+}
+
+// NewServer returns a server. It starts no goroutines.
+func NewServer(config ServerConfig) *Server {
+	return &Server{
+		config: config,
+		work:   make(chan *serverCall),
+		ended:  make(chan struct{}),
+		conns:  map[*serverConn]struct{}{},
+	}
+}
+
+// IsUpgrade reports whether a request asks for a pipeline.
+func IsUpgrade(r *http.Request) bool {
+	isBareGet := r.Method == http.MethodGet && r.ContentLength == 0 && r.ProtoAtLeast(1, 1)
+	return isBareGet && strings.EqualFold(r.Header.Get("Upgrade"), Protocol)
+}
+
+// Upgrade takes over socket, the connection of a request for which IsUpgrade is true. It responds
+// with 101, and serves calls in the background. Their contexts have the values of ctx, and the
+// connection is aborted when ctx ends. After an error, nothing was written or taken over.
+func (s *Server) Upgrade(ctx context.Context, w http.ResponseWriter, r *http.Request, socket Socket, handler Handler) error {
+	// The connection is registered while net/http still tracks it, so that a shutdown cannot miss it.
+	c := newServerConn(ctx, s, r, socket, handler)
+	if !s.add(c) {
+		return ErrGoingAway
+	}
+	_, buffered, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		s.remove(c)
+		return fmt.Errorf("take over the connection: %w", err)
+	}
+	// The buffer of net/http is too small for several writes.
+	early, _ := buffered.Peek(buffered.Reader.Buffered()) // cannot fail
+	input := io.MultiReader(bytes.NewReader(early), socket)
+	go s.serve(ctx, c, bufio.NewReaderSize(input, MaxRequestBytes))
+	return nil
+}
+
+func (s *Server) serve(ctx context.Context, c *serverConn, reader *bufio.Reader) {
+	defer s.remove(c)
+	stop := context.AfterFunc(ctx, c.socket.Abort)
+	defer stop()
+	c.serve(reader)
+}
+
+func (s *Server) add(c *serverConn) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.goingAway {
+		return false
+	}
+	s.conns[c] = struct{}{}
+	return true
+}
+
+func (s *Server) remove(c *serverConn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.conns, c)
+	s.endIfFinished()
+}
+
+// endIfFinished stops the workers when no call can arrive. The caller holds mu.
+func (s *Server) endIfFinished() {
+	if s.goingAway && len(s.conns) == 0 {
+		close(s.work)
+		close(s.ended)
+	}
+}
+
+// GoAway ends all pipelines gracefully, and refuses new ones. Calls that have arrived are served, and
+// the clients learn that all others were not. It does not wait.
+func (s *Server) GoAway() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.goingAway {
+		return
+	}
+	s.goingAway = true
+	for c := range s.conns {
+		c.goAway()
+	}
+	s.endIfFinished()
+}
+
+// Shutdown calls GoAway, and waits until all connections are closed or ctx ends.
+func (s *Server) Shutdown(ctx context.Context) error {
+	s.GoAway()
+	select {
+	case <-s.ended:
+		return nil // even if ctx has ended too
+	default:
+	}
+	select {
+	case <-s.ended:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Served returns how many calls have been passed to handlers.
+func (s *Server) Served() uint64 { return s.served.Load() }
+
+// dispatch serves a call on another goroutine.
+func (s *Server) dispatch(call *serverCall) {
+	s.served.Add(1)
+	select {
+	case s.work <- call:
+	default:
+		go s.worker(call)
+	}
+}
+
+func (s *Server) worker(call *serverCall) {
+	w := &responseWriter{header: http.Header{}}
+	for ; call != nil; call = <-s.work {
+		w.serve(call)
+	}
+}
