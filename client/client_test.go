@@ -19,6 +19,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/pipeline"
 )
 
 // serve starts a server and returns a client for it, with the nodes in before listed first. The
@@ -27,6 +28,10 @@ func serve(t *testing.T, handler http.HandlerFunc, before ...string) *Client {
 	t.Helper()
 	var mu sync.Mutex
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == pipeline.Path {
+			http.NotFound(w, r)
+			return
+		}
 		mu.Lock()
 		defer mu.Unlock()
 		handler(w, r)

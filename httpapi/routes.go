@@ -22,6 +22,9 @@ type route struct {
 	handler    call.Handler
 }
 
+// otherOp is the operation of requests that do not merit metric series of their own.
+const otherOp = "other"
+
 // Path prefixes and patterns that are used in several places.
 const (
 	consolePrefix = "/console/"
@@ -46,7 +49,7 @@ func (s *Server) routes() []route {
 		{http.MethodDelete, bucketPattern, "empty", writePrefix, call.Handle(kv.ParseDeletePrefixQuery, s.kv.DeletePrefix)},
 		{http.MethodGet, call.WatchPrefix + "{bucket}", "watch", readPrefix, call.Handle(kv.ParseWatchQuery, s.kv.Watch)},
 		{http.MethodGet, call.ExplainPrefix + "*", "explain", readKey, call.HandleWithTimeout(s.kv.Explain)},
-		{http.MethodGet, pipeline.Path, "pipeline", anyUser, call.Handle(noParameters, s.servePipeline)},
+		{http.MethodGet, pipeline.Path, otherOp, anyUser, call.Handle(noParameters, s.servePipeline)},
 
 		// Buckets.
 		{http.MethodGet, "/v1/buckets", "buckets", anyUser, call.HandleWithTimeout(s.kv.ListBuckets)},
@@ -133,7 +136,9 @@ func (s *Server) initRouter() {
 		if route.op == "list" {
 			s.listRoute = route
 		}
-		s.config.Metrics.InitHTTPOperation(route.op)
+		if route.op != otherOp {
+			s.config.Metrics.InitHTTPOperation(route.op)
+		}
 	}
 	s.router.NotFound(s.serveUnrouted)
 	s.router.MethodNotAllowed(s.serveUnrouted)
@@ -213,5 +218,5 @@ func (s *Server) serveUnrouted(w http.ResponseWriter, r *http.Request) {
 
 // serveError responds to a request that has no route with the error that fail returns.
 func (s *Server) serveError(w http.ResponseWriter, r *http.Request, fail func(*call.Call) error) {
-	s.serveRoute(w, r, route{op: "other", permission: public, handler: call.HandleUncheckedQuery(fail)})
+	s.serveRoute(w, r, route{op: otherOp, permission: public, handler: call.HandleUncheckedQuery(fail)})
 }
