@@ -47,6 +47,9 @@ Examples:
   # Take a quick look at two workloads, with CPU profiles.
   bin/ycsb -parts throughput -systems rondo -workloads a,c -turns 1 -records 10000 -profiles /tmp/profiles
 
+  # See what pipelining in Rondo's client gains.
+  bin/ycsb -parts throughput -systems rondo -turns 1 -pipelining=false
+
   # Draw the tables and charts again from the saved results.
   bin/ycsb -render
 
@@ -70,6 +73,8 @@ type options struct {
 	records   int
 	threads   int
 	duration  time.Duration
+	// pipelining is the opposite of client.Config.DisablePipelining.
+	pipelining bool
 
 	rondoBinary string
 	etcdBinary  string
@@ -139,6 +144,7 @@ func parseFlags(args []string) (options, error) {
 	flags.IntVar(&opts.records, "records", 50_000, "records of 1 KB to load")
 	flags.IntVar(&opts.threads, "threads", 64, "client threads")
 	flags.DurationVar(&opts.duration, "duration", 3*time.Second, "how long to measure each workload and each rate")
+	flags.BoolVar(&opts.pipelining, "pipelining", true, "let Rondo's client pipeline its calls, as it does by default")
 	flags.StringVar(&opts.rondoBinary, "rondo", "bin/rondo", "`path` of the Rondo binary")
 	flags.StringVar(&opts.etcdBinary, "etcd", "bin/etcd", "`path` of the etcd binary")
 	flags.StringVar(&opts.profileDir, "profiles", "", "write CPU profiles of the client and the nodes to this `directory`, for each workload of the throughput part")
@@ -160,6 +166,8 @@ func parseFlags(args []string) (options, error) {
 		return opts, errors.New("-duration must be at least 1s")
 	case opts.save && opts.profileDir != "":
 		return opts, errors.New("profiling slows the systems down, so -profiles cannot be combined with -save")
+	case opts.save && !opts.pipelining:
+		return opts, errors.New("the saved results are those of the default settings, so -pipelining=false needs -save=false")
 	}
 
 	var err error

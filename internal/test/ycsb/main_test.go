@@ -13,6 +13,7 @@ func TestBadFlagsAreRefused(t *testing.T) {
 		"-parts kill -workloads a":   "-workloads needs throughput",
 		"-render -turns 1":           "cannot be combined with -turns",
 		"-save -profiles dir":        "cannot be combined with -save",
+		"-save -pipelining=false":    "needs -save=false",
 		"-systems etcd -workloads e": "cannot run workload E",
 	}
 	for args, want := range cases {

@@ -37,7 +37,7 @@ func startRondo(ctx context.Context, opts options, dir, system string, layout ke
 	if err != nil {
 		return nil, err
 	}
-	var config client.Config
+	config := client.Config{DisablePipelining: !opts.pipelining}
 	for _, p := range processes {
 		config.Nodes = append(config.Nodes, p.URL())
 	}
