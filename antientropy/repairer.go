@@ -100,7 +100,7 @@ func New(config Config) *Repairer {
 	return r
 }
 
-// LagMonitor returns the monitor of the replication lag between regions.
+// LagMonitor returns the monitor of the replication lag of nodes and regions.
 func (r *Repairer) LagMonitor() *lag.Monitor { return r.lag }
 
 // Run runs all background work until ctx is canceled, and returns once it has stopped. Call it once.

@@ -20,6 +20,7 @@ import (
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/bucket"
 	"github.com/rondodb/rondo/quorum/peer"
+	"github.com/rondodb/rondo/quorum/staleness"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/ring/topology"
 	"github.com/rondodb/rondo/storage"
@@ -33,6 +34,9 @@ type instance struct {
 	log    *slog.Logger
 	secret *secret.Secret         // the cluster secret; nil if there is none
 	https  *port.CertificateFiles // from --http-cert; nil if derived from the secret
+	// samples holds what weaker consistency levels would have saved and missed.
+	samples staleness.Recorder
+
 	// history belongs to the Node, and outlives the instance.
 	history  *history.Recorder
 	openedAt time.Time

@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/rondodb/rondo/antientropy"
 	"github.com/rondodb/rondo/gossip"
@@ -174,7 +175,7 @@ func (in *instance) buildBuckets() (err error) {
 }
 
 func (in *instance) buildCoordinator(nodeMetrics *metrics.Metrics, inFlight *budget.Budget) (err error) {
-	in.coordinator, err = quorum.New(quorum.Config{
+	in.coordinator, err = quorum.New(applyConfigHook(in.config.machine, quorum.Config{
 		Local:              newReplicaStore(in.store),
 		Peers:              in.client,
 		Membership:         in.members,
@@ -192,7 +193,11 @@ func (in *instance) buildCoordinator(nodeMetrics *metrics.Metrics, inFlight *bud
 		Memory:             inFlight,
 		Freshness:          func(group ring.ReplicaGroup) message.Freshness { return in.repairer.Freshness(group) },
 		PromisesFrom:       func() uint64 { return in.topology.PromisesFrom() },
-	})
+		Samples:            &in.samples,
+		Replicated: func(to ring.NodeID, sentAt time.Time, err error) {
+			in.repairer.LagMonitor().RecordWrite(to, sentAt, err)
+		},
+	}))
 	return err
 }
 

@@ -203,8 +203,7 @@ func (o *writeBatcher) add(f *fanOut, w replicaWrite) error {
 	t := f.target
 	to := t.replicas[w.index]
 	if !o.c.config.Membership.Alive(to) {
-		replicated := o.c.trackLag(t.layout, to)
-		replicated(errNotAlive)
+		o.c.trackLag(t.layout, to, f.sentAt).done(errNotAlive)
 		return errNotAlive
 	}
 
@@ -231,7 +230,7 @@ func (o *writeBatcher) flush() {
 // sendReplicaBatch sends one message, and passes each result to the write that waits for it.
 func (c *Coordinator) sendReplicaBatch(batch *replicaBatch) {
 	start := time.Now()
-	replicated := c.trackLag(batch.layout, batch.to)
+	replicated := c.trackLag(batch.layout, batch.to, start)
 	results, err := c.callWriteBatch(batch)
 
 	var lastErr error
@@ -248,7 +247,7 @@ func (c *Coordinator) sendReplicaBatch(batch *replicaBatch) {
 		}
 		waiter.replies <- reply
 	}
-	replicated(lastErr)
+	replicated.done(lastErr)
 }
 
 // callWriteBatch sends one message, and returns one result per object.

@@ -21,6 +21,8 @@ type replicaResult struct {
 	fallback ring.NodeID // the fallback replica that was asked in its place, or ""
 	ownerErr error       // why a fallback replica was asked
 	clock    uint64      // reads: its wall clock when it responded
+
+	freshness message.Freshness // reads: whether it is catching up
 }
 
 // readReply is a replica's response to a read.
@@ -101,19 +103,19 @@ func (c *Coordinator) sendWrite(ctx context.Context, t *target, w replicaWrite, 
 		return nil
 	}
 
-	replicated := c.trackLag(t.layout, id)
+	replicated := c.trackLag(t.layout, id, now)
 	if !c.config.Membership.Alive(id) {
-		replicated(errNotAlive)
+		replicated.done(errNotAlive)
 		return errNotAlive
 	}
 	node := c.health.Of(id)
 	if err := node.BeginRequest(now); err != nil {
-		replicated(err)
+		replicated.done(err)
 		return err
 	}
 	c.tasks.add()
 	c.config.Peers.Write(ctx, id, ringVersion, key, w.object, w.sync, w.repair, func(more bool, err error) {
-		replicated(err)
+		replicated.done(err)
 		took := c.recordCall(node, id, peer.OpWrite, now, err)
 		replies <- writeReply{index, synced, more, replicaResult{err: err, took: took}}
 		c.tasks.done()
@@ -121,13 +123,31 @@ func (c *Coordinator) sendWrite(ctx context.Context, t *target, w replicaWrite, 
 	return nil
 }
 
-// trackLag reports a write to Config.Replicating if it goes to another region. The caller must call
-// done once, with the result of the write.
-func (c *Coordinator) trackLag(layout *ring.Layout, to ring.NodeID) (done func(error)) {
-	if len(layout.Regions()) == 1 || c.config.Replicating == nil || layout.RegionOf(to) == c.localRegion(layout) {
-		return func(error) {}
+// lagTracker reports one write to another node, for the measurement of replication lag.
+type lagTracker struct {
+	config *Config
+	to     ring.NodeID
+	sentAt time.Time
+	landed func(error) // from Config.Replicating; nil within a region
+}
+
+// trackLag begins to track a write. The caller must call done once, with the result of the write.
+func (c *Coordinator) trackLag(layout *ring.Layout, to ring.NodeID, now time.Time) lagTracker {
+	tracker := lagTracker{config: &c.config, to: to, sentAt: now}
+	if len(layout.Regions()) > 1 && c.config.Replicating != nil && layout.RegionOf(to) != c.localRegion(layout) {
+		tracker.landed = c.config.Replicating(to)
 	}
-	return c.config.Replicating(to)
+	return tracker
+}
+
+func (l lagTracker) done(err error) {
+	if l.landed != nil {
+		l.landed(err)
+	}
+	// A replica that has promised a higher ballot is ahead, not behind.
+	if l.config.Replicated != nil && (err == nil || !message.IsPreempted(err)) {
+		l.config.Replicated(l.to, l.sentAt, err)
+	}
 }
 
 // syncLocal syncs the local store, and keeps a key marked as dirty until then. done is called once.

@@ -14,6 +14,7 @@ import (
 	"github.com/rondodb/rondo/quorum/peer"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/quorum/staleness"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -51,6 +52,18 @@ type Config struct {
 	// The function that it returns is called once, with nil if the node acknowledged the write.
 	// Neither may block. It may be nil.
 	Replicating func(to ring.NodeID) (done func(error))
+
+	// Replicated is called with the result of each write to another node, in any region. It must not
+	// block. It may be nil.
+	Replicated func(to ring.NodeID, sentAt time.Time, err error)
+
+	// Samples receives what weaker consistency levels would have saved and missed. If it is nil, nothing
+	// is sampled, and no read is checked.
+	Samples *staleness.Recorder
+
+	// ReadsPerCheckCall is the number of reads at r=one or r=local for each extra call to a replica that
+	// checks them. The default is 64.
+	ReadsPerCheckCall int
 
 	// MaxValue is the largest value that a PATCH may produce, in bytes. The default is 16 MiB. The
 	// API applies the same limit to the body of a PUT.
@@ -97,6 +110,7 @@ func (c *Config) validate() error {
 		c.Freshness = func(ring.ReplicaGroup) message.Freshness { return message.CaughtUp }
 	}
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	c.ReadsPerCheckCall = cmp.Or(c.ReadsPerCheckCall, defaultReadsPerCheckCall)
 	c.MaxValue = cmp.Or(c.MaxValue, 16<<20)
 	c.Timeout = cmp.Or(c.Timeout, 5*time.Second)
 	return nil

@@ -59,6 +59,7 @@ type Coordinator struct {
 	diskWork *budget.Budget
 
 	readRepairs readRepairs
+	checks      readChecks
 
 	// State of linearizable buckets.
 	ballots     ballots

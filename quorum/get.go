@@ -20,6 +20,7 @@ import (
 // Errors are of type *request.Error. The caller must not modify the object's values, which may be
 // shared with the store.
 func (c *Coordinator) Get(ctx context.Context, key ring.Key, options ReadOptions) (result ReadResult, err error) {
+	options.sampled = true
 	err = c.serveClientOperation(ctx, &c.reads, func(ctx context.Context) (e *request.Error) {
 		result, e = c.get(ctx, key, options)
 		return e
@@ -94,7 +95,9 @@ func (r *read) run(ctx context.Context) (ReadResult, ringConflict, *request.Erro
 
 		attempt := r.newAttempt(&t)
 		result, e := attempt.run(ctx)
+		var first *firstReplies
 		if attempt.digestMismatch {
+			first = &firstReplies{attempt.tally, attempt.results}
 			var retry bool
 			result, retry, e = r.c.joinReadRepair(ctx, &attempt)
 			if retry {
@@ -107,6 +110,7 @@ func (r *read) run(ctx context.Context) (ReadResult, ringConflict, *request.Erro
 			result, e = r.c.readThroughLeader(ctx, r.key)
 			return result, ringConflict{}, e
 		case e == nil && attempt.isValidUnderCurrentRing():
+			attempt.sampleRead(first, result.Object)
 			return result, ringConflict{}, nil
 		case e == nil: // the ring changed during the attempt, so the new owners must be asked too
 			r.c.config.Observer.Event("stale_layout", 1)

@@ -37,6 +37,9 @@ type ReadOptions struct {
 	// salvage reads a register like any other key. See ListOptions.Salvage.
 	salvage bool
 
+	// sampled marks the single read of a client, whose staleness is measured. See sample_read.go.
+	sampled bool
+
 	// region is the region that LocalQuorum refers to. "" means this node's.
 	region string
 }

@@ -296,6 +296,7 @@ func (a *readAttempt) recordReply(reply readReply) {
 	result.took = reply.took
 	result.err = reply.err
 	result.clock = reply.Time
+	result.freshness = reply.Freshness
 	a.dirty &^= 1 << i
 	if reply.Dirty && a.tally.Owners.Need > 1 {
 		a.dirty |= 1 << i

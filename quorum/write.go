@@ -55,6 +55,9 @@ func (c *Coordinator) coordinate(ctx context.Context, p *writePlan) (WriteResult
 		return WriteResult{}, w.timeoutError(api.NotApplied, err, "deadline exceeded before the write started")
 	}
 	result, e := p.protocol.coordinate(ctx, w)
+	if e == nil {
+		w.sampleWrite()
+	}
 	if !w.abandoned {
 		w.release()
 	}

@@ -50,11 +50,17 @@ func (b *backlog) oldestWriteAge() (age time.Duration, known bool) {
 	if !b.synced.After(b.started) {
 		return 0, false
 	}
-	if !b.firstMiss.IsZero() {
-		age = time.Since(b.firstMiss)
-	}
+	age = b.oldestMissAge()
 	if oldest := b.inFlight.Front(); oldest != nil {
 		age = max(age, time.Since(oldest.Value.(time.Time)))
 	}
 	return age, true
+}
+
+// oldestMissAge returns the age of the oldest failed write that no exchange has covered, or 0.
+func (b *backlog) oldestMissAge() time.Duration {
+	if b.firstMiss.IsZero() {
+		return 0
+	}
+	return time.Since(b.firstMiss)
 }

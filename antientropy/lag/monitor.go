@@ -39,14 +39,16 @@ type Monitor struct {
 	self          ring.NodeID
 	layoutChanged pacing.Signal
 
-	mu    sync.Mutex
-	peers map[ring.NodeID]*peer // the co-owners; empty in a single-region cluster
+	mu          sync.Mutex
+	peers       map[ring.NodeID]*peer // the co-owners
+	multiRegion bool                  // the peers get heartbeats
 }
 
 // peer is the replication state of one co-owner. Monitor.mu guards all fields.
 type peer struct {
 	stopHeartbeats context.CancelFunc
-	backlog        backlog   // this node's writes that the peer may lack
+	backlog        backlog // this node's writes that the peer may lack
+	acks           recentAcks
 	behindPeer     lagSample // how far this node lags behind the peer
 	peerLag        lagSample // how far the peer lags behind the other primary regions
 }
@@ -93,21 +95,21 @@ func (m *Monitor) Run(ctx context.Context) {
 	}
 }
 
-// updatePeers starts heartbeats to new co-owners, and stops those to former ones.
+// updatePeers starts to track new co-owners, and forgets former ones. It starts over when the cluster
+// gains its second region or loses it, because heartbeats start or stop.
 func (m *Monitor) updatePeers(ctx context.Context, layout *ring.Layout, heartbeats *sync.WaitGroup) {
-	var coOwners []ring.NodeID
-	if len(layout.Regions()) > 1 {
-		coOwners = m.config.CoOwners(layout)
-	}
+	coOwners := m.config.CoOwners(layout)
+	multiRegion := len(layout.Regions()) > 1
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for id, p := range m.peers {
-		if !slices.Contains(coOwners, id) {
+		if multiRegion != m.multiRegion || !slices.Contains(coOwners, id) {
 			p.stopHeartbeats()
 			delete(m.peers, id)
 		}
 	}
+	m.multiRegion = multiRegion
 	for _, id := range coOwners {
 		if m.peers[id] != nil {
 			continue
@@ -115,7 +117,9 @@ func (m *Monitor) updatePeers(ctx context.Context, layout *ring.Layout, heartbea
 		ctx, stop := context.WithCancel(ctx)
 		p := &peer{stopHeartbeats: stop, backlog: backlog{started: time.Now()}}
 		m.peers[id] = p
-		heartbeats.Go(func() { m.sendHeartbeats(ctx, id, p) })
+		if multiRegion {
+			heartbeats.Go(func() { m.sendHeartbeats(ctx, id, p) })
+		}
 	}
 }
 
@@ -184,7 +188,7 @@ func (m *Monitor) Handle(from ring.NodeID, payload []byte) ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var resp response
-	if p := m.peers[from]; p != nil && layout != nil {
+	if p := m.peers[from]; p != nil && layout != nil && m.multiRegion {
 		resp.backlogAge, resp.backlogKnown = p.backlog.oldestWriteAge()
 		resp.lag, resp.lagKnown = m.ownLag(layout)
 	}
@@ -210,6 +214,38 @@ func (m *Monitor) TrackWrite(to ring.NodeID) (done func(error)) {
 			p.backlog.recordMissedWrite(sent)
 		}
 	}
+}
+
+// RecordWrite records the result of a write to a node in any region. err is nil if the node has
+// acknowledged it.
+func (m *Monitor) RecordWrite(to ring.NodeID, sent time.Time, err error) {
+	now := time.Now()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	p := m.peers[to]
+	switch {
+	case p == nil:
+	case err != nil:
+		p.backlog.recordMissedWrite(sent)
+	default:
+		p.acks.record(now, now.Sub(sent))
+	}
+}
+
+// NodeLags returns how far each co-owner lags behind the writes of this node: the age of the oldest
+// write that it has missed, or else the longest that a write took to reach it within the window, which
+// is at most MaxWindow. Nodes that have been sent no write are omitted.
+func (m *Monitor) NodeLags(window time.Duration) map[ring.NodeID]time.Duration {
+	now := time.Now()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	lags := map[ring.NodeID]time.Duration{}
+	for id, p := range m.peers {
+		if lag := max(p.backlog.oldestMissAge(), p.acks.longestDelay(now, window)); lag > 0 {
+			lags[id] = lag
+		}
+	}
+	return lags
 }
 
 // RecordExchange records a complete anti-entropy exchange with a node. The node now has everything

@@ -42,14 +42,14 @@ var allowedImports = map[string][]string{
 	"httpapi/ops":         {"api", "quorum/request", "ring", "httpapi/auth", "httpapi/call", "httpapi/kv", "httpapi/problem", "httpapi/verdict"},
 	"httpapi/problem":     {"api", "quorum/request"},
 	"httpapi/quota":       {"quorum/request", "internal/budget", "httpapi/watch"},
-	"node":                {"api", "storage/vclock", "ring", "quorum", "quorum/request", "quorum/bucket", "quorum/replica", "quorum/peer", "quorum/message", "storage", "gossip", "httpapi/history", "httpapi", "httpapi/kv", "httpapi/metrics", "httpapi/ops", "httpapi/port", "antientropy", "ring/paxos", "ring/topology", "httpapi/watch", "httpapi/auth", "internal/budget", "internal/pacing", "internal/secret"},
+	"node":                {"api", "storage/vclock", "ring", "quorum", "quorum/request", "quorum/bucket", "quorum/replica", "quorum/staleness", "quorum/peer", "quorum/message", "storage", "gossip", "httpapi/history", "httpapi", "httpapi/kv", "httpapi/metrics", "httpapi/ops", "httpapi/port", "antientropy", "ring/paxos", "ring/topology", "httpapi/watch", "httpapi/auth", "internal/budget", "internal/pacing", "internal/secret"},
 
 	"httpapi/port": nil,
 
 	"httpapi/dynamodb/sigv4": nil,
 	"quorum": {
 		"api", "storage/vclock", "ring", "storage/register", "storage/document", "quorum/health", "quorum/tally",
-		"quorum/bucket", "quorum/peer", "quorum/replica", "quorum/request", "quorum/version",
+		"quorum/bucket", "quorum/peer", "quorum/replica", "quorum/request", "quorum/staleness", "quorum/version",
 		"internal/budget", "internal/humanize", "storage/fields", "quorum/message",
 		"internal/pacing", "internal/wire",
 	},
@@ -61,6 +61,7 @@ var allowedImports = map[string][]string{
 	"quorum/version":   {"api", "storage/document", "storage/register", "storage/vclock", "quorum/request"},
 	"quorum/request":   {"api", "ring", "storage/fields", "storage/vclock", "internal/wire"},
 	"storage/document": {"storage/vclock", "internal/wire"},
+	"quorum/staleness": {"storage/vclock"},
 	"quorum/health":    {"ring", "internal/pacing"},
 	"quorum/tally":     {"storage/vclock", "storage/document", "ring"},
 
