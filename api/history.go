@@ -19,6 +19,9 @@ type NodeHistory struct {
 	Error string `json:"error,omitempty"` // why the node did not respond; Points then excludes it
 	// CatchingUp is true while the node syncs with other owners after a restart or loss of contact.
 	CatchingUp bool `json:"catching_up,omitempty"`
+	// LagMS is the longest that the node has lagged behind the writes of the responding nodes in the
+	// last ten seconds. It is 0 if they sent it none, and if only this node was requested.
+	LagMS float64 `json:"lag_ms,omitempty"`
 	// Now aggregates the last ten seconds, or is the last point of a minute. It is nil if the node
 	// has no data for that time.
 	Now *HistoryPoint `json:"now"`
@@ -52,6 +55,14 @@ type HistoryPoint struct {
 	Sent        float64 `json:"sent_bytes,omitempty"` // to other nodes
 	Syncs       float64 `json:"syncs,omitempty"`      // fsync calls
 	SyncMS      float64 `json:"sync_ms,omitempty"`    // 99th percentile of their latency
+
+	// StaleShare is the share of reads that were stale at r=one, or would have been, from 0 to 1. It is
+	// estimated from Samples reads, and unknown if there are none.
+	StaleShare float64 `json:"stale_share,omitempty"`
+	Samples    int64   `json:"samples,omitempty"`
+	// LagMS is the longest replication lag of any live node behind the writes that these nodes
+	// coordinated.
+	LagMS float64 `json:"lag_ms,omitempty"`
 
 	Keys         int64   `json:"keys,omitempty"` // counting every replica
 	DiskBytes    int64   `json:"disk_bytes,omitempty"`

@@ -6,6 +6,7 @@ import (
 
 	"github.com/go-chi/chi/v5"
 
+	"github.com/rondodb/rondo/httpapi/advice"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/httpapi/ops"
@@ -56,6 +57,7 @@ func (s *Server) routes() []route {
 		{http.MethodGet, settingsPattern, "buckets", seeBucket, call.HandleWithTimeout(s.kv.GetBucket)},
 		{http.MethodPut, settingsPattern, "bucket_put", administer, call.HandleWithTimeout(s.kv.PutBucket)},
 		{http.MethodDelete, settingsPattern, "bucket_delete", administer, call.Handle(kv.ParseDeleteBucketQuery, s.kv.DeleteBucket)},
+		{http.MethodGet, "/v1/advice", "buckets", anyUser, call.Handle(advice.ParseQuery, s.advice.Advise)},
 
 		// Users.
 		{http.MethodGet, "/v1/users", "users", administer, call.Handle(ops.ParseListUsersQuery, s.ops.ListUsers)},

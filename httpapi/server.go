@@ -14,6 +14,7 @@ import (
 
 	"github.com/go-chi/chi/v5"
 
+	"github.com/rondodb/rondo/httpapi/advice"
 	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/kv"
@@ -48,6 +49,7 @@ type Server struct {
 	env         call.Env
 	kv          *kv.Handlers
 	ops         *ops.Service
+	advice      *advice.Service
 	router      *chi.Mux
 	keyRoutes   map[string]route // by method: the routes for one key, which bypass router
 	listRoute   route            // for GET of a bucket with a trailing slash
@@ -141,6 +143,7 @@ func (s *Server) initHandlers(stopping context.Context) {
 		MaxWatchers:   config.MaxConnections / 2, // the other half remains for ordinary requests
 		TraceReplicas: config.SlowRequestThreshold > 0,
 	})
+	s.advice = &advice.Service{Node: config.Node, Resolve: config.Buckets.Resolve, AskNodes: config.History.AskForSamples}
 	s.ops = ops.New(ops.Config{
 		Node:    config.Node,
 		Ring:    config.Ring,

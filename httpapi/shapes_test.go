@@ -32,6 +32,7 @@ var shapes = []struct {
 	{api.HistoryPoint{}, "Moment"},
 	{api.NodeHistory{}, "NodeHistory"},
 	{api.History{}, "History"},
+	{api.Advice{}, "Advice"},
 	{api.Event{}, "Event"},
 	{api.Events{}, "Events"},
 	{api.Hints{}, "Hints"},

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"runtime/metrics"
 	"slices"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/gossip"
+	"github.com/rondodb/rondo/httpapi/advice"
 	"github.com/rondodb/rondo/httpapi/history"
 	"github.com/rondodb/rondo/httpapi/kv"
 	apimetrics "github.com/rondodb/rondo/httpapi/metrics"
@@ -40,6 +42,18 @@ func (n *Node) newHistory() *history.Recorder {
 		CatchingUp: func() bool {
 			in := n.currentInstance()
 			return in != nil && in.repairer.CatchingUpPartitions() > 0
+		},
+		PeerLags: func() map[string]time.Duration {
+			if in := n.currentInstance(); in != nil {
+				return in.peerLagsByID()
+			}
+			return nil
+		},
+		Samples: func(query []byte) ([]byte, error) {
+			if in := n.currentInstance(); in != nil {
+				return advice.HandleQuery(&in.samples, query)
+			}
+			return nil, errors.New("this node is reopening its store")
 		},
 		Nodes: func() []history.Node {
 			if in := n.currentInstance(); in != nil {
@@ -85,6 +99,7 @@ func (in *instance) sampleMetrics(r *history.Reading, store *storage.Stats) {
 		r[history.Received] += p.BytesIn
 		r[history.Sent] += p.BytesOut
 	}
+	in.sampleConsistency(r)
 	r[history.Syncs] = store.Syncs
 	r[history.CPU] = uint64(cpuTime().Microseconds())
 	for at, d := range map[int]apimetrics.DurationHistogram{

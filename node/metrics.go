@@ -22,7 +22,7 @@ import (
 func newMetrics() *metrics.Metrics {
 	return metrics.New(slices.Concat(
 		miscMetrics, clusterMetrics, regionMetrics, ringMetrics, peerMetrics,
-		storeMetrics, levelDBMetrics, diskMetrics, hintMetrics, repairMetrics,
+		storeMetrics, levelDBMetrics, diskMetrics, hintMetrics, repairMetrics, consistencyMetrics,
 	)...)
 }
 
@@ -39,6 +39,7 @@ func (in *instance) Metrics(send metrics.SampleFunc) {
 	in.sendClusterMetrics(send)
 	sendRingMetrics(send, in.Layout(), in.topology.LocalProgress(), in.store.NodeID())
 	in.sendPeerMetrics(send)
+	in.sendConsistencyMetrics(send)
 
 	stats := in.store.Stats()
 	sendStoreMetrics(send, stats, in.reopened)

@@ -31,6 +31,7 @@ import (
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/peer"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -76,6 +77,8 @@ type simulation struct {
 	ended      chan struct{} // closed when fault injection ends
 	began      time.Time
 	onClose    []func() // stop clients before the nodes stop
+
+	readsPerCheckCall int // applies to nodes started from now on; 0 = the default
 
 	roles  map[string]api.RegionRole // see verify.Config.Regions
 	fenced []string                  // names of the nodes that a forced failover has excluded
@@ -453,6 +456,8 @@ func (s *simulation) open(h *simHost) error {
 					*c = "" // a real fsync would slow down thousands of runs
 				case *antientropy.Config:
 					repair.apply(c)
+				case *quorum.Config:
+					c.ReadsPerCheckCall = s.readsPerCheckCall
 				case *peer.Config:
 					c.Dial = s.dialPeer(handle)
 					c.Rand = rand.New(rand.NewPCG(seed, 2))

@@ -37,3 +37,20 @@ func TestBacklog(t *testing.T) {
 		want("two writes are in flight", 3)
 	})
 }
+
+func TestRecentAcks(t *testing.T) {
+	start := time.Unix(1000, 0)
+	var acks recentAcks
+	acks.record(start, 140*time.Millisecond)
+	acks.record(start.Add(5*time.Second), 40*time.Millisecond)
+	for _, test := range []struct{ after, window, want time.Duration }{
+		{5 * time.Second, MaxWindow, 120 * time.Millisecond},
+		{5 * time.Second, time.Second, 20 * time.Millisecond},
+		{12 * time.Second, MaxWindow, 20 * time.Millisecond},
+		{time.Minute, MaxWindow, 0},
+	} {
+		if got := acks.longestDelay(start.Add(test.after), test.window); got != test.want {
+			t.Errorf("%+v: got %v", test, got)
+		}
+	}
+}

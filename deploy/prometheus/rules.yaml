@@ -109,6 +109,31 @@ groups:
             not received. Check its disks and the bandwidth between the regions.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondoreplicationlaghigh
 
+      - alert: RondoNodeLagging
+        expr: max by (name, region) (rondo_lagging_peer_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The replication lag of node {{ $labels.name }} is {{ $value | humanizeDuration }}.
+          description: >-
+            It is up, but has missed writes, so reads at r=one through it can be stale. Check its
+            disk and its network.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondonodelagging
+
+      - alert: RondoStaleReads
+        expr: >-
+          rate(rondo_staleness_stale_reads_total{kind="served"}[10m])
+          / rate(rondo_staleness_reads_total{kind="served"}[10m]) > 0.05
+          and increase(rondo_staleness_samples_total{kind="served"}[10m]) >= 100
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: About {{ $value | humanizePercentage }} of the reads at r={{ $labels.level }} through {{ $labels.instance }} are stale.
+          description: >-
+            They miss writes that were already acknowledged. Look for a node that lags in
+            "rondo status", and for the affected buckets in "rondo advise".
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondostalereads
+
       - alert: RondoNodeDown
         expr: up{job="rondo"} == 0
         for: 2m

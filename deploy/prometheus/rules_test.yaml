@@ -200,3 +200,55 @@ tests:
         eval_time: 10m
         exp_samples:
           - {labels: '{alertname="RondoMemberRemoved", severity="warning"}', value: 1}
+
+  - name: a node lags
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x30}
+      - {series: 'rondo_lagging_peer_seconds{instance="n1", peer="a3", name="n3", region="eu"}', values: 10+60x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RondoNodeLagging", severity="warning"}', value: 1}
+
+  - name: a node that was away for an hour catches up
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x30}
+      - {series: 'rondo_lagging_peer_seconds{instance="n1", peer="a3", name="n3", region="eu"}', values: _x6 3600 3660 stale}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+
+  - name: reads at r=one are stale
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x30}
+      - {series: 'rondo_staleness_samples_total{instance="n1", level="one", kind="served"}', values: 0+50x30}
+      - {series: 'rondo_staleness_reads_total{instance="n1", level="one", kind="served"}', values: 0+6400x30}
+      - {series: 'rondo_staleness_stale_reads_total{instance="n1", level="one", kind="served"}', values: 0+640x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="RondoStaleReads", severity="warning"}', value: 1}
+
+  - name: staleness that is only predicted, or has too few samples
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x30}
+      - {series: 'rondo_staleness_samples_total{instance="n1", level="one", kind="predicted"}', values: 0+6400x30}
+      - {series: 'rondo_staleness_reads_total{instance="n1", level="one", kind="predicted"}', values: 0+6400x30}
+      - {series: 'rondo_staleness_stale_reads_total{instance="n1", level="one", kind="predicted"}', values: 0+640x30}
+      - {series: 'rondo_staleness_samples_total{instance="n1", level="one", kind="served"}', values: 0+2x30}
+      - {series: 'rondo_staleness_reads_total{instance="n1", level="one", kind="served"}', values: 0+256x30}
+      - {series: 'rondo_staleness_stale_reads_total{instance="n1", level="one", kind="served"}', values: 0+128x30}
+      - {series: 'rondo_staleness_samples_total{instance="n1", level="local", kind="served"}', values: 0+50x30}
+      - {series: 'rondo_staleness_reads_total{instance="n1", level="local", kind="served"}', values: 0+6400x30}
+      - {series: 'rondo_staleness_stale_reads_total{instance="n1", level="local", kind="served"}', values: 0+64x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30m
+        exp_samples: []

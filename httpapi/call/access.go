@@ -27,6 +27,12 @@ func (c *Call) CanSeeBucket(bucket string) bool {
 	return c.User.IsAllowed(auth.Observe, "", "") || len(c.User.AllowedPrefixes(auth.Read, bucket)) > 0
 }
 
+// CanSeeBucketStatistics reports whether the user may learn the size or the traffic of a bucket. Access
+// to a prefix is not enough, because they reveal something about all keys.
+func (c *Call) CanSeeBucketStatistics(bucket string) bool {
+	return c.User.IsAllowed(auth.Observe, "", "") || c.User.IsAllowed(auth.Read, bucket, "")
+}
+
 // ForbiddenError returns the error for an action that the user may not perform. The message
 // completes the sentence "user X may not". Anonymous clients get a 401, so that they can retry with
 // credentials.

@@ -29,16 +29,19 @@ type query struct {
 	step   uint64 // resolution of the points, in seconds
 	count  uint64 // maximum number of points or events
 	span   uint64 // maximum age of the events, in seconds
+
+	samples []byte // if not empty, pass this to Config.Samples instead
 }
 
 func (q *query) Wire(c *wire.Codec) {
-	version := uint64(1)
+	version := uint64(2)
 	c.Uvarint(&version)
-	c.Check(version == 1, "unsupported version of a history query")
+	c.Check(version == 2, "unsupported version of a history query")
 	c.Bools(&q.events)
 	c.Uvarint(&q.step)
 	c.Uvarint(&q.count)
 	c.Uvarint(&q.span)
+	c.Bytes(&q.samples)
 }
 
 // response is a node's answer to a query.
@@ -47,7 +50,15 @@ type response struct {
 	points []point
 	events []byte // a JSON array of api.Event
 
-	catchingUp bool // see Config.CatchingUp; only with points
+	catchingUp bool      // see Config.CatchingUp; only with points
+	peerLags   []peerLag // see Config.PeerLags; only with points
+	samples    []byte    // from Config.Samples
+}
+
+// peerLag is how far a node lags behind the responding one.
+type peerLag struct {
+	id     string
+	micros uint64
 }
 
 func (a *response) Wire(c *wire.Codec) {
@@ -60,6 +71,11 @@ func (a *response) Wire(c *wire.Codec) {
 	})
 	c.Bytes(&a.events)
 	c.Bools(&a.catchingUp)
+	wire.List(c, &a.peerLags, 2, func(lag *peerLag) {
+		wire.Text(c, &lag.id)
+		c.Uvarint(&lag.micros)
+	})
+	c.Bytes(&a.samples)
 }
 
 var errMessage = errors.New("malformed history message")
@@ -81,6 +97,14 @@ func (r *Recorder) HandleQuery(body []byte) ([]byte, error) {
 func (r *Recorder) queryLocal(q *query) (*response, error) {
 	now := time.Now()
 	a := &response{now: uint64(now.UnixMilli())}
+	if len(q.samples) > 0 {
+		if r.Samples == nil {
+			return nil, errors.New("this node keeps no samples")
+		}
+		var err error
+		a.samples, err = r.Samples(q.samples)
+		return a, err
+	}
 	if q.events {
 		from := now.Add(-time.Duration(min(q.span, 1e9)) * time.Second)
 		var err error
@@ -88,6 +112,11 @@ func (r *Recorder) queryLocal(q *query) (*response, error) {
 		return a, err
 	}
 	a.catchingUp = r.CatchingUp != nil && r.CatchingUp()
+	if r.PeerLags != nil {
+		for id, lag := range r.PeerLags() {
+			a.peerLags = append(a.peerLags, peerLag{id: id, micros: uint64(lag.Microseconds())})
+		}
+	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -170,8 +199,10 @@ func (r *Recorder) History(ctx context.Context, node string, minutes bool, span 
 	sums := map[uint64]*Reading{}
 	nodes := map[uint64]int{}
 	q := &query{step: step, count: max(count, latestSeconds) + settleSeconds}
-	for _, a := range r.queryNodes(ctx, node, q) {
-		n := api.NodeHistory{Node: a.name, ID: a.id}
+	responses := r.queryNodes(ctx, node, q)
+	lags := longestLags(responses)
+	for _, a := range responses {
+		n := api.NodeHistory{Node: a.name, ID: a.id, LagMS: float64(lags[a.id]) / 1000}
 		if a.err != nil {
 			n.Error = a.err.Error()
 			out.Nodes = append(out.Nodes, n)
@@ -203,6 +234,35 @@ func (r *Recorder) History(ctx context.Context, node string, minutes bool, span 
 		out.Points = append(out.Points, sums[at].toHistoryPoint(time.Unix(int64(at), 0).UTC(), nodes[at], float64(step)))
 	}
 	return out
+}
+
+// longestLags returns the longest lag that any response reports for each node, in microseconds by ID.
+func longestLags(responses []nodeResponse) map[string]uint64 {
+	lags := map[string]uint64{}
+	for _, a := range responses {
+		if a.err != nil {
+			continue
+		}
+		for _, lag := range a.peerLags {
+			lags[lag.id] = max(lags[lag.id], lag.micros)
+		}
+	}
+	return lags
+}
+
+// AskForSamples passes a query, which must not be empty, to Config.Samples on all nodes. It returns the
+// responses, and for each node that gave none the reason, both by node name.
+func (r *Recorder) AskForSamples(ctx context.Context, encoded []byte) (responses map[string][]byte, silent map[string]string) {
+	responses = map[string][]byte{}
+	silent = map[string]string{}
+	for _, a := range r.queryNodes(ctx, "", &query{samples: encoded}) {
+		if a.err != nil {
+			silent[a.name] = a.err.Error()
+			continue
+		}
+		responses[a.name] = a.samples
+	}
+	return responses, silent
 }
 
 // clockSkew returns by how many seconds the responding node's clock is ahead of the local clock.

@@ -22,7 +22,10 @@ const (
 	Received  // bytes
 	Sent      // bytes
 	Syncs
-	CPU // microseconds
+	CPU              // microseconds
+	StalenessSamples // of reads at r=one
+	SampledReads     // that the samples stand for
+	StaleReads       // of SampledReads
 
 	firstGauge
 )
@@ -38,6 +41,7 @@ const (
 	Memory   // bytes
 	DiskUsed // thousandths of the volume; of several nodes or moments, the highest counts
 	FullDisks
+	Lag // microseconds; the highest counts
 
 	firstHistogram
 )
@@ -80,6 +84,9 @@ func (r *Reading) SetHistogram(histogram int, upper []time.Duration, counts []ui
 // isCounter reports whether a metric is cumulative: a counter or a histogram bucket.
 func isCounter(metric int) bool { return metric < firstGauge || metric >= firstHistogram }
 
+// isPeak reports whether the highest value of a gauge counts, among several nodes or moments.
+func isPeak(metric int) bool { return metric == DiskUsed || metric == Lag }
+
 // deltaSince returns the increase of each counter since an earlier sample, and the current gauges. A
 // counter that was reset in between shows no increase.
 func (r *Reading) deltaSince(earlier *Reading) Reading {
@@ -98,7 +105,7 @@ func (r *Reading) addNextInterval(next *Reading) {
 		switch {
 		case isCounter(i):
 			r[i] += v
-		case i == DiskUsed:
+		case isPeak(i):
 			r[i] = max(r[i], v)
 		default:
 			r[i] = v
@@ -109,7 +116,7 @@ func (r *Reading) addNextInterval(next *Reading) {
 // addOtherNode adds the same interval of another node.
 func (r *Reading) addOtherNode(other *Reading) {
 	for i, v := range other {
-		if i == DiskUsed {
+		if isPeak(i) {
 			r[i] = max(r[i], v)
 		} else {
 			r[i] += v
@@ -185,6 +192,9 @@ func (r *Reading) toHistoryPoint(at time.Time, nodes int, seconds float64) api.H
 		Sent:         rate(Sent),
 		Syncs:        rate(Syncs),
 		SyncMS:       r.quantile(SyncTimes, .99),
+		StaleShare:   min(float64(r[StaleReads])/float64(max(r[SampledReads], 1)), 1),
+		Samples:      int64(r[StalenessSamples]),
+		LagMS:        float64(r[Lag]) / 1000,
 		Keys:         int64(r[Keys]),
 		DiskBytes:    int64(r[DiskBytes]),
 		DiskUsed:     float64(r[DiskUsed]) / 1000,

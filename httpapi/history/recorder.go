@@ -8,7 +8,7 @@
 //
 // Invariants:
 //
-//   - Memory and disk use are bounded: 1.2 MB of samples, and 1,000 events.
+//   - Memory and disk use are bounded: 1.3 MB of samples, and 1,000 events.
 //   - No client request waits for the recorder, and a node keeps running if its event log cannot be
 //     read or written.
 //   - Unknown data is omitted, never reported as 0.
@@ -37,6 +37,13 @@ type Config struct {
 	// CatchingUp reports whether the node is catching up after an absence. It is called for each query
 	// instead of being sampled, so that the health summary is never out of date. It may be nil.
 	CatchingUp func() bool
+
+	// PeerLags returns, by node ID, how far other nodes have recently lagged behind the writes of this
+	// one. It is called for each query, and may be nil.
+	PeerLags func() map[string]time.Duration
+
+	// Samples answers a query of [Recorder.AskForSamples]. It may be nil if no node sends any.
+	Samples func(query []byte) ([]byte, error)
 
 	// Nodes lists the other nodes.
 	Nodes func() []Node

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/httpapi/call"
 )
 
@@ -38,7 +37,7 @@ func (h *Handlers) ListBuckets(c *call.Call) error {
 		}
 	}
 	slices.Sort(withoutSettings)
-	maps.DeleteFunc(sizes, func(name string, _ api.BucketSize) bool { return !canSeeBucketSize(c.User, name) })
+	maps.DeleteFunc(sizes, func(name string, _ api.BucketSize) bool { return !c.CanSeeBucketStatistics(name) })
 
 	return c.Response.SendJSON(http.StatusOK, api.Buckets{
 		Buckets:         configured,
@@ -46,12 +45,6 @@ func (h *Handlers) ListBuckets(c *call.Call) error {
 		Partial:         !complete,
 		WithoutSettings: slices.Compact(withoutSettings),
 	})
-}
-
-// canSeeBucketSize reports whether a user may learn the size of a bucket. Access to a prefix is not
-// enough, because the size reveals something about all keys.
-func canSeeBucketSize(user *auth.User, bucket string) bool {
-	return user.IsAllowed(auth.Observe, "", "") || user.IsAllowed(auth.Read, bucket, "")
 }
 
 // GetBucket serves GET /v1/buckets/{bucket}: the bucket's settings, or the defaults if it has none.

@@ -18,6 +18,7 @@ type Section string
 const (
 	Requests    Section = "HTTP requests"
 	Quorums     Section = "Quorums, conflicts and read repair"
+	Consistency Section = "Staleness and replication lag"
 	AntiEntropy Section = "Anti-entropy and scrubbing"
 	Hints       Section = "Hinted handoff and sloppy quorums"
 	Tombstones  Section = "Tombstones"

@@ -88,3 +88,15 @@ func AndList(names []string) string {
 	}
 	return strings.Join(names[:len(names)-1], ", ") + " and " + names[len(names)-1]
 }
+
+// Percent formats a share from 0 to 1 with about two digits: 35 %, 2.5 %, 0.04 %.
+func Percent(share float64) string {
+	percent := 100 * share
+	switch {
+	case percent == 0 || percent >= 9.95:
+		return fmt.Sprintf("%.0f %%", percent)
+	case percent < 0.001:
+		return "0.001 %"
+	}
+	return strconv.FormatFloat(percent, 'g', 2, 64) + " %"
+}

@@ -1,6 +1,7 @@
 package staleness
 
 import (
+	"math"
 	"time"
 
 	"github.com/rondodb/rondo/storage/vclock"
@@ -30,13 +31,11 @@ func Compare(seen, latest vclock.Object, began uint64, unsynced bool) Verdict {
 
 	var age time.Duration
 	missing := 0
-	explained := seen.Clock
 	for _, version := range latest.Siblings {
 		if seen.Clock.Contains(version.Dot) {
 			continue
 		}
 		missing++
-		explained = explained.With(version.Dot)
 		if version.Time < began {
 			age = max(age, time.Duration(began-version.Time))
 		}
@@ -45,14 +44,43 @@ func Compare(seen, latest vclock.Object, began uint64, unsynced bool) Verdict {
 		return Verdict{}
 	}
 
-	// A frequently written key always has a write in progress. It is stale if it also lacks a version
-	// that has been replaced already.
-	missedReplacedVersion := !seen.Empty() && !explained.Covers(latest.Clock)
+	// A frequently written key always has a write in progress, which hides the versions before it.
 	missedFinishedWrite := age > 0 && !unsynced
-	if !missedReplacedVersion && !missedFinishedWrite {
+	if !missedFinishedWrite && !missedReplacedVersion(seen, latest, missing, began) {
 		return Verdict{}
 	}
 	return Verdict{Stale: true, Age: age}
+}
+
+// missedReplacedVersion reports whether seen probably lacks a version that was written before began, and
+// has been replaced since. missing is the number of siblings of latest that it lacks.
+//
+// Clocks tell how many such versions there were, but not when. They are taken to be spread at random
+// between the newest versions of the two objects.
+func missedReplacedVersion(seen, latest vclock.Object, missing int, began uint64) bool {
+	replaced := -float64(missing)
+	latest.Clock.Dots(func(dot vclock.Dot, contiguous bool) bool {
+		switch {
+		case seen.Clock.Contains(dot):
+		case contiguous:
+			replaced += float64(dot.Counter - min(dot.Counter, seen.Clock.NextCounter(dot.Actor)) + 1)
+		default:
+			replaced++
+		}
+		return true
+	})
+
+	from := seen.MaxTime()
+	to := latest.MaxTime()
+	switch {
+	case replaced < 1 || seen.Empty() || began <= from:
+		return false
+	case to <= began:
+		return true
+	}
+	shareAfterRead := float64(to-began) / float64(to-from)
+	allAfterRead := math.Pow(shareAfterRead, replaced)
+	return allAfterRead < 0.5
 }
 
 func hasValue(object vclock.Object, now uint64) bool {

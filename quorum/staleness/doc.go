@@ -9,6 +9,6 @@
 //
 // Invariants:
 //
-//   - Memory is bounded: at most 2 × (MaxBuckets + 1) Stats of under 4 KiB each.
+//   - Memory is bounded: at most 2 × MaxBuckets Stats of under 4 KiB each.
 //   - The package starts no goroutines and performs no I/O.
 package staleness

@@ -35,6 +35,17 @@ func MetricsHistory(ctx context.Context, c *client.Client, span time.Duration) (
 	return do[api.History](ctx, c, request, nil)
 }
 
+// Advice returns what weaker consistency levels would save and risk in a bucket.
+func Advice(ctx context.Context, c *client.Client, bucket string) (*api.Advice, error) {
+	request := client.Request{Path: "/v1/advice", Query: url.Values{"bucket": {bucket}}}
+	return do[api.Advice](ctx, c, request, nil)
+}
+
+// AdviceForBusiestBuckets is like Advice, for the busiest buckets that the user may see.
+func AdviceForBusiestBuckets(ctx context.Context, c *client.Client) (*api.Advice, error) {
+	return get[api.Advice](ctx, c, "/v1/advice")
+}
+
 // Events returns up to limit events of the most recent span of time, newest first. A span of 0
 // means all stored events.
 func Events(ctx context.Context, c *client.Client, span time.Duration, limit int) (*api.Events, error) {

@@ -91,6 +91,7 @@ func commandGroups(s *shell.Session) []commandGroup {
 			commands: []*cobra.Command{
 				newStatusCommand(s),
 				newEventsCommand(s),
+				newAdviseCommand(s),
 				newHealthCommand(s),
 				newSafeToStopCommand(s),
 				newReadOnlyCommand(s),

@@ -30,6 +30,10 @@ replicas; how many have not been in sync since it started; how many are
 recovering from data loss and do not count in read quorums; and its pending
 hints and tombstones. --partitions shows the sync status of each partition.
 
+While there are requests, a third table shows for each node and region how far
+it has lagged behind writes in the last ten seconds, and which share of the
+reads through it were stale at r=one, or would have been. See "rondo advise".
+
 With --watch, the output is updated until Ctrl-C. A terminal is updated in place
 and also shows client traffic and recent events. Other outputs get a new line
 whenever the summary changes.
@@ -121,6 +125,8 @@ type clusterStatus struct {
 	Nodes    []shell.NodeResponse[*api.Node] `json:"nodes"`
 	ReadOnly string                          `json:"read_only,omitempty"` // reason for read-only mode
 
+	Consistency []consistency `json:"consistency,omitempty"` // lag and staleness, by node and region
+
 	perPartition   bool         // --partitions: Nodes include their Merkle trees
 	partitionCount int          // number of partitions in the ring
 	history        *api.History // metrics of the last few seconds; never nil
@@ -150,6 +156,7 @@ func fetchStatus(ctx context.Context, s *shell.Session, c *client.Client, perPar
 		Phase:          currentRing.Phase,
 		Change:         currentRing.Change,
 		Cluster:        cluster,
+		Consistency:    summarizeConsistency(cluster, history),
 		perPartition:   perPartition,
 		partitionCount: len(currentRing.Partitions),
 		history:        history,
@@ -243,7 +250,7 @@ func (status *clusterStatus) text() string {
 	if len(cluster.Regions) > 1 {
 		text += ring.RegionTable(cluster.Regions) + "\n"
 	}
-	return text + status.membersText() + "\n" + repairStatusText(status.Nodes)
+	return text + status.membersText() + "\n" + repairStatusText(status.Nodes) + consistencyText(status.Consistency)
 }
 
 // membersText returns a table of the nodes. It has a region column if the nodes are in different

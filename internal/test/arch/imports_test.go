@@ -35,14 +35,15 @@ var allowedImports = map[string][]string{
 	"httpapi/history":     {"api", "internal/wire", "internal/humanize"},
 	"httpapi/web":         nil,
 	"httpapi/watch":       {"quorum/peer", "ring", "internal/pacing", "internal/wire"},
-	"httpapi":             {"api", "quorum/request", "ring", "internal/budget", "internal/pacing", "internal/pipeline", "httpapi/auth", "httpapi/call", "httpapi/kv", "httpapi/metrics", "httpapi/ops", "httpapi/port", "httpapi/problem", "httpapi/quota", "httpapi/watch", "httpapi/web"},
+	"httpapi":             {"api", "quorum/request", "ring", "internal/budget", "internal/pacing", "internal/pipeline", "httpapi/advice", "httpapi/auth", "httpapi/call", "httpapi/kv", "httpapi/metrics", "httpapi/ops", "httpapi/port", "httpapi/problem", "httpapi/quota", "httpapi/watch", "httpapi/web"},
+	"httpapi/advice":      {"api", "quorum/request", "quorum/staleness", "ring", "internal/humanize", "httpapi/auth", "httpapi/call"},
 	"httpapi/call":        {"api", "quorum/request", "ring", "ring/topology", "storage/vclock", "internal/budget", "internal/buffers", "httpapi/auth", "httpapi/port", "httpapi/problem", "httpapi/quota"},
 	"httpapi/kv":          {"api", "quorum", "quorum/request", "ring", "storage/fields", "storage/register", "storage/vclock", "internal/budget", "internal/pacing", "httpapi/auth", "httpapi/call", "httpapi/problem", "httpapi/quota", "httpapi/watch"},
 	"httpapi/metrics":     {"quorum", "api", "ring"},
 	"httpapi/ops":         {"api", "quorum/request", "ring", "httpapi/auth", "httpapi/call", "httpapi/kv", "httpapi/problem", "httpapi/verdict"},
 	"httpapi/problem":     {"api", "quorum/request"},
 	"httpapi/quota":       {"quorum/request", "internal/budget", "httpapi/watch"},
-	"node":                {"api", "storage/vclock", "ring", "quorum", "quorum/request", "quorum/bucket", "quorum/replica", "quorum/staleness", "quorum/peer", "quorum/message", "storage", "gossip", "httpapi/history", "httpapi", "httpapi/kv", "httpapi/metrics", "httpapi/ops", "httpapi/port", "antientropy", "ring/paxos", "ring/topology", "httpapi/watch", "httpapi/auth", "internal/budget", "internal/pacing", "internal/secret"},
+	"node":                {"api", "storage/vclock", "ring", "quorum", "quorum/request", "quorum/bucket", "quorum/replica", "quorum/staleness", "quorum/peer", "quorum/message", "storage", "gossip", "httpapi/history", "httpapi", "httpapi/kv", "httpapi/metrics", "httpapi/ops", "httpapi/port", "httpapi/advice", "antientropy", "antientropy/lag", "ring/paxos", "ring/topology", "httpapi/watch", "httpapi/auth", "internal/budget", "internal/pacing", "internal/secret"},
 
 	"httpapi/port": nil,
 

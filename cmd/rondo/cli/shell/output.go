@@ -129,6 +129,7 @@ var (
 	Duration = humanize.Duration
 	Seconds  = humanize.Seconds
 	Ago      = humanize.Ago
+	Percent  = humanize.Percent
 	AndList  = humanize.AndList
 )
 

@@ -1,0 +1,93 @@
+package cli
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+)
+
+// The advice rests on real requests, and each command that it prints puts its choice into use.
+func TestAdvise(t *testing.T) {
+	t.Parallel()
+	f := &fake{url: cluster(t)}
+	run := func(args ...string) string {
+		t.Helper()
+		stdout, stderr, code := rondo(t, f, "", args...)
+		if code != 0 {
+			t.Fatalf("%v: exit %d: %s", args, code, stderr)
+		}
+		return stdout
+	}
+	choices := func() []api.Choice {
+		t.Helper()
+		var advice api.Advice
+		if err := json.Unmarshal([]byte(run("advise", "carts", "-o", "json")), &advice); err != nil {
+			t.Fatal(err)
+		}
+		return advice.Buckets[0].Choices
+	}
+
+	if text := run("advise"); !strings.HasPrefix(text, "No samples") {
+		t.Errorf("without requests:\n%s", text)
+	}
+	run("put", "carts", "alice", "1", "--w", "all")
+	c, err := client.New(client.Config{Nodes: []string{f.url}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	for range 500 {
+		if _, err := c.Get(t.Context(), "carts", "alice"); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	text := run("advise", "carts")
+	t.Log("\n" + text)
+	for _, want := range []string{"None of 500 reads would have been stale", "The cluster has one region", "1 (too few)", "blocks the automatic removal"} {
+		if !strings.Contains(text, want) {
+			t.Errorf("the advice lacks %q", want)
+		}
+	}
+	if overview := run("advise"); !strings.HasSuffix(overview, "rondo advise carts\n") {
+		t.Errorf("the overview:\n%s", overview)
+	}
+
+	_, commands, _ := strings.Cut(text, "the bucket's default:\n")
+	for command := range strings.Lines(commands) {
+		run(strings.Fields(command)[1:]...)
+	}
+	for _, choice := range choices() {
+		if choice.State != api.ChoiceNotApplicable && (!choice.InUse || choice.Command != "") {
+			t.Errorf("after running the commands: %+v", choice)
+		}
+	}
+}
+
+func TestStatusShowsLagAndStaleness(t *testing.T) {
+	cluster := &api.Cluster{
+		Regions: []api.Region{{Name: "eu"}, {Name: "us"}},
+		Members: []api.Member{{Name: "n1", ID: "1", Region: "eu"}, {Name: "n2", ID: "2", Region: "eu"}, {Name: "n3", ID: "3", Region: "us"}, {Name: "idle", ID: "4", Region: "us"}},
+	}
+	history := &api.History{Nodes: []api.NodeHistory{
+		{ID: "1", LagMS: 0.5, Now: &api.HistoryPoint{Reads: 300, Samples: 3000}},
+		{ID: "2", LagMS: 20, Now: &api.HistoryPoint{Reads: 100, Samples: 8, StaleShare: 0.25}},
+		{ID: "3", LagMS: 61_000, Error: "it is down"},
+		{ID: "4", Now: &api.HistoryPoint{}},
+	}}
+	const want = `
+LAST 10 SECONDS  REPLICATION LAG  STALE AT R=ONE
+n1               500µs            about 0 % of 3,000 samples
+n2               20ms             about 25 % of 8 samples
+n3               1m1s             -
+region eu        20ms             about 6.2 % of 3,008 samples
+region us        1m1s             -
+`
+	if got := shell.AlignAndWrap(consistencyText(summarizeConsistency(cluster, history)), 0); got != want {
+		t.Errorf("got:%s\nwant:%s", got, want)
+	}
+}

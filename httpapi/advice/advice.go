@@ -1,0 +1,122 @@
+// Package advice serves GET /v1/advice. It collects the samples of all nodes (gather.go), and turns
+// them into what each weaker consistency level would save and risk (choices.go). See
+// docs/design/advice.md.
+//
+// Invariants:
+//
+//   - A figure is given only together with its number of samples, and only if there are enough.
+//   - A user learns nothing about a bucket unless they may read all of it, or observe the cluster.
+package advice
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/internal/humanize"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/quorum/staleness"
+	"github.com/rondodb/rondo/ring"
+)
+
+// maxBuckets is the number of buckets in a response, if the request names none.
+const maxBuckets = 10
+
+// Service serves advice. It is safe for concurrent use. All fields are required.
+type Service struct {
+	Node call.Node
+
+	// Resolve returns the ID of a bucket's current generation, and its settings.
+	Resolve func(name string) (id string, settings request.Bucket)
+
+	// AskNodes passes a query to HandleQuery on every node. It returns the responses, and for each node
+	// that gave none the reason, both by node name.
+	AskNodes func(ctx context.Context, query []byte) (responses map[string][]byte, silent map[string]string)
+}
+
+// Query holds the parameters of Service.Advise.
+type Query struct {
+	bucket string // "" means the busiest buckets
+}
+
+// ParseQuery parses the parameters of Service.Advise.
+func ParseQuery(c *call.Call) Query {
+	bucket, present := c.Query.Lookup("bucket")
+	if !present {
+		return Query{}
+	}
+	if err := call.CheckBucketName(bucket); err != nil {
+		c.Query.RecordError(err)
+	}
+	return Query{bucket: bucket}
+}
+
+// Advise responds with the advice for one bucket, or for the busiest ones.
+func (s *Service) Advise(c *call.Call, query Query) error {
+	if query.bucket != "" && !c.CanSeeBucketStatistics(query.bucket) {
+		return c.ForbiddenError("see the advice for bucket %s: that requires permission to read all of it, or to observe the cluster", query.bucket)
+	}
+	layout := s.Node.Layout()
+	if layout == nil {
+		return call.NotReadyError(s.Node)
+	}
+
+	ctx := c.Request.Context()
+	g := gatherer{askNodes: s.AskNodes, silent: map[string]string{}}
+	names := []string{query.bucket}
+	if query.bucket == "" {
+		names = s.busiestFirst(g.activity(ctx), c.CanSeeBucketStatistics)
+	}
+	advice := api.Advice{WindowS: int(staleness.Window.Seconds()), Buckets: []api.BucketAdvice{}}
+	advice.MoreBuckets = max(len(names)-maxBuckets, 0)
+	names = names[:len(names)-advice.MoreBuckets]
+
+	ids := make([]string, len(names))
+	settings := make([]request.Bucket, len(names))
+	for i, name := range names {
+		ids[i], settings[i] = s.Resolve(name)
+	}
+	for i, stats := range g.stats(ctx, ids) {
+		b := bucket{name: names[i], settings: settings[i], regions: layout.Regions(), stats: stats}
+		advice.Buckets = append(advice.Buckets, b.advise())
+	}
+
+	describeGaps(&advice, &g, c.User.IsAllowed(auth.Observe, "", ""))
+	return c.Response.SendJSON(http.StatusOK, advice)
+}
+
+// busiestFirst returns the names of the visible buckets, given the requests by bucket ID. It omits
+// generations that were dropped.
+func (s *Service) busiestFirst(requests map[string]uint64, isVisible func(name string) bool) (names []string) {
+	ids := slices.SortedFunc(maps.Keys(requests), func(a, b string) int {
+		return cmp.Or(cmp.Compare(requests[b], requests[a]), cmp.Compare(a, b))
+	})
+	for _, id := range ids {
+		name := ring.BucketName(id)
+		if current, _ := s.Resolve(name); id == current && isVisible(name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// describeGaps says which samples are missing. Only an observer of the cluster learns the details.
+func describeGaps(advice *api.Advice, g *gatherer, isObserver bool) {
+	if len(g.silent) > 0 {
+		nodes := humanize.Plural(len(g.silent), "node")
+		if isObserver {
+			nodes = humanize.AndList(slices.Sorted(maps.Keys(g.silent)))
+			advice.Silent = g.silent
+		}
+		advice.Notes = append(advice.Notes, fmt.Sprintf("The samples of %s are missing: no response. Requests through a node that has problems are often the stalest.", nodes))
+	}
+	if g.full {
+		advice.Notes = append(advice.Notes, fmt.Sprintf("A node samples at most %d buckets at a time, so rarely used buckets may have no samples.", staleness.MaxBuckets))
+	}
+}

@@ -1,0 +1,263 @@
+package advice
+
+import (
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/humanize"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/quorum/staleness"
+	"github.com/rondodb/rondo/ring"
+)
+
+const (
+	// minReadSamples is the number of reads from which a share is given. If none of them is stale, the
+	// true share is below 0.6 % with a confidence of 95 %.
+	minReadSamples = 500
+
+	// minLatencySamples is the number of requests from which a median is given.
+	minLatencySamples = 100
+)
+
+// blocksAutoRemoval is a consequence of default levels that leave a write on fewer disks than a quorum.
+const blocksAutoRemoval = "As a default, it blocks the automatic removal of dead nodes, because one may hold the only copy of a write."
+
+// bucket holds everything that the advice for one bucket depends on.
+type bucket struct {
+	name     string
+	settings request.Bucket
+	regions  []ring.Region
+	stats    staleness.Stats
+}
+
+func (b *bucket) advise() api.BucketAdvice {
+	return api.BucketAdvice{
+		Bucket: b.name,
+		R:      api.Level(b.settings.R.String()),
+		W:      api.Level(b.settings.W.String()),
+		DW:     api.Level(b.settings.DW.String()),
+		Choices: []api.Choice{
+			b.choice("r=one", b.readOne),
+			b.choice("local", b.local),
+			b.choice("w=one", b.writeOne),
+			b.choice("dw=0", b.writeUnsynced),
+		},
+	}
+}
+
+// choice completes what describe returns.
+func (b *bucket) choice(name string, describe func() api.Choice) api.Choice {
+	choice := notApplicable("A linearizable bucket always uses a majority.")
+	if !b.settings.Linearizable {
+		choice = describe()
+	}
+	choice.Choice = name
+	if choice.InUse {
+		choice.Command = ""
+	}
+	return choice
+}
+
+func notApplicable(reason string) api.Choice {
+	return api.Choice{State: api.ChoiceNotApplicable, Summary: reason}
+}
+
+func (b *bucket) command(flags ...string) string {
+	if strings.HasPrefix(b.name, "-") {
+		return "rondo buckets set " + strings.Join(flags, " ") + " -- " + b.name
+	}
+	return "rondo buckets set " + b.name + " " + strings.Join(flags, " ")
+}
+
+func (b *bucket) readOne() api.Choice {
+	if b.readTolerance(1) == 0 {
+		return notApplicable("Each key has only one replica.")
+	}
+	choice := measuredReads(&b.stats.Reads[staleness.ReadOne])
+	choice.InUse = b.settings.R == 1
+	choice.ToleratedFailures = new(b.readTolerance(1))
+	choice.ToleratedNow = new(b.readTolerance(b.settings.R))
+	choice.Consequences = []string{"A client may not see its own write, unless it sends the context of its session."}
+	choice.Command = b.command("--r one")
+	return choice
+}
+
+func (b *bucket) local() api.Choice {
+	if len(b.regions) < 2 {
+		return notApplicable("The cluster has one region, so local is the same as quorum.")
+	}
+	choice := measuredReads(&b.stats.Reads[staleness.ReadLocal])
+	if savings := &b.stats.WriteSavings[staleness.WriteLocal]; savings.Count() >= minLatencySamples {
+		saving := savings.Quantile(0.5)
+		choice.WriteSavingMS = milliseconds(saving)
+		choice.Summary += fmt.Sprintf(" Writes save about %s, measured on %s.", approximate(saving), humanize.Plural(savings.Count(), "write"))
+	}
+
+	// Levels that are already weaker than local stay as they are.
+	after := b.settings
+	var flags []string
+	if spansRegions(after.R) {
+		after.R = request.LocalQuorum
+		flags = append(flags, "--r local")
+	}
+	if spansRegions(after.W) {
+		after.W = request.LocalQuorum
+		flags = append(flags, "--w local")
+		if spansRegions(after.DW) {
+			flags = append(flags, "--dw local")
+		}
+	}
+	choice.InUse = len(flags) == 0
+	choice.ToleratedFailures = new(min(b.readTolerance(after.R), b.writeTolerance(after.W)))
+	choice.ToleratedNow = new(min(b.readTolerance(b.settings.R), b.writeTolerance(b.settings.W)))
+	choice.Consequences = []string{
+		"Each primary region keeps working when it is cut off, but a region that is lost takes its latest writes with it.",
+		"The share of stale reads applies to the writes as they were made. Once writes are local too, other regions miss them for as long as the replication lag.",
+	}
+	choice.Command = b.command(flags...)
+	return choice
+}
+
+func spansRegions(level request.Level) bool {
+	return level == request.Quorum || level == request.EachQuorum || level == request.All
+}
+
+func (b *bucket) writeOne() api.Choice {
+	if b.writeTolerance(1) == 0 {
+		return notApplicable("Each key has only one replica that accepts writes.")
+	}
+	choice := measuredWrites(&b.stats.WriteSavings[staleness.WriteOne], b.settings.W == 1, "on one node only")
+	choice.ToleratedFailures = new(b.writeTolerance(1))
+	choice.ToleratedNow = new(b.writeTolerance(b.settings.W))
+	choice.Consequences = []string{
+		"The failure of a single node can lose an acknowledged write.",
+		"Even quorum reads can then be stale. How often is known only after trying.",
+	}
+	if b.settings.N > 1 {
+		choice.Consequences = append(choice.Consequences, blocksAutoRemoval)
+	}
+	choice.Command = b.command("--w one")
+	return choice
+}
+
+func (b *bucket) writeUnsynced() api.Choice {
+	choice := measuredWrites(&b.stats.WriteSavings[staleness.WriteUnsynced], b.settings.DW == request.None, "on no disk")
+	choice.ToleratedFailures = new(b.writeTolerance(b.settings.W))
+	choice.ToleratedNow = choice.ToleratedFailures
+	choice.Consequences = []string{"A power failure of the replicas that acknowledged a write can lose it, until they next sync their disks."}
+	if b.settings.N > 1 {
+		choice.Consequences = append(choice.Consequences, blocksAutoRemoval)
+	}
+	choice.Command = b.command("--dw 0")
+	return choice
+}
+
+// measuredReads returns the figures of a read level.
+func measuredReads(stats *staleness.ReadStats) api.Choice {
+	choice := api.Choice{Samples: int64(stats.Samples()), SamplesNeeded: minReadSamples}
+	if choice.Samples < choice.SamplesNeeded {
+		return tooFewSamples(choice, "reads")
+	}
+	choice.State = api.ChoiceMeasured
+
+	if stats.Saving.Count() > 0 {
+		saving := stats.Saving.Quantile(0.5)
+		choice.ReadSavingMS = milliseconds(saving)
+		choice.Summary = fmt.Sprintf("Reads save about %s. ", approximate(saving))
+	}
+	share := float64(stats.Stale) / float64(stats.Reads)
+	choice.StaleShare = &share
+	reads := humanize.Plural(choice.Samples, "read")
+	if stats.Stale == 0 {
+		choice.Summary += fmt.Sprintf("None of %s would have been stale.", reads)
+		return choice
+	}
+
+	choice.Summary += fmt.Sprintf("About %s of %s would have been stale", humanize.Percent(share), reads)
+	if stats.Age.Count() > 0 {
+		median := stats.Age.Quantile(0.5)
+		p99 := stats.Age.Quantile(0.99)
+		choice.StaleMS = milliseconds(median)
+		choice.StaleP99MS = milliseconds(p99)
+		choice.Summary += fmt.Sprintf(", typically by %s, and by up to %s (p99)", approximate(median), approximate(p99))
+	}
+	choice.Summary += "."
+	return choice
+}
+
+// measuredWrites returns the figures of a write level. Loss has no rate, so they say for how long a
+// write is exposed to it instead, which is the time saved.
+func measuredWrites(savings *staleness.Histogram, inUse bool, exposure string) api.Choice {
+	choice := api.Choice{InUse: inUse, Samples: int64(savings.Count()), SamplesNeeded: minLatencySamples}
+	if choice.Samples < choice.SamplesNeeded {
+		choice = tooFewSamples(choice, "writes")
+		if inUse {
+			choice.Summary += " Only writes at a stronger level show what this one saves."
+		}
+		return choice
+	}
+
+	saving := savings.Quantile(0.5)
+	choice.State = api.ChoiceMeasured
+	choice.WriteSavingMS = milliseconds(saving)
+	choice.Summary = fmt.Sprintf("Writes save about %s, measured on %s. For at least that long, an acknowledged write may be %s.", approximate(saving), humanize.Plural(choice.Samples, "write"), exposure)
+	return choice
+}
+
+func tooFewSamples(choice api.Choice, requests string) api.Choice {
+	choice.State = api.ChoiceTooFewSamples
+	choice.Summary = fmt.Sprintf("Too few samples: %s of the %s %s needed.", humanize.Count(choice.Samples), humanize.Count(choice.SamplesNeeded), requests)
+	return choice
+}
+
+// toTwoDigits rounds an estimate to two significant digits, and to at least a microsecond.
+func toTwoDigits(d time.Duration) time.Duration {
+	unit := time.Microsecond
+	for d/unit >= 100 {
+		unit *= 10
+	}
+	return d.Round(unit)
+}
+
+func approximate(d time.Duration) string { return humanize.Duration(toTwoDigits(d)) }
+
+func milliseconds(d time.Duration) *float64 {
+	return new(float64(toTwoDigits(d).Microseconds()) / 1000)
+}
+
+// readTolerance returns how many nodes may fail while reads at a level succeed for every key, through
+// every region. It follows the rules of quorum/levels.go, without fallback replicas.
+func (b *bucket) readTolerance(level request.Level) int {
+	if level == 1 || level == request.LocalQuorum {
+		return b.tolerance(level, b.regions)
+	}
+	return b.writeTolerance(level)
+}
+
+// writeTolerance is readTolerance for writes, which count only in primary regions.
+func (b *bucket) writeTolerance(level request.Level) int {
+	var primary []ring.Region
+	for _, region := range b.regions {
+		if !region.ReadReplica {
+			primary = append(primary, region)
+		}
+	}
+	return b.tolerance(level, primary)
+}
+
+func (b *bucket) tolerance(level request.Level, regions []ring.Region) int {
+	total := 0
+	weakestRegion := math.MaxInt
+	for _, region := range regions {
+		replicas := min(b.settings.N, region.Members)
+		total += replicas
+		weakestRegion = min(weakestRegion, replicas-level.RequiredReplicas(replicas))
+	}
+	if level.IsRegional() || level == request.EachQuorum {
+		return max(weakestRegion, 0)
+	}
+	return max(total-level.RequiredReplicas(total), 0)
+}

@@ -1,0 +1,52 @@
+package advice
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
+)
+
+func TestToleranceAndCommands(t *testing.T) {
+	oneRegion := []ring.Region{{Name: "eu", Members: 5}}
+	twoRegions := []ring.Region{{Name: "eu", Members: 3}, {Name: "us", Members: 3}}
+	readReplica := []ring.Region{{Name: "eu", Members: 3}, {Name: "us", Members: 1, ReadReplica: true}}
+	each := request.Bucket{N: 3, R: 1, W: request.EachQuorum, DW: request.EachQuorum}
+	linearizable := request.DefaultBucket
+	linearizable.Linearizable = true
+
+	tests := []struct {
+		regions  []ring.Region
+		settings request.Bucket
+		want     string // for each choice: tolerated failures, those tolerated now, and the flags
+	}{
+		{oneRegion, request.DefaultBucket, "2/1 --r one; none; 2/1 --w one; 1/1 --dw 0"},
+		{oneRegion, request.Bucket{N: 5, R: 1, W: request.All, DW: request.None}, "4/4 ; none; 4/0 --w one; 0/0 "},
+		{oneRegion, linearizable, "none; none; none; none"},
+		{[]ring.Region{{Name: "eu", Members: 1}}, request.DefaultBucket, "none; none; none; 0/0 --dw 0"},
+		{twoRegions, request.DefaultBucket, "5/2 --r one; 1/2 --r local --w local --dw local; 5/2 --w one; 2/2 --dw 0"},
+		{twoRegions, each, "5/5 ; 1/1 --w local --dw local; 5/1 --w one; 1/1 --dw 0"},
+		{readReplica, request.DefaultBucket, "3/1 --r one; 0/1 --r local --w local --dw local; 2/1 --w one; 1/1 --dw 0"},
+	}
+	for _, test := range tests {
+		b := bucket{name: "b", settings: test.settings, regions: test.regions}
+		var got []string
+		for _, choice := range b.advise().Choices {
+			if choice.Summary == "" || choice.StaleShare != nil || choice.WriteSavingMS != nil {
+				t.Errorf("without samples, a choice must have a reason and no figures: %+v", choice)
+			}
+			if choice.State == api.ChoiceNotApplicable {
+				got = append(got, "none")
+				continue
+			}
+			flags := strings.TrimPrefix(choice.Command, "rondo buckets set b ")
+			got = append(got, fmt.Sprintf("%d/%d %s", *choice.ToleratedFailures, *choice.ToleratedNow, flags))
+		}
+		if text := strings.Join(got, "; "); text != test.want {
+			t.Errorf("%+v in %+v:\ngot  %s\nwant %s", test.settings, test.regions, text, test.want)
+		}
+	}
+}

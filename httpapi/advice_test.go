@@ -1,0 +1,78 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/httpapi/advice"
+	"github.com/rondodb/rondo/httpapi/ops"
+	"github.com/rondodb/rondo/quorum/staleness"
+)
+
+// sampledCluster is a cluster in which one node has samples, and another one is down.
+type sampledCluster struct {
+	ops.NoHistory
+	samples staleness.Recorder
+}
+
+func (c *sampledCluster) AskForSamples(_ context.Context, query []byte) (map[string][]byte, map[string]string) {
+	response, err := advice.HandleQuery(&c.samples, query)
+	if err != nil {
+		return nil, map[string]string{"n1": err.Error()}
+	}
+	return map[string][]byte{"n1": response}, map[string]string{"backroom": "it is down"}
+}
+
+func TestAdviceFollowsGrants(t *testing.T) {
+	f := newReplica(t)
+	cluster := &sampledCluster{}
+	for _, bucket := range []string{"orders", "carts", "staff"} {
+		cluster.samples.RecordWrite(time.Now(), bucket, staleness.WriteSavings{})
+	}
+	s, err := New(Config{
+		Coordinator: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(t), History: cluster,
+		IsAdminPassword: func(string) bool { return false },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	passwords := map[string]string{
+		"tenant":   f.addUser(t, "tenant", time.Time{}, "write orders/eu/", "read carts"),
+		"observer": f.addUser(t, "observer", time.Time{}, "observe"),
+	}
+
+	for _, test := range []struct {
+		user, query string
+		status      int
+		has, lacks  string // words
+	}{
+		{"observer", "", http.StatusOK, "orders carts staff backroom", ""},
+		{"tenant", "", http.StatusOK, "carts missing", "orders staff backroom more_buckets"},
+		{"tenant", "?bucket=carts", http.StatusOK, `"samples":1,`, "orders staff"},
+		{"tenant", "?bucket=orders", http.StatusForbidden, "permission", "samples"},
+		{"tenant", "?bucket=staff", http.StatusForbidden, "permission", "samples"},
+		{"observer", "?bucket=", http.StatusBadRequest, "name", "samples"},
+	} {
+		r := httptest.NewRequest(http.MethodGet, "/v1/advice"+test.query, nil)
+		r.Host = "127.0.0.1"
+		r.SetBasicAuth(test.user, passwords[test.user])
+		w := httptest.NewRecorder()
+		s.ServeHTTP(w, r)
+
+		body := w.Body.String()
+		ok := w.Code == test.status
+		for word := range strings.FieldsSeq(test.has) {
+			ok = ok && strings.Contains(body, word)
+		}
+		for word := range strings.FieldsSeq(test.lacks) {
+			ok = ok && !strings.Contains(body, word)
+		}
+		if !ok {
+			t.Errorf("%+v: got %d %s", test, w.Code, body)
+		}
+	}
+}

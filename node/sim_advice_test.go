@@ -1,0 +1,356 @@
+package node
+
+import (
+	"encoding/json"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/antientropy/lag"
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/quorum/staleness"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// The workload of truthTest has few keys, so that a short run has enough stale reads to compare.
+const (
+	truthKeys    = 5
+	truthReads   = 1320 // of each bucket; half of those at r=one are checked
+	truthReadGap = 2500 * time.Microsecond
+)
+
+// truthTest sends the same requests to two buckets, except that "weak" is read at r=one and "strong" at
+// quorum. Its clients know which reads of "weak" were stale, and how late n3 got each write.
+type truthTest struct {
+	*apiTest
+	writeGap time.Duration           // for each key, on average
+	acked    [truthKeys]atomic.Int64 // the latest value of each key of "weak" that was acknowledged
+	stale    atomic.Int64
+	mu       sync.Mutex    // guards lag
+	lag      time.Duration // the longest time from sending a write until n3 had it
+	finished atomic.Bool
+	watchers sync.WaitGroup
+}
+
+// openConnections opens the connections of clients and nodes, so that no dial adds to the lag.
+func (tt *truthTest) openConnections() {
+	var requests sync.WaitGroup
+	for i := range 30 {
+		requests.Go(func() { tt.call(fmt.Sprint("n", 1+i%3), http.MethodPut, fmt.Sprint("kv/other/k", i, "?w=all"), "1") })
+	}
+	requests.Wait()
+}
+
+// write sets a key to a number in both buckets.
+func (tt *truthTest) write(node string, key int, value int64) {
+	var both sync.WaitGroup
+	for _, bucket := range []string{"weak", "strong"} {
+		both.Go(func() {
+			r := tt.call(node, http.MethodPut, fmt.Sprint("kv/", bucket, "/k", key), fmt.Sprint(value))
+			if r.Status != http.StatusOK {
+				tt.t.Errorf("write through %s: %s", node, r.summary())
+			} else if bucket == "weak" {
+				tt.acked[key].Store(value)
+			}
+		})
+	}
+	both.Wait()
+}
+
+// watchArrival measures in the background when the store of n3 gets a write of "weak".
+func (tt *truthTest) watchArrival(key int, value int64, sent time.Time) {
+	store := tt.s.hosts[2].running().store
+	tt.watchers.Go(func() {
+		for !tt.finished.Load() && storedNumber(store.Get(ring.NewKey("weak", fmt.Sprint("k", key)))) < value {
+			time.Sleep(min(100*time.Microsecond+time.Since(sent)/8, 100*time.Millisecond))
+		}
+		tt.mu.Lock()
+		defer tt.mu.Unlock()
+		tt.lag = max(tt.lag, time.Since(sent))
+	})
+}
+
+// storedNumber returns the newest value of a stored object, or 0 if there is none.
+func storedNumber(encoded []byte, _ uint64, err error) int64 {
+	if err != nil {
+		return 0
+	}
+	object, err := vclock.DecodeObject(encoded)
+	if err != nil || object.Empty() {
+		return 0
+	}
+	number, _ := strconv.ParseInt(string(object.Siblings[0].Value), 10, 64)
+	return number
+}
+
+// keepWriting increments a key through random nodes until stop is set.
+func (tt *truthTest) keepWriting(key int, stop *atomic.Bool) {
+	random := rand.New(rand.NewPCG(uint64(key), 1))
+	for !stop.Load() {
+		value := tt.acked[key].Load() + 1
+		tt.watchArrival(key, value, time.Now())
+		tt.write(fmt.Sprint("n", 1+random.IntN(3)), key, value)
+		time.Sleep(time.Duration(random.Int64N(int64(2 * tt.writeGap))))
+	}
+}
+
+// read sends reads at a constant rate, however long they take. It calls tick before each.
+func (tt *truthTest) read(tick func(elapsed time.Duration)) {
+	random := rand.New(rand.NewPCG(7, 2))
+	var reads sync.WaitGroup
+	for i := range truthReads {
+		tick(time.Duration(i) * truthReadGap)
+		node := fmt.Sprint("n", 1+i%3)
+		key := random.IntN(truthKeys)
+		reads.Go(func() {
+			acked := tt.acked[key].Load()
+			r := tt.call(node, http.MethodGet, fmt.Sprint("kv/weak/k", key, "?r=one"), "")
+			got, err := strconv.ParseInt(r.value(), 10, 64)
+			if err != nil {
+				tt.t.Errorf("read through %s: %s", node, r.summary())
+			}
+			if got < acked {
+				tt.stale.Add(1)
+			}
+		})
+		reads.Go(func() { tt.call(node, http.MethodGet, fmt.Sprint("kv/strong/k", key), "") })
+		time.Sleep(truthReadGap)
+	}
+	reads.Wait()
+}
+
+// changeLinksOfN3 applies a fault to the links between n3 and the other nodes, but not its clients.
+func (tt *truthTest) changeLinksOfN3(change func(*memnet.Rule)) {
+	tt.s.faults = []*linkFault{{change: func(from, to string, r *memnet.Rule) {
+		if from != "" && to != "" && (from == "n3" || to == "n3") {
+			change(r)
+		}
+	}}}
+	tt.s.applyLinkFaults()
+}
+
+// run reads while every key is being written.
+func (tt *truthTest) run(tick func(elapsed time.Duration)) {
+	var stop atomic.Bool
+	var writers sync.WaitGroup
+	for key := range truthKeys {
+		writers.Go(func() { tt.keepWriting(key, &stop) })
+	}
+	tt.read(tick)
+	stop.Store(true)
+	writers.Wait()
+}
+
+func (a *apiTest) getJSON(node, path string, into any) {
+	a.t.Helper()
+	if err := json.Unmarshal([]byte(a.ok(node, http.MethodGet, path, "").Body), into); err != nil {
+		a.t.Fatal(err)
+	}
+}
+
+// choice returns what a node advises about one choice for a bucket.
+func (a *apiTest) choice(node, bucket, name string) api.Choice {
+	a.t.Helper()
+	var advice api.Advice
+	a.getJSON(node, "advice?bucket="+bucket, &advice)
+	for _, choice := range advice.Buckets[0].Choices {
+		if choice.Choice == name {
+			return choice
+		}
+	}
+	a.t.Fatalf("there is no choice %s: %+v", name, advice)
+	return api.Choice{}
+}
+
+func withinFactorOfTwo(a, b float64) bool { return a <= 2*b && b <= 2*a }
+
+// The reported staleness is within a factor of two or 0.5 percentage points of the truth, and the
+// reported lag within a factor of two.
+func TestAdviceMatchesTheTruth(t *testing.T) {
+	noTick := func(time.Duration) {}
+	states := []struct {
+		name       string
+		leastStale float64 // so that the comparison cannot become trivial
+		run        func(tt *truthTest)
+	}{
+		{"healthy", 0, func(tt *truthTest) {
+			// The bound of 0.5 points is only three samples. Fewer writes keep chance out of it.
+			tt.writeGap = 400 * time.Millisecond
+			tt.run(noTick)
+		}},
+		{"20 ms away", 0.03, func(tt *truthTest) {
+			tt.changeLinksOfN3(func(r *memnet.Rule) { r.Delay += 20 * time.Millisecond })
+			time.Sleep(lag.MaxWindow + time.Second) // until the faster writes are forgotten
+			tt.run(noTick)
+		}},
+		{"stalling", 0.03, func(tt *truthTest) {
+			tt.run(func(elapsed time.Duration) {
+				switch elapsed % (400 * time.Millisecond) {
+				case 0:
+					tt.changeLinksOfN3(func(r *memnet.Rule) { r.Cut = true })
+				case 200 * time.Millisecond:
+					tt.s.healNetwork()
+				}
+			})
+		}},
+		{"catching up", 0, func(tt *truthTest) {
+			tt.do("crash n3", "wait 10s")
+			sent := time.Now()
+			for key := range truthKeys {
+				tt.write("n1", key, 2)
+			}
+			tt.s.repair.held.Store(true)
+			tt.do("wait 5s", "start n3")
+			if err := tt.s.awaitConverged(time.Minute); err != nil {
+				tt.t.Fatal(err)
+			}
+			tt.watchArrival(0, 2, sent)
+			tt.read(noTick)
+		}},
+	}
+	for _, state := range states {
+		t.Run(state.name, func(t *testing.T) {
+			if state.name != "20 ms away" {
+				effort.Require(t, effort.Full)
+			}
+			withAPI(t, nil, func(t *testing.T, a *apiTest) {
+				a.s.readsPerCheckCall = 1
+				a.s.repair.held = new(atomic.Bool)
+				a.do("cluster 3")
+				tt := &truthTest{apiTest: a, writeGap: 50 * time.Millisecond}
+				tt.openConnections()
+				for key := range truthKeys {
+					tt.write("n1", key, 1)
+				}
+				time.Sleep(lag.MaxWindow + time.Second)
+				state.run(tt)
+				a.s.healNetwork()
+				time.Sleep(300 * time.Millisecond) // for the last checks and writes
+				tt.finished.Store(true)
+				tt.watchers.Wait()
+				tt.compare(state.leastStale)
+				a.s.repair.held.Store(false)
+			})
+		})
+	}
+}
+
+func (tt *truthTest) compare(leastStale float64) {
+	t := tt.t
+	var history api.History
+	tt.getJSON("n2", "history?span=1s", &history)
+	trueLag := tt.lag.Seconds() * 1000
+	t.Logf("lag of n3: true %.1f ms, reported %.1f ms", trueLag, history.Nodes[2].LagMS)
+	if !withinFactorOfTwo(trueLag, history.Nodes[2].LagMS) {
+		t.Error("the reported lag is wrong")
+	}
+
+	truth := float64(tt.stale.Load()) / truthReads
+	if truth < leastStale {
+		t.Errorf("only %.2f %% of the reads were stale, which is too few for this test", 100*truth)
+	}
+	for _, bucket := range []string{"weak", "strong"} {
+		choice := tt.choice("n1", bucket, "r=one")
+		if choice.StaleShare == nil {
+			t.Fatalf("bucket %s: %s", bucket, choice.Summary)
+		}
+		reported := *choice.StaleShare
+		t.Logf("stale: true %.2f %%, reported for bucket %s %.2f %%: %s", 100*truth, bucket, 100*reported, choice.Summary)
+		if !withinFactorOfTwo(truth, reported) && math.Abs(truth-reported) > 0.005 {
+			t.Errorf("the reported staleness of bucket %s is wrong", bucket)
+		}
+	}
+}
+
+func TestAdviceAcrossRegions(t *testing.T) {
+	withAPI(t, nil, func(t *testing.T, a *apiTest) {
+		a.s.readsPerCheckCall = 1
+		a.do("regions eu=3 us=3", "wait 5s")
+		inParallel := func(count int, method, path string) {
+			var requests sync.WaitGroup
+			for i := range count {
+				requests.Go(func() { a.call("n1", method, fmt.Sprintf(path, i%100), "") })
+				time.Sleep(time.Millisecond)
+			}
+			requests.Wait()
+		}
+		inParallel(100, http.MethodPut, "kv/b/k%d")
+		inParallel(500, http.MethodGet, "kv/b/k%d")
+
+		local := a.choice("n4", "b", "local")
+		for _, saving := range []*float64{local.ReadSavingMS, local.WriteSavingMS} {
+			if saving == nil || *saving < 60 || *saving > 100 {
+				t.Errorf("local should save the round trip of 80 ms: %s", local.Summary)
+			}
+		}
+
+		// Local reads in us miss local writes in eu. The checks cross the regions, but no read waits.
+		for i := range 40 {
+			a.ok("n1", http.MethodPut, fmt.Sprint("kv/b/k", i, "?w=local"), "2")
+			time.Sleep(2 * time.Millisecond)
+			began := time.Now()
+			a.ok("n4", http.MethodGet, fmt.Sprint("kv/b/k", i, "?r=local"), "")
+			if took := time.Since(began); took > 10*time.Millisecond {
+				t.Errorf("a local read took %v", took)
+			}
+		}
+		time.Sleep(time.Second)
+		served := a.s.hosts[3].running().samples.Totals().Served[staleness.ReadLocal]
+		if served.Samples == 0 || served.Stale != served.Reads {
+			t.Errorf("every local read was stale, but the checks found %+v", served)
+		}
+	})
+}
+
+func TestAdviceReportsWhatIsMissing(t *testing.T) {
+	withBucket(t, `{}`, func(t *testing.T, a *apiTest) {
+		for _, node := range []string{"n1", "n2", "n3"} {
+			a.ok(node, http.MethodPut, "kv/b/k", "1")
+		}
+		if choice := a.choice("n1", "b", "w=one"); choice.Samples != 3 || choice.State != api.ChoiceTooFewSamples {
+			t.Errorf("after a write through each node: %+v", choice)
+		}
+
+		a.do("crash n3", "wait 10s")
+		a.ok("n1", http.MethodPut, "kv/b/k", "2")
+		var advice api.Advice
+		a.getJSON("n1", "advice", &advice)
+		if advice.Silent["n3"] == "" || len(advice.Notes) != 1 || !strings.Contains(advice.Notes[0], "n3") {
+			t.Errorf("while n3 is down: %+v", advice)
+		}
+
+		a.do("wait 20s")
+		var history api.History
+		a.getJSON("n2", "history?span=1s", &history)
+		if lag := history.Nodes[2].LagMS; lag < 20_000 || lag > 21_000 {
+			t.Errorf("n3 has missed a write 20 s ago, and its lag is %v ms", lag)
+		}
+		if metrics := a.callPath("n1", http.MethodGet, "/metrics", "").Body; !strings.Contains(metrics, "\nrondo_replication_lag_seconds 0\n") {
+			t.Error("a dead node counts in rondo_replication_lag_seconds")
+		}
+
+		a.do("start n3", "wait 20s")
+		history = api.History{}
+		a.getJSON("n2", "history?span=1s", &history)
+		if lag := history.Nodes[2].LagMS; lag != 0 {
+			t.Errorf("n3 has caught up, and its lag is %v ms", lag)
+		}
+
+		a.ok("n1", http.MethodDelete, "buckets/b?drop=true", "")
+		advice = api.Advice{}
+		a.getJSON("n1", "advice", &advice)
+		if len(advice.Buckets) != 0 || a.choice("n1", "b", "w=one").Samples != 0 {
+			t.Errorf("the samples of a dropped bucket remain: %+v", advice)
+		}
+	})
+}
