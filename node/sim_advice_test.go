@@ -196,10 +196,10 @@ func TestAdviceMatchesTheTruth(t *testing.T) {
 		{"stalling", 0.03, func(tt *truthTest) {
 			tt.run(func(elapsed time.Duration) {
 				switch elapsed % (400 * time.Millisecond) {
-				case 0:
-					tt.changeLinksOfN3(func(r *memnet.Rule) { r.Cut = true })
-				case 200 * time.Millisecond:
+				case 0: // the reads end in this half
 					tt.s.healNetwork()
+				case 200 * time.Millisecond:
+					tt.changeLinksOfN3(func(r *memnet.Rule) { r.Cut = true })
 				}
 			})
 		}},
