@@ -60,7 +60,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	quiet := map[string]bool{
 		"rondo_clock_skew_seconds": true, "rondo_leveldb_level_bytes": true,
 		"rondo_leveldb_level_tables": true, "rondo_http_certificate_expiry_seconds": true,
-		"rondo_auto_removal_seconds": true,
+		"rondo_auto_removal_seconds": true, "rondo_lagging_peer_seconds": true,
 	}
 	for name := range documented {
 		if served[name] == "" && !quiet[name] {

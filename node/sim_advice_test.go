@@ -34,6 +34,7 @@ const (
 type truthTest struct {
 	*apiTest
 	writeGap time.Duration           // for each key, on average
+	writers  int                     // the writes go through this many nodes, from n1 on
 	acked    [truthKeys]atomic.Int64 // the latest value of each key of "weak" that was acknowledged
 	stale    atomic.Int64
 	mu       sync.Mutex    // guards lag
@@ -99,7 +100,7 @@ func (tt *truthTest) keepWriting(key int, stop *atomic.Bool) {
 	for !stop.Load() {
 		value := tt.acked[key].Load() + 1
 		tt.watchArrival(key, value, time.Now())
-		tt.write(fmt.Sprint("n", 1+random.IntN(3)), key, value)
+		tt.write(fmt.Sprint("n", 1+random.IntN(tt.writers)), key, value)
 		time.Sleep(time.Duration(random.Int64N(int64(2 * tt.writeGap))))
 	}
 }
@@ -194,6 +195,7 @@ func TestAdviceMatchesTheTruth(t *testing.T) {
 			tt.run(noTick)
 		}},
 		{"stalling", 0.03, func(tt *truthTest) {
+			tt.writers = 2 // a node that stalls creates no versions
 			tt.run(func(elapsed time.Duration) {
 				switch elapsed % (400 * time.Millisecond) {
 				case 0: // the reads end in this half
@@ -216,6 +218,9 @@ func TestAdviceMatchesTheTruth(t *testing.T) {
 			}
 			tt.watchArrival(0, 2, sent)
 			tt.read(noTick)
+			if metrics := tt.callPath("n1", http.MethodGet, "/metrics", "").Body; !strings.Contains(metrics, `rondo_lagging_peer_seconds{name="n3"`) {
+				tt.t.Error("the metrics of n1 do not name the node that lags")
+			}
 		}},
 	}
 	for _, state := range states {
@@ -227,7 +232,7 @@ func TestAdviceMatchesTheTruth(t *testing.T) {
 				a.s.readsPerCheckCall = 1
 				a.s.repair.held = new(atomic.Bool)
 				a.do("cluster 3")
-				tt := &truthTest{apiTest: a, writeGap: 50 * time.Millisecond}
+				tt := &truthTest{apiTest: a, writeGap: 50 * time.Millisecond, writers: 3}
 				tt.openConnections()
 				for key := range truthKeys {
 					tt.write("n1", key, 1)
