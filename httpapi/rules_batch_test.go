@@ -191,7 +191,7 @@ func testDeletePrefix(c *client) {
 	c.want(200, put(path+"/b", "1"))
 	for target, detail := range map[string]string{
 		path: "prefix parameter is required", path + "?cursor=x&prefix=": "cursor", path + "/?prefix=": "unknown",
-		path + "/": "1 to 1024 bytes", path + "?prefix=&limit=1": "unknown",
+		path + "/": "1 to 2048 bytes", path + "?prefix=&limit=1": "unknown",
 	} {
 		c.refused(Request{Method: http.MethodDelete, Target: target}, detail)
 	}

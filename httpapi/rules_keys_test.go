@@ -141,16 +141,16 @@ func testKeys(c *client) {
 
 func testKeyLimits(c *client) {
 	base := "/v1/kv/" + fresh("limits-") + "/"
-	longest := strings.Repeat("k", 1024)
-	c.roundTrip(base+longest, longest, "1024")
-	c.roundTrip(base+escape(strings.Repeat("\xf0", 1024)), strings.Repeat("\xf0", 1024), "1024 bytes that are not UTF-8")
+	longest := strings.Repeat("k", 2048)
+	c.roundTrip(base+longest, longest, "2048")
+	c.roundTrip(base+escape(strings.Repeat("\xf0", 2048)), strings.Repeat("\xf0", 2048), "2048 bytes that are not UTF-8")
 	c.roundTrip(base+"k", "k", "1")
 	for _, method := range []string{"GET", "HEAD", "PUT", "DELETE"} {
-		c.refused(Request{Method: method, Target: base + longest + "k", NoBody: true}, "1025")
-		c.refused(Request{Method: method, Target: base + escape(longest+"k"), NoBody: true}, "1025")
+		c.refused(Request{Method: method, Target: base + longest + "k", NoBody: true}, "2049")
+		c.refused(Request{Method: method, Target: base + escape(longest+"k"), NoBody: true}, "2049")
 	}
 	for _, method := range []string{"PUT", "DELETE"} { // a GET lists the bucket
-		c.refused(Request{Method: method, Target: base, NoBody: true}, "1 to 1024")
+		c.refused(Request{Method: method, Target: base, NoBody: true}, "1 to 2048")
 	}
 }
 

@@ -106,10 +106,10 @@ func testListing(c *client) {
 		"limit=010": "limit", "cursor=x": "cursor", "cursor=AAAA!": "cursor", "values=1": "values",
 		"values": "values", "w=1": "unknown", "dw=1": "unknown", "x=": "unknown", "r=0": "r=",
 		"r=4": "4 > n=3", "limit=1&limit=2": "twice", "raw=true": "unknown",
-		"context=none": "unknown", "prefix=" + strings.Repeat("p", 1025): "prefix",
+		"context=none": "unknown", "prefix=" + strings.Repeat("p", 2049): "prefix",
 		"sloppy=true": "never read from fallback replicas", "ttl=1h": "unknown", "from=a": "no key groups",
 		"to=a": "no key groups", "reverse=true": "no key groups", "reverse=1": "reverse",
-		"from=" + strings.Repeat("f", 1025): "from",
+		"from=" + strings.Repeat("f", 2049): "from",
 	} {
 		c.refused(get("/v1/kv/"+bucket+"?"+query), detail)
 	}

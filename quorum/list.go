@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -11,6 +12,7 @@ import (
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/fields"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -52,6 +54,20 @@ type ListOptions struct {
 	Cursor string        // ListPage.Cursor of the previous page; "" for the first page
 	R      request.Level // read quorum; Unset means the bucket's setting
 	Values bool          // also return the object of each key
+
+	// After starts the listing after a key, which need not exist. It is for callers that cannot keep a
+	// cursor, and applies only if Cursor is "". A search also needs AfterValue: a JSON object with the
+	// indexed fields of that key.
+	After      string
+	AfterValue []byte
+
+	// Segments, unless 0, divides a listing of the whole bucket into that many ranges of partitions, and
+	// Segment selects one of them, counted from 0. With more segments than partitions, some are empty.
+	Segment  int
+	Segments int
+
+	// MaxBytes is the total size of values after which the page ends. 0 means 16 MiB.
+	MaxBytes int
 
 	// Salvage lists the keys of a single replica, even in a linearizable bucket. The result may lack
 	// acknowledged writes, and may include writes that never took effect. R and By must not be set.
@@ -157,6 +173,8 @@ type pager struct {
 	position  replica.Position // all entries up to and including this position are decided
 	exhausted bool             // there are no entries after position
 	page      ListPage
+
+	segmentEnd int // with ListOptions.Segments, the first partition after the segment
 }
 
 // newPager validates the options, and returns a pager that continues at their cursor.
@@ -203,9 +221,60 @@ func (c *Coordinator) newPager(bucket string, options ListOptions) (*pager, *req
 		return nil, request.Reject(api.CodeInvalidArgument, "the cursor is invalid, or belongs to another bucket or other parameters: restart the listing without a cursor")
 	}
 
+	if options.Cursor == "" && options.After != "" {
+		start, err = options.positionAfter(layout, bucket, &settings)
+		if err != nil {
+			return nil, err
+		}
+	}
 	p.start = start
 	p.position = start
+	if options.Segments > 0 {
+		return p, p.restrictToSegment(layout.Partitions())
+	}
 	return p, nil
+}
+
+// positionAfter returns the position of the key in After.
+func (o *ListOptions) positionAfter(layout *ring.Layout, bucket string, settings *request.Bucket) (replica.Position, *request.Error) {
+	if !strings.HasPrefix(o.After, o.Prefix) {
+		return replica.Position{}, request.Reject(api.CodeInvalidArgument, "the key after which the listing starts does not have its prefix")
+	}
+	if o.By == "" {
+		partition := layout.Partition(settings.PlaceKey(layout, bucket, o.After).Token)
+		return replica.Position{Partition: partition, Name: o.After}, nil
+	}
+
+	object := vclock.Object{Siblings: []vclock.Sibling{{ContentType: vclock.TypeJSON, Value: o.AfterValue}}}
+	values := fields.EncodeIndexValues(fields.ExtractFields(object, o.By), o.By)
+	if len(values) == 0 {
+		return replica.Position{}, request.Reject(api.CodeInvalidArgument, "the value after which the search starts lacks a field of the index %s", o.By)
+	}
+	entry, _ := fields.IndexEntry(values[0], o.After)
+	return replica.Position{Name: entry}, nil
+}
+
+// restrictToSegment limits the listing to the partitions of ListOptions.Segment.
+func (p *pager) restrictToSegment(partitions int) *request.Error {
+	options := &p.options
+	_, isWholeBucket := p.source.(*bucketSource)
+	if !isWholeBucket || options.Segment < 0 || options.Segment >= options.Segments {
+		return request.Reject(api.CodeInvalidArgument, "segment %d of %d: segments are counted from 0, and divide only a listing of the whole bucket", options.Segment, options.Segments)
+	}
+	boundary := func(segment int) int { return int(int64(segment) * int64(partitions) / int64(options.Segments)) }
+	first := boundary(options.Segment)
+	p.segmentEnd = boundary(options.Segment + 1)
+
+	if options.Cursor == "" && options.After == "" {
+		p.start = replica.Position{Partition: first}
+		p.position = p.start
+		p.exhausted = first == p.segmentEnd
+		return nil
+	}
+	if p.start.Partition < first || p.start.Partition >= p.segmentEnd {
+		return request.Reject(api.CodeInvalidArgument, "the start key is not in segment %d of %d: continue each segment with its own last key", options.Segment, options.Segments)
+	}
+	return nil
 }
 
 // run executes rounds until the page is full, the entries are exhausted, or the deadline is near.
@@ -277,6 +346,9 @@ func (p *pager) lastCommonPosition(result scanResult) (end replica.Position, sca
 			end = response.Reached
 		}
 	}
+	if p.options.Segments > 0 && end.Partition >= p.segmentEnd {
+		return replica.Position{Partition: p.segmentEnd}, true
+	}
 	return end, scannedAll
 }
 
@@ -338,7 +410,7 @@ func (p *pager) isBetween(position, after, upTo replica.Position) bool {
 }
 
 func (p *pager) isFull() bool {
-	return p.source.keyCount() >= p.options.Limit || p.page.Size >= maxListBytes
+	return p.source.keyCount() >= p.options.Limit || p.page.Size >= cmp.Or(p.options.MaxBytes, maxListBytes)
 }
 
 // appendKey adds a key to the page, with its object if values were requested.

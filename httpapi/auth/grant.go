@@ -50,7 +50,7 @@ type Grant struct {
 	Prefix string // "" means all keys
 }
 
-// Size limits in bytes, the same as those of bucket names and keys in the API.
+// Size limits in bytes. That of a bucket name is the same as in the API.
 const (
 	maxBucket = 128
 	maxPrefix = 1024

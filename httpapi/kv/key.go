@@ -7,8 +7,8 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// maxKey is the size limit of a key in bytes.
-const maxKey = 1024
+// maxKey is the size limit of a key in bytes. It includes the longest key of a DynamoDB item.
+const maxKey = 2048
 
 // parseKeyAndOpenBucket sets c.Bucket and c.Key from the path after pathPrefix, validates them, and
 // calls openBucket.

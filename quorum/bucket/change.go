@@ -33,40 +33,96 @@ var errAlreadyDropped = errors.New("the bucket is already dropped")
 
 // Set changes the settings of a bucket. It returns nil once the members have agreed, and the live
 // nodes have the settings or have had time to get them. Storage settings can change only if the
-// bucket has never held a key, which enough owners of each partition must confirm. Errors are of
-// type *request.Error, with an outcome.
+// bucket has never held a key, which enough owners of each partition must confirm. The settings of
+// a table must include its current schema. Errors are of type *request.Error, with an outcome.
 func (r *Registry) Set(ctx context.Context, name string, settings request.Bucket) error {
+	if err := checkSettings(name, settings); err != nil {
+		return err
+	}
+	return r.changeSettings(ctx, name, replaceWith(Entry{Settings: settings}))
+}
+
+// Update is like Set, but derives the new settings from those that they replace, so that concurrent
+// changes are not lost. It can also change the schema of a table.
+//
+// update may be called several times, even with its own result if that was agreed without this node
+// learning it. Its errors are returned unchanged.
+func (r *Registry) Update(ctx context.Context, name string, update func(current request.Bucket) (request.Bucket, error)) error {
+	return r.changeSettings(ctx, name, func(current request.Bucket) (Entry, error) {
+		settings, err := update(current)
+		if err != nil {
+			return Entry{}, err
+		}
+		return Entry{Settings: settings}, checkSettings(name, settings)
+	})
+}
+
+func checkSettings(name string, settings request.Bucket) error {
 	if err := settings.Check(); err != nil {
 		return request.Reject(api.CodeInvalidArgument, "%s", err.Error())
 	}
 	if strings.HasSuffix(name, api.RecoveredSuffix) && settings != request.DefaultBucket {
 		return request.Reject(api.CodeInvalidArgument, "a bucket of recovered writes always has the default settings: copy its keys to another bucket with \"rondo copy\"")
 	}
-	return r.changeSettings(ctx, name, Entry{Settings: settings})
+	return nil
 }
 
 // Reset resets a bucket to the default settings, under the same rules as Set. It does not delete the
 // bucket's keys.
 func (r *Registry) Reset(ctx context.Context, name string) error {
-	return r.changeSettings(ctx, name, defaultEntry)
+	return r.changeSettings(ctx, name, replaceWith(defaultEntry))
 }
 
 // Drop removes a bucket with its keys and settings. When it returns nil, no quorum serves the keys,
 // and the name refers to an empty bucket with the default settings. Each node deletes its replicas
 // later. Enough owners of each partition must be reachable. Errors are as for Set.
 func (r *Registry) Drop(ctx context.Context, name string) error {
+	return r.DropIf(ctx, name, func(request.Bucket) error { return nil })
+}
+
+// DropIf is like Drop, but drops the bucket only if check accepts the settings that it has at that
+// moment. check may be called several times. Its errors are returned unchanged.
+func (r *Registry) DropIf(ctx context.Context, name string, check func(current request.Bucket) error) error {
 	return r.retryOnConcurrentChange(ctx, name, func() error {
-		return r.changeInTwoSteps(ctx, name, r.planDrop)
+		return r.changeInTwoSteps(ctx, name, func(ctx context.Context, old Entry) (Entry, error) {
+			if err := check(old.Settings); err != nil {
+				return Entry{}, err
+			}
+			return r.planDrop(ctx, old)
+		})
 	})
 }
 
+// settingsChange returns the entry with the settings that are to replace the current ones.
+type settingsChange func(current request.Bucket) (Entry, error)
+
+// replaceWith returns the change that replaces all settings. It refuses to alter or remove the schema
+// of a table, without which its keys cannot be interpreted.
+func replaceWith(wanted Entry) settingsChange {
+	return func(current request.Bucket) (Entry, error) {
+		if current.Table != "" && wanted.Settings.Table != current.Table {
+			return Entry{}, request.Reject(api.CodeConflict, "this bucket is a DynamoDB table: repeat its current \"table\" setting, as \"rondo buckets set\" does; change the table with UpdateTable, or delete it with DeleteTable or \"rondo buckets drop\"")
+		}
+		return wanted, nil
+	}
+}
+
 // changeSettings replaces the settings in the entry of a bucket.
-func (r *Registry) changeSettings(ctx context.Context, name string, wanted Entry) error {
+func (r *Registry) changeSettings(ctx context.Context, name string, change settingsChange) error {
 	return r.retryOnConcurrentChange(ctx, name, func() error {
-		if _, current := r.Resolve(name); current.HasSameStorageSettings(&wanted.Settings) {
-			return r.changeInOneStep(ctx, name, wanted)
+		_, current := r.Resolve(name)
+		wanted, err := change(current)
+		if err != nil {
+			return err
+		}
+		if current.HasSameStorageSettings(&wanted.Settings) {
+			return r.changeInOneStep(ctx, name, change)
 		}
 		return r.changeInTwoSteps(ctx, name, func(ctx context.Context, old Entry) (Entry, error) {
+			wanted, err := change(old.Settings)
+			if err != nil {
+				return Entry{}, err
+			}
 			return r.planCreation(ctx, name, old, wanted)
 		})
 	})
@@ -111,8 +167,12 @@ func (r *Registry) awaitPropagation(ctx context.Context) {
 }
 
 // changeInOneStep changes settings that do not affect how keys are stored.
-func (r *Registry) changeInOneStep(ctx context.Context, name string, wanted Entry) error {
+func (r *Registry) changeInOneStep(ctx context.Context, name string, change settingsChange) error {
 	return r.updateEntry(ctx, name, func(layout *ring.Layout, current Entry) (Entry, error) {
+		wanted, err := change(current.Settings)
+		if err != nil {
+			return current, err
+		}
 		if current.Changing || !current.Settings.HasSameStorageSettings(&wanted.Settings) {
 			return current, errConcurrentChange
 		}
@@ -228,6 +288,9 @@ func (r *Registry) planCreation(ctx context.Context, name string, old, wanted En
 	}
 
 	held, unreachable := r.config.Agreement.AnyNodeEverStoredBucket(ctx, ring.BucketID(name, old.Generations.Current))
+	if held && old.Settings.Table == "" && wanted.Settings.Table != "" {
+		return Entry{}, request.Reject(api.CodeConflict, "a bucket that has held a key, deleted or not, cannot become a table: use another name, or delete this bucket with \"rondo buckets drop\"")
+	}
 	if held {
 		return Entry{}, request.Reject(api.CodeConflict, "n, group, resolve=merge and consistency=linearizable are fixed once the bucket has held a key, deleted or not: repeat them if you change other settings; or set them for a new bucket, and use \"rondo copy\"; or delete this bucket with \"rondo buckets drop\"")
 	}

@@ -3,15 +3,15 @@
 // the ring and the settings of one layout.
 //
 //	registry.go  Registry: lock-free reads of the settings
-//	change.go    Set, Reset and Drop, and waiting for a change in progress
+//	change.go    Set, Update, Reset and Drop, and waiting for a change in progress
 //	encoding.go  the format in which a layout stores the settings
 //
 // # Invariants
 //
-// The storage settings of a bucket (n, key groups, resolve=merge, consistency=linearizable)
-// determine where and how its keys are stored. They can change only while the bucket has never held
-// a key. Such a change takes two steps, between which requests for the bucket wait. All other
-// settings change in one step.
+// The storage settings of a bucket (n, key groups, resolve=merge, consistency=linearizable, and
+// whether it is a table) determine where and how its keys are stored. They can change only while the
+// bucket has never held a key. Such a change takes two steps, between which requests for the bucket
+// wait. All other settings change in one step.
 //
 // Keys belong to one generation of a bucket (see ring.BucketID), and only the current generation is
 // served. A drop starts a new generation, and so does a change of the storage settings that some

@@ -40,7 +40,14 @@ type Bucket struct {
 
 	// Index lists the bucket's field indexes, one per line. See package fields.
 	Index string
+
+	// Table is the schema of the DynamoDB table that the bucket stores, or "" if it is not a table.
+	// Only the HTTP layer interprets it.
+	Table string
 }
+
+// MaxTableSchema is the maximum length of Bucket.Table, in bytes.
+const MaxTableSchema = 48 << 10
 
 // MaxDelimiter is the maximum length of Bucket.Group, in bytes.
 const MaxDelimiter = 8
@@ -102,7 +109,8 @@ func (b *Bucket) IsPrefixInOneGroup(prefix string) bool {
 func (b *Bucket) HasSameStorageSettings(other *Bucket) bool {
 	samePlacement := b.N == other.N && b.Group == other.Group
 	sameFormat := b.Merge == other.Merge && b.Linearizable == other.Linearizable
-	return samePlacement && sameFormat
+	sameUse := (b.Table == "") == (other.Table == "")
+	return samePlacement && sameFormat && sameUse
 }
 
 // SpansRegions reports whether requests at the bucket's default levels wait for other regions when
@@ -130,6 +138,9 @@ func (b *Bucket) Check() error {
 		if err := checkTTL(b.TTL); err != nil {
 			return err
 		}
+	}
+	if len(b.Table) > MaxTableSchema {
+		return fmt.Errorf("the schema of the table has %d bytes with its tags, but the limit is %d", len(b.Table), MaxTableSchema)
 	}
 	return fields.ValidateDefinitions(b.Index)
 }
@@ -181,7 +192,8 @@ func (b *Bucket) checkType() error {
 // Wire encodes or decodes the settings. Decoding rejects settings that fail Check. The encoding is
 // stored on disk.
 func (b *Bucket) Wire(c *wire.Codec) {
-	c.Bools(&b.Sloppy, &b.LWW, &b.Merge, &b.Linearizable)
+	isTable := b.Table != ""
+	c.Bools(&b.Sloppy, &b.LWW, &b.Merge, &b.Linearizable, &isTable)
 	wire.Int(c, &b.N, 0, ring.MaxReplicas)
 	wire.Int(c, &b.R, MinLevel, ring.MaxReplicas)
 	wire.Int(c, &b.W, MinLevel, ring.MaxReplicas)
@@ -189,6 +201,10 @@ func (b *Bucket) Wire(c *wire.Codec) {
 	wire.Int(c, &b.TTL, 0, MaxTTL)
 	wire.Text(c, &b.Group)
 	wire.Text(c, &b.Index)
+	if isTable {
+		wire.Text(c, &b.Table)
+		c.Check(b.Table != "", "empty table schema")
+	}
 	if !c.Reading || c.Err() != nil {
 		return
 	}

@@ -151,6 +151,16 @@ func EncodeIndexValues(documents []map[string]json.RawMessage, index string) (va
 	return slices.Compact(values)
 }
 
+// IsSortedExactly reports whether an index entry for these JSON values, one for each field, contains
+// them in full. Otherwise entries that differ only after the cut are sorted by key.
+func IsSortedExactly(values ...json.RawMessage) bool {
+	var encoded []byte
+	for _, value := range values {
+		encoded, _ = appendJSON(encoded, value)
+	}
+	return len(encoded) <= maxEntryValueLen
+}
+
 // IndexEntry returns the index entry for an encoded value and a key: the first maxEntryValueLen
 // bytes of the value, followed by the key. size is the length of the first part. Truncation keeps
 // long values cheap, but a query must then compare the full value in the object.

@@ -53,6 +53,16 @@ func ParseID(s string) (ID, error) {
 	}, nil
 }
 
+// NewID returns the ID of a named client's request, like ParseID. IDs of the same millisecond are
+// ordered by sequence.
+func NewID(client string, at time.Time, sequence uint64) ID {
+	const version = 7 << 12
+	return ID{
+		client: ring.Digest([]byte(client)),
+		uuid:   [2]uint64{uint64(at.UnixMilli())<<16 | version, sequence},
+	}
+}
+
 // parseUUIDv7 returns the 16 bytes of a UUID of version 7 in its standard text form.
 func parseUUIDv7(text string) (uuid []byte, ok bool) {
 	if len(text) != 36 {
