@@ -1,0 +1,297 @@
+// Package schema defines what a DynamoDB table has beyond an ordinary bucket: its keys, secondary
+// indexes, TTL attribute and tags. A schema is stored as JSON in the bucket's setting "table", so
+// every node has it in memory, and backups carry it. The package does no I/O.
+//
+// schema.go has the types and their validation, settings.go their relation to the bucket's other
+// settings, and key.go the validation of items and the derivation of their storage keys.
+//
+// Errors are of type *item.Error.
+package schema
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/rondodb/rondo/httpapi/dynamodb/item"
+	"github.com/rondodb/rondo/storage/fields"
+)
+
+// DynamoDB's limits.
+const (
+	maxNameLength      = 255 // of an index or a key attribute
+	maxLocalIndexes    = 5
+	maxIncluded        = 20  // NonKeyAttributes of one index
+	maxIncludedInTotal = 100 // of all indexes
+	maxTags            = 50
+	maxTagKey          = 128 // characters
+	maxTagValue        = 256 // characters
+)
+
+// The values of Index.Projection.
+const (
+	ProjectAll      = "ALL"
+	ProjectKeys     = "KEYS_ONLY"
+	ProjectIncluded = "INCLUDE"
+)
+
+// The values of Table.BillingMode.
+const (
+	Provisioned   = "PROVISIONED"
+	PayPerRequest = "PAY_PER_REQUEST"
+)
+
+// Table is the schema of a table.
+type Table struct {
+	ID      string    `json:"id"` // a UUID, which distinguishes tables that had the same name
+	Created time.Time `json:"created"`
+
+	// LastChange identifies the request that wrote this schema, so that it can recognize its own result.
+	LastChange string `json:"last_change,omitempty"`
+
+	Key                Key     `json:"key"`
+	Indexes            []Index `json:"indexes,omitempty"`
+	TTLAttribute       string  `json:"ttl_attribute,omitempty"` // "" if TTL is disabled
+	DeletionProtection bool    `json:"deletion_protection,omitempty"`
+
+	// These are kept and shown, but have no effect.
+	BillingMode string            `json:"billing_mode"`
+	Capacity    Capacity          `json:"capacity,omitzero"`
+	Class       string            `json:"class,omitempty"`
+	Tags        map[string]string `json:"tags,omitempty"`
+}
+
+// Key is the key schema of a table or an index.
+type Key struct {
+	Partition Attribute `json:"partition"`
+	Sort      Attribute `json:"sort,omitzero"` // zero if there is no sort key
+}
+
+// Attribute is the definition of a key attribute.
+type Attribute struct {
+	Name string `json:"name"`
+	Type string `json:"type"` // S, N or B
+}
+
+// Index is a global or local secondary index.
+type Index struct {
+	Name       string   `json:"name"`
+	Local      bool     `json:"local,omitempty"`
+	Key        Key      `json:"key"`
+	Projection string   `json:"projection"`
+	Included   []string `json:"included,omitempty"` // with ProjectIncluded
+	Capacity   Capacity `json:"capacity,omitzero"`
+
+	// Backfilled is set if the index was added to an existing table, so that it took time to build.
+	Backfilled bool `json:"backfilled,omitempty"`
+}
+
+// Capacity holds throughput settings in DynamoDB's units. 0 means not set.
+type Capacity struct {
+	Read     int64 `json:"read,omitempty"` // with Provisioned
+	Write    int64 `json:"write,omitempty"`
+	MaxRead  int64 `json:"max_read,omitempty"` // with PayPerRequest
+	MaxWrite int64 `json:"max_write,omitempty"`
+}
+
+// HasSortKey reports whether the key has two attributes.
+func (k *Key) HasSortKey() bool { return k.Sort != Attribute{} }
+
+// Attributes returns the partition key and, if there is one, the sort key.
+func (k *Key) Attributes() []Attribute {
+	if k.HasSortKey() {
+		return []Attribute{k.Partition, k.Sort}
+	}
+	return []Attribute{k.Partition}
+}
+
+// Names returns the names of Attributes.
+func (k *Key) Names() []string {
+	if k.HasSortKey() {
+		return []string{k.Partition.Name, k.Sort.Name}
+	}
+	return []string{k.Partition.Name}
+}
+
+// Index returns the index with a name, or nil.
+func (t *Table) Index(name string) *Index {
+	position := slices.IndexFunc(t.Indexes, func(index Index) bool { return index.Name == name })
+	if position < 0 {
+		return nil
+	}
+	return &t.Indexes[position]
+}
+
+// HasLocalIndex reports whether the table has a local secondary index.
+func (t *Table) HasLocalIndex() bool {
+	return slices.ContainsFunc(t.Indexes, func(index Index) bool { return index.Local })
+}
+
+// KeyAttributes returns the distinct key attributes of the table and its indexes, sorted by name.
+func (t *Table) KeyAttributes() []Attribute {
+	attributes := t.Key.Attributes()
+	for i := range t.Indexes {
+		attributes = append(attributes, t.Indexes[i].Key.Attributes()...)
+	}
+	slices.SortFunc(attributes, func(a, b Attribute) int {
+		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.Type, b.Type))
+	})
+	return slices.Compact(attributes)
+}
+
+// Check returns an error that explains why the schema is invalid, or nil.
+func (t *Table) Check() error {
+	switch {
+	case t.ID == "":
+		return item.Errorf("the table has no ID")
+	case t.BillingMode != Provisioned && t.BillingMode != PayPerRequest:
+		return item.Errorf("%.60q is not a BillingMode: use %s or %s", t.BillingMode, Provisioned, PayPerRequest)
+	case t.Class != "" && t.Class != "STANDARD" && t.Class != "STANDARD_INFREQUENT_ACCESS":
+		return item.Errorf("%.60q is not a TableClass: use STANDARD or STANDARD_INFREQUENT_ACCESS", t.Class)
+	}
+	if err := cmp.Or(t.Key.check(), t.checkCapacity(t.Capacity, "the table"), t.checkIndexes(), t.checkTags()); err != nil {
+		return err
+	}
+
+	attributes := t.KeyAttributes()
+	for i := 1; i < len(attributes); i++ {
+		if attributes[i].Name == attributes[i-1].Name {
+			return item.Errorf("the attribute %q is defined with two types: %s and %s", attributes[i].Name, attributes[i-1].Type, attributes[i].Type)
+		}
+	}
+	if t.TTLAttribute == "" {
+		return nil
+	}
+	return checkIndexable(t.TTLAttribute)
+}
+
+func (k *Key) check() error {
+	for _, attribute := range k.Attributes() {
+		if attribute.Name == "" || len(attribute.Name) > maxNameLength {
+			return item.Errorf("the name of a key attribute must have 1 to %d bytes", maxNameLength)
+		}
+		if !item.TypeNamed(attribute.Type).IsOrdered() {
+			return item.Errorf("the key attribute %q has type %.20q: use S, N or B", attribute.Name, attribute.Type)
+		}
+	}
+	if k.Partition.Name == k.Sort.Name {
+		return item.Errorf("the partition key and the sort key must be different attributes, but both are %q", k.Sort.Name)
+	}
+	return nil
+}
+
+func (t *Table) checkCapacity(capacity Capacity, owner string) error {
+	switch {
+	case t.BillingMode == Provisioned && (capacity.Read < 1 || capacity.Write < 1):
+		return item.Errorf("with BillingMode %s, %s needs ProvisionedThroughput with ReadCapacityUnits and WriteCapacityUnits of at least 1", Provisioned, owner)
+	case t.BillingMode == Provisioned && (capacity.MaxRead != 0 || capacity.MaxWrite != 0):
+		return item.Errorf("with BillingMode %s, %s cannot have OnDemandThroughput", Provisioned, owner)
+	case t.BillingMode == PayPerRequest && (capacity.Read != 0 || capacity.Write != 0):
+		return item.Errorf("with BillingMode %s, %s cannot have ProvisionedThroughput", PayPerRequest, owner)
+	case capacity.MaxRead < 0 || capacity.MaxWrite < 0:
+		return item.Errorf("the OnDemandThroughput of %s must be at least 1, or -1 for no limit", owner)
+	}
+	return nil
+}
+
+func (t *Table) checkIndexes() error {
+	local := 0
+	included := 0
+	for i := range t.Indexes {
+		index := &t.Indexes[i]
+		if err := CheckName("index", index.Name); err != nil {
+			return err
+		}
+		if t.Index(index.Name) != index {
+			return item.Errorf("duplicate index name: the table already has an index named %s", index.Name)
+		}
+		if err := cmp.Or(index.Key.check(), index.checkProjection(), t.checkIndexKind(index)); err != nil {
+			return err
+		}
+		for _, name := range index.Key.Names() {
+			if err := checkIndexable(name); err != nil {
+				return err
+			}
+		}
+		if index.Local {
+			local++
+		}
+		included += len(index.Included)
+	}
+
+	if local > maxLocalIndexes {
+		return item.Errorf("the table has %d local secondary indexes, but the limit is %d", local, maxLocalIndexes)
+	}
+	if included > maxIncludedInTotal {
+		return item.Errorf("the indexes have %d NonKeyAttributes in total, but the limit is %d", included, maxIncludedInTotal)
+	}
+	return nil
+}
+
+// checkIndexKind checks the rules that differ between global and local indexes.
+func (t *Table) checkIndexKind(index *Index) error {
+	switch {
+	case !index.Local:
+		return t.checkCapacity(index.Capacity, "the index "+index.Name)
+	case !t.Key.HasSortKey() || !index.Key.HasSortKey():
+		return item.Errorf("the local secondary index %s needs a sort key, and so does its table", index.Name)
+	case index.Key.Partition != t.Key.Partition:
+		return item.Errorf("the local secondary index %s must have the same partition key as its table", index.Name)
+	case index.Key.Sort == t.Key.Sort:
+		return item.Errorf("the local secondary index %s must have another sort key than its table", index.Name)
+	}
+	return nil
+}
+
+func (index *Index) checkProjection() error {
+	if index.Projection != ProjectAll && index.Projection != ProjectKeys && index.Projection != ProjectIncluded {
+		return item.Errorf("the index %s needs a ProjectionType: %s, %s or %s", index.Name, ProjectAll, ProjectKeys, ProjectIncluded)
+	}
+	if (index.Projection == ProjectIncluded) != (len(index.Included) > 0) || len(index.Included) > maxIncluded {
+		return item.Errorf("the index %s must have 1 to %d NonKeyAttributes if its ProjectionType is %s, and none otherwise", index.Name, maxIncluded, ProjectIncluded)
+	}
+	for i, name := range index.Included {
+		if name == "" || len(name) > maxNameLength || slices.Contains(index.Included[:i], name) {
+			return item.Errorf("the NonKeyAttributes of the index %s must be distinct, and have 1 to %d bytes", index.Name, maxNameLength)
+		}
+	}
+	return nil
+}
+
+// checkIndexable rejects an attribute name that the definition of a field index cannot express.
+func checkIndexable(name string) error {
+	if strings.ContainsAny(name, ".,\n") || fields.ValidateDefinitions(name) != nil {
+		return item.Errorf("Rondo cannot index the attribute %.80q: the keys of an index and the TTL attribute need names of at most 64 bytes, without dots, commas, control characters or surrounding spaces", name)
+	}
+	return nil
+}
+
+func (t *Table) checkTags() error {
+	if len(t.Tags) > maxTags {
+		return item.Errorf("the table would have %d tags, but the limit is %d", len(t.Tags), maxTags)
+	}
+	for key, value := range t.Tags {
+		if key == "" || utf8.RuneCountInString(key) > maxTagKey || utf8.RuneCountInString(value) > maxTagValue {
+			return item.Errorf("the tag %.60q must have a key of 1 to %d characters, and a value of at most %d", key, maxTagKey, maxTagValue)
+		}
+		if strings.HasPrefix(key, "aws:") {
+			return item.Errorf("the tag %.60q has the reserved prefix aws:", key)
+		}
+	}
+	return nil
+}
+
+// CheckName returns an error unless DynamoDB accepts a name. kind is "table" or "index".
+func CheckName(kind, name string) error {
+	const minNameLength = 3
+	isInvalid := func(c rune) bool {
+		isAlphanumeric := 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9'
+		return !isAlphanumeric && c != '_' && c != '.' && c != '-'
+	}
+	if len(name) < minNameLength || len(name) > maxNameLength || strings.ContainsFunc(name, isInvalid) {
+		return item.Errorf("invalid %s name %.60q: use %d to %d of the characters A-Z a-z 0-9 _ . -", kind, name, minNameLength, maxNameLength)
+	}
+	return nil
+}

@@ -1,0 +1,80 @@
+package schema
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/rondodb/rondo/httpapi/dynamodb/item"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/storage/fields"
+)
+
+// Decode decodes and validates the setting "table" of a bucket.
+func Decode(text string) (*Table, error) {
+	decoder := json.NewDecoder(strings.NewReader(text))
+	decoder.DisallowUnknownFields()
+	table := &Table{}
+	if err := decoder.Decode(table); err != nil {
+		return nil, item.Errorf("it is not the schema of a table: %v", err)
+	}
+	return table, table.Check()
+}
+
+// Encode returns the setting "table". Equal schemas have equal encodings.
+func (t *Table) Encode() string {
+	encoded, _ := json.Marshal(t) // cannot fail: Created is the present, or was decoded from JSON
+	return string(encoded)
+}
+
+// FieldIndex returns the definition of the field index that stores a secondary index.
+func (index *Index) FieldIndex() string { return strings.Join(index.Key.Names(), ",") }
+
+// FieldIndexes returns the distinct field indexes that the table needs.
+func (t *Table) FieldIndexes() []string {
+	var definitions []string
+	for i := range t.Indexes {
+		definitions = append(definitions, t.Indexes[i].FieldIndex())
+	}
+	if t.TTLAttribute != "" {
+		definitions = append(definitions, t.TTLAttribute)
+	}
+	slices.Sort(definitions)
+	return slices.Compact(definitions)
+}
+
+// ApplyTo returns the settings of a bucket with this schema and the field indexes that it needs.
+// obsolete lists the field indexes of the previous schema. Any others were added natively, and remain.
+func (t *Table) ApplyTo(settings request.Bucket, obsolete []string) (request.Bucket, error) {
+	if err := t.Check(); err != nil {
+		return settings, err
+	}
+	definitions := slices.DeleteFunc(fields.SplitDefinitions(settings.Index), func(definition string) bool {
+		return slices.Contains(obsolete, definition)
+	})
+	definitions = append(definitions, t.FieldIndexes()...)
+	slices.Sort(definitions)
+
+	settings.Linearizable = true
+	settings.Group = item.Delimiter
+	settings.Index = strings.Join(slices.Compact(definitions), "\n")
+	settings.Table = t.Encode()
+	if err := fields.ValidateDefinitions(settings.Index); err != nil {
+		return settings, item.Errorf("%v; each distinct key of a secondary index counts as one, and so does TTL", err)
+	}
+	return settings, nil
+}
+
+// CheckSettings returns an error unless the other settings of a bucket suit this schema.
+func (t *Table) CheckSettings(settings request.Bucket) error {
+	if !settings.Linearizable || settings.Group != item.Delimiter {
+		return item.Errorf("a DynamoDB table needs consistency=linearizable and group=%s", item.Delimiter)
+	}
+	definitions := fields.SplitDefinitions(settings.Index)
+	for _, needed := range t.FieldIndexes() {
+		if !slices.Contains(definitions, needed) {
+			return item.Errorf("this DynamoDB table needs the index %q: keep it in the list, or remove it with UpdateTable or UpdateTimeToLive", needed)
+		}
+	}
+	return nil
+}
