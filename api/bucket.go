@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"maps"
 	"strconv"
@@ -27,6 +28,9 @@ type Bucket struct {
 	// Index lists the secondary indexes. Each names one JSON field, as in "email", or several, as
 	// in "customer,created".
 	Index []string `json:"index,omitempty"`
+	// Table is the schema of the DynamoDB table that the bucket stores, or nil. Only DynamoDB's API can
+	// change it, so a request that changes the other settings must repeat it.
+	Table json.RawMessage `json:"table,omitempty"`
 }
 
 // Linearizable is the Bucket.Consistency of a linearizable bucket.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/httpapi/dynamodb/sigv4"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/httpapi/quota"
 )
@@ -21,7 +22,7 @@ var builtinAdmin = &auth.User{
 // authSession caches a successful authentication on one connection. Later requests with the same
 // Authorization header skip the password check, as long as the user list is unchanged.
 type authSession struct {
-	header  string // the Authorization header
+	header  string // the Authorization header; "" if the requests are signed
 	user    *auth.User
 	account *quota.Account // nil if the user has no quota
 
@@ -29,9 +30,14 @@ type authSession struct {
 	// cluster secret can be rotated at any time.
 	adminPassword string
 
-	// For all other users.
-	users   *auth.List // the list against which the password was checked
-	expires time.Time  // when the password expires; zero means never
+	// For signed requests: the access key with its scope, and the key that signs within that scope.
+	credential string
+	signingKey sigv4.Key
+
+	// For all users but builtinAdmin.
+	password string
+	users    *auth.List // the list against which the password was checked
+	expires  time.Time  // when the password expires; zero means never
 
 	// The latest list that still gives the user all of its original grants, and the expiry of the
 	// password according to that list. Only revokeLoop uses these.
@@ -57,13 +63,18 @@ func (x *exchange) authenticate() error {
 	if err != nil {
 		return err
 	}
+	x.useSession(session)
+	return nil
+}
+
+// useSession makes the request one of a session's user, which is aborted if that user loses permissions.
+func (x *exchange) useSession(session *authSession) {
 	x.attributeToUser(session.user, session.account)
 	if x.conn != nil {
 		x.conn.lastSession.Store(session)
 		x.conn.countActive(session, 1)
 		x.revocable = session
 	}
-	return nil
 }
 
 func (x *exchange) authenticateAnonymous() error {
@@ -100,9 +111,14 @@ func (x *exchange) sessionFor(header string) (*authSession, error) {
 
 // canReuseSession reports whether a session, which may be nil, is valid for an Authorization header.
 func (s *Server) canReuseSession(session *authSession, header string) bool {
-	if session == nil || subtle.ConstantTimeCompare([]byte(session.header), []byte(header)) == 0 {
+	if session == nil || header == "" || subtle.ConstantTimeCompare([]byte(session.header), []byte(header)) == 0 {
 		return false
 	}
+	return s.isSessionCurrent(session)
+}
+
+// isSessionCurrent reports whether the password of a session need not be checked again.
+func (s *Server) isSessionCurrent(session *authSession) bool {
 	if session.adminPassword != "" {
 		return s.config.IsAdminPassword(session.adminPassword)
 	}
@@ -141,11 +157,12 @@ func (x *exchange) newSession(header string) (*authSession, error) {
 	}
 
 	return &authSession{
-		header:  header,
-		user:    user,
-		account: s.quotaAccount(user, users),
-		users:   users.list,
-		expires: expires,
+		header:   header,
+		password: password,
+		user:     user,
+		account:  s.quotaAccount(user, users),
+		users:    users.list,
+		expires:  expires,
 	}, nil
 }
 

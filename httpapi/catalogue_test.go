@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/httpapi/call"
-	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/httpapi/watch"
 	"github.com/rondodb/rondo/internal/test/memnet"
 	"github.com/rondodb/rondo/quorum"
@@ -401,7 +400,7 @@ func TestOddRequests(t *testing.T) {
 
 // noted counts the requests that ask for the settings of a bucket.
 type noted struct {
-	kv.Buckets
+	Buckets
 	asked *atomic.Int64
 }
 

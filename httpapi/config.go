@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"cmp"
+	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/httpapi/dynamodb"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/httpapi/ops"
@@ -42,10 +44,16 @@ type Node interface {
 	Metrics(send metrics.SampleFunc)
 }
 
+// Buckets is the registry of bucket settings.
+type Buckets interface {
+	kv.Buckets
+	dynamodb.Buckets
+}
+
 // Config configures a Server. The first five fields are required.
 type Config struct {
 	Coordinator kv.Coordinator
-	Buckets     kv.Buckets
+	Buckets     Buckets
 	Node        Node
 	Ring        ops.RingControl
 	Watchers    *watch.Hub
@@ -54,6 +62,7 @@ type Config struct {
 	Metrics *metrics.Metrics // nil creates a new registry
 	Logger  *slog.Logger     // nil discards the log
 	Version string           // of the build
+	NodeID  string           // unique in the cluster; "" generates one
 
 	// Names lists the host names of the API, and of the web pages that may use it. An entry that
 	// begins with a dot matches all subdomains.
@@ -104,6 +113,7 @@ func (c *Config) setDefaults() {
 	if c.History == nil {
 		c.History = ops.NoHistory{}
 	}
+	c.NodeID = cmp.Or(c.NodeID, rand.Text())
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.MaxValue = cmp.Or(c.MaxValue, DefaultMaxValue)
 	c.MaxRequests = cmp.Or(c.MaxRequests, defaultMaxRequests)

@@ -13,7 +13,8 @@
 // Invariants:
 //
 //   - No response is a redirect, and no path is normalized: keys are arbitrary bytes.
-//   - A request is authorized before its body is read, and before any replica is contacted.
+//   - A native request is authorized before its body is read, and every request before any replica
+//     is contacted.
 //   - The limits in Config bound the memory use, whatever clients send.
 //
 // Files:
@@ -24,6 +25,7 @@
 //	exchange.go      the life cycle of one request
 //	connection.go    the state of client connections
 //	pipeline.go      the upgrade to a pipeline, whose calls also pass through these steps
+//	dynamodb.go      requests to DynamoDB's API, whose signed body is read before they are authorized
 //	origin.go        protection against cross-site requests and DNS rebinding
 //	authenticate.go  credentials and sessions; users.go caches users and assigns quotas
 //	authorize.go     the permission that each route requires

@@ -25,6 +25,11 @@ var operatorActions = map[string]string{
 	"POST /v1/node":                    "accepted a data loss",
 	"POST /v1/hints":                   "paused or resumed hinted handoff",
 	"POST /v1/repair":                  "started a repair",
+
+	"POST " + dynamoDBPattern + "CreateTable":      "created table",
+	"POST " + dynamoDBPattern + "UpdateTable":      "updated table",
+	"POST " + dynamoDBPattern + "UpdateTimeToLive": "changed the TTL of table",
+	"POST " + dynamoDBPattern + "DeleteTable":      "deleted table",
 }
 
 // recordOperatorAction adds a successful change by an operator to the event history.

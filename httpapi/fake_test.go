@@ -477,6 +477,23 @@ func (s registry) Drop(ctx context.Context, bucket string) error {
 	return s.Reset(ctx, bucket)
 }
 
+func (s registry) Update(ctx context.Context, bucket string, update func(request.Bucket) (request.Bucket, error)) error {
+	_, current := s.Resolve(bucket)
+	updated, err := update(current)
+	if err != nil {
+		return err
+	}
+	return s.Set(ctx, bucket, updated)
+}
+
+func (s registry) DropIf(ctx context.Context, bucket string, check func(request.Bucket) error) error {
+	_, current := s.Resolve(bucket)
+	if err := check(current); err != nil {
+		return err
+	}
+	return s.Drop(ctx, bucket)
+}
+
 func (s registry) Reset(ctx context.Context, bucket string) error {
 	if err := s.Set(ctx, bucket, request.DefaultBucket); err != nil {
 		return err

@@ -22,9 +22,10 @@ var privateSuffixes = []string{".local", ".internal", ".test", ".localhost", ".l
 func (s *Server) checkOrigin(r *http.Request) error {
 	// A page that uses DNS rebinding has no valid credentials, and invalid ones are rejected later.
 	hasCredentials := len(r.Header["Authorization"]) > 0
-	host := hostname(r.Host)
-	if !hasCredentials && !AcceptsHostName(host, s.config.Names) {
-		return problem.Reject(problem.PermissionDenied, "the host name %s is not allowed, to protect against DNS rebinding: use the node's IP address, or add the name to --http-names", problem.QuoteInput(host))
+	if !hasCredentials {
+		if err := s.checkHostName(r); err != nil {
+			return err
+		}
 	}
 
 	if !s.isCrossOrigin(r) || isLinkToPublicPage(r) {
@@ -33,6 +34,15 @@ func (s *Server) checkOrigin(r *http.Request) error {
 	origin, err := url.Parse(r.Header.Get("Origin"))
 	if err != nil || !matchesHostName(origin.Hostname(), s.config.Names) {
 		return problem.Reject(problem.PermissionDenied, "the request comes from a web page of another site: if that site is yours, add its host name to --http-names")
+	}
+	return nil
+}
+
+// checkHostName returns an error if a request may have reached this node through DNS rebinding.
+func (s *Server) checkHostName(r *http.Request) error {
+	host := hostname(r.Host)
+	if !AcceptsHostName(host, s.config.Names) {
+		return problem.Reject(problem.PermissionDenied, "the host name %s is not allowed, to protect against DNS rebinding: use the node's IP address, or add the name to --http-names", problem.QuoteInput(host))
 	}
 	return nil
 }

@@ -62,8 +62,7 @@ func (s *Server) isRevoked(session *authSession) bool {
 		return hasExpired(session.recheckedExpires)
 	}
 
-	name, password, _ := parseCredentials(session.header)
-	user, expires := users.Authenticate(name, password)
+	user, expires := users.Authenticate(session.user.Name, session.password)
 	if user == nil {
 		return true
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rondodb/rondo/httpapi/advice"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/httpapi/dynamodb"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/httpapi/ops"
 	"github.com/rondodb/rondo/httpapi/problem"
@@ -160,6 +161,10 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	conn := connectionOf(r)
 	if conn != nil {
 		conn.BeginRequest()
+	}
+	if operation := dynamodb.OperationOf(r); operation != nil {
+		s.serveDynamoDB(w, r, operation)
+		return
 	}
 	if err := s.checkOriginAndTLS(r, conn); err != nil {
 		s.serveError(w, r, func(*call.Call) error { return err })

@@ -17,6 +17,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/advice"
 	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/httpapi/dynamodb"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/httpapi/ops"
 	"github.com/rondodb/rondo/httpapi/port"
@@ -50,15 +51,17 @@ type Server struct {
 	kv          *kv.Handlers
 	ops         *ops.Service
 	advice      *advice.Service
+	dynamoDB    *dynamodb.Service
 	router      *chi.Mux
 	keyRoutes   map[string]route // by method: the routes for one key, which bypass router
 	listRoute   route            // for GET of a bucket with a trailing slash
 	crossOrigin http.CrossOriginProtection
 
 	// Users.
-	anonymous *auth.User                // the user of requests without credentials
-	users     atomic.Pointer[userCache] // decoded from the most recently used layout
-	quotas    quota.Tracker
+	anonymous  *auth.User                // the user of requests without credentials
+	users      atomic.Pointer[userCache] // decoded from the most recently used layout
+	quotas     quota.Tracker
+	unverified quota.Account // for the bodies of requests whose signature has not been verified yet
 
 	// Connections and requests.
 	port        *port.Port
@@ -144,6 +147,15 @@ func (s *Server) initHandlers(stopping context.Context) {
 		TraceReplicas: config.SlowRequestThreshold > 0,
 	})
 	s.advice = &advice.Service{Node: config.Node, Resolve: config.Buckets.Resolve, AskNodes: config.History.AskForSamples}
+	s.dynamoDB = dynamodb.New(dynamodb.Config{
+		Coordinator: config.Coordinator,
+		Buckets:     config.Buckets,
+		Node:        config.Node,
+		Observer:    config.Metrics,
+		Memory:      config.Memory,
+		ClientName:  config.NodeID,
+		MaxValue:    config.MaxValue,
+	})
 	s.ops = ops.New(ops.Config{
 		Node:    config.Node,
 		Ring:    config.Ring,

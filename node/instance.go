@@ -12,6 +12,7 @@ import (
 
 	"github.com/rondodb/rondo/antientropy"
 	"github.com/rondodb/rondo/httpapi"
+	"github.com/rondodb/rondo/httpapi/dynamodb"
 	"github.com/rondodb/rondo/httpapi/history"
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/httpapi/watch"
@@ -56,6 +57,7 @@ type instance struct {
 	changes     *watch.Source // the store's change feed
 	watchers    *watch.Hub
 	api         *httpapi.Server
+	expirer     *dynamodb.Expirer
 	bound       addresses // listen addresses; the gossip port may be 0
 	advertised  addresses // advertised addresses
 
@@ -171,6 +173,7 @@ func (in *instance) open() (err error) {
 	in.loops.Go(func() { in.repairer.Run(ctx) })
 	in.loops.Go(func() { in.groups.run(ctx) })
 	in.loops.Go(func() { in.purgeBuckets(ctx) })
+	in.loops.Go(func() { in.expirer.Run(ctx) })
 	in.loops.Go(func() { in.changes.Run(ctx, in.log, in.store.Tombstones().ExpiredSince) })
 	in.loops.Go(func() {
 		if err := in.topology.Run(ctx); err != nil {

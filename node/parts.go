@@ -12,6 +12,7 @@ import (
 	"github.com/rondodb/rondo/antientropy"
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
+	"github.com/rondodb/rondo/httpapi/dynamodb"
 	"github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/httpapi/watch"
 	"github.com/rondodb/rondo/internal/budget"
@@ -281,6 +282,13 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 	if in.secret != nil {
 		isAdmin = in.secret.IsAdminPassword
 	}
+	in.expirer = dynamodb.NewExpirer(dynamodb.ExpirerConfig{
+		Coordinator: in.coordinator,
+		Buckets:     in.buckets,
+		Membership:  in.members,
+		Observer:    nodeMetrics,
+		Logger:      in.log,
+	})
 	in.api, err = httpapi.New(httpapi.Config{
 		Anonymous:            in.config.anonymousAccess(),
 		IsAdminPassword:      isAdmin,
@@ -293,6 +301,7 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 		Watchers:             in.watchers,
 		MaxValue:             in.config.MaxValue,
 		Version:              Version(),
+		NodeID:               fmt.Sprint(in.store.NodeID()),
 		Logger:               in.log,
 		Ring:                 in.topology,
 		Memory:               inFlight,

@@ -57,6 +57,10 @@ type Call struct {
 	Hooks    Hooks
 	Conn     *port.Conn // nil if the request did not arrive through a port.Port
 
+	// SendProblem, unless nil, sends errors in another form than as problem documents. It receives the
+	// problem, and the error that it describes.
+	SendProblem func(c *Call, p *api.Problem, err error)
+
 	// Op is the name of the operation in metrics and logs.
 	Op string
 	// CountsAsInFlight is set if the request counts against Env.MaxRequests.

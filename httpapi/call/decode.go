@@ -59,7 +59,7 @@ func decodeValue(raw []byte, target reflect.Value) error {
 		return decodeStruct(raw, target)
 	case kind == reflect.Map:
 		return decodeMap(raw, target)
-	case kind == reflect.Slice:
+	case kind == reflect.Slice && !hasUnmarshaler:
 		return decodeSlice(raw, target)
 	}
 	return decodeScalar(raw, target)
@@ -116,7 +116,7 @@ func decodeScalar(raw []byte, target reflect.Value) error {
 		return errors.New("not a string")
 	case reflect.Bool:
 		return errors.New("not true or false")
-	case reflect.Struct:
+	case reflect.Struct, reflect.Slice:
 		return errors.New("not in the expected format")
 	}
 	return errors.New("not an integer")

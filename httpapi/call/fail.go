@@ -32,6 +32,10 @@ func (c *Call) SendError(err error) {
 	if p.Code == api.CodeInternal {
 		c.Logger().Error("request failed", "error", err)
 	}
+	if c.SendProblem != nil {
+		c.SendProblem(c, p, err)
+		return
+	}
 	p.RequestID = c.RequestID()
 	setProblemHeaders(c.Response.Header(), p)
 

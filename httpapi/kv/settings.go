@@ -2,12 +2,14 @@ package kv
 
 import (
 	"cmp"
+	"encoding/json"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -26,6 +28,9 @@ func formatSettings(settings request.Bucket) api.Bucket {
 		TTL:     formatDuration(settings.TTL),
 		Group:   settings.Group,
 		Index:   fields.SplitDefinitions(settings.Index),
+	}
+	if settings.Table != "" {
+		formatted.Table = json.RawMessage(settings.Table)
 	}
 	if settings.Linearizable {
 		formatted.Consistency = api.Linearizable
@@ -49,6 +54,11 @@ func parseSettings(body []byte) (request.Bucket, error) {
 		return request.Bucket{}, err
 	}
 	settings, err := convertSettings(input)
+	if err != nil {
+		return request.Bucket{}, err
+	}
+
+	settings.Table, err = parseTableSchema(input.Table, settings)
 	if err != nil {
 		return request.Bucket{}, err
 	}
@@ -103,6 +113,22 @@ func convertSettings(input api.Bucket) (request.Bucket, error) {
 	dw, err := parseLevel("dw", string(input.DW))
 	settings.DW = dw
 	return settings, err
+}
+
+// parseTableSchema validates the schema of a DynamoDB table against the other settings, and returns it in
+// its stored form. It returns "" if there is none.
+func parseTableSchema(text json.RawMessage, settings request.Bucket) (string, error) {
+	if text == nil {
+		return "", nil
+	}
+	table, err := schema.Decode(string(text))
+	if err != nil {
+		return "", problem.Invalid("table: %v", err)
+	}
+	if err := table.CheckSettings(settings); err != nil {
+		return "", problem.Invalid("%v", err)
+	}
+	return table.Encode(), nil
 }
 
 func checkGroupDelimiter(delimiter string) error {

@@ -70,6 +70,11 @@ var eventCounters = map[string]Definition{
 	"hint_failed":      Hints.Counter("rondo_hints_failed_total", "Hints that could not be stored. Anti-entropy repairs the affected keys."),
 	"fallback_write":   Hints.Counter("rondo_fallback_writes_total", "Sloppy writes acknowledged by a fallback replica in place of an owner."),
 	"fallback_read":    Hints.Counter("rondo_fallback_reads_total", "Responses to sloppy reads from a fallback replica in place of an owner."),
+
+	// The events of DynamoDB's API.
+	"dynamodb_conflict":     Requests.Counter("rondo_dynamodb_conflicts_total", "Times that writes to a DynamoDB item were evaluated again, because another write had changed it."),
+	"dynamodb_expired":      Requests.Counter("rondo_dynamodb_expired_items_total", "DynamoDB items that this node deleted because their TTL attribute was in the past."),
+	"dynamodb_invalid_item": Requests.Counter("rondo_dynamodb_invalid_items_total", "Reads of a value in a DynamoDB table that is not a valid item. Query and Scan skip such values."),
 }
 
 // Metrics is the metric registry of one node. It implements the coordinator's observer. It is safe for

@@ -11,6 +11,7 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/admin"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
 )
 
 // initBucketSettings gives a bucket that was never used or configured the settings that its keys
@@ -28,6 +29,23 @@ func initBucketSettings(ctx context.Context, s *shell.Session, c *client.Client,
 	return applied.Bucket, nil
 }
 
+// describeTableKey returns the key attributes of the DynamoDB table that a bucket stores, with their
+// types, or "" if it is not a table. The items of a table are invalid under any other key.
+func describeTableKey(settings api.Bucket) string {
+	if settings.Table == nil {
+		return ""
+	}
+	table, err := schema.Decode(string(settings.Table))
+	if err != nil {
+		return string(settings.Table) // it is from another version, and can only be compared as a whole
+	}
+	var attributes []string
+	for _, attribute := range table.Key.Attributes() {
+		attributes = append(attributes, attribute.Name+":"+attribute.Type)
+	}
+	return strings.Join(attributes, ",")
+}
+
 // describeSettingsDiff describes how the current settings of a bucket differ from the saved ones, or
 // returns "". immutable reports whether any of those settings is fixed once a bucket has held a
 // key.
@@ -42,6 +60,7 @@ func describeSettingsDiff(current, saved api.Bucket) (differences string, immuta
 		{"group", current.Group, saved.Group, true},
 		{"consistency", cmp.Or(current.Consistency, "quorum"), cmp.Or(saved.Consistency, "quorum"), true},
 		{"resolve", current.Resolve, saved.Resolve, current.Resolve == "merge" || saved.Resolve == "merge"},
+		{"table key", describeTableKey(current), describeTableKey(saved), true},
 		{"r", current.R, saved.R, false},
 		{"w", current.W, saved.W, false},
 		{"dw", current.DW, saved.DW, false},

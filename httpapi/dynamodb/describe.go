@@ -1,0 +1,274 @@
+package dynamodb
+
+import (
+	"errors"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/httpapi/dynamodb/item"
+	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
+	"github.com/rondodb/rondo/quorum"
+)
+
+// tableDescription is DynamoDB's TableDescription.
+type tableDescription struct {
+	TableName                 string
+	TableArn                  string
+	TableID                   string `json:"TableId"`
+	TableStatus               string
+	CreationDateTime          float64 // seconds since 1970
+	AttributeDefinitions      []attributeDefinition
+	KeySchema                 []keySchemaElement
+	LocalSecondaryIndexes     []indexDescription `json:",omitempty"`
+	GlobalSecondaryIndexes    []indexDescription `json:",omitempty"`
+	BillingModeSummary        object
+	TableClassSummary         object `json:",omitempty"`
+	DeletionProtectionEnabled bool
+	ItemCount                 int64
+	TableSizeBytes            int64
+	throughputDescription
+}
+
+type indexDescription struct {
+	localIndexDefinition
+	IndexArn    string
+	IndexStatus string `json:",omitempty"`
+	Backfilling bool   `json:",omitempty"`
+	throughputDescription
+}
+
+type throughputDescription struct {
+	ProvisionedThroughput object             `json:",omitempty"`
+	OnDemandThroughput    onDemandThroughput `json:",omitzero"`
+}
+
+func describeThroughput(capacity schema.Capacity) throughputDescription {
+	return throughputDescription{
+		ProvisionedThroughput: object{"ReadCapacityUnits": capacity.Read, "WriteCapacityUnits": capacity.Write, "NumberOfDecreasesToday": 0},
+		OnDemandThroughput:    onDemandThroughput{MaxReadRequestUnits: capacity.MaxRead, MaxWriteRequestUnits: capacity.MaxWrite},
+	}
+}
+
+// describe returns the part of a description that follows from the schema.
+func describe(name string, definition *schema.Table) *tableDescription {
+	description := &tableDescription{
+		TableName:                 name,
+		TableArn:                  arnPrefix + name,
+		TableID:                   definition.ID,
+		TableStatus:               "ACTIVE",
+		CreationDateTime:          float64(definition.Created.UnixMilli()) / 1000,
+		KeySchema:                 formatKeySchema(&definition.Key),
+		BillingModeSummary:        object{"BillingMode": definition.BillingMode},
+		DeletionProtectionEnabled: definition.DeletionProtection,
+		throughputDescription:     describeThroughput(definition.Capacity),
+	}
+	if definition.Class != "" {
+		description.TableClassSummary = object{"TableClass": definition.Class}
+	}
+	for _, attribute := range definition.KeyAttributes() {
+		description.AttributeDefinitions = append(description.AttributeDefinitions, attributeDefinition{attribute.Name, attribute.Type})
+	}
+
+	for _, index := range definition.Indexes {
+		described := indexDescription{IndexArn: description.TableArn + "/index/" + index.Name}
+		described.IndexName = index.Name
+		described.KeySchema = formatKeySchema(&index.Key)
+		described.Projection = projection{ProjectionType: index.Projection, NonKeyAttributes: index.Included}
+		if index.Local {
+			description.LocalSecondaryIndexes = append(description.LocalSecondaryIndexes, described)
+			continue
+		}
+		described.IndexStatus = "ACTIVE"
+		described.throughputDescription = describeThroughput(index.Capacity)
+		description.GlobalSecondaryIndexes = append(description.GlobalSecondaryIndexes, described)
+	}
+	return description
+}
+
+func (d *tableDescription) markBackfilling(indexName string) {
+	for i := range d.GlobalSecondaryIndexes {
+		if index := &d.GlobalSecondaryIndexes[i]; index.IndexName == indexName {
+			index.IndexStatus = "CREATING"
+			index.Backfilling = true
+		}
+	}
+}
+
+func (x *exchange) describeTable() error {
+	t, err := x.openNamedTable()
+	if err != nil {
+		return err
+	}
+	description := describe(t.name, t.Table)
+	for i := range t.Indexes {
+		building, err := x.isBuilding(t, &t.Indexes[i])
+		if err != nil {
+			return err
+		}
+		if building {
+			description.markBackfilling(t.Indexes[i].Name)
+		}
+	}
+
+	// The size reveals something about all items, so access to a prefix is not enough.
+	if x.User.IsAllowed(auth.Read, t.name, "") || x.User.IsAllowed(auth.Observe, "", "") {
+		size := x.estimateSize(t)
+		description.ItemCount = size.Keys
+		description.TableSizeBytes = size.Bytes
+	}
+	return x.sendJSON(object{"Table": description})
+}
+
+// isBuilding reports whether too few nodes have built an index for it to be queried.
+func (x *exchange) isBuilding(t *table, index *schema.Index) (bool, error) {
+	if _, built := t.builtIndexes.Load(index.Name); built || !index.Backfilled {
+		return false, nil
+	}
+	// No item has an empty key, so this search reads nothing.
+	_, err := x.config.Coordinator.List(x.ctx, t.bucketID, quorum.ListOptions{By: index.FieldIndex(), Is: []string{""}, Limit: 1, Memory: &x.Memory})
+	if hasCode(err, api.CodeIndexBuilding) {
+		return true, nil
+	}
+	if err == nil {
+		t.builtIndexes.Store(index.Name, true)
+	}
+	return false, err
+}
+
+// sizeEstimateAge is how long estimates are reused. Making them involves every node, and some clients
+// describe a table whenever they connect.
+const sizeEstimateAge = time.Minute
+
+// sizeEstimates holds the estimated sizes of all buckets at one time.
+type sizeEstimates struct {
+	taken time.Time
+	sizes map[string]api.BucketSize
+}
+
+func (x *exchange) estimateSize(t *table) api.BucketSize {
+	estimates := x.service.sizes.Load()
+	if estimates == nil || time.Since(estimates.taken) > sizeEstimateAge {
+		estimates = &sizeEstimates{taken: time.Now()}
+		estimates.sizes, _ = x.config.Node.BucketSizes(x.ctx) // DynamoDB's figures are approximate too
+		x.service.sizes.Store(estimates)
+	}
+	if estimates.taken.Before(t.Created) { // they are those of an earlier table with this name
+		return api.BucketSize{}
+	}
+	return estimates.sizes[t.name]
+}
+
+func (x *exchange) listTables() error {
+	const maxLimit = 100
+	input := struct {
+		ExclusiveStartTableName string
+		Limit                   int
+	}{Limit: maxLimit}
+	if err := x.decodeInput(&input); err != nil {
+		return err
+	}
+	if input.Limit < 1 || input.Limit > maxLimit {
+		return item.Errorf("invalid Limit %d: use a number from 1 to %d", input.Limit, maxLimit)
+	}
+	if start := input.ExclusiveStartTableName; start != "" {
+		if err := schema.CheckName("table", start); err != nil {
+			return err
+		}
+	}
+	if x.AwaitLayout() == nil {
+		return call.NotReadyError(x.config.Node)
+	}
+
+	names := []string{} // encoded as [], not as null
+	for name, settings := range x.config.Buckets.All() {
+		if settings.Table != "" && name > input.ExclusiveStartTableName && x.CanSeeBucket(name) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	if len(names) <= input.Limit {
+		return x.sendJSON(object{"TableNames": names})
+	}
+	return x.sendJSON(object{"TableNames": names[:input.Limit], "LastEvaluatedTableName": names[input.Limit-1]})
+}
+
+func (x *exchange) describeTimeToLive() error {
+	t, err := x.openNamedTable()
+	if err != nil {
+		return err
+	}
+	description := object{"TimeToLiveStatus": "DISABLED"}
+	if t.TTLAttribute != "" {
+		description = object{"TimeToLiveStatus": "ENABLED", "AttributeName": t.TTLAttribute}
+	}
+	return x.sendJSON(object{"TimeToLiveDescription": description})
+}
+
+func (x *exchange) listTagsOfResource() error {
+	var input struct {
+		ResourceArn string
+		NextToken   string
+	}
+	if err := x.decodeInput(&input); err != nil {
+		return err
+	}
+	if input.NextToken != "" {
+		return item.Errorf("invalid NextToken: the first response has all tags")
+	}
+	if err := checkTableARN(input.ResourceArn); err != nil {
+		return err
+	}
+	t, err := x.openTable(input.ResourceArn)
+	if err != nil {
+		return err
+	}
+
+	tags := []tag{} // encoded as [], not as null
+	for _, key := range slices.Sorted(maps.Keys(t.Tags)) {
+		tags = append(tags, tag{Key: key, Value: t.Tags[key]})
+	}
+	return x.sendJSON(object{"Tags": tags})
+}
+
+// describeContinuousBackups reports that there are none. Tools such as Terraform ask for every table.
+func (x *exchange) describeContinuousBackups() error {
+	_, err := x.openNamedTable()
+	if typed, ok := errors.AsType[*typedError](err); ok && typed.errorType == resourceNotFound {
+		typed.errorType = tableNotFound
+	}
+	if err != nil {
+		return err
+	}
+	return x.sendJSON(object{"ContinuousBackupsDescription": object{
+		"ContinuousBackupsStatus":        "DISABLED",
+		"PointInTimeRecoveryDescription": object{"PointInTimeRecoveryStatus": "DISABLED"},
+	}})
+}
+
+// describeEndpoints tells the client to keep using the address that it has used, which may be that of a
+// load balancer.
+func (x *exchange) describeEndpoints() error {
+	if err := x.decodeInput(&struct{}{}); err != nil {
+		return err
+	}
+	const day = 24 * 60 // minutes
+	return x.sendJSON(object{"Endpoints": []object{{"Address": x.Request.Host, "CachePeriodInMinutes": day}}})
+}
+
+// describeLimits reports the highest capacity that all clients can represent, because Rondo has no limit.
+func (x *exchange) describeLimits() error {
+	if err := x.decodeInput(&struct{}{}); err != nil {
+		return err
+	}
+	return x.sendJSON(object{
+		"AccountMaxReadCapacityUnits":  math.MaxInt32,
+		"AccountMaxWriteCapacityUnits": math.MaxInt32,
+		"TableMaxReadCapacityUnits":    math.MaxInt32,
+		"TableMaxWriteCapacityUnits":   math.MaxInt32,
+	})
+}

@@ -1,0 +1,245 @@
+package dynamodb
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/httpapi/dynamodb/expression"
+	"github.com/rondodb/rondo/httpapi/dynamodb/item"
+	"github.com/rondodb/rondo/httpapi/kv"
+	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
+)
+
+// The parameters of each operation.
+var (
+	projectionParameters = []string{"ProjectionExpression", "ExpressionAttributeNames", "AttributesToGet", "ConsistentRead"}
+	writeParameters      = []string{
+		"TableName", "ConditionExpression", "ExpressionAttributeNames", "ExpressionAttributeValues", "Expected", "ConditionalOperator",
+		"ReturnValues", "ReturnValuesOnConditionCheckFailure", "ReturnConsumedCapacity", "ReturnItemCollectionMetrics",
+	}
+
+	getItemParameters    = slices.Concat([]string{"TableName", "Key", "ReturnConsumedCapacity"}, projectionParameters)
+	putItemParameters    = slices.Concat([]string{"Item"}, writeParameters)
+	updateItemParameters = slices.Concat([]string{"Key", "UpdateExpression", "AttributeUpdates"}, writeParameters)
+	deleteItemParameters = slices.Concat([]string{"Key"}, writeParameters)
+)
+
+// openItem parses the parameters of an operation on one item, sets x.Key, and authorizes the action.
+func (x *exchange) openItem(accepted []string, action auth.Action) (*table, error) {
+	if err := x.parseParameters(accepted); err != nil {
+		return nil, err
+	}
+	t, err := x.openTable(x.params.tableName)
+	if err != nil {
+		return nil, err
+	}
+	x.Key, err = x.params.storageKey(t)
+	if err != nil {
+		return nil, err
+	}
+	return t, x.CheckKeyAccess(action, t.name, x.Key)
+}
+
+// storageKey returns the storage key for the parameter Item or Key.
+func (p *parameters) storageKey(t *table) (string, error) {
+	if p.item != nil {
+		return t.StorageKey(p.item)
+	}
+	return t.ParseKey(p.key)
+}
+
+func (x *exchange) getItem() error {
+	t, err := x.openItem(getItemParameters, auth.Read)
+	if err != nil {
+		return err
+	}
+	x.LogDetails.ReplicasAsked = time.Now()
+	result, err := x.config.Coordinator.Get(x.ctx, ring.NewKey(t.bucketID, x.Key), quorum.ReadOptions{Memory: &x.Memory})
+	if err != nil {
+		return err
+	}
+	if err := x.reserve(footprint(result.Object)); err != nil {
+		return err
+	}
+	found, err := t.decodeItem(x.Key, result.Object)
+	if err != nil {
+		x.config.Observer.Event(eventInvalidItem, 1)
+		return err
+	}
+
+	x.beginResponse()
+	if found != nil {
+		x.beginField("Item")
+		x.appendItem(x.params.projection.Apply(found))
+	}
+	x.appendConsumption(consumption{table: t.name, units: readUnits(found.Size(), x.params.consistentRead)})
+	x.finishResponse()
+	return nil
+}
+
+func (x *exchange) putItem() error {
+	t, err := x.openItem(putItemParameters, auth.Write)
+	if err != nil {
+		return err
+	}
+	return x.replaceItem(t, x.params.item)
+}
+
+func (x *exchange) deleteItem() error {
+	t, err := x.openItem(deleteItemParameters, auth.Write)
+	if err != nil {
+		return err
+	}
+	return x.replaceItem(t, nil)
+}
+
+// replaceItem writes a whole item, or deletes it if replacement is nil.
+func (x *exchange) replaceItem(t *table, replacement item.Item) error {
+	returnValues := cmp.Or(x.params.returnValues, "NONE")
+	if returnValues != "NONE" && returnValues != "ALL_OLD" {
+		return item.Errorf("ReturnValues of %s can only be NONE or ALL_OLD", x.operation.Name)
+	}
+	value, err := t.encodeItem(replacement, x.config.MaxValue)
+	if err != nil {
+		return err
+	}
+	w := &write{table: t, replacement: replacement, value: value}
+	w.isBlind = x.params.condition == nil && returnValues == "NONE"
+	return x.applyWrite(w)
+}
+
+func (x *exchange) updateItem() error {
+	t, err := x.openItem(updateItemParameters, auth.Write)
+	if err != nil {
+		return err
+	}
+	update := x.params.update
+	if update == nil {
+		update = &expression.Update{}
+	}
+	for _, name := range update.Attributes() {
+		if slices.Contains(t.Key.Names(), name) {
+			return item.Errorf("cannot update the attribute %q, because it is part of the key", name)
+		}
+	}
+	return x.applyWrite(&write{table: t, key: x.params.key, update: update})
+}
+
+// checkCollectionMetrics refuses to report the size of an item collection, which Rondo does not track.
+// For tables without local indexes, DynamoDB reports nothing either.
+func (p *parameters) checkCollectionMetrics(t *table) error {
+	if p.returnCollections == "SIZE" && t.HasLocalIndex() {
+		return item.Errorf(`ReturnItemCollectionMetrics SIZE is not supported: omit it, and see "rondo status" for partition keys that have too many items`)
+	}
+	return nil
+}
+
+// applyWrite completes a write with the request's condition, performs it, and sends the response.
+func (x *exchange) applyWrite(w *write) error {
+	if err := cmp.Or(x.params.checkCollectionMetrics(w.table), kv.CheckWritable(x.config.Node.Layout())); err != nil {
+		return err
+	}
+	w.condition = x.params.condition
+	w.returnsFailedItem = x.params.returnOnFailure == "ALL_OLD"
+	key := ring.NewKey(w.table.bucketID, x.Key)
+
+	var result writeResult
+	x.LogDetails.ReplicasAsked = time.Now()
+	if w.isBlind {
+		result.new = w.replacement
+		_, result.err = x.config.Coordinator.Put(x.ctx, key, w.value, quorum.WriteOptions{ReservedBytes: x.Memory.Taken})
+	} else {
+		result = x.service.swaps.apply(x.ctx, key, w)
+	}
+	if result.err != nil {
+		return result.err
+	}
+	if err := kv.CheckStillWritable(x.config.Node.Layout()); err != nil {
+		return err
+	}
+
+	x.beginResponse()
+	if attributes := result.attributes(x.params.returnValues); len(attributes) > 0 {
+		x.beginField("Attributes")
+		x.appendItem(attributes)
+	}
+	if x.params.wantsConsumption() {
+		x.appendConsumption(consumption{table: w.table.name, units: writeUnits(max(result.old.Size(), result.new.Size()))})
+	}
+	x.finishResponse()
+	return nil
+}
+
+// write is a validated PutItem, UpdateItem or DeleteItem. It does not refer to the request's exchange,
+// because it may be evaluated by another goroutine after that has ended.
+type write struct {
+	table             *table
+	condition         *expression.Condition
+	returnsFailedItem bool
+	isBlind           bool // it needs nothing of the old item
+
+	// For UpdateItem.
+	update *expression.Update
+	key    item.Item
+
+	// For the others.
+	replacement item.Item // nil for a delete
+	value       request.Value
+}
+
+// writeResult is the outcome of a write. Items that do not exist are nil.
+type writeResult struct {
+	err     error
+	old     item.Item
+	new     item.Item
+	updated expression.Result // of UpdateItem
+	value   request.Value     // the stored form of new
+}
+
+// changesItem reports whether anything has to be stored.
+func (r *writeResult) changesItem() bool { return r.err == nil && (r.old != nil || r.new != nil) }
+
+// attributes returns what the parameter ReturnValues selects.
+func (r *writeResult) attributes(returnValues string) item.Item {
+	switch {
+	case returnValues == "ALL_OLD":
+		return r.old
+	case returnValues == "ALL_NEW":
+		return r.new
+	case returnValues == "UPDATED_OLD" && r.old != nil:
+		return r.updated.UpdatedOld()
+	case returnValues == "UPDATED_NEW" && r.new != nil:
+		return r.updated.UpdatedNew()
+	}
+	return nil
+}
+
+// evaluate returns what the write does to an item, which is nil if it does not exist.
+func (w *write) evaluate(old item.Item, maxValue int64) writeResult {
+	if !w.condition.Matches(old) {
+		failed := newError(conditionalCheckFailed, api.CodePreconditionFailed, "The conditional request failed")
+		if w.returnsFailedItem {
+			failed.item = old
+		}
+		return writeResult{err: failed}
+	}
+	if w.update == nil {
+		return writeResult{old: old, new: w.replacement, value: w.value}
+	}
+
+	base := old
+	if old == nil {
+		base = w.key
+	}
+	updated, err := w.update.Apply(base)
+	if err != nil || old == nil && w.update.OnlyRemoves() {
+		return writeResult{err: err}
+	}
+	value, err := w.table.encodeItem(updated.Item, maxValue)
+	return writeResult{err: err, old: old, new: updated.Item, updated: updated, value: value}
+}

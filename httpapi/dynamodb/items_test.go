@@ -1,0 +1,150 @@
+package dynamodb_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+const (
+	keyA = `"Key":{"pk":{"S":"a"}}`
+	one  = `"ExpressionAttributeValues":{":one":{"N":"1"}}`
+)
+
+func TestItemsOfAllTypes(t *testing.T) {
+	c := newTable(t, simpleTable)
+	const all = `{"pk":{"S":"a"},"s":{"S":"\u0000é\n"},"empty":{"S":""},"n":{"N":"-1.5"},"b":{"B":"AP8="},"none":{"B":""},"t":{"BOOL":true},"z":{"NULL":true},
+		"l":{"L":[{"S":"\u0000SS"},{"L":[]}]},"m":{"M":{"a.b":{"M":{}}}},"ss":{"SS":["","x"]},"ns":{"NS":["2","10"]},"bs":{"BS":["AA==","/w=="]}}`
+	c.want("GetItem", keyA, `{}`)
+	c.via(1).want("PutItem", `"Item":`+all, `{}`)
+	c.via(2).want("GetItem", keyA, `{"Item":`+all+`}`)
+	c.want("GetItem", keyA+`,"ProjectionExpression":"nothing"`, `{"Item":{}}`)
+	c.want("GetItem", keyA+`,"AttributesToGet":["n"],"ReturnConsumedCapacity":"TOTAL"`, `{"Item":{"n":{"N":"-1.5"}},"ConsumedCapacity":{"TableName":"$T","CapacityUnits":0.5}}`)
+	c.want("DeleteItem", keyA+`,"ReturnValues":"ALL_OLD"`, `{"Attributes":`+all+`}`)
+	c.want("DeleteItem", keyA+`,"ReturnValues":"ALL_OLD"`, `{}`)
+}
+
+func TestEqualNumbersAreOneKey(t *testing.T) {
+	c := newTable(t, tableWith(attributes("pk:N", "sk:N"), keySchema("pk", "sk")))
+	c.ok("PutItem", `"Item":{"pk":{"N":"1.0"},"sk":{"N":"-0"}}`)
+	c.want("GetItem", `"Key":{"pk":{"N":"10e-1"},"sk":{"N":"0.00"}}`, `{"Item":{"pk":{"N":"1"},"sk":{"N":"0"}}}`)
+}
+
+func TestUpdateItem(t *testing.T) {
+	c := newTable(t, simpleTable)
+
+	// An update that only removes does not create the item, and a condition sees no key.
+	c.want("UpdateItem", keyA+`,"UpdateExpression":"REMOVE x","ReturnValues":"ALL_NEW"`, `{}`)
+	c.want("GetItem", keyA, `{}`)
+	c.fails("UpdateItem", keyA+`,"ConditionExpression":"attribute_exists(pk)"`, "ConditionalCheckFailedException", "The conditional request failed")
+	c.want("UpdateItem", keyA+`,"ReturnValues":"ALL_NEW"`, `{"Attributes":{"pk":{"S":"a"}}}`)
+
+	add := keyA + `,"UpdateExpression":"ADD n :one",` + one
+	c.want("UpdateItem", add+`,"ReturnValues":"UPDATED_OLD"`, `{}`)
+	c.want("UpdateItem", add+`,"ReturnValues":"UPDATED_OLD"`, `{"Attributes":{"n":{"N":"1"}}}`)
+	c.via(1).want("UpdateItem", add+`,"ReturnValues":"UPDATED_NEW"`, `{"Attributes":{"n":{"N":"3"}}}`)
+	c.via(2).want("UpdateItem", add+`,"ReturnValues":"ALL_OLD"`, `{"Attributes":{"pk":{"S":"a"},"n":{"N":"3"}}}`)
+	c.want("UpdateItem", keyA+`,"AttributeUpdates":{"n":{"Action":"ADD","Value":{"N":"1"}}},"Expected":{"n":{"Value":{"N":"4"}}},"ReturnValues":"ALL_NEW"`, `{"Attributes":{"pk":{"S":"a"},"n":{"N":"5"}}}`)
+
+	failing := add + `,"ConditionExpression":"n = :one","ReturnValuesOnConditionCheckFailure":"ALL_OLD"`
+	c.fails("UpdateItem", failing, "ConditionalCheckFailedException", `"Item":{"n":{"N":"5"},"pk":{"S":"a"}}`)
+
+	// An item can be created again under the tombstone of its predecessor.
+	c.ok("DeleteItem", keyA)
+	c.want("UpdateItem", add+`,"ConditionExpression":"attribute_not_exists(pk)","ReturnValues":"UPDATED_NEW"`, `{"Attributes":{"n":{"N":"1"}}}`)
+}
+
+func nestedList(levels int) string {
+	return strings.Repeat(`{"L":[`, levels-1) + `{"N":"1"}` + strings.Repeat("]}", levels-1)
+}
+
+// itemOfSize returns an item with the one-byte partition key "a" that has so many bytes.
+func itemOfSize(bytes int) string {
+	return `{"pk":{"S":"a"},"v":{"S":"` + strings.Repeat("x", bytes-len("pkav")) + `"}}`
+}
+
+func TestLargestItems(t *testing.T) {
+	c := newTable(t, simpleTable)
+	c.want("PutItem", `"Item":`+itemOfSize(400<<10)+`,"ReturnConsumedCapacity":"TOTAL"`, `{"ConsumedCapacity":{"TableName":"$T","CapacityUnits":400}}`)
+	c.invalid("UpdateItem", keyA+`,"UpdateExpression":"SET n = :one",`+one, "item size")
+
+	c.ok("PutItem", `"Item":{"pk":{"S":"a"},"l":`+nestedList(32)+`}`)
+	c.invalid("UpdateItem", keyA+`,"UpdateExpression":"SET l[1] = l"`, "32 levels")
+}
+
+func TestRefusalsWriteNothing(t *testing.T) {
+	c := newTable(t, tableWith(attributes("pk:S", "g:S"), keySchema("pk"), `"GlobalSecondaryIndexes":[`+index("byG", "ALL", "g")+`]`))
+	const existing = `{"pk":{"S":"a"},"big":{"N":"1e100"}}`
+	c.ok("PutItem", `"Item":`+existing)
+
+	put := func(attribute string) string { return `"Item":{"pk":{"S":"a"},` + attribute + `}` }
+	update := func(expression string) string { return keyA + `,"UpdateExpression":"` + expression + `",` + one }
+	putRequest := func(key string) string { return `{"PutRequest":{"Item":{"pk":{"S":"` + key + `"}}}}` }
+	batch := func(requests ...string) string { return `"RequestItems":{"$T":[` + strings.Join(requests, ",") + `]}` }
+	var tooMany []string
+	for i := range 26 {
+		tooMany = append(tooMany, putRequest(fmt.Sprint(i)))
+	}
+
+	for _, test := range []struct{ operation, fields, message string }{
+		{"PutItem", `"Item":{}`, "is missing"},
+		{"PutItem", `"Item":{"pk":{"S":""}}`, "empty value"},
+		{"PutItem", `"Item":{"pk":{"N":"1"}}`, "type mismatch"},
+		{"PutItem", `"Item":{"pk":{"S":"` + strings.Repeat("k", 2049) + `"}}`, "limit is 2048"},
+		{"PutItem", `"Item":` + itemOfSize(400<<10+1), "item size"},
+		{"PutItem", put(`"l":` + nestedList(33)), "32 levels"},
+		{"PutItem", put(`"g":{"S":""}`), "index byG"},
+		{"PutItem", put(`"g":{"N":"1"}`), "index byG"},
+		{"PutItem", put(`"s":{"SS":[]}`), "may not be empty"},
+		{"PutItem", put(`"s":{"NS":["1","1.0"]}`), "duplicates"},
+		{"PutItem", put(`"":{"N":"1"}`), "name may not be empty"},
+		{"PutItem", put(`"x":{"N":"1"}`) + `,"ReturnValues":"ALL_NEW"`, "NONE or ALL_OLD"},
+		{"PutItem", put(`"x":{"N":"1"}`) + `,"Colour":"red"`, "unknown parameter"},
+		{"PutItem", put(`"x":{"N":"1"}`) + "," + one, "unused"},
+		{"PutItem", put(`"x":{"N":"1"}`) + `,"ExpressionAttributeNames":{}`, "must not be empty"},
+		{"DeleteItem", `"Key":{"pk":{"S":"a"},"x":{"N":"1"}}`, "does not match the schema"},
+		{"DeleteItem", keyA + `,"Expected":{"x":{"Exists":false}},"ConditionExpression":"attribute_not_exists(x)"`, "non-expression"},
+		{"UpdateItem", update("SET x = :one REMOVE pk"), "part of the key"},
+		{"UpdateItem", update("SET x = :one, a.b = :one"), "invalid for the update"},
+		{"UpdateItem", update("SET x = :one, g = :one"), "index byG"},
+		{"UpdateItem", update("SET x = :one ADD big :one"), "38 significant digits"},
+		{"BatchWriteItem", batch(putRequest("b"), putRequest("")), "empty value"},
+		{"BatchWriteItem", batch(putRequest("b"), `{"DeleteRequest":{"Key":{"pk":{"S":"b"}}}}`), "duplicates"},
+		{"BatchWriteItem", batch(putRequest("b"), `{}`), "either a PutRequest or a DeleteRequest"},
+		{"BatchWriteItem", batch(tooMany...), "limit is 25"},
+		{"BatchWriteItem", batch(), "no keys or requests"},
+	} {
+		c.invalid(test.operation, test.fields, test.message)
+	}
+	c.fails("BatchWriteItem", `"RequestItems":{"$T":[`+putRequest("b")+`],"missing":[`+putRequest("b")+`]}`, "ResourceNotFoundException", "missing")
+	c.fails("PutItem", put(`"x":{"N":1}`), "SerializationException", "expected a string")
+	c.fails("TransactWriteItems", `"TransactItems":[{"Put":{"TableName":"$T",`+put(`"x":{"N":"1"}`)+`}}]`, "UnknownOperationException", "ConditionExpression")
+	c.fails("ExecuteStatement", `"Statement":"DELETE FROM $T"`, "UnknownOperationException", "PartiQL")
+	c.fails("GetRecords", "", "UnknownOperationException", "rondo watch")
+	c.fails("Frobnicate", "", "UnknownOperationException", "Frobnicate")
+
+	c.want("Scan", "", `{"Count":1,"ScannedCount":1,"Items":[{"pk":{"S":"a"},"big":{"N":"1`+strings.Repeat("0", 100)+`"}}]}`)
+}
+
+func TestBatches(t *testing.T) {
+	c := newTable(t, simpleTable)
+	other := newTable(t, sortedTable).table
+	c.ok("PutItem", `"Item":{"pk":{"S":"gone"}}`)
+	c.want("BatchWriteItem", `"ReturnConsumedCapacity":"TOTAL","RequestItems":{
+		"$T":[{"PutRequest":{"Item":{"pk":{"S":"a"},"v":{"S":"}"}}}},{"DeleteRequest":{"Key":{"pk":{"S":"gone"}}}}],
+		"`+other+`":[{"PutRequest":{"Item":{"pk":{"S":"a"},"sk":{"N":"1"}}}}]}`,
+		`{"UnprocessedItems":{},"ConsumedCapacity":[{"TableName":"$T","CapacityUnits":2},{"TableName":"`+other+`","CapacityUnits":1}]}`)
+	c.via(1).want("BatchGetItem", `"RequestItems":{
+		"$T":{"Keys":[{"pk":{"S":"gone"}},{"pk":{"S":"a"}}],"ProjectionExpression":"#v","ExpressionAttributeNames":{"#v":"v"}},
+		"`+other+`":{"Keys":[{"pk":{"S":"a"},"sk":{"N":"2"}}]}}`,
+		`{"Responses":{"$T":[{"v":{"S":"}"}}],"`+other+`":[]},"UnprocessedKeys":{}}`)
+
+	var keys []string
+	for i := range 101 {
+		keys = append(keys, fmt.Sprintf(`{"pk":{"S":"%d"}}`, i))
+	}
+	get := func(keys ...string) string { return `"RequestItems":{"$T":{"Keys":[` + strings.Join(keys, ",") + `]}}` }
+	c.ok("BatchGetItem", get(keys[:100]...))
+	c.invalid("BatchGetItem", get(keys...), "limit is 100")
+	c.invalid("BatchGetItem", get(keys[0], keys[0]), "duplicates")
+}

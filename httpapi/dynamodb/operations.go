@@ -1,0 +1,157 @@
+package dynamodb
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/httpapi/problem"
+)
+
+// Access is the kind of access that an operation needs.
+type Access uint8
+
+// The kinds of access. The caller of Service.Serve must require the admin permission for ChangesTable.
+// For the others, the operation checks each table and key.
+const (
+	Reads        Access = iota // reads items or descriptions
+	Writes                     // writes one item
+	Batches                    // reads or writes several items, and audits each one itself
+	ChangesTable               // changes the settings of a bucket
+)
+
+// Operation is one of DynamoDB's operations.
+type Operation struct {
+	// Name is DynamoDB's name of the operation, or "Unknown".
+	Name string
+	// NativeOp is the name of the native operation under which it is counted in metrics.
+	NativeOp string
+	Access   Access
+
+	serve func(*exchange) error
+}
+
+// MaxBody returns the size limit of the operation's request body, in bytes.
+func (o *Operation) MaxBody() int64 {
+	switch {
+	case o.Name == "BatchWriteItem":
+		return 16 << 20
+	case o.Access == ChangesTable:
+		return 256 << 10
+	}
+	return 4 << 20 // the largest item, even if JSON escapes all of its bytes
+}
+
+var supportedOperations = []Operation{
+	{"GetItem", "get", Reads, (*exchange).getItem},
+	{"PutItem", "put", Writes, (*exchange).putItem},
+	{"UpdateItem", "patch", Writes, (*exchange).updateItem},
+	{"DeleteItem", "delete", Writes, (*exchange).deleteItem},
+	{"BatchGetItem", "batch", Batches, (*exchange).batchGetItem},
+	{"BatchWriteItem", "batch", Batches, (*exchange).batchWriteItem},
+	{"Query", "list", Reads, (*exchange).query},
+	{"Scan", "list", Reads, (*exchange).scan},
+
+	{"CreateTable", "bucket_put", ChangesTable, (*exchange).createTable},
+	{"UpdateTable", "bucket_put", ChangesTable, (*exchange).updateTable},
+	{"DeleteTable", "bucket_delete", ChangesTable, (*exchange).deleteTable},
+	{"UpdateTimeToLive", "bucket_put", ChangesTable, (*exchange).updateTimeToLive},
+	{"TagResource", "bucket_put", ChangesTable, (*exchange).tagResource},
+	{"UntagResource", "bucket_put", ChangesTable, (*exchange).untagResource},
+
+	{"DescribeTable", "buckets", Reads, (*exchange).describeTable},
+	{"ListTables", "buckets", Reads, (*exchange).listTables},
+	{"DescribeTimeToLive", "buckets", Reads, (*exchange).describeTimeToLive},
+	{"ListTagsOfResource", "buckets", Reads, (*exchange).listTagsOfResource},
+	{"DescribeContinuousBackups", "buckets", Reads, (*exchange).describeContinuousBackups},
+	{"DescribeEndpoints", "buckets", Reads, (*exchange).describeEndpoints},
+	{"DescribeLimits", "buckets", Reads, (*exchange).describeLimits},
+}
+
+// refusedOperations lists DynamoDB's other operations, with what to use instead.
+var refusedOperations = []struct {
+	names  string
+	advice string
+}{
+	{
+		"TransactWriteItems TransactGetItems ExecuteTransaction",
+		"Rondo has no transactions across items. Keep what must change together in one item, and use UpdateItem with a ConditionExpression; if the items need not change together, use BatchWriteItem or BatchGetItem",
+	},
+	{
+		"ExecuteStatement BatchExecuteStatement",
+		"Rondo has no PartiQL. Use GetItem, Query, Scan, PutItem, UpdateItem or DeleteItem",
+	},
+	{
+		"ListStreams DescribeStream GetShardIterator GetRecords EnableKinesisStreamingDestination DisableKinesisStreamingDestination UpdateKinesisStreamingDestination DescribeKinesisStreamingDestination",
+		streamsAdvice,
+	},
+	{
+		"CreateBackup DeleteBackup DescribeBackup ListBackups RestoreTableFromBackup RestoreTableToPointInTime UpdateContinuousBackups",
+		`use "rondo backup" and "rondo restore", which include tables`,
+	},
+	{
+		"ExportTableToPointInTime DescribeExport ListExports ImportTable DescribeImport ListImports",
+		`use Scan and BatchWriteItem, or "rondo export" and "rondo import"`,
+	},
+	{
+		"CreateGlobalTable DescribeGlobalTable DescribeGlobalTableSettings ListGlobalTables UpdateGlobalTable UpdateGlobalTableSettings DescribeTableReplicaAutoScaling UpdateTableReplicaAutoScaling",
+		replicasAdvice,
+	},
+	{
+		"DescribeContributorInsights ListContributorInsights UpdateContributorInsights",
+		"use Rondo's metrics at /metrics, or its audit log",
+	},
+	{
+		"GetResourcePolicy PutResourcePolicy DeleteResourcePolicy",
+		policyAdvice,
+	},
+}
+
+// What to use instead of features that both operations and parameters refer to.
+const (
+	streamsAdvice  = `Rondo has no streams. To follow the changes of a table, use "rondo watch" or GET /v1/watch/TABLE`
+	replicasAdvice = "every table is replicated to all regions of its Rondo cluster, so add a region to the cluster instead"
+	policyAdvice   = `control access to a table with grants: see "rondo user"`
+)
+
+// operations holds the supported and the refused operations by name.
+var operations = func() map[string]*Operation {
+	byName := map[string]*Operation{}
+	for i := range supportedOperations {
+		byName[supportedOperations[i].Name] = &supportedOperations[i]
+	}
+	for _, group := range refusedOperations {
+		for name := range strings.FieldsSeq(group.names) {
+			byName[name] = &Operation{Name: name, NativeOp: "other", serve: func(*exchange) error {
+				return newError(unknownOperation, api.CodeInvalidArgument, "%s is not supported: %s", name, group.advice)
+			}}
+		}
+	}
+	return byName
+}()
+
+var unrecognizedOperation = &Operation{Name: "Unknown", NativeOp: "other", serve: func(x *exchange) error {
+	target := problem.QuoteInput(x.Request.Header.Get(targetHeader))
+	return newError(unknownOperation, api.CodeInvalidArgument, "X-Amz-Target %s is not an operation of DynamoDB's API version 2012-08-10 that Rondo supports", target)
+}}
+
+const targetHeader = "X-Amz-Target"
+
+// OperationOf returns the operation that a request asks for, or nil if it is not a request to DynamoDB's
+// API. For an operation that Rondo does not have, it returns one that fails.
+func OperationOf(r *http.Request) *Operation {
+	if r.Method != http.MethodPost || r.URL.Path != "/" {
+		return nil
+	}
+	targets := r.Header[targetHeader]
+	if len(targets) == 0 {
+		return nil
+	}
+	service, name, _ := strings.Cut(targets[0], ".")
+	operation := operations[name]
+	isDynamoDB := service == "DynamoDB_20120810" || service == "DynamoDBStreams_20120810"
+	if operation == nil || !isDynamoDB || len(targets) > 1 {
+		return unrecognizedOperation
+	}
+	return operation
+}

@@ -1,0 +1,255 @@
+package dynamodb
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/httpapi/dynamodb/item"
+	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
+	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// maxPageBytes is the size of the items read, before the filter, at which a page ends.
+const maxPageBytes = 1 << 20
+
+// The values of the parameter Select.
+const (
+	selectAll       = "ALL_ATTRIBUTES"
+	selectProjected = "ALL_PROJECTED_ATTRIBUTES"
+	selectSpecific  = "SPECIFIC_ATTRIBUTES"
+	selectCount     = "COUNT"
+)
+
+// page builds the response to a Query or a Scan from one or more listings.
+type page struct {
+	*exchange
+	table   *table
+	index   *schema.Index // nil if the table itself is read
+	options quorum.ListOptions
+	isEmpty bool // there is nothing to list
+
+	selection string   // Select, with its default
+	projected []string // the attributes that the index has; nil means all
+
+	last      item.Item // the last item that was read
+	scanned   int
+	matched   int
+	bytesRead int
+	invalid   int // values that were skipped because they are not items
+}
+
+// openPage parses and validates the parameters that Query and Scan share.
+func (x *exchange) openPage(accepted []string) (*page, error) {
+	if err := x.parseParameters(accepted); err != nil {
+		return nil, err
+	}
+	t, err := x.openTable(x.params.tableName)
+	if err != nil {
+		return nil, err
+	}
+	p := &page{exchange: x, table: t, options: quorum.ListOptions{Values: true, MaxBytes: maxPageBytes}}
+	if err := p.openIndex(); err != nil {
+		return nil, err
+	}
+	return p, cmp.Or(p.resolveSelection(), p.setStartKey())
+}
+
+func (p *page) openIndex() error {
+	name := p.params.indexName
+	if name == nil {
+		return nil
+	}
+	p.index = p.table.Index(*name)
+	if p.index == nil {
+		return item.Errorf("the table %s does not have the specified index %.60q", p.table.name, *name)
+	}
+	p.options.By = p.index.FieldIndex()
+	p.projected = p.table.ProjectedNames(p.index)
+	if p.index.Local {
+		return nil
+	}
+
+	if p.params.consistentRead {
+		return item.Errorf("consistent reads are not supported on global secondary indexes: omit ConsistentRead")
+	}
+	if p.projected == nil {
+		return nil
+	}
+	if p.params.selection == selectAll {
+		return item.Errorf("Select %s needs a global secondary index whose ProjectionType is ALL, which %s is not", selectAll, p.index.Name)
+	}
+	for _, attribute := range slices.Concat(p.params.projection.Attributes(), p.params.condition.Attributes()) {
+		if !slices.Contains(p.projected, attribute) {
+			return item.Errorf("the global secondary index %s does not project the attribute %.60q", p.index.Name, attribute)
+		}
+	}
+	return nil
+}
+
+func (p *page) resolveSelection() error {
+	hasProjection := p.params.projection != nil
+	p.selection = p.params.selection
+	switch {
+	case p.selection == "" && hasProjection:
+		p.selection = selectSpecific
+	case p.selection == "":
+		p.selection = selectProjected // which is everything in a table
+	case hasProjection != (p.selection == selectSpecific):
+		return item.Errorf("Select must be %s with a ProjectionExpression or AttributesToGet, and cannot be without one", selectSpecific)
+	case p.selection == selectProjected && p.index == nil:
+		return item.Errorf("Select %s needs an IndexName", selectProjected)
+	}
+	return nil
+}
+
+// keySchema returns the key of the index or table that is read.
+func (p *page) keySchema() *schema.Key {
+	if p.index != nil {
+		return &p.index.Key
+	}
+	return &p.table.Key
+}
+
+func (p *page) setStartKey() (err error) {
+	start := p.params.startKey
+	if start == nil {
+		return nil
+	}
+	if names := p.table.KeyNames(p.index); len(start) != len(names) {
+		return item.Errorf("the provided ExclusiveStartKey is invalid: it must consist of %s", strings.Join(names, " and "))
+	}
+	p.options.After, err = p.table.StorageKey(start)
+	if err == nil && p.index != nil {
+		_, _, err = p.index.Key.ValuesIn(start)
+		p.options.AfterValue = start.AppendStored(nil)
+	}
+	if err != nil {
+		return item.Errorf("the provided ExclusiveStartKey is invalid: %v", err)
+	}
+	return nil
+}
+
+// serve reads the page that options selects, and sends it.
+func (p *page) serve() error {
+	if err := p.checkRangeAccess(); err != nil {
+		return err
+	}
+	p.beginResponse()
+	if p.selection != selectCount {
+		p.appendText(`"Items":[`)
+	}
+	hasMore, err := p.readItems()
+	if p.invalid > 0 {
+		p.config.Observer.Event(eventInvalidItem, p.invalid)
+		p.Response.Header().Set("Rondo-Invalid-Items", strconv.Itoa(p.invalid))
+	}
+	if err != nil {
+		return err
+	}
+
+	if p.selection != selectCount {
+		p.appendText("]")
+	}
+	p.appendNumberField("Count", float64(p.matched))
+	p.appendNumberField("ScannedCount", float64(p.scanned))
+	if hasMore {
+		p.beginField("LastEvaluatedKey")
+		p.appendItem(p.last.Select(p.table.KeyNames(p.index)))
+	}
+	p.appendConsumption(consumption{table: p.table.name, index: p.index, units: readUnits(p.bytesRead, p.params.consistentRead)})
+	p.finishResponse()
+	return nil
+}
+
+// readItems lists items until the page is full, or there are no more. A page can also end early, but
+// only after an item, because its key is the only position that the client can send back.
+func (p *page) readItems() (hasMore bool, err error) {
+	for exhausted := p.isEmpty; !exhausted; exhausted = p.options.Cursor == "" {
+		if p.last != nil && time.Since(p.Start) > p.Timeout/2 {
+			return true, nil
+		}
+		err := p.listOnce()
+		switch {
+		case err != nil && p.last != nil:
+			return true, nil // if the error persists, the next page reports it
+		case hasCode(err, api.CodeIndexBuilding) && p.index.Backfilled:
+			return false, item.Errorf("cannot read from the backfilling global secondary index %s: wait until DescribeTable shows it as ACTIVE", p.index.Name)
+		case err != nil:
+			return false, err
+		case p.isFull():
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// room returns how many more items the page may read.
+func (p *page) room() int { return cmp.Or(p.params.limit, math.MaxInt) - p.scanned }
+
+func (p *page) isFull() bool { return p.room() == 0 || p.bytesRead >= maxPageBytes }
+
+// listOnce adds the items of one listing to the page.
+func (p *page) listOnce() error {
+	memory := p.Memory.NewSibling()
+	defer memory.Release()
+	p.options.Memory = &memory
+	p.options.Limit = min(p.room(), api.MaxPageKeys)
+	if p.options.Cursor != "" { // values that are not items may have used up the last listing
+		p.options.Limit = max(p.options.Limit, api.MaxPageKeys/10)
+	}
+	listed, err := p.config.Coordinator.List(p.ctx, p.table.bucketID, p.options)
+	if err != nil {
+		return err
+	}
+
+	p.options.Cursor = listed.Cursor
+	for i := 0; i < len(listed.Keys) && !p.isFull(); i++ {
+		if err := p.reserveBriefly(int64(cap(p.Response.Buf)) + footprint(listed.Objects[i])); err != nil {
+			return err
+		}
+		p.add(listed.Keys[i], listed.Objects[i])
+	}
+	return nil
+}
+
+// add counts one item, and appends it to the response if it passes the filter.
+func (p *page) add(key string, object vclock.Object) {
+	whole, err := p.table.decodeItem(key, object)
+	if err != nil {
+		p.invalid++ // an error would hide all items after this one
+		return
+	}
+	if p.index != nil {
+		// A field index also has values of other types, from before the secondary index was created.
+		if _, _, err := p.index.Key.ValuesIn(whole); err != nil {
+			return
+		}
+	}
+
+	projected := whole
+	if p.projected != nil {
+		projected = whole.Select(p.projected)
+	}
+	p.last = whole
+	p.scanned++
+	p.bytesRead += projected.Size()
+	if !p.params.condition.Matches(whole) {
+		return
+	}
+
+	p.matched++
+	switch p.selection {
+	case selectProjected:
+		p.appendSeparator()
+		p.appendItem(projected)
+	case selectAll, selectSpecific:
+		p.appendSeparator()
+		p.appendItem(p.params.projection.Apply(whole))
+	}
+}

@@ -1,0 +1,224 @@
+package dynamodb
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/httpapi/dynamodb/expression"
+	"github.com/rondodb/rondo/httpapi/dynamodb/item"
+	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
+	"github.com/rondodb/rondo/quorum"
+)
+
+// The parameters of each operation.
+var (
+	pageParameters = slices.Concat([]string{
+		"TableName", "IndexName", "Limit", "ExclusiveStartKey", "Select", "FilterExpression", "ExpressionAttributeValues",
+		"ConditionalOperator", "ReturnConsumedCapacity",
+	}, projectionParameters)
+
+	queryParameters = slices.Concat([]string{"KeyConditionExpression", "KeyConditions", "ScanIndexForward", "QueryFilter"}, pageParameters)
+	scanParameters  = slices.Concat([]string{"Segment", "TotalSegments", "ScanFilter"}, pageParameters)
+)
+
+func (x *exchange) query() error {
+	p, err := x.openPage(queryParameters)
+	if err != nil {
+		return err
+	}
+	key := p.keySchema()
+	keys, err := newKeyRange(x.params.keyCondition, key)
+	if err != nil {
+		return err
+	}
+	for _, name := range x.params.condition.Attributes() {
+		if slices.Contains(key.Names(), name) {
+			return item.Errorf("the filter of a Query can only contain attributes that are not part of the key: move the condition on %q to the key condition", name)
+		}
+	}
+	if x.params.startKey != nil && !keys.includes(x.params.startKey, key) {
+		return item.Errorf("the provided ExclusiveStartKey is outside the range of the key condition")
+	}
+
+	p.options.Reverse = x.params.backward
+	if p.index == nil {
+		keys.selectInGroup(&p.options)
+	} else {
+		keys.selectInIndex(&p.options)
+	}
+	if p.index != nil && key.Partition == p.table.Key.Partition {
+		p.options.Prefix = item.GroupPrefix(keys.partition) // so that a grant on that prefix is enough
+	}
+	return p.serve()
+}
+
+func (x *exchange) scan() error {
+	p, err := x.openPage(scanParameters)
+	if err != nil {
+		return err
+	}
+	segment := x.params.segment
+	total := x.params.totalSegments
+	switch {
+	case segment == nil && total == 0:
+	case segment == nil || total == 0:
+		return item.Errorf("Segment and TotalSegments must be given together")
+	case *segment >= total:
+		return item.Errorf("Segment is counted from 0, and must be less than TotalSegments: %d is not less than %d", *segment, total)
+	case p.index == nil:
+		p.options.Segment = *segment
+		p.options.Segments = total
+	default:
+		// A field index is not ordered by partition, so it cannot be divided. The first segment has all items.
+		p.isEmpty = *segment > 0
+	}
+	return p.serve()
+}
+
+// checkRangeAccess returns an error unless the user may read all keys that the page can list.
+func (p *page) checkRangeAccess() error {
+	p.Key = p.options.Prefix
+	if p.User.IsAllowed(auth.Read, p.table.name, p.options.Prefix) {
+		return nil
+	}
+	if p.options.Prefix == "" {
+		return p.ForbiddenError("read all of table %s, which a Scan or a Query of a global index needs", p.table.name)
+	}
+	return p.ForbiddenError("read these keys of table %s", p.table.name)
+}
+
+// keyRange is what a key condition selects: one partition key, and a range of sort keys.
+type keyRange struct {
+	partition item.Value
+	operator  expression.Operator // of the condition on the sort key; "" if there is none
+	low       bound
+	high      bound
+}
+
+// bound is one end of a range. The zero value means that there is none.
+type bound struct {
+	value     item.Value
+	inclusive bool
+}
+
+func (b *bound) exists() bool { return b.value.Type != item.Missing }
+
+func newKeyRange(condition *expression.Condition, key *schema.Key) (*keyRange, error) {
+	if condition == nil {
+		return nil, item.Errorf("a Query needs a KeyConditionExpression or KeyConditions")
+	}
+	terms, err := condition.KeyTerms()
+	if err != nil {
+		return nil, err
+	}
+
+	keys := &keyRange{}
+	for _, term := range terms {
+		switch {
+		case term.Attribute == key.Partition.Name && keys.partition.Type == item.Missing:
+			err = keys.setPartition(term, &key.Partition)
+		case term.Attribute == key.Sort.Name && keys.operator == "":
+			err = keys.setSortRange(term, &key.Sort)
+		default:
+			err = item.Errorf("the key condition can have one condition for each of %s, but it has another for %.60q", strings.Join(key.Names(), " and "), term.Attribute)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if keys.partition.Type == item.Missing {
+		return nil, item.Errorf("the key condition must have the partition key %q", key.Partition.Name)
+	}
+	return keys, nil
+}
+
+func (k *keyRange) setPartition(term expression.KeyTerm, attribute *schema.Attribute) error {
+	if term.Operator != expression.Equal {
+		return item.Errorf("the key condition can compare the partition key %q only with =", attribute.Name)
+	}
+	k.partition = term.Values[0]
+	return attribute.CheckValue(k.partition, schema.MaxPartitionKey)
+}
+
+func (k *keyRange) setSortRange(term expression.KeyTerm, attribute *schema.Attribute) error {
+	for _, value := range term.Values {
+		if err := attribute.CheckValue(value, schema.MaxSortKey); err != nil {
+			return err
+		}
+	}
+
+	first := term.Values[0]
+	k.operator = term.Operator
+	switch term.Operator {
+	case expression.Equal, expression.Between:
+		k.low = bound{value: first, inclusive: true}
+		k.high = bound{value: term.Values[len(term.Values)-1], inclusive: true}
+	case expression.Less, expression.LessOrEqual:
+		k.high = bound{value: first, inclusive: term.Operator == expression.LessOrEqual}
+	case expression.Greater, expression.GreaterOrEqual:
+		k.low = bound{value: first, inclusive: term.Operator == expression.GreaterOrEqual}
+	case expression.BeginsWith:
+		k.low = bound{value: first, inclusive: true}
+		k.high = bound{value: item.PrefixEnd(first)}
+	}
+	return nil
+}
+
+// includes reports whether the key of an item, which must be valid, is in the range.
+func (k *keyRange) includes(it item.Item, key *schema.Key) bool {
+	sort := it.Get(key.Sort.Name)
+	isInside := func(b *bound, direction int) bool {
+		if !b.exists() {
+			return true
+		}
+		order := direction * item.Compare(sort, b.value)
+		return order > 0 || order == 0 && b.inclusive
+	}
+	return item.Equal(it.Get(key.Partition.Name), k.partition) && isInside(&k.low, 1) && isInside(&k.high, -1)
+}
+
+// halfOpen returns the range as listings need it: from is inclusive, to is exclusive, and "" is no bound.
+// at encodes a value, and above returns the least encoding that is greater.
+func (k *keyRange) halfOpen(at, above func(*item.Value) string) (from, to string) {
+	switch {
+	case k.low.inclusive:
+		from = at(&k.low.value)
+	case k.low.exists():
+		from = above(&k.low.value)
+	}
+	switch {
+	case k.high.inclusive:
+		to = above(&k.high.value)
+	case k.high.exists():
+		to = at(&k.high.value)
+	}
+	return from, to
+}
+
+// selectInGroup makes a listing select the range in the table's key group.
+func (k *keyRange) selectInGroup(options *quorum.ListOptions) {
+	at := func(value *item.Value) string { return item.SortKeyText(*value) }
+	above := func(value *item.Value) string { return at(value) + "\x00" }
+	from, to := k.halfOpen(at, above)
+
+	// The prefix is as long as possible, because the user may have a grant for only a part of the group.
+	options.Prefix = item.GroupPrefix(k.partition)
+	if k.operator == expression.BeginsWith {
+		options.Prefix += from
+		return
+	}
+	shared := 0
+	for shared < min(len(from), len(to)-1) && from[shared] == to[shared] {
+		shared++
+	}
+	options.Prefix += from[:shared]
+	options.From = from[shared:]
+	options.To = to[shared:]
+}
+
+// selectInIndex makes a search select the range in a field index.
+func (k *keyRange) selectInIndex(options *quorum.ListOptions) {
+	options.Is = []string{k.partition.IndexText()}
+	options.From, options.To = k.halfOpen((*item.Value).IndexText, (*item.Value).IndexTextAbove)
+}

@@ -1,0 +1,134 @@
+package dynamodb
+
+import (
+	"encoding/json"
+	"fmt"
+	"hash/crc32"
+	"net/http"
+	"strconv"
+
+	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/httpapi/dynamodb/item"
+	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
+)
+
+var contentType = []string{"application/x-amz-json-1.0"}
+
+// sendBuffer sends the response's buffer with DynamoDB's headers. The checksum of the body is one of
+// them, so responses cannot be streamed.
+func sendBuffer(c *call.Call, status int) {
+	out := &c.Response
+	header := out.Header()
+	header["Content-Type"] = contentType
+	header["X-Amz-Crc32"] = []string{strconv.FormatUint(uint64(crc32.ChecksumIEEE(out.Buf)), 10)}
+	header["X-Amzn-Requestid"] = []string{c.RequestID()}
+	out.Status = status
+	out.Finish()
+}
+
+// object is a JSON object for sendJSON.
+type object = map[string]any
+
+// sendJSON sends a successful response that contains no items.
+func (x *exchange) sendJSON(document any) error {
+	encoded, err := json.Marshal(document)
+	if err != nil {
+		return fmt.Errorf("encode response: %w", err)
+	}
+	x.Response.Buf = encoded
+	sendBuffer(x.Call, http.StatusOK)
+	return nil
+}
+
+// beginResponse starts a response that is built piece by piece, and ends with finishResponse.
+func (x *exchange) beginResponse() { x.Response.Buf = append(x.Response.Buf[:0], '{') }
+
+func (x *exchange) finishResponse() {
+	x.appendText("}")
+	sendBuffer(x.Call, http.StatusOK)
+}
+
+// appendText appends JSON text to the response.
+func (x *exchange) appendText(text string) { x.Response.Buf = append(x.Response.Buf, text...) }
+
+// appendSeparator appends a comma unless an object or array has just begun.
+func (x *exchange) appendSeparator() {
+	if last := x.Response.Buf[len(x.Response.Buf)-1]; last != '{' && last != '[' {
+		x.appendText(",")
+	}
+}
+
+// beginField appends the name of a field, whose value must follow.
+func (x *exchange) beginField(name string) {
+	x.appendSeparator()
+	x.Response.Buf = item.AppendString(x.Response.Buf, name)
+	x.appendText(":")
+}
+
+func (x *exchange) appendItem(it item.Item) { x.Response.Buf = it.AppendWire(x.Response.Buf) }
+
+func (x *exchange) appendNumberField(name string, number float64) {
+	x.beginField(name)
+	x.Response.Buf = strconv.AppendFloat(x.Response.Buf, number, 'f', -1, 64)
+}
+
+// readUnits returns the capacity units that DynamoDB charges for reading so many bytes.
+func readUnits(bytes int, consistent bool) float64 {
+	const unit = 4 << 10
+	units := float64(max(1, (bytes+unit-1)/unit))
+	if consistent {
+		return units
+	}
+	return units / 2
+}
+
+// writeUnits returns the capacity units that DynamoDB charges for writing so many bytes to a table.
+func writeUnits(bytes int) float64 {
+	const unit = 1 << 10
+	return float64(max(1, (bytes+unit-1)/unit))
+}
+
+// consumption is the capacity that a request has used in one table.
+type consumption struct {
+	table string
+	index *schema.Index // nil if it has used the table itself
+	units float64
+}
+
+// appendConsumption appends the field ConsumedCapacity, if the client asked for it.
+func (x *exchange) appendConsumption(used consumption) {
+	if x.params.wantsConsumption() {
+		x.beginField("ConsumedCapacity")
+		x.appendConsumptionObject(used)
+	}
+}
+
+// appendConsumptionList is appendConsumption for a batch.
+func (x *exchange) appendConsumptionList(list []consumption) {
+	if !x.params.wantsConsumption() {
+		return
+	}
+	x.beginField("ConsumedCapacity")
+	x.appendText("[")
+	for _, used := range list {
+		x.appendSeparator()
+		x.appendConsumptionObject(used)
+	}
+	x.appendText("]")
+}
+
+func (x *exchange) appendConsumptionObject(used consumption) {
+	// Names of tables and indexes need no escapes.
+	out := fmt.Appendf(x.Response.Buf, `{"TableName":"%s","CapacityUnits":%g`, used.table, used.units)
+	const inIndex = `,"Table":{"CapacityUnits":0},"%s":{"%s":{"CapacityUnits":%g}}`
+	switch {
+	case x.params.returnCapacity != "INDEXES":
+	case used.index == nil:
+		out = fmt.Appendf(out, `,"Table":{"CapacityUnits":%g}`, used.units)
+	case used.index.Local:
+		out = fmt.Appendf(out, inIndex, "LocalSecondaryIndexes", used.index.Name, used.units)
+	default:
+		out = fmt.Appendf(out, inIndex, "GlobalSecondaryIndexes", used.index.Name, used.units)
+	}
+	x.Response.Buf = append(out, '}')
+}

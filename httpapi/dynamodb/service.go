@@ -1,0 +1,101 @@
+package dynamodb
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/httpapi/dynamodb/item"
+	"github.com/rondodb/rondo/httpapi/kv"
+	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/quorum/request"
+)
+
+// Buckets is the registry of bucket settings; see bucket.Registry.
+type Buckets interface {
+	Resolve(name string) (id string, settings request.Bucket)
+	All() map[string]request.Bucket
+	Update(ctx context.Context, name string, update func(current request.Bucket) (request.Bucket, error)) error
+	DropIf(ctx context.Context, name string, check func(current request.Bucket) error) error
+}
+
+// Observer counts events for metrics. It must be safe for concurrent use.
+type Observer interface {
+	Event(name string, n int)
+}
+
+// The events of Observer.
+const (
+	eventConflict    = "dynamodb_conflict"
+	eventExpired     = "dynamodb_expired"
+	eventInvalidItem = "dynamodb_invalid_item"
+)
+
+// Config holds the dependencies and limits of a Service. All fields are required.
+type Config struct {
+	Coordinator kv.Coordinator
+	Buckets     Buckets
+	Node        kv.Node
+	Observer    Observer
+	Memory      *budget.Budget
+
+	// ClientName names this node in idempotency keys. It must be unique in the cluster, and should
+	// survive restarts, because items remember the last write of each name.
+	ClientName string
+
+	// MaxValue is the size limit of a stored item in bytes.
+	MaxValue int64
+}
+
+// Service serves DynamoDB's operations. It is safe for concurrent use.
+type Service struct {
+	config Config
+	tables atomic.Pointer[tableCache]
+	sizes  atomic.Pointer[sizeEstimates]
+	swaps  *swapper
+}
+
+// New returns a service. Its only goroutines are those that work for waiting requests.
+func New(config Config) *Service {
+	s := &Service{config: config}
+	s.swaps = newSwapper(&s.config)
+	return s
+}
+
+// Serve performs an operation for a call that is authenticated, and whose body has been read. The
+// caller must send errors with SendError.
+func (s *Service) Serve(c *call.Call, operation *Operation) error {
+	ctx, cancel := c.Context()
+	defer cancel()
+	x := &exchange{Call: c, service: s, config: &s.config, operation: operation, ctx: ctx, reserved: c.Memory.Taken}
+	if err := x.reserve(item.Footprint(c.Body)); err != nil {
+		return err
+	}
+	return classifyError(operation.serve(x))
+}
+
+// exchange is the state of one request.
+type exchange struct {
+	*call.Call
+	service   *Service
+	config    *Config
+	operation *Operation
+	ctx       context.Context
+
+	params   parameters // of an operation on items, once they are parsed
+	reserved int64      // bytes of memory that the request needs in total
+}
+
+// reserve charges more memory to the request until it ends.
+func (x *exchange) reserve(bytes int64) error {
+	x.reserved += bytes
+	return x.reserveBriefly(0)
+}
+
+// reserveBriefly makes room for memory that is garbage before the next reservation is made.
+func (x *exchange) reserveBriefly(bytes int64) error {
+	if !x.Memory.TryGrow(x.reserved + bytes) {
+		return request.OverloadedError(request.TooManyBytes)
+	}
+	return nil
+}

@@ -1,0 +1,301 @@
+package dynamodb
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/httpapi/dynamodb/item"
+	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/register"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// A write that depends on the old item is a swap: read the item, evaluate the write, and store the
+// result if the revision is unchanged. Otherwise start again.
+//
+// Concurrent swaps of one item would mostly make each other fail. So a node runs one round at a time for
+// each item, and all writes that are waiting share the next round: one read, each write evaluated in
+// turn, and one conditional write. They take effect in that order at the moment of that write, or of
+// the read if none of them changes the item.
+
+// maxRoundSize limits the writes in one round, so that their evaluation takes a bounded time.
+const maxRoundSize = 128
+
+// swapper performs swaps. It is safe for concurrent use.
+type swapper struct {
+	config   *Config
+	sequence atomic.Uint64 // orders the idempotency keys of one millisecond
+
+	mu sync.Mutex
+	// queues has an entry for each item that has a round in progress: the writes that wait for the next.
+	queues map[ring.Key][]*waiter
+}
+
+// The states of a waiter.
+const (
+	queued    int32 = iota // its write is in no proposal
+	proposed               // its write is in a proposal that may be stored
+	abandoned              // its request has ended
+)
+
+// waiter is a request that waits for the result of its write.
+type waiter struct {
+	write    *write
+	deadline time.Time
+	state    atomic.Int32
+	done     chan writeResult // has room for the one result
+}
+
+func newSwapper(config *Config) *swapper {
+	return &swapper{config: config, queues: map[ring.Key][]*waiter{}}
+}
+
+// apply performs a write. It returns when ctx ends, which must have a deadline, without affecting the
+// other writes of its round.
+func (s *swapper) apply(ctx context.Context, key ring.Key, w *write) writeResult {
+	deadline, _ := ctx.Deadline()
+	self := &waiter{write: w, deadline: deadline, done: make(chan writeResult, 1)}
+	if ctx.Err() == nil && s.enqueueOrClaim(key, self) {
+		s.runAlone(ctx, key, self)
+	}
+
+	select {
+	case result := <-self.done:
+		return result
+	case <-ctx.Done():
+	}
+	outcome := api.NotApplied
+	if self.state.Swap(abandoned) == proposed {
+		outcome = api.Unknown
+	}
+	if len(self.done) > 0 {
+		return <-self.done
+	}
+	return writeResult{err: &request.Error{
+		Code:    api.CodeQuorumTimeout,
+		Outcome: outcome,
+		Detail:  "the write did not finish in time, because replicas are slow or other writes kept changing the item",
+		Err:     ctx.Err(),
+	}}
+}
+
+// enqueueOrClaim queues a waiter if the item has a round in progress. Otherwise it returns true, and the
+// caller must run a round.
+func (s *swapper) enqueueOrClaim(key ring.Key, w *waiter) (claimed bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	queue, busy := s.queues[key]
+	if busy {
+		queue = append(queue, w)
+	}
+	s.queues[key] = queue
+	return !busy
+}
+
+// nextRound returns the waiters for the next round: first those that must be retried, then queued ones.
+// If there are none, it releases the item.
+func (s *swapper) nextRound(key ring.Key, retries []*waiter) []*waiter {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	waiters := slices.DeleteFunc(append(retries, s.queues[key]...), (*waiter).isAbandoned)
+	if len(waiters) == 0 {
+		delete(s.queues, key)
+		return nil
+	}
+	size := min(len(waiters), maxRoundSize)
+	s.queues[key] = waiters[size:]
+	return waiters[:size:size]
+}
+
+func (w *waiter) isAbandoned() bool { return w.state.Load() == abandoned }
+
+// runAlone runs the first round in the request's own goroutine, which is all that most writes need.
+// Further rounds get a goroutine that belongs to no request.
+func (s *swapper) runAlone(ctx context.Context, key ring.Key, self *waiter) {
+	var retries []*waiter
+	defer func() { // even a panic must release the item
+		if waiters := s.nextRound(key, retries); waiters != nil {
+			go s.runShared(key, waiters)
+		}
+	}()
+	r := round{swapper: s, key: key, waiters: []*waiter{self}}
+	retries = r.run(ctx)
+}
+
+// runShared runs rounds until no write is waiting for the item.
+func (s *swapper) runShared(key ring.Key, waiters []*waiter) {
+	for waiters != nil {
+		latest := slices.MaxFunc(waiters, func(a, b *waiter) int { return a.deadline.Compare(b.deadline) })
+		ctx, cancel := context.WithDeadline(context.Background(), latest.deadline)
+		r := round{swapper: s, key: key, waiters: waiters}
+		retries := r.run(ctx)
+		cancel()
+		waiters = s.nextRound(key, retries)
+	}
+}
+
+// round is one attempt to apply some writes to an item. They all arrived before it began, so its read
+// includes everything that was acknowledged before any of them.
+type round struct {
+	*swapper
+	key     ring.Key
+	waiters []*waiter
+	results []writeResult // indexed like waiters, once they are evaluated
+	memory  budget.Share
+}
+
+// run answers all waiters, or else returns them for another round.
+func (r *round) run(ctx context.Context) (retries []*waiter) {
+	r.memory = r.config.Memory.NewShare()
+	defer r.memory.Release()
+
+	object, old, err := r.read(ctx)
+	if err != nil {
+		r.failAll(err, api.NotApplied)
+		return nil
+	}
+	value := r.evaluate(old, footprint(object))
+	if value == nil {
+		r.answerAll()
+		return nil
+	}
+
+	conflict, err := r.store(ctx, object, *value)
+	switch {
+	case conflict:
+		r.config.Observer.Event(eventConflict, 1)
+		for _, w := range r.waiters {
+			w.state.CompareAndSwap(proposed, queued)
+		}
+		return r.waiters
+	case err == nil:
+		r.answerAll()
+	case mayBeApplied(err):
+		r.failAll(err, api.Unknown)
+	default:
+		r.failAll(err, api.NotApplied)
+	}
+	return nil
+}
+
+func (r *round) read(ctx context.Context) (vclock.Object, item.Item, error) {
+	result, err := r.config.Coordinator.Get(ctx, r.key, quorum.ReadOptions{Memory: &r.memory})
+	if err != nil {
+		return vclock.Object{}, nil, err
+	}
+	if !r.memory.TryGrow(footprint(result.Object)) {
+		return vclock.Object{}, nil, request.OverloadedError(request.TooManyBytes)
+	}
+	// All waiters have the same generation of the table, and so the same key schema.
+	old, err := r.waiters[0].write.table.decodeItem(r.key.Name, result.Object)
+	if err != nil {
+		r.config.Observer.Event(eventInvalidItem, 1)
+	}
+	return result.Object, old, err
+}
+
+// evaluate applies each write to the result of the one before it. It returns the value to store, or nil
+// if nothing has changed. reserved is the memory that the round holds for the old item.
+func (r *round) evaluate(current item.Item, reserved int64) (final *request.Value) {
+	r.results = make([]writeResult, len(r.waiters))
+	for i, w := range r.waiters {
+		if !w.state.CompareAndSwap(queued, proposed) {
+			continue // its request has been told that nothing was written
+		}
+		result := &r.results[i]
+		*result = w.write.evaluate(current, r.config.MaxValue)
+		if !result.changesItem() {
+			continue
+		}
+
+		needed := reserved + item.Footprint(result.value.Bytes)
+		if !r.memory.TryGrow(needed) {
+			*result = writeResult{err: request.OverloadedError(request.TooManyBytes)}
+			continue
+		}
+		reserved = needed
+		current = result.new
+		final = &result.value
+	}
+	return final
+}
+
+// store writes a value if the key still has the revision of read. conflict is true if it has not, and the
+// value will certainly never be stored.
+func (r *round) store(ctx context.Context, read vclock.Object, value request.Value) (conflict bool, err error) {
+	options := quorum.WriteOptions{ID: r.newID(time.Now()), ReservedBytes: r.memory.Taken}
+	if read.IsRegister() {
+		options.Context = new(read.Context())
+	} else {
+		options.EmptyContext = true
+	}
+
+	_, err = r.config.Coordinator.Put(ctx, r.key, value, options)
+	if hasCode(err, api.CodeOutcomeForgotten) && !mayBeApplied(err) && read.IsRegister() {
+		// This node's clock is behind, or was set back. A revision is later than all earlier IDs.
+		options.ID = r.newID(time.Unix(0, int64(read.MaxTime())))
+		_, err = r.config.Coordinator.Put(ctx, r.key, value, options)
+	}
+	if err != nil && mayBeApplied(err) {
+		return r.resolveOutcome(ctx, value, options, err)
+	}
+	return hasCode(err, api.CodePreconditionFailed), err
+}
+
+// newID returns an idempotency key. A node has one write of an item in flight, so it can be a named
+// client, of which the item remembers only the last request.
+func (r *round) newID(at time.Time) register.ID {
+	return register.NewID(r.config.ClientName, at, r.sequence.Add(1))
+}
+
+// resolveOutcome repeats a write whose outcome is unknown, with the same idempotency key. If the client's
+// SDK repeated the request instead, an ADD could count twice. It returns unknown if it cannot find out.
+func (r *round) resolveOutcome(ctx context.Context, value request.Value, options quorum.WriteOptions, unknown error) (conflict bool, err error) {
+	isWaiting := func(w *waiter) bool { return !w.isAbandoned() }
+	backoff := pacing.Backoff{Initial: 5 * time.Millisecond, Max: 200 * time.Millisecond}
+	for slices.ContainsFunc(r.waiters, isWaiting) && backoff.Wait(ctx) == nil {
+		_, err := r.config.Coordinator.Put(ctx, r.key, value, options)
+		switch {
+		case err == nil:
+			return false, nil
+		case mayBeApplied(err):
+		case hasCode(err, api.CodePreconditionFailed):
+			// A revision never returns, so a stalled attempt must fail too. But a key can become absent again.
+			return !options.EmptyContext, unknown
+		case hasCode(err, api.CodeOutcomeForgotten):
+			return false, unknown
+		}
+	}
+	return false, unknown
+}
+
+func (r *round) answerAll() {
+	for i, w := range r.waiters {
+		// A waiter that was skipped has no result, and must not mistake that for a success.
+		if !w.isAbandoned() {
+			w.done <- r.results[i]
+		}
+	}
+}
+
+// failAll answers all waiters with an error. Even a failed condition cannot be reported, because it may
+// have seen the result of a write that was not stored.
+func (r *round) failAll(cause error, outcome api.Outcome) {
+	err := cause
+	if native, ok := cause.(*request.Error); ok { // the errors of reads have no outcome
+		withOutcome := *native
+		withOutcome.Outcome = outcome
+		err = &withOutcome
+	}
+	for _, w := range r.waiters {
+		w.done <- writeResult{err: err}
+	}
+}

@@ -1,0 +1,170 @@
+package dynamodb
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/httpapi/dynamodb/item"
+	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
+	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// arnPrefix precedes the name of a table in its ARN. Rondo has no accounts, and accepts any region.
+const arnPrefix = "arn:aws:dynamodb:local:000000000000:table/"
+
+// table is one generation of a bucket, with one version of its schema. It is safe for concurrent use.
+type table struct {
+	*schema.Table
+	name     string
+	bucketID string
+	encoded  string // the setting from which Table was decoded
+
+	builtIndexes sync.Map // has the name of each backfilled index that was seen to be complete
+}
+
+// tableCache holds the tables that were used under one version of the bucket settings. Replacing it as
+// a whole evicts deleted tables.
+type tableCache struct {
+	settingsVersion uint64
+	tables          sync.Map // name -> *table
+}
+
+// tableNameOf validates a table name, or extracts it from an ARN.
+func tableNameOf(nameOrARN string) (string, error) {
+	name := nameOrARN
+	if strings.HasPrefix(nameOrARN, "arn:") {
+		_, name, _ = strings.Cut(nameOrARN, ":table/")
+	}
+	return name, schema.CheckName("table", name)
+}
+
+func noSuchTableError(name string) *typedError {
+	return newError(resourceNotFound, api.CodeKeyNotFound, "Requested resource not found: the table %s does not exist", name)
+}
+
+// openTable returns a table that the user may see, and makes it the subject of the request in logs.
+func (x *exchange) openTable(nameOrARN string) (*table, error) {
+	name, err := tableNameOf(nameOrARN)
+	if err != nil {
+		return nil, err
+	}
+	x.Bucket = strings.Clone(name) // logs and caches must not retain the request's body
+	if !x.CanSeeBucket(name) {
+		return nil, x.ForbiddenError("use table %s", name)
+	}
+	layout := x.AwaitLayout()
+	if layout == nil {
+		return nil, call.NotReadyError(x.config.Node)
+	}
+	t, err := x.service.findTable(layout, x.Bucket)
+	if err != nil {
+		return nil, err
+	}
+	x.BucketID = t.bucketID
+	return t, nil
+}
+
+func (s *Service) findTable(layout *ring.Layout, name string) (*table, error) {
+	id, settings := s.config.Buckets.Resolve(name)
+	if settings.Table == "" {
+		return nil, noSuchTableError(name)
+	}
+
+	version, _ := layout.Settings()
+	cache := s.tables.Load()
+	if cache == nil || cache.settingsVersion < version {
+		cache = &tableCache{settingsVersion: version}
+		s.tables.Store(cache)
+	}
+	if cached, found := cache.tables.Load(name); found {
+		if t := cached.(*table); t.bucketID == id && t.encoded == settings.Table {
+			return t, nil
+		}
+	}
+
+	t, err := newTable(name, id, settings)
+	if err != nil {
+		return nil, err
+	}
+	cache.tables.Store(name, t)
+	return t, nil
+}
+
+func newTable(name, bucketID string, settings request.Bucket) (*table, error) {
+	decoded, err := schema.Decode(settings.Table)
+	if err != nil { // not wrapped, because it is not the client's input that is invalid
+		return nil, fmt.Errorf("decode the schema of table %s: %v", name, err)
+	}
+	return &table{Table: decoded, name: name, bucketID: bucketID, encoded: settings.Table}, nil
+}
+
+// storedValue returns the value of a linearizable key, or nil if it has none.
+func storedValue(object vclock.Object) *vclock.Sibling {
+	if object.CountValues() == 0 {
+		return nil
+	}
+	return &object.Siblings[0]
+}
+
+// footprint returns the memory in bytes that decodeItem may need for an object.
+func footprint(object vclock.Object) int64 {
+	if value := storedValue(object); value != nil {
+		return item.Footprint(value.Value)
+	}
+	return 0
+}
+
+// decodeItem returns the item in the object of a storage key, or nil if there is none. It fails if the
+// native API has written something else there.
+func (t *table) decodeItem(key string, object vclock.Object) (item.Item, error) {
+	value := storedValue(object)
+	if value == nil {
+		return nil, nil
+	}
+	it, err := t.decodeValue(key, value)
+	if err != nil {
+		return nil, problem.Invalid("the key %s of table %s has a value that was written through Rondo's native API, and is not a valid item: %v. Replace or delete it with an unconditional write", problem.QuoteInput(key), t.name, err)
+	}
+	return it, nil
+}
+
+func (t *table) decodeValue(key string, value *vclock.Sibling) (item.Item, error) {
+	if value.ContentType != vclock.TypeJSON && !api.IsJSON(value.ContentType) {
+		return nil, errors.New("its content type is not JSON")
+	}
+	it, err := item.DecodeStored(string(value.Value))
+	if err != nil {
+		return nil, err
+	}
+	derived, err := t.StorageKey(it)
+	if err != nil {
+		return nil, err
+	}
+	if derived != key {
+		return nil, fmt.Errorf("its key attributes belong to the key %s", problem.QuoteInput(derived))
+	}
+	return it, nil
+}
+
+// encodeItem validates an item, and returns the value to store. A nil item gives a delete.
+func (t *table) encodeItem(it item.Item, maxValue int64) (request.Value, error) {
+	if it == nil {
+		return request.Value{Delete: true}, nil
+	}
+	if err := t.CheckItem(it); err != nil {
+		return request.Value{}, err
+	}
+	const punctuation = 8 // bytes around each attribute, which is enough for most
+	stored := it.AppendStored(make([]byte, 0, it.Size()+punctuation*(1+len(it))))
+	if int64(len(stored)) > maxValue {
+		return request.Value{}, item.Errorf("the item has %d bytes as JSON, but this node's limit is %d (--max-value)", len(stored), maxValue)
+	}
+	return request.Value{ContentType: vclock.TypeJSON, Bytes: stored}, nil
+}

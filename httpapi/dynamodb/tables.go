@@ -1,0 +1,433 @@
+package dynamodb
+
+import (
+	"cmp"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/httpapi/dynamodb/item"
+	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
+	"github.com/rondodb/rondo/httpapi/kv"
+	"github.com/rondodb/rondo/quorum/request"
+)
+
+// tableOptions holds the parameters that CreateTable and UpdateTable share.
+type tableOptions struct {
+	TableName            string
+	AttributeDefinitions []attributeDefinition
+	throughput
+	BillingMode               string
+	TableClass                string
+	DeletionProtectionEnabled *bool
+
+	// These can only be disabled.
+	StreamSpecification *struct {
+		StreamEnabled  bool
+		StreamViewType string
+	}
+	SSESpecification *struct {
+		Enabled        bool
+		SSEType        string
+		KMSMasterKeyID string `json:"KMSMasterKeyId"`
+	}
+}
+
+// applyTo overwrites the settings that are given.
+func (o *tableOptions) applyTo(definition *schema.Table) error {
+	if stream := o.StreamSpecification; stream != nil && (stream.StreamEnabled || stream.StreamViewType != "") {
+		return item.Errorf("StreamSpecification is not supported: %s", streamsAdvice)
+	}
+	if sse := o.SSESpecification; sse != nil && (sse.Enabled || sse.SSEType != "" || sse.KMSMasterKeyID != "") {
+		return item.Errorf("SSESpecification is not supported: Rondo does not encrypt data at rest, so put its data directories on encrypted disks")
+	}
+
+	if o.BillingMode != "" && o.BillingMode != definition.BillingMode {
+		definition.BillingMode = o.BillingMode
+		definition.Capacity = schema.Capacity{}
+		for i := range definition.Indexes {
+			definition.Indexes[i].Capacity = schema.Capacity{}
+		}
+	}
+	o.throughput.applyTo(&definition.Capacity)
+	definition.Class = cmp.Or(o.TableClass, definition.Class)
+	if o.DeletionProtectionEnabled != nil {
+		definition.DeletionProtection = *o.DeletionProtectionEnabled
+	}
+	return nil
+}
+
+type createTableInput struct {
+	tableOptions
+	KeySchema              []keySchemaElement
+	LocalSecondaryIndexes  []localIndexDefinition
+	GlobalSecondaryIndexes []globalIndexDefinition
+	Tags                   []tag
+	ResourcePolicy         string
+}
+
+// parse returns the schema of the new table.
+func (in *createTableInput) parse() (*schema.Table, error) {
+	if in.ResourcePolicy != "" {
+		return nil, item.Errorf("ResourcePolicy is not supported: %s", policyAdvice)
+	}
+	types, err := attributeTypes(in.AttributeDefinitions)
+	if err != nil {
+		return nil, err
+	}
+	definition := &schema.Table{ID: newTableID(), Created: time.Now().UTC().Truncate(time.Millisecond), BillingMode: schema.Provisioned}
+	definition.Key, err = parseKeySchema(in.KeySchema, types)
+	if err := cmp.Or(err, in.applyTo(definition), addTags(definition, in.Tags)); err != nil {
+		return nil, err
+	}
+	definition.Indexes, err = in.parseIndexes(types)
+	if err != nil {
+		return nil, err
+	}
+	if len(definition.KeyAttributes()) != len(types) {
+		return nil, item.Errorf("AttributeDefinitions may define only the key attributes of the table and its indexes")
+	}
+	return definition, definition.Check()
+}
+
+func (in *createTableInput) parseIndexes(types map[string]string) ([]schema.Index, error) {
+	if isEmptyList(in.LocalSecondaryIndexes) || isEmptyList(in.GlobalSecondaryIndexes) {
+		return nil, item.Errorf("a list of secondary indexes must not be empty: omit it instead")
+	}
+	var indexes []schema.Index
+	for i := range in.LocalSecondaryIndexes {
+		index, err := in.LocalSecondaryIndexes[i].parse(types)
+		if err != nil {
+			return nil, err
+		}
+		indexes = append(indexes, index)
+	}
+	for i := range in.GlobalSecondaryIndexes {
+		index, err := in.GlobalSecondaryIndexes[i].parse(types)
+		if err != nil {
+			return nil, err
+		}
+		indexes = append(indexes, index)
+	}
+	return indexes, nil
+}
+
+// isEmptyList reports whether a list was given, but has no elements.
+func isEmptyList[T any](list []T) bool { return list != nil && len(list) == 0 }
+
+// newTableID returns a random UUID.
+func newTableID() string {
+	var id [16]byte
+	rand.Read(id[:])          // never fails
+	id[6] = id[6]&0x0f | 0x40 // version 4
+	id[8] = id[8]&0x3f | 0x80 // the standard variant
+	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+}
+
+func (x *exchange) createTable() error {
+	var input createTableInput
+	if err := x.decodeInput(&input); err != nil {
+		return err
+	}
+	name, err := tableNameOf(input.TableName)
+	if err != nil {
+		return err
+	}
+	x.Bucket = name
+	definition, err := input.parse()
+	if err := cmp.Or(call.CheckBucketName(name), err, kv.CheckWritable(x.AwaitLayout())); err != nil {
+		return err
+	}
+
+	err = x.config.Buckets.Update(x.ctx, name, func(current request.Bucket) (request.Bucket, error) {
+		switch {
+		case isTableWithID(current, definition.ID): // an earlier proposal of this request has won
+			return current, nil
+		case current.Table != "":
+			return current, newError(resourceInUse, api.CodeConflict, "Table already exists: %s", name)
+		case !isUnconfigured(current):
+			return current, newError(resourceInUse, api.CodeConflict, "%s is a bucket with settings of its own: use another name, or delete the bucket with \"rondo buckets drop\"", name)
+		}
+		return definition.ApplyTo(current, nil)
+	})
+	if err != nil {
+		return err
+	}
+	return x.sendJSON(object{"TableDescription": describe(name, definition)})
+}
+
+// isUnconfigured reports whether a bucket has the default settings, apart from the replication factor.
+// That can be set only before the table is created.
+func isUnconfigured(settings request.Bucket) bool {
+	settings.N = request.DefaultBucket.N
+	return settings == request.DefaultBucket
+}
+
+func isTableWithID(settings request.Bucket, id string) bool {
+	definition, err := schema.Decode(settings.Table)
+	return err == nil && definition.ID == id
+}
+
+// changeTable has the members agree on a change of a table's schema, and returns the new schema. change
+// is applied to the schema that the change replaces, so concurrent changes are never lost.
+func (x *exchange) changeTable(nameOrARN string, change func(*schema.Table) error) (*schema.Table, error) {
+	t, err := x.openTable(nameOrARN)
+	if err := cmp.Or(err, kv.CheckWritable(x.config.Node.Layout())); err != nil {
+		return nil, err
+	}
+
+	const changeIDLength = 12
+	changeID := rand.Text()[:changeIDLength]
+	var definition *schema.Table
+	err = x.config.Buckets.Update(x.ctx, t.name, func(current request.Bucket) (request.Bucket, error) {
+		var err error
+		definition, err = schema.Decode(current.Table)
+		if err != nil || definition.ID != t.ID {
+			return current, noSuchTableError(t.name)
+		}
+		if definition.LastChange == changeID { // an earlier proposal of this request has won
+			return current, nil
+		}
+
+		obsolete := definition.FieldIndexes()
+		if err := change(definition); err != nil {
+			return current, err
+		}
+		definition.LastChange = changeID
+		return definition.ApplyTo(current, obsolete)
+	})
+	return definition, err
+}
+
+type updateTableInput struct {
+	tableOptions
+	GlobalSecondaryIndexUpdates []indexUpdate
+	ReplicaUpdates              json.RawMessage
+}
+
+type indexUpdate struct {
+	Create *globalIndexDefinition
+	Delete *struct{ IndexName string }
+	Update *struct {
+		IndexName string
+		throughput
+	}
+}
+
+func (x *exchange) updateTable() error {
+	var input updateTableInput
+	if err := x.decodeInput(&input); err != nil {
+		return err
+	}
+	if err := input.check(); err != nil {
+		return err
+	}
+	definition, err := x.changeTable(input.TableName, input.change)
+	if err != nil {
+		return err
+	}
+
+	// The change has been made, so the response must not depend on a search that could fail.
+	description := describe(x.Bucket, definition)
+	for _, update := range input.GlobalSecondaryIndexUpdates {
+		if update.Create != nil {
+			description.markBackfilling(update.Create.IndexName)
+		}
+	}
+	return x.sendJSON(object{"TableDescription": description})
+}
+
+func (in *updateTableInput) check() error {
+	if in.ReplicaUpdates != nil && string(in.ReplicaUpdates) != "null" {
+		return item.Errorf("ReplicaUpdates is not supported: %s", replicasAdvice)
+	}
+	changesBilling := in.BillingMode != "" || in.throughput != throughput{} || in.TableClass != ""
+	changesOptions := in.DeletionProtectionEnabled != nil || in.StreamSpecification != nil || in.SSESpecification != nil
+	if !changesBilling && !changesOptions && len(in.GlobalSecondaryIndexUpdates) == 0 {
+		return item.Errorf("UpdateTable needs at least one setting or index to change")
+	}
+
+	createsAndDeletes := 0
+	for _, update := range in.GlobalSecondaryIndexUpdates {
+		actions := []bool{update.Create != nil, update.Delete != nil, update.Update != nil}
+		if len(slices.DeleteFunc(actions, func(given bool) bool { return !given })) != 1 {
+			return item.Errorf("each element of GlobalSecondaryIndexUpdates must have one of Create, Update and Delete")
+		}
+		if update.Update == nil {
+			createsAndDeletes++
+		}
+	}
+	if createsAndDeletes > 1 {
+		return newError(limitExceeded, api.CodeInvalidArgument, "one UpdateTable can create or delete only one index")
+	}
+	return nil
+}
+
+func (in *updateTableInput) change(definition *schema.Table) error {
+	types, err := attributeTypes(in.AttributeDefinitions)
+	if err := cmp.Or(err, in.applyTo(definition)); err != nil {
+		return err
+	}
+	for _, attribute := range definition.KeyAttributes() {
+		if given, defined := types[attribute.Name]; defined && given != attribute.Type {
+			return item.Errorf("the key attribute %q has type %s, and cannot be redefined as %s", attribute.Name, attribute.Type, given)
+		}
+	}
+	for _, update := range in.GlobalSecondaryIndexUpdates {
+		if err := update.applyTo(definition, types); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (u *indexUpdate) applyTo(definition *schema.Table, types map[string]string) error {
+	if u.Create != nil {
+		index, err := u.Create.parse(types)
+		index.Backfilled = true
+		definition.Indexes = append(definition.Indexes, index)
+		return err
+	}
+
+	var name string
+	if u.Update != nil {
+		name = u.Update.IndexName
+	} else {
+		name = u.Delete.IndexName
+	}
+	index := definition.Index(name)
+	if index == nil || index.Local {
+		return newError(resourceNotFound, api.CodeKeyNotFound, "Requested resource not found: the table has no global secondary index %.60q", name)
+	}
+	if u.Update != nil {
+		u.Update.applyTo(&index.Capacity)
+		return nil
+	}
+	definition.Indexes = slices.DeleteFunc(definition.Indexes, func(index schema.Index) bool { return index.Name == name })
+	return nil
+}
+
+// openNamedTable opens the table of an operation whose only parameter is TableName.
+func (x *exchange) openNamedTable() (*table, error) {
+	var input struct{ TableName string }
+	if err := x.decodeInput(&input); err != nil {
+		return nil, err
+	}
+	return x.openTable(input.TableName)
+}
+
+func (x *exchange) deleteTable() error {
+	t, err := x.openNamedTable()
+	if err := cmp.Or(err, kv.CheckWritable(x.config.Node.Layout())); err != nil {
+		return err
+	}
+	err = x.config.Buckets.DropIf(x.ctx, t.name, func(current request.Bucket) error {
+		definition, err := schema.Decode(current.Table)
+		if err != nil || definition.ID != t.ID { // another request has deleted it, and the name may be in use again
+			return noSuchTableError(t.name)
+		}
+		if definition.DeletionProtection {
+			return item.Errorf("the table %s is protected against deletion: disable DeletionProtectionEnabled with UpdateTable first", t.name)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	description := describe(t.name, t.Table)
+	description.TableStatus = "DELETING"
+	return x.sendJSON(object{"TableDescription": description})
+}
+
+func (x *exchange) updateTimeToLive() error {
+	var input struct {
+		TableName               string
+		TimeToLiveSpecification struct {
+			Enabled       *bool
+			AttributeName string
+		}
+	}
+	if err := x.decodeInput(&input); err != nil {
+		return err
+	}
+	wanted := input.TimeToLiveSpecification
+	if wanted.Enabled == nil || wanted.AttributeName == "" {
+		return item.Errorf("TimeToLiveSpecification needs Enabled and an AttributeName")
+	}
+
+	_, err := x.changeTable(input.TableName, func(definition *schema.Table) error {
+		current := definition.TTLAttribute
+		switch {
+		case *wanted.Enabled && current == "":
+			definition.TTLAttribute = wanted.AttributeName
+		case current == "":
+			return item.Errorf("TimeToLive is already disabled")
+		case current != wanted.AttributeName:
+			return item.Errorf("TimeToLive is active on a different AttributeName: %q", current)
+		case *wanted.Enabled:
+			return item.Errorf("TimeToLive is already enabled")
+		default:
+			definition.TTLAttribute = ""
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return x.sendJSON(object{"TimeToLiveSpecification": wanted})
+}
+
+func checkTableARN(arn string) error {
+	if !strings.HasPrefix(arn, "arn:") || !strings.Contains(arn, ":table/") {
+		return item.Errorf("invalid ResourceArn %.100q: use the TableArn that DescribeTable returns", arn)
+	}
+	return nil
+}
+
+func (x *exchange) tagResource() error {
+	var input struct {
+		ResourceArn string
+		Tags        []tag
+	}
+	if err := x.decodeInput(&input); err != nil {
+		return err
+	}
+	return x.changeTags(input.ResourceArn, len(input.Tags), func(definition *schema.Table) error {
+		return addTags(definition, input.Tags)
+	})
+}
+
+func (x *exchange) untagResource() error {
+	var input struct {
+		ResourceArn string
+		TagKeys     []string
+	}
+	if err := x.decodeInput(&input); err != nil {
+		return err
+	}
+	return x.changeTags(input.ResourceArn, len(input.TagKeys), func(definition *schema.Table) error {
+		for _, key := range input.TagKeys {
+			delete(definition.Tags, key)
+		}
+		return nil
+	})
+}
+
+// changeTags applies a change of count tags, and sends the response.
+func (x *exchange) changeTags(arn string, count int, change func(*schema.Table) error) error {
+	if err := checkTableARN(arn); err != nil {
+		return err
+	}
+	if count == 0 {
+		return item.Errorf("%s needs at least one tag", x.operation.Name)
+	}
+	if _, err := x.changeTable(arn, change); err != nil {
+		return err
+	}
+	return x.sendJSON(object{})
+}
