@@ -216,6 +216,7 @@ func TestGrantsFilterKeys(t *testing.T) {
 		// a count would reveal keys that the user may not see
 		{eu, "GET /v1/buckets", "", 200, `"carts":{"keys":1`, `"orders":{"keys"`},
 		{eu, "GET /v1/buckets/", "", 200, "orders", "staff"},
+		{eu, "GET /v1/whoami", "", 200, `orders/eu/"`, "password"},
 		{eu, "GET /v1/buckets/staff", "", 403, "staff", ""},
 		{eu, "GET /v1/explain/orders/eu/1", "", 200, "secret", ""},
 		{eu, "GET /v1/explain/orders/us/1", "", 403, "read this key", "digest"},

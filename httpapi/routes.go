@@ -50,7 +50,7 @@ func (s *Server) routes() []route {
 		{http.MethodPost, bucketPattern, "batch", useBucket, call.Handle(kv.ParseBatchQuery, s.kv.Batch)},
 		{http.MethodDelete, bucketPattern, "empty", writePrefix, call.Handle(kv.ParseDeletePrefixQuery, s.kv.DeletePrefix)},
 		{http.MethodGet, call.WatchPrefix + "{bucket}", "watch", readPrefix, call.Handle(kv.ParseWatchQuery, s.kv.Watch)},
-		{http.MethodGet, call.ExplainPrefix + "*", "explain", readKey, call.HandleWithTimeout(s.kv.Explain)},
+		{http.MethodGet, call.ExplainPrefix + "*", "explain", readKey, call.Handle(kv.ParseExplainQuery, s.kv.Explain)},
 		{http.MethodGet, pipeline.Path, otherOp, anyUser, call.Handle(noParameters, s.servePipeline)},
 
 		// Buckets.
@@ -61,6 +61,7 @@ func (s *Server) routes() []route {
 		{http.MethodGet, "/v1/advice", "buckets", anyUser, call.Handle(advice.ParseQuery, s.advice.Advise)},
 
 		// Users.
+		{http.MethodGet, "/v1/whoami", "cluster", anyUser, call.HandleWithTimeout(ops.WhoAmI)},
 		{http.MethodGet, "/v1/users", "users", administer, call.Handle(ops.ParseListUsersQuery, s.ops.ListUsers)},
 		{http.MethodGet, userPattern, "users", administer, ops.ClusterHandler(s.ops, s.ops.GetUser)},
 		{http.MethodPost, userPattern, "users", administer, ops.ClusterHandler(s.ops, s.ops.AddUser)},

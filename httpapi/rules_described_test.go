@@ -80,6 +80,9 @@ func TestDescribedRequests(t *testing.T) {
 						r.Header = append(r.Header, p.Name, v)
 					}
 				}
+				if name == "preview" && strings.HasSuffix(path, "{bucket}") {
+					query.Set("values", "true")
+				}
 				if name == "dw" { // at most w
 					query.Set("w", "all")
 				}

@@ -38,6 +38,7 @@ func Rules(t *testing.T, nodes []string, maxValue int) {
 		{"emptying", testDeletePrefix},
 		{"head", testHead},
 		{"listing", testListing},
+		{"previews", testPreviews},
 		{"settings", testSettings},
 		{"last writer", testLastWriter},
 		{"groups", testGroups},

@@ -29,6 +29,9 @@ func testUsers(c *client) {
 		}
 		return u
 	}
+	if me := ask(200, "GET", "/v1/whoami", ""); len(me.Grants) != 1 || me.Grants[0] != "admin" {
+		c.t.Errorf("whoami: got %+v, want the grant admin", me)
+	}
 	ask(404, "GET", path, "")
 	ask(404, "PUT", path, `{"grants":[]}`)
 	ask(404, "PUT", path+"/password", `{}`)

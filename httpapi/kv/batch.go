@@ -287,7 +287,7 @@ func encodeBatchReadResult(c *call.Call, read *quorum.Read, fullReceipt bool) {
 	out.Buf = append(out.Buf, `{"status":200,"context":"`...)
 	out.Buf = c.Tokens.AppendEncoded(out.Buf, c.BucketID, c.Key, read.Result.Object.Context())
 	out.Buf = append(out.Buf, '"')
-	writeValuesField(out, read.Result.Object)
+	writeValuesField(out, read.Result.Object, noPreview)
 	out.Buf = append(out.Buf, `,"receipt":`...)
 	out.Buf = appendReadReceipt(out.Buf, &read.Result.Receipt, fullReceipt)
 	out.Buf = append(out.Buf, '}')

@@ -27,5 +27,6 @@
 //	buckets.go        bucket endpoints; settings.go parses and validates settings
 //	read_only.go      rejecting writes in read-only mode
 //	content_type.go   content types of values
+//	preview.go        the beginnings of values, in place of all their bytes
 //	encode.go         values and receipts as JSON
 package kv

@@ -92,7 +92,7 @@ func appendJSONLine(dst, value []byte) []byte {
 }
 
 // writeValuesField adds a comma and the "values" field with all siblings that are not tombstones.
-func writeValuesField(out *call.Response, object vclock.Object) {
+func writeValuesField(out *call.Response, object vclock.Object, preview previewSize) {
 	out.Buf = append(out.Buf, `,"values":[`...)
 	needsComma := false
 	for i := range object.Siblings {
@@ -104,7 +104,11 @@ func writeValuesField(out *call.Response, object vclock.Object) {
 			out.Buf = append(out.Buf, ',')
 		}
 		needsComma = true
-		writeSibling(out, sibling)
+		if preview == noPreview {
+			writeSibling(out, sibling)
+		} else {
+			writePreview(out, sibling, preview)
+		}
 	}
 	out.Buf = append(out.Buf, ']')
 }

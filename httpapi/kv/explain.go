@@ -14,10 +14,21 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
+// ExplainQuery holds the parameters of Handlers.Explain.
+type ExplainQuery struct {
+	preview previewSize
+}
+
+// ParseExplainQuery parses the parameters of Handlers.Explain.
+func ParseExplainQuery(c *call.Call) ExplainQuery {
+	c.ParseTimeout()
+	return ExplainQuery{preview: parsePreview(&c.Query)}
+}
+
 // Explain serves GET /v1/explain: the placement of a key, and what each replica currently stores.
 // The route requires permission to read the key. Omitting the values would not be enough, because a
 // digest lets anybody test guesses of a value.
-func (h *Handlers) Explain(c *call.Call) error {
+func (h *Handlers) Explain(c *call.Call, query ExplainQuery) error {
 	if err := h.parseKeyAndOpenBucket(c, call.ExplainPrefix, consistencyLevels{}); err != nil {
 		return err
 	}
@@ -35,11 +46,11 @@ func (h *Handlers) Explain(c *call.Call) error {
 	if !c.Memory.TryGrow(size) {
 		return request.OverloadedError(request.TooManyBytes)
 	}
-	sendExplanation(c, &explanation)
+	sendExplanation(c, &explanation, query.preview)
 	return nil
 }
 
-func sendExplanation(c *call.Call, explanation *quorum.Explanation) {
+func sendExplanation(c *call.Call, explanation *quorum.Explanation, preview previewSize) {
 	out := &c.Response
 	out.Buf = appendUnclosedJSON(out.Buf[:0], api.Explanation{
 		Bucket:     c.Bucket,
@@ -60,7 +71,7 @@ func sendExplanation(c *call.Call, explanation *quorum.Explanation) {
 		}
 		state := &explanation.Replicas[i]
 		out.Buf = appendUnclosedJSON(out.Buf, formatReplicaState(state))
-		writeValuesField(out, state.Object)
+		writeValuesField(out, state.Object, preview)
 		out.Buf = append(out.Buf, '}')
 	}
 	out.Buf = append(out.Buf, "]}\n"...)

@@ -81,9 +81,9 @@ func sendReadResult(c *call.Call, query *KeyQuery, result *quorum.ReadResult) er
 	case query.raw && valueCount == 1:
 		sendRawValue(c, firstLiveSibling(result.Object))
 	case query.raw:
-		sendObject(c, http.StatusMultipleChoices, result, token, query.fullReceipt)
+		sendObject(c, http.StatusMultipleChoices, result, token, query)
 	default:
-		sendObject(c, http.StatusOK, result, token, query.fullReceipt)
+		sendObject(c, http.StatusOK, result, token, query)
 	}
 	return nil
 }
@@ -134,14 +134,14 @@ func setObjectHeaders(c *call.Call, object vclock.Object, valueCount int) (etag,
 }
 
 // sendObject sends the values of an object as a JSON document.
-func sendObject(c *call.Call, status int, result *quorum.ReadResult, token string, fullReceipt bool) {
+func sendObject(c *call.Call, status int, result *quorum.ReadResult, token string, query *KeyQuery) {
 	out := &c.Response
 	out.BeginJSON(status)
 	out.SendWithLength(totalValueBytes(result.Object), func() {
 		out.Buf = appendKeyFields(out.Buf[:0], c.Bucket, c.Key, token)
-		writeValuesField(out, result.Object)
+		writeValuesField(out, result.Object, query.preview)
 		out.Buf = append(out.Buf, `,"receipt":`...)
-		out.Buf = appendReadReceipt(out.Buf, &result.Receipt, fullReceipt)
+		out.Buf = appendReadReceipt(out.Buf, &result.Receipt, query.fullReceipt)
 		out.Buf = append(out.Buf, "}\n"...)
 		out.Finish()
 	})

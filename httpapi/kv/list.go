@@ -15,6 +15,7 @@ import (
 type ListQuery struct {
 	options quorum.ListOptions
 	sloppy  quorum.BoolOverride // only "false" is supported
+	preview previewSize
 }
 
 // ParseListQuery parses the parameters of Handlers.List. It sets c.Prefix and c.IsSearch, on which
@@ -40,6 +41,10 @@ func ParseListQuery(c *call.Call) ListQuery {
 	options.Cursor = params.String("cursor")
 	options.Values = params.Bool("values")
 	options.Salvage = params.Bool("salvage")
+	query.preview = parsePreview(params)
+	if query.preview != noPreview && !options.Values {
+		params.RecordError(problem.Invalid("preview shortens values, but this listing has none: add values=true"))
+	}
 
 	c.Prefix = options.Prefix
 	c.IsSearch = options.By != ""
@@ -69,12 +74,12 @@ func (h *Handlers) List(c *call.Call, query ListQuery) error {
 	if !c.Memory.TryGrow(int64(page.Size)) {
 		return request.OverloadedError(request.TooManyBytes)
 	}
-	sendPage(c, &page, options.Values)
+	sendPage(c, &page, options.Values, query.preview)
 	return nil
 }
 
 // sendPage sends a page of a listing. A large page with values is streamed, without a Content-Length.
-func sendPage(c *call.Call, page *quorum.ListPage, withValues bool) {
+func sendPage(c *call.Call, page *quorum.ListPage, withValues bool, preview previewSize) {
 	out := &c.Response
 	out.BeginJSON(http.StatusOK)
 	out.Buf = append(out.Buf[:0], `{"keys":[`...)
@@ -86,7 +91,7 @@ func sendPage(c *call.Call, page *quorum.ListPage, withValues bool) {
 			out.Buf = api.AppendKey(out.Buf, key)
 			continue
 		}
-		encodeListEntry(c, key, page.Objects[i])
+		encodeListEntry(c, key, page.Objects[i], preview)
 		out.FlushIfLarge()
 	}
 	out.Buf = append(out.Buf, ']')
@@ -104,13 +109,13 @@ func sendPage(c *call.Call, page *quorum.ListPage, withValues bool) {
 }
 
 // encodeListEntry adds a JSON object with a key, its context and its values to the response.
-func encodeListEntry(c *call.Call, key string, object vclock.Object) {
+func encodeListEntry(c *call.Call, key string, object vclock.Object, preview previewSize) {
 	out := &c.Response
 	out.Buf = append(out.Buf, `{"key":`...)
 	out.Buf = api.AppendKey(out.Buf, key)
 	out.Buf = append(out.Buf, `,"context":"`...)
 	out.Buf = c.Tokens.AppendEncoded(out.Buf, c.BucketID, key, object.Context())
 	out.Buf = append(out.Buf, '"')
-	writeValuesField(out, object)
+	writeValuesField(out, object, preview)
 	out.Buf = append(out.Buf, '}')
 }

@@ -153,7 +153,7 @@ func sendWriteResult(c *call.Call, query *KeyQuery, value *request.Value, result
 	if result.ValueForgotten {
 		out.Buf = append(out.Buf, `,"value_forgotten":true`...)
 	} else if query.returnValue {
-		writeValuesField(out, result.Object)
+		writeValuesField(out, result.Object, noPreview)
 	}
 	out.Buf = append(out.Buf, `,"receipt":`...)
 	out.Buf = appendWriteReceipt(out.Buf, &result.Receipt, query.fullReceipt)

@@ -16,7 +16,7 @@ import (
 const neverExpires time.Duration = -1
 
 // KeyQuery holds the parameters of a request on one key. Reads and writes accept the same ones,
-// except for "wait", and ignore those that do not apply to them.
+// except for "wait" and "preview", and ignore those that do not apply to them.
 type KeyQuery struct {
 	levels      consistencyLevels
 	sloppy      quorum.BoolOverride
@@ -27,12 +27,17 @@ type KeyQuery struct {
 	returnValue bool          // include the resulting values in the response to a write
 	ttl         time.Duration // 0 means the bucket's default
 	wait        time.Duration // how long a long poll waits for a change; 0 means no long poll
+	preview     previewSize
 }
 
 // ParseReadQuery parses the parameters of Handlers.Get.
 func ParseReadQuery(c *call.Call) KeyQuery {
 	query := ParseWriteQuery(c)
 	query.wait = c.Query.Timeout("wait")
+	query.preview = parsePreview(&c.Query)
+	if query.raw && query.preview != noPreview {
+		c.Query.RecordError(problem.Invalid("preview does not work with raw=true: send a Range header to read a part of a raw value"))
+	}
 	return query
 }
 

@@ -33,13 +33,13 @@ func FuzzQuery(f *testing.F) {
 	const common = "r w dw sloppy consistency timeout deadline receipt "
 	fromKeyQuery := func(q KeyQuery) parsed { return parsed{ttl: q.ttl, limit: 1, context: q.context} }
 	routes := map[string]func(*call.Call) parsed{ // by the parameters that they support
-		common + "context raw return ttl":      func(c *call.Call) parsed { return fromKeyQuery(ParseWriteQuery(c)) },
-		common + "context raw return ttl wait": func(c *call.Call) parsed { return fromKeyQuery(ParseReadQuery(c)) },
+		common + "context raw return ttl":              func(c *call.Call) parsed { return fromKeyQuery(ParseWriteQuery(c)) },
+		common + "context raw return ttl wait preview": func(c *call.Call) parsed { return fromKeyQuery(ParseReadQuery(c)) },
 		common + "large": func(c *call.Call) parsed {
 			ParseBatchQuery(c)
 			return parsed{limit: 1}
 		},
-		"r sloppy consistency timeout prefix by is from to reverse limit cursor values salvage": func(c *call.Call) parsed {
+		"r sloppy consistency timeout prefix by is from to reverse limit cursor values salvage preview": func(c *call.Call) parsed {
 			options := ParseListQuery(c).options
 			return parsed{limit: options.Limit, cursor: options.Cursor}
 		},

@@ -182,7 +182,7 @@ func (s *watchStream) sendKey(ctx context.Context, key string) bool {
 
 	s.sentSinceMark = true
 	s.beginLine()
-	encodeListEntry(s.call, key, result.Object)
+	encodeListEntry(s.call, key, result.Object, noPreview)
 	s.endLine()
 	return true
 }

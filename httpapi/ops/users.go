@@ -15,6 +15,12 @@ import (
 // UserNameFromPath returns the user name in the path of a request under /v1/users/.
 func UserNameFromPath(r *http.Request) string { return r.PathValue("name") }
 
+// WhoAmI responds with the user of the request. Without credentials, the name is empty and the grants
+// are those of anonymous clients.
+func WhoAmI(c *call.Call) error {
+	return c.Response.SendJSON(http.StatusOK, formatUser(c.User))
+}
+
 // ListUsersQuery holds the parameters of Service.ListUsers.
 type ListUsersQuery struct {
 	withHashes bool // include password hashes, for an export
