@@ -3,6 +3,19 @@
 //
 // There is no build step: the files are plain JavaScript modules and CSS. API responses are inserted
 // into the page as text, never as markup, and the Content-Security-Policy enforces that.
+//
+// The modules in files/ are:
+//
+//	app.js, router.js                the header, the login form and the choice of the page
+//	dom.js, widgets.js, chart.js     rendering
+//	forms.js, confirm.js             form controls, and how a change is confirmed, run and reported
+//	api.js, session.js, state.js     requests, the user's grants, and the polled state of the cluster
+//	format.js, keys.js, json.js      numbers and times, keys as bytes, and JSON as text
+//	data.js, buckets.js              the Data page, and what its views share
+//	key_table.js, bucket_settings.js the views of a bucket
+//	key_page.js, key_changes.js      the view of a key, with values.js, draft.js and replicas.js
+//
+// Each of the others is a page, or a part of one, and is named after it.
 package web
 
 import (

@@ -3,20 +3,31 @@
 // To add a page, add a line to `pages`. Its module exports page(route), which returns the content
 // and is called again after each redraw(). See dom.js, router.js and state.js.
 
-import { Problem, clearCredentials, loginName, setCredentials } from './api.js'
+import { clearCredentials, loginName, setCredentials } from './api.js'
 import * as clusterPage from './cluster.js'
 import { h, mount, redraw, render } from './dom.js'
-import { time } from './format.js'
+import { sentence, time } from './format.js'
+import { keyHash, parseKey } from './keys.js'
 import { mayLeave, resetView, route } from './router.js'
+import { currentUser, isAdmin, mayObserve } from './session.js'
 import { refresh, startPolling, state } from './state.js'
-import { copyButton } from './widgets.js'
+import { copyButton, loading } from './widgets.js'
 
 // The pages, in the order of the navigation. All but the first are loaded on demand. apiPath is
-// what the footer shows as a curl command; a module can export apiPath(route) instead.
+// what the footer shows as a curl command; a module can export apiPath(route) instead. A page is
+// for users who may observe the cluster, unless isAllowed says otherwise.
 const pages = [
   { id: '', name: 'Cluster', apiPath: '/v1/history', module: clusterPage },
   { id: 'events', name: 'Events', apiPath: '/v1/events', load: () => import('./events.js') },
-  { id: 'data', name: 'Data', load: () => import('./data.js') },
+  { id: 'data', name: 'Data', isAllowed: () => true, load: () => import('./data.js') },
+  {
+    id: 'users',
+    name: 'Users',
+    apiPath: '/v1/users',
+    isAllowed: isAdmin,
+    load: () => import('./users.js'),
+  },
+  { id: 'backups', name: 'Backups', apiPath: '/v1/cluster', load: () => import('./backups.js') },
   { id: 'ring', name: 'Ring', apiPath: '/v1/cluster/ring', load: () => import('./ring.js') },
 ]
 if (document.documentElement.hasAttribute('data-play')) {
@@ -24,21 +35,42 @@ if (document.documentElement.hasAttribute('data-play')) {
   pages.push({ id: 'play', name: 'Play', apiPath, load: () => import('./play.js') })
 }
 
-function renderApp() {
-  const current = pages.find((page) => page.id === route().page) ?? pages[0]
-  document.title = `${current.name} – ${state.cluster?.cluster ?? 'Rondo'}`
-  render(document.getElementById('top'), header(current))
-  render(document.getElementById('page'), content(current))
+let wantsToLogIn = false // on a node that also serves requests without credentials
+
+function allowedPages() {
+  if (!currentUser) return []
+  return pages.filter(({ isAllowed = mayObserve }) => isAllowed())
 }
 
-function content(page) {
-  if (state.problem?.status === 401) return loginForm(state.problem)
+function showsLoginForm() {
+  return wantsToLogIn || state.problem?.status === 401
+}
+
+function renderApp() {
+  // An address that the user may not open leads to the first page that they may.
+  const allowed = allowedPages()
+  const requested = allowed.find((page) => page.id === route().page)
+  const current = requested ?? allowed[0]
+  const currentRoute = requested ? route() : { page: current?.id, path: [], query: '' }
+
+  document.title = [current?.name, state.cluster?.cluster ?? 'Rondo'].filter(Boolean).join(' – ')
+  render(document.getElementById('top'), header(current))
+  render(document.getElementById('page'), content(current, currentRoute))
+}
+
+function content(page, currentRoute) {
+  if (showsLoginForm()) return loginForm()
+  if (!page) return state.problem ? problemBar(state.problem) : loading()
   if (!page.module) loadModule(page)
-  const problem = state.problem ?? page.loadProblem
   return [
-    problem && problemBar(problem, page),
-    page.module && h('div', { key: `page ${page.id}`, class: 'page' }, page.module.page(route())),
-    page.module && curlFooter(page.module.apiPath?.(route()) ?? page.apiPath),
+    state.problem && problemBar(state.problem),
+    page.hasFailedToLoad &&
+      h('p', { class: 'bar bad', role: 'alert' },
+        'This page could not be loaded. Reload it to try again.',
+      ),
+    page.module &&
+      h('div', { key: `page ${page.id}`, class: 'page' }, page.module.page(currentRoute)),
+    page.module && curlFooter(page.module.apiPath?.(currentRoute) ?? page.apiPath),
   ]
 }
 
@@ -49,7 +81,7 @@ async function loadModule(page) {
     page.module = await page.load()
   } catch {
     // Browsers remember that an import has failed, so another attempt would fail as well.
-    page.loadProblem = new Problem(0, 'This page could not be loaded. Reload it to try again.')
+    page.hasFailedToLoad = true
   }
   redraw()
 }
@@ -62,7 +94,7 @@ function header(current) {
     'Rondo',
     showsName && h('span', { class: 'soft' }, clusterName),
   )
-  if (state.problem?.status === 401) return brand
+  if (showsLoginForm() || !current) return brand
 
   const link = (page) =>
     h('a', { key: page.id, href: `#/${page.id}`, 'aria-current': page === current && 'page' },
@@ -70,11 +102,22 @@ function header(current) {
     )
   return [
     brand,
-    h('nav', { 'aria-label': 'Pages' }, pages.map(link)),
+    h('nav', { 'aria-label': 'Pages' }, allowedPages().map(link)),
     openKeyForm(),
-    loginName() &&
-      h('button', { class: 'quiet logout', onclick: logOut }, `${loginName()}, log out`),
+    sessionButton(),
   ]
+}
+
+function sessionButton() {
+  function showLoginForm() {
+    wantsToLogIn = true
+    redraw()
+  }
+  const props = { class: 'quiet session' }
+  if (currentUser.name) {
+    return h('button', { ...props, onclick: logOut }, `${currentUser.name}, log out`)
+  }
+  return !isAdmin() && h('button', { ...props, onclick: showLoginForm }, 'Log in')
 }
 
 function openKeyForm() {
@@ -83,7 +126,7 @@ function openKeyForm() {
     const [bucket, ...key] = event.target.elements.key.value.trim().split('/')
     event.target.reset()
     if (!bucket) return
-    location.hash = `#/data/${encodeURIComponent(bucket)}/${encodeURIComponent(key.join('/'))}`
+    location.hash = keyHash(bucket, parseKey(key.join('/')))
   }
 
   return h('form', { role: 'search', onsubmit: openKey },
@@ -105,11 +148,13 @@ async function logOut() {
   location.reload() // forgets everything that the user has seen
 }
 
-function loginForm(problem) {
+function loginForm() {
   function logIn(event) {
     event.preventDefault()
     const { name, password } = event.target.elements
+    if (name.value !== loginName()) resetView() // it has what another user has seen
     setCredentials(name.value, password.value)
+    wantsToLogIn = false
     refresh()
   }
 
@@ -119,7 +164,7 @@ function loginForm(problem) {
       'Log in as a user of this cluster. The password stays in this tab. To create a user, run ',
       h('code', {}, 'rondo user add NAME --admin --secret-file FILE'),
     ),
-    loginName() && h('p', { class: 'bad', role: 'alert' }, problem.message),
+    loginName() && h('p', { class: 'bad', role: 'alert' }, sentence(state.problem?.message)),
     h('label', {},
       'Name',
       h('input', { name: 'name', autocomplete: 'username', required: true, autofocus: true }),
@@ -137,14 +182,7 @@ function loginForm(problem) {
   )
 }
 
-function problemBar(problem, page) {
-  if (problem.status === 403) {
-    const text = `User ${loginName()} has no permission to view the cluster. The keys that you can read are under Data.`
-    return page.id !== 'data' && h('p', { class: 'bar soft' }, text)
-  }
-  if (problem === page.loadProblem) {
-    return h('p', { class: 'bar bad', role: 'alert' }, problem.message)
-  }
+function problemBar(problem) {
   const since = state.lastResponse ? `No response since ${time(state.lastResponse)}: ` : ''
   return h('p', { class: 'bar bad', role: 'alert' }, `${since}${problem.message}. Retrying.`)
 }

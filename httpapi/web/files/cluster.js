@@ -226,7 +226,17 @@ function recentEvents() {
     h('h2', {}, 'Recent events'),
     events.length === 0 && h('p', { class: 'soft' }, 'No events yet.'),
     h('ol', { class: 'events short' }, events.map(eventItem)),
+    silentNodeNotes(),
     h('p', {}, h('a', { href: '#/events' }, 'All events')),
+  )
+}
+
+/** Says whose events are missing. Only a node itself knows some of them, such as its start. */
+export function silentNodeNotes() {
+  return Object.entries(state.silentNodes).map(([name, reason]) =>
+    h('p', { class: 'soft', title: reason },
+      `${name} is ${unreachableText(name)}, so some of its events may be missing.`,
+    ),
   )
 }
 

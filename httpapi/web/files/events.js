@@ -1,114 +1,172 @@
-// The events page: the cluster's event log, with a summary of recent incidents.
+// The Events page: the cluster's event log, with a summary of recent incidents.
 
 import { get, nodeTime } from './api.js'
 import { chart } from './chart.js'
+import { requestLines, silentNodeNotes } from './cluster.js'
 import { h, redraw } from './dom.js'
-import { nodeColor, count, date, list, plural, duration, time } from './format.js'
+import { count, date, duration, list, plural, sentence, time } from './format.js'
 import { groupStartEvents } from './start_events.js'
-import { state, unreachableText } from './state.js'
+import { maxEvents, state, withTimes } from './state.js'
+import { choiceButtons, headline, nodeDot } from './widgets.js'
 
-const spans = [['1 hour', 3600], ['24 hours', 86_400], ['7 days', 604_800], ['All', 0]]
-let back = 86_400
-let problemsOnly = false
-let all = null // more than state.js keeps, once somebody has asked for it
+const hourMs = 3_600_000
+const dayMs = 24 * hourMs
+const timeRanges = [
+  ['1 hour', hourMs],
+  ['24 hours', dayMs],
+  ['7 days', 7 * dayMs],
+  ['All', Infinity],
+]
+
+// For each kind of event that starts an incident, the kind that ends it.
+const resolvingKinds = {
+  node_down: 'node_up',
+  node_stopped: 'node_up',
+  disk_full: 'disk_has_room',
+  data_lost: 'data_restored',
+}
+
+let rangeMs = dayMs
+let showsOnlyProblems = false
+let olderEvents = null // more than state.js keeps, once the user has asked for them
+let olderEventsProblem = null
 
 export function page() {
-  const from = back ? nodeTime() - back * 1000 : 0
-  const known = merge(all ?? [], state.events)
-  const events = known.filter((e) => e.t >= from && (!problemsOnly || e.severity !== 'info'))
-  const to = state.minutes.at(-1)?.t ?? nodeTime()
+  const known = knownEvents()
+  const inRange = known.filter((event) => event.t >= nodeTime() - rangeMs)
+  const shown = inRange.filter((event) => !showsOnlyProblems || event.severity !== 'info')
+  const mayHaveOlder = !olderEvents && state.events.length >= maxEvents
   return [
-    h('div', { class: 'headline' }, h('h1', {}, summary(known, from)),
-      h('p', { class: 'soft' }, impactText(known, from))),
-    h('div', { class: 'choice', role: 'group', 'aria-label': 'Time range' },
-      spans.map(([name, s]) => h('button', { 'aria-pressed': String(back === s),
-        onclick: () => { back = s; redraw() } }, name)),
-      h('label', {},
-        h('input', { type: 'checkbox', checked: problemsOnly,
-        onchange: (e) => { problemsOnly = e.target.checked; redraw() } }),
-        ' problems only')),
-    state.minutes.length > 1 && h('div', { class: 'charts one' }, chart({
-      title: 'Requests per second', points: state.minutes, unit: count, least: 10, events: known,
-      from: Math.max(to - (back || 86_400) * 1000, Math.min(state.minutes[0].t, to - 3_600_000)), to,
-      lines: [{ name: 'reads', key: 'reads', kind: 'first' }, { name: 'writes', key: 'writes',
-        kind: 'second' },
-        { name: 'failed', key: 'failed', kind: 'bad' }],
-    })),
-    h('section', { class: 'card' }, days(groupStartEvents(events)).map(([name, of]) =>
-      h('div', { key: name },
-      h('h2', { class: 'day' }, name),
-      h('ol', { class: 'events' }, of.map((e) => h('li', { key: e.at + e.text, class: e.severity },
-        h('time', { datetime: e.at }, time(e.t)),
-        h('span', {}, e.node && !e.nodes
-          && h('span', { class: 'dot', style: { '--c': nodeColor(e.node) } }), e.text),
-        h('span', { class: 'soft wide' }, e.seen_by.some((n) => n !== e.node) && !e.nodes
-          ? 'seen by ' + list(e.seen_by) : '')))))),
-    !events.length && h('p', { class: 'soft' }, 'No events in this period.'),
-    !all && state.events.length >= 200 && h('button', {
-      onclick: async () => {
-        all = (await get('/v1/events?limit=1000')).events
-        for (const e of all) e.t = Date.parse(e.at)
-        redraw()
-      },
-    }, 'Show older events'),
-    Object.entries(state.silentNodes).map(([name, why]) => h('p', { class: 'soft', title: why },
-      `${name} ${unreachableText(name)}, so its events are missing.`))),
+    headline(summary(known, inRange), impactText(inRange)),
+    filters(),
+    state.minutes.length > 1 && requestChart(known),
+    h('section', { class: 'card' },
+      groupByDay(groupStartEvents(shown)).map(daySection),
+      shown.length === 0 && h('p', { class: 'soft' }, 'No events in this period.'),
+      mayHaveOlder && h('button', { onclick: loadOlderEvents }, 'Show older events'),
+      olderEventsProblem &&
+        h('p', { class: 'bad', role: 'alert' }, sentence(olderEventsProblem.message)),
+      silentNodeNotes(),
+    ),
   ]
 }
 
-function merge(old, fresh) {
-  const seen = new Map()
-  for (const e of [...fresh, ...old]) {
-    const key = e.at + e.kind + e.node
-    if (!seen.has(key)) seen.set(key, e)
+async function loadOlderEvents() {
+  olderEventsProblem = null
+  try {
+    const { events } = await get('/v1/events?limit=1000')
+    olderEvents = withTimes(events)
+  } catch (problem) {
+    olderEventsProblem = problem
   }
-  return [...seen.values()].sort((a, b) => b.t - a.t)
+  redraw()
 }
 
-/** What is still wrong, or that nothing is. */
-function summary(events, from) {
-  const ends = { node_down: 'node_up', node_stopped: 'node_up', disk_full: 'disk_has_room',
-    data_lost: 'data_restored' }
-  const over = new Set(), open = new Set()
-  for (const e of events) { // the newest first
-    if (ends[e.kind]) {
-      if (!over.has(ends[e.kind] + e.node) && !over.has('node_started' + e.node)) open.add(e.node)
-    } else over.add(e.kind + e.node)
+/** The polled and the older events without duplicates, newest first. */
+function knownEvents() {
+  const unique = new Map()
+  for (const event of [...(olderEvents ?? []), ...state.events]) {
+    unique.set(event.at + event.kind + event.node, event)
   }
-  const bad = [...open].filter((n) => n !== undefined && (state.cluster?.members ?? []).some((m) =>
-    m.name === n))
-  if (bad.length) return [h('span', { class: 'warn' }, 'Unresolved:'),
-    ` ${list(bad)} ${bad.length > 1 ? 'need' : 'needs'} attention.`]
-  if (!events.some((e) => e.t >= from && e.severity === 'warning')) return [h('span', { class: 'good' },
-    'No incidents.'), ' Nothing went wrong in this period.']
-  return [h('span', { class: 'good' }, 'All problems are resolved.'), ' The events are listed below.']
+  return [...unique.values()].sort((a, b) => b.t - a.t)
 }
 
-/** How often nodes were away, for how long, and how many requests failed. */
-function impactText(events, from) {
-  const inside = events.filter((e) => e.t >= from)
-  const ups = inside.filter((e) => e.kind === 'node_up')
-  const failed = inside.reduce((sum, e) => sum + (e.kind === 'requests_failed' ? e.count : 0), 0)
-  const late = inside.reduce((sum, e) => sum + (e.kind === 'writes_delivered' ? e.count : 0), 0)
-  const parts = []
-  if (ups.length) {
-    const names = [...new Set(ups.map((e) => e.node))]
-    const away = duration(ups.reduce((s, e) => s + (e.duration_s ?? 0), 0))
-    parts.push(names.length > 1 ? `${list(names)} were down for ${away} in total.`
-      : `${names[0]} was down for ${away}.`)
+function filters() {
+  function chooseRange(chosen) {
+    rangeMs = chosen
   }
-  if (ups.length || failed) parts.push(failed ? `${plural(failed, 'request')} failed.`
-    : 'No request failed.')
-  if (late) parts.push(`Hinted handoff delivered ${plural(late, 'missed write')}.`)
-  return parts.join(' ')
+
+  function toggleProblems(event) {
+    showsOnlyProblems = event.target.checked
+    redraw()
+  }
+  const checkbox = h('input', {
+    type: 'checkbox',
+    checked: showsOnlyProblems,
+    onchange: toggleProblems,
+  })
+  return h('div', { class: 'choice', role: 'group', 'aria-label': 'Time range' },
+    choiceButtons(timeRanges, rangeMs, chooseRange),
+    h('label', {}, checkbox, ' problems only'),
+  )
 }
 
-function days(events) {
-  const out = new Map()
-  for (const e of events) {
-    const name = date(e.t)
-    if (!out.has(name)) out.set(name, [])
-    out.get(name).push(e)
+function requestChart(events) {
+  const points = state.minutes
+  const to = points.at(-1).t
+  const earliest = Math.min(points[0].t, to - hourMs)
+  const from = Math.max(earliest, to - rangeMs)
+  const options = { title: 'Requests per second', lines: requestLines, unit: count, least: 10 }
+  return h('div', { class: 'charts one' }, chart({ ...options, points, from, to, events }))
+}
+
+function summary(known, inRange) {
+  const nodes = nodesWithOpenIncidents(known)
+  if (nodes.length > 0) {
+    const verb = nodes.length > 1 ? 'need' : 'needs'
+    return [h('span', { class: 'warn' }, 'Unresolved:'), ` ${list(nodes)} ${verb} attention.`]
   }
-  return [...out]
+  if (inRange.some((event) => event.severity === 'warning')) {
+    return [
+      h('span', { class: 'good' }, 'All problems are resolved.'),
+      ' The events are listed below.',
+    ]
+  }
+  return [h('span', { class: 'good' }, 'No incidents.'), ' Nothing went wrong in this period.']
+}
+
+/** The members with an incident that no later event has ended. events are newest first. */
+function nodesWithOpenIncidents(events) {
+  const later = new Set()
+  const open = new Set()
+  for (const { kind, node } of events) {
+    const resolvingKind = resolvingKinds[kind]
+    const isResolved = later.has(`${resolvingKind} ${node}`) || later.has(`node_started ${node}`)
+    if (resolvingKind && !isResolved) open.add(node)
+    later.add(`${kind} ${node}`)
+  }
+  const members = state.cluster?.members ?? []
+  return [...open].filter((name) => members.some((member) => member.name === name))
+}
+
+/** Which nodes were down, for how long, and how many requests failed. */
+function impactText(events) {
+  const ofKind = (kind) => events.filter((event) => event.kind === kind)
+  const total = (kind, field) => ofKind(kind).reduce((sum, event) => sum + (event[field] ?? 0), 0)
+  const names = [...new Set(ofKind('node_up').map((event) => event.node))]
+  const downtime = duration(total('node_up', 'duration_s'))
+  const failed = total('requests_failed', 'count')
+  const delivered = total('writes_delivered', 'count')
+
+  const sentences = []
+  if (names.length === 1) sentences.push(`${names[0]} was down for ${downtime}.`)
+  if (names.length > 1) sentences.push(`${list(names)} were down for ${downtime} in total.`)
+  if (failed > 0) sentences.push(`${plural(failed, 'request')} failed.`)
+  else if (names.length > 0) sentences.push('No request failed.')
+  if (delivered > 0) {
+    sentences.push(`Hinted handoff delivered ${plural(delivered, 'missed write')}.`)
+  }
+  return sentences.join(' ')
+}
+
+/** A list of [day, events]. */
+function groupByDay(events) {
+  return [...Map.groupBy(events, (event) => date(event.t))]
+}
+
+function daySection([day, events]) {
+  return h('div', { key: day },
+    h('h2', { class: 'day' }, day),
+    h('ol', { class: 'events' }, events.map(eventItem)),
+  )
+}
+
+function eventItem(event) {
+  const isCombined = Boolean(event.nodes)
+  const hasWitness = !isCombined && event.seen_by.some((name) => name !== event.node)
+  return h('li', { key: event.at + event.text, class: event.severity },
+    h('time', { datetime: event.at }, time(event.t)),
+    h('span', {}, event.node && !isCombined && nodeDot(event.node), event.text),
+    h('span', { class: 'soft wide' }, hasWitness && `seen by ${list(event.seen_by)}`),
+  )
 }

@@ -1,151 +1,239 @@
 // The Play page writes and reads at the chosen consistency levels, injects faults, and shows which
 // replicas served each request. Only "rondo dev" serves it, because only it controls its nodes.
 
-import { request, get } from './api.js'
-import { h, redraw } from './dom.js'
-import { nodeColor, count, list, latency, plural } from './format.js'
+import { get, Problem, send } from './api.js'
+import { classes, h, redraw } from './dom.js'
+import { count, latency, list, nodeColor, plural } from './format.js'
+import { button, select } from './forms.js'
+import { route } from './router.js'
 import { state } from './state.js'
+import { headline, nodeDot } from './widgets.js'
 
-const kept = 90 // answers in the picture
-const path = '/v1/kv/play/counter'
-const levels = [['one', '1'], ['quorum', 'quorum'], ['all', 'all']]
-const regionLevels = [['one', '1'], ['local', 'local quorum'], ['quorum', 'quorum'],
-  ['each', 'quorum in each region'], ['all', 'all']]
+const maxResults = 90
+const roundMs = 500
+const counterPath = '/v1/kv/play/counter'
 
-const choice = { w: 'quorum', dw: 'quorum', r: 'quorum' }
-let nodes = [] // of GET /play/nodes
-let link = null // of GET /play/link; null = there is one region
-let answers = [] // the oldest first
-let running = true, looping = false
-let written = 0, acknowledged = 0, turn = 0
-const sums = { writes: 0, unanswered: 0, oneDisk: 0, reads: 0, stale: 0, failed: 0 }
+// Options of the select controls, as [value, label].
+const singleRegionLevels = [['one', '1'], ['quorum', 'quorum'], ['all', 'all']]
+const multiRegionLevels = [
+  ['one', '1'],
+  ['local', 'local quorum'],
+  ['quorum', 'quorum'],
+  ['each', 'quorum in each region'],
+  ['all', 'all'],
+]
+
+const levels = { w: 'quorum', dw: 'quorum', r: 'quorum' }
+const totals = { writes: 0, failedWrites: 0, onOneDisk: 0, reads: 0, staleReads: 0, failedReads: 0 }
+
+let nodes = [] // GET /play/nodes
+let link = null // GET /play/link; null if there is one region
+let results = [] // of the latest requests, oldest first
+let faultProblem = null
+let isPaused = false
+let isLoopRunning = false
+let requestCount = 0
+let lastWritten = 0
+let lastAcknowledged = 0
 
 export function page() {
-  if (!looping) loop(redraw)
-  const n = Math.min(3, nodes.length || 3)
+  if (!isLoopRunning) runLoop()
+  const invitation = link
+    ? 'Freeze or kill one, or cut the link between the regions, and watch.'
+    : 'Freeze or kill one, and watch.'
   return [
-    h('div', { class: 'headline' }, h('h1', {}, 'Try consistency levels and failures.'),
-      h('p', { class: 'soft' },
-        'This page writes a number and reads it back, each time through another node. ' +
-      (link ? 'Freeze or kill one, or cut the link between the regions, and watch.'
-        : 'Freeze or kill one, and watch.'))),
-    h('section', { class: 'card' },
-      h('div', { class: 'levels' }, level(redraw, 'w', 'Write level (w)'),
-        level(redraw, 'dw', 'Durability (dw)'), level(redraw, 'r', 'Read level (r)'),
-        h('button', { onclick: () => { running = !running; redraw() } }, running ? 'Pause'
-          : 'Resume')),
-      h('p', { class: 'promise', 'aria-live': 'polite' }, link ? regionGuarantee() : guarantee(n))),
-    h('section', { class: 'card' },
-      h('ul', { class: 'lanes' }, lanes(redraw),
-        h('li', { key: ' result' }, h('span', { class: 'who soft' }, 'Result'),
-          h('div', { class: 'cells' }, answers.map((a) => h('span', {
-          key: a.id, class: 'cell result ' + a.severity, title: a.text,
-        }, { good: '✓', warn: '≠', bad: '×' }[a.severity]))))),
-      h('p', { class: 'soft key-to' }, h('span', { class: 'cell has' }), 'has the write on disk',
-        h('span', { class: 'cell has loose' }), 'has it in memory',
-        h('span', { class: 'cell answered' }), 'answered the read',
-        h('span', { class: 'cell late' }), 'was not waited for',
-        h('span', { class: 'cell silent' }), 'did not respond'),
-      h('p', { class: 'last' }, answers.at(-1)?.text ?? '')),
-    h('div', { class: 'sums' }, sum(sums.writes, 'writes acknowledged', 'good'),
-      sum(sums.unanswered, 'writes not acknowledged', 'warn'),
-      sum(sums.oneDisk, 'writes acknowledged with only one durable replica', 'warn'),
-      sum(sums.reads, 'up-to-date reads', 'good'),
-      sum(sums.stale, 'stale reads', 'warn'), sum(sums.failed, 'failed reads', 'bad'),
-      sum(state.seconds.at(-1)?.hints_pending ?? 0, 'hints pending', '')),
+    headline(
+      'Try consistency levels and failures.',
+      'This page writes a number and reads it back, each time through another node. ',
+      invitation,
+    ),
+    levelsCard(),
+    faultProblem && h('p', { class: 'bar bad', role: 'alert' }, faultProblem.message),
+    lanesCard(),
+    totalsRow(),
   ]
 }
 
-const sum = (n, what, kind) => h('div', { class: 'card sum', key: what },
-  h('b', { class: n ? kind : 'soft' }, count(n)), h('span', { class: 'soft' }, what))
+function levelsCard() {
+  function togglePause() {
+    isPaused = !isPaused
+  }
+  return h('section', { class: 'card' },
+    h('div', { class: 'levels' },
+      levelControl('w', 'Write level (w)'),
+      levelControl('dw', 'Durability (dw)'),
+      levelControl('r', 'Read level (r)'),
+      button(isPaused ? 'Resume' : 'Pause', togglePause),
+    ),
+    h('p', { class: 'promise', 'aria-live': 'polite' },
+      link ? multiRegionGuarantee() : singleRegionGuarantee(),
+    ),
+  )
+}
+
+function levelControl(name, label) {
+  // dw cannot exceed w, so a change of one of them may change the other.
+  function afterInput() {
+    const ascending = ['0', 'one', 'quorum', 'all']
+    if (link || ascending.indexOf(levels.dw) <= ascending.indexOf(levels.w)) return
+    if (name === 'w') levels.dw = levels.w
+    else levels.w = levels.dw
+  }
+  return h('label', {}, `${label} `, select(levels, name, levelOptions(name), { afterInput }))
+}
 
 function levelOptions(name) {
-  if (name !== 'dw') return link ? regionLevels : levels
+  if (name !== 'dw') return link ? multiRegionLevels : singleRegionLevels
   // With regions, dw must count the same replicas as w: see writeQuery.
-  return link ? [['0', 'none'], ['one', '1'], ['quorum', 'all']] : [['0', 'none'], ...levels]
+  if (link) return [['0', 'none'], ['one', '1'], ['quorum', 'all']]
+  return [['0', 'none'], ...singleRegionLevels]
 }
 
 function writeQuery() {
-  const dw = link && choice.dw === 'quorum' ? choice.w : choice.dw
-  return `w=${choice.w}&dw=${dw}`
+  const dw = link && levels.dw === 'quorum' ? levels.w : levels.dw
+  return `w=${levels.w}&dw=${dw}`
 }
 
-function level(redraw, name, text) {
-  const options = levelOptions(name)
-  return h('label', {}, text, ' ', h('select', {
-    value: choice[name], onchange: (e) => {
-      choice[name] = e.target.value
-      const order = ['0', 'one', 'quorum', 'all']
-      if (!link && order.indexOf(choice.dw) > order.indexOf(choice.w)) {
-        choice[name === 'w' ? 'dw' : 'w'] = choice[name]
-      }
-      redraw()
-    },
-  }, options.map(([value, label]) => h('option', { value, selected: choice[name] === value },
-    label))))
-}
+const guaranteed = (text) => h('b', { class: 'good' }, text)
+const notGuaranteed = (text) => h('b', { class: 'warn' }, text)
 
 /** The consistency guarantee of the chosen levels, with the quorum arithmetic. */
-function guarantee(n) {
-  const of = (l) => ({ 0: 0, one: 1, quorum: (n >> 1) + 1, all: n }[l])
-  const w = of(choice.w), r = of(choice.r)
-  const sees = w + r > n
-    ? [h('b', { class: 'good' }, 'Every read sees the last write'),
-      `: W + R > N (${w} + ${r} > ${n}), so the read and write quorums overlap.`]
-    : [h('b', { class: 'warn' }, 'A read may miss the last write'), 
-      `: W + R ≤ N (${w} + ${r} ≤ ${n}), so the read and write quorums need not overlap.`]
-  const stops = n - Math.max(w, r)
-  return [...sees, stops ? ` ${plural(stops, 'replica')} can fail.`
-    : ' No replica can fail.']
-}
-
-const regions = () => state.cluster?.regions ?? []
-
-/** What these levels promise in a cluster with several regions. */
-function regionGuarantee() {
-  const { w, r } = choice
-  const primaries = regions().filter((region) => region.role === 'primary').length
-  const majorities = w !== 'one' && r !== 'one'
-  const hasReadReplica = primaries < regions().length
-  // Reads with these levels may be answered by a read replica, which no write waits for.
-  const fromReadReplica = hasReadReplica && (r === 'one' || r === 'local')
-  const overlap = w === 'all' || r === 'all' || majorities &&
-    (primaries === 1 || w === 'each' || r === 'each' || w === 'quorum' && r === 'quorum')
-
-  let sees = [h('b', { class: 'warn' }, 'A read may miss the last write'), '.']
-  if (overlap && !fromReadReplica) {
-    sees = [h('b', { class: 'good' }, 'Every read sees the last write'), '.']
-  } else if (overlap) {
-    sees = [h('b', { class: 'warn' }, 'A read in a read replica may miss the last write'), '.']
-  } else if (w === 'local' && r === 'local') {
-    sees = [h('b', { class: 'warn' }, 'A read may miss the last write of another region'),
-      ', but not that of its own primary region.']
+function singleRegionGuarantee() {
+  const n = Math.min(3, nodes.length || 3)
+  const replicaCounts = { one: 1, quorum: Math.floor(n / 2) + 1, all: n }
+  const w = replicaCounts[levels.w]
+  const r = replicaCounts[levels.r]
+  const spare = n - Math.max(w, r)
+  const tolerance = spare > 0 ? `${plural(spare, 'replica')} can fail.` : 'No replica can fail.'
+  if (w + r > n) {
+    return [
+      guaranteed('Every read sees the last write'),
+      `: W + R > N (${w} + ${r} > ${n}), so the read and write quorums overlap. ${tolerance}`,
+    ]
   }
-  const isLocal = (level) => level === 'one' || level === 'local'
-  const crossing = (what, crosses) => !crosses ? ` ${what} wait for no other region.`
-    : primaries > 1 ? ` ${what} may wait for another region.`
-      : ` ${what} through a read replica wait for the primary region.`
-  return [...sees, crossing('Writes', !isLocal(w) || hasReadReplica), crossing('Reads', !isLocal(r))]
+  return [
+    notGuaranteed('A read may miss the last write'),
+    `: W + R ≤ N (${w} + ${r} ≤ ${n}), so the read and write quorums need not overlap. ${tolerance}`,
+  ]
 }
+
+function regions() {
+  return state.cluster?.regions ?? []
+}
+
+function isLocalLevel(level) {
+  return level === 'one' || level === 'local'
+}
+
+function multiRegionGuarantee() {
+  const primaryCount = regions().filter((region) => region.role === 'primary').length
+  const hasReadReplica = primaryCount < regions().length
+
+  function waitText(subject, crossesRegions) {
+    if (!crossesRegions) return ` ${subject} wait for no other region.`
+    if (primaryCount > 1) return ` ${subject} may wait for another region.`
+    return ` ${subject} through a read replica wait for the primary region.`
+  }
+  return [
+    multiRegionFreshness(primaryCount, hasReadReplica),
+    waitText('Writes', !isLocalLevel(levels.w) || hasReadReplica),
+    waitText('Reads', !isLocalLevel(levels.r)),
+  ]
+}
+
+function multiRegionFreshness(primaryCount, hasReadReplica) {
+  const { w, r } = levels
+  if (quorumsOverlap(primaryCount)) {
+    // No write waits for a read replica, which serves the local levels itself.
+    if (hasReadReplica && isLocalLevel(r)) {
+      return [notGuaranteed('A read in a read replica may miss the last write'), '.']
+    }
+    return [guaranteed('Every read sees the last write'), '.']
+  }
+  if (w === 'local' && r === 'local') {
+    return [
+      notGuaranteed('A read may miss the last write of another region'),
+      ', but not that of its own primary region.',
+    ]
+  }
+  return [notGuaranteed('A read may miss the last write'), '.']
+}
+
+function quorumsOverlap(primaryCount) {
+  const chosen = [levels.w, levels.r]
+  if (chosen.includes('all')) return true
+  if (chosen.includes('one')) return false
+  if (primaryCount === 1 || chosen.includes('each')) return true
+  return chosen.every((level) => level === 'quorum')
+}
+
+const cellMeanings = [
+  ['has', 'has the write on disk'],
+  ['has loose', 'has it in memory'],
+  ['answered', 'answered the read'],
+  ['late', 'was not waited for'],
+  ['silent', 'did not respond'],
+]
 
 /** A lane for each node, and one for the link wherever the next region begins. */
-function lanes(redraw) {
-  return nodes.flatMap((node, i) => i > 0 && link && node.region !== nodes[i - 1].region
-    ? [linkLane(redraw, node.region), lane(redraw, node)] : [lane(redraw, node)])
+function lanesCard() {
+  const lanes = nodes.map((node, index) => {
+    const startsRegion = link && index > 0 && node.region !== nodes[index - 1].region
+    return [startsRegion && linkLane(), nodeLane(node)]
+  })
+  const legend = cellMeanings.map(([kind, meaning]) =>
+    [h('span', { class: `cell ${kind}` }), meaning],
+  )
+  return h('section', { class: 'card' },
+    h('ul', { class: 'lanes' }, lanes, resultLane()),
+    h('p', { class: 'soft key-to' }, legend),
+    h('p', { class: 'last' }, results.at(-1)?.text),
+  )
 }
 
-function linkLane(redraw, before) {
-  const act = (what) => async () => {
-    link = await (await request(`/play/link/${what}`, { method: 'POST' })).json()
-    redraw()
-  }
-  return h('li', { key: ' link ' + before, class: link.cut ? 'region-link cut' : 'region-link' },
+function resultLane() {
+  const symbols = { good: '✓', warn: '≠', bad: '×' }
+  const cell = ({ id, tone, text }) =>
+    h('span', { key: id, class: `cell result ${tone}`, title: text }, symbols[tone])
+  return h('li', {},
+    h('span', { class: 'who soft' }, 'Result'),
+    h('div', { class: 'cells' }, results.map(cell)),
+  )
+}
+
+function linkLane() {
+  const status = link.cut
+    ? h('b', { class: 'bad' }, 'cut: the regions cannot reach each other')
+    : h('span', { class: 'soft' }, `${link.round_trip_ms} ms round trip`)
+  const control = link.cut
+    ? button('Restore the link', () => setFault('link/restore'), { class: 'main' })
+    : button('Cut the link', () => setFault('link/cut'))
+  return h('li', { class: classes('region-link', link.cut && 'cut') },
     h('span', { class: 'who soft' }, 'Link'),
-    h('span', { class: 'wire' }, link.cut ? h('b', { class: 'bad' }, 'cut: the regions cannot reach each other')
-      : h('span', { class: 'soft' }, `${link.round_trip_ms} ms round trip`)),
-    h('span', { class: 'do' }, link.cut
-      ? h('button', { class: 'main', onclick: act('restore') }, 'Restore the link')
-      : h('button', { onclick: act('cut') }, 'Cut the link')))
+    h('span', { class: 'wire' }, status),
+    h('span', { class: 'do' }, control),
+  )
+}
+
+function nodeLane(node) {
+  const isUp = node.state === 'up'
+  const faultButton = (label, action, props) =>
+    button(label, () => setFault(`nodes/${node.name}/${action}`), props)
+  const controls = isUp
+    ? [faultButton('Freeze', 'freeze'), faultButton('Kill', 'kill')]
+    : faultButton('Restore', 'restore', { class: 'main' })
+  return h('li', { key: node.name, class: node.state },
+    h('span', { class: 'who' },
+      nodeDot(node.name),
+      h('b', {}, node.name),
+      !isUp && h('span', { class: 'soft' }, node.state),
+      node.region && h('small', { class: 'soft' }, regionText(node)),
+    ),
+    h('div', { class: 'cells', style: { '--c': nodeColor(node.name) } },
+      results.map((result) => replicaCell(result, node.name)),
+    ),
+    h('span', { class: 'do' }, controls),
+  )
 }
 
 function regionText(node) {
@@ -153,87 +241,157 @@ function regionText(node) {
   return role === 'replica' ? `${node.region}, read replica` : node.region
 }
 
-function lane(redraw, node) {
-  const act = (what) => async () => {
-    nodes = await (await request(`/play/nodes/${node.name}/${what}`, { method: 'POST' })).json()
-    redraw()
-  }
-  return h('li', { key: node.name, class: node.state },
-    h('span', { class: 'who' }, h('span', { class: 'dot', style: { '--c': nodeColor(node.name) } }),
-      h('b', {}, node.name), h('span', { class: 'soft' }, node.state === 'up' ? '' : node.state),
-      node.region ? h('small', { class: 'soft' }, regionText(node)) : ''),
-    h('div', { class: 'cells', style: { '--c': nodeColor(node.name) } }, answers.map((a) => {
-      const r = a.replicas?.find((r) => r.node === node.name)
-      const kind = !r ? '' : !r.ok ? a.up.has(node.name) ? 'late' : 'silent' : a.write ? 'has' +
-        (r.durable ? '' : ' loose') : 'answered'
-      return h('span', { key: a.id, class: 'cell ' + kind, title: r
-        ? `${node.name}: ${r.ok ? latency(r.ms) : r.error}` : '' })
-    })),
-    h('span', { class: 'do' }, node.state === 'up'
-      ? [h('button', { onclick: act('freeze') }, 'Freeze'), h('button', { onclick: act('kill') },
-      'Kill')]
-      : h('button', { class: 'main', onclick: act('restore') }, 'Restore')))
+/** What one node has contributed to a request. */
+function replicaCell(result, name) {
+  const replica = result.replicas?.find((candidate) => candidate.node === name)
+  if (!replica) return h('span', { key: result.id, class: 'cell' })
+  const title = `${name}: ${replica.ok ? latency(replica.ms) : replica.error}`
+  return h('span', { key: result.id, class: `cell ${cellKind(result, replica)}`, title })
 }
 
-async function loop(redraw) {
-  looping = true
-  while (location.hash.startsWith('#/play')) {
-    const began = Date.now()
-    try {
-      nodes = await get('/play/nodes')
-      link = await get('/play/link')
-      if (running && !document.hidden) {
-        await operate(true)
-        redraw()
-        await operate(false)
-      }
-    } catch { /* "rondo dev" has ended: the bar at the top says so */ }
-    redraw()
-    await new Promise((go) => setTimeout(go, Math.max(60, 500 - (Date.now() - began))))
-  }
-  looping = false
+function cellKind(result, replica) {
+  if (!replica.ok) return result.reachable.has(replica.node) ? 'late' : 'silent'
+  if (!result.isWrite) return 'answered'
+  return replica.durable ? 'has' : 'has loose'
 }
 
-const hasOrHave = (names) => names.length > 1 ? 'have' : 'has'
+function totalsRow() {
+  const total = (number, label, tone) =>
+    h('div', { class: 'card sum' },
+      h('b', { class: number ? tone : 'soft' }, count(number)),
+      h('span', { class: 'soft' }, label),
+    )
+  return h('div', { class: 'sums' },
+    total(totals.writes, 'writes acknowledged', 'good'),
+    total(totals.failedWrites, 'writes not acknowledged', 'warn'),
+    total(totals.onOneDisk, 'writes acknowledged with only one durable replica', 'warn'),
+    total(totals.reads, 'up-to-date reads', 'good'),
+    total(totals.staleReads, 'stale reads', 'warn'),
+    total(totals.failedReads, 'failed reads', 'bad'),
+    total(state.seconds.at(-1)?.hints_pending, 'hints pending'),
+  )
+}
 
-/** Writes the next number, or reads it, through the next node that is up. */
-async function operate(write) {
-  const up = nodes.filter((n) => n.state === 'up')
-  if (!up.length) return
-  // With an even number of nodes, skip one after each round, so that all of them get to write.
-  const skipped = up.length % 2 ? 0 : Math.floor(turn / up.length)
-  const { name: through, region } = up[(turn++ + skipped) % up.length]
-  const query = write ? writeQuery() : `r=${choice.r}`
-  const reachable = up.filter((n) => !link?.cut || n.region === region)
-  const a = { id: turn, write, up: new Set(reachable.map((n) => n.name)) }
-  const began = performance.now()
+/** Injects or ends a fault, through the control port of "rondo dev". */
+async function setFault(path) {
+  faultProblem = null
   try {
-    const answer = await (await request(`/at/${through}${path}?${query}&receipt=full&timeout=1s`, write
-      ? { method: 'PUT', body: String(++written), headers: { 'Content-Type': 'application/json' } }
-        : {})).json()
-    const took = latency(performance.now() - began)
-    a.replicas = answer.receipt.replicas
-    const who = a.replicas.filter((r) => r.ok).map((r) => r.node)
-    if (write) {
-      acknowledged = written
-      sums.writes++
-      if (answer.receipt.durable === 1) sums.oneDisk++
-      a.severity = 'good'
-      a.text = `Wrote ${written} through ${through} in ${took}: ${list(who)} ${hasOrHave(who)} it, ` +
-        `${answer.receipt.durable} of them on disk.`
-    } else {
-      const got = Math.max(...answer.values.map((v) => v.value))
-      const stale = got < acknowledged
-      sums[stale ? 'stale' : 'reads']++
-      a.severity = stale ? 'warn' : 'good'
-      a.text = `Read ${got} through ${through} in ${took}: ${list(who)} answered. ` +
-        (stale ? `The last write was ${acknowledged}, so this is stale.` : 'That is the latest write.')
-    }
-  } catch (e) {
-    a.replicas = e.document?.replicas
-    a.severity = 'bad'
-    a.text = (write ? `${written} was not acknowledged: ` : 'The read failed: ') + e.message
-    sums[write ? 'unanswered' : 'failed']++
+    await send('POST', `/play/${path}`)
+    await loadFaults()
+  } catch (problem) {
+    faultProblem = problem
   }
-  answers = [...answers, a].slice(-kept)
+  redraw()
+}
+
+async function loadFaults() {
+  nodes = await get('/play/nodes')
+  link = await get('/play/link')
+}
+
+/** Writes and reads for as long as the page is shown. */
+async function runLoop() {
+  isLoopRunning = true
+  while (route().page === 'play') {
+    const started = Date.now()
+    await runRound()
+    redraw()
+    const pauseMs = Math.max(60, roundMs - (Date.now() - started))
+    await new Promise((resolve) => setTimeout(resolve, pauseMs))
+  }
+  isLoopRunning = false
+}
+
+async function runRound() {
+  try {
+    await loadFaults()
+  } catch (error) {
+    if (error instanceof Problem) return // "rondo dev" has ended, which the bar at the top reports
+    throw error
+  }
+  if (isPaused || document.hidden) return
+  await runRequest(writeCounter)
+  redraw()
+  await runRequest(readCounter)
+}
+
+/** Runs writeCounter or readCounter through the next node that is up, and records the result. */
+async function runRequest(operation) {
+  const up = nodes.filter((node) => node.state === 'up')
+  if (up.length === 0) return
+
+  // With an even number of nodes, skip one after each cycle, so that all of them get to write.
+  const skipped = up.length % 2 === 0 ? Math.floor(requestCount / up.length) : 0
+  const coordinator = up[(requestCount + skipped) % up.length]
+  requestCount++
+  const reachable = up.filter((node) => !link?.cut || node.region === coordinator.region)
+  const result = {
+    id: requestCount,
+    reachable: new Set(reachable.map((node) => node.name)),
+    ...(await operation(coordinator.name)),
+  }
+  results = [...results, result].slice(-maxResults)
+}
+
+/** Returns the response with its route and responders, or { problem }. */
+async function requestCounter(coordinator, method, query, value) {
+  const path = `/at/${coordinator}${counterPath}?${query}&receipt=full&timeout=1s`
+  const started = performance.now()
+  try {
+    const response = await send(method, path, value)
+    const { replicas } = response.receipt
+    return {
+      response,
+      replicas,
+      responders: replicas.filter((replica) => replica.ok).map((replica) => replica.node),
+      via: `through ${coordinator} in ${latency(performance.now() - started)}`,
+    }
+  } catch (problem) {
+    return { problem, replicas: problem.document.replicas }
+  }
+}
+
+async function writeCounter(coordinator) {
+  lastWritten++
+  const outcome = await requestCounter(coordinator, 'PUT', writeQuery(), lastWritten)
+  const { response, problem, replicas, responders, via } = outcome
+  if (problem) {
+    totals.failedWrites++
+    return {
+      isWrite: true,
+      replicas,
+      tone: 'bad',
+      text: `${lastWritten} was not acknowledged: ${problem.message}`,
+    }
+  }
+
+  const { durable } = response.receipt
+  lastAcknowledged = lastWritten
+  totals.writes++
+  if (durable === 1) totals.onOneDisk++
+  const verb = responders.length > 1 ? 'have' : 'has'
+  const text = `Wrote ${lastWritten} ${via}: ${list(responders)} ${verb} it, ${durable} of them on disk.`
+  return { isWrite: true, replicas, tone: 'good', text }
+}
+
+async function readCounter(coordinator) {
+  const outcome = await requestCounter(coordinator, 'GET', `r=${levels.r}`)
+  const { response, problem, replicas, responders, via } = outcome
+  if (problem) {
+    totals.failedReads++
+    return { replicas, tone: 'bad', text: `The read failed: ${problem.message}` }
+  }
+
+  const value = Math.max(...response.values.map((sibling) => sibling.value))
+  const text = `Read ${value} ${via}: ${list(responders)} answered.`
+  if (value < lastAcknowledged) {
+    totals.staleReads++
+    return {
+      replicas,
+      tone: 'warn',
+      text: `${text} The last write was ${lastAcknowledged}, so this is stale.`,
+    }
+  }
+  totals.reads++
+  return { replicas, tone: 'good', text: `${text} That is the latest write.` }
 }

@@ -5,6 +5,8 @@ import { redraw } from './dom.js'
 
 let shownHash = location.hash // differs from location.hash while the user decides whether to leave
 let view = null // the state of the current view
+let viewName = null
+let handover = {} // what the previous view has left for it
 
 /**
  * The current address. For #/data/carts/alice?a=b, page is 'data', path is ['carts', 'alice'] and
@@ -17,12 +19,23 @@ export function route() {
 }
 
 /**
- * Returns the state of the current view, which create() makes at the first call after a navigation.
- * If it has a method hasUnsavedChanges that returns true, leaving the view needs a confirmation.
+ * Returns the state of the current view. create(handover) makes it at the first call after a
+ * navigation, or if the name differs, because a change of permissions has selected another view.
+ *
+ * If the state has a method hasUnsavedChanges that returns true, leaving the view needs a
+ * confirmation. Its optional method leaveWarning returns the text for that.
  */
-export function viewState(create) {
-  view ??= create()
+export function viewState(name, create) {
+  if (view === null || name !== viewName) {
+    viewName = name
+    view = create(handover)
+    handover = {}
+  }
   return view
+}
+
+export function isCurrentView(state) {
+  return state === view
 }
 
 /** Resolves to true if there are no unsaved changes, or if the user discards them. */
@@ -30,7 +43,7 @@ export async function mayLeave() {
   if (!view?.hasUnsavedChanges?.()) return true
   return confirmed({
     question: 'Discard your changes?',
-    detail: view.leaveWarning ?? 'What you have entered on this page has not been saved.',
+    detail: view.leaveWarning?.() || 'What you have entered on this page has not been saved.',
     action: 'Discard',
   })
 }
@@ -42,7 +55,8 @@ export function resetView() {
 }
 
 /** Shows another view, or the same one again, without asking about unsaved changes. */
-export function navigate(hash) {
+export function navigate(hash, fieldsForNextView = {}) {
+  handover = fieldsForNextView
   if (hash !== location.hash) history.pushState(null, '', hash)
   showCurrentAddress()
 }

@@ -3,6 +3,7 @@
 import { get, nodeTime } from './api.js'
 import { redraw } from './dom.js'
 import { assignNodeColors, hour } from './format.js'
+import { loadCurrentUser, mayObserve } from './session.js'
 
 const maxSecondPoints = 600
 export const maxEvents = 200
@@ -66,8 +67,7 @@ async function poll() {
   if (!state.problem) state.lastResponse = nodeTime()
   redraw()
 
-  const isRefused = state.problem?.status === 401 || state.problem?.status === 403
-  if (document.hidden || isRefused) return
+  if (document.hidden || state.problem?.status === 401) return
 
   // The node forwards most requests to all members, so large clusters are polled less often.
   const intervalMs = 2000 + 50 * (state.cluster?.members.length ?? 0)
@@ -77,8 +77,19 @@ async function poll() {
 
 /** Sends the requests that are due in a round. Returns the first Problem, or null. */
 async function loadRound(round) {
+  // Grants can change at any time, and a failed round may be the first sign of it.
+  if (round % 5 === 0 || state.problem || !mayObserve()) {
+    try {
+      await loadCurrentUser()
+    } catch (problem) {
+      return problem
+    }
+    redraw()
+  }
+  if (!mayObserve()) return null
+
   const requests = [loadSeconds()]
-  if (round % 2 === 0) requests.push(loadHealth(round))
+  if (round % 2 === 0 || !state.cluster) requests.push(loadHealth(round))
   if (round % 5 === 0) requests.push(loadEvents())
   if (round % 30 === 0) requests.push(loadMinutes())
   const results = await Promise.allSettled(requests)
@@ -87,7 +98,7 @@ async function loadRound(round) {
 
 /** Loads the verdict and, if it has changed, the details that explain it. */
 async function loadHealth(round) {
-  if (round === 0) {
+  if (round === 0 || !state.cluster) {
     await Promise.all([loadVerdict(), loadReadOnlyReason(), loadCluster(), loadRing()])
     return
   }

@@ -47,3 +47,29 @@ export function copyButton(text) {
     copiedText === text ? 'Copied' : 'Copy',
   )
 }
+
+/** The title of a view. crumbs is a list of [label, href]. All but title are optional. */
+export function titleBar({ crumbs = [], title, subtitle, actions }) {
+  const links = crumbs.map(([label, href]) => h('a', { href }, label))
+  return h('div', { class: 'title-bar' },
+    h('div', {},
+      links.length > 0 && h('nav', { class: 'crumbs', 'aria-label': 'Breadcrumbs' }, links),
+      h('h1', {}, title),
+      subtitle && h('p', { class: 'soft' }, subtitle),
+    ),
+    actions && h('div', { class: 'actions' }, actions),
+  )
+}
+
+/** A table. A column is { title, class, isHidden }; hidden titles are for screen readers. */
+export function table(caption, columns, rows) {
+  const heading = (column) =>
+    h('th', { scope: 'col', class: column.class },
+      h('span', { class: column.isHidden && 'unseen' }, column.title),
+    )
+  return h('table', {},
+    h('caption', { class: 'unseen' }, caption),
+    h('thead', {}, h('tr', {}, columns.map(heading))),
+    h('tbody', {}, rows),
+  )
+}

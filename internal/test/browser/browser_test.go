@@ -3,6 +3,7 @@
 //
 //	go test .                   # with chromium in PATH
 //	go test . -shots /tmp/shots # and keep screenshots of all pages
+//	go test . -run TestConsole -docs # and replace those in the documentation
 package browser
 
 import (
@@ -13,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -29,7 +31,13 @@ import (
 
 var binary string // the program under test
 
-var shots = flag.String("shots", "", "directory in which to keep screenshots of all pages")
+var (
+	shots = flag.String("shots", "", "directory in which to keep screenshots of all pages")
+	docs  = flag.Bool("docs", false, "replace the screenshots of docs/operations/console.md")
+
+	// The default is generous, because the machine may be busy.
+	pageTimeout = flag.Duration("page-timeout", 3*time.Minute, "how long to wait for a page to change")
+)
 
 func TestMain(m *testing.M) {
 	// The program is built in its own module, not in this one.
@@ -72,7 +80,7 @@ type tab struct {
 
 	mu      sync.Mutex
 	expects []string // substrings of expected error messages
-	host    string
+	hosts   []string // to which the page may send requests
 }
 
 // open starts a browser and opens an address. expects lists substrings of the browser console
@@ -87,11 +95,8 @@ func open(t *testing.T, address string, expects ...string) *tab {
 	t.Cleanup(cancel)
 	ctx, cancel = chromedp.NewContext(ctx)
 	t.Cleanup(cancel)
-	to, err := url.Parse(address)
-	if err != nil {
-		t.Fatal(err)
-	}
-	b := &tab{t: t, ctx: ctx, expects: expects, host: to.Host}
+	b := &tab{t: t, ctx: ctx, expects: expects}
+	b.allowHost(address)
 	b.do(chromedp.EmulateViewport(1280, 900))
 	messages := chromedp.Console(ctx)
 	requests := chromedp.Events(ctx, network.RequestWillBeSent)
@@ -116,7 +121,7 @@ func open(t *testing.T, address string, expects ...string) *tab {
 				return
 			}
 			to, err := url.Parse(r.Request.URL)
-			if err != nil || to.Host != b.host && to.Scheme != "data" && to.Scheme != "blob" {
+			if err != nil || !b.isAllowedHost(to.Host) && to.Scheme != "data" && to.Scheme != "blob" {
 				t.Errorf("a request went to %s", r.Request.URL)
 			}
 		}
@@ -135,6 +140,24 @@ func open(t *testing.T, address string, expects ...string) *tab {
 	})
 	b.do(chromedp.Navigate(address))
 	return b
+}
+
+// allowHost lets the page send requests to the host of an address.
+func (b *tab) allowHost(address string) {
+	b.t.Helper()
+	parsed, err := url.Parse(address)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.hosts = append(b.hosts, parsed.Host)
+}
+
+func (b *tab) isAllowedHost(host string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Contains(b.hosts, host)
 }
 
 func (b *tab) expected(message string) bool {
@@ -165,14 +188,11 @@ func eval[T any](b *tab, expression string) T {
 	return v
 }
 
-// pageTimeout is the timeout for page updates. It is generous because the machine may be busy.
-const pageTimeout = 3 * time.Minute
-
-// until waits for an expression to be true.
+// until waits for an expression, or the promise that it returns, to be true.
 func (b *tab) until(expression string) {
 	b.t.Helper()
-	for end := time.Now().Add(pageTimeout); ; time.Sleep(50 * time.Millisecond) {
-		ok, err := chromedp.Run(b.ctx, chromedp.Evaluate[bool](expression))
+	for end := time.Now().Add(*pageTimeout); ; time.Sleep(20 * time.Millisecond) {
+		ok, err := chromedp.Run(b.ctx, chromedp.Evaluate[bool](expression, chromedp.EvalAwaitPromise))
 		if err == nil && ok {
 			return
 		}
@@ -186,7 +206,7 @@ func (b *tab) until(expression string) {
 // shows waits until the page contains text.
 func (b *tab) shows(text string) {
 	b.t.Helper()
-	b.until(fmt.Sprintf("document.getElementById('page').innerText.includes(%q)", text))
+	b.until(fmt.Sprintf("document.getElementById('page').innerText.includes(%s)", js(text)))
 }
 
 // prepare runs a script at the start of each page that is opened from now on.
@@ -196,17 +216,6 @@ func (b *tab) prepare(script string) {
 		b.t.Fatal(err)
 	}
 }
-
-// press clicks on the button or link with a text.
-func (b *tab) press(text string) {
-	b.t.Helper()
-	find := fmt.Sprintf("[...document.querySelectorAll(document.querySelector('dialog[open]') ? 'dialog button' : 'main button, a')].find((e) => e.innerText.trim() === %q && !e.disabled)", text)
-	b.until("!!" + find)
-	eval[any](b, find+".click()")
-}
-
-// visit shows another page of the console.
-func (b *tab) visit(page string) { eval[any](b, fmt.Sprintf("void (location.hash = %q)", page)) }
 
 // shot saves a screenshot if -shots is set.
 func (b *tab) shot(name string) {

@@ -3,8 +3,6 @@ package browser
 import (
 	"bytes"
 	"context"
-	_ "embed"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -25,9 +23,6 @@ import (
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 )
-
-//go:embed check.js
-var check string
 
 // request sends a request to a node, and returns the response.
 func request(t *testing.T, method, url, body string, header ...string) string {
@@ -82,59 +77,22 @@ func load(t *testing.T, nodes []*proc.Process) {
 	})
 }
 
-// conflict writes a key twice at the same time.
-func conflict(t *testing.T, url string) {
-	t.Helper()
-	var first struct{ Context string }
-	if err := json.Unmarshal([]byte(request(t, "PUT", url, `["tea"]`)), &first); err != nil {
-		t.Fatal(err)
-	}
-	for _, v := range []string{`["tea","milk"]`, `{"total":12345678901234567890}`} {
-		request(t, "PUT", url, v, "Rondo-Context", first.Context)
-	}
-}
-
 // Each page shows its content, is accessible, and fits a phone screen.
 func TestPages(t *testing.T) {
 	nodes := cluster(t, 3, nil)
 	load(t, nodes)
-	conflict(t, nodes[0].URL()+"/v1/kv/carts/bob")
 	b := open(t, nodes[0].URL())
 	for _, p := range []struct{ name, hash, text string }{
 		{"cluster", "#/", "Healthy: 3 of 3 nodes up"},
 		{"events", "#/events", "The first ring has formed"},
-		{"buckets", "#/data", "orders"},
-		{"key", "#/data/carts/bob", "12345678901234567890"},
 		{"ring", "#/ring", "Remove"},
 	} {
 		b.visit(p.hash)
 		b.shows(p.text)
-		for _, scheme := range []string{"light", "dark"} {
-			for _, width := range []int64{1280, 390} {
-				b.look(scheme, width)
-				b.until("!document.querySelector('.wait')")
-				if wrong := eval[string](b, check); wrong != "" {
-					t.Errorf("%s, %s, %d pixels:\n%s", p.name, scheme, width, wrong)
-				}
-				b.shot(fmt.Sprintf("%s-%s-%d", p.name, scheme, width))
-			}
-		}
+		b.inspect(p.name)
 	}
-	b.look("light", 1280)
-
-	b.visit("#/data/carts/bob")
-	b.shows("2 siblings from concurrent writes.")
-	eval[any](b, "[...document.querySelectorAll('article')].find((a) => a.innerText.includes('12345678901234567890')).querySelector('button').click()")
-	b.until("document.querySelectorAll('article').length === 1")
-	got := request(t, "GET", nodes[1].URL()+"/v1/kv/carts/bob?raw=true", "")
-	if got != `{"total":12345678901234567890}` {
-		t.Errorf("kept %s", got)
-	}
-	b.press("Delete") // asks for confirmation
-	b.press("Go back")
-	if request(t, "GET", nodes[1].URL()+"/v1/kv/carts/bob?raw=true", "") != got {
-		t.Error("it was deleted though nobody said yes")
-	}
+	b.visit("#/")
+	b.shows("Each circle: one replica")
 }
 
 // The overview page shows that the cluster is read-only, and the age of the last backup.
@@ -171,7 +129,18 @@ func TestRegions(t *testing.T) {
 	b.until(`/n3in us/.test(document.querySelector('.replicas')?.textContent)`)
 	b.shot("regions-key")
 
-	b.visit("#/")
+	// A read replica forwards a write to the primary region. The page then shows that write, although
+	// the bucket's reads are local.
+	request(t, "PUT", node+"/v1/buckets/carts", `{"r":"local"}`)
+	b.allowHost(nodes[2].URL())
+	b.do(chromedp.Navigate(nodes[2].URL() + "/#/data/carts/alice"))
+	b.press("Edit")
+	b.fill("Value", "12345")
+	b.press("Save")
+	b.shows("Saved.")
+	b.shows("12345")
+	b.do(chromedp.Navigate(node))
+
 	if err := nodes[2].Kill(); err != nil {
 		t.Fatal(err)
 	}
@@ -215,6 +184,8 @@ func TestAnIncident(t *testing.T) {
 	b.until("!!document.querySelector('.copies.dead')")
 	b.shows("n2 is down.")
 	b.shows("n1, n2 and n3 started") // although only n2 knows its own start time
+	b.shows("some of its events may be missing")
+	b.shows("Gray: the node is down")
 	b.shot("incident")
 	time.Sleep(5 * time.Second) // long enough for the outage to be reported
 	if err := nodes[1].Start(); err != nil {
@@ -241,122 +212,6 @@ func TestAnIncident(t *testing.T) {
 	later.shows("Healthy:")
 }
 
-// Keys and values are always rendered as text, never as markup.
-func TestHostileData(t *testing.T) {
-	nodes := cluster(t, 1, nil)
-	at := nodes[0].URL() + "/v1/kv/"
-	const attack = `<img src=x onerror=alert(1)>"'><script>alert(2)</script>`
-	escaped := `%3Cimg%20src%3Dx%20onerror%3Dalert(1)%3E%22'%3E%3Cscript%3Ealert(2)%3C%2Fscript%3E`
-	quoted, err := json.Marshal(map[string]string{attack: attack})
-	if err != nil {
-		t.Fatal(err)
-	}
-	request(t, "PUT", at+"b/"+escaped, string(quoted))
-	request(t, "PUT", at+"b/%E2%80%AEgnp.exe", "\u202egnp.exe", "Content-Type", "text/html")
-	request(t, "PUT", at+"b/%FF%00%0A", "\x00\xff", "Content-Type", "application/x-odd")
-	request(t, "PUT", at+"b/large", strings.Repeat("x", 4<<20), "Content-Type", "text/plain")
-	request(t, "PUT", at+"b/deep", strings.Repeat("[", 5000)+strings.Repeat("]", 5000))
-	b := open(t, nodes[0].URL()+"/#/data/b")
-	for _, key := range []struct{ path, text string }{
-		{escaped, attack},
-		{"%E2%80%AEgnp.exe", "·gnp.exe"},
-		{"%FF%00%0A", "2 B of application/x-odd"},
-		{"large", "4.2 MB, not loaded."},
-		{"deep", "[[[["},
-	} {
-		b.visit("#/data/b/" + key.path)
-		if key.path == "deep" {
-			b.until("document.querySelector('article pre')?.textContent.replace(/\\s/g, '')" +
-				".startsWith('[[[[')")
-			continue
-		}
-		b.shows(key.text)
-	}
-	b.visit("#/data/b/large")
-	b.press("Load it")
-	b.shows("more characters")
-	b.visit("#/data/b/" + escaped)
-	b.shows("Replicas")
-	b.shot("hostile")
-}
-
-// Saving a new key that another client has just written keeps both values. If a save gets no
-// response, the console does not claim that nothing was saved.
-func TestSave(t *testing.T) {
-	nodes := cluster(t, 1, nil)
-	key := nodes[0].URL() + "/v1/kv/b/new"
-	b := open(t, nodes[0].URL()+"/#/data/b/new", "status of 404", "ERR_")
-	b.shows("This key does not exist.")
-	request(t, "PUT", key, `"theirs"`)
-	b.edit(`"mine"`)
-	b.press("Save")
-	b.shows("2 siblings")
-	if got := request(t, "GET", key, ""); !strings.Contains(got, "theirs") ||
-		!strings.Contains(got, "mine") {
-		t.Errorf("got %s", got)
-	}
-	if err := nodes[0].Kill(); err != nil {
-		t.Fatal(err)
-	}
-	b.edit(`"both"`)
-	b.press("Save")
-	b.shows("The write may still have been applied.")
-}
-
-// edit types a new value for the open key.
-func (b *tab) edit(text string) {
-	b.t.Helper()
-	eval[any](b, fmt.Sprintf(`(() => {
-		const field = document.querySelector('textarea')
-		field.value = %q
-		field.dispatchEvent(new Event('input'))
-	})()`, text))
-}
-
-// Save does not replace siblings by an empty value, and no write changes when a key expires.
-func TestSaveDestroysNothing(t *testing.T) {
-	node := cluster(t, 1, nil)[0].URL()
-	request(t, "PUT", node+"/v1/buckets/b", `{"ttl":"24h"}`)
-	at := node + "/v1/kv/b/"
-	request(t, "PUT", at+"session?ttl=30m", `"old"`)
-	request(t, "PUT", at+"forever?ttl=0", `"old"`)
-	for _, value := range []string{`"one"`, `"two"`} {
-		request(t, "PUT", at+"siblings?ttl=30m", value, "Rondo-Context", "none")
-	}
-	expires := func(key string) time.Time {
-		t.Helper()
-		var answer struct{ Values []struct{ Expires time.Time } }
-		if err := json.Unmarshal([]byte(request(t, "GET", at+key, "")), &answer); err != nil {
-			t.Fatal(err)
-		}
-		return answer.Values[0].Expires
-	}
-	before := map[string]time.Time{}
-	for _, key := range []string{"session", "forever", "siblings"} {
-		before[key] = expires(key)
-	}
-
-	b := open(t, node+"/#/data/b/siblings")
-	b.shows("2 siblings")
-	if !eval[bool](b, "document.querySelector('.value button.main').disabled") {
-		t.Error("Save would replace both versions by nothing")
-	}
-	b.press("Keep this one")
-	b.until("document.querySelectorAll('article').length === 1")
-	for _, key := range []string{"session", "forever"} {
-		b.visit("#/data/b/" + key)
-		b.shows(`"old"`)
-		b.edit(fmt.Sprintf("%q", "new "+key))
-		b.press("Save")
-		b.until(fmt.Sprintf("!!document.querySelector('article pre')?.textContent.includes(%q)", "new "+key))
-	}
-	for key, want := range before {
-		if got := expires(key); got.Sub(want).Abs() > 5*time.Minute {
-			t.Errorf("%s expires at %v, want %v", key, got, want)
-		}
-	}
-}
-
 // The bucket list works with ten thousand buckets.
 func TestManyBuckets(t *testing.T) {
 	nodes := cluster(t, 1, nil)
@@ -371,9 +226,10 @@ func TestManyBuckets(t *testing.T) {
 	}
 	writing.Wait()
 	b := open(t, nodes[0].URL()+"/#/data")
-	b.shows("more: open one with the field above")
-	b.visit("#/data/b7-77")
-	b.shows("b7-77")
+	b.shows("more buckets. Filter by name")
+	b.act("document.querySelector('input[type=search]')", "element.focus()")
+	b.typeKeys("b19-499")
+	b.press("b19-499")
 	b.press("k")
 	b.shows("Replicas")
 }
@@ -405,8 +261,7 @@ func TestRingChange(t *testing.T) {
 	b.shot("plan")
 	request(t, "PUT", nodes[0].URL()+"/v1/cluster/ring/limit", `{"bytes_per_s":50000}`)
 	b.press("Start")
-	b.until("!!document.querySelector('dialog[open]')")
-	b.press("Start")
+	b.answer("Start")
 	b.shows("The ring is changing.")
 	b.until(`/[1-9]\d* %/.test(document.getElementById('page').innerText)`)
 	b.shot("changing")
@@ -415,8 +270,7 @@ func TestRingChange(t *testing.T) {
 	b.shot("changing-cluster")
 	b.visit("#/ring")
 	b.press("Cancel the change")
-	b.until("!!document.querySelector('dialog[open]')")
-	b.press("Cancel the change")
+	b.answer("Cancel the change")
 	b.shows("Plan a ring change")
 	b.visit("#/events")
 	b.shows("An anonymous user changed the ring")
@@ -445,61 +299,6 @@ func TestAddANode(t *testing.T) {
 	})
 	b.visit("#/")
 	b.shows("Healthy: 2 of 2 nodes up")
-}
-
-// A secured cluster asks for credentials, and shows only what the user is authorized to see.
-func TestAuthorization(t *testing.T) {
-	var secret string
-	nodes := cluster(t, 1, func(all []*proc.Process) {
-		secret = filepath.Join(t.TempDir(), "secret")
-		if err := proc.Secure(all, secret); err != nil {
-			t.Fatal(err)
-		}
-	})
-	user := func(name string, grants ...string) string {
-		t.Helper()
-		out, err := exec.Command(binary, append([]string{
-			"user", "add", name, "--node", nodes[0].URL(), "--secret-file", secret,
-		}, grants...)...).Output()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return strings.TrimSpace(string(out))
-	}
-	reader, watcher := user("reader", "--read", "carts"), user("watcher", "--observe")
-	refused := []string{"status of 401", "status of 403", "status of 404"}
-	b := open(t, nodes[0].URL(), refused...)
-	login := func(name, password string) {
-		t.Helper()
-		b.shows("Log in to Rondo")
-		eval[any](b, fmt.Sprintf(`(() => {
-			const form = document.querySelector('.login')
-			form.elements.name.value = %q
-			form.elements.password.value = %q
-			form.requestSubmit()
-		})()`, name, password))
-	}
-	b.shows("Log in to Rondo")
-	b.shot("login")
-	if wrong := eval[string](b, check); wrong != "" {
-		t.Error(wrong)
-	}
-	login("reader", "wrong")
-	b.shows("incorrect user name or password")
-	login("reader", reader)
-	b.shows("User reader has no permission to view the cluster.")
-	b.visit("#/data/carts")
-	b.shows("No keys found.")
-	b.visit("#/data/other")
-	b.shows("may not")
-	b.shot("reader")
-	eval[any](b, "document.querySelector('header button.quiet').click()")
-	login("watcher", watcher)
-	b.visit("#/")
-	b.shows("Healthy:")
-	b.visit("#/ring")
-	b.press("+")
-	b.shows("may not administer the cluster")
 }
 
 // A page that stays open keeps polling, and does not grow.
@@ -555,7 +354,7 @@ func openPlay(t *testing.T, args ...string) *tab {
 			t.Error(err)
 		}
 	})
-	timeout := time.AfterFunc(pageTimeout, func() { read.CloseWithError(errors.New("rondo dev has not printed the address of the console")) })
+	timeout := time.AfterFunc(*pageTimeout, func() { read.CloseWithError(errors.New("rondo dev has not printed the address of the console")) })
 	defer timeout.Stop()
 	address, text := "", make([]byte, 1<<16)
 	for all := ""; address == ""; {
@@ -589,7 +388,7 @@ func TestPlayWithRegions(t *testing.T) {
 	eval[any](b, `for (const i of [0, 2]) {
 		const select = document.querySelectorAll('.levels select')[i]
 		select.value = 'local'
-		select.dispatchEvent(new Event('change'))
+		select.dispatchEvent(new Event('input'))
 	}`)
 	b.shows("A read may miss the last write of another region")
 	last("good")

@@ -1,0 +1,254 @@
+package browser
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/rondodb/rondo/api"
+)
+
+func (c *console) wantSettings(bucket, want string) {
+	c.t.Helper()
+	if got := strings.TrimSpace(c.api("GET", "/v1/buckets/"+bucket, "")); got != want {
+		c.t.Errorf("bucket %s has %s, want %s", bucket, got, want)
+	}
+}
+
+func testBucketSettings(c *console) {
+	const defaults = `{"n":3,"r":"quorum","w":"quorum","dw":"quorum","sloppy":false,"resolve":"siblings","ttl":"0s"}`
+	c.api("PUT", "/v1/kv/cache/k", "1")
+	c.visit("#/data")
+	c.shows("cache")
+	c.inspect("buckets")
+	c.press("New bucket")
+	c.fill("Name", "cache")
+	c.fill("Group delimiter", "/")
+	c.act("document.querySelector('[value=linearizable]')", "element.click()")
+	c.press("Create")
+	c.shows("bucket cache already exists")
+	c.inspect("bucket-new")
+	c.fill("Name", "locks")
+	c.press("Create")
+	c.shows("Created bucket locks.")
+	c.wantSettings("locks", `{"n":3,"r":"quorum","w":"quorum","dw":"quorum","sloppy":false,"resolve":"siblings","consistency":"linearizable","ttl":"0s","group":"/"}`)
+
+	c.visit("#/data/cache?settings")
+	c.shows("This bucket has keys")
+	if !eval[bool](c.tab, "[...document.querySelectorAll('[name=n], [name=group], [value=merge]')].filter((e) => e.disabled).length === 3") {
+		c.t.Error("immutable settings can be edited")
+	}
+	c.fill("Default TTL", "1h")
+	c.inspect("bucket-settings")
+	c.api("PUT", "/v1/buckets/cache", `{"index":["email"]}`) // another admin
+	c.press("Save")
+	c.answer("Change")
+	c.shows("the settings were changed since you opened them")
+	c.press("Save")
+	c.answer("Change")
+	c.shows("Saved.")
+	c.wantSettings("cache", `{"n":3,"r":"quorum","w":"quorum","dw":"quorum","sloppy":false,"resolve":"siblings","ttl":"1h","index":["email"]}`)
+
+	c.press("Reset")
+	c.answer("Reset")
+	c.shows("The bucket has the default settings.")
+	c.wantSettings("cache", defaults)
+
+	c.press("Drop")
+	c.typeKeys("cach\r")
+	c.inspect("bucket-drop")
+	c.wantStored("cache/k", "1")
+	c.typeKeys("e\r")
+	c.shows("Dropped bucket cache.")
+	c.wantStored("cache/k")
+}
+
+// Settings from a later release are shown, and sent back byte for byte.
+func testUnknownSettings(c *console) {
+	const unknown = `"later":{"id":12345678901234567890,"name":"\u0000S<b>"}`
+	eval[any](c.tab, `void (window.realFetch = fetch, window.fetch = async (url, options) => {
+		if (url !== '/v1/buckets/future') return realFetch(url, options)
+		if (options.method === 'PUT') window.sentSettings = options.body
+		const known = await (await realFetch(url, { headers: options.headers })).text()
+		return new Response(known.replace('{', '{' + `+js(unknown)+` + ','))
+	})`)
+	defer eval[any](c.tab, "void (window.fetch = realFetch)")
+
+	c.visit("#/data/future?settings")
+	c.shows("12345678901234567890")
+	c.fill("Read (r)", "one")
+	c.press("Save")
+	c.shows("Saved.")
+	if sent := eval[string](c.tab, "sentSettings"); !strings.Contains(sent, unknown) || !strings.Contains(sent, `"r":"one"`) {
+		c.t.Errorf("the console has sent %s", sent)
+	}
+}
+
+// takePassword returns the password that the page shows, and dismisses it.
+func (c *console) takePassword() string {
+	c.t.Helper()
+	c.shows("Access key")
+	password := eval[string](c.tab, "document.querySelector('.credentials code').textContent")
+	c.press("I have stored it")
+	c.until("!document.body.innerText.includes(" + js(password) + ")")
+	return password
+}
+
+func (c *console) wantLogin(password string, want int) {
+	c.t.Helper()
+	if status, body := c.getWith(password, "/v1/whoami"); status != want {
+		c.t.Errorf("got %d %s, want %d", status, body, want)
+	}
+}
+
+func (c *console) wantGrants(name string, want ...string) {
+	c.t.Helper()
+	if got := decode[api.User](c, c.api("GET", "/v1/users/"+name, "")).Grants; !slices.Equal(got, want) {
+		c.t.Errorf("%s has the grants %q, want %q", name, got, want)
+	}
+}
+
+func testUsers(c *console) {
+	c.addUser("prometheus", "observe")
+	c.visit("#/users")
+	c.press("New user")
+	c.fill("Name", "prometheus")
+	c.fill("Bucket", "prices")
+	c.press("Add a grant")
+	c.fill("Permission", "write")
+	c.fill("Bucket", "orders")
+	c.fill("Key prefix", attack)
+	c.fill("Expires", "2099-06-15T12:00")
+	c.press("Create")
+	c.shows("User prometheus already exists")
+	c.wantGrants("prometheus", "observe")
+	c.fill("Name", "shop@eu")
+	c.press("Create")
+	c.shows("It is shown only once.")
+	c.inspect("user")
+	c.press("Users")
+	c.answer("Go back") // the password would be lost
+	password := c.takePassword()
+	c.wantLogin(password, http.StatusOK)
+	c.wantGrants("shop@eu", "read prices", "write orders/"+attack)
+
+	c.press("Users")
+	c.shows("write orders/" + attack)
+	c.shows("15 Jun 2099, 12:00")
+	c.inspect("users")
+	c.press("shop@eu")
+	c.fill("Key prefix", "eu/")
+	c.api("PUT", "/v1/users/shop@eu", `{"grants":["observe"]}`) // another admin
+	c.press("Save")
+	c.shows("this user was changed since you opened it")
+	c.wantGrants("shop@eu", "observe")
+	c.press("Save")
+	c.shows("Saved.")
+	c.wantGrants("shop@eu", "read prices", "write orders/eu/")
+
+	c.act("document.querySelector('[name=keep]')", "element.value = '0s'; element.dispatchEvent(new Event('input'))")
+	c.press("New password")
+	c.answer("Generate")
+	rotated := c.takePassword()
+	c.wantLogin(password, http.StatusUnauthorized)
+	c.wantLogin(rotated, http.StatusOK)
+
+	c.press("Remove")
+	c.answer("Remove")
+	c.shows("Removed user shop@eu.")
+	c.wantLogin(rotated, http.StatusUnauthorized)
+}
+
+// Admins cannot lock themselves out.
+func testOwnUser(c *console) {
+	c.visit("#/users/ops")
+	c.fill("Permission", "observe")
+	c.lacks("Remove")
+	c.press("Save")
+	c.shows("this would lock you out")
+	c.fill("Permission", "admin")
+	c.fill("Expires", "2099-06-15T12:00")
+	c.press("Save")
+	c.shows("this would lock you out")
+	c.fill("Expires", "")
+	c.wantGrants("ops", "admin")
+
+	c.press("New password")
+	c.answer("Generate")
+	previous := c.opsPassword
+	c.opsPassword = c.takePassword()
+	c.wantLogin(previous, http.StatusOK) // in case the response had been lost
+	if login := eval[string](c.tab, "atob(sessionStorage['rondo-login'])"); login != "ops:"+c.opsPassword {
+		c.t.Error("the tab does not use the new password")
+	}
+}
+
+func (c *console) wantPages(want string) {
+	c.t.Helper()
+	got := eval[string](c.tab, "[...document.querySelectorAll('header nav a')].map((link) => link.innerText).join(' ')")
+	if got != want {
+		c.t.Errorf("the navigation has %q, want %q", got, want)
+	}
+}
+
+// A user with one prefix lands on its keys, and is offered nothing that the node would refuse.
+func testUserWithOnePrefix(c *console) {
+	c.api("PUT", "/v1/buckets/invoices", `{"index":["total"]}`)
+	c.api("POST", "/v1/kv/invoices", `[{"put":"eu/1","value":{"total":12}},{"put":"us/1","value":{"total":34}}]`)
+	c.switchUser("billing-eu", c.addUser("billing-eu", "write invoices/eu/"))
+	c.showsKeys("eu/1")
+	c.wantPages("Data")
+	if eval[bool](c.tab, "!!"+control("Find by")) {
+		c.t.Error("the page offers index queries, which need the whole bucket")
+	}
+	c.inspect("prefix-keys")
+
+	c.press("New key")
+	if got := c.valueOf("Key"); got != "eu/" {
+		c.t.Errorf("a new key starts as %q", got)
+	}
+	c.fill("Key", "us/2")
+	c.fill("Value", "1")
+	c.press("Create")
+	c.shows("You may write only keys that begin with eu/.")
+	c.inspect("prefix-new")
+	c.fill("Key", "eu/2")
+	c.press("Create")
+	c.shows("Partition")
+	c.wantStored("invoices/eu/2", "1")
+	c.inspect("prefix-key")
+
+	c.visit("#/data/invoices?settings")
+	c.shows("Only an admin can change the settings.")
+	c.lacks("Save", "Reset", "Drop")
+	c.inspect("prefix-settings")
+	for _, view := range []struct{ hash, text string }{
+		{"#/data/invoices?prefix=us", "You may read only the keys that begin with eu/."},
+		{"#/data/invoices/us%2F1", "You have no permission to read this key."},
+		{"#/data/carts", "You have no access to bucket carts."},
+		{"#/users", "2 keys on this page"},
+		{"#/backups", "2 keys on this page"},
+	} {
+		c.visit(view.hash)
+		c.shows(view.text)
+	}
+}
+
+func testReaderAndObserver(c *console) {
+	c.addSiblings("reports/k", "1", "2")
+	c.api("PUT", "/v1/kv/private/k", "1")
+	c.switchUser("auditor", c.addUser("auditor", "read reports", "observe"))
+	c.shows("Healthy:")
+	c.lacks("Users")
+	c.visit("#/ring")
+	c.shows("Only an admin can change it.")
+	c.lacks("+", "Remove")
+	c.visit("#/data/private")
+	c.shows("Only an admin can change the settings.")
+	c.visit("#/data/reports")
+	c.showsKeys("k")
+	c.lacks("New key")
+	c.press("k")
+	c.shows("2 siblings")
+	c.lacks("Edit", "Delete", "Keep this one")
+}
