@@ -344,7 +344,14 @@ func TestAdviceReportsWhatIsMissing(t *testing.T) {
 			t.Error("a dead node counts in rondo_replication_lag_seconds")
 		}
 
-		a.do("start n3", "wait 20s")
+		a.do("start n3", "wait 8s")
+		history = api.History{}
+		a.getJSON("n2", "history?span=1s", &history)
+		if lag := history.Nodes[2].LagMS; lag < 20_000 {
+			t.Errorf("n3 has just got a write that it missed for over 20 s, and its lag is %v ms", lag)
+		}
+
+		a.do("wait 15s")
 		history = api.History{}
 		a.getJSON("n2", "history?span=1s", &history)
 		if lag := history.Nodes[2].LagMS; lag != 0 {

@@ -18,8 +18,8 @@ import (
 // reads, a background check asks the remaining replicas. See docs/design/advice.md.
 
 const (
-	// defaultReadsPerCheckCall is the default of Config.ReadsPerCheckCall. A call costs about half as
-	// much CPU time as a read, so checks add under 1 %.
+	// defaultReadsPerCheckCall is the default of Config.ReadsPerCheckCall. A call costs less CPU
+	// time than a read, so checks add about 1 % at most.
 	defaultReadsPerCheckCall = 64
 
 	// maxChecks limits the checks in progress, which pile up while a replica stalls.

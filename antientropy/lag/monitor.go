@@ -254,6 +254,8 @@ func (m *Monitor) RecordExchange(id ring.NodeID, began time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if p := m.peers[id]; p != nil {
+		// Without this, a node that catches up quickly would never be seen to lag while it is alive.
+		p.acks.recordRepair(time.Now(), p.backlog.oldestMissAge())
 		p.backlog.recordExchange(began)
 	}
 }

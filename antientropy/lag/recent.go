@@ -9,20 +9,39 @@ const MaxWindow = 10 * time.Second
 type recentAcks [MaxWindow/time.Second + 1]ackSecond
 
 type ackSecond struct {
-	second  int64 // Unix time
-	fastest time.Duration
+	second  int64         // Unix time
+	fastest time.Duration // 0 if there was no acknowledgment
 	slowest time.Duration
 }
 
 // record records an acknowledgment that has arrived now.
 func (r *recentAcks) record(now time.Time, took time.Duration) {
+	slot := r.slotAt(now)
+	slot.fastest = faster(slot.fastest, took)
+	slot.slowest = max(slot.slowest, took)
+}
+
+// recordRepair records that a missed write of the given age has now been repaired.
+func (r *recentAcks) recordRepair(now time.Time, age time.Duration) {
+	slot := r.slotAt(now)
+	slot.slowest = max(slot.slowest, age)
+}
+
+func (r *recentAcks) slotAt(now time.Time) *ackSecond {
 	second := now.Unix()
 	slot := &r[uint64(second)%uint64(len(r))]
 	if slot.second != second {
-		*slot = ackSecond{second: second, fastest: took}
+		*slot = ackSecond{second: second}
 	}
-	slot.fastest = min(slot.fastest, took)
-	slot.slowest = max(slot.slowest, took)
+	return slot
+}
+
+// faster returns the shorter of two round trips, of which 0 is none.
+func faster(a, b time.Duration) time.Duration {
+	if a == 0 || b == 0 {
+		return max(a, b)
+	}
+	return min(a, b)
 }
 
 // longestDelay estimates the longest time that a write took to reach the peer, among those acknowledged
@@ -35,9 +54,7 @@ func (r *recentAcks) longestDelay(now time.Time, window time.Duration) time.Dura
 		if age < 0 || age > int64(MaxWindow/time.Second) {
 			continue
 		}
-		if fastest == 0 || slot.fastest < fastest {
-			fastest = slot.fastest
-		}
+		fastest = faster(fastest, slot.fastest)
 		if age <= int64(window/time.Second) {
 			slowest = max(slowest, slot.slowest)
 		}
