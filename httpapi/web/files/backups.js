@@ -24,7 +24,7 @@ function statusHeadline(ended) {
   if (!ended) {
     const title = [
       h('span', { class: 'warn' }, 'No backup:'),
-      ' this cluster has never been backed up.',
+      ' none has been recorded for this cluster.',
     ]
     return headline(
       title,

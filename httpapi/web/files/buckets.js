@@ -52,6 +52,7 @@ export async function loadBuckets() {
 /** The type of a bucket, and the settings that matter most when browsing it. */
 export function bucketTags(settings) {
   const tags = [typeNames[bucketType(settings)]]
+  if (settings.table) tags.push('DynamoDB table')
   if (settings.group) tags.push(`Grouped by ${formatKey(keyFromText(settings.group))}`)
   if (settings.n !== defaultSettings.n) tags.push(`n=${settings.n}`)
   if (settings.ttl !== defaultSettings.ttl) tags.push(`TTL ${settings.ttl}`)

@@ -63,25 +63,36 @@ func testBucketSettings(c *console) {
 	c.wantStored("cache/k")
 }
 
-// Settings from a later release are shown, and sent back byte for byte.
-func testUnknownSettings(c *console) {
-	const unknown = `"later":{"id":12345678901234567890,"name":"\u0000S<b>"}`
-	eval[any](c.tab, `void (window.realFetch = fetch, window.fetch = async (url, options) => {
-		if (url !== '/v1/buckets/future') return realFetch(url, options)
-		if (options.method === 'PUT') window.sentSettings = options.body
-		const known = await (await realFetch(url, { headers: options.headers })).text()
-		return new Response(known.replace('{', '{' + `+js(unknown)+` + ','))
-	})`)
-	defer eval[any](c.tab, "void (window.fetch = realFetch)")
+// A DynamoDB table has a setting that the form does not know, and items with strings that begin with
+// U+0000. Both survive an edit.
+func testDynamoDBTable(c *console) {
+	call := func(operation, fields string) string {
+		c.t.Helper()
+		return c.api("POST", "/", `{"TableName":"tracks",`+fields+`}`, "X-Amz-Target", "DynamoDB_20120810."+operation)
+	}
+	call("CreateTable", `"BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeName":"id","KeyType":"HASH"}],"AttributeDefinitions":[{"AttributeName":"id","AttributeType":"S"}]`)
+	call("PutItem", `"Item":{"id":{"S":"a"},"title":{"S":"old"},"cover":{"B":"AP8="},"plays":{"N":"12345678901234567890"}}`)
+	const key = `"Key":{"id":{"S":"a"}}`
+	item := call("GetItem", key)
+	settings := strings.TrimSpace(c.api("GET", "/v1/buckets/tracks", ""))
 
-	c.visit("#/data/future?settings")
-	c.shows("12345678901234567890")
-	c.fill("Read (r)", "one")
+	c.visit("#/data/tracks")
+	c.shows("DynamoDB table")
+	c.act("document.querySelector('.key-table a')", "element.click()")
+	c.press("Edit")
+	c.fill("Value", strings.Replace(c.valueOf("Value"), "old", "new", 1))
 	c.press("Save")
 	c.shows("Saved.")
-	if sent := eval[string](c.tab, "sentSettings"); !strings.Contains(sent, unknown) || !strings.Contains(sent, `"r":"one"`) {
-		c.t.Errorf("the console has sent %s", sent)
+	if got, want := call("GetItem", key), strings.Replace(item, "old", "new", 1); got != want {
+		c.t.Errorf("the item is %s, want %s", got, want)
 	}
+
+	c.visit("#/data/tracks?settings")
+	c.shows("Saving keeps these unchanged.")
+	c.fill("Indexes", "title")
+	c.press("Save")
+	c.shows("Saved.")
+	c.wantSettings("tracks", strings.Replace(settings, `"table":`, `"index":["title"],"table":`, 1))
 }
 
 // takePassword returns the password that the page shows, and dismisses it.

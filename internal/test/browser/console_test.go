@@ -64,7 +64,7 @@ func TestConsole(t *testing.T) {
 		{"unsaved edits", testUnsavedEdits},
 		{"failed writes", testFailedWrites},
 		{"bucket settings", testBucketSettings},
-		{"unknown settings", testUnknownSettings},
+		{"DynamoDB table", testDynamoDBTable},
 		{"users", testUsers},
 		{"own user", testOwnUser},
 		{"backups", testBackups},
@@ -203,7 +203,7 @@ func (c *console) interceptNext(method, replacement string) {
 
 func testBackups(c *console) {
 	c.visit("#/backups")
-	c.shows("this cluster has never been backed up")
+	c.shows("none has been recorded")
 	c.shows("rondo backup s3://my-bucket/rondo --node " + c.node)
 	c.inspect("backups-none")
 

@@ -62,7 +62,7 @@ func testKeyTable(c *console) {
 		}
 	}
 	c.inspect("keys")
-	c.docShot("console-keys.png", 520)
+	c.docShot("console-keys.png", 610)
 	c.press("alice")
 	c.shows("Partition")
 	c.inspect("key")
@@ -246,7 +246,7 @@ func testExactBytes(c *console) {
 // In no type of bucket does a create, an edit or a delete replace a value that it has not shown.
 func testOverwrites(c *console) {
 	for _, bucket := range []struct{ name, settings string }{
-		{"plain", `{"r":"one"}`},
+		{"plain", `{}`},
 		{"lww", `{"resolve":"lww"}`},
 		{"merge", `{"resolve":"merge"}`},
 		{"linear", `{"consistency":"linearizable","group":"/"}`},
@@ -379,7 +379,7 @@ func testSiblings(c *console) {
 	if want := `"jam" "ship": "office" "milk" "ship": "home"`; marked != want {
 		c.t.Errorf("the marked lines are %s, want %s", marked, want)
 	}
-	c.docShot("console-siblings.png", 660)
+	c.docShot("console-siblings.png", 596)
 
 	c.press("Combine all")
 	c.shows("The siblings disagree on ship")
