@@ -36,6 +36,22 @@ type sharedBatch struct {
 	objectBytes int // total size of the staged objects
 }
 
+// newSharedBatch returns an empty batch. The caller must call recycleSharedBatch.
+func (o *Objects) newSharedBatch() *sharedBatch {
+	if shared, ok := o.batchPool.Get().(*sharedBatch); ok {
+		return shared
+	}
+	return &sharedBatch{}
+}
+
+func (o *Objects) recycleSharedBatch(shared *sharedBatch) {
+	recycleBatch(&shared.batch)
+	clear(shared.changes)
+	shared.changes = shared.changes[:0]
+	shared.objectBytes = 0
+	o.batchPool.Put(shared)
+}
+
 // maxBatchBytes is the approximate limit of sharedBatch.objectBytes. It bounds how long other writes
 // wait for the batch's stripes.
 const maxBatchBytes = 1 << 20
@@ -77,7 +93,8 @@ func (o *Objects) writeBatch(writes []*Write) (postponed []*Write) {
 
 	// goleveldb finds keys faster in ascending order.
 	slices.SortFunc(locked, func(a, b *Write) int { return cmp.Compare(a.Key.Token, b.Key.Token) })
-	shared := &sharedBatch{}
+	shared := o.newSharedBatch()
+	defer o.recycleSharedBatch(shared)
 	keyWrites := make([]*keyWrite, len(locked))
 	var inIncompleteLeaves []*Write
 	for i, write := range locked {
@@ -113,6 +130,11 @@ func (o *Objects) writeBatch(writes []*Write) (postponed []*Write) {
 		o.endWrite(keyWrites[i])
 	}
 
+	for _, write := range locked {
+		if write.Update == nil {
+			o.reportIfPreempted(write.Key, write.Err)
+		}
+	}
 	for _, write := range inIncompleteLeaves {
 		groups := []ring.ReplicaGroup{o.groups.groupOf(write.Key)}
 		write.Err = errors.Join(write.Err, o.recovery.reportMissingObjects(ring.Leaf(write.Key.Token), groups))
@@ -123,13 +145,14 @@ func (o *Objects) writeBatch(writes []*Write) (postponed []*Write) {
 // lockOnePerStripe selects the first write of each stripe and locks these stripes. A write whose
 // bucket cannot be regrouped fails, and is in neither result.
 func (o *Objects) lockOnePerStripe(writes []*Write) (locked, postponed []*Write) {
-	selected := map[*stripe]bool{}
+	var selected [stripeCount]bool
+	locked = make([]*Write, 0, len(writes))
 	for _, write := range writes {
 		write.Err = o.trees.regroupIfChanged(write.Key.Bucket)
 		if write.Err != nil {
 			continue
 		}
-		stripe := o.db.stripeOf(write.Key)
+		stripe := stripeIndex(write.Key)
 		if selected[stripe] {
 			postponed = append(postponed, write)
 			continue
@@ -138,9 +161,7 @@ func (o *Objects) lockOnePerStripe(writes []*Write) (locked, postponed []*Write)
 		locked = append(locked, write)
 	}
 
-	slices.SortFunc(locked, func(a, b *Write) int { // lock order
-		return cmp.Compare(ring.Leaf(a.Key.Token)%stripeCount, ring.Leaf(b.Key.Token)%stripeCount)
-	})
+	slices.SortFunc(locked, func(a, b *Write) int { return cmp.Compare(stripeIndex(a.Key), stripeIndex(b.Key)) })
 	for _, write := range locked {
 		o.db.stripeOf(write.Key).Lock()
 	}

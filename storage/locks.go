@@ -39,6 +39,9 @@ func sizeClassOf(value []byte) int32 {
 // stripeOf returns the stripe of a key.
 func (d *database) stripeOf(key ring.Key) *stripe { return d.stripeOfLeaf(ring.Leaf(key.Token)) }
 
+// stripeIndex returns the position of a key's stripe in the lock order.
+func stripeIndex(key ring.Key) int { return ring.Leaf(key.Token) % stripeCount }
+
 // stripeOfLeaf returns the stripe of a leaf's keys.
 func (d *database) stripeOfLeaf(leaf int) *stripe { return &d.stripes[leaf%stripeCount] }
 

@@ -60,13 +60,19 @@ func (o *Objects) merge(key ring.Key, object []byte, source mergeSource) (more b
 	more, objectsMissing, err := o.mergeLocked(w, object)
 	o.endWrite(w)
 
-	if _, preempted := err.(*preemptedError); preempted && o.onPreempted != nil {
-		o.onPreempted(key)
-	}
+	o.reportIfPreempted(key, err)
 	if objectsMissing {
 		err = errors.Join(err, o.recovery.reportMissingObjects(ring.Leaf(key.Token), []ring.ReplicaGroup{group}))
 	}
 	return more, err
+}
+
+// reportIfPreempted calls Config.OnPreempted if a promise has made a merge fail. The caller holds no
+// stripe.
+func (o *Objects) reportIfPreempted(key ring.Key, mergeErr error) {
+	if _, preempted := mergeErr.(*preemptedError); preempted && o.onPreempted != nil {
+		o.onPreempted(key)
+	}
 }
 
 // mergeLocked implements a merge. The caller holds the key's stripe. If objectsMissing is true, the

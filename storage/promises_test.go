@@ -3,6 +3,7 @@ package storage
 import (
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -171,5 +172,47 @@ func TestPromiseSurvivesPowerLoss(t *testing.T) {
 	now, err := s.Promises().Promise(group, register.Promise{Ballot: first, Leader: "b"})
 	if err != nil || now.Ballot != second {
 		t.Errorf("after the loss of power, %x is promised, want %x: %v", now.Ballot, second, err)
+	}
+}
+
+// A merge in a batch reports a preempted register, as a single merge does.
+func TestWriteAllReportsPreemptedRegisters(t *testing.T) {
+	var asked []ring.Key
+	s := mustOpen(t, Config{Dir: t.TempDir(), OnPreempted: func(key ring.Key) { asked = append(asked, key) }})
+	defer mustClose(t, s)
+	key := testKey(1)
+	if _, err := s.Promises().Promise(s.groups.groupOf(key), register.Promise{Ballot: register.FirstBallot(2), Leader: "n"}); err != nil {
+		t.Fatal(err)
+	}
+
+	late := registerUnder(t, register.FirstBallot(1), vclock.Object{}, "late")
+	writes := []Write{{Key: key, Object: vclock.AppendObject(nil, late)}, {Key: testKey(2), Object: object(1, 1, "v")}}
+	s.WriteAll(writes)
+	if writes[0].Err == nil || writes[1].Err != nil || !slices.Equal(asked, []ring.Key{key}) {
+		t.Errorf("got the errors %v and %v, and reports for %v", writes[0].Err, writes[1].Err, asked)
+	}
+}
+
+func TestGroupHash(t *testing.T) {
+	s := mustOpen(t, Config{Dir: t.TempDir()})
+	defer mustClose(t, s)
+	key := testKey(1)
+	group := s.groups.groupOf(key)
+	neighbor := key
+	for i := 2; neighbor == key || s.groups.groupOf(neighbor) != group; i++ {
+		neighbor = testKey(i)
+	}
+
+	before, knownBefore := s.GroupHash(key)
+	mustPut(t, s, neighbor, "v")
+	after, knownAfter := s.GroupHash(key)
+	if !knownBefore || !knownAfter || before == after {
+		t.Errorf("got %x, %v before and %x, %v after a write of another key in the group", before, knownBefore, after, knownAfter)
+	}
+
+	s.groups.regrouping.Store(true)
+	defer s.groups.regrouping.Store(false)
+	if _, known := s.GroupHash(key); known {
+		t.Error("got a hash from a tree that is not ready")
 	}
 }

@@ -28,6 +28,16 @@ type ReadResult struct {
 	Freshness Freshness
 }
 
+// Write is a write that a replica has received. replica.Replica.Write documents the fields.
+type Write struct {
+	RingVersion uint64
+	Key         ring.Key
+	Object      []byte
+	Sync        bool
+	Repair      bool
+	Done        func(more bool, err error)
+}
+
 // Object is a key with its object, as part of a message.
 type Object struct {
 	Key  ring.Key

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -318,8 +319,9 @@ func TestOverload(t *testing.T) {
 	client := openClient(t, server.Addr().String(), func(c *Config) { c.MaxPending = 20 })
 	ctx := within(t, 10*time.Second)
 	results := make(chan error, 100)
+	object := make([]byte, maxGroupedBytes) // each write is a job of its own
 	send := func() {
-		client.Write(ctx, idB, 1, ring.NewKey("b", "k"), []byte("o"), false, false, func(_ bool, err error) { results <- err })
+		client.Write(ctx, idB, 1, ring.NewKey("b", "k"), object, false, false, func(_ bool, err error) { results <- err })
 	}
 	send()
 	send()
@@ -345,6 +347,47 @@ func TestOverload(t *testing.T) {
 		if err := <-results; err != nil {
 			t.Errorf("got %v", err)
 		}
+	}
+}
+
+// Writes that arrive together share a worker, and each keeps its own options and result.
+func TestWritesAreGrouped(t *testing.T) {
+	var largestGroup atomic.Int32
+	server := openServer(t, &handler{
+		onWriteAll: func(writes []message.Write) { largestGroup.Store(max(largestGroup.Load(), int32(len(writes)))) },
+		write: func(_ ring.NodeID, ringVersion uint64, key ring.Key, object []byte, sync, repair bool, done func(error)) {
+			done(fmt.Errorf("<%d %s %s %v %v>", ringVersion, key.Name, object, sync, repair))
+		},
+	}, func(c *Config) { c.Workers = 1 })
+
+	// Requests that wait for the dial are sent with one system call.
+	queued := make(chan struct{})
+	client := openClient(t, server.Addr().String(), func(c *Config) {
+		c.DialTimeout = time.Minute
+		c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+			<-queued
+			return new(net.Dialer).DialContext(ctx, "tcp", addr)
+		}
+	})
+	var pending sync.WaitGroup
+	for i := range 2*maxGroupedWrites + 1 {
+		name := fmt.Sprint("key", i)
+		object := fmt.Sprint("object", i)
+		synced := i%2 == 0
+		repair := i%3 == 0
+		want := fmt.Sprintf("<%d %s %s %v %v>", i, name, object, synced, repair)
+		pending.Add(1)
+		client.Write(within(t, time.Minute), idB, uint64(i), ring.NewKey("b", name), []byte(object), synced, repair, func(_ bool, err error) {
+			defer pending.Done()
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %s", err, want)
+			}
+		})
+	}
+	close(queued)
+	pending.Wait()
+	if got := largestGroup.Load(); got != maxGroupedWrites {
+		t.Errorf("the largest group had %d writes, want %d", got, maxGroupedWrites)
 	}
 }
 

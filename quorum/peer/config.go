@@ -31,6 +31,10 @@ type Handler interface {
 	// lacks. The object belongs to the server, and is valid until done is called.
 	Write(from ring.NodeID, ringVersion uint64, key ring.Key, object []byte, sync, repair bool, done func(more bool, err error))
 
+	// WriteAll is Write for several small writes that have arrived together, and can share a write to
+	// the journal. The handler may keep the slice.
+	WriteAll(from ring.NodeID, writes []message.Write)
+
 	// Call serves all other ops. It may block until ctx ends, and may keep the payload.
 	Call(ctx context.Context, from ring.NodeID, ringVersion uint64, op Op, payload []byte) ([]byte, error)
 }
@@ -103,7 +107,7 @@ type Config struct {
 	HelloTimeout    time.Duration // for the hello of a new connection; default 5 s
 	DrainTime       time.Duration // how long Close waits for requests in flight; default 1 s
 	Workers         int           // goroutines for reads from disk, and as many for writes; default 32
-	Queue           int           // reads that may wait for a worker, and as many writes; default 4096
+	Queue           int           // reads that may wait for a worker, and as many writes or groups of writes; default 4096
 	CallWorkers     int           // goroutines for each queue of other calls, and the length of that queue; default 256
 	MaxInFlight     int64         // payload bytes of requests in flight, a quarter of it for small writes; default 512 MiB
 	MaxUnidentified int           // connections that have not sent a hello yet; default 256

@@ -6,7 +6,8 @@
 // a second one for large payloads, so that a value of several megabytes does not delay small ones.
 // Senders append to a shared buffer. One writer per connection sends everything in the buffer with
 // one system call, and one reader delivers responses to the waiting calls. There is no goroutine and
-// no timer per call.
+// no timer per call. Small writes that the server receives with one system call go to one worker, so
+// that they also share a write to the journal.
 //
 // # Long polls
 //

@@ -7,6 +7,7 @@ import (
 
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/buffers"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -22,6 +23,10 @@ type job struct {
 	memory     budget.Share               // the payload's share of Config.MaxInFlight
 	unfinished atomic.Bool                // no response has been sent yet
 	done       func(more bool, err error) // j.writeDone, bound once to avoid an allocation per write
+
+	// group holds the writes that are served together, of which this job is the first. It is nil for a
+	// single request.
+	group []*job
 }
 
 // newJob returns a job for a request, without its payload.
@@ -51,18 +56,33 @@ func (j *job) setPayload(payload []byte, owned, retainable bool) {
 	}
 }
 
-// run serves the request on a worker.
-func (j *job) run() {
+// rejectIfLate finishes a job whose deadline has passed or whose server is stopping, and reports
+// whether it did.
+func (j *job) rejectIfLate() bool {
 	c := j.conn
 	s := j.server
 	if s.now() > j.deadline {
 		j.finish(func() {
 			c.respondError(j.header, newRejectionError(codeTimeout, "deadline exceeded before the request started"), false)
 		})
-		return
+		return true
 	}
 	if s.ctx.Err() != nil {
 		j.finish(func() { c.respondError(j.header, newRejectionError(codeUnreachable, textStopping), false) })
+		return true
+	}
+	return false
+}
+
+// run serves the request, or the group of writes, on a worker.
+func (j *job) run() {
+	c := j.conn
+	s := j.server
+	if j.group != nil {
+		s.runWrites(c.from, j.group)
+		return
+	}
+	if j.rejectIfLate() {
 		return
 	}
 
@@ -85,6 +105,25 @@ func (j *job) run() {
 		cancel()
 		j.finish(func() { c.respond(j.header, nil, response, err, false) })
 	}
+}
+
+// runWrites serves a group of writes. Each has its own deadline and response.
+func (s *Server) runWrites(from ring.NodeID, group []*job) {
+	writes := make([]message.Write, 0, len(group))
+	for _, j := range group {
+		if j.rejectIfLate() {
+			continue
+		}
+		writes = append(writes, message.Write{
+			RingVersion: j.ringVersion,
+			Key:         j.key,
+			Object:      j.payload,
+			Sync:        j.flags&flagSync != 0,
+			Repair:      j.flags&flagRepair != 0,
+			Done:        j.done,
+		})
+	}
+	s.config.Handler.WriteAll(from, writes)
 }
 
 // writeDone sends the response to a write.

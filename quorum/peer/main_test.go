@@ -26,6 +26,8 @@ type handler struct {
 	more bool   // all keys hold more than what is written
 	call func(ctx context.Context, from ring.NodeID, layout uint64, op Op,
 		payload []byte) ([]byte, error)
+
+	onWriteAll func([]message.Write) // called before each of them is passed to Write
 }
 
 func (h *handler) TryRead(_ ring.NodeID, _ uint64, key ring.Key, digestOnly bool) (message.ReadResult, bool, error) {
@@ -53,6 +55,15 @@ func (h *handler) Write(
 		return
 	}
 	h.write(from, layout, key, object, sync, repair, func(err error) { done(h.more, err) })
+}
+
+func (h *handler) WriteAll(from ring.NodeID, writes []message.Write) {
+	if h.onWriteAll != nil {
+		h.onWriteAll(writes)
+	}
+	for _, w := range writes {
+		h.Write(from, w.RingVersion, w.Key, w.Object, w.Sync, w.Repair, w.Done)
+	}
 }
 
 func (h *handler) Call(ctx context.Context, from ring.NodeID, layout uint64, op Op, payload []byte) ([]byte, error) {

@@ -3,6 +3,7 @@ package peer
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -12,6 +13,13 @@ import (
 
 // replyBatchBytes is how many bytes of responses the reader collects before it flushes them.
 const replyBatchBytes = 256 << 10
+
+// Writes that arrive together go to one worker, up to these limits. The worker looks up their keys one
+// after the other, so the number bounds how long a write waits for the disk reads of others.
+const (
+	maxGroupedWrites = 16
+	maxGroupedBytes  = 32 << 10
+)
 
 // serverConn is one connection that a peer has opened.
 type serverConn struct {
@@ -26,6 +34,8 @@ type serverConn struct {
 	// Used only by the reader goroutine.
 	receivedAt int64        // when the last bytes arrived, on the server's clock
 	memory     budget.Share // reserved for the request being read
+	writes     []*job       // read, but not dispatched yet
+	writeBytes int          // of their payloads
 
 	waitingForMemory atomic.Bool  // the reader is blocked in reserveMemory
 	readDeadline     atomic.Int64 // when the large request being read must be complete, or 0
@@ -71,6 +81,7 @@ func (c *serverConn) flushReplies() {
 func (c *serverConn) readLoop() error {
 	frames := newFrameReader(c, c.reserveMemory)
 	defer func() { c.memory.Release() }()
+	defer c.dispatchWrites()
 	for {
 		f, err := frames.next()
 		if err != nil {
@@ -85,6 +96,7 @@ func (c *serverConn) readLoop() error {
 		c.memory.Release() // unless it was passed to a job
 
 		if c.bufferedBytes() > replyBatchBytes || !frames.hasBufferedFrame() {
+			c.dispatchWrites()
 			c.flushReplies()
 			// Backpressure: stop reading from a peer that does not read its responses.
 			if !c.waitForRoom(c.server.config.SendBuffer / 2) {
@@ -161,7 +173,7 @@ func (c *serverConn) handleRead(f frame, deadline int64) error {
 	return nil
 }
 
-// handleWrite passes a write to a worker.
+// handleWrite adds a write to those that dispatchWrites passes to a worker.
 func (c *serverConn) handleWrite(f frame, deadline int64) error {
 	key, object, err := parseKey(f.payload)
 	if err != nil {
@@ -182,8 +194,29 @@ func (c *serverConn) handleWrite(f frame, deadline int64) error {
 	j.key = key
 	j.memory = c.takeReservation()
 	j.setPayload(object, f.owned, false)
-	c.dispatch(j)
+
+	if len(c.writes) == maxGroupedWrites || c.writeBytes+len(object) > maxGroupedBytes {
+		c.dispatchWrites()
+	}
+	c.writes = append(c.writes, j)
+	c.writeBytes += len(object)
 	return nil
+}
+
+// dispatchWrites submits the writes that have been read as one job. The reader calls it before it waits
+// for anything, so a write never waits for the next one.
+func (c *serverConn) dispatchWrites() {
+	if len(c.writes) == 0 {
+		return
+	}
+	first := c.writes[0]
+	if len(c.writes) > 1 {
+		first.group = slices.Clone(c.writes)
+	}
+	clear(c.writes)
+	c.writes = c.writes[:0]
+	c.writeBytes = 0
+	c.dispatch(first)
 }
 
 // takeReservation transfers the reservation of the request being read to the caller.
@@ -193,13 +226,18 @@ func (c *serverConn) takeReservation() budget.Share {
 	return share
 }
 
-// dispatch submits a job, or rejects the request if there is no room.
+// dispatch submits a job, or rejects its requests if there is no room.
 func (c *serverConn) dispatch(j *job) {
 	if c.server.trySubmit(j) {
 		return
 	}
-	h := j.header
-	j.finish(func() {
-		c.respondError(h, newRejectionError(codeOverloaded, "too many requests are waiting on this node"), true)
-	})
+	rejected := j.group
+	if rejected == nil {
+		rejected = []*job{j}
+	}
+	for _, j := range rejected {
+		j.finish(func() {
+			c.respondError(j.header, newRejectionError(codeOverloaded, "too many requests are waiting on this node"), true)
+		})
+	}
 }

@@ -27,39 +27,95 @@ const skewThreshold = 5 * time.Second
 // Versions that were deleted and garbage collected here are refused, unless the object has no
 // visible value: then this replica already knows all of it.
 func (r *Replica) Write(from ring.NodeID, ringVersion uint64, key ring.Key, object []byte, sync, repair bool, done func(more bool, err error)) {
-	if len(object) == 0 && sync {
-		r.syncKey(ringVersion, key, done)
+	w := pendingWrite{Write: message.Write{RingVersion: ringVersion, Key: key, Object: object, Sync: sync, Repair: repair, Done: done}}
+	if !r.beginWrite(from, &w) {
 		return
 	}
-
-	epoch := r.config.Fence.Enter(ringVersion)
-	if epoch == nil {
-		done(false, r.fencedError())
-		return
-	}
-	decoded, group, err := r.admitWrite(from, ringVersion, key, object, repair)
-	if err != nil {
-		epoch.Leave()
-		done(false, err)
-		return
-	}
-
 	start := time.Now()
-	if sync {
-		r.config.Dirty.MarkDirty(key)
+	more, err := r.store.MergeWrite(key, object)
+	r.config.WriteLatency.Observe(start)
+	r.finishWrite(&w, more, err)
+}
+
+// WriteAll is Write for several objects, which it merges in one operation of the store. Writes of the
+// same key take effect in order.
+func (r *Replica) WriteAll(from ring.NodeID, writes []message.Write) {
+	pending := make([]pendingWrite, 0, len(writes))
+	merges := make([]LocalWrite, 0, len(writes)) // parallel to pending
+	for _, write := range writes {
+		w := pendingWrite{Write: write}
+		if r.beginWrite(from, &w) {
+			pending = append(pending, w)
+			merges = append(merges, LocalWrite{Key: w.Key, Object: w.Object})
+		}
 	}
-	more, mergeErr := r.store.MergeWrite(key, object)
-	if more && mergeErr == nil && decoded.IsRegister() {
-		mergeErr = r.checkNotSuperseded(key, decoded)
+	if len(merges) == 0 {
+		return
 	}
-	if sync && mergeErr != nil {
+
+	r.mergeAll(merges)
+	for i := range pending {
+		r.finishWrite(&pending[i], merges[i].More, merges[i].Err)
+	}
+}
+
+// mergeAll merges one or more objects, and records the latency per object.
+func (r *Replica) mergeAll(writes []LocalWrite) {
+	start := time.Now()
+	r.store.WriteAll(writes)
+	perWrite := time.Since(start) / time.Duration(len(writes))
+	r.config.WriteLatency.Observe(time.Now().Add(-perWrite))
+}
+
+// pendingWrite is a write between beginWrite and finishWrite.
+type pendingWrite struct {
+	message.Write
+	epoch   *Epoch
+	decoded vclock.Object
+	group   ring.ReplicaGroup
+}
+
+// beginWrite admits a write. If it returns true, the caller must merge the object and call
+// finishWrite. Otherwise there is nothing to merge, and beginWrite sees to it that Done is called.
+func (r *Replica) beginWrite(from ring.NodeID, w *pendingWrite) bool {
+	if len(w.Object) == 0 && w.Sync {
+		r.syncKey(w.RingVersion, w.Key, w.Done)
+		return false
+	}
+
+	w.epoch = r.config.Fence.Enter(w.RingVersion)
+	if w.epoch == nil {
+		w.Done(false, r.fencedError())
+		return false
+	}
+	var err error
+	w.decoded, w.group, err = r.admitWrite(from, w.RingVersion, w.Key, w.Object, w.Repair)
+	if err != nil {
+		w.epoch.Leave()
+		w.Done(false, err)
+		return false
+	}
+	if w.Sync {
+		r.config.Dirty.MarkDirty(w.Key)
+	}
+	return true
+}
+
+// finishWrite takes the store's result of merging a write. It calls Done, after a sync if the write asks
+// for one.
+func (r *Replica) finishWrite(w *pendingWrite, more bool, mergeErr error) {
+	key := w.Key
+	done := w.Done
+	if more && mergeErr == nil && w.decoded.IsRegister() {
+		mergeErr = r.checkNotSuperseded(key, w.decoded)
+	}
+	if w.Sync && mergeErr != nil {
 		r.config.Dirty.UnmarkDirty(key)
 	}
-	epoch.Leave()
-	r.config.WriteLatency.Observe(start)
+	w.epoch.Leave()
 
-	more, err = r.translateMergeResult(decoded, group, more, mergeErr)
-	if !sync || mergeErr != nil {
+	more, err := r.translateMergeResult(w.decoded, w.group, more, mergeErr)
+	if !w.Sync || mergeErr != nil {
 		done(more, err)
 		return
 	}
@@ -199,11 +255,8 @@ func (r *Replica) HandleWriteBatch(ctx context.Context, from ring.NodeID, ringVe
 		return nil, lastErr
 	}
 
-	start := time.Now()
-	r.store.WriteAll(writes)
+	r.mergeAll(writes)
 	epoch.Leave()
-	perWrite := time.Since(start) / time.Duration(len(writes))
-	r.config.WriteLatency.Observe(time.Now().Add(-perWrite))
 	for i, a := range admitted {
 		a.result.More, a.result.Err = r.translateMergeResult(a.object, a.group, writes[i].More, writes[i].Err)
 	}
