@@ -66,6 +66,7 @@ lint: ## check formatting, go vet, staticcheck, types on macOS and Windows, the 
 	$(GO) -C internal/tools/kubernetes run . ../../../deploy/kubernetes.yaml
 	$(GO) -C internal/tools/kubernetes run . ../../../deploy/kubernetes-backup.yaml
 	$(GO) -C internal/test/browser vet .
+	$(GO) -C internal/test/dynamodb vet .
 
 .PHONY: check
 check: lint test ## lint and the quick tests: run this before each commit
@@ -80,7 +81,7 @@ test: ## level 1: every package, with a sample of the seeds; needs only Go
 test-full: test packages sim planted race ## level 2: all seeds, planted bugs, the race detector; needs a C compiler
 
 .PHONY: test-system
-test-system: e2e faults deploy-test browser ## level 3: real processes, faults, containers, releases, the browser
+test-system: e2e faults dynamodb deploy-test browser ## level 3: real processes, faults, containers, releases, the browser
 
 .PHONY: test-nightly
 test-nightly: ## levels 2 and 3 with the most seeds and the largest data sets; takes hours
@@ -172,6 +173,10 @@ e2e: ## commands, documented examples and ring changes on real processes; needs 
 .PHONY: faults
 faults: ## kills, partitions, full disks and power loss; needs root, ip, tc, nft, mkfs.ext4
 	$(SYSTEM_TEST) -exec 'env GOMAXPROCS=$(SYSTEM_GOMAXPROCS)' -parallel 8 ./internal/test/faults
+
+.PHONY: dynamodb
+dynamodb: ## DynamoDB's API with the AWS SDKs and the AWS CLI; needs python3-boto3, awscli
+	cd internal/test/dynamodb && $(SYSTEM_TEST) -parallel 6 .
 
 .PHONY: deploy-test
 deploy-test: ## Compose, Kubernetes, alerts and release builds; needs Docker, prometheus

@@ -212,8 +212,9 @@ func readGuideRecipes(t *testing.T) []guideRecipe {
 
 	var recipes []guideRecipe
 	for _, page := range pages {
-		// The first has the setup code for the recipes, and the second has only fragments.
-		if name := filepath.Base(page); name == "connecting.md" || name == "go-client.md" {
+		// The first has the setup code for the recipes, the second has only fragments, and the third
+		// is run by internal/test/dynamodb.
+		if slices.Contains([]string{"connecting.md", "go-client.md", "dynamodb.md"}, filepath.Base(page)) {
 			continue
 		}
 		text, err := os.ReadFile(page)
