@@ -188,6 +188,10 @@ func TestTablesWithOneNodeDown(t *testing.T) {
 	}
 
 	createTable(t, db, "replaced")
+	for node := range c.nodes { // behind a load balancer, the next request goes to any node
+		_, err := c.connect(t, node, anybody).DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: new("replaced")})
+		check(t, err)
+	}
 	for i := range 20 {
 		put("replaced", "old"+strconv.Itoa(i))
 	}

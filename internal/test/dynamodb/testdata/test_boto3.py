@@ -83,6 +83,11 @@ def all_items(operation, table, **request):
     return [item for page in pages(operation, table, **request) for item in page["Items"]]
 
 
+def set_time_to_live(table, attribute, enabled):
+    specification = {"AttributeName": attribute, "Enabled": enabled}
+    client.update_time_to_live(TableName=table.name, TimeToLiveSpecification=specification)
+
+
 def wait_until(condition):
     deadline = time.monotonic() + PATIENCE
     while not condition():
@@ -499,6 +504,127 @@ class Errors(Case):
             self.assertEqual(int(response.headers["x-amz-crc32"]), zlib.crc32(response.content))
             self.assertEqual(response.headers["content-type"], "application/x-amz-json-1.0")
             self.assertTrue(response.headers["x-amzn-requestid"])
+
+
+class Differences(Case):
+    """Has a test for each row of the table of differences, named after its subject."""
+
+    def test_every_row_has_a_test(self):
+        page = pathlib.Path(__file__).resolve().parents[4] / "docs/api/dynamodb.md"
+        section = page.read_text().split("\n## Differences\n")[1].split("\n## ")[0]
+        subjects = re.findall(r"(?m)^\| ([A-Za-z ]+) \|", section)[1:]
+        wanted = ["test_" + subject.lower().replace(" ", "_") for subject in subjects]
+        tests = [name for name in vars(Differences) if name.startswith("test_")]
+        self.assertEqual(tests[1:], wanted)
+
+    def test_read_consistency(self):
+        for weight in range(5):
+            self.put(color=self.pk, weight=weight)
+            found = shared.query(IndexName="by-color", KeyConditionExpression=Key("color").eq(self.pk))
+            self.assertEqual(found["Items"], [self.get()])
+            self.assertEqual(found["Items"][0]["weight"], weight)
+
+    def test_table_names(self):
+        create_table(TableName=unique_name().ljust(128, "x")).delete()
+        for name in ["x" * 129, "_table", ".table"]:
+            with self.subTest(name), self.fails():
+                create_table(TableName=name)
+
+    def test_table_creation(self):
+        name = unique_name()
+        created = client.create_table(
+            TableName=name,
+            KeySchema=key_schema("pk"),
+            AttributeDefinitions=definitions(pk="S"),
+            BillingMode="PAY_PER_REQUEST",
+        )
+        self.assertEqual(created["TableDescription"]["TableStatus"], "ACTIVE")
+        client.delete_table(TableName=name)
+        with self.fails("ResourceNotFoundException"):
+            client.describe_table(TableName=name)
+
+    def test_regions_and_accounts(self):
+        elsewhere = boto3.client("dynamodb", region_name="eu-west-1", **SETTINGS)
+        arn = elsewhere.describe_table(TableName=shared.name)["Table"]["TableArn"]
+        self.assertEqual(arn, "arn:aws:dynamodb:local:000000000000:table/" + shared.name)
+
+    def test_number_of_indexes(self):
+        names = [f"key{n}" for n in range(8)]
+        table = create_table(
+            AttributeDefinitions=definitions(pk="S", sk="N", **dict.fromkeys(names, "S")),
+            GlobalSecondaryIndexes=[index(name, name) for name in names] + [index("again", "key0")],
+        )
+        with self.fails(message="8"):
+            set_time_to_live(table, "expires", True)
+
+    def test_indexed_attribute_names(self):
+        for name in ["x" * 65, "a.b", "a,b", "a\tb", " a"]:
+            with self.subTest(name), self.fails(message="cannot index"):
+                set_time_to_live(shared, name, True)
+
+    def test_index_key_length(self):
+        self.put(color="x" * 2020, weight=1)
+        with self.fails(message="together"):
+            self.put(color="x" * 2048, weight=1)
+
+    def test_index_key_attributes(self):
+        composite = index("composite", "pk", "sk")
+        composite["KeySchema"][1]["KeyType"] = "HASH"
+        with self.fails(message="KeySchema"):
+            create_table(GlobalSecondaryIndexes=[composite])
+
+    def test_parallel_index_scans(self):
+        fill(shared, [{"pk": f"{self.pk}{n}", "sk": 0, "color": str(n), "weight": 0} for n in range(20)])
+        request = {"IndexName": "by-color", "TotalSegments": 2}
+        whole = all_items("scan", shared, IndexName="by-color")
+        self.assertEqual(all_items("scan", shared, Segment=0, **request), whole)
+        self.assertEqual(all_items("scan", shared, Segment=1, **request), [])
+
+    def test_throughput_settings(self):
+        throughput = {"ReadCapacityUnits": 1, "WriteCapacityUnits": 1}
+        table = create_table(BillingMode="PROVISIONED", ProvisionedThroughput=throughput)
+        for _ in range(3):
+            response = table.put_item(Item={**self.key, "data": "x" * 390_000})
+            self.assertEqual(response["ResponseMetadata"]["RetryAttempts"], 0)
+
+    def test_consumed_capacity(self):
+        self.put(data="x" * 5000)
+        item = {**self.key, "color": "red", "weight": 1}
+        used = shared.put_item(Item=item, ReturnConsumedCapacity="INDEXES")["ConsumedCapacity"]
+        self.assertEqual(used, {"TableName": shared.name, "CapacityUnits": 1, "Table": {"CapacityUnits": 1}})
+
+    def test_item_collection_metrics(self):
+        with self.fails(message="ReturnItemCollectionMetrics"):
+            shared.put_item(Item=self.key, ReturnItemCollectionMetrics="SIZE")
+
+    def test_table_size(self):
+        described = client.describe_table(TableName=shared.name)["Table"]
+        self.assertIn("ItemCount", described)
+        self.assertNotIn("ItemCount", described["GlobalSecondaryIndexes"][0])
+
+    def test_expiry(self):
+        table = create_table()
+        now = int(time.time())
+        times = [now - 60, now + 3600, str(now - 60), 60]  # only the first one expires
+        fill(table, [{"pk": "a", "sk": n, "expires": t} for n, t in enumerate(times)])
+        set_time_to_live(table, "expires", True)
+        wait_until(lambda: "Item" not in table.get_item(Key={"pk": "a", "sk": 0}))
+        self.assertEqual([item["expires"] for item in table.scan()["Items"]], times[1:])
+        set_time_to_live(table, "expires", False)
+
+    def test_unsupported_parameters(self):
+        with self.fails(message="watch"):
+            create_table(StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"})
+        with self.fails(message="SSESpecification"):
+            create_table(SSESpecification={"Enabled": True})
+        with self.fails(message="ReplicaUpdates"):
+            shared.update(ReplicaUpdates=[{"Create": {"RegionName": "eu-west-1"}}])
+
+    def test_error_messages(self):
+        with self.fails("UnknownOperationException", "ConditionExpression"):
+            put = {"TableName": shared.name, "Item": self.raw_key}
+            client.transact_write_items(TransactItems=[{"Put": put}])
+        self.assertIsNone(self.get())
 
 
 if __name__ == "__main__":
