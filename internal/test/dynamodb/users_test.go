@@ -83,7 +83,9 @@ func testSignatures(t *testing.T, c *cluster) {
 			signAs(user)(r)
 			r.Header.Set("X-Amz-Target", "DynamoDB_20120810.DescribeLimits")
 		}},
-		{"empty header", "IncompleteSignatureException", func(r *http.Request) { r.Header.Set("Authorization", "") }},
+		{"incomplete header", "IncompleteSignatureException", func(r *http.Request) {
+			r.Header.Set("Authorization", "AWS4-HMAC-SHA256 Credential="+user.AccessKey)
+		}},
 	} {
 		if status, response := send(signAs(user)); status != http.StatusOK {
 			t.Fatalf("a valid request: %d %s", status, response)

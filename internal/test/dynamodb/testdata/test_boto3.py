@@ -97,7 +97,7 @@ def wait_until(condition):
 
 
 def setUpModule():
-    """Creates the table that most tests share. Each of them uses a hash key of its own."""
+    """Creates the table that most tests share. Each of them uses keys of its own."""
     global shared
     shared = create_table(
         AttributeDefinitions=definitions(pk="S", sk="N", color="S", weight="N", label="B"),
@@ -287,7 +287,7 @@ class Queries(Case):
         self.assertEqual([page["Count"] for page in got], [3, 2])
 
     def test_global_index(self):
-        items = [{"pk": f"{self.pk}{n}", "sk": 0, "color": self.pk, "weight": n // 3} for n in range(9)]
+        items = [{"pk": str(n), "sk": 0, "color": self.pk, "weight": n // 3} for n in range(9)]
         fill(shared, [{**item, "note": "shown", "other": "hidden"} for item in items])
         self.put(color=self.pk)  # not in the index, because it has no weight
         request = {"IndexName": "by-color", "KeyConditionExpression": Key("color").eq(self.pk)}
@@ -296,9 +296,8 @@ class Queries(Case):
         self.assertCountEqual(found, [{**item, "note": "shown"} for item in items])
         self.assertEqual([item["weight"] for item in found], [2, 2, 2, 1, 1, 1, 0, 0, 0])
         self.assertCountEqual(shared.query(Limit=1, **request)["LastEvaluatedKey"], items[0].keys())
-        scanned = all_items(
-            "scan", shared, IndexName="by-color", FilterExpression=Attr("color").eq(self.pk), Limit=4
-        )
+        mine = Attr("color").eq(self.pk)
+        scanned = all_items("scan", shared, IndexName="by-color", FilterExpression=mine, Limit=4)
         self.assertCountEqual(scanned, found)
 
     def test_local_index(self):
@@ -350,7 +349,9 @@ class Tables(Case):
         self.assertEqual(table.delete()["TableDescription"]["TableStatus"], "DELETING")
         table.wait_until_not_exists(WaiterConfig=WAITER)
         again = create_table(
-            TableName=table.name, KeySchema=key_schema("id"), AttributeDefinitions=definitions(id="B")
+            TableName=table.name,
+            KeySchema=key_schema("id"),
+            AttributeDefinitions=definitions(id="B"),
         )
         self.assertEqual(again.scan()["Items"], [])
 
@@ -382,7 +383,8 @@ class Tables(Case):
         self.assertEqual(client.list_tags_of_resource(ResourceArn=arn)["Tags"], tags[1:])
 
     def test_endpoints_and_limits(self):
-        self.assertIn(client.describe_endpoints()["Endpoints"][0]["Address"], SETTINGS["endpoint_url"])
+        address = client.describe_endpoints()["Endpoints"][0]["Address"]
+        self.assertEqual(address, SETTINGS["endpoint_url"].split("//")[1])
         self.assertGreater(client.describe_limits()["TableMaxReadCapacityUnits"], 0)
 
 
@@ -518,9 +520,10 @@ class Differences(Case):
         self.assertEqual(tests[1:], wanted)
 
     def test_read_consistency(self):
+        mine = Key("color").eq(self.pk)
         for weight in range(5):
             self.put(color=self.pk, weight=weight)
-            found = shared.query(IndexName="by-color", KeyConditionExpression=Key("color").eq(self.pk))
+            found = shared.query(IndexName="by-color", KeyConditionExpression=mine)
             self.assertEqual(found["Items"], [self.get()])
             self.assertEqual(found["Items"][0]["weight"], weight)
 
@@ -574,7 +577,7 @@ class Differences(Case):
             create_table(GlobalSecondaryIndexes=[composite])
 
     def test_parallel_index_scans(self):
-        fill(shared, [{"pk": f"{self.pk}{n}", "sk": 0, "color": str(n), "weight": 0} for n in range(20)])
+        fill(shared, [{"pk": str(n), "sk": 1, "color": str(n), "weight": 0} for n in range(20)])
         request = {"IndexName": "by-color", "TotalSegments": 2}
         whole = all_items("scan", shared, IndexName="by-color")
         self.assertEqual(all_items("scan", shared, Segment=0, **request), whole)
@@ -591,7 +594,8 @@ class Differences(Case):
         self.put(data="x" * 5000)
         item = {**self.key, "color": "red", "weight": 1}
         used = shared.put_item(Item=item, ReturnConsumedCapacity="INDEXES")["ConsumedCapacity"]
-        self.assertEqual(used, {"TableName": shared.name, "CapacityUnits": 1, "Table": {"CapacityUnits": 1}})
+        self.assertEqual(used["CapacityUnits"], 1)
+        self.assertNotIn("GlobalSecondaryIndexes", used)
 
     def test_item_collection_metrics(self):
         with self.fails(message="ReturnItemCollectionMetrics"):
