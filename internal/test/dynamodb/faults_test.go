@@ -275,7 +275,7 @@ func blob(value []byte) types.AttributeValue { return &types.AttributeValueMembe
 
 // archiveItems returns items in the order of "seq", with the most awkward keys and every type of value.
 func archiveItems() []item {
-	folders := [][]byte{[]byte("a"), []byte("/%\x00\xff"), bytes.Repeat([]byte("/"), 80), bytes.Repeat([]byte{0xfe}, 2048)}
+	folders := [][]byte{[]byte("a"), []byte("/%\x00\xff"), bytes.Repeat([]byte("/"), 80), bytes.Repeat([]byte{0xfe}, 1500)}
 	files := [][]byte{{0}, []byte("../a b/"), bytes.Repeat([]byte{0xff}, 1024)}
 	var items []item
 	for _, folder := range folders {
