@@ -3,6 +3,7 @@ package dynamodb
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
@@ -325,7 +326,9 @@ func TestBackupAndRestore(t *testing.T) {
 	restored := target.connect(t, 1, anybody)
 	got := describeWhenActive(t, restored)
 	if !reflect.DeepEqual(got, want) {
-		t.Errorf("the restored table is described as %+v, want %+v", got, want)
+		gotJSON, _ := json.Marshal(got) // follows the pointers, unlike fmt
+		wantJSON, _ := json.Marshal(want)
+		t.Errorf("the restored table is described as\n%s\nwant\n%s", gotJSON, wantJSON)
 	}
 	tags, err := restored.ListTagsOfResource(ctx, &dynamodb.ListTagsOfResourceInput{ResourceArn: got.TableArn})
 	check(t, err)
@@ -371,7 +374,8 @@ func TestBackupAndRestore(t *testing.T) {
 	})
 }
 
-// describeWhenActive waits until the global index of the archive is built, and describes the table.
+// describeWhenActive waits until the global index of the archive is built, and describes the table
+// without its estimated size.
 func describeWhenActive(t *testing.T, db *dynamodb.Client) (description *types.TableDescription) {
 	t.Helper()
 	eventually(t, func() error {
@@ -380,6 +384,8 @@ func describeWhenActive(t *testing.T, db *dynamodb.Client) (description *types.T
 			return err
 		}
 		description = output.Table
+		description.ItemCount = nil
+		description.TableSizeBytes = nil
 		if indexes := description.GlobalSecondaryIndexes; len(indexes) != 1 || indexes[0].IndexStatus != types.IndexStatusActive {
 			return fmt.Errorf("the global indexes are %+v", indexes)
 		}
