@@ -9,7 +9,7 @@ import { h, mount, redraw, render } from './dom.js'
 import { sentence, time } from './format.js'
 import { keyHash, parseKey } from './keys.js'
 import { mayLeave, resetView, route } from './router.js'
-import { currentUser, isAdmin, mayObserve } from './session.js'
+import { currentUser, isAdmin, mayObserve, maySeeBucketStatistics } from './session.js'
 import { refresh, startPolling, state } from './state.js'
 import { copyButton, loading } from './widgets.js'
 
@@ -29,6 +29,12 @@ const pages = [
   },
   { id: 'backups', name: 'Backups', apiPath: '/v1/cluster', load: () => import('./backups.js') },
   { id: 'ring', name: 'Ring', apiPath: '/v1/cluster/ring', load: () => import('./ring.js') },
+  {
+    id: 'consistency',
+    name: 'Consistency',
+    isAllowed: maySeeBucketStatistics,
+    load: () => import('./consistency.js'),
+  },
 ]
 if (document.documentElement.hasAttribute('data-play')) {
   const apiPath = '/v1/kv/play/counter?r=quorum&receipt=full'

@@ -28,6 +28,11 @@ export function mayObserve() {
   return isAdmin() || grants.some((grant) => grant.action === 'observe')
 }
 
+/** Whether the user may see the traffic of some bucket. Access to a prefix is not enough. */
+export function maySeeBucketStatistics() {
+  return mayObserve() || grants.some((grant) => grant.bucket !== '' && grant.prefix === '')
+}
+
 /** The key prefixes that the user may read in a bucket. The prefix '' is the whole bucket. */
 export function readablePrefixes(bucket) {
   return prefixesFor(['read', 'write'], bucket)

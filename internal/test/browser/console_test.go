@@ -26,8 +26,8 @@ type console struct {
 	opsPassword   string // of the admin "ops", who is logged in unless a test changes that
 }
 
-// The pages for data, buckets, users and backups. The subtests share a cluster and a browser, and
-// each has buckets and users of its own.
+// The pages for data, buckets, users, backups and consistency. The subtests share a cluster and a
+// browser, and each has buckets and users of its own.
 func TestConsole(t *testing.T) {
 	secretFile := filepath.Join(t.TempDir(), "secret")
 	nodes := cluster(t, 3, func(all []*proc.Process) {
@@ -68,6 +68,7 @@ func TestConsole(t *testing.T) {
 		{"users", testUsers},
 		{"own user", testOwnUser},
 		{"backups", testBackups},
+		{"consistency", testConsistency},
 		{"one prefix", testUserWithOnePrefix},
 		{"reader and observer", testReaderAndObserver},
 	}
