@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/node"
 )
 
@@ -56,4 +58,30 @@ func start() (stop func(), err error) {
 		}
 		os.RemoveAll(dir)
 	}, nil
+}
+
+// If a node changed the order of its fields, only the client's speed would show it.
+func TestResponsesOfNodeAreScanned(t *testing.T) {
+	rondo, err := client.New(client.Config{Nodes: nodes})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer rondo.Close()
+	for _, options := range []client.Options{{}, {TTL: time.Hour, ReturnValue: true}} {
+		for _, value := range []string{`{"a":1}`, "text\n", "\xff"} {
+			written, err := rondo.With(options).Put(t.Context(), "scanned", "k", []byte(value))
+			if err != nil {
+				t.Fatal(err)
+			}
+			read, err := rondo.Get(t.Context(), "scanned", "k")
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, response := range [][]byte{written.Raw, read.Raw} {
+				if !client.ScanObject(response, &api.Object{}) {
+					t.Errorf("not scanned: %s", response)
+				}
+			}
+		}
+	}
 }

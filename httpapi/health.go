@@ -42,7 +42,7 @@ func (s *Server) stats() metrics.ServerStats {
 		Version:          s.config.Version,
 		InFlight:         s.quotas.InUse(quota.Requests),
 		Connections:      s.port.OpenConnections(),
-		PipelinedCalls:   s.pipelines.Served(),
+		PipelinedCalls:   s.PipelinedRequests(),
 		BodyBytes:        s.config.Memory.Used(),
 		AuditDropped:     s.auditLog.dropped.Load(),
 		AuditWriteErrors: s.auditLog.writeErrors.Load(),
@@ -51,6 +51,9 @@ func (s *Server) stats() metrics.ServerStats {
 		WatchResets:      watches.Resets,
 	}
 }
+
+// PipelinedRequests returns how many requests have arrived on pipelines.
+func (s *Server) PipelinedRequests() uint64 { return s.pipelines.Served() }
 
 // RequestTotals summarizes the client requests that this node has served. It is cheap enough to be
 // called every second.

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -14,6 +15,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/rondodb/rondo/internal/pipeline"
 )
 
 // Request is a raw HTTP request. Nothing in it is normalized, and only Host, Connection and
@@ -50,6 +53,10 @@ type client struct {
 	validator *Validator
 	next      int
 	untouched bool // do not check the answer against the document
+
+	// pipelines has one for each node, if requests are to be pipelined where that is possible.
+	pipelines []*pipeline.Conn
+	pipelined *int // counts the requests for which it was
 }
 
 func newClient(t *testing.T, urls []string, maxValue int) *client {
@@ -108,9 +115,49 @@ func (c *client) do(r Request) Response {
 	return c.at(c.next%len(c.nodes), r)
 }
 
-// at sends a request to one node, on a new connection.
+// withPipelines returns a client that pipelines its requests.
+func (c *client) withPipelines(t *testing.T) *client {
+	n := c.with(t)
+	n.pipelined = new(int)
+	for _, node := range c.nodes {
+		conn, err := net.DialTimeout("tcp", node, 5*time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		n.pipelines = append(n.pipelines, openPipeline(t, conn, ""))
+	}
+	return n
+}
+
+// tryPipelined sends a request on a node's pipeline. It returns false if that cannot carry it.
+func (c *client) tryPipelined(node int, r Request) (Response, bool) {
+	c.t.Helper()
+	if c.pipelines == nil || r.Chunked || r.Length != 0 {
+		return Response{}, false
+	}
+	call := &pipeline.Call{Method: r.Method, Target: r.Target, Header: http.Header{}, Body: r.Body}
+	for i := 0; i+1 < len(r.Header); i += 2 {
+		call.Header.Add(r.Header[i], r.Header[i+1])
+	}
+	startCall(c.pipelines[node], call)()
+	if errors.Is(call.Err, pipeline.ErrNotServed) {
+		return Response{}, false
+	}
+	if call.Err != nil {
+		c.t.Fatalf("%s %s: %v", r.Method, short(r.Target), call.Err)
+	}
+	*c.pipelined++
+	resp := &http.Response{StatusCode: call.Status, Header: call.ResponseHeader()}
+	c.check(r, resp, call.ResponseBody)
+	return Response{Status: resp.StatusCode, Header: resp.Header, Body: call.ResponseBody}, true
+}
+
+// at sends a request to one node, on its pipeline or else on a new connection.
 func (c *client) at(node int, r Request) Response {
 	c.t.Helper()
+	if response, ok := c.tryPipelined(node, r); ok {
+		return response
+	}
 	conn, err := net.DialTimeout("tcp", c.nodes[node], 5*time.Second)
 	if err != nil {
 		c.t.Fatal(err)

@@ -1,6 +1,16 @@
 package httpapi
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
+
+// pipelinedGroups are the groups of rules about single keys, which also run over a pipeline.
+var pipelinedGroups = []string{
+	"keys", "key limits", "buckets in paths", "value forms", "content types", "ranges", "contexts",
+	"siblings", "sessions", "parameters", "receipts", "stand-ins", "conditions",
+	"linearizable", "conditions of writes", "repeated requests", "deletes",
+}
 
 // Rules tests the rules of the API at their boundaries against a cluster of three nodes, and
 // validates every request and response against the OpenAPI document. Requests go to the nodes in
@@ -58,5 +68,15 @@ func Rules(t *testing.T, nodes []string, maxValue int) {
 		{"broken requests", testBrokenRequests},
 	} {
 		t.Run(group.name, func(t *testing.T) { group.run(c.with(t)) })
+		if !slices.Contains(pipelinedGroups, group.name) {
+			continue
+		}
+		t.Run(group.name+", pipelined", func(t *testing.T) {
+			c := c.withPipelines(t)
+			group.run(c)
+			if *c.pipelined == 0 {
+				t.Error("no request was pipelined")
+			}
+		})
 	}
 }

@@ -42,6 +42,9 @@ func TestReferenceModel(t *testing.T) {
 			t.Parallel()
 			simulated(t, func(t *testing.T, s *simulation) {
 				newModelRun(t, s, seed).run()
+				if !slices.ContainsFunc(s.up(), func(h *simHost) bool { return h.running().api.PipelinedRequests() > 0 }) {
+					t.Error("no request was pipelined")
+				}
 			})
 		})
 	}

@@ -401,6 +401,7 @@ func (s *simulation) seen() eventCounts {
 	for _, h := range s.up() {
 		l := h.running()
 		status := l.repairer.Status()
+		out["pipelined requests"] += int(l.api.PipelinedRequests())
 		out["objects exchanged"] += int(status.Repair.ObjectsReceived)
 		out["objects collected"] += int(status.Tombstones.Collected)
 		out["objects refused as late"] += int(status.Tombstones.Refused)

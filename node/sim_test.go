@@ -264,6 +264,9 @@ func TestSimulation(t *testing.T) {
 	if missing := seen.missing(); count >= 100 && len(failed) == 0 && len(missing) > 0 {
 		t.Errorf("never met: %s", strings.Join(missing, ", "))
 	}
+	if count >= 2 && len(failed) == 0 && seen["pipelined requests"] == 0 {
+		t.Error("the clients of the simulation did not use pipelining")
+	}
 	if count >= 10 && (total.Writes < int(count)*50 || total.StrictReads < int(count)*50) {
 		t.Errorf("the histories are too thin to show anything: %+v", total)
 	}

@@ -63,7 +63,6 @@ func (w *responseWriter) runHandler() (returned bool) {
 func (w *responseWriter) encodeHead() []byte {
 	status := cmp.Or(w.status, http.StatusOK)
 	delete(w.header, "Connection")
-	delete(w.header, "Content-Length")
 	if status >= http.StatusBadRequest { // a client whose idempotency key is rejected needs the time
 		w.header["Date"] = []string{time.Now().UTC().Format(http.TimeFormat)}
 	}

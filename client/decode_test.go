@@ -1,0 +1,73 @@
+package client
+
+import (
+	"encoding/json"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/rondodb/rondo/api"
+)
+
+const (
+	readReceipt   = `"receipt":{"n":3,"required":2,"replied":2,"agreed":true,"repaired":0,"standins":0,"ring":12,"coordinator":"n1","region":"eu"}}` + "\n"
+	writeResponse = `{"bucket":"b","key":"é","context":"c","version":"00-1","content_type":"text/plain","expires":"2026-12-26T10:00:00.000000001Z","receipt":{"n":3,"required":2,"acked":3,"durable":2,"standins":1,"ring":1,"coordinator":"n1","region":""}}`
+)
+
+// readResponse returns the response to a read. Each version is the text before its content type.
+func readResponse(contentType string, versions ...string) string {
+	for i := range versions {
+		versions[i] = "{" + versions[i] + `,"content_type":"` + contentType + `","modified":"2026-12-26T10:00:00.500000000Z","version":"00-2"}`
+	}
+	return `{"bucket":"b","key":"k","context":"c","values":[` + strings.Join(versions, ",") + "]," + readReceipt
+}
+
+// commonResponses are those that scanObject must not leave to encoding/json.
+var commonResponses = []string{
+	writeResponse,
+	readResponse("application/json", `"value": {"a" : [1, -0.5e+3, true, false, null, {}, [ ]], "\"\u00e9\n": "é"}`+"\r\n"),
+	readResponse("application/json", `"value":"text"`, `"value":0`),
+	readResponse("text/plain; charset=utf-8", `"value":"plain"`, `"value":"a\tb"`, `"value":""`),
+	readResponse("application/octet-stream", `"base64":"/w=="`, `"base64":""`),
+}
+
+func TestCommonResponsesAreScanned(t *testing.T) {
+	for _, response := range commonResponses {
+		if !scanObject([]byte(response), &api.Object{}) {
+			t.Errorf("not scanned: %s", response)
+		}
+	}
+}
+
+// FuzzScanObject checks that whatever scanObject accepts, encoding/json decodes to the same object.
+// Most mutations of a whole response break its envelope, so the input is also tried as a value.
+func FuzzScanObject(f *testing.F) {
+	for _, response := range commonResponses {
+		f.Add(response)
+	}
+	for _, value := range []string{`01`, `1.`, `-`, `1e`, `[1,]`, `{"a":1,}`, `{"a"}`, `"\x"`, `"\u12g4"`, "\"\x01\"", "\"\xff\"", `"\ud800"`, ` "a" `, `null`, `nul`, `1,"value":2`, strings.Repeat("[", 200)} {
+		f.Add(value)
+	}
+	f.Fuzz(func(t *testing.T, input string) {
+		for _, response := range []string{
+			input,
+			readResponse("application/json", `"value":`+input),
+			readResponse("text/plain", `"value":`+input),
+			readResponse("", `"value":`+input),
+			readResponse("a/b", `"base64":`+input),
+		} {
+			var got, want api.Object
+			if scanObject([]byte(response), &got) {
+				if err := json.Unmarshal([]byte(response), &want); err != nil {
+					t.Fatalf("%q was accepted, but: %v", response, err)
+				}
+			}
+			if !reflect.DeepEqual(got, want) {
+				t.Fatalf("%q: got %+v, want %+v", response, got, want)
+			}
+		}
+	})
+}
+
+// ScanObject lets the tests with a real node check that its responses are common ones.
+var ScanObject = scanObject

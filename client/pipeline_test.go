@@ -1,0 +1,301 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/pipeline"
+	"github.com/rondodb/rondo/internal/test/memnet"
+)
+
+// pipelinedNode is an in-memory node that accepts pipelines.
+type pipelinedNode struct {
+	pipelines *pipeline.Server
+	handler   atomic.Pointer[http.HandlerFunc]
+	refuses   atomic.Bool // all pipelined calls
+	ordinary  atomic.Int64
+	open      atomic.Int64 // pipelines
+	sever     atomic.Pointer[context.CancelFunc]
+}
+
+type pipeSocket struct{ net.Conn }
+
+func (pipeSocket) HasInput() bool { return false }
+func (s pipeSocket) Abort()       { s.Close() }
+
+type socketKey struct{}
+
+func (n *pipelinedNode) Admit(*http.Request) bool { return !n.refuses.Load() }
+func (n *pipelinedNode) Release()                 {}
+func (n *pipelinedNode) Closed()                  { n.open.Add(-1) }
+
+func (n *pipelinedNode) serveWith(handler http.HandlerFunc) { n.handler.Store(&handler) }
+
+// breakPipeline aborts the latest pipeline.
+func (n *pipelinedNode) breakPipeline() { (*n.sever.Load())() }
+
+func (n *pipelinedNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if !pipeline.IsUpgrade(r) {
+		if !pipeline.IsCall(w) {
+			n.ordinary.Add(1)
+		}
+		(*n.handler.Load())(w, r)
+		return
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	n.sever.Store(&cancel)
+	socket := pipeSocket{r.Context().Value(socketKey{}).(net.Conn)}
+	if err := n.pipelines.Upgrade(ctx, w, r, socket, n); err != nil {
+		w.WriteHeader(http.StatusServiceUnavailable)
+		return
+	}
+	n.open.Add(1)
+}
+
+// withPipelines runs a test, in a bubble, with a client that has a pipeline to each of two nodes and
+// starts at the first. The nodes respond with success, and have counted nothing yet.
+func withPipelines(t *testing.T, run func(t *testing.T, c *Client, first, second *pipelinedNode)) {
+	synctest.Test(t, func(t *testing.T) {
+		var nodes []*pipelinedNode
+		listeners := map[string]*memnet.Pipes{"n0:7070": memnet.NewPipes(), "n1:7070": memnet.NewPipes()}
+		c, err := New(Config{Nodes: []string{"n0", "n1"}, Dial: func(_ context.Context, _, addr string) (net.Conn, error) {
+			return listeners[addr].Dial(), nil
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+
+		for i, url := range c.nodes {
+			n := &pipelinedNode{pipelines: pipeline.NewServer(pipeline.ServerConfig{Logger: slog.Default(), IdleTimeout: time.Hour, WriteTimeout: time.Hour})}
+			n.serveWith(success)
+			nodes = append(nodes, n)
+			server := &http.Server{Handler: n, ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
+				return context.WithValue(ctx, socketKey{}, conn)
+			}}
+			go server.Serve(listeners[url.Host])
+			defer n.pipelines.Shutdown(context.Background())
+			defer server.Close()
+
+			readTimes(t, c.Prefer(i), callsBeforePipeline+1)
+			if n.open.Load() != 1 {
+				t.Fatalf("%d pipelines are open", n.open.Load())
+			}
+			n.ordinary.Store(0)
+		}
+		run(t, c.Prefer(0), nodes[0], nodes[1])
+	})
+}
+
+// readTimes makes reads that must succeed, and lets the background work of each finish.
+func readTimes(t *testing.T, c *Client, times int) {
+	t.Helper()
+	for range times {
+		if err := get(t.Context(), c); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+	}
+}
+
+func (n *pipelinedNode) wantCalls(t *testing.T, pipelined uint64, ordinary int64) {
+	t.Helper()
+	synctest.Wait()
+	if n.pipelines.Served() != pipelined || n.ordinary.Load() != ordinary {
+		t.Errorf("%d pipelined and %d ordinary requests, want %d and %d", n.pipelines.Served(), n.ordinary.Load(), pipelined, ordinary)
+	}
+}
+
+func TestPipelinedCallsKeepTheirDeadlines(t *testing.T) {
+	withPipelines(t, func(t *testing.T, c *Client, first, second *pipelinedNode) {
+		var hanging atomic.Int64
+		first.serveWith(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodGet {
+				success(w, r)
+				return
+			}
+			hanging.Add(1)
+			defer hanging.Add(-1)
+			hang(w, r)
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		written := make(chan error)
+		go func() { written <- put(ctx, c) }()
+		synctest.Wait()
+
+		began := time.Now()
+		readTimes(t, c, 3)
+		if took := time.Since(began); took != 0 {
+			t.Errorf("reads beside a slow write took %v", took)
+		}
+		if err := <-written; outcomeOf(err) != api.Unknown || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("the slow write: %v", err)
+		}
+		if err := put(ctx, c); outcomeOf(err) != api.NotApplied {
+			t.Errorf("a write after its deadline: %v", err)
+		}
+		first.wantCalls(t, 4, 0)
+		second.wantCalls(t, 0, 0)
+		if hanging.Load() != 0 {
+			t.Error("the node still serves the write")
+		}
+	})
+}
+
+func TestBrokenPipeline(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		call     func(context.Context, *Client) error
+		outcome  api.Outcome
+		repeated int64 // on the same node
+		moved    uint64
+	}{
+		{"a read", get, "", 1, 0},
+		{"a write", put, api.Unknown, 0, 0},
+		{"a write with an idempotency key", putOnce, "", 0, 1},
+	} {
+		withPipelines(t, func(t *testing.T, client *Client, first, second *pipelinedNode) {
+			first.serveWith(func(w http.ResponseWriter, r *http.Request) {
+				first.serveWith(success)
+				first.breakPipeline()
+				hang(w, r)
+			})
+			err := c.call(t.Context(), client)
+			if outcomeOf(err) != c.outcome || (err == nil) != (c.outcome == "") {
+				t.Errorf("%s: %v", c.name, err)
+			}
+			first.wantCalls(t, 1, c.repeated)
+			second.wantCalls(t, c.moved, 0)
+		})
+	}
+}
+
+func TestPipelinedCallsFailOver(t *testing.T) {
+	for name, handler := range map[string]http.HandlerFunc{"silent": hang, "unavailable": respond(503, problemNotApplied)} {
+		withPipelines(t, func(t *testing.T, c *Client, first, second *pipelinedNode) {
+			first.serveWith(handler)
+			began := time.Now()
+			readTimes(t, c, 2)
+			if took := time.Since(began); took > maxHedgeDelay {
+				t.Errorf("%s: took %v", name, took)
+			}
+			first.wantCalls(t, 1, 0)
+			second.wantCalls(t, 2, 0)
+		})
+	}
+}
+
+func TestOrdinaryRequestsBesidePipeline(t *testing.T) {
+	withPipelines(t, func(t *testing.T, c *Client, first, _ *pipelinedNode) {
+		if _, err := c.Put(t.Context(), "b", "large", make([]byte, pipeline.MaxRequestBytes)); err != nil {
+			t.Error(err)
+		}
+		first.wantCalls(t, 0, 1)
+
+		first.refuses.Store(true)
+		if err := put(t.Context(), c); err != nil {
+			t.Errorf("a refused call: %v", err)
+		}
+		first.wantCalls(t, 0, 2)
+		first.refuses.Store(false)
+
+		first.serveWith(respond(200, `{"context":"`+strings.Repeat("x", largeResponse)+`"}`))
+		readTimes(t, c, 1)
+		first.serveWith(success)
+		readTimes(t, c, readsAfterLarge+1)
+		first.wantCalls(t, 2, 2+readsAfterLarge)
+	})
+}
+
+func TestPipelineIsClosedAndReopened(t *testing.T) {
+	for name, end := range map[string]func(*Client, *pipelinedNode){
+		"Close":  func(c *Client, _ *pipelinedNode) { c.Close() },
+		"idle":   func(*Client, *pipelinedNode) { time.Sleep(time.Minute) },
+		"broken": func(_ *Client, n *pipelinedNode) { n.breakPipeline() },
+	} {
+		withPipelines(t, func(t *testing.T, c *Client, first, _ *pipelinedNode) {
+			end(c, first)
+			synctest.Wait()
+			if first.open.Load() != 0 {
+				t.Errorf("%s: the pipeline is open", name)
+			}
+			readTimes(t, c, callsBeforePipeline+2)
+			if first.pipelines.Served() == 0 {
+				t.Errorf("%s: no call was pipelined afterwards", name)
+			}
+		})
+	}
+}
+
+func TestProxyWithoutUpgrades(t *testing.T) {
+	for name, upgrade := range map[string]http.HandlerFunc{
+		"drops the header": respond(400, ""),
+		"hangs":            hang,
+		"forwards nothing": func(w http.ResponseWriter, _ *http.Request) {
+			conn, _, _ := http.NewResponseController(w).Hijack()
+			defer conn.Close()
+			conn.Write([]byte("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + pipeline.Protocol + "\r\n\r\n"))
+			io.Copy(io.Discard, conn)
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var upgrades atomic.Int64
+			c := cluster(t, func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == pipeline.Path {
+					counted(&upgrades, upgrade)(w, r)
+					return
+				}
+				success(w, r)
+			})
+			readTimes(t, c, callsBeforePipeline)
+			if upgrades.Load() != 0 {
+				t.Errorf("%s: a short program has asked for a pipeline", name)
+			}
+
+			for range 200 {
+				began := time.Now()
+				if err := put(t.Context(), c); err != nil || time.Since(began) != 0 {
+					t.Fatalf("%s: %v after %v", name, err, time.Since(began))
+				}
+				time.Sleep(time.Second)
+			}
+			if got := upgrades.Load(); got < 2 || got > 10 {
+				t.Errorf("%s: %d upgrades", name, got)
+			}
+		})
+	}
+}
+
+func TestDisablePipelining(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var requests atomic.Int64
+		listener := memnet.NewPipes()
+		server := &http.Server{Handler: counted(&requests, success)}
+		go server.Serve(listener)
+		defer server.Close()
+		c, err := New(Config{DisablePipelining: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+			return listener.Dial(), nil
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+
+		const reads = 2 * callsBeforePipeline
+		readTimes(t, c, reads)
+		if got := requests.Load(); got != reads {
+			t.Errorf("%d requests for %d reads", got, reads)
+		}
+	})
+}

@@ -1,0 +1,243 @@
+package httpapi
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rondodb/rondo/httpapi/quota"
+	"github.com/rondodb/rondo/internal/pipeline"
+	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
+)
+
+func upgradeRequest(password string, headers ...string) string {
+	return rawRequest(password, "GET "+pipeline.Path, "", append(headers, "Connection: Upgrade", "Upgrade: "+pipeline.Protocol)...)
+}
+
+// openPipeline upgrades a new connection. It is closed at the end of the test.
+func openPipeline(t *testing.T, conn net.Conn, password string) *pipeline.Conn {
+	t.Helper()
+	t.Cleanup(func() { conn.Close() })
+	io.WriteString(conn, upgradeRequest(password))
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil || resp.StatusCode != http.StatusSwitchingProtocols {
+		t.Fatalf("upgrade: %v, %v", resp, err)
+	}
+	p, err := pipeline.NewConn(conn, func() {})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+// startCall starts a call, and returns a function that waits for its end.
+func startCall(p *pipeline.Conn, call *pipeline.Call) (wait func() *pipeline.Call) {
+	done := make(chan struct{})
+	call.Done = func() { close(done) }
+	if !p.Start(call) {
+		call.Err = pipeline.ErrNotServed
+		close(done)
+	}
+	return func() *pipeline.Call {
+		<-done
+		return call
+	}
+}
+
+func callOn(p *pipeline.Conn, method, target string) *pipeline.Call {
+	return startCall(p, &pipeline.Call{Method: method, Target: target})()
+}
+
+func TestWhoMayOpenPipeline(t *testing.T) {
+	f := newReplica(t)
+	alice := f.addUser(t, "alice", time.Time{}, "read b")
+	inBubble(t, f, func(c *Config) { c.Anonymous = 0 }, func(t *testing.T, p *pipes, s *Server) {
+		for _, c := range []struct {
+			name    string
+			request string
+			want    int
+		}{
+			{"a user", upgradeRequest(alice), http.StatusSwitchingProtocols},
+			{"a stranger", upgradeRequest(""), http.StatusUnauthorized},
+			{"a wrong password", upgradeRequest("rondo_0000"), http.StatusUnauthorized},
+			{"a page of another site", upgradeRequest(alice, "Origin: https://example.com"), http.StatusForbidden},
+			{"a proxy that drops the upgrade", rawRequest(alice, "GET "+pipeline.Path, ""), http.StatusBadRequest},
+		} {
+			if got := p.status(c.request); got != c.want {
+				t.Errorf("%s: got %d, want %d", c.name, got, c.want)
+			}
+		}
+		s.Drain()
+		if got := p.status(upgradeRequest(alice)); got != http.StatusServiceUnavailable {
+			t.Errorf("while draining: got %d", got)
+		}
+	})
+}
+
+func TestPipelinedCallsFollowPermissions(t *testing.T) {
+	f := newReplica(t)
+	alice := f.addUser(t, "alice", time.Time{}, "read b")
+	inBubble(t, f, func(c *Config) { c.Anonymous = 0 }, func(t *testing.T, p *pipes, s *Server) {
+		conn := openPipeline(t, p.Dial(), alice)
+		if got := callOn(conn, "GET", "/v1/kv/b/k").Status; got != http.StatusNotFound {
+			t.Errorf("a permitted read: %d", got)
+		}
+		if got := callOn(conn, "DELETE", "/v1/kv/b/k").Status; got != http.StatusForbidden {
+			t.Errorf("a write without permission: %d", got)
+		}
+		for _, target := range []string{"/v1/kv/b", "/v1/kv/b/", "/v1/watch/b", pipeline.Path} {
+			if err := callOn(conn, "GET", target).Err; !errors.Is(err, pipeline.ErrNotServed) {
+				t.Errorf("GET %s: %v", target, err)
+			}
+		}
+
+		// A call that ends meanwhile must not hide the long poll from revocation.
+		poll := startCall(conn, &pipeline.Call{Method: "GET", Target: "/v1/kv/b/k?wait=30s", Header: http.Header{"If-None-Match": {`"none"`}}})
+		synctest.Wait()
+		callOn(conn, "GET", "/v1/kv/b/k")
+
+		f.addUser(t, "alice", time.Time{}, "read b") // a new password
+		revoked := time.Now()
+		if got := callOn(conn, "GET", "/v1/kv/b/k").Status; got != http.StatusUnauthorized {
+			t.Errorf("with the old password: %d", got)
+		}
+		if err := poll().Err; err == nil || time.Since(revoked) > 2*time.Second {
+			t.Errorf("the long poll ended after %v with %v", time.Since(revoked), err)
+		}
+		synctest.Wait()
+		if open := s.port.OpenConnections(); open != 0 || len(s.connections.open) != 0 {
+			t.Errorf("%d connections are open, and %d are known", open, len(s.connections.open))
+		}
+	})
+}
+
+func TestPipelinedCallsShareTheLimits(t *testing.T) {
+	const limit = 8
+	f := newReplica(t)
+	alice := f.addUser(t, "alice", time.Time{}, "write b")
+	bob := f.addUser(t, "bob", time.Time{}, "write b")
+	f.get = func(ctx context.Context, _ ring.Key, _ quorum.ReadOptions) (quorum.ReadResult, error) {
+		<-ctx.Done()
+		return quorum.ReadResult{}, nil
+	}
+	inBubble(t, f, func(c *Config) { c.MaxRequests = limit }, func(t *testing.T, p *pipes, s *Server) {
+		conn := openPipeline(t, p.Dial(), alice)
+		for range limit / 2 {
+			startCall(conn, &pipeline.Call{Method: "GET", Target: "/v1/kv/b/k"})
+		}
+		synctest.Wait()
+		if got := callOn(conn, "GET", "/v1/kv/b/k"); got.Status != http.StatusServiceUnavailable || got.ResponseHeader().Get("Retry-After") == "" {
+			t.Errorf("beyond her share of the requests in flight: %d %s", got.Status, got.ResponseBody)
+		}
+
+		// Long polls are not in flight, but count as pipelined calls.
+		for range 10 * limit {
+			startCall(conn, &pipeline.Call{Method: "GET", Target: "/v1/kv/b/k?wait=1s", Header: http.Header{"If-None-Match": {`"none"`}}})
+		}
+		synctest.Wait()
+		if got := s.quotas.InUse(quota.PipelinedCalls); got > pipelinedCallsPerRequest*limit/2 {
+			t.Errorf("one user has %d pipelined calls", got)
+		}
+		other := openPipeline(t, p.Dial(), bob)
+		if got := callOn(other, "DELETE", "/v1/kv/b/k"); got.Status != http.StatusOK {
+			t.Errorf("another user: %d, %v", got.Status, got.Err)
+		}
+	})
+}
+
+// pausedListener stops its connections from reading, as if the node's process were paused.
+type pausedListener struct {
+	net.Listener
+	paused *sync.RWMutex
+}
+
+type pausedConn struct {
+	*net.TCPConn
+	paused *sync.RWMutex
+}
+
+func (l pausedListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return pausedConn{conn.(*net.TCPConn), l.paused}, nil
+}
+
+func (c pausedConn) Read(b []byte) (int, error) {
+	n, err := c.TCPConn.Read(b)
+	c.paused.RLock()
+	defer c.paused.RUnlock()
+	return n, err
+}
+
+// signalingConn reports each write.
+type signalingConn struct {
+	net.Conn
+	wrote chan struct{}
+}
+
+func (c signalingConn) Write(b []byte) (int, error) {
+	defer func() { c.wrote <- struct{}{} }()
+	return c.Conn.Write(b)
+}
+
+// Like TestWriteOfDisconnectedClient: a write that waited in a socket buffer is canceled from the start
+// if its cancellation has arrived too, even behind other calls.
+func TestCanceledPipelinedWrite(t *testing.T) {
+	certificate, clientTLS := trusted(t)
+	for _, encrypted := range []bool{false, true} {
+		began := make(chan error, 1)
+		f := newReplica(t)
+		f.put = func(ctx context.Context, key ring.Key, _ request.Value, _ quorum.WriteOptions) (quorum.WriteResult, error) {
+			if key.Name == "canceled" {
+				began <- ctx.Err()
+			}
+			return quorum.WriteResult{Receipt: f.receipt(2)}, nil
+		}
+		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		var paused sync.RWMutex
+		serveOn(t, pausedListener{listener, &paused}, f, func(c *Config) { c.Certificate = certificate })
+		socket, err := net.Dial("tcp", listener.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if encrypted {
+			socket = tls.Client(socket, clientTLS)
+		}
+		wrote := make(chan struct{}, 10)
+		conn := openPipeline(t, signalingConn{socket, wrote}, "")
+		<-wrote // the upgrade
+		<-wrote // the ping
+
+		paused.Lock()
+		canceled := &pipeline.Call{Method: "PUT", Target: "/v1/kv/b/canceled", Body: []byte("1")}
+		startCall(conn, canceled)
+		<-wrote
+		for range 2 {
+			startCall(conn, &pipeline.Call{Method: "PUT", Target: "/v1/kv/b/other", Body: []byte(strings.Repeat("x", 10<<10))})
+			<-wrote
+		}
+		conn.Cancel(canceled, context.Canceled)
+		<-wrote
+		paused.Unlock()
+
+		if err := <-began; err == nil {
+			t.Errorf("TLS: %v: the canceled write has started", encrypted)
+		}
+	}
+}
