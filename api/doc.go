@@ -12,7 +12,7 @@ type Response interface {
 // empty.
 type ResponseMeta struct {
 	From string `json:"-"` // base URL of the node
-	Raw  []byte `json:"-"` // the document as received
+	Raw  []byte `json:"-"` // the document as received; decoded values may share its memory
 }
 
 // Meta implements Response.

@@ -2,7 +2,9 @@ package client
 
 import (
 	"bytes"
+	"encoding/binary"
 	"encoding/json"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -24,7 +26,7 @@ func decodeResponse(body []byte, out api.Response) error {
 // scanObject decodes the response to a request for one key, several times faster than encoding/json.
 // It accepts only the common fields, in the order in which a node writes them, and otherwise returns
 // false and leaves object unchanged. If it returns true, json.Unmarshal would have had the same
-// result, which FuzzScanObject checks.
+// result, which FuzzScanObject checks. The values of the object may share memory with body.
 func scanObject(body []byte, object *api.Object) bool {
 	s := objectScanner{rest: body}
 	o := *object
@@ -123,7 +125,7 @@ func (s *objectScanner) version() (v api.Value) {
 	case embedded == nil:
 		v.Data, err = api.DecodeBase64(string(encoded))
 	case api.IsJSON(v.ContentType):
-		v.Data = bytes.Clone(embedded)
+		v.Data = slices.Clip(embedded)
 	case v.ContentType == "" || !utf8.Valid(embedded):
 		s.fail()
 	default:
@@ -139,7 +141,7 @@ func (s *objectScanner) version() (v api.Value) {
 func unquote(quoted []byte) ([]byte, error) {
 	last := len(quoted) - 1
 	if quoted[0] == '"' && quoted[last] == '"' && bytes.IndexByte(quoted, '\\') < 0 {
-		return bytes.Clone(quoted[1:last]), nil
+		return quoted[1:last:last], nil
 	}
 	var text string
 	err := json.Unmarshal(quoted, &text)
@@ -211,19 +213,25 @@ func (s *objectScanner) time() (t time.Time) {
 	return t
 }
 
-// isPlain has the bytes that stand for themselves in a JSON string.
-var isPlain = func() (plain [256]bool) {
-	for c := range plain {
-		plain[c] = c >= ' ' && c != '"' && c != '\\'
-	}
-	return plain
-}()
+// areAllPlain reports whether none of eight bytes is a control character, a quote or a backslash.
+func areAllPlain(word uint64) bool {
+	const ones = 0x0101010101010101
+	// Subtracting sets the high bit of a byte that is below the subtrahend, and XOR turns a match into 0.
+	// Bytes that had their high bit set before are ignored.
+	control := word - ' '*ones
+	quote := (word ^ '"'*ones) - ones
+	backslash := (word ^ '\\'*ones) - ones
+	return (control|quote|backslash)&^word&(0x80*ones) == 0
+}
 
 // plainBytes consumes the bytes of a string up to its end or its next escape.
 func (s *objectScanner) plainBytes() []byte {
 	rest := s.rest
 	n := 0
-	for n < len(rest) && isPlain[rest[n]] {
+	for n+8 <= len(rest) && areAllPlain(binary.LittleEndian.Uint64(rest[n:])) {
+		n += 8
+	}
+	for n < len(rest) && rest[n] >= ' ' && rest[n] != '"' && rest[n] != '\\' {
 		n++
 	}
 	s.rest = rest[n:]

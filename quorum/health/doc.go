@@ -6,5 +6,5 @@
 // the clock: callers pass the time.
 //
 // health.go has the state of each node, latency.go its latency estimates, breaker.go its circuit
-// breaker, and hedge.go the limits on hedged requests.
+// breaker, burst.go the reads that stay together, and hedge.go the limits on hedged requests.
 package health

@@ -78,6 +78,7 @@ type Node struct {
 	mu      sync.Mutex // guards the fields below
 	breaker breaker
 	latency latencyTracker
+	burst   burst
 }
 
 // BeginRequest records the start of a request, or returns an error if none should be sent now.
@@ -93,6 +94,7 @@ func (n *Node) BeginRequest(now time.Time) error {
 		return ErrCircuitOpen
 	}
 	n.breaker.beginRequest(now)
+	n.burst.add(now)
 	n.inFlight.Add(1)
 	return nil
 }
@@ -158,11 +160,18 @@ func (n *Node) AllowsRequest(now time.Time) bool {
 }
 
 // Cost returns a score for choosing among replicas, where lower is better: the expected latency of a
-// request in nanoseconds, times one plus the requests in flight. ready is false if the breaker is open.
+// request in nanoseconds, times one plus the requests in flight. For a read, those of the current
+// burst do not count. ready is false if the breaker is open.
 func (n *Node) Cost(now time.Time, class string) (cost float64, ready bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.latency.cost(now, class, int(n.inFlight.Load())), n.breaker.allowsRequest(now)
+	inFlight := int(n.inFlight.Load())
+	cost = n.latency.cost(now, class, inFlight)
+	if class == classRead {
+		ahead := max(0, inFlight-n.burst.joinableSize(now))
+		cost = cost / float64(1+inFlight) * float64(1+ahead)
+	}
+	return cost, n.breaker.allowsRequest(now)
 }
 
 // LocalReadCost is Cost for a read from the local store. Most reads are served from memory, so it
