@@ -33,7 +33,7 @@ type Write = struct {
 type sharedBatch struct {
 	batch       leveldb.Batch
 	changes     []stagedChange
-	objectBytes int // total size of the staged objects
+	objectBytes int // total size of the staged objects, and of the previous objects that were read
 }
 
 // newSharedBatch returns an empty batch. The caller must call recycleSharedBatch.
@@ -53,7 +53,7 @@ func (o *Objects) recycleSharedBatch(shared *sharedBatch) {
 }
 
 // maxBatchBytes is the approximate limit of sharedBatch.objectBytes. It bounds how long other writes
-// wait for the batch's stripes.
+// wait for the batch's stripes, and the memory that the batch holds until it is committed.
 const maxBatchBytes = 1 << 20
 
 // WriteAll performs many merges and updates at a fraction of the cost of separate calls. It stores

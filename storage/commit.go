@@ -103,9 +103,12 @@ func recycleBatch(batch *leveldb.Batch) {
 	_ = batch.Load(buffers.Recycle(batch.Dump())) // an empty buffer is always valid
 }
 
-// loadOldValue sets w.oldValue.
+// loadOldValue sets w.oldValue. In a shared batch, the value stays in memory until the commit.
 func (o *Objects) loadOldValue(w *keyWrite) (err error) {
 	w.oldValue, err = o.db.loadValue(w.oldValue, w.key, w.dataKey)
+	if w.shared != nil {
+		w.shared.objectBytes += len(w.oldValue)
+	}
 	return err
 }
 
