@@ -167,6 +167,8 @@ func (x *exchange) applyWrite(w *write) error {
 	if attributes := result.attributes(x.params.returnValues); len(attributes) > 0 {
 		x.beginField("Attributes")
 		x.appendItem(attributes)
+		// The write has been applied, so it cannot be rejected. The charge throttles later requests.
+		_ = x.reserve(int64(cap(x.Response.Buf)))
 	}
 	if x.params.wantsConsumption() {
 		x.appendConsumption(consumption{table: w.table.name, units: writeUnits(max(result.old.Size(), result.new.Size()))})

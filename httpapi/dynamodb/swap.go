@@ -270,11 +270,16 @@ func (r *round) resolveOutcome(ctx context.Context, value request.Value, options
 		case hasCode(err, api.CodePreconditionFailed):
 			// A revision never returns, so a stalled attempt must fail too. But a key can become absent again.
 			return !options.EmptyContext, unknown
-		case hasCode(err, api.CodeOutcomeForgotten):
+		case hasCode(err, api.CodeOutcomeForgotten), r.isTableDeleted():
 			return false, unknown
 		}
 	}
 	return false, unknown
+}
+
+func (r *round) isTableDeleted() bool {
+	id, _ := r.config.Buckets.Resolve(ring.BucketName(r.key.Bucket))
+	return id != r.key.Bucket
 }
 
 func (r *round) answerAll() {

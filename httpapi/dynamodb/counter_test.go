@@ -1,0 +1,41 @@
+package dynamodb_test
+
+import (
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+)
+
+// Each increment through any node gets its own total.
+func TestConcurrentIncrementsAreExact(t *testing.T) {
+	const (
+		clients    = 24
+		increments = 10
+	)
+	c := newTable(t, simpleTable)
+	var mu sync.Mutex
+	var totals []int
+	concurrently(clients, func(i int) {
+		for range increments {
+			r := c.via(i).try("UpdateItem", keyA+`,"UpdateExpression":"ADD n :one","ReturnValues":"UPDATED_NEW",`+one)
+			if r.status != http.StatusOK {
+				t.Errorf("UpdateItem: %s", r.body)
+				return
+			}
+			total, _ := strconv.Atoi(decode[struct{ Attributes wireItem }](t, r.body).Attributes["n"]["N"])
+			mu.Lock()
+			totals = append(totals, total)
+			mu.Unlock()
+		}
+	})
+
+	slices.Sort(totals)
+	for i, total := range totals {
+		if total != i+1 {
+			t.Fatalf("total number %d is %d", i+1, total)
+		}
+	}
+}

@@ -1,0 +1,188 @@
+package dynamodb_test
+
+import (
+	"bufio"
+	"encoding/base64"
+	"net/http"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/cli"
+)
+
+// rondo runs a command of the CLI, and returns its output and whether it succeeded.
+func (c client) rondo(args ...string) (output string, ok bool) {
+	env := func(name string) (string, bool) {
+		if name == "RONDO_NODE" {
+			return "http://" + c.cluster.nodes[c.node].HTTPAddr(), true
+		}
+		return "", false
+	}
+	var out logBuffer
+	code := cli.Main(c.Context(), args, strings.NewReader(""), &out, &out, env)
+	return out.String(), code == 0
+}
+
+func (c client) rondoOK(args ...string) string {
+	c.Helper()
+	output, ok := c.rondo(args...)
+	if !ok {
+		c.Fatalf("rondo %v: %s", args, output)
+	}
+	return output
+}
+
+func TestNativeAPIOnATable(t *testing.T) {
+	c := newTable(t, simpleTable)
+	stream, err := httpClient.Get("http://" + c.cluster.nodes[1].HTTPAddr() + "/v1/watch/" + c.table)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stream.Body.Close()
+	lines := bufio.NewScanner(stream.Body)
+	lines.Scan() // the watch has begun
+
+	c.ok("PutItem", `"Item":{"pk":{"S":"a"},"n":{"N":"1"}}`)
+	for lines.Scan() && !strings.Contains(lines.Text(), `"key"`) {
+	}
+	wantContains(t, lines.Text(), `"key":"a/"`, `{"n":1,"pk":"a"}`)
+	wantContains(t, c.rondoOK("export", c.table), `{"n":1,"pk":"a"}`)
+
+	c.nativeOK(http.MethodPatch, "/v1/kv/$T/a/", `{"n":{"$add":1.50},"l":["x"]}`)
+	c.want("GetItem", keyA, `{"Item":{"pk":{"S":"a"},"n":{"N":"2.5"},"l":{"L":[{"S":"x"}]}}}`)
+}
+
+func TestValuesThatAreNotItems(t *testing.T) {
+	c := newTable(t, simpleTable)
+	c.ok("PutItem", `"Item":{"pk":{"S":"valid"}}`)
+	for key, value := range map[string]string{"a/": `{"pk":"other"}`, "b/": "text", "c/": "[1]", "no-delimiter": `{"pk":"no-delimiter"}`} {
+		c.nativeOK(http.MethodPut, "/v1/kv/$T/"+key, value)
+	}
+
+	c.invalid("GetItem", keyA, "not a valid item")
+	c.invalid("UpdateItem", keyA, "not a valid item")
+	if items := c.readAll("Scan", `"Limit":1`); len(items) != 1 {
+		t.Errorf("Scan returns %v", items)
+	}
+	if skipped := c.try("Scan", "").header.Get("Rondo-Invalid-Items"); skipped != "4" {
+		t.Errorf("Scan has skipped %q values", skipped)
+	}
+	c.ok("DeleteItem", keyA)
+	c.want("GetItem", keyA, `{}`)
+}
+
+func TestBucketSettingsOfATable(t *testing.T) {
+	c := newTable(t, simpleTable+`,"Tags":[{"Key":"<","Value":"&"}]`)
+	c.ok("UpdateTable", createIndex("g:S"))
+
+	c.rondoOK("buckets", "set", c.table, "--index", "g", "--index", "extra")
+	output, _ := c.rondo("buckets", "set", c.table, "--index", "extra")
+	wantContains(t, output, `needs the index "g"`)
+	wantContains(t, c.native(http.MethodPut, "/v1/buckets/$T", `{"consistency":"linearizable","group":"/"}`).body, "is a DynamoDB table")
+	wantContains(t, c.native(http.MethodDelete, "/v1/buckets/$T", "").body, "is a DynamoDB table")
+
+	c.ok("UpdateTimeToLive", enableTTL)
+	wantContains(t, c.nativeOK(http.MethodGet, "/v1/buckets/$T", ""), `"index":["expires","extra","g"]`)
+	wantContains(t, c.ok("DescribeTable", ""), "by-g")
+	c.ok("DeleteTable", "")
+}
+
+func TestRestoreRecreatesATable(t *testing.T) {
+	c := newTable(t, tableWith(attributes("pk:S", "sk:B", "g:N"), keySchema("pk", "sk"), `"GlobalSecondaryIndexes":[`+index("byG", "ALL", "g")+`]`))
+	longest := `"pk":{"S":"` + strings.Repeat("k", 2048) + `"},"sk":{"B":"` + base64.StdEncoding.EncodeToString([]byte(strings.Repeat("\xff", 1024))) + `"}`
+	c.ok("PutItem", `"Item":{`+longest+`,"g":{"N":"1.0000000000000000000000000000000000001"},"s":{"SS":["<a>"]}}`)
+	items := c.ok("Scan", `"IndexName":"byG"`)
+	settings := decode[any](t, c.nativeOK(http.MethodGet, "/v1/buckets/$T", ""))
+
+	dir := filepath.Join(t.TempDir(), "backup")
+	c.rondoOK("backup", dir, "--bucket", c.table)
+	c.ok("DeleteTable", "")
+	c.ok("CreateTable", simpleTable)
+	output, _ := c.rondo("restore", dir, "--bucket", c.table)
+	wantContains(t, output, "table key=pk:S instead of pk:S,sk:B")
+
+	c.ok("DeleteTable", "")
+	c.rondoOK("restore", dir, "--bucket", c.table)
+	c.via(1).want("Scan", `"IndexName":"byG"`, items)
+	if restored := decode[any](t, c.nativeOK(http.MethodGet, "/v1/buckets/$T", "")); !reflect.DeepEqual(restored, settings) {
+		t.Errorf("the settings are %v, want %v", restored, settings)
+	}
+	c.ok("UpdateItem", `"Key":{`+longest+`},"UpdateExpression":"ADD n :one",`+one)
+}
+
+func TestReadOnlyCluster(t *testing.T) {
+	c := newTable(t, simpleTable)
+	c.nativeOK(http.MethodPut, "/v1/cluster/read-only", `{"reason":"maintenance"}`)
+	defer c.nativeOK(http.MethodPut, "/v1/cluster/read-only", `{"reason":""}`)
+	for operation, fields := range map[string]string{
+		"PutItem":          `"Item":{"pk":{"S":"a"}}`,
+		"UpdateItem":       keyA,
+		"BatchWriteItem":   `"RequestItems":{"$T":[{"DeleteRequest":{` + keyA + `}}]}`,
+		"CreateTable":      simpleTable,
+		"UpdateTimeToLive": enableTTL,
+		"DeleteTable":      "",
+	} {
+		c.fails(operation, fields, "AccessDeniedException", "maintenance")
+	}
+	c.want("GetItem", keyA, `{}`)
+}
+
+func TestPrefixGrants(t *testing.T) {
+	admin := newTable(t, tableWith(attributes("pk:S", "sk:S", "g:S"), keySchema("pk", "sk"),
+		`"LocalSecondaryIndexes":[`+index("local", "ALL", "pk", "g")+`]`, `"GlobalSecondaryIndexes":[`+index("global", "ALL", "g")+`]`))
+	user := decode[api.User](t, admin.nativeOK(http.MethodPost, "/v1/users/$T", `{"grants":["write $T/a/","read $T/b/open"]}`))
+	c := admin.withHeader("Authorization", "Bearer "+user.Password)
+	key := func(partition, sort string) string {
+		return `{"pk":{"S":"` + partition + `"},"sk":{"S":"` + sort + `"}}`
+	}
+	denied := func(operation, fields string) {
+		t.Helper()
+		c.fails(operation, fields, "AccessDeniedException", "may not")
+	}
+
+	c.ok("PutItem", `"Item":`+key("a", "x"))
+	c.ok("GetItem", `"Key":`+key("b", "open1"))
+	denied("PutItem", `"Item":`+key("a/", "x"))
+	denied("UpdateItem", `"Key":`+key("b", "open1"))
+	denied("GetItem", `"Key":`+key("b", "closed"))
+	denied("BatchGetItem", `"RequestItems":{"$T":{"Keys":[`+key("a", "x")+`,`+key("c", "x")+`]}}`)
+	denied("BatchWriteItem", `"RequestItems":{"$T":[{"DeleteRequest":{"Key":`+key("a", "x")+`}},{"DeleteRequest":{"Key":`+key("c", "x")+`}}]}`)
+
+	inB := func(condition string) string {
+		return `"KeyConditionExpression":"pk = :b AND ` + condition + `","ExpressionAttributeValues":{":b":{"S":"b"},":s":{"S":"open"}}`
+	}
+	c.want("Query", inA+`,"Select":"COUNT"`, `{"Count":1,"ScannedCount":1}`)
+	c.ok("Query", inA+`,"IndexName":"local"`)
+	c.ok("Query", inB("begins_with(sk, :s)"))
+	denied("Query", inB("sk >= :s"))
+	denied("Query", inB("g = :s")+`,"IndexName":"local"`)
+	denied("Query", strings.Replace(inA, "pk", "g", 1)+`,"IndexName":"global"`)
+	denied("Scan", "")
+	denied("DeleteTable", "")
+
+	// The user cannot tell whether other tables exist.
+	c.want("ListTables", "", `{"TableNames":["$T"]}`)
+	c.withNewName().fails("DescribeTable", "", "AccessDeniedException", "may not")
+
+	audited := func(operation, key, outcome string) bool {
+		return strings.Contains(c.cluster.log.String(), `action="POST DynamoDB.`+operation+`" bucket=`+c.table+" key="+key+" outcome="+outcome)
+	}
+	c.await("the requests are audited", func() bool {
+		return audited("PutItem", "a/x", "ok") && audited("BatchWriteItem", "c/x", "permission_denied") && audited("CreateTable", `""`, "ok")
+	})
+}
+
+func TestErrorsBeforeTheBodyHaveDynamoDBsForm(t *testing.T) {
+	c := newTable(t, simpleTable)
+	madeUpKey := c.withHeader("Authorization", "AWS4-HMAC-SHA256 Credential=x/20260101/local/dynamodb/aws4_request")
+	madeUpKey.ok("GetItem", keyA)
+
+	madeUpKey.withHeader("Host", "rebound.example.com").fails("GetItem", keyA, "AccessDeniedException", "DNS rebinding")
+	madeUpKey.withHeader("Origin", "https://example.com").fails("GetItem", keyA, "AccessDeniedException", "another site")
+	c.withHeader("Authorization", "Bearer wrong").fails("GetItem", keyA, "UnrecognizedClientException", "incorrect")
+	c.withHeader("Content-Encoding", "gzip").invalid("GetItem", keyA, "Content-Encoding")
+	c.withHeader("Expect", "100-continue").invalid("CreateTable", strings.Repeat(" ", 256<<10), "the limit is")
+}

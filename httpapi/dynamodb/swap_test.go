@@ -1,0 +1,235 @@
+package dynamodb
+
+import (
+	"context"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/httpapi/dynamodb/expression"
+	"github.com/rondodb/rondo/httpapi/dynamodb/item"
+	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
+	"github.com/rondodb/rondo/httpapi/kv"
+	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/register"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// The latency of a counterRegister, in virtual time.
+const (
+	readLatency  = time.Millisecond
+	writeLatency = 10 * time.Millisecond
+)
+
+// counterRegister is a coordinator with one register, which follows the real rules.
+type counterRegister struct {
+	kv.Coordinator
+
+	mu     sync.Mutex
+	object vclock.Object
+	puts   int
+
+	// fault, unless nil, decides what becomes of each write, counted from 1.
+	fault func(put int) (isApplied bool, err error)
+}
+
+func (c *counterRegister) Get(context.Context, ring.Key, quorum.ReadOptions) (quorum.ReadResult, error) {
+	time.Sleep(readLatency)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return quorum.ReadResult{Object: c.object}, nil
+}
+
+func (c *counterRegister) Put(ctx context.Context, _ ring.Key, value request.Value, options quorum.WriteOptions) (quorum.WriteResult, error) {
+	if pacing.Sleep(ctx, writeLatency) != nil {
+		return quorum.WriteResult{}, errLost
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.puts++
+	if c.fault == nil {
+		return quorum.WriteResult{}, c.apply(value, options)
+	}
+	isApplied, err := c.fault(c.puts)
+	if err == nil {
+		return quorum.WriteResult{}, c.apply(value, options)
+	}
+	if isApplied {
+		c.apply(value, options)
+	}
+	return quorum.WriteResult{}, err
+}
+
+func (c *counterRegister) apply(value request.Value, options quorum.WriteOptions) error {
+	change := register.Change{ID: options.ID, Apply: func(*vclock.Sibling) (vclock.Sibling, error) {
+		return vclock.Sibling{ContentType: value.ContentType, Value: value.Bytes}, nil
+	}}
+	if options.EmptyContext {
+		change.Condition = register.IfAbsent
+	} else if options.Context != nil {
+		change.Condition = register.IfMatch
+		change.Revision = options.Context.Time
+	}
+	object, result, err := register.ApplyChange(c.object, 1<<32, uint64(time.Now().UnixNano()), 0, change)
+	c.object = object
+	switch {
+	case err != nil:
+		return request.Reject(api.CodeOutcomeForgotten, "%v", err)
+	case result.ConditionFailed:
+		return request.Reject(api.CodePreconditionFailed, "the revision has changed")
+	}
+	return nil
+}
+
+var errLost = &request.Error{Code: api.CodeQuorumTimeout, Outcome: api.Unknown}
+
+var counterTable = &table{Table: &schema.Table{Key: schema.Key{Partition: schema.Attribute{Name: "pk", Type: "S"}}}}
+
+func countIn(it item.Item) int {
+	count, _ := strconv.Atoi(it.Get("n").Text)
+	return count
+}
+
+func (c *counterRegister) count() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	it, _ := counterTable.decodeItem("a/", c.object)
+	return countIn(it)
+}
+
+type noObserver struct{}
+
+func (noObserver) Event(string, int) {}
+
+// newNode returns the swapper of another node.
+func (c *counterRegister) newNode(name string) *swapper {
+	return newSwapper(&Config{Coordinator: c, Observer: noObserver{}, ClientName: name, MaxValue: item.MaxSize})
+}
+
+// increment adds 1 to the counter if a condition holds, which may be "".
+func increment(s *swapper, timeout time.Duration, condition string) writeResult {
+	placeholders := &expression.Placeholders{Values: item.Item{{Name: ":one", Value: item.Value{Type: item.Number, Text: "1"}}}}
+	w := &write{table: counterTable, key: item.Item{{Name: "pk", Value: item.Value{Type: item.String, Text: "a"}}}}
+	w.update, _ = expression.ParseUpdate("ADD n :one", placeholders)
+	if condition != "" {
+		w.condition, _ = expression.ParseCondition("ConditionExpression", condition, placeholders)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	return s.apply(ctx, ring.NewKey("table", "a/"), w)
+}
+
+// start runs increment in the background, and returns once it is waiting.
+func start(s *swapper, timeout time.Duration, condition string) <-chan writeResult {
+	done := make(chan writeResult, 1)
+	go func() { done <- increment(s, timeout, condition) }()
+	synctest.Wait()
+	return done
+}
+
+func TestWaitingSwapsShareARound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &counterRegister{}
+		s := c.newNode("a")
+		first := start(s, time.Second, "")
+		leavesInQueue := start(s, readLatency, "")
+		second := start(s, time.Second, "n = :one")
+		rejected := start(s, time.Second, "n = :one")
+		leavesInRound := start(s, 2*writeLatency, "")
+		last := start(s, time.Second, "")
+
+		for want, done := range map[int]<-chan writeResult{1: first, 2: second, 4: last} {
+			if result := <-done; result.err != nil || countIn(result.new) != want {
+				t.Errorf("got %d and %v, want %d", countIn(result.new), result.err, want)
+			}
+		}
+		if err := (<-rejected).err; !hasCode(err, api.CodePreconditionFailed) {
+			t.Errorf("the condition did not see the write before it: %v", err)
+		}
+		if err := (<-leavesInQueue).err; err == nil || mayBeApplied(err) {
+			t.Errorf("the write that left the queue ended with %v", err)
+		}
+		if err := (<-leavesInRound).err; err == nil || !mayBeApplied(err) {
+			t.Errorf("the write that left its round ended with %v", err)
+		}
+		synctest.Wait()
+		if c.count() != 4 || c.puts != 2 || len(s.queues) != 0 {
+			t.Errorf("the count is %d after %d writes, with %d queues left", c.count(), c.puts, len(s.queues))
+		}
+	})
+}
+
+func TestUnknownOutcomeIsResolved(t *testing.T) {
+	for _, isApplied := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			c := &counterRegister{}
+			s := c.newNode("a")
+			increment(s, time.Second, "")
+			c.fault = func(put int) (bool, error) {
+				if put == 2 {
+					return isApplied, errLost
+				}
+				return false, nil
+			}
+
+			// Another node writes between the lost attempt and its repetition.
+			done := start(s, time.Second, "")
+			time.Sleep(writeLatency / 4)
+			other := increment(c.newNode("b"), time.Second, "")
+			if result := <-done; result.err != nil || other.err != nil || c.count() != 3 {
+				t.Errorf("applied=%v: the count is %d after %v and %v", isApplied, c.count(), result.err, other.err)
+			}
+		})
+	}
+}
+
+// A condition that has failed on the result of another write has not failed unless that was stored.
+func TestFailedRoundReportsNoCondition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &counterRegister{fault: func(put int) (bool, error) {
+			if put == 1 {
+				return false, nil
+			}
+			return false, request.Reject(api.CodeQuorumUnavailable, "no quorum")
+		}}
+		s := c.newNode("a")
+		start(s, time.Second, "")
+		start(s, time.Second, "")
+		if err := increment(s, time.Second, "n = :one").err; !hasCode(err, api.CodeQuorumUnavailable) {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
+func TestSwapAfterTheClockWasSetBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &counterRegister{}
+		earlier := quorum.WriteOptions{ID: register.NewID("a", time.Now().Add(time.Hour), 1)}
+		c.apply(request.Value{ContentType: vclock.TypeJSON, Bytes: []byte(`{"pk":"a"}`)}, earlier)
+		if result := increment(c.newNode("a"), time.Second, ""); result.err != nil || c.count() != 1 {
+			t.Errorf("the count is %d after %v", c.count(), result.err)
+		}
+	})
+}
+
+// The expirer's search may be older than a write that extends the item's life.
+func TestExpiryKeepsAnItemThatHasChanged(t *testing.T) {
+	c := &counterRegister{}
+	store := func(text string) {
+		c.apply(request.Value{ContentType: vclock.TypeJSON, Bytes: []byte(text)}, quorum.WriteOptions{})
+	}
+	store(`{"pk":"a","expires":1}`)
+	expiring := &expiringTable{table: &table{Table: &schema.Table{Key: counterTable.Key, TTLAttribute: "expires"}}}
+	deletes, _ := expiring.deletesFor(&quorum.ListPage{Keys: []string{"a/"}, Objects: []vclock.Object{c.object}})
+
+	store(`{"pk":"a"}`)
+	if err := c.apply(deletes[0].Value, deletes[0].Options); !hasCode(err, api.CodePreconditionFailed) {
+		t.Errorf("the delete ended with %v", err)
+	}
+}
