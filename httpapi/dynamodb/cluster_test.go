@@ -106,7 +106,7 @@ func (c *cluster) close() (err error) {
 	return cmp.Or(err, os.RemoveAll(c.dir))
 }
 
-// shared is the cluster of all tests that do not stop nodes. The first of them starts it.
+// shared is the cluster of nearly all tests. The first of them starts it.
 var (
 	shared      *cluster
 	startShared = sync.OnceValue(func() (err error) {
@@ -145,6 +145,22 @@ func newClient(t testing.TB) client {
 	return client{TB: t, cluster: shared}.withNewName()
 }
 
+// newOwnCluster is like newClient, but starts a cluster for this test alone.
+func newOwnCluster(t testing.TB) client {
+	own, err := startCluster()
+	if own != nil {
+		t.Cleanup(func() {
+			if err := own.close(); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return client{TB: t, cluster: own}.withNewName()
+}
+
 func (c client) withNewName() client {
 	c.table = fmt.Sprintf("table%03d", tableCount.Add(1))
 	return c
@@ -153,11 +169,6 @@ func (c client) withNewName() client {
 // via returns a client of another node.
 func (c client) via(node int) client {
 	c.node = node % len(c.cluster.nodes)
-	return c
-}
-
-func (c client) in(t *testing.T) client {
-	c.TB = t
 	return c
 }
 

@@ -1,9 +1,13 @@
 package dynamodb_test
 
 import (
+	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 const (
@@ -147,4 +151,34 @@ func TestBatches(t *testing.T) {
 	c.ok("BatchGetItem", get(keys[:100]...))
 	c.invalid("BatchGetItem", get(keys...), "limit is 100")
 	c.invalid("BatchGetItem", get(keys[0], keys[0]), "duplicates")
+}
+
+// UnprocessedKeys can be sent again as it is, until all items have been returned.
+func TestBatchGetBeyondTheResponseLimit(t *testing.T) {
+	effort.Require(t, effort.Full)
+	c := newTable(t, simpleTable)
+	want := c.putNumbered(45, `"pk":{"S":"#"},"v":{"S":"`+strings.Repeat("x", 399<<10)+`"}`)
+	var keys []string
+	for _, id := range want {
+		keys = append(keys, fmt.Sprintf(`{"pk":{"S":"%d"}}`, id))
+	}
+
+	var got []int
+	requests := 0
+	remaining := `{"$T":{"ProjectionExpression":"id, #v","Keys":[` + strings.Join(keys, ",") + `],"ExpressionAttributeNames":{"#v":"v"}}}`
+	for ; remaining != "{}"; requests++ {
+		response := decode[struct {
+			Responses       map[string][]wireItem
+			UnprocessedKeys json.RawMessage
+		}](t, c.ok("BatchGetItem", `"RequestItems":`+remaining))
+		items := response.Responses[c.table]
+		if len(items) == 0 || len(items[0]) != 2 {
+			t.Fatalf("request %d has returned no items, or has lost the projection", requests)
+		}
+		got = append(got, ids(items)...)
+		remaining = string(response.UnprocessedKeys)
+	}
+	if slices.Sort(got); requests < 2 || !slices.Equal(got, want) {
+		t.Errorf("%d requests have returned %v", requests, got)
+	}
 }

@@ -51,8 +51,8 @@ func TestNativeAPIOnATable(t *testing.T) {
 	wantContains(t, lines.Text(), `"key":"a/"`, `{"n":1,"pk":"a"}`)
 	wantContains(t, c.rondoOK("export", c.table), `{"n":1,"pk":"a"}`)
 
-	c.nativeOK(http.MethodPatch, "/v1/kv/$T/a/", `{"n":{"$add":1.50},"l":["x"]}`)
-	c.want("GetItem", keyA, `{"Item":{"pk":{"S":"a"},"n":{"N":"2.5"},"l":{"L":[{"S":"x"}]}}}`)
+	c.nativeOK(http.MethodPatch, "/v1/kv/$T/a/", `{"n":{"$add":1},"l":["x",1.50]}`)
+	c.want("GetItem", keyA, `{"Item":{"pk":{"S":"a"},"n":{"N":"2"},"l":{"L":[{"S":"x"},{"N":"1.5"}]}}}`)
 }
 
 func TestValuesThatAreNotItems(t *testing.T) {
@@ -91,21 +91,23 @@ func TestBucketSettingsOfATable(t *testing.T) {
 }
 
 func TestRestoreRecreatesATable(t *testing.T) {
-	c := newTable(t, tableWith(attributes("pk:S", "sk:B", "g:N"), keySchema("pk", "sk"), `"GlobalSecondaryIndexes":[`+index("byG", "ALL", "g")+`]`))
+	t.Parallel()
+	c := newOwnCluster(t) // a backup includes all tables
+	c.ok("CreateTable", tableWith(attributes("pk:S", "sk:B", "g:N"), keySchema("pk", "sk"), `"GlobalSecondaryIndexes":[`+index("byG", "ALL", "g")+`]`))
 	longest := `"pk":{"S":"` + strings.Repeat("k", 2048) + `"},"sk":{"B":"` + base64.StdEncoding.EncodeToString([]byte(strings.Repeat("\xff", 1024))) + `"}`
 	c.ok("PutItem", `"Item":{`+longest+`,"g":{"N":"1.0000000000000000000000000000000000001"},"s":{"SS":["<a>"]}}`)
 	items := c.ok("Scan", `"IndexName":"byG"`)
 	settings := decode[any](t, c.nativeOK(http.MethodGet, "/v1/buckets/$T", ""))
 
 	dir := filepath.Join(t.TempDir(), "backup")
-	c.rondoOK("backup", dir, "--bucket", c.table)
+	c.rondoOK("backup", dir)
 	c.ok("DeleteTable", "")
 	c.ok("CreateTable", simpleTable)
-	output, _ := c.rondo("restore", dir, "--bucket", c.table)
+	output, _ := c.rondo("restore", dir)
 	wantContains(t, output, "table key=pk:S instead of pk:S,sk:B")
 
 	c.ok("DeleteTable", "")
-	c.rondoOK("restore", dir, "--bucket", c.table)
+	c.rondoOK("restore", dir)
 	c.via(1).want("Scan", `"IndexName":"byG"`, items)
 	if restored := decode[any](t, c.nativeOK(http.MethodGet, "/v1/buckets/$T", "")); !reflect.DeepEqual(restored, settings) {
 		t.Errorf("the settings are %v, want %v", restored, settings)

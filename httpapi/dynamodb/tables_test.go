@@ -169,22 +169,17 @@ func withExpiry(id int, attributeType string, offset time.Duration) string {
 	return fmt.Sprintf(`"Item":{"pk":{"S":"%d"},"id":{"N":"%[1]d"},"expires":{%q:"%d"}}`, id, attributeType, time.Now().Add(offset).Unix())
 }
 
-// The test has its own cluster, so that it can stop a node.
 func TestTimeToLiveWithANodeDown(t *testing.T) {
 	t.Parallel()
-	own, err := startCluster()
-	t.Cleanup(func() { own.close() })
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := own.stopNode(2); err != nil {
+	own := newOwnCluster(t)
+	if err := own.cluster.stopNode(2); err != nil {
 		t.Fatal(err)
 	}
 
 	// With this many tables, the stopped node would almost certainly be responsible for one.
 	var tables []client
 	for range 8 {
-		c := client{TB: t, cluster: own}.withNewName()
+		c := own.withNewName()
 		c.ok("CreateTable", simpleTable)
 		c.ok("PutItem", withExpiry(1, "N", -time.Minute))
 		c.ok("PutItem", withExpiry(2, "N", time.Hour))
