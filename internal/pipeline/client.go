@@ -292,6 +292,10 @@ func (c *Conn) receive(f frame) error {
 	defer c.closeIfFinished()
 	c.lastProgress = now
 
+	if f.kind == frameSync {
+		c.out.add(frameSync, f.id, nil, nil, nil)
+		return nil
+	}
 	if f.kind == frameGoAway {
 		c.retired.Store(true)
 		for id := range c.unanswered {

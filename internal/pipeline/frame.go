@@ -35,7 +35,7 @@ const (
 	frameHeaderBytes = 13
 )
 
-// frameType says what a frame means. Its ID is that of a call, except in a ping.
+// frameType says what a frame means. Its ID is that of a call, except in a ping or a sync.
 type frameType byte
 
 const (
@@ -47,6 +47,7 @@ const (
 	frameRefused  frameType = 6 // the call was not served; ends it
 	frameAborted  frameType = 7 // the call may have been served, but has no response; ends it
 	frameGoAway   frameType = 8 // no call with a higher ID will be served
+	frameSync     frameType = 9 // from the server, and echoed by the client behind all that it has sent
 )
 
 // errProtocol is wrapped by the errors for invalid frames.

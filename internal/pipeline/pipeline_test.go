@@ -47,10 +47,11 @@ func (h *testHandler) Closed()  { h.closed.Store(true) }
 type testSocket struct {
 	net.Conn
 	http.ResponseWriter
+	hasInput *atomic.Bool
 }
 
 func (s testSocket) Write(b []byte) (int, error) { return s.Conn.Write(b) }
-func (s testSocket) HasInput() bool              { return false }
+func (s testSocket) HasInput() bool              { return s.hasInput.Load() }
 func (s testSocket) Abort()                      { s.Close() }
 
 func (s testSocket) Hijack() (net.Conn, *bufio.ReadWriter, error) {
@@ -63,6 +64,8 @@ type testServer struct {
 	t       *testing.T
 	handler *testHandler
 	client  net.Conn // after the response 101
+
+	hasInput atomic.Bool // what the server's socket reports
 }
 
 func withServer(t *testing.T, serve http.HandlerFunc, run func(s *testServer)) {
@@ -76,7 +79,7 @@ func withServer(t *testing.T, serve http.HandlerFunc, run func(s *testServer)) {
 		}
 		upgrade := httptest.NewRequest(http.MethodGet, Path, nil)
 		upgrade.Header.Set("Authorization", "Bearer secret")
-		if err := s.Upgrade(t.Context(), testSocket{Conn: socket}, upgrade, testSocket{Conn: socket}, s.handler); err != nil {
+		if err := s.Upgrade(t.Context(), testSocket{Conn: socket}, upgrade, testSocket{Conn: socket, hasInput: &s.hasInput}, s.handler); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := io.ReadFull(client, make([]byte, len(switchingProtocols))); err != nil {
@@ -313,6 +316,51 @@ func TestGoAwayLosesNoCall(t *testing.T) {
 		}
 		if _, err := readFrame(reader, maxResponseFrame); err != io.EOF || s.Served() != 1 {
 			s.t.Errorf("at the end: %v, and %d calls served", err, s.Served())
+		}
+	})
+}
+
+// A paused node finds writes in its socket that have filled the receive window. A cancellation did not
+// fit, and arrives only after the socket has been emptied.
+func TestCancellationBehindFullWindow(t *testing.T) {
+	var began atomic.Int64
+	count := func(_ http.ResponseWriter, r *http.Request) {
+		if r.Context().Err() == nil {
+			began.Add(1)
+		}
+	}
+	withServer(t, count, func(s *testServer) {
+		const writes = 5
+		time.Sleep(minPause)
+		for id := uint64(1); id <= writes; id++ {
+			s.hasInput.Store(id < writes)
+			s.client.Write(requestFrame(id, "PUT", "/"+strings.Repeat("k", largeBacklog/4), nil))
+			synctest.Wait()
+		}
+		s.client.Write(appendFrame(nil, frameCancel, 1, nil, nil))
+		if f, err := readFrame(bufio.NewReader(s.client), maxResponseFrame); err != nil || f.kind != frameSync {
+			s.t.Errorf("got type %d and %v, want a sync", f.kind, err)
+		}
+		s.client.Write(appendFrame(nil, frameSync, 0, nil, nil))
+		synctest.Wait()
+		if got := began.Load(); got != writes-1 {
+			s.t.Errorf("%d writes have started, want all but the canceled one", got)
+		}
+	})
+}
+
+func TestClientEchoesSync(t *testing.T) {
+	withScriptedServer(t, func(t *testing.T, conn *Conn, server net.Conn) {
+		call := start(t, conn, "PUT", "/", "")
+		start(t, conn, "PUT", "/", "")
+		conn.Cancel(&call.Call, context.Canceled)
+		server.Write(appendFrame(nil, frameSync, 0, nil, nil))
+
+		reader := bufio.NewReader(server)
+		for _, want := range []frameType{frameRequest, frameRequest, frameCancel, frameSync} {
+			if f, err := readFrame(reader, MaxRequestBytes); err != nil || f.kind != want {
+				t.Fatalf("got type %d and %v, want type %d", f.kind, err, want)
+			}
 		}
 	})
 }

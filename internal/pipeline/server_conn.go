@@ -25,6 +25,11 @@ const (
 	// backlogCheckInterval is for how long a connection counts as having no backlog, once it was found
 	// so. The check costs a system call.
 	backlogCheckInterval = 20 * time.Millisecond
+
+	// A backlog of largeBacklog bytes may have filled the TCP receive window. The node may have been
+	// paused if it finds one after not having checked for minPause, which never passes under steady load.
+	largeBacklog = 32 << 10
+	minPause     = 100 * time.Millisecond
 )
 
 // serverConn is the server's end of a pipeline.
@@ -43,8 +48,10 @@ type serverConn struct {
 	responseWritten func()
 
 	// Only the goroutine that reads frames uses these.
-	held     []*serverCall // admitted, but not dispatched yet
-	caughtUp time.Time     // when there was last no backlog
+	held         []*serverCall // admitted, but not dispatched yet
+	caughtUp     time.Time     // when there was last no backlog
+	backlogBytes int           // read since there was last no backlog, or since a sync was echoed
+	awaitsSync   bool          // a sync was sent, and has not been echoed
 
 	mu        sync.Mutex             // guards the fields below
 	running   map[uint64]*serverCall // by ID, until their handlers return
@@ -140,6 +147,7 @@ func (c *serverConn) readLoop(reader *bufio.Reader) error {
 		if err != nil {
 			return err
 		}
+		c.backlogBytes += frameHeaderBytes + len(f.payload)
 		if err := c.receive(f); err != nil {
 			return err
 		}
@@ -148,7 +156,7 @@ func (c *serverConn) readLoop(reader *bufio.Reader) error {
 
 // awaitFrame dispatches the calls that have arrived, and waits for the beginning of the next frame.
 func (c *serverConn) awaitFrame(reader *bufio.Reader) error {
-	if !c.holdsWrite() || !c.hasBacklog(reader) {
+	if c.catchUp(reader) || !c.holdsWrite() {
 		for _, call := range c.held {
 			c.server.dispatch(call)
 		}
@@ -177,14 +185,35 @@ func (c *serverConn) holdsWrite() bool {
 	return false
 }
 
-// hasBacklog reports whether more input has already arrived. Writes wait until that has been read,
-// because it may cancel them: they may have been in the socket while this process was paused, and
-// their client may since have made newer writes through another node.
-func (c *serverConn) hasBacklog(reader *bufio.Reader) bool {
-	now := time.Now()
-	if now.Sub(c.caughtUp) < backlogCheckInterval {
+// catchUp reports whether all that the client has sent was read. Writes wait for that, because the rest
+// may cancel them: they may have been in the socket while this process was paused, and their client may
+// since have made newer writes through another node.
+//
+// If the receive window was full, the rest is still on the client's side, and only a round trip can
+// tell. catchUp then starts one.
+func (c *serverConn) catchUp(reader *bufio.Reader) bool {
+	if c.awaitsSync {
 		return false
 	}
+	now := time.Now()
+	unchecked := now.Sub(c.caughtUp)
+	if unchecked >= backlogCheckInterval {
+		if c.hasInput(reader) {
+			return false
+		}
+		if unchecked >= minPause && c.backlogBytes >= largeBacklog {
+			c.awaitsSync = true
+			c.sendControl(frameSync, 0)
+			return false
+		}
+		c.caughtUp = now
+	}
+	c.backlogBytes = 0
+	return true
+}
+
+// hasInput reports whether more input has arrived than reader has buffered.
+func (c *serverConn) hasInput(reader *bufio.Reader) bool {
 	if c.socket.HasInput() {
 		return true
 	}
@@ -193,11 +222,8 @@ func (c *serverConn) hasBacklog(reader *bufio.Reader) bool {
 	if err := c.socket.SetReadDeadline(time.Unix(1, 0)); err != nil {
 		return true // the next read reports it
 	}
-	if _, err := reader.Peek(reader.Buffered() + 1); !errors.Is(err, os.ErrDeadlineExceeded) {
-		return true
-	}
-	c.caughtUp = now
-	return false
+	_, err := reader.Peek(reader.Buffered() + 1)
+	return !errors.Is(err, os.ErrDeadlineExceeded)
 }
 
 // receive handles one frame from the client.
@@ -214,6 +240,10 @@ func (c *serverConn) receive(f frame) error {
 		return nil
 	case f.kind == framePing && len(f.payload) == 0:
 		c.sendControl(framePing, f.id)
+		return nil
+	case f.kind == frameSync && len(f.payload) == 0 && c.awaitsSync:
+		c.awaitsSync = false
+		c.backlogBytes = 0
 		return nil
 	}
 	return fmt.Errorf("%w: type %d with %d bytes", errProtocol, f.kind, len(f.payload))
