@@ -267,6 +267,23 @@ func TestCallsInFlightAreLimited(t *testing.T) {
 	})
 }
 
+func TestWorkersEndAfterBurst(t *testing.T) {
+	withServer(t, byPath, func(s *testServer) {
+		conn := s.connect()
+		var calls []*testCall
+		for range 2 * maxIdleWorkers {
+			calls = append(calls, start(s.t, conn, "GET", "/slow", ""))
+		}
+		for _, call := range calls {
+			call.wait()
+		}
+		synctest.Wait()
+		if got := s.idleWorkers.Load(); got != maxIdleWorkers {
+			s.t.Errorf("%d workers are left, want %d", got, maxIdleWorkers)
+		}
+	})
+}
+
 func TestClientThatNeverReads(t *testing.T) {
 	withServer(t, byPath, func(s *testServer) {
 		s.handler.limit = 10

@@ -16,6 +16,10 @@ import (
 	"time"
 )
 
+// maxIdleWorkers limits the workers that outlast a burst of calls. Each keeps a stack, and a buffer of
+// up to PartBytes.
+const maxIdleWorkers = 128
+
 // ErrGoingAway is the error of Server.Upgrade after Server.GoAway.
 var ErrGoingAway = errors.New("the server accepts no more pipelines")
 
@@ -65,6 +69,8 @@ type Server struct {
 	// costs a good part of a read. They end when work is closed, together with ended.
 	work  chan *serverCall
 	ended chan struct{} // closed after GoAway, when no connection is left
+
+	idleWorkers atomic.Int64
 
 	mu        sync.Mutex // guards the fields below
 	conns     map[*serverConn]struct{}
@@ -186,7 +192,17 @@ func (s *Server) dispatch(call *serverCall) {
 
 func (s *Server) worker(call *serverCall) {
 	w := &responseWriter{header: http.Header{}}
-	for ; call != nil; call = <-s.work {
+	for ; call != nil; call = s.awaitCall() {
 		w.serve(call)
 	}
+}
+
+// awaitCall returns the next call for a worker, or nil if the worker should end.
+func (s *Server) awaitCall() *serverCall {
+	idle := s.idleWorkers.Add(1)
+	defer s.idleWorkers.Add(-1)
+	if idle > maxIdleWorkers {
+		return nil
+	}
+	return <-s.work
 }
