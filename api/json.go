@@ -30,10 +30,11 @@ func IsJSON(contentType string) bool {
 // MaxJSONDepth levels deep. Only such bytes are safe to embed in another JSON document. They may
 // still contain line breaks.
 func CheckJSON(b []byte) error {
+	isWellFormed := hasJSONSyntax(b)
 	switch {
-	case exceedsMaxDepth(b):
+	case !isWellFormed && exceedsMaxDepth(b):
 		return errJSONDepth
-	case !hasJSONSyntax(b):
+	case !isWellFormed:
 		return errJSONSyntax
 	case !utf8.Valid(b):
 		return errJSONEncoding
@@ -43,10 +44,6 @@ func CheckJSON(b []byte) error {
 
 // exceedsMaxDepth reports whether brackets are nested deeper than MaxJSONDepth.
 func exceedsMaxDepth(b []byte) bool {
-	// Counting is much faster than scanning, and settles it for nearly all values.
-	if bytes.Count(b, []byte("["))+bytes.Count(b, []byte("{")) <= MaxJSONDepth {
-		return false
-	}
 	depth := 0
 	quoted := false
 	for i := 0; i < len(b) && depth <= MaxJSONDepth; i++ {

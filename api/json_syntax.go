@@ -1,18 +1,31 @@
 package api
 
-import "bytes"
+import (
+	"bytes"
+	"encoding/binary"
+)
 
 // This file checks the grammar of RFC 8259. It accepts the same texts as json.Valid, which makes an
 // indirect call for each byte and is several times slower. Every write of a JSON value runs it.
 //
 // Each skip function takes the position at which its element begins, and returns the position after
-// it, or malformed.
+// it, or malformed. depth is the number of objects and arrays around the element.
 
 const malformed = -1
 
-// hasJSONSyntax reports whether b is one JSON value. It recurses once for each level of nesting,
-// which the caller must limit.
-func hasJSONSyntax(b []byte) bool { return skipJSONValue(b, 0) == len(b) }
+// JSONValueLength returns the length in bytes of the JSON value with which b begins, including the white
+// space around it. ok is false if the value is malformed, or nested deeper than MaxJSONDepth. It does
+// not check that strings are UTF-8.
+func JSONValueLength(b []byte) (length int, ok bool) {
+	end := skipJSONValue(b, 0, 0)
+	if end == malformed {
+		return 0, false
+	}
+	return end, true
+}
+
+// hasJSONSyntax reports whether b is one JSON value, nested at most MaxJSONDepth levels deep.
+func hasJSONSyntax(b []byte) bool { return skipJSONValue(b, 0, 0) == len(b) }
 
 // byteAt returns the byte at a position, or 0 if there is none. No rule of the grammar accepts 0.
 func byteAt(b []byte, i int) byte {
@@ -35,15 +48,15 @@ func skipJSONSpace(b []byte, i int) int {
 }
 
 // skipJSONValue skips a value and the white space around it.
-func skipJSONValue(b []byte, i int) int {
+func skipJSONValue(b []byte, i, depth int) int {
 	i = skipJSONSpace(b, i)
 	switch byteAt(b, i) {
 	case '"':
 		i = skipJSONString(b, i)
 	case '{':
-		i = skipJSONList(b, i, '}', skipJSONField)
+		i = skipJSONList(b, i, depth, '}', skipJSONField)
 	case '[':
-		i = skipJSONList(b, i, ']', skipJSONValue)
+		i = skipJSONList(b, i, depth, ']', skipJSONValue)
 	case 't':
 		i = skipJSONLiteral(b, i, "true")
 	case 'f':
@@ -57,13 +70,16 @@ func skipJSONValue(b []byte, i int) int {
 }
 
 // skipJSONList skips an object or an array.
-func skipJSONList(b []byte, i int, closing byte, skipElement func([]byte, int) int) int {
+func skipJSONList(b []byte, i, depth int, closing byte, skipElement func(b []byte, i, depth int) int) int {
+	if depth == MaxJSONDepth {
+		return malformed
+	}
 	i = skipJSONSpace(b, i+1)
 	if byteAt(b, i) == closing {
 		return i + 1
 	}
 	for {
-		i = skipElement(b, i)
+		i = skipElement(b, i, depth+1)
 		switch byteAt(b, i) {
 		case ',':
 			i++
@@ -76,7 +92,7 @@ func skipJSONList(b []byte, i int, closing byte, skipElement func([]byte, int) i
 }
 
 // skipJSONField skips a name, a colon and a value, and the white space around them.
-func skipJSONField(b []byte, i int) int {
+func skipJSONField(b []byte, i, depth int) int {
 	i = skipJSONSpace(b, i)
 	if byteAt(b, i) != '"' {
 		return malformed
@@ -85,7 +101,7 @@ func skipJSONField(b []byte, i int) int {
 	if byteAt(b, i) != ':' {
 		return malformed
 	}
-	return skipJSONValue(b, i+1)
+	return skipJSONValue(b, i+1, depth)
 }
 
 func skipJSONLiteral(b []byte, i int, literal string) int {
@@ -105,9 +121,23 @@ var needsEscape = func() (table [256]bool) {
 	return table
 }()
 
+// areAllPlain reports whether none of eight bytes is a control character, a quote or a backslash.
+func areAllPlain(word uint64) bool {
+	const ones = 0x0101010101010101
+	// Subtracting sets the high bit of a byte that is below the subtrahend, and XOR turns a match into 0.
+	// Bytes that had their high bit set before are ignored.
+	control := word - ' '*ones
+	quote := (word ^ '"'*ones) - ones
+	backslash := (word ^ '\\'*ones) - ones
+	return (control|quote|backslash)&^word&(0x80*ones) == 0
+}
+
 func skipJSONString(b []byte, i int) int {
 	i++
 	for i != malformed {
+		for i+8 <= len(b) && areAllPlain(binary.LittleEndian.Uint64(b[i:])) {
+			i += 8
+		}
 		for i < len(b) && !needsEscape[b[i]] {
 			i++
 		}

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"bytes"
+	"encoding/binary"
 	"encoding/json"
 	"slices"
 	"strings"
@@ -34,6 +36,37 @@ func TestJSONSyntaxAfterEveryEdit(t *testing.T) {
 				checkAgreesWithStandardLibrary(t, slices.Concat(before, []byte{byte(c)}, after))
 				checkAgreesWithStandardLibrary(t, slices.Concat(before, []byte{byte(c)}, text[i:]))
 			}
+		}
+	}
+}
+
+func TestAreAllPlain(t *testing.T) {
+	for _, others := range []byte{' ', '!', '#', ']', 0x7f, 0x80, 0xff} {
+		for position := range 8 {
+			for c := range 256 {
+				word := bytes.Repeat([]byte{others}, 8)
+				word[position] = byte(c)
+				want := c >= ' ' && c != '"' && c != '\\'
+				if got := areAllPlain(binary.LittleEndian.Uint64(word)); got != want {
+					t.Errorf("%q: got %v", word, got)
+				}
+			}
+		}
+	}
+}
+
+func TestJSONValueLength(t *testing.T) {
+	nested := func(depth int) string { return strings.Repeat("[", depth) + strings.Repeat("]", depth) }
+	for text, want := range map[string]int{
+		``:                         0,
+		`[1,]`:                     0,
+		`12,3`:                     2,
+		` {"a":"}"} ,"b":1}`:       11,
+		nested(MaxJSONDepth) + "]": 2 * MaxJSONDepth,
+		nested(MaxJSONDepth + 1):   0,
+	} {
+		if got, ok := JSONValueLength([]byte(text)); got != want || ok != (want > 0) {
+			t.Errorf("%.30q: got %d and %v, want %d", text, got, ok, want)
 		}
 	}
 }

@@ -2,18 +2,13 @@ package client
 
 import (
 	"bytes"
-	"encoding/binary"
 	"encoding/json"
-	"slices"
-	"strings"
+	"strconv"
 	"time"
 	"unicode/utf8"
 
 	"github.com/rondodb/rondo/api"
 )
-
-// maxScannedDepth is how deeply nested a value may be for objectScanner.
-const maxScannedDepth = 100
 
 // decodeResponse decodes a JSON document like json.Unmarshal.
 func decodeResponse(body []byte, out api.Response) error {
@@ -55,9 +50,8 @@ func scanObject(body []byte, object *api.Object) bool {
 	s.expect(`,"receipt":`)
 	s.receipt(&o.Receipt)
 	s.expect("}")
-	s.skipSpace()
 
-	if s.failed || len(s.rest) > 0 {
+	if s.failed || len(bytes.TrimLeft(s.rest, " \t\r\n")) > 0 {
 		return false
 	}
 	*object = o
@@ -92,8 +86,17 @@ func (s *objectScanner) expect(literal string) {
 	}
 }
 
-// consumedSince returns what was consumed since rest was start.
-func (s *objectScanner) consumedSince(start []byte) []byte { return start[:len(start)-len(s.rest)] }
+// value consumes any JSON value, and returns it with the white space around it.
+func (s *objectScanner) value() []byte {
+	length, ok := api.JSONValueLength(s.rest)
+	if !ok {
+		s.fail()
+		return nil
+	}
+	value := s.rest[:length:length]
+	s.rest = s.rest[length:]
+	return value
+}
 
 // version consumes one element of "values".
 func (s *objectScanner) version() (v api.Value) {
@@ -102,9 +105,7 @@ func (s *objectScanner) version() (v api.Value) {
 		encoded = s.plainString()
 	} else {
 		s.expect(`{"value":`)
-		start := s.rest
-		s.skipValue(0)
-		embedded = s.consumedSince(start)
+		embedded = s.value()
 	}
 	s.expect(`,"content_type":`)
 	v.ContentType = s.text()
@@ -125,7 +126,7 @@ func (s *objectScanner) version() (v api.Value) {
 	case embedded == nil:
 		v.Data, err = api.DecodeBase64(string(encoded))
 	case api.IsJSON(v.ContentType):
-		v.Data = slices.Clip(embedded)
+		v.Data = embedded
 	case v.ContentType == "" || !utf8.Valid(embedded):
 		s.fail()
 	default:
@@ -137,11 +138,20 @@ func (s *objectScanner) version() (v api.Value) {
 	return v
 }
 
+// withoutQuotes returns what is between the quotes of a JSON value, if that is a string without escapes
+// and without white space around it.
+func withoutQuotes(value []byte) (plain []byte, ok bool) {
+	last := len(value) - 1
+	if last < 1 || value[0] != '"' || value[last] != '"' || bytes.IndexByte(value, '\\') >= 0 {
+		return nil, false
+	}
+	return value[1:last:last], true
+}
+
 // unquote returns the bytes of a JSON string. quoted must be valid JSON in UTF-8.
 func unquote(quoted []byte) ([]byte, error) {
-	last := len(quoted) - 1
-	if quoted[0] == '"' && quoted[last] == '"' && bytes.IndexByte(quoted, '\\') < 0 {
-		return quoted[1:last:last], nil
+	if plain, ok := withoutQuotes(quoted); ok {
+		return plain, nil
 	}
 	var text string
 	err := json.Unmarshal(quoted, &text)
@@ -179,17 +189,13 @@ func (s *objectScanner) receipt(r *api.Receipt) {
 	s.expect("}")
 }
 
-// count consumes a non-negative integer of at most nine digits, which fits any int.
-func (s *objectScanner) count() (n int) {
-	digits := s.integer()
-	if len(digits) > 9 {
+// count consumes a non-negative integer that fits any int.
+func (s *objectScanner) count() int {
+	n, err := strconv.ParseUint(string(s.value()), 10, 31)
+	if err != nil {
 		s.fail()
-		return 0
 	}
-	for _, digit := range digits {
-		n = 10*n + int(digit-'0')
-	}
-	return n
+	return int(n)
 }
 
 // text consumes a string without escapes.
@@ -197,10 +203,8 @@ func (s *objectScanner) text() string { return string(s.plainString()) }
 
 // plainString consumes a string in UTF-8 without escapes, and returns what is between the quotes.
 func (s *objectScanner) plainString() []byte {
-	s.expect(`"`)
-	plain := s.plainBytes()
-	s.expect(`"`)
-	if !utf8.Valid(plain) {
+	plain, ok := withoutQuotes(s.value())
+	if !ok || !utf8.Valid(plain) {
 		s.fail()
 	}
 	return plain
@@ -212,143 +216,3 @@ func (s *objectScanner) time() (t time.Time) {
 	}
 	return t
 }
-
-// areAllPlain reports whether none of eight bytes is a control character, a quote or a backslash.
-func areAllPlain(word uint64) bool {
-	const ones = 0x0101010101010101
-	// Subtracting sets the high bit of a byte that is below the subtrahend, and XOR turns a match into 0.
-	// Bytes that had their high bit set before are ignored.
-	control := word - ' '*ones
-	quote := (word ^ '"'*ones) - ones
-	backslash := (word ^ '\\'*ones) - ones
-	return (control|quote|backslash)&^word&(0x80*ones) == 0
-}
-
-// plainBytes consumes the bytes of a string up to its end or its next escape.
-func (s *objectScanner) plainBytes() []byte {
-	rest := s.rest
-	n := 0
-	for n+8 <= len(rest) && areAllPlain(binary.LittleEndian.Uint64(rest[n:])) {
-		n += 8
-	}
-	for n < len(rest) && rest[n] >= ' ' && rest[n] != '"' && rest[n] != '\\' {
-		n++
-	}
-	s.rest = rest[n:]
-	return rest[:n]
-}
-
-// skipValue consumes any valid JSON value (RFC 8259), and the white space around it.
-func (s *objectScanner) skipValue(depth int) {
-	s.skipSpace()
-	switch {
-	case len(s.rest) == 0 || depth > maxScannedDepth:
-		s.fail()
-	case s.rest[0] == '"':
-		s.skipString()
-	case s.accept("{"):
-		s.skipFields(depth + 1)
-	case s.accept("["):
-		s.skipElements(depth + 1)
-	case s.accept("true"), s.accept("false"), s.accept("null"):
-	default:
-		s.skipNumber()
-	}
-	s.skipSpace()
-}
-
-// skipFields consumes the rest of an object.
-func (s *objectScanner) skipFields(depth int) {
-	s.skipSpace()
-	if s.accept("}") {
-		return
-	}
-	for more := true; more; more = s.accept(",") {
-		s.skipSpace()
-		s.skipString()
-		s.skipSpace()
-		s.expect(":")
-		s.skipValue(depth)
-	}
-	s.expect("}")
-}
-
-// skipElements consumes the rest of an array.
-func (s *objectScanner) skipElements(depth int) {
-	s.skipSpace()
-	if s.accept("]") {
-		return
-	}
-	for more := true; more; more = s.accept(",") {
-		s.skipValue(depth)
-	}
-	s.expect("]")
-}
-
-func (s *objectScanner) skipString() {
-	s.expect(`"`)
-	s.plainBytes()
-	for s.accept(`\`) {
-		if s.accept("u") {
-			for range 4 {
-				s.expectOneOf("0123456789abcdefABCDEF")
-			}
-		} else {
-			s.expectOneOf(`"\/bfnrt`)
-		}
-		s.plainBytes()
-	}
-	s.expect(`"`)
-}
-
-func (s *objectScanner) expectOneOf(choices string) {
-	if len(s.rest) == 0 || strings.IndexByte(choices, s.rest[0]) < 0 {
-		s.fail()
-		return
-	}
-	s.rest = s.rest[1:]
-}
-
-func (s *objectScanner) skipNumber() {
-	s.accept("-")
-	s.integer()
-	if s.accept(".") {
-		s.digits()
-	}
-	if s.accept("e") || s.accept("E") {
-		if !s.accept("+") {
-			s.accept("-")
-		}
-		s.digits()
-	}
-}
-
-// integer consumes one or more digits without a leading zero, or a single zero.
-func (s *objectScanner) integer() []byte {
-	digits := s.digits()
-	if len(digits) > 1 && digits[0] == '0' {
-		s.fail()
-	}
-	return digits
-}
-
-// digits consumes one or more digits.
-func (s *objectScanner) digits() []byte {
-	start := s.rest
-	for len(s.rest) > 0 && '0' <= s.rest[0] && s.rest[0] <= '9' {
-		s.rest = s.rest[1:]
-	}
-	digits := s.consumedSince(start)
-	if len(digits) == 0 {
-		s.fail()
-	}
-	return digits
-}
-
-func (s *objectScanner) skipSpace() {
-	for len(s.rest) > 0 && isSpace(s.rest[0]) {
-		s.rest = s.rest[1:]
-	}
-}
-
-func isSpace(c byte) bool { return c == ' ' || c == '\n' || c == '\r' || c == '\t' }

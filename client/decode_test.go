@@ -1,8 +1,6 @@
 package client
 
 import (
-	"bytes"
-	"encoding/binary"
 	"encoding/json"
 	"reflect"
 	"strings"
@@ -37,21 +35,6 @@ func TestCommonResponsesAreScanned(t *testing.T) {
 	for _, response := range commonResponses {
 		if !scanObject([]byte(response), &api.Object{}) {
 			t.Errorf("not scanned: %s", response)
-		}
-	}
-}
-
-func TestAreAllPlain(t *testing.T) {
-	for _, others := range []byte{' ', '!', '#', ']', 0x7f, 0x80, 0xff} {
-		for position := range 8 {
-			for c := range 256 {
-				word := bytes.Repeat([]byte{others}, 8)
-				word[position] = byte(c)
-				want := c >= ' ' && c != '"' && c != '\\'
-				if got := areAllPlain(binary.LittleEndian.Uint64(word)); got != want {
-					t.Errorf("%q: got %v", word, got)
-				}
-			}
 		}
 	}
 }
