@@ -173,6 +173,9 @@ func examples(s *openapi3.Schema) (out []any) {
 		}
 		out = append(out, least)
 		with := func(name string, member *openapi3.Schema) {
+			if name == "table" { // only a schema that the server has issued is valid
+				return
+			}
 			for _, value := range examples(member) {
 				more := maps.Clone(least)
 				more[name] = value
