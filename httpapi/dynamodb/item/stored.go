@@ -82,9 +82,11 @@ func (v *Value) IndexTextAbove() string {
 // so that the native API can write items too. The result shares the memory of text. Errors are of
 // type *Error.
 func DecodeStored(text string) (Item, error) {
-	const typicalAttributes = 8
+	// Most items are flat, so their commas tell how much room their attributes need.
+	const maxPreallocated = 32
+	capacity := min(1+strings.Count(text, ","), maxPreallocated)
 	r := NewReader(text)
-	decoded := r.storedFields(make(Item, 0, typicalAttributes), 1)
+	decoded := r.storedFields(make(Item, 0, capacity), 1)
 	if err := r.Finish(); err != nil {
 		return nil, err
 	}

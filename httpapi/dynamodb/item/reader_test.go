@@ -1,0 +1,26 @@
+package item
+
+import (
+	"strings"
+	"testing"
+)
+
+// The scan of eight bytes at a time finds every byte that needs an escape, wherever it is.
+func TestPlainLengthFindsEveryEscape(t *testing.T) {
+	const length = 19
+	for _, filler := range []string{" ", "#", "]", "\x7f", "\x80", "\xff"} {
+		for position := range length {
+			for c := range 256 {
+				text := []byte(strings.Repeat(filler, length))
+				text[position] = byte(c)
+				want := length
+				if c < ' ' || c == '"' || c == '\\' {
+					want = position
+				}
+				if got := plainLength(string(text)); got != want {
+					t.Fatalf("%q: got %d, want %d", text, got, want)
+				}
+			}
+		}
+	}
+}
