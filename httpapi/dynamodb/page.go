@@ -38,6 +38,7 @@ type page struct {
 	projected []string // the attributes that the index has; nil means all
 
 	last      item.Item // the last item that was read
+	discarded item.Item // the one before it, whose memory the next one reuses
 	scanned   int
 	matched   int
 	bytesRead int
@@ -220,7 +221,7 @@ func (p *page) listOnce() error {
 
 // add counts one item, and appends it to the response if it passes the filter.
 func (p *page) add(key string, object vclock.Object) {
-	whole, err := p.table.decodeItem(key, object)
+	whole, err := p.table.decodeItemInto(p.discarded, key, object)
 	if err != nil {
 		p.invalid++ // an error would hide all items after this one
 		return
@@ -236,6 +237,7 @@ func (p *page) add(key string, object vclock.Object) {
 	if p.projected != nil {
 		projected = whole.Select(p.projected)
 	}
+	p.discarded = p.last
 	p.last = whole
 	p.scanned++
 	p.bytesRead += projected.Size()

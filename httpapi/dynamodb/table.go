@@ -124,22 +124,27 @@ func footprint(object vclock.Object) int64 {
 // decodeItem returns the item in the object of a storage key, or nil if there is none. It fails if the
 // native API has written something else there.
 func (t *table) decodeItem(key string, object vclock.Object) (item.Item, error) {
+	return t.decodeItemInto(nil, key, object)
+}
+
+// decodeItemInto is decodeItem, but may reuse the memory of an item that is no longer needed.
+func (t *table) decodeItemInto(discarded item.Item, key string, object vclock.Object) (item.Item, error) {
 	value := storedValue(object)
 	if value == nil {
 		return nil, nil
 	}
-	it, err := t.decodeValue(key, value)
+	it, err := t.decodeValue(discarded, key, value)
 	if err != nil {
 		return nil, problem.Invalid("the key %s of table %s has a value that was written through Rondo's native API, and is not a valid item: %v. Replace or delete it with an unconditional write", problem.QuoteInput(key), t.name, err)
 	}
 	return it, nil
 }
 
-func (t *table) decodeValue(key string, value *vclock.Sibling) (item.Item, error) {
+func (t *table) decodeValue(discarded item.Item, key string, value *vclock.Sibling) (item.Item, error) {
 	if value.ContentType != vclock.TypeJSON && !api.IsJSON(value.ContentType) {
 		return nil, errors.New("its content type is not JSON")
 	}
-	it, err := item.DecodeStored(string(value.Value))
+	it, err := item.DecodeStoredInto(discarded, string(value.Value))
 	if err != nil {
 		return nil, err
 	}

@@ -81,12 +81,19 @@ func (v *Value) IndexTextAbove() string {
 // DecodeStored decodes the stored form of an item. It accepts any JSON object within DynamoDB's limits,
 // so that the native API can write items too. The result shares the memory of text. Errors are of
 // type *Error.
-func DecodeStored(text string) (Item, error) {
-	// Most items are flat, so their commas tell how much room their attributes need.
-	const maxPreallocated = 32
-	capacity := min(1+strings.Count(text, ","), maxPreallocated)
+func DecodeStored(text string) (Item, error) { return DecodeStoredInto(nil, text) }
+
+// DecodeStoredInto is DecodeStored, but overwrites the attributes of an item that is no longer needed,
+// if that is not nil, instead of allocating new ones.
+func DecodeStoredInto(discarded Item, text string) (Item, error) {
+	fields := discarded[:0]
+	if fields == nil {
+		// Most items are flat, so their commas tell how much room their attributes need.
+		const maxPreallocated = 32
+		fields = make(Item, 0, min(1+strings.Count(text, ","), maxPreallocated))
+	}
 	r := NewReader(text)
-	decoded := r.storedFields(make(Item, 0, capacity), 1)
+	decoded := r.storedFields(fields, 1)
 	if err := r.Finish(); err != nil {
 		return nil, err
 	}

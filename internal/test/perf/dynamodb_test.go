@@ -26,7 +26,7 @@ const (
 	itemCount     = 2000
 	itemsPerGroup = 10 // a query returns all of them
 	itemClients   = 32
-	itemTurn      = 1500 * time.Millisecond
+	itemTurn      = time.Second
 )
 
 // TestDynamoDB prints what DynamoDB's API costs next to the native one, for the same items in the same
