@@ -317,6 +317,38 @@ func TestAdviceAcrossRegions(t *testing.T) {
 	})
 }
 
+// The replicas that these reads reach agree with each other, which says nothing about staleness.
+func TestReadsThatCannotBeComparedAreNotSampled(t *testing.T) {
+	tests := []struct {
+		name  string
+		setup func(*apiTest)
+		level string
+	}{
+		{"local reads in a region that is cut off", func(a *apiTest) { a.do("cut-region us", "wait 10s") }, "local"},
+		{"quorum reads through a read replica", func(a *apiTest) { a.change("region set us replica") }, "quorum"},
+	}
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			withAPI(t, nil, func(t *testing.T, a *apiTest) {
+				a.s.readsPerCheckCall = 1
+				a.do("regions eu=3 us=3", "wait 5s")
+				test.setup(a)
+				a.ok("n1", http.MethodPut, "kv/b/k?w=local", "1")
+				for range 20 {
+					r := a.call("n4", http.MethodGet, "kv/b/k?r="+test.level, "")
+					if r.Status != http.StatusOK && r.Status != http.StatusNotFound {
+						t.Fatal(r.summary())
+					}
+				}
+				a.do("wait 3s")
+				if totals := a.s.hosts[3].running().samples.Totals(); totals != (staleness.Totals{}) {
+					t.Errorf("got the samples %+v", totals)
+				}
+			})
+		})
+	}
+}
+
 func TestAdviceReportsWhatIsMissing(t *testing.T) {
 	withBucket(t, `{}`, func(t *testing.T, a *apiTest) {
 		for _, node := range []string{"n1", "n2", "n3"} {

@@ -92,11 +92,14 @@ func (a *readAttempt) predictWeakerReads(first *firstReplies, result vclock.Obje
 	}
 
 	t := &a.target
-	predict(staleness.ReadOne, t.allReplicas(), 1)
 	if len(t.layout.Regions()) > 1 {
 		local := t.ownerQuorum(request.LocalQuorum, replica.ForRead)
+		if local.Replicas&a.candidates == 0 {
+			return // a read replica would serve the weaker levels itself, but a quorum read does not ask it
+		}
 		predict(staleness.ReadLocal, local.Replicas, local.Need)
 	}
+	predict(staleness.ReadOne, t.allReplicas(), 1)
 	a.c.config.Samples.RecordRead(now, t.key.Bucket, samples)
 }
 
@@ -217,7 +220,8 @@ func (a *readAttempt) maybeCheck(level staleness.ReadLevel, first *firstReplies,
 	})
 }
 
-// run asks the other owners, and records the samples. If none responds, there is nothing to compare.
+// run asks the other owners, and records the samples. It records nothing unless a majority in each
+// primary region has responded: replicas that are cut off together agree, however much they have missed.
 func (check *readCheck) run() {
 	t := &check.target
 	quorum := t.ownerQuorum(request.Quorum, replica.ForRead)
@@ -247,7 +251,8 @@ func (check *readCheck) run() {
 			quorumTook = max(reply.took, check.took)
 		}
 	}
-	if responded == check.used {
+	everyRegion := t.ownerQuorum(request.EachQuorum, replica.ForRead)
+	if responded == check.used || everyRegion.Shortfall(responded) != 0 {
 		return
 	}
 
