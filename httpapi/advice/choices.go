@@ -3,6 +3,7 @@ package advice
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -81,6 +82,7 @@ func (b *bucket) readOne() api.Choice {
 	choice.ToleratedFailures = new(b.readTolerance(1))
 	choice.ToleratedNow = new(b.readTolerance(b.settings.R))
 	choice.Consequences = []string{"A client may not see its own write, unless it sends the context of its session."}
+	choice.Consequences = append(choice.Consequences, b.readReplicaCaveat()...)
 	choice.Command = b.command("--r one")
 	return choice
 }
@@ -117,8 +119,17 @@ func (b *bucket) local() api.Choice {
 		"Each primary region keeps working when it is cut off, but a region that is lost takes its latest writes with it.",
 		"The share of stale reads applies to the writes as they were made. Once writes are local too, other regions miss them for as long as the replication lag.",
 	}
+	choice.Consequences = append(choice.Consequences, b.readReplicaCaveat()...)
 	choice.Command = b.command(flags...)
 	return choice
+}
+
+// readReplicaCaveat returns what the figures of a read level leave out if there is a read replica.
+func (b *bucket) readReplicaCaveat() []string {
+	if !slices.ContainsFunc(b.regions, func(region ring.Region) bool { return region.ReadReplica }) {
+		return nil
+	}
+	return []string{"Reads in a read replica miss writes for as long as its replication lag. The figures include only those that already use one or local."}
 }
 
 func spansRegions(level request.Level) bool {
@@ -140,6 +151,10 @@ func (b *bucket) writeOne() api.Choice {
 		choice.Consequences = append(choice.Consequences, blocksAutoRemoval)
 	}
 	choice.Command = b.command("--w one")
+	if b.settings.N == 1 && spansRegions(b.settings.DW) {
+		// The command lowers dw only if it exceeds w within a region, which it cannot with one replica.
+		choice.Command = b.command("--w one", "--dw one")
+	}
 	return choice
 }
 
