@@ -381,10 +381,14 @@ function resetAndDropCard(view) {
   const custom = customSettings(view)
   const hasImmutable = view.stored.resolve === 'merge' ||
     ['n', 'group', 'consistency'].some((name) => custom.includes(name))
-  const isBlocked = hasKeys(view) && hasImmutable
+  const isProtected = Boolean(view.stored.table?.deletion_protection)
+  const isBlocked = isProtected || (hasKeys(view) && hasImmutable)
   const resetText = isBlocked
     ? 'Not possible, because it would change settings that are fixed.'
     : 'Restores the default settings, and keeps all keys.'
+  const dropText = isProtected
+    ? 'This DynamoDB table has deletion protection. Disable it with UpdateTable first.'
+    : 'Permanently deletes all its keys, indexes and settings.'
   const row = (title, text, control) =>
     h('div', { class: 'card-title' },
       h('div', {}, h('h2', {}, title), h('span', { class: 'soft' }, text)),
@@ -401,8 +405,8 @@ function resetAndDropCard(view) {
     ),
     row(
       'Drop the bucket',
-      'Permanently deletes all its keys, indexes and settings.',
-      button('Drop', () => drop(view), { class: 'danger', disabled: view.isBusy }),
+      dropText,
+      button('Drop', () => drop(view), { class: 'danger', disabled: view.isBusy || isProtected }),
     ),
   )
 }
@@ -429,6 +433,7 @@ function drop(view) {
     const detail = `This permanently deletes all its keys${estimate}, its indexes and its settings. Only a backup can bring them back.`
     const question = `Drop ${bucket}?`
     if (!(await confirmed({ question, detail, action: 'Drop', mustType: bucket }))) return
+    await checkUnchanged(view)
     await send('DELETE', `/v1/buckets/${bucket}?drop=true`)
     finishChange(view, '#/data', `Dropped bucket ${bucket}.`)
   })

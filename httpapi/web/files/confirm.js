@@ -2,6 +2,14 @@
 
 import { h, render } from './dom.js'
 
+let resolveAnswer = null // of the latest question
+
+/** Closes the dialog, as if the user had declined. */
+export function dismissQuestion() {
+  resolveAnswer?.(false)
+  document.getElementById('ask').close()
+}
+
 /**
  * Asks a question, and resolves to whether the user has pressed the button named action. If
  * mustType is given, that button stays disabled until the user has typed this text.
@@ -38,11 +46,16 @@ export function confirmed({ question, detail, action, mustType }) {
     )
   }
 
+  resolveAnswer?.(false) // this question replaces one that is still open
   dialog.replaceChildren() // forget what was typed into the previous dialog
   renderDialog()
   dialog.returnValue = ''
   dialog.showModal()
   return new Promise((resolve) => {
-    dialog.onclose = () => resolve(dialog.returnValue === 'yes')
+    resolveAnswer = resolve
+    dialog.onclose = () => {
+      // The event is delivered later, so it may be that of the previous question.
+      if (!dialog.open) resolve(dialog.returnValue === 'yes')
+    }
   })
 }

@@ -5,7 +5,8 @@
 // a sibling or fails the condition. Only in a last-writer-wins bucket, and for the same field in a
 // merge bucket, does the later of two such writes win, as it does for any client.
 
-import { readJSON, request } from './api.js'
+import { get, readJSON, request } from './api.js'
+import { bucketType, typeNames } from './buckets.js'
 import { confirmed } from './confirm.js'
 import { encodeDraft, keepExpiryOf, keepExpiryQuery } from './draft.js'
 import { plural } from './format.js'
@@ -81,6 +82,7 @@ async function put(view, { body, contentType, query }, successText) {
 }
 
 async function writeIfUnchanged(view, { method, query = '', headers, body }) {
+  await checkSettingsUnchanged(view)
   const current = await readIfUnchanged(view)
   const path = `/v1/kv/${keyPath(view.bucket, view.key)}${query}`
   const options = { method, body, headers: { ...headers, ...replacing(current, view.settings) } }
@@ -92,6 +94,17 @@ async function writeIfUnchanged(view, { method, query = '', headers, body }) {
     if (isRace && !problem.hasUnknownOutcome) await readIfUnchanged(view)
     throw problem
   }
+}
+
+/** Reads the settings again. Throws a Refusal if the page has described another effect of a write. */
+async function checkSettingsUnchanged(view) {
+  const shown = view.settings
+  const current = await precheck(get(`/v1/buckets/${view.bucket}`))
+  view.settings = current
+  if (bucketType(current) === bucketType(shown) && current.ttl === shown.ttl) return
+
+  const ttl = current.ttl === '0s' ? 'none' : current.ttl
+  throw new Refusal(`Nothing was changed: the bucket was changed since you opened this page. Its type is now "${typeNames[bucketType(current)]}", and its default TTL is ${ttl}. Try again to go ahead.`)
 }
 
 /** Reads the key again. If it has changed, shows the new state and throws a Refusal. */

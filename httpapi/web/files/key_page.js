@@ -5,7 +5,7 @@ import { bucketsCrumb, bucketType } from './buckets.js'
 import { confirmed } from './confirm.js'
 import { classes, h, redraw } from './dom.js'
 import { copyIntoDraft, draftFields, emptyDraft, isEdited, keepExpiryOf } from './draft.js'
-import { bytes, count, dateTime, duration, list } from './format.js'
+import { bytes, count, dateTime, duration, list, plural } from './format.js'
 import {
   button,
   field,
@@ -31,6 +31,7 @@ import { loading, titleBar } from './widgets.js'
 const initialPreviewBytes = 128 << 10 // of each sibling; more is loaded on request
 const maxShownCharacters = 20_000
 const maxShownBinaryBytes = 256
+const maxNamedConflicts = 10
 
 function createView(bucket, key) {
   return {
@@ -296,9 +297,11 @@ async function combineSiblings(view) {
     return
   }
 
-  const places = list(conflicts.slice(0, 10).map((path) => path || 'the whole value'))
+  const places = conflicts.slice(0, maxNamedConflicts).map((path) => path || 'the whole value')
+  const unnamedCount = conflicts.length - places.length
+  if (unnamedCount > 0) places.push(plural(unnamedCount, 'more field'))
   const conflictText = conflicts.length > 0
-    ? ` The siblings disagree on ${places}; the newest was taken.`
+    ? ` The siblings disagree on ${list(places)}; the newest was taken.`
     : ''
   view.message = {
     tone: 'warn',

@@ -1,6 +1,6 @@
 // Navigation. The part of the address after # selects the view, so every view can be bookmarked.
 
-import { confirmed } from './confirm.js'
+import { confirmed, dismissQuestion } from './confirm.js'
 import { redraw } from './dom.js'
 
 let shownHash = location.hash // differs from location.hash while the user decides whether to leave
@@ -50,6 +50,7 @@ export async function mayLeave() {
 
 /** Discards the state of the current view, without asking. */
 export function resetView() {
+  dismissQuestion() // it is about what this view has shown
   view = null
   redraw()
 }

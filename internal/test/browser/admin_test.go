@@ -93,6 +93,35 @@ func testDynamoDBTable(c *console) {
 	c.press("Save")
 	c.shows("Saved.")
 	c.wantSettings("tracks", strings.Replace(settings, `"table":`, `"index":["title"],"table":`, 1))
+
+	// Deletion protection counts even if it is enabled while the page is open.
+	c.press("Drop")
+	call("UpdateTable", `"DeletionProtectionEnabled":true`)
+	c.typeKeys("tracks\r")
+	c.shows("This DynamoDB table has deletion protection.")
+	c.lacks("Drop", "Reset")
+}
+
+// An action must not go ahead on the basis of a page that is out of date, or no longer shown.
+func testOutdatedPages(c *console) {
+	c.api("PUT", "/v1/kv/outdated/a", "1")
+	c.api("PUT", "/v1/kv/outdated/b", "2")
+	c.visit("#/data/outdated/a")
+	c.press("Delete")
+	c.until("document.querySelector('dialog').open")
+	c.visit("#/data/outdated/b")
+	c.until("!document.querySelector('dialog').open")
+	c.wantStored("outdated/a", "1")
+
+	c.visit("#/data/outdated?new")
+	c.fill("Key", "c")
+	c.fill("Value", "3")
+	c.api("PUT", "/v1/buckets/outdated", `{"ttl":"1h"}`)
+	c.press("Create")
+	c.shows("its default TTL is 1h")
+	c.wantStored("outdated/c")
+	c.press("Create")
+	c.shows("Saved.")
 }
 
 // takePassword returns the password that the page shows, and dismisses it.

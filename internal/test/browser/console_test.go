@@ -65,6 +65,7 @@ func TestConsole(t *testing.T) {
 		{"failed writes", testFailedWrites},
 		{"bucket settings", testBucketSettings},
 		{"DynamoDB table", testDynamoDBTable},
+		{"outdated pages", testOutdatedPages},
 		{"users", testUsers},
 		{"own user", testOwnUser},
 		{"backups", testBackups},
