@@ -3,7 +3,6 @@ package quorum
 import (
 	"context"
 	"math/rand/v2"
-	"strings"
 	"sync"
 	"time"
 
@@ -16,10 +15,6 @@ import (
 // prepare phase. Safety does not depend on it. But a leader that has been deposed finds out only in
 // the accept phase, and then the outcome of its write is uncertain.
 const confirmationTime = time.Second
-
-// maxCaughtUpBuckets limits groupBallots.caughtUp. In further buckets, the first write of each key has
-// a prepare phase.
-const maxCaughtUpBuckets = 64
 
 // ballots holds the Paxos ballots that this node uses and knows, by replica group. The zero value
 // is ready to use. It is safe for concurrent use.
@@ -36,10 +31,6 @@ type groupBallots struct {
 	// confirmedAt is when a majority last promised own or accepted a version under it. It is zero if
 	// that has not happened.
 	confirmedAt time.Time
-
-	// caughtUp holds the buckets in which the local store has every version that a majority had after
-	// promising own. A prepare phase under that ballot cannot reveal anything there.
-	caughtUp map[string]bool
 
 	// highest is the highest ballot that this node has seen. Its next attempt must exceed it.
 	highest register.Ballot
@@ -80,7 +71,6 @@ func (b *ballots) currentOrNewBallot(group ring.ReplicaGroup, self ring.NodeID, 
 		}
 		g.own = register.Promise{Ballot: next, Nonce: rand.Uint64(), Leader: self}
 		g.confirmedAt = time.Time{}
-		g.caughtUp = nil
 		g.highest = next
 	}
 	return g.own, time.Since(g.confirmedAt) < confirmationTime, nil
@@ -97,27 +87,6 @@ func (b *ballots) confirmMajority(group ring.ReplicaGroup, promise register.Prom
 	if promise.Ballot >= g.leader.Ballot {
 		g.leader = promise
 	}
-}
-
-// markCaughtUp records that the local store has everything of a bucket that a majority had after
-// making this node's promise.
-func (b *ballots) markCaughtUp(group ring.ReplicaGroup, promise register.Promise, bucket string) {
-	g := b.lockGroup(group)
-	defer b.mu.Unlock()
-	if g.own != promise || len(g.caughtUp) >= maxCaughtUpBuckets {
-		return
-	}
-	if g.caughtUp == nil {
-		g.caughtUp = map[string]bool{}
-	}
-	g.caughtUp[strings.Clone(bucket)] = true // the name may be part of a large message
-}
-
-// isCaughtUp reports whether markCaughtUp has recorded a bucket under a promise.
-func (b *ballots) isCaughtUp(group ring.ReplicaGroup, promise register.Promise, bucket string) bool {
-	g := b.lockGroup(group)
-	defer b.mu.Unlock()
-	return g.own == promise && g.caughtUp[bucket]
 }
 
 // observePromise records that some replica has made a promise.

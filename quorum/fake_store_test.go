@@ -136,18 +136,6 @@ func (s *memStore) Promise(g ring.ReplicaGroup, next register.Promise) (register
 	return next, nil
 }
 
-func (s *memStore) GroupHash(key ring.Key) (hash uint64, ok bool) {
-	layout := s.layout()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for other, object := range s.objects {
-		if other.Bucket == key.Bucket && layout.Partition(other.Token) == layout.Partition(key.Token) {
-			hash ^= ring.LeafHash(other.Token, ring.Digest(object))
-		}
-	}
-	return hash, true
-}
-
 // preemptedError is the error of a store that has promised a higher ballot.
 type preemptedError struct{ error }
 

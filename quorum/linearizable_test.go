@@ -2,9 +2,7 @@ package quorum
 
 import (
 	"errors"
-	"fmt"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -207,34 +205,5 @@ func TestNoMemoryForRegister(t *testing.T) {
 			t.Errorf("got %+v", e)
 		}
 		allShow(t, c, key)
-	})
-}
-
-// A leader that holds the same objects as a majority needs no prepare phase for further keys.
-func TestLeaderPreparesOncePerBucket(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, first := newLinear(t, 3)
-		defer c.close()
-		leader := c.owners(first)[0]
-		mustWrite(t, leader, first, text("first"), WriteOptions{})
-		synctest.Wait()
-
-		var prepares atomic.Int32
-		c.setFates(func(_, _ ring.NodeID, class string) fate {
-			if class == "prepare" {
-				prepares.Add(1)
-			}
-			return fate{}
-		})
-		for i, written := 0, 0; written < 3; i++ {
-			key := ring.NewKey(first.Bucket, fmt.Sprint("other", i))
-			if c.layout.Partition(key.Token) == c.layout.Partition(first.Token) {
-				mustWrite(t, leader, key, text("new"), WriteOptions{EmptyContext: true})
-				written++
-			}
-		}
-		if got := prepares.Load(); got != 0 {
-			t.Errorf("three new keys took %d prepare messages, want none", got)
-		}
 	})
 }

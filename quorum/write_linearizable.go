@@ -142,19 +142,13 @@ func (p *proposer) runPaxosRound(ctx context.Context) (api.Receipt, *request.Err
 
 	p.proposals.Promise = promise
 	p.proposals.Prepared = nil
-	if !confirmed || !p.localVersionIsLatest(promise) {
+	// If this node wrote the local version under the same ballot, that version is the latest one.
+	if !confirmed || !p.localVersionHasBallot(promise.Ballot) {
 		if e := p.prepare(ctx); e != nil {
 			return api.Receipt{}, e
 		}
 	}
 	return p.accept(ctx)
-}
-
-// localVersionIsLatest reports whether the local version of the register, or its absence, is known to
-// include everything that was committed: because this node has caught up with a majority under its
-// promise, or has itself written the version under that promise.
-func (p *proposer) localVersionIsLatest(promise register.Promise) bool {
-	return p.c.ballots.isCaughtUp(p.target.replicaGroup(), promise, p.key.Bucket) || p.localVersionHasBallot(promise.Ballot)
 }
 
 // localVersionHasBallot reports whether the local version of the register was created under a
@@ -177,21 +171,16 @@ type prepareReply struct {
 
 // prepare is phase 1 of Paxos: a majority promises the ballot and returns its versions of the
 // register. It asks all replicas at once, and stores the newest version in proposals.Prepared.
-//
-// If that majority holds the same objects as this node, the phase is also complete for the other keys
-// of the bucket in the replica group: it would only return versions that the local store has.
 func (p *proposer) prepare(ctx context.Context) *request.Error {
 	c := p.c
 	t := p.target
 	promise := p.proposals.Promise
-	localHash, hasLocalHash := c.store.GroupHash(t.key)
 	call := c.sendPrepares(ctx, t, promise)
 	defer call.releaseTimer()
 
 	votes := tally.Write{RequiredQuorums: t.need}
 	votes.Owners.NeedDurable = 0 // a promise is always on disk
 	votes.PendingOwners.NeedDurable = 0
-	identical := votes // counts the promises of replicas that hold the same objects as this node
 	var newest vclock.Object
 	var higher register.Promise // the promise that has preempted this one, if any
 	check := func() quorumProgress {
@@ -211,9 +200,6 @@ func (p *proposer) prepare(ctx context.Context) *request.Error {
 		default:
 			votes.RecordAck(reply.index, false)
 			newest = vclock.MergeObjects(newest, reply.response.Object)
-			if hasLocalHash && reply.response.HasGroupHash && reply.response.GroupHash == localHash {
-				identical.RecordAck(reply.index, false)
-			}
 		}
 	}
 	err := call.collectReplies(ctx, check, nil, record) // no replica is left to ask
@@ -237,9 +223,6 @@ func (p *proposer) prepare(ctx context.Context) *request.Error {
 		return p.timeoutError(api.NotApplied, err, "too few replicas promised to accept the write in time: nothing was written")
 	}
 	c.ballots.confirmMajority(t.replicaGroup(), promise)
-	if identical.Verdict() == tally.Won {
-		c.ballots.markCaughtUp(t.replicaGroup(), promise, t.key.Bucket)
-	}
 	p.proposals.Prepared = &newest
 	return nil
 }

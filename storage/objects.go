@@ -111,22 +111,6 @@ func (o *Objects) getWithoutCaching(key ring.Key) ([]byte, error) {
 	return object, err
 }
 
-// GroupHash returns the Merkle root of the objects that share a key's replica group, which include all
-// of its bucket in its partition. Stores with equal hashes hold the same objects there. ok is false
-// while the tree is being rebuilt. GroupHash does no I/O.
-func (o *Objects) GroupHash(key ring.Key) (hash uint64, ok bool) {
-	if o.db.partitionCount() == 0 {
-		return 0, false
-	}
-	group := o.groups.groupOf(key)
-	if !o.trees.TreeReady(group) {
-		return 0, false
-	}
-	hash = o.trees.Root(group)
-	// The bucket may have begun to move to another group meanwhile.
-	return hash, o.groups.groupOf(key) == group && o.trees.TreeReady(group)
-}
-
 // updateFunc computes the new object of a key; see Objects.Update.
 type updateFunc = func(old vclock.Object, timestampFloor uint64) (vclock.Object, error)
 

@@ -192,27 +192,3 @@ func TestWriteAllReportsPreemptedRegisters(t *testing.T) {
 		t.Errorf("got the errors %v and %v, and reports for %v", writes[0].Err, writes[1].Err, asked)
 	}
 }
-
-func TestGroupHash(t *testing.T) {
-	s := mustOpen(t, Config{Dir: t.TempDir()})
-	defer mustClose(t, s)
-	key := testKey(1)
-	group := s.groups.groupOf(key)
-	neighbor := key
-	for i := 2; neighbor == key || s.groups.groupOf(neighbor) != group; i++ {
-		neighbor = testKey(i)
-	}
-
-	before, knownBefore := s.GroupHash(key)
-	mustPut(t, s, neighbor, "v")
-	after, knownAfter := s.GroupHash(key)
-	if !knownBefore || !knownAfter || before == after {
-		t.Errorf("got %x, %v before and %x, %v after a write of another key in the group", before, knownBefore, after, knownAfter)
-	}
-
-	s.groups.regrouping.Store(true)
-	defer s.groups.regrouping.Store(false)
-	if _, known := s.GroupHash(key); known {
-		t.Error("got a hash from a tree that is not ready")
-	}
-}

@@ -27,7 +27,7 @@ func (r *Replica) HandlePrepare(_ context.Context, _ ring.NodeID, ringVersion ui
 	if err != nil {
 		return nil, err
 	}
-	return message.Encode(&response, 80+vclock.EncodedSize(response.Object)), nil
+	return message.Encode(&response, 64+vclock.EncodedSize(response.Object)), nil
 }
 
 // Prepare promises a ballot for all registers in the replica group of a key, unless a higher ballot
@@ -55,7 +55,6 @@ func (r *Replica) Prepare(ringVersion uint64, req *PrepareRequest) (response Pre
 		r.config.OnPromise(group, req.Promise)
 	}
 
-	response.GroupHash, response.HasGroupHash = r.store.GroupHash(req.Key)
 	encoded, _, err := r.store.Get(req.Key)
 	if err != nil || len(encoded) == 0 {
 		return response, err

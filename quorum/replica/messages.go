@@ -30,20 +30,12 @@ type PrepareResponse struct {
 
 	// Object is the stored register. It is empty if the request was preempted.
 	Object vclock.Object
-
-	// GroupHash is the result of Local.GroupHash after the promise was made, if HasGroupHash is set.
-	GroupHash    uint64
-	HasGroupHash bool
 }
 
 // Wire encodes or decodes the response.
 func (m *PrepareResponse) Wire(c *wire.Codec) {
 	WirePromise(c, &m.Promise)
 	WireObject(c, &m.Object)
-	c.Bools(&m.HasGroupHash)
-	if m.HasGroupHash {
-		c.Fixed64(&m.GroupHash)
-	}
 }
 
 // WriteBatchRequest holds the objects of a batch that go to one replica.

@@ -43,11 +43,6 @@ type Local interface {
 	// versions with lower ballots, with an error for which message.IsPreempted is true.
 	Promise(group ring.ReplicaGroup, next register.Promise) (current register.Promise, err error)
 
-	// GroupHash returns a hash of a set of objects that includes all of a key's bucket in its
-	// partition. Stores with equal hashes hold the same objects there. ok is false if the hash is not
-	// known. It never blocks.
-	GroupHash(key ring.Key) (hash uint64, ok bool)
-
 	// Sync calls done once, from any goroutine, when all Joins and Updates that returned before the
 	// call are on disk, or with an error. One fsync serves all waiting calls. done must not block.
 	Sync(done func(error))

@@ -20,7 +20,7 @@ type Proposals struct {
 	Promise register.Promise
 
 	// Prepared is the register as a majority reported it in the prepare phase. It is nil if that
-	// phase was skipped, because the local version is known to be the latest one.
+	// phase was skipped, because the local version already has the current ballot.
 	Prepared *vclock.Object
 
 	// Sent holds the result of every earlier proposal that applies the change and may have left this
