@@ -24,6 +24,9 @@ type connection struct {
 	lastSession atomic.Pointer[authSession] // of the last authenticated request
 	user        atomic.Pointer[auth.User]   // to whom it is attributed under the connection limit
 
+	// mayBeAborted is set while a request in progress has failed its first check for revocation.
+	mayBeAborted atomic.Bool
+
 	// activeSessions counts, by session, the requests in progress that can be revoked. Only a pipeline
 	// has several. It has no zero entries.
 	activeSessions   map[*authSession]int

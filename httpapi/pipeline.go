@@ -52,6 +52,9 @@ func (h *pipelineHandler) Admit(r *http.Request) bool {
 	if !isKV || key == "" {
 		return false
 	}
+	if h.conn.mayBeAborted.Load() { // the call could be lost together with a revoked one
+		return false
+	}
 	limit := pipelinedCallsPerRequest * h.server.config.MaxRequests
 	return h.server.quotas.Acquire(h.account, quota.PipelinedCalls, limit) == nil
 }

@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/internal/pipeline"
 	"github.com/rondodb/rondo/quorum"
@@ -118,6 +119,35 @@ func TestPipelinedCallsFollowPermissions(t *testing.T) {
 		synctest.Wait()
 		if open := s.port.OpenConnections(); open != 0 || len(s.connections.open) != 0 {
 			t.Errorf("%d connections are open, and %d are known", open, len(s.connections.open))
+		}
+	})
+}
+
+// Revoking one call aborts its connection. The calls that are still permitted must be elsewhere by then.
+func TestRevocationSparesPermittedCalls(t *testing.T) {
+	f := newReplica(t)
+	alice := f.addUser(t, "alice", time.Time{}, "write b")
+	f.put = func(context.Context, ring.Key, request.Value, quorum.WriteOptions) (quorum.WriteResult, error) {
+		time.Sleep(revokeInterval / 3)
+		return quorum.WriteResult{Receipt: f.receipt(2)}, nil
+	}
+	inBubble(t, f, func(c *Config) { c.Anonymous = 0 }, func(t *testing.T, p *pipes, _ *Server) {
+		conn := openPipeline(t, p.Dial(), alice)
+		poll := startCall(conn, &pipeline.Call{Method: "GET", Target: "/v1/kv/b/k?wait=30s", Header: http.Header{"If-None-Match": {`"none"`}}})
+		time.Sleep(revokeInterval / 5)
+		f.regrant(t, time.Time{}, auth.Grant{Action: auth.Write, Bucket: "b", Prefix: "other"})
+
+		for {
+			write := startCall(conn, &pipeline.Call{Method: "PUT", Target: "/v1/kv/b/other", Body: []byte("1")})()
+			if errors.Is(write.Err, pipeline.ErrNotServed) {
+				break
+			}
+			if write.Status != http.StatusOK {
+				t.Fatalf("a permitted write: %d, %v", write.Status, write.Err)
+			}
+		}
+		if err := poll().Err; !errors.Is(err, pipeline.ErrBroken) {
+			t.Errorf("the revoked call: %v", err)
 		}
 	})
 }

@@ -20,7 +20,11 @@ func (s *Server) revokeLoop(ctx context.Context) {
 	var previous map[*authSession]*connection
 	for pacing.Sleep(ctx, revokeInterval) == nil {
 		revoked := s.revokedSessions()
+		for _, conn := range previous {
+			conn.mayBeAborted.Store(false)
+		}
 		for session, conn := range revoked {
+			conn.mayBeAborted.Store(true)
 			// No new request uses a revoked session, so this is still the same request.
 			if previous[session] != nil {
 				conn.Abort()
