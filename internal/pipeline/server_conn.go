@@ -156,7 +156,7 @@ func (c *serverConn) readLoop(reader *bufio.Reader) error {
 
 // awaitFrame dispatches the calls that have arrived, and waits for the beginning of the next frame.
 func (c *serverConn) awaitFrame(reader *bufio.Reader) error {
-	if c.catchUp(reader) || !c.holdsWrite() {
+	if len(c.held) > 0 && (c.catchUp(reader) || !c.holdsWrite()) {
 		for _, call := range c.held {
 			c.server.dispatch(call)
 		}
