@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/quorum"
@@ -286,6 +287,11 @@ func (x *exchange) batchWriteItem() error {
 		return err
 	}
 
+	// The request already holds memory for the copies of each value. If the writes asked for it again,
+	// a large batch would be throttled by its own reservation.
+	for i := range writes {
+		writes[i].Options.ReservedBytes = call.BodyCopies * int64(len(writes[i].Value.Bytes))
+	}
 	if err := x.config.Coordinator.Batch(x.ctx, nil, writes, nil); err != nil {
 		return err
 	}

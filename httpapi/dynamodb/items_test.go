@@ -153,6 +153,21 @@ func TestBatches(t *testing.T) {
 	c.invalid("BatchGetItem", get(keys[0], keys[0]), "duplicates")
 }
 
+// An idle node has the memory for the largest batch, and does not throttle any part of it.
+func TestLargestBatchWrite(t *testing.T) {
+	effort.Require(t, effort.Full)
+	c := newTable(t, simpleTable)
+	binary := strings.Repeat("AAAA", 399<<10/3)
+	var puts []string
+	for i := range 25 {
+		puts = append(puts, fmt.Sprintf(`{"PutRequest":{"Item":{"pk":{"S":"%d"},"v":{"B":"%s"}}}}`, i, binary))
+	}
+	response := c.ok("BatchWriteItem", `"RequestItems":{"$T":[`+strings.Join(puts, ",")+`]}`)
+	if unprocessed := strings.Count(response, "PutRequest"); unprocessed > 0 {
+		t.Errorf("%d writes were not processed", unprocessed)
+	}
+}
+
 // UnprocessedKeys can be sent again as it is, until all items have been returned.
 func TestBatchGetBeyondTheResponseLimit(t *testing.T) {
 	effort.Require(t, effort.Full)

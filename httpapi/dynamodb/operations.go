@@ -90,7 +90,7 @@ var refusedOperations = []struct {
 		`use "rondo backup" and "rondo restore", which include tables`,
 	},
 	{
-		"ExportTableToPointInTime DescribeExport ListExports ImportTable DescribeImport ListImports",
+		"ExportTableToPointInTime DescribeExport ListExports ImportTable DescribeImport ListImports StartBulkPutItems CancelBulkOperation DescribeBulkOperation ListBulkOperations",
 		`use Scan and BatchWriteItem, or "rondo export" and "rondo import"`,
 	},
 	{
