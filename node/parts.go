@@ -288,6 +288,7 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 		Membership:  in.members,
 		Observer:    nodeMetrics,
 		Logger:      in.log,
+		Now:         in.coordinator.MedianTime,
 	})
 	in.api, err = httpapi.New(httpapi.Config{
 		Anonymous:            in.config.anonymousAccess(),

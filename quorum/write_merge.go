@@ -95,8 +95,7 @@ func (w *write) readDocument(ctx context.Context) (ReadResult, *request.Error) {
 func (c *Coordinator) newDocumentBase(key ring.Key, current ReadResult) version.DocumentBase {
 	base := version.DocumentBase{Object: current.Object, StableTimestamp: c.store.StableTimestamp(key), OwnerClocks: current.ownerClocks}
 	if len(current.times) > 0 {
-		slices.Sort(current.times)
-		base.Now = current.times[(len(current.times)-1)/2] // the lower median
+		base.Now = current.medianTime()
 	}
 	return base
 }

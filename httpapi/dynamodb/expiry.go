@@ -42,6 +42,10 @@ type ExpirerConfig struct {
 	Membership  request.Membership
 	Observer    Observer
 	Logger      *slog.Logger
+
+	// Now returns the time according to the owners of a key; see quorum.Coordinator.MedianTime. Deletes
+	// cannot be undone, so they must not depend on the clock of this node alone.
+	Now func(ctx context.Context, key ring.Key) (time.Time, error)
 }
 
 // Expirer deletes the items whose TTL attribute is in the past. It finds them through a field index.
@@ -160,8 +164,13 @@ func (e *Expirer) sweepTable(ctx context.Context, t *expiringTable) error {
 	if !e.mayDelete(t) {
 		return nil
 	}
+	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
+	defer cancel()
 	if search.Cursor == "" {
-		now := time.Now()
+		now, err := e.config.Now(ctx, ring.NewKey(t.bucketID, unusedKey))
+		if err != nil {
+			return fmt.Errorf("read the clocks of the replicas: %w", err)
+		}
 		search = quorum.ListOptions{
 			By:       t.TTLAttribute,
 			From:     strconv.FormatInt(now.Add(-maxExpiryAge).Unix(), 10),
@@ -172,8 +181,6 @@ func (e *Expirer) sweepTable(ctx context.Context, t *expiringTable) error {
 		}
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
-	defer cancel()
 	listed, err := e.config.Coordinator.List(ctx, t.bucketID, search)
 	if err != nil {
 		return fmt.Errorf("search the TTL index: %w", err)

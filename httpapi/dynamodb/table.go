@@ -11,6 +11,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
 	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -18,6 +19,9 @@ import (
 
 // arnPrefix precedes the name of a table in its ARN. Rondo has no accounts, and accepts any region.
 const arnPrefix = "arn:aws:dynamodb:local:000000000000:table/"
+
+// unusedKey is the storage key of no item, because partition keys cannot be empty.
+const unusedKey = item.Delimiter
 
 // table is one generation of a bucket, with one version of its schema. It is safe for concurrent use.
 type table struct {
@@ -63,12 +67,36 @@ func (x *exchange) openTable(nameOrARN string) (*table, error) {
 	if layout == nil {
 		return nil, call.NotReadyError(x.config.Node)
 	}
+	if err := x.confirmIfMissing(x.Bucket); err != nil {
+		return nil, err
+	}
 	t, err := x.service.findTable(layout, x.Bucket)
 	if err != nil {
 		return nil, err
 	}
 	x.BucketID = t.bucketID
 	return t, nil
+}
+
+// confirmIfMissing returns an error if this node does not know a table, but may have missed its creation.
+// SDKs do not retry after ResourceNotFoundException, and applications act on it.
+//
+// A quorum read settles that. A node that took part in the creation makes the read wait until it has
+// the result. If any node did not take part, the table is a new generation, and a majority of the owners
+// reject reads of the old one.
+func (x *exchange) confirmIfMissing(name string) error {
+	id, settings := x.config.Buckets.Resolve(name)
+	if settings.Table != "" {
+		return nil
+	}
+	_, err := x.config.Coordinator.Get(x.ctx, ring.NewKey(id, unusedKey), quorum.ReadOptions{R: request.Quorum, Sloppy: quorum.No, Memory: &x.Memory})
+	if _, settings := x.config.Buckets.Resolve(name); err == nil || settings.Table != "" {
+		return nil
+	}
+	if hasCode(err, api.CodeOverloaded) {
+		return err
+	}
+	return request.Reject(api.CodeQuorumUnavailable, "this node does not know the table %s, and cannot confirm that it does not exist: %v", name, err)
 }
 
 func (s *Service) findTable(layout *ring.Layout, name string) (*table, error) {

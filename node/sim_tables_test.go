@@ -1,0 +1,161 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+const createTable = `"BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeName":"pk","KeyType":"HASH"}],"AttributeDefinitions":[{"AttributeName":"pk","AttributeType":"S"}]`
+
+// onTable sends a request to DynamoDB's API about the table "items". fields are its other parameters.
+func (a *apiTest) onTable(node, operation, fields string) apiResponse {
+	body := strings.TrimSuffix(`{"TableName":"items",`+fields, ",") + "}"
+	return a.callPath(node, http.MethodPost, "/", body, "X-Amz-Target", "DynamoDB_20120810."+operation)
+}
+
+// onTableOK is onTable for a request that must succeed.
+func (a *apiTest) onTableOK(node, operation, fields string) apiResponse {
+	a.t.Helper()
+	r := a.onTable(node, operation, fields)
+	if r.Status != http.StatusOK {
+		a.t.Fatalf("%s through %s: %s %s", operation, node, r.Body, r.Detail)
+	}
+	return r
+}
+
+// tableCounter is an item with a number, and the set of the additions that it counts.
+type tableCounter struct {
+	Total struct {
+		N int `json:",string"`
+	}
+	Additions struct{ SS []string }
+}
+
+// Additions that share rounds, and compete with those of other nodes, are neither lost nor repeated.
+func TestTableCounterUnderFaults(t *testing.T) {
+	withAPI(t, []string{"cluster 3 spare=1"}, func(t *testing.T, a *apiTest) {
+		a.onTableOK("n1", "CreateTable", createTable)
+		const key = `"Key":{"pk":{"S":"counter"}}`
+
+		var mu sync.Mutex
+		isApplied := map[string]bool{} // of the additions with a known outcome
+		totals := map[int]bool{}
+		add := func(node, id string) {
+			r := a.onTable(node, "UpdateItem", key+`,"UpdateExpression":"ADD #total :one, additions :id","ExpressionAttributeNames":{"#total":"total"},"ExpressionAttributeValues":{":one":{"N":"1"},":id":{"SS":["`+id+`"]}},"ReturnValues":"UPDATED_NEW"`)
+			mu.Lock()
+			defer mu.Unlock()
+			if r.Status == 0 || strings.Contains(r.Body, "outcome unknown") {
+				return
+			}
+			isApplied[id] = r.Status == http.StatusOK
+			if !isApplied[id] {
+				return
+			}
+			var response struct{ Attributes tableCounter }
+			err := json.Unmarshal([]byte(r.Body), &response)
+			total := response.Attributes.Total.N
+			if err != nil || totals[total] || total != len(response.Attributes.Additions.SS) {
+				t.Errorf("addition %s returned a repeated or wrong total: %s (%v)", id, r.Body, err)
+			}
+			totals[total] = true
+		}
+
+		ctx, stop := context.WithCancel(context.Background())
+		var clients sync.WaitGroup
+		defer clients.Wait()
+		defer stop()
+		for client := range 9 {
+			clients.Go(func() {
+				for i := 0; ctx.Err() == nil; i++ {
+					add(fmt.Sprint("n", 1+client%3), fmt.Sprint(client, "-", i))
+					time.Sleep(time.Second - time.Duration(time.Now().Nanosecond())) // so that the clients collide
+				}
+			})
+		}
+		for _, node := range []string{"n1", "n2", "n3"} {
+			// If this node is the leader, a reset loses its response to a write that has been applied.
+			a.do("slow " + node + " 150ms for 9s")
+			for range 8 {
+				a.do("wait 1130ms", "reset n1 n2", "reset n1 n3", "reset n2 n3")
+			}
+			a.do("mute "+node+" for 2s", "wait 3s")
+			a.do("slow "+node+" 150ms for 2s", "wait 1200ms", "power "+node+" for 1s", "wait 4s")
+		}
+		a.do("start n4", "wait 3s", "join n4", "settled n1 n2 n3 n4")
+		stop()
+		clients.Wait()
+
+		var final struct{ Item tableCounter }
+		if err := json.Unmarshal([]byte(a.onTableOK("n4", "GetItem", key).Body), &final); err != nil {
+			t.Fatal(err)
+		}
+		if total, additions := final.Item.Total.N, len(final.Item.Additions.SS); total != additions || len(totals) < 50 {
+			t.Errorf("the total is %d after %d additions, of which %d were acknowledged", total, additions, len(totals))
+		}
+		for _, id := range final.Item.Additions.SS {
+			if applied, known := isApplied[id]; known && !applied {
+				t.Errorf("addition %s was reported as not applied", id)
+			}
+			delete(isApplied, id)
+		}
+		for id, applied := range isApplied {
+			if applied {
+				t.Errorf("addition %s was acknowledged, but is lost", id)
+			}
+		}
+	})
+}
+
+func TestNodeThatMissedATableDoesNotDenyIt(t *testing.T) {
+	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
+		if r := a.onTable("n3", "DescribeTable", ""); !strings.Contains(r.Body, "ResourceNotFoundException") {
+			t.Errorf("before the table exists: %s", r.Body)
+		}
+		a.do("split n1 n2 / n3", "wait 15s")
+		a.onTableOK("n1", "CreateTable", createTable)
+
+		const key = `"Key":{"pk":{"S":"a"}}`
+		if r := a.onTable("n3", "GetItem", key); r.Status != http.StatusInternalServerError {
+			t.Errorf("while the node is cut off: %s", r.Body)
+		}
+		a.do("heal")
+		for range 100 {
+			r := a.onTable("n3", "GetItem", key)
+			if r.Status == http.StatusOK {
+				return
+			}
+			if r.Status != http.StatusInternalServerError {
+				t.Fatalf("while the node catches up: %s", r.Body)
+			}
+			time.Sleep(200 * time.Millisecond)
+		}
+		t.Error("the node has not learned of the table")
+	})
+}
+
+func TestOneFastClockExpiresNoItems(t *testing.T) {
+	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
+		a.onTableOK("n1", "CreateTable", createTable)
+		a.onTableOK("n1", "UpdateTimeToLive", `"TimeToLiveSpecification":{"Enabled":true,"AttributeName":"expires"}`)
+		a.onTableOK("n1", "PutItem", `"Item":{"pk":{"S":"a"},"expires":{"N":"`+strconv.FormatInt(time.Now().Add(time.Hour).Unix(), 10)+`"}}`)
+		exists := func() bool { return a.onTableOK("n1", "GetItem", `"Key":{"pk":{"S":"a"}}`).Body != "{}" }
+
+		for _, node := range []string{"n1", "n2", "n3"} {
+			a.do("clock "+node+" +8760h", "wait 5s", "heal")
+			if !exists() {
+				t.Fatalf("the clock of %s has expired the item", node)
+			}
+		}
+		a.do("clock n1 +2h", "clock n2 +2h", "wait 5s")
+		if exists() {
+			t.Error("the item has outlived the clocks of a majority")
+		}
+	})
+}
