@@ -172,9 +172,6 @@ func (p *page) serve() error {
 // only after an item, because its key is the only position that the client can send back.
 func (p *page) readItems() (hasMore bool, err error) {
 	for exhausted := p.isEmpty; !exhausted; exhausted = p.options.Cursor == "" {
-		if p.last != nil && time.Since(p.Start) > p.Timeout/2 {
-			return true, nil
-		}
 		err := p.listOnce()
 		switch {
 		case err != nil && p.last != nil:
@@ -193,7 +190,12 @@ func (p *page) readItems() (hasMore bool, err error) {
 // room returns how many more items the page may read.
 func (p *page) room() int { return cmp.Or(p.params.limit, math.MaxInt) - p.scanned }
 
-func (p *page) isFull() bool { return p.room() == 0 || p.bytesRead >= maxPageBytes }
+// isFull reports whether the page must end. Time is checked after each item, because a filter can take
+// milliseconds for one.
+func (p *page) isFull() bool {
+	isLate := p.last != nil && time.Since(p.Start) > p.Timeout/2
+	return isLate || p.room() == 0 || p.bytesRead >= maxPageBytes
+}
 
 // listOnce adds the items of one listing to the page.
 func (p *page) listOnce() error {

@@ -23,12 +23,17 @@ type legacyEntry struct {
 // readLegacyEntries reads an object with an entry for each attribute. allowed lists their fields.
 func readLegacyEntries(r *item.Reader, parameter string, allowed ...string) []legacyEntry {
 	var entries []legacyEntry
+	seen := map[string]bool{}
 	r.BeginObject()
 	for r.MoreFields() {
 		entry := legacyEntry{attribute: r.Name()}
 		if entry.attribute == "" || len(entries) == maxLegacyEntries {
 			r.Fail(item.Errorf("%s may have at most %d attributes, and their names may not be empty", parameter, maxLegacyEntries))
 		}
+		if seen[entry.attribute] {
+			r.Fail(item.Errorf("%s has the attribute %.60q twice", parameter, entry.attribute))
+		}
+		seen[entry.attribute] = true
 		r.BeginObject()
 		for r.MoreFields() {
 			field := r.Name()

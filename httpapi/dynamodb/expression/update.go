@@ -241,6 +241,20 @@ type evaluator struct {
 	// copiedElements counts the elements of all lists and sets built so far. Without a limit, a short
 	// expression could repeat a long list hundreds of times before the item's size is checked.
 	copiedElements int
+
+	// operandBytes is the size of all operands used so far. They share their memory, but measuring an
+	// item that repeats a large one hundreds of times would take seconds.
+	operandBytes int
+}
+
+// use counts a constant or a value of the old item that goes into the result, and returns it.
+func (e *evaluator) use(value item.Value) (item.Value, error) {
+	const limit = 2 * item.MaxSize // sums and unions can be smaller than their operands
+	e.operandBytes += value.Size()
+	if e.operandBytes > limit {
+		return item.Value{}, item.Errorf("the operands of the update have more than %d bytes, which exceeds the maximum item size", limit)
+	}
+	return value, nil
 }
 
 // newValue returns the value that an action leaves at its path, or the zero Value.
@@ -256,7 +270,7 @@ func (e *evaluator) newValue(a *action) (item.Value, error) {
 	argument := a.operand.constant
 	switch {
 	case current.Type == item.Missing && a.verb == addVerb:
-		return argument, nil
+		return e.use(argument)
 	case current.Type == item.Missing:
 		return item.Value{}, nil
 	case current.Type != argument.Type:
@@ -284,10 +298,10 @@ func (e *evaluator) combine(a, b item.Value) (item.Value, error) {
 func (e *evaluator) evaluate(o *operand) (item.Value, error) {
 	switch o.kind {
 	case constantOperand:
-		return o.constant, nil
+		return e.use(o.constant)
 	case pathOperand, ifNotExistsOperand:
 		if value := o.path.lookup(e.old); value.Type != item.Missing {
-			return value, nil
+			return e.use(value)
 		}
 		if o.kind == ifNotExistsOperand {
 			return e.evaluate(&o.arguments[0])

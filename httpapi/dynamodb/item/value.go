@@ -112,12 +112,13 @@ func (it Item) Select(names []string) Item {
 func (it Item) Size() int {
 	size := 0
 	for i := range it {
-		size += len(it[i].Name) + it[i].Value.size()
+		size += len(it[i].Name) + it[i].Value.Size()
 	}
 	return size
 }
 
-func (v *Value) size() int {
+// Size returns what the value adds to the size of an item, in bytes, apart from its name.
+func (v *Value) Size() int {
 	const containerOverhead = 3
 	switch v.Type {
 	case String, Binary:
@@ -135,7 +136,7 @@ func (v *Value) size() int {
 		size = containerOverhead + len(v.Elements)
 	}
 	for i := range v.Elements {
-		size += v.Elements[i].size()
+		size += v.Elements[i].Size()
 	}
 	return size
 }

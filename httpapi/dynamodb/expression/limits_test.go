@@ -1,0 +1,34 @@
+package expression
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/rondodb/rondo/httpapi/dynamodb/item"
+)
+
+func TestUpdateCannotRepeatALargeValue(t *testing.T) {
+	old := stored(t, `{"l":["`+strings.Repeat("x", item.MaxSize/2)+`"]}`)
+	var copies []string
+	for i := range 10 {
+		copies = append(copies, fmt.Sprintf("a%d = l", i))
+	}
+	nested := "a = " + strings.Repeat("list_append(l,", 10) + "l" + strings.Repeat(")", 10)
+	for _, actions := range []string{strings.Join(copies, ","), nested} {
+		update, err := ParseUpdate("SET "+actions, &Placeholders{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = update.Apply(old)
+		wantError(t, actions, err, "exceeds the maximum item size")
+	}
+}
+
+// Each repetition would search the same large attribute again.
+func TestLegacyFilterCannotRepeatAnAttribute(t *testing.T) {
+	const filter = `{"a":{"ComparisonOperator":"NULL"},"a":{"ComparisonOperator":"NULL"}}`
+	r := item.NewReader(filter)
+	ReadComparisons(&r, "ScanFilter")
+	wantError(t, filter, r.Finish(), "twice")
+}
