@@ -143,7 +143,8 @@ func (b *batch) prepare(action auth.Action, decode func(*batchTable, *batchEntry
 }
 
 // recordResults stores and audits the error of each entry, which errorOf returns by its position in the
-// batch. Like DynamoDB, it fails the request if no entry has succeeded.
+// batch. Like DynamoDB, it fails the request if no entry has succeeded. It also does if the outcome of a
+// write is unknown, because clients take an unprocessed entry for one that was not applied.
 func (b *batch) recordResults(isWrite bool, errorOf func(position int) error) error {
 	var errs []error
 	for _, t := range b.tables {
@@ -152,9 +153,9 @@ func (b *batch) recordResults(isWrite bool, errorOf func(position int) error) er
 			errs = append(errs, t.entries[i].err)
 		}
 	}
-	allFailed := !slices.Contains(errs, nil)
-	if allFailed { // the request is audited as a whole
-		return errs[max(0, slices.IndexFunc(errs, mayBeApplied))]
+	unknown := slices.IndexFunc(errs, func(err error) bool { return isWrite && err != nil && mayBeApplied(err) })
+	if unknown < 0 && !slices.Contains(errs, nil) {
+		return errs[0] // nothing has happened, so the request is audited as a whole
 	}
 
 	for _, t := range b.tables {
@@ -162,6 +163,9 @@ func (b *batch) recordResults(isWrite bool, errorOf func(position int) error) er
 		for _, entry := range t.entries {
 			b.Hooks.AuditBatchOperation(entry.key, isWrite, entry.err)
 		}
+	}
+	if unknown >= 0 {
+		return errs[unknown]
 	}
 	return nil
 }

@@ -29,6 +29,10 @@ import (
 // maxRoundSize limits the writes in one round, so that their evaluation takes a bounded time.
 const maxRoundSize = 128
 
+// maxRoundBytes is the memory for results at which a round takes no more writes. Each result has its own
+// version of the item, so small requests could otherwise take gigabytes.
+const maxRoundBytes = 16 << 20
+
 // swapper performs swaps. It is safe for concurrent use.
 type swapper struct {
 	config   *Config
@@ -206,7 +210,12 @@ func (r *round) read(ctx context.Context) (vclock.Object, item.Item, error) {
 // if nothing has changed. reserved is the memory that the round holds for the old item.
 func (r *round) evaluate(current item.Item, reserved int64) (final *request.Value) {
 	r.results = make([]writeResult, len(r.waiters))
+	limit := reserved + maxRoundBytes
 	for i, w := range r.waiters {
+		if reserved >= limit {
+			r.postponeFrom(i)
+			break
+		}
 		if !w.state.CompareAndSwap(queued, proposed) {
 			continue // its request has been told that nothing was written
 		}
@@ -226,6 +235,14 @@ func (r *round) evaluate(current item.Item, reserved int64) (final *request.Valu
 		final = &result.value
 	}
 	return final
+}
+
+// postponeFrom returns the waiters from a position onward to the front of the item's queue.
+func (r *round) postponeFrom(position int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.queues[r.key] = slices.Concat(r.waiters[position:], r.queues[r.key])
+	r.waiters = r.waiters[:position:position]
 }
 
 // store writes a value if the key still has the revision of read. conflict is true if it has not, and the
