@@ -81,6 +81,8 @@ func TestBucketSettingsOfATable(t *testing.T) {
 	c.rondoOK("buckets", "set", c.table, "--index", "g", "--index", "extra")
 	output, _ := c.rondo("buckets", "set", c.table, "--index", "extra")
 	wantContains(t, output, `needs the index "g"`)
+	output, _ = c.rondo("buckets", "set", c.table, "--ttl", "1h")
+	wantContains(t, output, "cannot have a default ttl")
 	wantContains(t, c.native(http.MethodPut, "/v1/buckets/$T", `{"consistency":"linearizable","group":"/"}`).body, "is a DynamoDB table")
 	wantContains(t, c.native(http.MethodDelete, "/v1/buckets/$T", "").body, "is a DynamoDB table")
 

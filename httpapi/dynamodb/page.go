@@ -68,7 +68,7 @@ func (p *page) openIndex() error {
 	}
 	p.index = p.table.Index(*name)
 	if p.index == nil {
-		return item.Errorf("the table %s does not have the specified index %.60q", p.table.name, *name)
+		return item.Errorf("the table %s does not have the specified index %.60q: DescribeTable lists its indexes", p.table.name, *name)
 	}
 	p.options.By = p.index.FieldIndex()
 	p.projected = p.table.ProjectedNames(p.index)

@@ -120,6 +120,8 @@ func newKeyRange(condition *expression.Condition, key *schema.Key) (*keyRange, e
 			err = keys.setPartition(term, &key.Partition)
 		case term.Attribute == key.Sort.Name && keys.operator == "":
 			err = keys.setSortRange(term, &key.Sort)
+		case !slices.Contains(key.Names(), term.Attribute):
+			err = item.Errorf("the key condition has %.60q, but the key consists of %s: set IndexName to an index with that attribute in its key, or move the condition to the FilterExpression", term.Attribute, strings.Join(key.Names(), " and "))
 		default:
 			err = item.Errorf("the key condition can have one condition for each of %s, but it has another for %.60q", strings.Join(key.Names(), " and "), term.Attribute)
 		}

@@ -223,6 +223,7 @@ func TestIndexProjections(t *testing.T) {
 	c.invalid("Scan", `"IndexName":"global","ProjectionExpression":"y"`, "does not project")
 	c.invalid("Scan", `"IndexName":"global","Select":"ALL_ATTRIBUTES"`, "ProjectionType")
 	c.invalid("Scan", `"IndexName":"absent"`, "specified index")
+	c.invalid("Query", `"KeyConditionExpression":"g = :one",`+one, "set IndexName")
 
 	// A local index can fetch the rest of the item.
 	c.want("Query", inA+`,"IndexName":"local","ConsistentRead":true`, `{"Items":[{`+keys+`}],"Count":1,"ScannedCount":1}`)

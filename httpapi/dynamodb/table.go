@@ -61,7 +61,7 @@ func (x *exchange) openTable(nameOrARN string) (*table, error) {
 	}
 	x.Bucket = strings.Clone(name) // logs and caches must not retain the request's body
 	if !x.CanSeeBucket(name) {
-		return nil, x.ForbiddenError("use table %s", name)
+		return nil, x.ForbiddenError("use table %s: that needs a read or write grant for it", name)
 	}
 	layout := x.AwaitLayout()
 	if layout == nil {

@@ -70,6 +70,10 @@ func (t *Table) CheckSettings(settings request.Bucket) error {
 	if !settings.Linearizable || settings.Group != item.Delimiter {
 		return item.Errorf("a DynamoDB table needs consistency=linearizable and group=%s", item.Delimiter)
 	}
+	if settings.TTL != 0 {
+		// Items would disappear although DescribeTimeToLive reports no such rule.
+		return item.Errorf("a DynamoDB table cannot have a default ttl: use UpdateTimeToLive, and give each item its expiration time")
+	}
 	definitions := fields.SplitDefinitions(settings.Index)
 	for _, needed := range t.FieldIndexes() {
 		if !slices.Contains(definitions, needed) {
