@@ -97,6 +97,9 @@ func adviceOverviewText(advice *api.Advice) string {
 
 // bucketAdviceText returns the figures of one bucket, their explanation, and the commands.
 func bucketAdviceText(bucket api.BucketAdvice, windowS int) string {
+	if reason := reasonForNoChoice(bucket); reason != "" {
+		return fmt.Sprintf("Bucket %s has no weaker levels. %s\n", bucket.Bucket, reason)
+	}
 	text := choicesTable(bucket, windowS)
 	commands := ""
 	for _, choice := range bucket.Choices {
@@ -109,7 +112,19 @@ func bucketAdviceText(bucket api.BucketAdvice, windowS int) string {
 	if commands == "" {
 		return text
 	}
-	return text + "\nTo make a choice the bucket's default:\n" + commands
+	return text + "\nRun only the command of the choice that you want as the bucket's default:\n" + commands
+}
+
+// reasonForNoChoice returns the reason that rules out all choices, or "" if there is no such reason.
+func reasonForNoChoice(bucket api.BucketAdvice) string {
+	reason := ""
+	for _, choice := range bucket.Choices {
+		if choice.State != api.ChoiceNotApplicable || (reason != "" && choice.Summary != reason) {
+			return ""
+		}
+		reason = choice.Summary
+	}
+	return reason
 }
 
 func choicesTable(bucket api.BucketAdvice, windowS int) string {

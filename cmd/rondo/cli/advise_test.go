@@ -66,6 +66,11 @@ func TestAdvise(t *testing.T) {
 			t.Errorf("after running the commands: %+v", choice)
 		}
 	}
+
+	run("buckets", "set", "locks", "--consistency", "linearizable")
+	if text := run("advise", "locks"); strings.Count(text, "always uses a majority") != 1 {
+		t.Errorf("for a linearizable bucket:\n%s", text)
+	}
 }
 
 func TestStatusShowsLagAndStaleness(t *testing.T) {
