@@ -81,7 +81,7 @@ test: ## level 1: every package, with a sample of the seeds; needs only Go
 test-full: test packages sim planted race ## level 2: all seeds, planted bugs, the race detector; needs a C compiler
 
 .PHONY: test-system
-test-system: e2e faults dynamodb deploy-test browser ## level 3: real processes, faults, containers, releases, the browser
+test-system: e2e faults dynamodb deploy-test browser ## level 3: real processes, faults, containers, releases, the AWS SDKs, the browser
 
 .PHONY: test-nightly
 test-nightly: ## levels 2 and 3 with the most seeds and the largest data sets; takes hours
@@ -108,7 +108,7 @@ planted: ## check that the tests find every bug in internal/test/mutants
 	$(TEST) ./internal/test/mutants
 
 # Left out are packages that have no concurrency, or whose work happens in other processes.
-RACE_PACKAGES = $$($(GO) list ./... | grep -vE '/(deploy|dist|arch|e2e|faults|mutants|perf|tally|document|fields|vclock|register)$$|rondo/ring$$')
+RACE_PACKAGES = $$($(GO) list ./... | grep -vE '/(deploy|dist|arch|e2e|faults|mutants|perf|tally|document|fields|vclock|register|jsontext|item|expression|schema|sigv4)$$|rondo/ring$$')
 
 # These libraries only compute, and take much of the time if they are instrumented. A library with
 # generics must not be added: its uninstrumented instances would be shared, and cause false reports.
@@ -122,12 +122,12 @@ RACE_FLAGS  = -race -gcflags=all=-dwarf=false $(RACE_EXEMPT:%=-gcflags=%=-race=f
 SLOW_UNDER_RACE := (.*Match|.*Matches|Leftovers|Collect|RingChanges)?Model ModelAgreesInEveryRun Rules \
 	AnyDamageAtRestHeals SalvageSurvivesCrashes NoAcknowledgedWriteIsLostToPowerLoss \
 	RecoveryBeforeThePartitionCount SearchesMatchSortedList SearchesWhereValuesMerge BucketsComeAndGo \
-	BucketsAreTooMany GroupsAreSpreadOverTheNodes RefusedBodyIsDropped
+	BucketsAreTooMany GroupsAreSpreadOverTheNodes RefusedBodyIsDropped LargestItems PagingRules
 # Variants of histories that do run under the race detector:
 SLOW_UNDER_RACE += RingHistoriesOfOtherQuorums SloppyRingHistories SlowNeighbour ExchangeOverABadNetwork
 # Nodes in real time:
 SLOW_UNDER_RACE += BackupAndRestore LostJournal RemovedDatabase DamagedTablesOfOneNode \
-	SecretIsReplacedUnderLoad EverydayTasks
+	SecretIsReplacedUnderLoad EverydayTasks RestoreRecreatesATable
 # Simulated clusters. TestSimulation runs the same code:
 SLOW_UNDER_RACE += Scripts Regions RingCrashAtEachStep ForcedFailover LagDuringPartition DeadNodesAreNoLag \
 	LagIsUnknownAfterRestartInPartition LocalRequestsStayInTheirRegion ReadReplicaIsCutOff \
@@ -138,6 +138,7 @@ SLOW_UNDER_RACE += Scripts Regions RingCrashAtEachStep ForcedFailover LagDuringP
 	ManyExpiredRegistersAreDeleted FirstAttemptsAreNotRefused UnhealthyLeaderIsReplaced \
 	ReplayReturnsTheOriginalResult LockDoesNotStarveWaiters LockWaitsThroughAnOutage \
 	LocksWorkOnceTheClocksAreRightAgain ListingShowsLeasesThatAreHeld RollingRestartFailsNoRequest \
+	AdviceMatchesTheTruth ReadsThatCannotBeComparedAreNotSampled \
 	Large(Metric|Gossip|Listing|Unrelated|Zone|Serves).*
 
 space := $() $()

@@ -54,9 +54,9 @@ type client struct {
 	next      int
 	untouched bool // do not check the answer against the document
 
-	// pipelines has one for each node, if requests are to be pipelined where that is possible.
+	// pipelines has one connection for each node. If it is nil, no request is pipelined.
 	pipelines []*pipeline.Conn
-	pipelined *int // counts the requests for which it was
+	pipelined *int // counts the requests that were pipelined
 }
 
 func newClient(t *testing.T, urls []string, maxValue int) *client {

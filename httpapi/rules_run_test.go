@@ -18,6 +18,7 @@ var pipelinedGroups = []string{
 // maxValue is the configured value size limit in bytes.
 func Rules(t *testing.T, nodes []string, maxValue int) {
 	c := newClient(t, nodes, maxValue)
+	pipelinedGroupsFound := 0
 	for _, group := range []struct {
 		name string
 		run  func(*client)
@@ -71,6 +72,7 @@ func Rules(t *testing.T, nodes []string, maxValue int) {
 		if !slices.Contains(pipelinedGroups, group.name) {
 			continue
 		}
+		pipelinedGroupsFound++
 		t.Run(group.name+", pipelined", func(t *testing.T) {
 			c := c.withPipelines(t)
 			group.run(c)
@@ -78,5 +80,8 @@ func Rules(t *testing.T, nodes []string, maxValue int) {
 				t.Error("no request was pipelined")
 			}
 		})
+	}
+	if pipelinedGroupsFound != len(pipelinedGroups) {
+		t.Errorf("only %d of the %d names in pipelinedGroups are groups of rules", pipelinedGroupsFound, len(pipelinedGroups))
 	}
 }

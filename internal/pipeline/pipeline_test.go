@@ -219,7 +219,12 @@ func TestLargeResponsesTakeTurns(t *testing.T) {
 
 		reader := bufio.NewReader(s.client)
 		for parts := 0; parts <= queuedParts; parts++ {
-			if f, err := readFrame(reader, maxResponseFrame); err != nil || f.id == 2 {
+			f, err := readFrame(reader, maxResponseFrame)
+			if err != nil {
+				s.t.Errorf("after %d parts: %v", parts, err)
+				return
+			}
+			if f.id == 2 {
 				return
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -22,16 +23,30 @@ func TestAdvise(t *testing.T) {
 		}
 		return stdout
 	}
+	// advise repeats the command while a node is too busy to report its samples in time.
+	advise := func(args ...string) string {
+		t.Helper()
+		deadline := time.Now().Add(time.Minute)
+		for {
+			text := run(append([]string{"advise"}, args...)...)
+			if !strings.Contains(text, "are missing: no response") {
+				return text
+			}
+			if time.Now().After(deadline) {
+				t.Fatalf("not all nodes report their samples:\n%s", text)
+			}
+		}
+	}
 	choices := func() []api.Choice {
 		t.Helper()
 		var advice api.Advice
-		if err := json.Unmarshal([]byte(run("advise", "carts", "-o", "json")), &advice); err != nil {
+		if err := json.Unmarshal([]byte(advise("carts", "-o", "json")), &advice); err != nil {
 			t.Fatal(err)
 		}
 		return advice.Buckets[0].Choices
 	}
 
-	if text := run("advise"); !strings.HasPrefix(text, "No samples") {
+	if text := advise(); !strings.HasPrefix(text, "No samples") {
 		t.Errorf("without requests:\n%s", text)
 	}
 	run("put", "carts", "alice", "1", "--w", "all")
@@ -46,14 +61,14 @@ func TestAdvise(t *testing.T) {
 		}
 	}
 
-	text := run("advise", "carts")
+	text := advise("carts")
 	t.Log("\n" + text)
 	for _, want := range []string{"None of 500 reads would have been stale", "The cluster has one region", "1 (too few)", "blocks the automatic removal"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the advice lacks %q", want)
 		}
 	}
-	if overview := run("advise"); !strings.HasSuffix(overview, "rondo advise carts\n") {
+	if overview := advise(); !strings.HasSuffix(overview, "rondo advise carts\n") {
 		t.Errorf("the overview:\n%s", overview)
 	}
 

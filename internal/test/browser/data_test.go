@@ -136,13 +136,14 @@ func testIndexQueries(c *console) {
 
 // Keys, values, content types and names are always rendered as text, and never widen the page.
 func testHostileData(c *console) {
+	longestKey := strings.Repeat("W", 2048)
 	keys := []struct{ key, value, contentType, shownKey, shownValue string }{
 		{attack, strconv.Quote(attack), "application/json", attack, "onerror=alert(1)"},
 		{"html", attack, "text/html; x=<script>alert(3)</script>", "html", attack},
 		{"\u202egnp.exe", "\u202egnp.exe", "text/plain", `\xE2\x80\xAEgnp.exe`, "gnp.exe"},
 		{"\xff\x00\n\\", "\x00\xff", "application/x-odd", `\xFF\x00\x0A\\`, "2 B of application/x-odd"},
 		{"a/../b?new#%", "1", "application/json", "a/../b?new#%", "1 B of application/json"},
-		{strings.Repeat("W", 1024), strings.Repeat("[", 5000) + strings.Repeat("]", 5000), "application/json", strings.Repeat("W", 1024), "10.0 kB of"},
+		{longestKey, strings.Repeat("[", 5000) + strings.Repeat("]", 5000), "application/json", longestKey, "10.0 kB of"},
 	}
 	for _, k := range keys {
 		c.api("PUT", "/v1/kv/constructor/"+url.PathEscape(k.key), k.value, "Content-Type", k.contentType)
@@ -164,7 +165,7 @@ func testHostileData(c *console) {
 			c.press("Delete")
 			c.answer("Go back")
 		}
-		if len(k.key) == 1024 {
+		if k.key == longestKey {
 			c.inspect("hostile-key")
 		}
 		c.press("constructor")
