@@ -40,7 +40,7 @@ var upgradeBackoff = pacing.Backoff{Initial: time.Second, Max: 10 * time.Minute}
 // nodePipeline is the state of the pipeline to one node. It is safe for concurrent use.
 type nodePipeline struct {
 	conn          atomic.Pointer[pipeline.Conn] // may be nil or retired; changes only under mu
-	ordinaryReads atomic.Int64                  // if positive, so many more reads avoid the pipeline
+	ordinaryReads atomic.Int64                  // if positive, the number of reads that still avoid the pipeline
 
 	mu            sync.Mutex         // guards the fields below
 	answered      int                // ordinary requests since the last attempt to open a pipeline
@@ -49,7 +49,7 @@ type nodePipeline struct {
 	notBefore     time.Time          // of the next attempt
 }
 
-// suitsPipeline reports whether a request is for one key, and is answered promptly and at once.
+// suitsPipeline reports whether a request is for one key, and is neither a long poll nor a stream.
 func (r *Request) suitsPipeline() bool {
 	rest, isKV := strings.CutPrefix(r.Path, keysPath)
 	_, key, _ := strings.Cut(rest, "/")
@@ -98,7 +98,7 @@ func (p *nodePipeline) endUpgrade(ctx context.Context, conn *pipeline.Conn) {
 	case conn == nil:
 		p.failures++
 		p.notBefore = time.Now().Add(upgradeBackoff.Delay(p.failures, 0))
-	case ctx.Err() != nil: // the client was closed, or the time is over
+	case ctx.Err() != nil: // the client was closed, or the upgrade timed out
 		conn.Retire()
 	default:
 		p.failures = 0

@@ -83,7 +83,7 @@ func adviceNotesText(advice *api.Advice) string {
 // adviceOverviewText returns the figures of several buckets.
 func adviceOverviewText(advice *api.Advice) string {
 	if len(advice.Buckets) == 0 {
-		return fmt.Sprintf("No samples: in the last %d minutes, there were no requests to a bucket that you may read entirely.\n", advice.WindowS/60)
+		return fmt.Sprintf("No samples: in the last %d minutes, there were no requests to any bucket that you may read in full.\n", advice.WindowS/60)
 	}
 	text := ""
 	for _, bucket := range advice.Buckets {

@@ -240,7 +240,7 @@ func (t *Table) checkIndexKind(index *Index) error {
 	case index.Key.Partition != t.Key.Partition:
 		return item.Errorf("the local secondary index %s must have the same partition key as its table", index.Name)
 	case index.Key.Sort == t.Key.Sort:
-		return item.Errorf("the local secondary index %s must have another sort key than its table", index.Name)
+		return item.Errorf("the local secondary index %s must have a different sort key from its table", index.Name)
 	}
 	return nil
 }

@@ -76,7 +76,7 @@ function adviceSection({ advice, problem }, route) {
     return h('section', { class: 'card' },
       h('h2', {}, 'No samples'),
       h('p', { class: 'soft' },
-        'There were no recent requests to a bucket that you may read entirely. Access to a prefix is not enough, because the figures cover all keys.',
+        'There were no recent requests to any bucket that you may read in full. Access to a prefix is not enough, because the figures cover all keys.',
       ),
       notes,
     )
