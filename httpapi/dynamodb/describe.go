@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
@@ -115,8 +114,7 @@ func (x *exchange) describeTable() error {
 		}
 	}
 
-	// The size reveals something about all items, so access to a prefix is not enough.
-	if x.User.IsAllowed(auth.Read, t.name, "") || x.User.IsAllowed(auth.Observe, "", "") {
+	if x.CanSeeBucketStatistics(t.name) {
 		size := x.estimateSize(t)
 		description.ItemCount = size.Keys
 		description.TableSizeBytes = size.Bytes
