@@ -3,6 +3,8 @@ package api
 import (
 	"bytes"
 	"encoding/binary"
+
+	"github.com/rondodb/rondo/internal/jsontext"
 )
 
 // This file checks the grammar of RFC 8259. It accepts the same texts as json.Valid, which makes an
@@ -111,34 +113,13 @@ func skipJSONLiteral(b []byte, i int, literal string) int {
 	return i + len(literal)
 }
 
-// needsEscape holds the bytes that do not stand for themselves in a string.
-var needsEscape = func() (table [256]bool) {
-	for c := range ' ' {
-		table[c] = true
-	}
-	table['"'] = true
-	table['\\'] = true
-	return table
-}()
-
-// areAllPlain reports whether none of eight bytes is a control character, a quote or a backslash.
-func areAllPlain(word uint64) bool {
-	const ones = 0x0101010101010101
-	// Subtracting sets the high bit of a byte that is below the subtrahend, and XOR turns a match into 0.
-	// Bytes that had their high bit set before are ignored.
-	control := word - ' '*ones
-	quote := (word ^ '"'*ones) - ones
-	backslash := (word ^ '\\'*ones) - ones
-	return (control|quote|backslash)&^word&(0x80*ones) == 0
-}
-
 func skipJSONString(b []byte, i int) int {
 	i++
 	for i != malformed {
-		for i+8 <= len(b) && areAllPlain(binary.LittleEndian.Uint64(b[i:])) {
+		for i+8 <= len(b) && jsontext.IsPlainWord(binary.LittleEndian.Uint64(b[i:])) {
 			i += 8
 		}
-		for i < len(b) && !needsEscape[b[i]] {
+		for i < len(b) && !jsontext.NeedsEscape(b[i]) {
 			i++
 		}
 		if byteAt(b, i) == '"' {

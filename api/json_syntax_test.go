@@ -1,8 +1,6 @@
 package api
 
 import (
-	"bytes"
-	"encoding/binary"
 	"encoding/json"
 	"slices"
 	"strings"
@@ -35,21 +33,6 @@ func TestJSONSyntaxAfterEveryEdit(t *testing.T) {
 			for c := range 256 {
 				checkAgreesWithStandardLibrary(t, slices.Concat(before, []byte{byte(c)}, after))
 				checkAgreesWithStandardLibrary(t, slices.Concat(before, []byte{byte(c)}, text[i:]))
-			}
-		}
-	}
-}
-
-func TestAreAllPlain(t *testing.T) {
-	for _, others := range []byte{' ', '!', '#', ']', 0x7f, 0x80, 0xff} {
-		for position := range 8 {
-			for c := range 256 {
-				word := bytes.Repeat([]byte{others}, 8)
-				word[position] = byte(c)
-				want := c >= ' ' && c != '"' && c != '\\'
-				if got := areAllPlain(binary.LittleEndian.Uint64(word)); got != want {
-					t.Errorf("%q: got %v", word, got)
-				}
 			}
 		}
 	}

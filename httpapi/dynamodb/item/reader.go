@@ -8,6 +8,8 @@ import (
 	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/rondodb/rondo/internal/jsontext"
 )
 
 const (
@@ -176,41 +178,16 @@ func (r *Reader) numberText() string {
 	return r.text[start:r.position]
 }
 
-// needsEscape marks the bytes that cannot appear in a JSON string as they are.
-var needsEscape = func() (table [256]bool) {
-	for c := range ' ' {
-		table[c] = true
-	}
-	table['"'] = true
-	table['\\'] = true
-	return table
-}()
-
 // plainLength returns the length of the longest prefix of s that needs no escapes.
 func plainLength(s string) int {
 	length := 0
-	for len(s)-length >= 8 && isPlainWord(binary.LittleEndian.Uint64([]byte(s[length:length+8]))) {
+	for len(s)-length >= 8 && jsontext.IsPlainWord(binary.LittleEndian.Uint64([]byte(s[length:length+8]))) {
 		length += 8
 	}
-	for length < len(s) && !needsEscape[s[length]] {
+	for length < len(s) && !jsontext.NeedsEscape(s[length]) {
 		length++
 	}
 	return length
-}
-
-// isPlainWord reports whether none of eight bytes needs an escape. Every string of every item is scanned
-// twice on its way through a node, and this is several times faster than looking at each byte.
-func isPlainWord(word uint64) bool {
-	const (
-		eachByte = 0x0101010101010101
-		highBits = 0x80 * eachByte
-	)
-	// Subtracting n from an ASCII byte sets its high bit only if the byte is below n. The XOR turns the
-	// wanted character into 0, which is below 1.
-	controls := word - ' '*eachByte
-	quotes := (word ^ '"'*eachByte) - eachByte
-	backslashes := (word ^ '\\'*eachByte) - eachByte
-	return (controls|quotes|backslashes)&^word&highBits == 0
 }
 
 // Text reads a string.

@@ -17,7 +17,8 @@ var layers = [][]string{
 	{"quorum"},
 	{"storage"},
 	{"ring", "client"},
-	{"api", "internal"},
+	{"api"},
+	{"internal"},
 }
 
 // testSupport holds test harnesses. They drive whole nodes, so they are outside the layers.

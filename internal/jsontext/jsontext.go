@@ -1,0 +1,33 @@
+// Package jsontext finds the bytes that must be escaped in a JSON string: control characters, quotes
+// and backslashes (RFC 8259, section 7). Its functions run for every byte of a value, so they are
+// small enough to be inlined. They are safe for concurrent use.
+package jsontext
+
+var needsEscape = func() (table [256]bool) {
+	for c := range ' ' {
+		table[c] = true
+	}
+	table['"'] = true
+	table['\\'] = true
+	return table
+}()
+
+// NeedsEscape reports whether a byte must be escaped in a JSON string.
+func NeedsEscape(c byte) bool {
+	return needsEscape[c]
+}
+
+// IsPlainWord reports whether none of eight bytes needs an escape, in either byte order. It is several
+// times faster than testing each byte.
+func IsPlainWord(word uint64) bool {
+	const (
+		eachByte = 0x0101010101010101
+		highBits = 0x80 * eachByte
+	)
+	// Subtracting n from an ASCII byte sets its high bit only if the byte is below n. The XOR turns the
+	// wanted character into 0, which is below 1. Bytes that are not ASCII are masked out.
+	controls := word - ' '*eachByte
+	quotes := (word ^ '"'*eachByte) - eachByte
+	backslashes := (word ^ '\\'*eachByte) - eachByte
+	return (controls|quotes|backslashes)&^word&highBits == 0
+}
