@@ -201,11 +201,14 @@ func (c *clients) await(from time.Time, count int) (r requests) {
 	return r
 }
 
+// minJudgedRequests is the number of requests that checkSuccessRate needs.
+const minJudgedRequests = 100
+
 // checkSuccessRate checks that nearly all requests succeeded. It allows one failure in a thousand,
 // or as many as a killed node can have in flight, whichever is more.
 func (c *clients) checkSuccessRate(what string, r requests, inHand int) {
 	c.t.Helper()
-	if r.all < 100 {
+	if r.all < minJudgedRequests {
 		c.t.Errorf("%s: only %d requests: they show nothing", what, r.all)
 	}
 	for _, o := range r.failures[:min(10, len(r.failures))] {

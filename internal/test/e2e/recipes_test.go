@@ -288,7 +288,8 @@ func (env *recipeEnv) runUnderLoad(script string) {
 		owners = append(owners, env.named(name))
 	}
 	awaitSettled(t, owners...)
-	env.clients.checkSuccessRate("all along", env.clients.between(began, time.Now()), env.scenario.allowedFailures)
+	// A quick recipe can end before the clients have sent enough requests.
+	env.clients.checkSuccessRate("all along", env.clients.await(began, minJudgedRequests), env.scenario.allowedFailures)
 	if env.scenario.check != nil {
 		env.scenario.check(env)
 	}
