@@ -466,7 +466,12 @@ func (s registry) Set(_ context.Context, bucket string, b request.Bucket) error 
 	return nil
 }
 
-func (s registry) Drop(ctx context.Context, bucket string) error {
+func (s registry) Drop(ctx context.Context, bucket string, check func(request.Bucket) error) error {
+	_, current := s.Resolve(bucket)
+	if err := check(current); err != nil {
+		return err
+	}
+
 	s.f.mu.Lock()
 	for key := range s.f.objects {
 		if key.Bucket == bucket {
@@ -484,14 +489,6 @@ func (s registry) Update(ctx context.Context, bucket string, update func(request
 		return err
 	}
 	return s.Set(ctx, bucket, updated)
-}
-
-func (s registry) DropIf(ctx context.Context, bucket string, check func(request.Bucket) error) error {
-	_, current := s.Resolve(bucket)
-	if err := check(current); err != nil {
-		return err
-	}
-	return s.Drop(ctx, bucket)
 }
 
 func (s registry) Reset(ctx context.Context, bucket string) error {

@@ -430,7 +430,7 @@ func TestDropTakesEffectOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if err := buckets.Drop(t.Context(), "b"); err != nil {
+		if err := buckets.Drop(t.Context(), "b", func(request.Bucket) error { return nil }); err != nil {
 			t.Fatal(err)
 		}
 		if id, _ := buckets.Resolve("b"); id != ring.BucketID("b", 1) {

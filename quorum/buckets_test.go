@@ -145,7 +145,10 @@ func TestCreationWithoutAMemberStartsANewGeneration(t *testing.T) {
 
 	// Neither a reset nor a drop may return to an earlier generation.
 	seen := map[string]bool{"b": true, id: true}
-	for _, change := range []func(context.Context, string) error{buckets.Reset, buckets.Drop, buckets.Drop} {
+	drop := func(ctx context.Context, name string) error {
+		return buckets.Drop(ctx, name, func(request.Bucket) error { return nil })
+	}
+	for _, change := range []func(context.Context, string) error{buckets.Reset, drop, drop} {
 		if err := change(t.Context(), "b"); err != nil {
 			t.Fatal(err)
 		}

@@ -16,7 +16,7 @@ type Buckets interface {
 	Resolve(name string) (id string, settings request.Bucket)
 	All() map[string]request.Bucket
 	Update(ctx context.Context, name string, update func(current request.Bucket) (request.Bucket, error)) error
-	DropIf(ctx context.Context, name string, check func(current request.Bucket) error) error
+	Drop(ctx context.Context, name string, check func(current request.Bucket) error) error
 }
 
 // Observer counts events for metrics. It must be safe for concurrent use.

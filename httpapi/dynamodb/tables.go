@@ -326,7 +326,7 @@ func (x *exchange) deleteTable() error {
 	if err := cmp.Or(err, kv.CheckWritable(x.config.Node.Layout())); err != nil {
 		return err
 	}
-	err = x.config.Buckets.DropIf(x.ctx, t.name, func(current request.Bucket) error {
+	err = x.config.Buckets.Drop(x.ctx, t.name, func(current request.Bucket) error {
 		definition, err := schema.Decode(current.Table)
 		if err != nil || definition.ID != t.ID { // another request has deleted it, and the name may be in use again
 			return noSuchTableError(t.name)

@@ -44,6 +44,7 @@ func TestTableLifeCycle(t *testing.T) {
 	c.via(1).want("ListTagsOfResource", tableARN, `{"Tags":[{"Key":"b","Value":"<2>"}]}`)
 
 	c.invalid("DeleteTable", "", "protected against deletion")
+	wantContains(t, c.native(http.MethodDelete, "/v1/buckets/$T?drop=true", "").body, "protected against deletion")
 	wantContains(t, c.ok("UpdateTable", `"BillingMode":"PAY_PER_REQUEST","DeletionProtectionEnabled":false`), `"WriteCapacityUnits":0`)
 	wantContains(t, c.ok("DeleteTable", ""), "DELETING")
 	c.via(1).fails("GetItem", keyA, "ResourceNotFoundException", c.table)

@@ -1,12 +1,16 @@
 package kv
 
 import (
+	"context"
 	"maps"
 	"net/http"
 	"slices"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
+	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/quorum/request"
 )
 
 // maxLocalBuckets limits how many bucket names ListBuckets reads from the local store.
@@ -100,7 +104,7 @@ func (h *Handlers) DeleteBucket(c *call.Call, query DeleteBucketQuery) error {
 	remove := h.config.Buckets.Reset
 	if query.drop {
 		c.Op = DropBucketOp
-		remove = h.config.Buckets.Drop
+		remove = h.dropBucket
 	}
 	if err := h.prepareSettingsChange(c); err != nil {
 		return err
@@ -112,6 +116,18 @@ func (h *Handlers) DeleteBucket(c *call.Call, query DeleteBucketQuery) error {
 		return err
 	}
 	return h.sendSettings(c)
+}
+
+// dropBucket drops a bucket, unless it is a DynamoDB table with deletion protection.
+func (h *Handlers) dropBucket(ctx context.Context, name string) error {
+	return h.config.Buckets.Drop(ctx, name, func(current request.Bucket) error {
+		// A schema that cannot be decoded protects nothing, or its bucket could never be removed.
+		table, err := schema.Decode(current.Table)
+		if err == nil && table.DeletionProtection {
+			return problem.Reject(api.CodeConflict, "bucket %s is a DynamoDB table that is protected against deletion: disable DeletionProtectionEnabled with UpdateTable first", name)
+		}
+		return nil
+	})
 }
 
 // prepareSettingsChange validates the path and the headers of a request that changes settings.

@@ -38,7 +38,7 @@ type Buckets interface {
 	All() map[string]request.Bucket
 	Set(ctx context.Context, name string, settings request.Bucket) error
 	Reset(ctx context.Context, name string) error
-	Drop(ctx context.Context, name string) error
+	Drop(ctx context.Context, name string, check func(current request.Bucket) error) error
 }
 
 // Node is what the handlers need from the local node. It must be safe for concurrent use.

@@ -76,13 +76,10 @@ func (r *Registry) Reset(ctx context.Context, name string) error {
 // Drop removes a bucket with its keys and settings. When it returns nil, no quorum serves the keys,
 // and the name refers to an empty bucket with the default settings. Each node deletes its replicas
 // later. Enough owners of each partition must be reachable. Errors are as for Set.
-func (r *Registry) Drop(ctx context.Context, name string) error {
-	return r.DropIf(ctx, name, func(request.Bucket) error { return nil })
-}
-
-// DropIf is like Drop, but drops the bucket only if check accepts the settings that it has at that
-// moment. check may be called several times. Its errors are returned unchanged.
-func (r *Registry) DropIf(ctx context.Context, name string, check func(current request.Bucket) error) error {
+//
+// The bucket is dropped only if check accepts the settings that it has at that moment. check may be
+// called several times. Its errors are returned unchanged.
+func (r *Registry) Drop(ctx context.Context, name string, check func(current request.Bucket) error) error {
 	return r.retryOnConcurrentChange(ctx, name, func() error {
 		return r.changeInTwoSteps(ctx, name, func(ctx context.Context, old Entry) (Entry, error) {
 			if err := check(old.Settings); err != nil {
