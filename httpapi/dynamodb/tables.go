@@ -173,6 +173,10 @@ func isTableWithID(settings request.Bucket, id string) bool {
 	return err == nil && definition.ID == id
 }
 
+// rememberedChanges is how many changes a schema remembers. A request applies its change again if that
+// many others are agreed before it learns that its own proposal has won.
+const rememberedChanges = 16
+
 // changeTable has the members agree on a change of a table's schema, and returns the new schema. change
 // is applied to the schema that the change replaces, so concurrent changes are never lost.
 func (x *exchange) changeTable(nameOrARN string, change func(*schema.Table) error) (*schema.Table, error) {
@@ -190,7 +194,7 @@ func (x *exchange) changeTable(nameOrARN string, change func(*schema.Table) erro
 		if err != nil || definition.ID != t.ID {
 			return current, noSuchTableError(t.name)
 		}
-		if definition.LastChange == changeID { // an earlier proposal of this request has won
+		if slices.Contains(definition.RecentChanges, changeID) { // an earlier proposal of this request has won
 			return current, nil
 		}
 
@@ -198,7 +202,8 @@ func (x *exchange) changeTable(nameOrARN string, change func(*schema.Table) erro
 		if err := change(definition); err != nil {
 			return current, err
 		}
-		definition.LastChange = changeID
+		recent := append(definition.RecentChanges, changeID)
+		definition.RecentChanges = recent[max(0, len(recent)-rememberedChanges):]
 		return definition.ApplyTo(current, obsolete)
 	})
 	return definition, err
