@@ -47,6 +47,10 @@ docs: ## regenerate the reference pages for commands, settings and metrics
 	$(GO) test ./cmd/rondo/cli -run TestReferencePages -rewrite
 	$(GO) test ./node -run TestMetricsPage -rewrite
 
+.PHONY: manifests
+manifests: ## regenerate the Kubernetes manifests from the Helm chart, and the chart's alerts and README
+	$(GO) -C internal/tools/kubernetes run . generate
+
 .PHONY: clean
 clean: ## remove what make has built
 	rm -rf bin dist
@@ -58,13 +62,12 @@ fmt: ## format the Go code
 	$(TOOL) gofumpt -l -w .
 
 .PHONY: lint
-lint: ## check formatting, go vet, staticcheck, types on macOS and Windows, the Kubernetes manifests
+lint: ## check formatting, go vet, staticcheck, types on macOS and Windows, the Helm chart
 	@files=$$($(TOOL) gofumpt -l .); if [ -n "$$files" ]; then printf 'not formatted; run make fmt:\n%s\n' "$$files"; exit 1; fi
 	$(GO) vet -tags system ./...
 	$(TOOL) staticcheck -tags system ./...
 	$(GO) -C internal/tools run ./typecheck ../.. darwin windows
-	$(GO) -C internal/tools/kubernetes run . ../../../deploy/kubernetes.yaml
-	$(GO) -C internal/tools/kubernetes run . ../../../deploy/kubernetes-backup.yaml
+	$(GO) -C internal/tools/kubernetes test -count=1 -vet=off .
 	$(GO) -C internal/test/browser vet .
 	$(GO) -C internal/test/dynamodb vet .
 

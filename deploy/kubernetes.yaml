@@ -1,113 +1,119 @@
 # A three-node Rondo cluster. Set the image name below, then create the cluster secret and deploy:
 #
 #   openssl rand -hex 32 | kubectl create secret generic rondo --from-file=cluster=/dev/stdin
-#   kubectl apply -f deploy/kubernetes.yaml
+#   kubectl apply -f kubernetes.yaml
 #   kubectl rollout status statefulset/rondo
 #   kubectl exec rondo-0 -- /rondo status
 #
-# See docs/operations/kubernetes.md for scaling and upgrades.
+# Clients connect to https://rondo:7070. See docs/operations/kubernetes.md for scaling and upgrades.
+#
+# Generated from the Helm chart by "make manifests". Make your changes in a copy.
 
 # Headless Service for peer discovery. Pods must find each other before they can become ready.
 apiVersion: v1
 kind: Service
 metadata:
   name: rondo-nodes
-  labels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
+  labels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
+  selector: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
   ports:
     - {name: http, port: 7070}
     - {name: peer, port: 7071}
     - {name: gossip, port: 7072}
     - {name: gossip-udp, port: 7072, protocol: UDP}
 ---
-# Client Service: https://rondo:7070 routes to ready nodes.
+# Client Service, which routes to ready nodes.
 apiVersion: v1
 kind: Service
 metadata:
   name: rondo
-  labels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
+  labels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
 spec:
-  selector: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
+  type: ClusterIP
+  selector: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
   ports:
     - {name: http, port: 7070, targetPort: http}
 ---
-# Restricts the peer and gossip ports to Rondo pods. To restrict access to the client API as well,
-# add "from" to the first rule.
+# Restricts the peer and gossip ports to Rondo's nodes. A rule without "from" admits all sources.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: rondo
+  labels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
 spec:
   podSelector:
-    matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
+    matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: 7070}]
-    - ports: [{port: 7071}, {port: 7072}, {port: 7072, protocol: UDP}]
+    - ports: [{port: 7070}, {port: 7071}, {port: 7072}, {port: 7072, protocol: UDP}]
       from:
         - podSelector:
-            matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
+            matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
 ---
 # Node drains evict one pod at a time. This does not limit scaling down.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: rondo
+  labels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
+    matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: rondo
-  labels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
+  labels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
 spec:
-  # Scale by editing this value, never with "kubectl scale": the next apply would revert that and
-  # delete pods that still own data. To scale down, run "rondo leave" in the last pod, then
-  # decrease the value by one.
+  # Never use "kubectl scale": the next apply would revert it and delete pods that still own data.
+  # To scale down, run "rondo leave" in the last pod, then decrease this value by one.
   replicas: 3
   serviceName: rondo-nodes
   podManagementPolicy: Parallel # a node cannot become ready until its peers are running
   selector:
-    matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
+    matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
+      labels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
     spec:
       # Five minutes for the preStop hook, plus 15 s for a graceful shutdown.
       terminationGracePeriodSeconds: 320
       enableServiceLinks: false
       automountServiceAccountToken: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
-      # Pods share a machine only if there are fewer machines than pods. Zone spreading is best effort.
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      # Spread the pods evenly. They share a machine if there are fewer machines than pods.
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
+          nodeTaintsPolicy: Honor # ignore machines whose taints exclude the pod
           labelSelector:
-            matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
+            matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
-          nodeTaintsPolicy: Honor # ignore machines whose taints exclude the pod
+          nodeTaintsPolicy: Honor
           labelSelector:
-            matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: rondo}
+            matchLabels: {app.kubernetes.io/name: rondo, app.kubernetes.io/instance: "rondo"}
       containers:
         - name: rondo
-          image: rondo:0.1.0 # set your registry; to upgrade, change the version and apply
+          image: "rondo:0.1.0"
           imagePullPolicy: IfNotPresent
           env:
+            - {name: RONDO_CLUSTER, value: "rondo"}
             - {name: RONDO_JOIN, value: "rondo-nodes:7072"}
             - {name: RONDO_EXPECT, value: "3"} # used only for bootstrapping; do not change it when scaling
             - {name: RONDO_SECRET_FILE, value: /secret/cluster}
@@ -121,7 +127,8 @@ spec:
             - {name: peer, containerPort: 7071}
             - {name: gossip, containerPort: 7072}
             - {name: gossip-udp, containerPort: 7072, protocol: UDP}
-          # These probes use /livez, so that a node that is waiting for its peers is not restarted.
+          # Probes need no TLS. The first two use /livez, so that a node that is waiting for its
+          # peers is not restarted.
           startupProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 2
@@ -142,8 +149,11 @@ spec:
             preStop:
               exec: {command: [/rondo, safe-to-stop, --wait, --timeout=5m]}
           resources:
-            requests: {cpu: 500m, memory: 1Gi}
-            limits: {memory: 1Gi} # no CPU limit: throttling causes latency spikes
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 500m
+              memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -153,12 +163,12 @@ spec:
             - {name: secret, mountPath: /secret, readOnly: true}
       volumes:
         - name: secret
-          secret: {secretName: rondo, defaultMode: 0440}
+          secret: {secretName: "rondo", defaultMode: 0440}
   volumeClaimTemplates:
     - metadata:
         name: data
       spec:
         accessModes: [ReadWriteOnce]
-        # storageClassName: ssd # omit to use the default storage class
+        # Without storageClassName, the default storage class is used.
         resources:
           requests: {storage: 20Gi}

@@ -3,45 +3,27 @@
 package deploy_test
 
 import (
-	"encoding/json"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
-// statefulSet is the part of kubernetes.yaml that the test can simulate with plain containers.
-type statefulSet struct {
-	Spec struct {
-		Replicas    int
-		ServiceName string
-		Template    struct {
-			Spec struct {
-				TerminationGracePeriodSeconds int
-				Containers                    []struct {
-					Env []struct {
-						Name, Value string
-						ValueFrom   struct{ FieldRef struct{ FieldPath string } }
-					}
-					Lifecycle struct {
-						PreStop struct{ Exec struct{ Command []string } }
-					}
-				}
-			}
-		}
-	}
-}
-
-// pods simulates the StatefulSet of kubernetes.yaml with containers. A hosts file replaces the DNS
-// records of the headless Service, so the test can make them late or stale.
+// pods simulates the pods of a release with containers. A hosts file replaces the DNS records of the
+// Services, so the test can make them late or stale.
 type pods struct {
 	*engine
 	set     statefulSet
@@ -49,43 +31,34 @@ type pods struct {
 	subnet  string // the first three bytes
 	address int    // last byte of the most recent address; addresses are never reused
 	hosts   string // path of the hosts file
-	secret  string // directory of the cluster secret
+	secrets string // has a directory for each Secret
 	nodes   []inspect.Node
 	ports   []int
 	now     map[int]string // the addresses of the pods, by number
 }
 
-func newPods(t *testing.T) *pods {
+// newPods prepares the pods of set, and a Secret for it with clusterSecret. It starts none.
+func newPods(t *testing.T, e *engine, set statefulSet, clusterSecret string) *pods {
 	t.Helper()
+	dir := t.TempDir()
 	p := &pods{
-		engine: newEngine(t), name: fmt.Sprint("rondo-pods-", os.Getpid()), now: map[int]string{},
+		engine:  e,
+		set:     set,
+		name:    fmt.Sprint("rondo-pods-", os.Getpid(), "-", set.Metadata.Name),
 		address: 9,
+		hosts:   filepath.Join(dir, "hosts"),
+		secrets: filepath.Join(dir, "secrets"),
+		now:     map[int]string{},
 	}
 	image.once.Do(func() { image.name, image.err = buildImage(t.TempDir()) })
 	if image.err != nil {
 		t.Fatal(image.err)
 	}
-	if _, err := os.Stat("kubernetes.yaml"); err != nil { // makes the test cache depend on the file; see buildImage
+	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	var all struct{ StatefulSets map[string]statefulSet }
-	text := p.run(t, "go", "-C", "../internal/tools/kubernetes", "run", ".", "-json", "../../../deploy/kubernetes.yaml")
-	if err := json.Unmarshal([]byte(text), &all); err != nil {
-		t.Fatal(err)
-	}
-	p.set = all.StatefulSets["rondo"]
-
-	dir := t.TempDir()
-	p.hosts, p.secret = filepath.Join(dir, "hosts"), filepath.Join(dir, "secret")
-	file := filepath.Join(p.secret, "cluster")
-	if err := errors.Join(os.Chmod(dir, 0o755), os.Mkdir(p.secret, 0o755), os.WriteFile(file, []byte(strings.Repeat("5a", 32)+"\n"), 0o444)); err != nil {
-		t.Fatal(err)
-	}
-	if os.Getuid() == 0 { // as Kubernetes does it for fsGroup
-		if err := errors.Join(os.Chown(file, 0, 65532), os.Chmod(file, 0o440)); err != nil {
-			t.Fatal(err)
-		}
-	}
+	p.createSecret(t, set.Metadata.Name, map[string]string{"cluster": clusterSecret})
+	file := filepath.Join(p.secrets, set.Metadata.Name, "cluster")
 	p.resolve(t)
 
 	t.Cleanup(func() {
@@ -123,53 +96,110 @@ func newPods(t *testing.T) *pods {
 			t.Fatal(err)
 		}
 		p.ports = append(p.ports, port)
-		p.nodes = append(p.nodes, inspect.Node{
-			Name: fmt.Sprint("rondo-", i), URL: node.URL(), As: &as,
-		})
+		p.nodes = append(p.nodes, inspect.Node{Name: p.podName(i), URL: node.URL(), As: &as})
 	}
 	return p
 }
 
 func (p *pods) container(i int) string { return fmt.Sprint(p.name, "-", i) }
 
-// resolve points the headless Service at the pods' current addresses.
+func (p *pods) podName(i int) string { return fmt.Sprint(p.set.Metadata.Name, "-", i) }
+
+func (p *pods) createSecret(t *testing.T, name string, data map[string]string) {
+	t.Helper()
+	dir := filepath.Join(p.secrets, name)
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	for key, value := range data {
+		file := filepath.Join(dir, key)
+		err := os.WriteFile(file, []byte(value), 0o444)
+		if err == nil && os.Getuid() == 0 { // as Kubernetes does it for fsGroup
+			err = errors.Join(os.Chown(file, 0, 65532), os.Chmod(file, 0o440))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func (p *pods) secretValue(t *testing.T, ref secretKey) string {
+	t.Helper()
+	return read(t, filepath.Join(p.secrets, ref.Name, ref.Key))
+}
+
+// resolve points the headless Service and the client Service at the pods' current addresses.
 func (p *pods) resolve(t *testing.T) {
 	t.Helper()
 	text := "127.0.0.1 localhost\n"
 	for _, address := range p.now {
-		text += address + " " + p.set.Spec.ServiceName + "\n"
+		text += address + " " + p.set.Spec.ServiceName + " " + p.set.Metadata.Name + "\n"
 	}
 	if err := os.WriteFile(p.hosts, []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
 
+// runArguments returns the flags of "docker run" that give a container the environment and the
+// volumes of a pod, other than those from claim templates.
+func (p *pods) runArguments(t *testing.T, pod podSpec, name, address string) []string {
+	t.Helper()
+	args := []string{
+		"--hostname", name, "--network", p.name, "--ip", address, "-v", p.hosts + ":/etc/hosts:ro",
+		"--read-only", "--cap-drop=ALL", "--security-opt=no-new-privileges", "--memory=1g",
+	}
+	secretValue := func(ref secretKey) string { return p.secretValue(t, ref) }
+	for _, variable := range pod.Containers[0].environment(name, address, secretValue) {
+		args = append(args, "-e", variable)
+	}
+	for _, mount := range pod.Containers[0].VolumeMounts {
+		for _, volume := range pod.Volumes {
+			switch {
+			case volume.Name != mount.Name:
+			case volume.Secret.SecretName != "":
+				source := filepath.Join(p.secrets, volume.Secret.SecretName)
+				args = append(args, "--mount", "type=bind,readonly,source="+source+",target="+mount.MountPath)
+			default:
+				args = append(args, "--tmpfs", mount.MountPath+":mode=1777")
+			}
+		}
+	}
+	return args
+}
+
+func (p *pods) nextAddress() string {
+	p.address++
+	return p.subnet + fmt.Sprint(p.address)
+}
+
 // start starts a pod with a new address, and with its volume.
 func (p *pods) start(t *testing.T, i int) {
 	t.Helper()
-	p.address++
-	p.now[i] = p.subnet + fmt.Sprint(p.address)
+	p.now[i] = p.nextAddress()
 	args := []string{
-		"docker", "run", "-d", "--name", p.container(i), "--hostname", p.nodes[i].Name,
-		"--network", p.name, "--ip", p.now[i], "-p", fmt.Sprintf("127.0.0.1:%d:7070", p.ports[i]),
-		"-v", p.container(i) + ":/data", "-v", p.secret + ":/secret:ro", "-v",
-		p.hosts + ":/etc/hosts:ro", "--read-only", "--cap-drop=ALL",
-		"--security-opt=no-new-privileges", "--memory=1g",
+		"docker", "run", "-d", "--name", p.container(i), "-p", fmt.Sprintf("127.0.0.1:%d:7070", p.ports[i]),
+		"-v", p.container(i) + ":/data",
 		"-e", "RONDO_AUTO_REPLACE=3s",
 		// Kubernetes sets these for a service named rondo, unless enableServiceLinks is false.
 		"-e", "RONDO_SERVICE_HOST=10.0.0.1", "-e", "RONDO_SERVICE_PORT=7070",
 		"-e", "RONDO_PORT=tcp://10.0.0.1:7070", "-e", "RONDO_PORT_7070_TCP=tcp://10.0.0.1:7070",
 	}
-	for _, v := range p.set.Spec.Template.Spec.Containers[0].Env {
-		switch path := v.ValueFrom.FieldRef.FieldPath; {
-		case path == "status.podIP":
-			v.Value = p.now[i]
-		case path != "": // a label that the pod does not have
-			v.Value = ""
-		}
-		args = append(args, "-e", v.Name+"="+v.Value)
-	}
+	args = append(args, p.runArguments(t, p.set.Spec.Template.Spec, p.podName(i), p.now[i])...)
 	p.run(t, append(args, image.name)...)
+}
+
+// runJob runs a pod to its successful end.
+func (p *pods) runJob(t *testing.T, pod podSpec) {
+	t.Helper()
+	command := pod.Containers[0].Command
+	docker := []string{"docker", "run", "--rm", "--entrypoint", command[0]}
+	p.run(t, slices.Concat(docker, p.runArguments(t, pod, "job", p.nextAddress()), []string{image.name}, command[1:])...)
+}
+
+// rondo runs a command in the first pod, like "kubectl exec", and returns its output.
+func (p *pods) rondo(t *testing.T, args ...string) string {
+	t.Helper()
+	return p.run(t, append([]string{"docker", "exec", p.container(0), "/rondo"}, args...)...)
 }
 
 // stop ends a pod as a rolling update or an eviction does.
@@ -204,10 +234,11 @@ func (p *pods) waitStatus(t *testing.T, i int, path string, want int) {
 	t.Fatalf("%s of pod %d is not %d after %v: %s", path, i, want, limit, last)
 }
 
-// Takes the StatefulSet through startup, pod and volume loss, a rolling update and a full restart.
+// Takes the StatefulSet of kubernetes.yaml through startup, pod and volume loss, a rolling update and
+// a full restart.
 func TestKubernetes(t *testing.T) {
 	t.Parallel()
-	p := newPods(t)
+	p := newPods(t, newEngine(t), render(t, "rondo", "plain/kubernetes.yaml").StatefulSets[0], strings.Repeat("5a", 32)+"\n")
 
 	// All pods start at once, before their names resolve. They run, but are not ready.
 	for i := range p.nodes {
@@ -266,4 +297,80 @@ func TestKubernetes(t *testing.T) {
 	for i := range p.nodes {
 		p.waitStatus(t, i, "/readyz", http.StatusOK)
 	}
+}
+
+// A single node with the operator's certificate serves clients, is backed up and scraped with the
+// Secrets that the chart's notes describe, and grows to three nodes.
+func TestChartWithCertificateAndBackup(t *testing.T) {
+	t.Parallel()
+	e := newEngine(t)
+	single := render(t, "shop", "testdata/single-node.yaml")
+	grown := render(t, "shop", "testdata/single-node.yaml", "testdata/upgrades/three-nodes.yaml")
+	p := newPods(t, e, grown.StatefulSets[0], string(single.Secrets[0].Data["cluster"]))
+	p.set = single.StatefulSets[0]
+
+	otherCA, err := secret.New([]byte(strings.Repeat("6b", 32)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	certificate, key := inspect.Certificate(t, otherCA, "db.example.com")
+	p.createSecret(t, "certificate", map[string]string{"tls.crt": string(certificate), "tls.key": string(key)})
+	p.start(t, 0)
+	p.waitStatus(t, 0, "/readyz", http.StatusOK)
+	p.resolve(t)
+	p.rondo(t, "put", "carts", "alice", "tea")
+
+	get := func(path, serverName, ca, user, password string) string {
+		t.Helper()
+		config := &tls.Config{ServerName: serverName, RootCAs: x509.NewCertPool()}
+		config.RootCAs.AppendCertsFromPEM([]byte(ca))
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, p.nodes[0].URL+path, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		req.SetBasicAuth(user, password)
+		req.Close = true
+		client := http.Client{Transport: &http.Transport{TLSClientConfig: config}, Timeout: time.Minute}
+		response, err := client.Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer response.Body.Close()
+		body, err := io.ReadAll(response.Body)
+		if err != nil || response.StatusCode != http.StatusOK {
+			t.Fatalf("GET %s: %s %s %v", path, response.Status, body, err)
+		}
+		return string(body)
+	}
+	password := p.rondo(t, "user", "add", "shop", "--write", "carts")
+	get("/v1/kv/carts/alice", "db.example.com", string(otherCA.CACertificates()), "shop", password)
+
+	addUser := func(secretName, user string, grant ...string) {
+		p.createSecret(t, secretName, map[string]string{
+			"username": user,
+			"password": p.rondo(t, append([]string{"user", "add", user}, grant...)...),
+			"ca.crt":   p.rondo(t, "ca"),
+		})
+	}
+	addUser("backup-user", "backup", "--read", "*")
+	p.runJob(t, single.CronJobs[0].Spec.JobTemplate.Spec.Template.Spec)
+
+	addUser("metrics-user", "prometheus", "--observe")
+	scrape := single.PodMonitors[0].Spec.PodMetricsEndpoints[0]
+	metrics := get(scrape.Path, scrape.TLSConfig.ServerName, p.secretValue(t, scrape.TLSConfig.CA.Secret),
+		p.secretValue(t, scrape.BasicAuth.Username), p.secretValue(t, scrape.BasicAuth.Password))
+	if !strings.Contains(metrics, "\nrondo_backup_age_seconds ") {
+		t.Error("the metrics do not show the backup")
+	}
+
+	// The upgrade starts the new pods while the first one still has its old settings.
+	p.set = grown.StatefulSets[0]
+	p.start(t, 1)
+	p.start(t, 2)
+	p.resolve(t)
+	for i := range p.nodes {
+		p.nodes[i].Name = "eu-" + p.podName(i)
+		p.waitStatus(t, i, "/readyz", http.StatusOK)
+	}
+	settled(t, p.nodes)
 }

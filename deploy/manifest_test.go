@@ -1,10 +1,17 @@
 package deploy_test
 
 import (
+	"encoding/json"
 	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/rondodb/rondo/node"
 )
+
+const chart = "helm/rondo/"
 
 // Reapplying the manifests must not have surprising effects.
 func TestManifestsCanBeAppliedAgain(t *testing.T) {
@@ -12,11 +19,49 @@ func TestManifestsCanBeAppliedAgain(t *testing.T) {
 	if command := regexp.MustCompile(`kubectl scale .*--replicas`).FindString(read(t, guides+"kubernetes.md")); command != "" {
 		t.Errorf("the Kubernetes guide scales without editing the manifest: %s", command)
 	}
-	image := regexp.MustCompile(`image: (\S+)`)
-	nodes := image.FindStringSubmatch(read(t, "kubernetes.yaml"))[1]
-	backup := image.FindStringSubmatch(read(t, "kubernetes-backup.yaml"))[1]
-	if nodes != backup || strings.HasSuffix(nodes, ":latest") {
-		t.Errorf("the images are %s and %s, want the same version", nodes, backup)
+}
+
+// The chart installs the image of this release, and its documented commands name its own archive.
+func TestChartHasTheReleaseVersion(t *testing.T) {
+	for _, line := range []string{"version: " + node.Release, `appVersion: "` + node.Release + `"`} {
+		if !strings.Contains(read(t, chart+"Chart.yaml"), "\n"+line+"\n") {
+			t.Errorf("Chart.yaml lacks the line %s: change it, and run make manifests", line)
+		}
+	}
+	for _, page := range []string{chart + "README.md", guides + "kubernetes.md"} {
+		for _, archive := range regexp.MustCompile(`rondo-\S+\.tgz`).FindAllString(read(t, page), -1) {
+			if archive != "rondo-"+node.Release+".tgz" {
+				t.Errorf("%s names %s, but the release is %s", page, archive, node.Release)
+			}
+		}
+	}
+}
+
+// The chart refuses unknown settings, so it must know all of them, and which of them are booleans.
+func TestChartKnowsEverySetting(t *testing.T) {
+	var schema struct {
+		Properties struct {
+			Settings struct{ PropertyNames struct{ Enum []string } }
+		}
+	}
+	if err := json.Unmarshal([]byte(read(t, chart+"values.schema.json")), &schema); err != nil {
+		t.Fatal(err)
+	}
+	var names, booleans []string
+	for _, setting := range node.Settings() {
+		names = append(names, setting.Name)
+		if setting.Default == "true" || setting.Default == "false" {
+			booleans = append(booleans, strconv.Quote(setting.Name))
+		}
+	}
+
+	slices.Sort(names)
+	if got := slices.Sorted(slices.Values(schema.Properties.Settings.PropertyNames.Enum)); !slices.Equal(got, names) {
+		t.Errorf("values.schema.json lists the settings\n%v\nbut a node has\n%v", got, names)
+	}
+	slices.Sort(booleans)
+	if list := "(list " + strings.Join(booleans, " ") + ")"; !strings.Contains(read(t, chart+"templates/check-values.yaml"), list) {
+		t.Errorf("check-values.yaml must accept booleans for %s", list)
 	}
 }
 

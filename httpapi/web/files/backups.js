@@ -66,7 +66,7 @@ function backupCard() {
         'Set RONDO_USER and RONDO_PASSWORD to a user with the grant "read *".',
       ),
     command(
-      'To run it every night, fill in /etc/rondo/backup.env on one machine, and start the timer. On Kubernetes, apply kubernetes-backup.yaml.',
+      'To run it every night, fill in /etc/rondo/backup.env on one machine, and start the timer. On Kubernetes, set backup.enabled in the Helm chart.',
       'systemctl enable --now rondo-backup.timer',
     ),
   )

@@ -1,172 +1,51 @@
-// Command kubernetes checks a manifest against the types of the Kubernetes API: every field must
-// exist and have a value of its type, and names within the file must lead somewhere. With -json, it
-// prints the objects as Kubernetes would store them.
+// Command kubernetes renders the Helm chart in deploy/helm/rondo with Helm's own packages, and
+// checks the result against the types of the Kubernetes API. It runs in its own directory:
 //
-//	go run . ../../../deploy/kubernetes.yaml
+//	go run . generate                    write the files that are derived from the chart
+//	go run . render RELEASE VALUES...    print the objects of a release as JSON, by kind
+//	go test .                            lint and test the chart, and look for stale files
+//
+// Files:
+//
+//	render.go    loading and rendering the chart
+//	objects.go   decoding and checking what it renders
+//	generate.go  the plain manifests, the chart's copy of the alerts, and its table of values
+//	plain/       the header and the values of each plain manifest
+//	testdata/    combinations of values, which the tests in deploy also run
 package main
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
-	"maps"
 	"os"
-
-	apps "k8s.io/api/apps/v1"
-	batch "k8s.io/api/batch/v1"
-	core "k8s.io/api/core/v1"
-	networking "k8s.io/api/networking/v1"
-	policy "k8s.io/api/policy/v1"
-	"sigs.k8s.io/yaml"
 )
 
 func main() {
-	asJSON := flag.Bool("json", false, "print the objects")
-	flag.Parse()
-	b, err := os.ReadFile(flag.Arg(0))
-	if err == nil {
-		err = check(b, *asJSON)
-	}
-	if err != nil {
-		fmt.Fprintf(os.Stderr, "%s: %v\n", flag.Arg(0), err)
+	if err := run(os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
-// manifest is what the file has, by name.
-type manifest struct {
-	Services     map[string]*core.Service
-	Budgets      map[string]*policy.PodDisruptionBudget
-	StatefulSets map[string]*apps.StatefulSet
-	CronJobs     map[string]*batch.CronJob
+func run(args []string) error {
+	switch {
+	case len(args) == 1 && args[0] == "generate":
+		return writeGeneratedFiles()
+	case len(args) >= 3 && args[0] == "render":
+		return printObjects(args[1], args[2:])
+	}
+	return errors.New("usage: kubernetes generate | kubernetes render RELEASE VALUES-FILE...")
 }
 
-func check(file []byte, print bool) error {
-	m := manifest{
-		map[string]*core.Service{},
-		map[string]*policy.PodDisruptionBudget{},
-		map[string]*apps.StatefulSet{},
-		map[string]*batch.CronJob{},
-	}
-	for text := range bytes.SplitSeq(file, []byte("\n---\n")) {
-		if err := m.add(text); err != nil {
-			return err
-		}
-	}
-	var faults []error
-	for name, s := range m.StatefulSets {
-		for _, fault := range m.check(s) {
-			faults = append(faults, fmt.Errorf("StatefulSet %s: %s", name, fault))
-		}
-	}
-	for name, j := range m.CronJobs {
-		for _, fault := range checkMounts(&j.Spec.JobTemplate.Spec.Template.Spec, nil) {
-			faults = append(faults, fmt.Errorf("CronJob %s: %s", name, fault))
-		}
-	}
-	if len(m.StatefulSets)+len(m.CronJobs) == 0 {
-		faults = append(faults, errors.New("there is neither a StatefulSet nor a CronJob"))
-	}
-	if err := errors.Join(faults...); err != nil || !print {
-		return err
-	}
-	return json.NewEncoder(os.Stdout).Encode(m)
-}
-
-// add reads one object. A field that its type does not have is an error.
-func (m *manifest) add(text []byte) error {
-	var head struct{ APIVersion, Kind string }
-	if err := yaml.Unmarshal(text, &head); err != nil {
-		return err
-	}
-	var err error
-	switch kind := head.APIVersion + " " + head.Kind; kind {
-	case "v1 Service":
-		var o core.Service
-		err = yaml.UnmarshalStrict(text, &o)
-		m.Services[o.Name] = &o
-	case "policy/v1 PodDisruptionBudget":
-		var o policy.PodDisruptionBudget
-		err = yaml.UnmarshalStrict(text, &o)
-		m.Budgets[o.Name] = &o
-	case "networking.k8s.io/v1 NetworkPolicy":
-		err = yaml.UnmarshalStrict(text, &networking.NetworkPolicy{})
-	case "apps/v1 StatefulSet":
-		var o apps.StatefulSet
-		err = yaml.UnmarshalStrict(text, &o)
-		m.StatefulSets[o.Name] = &o
-	case "batch/v1 CronJob":
-		var o batch.CronJob
-		err = yaml.UnmarshalStrict(text, &o)
-		m.CronJobs[o.Name] = &o
-	default:
-		return fmt.Errorf("unknown object %q", kind)
-	}
+func printObjects(name string, valuesFiles []string) error {
+	values, err := readValues(valuesFiles...)
 	if err != nil {
-		return fmt.Errorf("%s: %w", head.Kind, err)
+		return err
 	}
-	return nil
-}
-
-// check returns what the API server, or a pod that never starts, would say about names.
-func (m *manifest) check(s *apps.StatefulSet) (faults []string) {
-	fault := func(format string, args ...any) {
-		faults = append(faults, fmt.Sprintf(format, args...))
+	result, err := release{name: name, values: values}.render()
+	if err != nil {
+		return err
 	}
-	labels := s.Spec.Template.Labels
-	if !maps.Equal(s.Spec.Selector.MatchLabels, labels) {
-		fault("the selector does not match the pods")
-	}
-	if m.Services[s.Spec.ServiceName] == nil {
-		fault("there is no service %q", s.Spec.ServiceName)
-	}
-	for name, b := range m.Budgets {
-		if !maps.Equal(b.Spec.Selector.MatchLabels, labels) {
-			fault("PodDisruptionBudget %s does not match the pods", name)
-		}
-	}
-	faults = append(faults, checkMounts(&s.Spec.Template.Spec, s.Spec.VolumeClaimTemplates)...)
-	for _, c := range s.Spec.Template.Spec.Containers {
-		ports := map[string]bool{}
-		for _, p := range c.Ports {
-			ports[p.Name] = true
-		}
-		for _, probe := range []*core.Probe{c.StartupProbe, c.LivenessProbe, c.ReadinessProbe} {
-			if probe == nil || probe.HTTPGet == nil || !ports[probe.HTTPGet.Port.StrVal] {
-				fault("container %s: a probe does not ask a port that has a name", c.Name)
-			}
-		}
-		for name, service := range m.Services {
-			if !maps.Equal(service.Spec.Selector, labels) {
-				fault("service %s does not match the pods", name)
-			}
-			for _, p := range service.Spec.Ports {
-				if target := p.TargetPort.StrVal; target != "" && !ports[target] {
-					fault("service %s: there is no port %q", name, target)
-				}
-			}
-		}
-	}
-	return faults
-}
-
-// checkMounts returns what containers mount and the pod does not have.
-func checkMounts(pod *core.PodSpec, claims []core.PersistentVolumeClaim) (faults []string) {
-	volumes := map[string]bool{}
-	for _, v := range pod.Volumes {
-		volumes[v.Name] = true
-	}
-	for _, v := range claims {
-		volumes[v.Name] = true
-	}
-	for _, c := range pod.Containers {
-		for _, v := range c.VolumeMounts {
-			if !volumes[v.Name] {
-				faults = append(faults, fmt.Sprintf("container %s: there is no volume %q", c.Name, v.Name))
-			}
-		}
-	}
-	return faults
+	return json.NewEncoder(os.Stdout).Encode(result.objects)
 }

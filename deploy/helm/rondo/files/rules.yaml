@@ -1,0 +1,277 @@
+# Generated from deploy/prometheus/rules.yaml: make manifests
+
+# Prometheus alerting rules for Rondo. Add this file to rule_files, as prometheus.yml does. The rules
+# assume one cluster, scraped by a job named "rondo". The runbooks are in docs/operations/alerts.md.
+groups:
+  - name: rondo
+    rules:
+      # Critical alerts: page the on-call engineer.
+
+      # This alert and the next work even if no node exports metrics. This one also fires if
+      # service discovery finds no targets.
+      - alert: RondoClusterDown
+        expr: absent(up{job="rondo"} == 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No Rondo node is reachable.
+          description: >-
+            Start all nodes together. If they are running, check the network, their TLS certificates
+            and the Prometheus user's password.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondoclusterdown
+
+      # Read replicas do not count toward quorums, so this uses the roles that the nodes report. If
+      # no reachable node has a ring, it falls back to the share of successful scrapes.
+      - alert: RondoMajorityDown
+        expr: >-
+          max(sum by (instance) (rondo_region_alive_members{role="primary"})
+          / sum by (instance) (rondo_region_members{role="primary"})) <= 0.5
+          or (avg(up{job="rondo"}) > 0 <= 0.5 unless on() rondo_region_members)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: At least half of the nodes in primary regions are unreachable, so quorum requests are likely to fail.
+          description: >-
+            Run "rondo status" to see which nodes are down, and restart or reconnect them.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondomajoritydown
+
+      - alert: RondoCertificateExpired
+        expr: rondo_http_certificate_expiry_seconds <= 0
+        labels: {severity: critical}
+        annotations:
+          summary: The TLS certificate of {{ $labels.instance }} has expired.
+          description: >-
+            Clients reject it. Replace the --http-cert and --http-key files. No restart is needed.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondocertificateexpired
+
+      - alert: RondoRequestsFail
+        expr: >-
+          sum by (op) (rate(rondo_quorum_operations_total{outcome=~"quorum_unavailable|quorum_timeout|not_ready"}[5m])) > 0.1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Client {{ $labels.op }} operations are failing because too few replicas respond.
+          description: >-
+            Run "rondo status" to see which nodes are down, and restart or reconnect them.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondorequestsfail
+
+      - alert: RondoDiskFull
+        expr: rondo_disk_full == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The disk of {{ $labels.instance }} is full, and the node rejects new values.
+          description: >-
+            Writes succeed only while enough other replicas have space. Enlarge the volume, or
+            delete keys or log files.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondodiskfull
+
+      - alert: RondoTwoRings
+        expr: increase(rondo_ring_alarms_total[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Split brain detected. {{ $labels.instance }} found a conflicting ring with the same cluster name.
+          description: >-
+            Either two clusters were bootstrapped separately, or a disk was rolled back. Rondo does
+            not merge conflicting rings. Investigate immediately.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondotworings
+
+      - alert: RondoNodeFenced
+        expr: rondo_fenced == 1
+        labels: {severity: critical}
+        annotations:
+          summary: Node {{ $labels.instance }} was fenced by a forced failover and rejects reads and writes.
+          description: >-
+            Move its clients to the surviving region. Save its unreplicated writes with "rondo
+            export --salvage", then empty its data directory.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondonodefenced
+
+      # Warning alerts: these can usually wait until working hours.
+
+      # Ignore nodes that are not ready: an isolated node sees every region as down.
+      - alert: RondoRegionUnreachable
+        expr: count by (region) (rondo_region_alive_members == 0 and on(instance) rondo_ready == 1)
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Region {{ $labels.region }} is down or partitioned from another region.
+          description: >-
+            Run "rondo status" to see which requests still succeed. Check the network between the
+            regions.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondoregionunreachable
+
+      - alert: RondoReplicationLagHigh
+        expr: max by (region) (rondo_region_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The replication lag of region {{ $labels.region }} is {{ $value | humanizeDuration }}.
+          description: >-
+            Its local reads are stale, and a forced failover to it would lose the writes that it has
+            not received. Check its disks and the bandwidth between the regions.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondoreplicationlaghigh
+
+      - alert: RondoNodeLagging
+        expr: max by (name, region) (rondo_lagging_peer_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The replication lag of node {{ $labels.name }} is {{ $value | humanizeDuration }}.
+          description: >-
+            It is up, but has missed writes, so reads at r=one through it can be stale. Check its
+            disk and its network.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondonodelagging
+
+      - alert: RondoStaleReads
+        expr: >-
+          rate(rondo_staleness_stale_reads_total{kind="served"}[10m])
+          / rate(rondo_staleness_reads_total{kind="served"}[10m]) > 0.05
+          and increase(rondo_staleness_samples_total{kind="served"}[10m]) >= 100
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: About {{ $value | humanizePercentage }} of the reads at r={{ $labels.level }} through {{ $labels.instance }} are stale.
+          description: >-
+            They miss writes that were already acknowledged. Look for a node that lags in
+            "rondo status", and for the affected buckets in "rondo advise".
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondostalereads
+
+      - alert: RondoNodeDown
+        expr: up{job="rondo"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} is unreachable.
+          description: >-
+            Restart it, or check its machine and network. It catches up on missed writes
+            automatically.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondonodedown
+
+      - alert: RondoMemberRemoved
+        expr: max(rondo_auto_removed_members) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A dead member was removed automatically, and no node has taken its place.
+          description: >-
+            Run "rondo events" to see which one. Start it again, or add a node.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondomemberremoved
+
+      - alert: RondoNodeCutOff
+        expr: max(rondo_members{health="dead",state="member"}) > 0 and on() min(up{job="rondo"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Network partition detected. Prometheus can reach every node, but some nodes cannot reach each other.
+          description: >-
+            Run "rondo status" against each node to see which connections fail. Check the gossip and
+            peer ports, and --advertise.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondonodecutoff
+
+      - alert: RondoSlow
+        expr: >-
+          histogram_quantile(0.99, sum by (le, instance) (rate(rondo_http_request_seconds_bucket{op=~"get|put|patch|delete"}[5m]))) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The p99 request latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}.
+          description: >-
+            Check rondo_store_fsync_seconds for a slow disk. Start the node with --slow 250ms to log
+            a timing breakdown of slow requests.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondoslow
+
+      - alert: RondoDiskFills
+        expr: predict_linear(rondo_disk_free_bytes[6h], 24 * 3600) < rondo_disk_reserve_bytes and rondo_disk_full == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of {{ $labels.instance }} is predicted to be full within 24 hours.
+          description: >-
+            Enlarge the volume or add nodes. The node rejects new values when free space falls below
+            its reserve.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondodiskfills
+
+      - alert: RondoDamage
+        expr: increase(rondo_store_corrupt_objects_total[1h]) + increase(rondo_damaged_objects_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} has detected corrupt data on disk.
+          description: >-
+            The corrupt data was not served, and is restored from other replicas automatically.
+            Check the disk, because it is likely to fail again.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondodamage
+
+      - alert: RondoRepairBehind
+        expr: max by (instance) (rondo_repair_lag_seconds) > 3600 and on() max(rondo_members{health="dead",state="member"}) == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The repair lag of {{ $labels.instance }} is {{ $value | humanizeDuration }}.
+          description: >-
+            Anti-entropy normally takes minutes while all nodes are up. Run "rondo status
+            --partitions" to see which peer the node cannot synchronize with.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondorepairbehind
+
+      - alert: RondoDataMissing
+        expr: rondo_recovering_replica_groups > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} lost data and has not finished recovering it.
+          description: >-
+            A replica that it needs is probably down. Run "rondo status --partitions" to identify
+            that replica, and bring it back.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondodatamissing
+
+      - alert: RondoRingChangeStuck
+        expr: max(rondo_ring_phase) > 0 and on() sum(increase(rondo_ring_received_bytes_total[30m])) == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: A ring change has stopped making progress.
+          description: >-
+            Run "rondo ring status" to see which node it is waiting for. Bring that node back, or
+            cancel the change.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondoringchangestuck
+
+      - alert: RondoBackupOld
+        expr: min(rondo_backup_age_seconds) > 2 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The last successful backup is {{ $value | humanizeDuration }} old.
+          description: >-
+            Check the backup job with "systemctl status rondo-backup" or "kubectl get jobs".
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondobackupold
+
+      # The metric is absent until the first backup succeeds, so RondoBackupOld does not cover this.
+      - alert: RondoBackupMissing
+        expr: absent(rondo_backup_age_seconds) and on() max(up{job="rondo"}) == 1
+        for: 26h
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster has never been backed up.
+          description: >-
+            Schedule a nightly backup, or check the existing job with "systemctl status
+            rondo-backup" or "kubectl get jobs".
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondobackupmissing
+
+      - alert: RondoCertificateExpiresSoon
+        expr: rondo_http_certificate_expiry_seconds > 0 < 14 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
+          description: >-
+            Renew the --http-cert and --http-key files. No restart is needed.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondocertificateexpiressoon
+
+      - alert: RondoClockWrong
+        expr: abs(rondo_clock_skew_seconds) > 10
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} reports a clock skew of {{ $value | humanizeDuration }}.
+          description: >-
+            Clock skew affects TTL expiry and last-writer-wins buckets. Check NTP on all nodes.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondoclockwrong

@@ -1,0 +1,126 @@
+{{- /*
+Refuses combinations of values that cannot work, and renders nothing. values.schema.json checks each
+value by itself.
+*/ -}}
+{{- $name := include "rondo.fullname" . }}
+{{- $replicas := int .Values.replicas }}
+{{- $expect := int .Values.expect }}
+
+{{- /* A CronJob's name has at most 52 characters, and this one's ends in "-backup". */}}
+{{- if not (regexMatch "^[a-z]([a-z0-9-]{0,43}[a-z0-9])?$" $name) }}
+  {{- fail (printf "%q cannot be the name of the StatefulSet: choose a release name or fullnameOverride of at most 45 lowercase letters, digits and dashes that starts with a letter" $name) }}
+{{- end }}
+{{- if and .Values.region (gt (len (printf "%s-%s-999" .Values.region $name)) 64) }}
+  {{- fail (printf "node names such as %s-%s-0 are too long: shorten region, or set fullnameOverride" .Values.region $name) }}
+{{- end }}
+
+{{- if and .Values.secret.existingSecret .Values.secret.value }}
+  {{- fail "secret.existingSecret and secret.value are both set: remove one" }}
+{{- end }}
+{{- if not (or .Values.secret.existingSecret .Values.secret.value) }}
+  {{- fail (printf "the cluster secret is missing: run \"openssl rand -hex 32 | kubectl create secret generic %s -n %s --from-file=cluster=/dev/stdin\" and set secret.existingSecret=%s, or set secret.value" $name .Release.Namespace $name) }}
+{{- end }}
+{{- /* Not in the schema, whose error message would print the secret. */}}
+{{- if and .Values.secret.value (not (regexMatch "^([0-9A-Fa-f]{64}\\s+){1,4}$" (print .Values.secret.value "\n"))) }}
+  {{- fail "secret.value is not a cluster secret: use the output of \"openssl rand -hex 32\", or up to four such lines" }}
+{{- end }}
+
+{{- if eq $replicas 2 }}
+  {{- fail "two nodes lose their quorum whenever one restarts: set replicas to 1, or to at least 3" }}
+{{- end }}
+{{- if .Values.join }}
+  {{- if eq $expect 1 }}
+    {{- fail "expect=1 starts a single node that joins no other: set expect=0 to join an existing cluster, or set it to the number of new nodes in all regions" }}
+  {{- end }}
+  {{- if not .Values.clusterName }}
+    {{- fail "join needs clusterName: set it to the cluster name of the nodes to join" }}
+  {{- end }}
+  {{- if and .Values.networkPolicy.enabled (not .Values.networkPolicy.peers) }}
+    {{- fail "the NetworkPolicy would block the nodes in join: list their addresses in networkPolicy.peers" }}
+  {{- end }}
+{{- else if eq $expect 0 }}
+  {{- fail "with expect=0, the nodes wait for an existing cluster: list its gossip addresses in join, or set expect to replicas" }}
+{{- else if and (eq $expect 1) (gt $replicas 1) }}
+  {{- fail (printf "with expect=1, each of the %d pods would form its own cluster: set expect=%d" $replicas $replicas) }}
+{{- else if and (gt $expect $replicas) (not .Release.IsUpgrade) }}
+  {{- fail (printf "a new cluster would wait for %d nodes, but replicas is %d: set expect=%d" $expect $replicas $replicas) }}
+{{- end }}
+
+{{- range .Values.decommissioned }}
+  {{- if not (regexMatch (printf "^%s-[0-9]+$" $name) .) }}
+    {{- fail (printf "decommissioned lists %s, which is not a pod of this release: use names such as %s-%d" . $name $replicas) }}
+  {{- end }}
+  {{- /* A leftover entry would approve the next decrease in advance. */}}
+  {{- if lt (regexFind "[0-9]+$" . | atoi) $replicas }}
+    {{- fail (printf "decommissioned lists %s, which runs with replicas=%d: decrease replicas, or remove the entry and delete the PersistentVolumeClaim data-%s" . $replicas .) }}
+  {{- end }}
+{{- end }}
+
+{{- $valueFor := dict "cluster" "clusterName" "expect" "expect" "join" "join" "region" "region" "zone" "zone" "secret-file" "secret" "http-cert" "tls.existingSecret" "http-key" "tls.existingSecret" "http-names" "tls.hostNames" }}
+{{- range $setting, $value := .Values.settings }}
+  {{- if hasKey $valueFor $setting }}
+    {{- fail (printf "the chart sets settings.%s itself: use the value %s instead" $setting (get $valueFor $setting)) }}
+  {{- end }}
+  {{- if has $setting (list "data" "name" "http" "peer" "gossip" "advertise") }}
+    {{- fail (printf "the pods depend on the chart's own settings.%s: remove it" $setting) }}
+  {{- end }}
+  {{- if and (kindIs "bool" $value) (not (has $setting (list "auto-join" "insecure" "plain-http"))) }}
+    {{- fail (printf "settings.%s is not a boolean, but YAML reads off as false: put the value in quotes" $setting) }}
+  {{- end }}
+{{- end }}
+{{- range .Values.extraEnv }}
+  {{- if hasPrefix "RONDO_" .name }}
+    {{- fail (printf "extraEnv sets %s: use settings instead, which checks the name" .name) }}
+  {{- end }}
+{{- end }}
+
+{{- range list .Values.commonLabels .Values.podLabels .Values.podMonitor.labels .Values.prometheusRule.labels }}
+  {{- range $label, $_ := . }}
+    {{- if has $label (list "app.kubernetes.io/name" "app.kubernetes.io/instance") }}
+      {{- fail (printf "the chart selects its pods by the label %s: remove it from your labels" $label) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
+{{- with .Values.networkPolicy }}
+  {{- if and (not .enabled) (or .clients .prometheus .peers) }}
+    {{- fail "networkPolicy lists sources, but would restrict nothing: set networkPolicy.enabled=true, or remove them" }}
+  {{- end }}
+  {{- if and .prometheus (not .clients) }}
+    {{- fail "metrics are served on the client port, which is open to all: set networkPolicy.clients, or remove networkPolicy.prometheus" }}
+  {{- end }}
+  {{- if and .clients $.Values.podMonitor.enabled (not .prometheus) }}
+    {{- fail "networkPolicy.clients would block Prometheus: list its pods in networkPolicy.prometheus" }}
+  {{- end }}
+{{- end }}
+
+{{- if and .Values.podMonitor.enabled (not .Values.podMonitor.existingSecret) }}
+  {{- fail "Prometheus needs a user: set podMonitor.existingSecret to a Secret with the keys username, password and ca.crt, which you can create after the installation" }}
+{{- end }}
+{{- if and .Values.prometheusRule.enabled (not .Values.podMonitor.enabled) }}
+  {{- fail "the alerts use the labels that the PodMonitor adds: set podMonitor.enabled=true" }}
+{{- end }}
+{{- range .Values.prometheusRule.disabledAlerts }}
+  {{- if not (contains (printf "- alert: %s\n" .) ($.Files.Get "files/rules.yaml")) }}
+    {{- fail (printf "prometheusRule.disabledAlerts lists %s, which does not exist: use a name from files/rules.yaml in the chart" .) }}
+  {{- end }}
+{{- end }}
+
+{{- if .Values.backup.enabled }}
+{{- with .Values.backup }}
+  {{- if not .existingSecret }}
+    {{- fail "the backup job needs a user: set backup.existingSecret to a Secret with the keys username, password and ca.crt, which you can create after the installation" }}
+  {{- end }}
+  {{- if not (or .s3.url .existingClaim) }}
+    {{- fail "backups need a location: set backup.s3.url or backup.existingClaim" }}
+  {{- end }}
+  {{- if and .existingClaim (compact (values .s3)) }}
+    {{- fail "backup.existingClaim and backup.s3 are both set: remove one" }}
+  {{- end }}
+  {{- range .extraEnv }}
+    {{- if hasPrefix "RONDO_" .name }}
+      {{- fail (printf "backup.extraEnv sets %s, but the chart configures the connection itself: remove it" .name) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- end }}
