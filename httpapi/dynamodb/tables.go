@@ -173,9 +173,59 @@ func isTableWithID(settings request.Bucket, id string) bool {
 	return err == nil && definition.ID == id
 }
 
-// rememberedChanges is how many changes a schema remembers. A request applies its change again if that
-// many others are agreed before it learns that its own proposal has won.
+// rememberedChanges is how many changes a schema remembers. If that many are agreed while a request
+// waits for the result of its proposal, its outcome is unknown.
 const rememberedChanges = 16
+
+// schemaChange applies one request's change to a schema at most once. A proposer that misses the result
+// of its proposal learns only later settings, which may or may not include the change.
+type schemaChange struct {
+	table  *table
+	id     string
+	change func(*schema.Table) error
+
+	result *schema.Table // of the last successful call of applyTo; nil before the first
+	basis  string        // the ID of the change that precedes this one in result; "" if there is none
+}
+
+func newSchemaChange(t *table, change func(*schema.Table) error) *schemaChange {
+	const idLength = 12
+	return &schemaChange{table: t, id: rand.Text()[:idLength], change: change}
+}
+
+// applyTo returns the settings to propose instead of current. It is meant for Buckets.Update.
+func (c *schemaChange) applyTo(current request.Bucket) (request.Bucket, error) {
+	definition, err := schema.Decode(current.Table)
+	if err != nil || definition.ID != c.table.ID {
+		return current, noSuchTableError(c.table.name)
+	}
+	recent := definition.RecentChanges
+	if slices.Contains(recent, c.id) { // an earlier proposal of this request has won
+		c.result = definition
+		return current, nil
+	}
+	// If the last proposal has won, its ID followed that of the basis, and is evicted after it.
+	mayBeEvicted := len(recent) >= rememberedChanges && !slices.Contains(recent, c.basis)
+	if c.result != nil && mayBeEvicted {
+		return current, &request.Error{
+			Code:    api.CodeQuorumTimeout,
+			Outcome: api.Unknown,
+			Detail:  "many other requests have changed the table at the same time: check with DescribeTable whether this change is still needed",
+		}
+	}
+
+	obsolete := definition.FieldIndexes()
+	if err := c.change(definition); err != nil {
+		return current, err
+	}
+	if len(recent) > 0 {
+		c.basis = recent[len(recent)-1]
+	}
+	recent = append(recent, c.id)
+	definition.RecentChanges = recent[max(0, len(recent)-rememberedChanges):]
+	c.result = definition
+	return definition.ApplyTo(current, obsolete)
+}
 
 // changeTable has the members agree on a change of a table's schema, and returns the new schema. change
 // is applied to the schema that the change replaces, so concurrent changes are never lost.
@@ -184,29 +234,11 @@ func (x *exchange) changeTable(nameOrARN string, change func(*schema.Table) erro
 	if err := cmp.Or(err, kv.CheckWritable(x.config.Node.Layout())); err != nil {
 		return nil, err
 	}
-
-	const changeIDLength = 12
-	changeID := rand.Text()[:changeIDLength]
-	var definition *schema.Table
-	err = x.config.Buckets.Update(x.ctx, t.name, func(current request.Bucket) (request.Bucket, error) {
-		var err error
-		definition, err = schema.Decode(current.Table)
-		if err != nil || definition.ID != t.ID {
-			return current, noSuchTableError(t.name)
-		}
-		if slices.Contains(definition.RecentChanges, changeID) { // an earlier proposal of this request has won
-			return current, nil
-		}
-
-		obsolete := definition.FieldIndexes()
-		if err := change(definition); err != nil {
-			return current, err
-		}
-		recent := append(definition.RecentChanges, changeID)
-		definition.RecentChanges = recent[max(0, len(recent)-rememberedChanges):]
-		return definition.ApplyTo(current, obsolete)
-	})
-	return definition, err
+	once := newSchemaChange(t, change)
+	if err := x.config.Buckets.Update(x.ctx, t.name, once.applyTo); err != nil {
+		return nil, err
+	}
+	return once.result, nil
 }
 
 type updateTableInput struct {
