@@ -131,6 +131,13 @@ func (x *exchange) authenticateSigned(limit int64) error {
 	if err := x.ReadBody(limit); err != nil {
 		return err
 	}
+	if !x.server.isSessionCurrent(session) {
+		// revokeLoop does not know the session yet, and the client can take seconds to send the body.
+		session, err = x.newSignedSession(&signature)
+		if err != nil {
+			return err
+		}
+	}
 	if err := signature.Verify(session.signingKey, x.Request, x.Body); err != nil {
 		return signatureError(err)
 	}
