@@ -2,8 +2,10 @@ package quorum
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -435,6 +437,90 @@ func TestDropTakesEffectOnce(t *testing.T) {
 		}
 		if id, _ := buckets.Resolve("b"); id != ring.BucketID("b", 1) {
 			t.Errorf("after one drop, the bucket's ID is %s", id)
+		}
+	})
+}
+
+// A creation whose proposer learns the result only after a drop does not bring the bucket back.
+func TestCreationIsNotRepeatedAfterADrop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		n := c.node(1)
+		agreements := 0
+		dropAfterCommit := func() bool {
+			agreements++
+			if agreements != 2 {
+				return false
+			}
+			if err := n.buckets.Drop(t.Context(), "b", func(request.Bucket) error { return nil }); err != nil {
+				t.Error(err)
+			}
+			return true
+		}
+		buckets, err := bucket.NewRegistry(bucket.Config{Membership: n.membership, Agreement: lostOutcome{n, dropAfterCommit}})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		settings := request.DefaultBucket
+		settings.Group = "/"
+		if e := errorOf(t, buckets.Set(t.Context(), "b", settings), api.CodeQuorumTimeout); e.Outcome != api.Unknown {
+			t.Errorf("got %+v", e)
+		}
+		if _, current := buckets.Resolve("b"); current != request.DefaultBucket {
+			t.Errorf("the dropped bucket has the settings %+v", current)
+		}
+	})
+}
+
+// Settings that have grown to their limit refuse more, leave no bucket waiting, and allow drops.
+func TestFullSettingsAllowDrops(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		defer c.close()
+		n := c.node(1)
+		tableOf := func(size int) request.Bucket {
+			settings := request.DefaultBucket
+			settings.Linearizable = true
+			settings.Group = "/"
+			settings.Table = strings.Repeat("x", size)
+			return settings
+		}
+		entries := map[string]bucket.Entry{"growing": {Settings: tableOf(1)}}
+		for i := range ring.MaxSettings / request.MaxTableSchema {
+			entries[fmt.Sprint("large", i)] = bucket.Entry{Settings: tableOf(request.MaxTableSchema - 256)}
+		}
+		layout, err := n.membership.Layout().WithBucketSettings(bucket.Encode(entries))
+		if err != nil {
+			t.Fatal(err)
+		}
+		n.membership.layout.Store(layout)
+
+		wantFull := func(err error) {
+			t.Helper()
+			if e := errorOf(t, err, api.CodeConflict); !errors.Is(e, request.ErrSettingsFull) || e.Outcome != api.NotApplied {
+				t.Errorf("got %+v", e)
+			}
+		}
+		wantFull(n.buckets.Set(t.Context(), "new", tableOf(request.MaxTableSchema)))
+		if n.buckets.ChangingCount() != 0 {
+			t.Error("the refused creation has left its mark")
+		}
+		for step := 1 << 15; step > 0; step /= 2 { // to the last byte
+			err := n.buckets.Update(t.Context(), "growing", func(current request.Bucket) (request.Bucket, error) {
+				return tableOf(len(current.Table) + step), nil
+			})
+			if err != nil {
+				wantFull(err)
+			}
+		}
+
+		if err := n.buckets.Drop(t.Context(), "large0", func(request.Bucket) error { return nil }); err != nil {
+			t.Fatal(err)
+		}
+		if err := n.buckets.Set(t.Context(), "new", tableOf(1)); err != nil {
+			t.Error(err)
 		}
 	})
 }

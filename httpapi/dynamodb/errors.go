@@ -49,9 +49,13 @@ func AuthenticationError(errorType, message string) error {
 	return newError(errorType, problem.Unauthenticated, "%s", message)
 }
 
-// classifyError gives the errors of the leaf packages a native code. It returns others, and nil, as
-// they are.
+// classifyError gives the errors of the leaf packages a native code, and a DynamoDB type to those whose
+// code suggests another one. It returns others, and nil, as they are.
 func classifyError(err error) error {
+	if native, ok := errors.AsType[*request.Error](err); ok && errors.Is(err, request.ErrSettingsFull) {
+		// Applications take ResourceInUseException to mean that the table exists.
+		return &typedError{errorType: limitExceeded, native: native}
+	}
 	invalid, isInvalid := errors.AsType[*item.Error](err)
 	switch {
 	case !isInvalid:

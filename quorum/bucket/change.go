@@ -23,6 +23,10 @@ const (
 	// abortAfter is how long requests wait for a two-step change before they abort it, because the
 	// node that began it may have died.
 	abortAfter = 3 * time.Second
+
+	// roomForMarks is how many bytes of ring.MaxSettings are kept free for the marks of two-step changes.
+	// Otherwise full settings would prevent the drops that make room.
+	roomForMarks = 16 << 10
 )
 
 // errConcurrentChange means that another change came between the steps of this one, which restarts.
@@ -218,11 +222,16 @@ func (r *Registry) changeInTwoSteps(ctx context.Context, name string, plan planF
 	defer cancel()
 	checkedRing := r.config.Membership.Layout().Version()
 	planned, rejection := plan(ctx, marked.withoutMark())
+	isProposed := false
 	err = r.updateEntry(ctx, name, func(layout *ring.Layout, current Entry) (Entry, error) {
 		if current.wasDroppedSince(marked) && planned.wasDroppedSince(marked) {
 			// An earlier proposal of this drop may have won. Repeating the drop would delete what was
 			// written since then.
 			return current, errAlreadyDropped
+		}
+		if current.wasDroppedSince(marked) && isProposed {
+			// If that proposal has won, repeating the change would bring back a bucket that was dropped.
+			return current, &request.Error{Code: api.CodeQuorumTimeout, Outcome: api.Unknown, Detail: "the bucket was dropped at the same time, perhaps after this change: repeat the change if it is still needed"}
 		}
 		if current != marked { // planning took so long that another node aborted the change
 			return current, errConcurrentChange
@@ -230,10 +239,14 @@ func (r *Registry) changeInTwoSteps(ctx context.Context, name string, plan planF
 		if rejection == nil && layout.Version() != checkedRing { // new members were not asked
 			rejection = errConcurrentChange
 		}
+		if rejection == nil {
+			planned.Unused = planned.Settings.N != request.DefaultBucket.N && mayMarkUnused(layout)
+			_, rejection = r.encodeWithEntry(layout, name, planned) // failing instead would leave the mark
+		}
 		if rejection != nil {
 			return marked.withoutMark(), nil
 		}
-		planned.Unused = planned.Settings.N != request.DefaultBucket.N && mayMarkUnused(layout)
+		isProposed = true
 		return planned, nil
 	})
 	if errors.Is(err, errAlreadyDropped) {
@@ -337,24 +350,34 @@ func checkEnoughOwnersResponded(layout *ring.Layout, n int, unreachable []string
 // updateEntry gets the members to agree on the entry that update returns.
 func (r *Registry) updateEntry(ctx context.Context, name string, update func(layout *ring.Layout, current Entry) (Entry, error)) error {
 	return r.config.Agreement.ChangeSettings(ctx, func(layout *ring.Layout) ([]byte, error) {
-		before := r.snapshotOf(layout)
-		entry, err := update(layout, before.byName(name))
+		entry, err := update(layout, r.snapshotOf(layout).byName(name))
 		if err != nil {
 			return nil, err
 		}
-
-		entries := maps.Clone(before.entries)
-		if entry == defaultEntry {
-			delete(entries, name)
-		} else {
-			entries[name] = entry
-		}
-		encoded := Encode(entries)
-		if len(encoded) > ring.MaxSettings && len(entries) > len(before.entries) {
-			return nil, request.Reject(api.CodeConflict, "%d buckets have settings of their own or were dropped, and there is no room for more: reset the settings of a bucket that does not need them, or reuse the name of a dropped bucket", len(before.entries))
-		}
-		return encoded, nil
+		return r.encodeWithEntry(layout, name, entry)
 	})
+}
+
+// encodeWithEntry returns the settings of a layout with one entry replaced. It fails if there is no room
+// for a new entry or for larger settings.
+func (r *Registry) encodeWithEntry(layout *ring.Layout, name string, entry Entry) ([]byte, error) {
+	entries := maps.Clone(r.snapshotOf(layout).entries)
+	old, exists := entries[name]
+	if entry == defaultEntry {
+		delete(entries, name)
+	} else {
+		entries[name] = entry
+	}
+	encoded := Encode(entries)
+
+	_, before := layout.Settings()
+	keepsSettings := exists && entry.Settings == old.Settings
+	if keepsSettings || len(encoded) <= max(len(before), ring.MaxSettings-roomForMarks) {
+		return encoded, nil
+	}
+	e := request.Reject(api.CodeConflict, "the settings of all buckets and tables are limited to %d MiB, and there is no room for more: delete a table, reset the settings of a bucket that does not need them, or reuse the name of a dropped bucket", ring.MaxSettings>>20)
+	e.Err = request.ErrSettingsFull
+	return nil, e
 }
 
 // AwaitReadable waits while a bucket is marked as changing. It aborts a change that seems to be

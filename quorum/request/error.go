@@ -1,6 +1,7 @@
 package request
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -92,3 +93,6 @@ func OverloadedError(excess string) *Error {
 
 // TooManyBytes is the argument of OverloadedError when a request or response exceeds the memory budget.
 const TooManyBytes = "too many bytes of requests and responses in memory"
+
+// ErrSettingsFull is the Error.Err of a change for which the settings of all buckets have no room.
+var ErrSettingsFull = errors.New("the bucket settings are full")
