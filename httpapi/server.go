@@ -152,6 +152,7 @@ func (s *Server) initHandlers(stopping context.Context) {
 		Buckets:     config.Buckets,
 		Node:        config.Node,
 		Observer:    config.Metrics,
+		Logger:      config.Logger,
 		Memory:      config.Memory,
 		ClientName:  config.NodeID,
 		MaxValue:    config.MaxValue,

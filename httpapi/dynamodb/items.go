@@ -154,7 +154,7 @@ func (x *exchange) applyWrite(w *write) error {
 		result.new = w.replacement
 		_, result.err = x.config.Coordinator.Put(x.ctx, key, w.value, quorum.WriteOptions{ReservedBytes: x.Memory.Taken})
 	} else {
-		result = x.service.swaps.apply(x.ctx, key, w)
+		result = x.service.swaps.apply(x.ctx, key, w, &x.Memory)
 	}
 	if result.err != nil {
 		return result.err

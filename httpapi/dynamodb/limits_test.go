@@ -48,6 +48,57 @@ func TestRoundLimitsItsMemory(t *testing.T) {
 	})
 }
 
+// A small request can need much memory for a large item. That counts toward its user's quota, in its
+// own round and in a shared one.
+func TestRoundsAreChargedToUsers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stored := []byte(`{"pk":"a","l":[` + strings.Repeat("0,", 1000) + `0]}`)
+		c := &counterRegister{}
+		c.apply(request.Value{ContentType: "application/json", Bytes: stored}, quorum.WriteOptions{})
+		s := c.newNode("a")
+		const limit = 8 << 20
+		s.config.Memory = budget.New(limit)
+		greedy := &budget.Account{}
+		otherRequests := s.config.Memory.NewShareFor(greedy)
+		if !otherRequests.TryGrow(limit/2 - 1) {
+			t.Fatal("the budget is too small")
+		}
+
+		wantThrottled := func(round string) {
+			if err := incrementAs(greedy, s, time.Second, "").err; !hasCode(err, api.CodeOverloaded) {
+				t.Errorf("%s round: got %v", round, err)
+			}
+		}
+		wantThrottled("own")
+		other := start(s, time.Second, "")
+		wantThrottled("shared")
+		if err := (<-other).err; err != nil {
+			t.Errorf("another user's write: %v", err)
+		}
+	})
+}
+
+func TestAbandonedWritesLeaveTheQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := (&counterRegister{}).newNode("a")
+		inProgress := start(s, time.Second, "")
+		increment(s, readLatency, "")
+		s.mu.Lock()
+		if queue := s.queues[ring.NewKey("table", "a/")]; len(queue) > 0 {
+			t.Errorf("%d writes are queued", len(queue))
+		}
+		s.mu.Unlock()
+		<-inProgress
+	})
+}
+
+func TestFullSettingsAreNoExistingTable(t *testing.T) {
+	full := &request.Error{Code: api.CodeConflict, Err: request.ErrSettingsFull}
+	if typed, ok := classifyError(full).(*typedError); !ok || typed.errorType != limitExceeded {
+		t.Errorf("got %v", classifyError(full))
+	}
+}
+
 // auditedKeys records the keys of a batch that are audited.
 type auditedKeys struct {
 	call.Hooks

@@ -2,6 +2,7 @@ package dynamodb
 
 import (
 	"context"
+	"log/slog"
 	"sync/atomic"
 
 	"github.com/rondodb/rondo/httpapi/call"
@@ -22,6 +23,7 @@ type Buckets interface {
 // Observer counts events for metrics. It must be safe for concurrent use.
 type Observer interface {
 	Event(name string, n int)
+	RecordHTTPPanic()
 }
 
 // The events of Observer.
@@ -37,6 +39,7 @@ type Config struct {
 	Buckets     Buckets
 	Node        kv.Node
 	Observer    Observer
+	Logger      *slog.Logger
 	Memory      *budget.Budget
 
 	// ClientName names this node in idempotency keys. It must be unique in the cluster, and should

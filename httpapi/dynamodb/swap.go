@@ -2,6 +2,7 @@ package dynamodb
 
 import (
 	"context"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -53,6 +54,7 @@ const (
 // waiter is a request that waits for the result of its write.
 type waiter struct {
 	write    *write
+	account  *budget.Account // of its user; nil if that has no quota
 	deadline time.Time
 	state    atomic.Int32
 	done     chan writeResult // has room for the one result
@@ -63,12 +65,12 @@ func newSwapper(config *Config) *swapper {
 }
 
 // apply performs a write. It returns when ctx ends, which must have a deadline, without affecting the
-// other writes of its round.
-func (s *swapper) apply(ctx context.Context, key ring.Key, w *write) writeResult {
+// other writes of its round. memory is the share of its request.
+func (s *swapper) apply(ctx context.Context, key ring.Key, w *write, memory *budget.Share) writeResult {
 	deadline, _ := ctx.Deadline()
-	self := &waiter{write: w, deadline: deadline, done: make(chan writeResult, 1)}
+	self := &waiter{write: w, account: memory.Account(), deadline: deadline, done: make(chan writeResult, 1)}
 	if ctx.Err() == nil && s.enqueueOrClaim(key, self) {
-		s.runAlone(ctx, key, self)
+		s.runAlone(ctx, key, self, memory)
 	}
 
 	select {
@@ -80,6 +82,7 @@ func (s *swapper) apply(ctx context.Context, key ring.Key, w *write) writeResult
 	if self.state.Swap(abandoned) == proposed {
 		outcome = api.Unknown
 	}
+	s.dropAbandoned(key)
 	if len(self.done) > 0 {
 		return <-self.done
 	}
@@ -104,6 +107,16 @@ func (s *swapper) enqueueOrClaim(key ring.Key, w *waiter) (claimed bool) {
 	return !busy
 }
 
+// dropAbandoned removes the writes of ended requests from an item's queue. Their memory is no longer
+// counted, and a stalled round would keep all of them.
+func (s *swapper) dropAbandoned(key ring.Key) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if queue, busy := s.queues[key]; busy {
+		s.queues[key] = slices.DeleteFunc(queue, (*waiter).isAbandoned)
+	}
+}
+
 // nextRound returns the waiters for the next round: first those that must be retried, then queued ones.
 // If there are none, it releases the item.
 func (s *swapper) nextRound(key ring.Key, retries []*waiter) []*waiter {
@@ -123,23 +136,20 @@ func (w *waiter) isAbandoned() bool { return w.state.Load() == abandoned }
 
 // runAlone runs the first round in the request's own goroutine, which is all that most writes need.
 // Further rounds get a goroutine that belongs to no request.
-func (s *swapper) runAlone(ctx context.Context, key ring.Key, self *waiter) {
-	var retries []*waiter
-	defer func() { // even a panic must release the item
-		if waiters := s.nextRound(key, retries); waiters != nil {
-			go s.runShared(key, waiters)
-		}
-	}()
-	r := round{swapper: s, key: key, waiters: []*waiter{self}}
-	retries = r.run(ctx)
+func (s *swapper) runAlone(ctx context.Context, key ring.Key, self *waiter, memory *budget.Share) {
+	r := round{swapper: s, key: key, waiters: []*waiter{self}, memory: memory.NewSibling()}
+	if waiters := s.nextRound(key, r.run(ctx)); waiters != nil {
+		go s.runShared(key, waiters)
+	}
 }
 
-// runShared runs rounds until no write is waiting for the item.
+// runShared runs rounds until no write is waiting for the item. The memory of each is charged to the
+// user of its first write.
 func (s *swapper) runShared(key ring.Key, waiters []*waiter) {
 	for waiters != nil {
 		latest := slices.MaxFunc(waiters, func(a, b *waiter) int { return a.deadline.Compare(b.deadline) })
 		ctx, cancel := context.WithDeadline(context.Background(), latest.deadline)
-		r := round{swapper: s, key: key, waiters: waiters}
+		r := round{swapper: s, key: key, waiters: waiters, memory: s.config.Memory.NewShareFor(waiters[0].account)}
 		retries := r.run(ctx)
 		cancel()
 		waiters = s.nextRound(key, retries)
@@ -158,8 +168,8 @@ type round struct {
 
 // run answers all waiters, or else returns them for another round.
 func (r *round) run(ctx context.Context) (retries []*waiter) {
-	r.memory = r.config.Memory.NewShare()
 	defer r.memory.Release()
+	defer r.recoverFromPanic()
 
 	object, old, err := r.read(ctx)
 	if err != nil {
@@ -188,6 +198,25 @@ func (r *round) run(ctx context.Context) (retries []*waiter) {
 		r.failAll(err, api.NotApplied)
 	}
 	return nil
+}
+
+// recoverFromPanic fails the writes of a round that has panicked, as the server does for a handler. A
+// shared round has no handler above it, so one client's expression could otherwise end the process. It
+// must be deferred directly.
+func (r *round) recoverFromPanic() {
+	panicValue := recover()
+	if panicValue == nil {
+		return
+	}
+	r.config.Observer.RecordHTTPPanic()
+	r.config.Logger.Error("a write to a table panicked", "table", ring.BucketName(r.key.Bucket), "panic", panicValue, "stack", string(debug.Stack()))
+	err := &request.Error{Code: api.CodeInternal, Outcome: api.Unknown, Detail: `internal error; search the node's log for "panicked"`}
+	for _, w := range r.waiters {
+		select {
+		case w.done <- writeResult{err: err}:
+		default: // it has been answered
+		}
+	}
 }
 
 func (r *round) read(ctx context.Context) (vclock.Object, item.Item, error) {

@@ -2,6 +2,7 @@ package dynamodb
 
 import (
 	"context"
+	"log/slog"
 	"strconv"
 	"sync"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
 	"github.com/rondodb/rondo/httpapi/kv"
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -107,13 +109,20 @@ type noObserver struct{}
 
 func (noObserver) Event(string, int) {}
 
+func (noObserver) RecordHTTPPanic() {}
+
 // newNode returns the swapper of another node.
 func (c *counterRegister) newNode(name string) *swapper {
-	return newSwapper(&Config{Coordinator: c, Observer: noObserver{}, ClientName: name, MaxValue: item.MaxSize})
+	return newSwapper(&Config{Coordinator: c, Observer: noObserver{}, Logger: slog.New(slog.DiscardHandler), ClientName: name, MaxValue: item.MaxSize})
 }
 
 // increment adds 1 to the counter if a condition holds, which may be "".
 func increment(s *swapper, timeout time.Duration, condition string) writeResult {
+	return incrementAs(nil, s, timeout, condition)
+}
+
+// incrementAs is increment for the user with an account.
+func incrementAs(account *budget.Account, s *swapper, timeout time.Duration, condition string) writeResult {
 	placeholders := &expression.Placeholders{Values: item.Item{{Name: ":one", Value: item.Value{Type: item.Number, Text: "1"}}}}
 	w := &write{table: counterTable, key: item.Item{{Name: "pk", Value: item.Value{Type: item.String, Text: "a"}}}}
 	w.update, _ = expression.ParseUpdate("ADD n :one", placeholders)
@@ -122,7 +131,8 @@ func increment(s *swapper, timeout time.Duration, condition string) writeResult 
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	return s.apply(ctx, ring.NewKey("table", "a/"), w)
+	memory := s.config.Memory.NewShareFor(account)
+	return s.apply(ctx, ring.NewKey("table", "a/"), w, &memory)
 }
 
 // start runs increment in the background, and returns once it is waiting.
@@ -203,6 +213,26 @@ func TestFailedRoundReportsNoCondition(t *testing.T) {
 		start(s, time.Second, "")
 		if err := increment(s, time.Second, "n = :one").err; !hasCode(err, api.CodeQuorumUnavailable) {
 			t.Errorf("got %v", err)
+		}
+	})
+}
+
+func TestPanicFailsOnlyItsRound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &counterRegister{fault: func(put int) (bool, error) {
+			if put <= 2 { // the first write's own round, and a shared one
+				panic("bug")
+			}
+			return false, nil
+		}}
+		s := c.newNode("a")
+		for _, done := range []<-chan writeResult{start(s, time.Second, ""), start(s, time.Second, ""), start(s, time.Second, "")} {
+			if err := (<-done).err; !hasCode(err, api.CodeInternal) || !mayBeApplied(err) {
+				t.Errorf("got %v", err)
+			}
+		}
+		if err := increment(s, time.Second, "").err; err != nil || c.count() != 1 {
+			t.Errorf("the count is %d after %v", c.count(), err)
 		}
 	})
 }

@@ -163,6 +163,9 @@ func (b *Budget) NewShare() Share { return Share{budget: b} }
 // GrowBlocking.
 func (b *Budget) NewShareFor(a *Account) Share { return Share{budget: b, account: a} }
 
+// Account returns the account to which the share is charged, or nil.
+func (s *Share) Account() *Account { return s.account }
+
 // NewSibling returns one more empty share for the same request. s must not be moved or overwritten
 // until that is released.
 func (s *Share) NewSibling() Share {
