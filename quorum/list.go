@@ -304,8 +304,8 @@ func (p *pager) run(ctx context.Context) (ListPage, *request.Error) {
 	return p.page, nil
 }
 
-// runRound scans once, and decides about the candidates in order until the page is full. The position
-// never moves past an undecided candidate.
+// runRound scans once, and decides about the candidates in order until the page is full or the deadline
+// is near. The position never moves past an undecided candidate.
 func (p *pager) runRound(ctx context.Context) *request.Error {
 	result, err := p.source.scan(ctx)
 	if err != nil {
@@ -314,7 +314,9 @@ func (p *pager) runRound(ctx context.Context) *request.Error {
 	end, scannedAll := p.lastCommonPosition(result)
 	candidates := p.mergeEntries(result, end)
 
+	deadline, _ := ctx.Deadline()
 	for len(candidates) > 0 && !p.isFull() {
+		batchStart := time.Now()
 		decided, err := p.source.resolve(ctx, candidates)
 		if decided > 0 {
 			p.position = candidates[decided-1].Position
@@ -323,6 +325,11 @@ func (p *pager) runRound(ctx context.Context) *request.Error {
 			return err
 		}
 		candidates = candidates[decided:]
+
+		// Reads that the deadline cuts short would open the circuit breakers of healthy replicas.
+		if time.Until(deadline) < 2*time.Since(batchStart) {
+			break
+		}
 	}
 	if len(candidates) == 0 {
 		p.position = end
