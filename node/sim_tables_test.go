@@ -10,6 +10,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/rondodb/rondo/api"
 )
 
 const createTable = `"BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeName":"pk","KeyType":"HASH"}],"AttributeDefinitions":[{"AttributeName":"pk","AttributeType":"S"}]`
@@ -118,6 +120,10 @@ func TestNodeThatMissedATableDoesNotDenyIt(t *testing.T) {
 		if r := a.onTable("n3", "DescribeTable", ""); !strings.Contains(r.Body, "ResourceNotFoundException") {
 			t.Errorf("before the table exists: %s", r.Body)
 		}
+		longest := `{"TableName":"` + strings.Repeat("x", 255) + `"}` // too long for a bucket
+		if r := a.callPath("n3", http.MethodPost, "/", longest, "X-Amz-Target", "DynamoDB_20120810.DescribeTable"); !strings.Contains(r.Body, "ResourceNotFoundException") {
+			t.Errorf("a table with the longest name: %s", r.Body)
+		}
 		a.do("split n1 n2 / n3", "wait 15s")
 		a.onTableOK("n1", "CreateTable", createTable)
 
@@ -156,6 +162,53 @@ func TestOneFastClockExpiresNoItems(t *testing.T) {
 		a.do("clock n1 +2h", "clock n2 +2h", "wait 5s")
 		if exists() {
 			t.Error("the item has outlived the clocks of a majority")
+		}
+	})
+}
+
+// More values that are not items than one request can skip do not hide the item after them. A page that
+// runs out of time does not make the next one fail.
+func TestPagesGetPastValuesThatAreNotItems(t *testing.T) {
+	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
+		a.onTableOK("n1", "CreateTable", modelTable)
+		last := modelItem{itemKey: itemKey{PK: stringAttribute{"a"}}, Tag: stringAttribute{"x"}}
+		a.onTableOK("n1", "PutItem", `"Item":`+toJSON(last))
+
+		c, err := a.s.client("n1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		var puts []api.Operation
+		for i := range 1000 {
+			puts = append(puts, api.Operation{Key: api.Key(fmt.Sprint("a/", i)), Value: api.Value{Data: []byte(`{"tag":"x"}`), ContentType: "application/json"}})
+		}
+		if _, err := c.Batch(t.Context(), "items", puts); err != nil {
+			t.Fatal(err)
+		}
+		a.do("wait 1s")
+		a.s.delayPeers("n1", 300*time.Millisecond)
+
+		for _, read := range []struct{ operation, fields string }{
+			{"Query", `"KeyConditionExpression":"pk = :a","ExpressionAttributeValues":{":a":{"S":"a"}}`},
+			{"Scan", `"ConsistentRead":true`},
+			{"Scan", `"IndexName":"byTag"`},
+		} {
+			var items []modelItem
+			cursors := 0
+			for start := json.RawMessage("null"); start != nil; {
+				var page tableResponse
+				body := a.onTableOK("n1", read.operation, fmt.Sprintf(`%s,"Limit":1,"ExclusiveStartKey":%s`, read.fields, start)).Body
+				if err := json.Unmarshal([]byte(body), &page); err != nil {
+					t.Fatal(err)
+				}
+				items = append(items, page.Items...)
+				start = page.LastEvaluatedKey
+				cursors += strings.Count(string(start), "Cursor")
+			}
+			if len(items) != 1 || items[0] != last || cursors == 0 {
+				t.Errorf("%s %s: got %v, with %d cursors", read.operation, read.fields, items, cursors)
+			}
 		}
 	})
 }

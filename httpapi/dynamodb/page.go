@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
 	"github.com/rondodb/rondo/quorum"
@@ -17,6 +18,14 @@ import (
 
 // maxPageBytes is the size of the items read, before the filter, at which a page ends.
 const maxPageBytes = 1 << 20
+
+// A page that runs out of time before it finds an item has the cursor of its listing as its
+// LastEvaluatedKey: {"Rondo":{"M":{"Cursor":{"S":"…"}}}}. No real key has that form, because a key
+// attribute cannot be a map.
+const (
+	cursorAttribute = "Rondo"
+	cursorField     = "Cursor"
+)
 
 // The values of the parameter Select.
 const (
@@ -122,6 +131,10 @@ func (p *page) setStartKey() (err error) {
 	if start == nil {
 		return nil
 	}
+	if cursor := start.Get(cursorAttribute).Fields.Get(cursorField); len(start) == 1 && cursor.Text != "" {
+		p.options.Cursor = cursor.Text
+		return nil
+	}
 	if names := p.table.KeyNames(p.index); len(start) != len(names) {
 		return item.Errorf("the provided ExclusiveStartKey is invalid: it must consist of %s", strings.Join(names, " and "))
 	}
@@ -161,19 +174,33 @@ func (p *page) serve() error {
 	p.appendNumberField("ScannedCount", float64(p.scanned))
 	if hasMore {
 		p.beginField("LastEvaluatedKey")
-		p.appendItem(p.last.Select(p.table.KeyNames(p.index)))
+		p.appendItem(p.lastEvaluatedKey())
 	}
 	p.appendConsumption(consumption{table: p.table.name, index: p.index, units: readUnits(p.bytesRead, p.params.consistentRead)})
 	p.finishResponse()
 	return nil
 }
 
-// readItems lists items until the page is full, or there are no more. A page can also end early, but
-// only after an item, because its key is the only position that the client can send back.
+// lastEvaluatedKey returns the position at which the next page begins.
+func (p *page) lastEvaluatedKey() item.Item {
+	if p.last != nil {
+		return p.last.Select(p.table.KeyNames(p.index))
+	}
+	cursor := item.Item{{Name: cursorField, Value: item.Value{Type: item.String, Text: p.options.Cursor}}}
+	return item.Item{{Name: cursorAttribute, Value: item.Value{Type: item.Map, Fields: cursor}}}
+}
+
+// readItems lists items until the page is full, or there are no more. A page can also end early, once it
+// has made progress.
 func (p *page) readItems() (hasMore bool, err error) {
+	start := p.options.Cursor
 	for exhausted := p.isEmpty; !exhausted; exhausted = p.options.Cursor == "" {
 		err := p.listOnce()
+		hasAdvanced := p.options.Cursor != start && p.options.Cursor != ""
 		switch {
+		case hasAdvanced && p.isLate() && p.maySeeCursor():
+			// Otherwise no client could get past a long run of values that are skipped.
+			return true, nil
 		case err != nil && p.last != nil:
 			return true, nil // if the error persists, the next page reports it
 		case hasCode(err, api.CodeIndexBuilding) && p.index.Backfilled:
@@ -193,8 +220,15 @@ func (p *page) room() int { return cmp.Or(p.params.limit, math.MaxInt) - p.scann
 // isFull reports whether the page must end. Time is checked after each item, because a filter can take
 // milliseconds for one.
 func (p *page) isFull() bool {
-	isLate := p.last != nil && time.Since(p.Start) > p.Timeout/2
-	return isLate || p.room() == 0 || p.bytesRead >= maxPageBytes
+	return p.last != nil && p.isLate() || p.room() == 0 || p.bytesRead >= maxPageBytes
+}
+
+func (p *page) isLate() bool { return time.Since(p.Start) > p.Timeout/2 }
+
+// maySeeCursor reports whether the listing's cursor reveals nothing that the user may not read. That of a
+// search can have the key and the indexed values of any item, whatever the prefix.
+func (p *page) maySeeCursor() bool {
+	return p.index == nil || p.User.IsAllowed(auth.Read, p.table.name, "")
 }
 
 // listOnce adds the items of one listing to the page.
@@ -211,13 +245,13 @@ func (p *page) listOnce() error {
 		return err
 	}
 
-	p.options.Cursor = listed.Cursor
 	for i := 0; i < len(listed.Keys) && !p.isFull(); i++ {
 		if err := p.reserveBriefly(int64(cap(p.Response.Buf)) + footprint(listed.Objects[i])); err != nil {
 			return err
 		}
 		p.add(listed.Keys[i], listed.Objects[i])
 	}
+	p.options.Cursor = listed.Cursor
 	return nil
 }
 

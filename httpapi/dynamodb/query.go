@@ -37,7 +37,7 @@ func (x *exchange) query() error {
 			return item.Errorf("the filter of a Query can only contain attributes that are not part of the key: move the condition on %q to the key condition", name)
 		}
 	}
-	if x.params.startKey != nil && !keys.includes(x.params.startKey, key) {
+	if p.options.After != "" && !keys.includes(x.params.startKey, key) {
 		return item.Errorf("the provided ExclusiveStartKey is outside the range of the key condition")
 	}
 

@@ -131,7 +131,7 @@ func TestInvalidValues(t *testing.T) {
 			t.Errorf("%.60s is accepted", value)
 		}
 	}
-	for _, stored := range []string{`[]`, `{"a":"\u0000x"}`, `{"a":["\u0000NS","1"]}`, `{"a":1e200}`, `{"a":` + strings.Repeat(`["\u0000SS",`, 100_000)} {
+	for _, stored := range []string{`[]`, `{"a":"\u0000x"}`, `{"a":"\u0000B:-\nEw"}`, `{"a":["\u0000NS","1"]}`, `{"a":1e200}`, `{"a":` + strings.Repeat(`["\u0000SS",`, 100_000)} {
 		if _, err := DecodeStored(stored); err == nil {
 			t.Errorf("the stored form %.60s is accepted", stored)
 		}

@@ -143,7 +143,8 @@ func (r *Reader) storedString() Value {
 
 	encoded, isBinary := strings.CutPrefix(text, binaryMarker)
 	decoded, err := sortedBase64.DecodeString(encoded)
-	if !isBinary || err != nil {
+	// The decoder skips line breaks, but an index does not, so a page could not continue after such a value.
+	if !isBinary || err != nil || sortedBase64.EncodedLen(len(decoded)) != len(encoded) {
 		r.Fail(Errorf("the string %.60q begins with U+0000, but is neither binary data nor escaped with a second U+0000", text))
 	}
 	return Value{Type: Binary, Text: string(decoded)}
