@@ -46,6 +46,19 @@ func (l *Layout) Settings() (version uint64, encoded []byte) {
 	return l.settings.version, l.settings.encoded
 }
 
+// SettingsID identifies the settings of a layout: within a cluster, layouts with equal IDs have equal
+// settings. The version alone does not, because a forced failover reuses the versions of the
+// agreements that it loses.
+type SettingsID struct {
+	epoch   Epoch
+	version uint64
+}
+
+// SettingsID returns the key under which anything that is derived from the settings may be cached.
+func (l *Layout) SettingsID() SettingsID {
+	return SettingsID{epoch: l.Epoch(), version: l.settings.version}
+}
+
 // TransferLimit returns how many bytes per second each node may receive for a ring change; 0 means
 // no limit.
 func (l *Layout) TransferLimit() int64 { return l.settings.limit }

@@ -57,9 +57,9 @@ type ExpirerConfig struct {
 type Expirer struct {
 	config ExpirerConfig
 
-	settingsVersion uint64
-	tables          []*expiringTable // those with TTL under settingsVersion
-	lastWarning     time.Time
+	settingsID  ring.SettingsID
+	tables      []*expiringTable // those with TTL under settingsID
+	lastWarning time.Time
 }
 
 // expiringTable is a table with TTL, and the progress of its sweep.
@@ -119,11 +119,10 @@ func (e *Expirer) warn(tableName string, err error) {
 
 // loadTables finds the tables with TTL, if the bucket settings have changed.
 func (e *Expirer) loadTables(layout *ring.Layout) {
-	version, _ := layout.Settings()
-	if version == e.settingsVersion {
+	if layout.SettingsID() == e.settingsID {
 		return
 	}
-	e.settingsVersion = version
+	e.settingsID = layout.SettingsID()
 	e.tables = nil
 	for name := range e.config.Buckets.All() {
 		id, settings := e.config.Buckets.Resolve(name)

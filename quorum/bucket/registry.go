@@ -99,7 +99,7 @@ func (g Generations) stateOf(generation uint64) ring.GenerationState {
 
 // snapshot holds the decoded settings of one layout. It is immutable.
 type snapshot struct {
-	version          uint64           // see ring.Layout.Settings
+	id               ring.SettingsID
 	entries          map[string]Entry // by bucket name
 	endedGenerations uint64           // of all buckets together
 	hasLinearizable  bool             // some bucket is linearizable
@@ -111,9 +111,9 @@ type snapshot struct {
 }
 
 // newSnapshot indexes the entries of a layout. previous may be nil.
-func newSnapshot(version uint64, entries map[string]Entry, previous *snapshot) *snapshot {
+func newSnapshot(id ring.SettingsID, entries map[string]Entry, previous *snapshot) *snapshot {
 	s := &snapshot{
-		version:       version,
+		id:            id,
 		entries:       entries,
 		maxN:          request.DefaultBucket.N,
 		usedNs:        []int{request.DefaultBucket.N},
@@ -180,20 +180,21 @@ func (r *Registry) PrepareLayout(layout *ring.Layout) error {
 // loadSnapshot returns the snapshot of a layout, which may be nil. It decodes it unless it is cached.
 func (r *Registry) loadSnapshot(layout *ring.Layout) (*snapshot, error) {
 	if layout == nil {
-		return newSnapshot(0, map[string]Entry{}, nil), nil
+		return newSnapshot(ring.SettingsID{}, map[string]Entry{}, nil), nil
 	}
-	version, encoded := layout.Settings()
+	id := layout.SettingsID()
 	for i := range r.cache {
-		if s := r.cache[i].Load(); s != nil && s.version == version {
+		if s := r.cache[i].Load(); s != nil && s.id == id {
 			return s, nil
 		}
 	}
 
+	_, encoded := layout.Settings()
 	entries, err := Decode(encoded)
 	if err != nil {
 		return nil, err
 	}
-	s := newSnapshot(version, entries, r.cache[0].Load())
+	s := newSnapshot(id, entries, r.cache[0].Load())
 	previous := r.cache[0].Swap(s)
 	r.cache[1].Store(previous)
 	return s, nil
