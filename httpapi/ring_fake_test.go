@@ -153,6 +153,6 @@ func (r *fakeRing) ChangePart(_ context.Context, number ring.Part, change func([
 	return err
 }
 
-func (r *fakeRing) AnyNodeEverStoredBucket(context.Context, string) (bool, []string) {
-	return false, []string{"n3"}
+func (r *fakeRing) AwaitLayoutPropagation(context.Context) []string {
+	return []string{"n3"}
 }

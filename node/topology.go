@@ -98,6 +98,10 @@ func (r topologyCoordinator) Replicas(l *ring.Layout) (most int, used []int) {
 // bucketSettingsAdapter adapts the agreement on bucket settings to package quorum.
 type bucketSettingsAdapter struct{ *instance }
 
+func (a bucketSettingsAdapter) AwaitLayoutPropagation(ctx context.Context) (silent []string) {
+	return a.topology.AwaitLayoutPropagation(ctx)
+}
+
 func (a bucketSettingsAdapter) AnyNodeEverStoredBucket(ctx context.Context, bucket string) (held bool, silent []string) {
 	return a.topology.AnyNodeEverStoredBucket(ctx, bucket)
 }

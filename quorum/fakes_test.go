@@ -479,6 +479,11 @@ func (n *memNode) Call(ctx context.Context, to ring.NodeID, layout uint64, op pe
 	})
 }
 
+func (n *memNode) AwaitLayoutPropagation(ctx context.Context) (silent []string) {
+	_, silent = n.AnyNodeEverStoredBucket(ctx, "")
+	return silent
+}
+
 // AnyNodeEverStoredBucket asks all nodes for keys of a bucket, once they have the settings that
 // this one has.
 func (n *memNode) AnyNodeEverStoredBucket(ctx context.Context, bucket string) (held bool, silent []string) {

@@ -78,9 +78,9 @@ type RingControl interface {
 	// committed first, change is called again. Errors of change are returned unwrapped.
 	ChangePart(ctx context.Context, part ring.Part, change func(current []byte) (next []byte, err error)) error
 
-	// AnyNodeEverStoredBucket waits until the other nodes have this node's layout. It reports
-	// whether any of them holds keys of the bucket, and lists the members that did not respond.
-	AnyNodeEverStoredBucket(ctx context.Context, bucket string) (held bool, unreachable []string)
+	// AwaitLayoutPropagation waits until the other nodes have this node's layout, and lists the members
+	// that did not respond.
+	AwaitLayoutPropagation(ctx context.Context) (unreachable []string)
 }
 
 // History records the metrics and events of the cluster. It must be safe for concurrent use.
@@ -123,7 +123,7 @@ func New(config Config) *Service {
 // awaitPropagation waits until all reachable members have this node's layout, and returns the sorted
 // names of the others.
 func (s *Service) awaitPropagation(ctx context.Context) (unreachable []string) {
-	_, unreachable = s.config.Ring.AnyNodeEverStoredBucket(ctx, "")
+	unreachable = s.config.Ring.AwaitLayoutPropagation(ctx)
 	slices.Sort(unreachable)
 	return unreachable
 }

@@ -151,7 +151,7 @@ func (r *Registry) retryOnConcurrentChange(ctx context.Context, name string, cha
 
 		err := change()
 		if err == nil {
-			r.awaitPropagation(ctx)
+			r.config.Agreement.AwaitLayoutPropagation(ctx)
 			return nil
 		}
 		if !errors.Is(err, errConcurrentChange) {
@@ -160,11 +160,6 @@ func (r *Registry) retryOnConcurrentChange(ctx context.Context, name string, cha
 		// The change may have been applied and then overwritten by the other one.
 		outcome = api.Unknown
 	}
-}
-
-// awaitPropagation waits until the live nodes have adopted this node's layout.
-func (r *Registry) awaitPropagation(ctx context.Context) {
-	r.config.Agreement.AnyNodeEverStoredBucket(ctx, "")
 }
 
 // changeInOneStep changes settings that do not affect how keys are stored.
@@ -271,7 +266,7 @@ func (e Entry) withoutMark() Entry {
 // planDrop is the planFunc of Drop. It starts a new generation with the default settings.
 func (r *Registry) planDrop(ctx context.Context, old Entry) (Entry, error) {
 	layout := r.config.Membership.Layout()
-	_, unreachable := r.config.Agreement.AnyNodeEverStoredBucket(ctx, "")
+	unreachable := r.config.Agreement.AwaitLayoutPropagation(ctx)
 	if e := checkEnoughOwnersResponded(layout, old.Settings.N, unreachable, "cannot drop the bucket, because they could continue to serve its keys"); e != nil {
 		return Entry{}, e
 	}
@@ -434,7 +429,7 @@ func (r *Registry) clearChangingAndUnused(ctx context.Context, name string, expe
 	if err != nil {
 		return err
 	}
-	r.awaitPropagation(ctx)
+	r.config.Agreement.AwaitLayoutPropagation(ctx)
 	return nil
 }
 

@@ -22,10 +22,14 @@ type Agreement interface {
 	// others are of type *request.Error, with an outcome.
 	ChangeSettings(ctx context.Context, change func(current *ring.Layout) (settings []byte, err error)) error
 
+	// AwaitLayoutPropagation waits until the live nodes have adopted this node's current layout. It
+	// returns the names of the members and joining nodes that have not confirmed that in time.
+	AwaitLayoutPropagation(ctx context.Context) (unreachable []string)
+
 	// AnyNodeEverStoredBucket asks all live nodes whether they hold, or have ever held, a key of a
 	// bucket ID. Each node responds once it has adopted this node's current layout (see
 	// quorum.Coordinator.HasEverStoredBucket). unreachable names the members and joining nodes that
-	// gave no answer. With an empty ID, it only waits for the nodes to adopt the layout.
+	// gave no answer.
 	AnyNodeEverStoredBucket(ctx context.Context, bucket string) (held bool, unreachable []string)
 }
 

@@ -57,7 +57,7 @@ func (m *Manager) SetTransferLimit(ctx context.Context, bytesPerSecond int64) (a
 	}
 
 	out := api.RingLimitResult{Limit: bytesPerSecond, Nodes: []string{}, Failed: map[string]string{}}
-	_, unresponsive := m.AnyNodeEverStoredBucket(ctx, "") // waits for the nodes to have the new layout
+	unresponsive := m.AwaitLayoutPropagation(ctx)
 	v := m.snapshotView()
 	for _, member := range v.layout.AllMembers() {
 		switch {
@@ -107,11 +107,21 @@ func (m *Manager) reviseSettings(ctx context.Context, change func(current *ring.
 	}
 }
 
-// AnyNodeEverStoredBucket asks all live nodes whether they have ever held a key of the bucket. Each
-// node responds once it has this node's current layout. unresponsive names the members and joining
-// nodes that do not respond within a second. With an empty bucket ID, it only waits for the other
-// nodes to have the layout.
+// AwaitLayoutPropagation waits until all live nodes have this node's current layout. It returns the
+// names of the members and joining nodes that do not confirm that within a second.
+func (m *Manager) AwaitLayoutPropagation(ctx context.Context) (unresponsive []string) {
+	_, unresponsive = m.askOnceLayoutArrives(ctx, "")
+	return unresponsive
+}
+
+// AnyNodeEverStoredBucket is like AwaitLayoutPropagation. In addition, it reports whether any node that
+// has confirmed the layout has ever held a key of the bucket.
 func (m *Manager) AnyNodeEverStoredBucket(ctx context.Context, bucket string) (held bool, unresponsive []string) {
+	return m.askOnceLayoutArrives(ctx, bucket)
+}
+
+// askOnceLayoutArrives sends a bucketKeysRequest for the current layout to all live nodes.
+func (m *Manager) askOnceLayoutArrives(ctx context.Context, bucket string) (held bool, unresponsive []string) {
 	v := m.snapshotView()
 	if v.layout == nil {
 		return false, []string{v.name(v.self)}
@@ -145,7 +155,7 @@ func (m *Manager) AnyNodeEverStoredBucket(ctx context.Context, bucket string) (h
 	return held, unresponsive
 }
 
-// serveEverStoredBucket serves a request from AnyNodeEverStoredBucket, after waiting for the
+// serveEverStoredBucket serves a request from askOnceLayoutArrives, after waiting for the
 // requested revision of the layout.
 func (m *Manager) serveEverStoredBucket(ctx context.Context, request bucketKeysRequest) (bool, error) {
 	for {
