@@ -3,10 +3,12 @@ package quorum
 import (
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/rondodb/rondo/quorum/health"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -94,5 +96,40 @@ func TestRefusalIsRemembered(t *testing.T) {
 		if slow > 5 {
 			t.Errorf("%d of 500 reads took two round trips", slow)
 		}
+	})
+}
+
+// An owner has recovered while nothing was sent to it, so its breaker is still open. When another owner
+// fails, all writes need the first one, and not only the write that probes it.
+func TestConcurrentWritesNeedRecoveredOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		coordinator := c.node(1).coordinator
+		recovered := coordinator.health.Of(c.node(2).id)
+		for range silentAfter {
+			now := time.Now()
+			if err := recovered.BeginRequest(now); err != nil {
+				t.Fatal(err)
+			}
+			recovered.EndRequest(now, now, "write", health.Timeout)
+		}
+		time.Sleep(time.Minute)
+
+		c.setFates(func(_, to ring.NodeID, _ string) fate {
+			if to == c.node(3).id {
+				return fate{delay: time.Minute}
+			}
+			return fate{delay: 10 * time.Millisecond}
+		})
+		var writes sync.WaitGroup
+		for i := range 4 {
+			writes.Go(func() {
+				if _, err := coordinator.Put(t.Context(), ring.NewKey("b", fmt.Sprint(i)), text("a"), WriteOptions{}); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		writes.Wait()
 	})
 }

@@ -131,17 +131,6 @@ func checkSearches(t *testing.T, settings request.Bucket, write writeStep) {
 	})
 }
 
-// closeCircuitBreakers lets all dropped requests time out, and then closes the breakers that they have
-// opened. An open breaker admits one probe at a time, so it would refuse one of two concurrent writes.
-func closeCircuitBreakers(c *cluster) {
-	time.Sleep(10 * time.Second)
-	for i := range c.ids {
-		for _, id := range c.ids {
-			c.node(i + 1).coordinator.NodeConnected(id)
-		}
-	}
-}
-
 func runSearchSteps(t *testing.T, steps []searchStep, settings request.Bucket, write writeStep) (wrong string) {
 	c := orders(t, 4, settings)
 	defer c.close()
@@ -155,7 +144,7 @@ func runSearchSteps(t *testing.T, steps []searchStep, settings request.Bucket, w
 		name := fmt.Sprintf("%02d", s.key)
 		switch node := c.node(s.node).coordinator; {
 		case s.behind > 0:
-			closeCircuitBreakers(c)
+			time.Sleep(10 * time.Second) // until the dropped requests have timed out, and the breakers admit probes
 			behind = s.behind
 		case s.find != nil:
 			if s.find.By != "t" && settings.Merge {

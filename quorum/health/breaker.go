@@ -12,11 +12,17 @@ const (
 	// The delay between probes of an open breaker doubles within these bounds.
 	initialProbeDelay = 100 * time.Millisecond
 	maxProbeDelay     = 2 * time.Second
+
+	// sharedProbePeriod is how long other requests may join a probe that follows an idle period.
+	sharedProbePeriod = 300 * time.Millisecond
 )
 
 // breaker is a circuit breaker that stops requests to a node that does not respond at all. A slow node
 // does not trip it: a timeout counts only if the node has sent no response since that request began.
 // While the breaker is open, it admits one probe request at a time, with exponential backoff.
+//
+// If there was no request when a probe was due, the node may have recovered long ago. The requests that
+// arrive together with the next probe are then admitted too, because their quorums may need the node.
 //
 // The zero value is a closed breaker. The caller must serialize all calls.
 type breaker struct {
@@ -24,6 +30,7 @@ type breaker struct {
 	lastResponse time.Time // when the last response arrived
 	nextProbe    time.Time // while open: the earliest start of the next probe
 	probeStart   time.Time // while open: when the probe in flight began; zero if there is none
+	sharedUntil  time.Time // while probing: further requests are admitted before this time
 }
 
 func (b *breaker) isOpen() bool { return b.failures >= failuresToOpen }
@@ -35,14 +42,21 @@ func (b *breaker) allowsRequest(now time.Time) bool {
 	if !b.isOpen() {
 		return true
 	}
-	return !b.isProbing() && !now.Before(b.nextProbe)
+	if b.isProbing() {
+		return now.Before(b.sharedUntil)
+	}
+	return !now.Before(b.nextProbe)
 }
 
 // beginRequest records the start of a request. It must be followed by recordResponse,
 // recordInconclusive, or recordFailure with this now as sent.
 func (b *breaker) beginRequest(now time.Time) {
-	if b.isOpen() {
-		b.probeStart = now
+	if !b.isOpen() || b.isProbing() {
+		return
+	}
+	b.probeStart = now
+	if wasIdle := now.Sub(b.nextProbe) >= sharedProbePeriod; wasIdle {
+		b.sharedUntil = now.Add(sharedProbePeriod)
 	}
 }
 
@@ -79,5 +93,6 @@ func (b *breaker) recordFailure(now, sent time.Time) (opened bool) {
 // scheduleProbe ends the current probe, if any, and allows the next one at the given time.
 func (b *breaker) scheduleProbe(at time.Time) {
 	b.probeStart = time.Time{}
+	b.sharedUntil = time.Time{}
 	b.nextProbe = at
 }

@@ -66,6 +66,34 @@ func TestBreaker(t *testing.T) {
 	}
 }
 
+func TestProbeAfterIdlePeriodIsShared(t *testing.T) {
+	now := time.Unix(0, 0)
+	var b breaker
+	for range failuresToOpen {
+		b.recordFailure(now, now)
+	}
+
+	now = now.Add(time.Minute)
+	probeStart := now
+	for range 3 {
+		if !b.allowsRequest(now) {
+			t.Fatalf("a request is refused %v after the start of the probe", now.Sub(probeStart))
+		}
+		b.beginRequest(now)
+		now = now.Add(sharedProbePeriod / 3)
+	}
+	if b.allowsRequest(now) {
+		t.Error("requests are admitted although the probe is overdue")
+	}
+
+	for range 3 {
+		b.recordFailure(now, probeStart)
+	}
+	if b.failures != failuresToOpen+1 || b.allowsRequest(now) {
+		t.Errorf("the requests must count as one failed probe: %+v", b)
+	}
+}
+
 func TestLatency(t *testing.T) {
 	now := time.Unix(0, 0)
 	var l latencyTracker
