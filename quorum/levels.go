@@ -13,10 +13,11 @@ import (
 // This file translates the consistency levels of a request into the quorum that it needs. None of
 // its functions modifies the target.
 
-// readQuorums returns the quorum for a read.
-func (t *target) readQuorums(requested request.Level) (tally.RequiredQuorums, *request.Error) {
+// readQuorums returns the quorum for a read. With replica.ForWrite, it counts the replicas that a write
+// at that level counts.
+func (t *target) readQuorums(requested request.Level, use replica.Use) (tally.RequiredQuorums, *request.Error) {
 	r := t.effectiveLevel(requested, t.bucket.R)
-	need := t.quorumsForLevel(r, replica.ForRead)
+	need := t.quorumsForLevel(r, use)
 	return need, t.checkLevel("r", requested, r, need.Owners)
 }
 
@@ -197,9 +198,10 @@ func (t *target) checkDurability(dw, w request.Level, acked tally.Quorum) *reque
 // that is fewer.
 func (t *target) readBeforeWriteOptions(options *WriteOptions) ReadOptions {
 	read := ReadOptions{
-		R:      t.majorityLevel(options),
-		Sloppy: options.Sloppy,
-		region: ring.WriteRegion(t.layout.Regions(), t.region),
+		R:              t.majorityLevel(options),
+		Sloppy:         options.Sloppy,
+		region:         t.region,
+		inWriteRegions: true,
 	}
 	if w := t.need.Owners.Need; w < t.countedOwners().Majority() {
 		read.R = request.Level(w)

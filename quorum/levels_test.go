@@ -73,6 +73,34 @@ func TestLevelsWithRegions(t *testing.T) {
 	}
 }
 
+// In the joint phase of a promotion, other nodes may already acknowledge local writes in the new primary
+// region alone. A write that reads first what it replaces or changes must find those.
+func TestReadBeforeWriteDuringPromotion(t *testing.T) {
+	l, err := ring.NewLayout("c", 1, inRegions("eu=3 us=3r"))
+	if err == nil {
+		l, err = l.BeginChange(inRegions("eu=3r us=3"), nil)
+	}
+	if err == nil {
+		l, err = l.AdvancePhase()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, from := range []string{"eu", "us"} {
+		write := targetIn(l, from, 3)
+		options := WriteOptions{W: request.LocalQuorum}
+		write.need = write.quorumsForLevel(options.W, replica.ForWrite)
+
+		readOptions := write.readBeforeWriteOptions(&options)
+		read := targetIn(l, readOptions.region, 3)
+		need, e := read.readQuorums(readOptions.R, readOptions.replicaUse())
+		if e != nil || need != write.need {
+			t.Errorf("from %s: the write needs %+v, but its read needs %+v (%v)", from, write.need, need, e)
+		}
+	}
+}
+
 func TestDurabilityWithRegions(t *testing.T) {
 	l, err := ring.NewLayout("c", 1, inRegions("ap=3 eu=3 us=3"))
 	if err != nil {

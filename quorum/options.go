@@ -5,6 +5,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -42,6 +43,18 @@ type ReadOptions struct {
 
 	// region is the region that LocalQuorum refers to. "" means this node's.
 	region string
+
+	// inWriteRegions counts the replicas that a write from region counts, which excludes read replicas.
+	// During a promotion, that is one region under the old roles, and another under the new ones.
+	inWriteRegions bool
+}
+
+// replicaUse returns the use whose replicas count for the read's level.
+func (o *ReadOptions) replicaUse() replica.Use {
+	if o.inWriteRegions {
+		return replica.ForWrite
+	}
+	return replica.ForRead
 }
 
 // ReadResult is the merged result of a read. A key that was never written, or was deleted, is a

@@ -144,7 +144,7 @@ func (a *readAttempt) quorumError(ctxErr error) *request.Error {
 	code, reason := explainMissingQuorum(a.results, ctxErr)
 	short := a.target.shortfall(a.tally.RequiredQuorums, a.tally.ObjectKnown)
 	detail := fmt.Sprintf("%d of the %d %s needed responded: %s", short.count(a.tally.ObjectKnown), short.need, short.describeReplicas(), reason)
-	return a.newError(code, ctxErr, detail+a.target.unreachableRegionAdvice(short, replica.ForRead))
+	return a.newError(code, ctxErr, detail+a.target.unreachableRegionAdvice(short, a.options.replicaUse()))
 }
 
 // sessionError returns the error of a read whose replicas are behind the client's session.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/ring"
@@ -154,7 +155,7 @@ func (c *Coordinator) readTarget(key ring.Key, options ReadOptions) (target, *re
 			return target{}, e
 		}
 	}
-	t.need, e = t.readQuorums(options.R)
+	t.need, e = t.readQuorums(options.R, options.replicaUse())
 	return t, e
 }
 
@@ -164,7 +165,7 @@ func (c *Coordinator) partitionReadTarget(layout *ring.Layout, settings request.
 	t = newTarget(layout, settings, partition, c.self)
 	t.region = c.localRegion(layout)
 	t.restrictToReadable(c.self)
-	t.need, e = t.readQuorums(r)
+	t.need, e = t.readQuorums(r, replica.ForRead)
 	return t, e
 }
 
