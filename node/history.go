@@ -151,18 +151,13 @@ func (in *instance) otherNodes() (out []history.Node) {
 	return out
 }
 
-// isMember reports whether this node is a member of the ring.
-func (in *instance) isMember() bool {
-	layout := in.members.Membership.Layout()
-	return layout != nil && layout.IsMember(in.store.NodeID())
-}
-
 // sampleClusterState fills in this node's view of the cluster.
 func (in *instance) sampleClusterState(s *history.ClusterState, store *storage.Stats) {
 	s.Nodes = in.otherNodes()
 	if layout := in.members.Membership.Layout(); layout != nil {
 		s.Ring = layout.Version()
 		s.Stable = layout.Phase() == ring.Stable
+		s.IsMember = layout.IsMember(in.store.NodeID())
 		s.MemberIDs = map[string]string{}
 		for _, m := range layout.Members() {
 			s.Members = append(s.Members, m.Name)
@@ -186,14 +181,14 @@ func (in *instance) sampleClusterState(s *history.ClusterState, store *storage.S
 	if hints, known := in.store.Hints().HintStats(); known {
 		s.PendingHints = map[string]int64{}
 		for _, h := range hints {
-			s.PendingHints[in.nodeName(h.Target)] += h.Count
+			s.PendingHints[string(h.Target)] = h.Count
 		}
 	}
 	s.ReadOnly = kv.ReadOnlyReason(in.Layout())
 	s.DiskFull = store.Full
 	s.Loss = store.DataLoss
 	// A joining node is also excluded from read quorums, but has lost nothing.
-	if store.Restored && store.RecoveringGroups != 0 && s.Stable && in.isMember() {
+	if store.Restored && store.RecoveringGroups != 0 && s.Stable && s.IsMember {
 		s.Loss = "its data directory is an old copy"
 	}
 	s.Damaged = store.CorruptObjects + uint64(in.repairer.RepairTotals().DamagedObjects)

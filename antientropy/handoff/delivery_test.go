@@ -263,7 +263,7 @@ func TestHintsBadObjects(t *testing.T) {
 			return k == refused || k == malformed || k == gone || k == large
 		}))
 		s := a.Status().Targets
-		if len(s) != 1 || s[0].Error == "" || s[0].Delivered != 98 {
+		if len(s) != 1 || s[0].Error == "" || s[0].Delivered != 97 {
 			t.Errorf("status %+v", s)
 		}
 		delete(b.store.broken, refused)
@@ -347,6 +347,11 @@ func TestHintsFormerOwner(t *testing.T) {
 			p.setDown(reached[0].id, false)
 			fallback.NodeConnected()
 			fallback.deliver(t.Context())
+			for _, s := range fallback.Status().Targets {
+				if s.Delivered > 0 && gone == "not a member" {
+					t.Errorf("hints count as delivered to a node that was removed: %+v", s)
+				}
+			}
 			for _, g := range owners {
 				if got := g.store.values(key); !slices.Equal(got, []string{"last copy"}) {
 					t.Errorf("%s: owner n%s has %v", gone, g.id[31:], got)

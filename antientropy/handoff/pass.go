@@ -48,7 +48,8 @@ type deliveryPass struct {
 	// target, and reroutes the objects to the other owners.
 	leaving bool
 
-	delivered      int    // hints that were delivered and deleted
+	delivered      int    // hints that were delivered to the target, and deleted
+	settled        int    // hints that were deleted because other nodes have their objects, or nothing was left to send
 	failed         int    // hints that could not be delivered
 	waitingForDead int    // the failed hints that only dead nodes still need
 	lastError      string // why the last failed hint, or the pass itself, failed
@@ -80,6 +81,9 @@ func (h *hint) markBlockedByDeadNode(reason string) { h.failure = reason }
 func (p *deliveryPass) run(ctx context.Context) {
 	start := time.Now()
 	reachedEnd := p.deliverAll(ctx)
+	if p.settled > 0 {
+		p.config.Logger.Info("deleted hints that their target no longer needs", "target", p.config.NodeName(p.target), "hints", p.settled)
+	}
 	if p.delivered > 0 {
 		p.config.Logger.Info("delivered hints", "target", p.config.NodeName(p.target), "hints", p.delivered,
 			"failed", p.failed, "error", p.lastError, "took", time.Since(start).Round(time.Millisecond))
@@ -99,7 +103,7 @@ func (p *deliveryPass) run(ctx context.Context) {
 	}
 
 	now := time.Now()
-	mayHaveMore := p.lastError == "" && (p.delivered > 0 || !reachedEnd)
+	mayHaveMore := p.lastError == "" && (p.delivered+p.settled > 0 || !reachedEnd)
 	switch {
 	case ctx.Err() != nil || state.reconnected || mayHaveMore:
 		state.resetBackoff()
@@ -342,6 +346,10 @@ func (p *deliveryPass) deleteIfDelivered(h *hint) {
 		return
 	}
 
+	if !slices.Contains(h.recipients, p.target) {
+		p.settled++
+		return
+	}
 	p.delivered++
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -49,14 +49,16 @@ type ClusterState struct {
 	Members []string                  // sorted names
 	Regions map[string]api.RegionRole // by region name
 
+	IsMember bool // this node is one of Members
+
 	MemberIDs   map[string]string // the ID of each member, by name
 	AutoRemoved []string          // IDs of the former members that were removed automatically
 
 	Failovers int      // forced failovers in the history of the ring
-	Lost      []string // members that a forced failover in progress excludes
+	Lost      []string // dead members that the change in progress removes
 	Fenced    bool     // a forced failover has excluded this node
 
-	// PendingHints is the number of hints for each node, by name. It also lists nodes whose hints
+	// PendingHints is the number of hints for each node, by ID. It also lists nodes whose hints
 	// were dropped and that are not repaired yet. It is nil while the hints have not been counted.
 	PendingHints map[string]int64
 
@@ -94,7 +96,7 @@ type eventDetector struct {
 
 	alive        map[string]bool    // by node ID
 	outages      map[string]episode // nodes that went down while this process ran, by ID
-	pendingHints map[string]episode // by node name
+	pendingHints map[string]episode // by node ID
 
 	failures    episode       // failed requests that are not reported yet
 	reportAfter time.Duration // how long failures may continue before they are reported
@@ -214,25 +216,31 @@ func (d *eventDetector) detectNodeChanges(now time.Time, state ClusterState, emi
 	}
 }
 
-// detectHintsDelivered reports nodes that have received all their hints. Hints for a node that has
-// left were dropped rather than delivered, and cause no event.
+// detectHintsDelivered reports members that have received all their hints. Hints for a node that has
+// left were dropped or sent to others, and cause no event, even if it still runs or another node has
+// taken its name.
 func (d *eventDetector) detectHintsDelivered(now time.Time, state ClusterState, emit emitFunc) {
-	for name, n := range state.PendingHints {
-		o := d.pendingHints[name]
+	for id, n := range state.PendingHints {
+		o := d.pendingHints[id]
 		if o.since.IsZero() {
 			o.since = now
 		}
 		o.count = max(o.count, n)
-		d.pendingHints[name] = o
+		d.pendingHints[id] = o
 	}
-	for name, o := range d.pendingHints {
-		if _, waits := state.PendingHints[name]; waits {
+	for id, o := range d.pendingHints {
+		if _, waits := state.PendingHints[id]; waits {
 			continue
 		}
-		delete(d.pendingHints, name)
-		if o.count > 0 && now.Sub(o.since) >= minHintEventDuration && slices.ContainsFunc(state.Nodes,
-			func(n Node) bool { return n.Name == name && n.Alive }) {
-			emit(writesDelivered, name, o, api.Event{Count: o.count})
+		delete(d.pendingHints, id)
+		if o.count == 0 || now.Sub(o.since) < minHintEventDuration {
+			continue
+		}
+		for _, n := range state.Nodes {
+			isMember := state.MemberIDs[n.Name] == id && !slices.Contains(state.Lost, n.Name)
+			if n.ID == id && n.Alive && isMember {
+				emit(writesDelivered, n.Name, o, api.Event{Count: o.count})
+			}
 		}
 	}
 }
@@ -240,7 +248,8 @@ func (d *eventDetector) detectHintsDelivered(now time.Time, state ClusterState, 
 func (d *eventDetector) detectRingChanges(now time.Time, state ClusterState, emit emitFunc) {
 	switch {
 	case state.Ring == 0 || state.Ring == d.state.Ring && state.Stable == d.state.Stable:
-	case d.state.Ring == 0 && state.Ring > 1: // this node has joined an existing cluster
+	case d.state.Ring == 0 && (state.Ring > 1 || !state.IsMember || state.Loss != ""):
+		// This node has found an existing cluster, which may still have its first ring.
 		d.rememberRing(state)
 	case d.state.Ring == 0:
 		emit(ringFormed, "", episode{}, api.Event{

@@ -41,8 +41,12 @@ func (n *node) set(change func()) {
 func cluster(t *testing.T, down *sync.Map, names ...string) map[string]*node {
 	t.Helper()
 	nodes := map[string]*node{}
+	ids := map[string]string{}
 	for _, name := range names {
-		n := &node{name: name, state: ClusterState{Ring: 1, Stable: true, Members: names}}
+		ids[name] = name
+	}
+	for _, name := range names {
+		n := &node{name: name, state: ClusterState{Ring: 1, Stable: true, Members: names, MemberIDs: ids}}
 		n.Recorder = New(Config{
 			ID: func() string { return "id-" + name }, Name: func() string { return name },
 			Read: func(r *Reading, s *ClusterState) bool {
@@ -192,7 +196,7 @@ func TestEvents(t *testing.T) {
 	w := eventDetector{self: "n1"}
 	good := ClusterState{
 		Ring: 1, Stable: true, Members: []string{"n1", "n2"}, PendingHints: map[string]int64{},
-		Nodes: []Node{{ID: "3", Name: "n3", Alive: true}},
+		Nodes: []Node{{ID: "3", Name: "n3", Alive: true}}, MemberIDs: map[string]string{"n3": "3"},
 	}
 	for i, step := range []struct {
 		change func(s *ClusterState)
@@ -207,12 +211,12 @@ func TestEvents(t *testing.T) {
 		{func(s *ClusterState) { s.Ring, s.Members, s.Damaged = 3, []string{"n1", "n3"}, 2 }, "n1 found 2 damaged objects on its disk. They are not served, and will be repaired from other replicas."},
 		{func(s *ClusterState) { s.Ring, s.Loss = 3, "a table is damaged" }, "n1 is recovering missing data from other replicas: a table is damaged."},
 		{func(s *ClusterState) { s.Ring = 3 }, "n1 has recovered its data after 5s."},
-		{func(s *ClusterState) { s.Ring, s.PendingHints = 3, map[string]int64{"n3": 1} }, ""},
+		{func(s *ClusterState) { s.Ring, s.PendingHints = 3, map[string]int64{"3": 1} }, ""},
 		{func(s *ClusterState) { s.Ring, s.PendingHints = 3, nil }, ""}, // the store is opened again
 		{func(s *ClusterState) { s.Ring = 3 }, "n3 has caught up: 1 write delivered by hinted handoff after 10s."},
-		{func(s *ClusterState) { s.Ring, s.PendingHints = 3, map[string]int64{"n3": 1} }, ""},
-		{func(s *ClusterState) { s.Ring, s.PendingHints = 3, map[string]int64{"n3": 0} }, ""}, // there were too many
-		{func(s *ClusterState) { s.Ring, s.Nodes = 3, nil }, ""},                              // it has left
+		{func(s *ClusterState) { s.Ring, s.PendingHints = 3, map[string]int64{"3": 1} }, ""},
+		{func(s *ClusterState) { s.Ring, s.PendingHints = 3, map[string]int64{"3": 0} }, ""}, // there were too many
+		{func(s *ClusterState) { s.Ring, s.Nodes = 3, nil }, ""},                             // it has left
 	} {
 		s := good
 		step.change(&s)
@@ -263,10 +267,43 @@ func TestConditionsAreReportedAgainAfterStart(t *testing.T) {
 // A joining node has no ring at first. Receiving the existing ring is not reported as a ring
 // change.
 func TestEventsOfANodeThatJoins(t *testing.T) {
-	w, now := eventDetector{self: "n4"}, time.Unix(1_800_000_000, 0)
-	for _, ring := range []uint64{0, 5, 5} {
-		if got := w.detectEvents(now, ClusterState{Ring: ring, Stable: true}, 0); len(got) > 0 {
-			t.Errorf("ring %d: %+v", ring, got)
+	now := time.Unix(1_800_000_000, 0)
+	for _, test := range []struct {
+		state ClusterState
+		want  string // kinds of events
+	}{
+		{ClusterState{Ring: 5, Stable: true}, ""},
+		{ClusterState{Ring: 1, Stable: true}, ""},
+		{ClusterState{Ring: 1, Stable: true, IsMember: true, Loss: "its database is missing"}, dataLost},
+		{ClusterState{Ring: 1, Stable: true, IsMember: true}, ringFormed},
+	} {
+		w := eventDetector{self: "n4"}
+		got := ""
+		for _, state := range []ClusterState{{}, test.state, test.state} {
+			for _, e := range w.detectEvents(now, state, 0) {
+				got += e.Kind
+			}
+		}
+		if got != test.want {
+			t.Errorf("%+v: got %q, want %q", test.state, got, test.want)
+		}
+	}
+}
+
+func TestHintsOfFormerMemberAreNotDelivered(t *testing.T) {
+	old := Node{ID: "old", Name: "n2", Alive: true}
+	replacement := Node{ID: "new", Name: "n2", Alive: true}
+	for name, after := range map[string]ClusterState{
+		"it was removed, and runs":        {Nodes: []Node{old}},
+		"it is being removed, and runs":   {Nodes: []Node{old}, MemberIDs: map[string]string{"n2": "old"}, Lost: []string{"n2"}},
+		"another node has taken its name": {Nodes: []Node{replacement}, MemberIDs: map[string]string{"n2": "new"}},
+	} {
+		w := eventDetector{self: "n1"}
+		now := time.Unix(1_800_000_000, 0)
+		w.detectEvents(now, ClusterState{PendingHints: map[string]int64{"old": 7}}, 0)
+		after.PendingHints = map[string]int64{}
+		if got := w.detectEvents(now.Add(time.Hour), after, 0); len(got) > 0 {
+			t.Errorf("%s: %+v", name, got)
 		}
 	}
 }

@@ -239,7 +239,7 @@ func (status *clusterStatus) text() string {
 
 	cluster := status.Cluster
 	if cluster.HintsPending > 0 || cluster.DivergentPartitions > 0 {
-		text += fmt.Sprintf("Pending repairs: %s to deliver, %s to compare.\n", shell.Plural(cluster.HintsPending, "hint"), shell.Plural(cluster.DivergentPartitions, "partition"))
+		text += fmt.Sprintf("Pending repairs on %s: %s to deliver, %s to compare. For all nodes: rondo hints --all\n", cluster.From, shell.Plural(cluster.HintsPending, "hint"), shell.Plural(cluster.DivergentPartitions, "partition"))
 	}
 	if cluster.LastBackup != nil {
 		text += "The last backup is " + approximateAge(time.Since(*cluster.LastBackup)) + " old.\n"
