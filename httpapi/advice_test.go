@@ -5,11 +5,15 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/rondodb/rondo/httpapi/advice"
 	"github.com/rondodb/rondo/httpapi/ops"
+	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/quorum/staleness"
 )
 
@@ -75,4 +79,61 @@ func TestAdviceFollowsGrants(t *testing.T) {
 			t.Errorf("%+v: got %d %s", test, w.Code, body)
 		}
 	}
+}
+
+// stalledCluster is a cluster whose nodes respond only once resume is closed.
+type stalledCluster struct {
+	ops.NoHistory
+	asked  atomic.Int64
+	resume chan struct{}
+}
+
+func (c *stalledCluster) AskForSamples(context.Context, []byte) (map[string][]byte, map[string]string) {
+	c.asked.Add(1)
+	<-c.resume
+	return nil, nil
+}
+
+func TestQueriesOfAllNodesAreLimitedPerUser(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newReplica(t)
+		cluster := &stalledCluster{resume: make(chan struct{})}
+		s, err := New(Config{
+			Coordinator: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(t), History: cluster,
+			IsAdminPassword: func(string) bool { return false },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		passwords := map[string]string{
+			"greedy": f.addUser(t, "greedy", time.Time{}, "read carts"),
+			"other":  f.addUser(t, "other", time.Time{}, "read carts"),
+		}
+		expect := func(user, path string, want int) {
+			r := httptest.NewRequest(http.MethodGet, path, nil)
+			r.Host = "127.0.0.1"
+			r.SetBasicAuth(user, passwords[user])
+			w := httptest.NewRecorder()
+			s.ServeHTTP(w, r)
+			if w.Code != want {
+				t.Errorf("%s gets %d for %s, want %d: %s", user, w.Code, path, want, w.Body)
+			}
+		}
+
+		var requests sync.WaitGroup
+		for range quota.MaxClusterQueries {
+			requests.Go(func() { expect("greedy", "/v1/advice", http.StatusOK) })
+		}
+		synctest.Wait()
+		expect("greedy", "/v1/buckets", http.StatusServiceUnavailable)
+		expect("other", "/v1/buckets", http.StatusOK)
+
+		requests.Go(func() { expect("greedy", "/v1/advice", http.StatusOK) })
+		synctest.Wait()
+		if asked := cluster.asked.Load(); asked != quota.MaxClusterQueries {
+			t.Errorf("one user has %d queries in progress", asked)
+		}
+		close(cluster.resume)
+		requests.Wait()
+	})
 }

@@ -67,7 +67,14 @@ func (s *Service) Advise(c *call.Call, query Query) error {
 		return call.NotReadyError(s.Node)
 	}
 
-	ctx := c.Request.Context()
+	ctx, cancel := c.Context()
+	defer cancel()
+	account := c.QuotaAccount()
+	if err := account.BeginClusterQuery(ctx); err != nil {
+		return err
+	}
+	defer account.EndClusterQuery()
+
 	g := gatherer{askNodes: s.AskNodes, silent: map[string]string{}}
 	names := []string{query.bucket}
 	if query.bucket == "" {

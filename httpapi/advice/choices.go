@@ -244,7 +244,7 @@ func milliseconds(d time.Duration) *float64 {
 }
 
 // readTolerance returns how many nodes may fail while reads at a level succeed for every key, through
-// every region. It follows the rules of quorum/levels.go, without fallback replicas.
+// every region. It follows the rules of quorum/levels.go.
 func (b *bucket) readTolerance(level request.Level) int {
 	if level == 1 || level == request.LocalQuorum {
 		return b.tolerance(level, b.regions)
@@ -264,15 +264,43 @@ func (b *bucket) writeTolerance(level request.Level) int {
 }
 
 func (b *bucket) tolerance(level request.Level, regions []ring.Region) int {
-	total := 0
+	if !level.IsRegional() && level != request.EachQuorum {
+		return b.quorumTolerance(level, regions)
+	}
 	weakestRegion := math.MaxInt
+	for i := range regions {
+		weakestRegion = min(weakestRegion, b.quorumTolerance(level, regions[i:i+1]))
+	}
+	return weakestRegion
+}
+
+// quorumTolerance returns how many nodes may fail if a level counts the replicas in all these regions
+// together.
+func (b *bucket) quorumTolerance(level request.Level, regions []ring.Region) int {
+	replicas := 0
 	for _, region := range regions {
-		replicas := min(b.settings.N, region.Members)
-		total += replicas
-		weakestRegion = min(weakestRegion, replicas-level.RequiredReplicas(replicas))
+		replicas += min(b.settings.N, region.Members)
 	}
-	if level.IsRegional() || level == request.EachQuorum {
-		return max(weakestRegion, 0)
+	spareReplicas := replicas - level.RequiredReplicas(replicas)
+	if !b.settings.Sloppy || spareReplicas < 0 {
+		return max(spareReplicas, 0)
 	}
-	return max(total-level.RequiredReplicas(total), 0)
+
+	// A region lacks a replica only once all its possible fallback replicas have failed too. Find the
+	// regions in which the fewest failures break the quorum. One owner must be up in any case.
+	tolerated := replicas - 1
+	for subset := range 1 << len(regions) {
+		owners := 0
+		fallbacks := 0
+		for i, region := range regions {
+			if subset&(1<<i) != 0 {
+				owners += min(b.settings.N, region.Members)
+				fallbacks += max(region.Members-b.settings.N, 0)
+			}
+		}
+		if owners > spareReplicas {
+			tolerated = min(tolerated, spareReplicas+fallbacks)
+		}
+	}
+	return tolerated
 }

@@ -19,6 +19,14 @@ const maxLocalBuckets = 1000
 // ListBuckets serves GET /v1/buckets: the buckets that have settings or keys, with their estimated
 // sizes. It omits what the user may not see.
 func (h *Handlers) ListBuckets(c *call.Call) error {
+	ctx, cancel := c.Context()
+	defer cancel()
+	account := c.QuotaAccount()
+	if err := account.BeginClusterQuery(ctx); err != nil {
+		return err
+	}
+	defer account.EndClusterQuery()
+
 	localNames, err := h.config.Node.Buckets(maxLocalBuckets)
 	if err != nil {
 		return err
@@ -30,8 +38,6 @@ func (h *Handlers) ListBuckets(c *call.Call) error {
 		}
 	}
 
-	ctx, cancel := c.Context()
-	defer cancel()
 	sizes, complete := h.config.Node.BucketSizes(ctx)
 
 	withoutSettings := []string{} // encoded as [], not as null

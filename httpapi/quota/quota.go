@@ -7,6 +7,7 @@
 package quota
 
 import (
+	"context"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -54,6 +55,33 @@ type Account struct {
 
 	// Memory is the user's part of the node's memory budget.
 	Memory budget.Account
+
+	clusterQueries chan struct{} // a semaphore
+}
+
+// MaxClusterQueries is how many requests of one user may be asking all nodes at the same time.
+const MaxClusterQueries = 4
+
+// BeginClusterQuery admits a request that asks every node, and so costs as much as one request to each.
+// It waits while the user has MaxClusterQueries of them, and returns an "overloaded" error if ctx ends
+// first. After a success, the caller must call EndClusterQuery.
+func (a *Account) BeginClusterQuery(ctx context.Context) error {
+	if a == nil {
+		return nil
+	}
+	select {
+	case a.clusterQueries <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return request.OverloadedError(fmt.Sprintf("%d queries of all nodes for this user", MaxClusterQueries))
+	}
+}
+
+// EndClusterQuery undoes BeginClusterQuery.
+func (a *Account) EndClusterQuery() {
+	if a != nil {
+		<-a.clusterQueries
+	}
 }
 
 // Tracker counts the usage of all users of one node. The zero value is ready, and it is safe for
@@ -68,7 +96,7 @@ type Tracker struct {
 func (t *Tracker) Account(user string) *Account {
 	account, found := t.accounts.Load(user)
 	if !found {
-		account, _ = t.accounts.LoadOrStore(user, new(Account))
+		account, _ = t.accounts.LoadOrStore(user, &Account{clusterQueries: make(chan struct{}, MaxClusterQueries)})
 	}
 	return account.(*Account)
 }

@@ -61,12 +61,14 @@ func newAdviseCommand(s *shell.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if message := s.UnknownBucketMessage(cmd.Context(), args[0]); message != "" {
+			// The commands would create a bucket with the misspelled name.
+			s.Logf("note: %s", message)
+			return s.PrintResult(advice, "")
+		}
 		text := adviceNotesText(advice)
 		for _, bucket := range advice.Buckets {
 			text += bucketAdviceText(bucket, advice.WindowS)
-		}
-		if message := s.UnknownBucketMessage(cmd.Context(), args[0]); message != "" {
-			s.Logf("note: %s", message)
 		}
 		return s.PrintResult(advice, text)
 	})

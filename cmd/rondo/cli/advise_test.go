@@ -72,6 +72,10 @@ func TestAdvise(t *testing.T) {
 		t.Errorf("the overview:\n%s", overview)
 	}
 
+	if text := run("advise", "crats"); strings.Contains(text, "rondo buckets set") {
+		t.Errorf("for a misspelled bucket:\n%s", text)
+	}
+
 	_, commands, _ := strings.Cut(text, "the bucket's default:\n")
 	for command := range strings.Lines(commands) {
 		run(strings.Fields(command)[1:]...)
