@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// This file is the reference model: what docs/api.md promises for sequential requests at quorum,
-// written as one in-memory map. It shares no code with the database.
+// This file is the reference model: what docs/api.md promises for sequential requests at quorum, or
+// at local within one primary region, written as one in-memory map. It shares no code with the database.
 
 // bucketType selects the rules of a bucket. It is also the bucket's name in the test.
 type bucketType string
@@ -61,6 +61,7 @@ type modelKey struct {
 // modelBucket is the state of one bucket.
 type modelBucket struct {
 	kind    bucketType
+	level   string // the default of r, w and dw
 	grouped bool
 	keys    map[string]*modelKey
 }

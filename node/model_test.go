@@ -28,8 +28,8 @@ import (
 
 // TestReferenceModel sends random sequential requests at quorum through random nodes, while one
 // node lags, restarts, has a wrong clock, loses its leadership or is removed. Some seeds have two
-// regions. Every response must match the model in model_reference_test.go. Add new features of the
-// data API to both files.
+// regions, and some of those use the level local within one of them. Every response must match the
+// model in model_reference_test.go. Add new features of the data API to both files.
 func TestReferenceModel(t *testing.T) {
 	startSignalHandling()
 	first := *firstSeed
@@ -79,12 +79,15 @@ const (
 	oneRegion modelRegions = iota
 	twoPrimaries
 	primaryAndReplica
+	localInOneOfTwo // two primary regions; all requests go to one of them, at the level local
 )
 
-// regionsOf returns the regions of a seed. Of every 40 seeds, three have two primary regions and
-// three a read replica. The faults that need a ring of a certain size always have one region.
+// regionsOf returns the regions of a seed. Of every 40 seeds, six have two primary regions and three
+// a read replica. The faults that need a ring of a certain size always have one region.
 func regionsOf(seed uint64) modelRegions {
 	switch seed % 40 {
+	case 17, 18, 20:
+		return localInOneOfTwo
 	case 25, 26, 28:
 		return twoPrimaries
 	case 32, 33, 35:
@@ -367,9 +370,16 @@ func (r *modelRun) startCluster() {
 		r.clients[h] = c
 	}
 	r.through = r.s.hosts
-	r.faulty = pick(r.random, r.s.hosts[1:]...)
+	if r.regions == localInOneOfTwo {
+		r.through = pick(r.random, r.s.hosts[:nodes], r.s.hosts[nodes:])
+	}
+	r.faulty = pick(r.random, r.through[1:]...)
 	for _, kind := range []bucketType{siblingsBucket, lwwBucket, mergeBucket, linearizableBucket} {
 		bucket := &modelBucket{kind: kind, grouped: r.random.IntN(2) == 0 || r.fault == leaderIsDeposed, keys: map[string]*modelKey{}}
+		bucket.level = "quorum"
+		if r.regions == localInOneOfTwo && kind != linearizableBucket {
+			bucket.level = "local"
+		}
 		if err := r.s.setBucket("n1", string(kind), bucket.settings()); err != nil {
 			r.t.Fatal(err)
 		}
@@ -380,6 +390,9 @@ func (r *modelRun) startCluster() {
 
 func (b *modelBucket) settings() api.Bucket {
 	settings := api.DefaultBucket
+	settings.R = api.Level(b.level)
+	settings.W = api.Level(b.level)
+	settings.DW = api.Level(b.level)
 	settings.Index = b.indexes()
 	if b.grouped {
 		settings.Group = "/"
@@ -683,7 +696,7 @@ func (r *modelRun) sendWrite(bucket *modelBucket, key string, w modelWrite, toke
 		request.Header.Set("Idempotency-Key", uuidAt(time.Now()))
 	}
 	if r.random.IntN(4) == 0 {
-		request.Query.Set("w", "quorum")
+		request.Query.Set("w", bucket.level)
 	}
 
 	sent := time.Now()
