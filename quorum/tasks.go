@@ -62,11 +62,19 @@ func (g *taskGroup) run(f func()) {
 	}
 }
 
-// worker runs f, and then further tasks until the group has finished.
+// tasksPerWorker is how many tasks a goroutine runs before it exits. The number of goroutines thus
+// falls again after a burst, and few tasks pay for growing the stack of a new one.
+const tasksPerWorker = 256
+
+// worker runs f, and then further tasks until it has run its share or the group has finished.
 func (g *taskGroup) worker(f func()) {
-	for ; f != nil; f = <-g.work {
+	for count := 1; f != nil; count++ {
 		f()
 		g.done()
+		if count == tasksPerWorker {
+			return
+		}
+		f = <-g.work
 	}
 }
 

@@ -31,51 +31,63 @@ func queueOf(op Op) int {
 	return queueRing
 }
 
-// workerPool runs jobs on a bounded number of goroutines that live until it is closed. They are
-// started as needed, and keep their grown stacks from job to job.
+// jobsPerWorker is how many jobs a worker runs before it exits. A pool thus shrinks after a burst,
+// and few jobs pay for growing the stack of a new worker.
+const jobsPerWorker = 64
+
+// runner is a job of a workerPool.
+type runner interface{ run() }
+
+// workerPool runs jobs on a bounded number of goroutines. They are started as needed, and keep their
+// grown stacks from job to job.
 type workerPool struct {
-	jobs    chan *job
-	limit   int32        // the most workers
-	started atomic.Int32 // workers that have been started
-	idle    atomic.Int32 // workers that wait for a job
-	running sync.WaitGroup
+	jobs       chan runner
+	limit      int32        // the most workers
+	workers    atomic.Int32 // that will take another job
+	unfinished atomic.Int32 // jobs that are queued or running
+	running    sync.WaitGroup
 }
 
 func newWorkerPool(workers, queue int) *workerPool {
-	return &workerPool{jobs: make(chan *job, queue), limit: int32(workers)}
+	return &workerPool{jobs: make(chan runner, queue), limit: int32(workers)}
 }
 
 // trySubmit queues a job, and reports whether there was room. It must not be called after close.
-func (p *workerPool) trySubmit(j *job) bool {
+func (p *workerPool) trySubmit(j runner) bool {
 	select {
 	case p.jobs <- j:
 	default:
 		return false
 	}
-	if p.idle.Load() >= int32(len(p.jobs)) {
-		return true
-	}
-
-	// More jobs are queued than workers are idle: start another worker if the limit allows.
-	workers := p.started.Add(1)
-	if workers <= p.limit {
-		p.running.Go(p.workerLoop)
-	} else {
-		p.started.Add(-1)
-	}
+	p.unfinished.Add(1)
+	p.startMissingWorkers()
 	return true
 }
 
-func (p *workerPool) workerLoop() {
+// startMissingWorkers ensures that there is a worker for every unfinished job, up to the limit.
+func (p *workerPool) startMissingWorkers() {
 	for {
-		p.idle.Add(1)
+		workers := p.workers.Load()
+		if workers >= min(p.unfinished.Load(), p.limit) {
+			return
+		}
+		if p.workers.CompareAndSwap(workers, workers+1) {
+			p.running.Go(p.workerLoop)
+		}
+	}
+}
+
+func (p *workerPool) workerLoop() {
+	for range jobsPerWorker {
 		j, ok := <-p.jobs
-		p.idle.Add(-1)
 		if !ok {
 			return
 		}
 		j.run()
+		p.unfinished.Add(-1)
 	}
+	p.workers.Add(-1)
+	p.startMissingWorkers()
 }
 
 // close waits until every queued job has run.
