@@ -155,7 +155,7 @@ var standardOnly = []string{
 }
 
 // testOnly are packages that only test files import. They count as test files.
-var testOnly = []string{"internal/test/memnet", "internal/test/memdisk", "internal/test/inspect", "internal/test/race", "internal/test/effort"}
+var testOnly = []string{"internal/test/memnet", "internal/test/memdisk", "internal/test/inspect", "internal/test/race", "internal/test/effort", "internal/test/trend"}
 
 // strict lists the libraries whose import rule also applies to test files, so that code that
 // depends on them is tested in their one package. The in-memory network is exempt, because it
