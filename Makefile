@@ -12,6 +12,7 @@ FUZZTIME ?= 30s
 ROUNDS   ?= 5
 KEYS     ?= 8000000
 BENCH    ?= .
+DURATION ?= 45m
 
 # The cluster sizes of bench-scale.
 SIM_NODES ?= 60
@@ -89,6 +90,11 @@ test-system: e2e faults dynamodb deploy-test browser ## level 3: real processes,
 .PHONY: test-nightly
 test-nightly: ## levels 2 and 3 with the most seeds and the largest data sets; takes hours
 	$(MAKE) test-full test-system RONDO_EFFORT=nightly TIMEOUT=6h RACE_SKIP= SYSTEM_GOMAXPROCS=
+
+.PHONY: soak
+soak: ## all features under faults for DURATION, with results in bin/soak; needs root, ip, nft
+	rm -rf bin/soak
+	$(GO) test -tags system -count=1 -vet=off -v -timeout 0 -run '^TestSoak$$' ./internal/test/faults -soak=$(DURATION) -soak-output=$(CURDIR)/bin/soak
 
 ## Parts of test-full
 

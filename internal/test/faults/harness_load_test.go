@@ -4,6 +4,7 @@ package faults
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -121,18 +122,20 @@ func (l *load) mustPass() *verify.Result {
 // save writes a history to the test's artifact directory; see go test -artifacts.
 func (l *load) save(ops []check.Op) {
 	path := filepath.Join(l.c.t.ArtifactDir(), "history.jsonl")
-	f, err := os.Create(path)
-	if err != nil {
+	if err := saveHistory(path, ops); err != nil {
 		l.c.t.Error(err)
 		return
 	}
-	if err := check.Save(f, ops); err != nil {
-		l.c.t.Error(err)
-	}
-	if err := f.Close(); err != nil {
-		l.c.t.Error(err)
-	}
 	l.c.t.Logf("the history is in %s (kept with go test -artifacts)", path)
+}
+
+// saveHistory writes a history to a file.
+func saveHistory(path string, ops []check.Op) error {
+	f, err := os.Create(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(check.Save(f, ops), f.Close())
 }
 
 func firstLine(s string) string {

@@ -265,22 +265,27 @@ const pollTick = 100 * time.Millisecond
 // hold within the limit fails the test with its last error.
 func (c *cluster) until(limit time.Duration, condition func(ctx context.Context) error) time.Duration {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), limit)
-	defer cancel()
 	began := time.Now()
+	c.must(poll(c.t.Context(), limit, pollTick, condition))
+	return time.Since(began)
+}
+
+// poll calls a condition at an interval until it holds. After the limit, it returns the last error.
+func poll(ctx context.Context, limit, interval time.Duration, condition func(ctx context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
 	last := errors.New("it was not looked at")
 	for ctx.Err() == nil {
 		err := condition(ctx)
 		if err == nil {
-			return time.Since(began)
+			return nil
 		}
 		if ctx.Err() == nil { // otherwise the error is just the timeout
 			last = err
 		}
-		wait(ctx, pollTick)
+		wait(ctx, interval)
 	}
-	c.t.Fatalf("not within %v: %v", limit, last)
-	return 0
+	return fmt.Errorf("not within %v: %w", limit, last)
 }
 
 // wait sleeps for d, and returns false if ctx is done.
