@@ -90,6 +90,10 @@ func (d *fileDeleter) remove(path string) error {
 	if err != nil {
 		return err
 	}
+	if hasOtherLinks(info) {
+		// Truncating would destroy a snapshot made of hard links, and unlinking frees no blocks.
+		return os.Remove(path)
+	}
 	for size := info.Size() - truncateStep; size > 0 && d.pause(); size -= truncateStep {
 		if err := os.Truncate(path, size); err != nil {
 			break // delete the rest at once

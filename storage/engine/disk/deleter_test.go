@@ -129,3 +129,32 @@ func TestManyRemovedFilesDoNotWait(t *testing.T) {
 		t.Error("rests while the store closes")
 	}
 }
+
+// A snapshot made with "cp -al" shares its tables with the database.
+func TestRemovingAFileKeepsItsHardLinks(t *testing.T) {
+	const size = 2 * truncateStep
+	table := filepath.Join(t.TempDir(), "000001.ldb"+deletingSuffix)
+	if err := os.WriteFile(table, make([]byte, size), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	snapshot := filepath.Join(t.TempDir(), "000001.ldb")
+	if err := os.Link(table, snapshot); err != nil {
+		t.Fatal(err)
+	}
+
+	deleter := &fileDeleter{}
+	if err := deleter.remove(table); err != nil {
+		t.Fatal(err)
+	}
+
+	if _, err := os.Stat(table); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the table was not removed: %v", err)
+	}
+	info, err := os.Stat(snapshot)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if info.Size() != size {
+		t.Errorf("the snapshot has %d bytes, want %d", info.Size(), size)
+	}
+}

@@ -22,3 +22,6 @@ func OpenFileLimit() (int, error) { return 1 << 12, nil }
 func SyncDir(string) error { return nil }
 
 func syncOpenDir(*os.File) error { return nil }
+
+// hasOtherLinks assumes that a file has other hard links, because they cannot be counted here.
+func hasOtherLinks(fs.FileInfo) bool { return true }

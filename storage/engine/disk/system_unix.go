@@ -51,6 +51,12 @@ func inode(info fs.FileInfo) uint64 {
 	return 0
 }
 
+// hasOtherLinks reports whether a file has more than one hard link.
+func hasOtherLinks(info fs.FileInfo) bool {
+	st, ok := info.Sys().(*syscall.Stat_t)
+	return ok && st.Nlink > 1
+}
+
 // OpenFileLimit returns how many files the process may open.
 func OpenFileLimit() (int, error) {
 	var limit syscall.Rlimit
