@@ -17,11 +17,13 @@ COPY --from=build --chown=65532:65532 /out/secret /secret
 COPY --from=build --chown=65532:65532 /out/tmp /tmp
 USER 65532:65532
 # Listen on all interfaces, so that the node is reachable from outside the container. It therefore
-# refuses to start unless RONDO_SECRET_FILE or RONDO_INSECURE=true is set.
+# refuses to start unless RONDO_SECRET_FILE or RONDO_INSECURE=true is set. RONDO_DEV_EXPOSE makes
+# the HTTP ports of "rondo dev" reachable in the same way.
 ENV RONDO_DATA=/data \
     RONDO_HTTP=0.0.0.0:7070 \
     RONDO_PEER=0.0.0.0:7071 \
-    RONDO_GOSSIP=0.0.0.0:7072
+    RONDO_GOSSIP=0.0.0.0:7072 \
+    RONDO_DEV_EXPOSE=true
 # 7070: client API, 7071: replication, 7072: gossip
 EXPOSE 7070/tcp 7071/tcp 7072/tcp 7072/udp
 VOLUME /data

@@ -99,6 +99,16 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
+// sharedImage returns the name of the image, and builds it if no test has done so yet.
+func sharedImage(t *testing.T) string {
+	t.Helper()
+	image.once.Do(func() { image.name, image.err = buildImage(t.TempDir()) })
+	if image.err != nil {
+		t.Fatal(image.err)
+	}
+	return image.name
+}
+
 // buildImage builds the image of a release, and returns its name.
 func buildImage(dir string) (string, error) {
 	if _, err := os.ReadDir("../cmd/rondo"); err != nil {
@@ -128,14 +138,10 @@ type project struct {
 
 func (e *engine) up(t *testing.T, file string, args ...string) *project {
 	t.Helper()
-	image.once.Do(func() { image.name, image.err = buildImage(t.TempDir()) })
-	if image.err != nil {
-		t.Fatal(image.err)
-	}
 	p := &project{
 		engine: &engine{
 			compose: e.compose, env: []string{
-				"RONDO_IMAGE=" + image.name, "RONDO_PORT_1=", "RONDO_PORT_2=", "RONDO_PORT_3=",
+				"RONDO_IMAGE=" + sharedImage(t), "RONDO_PORT_1=", "RONDO_PORT_2=", "RONDO_PORT_3=",
 				"RONDO_PORT_4=", "RONDO_PORT_5=", "RONDO_PORT_6=", "RONDO_PORTS=",
 			},
 		},

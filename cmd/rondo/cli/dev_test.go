@@ -31,6 +31,7 @@ func TestDevRejectsInvalidFlags(t *testing.T) {
 		{"--nodes", "0"},
 		{"--nodes", "10"},
 		{"--port", "65530"},
+		{"--port", "0", "--expose"},
 		{"--regions", "eu"},
 		{"--regions", "a,b,c,d"},
 		{"--regions", "eu,eu"},

@@ -54,7 +54,7 @@ func commandGroups(s *shell.Session) []commandGroup {
 			title: "Run nodes",
 			commands: []*cobra.Command{
 				serve.New(s),
-				dev.New(),
+				dev.New(s),
 				serve.NewConfigCommand(s),
 				newVersionCommand(s),
 			},
@@ -145,6 +145,9 @@ const rootExamples = `  rondo dev                                  # a cluster o
   rondo put carts alice '{"items":["tea"]}'
   rondo get carts alice
   rondo status`
+
+// Commands returns the tree of all commands, for generating documentation. Use Main to run one.
+func Commands() *cobra.Command { return newRootCommand(&shell.Session{}) }
 
 // newRootCommand returns the command "rondo" with its global flags and all subcommands.
 func newRootCommand(s *shell.Session) *cobra.Command {

@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os/signal"
+	"strconv"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/rondodb/rondo/cmd/rondo/cli/serve"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/cmd/rondo/lab/chaos"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
@@ -29,6 +31,7 @@ type options struct {
 	data        string        // directory for data and logs; "" = a temporary one
 	verbose     bool
 	secure      bool // use a cluster secret
+	expose      bool // serve the HTTP ports on all interfaces, not only on loopback
 
 	chaos         chaos.Level   // "" = no fault injection
 	faultInterval time.Duration // mean time between faults
@@ -39,6 +42,14 @@ type options struct {
 
 // totalNodes returns the number of nodes in all regions.
 func (o *options) totalNodes() int { return o.nodes * max(len(o.regions), 1) }
+
+// httpHost returns the address on which the HTTP ports of the nodes and of the console listen.
+func (o *options) httpHost() string {
+	if o.expose {
+		return "0.0.0.0"
+	}
+	return "127.0.0.1"
+}
 
 const devHelp = `Run a local cluster on loopback ports, with one process per node. The command
 prints example curl commands and the address of a web console in which you can
@@ -51,6 +62,10 @@ yourself, that counts as a crash, and the whole cluster stops.
 With --secure, the cluster requires TLS and authentication. The cluster secret
 is in the file "secret" in the data directory. RONDO_AUDIT selects which
 requests the nodes log; they ignore all other settings in the environment.
+
+With --expose, the HTTP ports and the console listen on all network interfaces.
+Unless you add --secure, anyone who can reach them has full access. The
+container image sets RONDO_DEV_EXPOSE=true, so that "docker run -p" works.
 
 With --regions, the cluster has two or three regions with --nodes nodes each.
 NAME:replica makes a region a read replica. Traffic between regions passes
@@ -78,7 +93,7 @@ const devExamples = `  rondo dev
   rondo dev --verify                # load, faults and consistency check`
 
 // New returns the command "rondo dev".
-func New() *cobra.Command {
+func New(s *shell.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "dev",
 		Short:   "Run a local cluster for development and fault injection",
@@ -100,6 +115,7 @@ func New() *cobra.Command {
 	flags.IntVar(&opts.port, "port", 7070, "HTTP `PORT` of the first node; each further node adds 10; 0 picks free ports")
 	flags.StringVar(&opts.data, "data", "", "keep the data in `DIR` (default: a temporary directory that is removed on exit)")
 	flags.BoolVar(&opts.secure, "secure", false, "create a cluster secret, and require TLS and authentication")
+	flags.BoolVar(&opts.expose, "expose", false, "serve HTTP on all network interfaces, not only on loopback (env "+serve.DevExposeVariable+")")
 	flags.BoolVarP(&opts.verbose, "verbose", "v", false, "run the nodes with log level info instead of warn")
 	chaosLevel := flags.String("chaos", "", "inject faults at this `LEVEL`: gentle or harsh; write it as --chaos=LEVEL")
 	flags.Lookup("chaos").NoOptDefVal = string(chaos.Gentle)
@@ -118,6 +134,13 @@ func New() *cobra.Command {
 			opts.regions, err = parseRegions(*regions)
 			if err != nil {
 				return shell.UsageError(fmt.Errorf("--regions: %w", err))
+			}
+		}
+		if value, isSet := s.Env(serve.DevExposeVariable); isSet && !flags.Changed("expose") {
+			var err error
+			opts.expose, err = strconv.ParseBool(value)
+			if err != nil {
+				return shell.UsageError(fmt.Errorf("%s=%s: use true or false", serve.DevExposeVariable, value))
 			}
 		}
 		if err := opts.validateAndPickSeed(cmd); err != nil {
@@ -144,6 +167,8 @@ func (o *options) validateAndPickSeed(cmd *cobra.Command) error {
 		return fmt.Errorf("--nodes %d: use 1 to %d", o.nodes, maxNodes)
 	case o.port < 0 || o.port > maxPort:
 		return fmt.Errorf("--port %d: use 0 (any free ports) to %d", o.port, maxPort)
+	case o.port == 0 && o.expose:
+		return errors.New("--port 0 picks ports that are free only on loopback: choose a port, or add --expose=false")
 	case o.regions == nil && changed("region-delay"):
 		return errors.New("--region-delay is the delay between regions: add --regions eu,us")
 	case o.regionDelay < 0 || o.regionDelay > maxRegionDelay:

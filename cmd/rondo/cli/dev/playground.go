@@ -17,6 +17,7 @@ import (
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/cmd/rondo/lab/wan"
+	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/httpapi/web"
 )
 
@@ -33,13 +34,13 @@ type playground struct {
 	killed map[string]bool // names of the nodes that were killed through the playground
 }
 
-// startPlayground serves the playground until ctx ends. It listens on the given loopback port, or on
+// startPlayground serves the playground until ctx ends. It listens on the given port of host, or on
 // a free one if that is in use.
-func startPlayground(ctx context.Context, nodes []*proc.Process, link *wan.Link, port int) (*playground, error) {
+func startPlayground(ctx context.Context, nodes []*proc.Process, link *wan.Link, host string, port int) (*playground, error) {
 	var config net.ListenConfig
-	listener, err := config.Listen(ctx, "tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
+	listener, err := config.Listen(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(port)))
 	if err != nil {
-		listener, err = config.Listen(ctx, "tcp", "127.0.0.1:0")
+		listener, err = config.Listen(ctx, "tcp", net.JoinHostPort(host, "0"))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("serve the console: %w", err)
@@ -83,9 +84,8 @@ func (p *playground) routes() http.Handler {
 // so any web page could otherwise kill nodes.
 func (p *playground) rejectCrossOrigin(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		host, _, err := net.SplitHostPort(r.Host)
-		isLocal := err == nil && (host == "localhost" || host == "127.0.0.1")
-		if !isLocal || p.crossOrigin.Check(r) != nil {
+		host := (&url.URL{Host: r.Host}).Hostname()
+		if !httpapi.AcceptsHostName(host, nil) || p.crossOrigin.Check(r) != nil {
 			http.Error(w, "only requests from "+p.url+" are allowed", http.StatusForbidden)
 			return
 		}
@@ -233,6 +233,7 @@ func (p *playground) proxy(w http.ResponseWriter, r *http.Request) {
 	proxy := httputil.ReverseProxy{
 		Rewrite: func(request *httputil.ProxyRequest) {
 			request.SetURL(target)
+			request.Out.Host = request.In.Host // the node compares it with the browser's Origin
 			if name == "" {
 				return
 			}

@@ -28,7 +28,7 @@ func TestPlayground(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := proc.New(proc.Spec{Name: "n1", Host: at.Hostname(), HTTP: port})
-	p, err := startPlayground(t.Context(), []*proc.Process{n}, nil, 0)
+	p, err := startPlayground(t.Context(), []*proc.Process{n}, nil, "127.0.0.1", 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,6 +45,8 @@ func TestPlayground(t *testing.T) {
 		{"POST", "/play/link/cut", "", "there is only one region", 400},
 		{"POST", "/play/nodes/n2/kill", "", "there is no such node", 400},
 		{"POST", "/play/nodes/n1/kill", "Origin: https://evil.example", "only requests from", 403},
+		{"GET", "/play/nodes", "Host: 192.0.2.1:8069", `"n1"`, 200}, // a port that Docker publishes
+		{"GET", "/play/nodes", "Host: localhost", `"n1"`, 200},
 		{"GET", "/play/nodes", "Host: evil.example:80", "only requests from", 403},
 	} {
 		req, err := http.NewRequestWithContext(t.Context(), c.method, p.url+c.path, nil)

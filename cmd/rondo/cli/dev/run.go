@@ -92,7 +92,7 @@ func (c *localCluster) run(ctx context.Context) (err error) {
 
 	var play *playground // nil with --secure, because the playground has no authentication
 	if !c.opts.secure {
-		play, err = startPlayground(stopCtx, c.nodes, c.link, max(c.opts.port-1, 0))
+		play, err = startPlayground(stopCtx, c.nodes, c.link, c.opts.httpHost(), max(c.opts.port-1, 0))
 		if err != nil {
 			return err
 		}
@@ -176,6 +176,12 @@ func configureNodes(opts options) ([]*proc.Process, error) {
 			n.HTTP = opts.port + i*portStride
 			n.Peer = n.HTTP + 1
 			n.Gossip = n.HTTP + 2
+		}
+		if opts.expose {
+			n.HTTPHost = opts.httpHost()
+		}
+		if opts.expose && !opts.secure {
+			n.Args = append(n.Args, "--insecure")
 		}
 		seeds = append(seeds, fmt.Sprintf("%s:%d", n.Host, n.Gossip))
 	}

@@ -29,6 +29,9 @@ func printWelcome(w io.Writer, opts options, nodes []*proc.Process, play *playgr
 	if play != nil {
 		fmt.Fprintf(w, "\nWeb console with fault injection: %s\n", play.url)
 	}
+	if opts.expose {
+		printExposure(w, opts, nodes)
+	}
 
 	faults := fmt.Sprintf("Fault injection: %s, a fault about every %v (--seed %d).", opts.chaos, opts.faultInterval, opts.seed)
 	if opts.verify {
@@ -49,6 +52,22 @@ func printWelcome(w io.Writer, opts options, nodes []*proc.Process, play *playgr
 		return
 	}
 	fmt.Fprintf(w, "%s Ctrl-C stops it.\nTo check the effect on your data, run this in another terminal:\n\n  rondo verify --node %s\n\n", faults, strings.Join(urls, ","))
+}
+
+// printExposure warns that the cluster is reachable from the network, and lists the ports that a
+// container must publish for the printed addresses to work.
+func printExposure(w io.Writer, opts options, nodes []*proc.Process) {
+	publish := func(port int) string { return fmt.Sprintf(" -p 127.0.0.1:%[1]d:%[1]d", port) }
+	access := "a password is required"
+	flags := ""
+	if !opts.secure {
+		access = "anyone who can reach them has full access"
+		flags = publish(opts.port - 1) // the console
+	}
+	for _, n := range nodes {
+		flags += publish(n.HTTP)
+	}
+	fmt.Fprintf(w, "\nThese ports listen on all interfaces (--expose); %s.\nTo reach them from outside a container, start it with:\n %s\n", access, flags)
 }
 
 // printExamples prints commands that demonstrate replication and siblings.

@@ -152,10 +152,14 @@ func loadConfig(s *shell.Session, cmd *cobra.Command) (node.Config, error) {
 	return config, nil
 }
 
+// DevExposeVariable sets the default of "rondo dev --expose". The container image defines it for
+// every command, so a node must not report it as misspelled.
+const DevExposeVariable = "RONDO_DEV_EXPOSE"
+
 // MisspelledVariables lists the unknown RONDO_* variables in environ, each with the closest known
 // name. It omits those whose edit distance from every known name exceeds maxDistance.
 func MisspelledVariables(environ []string, maxDistance int) []string {
-	known := append([]string{"RONDO_CONFIG"}, shell.ClientVariables...)
+	known := append([]string{"RONDO_CONFIG", DevExposeVariable}, shell.ClientVariables...)
 	for _, setting := range node.Settings() {
 		known = append(known, setting.EnvVarName())
 	}

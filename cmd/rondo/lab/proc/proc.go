@@ -4,6 +4,7 @@ package proc
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -45,6 +46,7 @@ type Spec struct {
 	// file with the cluster secret, which must exist, as it does after Secure; "" = the cluster is
 	// open
 	SecretFile string
+	HTTPHost   string   // wildcard address to bind the API to, instead of Host; "" = Host
 	Args       []string // additional flags
 	// additional variables, NAME=value; the RONDO_* of this process are not passed on
 	Env []string
@@ -94,9 +96,13 @@ func (p *Process) Client() (client.Config, error) {
 // commandLine returns the complete command line.
 func (p *Process) commandLine() []string {
 	at := func(port int) string { return net.JoinHostPort(p.Host, strconv.Itoa(port)) }
+	httpAddr := net.JoinHostPort(cmp.Or(p.HTTPHost, p.Host), strconv.Itoa(p.HTTP))
 	line := append(append([]string{}, p.Prefix...), p.Binary, "serve",
-		"--data", p.Data, "--name", p.Name, "--cluster", p.Cluster, "--http", at(p.HTTP), "--peer",
+		"--data", p.Data, "--name", p.Name, "--cluster", p.Cluster, "--http", httpAddr, "--peer",
 		at(p.Peer), "--gossip", at(p.Gossip))
+	if p.HTTPHost != "" {
+		line = append(line, "--advertise", p.Host)
+	}
 	if len(p.Join) > 0 {
 		line = append(line, "--join", strings.Join(p.Join, ","))
 	}
