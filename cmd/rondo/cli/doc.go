@@ -13,6 +13,8 @@
 // Package shell has what all commands share, and package backup has the backup format. Except for
 // serve and dev, commands reach the cluster only through its HTTP API.
 //
+// The program in the folder man generates the manual pages of a release.
+//
 // The reference pages in docs/ are generated from the help texts, and the files in testdata/ record
 // the expected output of commands. Update both with:
 //
