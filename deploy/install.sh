@@ -3,8 +3,9 @@
 #
 #   sh install.sh rondo_0.1.0_linux_amd64.tar.gz
 #
-# The script works offline and installs the binary in $PREFIX/bin (default: /usr/local/bin). When run
-# as root on a systemd host, it also installs the service, but does not start or restart it.
+# The script works offline and installs the binary and its manual pages under $PREFIX (default:
+# /usr/local). When run as root on a systemd host, it also installs the service, but does not start
+# or restart it.
 # Packagers can set DESTDIR, which is prepended to every path.
 set -eu
 
@@ -69,6 +70,9 @@ install_file 644 completions/_rondo "$prefix/share/zsh/site-functions/_rondo"
 install_file 644 completions/rondo.fish "$prefix/share/fish/vendor_completions.d/rondo.fish"
 install_file 644 LICENSE "$prefix/share/doc/rondo/LICENSE"
 install_file 644 NOTICES "$prefix/share/doc/rondo/NOTICES"
+for page in "$unpacked"/man/man1/*; do
+	install_file 644 "man/man1/${page##*/}" "$prefix/share/man/man1/${page##*/}"
+done
 echo "Installed $dest$prefix/bin/rondo"
 
 # Install the systemd units, and keep any existing configuration files.

@@ -50,6 +50,15 @@ func tarArchive(modTime time.Time, files []archiveEntry, owners map[string]int) 
 	return out.Bytes(), err
 }
 
+// inDirectory returns the files with dir prepended to their names.
+func inDirectory(dir string, files []archiveEntry) []archiveEntry {
+	nested := make([]archiveEntry, len(files))
+	for i, f := range files {
+		nested[i] = archiveEntry{path.Join(dir, f.name), f.mode, f.data}
+	}
+	return nested
+}
+
 // withParentDirs returns the files in order, with an entry for each parent directory inserted
 // before the first file in it.
 func withParentDirs(files []archiveEntry) []archiveEntry {

@@ -52,8 +52,8 @@ var completionScripts = []struct {
 	{"powershell", "rondo.ps1"},
 }
 
-// loadVersionAndCompletions runs a binary that was built for this machine to set b.version and
-// b.completions.
+// loadVersionAndCompletions runs a binary that was built for this machine to set b.version,
+// b.fullVersion and b.completions.
 func (b *builder) loadVersionAndCompletions(binary string) error {
 	output, err := runRondo(binary, "version", "-o", "json")
 	if err != nil {
@@ -63,6 +63,7 @@ func (b *builder) loadVersionAndCompletions(binary string) error {
 	if err := json.Unmarshal(output, &build); err != nil {
 		return fmt.Errorf("parse the version: %w", err)
 	}
+	b.fullVersion = build.Version
 	b.version, _, _ = strings.Cut(build.Version, "+") // drop the build metadata
 
 	for _, completion := range completionScripts {

@@ -9,7 +9,7 @@ import (
 )
 
 // debianPaths maps the files of a release archive to their paths in a Debian package. Files that
-// are not listed are left out of the package.
+// are not listed are left out of the package, except for the manual pages.
 var debianPaths = map[string]string{
 	"rondo":                  "usr/bin/rondo",
 	"rondo.service":          "usr/lib/systemd/system/rondo.service",
@@ -54,6 +54,10 @@ func debianInstalledFiles(files []archiveEntry) []archiveEntry {
 	var installed []archiveEntry
 	for _, f := range files {
 		path, packaged := debianPaths[f.name]
+		if strings.HasPrefix(f.name, "man/") {
+			path = "usr/share/" + f.name
+			packaged = true
+		}
 		if !packaged {
 			continue
 		}

@@ -4,6 +4,11 @@ package main
 
 import (
 	"bytes"
+	"crypto/sha256"
+	"debug/buildinfo"
+	"encoding/json"
+	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +22,7 @@ import (
 	_ "github.com/rondodb/rondo/cmd/rondo/cli"
 
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/node"
 )
 
 // built are two releases of the same source, in different directories and without a repository.
@@ -49,7 +55,7 @@ func releases(t *testing.T) [2]string {
 			if built.err != nil {
 				return
 			}
-			built.err = buildRelease(filepath.Join(dir, "source"), filepath.Join(dir, "dist"), targets)
+			built.err = buildRelease(filepath.Join(dir, "source"), filepath.Join(dir, "dist"), targets, "v"+node.Release)
 			if built.err != nil {
 				return
 			}
@@ -116,8 +122,120 @@ func TestReproducible(t *testing.T) {
 	if !bytes.Equal(sums[0], sums[1]) {
 		t.Errorf("two builds differ:\n%s\n%s", sums[0], sums[1])
 	}
-	if got := bytes.Count(sums[0], []byte("\n")); got < 4 {
-		t.Errorf("%d files in a release:\n%s", got, sums[0])
+}
+
+// SHA256SUMS covers every file of a release, and README.txt explains every kind of file.
+func TestEveryFileIsListed(t *testing.T) {
+	dir := filepath.Join(releases(t)[0], "dist")
+	sums := readFile(t, filepath.Join(dir, "SHA256SUMS"))
+	readme := string(readFile(t, filepath.Join(dir, "README.txt")))
+	platform := strings.NewReplacer("linux", "OS", "darwin", "OS", "amd64", "ARCH", "arm64", "ARCH")
+	files, err := os.ReadDir(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, file := range files {
+		name := file.Name()
+		line := fmt.Appendf(nil, "%x  %s\n", sha256.Sum256(readFile(t, filepath.Join(dir, name))), name)
+		if name != "SHA256SUMS" && !bytes.Contains(sums, line) {
+			t.Errorf("SHA256SUMS lacks %s", line)
+		}
+		kind := strings.Replace(platform.Replace(name), "windows_ARCH.cdx", "OS_ARCH.cdx", 1)
+		if name != "README.txt" && !strings.Contains(readme, kind) {
+			t.Errorf("README.txt does not explain %s", kind)
+		}
+	}
+}
+
+// The SBOM names the binary of the archive, and every module in it with its version and license.
+func TestSBOM(t *testing.T) {
+	dir := releases(t)[0]
+	platform := "*_linux_" + runtime.GOARCH
+	binary := filepath.Join(extract(t, one(t, dir, platform+".tar.gz")), "rondo")
+	info, err := buildinfo.ReadFile(binary)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	type component struct {
+		Name, Version string
+		Hashes        []struct{ Content string }
+		Licenses      []struct{ Expression string }
+	}
+	var sbom struct {
+		Metadata   struct{ Component component }
+		Components []component
+	}
+	if err := json.Unmarshal(readFile(t, one(t, dir, platform+".cdx.json")), &sbom); err != nil {
+		t.Fatal(err)
+	}
+	hash := fmt.Sprintf("%x", sha256.Sum256(readFile(t, binary)))
+	if got := sbom.Metadata.Component.Hashes; len(got) != 1 || got[0].Content != hash {
+		t.Errorf("the SBOM describes the binary %v, want %s", got, hash)
+	}
+
+	want := map[string]string{"stdlib": "v" + strings.TrimPrefix(info.GoVersion, "go")}
+	for _, module := range info.Deps {
+		want[module.Path] = module.Version
+	}
+	versions := map[string]string{}
+	licenses := map[string]string{}
+	for _, c := range sbom.Components {
+		if len(c.Licenses) != 1 {
+			t.Fatalf("%s has the licenses %v, want one expression", c.Name, c.Licenses)
+		}
+		versions[c.Name] = c.Version
+		licenses[c.Name] = c.Licenses[0].Expression
+	}
+	if !maps.Equal(versions, want) {
+		t.Errorf("the SBOM lists\n%v, want\n%v", versions, want)
+	}
+	for module, want := range map[string]string{
+		"stdlib":                          "BSD-3-Clause",
+		"github.com/hashicorp/memberlist": "MPL-2.0",
+		"github.com/klauspost/compress":   "Apache-2.0 AND BSD-3-Clause AND MIT",
+	} {
+		if licenses[module] != want {
+			t.Errorf("the license of %s is %q, want %q", module, licenses[module], want)
+		}
+	}
+}
+
+func readFile(t *testing.T, name string) []byte {
+	t.Helper()
+	data, err := os.ReadFile(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return data
+}
+
+// extract unpacks an archive, and returns the path of its top-level directory.
+func extract(t *testing.T, archive string) string {
+	t.Helper()
+	dir := t.TempDir()
+	if out, err := runIn(t, nil, "tar", "-xzf", archive, "-C", dir); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	return filepath.Join(dir, strings.TrimSuffix(filepath.Base(archive), ".tar.gz"))
+}
+
+// checkManPages checks that man finds the pages under prefix, and formats them without a warning.
+func checkManPages(t *testing.T, prefix string) {
+	t.Helper()
+	if _, err := exec.LookPath("man"); err != nil {
+		effort.Missing(t, "there is no man")
+	}
+	env := []string{"MANPATH=" + filepath.Join(prefix, "share/man"), "MANWIDTH=100", "LC_ALL=C.UTF-8"}
+	for page, want := range map[string]string{
+		"rondo":          "rondo-serve(1)",
+		"rondo-serve":    "--secret-file FILE",
+		"rondo-user-add": "--password-file FILE",
+	} {
+		out, err := runIn(t, env, "man", "--warnings=w", page)
+		if err != nil || !strings.Contains(out, want) || strings.Contains(out, "troff:") {
+			t.Errorf("man %s: %v; want %q and no warning in:\n%s", page, err, want, out)
+		}
 	}
 }
 
@@ -174,6 +292,7 @@ func TestInstall(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+	checkManPages(t, filepath.Join(root, "usr/local"))
 
 	// A newer release leaves the settings alone, and goes elsewhere if told to.
 	settings := filepath.Join(root, "etc/rondo/rondo.env")
@@ -235,6 +354,7 @@ func TestDebianPackage(t *testing.T) {
 		t.Errorf("the program says %q, %v", out, err)
 	}
 	checkUnits(t, filepath.Join(root, "usr/lib/systemd/system"), "/usr/bin/rondo")
+	checkManPages(t, filepath.Join(root, "usr"))
 	control := t.TempDir()
 	if out, err := runIn(t, nil, "dpkg-deb", "--control", deb, control); err != nil {
 		t.Fatalf("%v\n%s", err, out)

@@ -1,5 +1,6 @@
 // Command dist builds the release artifacts: an archive for each platform, Debian packages,
-// container images, the install script and their checksums.
+// container images, SBOMs, the Helm chart, a bundle with the documentation and the deployment files,
+// the install script and their checksums.
 //
 //	go run ./deploy/dist -out dist
 //	go run ./deploy/dist -image rondo.tar    # only the image for this machine
@@ -15,9 +16,13 @@
 //   - debian.go: Debian packages
 //   - image.go, dockerfile.go: container images, configured from deploy/Dockerfile
 //   - notices.go: the licenses of third-party code
+//   - generate.go: manual pages and SBOMs, which other programs of this repository write
+//   - bundle.go: the documentation and the deployment files, adapted to work without the source
+//   - chart.go: the packaged Helm chart
 package main
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -31,13 +36,17 @@ func main() {
 	targets := flag.String("targets", allTargets, "platforms to build for, as `OS/ARCH,…`")
 	image := flag.String("image", "", "build only the container image for this machine, and write it to `FILE`")
 	tag := flag.String("tag", "rondo:latest", "`NAME` of the image that -image builds")
+	gitTag := flag.String("git-tag", "", "fail unless the source is unmodified and has the version of this `TAG`, such as v0.1.0")
 	flag.Parse()
 
 	var err error
-	if *image != "" {
+	switch {
+	case *image == "":
+		err = buildRelease(".", *out, strings.Split(*targets, ","), *gitTag)
+	case *gitTag != "":
+		err = errors.New("-git-tag applies only to a release: leave out -image")
+	default:
 		err = buildLocalImage(".", *image, *tag)
-	} else {
-		err = buildRelease(".", *out, strings.Split(*targets, ","))
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "dist:", err)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -21,6 +20,8 @@ type builder struct {
 	tempDir     string         // holds the compiled binaries; removed by close
 	modTime     time.Time      // modification time of every archived file
 	version     string         // such as 0.1.0; set by loadVersionAndCompletions
+	fullVersion string         // version, with the commit if there is one; set by loadVersionAndCompletions
+	manPages    []archiveEntry // set by loadManPages
 	completions []archiveEntry // shell completion scripts; set by loadVersionAndCompletions
 	checksums   bytes.Buffer   // contents of SHA256SUMS, extended by writeArtifact
 }
@@ -72,8 +73,8 @@ func buildLocalImage(sourceDir, outFile, tag string) error {
 }
 
 // buildRelease writes the artifacts for all targets, given as "OS/ARCH", to outDir. It fails if
-// outDir already exists.
-func buildRelease(sourceDir, outDir string, targets []string) error {
+// outDir already exists, or if gitTag is set and does not describe the source.
+func buildRelease(sourceDir, outDir string, targets []string, gitTag string) error {
 	_, err := os.Stat(outDir)
 	if err == nil {
 		return fmt.Errorf("%s already exists: remove it first", outDir)
@@ -96,6 +97,14 @@ func buildRelease(sourceDir, outDir string, targets []string) error {
 	if err := b.loadVersionAndCompletions(hostBinary); err != nil {
 		return err
 	}
+	if gitTag != "" {
+		if err := checkGitTag(gitTag, b.fullVersion); err != nil {
+			return err
+		}
+	}
+	if err := b.loadManPages(); err != nil {
+		return fmt.Errorf("generate the manual pages: %w", err)
+	}
 
 	if err := os.MkdirAll(outDir, 0o755); err != nil {
 		return err
@@ -106,6 +115,21 @@ func buildRelease(sourceDir, outDir string, targets []string) error {
 		}
 	}
 
+	if err := b.writeChart(); err != nil {
+		return fmt.Errorf("package the Helm chart: %w", err)
+	}
+	if err := b.writeBundle(); err != nil {
+		return fmt.Errorf("build the bundle: %w", err)
+	}
+
+	readme, err := b.readDeployFile("dist/README.txt")
+	if err != nil {
+		return err
+	}
+	readme = bytes.ReplaceAll(readme, []byte("VERSION"), []byte(b.version))
+	if err := b.writeArtifact("README.txt", 0o644, readme); err != nil {
+		return err
+	}
 	installer, err := b.readDeployFile("install.sh")
 	if err != nil {
 		return err
@@ -114,6 +138,18 @@ func buildRelease(sourceDir, outDir string, targets []string) error {
 		return err
 	}
 	return os.WriteFile(filepath.Join(outDir, "SHA256SUMS"), b.checksums.Bytes(), 0o644)
+}
+
+// checkGitTag returns an error unless a binary that reports fullVersion may be published under tag.
+func checkGitTag(tag, fullVersion string) error {
+	version, metadata, _ := strings.Cut(fullVersion, "+")
+	if tag != "v"+version {
+		return fmt.Errorf("the tag is %s, but Release in node/version.go is %s: tag this commit v%[2]s, or change Release", tag, version)
+	}
+	if strings.HasSuffix(metadata, "dirty") {
+		return fmt.Errorf("the source differs from the commit of %s: commit or remove what \"git status\" shows", tag)
+	}
+	return nil
 }
 
 // buildTarget writes all artifacts for one platform. It reuses hostBinary for the host's platform.
@@ -127,11 +163,18 @@ func (b *builder) buildTarget(target, hostBinary string) error {
 		}
 	}
 
+	if err := b.writeSBOM(goos, goarch, binary); err != nil {
+		return fmt.Errorf("generate the SBOM: %w", err)
+	}
+
 	files, err := b.binaryWithLicenses(goos, goarch, binary)
 	if err != nil {
 		return err
 	}
 	files = append(files, b.completions...)
+	if goos != "windows" {
+		files = append(files, b.manPages...)
+	}
 	if goos != "linux" {
 		return b.writeArchive(goos, goarch, files)
 	}
@@ -198,18 +241,13 @@ func (b *builder) systemdFiles() ([]archiveEntry, error) {
 // and a gzipped tar file otherwise.
 func (b *builder) writeArchive(goos, goarch string, files []archiveEntry) error {
 	baseName := fmt.Sprintf("rondo_%s_%s_%s", b.version, goos, goarch)
-	nested := make([]archiveEntry, len(files))
-	for i, f := range files {
-		nested[i] = archiveEntry{path.Join(baseName, f.name), f.mode, f.data}
-	}
-
 	encode := tarGzArchive
 	extension := ".tar.gz"
 	if goos == "windows" {
 		encode = zipArchive
 		extension = ".zip"
 	}
-	archive, err := encode(b.modTime, nested)
+	archive, err := encode(b.modTime, inDirectory(baseName, files))
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,101 @@
+package main
+
+import (
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"strings"
+	"testing"
+	"testing/fstest"
+)
+
+// The bundle has every file that its pages link to, and every deployment file that their commands use.
+func TestBundleIsSelfContained(t *testing.T) {
+	files, err := bundleFiles(os.DirFS("../.."), "1.2.3")
+	if err != nil {
+		t.Fatal(err)
+	}
+	bundle := fstest.MapFS{}
+	for _, f := range files {
+		bundle[f.name] = &fstest.MapFile{Data: f.data}
+	}
+
+	codeBlock := regexp.MustCompile("(?ms)^ *```.*?^ *```$")
+	relativeLink := regexp.MustCompile(`\]\(([^)\s:#]+)[)#]`)
+	deployFile := regexp.MustCompile(`[ =](deploy/[\w./-]*\w)`)
+	checked := 0
+	for _, f := range files {
+		if path.Ext(f.name) != ".md" {
+			continue
+		}
+		text := string(f.data)
+		var needed []string
+		for _, link := range relativeLink.FindAllStringSubmatch(codeBlock.ReplaceAllString(text, ""), -1) {
+			needed = append(needed, path.Join(path.Dir(f.name), link[1]))
+		}
+		commands := strings.Join(codeBlock.FindAllString(text, -1), "\n")
+		for _, argument := range deployFile.FindAllStringSubmatch(commands, -1) {
+			needed = append(needed, argument[1])
+		}
+		for _, name := range needed {
+			if _, err := fs.Stat(bundle, name); err != nil {
+				t.Errorf("%s needs %s, which is not in the bundle", f.name, name)
+			}
+		}
+		checked += len(needed)
+
+		isForOperators := strings.HasPrefix(f.name, "docs/operations/")
+		if isForOperators && strings.Contains(text, "/tree/v1.2.3/") {
+			t.Errorf("%s links to a file that is only in the repository", f.name)
+		}
+	}
+	if checked < 100 {
+		t.Errorf("checked only %d references", checked)
+	}
+
+	for _, name := range []string{"deploy/compose.yaml", "deploy/compose.regions.yaml", "deploy/compose.scale.yaml"} {
+		text, err := fs.ReadFile(bundle, name)
+		needsSource := strings.Contains(string(text), "build") || strings.Contains(string(text), "Dockerfile")
+		if err != nil || needsSource || !strings.Contains(string(text), "image: ${RONDO_IMAGE:-rondo:1.2.3}\n") {
+			t.Errorf("%s does not run the image of the release: %v\n%s", name, err, text)
+		}
+	}
+}
+
+func TestLinksToSourceCodePointToTheTag(t *testing.T) {
+	const unchanged = "[a](api.md#keys) [b](#top) [c](https://go.dev)\n```go\nf[T](x)\n```\n"
+	got := linkToRepository("docs/README.md", unchanged+"[d](../ring/ring.go#L3)", map[string]bool{"docs/api.md": true}, "1.2.3")
+	if want := unchanged + "[d](" + repositoryURL + "/tree/v1.2.3/ring/ring.go#L3)"; got != want {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+}
+
+func TestChartMustHaveTheVersionOfTheRelease(t *testing.T) {
+	for metadata, valid := range map[string]bool{
+		"version: 1.2.3\nappVersion: \"1.2.3\"\n":  true,
+		"version: 1.2.30\nappVersion: \"1.2.3\"\n": false,
+		"version: 1.2.3\nappVersion: \"1.2.2\"\n":  false,
+	} {
+		source := fstest.MapFS{chartDir + "/Chart.yaml": {Data: []byte(metadata)}}
+		if _, err := chartFiles(source, "1.2.3"); (err == nil) != valid {
+			t.Errorf("%q: got %v, want valid = %v", metadata, err, valid)
+		}
+	}
+}
+
+func TestCheckGitTag(t *testing.T) {
+	for _, test := range []struct {
+		tag, version string
+		valid        bool
+	}{
+		{"v1.2.3", "1.2.3+0123456789ab", true},
+		{"v1.2.4", "1.2.3+0123456789ab", false},
+		{"1.2.3", "1.2.3+0123456789ab", false},
+		{"v1.2.3", "1.2.3+0123456789ab.dirty", false},
+	} {
+		if err := checkGitTag(test.tag, test.version); (err == nil) != test.valid {
+			t.Errorf("%+v: got %v", test, err)
+		}
+	}
+}
