@@ -40,8 +40,8 @@ image: ## build the container image rondo:latest, without pulling anything
 	docker load -i bin/image.tar
 
 .PHONY: dist
-dist: ## build a release in dist/: archives, packages, images, checksums
-	$(GO) run ./deploy/dist -out dist
+dist: ## build a release in dist/; TAG=v0.1.0 also checks that the source has that version
+	$(GO) run ./deploy/dist -out dist -git-tag "$${TAG:-}"
 
 .PHONY: docs
 docs: ## regenerate the reference pages for commands, settings and metrics
@@ -71,6 +71,15 @@ lint: ## check formatting, go vet, staticcheck, types on macOS and Windows, the 
 	$(GO) -C internal/tools/kubernetes test -count=1 -vet=off .
 	$(GO) -C internal/test/browser vet .
 	$(GO) -C internal/test/dynamodb vet .
+
+# Not part of lint, because actionlint takes half a minute to compile and the workflows rarely change.
+.PHONY: lint-workflows
+lint-workflows: ## check the workflows in .github
+	$(TOOL) actionlint -shellcheck= -pyflakes=
+
+.PHONY: vulncheck
+vulncheck: ## report known vulnerabilities in code that Rondo calls; needs vuln.go.dev, or VULNDB=URL
+	$(GO) tool -modfile=internal/tools/vuln/go.mod govulncheck $(if $(VULNDB),-db $(VULNDB)) ./...
 
 .PHONY: check
 check: lint test ## lint and the quick tests: run this before each commit
@@ -212,10 +221,13 @@ bench: ## measure the cost of single operations; BENCH=TestTable runs one measur
 	$(GO) test -tags system -count=1 -v -timeout 60m -run '$(BENCH)' ./internal/test/perf -rounds=$(ROUNDS) $(BENCHFLAGS)
 	$(if $(filter .,$(BENCH)),$(GO) test -run '^$$' -bench Ratio ./quorum/peer)
 
-.PHONY: bench-ycsb
-bench-ycsb: build ## compare with etcd under YCSB, and update docs/benchmarks.md; takes 11 minutes. BENCHFLAGS=-h
-	CGO_ENABLED=0 $(GO) -C internal/test/ycsb/etcd build -trimpath -o $(CURDIR)/bin/etcd go.etcd.io/etcd/server/v3
+.PHONY: ycsb-test
+ycsb-test: ## compile and test the YCSB driver, which is a module of its own
 	CGO_ENABLED=0 $(GO) -C internal/test/ycsb test -trimpath .
+
+.PHONY: bench-ycsb
+bench-ycsb: build ycsb-test ## compare with etcd under YCSB, and update docs/benchmarks.md; takes 11 minutes. BENCHFLAGS=-h
+	CGO_ENABLED=0 $(GO) -C internal/test/ycsb/etcd build -trimpath -o $(CURDIR)/bin/etcd go.etcd.io/etcd/server/v3
 	CGO_ENABLED=0 $(GO) -C internal/test/ycsb build -trimpath -o $(CURDIR)/bin/ycsb .
 	bin/ycsb -save $(BENCHFLAGS)
 

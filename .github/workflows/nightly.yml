@@ -1,0 +1,36 @@
+# Checks whose result can change without a commit, or that take too long for every change.
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    name: ${{ matrix.name }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 330
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          # The time selects seeds that have never been run. The log shows the seed of a failure.
+          - name: simulation
+            command: make sim SEEDS=500 FIRST="$(date +%s)" TIMEOUT=5h
+          - name: vulnerabilities
+            command: make vulncheck
+          - name: YCSB driver
+            command: make ycsb-test
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26" # the latest patch release, not the minimum in go.mod
+          check-latest: true
+      - run: ${{ matrix.command }}
