@@ -34,9 +34,10 @@ type keyWriter struct {
 func newKeyWriter(c *client.Client, bucket string, settings api.Bucket, stats *writeStats) *keyWriter {
 	// At a weaker level, a read could miss a value, and the key would be mistaken for missing. Writes
 	// need the same level, or local reads in another region could still return an overwritten value.
+	// Fallback replicas lack most keys, so they must not count, whatever the bucket's setting.
 	level := weakestLevelSeeingAllWrites(settings)
 	return &keyWriter{
-		client:   c.With(client.Options{R: level, W: level}),
+		client:   c.With(client.Options{R: level, W: level, Sloppy: new(false)}),
 		bucket:   bucket,
 		settings: settings,
 		stats:    stats,

@@ -1,11 +1,15 @@
 package transfer
 
 import (
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
 )
 
 // An oversized batch is rejected as a whole, so a few keys would prevent others from being
@@ -17,5 +21,28 @@ func TestBatchOfEmptySiblingsFits(t *testing.T) {
 	size := writesFittingInBatch(writes) * len(api.AppendOperation(nil, &write))
 	if size > api.MaxBatchBytes {
 		t.Errorf("the batch has %d bytes", size)
+	}
+}
+
+// Fallback replicas do not have the older keys. If they could answer, a restore would take an existing
+// key for missing, and replace its value in a last-writer-wins bucket.
+func TestKeyWriterIgnoresFallbackReplicas(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Get("sloppy") != "false" {
+			t.Errorf("the request %s leaves sloppy to the bucket", r.URL)
+		}
+		io.WriteString(w, `{"results":[{"status":200,"receipt":{}}]}`)
+	}))
+	defer node.Close()
+	c, err := client.New(client.Config{Nodes: []string{node.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+
+	writer := newKeyWriter(c, "b", api.Bucket{Resolve: "lww", Sloppy: true}, &writeStats{})
+	saved := api.Object{Key: "k", Values: []api.Value{{Data: []byte("1")}}}
+	if err := writer.writeMissing(t.Context(), []api.Object{saved}); err != nil {
+		t.Error(err)
 	}
 }
