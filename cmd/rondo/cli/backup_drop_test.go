@@ -5,6 +5,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"path/filepath"
 	"sync"
 	"testing"
 
@@ -69,4 +70,22 @@ func TestBackupOfDroppedBuckets(t *testing.T) {
 	run(shell.ExitOK, "restored 1 key", "restore", place, "--bucket", "b", "--as", "copy")
 	want("copy", "k", "not JSON")
 	run(shell.ExitFailure, "was dropped or created", "backup", place, "--node", recreateAt("/v1/kv/b"))
+}
+
+// The lines that a checkpoint counts as done are gone once their bucket was dropped.
+func TestCheckpointOfDroppedBucket(t *testing.T) {
+	t.Parallel()
+	_, run := realCluster(t)
+	file := writeLines(t, 3)
+	for _, consistency := range []string{"quorum", "linearizable"} {
+		bucket := consistency
+		resume := []string{"import", bucket, file, "--key-field", "k", "--resume", filepath.Join(t.TempDir(), "checkpoint")}
+		run(shell.ExitOK, "", "buckets", "set", bucket, "--consistency", consistency)
+		run(shell.ExitOK, "imported 3 records", resume...)
+		run(shell.ExitOK, "imported 0 records", resume...)
+
+		run(shell.ExitOK, "Dropped", "buckets", "drop", bucket, "--yes")
+		run(shell.ExitOK, "", "buckets", "set", bucket, "--consistency", consistency)
+		run(shell.ExitUsage, "remove it to start over", resume...)
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -31,10 +32,18 @@ type checkpoint struct {
 }
 
 // clusterProbeKey is a key that the import has stored, with its causal context. It identifies the
-// cluster, because any other cluster rejects that context.
+// cluster and the generation of the bucket, because any other one rejects that context. In a
+// linearizable bucket, the context is a revision, which is valid everywhere, so the key must exist.
 type clusterProbeKey struct {
-	Key     api.Key `json:"key"`
-	Context string  `json:"context"`
+	Key     api.Key   `json:"key"`
+	Context string    `json:"context"`
+	Expires time.Time `json:"expires,omitzero"`
+}
+
+// mustExist reports whether only the presence of the key shows that this is still the same bucket.
+func (k *clusterProbeKey) mustExist() bool {
+	isRevision := (&api.Value{Version: k.Context}).Revision() != 0
+	return isRevision && (k.Expires.IsZero() || time.Now().Before(k.Expires))
 }
 
 // failedLine is a line that can never be stored.
@@ -70,21 +79,27 @@ func (c *checkpoint) load(path string, input io.ReaderAt) error {
 	return nil
 }
 
-// checkSameCluster fails if the completed lines were stored in another cluster, or in this one
-// before it was rebuilt. path is used only in the error message.
+// checkSameCluster fails if the completed lines were stored in another cluster, or in this one before
+// it was rebuilt or the bucket was dropped. path is used only in the error message.
 func (c *checkpoint) checkSameCluster(ctx context.Context, cluster *client.Client, path string) error {
 	if c.Sample == nil {
 		return nil
 	}
 	cluster = cluster.With(client.Options{Context: c.Sample.Context})
-	err := retry(ctx, maxAttempts, func() error {
-		_, err := cluster.Get(ctx, c.Bucket, string(c.Sample.Key))
+	var found *api.Object
+	err := retry(ctx, maxAttempts, func() (err error) {
+		found, err = cluster.Get(ctx, c.Bucket, string(c.Sample.Key))
 		return err
 	})
-	if hasCode(err, api.CodeInvalidArgument) {
-		return shell.UsageError(fmt.Errorf("%s belongs to an import into another cluster, or into this one before it was rebuilt: use another file, or remove it to start over", path))
+	switch {
+	case hasCode(err, api.CodeInvalidArgument):
+		return shell.UsageError(fmt.Errorf("%s belongs to an import into another cluster, or into this one before it was rebuilt or the bucket was dropped: use another file, or remove it to start over", path))
+	case err != nil:
+		return fmt.Errorf("check that %s belongs to this cluster: %w", path, err)
+	case len(found.Values) == 0 && c.Sample.mustExist():
+		return shell.UsageError(fmt.Errorf("%s belongs to an import that has stored the key %s, which this bucket does not have: use another file, or remove it to start over", path, shell.Quote(string(c.Sample.Key))))
 	}
-	return nil // the import itself will report any other error
+	return nil
 }
 
 // save writes the checkpoint atomically, and syncs it.

@@ -43,9 +43,9 @@ func hasCode(err error, code api.Code) bool {
 }
 
 // operationError returns the error of operation i in a batch: that of the whole request, or else
-// its own. results is nil if the request was not a batch.
+// its own.
 func operationError(requestErr error, results []api.Result, i int) error {
-	if requestErr != nil || results == nil || results[i].Status == http.StatusOK {
+	if requestErr != nil || results[i].Status == http.StatusOK {
 		return requestErr
 	}
 	return &client.Error{Problem: results[i].Problem}

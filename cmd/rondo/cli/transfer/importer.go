@@ -57,7 +57,7 @@ type importer struct {
 	expired     atomic.Int64 // lines whose values have all expired
 	retries     atomic.Int64 // lines that were sent again, once per attempt
 
-	sample atomic.Pointer[clusterProbeKey] // the first key that this run stored in a batch
+	sample atomic.Pointer[clusterProbeKey] // the first key that this run stored
 
 	mu         sync.Mutex // guards checkpoint.Failed and checkpoint.Failures during a round
 	checkpoint checkpoint
@@ -309,7 +309,7 @@ func (im *importer) dropExpired(records []record) []record {
 	return live
 }
 
-// sendRecords writes records in one request. results is nil if that request is not a batch.
+// sendRecords writes records in one request, and returns a result for each unless that request fails.
 func (im *importer) sendRecords(ctx context.Context, c *client.Client, records []record) (results []api.Result, err error) {
 	options := *im.options
 	bucket := im.checkpoint.Bucket
@@ -319,8 +319,11 @@ func (im *importer) sendRecords(ctx context.Context, c *client.Client, records [
 	areNewValues := im.checkpoint.KeyField != ""
 	if first := records[0]; areNewValues && first.needsOwnRequest() {
 		options.ContentType = first.values[0].ContentType
-		_, err := c.With(options).Put(ctx, bucket, first.key, first.values[0].Data)
-		return nil, err
+		written, err := c.With(options).Put(ctx, bucket, first.key, first.values[0].Data)
+		if err != nil {
+			return nil, err
+		}
+		return []api.Result{{Problem: api.Problem{Status: http.StatusOK, Context: written.Context}, Expires: written.Expires}}, nil
 	}
 
 	writes := make([]api.Operation, len(records))
@@ -365,9 +368,7 @@ func (im *importer) recordResults(records []record, results []api.Result, reques
 		case err == nil:
 			im.stored.Add(1)
 			im.storedBytes.Add(int64(dataSize(rec.values)))
-			if results != nil {
-				im.sample.CompareAndSwap(nil, &clusterProbeKey{Key: api.Key(rec.key), Context: results[i].Context})
-			}
+			im.sample.CompareAndSwap(nil, &clusterProbeKey{Key: api.Key(rec.key), Context: results[i].Context, Expires: results[i].Expires})
 		case isFatal(err):
 			return records[i:], fatalError{err}
 		case client.IsTemporary(err):
