@@ -93,9 +93,9 @@ var allowedImports = map[string][]string{
 		"cmd/rondo/cli/transfer", "cmd/rondo/cli/verify",
 	},
 	"cmd/rondo/cli/backup":       {"api", "cmd/rondo/cli/backup/store", "internal/pacing"},
-	"cmd/rondo/cli/backup/store": {"internal/pacing"},
+	"cmd/rondo/cli/backup/store": {"internal/pacing", "storage/engine/disk"},
 
-	"cmd/rondo/cli/shell":    {"api", "client", "httpapi/auth", "cmd/rondo/admin", "internal/secret", "internal/humanize"},
+	"cmd/rondo/cli/shell":    {"api", "client", "httpapi/auth", "cmd/rondo/admin", "internal/secret", "internal/humanize", "storage/engine/disk"},
 	"cmd/rondo/cli/dev":      {"api", "client", "ring", "internal/pacing", "cmd/rondo/admin", "cmd/rondo/lab/wan", "node", "cmd/rondo/lab/chaos", "cmd/rondo/lab/proc", "cmd/rondo/lab/verify", "cmd/rondo/cli/shell", "cmd/rondo/cli/serve", "cmd/rondo/cli/verify", "httpapi", "httpapi/web"},
 	"cmd/rondo/cli/man":      {"cmd/rondo/cli"},
 	"cmd/rondo/cli/ring":     {"node", "ring/topology", "client", "cmd/rondo/cli/shell", "api", "cmd/rondo/admin", "httpapi/verdict"},

@@ -1,29 +1,38 @@
 package shell
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+
+	"github.com/rondodb/rondo/storage/engine/disk"
 )
 
-// WriteFileAtomically creates or replaces a file with the output of write. After a crash, the file
-// has either its old or its new content. An existing file keeps its permissions, and a symbolic
-// link is followed. If write fails, nothing changes on disk, and the result wraps its error.
+// WriteFileAtomically durably creates or replaces a file with the output of write. After a crash, the
+// file has either its old or its new content. An existing file keeps its permissions, a new one gets
+// 0644 less the umask, and a symbolic link is followed. If write fails, nothing changes on disk, and
+// the result wraps its error.
 func WriteFileAtomically(path string, write func(w io.Writer) error) error {
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target
 	}
 	mode := os.FileMode(0o644)
-	if info, err := os.Stat(path); err == nil {
+	info, err := os.Stat(path)
+	exists := err == nil
+	if exists {
 		mode = info.Mode()
 	}
 	if !mode.IsRegular() {
 		return fmt.Errorf("%s is not a regular file", path)
 	}
 
-	temp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*")
+	// Unlike os.CreateTemp, this leaves the mode of a new file to the umask.
+	dir := filepath.Dir(path)
+	tempPath := filepath.Join(dir, "."+filepath.Base(path)+"."+rand.Text()[:10])
+	temp, err := os.OpenFile(tempPath, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode.Perm())
 	if err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
@@ -35,11 +44,19 @@ func WriteFileAtomically(path string, write func(w io.Writer) error) error {
 	if err := write(temp); err != nil {
 		return discard(err)
 	}
-	if err := errors.Join(temp.Chmod(mode.Perm()), temp.Sync(), temp.Close()); err != nil {
+	if exists {
+		if err := temp.Chmod(mode.Perm()); err != nil {
+			return discard(fmt.Errorf("write %s: %w", path, err))
+		}
+	}
+	if err := errors.Join(temp.Sync(), temp.Close()); err != nil {
 		return discard(fmt.Errorf("write %s: %w", path, err))
 	}
 	if err := os.Rename(temp.Name(), path); err != nil {
 		return discard(fmt.Errorf("write %s: %w", path, err))
+	}
+	if err := disk.SyncDir(dir); err != nil {
+		return fmt.Errorf("write %s: sync directory: %w", path, err)
 	}
 	return nil
 }

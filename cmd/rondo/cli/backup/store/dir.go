@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/rondodb/rondo/storage/engine/disk"
 )
 
 // Dir is a Store in a local directory. Its files are readable only by their owner.
@@ -96,11 +98,7 @@ func (d Dir) Remove(_ context.Context, name string) error {
 
 // syncDir makes the entries of a directory survive a power failure.
 func syncDir(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return fmt.Errorf("sync directory: %w", err)
-	}
-	if err := errors.Join(dir.Sync(), dir.Close()); err != nil {
+	if err := disk.SyncDir(path); err != nil {
 		return fmt.Errorf("sync directory: %w", err)
 	}
 	return nil
