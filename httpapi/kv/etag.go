@@ -36,8 +36,10 @@ func appendETag(c *call.Call, dst []byte, object vclock.Object, token []byte) []
 	}
 
 	// Hash the visible versions as well as the clock: expiry and the bucket's "resolve" setting
-	// change what a read returns without changing the clock.
-	hashed := vclock.AppendClock(c.Response.Buf[:0], object.Clock)
+	// change what a read returns without changing the clock. Until a dropped bucket is purged, a key
+	// can get the same clock again, so the bucket's generation is included too.
+	hashed := append(c.Response.Buf[:0], c.BucketID...)
+	hashed = vclock.AppendClock(append(hashed, 0), object.Clock)
 	for i := range object.Siblings {
 		if !object.Siblings[i].Tombstone {
 			hashed = appendDot(hashed, object.Siblings[i].Dot)
