@@ -29,9 +29,10 @@ const watchIdleTimeout = 22 * time.Second
 // differ. It keeps a few hundred bytes per key.
 //
 // Watch ends when ctx ends or the caller leaves the loop. An error means that no node can serve the
-// watch now, or that a change could not be decoded. If the loop continues, Watch reconnects, unless
-// the request is invalid or not authorized. Of the read options, it honors only R, which must be
-// "local", "quorum", "each" or "all".
+// watch now, that a change could not be decoded, or that the bucket was dropped while its keys were
+// being read. If the loop continues, Watch reconnects, unless the request is invalid or not
+// authorized. Of the read options, it honors only R, which must be "local", "quorum", "each" or
+// "all".
 func (c *Client) Watch(ctx context.Context, bucket, prefix string) iter.Seq2[*api.Object, error] {
 	return func(yield func(*api.Object, error) bool) {
 		if err := c.options.checkWatch(); err != nil {
@@ -56,8 +57,8 @@ func (c *Client) Watch(ctx context.Context, bucket, prefix string) iter.Seq2[*ap
 			}
 			var e *Error
 			switch {
-			case errors.Is(err, errUndecodable):
-				w.mark = "" // reading all keys recovers the change that was in the line
+			case errors.Is(err, errUndecodable), errors.Is(err, errListingRejected):
+				w.mark = "" // reading all keys recovers what was missed
 				if !yield(nil, err) {
 					return
 				}
@@ -82,6 +83,10 @@ func (c *Client) Watch(ctx context.Context, bucket, prefix string) iter.Seq2[*ap
 var (
 	errLoopEnded   = errors.New("the loop has ended")
 	errUndecodable = errors.New("decode a change")
+
+	// errListingRejected means that a node has accepted the watch, but not the listing of the same keys.
+	// A drop of the bucket between two pages causes that.
+	errListingRejected = errors.New("reload all keys")
 )
 
 // watcher is one run of Watch.
@@ -149,6 +154,9 @@ func (w *watcher) resyncAllKeys(ctx context.Context) error {
 	query := url.Values{"prefix": {w.prefix}, "values": {"true"}}
 	exists := make(map[api.Key]bool, len(w.known))
 	for object, err := range paginate[api.Object](ctx, w.Client, w.bucket, query, math.MaxInt, objectPageSize) {
+		if e, ok := errors.AsType[*Error](err); ok && e.Code == api.CodeInvalidArgument {
+			return fmt.Errorf("%w: %w", errListingRejected, err)
+		}
 		if err != nil {
 			return err
 		}

@@ -175,3 +175,33 @@ func TestWatchReportsUndecodableLines(t *testing.T) {
 		})
 	}
 }
+
+// A drop invalidates the cursor of the listing that follows a reset.
+func TestWatchSurvivesDropDuringListing(t *testing.T) {
+	streams := 0
+	c := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path == "/v1/watch/b":
+			streams++
+			io.WriteString(w, `{"reset":true,"mark":"1"}`+"\n")
+		case streams > 1:
+			io.WriteString(w, `{"keys":[]}`)
+		case r.URL.Query().Has("cursor"):
+			w.WriteHeader(http.StatusBadRequest)
+			io.WriteString(w, `{"code":"invalid_argument"}`)
+		default:
+			io.WriteString(w, `{"keys":[{"key":"a","context":"1","values":[{"value":1,"content_type":"application/json"}]}],"cursor":"c"}`)
+		}
+	})
+	want := []string{"a=1", "error", "a is gone"}
+	var got []string
+	for o, err := range c.Watch(t.Context(), "b", "") {
+		got = append(got, say(o, err))
+		if len(got) == len(want) {
+			break
+		}
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -2,9 +2,11 @@ package kv
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"time"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/watch"
 	"github.com/rondodb/rondo/internal/pacing"
@@ -145,25 +147,33 @@ func (s *watchStream) enqueueChanges(changes watch.Changes) {
 // sendPendingKeys sends each pending key that can be read. It returns false if the stream must end.
 func (s *watchStream) sendPendingKeys(ctx context.Context) bool {
 	for key := range s.pending {
-		if s.sendKey(ctx, key) {
+		err := s.sendKey(ctx, key)
+		if err == nil {
 			delete(s.pending, key)
 		}
-		if s.call.Response.IsBroken() || ctx.Err() != nil {
+		if isInvalidRead(err) || s.call.Response.IsBroken() || ctx.Err() != nil {
 			return false
 		}
 	}
 	return true
 }
 
-// sendKey reads a key and sends it, unless the client already has this state. It returns false if the
-// read fails.
-func (s *watchStream) sendKey(ctx context.Context, key string) bool {
+// isInvalidRead reports whether retrying a read cannot help, because the bucket has become one that
+// rejects the stream's level. When the client reconnects, it gets a suitable level or an error.
+func isInvalidRead(err error) bool {
+	rejection, ok := errors.AsType[*request.Error](err)
+	return ok && rejection.Code == api.CodeInvalidArgument
+}
+
+// sendKey reads a key and sends it, unless the client already has this state. Its error is that of the
+// read.
+func (s *watchStream) sendKey(ctx context.Context, key string) error {
 	memory := s.call.Memory.NewSibling()
 	defer memory.Release()
 	options := quorum.ReadOptions{R: s.level, Memory: &memory}
 	result, err := s.handlers.readForWatcher(ctx, s.call, key, options)
 	if err != nil {
-		return false
+		return err
 	}
 
 	expiry := unannouncedExpiry(result.Object, time.Now())
@@ -173,7 +183,7 @@ func (s *watchStream) sendKey(ctx context.Context, key string) bool {
 
 	etag := etagOf(s.call, key, result.Object)
 	if s.sentETags[key] == etag {
-		return true
+		return nil
 	}
 	if len(s.sentETags) == maxSentETags {
 		clear(s.sentETags)
@@ -184,7 +194,7 @@ func (s *watchStream) sendKey(ctx context.Context, key string) bool {
 	s.beginLine()
 	encodeListEntry(s.call, key, result.Object, noPreview)
 	s.endLine()
-	return true
+	return nil
 }
 
 // advanceMark records that everything before mark has been sent. It sends the mark if keys were sent
