@@ -70,6 +70,10 @@ func (c *Client) listObjects(ctx context.Context, bucket string, r Range, query 
 	query.Set("values", "true")
 	query.Set("reverse", strconv.FormatBool(r.Reverse))
 	return func(yield func(*api.Object, error) bool) {
+		if r.Limit < 0 {
+			yield(nil, invalidArgument("Range.Limit is negative: use 0 for no limit"))
+			return
+		}
 		limit := cmp.Or(r.Limit, math.MaxInt)
 		for object, err := range paginate[api.Object](ctx, c, bucket, query, limit, objectPageSize) {
 			if err != nil {
