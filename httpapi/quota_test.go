@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/httpapi/watch"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -150,6 +151,25 @@ func TestQuotaAppliesOnlyAmongSeveralUsers(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A bucket takes one of the node's watch.MaxBuckets for each level at which it is watched.
+func TestWatchLevelsCountAgainstQuota(t *testing.T) {
+	f := newReplica(t)
+	greedy := f.addUser(t, "greedy", time.Time{}, "read *")
+	other := f.addUser(t, "other", time.Time{}, "read b")
+	inBubble(t, f, func(c *Config) { c.MaxConnections = 8 * watch.MaxBuckets }, func(t *testing.T, p *pipes, _ *Server) {
+		var held connSet
+		defer held.close()
+		for i := range watch.MaxBuckets / 2 {
+			for _, level := range []string{"quorum", "local"} {
+				held.add(p.hold(rawRequest(greedy, fmt.Sprintf("GET /v1/watch/b%d?r=%s", i, level), "")))
+			}
+		}
+		if got := p.status(rawRequest(other, "GET /v1/watch/b", "")); got != http.StatusOK {
+			t.Errorf("another user: got %d", got)
+		}
+	})
 }
 
 // New connections get in at the limit, and a user with few connections keeps them.

@@ -61,15 +61,16 @@ func (h *Handlers) Watch(c *call.Call, query WatchQuery) error {
 	if err != nil {
 		return err
 	}
-	if err := h.admitWatcher(c); err != nil {
+	scope := watchOwnerScope(level)
+	if err := h.admitWatcher(c, scope); err != nil {
 		return err
 	}
-	defer h.releaseWatcher(c)
+	defer h.releaseWatcher(c, scope)
 
 	// A browser sends Last-Event-ID when it reconnects.
 	since := cmp.Or(c.Request.Header.Get("Last-Event-ID"), query.since)
 	subscribeCtx, cancel := c.Context()
-	watcher, err := h.config.Watchers.WatchPrefix(subscribeCtx, c.Bucket, c.Prefix, since, watchOwnerScope(level))
+	watcher, err := h.config.Watchers.WatchPrefix(subscribeCtx, c.Bucket, c.Prefix, since, scope)
 	cancel()
 	if err != nil {
 		return subscribeError(err)
@@ -93,13 +94,13 @@ func (h *Handlers) Watch(c *call.Call, query WatchQuery) error {
 // longPoll reads c.Key until its ETag differs from the request's If-None-Match header, or until wait
 // has passed since the start of the request. It returns the last result.
 func (h *Handlers) longPoll(c *call.Call, options quorum.ReadOptions, wait time.Duration) (quorum.ReadResult, error) {
-	if err := h.admitWatcher(c); err != nil {
+	scope := watchOwnerScope(h.readLevel(c, options.R))
+	if err := h.admitWatcher(c, scope); err != nil {
 		return quorum.ReadResult{}, err
 	}
-	defer h.releaseWatcher(c)
+	defer h.releaseWatcher(c, scope)
 
 	subscribeCtx, cancel := c.Context()
-	scope := watchOwnerScope(h.readLevel(c, options.R))
 	watcher, err := h.config.Watchers.WatchKey(subscribeCtx, c.Bucket, c.Key, scope)
 	cancel()
 	if err != nil {
@@ -148,12 +149,12 @@ func (h *Handlers) readForWatcher(ctx context.Context, c *call.Call, key string,
 
 // admitWatcher counts the call as a watcher instead of as a request in flight, because it is idle
 // most of the time. After a success, releaseWatcher must follow.
-func (h *Handlers) admitWatcher(c *call.Call) error {
+func (h *Handlers) admitWatcher(c *call.Call, scope watch.OwnerScope) error {
 	quotas := h.config.Quotas
 	if err := quotas.Acquire(c.QuotaAccount(), quota.Watchers, h.config.MaxWatchers); err != nil {
 		return err
 	}
-	if err := quotas.AcquireBucketWatch(c.QuotaAccount(), c.Bucket); err != nil {
+	if err := quotas.AcquireBucketWatch(c.QuotaAccount(), c.Bucket, scope); err != nil {
 		quotas.Release(c.QuotaAccount(), quota.Watchers)
 		return err
 	}
@@ -163,8 +164,8 @@ func (h *Handlers) admitWatcher(c *call.Call) error {
 	return nil
 }
 
-func (h *Handlers) releaseWatcher(c *call.Call) {
-	h.config.Quotas.ReleaseBucketWatch(c.QuotaAccount(), c.Bucket)
+func (h *Handlers) releaseWatcher(c *call.Call, scope watch.OwnerScope) {
+	h.config.Quotas.ReleaseBucketWatch(c.QuotaAccount(), c.Bucket, scope)
 	h.config.Quotas.Release(c.QuotaAccount(), quota.Watchers)
 }
 

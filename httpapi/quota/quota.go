@@ -42,10 +42,16 @@ func (r Resource) String() string {
 	return "requests in flight"
 }
 
+// watchedBucket is the unit that watch.MaxBuckets limits.
+type watchedBucket struct {
+	name  string
+	scope watch.OwnerScope
+}
+
 // usage counts what one user, or all users together, currently hold.
 type usage struct {
 	slots            [resourceCount]atomic.Int64
-	watchersByBucket map[string]int // guarded by Tracker.bucketsMu; has no zero entries
+	watchersByBucket map[watchedBucket]int // guarded by Tracker.bucketsMu; has no zero entries
 }
 
 // Account is the usage of a user who must leave room for others. Wherever an *Account is passed, nil
@@ -145,8 +151,10 @@ func (t *Tracker) Release(account *Account, resource Resource) {
 
 // AcquireBucketWatch counts one more watcher of a bucket, or returns an "overloaded" error if the user
 // already has a fair share of the watched buckets. watch.Hub enforces the limit for all users
-// together. After a success, the caller must call ReleaseBucketWatch.
-func (t *Tracker) AcquireBucketWatch(account *Account, bucket string) error {
+// together, and also counts a bucket once for each scope. After a success, the caller must call
+// ReleaseBucketWatch.
+func (t *Tracker) AcquireBucketWatch(account *Account, name string, scope watch.OwnerScope) error {
+	bucket := watchedBucket{name: name, scope: scope}
 	t.bucketsMu.Lock()
 	defer t.bucketsMu.Unlock()
 
@@ -164,7 +172,8 @@ func (t *Tracker) AcquireBucketWatch(account *Account, bucket string) error {
 }
 
 // ReleaseBucketWatch undoes AcquireBucketWatch.
-func (t *Tracker) ReleaseBucketWatch(account *Account, bucket string) {
+func (t *Tracker) ReleaseBucketWatch(account *Account, name string, scope watch.OwnerScope) {
+	bucket := watchedBucket{name: name, scope: scope}
 	t.bucketsMu.Lock()
 	defer t.bucketsMu.Unlock()
 
@@ -174,9 +183,9 @@ func (t *Tracker) ReleaseBucketWatch(account *Account, bucket string) {
 	t.total.addWatchers(bucket, -1)
 }
 
-func (u *usage) addWatchers(bucket string, delta int) {
+func (u *usage) addWatchers(bucket watchedBucket, delta int) {
 	if u.watchersByBucket == nil {
-		u.watchersByBucket = map[string]int{}
+		u.watchersByBucket = map[watchedBucket]int{}
 	}
 	u.watchersByBucket[bucket] += delta
 	if u.watchersByBucket[bucket] == 0 {
