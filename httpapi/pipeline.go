@@ -32,6 +32,7 @@ func (s *Server) servePipeline(c *call.Call, _ struct{}) error {
 	if err != nil {
 		return err
 	}
+	conn.MarkPipeline()
 	c.Response.MarkStarted(http.StatusSwitchingProtocols)
 	return nil
 }
@@ -56,11 +57,18 @@ func (h *pipelineHandler) Admit(r *http.Request) bool {
 		return false
 	}
 	limit := pipelinedCallsPerRequest * h.server.config.MaxRequests
-	return h.server.quotas.Acquire(h.account, quota.PipelinedCalls, limit) == nil
+	if h.server.quotas.Acquire(h.account, quota.PipelinedCalls, limit) != nil {
+		return false
+	}
+	h.conn.AddPipelinedCalls(1)
+	return true
 }
 
 func (h *pipelineHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) { h.server.ServeHTTP(w, r) }
 
-func (h *pipelineHandler) Release() { h.server.quotas.Release(h.account, quota.PipelinedCalls) }
+func (h *pipelineHandler) Release() {
+	h.conn.AddPipelinedCalls(-1)
+	h.server.quotas.Release(h.account, quota.PipelinedCalls)
+}
 
 func (h *pipelineHandler) Closed() { h.server.connections.remove(h.conn.Conn) }

@@ -186,6 +186,36 @@ func TestPipelinedCallsShareTheLimits(t *testing.T) {
 	})
 }
 
+// At the connection limit, a pipeline with writes in progress is the last connection of its user to go.
+func TestEvictionSparesBusyPipeline(t *testing.T) {
+	const limit = 8
+	f := newReplica(t)
+	alice := f.addUser(t, "alice", time.Time{}, "write b")
+	f.put = func(context.Context, ring.Key, request.Value, quorum.WriteOptions) (quorum.WriteResult, error) {
+		time.Sleep(time.Second)
+		return quorum.WriteResult{Receipt: f.receipt(2)}, nil
+	}
+	inBubble(t, f, func(c *Config) { c.MaxConnections = limit }, func(t *testing.T, p *pipes, _ *Server) {
+		busy := openPipeline(t, p.Dial(), alice)
+		write := startCall(busy, &pipeline.Call{Method: "PUT", Target: "/v1/kv/b/k", Body: []byte("1")})
+		idle := openPipeline(t, p.Dial(), alice)
+
+		var held connSet
+		defer held.close()
+		put := rawRequest(alice, "PUT /v1/kv/b/k", "1")
+		for range limit - 1 {
+			held.add(p.hold(put))
+		}
+		if !idle.IsRetired() {
+			t.Error("the idle pipeline was not the first to be evicted")
+		}
+		held.add(p.hold(put))
+		if got := write(); got.Status != http.StatusOK {
+			t.Errorf("the pipelined write: %d, %v", got.Status, got.Err)
+		}
+	})
+}
+
 // pausedListener stops its connections from reading, as if the node's process were paused.
 type pausedListener struct {
 	net.Listener

@@ -40,6 +40,9 @@ type Conn struct {
 	inHandler  atomic.Bool // a handler has received the current request
 	bodyUnread atomic.Bool // the handler has responded without reading the whole body
 
+	isPipeline     atomic.Bool  // the connection carries many calls at the same time
+	pipelinedCalls atomic.Int64 // those that are in progress
+
 	// Only the goroutine that reads requests uses these.
 	sniffed     bool              // the first byte has been checked for a TLS handshake
 	headerLines headerLineCounter // of the current request
@@ -63,6 +66,25 @@ func (c *Conn) EndRequest() {
 	c.inHandler.Store(false)
 	c.bodyUnread.Store(false)
 	c.headerLines = headerLineCounter{}
+}
+
+// MarkPipeline must be called when the connection has become a pipeline.
+func (c *Conn) MarkPipeline() { c.isPipeline.Store(true) }
+
+// AddPipelinedCalls adds delta to the number of calls that are in progress on a pipeline.
+func (c *Conn) AddPipelinedCalls(delta int64) { c.pipelinedCalls.Add(delta) }
+
+// evictionCost ranks a connection by how many outcomes its eviction would leave unknown. A pipeline
+// ranks just above an HTTP connection with as many requests, because more are likely to be on their way.
+func (c *Conn) evictionCost() int64 {
+	const perRequest = 2
+	switch {
+	case c.isPipeline.Load():
+		return perRequest*c.pipelinedCalls.Load() + 1
+	case c.inHandler.Load():
+		return perRequest
+	}
+	return 0
 }
 
 // SetUser attributes the connection to the user who has authenticated on it.

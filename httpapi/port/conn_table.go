@@ -2,6 +2,7 @@ package port
 
 import (
 	"container/list"
+	"math"
 	"net"
 	"sync"
 )
@@ -61,13 +62,23 @@ func (t *connTable) chooseVictim() *Conn {
 	// Prefer an idle connection, but only among authenticated ones. An unauthenticated connection that
 	// looks idle may be a probe whose request is about to arrive.
 	if evictAuthenticated {
-		for element := largest.Front(); element != nil; element = element.Next() {
-			if conn := element.Value.(*Conn); !conn.inHandler.Load() {
-				return conn
-			}
-		}
+		return leastBusy(largest)
 	}
 	return largest.Front().Value.(*Conn)
+}
+
+// leastBusy returns the oldest of the connections with the lowest eviction cost.
+func leastBusy(conns *list.List) *Conn {
+	var best *Conn
+	lowest := int64(math.MaxInt64)
+	for element := conns.Front(); element != nil && lowest > 0; element = element.Next() {
+		conn := element.Value.(*Conn)
+		if cost := conn.evictionCost(); cost < lowest {
+			best = conn
+			lowest = cost
+		}
+	}
+	return best
 }
 
 // reassign attributes a connection to another client, unless it has been evicted or closed.
