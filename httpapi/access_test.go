@@ -361,3 +361,19 @@ func TestProfiles(t *testing.T) {
 		}
 	}
 }
+
+// Most HTTP libraries escape @ in a path.
+func TestEscapedUserName(t *testing.T) {
+	f := newReplica(t)
+	f.addUser(t, "alice@example.com", time.Time{}, "read b")
+	url, _ := serve(t, f, func(c *Config) { c.Ring = &fakeRing{f: f} })
+	for name, want := range map[string]int{
+		"alice@example.com":     http.StatusOK,
+		"alice%40example.com":   http.StatusOK,
+		"alice%2540example.com": http.StatusNotFound,
+	} {
+		if resp, body := fetch(t, "GET", url+"/v1/users/"+name, ""); resp.StatusCode != want {
+			t.Errorf("%s: got %d %s", name, resp.StatusCode, body)
+		}
+	}
+}

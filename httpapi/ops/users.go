@@ -3,6 +3,7 @@ package ops
 import (
 	"context"
 	"net/http"
+	"net/url"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -13,7 +14,17 @@ import (
 )
 
 // UserNameFromPath returns the user name in the path of a request under /v1/users/.
-func UserNameFromPath(r *http.Request) string { return r.PathValue("name") }
+func UserNameFromPath(r *http.Request) string {
+	name := r.PathValue("name")
+	if r.URL.RawPath == "" { // the router has matched the decoded path
+		return name
+	}
+	decoded, err := url.PathUnescape(name)
+	if err != nil {
+		return name // no user has a name with a percent sign
+	}
+	return decoded
+}
 
 // WhoAmI responds with the user of the request. Without credentials, the name is empty and the grants
 // are those of anonymous clients.
