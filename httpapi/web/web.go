@@ -8,6 +8,7 @@
 //
 //	app.js, router.js                the header, the login form and the choice of the page
 //	dom.js, widgets.js, chart.js     rendering
+//	name_table.js                    the filterable table of buckets or users
 //	forms.js, confirm.js             form controls, and how a change is confirmed, run and reported
 //	api.js, session.js, state.js     requests, the user's grants, and the polled state of the cluster
 //	format.js, keys.js, json.js      numbers and times, keys as bytes, and JSON as text

@@ -382,7 +382,7 @@ function resetAndDropCard(view) {
   const hasImmutable = view.stored.resolve === 'merge' ||
     ['n', 'group', 'consistency'].some((name) => custom.includes(name))
   const isProtected = Boolean(view.stored.table?.deletion_protection)
-  const isBlocked = isProtected || (hasKeys(view) && hasImmutable)
+  const isBlocked = Boolean(view.stored.table) || (hasKeys(view) && hasImmutable)
   const resetText = isBlocked
     ? 'Not possible, because it would change settings that are fixed.'
     : 'Restores the default settings, and keeps all keys.'

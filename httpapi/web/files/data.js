@@ -9,16 +9,15 @@
 import { newBucketPage, settingsPage } from './bucket_settings.js'
 import { bucketTags, loadBuckets } from './buckets.js'
 import { h } from './dom.js'
-import { bytes, count, plural } from './format.js'
-import { loadView, messageBar, textInput } from './forms.js'
+import { bytes, count } from './format.js'
+import { loadView, messageBar } from './forms.js'
 import { keyPage, newKeyPage } from './key_page.js'
 import { keyTablePage, listingPath } from './key_table.js'
 import { bucketHash, isBucketName, keyFromURL, keyToURL } from './keys.js'
+import { nameTable } from './name_table.js'
 import { viewState } from './router.js'
 import { currentUser, isAdmin, mayObserve, onlyBucket, readablePrefixes } from './session.js'
-import { headline, loading, table, titleBar } from './widgets.js'
-
-const maxRows = 200
+import { headline, loading, titleBar } from './widgets.js'
 
 function parseRoute({ path, query }) {
   const [bucket, ...key] = path
@@ -94,22 +93,13 @@ const columns = [
 ]
 
 function bucketList(view) {
-  if (view.buckets.length === 0) return h('p', { class: 'card soft empty' }, 'No buckets yet.')
-  const matching = view.buckets.filter((bucket) => bucket.name.includes(view.filter))
-  const hiddenCount = matching.length - maxRows
-  return h('section', { class: 'card table bucket-table' },
-    view.buckets.length > 10 &&
-      textInput(view, 'filter', {
-        type: 'search',
-        placeholder: 'Filter by name',
-        'aria-label': 'Filter by name',
-      }),
-    table('Buckets, with estimated sizes', columns, matching.slice(0, maxRows).map(bucketRow)),
-    hiddenCount > 0 &&
-      h('p', { class: 'soft' },
-        `${plural(hiddenCount, 'more bucket')}. Filter by name to find them.`,
-      ),
-  )
+  return nameTable(view, {
+    noun: 'bucket',
+    caption: 'Buckets, with estimated sizes',
+    columns,
+    items: view.buckets,
+    row: bucketRow,
+  })
 }
 
 function bucketRow({ name, settings, size }) {

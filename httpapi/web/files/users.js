@@ -6,7 +6,7 @@
 import { get, loginName, nodeTime, send, setCredentials } from './api.js'
 import { confirmed } from './confirm.js'
 import { h } from './dom.js'
-import { dateTime, list, plural } from './format.js'
+import { dateTime, list } from './format.js'
 import {
   button,
   field,
@@ -21,11 +21,11 @@ import {
   textInput,
 } from './forms.js'
 import { formatKey, keyFromText, keyFromURL } from './keys.js'
+import { nameTable } from './name_table.js'
 import { viewState } from './router.js'
 import { currentUser, parseGrant } from './session.js'
-import { copyButton, loading, table, titleBar } from './widgets.js'
+import { copyButton, loading, titleBar } from './widgets.js'
 
-const maxRows = 200
 const crumbs = [['Users', '#/users']]
 
 export function page({ path, query }) {
@@ -74,22 +74,13 @@ async function loadUsers(view) {
 const columns = [{ title: 'User' }, { title: 'Grants', class: 'fill-width' }, { title: 'Expires' }]
 
 function userList(view) {
-  if (view.users.length === 0) return h('p', { class: 'card soft empty' }, 'No users yet.')
-  const matching = view.users.filter((user) => user.name.includes(view.filter))
-  const hiddenCount = matching.length - maxRows
-  return h('section', { class: 'card table user-table' },
-    view.users.length > 10 &&
-      textInput(view, 'filter', {
-        type: 'search',
-        placeholder: 'Filter by name',
-        'aria-label': 'Filter by name',
-      }),
-    table('Users', columns, matching.slice(0, maxRows).map(userRow)),
-    hiddenCount > 0 &&
-      h('p', { class: 'soft' },
-        `${plural(hiddenCount, 'more user')}. Filter by name to find them.`,
-      ),
-  )
+  return nameTable(view, {
+    noun: 'user',
+    caption: 'Users',
+    columns,
+    items: view.users,
+    row: userRow,
+  })
 }
 
 function userRow({ name, grants, expires }) {

@@ -70,7 +70,8 @@ func testDynamoDBTable(c *console) {
 		c.t.Helper()
 		return c.api("POST", "/", `{"TableName":"tracks",`+fields+`}`, "X-Amz-Target", "DynamoDB_20120810."+operation)
 	}
-	call("CreateTable", `"BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeName":"id","KeyType":"HASH"}],"AttributeDefinitions":[{"AttributeName":"id","AttributeType":"S"}]`)
+	const definition = `"BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeName":"id","KeyType":"HASH"}],"AttributeDefinitions":[{"AttributeName":"id","AttributeType":"S"}]`
+	call("CreateTable", definition)
 	call("PutItem", `"Item":{"id":{"S":"a"},"title":{"S":"old"},"cover":{"B":"AP8="},"plays":{"N":"12345678901234567890"}}`)
 	const key = `"Key":{"id":{"S":"a"}}`
 	item := call("GetItem", key)
@@ -93,6 +94,13 @@ func testDynamoDBTable(c *console) {
 	c.press("Save")
 	c.shows("Saved.")
 	c.wantSettings("tracks", strings.Replace(settings, `"table":`, `"index":["title"],"table":`, 1))
+
+	// The node never resets a table, not even an empty one.
+	c.api("POST", "/", `{"TableName":"empty",`+definition+`}`, "X-Amz-Target", "DynamoDB_20120810.CreateTable")
+	c.visit("#/data/empty?settings")
+	c.shows("Not possible, because it would change settings that are fixed.")
+	c.visit("#/data/tracks?settings")
+	c.shows("Index title")
 
 	// Deletion protection counts even if it is enabled while the page is open.
 	c.press("Drop")
