@@ -91,7 +91,7 @@ func (m *Membership) logUndecodableMeta(n *memberlist.Node, err error) {
 		return
 	}
 	if errors.Is(err, errMetaFormat) {
-		m.log.Error("refused a node that runs an incompatible build: run the same release on all nodes; to move data from a pre-release cluster, use rondo backup and rondo restore",
+		m.log.Error("refused a node that runs an incompatible release: run the same release on all nodes",
 			"id", n.Name, "addr", n.Address(), "error", err)
 		return
 	}

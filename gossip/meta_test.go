@@ -60,7 +60,7 @@ func TestMetaRoundTrip(t *testing.T) {
 	})
 }
 
-// Nodes of all releases read these bytes. Pre-release builds sent formats 3 and 4, and refuse 1.
+// Nodes of all releases read these bytes.
 func TestMetaGoldenBytes(t *testing.T) {
 	m := nodeMeta{
 		Flags: flagWantsToJoin, Weight: 2, Expect: 3, Partitions: 256, LayoutVersion: 4, LayoutHash: 5,

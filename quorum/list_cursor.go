@@ -10,6 +10,10 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
+// cursorVersion is the first byte of a cursor. Clients keep cursors across upgrades, so it is independent
+// of the version of the messages between nodes.
+const cursorVersion = 1
+
 // maxCursorSize is the largest cursor that is decoded, in bytes. Valid cursors are far smaller, because
 // they hold only one key or index entry.
 const maxCursorSize = 1 << 16
@@ -55,7 +59,7 @@ func (o *ListOptions) cursorScope() string {
 // encodeCursor returns the opaque, URL-safe cursor that clients receive.
 func encodeCursor(bucket, scope string, position replica.Position) string {
 	m := newCursor(bucket, scope, position)
-	return base64.RawURLEncoding.EncodeToString(message.Encode(&m, 0))
+	return base64.RawURLEncoding.EncodeToString(wire.Marshal([]byte{cursorVersion}, &m))
 }
 
 // decodeCursor returns the position in a client's cursor. The empty cursor is the start of the listing.
@@ -68,8 +72,10 @@ func decodeCursor(bucket, scope, text string, partitions int) (position replica.
 	if err != nil || len(encoded) > maxCursorSize {
 		return replica.Position{}, false
 	}
-	decoded, err := message.Decode(encoded, cursor{})
-	if err != nil {
+	var decoded cursor
+	reader := wire.NewReader(encoded, message.ErrMalformed)
+	reader.ExpectVersion(cursorVersion)
+	if err := wire.Unmarshal(reader, &decoded); err != nil {
 		return replica.Position{}, false
 	}
 	sameListing := decoded == newCursor(bucket, scope, decoded.Position)

@@ -80,9 +80,6 @@ type StartRecords interface {
 
 const (
 	helloMagic = "rndb"
-	// Builds from before the first release used this magic. They also had a version 1, with other
-	// messages, so version negotiation alone would not keep them out.
-	prereleaseMagic = "rndo"
 
 	maxHello     = 8 << 10 // bytes
 	maxHelloText = 1 << 10 // bytes of each string
@@ -96,9 +93,6 @@ const (
 
 // errHello marks a hello that cannot be read.
 var errHello = errors.New("not a rondo peer")
-
-// errPrerelease refuses a hello with prereleaseMagic.
-var errPrerelease = &refusedError{"the other node runs an incompatible pre-release build: run the same release on all nodes; to move its data, use rondo backup and rondo restore"}
 
 // The first bytes of TLS records, which arrive instead of a hello if only the other node has an
 // Identity.
@@ -158,9 +152,6 @@ func readHello(r io.Reader) (hello, error) {
 	}
 	if err != nil {
 		return hello{}, err
-	}
-	if string(raw[:4]) == prereleaseMagic {
-		return hello{}, errPrerelease
 	}
 	if string(raw[:4]) != helloMagic {
 		return hello{}, errHello

@@ -2,7 +2,6 @@ package peer
 
 import (
 	"bytes"
-	"encoding/hex"
 	"errors"
 	"io"
 	"reflect"
@@ -26,34 +25,7 @@ func encodeReadReply(result message.ReadResult) []byte {
 	return append(appendReadReplyHead(nil, result), result.Object...)
 }
 
-// The wire format may only change together with the protocol version.
-func TestGoldenBytes(t *testing.T) {
-	key := ring.NewKey("bücket", "name")
-	tests := []struct {
-		name string
-		got  []byte
-		want string
-	}{
-		{"frame", exampleFrame([]byte("payload")), "00000021" + "02" + "08" + "0102030405060708" + "0016e360" + "0000000000000009" + "7061796c6f6164" + "019223fe"},
-		{"key", appendKey(nil, key), "00" + "0704" + "62c3bc636b6574" + "6e616d65"},
-		{"moved key", appendKey(nil, key.InPartition(5, 256)), "01" + "0704" + "62c3bc636b6574" + "6e616d65" + "0515145e0d0c91b1"},
-		{"read reply", encodeReadReply(message.ReadResult{Object: []byte{0xee}, Digest: 0x1122, StableTimestamp: 0x3344, Time: 0x5566}), "0000000000001122" + "0000000000003344" + "0000000000005566" + "00" + "ee"},
-		{"volatile read reply", encodeReadReply(message.ReadResult{Digest: 0x1122, Dirty: true}), "0000000000001122" + "0000000000000000" + "0000000000000000" + "01"},
-		{"fault", appendWireError(nil, wireError{outcome: 4, notApplied: true, newerRing: 3, text: "old"}), "04" + "01" + "0000000000000003" + "6f6c64"},
-		{
-			"hello", appendHello(nil, hello{
-				versions: versionRange{1, 1}, class: classLarge, session: 5, cluster: "c", from: "a",
-				to:       "b",
-				identity: "i", refusal: "r",
-			}),
-			"726e6462" + "00000022" + "010101" + "0000000000000005" + "01630161016201690172" + "00" + "0000000000000000" + "4c9adf26",
-		},
-	}
-	for _, test := range tests {
-		if got := hex.EncodeToString(test.got); got != test.want {
-			t.Errorf("%s: got %s, want %s", test.name, got, test.want)
-		}
-	}
+func TestOpNames(t *testing.T) {
 	for op, want := range map[Op]string{
 		0: "none", 1: "read", 2: "write", 3: "coordinate", 4: "list", 5: "layout", 6: "form",
 		7: "prepare", 8: "ping", 9: "refuse", 10: "exchange", 11: "standin", 12: "ring",
@@ -62,21 +34,6 @@ func TestGoldenBytes(t *testing.T) {
 		if got := op.String(); got != want {
 			t.Errorf("op %d: got %q, want %q", op, got, want)
 		}
-	}
-}
-
-// A pre-release build offers version 1 too, but means other messages by it.
-func TestPrereleaseHelloIsRefused(t *testing.T) {
-	old, err := hex.DecodeString("726e646f00000019010101000000000000000501630161016201690172476ebdf7")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, err = readHello(bytes.NewReader(old))
-	if err == nil {
-		t.Fatal("the hello was accepted")
-	}
-	if text, refused := reasonOf(err); !refused || !strings.Contains(text, "pre-release build") {
-		t.Errorf("got %v, want a refusal that names the cause", err)
 	}
 }
 

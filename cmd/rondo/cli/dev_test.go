@@ -86,15 +86,15 @@ func TestDevWithPortsInUse(t *testing.T) {
 	}
 }
 
-// Both commands refuse the data of a pre-release build with one message, before they create a lock,
-// a log or a secret.
-func TestPrereleaseDataIsRefusedUntouched(t *testing.T) {
+// Both commands refuse the data of a later release with one message, before they create a lock, a log
+// or a secret. That holds even if the other fields of node.json have changed their types.
+func TestDataOfALaterReleaseIsRefusedUntouched(t *testing.T) {
 	root := t.TempDir()
 	data := filepath.Join(root, "n2")
 	if err := os.Mkdir(data, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	identity := `{"format":1,"id":"0123456789abcdef0123456789abcdef","database":true}`
+	identity := `{"format":99,"id":"0123456789abcdef0123456789abcdef","database":{"engine":"other"}}`
 	if err := os.WriteFile(filepath.Join(data, "node.json"), []byte(identity), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func TestPrereleaseDataIsRefusedUntouched(t *testing.T) {
 		cmd := exec.Command(os.Args[0], args...)
 		cmd.Env = append(os.Environ(), mainVariable+"=1")
 		out, err := cmd.CombinedOutput()
-		if cmd.ProcessState.ExitCode() != shell.ExitFailure || strings.Count(string(out), "rondo backup") != 1 {
+		if cmd.ProcessState.ExitCode() != shell.ExitFailure || strings.Count(string(out), "the later release that wrote it") != 1 {
 			t.Errorf("%v: got %v:\n%s", args, err, out)
 		}
 		if after := snapshotTree(t, root); !maps.Equal(after, before) {

@@ -41,7 +41,7 @@ func TestServeRefusesToStart(t *testing.T) {
 	}{
 		"used by another process": {map[string]string{"node.json": identity}, "in use"},
 		"of a later format":       {map[string]string{"node.json": strings.Replace(identity, `:3`, `:4`, 1)}, "format 4"},
-		"of a pre-release build":  {map[string]string{"node.json": strings.Replace(identity, `:3`, `:2`, 1), "db/CURRENT": "x"}, `start it with the build that wrote it, run "rondo backup"`},
+		"of an earlier format":    {map[string]string{"node.json": strings.Replace(identity, `:3`, `:2`, 1), "db/CURRENT": "x"}, "which no release of Rondo has used"},
 		"holding other files":     {map[string]string{"photo.jpg": "x"}, `"photo.jpg"`},
 		"without its identity":    {map[string]string{"db/CURRENT": "MANIFEST-000000\n"}, "no node.json"},
 		"a file":                  {nil, "not a directory"},

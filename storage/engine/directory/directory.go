@@ -21,8 +21,9 @@ const (
 )
 
 const (
-	// Format is the version of everything that is stored in the directory. A build rejects every other
-	// format, because it would mistake unknown data for corruption.
+	// Format is the version of everything that is stored in the directory. A build rejects later
+	// formats, because it would mistake unknown data for corruption. Version 0.1.0 has format 3, and
+	// every later release must read it.
 	Format = 3
 
 	// maxStarts is the length of Identity.Starts.

@@ -107,12 +107,12 @@ func readIdentity(path string) (*Identity, error) {
 		return nil, fmt.Errorf("read identity: %w", err)
 	}
 
+	if err := checkFormat(path, content); err != nil {
+		return nil, err
+	}
 	var identity Identity
 	if err := json.Unmarshal(content, &identity); err != nil {
 		return nil, fmt.Errorf("%w: %s in %s: %w", ErrForeign, identityName, path, err)
-	}
-	if err := checkFormat(path, identity.Format); err != nil {
-		return nil, err
 	}
 	if !isValidID(identity.ID) {
 		return nil, fmt.Errorf("%w: %s in %s holds the malformed id %q", ErrForeign, identityName, path, identity.ID)
@@ -133,17 +133,24 @@ func CheckFormat(path string) error {
 	return nil
 }
 
-func checkFormat(path string, format int) error {
-	switch format {
-	case Format:
-		return nil
-	case 0:
-		return fmt.Errorf("%w: %s in %s names no format, so it is corrupt or belongs to another program", ErrForeign, identityName, path)
-	case 1, 2: // the formats of builds before the first release
-		return fmt.Errorf(`%w: %s was written by an older, pre-release build (format %d, this build reads %d) and is unchanged: start it with the build that wrote it, run "rondo backup", then "rondo restore" into a new cluster with empty data directories (see "Migrating from a pre-release build" in docs/operations/upgrades.md)`,
-			ErrForeign, path, format, Format)
+// checkFormat checks the format in the content of node.json. It decodes no other field, because those
+// may have other types in a later format.
+func checkFormat(path string, content []byte) error {
+	var header struct {
+		Format int `json:"format"`
 	}
-	return fmt.Errorf("%w: %s has format %d, this build reads %d: run the build that wrote it", ErrForeign, path, format, Format)
+	if err := json.Unmarshal(content, &header); err != nil {
+		return fmt.Errorf("%w: %s in %s: %w", ErrForeign, identityName, path, err)
+	}
+	switch {
+	case header.Format == Format:
+		return nil
+	case header.Format == 0:
+		return fmt.Errorf("%w: %s in %s names no format, so it is corrupt or belongs to another program", ErrForeign, identityName, path)
+	case header.Format > Format:
+		return fmt.Errorf("%w: %s has format %d, but this release reads format %d; it is unchanged: start it with the later release that wrote it", ErrForeign, path, header.Format, Format)
+	}
+	return fmt.Errorf("%w: %s has format %d, which no release of Rondo has used; it is unchanged: give the node an empty directory", ErrForeign, path, header.Format)
 }
 
 // checkEmpty returns an error if a directory without node.json has other contents. It then does not

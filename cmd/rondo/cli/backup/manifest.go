@@ -15,11 +15,10 @@ var (
 	dataName     = regexp.MustCompile(`^data/[0-9a-f]{64}\.zst(\.age)?$`)
 )
 
-// formatWithoutChecksum is the manifest format of pre-release builds. It is still read, because
-// backup and restore is how their data is migrated.
-const formatWithoutChecksum = 1
+var errNoManifest = errors.New("it is not a manifest")
 
-// manifestEnvelope is the content of a manifest file.
+// manifestEnvelope is the content of a manifest file. All formats must keep it, and the field "format"
+// in Backup, so that every release can tell a later manifest from a damaged one.
 type manifestEnvelope struct {
 	SHA256 string          `json:"sha256"` // of the bytes of Backup
 	Backup json.RawMessage `json:"backup"`
@@ -39,24 +38,32 @@ func decodeManifest(name string, text []byte) (*Backup, error) {
 	if err := json.Unmarshal(text, &e); err != nil {
 		return nil, err
 	}
-	wantFormat := formatWithoutChecksum
-	if e.Backup != nil {
-		if checksum(e.Backup) != e.SHA256 {
-			return nil, errChecksum
-		}
-		text = e.Backup
-		wantFormat = manifestFormat
+	if e.Backup == nil {
+		return nil, errNoManifest
 	}
-	b := &Backup{}
-	if err := json.Unmarshal(text, b); err != nil {
+	if checksum(e.Backup) != e.SHA256 {
+		return nil, errChecksum
+	}
+
+	// The format is decoded first, because the other fields may have other types in a later one.
+	var header struct {
+		Format int `json:"format"`
+	}
+	if err := json.Unmarshal(e.Backup, &header); err != nil {
 		return nil, err
 	}
-	switch {
-	case b.Format > manifestFormat:
+	if header.Format > manifestFormat {
 		return nil, fmt.Errorf("%w by this version of rondo: use the later one that wrote it", store.ErrUnreadable)
-	case b.Format != wantFormat:
-		return nil, errors.New("it is not a manifest")
-	case b.path() != name:
+	}
+	if header.Format != manifestFormat {
+		return nil, errNoManifest
+	}
+
+	b := &Backup{}
+	if err := json.Unmarshal(e.Backup, b); err != nil {
+		return nil, err
+	}
+	if b.path() != name {
 		return nil, fmt.Errorf("it was renamed from %s", b.path())
 	}
 	return b, nil

@@ -2,8 +2,8 @@ package backup
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"strings"
 	"testing"
@@ -63,14 +63,6 @@ func TestManifestChecksum(t *testing.T) {
 		if _, err := decodeManifest(b.path(), text); err == nil {
 			t.Fatalf("a flipped bit in byte %d was not noticed: %s", i, text)
 		}
-	}
-	b.Format = formatWithoutChecksum
-	text, err := json.Marshal(b)
-	if err == nil {
-		_, err = decodeManifest(b.path(), text)
-	}
-	if err != nil {
-		t.Errorf("the manifest of a development build: %v", err)
 	}
 }
 
@@ -144,7 +136,8 @@ func TestBackupsOfOtherClustersStay(t *testing.T) {
 func TestLaterFormatIsUnreadable(t *testing.T) {
 	s := newMemory()
 	keys := newTable(1, 10)
-	s.files[mustWrite(t, keys, s, "").path()] = []byte(`{"format":99}`)
+	const later = `{"format":99,"ranges":{"has":"another type"}}`
+	s.files[mustWrite(t, keys, s, "").path()] = fmt.Appendf(nil, `{"sha256":%q,"backup":%s}`, checksum([]byte(later)), later)
 	if _, _, err := keys.write(s, ""); !errors.Is(err, store.ErrUnreadable) {
 		t.Errorf("backup: got %v", err)
 	}
