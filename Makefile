@@ -52,6 +52,15 @@ docs: ## regenerate the reference pages for commands, settings and metrics
 manifests: ## regenerate the Kubernetes manifests from the Helm chart, and the chart's alerts and README
 	$(GO) -C internal/tools/kubernetes run . generate
 
+GOLDEN = internal/test/golden/testdata/$(shell sed -n 's/^const Release = "\(.*\)"$$/\1/p' node/version.go)
+
+.PHONY: golden
+golden: ## record the formats and interfaces of a new release, which all later builds must keep
+	@if [ -e $(GOLDEN) ]; then echo "$(GOLDEN) exists, and the files of a release never change: set Release in node/version.go first" >&2; exit 1; fi
+	@output=$$(mktemp -d); trap 'rm -rf "$$output"' EXIT; \
+	GOLDEN_OUTPUT=$$output $(GO) test -count=1 -vet=off -run '^TestGolden' $$(git ls-files -co --exclude-standard '*golden_test.go' | xargs -n1 dirname | sort -u | sed 's|^|./|'); \
+	mkdir -p $(GOLDEN); cp -R "$$output"/. $(GOLDEN); echo "wrote $(GOLDEN)"
+
 .PHONY: clean
 clean: ## remove what make has built
 	rm -rf bin dist
@@ -155,7 +164,7 @@ SLOW_UNDER_RACE += Scripts Regions RingCrashAtEachStep ForcedFailover LagDuringP
 	RemovedNodeDoesNotBringBackDeletedFields ExpiredSiblingKeepsItsRemovals CopyReplacesOnlyWithOverwrite \
 	ManyExpiredRegistersAreDeleted FirstAttemptsAreNotRefused UnhealthyLeaderIsReplaced \
 	ReplayReturnsTheOriginalResult LockDoesNotStarveWaiters LockWaitsThroughAnOutage \
-	LocksWorkOnceTheClocksAreRightAgain ListingShowsLeasesThatAreHeld RollingRestartFailsNoRequest \
+	LocksWorkOnceTheClocksAreRightAgain ListingShowsLeasesThatAreHeld RollingRestartFailsNoRequest GoldenCluster \
 	AdviceMatchesTheTruth ReadsThatCannotBeComparedAreNotSampled \
 	Large(Metric|Gossip|Listing|Unrelated|Zone|Serves).*
 

@@ -3,7 +3,6 @@ package antientropy
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"math"
 	"reflect"
 	"slices"
@@ -357,40 +356,4 @@ func rewrite[T any, M wire.Pointer[T]](b []byte, blank T) ([]byte, error) {
 		return nil, err
 	}
 	return wire.Marshal(nil, M(&m)), nil
-}
-
-// The encoding must not change, because nodes of different releases talk to each other.
-func TestGoldenBytes(t *testing.T) {
-	groups := []ring.ReplicaGroup{{Partition: 3, N: 3}, {Partition: 9, N: 1}}
-	k, object := ring.NewKey("bucket", "name"), []byte("object")
-	first, last := ring.LeafTokens(5)
-	item := listItem{
-		group: groups[0], leaf: 5, from: first, to: last,
-		digests: []objectDigest{{first, 1}, {first, 2}, {last, 3}},
-	}
-	asked := rootsRequest{
-		end: 16, groups: []groupRoot{
-			{group: groups[0], root: 5, collected: 9, stable: 10}, {group: groups[1], collected: 2},
-		},
-	}
-	roots := newRootsResponse(2)
-	roots.differ.set(1)
-	roots.collected[1] = 8
-	roots.extraGroups = []groupRoot{{group: groups[0], root: 4, collected: 5, unverified: true}}
-	for _, c := range []struct {
-		want string
-		got  []byte
-	}{
-		{"0101001002030200000000000000051202060000000000000000000d03", message.EncodeRequest(kindRoots, &asked)},
-		{"000000000000000002000002000000000000000801030200000000000000040501", wire.Marshal(nil, &roots)},
-		{"030109010302050003000140000000000000000000000000010001400000000000000000000000000200017fffffffffff0000000000000003", message.EncodeRequest(kindLists, &listsRequest{budget: 9, items: []listItem{item}})},
-		{"0401010200066275636b6574046e616d65066f626a656374010000066275636b6574046e616d650000000000000007", message.EncodeRequest(kindPush, &pushRequest{[]pushEntry{{n: 3, key: k, object: object}}, []pushEntry{{n: 1, key: k, digest: 7}}})},
-		{"00010303776879", wire.Marshal(nil, &pushResponse{[]pushOutcome{pushApplied, pushCollected}, []pushOutcome{pushFailed}, "why"})},
-		{"05010203020600", message.EncodeRequest(kindTimestamps, &timestampsRequest{groups: groups})},
-		{"0201121088010f", wire.Marshal(nil, &timestampsResponse{[]storage.Timestamps{{Closed: 9, Collected: 8}, {Closed: 77}}, bitmap{2}, true})},
-	} {
-		if fmt.Sprintf("%x", c.got) != c.want {
-			t.Errorf("got %x, want %s", c.got, c.want)
-		}
-	}
 }

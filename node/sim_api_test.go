@@ -29,12 +29,18 @@ type apiTest struct {
 // withAPI runs a parallel test in a simulation, after the given script commands.
 func withAPI(t *testing.T, setup []string, test func(t *testing.T, a *apiTest)) {
 	t.Parallel()
+	simulatedAPI(t, func(a *apiTest) {
+		a.do(setup...)
+		test(a.t, a)
+	})
+}
+
+// simulatedAPI runs a test in a simulation that has no nodes yet.
+func simulatedAPI(t *testing.T, test func(a *apiTest)) {
 	simulated(t, func(t *testing.T, s *simulation) {
 		transport := &http.Transport{DialContext: s.dialFromClients, MaxIdleConnsPerHost: 512}
 		defer transport.CloseIdleConnections()
-		a := &apiTest{t: t, s: s, http: &http.Client{Transport: transport, Timeout: 70 * time.Second}}
-		a.do(setup...)
-		test(t, a)
+		test(&apiTest{t: t, s: s, http: &http.Client{Transport: transport, Timeout: 70 * time.Second}})
 	})
 }
 

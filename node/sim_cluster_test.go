@@ -78,6 +78,10 @@ type simulation struct {
 	began      time.Time
 	onClose    []func() // stop clients before the nodes stop
 
+	// realFiles keeps the databases and event logs in the data directories. Such nodes can be drained and
+	// reopened, but have no disk faults or crashes.
+	realFiles bool
+
 	readsPerCheckCall int // applies to nodes started from now on; 0 = the default
 
 	roles  map[string]api.RegionRole // see verify.Config.Regions
@@ -451,9 +455,14 @@ func (s *simulation) open(h *simHost) error {
 			adjust: func(part any) {
 				switch c := part.(type) {
 				case *storage.Config:
-					c.Backend, c.WriteBuffer = disk, 64<<10
+					c.WriteBuffer = 64 << 10
+					if !s.realFiles {
+						c.Backend = disk
+					}
 				case *eventDir:
-					*c = "" // a real fsync would slow down thousands of runs
+					if !s.realFiles {
+						*c = "" // a real fsync would slow down thousands of runs
+					}
 				case *antientropy.Config:
 					repair.apply(c)
 				case *quorum.Config:

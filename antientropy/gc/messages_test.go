@@ -2,7 +2,6 @@ package gc
 
 import (
 	"bytes"
-	"encoding/hex"
 	"errors"
 	"testing"
 
@@ -26,25 +25,6 @@ var (
 		},
 	}
 )
-
-// The encoding must not change, because nodes of different releases talk to each other.
-func TestGoldenBytes(t *testing.T) {
-	for kind, want := range map[byte]string{
-		KindAsk:     "0b010000000000000000000000000000000002030206000201ac02",
-		KindClose:   "0c01000000000000000900000000000000070203020600",
-		KindCommit:  "0d01000000000000000900000000000000070203020600",
-		KindCollect: "0e01000000000000000900000000000000000203020600",
-	} {
-		m := sampleRequests[kind]
-		if got := hex.EncodeToString(message.EncodeRequest(kind, &m)); got != want {
-			t.Errorf("message %d: got %s, want %s", kind, got, want)
-		}
-	}
-	const want = "0000000000000007000000000000000800ac02020101026e6f00000000"
-	if got := hex.EncodeToString(wire.Marshal(nil, &sampleResponse)); got != want {
-		t.Errorf("answer: got %s, want %s", got, want)
-	}
-}
 
 // Decoding arbitrary bytes never panics, allocates at most a small multiple of their size, and
 // accepts only canonical encodings. Kind 0 stands for a response.

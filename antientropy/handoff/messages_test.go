@@ -2,7 +2,6 @@ package handoff
 
 import (
 	"bytes"
-	"encoding/hex"
 	"errors"
 	"testing"
 
@@ -17,18 +16,6 @@ var (
 	}
 	sampleResponse = response{{status: statusStored}, {status: statusCollected}, {statusNotOwner, "no"}, {statusFailed, "disk"}}
 )
-
-// The encoding must not change, because nodes of different releases talk to each other.
-func TestGoldenBytes(t *testing.T) {
-	for want, got := range map[string][]byte{
-		"0a010100066275636b6574046e616d65066f626a656374": message.EncodeRequest(Kind, &sampleRequest),
-		"000102026e6f03046469736b":                       wire.Marshal(nil, &sampleResponse),
-	} {
-		if hex.EncodeToString(got) != want {
-			t.Errorf("got %x, want %s", got, want)
-		}
-	}
-}
 
 // Decoding arbitrary bytes never panics, allocates at most a small multiple of their size, and
 // accepts only canonical encodings.

@@ -123,6 +123,7 @@ var allowedImports = map[string][]string{
 	"cmd/rondo/lab/wan":      {"internal/pacing"},
 	"cmd/rondo/lab/chaos":    {"cmd/rondo/lab/wan", "client", "cmd/rondo/lab/proc", "cmd/rondo/admin", "internal/pacing"},
 
+	"internal/test/golden":  {"internal/wire"},
 	"internal/test/inspect": {"api", "client", "ring", "ring/topology", "cmd/rondo/admin", "cmd/rondo/lab/proc", "internal/secret"},
 }
 
@@ -156,7 +157,7 @@ var standardOnly = []string{
 }
 
 // testOnly are packages that only test files import. They count as test files.
-var testOnly = []string{"internal/test/memnet", "internal/test/memdisk", "internal/test/inspect", "internal/test/race", "internal/test/effort", "internal/test/trend"}
+var testOnly = []string{"internal/test/memnet", "internal/test/memdisk", "internal/test/inspect", "internal/test/race", "internal/test/effort", "internal/test/trend", "internal/test/golden"}
 
 // strict lists the libraries whose import rule also applies to test files, so that code that
 // depends on them is tested in their one package. The in-memory network is exempt, because it

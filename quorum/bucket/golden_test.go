@@ -1,0 +1,20 @@
+package bucket
+
+import (
+	"testing"
+
+	"github.com/rondodb/rondo/internal/test/golden"
+	"github.com/rondodb/rondo/quorum/request"
+)
+
+// Other releases read and write these encodings; see package golden.
+func TestGoldenSamples(t *testing.T) {
+	golden.Check(t,
+		golden.Constant("version", FormatVersion),
+		golden.Wire("settings", entryList{
+			{name: "changing", entry: Entry{Settings: request.DefaultBucket, Changing: true, ChangeRevision: 1, ChangedBy: "n"}},
+			{name: "dropped", entry: Entry{Settings: request.DefaultBucket, UsesDefaults: true, Generations: Generations{Current: 3, AfterLastDrop: 2}}},
+			{name: "unused", entry: Entry{Settings: request.DefaultBucket, Unused: true}},
+		}),
+	)
+}

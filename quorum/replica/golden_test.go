@@ -1,0 +1,65 @@
+package replica
+
+import (
+	"testing"
+
+	"github.com/rondodb/rondo/internal/test/golden"
+	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/fields"
+	"github.com/rondodb/rondo/storage/register"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// Other releases read and write these encodings; see package golden.
+func TestGoldenSamples(t *testing.T) {
+	key := ring.NewKey("bucket", "name")
+	promise := register.Promise{Ballot: 1, Nonce: 2, Leader: "n"}
+	object, _ := vclock.Object{}.Put(1, vclock.Clock{}, vclock.Sibling{Time: 2, ContentType: "t", Value: []byte("v")})
+	refusal := &message.Refusal{Text: "why", Kind: "stale", NewerRing: 3}
+	read := message.ReadResult{Object: []byte("object"), Digest: 1, StableTimestamp: 2, Time: 3, Dirty: true, Freshness: message.Restarted}
+	position := Position{Partition: 3, Name: "name"}
+	page := &PageQuery{Span: Span{From: "a", To: "z", Reverse: true}, WithDigests: true, WithObjects: true}
+	search := &PageQuery{Search: &SearchQuery{Index: "a,b", Ranges: []fields.Range{{From: "x", To: "y"}}}}
+
+	golden.Check(t,
+		golden.Wire("prepare request", PrepareRequest{Promise: promise, Key: key}),
+		golden.Wire("prepare response", PrepareResponse{Promise: promise, Object: object}),
+		golden.Wire("write batch request", WriteBatchRequest{Sync: true, Objects: []message.Object{{Key: key, Data: []byte("object")}}}),
+		golden.Wire("write batch response", WriteBatchResponse{Results: []BatchWriteResult{
+			{More: true},
+			{Err: refusal},
+			{Err: &message.Refusal{Text: "disk", Kind: "error", MayBeApplied: true}},
+		}}),
+		golden.Wire("read batch request", ReadBatchRequest{Bucket: "bucket", Keys: []BatchKey{
+			{Key: key, WithObject: true},
+			{Key: key.InPartition(5, 256)},
+		}}),
+		golden.Wire("read batch response", ReadBatchResponse{Results: []BatchReadResult{
+			{ReadResult: read, HasObject: true},
+			{ReadResult: message.ReadResult{Digest: 4}},
+			{Err: refusal},
+		}}),
+		golden.Wire("fallback request", FallbackRequest{Key: key, Owner: "n", Sync: true, Object: []byte("object")}),
+		golden.Wire("fallback response", FallbackResponse{RingVersion: 1, Digest: 2, Object: []byte("object")}),
+
+		golden.Wire("position", position),
+		golden.Wire("listing request", ScanRequest{Bucket: "b", Prefix: "p", After: position, Limit: 1, MaxScanned: 2, Partitions: []int{3, 9}}),
+		golden.Wire("listing response", ScanResponse{
+			Reached:    position,
+			Entries:    []ScanEntry{{Position: position, State: vclock.Live}, {Position: Position{Partition: 9, Name: "a"}, State: vclock.Mixed}},
+			Abstained:  []int{4, 6},
+			CatchingUp: []PartitionFreshness{{Partition: 3, Freshness: message.Disconnected}, {Partition: 9, Freshness: message.Restarted}},
+		}),
+		golden.Wire("range request", ScanRequest{Bucket: "b", Page: page}),
+		golden.Wire("range request for digests", ScanRequest{Bucket: "b", Page: &PageQuery{WithDigests: true}}),
+		golden.Wire("range request for names in reverse", ScanRequest{Bucket: "b", Page: &PageQuery{Span: Span{Reverse: true}}}),
+		golden.WireInto("range response", ScanResponse{Done: true, Page: page, Entries: []ScanEntry{
+			{Position: position, State: vclock.Live, Dirty: true, Digest: 7, Object: []byte("object")},
+		}}, ScanResponse{Page: page}),
+		golden.Wire("search request", ScanRequest{Bucket: "b", Page: search}),
+		golden.WireInto("search response", ScanResponse{Building: true, Page: search, Entries: []ScanEntry{
+			{Position: position, State: vclock.Live, ValueSize: 2},
+		}}, ScanResponse{Page: search}),
+	)
+}

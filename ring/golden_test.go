@@ -1,0 +1,66 @@
+package ring
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+
+	"github.com/rondodb/rondo/internal/test/golden"
+)
+
+// Other releases read and write these encodings; see package golden.
+func TestGoldenSamples(t *testing.T) {
+	var members []Member
+	for i, region := range []string{"eu", "eu", "us", "us"} {
+		id := NodeID(fmt.Sprintf("%032x", i+1))
+		members = append(members, Member{ID: id, Name: fmt.Sprint("n", i+1), Region: region, Zone: "z", Weight: 1, ReadReplica: region == "us"})
+	}
+	regions := mustFirst(t, 4, members)
+	removing := must(t)(regions.BeginChange(members[:3], []NodeID{members[3].ID}))
+	removing = must(t)(removing.WithAutoRemoved([]AutoRemoved{{Member: members[3], Vacant: true}}))
+	joint := must(t)(removing.AdvancePhase())
+	removed := must(t)(joint.AdvancePhase())
+	survivor := members[2]
+	survivor.ReadReplica = false
+	failover := must(t)(removed.ForceFailover([]Member{survivor}, 7))
+
+	// Decode accepts a layout only if encoding it again gives the same bytes.
+	layout := func(name string, l *Layout) golden.Sample {
+		return golden.Exact(name, l.Hash(), l.Encode(), func(b []byte) (uint64, error) {
+			decoded, err := Decode(b)
+			if err != nil {
+				return 0, err
+			}
+			return decoded.Hash(), nil
+		})
+	}
+	golden.Check(t,
+		layout("regions", regions),
+		layout("automatic removal", removing),
+		layout("joint phase", joint),
+		layout("after an automatic removal", removed),
+		layout("forced failover", failover),
+		golden.Constant("part users", Users),
+		golden.Constant("part last-backup", LastBackup),
+		golden.Constant("part read-only", ReadOnly),
+		golden.Constant("token", NewKey("bücket", "name").Token),
+		golden.Constant("digest", Digest([]byte("object"))),
+		golden.Constant("leaves", Leaves),
+		golden.Constant("bucket ID", BucketID("b", 2)),
+	)
+}
+
+// A part that only a later release knows survives the changes that this one makes to the layout.
+func TestUnknownPartIsKept(t *testing.T) {
+	const unknown Part = 200
+	members := regionMembers("eu", 1, 3, false)
+	l := must(t)(mustFirst(t, 4, members).WithPart(unknown, []byte("later")))
+	l = must(t)(Decode(l.Encode()))
+	l = must(t)(l.WithPart(ReadOnly, []byte("why")))
+	l = must(t)(l.WithBucketSettings([]byte("settings")))
+	l = must(t)(l.BeginChange(members[:2], nil))
+	l = must(t)(must(t)(l.AdvancePhase()).AdvancePhase())
+	if got := must(t)(Decode(l.Encode())).Part(unknown); !bytes.Equal(got, []byte("later")) {
+		t.Errorf("the part has become %q", got)
+	}
+}

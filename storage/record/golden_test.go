@@ -1,0 +1,68 @@
+package record
+
+import (
+	"testing"
+
+	"github.com/rondodb/rondo/internal/test/golden"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/register"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// Other releases read and write these encodings; see package golden.
+func TestGoldenSamples(t *testing.T) {
+	key := ring.NewKey("bucket", "name")
+	group := ring.ReplicaGroup{Partition: 258, N: 3}
+	promise := register.Promise{Ballot: 1, Nonce: 2, Leader: "n"}
+	proof := HintProof{Actor: 3, Since: 4, Epoch: 5}
+	listing := func(name string, entry ListingEntry) golden.Sample {
+		return golden.Exact(name, entry, entry.Append(nil), ParseListingEntry)
+	}
+	golden.Check(t,
+		golden.Constant("key space data", SpaceData),
+		golden.Constant("key space listing", SpaceListing),
+		golden.Constant("key space tree", SpaceTree),
+		golden.Constant("key space gc", SpaceGCQueue),
+		golden.Constant("key space fields", SpaceFields),
+		golden.Constant("key space hint", SpaceHint),
+		golden.Constant("key space caller", SpaceCallerMetadata),
+		golden.Constant("key space metadata", SpaceMetadata),
+		golden.Constant("metadata partitions", MetaPartitions),
+		golden.Constant("metadata last-start", MetaLastStart),
+		golden.Constant("metadata counter-floor", MetaCounterFloor),
+		golden.Constant("metadata tree-generation", MetaTreeGeneration),
+		golden.Constant("metadata recovering", MetaRecovering),
+		golden.Constant("metadata recovering-masks", MetaRecoveringMasks),
+		golden.Constant("metadata closed", MetaClosed),
+		golden.Constant("metadata stable", MetaStable),
+		golden.Constant("metadata incomplete", MetaIncompleteBefore),
+		golden.Constant("metadata promise", MetaPromise),
+		golden.Constant("metadata replica-count", MetaReplicaCount),
+		golden.Constant("metadata regrouping", MetaRegrouping),
+		golden.Constant("metadata had-keys", MetaHadKeys),
+		golden.Constant("metadata hint-epoch", MetaHintEpoch),
+		golden.Constant("metadata divergent", MetaDivergent),
+		golden.Constant("metadata field-index", MetaFieldIndex),
+		golden.Exact("data key", key, AppendDataKey(nil, key), ParseDataKey),
+		golden.Bytes("data value", AppendDigestAndObject(nil, []byte("object"))),
+		golden.Bytes("listing key", AppendListingKey(nil, 258, "bucket", "name")),
+		listing("permanent value", ListingEntry{State: vclock.Live}),
+		listing("expiring value", ListingEntry{State: vclock.Live, FirstExpiry: 1, LastExpiry: 1}),
+		listing("expiring siblings", ListingEntry{State: vclock.Live, FirstExpiry: 1, LastExpiry: 2}),
+		listing("permanent and expiring siblings", ListingEntry{State: vclock.Live, FirstExpiry: 1}),
+		listing("tombstone and expiring sibling", ListingEntry{State: vclock.Mixed, LastExpiry: 2}),
+		golden.Bytes("leaf key", AppendLeafKey(nil, group, 4)),
+		golden.Bytes("tree generation key", TreeGenerationKey(258)),
+		golden.Bytes("GC key", AppendGCKey(nil, group, 4, "bucket", "name")),
+		golden.Bytes("field key", AppendFieldKey(nil, 1, "entry")),
+		golden.Bytes("field index key", FieldIndexKey(1)),
+		golden.Bytes("hint key", AppendHintKey(nil, "n", key)),
+		golden.Bytes("hint by reference", AppendHintHeader(nil, 1, 2, HintReference)),
+		golden.Bytes("hint with a proof", proof.Append(AppendHintHeader(nil, 1, 2, HintReferenceWithProof))),
+		golden.Bytes("header of a hint with an object", AppendHintHeader(nil, 1, 2, HintWithObject)),
+		golden.Bytes("divergent partition key", DivergentPartitionKey("n", 258)),
+		golden.Bytes("recovering masks key", RecoveringMasksKey(1)),
+		golden.Bytes("group metadata key", GroupMetadataKey(MetaPromise, group)),
+		golden.Exact("promise", promise, EncodePromise(promise), ParsePromise),
+	)
+}

@@ -1,0 +1,25 @@
+package register
+
+import (
+	"testing"
+
+	"github.com/rondodb/rondo/internal/test/golden"
+)
+
+// Other releases read and write these encodings; see package golden.
+func TestGoldenSamples(t *testing.T) {
+	named, err := ParseID("client/019b3a5c-7e00-7a31-9c0e-5f0c81d2a417")
+	if err != nil {
+		t.Fatal(err)
+	}
+	golden.Check(t,
+		golden.Constant("first ballot of a ring version", FirstBallot(5)),
+		golden.Bytes("idempotency key of a named client", named.Append(nil)),
+		golden.Wire("metadata", metadata{
+			marks:         []ChangeMark{{ballot: 1, revision: 2}},
+			evictedUpTo:   3,
+			collectedUpTo: 4,
+			requests:      []completedRequest{{ID: ID{client: 5, uuid: [2]uint64{6, 7}}, revision: 8, expiry: 9, value: []byte("1")}},
+		}),
+	)
+}
