@@ -62,6 +62,8 @@ type Problem struct {
 	Reasons   []string  `json:"reasons,omitempty"`
 	Plan      *RingPlan `json:"plan,omitempty"` // of a refused ring change
 	RequestID string    `json:"request_id,omitempty"`
+	// TraceID is the trace ID in the request's traceparent header, if it had a valid one.
+	TraceID string `json:"trace_id,omitempty"`
 }
 
 // Error returns the code and the detail.

@@ -38,7 +38,7 @@ type Error struct {
 	followsUncertain bool      // an earlier attempt of the same write may have been applied
 }
 
-// Error returns the detail, code and outcome in one line.
+// Error returns the detail, code, outcome and trace ID in one line.
 func (e *Error) Error() string {
 	switch e.Code {
 	case CodeUnreachable:
@@ -64,6 +64,9 @@ func (e *Error) Error() string {
 		// It is obvious that nothing was changed.
 	case e.Outcome == api.NotApplied:
 		text += "; nothing was changed"
+	}
+	if e.TraceID != "" {
+		text += "; trace ID " + e.TraceID
 	}
 	return text + ")"
 }

@@ -78,6 +78,7 @@ func (c *Client) send(ctx context.Context, r Request) (*attempt, error) {
 	if err != nil {
 		return nil, err
 	}
+	r.Header = addTraceparent(ctx, r.Header)
 	f := &failover{
 		client:   c,
 		request:  r,

@@ -1,0 +1,46 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/rondodb/rondo/internal/traceparent"
+)
+
+// Each call sends the traceparent of its own context, over a pipeline and without one.
+func TestTraceparent(t *testing.T) {
+	const traceID = "4bf92f3577b34da6a3ce929d0e0e4736"
+	const valid = "00-" + traceID + "-00f067aa0ba902b7-01"
+	withPipelines(t, func(t *testing.T, c *Client, node, _ *pipelinedNode) {
+		node.serveWith(func(w http.ResponseWriter, r *http.Request) {
+			header := r.Header.Get(traceparent.Header)
+			if header != "" && header != valid {
+				t.Errorf("the node got %q", header)
+			}
+			w.WriteHeader(http.StatusBadRequest)
+			fmt.Fprintf(w, `{"code":"invalid_argument","trace_id":%q}`, traceparent.TraceID(header))
+		})
+		traced := WithTraceparent(t.Context(), valid)
+
+		for _, isPipelined := range []bool{true, false} {
+			node.refuses.Store(!isPipelined)
+			err := put(traced, c)
+			failure, ok := errors.AsType[*Error](err)
+			if !ok || failure.TraceID != traceID || !strings.Contains(err.Error(), traceID) {
+				t.Errorf("pipelined %v: got %v", isPipelined, err)
+			}
+
+			err = put(WithTraceparent(traced, "not\nvalid"), c)
+			failure, ok = errors.AsType[*Error](err)
+			if !ok || failure.Status != http.StatusBadRequest || failure.TraceID != "" {
+				t.Errorf("pipelined %v, with an invalid value: got %v", isPipelined, err)
+			}
+			if ordinary := node.ordinary.Load(); (ordinary == 0) != isPipelined {
+				t.Errorf("pipelined %v: %d ordinary requests", isPipelined, ordinary)
+			}
+		}
+	})
+}
