@@ -151,12 +151,13 @@ func (x *exchange) addAuditRecord(key string, code api.Code) {
 	record := auditRecord{
 		time:    x.Start,
 		user:    x.claimedUser,
-		address: x.Request.RemoteAddr,
 		action:  x.auditAction(),
 		bucket:  x.Bucket,
 		key:     key,
 		outcome: cmp.Or(string(code), "ok"),
+		traceID: strings.Clone(x.TraceID()), // or a queued record would retain the whole header
 	}
+	record.address, record.proxy = x.ClientAddress()
 	if x.User != nil {
 		record.user = x.User.Name
 	}
@@ -227,6 +228,9 @@ func (x *exchange) auditChange(record auditRecord) {
 func (x *exchange) auditRateKey(op string) auditRateKey {
 	if x.User != nil && x.User.Name != "" {
 		return auditRateKey{user: x.User.Name, op: op}
+	}
+	if client, ok := x.ForwardedClient(); ok {
+		return auditRateKey{host: client.String(), op: op}
 	}
 	host, _, _ := net.SplitHostPort(x.Request.RemoteAddr) // addresses without a port share ""
 	return auditRateKey{host: host, op: op}

@@ -30,6 +30,8 @@ type auditRecord struct {
 	time    time.Time // when the request started
 	user    string    // "" if unknown
 	address string    // of the client
+	proxy   string    // the address of the trusted proxy that has named the client, or ""
+	traceID string    // from the traceparent header, or ""
 	action  string    // method and path, without bucket, key or user name
 	bucket  string
 	key     string // or the prefix, or the name of the affected user
@@ -163,6 +165,12 @@ func (l *auditLog) write(logger *slog.Logger, record auditRecord) {
 		slog.String("key", record.key),
 		slog.String("outcome", record.outcome),
 	)
+	if record.proxy != "" {
+		entry.AddAttrs(slog.String("proxy", record.proxy))
+	}
+	if record.traceID != "" {
+		entry.AddAttrs(slog.String("trace_id", record.traceID))
+	}
 	if record.change != "" {
 		entry.AddAttrs(slog.String("change", record.change))
 	}

@@ -195,7 +195,7 @@ func TestSlowRequests(t *testing.T) {
 	for _, want := range []string{
 		`msg="slow request" request_id=mine op=get bucket=b`, "partition=", "before_replicas=",
 		"n1 fsynced after 1.2 ms; n2 no answer in time after 0.0 ms",
-		"status=504", "n3 no answer in time after 24.0 ms", "traceparent=00-0af7651916cd43dd",
+		"status=504", "n3 no answer in time after 24.0 ms", "trace_id=0af7651916cd43dd",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("%s is missing in\n%s", want, got)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"time"
 
 	"github.com/rondodb/rondo/httpapi/auth"
@@ -64,9 +65,13 @@ type Config struct {
 	Version string           // of the build
 	NodeID  string           // unique in the cluster; "" generates one
 
-	// Names lists the host names of the API, and of the web pages that may use it. An entry that
-	// begins with a dot matches all subdomains.
+	// Names lists the host names of the API. An entry that begins with a dot matches all subdomains.
 	Names []string
+	// CORSOrigins lists the origins of the web pages that may use the API, besides its own. Each must
+	// pass CheckCORSOrigin.
+	CORSOrigins []string
+	// TrustedProxies lists the networks from which X-Forwarded-For names the client in logs.
+	TrustedProxies []netip.Prefix
 
 	// Anonymous is the permission, on all keys, of requests without credentials; 0 means none.
 	Anonymous auth.Action
@@ -102,6 +107,11 @@ func (c *Config) validate() error {
 		return fmt.Errorf("invalid maximum value size of %d bytes: use 1 to %d", c.MaxValue, MaxMaxValue)
 	case c.MaxRequests < 0, c.MaxConnections < 0:
 		return errors.New("the request and connection limits of the API must not be negative")
+	}
+	for _, origin := range c.CORSOrigins {
+		if err := CheckCORSOrigin(origin); err != nil {
+			return fmt.Errorf("invalid CORS origin %w", err)
+		}
 	}
 	return nil
 }

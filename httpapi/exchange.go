@@ -104,12 +104,10 @@ func (x *exchange) finish() {
 
 // finishAfterPanic responds with a 500 or, if the response has started, aborts the connection.
 func (x *exchange) finishAfterPanic(panicValue any) {
-	config := &x.server.config
-	config.Metrics.RecordHTTPPanic()
+	x.server.config.Metrics.RecordHTTPPanic()
 	isAbort := panicValue == http.ErrAbortHandler
 	if !isAbort {
-		config.Logger.Error("HTTP handler panicked",
-			"request_id", x.RequestID(),
+		x.Logger().Error("HTTP handler panicked",
 			"method", x.Request.Method,
 			"path", problem.QuoteInput(x.Request.URL.Path),
 			"panic", panicValue,

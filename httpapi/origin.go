@@ -18,8 +18,13 @@ import (
 // privateSuffixes are the domains under which public DNS never assigns names.
 var privateSuffixes = []string{".local", ".internal", ".test", ".localhost", ".lan", ".svc"}
 
-// checkOrigin returns an error if a request may have been caused by a web page of another site.
+// checkOrigin returns an error if a request may have been caused by a web page of another origin
+// that the operator has not listed.
 func (s *Server) checkOrigin(r *http.Request) error {
+	if s.isListedPreflight(r) { // it never has credentials, even if the request that follows does
+		return nil
+	}
+
 	// A page that uses DNS rebinding has no valid credentials, and invalid ones are rejected later.
 	hasCredentials := len(r.Header["Authorization"]) > 0
 	if !hasCredentials {
@@ -28,14 +33,13 @@ func (s *Server) checkOrigin(r *http.Request) error {
 		}
 	}
 
-	if !s.isCrossOrigin(r) || isLinkToPublicPage(r) {
+	switch {
+	case !s.isCrossOrigin(r), isLinkToPublicPage(r):
 		return nil
+	case s.hasListedOrigin(r):
+		return checkCORSCredentials(r)
 	}
-	origin, err := url.Parse(r.Header.Get("Origin"))
-	if err != nil || !matchesHostName(origin.Hostname(), s.config.Names) {
-		return problem.Reject(problem.PermissionDenied, "the request comes from a web page of another site: if that site is yours, add its host name to --http-names")
-	}
-	return nil
+	return problem.Reject(problem.PermissionDenied, "the request comes from a web page of another site: if that site is yours, add its origin to --cors-origins; if it is the console behind a proxy, add the proxy's host name to --http-names")
 }
 
 // checkHostName returns an error if a request may have reached this node through DNS rebinding.
@@ -49,7 +53,7 @@ func (s *Server) checkHostName(r *http.Request) error {
 
 // isCrossOrigin reports whether a browser has marked a request as caused by a page of another origin.
 func (s *Server) isCrossOrigin(r *http.Request) bool {
-	if len(r.Header["Sec-Fetch-Site"]) == 0 && len(r.Header["Origin"]) == 0 {
+	if len(r.Header["Sec-Fetch-Site"]) == 0 && (len(r.Header["Origin"]) == 0 || s.originHasOwnName(r)) {
 		return false
 	}
 	// http.CrossOriginProtection allows all reads. But a page can embed a value as a script or an
@@ -59,13 +63,21 @@ func (s *Server) isCrossOrigin(r *http.Request) bool {
 	return s.crossOrigin.Check(&asWrite) != nil
 }
 
-// isLinkToPublicPage reports whether a request navigates to the console or to a help page. Neither
-// contains data.
+// originHasOwnName reports whether the host of a request's origin is one of Config.Names. Over plain HTTP,
+// browsers send no Sec-Fetch-Site, and a proxy may have replaced the Host. Nothing else then identifies
+// the console's requests.
+func (s *Server) originHasOwnName(r *http.Request) bool {
+	origin, err := url.Parse(r.Header.Get("Origin"))
+	return err == nil && matchesHostName(origin.Hostname(), s.config.Names)
+}
+
+// isLinkToPublicPage reports whether a request navigates to the console, the API reference or a help
+// page. None of them contains data.
 func isLinkToPublicPage(r *http.Request) bool {
 	if r.Method != http.MethodGet || r.Header.Get("Sec-Fetch-Dest") != "document" {
 		return false
 	}
-	return r.URL.Path == "/" || strings.HasPrefix(r.URL.Path, problem.PagePrefix)
+	return r.URL.Path == "/" || r.URL.Path == referencePath || strings.HasPrefix(r.URL.Path, problem.PagePrefix)
 }
 
 // AcceptsHostName reports whether a node with these Config.Names accepts a host name: either it is

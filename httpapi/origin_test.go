@@ -39,6 +39,8 @@ func TestCrossSiteRequests(t *testing.T) {
 		{"GET /v1/cluster", "[::ffff:10.0.0.1]:7070", "", ""},
 		{"POST /v1/hints", "localhost:7070", "Origin: http://localhost:7070, Sec-Fetch-Site: same-origin", ""},
 		{"POST /v1/hints", "rondo_backend", "Origin: http://db.example.org", ""}, // through a proxy, without HTTPS
+		{"POST /v1/hints", "", "Origin: https://db.example.org:8443, Sec-Fetch-Site: same-site", "--cors-origins"},
+		{"GET /docs", "", "Sec-Fetch-Site: cross-site, Sec-Fetch-Dest: document", ""},
 		{"POST /v1/hints", "", "", ""},
 	} {
 		method, path, _ := strings.Cut(c.request, " ")

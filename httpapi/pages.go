@@ -25,7 +25,7 @@ const quickStart = `Rondo, a leaderless key-value database.
 Write:    curl -X PUT http://%[1]s/v1/kv/carts/alice -d '{"items":3}'
 Read:     curl http://%[1]s/v1/kv/carts/alice
 Inspect:  http://%[1]s/ in a browser, or /v1/cluster  /v1/events  /v1/explain/carts/alice
-OpenAPI:  /openapi.json
+API:      http://%[1]s/docs in a browser, or /openapi.json
 `
 
 // serveRoot serves the console to browsers, and a quick start to other clients.
@@ -43,7 +43,13 @@ func serveRoot(c *call.Call) error {
 
 // serveConsole serves a file of the web console.
 func serveConsole(c *call.Call) error {
-	name := strings.TrimPrefix(call.RawPath(c.Request.URL), consolePrefix)
+	return serveWebFile(c, strings.TrimPrefix(call.RawPath(c.Request.URL), consolePrefix))
+}
+
+// serveReference serves the page that displays the OpenAPI document.
+func serveReference(c *call.Call) error { return serveWebFile(c, web.Reference) }
+
+func serveWebFile(c *call.Call, name string) error {
 	status := web.Serve(c.Response.Writer(), c.Request, name)
 	if status == 0 {
 		return c.NoSuchPathError()
@@ -72,7 +78,7 @@ func serveProblemPage(c *call.Call) error {
 // serveProfile serves a profile of the process, as net/http/pprof does. Even if anonymous clients have
 // admin permission, they get profiles only over the loopback interface.
 func (s *Server) serveProfile(c *call.Call) error {
-	if c.User == s.anonymous && !isLoopback(c.Request.RemoteAddr) {
+	if c.User == s.anonymous && !isFromThisMachine(c) {
 		return c.UnauthenticatedError("profiles require admin credentials, or a connection from the same machine")
 	}
 
@@ -92,8 +98,12 @@ func (s *Server) serveProfile(c *call.Call) error {
 	return nil
 }
 
-// isLoopback reports whether an address of the form IP:PORT is a loopback address.
-func isLoopback(address string) bool {
-	parsed, err := netip.ParseAddrPort(address)
-	return err == nil && parsed.Addr().Unmap().IsLoopback()
+// isFromThisMachine reports whether a request has arrived over the loopback interface, and no trusted
+// proxy has forwarded it for another machine.
+func isFromThisMachine(c *call.Call) bool {
+	if client, ok := c.ForwardedClient(); ok && !client.IsLoopback() {
+		return false
+	}
+	peer, err := netip.ParseAddrPort(c.Request.RemoteAddr)
+	return err == nil && peer.Addr().Unmap().IsLoopback()
 }

@@ -27,10 +27,10 @@ func upgradeRequest(password string, headers ...string) string {
 }
 
 // openPipeline upgrades a new connection. It is closed at the end of the test.
-func openPipeline(t *testing.T, conn net.Conn, password string) *pipeline.Conn {
+func openPipeline(t *testing.T, conn net.Conn, password string, headers ...string) *pipeline.Conn {
 	t.Helper()
 	t.Cleanup(func() { conn.Close() })
-	io.WriteString(conn, upgradeRequest(password))
+	io.WriteString(conn, upgradeRequest(password, headers...))
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil || resp.StatusCode != http.StatusSwitchingProtocols {
 		t.Fatalf("upgrade: %v, %v", resp, err)

@@ -31,6 +31,7 @@ const otherOp = "other"
 const (
 	consolePrefix = "/console/"
 	profilePrefix = "/debug/pprof/"
+	referencePath = "/docs"
 
 	keyPattern      = call.KVPrefix + "{bucket}/*"
 	bucketPattern   = call.KVPrefix + "{bucket}"
@@ -98,6 +99,7 @@ func (s *Server) routes() []route {
 		{http.MethodGet, profilePrefix + "{profile}", "profile", administer, call.HandleUncheckedQuery(s.serveProfile)},
 		{http.MethodGet, "/", "docs", public, call.HandleUncheckedQuery(serveRoot)},
 		{http.MethodGet, consolePrefix + "{file}", "docs", public, call.HandleUncheckedQuery(serveConsole)},
+		{http.MethodGet, referencePath, "docs", public, call.HandleUncheckedQuery(serveReference)},
 		{http.MethodGet, "/openapi.json", "docs", public, call.HandleUncheckedQuery(serveOpenAPI)},
 		{http.MethodGet, problem.PagePrefix + "{code}", "docs", public, call.HandleUncheckedQuery(serveProblemPage)},
 	}
@@ -163,12 +165,17 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if conn != nil {
 		conn.BeginRequest()
 	}
+	s.setCORSHeaders(w, r)
 	if operation := dynamodb.OperationOf(r); operation != nil {
 		s.serveDynamoDB(w, r, operation)
 		return
 	}
 	if err := s.checkOriginAndTLS(r, conn); err != nil {
 		s.serveError(w, r, func(*call.Call) error { return err })
+		return
+	}
+	if s.isListedPreflight(r) {
+		s.serveRoute(w, r, preflightRoute)
 		return
 	}
 

@@ -135,6 +135,7 @@ func (s *Server) initHandlers(stopping context.Context) {
 		Quotas:      &s.quotas,
 		MaxRequests: config.MaxRequests,
 		Stopping:    stopping,
+		Proxies:     config.TrustedProxies,
 	}
 	s.kv = kv.New(kv.Config{
 		Coordinator:   config.Coordinator,

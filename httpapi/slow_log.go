@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
@@ -35,7 +34,6 @@ func (x *exchange) logIfSlow() {
 		"took", latency.Round(time.Microsecond),
 		"status", x.Response.Status,
 		"bytes", len(x.Body),
-		"address", x.Request.RemoteAddr,
 	}
 	if layout := s.config.Node.Layout(); layout != nil && x.Key != "" {
 		attrs = append(attrs, "partition", layout.Partition(ring.NewKey(cmp.Or(x.BucketID, x.Bucket), x.Key).Token))
@@ -45,9 +43,6 @@ func (x *exchange) logIfSlow() {
 	}
 	if replicas := x.replicaResults(); len(replicas) > 0 {
 		attrs = append(attrs, "replicas", describeReplicas(replicas))
-	}
-	if parent := x.Request.Header.Get("Traceparent"); call.HasOnlyNameChars(parent) && len(parent) <= call.MaxRequestID {
-		attrs = append(attrs, "traceparent", parent)
 	}
 	x.Logger().Warn("slow request", attrs...)
 }

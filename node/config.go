@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"regexp"
 	"strings"
@@ -29,6 +30,9 @@ type Config struct {
 	Peer      string   // listen address for replication traffic, host:port (TCP)
 	Gossip    string   // listen address for membership gossip, host:port (TCP and UDP)
 	Advertise string   // host, or host:http,peer,gossip, for others to dial; "" = listen address
+
+	CORSOrigins    []string       // origins of the web pages that may use the API
+	TrustedProxies []netip.Prefix // networks from which X-Forwarded-For names the client in logs
 
 	Join   []string // gossip addresses or DNS names of seed nodes
 	Expect int      // number of new nodes that bootstrap the first ring together

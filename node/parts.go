@@ -308,6 +308,8 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 		Memory:               inFlight,
 		History:              in.history,
 		Names:                names,
+		CORSOrigins:          in.config.CORSOrigins,
+		TrustedProxies:       in.config.TrustedProxies,
 		Certificate:          in.httpsCertificateSource(names),
 		HTTPSOnly:            !in.config.AcceptsUnauthenticated() && !in.config.PlainHTTP,
 		// Half of the file descriptors are left for connections between nodes.

@@ -3,6 +3,7 @@ package node
 import (
 	"encoding/hex"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -105,6 +106,52 @@ func checkHostName(name string) error {
 		return fmt.Errorf("%q: use a bare host name such as db.example.com, or .example.com for all subdomains", name)
 	}
 	return nil
+}
+
+// networksValue accepts a comma-separated list of what parseNetwork does. It drops empty items.
+func networksValue(field *[]netip.Prefix) settingValue {
+	return settingValue{
+		set: func(text string) error {
+			*field = nil
+			for item := range strings.SplitSeq(text, ",") {
+				item = strings.TrimSpace(item)
+				if item == "" {
+					continue
+				}
+				network, err := parseNetwork(item)
+				if err != nil {
+					return err
+				}
+				*field = append(*field, network)
+			}
+			return nil
+		},
+		get: func() string {
+			var items []string
+			for _, network := range *field {
+				items = append(items, network.String())
+			}
+			return strings.Join(items, ",")
+		},
+	}
+}
+
+// parseNetwork parses a network in CIDR notation, or a single IP address.
+func parseNetwork(text string) (netip.Prefix, error) {
+	cidr := text
+	if address, err := netip.ParseAddr(text); err == nil {
+		cidr = fmt.Sprintf("%s/%d", address, address.BitLen())
+	}
+	network, err := netip.ParsePrefix(cidr)
+	switch {
+	case err != nil:
+		return netip.Prefix{}, fmt.Errorf("%q: use an IP address such as 10.0.1.5, or a network such as 10.0.1.0/24", text)
+	case network.Addr().Is4In6(): // it would never match
+		return netip.Prefix{}, fmt.Errorf("%q: write IPv4 addresses in dotted form, such as %s", text, network.Addr().Unmap())
+	case network != network.Masked():
+		return netip.Prefix{}, fmt.Errorf("%q is ambiguous: use %s for one proxy, or %s for the whole network", text, network.Addr(), network.Masked())
+	}
+	return network, nil
 }
 
 // intValue accepts an integer from 1 to maximum.

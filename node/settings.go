@@ -4,6 +4,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -83,6 +84,18 @@ func (c *Config) settings() []Setting {
 			Default: "false",
 			Help:    "accept unencrypted HTTP from other machines, such as a proxy that terminates TLS; always allowed if there is no cluster secret",
 			value:   boolValue(&c.PlainHTTP),
+		},
+		{
+			Name:        "cors-origins",
+			Placeholder: "ORIGIN,…",
+			Help:        "origins of the web pages that may use the API from a browser (CORS), such as https://app.example.com; no wildcards",
+			value:       listValue(&c.CORSOrigins, httpapi.CheckCORSOrigin),
+		},
+		{
+			Name:        "trusted-proxies",
+			Placeholder: "CIDR,…",
+			Help:        "addresses or networks of the reverse proxies whose X-Forwarded-For header names the client in logs, such as 10.0.1.0/24",
+			value:       networksValue(&c.TrustedProxies),
 		},
 		{
 			Name:        "peer",

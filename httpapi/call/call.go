@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"log/slog"
 	"net/http"
+	"net/netip"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -13,11 +14,12 @@ import (
 	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/buffers"
+	"github.com/rondodb/rondo/internal/traceparent"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// MaxRequestID is the longest X-Request-Id header, in bytes, that is accepted from a client.
-const MaxRequestID = 128
+// maxRequestID is the longest X-Request-Id header, in bytes, that is accepted from a client.
+const maxRequestID = 128
 
 // maxPooledBuffer is the capacity in bytes up to which a buffer is kept for the next request.
 const maxPooledBuffer = 64 << 10
@@ -30,6 +32,7 @@ type Env struct {
 	Quotas      *quota.Tracker  // counts concurrent requests by user
 	MaxRequests int             // limit of client requests in flight
 	Stopping    context.Context // canceled when the server begins to shut down
+	Proxies     TrustedProxies  // whose X-Forwarded-For header names the client
 }
 
 // Hooks are the parts of a request's processing that the server implements.
@@ -110,6 +113,8 @@ type Call struct {
 	inFlight   bool           // the call holds a quota.Requests slot
 	bodyUnread bool           // the request has a body that was not read to its end
 	requestID  string         // "" until one is needed
+
+	forwardedClient netip.Addr // caches the result of ForwardedClient, which a batch needs for each operation
 }
 
 // LogDetails holds the facts about a call that the audit log and the slow request log need.
@@ -151,7 +156,7 @@ func (c *Call) Begin(env *Env, w http.ResponseWriter, r *http.Request) {
 	}
 
 	ids := r.Header["X-Request-Id"]
-	if len(ids) == 1 && len(ids[0]) <= MaxRequestID && HasOnlyNameChars(ids[0]) {
+	if len(ids) == 1 && len(ids[0]) <= maxRequestID && hasOnlyNameChars(ids[0]) {
 		c.requestID = ids[0]
 		header["X-Request-Id"] = ids
 	}
@@ -229,9 +234,27 @@ func (c *Call) RequestID() string {
 	return c.requestID
 }
 
-// Logger returns a logger that identifies the request.
+// TraceID returns the trace ID in the request's traceparent header, or "" unless it has exactly one
+// that is valid.
+func (c *Call) TraceID() string {
+	values := c.Request.Header[traceparent.Header]
+	if len(values) != 1 {
+		return ""
+	}
+	return traceparent.TraceID(values[0])
+}
+
+// Logger returns a logger that identifies the request, its client and its trace.
 func (c *Call) Logger() *slog.Logger {
-	return c.env.Logger.With("request_id", c.RequestID(), "op", c.Op, "bucket", c.Bucket)
+	client, proxy := c.ClientAddress()
+	attrs := []any{"request_id", c.RequestID(), "op", c.Op, "bucket", c.Bucket, "address", client}
+	if proxy != "" {
+		attrs = append(attrs, "proxy", proxy)
+	}
+	if traceID := c.TraceID(); traceID != "" {
+		attrs = append(attrs, "trace_id", traceID)
+	}
+	return c.env.Logger.With(attrs...)
 }
 
 // IsWrite reports whether the request's method may change something. Errors of such requests carry

@@ -13,6 +13,7 @@
 //	call.go      Call: its life cycle, deadline and concurrency slots
 //	handler.go   Handler: parse the query, authorize, serve
 //	node.go      readiness and shutdown of the node
+//	client.go    the client's address behind trusted proxies
 //	path.go      bucket and key in the URL path
 //	query.go     query parameters
 //	body.go      reading the request body within the memory budget

@@ -22,6 +22,7 @@ const eventStreamRetry = 2 * time.Second
 // SendError sends the problem document for err as the response.
 func (c *Call) SendError(err error) {
 	p := c.ProblemFor(err)
+	p.TraceID = c.TraceID()
 	c.LogDetails.Code = p.Code
 	switch {
 	case !c.IsWrite():

@@ -57,15 +57,15 @@ func CheckBucketName(name string) error {
 		return problem.Invalid("a bucket name must have 1 to %d bytes, but this one has %d", api.MaxBucketName, len(name))
 	case name[0] == '.' || name[0] == '_':
 		return problem.Invalid("bucket %s: names that begin with . or _ are reserved for the system", problem.QuoteInput(name))
-	case !HasOnlyNameChars(name):
+	case !hasOnlyNameChars(name):
 		return problem.Invalid("bucket %s: names may contain only A-Z a-z 0-9 . _ -", problem.QuoteInput(name))
 	}
 	return nil
 }
 
-// HasOnlyNameChars reports whether name is not empty, and consists of ASCII letters, digits, dots,
+// hasOnlyNameChars reports whether name is not empty, and consists of ASCII letters, digits, dots,
 // underscores and hyphens.
-func HasOnlyNameChars(name string) bool {
+func hasOnlyNameChars(name string) bool {
 	for i := range len(name) {
 		switch c := name[i]; {
 		case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9':
@@ -89,5 +89,5 @@ func IsPrintable(s string) bool {
 
 // NoSuchPathError returns the error for a path that the API does not have.
 func (c *Call) NoSuchPathError() error {
-	return problem.Reject(problem.NoSuchPath, "the API has no path %s; see /openapi.json for all paths", problem.QuoteInput(c.Request.URL.Path))
+	return problem.Reject(problem.NoSuchPath, "the API has no path %s; see /docs or /openapi.json for all paths", problem.QuoteInput(c.Request.URL.Path))
 }

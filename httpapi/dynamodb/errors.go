@@ -121,6 +121,9 @@ func SendError(c *call.Call, p *api.Problem, err error) {
 	case status >= http.StatusInternalServerError:
 		message = "not applied: " + message
 	}
+	if p.TraceID != "" { // SDKs would drop a field of its own
+		message += " (trace ID " + p.TraceID + ")"
+	}
 
 	body := append(c.Response.Buf[:0], `{"__type":"com.amazonaws.dynamodb.v20120810#`...)
 	body = append(body, errorType...)

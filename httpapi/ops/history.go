@@ -70,7 +70,7 @@ func parseSpan(params *call.Query) time.Duration {
 // sendCompressed sends a large, repetitive JSON document, with gzip if the client accepts that.
 func sendCompressed(c *call.Call, document any) error {
 	out := &c.Response
-	out.Header().Set("Vary", "Accept-Encoding")
+	out.Header().Add("Vary", "Accept-Encoding")
 	if !strings.Contains(c.Request.Header.Get("Accept-Encoding"), "gzip") {
 		return out.SendJSON(http.StatusOK, document)
 	}

@@ -15,6 +15,7 @@
 //	data.js, buckets.js              the Data page, and what its views share
 //	key_table.js, bucket_settings.js the views of a bucket
 //	key_page.js, key_changes.js      the view of a key, with values.js, draft.js and replicas.js
+//	reference.js, openapi.js         the API reference, which is a page of its own and needs no login
 //
 // Each of the others is a page, or a part of one, and is named after it.
 package web
@@ -42,6 +43,9 @@ const policy = "default-src 'self'; object-src 'none'; base-uri 'none'; form-act
 
 // Play is the name of the page with which "rondo dev" lets people break nodes.
 const Play = "play.html"
+
+// Reference is the name of the page that displays the OpenAPI document.
+const Reference = "reference.html"
 
 const page = "index.html"
 
@@ -112,7 +116,7 @@ func Serve(w http.ResponseWriter, r *http.Request, name string) (status int) {
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("Cache-Control", "no-cache")
-	h.Set("Vary", "Accept, Accept-Encoding")
+	h.Add("Vary", "Accept, Accept-Encoding")
 	h.Set("ETag", f.tag)
 	if r.Header.Get("If-None-Match") == f.tag {
 		w.WriteHeader(http.StatusNotModified)

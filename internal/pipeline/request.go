@@ -12,8 +12,9 @@ import (
 	"github.com/rondodb/rondo/internal/wire"
 )
 
-// inheritedHeaders say who the client is. Each call has those of the upgrade, and none of its own.
-var inheritedHeaders = []string{"Authorization", "Origin", "Sec-Fetch-Site"}
+// inheritedHeaders say who the client is. Each call has those of the upgrade, and none of its own: a
+// proxy sees only the upgrade, so the client could forge them.
+var inheritedHeaders = []string{"Authorization", "Origin", "Sec-Fetch-Site", "X-Forwarded-For"}
 
 // framingHeaders have no meaning in a pipeline.
 var framingHeaders = []string{"Connection", "Content-Length", "Expect", "Host", "Trailer", "Transfer-Encoding", "Upgrade"}

@@ -110,6 +110,7 @@ function header(current) {
     brand,
     h('nav', { 'aria-label': 'Pages' }, allowedPages().map(link)),
     openKeyForm(),
+    h('a', { class: 'soft', href: '/docs', title: 'API reference' }, 'API'),
     sessionButton(),
   ]
 }
