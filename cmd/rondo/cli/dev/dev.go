@@ -60,8 +60,10 @@ Inject faults from the console or with --chaos. If you kill a node process
 yourself, that counts as a crash, and the whole cluster stops.
 
 With --secure, the cluster requires TLS and authentication. The cluster secret
-is in the file "secret" in the data directory. RONDO_AUDIT selects which
-requests the nodes log; they ignore all other settings in the environment.
+is in the file "secret" in the data directory.
+
+RONDO_AUDIT selects which requests the nodes log, and RONDO_CORS_ORIGINS which
+web pages may use them. They ignore all other settings in the environment.
 
 With --expose, the HTTP ports and the console listen on all network interfaces.
 Unless you add --secure, anyone who can reach them has full access. The

@@ -85,12 +85,23 @@ func (p *playground) routes() http.Handler {
 func (p *playground) rejectCrossOrigin(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host := (&url.URL{Host: r.Host}).Hostname()
-		if !httpapi.AcceptsHostName(host, nil) || p.crossOrigin.Check(r) != nil {
+		if !httpapi.AcceptsHostName(host, nil) || p.isFromOtherOrigin(r) {
 			http.Error(w, "only requests from "+p.url+" are allowed", http.StatusForbidden)
 			return
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// isFromOtherOrigin reports whether a page of another origin has sent a write, or a request whose response
+// it could read.
+func (p *playground) isFromOtherOrigin(r *http.Request) bool {
+	checked := *r
+	if r.Header.Get("Origin") != "" {
+		// http.CrossOriginProtection allows reads and preflights, to which a node may add CORS headers.
+		checked.Method = http.MethodPost
+	}
+	return p.crossOrigin.Check(&checked) != nil
 }
 
 // nodeState returns "up", "frozen" or "killed".

@@ -47,6 +47,7 @@ func TestPlayground(t *testing.T) {
 		{"POST", "/play/nodes/n1/kill", "Origin: https://evil.example", "only requests from", 403},
 		{"GET", "/play/nodes", "Host: 192.0.2.1:8069", `"n1"`, 200}, // a port that Docker publishes
 		{"GET", "/play/nodes", "Host: localhost", `"n1"`, 200},
+		{"GET", "/at/n1/v1/kv/b/k", "Origin: http://localhost:3000", "only requests from", 403},
 		{"GET", "/play/nodes", "Host: evil.example:80", "only requests from", 403},
 	} {
 		req, err := http.NewRequestWithContext(t.Context(), c.method, p.url+c.path, nil)

@@ -20,10 +20,12 @@ import (
 )
 
 const (
-	startTimeout  = 30 * time.Second // for the cluster to become ready
-	cacheSize     = 32 << 20         // bytes of object cache per node
-	auditVariable = "RONDO_AUDIT"    // the only node setting that is taken from the environment
+	startTimeout = 30 * time.Second // for the cluster to become ready
+	cacheSize    = 32 << 20         // bytes of object cache per node
 )
+
+// passedVariables are the only node settings that are taken from the environment.
+var passedVariables = []string{"RONDO_AUDIT", "RONDO_CORS_ORIGINS"}
 
 // localCluster is the cluster that "rondo dev" runs.
 type localCluster struct {
@@ -167,7 +169,9 @@ func configureNodes(opts options) ([]*proc.Process, error) {
 	var seeds []string
 	for i, n := range nodes {
 		n.Args = []string{"--cache", fmt.Sprint(cacheSize), "--log-level", logLevel}
-		n.Env = []string{auditVariable + "=" + os.Getenv(auditVariable)}
+		for _, name := range passedVariables {
+			n.Env = append(n.Env, name+"="+os.Getenv(name))
+		}
 		if opts.regions != nil {
 			n.Region = opts.regions[i/opts.nodes].name
 		}
