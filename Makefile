@@ -110,7 +110,7 @@ test-nightly: ## levels 2 and 3 with the most seeds and the largest data sets; t
 	$(MAKE) test-full test-system RONDO_EFFORT=nightly TIMEOUT=6h RACE_SKIP= SYSTEM_GOMAXPROCS=
 
 .PHONY: soak
-soak: ## all features under faults for DURATION, with results in bin/soak; needs root, ip, nft
+soak: ## mixed workloads under faults for DURATION, with results in bin/soak; needs root, ip, nft
 	rm -rf bin/soak
 	$(GO) test -tags system -count=1 -vet=off -v -timeout 0 -run '^TestSoak$$' ./internal/test/faults -soak=$(DURATION) -soak-output=$(CURDIR)/bin/soak
 

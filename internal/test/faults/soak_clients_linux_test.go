@@ -128,7 +128,7 @@ func (s *soak) checkIndex() {
 			found.set(object.Key, object.Values)
 		}
 		if err := compareBucket(ctx, s.app, siblingsBucket, found); err != nil {
-			return err
+			return fmt.Errorf("compare the bucket with the keys that its index finds: %w", err)
 		}
 		s.counts.add("keys compared with the index", len(found))
 		return nil
@@ -495,7 +495,7 @@ func (s *soak) backUpPeriodically(ctx context.Context) {
 		case err == nil:
 			s.counts.add("backups verified", 1)
 		case errors.As(err, &exit) && exit.ExitCode() == shell.ExitUnavailable:
-			s.counts.add("backups refused during a fault", 1)
+			s.counts.add("backups refused as unavailable", 1)
 			s.logf("  %v", err)
 		default:
 			s.failf("%v", err)

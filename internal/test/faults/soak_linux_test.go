@@ -93,7 +93,7 @@ type soak struct {
 	samples  *sampler
 }
 
-// TestSoak runs all features together under faults and ring changes, for the time given by -soak. It
+// TestSoak runs mixed workloads under faults and ring changes, for the time given by -soak. It
 // works in rounds, each with its own keys and history, so that neither the nodes nor the test have a
 // reason to grow. It continues after a failure, so that one run reports everything. docs/testing.md
 // describes what it checks.
