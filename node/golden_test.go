@@ -253,6 +253,7 @@ func removeFromIdentity(t *testing.T, dir string, fields ...string) {
 func merkleRootsOf(t *testing.T, archive string) map[string]string {
 	roots := map[string]string{}
 	dirs := extractDataDirectories(t, archive)
+	var nodesWithHints []string
 	for _, node := range goldenNodes {
 		store, err := storage.Open(storage.Config{
 			Dir:         filepath.Join(dirs, node),
@@ -275,12 +276,16 @@ func merkleRootsOf(t *testing.T, archive string) map[string]string {
 		if stats.UncleanStart != (node != "n4") || stats.SkippedRecords || stats.RecoveringGroups != 0 {
 			t.Errorf("%s: unclean start %t, skipped records %t, %d recovering groups", node, stats.UncleanStart, stats.SkippedRecords, stats.RecoveringGroups)
 		}
-		if hints, _ := store.Hints().HintStats(); (len(hints) > 0) != (node != "n4") {
-			t.Errorf("%s has the hints %+v", node, hints)
+		if hints, _ := store.Hints().HintStats(); len(hints) > 0 {
+			nodesWithHints = append(nodesWithHints, node)
 		}
 		if err := store.Close(); err != nil {
 			t.Fatal(err)
 		}
+	}
+	// Which nodes hold the hints for n4 depends on the placement, and thus on the random node IDs.
+	if len(nodesWithHints) == 0 || slices.Contains(nodesWithHints, "n4") {
+		t.Errorf("the nodes with hints are %q, want some of those that were running", nodesWithHints)
 	}
 	return roots
 }
