@@ -20,6 +20,9 @@ import (
 	"github.com/rondodb/rondo/httpapi/problem"
 )
 
+// The validation library has no decoder for HTML, which the OpenAPI document describes as a string.
+func init() { openapi3filter.RegisterBodyDecoder("text/html", openapi3filter.PlainBodyDecoder) }
+
 // Validator checks requests and responses against an OpenAPI document. It is safe for concurrent
 // use.
 //
