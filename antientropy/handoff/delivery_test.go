@@ -340,9 +340,10 @@ func TestHintsFormerOwner(t *testing.T) {
 			if fallback.store.hints[target.id][key] == nil {
 				t.Errorf("%s: the hint is forgotten while an owner lacks it", gone)
 			}
-			if s := fallback.Status().Targets; gone == "still alive" &&
-				!strings.Contains(s[0].Error, "now owns the key, but is dead") {
-				t.Errorf("%s: status %+v", gone, s)
+			targets := fallback.Status().Targets
+			namesDeadOwner := len(targets) > 0 && strings.Contains(targets[0].Error, "now owns the key, but is dead")
+			if gone == "still alive" && !namesDeadOwner {
+				t.Errorf("%s: status %+v", gone, targets)
 			}
 			p.setDown(reached[0].id, false)
 			fallback.NodeConnected()
