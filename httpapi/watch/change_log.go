@@ -5,12 +5,16 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/rondodb/rondo/internal/pacing"
 )
 
 // maxLogBytes limits the memory of all change logs of a Source, and again of all those of a Hub.
 const maxLogBytes = 16 << 20
+
+// checkpointInterval is the precision with which a log knows the age of its keys.
+const checkpointInterval = 30 * time.Second
 
 // maxBacklogBytes is the size of unwatched keys at which a held poll responds.
 const maxBacklogBytes = 64 << 10
@@ -26,7 +30,14 @@ type changeLog struct {
 	keys  []string   // elements are never modified, so readers may keep subslices
 	size  int        // the sum of entrySize over keys
 
-	waiters map[*logWaiter]struct{} // the held polls that have not been notified yet
+	checkpoints []logCheckpoint         // oldest first; see dropExpired
+	waiters     map[*logWaiter]struct{} // the held polls that have not been notified yet
+}
+
+// logCheckpoint records where a log ended at some time. That is cheaper than a time for each key.
+type logCheckpoint struct {
+	at   time.Time
+	next uint64 // the sequence number of the first key that was added later
 }
 
 // logWaiter is a poll that waits for changes in one log.
@@ -64,17 +75,44 @@ func (l *changeLog) add(key string, maxBytes int) {
 			delete(l.waiters, waiter)
 		}
 	}
-	if l.size <= maxBytes {
-		return
+	if l.size > maxBytes {
+		half := (len(l.keys) + 1) / 2
+		l.dropBefore(l.first + uint64(half))
+	}
+}
+
+// dropExpired drops the keys that are older than retention, so that the memory of a log follows the
+// recent write rate. It must be called regularly, because it also records the age of new keys.
+func (l *changeLog) dropExpired(now time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	isCheckpointDue := len(l.checkpoints) == 0 || now.Sub(l.checkpoints[len(l.checkpoints)-1].at) >= checkpointInterval
+	if isCheckpointDue {
+		l.checkpoints = append(l.checkpoints, logCheckpoint{at: now, next: l.end()})
 	}
 
-	half := (len(l.keys) + 1) / 2
-	for _, dropped := range l.keys[:half] {
+	// The newest checkpoint is younger than retention, so it ends the loop.
+	for now.Sub(l.checkpoints[0].at) >= retention {
+		l.dropBefore(l.checkpoints[0].next)
+		l.checkpoints = l.checkpoints[1:]
+	}
+}
+
+// dropBefore drops the keys that precede a sequence number. The caller holds mu.
+func (l *changeLog) dropBefore(sequence uint64) {
+	if sequence <= l.first {
+		return
+	}
+	count := sequence - l.first
+	for _, dropped := range l.keys[:count] {
 		l.size -= entrySize(dropped)
 	}
-	l.first += uint64(half)
-	l.keys = slices.Clone(l.keys[half:])
+	l.first = sequence
+	l.keys = slices.Clone(l.keys[count:])
 }
+
+// end returns the sequence number that the next key will get. The caller holds mu.
+func (l *changeLog) end() uint64 { return l.first + uint64(len(l.keys)) }
 
 // read returns about maxBytes of keys, starting at sequence number from of the log logID, and the
 // sequence number at which to continue. If this is another log, or it no longer has that position,
@@ -82,9 +120,8 @@ func (l *changeLog) add(key string, maxBytes int) {
 func (l *changeLog) read(logID, from uint64, maxBytes int) (keys []string, next uint64, complete bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	end := l.first + uint64(len(l.keys))
 	if !l.hasPosition(logID, from) {
-		return nil, end, false
+		return nil, l.end(), false
 	}
 
 	available := l.keys[from-l.first:]
@@ -97,7 +134,7 @@ func (l *changeLog) read(logID, from uint64, maxBytes int) (keys []string, next 
 
 // hasPosition reports whether the log can be read from a position without a gap. The caller holds mu.
 func (l *changeLog) hasPosition(logID, from uint64) bool {
-	return logID == l.id && from >= l.first && from <= l.first+uint64(len(l.keys))
+	return logID == l.id && from >= l.first && from <= l.end()
 }
 
 // notifyOnChange notifies ready once there is something to report from a position, which may be at
@@ -125,5 +162,5 @@ func (l *changeLog) notifyOnChange(from logPosition, maxBytes int, ready pacing.
 func (l *changeLog) nextSequence() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.first + uint64(len(l.keys))
+	return l.end()
 }

@@ -278,6 +278,7 @@ func (h *Hub) maintainTopics(layout *ring.Layout, now time.Time) {
 		}
 		t.updateCoverage(sets, now)
 		t.prunePrefixes(now)
+		t.log.dropExpired(now)
 	}
 }
 

@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// retention is how long the changes of a bucket are still logged after its last watcher has left.
+	// retention is how long a watcher can stay away and still resume: a log keeps each change for this
+	// long, and the changes of a bucket are still logged for this long after its last watcher has left.
 	retention = 10 * time.Minute
 
 	// maxResponseBytes is the approximate limit for the keys in one poll response.
@@ -179,8 +180,8 @@ func (s *Source) ensureLogs(request *pollRequest) map[string]*changeLog {
 	return logs
 }
 
-// Run logs the keys whose values expire, and drops the logs that no hub still polls, until ctx ends.
-// expiredSince is storage.TombstoneGC.ExpiredSince.
+// Run logs the keys whose values expire, and drops old changes and the logs that no hub still polls,
+// until ctx ends. expiredSince is storage.TombstoneGC.ExpiredSince.
 func (s *Source) Run(ctx context.Context, logger *slog.Logger, expiredSince func(since uint64, yield func(bucket, key string)) (until uint64, err error)) {
 	var since uint64
 	wasFailing := false
@@ -198,9 +199,13 @@ func (s *Source) Run(ctx context.Context, logger *slog.Logger, expiredSince func
 		}
 		wasFailing = err != nil
 
+		now := time.Now()
 		s.mu.Lock()
-		s.dropIdleLogs(time.Now().Add(-retention))
+		s.dropIdleLogs(now.Add(-retention))
 		s.mu.Unlock()
+		for _, log := range s.currentLogs() {
+			log.dropExpired(now)
+		}
 		_ = pacing.Sleep(ctx, time.Second) // the loop condition checks ctx
 	}
 }

@@ -271,6 +271,38 @@ func TestNoStateWithoutWatchers(t *testing.T) {
 	})
 }
 
+// Under a steady load, the logs stop growing long before they reach their size limit.
+func TestOldChangesExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNodes(t)
+		h := n.hub()
+		defer h.Close()
+		go n.sources[b].Run(t.Context(), nil, func(since uint64, _ func(bucket, name string)) (uint64, error) {
+			return since, nil
+		})
+		w := watchPrefix(t, h, "", "")
+		beforeOld := expectChanges(t, "the beginning", w, true)
+		n.change("old", b)
+		afterOld := expectChanges(t, "the first change", w, false, "old")
+
+		time.Sleep(retention - 10*time.Second)
+		expectChanges(t, "a mark within the retention", watchPrefix(t, h, "", beforeOld), false, "old")
+		n.change("new", b)
+		time.Sleep(2 * checkpointInterval)
+		expectChanges(t, "a mark before an expired change", watchPrefix(t, h, "", beforeOld), true)
+		expectChanges(t, "an old mark that has missed no expired change", watchPrefix(t, h, "", afterOld), false, "new")
+		expectChanges(t, "a watcher that stayed", w, false, "new")
+
+		log := n.sources[b].currentLogs()["flags"]
+		if _, _, complete := log.read(log.id, 0, maxLogBytes); complete {
+			t.Error("the source still has the expired change")
+		}
+		if keys, _, _ := log.read(log.id, 1, maxLogBytes); !slices.Equal(keys, []string{"new"}) {
+			t.Errorf("the source has %q, want the recent change", keys)
+		}
+	})
+}
+
 func TestChangeLogDropsOldest(t *testing.T) {
 	r, room := newChangeLog(), 10*entrySize("k00")
 	for i := range 25 {
