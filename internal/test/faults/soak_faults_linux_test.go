@@ -120,8 +120,8 @@ func (s *soak) disturb(change ringChange, length time.Duration) {
 
 // injectNextFault injects a fault, ends it, and waits until the cluster is healthy.
 func (s *soak) injectNextFault() {
-	fault := soakFaults[s.faults%len(soakFaults)]
-	s.faults++
+	fault := soakFaults[s.faultsInjected%len(soakFaults)]
+	s.faultsInjected++
 	s.restartCrashedNodes()
 
 	// Some faults end before gossip notices them, and others after the node was declared dead.

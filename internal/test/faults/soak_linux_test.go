@@ -78,10 +78,10 @@ type soak struct {
 	spare     *proc.Process   // joins and leaves
 
 	// Only the test's goroutine uses these.
-	running   []*proc.Process          // the nodes that run between faults
-	ids       map[*proc.Process]string // of the running nodes
-	faults    int                      // injected so far
-	ringStuck bool                     // a change has failed, so no other can start
+	running        []*proc.Process          // the nodes that run between faults
+	ids            map[*proc.Process]string // of the running nodes
+	faultsInjected int
+	ringStuck      bool // a change has failed, so no other can start
 
 	root     *client.Client // the administrator, through the steady nodes
 	app      *client.Client // appUser, through all members, for the whole run

@@ -206,7 +206,11 @@ func (s *soak) countNodeMetrics() {
 			s.counts.add(name, int(metrics.Sum(metric)))
 		}
 		for _, metric := range []string{"rondo_http_panics_total", "rondo_ring_alarms_total", "rondo_store_corrupt_objects_total"} {
-			if n := metrics.Sum(metric); n > 0 {
+			n, found := metrics[metric]
+			switch {
+			case !found:
+				s.failf("%s does not report %s", p.Name, metric)
+			case n > 0:
 				s.failf("%s has %s = %v", p.Name, metric, n)
 			}
 		}
@@ -239,6 +243,9 @@ func (s *soak) checkCoverage() {
 	}
 	if served, all := counts["operations served"], counts["operations checked"]; served*10 < all*8 {
 		s.failf("%d of %d operations were served, want at least 80 %%", served, all)
+	}
+	if refused, verified := counts["backups refused as unavailable"], counts["backups verified"]; refused > verified {
+		s.failf("%d backups were refused and %d verified, want at least half to succeed", refused, verified)
 	}
 	if undecided, all := counts["rounds without a verdict"], counts["rounds"]; undecided*10 > all {
 		s.failf("%d of %d rounds had no verdict, want at most 10 %%", undecided, all)
