@@ -261,6 +261,13 @@ func (m *treeModel) crash(t *rapid.T) {
 	m.disk = after
 	m.cfg = m.config(after)
 	m.s = mustOpen(m.test, m.cfg)
+	// The crash may have undone a change of a replica count. The store would repeat it with the next
+	// operation, and would reject garbage collection until it has rebuilt the trees.
+	for _, bucket := range slices.Sorted(maps.Keys(m.n)) {
+		if err := m.s.trees.regroupIfChanged(bucket); err != nil {
+			t.Fatal(err)
+		}
+	}
 	m.s.db.background.Wait()
 	for n, want := range m.stables {
 		if got := m.s.Tombstones().Timestamps(ring.ReplicaGroup{Partition: 1, N: n}).Stable; got != want {
