@@ -302,42 +302,6 @@ func TestSessionsAreRevalidated(t *testing.T) {
 	})
 }
 
-// twice commits a change, and then retries it as if the first attempt had failed.
-type twice struct{ *fakeRing }
-
-func (r twice) ChangePart(ctx context.Context, number ring.Part, change func([]byte) ([]byte, error)) error {
-	if err := r.fakeRing.ChangePart(ctx, number, change); err != nil {
-		return err
-	}
-	return r.fakeRing.ChangePart(ctx, number, change)
-}
-
-// A user change that is retried after it was committed does not conflict with itself.
-func TestUserChangeRetriesAreIdempotent(t *testing.T) {
-	f := newReplica(t)
-	url, _ := serve(t, f, func(c *Config) { c.Ring = twice{&fakeRing{f: f}} })
-	for _, c := range [][2]string{
-		{"POST", `{"grants":["read a"]}`}, {"PUT", `{"grants":["read b"]}`}, {"DELETE", ""},
-	} {
-		resp, body := fetch(t, c[0], url+"/v1/users/alice", c[1])
-		if resp.StatusCode != 200 {
-			t.Errorf("%s: got %d %s", c[0], resp.StatusCode, body)
-		}
-		var u api.User
-		if err := json.Unmarshal([]byte(body), &u); err != nil {
-			t.Fatal(err)
-		}
-		list, err := auth.Decode(f.layout.Load().Part(ring.Users))
-		if err != nil {
-			t.Fatal(err)
-		}
-		known, _ := list.Authenticate("alice", u.Password)
-		if (known != nil) != (c[0] == "POST") {
-			t.Errorf("%s: the password in the answer is that of %v", c[0], known)
-		}
-	}
-}
-
 // listings is a coordinator that calls a function after each page.
 type listings struct {
 	*replica

@@ -116,11 +116,6 @@ func (u User) WithPasswordHash(hexHash string) (User, error) {
 	return u, nil
 }
 
-// IsCurrentPassword reports whether password is the user's current one.
-func (u *User) IsCurrentPassword(password string) bool {
-	return u.passwordHash == hashPassword(password)
-}
-
 // LooksLikeCredentials reports whether name and password are well-formed, so that they could belong to
 // a former user. If so, name is safe to log: a password in its place would be too long for a name.
 func LooksLikeCredentials(name, password string) bool {

@@ -146,8 +146,6 @@ func (x *exchange) createTable() error {
 
 	err = x.config.Buckets.Update(x.ctx, name, func(current request.Bucket) (request.Bucket, error) {
 		switch {
-		case isTableWithID(current, definition.ID): // an earlier proposal of this request has won
-			return current, nil
 		case current.Table != "":
 			return current, newError(resourceInUse, api.CodeConflict, "Table already exists: %s", name)
 		case !isUnconfigured(current):
@@ -168,65 +166,6 @@ func isUnconfigured(settings request.Bucket) bool {
 	return settings == request.DefaultBucket
 }
 
-func isTableWithID(settings request.Bucket, id string) bool {
-	definition, err := schema.Decode(settings.Table)
-	return err == nil && definition.ID == id
-}
-
-// rememberedChanges is how many changes a schema remembers. If that many are agreed while a request
-// waits for the result of its proposal, its outcome is unknown.
-const rememberedChanges = 16
-
-// schemaChange applies one request's change to a schema at most once. A proposer that misses the result
-// of its proposal learns only later settings, which may or may not include the change.
-type schemaChange struct {
-	table  *table
-	id     string
-	change func(*schema.Table) error
-
-	result *schema.Table // of the last successful call of applyTo; nil before the first
-	basis  string        // the ID of the change that precedes this one in result; "" if there is none
-}
-
-func newSchemaChange(t *table, change func(*schema.Table) error) *schemaChange {
-	const idLength = 12
-	return &schemaChange{table: t, id: rand.Text()[:idLength], change: change}
-}
-
-// applyTo returns the settings to propose instead of current. It is meant for Buckets.Update.
-func (c *schemaChange) applyTo(current request.Bucket) (request.Bucket, error) {
-	definition, err := schema.Decode(current.Table)
-	if err != nil || definition.ID != c.table.ID {
-		return current, noSuchTableError(c.table.name)
-	}
-	recent := definition.RecentChanges
-	if slices.Contains(recent, c.id) { // an earlier proposal of this request has won
-		c.result = definition
-		return current, nil
-	}
-	// If the last proposal has won, its ID followed that of the basis, and is evicted after it.
-	mayBeEvicted := len(recent) >= rememberedChanges && !slices.Contains(recent, c.basis)
-	if c.result != nil && mayBeEvicted {
-		return current, &request.Error{
-			Code:    api.CodeQuorumTimeout,
-			Outcome: api.Unknown,
-			Detail:  "many other requests have changed the table at the same time: check with DescribeTable whether this change is still needed",
-		}
-	}
-
-	obsolete := definition.FieldIndexes()
-	if err := c.change(definition); err != nil {
-		return current, err
-	}
-	if len(recent) > 0 {
-		c.basis = recent[len(recent)-1]
-	}
-	recent = append(recent, c.id)
-	definition.RecentChanges = recent[max(0, len(recent)-rememberedChanges):]
-	c.result = definition
-	return definition.ApplyTo(current, obsolete)
-}
-
 // changeTable has the members agree on a change of a table's schema, and returns the new schema. change
 // is applied to the schema that the change replaces, so concurrent changes are never lost.
 func (x *exchange) changeTable(nameOrARN string, change func(*schema.Table) error) (*schema.Table, error) {
@@ -234,11 +173,24 @@ func (x *exchange) changeTable(nameOrARN string, change func(*schema.Table) erro
 	if err := cmp.Or(err, kv.CheckWritable(x.config.Node.Layout())); err != nil {
 		return nil, err
 	}
-	once := newSchemaChange(t, change)
-	if err := x.config.Buckets.Update(x.ctx, t.name, once.applyTo); err != nil {
+
+	var changed *schema.Table
+	err = x.config.Buckets.Update(x.ctx, t.name, func(current request.Bucket) (request.Bucket, error) {
+		definition, err := schema.Decode(current.Table)
+		if err != nil || definition.ID != t.ID {
+			return current, noSuchTableError(t.name)
+		}
+		obsolete := definition.FieldIndexes()
+		if err := change(definition); err != nil {
+			return current, err
+		}
+		changed = definition
+		return definition.ApplyTo(current, obsolete)
+	})
+	if err != nil {
 		return nil, err
 	}
-	return once.result, nil
+	return changed, nil
 }
 
 type updateTableInput struct {

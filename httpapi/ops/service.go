@@ -75,7 +75,8 @@ type RingControl interface {
 	SetTransferLimit(ctx context.Context, bytesPerSecond int64) (api.RingLimitResult, error)
 
 	// ChangePart commits a new value for one metadata part of the layout. If another proposal is
-	// committed first, change is called again. Errors of change are returned unwrapped.
+	// committed instead, change is called again; it is applied at most once. Errors of change are
+	// returned unwrapped.
 	ChangePart(ctx context.Context, part ring.Part, change func(current []byte) (next []byte, err error)) error
 
 	// AwaitLayoutPropagation waits until the other nodes have this node's layout, and lists the members

@@ -202,13 +202,10 @@ func (s *Service) RemoveUser(ctx context.Context, in UserInput) (api.User, error
 	var removed auth.User
 	err := s.updateUserList(ctx, func(users *auth.List) (*auth.List, error) {
 		user, exists := users.User(in.name)
-		if exists {
-			removed = user
-		}
-		// If only an earlier attempt has found the user, that attempt was committed after all.
-		if removed.Name == "" {
+		if !exists {
 			return nil, userNotFound(in.name)
 		}
+		removed = user
 		return users.Without(removed.Name), nil
 	})
 	if err != nil {
@@ -221,7 +218,7 @@ func (s *Service) RemoveUser(ctx context.Context, in UserInput) (api.User, error
 }
 
 // userUpdate computes the next state of a user. password is the one that it has generated, or "". It
-// is called again if another proposal is committed first.
+// is called again if another proposal is committed instead.
 type userUpdate func(user auth.User, exists bool) (next auth.User, password string, err error)
 
 // updateUser commits a change of one user, and waits until all reachable nodes have it.
@@ -230,10 +227,6 @@ func (s *Service) updateUser(ctx context.Context, name string, update userUpdate
 	var password string
 	err := s.updateUserList(ctx, func(users *auth.List) (*auth.List, error) {
 		user, exists := users.User(name)
-		if exists && password != "" && user.IsCurrentPassword(password) {
-			return users, nil // an earlier attempt was committed after all
-		}
-
 		user.Name = name
 		var err error
 		updated, password, err = update(user, exists)

@@ -32,9 +32,6 @@ const (
 // errConcurrentChange means that another change came between the steps of this one, which restarts.
 var errConcurrentChange = errors.New("the bucket or the ring was changed concurrently")
 
-// errAlreadyDropped ends the second step of a drop that has nothing left to do.
-var errAlreadyDropped = errors.New("the bucket is already dropped")
-
 // Set changes the settings of a bucket. It returns nil once the members have agreed, and the live
 // nodes have the settings or have had time to get them. Storage settings can change only if the
 // bucket has never held a key, which enough owners of each partition must confirm. The settings of
@@ -49,8 +46,8 @@ func (r *Registry) Set(ctx context.Context, name string, settings request.Bucket
 // Update is like Set, but derives the new settings from those that they replace, so that concurrent
 // changes are not lost. It can also change the schema of a table.
 //
-// update may be called several times, even with its own result if that was agreed without this node
-// learning it. Its errors are returned unchanged.
+// update may be called several times, but at most one of its results takes effect. After a success,
+// that is the last one. Its errors are returned unchanged.
 func (r *Registry) Update(ctx context.Context, name string, update func(current request.Bucket) (request.Bucket, error)) error {
 	return r.changeSettings(ctx, name, func(current request.Bucket) (Entry, error) {
 		settings, err := update(current)
@@ -135,17 +132,15 @@ func (r *Registry) retryOnConcurrentChange(ctx context.Context, name string, cha
 	if name == "" || len(name) > MaxNameLength {
 		return request.Reject(api.CodeInvalidArgument, "a bucket name must have 1 to %d bytes", api.MaxBucketName)
 	}
-	outcome := api.NotApplied
 	for {
 		if ctx.Err() != nil {
-			return &request.Error{Code: api.CodeQuorumTimeout, Detail: "deadline exceeded before the settings were changed", Outcome: outcome, Err: ctx.Err()}
+			return &request.Error{Code: api.CodeQuorumTimeout, Detail: "deadline exceeded before the settings were changed", Outcome: api.NotApplied, Err: ctx.Err()}
 		}
 		if r.config.Membership.Layout() == nil {
 			return request.NotReadyError(r.config.Membership)
 		}
 		id, _ := r.Resolve(name)
 		if e := r.AwaitReadable(ctx, id); e != nil {
-			e.Outcome = outcome
 			return e
 		}
 
@@ -157,8 +152,6 @@ func (r *Registry) retryOnConcurrentChange(ctx context.Context, name string, cha
 		if !errors.Is(err, errConcurrentChange) {
 			return err
 		}
-		// The change may have been applied and then overwritten by the other one.
-		outcome = api.Unknown
 	}
 }
 
@@ -200,7 +193,7 @@ func (r *Registry) changeInTwoSteps(ctx context.Context, name string, plan planF
 
 	var marked Entry
 	err := r.updateEntry(ctx, name, func(layout *ring.Layout, current Entry) (Entry, error) {
-		if current.Changing && current != marked {
+		if current.Changing {
 			return current, errConcurrentChange
 		}
 		marked = current
@@ -217,17 +210,7 @@ func (r *Registry) changeInTwoSteps(ctx context.Context, name string, plan planF
 	defer cancel()
 	checkedRing := r.config.Membership.Layout().Version()
 	planned, rejection := plan(ctx, marked.withoutMark())
-	isProposed := false
 	err = r.updateEntry(ctx, name, func(layout *ring.Layout, current Entry) (Entry, error) {
-		if current.wasDroppedSince(marked) && planned.wasDroppedSince(marked) {
-			// An earlier proposal of this drop may have won. Repeating the drop would delete what was
-			// written since then.
-			return current, errAlreadyDropped
-		}
-		if current.wasDroppedSince(marked) && isProposed {
-			// If that proposal has won, repeating the change would bring back a bucket that was dropped.
-			return current, &request.Error{Code: api.CodeQuorumTimeout, Outcome: api.Unknown, Detail: "the bucket was dropped at the same time, perhaps after this change: repeat the change if it is still needed"}
-		}
 		if current != marked { // planning took so long that another node aborted the change
 			return current, errConcurrentChange
 		}
@@ -241,18 +224,9 @@ func (r *Registry) changeInTwoSteps(ctx context.Context, name string, plan planF
 		if rejection != nil {
 			return marked.withoutMark(), nil
 		}
-		isProposed = true
 		return planned, nil
 	})
-	if errors.Is(err, errAlreadyDropped) {
-		return nil
-	}
 	return cmp.Or(err, rejection)
-}
-
-// wasDroppedSince reports whether the generation that was current in earlier is dropped according to e.
-func (e Entry) wasDroppedSince(earlier Entry) bool {
-	return e.Generations.stateOf(earlier.Generations.Current) == ring.GenerationDropped
 }
 
 // withoutMark returns the entry as it was before it was marked as changing.

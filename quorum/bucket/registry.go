@@ -18,8 +18,8 @@ import (
 type Agreement interface {
 	// ChangeSettings gets a majority of the voters to agree on the settings that change returns for
 	// the current layout, and returns once they are in effect on this node. If the members agree on
-	// something else first, change is called again. Errors of change are returned unchanged. All
-	// others are of type *request.Error, with an outcome.
+	// something else instead, change is called again; it is applied at most once. Errors of change are
+	// returned unchanged. All others are of type *request.Error, with an outcome.
 	ChangeSettings(ctx context.Context, change func(current *ring.Layout) (settings []byte, err error)) error
 
 	// AwaitLayoutPropagation waits until the live nodes have adopted this node's current layout. It

@@ -39,9 +39,11 @@ func (m *Manager) checkProposalBasis(name string, instance uint64, from string, 
 	revision := binary.BigEndian.Uint64(basis)
 	hash := binary.BigEndian.Uint64(basis[8:])
 	l := m.config.Membership.Layout()
-	switch {
-	case l == nil:
+	if l == nil {
 		return refuse("has no ring yet")
+	}
+	m.history.record(l)
+	switch {
 	case instance == 0 || instance != revision+1:
 		return refuse("revision %d does not follow %d", instance, revision)
 	case l.Revision() >= instance:
@@ -178,10 +180,10 @@ func (m *Manager) adoptNewer(alreadyChosen *paxos.AlreadyChosenError, next *ring
 // been sent.
 func checkProposalOutcome(newest, proposed *ring.Layout, acceptSent bool) error {
 	const advice = ": see rondo ring status, and repeat the command if it is still needed"
-	wasChosen := proposed.WithSettingsOf(newest).Equal(newest)
+	isNewest := proposed.WithSettingsOf(newest).Equal(newest)
 	hasAdvanced := newest.Version() > proposed.Version() && isSameChange(newest, proposed)
 	switch {
-	case wasChosen || hasAdvanced:
+	case isNewest || hasAdvanced:
 		return nil
 	case newest.Version() == proposed.Version():
 		return newError(Conflict, "another change was agreed on first, %s%s", describeLayout(newest), advice)

@@ -23,6 +23,7 @@
 //   - failover.go: forced failover, without a majority of the voters
 //   - vote_recovery.go: how a node that has lost data regains its Paxos vote
 //   - settings.go: agreeing on bucket settings and other cluster-wide settings
+//   - history.go: how a proposer learns a result that it has missed
 //   - status.go, status_text.go, bucket_sizes.go, safe_to_stop.go: reports for operators
 //   - wire.go: messages between managers
 //   - text.go: formatting helpers for messages

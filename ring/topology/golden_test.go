@@ -23,6 +23,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("kind held", kindHeld),
 		golden.Constant("kind buckets", kindBuckets),
 		golden.Constant("kind removal-notice", kindRemovalNotice),
+		golden.Constant("kind chosen", kindChosen),
 		golden.Constant("Paxos registers", []string{ringRegister, failoverRegister}),
 		golden.Exact("sizes", sizes, appendSizes(nil, sizes), func(b []byte) ([]GroupSize, error) { return readSizes(b, 16) }),
 		golden.Exact("recovering groups", recovering, appendRecovering(nil, 9, recovering), func(b []byte) (recoveringGroups, error) {
@@ -42,6 +43,8 @@ func TestGoldenSamples(t *testing.T) {
 		golden.JSON("bucket keys request", bucketKeysRequest{Revision: 1, Bucket: "b"}),
 		golden.JSON("bucket sizes", map[string]api.BucketSize{"b": {Keys: 1, Bytes: 2}}),
 		golden.JSON("removal notice", removalNotice{Nodes: []ring.NodeID{"m", "n"}, InS: 1, Obstacle: "why", Responding: []ring.NodeID{"n"}}),
+		golden.JSON("revision ID", revisionID{Epoch: 1, Revision: 2}),
+		golden.JSON("chosen layout", chosenLayout{Known: true, Hash: 3}),
 		golden.Constant("name of the vote record", voteRecordName),
 		golden.JSON("stored vote recovery", voteRecoveryRecord{MayHaveLostVotes: true, Loss: "loss", AbstainThrough: 1, PromisesFrom: 2}),
 	)

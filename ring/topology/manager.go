@@ -23,6 +23,7 @@ type Manager struct {
 	createdAt  time.Time
 	self       ring.NodeID
 	paxosAgent *paxos.Agent   // this node's acceptor and proposers
+	history    layoutHistory  // the layouts that the acceptor has seen
 	proposing  chan struct{}  // a mutex, held during a proposal
 	wake       pacing.Signal  // wakes Run
 	jobs       sync.WaitGroup // the goroutines of startJob

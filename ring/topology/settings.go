@@ -2,7 +2,6 @@ package topology
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -11,8 +10,9 @@ import (
 )
 
 // ChangeSettings has the members agree on new bucket settings, and applies them on this node. change
-// returns the new settings for a layout. It is called again if another proposal wins the revision.
-// An error from change is returned as it is; other errors are of type *Error.
+// returns the new settings for a layout. It is called again only if another proposal is known to have
+// won the revision, so a change is applied at most once. An error from change is returned as it is;
+// other errors are of type *Error.
 func (m *Manager) ChangeSettings(ctx context.Context, change func(current *ring.Layout) (settings []byte, err error)) error {
 	return m.reviseSettings(ctx, func(current *ring.Layout) (*ring.Layout, error) {
 		settings, err := change(current)
@@ -76,15 +76,13 @@ func (m *Manager) SetTransferLimit(ctx context.Context, bytesPerSecond int64) (a
 // reviseSettings has the members agree on a new revision of the layout, in the same way as
 // ChangeSettings.
 func (m *Manager) reviseSettings(ctx context.Context, change func(current *ring.Layout) (next *ring.Layout, err error)) error {
-	// A missing majority means "not applied" only as long as no earlier attempt may have been chosen.
-	noMajorityCode := Unavailable
 	for {
 		v, err := m.requireView()
 		if err != nil {
 			return err
 		}
 		if reason := v.noMajorityReason(v.layout); reason != "" {
-			return newError(noMajorityCode, "%s", reason)
+			return newError(Unavailable, "%s", reason)
 		}
 		next, err := change(v.layout)
 		if err != nil {
@@ -92,17 +90,15 @@ func (m *Manager) reviseSettings(ctx context.Context, change func(current *ring.
 		}
 
 		newest, acceptSent, err := m.runPaxos(ctx, v.layout, next, "settings changed")
-		var e *Error
-		switch {
-		case errors.As(err, &e) && e.Code == Unavailable:
-			e.Code = noMajorityCode
-			return e
-		case err != nil:
+		if err != nil {
 			return err
-		case newest.Equal(next):
-			return nil
-		case acceptSent && newest.Revision() > next.Revision():
-			noMajorityCode = Unknown // the newer revision may include this change
+		}
+		if !acceptSent {
+			continue // the proposal cannot have won
+		}
+		won, err := m.wasChosen(ctx, next, newest)
+		if won || err != nil {
+			return err
 		}
 	}
 }

@@ -12,13 +12,13 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
-// add has the members agree on settings with one more byte, which identifies the proposer.
-func (w *world) add(i int, by byte) error {
+// add has the members agree on settings with more bytes, which identify the change.
+func (w *world) add(i int, appended ...byte) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
 	defer cancel()
 	return w.manager(i).ChangeSettings(ctx, func(now *ring.Layout) ([]byte, error) {
 		_, have := now.Settings()
-		return append(slices.Clone(have), by), nil
+		return append(slices.Clone(have), appended...), nil
 	})
 }
 

@@ -48,10 +48,6 @@ type Table struct {
 	ID      string    `json:"id"` // a UUID, which distinguishes tables that had the same name
 	Created time.Time `json:"created"`
 
-	// RecentChanges identifies the last requests that changed this schema, oldest first. A request that
-	// has to propose again recognizes its own result by this, even after later changes.
-	RecentChanges []string `json:"recent_changes,omitempty"`
-
 	Key                Key     `json:"key"`
 	Indexes            []Index `json:"indexes,omitempty"`
 	TTLAttribute       string  `json:"ttl_attribute,omitempty"` // "" if TTL is disabled

@@ -1,0 +1,152 @@
+package topology
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/ring"
+)
+
+// Proposers preempt each other on a lossy network, so they sometimes miss their results.
+func TestSettingsChangeIsAppliedAtMostOnce(t *testing.T) {
+	const proposers, changesEach = 4, 40
+	noFaults(t, inWorld(t, 1, 5, 5, func(t *testing.T, w *world) {
+		w.settle()
+		w.with(func() { w.loss = 0.05 })
+		var results sync.Map // the error of each change, by the token that it appends
+		var proposing sync.WaitGroup
+		for i := 1; i <= proposers; i++ {
+			proposing.Go(func() {
+				for change := range changesEach {
+					token := fmt.Sprintf("<%d.%d>", i, change)
+					results.Store(token, w.add(i, []byte(token)...))
+				}
+			})
+		}
+		proposing.Wait()
+		w.with(func() { w.loss = 0 })
+		w.settle()
+
+		_, settings := w.newest().Settings()
+		succeeded := 0
+		for token, result := range results.Range {
+			err, _ := result.(error)
+			allowed := []int{0}
+			switch {
+			case err == nil:
+				allowed = []int{1}
+				succeeded++
+			case codeOf(err) == Unknown:
+				allowed = []int{0, 1}
+			}
+			if times := bytes.Count(settings, []byte(token.(string))); !slices.Contains(allowed, times) {
+				t.Errorf("change %s returned %v, and was applied %d times", token, err, times)
+			}
+		}
+		if succeeded < proposers*changesEach/2 {
+			t.Errorf("only %d changes succeeded", succeeded)
+		}
+	}))
+}
+
+// n1 is cut off just after n2 has accepted its proposal. n2 completes that proposal and then
+// reverts it, so that the settings look as if it had lost.
+func TestRevertedChangeIsNotRepeated(t *testing.T) {
+	noFaults(t, inWorld(t, 1, 3, 3, func(t *testing.T, w *world) {
+		w.settle()
+		w.split([]int{1, 2}, []int{3})
+		isCutOff := make(chan struct{})
+		records := 0 // n2 first stores its promise, and then the accepted value
+		w.with(func() {
+			w.hook = func(h *host, at string, _ uint64) {
+				if at != "promise" || h != w.host(2) {
+					return
+				}
+				records++
+				if records == 2 {
+					w.side[testID(2)] = w.side[testID(3)]
+					close(isCutOff)
+				}
+			}
+		})
+		result := make(chan error)
+		go func() { result <- w.add(1, 'a') }()
+
+		<-isCutOff
+		var reverted []byte
+		err := w.manager(2).ChangeSettings(t.Context(), func(current *ring.Layout) ([]byte, error) {
+			_, reverted = current.Settings()
+			return nil, nil
+		})
+		if err != nil || string(reverted) != "a" {
+			t.Errorf("n2 has reverted %q, with the error %v", reverted, err)
+		}
+		w.until(time.Second, "n3 has the reverted settings", func() bool { return w.layout(3).Equal(w.newest()) })
+		w.split()
+
+		if err := <-result; err != nil {
+			t.Errorf("n1 has not learned of its success: %v", err)
+		}
+		if _, settings := w.newest().Settings(); len(settings) > 0 {
+			t.Errorf("the settings are %q again", settings)
+		}
+	}))
+}
+
+// n1 asks about a revision that the other nodes have chosen and left behind without it.
+func TestMissedResult(t *testing.T) {
+	noFaults(t, inWorld(t, 1, 3, 3, func(t *testing.T, w *world) {
+		w.settle()
+		winner, err := w.layout(1).WithBucketSettings([]byte("a"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		loser, err := w.layout(1).WithBucketSettings([]byte("x"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.split([]int{1}, []int{2, 3})
+		for _, appended := range []byte("abc") {
+			w.settle()
+			if err := w.add(2, appended); err != nil {
+				t.Fatal(err)
+			}
+		}
+		wasChosen := func(proposed *ring.Layout) (bool, error) {
+			return w.manager(1).wasChosen(context.Background(), proposed, w.newest())
+		}
+
+		if _, err := wasChosen(winner); codeOf(err) != Unknown {
+			t.Errorf("while the voters are unreachable: got %v, want an unknown outcome", err)
+		}
+		w.split()
+		w.until(10*time.Second, "n1 has caught up", func() bool { return w.layout(1).Equal(w.newest()) })
+		w.settle()
+		if won, err := wasChosen(winner); !won || err != nil {
+			t.Errorf("the winner: got %t, %v", won, err)
+		}
+		if won, err := wasChosen(loser); won || err != nil {
+			t.Errorf("the loser: got %t, %v", won, err)
+		}
+	}))
+}
+
+func TestHistoryDoesNotConfuseRevisions(t *testing.T) {
+	var history layoutHistory
+	l := threeMembers(t, 16)
+	history.record(l)
+	id := revisionOf(l)
+	if got := history.lookUp(id); !got.Known || got.Hash != l.Hash() {
+		t.Errorf("got %+v, want the hash %d", got, l.Hash())
+	}
+	for _, other := range []revisionID{{id.Epoch + 1, id.Revision}, {id.Epoch, id.Revision + rememberedRevisions}, {}} {
+		if got := history.lookUp(other); got.Known {
+			t.Errorf("%+v: got %+v, want nothing", other, got)
+		}
+	}
+}
