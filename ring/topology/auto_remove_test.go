@@ -397,3 +397,16 @@ func TestWeakWritesPreventRemoval(t *testing.T) {
 		}
 	}
 }
+
+// The last of three members cannot be removed, but that does not concern the node that replaces it.
+func TestReplacementIsNotAdvisedToAddANode(t *testing.T) {
+	inRemovingWorld(t, 3, 4, func(t *testing.T, w *world) {
+		w.host(3).kill()
+		w.with(func() { w.host(4).node.Name = "n3" })
+		w.joins(4)
+		w.announces(4, "add 1 node first")
+		if why := w.manager(4).NotJoinedReason(); !strings.HasSuffix(why, "once that has been dead for 1m0s") {
+			t.Errorf("got %q, want only the time to wait", why)
+		}
+	})
+}

@@ -360,7 +360,9 @@ func (m *Manager) NotJoinedReason() string {
 		return fmt.Sprintf("ring %d adds this node, which is receiving its data", v.layout.Version())
 	}
 	if _, obstacle := m.checkAutoJoinEligibility(v, n); obstacle != "" {
-		if removal := m.AutoRemoval(); removal != nil {
+		// Advice on removing a dead member would mislead if this node is about to replace it.
+		isReplacement := slices.ContainsFunc(v.layout.Members(), func(member ring.Member) bool { return member.Name == n.Name })
+		if removal := m.AutoRemoval(); removal != nil && !isReplacement {
 			return obstacle + "; " + strings.TrimSuffix(removal.Message, ".")
 		}
 		return obstacle
