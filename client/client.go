@@ -249,7 +249,8 @@ func (c *Client) With(o Options) *Client {
 // to Config.Region.
 func (c *Client) Prefer(i int) *Client {
 	other := *c
-	other.rotation = newNodeRotation(len(c.nodes), i%len(c.nodes))
+	count := len(c.nodes)
+	other.rotation = newNodeRotation(count, (i%count+count)%count) // also for a negative i
 	other.locator = nil
 	return &other
 }

@@ -45,6 +45,19 @@ func serve(t *testing.T, handler http.HandlerFunc, before ...string) *Client {
 	return c.Prefer(0)
 }
 
+func TestPreferAcceptsAnyNumber(t *testing.T) {
+	c, err := New(Config{Nodes: []string{"a:7070", "b:7070", "c:7070"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	for i, want := range map[int]int{0: 0, 4: 1, -1: 2, -3: 0} {
+		if got := c.Prefer(i).rotation.order()[0]; got != want {
+			t.Errorf("Prefer(%d) starts at node %d, want %d", i, got, want)
+		}
+	}
+}
+
 // refusing returns an address that refuses connections.
 func refusing(t *testing.T) string {
 	t.Helper()
