@@ -28,6 +28,12 @@ func TestDevInContainer(t *testing.T) {
 		succeeds(http.MethodGet, "7090", "/v1/kv/carts/alice?timeout=10s", "", `["tea"]`)
 		succeeds(http.MethodGet, "7069", "/v1/kv/carts/alice?timeout=10s", "", `["tea"]`)
 		e.run(t, "docker", "exec", container, "/rondo", "health") // the image's HEALTHCHECK
+		for _, port := range []string{"7069", "7070"} {
+			url := "http://" + e.run(t, "docker", "port", container, port) + "/debug/pprof/heap"
+			if status, _, err := request(http.MethodGet, url, ""); status != http.StatusUnauthorized {
+				t.Errorf("GET %s: got %d %v, want 401 outside the container", url, status, err)
+			}
+		}
 
 		const ports = "-p 127.0.0.1:7069:7069 -p 127.0.0.1:7070:7070 -p 127.0.0.1:7080:7080 -p 127.0.0.1:7090:7090\n"
 		if logs := e.run(t, "docker", "logs", container); !strings.Contains(logs, ports) {

@@ -244,6 +244,7 @@ func (p *playground) proxy(w http.ResponseWriter, r *http.Request) {
 	proxy := httputil.ReverseProxy{
 		Rewrite: func(request *httputil.ProxyRequest) {
 			request.SetURL(target)
+			request.SetXForwarded()            // otherwise the node takes every client for a local one
 			request.Out.Host = request.In.Host // the node compares it with the browser's Origin
 			if name == "" {
 				return

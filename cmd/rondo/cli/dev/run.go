@@ -183,6 +183,7 @@ func configureNodes(opts options) ([]*proc.Process, error) {
 		}
 		if opts.expose {
 			n.HTTPHost = opts.httpHost()
+			n.Args = append(n.Args, "--trusted-proxies", "127.0.0.1") // the playground
 		}
 		if opts.expose && !opts.secure {
 			n.Args = append(n.Args, "--insecure")
