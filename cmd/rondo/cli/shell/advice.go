@@ -1,7 +1,7 @@
 package shell
 
 import (
-	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"net"
 	"net/http"
@@ -145,8 +145,12 @@ func connectionAdvice(err error, problem *client.Error) string {
 	switch {
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return "use an http://… address for this node"
-	case errors.As(err, new(*tls.CertificateVerificationError)):
-		return "use --ca FILE, or --secret-file FILE with the node's cluster secret"
+	case errors.As(err, new(x509.HostnameError)):
+		return "connect with a name or address that the node's certificate lists"
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return "check that --ca FILE or --secret-file FILE is given, and that the file belongs to this node's cluster"
+	case errors.As(err, new(x509.CertificateInvalidError)):
+		return "check the node's certificate, and the clocks of both machines"
 	case problem.Code == client.CodeUnreachable && errors.As(err, new(*net.DNSError)):
 		return "give the node's address, such as localhost:7080; rondo status shows the addresses of all nodes"
 	case fromProxy && problem.Status == http.StatusRequestEntityTooLarge:
