@@ -123,23 +123,13 @@ func commandSection(cmd *cobra.Command) string {
 
 func flagTable(flags *pflag.FlagSet) string {
 	table := "| flag | description |\n| --- | --- |\n"
-	flags.VisitAll(func(flag *pflag.Flag) {
-		if flag.Hidden {
-			return
+	for _, flag := range shell.DescribeFlags(flags) {
+		usage := escapeCell(flag.Usage)
+		if flag.Default != "" {
+			usage += " (default: `" + flag.Default + "`)"
 		}
-		placeholder, usage := pflag.UnquoteUsage(flag)
-		name := strings.TrimSpace("--" + flag.Name + " " + strings.ToUpper(placeholder))
-		if flag.Shorthand != "" {
-			name = "-" + flag.Shorthand + ", " + name
-		}
-		usage = escapeCell(usage)
-		switch flag.DefValue {
-		case "", "0", "false", "[]":
-		default:
-			usage += " (default: `" + flag.DefValue + "`)"
-		}
-		table += fmt.Sprintf("| `%s` | %s |\n", name, usage)
-	})
+		table += fmt.Sprintf("| `%s` | %s |\n", flag.Syntax, usage)
+	}
 	return table
 }
 

@@ -97,7 +97,7 @@ var allowedImports = map[string][]string{
 
 	"cmd/rondo/cli/shell":    {"api", "client", "httpapi/auth", "cmd/rondo/admin", "internal/secret", "internal/humanize", "storage/engine/disk"},
 	"cmd/rondo/cli/dev":      {"api", "client", "ring", "internal/pacing", "cmd/rondo/admin", "cmd/rondo/lab/wan", "node", "cmd/rondo/lab/chaos", "cmd/rondo/lab/proc", "cmd/rondo/lab/verify", "cmd/rondo/cli/shell", "cmd/rondo/cli/serve", "cmd/rondo/cli/verify", "httpapi", "httpapi/web"},
-	"cmd/rondo/cli/man":      {"cmd/rondo/cli"},
+	"cmd/rondo/cli/man":      {"cmd/rondo/cli", "cmd/rondo/cli/shell"},
 	"cmd/rondo/cli/ring":     {"node", "ring/topology", "client", "cmd/rondo/cli/shell", "api", "cmd/rondo/admin", "httpapi/verdict"},
 	"cmd/rondo/cli/serve":    {"api", "node", "cmd/rondo/cli/shell", "cmd/rondo/admin"},
 	"cmd/rondo/cli/transfer": {"httpapi/dynamodb/schema", "cmd/rondo/cli/backup", "cmd/rondo/cli/backup/store", "internal/budget", "internal/pacing", "client", "cmd/rondo/cli/shell", "api", "cmd/rondo/admin"},

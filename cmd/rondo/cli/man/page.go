@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
 // pageName returns the name of a command's page, such as rondo-ring-join.
@@ -82,20 +84,13 @@ func commandList(cmd *cobra.Command) string {
 
 func flagList(flags *pflag.FlagSet) string {
 	list := ""
-	flags.VisitAll(func(flag *pflag.Flag) {
-		if flag.Hidden {
-			return
+	for _, flag := range shell.DescribeFlags(flags) {
+		usage := flag.Usage
+		if flag.Default != "" {
+			usage += " (default: " + flag.Default + ")"
 		}
-		placeholder, usage := pflag.UnquoteUsage(flag)
-		name := strings.TrimSpace("--" + flag.Name + " " + strings.ToUpper(placeholder))
-		if flag.Shorthand != "" {
-			name = "-" + flag.Shorthand + ", " + name
-		}
-		if !slices.Contains([]string{"", "0", "false", "[]"}, flag.DefValue) {
-			usage += " (default: " + flag.DefValue + ")"
-		}
-		list += ".TP\n.B\n" + escape(name) + escape(usage)
-	})
+		list += ".TP\n.B\n" + escape(flag.Syntax) + escape(usage)
+	}
 	return list
 }
 

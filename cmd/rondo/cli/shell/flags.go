@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -86,4 +87,31 @@ func AddConsistencyFlags(flags *pflag.FlagSet, requests RequestKinds) *client.Op
 		return err
 	})
 	return options
+}
+
+// FlagDoc describes a flag for the manual pages and the reference pages.
+type FlagDoc struct {
+	Syntax  string // such as "-o, --output FILE"
+	Usage   string
+	Default string // "" if it is the zero value
+}
+
+// DescribeFlags returns the flags that --help lists, in the same order.
+func DescribeFlags(flags *pflag.FlagSet) []FlagDoc {
+	var docs []FlagDoc
+	flags.VisitAll(func(flag *pflag.Flag) {
+		if flag.Hidden {
+			return
+		}
+		placeholder, usage := pflag.UnquoteUsage(flag)
+		doc := FlagDoc{Syntax: strings.TrimSpace("--" + flag.Name + " " + strings.ToUpper(placeholder)), Usage: usage}
+		if flag.Shorthand != "" {
+			doc.Syntax = "-" + flag.Shorthand + ", " + doc.Syntax
+		}
+		if !slices.Contains([]string{"0", "false", "[]"}, flag.DefValue) {
+			doc.Default = flag.DefValue
+		}
+		docs = append(docs, doc)
+	})
+	return docs
 }
