@@ -124,7 +124,7 @@ func (a bucketSettingsAdapter) ChangeSettings(ctx context.Context, change func(*
 	case topology.Unknown:
 		out.Code = api.CodeQuorumTimeout
 		out.Outcome = api.Unknown
-		out.Detail = "the settings may have been changed, make the change again to be sure: " + e.Detail
+		out.Detail = "the change may have been applied, so check the bucket before you repeat it: " + e.Detail
 	}
 	return out
 }

@@ -42,6 +42,7 @@ func TestGoldenSamples(t *testing.T) {
 		layout("forced failover", failover),
 		golden.Constant("part users", Users),
 		golden.Constant("part last-backup", LastBackup),
+		golden.Constant("part proposal-id", proposalID),
 		golden.Constant("part read-only", ReadOnly),
 		golden.Constant("token", NewKey("bücket", "name").Token),
 		golden.Constant("digest", Digest([]byte("object"))),

@@ -24,6 +24,7 @@ const (
 	Users      Part = 1 // the users of the HTTP API and their grants
 	LastBackup Part = 2 // when the last backup completed
 	ReadOnly   Part = 3 // the reason for read-only mode, as plain text; absent if writes are allowed
+	proposalID Part = 4 // see WithProposalID
 )
 
 // settings are agreed on by the members and distributed together with the ring.
@@ -96,22 +97,28 @@ func (l *Layout) WithTransferLimit(bytesPerSecond int64) (*Layout, error) {
 // WithPart returns the next revision of the layout: the same ring with the part set to encoded, or
 // removed if encoded is empty. It fails if all parts together are larger than MaxParts.
 func (l *Layout) WithPart(number Part, encoded []byte) (*Layout, error) {
-	to := l.settings
-	to.parts = slices.DeleteFunc(slices.Clone(to.parts), func(p part) bool {
-		return p.number == number
-	})
-	if len(encoded) > 0 {
-		to.parts = append(to.parts, part{number, bytes.Clone(encoded)})
-		slices.SortFunc(to.parts, func(a, b part) int { return int(a.number) - int(b.number) })
-	}
-	return l.nextRevision(to)
+	return l.nextRevision(l.settings.withPart(number, encoded))
+}
+
+// WithProposalID returns the same revision, marked with a random ID that has no other meaning. It
+// distinguishes the layouts of two proposers who make the same change at once, only one of which is
+// applied. The revision must be one that has changed the settings. It fails like WithPart.
+func (l *Layout) WithProposalID(id uint64) (*Layout, error) {
+	return l.withSettings(l.settings.withPart(proposalID, binary.BigEndian.AppendUint64(nil, id)))
 }
 
 // nextRevision returns the next revision of the layout, with the given settings.
 func (l *Layout) nextRevision(to settings) (*Layout, error) {
-	switch size := to.partsSize(); {
-	case l.Revision() == math.MaxUint64:
+	if l.Revision() == math.MaxUint64 {
 		return nil, fmt.Errorf("amend layout %d: no revision follows", l.Revision())
+	}
+	to.version = l.settings.version + 1
+	return l.withSettings(to)
+}
+
+// withSettings returns the same ring with other settings, unless they are too large.
+func (l *Layout) withSettings(to settings) (*Layout, error) {
+	switch size := to.partsSize(); {
 	case len(to.encoded) > MaxSettings:
 		return nil, fmt.Errorf("amend layout %d: %d bytes of settings, want at most %d", l.Revision(), len(to.encoded), MaxSettings)
 	case size > MaxParts:
@@ -120,7 +127,6 @@ func (l *Layout) nextRevision(to settings) (*Layout, error) {
 
 	out := *l
 	out.settings = to
-	out.settings.version = l.settings.version + 1
 	out.updateEncoding()
 	return &out, nil
 }
@@ -131,6 +137,19 @@ func (l *Layout) WithSettingsOf(settings *Layout) *Layout {
 	out.settings = settings.settings
 	out.updateEncoding()
 	return &out
+}
+
+// withPart returns a copy of the settings with one part replaced, or removed if encoded is empty.
+func (s *settings) withPart(number Part, encoded []byte) settings {
+	out := *s
+	out.parts = slices.DeleteFunc(slices.Clone(s.parts), func(p part) bool {
+		return p.number == number
+	})
+	if len(encoded) > 0 {
+		out.parts = append(out.parts, part{number, bytes.Clone(encoded)})
+		slices.SortFunc(out.parts, func(a, b part) int { return int(a.number) - int(b.number) })
+	}
+	return out
 }
 
 func (s *settings) partsSize() (size int) {

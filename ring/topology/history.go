@@ -94,9 +94,14 @@ func (m *Manager) findChosen(ctx context.Context, id revisionID) chosenLayout {
 			others = append(others, n.ID)
 		}
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	responses := queryInParallel(others, func(node ring.NodeID) (chosenLayout, error) {
 		var chosen chosenLayout
 		err := m.callJSON(ctx, node, kindChosen, id, &chosen, progressTimeout)
+		if err == nil && chosen.Known {
+			cancel() // one answer is enough, so do not wait for slow nodes
+		}
 		return chosen, err
 	})
 	for _, chosen := range responses {

@@ -54,6 +54,28 @@ func TestSettingsChangeIsAppliedAtMostOnce(t *testing.T) {
 	}))
 }
 
+// Proposals that make the same change to the same revision are still different changes.
+func TestIdenticalChangesAreAllApplied(t *testing.T) {
+	const rounds = 10
+	noFaults(t, inWorld(t, 1, 3, 3, func(t *testing.T, w *world) {
+		for range rounds {
+			w.settle()
+			var proposing sync.WaitGroup
+			for i := 1; i <= 3; i++ {
+				proposing.Go(func() {
+					if err := w.add(i, 'x'); err != nil {
+						t.Errorf("n%d: %v", i, err)
+					}
+				})
+			}
+			proposing.Wait()
+		}
+		if _, settings := w.newest().Settings(); len(settings) != 3*rounds {
+			t.Errorf("%d changes have succeeded, and %d were applied", 3*rounds, len(settings))
+		}
+	}))
+}
+
 // n1 is cut off just after n2 has accepted its proposal. n2 completes that proposal and then
 // reverts it, so that the settings look as if it had lost.
 func TestRevertedChangeIsNotRepeated(t *testing.T) {
@@ -102,21 +124,20 @@ func TestRevertedChangeIsNotRepeated(t *testing.T) {
 func TestMissedResult(t *testing.T) {
 	noFaults(t, inWorld(t, 1, 3, 3, func(t *testing.T, w *world) {
 		w.settle()
-		winner, err := w.layout(1).WithBucketSettings([]byte("a"))
-		if err != nil {
-			t.Fatal(err)
-		}
 		loser, err := w.layout(1).WithBucketSettings([]byte("x"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		w.split([]int{1}, []int{2, 3})
+		var chosen []*ring.Layout
 		for _, appended := range []byte("abc") {
 			w.settle()
 			if err := w.add(2, appended); err != nil {
 				t.Fatal(err)
 			}
+			chosen = append(chosen, w.layout(2))
 		}
+		winner := chosen[0]
 		wasChosen := func(proposed *ring.Layout) (bool, error) {
 			return w.manager(1).wasChosen(context.Background(), proposed, w.newest())
 		}

@@ -2,6 +2,7 @@ package topology
 
 import (
 	"context"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -87,6 +88,10 @@ func (m *Manager) reviseSettings(ctx context.Context, change func(current *ring.
 		next, err := change(v.layout)
 		if err != nil {
 			return err
+		}
+		next, err = next.WithProposalID(rand.Uint64())
+		if err != nil {
+			return newError(Conflict, "the cluster settings are too large").withCause(err)
 		}
 
 		newest, acceptSent, err := m.runPaxos(ctx, v.layout, next, "settings changed")
