@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"testing"
-	"time"
 )
 
 // A watcher on one node is notified of writes through other nodes, and of expirations.
@@ -53,21 +52,38 @@ func hearsOfWrites(t *testing.T, c *cluster, bucket string) {
 	if _, _, reset := next(); !reset {
 		t.Error("the stream does not begin with a reset")
 	}
-	for i := range 20 {
-		want, began := fmt.Sprint("k", i), time.Now()
-		node := fmt.Sprint("n", i%3+1)
-		if status, _, b := c.do("PUT", c.url(node)+"/v1/kv/"+bucket+"/"+want, "1"); status != 200 {
+	// A key is reported without values if the watcher reads it before the write has reached a quorum.
+	awaitValue := func(want string) {
+		t.Helper()
+		key, values, _ := next()
+		for key == want && values == 0 {
+			key, values, _ = next()
+		}
+		if key != want || values != 1 {
+			t.Fatalf("got %s with %d values, want %s with one", key, values, want)
+		}
+	}
+	put := func(node, keyAndQuery string) {
+		t.Helper()
+		if status, _, b := c.do("PUT", c.url(node)+"/v1/kv/"+bucket+"/"+keyAndQuery, "1"); status != 200 {
 			t.Fatalf("put: %d %s", status, b)
 		}
-		if key, values, _ := next(); key != want || values != 1 {
-			t.Errorf("got %s with %d values, want %s with one", key, values, want)
-		}
-		t.Logf("heard after %v", time.Since(began))
 	}
-	c.do("PUT", c.url("n2")+"/v1/kv/"+bucket+"/brief?ttl=1s", "1")
-	for _, want := range []int{1, 0} {
-		if key, values, _ := next(); key != "brief" || values != want {
-			t.Errorf("got %s with %d values, want brief with %d", key, values, want)
-		}
+	for i := range 20 {
+		key := fmt.Sprint("k", i)
+		put(fmt.Sprint("n", i%3+1), key)
+		awaitValue(key)
+	}
+
+	// The key gets its TTL only after it was reported, so that it cannot expire unseen.
+	put("n2", "brief")
+	awaitValue("brief")
+	put("n2", "brief?ttl=1s")
+	key, values, _ := next()
+	for key == "brief" && values == 1 {
+		key, values, _ = next()
+	}
+	if key != "brief" || values != 0 {
+		t.Errorf("got %s with %d values, want brief with none", key, values)
 	}
 }

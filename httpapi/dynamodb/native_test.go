@@ -46,7 +46,8 @@ func TestNativeAPIOnATable(t *testing.T) {
 	lines.Scan() // the watch has begun
 
 	c.ok("PutItem", `"Item":{"pk":{"S":"a"},"n":{"N":"1"}}`)
-	for lines.Scan() && !strings.Contains(lines.Text(), `"key"`) {
+	for lines.Scan() && !strings.Contains(lines.Text(), `"value"`) {
+		// The first replica can report the key before the write is committed, when it has no value yet.
 	}
 	wantContains(t, lines.Text(), `"key":"a/"`, `{"n":1,"pk":"a"}`)
 	wantContains(t, c.rondoOK("export", c.table), `{"n":1,"pk":"a"}`)
