@@ -281,14 +281,11 @@ func (w *overwriter) execute(ctx context.Context, op check.Op) error {
 
 // finish makes the final reads, and checks the history.
 func (w *overwriter) finish() *verify.Result {
-	w.s.eventually("the keys of "+w.bucket+" can be read", func(ctx context.Context) error {
-		for _, key := range w.keys {
-			if err := w.execute(ctx, check.Op{Kind: check.Read, Key: key}); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+	for _, key := range w.keys {
+		w.s.eventually(key+" of "+w.bucket+" can be read", func(ctx context.Context) error {
+			return w.execute(ctx, check.Op{Kind: check.Read, Key: key, Final: true})
+		})
+	}
 	return verify.CheckHistory(w.history.History())
 }
 

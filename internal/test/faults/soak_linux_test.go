@@ -355,8 +355,17 @@ func (s *soak) runRound(round int) {
 	result, err := v.Finish(s.t.Context())
 	s.must(err)
 	s.judge(round, result)
+	isConclusive := len(result.Problems) == 0
 	for _, w := range writers {
-		s.reportViolations(fmt.Sprintf("round-%d-%s", round, w.bucket), w.finish())
+		written := w.finish()
+		s.reportViolations(fmt.Sprintf("round-%d-%s", round, w.bucket), written)
+		if len(written.Problems) > 0 {
+			s.logf("round %d has no verdict for %s: %q", round, w.bucket, written.Problems)
+			isConclusive = false
+		}
+	}
+	if !isConclusive {
+		s.counts.add("rounds without a verdict", 1)
 	}
 	s.checkWatchers()
 	s.checkIndex()
@@ -388,9 +397,6 @@ func (s *soak) judge(round int, result *verify.Result) {
 	if len(result.Unconverged)+len(result.NotRead) > 0 {
 		s.failf("round %d: not converged: %q; not read: %q", round, result.Unconverged, result.NotRead)
 		s.saveHistory(name, result.History)
-	}
-	if len(result.Problems) > 0 {
-		s.counts.add("rounds without a verdict", 1)
 	}
 }
 
