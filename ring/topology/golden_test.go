@@ -44,7 +44,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.JSON("bucket sizes", map[string]api.BucketSize{"b": {Keys: 1, Bytes: 2}}),
 		golden.JSON("removal notice", removalNotice{Nodes: []ring.NodeID{"m", "n"}, InS: 1, Obstacle: "why", Responding: []ring.NodeID{"n"}}),
 		golden.JSON("revision ID", revisionID{Epoch: 1, Revision: 2}),
-		golden.JSON("chosen layout", chosenLayout{Known: true, Hash: 3}),
+		golden.JSON("chosen hash", chosenHash{Known: true, Hash: 3}),
 		golden.Constant("name of the vote record", voteRecordName),
 		golden.JSON("stored vote recovery", voteRecoveryRecord{MayHaveLostVotes: true, Loss: "loss", AbstainThrough: 1, PromisesFrom: 2}),
 	)

@@ -28,8 +28,8 @@ func revisionOf(l *ring.Layout) revisionID {
 	return revisionID{Epoch: l.Epoch(), Revision: l.Revision()}
 }
 
-// chosenLayout says which layout was chosen for a revision.
-type chosenLayout struct {
+// chosenHash identifies the layout that was chosen for a revision.
+type chosenHash struct {
 	Known bool   `json:"known"`
 	Hash  uint64 `json:"hash"`
 }
@@ -43,7 +43,7 @@ type layoutHistory struct {
 
 type historyEntry struct {
 	id     revisionID
-	chosen chosenLayout
+	chosen chosenHash
 }
 
 // record remembers a layout that has been chosen.
@@ -52,16 +52,16 @@ func (h *layoutHistory) record(l *ring.Layout) {
 	defer h.mu.Unlock()
 	h.entries[l.Revision()%rememberedRevisions] = historyEntry{
 		id:     revisionOf(l),
-		chosen: chosenLayout{Known: true, Hash: l.Hash()},
+		chosen: chosenHash{Known: true, Hash: l.Hash()},
 	}
 }
 
-func (h *layoutHistory) lookUp(id revisionID) chosenLayout {
+func (h *layoutHistory) lookUp(id revisionID) chosenHash {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	entry := h.entries[id.Revision%rememberedRevisions]
 	if entry.id != id {
-		return chosenLayout{}
+		return chosenHash{}
 	}
 	return entry.chosen
 }
@@ -83,7 +83,7 @@ func (m *Manager) wasChosen(ctx context.Context, proposed, newest *ring.Layout) 
 }
 
 // findChosen looks up a past revision on this node, and then on all live nodes.
-func (m *Manager) findChosen(ctx context.Context, id revisionID) chosenLayout {
+func (m *Manager) findChosen(ctx context.Context, id revisionID) chosenHash {
 	if chosen := m.history.lookUp(id); chosen.Known {
 		return chosen
 	}
@@ -96,8 +96,8 @@ func (m *Manager) findChosen(ctx context.Context, id revisionID) chosenLayout {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	responses := queryInParallel(others, func(node ring.NodeID) (chosenLayout, error) {
-		var chosen chosenLayout
+	responses := queryInParallel(others, func(node ring.NodeID) (chosenHash, error) {
+		var chosen chosenHash
 		err := m.callJSON(ctx, node, kindChosen, id, &chosen, progressTimeout)
 		if err == nil && chosen.Known {
 			cancel() // one answer is enough, so do not wait for slow nodes
@@ -109,5 +109,5 @@ func (m *Manager) findChosen(ctx context.Context, id revisionID) chosenLayout {
 			return chosen
 		}
 	}
-	return chosenLayout{}
+	return chosenHash{}
 }

@@ -37,7 +37,7 @@ const (
 	kindHeld                          // bucketKeysRequest; true or false
 	kindBuckets                       // empty object; api.BucketSize by bucket name
 	kindRemovalNotice                 // removalNotice; empty object
-	kindChosen                        // revisionID; chosenLayout
+	kindChosen                        // revisionID; chosenHash
 )
 
 // progressReport is the progress of one node.
@@ -141,7 +141,7 @@ func (m *Manager) Handle(ctx context.Context, from ring.NodeID, payload []byte) 
 	case kindHeld:
 		return serveJSON(body, func(req bucketKeysRequest) (bool, error) { return m.serveEverStoredBucket(ctx, req) })
 	case kindChosen:
-		return serveJSON(body, func(id revisionID) (chosenLayout, error) { return m.history.lookUp(id), nil })
+		return serveJSON(body, func(id revisionID) (chosenHash, error) { return m.history.lookUp(id), nil })
 	case kindBuckets:
 		return serveJSON(body, func(struct{}) (map[string]api.BucketSize, error) {
 			return m.config.Data.BucketSizes(ctx)
