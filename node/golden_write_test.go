@@ -40,9 +40,9 @@ type goldenWriter struct {
 func writeGoldenCluster(a *apiTest, output string) {
 	t := a.t
 	w := &goldenWriter{apiTest: a, backups: t.TempDir()}
-	publicKey, identityFile := newBackupKey(t)
+	publicKey, keyFile := newBackupKey(t)
 	w.backupKey = publicKey
-	golden.WriteFile(t, filepath.Join(w.backups, "key.txt"), golden.ReadFile(t, identityFile))
+	golden.WriteFile(t, filepath.Join(w.backups, "key.txt"), golden.ReadFile(t, keyFile))
 
 	a.s.realFiles = true
 	a.do("secret", "cluster 3 spare=1")

@@ -135,6 +135,9 @@ func (r *tableRun) requests(through ...string) {
 // requestsDuringRingChange sends requests until the ring change in progress is complete, and afterward.
 func (r *tableRun) requestsDuringRingChange(through ...string) {
 	r.through = through
+	if r.s.newestRing().TargetLayout() == nil {
+		r.t.Fatal("no ring change is in progress")
+	}
 	for deadline := time.Now().Add(settleTime); r.s.newestRing().TargetLayout() != nil && time.Now().Before(deadline); {
 		r.request()
 		time.Sleep(20 * time.Millisecond)
