@@ -62,7 +62,7 @@ type backupSummary struct {
 // showBackups lists backups, which are ordered oldest first.
 func showBackups(s *shell.Session, backups []*backup.Backup) error {
 	var summaries []backupSummary
-	table := shell.NewTable("COMPLETED", "DURATION", "BUCKETS", "KEYS", "BYTES", "STORED")
+	table := shell.NewTable("COMPLETED", "DURATION", "BUCKETS", "KEYS", "BYTES", "STORED", "USERS")
 	for _, b := range backups {
 		warnIfMissingWrites(s, b)
 		var storedBytes int64
@@ -81,7 +81,11 @@ func showBackups(s *shell.Session, backups []*backup.Backup) error {
 			MayMissWrites: b.MayMissWrites,
 		})
 		duration := b.Ended.Sub(b.Began).Round(time.Second)
-		table.AddRow(b.Name(), duration, len(b.Buckets), shell.FormatCount(b.Keys), shell.Bytes(b.Bytes), shell.Bytes(storedBytes))
+		hasUsers := "no"
+		if b.Users != nil {
+			hasUsers = "yes"
+		}
+		table.AddRow(b.Name(), duration, len(b.Buckets), shell.FormatCount(b.Keys), shell.Bytes(b.Bytes), shell.Bytes(storedBytes), hasUsers)
 	}
 	return s.PrintResult(map[string]any{"backups": summaries}, table.String())
 }

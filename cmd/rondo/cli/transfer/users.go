@@ -40,7 +40,7 @@ func (r *restorer) restoreUsers(ctx context.Context, s *shell.Session, reader *b
 		return shell.ErrorWithExitCode(shell.ExitFailure, err, adviceUnreadable)
 	}
 	if err != nil {
-		return shell.ErrorWithExitCode(shell.ExitFailure, err, "omit --users, or choose another backup with --at")
+		return shell.ErrorWithExitCode(shell.ExitFailure, err, "omit --users, or choose another backup with --at; rondo backup list shows which ones have users")
 	}
 	c, err := s.Dial(1)
 	if err != nil {
