@@ -85,7 +85,7 @@ func tlsAdvice(err error) string {
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return "use http://, or start the node with --secret-file or --http-cert"
 	case errors.As(err, &unknown):
-		return "trust the cluster's CA certificate, which \"rondo ca\" prints"
+		return "trust this cluster's CA certificate, which \"rondo ca\" prints from this cluster's secret"
 	case errors.As(err, &name):
 		return "use one of these names, or start it with the name in --http-names"
 	case errors.As(err, &refused):

@@ -373,6 +373,8 @@ func (m *Membership) formationObstacle(v *view, newNodes []ring.NodeID) string {
 	switch {
 	case expect <= 1:
 		return fmt.Sprintf("no ring found yet through --join %s: a joining node does not form a ring on its own. Check that this is the gossip address of a node of the cluster (port 7072 by default), and that the cluster has the --cluster name %s. If it has a secret, this node needs the same --secret-file. For a new cluster, start its first nodes with --expect N", strings.Join(m.config.Join, ","), m.config.Cluster)
+	case len(newNodes) == 1:
+		return fmt.Sprintf("waiting for %d new nodes, 1 seen: %s. If the others are running, check that --join has their gossip addresses, and that all nodes have the same cluster secret and --cluster name", expect, m.namesOf(newNodes))
 	case len(newNodes) < expect:
 		return fmt.Sprintf("waiting for %d new nodes, %d seen: %s%s", expect, len(newNodes), m.namesOf(newNodes), expectWarning)
 	}

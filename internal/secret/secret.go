@@ -64,7 +64,7 @@ func Open(path string, log *slog.Logger) (*Secret, error) {
 			return nil, fmt.Errorf("the cluster secret %s does not exist (check --secret-file), and cannot be created: %w", path, err)
 		}
 		b, err = os.ReadFile(path)
-		log.Warn("created a new cluster secret: copy the same file to every node", "file", path)
+		log.Warn("created a new cluster secret, because the file did not exist: for a new cluster, copy it to every node; to join an existing cluster, replace it with that cluster's secret", "file", path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read cluster secret: %w", err)

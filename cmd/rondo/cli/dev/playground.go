@@ -244,7 +244,7 @@ func (p *playground) proxy(w http.ResponseWriter, r *http.Request) {
 	proxy := httputil.ReverseProxy{
 		Rewrite: func(request *httputil.ProxyRequest) {
 			request.SetURL(target)
-			request.SetXForwarded()            // otherwise the node takes every client for a local one
+			request.SetXForwarded()            // so that nodes with --trusted-proxies can identify remote clients
 			request.Out.Host = request.In.Host // the node compares it with the browser's Origin
 			if name == "" {
 				return

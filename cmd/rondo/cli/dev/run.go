@@ -183,7 +183,8 @@ func configureNodes(opts options) ([]*proc.Process, error) {
 		}
 		if opts.expose {
 			n.HTTPHost = opts.httpHost()
-			n.Args = append(n.Args, "--trusted-proxies", "127.0.0.1") // the playground
+			// The playground proxies from loopback. Without this, its remote clients could read profiles.
+			n.Args = append(n.Args, "--trusted-proxies", "127.0.0.1")
 		}
 		if opts.expose && !opts.secure {
 			n.Args = append(n.Args, "--insecure")

@@ -1,6 +1,7 @@
 package shell
 
 import (
+	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"net"
@@ -111,6 +112,10 @@ func specificAdvice(cmd *cobra.Command, problem *client.Error) string {
 		}
 		bucket, _, _ := strings.Cut(cmd.Flags().Arg(0), "/")
 		return "rondo list " + bucket + " shows the keys that exist"
+	case "unauthenticated":
+		if strings.HasPrefix(problem.Detail, "incorrect user name or password") {
+			return "check the password or the secret, and that the user exists in this cluster; an admin can reset a password with rondo user password"
+		}
 	case "permission_denied":
 		if strings.HasPrefix(problem.Detail, "user ") {
 			return "an admin can grant access with rondo user set"
@@ -149,7 +154,7 @@ func connectionAdvice(err error, problem *client.Error) string {
 		return "connect with a name or address that the node's certificate lists"
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return "check that --ca FILE or --secret-file FILE is given, and that the file belongs to this node's cluster"
-	case errors.As(err, new(x509.CertificateInvalidError)):
+	case errors.As(err, new(*tls.CertificateVerificationError)):
 		return "check the node's certificate, and the clocks of both machines"
 	case problem.Code == client.CodeUnreachable && errors.As(err, new(*net.DNSError)):
 		return "give the node's address, such as localhost:7080; rondo status shows the addresses of all nodes"

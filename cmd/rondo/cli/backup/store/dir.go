@@ -64,6 +64,9 @@ func (d Dir) List(_ context.Context, dir string) ([]File, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		// This is normal before the first backup, as long as the parent of the store exists.
 		_, err = os.Stat(filepath.Dir(string(d)))
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil, fmt.Errorf("list backups: %w (is the path right, and the volume mounted?)", err)
+		}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("list backups: %w", err)
