@@ -20,6 +20,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/internal/pipeline"
 	"github.com/rondodb/rondo/internal/test/memnet"
 )
 
@@ -230,6 +231,8 @@ func (f *fake) serve(node int, w http.ResponseWriter, r *http.Request) {
 	}
 	switch parts := strings.SplitN(path, "/", 5); {
 	case path == "/readyz":
+	case path == pipeline.Path:
+		http.NotFound(w, r) // the client then sends ordinary requests
 	case parts[2] == "buckets":
 		f.bucket(w, r, parts[3], body)
 	case parts[2] == "explain":
@@ -291,7 +294,7 @@ func (f *fake) list(node int, w http.ResponseWriter, r *http.Request) {
 		o := merge(f.replicas[one][name], f.replicas[two][name])
 		f.store(one, name, o)
 		f.store(two, name, o)
-		if f.bug == "pages leave keys out" && f.chance(5) || len(f.withoutExpired(o).live) == 0 {
+		if f.bug == "pages leave keys out" && f.chance(20) || len(f.withoutExpired(o).live) == 0 {
 			continue
 		}
 		if len(keys) == limit {
@@ -481,7 +484,7 @@ func (f *fake) write(node int, w http.ResponseWriter, r *http.Request, key, body
 		past = map[int]bool{}
 	}
 	past[f.next] = true
-	lost := f.bug == "lost writes" && f.chance(2) ||
+	lost := f.bug == "lost writes" && f.chance(20) ||
 		f.bug == "lost deletes" && r.Method == http.MethodDelete && f.chance(20)
 	if f.bug == "lost elements" && strings.Contains(body, `","`) && f.chance(5) {
 		delete(o.live, f.next) // the version counts as seen, but its value is lost

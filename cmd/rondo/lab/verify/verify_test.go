@@ -164,8 +164,15 @@ func TestFail(t *testing.T) {
 				if test.want == check.Expired {
 					c.TTL, c.Skew = time.Second, 10*time.Millisecond
 				}
-				if test.want == check.Linearizable || test.bug == "repeats count" {
+				// The bugs strike at random. In a mixed load, one that affects a single workload strikes so
+				// rarely that some runs would miss it.
+				switch {
+				case test.want == check.Linearizable || test.bug == "repeats count":
 					c.Workloads = []Workload{Linearizable}
+				case test.want == check.LostElement:
+					c.Workloads = []Workload{SetAdd}
+				case strings.HasPrefix(test.bug, "pages "):
+					c.Workloads = []Workload{Ranges}
 				}
 				r := trial(t, c, 2*time.Second, nil)
 				if !strings.HasPrefix(r.Verdict(), "FAIL: ") ||
