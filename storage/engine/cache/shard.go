@@ -97,7 +97,9 @@ func (s *shard) get(dst []byte, limit int, tag uint32, key []byte) ([]byte, bool
 		return dst, false
 	}
 	e := s.entryAt(position)
-	e.setHeaderField(offsetState, stateUsed)
+	if e.headerField(offsetState) != stateUsed { // a write would evict the entry from other processors' caches
+		e.setHeaderField(offsetState, stateUsed)
+	}
 	value := e.value()
 	return append(dst, value[:min(len(value), limit)]...), true
 }

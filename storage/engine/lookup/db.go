@@ -39,10 +39,12 @@ type Config struct {
 // embedded database or a transaction. It is safe for concurrent use.
 type DB struct {
 	*leveldb.DB
-	cfg       Config
-	view      atomic.Pointer[view] // nil after Close
-	tables    tableCache
-	fallbacks atomic.Uint64 // see Stats.Fallbacks
+	cfg            Config
+	view           atomic.Pointer[view] // nil after Close
+	tables         tableCache
+	fallbacks      atomic.Uint64 // see Stats.Fallbacks
+	opened         atomic.Bool   // Open has returned
+	editsSinceOpen atomic.Uint64 // of the manifest
 
 	mu sync.Mutex // held while the view is replaced; also guards fields of writeFilter
 }
@@ -58,6 +60,7 @@ func Open(cfg Config, open func() (*leveldb.DB, error)) (_ *DB, err error) {
 	if err != nil {
 		return nil, err
 	}
+	db.opened.Store(true)
 	return db, nil
 }
 

@@ -314,6 +314,37 @@ func countReads(t *testing.T, files *memdisk.Disk) *atomic.Int64 {
 	return &reads
 }
 
+// A key that is in every table of level 0 is read only from the newest one.
+func TestOneBlockForOverwrittenKey(t *testing.T) {
+	const versions = 8
+	files := memdisk.New()
+	s := newSetup(files)
+	s.options.CompactionL0Trigger = math.MaxInt32
+	s.options.WriteL0SlowdownTrigger = math.MaxInt32
+	s.options.WriteL0PauseTrigger = math.MaxInt32
+	db := s.start(t)
+	defer func() { stop(t, db) }()
+
+	for version := range versions {
+		if version == versions/2 { // the earlier tables then have no order
+			stop(t, db)
+			db = s.start(t)
+		}
+		must(t, db.Put(nthKey(0), nthValue(version), nil))
+		// Each of these fills a memtable, which waits for the flush of the previous one.
+		for range 3 {
+			must(t, db.Put([]byte("filler"), make([]byte, s.options.WriteBuffer), nil))
+		}
+		want(t, db, nthKey(0), nthValue(version))
+	}
+
+	reads := countReads(t, files)
+	want(t, db, nthKey(0), nthValue(versions-1))
+	if got := reads.Load(); got != 1 {
+		t.Errorf("the lookup has read %d blocks, want 1", got)
+	}
+}
+
 // A lookup reads one block if the key exists, and none if it does not, however many tables might
 // have it.
 func TestOneBlockForEachKey(t *testing.T) {
@@ -582,13 +613,13 @@ func TestEdits(t *testing.T) {
 		edit disk.ManifestEdit
 		want string // the levels, and the tables that are gone
 	}{
-		{"named twice", disk.ManifestEdit{Snapshot: true, Added: at(0, 2, 1, 2, 3)}, "[[1 2 3]] []"},
+		{"named twice", disk.ManifestEdit{Snapshot: true, Added: at(0, 2, 1, 2, 3)}, "[[2 1 3]] []"},
 		{"moved", disk.ManifestEdit{Removed: at(0, 2), Added: at(2, 2)}, "[[1 3] [] [2]] []"},
 		{"compacted", disk.ManifestEdit{Removed: at(0, 1, 3), Added: at(1, 5, 4)}, "[[] [4 5] [2]] [1 3]"},
 		{"new manifest", disk.ManifestEdit{Snapshot: true, Added: at(0, 5)}, "[[5] [] []] [2 4]"},
 	} {
 		before := show(levels)
-		next, gone := applyToLevels(levels, step.edit, 'd')
+		next, gone := applyToLevels(levels, step.edit, 0, 'd')
 		if got := fmt.Sprint(show(next), " ", slices.Sorted(maps.Keys(gone))); got != step.want {
 			t.Errorf("%s: got %s, want %s", step.what, got, step.want)
 		}

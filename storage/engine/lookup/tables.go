@@ -8,8 +8,9 @@ import (
 
 // table is a table that the manifest lists.
 type table struct {
-	number int64 // file number
-	size   int64 // in bytes
+	number     int64  // file number
+	size       int64  // in bytes
+	editNumber uint64 // number of the manifest edit that added it, counted from the end of Open; 0 if earlier
 
 	reader   atomic.Pointer[tableReader] // nil while it is closed; changes under tableCache.mu
 	obsolete bool                        // the manifest no longer lists it; guarded by tableCache.mu

@@ -11,7 +11,10 @@ import (
 // view is an immutable snapshot of the database's structure. Every write that has begun is in its
 // tables, or will be in one of its write filters before it becomes readable.
 type view struct {
-	levels       [][]tableSpan  // each is sorted; from level 1 on, no key is in two of its tables
+	// Level 0 is sorted by table.editNumber, newest first. Each other level is sorted by key, and has no key
+	// in two of its tables.
+	levels [][]tableSpan
+
 	writeFilters []*writeFilter // oldest first
 }
 
@@ -28,8 +31,9 @@ func (v *view) mayBeInMemtable(token uint64) bool {
 }
 
 // find returns the newest record of a key in the tables, or the zero record. The first level that has
-// the key has its newest record. In level 0, that may be in any table, because a salvage puts all
-// tables there.
+// the key has its newest record. In level 0, a table that was added since Open is a flushed memtable,
+// and so newer than all that follow it. The others are in no order, because a salvage puts all tables
+// there.
 func (v *view) find(tables *tableCache, key []byte, token uint64) (newest record, err error) {
 	probe := newProbe(hashOf(key))
 	for level, spans := range v.levels {
@@ -38,10 +42,10 @@ func (v *view) find(tables *tableCache, key []byte, token uint64) (newest record
 			spans = spans[before:]
 		}
 		for _, s := range spans {
-			if s.first > token {
+			if level > 0 && s.first > token {
 				break
 			}
-			if s.last < token {
+			if token < s.first || token > s.last {
 				continue
 			}
 			reader, err := tables.getOrOpenReader(s.table)
@@ -54,6 +58,9 @@ func (v *view) find(tables *tableCache, key []byte, token uint64) (newest record
 			found, err := reader.find(key, token)
 			if err != nil {
 				return record{}, err
+			}
+			if found.tag > 0 && s.editNumber > 0 {
+				return found, nil
 			}
 			if found.tag > newest.tag {
 				newest = found
@@ -69,8 +76,12 @@ func (v *view) find(tables *tableCache, key []byte, token uint64) (newest record
 // applyEdit applies a manifest record. It replaces the view in one step, so that the writes of a
 // memtable never leave the write filters before they are in the tables.
 func (db *DB) applyEdit(edit disk.ManifestEdit) {
+	var editNumber uint64
+	if db.opened.Load() {
+		editNumber = db.editsSinceOpen.Add(1)
+	}
 	// No lock is needed to read the levels, because only this function changes them.
-	levels, obsolete := applyToLevels(db.view.Load().levels, edit, db.cfg.KeySpace)
+	levels, obsolete := applyToLevels(db.view.Load().levels, edit, editNumber, db.cfg.KeySpace)
 
 	db.mu.Lock()
 	filters := slices.Clone(db.view.Load().writeFilters)
@@ -85,7 +96,7 @@ func (db *DB) applyEdit(edit disk.ManifestEdit) {
 
 // applyToLevels returns the levels after an edit, and the tables that they no longer contain, by file
 // number. It copies the levels that change.
-func applyToLevels(old [][]tableSpan, edit disk.ManifestEdit, space byte) (levels [][]tableSpan, obsolete map[int64]*table) {
+func applyToLevels(old [][]tableSpan, edit disk.ManifestEdit, editNumber uint64, space byte) (levels [][]tableSpan, obsolete map[int64]*table) {
 	levels = slices.Clone(old)
 	changedLevels := map[int]bool{}
 	for _, t := range slices.Concat(edit.Removed, edit.Added) {
@@ -123,13 +134,16 @@ func applyToLevels(old [][]tableSpan, edit disk.ManifestEdit, space byte) (level
 		levels[t.Level] = append(levels[t.Level], tableSpan{
 			first: keyPosition(space, disk.UserKey(t.First)),
 			last:  keyPosition(space, disk.UserKey(t.Last)),
-			table: cmp.Or(obsolete[t.Number], &table{number: t.Number, size: t.Size}),
+			table: cmp.Or(obsolete[t.Number], &table{number: t.Number, size: t.Size, editNumber: editNumber}),
 		})
 		delete(obsolete, t.Number)
 	}
 
 	for level := range changedLevels {
 		slices.SortFunc(levels[level], func(a, b tableSpan) int {
+			if level == 0 {
+				return cmp.Compare(b.editNumber, a.editNumber)
+			}
 			return cmp.Or(cmp.Compare(a.first, b.first), cmp.Compare(a.last, b.last))
 		})
 	}
