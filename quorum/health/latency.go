@@ -61,11 +61,21 @@ func (l *latencyTracker) observe(now time.Time, class string, latency time.Durat
 	l.samples[l.sampleCount%sampleWindow] = uint32(min(latency/time.Microsecond, math.MaxUint32))
 	l.sampleCount++
 	if l.sampleCount%percentileInterval == 0 {
-		samplesCopy := l.samples
-		sorted := samplesCopy[:min(l.sampleCount, sampleWindow)]
-		slices.Sort(sorted)
-		l.p95 = time.Duration(sorted[len(sorted)*95/100]) * time.Microsecond
+		l.p95 = time.Duration(percentile95(l.samples[:min(l.sampleCount, sampleWindow)])) * time.Microsecond
 	}
+}
+
+// percentile95 returns the 95th percentile of 1 to sampleWindow samples. It sorts only the highest ones.
+func percentile95(samples []uint32) uint32 {
+	var buf [sampleWindow - sampleWindow*95/100]uint32
+	highest := buf[:len(samples)-len(samples)*95/100] // in ascending order
+	for _, sample := range samples {
+		if sample > highest[0] {
+			highest[0] = sample
+			slices.Sort(highest)
+		}
+	}
+	return highest[0]
 }
 
 // observeSlow records that a request has taken at least the given time. The average jumps to at least
