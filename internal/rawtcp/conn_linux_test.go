@@ -1,0 +1,40 @@
+package rawtcp
+
+import (
+	"io"
+	"os/exec"
+	"runtime"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+// A goroutine that computes after a read must not starve the others. The bytes come from another process,
+// so that this one is idle until they arrive.
+func TestGoroutineIsPreemptedAfterRead(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	near, far := connect(t)
+	output, err := far.File()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer output.Close()
+	sender := exec.Command("sh", "-c", "sleep 0.2; printf a; sleep 0.02; printf b; exec sleep 30")
+	sender.Stdout = output
+	if err := sender.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer sender.Wait()
+	defer sender.Process.Kill()
+
+	if _, err := io.ReadFull(Wrap(near), make([]byte, 2)); err != nil {
+		t.Fatal(err)
+	}
+	var otherHasRun atomic.Bool
+	go otherHasRun.Store(true)
+	for began := time.Now(); !otherHasRun.Load(); {
+		if time.Since(began) > 10*time.Second {
+			t.Fatal("the goroutine was not preempted")
+		}
+	}
+}
