@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/internal/rawtcp"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -223,7 +224,7 @@ func (l *link) openSocket(ctx context.Context, addr string) (net.Conn, error) {
 	if err := setSocketOptions(nc); err != nil {
 		return nil, errors.Join(fmt.Errorf("set up connection to %s: %w", addr, err), nc.Close())
 	}
-	return nc, nil
+	return rawtcp.Wrap(nc), nil
 }
 
 // handshake exchanges and checks hellos. authenticatedID is the other node's, or "" if it has none.

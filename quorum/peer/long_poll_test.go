@@ -40,6 +40,7 @@ func TestLongPollsAreBoundedAndTakeNoWorker(t *testing.T) {
 			t.Errorf("a call beside long polls: %v", err)
 		}
 
+		synctest.Wait() // the response can arrive before the writer has counted the request's bytes
 		before := client.Stats()[0]
 		time.Sleep(3 * pingAfter)
 		if after := client.Stats()[0]; after.BytesOut != before.BytesOut || after.InFlight != 0 {

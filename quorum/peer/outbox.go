@@ -15,10 +15,14 @@ const maxReusedBuffer = 256 << 10
 // writeChunkSize is how many bytes are passed to the kernel in one system call.
 const writeChunkSize = 128 << 10
 
+// maxDirectBytes is the size of the largest batch that flushDirectly writes itself. Larger ones are more
+// likely to block.
+const maxDirectBytes = 16 << 10
+
 // outbox is the sending half of a connection: a buffer to which any goroutine appends under mu, and
 // one writer goroutine that sends what has accumulated. While the writer is in its system call the
-// next batch accumulates, so that concurrent calls share the cost. (Measured: a single sender gains
-// nothing by writing directly, and with a few calls in flight that costs a quarter more.)
+// next batch accumulates, so that concurrent calls share the cost. (Measured: with a few calls in flight,
+// it costs a quarter more if each writes its own frame.) Only flushDirectly bypasses the writer.
 type outbox struct {
 	mu           sync.Mutex // guards all fields except the last three
 	hasWork      sync.Cond  // on mu: the writer has something to do
@@ -32,7 +36,7 @@ type outbox struct {
 	base    uint64 // stream offset of out[0]
 	written uint64 // bytes of the stream that have been written to the socket
 
-	busy     bool // a batch is being written; the writer checks for the next one afterwards
+	busy     bool // a batch is being written; its sender checks for the next one afterwards
 	closed   bool
 	draining bool  // close once everything is sent
 	waiting  int   // goroutines in waitForRoom
@@ -146,8 +150,8 @@ func (o *outbox) writeLoop() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for {
-		for !o.closed && len(o.out) == 0 {
-			if o.draining {
+		for o.busy || (!o.closed && len(o.out) == 0) {
+			if o.draining && !o.busy {
 				o.closeLocked(errClosed)
 				break
 			}
@@ -163,26 +167,49 @@ func (o *outbox) writeLoop() {
 		runtime.Gosched()
 		o.mu.Lock()
 
-		batch := o.out
-		o.base += uint64(len(batch))
-		o.out = o.spare[:0]
-		o.spare = nil
-		o.mu.Unlock()
-		n, err := o.write(batch)
-		o.mu.Lock()
+		o.writeBatch()
+	}
+}
 
-		o.written += uint64(n)
-		o.busy = false
-		if cap(batch) <= maxReusedBuffer {
-			o.spare = batch[:0]
-		} else {
-			buffers.Put(batch)
-		}
-		if o.waiting > 0 {
-			o.batchWritten.Broadcast()
-		}
-		if err != nil {
-			o.closeLocked(err)
-		}
+// writeBatch writes what has accumulated. The caller holds mu and has set busy. writeBatch releases mu
+// during the write, and clears busy.
+func (o *outbox) writeBatch() {
+	batch := o.out
+	o.base += uint64(len(batch))
+	o.out = o.spare[:0]
+	o.spare = nil
+	o.mu.Unlock()
+	n, err := o.write(batch)
+	o.mu.Lock()
+
+	o.written += uint64(n)
+	o.busy = false
+	if cap(batch) <= maxReusedBuffer {
+		o.spare = batch[:0]
+	} else {
+		buffers.Put(batch)
+	}
+	if o.waiting > 0 {
+		o.batchWritten.Broadcast()
+	}
+	if err != nil {
+		o.closeLocked(err)
+	}
+}
+
+// flushDirectly sends a small batch from the calling goroutine, which saves waking the writer. It blocks
+// if the socket's buffer is full. It suits a caller that has added a whole batch, and has no other work.
+func (o *outbox) flushDirectly() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.busy || o.closed || len(o.out) == 0 {
+		return
+	}
+	if len(o.out) <= maxDirectBytes {
+		o.busy = true
+		o.writeBatch()
+	}
+	if len(o.out) > 0 || o.draining || o.closed {
+		o.hasWork.Signal()
 	}
 }

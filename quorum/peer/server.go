@@ -12,6 +12,7 @@ import (
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/preauth"
+	"github.com/rondodb/rondo/internal/rawtcp"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -236,13 +237,13 @@ func (s *Server) handshake(rawConn net.Conn) (*serverConn, error) {
 		return nil, fmt.Errorf("set up connection: %w", err)
 	}
 	deadline := time.Now().Add(s.config.HelloTimeout)
-	nc := rawConn
+	nc := rawtcp.Wrap(rawConn)
 	authenticatedID := ""
 	if s.config.Identity != nil {
 		ctx, cancel := context.WithDeadline(s.ctx, deadline)
 		defer cancel()
 		var err error
-		nc, authenticatedID, err = s.config.Identity.Accept(ctx, rawConn)
+		nc, authenticatedID, err = s.config.Identity.Accept(ctx, nc)
 		if err != nil {
 			return nil, err
 		}

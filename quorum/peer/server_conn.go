@@ -55,7 +55,7 @@ func (c *serverConn) Read(p []byte) (int, error) {
 // reserveMemory waits until n bytes are reserved for a large frame. The wait extends the frame's
 // deadline.
 func (c *serverConn) reserveMemory(n int) error {
-	c.flushReplies()
+	c.wakeWriter()
 	if c.memory.Taken == 0 {
 		c.memory = c.server.largeBudget.NewShare()
 		c.readDeadline.Store(c.now() + int64(largeRequestTimeout))
@@ -71,8 +71,8 @@ func (c *serverConn) reserveMemory(n int) error {
 	return nil
 }
 
-// flushReplies sends the responses that the reader has collected.
-func (c *serverConn) flushReplies() {
+// wakeWriter makes the writer send the responses that the reader has collected.
+func (c *serverConn) wakeWriter() {
 	c.mu.Lock()
 	c.flushAndUnlock()
 }
@@ -97,7 +97,7 @@ func (c *serverConn) readLoop() error {
 
 		if c.bufferedBytes() > replyBatchBytes || !frames.hasBufferedFrame() {
 			c.dispatchWrites()
-			c.flushReplies()
+			c.flushDirectly()
 			// Backpressure: stop reading from a peer that does not read its responses.
 			if !c.waitForRoom(c.server.config.SendBuffer / 2) {
 				return errClosed
