@@ -265,32 +265,34 @@ func TestBatchesOfSlowReads(t *testing.T) {
 // Reads that do not fit into the response fail with an error that says so. A client that repeats
 // them eventually gets everything.
 func TestBatchResponseIsBounded(t *testing.T) {
-	c := newCluster(t, 3)
-	defer c.close()
-	by := c.nodes[c.ids[0]].coordinator
-	large := request.Value{ContentType: vclock.TypeBytes, Bytes: make([]byte, api.MaxBatchBytes/3)}
-	var left []Read
-	for i := range 7 {
-		key := ring.NewKey("b", fmt.Sprint(i))
-		if _, err := by.Put(t.Context(), key, large, WriteOptions{}); err != nil {
-			t.Fatal(err)
-		}
-		left = append(left, Read{Key: key})
-	}
-	for round := 0; len(left) > 0; round++ {
-		if err := by.Batch(t.Context(), left, nil, nil); err != nil {
-			t.Fatal(err)
-		}
-		var again []Read
-		for _, r := range left {
-			if r.Err != nil {
-				errorOf(t, r.Err, api.CodeTooLarge)
-				again = append(again, Read{Key: r.Key})
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		by := c.nodes[c.ids[0]].coordinator
+		large := request.Value{ContentType: vclock.TypeBytes, Bytes: make([]byte, api.MaxBatchBytes/3)}
+		var left []Read
+		for i := range 7 {
+			key := ring.NewKey("b", fmt.Sprint(i))
+			if _, err := by.Put(t.Context(), key, large, WriteOptions{}); err != nil {
+				t.Fatal(err)
 			}
+			left = append(left, Read{Key: key})
 		}
-		if done := len(left) - len(again); done < 1 || done > 3 {
-			t.Fatalf("round %d: %d of %d reads were answered", round, done, len(left))
+		for round := 0; len(left) > 0; round++ {
+			if err := by.Batch(t.Context(), left, nil, nil); err != nil {
+				t.Fatal(err)
+			}
+			var again []Read
+			for _, r := range left {
+				if r.Err != nil {
+					errorOf(t, r.Err, api.CodeTooLarge)
+					again = append(again, Read{Key: r.Key})
+				}
+			}
+			if done := len(left) - len(again); done < 1 || done > 3 {
+				t.Fatalf("round %d: %d of %d reads were answered", round, done, len(left))
+			}
+			left = again
 		}
-		left = again
-	}
+	})
 }

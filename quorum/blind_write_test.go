@@ -21,6 +21,7 @@ func missed(t *testing.T, c *cluster, key ring.Key) []*memNode {
 	if _, err := owners[1].coordinator.Put(t.Context(), key, text("old"), WriteOptions{}); err != nil {
 		t.Fatal(err)
 	}
+	time.Sleep(time.Microsecond) // writes at the same instant would tie in a last-write-wins bucket
 	c.set(func() { clear(c.down); clear(c.calls) })
 	owners[0].coordinator.NodeConnected(owners[1].id)
 	owners[0].coordinator.NodeConnected(owners[2].id)
@@ -56,38 +57,40 @@ func TestBlindWriteReplacesWhatItsCoordinatorMissed(t *testing.T) {
 		"last writer, old clock": {value: text("new"), bucket: request.Bucket{LWW: true}, ahead: time.Hour, want: []string{"new"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newCluster(t, 4)
-			defer c.close()
-			if test.bucket.LWW {
-				b := request.DefaultBucket
-				b.LWW = true
-				if err := c.nodes[c.ids[0]].buckets.Set(t.Context(), key.Bucket, b); err != nil {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 4)
+				defer c.close()
+				if test.bucket.LWW {
+					b := request.DefaultBucket
+					b.LWW = true
+					if err := c.nodes[c.ids[0]].buckets.Set(t.Context(), key.Bucket, b); err != nil {
+						t.Fatal(err)
+					}
+				}
+				fast := c.owners(key)[1]
+				fast.coordinator.config.Now = func() time.Time { return time.Now().Add(test.ahead) }
+				owners := missed(t, c, key)
+				put, err := owners[0].coordinator.Put(t.Context(), key, test.value, test.options)
+				if err != nil {
 					t.Fatal(err)
 				}
-			}
-			fast := c.owners(key)[1]
-			fast.coordinator.config.Now = func() time.Time { return time.Now().Add(test.ahead) }
-			owners := missed(t, c, key)
-			put, err := owners[0].coordinator.Put(t.Context(), key, test.value, test.options)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if put.Receipt.Acked < 2 || put.Receipt.Durable < 2 {
-				t.Errorf("got receipt %+v, want a quorum", put.Receipt)
-			}
-			for _, n := range owners {
-				if got := shownBy(t, n, key); !slices.Equal(got, test.want) {
-					t.Errorf("a quorum read through %s: got %q, want %q", n.id, got, test.want)
+				if put.Receipt.Acked < 2 || put.Receipt.Durable < 2 {
+					t.Errorf("got receipt %+v, want a quorum", put.Receipt)
 				}
-			}
-			c.set(func() { clear(c.calls) })
-			if _, err := owners[3].coordinator.Put(t.Context(), key, text("next"), WriteOptions{}); err != nil {
-				t.Fatal(err)
-			}
-			if writes, reads := c.sent("write"), c.sent("read")+c.sent("digest"); writes != 2 ||
-				reads != 0 {
-				t.Errorf("where replicas agree: %d writes and %d reads were sent, want 2 and 0", writes, reads)
-			}
+				for _, n := range owners {
+					if got := shownBy(t, n, key); !slices.Equal(got, test.want) {
+						t.Errorf("a quorum read through %s: got %q, want %q", n.id, got, test.want)
+					}
+				}
+				c.set(func() { clear(c.calls) })
+				if _, err := owners[3].coordinator.Put(t.Context(), key, text("next"), WriteOptions{}); err != nil {
+					t.Fatal(err)
+				}
+				if writes, reads := c.sent("write"), c.sent("read")+c.sent("digest"); writes != 2 ||
+					reads != 0 {
+					t.Errorf("where replicas agree: %d writes and %d reads were sent, want 2 and 0", writes, reads)
+				}
+			})
 		})
 	}
 }
@@ -134,27 +137,29 @@ func TestBlindWriteDoesNotComeBack(t *testing.T) {
 // If the ring changes during the second round of a blind write, the write continues under the new
 // version.
 func TestBlindWriteWhileTheRingChanges(t *testing.T) {
-	c := newCluster(t, 4)
-	defer c.close()
-	steps := c.turn(c.ids[:3], c.ids)
-	c.layout = steps[0]
-	key := ring.NewKey("b", "k")
-	owners := missed(t, c, key)
-	c.set(func() {
-		c.setFates(func(_, _ ring.NodeID, class string) fate {
-			if class != "write" {
-				c.adopt(steps[1])
-			}
-			return fate{}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4)
+		defer c.close()
+		steps := c.turn(c.ids[:3], c.ids)
+		c.layout = steps[0]
+		key := ring.NewKey("b", "k")
+		owners := missed(t, c, key)
+		c.set(func() {
+			c.setFates(func(_, _ ring.NodeID, class string) fate {
+				if class != "write" {
+					c.adopt(steps[1])
+				}
+				return fate{}
+			})
 		})
+		put, err := owners[0].coordinator.Put(t.Context(), key, text("new"), WriteOptions{})
+		if err != nil || put.Receipt.Ring != steps[1].Version() {
+			t.Fatalf("got ring %d, %v, want ring %d", put.Receipt.Ring, err, steps[1].Version())
+		}
+		if got := shownBy(t, owners[2], key); !slices.Equal(got, []string{"new"}) {
+			t.Errorf("got %q, want the new value alone", got)
+		}
 	})
-	put, err := owners[0].coordinator.Put(t.Context(), key, text("new"), WriteOptions{})
-	if err != nil || put.Receipt.Ring != steps[1].Version() {
-		t.Fatalf("got ring %d, %v, want ring %d", put.Receipt.Ring, err, steps[1].Version())
-	}
-	if got := shownBy(t, owners[2], key); !slices.Equal(got, []string{"new"}) {
-		t.Errorf("got %q, want the new value alone", got)
-	}
 }
 
 // Two blind writes that each find the other's version never drop both versions.
@@ -192,93 +197,99 @@ func TestConcurrentBlindWrites(t *testing.T) {
 
 // A blind write that cannot read the versions that it must replace is not acknowledged.
 func TestBlindWriteWithoutAReadQuorum(t *testing.T) {
-	c := newCluster(t, 3)
-	defer c.close()
-	key := ring.NewKey("b", "k")
-	owners := missed(t, c, key)
-	c.set(func() {
-		c.setFates(func(_, _ ring.NodeID, class string) fate {
-			if class != "write" {
-				return fate{err: &netError{health.Unreachable, true}}
-			}
-			return fate{}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		owners := missed(t, c, key)
+		c.set(func() {
+			c.setFates(func(_, _ ring.NodeID, class string) fate {
+				if class != "write" {
+					return fate{err: &netError{health.Unreachable, true}}
+				}
+				return fate{}
+			})
 		})
+		_, err := owners[0].coordinator.Put(t.Context(), key, text("new"), WriteOptions{})
+		if e := errorOf(t, err, api.CodeQuorumUnavailable); e.Outcome != api.Unknown {
+			t.Errorf("got outcome %q, want %q: %v", e.Outcome, api.Unknown, err)
+		}
+		// A write with a context needs no read.
+		seen := vclock.Context{}
+		_, err = owners[0].coordinator.Put(t.Context(), key, text("new"), WriteOptions{Context: &seen})
+		if err != nil {
+			t.Error(err)
+		}
 	})
-	_, err := owners[0].coordinator.Put(t.Context(), key, text("new"), WriteOptions{})
-	if e := errorOf(t, err, api.CodeQuorumUnavailable); e.Outcome != api.Unknown {
-		t.Errorf("got outcome %q, want %q: %v", e.Outcome, api.Unknown, err)
-	}
-	// A write with a context needs no read.
-	seen := vclock.Context{}
-	_, err = owners[0].coordinator.Put(t.Context(), key, text("new"), WriteOptions{Context: &seen})
-	if err != nil {
-		t.Error(err)
-	}
 }
 
 // A recovering replica cannot tell whether it had more versions, so its acknowledgment does not
 // rule that out.
 func TestBlindWriteWithAReplicaThatLostItsData(t *testing.T) {
-	for lost := range 2 {
-		c := newCluster(t, 3)
-		key := ring.NewKey("b", "k")
-		owners := c.owners(key)
-		if _, err := owners[0].coordinator.Put(t.Context(), key, text("old"), WriteOptions{}); err != nil {
-			t.Fatal(err)
-		}
-		class := ring.ReplicaGroup{Partition: c.layout.Partition(key.Token), N: 3}
-		for i, n := range owners[:2] { // the third one alone has the value that was acknowledged
-			n.store.set(func() { clear(n.store.objects); n.store.silent[class] = i == lost })
-		}
-		c.set(func() {
-			c.setFates(func(_, to ring.NodeID, class string) fate {
-				if to == owners[2].id && class == "write" {
-					return fate{delay: 50 * time.Millisecond}
-				}
-				return fate{}
+	synctest.Test(t, func(t *testing.T) {
+		for lost := range 2 {
+			c := newCluster(t, 3)
+			key := ring.NewKey("b", "k")
+			owners := c.owners(key)
+			if _, err := owners[0].coordinator.Put(t.Context(), key, text("old"), WriteOptions{}); err != nil {
+				t.Fatal(err)
+			}
+			class := ring.ReplicaGroup{Partition: c.layout.Partition(key.Token), N: 3}
+			for i, n := range owners[:2] { // the third one alone has the value that was acknowledged
+				n.store.set(func() { clear(n.store.objects); n.store.silent[class] = i == lost })
+			}
+			c.set(func() {
+				c.setFates(func(_, to ring.NodeID, class string) fate {
+					if to == owners[2].id && class == "write" {
+						return fate{delay: 50 * time.Millisecond}
+					}
+					return fate{}
+				})
 			})
-		})
-		if _, err := owners[0].coordinator.Put(t.Context(), key, text("new"), WriteOptions{}); err != nil {
-			t.Fatal(err)
+			if _, err := owners[0].coordinator.Put(t.Context(), key, text("new"), WriteOptions{}); err != nil {
+				t.Fatal(err)
+			}
+			if got := shownBy(t, owners[2], key); !slices.Equal(got, []string{"new"}) {
+				t.Errorf("owner %d has lost its data: got %q, want the new value alone", lost, got)
+			}
+			c.close()
 		}
-		if got := shownBy(t, owners[2], key); !slices.Equal(got, []string{"new"}) {
-			t.Errorf("owner %d has lost its data: got %q, want the new value alone", lost, got)
-		}
-		c.close()
-	}
+	})
 }
 
 // The ring changes just before the second round of a blind write, and another client then replaces
 // the older versions. The write returns the receipt of its first round.
 func TestBlindWriteKeepsItsReceipt(t *testing.T) {
-	c := newCluster(t, 4)
-	defer c.close()
-	steps := c.turn(c.ids[:3], c.ids)
-	c.layout = steps[0]
-	key := ring.NewKey("b", "k")
-	owners := missed(t, c, key)
-	var reads int
-	var alone []byte // the new version
-	c.set(func() {
-		c.setFates(func(_, _ ring.NodeID, class string) fate {
-			if class == "write" {
-				return fate{}
-			}
-			reads++
-			switch reads {
-			case 1:
-				alone = owners[0].store.objects[key]
-				c.adopt(steps[1])
-			case 4: // the first read of the second try
-				for _, n := range owners {
-					n.store.objects[key] = alone
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4)
+		defer c.close()
+		steps := c.turn(c.ids[:3], c.ids)
+		c.layout = steps[0]
+		key := ring.NewKey("b", "k")
+		owners := missed(t, c, key)
+		var reads int
+		var alone []byte // the new version
+		c.set(func() {
+			c.setFates(func(_, _ ring.NodeID, class string) fate {
+				if class == "write" {
+					return fate{}
 				}
-			}
-			return fate{}
+				reads++
+				switch reads {
+				case 1:
+					alone = owners[0].store.objects[key]
+					c.adopt(steps[1])
+				case 4: // the first read of the second try
+					for _, n := range owners {
+						n.store.objects[key] = alone
+					}
+				}
+				return fate{}
+			})
 		})
+		put, err := owners[0].coordinator.Put(t.Context(), key, text("new"), WriteOptions{})
+		if err != nil || put.Receipt.Acked < 2 || put.Receipt.Durable < 2 {
+			t.Errorf("got receipt %+v, %v, want a quorum", put.Receipt, err)
+		}
 	})
-	put, err := owners[0].coordinator.Put(t.Context(), key, text("new"), WriteOptions{})
-	if err != nil || put.Receipt.Acked < 2 || put.Receipt.Durable < 2 {
-		t.Errorf("got receipt %+v, %v, want a quorum", put.Receipt, err)
-	}
 }

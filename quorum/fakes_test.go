@@ -142,8 +142,19 @@ func (l *eventLog) count(name string) int {
 	return l.events[name]
 }
 
+// requireVirtualTime fails a test that runs outside synctest.Test. Coordinators rank replicas and
+// hedge requests by latency, so in real time a pause of the machine changes which replicas they use.
+func requireVirtualTime(t testing.TB) {
+	t.Helper()
+	const firstVirtualYear = 2000
+	if _, isTest := t.(*testing.T); isTest && time.Now().Year() != firstVirtualYear {
+		t.Fatal("a cluster needs virtual time: create it at the start of synctest.Test")
+	}
+}
+
 func newCluster(t testing.TB, n int, zones ...string) *cluster {
 	t.Helper()
+	requireVirtualTime(t)
 	c := &cluster{
 		t: t, nodes: map[ring.NodeID]*memNode{}, down: map[ring.NodeID]bool{},
 		dead: map[ring.NodeID]bool{}, calls: map[string]int{},

@@ -241,21 +241,23 @@ func TestHintsOfStrictWrites(t *testing.T) {
 
 // A hint that cannot be stored is counted, and never fails a write.
 func TestHintsThatCannotBeStored(t *testing.T) {
-	c := newCluster(t, 3)
-	defer c.close()
-	key := ring.NewKey("b", "k")
-	nodes := c.owners(key)
-	c.away(true, nodes[2])
-	nodes[0].store.hintErr = errors.New("the limit is reached")
-	for range 3 {
-		if _, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{}); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		nodes := c.owners(key)
+		c.away(true, nodes[2])
+		nodes[0].store.hintErr = errors.New("the limit is reached")
+		for range 3 {
+			if _, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{}); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	if failed, left := nodes[0].events.count("hint_failed"),
-		nodes[0].events.count("hint"); failed != 3 || left != 0 {
-		t.Errorf("%d hints failed, %d left", failed, left)
-	}
+		if failed, left := nodes[0].events.count("hint_failed"),
+			nodes[0].events.count("hint"); failed != 3 || left != 0 {
+			t.Errorf("%d hints failed, %d left", failed, left)
+		}
+	})
 }
 
 // The disk stalls while a write is being sent to the other owners, one of which is down. Storing
@@ -357,84 +359,88 @@ func TestSlowOwnersHaveNoFallbacks(t *testing.T) {
 // If the ring has no nodes beyond the owners, a sloppy request behaves like a strict one. The
 // bucket's setting applies unless the request overrides it.
 func TestSloppySettings(t *testing.T) {
-	c := newCluster(t, 3)
-	defer c.close()
-	key := ring.NewKey("b", "k")
-	nodes := c.owners(key)
-	c.away(true, nodes[1], nodes[2])
-	_, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes})
-	if e := errorOf(t, err, api.CodeQuorumUnavailable); e.Outcome != api.NotApplied {
-		t.Errorf("got %+v", e)
-	}
-	_, err = nodes[0].coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes})
-	errorOf(t, err, api.CodeQuorumUnavailable)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		nodes := c.owners(key)
+		c.away(true, nodes[1], nodes[2])
+		_, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes})
+		if e := errorOf(t, err, api.CodeQuorumUnavailable); e.Outcome != api.NotApplied {
+			t.Errorf("got %+v", e)
+		}
+		_, err = nodes[0].coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes})
+		errorOf(t, err, api.CodeQuorumUnavailable)
 
-	c = newCluster(t, 5)
-	defer c.close()
-	settings := request.DefaultBucket
-	settings.Sloppy = true
-	if err := c.nodes[c.ids[0]].buckets.Set(t.Context(), "b", settings); err != nil {
-		t.Fatal(err)
-	}
-	nodes = c.owners(key)
-	c.away(true, nodes[1], nodes[2])
-	for choice, ok := range map[BoolOverride]bool{AsBucket: true, Yes: true, No: false} {
-		for _, by := range []*memNode{nodes[0], nodes[3]} {
-			_, put := by.coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: choice})
-			_, get := by.coordinator.Get(t.Context(), key, ReadOptions{Sloppy: choice})
-			if (put == nil) != ok || (get == nil) != ok {
-				t.Errorf("sloppy=%v through node %d: put %v, get %v", choice, by.number(), put, get)
+		c = newCluster(t, 5)
+		defer c.close()
+		settings := request.DefaultBucket
+		settings.Sloppy = true
+		if err := c.nodes[c.ids[0]].buckets.Set(t.Context(), "b", settings); err != nil {
+			t.Fatal(err)
+		}
+		nodes = c.owners(key)
+		c.away(true, nodes[1], nodes[2])
+		for choice, ok := range map[BoolOverride]bool{AsBucket: true, Yes: true, No: false} {
+			for _, by := range []*memNode{nodes[0], nodes[3]} {
+				_, put := by.coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: choice})
+				_, get := by.coordinator.Get(t.Context(), key, ReadOptions{Sloppy: choice})
+				if (put == nil) != ok || (get == nil) != ok {
+					t.Errorf("sloppy=%v through node %d: put %v, get %v", choice, by.number(), put, get)
+				}
 			}
 		}
-	}
+	})
 }
 
 func TestFallbackRefusals(t *testing.T) {
-	c := newCluster(t, 5)
-	defer c.close()
-	key := ring.NewKey("b", "k")
-	nodes := c.owners(key)
-	good := vclock.AppendObject(nil, sample("a"))
-	late := sample("a")
-	late.Siblings[0].Expiry = request.MaxTimestamp + 1
-	full := func(n *memNode) { n.store.fullErr = errors.New("no space") }
-	empty, tooLate := vclock.AppendObject(nil, vclock.Object{}), vclock.AppendObject(nil, late)
-	other := message.Encode(&replica.FallbackRequest{Key: key}, 0)
-	other[0] = 9
-	keep := func(target ring.NodeID, object []byte) []byte {
-		return message.Encode(&replica.FallbackRequest{Key: key, Owner: target, Sync: true, Object: object}, 0)
-	}
-	for _, test := range []struct {
-		name    string
-		at      *memNode
-		layout  uint64
-		payload []byte
-		ail     func(*memNode)
-		outcome string
-		text    string
-	}{
-		{"an owner of the key", nodes[1], 1, keep(nodes[2].id, good), nil, health.Failed, "owns partition"},
-		{"for one who does not own it", nodes[3], 1, keep(nodes[4].id, good), nil, health.Failed, "does not own"},
-		{"for nobody", nodes[3], 1, keep("", good), nil, health.Failed, "malformed"},
-		{"of another version", nodes[3], 1, other, nil, health.Failed, "version 9"},
-		{"no object", nodes[3], 1, keep(nodes[2].id, []byte("x")), nil, health.Failed, "corrupt"},
-		{"an empty object", nodes[3], 1, keep(nodes[2].id, empty), nil, health.Failed, "empty"},
-		{"an expiry beyond time", nodes[3], 1, keep(nodes[2].id, tooLate), nil, health.Failed, "2250"},
-		{"another ring", nodes[3], 0, keep(nodes[2].id, good), nil, health.Stale, "ring has changed"},
-		{"a full disk", nodes[4], 1, keep(nodes[2].id, good), full, health.DiskFull, "no space"},
-	} {
-		if test.ail != nil {
-			test.ail(test.at)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		nodes := c.owners(key)
+		good := vclock.AppendObject(nil, sample("a"))
+		late := sample("a")
+		late.Siblings[0].Expiry = request.MaxTimestamp + 1
+		full := func(n *memNode) { n.store.fullErr = errors.New("no space") }
+		empty, tooLate := vclock.AppendObject(nil, vclock.Object{}), vclock.AppendObject(nil, late)
+		other := message.Encode(&replica.FallbackRequest{Key: key}, 0)
+		other[0] = 9
+		keep := func(target ring.NodeID, object []byte) []byte {
+			return message.Encode(&replica.FallbackRequest{Key: key, Owner: target, Sync: true, Object: object}, 0)
 		}
-		_, err := test.at.coordinator.HandleFallback(t.Context(), nodes[0].id, test.layout, test.payload)
-		if err == nil || !message.NotApplied(err) || message.OutcomeOf(err) != test.outcome ||
-			!strings.Contains(err.Error(), test.text) {
-			t.Errorf("%s: got %v, outcome %s, want %q, %s", test.name, err, message.OutcomeOf(err), test.text, test.outcome)
+		for _, test := range []struct {
+			name    string
+			at      *memNode
+			layout  uint64
+			payload []byte
+			ail     func(*memNode)
+			outcome string
+			text    string
+		}{
+			{"an owner of the key", nodes[1], 1, keep(nodes[2].id, good), nil, health.Failed, "owns partition"},
+			{"for one who does not own it", nodes[3], 1, keep(nodes[4].id, good), nil, health.Failed, "does not own"},
+			{"for nobody", nodes[3], 1, keep("", good), nil, health.Failed, "malformed"},
+			{"of another version", nodes[3], 1, other, nil, health.Failed, "version 9"},
+			{"no object", nodes[3], 1, keep(nodes[2].id, []byte("x")), nil, health.Failed, "corrupt"},
+			{"an empty object", nodes[3], 1, keep(nodes[2].id, empty), nil, health.Failed, "empty"},
+			{"an expiry beyond time", nodes[3], 1, keep(nodes[2].id, tooLate), nil, health.Failed, "2250"},
+			{"another ring", nodes[3], 0, keep(nodes[2].id, good), nil, health.Stale, "ring has changed"},
+			{"a full disk", nodes[4], 1, keep(nodes[2].id, good), full, health.DiskFull, "no space"},
+		} {
+			if test.ail != nil {
+				test.ail(test.at)
+			}
+			_, err := test.at.coordinator.HandleFallback(t.Context(), nodes[0].id, test.layout, test.payload)
+			if err == nil || !message.NotApplied(err) || message.OutcomeOf(err) != test.outcome ||
+				!strings.Contains(err.Error(), test.text) {
+				t.Errorf("%s: got %v, outcome %s, want %q, %s", test.name, err, message.OutcomeOf(err), test.text, test.outcome)
+			}
+			if got := test.at.store.hinted(c, key); len(got) > 0 {
+				t.Errorf("%s: it keeps hints %v", test.name, got)
+			}
 		}
-		if got := test.at.store.hinted(c, key); len(got) > 0 {
-			t.Errorf("%s: it keeps hints %v", test.name, got)
-		}
-	}
+	})
 }
 
 // Before it responds, a sloppy read repairs the reachable owners with the hints of fallback
@@ -513,37 +519,39 @@ func TestSloppySession(t *testing.T) {
 }
 
 func TestExplainShowsHints(t *testing.T) {
-	c := newCluster(t, 7)
-	defer c.close()
-	key := ring.NewKey("b", "k")
-	nodes := c.owners(key)
-	c.away(true, nodes[2], nodes[3], nodes[4], nodes[5])
-	if _, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes, W: request.All}); err != nil {
-		t.Fatal(err)
-	}
-	c.set(func() { clear(c.down); clear(c.dead) })
-	for _, by := range []*memNode{nodes[0], nodes[6]} {
-		got, err := by.coordinator.Explain(t.Context(), key)
-		if err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 7)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		nodes := c.owners(key)
+		c.away(true, nodes[2], nodes[3], nodes[4], nodes[5])
+		if _, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes, W: request.All}); err != nil {
 			t.Fatal(err)
 		}
-		if len(got.Replicas) != 6 {
-			t.Fatalf("%d replicas: %+v", len(got.Replicas), got.Replicas)
-		}
-		for i, r := range got.Replicas {
-			wantRole, wantHint, wantFound := "owner", false, i < 2
-			if i >= 3 {
-				wantRole, wantHint, wantFound = "standin", i == 5, i == 5
+		c.set(func() { clear(c.down); clear(c.dead) })
+		for _, by := range []*memNode{nodes[0], nodes[6]} {
+			got, err := by.coordinator.Explain(t.Context(), key)
+			if err != nil {
+				t.Fatal(err)
 			}
-			if !r.OK || r.Role != wantRole || r.Hint != wantHint || r.Found != wantFound {
-				t.Errorf("replica %d: %+v", i, r)
+			if len(got.Replicas) != 6 {
+				t.Fatalf("%d replicas: %+v", len(got.Replicas), got.Replicas)
+			}
+			for i, r := range got.Replicas {
+				wantRole, wantHint, wantFound := "owner", false, i < 2
+				if i >= 3 {
+					wantRole, wantHint, wantFound = "standin", i == 5, i == 5
+				}
+				if !r.OK || r.Role != wantRole || r.Hint != wantHint || r.Found != wantFound {
+					t.Errorf("replica %d: %+v", i, r)
+				}
+			}
+			if last := got.Replicas[5]; last.Node != nodes[6].name() ||
+				last.Digest != got.Replicas[0].Digest {
+				t.Errorf("fallback replica %+v", last)
 			}
 		}
-		if last := got.Replicas[5]; last.Node != nodes[6].name() ||
-			last.Digest != got.Replicas[0].Digest {
-			t.Errorf("fallback replica %+v", last)
-		}
-	}
+	})
 }
 
 // Fallback replicas with a newer ring refuse the request. The coordinator waits for that ring and
@@ -586,21 +594,23 @@ func TestFallbacksUnderANewerLayout(t *testing.T) {
 
 // While all owners are up, no fallback replica is asked and no hint is stored.
 func TestNoFallbacksWithoutNeed(t *testing.T) {
-	c := newCluster(t, 5)
-	defer c.close()
-	key := ring.NewKey("b", "k")
-	node := c.owners(key)[0]
-	for _, sloppy := range []BoolOverride{No, Yes} {
-		for range 10 {
-			if _, err := node.coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: request.All, Sloppy: sloppy}); err != nil {
-				t.Fatal(err)
-			}
-			if _, err := node.coordinator.Get(t.Context(), key, ReadOptions{Sloppy: sloppy}); err != nil {
-				t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		node := c.owners(key)[0]
+		for _, sloppy := range []BoolOverride{No, Yes} {
+			for range 10 {
+				if _, err := node.coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: request.All, Sloppy: sloppy}); err != nil {
+					t.Fatal(err)
+				}
+				if _, err := node.coordinator.Get(t.Context(), key, ReadOptions{Sloppy: sloppy}); err != nil {
+					t.Fatal(err)
+				}
 			}
 		}
-	}
-	if n := c.sent("standin"); n != 0 || len(node.store.hinted(c, key)) != 0 {
-		t.Errorf("%d calls of fallback replicas, hints %v", n, node.store.hinted(c, key))
-	}
+		if n := c.sent("standin"); n != 0 || len(node.store.hinted(c, key)) != 0 {
+			t.Errorf("%d calls of fallback replicas, hints %v", n, node.store.hinted(c, key))
+		}
+	})
 }

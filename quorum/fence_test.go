@@ -238,118 +238,122 @@ func TestFencedWriteBeginsAgain(t *testing.T) {
 // A replica accepts the ring versions from its minimum version, or its floor, up to the one after
 // its own.
 func TestCompatibleRingVersions(t *testing.T) {
-	c := newCluster(t, 6)
-	defer c.close()
-	one := c.turn(c.ids[:3], c.ids[1:4])                                      // 1 to 4, minimum version 3
-	two := steps(t, one[3], c.layout.Members()[2:5]...)                       // 4 to 7, minimum version 6
-	cancelled, err := steps(t, one[3], one[0].Members()...)[2].CancelChange() // 7, minimum version 3
-	if err != nil {
-		t.Fatal(err)
-	}
-	n := c.nodes[c.ids[2]] // an owner throughout
-	key := ring.NewKey("b", "k")
-	for _, test := range []struct {
-		own         *ring.Layout
-		floor       uint64
-		first, last uint64
-	}{
-		{one[0], 0, 1, 2},
-		{one[1], 0, 1, 3},
-		{one[2], 0, 1, 4},
-		{one[2], 3, 3, 4},
-		{one[3], 3, 3, 5},
-		{one[3], 0, 3, 5}, // a node that was away
-		{two[1], 3, 3, 6},
-		{two[2], 6, 6, 7},
-		{two[2], 3, 3, 7},
-		{two[3], 6, 6, 8},
-		{cancelled, 3, 3, 8},
-		{cancelled, 6, 6, 8},
-	} {
-		n.membership.layout.Store(test.own)
-		n.coordinator.Close()
-		n.start(Config{})
-		if err := n.coordinator.Fence(t.Context(), test.floor); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 6)
+		defer c.close()
+		one := c.turn(c.ids[:3], c.ids[1:4])                                      // 1 to 4, minimum version 3
+		two := steps(t, one[3], c.layout.Members()[2:5]...)                       // 4 to 7, minimum version 6
+		cancelled, err := steps(t, one[3], one[0].Members()...)[2].CancelChange() // 7, minimum version 3
+		if err != nil {
 			t.Fatal(err)
 		}
-		for version := range uint64(12) {
-			_, _, read := n.coordinator.Replica().TryRead("peer", version, key, false)
-			var write error
-			n.coordinator.Replica().Write("peer", version, key,
-				vclock.AppendObject(nil, sample("a")), false,
-				false, func(_ bool, err error) { write = err })
-			list := replica.ScanRequest{Bucket: "b", Limit: 1, MaxScanned: 1, Partitions: []int{0}}
-			_, listed := n.coordinator.HandleList(t.Context(), "peer", version, message.Encode(&list, 0))
-			ask := message.Encode(&replica.FallbackRequest{Key: key}, 0)
-			_, standin := n.coordinator.HandleFallback(t.Context(), "peer", version, ask)
-			for what, err := range map[string]error{
-				"read": read, "write": write, "list": listed, "standin": standin,
-			} {
-				want := version >= test.first && version <= test.last
-				switch {
-				case (err == nil) != want:
-					t.Errorf("own %d, floor %d: %s of version %d: %v", test.own.Version(), test.floor, what, version, err)
-				case want:
-				case message.OutcomeOf(err) != health.Stale || !message.NotApplied(err):
-					t.Errorf("own %d: %s of version %d: %v, outcome %s", test.own.Version(), what, version, err, message.OutcomeOf(err))
-				case version < test.first && message.NewerRingVersion(err) != test.own.Version(),
-					version > test.last && message.NewerRingVersion(err) != 0:
-					t.Errorf("own %d: %s of version %d: tells of version %d", test.own.Version(), what, version, message.NewerRingVersion(err))
+		n := c.nodes[c.ids[2]] // an owner throughout
+		key := ring.NewKey("b", "k")
+		for _, test := range []struct {
+			own         *ring.Layout
+			floor       uint64
+			first, last uint64
+		}{
+			{one[0], 0, 1, 2},
+			{one[1], 0, 1, 3},
+			{one[2], 0, 1, 4},
+			{one[2], 3, 3, 4},
+			{one[3], 3, 3, 5},
+			{one[3], 0, 3, 5}, // a node that was away
+			{two[1], 3, 3, 6},
+			{two[2], 6, 6, 7},
+			{two[2], 3, 3, 7},
+			{two[3], 6, 6, 8},
+			{cancelled, 3, 3, 8},
+			{cancelled, 6, 6, 8},
+		} {
+			n.membership.layout.Store(test.own)
+			n.coordinator.Close()
+			n.start(Config{})
+			if err := n.coordinator.Fence(t.Context(), test.floor); err != nil {
+				t.Fatal(err)
+			}
+			for version := range uint64(12) {
+				_, _, read := n.coordinator.Replica().TryRead("peer", version, key, false)
+				var write error
+				n.coordinator.Replica().Write("peer", version, key,
+					vclock.AppendObject(nil, sample("a")), false,
+					false, func(_ bool, err error) { write = err })
+				list := replica.ScanRequest{Bucket: "b", Limit: 1, MaxScanned: 1, Partitions: []int{0}}
+				_, listed := n.coordinator.HandleList(t.Context(), "peer", version, message.Encode(&list, 0))
+				ask := message.Encode(&replica.FallbackRequest{Key: key}, 0)
+				_, standin := n.coordinator.HandleFallback(t.Context(), "peer", version, ask)
+				for what, err := range map[string]error{
+					"read": read, "write": write, "list": listed, "standin": standin,
+				} {
+					want := version >= test.first && version <= test.last
+					switch {
+					case (err == nil) != want:
+						t.Errorf("own %d, floor %d: %s of version %d: %v", test.own.Version(), test.floor, what, version, err)
+					case want:
+					case message.OutcomeOf(err) != health.Stale || !message.NotApplied(err):
+						t.Errorf("own %d: %s of version %d: %v, outcome %s", test.own.Version(), what, version, err, message.OutcomeOf(err))
+					case version < test.first && message.NewerRingVersion(err) != test.own.Version(),
+						version > test.last && message.NewerRingVersion(err) != 0:
+						t.Errorf("own %d: %s of version %d: tells of version %d", test.own.Version(), what, version, message.NewerRingVersion(err))
+					}
 				}
 			}
 		}
-	}
-	if !slices.Equal(values(n.store.object(key)), []string{"a"}) {
-		t.Error("nothing was written")
-	}
+		if !slices.Equal(values(n.store.object(key)), []string{"a"}) {
+			t.Error("nothing was written")
+		}
+	})
 }
 
 // A node that does not hold a key reports whether it is behind, the sender is behind, or neither.
 func TestNotOwnerUnderAnotherRingVersion(t *testing.T) {
-	c := newCluster(t, 5)
-	defer c.close()
-	change := c.turn(c.ids[:3], c.ids[2:])
-	key := ring.NewKey("b", "k")
-	gains, leaves := c.nodes[c.ids[3]], c.nodes[c.ids[0]]
-	object := vclock.AppendObject(nil, sample("a"))
-	forwarded := message.Encode(&forwardedWrite{key: key, value: text("v")}, 0)
-	write := func(n *memNode, version uint64) (err error) {
-		n.coordinator.Replica().Write("peer", version, key, object, false, false,
-			func(_ bool, e error) {
-				err = e
-			})
-		return err
-	}
-	coordinate := func(n *memNode, version uint64) error {
-		_, err := n.coordinator.HandleForwardedWrite(t.Context(), "peer", version, forwarded)
-		return err
-	}
-	for _, test := range []struct {
-		name    string
-		call    func(*memNode, uint64) error
-		node    *memNode
-		own     *ring.Layout
-		version uint64
-		outcome string
-		stale   uint64
-		text    string
-	}{
-		{"a gain that has not heard of it", write, gains, change[0], 2, health.Stale, 0, "does not know the new ring"},
-		{"a gain that has", write, gains, change[1], 2, health.OK, 0, ""},
-		{"a gain, from one who has not heard of it", write, gains, change[1], 1, health.OK, 0, ""},
-		{"a gain, with the same ring", write, gains, change[0], 1, health.Failed, 0, "does not own"},
-		{"one that has left, from one who has not heard of it", write, leaves, change[3], 3, health.Stale, 4, "has changed"},
-		{"one that has left, with the same ring", write, leaves, change[3], 4, health.Failed, 0, "does not own"},
-		{"one that leaves, and has not heard that it has", write, leaves, change[2], 4, health.OK, 0, ""},
-		{"a gain does not mint", coordinate, gains, change[2], 3, health.Failed, 0, "does not own"},
-		{"a gain does not mint before it owns", coordinate, gains, change[2], 4, health.Stale, 0, "does not know the new ring"},
-		{"one that has left does not mint", coordinate, leaves, change[3], 3, health.Stale, 4, "has changed"},
-	} {
-		test.node.membership.layout.Store(test.own)
-		err := test.call(test.node, test.version)
-		if message.OutcomeOf(err) != test.outcome || message.NewerRingVersion(err) != test.stale ||
-			err != nil && (!message.NotApplied(err) || !contains(err, test.text)) {
-			t.Errorf("%s: got %v, outcome %s, version %d", test.name, err, message.OutcomeOf(err), message.NewerRingVersion(err))
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5)
+		defer c.close()
+		change := c.turn(c.ids[:3], c.ids[2:])
+		key := ring.NewKey("b", "k")
+		gains, leaves := c.nodes[c.ids[3]], c.nodes[c.ids[0]]
+		object := vclock.AppendObject(nil, sample("a"))
+		forwarded := message.Encode(&forwardedWrite{key: key, value: text("v")}, 0)
+		write := func(n *memNode, version uint64) (err error) {
+			n.coordinator.Replica().Write("peer", version, key, object, false, false,
+				func(_ bool, e error) {
+					err = e
+				})
+			return err
 		}
-	}
+		coordinate := func(n *memNode, version uint64) error {
+			_, err := n.coordinator.HandleForwardedWrite(t.Context(), "peer", version, forwarded)
+			return err
+		}
+		for _, test := range []struct {
+			name    string
+			call    func(*memNode, uint64) error
+			node    *memNode
+			own     *ring.Layout
+			version uint64
+			outcome string
+			stale   uint64
+			text    string
+		}{
+			{"a gain that has not heard of it", write, gains, change[0], 2, health.Stale, 0, "does not know the new ring"},
+			{"a gain that has", write, gains, change[1], 2, health.OK, 0, ""},
+			{"a gain, from one who has not heard of it", write, gains, change[1], 1, health.OK, 0, ""},
+			{"a gain, with the same ring", write, gains, change[0], 1, health.Failed, 0, "does not own"},
+			{"one that has left, from one who has not heard of it", write, leaves, change[3], 3, health.Stale, 4, "has changed"},
+			{"one that has left, with the same ring", write, leaves, change[3], 4, health.Failed, 0, "does not own"},
+			{"one that leaves, and has not heard that it has", write, leaves, change[2], 4, health.OK, 0, ""},
+			{"a gain does not mint", coordinate, gains, change[2], 3, health.Failed, 0, "does not own"},
+			{"a gain does not mint before it owns", coordinate, gains, change[2], 4, health.Stale, 0, "does not know the new ring"},
+			{"one that has left does not mint", coordinate, leaves, change[3], 3, health.Stale, 4, "has changed"},
+		} {
+			test.node.membership.layout.Store(test.own)
+			err := test.call(test.node, test.version)
+			if message.OutcomeOf(err) != test.outcome || message.NewerRingVersion(err) != test.stale ||
+				err != nil && (!message.NotApplied(err) || !contains(err, test.text)) {
+				t.Errorf("%s: got %v, outcome %s, version %d", test.name, err, message.OutcomeOf(err), message.NewerRingVersion(err))
+			}
+		}
+	})
 }

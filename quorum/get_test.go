@@ -50,34 +50,36 @@ func TestReadRepairsBeforeItResponds(t *testing.T) {
 	for i := range 2 * len(tests) {
 		test := tests[i/2]
 		t.Run(test.name, func(t *testing.T) {
-			c := newCluster(t, 4)
-			owners := c.owners(key)
-			held(t, key, owners, test.held...)
-			get := owners[test.through].coordinator.Get
-			if i%2 == 1 { // the same promises
-				get = owners[test.through].coordinator.getInBatch
-			}
-			got, err := get(t.Context(), key, ReadOptions{R: test.r})
-			if err != nil {
-				t.Fatal(err)
-			}
-			if v := values(got.Object); !slices.Equal(v, test.want) {
-				t.Errorf("got %q, want %q", v, test.want)
-			}
-			if got.Receipt.Agreed != test.agreed {
-				t.Errorf("agreed: got %v (%+v)", got.Receipt.Agreed, got.Receipt)
-			}
-			c.close()
-			for i, want := range test.after {
-				o := owners[i].store.object(key)
-				if want == "*" {
-					if !slices.Equal(values(o), test.want) {
-						t.Errorf("owner %d holds %q", i, values(o))
-					}
-				} else if digestOf(o) != digestOf(sample(want)) {
-					t.Errorf("owner %d holds %q, want %q", i, values(o), want)
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 4)
+				owners := c.owners(key)
+				held(t, key, owners, test.held...)
+				get := owners[test.through].coordinator.Get
+				if i%2 == 1 { // the same promises
+					get = owners[test.through].coordinator.getInBatch
 				}
-			}
+				got, err := get(t.Context(), key, ReadOptions{R: test.r})
+				if err != nil {
+					t.Fatal(err)
+				}
+				if v := values(got.Object); !slices.Equal(v, test.want) {
+					t.Errorf("got %q, want %q", v, test.want)
+				}
+				if got.Receipt.Agreed != test.agreed {
+					t.Errorf("agreed: got %v (%+v)", got.Receipt.Agreed, got.Receipt)
+				}
+				c.close()
+				for i, want := range test.after {
+					o := owners[i].store.object(key)
+					if want == "*" {
+						if !slices.Equal(values(o), test.want) {
+							t.Errorf("owner %d holds %q", i, values(o))
+						}
+					} else if digestOf(o) != digestOf(sample(want)) {
+						t.Errorf("owner %d holds %q, want %q", i, values(o), want)
+					}
+				}
+			})
 		})
 	}
 }
@@ -85,41 +87,43 @@ func TestReadRepairsBeforeItResponds(t *testing.T) {
 // V1 and V2 of the register histories: once a read has returned a write that reached only one
 // replica, all later reads return it too.
 func TestQuorumReadsAreMonotonic(t *testing.T) {
-	key := ring.NewKey("b", "k")
-	c := newCluster(t, 3)
-	owners := c.owners(key)
-	held(t, key, owners, "ab", "a", "a")
-	c.setFates(func(_, _ ring.NodeID, class string) fate {
-		return fate{err: map[string]error{"write": &netError{health.Unreachable, true}}[class]}
-	})
-	// No replica accepts the repair, so the newer version must not be returned.
-	_, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{})
-	e := errorOf(t, err, api.CodeQuorumTimeout)
-	if e.Required != 2 {
-		t.Errorf("got %+v", e)
-	}
-	// The first repair target fails, and the third owner replaces it.
-	var failed ring.NodeID
-	c.setFates(func(_, to ring.NodeID, class string) fate {
-		if class == "write" && (failed == "" || failed == to) {
-			failed = to
-			return fate{err: &netError{health.Unreachable, true}}
+	synctest.Test(t, func(t *testing.T) {
+		key := ring.NewKey("b", "k")
+		c := newCluster(t, 3)
+		owners := c.owners(key)
+		held(t, key, owners, "ab", "a", "a")
+		c.setFates(func(_, _ ring.NodeID, class string) fate {
+			return fate{err: map[string]error{"write": &netError{health.Unreachable, true}}[class]}
+		})
+		// No replica accepts the repair, so the newer version must not be returned.
+		_, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{})
+		e := errorOf(t, err, api.CodeQuorumTimeout)
+		if e.Required != 2 {
+			t.Errorf("got %+v", e)
 		}
-		return fate{}
-	})
-	got, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{})
-	if err != nil || !slices.Equal(values(got.Object), []string{"ab"}) ||
-		got.Receipt.Repaired != 1 {
-		t.Fatalf("got %+v, %v", got, err)
-	}
-	c.setFates(func(_, to ring.NodeID, class string) fate { return fate{} })
-	for _, reader := range owners[1:] {
-		got, err := reader.coordinator.Get(t.Context(), key, ReadOptions{})
-		if err != nil || !slices.Equal(values(got.Object), []string{"ab"}) {
-			t.Errorf("a later read: %q, %v", values(got.Object), err)
+		// The first repair target fails, and the third owner replaces it.
+		var failed ring.NodeID
+		c.setFates(func(_, to ring.NodeID, class string) fate {
+			if class == "write" && (failed == "" || failed == to) {
+				failed = to
+				return fate{err: &netError{health.Unreachable, true}}
+			}
+			return fate{}
+		})
+		got, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{})
+		if err != nil || !slices.Equal(values(got.Object), []string{"ab"}) ||
+			got.Receipt.Repaired != 1 {
+			t.Fatalf("got %+v, %v", got, err)
 		}
-	}
-	c.close()
+		c.setFates(func(_, to ring.NodeID, class string) fate { return fate{} })
+		for _, reader := range owners[1:] {
+			got, err := reader.coordinator.Get(t.Context(), key, ReadOptions{})
+			if err != nil || !slices.Equal(values(got.Object), []string{"ab"}) {
+				t.Errorf("a later read: %q, %v", values(got.Object), err)
+			}
+		}
+		c.close()
+	})
 }
 
 func TestReadFailures(t *testing.T) {
@@ -383,86 +387,92 @@ func TestBreakerSparesADeadPeer(t *testing.T) {
 }
 
 func TestReplicaChoice(t *testing.T) {
-	c := newCluster(t, 6, "a", "b", "c")
-	defer c.close()
-	for i := range 50 {
-		key := ring.NewKey("b", string(rune('a'+i)))
-		for _, node := range c.nodes {
-			tg := mustTarget(t, node, key)
-			order := node.coordinator.rankReplicas(tg, time.Now(), "read")
-			first := tg.replicas[order.order[0]]
-			me, _ := c.layout.Member(node.id)
-			for _, id := range tg.replicas {
-				if m, _ := c.layout.Member(id); id == node.id && first != id ||
-					tg.self < 0 && m.Zone == me.Zone {
-					if f, _ := c.layout.Member(first); f.Zone != me.Zone {
-						t.Fatalf("node in zone %s asks zone %s first", me.Zone, f.Zone)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 6, "a", "b", "c")
+		defer c.close()
+		for i := range 50 {
+			key := ring.NewKey("b", string(rune('a'+i)))
+			for _, node := range c.nodes {
+				tg := mustTarget(t, node, key)
+				order := node.coordinator.rankReplicas(tg, time.Now(), "read")
+				first := tg.replicas[order.order[0]]
+				me, _ := c.layout.Member(node.id)
+				for _, id := range tg.replicas {
+					if m, _ := c.layout.Member(id); id == node.id && first != id ||
+						tg.self < 0 && m.Zone == me.Zone {
+						if f, _ := c.layout.Member(first); f.Zone != me.Zone {
+							t.Fatalf("node in zone %s asks zone %s first", me.Zone, f.Zone)
+						}
 					}
 				}
 			}
 		}
-	}
+	})
 }
 
 func TestLastWriterWins(t *testing.T) {
-	c := newCluster(t, 3)
-	defer c.close()
-	key := ring.NewKey("lww", "k")
-	settings := request.DefaultBucket
-	settings.LWW = true
-	owners := c.owners(key)
-	held(t, key, owners, "a", "b", "c") // from before the bucket was one
-	if err := owners[0].buckets.Set(t.Context(), "lww", settings); err != nil {
-		t.Fatal(err)
-	}
-	for _, n := range owners {
-		got, err := n.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
-		if err != nil || len(got.Object.Siblings) != 1 {
-			t.Fatalf("got %q, %v", values(got.Object), err)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		key := ring.NewKey("lww", "k")
+		settings := request.DefaultBucket
+		settings.LWW = true
+		owners := c.owners(key)
+		held(t, key, owners, "a", "b", "c") // from before the bucket was one
+		if err := owners[0].buckets.Set(t.Context(), "lww", settings); err != nil {
+			t.Fatal(err)
 		}
-	}
-	if _, err := owners[0].coordinator.Put(t.Context(), key, text("x"), WriteOptions{EmptyContext: true}); err != nil {
-		t.Fatal(err)
-	}
-	got, err := owners[1].coordinator.Get(t.Context(), key, ReadOptions{})
-	if err != nil || !slices.Equal(values(got.Object), []string{"x"}) {
-		t.Errorf("got %q, %v", values(got.Object), err)
-	}
+		for _, n := range owners {
+			got, err := n.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
+			if err != nil || len(got.Object.Siblings) != 1 {
+				t.Fatalf("got %q, %v", values(got.Object), err)
+			}
+		}
+		if _, err := owners[0].coordinator.Put(t.Context(), key, text("x"), WriteOptions{EmptyContext: true}); err != nil {
+			t.Fatal(err)
+		}
+		got, err := owners[1].coordinator.Get(t.Context(), key, ReadOptions{})
+		if err != nil || !slices.Equal(values(got.Object), []string{"x"}) {
+			t.Errorf("got %q, %v", values(got.Object), err)
+		}
+	})
 }
 
 func TestExplain(t *testing.T) {
-	c := newCluster(t, 5)
-	defer c.close()
-	key := ring.NewKey("b", "k")
-	owners := c.owners(key)
-	held(t, key, owners, "a", "ab", "-", "a")
-	c.down[owners[1].id] = true
-	got, err := owners[4].coordinator.Explain(t.Context(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(got.Replicas) != 5 || len(got.Preference) != 5 || got.Ring != 1 ||
-		got.Token != key.Token {
-		t.Fatalf("got %+v", got)
-	}
-	for i, want := range []struct {
-		found, ok bool
-		role      string
-	}{
-		{true, true, "owner"}, {false, false, "owner"}, {false, true, "owner"}, {true, true, "standin"}, {false, true, "standin"},
-	} {
-		r := got.Replicas[i]
-		if r.Found != want.found || r.OK != want.ok || r.Role != want.role ||
-			r.OK == (r.Error != "") {
-			t.Errorf("replica %d: %+v", i, r)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		owners := c.owners(key)
+		held(t, key, owners, "a", "ab", "-", "a")
+		c.down[owners[1].id] = true
+		got, err := owners[4].coordinator.Explain(t.Context(), key)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	if got.Replicas[0].Digest != got.Replicas[3].Digest || got.Replicas[2].Digest != 0 {
-		t.Error("digests are equal exactly where the objects are")
-	}
-	if n := c.sent("write"); n != 0 {
-		t.Errorf("looking wrote %d times", n)
-	}
+		if len(got.Replicas) != 5 || len(got.Preference) != 5 || got.Ring != 1 ||
+			got.Token != key.Token {
+			t.Fatalf("got %+v", got)
+		}
+		for i, want := range []struct {
+			found, ok bool
+			role      string
+		}{
+			{true, true, "owner"}, {false, false, "owner"}, {false, true, "owner"}, {true, true, "standin"}, {false, true, "standin"},
+		} {
+			r := got.Replicas[i]
+			if r.Found != want.found || r.OK != want.ok || r.Role != want.role ||
+				r.OK == (r.Error != "") {
+				t.Errorf("replica %d: %+v", i, r)
+			}
+		}
+		if got.Replicas[0].Digest != got.Replicas[3].Digest || got.Replicas[2].Digest != 0 {
+			t.Error("digests are equal exactly where the objects are")
+		}
+		if n := c.sent("write"); n != 0 {
+			t.Errorf("looking wrote %d times", n)
+		}
+	})
 }
 
 // A read does not wait for a slow repair if another owner can hold the object instead.

@@ -41,94 +41,96 @@ func walkAll(t *testing.T, node func() *memNode, bucket string, o ListOptions, b
 }
 
 func TestListEveryKeyOnce(t *testing.T) {
-	for _, seed := range []uint64{1, 2, 3, 4, 5} {
-		r := rand.New(rand.NewPCG(seed, 0))
-		c := newCluster(t, 3+int(seed)%3)
-		var want []string
-		for i := range 300 {
-			name := fmt.Sprintf("%c/%d\x00\xff", 'a'+rune(i%3), i)
-			key := ring.NewKey("b", name)
-			owners := c.owners(key)[:3]
-			switch i % 5 {
-			case 0: // deleted
-				o, _ := sample("a").Put(9, sample("a").Clock, vclock.Sibling{Time: 9, Tombstone: true})
-				for _, n := range owners[:1+r.IntN(3)] {
-					mustMerge(t, n, key, o)
+	synctest.Test(t, func(t *testing.T) {
+		for _, seed := range []uint64{1, 2, 3, 4, 5} {
+			r := rand.New(rand.NewPCG(seed, 0))
+			c := newCluster(t, 3+int(seed)%3)
+			var want []string
+			for i := range 300 {
+				name := fmt.Sprintf("%c/%d\x00\xff", 'a'+rune(i%3), i)
+				key := ring.NewKey("b", name)
+				owners := c.owners(key)[:3]
+				switch i % 5 {
+				case 0: // deleted
+					o, _ := sample("a").Put(9, sample("a").Clock, vclock.Sibling{Time: 9, Tombstone: true})
+					for _, n := range owners[:1+r.IntN(3)] {
+						mustMerge(t, n, key, o)
+					}
+					for _, n := range owners[2:] {
+						if n.store.object(key).Empty() && r.IntN(2) == 0 {
+							continue
+						}
+					}
+				case 1: // deleted on a quorum, but live on the replica that missed the delete
+					o, _ := sample("a").Put(9, sample("a").Clock, vclock.Sibling{Time: 9, Tombstone: true})
+					r.Shuffle(3, func(i, j int) { owners[i], owners[j] = owners[j], owners[i] })
+					mustMerge(t, owners[0], key, o)
+					mustMerge(t, owners[1], key, o)
+					mustMerge(t, owners[2], key, sample("a"))
+				case 2: // on a quorum only
+					r.Shuffle(3, func(i, j int) { owners[i], owners[j] = owners[j], owners[i] })
+					mustMerge(t, owners[0], key, sample("a"))
+					mustMerge(t, owners[1], key, sample("a"))
+					want = append(want, name)
+				case 3: // a value beside a tombstone
+					o, _ := sample("a").Put(9, vclock.Clock{}, vclock.Sibling{Time: 9, Tombstone: true})
+					for _, n := range owners {
+						mustMerge(t, n, key, o)
+					}
+					want = append(want, name)
+				default:
+					for i, n := range owners {
+						mustMerge(t, n, key, sample([]string{"a", "b", "ab"}[i]))
+					}
+					want = append(want, name)
 				}
-				for _, n := range owners[2:] {
-					if n.store.object(key).Empty() && r.IntN(2) == 0 {
-						continue
+			}
+			mustMerge(t, c.nodes[c.ids[0]], ring.NewKey("other", "x"), sample("a"))
+			slices.Sort(want)
+			down := -1
+			node := func() *memNode {
+				for {
+					if i := r.IntN(len(c.ids)); i != down {
+						return c.nodes[c.ids[i]]
 					}
 				}
-			case 1: // deleted on a quorum, but live on the replica that missed the delete
-				o, _ := sample("a").Put(9, sample("a").Clock, vclock.Sibling{Time: 9, Tombstone: true})
-				r.Shuffle(3, func(i, j int) { owners[i], owners[j] = owners[j], owners[i] })
-				mustMerge(t, owners[0], key, o)
-				mustMerge(t, owners[1], key, o)
-				mustMerge(t, owners[2], key, sample("a"))
-			case 2: // on a quorum only
-				r.Shuffle(3, func(i, j int) { owners[i], owners[j] = owners[j], owners[i] })
-				mustMerge(t, owners[0], key, sample("a"))
-				mustMerge(t, owners[1], key, sample("a"))
-				want = append(want, name)
-			case 3: // a value beside a tombstone
-				o, _ := sample("a").Put(9, vclock.Clock{}, vclock.Sibling{Time: 9, Tombstone: true})
-				for _, n := range owners {
-					mustMerge(t, n, key, o)
-				}
-				want = append(want, name)
-			default:
-				for i, n := range owners {
-					mustMerge(t, n, key, sample([]string{"a", "b", "ab"}[i]))
-				}
-				want = append(want, name)
 			}
-		}
-		mustMerge(t, c.nodes[c.ids[0]], ring.NewKey("other", "x"), sample("a"))
-		slices.Sort(want)
-		down := -1
-		node := func() *memNode {
-			for {
-				if i := r.IntN(len(c.ids)); i != down {
-					return c.nodes[c.ids[i]]
+			between := func() { // a different node is down for each page
+				c.set(func() {
+					if down >= 0 {
+						c.down[c.ids[down]], c.dead[c.ids[down]] = false, false
+					}
+					down = r.IntN(len(c.ids))
+					c.down[c.ids[down]], c.dead[c.ids[down]] = true, r.IntN(2) == 0
+				})
+				for _, n := range c.nodes { // the circuit breaker is not under test
+					for _, id := range c.ids {
+						n.coordinator.NodeConnected(id)
+					}
 				}
 			}
-		}
-		between := func() { // a different node is down for each page
-			c.set(func() {
-				if down >= 0 {
-					c.down[c.ids[down]], c.dead[c.ids[down]] = false, false
+			for _, limit := range []int{1, 7, 100, 1000} {
+				got, _ := walkAll(t, node, "b", ListOptions{Limit: limit}, between)
+				slices.Sort(got)
+				if !slices.Equal(got, want) {
+					t.Errorf("seed %d, limit %d: %d keys, want %d", seed, limit, len(got), len(want))
 				}
-				down = r.IntN(len(c.ids))
-				c.down[c.ids[down]], c.dead[c.ids[down]] = true, r.IntN(2) == 0
-			})
-			for _, n := range c.nodes { // the circuit breaker is not under test
-				for _, id := range c.ids {
-					n.coordinator.NodeConnected(id)
+				between()
+			}
+			got, objects := walkAll(t, node, "b", ListOptions{Limit: 50, Prefix: "b/", Values: true}, between)
+			wantB := slices.DeleteFunc(slices.Clone(want), func(s string) bool { return s[0] != 'b' })
+			for i, o := range objects {
+				if o.CountValues() == 0 {
+					t.Errorf("%q without a value", got[i])
 				}
 			}
-		}
-		for _, limit := range []int{1, 7, 100, 1000} {
-			got, _ := walkAll(t, node, "b", ListOptions{Limit: limit}, between)
 			slices.Sort(got)
-			if !slices.Equal(got, want) {
-				t.Errorf("seed %d, limit %d: %d keys, want %d", seed, limit, len(got), len(want))
+			if !slices.Equal(got, wantB) || len(objects) != len(got) {
+				t.Errorf("seed %d, prefix: %d keys, %d objects, want %d", seed, len(got), len(objects), len(wantB))
 			}
-			between()
+			c.close()
 		}
-		got, objects := walkAll(t, node, "b", ListOptions{Limit: 50, Prefix: "b/", Values: true}, between)
-		wantB := slices.DeleteFunc(slices.Clone(want), func(s string) bool { return s[0] != 'b' })
-		for i, o := range objects {
-			if o.CountValues() == 0 {
-				t.Errorf("%q without a value", got[i])
-			}
-		}
-		slices.Sort(got)
-		if !slices.Equal(got, wantB) || len(objects) != len(got) {
-			t.Errorf("seed %d, prefix: %d keys, %d objects, want %d", seed, len(got), len(objects), len(wantB))
-		}
-		c.close()
-	}
+	})
 }
 
 func mustMerge(t *testing.T, n *memNode, key ring.Key, o vclock.Object) {
@@ -139,49 +141,51 @@ func mustMerge(t *testing.T, n *memNode, key ring.Key, o vclock.Object) {
 }
 
 func TestListErrors(t *testing.T) {
-	c := newCluster(t, 3)
-	defer c.close()
-	node := c.nodes[c.ids[0]].coordinator
-	for i := range 20 {
-		if _, err := node.Put(t.Context(), ring.NewKey("b", fmt.Sprint(i)), text("x"), WriteOptions{}); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		node := c.nodes[c.ids[0]].coordinator
+		for i := range 20 {
+			if _, err := node.Put(t.Context(), ring.NewKey("b", fmt.Sprint(i)), text("x"), WriteOptions{}); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	page, err := node.List(t.Context(), "b", ListOptions{Limit: 5})
-	if err != nil || len(page.Keys) != 5 || page.Cursor == "" {
-		t.Fatalf("got %+v, %v", page, err)
-	}
-	for _, test := range []struct {
-		bucket string
-		o      ListOptions
-	}{
-		{"other", ListOptions{Limit: 5, Cursor: page.Cursor}},
-		{"b", ListOptions{Limit: 5, Cursor: page.Cursor, Prefix: "1"}},
-		{"b", ListOptions{Limit: 5, Cursor: page.Cursor[:len(page.Cursor)-2]}},
-		{"b", ListOptions{Limit: 5, Cursor: "never a cursor"}},
-		{"b", ListOptions{Limit: 0}},
-		{"b", ListOptions{Limit: 1001}},
-		{"b", ListOptions{Limit: 5, R: 4}},
-		{"b", ListOptions{Limit: 5, R: request.None}},
-	} {
-		_, err := node.List(t.Context(), test.bucket, test.o)
-		errorOf(t, err, api.CodeInvalidArgument)
-	}
-	// The last page has no cursor, so no empty page follows.
-	page, err = node.List(t.Context(), "b", ListOptions{Limit: 20})
-	if err != nil || len(page.Keys) != 20 || page.Cursor != "" {
-		t.Errorf("got %d keys, cursor %q, %v", len(page.Keys), page.Cursor, err)
-	}
-	// One node that fails during a page is replaced. Two are too many.
-	c.set(func() { c.down[c.ids[1]] = true })
-	page, err = node.List(t.Context(), "b", ListOptions{Limit: 20})
-	if err != nil ||
-		len(page.Keys) != 20 {
-		t.Errorf("got %d keys, %v", len(page.Keys), err)
-	}
-	c.set(func() { c.down[c.ids[2]] = true })
-	_, err = node.List(t.Context(), "b", ListOptions{Limit: 20})
-	errorOf(t, err, api.CodeQuorumUnavailable)
+		page, err := node.List(t.Context(), "b", ListOptions{Limit: 5})
+		if err != nil || len(page.Keys) != 5 || page.Cursor == "" {
+			t.Fatalf("got %+v, %v", page, err)
+		}
+		for _, test := range []struct {
+			bucket string
+			o      ListOptions
+		}{
+			{"other", ListOptions{Limit: 5, Cursor: page.Cursor}},
+			{"b", ListOptions{Limit: 5, Cursor: page.Cursor, Prefix: "1"}},
+			{"b", ListOptions{Limit: 5, Cursor: page.Cursor[:len(page.Cursor)-2]}},
+			{"b", ListOptions{Limit: 5, Cursor: "never a cursor"}},
+			{"b", ListOptions{Limit: 0}},
+			{"b", ListOptions{Limit: 1001}},
+			{"b", ListOptions{Limit: 5, R: 4}},
+			{"b", ListOptions{Limit: 5, R: request.None}},
+		} {
+			_, err := node.List(t.Context(), test.bucket, test.o)
+			errorOf(t, err, api.CodeInvalidArgument)
+		}
+		// The last page has no cursor, so no empty page follows.
+		page, err = node.List(t.Context(), "b", ListOptions{Limit: 20})
+		if err != nil || len(page.Keys) != 20 || page.Cursor != "" {
+			t.Errorf("got %d keys, cursor %q, %v", len(page.Keys), page.Cursor, err)
+		}
+		// One node that fails during a page is replaced. Two are too many.
+		c.set(func() { c.down[c.ids[1]] = true })
+		page, err = node.List(t.Context(), "b", ListOptions{Limit: 20})
+		if err != nil ||
+			len(page.Keys) != 20 {
+			t.Errorf("got %d keys, %v", len(page.Keys), err)
+		}
+		c.set(func() { c.down[c.ids[2]] = true })
+		_, err = node.List(t.Context(), "b", ListOptions{Limit: 20})
+		errorOf(t, err, api.CodeQuorumUnavailable)
+	})
 }
 
 // A bucket full of tombstones: bounded work per round, and a short page rather than a timeout.
@@ -228,41 +232,45 @@ func TestListWithStalledNode(t *testing.T) {
 
 // A page with values ends before it exceeds the memory budget.
 func TestListWithLittleMemory(t *testing.T) {
-	c := newCluster(t, 3)
-	defer c.close()
-	const size = 512 << 10
-	large := request.Value{ContentType: vclock.TypeBytes, Bytes: make([]byte, size)}
-	for i := range maxListReads {
-		if _, err := c.node(1).coordinator.Put(t.Context(), ring.NewKey("b", fmt.Sprint(i)), large, WriteOptions{}); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		const size = 512 << 10
+		large := request.Value{ContentType: vclock.TypeBytes, Bytes: make([]byte, size)}
+		for i := range maxListReads {
+			if _, err := c.node(1).coordinator.Put(t.Context(), ring.NewKey("b", fmt.Sprint(i)), large, WriteOptions{}); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	memory := budget.New(8 * size)
-	others, own := memory.NewShare(), memory.NewShare()
-	if !others.TryGrow(5 * size) {
-		t.Fatal("no memory")
-	}
-	page, err := c.node(1).coordinator.List(t.Context(), "b", ListOptions{
-		Limit: maxListReads, Values: true, Memory: &own,
+		memory := budget.New(8 * size)
+		others, own := memory.NewShare(), memory.NewShare()
+		if !others.TryGrow(5 * size) {
+			t.Fatal("no memory")
+		}
+		page, err := c.node(1).coordinator.List(t.Context(), "b", ListOptions{
+			Limit: maxListReads, Values: true, Memory: &own,
+		})
+		if err != nil {
+			errorOf(t, err, api.CodeOverloaded)
+		}
+		if page.Size > 3*size || memory.Used() > 8*size {
+			t.Errorf("a page of %d bytes, and %d in use", page.Size, memory.Used())
+		}
 	})
-	if err != nil {
-		errorOf(t, err, api.CodeOverloaded)
-	}
-	if page.Size > 3*size || memory.Used() > 8*size {
-		t.Errorf("a page of %d bytes, and %d in use", page.Size, memory.Used())
-	}
 }
 
 // A key that takes most of the memory budget can be read, so it must also be possible to back it up.
 func TestLargeKeyIsListed(t *testing.T) {
-	c := newCluster(t, 3)
-	defer c.close()
-	mustWrite(t, c.node(1), ring.NewKey("b", "k"), text(strings.Repeat("x", 60_000)), WriteOptions{W: request.All})
-	memory := budget.New(100_000).NewShare()
-	page, err := c.node(1).coordinator.List(t.Context(), "b", ListOptions{Limit: 10, Values: true, Memory: &memory})
-	if err != nil || len(page.Keys) != 1 {
-		t.Errorf("%q, %v", page.Keys, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		mustWrite(t, c.node(1), ring.NewKey("b", "k"), text(strings.Repeat("x", 60_000)), WriteOptions{W: request.All})
+		memory := budget.New(100_000).NewShare()
+		page, err := c.node(1).coordinator.List(t.Context(), "b", ListOptions{Limit: 10, Values: true, Memory: &memory})
+		if err != nil || len(page.Keys) != 1 {
+			t.Errorf("%q, %v", page.Keys, err)
+		}
+	})
 }
 
 // The cost of a page must follow the number of its keys, not the number of nodes. A sparse bucket
@@ -324,36 +332,38 @@ func TestListScansWindowsOfPartitions(t *testing.T) {
 
 // A partition without a quorum fails only the page that begins with it, and is never skipped.
 func TestListReachesAnUnavailablePartition(t *testing.T) {
-	c := newCluster(t, 12)
-	defer c.close()
-	lost := c.layout.Owners(c.layout.Partitions()-1, 3)[:2]
-	unavailable := 0
-	for !c.layout.Owns(lost[0], unavailable, 3) || !c.layout.Owns(lost[1], unavailable, 3) {
-		unavailable++
-	}
-	want := 0
-	for i := range 200 {
-		key := ring.NewKey("b", fmt.Sprint(i))
-		held(t, key, c.owners(key)[:3], "a", "a", "a")
-		if c.layout.Partition(key.Token) < unavailable {
-			want++
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 12)
+		defer c.close()
+		lost := c.layout.Owners(c.layout.Partitions()-1, 3)[:2]
+		unavailable := 0
+		for !c.layout.Owns(lost[0], unavailable, 3) || !c.layout.Owns(lost[1], unavailable, 3) {
+			unavailable++
 		}
-	}
-	if want == 0 {
-		t.Fatal("the lost nodes must not share the first partition")
-	}
-	c.set(func() {
-		for _, id := range lost {
-			c.down[id] = true
-			c.dead[id] = true
+		want := 0
+		for i := range 200 {
+			key := ring.NewKey("b", fmt.Sprint(i))
+			held(t, key, c.owners(key)[:3], "a", "a", "a")
+			if c.layout.Partition(key.Token) < unavailable {
+				want++
+			}
 		}
-	})
+		if want == 0 {
+			t.Fatal("the lost nodes must not share the first partition")
+		}
+		c.set(func() {
+			for _, id := range lost {
+				c.down[id] = true
+				c.dead[id] = true
+			}
+		})
 
-	node := c.nodes[c.layout.Owners(unavailable, 3)[2]].coordinator
-	page, err := node.List(t.Context(), "b", ListOptions{Limit: 1000})
-	if err != nil || len(page.Keys) != want || page.Cursor == "" {
-		t.Fatalf("got %d keys, cursor %q, %v; want %d keys and a cursor", len(page.Keys), page.Cursor, err, want)
-	}
-	_, err = node.List(t.Context(), "b", ListOptions{Limit: 1000, Cursor: page.Cursor})
-	errorOf(t, err, api.CodeQuorumUnavailable)
+		node := c.nodes[c.layout.Owners(unavailable, 3)[2]].coordinator
+		page, err := node.List(t.Context(), "b", ListOptions{Limit: 1000})
+		if err != nil || len(page.Keys) != want || page.Cursor == "" {
+			t.Fatalf("got %d keys, cursor %q, %v; want %d keys and a cursor", len(page.Keys), page.Cursor, err, want)
+		}
+		_, err = node.List(t.Context(), "b", ListOptions{Limit: 1000, Cursor: page.Cursor})
+		errorOf(t, err, api.CodeQuorumUnavailable)
+	})
 }

@@ -19,198 +19,208 @@ import (
 )
 
 func TestPutAndGet(t *testing.T) {
-	for _, nodes := range []int{1, 2, 3, 5, 7} {
-		c := newCluster(t, nodes)
-		key := ring.NewKey("carts", "alice")
-		for i, id := range c.ids { // owners and others, each replaces what the one before wrote
-			node := c.nodes[id]
-			put, err := node.coordinator.Put(t.Context(), key, text(string(id)), WriteOptions{ReturnValue: true, FullReceipt: true})
-			if err != nil {
-				t.Fatalf("%d nodes, put through node %d: %v", nodes, i, err)
-			}
-			n := min(nodes, 3)
-			if r := put.Receipt; r.N != n || r.Required != n/2+1 || r.Acked < r.Required ||
-				r.Durable < r.Required || r.Ring != 1 || len(r.Replicas) != n {
-				t.Errorf("%d nodes: receipt %+v", nodes, r)
-			}
-			if got := values(put.Object); !slices.Equal(got, []string{string(id)}) {
-				t.Errorf("put returned %q", got)
-			}
-			for _, reader := range c.nodes {
-				got, err := reader.coordinator.Get(t.Context(), key, ReadOptions{FullReceipt: true})
+	synctest.Test(t, func(t *testing.T) {
+		for _, nodes := range []int{1, 2, 3, 5, 7} {
+			c := newCluster(t, nodes)
+			key := ring.NewKey("carts", "alice")
+			for i, id := range c.ids { // owners and others, each replaces what the one before wrote
+				node := c.nodes[id]
+				put, err := node.coordinator.Put(t.Context(), key, text(string(id)), WriteOptions{ReturnValue: true, FullReceipt: true})
 				if err != nil {
-					t.Fatal(err)
+					t.Fatalf("%d nodes, put through node %d: %v", nodes, i, err)
 				}
-				if v := values(got.Object); !slices.Equal(v, []string{string(id)}) {
-					t.Errorf("read %q, want %q", v, id)
+				n := min(nodes, 3)
+				if r := put.Receipt; r.N != n || r.Required != n/2+1 || r.Acked < r.Required ||
+					r.Durable < r.Required || r.Ring != 1 || len(r.Replicas) != n {
+					t.Errorf("%d nodes: receipt %+v", nodes, r)
 				}
-				if !got.Object.Clock.Covers(put.Context.Clock) {
-					t.Error("the read does not cover the write before it")
+				if got := values(put.Object); !slices.Equal(got, []string{string(id)}) {
+					t.Errorf("put returned %q", got)
 				}
-				if r := got.Receipt; r.N != n || r.Required != n/2+1 || r.Replied < r.Required {
-					t.Errorf("receipt %+v", r)
+				for _, reader := range c.nodes {
+					got, err := reader.coordinator.Get(t.Context(), key, ReadOptions{FullReceipt: true})
+					if err != nil {
+						t.Fatal(err)
+					}
+					if v := values(got.Object); !slices.Equal(v, []string{string(id)}) {
+						t.Errorf("read %q, want %q", v, id)
+					}
+					if !got.Object.Clock.Covers(put.Context.Clock) {
+						t.Error("the read does not cover the write before it")
+					}
+					if r := got.Receipt; r.N != n || r.Required != n/2+1 || r.Replied < r.Required {
+						t.Errorf("receipt %+v", r)
+					}
 				}
 			}
+			c.close()
 		}
-		c.close()
-	}
+	})
 }
 
 // A write does not begin after its deadline, whichever node coordinates it, and however late.
 func TestPutDeadline(t *testing.T) {
-	c := newCluster(t, 5)
-	defer c.close()
-	key := ring.NewKey("b", "k")
-	over, cancel := context.WithTimeout(t.Context(), 0)
-	defer cancel()
-	for _, node := range c.nodes { // owners and others
-		_, err := node.coordinator.Put(over, key, text("late"), WriteOptions{})
-		if e := errorOf(t, err, api.CodeQuorumTimeout); !strings.HasPrefix(e.Detail, "deadline exceeded before the write started") {
-			t.Errorf("the reason is not that it was late: %v", err)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		over, cancel := context.WithTimeout(t.Context(), 0)
+		defer cancel()
+		for _, node := range c.nodes { // owners and others
+			_, err := node.coordinator.Put(over, key, text("late"), WriteOptions{})
+			if e := errorOf(t, err, api.CodeQuorumTimeout); !strings.HasPrefix(e.Detail, "deadline exceeded before the write started") {
+				t.Errorf("the reason is not that it was late: %v", err)
+			}
 		}
-	}
-	for _, node := range c.nodes {
-		_, err := node.coordinator.Put(t.Context(), key, text("late"), WriteOptions{StartBy: time.Now().Add(-time.Millisecond)})
-		if e := errorOf(t, err, api.CodeQuorumTimeout); e.Outcome != api.NotApplied {
-			t.Errorf("outcome %s: %v", e.Outcome, err)
+		for _, node := range c.nodes {
+			_, err := node.coordinator.Put(t.Context(), key, text("late"), WriteOptions{StartBy: time.Now().Add(-time.Millisecond)})
+			if e := errorOf(t, err, api.CodeQuorumTimeout); e.Outcome != api.NotApplied {
+				t.Errorf("outcome %s: %v", e.Outcome, err)
+			}
+			got, err := node.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
+			if err != nil || !got.Object.Empty() {
+				t.Errorf("after it: %q, %v", values(got.Object), err)
+			}
 		}
-		got, err := node.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
-		if err != nil || !got.Object.Empty() {
-			t.Errorf("after it: %q, %v", values(got.Object), err)
+		for _, node := range c.nodes {
+			if _, err := node.coordinator.Put(t.Context(), key, text("early"), WriteOptions{StartBy: time.Now().Add(time.Minute)}); err != nil {
+				t.Error(err)
+			}
 		}
-	}
-	for _, node := range c.nodes {
-		if _, err := node.coordinator.Put(t.Context(), key, text("early"), WriteOptions{StartBy: time.Now().Add(time.Minute)}); err != nil {
-			t.Error(err)
-		}
-	}
+	})
 }
 
 func TestPutContexts(t *testing.T) {
-	c := newCluster(t, 3)
-	defer c.close()
-	a, b := c.nodes[c.ids[0]].coordinator, c.nodes[c.ids[1]].coordinator
-	key := ring.NewKey("b", "k")
-	put := func(by *Coordinator, v request.Value, o WriteOptions) WriteResult {
-		t.Helper()
-		o.W = request.All
-		r, err := by.Put(t.Context(), key, v, o)
-		if err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		a, b := c.nodes[c.ids[0]].coordinator, c.nodes[c.ids[1]].coordinator
+		key := ring.NewKey("b", "k")
+		put := func(by *Coordinator, v request.Value, o WriteOptions) WriteResult {
+			t.Helper()
+			o.W = request.All
+			r, err := by.Put(t.Context(), key, v, o)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return r
 		}
-		return r
-	}
-	read := func() ReadResult {
-		t.Helper()
-		r, err := a.Get(t.Context(), key, ReadOptions{})
-		if err != nil {
-			t.Fatal(err)
+		read := func() ReadResult {
+			t.Helper()
+			r, err := a.Get(t.Context(), key, ReadOptions{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return r
 		}
-		return r
-	}
-	one := put(a, text("one"), WriteOptions{EmptyContext: true})
-	two := put(b, text("two"), WriteOptions{EmptyContext: true})
-	if got := values(read().Object); !slices.Equal(got, []string{"one", "two"}) {
-		t.Fatalf("two fresh writes: got %q", got)
-	}
-	// The context that a write returns never covers a sibling that its writer has not seen.
-	if two.Context.Clock.Contains(one.Dot) || !two.Context.Clock.Contains(two.Dot) {
-		t.Errorf("context of the second write is wrong: %+v", two.Context)
-	}
-	put(a, text("three"), WriteOptions{Context: &one.Context})
-	if got := values(read().Object); !slices.Equal(got, []string{"three", "two"}) {
-		t.Errorf("a write with the first one's context: got %q", got)
-	}
-	// A blind write replaces what the coordinator holds, and the returned context covers that.
-	four := put(b, text("four"), WriteOptions{})
-	if !four.Context.Clock.Contains(one.Dot) || !four.Context.Clock.Contains(two.Dot) {
-		t.Error("the context of a blind write must cover what it replaced")
-	}
-	if got := values(read().Object); !slices.Equal(got, []string{"four"}) {
-		t.Errorf("a blind write: got %q", got)
-	}
-	gone := put(a, request.Value{Delete: true}, WriteOptions{Context: &four.Context})
-	r := read()
-	if r.Object.State() != vclock.Deleted || !r.Object.Clock.Contains(gone.Dot) {
-		t.Errorf("after a delete: %+v", r.Object)
-	}
-	if _, err := a.Put(t.Context(), key, text("x"), WriteOptions{EmptyContext: true, Context: &four.Context}); err == nil {
-		t.Error("a fresh write with a context must be refused")
-	}
+		one := put(a, text("one"), WriteOptions{EmptyContext: true})
+		two := put(b, text("two"), WriteOptions{EmptyContext: true})
+		if got := values(read().Object); !slices.Equal(got, []string{"one", "two"}) {
+			t.Fatalf("two fresh writes: got %q", got)
+		}
+		// The context that a write returns never covers a sibling that its writer has not seen.
+		if two.Context.Clock.Contains(one.Dot) || !two.Context.Clock.Contains(two.Dot) {
+			t.Errorf("context of the second write is wrong: %+v", two.Context)
+		}
+		put(a, text("three"), WriteOptions{Context: &one.Context})
+		if got := values(read().Object); !slices.Equal(got, []string{"three", "two"}) {
+			t.Errorf("a write with the first one's context: got %q", got)
+		}
+		// A blind write replaces what the coordinator holds, and the returned context covers that.
+		four := put(b, text("four"), WriteOptions{})
+		if !four.Context.Clock.Contains(one.Dot) || !four.Context.Clock.Contains(two.Dot) {
+			t.Error("the context of a blind write must cover what it replaced")
+		}
+		if got := values(read().Object); !slices.Equal(got, []string{"four"}) {
+			t.Errorf("a blind write: got %q", got)
+		}
+		gone := put(a, request.Value{Delete: true}, WriteOptions{Context: &four.Context})
+		r := read()
+		if r.Object.State() != vclock.Deleted || !r.Object.Clock.Contains(gone.Dot) {
+			t.Errorf("after a delete: %+v", r.Object)
+		}
+		if _, err := a.Put(t.Context(), key, text("x"), WriteOptions{EmptyContext: true, Context: &four.Context}); err == nil {
+			t.Error("a fresh write with a context must be refused")
+		}
+	})
 }
 
 func TestLevels(t *testing.T) {
-	c := newCluster(t, 3)
-	defer c.close()
-	node := c.nodes[c.ids[0]].coordinator
-	key := ring.NewKey("b", "k")
-	for _, test := range []struct {
-		o    WriteOptions
-		want string
-	}{
-		{WriteOptions{W: 4}, "w=4 cannot be met: the key has n=3 replicas"},
-		{WriteOptions{W: 1, DW: 2}, "dw=2 is more than w=1"},
-		{WriteOptions{W: request.None}, "w must be at least 1"},
-		{WriteOptions{DW: 5}, "dw=5 cannot be met"},
-	} {
-		_, err := node.Put(t.Context(), key, text("x"), test.o)
-		e := errorOf(t, err, api.CodeInvalidArgument)
-		if e.Outcome != api.NotApplied || !strings.Contains(e.Detail, test.want) {
-			t.Errorf("%+v: got %q (%s), want %q", test.o, e.Detail, e.Outcome, test.want)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		node := c.nodes[c.ids[0]].coordinator
+		key := ring.NewKey("b", "k")
+		for _, test := range []struct {
+			o    WriteOptions
+			want string
+		}{
+			{WriteOptions{W: 4}, "w=4 cannot be met: the key has n=3 replicas"},
+			{WriteOptions{W: 1, DW: 2}, "dw=2 is more than w=1"},
+			{WriteOptions{W: request.None}, "w must be at least 1"},
+			{WriteOptions{DW: 5}, "dw=5 cannot be met"},
+		} {
+			_, err := node.Put(t.Context(), key, text("x"), test.o)
+			e := errorOf(t, err, api.CodeInvalidArgument)
+			if e.Outcome != api.NotApplied || !strings.Contains(e.Detail, test.want) {
+				t.Errorf("%+v: got %q (%s), want %q", test.o, e.Detail, e.Outcome, test.want)
+			}
 		}
-	}
-	_, err := node.Get(t.Context(), key, ReadOptions{R: 7})
-	errorOf(t, err, api.CodeInvalidArgument)
-	for _, o := range []WriteOptions{
-		{W: 1}, {W: request.All, DW: request.None}, {W: request.All, DW: request.All}, {W: 1, DW: request.None}, {W: 2, DW: 1},
-	} {
-		put, err := node.Put(t.Context(), key, text("x"), o)
-		if err != nil {
-			t.Fatalf("%+v: %v", o, err)
+		_, err := node.Get(t.Context(), key, ReadOptions{R: 7})
+		errorOf(t, err, api.CodeInvalidArgument)
+		for _, o := range []WriteOptions{
+			{W: 1}, {W: request.All, DW: request.None}, {W: request.All, DW: request.All}, {W: 1, DW: request.None}, {W: 2, DW: 1},
+		} {
+			put, err := node.Put(t.Context(), key, text("x"), o)
+			if err != nil {
+				t.Fatalf("%+v: %v", o, err)
+			}
+			if put.Receipt.Required != o.W.RequiredReplicas(3) {
+				t.Errorf("%+v: receipt %+v", o, put.Receipt)
+			}
+			if o.DW == request.None && put.Receipt.Durable != 0 {
+				t.Errorf("%+v: nothing asked for a sync, receipt %+v", o, put.Receipt)
+			}
 		}
-		if put.Receipt.Required != o.W.RequiredReplicas(3) {
-			t.Errorf("%+v: receipt %+v", o, put.Receipt)
+		// In a ring with fewer than n members, named levels scale down, but numeric ones do not.
+		small := newCluster(t, 1)
+		defer small.close()
+		one := small.nodes[small.ids[0]]
+		if put, err := one.coordinator.Put(t.Context(), key, text("x"), WriteOptions{}); err != nil ||
+			put.Receipt.N != 1 {
+			t.Errorf("one node: %+v, %v", put, err)
 		}
-		if o.DW == request.None && put.Receipt.Durable != 0 {
-			t.Errorf("%+v: nothing asked for a sync, receipt %+v", o, put.Receipt)
+		_, err = one.coordinator.Put(t.Context(), key, text("x"), WriteOptions{W: 2})
+		if e := errorOf(t, err, api.CodeInvalidArgument); !strings.Contains(e.Detail, "the ring has 1 members") {
+			t.Errorf("got %q", e.Detail)
 		}
-	}
-	// In a ring with fewer than n members, named levels scale down, but numeric ones do not.
-	small := newCluster(t, 1)
-	defer small.close()
-	one := small.nodes[small.ids[0]]
-	if put, err := one.coordinator.Put(t.Context(), key, text("x"), WriteOptions{}); err != nil ||
-		put.Receipt.N != 1 {
-		t.Errorf("one node: %+v, %v", put, err)
-	}
-	_, err = one.coordinator.Put(t.Context(), key, text("x"), WriteOptions{W: 2})
-	if e := errorOf(t, err, api.CodeInvalidArgument); !strings.Contains(e.Detail, "the ring has 1 members") {
-		t.Errorf("got %q", e.Detail)
-	}
+	})
 }
 
 // With dw=0 no disk is waited for; with dw>0 the local sync overlaps with the replicas.
 func TestPutSyncs(t *testing.T) {
-	c := newCluster(t, 3)
-	defer c.close()
-	key := ring.NewKey("b", "k")
-	owner := c.owners(key)[0]
-	if _, err := owner.coordinator.Put(t.Context(), key, text("x"), WriteOptions{W: request.All, DW: request.None}); err != nil {
-		t.Fatal(err)
-	}
-	for _, n := range c.nodes {
-		if got := n.store.syncs.Load(); got != 0 {
-			t.Errorf("dw=0 synced %d times", got)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		owner := c.owners(key)[0]
+		if _, err := owner.coordinator.Put(t.Context(), key, text("x"), WriteOptions{W: request.All, DW: request.None}); err != nil {
+			t.Fatal(err)
 		}
-	}
-	if _, err := owner.coordinator.Put(t.Context(), key, text("x"), WriteOptions{W: request.All, DW: 1}); err != nil {
-		t.Fatal(err)
-	}
-	for _, n := range c.nodes {
-		if got := n.store.syncs.Load(); got != 1 {
-			t.Errorf("dw=1 synced %d times, want 1", got)
+		for _, n := range c.nodes {
+			if got := n.store.syncs.Load(); got != 0 {
+				t.Errorf("dw=0 synced %d times", got)
+			}
 		}
-	}
+		if _, err := owner.coordinator.Put(t.Context(), key, text("x"), WriteOptions{W: request.All, DW: 1}); err != nil {
+			t.Fatal(err)
+		}
+		for _, n := range c.nodes {
+			if got := n.store.syncs.Load(); got != 1 {
+				t.Errorf("dw=1 synced %d times, want 1", got)
+			}
+		}
+	})
 }
 
 func TestLocalSyncOverlapsWithReplicas(t *testing.T) {
@@ -367,40 +377,42 @@ func TestPutFailures(t *testing.T) {
 }
 
 func TestSiblingLimits(t *testing.T) {
-	c := newCluster(t, 1)
-	defer c.close()
-	node := c.nodes[c.ids[0]]
-	key := ring.NewKey("b", "k")
-	for i := range request.MaxSiblings {
-		if _, err := node.coordinator.Put(t.Context(), key, text("x"), WriteOptions{EmptyContext: true}); err != nil {
-			t.Fatalf("sibling %d: %v", i+1, err)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		defer c.close()
+		node := c.nodes[c.ids[0]]
+		key := ring.NewKey("b", "k")
+		for i := range request.MaxSiblings {
+			if _, err := node.coordinator.Put(t.Context(), key, text("x"), WriteOptions{EmptyContext: true}); err != nil {
+				t.Fatalf("sibling %d: %v", i+1, err)
+			}
 		}
-	}
-	if node.events.count("siblings_warning") == 0 {
-		t.Error("no warning event")
-	}
-	_, err := node.coordinator.Put(t.Context(), key, text("x"), WriteOptions{EmptyContext: true})
-	e := errorOf(t, err, api.CodeTooManySiblings)
-	if e.Outcome != api.NotApplied || e.Context == nil {
-		t.Fatalf("got %+v", e)
-	}
-	if got := len(node.store.object(key).Siblings); got != request.MaxSiblings {
-		t.Errorf("%d siblings stored", got)
-	}
-	if _, err := node.coordinator.Put(t.Context(), key, text("merged"), WriteOptions{Context: e.Context}); err != nil {
-		t.Fatal(err)
-	}
-	if got := values(node.store.object(key)); !slices.Equal(got, []string{"merged"}) {
-		t.Errorf("after the merge: %q", got)
-	}
-	big := text(strings.Repeat("x", version.MaxObjectSize/2))
-	if _, err := node.coordinator.Put(t.Context(), key, big, WriteOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	_, err = node.coordinator.Put(t.Context(), key, big, WriteOptions{EmptyContext: true})
-	if e := errorOf(t, err, api.CodeTooLarge); e.Outcome != api.NotApplied {
-		t.Errorf("outcome %s", e.Outcome)
-	}
+		if node.events.count("siblings_warning") == 0 {
+			t.Error("no warning event")
+		}
+		_, err := node.coordinator.Put(t.Context(), key, text("x"), WriteOptions{EmptyContext: true})
+		e := errorOf(t, err, api.CodeTooManySiblings)
+		if e.Outcome != api.NotApplied || e.Context == nil {
+			t.Fatalf("got %+v", e)
+		}
+		if got := len(node.store.object(key).Siblings); got != request.MaxSiblings {
+			t.Errorf("%d siblings stored", got)
+		}
+		if _, err := node.coordinator.Put(t.Context(), key, text("merged"), WriteOptions{Context: e.Context}); err != nil {
+			t.Fatal(err)
+		}
+		if got := values(node.store.object(key)); !slices.Equal(got, []string{"merged"}) {
+			t.Errorf("after the merge: %q", got)
+		}
+		big := text(strings.Repeat("x", version.MaxObjectSize/2))
+		if _, err := node.coordinator.Put(t.Context(), key, big, WriteOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		_, err = node.coordinator.Put(t.Context(), key, big, WriteOptions{EmptyContext: true})
+		if e := errorOf(t, err, api.CodeTooLarge); e.Outcome != api.NotApplied {
+			t.Errorf("outcome %s", e.Outcome)
+		}
+	})
 }
 
 // Tombstones and expired versions never count towards the sibling limit.
@@ -436,29 +448,33 @@ func TestInvisibleVersionsDoNotCountAsSiblings(t *testing.T) {
 
 // A node whose clock is beyond request.MaxTimestamp forwards its writes to other owners.
 func TestClockBeyondTheEnd(t *testing.T) {
-	c := newCluster(t, 3)
-	defer c.close()
-	key := ring.NewKey("b", "k")
-	for i, n := range c.owners(key) {
-		n.coordinator.config.Now = func() time.Time { return time.Unix(0, int64(request.MaxTimestamp)+1) }
-		_, err := n.coordinator.Put(t.Context(), key, text("x"), WriteOptions{})
-		if i < 2 && err != nil {
-			t.Errorf("%d clocks are wrong: %v", i+1, err)
-		} else if i == 2 {
-			errorOf(t, err, api.CodeQuorumUnavailable)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		for i, n := range c.owners(key) {
+			n.coordinator.config.Now = func() time.Time { return time.Unix(0, int64(request.MaxTimestamp)+1) }
+			_, err := n.coordinator.Put(t.Context(), key, text("x"), WriteOptions{})
+			if i < 2 && err != nil {
+				t.Errorf("%d clocks are wrong: %v", i+1, err)
+			} else if i == 2 {
+				errorOf(t, err, api.CodeQuorumUnavailable)
+			}
 		}
-	}
+	})
 }
 
 func TestContextAtTheEndOfTimeIsRefused(t *testing.T) {
-	c := newCluster(t, 1)
-	defer c.close()
-	node := c.nodes[c.ids[0]].coordinator
-	_, err := node.Put(t.Context(), ring.NewKey("b", "k"), text("x"), WriteOptions{Context: &vclock.Context{Time: request.MaxTimestamp}})
-	if e := errorOf(t, err, api.CodeQuorumUnavailable); e.Outcome != api.NotApplied ||
-		!strings.Contains(e.Detail, "after the year 2250") {
-		t.Errorf("got %+v", e)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		defer c.close()
+		node := c.nodes[c.ids[0]].coordinator
+		_, err := node.Put(t.Context(), ring.NewKey("b", "k"), text("x"), WriteOptions{Context: &vclock.Context{Time: request.MaxTimestamp}})
+		if e := errorOf(t, err, api.CodeQuorumUnavailable); e.Outcome != api.NotApplied ||
+			!strings.Contains(e.Detail, "after the year 2250") {
+			t.Errorf("got %+v", e)
+		}
+	})
 }
 
 func TestOverload(t *testing.T) {
@@ -555,23 +571,25 @@ func TestNoMemory(t *testing.T) {
 }
 
 func TestNoRing(t *testing.T) {
-	c := newCluster(t, 1)
-	defer c.close()
-	node := c.nodes[c.ids[0]]
-	node.membership.layout.Store(nil)
-	key := ring.NewKey("b", "k")
-	_, err := node.coordinator.Put(t.Context(), key, text("x"), WriteOptions{})
-	if e := errorOf(t, err, api.CodeNotReady); e.Outcome != api.NotApplied ||
-		e.Detail != "waiting for 3 fresh nodes" {
-		t.Errorf("got %+v", e)
-	}
-	_, err = node.coordinator.Get(t.Context(), key, ReadOptions{})
-	errorOf(t, err, api.CodeNotReady)
-	_, err = node.coordinator.List(t.Context(), "b", ListOptions{Limit: 1})
-	errorOf(t, err, api.CodeNotReady)
-	_, err = node.coordinator.Explain(t.Context(), key)
-	errorOf(t, err, api.CodeNotReady)
-	errorOf(t, node.buckets.Set(t.Context(), "b", request.DefaultBucket), api.CodeNotReady)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		defer c.close()
+		node := c.nodes[c.ids[0]]
+		node.membership.layout.Store(nil)
+		key := ring.NewKey("b", "k")
+		_, err := node.coordinator.Put(t.Context(), key, text("x"), WriteOptions{})
+		if e := errorOf(t, err, api.CodeNotReady); e.Outcome != api.NotApplied ||
+			e.Detail != "waiting for 3 fresh nodes" {
+			t.Errorf("got %+v", e)
+		}
+		_, err = node.coordinator.Get(t.Context(), key, ReadOptions{})
+		errorOf(t, err, api.CodeNotReady)
+		_, err = node.coordinator.List(t.Context(), "b", ListOptions{Limit: 1})
+		errorOf(t, err, api.CodeNotReady)
+		_, err = node.coordinator.Explain(t.Context(), key)
+		errorOf(t, err, api.CodeNotReady)
+		errorOf(t, node.buckets.Set(t.Context(), "b", request.DefaultBucket), api.CodeNotReady)
+	})
 }
 
 // A replica write may outlive its request, and Close waits for it.
@@ -607,34 +625,36 @@ func TestCloseJoinsLateWork(t *testing.T) {
 // An owner that reaches too few replicas reports that it did nothing, and the write goes to the
 // next owner. When a node connects, its circuit breaker closes at once.
 func TestForwardedWriteFindsAnOwnerWithAQuorum(t *testing.T) {
-	c := newCluster(t, 4)
-	defer c.close()
-	key := ring.NewKey("b", "k")
-	owners := c.owners(key)
-	first, outside := owners[0].coordinator, owners[3].coordinator
-	lonely := func(node *Coordinator, others []*memNode) {
-		for _, n := range others { // they will not be tried again for an hour
-			now, of := time.Now(), node.health.Of(n.id)
-			for range silentAfter {
-				if err := of.BeginRequest(now); err != nil {
-					t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		owners := c.owners(key)
+		first, outside := owners[0].coordinator, owners[3].coordinator
+		lonely := func(node *Coordinator, others []*memNode) {
+			for _, n := range others { // they will not be tried again for an hour
+				now, of := time.Now(), node.health.Of(n.id)
+				for range silentAfter {
+					if err := of.BeginRequest(now); err != nil {
+						t.Fatal(err)
+					}
+					of.EndRequest(now.Add(time.Hour), now, "write", health.Timeout)
 				}
-				of.EndRequest(now.Add(time.Hour), now, "write", health.Timeout)
 			}
 		}
-	}
-	lonely(first, owners[1:3])
-	if _, err := first.Put(t.Context(), key, text("x"), WriteOptions{}); errorOf(t, err, api.CodeQuorumUnavailable).Outcome != api.NotApplied {
-		t.Fatalf("the owner alone: %v", err)
-	}
-	got, err := outside.Put(t.Context(), key, text("forwarded"), WriteOptions{})
-	if err != nil || got.Receipt.Acked < 2 {
-		t.Fatalf("got %+v, %v", got.Receipt, err)
-	}
-	first.NodeConnected(owners[1].id)
-	if _, err := first.Put(t.Context(), key, text("y"), WriteOptions{}); err != nil {
-		t.Errorf("after one of them has connected: %v", err)
-	}
+		lonely(first, owners[1:3])
+		if _, err := first.Put(t.Context(), key, text("x"), WriteOptions{}); errorOf(t, err, api.CodeQuorumUnavailable).Outcome != api.NotApplied {
+			t.Fatalf("the owner alone: %v", err)
+		}
+		got, err := outside.Put(t.Context(), key, text("forwarded"), WriteOptions{})
+		if err != nil || got.Receipt.Acked < 2 {
+			t.Fatalf("got %+v, %v", got.Receipt, err)
+		}
+		first.NodeConnected(owners[1].id)
+		if _, err := first.Put(t.Context(), key, text("y"), WriteOptions{}); err != nil {
+			t.Errorf("after one of them has connected: %v", err)
+		}
+	})
 }
 
 // Three nodes with different clocks write one key in a last-write-wins bucket. The second write

@@ -175,46 +175,50 @@ func TestNewerRingsAreTakenAtOnce(t *testing.T) {
 // A pending owner that is still receiving data gets every write, but syncs none. Syncing would slow
 // down the transfer, and no quorum waits for it.
 func TestTransferringOwnerDoesNotSync(t *testing.T) {
-	c, change, key := turned(t, 4, 2, 3, 4)
-	defer c.close()
-	for phase, want := range []int64{0, 0, 10, 10} {
-		c.adopt(change[phase])
-		was := c.node(4).store.syncs.Load()
-		for range 10 {
-			got, err := c.node(2).coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: request.All, DW: request.All})
-			if r := got.Receipt; err != nil || r.Durable != 3 {
-				t.Fatalf("%+v, %v", r, err)
+	synctest.Test(t, func(t *testing.T) {
+		c, change, key := turned(t, 4, 2, 3, 4)
+		defer c.close()
+		for phase, want := range []int64{0, 0, 10, 10} {
+			c.adopt(change[phase])
+			was := c.node(4).store.syncs.Load()
+			for range 10 {
+				got, err := c.node(2).coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: request.All, DW: request.All})
+				if r := got.Receipt; err != nil || r.Durable != 3 {
+					t.Fatalf("%+v, %v", r, err)
+				}
+			}
+			if got := c.node(4).store.syncs.Load() - was; got != want ||
+				phase > 0 && c.node(4).store.object(key).Empty() {
+				t.Errorf("%v: %d writes were synced, want %d", change[phase].Phase(), got, want)
 			}
 		}
-		if got := c.node(4).store.syncs.Load() - was; got != want ||
-			phase > 0 && c.node(4).store.object(key).Empty() {
-			t.Errorf("%v: %d writes were synced, want %d", change[phase].Phase(), got, want)
-		}
-	}
+	})
 }
 
 // In the joint phase, a write is forwarded to a node that is both an owner and a pending owner. Its
 // own replica counts in both quorums, and it accepts the write even if it already knows that the
 // change is complete.
 func TestForwardedToAnOwnerThatStays(t *testing.T) {
-	c, change, key := turned(t, 5, 2, 3, 4)
-	defer c.close()
-	c.adopt(change[2])
-	for _, over := range []bool{false, true} {
-		if over {
-			c.adopt(change[3], c.node(1), c.node(2), c.node(3), c.node(4))
-		}
-		c.set(func() { clear(c.calls) })
-		for range 10 {
-			if _, err := c.node(5).coordinator.Put(t.Context(), key, text("v"), WriteOptions{}); err != nil {
-				t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		c, change, key := turned(t, 5, 2, 3, 4)
+		defer c.close()
+		c.adopt(change[2])
+		for _, over := range []bool{false, true} {
+			if over {
+				c.adopt(change[3], c.node(1), c.node(2), c.node(3), c.node(4))
+			}
+			c.set(func() { clear(c.calls) })
+			for range 10 {
+				if _, err := c.node(5).coordinator.Put(t.Context(), key, text("v"), WriteOptions{}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if all, leaves := c.sent("coordinate"), c.sent("coordinate "+string(c.ids[0])); all != 10 ||
+				leaves != 0 {
+				t.Errorf("over=%v: 10 writes were forwarded %d times, %d of them to the owner that leaves", over, all, leaves)
 			}
 		}
-		if all, leaves := c.sent("coordinate"), c.sent("coordinate "+string(c.ids[0])); all != 10 ||
-			leaves != 0 {
-			t.Errorf("over=%v: 10 writes were forwarded %d times, %d of them to the owner that leaves", over, all, leaves)
-		}
-	}
+	})
 }
 
 // While the ring shrinks, no bucket may get an n that needs the leaving members: three of five

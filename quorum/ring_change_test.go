@@ -453,23 +453,25 @@ func everything(c *cluster) map[ring.Key][]byte {
 
 // Explain lists the pending owners between the owners and the fallback replicas.
 func TestExplainWhileTheRingChanges(t *testing.T) {
-	c, change, key := turned(t, 5, 3, 4, 5)
-	defer c.close()
-	c.adopt(change[1])
-	held(t, key, []*memNode{c.node(1), c.node(2), c.node(3), c.node(4), c.node(5)}, "a", "a", "a", "ab", "")
-	got, err := c.node(2).coordinator.Explain(t.Context(), key)
-	if err != nil || len(got.Preference) != 3 || len(got.Replicas) != 5 {
-		t.Fatalf("%+v, %v", got, err)
-	}
-	for i, r := range got.Replicas {
-		role, found := "owner", r.Node != "n5"
-		if i >= 3 {
-			role = "pending"
+	synctest.Test(t, func(t *testing.T) {
+		c, change, key := turned(t, 5, 3, 4, 5)
+		defer c.close()
+		c.adopt(change[1])
+		held(t, key, []*memNode{c.node(1), c.node(2), c.node(3), c.node(4), c.node(5)}, "a", "a", "a", "ab", "")
+		got, err := c.node(2).coordinator.Explain(t.Context(), key)
+		if err != nil || len(got.Preference) != 3 || len(got.Replicas) != 5 {
+			t.Fatalf("%+v, %v", got, err)
 		}
-		if r.Role != role || r.Found != found || !r.OK {
-			t.Errorf("replica %d: %+v", i, r)
+		for i, r := range got.Replicas {
+			role, found := "owner", r.Node != "n5"
+			if i >= 3 {
+				role = "pending"
+			}
+			if r.Role != role || r.Found != found || !r.OK {
+				t.Errorf("replica %d: %+v", i, r)
+			}
 		}
-	}
+	})
 }
 
 // Joining nodes get the settings too, but only members decide on them.

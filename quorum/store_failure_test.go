@@ -32,47 +32,49 @@ func (c *cluster) hush(silent bool, nodes ...*memNode) {
 // A recovering replica serves no reads, not even for its own coordinator. It accepts writes, and
 // counts in their quorums.
 func TestReplicaWithoutVote(t *testing.T) {
-	c := newCluster(t, 4)
-	defer c.close()
-	key := ring.NewKey("b", "k")
-	nodes := c.owners(key)
-	held(t, key, nodes[:3], "a", "a", "")
-	c.hush(true, nodes[2])
-	for _, by := range nodes {
-		for range 5 {
-			got, err := by.coordinator.Get(t.Context(), key, ReadOptions{})
-			if err != nil || !slices.Equal(values(got.Object), values(sample("a"))) {
-				t.Errorf("through node %d: %q, %v", by.number(), values(got.Object), err)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		nodes := c.owners(key)
+		held(t, key, nodes[:3], "a", "a", "")
+		c.hush(true, nodes[2])
+		for _, by := range nodes {
+			for range 5 {
+				got, err := by.coordinator.Get(t.Context(), key, ReadOptions{})
+				if err != nil || !slices.Equal(values(got.Object), values(sample("a"))) {
+					t.Errorf("through node %d: %q, %v", by.number(), values(got.Object), err)
+				}
+			}
+			_, err := by.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
+			e := errorOf(t, err, api.CodeQuorumUnavailable)
+			if !slices.ContainsFunc(e.Replicas, func(r api.ReplicaReceipt) bool { return strings.Contains(r.Error, "resynced") }) {
+				t.Errorf("through node %d: %+v", by.number(), e.Replicas)
 			}
 		}
-		_, err := by.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
-		e := errorOf(t, err, api.CodeQuorumUnavailable)
-		if !slices.ContainsFunc(e.Replicas, func(r api.ReplicaReceipt) bool { return strings.Contains(r.Error, "resynced") }) {
-			t.Errorf("through node %d: %+v", by.number(), e.Replicas)
+		// The other replica groups of the same store are not affected.
+		other := key
+		for i := 0; c.layout.Partition(other.Token) == c.layout.Partition(key.Token) ||
+			c.owners(other)[2] != nodes[2]; i++ {
+			other = ring.NewKey("b", string(rune('a'+i)))
 		}
-	}
-	// The other replica groups of the same store are not affected.
-	other := key
-	for i := 0; c.layout.Partition(other.Token) == c.layout.Partition(key.Token) ||
-		c.owners(other)[2] != nodes[2]; i++ {
-		other = ring.NewKey("b", string(rune('a'+i)))
-	}
-	nodes[2].store.set(func() {
-		clear(nodes[2].store.silent)
-		nodes[2].store.silent[ring.ReplicaGroup{
-			Partition: c.layout.Partition(key.Token),
-			N:         3,
-		}] = true
+		nodes[2].store.set(func() {
+			clear(nodes[2].store.silent)
+			nodes[2].store.silent[ring.ReplicaGroup{
+				Partition: c.layout.Partition(key.Token),
+				N:         3,
+			}] = true
+		})
+		if _, err := nodes[2].coordinator.Get(t.Context(), other, ReadOptions{R: request.All}); err != nil {
+			t.Errorf("a key of another class: %v", err)
+		}
+		_, err := nodes[2].coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
+		errorOf(t, err, api.CodeQuorumUnavailable)
+		put, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: request.All})
+		if err != nil || put.Receipt.Acked != 3 {
+			t.Errorf("write to all: %+v, %v", put.Receipt, err)
+		}
 	})
-	if _, err := nodes[2].coordinator.Get(t.Context(), other, ReadOptions{R: request.All}); err != nil {
-		t.Errorf("a key of another class: %v", err)
-	}
-	_, err := nodes[2].coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
-	errorOf(t, err, api.CodeQuorumUnavailable)
-	put, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: request.All})
-	if err != nil || put.Receipt.Acked != 3 {
-		t.Errorf("write to all: %+v, %v", put.Receipt, err)
-	}
 }
 
 // A recovering owner forwards writes, because it may have lost the versions that they must replace.
@@ -131,54 +133,58 @@ func TestWritesThroughOwnersWithoutVotes(t *testing.T) {
 
 // A listing asks a node only for partitions that it has a vote for.
 func TestListWithoutVotes(t *testing.T) {
-	c := newCluster(t, 4)
-	defer c.close()
-	var want []string
-	for i := range 64 {
-		key := ring.NewKey("b", string(rune('0'+i)))
-		owners := c.owners(key)
-		if c.layout.Partition(key.Token)%2 == 0 {
-			// each half of the partitions has lost what another node held
-			held(t, key, owners[:3], "", "a", "a")
-		} else {
-			held(t, key, owners[:3], "a", "", "a")
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4)
+		defer c.close()
+		var want []string
+		for i := range 64 {
+			key := ring.NewKey("b", string(rune('0'+i)))
+			owners := c.owners(key)
+			if c.layout.Partition(key.Token)%2 == 0 {
+				// each half of the partitions has lost what another node held
+				held(t, key, owners[:3], "", "a", "a")
+			} else {
+				held(t, key, owners[:3], "a", "", "a")
+			}
+			want = append(want, key.Name)
 		}
-		want = append(want, key.Name)
-	}
-	for p := range c.layout.Partitions() {
-		lost := c.nodes[c.layout.PreferenceList(p)[p%2]]
-		lost.store.silent[ring.ReplicaGroup{Partition: p, N: 3}] = true
-	}
-	slices.Sort(want)
-	for _, id := range c.ids {
-		for _, o := range []ListOptions{{Limit: 1000}, {Limit: 7}, {Limit: 1000, Values: true}} {
-			got, _ := walkAll(t, func() *memNode { return c.nodes[id] }, "b", o, func() {})
-			slices.Sort(got)
-			if !slices.Equal(got, want) {
-				t.Errorf("got %d keys, want %d", len(got), len(want))
+		for p := range c.layout.Partitions() {
+			lost := c.nodes[c.layout.PreferenceList(p)[p%2]]
+			lost.store.silent[ring.ReplicaGroup{Partition: p, N: 3}] = true
+		}
+		slices.Sort(want)
+		for _, id := range c.ids {
+			for _, o := range []ListOptions{{Limit: 1000}, {Limit: 7}, {Limit: 1000, Values: true}} {
+				got, _ := walkAll(t, func() *memNode { return c.nodes[id] }, "b", o, func() {})
+				slices.Sort(got)
+				if !slices.Equal(got, want) {
+					t.Errorf("got %d keys, want %d", len(got), len(want))
+				}
+			}
+			_, err := c.nodes[id].coordinator.List(t.Context(), "b", ListOptions{Limit: 10, R: request.All})
+			e := errorOf(t, err, api.CodeQuorumUnavailable)
+			if len(e.Replicas) != 1 || !strings.Contains(e.Replicas[0].Error, "resynced") {
+				t.Errorf("r=all: %+v", e)
 			}
 		}
-		_, err := c.nodes[id].coordinator.List(t.Context(), "b", ListOptions{Limit: 10, R: request.All})
-		e := errorOf(t, err, api.CodeQuorumUnavailable)
-		if len(e.Replicas) != 1 || !strings.Contains(e.Replicas[0].Error, "resynced") {
-			t.Errorf("r=all: %+v", e)
-		}
-	}
+	})
 }
 
 // A recovering node cannot confirm that a bucket holds no keys.
 func TestBucketNNeedsVotes(t *testing.T) {
-	c := newCluster(t, 3)
-	defer c.close()
-	nodes := c.owners(ring.NewKey("b", "k"))
-	c.hush(true, nodes[1])
-	c.hush(true, nodes[2])
-	settings := request.Bucket{N: 2, R: 1, W: 1, DW: 1}
-	errorOf(t, nodes[0].buckets.Set(t.Context(), "b", settings), api.CodeQuorumUnavailable)
-	c.hush(false, nodes[1])
-	if err := nodes[0].buckets.Set(t.Context(), "b", settings); err != nil {
-		t.Error(err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		nodes := c.owners(ring.NewKey("b", "k"))
+		c.hush(true, nodes[1])
+		c.hush(true, nodes[2])
+		settings := request.Bucket{N: 2, R: 1, W: 1, DW: 1}
+		errorOf(t, nodes[0].buckets.Set(t.Context(), "b", settings), api.CodeQuorumUnavailable)
+		c.hush(false, nodes[1])
+		if err := nodes[0].buckets.Set(t.Context(), "b", settings); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // purgedError is the error of a store that refuses versions that it has garbage collected.
@@ -191,56 +197,58 @@ func (purgedError) NotApplied() bool { return true }
 // A replica that has garbage collected a deleted key acknowledges its tombstone, and refuses
 // versions that would resurrect it.
 func TestGarbageCollectedByReplica(t *testing.T) {
-	now := uint64(time.Now().UnixNano())
-	object := func(siblings ...vclock.Sibling) vclock.Object {
-		var o vclock.Object
-		for i, s := range siblings {
-			s.Time = now - 1000 + uint64(i)
-			o, _ = o.Put(vclock.Actor(i+1), vclock.Clock{}, s)
-		}
-		return o
-	}
-	dead, alive := vclock.Sibling{Tombstone: true}, vclock.Sibling{Value: []byte("v")}
-	past, future := vclock.Sibling{Value: []byte("p"), Expiry: now - 1}, vclock.Sibling{
-		Value: []byte("f"), Expiry: now + uint64(time.Hour),
-	}
-	for _, test := range []struct {
-		name   string
-		object vclock.Object
-		ok     bool
-	}{
-		{"a tombstone", object(dead), true},
-		{"an expired value", object(past), true},
-		{"both", object(dead, past), true},
-		{"a value", object(alive), false},
-		{"a value that will expire", object(dead, future), false},
-		{"a value beside an expired one", object(past, alive), false},
-	} {
-		c := newCluster(t, 3)
-		key := ring.NewKey("b", "k")
-		nodes := c.owners(key)
-		nodes[1].store.mergeErr = purgedError{}
-		for _, repair := range []bool{false, true} {
-			var got error
-			nodes[1].coordinator.Replica().Write(nodes[0].id, 1, key,
-				vclock.AppendObject(nil, test.object),
-				true, repair, func(_ bool, err error) { got = err })
-			if (got == nil) != test.ok || got != nil && !message.NotApplied(got) {
-				t.Errorf("%s: got %v", test.name, got)
+	synctest.Test(t, func(t *testing.T) {
+		now := uint64(time.Now().UnixNano())
+		object := func(siblings ...vclock.Sibling) vclock.Object {
+			var o vclock.Object
+			for i, s := range siblings {
+				s.Time = now - 1000 + uint64(i)
+				o, _ = o.Put(vclock.Actor(i+1), vclock.Clock{}, s)
 			}
+			return o
 		}
-		// A read finds the value on only one replica. The other two hold nothing, and refuse the
-		// repair.
-		mustMerge(t, nodes[0], key, test.object)
-		nodes[2].store.mergeErr = purgedError{}
-		for _, by := range nodes { // the replica that refuses is this node itself, or another one
-			got, err := by.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
-			if (err == nil) != test.ok {
-				t.Errorf("%s: read through node %d: %v, %v", test.name, by.number(), values(got.Object), err)
+		dead, alive := vclock.Sibling{Tombstone: true}, vclock.Sibling{Value: []byte("v")}
+		past, future := vclock.Sibling{Value: []byte("p"), Expiry: now - 1}, vclock.Sibling{
+			Value: []byte("f"), Expiry: now + uint64(time.Hour),
+		}
+		for _, test := range []struct {
+			name   string
+			object vclock.Object
+			ok     bool
+		}{
+			{"a tombstone", object(dead), true},
+			{"an expired value", object(past), true},
+			{"both", object(dead, past), true},
+			{"a value", object(alive), false},
+			{"a value that will expire", object(dead, future), false},
+			{"a value beside an expired one", object(past, alive), false},
+		} {
+			c := newCluster(t, 3)
+			key := ring.NewKey("b", "k")
+			nodes := c.owners(key)
+			nodes[1].store.mergeErr = purgedError{}
+			for _, repair := range []bool{false, true} {
+				var got error
+				nodes[1].coordinator.Replica().Write(nodes[0].id, 1, key,
+					vclock.AppendObject(nil, test.object),
+					true, repair, func(_ bool, err error) { got = err })
+				if (got == nil) != test.ok || got != nil && !message.NotApplied(got) {
+					t.Errorf("%s: got %v", test.name, got)
+				}
 			}
+			// A read finds the value on only one replica. The other two hold nothing, and refuse the
+			// repair.
+			mustMerge(t, nodes[0], key, test.object)
+			nodes[2].store.mergeErr = purgedError{}
+			for _, by := range nodes { // the replica that refuses is this node itself, or another one
+				got, err := by.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
+				if (err == nil) != test.ok {
+					t.Errorf("%s: read through node %d: %v, %v", test.name, by.number(), values(got.Object), err)
+				}
+			}
+			c.close()
 		}
-		c.close()
-	}
+	})
 }
 
 // If one replica refuses a read repair because it has garbage collected the value, the read writes
@@ -382,23 +390,25 @@ func TestDeletesAndReadsOnFullDisks(t *testing.T) {
 
 // The disk fills up between the check and the write.
 func TestDiskFillsUpMeanwhile(t *testing.T) {
-	c := newCluster(t, 3)
-	defer c.close()
-	key := ring.NewKey("b", "k")
-	nodes := c.owners(key)
-	local := &filling{memStore: nodes[0].store}
-	nodes[0].coordinator.store.Local = local
-	if put,
-		err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{}); err != nil ||
-		put.Receipt.Coordinator == nodes[0].name() {
-		t.Errorf("got %+v, %v", put.Receipt, err)
-	}
-	local.full = false
-	c.away(false, nodes[1], nodes[2])
-	_, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: 1})
-	if e := errorOf(t, err, api.CodeInsufficientStorage); e.Outcome != api.NotApplied {
-		t.Errorf("got %+v", e)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		key := ring.NewKey("b", "k")
+		nodes := c.owners(key)
+		local := &filling{memStore: nodes[0].store}
+		nodes[0].coordinator.store.Local = local
+		if put,
+			err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{}); err != nil ||
+			put.Receipt.Coordinator == nodes[0].name() {
+			t.Errorf("got %+v, %v", put.Receipt, err)
+		}
+		local.full = false
+		c.away(false, nodes[1], nodes[2])
+		_, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: 1})
+		if e := errorOf(t, err, api.CodeInsufficientStorage); e.Outcome != api.NotApplied {
+			t.Errorf("got %+v", e)
+		}
+	})
 }
 
 // filling is full from its first write on.

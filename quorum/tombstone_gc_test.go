@@ -111,15 +111,17 @@ func TestSessionOutlivesItsKey(t *testing.T) {
 
 // A read returns the stable timestamp that was in effect while the object was read.
 func TestStableTimestampOfARead(t *testing.T) {
-	c := newCluster(t, 3)
-	defer c.close()
-	n := c.nodes[c.ids[0]]
-	store := &collecting{memStore: n.store, stable: []uint64{1, 2, 2, 2}}
-	n.coordinator.store.Local = store
-	got, _, err := n.coordinator.Replica().TryRead("peer", 1, ring.NewKey("b", "k"), false)
-	if err != nil || got.StableTimestamp != 2 || store.reads != 2 {
-		t.Errorf("got %d after %d reads, %v, want 2 after 2", got.StableTimestamp, store.reads, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		n := c.nodes[c.ids[0]]
+		store := &collecting{memStore: n.store, stable: []uint64{1, 2, 2, 2}}
+		n.coordinator.store.Local = store
+		got, _, err := n.coordinator.Replica().TryRead("peer", 1, ring.NewKey("b", "k"), false)
+		if err != nil || got.StableTimestamp != 2 || store.reads != 2 {
+			t.Errorf("got %d after %d reads, %v, want 2 after 2", got.StableTimestamp, store.reads, err)
+		}
+	})
 }
 
 // collecting returns a different stable timestamp on each call.

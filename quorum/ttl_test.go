@@ -69,11 +69,13 @@ func TestTTL(t *testing.T) {
 			})
 		})
 	}
-	c := newCluster(t, 3)
-	defer c.close()
-	_, err := c.nodes[c.ids[0]].coordinator.Put(t.Context(), ring.NewKey("b", "k"),
-		request.Value{Delete: true, TTL: time.Minute}, WriteOptions{})
-	errorOf(t, err, api.CodeInvalidArgument)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		_, err := c.nodes[c.ids[0]].coordinator.Put(t.Context(), ring.NewKey("b", "k"),
+			request.Value{Delete: true, TTL: time.Minute}, WriteOptions{})
+		errorOf(t, err, api.CodeInvalidArgument)
+	})
 	// Tombstones do not expire, even in a bucket with a TTL.
 	m := &version.Write{Actor: 1, Now: time.Now, Value: request.Value{Delete: true}}
 	m.TTL = m.Value.EffectiveTTL(request.Bucket{TTL: time.Hour})

@@ -55,36 +55,39 @@ func allShow(t *testing.T, c *cluster, key ring.Key, want ...string) {
 // Clients increment one counter through all nodes concurrently, while one node is partitioned and
 // rejoins.
 func TestAdditionsAreExact(t *testing.T) {
-	c, key := newMerging(t, 4)
-	defer c.close()
-	const each = 50
-	var group sync.WaitGroup
-	for _, id := range c.ids {
-		for range 2 {
-			group.Go(func() {
-				for i := range each {
-					if id == c.ids[1] && i == each/2 {
-						c.set(func() { c.down[id] = true })
-						time.Sleep(time.Millisecond)
-						c.set(func() { c.down[id] = false })
-					}
-					var e *request.Error
-					for {
-						_, err := c.nodes[id].coordinator.Put(t.Context(), key, patch(`{"n":{"$add":1}}`), WriteOptions{})
-						if err == nil {
-							break
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newMerging(t, 4)
+		defer c.close()
+		const each = 50
+		var group sync.WaitGroup
+		for _, id := range c.ids {
+			for range 2 {
+				group.Go(func() {
+					for i := range each {
+						if id == c.ids[1] && i == each/2 {
+							c.set(func() { c.down[id] = true })
+							time.Sleep(time.Millisecond)
+							c.set(func() { c.down[id] = false })
 						}
-						if !errors.As(err, &e) || e.Outcome != api.NotApplied {
-							t.Errorf("the outcome is not known: %v", err)
-							break
+						var e *request.Error
+						for {
+							time.Sleep(100 * time.Microsecond) // so that the partition ends while all clients write
+							_, err := c.nodes[id].coordinator.Put(t.Context(), key, patch(`{"n":{"$add":1}}`), WriteOptions{})
+							if err == nil {
+								break
+							}
+							if !errors.As(err, &e) || e.Outcome != api.NotApplied {
+								t.Errorf("the outcome is not known: %v", err)
+								break
+							}
 						}
 					}
-				}
-			})
+				})
+			}
 		}
-	}
-	group.Wait()
-	allShow(t, c, key, fmt.Sprintf(`{"n":%d}`, 2*each*len(c.ids)))
+		group.Wait()
+		allShow(t, c, key, fmt.Sprintf(`{"n":%d}`, 2*each*len(c.ids)))
+	})
 }
 
 // Two clients delete what each of them has written, at the same time. What is left is not listed.
@@ -156,25 +159,27 @@ func TestChangesFollowWhatTheirCoordinatorMissed(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c, key := newMerging(t, 3)
-			defer c.close()
-			owners := c.owners(key)
-			mustWrite(t, owners[0], key, test.first, WriteOptions{W: request.All})
-			c.set(func() { c.down[owners[0].id] = true })
-			owners[1].coordinator.config.Now = func() time.Time {
-				return time.Now().Add(test.ahead)
-			}
-			mustWrite(t, owners[1], key, test.missed, WriteOptions{})
-			c.set(func() { clear(c.down) })
-			for _, o := range owners[1:] {
-				owners[0].coordinator.NodeConnected(o.id)
-			}
-			mustWrite(t, owners[0], key, test.then, WriteOptions{})
-			if test.want == "" {
-				allShow(t, c, key)
-			} else {
-				allShow(t, c, key, test.want)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				c, key := newMerging(t, 3)
+				defer c.close()
+				owners := c.owners(key)
+				mustWrite(t, owners[0], key, test.first, WriteOptions{W: request.All})
+				c.set(func() { c.down[owners[0].id] = true })
+				owners[1].coordinator.config.Now = func() time.Time {
+					return time.Now().Add(test.ahead)
+				}
+				mustWrite(t, owners[1], key, test.missed, WriteOptions{})
+				c.set(func() { clear(c.down) })
+				for _, o := range owners[1:] {
+					owners[0].coordinator.NodeConnected(o.id)
+				}
+				mustWrite(t, owners[0], key, test.then, WriteOptions{})
+				if test.want == "" {
+					allShow(t, c, key)
+				} else {
+					allShow(t, c, key, test.want)
+				}
+			})
 		})
 	}
 }
@@ -182,63 +187,67 @@ func TestChangesFollowWhatTheirCoordinatorMissed(t *testing.T) {
 // A write with a context replaces exactly what the context covers, even if its coordinator lacks
 // those versions.
 func TestDocumentsWithContexts(t *testing.T) {
-	c, key := newMerging(t, 3)
-	defer c.close()
-	owners := c.owners(key)
-	mustWrite(t, owners[0], key, object(`{"a":1}`), WriteOptions{W: request.All})
-	c.set(func() { c.down[owners[0].id] = true })
-	mustWrite(t, owners[1], key, patch(`{"n":{"$add":3},"b":1}`), WriteOptions{})
-	read, err := owners[1].coordinator.Get(t.Context(), key, ReadOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	seen := read.Object.Context()
-	c.set(func() { clear(c.down) })
-	for _, o := range owners[1:] {
-		owners[0].coordinator.NodeConnected(o.id)
-	}
-	mustWrite(t, owners[2], key, patch(`{"c":1}`), WriteOptions{})
-	put := mustWrite(t, owners[0], key, object(`{"n":7}`), WriteOptions{Context: &seen})
-	allShow(t, c, key, `{"c":1,"n":7}`)
-	mustWrite(t, owners[1], key, patch(`{"n":{"$add":1}}`), WriteOptions{})
-	allShow(t, c, key, `{"c":1,"n":8}`)
-	_, err = owners[0].coordinator.Put(t.Context(), key, object(`{}`), WriteOptions{Context: &put.Context})
-	var e *request.Error
-	if !errors.As(err, &e) || e.Code != api.CodeConflict || e.Outcome != api.NotApplied {
-		t.Errorf("a write that has not seen an addition: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newMerging(t, 3)
+		defer c.close()
+		owners := c.owners(key)
+		mustWrite(t, owners[0], key, object(`{"a":1}`), WriteOptions{W: request.All})
+		c.set(func() { c.down[owners[0].id] = true })
+		mustWrite(t, owners[1], key, patch(`{"n":{"$add":3},"b":1}`), WriteOptions{})
+		read, err := owners[1].coordinator.Get(t.Context(), key, ReadOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		seen := read.Object.Context()
+		c.set(func() { clear(c.down) })
+		for _, o := range owners[1:] {
+			owners[0].coordinator.NodeConnected(o.id)
+		}
+		mustWrite(t, owners[2], key, patch(`{"c":1}`), WriteOptions{})
+		put := mustWrite(t, owners[0], key, object(`{"n":7}`), WriteOptions{Context: &seen})
+		allShow(t, c, key, `{"c":1,"n":7}`)
+		mustWrite(t, owners[1], key, patch(`{"n":{"$add":1}}`), WriteOptions{})
+		allShow(t, c, key, `{"c":1,"n":8}`)
+		_, err = owners[0].coordinator.Put(t.Context(), key, object(`{}`), WriteOptions{Context: &put.Context})
+		var e *request.Error
+		if !errors.As(err, &e) || e.Code != api.CodeConflict || e.Outcome != api.NotApplied {
+			t.Errorf("a write that has not seen an addition: %v", err)
+		}
+	})
 }
 
 // The context of a patch covers only that patch. A write with that context replaces no other
 // increments, even if the same node coordinated them.
 func TestContextsOfPatches(t *testing.T) {
-	c, key := newMerging(t, 3)
-	defer c.close()
-	owners := c.owners(key)
-	first := mustWrite(t, owners[0], key, patch(`{"n":{"$add":5}}`), WriteOptions{})
-	own := mustWrite(t, owners[0], key, patch(`{"n":{"$add":1}}`), WriteOptions{})
-	for _, v := range []request.Value{object(`{"b":1}`), {Delete: true}} {
-		for _, seen := range []vclock.Context{first.Context, own.Context} {
-			_, err := owners[0].coordinator.Put(t.Context(), key, v, WriteOptions{Context: &seen})
-			errorOf(t, err, api.CodeConflict)
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newMerging(t, 3)
+		defer c.close()
+		owners := c.owners(key)
+		first := mustWrite(t, owners[0], key, patch(`{"n":{"$add":5}}`), WriteOptions{})
+		own := mustWrite(t, owners[0], key, patch(`{"n":{"$add":1}}`), WriteOptions{})
+		for _, v := range []request.Value{object(`{"b":1}`), {Delete: true}} {
+			for _, seen := range []vclock.Context{first.Context, own.Context} {
+				_, err := owners[0].coordinator.Put(t.Context(), key, v, WriteOptions{Context: &seen})
+				errorOf(t, err, api.CodeConflict)
+			}
 		}
-	}
-	allShow(t, c, key, `{"n":6}`)
+		allShow(t, c, key, `{"n":6}`)
 
-	// The coordinator has missed a version that another node wrote with a fast clock.
-	other := ring.NewKey(key.Bucket, "other")
-	owners = c.owners(other)
-	c.set(func() { c.down[owners[0].id] = true })
-	owners[1].coordinator.config.Now = func() time.Time { return time.Now().Add(time.Hour) }
-	mustWrite(t, owners[1], other, patch(`{"a":1}`), WriteOptions{})
-	c.set(func() { clear(c.down) })
-	for _, o := range owners[1:] {
-		owners[0].coordinator.NodeConnected(o.id)
-	}
-	own = mustWrite(t, owners[0], other, patch(`{"a":2,"n":{"$add":1}}`), WriteOptions{})
-	allShow(t, c, other, `{"a":2,"n":1}`)
-	mustWrite(t, owners[0], other, object(`{"b":1}`), WriteOptions{Context: &own.Context})
-	allShow(t, c, other, `{"b":1}`)
+		// The coordinator has missed a version that another node wrote with a fast clock.
+		other := ring.NewKey(key.Bucket, "other")
+		owners = c.owners(other)
+		c.set(func() { c.down[owners[0].id] = true })
+		owners[1].coordinator.config.Now = func() time.Time { return time.Now().Add(time.Hour) }
+		mustWrite(t, owners[1], other, patch(`{"a":1}`), WriteOptions{})
+		c.set(func() { clear(c.down) })
+		for _, o := range owners[1:] {
+			owners[0].coordinator.NodeConnected(o.id)
+		}
+		own = mustWrite(t, owners[0], other, patch(`{"a":2,"n":{"$add":1}}`), WriteOptions{})
+		allShow(t, c, other, `{"a":2,"n":1}`)
+		mustWrite(t, owners[0], other, object(`{"b":1}`), WriteOptions{Context: &own.Context})
+		allShow(t, c, other, `{"b":1}`)
+	})
 }
 
 func TestDocumentsExpire(t *testing.T) {
@@ -266,133 +275,143 @@ func TestDocumentsExpire(t *testing.T) {
 }
 
 func TestPatchNeedsABucketThatMerges(t *testing.T) {
-	c, key := newMerging(t, 3)
-	defer c.close()
-	n := c.nodes[c.ids[0]].coordinator
-	for what, write := range map[string]func(context.Context) error{
-		"a patch elsewhere": func(ctx context.Context) error {
-			_, err := n.Put(ctx, ring.NewKey("other", "k"), patch(`{}`), WriteOptions{})
-			return err
-		},
-		"an encoded document elsewhere": func(ctx context.Context) error {
-			v := request.Value{ContentType: vclock.TypeDocument, Bytes: document.Document{}.Encode()}
-			_, err := n.Put(ctx, ring.NewKey("other", "k"), v, WriteOptions{})
-			return err
-		},
-		"text": func(ctx context.Context) error {
-			_, err := n.Put(ctx, key, text("x"), WriteOptions{})
-			return err
-		},
-		"a list": func(ctx context.Context) error {
-			_, err := n.Put(ctx, key, object(`[1]`), WriteOptions{})
-			return err
-		},
-	} {
-		var e *request.Error
-		if err := write(t.Context()); !errors.As(err, &e) || e.Code != api.CodeInvalidArgument ||
-			e.Outcome != api.NotApplied {
-			t.Errorf("%s: %v", what, err)
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newMerging(t, 3)
+		defer c.close()
+		n := c.nodes[c.ids[0]].coordinator
+		for what, write := range map[string]func(context.Context) error{
+			"a patch elsewhere": func(ctx context.Context) error {
+				_, err := n.Put(ctx, ring.NewKey("other", "k"), patch(`{}`), WriteOptions{})
+				return err
+			},
+			"an encoded document elsewhere": func(ctx context.Context) error {
+				v := request.Value{ContentType: vclock.TypeDocument, Bytes: document.Document{}.Encode()}
+				_, err := n.Put(ctx, ring.NewKey("other", "k"), v, WriteOptions{})
+				return err
+			},
+			"text": func(ctx context.Context) error {
+				_, err := n.Put(ctx, key, text("x"), WriteOptions{})
+				return err
+			},
+			"a list": func(ctx context.Context) error {
+				_, err := n.Put(ctx, key, object(`[1]`), WriteOptions{})
+				return err
+			},
+		} {
+			var e *request.Error
+			if err := write(t.Context()); !errors.As(err, &e) || e.Code != api.CodeInvalidArgument ||
+				e.Outcome != api.NotApplied {
+				t.Errorf("%s: %v", what, err)
+			}
 		}
-	}
+	})
 }
 
 // A patch is coordinated by a node that has missed a delete. One owner misses the patch, and
 // garbage collects the delete. The deleted fields stay deleted.
 func TestDeletedFieldsStayDeleted(t *testing.T) {
-	c, key := newMerging(t, 3)
-	defer c.close()
-	owners := c.owners(key)
-	up := func() {
-		c.set(func() { clear(c.down) })
-		for _, n := range owners {
-			for _, other := range owners {
-				n.coordinator.NodeConnected(other.id)
-			}
-		}
-	}
-	mustWrite(t, owners[0], key, object(`{"a":1}`), WriteOptions{W: request.All})
-	c.set(func() { c.down[owners[1].id] = true })
-	mustWrite(t, owners[0], key, request.Value{Delete: true}, WriteOptions{})
-	stable := owners[2].store.object(key).MaxTime()
-	up()
-	c.set(func() { c.down[owners[2].id] = true })
-	mustWrite(t, owners[1], key, patch(`{"b":1}`), WriteOptions{})
-	up()
-	forget(key, stable, owners[2])
-	for _, from := range []int{0, 2} { // as storage.Store.Join takes it: without what was collected
-		o := owners[from].store.object(key)
-		o.Siblings = slices.DeleteFunc(o.Siblings, func(s vclock.Sibling) bool {
-			return s.Time <= stable
-		})
-		for _, to := range owners {
-			if to != owners[from] && (from > 0 || to == owners[2]) {
-				if err := to.store.Merge(key, vclock.AppendObject(nil, o)); err != nil {
-					t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newMerging(t, 3)
+		defer c.close()
+		owners := c.owners(key)
+		up := func() {
+			c.set(func() { clear(c.down) })
+			for _, n := range owners {
+				for _, other := range owners {
+					n.coordinator.NodeConnected(other.id)
 				}
 			}
 		}
-	}
-	allShow(t, c, key, `{"b":1}`)
+		mustWrite(t, owners[0], key, object(`{"a":1}`), WriteOptions{W: request.All})
+		c.set(func() { c.down[owners[1].id] = true })
+		mustWrite(t, owners[0], key, request.Value{Delete: true}, WriteOptions{})
+		stable := owners[2].store.object(key).MaxTime()
+		up()
+		c.set(func() { c.down[owners[2].id] = true })
+		mustWrite(t, owners[1], key, patch(`{"b":1}`), WriteOptions{})
+		up()
+		forget(key, stable, owners[2])
+		for _, from := range []int{0, 2} { // as storage.Store.Join takes it: without what was collected
+			o := owners[from].store.object(key)
+			o.Siblings = slices.DeleteFunc(o.Siblings, func(s vclock.Sibling) bool {
+				return s.Time <= stable
+			})
+			for _, to := range owners {
+				if to != owners[from] && (from > 0 || to == owners[2]) {
+					if err := to.store.Merge(key, vclock.AppendObject(nil, o)); err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
+		}
+		allShow(t, c, key, `{"b":1}`)
+	})
 }
 
 // A client with the context of a document that was since deleted and garbage collected can create
 // it again.
 func TestContextOutlivesItsDocument(t *testing.T) {
-	c, key := newMerging(t, 4)
-	defer c.close()
-	owners := c.owners(key)
-	mustWrite(t, owners[0], key, patch(`{"n":{"$add":3}}`), WriteOptions{W: request.All})
-	read, err := owners[1].coordinator.Get(t.Context(), key, ReadOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	seen := read.Object.Context()
-	for i, v := range []request.Value{object(`{"a":1}`), patch(`{"a":1}`), {Delete: true}} {
-		forget(key, seen.Time, owners...)
-		result, err := owners[i].coordinator.Put(t.Context(), key, v, WriteOptions{Context: &seen})
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newMerging(t, 4)
+		defer c.close()
+		owners := c.owners(key)
+		mustWrite(t, owners[0], key, patch(`{"n":{"$add":3}}`), WriteOptions{W: request.All})
+		read, err := owners[1].coordinator.Get(t.Context(), key, ReadOptions{})
 		if err != nil {
-			t.Fatalf("%s: %v", v.Bytes, err)
+			t.Fatal(err)
 		}
-		if !result.Context.Clock.Covers(seen.Clock) {
-			t.Errorf("%s: the context of the answer does not cover that of the write", v.Bytes)
+		seen := read.Object.Context()
+		for i, v := range []request.Value{object(`{"a":1}`), patch(`{"a":1}`), {Delete: true}} {
+			forget(key, seen.Time, owners...)
+			result, err := owners[i].coordinator.Put(t.Context(), key, v, WriteOptions{Context: &seen})
+			if err != nil {
+				t.Fatalf("%s: %v", v.Bytes, err)
+			}
+			if !result.Context.Clock.Covers(seen.Clock) {
+				t.Errorf("%s: the context of the answer does not cover that of the write", v.Bytes)
+			}
+			if v.Delete {
+				allShow(t, c, key)
+			} else {
+				allShow(t, c, key, `{"a":1}`)
+			}
 		}
-		if v.Delete {
-			allShow(t, c, key)
-		} else {
-			allShow(t, c, key, `{"a":1}`)
-		}
-	}
+	})
 }
 
 // Deletes free space, so they succeed even on full disks.
 func TestDocumentsAreDeletedOnFullDisks(t *testing.T) {
-	c, key := newMerging(t, 3)
-	defer c.close()
-	mustWrite(t, c.nodes[c.ids[0]], key, object(`{"a":1}`), WriteOptions{W: request.All})
-	for _, n := range c.nodes {
-		n.store.set(func() { n.store.fullErr = errors.New("full") })
-	}
-	mustWrite(t, c.nodes[c.ids[0]], key, request.Value{Delete: true}, WriteOptions{W: request.All})
-	allShow(t, c, key)
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newMerging(t, 3)
+		defer c.close()
+		mustWrite(t, c.nodes[c.ids[0]], key, object(`{"a":1}`), WriteOptions{W: request.All})
+		for _, n := range c.nodes {
+			n.store.set(func() { n.store.fullErr = errors.New("full") })
+		}
+		mustWrite(t, c.nodes[c.ids[0]], key, request.Value{Delete: true}, WriteOptions{W: request.All})
+		allShow(t, c, key)
+	})
 }
 
 func TestPatchCannotGrowAValueBeyondTheLimit(t *testing.T) {
-	merging, document := newMerging(t, 3)
-	defer merging.close()
-	linearizable, register := newLinear(t, 3)
-	defer linearizable.close()
-	for c, key := range map[*cluster]ring.Key{merging: document, linearizable: register} {
-		n := c.owners(key)[0]
-		n.coordinator.config.MaxValue = len(`{"a":"12345","b":"12345"}`)
-		mustWrite(t, n, key, patch(`{"a":"12345"}`), WriteOptions{})
-		mustWrite(t, n, key, patch(`{"b":"12345"}`), WriteOptions{})
-		_, err := n.coordinator.Put(t.Context(), key, patch(`{"b":"123456"}`), WriteOptions{})
-		errorOf(t, err, api.CodeTooLarge)
+	synctest.Test(t, func(t *testing.T) {
+		merging, document := newMerging(t, 3)
+		defer merging.close()
+		linearizable, register := newLinear(t, 3)
+		defer linearizable.close()
+		for c, key := range map[*cluster]ring.Key{merging: document, linearizable: register} {
+			n := c.owners(key)[0]
+			n.coordinator.config.MaxValue = len(`{"a":"12345","b":"12345"}`)
+			mustWrite(t, n, key, patch(`{"a":"12345"}`), WriteOptions{})
+			mustWrite(t, n, key, patch(`{"b":"12345"}`), WriteOptions{})
+			_, err := n.coordinator.Put(t.Context(), key, patch(`{"b":"123456"}`), WriteOptions{})
+			errorOf(t, err, api.CodeTooLarge)
 
-		n.coordinator.config.MaxValue = 10
-		mustWrite(t, n, key, patch(`{"b":null}`), WriteOptions{})
-		allShow(t, c, key, `{"a":"12345"}`)
-	}
+			n.coordinator.config.MaxValue = 10
+			mustWrite(t, n, key, patch(`{"b":null}`), WriteOptions{})
+			allShow(t, c, key, `{"a":"12345"}`)
+		}
+	})
 }
 
 // A replica that has missed a document, or has garbage collected it, coordinates a write after the
