@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	httppprof "net/http/pprof"
-	"net/netip"
 	"runtime/pprof"
 	"strings"
 
@@ -78,7 +77,7 @@ func serveProblemPage(c *call.Call) error {
 // serveProfile serves a profile of the process, as net/http/pprof does. Even if anonymous clients have
 // admin permission, they get profiles only over the loopback interface.
 func (s *Server) serveProfile(c *call.Call) error {
-	if c.User == s.anonymous && !isFromThisMachine(c) {
+	if c.User == s.anonymous && !c.IsFromThisMachine() {
 		return c.UnauthenticatedError("profiles require admin credentials, or a connection from the same machine")
 	}
 
@@ -96,14 +95,4 @@ func (s *Server) serveProfile(c *call.Call) error {
 	c.Response.MarkStarted(http.StatusOK)
 	serve(c.Response.Writer(), c.Request)
 	return nil
-}
-
-// isFromThisMachine reports whether a request has arrived over the loopback interface, and no trusted
-// proxy has forwarded it for another machine.
-func isFromThisMachine(c *call.Call) bool {
-	if client, ok := c.ForwardedClient(); ok && !client.IsLoopback() {
-		return false
-	}
-	peer, err := netip.ParseAddrPort(c.Request.RemoteAddr)
-	return err == nil && peer.Addr().Unmap().IsLoopback()
 }

@@ -135,6 +135,7 @@ func TestForwardedAddressGrantsNothing(t *testing.T) {
 		{"127.0.0.1:4000", "127.0.0.1", http.StatusOK},
 		{"127.0.0.1:4000", "192.0.2.1", http.StatusUnauthorized},
 		{"192.0.2.1:4000", "127.0.0.1", http.StatusUnauthorized},
+		{"127.0.0.1:4000", "127.0.0.1, 192.0.2.1", http.StatusUnauthorized}, // forged, and a local proxy has appended the truth
 	} {
 		r := httptest.NewRequest(http.MethodGet, "http://localhost/debug/pprof/threadcreate", nil)
 		r.RemoteAddr = c.peer

@@ -12,6 +12,9 @@ import (
 // client sent it, so a node that read both would let clients choose their address.
 type TrustedProxies []netip.Prefix
 
+// loopbackNetworks are the addresses of the proxies on this machine.
+var loopbackNetworks = TrustedProxies{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128")}
+
 // ForwardedClient returns the address for which a trusted proxy has forwarded the request. It returns
 // false if the connection is not from such a proxy, or if the proxy has named no valid address.
 //
@@ -31,6 +34,17 @@ func (c *Call) ClientAddress() (client, proxy string) {
 		return forwarded.String(), c.Request.RemoteAddr
 	}
 	return c.Request.RemoteAddr, ""
+}
+
+// IsFromThisMachine reports whether a request has arrived over the loopback interface, and no trusted
+// proxy has forwarded it for another machine.
+func (c *Call) IsFromThisMachine() bool {
+	peer := c.Request.RemoteAddr
+	if _, isForwarded := c.ForwardedClient(); isForwarded {
+		// Stop at the first other machine, even a trusted one: it could name a loopback address.
+		return loopbackNetworks.client(peer, c.Request.Header["X-Forwarded-For"]).IsLoopback()
+	}
+	return parseHop(peer).IsLoopback()
 }
 
 // client returns the last address in the lines of an X-Forwarded-For header that is not a trusted proxy,
