@@ -157,6 +157,7 @@ func TestAdvertiseTakesHostOrAllPorts(t *testing.T) {
 func TestStartsWithoutNameService(t *testing.T) {
 	const alone = "TEST_IN_OWN_PROCESS" // the test changes global state
 	if os.Getenv(alone) == "" {
+		t.Parallel()
 		again := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 		again.Env = append(os.Environ(), alone+"=1")
 		if out, err := again.CombinedOutput(); err != nil {

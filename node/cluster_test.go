@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/rondodb/rondo/storage"
 )
 
 // cluster is a set of nodes in this process that communicate over loopback sockets.
@@ -48,10 +50,13 @@ func (c *cluster) start(name string) *Node {
 	for _, n := range c.nodes {
 		join = append(join, n.GossipAddr())
 	}
+	machine := realMachine()
+	machine.adjust = c.shrinkMemtables
 	n, err := New(Config{
 		Data: filepath.Join(c.dir, name), Name: name, Cluster: c.name, HTTP: "127.0.0.1:0",
 		Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Join: join, Expect: c.expect, Cache: 32 << 20,
 		AcceptLoss: c.acceptLoss, Reserve: c.reserve,
+		machine: machine,
 	}, slog.New(slog.NewTextHandler(c.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).
 		With("node", name))
 	if err != nil {
@@ -67,6 +72,15 @@ func (c *cluster) start(name string) *Node {
 		}
 	})
 	return n
+}
+
+// shrinkMemtables saves tests the time to clear a large memtable at every start of a node.
+// Benchmarks keep the default size.
+func (c *cluster) shrinkMemtables(part any) {
+	_, isBenchmark := c.t.(*testing.B)
+	if config, ok := part.(*storage.Config); ok && !isBenchmark {
+		config.WriteBuffer = 2 << 20
+	}
 }
 
 // stop drains a node.

@@ -21,8 +21,10 @@ import (
 // newHistory returns the recorder of this node's metrics and events.
 func (n *Node) newHistory() *history.Recorder {
 	return history.New(history.Config{
-		Logger: n.log,
-		ID:     func() string { return string(n.ID()) },
+		// A file of events in an emptied directory would make the next start refuse it.
+		CheckDir: n.checkDirectory,
+		Logger:   n.log,
+		ID:       func() string { return string(n.ID()) },
 		Name: func() string {
 			if in := n.currentInstance(); in != nil {
 				return in.nodeName(in.store.NodeID())

@@ -47,10 +47,11 @@ type Node struct {
 	done       chan struct{}      // closed when supervise has ended
 	background sync.WaitGroup     // the file watchers and the history recorder
 
-	mu           sync.Mutex // guards the fields below
-	instance     *instance  // nil while the node is not open
-	closedReason string     // why the node is not open
-	draining     bool       // Retire was called
+	mu           sync.Mutex     // guards the fields below
+	instance     *instance      // nil while the node is not open
+	lastStore    *storage.Store // of the latest instance, even if that is closed
+	closedReason string         // why the node is not open
+	draining     bool           // Drain was called
 	id           ring.NodeID
 	addresses    addresses // listen addresses; for gossip, what others pass to --join
 }
@@ -81,6 +82,17 @@ func explainReadOnly(err error) error {
 		return err
 	}
 	return fmt.Errorf("%w; under systemd, add the data directory to ReadWritePaths= with \"systemctl edit rondo\"", err)
+}
+
+// explainInUse adds what to do if another process has the data directory or an address.
+func explainInUse(err error) error {
+	switch {
+	case errors.Is(err, storage.ErrLocked):
+		return fmt.Errorf("%w; stop that process, or give this node its own --data", err)
+	case strings.Contains(err.Error(), "address already in use"): // memberlist does not wrap errors
+		return fmt.Errorf("%w; stop the process that listens there, or choose another address with --http, --peer or --gossip", err)
+	}
+	return err
 }
 
 // Open starts the node: store, listeners, membership, API. When it returns nil the node serves,
@@ -120,7 +132,7 @@ func (n *Node) Open() (err error) {
 	}
 	if err != nil {
 		close(n.done)
-		return explainReadOnly(err)
+		return explainInUse(explainReadOnly(err))
 	}
 	n.setInstance(in)
 	n.openHistory(in)
@@ -146,6 +158,7 @@ func (n *Node) setInstance(in *instance) {
 		in.drain()
 	}
 	n.instance = in
+	n.lastStore = in.store
 	n.closedReason = ""
 	n.id = in.store.NodeID()
 	n.addresses = addresses{in.bound.http, in.bound.peer, in.members.GossipAddr()}
@@ -156,7 +169,20 @@ func (n *Node) setInstance(in *instance) {
 	}
 }
 
-// supervise reopens the node whenever necessary, until ctx ends or a listener fails.
+// checkDirectory returns an error if the data directory was emptied or replaced since the store was
+// last opened.
+func (n *Node) checkDirectory() error {
+	n.mu.Lock()
+	store := n.lastStore
+	n.mu.Unlock()
+	if store == nil {
+		return nil
+	}
+	return store.CheckDirectory()
+}
+
+// supervise reopens the node whenever necessary, until ctx ends, a listener fails, or the data
+// directory is lost.
 func (n *Node) supervise(ctx context.Context, in *instance) {
 	defer close(n.done)
 	for in != nil {
@@ -180,7 +206,7 @@ func (n *Node) supervise(ctx context.Context, in *instance) {
 }
 
 // reopen closes an instance and opens the next, retrying with backoff. It returns nil if ctx ends
-// first. cause is 0 if nothing is wrong with the store.
+// first, or if the data directory is gone. cause is 0 if nothing is wrong with the store.
 func (n *Node) reopen(ctx context.Context, in *instance, cause storage.ReopenCause, why error) *instance {
 	n.log.Error("reopening the store", "reason", why)
 	reopened := maps.Clone(in.reopened)
@@ -198,6 +224,15 @@ func (n *Node) reopen(ctx context.Context, in *instance, cause storage.ReopenCau
 		n.log.Info("the node did not close cleanly, which is expected here", "error", err)
 	}
 	cancel()
+	if err := n.checkDirectory(); err != nil {
+		// The directory may be half deleted, half restored or another node's. Exiting would be no safer
+		// than reopening, because a service manager would restart the node at once.
+		n.log.Error("the node has lost its data directory and stays offline: stop it, put the directory back or empty it completely, and start it again", "error", err)
+		n.mu.Lock()
+		n.closedReason = err.Error()
+		n.mu.Unlock()
+		return nil
+	}
 	backoff := pacing.Backoff{Initial: reopenFirst, Max: reopenLast}
 	for {
 		next := n.newInstance(reopened)
@@ -227,10 +262,14 @@ const (
 
 // awaitDiskSpace waits until there is enough space to reopen the store. It returns false if ctx
 // ends first.
+// It also returns true if the data directory is lost.
 func (n *Node) awaitDiskSpace(ctx context.Context, in *instance) bool {
 	n.log.Error("the disk is full: writes are refused until space is freed", "data", n.config.Data)
 	backoff := pacing.Backoff{Initial: diskSpaceCheckInterval, Max: reopenLast}
 	for pause := backoff.Next(); sleep(ctx, pause); {
+		if n.checkDirectory() != nil {
+			return true // no amount of space helps; reopen reports it
+		}
 		err := in.store.Space().ProbeSpace()
 		if err == nil {
 			return true
@@ -279,7 +318,7 @@ func (n *Node) Close(ctx context.Context) error {
 	n.closedReason = "the node is stopping"
 	n.mu.Unlock()
 	if in == nil {
-		return nil
+		return n.checkDirectory()
 	}
 	return in.close(ctx)
 }

@@ -238,7 +238,7 @@ func TestFailedStartFormsNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := n.Open(); err == nil || !strings.Contains(err.Error(), "address already in use") {
+	if err := n.Open(); err == nil || !strings.Contains(err.Error(), "address already in use; stop the process") {
 		t.Fatalf("open with a taken gossip address: %v", err)
 	}
 	late := c.start("n2") // the same data directory, in the cluster of n1

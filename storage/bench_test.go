@@ -127,7 +127,7 @@ func benchMerge(b *testing.B, callers int, sync_ bool) {
 // TestMemoryOfAMillionKeys loads a million keys of 1 KiB and reads them. It takes a minute.
 func TestMemoryOfAMillionKeys(t *testing.T) {
 	effort.Require(t, effort.Nightly)
-	s := mustOpen(t, Config{Dir: t.TempDir()})
+	s := mustOpen(t, Config{Dir: t.TempDir(), WriteBuffer: defaultWriteBuffer})
 	defer mustClose(t, s)
 	const keys = 1_000_000
 	start := time.Now()

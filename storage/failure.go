@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	lderrors "github.com/syndtr/goleveldb/leveldb/errors"
 
@@ -22,7 +23,7 @@ const (
 	Corruption ReopenCause = iota + 1
 
 	// DiskFailed means that a write or fsync failed, so it is unknown what reached the disk. The next
-	// Open reads what is there.
+	// Open reads what is there. It is also the cause for ErrDirectoryLost.
 	DiskFailed
 
 	// DiskFull means that a journal could not grow because the disk is full. The next Open succeeds
@@ -96,6 +97,36 @@ func (s *Store) Healthy() error {
 		return s.db.disk.CheckStall()
 	case s.db.disk.IsFullButReadable():
 		return &readOnlyError{err}
+	}
+	return err
+}
+
+// CheckDirectory returns an error that wraps ErrDirectoryLost if the data directory was emptied or replaced
+// since Open, and otherwise nil. It may be called after Close.
+func (s *Store) CheckDirectory() error { return s.dir.CheckPresent() }
+
+// directoryCheckInterval is the time between checks that the data directory is still there.
+const directoryCheckInterval = time.Second
+
+// monitorDirectory fails the store when its directory is emptied or replaced. Nothing else would
+// notice, because writes and fsyncs of a deleted file succeed for as long as it is open.
+func (s *Store) monitorDirectory() {
+	ticker := time.NewTicker(directoryCheckInterval)
+	defer ticker.Stop()
+	for s.failIfDirectoryLost() == nil {
+		select {
+		case <-s.db.closing:
+			return
+		case <-ticker.C:
+		}
+	}
+}
+
+// failIfDirectoryLost returns the error of CheckDirectory. If there is one, all later writes are rejected.
+func (s *Store) failIfDirectoryLost() error {
+	err := s.CheckDirectory()
+	if err != nil {
+		_ = s.db.disk.RecordFailure("check data directory", err) // may return an earlier failure
 	}
 	return err
 }

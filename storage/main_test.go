@@ -43,8 +43,13 @@ func small(t testing.TB, disk *memdisk.Disk) Config {
 	}
 }
 
+// mustOpen opens a store. In tests, its memtables are small unless cfg sets their size, because
+// clearing a large one takes longer than most tests. Benchmarks keep the default size.
 func mustOpen(t testing.TB, cfg Config) *Store {
 	t.Helper()
+	if _, isBenchmark := t.(*testing.B); !isBenchmark && cfg.WriteBuffer == 0 {
+		cfg.WriteBuffer = 2 << 20
+	}
 	s, err := Open(cfg)
 	if err != nil {
 		t.Fatal(err)

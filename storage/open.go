@@ -83,6 +83,9 @@ func Open(cfg Config) (*Store, error) {
 	s.monitors.Go(s.space.monitor)
 	s.monitors.Go(s.retryFailedReads)
 	s.monitors.Go(s.mergeQuarantinedFiles)
+	if cfg.Backend == nil { // otherwise the database is not in the directory
+		s.monitors.Go(s.monitorDirectory)
+	}
 	s.reclaimer.Go(s.space.runReclaimLoop)
 	if s.db.volume.isLow() {
 		s.space.logSpaceLevel()
@@ -193,6 +196,9 @@ func (s *Store) openFiles() error {
 		}
 		if err := disk.SyncDir(s.dir.Path); err != nil {
 			return errors.Join(fmt.Errorf("sync data directory: %w", err), files.Close())
+		}
+		if err := s.dir.WatchLock(databaseName); err != nil {
+			return errors.Join(err, files.Close())
 		}
 		backend = files
 		s.backend = files
@@ -335,7 +341,7 @@ func (s *Store) abortOpen() (err error) {
 
 // Close waits for running operations, syncs everything, closes the database and unlocks the
 // directory. Pending Sync calls complete. It records a clean shutdown only if nothing went wrong
-// while the store was open. A second call returns ErrClosed.
+// while the store was open. The error may wrap ErrDirectoryLost. A second call returns ErrClosed.
 func (s *Store) Close() error {
 	if !s.db.refs.closeAndWait() {
 		return ErrClosed
@@ -344,9 +350,10 @@ func (s *Store) Close() error {
 	s.db.background.Wait()
 	s.monitors.Wait()
 
+	removedErr := s.failIfDirectoryLost()
 	syncErr := s.db.disk.SyncAll()
 	closeErr := wrapError("close database", s.closeDatabase())
-	err := cmp.Or(syncErr, closeErr, s.db.disk.Failure())
+	err := cmp.Or(removedErr, syncErr, closeErr, s.db.disk.Failure())
 	foundCorruption := s.db.counters.corruptReads.Load() > 0 || s.db.failure.corrupt.Load()
 	if err == nil && !foundCorruption {
 		err = s.recordCleanShutdown()

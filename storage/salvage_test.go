@@ -485,7 +485,7 @@ func TestSalvageOfFiles(t *testing.T) {
 func TestRepairLosesOneBlock(t *testing.T) {
 	effort.Require(t, effort.Full)
 	disk := memdisk.New()
-	cfg := Config{Dir: t.TempDir(), Backend: disk, CacheBytes: -1}
+	cfg := Config{Dir: t.TempDir(), Backend: disk, WriteBuffer: defaultWriteBuffer, CacheBytes: -1}
 	// tables as on a large one
 	cfg.measureVolume = func() (int64, int64, error) { return 1 << 40, 1 << 40, nil }
 	s := mustOpen(t, cfg)

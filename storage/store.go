@@ -37,6 +37,9 @@ var (
 	// ErrForeign means that the directory has an unknown format or does not belong to a Rondo node.
 	ErrForeign = directory.ErrForeign
 
+	// ErrDirectoryLost means that the data directory was emptied or replaced while the store was open.
+	ErrDirectoryLost = directory.ErrDirectoryLost
+
 	// ErrPartitions means that the partition count is not set yet, or differs from the stored one.
 	ErrPartitions = errors.New("partition count")
 )

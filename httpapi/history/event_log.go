@@ -39,6 +39,8 @@ type numberedEvent struct {
 // eventLog keeps the latest events in memory and, after open, in a file. A crash or a damaged file
 // loses only the events that were not written or cannot be read. It is safe for concurrent use.
 type eventLog struct {
+	checkDir func() error // Config.CheckDir; set before open
+
 	mu         sync.Mutex      // guards the next three fields
 	entries    []numberedEvent // sorted by number
 	dirty      []uint64        // numbers of the entries that are not in the file yet
@@ -268,6 +270,11 @@ func (l *eventLog) flush() error {
 
 // write appends lines to the file, or atomically replaces the file with them.
 func (l *eventLog) write(lines []byte, rewrite bool) error {
+	if l.checkDir != nil {
+		if err := l.checkDir(); err != nil {
+			return err
+		}
+	}
 	if !rewrite {
 		return writeAndSync(l.path, os.O_APPEND, lines)
 	}

@@ -52,6 +52,9 @@ type Config struct {
 	Call func(ctx context.Context, id string, query []byte) ([]byte, error)
 
 	Logger *slog.Logger
+
+	// CheckDir is called before events are written. If it fails, they stay in memory. It may be nil.
+	CheckDir func() error
 }
 
 // Recorder samples a node and answers queries about its history. It is safe for concurrent use.
@@ -87,6 +90,7 @@ func New(config Config) *Recorder {
 
 // Open loads the events of earlier runs from dir, and persists new ones there.
 func (r *Recorder) Open(dir string) {
+	r.events.checkDir = r.CheckDir
 	if err := r.events.open(dir); err != nil {
 		r.Logger.Warn("the events of earlier runs are lost", "error", err)
 	}

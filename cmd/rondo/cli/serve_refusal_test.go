@@ -39,7 +39,7 @@ func TestServeRefusesToStart(t *testing.T) {
 		files map[string]string
 		says  string
 	}{
-		"used by another process": {map[string]string{"node.json": identity}, "in use"},
+		"used by another process": {map[string]string{"node.json": identity}, "stop that process, or give this node its own --data"},
 		"of a later format":       {map[string]string{"node.json": strings.Replace(identity, `:3`, `:4`, 1)}, "format 4"},
 		"of an earlier format":    {map[string]string{"node.json": strings.Replace(identity, `:3`, `:2`, 1), "db/CURRENT": "x"}, "which no release of Rondo has used"},
 		"holding other files":     {map[string]string{"photo.jpg": "x"}, `"photo.jpg"`},

@@ -52,8 +52,9 @@ var (
 
 // Directory is a locked data directory. It is safe for concurrent use.
 type Directory struct {
-	Path string
-	lock *os.File
+	Path    string
+	lock    *os.File
+	removal removalState
 
 	mu       sync.Mutex // guards identity, and serializes writes of node.json
 	identity Identity   // as on disk, except that IsCopy may be set because a copy was detected
@@ -80,6 +81,11 @@ func Open(path string, mustExist bool) (*Directory, error) {
 		return nil, fmt.Errorf("lock data directory %s: %w", path, err)
 	}
 	d := &Directory{Path: path, lock: lock}
+	d.removal.locks = map[string]fs.FileInfo{}
+	if err := d.WatchLock("."); err != nil {
+		lock.Close()
+		return nil, err
+	}
 	if err := d.loadIdentity(); err != nil {
 		lock.Close()
 		return nil, err
@@ -120,10 +126,16 @@ func (d *Directory) Identity() Identity {
 }
 
 // UpdateIdentity changes the identity. The change is on disk when it returns. The new file has its
-// own FileID, so a detected copy is remembered in IsCopy until a later update clears it.
+// own FileID, so a detected copy is remembered in IsCopy until a later update clears it. It
+// writes nothing if CheckPresent fails.
 func (d *Directory) UpdateIdentity(change func(*Identity)) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if isNew := d.identity.ID == ""; !isNew {
+		if err := d.CheckPresent(); err != nil {
+			return err
+		}
+	}
 	identity := d.identity
 	change(&identity)
 	if err := d.writeIdentity(&identity); err != nil {

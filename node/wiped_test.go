@@ -1,0 +1,42 @@
+package node
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/rondodb/rondo/storage"
+)
+
+// A node that is wiped while it runs acknowledges no more writes, and leaves the directory empty.
+func TestWipedWhileRunning(t *testing.T) {
+	t.Parallel()
+	c := startThreeNodes(t)
+	n := c.nodes["n3"]
+	dir := filepath.Join(c.dir, "n3")
+	if err := errors.Join(os.Rename(dir, dir+".was"), os.Mkdir(dir, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	select {
+	case <-n.done:
+	case <-time.After(30 * time.Second):
+		t.Fatal("the node still serves, or tries to reopen its store")
+	}
+	if ready, _ := n.Ready(); ready {
+		t.Error("the node is ready")
+	}
+	if status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/b/k?w=3&dw=3", "1"); status < 500 {
+		t.Errorf("PUT: %d %s", status, b)
+	}
+
+	n.history.RecordStart(true) // an event for Close to write
+	delete(c.nodes, "n3")
+	if err := n.Close(t.Context()); !errors.Is(err, storage.ErrDirectoryLost) {
+		t.Errorf("close: got %v, want ErrDirectoryLost", err)
+	}
+	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
+		t.Errorf("the directory holds %v: %v", files, err)
+	}
+}

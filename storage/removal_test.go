@@ -1,0 +1,76 @@
+package storage
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rondodb/rondo/storage/engine/directory"
+)
+
+func TestRemovedDirectoryFailsTheStore(t *testing.T) {
+	empty := func(path string) error { return errors.Join(os.RemoveAll(path), os.Mkdir(path, 0o700)) }
+	replace := func(path string) error {
+		return errors.Join(os.Rename(path, path+".was"), os.CopyFS(path, os.DirFS(path+".was")))
+	}
+	for name, c := range map[string]struct {
+		change func(path string) error
+		path   string
+	}{
+		"deleted":           {os.RemoveAll, "."},
+		"emptied":           {empty, "."},
+		"replaced":          {replace, "."},
+		"database deleted":  {os.RemoveAll, databaseName},
+		"database emptied":  {empty, databaseName},
+		"database replaced": {replace, databaseName},
+		"identity deleted":  {os.Remove, identityName},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				defer time.Sleep(time.Minute) // a goroutine of goleveldb outlives Close
+				dir := filepath.Join(t.TempDir(), "data")
+				s := mustOpen(t, Config{Dir: dir})
+				mustPut(t, s, testKey(1), "v")
+				synctest.Wait()
+				if err := c.change(filepath.Join(dir, c.path)); err != nil {
+					t.Error(err)
+				}
+				before, _ := os.ReadFile(filepath.Join(dir, identityName)) // empty if it is missing
+
+				time.Sleep(2 * directoryCheckInterval)
+				if err := s.Healthy(); !errors.Is(err, ErrFailed) || len(s.Broken()) == 0 {
+					t.Errorf("got %v, want a reported failure", err)
+				}
+				time.Sleep(directory.RewriteInterval)
+				if err := s.Close(); !errors.Is(err, ErrDirectoryLost) {
+					t.Errorf("close: got %v, want ErrDirectoryLost", err)
+				}
+				if after, _ := os.ReadFile(filepath.Join(dir, identityName)); string(after) != string(before) {
+					t.Errorf("node.json was written: %s", after)
+				}
+			})
+		})
+	}
+}
+
+func TestCopiesAndTransientErrorsAreNoRemoval(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	s := mustOpen(t, Config{Dir: dir})
+	defer mustClose(t, s)
+	copyDir(t, dir+".copy", dir)
+
+	// A link to itself makes stat fail with ELOOP.
+	lock := filepath.Join(dir, lockName)
+	if err := errors.Join(os.Link(lock, lock+".was"), os.Symlink(lock, lock+".loop"), os.Rename(lock+".loop", lock)); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.CheckDirectory(); err != nil {
+		t.Error(err)
+	}
+	if err := os.Rename(lock+".was", lock); err != nil {
+		t.Fatal(err)
+	}
+}
