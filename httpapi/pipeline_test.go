@@ -166,7 +166,7 @@ func TestPipelinedCallsShareTheLimits(t *testing.T) {
 		for range limit / 2 {
 			startCall(conn, &pipeline.Call{Method: "GET", Target: "/v1/kv/b/k"})
 		}
-		synctest.Wait()
+		time.Sleep(10 * time.Millisecond) // reads that arrive together start one after another
 		if got := callOn(conn, "GET", "/v1/kv/b/k"); got.Status != http.StatusServiceUnavailable || got.ResponseHeader().Get("Retry-After") == "" {
 			t.Errorf("beyond her share of the requests in flight: %d %s", got.Status, got.ResponseBody)
 		}

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/getkin/kin-openapi/openapi3"
@@ -33,13 +34,19 @@ type Validator struct {
 	doc *openapi3.T
 }
 
+// loadDocument parses and validates the OpenAPI document once, for all tests. They must not change it.
+var loadDocument = sync.OnceValues(func() (*openapi3.T, error) {
+	doc, err := openapi3.NewLoader().LoadFromData(openAPI)
+	if err != nil {
+		return nil, err
+	}
+	return doc, doc.Validate(context.Background())
+})
+
 // validator returns a Validator for the document that nodes serve, which must itself be valid.
 func validator(t testing.TB) *Validator {
 	t.Helper()
-	doc, err := openapi3.NewLoader().LoadFromData(openAPI)
-	if err == nil {
-		err = doc.Validate(t.Context())
-	}
+	doc, err := loadDocument()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -650,6 +650,9 @@ func (s *simulation) startLoad(c verify.Config) error {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.stopLoad = cancel
+	if err := s.load.Prepare(ctx); err != nil {
+		return err
+	}
 	s.loading.Go(func() { s.loadErr = s.load.GenerateLoad(ctx) })
 	if s.sums != nil {
 		return s.loadSums(ctx)

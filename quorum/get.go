@@ -131,6 +131,7 @@ func (r *read) run(ctx context.Context) (ReadResult, ringConflict, *request.Erro
 
 		switch {
 		case attempt.needsLeader(result.Object, e) && ctx.Err() == nil:
+			r.options.detach()
 			result, e = r.c.readThroughLeader(ctx, r.key)
 			return result, ringConflict{}, e
 		case e == nil && attempt.isValidUnderCurrentRing():

@@ -29,6 +29,9 @@ type ReadOptions struct {
 	// Memory is charged with the objects read. If it cannot grow, the read fails. nil means no limit.
 	Memory *budget.Share
 
+	// Scheduler, unless nil, is told when the read is about to wait.
+	Scheduler Scheduler
+
 	// forWrite skips read repair, because the write that follows sends the merged object anyway.
 	forWrite bool
 
@@ -47,6 +50,28 @@ type ReadOptions struct {
 	// inWriteRegions counts the replicas that a write from region counts, which excludes read replicas.
 	// During a promotion, that is one region under the old roles, and another under the new ones.
 	inWriteRegions bool
+}
+
+// Scheduler runs several reads in turns on one goroutine, so that their messages share system calls. A read
+// calls it only from the goroutine that has called Get, and holds no lock meanwhile.
+type Scheduler interface {
+	// Yield is called between sending the first requests and waiting for their replies.
+	Yield()
+
+	// Detach is called before further round trips, for which the other reads should not wait.
+	Detach()
+}
+
+func (o *ReadOptions) yield() {
+	if o.Scheduler != nil {
+		o.Scheduler.Yield()
+	}
+}
+
+func (o *ReadOptions) detach() {
+	if o.Scheduler != nil {
+		o.Scheduler.Detach()
+	}
 }
 
 // replicaUse returns the use whose replicas count for the read's level.

@@ -111,6 +111,13 @@ func (q *quorumCall[Reply]) nextReplica(p quorumProgress) int {
 // awaitReplyOrHedge waits for one event: it records a reply, or sends a hedged request, or returns
 // the error of ctx.
 func (q *quorumCall[Reply]) awaitReplyOrHedge(ctx context.Context, p quorumProgress, send func(i int), record func(Reply)) error {
+	select {
+	case reply := <-q.replies: // it has arrived already, which saves the timers
+		record(reply)
+		return nil
+	default:
+	}
+
 	var overdue <-chan time.Time
 	next := q.nextReplica(p)
 	if next >= 0 {

@@ -76,6 +76,9 @@ func (a *readAttempt) run(ctx context.Context) (ReadResult, *request.Error) {
 	defer a.releaseTimer()
 
 	a.sendFirstRequests(ctx)
+	if a.tally.InFlight() != 0 {
+		a.options.yield()
+	}
 	for {
 		if e := a.awaitQuorum(ctx); e != nil || a.digestMismatch {
 			return ReadResult{}, e

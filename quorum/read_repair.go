@@ -53,6 +53,7 @@ type readRepair struct {
 // has time.
 func (c *Coordinator) joinReadRepair(ctx context.Context, a *readAttempt) (result ReadResult, retry bool, e *request.Error) {
 	repair, isNew := c.enqueueReadRepair(ctx, &a.target)
+	a.options.detach()
 	select {
 	case <-repair.done:
 	case <-ctx.Done():
@@ -148,6 +149,7 @@ func (a *readAttempt) repairAndRespond(ctx context.Context, merged vclock.Object
 		return result, nil
 	}
 
+	a.options.detach()
 	encoded := vclock.AppendObject(make([]byte, 0, vclock.EncodedSize(result.Object)), result.Object)
 	e := a.writeBack(ctx, encoded)
 	if agreed {

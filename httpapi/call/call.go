@@ -14,6 +14,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/buffers"
+	"github.com/rondodb/rondo/internal/deadline"
 	"github.com/rondodb/rondo/internal/traceparent"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -273,11 +274,11 @@ func (c *Call) IsWrite() bool {
 // write may have waited while this process or its machine was paused, and the client may since have
 // made newer writes through another node.
 func (c *Call) Context() (context.Context, context.CancelFunc) {
-	deadline := c.Start.Add(c.Timeout)
-	if !c.Deadline.IsZero() && c.Deadline.Before(deadline) {
-		deadline = c.Deadline
+	end := c.Start.Add(c.Timeout)
+	if !c.Deadline.IsZero() && c.Deadline.Before(end) {
+		end = c.Deadline
 	}
-	ctx, cancel := context.WithDeadline(c.Request.Context(), deadline)
+	ctx, cancel := deadline.NewContext(c.Request.Context(), end)
 
 	if c.IsWrite() && c.Conn != nil && c.Conn.IsDisconnected() {
 		cancel()

@@ -11,6 +11,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/internal/pipeline"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -34,12 +35,19 @@ func (h *Handlers) Get(c *call.Call, query KeyQuery) error {
 		return err
 	}
 
+	scheduler := pipeline.SchedulerOf(c.Response.Writer())
 	var result quorum.ReadResult
 	if query.wait > 0 && len(c.Request.Header["If-None-Match"]) > 0 {
+		if scheduler != nil {
+			scheduler.Detach()
+		}
 		result, err = h.longPoll(c, options, query.wait)
 	} else {
 		ctx, cancel := c.Context()
 		defer cancel()
+		if scheduler != nil {
+			options.Scheduler = scheduler
+		}
 		c.LogDetails.ReplicasAsked = time.Now()
 		result, err = h.config.Coordinator.Get(ctx, ring.NewKey(c.BucketID, c.Key), options)
 	}

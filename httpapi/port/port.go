@@ -21,6 +21,8 @@ import (
 	"net"
 	"sync/atomic"
 	"time"
+
+	"github.com/rondodb/rondo/internal/rawtcp"
 )
 
 // HeaderTimeout is how long a client may take to send the headers of its first request, including the
@@ -84,7 +86,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	l.port.open.Add(1)
-	conn := &Conn{Conn: raw, port: l.port}
+	conn := &Conn{Conn: rawtcp.Wrap(raw), port: l.port}
 	evicted := l.port.connections.addOrEvict(conn)
 	if evicted == nil {
 		return conn, nil

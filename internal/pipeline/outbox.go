@@ -49,6 +49,16 @@ func newOutbox() *outbox {
 // add queues a frame, and returns the number of its batch. after, which may be nil, is called once
 // the frame has been written or dropped.
 func (o *outbox) add(kind frameType, id uint64, head, body []byte, after func()) (batchNumber uint64) {
+	batchNumber = o.addUnflushed(kind, id, head, body, after)
+	o.flush()
+	return batchNumber
+}
+
+// flush makes sure that the writer sends the frames that were added before. It does not wait.
+func (o *outbox) flush() { o.hasWork.Signal() }
+
+// addUnflushed is like add, but the frame may wait until the next flush, so that others can join it.
+func (o *outbox) addUnflushed(kind frameType, id uint64, head, body []byte, after func()) (batchNumber uint64) {
 	o.mu.Lock()
 	batchNumber = o.started + 1
 	if o.closed {
@@ -61,7 +71,6 @@ func (o *outbox) add(kind frameType, id uint64, head, body []byte, after func())
 
 	if o.next == nil {
 		o.next = batches.Get().(*batch)
-		o.hasWork.Signal()
 	}
 	o.next.frames = appendFrame(o.next.frames, kind, id, head, body)
 	if after != nil {

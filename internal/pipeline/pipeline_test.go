@@ -283,7 +283,7 @@ func TestWorkersEndAfterBurst(t *testing.T) {
 			call.wait()
 		}
 		synctest.Wait()
-		if got := s.idleWorkers.Load(); got != maxIdleWorkers {
+		if got := len(s.workers.idle); got != maxIdleWorkers {
 			s.t.Errorf("%d workers are left, want %d", got, maxIdleWorkers)
 		}
 	})

@@ -26,6 +26,7 @@ type serverCall struct {
 	request *http.Request
 	cancel  context.CancelFunc // of the request's context
 	body    requestBody
+	worker  *worker // nil until the handler starts
 }
 
 type requestBody struct{ bytes.Reader }

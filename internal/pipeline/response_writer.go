@@ -15,9 +15,10 @@ import (
 // buffers the response, and sends it when the handler returns. Only a large body is sent earlier, in
 // parts, which take turns with the frames of other calls.
 type responseWriter struct {
-	header http.Header
-	head   wire.Writer
-	body   []byte // not sent yet; at most PartBytes
+	scheduler Scheduler
+	header    http.Header
+	head      wire.Writer
+	body      []byte // not sent yet; at most PartBytes
 
 	call    *serverCall
 	status  int
@@ -31,9 +32,9 @@ func IsCall(w http.ResponseWriter) bool {
 	return isCall
 }
 
-// serve runs the handler of a call, and ends the call.
-func (w *responseWriter) serve(call *serverCall) {
-	w.call = call
+// serve runs the handler of w.call, and ends the call.
+func (w *responseWriter) serve() {
+	call := w.call
 	defer w.reset()
 
 	returned := w.runHandler()
@@ -78,7 +79,7 @@ func (w *responseWriter) reset() {
 		w.timeout.Stop()
 	}
 	clear(w.header)
-	*w = responseWriter{header: w.header, head: w.head, body: w.body[:0]}
+	*w = responseWriter{scheduler: w.scheduler, header: w.header, head: w.head, body: w.body[:0]}
 }
 
 // Header implements http.ResponseWriter.
@@ -113,6 +114,7 @@ func (w *responseWriter) sendPart(first, second []byte) error {
 		return context.Cause(ctx)
 	}
 	if w.timeout == nil {
+		w.scheduler.Detach()
 		w.timeout = time.NewTimer(conn.server.config.WriteTimeout)
 	}
 	select {

@@ -10,15 +10,12 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 )
-
-// maxIdleWorkers limits the workers that outlast a burst of calls. Each keeps a stack, and a buffer of
-// up to PartBytes.
-const maxIdleWorkers = 128
 
 // ErrGoingAway is the error of Server.Upgrade after Server.GoAway.
 var ErrGoingAway = errors.New("the server accepts no more pipelines")
@@ -65,12 +62,8 @@ type Server struct {
 	config ServerConfig
 	served atomic.Uint64
 
-	// work hands calls to idle workers. Those are reused, because growing the stack of a new goroutine
-	// costs a good part of a read. They end when work is closed, together with ended.
-	work  chan *serverCall
-	ended chan struct{} // closed after GoAway, when no connection is left
-
-	idleWorkers atomic.Int64
+	workers workerPool
+	ended   chan struct{} // closed after GoAway, when no connection is left
 
 	mu        sync.Mutex // guards the fields below
 	conns     map[*serverConn]struct{}
@@ -81,7 +74,6 @@ type Server struct {
 func NewServer(config ServerConfig) *Server {
 	return &Server{
 		config: config,
-		work:   make(chan *serverCall),
 		ended:  make(chan struct{}),
 		conns:  map[*serverConn]struct{}{},
 	}
@@ -141,7 +133,7 @@ func (s *Server) remove(c *serverConn) {
 // endIfFinished stops the workers when no call can arrive. The caller holds mu.
 func (s *Server) endIfFinished() {
 	if s.goingAway && len(s.conns) == 0 {
-		close(s.work)
+		s.workers.close()
 		close(s.ended)
 	}
 }
@@ -180,29 +172,19 @@ func (s *Server) Shutdown(ctx context.Context) error {
 // Served returns how many calls have been passed to handlers.
 func (s *Server) Served() uint64 { return s.served.Load() }
 
-// dispatch serves a call on another goroutine.
-func (s *Server) dispatch(call *serverCall) {
-	s.served.Add(1)
-	select {
-	case s.work <- call:
-	default:
-		go s.worker(call)
+// dispatch serves calls of one connection on other goroutines. It does not retain the slice. Writes
+// wait for disks, so each gets a goroutine of its own.
+func (s *Server) dispatch(calls []*serverCall) {
+	s.served.Add(uint64(len(calls)))
+	var reads []*serverCall
+	for _, call := range calls {
+		if call.request.Method == http.MethodGet {
+			reads = append(reads, call)
+		} else {
+			go call.runAlone()
+		}
 	}
-}
-
-func (s *Server) worker(call *serverCall) {
-	w := &responseWriter{header: http.Header{}}
-	for ; call != nil; call = s.awaitCall() {
-		w.serve(call)
+	for group := range slices.Chunk(reads, maxGroupSize) {
+		go serveReads(group)
 	}
-}
-
-// awaitCall returns the next call for a worker, or nil if the worker should end.
-func (s *Server) awaitCall() *serverCall {
-	idle := s.idleWorkers.Add(1)
-	defer s.idleWorkers.Add(-1)
-	if idle > maxIdleWorkers {
-		return nil
-	}
-	return <-s.work
 }

@@ -157,9 +157,7 @@ func (c *serverConn) readLoop(reader *bufio.Reader) error {
 // awaitFrame dispatches the calls that have arrived, and waits for the beginning of the next frame.
 func (c *serverConn) awaitFrame(reader *bufio.Reader) error {
 	if len(c.held) > 0 && (c.catchUp(reader) || !c.holdsWrite()) {
-		for _, call := range c.held {
-			c.server.dispatch(call)
-		}
+		c.server.dispatch(c.held)
 		clear(c.held)
 		c.held = c.held[:0]
 	}
@@ -289,13 +287,13 @@ func (c *serverConn) sendControl(kind frameType, id uint64) {
 	c.out.add(kind, id, nil, nil, c.controlRoom.release)
 }
 
-// endCall sends the frame that ends an admitted call.
+// endCall queues the frame that ends an admitted call. A flush of the outbox must follow.
 func (c *serverConn) endCall(call *serverCall, kind frameType, head, body []byte) {
 	c.mu.Lock()
 	delete(c.running, call.id)
 	c.mu.Unlock()
 	call.cancel()
-	c.out.add(kind, call.id, head, body, c.responseWritten)
+	c.out.addUnflushed(kind, call.id, head, body, c.responseWritten)
 }
 
 // finishCall frees the slot of a call.

@@ -1,0 +1,23 @@
+package pipeline
+
+import (
+	"runtime"
+	"testing"
+)
+
+// Whoever shuts the server down may be locked to a thread, as every init function is.
+func TestShutdownFromLockedThread(t *testing.T) {
+	s := NewServer(ServerConfig{})
+	w := s.workers.get()
+	s.workers.put(w)
+
+	runtime.LockOSThread()
+	err := s.Shutdown(t.Context())
+	runtime.UnlockOSThread()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, running := w.resume(); running {
+		t.Error("the idle worker was not stopped")
+	}
+}
