@@ -35,7 +35,10 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 	"time"
+
+	"github.com/rondodb/rondo/internal/rawtcp"
 )
 
 // DefaultNode is used if Config.Nodes is empty.
@@ -105,6 +108,7 @@ type Client struct {
 	session       *session // nil outside a session
 	senders       *senderPool
 	streaks       *streaks
+	failovers     *sync.Pool // of *failover
 }
 
 // New validates the configuration and returns a client. It does not connect.
@@ -121,9 +125,10 @@ func New(config Config) (*Client, error) {
 		timeout:   config.Timeout,
 		userAgent: config.UserAgent,
 		// Clients with the same configuration must not all load the same node.
-		rotation: newNodeRotation(len(config.Nodes), mathrand.IntN(len(config.Nodes))),
-		senders:  &senderPool{client: rand.Text()},
-		streaks:  &streaks{},
+		rotation:  newNodeRotation(len(config.Nodes), mathrand.IntN(len(config.Nodes))),
+		senders:   &senderPool{client: rand.Text()},
+		streaks:   &streaks{},
+		failovers: &sync.Pool{},
 	}
 	switch {
 	case (config.User == "") != (config.Password == ""):
@@ -171,7 +176,11 @@ func newHTTPClient(config Config) *http.Client {
 			DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
 				ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 				defer cancel()
-				return dial(ctx, network, addr)
+				conn, err := dial(ctx, network, addr)
+				if err != nil {
+					return nil, err
+				}
+				return rawtcp.Wrap(conn), nil
 			},
 			TLSClientConfig:     config.TLS.Clone(),
 			TLSHandshakeTimeout: dialTimeout,

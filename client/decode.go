@@ -4,11 +4,15 @@ import (
 	"bytes"
 	"encoding/json"
 	"strconv"
+	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/rondodb/rondo/api"
 )
+
+// typicalTextBytes is enough for all strings of most responses: names, the context and a version.
+const typicalTextBytes = 160
 
 // decodeResponse decodes a JSON document like json.Unmarshal.
 func decodeResponse(body []byte, out api.Response) error {
@@ -24,6 +28,7 @@ func decodeResponse(body []byte, out api.Response) error {
 // result, which FuzzScanObject checks. The values of the object may share memory with body.
 func scanObject(body []byte, object *api.Object) bool {
 	s := objectScanner{rest: body}
+	s.texts.Grow(typicalTextBytes)
 	o := *object
 	s.expect(`{"bucket":`)
 	o.Bucket = s.text()
@@ -63,6 +68,7 @@ func scanObject(body []byte, object *api.Object) bool {
 type objectScanner struct {
 	rest   []byte
 	failed bool
+	texts  strings.Builder // holds the results of text, so that they share an allocation
 }
 
 func (s *objectScanner) fail() {
@@ -199,7 +205,11 @@ func (s *objectScanner) count() int {
 }
 
 // text consumes a string without escapes.
-func (s *objectScanner) text() string { return string(s.plainString()) }
+func (s *objectScanner) text() string {
+	start := s.texts.Len()
+	s.texts.Write(s.plainString())
+	return s.texts.String()[start:]
+}
 
 // plainString consumes a string in UTF-8 without escapes, and returns what is between the quotes.
 func (s *objectScanner) plainString() []byte {

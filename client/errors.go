@@ -84,6 +84,8 @@ func tlsAdvice(err error) string {
 	switch {
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return "use http://, or start the node with --secret-file or --http-cert"
+	case errors.As(err, &name) && isPeerCertificate(name.Certificate):
+		return "this is the node's peer or gossip port, not its HTTP port"
 	case errors.As(err, &unknown):
 		return "trust this cluster's CA certificate, which \"rondo ca\" prints from this cluster's secret"
 	case errors.As(err, &name):
@@ -92,6 +94,12 @@ func tlsAdvice(err error) string {
 		return "check the clocks, and the file of --http-cert"
 	}
 	return ""
+}
+
+// isPeerCertificate reports whether a certificate is one that nodes present to each other. It names a
+// node ID instead of hosts.
+func isPeerCertificate(c *x509.Certificate) bool {
+	return c != nil && len(c.URIs) == 1 && c.URIs[0].Scheme == "rondo"
 }
 
 // IsTemporary reports whether the same request may succeed later: no node could be reached, or the

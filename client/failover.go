@@ -65,27 +65,51 @@ type failover struct {
 	request Request
 	order   []int // of the nodes
 
-	attempts []*attempt    // in the order in which they started
-	finished chan *attempt // has room for all attempts
-	running  int
-	failures []*Error // of the attempts that have finished
+	attempts   []*attempt    // in the order in which they started
+	finished   chan *attempt // has room for all attempts
+	hedgeTimer *time.Timer   // fires after the hedge delay
+	running    int
+	failures   []*Error // of the attempts that have finished
+}
+
+// newFailover returns a failover that has not started. It reuses an earlier one, because a channel and a
+// timer are a large part of what a pipelined call would allocate.
+func (c *Client) newFailover(r Request, order []int) *failover {
+	f, ok := c.failovers.Get().(*failover)
+	if !ok {
+		f = &failover{finished: make(chan *attempt, len(c.nodes)), hedgeTimer: time.NewTimer(maxHedgeDelay)}
+	}
+	f.client = c
+	f.request = r
+	f.order = order
+	return f
+}
+
+// release offers a failover for reuse.
+func (f *failover) release() {
+	if f.running > 0 { // after a panic; the attempts still use it
+		return
+	}
+	pool := f.client.failovers
+	clear(f.attempts)
+	*f = failover{attempts: f.attempts[:0], finished: f.finished, hedgeTimer: f.hedgeTimer}
+	pool.Put(f)
 }
 
 // send returns the attempt that succeeded, which the caller must cancel when it has read the
 // response. All other attempts have ended when it returns.
-func (c *Client) send(ctx context.Context, r Request) (*attempt, error) {
+//
+// ctx is the caller's context, with or without the client's time limit. callerDone is the Done channel
+// of the caller's own context. Unlike ctx.Done, it starts no timer.
+func (c *Client) send(ctx context.Context, callerDone <-chan struct{}, r Request) (*attempt, error) {
 	order, err := c.nodeOrder(ctx)
 	if err != nil {
 		return nil, err
 	}
 	r.Header = addTraceparent(ctx, r.Header)
-	f := &failover{
-		client:   c,
-		request:  r,
-		order:    order,
-		finished: make(chan *attempt, len(c.nodes)),
-	}
-	decisive := f.run(ctx)
+	f := c.newFailover(r, order)
+	defer f.release()
+	decisive := f.run(ctx, callerDone)
 	decisive = f.cancelOthers(decisive)
 	if decisive != nil && decisive.err == nil {
 		return decisive, nil
@@ -94,17 +118,27 @@ func (c *Client) send(ctx context.Context, r Request) (*attempt, error) {
 }
 
 // run returns the first attempt with a definite answer, or nil if there is none.
-func (f *failover) run(ctx context.Context) *attempt {
+func (f *failover) run(ctx context.Context, callerDone <-chan struct{}) *attempt {
 	delay := f.client.hedgeDelay(ctx, f.request)
-	silence := time.NewTimer(delay)
-	defer silence.Stop()
+	f.hedgeTimer.Reset(delay)
+	defer f.hedgeTimer.Stop()
 
 	latest := f.startNext(ctx)
-	ended := ctx.Done()
-	for f.running > 0 {
+	canceled := false
+	for isFirstWait := true; f.running > 0; isFirstWait = false {
+		var ended <-chan struct{}
+		switch {
+		case isFirstWait:
+			// The hedge delay is shorter than the time limit, so most requests need no timer for that.
+			ended = callerDone
+		case !canceled:
+			ended = ctx.Done()
+		}
+
 		select {
 		case <-ended:
-			ended = nil
+			<-ctx.Done() // it may end a moment after the caller's context, and has no cause before
+			canceled = true
 			for _, a := range f.attempts {
 				a.cancel(context.Cause(ctx))
 			}
@@ -125,7 +159,7 @@ func (f *failover) run(ctx context.Context) *attempt {
 			}
 			latest = f.startNext(ctx)
 
-		case <-silence.C:
+		case <-f.hedgeTimer.C:
 			if f.pollBytesReceived() {
 				break // a large response on a slow network is not silence
 			}
@@ -146,7 +180,7 @@ func (f *failover) run(ctx context.Context) *attempt {
 				latest.cancel(context.Canceled)
 			}
 		}
-		silence.Reset(delay)
+		f.hedgeTimer.Reset(delay)
 	}
 	return nil
 }
@@ -155,7 +189,8 @@ func (f *failover) run(ctx context.Context) *attempt {
 func (f *failover) pollBytesReceived() bool {
 	receiving := false
 	for _, a := range f.attempts {
-		if a.receiving.Swap(false) {
+		// A finished attempt is no reason to wait longer for other nodes.
+		if !a.done && a.receiving.Swap(false) {
 			receiving = true
 		}
 	}

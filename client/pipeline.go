@@ -199,7 +199,6 @@ func (f *failover) startPipelined(ctx context.Context, a *attempt) bool {
 func (f *failover) finishPipelined(a *attempt) {
 	call := &a.call
 	from := f.client.names[a.node]
-	a.receiving.Store(false)
 	switch {
 	case errors.Is(call.Err, pipeline.ErrNotServed):
 		a.err = noResponseError(from, f.request, CodeUnreachable, call.Err)

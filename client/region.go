@@ -50,19 +50,29 @@ func (c *Client) nodeOrder(ctx context.Context) ([]int, error) {
 	if l.tryBeginProbeRound() {
 		go c.probeAll()
 	}
-	timeout := time.NewTimer(c.hedgeDelay(ctx, Request{}))
-	defer timeout.Stop()
-	select {
-	case <-l.located:
-	case <-timeout.C:
-	case <-ctx.Done(): // the attempt reports it
-	}
+	c.awaitLocation(ctx)
 	anyRegion := c.rotation.order()
 	order, err := l.sortLocalFirst(anyRegion)
 	if err == nil && order[0] != anyRegion[0] {
 		c.rotation.startAt(order[0]) // it demotes only the node at which it starts
 	}
 	return order, err
+}
+
+// awaitLocation waits until the nodes have been located, but no longer than the hedge delay.
+func (c *Client) awaitLocation(ctx context.Context) {
+	select {
+	case <-c.locator.located: // as for most requests, which then need no timer
+		return
+	default:
+	}
+	timeout := time.NewTimer(c.hedgeDelay(ctx, Request{}))
+	defer timeout.Stop()
+	select {
+	case <-c.locator.located:
+	case <-timeout.C:
+	case <-ctx.Done(): // the attempt reports it
+	}
 }
 
 // tryBeginProbeRound reports whether the caller is to probe the nodes now.

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/deadline"
 )
 
 // Limits of one request.
@@ -89,9 +90,9 @@ func (c *Client) Do(ctx context.Context, r Request, out api.Response) error {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, c.timeLimit()+r.longPollWait())
+	limited, cancel := deadline.NewContext(ctx, time.Now().Add(c.timeLimit()+r.longPollWait()))
 	defer cancel()
-	a, err := c.send(ctx, r)
+	a, err := c.send(limited, ctx.Done(), r)
 	if err != nil {
 		return err
 	}
@@ -123,7 +124,7 @@ func (c *Client) timeLimit() time.Duration {
 // streamLines calls r.Each for the lines of the first node that answers. If the stream ends without an
 // error, it returns the index of that node.
 func (c *Client) streamLines(ctx context.Context, r Request) (node int, err error) {
-	a, err := c.send(ctx, r)
+	a, err := c.send(ctx, ctx.Done(), r)
 	if err != nil {
 		return 0, err
 	}
@@ -189,7 +190,6 @@ func (c *Client) roundTrip(ctx context.Context, a *attempt, r Request) *Error {
 	if err != nil {
 		return noResponseError(from, r, CodeNoAnswer, fmt.Errorf("read response: %w", err))
 	}
-	a.receiving.Store(false) // a complete response is no reason to wait longer for other nodes
 	if !succeeded {
 		e := errorFromResponse(from, r, resp, body)
 		if connections > 1 && r.hasIdempotencyKey() {

@@ -34,10 +34,9 @@ func (r *nodeRotation) orderLocked() []int {
 	nodes := len(r.silentUntil)
 	order := append(make([]int, 0, nodes), r.first)
 	var silent []int
-	now := time.Now()
 	for i := 1; i < nodes; i++ {
 		node := (r.first + i) % nodes
-		if now.Before(r.silentUntil[node]) {
+		if until := r.silentUntil[node]; !until.IsZero() && time.Now().Before(until) {
 			silent = append(silent, node)
 		} else {
 			order = append(order, node)
