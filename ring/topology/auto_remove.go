@@ -316,6 +316,12 @@ func (m *Manager) AutoRemoval() *api.AutoRemoval {
 	}
 
 	out := &api.AutoRemoval{Nodes: v.names(notice.Nodes), Obstacle: notice.Obstacle}
+	if notice.Obstacle != "" && len(notice.Responding) == 0 && m.awaitsReplacement(v, notice.Nodes) {
+		// Advice on how to make the removal possible would mislead.
+		out.Obstacle = "a new node with the same name is waiting to take over"
+		out.Message = fmt.Sprintf("%s due for automatic replacement (--auto-replace): %s.", namesWithIsOrAre(out.Nodes), out.Obstacle)
+		return out
+	}
 	if notice.Obstacle != "" {
 		out.Message = fmt.Sprintf("%s will not be removed automatically: %s.", joinNames(out.Nodes), notice.Obstacle)
 		return out
@@ -328,6 +334,23 @@ func (m *Manager) AutoRemoval() *api.AutoRemoval {
 	}
 	out.Message = fmt.Sprintf("%s will be removed in %s unless %s.", joinNames(out.Nodes), formatCountdown(seconds), condition)
 	return out
+}
+
+// awaitsReplacement reports whether a new node is waiting to replace each of the dead members
+// automatically. It returns false during an outage, which may need an operator anyway.
+func (m *Manager) awaitsReplacement(v *view, dead []ring.NodeID) bool {
+	if m.config.AutoReplace < 0 || v.describeOutage(dead) != "" {
+		return false
+	}
+	for _, id := range dead {
+		member, _ := v.layout.Member(id)
+		// What prevents the removal, such as a risk of data loss, may prevent the replacement too.
+		overdue := v.node(id).DeadFor-m.config.AutoReplace > maxReviewInterval
+		if !v.hasSuccessor(member) || overdue {
+			return false
+		}
+	}
+	return true
 }
 
 // formatCountdown formats a number of seconds, rounded up to whole minutes from two minutes on.

@@ -403,8 +403,10 @@ func TestReplacementIsNotAdvisedToAddANode(t *testing.T) {
 	inRemovingWorld(t, 3, 4, func(t *testing.T, w *world) {
 		w.host(3).kill()
 		w.with(func() { w.host(4).node.Name = "n3" })
+		w.announces(1, "add 1 node first")
 		w.joins(4)
-		w.announces(4, "add 1 node first")
+		w.announces(1, "is due for automatic replacement")
+		w.announces(4, "is due for automatic replacement")
 		if why := w.manager(4).NotJoinedReason(); !strings.HasSuffix(why, "once that has been dead for 1m0s") {
 			t.Errorf("got %q, want only the time to wait", why)
 		}

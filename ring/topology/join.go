@@ -216,7 +216,7 @@ func (m *Manager) checkAutoJoinEligibility(v *view, n Node) (replaces ring.NodeI
 		state := v.node(member.ID)
 		switch {
 		case state.Alive:
-			return "", fmt.Sprintf("a live member has the name %s (%s): start the new node with another --name, or stop that member", n.Name, member.ID)
+			return "", fmt.Sprintf("a live member has the name %s (%s): start the new node with another --name, or stop that member; if it has just stopped, wait until it is declared dead", n.Name, member.ID)
 		case member.Region != n.Region:
 			return "", fmt.Sprintf("the member %s (%s) is in region %s, and the new node in region %s: start it with --region %s, or with another --name", n.Name, member.ID, member.Region, n.Region, member.Region)
 		case m.config.AutoReplace < 0 || !n.WantsToJoin:
@@ -293,12 +293,14 @@ func (v *view) limitToAutoJoinCapacity(ids []string) []string {
 // willBeReplaced reports whether a dead member will be replaced automatically as soon as all others
 // are alive or replaced.
 func (m *Manager) willBeReplaced(v *view, dead ring.Member) bool {
-	if v.node(dead.ID).DeadFor < m.config.AutoReplace {
-		return false
-	}
+	return v.node(dead.ID).DeadFor >= m.config.AutoReplace && v.hasSuccessor(dead)
+}
+
+// hasSuccessor reports whether a new node with the name and region of a dead member is waiting to join.
+func (v *view) hasSuccessor(dead ring.Member) bool {
 	return slices.ContainsFunc(v.nodes, func(n Node) bool {
 		canJoin := n.WantsToJoin && n.Alive && !n.Draining
-		return canJoin && n.Name == dead.Name && !v.layout.IsMember(n.ID)
+		return canJoin && n.Name == dead.Name && n.Region == dead.Region && !v.layout.IsMember(n.ID)
 	})
 }
 
