@@ -77,6 +77,9 @@ func newLoad(t *testing.T, nodes []inspect.Node) *load {
 		t.Fatal(err)
 	}
 	t.Cleanup(v.Close)
+	if err := v.Prepare(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	l := &load{t, v, cancel, make(chan error, 1)}
 	go func() { l.ended <- v.GenerateLoad(ctx) }()

@@ -108,7 +108,7 @@ func pace() time.Duration {
 	return effort.PickNightly(40*time.Millisecond, 10*time.Millisecond)
 }
 
-// startClients starts a workload on these nodes, which need not all be running.
+// startClients starts a workload on these nodes. Some may be stopped, but most members must be running.
 func startClients(t *testing.T, config verify.Config, nodes ...*process) *clients {
 	t.Helper()
 	for _, p := range nodes {
@@ -118,6 +118,9 @@ func startClients(t *testing.T, config verify.Config, nodes ...*process) *client
 	var err error
 	c.v, err = verify.New(config)
 	if err != nil {
+		t.Fatal(err)
+	}
+	if err := c.v.Prepare(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(t.Context())

@@ -27,6 +27,9 @@ func withChaos(t *testing.T, c chaos.Config, nodes []*process, last time.Duratio
 		t.Fatal(err)
 	}
 	defer v.Close()
+	if err := v.Prepare(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	faults := 0
 	c.OnEvent = func(e chaos.Event) {
 		if e.Ended {

@@ -3,6 +3,7 @@
 package faults
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -36,6 +37,7 @@ func TestCountersAreExact(t *testing.T) {
 		done           atomic.Bool
 		clients        sync.WaitGroup
 	)
+	defer done.Store(true) // in case the test fails
 	for i := range 32 {
 		clients.Go(func() {
 			mine := one.Prefer(i)
@@ -65,6 +67,12 @@ func TestCountersAreExact(t *testing.T) {
 	c.awaitAllAlive(readyTime)
 	c.begin(old[2], api.RingChange{Add: []string{joins.Name}})
 	c.awaitSettled(c.nodes...)
+	c.until(time.Minute, func(context.Context) error {
+		if count := acked.Load(); count < 1000 {
+			return fmt.Errorf("only %d additions were acknowledged", count)
+		}
+		return nil
+	})
 	done.Store(true)
 	clients.Wait()
 
@@ -89,8 +97,5 @@ func TestCountersAreExact(t *testing.T) {
 		if page.Visits != first || first < least || first > most {
 			t.Error(fmt.Sprintf("through %s: %d visits", p.Name, page.Visits), "want the same everywhere, and", least, "to", most)
 		}
-	}
-	if least < 1000 {
-		t.Errorf("only %d additions were acknowledged", least)
 	}
 }

@@ -25,7 +25,7 @@ type load struct {
 }
 
 // newLoad creates a light load on all nodes: six clients that pause between operations. If edit is
-// not nil, it may change the configuration.
+// not nil, it may change the configuration. It sets up the buckets, so the cluster must be healthy.
 func (c *cluster) newLoad(edit func(*verify.Config)) *load {
 	c.t.Helper()
 	config := verify.Config{
@@ -48,6 +48,7 @@ func (c *cluster) newLoad(edit func(*verify.Config)) *load {
 		}
 		v.Close()
 	})
+	c.must(v.Prepare(c.t.Context()))
 	return l
 }
 

@@ -2,7 +2,6 @@ package verify
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -50,9 +49,9 @@ proceeds to the check; a second Ctrl-C exits immediately.
 Exit codes:
 
     0  no guarantee was violated
-    1  a guarantee was violated
+    1  a guarantee was violated, or an error prevented the test
     2  invalid command line
-    4  inconclusive: the history is insufficient for a verdict`
+    4  inconclusive: the cluster is unavailable, or the history is insufficient`
 
 const verifyExamples = `  rondo dev --chaos                # a local cluster with fault injection
   rondo verify
@@ -187,19 +186,29 @@ func runVerification(ctx context.Context, s *shell.Session, f *verifyFlags) (*ve
 	defer verifier.Close()
 	s.Logf("verify: %s for %s with %s; %s", shell.AndList(config.Names), shell.Duration(f.duration), shell.Plural(config.Clients, "client"), origin)
 	defer view.Clear()
+	if err := setUpBuckets(ctx, s, verifier); err != nil {
+		return nil, err
+	}
 
 	// Ctrl-C ends only the load. The final reads and the check still run.
 	loadCtx, stop := shell.CancelOnInterrupt(ctx, f.duration)
 	defer stop()
-	err = verifier.GenerateLoad(loadCtx)
-	interrupted := loadCtx.Err() != nil && ctx.Err() == nil
-	if interrupted && errors.Is(err, context.Canceled) {
-		return nil, shell.ErrInterrupted
-	}
-	if err != nil {
+	if err := verifier.GenerateLoad(loadCtx); err != nil {
 		return nil, err
 	}
 	return verifier.Finish(ctx)
+}
+
+// setUpBuckets prepares the verifier. Its time does not count toward --duration.
+func setUpBuckets(ctx context.Context, s *shell.Session, verifier *verify.Verifier) error {
+	ctx, stop := shell.CancelOnInterrupt(ctx, 0)
+	defer stop()
+	s.Logf("verify: setting up the buckets")
+	err := verifier.Prepare(ctx)
+	if ctx.Err() != nil {
+		return shell.ErrInterrupted
+	}
+	return err
 }
 
 // baseConfig returns the part of the configuration that can be derived without contacting a node.

@@ -26,6 +26,10 @@ func TestMain(m *testing.M) {
 	if role := os.Getenv(fakeVariable); role != "" {
 		os.Exit(fake(role, os.Args[2:]))
 	}
+	// More tests at once than there are processors, because they mostly wait for faults to end.
+	if err := flag.Set("test.parallel", "8"); err != nil {
+		panic(err)
+	}
 	os.Exit(m.Run())
 }
 
@@ -115,6 +119,7 @@ func cluster(t *testing.T, roles ...string) []*proc.Process {
 // Run injects every kind of fault, reports the start and end of each, never exceeds its limit of
 // faulty nodes, and leaves all nodes healthy.
 func TestRun(t *testing.T) {
+	t.Parallel()
 	for _, level := range []Level{Gentle, Harsh} {
 		t.Run(string(level), func(t *testing.T) {
 			t.Parallel()
@@ -213,6 +218,7 @@ func TestRunHealsActiveFaults(t *testing.T) {
 // If a node exits unexpectedly, fails to restart or stops uncleanly, the error includes the end of
 // its log.
 func TestRunReports(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct {
 		role, want string
 	}{

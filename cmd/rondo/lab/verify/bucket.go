@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -25,16 +26,12 @@ type bucket struct {
 // linearizable is a value of api.Bucket.Consistency.
 const linearizable = "linearizable"
 
-const (
-	// startTimeout is how long the first node may take to respond.
-	startTimeout = 30 * time.Second
-	// setupTimeout limits the setup of a workload's own bucket.
-	setupTimeout = 5 * time.Second
-)
+// setupTimeout limits the attempts to read or change the settings of one bucket.
+const setupTimeout = 30 * time.Second
 
 // openBuckets reads the settings of the buckets, and gives them those that their workloads need.
 func (v *Verifier) openBuckets(ctx context.Context) error {
-	err := v.tryNodes(ctx, startTimeout, func(ctx context.Context, c *client.Client) error {
+	err := v.tryNodes(ctx, func(ctx context.Context, c *client.Client) error {
 		b, err := admin.Bucket(ctx, c, v.main.name)
 		if err == nil {
 			v.main.settings = b.Bucket
@@ -56,14 +53,20 @@ func (v *Verifier) openBuckets(ctx context.Context) error {
 		switch {
 		case err == nil:
 			out = append(out, p)
-		case v.config.defaultWorkloads:
-			v.RecordEvent(fmt.Sprintf("without the workload %s: %v", p.workload, err))
+		case v.config.defaultWorkloads && isForbidden(err):
+			v.RecordEvent(fmt.Sprintf("skipping the workload %s: %v", p.workload, err))
 		default:
-			return err
+			return fmt.Errorf("workload %s: %w", p.workload, err)
 		}
 	}
 	v.pools = out
 	return nil
+}
+
+// isForbidden reports whether a request failed because its user lacks permission.
+func isForbidden(err error) bool {
+	var problem *client.Error
+	return errors.As(err, &problem) && problem.Status == http.StatusForbidden
 }
 
 // configureBucket gives a bucket the settings that it needs, unless it has them.
@@ -71,7 +74,7 @@ func (v *Verifier) configureBucket(ctx context.Context, b *bucket) error {
 	if b.resolve == "" {
 		return nil
 	}
-	err := v.tryNodes(ctx, setupTimeout, func(ctx context.Context, c *client.Client) error {
+	err := v.tryNodes(ctx, func(ctx context.Context, c *client.Client) error {
 		current, err := admin.Bucket(ctx, c, b.name)
 		if err != nil {
 			return err
@@ -98,9 +101,10 @@ func (v *Verifier) configureBucket(ctx context.Context, b *bucket) error {
 	return nil
 }
 
-// tryNodes calls request for one node after another, until it succeeds or fails permanently.
-func (v *Verifier) tryNodes(ctx context.Context, limit time.Duration, request func(ctx context.Context, c *client.Client) error) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+// tryNodes calls request for one node after another, until it succeeds or fails permanently, or until
+// setupTimeout has passed.
+func (v *Verifier) tryNodes(ctx context.Context, request func(ctx context.Context, c *client.Client) error) error {
+	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
 	for i := 0; ; i++ {
 		err := request(ctx, v.targets[i%len(v.targets)].client)

@@ -58,8 +58,8 @@ type Config struct {
 	// Then all levels count its replicas, so stronger guarantees apply.
 	SinglePrimary bool
 	multiRegion   bool // SetRegions has found several regions, so some requests take a long round trip
-	// Workloads defaults to Workloads(), plus Expiring if TTL is set. A default workload whose
-	// bucket cannot be set up is skipped, with an event.
+	// Workloads defaults to Workloads(), plus Expiring if TTL is set. A default workload is skipped,
+	// with an event, if the user lacks permission to set up its bucket.
 	Workloads        []Workload
 	defaultWorkloads bool // Workloads was nil
 	// SloppyPercent is the share of operations, other than weak reads, that allow fallback

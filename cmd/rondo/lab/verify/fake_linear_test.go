@@ -48,7 +48,8 @@ func (f *fake) register(node int, w http.ResponseWriter, r *http.Request, name, 
 		sent = "none"
 	}
 	id := h.Get("Idempotency-Key")
-	if k.requests[id] == 0 || id == "" || f.bug == "repeats count" {
+	isRetry := id != "" && k.requests[id] != 0
+	if !isRetry || f.bug == "repeats count" {
 		there := len(k.each) > 0
 		if sent == "none" && there || sent != "" && sent != "none" &&
 			(!there || sent != fmt.Sprint(k.revision)) && f.bug != "conditions ignored" {
@@ -76,7 +77,9 @@ func (f *fake) register(node int, w http.ResponseWriter, r *http.Request, name, 
 		k.revision = f.next
 		k.requests[id] = k.revision
 	}
-	if id != "" && f.chance(20) { // the write is applied, but the response is lost
+	// The write is applied, but the response is lost. A retry always gets its response, so that no
+	// outcome stays unknown unless a test injects a fault.
+	if id != "" && !isRetry && f.chance(20) {
 		refuse(w, 504, `{"code":"quorum_timeout","outcome":"unknown"}`)
 		return
 	}

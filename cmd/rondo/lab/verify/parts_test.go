@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"net"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -191,7 +193,7 @@ func TestProgress(t *testing.T) {
 	})
 }
 
-// GenerateLoad returns an error if no node responds, or if its context is cancelled first.
+// Prepare returns an error if no node responds, or if its context is cancelled first.
 func TestNoNodeResponds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t, "")
@@ -205,7 +207,7 @@ func TestNoNodeResponds(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
 			began := time.Now()
-			if err := v.GenerateLoad(ctx); err == nil || time.Since(began) > startTimeout+time.Second {
+			if err := v.Prepare(ctx); err == nil || time.Since(began) > setupTimeout+time.Second {
 				t.Errorf("got %v after %v", err, time.Since(began))
 			}
 			cancel()
@@ -249,8 +251,86 @@ func TestBucketThatDrops(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer v.Close()
-		if err := v.GenerateLoad(t.Context()); err == nil || !strings.Contains(err.Error(), "automatically") {
+		if err := v.Prepare(t.Context()); err == nil || !strings.Contains(err.Error(), "automatically") {
 			t.Errorf("got %v", err)
+		}
+	})
+}
+
+// Only a missing permission excuses a workload, and only one that was not asked for by name.
+// Otherwise a fault during the setup would turn into a PASS for guarantees that were never tested.
+func TestBucketSetupFails(t *testing.T) {
+	for name, test := range map[string]struct {
+		status      int
+		workloads   []Workload
+		wantSkipped bool
+	}{
+		"forbidden":           {status: http.StatusForbidden, wantSkipped: true},
+		"forbidden and named": {status: http.StatusForbidden, workloads: []Workload{SetAdd, Counters}},
+		"unavailable":         {status: http.StatusServiceUnavailable},
+		"conflict":            {status: http.StatusConflict},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFake(t, "")
+				f.fault = func(_ int, r *http.Request) (int, string) {
+					if r.Method == http.MethodPut {
+						return test.status, "{}"
+					}
+					return 0, ""
+				}
+				config := f.config()
+				config.Workloads = test.workloads
+				v, err := New(config)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer v.Close()
+
+				err = v.Prepare(t.Context())
+				if test.wantSkipped {
+					events := fmt.Sprint(v.recorder.allEvents())
+					if err != nil || !strings.Contains(events, "skipping the workload counters") {
+						t.Errorf("got %v and the events %s, want the workload skipped", err, events)
+					}
+					return
+				}
+				if err == nil || !strings.Contains(err.Error(), "workload counters") {
+					t.Fatalf("got %v, want an error that names the workload", err)
+				}
+				if err := v.GenerateLoad(t.Context()); err == nil {
+					t.Error("the load ran without its buckets")
+				}
+			})
+		})
+	}
+}
+
+func TestDeniedRequestEndsTheLoad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t, "")
+		f.fault = func(_ int, r *http.Request) (int, string) {
+			if strings.HasPrefix(r.URL.Path, "/v1/kv/verify-counters/") {
+				return http.StatusForbidden, `{"code":"permission_denied"}`
+			}
+			return 0, ""
+		}
+		v, err := New(f.config())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer v.Close()
+		if err := v.Prepare(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		err = v.GenerateLoad(ctx)
+		if err == nil || !strings.Contains(err.Error(), "write access to bucket verify-counters") {
+			t.Errorf("got %v, want an error that names the bucket", err)
+		}
+		if ctx.Err() != nil {
+			t.Error("the load ran for its whole duration")
 		}
 	})
 }
@@ -264,6 +344,9 @@ func TestEndedEarly(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer v.Close()
+		if err := v.Prepare(t.Context()); err != nil {
+			t.Fatal(err)
+		}
 		load, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		if err := v.GenerateLoad(load); err != nil {
@@ -292,8 +375,13 @@ func TestDialHangs(t *testing.T) {
 			return f.dial(ctx, network, addr)
 		}
 		r := trial(t, c, 5*time.Second, nil)
-		if r.Verdict() != "PASS" || r.Summary.All.Unknown > 0 || r.Summary.All.Fail > 0 {
-			t.Errorf("got %s %+v", r.Verdict(), r.Summary.All)
+		if r.Verdict() != "PASS" {
+			t.Errorf("got %s", r.Verdict())
+		}
+		for _, op := range r.History {
+			if !op.WasServed() {
+				t.Errorf("not served: %#v", op)
+			}
 		}
 	})
 }

@@ -75,6 +75,7 @@ func (w *worker) readPage(p *keyPool) {
 		op.Outcome, _ = outcomeOf(check.Read, err)
 		if err != nil {
 			op.Reason = err.Error()
+			w.stopIfDenied(p.bucket, err)
 			v.recorder.addCompletedOp(op)
 			w.refused = true
 			w.node = (w.node + 1) % len(v.targets)

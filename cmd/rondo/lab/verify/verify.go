@@ -2,10 +2,13 @@ package verify
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 )
@@ -67,40 +70,40 @@ func (v *Verifier) RecordEvent(text string) { v.recorder.recordEvent(text) }
 func (v *Verifier) History() []check.Op { return v.recorder.History() }
 
 // Prepare sets up the buckets. Some settings need most members, so call it before injecting faults.
-// Otherwise GenerateLoad calls it.
+// It fails if a bucket's settings cannot be read or changed, or are not suitable, and may then be
+// called again.
 func (v *Verifier) Prepare(ctx context.Context) error {
-	if v.prepared {
-		return nil
-	}
 	err := v.openBuckets(ctx)
 	v.prepared = err == nil
 	return err
 }
 
 // GenerateLoad sends requests until ctx ends or the history is full, and waits for the last ones to
-// return. It may be called again. It fails if the bucket's settings cannot be read, or are not
-// suitable.
+// return. It may be called again. It fails unless Prepare has succeeded, and as soon as a request is
+// denied for lack of permission.
 func (v *Verifier) GenerateLoad(ctx context.Context) error {
-	if err := v.Prepare(ctx); err != nil {
-		return err
+	if !v.prepared {
+		return errors.New("generate load: Prepare has not succeeded")
 	}
 	v.loads++
 	v.startPhase(PhaseLoad, 0)
+	var err error
 	v.whileMonitoring(ctx, func() {
 		full := make([]bool, v.config.Clients)
-		var clients sync.WaitGroup
+		clients, ctx := errgroup.WithContext(ctx)
 		for i := range v.config.Clients {
 			w := newWorker(v, i)
-			clients.Go(func() {
-				w.run(ctx)
+			clients.Go(func() error {
+				err := w.run(ctx)
 				full[i] = w.historyFull
+				return err
 			})
 		}
-		clients.Wait()
+		err = clients.Wait()
 		if full[0] {
 			v.RecordEvent(fmt.Sprintf("the history is full with %d operations: the load ends", MaxOps))
 		}
 	})
 	v.ended = time.Now()
-	return nil
+	return err
 }

@@ -22,6 +22,9 @@ func trial(t *testing.T, c Config, load time.Duration, meanwhile func(v *Verifie
 		t.Fatal(err)
 	}
 	defer v.Close()
+	if err := v.Prepare(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), load)
 	defer cancel()
 	var faults sync.WaitGroup
@@ -211,7 +214,7 @@ func TestInconclusive(t *testing.T) {
 		{
 			name: "no write", want: "no write was acknowledged", load: 2 * time.Second,
 			fault: func(_ int, r *http.Request) (int, string) {
-				if r.Method != http.MethodGet {
+				if r.Method != http.MethodGet && !strings.HasPrefix(r.URL.Path, "/v1/buckets/") {
 					return 500, `{"code":"internal","outcome":"unknown"}`
 				}
 				return 0, ""

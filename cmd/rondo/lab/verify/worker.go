@@ -3,6 +3,7 @@ package verify
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -27,6 +28,7 @@ type worker struct {
 	node            int    // index of the node that was used last
 	refused         bool   // no node accepted the last operation
 	historyFull     bool   // the history is full
+	denied          error  // the error of an operation for which the user lacks permission
 
 	ignoresHealth bool // also uses nodes that are known to be down
 
@@ -51,8 +53,9 @@ func newWorker(v *Verifier, i int) *worker {
 	}
 }
 
-// run makes requests until ctx ends or the history is full.
-func (w *worker) run(ctx context.Context) {
+// run makes requests until ctx ends or the history is full. It fails if the user lacks permission
+// for a request, which would otherwise make a healthy cluster look unavailable.
+func (w *worker) run(ctx context.Context) error {
 	for ctx.Err() == nil && !w.historyFull {
 		w.refused = false
 		if p := w.pools[w.random.IntN(len(w.pools))]; p.plan.step != nil {
@@ -60,11 +63,22 @@ func (w *worker) run(ctx context.Context) {
 		} else {
 			w.mixedStep(p)
 		}
+		if w.denied != nil {
+			return w.denied
+		}
 		pause := time.Duration(min(w.random.ExpFloat64(), 10) * float64(w.v.config.Pace))
 		if w.refused {
 			pause = max(pause, minPause)
 		}
 		sleep(ctx, pause)
+	}
+	return nil
+}
+
+// stopIfDenied makes run fail if err means that the user lacks permission for the bucket.
+func (w *worker) stopIfDenied(b *bucket, err error) {
+	if isForbidden(err) {
+		w.denied = fmt.Errorf("the test needs write access to bucket %s: %w", b.name, err)
 	}
 }
 
@@ -154,6 +168,7 @@ func (w *worker) executeAndRecord(r request) check.Op {
 		v.recordResponse(&op, &r, got, o)
 	} else {
 		op.Reason = err.Error()
+		w.stopIfDenied(r.key.bucket, err)
 		var problem *client.Error
 		op.Refused = op.Kind == check.Delete && r.key.bucket.resolve == "merge" &&
 			errors.As(err, &problem) && problem.Code == api.CodeConflict
