@@ -376,7 +376,7 @@ func (m *Membership) formationObstacle(v *view, newNodes []ring.NodeID) string {
 	case len(newNodes) == 1:
 		return fmt.Sprintf("waiting for %d new nodes, 1 seen: %s. If the others are running, check that --join has their gossip addresses, and that all nodes have the same cluster secret and --cluster name", expect, m.namesOf(newNodes))
 	case len(newNodes) < expect:
-		return fmt.Sprintf("waiting for %d new nodes, %d seen: %s%s", expect, len(newNodes), m.namesOf(newNodes), expectWarning)
+		return fmt.Sprintf("waiting for %d new nodes, %d seen: %s%s. If the others are running, check the logs for a different cluster secret", expect, len(newNodes), m.namesOf(newNodes), expectWarning)
 	}
 
 	own := v.nodes[m.config.Self].meta

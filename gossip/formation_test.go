@@ -162,7 +162,7 @@ func TestReadyNamesMissingNodes(t *testing.T) {
 		hosts[1].start()
 		c.within(5*time.Second, "reason", func() string {
 			_, reason := hosts[1].Ready()
-			if want := "waiting for 3 new nodes, 2 seen: n1, n2"; reason != want {
+			if want := "waiting for 3 new nodes, 2 seen: n1, n2. If the others are running, check the logs for a different cluster secret"; reason != want {
 				return reason
 			}
 			return ""

@@ -181,6 +181,12 @@ func (s *CertIssuer) Certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, 
 // nodeURI names a node in its certificate.
 func nodeURI(id string) *url.URL { return &url.URL{Scheme: "rondo", Host: "node", Path: "/" + id} }
 
+// IsPeerCertificate reports whether c looks like the certificate of a peer or gossip port. It
+// verifies nothing. Package client, which must not import this one, has the same test.
+func IsPeerCertificate(c *x509.Certificate) bool {
+	return c != nil && len(c.URIs) == 1 && c.URIs[0].Scheme == nodeURI("").Scheme
+}
+
 // ClientTLSConfig returns a client TLS configuration that trusts the given CA certificates, in PEM.
 // If all of them are cluster CAs, it verifies ServerName, so the nodes can have any address.
 func ClientTLSConfig(authorities []byte) (*tls.Config, error) {

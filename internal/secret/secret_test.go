@@ -286,6 +286,9 @@ func TestReports(t *testing.T) {
 		if n := strings.Count(log.String(), "10.0.0.7 uses another cluster secret"); n != 2 {
 			t.Errorf("%d lines in 90 s:\n%s", n, &log)
 		}
+		if !strings.Contains(log.String(), "unless it runs with --insecure") {
+			t.Errorf("the exception is not explained:\n%s", &log)
+		}
 		log.Reset()
 		for n := range 100 {
 			_, _ = i.Unseal(nil, fmt.Sprintf("10.0.1.%d:7072", n))

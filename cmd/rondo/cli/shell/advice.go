@@ -12,6 +12,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/internal/secret"
 )
 
 // adviceByCode is the default suggestion for each error code. specificAdvice takes precedence.
@@ -118,7 +119,7 @@ func specificAdvice(cmd *cobra.Command, problem *client.Error) string {
 		}
 	case "permission_denied":
 		if strings.HasPrefix(problem.Detail, "user ") {
-			return "an admin can grant access with rondo user set"
+			return "an admin can grant access with rondo user set, which replaces all of the user's grants"
 		}
 	case api.CodeRingUnavailable:
 		if outcomeUnknown && cmd.Parent().Name() == "user" {
@@ -146,10 +147,13 @@ func isSelfExplanatory(cmd *cobra.Command, problem *client.Error) bool {
 
 // connectionAdvice returns a suggestion for errors of TLS, DNS and proxies, or "".
 func connectionAdvice(err error, problem *client.Error) string {
+	var wrongHost x509.HostnameError
 	fromProxy := problem.Code == ""
 	switch {
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return "use an http://… address for this node"
+	case errors.As(err, &wrongHost) && secret.IsPeerCertificate(wrongHost.Certificate):
+		return "give the node's --http address with --node or RONDO_NODE; its port is 7070 by default"
 	case errors.As(err, new(x509.HostnameError)):
 		return "connect with a name or address that the node's certificate lists"
 	case errors.As(err, new(x509.UnknownAuthorityError)):

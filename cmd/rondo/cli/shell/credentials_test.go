@@ -48,7 +48,7 @@ func TestCredentials(t *testing.T) {
 		"the file of a variable":       {Credentials{User: "alice"}, env{"RONDO_PASSWORD_FILE": password}, "", "alice", "from file", "system", client.DefaultNode},
 		"a terminal":                   {Credentials{User: "alice"}, env{}, "typed\n", "alice", "typed", "system", client.DefaultNode},
 		"no password":                  {Credentials{User: "alice"}, env{}, "", "", "", "set RONDO_PASSWORD", ""},
-		"a secret that does not exist": {Credentials{SecretFile: none}, env{}, "", "", "", "no such file", ""},
+		"a secret that does not exist": {Credentials{SecretFile: none}, env{}, "", "", "", "copy the file from a node", ""},
 		"an authority that is none":    {Credentials{CA: password}, env{}, "", "", "", "rondo ca", ""},
 	} {
 		s := &Session{

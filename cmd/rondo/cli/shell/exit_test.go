@@ -11,6 +11,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/internal/secret"
 )
 
 // Users tend to give the name of a node where its address is needed.
@@ -40,5 +41,39 @@ func TestAdviceOnCertificates(t *testing.T) {
 		if got := adviceForError(&cobra.Command{}, err); !strings.Contains(got, c.want) {
 			t.Errorf("%T: got %q, want %q", c.cause, got, c.want)
 		}
+	}
+}
+
+func TestAdviceOnThePeerPort(t *testing.T) {
+	clusterSecret, err := secret.New([]byte(strings.Repeat("ab", 32)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	go func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			_, _, _ = clusterSecret.Identity("n1", false).Accept(t.Context(), conn)
+		}
+	}()
+
+	c, err := client.New(client.Config{Nodes: []string{listener.Addr().String()}, TLS: &tls.Config{RootCAs: clusterSecret.CACertPool()}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	_, err = c.Put(t.Context(), "b", "k", nil)
+	if err == nil || !strings.Contains(err.Error(), "not its HTTP port") {
+		t.Errorf("got %v", err)
+	}
+	if got := adviceForError(&cobra.Command{}, err); !strings.Contains(got, "7070 by default") {
+		t.Errorf("got %q", got)
 	}
 }

@@ -122,6 +122,14 @@ AWS_CA_BUNDLE. Failed and stalled requests are retried.`
 const backupExamples = `  rondo backup /mnt/backup/rondo --keep 24h,7d,12w
   rondo backup s3://my-bucket/rondo`
 
+// checkBackupArgs requires one URL. A plain word before it is taken for a mistyped subcommand.
+func checkBackupArgs(cmd *cobra.Command, args []string) error {
+	if len(args) > 1 && !strings.Contains(args[0], "/") {
+		return fmt.Errorf("unknown command %q for %q", args[0], cmd.CommandPath())
+	}
+	return cobra.ExactArgs(1)(cmd, args)
+}
+
 // NewBackupCommand returns the command "rondo backup" with its subcommands.
 func NewBackupCommand(s *shell.Session) *cobra.Command {
 	cmd := &cobra.Command{
@@ -129,7 +137,7 @@ func NewBackupCommand(s *shell.Session) *cobra.Command {
 		Short:   "Back up all buckets to a directory or to S3",
 		Long:    backupHelp,
 		Example: backupExamples,
-		Args:    cobra.ExactArgs(1),
+		Args:    checkBackupArgs,
 	}
 	var options backupOptions
 	flags := cmd.Flags()
