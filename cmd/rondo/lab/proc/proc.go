@@ -362,12 +362,35 @@ func (p *Process) WaitReady(ctx context.Context) error {
 	}
 }
 
-// LogTail returns the last lines of the process's output.
+// LogTail returns the last lines of the process's output. If the output has a crash report before
+// these lines, its beginning is included too, because a long dump of goroutines may follow the cause.
+// The output includes that of earlier runs.
 func (p *Process) LogTail(lines int) string {
 	b, err := os.ReadFile(p.Log)
 	if err != nil {
 		return err.Error()
 	}
 	all := strings.Split(strings.TrimRight(string(b), "\n"), "\n")
-	return strings.Join(all[max(0, len(all)-lines):], "\n")
+	tail := max(0, len(all)-lines)
+	crash := lastCrash(all)
+	if crash < 0 || crash >= tail {
+		return strings.Join(all[tail:], "\n")
+	}
+	if crash+crashLines >= tail {
+		return strings.Join(all[crash:], "\n")
+	}
+	return strings.Join(slices.Concat(all[crash:crash+crashLines], []string{"[...]"}, all[tail:]), "\n")
+}
+
+// crashLines is enough for the message of a crash and the top of the stack that caused it.
+const crashLines = 30
+
+// lastCrash returns the index of the line that begins the Go runtime's last crash report, or -1.
+func lastCrash(lines []string) int {
+	for i, line := range slices.Backward(lines) {
+		if strings.HasPrefix(line, "panic: ") || strings.HasPrefix(line, "fatal error: ") {
+			return i
+		}
+	}
+	return -1
 }

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -244,6 +245,27 @@ func TestStartNeedsItsPorts(t *testing.T) {
 		p.Host = "127.0.0.1"
 		if err := p.Start(); err == nil || !strings.Contains(err.Error(), "in use") {
 			t.Errorf("port %d is another's: got %v, want that it is in use", i, err)
+		}
+	}
+}
+
+func TestLogTailKeepsTheCauseOfACrash(t *testing.T) {
+	frames := func(n int) string { return strings.Repeat("frame\n", n) }
+	for name, test := range map[string]struct{ log, want string }{
+		"no crash":          {"started\nno panic: fine\nready\nlast\n", "ready\nlast"},
+		"crash in the tail": {"started\nready\npanic: boom\n", "ready\npanic: boom"},
+		"short report":      {"started\npanic: boom\n" + frames(5) + "last\n", "panic: boom\n" + frames(5) + "last"},
+		"long report": {
+			"panic: earlier run\nstarted\nfatal error: boom\n" + frames(500) + "last\n",
+			"fatal error: boom\n" + frames(crashLines-1) + "[...]\nframe\nlast",
+		},
+	} {
+		p := New(Spec{Log: filepath.Join(t.TempDir(), "log")})
+		if err := os.WriteFile(p.Log, []byte(test.log), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got := p.LogTail(2); got != test.want {
+			t.Errorf("%s: got %q, want %q", name, got, test.want)
 		}
 	}
 }
