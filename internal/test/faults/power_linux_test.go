@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
@@ -63,13 +64,18 @@ func (c *powered) cut(nodes ...*proc.Process) {
 	c.must(errors.Join(errs...))
 }
 
+// writesBeforeCut is the least number of writes that are acknowledged between two power cuts, so
+// that each cut has something to lose however slow the machine is.
+const writesBeforeCut = 50
+
 // cycles repeatedly cuts the power of all nodes under load.
 func (c *powered) cycles(l *load, count int) {
 	c.t.Helper()
 	rng := rand.New(rand.NewPCG(4, uint64(count)))
 	for i := range count {
 		l.begin()
-		wait(c.t.Context(), 500*time.Millisecond+time.Duration(rng.IntN(700))*time.Millisecond)
+		c.awaitWrites(l, writesBeforeCut)
+		wait(c.t.Context(), time.Duration(rng.IntN(500))*time.Millisecond)
 		c.cut(c.nodes...)
 		l.v.RecordEvent(fmt.Sprintf("power cut %d", i+1))
 		l.end() // every write in flight completes or fails
@@ -78,8 +84,8 @@ func (c *powered) cycles(l *load, count int) {
 	}
 }
 
-// readable reads every key in the history at quorum, through each node in turn, and fails the test
-// if a read fails. The checker verifies the values.
+// readable reads the keys of the main and the linearizable bucket at quorum, through each node in
+// turn, and fails the test if a read fails. The checker verifies the values.
 func (c *powered) readable(history []check.Op) {
 	c.t.Helper()
 	var clients []*client.Client
@@ -89,15 +95,17 @@ func (c *powered) readable(history []check.Op) {
 		defer one.Close()
 		clients = append(clients, one)
 	}
-	var keys []string
+	bucketOf := map[string]string{}
 	for _, o := range history {
-		keys = append(keys, o.Key)
+		bucketOf[o.Key] = loadBucket
+		if o.Linearizable {
+			bucketOf[o.Key] = loadBucket + "-linearizable"
+		}
 	}
-	slices.Sort(keys)
-	for i, key := range slices.Compact(keys) {
+	for i, key := range slices.Sorted(maps.Keys(bucketOf)) {
 		c.until(10*time.Second, func(ctx context.Context) error {
 			// Retry, because the others may not yet see a node that has just restarted.
-			_, err := clients[i%len(clients)].With(client.Options{R: "quorum"}).Get(ctx, loadBucket, key)
+			_, err := clients[i%len(clients)].Get(ctx, bucketOf[key], key)
 			return err
 		})
 	}
@@ -123,22 +131,38 @@ func violationsByRule(r check.Report) map[check.Rule]int {
 	return count
 }
 
-// F4: all nodes lose power at once, under load, 20 times. No write that was acknowledged with the
-// default durability is lost.
-func TestPowerLossOfAllNodesLosesNothingAcknowledged(t *testing.T) {
-	t.Parallel()
-	c := newPowered(t)
-	l := c.newLoad(faster)
-	cuts := effort.PickNightly(6, 20)
-	began := time.Now()
-	c.cycles(l, cuts)
-	took := time.Since(began)
-	result := l.mustPass()
-	t.Logf("%d cuts, %v each: %s, %d lost", cuts, (took / time.Duration(cuts)).Round(10*time.Millisecond),
-		outcomes(result.History), violationsByRule(result.Report)[check.Lost])
+// quorumWorkloads returns the default workloads except the linearizable one. Linearizable writes
+// are synced whatever dw says. All buckets share one journal, so they would also sync nearly all
+// other writes, and hide a missing fsync.
+func quorumWorkloads() []verify.Workload {
+	return slices.DeleteFunc(verify.Workloads(), func(w verify.Workload) bool { return w == verify.Linearizable })
 }
 
-// faster speeds up the load, so that a power failure interrupts more writes.
+// F4: all nodes repeatedly lose power at once, under load. No write that was acknowledged with the
+// default durability is lost. Each write path runs alone, so that it cannot rely on the fsyncs of
+// the other.
+func TestPowerLossOfAllNodesLosesNothingAcknowledged(t *testing.T) {
+	t.Parallel()
+	for name, workloads := range map[string][]verify.Workload{
+		"quorum":       quorumWorkloads(),
+		"linearizable": {verify.Linearizable},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := newPowered(t)
+			l := c.newLoad(func(config *verify.Config) {
+				faster(config)
+				config.Workloads = workloads
+			})
+			cuts := effort.PickNightly(4, 20)
+			c.cycles(l, cuts)
+			result := l.mustPass()
+			t.Logf("%d cuts: %s", cuts, outcomes(result.History))
+		})
+	}
+}
+
+// faster runs the load in loadBucket and speeds it up, so that a power failure interrupts more writes.
 func faster(config *verify.Config) {
 	config.Bucket = loadBucket
 	config.Pace = 5 * time.Millisecond
@@ -151,6 +175,7 @@ func TestPowerLossTestFindsWritesThatWereNotSynced(t *testing.T) {
 	c := newPowered(t)
 	l := c.newLoad(func(config *verify.Config) {
 		faster(config)
+		config.Workloads = quorumWorkloads()
 		config.Options = client.Options{DW: "0"}
 	})
 	const cuts = 3
@@ -158,7 +183,7 @@ func TestPowerLossTestFindsWritesThatWereNotSynced(t *testing.T) {
 	result := l.finish()
 	t.Logf("%d cuts with dw=0: %s, broken: %v", cuts, outcomes(result.History), violationsByRule(result.Report))
 	if violationsByRule(result.Report)[check.Lost] == 0 {
-		t.Error("no write was found lost: the test cannot see what it is there to see")
+		t.Error("no unsynced write was reported as lost, so the power-loss tests would miss a missing fsync")
 	}
 }
 
@@ -168,7 +193,10 @@ func TestPowerLossOfOneNodeKeepsDurableWrites(t *testing.T) {
 	t.Parallel()
 	c := newPowered(t)
 	victim, others := c.nodes[0], c.nodes[1:]
-	l := c.newLoad(func(config *verify.Config) { config.Bucket = loadBucket })
+	l := c.newLoad(func(config *verify.Config) {
+		config.Bucket = loadBucket
+		config.Workloads = quorumWorkloads()
+	})
 	one, err := client.New(client.Config{Nodes: []string{victim.URL()}, Timeout: 2 * time.Second})
 	c.must(err)
 	defer one.Close()
