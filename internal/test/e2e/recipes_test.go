@@ -159,7 +159,7 @@ var noAutoJoin = []string{"--auto-join", "false"}
 var scenarios = map[string]scenario{
 	"Rolling upgrade":                 {members: 3, wantOwners: []string{"n1", "n2", "n3"}, check: (*recipeEnv).checkUpgraded, allowedFailures: 3},
 	"Enable TLS on a running cluster": {members: 3, wantOwners: []string{"n1", "n2", "n3"}, check: (*recipeEnv).checkSecretRequired, allowedFailures: 6},
-	"Rotate the cluster secret":       {members: 3, secured: true, wantOwners: []string{"n1", "n2", "n3"}, check: (*recipeEnv).checkOldSecretRejected},
+	"Rotate the cluster secret":       {members: 3, secured: true, wantOwners: []string{"n1", "n2", "n3"}, check: (*recipeEnv).checkSecretRotated},
 	"Add a node":                      {members: 3, spare: []string{"n4", "n5"}, wantOwners: []string{"n1", "n2", "n3", "n4", "n5"}},
 	"Remove a node":                   {members: 4, wantOwners: []string{"n1", "n2", "n3"}, check: func(env *recipeEnv) { env.checkStopped("n4") }, allowedFailures: 1},
 	"Replace a dead node": {
@@ -192,6 +192,7 @@ var scenarios = map[string]scenario{
 type recipeEnv struct {
 	t             *testing.T
 	scenario      scenario
+	dir           string // the working directory of the scripts
 	nodes         []*process
 	clients       *clients
 	backups       *backups
@@ -228,7 +229,12 @@ func TestRecipes(t *testing.T) {
 
 func newRecipeEnv(t *testing.T, p scenario) *recipeEnv {
 	t.Helper()
-	env := &recipeEnv{t: t, scenario: p, upgradedNodes: map[string]bool{}}
+	env := &recipeEnv{t: t, scenario: p, dir: t.TempDir(), upgradedNodes: map[string]bool{}}
+	if p.secured {
+		if err := os.WriteFile(filepath.Join(env.dir, "secret"), []byte(firstSecret), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
 	flags := []string{"--auto-replace", "3s", "--cache", "16MiB"}
 	zoned := func(i int) []string {
 		if !p.zones {
@@ -313,17 +319,13 @@ func (env *recipeEnv) run(script string) {
 		urls = append(urls, strings.TrimPrefix(p.url, "http://"))
 	}
 	cmd := exec.CommandContext(ctx, "bash", "-euo", "pipefail", "-c", testShellFunctions+script)
-	cmd.Dir = t.TempDir() // a recipe may leave files
+	cmd.Dir = env.dir
 	cmd.WaitDelay = 5 * time.Second
 	cmd.Env = append(os.Environ(), "HELPER="+self, controlVariable+"="+server.URL,
 		"RONDO_NODE="+strings.Join(urls, ","), "BACKUPS="+env.backups.url(),
 		"PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"))
 	if env.scenario.secured {
-		own := filepath.Join(cmd.Dir, "secret")
-		if err := os.WriteFile(own, []byte(firstSecret), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		cmd.Env = append(cmd.Env, "RONDO_SECRET_FILE="+own)
+		cmd.Env = append(cmd.Env, "RONDO_SECRET_FILE="+filepath.Join(env.dir, "secret"))
 	}
 	out, err := cmd.CombinedOutput()
 	t.Logf("%.1f s:\n%s", time.Since(began).Seconds(), out)
@@ -415,9 +417,11 @@ func (env *recipeEnv) checkSecretRequired() {
 	env.checkOutsidersRejected(func(p *proc.Process) { p.SecretFile = "" })
 }
 
-// checkOldSecretRejected checks that nodes with the initial secret can no longer join.
-func (env *recipeEnv) checkOldSecretRejected() {
+// checkSecretRotated checks that clients can connect with the CA file that they got before the
+// rotation, and that nodes with the initial secret can no longer join.
+func (env *recipeEnv) checkSecretRotated() {
 	env.t.Helper()
+	env.run(`for node in n1 n2 n3; do curl -fsS --cacert ca.pem "https://$(url "$node")/readyz"; done`)
 	env.checkOutsidersRejected(func(p *proc.Process) { env.writeSecretFile(p, []byte(firstSecret)) })
 }
 

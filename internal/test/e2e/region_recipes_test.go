@@ -125,7 +125,7 @@ func newRegionRecipeEnv(t *testing.T, regions ...string) *recipeEnv {
 		p.Data = filepath.Join(filepath.Dir(p.Data), p.Name)
 		p.Log = p.Data + ".log"
 	}
-	env := &recipeEnv{t: t}
+	env := &recipeEnv{t: t, dir: t.TempDir()}
 	env.nodes = startClusterWith(t, size, func(i int, p *proc.Process) {
 		rename(i, p)
 		p.Args = []string{"--cache", "16MiB", "--partitions", "16"}

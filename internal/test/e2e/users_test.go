@@ -123,10 +123,13 @@ func (c *securedCluster) use(ctx context.Context, p *process, u *api.User) (serv
 			if err == nil {
 				err = one.Do(c.t.Context(), client.Request{Path: path}, nil)
 			}
-			if err != nil || !pause(ctx, 5*time.Millisecond) {
+			if err != nil {
 				break
 			}
 			served++
+			if !pause(ctx, 5*time.Millisecond) {
+				break
+			}
 		}
 		one.Close()
 	}
