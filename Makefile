@@ -14,6 +14,12 @@ KEYS     ?= 8000000
 BENCH    ?= .
 DURATION ?= 45m
 
+# What stress runs, how often, and its longest pause.
+PACKAGES ?= ./...
+RUN      ?= .
+COUNT    ?= 3
+PAUSE    ?= 100ms
+
 # The cluster sizes of bench-scale.
 SIM_NODES ?= 60
 PROCESSES ?= 30
@@ -113,6 +119,11 @@ test-nightly: ## levels 2 and 3 with the most seeds and the largest data sets; t
 soak: ## mixed workloads under faults for DURATION, with results in bin/soak; needs root, ip, nft
 	rm -rf bin/soak
 	$(GO) test -tags system -count=1 -vet=off -v -timeout 0 -run '^TestSoak$$' ./internal/test/faults -soak=$(DURATION) -soak-output=$(CURDIR)/bin/soak
+
+.PHONY: stress
+stress: ## find flaky tests: run the quick tests COUNT times with random pauses; PACKAGES and RUN select some
+	$(GO) -C internal/tools build -o '$(CURDIR)/bin/stall' ./stall
+	RONDO_EFFORT=quick $(GO) test -count=$(COUNT) -vet=off -p 4 -timeout $(TIMEOUT) -exec '"$(CURDIR)/bin/stall" -max $(PAUSE)' -run '$(value RUN)' $(PACKAGES)
 
 ## Parts of test-full
 
