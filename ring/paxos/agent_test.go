@@ -149,11 +149,13 @@ func TestOutcomeWhenCompletingAnotherProposal(t *testing.T) {
 func TestVotersThatDoNotParticipate(t *testing.T) {
 	inBubble(t, 3, 1, func(c *cluster) {
 		c.nodes["b"].adopt(4, "four")
+		c.cutOff("c") // otherwise a and c could form a majority before b replies
 		var decided *AlreadyChosenError
 		if _, err := c.nodes["a"].propose(time.Minute, 1, "x"); !errors.As(err, &decided) ||
 			string(decided.Chosen) != "4 four" {
 			t.Errorf("over already: %v", err)
 		}
+		c.set(func() { c.cut = nil })
 		if _, err := c.nodes["a"].propose(time.Minute, 5, "x"); !errors.Is(err, ErrNoMajority) ||
 			errors.Is(err, ErrOutcomeUnknown) ||
 			!strings.Contains(err.Error(), "a: does not participate: it knows version 0; c: does not participate: it knows version 0") {
