@@ -12,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -194,15 +195,17 @@ func TestOpenLoopReportsUnsentRequests(t *testing.T) {
 // A sleep that is interrupted by a signal does not send a request early, which would understate its
 // latency.
 func TestSleepUntil(t *testing.T) {
-	due := time.Now().Add(20 * time.Millisecond)
-	woken := 0
-	sleepUntil(t.Context(), due, func(d time.Duration) {
-		woken++
-		time.Sleep(d / 4)
+	synctest.Test(t, func(t *testing.T) {
+		due := time.Now().Add(20 * time.Millisecond)
+		woken := 0
+		sleepUntil(t.Context(), due, func(d time.Duration) {
+			woken++
+			time.Sleep(min(d, 5*time.Millisecond))
+		})
+		if now := time.Now(); !now.Equal(due) || woken != 4 {
+			t.Errorf("returned %v early after %d sleeps, want 0s and 4", due.Sub(now), woken)
+		}
 	})
-	if now := time.Now(); now.Before(due) || woken < 2 {
-		t.Errorf("over %v early, woken %d times", due.Sub(now), woken)
-	}
 }
 
 func TestErrorsAreCounted(t *testing.T) {
