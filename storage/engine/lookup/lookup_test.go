@@ -111,6 +111,19 @@ func (s *setup) filled(t *testing.T, keys int) *DB {
 	return db
 }
 
+// onlyTable returns the one table of a closed database. goleveldb deletes compacted tables in the
+// background, and those that are left when it opens, so onlyTable reopens the database first.
+func (s *setup) onlyTable(t *testing.T) storage.FileDesc {
+	t.Helper()
+	stop(t, s.start(t))
+	tables, err := s.files.List(storage.TypeTable)
+	must(t, err)
+	if len(tables) != 1 {
+		t.Fatalf("tables: %v, want one", tables)
+	}
+	return tables[0]
+}
+
 // want checks the value of a key; nil stands for none.
 func want(t failer, db *DB, key, value []byte) {
 	t.Helper()
@@ -525,13 +538,10 @@ func TestDamageIsNeverAnAnswer(t *testing.T) {
 	}
 	must(t, db.CompactRange(util.Range{}))
 	stop(t, db)
-	tables, err := files.List(storage.TypeTable)
-	if err != nil || len(tables) != 1 {
-		t.Fatalf("tables %v, %v", tables, err)
-	}
+	table := s.onlyTable(t)
 	var opens atomic.Int64
 	files.Inject(func(op memdisk.Op, fd storage.FileDesc) error {
-		if op == memdisk.OpOpen && fd == tables[0] {
+		if op == memdisk.OpOpen && fd == table {
 			opens.Add(1)
 		}
 		return nil
@@ -539,7 +549,7 @@ func TestDamageIsNeverAnAnswer(t *testing.T) {
 	reported := 0
 	for at, size := 0, 1; at < size; at++ {
 		flip := func(b []byte) { b[at] ^= 1 << (at % 8); size = len(b) }
-		files.Rot(tables[0], flip)
+		files.Rot(table, flip)
 		opens.Store(0)
 		before := reported
 		db = s.start(t)
@@ -555,7 +565,7 @@ func TestDamageIsNeverAnAnswer(t *testing.T) {
 		if reported == before && opens.Load() > 2 { // nobody will repair it
 			t.Errorf("byte %d is damaged: the table was opened %d times", at, opens.Load())
 		}
-		files.Rot(tables[0], flip)
+		files.Rot(table, flip)
 	}
 	if reported == 0 {
 		t.Error("no damage was reported")
@@ -575,13 +585,12 @@ func TestAnotherTableInItsPlace(t *testing.T) {
 		}
 		must(t, db.CompactRange(util.Range{}))
 		stop(t, db)
-		tables, err := files.List(storage.TypeTable)
-		must(t, err)
+		table := s.onlyTable(t)
 		if content == nil {
-			files.Edit(tables[0], func(b []byte) []byte { content = bytes.Clone(b); return b })
+			files.Edit(table, func(b []byte) []byte { content = bytes.Clone(b); return b })
 			continue
 		}
-		files.Edit(tables[0], func([]byte) []byte { return content })
+		files.Edit(table, func([]byte) []byte { return content })
 		db = s.start(t)
 		if _, err := db.Get(nthKey(100*keys), nil); !lderrors.IsCorrupted(err) {
 			t.Errorf("a table of %d keys holds 12 others: %v", keys, err)
