@@ -198,8 +198,9 @@ func (p *regionPlanner) changeRegions() {
 	}
 }
 
-// loseRegion destroys a region that holds no acknowledged write exclusively, and forces a failover.
-// No other fault precedes it, because the survivors together must have all acknowledged writes.
+// loseRegion destroys a region that holds no acknowledged write exclusively. A read replica is then
+// removed, and a primary needs a forced failover. No other fault precedes it, because the survivors
+// together must have all acknowledged writes.
 func (p *regionPlanner) loseRegion() {
 	lost := p.region()
 	if len(p.regions)-len(p.replicas) == 1 {
@@ -208,7 +209,11 @@ func (p *regionPlanner) loseRegion() {
 	p.regions = slices.DeleteFunc(p.regions, func(region string) bool { return region == lost })
 	p.add("%s %s", pick(p.random, "cut-region", "power"), lost)
 	p.add("wait 30s")
-	p.add("failover %s", p.region())
+	if slices.Contains(p.replicas, lost) {
+		p.add("must region remove %s via n1", lost)
+	} else {
+		p.add("failover %s", p.region())
+	}
 	p.add("wait %v", p.span(10*time.Millisecond, 3*time.Second))
 	p.add("abandon %s", lost)
 }

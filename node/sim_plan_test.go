@@ -293,7 +293,7 @@ func (p *planner) groups() string {
 // isFault reports whether a script line injects a fault, and so may be removed when shrinking.
 func isFault(line string) bool {
 	switch word, _, _ := strings.Cut(line, " "); word {
-	case "secret", "cluster", "regions", "failover", "abandon", "load", "wait", "finish":
+	case "secret", "cluster", "regions", "failover", "must", "abandon", "load", "wait", "finish":
 		return false
 	}
 	return true

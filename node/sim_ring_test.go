@@ -250,6 +250,32 @@ func (s *simulation) runRingCommand(name string, args []string) (string, error) 
 	return s.sendRingRequest(text, r), nil
 }
 
+// mustChange requests a ring change that must be agreed. Like an operator, it first repeats a dry run
+// for up to a minute, because gossip needs time to discover nodes or to declare them dead.
+func (s *simulation) mustChange(change []string) error {
+	if len(change) == 0 {
+		return errors.New("must needs a ring change")
+	}
+	for range 60 {
+		refusals, err := s.runRingCommand("refused", change)
+		if err != nil {
+			return err
+		}
+		if refusals == notRefused {
+			break
+		}
+		time.Sleep(time.Second)
+	}
+	answer, err := s.runRingCommand(change[0], change[1:])
+	if err != nil {
+		return err
+	}
+	if answer != "agreed" {
+		return fmt.Errorf("the change was answered with %s", answer)
+	}
+	return nil
+}
+
 // sendRingRequest sends a request and logs the response.
 func (s *simulation) sendRingRequest(text string, r ringRequest) string {
 	up := false
@@ -315,6 +341,9 @@ func formatResponse(status int, body []byte) string {
 	return strings.TrimSpace(fmt.Sprint(status, " ", problem.Code, " ", problem.Outcome))
 }
 
+// notRefused is the output of "refused" for a change that is possible.
+const notRefused = "it is not"
+
 // refusals returns the reasons why a change would be rejected.
 func (s *simulation) refusals(r ringRequest) (string, error) {
 	if r.first == nil || r.first.node == nil {
@@ -329,7 +358,7 @@ func (s *simulation) refusals(r ringRequest) (string, error) {
 	if err := json.Unmarshal(body, &answer); err != nil {
 		return "", err
 	}
-	return cmp.Or(strings.Join(answer.Plan.Refused, "; "), "it is not"), nil
+	return cmp.Or(strings.Join(answer.Plan.Refused, "; "), notRefused), nil
 }
 
 // together requests two changes concurrently.

@@ -89,6 +89,7 @@ import (
 //	cancel [via n1]                   cancel the current ring change
 //	limit 100000|none                 set each node's transfer limit, in bytes per second
 //	refused remove n4                 print why the change would be rejected
+//	must remove n4                    request the change once it is possible; it must be agreed
 //	together join n4 / leave n2       request both concurrently; print the responses in alphabetical
 //	                                  order
 //	ring [n1]                         version, phase and members as the node knows them
@@ -201,6 +202,8 @@ func (s *simulation) run(line string) (out string, err error) {
 		return s.runRingCommand(name, args)
 	case "failover":
 		return "", s.failover(args)
+	case "must":
+		return "", s.mustChange(args)
 	case "together":
 		return s.together(args)
 	case "ring":
