@@ -16,7 +16,6 @@ import (
 	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/quorum/version"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/fields"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -246,7 +245,7 @@ func (s *searchSource) indexedDocuments(read *Read) []map[string]json.RawMessage
 	}
 
 	now := version.Nanos(s.c.config.Now())
-	merged, expiry, err := version.JoinDocuments(read.stored, now, document.Version{})
+	merged, expiry, err := version.JoinDocuments(read.stored, now)
 	if err != nil || version.HasExpired(expiry, now) { // the read has already logged the error
 		return nil
 	}

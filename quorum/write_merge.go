@@ -11,6 +11,7 @@ import (
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/version"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -18,6 +19,11 @@ const (
 	// forgetCountersAfter is the number of removed counters in a document from which a write asks
 	// every owner whether they can be dropped.
 	forgetCountersAfter = 16
+
+	// A write to an expired document asks all regions whether its hidden contents can be removed, once
+	// it has expired this often, or has expired repeatedly and takes this many bytes.
+	confirmExpiryAfter = 16
+	confirmExpiryBytes = 1 << 20
 
 	// everyOwnerTimeout is how long a read with ReadOptions.everyOwner waits for the owners beyond
 	// its quorum.
@@ -36,14 +42,14 @@ func (mergeProtocol) check(value request.Value, options WriteOptions) *request.E
 }
 
 func (mergeProtocol) coordinate(ctx context.Context, w *write) (WriteResult, *request.Error) {
-	current, e := w.readDocument(ctx)
+	base, e := w.readDocument(ctx)
 	if e != nil {
 		e.Outcome = api.NotApplied
 		e.Detail = "nothing was written, because the document could not be read first: " + e.Detail
 		return WriteResult{}, e
 	}
-	w.version.Base = w.c.newDocumentBase(w.key, current)
-	if n := version.LargestRemovedCounterCount(current.Object); n > version.MaxRemovedCounters && current.ownerClocks == nil {
+	w.version.Base = base
+	if n := version.LargestRemovedCounterCount(base.Object); n > version.MaxRemovedCounters && base.OwnerClocks == nil {
 		w.c.config.Logger.Warn("dropping the removed counters of a document without a response from every replica; increments that only an absent replica has applied are lost", "bucket", w.key.Bucket, "counters", n)
 	}
 
@@ -68,27 +74,70 @@ func documentReadOptions(t *target, options *WriteOptions) ReadOptions {
 //   - The document seems to have expired. Deciding that needs a strict quorum, so the read must
 //     succeed.
 //   - It has removed counters to drop. That can wait, so the read may fail.
-func (w *write) readDocument(ctx context.Context) (ReadResult, *request.Error) {
+func (w *write) readDocument(ctx context.Context) (version.DocumentBase, *request.Error) {
 	options := documentReadOptions(w.target, &w.options)
 	current, e := w.c.get(ctx, w.key, options)
 	if e != nil {
-		return ReadResult{}, e
+		return version.DocumentBase{}, e
 	}
 
 	options.R = w.target.majorityLevel(&w.options)
 	options.Sloppy = No
 	options.everyOwner = true
 	if !w.version.ReplacesDocument() && w.c.isExpiredByAnyClock(current) {
-		return w.c.get(ctx, w.key, options)
+		return w.readExpiredDocument(ctx, options, current.Object)
 	}
 	if w.c.shouldPruneRemovedCounters(w.target, &w.options, current.Object) {
 		ctx, cancel := context.WithTimeout(ctx, 2*everyOwnerTimeout)
 		defer cancel()
 		if fromAll, e := w.c.get(ctx, w.key, options); e == nil {
-			return fromAll, nil
+			return w.c.newDocumentBase(w.key, fromAll), nil
 		}
 	}
-	return current, nil
+	return w.c.newDocumentBase(w.key, current), nil
+}
+
+// readExpiredDocument reads a document that seems to have expired again, with the options of a strict
+// quorum. It tries all primary regions first if hidden contents have piled up in the document.
+func (w *write) readExpiredDocument(ctx context.Context, options ReadOptions, seen vclock.Object) (version.DocumentBase, *request.Error) {
+	if hasManyExpiredContents(seen) {
+		each := options
+		each.R = request.EachQuorum
+		ctx, cancel := withHalfDeadline(ctx)
+		defer cancel()
+		if base, e := w.readStrictBase(ctx, each); e == nil {
+			return base, nil
+		}
+		// A region is unreachable, so the contents stay hidden.
+	}
+	return w.readStrictBase(ctx, options)
+}
+
+// readStrictBase reads the document with options that ask at least a strict majority of one region.
+func (w *write) readStrictBase(ctx context.Context, options ReadOptions) (version.DocumentBase, *request.Error) {
+	current, e := w.c.get(ctx, w.key, options)
+	if e != nil {
+		return version.DocumentBase{}, e
+	}
+	base := w.c.newDocumentBase(w.key, current)
+	base.FromEachRegion = options.R == request.EachQuorum || hasOnePrimaryRegion(w.target.layout)
+	return base, nil
+}
+
+// hasOnePrimaryRegion reports whether only one region accepts writes, also after a pending ring change.
+func hasOnePrimaryRegion(layout *ring.Layout) bool {
+	regions := slices.Concat(layout.Regions(), layout.PendingRegions())
+	first := regions[0].Name // read replicas come last
+	return !slices.ContainsFunc(regions, func(r ring.Region) bool { return !r.ReadReplica && r.Name != first })
+}
+
+// hasManyExpiredContents reports whether a document has reached confirmExpiryAfter or confirmExpiryBytes.
+func hasManyExpiredContents(object vclock.Object) bool {
+	doc, err := document.JoinAll(object.Siblings)
+	if err != nil || doc.ExpiredAt() == 0 {
+		return false // the write reports a document that cannot be decoded
+	}
+	return doc.CountExpirations() >= confirmExpiryAfter || vclock.EncodedSize(object) >= confirmExpiryBytes
 }
 
 // newDocumentBase converts the result of readDocument for package version.

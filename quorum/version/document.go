@@ -29,6 +29,10 @@ type DocumentBase struct {
 	// in question. A single wrong clock must not be able to expire a document.
 	Now uint64
 
+	// FromEachRegion is true if a strict majority of the replicas in every primary region was read.
+	// Object then includes the local writes of all regions.
+	FromEachRegion bool
+
 	// OwnerClocks holds the version clock of every owner. It is nil unless all owners responded.
 	OwnerClocks []vclock.Clock
 }
@@ -105,7 +109,7 @@ func (w *Write) applyToDocument(stored vclock.Object, timestampFloor uint64) (vc
 // currentDocument returns the document that a change applies to. It is empty if it has expired, and
 // lacks the removed counters that are no longer needed.
 func (w *Write) currentDocument(object vclock.Object, change document.Version) (doc document.Document, expiry uint64, err error) {
-	doc, expiry, err = JoinDocuments(object, w.Base.Now, change)
+	doc, expiry, err = JoinDocuments(object, w.Base.Now)
 	if err != nil {
 		return doc, 0, err
 	}
@@ -122,8 +126,20 @@ func (w *Write) currentDocument(object vclock.Object, change document.Version) (
 	// Other owners may already have garbage collected the document, so that the read did not see it.
 	collectableAt, collectable := object.CollectableAt()
 	mayBeCollected := collectable && collectableAt <= w.Base.StableTimestamp
-	if HasExpired(expiry, w.Base.Now) || mayBeCollected {
+	if mayBeCollected {
 		doc.Clear(change)
+	}
+
+	// Another region may have extended the TTL. So expired contents are only hidden, until such a write
+	// would have been read, or would have reached this store.
+	if doc.ExpiredAt() <= w.Base.StableTimestamp {
+		doc.RemoveExpired(change)
+	}
+	if HasExpired(expiry, w.Base.Now) {
+		doc.Expire(w.Base.Now)
+	}
+	if w.Base.FromEachRegion {
+		doc.RemoveExpired(change)
 	}
 	return doc, expiry, nil
 }
@@ -157,7 +173,7 @@ func (w *Write) documentExpiry(now time.Time, oldExpiry uint64, existed, exists 
 func (w *Write) checkDocumentSize(before, after document.Document, object vclock.Object) *request.Error {
 	size := vclock.EncodedSize(object)
 	if size > MaxObjectSize && after.Exists() {
-		return request.Reject(api.CodeTooLarge, "the document would take more than 64 MiB with its metadata")
+		return request.Reject(api.CodeTooLarge, "the document would take more than 64 MiB with its metadata: replace it with PUT, or delete it")
 	}
 	// JSON takes at most six bytes for each stored byte, so most documents need not be rendered.
 	if 6*size <= w.MaxValue || w.Value.Restore != nil {
@@ -174,40 +190,43 @@ func (w *Write) checkDocumentSize(before, after document.Document, object vclock
 // of them; an expiry of 0 means never.
 //
 // A replica that missed a document, or garbage collected it, may create the key again after the
-// document has expired. The new document must not revive the old one, so the old one is cleared, as
-// if change had removed its fields.
-func JoinDocuments(object vclock.Object, now uint64, change document.Version) (doc document.Document, expiry uint64, err error) {
-	var live, expired []vclock.Sibling
+// document has expired. The new document must not revive the old one, so the old one is hidden.
+func JoinDocuments(object vclock.Object, now uint64) (doc document.Document, expiry uint64, err error) {
+	expired := 0
 	neverExpires := false
 	for _, s := range object.Siblings {
 		neverExpires = neverExpires || s.Expiry == 0
 		expiry = max(expiry, s.Expiry)
 		if s.Expired(now) {
-			expired = append(expired, s)
-		} else {
-			live = append(live, s)
+			expired++
 		}
 	}
 	if neverExpires {
 		expiry = 0
 	}
-	if len(live) == 0 || len(expired) == 0 {
+	if expired == 0 || expired == len(object.Siblings) {
 		doc, err = document.JoinAll(object.Siblings)
 		return doc, expiry, err
 	}
 
-	survivors, err := document.JoinAll(live)
+	docs, err := document.DecodeAll(object.Siblings)
 	if err != nil {
 		return doc, 0, err
 	}
-	doc = survivors
-	for _, s := range expired {
-		old, err := document.Decode(s.Value)
-		if err != nil {
-			return doc, 0, err
+	var survivors document.Document
+	for i, s := range object.Siblings {
+		if !s.Expired(now) {
+			survivors = document.Join(survivors, docs[i])
 		}
+	}
+	doc = survivors
+	for i, s := range object.Siblings {
+		if !s.Expired(now) {
+			continue
+		}
+		old := docs[i]
 		if survivors.Exists() && !survivors.SharesHistoryWith(old, s.Expiry) {
-			old.Clear(change)
+			old.Expire(s.Expiry)
 		}
 		doc = document.Join(doc, old)
 	}

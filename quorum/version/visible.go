@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -35,7 +34,7 @@ func Visible(object vclock.Object, clock func() time.Time) (vclock.Object, error
 
 // renderDocument returns an object of a merge bucket with a single JSON value or tombstone.
 func renderDocument(object vclock.Object, now uint64) (vclock.Object, error) {
-	doc, expiry, err := JoinDocuments(object, now, document.Version{})
+	doc, expiry, err := JoinDocuments(object, now)
 	if err != nil {
 		return object, err
 	}

@@ -56,7 +56,11 @@ func (d *Document) Put(version Version, value []byte, covered vclock.Clock) (err
 	if value != nil {
 		root = root.assign(version, object)
 	}
-	return d.setRoot(root)
+	if err := d.setRoot(root); err != nil {
+		return err
+	}
+	d.removeCoveredExpired(version, covered)
+	return nil
 }
 
 // PatchJSON applies a patch to a plain JSON object, for buckets that do not store documents. The patch
@@ -78,6 +82,7 @@ func PatchJSON(value, patch []byte) ([]byte, error) {
 // Clear removes everything from the document.
 func (d *Document) Clear(version Version) {
 	d.root = d.root.remove(version)
+	d.RemoveExpired(version)
 }
 
 // Patch applies a JSON merge patch (RFC 7396), in which null removes a field. As an extension,
@@ -96,7 +101,11 @@ func (d *Document) Patch(version Version, patch []byte) error {
 	if err != nil {
 		return err
 	}
-	return d.setRoot(root)
+	if err := d.setRoot(root); err != nil {
+		return err
+	}
+	d.expired.root = d.expired.root.removePatched(version, parsedPatch)
+	return nil
 }
 
 // setRoot stores the result of a change, unless it exceeds MaxFields. A document that already exceeds

@@ -78,10 +78,7 @@ func (f field) hasVisibleChange(match func(Version) bool) bool {
 		}
 	}
 	for _, s := range f.sums {
-		if s.isActive() && match(s.last) {
-			return true
-		}
-		if neverRemoved := s.removed == (sumRemoval{}); neverRemoved && match(s.first) {
+		if s.hasVisibleAddition(match) {
 			return true
 		}
 	}

@@ -32,6 +32,15 @@ func (s counterSum) isActive() bool {
 	return s.removed.upTo < s.last.Dot.Counter
 }
 
+// hasVisibleAddition reports whether the first or the last addition still counts, and matches.
+func (s counterSum) hasVisibleAddition(match func(Version) bool) bool {
+	if s.isActive() && match(s.last) {
+		return true
+	}
+	neverRemoved := s.removed == sumRemoval{}
+	return neverRemoved && match(s.first)
+}
+
 // isCoveredBy reports whether a clock contains all additions of the sum. A sum with one addition is a
 // special case, because the context that a patch returns contains only the dot of that patch.
 func (s counterSum) isCoveredBy(c vclock.Clock) bool {
@@ -127,6 +136,7 @@ func (f field) sumOfAdditions() (n int64) {
 // of them had at that time. Otherwise, a concurrent addition to such a sum is dropped with it.
 func (d *Document) PruneRemovedSums(settled func(removal vclock.Dot) bool) {
 	d.root = d.root.pruneRemovedSums(settled)
+	d.expired.root = d.expired.root.pruneRemovedSums(settled)
 }
 
 func (f field) pruneRemovedSums(settled func(removal vclock.Dot) bool) field {

@@ -15,6 +15,6 @@
 //     count. Once every replica has the removal, PruneRemovedSums drops these records.
 //
 // Files: document.go (Document, Join, reading), change.go (Put, Patch, Clear), counter.go (additions),
-// collected.go (interaction with garbage collection), parse.go (JSON input), and encode.go (the binary
-// format).
+// expiry.go (contents that have expired), collected.go (interaction with garbage collection), parse.go
+// (JSON input), and encode.go (the binary format).
 package document

@@ -16,7 +16,8 @@ type Document struct {
 	// dot of each new version.
 	Seen vclock.Clock
 
-	root field
+	root    field
+	expired expiredPart
 }
 
 // Version identifies the version that a change creates. Its time must be later than those of all
@@ -45,17 +46,21 @@ func (f field) empty() bool { return len(f.assignments)+len(f.sums)+len(f.childr
 
 // Join merges two documents of the same key.
 func Join(a, b Document) Document {
-	return Document{Seen: a.Seen.Join(b.Seen), root: joinFields(a.root, b.root, a.Seen, b.Seen)}
+	joined := Document{Seen: a.Seen.Join(b.Seen), root: joinFields(a.allFields(), b.allFields(), a.Seen, b.Seen)}
+	if at := max(a.expired.at, b.expired.at); at != 0 {
+		joined.hide(a.expired.versions.Join(b.expired.versions), at)
+	}
+	return joined
 }
 
 // JoinAll decodes and joins versions of one key. Its errors wrap ErrCorrupt.
 func JoinAll(versions []vclock.Sibling) (Document, error) {
+	docs, err := DecodeAll(versions)
+	if err != nil {
+		return Document{}, err
+	}
 	var all Document
-	for i := range versions {
-		d, err := Decode(versions[i].Value)
-		if err != nil {
-			return Document{}, err
-		}
+	for i, d := range docs {
 		if i > 0 {
 			d = Join(all, d)
 		}
@@ -155,10 +160,10 @@ func (f field) isObject() bool {
 }
 
 // ConcurrentValuesAt returns the concurrent values that clients have assigned to the field at a
-// path, newest first. It includes values that a newer value of an enclosing field hides, because a
-// join may reveal them.
+// path, newest first. It includes values that a newer value of an enclosing field hides, and expired
+// ones, because a join may reveal them.
 func (d Document) ConcurrentValuesAt(path []string) (values []json.RawMessage) {
-	current := d.root
+	current := d.allFields()
 	for _, name := range path {
 		current = current.children[name]
 	}

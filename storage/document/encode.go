@@ -27,11 +27,14 @@ type versionTable struct {
 }
 
 // Encode returns the stored form of the document: formatVersion, the number of removed sums, Seen, the
-// version table, and the root field.
+// version table, the root field, and the expired part if there is one.
 func (d Document) Encode() []byte {
 	t := versionTable{indexOf: map[Version]uint64{}}
 	body := wire.Codec{}
 	d.root.wire(&body, &t, 0)
+	if d.expired.at != 0 {
+		d.expired.wire(&body, &t)
+	}
 	head := wire.Codec{Writer: wire.Writer{B: []byte{formatVersion}}}
 	head.Uvarint(&t.removedSums)
 	seen := vclock.AppendClock(nil, d.Seen)
@@ -91,10 +94,26 @@ func Decode(b []byte) (Document, error) {
 	var t versionTable
 	wire.List(&c, &t.list, 10, func(v *Version) { v.wire(&c) })
 	d.root.wire(&c, &t, 0)
+	if len(c.Rest()) > 0 {
+		d.expired.wire(&c, &t)
+	}
 	if err := c.Finish(); err != nil {
 		return Document{}, err
 	}
 	return d, nil
+}
+
+func (p *expiredPart) wire(c *wire.Codec, t *versionTable) {
+	c.Fixed64(&p.at)
+	c.Check(p.at != 0, "expired part without a time")
+	encoded := vclock.AppendClock(nil, p.versions)
+	c.Bytes(&encoded)
+	if c.Reading {
+		versions, rest, err := vclock.DecodeClock(encoded)
+		c.Check(err == nil && len(rest) == 0, "invalid clock of the expired part")
+		p.versions = versions
+	}
+	p.root.wire(c, t, 0)
 }
 
 func (v *Version) wire(c *wire.Codec) {

@@ -1,0 +1,136 @@
+package document
+
+import (
+	"slices"
+
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// expiredPart holds the contents that a document had when it expired. Readers do not see them. They
+// are not removed yet, because a replica that the writer could not ask may have extended the TTL in
+// time, and a removal would also take effect there.
+type expiredPart struct {
+	root     field
+	versions vclock.Clock // the changes of these versions belong here, and not to Document.root
+	at       uint64       // when they had expired, in nanoseconds since 1970; 0 if there are none
+}
+
+// Expire hides the contents of a document that had expired at the given time, in nanoseconds since
+// 1970. They reappear if a concurrent version has extended the TTL beyond that time; see DecodeAll.
+func (d *Document) Expire(at uint64) {
+	if d.Exists() {
+		d.hide(d.Seen, max(at, d.expired.at))
+	}
+}
+
+// ExpiredAt returns the latest time that was passed to Expire, or 0 if nothing is hidden.
+func (d Document) ExpiredAt() uint64 { return d.expired.at }
+
+// CountExpirations estimates how often the document has expired since the last RemoveExpired.
+func (d Document) CountExpirations() int {
+	return len(d.expired.root.assignments) // each new start assigns an empty object to the root
+}
+
+// RemoveExpired permanently removes what Expire has hidden. The document must include every version
+// that may have extended the TTL.
+func (d *Document) RemoveExpired(version Version) {
+	d.root = unionOf(d.root, d.expired.root.remove(version))
+	d.expired = expiredPart{}
+}
+
+// removeCoveredExpired removes the hidden changes that a clock contains, so that what a client has
+// replaced or deleted cannot reappear.
+func (d *Document) removeCoveredExpired(version Version, covered vclock.Clock) {
+	removed, rest := d.expired.root.split(covered)
+	if !rest.exists() {
+		d.RemoveExpired(version)
+		return
+	}
+	d.expired.root = unionOf(rest, removed.remove(version))
+}
+
+// hide makes the changes of the given versions the expired part.
+func (d *Document) hide(versions vclock.Clock, at uint64) {
+	hidden, visible := d.allFields().split(versions)
+	d.root = visible
+	d.expired = expiredPart{root: hidden, versions: versions, at: at}
+}
+
+// allFields returns the root field as if nothing had expired.
+func (d Document) allFields() field { return unionOf(d.root, d.expired.root) }
+
+// DecodeAll decodes concurrent versions of one key, for Join. It undoes Expire in a version if another
+// one had extended the TTL. Its errors wrap ErrCorrupt.
+func DecodeAll(versions []vclock.Sibling) ([]Document, error) {
+	decoded := make([]Document, len(versions))
+	for i := range versions {
+		var err error
+		decoded[i], err = Decode(versions[i].Value)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	docs := slices.Clone(decoded) // so that the result does not depend on the order
+	for i, d := range decoded {
+		if d.expired.at == 0 {
+			continue
+		}
+		isHidden := func(change Version) bool { return d.expired.versions.Contains(change.Dot) }
+		for j, other := range decoded {
+			if !versions[j].Expired(d.expired.at) && other.root.hasVisibleChange(isHidden) {
+				docs[i] = Document{Seen: d.Seen, root: d.allFields()}
+				break
+			}
+		}
+	}
+	return docs, nil
+}
+
+// unionOf combines two parts of a field that have no change in common.
+func unionOf(a, b field) field {
+	if b.empty() {
+		return a
+	}
+	return joinFields(a, b, vclock.Clock{}, vclock.Clock{})
+}
+
+// split divides a field into the visible changes of the given versions, and everything else.
+func (f field) split(versions vclock.Clock) (selected, rest field) {
+	isSelected := func(change Version) bool { return versions.Contains(change.Dot) }
+	for _, assigned := range f.assignments {
+		if isSelected(assigned.Version) {
+			selected.assignments = append(selected.assignments, assigned)
+		} else {
+			rest.assignments = append(rest.assignments, assigned)
+		}
+	}
+	for _, s := range f.sums {
+		if s.hasVisibleAddition(isSelected) {
+			selected.sums = append(selected.sums, s)
+		} else {
+			rest.sums = append(rest.sums, s)
+		}
+	}
+	for name, child := range f.children {
+		selectedOfChild, restOfChild := child.split(versions)
+		selected.setChild(name, selectedOfChild)
+		rest.setChild(name, restOfChild)
+	}
+	return selected, rest
+}
+
+// removePatched returns the field without the descendants that a patch sets or removes.
+func (f field) removePatched(version Version, patch jsonValue) field {
+	if patch.children == nil {
+		return f.remove(version)
+	}
+	result := field{assignments: f.assignments, sums: f.sums}
+	for name, child := range f.children {
+		if change, patched := patch.children[name]; patched {
+			child = child.removePatched(version, change)
+		}
+		result.setChild(name, child)
+	}
+	return result
+}
