@@ -73,6 +73,9 @@ type Page[T any] struct {
 	ResponseMeta
 	Keys   []T    `json:"keys"`
 	Cursor string `json:"cursor,omitempty"` // of the next page; "" = this is the last one
+	// MissingPartitions lists, in a salvage, the partitions of this page that have no live and intact
+	// replica. Some or all of their keys are missing.
+	MissingPartitions []int `json:"missing_partitions,omitempty"`
 	// Receipt is set only on pages of a key group.
 	Receipt *Receipt `json:"receipt,omitempty"`
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// This file has the pager, which builds one page of keys for all three kinds of listing. It works in
+// This file has the pager, which builds one page of keys for all kinds of listing. It works in
 // rounds. In each round, a source scans an index on a read quorum of replicas, the pager merges their
 // entries into candidates, and the source decides which candidates belong on the page.
 //
@@ -24,6 +24,7 @@ import (
 //	bucketSource   listing index, next partitions  partition, then name   list_bucket.go
 //	groupSource    listing index, one partition    name                   list_group.go
 //	searchSource   field index, all partitions     field value, then name list_search.go
+//	salvageSource  as the first two, but on all live replicas             list_salvage.go
 //
 // list_scan.go has the scan of many partitions, list_resolve.go the decision about keys from a listing
 // index, and list_cursor.go the cursors.
@@ -69,8 +70,9 @@ type ListOptions struct {
 	// MaxBytes is the total size of values after which the page ends. 0 means 16 MiB.
 	MaxBytes int
 
-	// Salvage lists the keys of a single replica, even in a linearizable bucket. The result may lack
-	// acknowledged writes, and may include writes that never took effect. R and By must not be set.
+	// Salvage lists the keys of all live replicas without a quorum, even in a linearizable bucket. The
+	// result may lack acknowledged writes, and may include writes that never took effect. See also
+	// ListPage.MissingPartitions. R and By must not be set.
 	Salvage bool
 
 	// Memory is charged for the objects that are read. The listing fails, or ends its page early, if the
@@ -85,6 +87,10 @@ type ListPage struct {
 	Cursor  string          // continues the listing; "" on the last page
 	Size    int             // total encoded size of Objects, in bytes
 	Receipt *api.Receipt    // set for key groups and searches; nil for a listing of the whole bucket
+
+	// MissingPartitions lists, in a salvage, the partitions of this page that have no live and intact
+	// replica, in ascending order. Some or all of their keys are missing.
+	MissingPartitions []int
 }
 
 // List returns one page of a bucket's keys. A key that exists throughout a paginated listing is
@@ -179,13 +185,10 @@ type pager struct {
 
 // newPager validates the options, and returns a pager that continues at their cursor.
 func (c *Coordinator) newPager(bucket string, options ListOptions) (*pager, *request.Error) {
-	if options.Salvage {
-		if options.R != request.Unset || options.By != "" {
-			return nil, request.Reject(api.CodeInvalidArgument, "salvage lists the keys of one replica: omit r, consistency and by")
-		}
-		options.R = 1
+	if options.Salvage && (options.R != request.Unset || options.By != "") {
+		return nil, request.Reject(api.CodeInvalidArgument, "salvage lists the keys of all live replicas: omit r, consistency and by")
 	}
-	if err := c.checkNotExcludedByFailover(options.Salvage); err != nil {
+	if err := c.checkNotExcludedByFailover(); err != nil && !options.Salvage {
 		return nil, err
 	}
 	if options.Limit < 1 || options.Limit > api.MaxPageKeys {
@@ -216,6 +219,9 @@ func (c *Coordinator) newPager(bucket string, options ListOptions) (*pager, *req
 	}
 	if err != nil {
 		return nil, err
+	}
+	if options.Salvage { // it accepts the same options and cursors as the source that it replaces
+		p.source = newSalvageSource(p, &settings)
 	}
 	if !cursorValid {
 		return nil, request.Reject(api.CodeInvalidArgument, "the cursor is invalid, or belongs to another bucket or other parameters: restart the listing without a cursor")

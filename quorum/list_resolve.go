@@ -111,16 +111,13 @@ func (r *keyResolver) resolveFromScan(candidate *listCandidate) (resolvedKey, bo
 func (r *keyResolver) resolveByRead(ctx context.Context, name string) resolvedKey {
 	readMemory := r.options.Memory.NewSibling()
 	defer readMemory.Release()
-	options := ReadOptions{R: r.options.R, Memory: &readMemory, salvage: r.options.Salvage}
+	options := ReadOptions{R: r.options.R, Memory: &readMemory}
 	result, err := r.c.get(ctx, ring.NewKey(r.bucket, name), options)
 	if err != nil {
 		return resolvedKey{err: err}
 	}
 
 	object := r.c.VisibleObject(result.Object)
-	if r.options.Salvage && version.IsExpiredRegister(object, r.c.config.Now()) {
-		object = vclock.Object{} // during a salvage, there is no leader that could delete it
-	}
 	key := resolvedKey{live: object.CountValues() > 0, repaired: result.Receipt.Repaired}
 	if !key.live || !r.options.Values {
 		return key

@@ -38,9 +38,6 @@ type ReadOptions struct {
 	// everyOwner also asks the owners beyond r, and waits up to everyOwnerTimeout for them.
 	everyOwner bool
 
-	// salvage reads a register like any other key. See ListOptions.Salvage.
-	salvage bool
-
 	// sampled marks the single read of a client, whose staleness is measured. See sample_read.go.
 	sampled bool
 

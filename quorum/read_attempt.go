@@ -17,7 +17,7 @@ type readAttempt struct {
 	quorumCall[readReply]
 	options ReadOptions
 
-	// linearizable is the result of isLinearizableRead.
+	// linearizable is true if the bucket is.
 	linearizable bool
 
 	// candidates holds the replicas that may be asked.
@@ -56,7 +56,7 @@ func (c *Coordinator) newReadAttempt(t *target, options ReadOptions) readAttempt
 	return readAttempt{
 		quorumCall:   quorumCall[readReply]{c: c, target: *t, op: "read", results: make([]replicaResult, len(t.replicas))},
 		options:      options,
-		linearizable: isLinearizableRead(t, &options),
+		linearizable: t.bucket.Linearizable,
 		candidates:   t.need.CountedReplicas(),
 		tally:        tally.Read{RequiredQuorums: t.need},
 	}

@@ -15,11 +15,6 @@ import (
 // Bar-Noy and Dolev, "Sharing Memory Robustly in Message-Passing Systems", 1995). This file has the
 // exceptions.
 
-// isLinearizableRead reports whether a read must be linearizable.
-func isLinearizableRead(t *target, options *ReadOptions) bool {
-	return t.bucket.Linearizable && !options.salvage
-}
-
 // checkLinearizableRead rejects options that would not read from a majority.
 func checkLinearizableRead(t *target, options *ReadOptions) *request.Error {
 	readsMajority := options.R.SuitsLinearizable() || options.R == request.EachQuorum

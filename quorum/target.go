@@ -139,7 +139,7 @@ func (c *Coordinator) readTarget(key ring.Key, options ReadOptions) (target, *re
 	if options.R == request.None {
 		return target{}, &request.Error{Code: api.CodeInvalidArgument, Detail: "r must be at least 1"}
 	}
-	if e := c.checkNotExcludedByFailover(options.salvage); e != nil {
+	if e := c.checkNotExcludedByFailover(); e != nil {
 		return target{}, e
 	}
 	t, e := c.locateReplicas(key)
@@ -150,7 +150,7 @@ func (c *Coordinator) readTarget(key ring.Key, options ReadOptions) (target, *re
 	t.restrictToReadable(c.self)
 	t.sloppy = options.Sloppy.Or(t.bucket.Sloppy)
 	t.region = cmp.Or(options.region, t.region)
-	if isLinearizableRead(&t, &options) {
+	if t.bucket.Linearizable {
 		if e := checkLinearizableRead(&t, &options); e != nil {
 			return target{}, e
 		}
@@ -185,8 +185,8 @@ func (c *Coordinator) writeTarget(key ring.Key, options WriteOptions) (*target, 
 
 // checkNotExcludedByFailover rejects a read on a node that a forced failover has excluded, so that
 // the client turns to the surviving cluster.
-func (c *Coordinator) checkNotExcludedByFailover(salvage bool) *request.Error {
-	if salvage || c.config.ExcludedByFailover == nil || !c.config.ExcludedByFailover() {
+func (c *Coordinator) checkNotExcludedByFailover() *request.Error {
+	if c.config.ExcludedByFailover == nil || !c.config.ExcludedByFailover() {
 		return nil
 	}
 	return request.NotReadyError(c.config.Membership)

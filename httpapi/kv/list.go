@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"encoding/json"
 	"net/http"
 
 	"github.com/rondodb/rondo/api"
@@ -99,6 +100,11 @@ func sendPage(c *call.Call, page *quorum.ListPage, withValues bool, preview prev
 	if page.Cursor != "" {
 		out.Buf = append(out.Buf, `,"cursor":`...)
 		out.Buf = appendString(out.Buf, page.Cursor)
+	}
+	if len(page.MissingPartitions) > 0 {
+		partitions, _ := json.Marshal(page.MissingPartitions) // cannot fail for integers
+		out.Buf = append(out.Buf, `,"missing_partitions":`...)
+		out.Buf = append(out.Buf, partitions...)
 	}
 	if page.Receipt != nil {
 		out.Buf = append(out.Buf, `,"receipt":`...)

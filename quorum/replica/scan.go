@@ -47,7 +47,7 @@ func (r *Replica) Scan(ctx context.Context, ringVersion uint64, req *ScanRequest
 		response: ScanResponse{Done: true, Page: req.Page},
 	}
 	isSearch := req.Page != nil && req.Page.Search != nil
-	if req.Page != nil && !isSearch && !s.isPartitionOfGroup() {
+	if !req.listsWholePartitions() && !isSearch && !s.isPartitionOfGroup() {
 		return ScanResponse{}, NotOwnerError(own, ringVersion, "the group is in another partition according to the bucket settings on this node: they may still be propagating")
 	}
 
@@ -64,9 +64,12 @@ func (r *Replica) Scan(ctx context.Context, ringVersion uint64, req *ScanRequest
 		}
 	}
 
-	if isSearch {
+	switch {
+	case isSearch:
 		err = s.scanFieldIndex(ctx)
-	} else {
+	case req.isSalvage():
+		err = s.scanKeys(ctx, req.Partitions)
+	default:
 		err = s.scanKeys(ctx, voting)
 	}
 	if err != nil {
@@ -151,7 +154,7 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 
 	var err error
 	switch {
-	case req.Page == nil:
+	case req.listsWholePartitions():
 		err = s.replica.store.List(req.Bucket, req.Prefix, partitions, req.After.Partition, req.After.Name, visit)
 	case len(partitions) == 1: // otherwise this node abstains
 		span := req.Page.RemainderAfter(req.After.Name)
@@ -198,7 +201,7 @@ func (s *scanner) readObject(key ring.Key, entry *ScanEntry) (err error) {
 	if err != nil {
 		return err
 	}
-	if r.checkStoredBallot(key, entry.Object) != nil {
+	if !s.req.isSalvage() && r.checkStoredBallot(key, entry.Object) != nil {
 		// This replica has no vote for the key, so a quorum read must decide.
 		entry.Object = nil
 		entry.Digest = 0

@@ -23,12 +23,23 @@ type ScanRequest struct {
 	Page       *PageQuery // nil = list whole partitions
 }
 
+func (q *ScanRequest) isSalvage() bool { return q.Page != nil && q.Page.Salvage }
+
+// listsWholePartitions reports whether the request is neither for a key group nor a search.
+func (q *ScanRequest) listsWholePartitions() bool {
+	return q.Page == nil || q.Page.Salvage && q.Page.Span == Span{}
+}
+
 // PageQuery restricts a scan to a range of one key group, or turns it into a search of a field index.
 type PageQuery struct {
 	Span
 	WithDigests bool         // include the digest of each key's object
 	WithObjects bool         // include the object too
 	Search      *SearchQuery // nil = scan a key group
+
+	// Salvage also returns the keys for which the replica has no vote. With an empty Span, whole
+	// partitions are scanned.
+	Salvage bool
 }
 
 // SearchQuery selects entries of a field index.
@@ -85,7 +96,7 @@ type ScanResponse struct {
 	Entries []ScanEntry
 
 	// Abstained lists, in ascending order, the partitions for which the replica has no vote. Entries
-	// says nothing about them.
+	// says nothing about them, except in a salvage.
 	Abstained []int
 
 	// CatchingUp lists, in ascending order, the partitions in which the replica may have missed writes.
@@ -129,7 +140,7 @@ func (q *ScanRequest) Wire(c *wire.Codec) {
 func (q *PageQuery) wire(c *wire.Codec) {
 	wire.Text(c, &q.From)
 	wire.Text(c, &q.To)
-	c.Bools(&q.Reverse, &q.WithDigests, &q.WithObjects)
+	c.Bools(&q.Reverse, &q.WithDigests, &q.WithObjects, &q.Salvage)
 	wire.Optional(c, &q.Search, func(s *SearchQuery) { s.wire(c) })
 }
 

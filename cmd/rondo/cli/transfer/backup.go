@@ -23,13 +23,16 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
+// errMissingPartitions fails a backup, because a restore could not tell missing keys from deleted ones.
+var errMissingPartitions = errors.New("keys are missing")
+
 // backupOptions holds the flags of "rondo backup".
 type backupOptions struct {
 	keep      backup.Retention // nil = keep all backups
 	encryptTo []string         // age public keys
 	users     bool             // include the users
 	level     string           // consistency level of the reads
-	salvage   bool             // read linearizable buckets from a single replica
+	salvage   bool             // read linearizable buckets without a quorum
 }
 
 // mayMissWrites reports whether the backup may lack writes that were acknowledged before it began.
@@ -145,7 +148,7 @@ func NewBackupCommand(s *shell.Session) *cobra.Command {
 	flags.StringArrayVar(&options.encryptTo, "encrypt-to", nil, "encrypt the backup to this age public `KEY`; can be repeated")
 	flags.BoolVar(&options.users, "users", false, "include the users and their password hashes; requires admin access")
 	flags.StringVar(&options.level, "consistency", completeLevel, "consistency `LEVEL` of the reads: each or all; while a region is down, local or quorum, which may miss its latest writes")
-	flags.BoolVar(&options.salvage, "salvage", false, "read linearizable buckets from a single replica, if they have lost their majority")
+	flags.BoolVar(&options.salvage, "salvage", false, "read linearizable buckets without a quorum, if they have lost their majority")
 	cmd.AddCommand(newBackupListCommand(s), newBackupVerifyCommand(s))
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -189,7 +192,7 @@ func createBackup(ctx context.Context, s *shell.Session, location store.Store, o
 	defer c.Close()
 	warnIfIncomplete(s, options.level)
 	if options.salvage {
-		s.Logf("warning: --salvage backs up linearizable buckets from a single replica: acknowledged writes may be missing, and writes that never took effect may be included")
+		s.Logf("warning: --salvage backs up linearizable buckets without a quorum: acknowledged writes may be missing, and writes that never took effect may be included")
 	}
 
 	job := &backupJob{session: s, client: c, location: location, options: options}
@@ -315,16 +318,19 @@ func (j *backupJob) writeBucket(ctx context.Context, retries retrier, name strin
 	}
 
 	hasKeys := false
-	addPage := func(objects []api.Object) error {
+	addPage := func(page *api.Page[api.Object]) error {
+		if len(page.MissingPartitions) > 0 {
+			return fmt.Errorf("%w: %s", errMissingPartitions, describeMissingPartitions(page.MissingPartitions))
+		}
 		// Later pages need no check, because a cursor is not valid after a drop.
-		if !hasKeys && len(objects) > 0 {
+		if !hasKeys && len(page.Keys) > 0 {
 			if err := j.checkNotRecreated(ctx, retries, name, settings); err != nil {
 				return err
 			}
 			hasKeys = true
 			j.writer.BeginBucket(name, settings)
 		}
-		for _, object := range objects {
+		for _, object := range page.Keys {
 			if len(object.Values) == 0 {
 				continue // deleted while the page was being read
 			}
@@ -421,6 +427,8 @@ func (j *backupJob) errorWithAdvice(ctx context.Context, err error) error {
 	switch {
 	case isQuorumLost(err):
 		next = j.options.quorumAdvice() + "; older backups are intact"
+	case errors.Is(err, errMissingPartitions):
+		next = "start more nodes, or save what is left of each bucket with \"rondo export BUCKET FILE --salvage\"; older backups are intact"
 	case errors.Is(err, backup.ErrNeedsRecipients):
 		next = "add --encrypt-to, or choose another location for unencrypted backups"
 	case errors.Is(err, backup.ErrEncryptionUnknown):

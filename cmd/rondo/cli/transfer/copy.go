@@ -100,8 +100,8 @@ func copyBucket(ctx context.Context, s *shell.Session, options copyOptions) erro
 
 	began := time.Now()
 	stopProgress := s.StartProgress(func() string { return "copy: " + stats.String() })
-	err = forEachPage(ctx, writer.client, retries, options.source, query, func(objects []api.Object) error {
-		return writer.writeMissing(ctx, objects)
+	err = forEachPage(ctx, writer.client, retries, options.source, query, func(page *api.Page[api.Object]) error {
+		return writer.writeMissing(ctx, page.Keys)
 	})
 	stopProgress()
 	if err := stats.abortError(ctx, "copy", err); err != nil {

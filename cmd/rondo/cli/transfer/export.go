@@ -37,8 +37,9 @@ Keys are read with r=each, which includes the local writes of all regions. While
 a region is down, --consistency local exports the data of the node's own region.
 
 If a majority of the nodes is lost, or the node is fenced, --salvage exports the
-data of a single replica, even from a linearizable bucket. Acknowledged writes
-may be missing, and deleted keys may reappear.
+data of all live replicas, even from a linearizable bucket. Acknowledged writes
+may be missing, and deleted keys may reappear. If partitions have no live and
+intact replica, it saves everything else, names them, and exits with an error.
 
 A FILE that ends in .gz or .zst is compressed. The file is created atomically,
 when the export is complete. Writes made during the export may or may not be
@@ -64,11 +65,11 @@ func NewExportCommand(s *shell.Session) *cobra.Command {
 	flags.StringVar(&e.siblings, "siblings", "all", "`POLICY` for keys with siblings: export all, export the newest, or fail")
 	flags.StringVar(&e.level, "consistency", "", "consistency `LEVEL` of the reads: 1 to n, one, local, quorum, each or all (default: each)")
 	flags.StringVar(&e.level, "r", "", "the same as --consistency `LEVEL`")
-	flags.BoolVar(&e.salvage, "salvage", false, "read from a single replica, even in a linearizable bucket, if a majority of the nodes is lost")
+	flags.BoolVar(&e.salvage, "salvage", false, "read without a quorum, even in a linearizable bucket, if a majority of the nodes is lost")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if e.salvage && e.level != "" {
-			return shell.UsageError(errors.New("--salvage reads from a single replica: omit --r and --consistency"))
+			return shell.UsageError(errors.New("--salvage reads without a quorum: omit --r and --consistency"))
 		}
 		if !e.salvage {
 			e.level = cmp.Or(e.level, completeLevel)
@@ -104,6 +105,8 @@ type exporter struct {
 	keys  atomic.Int64 // exported so far; also read by the progress line
 	bytes atomic.Int64 // written so far, before compression
 
+	missingPartitions []int // ascending; reported by a salvage
+
 	skippedValues   int    // values that --values-only cannot represent
 	firstSkippedKey string // the key of the first of those, quoted
 	line            []byte // buffer, reused for each key
@@ -118,7 +121,7 @@ func (e *exporter) exportFile(ctx context.Context, s *shell.Session, bucket, pat
 	}
 	defer c.Close()
 	if e.salvage {
-		s.Logf("warning: --salvage exports from a single replica: acknowledged writes may be missing, deleted keys may reappear, and writes that never took effect may be included")
+		s.Logf("warning: --salvage exports without a quorum: acknowledged writes may be missing, deleted keys may reappear, and writes that never took effect may be included")
 	} else {
 		warnIfIncomplete(s, e.level)
 	}
@@ -128,7 +131,7 @@ func (e *exporter) exportFile(ctx context.Context, s *shell.Session, bucket, pat
 		if err := e.writeBucket(ctx, c, retries, bucket, filepath.Ext(path), w); err != nil {
 			return err
 		}
-		if e.keys.Load() == 0 {
+		if e.keys.Load() == 0 && len(e.missingPartitions) == 0 {
 			return s.CheckHasKeys(ctx, bucket) // create no file for a misspelled bucket
 		}
 		return nil
@@ -156,9 +159,21 @@ func (e *exporter) exportFile(ctx context.Context, s *shell.Session, bucket, pat
 	}
 
 	s.Logf("exported %s", statistics())
+	return e.checkComplete()
+}
+
+// checkComplete returns an error that says what a finished export lacks, if anything.
+func (e *exporter) checkComplete() error {
+	var skipped error
 	if e.skippedValues > 0 {
-		err := fmt.Errorf("skipped %s: not single-line JSON; the first has the key %s", shell.Plural(e.skippedValues, "value"), e.firstSkippedKey)
-		return shell.ErrorWithExitCode(shell.ExitFailure, err, "export without --values-only")
+		skipped = fmt.Errorf("skipped %s: not single-line JSON; the first has the key %s", shell.Plural(e.skippedValues, "value"), e.firstSkippedKey)
+	}
+	if len(e.missingPartitions) > 0 {
+		missing := fmt.Errorf("the export is incomplete: %s", describeMissingPartitions(e.missingPartitions))
+		return shell.ErrorWithExitCode(shell.ExitFailure, errors.Join(missing, skipped), "keep this export; for the missing keys, start more of the nodes and export to another file, or use a backup")
+	}
+	if skipped != nil {
+		return shell.ErrorWithExitCode(shell.ExitFailure, skipped, "export without --values-only")
 	}
 	return nil
 }
@@ -191,9 +206,11 @@ func (e *exporter) writeBucket(ctx context.Context, c *client.Client, retries re
 	if e.salvage {
 		query.Set("salvage", "true")
 	}
-	err = forEachPage(ctx, c, retries, bucket, query, func(objects []api.Object) error {
-		for i := range objects {
-			if err := e.writeKey(out, &objects[i]); err != nil {
+	err = forEachPage(ctx, c, retries, bucket, query, func(page *api.Page[api.Object]) error {
+		// A partition may span several pages.
+		e.missingPartitions = slices.Compact(append(e.missingPartitions, page.MissingPartitions...))
+		for i := range page.Keys {
+			if err := e.writeKey(out, &page.Keys[i]); err != nil {
 				return err
 			}
 		}

@@ -2,13 +2,16 @@ package transfer
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"net/url"
 	"strconv"
+	"strings"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
 // listQuery returns the query that lists the keys with a prefix, including their values. An empty
@@ -23,7 +26,7 @@ func listQuery(prefix, level string) url.Values {
 
 // forEachPage lists a bucket with a query from listQuery, and calls process for each page, in
 // order. It prefetches the next page while process runs.
-func forEachPage(ctx context.Context, c *client.Client, retries retrier, bucket string, query url.Values, process func([]api.Object) error) error {
+func forEachPage(ctx context.Context, c *client.Client, retries retrier, bucket string, query url.Values, process func(*api.Page[api.Object]) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type result struct {
@@ -54,13 +57,22 @@ func forEachPage(ctx context.Context, c *client.Client, retries retrier, bucket 
 			return current.err
 		}
 		if current.page.Cursor == "" {
-			return process(current.page.Keys) // the last page
+			return process(current.page) // the last page
 		}
 		next = startFetch(current.page.Cursor)
-		if err := process(current.page.Keys); err != nil {
+		if err := process(current.page); err != nil {
 			cancel()
 			<-next // leave no goroutine behind
 			return err
 		}
 	}
+}
+
+// describeMissingPartitions names the partitions that a salvage has reported as missing.
+func describeMissingPartitions(partitions []int) string {
+	numbers := make([]string, len(partitions))
+	for i, partition := range partitions {
+		numbers[i] = strconv.Itoa(partition)
+	}
+	return fmt.Sprintf("no live and intact replica of %s: %s", shell.Plural(len(partitions), "partition"), strings.Join(numbers, ", "))
 }
