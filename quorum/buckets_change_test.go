@@ -56,6 +56,34 @@ func TestBucketCreatedConcurrently(t *testing.T) {
 	})
 }
 
+// Another client sets the same settings and writes a key, at each point at which a change has just
+// looked at the current settings.
+func TestSameSettingsOvertakeAChange(t *testing.T) {
+	for _, overtakeAt := range []int{1, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 5)
+			defer c.close()
+			calls := 0
+			err := c.node(1).buckets.Update(t.Context(), "b", func(request.Bucket) (request.Bucket, error) {
+				calls++
+				if calls != overtakeAt {
+					return fiveReplicas, nil
+				}
+				if err := c.node(2).buckets.Set(t.Context(), "b", fiveReplicas); err != nil {
+					t.Fatal(err)
+				}
+				if _, err := c.node(2).coordinator.Put(t.Context(), ring.NewKey("b", "k"), text("x"), WriteOptions{}); err != nil {
+					t.Fatal(err)
+				}
+				return fiveReplicas, nil
+			})
+			if err != nil {
+				t.Errorf("overtaken at call %d: got %v, want success", overtakeAt, err)
+			}
+		})
+	}
+}
+
 // Owners that respond before the bucket is marked, but not afterward, may have accepted a write in
 // between. If they form a quorum, the change fails and the mark is removed.
 func TestChangeOfNNeedsResponsesUnderTheMark(t *testing.T) {

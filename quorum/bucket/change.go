@@ -121,6 +121,9 @@ func (r *Registry) changeSettings(ctx context.Context, name string, change setti
 			if err != nil {
 				return Entry{}, err
 			}
+			if old.Settings.HasSameStorageSettings(&wanted.Settings) {
+				return Entry{}, errConcurrentChange // another client has just set them
+			}
 			return r.planCreation(ctx, name, old, wanted)
 		})
 	})
@@ -187,7 +190,11 @@ type planFunc func(ctx context.Context, old Entry) (Entry, error)
 // reports to plan stays true. The second step commits the planned entry, or removes the mark.
 func (r *Registry) changeInTwoSteps(ctx context.Context, name string, plan planFunc) error {
 	// Planning first rejects the usual failures without making any request wait.
-	if _, err := plan(ctx, r.current().byName(name)); err != nil {
+	before := r.current().byName(name)
+	if _, err := plan(ctx, before); err != nil {
+		if before.Changing || r.current().byName(name) != before {
+			return errConcurrentChange // the rejection may not apply to the new settings
+		}
 		return err
 	}
 
