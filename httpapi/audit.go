@@ -155,7 +155,7 @@ func (x *exchange) addAuditRecord(key string, code api.Code) {
 		bucket:  x.Bucket,
 		key:     key,
 		outcome: cmp.Or(string(code), "ok"),
-		traceID: strings.Clone(x.TraceID()), // or a queued record would retain the whole header
+		traceID: x.TraceID(),
 	}
 	record.address, record.proxy = x.ClientAddress()
 	if x.User != nil {
@@ -190,7 +190,7 @@ func (x *exchange) auditAction() string {
 func (x *exchange) auditRejection(record auditRecord) {
 	log := x.server.auditLog
 	if !log.allow(x.auditRateKey("")) {
-		log.dropped.Add(1)
+		log.rateLimited.Add(1)
 		return
 	}
 	record.truncate(maxRejectedField)
@@ -217,7 +217,7 @@ func (x *exchange) auditChange(record auditRecord) {
 	// This is a delete by prefix. At AuditChanges its record may be dropped, because the user could
 	// delete the same keys one by one without any record.
 	if x.server.config.Audit == AuditChanges && !log.allow(x.auditRateKey(x.Op)) {
-		log.dropped.Add(1)
+		log.rateLimited.Add(1)
 		return
 	}
 	log.add(record)

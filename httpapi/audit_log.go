@@ -6,16 +6,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/rondodb/rondo/internal/logqueue"
 )
 
 const (
-	// auditQueueSize is how many records may wait to be written.
-	auditQueueSize = 4096
-
-	// reservedAuditSlots is the part of the queue that only important records may use, so that they
-	// get through a flood of reads and writes.
-	reservedAuditSlots = 512
-
 	// At the default audit level, the records that non-admins can cause are rate-limited, so that no
 	// client can fill the log or crowd out the records of others.
 	auditsPerMinute          = 100 // for each auditRateKey
@@ -56,15 +51,13 @@ type auditRateKey struct {
 	op   string // the operation of a change; "" for rejected requests
 }
 
-// auditLog writes records in its own goroutine, so that no request waits for the log. It is safe for
+// auditLog applies rate limits to audit records, and writes them to the node's log. It is safe for
 // concurrent use.
 type auditLog struct {
-	queue   chan auditRecord
-	closing chan struct{} // closed when no more records will be added
-	done    chan struct{} // closed when all records have been written
+	logger *slog.Logger
 
-	dropped     atomic.Uint64 // records lost to a full queue or to a rate limit
-	writeErrors atomic.Uint64 // records for which the log handler returned an error
+	rateLimited atomic.Uint64 // records lost to a rate limit
+	refused     atomic.Uint64 // records that the log did not accept
 
 	mu             sync.Mutex           // guards the rate limit state below
 	minute         int64                // the minute since the Unix epoch to which the counts belong
@@ -72,14 +65,12 @@ type auditLog struct {
 	anonymousCount int                  // the sum of the counts of unauthenticated sources
 }
 
-func newAuditLog() *auditLog {
-	return &auditLog{
-		queue:   make(chan auditRecord, auditQueueSize),
-		closing: make(chan struct{}),
-		done:    make(chan struct{}),
-		counts:  map[auditRateKey]int{},
-	}
+func newAuditLog(logger *slog.Logger) *auditLog {
+	return &auditLog{logger: logger, counts: map[auditRateKey]int{}}
 }
+
+// dropped returns the number of records that were lost.
+func (l *auditLog) dropped() uint64 { return l.rateLimited.Load() + l.refused.Load() }
 
 // allow counts a record against the rate limit of its source. It returns false if the limit for this
 // minute has been reached.
@@ -105,57 +96,33 @@ func (l *auditLog) allow(source auditRateKey) bool {
 	return true
 }
 
-// add queues a record, or drops it if only the reserved slots are free.
-func (l *auditLog) add(record auditRecord) {
-	if len(l.queue) >= auditQueueSize-reservedAuditSlots {
-		l.dropped.Add(1)
-		return
-	}
-	l.addImportant(record)
-}
+// add logs a record that is among the first lines to be dropped if the log is too slow.
+func (l *auditLog) add(record auditRecord) { l.write(record, logqueue.Low) }
 
-// addImportant queues a record that may use the reserved slots. It drops the record if the queue is
-// full.
-func (l *auditLog) addImportant(record auditRecord) {
-	select {
-	case l.queue <- record:
-	default:
-		l.dropped.Add(1)
-	}
-}
+// addImportant logs a record that gets through a flood of other lines.
+func (l *auditLog) addImportant(record auditRecord) { l.write(record, logqueue.High) }
 
-// run writes records until close is called, and then the rest of the queue.
-func (l *auditLog) run(logger *slog.Logger) {
-	defer close(l.done)
+// reportRateLimited periodically logs how many records were lost to a rate limit, until ctx ends.
+func (l *auditLog) reportRateLimited(ctx context.Context) {
 	ticker := time.NewTicker(dropReportInterval)
 	defer ticker.Stop()
 
 	var reported uint64
-	reportDrops := func() {
-		if dropped := l.dropped.Load(); dropped > reported {
-			logger.Warn("dropped audit log lines: too many requests at once", "dropped", dropped-reported)
-			reported = dropped
-		}
-	}
-	defer reportDrops()
-
-	for {
+	for stopping := false; !stopping; {
 		select {
-		case record := <-l.queue:
-			l.write(logger, record)
 		case <-ticker.C:
-			reportDrops()
-		case <-l.closing:
-			for len(l.queue) > 0 {
-				l.write(logger, <-l.queue)
-			}
-			return
+		case <-ctx.Done():
+			stopping = true
+		}
+		if dropped := l.rateLimited.Load(); dropped > reported {
+			l.logger.Warn("dropped audit log lines: too many requests at once", "dropped", dropped-reported)
+			reported = dropped
 		}
 	}
 }
 
 // write writes a record regardless of the log level, because the audit log has its own setting.
-func (l *auditLog) write(logger *slog.Logger, record auditRecord) {
+func (l *auditLog) write(record auditRecord, priority logqueue.Priority) {
 	entry := slog.NewRecord(record.time, slog.LevelInfo, "audit", 0)
 	entry.AddAttrs(
 		slog.String("user", record.user),
@@ -177,16 +144,8 @@ func (l *auditLog) write(logger *slog.Logger, record auditRecord) {
 	if record.effect != "" {
 		entry.AddAttrs(slog.String("effect", record.effect))
 	}
-	if err := logger.Handler().Handle(context.Background(), entry); err != nil {
-		l.writeErrors.Add(1) // a broken log can only be reported in a metric
-	}
-}
-
-// close stops run, and waits up to a second until all records have been written.
-func (l *auditLog) close() {
-	close(l.closing)
-	select {
-	case <-l.done:
-	case <-time.After(time.Second):
+	ctx := logqueue.WithPriority(context.Background(), priority)
+	if err := l.logger.Handler().Handle(ctx, entry); err != nil {
+		l.refused.Add(1)
 	}
 }

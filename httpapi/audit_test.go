@@ -3,8 +3,8 @@ package httpapi
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/http"
 	"strings"
@@ -15,6 +15,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/internal/logqueue"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -128,11 +129,16 @@ func (s stalledLog) Write(b []byte) (int, error) {
 // A stalled log delays no request. Dropped records are counted, including denials beyond the rate
 // limit.
 func TestAuditNeverWaits(t *testing.T) {
-	log := stalledLog{make(chan struct{})}
+	var log stalledLog
+	var queue *logqueue.Queue
 	inBubble(t, newReplica(t), func(c *Config) {
-		c.Audit, c.Anonymous = AuditAll, auth.Read
-		c.Logger = slog.New(slog.NewTextHandler(log, nil))
+		log.release = make(chan struct{})
+		queue = logqueue.New(log, func(w io.Writer) slog.Handler { return slog.NewTextHandler(w, nil) })
+		c.Audit = AuditAll
+		c.Anonymous = auth.Read
+		c.Logger = queue.Logger()
 	}, func(t *testing.T, p *pipes, s *Server) {
+		defer queue.Close()
 		defer close(log.release)
 		for range 2 * auditsPerMinute {
 			resp, _, err := p.ask("PUT", "/v1/kv/b/k", "")
@@ -140,19 +146,21 @@ func TestAuditNeverWaits(t *testing.T) {
 				t.Fatal(resp, err)
 			}
 		}
-		if n := s.auditLog.dropped.Load(); n != auditsPerMinute {
+		if n := s.auditLog.dropped(); n != auditsPerMinute {
 			t.Errorf("%d refusals were dropped, want %d", n, auditsPerMinute)
 		}
-		for range auditQueueSize {
-			if _, _, err := p.ask("GET", "/v1/kv/b/k", ""); err != nil {
-				t.Fatal(err)
-			}
+
+		for range 4000 { // more than such records may use of the queue
+			p.status(rawRequest("", "GET /v1/kv/b/"+strings.Repeat("k", 500), ""))
 		}
-		if n := s.auditLog.dropped.Load(); n < 2*auditsPerMinute-2 {
-			t.Errorf("%d lines were dropped", n)
+		synctest.Wait()
+		dropped := s.auditLog.dropped()
+		if dropped <= auditsPerMinute {
+			t.Errorf("%d records were dropped, want more than %d", dropped, auditsPerMinute)
 		}
-		if room := auditQueueSize - len(s.auditLog.queue); room < reservedAuditSlots {
-			t.Errorf("there is room for %d changes", room)
+		s.auditLog.addImportant(auditRecord{})
+		if n := s.auditLog.dropped(); n != dropped {
+			t.Errorf("after a change, %d records were dropped, want still %d", n, dropped)
 		}
 	})
 }
@@ -264,7 +272,7 @@ func TestAuditRateLimits(t *testing.T) {
 
 func TestAuditRateLimitOfAnonymousClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		audits := newAuditLog()
+		audits := newAuditLog(slog.New(slog.DiscardHandler))
 		for range 2 {
 			for i := range anonymousAuditsPerMinute + 1 {
 				if audits.allow(auditRateKey{host: fmt.Sprint(i)}) != (i < anonymousAuditsPerMinute) {
@@ -336,23 +344,4 @@ func TestAuditOfAbortedRequest(t *testing.T) {
 	if got := log.String(); !strings.Contains(got, "key=k outcome=aborted") {
 		t.Errorf("the log has:\n%s", got)
 	}
-}
-
-// fullDisk is a log that cannot be written.
-type fullDisk struct{}
-
-func (fullDisk) Write([]byte) (int, error) { return 0, errors.New("no space left on device") }
-
-func TestAuditCountsWriteErrors(t *testing.T) {
-	inBubble(t, newReplica(t), func(c *Config) {
-		c.Audit = AuditWrites
-		c.Logger = slog.New(slog.NewTextHandler(fullDisk{}, nil))
-	}, func(t *testing.T, p *pipes, _ *Server) {
-		p.status(rawRequest("", "PUT /v1/kv/b/k", "1"))
-		synctest.Wait()
-		_, body, err := p.ask("GET", "/metrics", "")
-		if err != nil || !strings.Contains(body, "rondo_audit_write_errors_total 1\n") {
-			t.Errorf("the write error is not counted: %v", err)
-		}
-	})
 }

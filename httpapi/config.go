@@ -61,7 +61,7 @@ type Config struct {
 
 	History ops.History      // nil records nothing
 	Metrics *metrics.Metrics // nil creates a new registry
-	Logger  *slog.Logger     // nil discards the log
+	Logger  *slog.Logger     // must not block (see package logqueue); nil discards the log
 	Version string           // of the build
 	NodeID  string           // unique in the cluster; "" generates one
 

@@ -39,16 +39,15 @@ func (s *Server) serveMetrics(c *call.Call) error {
 func (s *Server) stats() metrics.ServerStats {
 	watches := s.config.Watchers.Stats()
 	return metrics.ServerStats{
-		Version:          s.config.Version,
-		InFlight:         s.quotas.InUse(quota.Requests),
-		Connections:      s.port.OpenConnections(),
-		PipelinedCalls:   s.PipelinedRequests(),
-		BodyBytes:        s.config.Memory.Used(),
-		AuditDropped:     s.auditLog.dropped.Load(),
-		AuditWriteErrors: s.auditLog.writeErrors.Load(),
-		Watchers:         s.quotas.InUse(quota.Watchers),
-		WatchedBuckets:   watches.Buckets,
-		WatchResets:      watches.Resets,
+		Version:        s.config.Version,
+		InFlight:       s.quotas.InUse(quota.Requests),
+		Connections:    s.port.OpenConnections(),
+		PipelinedCalls: s.PipelinedRequests(),
+		BodyBytes:      s.config.Memory.Used(),
+		AuditDropped:   s.auditLog.dropped(),
+		Watchers:       s.quotas.InUse(quota.Watchers),
+		WatchedBuckets: watches.Buckets,
+		WatchResets:    watches.Resets,
 	}
 }
 

@@ -163,7 +163,7 @@ func TestAuditRateLimitFollowsClient(t *testing.T) {
 				r.Header.Set("X-Forwarded-For", fmt.Sprint("192.0.2.", i))
 				s.ServeHTTP(httptest.NewRecorder(), r)
 			}
-			if got := s.auditLog.dropped.Load(); got != wantDropped {
+			if got := s.auditLog.dropped(); got != wantDropped {
 				t.Errorf("from %s: %d records were dropped, want %d", peer, got, wantDropped)
 			}
 		})

@@ -92,7 +92,7 @@ func New(config Config) (*Server, error) {
 	s := &Server{
 		config:    config,
 		anonymous: auth.Anonymous(config.Anonymous),
-		auditLog:  newAuditLog(),
+		auditLog:  newAuditLog(config.Logger),
 		stopped:   make(chan struct{}),
 	}
 	s.exchanges.New = func() any { return new(exchange) }
@@ -198,15 +198,11 @@ func (s *Server) newHTTPServer(ctx context.Context) *http.Server {
 
 // Serve serves the connections of a listener, and closes it. After Shutdown, it returns nil.
 func (s *Server) Serve(listener net.Listener) error {
-	if s.config.Audit != AuditNone {
-		go s.auditLog.run(s.config.Logger)
-		defer s.auditLog.close()
-	}
-
 	ctx, cancel := context.WithCancel(context.Background())
-	var revoker sync.WaitGroup
-	revoker.Go(func() { s.revokeLoop(ctx) })
-	defer revoker.Wait()
+	var loops sync.WaitGroup
+	loops.Go(func() { s.revokeLoop(ctx) })
+	loops.Go(func() { s.auditLog.reportRateLimited(ctx) })
+	defer loops.Wait()
 	defer cancel()
 
 	err := s.http.Serve(s.port.Listen(listener))

@@ -13,6 +13,7 @@ import (
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/internal/logqueue"
 )
 
 // Config configures one node. The zero value of a field selects its default. Settings describes the
@@ -77,6 +78,9 @@ type Config struct {
 	Slow      time.Duration // threshold of the slow request log; negative = disabled
 	LogLevel  string        // debug, info, warn or error
 	LogFormat string        // text or json
+
+	// LogQueue is the queue behind the node's logger, for its metrics. It may be nil.
+	LogQueue *logqueue.Queue
 
 	sources map[string]string // origin of each setting, by name: flag, env, file or default
 	machine hostEnvironment

@@ -28,6 +28,8 @@ func newMetrics() *metrics.Metrics {
 
 var miscMetrics = []metrics.Definition{
 	metrics.Requests.Gauge("rondo_http_certificate_expiry_seconds", "Time until the TLS certificate in --http-cert expires; negative once it has. Absent without that setting."),
+	metrics.Requests.Counter("rondo_log_dropped_lines_total", "Log lines, including audit records, that were dropped because the log was blocked or too slow."),
+	metrics.Requests.Counter("rondo_log_write_errors_total", "Log lines, including audit records, that were lost to write errors, such as a full disk."),
 	metrics.Storage.Gauge("rondo_dropped_keys", "Keys of dropped buckets that this node has not deleted yet."),
 	metrics.Storage.Counter("rondo_recovered_keys_total", "Keys that this node has moved to a bucket NAME~recovered, because bucket NAME was created while the node was unreachable and had writes to it."),
 	metrics.Storage.Gauge("rondo_large_groups", "Key groups that had more than 1,000,000 keys or 1 GiB within the last hour, which is too large for one partition. GET /v1/node lists them."),
@@ -48,6 +50,10 @@ func (in *instance) Metrics(send metrics.SampleFunc) {
 
 	if in.https != nil {
 		send("rondo_http_certificate_expiry_seconds", time.Until(in.https.ExpiresAt()).Seconds())
+	}
+	if logs := in.config.LogQueue; logs != nil {
+		send("rondo_log_dropped_lines_total", logs.Dropped())
+		send("rondo_log_write_errors_total", logs.WriteErrors())
 	}
 	in.sendHintMetrics(send, status.Hints)
 	send("rondo_dropped_keys", in.store.KeysToPurge())

@@ -14,16 +14,15 @@ type SampleFunc = func(name string, value any, labels ...string)
 
 // ServerStats is the state of the HTTP server at the time of a scrape.
 type ServerStats struct {
-	Version          string // of the build
-	InFlight         int64  // client requests
-	Connections      int
-	PipelinedCalls   uint64
-	BodyBytes        int64 // charged to the memory budget
-	AuditDropped     uint64
-	AuditWriteErrors uint64
-	Watchers         int64
-	WatchedBuckets   int
-	WatchResets      uint64
+	Version        string // of the build
+	InFlight       int64  // client requests
+	Connections    int
+	PipelinedCalls uint64
+	BodyBytes      int64 // charged to the memory budget
+	AuditDropped   uint64
+	Watchers       int64
+	WatchedBuckets int
+	WatchResets    uint64
 }
 
 var serverMetrics = []Definition{
@@ -33,7 +32,6 @@ var serverMetrics = []Definition{
 	Requests.Counter("rondo_http_pipelined_requests_total", "Requests that arrived on a pipeline. They are also counted in the other request metrics."),
 	Requests.Gauge("rondo_http_body_bytes", "Memory in use for large request and response bodies."),
 	Requests.Counter("rondo_audit_dropped_total", "Audit records dropped because the log was too slow, or because a client exceeded its rate limit for audit records."),
-	Requests.Counter("rondo_audit_write_errors_total", "Audit records lost to write errors, such as a full disk."),
 	Requests.Gauge("rondo_watchers", "Open watch streams and long polls."),
 	Requests.Gauge("rondo_watched_buckets", "Buckets whose changes this node is subscribed to."),
 	Requests.Counter("rondo_watch_resets_total", "Times that the watchers of a bucket had to read all keys again, because changes may have been missed."),
@@ -46,7 +44,6 @@ func (s ServerStats) send(send SampleFunc) {
 	send("rondo_http_pipelined_requests_total", s.PipelinedCalls)
 	send("rondo_http_body_bytes", s.BodyBytes)
 	send("rondo_audit_dropped_total", s.AuditDropped)
-	send("rondo_audit_write_errors_total", s.AuditWriteErrors)
 	send("rondo_watchers", s.Watchers)
 	send("rondo_watched_buckets", s.WatchedBuckets)
 	send("rondo_watch_resets_total", s.WatchResets)

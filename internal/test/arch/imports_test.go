@@ -35,7 +35,7 @@ var allowedImports = map[string][]string{
 	"httpapi/history":     {"api", "internal/wire", "internal/humanize"},
 	"httpapi/web":         nil,
 	"httpapi/watch":       {"quorum/peer", "ring", "internal/pacing", "internal/wire"},
-	"httpapi":             {"api", "quorum/request", "ring", "internal/budget", "internal/pacing", "internal/pipeline", "httpapi/advice", "httpapi/auth", "httpapi/call", "httpapi/dynamodb", "httpapi/dynamodb/sigv4", "httpapi/kv", "httpapi/metrics", "httpapi/ops", "httpapi/port", "httpapi/problem", "httpapi/quota", "httpapi/watch", "httpapi/web"},
+	"httpapi":             {"api", "quorum/request", "ring", "internal/budget", "internal/logqueue", "internal/pacing", "internal/pipeline", "httpapi/advice", "httpapi/auth", "httpapi/call", "httpapi/dynamodb", "httpapi/dynamodb/sigv4", "httpapi/kv", "httpapi/metrics", "httpapi/ops", "httpapi/port", "httpapi/problem", "httpapi/quota", "httpapi/watch", "httpapi/web"},
 	"httpapi/advice":      {"api", "quorum/request", "quorum/staleness", "ring", "internal/humanize", "httpapi/auth", "httpapi/call"},
 	"httpapi/call":        {"api", "quorum/request", "ring", "ring/topology", "storage/vclock", "internal/budget", "internal/buffers", "internal/deadline", "internal/traceparent", "httpapi/auth", "httpapi/port", "httpapi/problem", "httpapi/quota"},
 	"httpapi/kv":          {"api", "quorum", "quorum/request", "ring", "storage/fields", "storage/register", "storage/vclock", "internal/budget", "internal/pacing", "internal/pipeline", "httpapi/auth", "httpapi/call", "httpapi/dynamodb/schema", "httpapi/problem", "httpapi/quota", "httpapi/watch"},
@@ -43,7 +43,7 @@ var allowedImports = map[string][]string{
 	"httpapi/ops":         {"api", "quorum/request", "ring", "httpapi/auth", "httpapi/call", "httpapi/kv", "httpapi/problem", "httpapi/verdict"},
 	"httpapi/problem":     {"api", "quorum/request"},
 	"httpapi/quota":       {"quorum/request", "internal/budget", "httpapi/watch"},
-	"node":                {"api", "storage/vclock", "ring", "quorum", "quorum/request", "quorum/bucket", "quorum/replica", "quorum/staleness", "quorum/peer", "quorum/message", "storage", "gossip", "httpapi/history", "httpapi", "httpapi/dynamodb", "httpapi/kv", "httpapi/metrics", "httpapi/ops", "httpapi/port", "httpapi/advice", "antientropy", "antientropy/lag", "ring/paxos", "ring/topology", "httpapi/watch", "httpapi/auth", "internal/budget", "internal/pacing", "internal/secret"},
+	"node":                {"api", "storage/vclock", "ring", "quorum", "quorum/request", "quorum/bucket", "quorum/replica", "quorum/staleness", "quorum/peer", "quorum/message", "storage", "gossip", "httpapi/history", "httpapi", "httpapi/dynamodb", "httpapi/kv", "httpapi/metrics", "httpapi/ops", "httpapi/port", "httpapi/advice", "antientropy", "antientropy/lag", "ring/paxos", "ring/topology", "httpapi/watch", "httpapi/auth", "internal/budget", "internal/logqueue", "internal/pacing", "internal/secret"},
 
 	"httpapi/port": {"internal/rawtcp"},
 
@@ -99,7 +99,7 @@ var allowedImports = map[string][]string{
 	"cmd/rondo/cli/dev":      {"api", "client", "ring", "internal/pacing", "cmd/rondo/admin", "cmd/rondo/lab/wan", "node", "cmd/rondo/lab/chaos", "cmd/rondo/lab/proc", "cmd/rondo/lab/verify", "cmd/rondo/cli/shell", "cmd/rondo/cli/serve", "cmd/rondo/cli/verify", "httpapi", "httpapi/web"},
 	"cmd/rondo/cli/man":      {"cmd/rondo/cli", "cmd/rondo/cli/shell"},
 	"cmd/rondo/cli/ring":     {"node", "ring/topology", "client", "cmd/rondo/cli/shell", "api", "cmd/rondo/admin", "httpapi/verdict"},
-	"cmd/rondo/cli/serve":    {"api", "node", "cmd/rondo/cli/shell", "cmd/rondo/admin"},
+	"cmd/rondo/cli/serve":    {"api", "node", "cmd/rondo/cli/shell", "cmd/rondo/admin", "internal/logqueue"},
 	"cmd/rondo/cli/transfer": {"httpapi/dynamodb/schema", "cmd/rondo/cli/backup", "cmd/rondo/cli/backup/store", "internal/budget", "internal/pacing", "client", "cmd/rondo/cli/shell", "api", "cmd/rondo/admin"},
 	"cmd/rondo/cli/verify":   {"api", "cmd/rondo/lab/check", "client", "cmd/rondo/lab/verify", "cmd/rondo/cli/shell", "cmd/rondo/admin"},
 	"client":                 {"api", "internal/deadline", "internal/pacing", "internal/pipeline", "internal/rawtcp", "internal/traceparent"},
@@ -116,6 +116,7 @@ var allowedImports = map[string][]string{
 	"internal/jsontext":      nil,
 	"internal/wire":          nil,
 	"internal/pacing":        nil,
+	"internal/logqueue":      nil,
 	"internal/preauth":       nil,
 	"quorum/message":         {"ring", "quorum/health", "internal/wire"},
 	"cmd/rondo/lab/verify":   {"client", "cmd/rondo/lab/check", "api", "cmd/rondo/admin", "internal/pacing", "internal/humanize"},
@@ -153,7 +154,7 @@ var standardOnly = []string{
 	"client", "internal/deadline", "internal/rawtcp", "internal/pipeline", "internal/traceparent",
 	"httpapi/port", "storage/engine/cache", "internal/secret", "internal/preauth", "httpapi/auth",
 	"cmd/rondo/lab/verify", "cmd/rondo/lab/proc", "cmd/rondo/lab/chaos", "cmd/rondo/lab/wan",
-	"httpapi/verdict", "internal/humanize",
+	"httpapi/verdict", "internal/humanize", "internal/logqueue",
 }
 
 // testOnly are packages that only test files import. They count as test files.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"log/slog"
 	"math"
 	"os"
@@ -16,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/internal/logqueue"
 	"github.com/rondodb/rondo/node"
 )
 
@@ -60,7 +62,7 @@ func New(s *shell.Session) *cobra.Command {
 			if len(relays) > 0 {
 				config.Reroute(relayTable(relays).lookup)
 			}
-			return serve(cmd.Context(), config, cmd.ErrOrStderr())
+			return serveWithLogQueue(s, cmd, config)
 		},
 	}
 	addSettingFlags(cmd)
@@ -69,8 +71,27 @@ func New(s *shell.Session) *cobra.Command {
 	return cmd
 }
 
+// serveWithLogQueue calls serve, and sends all output through one queue. A direct write to a blocked
+// log would stall the node, or keep it from exiting.
+func serveWithLogQueue(s *shell.Session, cmd *cobra.Command, config node.Config) error {
+	logs := logqueue.New(s.Stderr, func(w io.Writer) slog.Handler { return newLogHandler(config, w) })
+	defer logs.Close()
+	config.LogQueue = logs
+	s.Stderr = logs.Writer(logqueue.High)
+
+	// Libraries such as net/http use the standard logger for some warnings.
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(logs.Writer(logqueue.Normal))
+
+	if err := serve(cmd.Context(), config, logs.Logger()); err != nil {
+		s.PrintError(cmd, err)
+		return shell.SilentExitError(shell.ExitCode(err))
+	}
+	return nil
+}
+
 // serve runs a node until ctx ends or a signal arrives, and then shuts it down gracefully.
-func serve(ctx context.Context, config node.Config, logs io.Writer) error {
+func serve(ctx context.Context, config node.Config, logger *slog.Logger) error {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
@@ -79,7 +100,6 @@ func serve(ctx context.Context, config node.Config, logs io.Writer) error {
 
 	stopTuning := TuneRuntime(config.Cache)
 	defer stopTuning()
-	logger := newLogger(config, logs)
 	if unknown := MisspelledVariables(os.Environ(), math.MaxInt); len(unknown) > 0 {
 		logger.Warn(shell.UnknownVariablesWarning, "unknown", strings.Join(unknown, ", "))
 	}
@@ -104,13 +124,13 @@ func serve(ctx context.Context, config node.Config, logs io.Writer) error {
 	return nil
 }
 
-// newLogger returns a logger with the configured format and level.
-func newLogger(config node.Config, w io.Writer) *slog.Logger {
+// newLogHandler returns a handler with the configured format and level.
+func newLogHandler(config node.Config, w io.Writer) slog.Handler {
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(config.LogLevel)) // validated by node.LoadConfig
 	options := &slog.HandlerOptions{Level: level}
 	if config.LogFormat == "json" {
-		return slog.New(slog.NewJSONHandler(w, options))
+		return slog.NewJSONHandler(w, options)
 	}
-	return slog.New(slog.NewTextHandler(w, options))
+	return slog.NewTextHandler(w, options)
 }

@@ -82,9 +82,9 @@ func ExitCode(err error) int {
 	return ExitFailure
 }
 
-// printError prints an error and a suggestion to standard error. With -o json, it also prints the
+// PrintError prints an error and a suggestion to standard error. With -o json, it also prints the
 // node's problem document to standard output.
-func (s *Session) printError(cmd *cobra.Command, err error) {
+func (s *Session) PrintError(cmd *cobra.Command, err error) {
 	var exit exitError
 	if errors.As(err, &exit) && exit.err == nil {
 		return

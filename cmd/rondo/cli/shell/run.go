@@ -37,7 +37,7 @@ func (s *Session) Run(ctx context.Context, root *cobra.Command, args []string) i
 	if !actionStarted {
 		err = commandLineError(cmd, err)
 	}
-	s.printError(cmd, err)
+	s.PrintError(cmd, err)
 	return ExitCode(err)
 }
 
