@@ -77,8 +77,7 @@ func TestRestartedNodeServesAtOnce(t *testing.T) {
 	}
 }
 
-// A member that restarts under a different name keeps the name in the ring on all nodes, and can be
-// looked up by either name.
+// A member that restarts under a different name is shown and found under that name on all nodes.
 func TestRenamedMember(t *testing.T) {
 	t.Parallel()
 	c := startThreeNodes(t)
@@ -89,21 +88,19 @@ func TestRenamedMember(t *testing.T) {
 	c.start("other")
 	c.awaitReady()
 	for _, node := range []string{"n1", "other"} {
-		c.await(10*time.Second, "alive under its old name", func() bool {
+		c.await(10*time.Second, "alive under its new name", func() bool {
 			var seen struct {
 				Members []struct{ Name, Health string }
 			}
 			c.get(c.url(node)+"/v1/cluster", &seen)
 			return slices.ContainsFunc(seen.Members, func(m struct{ Name, Health string }) bool {
-				return m.Name == "n3" && m.Health == "alive"
+				return m.Name == "other" && m.Health == "alive"
 			})
 		})
-		for _, name := range []string{"n3", "other"} {
-			c.await(10*time.Second, name+" safe to stop", func() bool {
-				status, _, _ := c.do("GET", c.url(node)+"/v1/cluster/safe-to-stop?node="+name, "")
-				return status == 200
-			})
-		}
+		c.await(10*time.Second, "safe to stop", func() bool {
+			status, _, _ := c.do("GET", c.url(node)+"/v1/cluster/safe-to-stop?node=other", "")
+			return status == 200
+		})
 	}
 }
 

@@ -126,8 +126,8 @@ func partitionCounts(l *ring.Layout) map[ring.NodeID]int {
 	return out
 }
 
-// ringMember returns a node's entry in the ring, with the name, zone and weight with which it
-// joined. For a node that is not in the ring, it returns the node's own description.
+// ringMember returns a node's entry in the ring. For a node that is not in the ring, it
+// returns the node's own description.
 func ringMember(l *ring.Layout, itself ring.Member) ring.Member {
 	if l != nil {
 		if m, ok := l.Member(itself.ID); ok {

@@ -137,6 +137,23 @@ func (l *Layout) BumpVersion() (*Layout, error) {
 	return l.nextVersion(phase, l.placement, l.change.next, l.change.lost, l.change.minVersion)
 }
 
+// RenameMember returns the next version, in which a member has another name and the same partitions.
+// It fails during a ring change, and if the name is invalid or belongs to another member.
+func (l *Layout) RenameMember(id NodeID, name string) (*Layout, error) {
+	i, isMember := l.index[id]
+	if !isMember || l.change.phase != Stable {
+		return nil, fmt.Errorf("rename %s in ring %d: want a member of a stable ring", id, l.version)
+	}
+	members := slices.Clone(l.members)
+	members[i].Name = name
+	if err := new(placement).setMembers(members, l.partitions); err != nil {
+		return nil, fmt.Errorf("rename %s in ring %d: %w", id, l.version, err)
+	}
+	renamed := l.placement
+	renamed.members = members
+	return l.nextVersion(Stable, renamed, nil, nil, l.change.minVersion)
+}
+
 // CancelChange returns the layout that undoes the change: Stable, with the old owners. This is safe at
 // any time before the change is over. It returns ErrStable if no change is in progress, and
 // ErrForced during a forced failover.

@@ -311,11 +311,20 @@ func describeRegionChanges(before, after map[string]api.RegionRole) (changes []s
 }
 
 // describeMemberChanges describes which members have joined, were replaced by a node with the same
-// name, or have left since the last stable ring.
+// name, were renamed, or have left since the last stable ring.
 func (d *eventDetector) describeMemberChanges(state ClusterState) []string {
-	var parts []string
+	oldNames := map[string]string{} // by ID
+	for name, id := range d.memberIDs {
+		oldNames[id] = name
+	}
+
+	var parts, renamed []string
 	for _, name := range state.Members {
+		oldName, wasMember := oldNames[state.MemberIDs[name]]
 		switch {
+		case wasMember && oldName != name:
+			parts = append(parts, oldName+" was renamed to "+name)
+			renamed = append(renamed, oldName)
 		case !slices.Contains(d.members, name):
 			parts = append(parts, name+" joined")
 		case d.memberIDs[name] != state.MemberIDs[name]:
@@ -324,7 +333,7 @@ func (d *eventDetector) describeMemberChanges(state ClusterState) []string {
 	}
 	for _, name := range d.members {
 		switch {
-		case slices.Contains(state.Members, name):
+		case slices.Contains(state.Members, name), slices.Contains(renamed, name):
 		case slices.Contains(state.AutoRemoved, d.memberIDs[name]):
 			parts = append(parts, name+" was dead and was removed automatically")
 		default:

@@ -19,6 +19,7 @@
 //   - consensus.go: proposing and adopting layouts with Paxos
 //   - drive.go, roles.go: the loop that advances a change, and the conditions for each step
 //   - join.go: automatic joins and replacements
+//   - rename.go: members that are restarted under a new name
 //   - auto_remove.go, auto_remove_rules.go: automatic removal of dead members
 //   - failover.go: forced failover, without a majority of the voters
 //   - vote_recovery.go: how a node that has lost data regains its Paxos vote

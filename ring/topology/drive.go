@@ -306,8 +306,8 @@ func (m *Manager) proposeNextStepIfDue(ctx context.Context, state *loopState, v 
 	if !isMember || m.jobRunning("step") {
 		return
 	}
-	if m.needsVersionBump(v.layout) {
-		rank = 0 // no other member has a reason to renew the ring
+	if m.needsVersionBump(v.layout) || v.canRenameSelf() {
+		rank = 0 // no other member has a reason to propose this step
 	}
 	name, step := m.nextStep(state, v, r)
 	if step == nil {
@@ -351,6 +351,9 @@ func (m *Manager) nextStep(state *loopState, v *view, r *changeRoles) (name stri
 	}
 	if name, step := m.nextVersionBumpStep(v); step != nil {
 		return name, step
+	}
+	if v.canRenameSelf() {
+		return m.renameStep(v)
 	}
 	if l.Phase() == ring.Stable {
 		m.resetUnresponsiveTimeout()

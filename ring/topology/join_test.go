@@ -458,6 +458,8 @@ func TestSafeToStop(t *testing.T) {
 		w.with(func() { w.host(3).node.Name = "renamed" })
 		w.settle()
 		ask("renamed", "")
+		w.with(func() { w.host(3).node.Name = "n3" })
+		w.settle()
 		ask("n3", "")
 		w.with(func() { w.host(5).node.Name = "n2" })
 		w.settle()
@@ -483,7 +485,7 @@ func TestSafeToStop(t *testing.T) {
 		if err := w.change(1, api.RingChange{Add: []string{"n5"}}); err != nil {
 			t.Fatal(err)
 		}
-		ask("n4", "n4 participates in a ring change: ring 2, which adds n5")
+		ask("n4", "n4 participates in a ring change: ring 4, which adds n5")
 		ask("n5", "participates")
 	}))
 	noFaults(t, inWorld(t, 1, 1, 1, func(t *testing.T, w *world) {
