@@ -21,6 +21,19 @@ jobs:
       # .ci/run installs Debian packages, some of which Ubuntu does not have.
       - run: .ci/run-in-docker
 
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+      # The command of the README.
+      - run: go test ./...
+
   workflows:
     runs-on: ubuntu-24.04
     timeout-minutes: 10

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/net/nettest"
+
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 // connect returns the two ends of a TCP connection.
@@ -87,6 +89,7 @@ func TestInterruptedWriteCountsItsBytes(t *testing.T) {
 }
 
 func TestErrorsAreThoseOfPackageNet(t *testing.T) {
+	effort.RequireLinux(t, "raw system calls, and a loopback interface that delivers at once")
 	faults := map[string]func(near, far *net.TCPConn) error{
 		"closed":        func(near, _ *net.TCPConn) error { return near.Close() },
 		"timeout":       func(near, _ *net.TCPConn) error { return near.SetDeadline(time.Unix(1, 0)) },

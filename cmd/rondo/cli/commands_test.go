@@ -20,6 +20,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 func TestMain(m *testing.M) {
@@ -41,6 +42,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestBenchCommand(t *testing.T) {
+	effort.RequireLinux(t, "the CPU times in /proc")
 	f := newFake(t)
 	stdout, stderr, code := rondo(t, f, "", "bench", "--load", "--keys", "20", "--connections", "2",
 		"--duration", "150ms", "--warmup", "0", "--size", "100", "--w", "one", "--dw", "0", "--pid",

@@ -9,6 +9,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"runtime"
 	"strconv"
 	"testing"
 )
@@ -99,4 +100,12 @@ func Missing(t testing.TB, reason string) {
 		t.Fatalf("CI must run this test, but cannot: %s", reason)
 	}
 	t.Skipf("SKIPPED: %s", reason)
+}
+
+// RequireLinux skips the test on other systems. feature names what it needs from Linux.
+func RequireLinux(t testing.TB, feature string) {
+	t.Helper()
+	if runtime.GOOS != "linux" {
+		t.Skipf("SKIPPED: needs Linux, for %s", feature)
+	}
 }

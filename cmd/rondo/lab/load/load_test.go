@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -91,6 +93,7 @@ func newMemory(t *testing.T) (*memory, string) {
 }
 
 func TestClosedLoop(t *testing.T) {
+	effort.RequireLinux(t, "the CPU times in /proc")
 	for _, content := range []string{JSON, Bytes} {
 		m, url := newMemory(t)
 		phases := map[string]bool{}

@@ -28,6 +28,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/backup"
 	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
+	"github.com/rondodb/rondo/internal/test/effort"
 )
 
 func must(t *testing.T, err error) {
@@ -261,6 +262,8 @@ func TestCABundle(t *testing.T) {
 		return s.Put(t.Context(), "data/a", []byte("a"))
 	}
 	must(t, put(bundle))
+
+	effort.RequireLinux(t, "the errors of Go's own certificate verifier")
 	for _, wrong := range []string{"", bundle + ".missing", os.DevNull} {
 		if err := put(wrong); err == nil || !strings.Contains(err.Error(), "AWS_CA_BUNDLE") {
 			t.Errorf("with the bundle %q: %v", wrong, err)
