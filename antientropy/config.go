@@ -2,6 +2,7 @@ package antientropy
 
 import (
 	"cmp"
+	"context"
 	"log/slog"
 	"math/rand/v2"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // Config configures a Repairer. OnRollback, Absences, the intervals and the No… switches are
@@ -34,6 +36,11 @@ type Config struct {
 	// After that, no request that began under an earlier version is still running.
 	AllAcked func(version uint64) bool
 
+	// SaveUnmerged durably saves versions that the owners have declined after this node's removal, and
+	// that may exist nowhere else. It may be called repeatedly and concurrently for the same versions.
+	// The local copy is deleted only after it has returned nil.
+	SaveUnmerged func(ctx context.Context, key ring.Key, object vclock.Object) error
+
 	// OnRollback is called when an exchange reveals that this node's disk was rolled back. It should
 	// record that and make the node reopen its store as a restored backup, because the store's dots
 	// and Paxos promises can no longer be trusted either. If it is nil, the node keeps running.
@@ -58,9 +65,6 @@ type Config struct {
 	NoGC       bool // keep tombstones forever
 	NoScrub    bool // scrub only partitions in which an exchange found a damaged leaf
 }
-
-// nowNanos returns the wall clock in the unit of version timestamps: Unix nanoseconds.
-func (c *Config) nowNanos() uint64 { return uint64(max(c.Now().UnixNano(), 0)) }
 
 func (c *Config) setDefaults() {
 	c.Interval = cmp.Or(c.Interval, 10*time.Second)

@@ -47,6 +47,7 @@
 //   - catch_up.go: in which groups this node may have missed writes while it was away
 //   - votes.go: revoking and restoring read votes
 //   - prepare.go, transfer.go, evict.go: before, during and after a ring change
+//   - removal.go, offer.go: handing off the data of a node that was removed in its absence
 //   - scrub.go: background verification of the disk
 //   - manual_repair.go, status.go, stop_risks.go, group_sizes.go: operator commands and reports
 package antientropy

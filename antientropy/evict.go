@@ -25,10 +25,10 @@ const evictBatchSize = 32
 // remove locally what an owner has garbage collected. Once a group has synced with all its owners, it
 // loses its vote and its timestamps, and its objects are deleted.
 //
-// No data is lost, even if eviction is interrupted: the owners already have all acknowledged writes,
-// and an object is deleted only after every owner has it on disk. No deleted value is resurrected: an
-// owner rejects garbage collected versions by its stable timestamp, which is at least as high as that
-// of any former owner.
+// No data is lost, even if eviction is interrupted: an object is deleted only after every owner has it
+// on disk, or one has rejected it. A node that was removed in its absence first saves such an object;
+// see offer.go. No deleted value is resurrected: an owner rejects garbage collected versions by its
+// stable timestamp, which is at least as high as that of any former owner.
 func (r *Repairer) evictLeftovers(ctx context.Context, layout *ring.Layout) {
 	transfer := &r.transfer
 	transfer.moves = r.leftoverMoves(layout)
@@ -57,6 +57,12 @@ func (r *Repairer) evictLeftovers(ctx context.Context, layout *ring.Layout) {
 	// A removed node must also have delivered its hints before it may be shut down.
 	_, isMember := layout.Member(r.self)
 	hintsDelivered := hinted.known && hinted.count == 0
+	if allEvicted && hintsDelivered {
+		err := r.evictIfLayoutUnchanged(layout, func() error { return r.clearRemoval(layout) })
+		if err != nil && !message.IsRingMismatch(err) {
+			r.config.Logger.Warn("cannot clear the record of this node's removal; will retry", "error", err)
+		}
+	}
 	if allEvicted && (isMember || hintsDelivered) {
 		transfer.retiredVersion.Store(max(transfer.retiredVersion.Load(), layout.Version()))
 	}

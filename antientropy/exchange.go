@@ -191,10 +191,9 @@ type exchange struct {
 	pacer  *pacing.TimeSlicer // yields to client requests between merges
 	window int                // maximum number of leaves plus digests in one lists request
 
-	groups          []groupProgress
-	progress        api.RepairProgress
-	loader          treeLoader
-	peerClockOffset int64 // the peer's clock minus this node's, in nanoseconds
+	groups   []groupProgress
+	progress api.RepairProgress
+	loader   treeLoader
 
 	// Known differences move through these queues, from top to bottom.
 	nodes     []nodeRef    // stack of inner tree nodes that differ
@@ -234,11 +233,7 @@ func (x *exchange) run(groups []ring.ReplicaGroup, onProgress func(api.RepairPro
 	if err := x.compareRoots(groups == nil); err != nil {
 		return err
 	}
-	if x.role == roleOwner {
-		if err := x.config.Store.RecordAntiEntropyExchange(x.peer); err != nil {
-			return err
-		}
-	} else {
+	if x.role != roleOwner {
 		x.postponeExcessGroups()
 	}
 

@@ -4,15 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 )
-
-// renewAhead is how far ahead of the owner's clock a former owner timestamps the versions that it
-// renews, so that garbage collection cannot pass them before they are handed over.
-const renewAhead = time.Minute
 
 // leafRange is a differing leaf, or a token range within one, with the local objects in it.
 type leafRange struct {
@@ -275,6 +270,11 @@ func (x *exchange) sendPush() error {
 		}
 		x.transfer.governor.RecordTransfer(size)
 	}
+	var err error
+	request.objects, err = x.offerIfRemoved(request.objects)
+	if err != nil || len(request.objects)+len(request.forget) == 0 {
+		return err
+	}
 	response, err := callPeer(x, kindPush, &request, newPushResponse(&request))
 	if err != nil {
 		return err
@@ -306,24 +306,9 @@ func (x *exchange) sendPush() error {
 }
 
 // handleCollectedByPeer removes a local object that the peer has rejected as garbage collected.
-//
-// A former owner first checks for versions that no other node has ever seen. Those cannot have been
-// collected, so it renews them and pushes them again. It must not renew them before the owner has
-// rejected them, because the owner may know a version that supersedes them.
 func (x *exchange) handleCollectedByPeer(entry pushEntry) {
 	x.counters.alreadyCollected.Add(1)
 	peerName := x.config.NodeName(x.peer)
-
-	if x.role == roleFormerOwner {
-		renewed, err := x.renewAndRequeue(entry)
-		if err != nil {
-			x.failGroup(entry.groupIndex, "rewrite an object that %s rejected as garbage collected: %v", peerName, err)
-			return
-		}
-		if renewed {
-			return
-		}
-	}
 
 	removed, err := x.config.Store.RemoveIfUnchanged(entry.key, entry.digest)
 	switch {
@@ -332,19 +317,4 @@ func (x *exchange) handleCollectedByPeer(entry pushEntry) {
 	case !removed:
 		x.failGroup(entry.groupIndex, "an object that %s has garbage collected was concurrently written", peerName)
 	}
-}
-
-// renewAndRequeue gives a new timestamp to the versions of an object that only this node has ever
-// held, and queues the object again. It reports whether there were any such versions.
-func (x *exchange) renewAndRequeue(entry pushEntry) (renewed bool, err error) {
-	peerNow := uint64(max(int64(x.config.nowNanos())+x.peerClockOffset, 0))
-	renewed, err = x.config.Store.RewriteUnreplicated(entry.key, peerNow+uint64(renewAhead))
-	if err != nil || !renewed {
-		return false, err
-	}
-	entry.object, entry.digest, err = x.config.Store.Get(entry.key)
-	if err != nil {
-		return false, err
-	}
-	return true, x.queuePush(entry)
 }

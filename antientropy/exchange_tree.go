@@ -30,7 +30,6 @@ func (x *exchange) compareRoots(discoverGroups bool) error {
 	if err != nil {
 		return err
 	}
-	x.peerClockOffset = int64(response.now - x.config.nowNanos())
 
 	var peerCollected []groupRoot
 	for i, local := range request.groups {

@@ -35,6 +35,8 @@ func (purgedError) NotApplied() bool { return true }
 // treeStore is an in-memory Store with real Merkle trees. The fault injection fields are guarded by
 // mu.
 type treeStore struct {
+	metaStore
+
 	partitions int
 	replicas   func(bucket string) int
 
@@ -385,9 +387,7 @@ func (s *treeStore) RemoveIfUnchanged(key ring.Key, digest uint64) (bool, error)
 	return true, nil
 }
 
-func (s *treeStore) RecordAntiEntropyExchange(ring.NodeID) error { return nil }
-
-func (s *treeStore) RewriteUnreplicated(ring.Key, uint64) (bool, error) { return false, nil }
+func (s *treeStore) MergeIfSafe(key ring.Key, object []byte) error { return s.Merge(key, object) }
 
 func (s *treeStore) TombstoneStats() []storage.TombstoneStat { return nil }
 
@@ -695,4 +695,20 @@ func readLeaves(
 		sound[at], failed = ok && err == nil, errors.Join(failed, err)
 	}
 	return sound, failed
+}
+
+// metaStore implements Store.GetMeta and Store.PutMeta in memory.
+type metaStore struct{ metadata sync.Map }
+
+func (s *metaStore) GetMeta(name string) ([]byte, error) {
+	value, found := s.metadata.Load(name)
+	if !found {
+		return nil, nil
+	}
+	return value.([]byte), nil
+}
+
+func (s *metaStore) PutMeta(name string, value []byte) error {
+	s.metadata.Store(name, value)
+	return nil
 }

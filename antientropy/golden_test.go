@@ -7,6 +7,7 @@ import (
 	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // Other releases read and write these encodings; see package golden.
@@ -16,7 +17,6 @@ func TestGoldenSamples(t *testing.T) {
 	object := []byte("object")
 
 	roots := newRootsResponse(3)
-	roots.now = 7
 	roots.differ.set(0)
 	roots.unverified.set(1)
 	roots.recovering.set(2)
@@ -46,6 +46,7 @@ func TestGoldenSamples(t *testing.T) {
 		forget:  []pushEntry{{n: 1, key: key, digest: 7}, {n: 7, key: key, digest: 8}},
 	}
 	pushed := pushResponse{objects: []pushOutcome{pushApplied, pushCollected}, forget: []pushOutcome{pushChanged, pushFailed}, firstError: "why"}
+	offered := offerResponse{{}, {declined: true, unresolved: []vclock.Dot{{Actor: 3, Counter: 4}}}, {failure: "why"}}
 	timestamps := timestampsResponse{timestamps: []storage.Timestamps{{Closed: 9, Collected: 8}, {Closed: 77}}, nonVoting: bitmap{2}, restored: true}
 
 	golden.Check(t,
@@ -68,5 +69,10 @@ func TestGoldenSamples(t *testing.T) {
 		golden.WireInto("push response", pushed, newPushResponse(&push)),
 		golden.Wire("timestamps request", timestampsRequest{groups: groups}),
 		golden.WireInto("timestamps response", timestamps, newTimestampsResponse(2)),
+		golden.Constant("kind offer", kindOffer),
+		golden.Wire("offer request", offerRequest{objects: []message.Object{{Key: key, Data: object}}}),
+		golden.WireInto("offer response", offered, make(offerResponse, 3)),
+		golden.Constant("name of the removal record", removalMetaName),
+		golden.Wire("removal record", removalRecord{replicated: []replicatedGroup{{groups[0], 5}, {groups[1], 0}}}),
 	)
 }

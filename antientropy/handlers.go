@@ -24,6 +24,8 @@ func (r *Repairer) handleExchange(ctx context.Context, from ring.NodeID, layout 
 		return decodeAndHandle(ctx, from, layout, payload, r.handleLists)
 	case kindPush:
 		return decodeAndHandle(ctx, from, layout, payload, r.handlePush)
+	case kindOffer:
+		return decodeAndHandle(ctx, from, layout, payload, r.handleOffer)
 	case kindTimestamps:
 		return decodeAndHandle(ctx, from, layout, payload, r.handleTimestamps)
 	}
@@ -75,7 +77,6 @@ func (r *Repairer) handleRoots(ctx context.Context, from ring.NodeID, layout *ri
 		return nil, invalidRequest("partitions out of range")
 	}
 	response := newRootsResponse(len(request.groups))
-	response.now = r.config.nowNanos()
 	nonVoting := toSet(r.config.Store.RecoveringGroups())
 
 	var peerCollected []groupRoot
@@ -116,7 +117,7 @@ func (r *Repairer) handleRoots(ctx context.Context, from ring.NodeID, layout *ri
 		// The initiator will evict the groups that are equal, so they must be durable here.
 		return &response, r.fsync(ctx)
 	}
-	return &response, r.config.Store.RecordAntiEntropyExchange(from)
+	return &response, nil
 }
 
 // rootsOmittedByPeer returns the roots of the groups that this node wants to compare in the request's

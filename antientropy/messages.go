@@ -7,6 +7,7 @@ import (
 	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // This file defines the messages of an exchange. Each Wire method both encodes and decodes, depending
@@ -20,6 +21,7 @@ const (
 	kindLists      = 3 // compare the digests in leaves, and return the objects that the initiator lacks
 	kindPush       = 4 // store objects that the responder lacks, and remove garbage collected ones
 	kindTimestamps = 5 // return garbage collection timestamps to a non-voting initiator
+	kindOffer      = 6 // instead of kindPush: store those objects of a removed node that are safe to merge
 )
 
 // kindNames names the requests in error messages.
@@ -85,7 +87,6 @@ func (m *rootsRequest) Wire(c *wire.Codec) {
 // rootsResponse is the response to a rootsRequest. The bitmaps and collected are indexed like
 // rootsRequest.groups.
 type rootsResponse struct {
-	now    uint64 // the responder's clock, in Unix nanoseconds
 	differ bitmap // groups whose root hashes differ
 
 	// unverified marks the groups whose tree the responder is rebuilding. Equal hashes prove nothing
@@ -114,7 +115,6 @@ func newRootsResponse(groups int) rootsResponse {
 }
 
 func (m *rootsResponse) Wire(c *wire.Codec) {
-	c.Fixed64(&m.now)
 	m.differ.wire(c, len(m.collected))
 	m.unverified.wire(c, len(m.collected))
 	m.recovering.wire(c, len(m.collected))
@@ -368,6 +368,39 @@ func (m *pushResponse) Wire(c *wire.Codec) {
 		wire.Int(c, &m.forget[i], 0, numPushOutcomes-1)
 	}
 	message.WireErrorText(c, &m.firstError)
+}
+
+// offerRequest sends objects of a removed node to an owner.
+type offerRequest struct{ objects []message.Object }
+
+func (m *offerRequest) Wire(c *wire.Codec) {
+	wire.List(c, &m.objects, 3, func(object *message.Object) { object.Wire(c) })
+}
+
+// offerResponse holds one result for each object of an offerRequest. It must already have that length
+// when it is decoded.
+type offerResponse []offerResult
+
+// offerResult is the result for one object. The zero value means that it was durably merged.
+type offerResult struct {
+	declined   bool         // nothing was stored, and the sender must give up the object
+	unresolved []vclock.Dot // set only if declined; see storage.UnsafeMergeError
+	failure    string       // why the sender must keep the object and retry
+}
+
+func (m *offerResponse) Wire(c *wire.Codec) {
+	for i := range *m {
+		result := &(*m)[i]
+		c.Bools(&result.declined)
+		if !result.declined {
+			message.WireErrorText(c, &result.failure)
+			continue
+		}
+		wire.List(c, &result.unresolved, 8+1, func(dot *vclock.Dot) {
+			c.Fixed64((*uint64)(&dot.Actor))
+			c.Uvarint(&dot.Counter)
+		})
+	}
 }
 
 // timestampsRequest asks for the garbage collection timestamps of groups for which the initiator does

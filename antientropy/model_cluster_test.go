@@ -19,6 +19,8 @@ import (
 
 // modelStore is an in-memory store that enforces the rules of garbage collection.
 type modelStore struct {
+	metaStore
+
 	mu         sync.Mutex
 	partitions int
 	replicas   int
@@ -417,9 +419,7 @@ func (s *modelStore) RemoveIfUnchanged(k ring.Key, digest uint64) (bool, error) 
 	return true, nil
 }
 
-func (s *modelStore) RecordAntiEntropyExchange(ring.NodeID) error { return nil }
-
-func (s *modelStore) RewriteUnreplicated(ring.Key, uint64) (bool, error) { return false, nil }
+func (s *modelStore) MergeIfSafe(key ring.Key, object []byte) error { return s.Merge(key, object) }
 
 func (s *modelStore) TombstoneStats() []storage.TombstoneStat {
 	s.mu.Lock()

@@ -132,7 +132,7 @@ func survivingOwners(layout *ring.Layout, group ring.ReplicaGroup, except ring.N
 func coOwners(layout *ring.Layout, self ring.NodeID, first, end int) []ring.NodeID {
 	isCoOwner := make(map[ring.NodeID]bool)
 	for partition := first; partition < end; partition++ {
-		for n := 2; n <= ring.MaxReplicas; n++ {
+		for n := 1; n <= ring.MaxReplicas; n++ {
 			if !layout.Owns(self, partition, n) {
 				continue
 			}

@@ -8,7 +8,8 @@ import (
 )
 
 // PrepareLayout durably revokes the votes of the groups whose local data may be stale under the next
-// layout; see GroupsToSync. old is the current layout, or nil if there is none.
+// layout; see GroupsToSync. old is the current layout, or nil if there is none. It also records
+// whether this node was removed in its absence; see removalRecord.
 //
 // It must be called before next is persisted or activated on this node, and next must not be
 // activated if it fails. It is idempotent. The store must already know the number of partitions.
@@ -19,6 +20,9 @@ func (r *Repairer) PrepareLayout(old, next *ring.Layout) error {
 	defer r.transfer.evictMu.Unlock()
 	// This stops evictions that were decided under an older layout.
 	r.transfer.preparedVersion = max(r.transfer.preparedVersion, next.Version())
+	if err := r.recordRemoval(old, next); err != nil {
+		return fmt.Errorf("prepare ring %d: %w", next.Version(), err)
+	}
 	if len(groups) == 0 {
 		return nil
 	}

@@ -45,6 +45,10 @@ type Repairer struct {
 	// reloadRecoveringGroups.
 	nonVotingCount atomic.Int64
 
+	// noRemoval is true if the store is known to have no removalRecord, which saves reading it. It
+	// changes only under transfer.evictMu.
+	noRemoval atomic.Bool
+
 	randomMu sync.Mutex // guards config.Rand
 }
 
@@ -73,6 +77,7 @@ func New(config Config) *Repairer {
 		Logger:             config.Logger,
 		Load:               &r.config.Load,
 		Sync:               r.fsync,
+		Offer:              r.offerHints,
 		OnAlreadyCollected: func() { r.counters.alreadyCollected.Add(1) },
 		Disabled:           config.NoHints,
 	})
@@ -211,7 +216,7 @@ func isTransferRequest(kind byte, payload []byte) bool {
 // each group; see peerAccess.
 func allowedFromNonMember(kind byte) bool {
 	switch kind {
-	case kindRoots, kindNodes, kindLists, kindPush, handoff.Kind:
+	case kindRoots, kindNodes, kindLists, kindPush, kindOffer, handoff.Kind:
 		return true
 	}
 	return false

@@ -26,15 +26,15 @@ type Store interface {
 	// provided that it still has the given digest. removed is false if the object has changed.
 	RemoveIfUnchanged(key ring.Key, digest uint64) (removed bool, err error)
 
-	// RecordAntiEntropyExchange durably records that the peer may have received any object of this
-	// store. From then on, RewriteUnreplicated no longer treats earlier hints as proof that the
-	// peer never saw a version.
-	RecordAntiEntropyExchange(peer ring.NodeID) error
+	// MergeIfSafe is Merge for an object from a removed node. If it would have to discard a part of the
+	// object, it stores nothing and returns a *storage.UnsafeMergeError.
+	MergeIfSafe(key ring.Key, object []byte) error
 
-	// RewriteUnreplicated rewrites the versions of an object that only this store has ever held,
-	// with a new timestamp, so that the owners do not mistake them for garbage collected versions.
-	// It returns false if there are no such versions.
-	RewriteUnreplicated(key ring.Key, timestamp uint64) (bool, error)
+	// GetMeta returns the value that PutMeta has stored under a name, or nil.
+	GetMeta(name string) ([]byte, error)
+
+	// PutMeta durably stores a small value under a name. An empty value deletes the entry.
+	PutMeta(name string, value []byte) error
 
 	// ClearDivergent clears the flag that hints for the target were dropped in a partition.
 	ClearDivergent(target ring.NodeID, partition int) error

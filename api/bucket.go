@@ -124,5 +124,10 @@ func (l Level) Count(n int) int {
 const MaxBucketName = 128
 
 // RecoveredSuffix, appended to the name of a bucket, names the bucket that receives its recovered
-// writes: those that were acknowledged only by nodes that were unreachable while it was created.
+// writes: those that were acknowledged only by nodes that were unreachable while it was created,
+// or that were removed from the ring, and that cannot be merged safely.
 const RecoveredSuffix = "~recovered"
+
+// TypeRecoveredDelete is the content type of a value in a recovered bucket that stands for a delete.
+// The value is a JSON object whose field deleted_at holds the time of the delete.
+const TypeRecoveredDelete = "application/vnd.rondo.deleted+json"

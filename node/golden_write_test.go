@@ -215,7 +215,6 @@ var recordsNotInCluster = []string{
 	"MetaRecovering", // storage.TestOpensPinnedDirectory has one
 	"MetaRegrouping",
 	"MetaDivergent",
-	"MetaHintEpoch",
 }
 
 // checkRecordKinds checks that the data directories have a record of every key space and every kind of

@@ -62,7 +62,7 @@ type instance struct {
 	advertised  addresses // advertised addresses
 
 	layoutRevised pacing.Signal // wakes purgeBuckets
-	recoveredKeys atomic.Int64  // keys that recoverValues has saved
+	recovered     *recoveredWrites
 
 	lossAccepted bool // this start accepted the loss in Config.AcceptLoss
 	// addressChanged receives this machine's address if it differs from the advertised one.
@@ -100,6 +100,7 @@ func (n *Node) newInstance(reopened map[storage.ReopenCause]int) *instance {
 // open starts all components. On failure, it closes those that it has opened.
 func (in *instance) open() (err error) {
 	in.openedAt = time.Now()
+	in.recovered = newRecoveredWrites()
 	ctx, cancel := context.WithCancel(context.Background())
 	in.cancel = cancel
 	defer func() {

@@ -496,7 +496,8 @@ func (r *modelRun) deposeLeader() {
 
 // removeMember partitions a member away and patches documents on it with w=1. The other nodes
 // delete these documents, remove the member and garbage collect the tombstones. Then the partition
-// heals. Writes that only the removed member had may be lost, but deleted data must stay deleted.
+// heals. Deleted data must stay deleted, and the acknowledged patches must be in the recovered
+// bucket.
 func (r *modelRun) removeMember() {
 	bucket := r.bucket(mergeBucket)
 	r.through = slices.DeleteFunc(slices.Clone(r.s.hosts), func(h *simHost) bool { return h == r.faulty })
@@ -516,9 +517,13 @@ func (r *modelRun) removeMember() {
 	if !r.s.outside(r.faulty) {
 		r.failf("%s was not removed", r.faulty.name)
 	}
+	var patched []string
 	for _, key := range modelKeys {
 		// This fails for keys that the member does not own.
-		_, _ = r.clients[r.faulty].With(client.Options{W: "1"}).Patch(context.Background(), string(bucket.kind), key, []byte(`{"new":1}`))
+		_, err := r.clients[r.faulty].With(client.Options{W: "1"}).Patch(context.Background(), string(bucket.kind), key, []byte(`{"new":1}`))
+		if err == nil {
+			patched = append(patched, key)
+		}
 	}
 	r.do("heal")
 	r.do("wait 30s")
@@ -529,6 +534,15 @@ func (r *modelRun) removeMember() {
 		r.through = r.s.hosts
 	}
 	r.checkPage(bucket, url.Values{}, nil, false)
+	for _, key := range patched {
+		recovered, err := r.clients[r.through[0]].Get(context.Background(), string(bucket.kind)+api.RecoveredSuffix, key)
+		if err != nil {
+			r.failf("read the recovered patch of %q: %v", key, err)
+		}
+		if len(recovered.Values) != 1 {
+			r.failf("%q has %d recovered values, want 1", key, len(recovered.Values))
+		}
+	}
 }
 
 // avoidExpiry waits until no value in the bucket expires within margin of now, on any node's clock.

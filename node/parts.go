@@ -238,12 +238,13 @@ func (in *instance) buildRepairer() {
 		AllAcked: func(version uint64) bool {
 			return in.topology != nil && in.topology.AllAckedJointVersion(version)
 		},
-		Absences:   in.members.Absences,
-		OnRollback: in.store.MarkRolledBack,
-		NoExchange: in.config.isRepairTaskDisabled("exchange"),
-		NoHints:    in.config.isRepairTaskDisabled("hints"),
-		NoGC:       in.config.isRepairTaskDisabled("collect"),
-		NoScrub:    in.config.isRepairTaskDisabled("verify"),
+		Absences:     in.members.Absences,
+		SaveUnmerged: in.saveUnmerged,
+		OnRollback:   in.store.MarkRolledBack,
+		NoExchange:   in.config.isRepairTaskDisabled("exchange"),
+		NoHints:      in.config.isRepairTaskDisabled("hints"),
+		NoGC:         in.config.isRepairTaskDisabled("collect"),
+		NoScrub:      in.config.isRepairTaskDisabled("verify"),
 	}))
 }
 

@@ -1,19 +1,12 @@
 package node
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
-	"slices"
 	"time"
 
-	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/internal/pacing"
-	"github.com/rondodb/rondo/quorum"
-	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -52,24 +45,10 @@ func (in *instance) purgeOnce(ctx context.Context) error {
 	load := pacing.Load{Pressure: in.coordinator.LatencyPressure}
 	slicer := load.NewTimeSlicer(false)
 	lastProgress := time.Now()
-	reported := map[string]bool{} // by bucket ID
 	return in.store.PurgeEndedGenerations(ctx, storage.PurgeOptions{
 		Save: func(key ring.Key, object vclock.Object) error {
-			visible := in.coordinator.VisibleObject(object)
-			if visible.CountValues() == 0 {
-				return nil
-			}
-			if err := in.recoverValues(ctx, key, visible); err != nil {
-				return err
-			}
-			in.recoveredKeys.Add(1)
-			if !reported[key.Bucket] {
-				reported[key.Bucket] = true
-				name := ring.BucketName(key.Bucket)
-				in.log.Warn("a bucket was created while this node was unreachable and had writes to it; moving them to a separate bucket for review", "bucket", name, "moved_to", name+api.RecoveredSuffix)
-				in.history.RecordRecoveredWrites(name)
-			}
-			return nil
+			// The values may not be valid under the bucket's new settings.
+			return in.saveRecovered(ctx, key, in.visibleValues(object), "the bucket was created while this node was unreachable")
 		},
 		Pace: func() {
 			slicer.Yield()
@@ -86,37 +65,4 @@ func (in *instance) purgeOnce(ctx context.Context) error {
 			in.log.Log(ctx, level, "deleted the keys of a dropped or re-created bucket", "bucket", ring.BucketName(bucket), "keys", objects)
 		},
 	})
-}
-
-// recoverValues writes the values of a key in a superseded generation to the bucket's recovered bucket.
-// They were acknowledged by nodes that could not be asked when the bucket was created, and they may not
-// be valid under its new settings. Each value becomes a sibling, unless an equal one exists, so that
-// retries and other replicas add nothing.
-func (in *instance) recoverValues(ctx context.Context, key ring.Key, visible vclock.Object) error {
-	if reason := kv.ReadOnlyReason(in.Layout()); reason != "" {
-		return errors.New(reason)
-	}
-
-	recoveredName := ring.BucketName(key.Bucket) + api.RecoveredSuffix
-	recoveredID, _ := in.buckets.Resolve(recoveredName)
-	recoveredKey := ring.NewKey(recoveredID, key.Name)
-	existing, err := in.coordinator.Get(ctx, recoveredKey, quorum.ReadOptions{})
-	if err != nil {
-		return fmt.Errorf("read from %s: %w", recoveredName, err)
-	}
-
-	for _, value := range visible.Siblings {
-		isEqual := func(other vclock.Sibling) bool {
-			return !other.Tombstone && other.ContentType == value.ContentType && other.Expiry == value.Expiry && bytes.Equal(other.Value, value.Value)
-		}
-		if value.Tombstone || slices.ContainsFunc(existing.Object.Siblings, isEqual) {
-			continue
-		}
-		value.Value = bytes.Clone(value.Value) // a write that fails may still be using its bytes
-		_, err := in.coordinator.Put(ctx, recoveredKey, request.RestoreValue([]vclock.Sibling{value}, 0), quorum.WriteOptions{EmptyContext: true})
-		if err != nil {
-			return fmt.Errorf("write to %s: %w", recoveredName, err)
-		}
-	}
-	return nil
 }

@@ -103,7 +103,7 @@ import (
 //	                                  see ringSteps
 //	put n1 key value [w=2 …]          print the response; also sloppy=true, ttl=5s,
 //	                                  context=none|last
-//	get n1 key [r=1 …]
+//	get n1 key [r=1 …] [recovered]
 //	delete n1 key
 //	puts n1 key 100 value             the same for key0 to key99, counting the responses; also gets,
 //	                                  deletes
@@ -803,9 +803,12 @@ func (s *simulation) request(kind string, args []string) (string, error) {
 		value, rest = rest[0], rest[1:]
 	}
 	var o client.Options
+	readBucket := scriptBucket
 	for _, arg := range rest {
 		name, v, _ := strings.Cut(arg, "=")
 		switch name {
+		case "recovered":
+			readBucket += api.RecoveredSuffix
 		case "r":
 			o.R = v
 		case "w":
@@ -832,7 +835,7 @@ func (s *simulation) request(kind string, args []string) (string, error) {
 	var w *api.Object
 	switch kind {
 	case "get":
-		object, err := c.With(o).Get(ctx, scriptBucket, key)
+		object, err := c.With(o).Get(ctx, readBucket, key)
 		if err != nil {
 			return formatError(err), nil
 		}

@@ -116,7 +116,7 @@ func (o *Objects) writeBatch(writes []*Write) (postponed []*Write) {
 			continue
 		}
 		var objectsMissing bool
-		write.More, objectsMissing, write.Err = o.mergeLocked(w, write.Object)
+		write.More, objectsMissing, write.Err = o.mergeLocked(w, write.Object, fromClient)
 		if objectsMissing {
 			inIncompleteLeaves = append(inIncompleteLeaves, write)
 		}

@@ -121,7 +121,7 @@ func TestRegroupUnderLoad(t *testing.T) {
 	wantConsistent(t, s)
 }
 
-// A stable timestamp does not cover the versions of a bucket that joined the group after it.
+// A stable timestamp does not cover the versions of a bucket whose keys were in other groups then.
 func TestStableTimestampExcludesLaterBuckets(t *testing.T) {
 	var n atomic.Int64
 	n.Store(3)
@@ -139,10 +139,12 @@ func TestStableTimestampExcludesLaterBuckets(t *testing.T) {
 	if err := s.Tombstones().SetClosed(five, 200); err != nil {
 		t.Fatal(err)
 	}
+	update(t, s, testKey(2), vclock.Sibling{Value: []byte("under n=3"), Time: 40})
 	n.Store(5)
 	early, _ := vclock.Object{}.Put(7, vclock.Clock{}, vclock.Sibling{Value: []byte("early"), Time: 50})
 	merge(t, s, key, early) // written elsewhere under n=3, and never in an exchange of n=5
 	wantSiblings(t, s, key, "early")
+	s.db.background.Wait() // for the rebuild of the trees
 	if err := s.Tombstones().SetStable(five, 200); err == nil {
 		t.Fatal("a round that began before the bucket came went on")
 	}

@@ -190,7 +190,8 @@ type bucketReplicas struct {
 	n int // replica count
 
 	// stableAtJoin is the highest stable timestamp of any group with this replica count when the
-	// bucket joined those groups. Stable timestamps up to it do not cover the bucket's versions.
+	// bucket joined those groups. Stable timestamps up to it do not cover the bucket's versions. It is 0
+	// if the store had no keys of the bucket then.
 	stableAtJoin uint64
 }
 

@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"encoding/binary"
 	"fmt"
 	"maps"
 	"slices"
@@ -111,13 +110,6 @@ func (h *HintStore) load(partitions int) error {
 	}
 	if err := h.loadDivergentPartitions(); err != nil {
 		return fmt.Errorf("read divergent partitions: %w", err)
-	}
-	epoch, err := h.db.readMetadata(record.MetaHintEpoch, 4)
-	if err != nil {
-		return err
-	}
-	if epoch != nil {
-		h.epoch.Store(binary.BigEndian.Uint32(epoch))
 	}
 
 	snapshot, err := h.db.GetSnapshot()

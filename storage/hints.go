@@ -24,13 +24,12 @@ var ErrHintLimit = errors.New("the hint limit for this node is reached")
 // missed a write. There is one hint per target and key, and it changes only under the key's stripe.
 // HintStore is safe for concurrent use.
 type HintStore struct {
-	db          *database
-	groups      *groupTable
-	incarnation *incarnation
-	space       *DiskSpace
-	objects     *Objects
-	trees       *MerkleTrees
-	limit       int64 // Config.HintLimit
+	db      *database
+	groups  *groupTable
+	space   *DiskSpace
+	objects *Objects
+	trees   *MerkleTrees
+	limit   int64 // Config.HintLimit
 
 	mu      sync.RWMutex // guards the map
 	targets map[ring.NodeID]*hintTarget
@@ -41,9 +40,6 @@ type HintStore struct {
 	// counted is true once the hints of earlier runs are included in all counts. They are added in the
 	// background. Until then, counts may be too low, even negative.
 	counted atomic.Bool
-
-	epoch   atomic.Uint32 // proofs of other epochs are invalid; see RecordAntiEntropyExchange
-	renewMu sync.Mutex    // serializes RewriteUnreplicated
 }
 
 // Hint is a hint as ScanHints yields it.
@@ -179,7 +175,7 @@ func (h *HintStore) mergeHint(key ring.Key, dbKey, oldHint []byte, incoming *vcl
 		}
 	}
 	if incoming == nil && oldObject == nil {
-		return h.encodeReferenceHint(key, oldHint, created, version)
+		return record.AppendHintHeader(make([]byte, 0, record.HintHeaderLen), created, version, record.HintReference), nil
 	}
 
 	var merged vclock.Object
@@ -202,29 +198,6 @@ func (h *HintStore) mergeHint(key ring.Key, dbKey, oldHint []byte, incoming *vcl
 	hint := make([]byte, 0, record.HintHeaderLen+record.DigestLen+len(encoded))
 	hint = record.AppendHintHeader(hint, created, version, record.HintWithObject)
 	return record.AppendDigestAndObject(hint, encoded), nil
-}
-
-// encodeReferenceHint returns a hint that refers to this node's replica. If the first version that the
-// target lacks is known, the hint includes that as a proof for RewriteUnreplicated.
-func (h *HintStore) encodeReferenceHint(key ring.Key, oldHint []byte, created int64, version uint64) ([]byte, error) {
-	withProof := func(proof record.HintProof) []byte {
-		return proof.Append(record.AppendHintHeader(make([]byte, 0, referenceHintCapacity), created, version, record.HintReferenceWithProof))
-	}
-	actor := h.incarnation.actor()
-	if proof, ok := h.validProof(oldHint); ok && proof.Actor == actor {
-		return withProof(proof), nil
-	}
-
-	local, err := h.db.loadObject(key)
-	if err != nil {
-		return nil, err
-	}
-	for _, sibling := range local.Siblings { // newest first, so the first match is the latest write
-		if sibling.Dot.Actor == actor {
-			return withProof(record.HintProof{Actor: actor, Since: sibling.Time, Epoch: h.epoch.Load()}), nil
-		}
-	}
-	return record.AppendHintHeader(make([]byte, 0, referenceHintCapacity), created, version, record.HintReference), nil
 }
 
 // MergedHintedObject returns the merge of the objects that the hints for all targets carry for a
@@ -372,6 +345,3 @@ func (h *HintStore) setDivergent(target ring.NodeID, partition int, divergent bo
 	counts.setDivergent(partition, divergent)
 	return nil
 }
-
-// referenceHintCapacity fits the header of a hint and a typical proof, to save reallocations.
-const referenceHintCapacity = record.HintHeaderLen + 20

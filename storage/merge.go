@@ -18,8 +18,9 @@ import (
 type mergeSource int
 
 const (
-	fromClient mergeSource = iota // a client's write, replicated by its coordinator
-	fromRepair                    // read repair, hinted handoff, anti-entropy or a transfer
+	fromClient      mergeSource = iota // a client's write, replicated by its coordinator
+	fromRepair                         // read repair, hinted handoff, anti-entropy or a transfer
+	fromRemovedNode                    // see MergeIfSafe
 )
 
 // Merge merges object into the stored one, on behalf of a repair. When it returns, the result
@@ -56,8 +57,8 @@ func (o *Objects) merge(key ring.Key, object []byte, source mergeSource) (more b
 		return false, err
 	}
 	group := w.group
-	w.skipOnChange = source == fromRepair && !o.recovery.CountsInReadQuorum(group)
-	more, objectsMissing, err := o.mergeLocked(w, object)
+	w.skipOnChange = source != fromClient && !o.recovery.CountsInReadQuorum(group)
+	more, objectsMissing, err := o.mergeLocked(w, object, source)
 	o.endWrite(w)
 
 	o.reportIfPreempted(key, err)
@@ -77,7 +78,7 @@ func (o *Objects) reportIfPreempted(key ring.Key, mergeErr error) {
 
 // mergeLocked implements a merge. The caller holds the key's stripe. If objectsMissing is true, the
 // key's Merkle leaf does not match its objects, which the caller must report after it unlocks.
-func (o *Objects) mergeLocked(w *keyWrite, encoded []byte) (more, objectsMissing bool, err error) {
+func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (more, objectsMissing bool, err error) {
 	o.db.counters.merges.Add(1)
 	if err := o.groups.checkGeneration(w.key.Bucket); err != nil {
 		return false, false, err
@@ -101,6 +102,11 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte) (more, objectsMissing
 		return false, false, err
 	}
 
+	if source == fromRemovedNode {
+		if err := o.checkSafeToMerge(w, old, received); err != nil {
+			return false, errors.Is(err, errObjectsMissing), err
+		}
+	}
 	// A recovering replica counts in no quorum, so it need not keep its promises.
 	if received.IsRegister() && o.recovery.CountsInReadQuorum(w.group) {
 		if err := o.promises.checkBallot(w.key, w.group, old, received); err != nil {
@@ -202,15 +208,8 @@ func (o *Objects) withoutCollectedVersions(state *groupState, key ring.Key, old,
 		return incoming, nil
 	}
 
-	if !o.groups.treesReady(state.group.Partition) {
-		return incoming, disk.NotApplied(fmt.Errorf("%q of bucket %q: cannot check yet whether the versions were garbage collected: %w", key.Name, key.Bucket, ErrTreeNotReady))
-	}
-	complete, err := o.trees.isLeafComplete(state.group, ring.Leaf(key.Token))
-	if err != nil {
+	if err := o.checkLeafComplete(state.group, key); err != nil {
 		return incoming, err
-	}
-	if !complete {
-		return incoming, errObjectsMissing
 	}
 
 	merged := vclock.MergeObjects(old, remaining)
@@ -223,4 +222,20 @@ func (o *Objects) withoutCollectedVersions(state *groupState, key ring.Key, old,
 		return incoming, nil
 	}
 	return incoming, &collectedError{key}
+}
+
+// checkLeafComplete returns nil if the Merkle tree proves that no object is missing from a key's leaf,
+// and errObjectsMissing if it proves the opposite. The caller holds the key's stripe.
+func (o *Objects) checkLeafComplete(group ring.ReplicaGroup, key ring.Key) error {
+	if !o.groups.treesReady(group.Partition) {
+		return disk.NotApplied(fmt.Errorf("%q of bucket %q: cannot check yet whether the versions were garbage collected: %w", key.Name, key.Bucket, ErrTreeNotReady))
+	}
+	complete, err := o.trees.isLeafComplete(group, ring.Leaf(key.Token))
+	if err != nil {
+		return err
+	}
+	if !complete {
+		return errObjectsMissing
+	}
+	return nil
 }

@@ -339,8 +339,6 @@ func (r *Recovery) markAllRecovering(reason string, kind exclusionKind) error {
 
 	var batch leveldb.Batch
 	next.putHeader(&batch)
-	// The proofs in hints may be outdated too.
-	batch.Put(record.MetadataKey(record.MetaHintEpoch), binary.BigEndian.AppendUint32(nil, rand.Uint32()))
 	for _, prefix := range []string{record.MetaRecoveringMasks, record.MetaStable} {
 		err := r.db.scanMetadata(prefix, func(dbKey, _ []byte) error {
 			batch.Delete(dbKey)

@@ -47,7 +47,13 @@ func (m *MerkleTrees) regroup(bucket string, n int) error {
 	// Set this before the rounds are aborted, so that no new round begins during the change.
 	m.groups.regrouping.Store(true)
 	defer m.groups.regrouping.Store(false)
-	replicas := bucketReplicas{n: n, stableAtJoin: m.groups.abortGCRounds(n)}
+	highestStable := m.groups.abortGCRounds(n)
+	replicas := bucketReplicas{n: n}
+	// Earlier rounds have missed only keys that were in the wrong groups. A store that sees the bucket
+	// for the first time must reject collected versions like every other owner.
+	if partitions, err := m.partitionsWithBucket(m.db.DB, bucket); err != nil || len(partitions) > 0 {
+		replicas.stableAtJoin = highestStable
+	}
 
 	// The journal preserves order, so no write under the new count can survive without this batch.
 	var batch leveldb.Batch

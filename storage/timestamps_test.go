@@ -174,7 +174,4 @@ func TestTimestampsNeedThePartitionCount(t *testing.T) {
 	if err := s.Tombstones().SetClosed(groups, 1); !errors.Is(err, ErrPartitions) {
 		t.Errorf("set closed timestamp: %v", err)
 	}
-	if _, err := s.Hints().RewriteUnreplicated(testKey(1), 1); !errors.Is(err, ErrPartitions) {
-		t.Errorf("write anew: %v", err)
-	}
 }

@@ -34,7 +34,7 @@ type Store interface {
 	Merge(key ring.Key, object []byte) error
 }
 
-// Config configures a Delivery. All fields except Disabled are required.
+// Config configures a Delivery. All fields except Offer and Disabled are required.
 type Config struct {
 	Store      Store
 	Peers      message.Peers
@@ -45,6 +45,11 @@ type Config struct {
 	NodeName func(ring.NodeID) string        // display name for logs and errors
 	Load     *pacing.Load                    // client load, to which delivery yields
 	Sync     func(ctx context.Context) error // waits until all earlier merges are on disk
+
+	// Offer takes over the delivery of objects if this node was removed in its absence, because the
+	// recipient could mistake them for garbage collected ones. For each object, it returns why the hint
+	// must be kept, or "". It returns nil and no error if the objects are to be delivered as usual.
+	Offer func(ctx context.Context, layout *ring.Layout, to ring.NodeID, objects []message.Object) (failures []string, err error)
 
 	// OnAlreadyCollected is called for each received object that was already garbage collected.
 	OnAlreadyCollected func()

@@ -1,6 +1,7 @@
 package handoff
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -201,9 +202,7 @@ func (p *deliveryPass) readBatch(after *ring.Key) (hints []*hint, last *ring.Key
 func (p *deliveryPass) chooseRecipients(h *hint) (skip bool) {
 	owners := p.ownersOf(p.layout, h.Key)
 	if h.own && p.layout.Phase() == ring.Stable && !slices.Contains(owners, p.self) {
-		// This node is a former owner, and anti-entropy will hand the key over to all owners. Until
-		// then, its hints must stay as proof of the versions that they never received; see
-		// antientropy.Store.Renew.
+		// This node is a former owner, and anti-entropy will hand the key over to all owners.
 		return true
 	}
 
@@ -305,28 +304,49 @@ func (p *deliveryPass) send(ctx context.Context, to ring.NodeID, hints []*hint) 
 		return errRecipientDead
 	}
 
-	req := request{objects: make([]message.Object, len(hints))}
+	objects := make([]message.Object, len(hints))
 	for i, h := range hints {
-		req.objects[i] = h.Object
+		objects[i] = h.Object
 	}
-	var results response
-	var err error
-	if to == p.self {
-		results, err = p.storeReceivedObjects(ctx, p.layout, req.objects)
-	} else {
-		results, err = message.CallPeer(ctx, p.config.Peers, to, p.layout.Version(), Kind, &req, make(response, len(hints)))
-		p.staleRing = message.IsRingMismatch(err)
-	}
+	failures, err := p.sendObjects(ctx, to, objects)
+	p.staleRing = message.IsRingMismatch(err)
 
 	for i, h := range hints {
 		switch {
 		case err != nil:
 			h.fail(fmt.Sprintf("deliver to %s: %v", p.config.NodeName(to), err))
-		case results[i].isFailure():
-			h.fail(results[i].reason)
+		case failures[i] != "":
+			h.fail(failures[i])
 		}
 	}
 	return err
+}
+
+// sendObjects makes the request for send. For each object, it returns why it was not accepted, or "".
+func (p *deliveryPass) sendObjects(ctx context.Context, to ring.NodeID, objects []message.Object) (failures []string, err error) {
+	if p.config.Offer != nil {
+		failures, err = p.config.Offer(ctx, p.layout, to, objects)
+		if failures != nil || err != nil {
+			return failures, err
+		}
+	}
+
+	var results response
+	if to == p.self {
+		results, err = p.storeReceivedObjects(ctx, p.layout, objects)
+	} else {
+		results, err = message.CallPeer(ctx, p.config.Peers, to, p.layout.Version(), Kind, &request{objects: objects}, make(response, len(objects)))
+	}
+	if err != nil {
+		return nil, err
+	}
+	failures = make([]string, len(objects))
+	for i, result := range results {
+		if result.isFailure() {
+			failures[i] = cmp.Or(result.reason, "rejected")
+		}
+	}
+	return failures, nil
 }
 
 // deleteIfDelivered deletes a hint that was delivered to all its recipients, unless it has changed

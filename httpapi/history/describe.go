@@ -81,7 +81,7 @@ func setSeverityAndText(e *api.Event) {
 		e.Text = "The cluster accepts writes again."
 	case writesRecovered:
 		e.Severity = severityWarning
-		e.Text = fmt.Sprintf("%s had writes to bucket %s, which was created while it was unreachable. They were moved to bucket %s: copy them with \"rondo copy\", or drop it.", name, humanize.Quote(e.Detail), humanize.Quote(e.Detail+api.RecoveredSuffix))
+		e.Text = fmt.Sprintf("%s returned with writes to bucket %s that could not be merged safely. They were moved to bucket %s: review them, copy what you need, and drop it.", name, humanize.Quote(e.Detail), humanize.Quote(e.Detail+api.RecoveredSuffix))
 	case operatorAction:
 		e.Text = cmp.Or(e.User, "An anonymous user") + " " + e.Action
 		if e.Detail != "" {

@@ -366,8 +366,8 @@ func (s *planner) addAutoJoinRefusals(change *resolvedChange, c api.RingChange) 
 		change.addRefusal("other nodes have joined automatically in the meantime")
 	}
 
-	// A removed member may have writes that no owner has seen. It can only rescue them from garbage
-	// collection while it is not an owner itself.
+	// A removed member may have writes that no owner has seen. Saving them can fail or take long, which
+	// must not block a ring change that no operator has asked for.
 	for _, removed := range s.layout.AutoRemovedMembers() {
 		_, rejoins := change.after[removed.ID]
 		handedOff := s.probeReports[removed.ID].Progress.Retired > s.layout.MinVersion()

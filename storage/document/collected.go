@@ -89,3 +89,36 @@ func (f field) hasVisibleChange(match func(Version) bool) bool {
 	}
 	return false
 }
+
+// ExtendsPrunedSum reports whether joining two objects would drop an addition that stored has never
+// seen, because stored has pruned its sum. Pruning waits for all owners, but not for former ones.
+func ExtendsPrunedSum(incoming, stored vclock.Object) bool {
+	if !incoming.IsDocument() || !stored.IsDocument() {
+		return false
+	}
+	ours, err := JoinAll(stored.Siblings)
+	if err != nil {
+		return false // readers report a document that cannot be decoded
+	}
+	// Joining the incoming siblings could already drop the addition.
+	return slices.ContainsFunc(incoming.Siblings, func(sibling vclock.Sibling) bool {
+		theirs, err := Decode(sibling.Value)
+		return err == nil && theirs.root.extendsPrunedSum(ours.root, ours.Seen)
+	})
+}
+
+func (f field) extendsPrunedSum(stored field, seen vclock.Clock) bool {
+	for _, s := range f.sums {
+		_, retained := slices.BinarySearchFunc(stored.sums, s, compareByFirstAddition)
+		pruned := !retained && seen.Contains(s.first.Dot)
+		if pruned && s.isActive() && !seen.Contains(s.last.Dot) {
+			return true
+		}
+	}
+	for name, child := range f.children {
+		if child.extendsPrunedSum(stored.children[name], seen) {
+			return true
+		}
+	}
+	return false
+}

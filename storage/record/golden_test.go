@@ -14,7 +14,6 @@ func TestGoldenSamples(t *testing.T) {
 	key := ring.NewKey("bucket", "name")
 	group := ring.ReplicaGroup{Partition: 258, N: 3}
 	promise := register.Promise{Ballot: 1, Nonce: 2, Leader: "n"}
-	proof := HintProof{Actor: 3, Since: 4, Epoch: 5}
 	listing := func(name string, entry ListingEntry) golden.Sample {
 		return golden.Exact(name, entry, entry.Append(nil), ParseListingEntry)
 	}
@@ -40,7 +39,6 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("metadata replica-count", MetaReplicaCount),
 		golden.Constant("metadata regrouping", MetaRegrouping),
 		golden.Constant("metadata had-keys", MetaHadKeys),
-		golden.Constant("metadata hint-epoch", MetaHintEpoch),
 		golden.Constant("metadata divergent", MetaDivergent),
 		golden.Constant("metadata field-index", MetaFieldIndex),
 		golden.Exact("data key", key, AppendDataKey(nil, key), ParseDataKey),
@@ -58,7 +56,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Bytes("field index key", FieldIndexKey(1)),
 		golden.Bytes("hint key", AppendHintKey(nil, "n", key)),
 		golden.Bytes("hint by reference", AppendHintHeader(nil, 1, 2, HintReference)),
-		golden.Bytes("hint with a proof", proof.Append(AppendHintHeader(nil, 1, 2, HintReferenceWithProof))),
+		golden.Constant("kind of a legacy reference hint", hintLegacyReference),
 		golden.Bytes("header of a hint with an object", AppendHintHeader(nil, 1, 2, HintWithObject)),
 		golden.Bytes("divergent partition key", DivergentPartitionKey("n", 258)),
 		golden.Bytes("recovering masks key", RecoveringMasksKey(1)),

@@ -6,35 +6,26 @@ import (
 	"errors"
 
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // The value of a hint begins with a header: the time(8) of the first hint for this target and key,
 // a version(8) that differs after each change, and the kind(1).
-const (
-	HintHeaderLen = 17
-	hintProofLen  = 20
-)
+const HintHeaderLen = 17
+
+// legacyReferenceLen is the size of a hint of kind hintLegacyReference.
+const legacyReferenceLen = HintHeaderLen + 20
 
 // The kinds of hints.
 const (
 	// HintReference refers to this node's replica of the object. Nothing follows the header.
 	HintReference = 1
 
-	// HintReferenceWithProof is a HintReference followed by a HintProof.
-	HintReferenceWithProof = 2
+	// hintLegacyReference is a HintReference followed by bytes that are ignored. It is no longer written.
+	hintLegacyReference = 2
 
 	// HintWithObject is followed by an object in its stored form; see AppendDigestAndObject.
 	HintWithObject = 3
 )
-
-// HintProof states which versions the target of a hint has never received: those that Actor created
-// at or after Since. It is valid only while Epoch equals MetaHintEpoch.
-type HintProof struct {
-	Actor vclock.Actor
-	Since uint64 // hybrid timestamp, in nanoseconds since 1970
-	Epoch uint32
-}
 
 // AppendHintKey appends the database key of the hint for target and key.
 func AppendHintKey(dst []byte, target ring.NodeID, key ring.Key) []byte {
@@ -81,8 +72,8 @@ func isValidHint(hint []byte) bool {
 	switch hintKind(hint) {
 	case HintReference:
 		return len(hint) == HintHeaderLen
-	case HintReferenceWithProof:
-		return len(hint) == HintHeaderLen+hintProofLen
+	case hintLegacyReference:
+		return len(hint) == legacyReferenceLen
 	}
 	return HintHasObject(hint)
 }
@@ -113,24 +104,4 @@ func HintSize(dbKey, hint []byte) int64 {
 		return 0
 	}
 	return int64(len(dbKey) + len(hint))
-}
-
-// Append appends the encoded proof: actor(8) since(8) epoch(4).
-func (p HintProof) Append(dst []byte) []byte {
-	dst = binary.BigEndian.AppendUint64(dst, uint64(p.Actor))
-	dst = binary.BigEndian.AppendUint64(dst, p.Since)
-	return binary.BigEndian.AppendUint32(dst, p.Epoch)
-}
-
-// ParseHintProof returns the proof in a hint, or false if the hint is nil or has none.
-func ParseHintProof(hint []byte) (HintProof, bool) {
-	if len(hint) != HintHeaderLen+hintProofLen || hintKind(hint) != HintReferenceWithProof {
-		return HintProof{}, false
-	}
-	encoded := hint[HintHeaderLen:]
-	return HintProof{
-		Actor: vclock.Actor(binary.BigEndian.Uint64(encoded)),
-		Since: binary.BigEndian.Uint64(encoded[8:]),
-		Epoch: binary.BigEndian.Uint32(encoded[16:]),
-	}, true
 }

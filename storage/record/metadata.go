@@ -10,7 +10,7 @@ import (
 )
 
 // The names of the store's metadata records. A name that ends in a slash is a prefix. "group" stands
-// for partition(2) n(1).
+// for partition(2) n(1). Older directories may also have an unused record named "epoch".
 const (
 	// MetaPartitions holds the partition count as a uvarint.
 	MetaPartitions = "partitions"
@@ -59,9 +59,6 @@ const (
 	// MetaHadKeys + bucket holds HadKeysVersion(1). It exists if a key of the bucket was deleted,
 	// removed, or stored in a hint.
 	MetaHadKeys = "held/"
-
-	// MetaHintEpoch holds the current epoch(4) of HintProof.
-	MetaHintEpoch = "epoch"
 
 	// MetaDivergent + target 0 partition(2) exists if hints for that node and partition were
 	// rejected.

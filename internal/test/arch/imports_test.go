@@ -21,7 +21,7 @@ const root = "../../.."
 // is not here may have none. Test files may import any package of the module.
 var allowedImports = map[string][]string{
 	"storage/vclock":      {"internal/wire"},
-	"antientropy":         {"api", "antientropy/gc", "antientropy/handoff", "antientropy/lag", "ring", "storage", "ring/topology", "quorum/message", "internal/pacing", "internal/wire"},
+	"antientropy":         {"api", "antientropy/gc", "antientropy/handoff", "antientropy/lag", "ring", "storage", "storage/vclock", "ring/topology", "quorum/message", "internal/pacing", "internal/wire"},
 	"antientropy/lag":     {"ring", "quorum/message", "internal/pacing", "internal/wire"},
 	"antientropy/handoff": {"api", "storage/vclock", "ring", "storage", "quorum/message", "internal/pacing", "internal/wire"},
 	"antientropy/gc":      {"api", "ring", "storage", "quorum/message", "internal/pacing", "internal/wire"},

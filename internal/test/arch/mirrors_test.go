@@ -16,7 +16,6 @@ import (
 
 // mirrors lists pairs of structs that look like duplicates, with the reason why they are not.
 var mirrors = map[string]string{
-	"antientropy/gc.Config antientropy/handoff.Config":                "two parts that need the same things",
 	"cmd/rondo/cli.listFlags quorum.ListOptions":                      "command-line flags; the CLI is a client and must not import quorum",
 	"httpapi/metrics.DurationHistogram storage/engine/disk.Histogram": "metrics know nothing of the store, nor it of them",
 	"quorum/replica.LocalWrite storage.Write":                         "one type without a name",
