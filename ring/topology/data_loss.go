@@ -20,6 +20,9 @@ func (u recoveringGroups) has(g ring.ReplicaGroup) bool { return u[g.Partition]>
 // sole owner that is recovering: that owner knows that its "not found" cannot be trusted, but a new
 // owner that copies from it does not.
 func (s *planner) describeLossRisk(next *ring.Layout) string {
+	if next.IsForcedFailover() {
+		return s.describeLostPartitions(next)
+	}
 	for _, n := range s.replicaCounts() {
 		partitions := 0
 		anyLost := false
@@ -54,6 +57,50 @@ func (s *planner) describeLossRisk(next *ring.Layout) string {
 		return fmt.Sprintf("%s would lose more than half of their owners%s, which are dead%s: acknowledged writes may exist only there; start %s, or accept the loss (--accept-loss, accept_loss)", affected, where, orRecovering, oneOf(s.names(next.LostMembers())))
 	}
 	return ""
+}
+
+// describeLostPartitions describes the partitions that a forced failover leaves without any replica,
+// or returns "" if there are none. To force a failover accepts only the loss of unreplicated writes.
+// Partitions that the failover in progress has already given up do not count.
+func (s *planner) describeLostPartitions(next *ring.Layout) string {
+	affected := s.describePartitionsWhere(next, func(owners []ring.NodeID) bool {
+		givenUp := s.layout.IsForcedFailover() && !slices.ContainsFunc(owners, s.layout.IsSurvivingMember)
+		return !givenUp && !slices.ContainsFunc(owners, next.IsSurvivingMember)
+	})
+	if affected == "" {
+		return ""
+	}
+	return fmt.Sprintf("no replica of %s would survive, so all their keys are lost, however old: start %s, or accept the loss (--accept-loss, accept_loss)", affected, joinNames(s.names(s.newlyLostInSurvivingRegions(next))))
+}
+
+// newlyLostInSurvivingRegions lists the members that a forced failover excludes although their region
+// survives, except for those that are fenced already.
+func (s *planner) newlyLostInSurvivingRegions(next *ring.Layout) []ring.NodeID {
+	return slices.DeleteFunc(slices.Clone(next.LostMembers()), func(id ring.NodeID) bool {
+		fenced := s.layout.IsForcedFailover() && s.isLost(id)
+		return fenced || !hasRegion(next.PendingRegions(), next.RegionOf(id))
+	})
+}
+
+// describePartitionsWhere counts, for each replica count, the partitions whose owners match. It returns
+// "" if there are none.
+func (s *planner) describePartitionsWhere(l *ring.Layout, matches func(owners []ring.NodeID) bool) string {
+	var counts []string
+	for _, n := range s.replicaCounts() {
+		partitions := 0
+		for p := range l.Partitions() {
+			if matches(l.Owners(p, n)) {
+				partitions++
+			}
+		}
+		if partitions > 0 {
+			counts = append(counts, fmt.Sprintf("%s (n=%d)", pluralize(partitions, "partition"), n))
+		}
+	}
+	if len(counts) == 0 {
+		return ""
+	}
+	return joinNames(counts)
 }
 
 // ownersAtRisk finds a primary region in which a change might lose acknowledged data of a replica

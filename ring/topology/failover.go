@@ -62,10 +62,14 @@ func (m *Manager) planFailover(ctx context.Context, c api.RingChange) (*api.Ring
 		return nil, nil, err
 	}
 
+	s.maxReplicaCount, s.usedReplicaCounts = m.config.Requests.Replicas(v.layout)
 	s.recovering = m.fetchRecoveringGroups(ctx, v)
 	s.sizes = m.fetchGroupSizes(ctx, v)
 	p := s.buildPlan(next)
 	p.Refused = append(p.Refused, s.failoverObstacles(f)...)
+	if loss := s.describeLossRisk(next); loss != "" && !c.AcceptLoss {
+		p.Refused = append(p.Refused, loss)
+	}
 	setPlanID(p, next, c.Plan)
 	return p, f, nil
 }
@@ -75,8 +79,8 @@ func (m *Manager) validateFailoverRequest(v *view, c api.RingChange) error {
 	others := len(c.Add) + len(c.Remove) + len(c.Replace) + len(c.Set) + len(c.Regions)
 	_, exists := ring.FindRegion(v.layout.Regions(), c.Promote)
 	switch {
-	case c.Promote == "" || others > 0 || c.AcceptLoss:
-		return newError(Invalid, "force needs promote, and cannot be combined with other changes or with accept_loss")
+	case c.Promote == "" || others > 0:
+		return newError(Invalid, "force needs promote, and cannot be combined with other changes")
 	case m.config.Fenced():
 		return errFenced()
 	case !exists:
@@ -160,6 +164,11 @@ func (s *planner) failoverObstacles(f *failover) (reasons []string) {
 		if !s.responded(member.ID) && s.node(member.ID).Alive {
 			reasons = append(reasons, fmt.Sprintf("%s does not respond, but is not known to be dead yet: try again in a few seconds", member.Name))
 		}
+		// The newer revision may have changed users or buckets, or even removed the surviving region.
+		isExcluded := !slices.Contains(f.regions(), member.Region)
+		if isExcluded && s.probeReports[member.ID].Revision > s.layout.Revision() {
+			reasons = append(reasons, fmt.Sprintf("%s has a newer ring revision, so region %s may still be in service: see rondo region on that node, and try again once this node has the revision, or stop %s first", member.Name, member.Region, member.Name))
+		}
 	}
 	for _, member := range f.survivors {
 		if r := s.probeReports[member.ID]; r.Epoch != s.layout.Epoch() || r.Revision != s.layout.Revision() {
@@ -181,7 +190,21 @@ func (s *planner) describeFailoverRisk(next *ring.Layout) string {
 		fmt.Sprintf("acknowledged writes that only %s hold are lost, in linearizable buckets too: a lock may be granted again, and a request with a lost Idempotency-Key applied again", joinNames(s.names(next.LostMembers()))),
 		"if these nodes are still running, they may accept writes until they learn of the failover, and those are lost as well: stop them, or keep clients away from them",
 		"they are fenced permanently, and can only come back with empty data directories",
+		"changes of users and buckets that have not reached the survivors are lost too: removed users, old passwords, revoked rights and dropped buckets come back, and new ones are gone",
+		"a network partition looks the same from here: if another region still serves clients, it is fenced when the network heals, even if it has removed this region meanwhile, so check it first (rondo region --node ADDRESS)",
 		"a forced failover cannot be cancelled",
+	}
+	if loss := s.describeLostPartitions(next); loss != "" {
+		risks = slices.Insert(risks, 0, loss)
+	}
+	if affected := s.describeLostMajorities(next); affected != "" {
+		risks = append(risks, fmt.Sprintf("only a minority of the replicas of %s survives in a remaining region, so even writes with the level each, or local in that region, may be lost", affected))
+	}
+	if former := s.formerMemberNames(); len(former) > 0 {
+		risks = append(risks, fmt.Sprintf("nodes outside the ring (%s) are fenced too if they have ever been in it, and writes that they have not handed off are lost", joinNames(former)))
+	}
+	if s.layout.Phase() != ring.Stable && !s.layout.IsForcedFailover() {
+		risks = append(risks, fmt.Sprintf("the change in progress is abandoned (%s)", describeLayout(s.layout)))
 	}
 	if joining := s.joiningNames(); len(joining) > 0 {
 		risks = append(risks, fmt.Sprintf("nodes that are still joining (%s) are fenced too", joinNames(joining)))
@@ -219,6 +242,36 @@ func (s *planner) joiningNames() (names []string) {
 		}
 	}
 	return names
+}
+
+// formerMemberNames lists the nodes outside the ring that may hold data of this epoch: the members that
+// were removed automatically, and the running nodes that do not ask to join, as a new one would.
+func (s *planner) formerMemberNames() (names []string) {
+	for _, removed := range s.layout.AutoRemovedMembers() {
+		if !s.inLayout(removed.ID) {
+			names = append(names, removed.Name)
+		}
+	}
+	for _, n := range s.nodes {
+		if n.Alive && !n.WantsToJoin && !s.inLayout(n.ID) {
+			names = append(names, n.Name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// describeLostMajorities describes the partitions that keep a replica, but lose a majority of their
+// owners in a surviving primary region. It returns "" if there are none.
+func (s *planner) describeLostMajorities(next *ring.Layout) string {
+	return s.describePartitionsWhere(next, func(owners []ring.NodeID) bool {
+		losesMajority := func(r ring.Region) bool {
+			local := next.FilterByRegion(owners, r.Name)
+			lost := slices.DeleteFunc(slices.Clone(local), next.IsSurvivingMember)
+			return !r.ReadReplica && hasRegion(next.PendingRegions(), r.Name) && 2*len(lost) > len(local)
+		}
+		return slices.ContainsFunc(owners, next.IsSurvivingMember) && slices.ContainsFunc(next.Regions(), losesMajority)
+	})
 }
 
 // recoveringSurvivors names the survivors that have lost data and not synced since.

@@ -71,7 +71,7 @@ func (s *planner) planChange(c api.RingChange) (*api.RingPlan, *ring.Layout, err
 	for _, region := range next.RegionsShrunkBelow(s.maxReplicaCount) {
 		change.addRefusal("%s would stay%s, and there are buckets with n=%d: add %s first, or replace instead of removing", pluralize(region.Members, "member"), regionSuffix(next, region.Name), s.maxReplicaCount, pluralize(s.maxReplicaCount-region.Members, "node"))
 	}
-	if risk := s.describeLossRisk(next); risk != "" && !c.AcceptLoss && !next.IsForcedFailover() {
+	if risk := s.describeLossRisk(next); risk != "" && !c.AcceptLoss {
 		change.addRefusal("%s", risk)
 	}
 
