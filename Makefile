@@ -177,6 +177,7 @@ SLOW_UNDER_RACE += Scripts Regions RingCrashAtEachStep ForcedFailover LagDuringP
 	ManyExpiredRegistersAreDeleted FirstAttemptsAreNotRefused UnhealthyLeaderIsReplaced \
 	ReplayReturnsTheOriginalResult LockDoesNotStarveWaiters LockWaitsThroughAnOutage \
 	LocksWorkOnceTheClocksAreRightAgain ListingShowsLeasesThatAreHeld RollingRestartFailsNoRequest GoldenCluster \
+	ChangeWithoutMajoritySyncsRegisters FailoverPlanNamesFormerMembers \
 	AdviceMatchesTheTruth ReadsThatCannotBeComparedAreNotSampled \
 	Large(Metric|Gossip|Listing|Unrelated|Zone|Serves).*
 

@@ -87,7 +87,7 @@ func staysOwner(layout *ring.Layout, group ring.ReplicaGroup, id ring.NodeID) bo
 }
 
 // mustCatchUp reports whether a node keeps a group, but must sync it with all other owners because
-// the set of primary regions changes. See ring.Layout.StayingOwnersMustSync.
+// the set of primary regions changes, or a loss was accepted. See ring.Layout.StayingOwnersMustSync.
 func mustCatchUp(layout *ring.Layout, group ring.ReplicaGroup, id ring.NodeID) bool {
 	return layout.StayingOwnersMustSync() && staysOwner(layout, group, id)
 }

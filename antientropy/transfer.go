@@ -34,8 +34,8 @@ const (
 //     The group then durably gets its garbage collection timestamps and its vote.
 //  2. Once all members have acknowledged the Joint phase, the node syncs with the same owners again.
 //     Every later write reaches a quorum of the new owners, so nothing else can be missed. A restart
-//     repeats this step. If the set of primary regions changes, owners that keep a group also take
-//     this step, without giving up their votes.
+//     repeats this step. If the set of primary regions changes, or a loss was accepted, owners that
+//     keep a group also take this step, without giving up their votes.
 //  3. Under the following Stable ring, the node evicts the groups that it no longer owns. See
 //     evictLeftovers.
 type transferState struct {

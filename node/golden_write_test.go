@@ -215,6 +215,8 @@ var recordsNotInCluster = []string{
 	"MetaRecovering", // storage.TestOpensPinnedDirectory has one
 	"MetaRegrouping",
 	"MetaDivergent",
+	// Written only during a ring change that has lost a majority.
+	"MetaWaiver",
 }
 
 // checkRecordKinds checks that the data directories have a record of every key space and every kind of

@@ -137,6 +137,7 @@ func (in *instance) open() (err error) {
 		Reserve:          in.config.Reserve,
 		HintLimit:        in.config.HintLimit,
 		OnPreempted:      in.repropose,
+		WaivesPromises:   in.waivesPromises,
 		OnExpired:        in.repropose,
 		OnObjectsMissing: func() error { return in.topology.InvalidatePromises() },
 		OnChange:         in.changes.RecordChange,
@@ -201,6 +202,13 @@ func (in *instance) buildAndRestore(ctx context.Context, peerListener net.Listen
 // repropose has the leader of a linearizable key propose its value again. The store calls it only
 // while other components use the store, so the coordinator exists by then.
 func (in *instance) repropose(key ring.Key) { in.coordinator.Repropose(key) }
+
+// waivesPromises implements storage.Config.WaivesPromises. Like repropose, it is called only once the
+// other components exist.
+func (in *instance) waivesPromises(group ring.ReplicaGroup) bool {
+	layout := in.members.Membership.Layout()
+	return layout != nil && layout.WaivesPromises(group)
+}
 
 func (in *instance) listen(addr, flag string) (net.Listener, error) {
 	listener, err := in.config.machine.listen("tcp", addr)

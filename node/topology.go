@@ -143,6 +143,12 @@ func (in *instance) prepareLayout(old, next *ring.Layout) error {
 	if err := in.store.SetPartitions(next.Partitions()); err != nil {
 		return fmt.Errorf("fit the store to ring %d: %w", next.Version(), err)
 	}
+	completesChange := old != nil && next.MinVersion() == old.Version()
+	if completesChange {
+		if err := in.store.Promises().EndWaivers(old.WaivesPromises); err != nil {
+			return err
+		}
+	}
 	return in.repairer.PrepareLayout(old, next)
 }
 

@@ -429,3 +429,5 @@ func (s *memStore) Find(bucket, index, from, to string, reverse bool, yield func
 	}
 	return true, nil
 }
+
+func (*memStore) WaivedBelow(ring.Key) register.Ballot { return 0 }

@@ -250,6 +250,7 @@ func (l *Layout) IsVoter(id NodeID) bool {
 // StayingOwnersMustSync reports whether, in the change in progress, the owners that stay must also
 // sync with all other owners. That is so if a region ceases to be primary, or a read replica
 // becomes primary: a quorum of the remaining primary owners may then lack an acknowledged write.
+// It is also so if the change accepts a loss of data; see WaivesPromises.
 func (l *Layout) StayingOwnersMustSync() bool {
 	if l.change.next == nil {
 		return false
@@ -262,5 +263,21 @@ func (l *Layout) StayingOwnersMustSync() bool {
 			return true
 		}
 	}
-	return l.change.forced
+	return l.change.lossAccepted
+}
+
+// WaivesPromises reports whether, in the change in progress, the owners of a replica group store
+// repaired versions of linearizable keys although they have promised a higher ballot. Normally the
+// leader proposes such a version again, but that takes a majority, which this group may have lost.
+//
+// When such a change completes, every majority of the group includes an owner that has synced with
+// all surviving owners: either StayingOwnersMustSync, or at least half of the owners are new.
+func (l *Layout) WaivesPromises(g ReplicaGroup) bool {
+	if len(l.change.lost) == 0 {
+		return false
+	}
+	owners := slices.Concat(l.PrimaryOwners(g.Partition, g.N)...)
+	surviving := len(without(owners, l.change.lost))
+	// If a loss was accepted, surviving owners may have lost their data, and with it their votes.
+	return l.change.lossAccepted || 2*surviving <= len(owners)
 }

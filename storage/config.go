@@ -65,6 +65,10 @@ type Config struct {
 	// a later ballot. The register's leader must propose it again. It must not block, and may be nil.
 	OnPreempted func(key ring.Key)
 
+	// WaivesPromises reports whether a repair stores such a version anyway, because the group may have
+	// no leader; see Promises.WaivedBelow. It must not block. If it is nil, no promise is waived.
+	WaivesPromises func(group ring.ReplicaGroup) bool
+
 	// OnExpired is called when garbage collection finds a register whose value has expired. The
 	// register's leader must delete it. It must not block, and may be nil.
 	OnExpired func(key ring.Key)

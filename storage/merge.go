@@ -34,6 +34,19 @@ const (
 // ErrTreeNotReady.
 func (o *Objects) Merge(key ring.Key, object []byte) error {
 	_, err := o.merge(key, object, fromRepair)
+	preempted, isPreempted := err.(*preemptedError)
+	if !isPreempted {
+		return err
+	}
+
+	waived, err := o.promises.waiveIfAllowed(key, preempted.by)
+	if err != nil {
+		return err
+	}
+	if !waived {
+		return preempted
+	}
+	_, err = o.merge(key, object, fromRepair)
 	return err
 }
 
@@ -107,8 +120,9 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 			return false, errors.Is(err, errObjectsMissing), err
 		}
 	}
-	// A recovering replica counts in no quorum, so it need not keep its promises.
-	if received.IsRegister() && o.recovery.CountsInReadQuorum(w.group) {
+	// A recovering replica counts in no quorum, so it need not keep its promises. A version that
+	// is stored under a waiver does not count either.
+	if received.IsRegister() && o.recovery.CountsInReadQuorum(w.group) && !o.promises.isWaived(w.key, received) {
 		if err := o.promises.checkBallot(w.key, w.group, old, received); err != nil {
 			return false, false, err
 		}

@@ -19,6 +19,9 @@ import (
 type Promises struct {
 	db     *database
 	groups *groupTable
+
+	mayWaive  func(ring.ReplicaGroup) bool // Config.WaivesPromises; may be nil
+	anyWaiver atomic.Bool                  // a group has had a waiver since the store was opened
 }
 
 // groupPromise is the acceptor state of one replica group.
@@ -26,6 +29,7 @@ type groupPromise struct {
 	mu       sync.Mutex                       // held while the promise changes
 	enforced atomic.Pointer[register.Promise] // the promise that writes obey; nil if there is none
 	durable  atomic.Pointer[register.Promise] // the latest promise that is on disk
+	waived   atomic.Uint64                    // see Promises.WaivedBelow; written under mu
 
 	// highestRemoved is the highest counter of any register that was removed here. Another owner may
 	// still have its tombstone, which would supersede a new version with a lower counter. It is not
@@ -119,6 +123,9 @@ func (p *Promises) recordRemoval(group ring.ReplicaGroup, removed vclock.Object)
 }
 
 func (p *Promises) load() error {
+	if err := p.loadWaivers(); err != nil {
+		return err
+	}
 	return p.db.scanMetadata(record.MetaPromise, func(dbKey, value []byte) error {
 		promise, err := record.ParsePromise(value)
 		group, ok := record.ParseGroupMetadataKey(record.MetaPromise, dbKey)

@@ -90,7 +90,7 @@ func (s *Store) createParts(objectCache *cache.Cache, volume *diskReserve) {
 	s.groups = groups
 	s.incarnation = &incarnation{}
 	s.space = &DiskSpace{db: db, groups: groups, volume: volume}
-	s.promises = &Promises{db: db, groups: groups}
+	s.promises = &Promises{db: db, groups: groups, mayWaive: s.cfg.WaivesPromises}
 	s.recovery = &Recovery{db: db, groups: groups, onObjectsMissing: s.cfg.OnObjectsMissing}
 	s.listing = newListingIndex(db, groups)
 	s.trees = &MerkleTrees{db: db, groups: groups, listing: s.listing, recovery: s.recovery}

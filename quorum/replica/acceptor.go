@@ -81,7 +81,7 @@ var errPromisesLost = &message.Refusal{
 // got that version through repair, not by accepting it. If it promised a higher ballot before the
 // loss, the leader of that ballot may still build on the version's predecessor.
 func (r *Replica) checkStoredBallot(key ring.Key, object []byte) error {
-	if r.config.PromisesFrom() == 0 || len(object) == 0 || !r.config.Buckets.Get(key.Bucket).Linearizable {
+	if r.hasKeptPromises(key) || len(object) == 0 || !r.config.Buckets.Get(key.Bucket).Linearizable {
 		return nil
 	}
 	decoded, err := vclock.DecodeObject(object)
@@ -90,6 +90,20 @@ func (r *Replica) checkStoredBallot(key ring.Key, object []byte) error {
 	}
 	if decoded.IsRegister() && r.CheckBallot(register.BallotOf(decoded)) != nil {
 		return errPromisesLost
+	}
+	return r.checkNotWaived(key, decoded)
+}
+
+// hasKeptPromises reports whether this node has neither lost nor waived a promise for a key.
+func (r *Replica) hasKeptPromises(key ring.Key) bool {
+	return r.config.PromisesFrom() == 0 && r.store.WaivedBelow(key) == 0
+}
+
+// checkNotWaived refuses to vote for a version of a register that may have been stored despite a
+// promise. Its leader must propose it again.
+func (r *Replica) checkNotWaived(key ring.Key, object vclock.Object) error {
+	if object.IsRegister() && register.BallotOf(object) < r.store.WaivedBelow(key) {
+		return &message.Refusal{Text: "this replica has promised not to vote for this version", Kind: health.Stale}
 	}
 	return nil
 }

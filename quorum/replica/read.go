@@ -25,8 +25,10 @@ const (
 // TryRead is like Read, but reads from memory only and never blocks. If ok is false, call Read.
 func (r *Replica) TryRead(_ ring.NodeID, ringVersion uint64, key ring.Key, digestOnly bool) (result message.ReadResult, ok bool, err error) {
 	result, err = r.readAndRevalidate(ringVersion, key, func() (object []byte, digest uint64, err error) {
-		// After a loss of promises, checkStoredBallot needs the object.
-		object, digest, ok = r.store.TryGet(key, digestOnly && r.config.PromisesFrom() == 0)
+		object, digest, ok = r.store.TryGet(key, digestOnly)
+		if digestOnly && !r.hasKeptPromises(key) { // checkStoredBallot needs the object
+			object, digest, ok = r.store.TryGet(key, false)
+		}
 		return object, digest, nil
 	})
 	if err != nil {

@@ -190,10 +190,10 @@ func (s *scanner) completeGroupEntry(entry *ScanEntry) (fits bool, err error) {
 // readObject sets the digest of an entry, and its object unless a cached digest is enough.
 func (s *scanner) readObject(key ring.Key, entry *ScanEntry) (err error) {
 	r := s.replica
-	if !s.req.Page.WithObjects && r.config.PromisesFrom() == 0 {
+	if !s.req.Page.WithObjects {
 		var cached bool
 		_, entry.Digest, cached = r.store.TryGet(key, true)
-		if cached {
+		if cached && r.hasKeptPromises(key) {
 			return nil
 		}
 	}

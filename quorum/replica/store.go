@@ -43,6 +43,10 @@ type Local interface {
 	// versions with lower ballots, with an error for which message.IsPreempted is true.
 	Promise(group ring.ReplicaGroup, next register.Promise) (current register.Promise, err error)
 
+	// WaivedBelow returns the ballot below which versions of a register may have been stored despite a
+	// promise, or 0. It must not block.
+	WaivedBelow(key ring.Key) register.Ballot
+
 	// Sync calls done once, from any goroutine, when all Joins and Updates that returned before the
 	// call are on disk, or with an error. One fsync serves all waiting calls. done must not block.
 	Sync(done func(error))

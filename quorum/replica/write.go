@@ -109,6 +109,9 @@ func (r *Replica) finishWrite(w *pendingWrite, more bool, mergeErr error) {
 	if more && mergeErr == nil && w.decoded.IsRegister() {
 		mergeErr = r.checkNotSuperseded(key, w.decoded)
 	}
+	if mergeErr == nil {
+		mergeErr = r.checkNotWaived(key, w.decoded)
+	}
 	if w.Sync && mergeErr != nil {
 		r.config.Dirty.UnmarkDirty(key)
 	}

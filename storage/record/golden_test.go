@@ -36,6 +36,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("metadata stable", MetaStable),
 		golden.Constant("metadata incomplete", MetaIncompleteBefore),
 		golden.Constant("metadata promise", MetaPromise),
+		golden.Constant("metadata waiver", MetaWaiver),
 		golden.Constant("metadata replica-count", MetaReplicaCount),
 		golden.Constant("metadata regrouping", MetaRegrouping),
 		golden.Constant("metadata had-keys", MetaHadKeys),

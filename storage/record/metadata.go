@@ -49,6 +49,10 @@ const (
 	// MetaPromise + group holds the group's Paxos promise; see EncodePromise.
 	MetaPromise = "promise/"
 
+	// MetaWaiver + group holds a ballot(8). Repairs may have stored registers with lower ballots
+	// despite the group's promise.
+	MetaWaiver = "waiver/"
+
 	// MetaReplicaCount + bucket holds the replica count(1) under which the bucket's objects are
 	// grouped, and the highest stable timestamp(8) of such groups when the bucket joined them.
 	MetaReplicaCount = "filed/"
@@ -82,7 +86,7 @@ func MetadataKey(name string) []byte { return append([]byte{SpaceMetadata}, name
 // CallerMetadataKey returns the database key of a value that the store's caller has named.
 func CallerMetadataKey(name string) []byte { return append([]byte{SpaceCallerMetadata}, name...) }
 
-// GroupMetadataKey returns the key of a group's MetaClosed, MetaStable or MetaPromise record.
+// GroupMetadataKey returns the key of one of a group's records, such as MetaClosed.
 func GroupMetadataKey(name string, group ring.ReplicaGroup) []byte {
 	dbKey := binary.BigEndian.AppendUint16(MetadataKey(name), uint16(group.Partition))
 	return append(dbKey, byte(group.N))

@@ -35,6 +35,7 @@ var metadataSizes = []struct {
 }{
 	{MetaClosed, 8},
 	{MetaStable, 16},
+	{MetaWaiver, 8},
 	{MetaTreeGeneration, 16},
 	{MetaReplicaCount, ReplicaCountLen},
 	{MetaHadKeys, 1},

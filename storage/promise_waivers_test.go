@@ -1,0 +1,58 @@
+package storage
+
+import (
+	"testing"
+
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/register"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+func TestWaiverLastsUntilItIsEnded(t *testing.T) {
+	allowed := false
+	cfg := Config{Dir: t.TempDir(), WaivesPromises: func(ring.ReplicaGroup) bool { return allowed }}
+	s := mustOpen(t, cfg)
+	defer func() { mustClose(t, s) }()
+	key := testKey(1)
+	promised := register.FirstBallot(2)
+	if _, err := s.Promises().Promise(s.groups.groupOf(key), register.Promise{Ballot: promised}); err != nil {
+		t.Fatal(err)
+	}
+	wantWaiver := func(when string, want register.Ballot) {
+		t.Helper()
+		if got := s.Promises().WaivedBelow(key); got != want {
+			t.Fatalf("%s: waived below %x, want %x", when, got, want)
+		}
+		mustClose(t, s)
+		s = mustOpen(t, cfg)
+		if got := s.Promises().WaivedBelow(key); got != want {
+			t.Fatalf("%s and a restart: waived below %x, want %x", when, got, want)
+		}
+	}
+	endWaivers := func(synced bool) {
+		t.Helper()
+		if err := s.Promises().EndWaivers(func(ring.ReplicaGroup) bool { return synced }); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	missed := vclock.AppendObject(nil, registerUnder(t, register.FirstBallot(1), vclock.Object{}, "missed"))
+	if err := s.Merge(key, missed); !isOvertaken(err) {
+		t.Fatalf("an ordinary repair: got %v, want it preempted", err)
+	}
+	allowed = true
+	if _, err := s.MergeWrite(key, missed); !isOvertaken(err) {
+		t.Fatalf("a proposal: got %v, want it preempted", err)
+	}
+	wantWaiver("after rejections", 0)
+
+	if err := s.Merge(key, missed); err != nil {
+		t.Fatal(err)
+	}
+	allowed = false
+	wantWaiver("after a repair", promised)
+	endWaivers(false)
+	wantWaiver("after other groups have synced", promised)
+	endWaivers(true)
+	wantWaiver("after the group has synced", 0)
+}
