@@ -149,6 +149,8 @@ func KillAll(all []*Process) error {
 
 // FreePorts returns loopback ports that are unused for both TCP and UDP.
 func FreePorts(count int) (ports []int, err error) {
+	forkMu.Lock()
+	defer forkMu.Unlock()
 	var held []interface{ Close() error }
 	defer func() {
 		for _, h := range held {

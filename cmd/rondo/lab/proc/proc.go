@@ -118,6 +118,10 @@ func (p *Process) commandLine() []string {
 	return append(line, p.Args...)
 }
 
+// forkMu keeps processes from starting while ports are probed. Between fork and exec, a child holds a
+// copy of every socket, so a probed port would still be in use after it was closed.
+var forkMu sync.Mutex
+
 // Start runs the program, which ends with this process. It fails if the program already runs.
 func (p *Process) Start() error {
 	p.mu.Lock()
@@ -125,6 +129,8 @@ func (p *Process) Start() error {
 	if p.running() {
 		return fmt.Errorf("start %s: it runs already", p.Name)
 	}
+	forkMu.Lock()
+	defer forkMu.Unlock()
 	if err := p.checkPortsFree(); err != nil {
 		return fmt.Errorf("start %s: %w", p.Name, err)
 	}
