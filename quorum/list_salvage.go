@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/quorum/health"
+	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/version"
@@ -24,10 +26,14 @@ type salvageSource struct {
 
 	objects map[replica.Position][][]byte // the encoded objects of the last scan, one per replica
 	missing map[int]bool                  // the partitions for which no intact replica has responded
+
+	// survivors holds, on a fenced node, the owners that have moved on with the forced failover. They
+	// are alive, but their data is no longer that of this ring.
+	survivors map[ring.NodeID]bool
 }
 
 func newSalvageSource(p *pager, settings *request.Bucket) *salvageSource {
-	s := &salvageSource{pager: p, scanner: newPartitionScanner(p), missing: map[int]bool{}}
+	s := &salvageSource{pager: p, scanner: newPartitionScanner(p), missing: map[int]bool{}, survivors: map[ring.NodeID]bool{}}
 	if settings.IsPrefixInOneGroup(p.options.Prefix) {
 		s.span = groupSpan(&p.options)
 	}
@@ -37,7 +43,7 @@ func newSalvageSource(p *pager, settings *request.Bucket) *salvageSource {
 func (s *salvageSource) isKeyGroup() bool { return s.span != replica.Span{} }
 
 func (s *salvageSource) isAlive(id ring.NodeID) bool {
-	return id == s.c.self || s.c.config.Membership.Alive(id)
+	return id == s.c.self || s.c.config.Membership.Alive(id) && !s.survivors[id]
 }
 
 // scan implements entrySource. It fails if a live replica does, because skipping that replica would
@@ -52,6 +58,10 @@ func (s *salvageSource) scan(ctx context.Context) (scanResult, *request.Error) {
 	req := s.newScanRequest()
 	req.Page = &replica.PageQuery{Span: s.span, WithDigests: true, WithObjects: true, Salvage: true}
 	scans := s.scanner.sendAll(ctx, plan, req)
+	foundSurvivors := s.recordSurvivors(scans)
+	if foundSurvivors {
+		return s.scan(ctx)
+	}
 
 	s.objects = map[replica.Position][][]byte{}
 	size := s.page.Size
@@ -78,6 +88,21 @@ func (s *salvageSource) scan(ctx context.Context) (scanResult, *request.Error) {
 		result.partitionsLeft = 0
 	}
 	return result, nil
+}
+
+// recordSurvivors records the nodes that have refused the ring of this fenced node, and reports whether
+// there were any.
+func (s *salvageSource) recordSurvivors(scans []nodeScan) (found bool) {
+	if s.c.checkNotExcludedByFailover() == nil {
+		return false
+	}
+	for _, scan := range scans {
+		if scan.node != s.c.self && message.OutcomeOf(scan.err) == health.Stale {
+			s.survivors[scan.node] = true
+			found = true
+		}
+	}
+	return found
 }
 
 // assignToLiveOwners assigns the next partitions to all their live owners and pending owners.

@@ -58,3 +58,27 @@ func TestSalvageFromARecoveringReplica(t *testing.T) {
 		}
 	})
 }
+
+// A fenced node may still consider the survivors of the failover alive, but they refuse its ring.
+func TestSalvageOnAFencedNodeSkipsSurvivors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		mustMerge(t, c.node(1), ring.NewKey("b", "k"), sample("a"))
+		c.adopt(c.turn(c.ids, c.ids[1:])[3], c.node(2), c.node(3))
+		fenced := c.node(1).coordinator
+		options := ListOptions{Salvage: true, Limit: 10}
+		if _, err := fenced.List(t.Context(), "b", options); err == nil {
+			t.Fatal("got no error on a node that is only outdated, want one")
+		}
+
+		fenced.config.ExcludedByFailover = func() bool { return true }
+		page, err := fenced.List(t.Context(), "b", options)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if want := []string{"k"}; !slices.Equal(page.Keys, want) {
+			t.Errorf("got %q, want %q", page.Keys, want)
+		}
+	})
+}
