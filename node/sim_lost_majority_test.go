@@ -29,6 +29,7 @@ func (a *apiTest) makeRegistersStale(node string) {
 	a.do("crash "+node, "wait 10s")
 	a.wantKeysOK("n1", "PUT", "kv/b/old%d", "1")
 	a.do("crash n1 for 1s", "wait 10s", "start "+node, "wait 5s")
+	a.http.CloseIdleConnections()
 	a.wantKeysOK("n1", "PUT", "kv/b/new%d", "1")
 }
 

@@ -33,6 +33,7 @@ type memStore struct {
 	updateErr  error // after fn was called: the write itself failed
 	mergeErr   error
 	syncErr    error
+	waived     atomic.Uint64 // see WaivedBelow
 	syncDelay  time.Duration
 	hints      map[hintName][]byte // nil = this node's own object
 	hintErr    error
@@ -430,4 +431,4 @@ func (s *memStore) Find(bucket, index, from, to string, reverse bool, yield func
 	return true, nil
 }
 
-func (*memStore) WaivedBelow(ring.Key) register.Ballot { return 0 }
+func (s *memStore) WaivedBelow(ring.Key) register.Ballot { return register.Ballot(s.waived.Load()) }

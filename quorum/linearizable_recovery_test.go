@@ -237,3 +237,21 @@ func TestLeaderLosesItsVote(t *testing.T) {
 		}
 	})
 }
+
+func TestWaivedVersionIsNoVote(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newLinear(t, 3)
+		defer c.close()
+		owners := c.owners(key)
+		mustWrite(t, owners[0], key, text("one"), WriteOptions{})
+		time.Sleep(100 * time.Millisecond) // all have it
+		owners[2].store.waived.Store(1 << 63)
+		c.setFates(func(_, to ring.NodeID, _ string) fate { return fate{dropRequest: to == owners[1].id} })
+		if _, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{}); err == nil {
+			t.Error("a read succeeded with one vote, want an error")
+		}
+		if _, err := owners[0].coordinator.Put(t.Context(), key, text("two"), WriteOptions{}); err == nil {
+			t.Error("a write succeeded with one vote, want an error")
+		}
+	})
+}
