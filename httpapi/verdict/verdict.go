@@ -303,7 +303,7 @@ func (e *evaluation) describeRemedy(down []string) string {
 	case e.regions.isAnyPrimaryUnreachable() && e.regions.failoverCandidate() == "":
 		return "reconnect the region, and bring the other nodes back"
 	case e.regions.isAnyPrimaryUnreachable():
-		return fmt.Sprintf("reconnect the region or, if it is permanently lost, see rondo region promote %s --force", e.regions.failoverCandidate())
+		return fmt.Sprintf("reconnect the region or, if it is permanently lost and not just cut off from this node, see rondo region promote %s --force", e.regions.failoverCandidate())
 	case len(down) == 1 && others == 0:
 		return "bring it back"
 	case len(down) > 0 && others == 0:

@@ -244,7 +244,7 @@ func (m *Manager) checkAutoJoinEligibility(v *view, n Node) (replaces ring.NodeI
 		if replaces == "" {
 			alternative = fmt.Sprintf("replace it with %s (rondo ring replace %s %s)", n.Name, dead, n.Name)
 		}
-		return "", fmt.Sprintf("the member %s is dead, and a ring change needs every member: bring it back, remove it, or %s", dead, alternative)
+		return "", fmt.Sprintf("the member %s is dead, and a ring change needs every member: bring it back, remove it, or %s%s", dead, alternative, v.failoverAdvice())
 	}
 
 	if replaces == "" && !v.replacesOperatorAddedMember(n) && autoJoinCapacity(v.layout) <= 0 {

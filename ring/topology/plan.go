@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
@@ -69,7 +68,7 @@ func (s *planner) planChange(c api.RingChange) (*api.RingPlan, *ring.Layout, err
 	}
 
 	for _, region := range next.RegionsShrunkBelow(s.maxReplicaCount) {
-		change.addRefusal("%s would stay%s, and there are buckets with n=%d: add %s first, or replace instead of removing", pluralize(region.Members, "member"), regionSuffix(next, region.Name), s.maxReplicaCount, pluralize(s.maxReplicaCount-region.Members, "node"))
+		change.addRefusal("%s would stay%s, and there are buckets with n=%d: add %s first, or replace instead of removing%s", pluralize(region.Members, "member"), regionSuffix(next, region.Name), s.maxReplicaCount, pluralize(s.maxReplicaCount-region.Members, "node"), s.failoverAdvice())
 	}
 	if risk := s.describeLossRisk(next); risk != "" && !c.AcceptLoss {
 		change.addRefusal("%s", risk)
@@ -320,7 +319,7 @@ func (s *planner) checkUniqueNames(change *resolvedChange) error {
 		if s.node(existing.ID).Alive {
 			return newError(Conflict, "%s and %s have the same name %q: rename %s", existing.ID, added.ID, added.Name, added.ID)
 		}
-		return newError(Conflict, "a dead member already has the name %q (%s): replace it with %s", added.Name, existing.ID, added.ID)
+		return newError(Conflict, "a dead member already has the name %q (%s): replace it with %s (rondo ring replace %s %s)", added.Name, existing.ID, added.ID, added.Name, added.Name)
 	}
 	return nil
 }
@@ -348,11 +347,7 @@ func (s *planner) addRefusals(change *resolvedChange, c api.RingChange) {
 	if maps.Equal(change.pending, change.after) && slices.Equal(change.lost, s.layout.LostMembers()) {
 		change.addRefusal("this changes nothing: the ring is already in that state")
 	}
-	if len(c.Regions) > 0 || c.Promote != "" {
-		s.refuseIfMemberDead(change)
-	} else {
-		s.refuseIfBlocked(change, c)
-	}
+	s.refuseIfBlocked(change, c)
 	for _, id := range slices.Sorted(maps.Keys(change.before)) {
 		if s.isLeavingButUnresponsive(change, id) {
 			change.addRefusal("%s has to hand off its data, but does not respond: try again in a few seconds, when it responds or is known to be dead", change.before[id].Name)
@@ -375,38 +370,6 @@ func (s *planner) addAutoJoinRefusals(change *resolvedChange, c api.RingChange) 
 			change.addRefusal("%s rejoins once it has handed off the data from before its removal", removed.Name)
 		}
 	}
-}
-
-// refuseIfBlocked refuses a change that could not finish because a dead member stays. It would only
-// pause garbage collection and keep other changes waiting.
-func (s *planner) refuseIfBlocked(change *resolvedChange, c api.RingChange) {
-	var dead []ring.NodeID
-	for id := range change.after {
-		if !s.node(id).Alive && !s.responded(id) {
-			dead = append(dead, id)
-		}
-	}
-	// A change that is blocked already may be freed from its dead nodes one at a time.
-	unblocks := s.layout.Phase() != ring.Stable && len(dead) < len(s.awaitedDeadNodes())
-	// Without a majority, no command would help. The proposal then fails, and says why.
-	if len(dead) == 0 || unblocks || s.noMajorityReason(s.layout) != "" {
-		return
-	}
-
-	names := s.names(dead)
-	remove := "rondo ring remove " + strings.Join(slices.Concat(names, c.Remove), " ")
-	replace := "rondo ring replace"
-	for _, r := range c.Replace {
-		replace += " " + r.Old + " " + r.New
-	}
-	for i, name := range names {
-		successor := "NEW"
-		if i < len(c.Add) {
-			successor = c.Add[i]
-		}
-		replace += " " + name + " " + successor
-	}
-	change.addRefusal("%s dead, and a ring change needs every member that stays: bring back, remove (%s) or replace (%s) every dead member", namesWithIsOrAre(names), remove, replace)
 }
 
 // isLeavingButUnresponsive reports whether a leaving member did not respond although it is not

@@ -107,32 +107,26 @@ func (c *resolvedChange) assignRoles() error {
 	return nil
 }
 
-// refuseIfMemberDead refuses a change of regions while a member that stays is dead. It could not
-// finish, and an operator who is failing over would mistake it for progress.
-func (s *planner) refuseIfMemberDead(change *resolvedChange) {
-	var dead []ring.NodeID
-	for id := range change.after {
-		if !s.node(id).Alive {
-			dead = append(dead, id)
-		}
-	}
-	if len(dead) > 0 {
-		change.addRefusal("%s dead, and a change of regions needs every member: bring back, remove or replace the dead members first%s", namesWithIsOrAre(s.names(dead)), s.failoverAdvice())
-	}
-}
-
 // failoverAdvice returns a suffix for messages that names the command to use if this node's region
 // has a live majority and another one does not. Otherwise it returns "".
 func (v *view) failoverAdvice() string {
 	gone := regionsWithoutMajority(v.layout, func(id ring.NodeID) bool { return v.node(id).Alive })
-	own := v.layout.RegionOf(v.self)
-	if len(gone) == 0 || !v.layout.IsMember(v.self) || slices.Contains(gone, own) {
+	own := v.node(v.self).Region
+	if self, inRing := v.layout.Member(v.self); inRing {
+		own = self.Region
+	}
+	if len(gone) == 0 || !hasRegion(v.layout.Regions(), own) || slices.Contains(gone, own) {
 		return ""
 	}
-	if needsNoFailover(v.layout, gone) {
-		return fmt.Sprintf("; if region %s is permanently gone, see rondo region remove %s", joinNames(gone), gone[0])
+	if !needsNoFailover(v.layout, gone) {
+		return fmt.Sprintf("; if region %s is permanently gone, and not just cut off from this node, see rondo region promote %s --force", joinNames(gone), own)
 	}
-	return fmt.Sprintf("; if region %s is permanently gone, see rondo region promote %s --force", joinNames(gone), own)
+	for _, name := range gone {
+		if v.layout.Phase() == ring.Stable || hasRegion(v.layout.PendingRegions(), name) {
+			return fmt.Sprintf("; if region %s is permanently gone, see rondo region remove %s", name, name)
+		}
+	}
+	return "" // they are being removed already
 }
 
 // needsNoFailover reports whether the regions that are down are all read replicas, which the voters
@@ -177,6 +171,11 @@ func (s *planner) describeRegionRisks(next *ring.Layout) (risks []string) {
 			risk += " (affected buckets: " + joinNames(names) + ")"
 		}
 		risks = append(risks, risk+": to keep the latency of a bucket that is not linearizable, run rondo buckets set NAME --consistency local")
+	}
+	for _, name := range regionsWithoutMajority(next, next.IsSurvivingMember) {
+		if !hasRegion(next.PendingRegions(), name) {
+			risks = append(risks, fmt.Sprintf("if region %s is only cut off, it does not learn of its removal: stop its nodes, and do not force a failover there, which would fence this cluster", name))
+		}
 	}
 	for _, after := range next.PendingRegions() {
 		before, existed := ring.FindRegion(next.Regions(), after.Name)

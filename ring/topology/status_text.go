@@ -63,13 +63,16 @@ func (r *changeRoles) waitReasons(v *view, transferErrors map[ring.NodeID]string
 func (r *changeRoles) describeDead(v *view, dead []Node) []string {
 	noMajority := v.noMajorityReason(r.layout) != ""
 	return v.groupByReason(dead, func(n Node) string {
+		member, _ := r.layout.Member(n.ID)
 		switch {
 		case noMajority && r.layout.IsForcedFailover():
 			return "dead; must be brought back, because a forced failover cannot be cancelled"
 		case noMajority:
 			return "dead; must be brought back, or the change cancelled once a majority of the members is up"
+		case r.layout.IsMember(n.ID) && v.hasSuccessor(member):
+			return fmt.Sprintf("dead; a new node with its name is waiting to replace it (rondo ring replace %s %s)", member.Name, member.Name)
 		case r.layout.IsMember(n.ID):
-			return "dead; must be brought back, removed or replaced"
+			return "dead; must be brought back, removed or replaced" + v.failoverAdvice()
 		}
 		return "dead; will be dropped from the change if it stays down"
 	})
