@@ -68,6 +68,7 @@ type Membership struct {
 
 	changes       pacing.Signal // see Changes
 	failed        chan error    // see Failed
+	epochChecked  chan struct{} // closed by checkEpoch
 	announce      pacing.Signal // wakes announceLoop: this node's metadata has changed
 	wakeLayout    pacing.Signal // wakes layoutLoop: the view has changed
 	wakeJoin      pacing.Signal // wakes joinLoop: a member was lost, or an address is disputed
@@ -98,6 +99,7 @@ func New(config Config) (*Membership, error) {
 		shutdownMu:    make(chanMutex, 1),
 		changes:       pacing.NewSignal(),
 		failed:        make(chan error, 1),
+		epochChecked:  make(chan struct{}),
 		announce:      pacing.NewSignal(),
 		wakeLayout:    pacing.NewSignal(),
 		wakeJoin:      pacing.NewSignal(),
@@ -190,6 +192,7 @@ func (m *Membership) Open() error {
 	m.loops.Go(m.announceLoop)
 	m.loops.Go(m.joinLoop)
 	m.loops.Go(m.layoutLoop)
+	m.loops.Go(m.checkEpoch)
 	m.loops.Go(m.broadcastLoop)
 	return nil
 }

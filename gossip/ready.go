@@ -34,6 +34,8 @@ func (m *Membership) Ready() (bool, string) {
 			reason += "; received gossip from nodes with a cluster name other than " + m.config.Cluster + ", or with a secret"
 		}
 		return false, reason
+	case m.isCheckingEpoch():
+		return false, epochCheckReason
 	case l.IsMember(m.config.Self) && m.isIsolated(l):
 		members := "members"
 		if len(l.Regions()) > 1 {

@@ -193,6 +193,7 @@ func (in *instance) buildCoordinator(nodeMetrics *metrics.Metrics, inFlight *bud
 		MaxValue:           int(in.config.MaxValue),
 		Memory:             inFlight,
 		Freshness:          func(group ring.ReplicaGroup) message.Freshness { return in.repairer.Freshness(group) },
+		AwaitStartup:       in.members.AwaitEpochCheck,
 		PromisesFrom:       func() uint64 { return in.topology.PromisesFrom() },
 		Samples:            &in.samples,
 		Replicated: func(to ring.NodeID, sentAt time.Time, err error) {

@@ -172,7 +172,7 @@ func (a *apiTest) awaitFailover(survivors []*simHost) {
 // checkFencing brings eu back with its disks.
 func (c failoverCase) checkFencing(a *apiTest, survivors []*simHost) {
 	ringBefore := survivors[0].running().members.Layout()
-	a.do("set hints=on exchange=on", "crash eu", "start n1 n2 n3", "wait 5s")
+	a.do("set hints=on exchange=on", "crash eu", "start n1 n2 n3", "wait 11s")
 	for _, h := range survivors {
 		a.do("drain " + h.name)
 		a.restart(h.name)

@@ -79,6 +79,10 @@ type Config struct {
 	// Now returns the wall clock, which timestamps writes. The default is time.Now.
 	Now func() time.Time
 
+	// AwaitStartup reports whether this node may serve its own clients yet, and may wait briefly for
+	// that. Requests from other nodes do not depend on it. If it is nil, the node always may.
+	AwaitStartup func(ctx context.Context) bool
+
 	// PromisesFrom returns the first ring version for which this node may make Paxos promises. It may
 	// have lost its promises of earlier versions. nil allows all versions.
 	PromisesFrom func() uint64

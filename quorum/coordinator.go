@@ -162,6 +162,9 @@ func (c *Coordinator) runAdmitted(ctx context.Context, l *limiter, operation fun
 	defer c.releaseAdmission(l)
 	ctx, cancel := c.withDeadline(ctx)
 	defer cancel()
+	if c.config.AwaitStartup != nil && !c.config.AwaitStartup(ctx) {
+		return request.NotReadyError(c.config.Membership)
+	}
 
 	start := time.Now()
 	e := operation(ctx)

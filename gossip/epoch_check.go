@@ -1,0 +1,142 @@
+package gossip
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/ring"
+)
+
+// A forced failover may have excluded a node while it was down. So before a node serves clients, it
+// fetches the layouts of the members of the other regions. A failover completes only after a majority
+// of some region has adopted it, so responses from half of each region prove that none has.
+
+const (
+	// epochCheckTimeout is how long a node waits for that proof. A primary region must be able to
+	// restart while another region is down, which looks the same as a network partition.
+	epochCheckTimeout = 10 * time.Second
+
+	epochCheckPoll  = 10 * time.Millisecond  // between evaluations of the responses
+	epochCheckRetry = 200 * time.Millisecond // between requests to a member that does not respond
+	maxRequestHold  = time.Second            // how long a client request waits for the check
+
+	epochCheckReason = "asking the other regions whether a forced failover has excluded this node: retry in a few seconds, or use another node"
+)
+
+// AwaitEpochCheck reports whether this node has finished asking the other regions for a forced
+// failover. If it has not, AwaitEpochCheck first waits for up to a second, or until ctx ends.
+func (m *Membership) AwaitEpochCheck(ctx context.Context) bool {
+	if !m.isCheckingEpoch() {
+		return true
+	}
+	select {
+	case <-m.epochChecked:
+		return true
+	case <-ctx.Done():
+	case <-time.After(maxRequestHold):
+	}
+	return false
+}
+
+func (m *Membership) isCheckingEpoch() bool {
+	select {
+	case <-m.epochChecked:
+		return false
+	default:
+		l := m.layout.Load()
+		return l != nil && len(l.Regions()) > 1 && !m.Fenced()
+	}
+}
+
+// checkEpoch runs once, as soon as this node has a layout, and closes epochChecked when it is done.
+func (m *Membership) checkEpoch() {
+	ctx, cancel := context.WithCancel(m.ctx)
+	defer cancel()
+	for m.layout.Load() == nil {
+		if pacing.Sleep(ctx, epochCheckRetry) != nil {
+			return
+		}
+	}
+
+	deadline := time.Now().Add(epochCheckTimeout)
+	responses := epochResponses{}
+	for m.isCheckingEpoch() {
+		l := m.layout.Load()
+		own := m.config.Region
+		if self, inRing := l.Member(m.config.Self); inRing {
+			own = self.Region
+		}
+		for _, member := range l.Members() {
+			if member.Region != own && responses[member.ID] == nil {
+				responded := new(atomic.Bool)
+				responses[member.ID] = responded
+				m.loops.Go(func() { responded.Store(m.adoptLayoutOf(ctx, member.ID)) })
+			}
+		}
+
+		silent := responses.silentRegions(l, own)
+		if len(silent) == 0 {
+			break
+		}
+		if time.Now().After(deadline) && !m.seesLaterEpoch(l) {
+			m.log.Warn("other regions do not respond; serving without them: if one has taken over by a forced failover, stop this node", "regions", silent)
+			break
+		}
+		if pacing.Sleep(ctx, epochCheckPoll) != nil {
+			return
+		}
+	}
+	close(m.epochChecked)
+}
+
+// epochResponses records, for each member that was asked, whether it has sent a layout that does not
+// exclude this node.
+type epochResponses map[ring.NodeID]*atomic.Bool
+
+// silentRegions lists the other regions in which the members that have not responded are a majority.
+func (r epochResponses) silentRegions(l *ring.Layout, own string) (names []string) {
+	isSilent := func(id ring.NodeID) bool { return l.IsSurvivingMember(id) && !r[id].Load() }
+	for _, region := range l.Regions() {
+		if region.Name == own {
+			continue
+		}
+		if silent, members := l.CountInRegion(region.Name, isSilent); 2*silent > members {
+			names = append(names, region.Name)
+		}
+	}
+	return names
+}
+
+// adoptLayoutOf fetches a member's layout and adopts it if it is newer, which may fence this node. It
+// retries until that succeeds, and returns false if ctx ends first.
+func (m *Membership) adoptLayoutOf(ctx context.Context, id ring.NodeID) bool {
+	for {
+		n := m.view.Load().nodes[id]
+		if n == nil {
+			return false // no longer a member
+		}
+		l, err := m.fetchLayoutFrom(n)
+		if err == nil {
+			_, err = m.adoptReceivedLayout(l, "fetched from "+n.Name)
+		}
+		if err == nil {
+			return true
+		}
+		m.log.Debug("a member of another region has not confirmed the ring", "node", n.Name, "error", err)
+		if pacing.Sleep(ctx, epochCheckRetry) != nil {
+			return false
+		}
+	}
+}
+
+// seesLaterEpoch reports whether a live node announces a forced failover that this node has not fetched.
+func (m *Membership) seesLaterEpoch(l *ring.Layout) bool {
+	for _, n := range m.view.Load().nodes {
+		if n.up && ring.Epoch(n.meta.Epoch) > l.Epoch() {
+			return true
+		}
+	}
+	return false
+}
