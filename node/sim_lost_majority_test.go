@@ -33,6 +33,18 @@ func (a *apiTest) makeRegistersStale(node string) {
 	a.wantKeysOK("n1", "PUT", "kv/b/new%d", "1")
 }
 
+// wantNoWaiver checks that a node votes for the keys of makeRegistersStale.
+func (a *apiTest) wantNoWaiver(in *instance) {
+	a.t.Helper()
+	id, settings := in.buckets.Resolve("b")
+	for i := range 20 {
+		key := settings.PlaceKey(in.Layout(), id, fmt.Sprint("old", i))
+		if got := in.store.Promises().WaivedBelow(key); got != 0 {
+			a.t.Errorf("%s is waived below ballot %x, want 0", key.Name, got)
+		}
+	}
+}
+
 // No leader is left that could propose again what a survivor has missed.
 func TestChangeWithoutMajoritySyncsRegisters(t *testing.T) {
 	for name, c := range map[string]struct{ cluster, n, lost, change string }{
@@ -48,12 +60,7 @@ func TestChangeWithoutMajoritySyncsRegisters(t *testing.T) {
 				a.want(c.change, "agreed")
 				a.awaitFailover(a.s.up())
 
-				// The waivers have ended, so n3 serves the keys without a leader.
-				if name == "forced failover" {
-					a.do("crash n1 n2", "wait 20s")
-					a.wantMention(a.ok("n3", "GET", "kv/b?salvage=true&values=true", "").Body, "old19")
-					a.do("start n2", "wait 10s")
-				}
+				a.wantNoWaiver(a.s.hosts[2].running())
 				a.wantKeysOK("n3", "GET", "kv/b/old%d", "")
 				a.wantKeysOK("n3", "PUT", "kv/b/old%d", "2")
 			})

@@ -245,13 +245,24 @@ func TestWaivedVersionIsNoVote(t *testing.T) {
 		owners := c.owners(key)
 		mustWrite(t, owners[0], key, text("one"), WriteOptions{})
 		time.Sleep(100 * time.Millisecond) // all have it
-		owners[2].store.waived.Store(1 << 63)
-		c.setFates(func(_, to ring.NodeID, _ string) fate { return fate{dropRequest: to == owners[1].id} })
-		if _, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{}); err == nil {
-			t.Error("a read succeeded with one vote, want an error")
+		owner := owners[2]
+		stored, _, err := owner.store.Get(key)
+		if err != nil {
+			t.Fatal(err)
 		}
-		if _, err := owners[0].coordinator.Put(t.Context(), key, text("two"), WriteOptions{}); err == nil {
-			t.Error("a write succeeded with one vote, want an error")
+
+		for _, waived := range []uint64{0, 1 << 63} {
+			owner.store.waived.Store(waived)
+			wantVote := waived == 0
+			acceptor := owner.coordinator.Replica()
+			if _, _, err := acceptor.TryRead(owners[0].id, c.layout.Version(), key, true); (err == nil) != wantVote {
+				t.Errorf("read: got error %v, want a vote: %t", err, wantVote)
+			}
+			acceptor.Write(owners[0].id, c.layout.Version(), key, stored, false, true, func(_ bool, err error) {
+				if (err == nil) != wantVote {
+					t.Errorf("read repair: got error %v, want a vote: %t", err, wantVote)
+				}
+			})
 		}
 	})
 }
