@@ -79,7 +79,7 @@ func NewNode(template *Process, number int) (*Process, error) {
 	ports := []int{first, first + 1, first + 2}
 	if !ownAddress {
 		var err error
-		ports, err = FreePorts(3)
+		ports, err = findPorts(3, nextFixedPort)
 		if err != nil {
 			return nil, err
 		}
@@ -148,7 +148,22 @@ func KillAll(all []*Process) error {
 }
 
 // FreePorts returns loopback ports that are unused for both TCP and UDP.
-func FreePorts(count int) (ports []int, err error) {
+func FreePorts(count int) ([]int, error) {
+	return findPorts(count, func() int { return 0 })
+}
+
+// fixedPortsTried counts the calls of nextFixedPort.
+var fixedPortsTried atomic.Int64
+
+// nextFixedPort returns a port below the ephemeral range, so that the system does not assign it to
+// another socket while its node is down. Each process starts at a different one.
+func nextFixedPort() int {
+	const first, count, stride = 10_000, 22_000, 499
+	return first + int((int64(os.Getpid())*stride+fixedPortsTried.Add(1))%count)
+}
+
+// findPorts returns the first candidates that are free. The candidate 0 lets the system choose.
+func findPorts(count int, candidate func() int) (ports []int, err error) {
 	forkMu.Lock()
 	defer forkMu.Unlock()
 	var held []interface{ Close() error }
@@ -157,15 +172,19 @@ func FreePorts(count int) (ports []int, err error) {
 			err = errors.Join(err, h.Close())
 		}
 	}()
-	for len(ports) < count {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+	for attempt := 0; len(ports) < count; attempt++ {
+		mayRetry := attempt < 100*count // more failures are not random port collisions
+		l, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(candidate()))
 		if err != nil {
-			return nil, fmt.Errorf("find a free port: %w", err)
+			if !mayRetry {
+				return nil, fmt.Errorf("find a free port: %w", err)
+			}
+			continue
 		}
 		held = append(held, l)
 		u, err := net.ListenPacket("udp", l.Addr().String())
 		if err != nil {
-			if len(held) > 100*count { // too many failures to be random port collisions
+			if !mayRetry {
 				return nil, fmt.Errorf("find a free port: %w", err)
 			}
 			continue // only taken for UDP
