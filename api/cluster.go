@@ -16,11 +16,30 @@ type Cluster struct {
 	// Fenced means that a forced failover has excluded the responding node. It serves neither reads
 	// nor writes, and the other fields describe the cluster before the failover.
 	Fenced bool `json:"fenced,omitempty"`
+	// Conflict is nil unless the responding node has met another ring with the same cluster name.
+	Conflict *RingConflict `json:"conflict,omitempty"`
 	// LastBackup is when the last backup finished; nil if none was recorded.
 	LastBackup *time.Time `json:"last_backup,omitempty"`
 	// AutoRemoval announces what will happen to dead members. It is nil if there are none, and for
 	// the first seconds after a member has died.
 	AutoRemoval *AutoRemoval `json:"auto_removal,omitempty"`
+}
+
+// RingConflict describes other rings with the same cluster name. Rings are never merged.
+type RingConflict struct {
+	Rings []OtherRing `json:"rings"` // met within the last minute; at most 16
+	// SupersededBy is the ID of the ring in whose favor the responding node serves neither reads nor
+	// writes. It is "" if the node's ring stays in service.
+	SupersededBy string `json:"superseded_by,omitempty"`
+	Message      string `json:"message"` // describes the conflict, and says what to do
+}
+
+// OtherRing is another ring with the same cluster name.
+type OtherRing struct {
+	ID           string `json:"id"`             // 16 hexadecimal digits
+	Node         string `json:"node"`           // name of its node that was met last
+	Gossip       string `json:"gossip"`         // that node's gossip address
+	OutOfService bool   `json:"out_of_service"` // that node serves neither reads nor writes
 }
 
 // AutoRemoval says when dead members will be removed automatically, or why they will not be.

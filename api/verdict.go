@@ -7,6 +7,8 @@ type Verdict struct {
 	Message string `json:"message"`
 	// RingMessage describes the ring change in progress, or its cleanup; "" if there is none.
 	RingMessage string `json:"ring_message,omitempty"`
+	// ConflictMessage describes Cluster.Conflict; "" if there is none.
+	ConflictMessage string `json:"conflict_message,omitempty"`
 	// RemovalMessage is the message of Cluster.AutoRemoval; "" if there is none.
 	RemovalMessage string   `json:"removal_message,omitempty"`
 	Up             int      `json:"up"`      // number of live members

@@ -33,7 +33,7 @@ func start() (stop func(), err error) {
 		return nil, err
 	}
 	n, err := node.New(node.Config{
-		Data: dir, Name: "n1", Cluster: "examples", Expect: 1, Cache: 1 << 20,
+		Data: dir, Name: "n1", Cluster: "examples", Cache: 1 << 20,
 		HTTP: "127.0.0.1:0", Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0",
 	}, slog.New(slog.DiscardHandler))
 	if err == nil {

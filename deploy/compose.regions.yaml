@@ -9,7 +9,7 @@
 x-environment: &environment
   # Bootstrap with all six nodes, so that the first ring includes both regions.
   RONDO_JOIN: eu1:7072,eu2:7072,eu3:7072,us1:7072,us2:7072,us3:7072
-  RONDO_EXPECT: "6"
+  RONDO_FOUNDERS: eu1,eu2,eu3,us1,us2,us3 # do not change this when you add nodes
   # All regions share one cluster secret. The first node to start generates it.
   RONDO_SECRET_FILE: /secret/cluster
   # Disable TLS and authentication for clients. This is safe only because the ports are published

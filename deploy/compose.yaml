@@ -9,7 +9,7 @@ x-node: &node
   environment:
     # The nodes can start in any order. The ring is created once, when all three are up.
     RONDO_JOIN: n1:7072,n2:7072,n3:7072
-    RONDO_EXPECT: "3"
+    RONDO_FOUNDERS: n1,n2,n3 # do not change this when you add nodes
     # The cluster secret authenticates and encrypts peer traffic. The first node generates it.
     RONDO_SECRET_FILE: /secret/cluster
     # Disable TLS and authentication for clients. This is safe only because the ports are published

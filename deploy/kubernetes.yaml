@@ -115,7 +115,7 @@ spec:
           env:
             - {name: RONDO_CLUSTER, value: "rondo"}
             - {name: RONDO_JOIN, value: "rondo-nodes:7072"}
-            - {name: RONDO_EXPECT, value: "3"} # used only for bootstrapping; do not change it when scaling
+            - {name: RONDO_FOUNDERS, value: "rondo-0,rondo-1,rondo-2"} # do not change this when scaling
             - {name: RONDO_SECRET_FILE, value: /secret/cluster}
             - name: RONDO_ADVERTISE
               valueFrom: {fieldRef: {fieldPath: status.podIP}}

@@ -22,12 +22,17 @@ import (
 // changeTime is the timeout for a ring change, including the cleanup of the old replicas.
 const changeTime = 2 * time.Minute
 
-// nodes returns the containers' operator endpoints. A node's default name is its container's host
-// name, which is a prefix of the container ID.
+// nodeName returns the name of a container's node, which is its host name.
+func (p *project) nodeName(t *testing.T, container string) string {
+	t.Helper()
+	return p.run(t, "docker", "inspect", "-f", "{{.Config.Hostname}}", container)
+}
+
+// nodes returns the containers' operator endpoints.
 func (p *project) nodes(t *testing.T, containers []string) (all []inspect.Node) {
 	t.Helper()
 	for _, c := range containers {
-		all = append(all, inspect.Node{Name: c[:12], URL: p.url(t, c)})
+		all = append(all, inspect.Node{Name: p.nodeName(t, c), URL: p.url(t, c)})
 	}
 	return all
 }
@@ -151,22 +156,22 @@ func (p *project) shell(t *testing.T, script string) {
 // is lost.
 func TestComposeScaleChanges(t *testing.T) {
 	t.Parallel()
-	p := newEngine(t).up(t, "compose.scale.yaml", "--scale", "rondo=3")
-	three := p.containers(t, "rondo")
+	p := newEngine(t).up(t, "compose.scale.yaml", "n1", "n2", "n3")
+	three := slices.Concat(p.containers(t, "n1"), p.containers(t, "n2"), p.containers(t, "n3"))
 	for _, c := range three {
 		p.waitReady(t, c)
 	}
 	settled(t, p.nodes(t, three))
 	p.put(t, three[0], "alice", "1")
 	for _, c := range three {
-		p.knows(t, three[1], c[:12])
+		p.knows(t, three[1], p.nodeName(t, c))
 		p.get(t, c, "alice", "1")
 	}
 	l := newLoad(t, p.nodes(t, three))
 
 	scale := func(count int) []string {
-		p.run(t, p.command("up", "-d", "--no-build", "--no-recreate", "--scale", fmt.Sprint("rondo=", count))...)
-		all := p.containers(t, "rondo")
+		p.run(t, p.command("up", "-d", "--no-build", "--no-recreate", "--scale", fmt.Sprint("rondo=", count-len(three)))...)
+		all := slices.Concat(three, p.containers(t, "rondo"))
 		if len(all) != count {
 			t.Fatalf("%d containers run, want %d", len(all), count)
 		}
@@ -191,8 +196,8 @@ func TestComposeScaleChanges(t *testing.T) {
 
 	last := five[len(five)-1]
 	number := p.run(t, "docker", "inspect", "-f", `{{index .Config.Labels "com.docker.compose.container-number"}}`, last)
-	p.shell(t, strings.ReplaceAll(leaveCommands(t), "--index=5", "--index="+number))
-	four := p.containers(t, "rondo")
+	p.shell(t, strings.ReplaceAll(leaveCommands(t), "--index=2", "--index="+number))
+	four := slices.Concat(three, p.containers(t, "rondo"))
 	if len(four) != 4 || slices.Contains(four, last) {
 		t.Fatalf("%v run, want all of %v but %s", four, five, last)
 	}

@@ -140,7 +140,7 @@ func TestNodesThatDoNotAskToJoin(t *testing.T) {
 		want   string
 	}{
 		{"not by itself", func(h *host) { h.conf.AutoJoin = false }, "not a member of ring 1 yet"},
-		{"nobody to join", func(h *host) { h.conf.Join, h.conf.Expect = nil, 2 }, "not a member of ring 1 yet"},
+		{"nobody to join", func(h *host) { h.conf.Join, h.conf.Founders = nil, firstNames(3) }, "not a member of ring 1 yet"},
 		{"no ring known", func(h *host) { h.deaf = true }, "cannot fetch the layout"},
 		{"about to stop", func(h *host) {}, "stopping"},
 	} {

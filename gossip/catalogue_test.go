@@ -17,6 +17,7 @@ func TestNodeUnderTheNameOfAnotherCluster(t *testing.T) {
 		for i := range 3 {
 			h := c.host(11+i, 3, gossipAt(11))
 			h.conf.Cluster = "other"
+			h.conf.Founders = []string{"n11", "n12", "n13"}
 			y = append(y, h)
 			h.start()
 		}

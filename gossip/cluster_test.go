@@ -117,15 +117,24 @@ func newCluster(t *testing.T) *cluster {
 
 func testID(n int) ring.NodeID { return ring.NodeID(fmt.Sprintf("%032x", n)) }
 
-// host makes a machine that expects some new nodes and joins the given ones. It does not run yet.
-func (c *cluster) host(n, expect int, join ...string) *host {
+// host makes a machine with the given number of founders, and seeds. It does not run yet.
+func (c *cluster) host(n, founders int, join ...string) *host {
 	h := &host{c: c, ip: fmt.Sprintf("10.0.0.%d", n), disk: &memStore{records: map[string][]byte{}}}
 	h.conf = Config{
 		Self: testID(n), Name: fmt.Sprintf("n%d", n), Cluster: "test", Version: "dev",
-		Expect: expect,
-		Join:   join, Partitions: 16,
+		Founders: firstNames(founders),
+		Join:     join, Partitions: 16,
 	}
 	return h
+}
+
+// firstNames returns the names of the first count hosts.
+func firstNames(count int) []string {
+	var names []string
+	for i := range count {
+		names = append(names, fmt.Sprint("n", i+1))
+	}
+	return names
 }
 
 func gossipAt(n int) string { return fmt.Sprintf("10.0.0.%d:7072", n) }

@@ -10,6 +10,7 @@ import (
 	"math/bits"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"strconv"
 	"time"
 	"unicode/utf8"
@@ -63,7 +64,16 @@ type Config struct {
 	// addresses.
 	Join []string
 
-	Expect     int // number of new nodes that form the first ring together; default 1
+	// Founders lists the names of the nodes that form the first ring together. No other node ever forms
+	// one. If both Founders and Join are empty, this node is the only founder.
+	Founders []string
+
+	// IgnoreRings lists the IDs of rings that never supersede this node's ring; see OtherRing.ID.
+	IgnoreRings []string
+
+	// HasData means that this node's store has held a key before this start; see MarkHasData.
+	HasData bool
+
 	Partitions int // of the first ring, a power of two; default 256
 	Weight     int // share in the first ring, 1 to ring.MaxWeight; default 1
 	Protocol   int // newest replica protocol version of this build, 0 to 255; announced to other nodes
@@ -81,7 +91,7 @@ type Config struct {
 	// one that was never in a ring.
 	AcceptLoss bool
 
-	// LeaveRing resets this node to a new one, because its ring yields to another (see
+	// LeaveRing resets this node to a new one, because its ring is superseded (see
 	// ring_conflict.go). Its store must never have held a key. It is called until it succeeds.
 	LeaveRing func() error
 
@@ -143,6 +153,10 @@ const (
 	formationSettleTime = 500 * time.Millisecond // how long all new nodes must see the same set before one proposes
 	formationInterval   = 250 * time.Millisecond // between two steps
 	proposerTimeout     = 5 * time.Second        // how long a proposer may be unreachable before its acceptors query each other
+
+	// foundingDelay is how long a founder listens before it forms a ring. If it has lost its data
+	// directory, the other members dial it in that time.
+	foundingDelay = 2 * fastRetryInterval
 )
 
 // Limits of the configuration.
@@ -216,8 +230,8 @@ func (c *Config) validateAddresses() error {
 }
 
 func (c *Config) validateNumbers() error {
-	if c.Expect < 1 || c.Expect > ring.MaxMembers {
-		return fmt.Errorf("%d nodes expected: want 1 to %d", c.Expect, ring.MaxMembers)
+	if len(c.Founders) > ring.MaxMembers {
+		return fmt.Errorf("%d founders: want at most %d", len(c.Founders), ring.MaxMembers)
 	}
 	if c.Partitions < 1 || c.Partitions > ring.MaxPartitions || bits.OnesCount(uint(c.Partitions)) != 1 {
 		return fmt.Errorf("%d partitions: want a power of two from 1 to %d", c.Partitions, ring.MaxPartitions)
@@ -252,7 +266,10 @@ func (c *Config) validateMetaSize() error {
 }
 
 func (c *Config) setDefaults() {
-	c.Expect = cmp.Or(c.Expect, 1)
+	if len(c.Founders) == 0 && len(c.Join) == 0 {
+		c.Founders = []string{c.Name}
+	}
+	c.Founders = slices.Sorted(slices.Values(c.Founders))
 	c.Partitions = cmp.Or(c.Partitions, 256)
 	c.Weight = cmp.Or(c.Weight, 1)
 	if len(c.Version) > maxVersion {
@@ -266,6 +283,9 @@ func (c *Config) setDefaults() {
 		}
 	}
 }
+
+// isFounder reports whether this node is one of the founders.
+func (c *Config) isFounder() bool { return slices.Contains(c.Founders, c.Name) }
 
 // CheckAddr returns an error if addr is not of the form HOST:PORT.
 func CheckAddr(addr string) error {

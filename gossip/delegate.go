@@ -47,11 +47,25 @@ func (d *delegate) GetBroadcasts(overhead, limit int) [][]byte {
 	return [][]byte{stamp}
 }
 
-// LocalState adds this node's stamp to a full state sync.
-func (d *delegate) LocalState(bool) []byte { return (*Membership)(d).ownStamp(stampNotice) }
+// LocalState adds this node's stamp to a full state sync. In a join, which may reach a node of
+// another ring, the summary of this ring follows.
+func (d *delegate) LocalState(join bool) []byte {
+	m := (*Membership)(d)
+	stamp := m.ownStamp(stampNotice)
+	if stamp == nil || !join {
+		return stamp
+	}
+	return append(stamp, m.encodedRingSummary()...)
+}
 
-// MergeRemoteState receives the other node's stamp at the end of a full state sync.
-func (d *delegate) MergeRemoteState(b []byte, _ bool) { (*Membership)(d).receiveStamp(b) }
+// MergeRemoteState receives the other node's LocalState at the end of a full state sync.
+func (d *delegate) MergeRemoteState(b []byte, join bool) {
+	m := (*Membership)(d)
+	m.receiveStamp(b)
+	if join && len(b) > stampSize {
+		m.receiveRingSummary(b[stampSize:])
+	}
+}
 
 // NotifyAlive filters every message that says a node is alive. It rejects nodes with invalid
 // metadata, nodes that a forced failover has excluded, and nodes of another ring.
@@ -127,7 +141,6 @@ func (m *Membership) recordExcludedNode(n *memberlist.Node, announced *nodeMeta)
 // recordForeignNode records a node of another ring. The caller holds mu.
 func (m *Membership) recordForeignNode(n *memberlist.Node, announced *nodeMeta) {
 	m.Stats.Refused.Add(1)
-	m.recordOtherRing(n.Address(), announced)
 	id := ring.NodeID(n.Name)
 	if _, known := m.foreign[id]; !known {
 		if len(m.foreign) >= maxLogged {
@@ -140,8 +153,8 @@ func (m *Membership) recordForeignNode(n *memberlist.Node, announced *nodeMeta) 
 		m.rebuildView()
 	}
 	if m.markFirstOccurrence("other ring " + n.Name) {
-		m.log.Error("refused a node of another ring that has the same cluster name: /readyz says which ring yields, and how; to keep both, give one another --cluster",
-			"id", n.Name, "name", announced.Name, "addr", n.Address(), "its_ring", announced.ClusterID, "ring", m.layout.Load().ClusterID())
+		m.log.Error("refused a node of another ring that has the same cluster name: see rondo status",
+			"id", n.Name, "name", announced.Name, "addr", n.Address())
 	}
 }
 

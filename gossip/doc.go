@@ -11,6 +11,7 @@
 //   - Gossip carries only the version and hash of the layout. Nodes fetch the layout from each other,
 //     or push it.
 //   - A node writes a layout to disk before it uses or announces it.
+//   - Only the named founders form a ring, and only all of them together.
 //
 // A "new node" is one that has no ring yet.
 //
@@ -29,7 +30,7 @@
 //   - formation.go, formation_rpc.go: its proposer and its acceptor
 //   - auto_join.go: whether a new node asks to join the ring
 //   - fencing.go: nodes that a forced failover has excluded
-//   - ring_conflict.go: two rings with the same cluster name
+//   - ring_conflict.go, ring_summary.go: two rings with the same cluster name, and which one stops
 //   - duplicate_id.go: two processes with the same node id
 //   - transport.go, secure_transport.go, log_bridge.go: memberlist's network and log
 package gossip

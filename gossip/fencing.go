@@ -51,17 +51,9 @@ func (m *Membership) fenceSelf(by *ring.Layout) error {
 }
 
 func (m *Membership) loadFenced() error {
-	b, err := m.config.Meta.GetMeta(metaFenced)
-	switch {
-	case err != nil:
-		return fmt.Errorf("load whether this node is fenced: %w", err)
-	case b == nil:
-		return nil
-	case len(b) != 8:
-		return fmt.Errorf("load whether this node is fenced: the record has %d bytes", len(b))
-	}
-	m.fencedBy.Store(binary.BigEndian.Uint64(b))
-	return nil
+	epoch, err := m.loadNumber(metaFenced)
+	m.fencedBy.Store(epoch)
+	return err
 }
 
 // isExcludedByFailover reports whether a node of this cluster is in an older epoch than l, which

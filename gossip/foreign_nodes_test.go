@@ -50,6 +50,7 @@ func TestOtherClustersAreKeptOut(t *testing.T) {
 			var y []*host
 			for i := range 3 {
 				y = append(y, c.host(11+i, 3, gossipAt(11), gossipAt(1)))
+				y[i].conf.Founders = []string{"n11", "n12", "n13"}
 				y[i].start()
 			}
 			c.within(30*time.Second, "forming", func() string { return oneRing(y...) })
@@ -91,6 +92,7 @@ func (c *cluster) mixed(order string, change func(conf *Config, y bool)) (x, y [
 			x = append(x, h)
 		} else {
 			h = c.host(11+len(y), 3, join...)
+			h.conf.Founders = []string{"n11", "n12", "n13"}
 			y = append(y, h)
 		}
 		change(&h.conf, r == 'y')

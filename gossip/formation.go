@@ -95,11 +95,16 @@ func (m *Membership) saveFormState(state formState) error {
 	return nil
 }
 
-// formSingleNodeRing forms a single-node ring if this node was configured that way. A node that has
-// lost its data does not, because it may be a member of a ring that still exists.
+// formSingleNodeRing forms a ring if this node is the only founder and has no seeds to ask, unless a
+// cluster contacts it first. A node that has lost its data does not, because it may be a member of a
+// ring that still exists.
 func (m *Membership) formSingleNodeRing() error {
-	standalone := m.config.Expect <= 1 && len(m.config.Join) == 0
+	standalone := m.config.isFounder() && len(m.config.Founders) == 1 && len(m.config.Join) == 0
 	if m.layout.Load() != nil || !standalone || m.history.Load() == lostData {
+		return nil
+	}
+	time.Sleep(m.remainingFoundingDelay())
+	if m.view.Load().anyNodeWithRing() != nil {
 		return nil
 	}
 
@@ -114,23 +119,42 @@ func (m *Membership) formSingleNodeRing() error {
 	return m.adoptChosenProposal("formed alone")
 }
 
+// remainingFoundingDelay returns how much longer this node listens for a cluster before it may form
+// a ring.
+func (m *Membership) remainingFoundingDelay() time.Duration {
+	if strings.HasSuffix(m.config.Bind, ":0") && m.config.Transport == nil {
+		return 0 // no cluster can know a port that was just picked
+	}
+	return foundingDelay - time.Since(m.view.Load().openedAt)
+}
+
+// anyNodeWithRing returns a live node that has a ring, or nil.
+func (v *view) anyNodeWithRing() *nodeState {
+	for _, id := range v.ids {
+		if n := v.nodes[id]; n.up && !n.meta.hasNoRing() {
+			return n
+		}
+	}
+	return nil
+}
+
 // proposeFirstRing creates a first ring with these members, and accepts it under a new ballot. The
 // caller holds form.mu.
 func (m *Membership) proposeFirstRing(v *view, ids []ring.NodeID) error {
 	var random [16]byte
 	crand.Read(random[:]) // never fails
-	ringID := hex.EncodeToString(random[:])
+	clusterID := hex.EncodeToString(random[:])
 
 	members := make([]ring.Member, len(ids))
 	for i, id := range ids {
 		n := v.nodes[id]
 		members[i] = ring.Member{ID: id, Name: n.Name, Region: n.Region, Zone: n.Zone, Weight: n.Weight}
 	}
-	l, err := ring.NewLayout(ringID, m.config.Partitions, members)
+	l, err := ring.Found(clusterID, m.config.Partitions, members, time.Now())
 	if err != nil {
 		return fmt.Errorf("propose a ring: %w", err)
 	}
-	return m.saveFormState(m.form.state.propose(m.config.Self, ringID, ids, l.Encode()))
+	return m.saveFormState(m.form.state.propose(m.config.Self, clusterID, ids, l.Encode()))
 }
 
 // adoptChosenProposal adopts the layout of the accepted proposal, which must be chosen. The caller
@@ -147,7 +171,8 @@ func (m *Membership) adoptChosenProposal(reason string) error {
 // formOrFetchLayout runs one iteration of layoutLoop.
 func (m *Membership) formOrFetchLayout() {
 	m.retryPostponedAdoption()
-	m.leaveRingIfYielded()
+	m.saveSuperseded()
+	m.leaveRingIfSuperseded()
 	if m.fetchNewerLayout() || m.layout.Load() != nil {
 		return
 	}
@@ -329,7 +354,7 @@ func (m *Membership) finishProposal(p *proposal, result proposalOutcome, formed 
 }
 
 // chooseFoundingMembers decides whether this node should propose the first ring now. It returns the
-// members, or nil and the reason why not. The new node with the lowest id proposes. Only layoutLoop
+// members, or nil and the reason why not. The founder with the lowest id proposes. Only layoutLoop
 // calls it.
 func (m *Membership) chooseFoundingMembers() (members []ring.NodeID, reason string) {
 	v := m.view.Load()
@@ -337,48 +362,42 @@ func (m *Membership) chooseFoundingMembers() (members []ring.NodeID, reason stri
 	if m.history.Load() == lostData {
 		return nil, "this node has lost its data, including its ring: it waits for a member of that ring, and does not form a new one"
 	}
-	if m.config.Expect <= 1 && len(m.config.Join) == 0 {
-		return []ring.NodeID{self}, "" // configured to form a ring of its own
+	if n := v.anyNodeWithRing(); n != nil {
+		return nil, fmt.Sprintf("%s is fenced or superseded, so the cluster exists elsewhere: waiting for a node that is in service; add the address of one to --join", n.Name)
+	}
+	if !m.config.isFounder() {
+		return nil, m.notFounderReason()
 	}
 
-	newNodes := v.nodesWithoutRing(self)
+	newNodes := m.foundersWithoutRing(v)
 	if obstacle := m.formationObstacle(v, newNodes); obstacle != "" {
 		m.form.newNodesStableSince = time.Time{}
 		return nil, obstacle
 	}
-	if hash := hashIDs(newNodes); hash != m.form.newNodesHash || m.form.newNodesStableSince.IsZero() {
+	if hash := hashList(newNodes); hash != m.form.newNodesHash || m.form.newNodesStableSince.IsZero() {
 		m.form.newNodesHash = hash
 		m.form.newNodesStableSince = time.Now()
 	}
-	if time.Since(m.form.newNodesStableSince) < formationSettleTime {
-		return nil, fmt.Sprintf("%d new nodes see each other and are about to form a ring: %s", len(newNodes), m.namesOf(newNodes))
+	if time.Since(m.form.newNodesStableSince) < formationSettleTime || m.remainingFoundingDelay() > 0 {
+		return nil, fmt.Sprintf("%d founders see each other and are about to form a ring: %s", len(newNodes), m.namesOf(newNodes))
 	}
 	if newNodes[0] != self {
-		return nil, fmt.Sprintf("%d new nodes see each other: %s; waiting for %s to propose the ring", len(newNodes), m.namesOf(newNodes), m.nameOf(newNodes[0]))
+		return nil, fmt.Sprintf("%d founders see each other: %s; waiting for %s to propose the ring", len(newNodes), m.namesOf(newNodes), m.nameOf(newNodes[0]))
 	}
 	return newNodes, ""
 }
 
-// formationObstacle returns why these new nodes cannot form a ring yet, or "" if they can.
-func (m *Membership) formationObstacle(v *view, newNodes []ring.NodeID) string {
-	expect := 0 // the largest --expect of any of them
-	expectWarning := ""
-	for _, id := range newNodes {
-		theirs := int(v.nodes[id].meta.Expect)
-		if expect != 0 && theirs != expect {
-			expectWarning = " (they were started with different --expect; the largest counts)"
-		}
-		expect = max(expect, theirs)
+// notFounderReason says what a new node that is not a founder waits for.
+func (m *Membership) notFounderReason() string {
+	role := "this node has no --founders, so it only joins an existing cluster. For a new cluster, name its first nodes with --founders"
+	if len(m.config.Founders) > 0 {
+		role = fmt.Sprintf("the name of this node, %s, is not in --founders (%s), so it only joins an existing cluster", m.config.Name, formatList(m.config.Founders))
 	}
-	switch {
-	case expect <= 1:
-		return fmt.Sprintf("no ring found yet through --join %s: a joining node does not form a ring on its own. Check that this is the gossip address of a node of the cluster (port 7072 by default), and that the cluster has the --cluster name %s. If it has a secret, this node needs the same --secret-file. For a new cluster, start its first nodes with --expect N", strings.Join(m.config.Join, ","), m.config.Cluster)
-	case len(newNodes) == 1:
-		return fmt.Sprintf("waiting for %d new nodes, 1 seen: %s. If the others are running, check that --join has their gossip addresses, and that all nodes have the same cluster secret and --cluster name", expect, m.namesOf(newNodes))
-	case len(newNodes) < expect:
-		return fmt.Sprintf("waiting for %d new nodes, %d seen: %s%s. If the others are running, check the logs for a different cluster secret", expect, len(newNodes), m.namesOf(newNodes), expectWarning)
-	}
+	return fmt.Sprintf("no ring found yet: %s. Check that --join (%s) has the gossip address of a running node (port 7072 by default), and that the cluster has the --cluster name %s. If it has a secret, this node needs the same --secret-file", role, strings.Join(m.config.Join, ","), m.config.Cluster)
+}
 
+// formationObstacle returns why these founders cannot form a ring yet, or "" if they can.
+func (m *Membership) formationObstacle(v *view, newNodes []ring.NodeID) string {
 	own := v.nodes[m.config.Self].meta
 	names := map[string]bool{}
 	var busy []ring.NodeID        // nodes that still hold a proposal
@@ -386,6 +405,8 @@ func (m *Membership) formationObstacle(v *view, newNodes []ring.NodeID) string {
 	for _, id := range newNodes {
 		n := v.nodes[id]
 		switch {
+		case n.meta.FoundersHash != own.FoundersHash:
+			return fmt.Sprintf("%s was started with different --founders than this node (%s): they must be equal to form a ring", n.Name, formatList(m.config.Founders))
 		case n.meta.Partitions != own.Partitions:
 			return fmt.Sprintf("%s was started with --partitions %d and this node with %d: they must be equal to form a ring", n.Name, n.meta.Partitions, own.Partitions)
 		case names[n.Name]:
@@ -399,11 +420,15 @@ func (m *Membership) formationObstacle(v *view, newNodes []ring.NodeID) string {
 		}
 		names[n.Name] = true
 	}
+
+	missing := slices.DeleteFunc(slices.Clone(m.config.Founders), func(name string) bool { return names[name] })
 	switch {
+	case len(missing) > 0:
+		return fmt.Sprintf("waiting for an existing cluster, or for the remaining founders of a new one: %s. If they are running, check their --name, that --join has their gossip addresses, and that all nodes have the same cluster secret and --cluster name", formatList(missing))
 	case len(busy) > 0:
 		return fmt.Sprintf("waiting for %s to resolve an earlier proposal to form a ring", m.namesOf(busy))
 	case len(disagreeing) > 0:
-		return fmt.Sprintf("waiting until all %d new nodes see each other; not yet: %s%s", len(newNodes), m.namesOf(disagreeing), expectWarning)
+		return fmt.Sprintf("waiting until all %d founders see each other; not yet: %s", len(newNodes), m.namesOf(disagreeing))
 	}
 	return ""
 }

@@ -41,9 +41,9 @@ import (
 //  5. A node that holds a proposal adopts only that proposal's layout. So a node that formed another
 //     ring did not hold this proposal, and never will. That is equivalent to a rejection.
 //
-// Therefore, with N new nodes in total and sets of at least N, there is only one ring. (With more
-// than 2N-1 new nodes, two groups of N that have never seen each other could form two rings. Their
-// nodes then reject each other by the ids of the rings: see ring_conflict.go.)
+// S is always the set of all named founders. Therefore there is only one ring, as long as one founder
+// keeps its data directory. If all of them lose it and reach no other member, they cannot tell that
+// from a first start, and form a second ring: see ring_conflict.go.
 //
 // The price is that a proposal cannot be aborted while one of its members is unreachable and has not
 // rejected it, because that member may know that it was chosen. Ready reports which members are
@@ -93,9 +93,9 @@ const (
 )
 
 // propose makes and accepts this node's next proposal. The node must not hold another one.
-func (s formState) propose(self ring.NodeID, ringID string, members []ring.NodeID, layout []byte) formState {
+func (s formState) propose(self ring.NodeID, clusterID string, members []ring.NodeID, layout []byte) formState {
 	s.LastBallot++
-	s.Accepted = &proposal{Proposer: self, Ballot: s.LastBallot, Ring: ringID, Members: members, Layout: layout}
+	s.Accepted = &proposal{Proposer: self, Ballot: s.LastBallot, Ring: clusterID, Members: members, Layout: layout}
 	return s
 }
 

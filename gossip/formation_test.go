@@ -106,7 +106,7 @@ func TestMembersFinishWithoutTheProposer(t *testing.T) {
 	})
 }
 
-func TestMoreNewNodesThanExpected(t *testing.T) {
+func TestMoreNewNodesThanFounders(t *testing.T) {
 	inBubble(t, func(c *cluster) {
 		hosts := append(c.three(), c.host(4, 3, gossipAt(1)), c.host(5, 3, gossipAt(1)))
 		for _, h := range hosts {
@@ -142,13 +142,13 @@ func TestANodeAloneFormsAtOnce(t *testing.T) {
 
 func TestJoiningNodeNeverFormsARing(t *testing.T) {
 	inBubble(t, func(c *cluster) {
-		h, o := c.host(1, 1, gossipAt(9)), c.host(2, 1, gossipAt(1))
+		h, o := c.host(1, 0, gossipAt(9)), c.host(2, 0, gossipAt(1))
 		h.start()
 		o.start()
 		time.Sleep(5 * time.Minute)
 		for _, n := range []*host{h, o} {
 			ok, reason := n.Ready()
-			if ok || !strings.Contains(reason, "--expect N") {
+			if ok || !strings.Contains(reason, "has no --founders") {
 				t.Errorf("got ready %v, %q", ok, reason)
 			}
 		}
@@ -162,7 +162,7 @@ func TestReadyNamesMissingNodes(t *testing.T) {
 		hosts[1].start()
 		c.within(5*time.Second, "reason", func() string {
 			_, reason := hosts[1].Ready()
-			if want := "waiting for 3 new nodes, 2 seen: n1, n2. If the others are running, check the logs for a different cluster secret"; reason != want {
+			if want := "remaining founders of a new one: n3."; !strings.Contains(reason, want) {
 				return reason
 			}
 			return ""
@@ -178,7 +178,7 @@ func TestMisconfigurationIsReportedWhileForming(t *testing.T) {
 	}{
 		{"partitions", func(c *Config) { c.Partitions = 64 }, "--partitions"},
 		{"names", func(c *Config) { c.Name = "n1" }, "two new nodes are named n1"},
-		{"expect", func(c *Config) { c.Expect = 4 }, "different --expect; the largest counts"},
+		{"founders", func(c *Config) { c.Founders = firstNames(4) }, "different --founders"},
 	} {
 		t.Run(c.what, func(t *testing.T) {
 			inBubble(t, func(cl *cluster) {
@@ -282,7 +282,10 @@ func TestSeedThatLostItsDataFormsNoRing(t *testing.T) {
 		c.within(10*time.Second, "joining", same)
 		hosts[0].kill()
 		hosts[0].disk, hosts[0].conf.LostData = &memStore{records: map[string][]byte{}}, true
+		c.net.Split([]string{hosts[0].ip}, []string{hosts[1].ip, hosts[2].ip})
 		hosts[0].start()
+		time.Sleep(10 * time.Second)
+		c.net.HealAll()
 		c.within(time.Minute, "coming back", same)
 	})
 }
@@ -295,7 +298,7 @@ func TestAcceptedProposalSurvivesARestart(t *testing.T) {
 		var hosts []*host
 		for n := range 5 {
 			hosts = append(hosts, c.host(n+1, 3, gossipAt(2)))
-			hosts[n].conf.Expect = 6 // no ring forms while there are only three
+			hosts[n].conf.Founders = firstNames(6) // no ring forms while there are only three
 		}
 		for _, h := range hosts[:3] {
 			h.start()
@@ -304,7 +307,7 @@ func TestAcceptedProposalSurvivesARestart(t *testing.T) {
 		var others []string
 		for _, h := range hosts[1:] {
 			others = append(others, h.ip)
-			h.conf.Expect = 3
+			h.conf.Founders = firstNames(5)[1:]
 		}
 		c.net.Split([]string{hosts[0].ip}, others)
 		for _, h := range hosts[1:3] {

@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"testing"
+	"time"
 
 	"github.com/rondodb/rondo/internal/test/golden"
 	"github.com/rondodb/rondo/ring"
@@ -11,7 +12,7 @@ import (
 func TestGoldenSamples(t *testing.T) {
 	const node = ring.NodeID("0123456789abcdef0123456789abcdef")
 	meta := nodeMeta{
-		Flags: flagWantsToJoin, Weight: 2, Expect: 3, Partitions: 256, LayoutVersion: 4, LayoutHash: 5, SettingsVersion: 6,
+		Flags: flagWantsToJoin, Weight: 2, FoundersHash: 3, SupersededBy: 10, Partitions: 256, LayoutVersion: 4, LayoutHash: 5, SettingsVersion: 6,
 		NewNodesHash: 7, Process: 8, Epoch: 9, Protocol: 1, Name: "n", Region: "r", Zone: "z", HTTPAddr: "h:1", PeerAddr: "p:2",
 		Version: "v", ClusterID: "c", Secret: "abcd",
 	}
@@ -28,9 +29,13 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("flag accepted", flagAccepted),
 		golden.Constant("flag wants-to-join", flagWantsToJoin),
 		golden.Constant("flag has-data", flagHasData),
-		golden.Constant("flag yields", flagYields),
+		golden.Constant("flag out-of-service", flagOutOfService),
 		golden.Exact("layout notice", stamp, stamp.encode(stampNotice), readStamp),
 		golden.Exact("layout query", stamp, stamp.encode(stampQuery), readStamp),
+		golden.JSON("ring summary", ringSummary{
+			Ring: 1, Founding: ring.Founding{Time: time.Unix(2, 0).UTC(), Founders: []string{"f"}}, Node: "n", Addr: "g:3",
+			Live: []string{"n"}, Missing: []string{"f"}, HasMajority: true, HasData: true, OutOfService: true, SeeksCluster: true,
+		}),
 		golden.JSON("ID claim", idClaim{ID: node, Process: 1, Echo: 2, Uptime: 3, Addr: "g:3"}),
 
 		golden.JSON("formation accept", formRequest{Kind: kindAccept, Proposer: node, Ballot: 1, Layout: []byte("layout")}),
@@ -41,6 +46,7 @@ func TestGoldenSamples(t *testing.T) {
 
 		golden.Constant("record layout", metaLayout),
 		golden.Constant("record fenced", metaFenced),
+		golden.Constant("record superseded", metaSuperseded),
 		golden.Constant("record formation", metaForm),
 		golden.Constant("record peers", metaPeers),
 		golden.Constant("record address", metaAddr),

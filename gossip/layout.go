@@ -207,8 +207,8 @@ func (m *Membership) layoutSources(v *view, own *ring.Layout, clusterID string) 
 		if clusterID != "" && n.meta.ClusterID != clusterID {
 			continue
 		}
-		if own == nil && n.meta.yieldsToOtherRing() {
-			continue // a new node must not follow a ring that yields to another
+		if own == nil && n.meta.isOutOfService() {
+			continue // a new node must not follow a ring that is fenced or superseded
 		}
 		if own != nil && !m.announcesNewerLayout(own, n.newestPosition()) {
 			continue

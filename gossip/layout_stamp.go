@@ -20,8 +20,7 @@ import (
 //   - in each probe ack and each full state sync, for nodes that were down or have lost those messages.
 //   - on request; see AllMembersHaveLayout.
 
-// layoutStamp says which layout a process has. It is encoded with big-endian integers, and a later
-// release may append fields:
+// layoutStamp says which layout a process has. It is encoded with big-endian integers:
 //
 //	kind 1 byte · node id 32 · process 8 · epoch 8 · revision 8 · layout hash 8
 type layoutStamp struct {

@@ -68,7 +68,7 @@ func TestARingIsFoundAgain(t *testing.T) {
 			kept := maps.Clone(h.disk.records)
 			h.kill()
 			h.disk.records = kept // not what it has written on the way
-			h.conf.Join, h.conf.Expect = nil, 0
+			h.conf.Join, h.conf.Founders = nil, nil
 		}
 		for _, h := range hosts {
 			h.start()
@@ -191,7 +191,7 @@ func FuzzHandleForm(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := New(Config{
 			Self: testID(1), Name: "n", Cluster: "c", HTTPAddr: "h:1", PeerAddr: "p:1",
-			Bind: "127.0.0.1:0", Expect: 3, Meta: &memStore{records: map[string][]byte{}},
+			Bind: "127.0.0.1:0", Founders: firstNames(3), Meta: &memStore{records: map[string][]byte{}},
 			Peers: deaf{},
 		})
 		if err != nil {

@@ -56,7 +56,7 @@ type Membership struct {
 	disputes        idDisputes
 	addrDisputedAt  time.Time // when other nodes last claimed another address for this one
 	seeds           []string  // addresses of Config.Join, as last resolved
-	otherRing       ringConflict
+	conflict        ringConflict
 	closed          bool
 	peersDirty      bool      // the table has changed since it was last saved
 	stampsQueriedAt time.Time // see startStampQueries
@@ -93,6 +93,7 @@ func New(config Config) (*Membership, error) {
 		form:          formation{mu: make(chanMutex, 1)},
 		table:         map[ring.NodeID]*entry{},
 		foreign:       map[ring.NodeID]string{},
+		conflict:      ringConflict{met: map[uint64]metRing{}, selfHasData: config.HasData},
 		logged:        map[string]struct{}{},
 		updateMu:      make(chanMutex, 1),
 		saveMu:        make(chanMutex, 1),
@@ -110,17 +111,17 @@ func New(config Config) (*Membership, error) {
 	}
 
 	m.own = nodeMeta{
-		Weight:     uint16(config.Weight),
-		Expect:     uint16(config.Expect),
-		Partitions: uint32(config.Partitions),
-		Process:    m.processID,
-		Name:       config.Name,
-		Region:     config.Region,
-		Zone:       config.Zone,
-		HTTPAddr:   config.HTTPAddr,
-		PeerAddr:   config.PeerAddr,
-		Version:    config.Version,
-		Protocol:   uint8(config.Protocol),
+		Weight:       uint16(config.Weight),
+		FoundersHash: hashList(config.Founders),
+		Partitions:   uint32(config.Partitions),
+		Process:      m.processID,
+		Name:         config.Name,
+		Region:       config.Region,
+		Zone:         config.Zone,
+		HTTPAddr:     config.HTTPAddr,
+		PeerAddr:     config.PeerAddr,
+		Version:      config.Version,
+		Protocol:     uint8(config.Protocol),
 	}
 	m.announceSecretFingerprints()
 	m.mu.Lock()
@@ -139,8 +140,7 @@ func randomID() uint64 {
 // monotonicNanos returns nanoseconds on a monotonic clock.
 func (m *Membership) monotonicNanos() int64 { return int64(time.Since(m.createdAt)) }
 
-// loadPersistedState reads the layout, the membership history, the fence, the formation state and
-// the peers from disk.
+// loadPersistedState reads all of this package's records from disk.
 func (m *Membership) loadPersistedState() error {
 	b, err := m.config.Meta.GetMeta(metaLayout)
 	if err != nil {
@@ -159,24 +159,42 @@ func (m *Membership) loadPersistedState() error {
 	if err := m.loadFenced(); err != nil {
 		return err
 	}
+	if err := m.loadSuperseded(); err != nil {
+		return err
+	}
 	if err := m.loadFormState(); err != nil {
 		return err
 	}
 	return m.loadPeers()
 }
 
+// loadNumber reads a record that consists of one number. It returns 0 if there is no such record.
+func (m *Membership) loadNumber(name string) (uint64, error) {
+	b, err := m.config.Meta.GetMeta(name)
+	switch {
+	case err != nil:
+		return 0, fmt.Errorf("load %s: %w", name, err)
+	case b == nil:
+		return 0, nil
+	case len(b) != 8:
+		return 0, fmt.Errorf("load %s: the record has %d bytes", name, len(b))
+	}
+	return binary.BigEndian.Uint64(b), nil
+}
+
 // The names of this package's records in MetaStore.
 const (
-	metaLayout  = "gossip/layout"
-	metaFenced  = "gossip/fenced" // see Membership.fencedBy
-	metaForm    = "gossip/form"
-	metaPeers   = "gossip/peers"
-	metaAddr    = "gossip/address" // this node's address at its last start
-	metaHistory = "gossip/member"  // this node's membership history: see historyNames
+	metaLayout     = "gossip/layout"
+	metaFenced     = "gossip/fenced"     // see Membership.fencedBy
+	metaSuperseded = "gossip/superseded" // see ringConflict.supersededBy
+	metaForm       = "gossip/form"
+	metaPeers      = "gossip/peers"
+	metaAddr       = "gossip/address" // this node's address at its last start
+	metaHistory    = "gossip/member"  // this node's membership history: see historyNames
 )
 
 // Open binds the gossip address and starts looking for the cluster. A new node that forms a ring of
-// its own has it when Open returns.
+// its own has it when Open returns, which may take two seconds.
 func (m *Membership) Open() error {
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	transport, err := m.openTransport()
@@ -187,6 +205,10 @@ func (m *Membership) Open() error {
 	if err := m.startMemberlist(transport); err != nil {
 		m.cancel()
 		return fmt.Errorf("open membership: %w", errors.Join(err, transport.Shutdown()))
+	}
+	// Do this only now: a start that fails to bind must not leave a ring behind.
+	if err := m.formSingleNodeRing(); err != nil {
+		return fmt.Errorf("open membership: %w", errors.Join(err, m.Close()))
 	}
 
 	m.loops.Go(m.announceLoop)
@@ -223,18 +245,13 @@ func (m *Membership) openTransport() (memberlist.Transport, error) {
 	return contactTransport{NodeAwareTransport: wrapped, recordContact: m.recordContact}, nil
 }
 
-// startMemberlist records this node's address, forms a single-node ring if that is configured, and
-// starts memberlist on the transport.
+// startMemberlist records this node's address, and starts memberlist on the transport.
 func (m *Membership) startMemberlist(transport memberlist.Transport) error {
 	ip, port, err := transport.FinalAdvertiseAddr("", 0)
 	if err != nil {
 		return err
 	}
 	if err := m.recordAddress(net.JoinHostPort(ip.String(), strconv.Itoa(port))); err != nil {
-		return err
-	}
-	// Do this only now: a start that fails to bind must not leave a ring behind.
-	if err := m.formSingleNodeRing(); err != nil {
 		return err
 	}
 	list, err := memberlist.Create(m.memberlistConfig(transport))

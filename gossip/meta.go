@@ -13,8 +13,9 @@ import (
 // nodeMeta is the metadata that each node gossips about itself, in at most 512 bytes. Other nodes
 // store part of it on disk as JSON. The encoding uses big-endian integers:
 //
-//	format 1 byte · flags 1 · weight 2 · expect 2 · partitions 4 · layout version 8 · layout hash 8 ·
-//	  settings 8 · hash of the visible new nodes 8 · process 8 · epoch 8 · protocol 1 ·
+//	format 1 byte · flags 1 · weight 2 · partitions 4 · layout version 8 · layout hash 8 ·
+//	  settings 8 · hash of the visible founders 8 · process 8 · epoch 8 ·
+//	  hash of the named founders 8 · superseding ring 8 · protocol 1 ·
 //	name, region, zone, HTTP address, peer address, version, cluster identity, each with a 1-byte length ·
 //	padding and the fingerprints of the cluster secret, likewise
 //
@@ -30,15 +31,17 @@ import (
 type nodeMeta struct {
 	Flags           uint8  `json:"-"`
 	Weight          uint16 `json:"weight"`
-	Expect          uint16 `json:"-"` // Config.Expect, or the number of members once the node has a ring
 	Partitions      uint32 `json:"-"`
 	LayoutVersion   uint64 `json:"-"` // 0 if the node has no ring yet
 	LayoutHash      uint64 `json:"-"`
 	SettingsVersion uint64 `json:"-"`               // version of the settings in the layout
 	Epoch           uint64 `json:"epoch,omitempty"` // of the layout
 
-	// NewNodesHash is a hash of the ids of all new nodes that this one sees, itself included. It is 0
-	// if the node cannot form a ring.
+	FoundersHash uint64 `json:"-"` // of Config.Founders
+	SupersededBy uint64 `json:"-"` // see ringConflict.supersededBy
+
+	// NewNodesHash is a hash of the ids of all founders without a ring that this node sees, itself
+	// included. It is 0 if the node cannot form a ring.
 	NewNodesHash uint64 `json:"-"`
 
 	Process   uint64 `json:"-"` // random, new at each start
@@ -57,17 +60,17 @@ type nodeMeta struct {
 }
 
 const (
-	metaFormat    = 1
-	metaFixedSize = 1 + 1 + 2 + 2 + 4 + 6*8 + 1 // bytes before the first text
+	metaFormat    = 2
+	metaFixedSize = 1 + 1 + 2 + 4 + 8*8 + 1 // bytes before the first text
 )
 
 // Flags of meta.
 const (
-	flagDraining    = 1 << iota // shutting down
-	flagAccepted                // has no ring, and has accepted a proposal to form one
-	flagWantsToJoin             // asks to become a member
-	flagHasData                 // some member of its ring has held a key at some time
-	flagYields                  // its ring yields to another one, or it is fenced
+	flagDraining     = 1 << iota // shutting down
+	flagAccepted                 // has no ring, and has accepted a proposal to form one
+	flagWantsToJoin              // asks to become a member
+	flagHasData                  // its ring has users or bucket settings, or a member has held a key at some time
+	flagOutOfService             // see Membership.OutOfService
 )
 
 var (
@@ -83,7 +86,7 @@ func (m *nodeMeta) isDraining() bool          { return m.Flags&flagDraining != 0
 func (m *nodeMeta) hasAcceptedProposal() bool { return m.Flags&flagAccepted != 0 }
 func (m *nodeMeta) wantsToJoin() bool         { return m.Flags&flagWantsToJoin != 0 }
 func (m *nodeMeta) hasData() bool             { return m.Flags&flagHasData != 0 }
-func (m *nodeMeta) yieldsToOtherRing() bool   { return m.Flags&flagYields != 0 }
+func (m *nodeMeta) isOutOfService() bool      { return m.Flags&flagOutOfService != 0 }
 
 func (m *nodeMeta) setFlag(flag uint8, on bool) {
 	m.Flags &^= flag
@@ -105,9 +108,8 @@ const maxPad = 15
 func (m *nodeMeta) appendEncoded(b []byte, pad int) []byte {
 	b = append(b, metaFormat, m.Flags)
 	b = binary.BigEndian.AppendUint16(b, m.Weight)
-	b = binary.BigEndian.AppendUint16(b, m.Expect)
 	b = binary.BigEndian.AppendUint32(b, m.Partitions)
-	for _, v := range []uint64{m.LayoutVersion, m.LayoutHash, m.SettingsVersion, m.NewNodesHash, m.Process, m.Epoch} {
+	for _, v := range []uint64{m.LayoutVersion, m.LayoutHash, m.SettingsVersion, m.NewNodesHash, m.Process, m.Epoch, m.FoundersHash, m.SupersededBy} {
 		b = binary.BigEndian.AppendUint64(b, v)
 	}
 	b = append(b, m.Protocol)
@@ -134,10 +136,9 @@ func decodeMeta(b []byte) (nodeMeta, error) {
 	var m nodeMeta
 	m.Flags = b[1]
 	m.Weight = binary.BigEndian.Uint16(b[2:])
-	m.Expect = binary.BigEndian.Uint16(b[4:])
-	m.Partitions = binary.BigEndian.Uint32(b[6:])
-	for i, v := range []*uint64{&m.LayoutVersion, &m.LayoutHash, &m.SettingsVersion, &m.NewNodesHash, &m.Process, &m.Epoch} {
-		*v = binary.BigEndian.Uint64(b[10+8*i:])
+	m.Partitions = binary.BigEndian.Uint32(b[4:])
+	for i, v := range []*uint64{&m.LayoutVersion, &m.LayoutHash, &m.SettingsVersion, &m.NewNodesHash, &m.Process, &m.Epoch, &m.FoundersHash, &m.SupersededBy} {
+		*v = binary.BigEndian.Uint64(b[8+8*i:])
 	}
 	m.Protocol = b[metaFixedSize-1]
 
@@ -169,8 +170,8 @@ func (m *nodeMeta) validate() error {
 	switch {
 	case m.Name == "" || longest > ring.MaxName:
 		return fmt.Errorf("%w: name, region, zone or cluster identity", errMeta)
-	case m.Weight < 1 || m.Weight > ring.MaxWeight || m.Expect < 1:
-		return fmt.Errorf("%w: weight %d, expect %d", errMeta, m.Weight, m.Expect)
+	case m.Weight < 1 || m.Weight > ring.MaxWeight:
+		return fmt.Errorf("%w: weight %d", errMeta, m.Weight)
 	case (m.LayoutVersion == 0) != (m.ClusterID == ""):
 		return fmt.Errorf("%w: layout %d of cluster %q", errMeta, m.LayoutVersion, m.ClusterID)
 	case len(m.Secret)%fingerprintSize != 0:

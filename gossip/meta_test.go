@@ -21,7 +21,8 @@ func someMeta(t *rapid.T) nodeMeta {
 	m := nodeMeta{
 		Flags:         rapid.Byte().Draw(t, "flags"),
 		Weight:        uint16(rapid.IntRange(1, ring.MaxWeight).Draw(t, "weight")),
-		Expect:        uint16(rapid.IntRange(1, ring.MaxMembers).Draw(t, "expect")),
+		FoundersHash:  rapid.Uint64().Draw(t, "founders"),
+		SupersededBy:  rapid.Uint64().Draw(t, "superseded by"),
 		Partitions:    rapid.Uint32().Draw(t, "partitions"),
 		LayoutVersion: rapid.Uint64().Draw(t, "version"),
 		LayoutHash:    rapid.Uint64().Draw(t, "hash"),
@@ -63,18 +64,19 @@ func TestMetaRoundTrip(t *testing.T) {
 // Nodes of all releases read these bytes.
 func TestMetaGoldenBytes(t *testing.T) {
 	m := nodeMeta{
-		Flags: flagWantsToJoin, Weight: 2, Expect: 3, Partitions: 256, LayoutVersion: 4, LayoutHash: 5,
+		Flags: flagWantsToJoin, Weight: 2, FoundersHash: 3, SupersededBy: 10, Partitions: 256, LayoutVersion: 4, LayoutHash: 5,
 		SettingsVersion: 6, NewNodesHash: 7, Process: 8, Epoch: 9, Protocol: 1, Name: "n", Region: "r", Zone: "z", HTTPAddr: "h:1",
 		PeerAddr: "p:2", Version: "v", ClusterID: "c", Secret: "abcd",
 	}
-	const want = "01" + "04" + "0002" + "0003" + "00000100" + "0000000000000004" + "0000000000000005" +
-		"0000000000000006" + "0000000000000007" + "0000000000000008" + "0000000000000009" + "01" +
+	const want = "02" + "04" + "0002" + "00000100" + "0000000000000004" + "0000000000000005" +
+		"0000000000000006" + "0000000000000007" + "0000000000000008" + "0000000000000009" +
+		"0000000000000003" + "000000000000000a" + "01" +
 		"016e" + "0172" + "017a" + "03683a31" + "03703a32" + "0176" + "0163" + "0100" + "0461626364"
 	b := m.appendEncoded(nil, 1)
 	if got := hex.EncodeToString(b); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
-	for _, format := range []byte{0, 2, 3, 4} {
+	for _, format := range []byte{0, 1, 3, 4} {
 		b[0] = format
 		if _, err := decodeMeta(b); !errors.Is(err, errMetaFormat) {
 			t.Errorf("format %d: got %v, want %v", format, err, errMetaFormat)
@@ -84,7 +86,7 @@ func TestMetaGoldenBytes(t *testing.T) {
 
 func FuzzDecodeMeta(f *testing.F) {
 	m := nodeMeta{
-		Weight: 1, Expect: 3, Partitions: 256, LayoutVersion: 1, ClusterID: "c", Name: "n1",
+		Weight: 1, Partitions: 256, LayoutVersion: 1, ClusterID: "c", Name: "n1",
 		HTTPAddr: "h:1", PeerAddr: "p:2",
 	}
 	f.Add(m.appendEncoded(nil, 0))
@@ -123,7 +125,7 @@ func TestConfigIsChecked(t *testing.T) {
 		"HTTP address":    func(c *Config) { c.HTTPAddr = "7070" },
 		"gossip address":  func(c *Config) { c.Bind = "localhost" },
 		"address to join": func(c *Config) { c.Join = []string{"n2"} },
-		"expected":        func(c *Config) { c.Expect = -1 },
+		"founders":        func(c *Config) { c.Founders = firstNames(ring.MaxMembers + 1) },
 		"partitions":      func(c *Config) { c.Partitions = 12 },
 		"weight":          func(c *Config) { c.Weight = 5000 },
 		"protocol":        func(c *Config) { c.Protocol = 256 },

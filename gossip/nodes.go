@@ -3,7 +3,6 @@ package gossip
 import (
 	"encoding/binary"
 	"maps"
-	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -90,7 +89,7 @@ func (m *Membership) rebuildView() {
 	// This part of the metadata depends on the view.
 	var newNodesHash uint64
 	if l == nil && m.history.Load() != lostData {
-		newNodesHash = hashIDs(v.nodesWithoutRing(m.config.Self))
+		newNodesHash = hashList(m.foundersWithoutRing(v))
 	}
 	if newNodesHash != m.own.NewNodesHash {
 		m.own.NewNodesHash = newNodesHash
@@ -112,17 +111,15 @@ func (m *Membership) syncOwnMeta(l *ring.Layout) {
 		m.own.LayoutHash = 0
 		m.own.SettingsVersion = 0
 		m.own.ClusterID = ""
-		m.own.Expect = uint16(m.config.Expect)
 	} else {
 		m.own.LayoutVersion = l.Version()
 		m.own.LayoutHash = l.Hash()
 		m.own.SettingsVersion, _ = l.Settings()
 		m.own.ClusterID = l.ClusterID()
 		m.own.Epoch = uint64(l.Epoch())
-		m.own.Expect = uint16(min(len(l.Members()), math.MaxUint16))
+		m.syncConflictMeta(l)
 	}
 
-	m.updateRingConflict(l)
 	m.own.setFlag(flagAccepted, l == nil && m.form.hasAccepted.Load())
 	if joins := m.wantsToJoin(l); joins != m.own.wantsToJoin() {
 		m.own.setFlag(flagWantsToJoin, joins)
@@ -196,25 +193,25 @@ func (e *entry) snapshot(id ring.NodeID) *nodeState {
 	return n
 }
 
-// nodesWithoutRing lists the nodes without a ring that could form one, by id. It includes self if
-// that has no ring.
-func (v *view) nodesWithoutRing(self ring.NodeID) []ring.NodeID {
+// foundersWithoutRing lists the live founders that have no ring, by id. It may include this node.
+func (m *Membership) foundersWithoutRing(v *view) []ring.NodeID {
 	var out []ring.NodeID
 	for _, id := range v.ids {
 		n := v.nodes[id]
-		staysUp := n.up && (id == self || !n.meta.isDraining())
-		if staysUp && n.meta.hasNoRing() {
+		staysUp := n.up && (id == m.config.Self || !n.meta.isDraining())
+		if staysUp && n.meta.hasNoRing() && slices.Contains(m.config.Founders, n.Name) {
 			out = append(out, id)
 		}
 	}
 	return out
 }
 
-// hashIDs returns a hash that is never 0.
-func hashIDs(ids []ring.NodeID) uint64 {
-	b := binary.AppendUvarint(nil, uint64(len(ids)))
-	for _, id := range ids {
-		b = append(b, id...)
+// hashList returns a hash that is never 0.
+func hashList[S ~string](list []S) uint64 {
+	var b []byte
+	for _, s := range list {
+		b = binary.AppendUvarint(b, uint64(len(s)))
+		b = append(b, s...)
 	}
 	return ring.Digest(b) | 1
 }

@@ -22,7 +22,10 @@ func (m *Membership) Ready() (bool, string) {
 	if draining {
 		return false, "stopping"
 	}
-	if reason := m.ReadOnlyReason(); reason != "" {
+	if m.Fenced() {
+		return false, fencedReason
+	}
+	if _, reason := m.SupersededBy(); reason != "" {
 		return false, reason
 	}
 
@@ -114,13 +117,18 @@ func (m *Membership) addressesOf(ids []ring.NodeID) string {
 	})
 }
 
-// formatNodeList joins the sorted labels of nodes, and abbreviates a long list.
+// formatNodeList is formatList for the labels of nodes.
 func formatNodeList(ids []ring.NodeID, label func(ring.NodeID) string) string {
 	labels := make([]string, len(ids))
 	for i, id := range ids {
 		labels[i] = label(id)
 	}
-	slices.Sort(labels)
+	return formatList(labels)
+}
+
+// formatList sorts and joins labels, and abbreviates a long list. It does not modify its argument.
+func formatList(labels []string) string {
+	labels = slices.Sorted(slices.Values(labels))
 	const maxShown = 10
 	if len(labels) > maxShown {
 		labels = append(labels[:maxShown], fmt.Sprintf("and %d more", len(labels)-maxShown))

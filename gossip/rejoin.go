@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/ring"
 )
 
 // memberlist forgets dead nodes and never looks for them again, so the two sides of a long network
@@ -31,6 +32,7 @@ type joinState struct {
 	lastLoss       time.Time     // when a member was last lost, or this node's address was disputed
 	missing        int           // number of members that were down at the last check
 	loggedAt       time.Time     // when a failure was last logged
+	hadTargets     bool          // the last round had an address to dial
 	failing        bool          // no node could be reached, and that was logged
 	warnedLoopback bool          // the loopback warning was logged
 }
@@ -86,15 +88,26 @@ func (m *Membership) isJoinDue(s *joinState) bool {
 	s.missing = missing
 
 	isolated := v.livePeers == 0 && (missing > 0 || len(m.config.Join) > 0)
-	tooFewToForm := l == nil && v.livePeers+1 < m.config.Expect
+	tooFewToForm := l == nil && len(m.foundersWithoutRing(v)) < len(m.config.Founders)
+	// Founders that start again without their data must find this ring within foundingDelay.
+	foundersLost := l != nil && s.hadTargets && !hasLiveFounder(v, l)
 	recentLoss := !s.lastLoss.IsZero() && time.Since(s.lastLoss) < fastPhase
-	urgent := isolated || tooFewToForm || recentLoss || m.isOwnAddressDisputed()
+	urgent := isolated || tooFewToForm || foundersLost || recentLoss || m.isOwnAddressDisputed()
 
 	elapsed := time.Since(s.lastRound)
-	if urgent && elapsed >= fastRetryInterval {
+	if urgent && elapsed >= fastRetryInterval*9/10 { // the shortest jittered interval
 		return true
 	}
 	return s.lastRound.IsZero() || elapsed >= s.interval
+}
+
+// hasLiveFounder reports whether a live node has the name of one of the ring's founders.
+func hasLiveFounder(v *view, l *ring.Layout) bool {
+	founders := l.Founding().Founders
+	return slices.ContainsFunc(v.ids, func(id ring.NodeID) bool {
+		n := v.nodes[id]
+		return n.up && slices.Contains(founders, n.Name)
+	})
 }
 
 // isOwnAddressDisputed reports whether other nodes have recently claimed another address for this
@@ -118,6 +131,7 @@ func (m *Membership) joinRound(s *joinState) {
 	m.seeds = slices.Clone(seeds)
 	m.mu.Unlock()
 	targets := m.joinTargets(seeds)
+	s.hadTargets = len(targets) > 0
 	m.warnIfLoopbackAddress(s, seeds)
 
 	var (

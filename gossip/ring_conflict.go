@@ -1,7 +1,11 @@
 package gossip
 
 import (
+	"cmp"
+	"encoding/binary"
+	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -9,113 +13,246 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
-// Two rings with one cluster name can form if nodes do not see each other at the start, or if one
-// node is started without --join. When the rings come into contact, one yields: it becomes
-// read-only. If its members have never held a key, they forget the ring and join the other one.
-// Otherwise an operator must decide.
-//
-// A ring only yields if its own --join leads to the other ring, or if it is empty and was formed
-// without --join. So a mistaken --join on another cluster cannot stop this one.
+// Two rings with one cluster name are never merged. A node reports every other ring that it meets,
+// and ring_summary.go decides whether that ring supersedes its own. If so, the node tells the other
+// nodes of its ring, and all of them stay out of service, even after a restart. If the superseded
+// ring holds no data, its nodes forget it and follow the other one. Otherwise an operator must decide.
 
-// ringConflict is the state of a conflict with another ring. Membership.mu guards it, except for
-// readOnlyReason.
+// OtherRing describes another ring with this node's cluster name.
+type OtherRing struct {
+	ID           string // 16 hexadecimal digits
+	Node         string // the name of its node that was met last
+	Addr         string // that node's gossip address
+	OutOfService bool   // that node refuses requests
+}
+
+// ringConflict is the state of the conflicts with other rings. Membership.mu guards it, except for
+// the fields that say otherwise.
 type ringConflict struct {
-	ringRank                              // of the other ring, as announced by one of its nodes
-	lastSeen       time.Time              // when such a node was last seen
-	selfHasData    bool                   // this node's own store has held a key at some time
-	allYieldSince  time.Time              // since when all members of this ring yield and none has held a key
-	readOnlyReason atomic.Pointer[string] // see ReadOnlyReason; nil unless this ring yields
+	met                map[uint64]metRing // by ringID
+	selfHasData        bool               // this node's own store has held a key at some time
+	allSupersededSince time.Time          // since when all members are superseded and none has data
+
+	supersededBy atomic.Uint64 // the ringID of the ring that supersedes this one, or 0; written under mu
+	saved        bool          // supersededBy is on disk; used only by layoutLoop
 }
 
-// ringRank decides which of two rings yields: the lower one. The fields are compared in order.
-type ringRank struct {
-	hasData bool // some member has held a key
-	members int
-	cluster string // ClusterID, as a tie-breaker
+// metRing is the last contact with another ring.
+type metRing struct {
+	OtherRing
+	at time.Time
 }
 
-func (a ringRank) yieldsTo(b ringRank) bool {
-	switch {
-	case a.hasData != b.hasData:
-		return b.hasData
-	case a.members != b.members:
-		return a.members < b.members
-	}
-	return a.cluster < b.cluster
-}
+const (
+	// rememberOtherRing is how long a conflict is reported after the last contact. It covers several
+	// rounds of the join loop.
+	rememberOtherRing = time.Minute
 
-// readOnlyPeriod is how long a ring is read-only before its nodes forget it. It is longer than any
-// request.
-const readOnlyPeriod = 70 * time.Second
+	maxOtherRings = 16 // that are reported
+
+	// discoveryTime is how long after its start a node may not have found a live member yet.
+	discoveryTime = 2 * streamTimeout
+
+	// leaveRingDelay is how long a ring is out of service before its nodes forget it. It is longer than
+	// any request.
+	leaveRingDelay = 70 * time.Second
+)
+
+func formatRingID(id uint64) string { return fmt.Sprintf("%016x", id) }
 
 // MarkHasData records that this node's store has held a key.
 func (m *Membership) MarkHasData() {
 	m.updateOwnMeta(func(own *nodeMeta) {
-		m.otherRing.selfHasData = true
+		m.conflict.selfHasData = true
 		own.setFlag(flagHasData, true)
 	})
 }
 
-// ReadOnlyReason returns why this node rejects writes, or "" if it accepts them. It never blocks.
-func (m *Membership) ReadOnlyReason() string {
-	if m.Fenced() {
-		return fencedReason
-	}
-	if reason := m.otherRing.readOnlyReason.Load(); reason != nil {
-		return *reason
-	}
-	return ""
+// OutOfService reports whether this node knows that the cluster continues without it, because it is
+// fenced or its ring is superseded. It must then serve only reads that salvage its data. Ready gives
+// the reason. OutOfService never blocks.
+func (m *Membership) OutOfService() bool {
+	return m.Fenced() || m.conflict.supersededBy.Load() != 0
 }
 
-// recordOtherRing records the rank of another ring, from the metadata of one of its nodes. A node
-// with seeds only considers the rings of those seeds. The caller holds mu.
-func (m *Membership) recordOtherRing(addr string, announced *nodeMeta) {
-	notASeed := len(m.config.Join) > 0 && !slices.Contains(m.seeds, addr)
-	if announced.ClusterID == "" || notASeed {
-		return
+// SupersededBy returns the ID of the ring that supersedes this node's ring, and a message that says
+// what to do. Both are "" if there is none. It never blocks.
+func (m *Membership) SupersededBy() (id, message string) {
+	other := m.conflict.supersededBy.Load()
+	if other == 0 {
+		return "", ""
 	}
-	before := m.otherRing.ringRank
-	m.otherRing.ringRank = ringRank{hasData: announced.hasData(), members: int(announced.Expect), cluster: announced.ClusterID}
-	m.otherRing.lastSeen = time.Now()
-	if m.otherRing.ringRank != before {
-		m.rebuildView()
-		m.announce.Notify()
-	}
-}
+	id = formatRingID(other)
 
-// updateRingConflict decides whether this node's ring, which may be nil, yields to another one. It
-// updates this node's flags and ReadOnlyReason. The caller holds mu.
-func (m *Membership) updateRingConflict(l *ring.Layout) {
-	other := &m.otherRing
-	hasData := other.selfHasData
-	yields := false
-	if l != nil {
-		hasData = hasData || m.anyMemberHasData(l)
-		own := ringRank{hasData: hasData, members: len(l.Members()), cluster: l.ClusterID()}
-		inConflict := other.cluster != "" && other.cluster != l.ClusterID() && time.Since(other.lastSeen) < rememberDead
-		mayYield := len(m.config.Join) > 0 || !hasData
-		yields = inConflict && mayYield && own.yieldsTo(other.ringRank)
-	}
-	m.own.setFlag(flagHasData, hasData)
-	m.own.setFlag(flagYields, yields || m.Fenced()) // new nodes must not follow a fenced one
-	if !yields {
-		other.readOnlyReason.Store(nil)
-		return
-	}
-
-	reason := fmt.Sprintf("there are two rings of cluster %s, and this one yields to %s with %d members: it is read-only; ", m.config.Cluster, other.cluster, other.members)
+	var advice string
 	switch {
-	case hasData:
-		reason += "save its data (rondo export), then empty the data directories of its nodes and start them again; or give it another --cluster"
+	case m.view.Load().nodes[m.config.Self].meta.hasData():
+		advice = "save its data (rondo export --salvage), then stop its nodes, empty their data directories, and start them with --join"
 	case len(m.config.Join) == 0:
-		reason += "it holds no data: start this node with --join and the address of a node of the other one"
+		advice = "it holds no data: restart this node with --join and the address of a node of the cluster"
 	default:
-		reason += "it holds no data, and its nodes join the other one within minutes"
+		advice = "it holds no data, and its nodes rejoin the cluster within minutes if all of them are running; otherwise empty their data directories"
 	}
-	other.readOnlyReason.Store(&reason)
+	return id, fmt.Sprintf("this node is in a second ring of cluster %s, which is superseded by ring %s and serves neither reads nor writes; %s; to keep this ring instead, restart its nodes with --ignore-rings %s", m.config.Cluster, id, advice, id)
 }
 
-// anyMemberHasData reports whether a live node of the layout announces that its ring has held a key.
+// OtherRings lists the other rings that this node has met within the last minute, sorted by ID.
+func (m *Membership) OtherRings() []OtherRing {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.conflict.forgetSilentRings()
+	var out []OtherRing
+	for _, other := range m.conflict.met {
+		out = append(out, other.OtherRing)
+	}
+	slices.SortFunc(out, func(a, b OtherRing) int { return cmp.Compare(a.ID, b.ID) })
+	return out
+}
+
+func (c *ringConflict) forgetSilentRings() {
+	maps.DeleteFunc(c.met, func(_ uint64, other metRing) bool { return time.Since(other.at) >= rememberOtherRing })
+}
+
+// summarizeRing returns this node's account of the ring l. The caller holds mu.
+func (m *Membership) summarizeRing(l *ring.Layout) *ringSummary {
+	alwaysAlone := l.MinVersion() == 0 && len(l.AllMembers()) == 1 && l.IsMember(m.config.Self)
+	s := &ringSummary{
+		Ring:         ringID(l),
+		Founding:     l.Founding(),
+		Node:         m.config.Name,
+		Addr:         m.ownAddr,
+		HasData:      m.own.hasData(),
+		OutOfService: m.OutOfService(),
+		SeeksCluster: alwaysAlone && len(m.config.Join) > 0,
+	}
+
+	v := m.view.Load()
+	recorded := slices.Clone(s.Founding.Founders)
+	for _, member := range l.Members() {
+		// The view lacks a new member for a moment after the layout has changed.
+		n := v.nodes[member.ID]
+		if n != nil && n.up {
+			s.Live = append(s.Live, n.Name)
+		} else if n != nil {
+			recorded = append(recorded, n.Name)
+		}
+	}
+	for _, removed := range l.AutoRemovedMembers() {
+		recorded = append(recorded, removed.Name)
+	}
+	s.HasMajority = 2*len(s.Live) > len(l.Members())
+	if time.Since(m.openedAt) >= discoveryTime {
+		s.Missing = slices.DeleteFunc(recorded, func(name string) bool { return slices.Contains(s.Live, name) })
+	}
+	return s
+}
+
+// encodedRingSummary returns the summary of this node's ring, which must exist.
+func (m *Membership) encodedRingSummary() []byte {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	b, err := json.Marshal(m.summarizeRing(m.layout.Load()))
+	if err != nil {
+		m.log.Error("cannot encode the summary of the ring", "error", err)
+	}
+	return b
+}
+
+// receiveRingSummary handles another node's encoded summary.
+func (m *Membership) receiveRingSummary(b []byte) {
+	other := new(ringSummary)
+	if err := json.Unmarshal(b, other); err != nil {
+		m.log.Warn("ignoring a malformed summary of a ring", "error", err)
+		return
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	l := m.layout.Load()
+	if m.closed || l == nil || other.Ring == ringID(l) {
+		return
+	}
+	m.recordOtherRing(other)
+
+	own := m.summarizeRing(l)
+	meantToJoin := slices.Contains(m.seeds, other.Addr) && own.wasMeantToJoin(other, m.config.isFounder())
+	if meantToJoin || own.isRefoundingOf(other, time.Now()) {
+		m.markSuperseded(other.Ring)
+		m.rebuildView()
+	}
+}
+
+// recordOtherRing records a contact for OtherRings. The caller holds mu.
+func (m *Membership) recordOtherRing(other *ringSummary) {
+	m.conflict.forgetSilentRings()
+	_, known := m.conflict.met[other.Ring]
+	if !known && len(m.conflict.met) >= maxOtherRings {
+		return
+	}
+	m.conflict.met[other.Ring] = metRing{
+		OtherRing: OtherRing{ID: formatRingID(other.Ring), Node: other.Node, Addr: other.Addr, OutOfService: other.OutOfService},
+		at:        time.Now(),
+	}
+}
+
+// markSuperseded takes this node out of service in favor of another ring, unless the operator has
+// ruled that out. The caller holds mu, and rebuilds the view.
+func (m *Membership) markSuperseded(by uint64) {
+	if m.OutOfService() || slices.Contains(m.config.IgnoreRings, formatRingID(by)) {
+		return
+	}
+	m.conflict.supersededBy.Store(by)
+	m.announce.Notify()
+	m.log.Error("another ring with the same cluster name supersedes this node's ring; refusing reads and writes: see rondo status", "other_ring", formatRingID(by))
+}
+
+// saveSuperseded writes to disk that this ring is superseded, if it is. Only layoutLoop calls it.
+func (m *Membership) saveSuperseded() {
+	by := m.conflict.supersededBy.Load()
+	if by == 0 || m.conflict.saved {
+		return
+	}
+	if err := m.config.Meta.PutMeta(metaSuperseded, binary.BigEndian.AppendUint64(nil, by)); err != nil {
+		m.log.Error("cannot record that this ring is superseded; retrying", "error", err)
+		return
+	}
+	m.conflict.saved = true
+}
+
+// loadSuperseded reads whether this ring is superseded, and clears the record if the operator has
+// decided to keep the ring.
+func (m *Membership) loadSuperseded() error {
+	by, err := m.loadNumber(metaSuperseded)
+	if err != nil || by == 0 {
+		return err
+	}
+	if m.layout.Load() != nil && !slices.Contains(m.config.IgnoreRings, formatRingID(by)) {
+		m.conflict.supersededBy.Store(by)
+		m.conflict.saved = true
+		return nil
+	}
+	if err := m.config.Meta.PutMeta(metaSuperseded, make([]byte, 8)); err != nil {
+		return fmt.Errorf("record that this ring is no longer superseded: %w", err)
+	}
+	return nil
+}
+
+// syncConflictMeta learns from the other nodes of the ring l whether it has data and whether it is
+// superseded, and updates this node's metadata. The caller holds mu.
+func (m *Membership) syncConflictMeta(l *ring.Layout) {
+	for _, e := range m.table {
+		if e.up && e.meta.SupersededBy != 0 && e.meta.ClusterID == l.ClusterID() {
+			m.markSuperseded(e.meta.SupersededBy)
+		}
+	}
+	_, buckets := l.Settings()
+	hasSettings := len(buckets) > 0 || l.Part(ring.Users) != nil
+	m.own.setFlag(flagHasData, m.conflict.selfHasData || hasSettings || m.anyMemberHasData(l))
+	m.own.setFlag(flagOutOfService, m.OutOfService())
+	m.own.SupersededBy = m.conflict.supersededBy.Load()
+}
+
+// anyMemberHasData reports whether a live node of the layout announces that its ring has data.
 // The caller holds mu.
 func (m *Membership) anyMemberHasData(l *ring.Layout) bool {
 	for id, e := range m.table {
@@ -127,9 +264,9 @@ func (m *Membership) anyMemberHasData(l *ring.Layout) bool {
 	return false
 }
 
-// leaveRingIfYielded makes this node forget its ring once all members have yielded for long enough.
-// Only layoutLoop calls it.
-func (m *Membership) leaveRingIfYielded() {
+// leaveRingIfSuperseded makes this node forget a superseded ring that has no data. Only layoutLoop
+// calls it.
+func (m *Membership) leaveRingIfSuperseded() {
 	if !m.mustLeaveRing() {
 		return
 	}
@@ -138,36 +275,26 @@ func (m *Membership) leaveRingIfYielded() {
 	}
 }
 
-// mustLeaveRing tracks since when all members have yielded, and reports whether that was at least
-// readOnlyPeriod ago. The time is not reset when a member disappears: the first node to leave is
+// mustLeaveRing tracks since when all members are superseded, and reports whether that was at least
+// leaveRingDelay ago. The time is not reset when a member disappears: the first node to leave is
 // missing from the ring, and the others must follow.
 func (m *Membership) mustLeaveRing() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	l := m.layout.Load()
-	other := &m.otherRing
-	if l == nil || other.cluster == "" {
+	canLeave := len(m.config.Join) > 0 && m.config.LeaveRing != nil
+	if m.own.SupersededBy == 0 || m.own.hasData() || !canLeave {
 		return false
 	}
-	if m.Fenced() || m.config.LeaveRing == nil {
-		return false
+	c := &m.conflict
+	if c.allSupersededSince.IsZero() && m.allOthersAreSuperseded(m.layout.Load()) {
+		c.allSupersededSince = time.Now()
 	}
-	if m.own.yieldsToOtherRing() && time.Since(other.lastSeen) >= rememberDead {
-		m.rebuildView() // the other ring has disappeared
-	}
-
-	switch {
-	case !m.own.yieldsToOtherRing() || m.own.hasData() || len(m.config.Join) == 0:
-		other.allYieldSince = time.Time{}
-	case other.allYieldSince.IsZero() && m.allOthersYield(l):
-		other.allYieldSince = time.Now()
-	}
-	return !other.allYieldSince.IsZero() && time.Since(other.allYieldSince) >= readOnlyPeriod
+	return !c.allSupersededSince.IsZero() && time.Since(c.allSupersededSince) >= leaveRingDelay
 }
 
-// allOthersYield reports whether all other nodes of the layout are up, yield, and have never held a
-// key. The caller holds mu.
-func (m *Membership) allOthersYield(l *ring.Layout) bool {
+// allOthersAreSuperseded reports whether all other nodes of the layout are up, are superseded, and
+// have no data. The caller holds mu.
+func (m *Membership) allOthersAreSuperseded(l *ring.Layout) bool {
 	for _, member := range l.AllMembers() {
 		if member.ID == m.config.Self {
 			continue
@@ -176,7 +303,7 @@ func (m *Membership) allOthersYield(l *ring.Layout) bool {
 		if e == nil || !e.up || e.meta.ClusterID != l.ClusterID() {
 			return false
 		}
-		if !e.meta.yieldsToOtherRing() || e.meta.hasData() {
+		if e.meta.SupersededBy == 0 || e.meta.hasData() {
 			return false
 		}
 	}

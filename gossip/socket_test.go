@@ -59,7 +59,7 @@ func threeOnRealSockets(t *testing.T, s *secret.Secret) {
 		id := testID(i + 1)
 		config := Config{
 			Self: id, Name: fmt.Sprintf("n%d", i+1), Cluster: "sockets", HTTPAddr: "127.0.0.1:1",
-			PeerAddr: "127.0.0.1:2", Bind: "localhost:0", Expect: 3, Join: join, Partitions: 16,
+			PeerAddr: "127.0.0.1:2", Bind: "localhost:0", Founders: firstNames(3), Join: join, Partitions: 16,
 			Meta: &memStore{records: map[string][]byte{}}, Peers: directFrom{d, id},
 		}
 		if s != nil {

@@ -143,6 +143,9 @@ func (x *exchange) newSession(header string) (*authSession, error) {
 	}
 	users := s.loadUsers(layout)
 	user, expires := users.list.Authenticate(name, password)
+	if user == nil && s.config.Node.OutOfService() { // the cluster may know the user
+		return nil, call.NotReadyError(s.config.Node)
+	}
 	if user == nil {
 		// Log only a name that is known to be one. Anything else may be a misplaced password.
 		_, exists := users.list.User(name)

@@ -22,8 +22,8 @@ func TestRulesOfCluster(t *testing.T) {
 		name := "n" + strconv.Itoa(i+1)
 		n, err := node.New(node.Config{
 			Data: filepath.Join(t.TempDir(), name), Name: name, Cluster: "test", Join: join,
-			Expect: 3,
-			HTTP:   "127.0.0.1:0", Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Cache: 32 << 20,
+			Founders: []string{"n1", "n2", "n3"},
+			HTTP:     "127.0.0.1:0", Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Cache: 32 << 20,
 		}, slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})))
 		if err == nil {
 			err = n.Open()

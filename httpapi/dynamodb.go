@@ -184,6 +184,9 @@ func (x *exchange) newSignedSession(signature *sigv4.Signature) (*authSession, e
 	}
 	users := s.loadUsers(layout)
 	user, password, expires := users.list.ResolveAccessKey(signature.AccessKey)
+	if user == nil && s.config.Node.OutOfService() { // the cluster may know the user
+		return nil, call.NotReadyError(s.config.Node)
+	}
 	if user == nil {
 		return nil, problem.Reject(problem.Unauthenticated, `the access key is not that of a Rondo user's current password: see "rondo user access-key"`)
 	}

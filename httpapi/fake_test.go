@@ -98,7 +98,7 @@ func (f *replica) hub(t testing.TB) *watch.Hub {
 
 func (f *replica) Region() string { return ring.DefaultRegion }
 
-func (hubPeers) Fenced() bool { return false }
+func (hubPeers) OutOfService() bool { return false }
 
 // hubPeers are the members of the replica's first ring. They all report the same changes.
 type hubPeers struct {
@@ -518,6 +518,8 @@ func (f *replica) Layout() *ring.Layout {
 		return nil
 	}
 }
+
+func (f *replica) OutOfService() bool { return false }
 
 func (f *replica) Formed() <-chan struct{} { return f.formed }
 func (f *replica) Cluster() api.Cluster {

@@ -104,7 +104,7 @@ func TestPublishedPorts(t *testing.T) {
 	c := newCluster(t, 3)
 	config := Config{
 		Data: filepath.Join(c.dir, "n1"), Name: "n1", Cluster: c.name, HTTP: freePort(t),
-		Peer: freePort(t), Gossip: freePort(t), Expect: 3, Cache: 32 << 20,
+		Peer: freePort(t), Gossip: freePort(t), Founders: []string{"n1", "n2", "n3"}, Cache: 32 << 20,
 	}
 	outer := forward(t, config.Gossip, true)
 	config.Advertise = fmt.Sprintf("127.0.0.1:%s,%s,%s", forward(t, config.HTTP, false), forward(t, config.Peer, false), outer)

@@ -11,7 +11,7 @@ import (
 // A context from another cluster is rejected, even for the same bucket and key.
 func TestContextOfAnotherCluster(t *testing.T) {
 	t.Parallel()
-	a, b := startThreeNodes(t), newCluster(t, 1)
+	a, b := startThreeNodes(t), newCluster(t, 0)
 	b.start("m1")
 	b.awaitReady()
 	_, header, _ := a.do("PUT", a.url("n1")+"/v1/kv/b/k", "1")
@@ -34,7 +34,7 @@ func TestNotReady(t *testing.T) {
 	for _, method := range []string{"GET", "PUT", "DELETE"} {
 		status, _, body := c.do(method, c.url("n1")+"/v1/kv/b/k", "")
 		if status != 503 || !strings.Contains(string(body), "not_ready") ||
-			!strings.Contains(string(body), "new node") {
+			!strings.Contains(string(body), "founders") {
 			t.Errorf("%s without a ring: %d %s", method, status, body)
 		}
 	}
@@ -43,7 +43,7 @@ func TestNotReady(t *testing.T) {
 	}
 	var self api.Node
 	c.get(c.url("n1")+"/v1/node", &self)
-	if !slices.Contains(self.Settings, api.ConfigValue{Name: "expect", Value: "3"}) {
+	if !slices.Contains(self.Settings, api.ConfigValue{Name: "founders", Value: "n1,n2,n3"}) {
 		t.Errorf("it does not tell what it runs with: %v", self.Settings)
 	}
 }

@@ -20,11 +20,11 @@ import (
 
 // cluster is a set of nodes in this process that communicate over loopback sockets.
 type cluster struct {
-	t      testing.TB
-	dir    string
-	name   string
-	expect int
-	nodes  map[string]*Node
+	t        testing.TB
+	dir      string
+	name     string
+	founders []string
+	nodes    map[string]*Node
 
 	// acceptLoss applies to nodes started from now on.
 	acceptLoss string
@@ -35,10 +35,10 @@ type cluster struct {
 // has released may be reused by another.
 var clusters atomic.Uint32
 
-func newCluster(t testing.TB, expect int) *cluster {
+func newCluster(t testing.TB, founders int) *cluster {
 	t.Helper()
 	return &cluster{
-		t: t, dir: t.TempDir(), name: fmt.Sprint("test-", clusters.Add(1)), expect: expect,
+		t: t, dir: t.TempDir(), name: fmt.Sprint("test-", clusters.Add(1)), founders: nodeNames(founders),
 		nodes: map[string]*Node{},
 	}
 }
@@ -54,7 +54,7 @@ func (c *cluster) start(name string) *Node {
 	machine.adjust = c.shrinkMemtables
 	n, err := New(Config{
 		Data: filepath.Join(c.dir, name), Name: name, Cluster: c.name, HTTP: "127.0.0.1:0",
-		Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Join: join, Expect: c.expect, Cache: 32 << 20,
+		Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Join: join, Founders: c.founders, Cache: 32 << 20,
 		AcceptLoss: c.acceptLoss, Reserve: c.reserve,
 		machine: machine,
 	}, slog.New(slog.NewTextHandler(c.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).
@@ -194,4 +194,13 @@ func (c *cluster) damageTables(name string, change func(b []byte)) {
 			c.t.Fatal(err)
 		}
 	}
+}
+
+// nodeNames returns the names of the first count nodes of a test cluster.
+func nodeNames(count int) []string {
+	var names []string
+	for i := range count {
+		names = append(names, fmt.Sprint("n", i+1))
+	}
+	return names
 }

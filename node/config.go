@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"os"
 	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -35,11 +37,11 @@ type Config struct {
 	CORSOrigins    []string       // origins of the web pages that may use the API
 	TrustedProxies []netip.Prefix // networks from which X-Forwarded-For names the client in logs
 
-	Join   []string // gossip addresses or DNS names of seed nodes
-	Expect int      // number of new nodes that bootstrap the first ring together
-	Region string   // data center; fixed once the node is a member
-	Zone   string   // failure domain within the region
-	Weight int      // share of partitions relative to other nodes
+	Join     []string // gossip addresses or DNS names of seed nodes
+	Founders []string // names of the nodes that bootstrap the first ring together
+	Region   string   // data center; fixed once the node is a member
+	Zone     string   // failure domain within the region
+	Weight   int      // share of partitions relative to other nodes
 
 	SecretFile string // file with the cluster secret; "" = no secret
 	Insecure   bool   // accept nodes and clients that do not have the cluster secret
@@ -73,6 +75,9 @@ type Config struct {
 
 	// AcceptLoss is the ID of a data loss. The node gives up the lost data that no other replica has.
 	AcceptLoss string
+
+	// IgnoreRings lists the IDs of other rings with this cluster name that never supersede this one.
+	IgnoreRings []string
 
 	Audit     string        // requests in the audit log: none, changes, writes or all
 	Slow      time.Duration // threshold of the slow request log; negative = disabled
@@ -137,7 +142,26 @@ func (c *Config) validate() error {
 	if (c.HTTPCert == "") != (c.HTTPKey == "") {
 		return errors.New("--http-cert and --http-key must be set together")
 	}
+	if err := c.validateFounders(); err != nil {
+		return err
+	}
 	return c.validateAddresses()
+}
+
+// validateFounders rejects a list with which the node would wait forever.
+func (c *Config) validateFounders() error {
+	for i, name := range c.Founders {
+		_, err := strconv.Atoi(name)
+		isCount := err == nil && len(c.Founders) == 1 && name != c.Name
+		isAddress := gossip.CheckAddr(name) == nil && !slices.Contains(c.Founders, c.Name)
+		if isCount || isAddress || len(name) > maxNameLen {
+			return fmt.Errorf("--founders %q: list the --name of each of the cluster's first nodes, such as n1,n2,n3", name)
+		}
+		if slices.Contains(c.Founders[:i], name) {
+			return fmt.Errorf("--founders lists %s twice: give each node its own --name", name)
+		}
+	}
+	return nil
 }
 
 // applyDefaults gives every field that has its zero value the default of its setting.

@@ -206,7 +206,7 @@ func (a *apiTest) startGoldenCluster(archive string, facts *goldenFacts) {
 	for _, name := range goldenNodes {
 		s.add().dir = filepath.Join(dirs, name)
 	}
-	s.expect = len(s.hosts)
+	s.founders = nodeNames(len(s.hosts))
 	s.applyLinkFaults()
 	for _, h := range s.hosts {
 		if err := s.open(h); err != nil {

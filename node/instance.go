@@ -167,10 +167,11 @@ func (in *instance) open() (err error) {
 		return errors.Join(err, httpListener.Close(), peerListener.Close())
 	}
 	in.server.Open()
-	in.loops.Go(func() { in.serveHTTP(httpListener) })
 	if err := in.members.Open(); err != nil {
-		return fmt.Errorf("open membership: %w", err)
+		return errors.Join(err, httpListener.Close())
 	}
+	// Until now, clients of a new single node have waited for its ring in the listener's backlog.
+	in.loops.Go(func() { in.serveHTTP(httpListener) })
 	in.loops.Go(func() { in.watchClusterChanges(ctx) })
 	in.loops.Go(func() { in.repairer.Run(ctx) })
 	in.loops.Go(func() { in.groups.run(ctx) })

@@ -76,6 +76,7 @@ var clusterMetrics = []metrics.Definition{
 	metrics.Membership.Gauge("rondo_auto_removal_seconds", "Time until dead members are removed automatically. Absent if no removal is scheduled."),
 	metrics.Membership.Gauge("rondo_auto_removal_blocked", "1 if dead members will not be removed automatically, else 0. rondo status says why."),
 	metrics.Membership.Gauge("rondo_auto_removed_members", "Members that were removed automatically, and whose place no node has taken. Any ring change by an operator resets it."),
+	metrics.Membership.Gauge("rondo_ring_conflict", "1 if this node has met another ring with the same cluster name within the last minute, or is superseded by one, else 0."),
 	metrics.RingChanges.Counter("rondo_ring_alarms_total", "Safety violations: two different rings with the same version (split brain), or agreement on an invalid ring. The rings are not merged. This must never happen: investigate at once."),
 	metrics.Regions.Gauge("rondo_fenced", "1 if a forced failover has excluded this node from the cluster, else 0."),
 }
@@ -94,6 +95,7 @@ func (in *instance) sendClusterMetrics(send metrics.SampleFunc) {
 	send("rondo_gossip_rejoin_attempts_total", gossip.JoinAttempts.Load())
 	send("rondo_gossip_refused_nodes_total", gossip.Refused.Load()+gossip.OtherCluster.Load())
 	send("rondo_gossip_packet_bytes_total", gossip.PacketBytes.Load())
+	send("rondo_ring_conflict", cluster.Conflict != nil)
 	send("rondo_ring_alarms_total", gossip.LayoutAlarms.Load()+in.topology.SafetyViolations())
 
 	type memberKind struct{ health, state string }

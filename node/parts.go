@@ -118,31 +118,39 @@ func (in *instance) buildPeerTransport(peerListener net.Listener, handler *peerH
 }
 
 func (in *instance) buildMembership(identity *secret.Identity) error {
+	// A store that cannot be read counts as having data, so that its ring is not given up as empty.
+	hasData, err := in.store.HasHeldKeys()
+	if err != nil {
+		in.log.Warn("cannot determine whether the store has held keys; assuming that it has", "error", err)
+		hasData = true
+	}
 	gossipConfig := gossip.Config{
-		Self:       in.store.NodeID(),
-		Name:       in.config.Name,
-		Region:     in.config.Region,
-		Zone:       in.config.Zone,
-		Cluster:    in.config.Cluster,
-		Version:    Version(),
-		HTTPAddr:   in.advertised.http,
-		PeerAddr:   in.advertised.peer,
-		Bind:       in.config.Gossip,
-		Advertise:  in.advertised.gossip,
-		Join:       in.config.Join,
-		Expect:     in.config.Expect,
-		Partitions: in.config.Partitions,
-		Weight:     in.config.Weight,
-		Meta:       in.store,
-		Peers:      peerClientAdapter{in},
-		Logger:     in.log,
-		Rand:       newRand(),
-		Prepare:    in.prepareLayout,
-		AutoJoin:   in.config.AutoJoin == "true",
-		LostData:   in.store.DataLossID() != "",
-		AcceptLoss: in.lossAccepted,
-		Protocol:   peer.AnnouncedProtocolVersion(),
-		LeaveRing:  in.store.ResetOnNextOpen,
+		Self:        in.store.NodeID(),
+		Name:        in.config.Name,
+		Region:      in.config.Region,
+		Zone:        in.config.Zone,
+		Cluster:     in.config.Cluster,
+		Version:     Version(),
+		HTTPAddr:    in.advertised.http,
+		PeerAddr:    in.advertised.peer,
+		Bind:        in.config.Gossip,
+		Advertise:   in.advertised.gossip,
+		Join:        in.config.Join,
+		Founders:    in.config.Founders,
+		IgnoreRings: in.config.IgnoreRings,
+		HasData:     hasData,
+		Partitions:  in.config.Partitions,
+		Weight:      in.config.Weight,
+		Meta:        in.store,
+		Peers:       peerClientAdapter{in},
+		Logger:      in.log,
+		Rand:        newRand(),
+		Prepare:     in.prepareLayout,
+		AutoJoin:    in.config.AutoJoin == "true",
+		LostData:    in.store.DataLossID() != "",
+		AcceptLoss:  in.lossAccepted,
+		Protocol:    peer.AnnouncedProtocolVersion(),
+		LeaveRing:   in.store.ResetOnNextOpen,
 		NotJoinedReason: func() string {
 			if in.topology == nil {
 				return ""
@@ -177,25 +185,24 @@ func (in *instance) buildBuckets() (err error) {
 
 func (in *instance) buildCoordinator(nodeMetrics *metrics.Metrics, inFlight *budget.Budget) (err error) {
 	in.coordinator, err = quorum.New(applyConfigHook(in.config.machine, quorum.Config{
-		Local:              newReplicaStore(in.store),
-		Peers:              in.client,
-		Membership:         in.members,
-		Buckets:            in.buckets,
-		Observer:           nodeMetrics,
-		Logger:             in.log,
-		Incarnation:        in.store.Incarnation(),
-		WritesClosed:       in.members.ReadOnlyReason,
-		ExcludedByFailover: in.members.Fenced,
-		Name:               in.config.Name,
-		Region:             in.config.Region,
-		Now:                in.config.machine.now,
-		Replicating:        func(to ring.NodeID) func(error) { return in.repairer.LagMonitor().TrackWrite(to) },
-		MaxValue:           int(in.config.MaxValue),
-		Memory:             inFlight,
-		Freshness:          func(group ring.ReplicaGroup) message.Freshness { return in.repairer.Freshness(group) },
-		AwaitStartup:       in.members.AwaitEpochCheck,
-		PromisesFrom:       func() uint64 { return in.topology.PromisesFrom() },
-		Samples:            &in.samples,
+		Local:        newReplicaStore(in.store),
+		Peers:        in.client,
+		Membership:   in.members,
+		Buckets:      in.buckets,
+		Observer:     nodeMetrics,
+		Logger:       in.log,
+		Incarnation:  in.store.Incarnation(),
+		OutOfService: in.members.OutOfService,
+		Name:         in.config.Name,
+		Region:       in.config.Region,
+		Now:          in.config.machine.now,
+		Replicating:  func(to ring.NodeID) func(error) { return in.repairer.LagMonitor().TrackWrite(to) },
+		MaxValue:     int(in.config.MaxValue),
+		Memory:       inFlight,
+		Freshness:    func(group ring.ReplicaGroup) message.Freshness { return in.repairer.Freshness(group) },
+		PromisesFrom: func() uint64 { return in.topology.PromisesFrom() },
+		Samples:      &in.samples,
+		AwaitStartup: in.members.AwaitEpochCheck,
 		Replicated: func(to ring.NodeID, sentAt time.Time, err error) {
 			in.repairer.LagMonitor().RecordWrite(to, sentAt, err)
 		},
@@ -264,7 +271,7 @@ func (in *instance) buildTopology() (err error) {
 		AutoReplace:            in.config.AutoReplace,
 		AutoRemove:             in.config.AutoRemove,
 		WeakBuckets:            in.weakBuckets,
-		Fenced:                 in.members.Fenced,
+		OutOfService:           in.members.OutOfService,
 		CrossRegionBuckets:     in.crossRegionBuckets,
 	}))
 	return err

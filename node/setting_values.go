@@ -100,6 +100,14 @@ func listValue(field *[]string, validators ...func(string) error) settingValue {
 	}
 }
 
+// checkRingID rejects anything but the ID of a ring.
+func checkRingID(id string) error {
+	if len(id) != 16 || strings.Trim(id, "0123456789abcdef") != "" {
+		return fmt.Errorf("%q: use the 16 hexadecimal digits that /readyz shows", id)
+	}
+	return nil
+}
+
 // checkHostName rejects a name with a scheme, a port or a wildcard.
 func checkHostName(name string) error {
 	if strings.ContainsAny(name, ":/*") {

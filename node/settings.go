@@ -44,7 +44,7 @@ func (c *Config) settings() []Setting {
 		{
 			Name:        "name",
 			Placeholder: "NAME",
-			Help:        "display name of the node (default: the host name); the node's identity is the ID stored in --data",
+			Help:        "name of the node (default: the host name); the node's identity is the ID stored in --data",
 			value:       stringValue(&c.Name),
 		},
 		{
@@ -124,11 +124,10 @@ func (c *Config) settings() []Setting {
 			value:       listValue(&c.Join),
 		},
 		{
-			Name:        "expect",
-			Placeholder: "N",
-			Default:     "1",
-			Help:        "bootstrap a new cluster when N new nodes see each other",
-			value:       intValue(&c.Expect, 1000),
+			Name:        "founders",
+			Placeholder: "NAME,…",
+			Help:        "names of the nodes that bootstrap a new cluster, all together; use the same list on every node, and keep it when you add nodes (default: none with --join, otherwise this node)",
+			value:       listValue(&c.Founders),
 		},
 		{
 			Name:        "region",
@@ -244,6 +243,12 @@ func (c *Config) settings() []Setting {
 			Placeholder: "ID",
 			Help:        "accept the data loss with this ID, which \"rondo status\" and the log show: the node gives up what no other replica has, and counts in read quorums again",
 			value:       lossIDValue(&c.AcceptLoss),
+		},
+		{
+			Name:        "ignore-rings",
+			Placeholder: "ID,…",
+			Help:        "keep this node's ring in service although one of these rings supersedes it; /readyz shows the ID",
+			value:       listValue(&c.IgnoreRings, checkRingID),
 		},
 		{
 			Name:        "audit",

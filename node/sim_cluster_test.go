@@ -67,7 +67,7 @@ type simulation struct {
 	tokens     map[string]string
 	result     *verify.Result // set by finish
 	problems   []string       // violations that the client history cannot reveal
-	expect     int            // nodes that form the first ring
+	founders   []string       // names of the nodes that form the first ring
 	partitions int            // partition count of the first ring
 	maxValue   int64          // applies to nodes started from now on; 0 = the default
 	autoRemove time.Duration  // applies to nodes started from now on; 0 = the default
@@ -114,8 +114,7 @@ type simHost struct {
 	waiting           bool // it failed to start because its disk is full or unreadable
 
 	unreadable atomic.Int64 // number of active faults that make table reads fail
-	joinless   bool         // it is started without --join and --expect
-	late       bool         // it was started after the first ring formed, and does not bootstrap one
+	joinless   bool         // it is started without --join and --founders
 }
 
 // running returns the node's current set of components, or nil while it is down or reopening its
@@ -235,7 +234,9 @@ func (s *simulation) start(count, spare int) error {
 
 // form starts the machines that are not absent, and waits until they have formed the first ring.
 func (s *simulation) form() error {
-	s.expect = len(s.present())
+	for _, h := range s.present() {
+		s.founders = append(s.founders, h.name)
+	}
 	s.applyLinkFaults()
 	for _, h := range s.present() {
 		if err := s.boot(h); err != nil {
@@ -321,7 +322,7 @@ func (s *simulation) boot(h *simHost) error {
 	if h.node != nil {
 		return nil
 	}
-	h.late, h.absent = h.late || h.absent, false
+	h.absent = false
 	h.boots++
 	dir := filepath.Join(s.dir, fmt.Sprintf("%s.%d", h.name, h.boots))
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -418,18 +419,15 @@ func (s *simulation) open(h *simHost) error {
 	handle := s.network.Host(h.ip)
 	disk, seed, repair := h.disk, s.random.Uint64(), s.repair
 	var join []string
-	expect := s.expect
-	if h.late {
-		expect = len(s.hosts) + 1
-	}
+	founders := s.founders
 	for _, other := range s.hosts {
 		join = append(join, other.ip+":7072")
 	}
-	if expect == 1 && len(s.hosts) == 1 { // a single-node cluster has no peers to join
-		join, expect = nil, 0
+	if len(founders) == 1 && len(s.hosts) == 1 { // a single-node cluster has no peers to join
+		join, founders = nil, nil
 	}
 	if h.joinless {
-		join, expect = nil, 0
+		join, founders = nil, nil
 		s.countEvent("starts without --join")
 	}
 	disk.Inject(func(op memdisk.Op, fd leveldb.FileDesc) error {
@@ -445,7 +443,7 @@ func (s *simulation) open(h *simHost) error {
 	var transport *memnet.Transport
 	n, err := New(Config{
 		Data: h.dir, Name: h.name, Cluster: "sim", HTTP: h.ip + ":7070", Peer: h.ip + ":7071",
-		Gossip: h.ip + ":7072", Join: join, Expect: expect, Region: h.region, Zone: h.zone, Weight: h.weight,
+		Gossip: h.ip + ":7072", Join: join, Founders: founders, Region: h.region, Zone: h.zone, Weight: h.weight,
 		SecretFile: s.secretFile, Insecure: s.secretFile == "", PlainHTTP: true,
 		Anonymous: "admin", Partitions: s.partitions, Cache: minCache, HintLimit: repair.hintLimit,
 		AutoReplace: simReplace, AutoRemove: s.autoRemove, MaxValue: s.maxValue,

@@ -72,7 +72,7 @@ import (
 //	eio n1                            the next fsync of a journal fails
 //	unreadable n1 [for 5s]            reads of its tables fail
 //	closed n1 [for 5s]                make the node's replica port unreachable
-//	joinless n1                       its next starts are without --join and --expect
+//	joinless n1                       its next starts are without --join and --founders
 //	storm every 5s for 60s            each node in turn is killed and started
 //	heal                              remove all network and clock faults
 //	wipe n1 [for 5s]                  kill the node, and start a new one with the same name

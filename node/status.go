@@ -145,6 +145,7 @@ func (in *instance) Cluster() api.Cluster {
 		out.Ring = layout.Version()
 	}
 	out.Fenced = in.members.Fenced()
+	out.Conflict = in.ringConflict()
 	out.AutoRemoval = in.topology.AutoRemoval()
 	partitions := partitionCounts(layout)
 	for _, n := range in.members.Nodes() {
@@ -178,6 +179,32 @@ func (in *instance) Cluster() api.Cluster {
 	}
 	out.DivergentPartitions = status.Divergent
 	return out
+}
+
+// OutOfService reports whether this node is fenced, or its ring is superseded.
+func (in *instance) OutOfService() bool { return in.members.OutOfService() }
+
+// ringConflict describes the conflict with other rings of this cluster name, or returns nil.
+func (in *instance) ringConflict() *api.RingConflict {
+	conflict := &api.RingConflict{Rings: []api.OtherRing{}}
+	var descriptions []string
+	for _, other := range in.members.OtherRings() {
+		conflict.Rings = append(conflict.Rings, api.OtherRing{ID: other.ID, Node: other.Node, Gossip: other.Addr, OutOfService: other.OutOfService})
+		state := "is in service"
+		if other.OutOfService {
+			state = "has stopped serving"
+		}
+		descriptions = append(descriptions, fmt.Sprintf("%s at %s is in another ring with the same cluster name (%s), which %s", other.Node, other.Addr, other.ID, state))
+	}
+
+	supersededBy, advice := in.members.SupersededBy()
+	if supersededBy == "" && len(descriptions) == 0 {
+		return nil
+	}
+	conflict.SupersededBy = supersededBy
+	advice = cmp.Or(advice, "keep clients away from that node, and check its status; separate clusters need different --cluster names")
+	conflict.Message = strings.Join(append(descriptions, advice), "; ")
+	return conflict
 }
 
 // regions describes the regions of a ring, which may be nil.

@@ -35,13 +35,10 @@ type Config struct {
 	// Logger may be nil, which discards all messages.
 	Logger *slog.Logger
 
-	// WritesClosed returns the reason why this node accepts no writes, or "" if it does. It may be
-	// nil.
-	WritesClosed func() string
-
-	// ExcludedByFailover reports whether a forced failover has excluded this node. Its data is then
-	// permanently out of date, so it serves only salvage reads. It may be nil.
-	ExcludedByFailover func() bool
+	// OutOfService reports whether the cluster continues without this node, which is fenced or in a
+	// superseded ring. Its data is then permanently out of date, so it serves only salvage reads. It may
+	// be nil.
+	OutOfService func() bool
 
 	// Name and Region describe this node while it is not a member of the ring. Name appears in
 	// receipts, and defaults to the node's ID.

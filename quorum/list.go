@@ -188,7 +188,7 @@ func (c *Coordinator) newPager(bucket string, options ListOptions) (*pager, *req
 	if options.Salvage && (options.R != request.Unset || options.By != "") {
 		return nil, request.Reject(api.CodeInvalidArgument, "salvage lists the keys of all live replicas: omit r, consistency and by")
 	}
-	if err := c.checkNotExcludedByFailover(); err != nil && !options.Salvage {
+	if err := c.checkInService(); err != nil && !options.Salvage {
 		return nil, err
 	}
 	if options.Limit < 1 || options.Limit > api.MaxPageKeys {

@@ -93,7 +93,7 @@ func (s *salvageSource) scan(ctx context.Context) (scanResult, *request.Error) {
 // recordSurvivors records the nodes that have refused the ring of this fenced node, and reports whether
 // there were any.
 func (s *salvageSource) recordSurvivors(scans []nodeScan) (found bool) {
-	if s.c.checkNotExcludedByFailover() == nil {
+	if s.c.checkInService() == nil {
 		return false
 	}
 	for _, scan := range scans {

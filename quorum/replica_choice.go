@@ -62,10 +62,8 @@ type availability struct {
 // checkQuorumReachable fails fast if it is already known that a quorum cannot be reached. Fallback
 // replicas count if the request is sloppy, but a write always needs one owner to coordinate it.
 func (c *Coordinator) checkQuorumReachable(t *target, use replica.Use) *request.Error {
-	if use != replica.ForRead && c.config.WritesClosed != nil {
-		if reason := c.config.WritesClosed(); reason != "" {
-			return request.Reject(api.CodeNotReady, "%s", reason)
-		}
+	if e := c.checkInService(); e != nil && use != replica.ForRead {
+		return e
 	}
 
 	now := time.Now()

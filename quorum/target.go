@@ -139,7 +139,7 @@ func (c *Coordinator) readTarget(key ring.Key, options ReadOptions) (target, *re
 	if options.R == request.None {
 		return target{}, &request.Error{Code: api.CodeInvalidArgument, Detail: "r must be at least 1"}
 	}
-	if e := c.checkNotExcludedByFailover(); e != nil {
+	if e := c.checkInService(); e != nil {
 		return target{}, e
 	}
 	t, e := c.locateReplicas(key)
@@ -183,10 +183,10 @@ func (c *Coordinator) writeTarget(key ring.Key, options WriteOptions) (*target, 
 	return &t, e
 }
 
-// checkNotExcludedByFailover rejects a read on a node that a forced failover has excluded, so that
-// the client turns to the surviving cluster.
-func (c *Coordinator) checkNotExcludedByFailover() *request.Error {
-	if c.config.ExcludedByFailover == nil || !c.config.ExcludedByFailover() {
+// checkInService rejects a request on a node that is out of service, so that the client turns to the
+// cluster.
+func (c *Coordinator) checkInService() *request.Error {
+	if c.config.OutOfService == nil || !c.config.OutOfService() {
 		return nil
 	}
 	return request.NotReadyError(c.config.Membership)

@@ -43,6 +43,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("part users", Users),
 		golden.Constant("part last-backup", LastBackup),
 		golden.Constant("part proposal-id", proposalID),
+		golden.Constant("part founding", founding),
 		golden.Constant("part read-only", ReadOnly),
 		golden.Constant("token", NewKey("bücket", "name").Token),
 		golden.Constant("digest", Digest([]byte("object"))),

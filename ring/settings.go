@@ -25,6 +25,7 @@ const (
 	LastBackup Part = 2 // when the last backup completed
 	ReadOnly   Part = 3 // the reason for read-only mode, as plain text; absent if writes are allowed
 	proposalID Part = 4 // see WithProposalID
+	founding   Part = 5 // see Founding
 )
 
 // settings are agreed on by the members and distributed together with the ring.
@@ -188,7 +189,8 @@ func (s *settings) decodeFrom(r *fieldReader, ringVersion uint64) error {
 		return err
 	}
 
-	empty := s.limit == 0 && size == 0 && len(s.parts) == 0
+	hasAgreedParts := slices.ContainsFunc(s.parts, func(p part) bool { return p.number != founding })
+	empty := s.limit == 0 && size == 0 && !hasAgreedParts
 	switch {
 	case s.limit < 0:
 		return fmt.Errorf("%w: transfer limit %d", ErrEncoding, s.limit)

@@ -65,13 +65,13 @@ groups:
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondodiskfull
 
       - alert: RondoTwoRings
-        expr: increase(rondo_ring_alarms_total[15m]) > 0
+        expr: rondo_ring_conflict == 1 or increase(rondo_ring_alarms_total[15m]) > 0
         labels: {severity: critical}
         annotations:
           summary: Split brain detected. {{ $labels.instance }} found a conflicting ring with the same cluster name.
           description: >-
-            Either two clusters were bootstrapped separately, or a disk was rolled back. Rondo does
-            not merge conflicting rings. Investigate immediately.
+            A second ring was bootstrapped, another cluster has one of this cluster's addresses, or a disk
+            was rolled back. Rondo does not merge rings. Run "rondo status" on this node.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondotworings
 
       - alert: RondoNodeFenced

@@ -179,6 +179,17 @@ tests:
         eval_time: 9m
         exp_samples: []
 
+  - name: a node has met another ring
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x10}
+      - {series: 'rondo_ring_conflict{instance="n1"}', values: 1x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RondoTwoRings", severity="critical"}', value: 1}
+
   - name: a node is fenced
     interval: 1m
     input_series:

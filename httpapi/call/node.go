@@ -23,6 +23,10 @@ type Node interface {
 	// why.
 	Ready() (ok bool, reason string)
 
+	// OutOfService reports whether the cluster continues without this node. Its keys, buckets and users
+	// are then not those of the cluster, and it serves only reads that salvage its data.
+	OutOfService() bool
+
 	// Layout returns the ring, or nil while none is known. Every request calls it.
 	Layout() *ring.Layout
 

@@ -62,7 +62,7 @@ func startCluster() (*cluster, error) {
 	for i := range 3 {
 		name := "n" + strconv.Itoa(i+1)
 		n, err := node.New(node.Config{
-			Data: filepath.Join(dir, name), Name: name, Cluster: "test", Join: join, Expect: 3, Cache: 32 << 20,
+			Data: filepath.Join(dir, name), Name: name, Cluster: "test", Join: join, Founders: []string{"n1", "n2", "n3"}, Cache: 32 << 20,
 			HTTP: "127.0.0.1:0", Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Audit: "writes",
 		}, slog.New(slog.NewTextHandler(&c.log, &slog.HandlerOptions{Level: slog.LevelWarn})))
 		if err == nil {

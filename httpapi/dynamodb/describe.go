@@ -178,7 +178,7 @@ func (x *exchange) listTables() error {
 			return err
 		}
 	}
-	if x.AwaitLayout() == nil {
+	if x.AwaitLayout() == nil || x.config.Node.OutOfService() {
 		return call.NotReadyError(x.config.Node)
 	}
 

@@ -64,7 +64,7 @@ func (x *exchange) openTable(nameOrARN string) (*table, error) {
 		return nil, x.ForbiddenError("use table %s: that needs a read or write grant for it", name)
 	}
 	layout := x.AwaitLayout()
-	if layout == nil {
+	if layout == nil || x.config.Node.OutOfService() {
 		return nil, call.NotReadyError(x.config.Node)
 	}
 	if err := x.confirmIfMissing(x.Bucket); err != nil {

@@ -43,8 +43,17 @@ func validateKey(key string) error {
 }
 
 // openBucket sets c.BucketID, c.Tokens and c.Linearizable for c.Bucket. It fails if the node has no
-// ring, or if the bucket has too few replicas for the requested consistency levels.
+// ring or is out of service, or if the bucket has too few replicas for the requested consistency
+// levels.
 func (h *Handlers) openBucket(c *call.Call, requested consistencyLevels) error {
+	if h.config.Node.OutOfService() {
+		return call.NotReadyError(h.config.Node)
+	}
+	return h.openBucketToSalvage(c, requested)
+}
+
+// openBucketToSalvage is openBucket for a salvage listing, which a node serves even when it is out of service.
+func (h *Handlers) openBucketToSalvage(c *call.Call, requested consistencyLevels) error {
 	layout := c.AwaitLayout()
 	if layout == nil {
 		return call.NotReadyError(h.config.Node)

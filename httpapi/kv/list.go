@@ -61,7 +61,11 @@ func (h *Handlers) List(c *call.Call, query ListQuery) error {
 		return problem.Invalid("sloppy=true: listings never read from fallback replicas; omit the parameter")
 	}
 	options := query.options
-	if err := h.openBucket(c, consistencyLevels{r: options.R}); err != nil {
+	open := h.openBucket
+	if options.Salvage {
+		open = h.openBucketToSalvage
+	}
+	if err := open(c, consistencyLevels{r: options.R}); err != nil {
 		return err
 	}
 

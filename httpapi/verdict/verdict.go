@@ -40,7 +40,7 @@ func Evaluate(cluster *api.Cluster, ring *api.Ring, nodes []api.NodeHistory) api
 	}
 	if len(ring.Partitions) == 0 || e.Members == 0 {
 		e.State = Unformed
-		e.Message = "Not ready: no ring has formed yet; a new cluster needs --expect nodes that can reach each other."
+		e.Message = "Not ready: no ring has formed yet; a new cluster needs all of its --founders."
 		return e.Verdict
 	}
 
@@ -48,12 +48,21 @@ func Evaluate(cluster *api.Cluster, ring *api.Ring, nodes []api.NodeHistory) api
 	e.assessQuorums(ring)
 	e.collectNonVoting(ring)
 	e.collectCatchingUp(cluster.Members, nodes)
+	if cluster.Conflict != nil {
+		e.ConflictMessage = "Ring conflict: " + cluster.Conflict.Message + "."
+	}
 	if cluster.Fenced {
 		e.State = Unavailable
 		e.Message = fencedMessage
 		return e.Verdict
 	}
+	if cluster.Conflict != nil && cluster.Conflict.SupersededBy != "" {
+		e.State = Unavailable
+		e.Message = "Unavailable: another ring with the same cluster name supersedes this one."
+		return e.Verdict
+	}
 
+	e.hasConflict = cluster.Conflict != nil
 	e.summarize(ring)
 	if cluster.AutoRemoval != nil {
 		e.RemovalMessage = cluster.AutoRemoval.Message
@@ -73,8 +82,9 @@ type evaluation struct {
 	aliveNow   map[string]bool
 	aliveAfter map[string]bool
 
-	readsFail  bool // some partition has no read quorum
-	writesFail bool // some partition has no write quorum
+	hasConflict bool // another ring has the same cluster name
+	readsFail   bool // some partition has no read quorum
+	writesFail  bool // some partition has no write quorum
 }
 
 // addMember counts one member. recent is nil if its metrics are unknown.
@@ -220,6 +230,9 @@ func availableReplicas(owners, excluded []string, alive map[string]bool) (availa
 // summarize sets the state and the message.
 func (e *evaluation) summarize(ring *api.Ring) {
 	problems, down := e.describeProblems()
+	if e.hasConflict {
+		problems = append(problems, "another ring has the same cluster name")
+	}
 	causes := strings.Join(problems, ", and ")
 	if e.regions.isMultiRegion() {
 		if local := e.regions.describeLocalAvailability(ring, e.aliveNow, e.FullDisks); local != "" {

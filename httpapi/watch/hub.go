@@ -37,7 +37,7 @@ const (
 var (
 	ErrTooManyBuckets = fmt.Errorf("this node has reached its limit of %d watched buckets", MaxBuckets)
 	ErrIsolated       = errors.New("too few replicas of the bucket are reporting changes")
-	ErrFenced         = errors.New("this node is fenced, and receives no more changes")
+	ErrOutOfService   = errors.New("this node is fenced or its ring is superseded, and receives no more changes")
 	ErrClosed         = errors.New("this node is shutting down")
 )
 
@@ -50,7 +50,7 @@ type Peers interface {
 type Membership interface {
 	Self() ring.NodeID
 	Layout() *ring.Layout // nil until a ring is known
-	Fenced() bool         // a forced failover has excluded this node
+	OutOfService() bool   // the cluster continues without this node
 }
 
 // Config holds the dependencies of a Hub. All fields are required.

@@ -136,8 +136,8 @@ func TestForcedFailover(t *testing.T) {
 		if !w.IsIsolated() {
 			t.Error("a watcher stays with a fenced node, which hears of no more writes")
 		}
-		if _, err := h.WatchKey(t.Context(), "flags", "k", OwnRegion); !errors.Is(err, ErrFenced) {
-			t.Errorf("a new watcher gets %v, want %v", err, ErrFenced)
+		if _, err := h.WatchKey(t.Context(), "flags", "k", OwnRegion); !errors.Is(err, ErrOutOfService) {
+			t.Errorf("a new watcher gets %v, want %v", err, ErrOutOfService)
 		}
 	})
 }

@@ -77,7 +77,7 @@ func newNodesOf(t *testing.T, members []ring.Member) *nodes {
 
 func (n *nodes) Self() ring.NodeID    { return a }
 func (n *nodes) Layout() *ring.Layout { return n.layout.Load() }
-func (n *nodes) Fenced() bool         { return n.fenced.Load() }
+func (n *nodes) OutOfService() bool   { return n.fenced.Load() }
 
 func (n *nodes) Call(ctx context.Context, to ring.NodeID, _ uint64, op peer.Op, request []byte) ([]byte, error) {
 	if op != peer.OpChanges {

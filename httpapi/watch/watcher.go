@@ -70,8 +70,8 @@ func (h *Hub) registerWatcher(key topicKey, filter keyFilter, mark string) (*Wat
 	if h.closed {
 		return nil, ErrClosed
 	}
-	if h.config.Membership.Fenced() {
-		return nil, ErrFenced
+	if h.config.Membership.OutOfService() {
+		return nil, ErrOutOfService
 	}
 	if h.topics[key] == nil {
 		if err := h.addTopic(key); err != nil {
@@ -162,7 +162,7 @@ func (w *Watcher) TakeChanges() Changes {
 func (w *Watcher) IsIsolated() bool {
 	w.hub.mu.Lock()
 	defer w.hub.mu.Unlock()
-	return time.Since(w.topic.lastCovered) > 2*silenceTimeout || w.hub.config.Membership.Fenced()
+	return time.Since(w.topic.lastCovered) > 2*silenceTimeout || w.hub.config.Membership.OutOfService()
 }
 
 // enqueue adds a changed key for the next TakeChanges. The caller holds Hub.mu.

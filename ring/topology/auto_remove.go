@@ -133,7 +133,7 @@ func (m *Manager) remainingWarning(dead []ring.NodeID) time.Duration {
 // reviewRemovalIfDue starts a review in the background if it is this member's turn.
 func (m *Manager) reviewRemovalIfDue(ctx context.Context, v *view, dead []ring.NodeID) {
 	rank, isMember := v.proposerRank()
-	isReviewer := isMember && rank == 0 && !m.config.Fenced()
+	isReviewer := isMember && rank == 0 && !m.config.OutOfService()
 
 	m.mu.Lock()
 	t := &m.removal

@@ -93,8 +93,8 @@ type Config struct {
 	// are none. Their Paxos promises belong to a version of the ring: see Manager.PromisesFrom.
 	HasLinearizableBuckets func() bool
 
-	// Fenced reports whether a forced failover has excluded this node; nil means never.
-	Fenced func() bool
+	// OutOfService reports whether this node is fenced, or its ring is superseded; nil means never.
+	OutOfService func() bool
 
 	// CrossRegionBuckets lists, sorted by name, the buckets whose quorums span all primary regions. A
 	// plan that adds a primary region warns about them. It may be nil.
@@ -136,8 +136,8 @@ func (c *Config) validate() error {
 	}
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.Rand = cmp.Or(c.Rand, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())))
-	if c.Fenced == nil {
-		c.Fenced = func() bool { return false }
+	if c.OutOfService == nil {
+		c.OutOfService = func() bool { return false }
 	}
 	c.AutoReplace = cmp.Or(c.AutoReplace, defaultAutoReplace)
 	c.AutoRemove = cmp.Or(c.AutoRemove, defaultAutoRemove)

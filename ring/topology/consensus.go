@@ -59,8 +59,8 @@ func (m *Manager) checkProposalBasis(name string, instance uint64, from string, 
 		return refuse("has a different ring %d", l.Version())
 	case !l.IsMember(m.self):
 		return refuse("is not a member of ring %d", l.Version())
-	case m.config.Fenced():
-		return refuse("is fenced")
+	case m.config.OutOfService():
+		return refuse("is fenced or superseded")
 	case name == failoverRegister:
 		// Even a member that may have lost promises participates, because it cannot regain its vote
 		// while a region is down. At worst two failovers begin, and the earlier one is fenced.

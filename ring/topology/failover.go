@@ -24,8 +24,8 @@ import (
 // failover. A failover from revision r of the layout uses instance r+1.
 const failoverRegister = "failover"
 
-func errFenced() *Error {
-	return newError(Conflict, "this node is fenced: a forced failover has excluded it from the cluster; send the request to a node of a surviving region")
+func errOutOfService() *Error {
+	return newError(Conflict, "this node is fenced or its ring is superseded, so the cluster continues without it: send the request to a node that is ready")
 }
 
 // epoch returns the epoch of the current layout, or 0 if there is none.
@@ -81,8 +81,8 @@ func (m *Manager) validateFailoverRequest(v *view, c api.RingChange) error {
 	switch {
 	case c.Promote == "" || others > 0:
 		return newError(Invalid, "force needs promote, and cannot be combined with other changes")
-	case m.config.Fenced():
-		return errFenced()
+	case m.config.OutOfService():
+		return errOutOfService()
 	case !exists:
 		return noSuchRegionError(c.Promote, v.layout)
 	case !v.layout.IsMember(v.self):

@@ -178,8 +178,8 @@ func (m *Manager) requireChangeableView(ctx context.Context) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
-	if m.config.Fenced() {
-		return nil, errFenced()
+	if m.config.OutOfService() {
+		return nil, errOutOfService()
 	}
 	r := m.rolesOf(v.layout)
 	if v.layout.Phase() != ring.Stable && len(r.deadNodes(v)) == 0 {

@@ -194,10 +194,13 @@ func (status *clusterStatus) exitError() error {
 	return shell.SilentExitError(exitCritical)
 }
 
-// summaryText returns the health summary, followed by a line each for an automatic removal, a ring
-// change, read-only mode and slow nodes.
+// summaryText returns the health summary, followed by a line each for a ring conflict, an automatic
+// removal, a ring change, read-only mode and slow nodes.
 func (status *clusterStatus) summaryText() string {
 	text := status.Message + "\n"
+	if status.ConflictMessage != "" {
+		text += status.ConflictMessage + "\n"
+	}
 	if status.RemovalMessage != "" {
 		text += status.RemovalMessage + "\n"
 	}

@@ -39,9 +39,9 @@ func TestVariablesFromEnvFiles(t *testing.T) {
 	if _, got := show(empty); got != plain {
 		t.Errorf("with empty variables:\n%s\nwithout:\n%s", got, plain)
 	}
-	_, want := show(map[string]string{"RONDO_CLUSTER": "shop", "RONDO_EXPECT": "3"})
+	_, want := show(map[string]string{"RONDO_CLUSTER": "shop", "RONDO_WEIGHT": "3"})
 	if _, got := show(map[string]string{
-		"RONDO_CLUSTER": " shop\r\n", "RONDO_EXPECT": "3\n",
+		"RONDO_CLUSTER": " shop\r\n", "RONDO_WEIGHT": "3\n",
 	}); got != want {
 		t.Errorf("with blanks:\n%s\nwithout:\n%s", got, want)
 	}

@@ -59,7 +59,7 @@ func cluster(t *testing.T) string {
 		n, err := node.New(node.Config{
 			Data: filepath.Join(t.TempDir(), name), Name: name, Cluster: "verify",
 			HTTP: "127.0.0.1:0",
-			Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Join: seed, Expect: 3, Cache: 1 << 20,
+			Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Join: seed, Founders: []string{"n1", "n2", "n3"}, Cache: 1 << 20,
 		}, slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)

@@ -1,9 +1,10 @@
 # Number of nodes: 1 for development, or at least 3. To decrease it, see `decommissioned`.
 replicas: 3
 
-# Number of new nodes that form the cluster on its first start. Set it to `replicas` when you
-# install, and leave it unchanged when you scale. Use 0 to join an existing cluster through `join`.
-expect: 3
+# The nodes that bootstrap the cluster: a number N for the first N pods, or a list of node names. Set it
+# to `replicas` when you install, and leave it unchanged when you scale. Use 0 to join an existing
+# cluster through `join`.
+founders: 3
 
 # Pods that have completed `rondo leave`, such as `[rondo-4]`. An upgrade that decreases `replicas`
 # is refused unless it lists every pod that it would delete.

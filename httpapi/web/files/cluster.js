@@ -47,7 +47,8 @@ function verdictTitle() {
 function repairText() {
   const verdict = state.verdict ?? {}
   const latest = state.seconds.at(-1) ?? {}
-  const sentences = [verdict.removal_message, verdict.ring_message].filter(Boolean)
+  const messages = [verdict.conflict_message, verdict.removal_message, verdict.ring_message]
+  const sentences = messages.filter(Boolean)
 
   if (latest.hints_pending) {
     const hints = plural(latest.hints_pending, 'hint')

@@ -52,6 +52,7 @@ func startClusterWith(t *testing.T, n int, prepare func(i int, p *proc.Process))
 		prepare(i, p)
 		nodes[i] = &process{p, t, p.URL()}
 	}
+	proc.MakeFounders(all) // prepare may have renamed them
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	if err := proc.StartAll(ctx, all); err != nil {

@@ -134,7 +134,6 @@ func newRegionRecipeEnv(t *testing.T, regions ...string) *recipeEnv {
 	for i := size; i < size*len(regions); i++ {
 		p := newNode(t, env.nodes[0], i+1)
 		rename(i, p.Process)
-		p.Expect = 0
 		env.nodes = append(env.nodes, p)
 	}
 	var join []string

@@ -116,7 +116,7 @@ func namespaces(t *testing.T, count int) (*network, *cluster) {
 			Binary: binary, Prefix: []string{"ip", "netns", "exec", space}, Name: name,
 			Cluster: "faults",
 			Host:    addr.String(), HTTP: 7070, Peer: peerPort, Gossip: 7072,
-			Data: filepath.Join(dir, name), Log: filepath.Join(dir, name+".log"), Expect: count,
+			Data: filepath.Join(dir, name), Log: filepath.Join(dir, name+".log"),
 			Args: []string{"--insecure"},
 		})
 		if err := n.addNamespace(space); err != nil {
@@ -137,6 +137,7 @@ func namespaces(t *testing.T, count int) (*network, *cluster) {
 	for _, p := range nodes {
 		p.Join = join
 	}
+	proc.MakeFounders(nodes)
 	return n, newCluster(t, nodes)
 }
 

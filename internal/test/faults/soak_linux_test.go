@@ -163,11 +163,12 @@ func startSoak(t *testing.T) *soak {
 		s.output = t.ArtifactDir()
 	}
 	s.must(os.MkdirAll(s.output, 0o755))
+	proc.MakeFounders(s.running)
+	s.spare.Founders = s.running[0].Founders
 	s.must(proc.Secure(c.nodes, filepath.Join(t.TempDir(), "secret")))
 	for _, p := range c.nodes {
 		p.Data = filepath.Join(volume, p.Name)
 		p.Log = filepath.Join(s.output, p.Name+".log")
-		p.Expect = len(s.running)
 		// The cache must be full before the warm-up ends. The test makes all ring changes itself.
 		p.Args = []string{"--cache", "1MiB", "--auto-join", "false", "--auto-replace", "off"}
 	}

@@ -204,7 +204,6 @@ func (c *scaleCluster) start() {
 	c.must(err)
 	c.spare, err = proc.NewNode(all[0], len(all)+1)
 	c.must(err)
-	c.spare.Expect = 0
 	c.live = slices.Clone(all)
 	all = append(all, c.spare)
 	c.t.Cleanup(func() { inspect.End(c.t, all...) })

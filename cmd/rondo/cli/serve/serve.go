@@ -40,10 +40,10 @@ their sources.`
 const serveExamples = `  # a single node
   rondo serve --data ./data
 
-  # three nodes on three machines; run this on each, with its own --advertise
+  # three nodes on three machines; run this on each, with its own --name and --advertise
   rondo serve --data /var/lib/rondo --http 0.0.0.0:7070 --peer 0.0.0.0:7071 --gossip 0.0.0.0:7072 \
-    --advertise 10.0.0.1 --join 10.0.0.1:7072,10.0.0.2:7072,10.0.0.3:7072 --expect 3 \
-    --secret-file /etc/rondo/secret`
+    --name n1 --advertise 10.0.0.1 --join 10.0.0.1:7072,10.0.0.2:7072,10.0.0.3:7072 \
+    --founders n1,n2,n3 --secret-file /etc/rondo/secret`
 
 // New returns the command "rondo serve", which runs one node until SIGTERM or Ctrl-C.
 func New(s *shell.Session) *cobra.Command {

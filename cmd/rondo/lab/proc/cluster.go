@@ -33,7 +33,6 @@ func Loopback(binary, dir, cluster string, count int) ([]*Process, error) {
 		Cluster: cluster,
 		Host:    host,
 		Log:     filepath.Join(dir, "log"),
-		Expect:  count,
 	})
 	var (
 		out  []*Process
@@ -53,7 +52,19 @@ func Loopback(binary, dir, cluster string, count int) ([]*Process, error) {
 			p.Join = nil // a single node needs no seed nodes
 		}
 	}
+	MakeFounders(out)
 	return out, nil
+}
+
+// MakeFounders configures nodes that have not been started yet to form a new cluster together.
+func MakeFounders(founders []*Process) {
+	var names []string
+	for _, p := range founders {
+		names = append(names, p.Name)
+	}
+	for _, p := range founders {
+		p.Founders = names
+	}
 }
 
 // Secure configures nodes that have not been started yet with the cluster secret in file, which it

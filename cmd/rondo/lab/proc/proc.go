@@ -31,18 +31,18 @@ type Spec struct {
 	Binary string // the program
 	// command that runs the program, such as ip netns exec NAME; it must become the program (exec),
 	// so that signals reach it
-	Prefix  []string
-	Name    string   // of the node
-	Cluster string   // name of the cluster
-	Region  string   // "" = the default region
-	Host    string   // address to bind to
-	HTTP    int      // port of the API
-	Peer    int      // port of the replica protocol
-	Gossip  int      // port of membership
-	Data    string   // data directory
-	Log     string   // file to append its output to
-	Join    []string // gossip addresses
-	Expect  int      // number of nodes that form the first ring
+	Prefix   []string
+	Name     string   // of the node
+	Cluster  string   // name of the cluster
+	Region   string   // "" = the default region
+	Host     string   // address to bind to
+	HTTP     int      // port of the API
+	Peer     int      // port of the replica protocol
+	Gossip   int      // port of membership
+	Data     string   // data directory
+	Log      string   // file to append its output to
+	Join     []string // gossip addresses
+	Founders []string // names of the nodes that form the first ring
 	// file with the cluster secret, which must exist, as it does after Secure; "" = the cluster is
 	// open
 	SecretFile string
@@ -109,8 +109,8 @@ func (p *Process) commandLine() []string {
 	if p.Region != "" {
 		line = append(line, "--region", p.Region)
 	}
-	if p.Expect > 0 {
-		line = append(line, "--expect", strconv.Itoa(p.Expect))
+	if len(p.Founders) > 0 {
+		line = append(line, "--founders", strings.Join(p.Founders, ","))
 	}
 	if p.SecretFile != "" {
 		line = append(line, "--secret-file", p.SecretFile)

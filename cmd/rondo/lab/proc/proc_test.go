@@ -32,7 +32,7 @@ func fake(role string, args []string) int {
 	flags := flag.NewFlagSet("fake", flag.ContinueOnError)
 	known := map[string]*string{}
 	for _, name := range []string{
-		"data", "name", "cluster", "http", "peer", "gossip", "join", "expect", "more",
+		"data", "name", "cluster", "http", "peer", "gossip", "join", "founders", "more",
 	} {
 		known[name] = flags.String(name, "", "")
 	}

@@ -79,3 +79,15 @@ securityContext:
 {{- $factor := get (dict "Mi" 1 "Gi" 1024 "Ti" 1048576) (regexFind "[A-Za-z]*$" .) -}}
 {{- if $factor }}{{ mul (regexFind "^[0-9]+" . | atoi) $factor }}Mi{{ else }}{{ . }}{{ end -}}
 {{- end }}
+
+{{- /* The node names of the founders, as a JSON array. */}}
+{{- define "rondo.founders" -}}
+{{- $names := .Values.founders }}
+{{- if not (kindIs "slice" $names) }}
+  {{- $names = list }}
+  {{- range until (int .Values.founders) }}
+    {{- $names = append $names (list $.Values.region (include "rondo.fullname" $) (toString .) | compact | join "-") }}
+  {{- end }}
+{{- end }}
+{{- toJson $names }}
+{{- end }}

@@ -4,7 +4,7 @@ value by itself.
 */ -}}
 {{- $name := include "rondo.fullname" . }}
 {{- $replicas := int .Values.replicas }}
-{{- $expect := int .Values.expect }}
+{{- $founders := include "rondo.founders" . | fromJsonArray | len }}
 
 {{- /* A CronJob's name has at most 52 characters, and this one's ends in "-backup". */}}
 {{- if not (regexMatch "^[a-z]([a-z0-9-]{0,43}[a-z0-9])?$" $name) }}
@@ -29,8 +29,8 @@ value by itself.
   {{- fail "two nodes lose their quorum whenever one restarts: set replicas to 1, or to at least 3" }}
 {{- end }}
 {{- if .Values.join }}
-  {{- if eq $expect 1 }}
-    {{- fail "expect=1 starts a single node that joins no other: set expect=0 to join an existing cluster, or set it to the number of new nodes in all regions" }}
+  {{- if eq $founders 1 }}
+    {{- fail "founders=1 starts a single node that joins no other: set founders=0 to join an existing cluster, or list the names of the first nodes of all regions" }}
   {{- end }}
   {{- if not .Values.clusterName }}
     {{- fail "join needs clusterName: set it to the cluster name of the nodes to join" }}
@@ -38,12 +38,15 @@ value by itself.
   {{- if and .Values.networkPolicy.enabled (not .Values.networkPolicy.peers) }}
     {{- fail "the NetworkPolicy would block the nodes in join: list their addresses in networkPolicy.peers" }}
   {{- end }}
-{{- else if eq $expect 0 }}
-  {{- fail "with expect=0, the nodes wait for an existing cluster: list its gossip addresses in join, or set expect to replicas" }}
-{{- else if and (eq $expect 1) (gt $replicas 1) }}
-  {{- fail (printf "with expect=1, each of the %d pods would form its own cluster: set expect=%d" $replicas $replicas) }}
-{{- else if and (gt $expect $replicas) (not .Release.IsUpgrade) }}
-  {{- fail (printf "a new cluster would wait for %d nodes, but replicas is %d: set expect=%d" $expect $replicas $replicas) }}
+  {{- if and (gt $founders 0) (not (kindIs "slice" .Values.founders)) (not .Release.IsUpgrade) }}
+    {{- fail "these pods would form a second cluster if they could not reach the nodes in join: set founders=0 to join an existing cluster, or list the names of the first nodes of all regions" }}
+  {{- end }}
+{{- else if eq $founders 0 }}
+  {{- fail "with founders=0, the nodes wait for an existing cluster: list its gossip addresses in join, or set founders to replicas" }}
+{{- else if and (eq $founders 1) (gt $replicas 1) }}
+  {{- fail (printf "with founders=1, the %d pods would not look for each other: set founders=%d" $replicas $replicas) }}
+{{- else if and (gt $founders $replicas) (not .Release.IsUpgrade) }}
+  {{- fail (printf "a new cluster would wait for %d nodes, but replicas is %d: set founders=%d" $founders $replicas $replicas) }}
 {{- end }}
 
 {{- range .Values.decommissioned }}
@@ -56,7 +59,7 @@ value by itself.
   {{- end }}
 {{- end }}
 
-{{- $valueFor := dict "cluster" "clusterName" "expect" "expect" "join" "join" "region" "region" "zone" "zone" "secret-file" "secret" "http-cert" "tls.existingSecret" "http-key" "tls.existingSecret" "http-names" "tls.hostNames" }}
+{{- $valueFor := dict "cluster" "clusterName" "founders" "founders" "join" "join" "region" "region" "zone" "zone" "secret-file" "secret" "http-cert" "tls.existingSecret" "http-key" "tls.existingSecret" "http-names" "tls.hostNames" }}
 {{- range $setting, $value := .Values.settings }}
   {{- if hasKey $valueFor $setting }}
     {{- fail (printf "the chart sets settings.%s itself: use the value %s instead" $setting (get $valueFor $setting)) }}

@@ -1,6 +1,7 @@
 {{- $name := include "rondo.fullname" . -}}
 {{- /* Nothing in the pod template may depend on replicas, or scaling would restart every node. */ -}}
-{{- $isSingleNode := eq (int .Values.expect) 1 -}}
+{{- $founders := include "rondo.founders" . | fromJsonArray -}}
+{{- $isSingleNode := eq (len $founders) 1 -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -53,8 +54,8 @@ spec:
             {{- if not $isSingleNode }}
             - {name: RONDO_JOIN, value: {{ prepend (.Values.join | default list) (printf "%s-nodes:7072" $name) | join "," | quote }}}
             {{- end }}
-            {{- with int .Values.expect }}
-            - {name: RONDO_EXPECT, value: "{{ . }}"} # used only for bootstrapping; do not change it when scaling
+            {{- with $founders }}
+            - {name: RONDO_FOUNDERS, value: {{ join "," . | quote }}} # do not change this when scaling
             {{- end }}
             - {name: RONDO_SECRET_FILE, value: /secret/cluster}
             - name: RONDO_ADVERTISE

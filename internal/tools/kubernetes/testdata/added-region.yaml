@@ -1,5 +1,5 @@
 # A region that joins an existing cluster.
-expect: 0
+founders: 0
 clusterName: rondo
 region: us
 join: ["eu.example.com:7072"]

@@ -1,6 +1,6 @@
 # Every value that can be combined with the others, each different from its default.
 replicas: 5
-expect: 10
+founders: [eu-db-0, eu-db-1, eu-db-2, us-db-0, us-db-1, us-db-2]
 decommissioned: [db-5]
 image: {repository: "registry.example.com:5000/team/rondo", tag: "1.10", pullPolicy: Always}
 imagePullSecrets: [{name: registry}]

@@ -1,6 +1,6 @@
 # One node with a given secret and certificate, metrics, alerts, and backups to a volume.
 replicas: 1
-expect: 1
+founders: 1
 region: eu
 secret: {value: 5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a}
 tls: {existingSecret: certificate, hostNames: [db.example.com]}

@@ -1,3 +1,3 @@
 # On top of single-node.yaml.
 replicas: 3
-expect: 3
+founders: 3

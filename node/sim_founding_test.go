@@ -1,0 +1,132 @@
+package node
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+)
+
+// wantPage checks that a node's response to a GET contains a text.
+func (a *apiTest) wantPage(node, path, want string) {
+	a.t.Helper()
+	if got := a.callPath(node, http.MethodGet, path, "").Body; !strings.Contains(got, want) {
+		a.t.Errorf("%s through %s is %.800s, want it to contain %q", path, node, got, want)
+	}
+}
+
+// wantNoService checks that a node tells clients to use another one, whatever they ask about bucket b.
+func (a *apiTest) wantNoService(node string) {
+	a.t.Helper()
+	for _, r := range []struct{ method, path, body string }{
+		{http.MethodGet, "kv/b/k", ""},
+		{http.MethodGet, "kv/b/k?r=1", ""},
+		{http.MethodGet, "kv/b/k?r=3", ""},
+		{http.MethodGet, "kv/b", ""},
+		{http.MethodGet, "kv/b?by=city&is=Rome", ""},
+		{http.MethodGet, "watch/b", ""},
+		{http.MethodPut, "kv/b/k?w=1", "0"},
+		{http.MethodDelete, "kv/b/k", ""},
+	} {
+		if got := a.call(node, r.method, r.path, r.body); got.Code != "not_ready" {
+			a.t.Errorf("%s %s through %s: got %s, want 503 not_ready", r.method, r.path, node, got.summary())
+		}
+	}
+	if got := a.call(node, http.MethodGet, "kv/b/k", "", "Authorization", "Bearer of-the-cluster"); got.Code != "not_ready" {
+		a.t.Errorf("a user that %s does not know: got %s, want 503 not_ready", node, got.summary())
+	}
+	if got := a.call(node, http.MethodPut, "buckets/b", `{"r":1}`); got.Status != http.StatusServiceUnavailable {
+		a.t.Errorf("changing a bucket through %s: got %s, want 503", node, got.summary())
+	}
+}
+
+func TestScaleUpDuringAnOutage(t *testing.T) {
+	withAPI(t, []string{"cluster 3 spare=4"}, func(t *testing.T, a *apiTest) {
+		a.ok("n1", http.MethodPut, "kv/b/k?w=all", "1")
+		a.do("crash n1 n2 n3", "start n4", "start n5", "start n6", "start n7", "wait 20s")
+		a.wantNoService("n4")
+		a.wantPage("n4", "/readyz", "n4, is not in --founders (n1, n2, n3)")
+
+		a.do("start n1", "start n2", "start n3", "wait 15s")
+		a.wantValue("n4", "kv/b/k", "1")
+		a.ok("n1", http.MethodPut, "kv/b/k", "2")
+	})
+}
+
+// refoundWipedRegion fails over from the founding region eu to us. Then eu starts with empty disks and
+// its old settings before the link is back, and forms a second ring.
+func (a *apiTest) refoundWipedRegion() {
+	a.t.Helper()
+	a.do("regions eu=3 spare=us,us", "start n4", "start n5", "wait 5s", "region add us replica", "settled n1 n2 n3 n4 n5")
+	a.ok("n1", http.MethodPut, "kv/b/k?w=all", "1")
+	a.do("wait 1s", "cut-region eu", "wait 15s", "failover us", "until stable n4")
+	a.do("crash n1 n2 n3", "wipe n1", "wipe n2", "wipe n3", "wait 10s")
+	a.wantPage("n1", "/v1/cluster/verdict", "Healthy: 3 of 3")
+}
+
+func TestRefoundedRingWithDataStops(t *testing.T) {
+	withAPI(t, nil, func(t *testing.T, a *apiTest) {
+		a.refoundWipedRegion()
+		a.ok("n1", http.MethodPut, "kv/b/stray", "2")
+		a.do("heal", "wait 100s")
+
+		a.wantValue("n4", "kv/b/k", "1")
+		a.ok("n4", http.MethodPut, "kv/b/next", "3")
+		a.wantPage("n4", "/v1/cluster/verdict", "Degraded: another ring has the same cluster name")
+		a.wantPage("n4", "/v1/cluster/verdict", "which has stopped serving")
+		a.wantPage("n4", "/metrics", "rondo_ring_conflict 1")
+		for _, node := range []string{"n1", "n2", "n3"} {
+			a.wantNoService(node)
+		}
+		a.wantPage("n1", "/v1/cluster/verdict", "Unavailable: another ring")
+		a.wantPage("n1", "/readyz", "rondo export --salvage")
+
+		// Follow the advice.
+		a.wantPage("n1", "/v1/kv/b?salvage=true&values=true", "stray")
+		a.do("crash n1 n2 n3", "wipe n1", "wipe n2", "wipe n3", "wait 70s")
+		a.wantValue("n1", "kv/b/k", "1")
+		a.wantPage("n4", "/metrics", "rondo_ring_conflict 0")
+	})
+}
+
+func TestEmptyRefoundedRingRejoins(t *testing.T) {
+	withAPI(t, nil, func(t *testing.T, a *apiTest) {
+		a.refoundWipedRegion()
+		a.do("heal", "wait 10s")
+		a.wantNoService("n1")
+
+		a.do("wait 2m", "region add eu replica via n4", "settled n1 n2 n3 n4 n5")
+		a.wantValue("n1", "kv/b/k?r=local", "1")
+	})
+}
+
+func TestWipedFirstNodeWithoutJoinFindsItsCluster(t *testing.T) {
+	setup := []string{"cluster 1 spare=2", "joinless n1", "start n2", "start n3", "settled n1 n2 n3"}
+	withAPI(t, setup, func(t *testing.T, a *apiTest) {
+		a.ok("n1", http.MethodPut, "kv/b/k?w=all", "1")
+		a.do("crash n1", "wait 45s", "wipe n1")
+		for range 30 {
+			if r := a.call("n1", http.MethodGet, "kv/b/k", ""); r.Status == http.StatusNotFound {
+				t.Fatalf("got %s for an existing key, want its value or 503", r.summary())
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		a.ok("n1", http.MethodPut, "kv/b/next", "2")
+		a.wantValue("n2", "kv/b/next", "2")
+	})
+}
+
+func TestNodeThatFirstRanAloneStops(t *testing.T) {
+	withAPI(t, []string{"cluster 3 spare=1"}, func(t *testing.T, a *apiTest) {
+		a.ok("n1", http.MethodPut, "kv/b/k?w=all", "1")
+		a.s.hosts[3].joinless = true
+		a.do("split n1 n2 n3 / n4", "start n4", "wait 2s")
+		a.ok("n4", http.MethodPut, "kv/b/trial", "2")
+
+		a.do("drain n4", "heal")
+		a.s.hosts[3].joinless = false
+		a.do("start n4", "wait 1s")
+		a.wantNoService("n4")
+		a.wantValue("n1", "kv/b/k", "1")
+	})
+}
