@@ -128,7 +128,7 @@ stress: ## find flaky tests: run the quick tests COUNT times with random pauses;
 ## Parts of test-full
 
 # The tests of package node that simulate whole clusters for many seeds or scripts.
-SIMULATIONS = ^Test(Simulation|ReferenceModel|Scripts|Regions|SlowNode|RingChangesAlone|RingCrashAtEachStep)$$
+SIMULATIONS = ^Test(Simulation|ReferenceModel|Scripts|Regions|Operations|SlowNode|RingChangesAlone|RingCrashAtEachStep)$$
 
 # The pattern of the tests that do more at a higher effort. The others have run in "make test".
 SCALED = $$($(GO) -C internal/tools run ./scaled $$($(GO) list -f '{{.Dir}}' ./...))
@@ -168,7 +168,7 @@ SLOW_UNDER_RACE += BackupAndRestore LostJournal RemovedDatabase DamagedTablesOfO
 	SecretIsReplacedUnderLoad EverydayTasks RestoreRecreatesATable
 # Simulated clusters. TestSimulation runs the same code:
 SLOW_UNDER_RACE += Rejoin(Keeps|Saves).*
-SLOW_UNDER_RACE += Scripts Regions RingCrashAtEachStep ForcedFailover LagDuringPartition DeadNodesAreNoLag \
+SLOW_UNDER_RACE += Scripts Regions Operations RingCrashAtEachStep ForcedFailover LagDuringPartition DeadNodesAreNoLag \
 	LagIsUnknownAfterRestartInPartition LocalRequestsStayInTheirRegion ReadReplicaIsCutOff \
 	RegionOutageIsReported ThreePrimaryRegions FirstLocalWriteToABucketDuringAPartition \
 	RepeatedPromotionNamesTheChangeUnderWay FastClockDoesNotDropAConcurrentWrite \

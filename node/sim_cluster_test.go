@@ -87,6 +87,9 @@ type simulation struct {
 	roles  map[string]api.RegionRole // see verify.Config.Regions
 	fenced []string                  // names of the nodes that a forced failover has excluded
 
+	deployment *deployment // nil unless the cluster was started with "deploy"
+	ledger     []*ledgerKey
+
 	secretFile string // the cluster secret's file; "" if there is no secret
 	secretLine int    // the line of that file that the nodes use
 	rotating   bool   // a secret rotation is in progress
@@ -421,7 +424,9 @@ func (s *simulation) open(h *simHost) error {
 	var join []string
 	founders := s.founders
 	for _, other := range s.hosts {
-		join = append(join, other.ip+":7072")
+		if s.isSeedOf(h, other) {
+			join = append(join, other.ip+":7072")
+		}
 	}
 	if len(founders) == 1 && len(s.hosts) == 1 { // a single-node cluster has no peers to join
 		join, founders = nil, nil
@@ -666,17 +671,8 @@ func (s *simulation) dialFromClients(ctx context.Context, _, addr string) (net.C
 func (s *simulation) healAll() error {
 	s.end()
 	s.logEvent("heal everything")
-	s.healNetwork()
-	for _, h := range s.present() {
-		s.resume(h)
-		s.fixClock(h)
-		h.unreadable.Store(0)
-		if err := s.healDisk(h); err != nil {
-			return err
-		}
-		if err := s.boot(h); err != nil {
-			return err
-		}
+	if err := s.endFaults(); err != nil {
+		return err
 	}
 	began := time.Now()
 	if err := s.awaitConverged(time.Minute); err != nil {
@@ -689,6 +685,23 @@ func (s *simulation) healAll() error {
 		return err
 	}
 	s.logEvent("whole again after %v", time.Since(began).Round(time.Millisecond))
+	return nil
+}
+
+// endFaults repairs the network, clocks and disks, and starts the nodes that are down.
+func (s *simulation) endFaults() error {
+	s.healNetwork()
+	for _, h := range s.present() {
+		s.resume(h)
+		s.fixClock(h)
+		h.unreadable.Store(0)
+		if err := s.healDisk(h); err != nil {
+			return err
+		}
+		if err := s.boot(h); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

@@ -295,6 +295,8 @@ func isFault(line string) bool {
 	switch word, _, _ := strings.Cut(line, " "); word {
 	case "secret", "cluster", "regions", "failover", "must", "abandon", "load", "wait", "finish":
 		return false
+	case "deploy", "ledger", "take-over", "audit":
+		return false
 	}
 	return true
 }

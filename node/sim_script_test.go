@@ -135,6 +135,16 @@ import (
 //	members n1                        the members as n1 sees them; suspect nodes count as alive
 //	whole                             wait up to a minute until all nodes see each other as alive
 //	finish                            stop the load, remove all faults, and check the history
+//
+// The following commands need a cluster that was started with the first of them:
+//
+//	deploy join=all|region eu=3 …     like regions; --join has all nodes, or the region and founders
+//	ledger lww n=2                    create a bucket for the ledger; also siblings, linearizable
+//	round 7 n1 local                  overwrite or delete about half of the ledger's keys
+//	backlog                           delay hints and anti-entropy until a take-over or an audit
+//	until-removed n4                  wait for a limited time until the node is no longer a member
+//	take-over us                      repeat a forced failover until it begins; it must finish
+//	audit                             remove all faults, make all nodes members, and check the ledger
 func (s *simulation) run(line string) (out string, err error) {
 	words := strings.Fields(line)
 	if len(words) == 0 {
@@ -202,6 +212,16 @@ func (s *simulation) run(line string) (out string, err error) {
 		return s.runRingCommand(name, args)
 	case "failover":
 		return "", s.failover(args)
+	case "ledger":
+		return "", s.addLedgerBucket(args)
+	case "round":
+		return "", s.writeRound(args)
+	case "until-removed":
+		return "", s.awaitRemoval(args)
+	case "take-over":
+		return "", s.takeOver(args)
+	case "audit":
+		return "", s.audit()
 	case "must":
 		return "", s.mustChange(args)
 	case "together":
@@ -252,6 +272,11 @@ func (s *simulation) applyFault(name string, args []string) error {
 		return s.cluster(args)
 	case "regions":
 		return s.regions(args)
+	case "deploy":
+		return s.deploy(args)
+	case "backlog":
+		s.repair.held.Store(true)
+		return nil
 	case "cut-region", "mute-region", "slow-region":
 		return s.breakRegion(name, args, lasts)
 	case "secret":

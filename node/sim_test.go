@@ -44,10 +44,12 @@ type simRun struct {
 // failure describes the failure, or returns "" if the run passed.
 func (r *simRun) failure() string {
 	switch {
+	case len(r.problems) > 0 && r.err != nil:
+		return strings.Join(r.problems, "\n") + "\nerror: " + r.err.Error()
+	case len(r.problems) > 0:
+		return strings.Join(r.problems, "\n")
 	case r.err != nil:
 		return "error: " + r.err.Error()
-	case len(r.problems) > 0:
-		return "problem: " + strings.Join(r.problems, "; ")
 	case r.result == nil:
 		return ""
 	}
