@@ -72,7 +72,7 @@ func TestSalvageOnAFencedNodeSkipsSurvivors(t *testing.T) {
 			t.Fatal("got no error on a node that is only outdated, want one")
 		}
 
-		fenced.config.ExcludedByFailover = func() bool { return true }
+		fenced.config.OutOfService = func() bool { return true }
 		page, err := fenced.List(t.Context(), "b", options)
 		if err != nil {
 			t.Fatal(err)
