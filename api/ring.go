@@ -45,12 +45,13 @@ type RingChange struct {
 	// Force makes Promote a forced failover, which needs no majority of the members. Unreachable
 	// members, and regions without a reachable majority, are removed and permanently fenced. Writes
 	// that only they hold are lost. The other regions keep their roles. Force can be combined only
-	// with Plan and DryRun.
+	// with AcceptLoss, Plan and DryRun.
 	Force bool `json:"force,omitempty"`
 
 	// AcceptLoss allows a change that may lose data: when more than half of a partition's owners
 	// are dead or have lost their data, or when a partition moves away from its only owner and that
 	// owner has lost data. Writes that only those owners acknowledged then read as never written.
+	// A forced failover needs it only if a partition would have no replica left.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 
 	// Plan, if set, is the RingPlan.ID of a reviewed plan. The change is refused if the plan has

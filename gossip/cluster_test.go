@@ -305,7 +305,7 @@ func inBubble(t *testing.T, scenario func(c *cluster)) {
 	})
 }
 
-// three hosts that expect each other and join the first.
+// three founders that join the first.
 func (c *cluster) three() []*host {
 	return []*host{c.host(1, 3, gossipAt(1)), c.host(2, 3, gossipAt(1)), c.host(3, 3, gossipAt(1))}
 }

@@ -145,12 +145,12 @@ const (
 // Timing of the join loop.
 const (
 	rejoinInterval    = 10 * time.Second // between two rounds of resolving seeds and dialing missing members
-	fastRetryInterval = time.Second      // the same while alone, or soon after a member was lost
+	fastRetryInterval = time.Second      // the same while alone or without founders, or soon after a member was lost
 )
 
 // Timing of the formation of the first ring.
 const (
-	formationSettleTime = 500 * time.Millisecond // how long all new nodes must see the same set before one proposes
+	formationSettleTime = 500 * time.Millisecond // how long all founders must see the same set before one proposes
 	formationInterval   = 250 * time.Millisecond // between two steps
 	proposerTimeout     = 5 * time.Second        // how long a proposer may be unreachable before its acceptors query each other
 

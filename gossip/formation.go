@@ -28,7 +28,7 @@ type formation struct {
 	pendingTriedAt time.Time            // when that was last tried
 
 	// These fields are used only by layoutLoop.
-	newNodesStableSince time.Time // since when all new nodes have seen the same set of new nodes
+	newNodesStableSince time.Time // since when all founders have seen the same set of founders
 	newNodesHash        uint64    // hash of that set
 
 	hasAccepted atomic.Bool            // whether state has an accepted proposal

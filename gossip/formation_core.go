@@ -15,7 +15,7 @@ import (
 // phase, and a proposal needs the acceptance of all its members. Like two-phase commit, the protocol
 // can block.
 //
-// A new node, the proposer, makes a proposal, which consists of its own id, a ballot (a number that
+// A founder, the proposer, makes a proposal, which consists of its own id, a ballot (a number that
 // it has never used before), the set S of members, and the layout. It accepts the proposal itself,
 // then asks every other member of S to accept it. A node holds at most one accepted proposal at a
 // time. If it cannot accept a proposal, it rejects it permanently. Acceptances and rejections are

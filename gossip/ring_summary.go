@@ -20,7 +20,8 @@ type ringSummary struct {
 	Addr     string        `json:"addr"` // the sender's gossip address
 
 	// Live lists the names of the members that are up. Missing lists all other names that the layout
-	// records: those of founders, members, and automatically removed members.
+	// records: those of founders, members, and automatically removed members. Missing is empty for
+	// discoveryTime after the sender has started.
 	Live    []string `json:"live"`
 	Missing []string `json:"missing"`
 

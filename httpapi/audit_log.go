@@ -16,7 +16,7 @@ const (
 	auditsPerMinute          = 100 // for each auditRateKey
 	anonymousAuditsPerMinute = 300 // for all unauthenticated sources together
 
-	// dropReportInterval is how often the number of dropped records is logged.
+	// dropReportInterval is how often the number of rate-limited records is logged.
 	dropReportInterval = 10 * time.Second
 )
 

@@ -22,7 +22,7 @@ import (
 // corresponding flags.
 type Config struct {
 	Data    string // directory for the node's identity and data
-	Name    string // display name; the node's identity is the ID stored in Data
+	Name    string // unique in the cluster; the node's identity is the ID stored in Data
 	Cluster string // nodes with different cluster names never join each other
 
 	HTTP      string   // listen address of the API, host:port; port 0 picks a free one

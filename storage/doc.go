@@ -38,7 +38,7 @@
 //	MerkleTrees   tree.go, leaves.go, rebuild.go, regroup.go, scrub.go: anti-entropy and scrubbing
 //	ListingIndex  listing.go, gap.go, buckets.go: key names and counts by bucket
 //	Recovery      recovery.go: which replica groups count in read quorums
-//	Promises      promises.go: the Paxos acceptor state of linearizable buckets
+//	Promises      promises.go, promise_waivers.go: the Paxos acceptor state of linearizable buckets
 //	DiskSpace     space.go, compact.go: monitoring of free space, and manual compaction
 //	groupTable    groups.go: the in-memory state of each replica group
 //	database      database.go, locks.go, background.go, failure.go: goleveldb, the object cache, the

@@ -101,7 +101,7 @@ func (h *HintStore) updateHintCounts(target *hintTarget, partition int, oldHint,
 	count(newHint, +1)
 }
 
-// load loads the targets, divergent partitions and epoch of earlier runs. It then counts their hints
+// load loads the targets and divergent partitions of earlier runs. It then counts their hints
 // in the background, from a snapshot taken before it returns. No hint can change yet.
 func (h *HintStore) load(partitions int) error {
 	h.withObject = make([]atomic.Int64, partitions)

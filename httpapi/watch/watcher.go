@@ -156,9 +156,9 @@ func (w *Watcher) TakeChanges() Changes {
 	return changes
 }
 
-// IsIsolated reports whether this node is fenced, or has not reached enough owners for several seconds.
-// The watcher misses nothing, but its notifications are delayed, so the client should switch to
-// another node.
+// IsIsolated reports whether this node is out of service, or has not reached enough owners for
+// several seconds. The watcher misses nothing, but its notifications are delayed, so the client should
+// switch to another node.
 func (w *Watcher) IsIsolated() bool {
 	w.hub.mu.Lock()
 	defer w.hub.mu.Unlock()

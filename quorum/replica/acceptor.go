@@ -79,7 +79,8 @@ var errPromisesLost = &message.Refusal{
 
 // checkStoredBallot refuses to vote for a stored register whose ballot fails CheckBallot. This node
 // got that version through repair, not by accepting it. If it promised a higher ballot before the
-// loss, the leader of that ballot may still build on the version's predecessor.
+// loss, the leader of that ballot may still build on the version's predecessor. It also applies
+// checkNotWaived.
 func (r *Replica) checkStoredBallot(key ring.Key, object []byte) error {
 	if r.hasKeptPromises(key) || len(object) == 0 || !r.config.Buckets.Get(key.Bucket).Linearizable {
 		return nil

@@ -30,7 +30,8 @@ func (q *ScanRequest) listsWholePartitions() bool {
 	return q.Page == nil || q.Page.Salvage && q.Page.Span == Span{}
 }
 
-// PageQuery restricts a scan to a range of one key group, or turns it into a search of a field index.
+// PageQuery restricts a scan to a range of one key group, or turns it into a search of a field index
+// or a salvage.
 type PageQuery struct {
 	Span
 	WithDigests bool         // include the digest of each key's object

@@ -18,7 +18,7 @@ func (u recoveringGroups) has(g ring.ReplicaGroup) bool { return u[g.Partition]>
 // describeLossRisk describes the partitions in which the change might lose acknowledged data (see
 // ring.MayLoseData), or returns "" if there are none. That includes moving a partition away from a
 // sole owner that is recovering: that owner knows that its "not found" cannot be trusted, but a new
-// owner that copies from it does not.
+// owner that copies from it does not. For a forced failover, see describeLostPartitions.
 func (s *planner) describeLossRisk(next *ring.Layout) string {
 	if next.IsForcedFailover() {
 		return s.describeLostPartitions(next)

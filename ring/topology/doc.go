@@ -15,6 +15,7 @@
 //   - manager.go: Manager, and the operator calls PlanChange, StartChange and CancelChange
 //   - view.go: a snapshot of the cluster as this node sees it
 //   - plan.go, regions.go: validate a requested change, and build its first layout
+//   - dead_members.go: refusing a change that a dead member would block, and what to run instead
 //   - forecast.go, risk.go, data_loss.go: what a plan reports: data movement, redundancy, risks
 //   - consensus.go: proposing and adopting layouts with Paxos
 //   - drive.go, roles.go: the loop that advances a change, and the conditions for each step
