@@ -167,7 +167,7 @@ SLOW_UNDER_RACE += RingHistoriesOfOtherQuorums SloppyRingHistories SlowNeighbour
 SLOW_UNDER_RACE += BackupAndRestore LostJournal RemovedDatabase DamagedTablesOfOneNode \
 	SecretIsReplacedUnderLoad EverydayTasks RestoreRecreatesATable
 # Simulated clusters. TestSimulation runs the same code:
-SLOW_UNDER_RACE += Rejoin(Keeps|Saves).*
+SLOW_UNDER_RACE += Rejoin(Keeps|Saves).* EmptyRefoundedRingRejoins
 SLOW_UNDER_RACE += Scripts Regions Operations RingCrashAtEachStep ForcedFailover LagDuringPartition DeadNodesAreNoLag \
 	LagIsUnknownAfterRestartInPartition LocalRequestsStayInTheirRegion ReadReplicaIsCutOff \
 	RegionOutageIsReported ThreePrimaryRegions FirstLocalWriteToABucketDuringAPartition \

@@ -150,7 +150,7 @@ func (m *Membership) proposeFirstRing(v *view, ids []ring.NodeID) error {
 		n := v.nodes[id]
 		members[i] = ring.Member{ID: id, Name: n.Name, Region: n.Region, Zone: n.Zone, Weight: n.Weight}
 	}
-	l, err := ring.Found(clusterID, m.config.Partitions, members, time.Now())
+	l, err := ring.NewFoundingLayout(clusterID, m.config.Partitions, members, time.Now())
 	if err != nil {
 		return fmt.Errorf("propose a ring: %w", err)
 	}

@@ -93,7 +93,7 @@ func (s *simulation) checkRings() {
 			continue
 		}
 		if _, reason := n.members.SupersededBy(); reason != "" {
-			s.problem("yielded: %s of the established cluster says: %s", h.name, reason)
+			s.problem("stopped: %s of the established cluster says: %s", h.name, reason)
 		}
 		for _, id := range l.LostMembers() {
 			s.deployment.removed[id] = true
@@ -252,7 +252,7 @@ func (s *simulation) resolveSecondRing() error {
 			return err
 		}
 	}
-	err := s.insist("yielded", time.Minute, func() string { return s.unexpectedAnswer("put "+established.name+" k v", "ok") })
+	err := s.insist("stopped", time.Minute, func() string { return s.unexpectedAnswer("put "+established.name+" k v", "ok") })
 	if err != nil || !used {
 		return err
 	}

@@ -13,8 +13,8 @@ type Founding struct {
 	Founders []string  `json:"founders"` // the names of the first members, sorted
 }
 
-// Found is like NewLayout, and also records the members as the founders of the cluster.
-func Found(cluster string, partitions int, founders []Member, now time.Time) (*Layout, error) {
+// NewFoundingLayout is like NewLayout, and also records the members as the founders of the cluster.
+func NewFoundingLayout(cluster string, partitions int, founders []Member, now time.Time) (*Layout, error) {
 	l, err := NewLayout(cluster, partitions, founders)
 	if err != nil {
 		return nil, err

@@ -13,7 +13,7 @@ func TestFoundingOutlivesTheFounders(t *testing.T) {
 		{ID: NodeID(strings.Repeat("2", idDigits)), Name: "a", Weight: 1},
 	}
 	want := Founding{Time: time.UnixMilli(1_700_000_000_123).UTC(), Founders: []string{"a", "b"}}
-	first, err := Found("cluster", 16, members, want.Time)
+	first, err := NewFoundingLayout("cluster", 16, members, want.Time)
 	if err != nil {
 		t.Fatal(err)
 	}
