@@ -91,7 +91,7 @@ func (m *Membership) SupersededBy() (id, message string) {
 	case len(m.config.Join) == 0:
 		advice = "it holds no data: restart this node with --join and the address of a node of the cluster"
 	default:
-		advice = "it holds no data, and its nodes rejoin the cluster within minutes if all of them are running; otherwise empty their data directories"
+		advice = "its running nodes hold no data, and rejoin the cluster within minutes once all its nodes are running: start the others, which may hold data, or if they are lost, empty the data directories of the running ones"
 	}
 	return id, fmt.Sprintf("this node is in a second ring of cluster %s, which is superseded by ring %s and serves neither reads nor writes; %s; to keep this ring instead, restart its nodes with --ignore-rings %s", m.config.Cluster, id, advice, id)
 }
@@ -141,7 +141,9 @@ func (m *Membership) summarizeRing(l *ring.Layout) *ringSummary {
 		recorded = append(recorded, removed.Name)
 	}
 	s.HasMajority = 2*len(s.Live) > len(l.Members())
-	if time.Since(m.openedAt) >= discoveryTime {
+
+	// A node that was always alone misses nobody: another name in its layout is its own former one.
+	if !alwaysAlone && time.Since(m.openedAt) >= discoveryTime {
 		s.Missing = slices.DeleteFunc(recorded, func(name string) bool { return slices.Contains(s.Live, name) })
 	}
 	return s

@@ -198,3 +198,28 @@ func TestSupersededRingWithUsersIsKept(t *testing.T) {
 		}
 	})
 }
+
+// Two machines first run alone under the same name. The older one is then renamed to join the other,
+// which it cannot reach at first.
+func TestRenamedSingleNodeDoesNotStopItsSeed(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		trial := c.host(2, 1)
+		trial.conf.Name = "n1"
+		trial.start()
+		trial.kill()
+		seed := c.host(1, 1)
+		seed.start()
+		seed.MarkHasData()
+
+		c.net.Split([]string{seed.ip}, []string{trial.ip})
+		trial.conf.Name = "n2"
+		trial.conf.Join = []string{gossipAt(1)}
+		trial.start()
+		time.Sleep(discoveryTime)
+		c.net.HealAll()
+		time.Sleep(15 * time.Second)
+
+		wantOutOfService(t, false, seed)
+		wantOutOfService(t, true, trial)
+	})
+}
