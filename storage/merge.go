@@ -120,9 +120,10 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 			return false, errors.Is(err, errObjectsMissing), err
 		}
 	}
-	// A recovering replica counts in no quorum, so it need not keep its promises. A version that
-	// is stored under a waiver does not count either.
-	if received.IsRegister() && o.recovery.CountsInReadQuorum(w.group) && !o.promises.isWaived(w.key, received) {
+	// A recovering replica counts in no quorum, so it need not keep its promises. A repair that is
+	// stored under a waiver does not count either. A preempted leader's proposals stay rejected.
+	isWaived := source != fromClient && received.IsRegister() && o.promises.isWaived(w.key, received)
+	if received.IsRegister() && o.recovery.CountsInReadQuorum(w.group) && !isWaived {
 		if err := o.promises.checkBallot(w.key, w.group, old, received); err != nil {
 			return false, false, err
 		}

@@ -36,7 +36,8 @@ func TestWaiverLastsUntilItIsEnded(t *testing.T) {
 		}
 	}
 
-	missed := vclock.AppendObject(nil, registerUnder(t, register.FirstBallot(1), vclock.Object{}, "missed"))
+	first := registerUnder(t, register.FirstBallot(1), vclock.Object{}, "missed")
+	missed := vclock.AppendObject(nil, first)
 	if err := s.Merge(key, missed); !isOvertaken(err) {
 		t.Fatalf("an ordinary repair: got %v, want it preempted", err)
 	}
@@ -48,6 +49,10 @@ func TestWaiverLastsUntilItIsEnded(t *testing.T) {
 
 	if err := s.Merge(key, missed); err != nil {
 		t.Fatal(err)
+	}
+	late := vclock.AppendObject(nil, registerUnder(t, register.FirstBallot(1), first, "late"))
+	if _, err := s.MergeWrite(key, late); !isOvertaken(err) {
+		t.Fatalf("a proposal under a waiver: got %v, want it preempted", err)
 	}
 	allowed = false
 	wantWaiver("after a repair", promised)
