@@ -177,7 +177,7 @@ SLOW_UNDER_RACE += Scripts Regions Operations RingCrashAtEachStep ForcedFailover
 	ManyExpiredRegistersAreDeleted FirstAttemptsAreNotRefused UnhealthyLeaderIsReplaced \
 	ReplayReturnsTheOriginalResult LockDoesNotStarveWaiters LockWaitsThroughAnOutage \
 	LocksWorkOnceTheClocksAreRightAgain ListingShowsLeasesThatAreHeld RollingRestartFailsNoRequest GoldenCluster \
-	ChangeWithoutMajoritySyncsRegisters FailoverPlanNamesFormerMembers \
+	ChangeWithoutMajoritySyncsRegisters CancelKeepsWaivers FailoverPlanNamesFormerMembers \
 	AdviceMatchesTheTruth ReadsThatCannotBeComparedAreNotSampled \
 	Large(Metric|Gossip|Listing|Unrelated|Zone|Serves).*
 

@@ -33,16 +33,16 @@ func (a *apiTest) makeRegistersStale(node string) {
 	a.wantKeysOK("n1", "PUT", "kv/b/new%d", "1")
 }
 
-// wantNoWaiver checks that a node votes for the keys of makeRegistersStale.
-func (a *apiTest) wantNoWaiver(in *instance) {
-	a.t.Helper()
+// countWaived returns how many keys of makeRegistersStale are under a waiver on a node.
+func countWaived(in *instance) (count int) {
 	id, settings := in.buckets.Resolve("b")
 	for i := range 20 {
 		key := settings.PlaceKey(in.Layout(), id, fmt.Sprint("old", i))
-		if got := in.store.Promises().WaivedBelow(key); got != 0 {
-			a.t.Errorf("%s is waived below ballot %x, want 0", key.Name, got)
+		if in.store.Promises().WaivedBelow(key) != 0 {
+			count++
 		}
 	}
+	return count
 }
 
 // No leader is left that could propose again what a survivor has missed.
@@ -60,12 +60,41 @@ func TestChangeWithoutMajoritySyncsRegisters(t *testing.T) {
 				a.want(c.change, "agreed")
 				a.awaitFailover(a.s.up())
 
-				a.wantNoWaiver(a.s.hosts[2].running())
+				if got := countWaived(a.s.hosts[2].running()); got != 0 {
+					a.t.Errorf("got %d keys under a waiver, want 0", got)
+				}
 				a.wantKeysOK("n3", "GET", "kv/b/old%d", "")
 				a.wantKeysOK("n3", "PUT", "kv/b/old%d", "2")
 			})
 		})
 	}
+}
+
+func TestCancelKeepsWaivers(t *testing.T) {
+	withAPI(t, []string{"set hints=off exchange=off collection=off", "regions eu=3 us=2"}, func(t *testing.T, a *apiTest) {
+		a.createBucket("b", `{"consistency":"linearizable"}`)
+		a.makeRegistersStale("n3")
+		a.do("power us", "wait 20s")
+		a.do("cut n1 n2") // these two cannot sync, so the change cannot complete
+		a.want("region remove us accept-loss via n3", "agreed")
+		a.do("until joint", "wait 5s")
+		waived := countWaived(a.s.hosts[2].running())
+		if waived == 0 {
+			t.Fatal("got no key under a waiver, want some")
+		}
+
+		a.want("cancel via n3", "agreed")
+		a.do("heal", "start n4", "start n5", "wait 10s")
+		if got := countWaived(a.s.hosts[2].running()); got < waived {
+			t.Fatalf("got %d keys under a waiver after the cancellation, want at least %d", got, waived)
+		}
+
+		a.do("crash n1 n2", "wait 15s") // every majority now needs n3
+		for i := range 20 {
+			a.wantValue("n3", fmt.Sprint("kv/b/old", i), "1")
+		}
+		a.wantKeysOK("n3", "PUT", "kv/b/old%d", "2")
+	})
 }
 
 func TestFailoverNeedsConsentToLosePartitions(t *testing.T) {
