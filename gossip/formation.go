@@ -391,7 +391,7 @@ func (m *Membership) chooseFoundingMembers() (members []ring.NodeID, reason stri
 func (m *Membership) notFounderReason() string {
 	role := "this node has no --founders, so it only joins an existing cluster. For a new cluster, name its first nodes with --founders"
 	if len(m.config.Founders) > 0 {
-		role = fmt.Sprintf("the name of this node, %s, is not in --founders (%s), so it only joins an existing cluster", m.config.Name, formatList(m.config.Founders))
+		role = fmt.Sprintf("the name of this node, %s, is not in --founders (%s), so it only joins an existing cluster. If it is meant to be a founder, correct --name or --founders", m.config.Name, formatList(m.config.Founders))
 	}
 	return fmt.Sprintf("no ring found yet: %s. Check that --join (%s) has the gossip address of a running node (port 7072 by default), and that the cluster has the --cluster name %s. If it has a secret, this node needs the same --secret-file", role, strings.Join(m.config.Join, ","), m.config.Cluster)
 }

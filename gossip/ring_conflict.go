@@ -87,13 +87,13 @@ func (m *Membership) SupersededBy() (id, message string) {
 	var advice string
 	switch {
 	case m.view.Load().nodes[m.config.Self].meta.hasData():
-		advice = "save its data (rondo export --salvage), then stop its nodes, empty their data directories, and start them with --join"
+		advice = fmt.Sprintf("save each bucket (rondo export --salvage BUCKET FILE --node %s), and if the other ring has a live majority, stop this ring's nodes, empty their data directories, and start them with --join", m.config.HTTPAddr)
 	case len(m.config.Join) == 0:
 		advice = "it holds no data: restart this node with --join and the address of a node of the cluster"
 	default:
 		advice = "its running nodes hold no data, and rejoin the cluster within minutes once all its nodes are running: start the others, which may hold data, or if they are lost, empty the data directories of the running ones"
 	}
-	return id, fmt.Sprintf("this node is in a second ring of cluster %s, which is superseded by ring %s and serves neither reads nor writes; %s; to keep this ring instead, restart its nodes with --ignore-rings %s", m.config.Cluster, id, advice, id)
+	return id, fmt.Sprintf("this node is in a second ring of cluster %s, which formed when its nodes started empty without reaching the cluster; it is superseded by ring %s and serves neither reads nor writes; %s; to keep this ring instead, restart its nodes with --ignore-rings %s; see \"Split brain\" in docs/operations/data-recovery.md", m.config.Cluster, id, advice, id)
 }
 
 // OtherRings lists the other rings that this node has met within the last minute, sorted by ID.

@@ -190,11 +190,11 @@ func (in *instance) ringConflict() *api.RingConflict {
 	var descriptions []string
 	for _, other := range in.members.OtherRings() {
 		conflict.Rings = append(conflict.Rings, api.OtherRing{ID: other.ID, Node: other.Node, Gossip: other.Addr, OutOfService: other.OutOfService})
-		state := "is in service"
+		state := "has not been stopped"
 		if other.OutOfService {
 			state = "has stopped serving"
 		}
-		descriptions = append(descriptions, fmt.Sprintf("%s at %s is in another ring with the same cluster name (%s), which %s", other.Node, other.Addr, other.ID, state))
+		descriptions = append(descriptions, fmt.Sprintf("within the last minute, %s at %s was in another ring with the same cluster name (%s), which %s", other.Node, other.Addr, other.ID, state))
 	}
 
 	supersededBy, advice := in.members.SupersededBy()

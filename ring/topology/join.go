@@ -361,6 +361,9 @@ func (m *Manager) NotJoinedReason() string {
 	if v.inLayout(v.self) {
 		return fmt.Sprintf("ring %d adds this node, which is receiving its data", v.layout.Version())
 	}
+	if reason := v.noMajorityReason(v.layout); reason != "" {
+		return reason
+	}
 	if _, obstacle := m.checkAutoJoinEligibility(v, n); obstacle != "" {
 		// Advice on removing a dead member would mislead if this node is about to replace it.
 		isReplacement := slices.ContainsFunc(v.layout.Members(), func(member ring.Member) bool { return member.Name == n.Name })

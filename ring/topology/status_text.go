@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -110,7 +111,8 @@ func (v *view) noMajorityReason(l *ring.Layout) string {
 	if alive >= needed {
 		return ""
 	}
-	return fmt.Sprintf("a majority of the %s has to agree, and %s: bring members back until %d are up%s", pluralize(len(l.Voters()), voterNoun(l)), v.explainNoMajority(l), needed, v.failoverAdvice())
+	advice := cmp.Or(v.failoverAdvice(), `; if their disks are lost, see "Recover from the loss of a majority" in docs/operations/data-recovery.md`)
+	return fmt.Sprintf("a majority of the %s has to agree, and %s: bring members back until %d are up%s", pluralize(len(l.Voters()), voterNoun(l)), v.explainNoMajority(l), needed, advice)
 }
 
 // explainNoMajority returns why no majority of the voters responds, as far as that is known.

@@ -434,6 +434,7 @@ func (env *recipeEnv) checkOutsidersRejected(change func(*proc.Process)) {
 	var join []string
 	for i := range 3 {
 		p := newNode(env.t, env.nodes[0], 7+i)
+		p.Founders = []string{"n7", "n8", "n9"}
 		change(p.Process)
 		p.url = strings.Replace(p.url, "https://", "http://", 1)
 		outsiders = append(outsiders, p)
