@@ -36,7 +36,7 @@ type Config struct {
 	// After that, no request that began under an earlier version is still running.
 	AllAcked func(version uint64) bool
 
-	// SaveUnmerged durably saves versions that the owners have declined after this node's removal, and
+	// SaveUnmerged durably saves versions that the owners have declined after a node's removal, and
 	// that may exist nowhere else. It may be called repeatedly and concurrently for the same versions.
 	// The local copy is deleted only after it has returned nil.
 	SaveUnmerged func(ctx context.Context, key ring.Key, object vclock.Object) error

@@ -67,11 +67,27 @@ func (r *Repairer) groupOf(layout *ring.Layout, key ring.Key) ring.ReplicaGroup 
 	return ring.ReplicaGroup{Partition: layout.Partition(key.Token), N: r.config.Replicas(key.Bucket)}
 }
 
+// mustOfferHints implements handoff.Config.MustOffer.
+func (r *Repairer) mustOfferHints() (references, objects bool, err error) {
+	removal, err := r.loadRemoval()
+	if err != nil {
+		return false, false, err
+	}
+	if removal != nil {
+		return true, true, nil
+	}
+	orphaned, err := r.hasOrphanedHints()
+	return false, orphaned, err
+}
+
 // offerHints implements handoff.Config.Offer.
 func (r *Repairer) offerHints(ctx context.Context, layout *ring.Layout, to ring.NodeID, objects []message.Object) (failures []string, err error) {
 	removal, err := r.loadRemoval()
-	if err != nil || removal == nil {
+	if err != nil {
 		return nil, err
+	}
+	if removal == nil {
+		removal = &removalRecord{} // orphaned hints, of which none is known to be replicated
 	}
 	results, err := r.offer(ctx, layout, removal, to, objects)
 	for _, result := range results {

@@ -45,8 +45,8 @@ type Repairer struct {
 	// reloadRecoveringGroups.
 	nonVotingCount atomic.Int64
 
-	// noRemoval is true if the store is known to have no removalRecord, which saves reading it. It
-	// changes only under transfer.evictMu.
+	// noRemoval is true if the store is known to have neither a removalRecord nor the mark for orphaned
+	// hints, which saves reading them. It changes only under transfer.evictMu.
 	noRemoval atomic.Bool
 
 	randomMu sync.Mutex // guards config.Rand
@@ -77,6 +77,7 @@ func New(config Config) *Repairer {
 		Logger:             config.Logger,
 		Load:               &r.config.Load,
 		Sync:               r.fsync,
+		MustOffer:          r.mustOfferHints,
 		Offer:              r.offerHints,
 		OnAlreadyCollected: func() { r.counters.alreadyCollected.Add(1) },
 		Disabled:           config.NoHints,

@@ -31,7 +31,7 @@ var miscMetrics = []metrics.Definition{
 	metrics.Requests.Counter("rondo_log_dropped_lines_total", "Log lines, including audit records, that were dropped because the log was blocked or too slow."),
 	metrics.Requests.Counter("rondo_log_write_errors_total", "Log lines, including audit records, that were lost to write errors, such as a full disk."),
 	metrics.Storage.Gauge("rondo_dropped_keys", "Keys of dropped buckets that this node has not deleted yet."),
-	metrics.Storage.Counter("rondo_recovered_keys_total", "Keys that this node has moved to a bucket NAME~recovered, because it was removed from the ring, or bucket NAME was created, while it was unreachable."),
+	metrics.Storage.Counter("rondo_recovered_keys_total", "Keys that this node has moved to a bucket NAME~recovered, because it or their coordinator was removed from the ring, or bucket NAME was created, while it was unreachable."),
 	metrics.Storage.Gauge("rondo_large_groups", "Key groups that had more than 1,000,000 keys or 1 GiB within the last hour, which is too large for one partition. GET /v1/node lists them."),
 }
 

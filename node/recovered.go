@@ -43,7 +43,7 @@ func (in *instance) saveUnmerged(ctx context.Context, key ring.Key, object vcloc
 			values = append(values, deleteMarker(version))
 		}
 	}
-	return in.saveRecovered(ctx, key, values, "this node was removed from the ring while it was unreachable")
+	return in.saveRecovered(ctx, key, values, "this node or their coordinator was removed from the ring while it was unreachable")
 }
 
 // deleteMarker returns the value that stands for a delete. A tombstone would be invisible, and soon be

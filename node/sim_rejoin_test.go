@@ -232,6 +232,62 @@ func TestRejoinSavesHintedObjects(t *testing.T) {
 	})
 }
 
+// The fallback replica stays a member, but is down during garbage collection.
+func TestRejoinSavesOrphanedHints(t *testing.T) {
+	for name, test := range map[string]struct {
+		coordinatorLost bool
+		leaves          bool // the fallback replica leaves before it can save anything
+		want            string
+	}{
+		"coordinator removed": {coordinatorLost: true, want: "1"},
+		"fallback leaves":     {coordinatorLost: true, leaves: true, want: "1"},
+		"key deleted":         {want: keyNotFound},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withAPI(t, []string{"cluster 6"}, func(t *testing.T, a *apiTest) {
+				ownedByFallback := func(key string) bool { return slices.Contains(a.owners("b", key), "n5") }
+				keys := slices.DeleteFunc(numberedKeys(100), func(key string) bool {
+					return ownedByFallback(key) || !slices.Contains(a.owners("b", key), "n4")
+				})
+				a.do("hints pause", "split n1 n2 n3 n6 / n4 n5", "wait 30s")
+				a.okForKeys(keys, "n4", http.MethodPut, "kv/b/%s?sloppy=true", "1")
+				if test.coordinatorLost {
+					a.do("crash n4", "heal", "wait 20s")
+					a.change("remove n4")
+					keys = slices.DeleteFunc(keys, ownedByFallback)
+				}
+				if len(keys) == 0 {
+					t.Fatal("n5 owns all keys, want one that it does not own")
+				}
+
+				a.do("crash n5", "heal", "hints resume", "wait 30s")
+				if !test.coordinatorLost {
+					a.okForKeys(keys, "n1", http.MethodDelete, "kv/b/%s?w=all", "")
+				}
+				a.okForKeys(numberedKeys(150), "n1", http.MethodDelete, "kv/b/unrelated-%s", "")
+				a.do("wait 90s")
+
+				if test.leaves {
+					a.ok("n1", http.MethodPut, "cluster/read-only", `{"reason":"test"}`)
+					a.do("start n5", "hints pause", "wait 10s", "leave n5", "wait 2s")
+					a.ok("n1", http.MethodPut, "cluster/read-only", `{"reason":""}`)
+					a.do("hints resume")
+					a.awaitMembers("n1", "n2", "n3", "n6")
+				} else {
+					a.do("start n5", "wait 30s")
+				}
+				a.wantOnlyValue("b", keys, keyNotFound)
+				a.wantOnlyValue("b~recovered", keys, test.want)
+				a.wantRecoveredEvent("b", test.coordinatorLost)
+
+				// Events are not replicated.
+				a.do("crash n5", "wait 20s")
+				a.wantRecoveredEvent("b", false)
+			})
+		})
+	}
+}
+
 // With one owner, a round of garbage collection does not show that another node has a version.
 func TestRejoinSavesTheOnlyReplica(t *testing.T) {
 	withAPI(t, []string{"cluster 4"}, func(t *testing.T, a *apiTest) {

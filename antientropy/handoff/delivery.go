@@ -34,7 +34,7 @@ type Store interface {
 	Merge(key ring.Key, object []byte) error
 }
 
-// Config configures a Delivery. All fields except Offer and Disabled are required.
+// Config configures a Delivery. All fields except MustOffer, Offer and Disabled are required.
 type Config struct {
 	Store      Store
 	Peers      message.Peers
@@ -46,9 +46,12 @@ type Config struct {
 	Load     *pacing.Load                    // client load, to which delivery yields
 	Sync     func(ctx context.Context) error // waits until all earlier merges are on disk
 
-	// Offer takes over the delivery of objects if this node was removed in its absence, because the
-	// recipient could mistake them for garbage collected ones. For each object, it returns why the hint
-	// must be kept, or "". It returns nil and no error if the objects are to be delivered as usual.
+	// MustOffer reports whether reference hints and object hints must be delivered through Offer, because
+	// the recipient could mistake their versions for garbage collected ones.
+	MustOffer func() (references, objects bool, err error)
+
+	// Offer delivers objects, and saves those that the recipient cannot merge safely. For each object, it
+	// returns why the hint must be kept, or "". It is required if MustOffer is set.
 	Offer func(ctx context.Context, layout *ring.Layout, to ring.NodeID, objects []message.Object) (failures []string, err error)
 
 	// OnAlreadyCollected is called for each received object that was already garbage collected.

@@ -304,11 +304,50 @@ func (p *deliveryPass) send(ctx context.Context, to ring.NodeID, hints []*hint) 
 		return errRecipientDead
 	}
 
+	toOffer, toPush, err := p.splitByMethod(hints)
+	if err != nil {
+		for _, h := range hints {
+			h.fail(err.Error())
+		}
+		return err
+	}
+	pushErr := p.sendWith(ctx, p.push, to, toPush)
+	offerErr := p.sendWith(ctx, p.config.Offer, to, toOffer)
+	return errors.Join(pushErr, offerErr)
+}
+
+// splitByMethod separates the hints that Config.MustOffer selects from the others.
+func (p *deliveryPass) splitByMethod(hints []*hint) (toOffer, toPush []*hint, err error) {
+	if p.config.MustOffer == nil {
+		return nil, hints, nil
+	}
+	references, objects, err := p.config.MustOffer()
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, h := range hints {
+		if h.own && references || !h.own && objects {
+			toOffer = append(toOffer, h)
+		} else {
+			toPush = append(toPush, h)
+		}
+	}
+	return toOffer, toPush, nil
+}
+
+// sendMethod makes one request. For each object, it returns why it was not accepted, or "".
+type sendMethod func(ctx context.Context, layout *ring.Layout, to ring.NodeID, objects []message.Object) (failures []string, err error)
+
+// sendWith is send for the hints of one method.
+func (p *deliveryPass) sendWith(ctx context.Context, method sendMethod, to ring.NodeID, hints []*hint) error {
+	if len(hints) == 0 {
+		return nil
+	}
 	objects := make([]message.Object, len(hints))
 	for i, h := range hints {
 		objects[i] = h.Object
 	}
-	failures, err := p.sendObjects(ctx, to, objects)
+	failures, err := method(ctx, p.layout, to, objects)
 	p.staleRing = message.IsRingMismatch(err)
 
 	for i, h := range hints {
@@ -322,20 +361,13 @@ func (p *deliveryPass) send(ctx context.Context, to ring.NodeID, hints []*hint) 
 	return err
 }
 
-// sendObjects makes the request for send. For each object, it returns why it was not accepted, or "".
-func (p *deliveryPass) sendObjects(ctx context.Context, to ring.NodeID, objects []message.Object) (failures []string, err error) {
-	if p.config.Offer != nil {
-		failures, err = p.config.Offer(ctx, p.layout, to, objects)
-		if failures != nil || err != nil {
-			return failures, err
-		}
-	}
-
+// push is the usual sendMethod. The recipient discards versions that it has garbage collected.
+func (p *deliveryPass) push(ctx context.Context, layout *ring.Layout, to ring.NodeID, objects []message.Object) (failures []string, err error) {
 	var results response
 	if to == p.self {
-		results, err = p.storeReceivedObjects(ctx, p.layout, objects)
+		results, err = p.storeReceivedObjects(ctx, layout, objects)
 	} else {
-		results, err = message.CallPeer(ctx, p.config.Peers, to, p.layout.Version(), Kind, &request{objects: objects}, make(response, len(objects)))
+		results, err = message.CallPeer(ctx, p.config.Peers, to, layout.Version(), Kind, &request{objects: objects}, make(response, len(objects)))
 	}
 	if err != nil {
 		return nil, err
