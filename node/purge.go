@@ -47,8 +47,12 @@ func (in *instance) purgeOnce(ctx context.Context) error {
 	lastProgress := time.Now()
 	return in.store.PurgeEndedGenerations(ctx, storage.PurgeOptions{
 		Save: func(key ring.Key, object vclock.Object) error {
+			values, err := in.valuesToSave(ctx, key, object)
+			if err != nil {
+				return err
+			}
 			// The values may not be valid under the bucket's new settings.
-			return in.saveRecovered(ctx, key, in.visibleValues(object), "the bucket was created while this node was unreachable")
+			return in.saveRecovered(ctx, key, values, "the bucket was created while this node was unreachable")
 		},
 		Pace: func() {
 			slicer.Yield()

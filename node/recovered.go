@@ -37,7 +37,10 @@ func newRecoveredWrites() *recoveredWrites {
 
 // saveUnmerged implements antientropy.Config.SaveUnmerged.
 func (in *instance) saveUnmerged(ctx context.Context, key ring.Key, object vclock.Object) error {
-	values := in.visibleValues(object)
+	values, err := in.valuesToSave(ctx, key, object)
+	if err != nil {
+		return err
+	}
 	for _, version := range object.Siblings {
 		if version.IsDelete() {
 			values = append(values, deleteMarker(version))
@@ -53,10 +56,39 @@ func deleteMarker(version vclock.Sibling) vclock.Sibling {
 	return vclock.Sibling{ContentType: api.TypeRecoveredDelete, Value: fmt.Appendf(nil, `{"deleted_at":%q}`, at)}
 }
 
-// visibleValues returns the values that a read of the object would return.
-func (in *instance) visibleValues(object vclock.Object) []vclock.Sibling {
+// valuesToSave returns the values that a read of the object would return. The others are lost for good,
+// so it fails if one has expired only by this node's clock.
+func (in *instance) valuesToSave(ctx context.Context, key ring.Key, object vclock.Object) ([]vclock.Sibling, error) {
 	versions := slices.Clone(in.coordinator.VisibleObject(object).Siblings)
-	return slices.DeleteFunc(versions, func(version vclock.Sibling) bool { return version.Tombstone })
+	values := slices.DeleteFunc(versions, func(version vclock.Sibling) bool { return version.Tombstone })
+
+	now := uint64(in.config.machine.now().UnixNano())
+	lastExpiry := uint64(0)
+	for _, version := range object.Siblings {
+		if version.Expired(now) && !version.IsDelete() {
+			lastExpiry = max(lastExpiry, version.Expiry)
+		}
+	}
+	if lastExpiry == 0 {
+		return values, nil
+	}
+
+	// The key's own bucket may no longer be readable.
+	bucketID, _ := in.buckets.Resolve(originalBucket(key) + api.RecoveredSuffix)
+	median, err := in.coordinator.MedianTime(ctx, ring.NewKey(bucketID, key.Name))
+	if err != nil {
+		return nil, fmt.Errorf("confirm that a value has expired: %w", err)
+	}
+	if uint64(median.UnixNano()) < lastExpiry {
+		return nil, errors.New("a value has expired only by the clock of this node: synchronize the clocks")
+	}
+	return values, nil
+}
+
+// originalBucket returns the name of a key's bucket without api.RecoveredSuffix, because a recovered
+// bucket receives its own recovered writes.
+func originalBucket(key ring.Key) string {
+	return strings.TrimSuffix(ring.BucketName(key.Bucket), api.RecoveredSuffix)
 }
 
 // saveRecovered writes values that cannot stay in their bucket to its recovered bucket, and tells the
@@ -72,8 +104,7 @@ func (in *instance) saveRecovered(ctx context.Context, key ring.Key, values []vc
 		return ctx.Err()
 	}
 
-	// A recovered bucket receives its own recovered writes.
-	bucket := strings.TrimSuffix(ring.BucketName(key.Bucket), api.RecoveredSuffix)
+	bucket := originalBucket(key)
 	added, err := in.addMissingSiblings(ctx, bucket+api.RecoveredSuffix, key.Name, values)
 	if err != nil {
 		return err

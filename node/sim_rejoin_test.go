@@ -311,3 +311,21 @@ func TestRejoinSavesTheOnlyReplica(t *testing.T) {
 		a.wantOnlyValue("b~recovered", missing, "1")
 	})
 }
+
+// By the clock of the removed node alone, its writes have expired.
+func TestRejoinSavesWritesDespiteAFastClock(t *testing.T) {
+	withAPI(t, []string{"cluster 4"}, func(_ *testing.T, a *apiTest) {
+		keys := a.keysOwnedBy("b", "n4")
+		a.do("split n1 n2 n3 / n4", "wait 15s")
+		a.okForKeys(keys, "n4", http.MethodPut, "kv/b/%s?w=1&ttl=1h", "1")
+		a.okForKeys(a.keysOwnedBy("expired", "n4"), "n4", http.MethodPut, "kv/expired/%s?w=1&ttl=1s", "1")
+		a.do("crash n4", "heal")
+		a.change("remove n4")
+		a.collectAllPartitions("b")
+
+		a.do("clock n4 +2h", "start n4", "wait 30s", "heal", "wait 1m")
+		a.want("leftovers", "none")
+		a.wantOnlyValue("b~recovered", keys, "1")
+		a.wantRecoveredEvent("expired", false)
+	})
+}
