@@ -56,7 +56,7 @@ func deleteMarker(version vclock.Sibling) vclock.Sibling {
 	return vclock.Sibling{ContentType: api.TypeRecoveredDelete, Value: fmt.Appendf(nil, `{"deleted_at":%q}`, at)}
 }
 
-// valuesToSave returns the values that a read of the object would return. The others are lost for good,
+// valuesToSave returns the values that a read of the object would return. The others are discarded,
 // so it fails if one has expired only by this node's clock.
 func (in *instance) valuesToSave(ctx context.Context, key ring.Key, object vclock.Object) ([]vclock.Sibling, error) {
 	versions := slices.Clone(in.coordinator.VisibleObject(object).Siblings)

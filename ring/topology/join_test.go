@@ -605,7 +605,7 @@ func TestPlanWithoutAMajority(t *testing.T) {
 		plan("n3 is dead, and a ring change needs every member that stays: bring back, remove (rondo ring remove n3) or replace (rondo ring replace n3 n5) every dead member")
 		w.host(4).kill()
 		w.settle()
-		plan("a majority of the 4 members has to agree, and n3 and n4 are dead: bring members back until 3 are up")
+		plan("a majority of the 4 members has to agree, and n3 and n4 are dead: bring members back until 3 are up; if their disks are lost, see \"Recover from the loss of a majority\" in docs/operations/data-recovery.md")
 		if err := w.change(1, api.RingChange{Add: []string{"n5"}}); codeOf(err) != Unavailable {
 			t.Errorf("the change itself: %v", err)
 		}
