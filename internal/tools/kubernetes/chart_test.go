@@ -391,7 +391,7 @@ func TestInvalidObjectsAreFound(t *testing.T) {
 	all := strings.Join(slices.Collect(maps.Values(files)), "---\n")
 	for _, test := range []struct{ from, to, want string }{
 		{"podMetricsEndpoints", "podmetricsendpoints", "unknown field"},
-		{`value: "10"`, "value: 10", "cannot unmarshal number"},
+		{`value: "10000000"`, "value: 10000000", "cannot unmarshal number"},
 		{"serviceName: db-nodes", "serviceName: nodes", "no Service"},
 		{"targetPort: http", "targetPort: https", "no port"},
 		{"- name: tls", "- name: certificate", "no volume"},
