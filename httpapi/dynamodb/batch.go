@@ -72,13 +72,13 @@ func (b *batch) parse(accepted []string, readTable func(*item.Reader, *batchTabl
 			t := &batchTable{requestedName: r.Name()}
 			readTable(&r, t)
 			if len(t.entries) == 0 {
-				r.Fail(item.Errorf("RequestItems has no keys or requests for the table %.60q", t.requestedName))
+				r.Fail(item.ConstraintError("RequestItems", t.requestedName+"=[]", "have length greater than or equal to 1"))
 			}
 			b.tables = append(b.tables, t)
 		}
 	}
 	if len(b.tables) == 0 {
-		r.Fail(item.Errorf("RequestItems must not be empty"))
+		r.Fail(item.ConstraintError("RequestItems", "{}", "have length greater than or equal to 1"))
 	}
 	return r.Finish()
 }
@@ -89,7 +89,7 @@ func (b *batch) readEntries(r *item.Reader, t *batchTable) {
 	for r.MoreElements() {
 		b.entryCount++
 		if b.entryCount > b.maxEntries {
-			r.Fail(item.Errorf("too many items requested for the %s call: the limit is %d", b.operation.Name, b.maxEntries))
+			r.Fail(item.Errorf("Too many items requested for the %s call: Member must have length less than or equal to %d", b.operation.Name, b.maxEntries))
 		}
 		t.entries = append(t.entries, batchEntry{text: r.RawObject()})
 	}
@@ -134,7 +134,7 @@ func (b *batch) prepare(action auth.Action, decode func(*batchTable, *batchEntry
 			}
 			key := ring.NewKey(t.bucketID, entry.key)
 			if seen[key] {
-				return item.Errorf("the provided list of item keys contains duplicates in the table %s", t.name)
+				return item.Errorf("Provided list of item keys contains duplicates: name each item of the table %s only once", t.name)
 			}
 			seen[key] = true
 		}

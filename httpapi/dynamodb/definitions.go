@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
@@ -58,11 +59,14 @@ type globalIndexDefinition struct {
 
 type tag struct {
 	Key   string
-	Value string
+	Value *string // may be empty, but not absent
 }
 
 // decodeInput decodes the body of an operation on tables. Unknown fields are errors.
 func (x *exchange) decodeInput(input any) error {
+	if bytes.Equal(bytes.TrimSpace(x.Body), []byte("null")) { // which encoding/json accepts for any type
+		return &item.Error{Message: "invalid JSON: expected an object", Malformed: true}
+	}
 	decoder := json.NewDecoder(bytes.NewReader(x.Body))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(input); err != nil {
@@ -82,10 +86,10 @@ func attributeTypes(definitions []attributeDefinition) (map[string]string, error
 	types := map[string]string{}
 	for _, definition := range definitions {
 		if _, duplicate := types[definition.AttributeName]; duplicate {
-			return nil, item.Errorf("AttributeDefinitions has the attribute %.60q twice", definition.AttributeName)
+			return nil, item.InvalidParameterf("Duplicate AttributeName: AttributeDefinitions has the attribute %.60q twice", definition.AttributeName)
 		}
 		if !item.TypeNamed(definition.AttributeType).IsOrdered() {
-			return nil, item.Errorf("the attribute %.60q has the AttributeType %.20q: use S, N or B", definition.AttributeName, definition.AttributeType)
+			return nil, item.EnumError("AttributeType", definition.AttributeType, "B", "N", "S")
 		}
 		types[definition.AttributeName] = definition.AttributeType
 	}
@@ -163,11 +167,33 @@ func addTags(definition *schema.Table, tags []tag) error {
 	}
 	given := map[string]bool{}
 	for _, t := range tags {
+		if err := t.check(); err != nil {
+			return err
+		}
 		if given[t.Key] {
-			return item.Errorf("the tag %.60q is given twice", t.Key)
+			return item.InvalidParameterf("Duplicate tag key: %.60q is given twice", t.Key)
 		}
 		given[t.Key] = true
-		definition.Tags[t.Key] = t.Value
+		definition.Tags[t.Key] = *t.Value
+	}
+	return nil
+}
+
+// check validates a tag in a request. Stored schemas may have tags with other characters, and must
+// remain valid.
+func (t *tag) check() error {
+	const punctuation = "+-=._:/@"
+	if t.Value == nil {
+		return item.Errorf("The Tag Value provided is invalid, Value: null; give the tag %.60q a Value, which may be an empty string", t.Key)
+	}
+	isInvalid := func(c rune) bool {
+		return !unicode.In(c, unicode.Letter, unicode.Number, unicode.Space) && !strings.ContainsRune(punctuation, c)
+	}
+	if strings.ContainsFunc(t.Key, isInvalid) {
+		return item.Errorf("The Tag Key provided is invalid, Key: %.60q; use letters, digits, spaces and %s", t.Key, punctuation)
+	}
+	if strings.ContainsFunc(*t.Value, isInvalid) {
+		return item.Errorf("The Tag Value provided is invalid, Value: %.60q; use letters, digits, spaces and %s", *t.Value, punctuation)
 	}
 	return nil
 }

@@ -170,8 +170,8 @@ func (x *exchange) listTables() error {
 	if err := x.decodeInput(&input); err != nil {
 		return err
 	}
-	if input.Limit < 1 || input.Limit > maxLimit {
-		return item.Errorf("invalid Limit %d: use a number from 1 to %d", input.Limit, maxLimit)
+	if err := item.CheckRange("Limit", input.Limit, 1, maxLimit); err != nil {
+		return err
 	}
 	if start := input.ExclusiveStartTableName; start != "" {
 		if err := schema.CheckName("table", start); err != nil {
@@ -228,7 +228,7 @@ func (x *exchange) listTagsOfResource() error {
 
 	tags := []tag{} // encoded as [], not as null
 	for _, key := range slices.Sorted(maps.Keys(t.Tags)) {
-		tags = append(tags, tag{Key: key, Value: t.Tags[key]})
+		tags = append(tags, tag{Key: key, Value: new(t.Tags[key])})
 	}
 	return x.sendJSON(object{"Tags": tags})
 }

@@ -102,7 +102,7 @@ func (x *exchange) deleteItem() error {
 func (x *exchange) replaceItem(t *table, replacement item.Item) error {
 	returnValues := cmp.Or(x.params.returnValues, "NONE")
 	if returnValues != "NONE" && returnValues != "ALL_OLD" {
-		return item.Errorf("ReturnValues of %s can only be NONE or ALL_OLD", x.operation.Name)
+		return item.Errorf("Return values set to invalid value: ReturnValues of %s can only be NONE or ALL_OLD", x.operation.Name)
 	}
 	value, err := t.encodeItem(replacement, x.config.MaxValue)
 	if err != nil {
@@ -124,7 +124,7 @@ func (x *exchange) updateItem() error {
 	}
 	for _, name := range update.Attributes() {
 		if slices.Contains(t.Key.Names(), name) {
-			return item.Errorf("cannot update the attribute %q, because it is part of the key", name)
+			return item.InvalidParameterf("Cannot update attribute %s. This attribute is part of the key: put a new item and delete the old one instead", name)
 		}
 	}
 	return x.applyWrite(&write{table: t, key: x.params.key, update: update})
@@ -241,6 +241,9 @@ func (w *write) evaluate(old item.Item, maxValue int64) writeResult {
 	updated, err := w.update.Apply(base)
 	if err != nil || old == nil && w.update.OnlyRemoves() {
 		return writeResult{err: err}
+	}
+	if size := updated.Item.Size(); size > item.MaxSize {
+		return writeResult{err: item.Errorf("Item size to update has exceeded the maximum allowed size: the item would have %d bytes, but the limit is %d", size, item.MaxSize)}
 	}
 	value, err := w.table.encodeItem(updated.Item, maxValue)
 	return writeResult{err: err, old: old, new: updated.Item, updated: updated, value: value}

@@ -70,7 +70,7 @@ func itemOfSize(bytes int) string {
 func TestLargestItems(t *testing.T) {
 	c := newTable(t, simpleTable)
 	c.want("PutItem", `"Item":`+itemOfSize(400<<10)+`,"ReturnConsumedCapacity":"TOTAL"`, `{"ConsumedCapacity":{"TableName":"$T","CapacityUnits":400}}`)
-	c.invalid("UpdateItem", keyA+`,"UpdateExpression":"SET n = :one",`+one, "item size")
+	c.invalid("UpdateItem", keyA+`,"UpdateExpression":"SET n = :one",`+one, "Item size to update has exceeded")
 
 	c.ok("PutItem", `"Item":{"pk":{"S":"a"},"l":`+nestedList(32)+`}`)
 	c.invalid("UpdateItem", keyA+`,"UpdateExpression":"SET l[1] = l"`, "32 levels")
@@ -91,17 +91,17 @@ func TestRefusalsWriteNothing(t *testing.T) {
 	}
 
 	for _, test := range []struct{ operation, fields, message string }{
-		{"PutItem", `"Item":{}`, "is missing"},
-		{"PutItem", `"Item":{"pk":{"S":""}}`, "empty value"},
-		{"PutItem", `"Item":{"pk":{"N":"1"}}`, "type mismatch"},
+		{"PutItem", `"Item":{}`, "Missing the key"},
+		{"PutItem", `"Item":{"pk":{"S":""}}`, "empty string value"},
+		{"PutItem", `"Item":{"pk":{"N":"1"}}`, "Type mismatch"},
 		{"PutItem", `"Item":{"pk":{"S":"` + strings.Repeat("k", 2049) + `"}}`, "limit is 2048"},
-		{"PutItem", `"Item":` + itemOfSize(400<<10+1), "item size"},
+		{"PutItem", `"Item":` + itemOfSize(400<<10+1), "Item size"},
 		{"PutItem", put(`"l":` + nestedList(33)), "32 levels"},
-		{"PutItem", put(`"g":{"S":""}`), "index byG"},
-		{"PutItem", put(`"g":{"N":"1"}`), "index byG"},
+		{"PutItem", put(`"g":{"S":""}`), "IndexName: byG"},
+		{"PutItem", put(`"g":{"N":"1"}`), "IndexName: byG"},
 		{"PutItem", put(`"s":{"SS":[]}`), "may not be empty"},
 		{"PutItem", put(`"s":{"NS":["1","1.0"]}`), "duplicates"},
-		{"PutItem", put(`"":{"N":"1"}`), "name may not be empty"},
+		{"PutItem", put(`"":{"N":"1"}`), "Empty attribute name"},
 		{"PutItem", put(`"x":{"N":"1"}`) + `,"ReturnValues":"ALL_NEW"`, "NONE or ALL_OLD"},
 		{"PutItem", put(`"x":{"N":"1"}`) + `,"Colour":"red"`, "unknown parameter"},
 		{"PutItem", put(`"x":{"N":"1"}`) + "," + one, "unused"},
@@ -109,14 +109,14 @@ func TestRefusalsWriteNothing(t *testing.T) {
 		{"DeleteItem", `"Key":{"pk":{"S":"a"},"x":{"N":"1"}}`, "does not match the schema"},
 		{"DeleteItem", keyA + `,"Expected":{"x":{"Exists":false}},"ConditionExpression":"attribute_not_exists(x)"`, "non-expression"},
 		{"UpdateItem", update("SET x = :one REMOVE pk"), "part of the key"},
-		{"UpdateItem", update("SET x = :one, a.b = :one"), "invalid for the update"},
-		{"UpdateItem", update("SET x = :one, g = :one"), "index byG"},
+		{"UpdateItem", update("SET x = :one, a.b = :one"), "invalid for update"},
+		{"UpdateItem", update("SET x = :one, g = :one"), "IndexName: byG"},
 		{"UpdateItem", update("SET x = :one ADD big :one"), "38 significant digits"},
-		{"BatchWriteItem", batch(putRequest("b"), putRequest("")), "empty value"},
+		{"BatchWriteItem", batch(putRequest("b"), putRequest("")), "empty string value"},
 		{"BatchWriteItem", batch(putRequest("b"), `{"DeleteRequest":{"Key":{"pk":{"S":"b"}}}}`), "duplicates"},
 		{"BatchWriteItem", batch(putRequest("b"), `{}`), "either a PutRequest or a DeleteRequest"},
-		{"BatchWriteItem", batch(tooMany...), "limit is 25"},
-		{"BatchWriteItem", batch(), "no keys or requests"},
+		{"BatchWriteItem", batch(tooMany...), "less than or equal to 25"},
+		{"BatchWriteItem", batch(), "greater than or equal to 1"},
 	} {
 		c.invalid(test.operation, test.fields, test.message)
 	}
@@ -149,7 +149,7 @@ func TestBatches(t *testing.T) {
 	}
 	get := func(keys ...string) string { return `"RequestItems":{"$T":{"Keys":[` + strings.Join(keys, ",") + `]}}` }
 	c.ok("BatchGetItem", get(keys[:100]...))
-	c.invalid("BatchGetItem", get(keys...), "limit is 100")
+	c.invalid("BatchGetItem", get(keys...), "less than or equal to 100")
 	c.invalid("BatchGetItem", get(keys[0], keys[0]), "duplicates")
 }
 

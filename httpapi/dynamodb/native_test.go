@@ -76,7 +76,7 @@ func TestValuesThatAreNotItems(t *testing.T) {
 }
 
 func TestBucketSettingsOfATable(t *testing.T) {
-	c := newTable(t, simpleTable+`,"Tags":[{"Key":"<","Value":"&"}]`)
+	c := newTable(t, tableWith(attributes("<&:S"), keySchema("<&")))
 	c.ok("UpdateTable", createIndex("g:S"))
 
 	c.rondoOK("buckets", "set", c.table, "--index", "g", "--index", "extra")

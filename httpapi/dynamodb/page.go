@@ -77,7 +77,7 @@ func (p *page) openIndex() error {
 	}
 	p.index = p.table.Index(*name)
 	if p.index == nil {
-		return item.Errorf("the table %s does not have the specified index %.60q: DescribeTable lists its indexes", p.table.name, *name)
+		return item.Errorf("The table does not have the specified index: %.255s; DescribeTable lists the indexes of %s", *name, p.table.name)
 	}
 	p.options.By = p.index.FieldIndex()
 	p.projected = p.table.ProjectedNames(p.index)
@@ -86,17 +86,17 @@ func (p *page) openIndex() error {
 	}
 
 	if p.params.consistentRead {
-		return item.Errorf("consistent reads are not supported on global secondary indexes: omit ConsistentRead")
+		return item.Errorf("Consistent reads are not supported on global secondary indexes: omit ConsistentRead")
 	}
 	if p.projected == nil {
 		return nil
 	}
 	if p.params.selection == selectAll {
-		return item.Errorf("Select %s needs a global secondary index whose ProjectionType is ALL, which %s is not", selectAll, p.index.Name)
+		return item.InvalidParameterf("Select type %s is not supported for global secondary index %s because its ProjectionType is not ALL", selectAll, p.index.Name)
 	}
 	for _, attribute := range slices.Concat(p.params.projection.Attributes(), p.params.condition.Attributes()) {
 		if !slices.Contains(p.projected, attribute) {
-			return item.Errorf("the global secondary index %s does not project the attribute %.60q", p.index.Name, attribute)
+			return item.InvalidParameterf("Global secondary index %s does not project [%.60s]", p.index.Name, attribute)
 		}
 	}
 	return nil
@@ -113,7 +113,7 @@ func (p *page) resolveSelection() error {
 	case hasProjection != (p.selection == selectSpecific):
 		return item.Errorf("Select must be %s with a ProjectionExpression or AttributesToGet, and cannot be without one", selectSpecific)
 	case p.selection == selectProjected && p.index == nil:
-		return item.Errorf("Select %s needs an IndexName", selectProjected)
+		return item.Errorf("%s can be used only when Querying using an IndexName", selectProjected)
 	}
 	return nil
 }
@@ -136,7 +136,7 @@ func (p *page) setStartKey() (err error) {
 		return nil
 	}
 	if names := p.table.KeyNames(p.index); len(start) != len(names) {
-		return item.Errorf("the provided ExclusiveStartKey is invalid: it must consist of %s", strings.Join(names, " and "))
+		return item.Errorf("The provided starting key is invalid: ExclusiveStartKey must consist of %s", strings.Join(names, " and "))
 	}
 	p.options.After, err = p.table.StorageKey(start)
 	if err == nil && p.index != nil {
@@ -144,7 +144,7 @@ func (p *page) setStartKey() (err error) {
 		p.options.AfterValue = start.AppendStored(nil)
 	}
 	if err != nil {
-		return item.Errorf("the provided ExclusiveStartKey is invalid: %v", err)
+		return item.Errorf("The provided starting key is invalid: %v", err)
 	}
 	return nil
 }
@@ -204,7 +204,7 @@ func (p *page) readItems() (hasMore bool, err error) {
 		case err != nil && p.last != nil:
 			return true, nil // if the error persists, the next page reports it
 		case hasCode(err, api.CodeIndexBuilding) && p.index.Backfilled:
-			return false, item.Errorf("cannot read from the backfilling global secondary index %s: wait until DescribeTable shows it as ACTIVE", p.index.Name)
+			return false, item.Errorf("Cannot read from backfilling global secondary index: %s; wait until DescribeTable shows it as ACTIVE", p.index.Name)
 		case err != nil:
 			return false, err
 		case p.isFull():

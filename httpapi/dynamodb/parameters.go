@@ -154,19 +154,21 @@ func unknownParameterError(name string, accepted []string) error {
 	return item.Errorf("unknown parameter %.60q; supported parameters: %s", name, strings.Join(accepted, ", "))
 }
 
+func mixedParametersError(legacyParameter, expressionParameter string) error {
+	return item.Errorf("Can not use both expression and non-expression parameters in the same request: Non-expression parameters: {%s} Expression parameters: {%s}", legacyParameter, expressionParameter)
+}
+
 func readEnum(r *item.Reader, name string, choices ...string) string {
 	value := r.Text()
 	if !slices.Contains(choices, value) {
-		r.Fail(item.Errorf("invalid %s %.60q: use %s", name, value, strings.Join(choices, " or ")))
+		r.Fail(item.EnumError(name, value, choices...))
 	}
 	return value
 }
 
 func readInt(r *item.Reader, name string, low, high int) int {
 	value := r.Int()
-	if value < low || value > high {
-		r.Fail(item.Errorf("invalid %s %d: use a number from %d to %d", name, value, low, high))
-	}
+	r.Fail(item.CheckRange(name, value, low, high))
 	return value
 }
 
@@ -177,6 +179,7 @@ func readNames(r *item.Reader) map[string]string {
 	for r.MoreFields() && len(names) <= maxNames {
 		placeholder := r.Name()
 		names[placeholder] = r.Text()
+		r.Fail(item.CheckNameLength(names[placeholder]))
 	}
 	if len(names) == 0 || len(names) > maxNames {
 		r.Fail(item.Errorf("ExpressionAttributeNames must not be empty, or have more than %d names", maxNames))
@@ -187,7 +190,7 @@ func readNames(r *item.Reader) map[string]string {
 // compile parses the expressions, and checks how the parameters are combined.
 func (p *parameters) compile() error {
 	if p.legacyParameter != "" && len(p.expressions) > 0 {
-		return item.Errorf("cannot use both expression and non-expression parameters in the same request: %s and %s", p.expressions[0].parameter, p.legacyParameter)
+		return mixedParametersError(p.legacyParameter, p.expressions[0].parameter)
 	}
 	if p.conditionalOperator != "" && len(p.legacyConditions) == 0 {
 		return item.Errorf("ConditionalOperator needs Expected, QueryFilter or ScanFilter")
@@ -213,7 +216,7 @@ func (p *parameters) compileExpression(e expressionText) (err error) {
 		p.projection, err = expression.ParseProjection(e.text, &p.placeholders)
 	case "KeyConditionExpression":
 		if p.keyCondition != nil {
-			return item.Errorf("cannot use both KeyConditions and KeyConditionExpression")
+			return mixedParametersError("KeyConditions", e.parameter)
 		}
 		p.keyCondition, err = expression.ParseCondition(e.parameter, e.text, &p.placeholders)
 	default:

@@ -34,11 +34,11 @@ func (x *exchange) query() error {
 	}
 	for _, name := range x.params.condition.Attributes() {
 		if slices.Contains(key.Names(), name) {
-			return item.Errorf("the filter of a Query can only contain attributes that are not part of the key: move the condition on %q to the key condition", name)
+			return item.Errorf("Filter Expression can only contain non-primary key attributes: Primary key attribute: %s; move it to the key condition", name)
 		}
 	}
 	if p.options.After != "" && !keys.includes(x.params.startKey, key) {
-		return item.Errorf("the provided ExclusiveStartKey is outside the range of the key condition")
+		return item.Errorf("The provided starting key is outside query boundaries based on provided conditions: use a LastEvaluatedKey of the same query as the ExclusiveStartKey")
 	}
 
 	p.options.Reverse = x.params.backward
@@ -62,10 +62,12 @@ func (x *exchange) scan() error {
 	total := x.params.totalSegments
 	switch {
 	case segment == nil && total == 0:
-	case segment == nil || total == 0:
-		return item.Errorf("Segment and TotalSegments must be given together")
+	case segment == nil:
+		return item.Errorf("The Segment parameter is required but was not present in the request when parameter TotalSegments is present")
+	case total == 0:
+		return item.Errorf("The TotalSegments parameter is required but was not present in the request when Segment parameter is present")
 	case *segment >= total:
-		return item.Errorf("Segment is counted from 0, and must be less than TotalSegments: %d is not less than %d", *segment, total)
+		return item.Errorf("The Segment parameter is zero-based and must be less than parameter TotalSegments: Segment: %d is not less than TotalSegments: %d", *segment, total)
 	case p.index == nil:
 		p.options.Segment = *segment
 		p.options.Segments = total
@@ -106,7 +108,7 @@ func (b *bound) exists() bool { return b.value.Type != item.Missing }
 
 func newKeyRange(condition *expression.Condition, key *schema.Key) (*keyRange, error) {
 	if condition == nil {
-		return nil, item.Errorf("a Query needs a KeyConditionExpression or KeyConditions")
+		return nil, item.Errorf("Either the KeyConditions or KeyConditionExpression parameter must be specified in the request")
 	}
 	terms, err := condition.KeyTerms()
 	if err != nil {
@@ -121,31 +123,31 @@ func newKeyRange(condition *expression.Condition, key *schema.Key) (*keyRange, e
 		case term.Attribute == key.Sort.Name && keys.operator == "":
 			err = keys.setSortRange(term, &key.Sort)
 		case !slices.Contains(key.Names(), term.Attribute):
-			err = item.Errorf("the key condition has %.60q, but the key consists of %s: set IndexName to an index with that attribute in its key, or move the condition to the FilterExpression", term.Attribute, strings.Join(key.Names(), " and "))
+			err = item.Errorf("Query condition missed key schema element: the key condition has %.60q, but the key consists of %s: set IndexName to an index with that attribute in its key, or move the condition to the FilterExpression", term.Attribute, strings.Join(key.Names(), " and "))
 		default:
-			err = item.Errorf("the key condition can have one condition for each of %s, but it has another for %.60q", strings.Join(key.Names(), " and "), term.Attribute)
+			err = item.Errorf("KeyConditionExpressions must only contain one condition per key: %.60q has two; use BETWEEN for a range", term.Attribute)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
 	if keys.partition.Type == item.Missing {
-		return nil, item.Errorf("the key condition must have the partition key %q", key.Partition.Name)
+		return nil, item.Errorf("Query condition missed key schema element: %s; the key condition must have the partition key", key.Partition.Name)
 	}
 	return keys, nil
 }
 
 func (k *keyRange) setPartition(term expression.KeyTerm, attribute *schema.Attribute) error {
 	if term.Operator != expression.Equal {
-		return item.Errorf("the key condition can compare the partition key %q only with =", attribute.Name)
+		return item.Errorf("Query key condition not supported: the key condition can compare the partition key %q only with =", attribute.Name)
 	}
 	k.partition = term.Values[0]
-	return attribute.CheckValue(k.partition, schema.MaxPartitionKey)
+	return attribute.CheckOperand(k.partition, schema.MaxPartitionKey)
 }
 
 func (k *keyRange) setSortRange(term expression.KeyTerm, attribute *schema.Attribute) error {
 	for _, value := range term.Values {
-		if err := attribute.CheckValue(value, schema.MaxSortKey); err != nil {
+		if err := attribute.CheckOperand(value, schema.MaxSortKey); err != nil {
 			return err
 		}
 	}

@@ -175,7 +175,7 @@ func TestScanSegmentsPartitionTheItems(t *testing.T) {
 	first := decode[pageOf[wireItem]](t, c.ok("Scan", `"Segment":0,"TotalSegments":2,"Limit":1`))
 	c.invalid("Scan", `"Segment":1,"TotalSegments":2,"ExclusiveStartKey":`+string(first.LastEvaluatedKey), "not in segment")
 	c.invalid("Scan", `"Segment":2,"TotalSegments":2`, "less than TotalSegments")
-	c.invalid("Scan", `"Segment":0`, "together")
+	c.invalid("Scan", `"Segment":0`, "TotalSegments parameter is required")
 }
 
 const (
@@ -194,16 +194,16 @@ func TestPagingRules(t *testing.T) {
 	c.want("Query", inA+`,"ExclusiveStartKey":{"pk":{"S":"a"},"sk":{"N":"2.5"}},"ProjectionExpression":"id"`, `{"Items":[{"id":{"N":"3"}}],"Count":1,"ScannedCount":1}`)
 	c.want("Scan", `"Select":"COUNT","ConditionalOperator":"OR","ScanFilter":{"id":{"ComparisonOperator":"LT","AttributeValueList":[{"N":"1"}]},"sk":{"ComparisonOperator":"EQ","AttributeValueList":[{"N":"3"}]}}`, `{"Count":2,"ScannedCount":4}`)
 
-	c.invalid("Query", legacyInA+`,"FilterExpression":"sk > :one",`+one, "not part of the key")
+	c.invalid("Query", legacyInA+`,"FilterExpression":"sk > :one",`+one, "non-primary key")
 	c.invalid("Query", inA+`,"AttributesToGet":["id"]`, "non-expression")
-	c.invalid("Query", inA+","+legacyInA, "both KeyConditions and")
-	c.invalid("Query", inA+`,"ExclusiveStartKey":{"pk":{"S":"b"},"sk":{"N":"1"}}`, "outside the range")
+	c.invalid("Query", inA+","+legacyInA, "{KeyConditions}")
+	c.invalid("Query", inA+`,"ExclusiveStartKey":{"pk":{"S":"b"},"sk":{"N":"1"}}`, "outside query boundaries")
 	c.invalid("Query", inA+`,"Select":"COUNT","ProjectionExpression":"id"`, "SPECIFIC_ATTRIBUTES")
 	c.invalid("Query", inA+`,"Limit":0`, "Limit")
 	c.invalid("Query", `"KeyConditionExpression":"sk = :one",`+one, "must have the partition key")
-	c.invalid("Query", `"KeyConditionExpression":"pk = :one",`+one, "type mismatch")
-	c.invalid("Query", `"KeyConditionExpression":"pk = :one OR sk = :one",`+one, "invalid operator")
-	c.invalid("Query", "", "needs a KeyConditionExpression")
+	c.invalid("Query", `"KeyConditionExpression":"pk = :one",`+one, "does not match schema type")
+	c.invalid("Query", `"KeyConditionExpression":"pk = :one OR sk = :one",`+one, "Invalid operator")
+	c.invalid("Query", "", "KeyConditionExpression parameter must")
 
 	// So does the size of a page.
 	c.putNumbered(4, `"pk":{"S":"a"},"sk":{"N":"#"},"v":{"S":"`+strings.Repeat("x", 390<<10)+`"}`)
@@ -219,7 +219,7 @@ func TestIndexProjections(t *testing.T) {
 	c.ok("PutItem", `"Item":{"pk":{"S":"a"},"sk":{"N":"2"}}`)
 
 	c.want("Scan", `"IndexName":"global","Limit":1`, `{"Items":[{`+keys+`,"x":{"N":"1"}}],"Count":1,"ScannedCount":1,"LastEvaluatedKey":{`+keys+`}}`)
-	c.invalid("Scan", `"IndexName":"global","ConsistentRead":true`, "consistent reads")
+	c.invalid("Scan", `"IndexName":"global","ConsistentRead":true`, "Consistent reads")
 	c.invalid("Scan", `"IndexName":"global","ProjectionExpression":"y"`, "does not project")
 	c.invalid("Scan", `"IndexName":"global","Select":"ALL_ATTRIBUTES"`, "ProjectionType")
 	c.invalid("Scan", `"IndexName":"absent"`, "specified index")

@@ -50,7 +50,7 @@ func tableNameOf(nameOrARN string) (string, error) {
 }
 
 func noSuchTableError(name string) *typedError {
-	return newError(resourceNotFound, api.CodeKeyNotFound, "Requested resource not found: the table %s does not exist", name)
+	return newError(resourceNotFound, api.CodeKeyNotFound, "Requested resource not found: Table: %s not found", name)
 }
 
 // openTable returns a table that the user may see, and makes it the subject of the request in logs.
@@ -197,7 +197,7 @@ func (t *table) encodeItem(it item.Item, maxValue int64) (request.Value, error) 
 	const punctuation = 8 // bytes around each attribute, which is enough for most
 	stored := it.AppendStored(make([]byte, 0, it.Size()+punctuation*(1+len(it))))
 	if int64(len(stored)) > maxValue {
-		return request.Value{}, item.Errorf("the item has %d bytes as JSON, but this node's limit is %d (--max-value)", len(stored), maxValue)
+		return request.Value{}, item.Errorf("Item size has exceeded the maximum allowed size: the item has %d bytes as JSON, but this node's limit is %d (--max-value)", len(stored), maxValue)
 	}
 	return request.Value{ContentType: vclock.TypeJSON, Bytes: stored}, nil
 }

@@ -90,14 +90,14 @@ func (in *createTableInput) parse() (*schema.Table, error) {
 		return nil, err
 	}
 	if len(definition.KeyAttributes()) != len(types) {
-		return nil, item.Errorf("AttributeDefinitions may define only the key attributes of the table and its indexes")
+		return nil, item.InvalidParameterf("Number of attributes in KeySchema does not exactly match number of attributes defined in AttributeDefinitions: define only the key attributes of the table and its indexes")
 	}
 	return definition, definition.Check()
 }
 
 func (in *createTableInput) parseIndexes(types map[string]string) ([]schema.Index, error) {
 	if isEmptyList(in.LocalSecondaryIndexes) || isEmptyList(in.GlobalSecondaryIndexes) {
-		return nil, item.Errorf("a list of secondary indexes must not be empty: omit it instead")
+		return nil, item.InvalidParameterf("a list of secondary indexes must not be empty: omit it instead")
 	}
 	var indexes []schema.Index
 	for i := range in.LocalSecondaryIndexes {
@@ -238,7 +238,7 @@ func (in *updateTableInput) check() error {
 	changesBilling := in.BillingMode != "" || in.throughput != throughput{} || in.TableClass != ""
 	changesOptions := in.DeletionProtectionEnabled != nil || in.StreamSpecification != nil || in.SSESpecification != nil
 	if !changesBilling && !changesOptions && len(in.GlobalSecondaryIndexUpdates) == 0 {
-		return item.Errorf("UpdateTable needs at least one setting or index to change")
+		return item.Errorf("At least one of ProvisionedThroughput, BillingMode, UpdateStreamEnabled, GlobalSecondaryIndexUpdates or SSESpecification or ReplicaUpdates is required: UpdateTable needs at least one setting or index to change")
 	}
 
 	createsAndDeletes := 0
@@ -252,12 +252,13 @@ func (in *updateTableInput) check() error {
 		}
 	}
 	if createsAndDeletes > 1 {
-		return newError(limitExceeded, api.CodeInvalidArgument, "one UpdateTable can create or delete only one index")
+		return newError(limitExceeded, api.CodeInvalidArgument, "Subscriber limit exceeded: one UpdateTable can create or delete only one index")
 	}
 	return nil
 }
 
 func (in *updateTableInput) change(definition *schema.Table) error {
+	before := definition.Encode()
 	types, err := attributeTypes(in.AttributeDefinitions)
 	if err := cmp.Or(err, in.applyTo(definition)); err != nil {
 		return err
@@ -272,11 +273,31 @@ func (in *updateTableInput) change(definition *schema.Table) error {
 			return err
 		}
 	}
+	if definition.Encode() == before {
+		return in.rejectUnchangedThroughput()
+	}
+	return nil
+}
+
+// rejectUnchangedThroughput returns the error, if any, for a request that changes nothing. Settings other
+// than the provisioned throughput may be repeated.
+func (in *updateTableInput) rejectUnchangedThroughput() error {
+	if in.ProvisionedThroughput != nil {
+		return item.Errorf("The provisioned throughput for the table will not change. The requested value equals the current value")
+	}
+	for _, update := range in.GlobalSecondaryIndexUpdates {
+		if update.Update != nil && update.Update.ProvisionedThroughput != nil {
+			return item.Errorf("The provisioned throughput for the index %s will not change. The requested value equals the current value", update.Update.IndexName)
+		}
+	}
 	return nil
 }
 
 func (u *indexUpdate) applyTo(definition *schema.Table, types map[string]string) error {
 	if u.Create != nil {
+		if definition.Index(u.Create.IndexName) != nil {
+			return item.Errorf("Attempting to create an index which already exists: %s", u.Create.IndexName)
+		}
 		index, err := u.Create.parse(types)
 		index.Backfilled = true
 		definition.Indexes = append(definition.Indexes, index)
@@ -321,7 +342,7 @@ func (x *exchange) deleteTable() error {
 			return noSuchTableError(t.name)
 		}
 		if definition.DeletionProtection {
-			return item.Errorf("the table %s is protected against deletion: disable DeletionProtectionEnabled with UpdateTable first", t.name)
+			return item.Errorf("Resource cannot be deleted as it is currently protected against deletion: disable DeletionProtectionEnabled of %s with UpdateTable first", t.name)
 		}
 		return nil
 	})
@@ -373,7 +394,7 @@ func (x *exchange) updateTimeToLive() error {
 
 func checkTableARN(arn string) error {
 	if !strings.HasPrefix(arn, "arn:") || !strings.Contains(arn, ":table/") {
-		return item.Errorf("invalid ResourceArn %.100q: use the TableArn that DescribeTable returns", arn)
+		return item.Errorf("Invalid TableArn: the ResourceArn is %.100q; use the TableArn that DescribeTable returns", arn)
 	}
 	return nil
 }

@@ -39,9 +39,9 @@ func TestTableLifeCycle(t *testing.T) {
 	wantContains(t, c.ok("ListTables", `"Limit":1,"ExclusiveStartTableName":"`+c.table[:len(c.table)-1]+`"`), `"TableNames":["table`)
 	c.fails("CreateTable", simpleTable, "ResourceInUseException", "already exists")
 
-	c.ok("TagResource", tableARN+`,"Tags":[{"Key":"b","Value":"<2>"}]`)
+	c.ok("TagResource", tableARN+`,"Tags":[{"Key":"b","Value":"+2"}]`)
 	c.ok("UntagResource", tableARN+`,"TagKeys":["a"]`)
-	c.via(1).want("ListTagsOfResource", tableARN, `{"Tags":[{"Key":"b","Value":"<2>"}]}`)
+	c.via(1).want("ListTagsOfResource", tableARN, `{"Tags":[{"Key":"b","Value":"+2"}]}`)
 
 	c.invalid("DeleteTable", "", "protected against deletion")
 	wantContains(t, c.native(http.MethodDelete, "/v1/buckets/$T?drop=true", "").body, "protected against deletion")
@@ -67,10 +67,10 @@ func TestInvalidTablesAreNotCreated(t *testing.T) {
 		attributes("pk:S") + "," + keySchema("pk"):                                                   "needs ProvisionedThroughput",
 		tableWith(attributes("pk:S", "x:S"), keySchema("pk")):                                        "only the key attributes",
 		tableWith(attributes("pk:S"), keySchema("pk", "sk")):                                         "not defined",
-		tableWith(attributes("pk:BOOL"), keySchema("pk")):                                            "use S, N or B",
+		tableWith(attributes("pk:BOOL"), keySchema("pk")):                                            "[B, N, S]",
 		tableWith(attributes("pk:S", "a.b:S"), keySchema("pk"), global(index("dots", "ALL", "a.b"))): "cannot index",
 		tableWith(attributes(manyAttributes...), keySchema("pk"), global(manyIndexes...)):            "at most 8",
-		simpleTable + "," + global(index("twice", "ALL", "pk"), index("twice", "ALL", "pk")):         "duplicate index name",
+		simpleTable + "," + global(index("twice", "ALL", "pk"), index("twice", "ALL", "pk")):         "Duplicate index name",
 		simpleTable + "," + global(index("none", "INCLUDE", "pk")):                                   "NonKeyAttributes",
 		sortedTable + `,"LocalSecondaryIndexes":[` + index("other", "ALL", "sk", "pk") + `]`:         "same partition key",
 		simpleTable + `,"StreamSpecification":{"StreamEnabled":true}`:                                "rondo watch",

@@ -94,14 +94,14 @@ func (p *parser) negation() *Condition {
 func (p *parser) parenthesized() *Condition {
 	p.nesting++
 	if p.nesting > maxNesting {
-		p.fail("it has more than %d levels of parentheses", maxNesting)
+		p.fail("The expression has too many nesting levels; the limit is %d levels of parentheses", maxNesting)
 	}
 	condition := p.disjunction()
 	p.expect(")")
 	p.nesting--
 
 	if condition.parenthesized {
-		p.fail("it has redundant parentheses")
+		p.fail("The expression has redundant parentheses; remove one pair")
 	}
 	condition.parenthesized = true
 	return condition
@@ -112,13 +112,13 @@ func (p *parser) function() *Condition {
 	p.expect("(")
 	switch condition.operator {
 	case attributeExists, attributeNotExists:
-		condition.operands = []operand{{kind: pathOperand, path: p.path()}}
+		condition.operands = []operand{{kind: pathOperand, path: p.pathArgument(string(condition.operator))}}
 	case attributeType, BeginsWith, contains:
 		first := p.conditionOperand()
 		p.expect(",")
 		condition.operands = []operand{first, p.conditionOperand()}
 	default:
-		p.fail("%.40q is not a function of conditions; note that function names are case-sensitive", condition.operator)
+		p.failOnFunction(string(condition.operator), "a condition can call attribute_exists, attribute_not_exists, attribute_type, begins_with and contains")
 	}
 	p.expect(")")
 	return condition
@@ -156,7 +156,7 @@ func (p *parser) conditionOperand() operand {
 		return p.constantOrPath()
 	}
 	if name := p.advance(); name != "size" {
-		p.fail("the function %.40q cannot be an operand in a condition: only size can", name)
+		p.failOnFunction(name, "only size can be an operand in a condition")
 	}
 	p.expect("(")
 	measured := p.path()
@@ -169,7 +169,7 @@ func (c *Condition) checkOperands() error {
 	first := &c.operands[0]
 	for _, other := range c.operands[1:] {
 		if first.kind == pathOperand && other.kind == pathOperand && slices.Equal(first.path, other.path) {
-			return item.Errorf("the first operand of %s must be distinct from the others, but %s is repeated", c.operator, first.path)
+			return item.Errorf("The first operand must be distinct from the remaining operands for this operator or function; operator: %s, first operand: %s", c.operator, first.path)
 		}
 	}
 
@@ -182,12 +182,12 @@ func (c *Condition) checkOperands() error {
 		return c.checkConstants(func(t item.Type) bool { return t == item.String || t == item.Binary })
 	case in:
 		if len(c.operands)-1 > maxInOperands {
-			return item.Errorf("IN has %d operands, but the limit is %d", len(c.operands)-1, maxInOperands)
+			return item.Errorf("The IN operator is provided with too many operands; number of operands: %d, but the limit is %d", len(c.operands)-1, maxInOperands)
 		}
 	case attributeType:
 		name := c.operands[1].constant
 		if name.Type != item.String || item.TypeNamed(name.Text) == item.Missing {
-			return item.Errorf("the second operand of attribute_type must be one of the strings S, N, B, BOOL, NULL, L, M, SS, NS and BS")
+			return item.Errorf("Invalid attribute type name found; type: %.20q; use one of the strings S, N, B, BOOL, NULL, L, M, SS, NS and BS", name.Text)
 		}
 	}
 	return nil
@@ -203,7 +203,7 @@ func (c *Condition) checkConstants(isAllowed func(item.Type) bool) error {
 }
 
 func operandTypeError(operator string, t item.Type) error {
-	return item.Errorf("incorrect operand type for %s: %s", operator, t)
+	return item.Errorf("Incorrect operand type for operator or function; operator or function: %s, operand type: %s", operator, t)
 }
 
 func (c *Condition) checkBounds() error {
@@ -216,9 +216,9 @@ func (c *Condition) checkBounds() error {
 	case low.Type == item.Missing || high.Type == item.Missing: // not a constant
 		return nil
 	case low.Type != high.Type:
-		return item.Errorf("the bounds of BETWEEN must have the same type, but they have %s and %s", low.Type, high.Type)
+		return item.Errorf("The BETWEEN operator requires same data type for lower and upper bounds; they have %s and %s", low.Type, high.Type)
 	case item.Compare(low, high) > 0:
-		return item.Errorf("the upper bound of BETWEEN must be greater than or equal to the lower bound")
+		return item.Errorf("The BETWEEN operator requires upper bound to be greater than or equal to lower bound")
 	}
 	return nil
 }

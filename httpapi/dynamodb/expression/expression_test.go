@@ -71,7 +71,7 @@ func wantError(t *testing.T, input string, err error, message string) {
 func TestInvalidConditions(t *testing.T) {
 	for text, message := range map[string]string{
 		" ": "empty", "a": "comparison", "a = 1": "attribute name", "a = :1 b": "end of the expression", "(a = :1": `")"`,
-		"a < :t": "operand type", "a BETWEEN :2 AND :1": "upper bound", "a BETWEEN :1 AND :h": "same type", "begins_with(a, :1)": "operand type",
+		"a < :t": "operand type", "a BETWEEN :2 AND :1": "upper bound", "a BETWEEN :1 AND :h": "same data type", "begins_with(a, :1)": "operand type",
 		"Contains(s, :h)": "case-sensitive", "attribute_type(a, :h)": "one of the strings", "a = contains(s, :h)": "only size",
 		"a = :nope": "not defined", "#nope = :1": "not defined", "status = :1": "reserved", "a = a": "distinct", "((a = :1))": "redundant",
 		"l[-1] = :1": "list index",
@@ -128,12 +128,12 @@ func TestUpdates(t *testing.T) {
 
 func TestInvalidUpdates(t *testing.T) {
 	for text, message := range map[string]string{
-		"a = :1": "SET, REMOVE", "SET a = :1 SET b = :1": "only once", "SET a = :1 + :1 + :1": "syntax", "SET a = size(l)": "not a function",
+		"a = :1": "SET, REMOVE", "SET a = :1 SET b = :1": "only be used once", "SET a = :1 + :1 + :1": "Syntax error", "SET a = size(l)": "not allowed",
 		"SET a = :1 REMOVE a": "overlap", "SET m.x = :1, m = :1": "overlap", "REMOVE m, m.x": "overlap", "REMOVE m.x, m[0]": "conflict",
 		"SET a = a + :h": "operand type", "SET a = list_append(l, :1)": "operand type", "ADD a :h": "operand type", "DELETE a :1": "operand type", "ADD a b": "a value",
 
 		// These depend on the item.
-		"SET nope.b = :1": "invalid for the update", "SET l.b = :1": "invalid for the update", "REMOVE nope[0]": "invalid for the update",
+		"SET nope.b = :1": "invalid for update", "SET l.b = :1": "invalid for update", "REMOVE nope[0]": "invalid for update",
 		"SET a = nope": "does not exist", "SET a = s + :1": "data type", "ADD s :1": "data type", "DELETE l :ns": "data type",
 	} {
 		update, err := ParseUpdate(text, placeholders(t))
@@ -151,7 +151,7 @@ func TestUpdateCannotRepeatALongList(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = update.Apply(stored(t, `{"l":[`+strings.Repeat("0,", 1000)+`0]}`))
-	wantError(t, text, err, "exceeds the maximum item size")
+	wantError(t, text, err, "exceeded the maximum allowed size")
 }
 
 func TestProjections(t *testing.T) {

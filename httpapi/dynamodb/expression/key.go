@@ -44,7 +44,7 @@ func (c *Condition) keyTerm() (KeyTerm, error) {
 	operands := c.operands
 	opposite, isComparison := mirrored[operator]
 	if !isComparison && operator != Between && operator != BeginsWith {
-		return KeyTerm{}, item.Errorf("invalid operator in the key condition: %s; use =, <, <=, >, >=, BETWEEN or begins_with, joined by AND", operator)
+		return KeyTerm{}, item.Errorf("Invalid operator used in KeyConditionExpression: %s; use =, <, <=, >, >=, BETWEEN or begins_with, joined by AND", operator)
 	}
 	if isComparison && operands[0].kind == constantOperand {
 		operator = opposite
@@ -52,12 +52,12 @@ func (c *Condition) keyTerm() (KeyTerm, error) {
 	}
 
 	if operands[0].kind != pathOperand || len(operands[0].path) > 1 {
-		return KeyTerm{}, item.Errorf("each part of a key condition must name a key attribute, without nesting or functions")
+		return KeyTerm{}, item.Errorf("Invalid condition in KeyConditionExpression: each part of a key condition must name a key attribute, without nesting or functions")
 	}
 	term := KeyTerm{Attribute: operands[0].path[0].name, Operator: operator}
 	for _, o := range operands[1:] {
 		if o.kind != constantOperand {
-			return KeyTerm{}, item.Errorf("a key condition can compare %.60q only with values", term.Attribute)
+			return KeyTerm{}, item.Errorf("Invalid condition in KeyConditionExpression: a key condition can compare %.60q only with values", term.Attribute)
 		}
 		term.Values = append(term.Values, o.constant)
 	}

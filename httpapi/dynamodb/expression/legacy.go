@@ -1,6 +1,7 @@
 package expression
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
@@ -27,11 +28,12 @@ func readLegacyEntries(r *item.Reader, parameter string, allowed ...string) []le
 	r.BeginObject()
 	for r.MoreFields() {
 		entry := legacyEntry{attribute: r.Name()}
+		r.Fail(item.CheckNameLength(entry.attribute))
 		if entry.attribute == "" || len(entries) == maxLegacyEntries {
 			r.Fail(item.Errorf("%s may have at most %d attributes, and their names may not be empty", parameter, maxLegacyEntries))
 		}
 		if seen[entry.attribute] {
-			r.Fail(item.Errorf("%s has the attribute %.60q twice", parameter, entry.attribute))
+			r.Fail(item.Errorf("Duplicate attribute name: %s has the attribute %.60q twice", parameter, entry.attribute))
 		}
 		seen[entry.attribute] = true
 		r.BeginObject()
@@ -84,10 +86,10 @@ func ReadExpected(r *item.Reader) []*Condition {
 func (e *legacyEntry) convertExpectation() error {
 	hasValue := e.value.Type != item.Missing
 	if hasValue && e.values != nil {
-		return item.Errorf("Value and AttributeValueList cannot be used together for %.60q", e.attribute)
+		return item.InvalidParameterf("Value and AttributeValueList cannot be used together for Attribute: %.60s", e.attribute)
 	}
 	if e.operator == "" && e.values != nil {
-		return item.Errorf("AttributeValueList needs a ComparisonOperator for %.60q", e.attribute)
+		return item.InvalidParameterf("AttributeValueList can only be used with a ComparisonOperator for Attribute: %.60s", e.attribute)
 	}
 	if hasValue {
 		e.values = []item.Value{e.value}
@@ -96,10 +98,12 @@ func (e *legacyEntry) convertExpectation() error {
 	mustExist := e.exists == nil || *e.exists
 	switch {
 	case e.operator != "" && e.exists != nil:
-		return item.Errorf("Exists and ComparisonOperator cannot be used together for %.60q", e.attribute)
+		return item.InvalidParameterf("Exists and ComparisonOperator cannot be used together for Attribute: %.60s", e.attribute)
 	case e.operator != "":
-	case mustExist != hasValue:
-		return item.Errorf("Expected must have either a Value or \"Exists\":false for %.60q", e.attribute)
+	case hasValue && !mustExist:
+		return item.InvalidParameterf("Value cannot be used when Exists is false for Attribute: %.60s", e.attribute)
+	case !hasValue && mustExist:
+		return item.InvalidParameterf("Value must be provided when Exists is true for Attribute: %.60s", e.attribute)
 	case mustExist:
 		e.operator = "EQ"
 	default:
@@ -144,20 +148,20 @@ var legacyOperators = map[string]struct {
 func (e *legacyEntry) condition() (*Condition, error) {
 	legacy, known := legacyOperators[e.operator]
 	if !known {
-		return nil, item.Errorf("%.60q is not a ComparisonOperator", e.operator)
+		return nil, item.EnumError("ComparisonOperator", e.operator, slices.Sorted(maps.Keys(legacyOperators))...)
 	}
 	if len(e.values) < legacy.values || len(e.values) > legacy.values && legacy.operator != in {
-		return nil, item.Errorf("invalid number of values for the ComparisonOperator %s: %d", e.operator, len(e.values))
+		return nil, item.InvalidParameterf("Invalid number of argument(s) for the %s ComparisonOperator: %d", e.operator, len(e.values))
 	}
 
 	attribute := operand{kind: pathOperand, path: path{{name: e.attribute}}}
 	condition := &Condition{operator: legacy.operator, operands: []operand{attribute}}
 	for _, value := range e.values {
 		if legacy.operator == contains && (value.Type.IsSet() || value.Type == item.List || value.Type == item.Map) {
-			return nil, operandTypeError(e.operator, value.Type)
+			return nil, item.InvalidParameterf("ComparisonOperator %s is not valid for %s AttributeValue type", e.operator, value.Type)
 		}
 		if legacy.operator == in && (!value.Type.IsOrdered() || value.Type != e.values[0].Type) {
-			return nil, item.Errorf("the values of IN must all have the same type: S, N or B")
+			return nil, item.InvalidParameterf("AttributeValues inside AttributeValueList must be of same type: S, N or B")
 		}
 		condition.operands = append(condition.operands, operand{kind: constantOperand, constant: value})
 	}
@@ -201,17 +205,17 @@ func (e *legacyEntry) verb() (verb, error) {
 	t := e.value.Type
 	switch {
 	case e.action != "" && e.action != "PUT" && e.action != "ADD" && e.action != "DELETE":
-		return "", item.Errorf("%.60q is not an Action: use PUT, ADD or DELETE", e.action)
+		return "", item.EnumError("Action", e.action, "ADD", "PUT", "DELETE")
 	case t == item.Missing && e.action == "DELETE":
 		return removeVerb, nil
 	case t == item.Missing:
-		return "", item.Errorf("AttributeUpdates needs a Value for %.60q: only DELETE works without one", e.attribute)
+		return "", item.InvalidParameterf("Only DELETE action is allowed when no attribute value is specified: add a Value for %.60q", e.attribute)
 	case e.action == "DELETE" && t.IsSet():
 		return deleteVerb, nil
 	case e.action == "ADD" && (t.IsSet() || t == item.Number || t == item.List):
 		return addVerb, nil
 	case e.action == "DELETE" || e.action == "ADD":
-		return "", operandTypeError(e.action, t)
+		return "", item.InvalidParameterf("%s action is not supported for the type %s", e.action, t)
 	}
 	return setVerb, nil
 }
@@ -222,13 +226,16 @@ func ReadAttributesToGet(r *item.Reader) *Projection {
 	r.BeginArray()
 	for r.MoreElements() {
 		name := r.Text()
+		r.Fail(item.CheckNameLength(name))
 		if name == "" || len(projection.paths.children) == maxLegacyEntries {
 			r.Fail(item.Errorf("AttributesToGet may have at most %d names, and none may be empty", maxLegacyEntries))
 		}
-		r.Fail(projection.paths.add(path{{name: name}}, 0))
+		if err := projection.paths.add(path{{name: name}}, 0); err != nil { // names overlap only if they are equal
+			r.Fail(item.InvalidParameterf("Duplicate value in attribute name: %.60s", name))
+		}
 	}
 	if len(projection.paths.children) == 0 {
-		r.Fail(item.Errorf("AttributesToGet may not be empty"))
+		r.Fail(item.ConstraintError("AttributesToGet", "[]", "have length greater than or equal to 1"))
 	}
 	return projection
 }

@@ -21,7 +21,7 @@ func TestUpdateCannotRepeatALargeValue(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err = update.Apply(old)
-		wantError(t, actions, err, "exceeds the maximum item size")
+		wantError(t, actions, err, "exceeded the maximum allowed size")
 	}
 }
 

@@ -37,12 +37,12 @@ func (p *Placeholders) markUsed(placeholder string) {
 func (p *Placeholders) CheckAllUsed() error {
 	for name := range p.Names {
 		if !p.used[name] || name[0] != '#' {
-			return item.Errorf("ExpressionAttributeNames has %.60q, which is unused in the expressions", name)
+			return item.Errorf("Value provided in ExpressionAttributeNames unused in expressions: keys: {%.60s}", name)
 		}
 	}
 	for _, value := range p.Values {
 		if !p.used[value.Name] || value.Name[0] != ':' {
-			return item.Errorf("ExpressionAttributeValues has %.60q, which is unused in the expressions", value.Name)
+			return item.Errorf("Value provided in ExpressionAttributeValues unused in expressions: keys: {%.60s}", value.Name)
 		}
 	}
 	return nil
@@ -67,16 +67,16 @@ func newParser(parameter, text string, placeholders *Placeholders) *parser {
 	p.advance()
 	switch {
 	case len(text) > maxLength:
-		p.fail("it has %d bytes, but the limit is %d", len(text), maxLength)
+		p.fail("Expression size has exceeded the maximum allowed size; expression size: %d, but the limit is %d", len(text), maxLength)
 	case p.token == "":
-		p.fail("it may not be empty")
+		p.fail("The expression can not be empty; omit the parameter instead")
 	}
 	return p
 }
 
 func (p *parser) fail(format string, args ...any) {
 	if p.err == nil {
-		p.err = item.Errorf("invalid %s: %s", p.parameter, fmt.Sprintf(format, args...))
+		p.err = item.Errorf("Invalid %s: %s", p.parameter, fmt.Sprintf(format, args...))
 	}
 	p.token = ""
 	p.rest = ""
@@ -91,10 +91,10 @@ func (p *parser) failOn(err error) {
 
 func (p *parser) failExpecting(expected string) {
 	if p.token == "" {
-		p.fail("syntax error at the end: expected %s", expected)
+		p.fail(`Syntax error; token: "<EOF>": expected %s`, expected)
 		return
 	}
-	p.fail("syntax error at %.40q: expected %s", p.token+p.rest, expected)
+	p.fail("Syntax error; token: %.40q, near: %.40q: expected %s", p.token, p.token+p.rest, expected)
 }
 
 func (p *parser) finish() error {
@@ -147,10 +147,28 @@ func (p *parser) atCall() bool {
 	return p.token != "" && isLetter(p.token[0]) && strings.HasPrefix(strings.TrimLeft(p.rest, " \t\r\n"), "(")
 }
 
+// failOnFunction fails because a function does not exist, or cannot be used where it is.
+func (p *parser) failOnFunction(name, advice string) {
+	switch Operator(name) {
+	case attributeExists, attributeNotExists, attributeType, BeginsWith, contains, "size", "if_not_exists", "list_append":
+		p.fail("The function is not allowed to be used this way in an expression; function: %s; %s", name, advice)
+	default:
+		p.fail("Invalid function name; function: %.40s; names are case-sensitive, and %s", name, advice)
+	}
+}
+
+// pathArgument parses an argument of a function that must be a document path.
+func (p *parser) pathArgument(function string) path {
+	if p.atConstant() || p.atCall() {
+		p.fail("Operator or function requires a document path; operator or function: %s", function)
+	}
+	return p.path()
+}
+
 func (p *parser) countOperator() {
 	p.operators++
 	if p.operators > maxOperators {
-		p.fail("it has more than %d operators and functions", maxOperators)
+		p.fail("The expression contains too many operators; the limit is %d operators and functions", maxOperators)
 	}
 }
 
@@ -160,7 +178,7 @@ func (p *parser) path() path {
 	for {
 		switch {
 		case len(parsed) > item.MaxDepth:
-			p.fail("a document path has more than %d levels", item.MaxDepth)
+			p.fail("The document path has too many nesting levels; the limit is %d levels", item.MaxDepth)
 			return parsed
 		case p.accept("."):
 			parsed = append(parsed, step{name: p.name()})
@@ -184,10 +202,10 @@ func (p *parser) name() string {
 		placeholder := p.placeholder()
 		name, defined := p.placeholders.Names[placeholder]
 		if !defined {
-			p.fail("%s is not defined in ExpressionAttributeNames", placeholder)
+			p.fail("An expression attribute name used in the document path is not defined; attribute name: %s; add it to ExpressionAttributeNames", placeholder)
 		}
 		if name == "" {
-			p.fail("%s stands for an empty attribute name", placeholder)
+			p.fail("ExpressionAttributeNames contains invalid value: Empty attribute name for key %s", placeholder)
 		}
 		return name
 	}
@@ -196,7 +214,7 @@ func (p *parser) name() string {
 	case p.token == "" || !isLetter(p.token[0]):
 		p.failExpecting("an attribute name")
 	case isReserved(p.token):
-		p.fail("the attribute name %q is a reserved keyword: use a placeholder such as #name, and define it in ExpressionAttributeNames", p.token)
+		p.fail("Attribute name is a reserved keyword; reserved keyword: %s; use a placeholder such as #name, and define it in ExpressionAttributeNames", p.token)
 	}
 	return p.advance()
 }
@@ -211,7 +229,7 @@ func (p *parser) constant() item.Value {
 	placeholder := p.placeholder()
 	value := p.placeholders.Values.Get(placeholder)
 	if value.Type == item.Missing {
-		p.fail("%s is not defined in ExpressionAttributeValues", placeholder)
+		p.fail("An expression attribute value used in expression is not defined; attribute value: %s; add it to ExpressionAttributeValues", placeholder)
 	}
 	return value
 }

@@ -71,7 +71,7 @@ func (t *pathTree) add(p path, number int) error {
 			return overlapError(p)
 		}
 		if len(node.children) > 0 && node.selectsElements() != s.isIndex() {
-			return item.Errorf("two document paths conflict: %s and another one use the same value as a map and as a list", p)
+			return item.Errorf("Two document paths conflict with each other; must remove or rewrite one of these paths; %s and another one use the same value as a map and as a list", p)
 		}
 		position, found := slices.BinarySearchFunc(node.children, s, func(child *pathTree, s step) int {
 			return cmp.Or(strings.Compare(child.step.name, s.name), cmp.Compare(child.step.index, s.index))
@@ -91,7 +91,7 @@ func (t *pathTree) add(p path, number int) error {
 }
 
 func overlapError(p path) error {
-	return item.Errorf("two document paths overlap at %s: remove or rewrite one of them", p)
+	return item.Errorf("Two document paths overlap with each other; must remove or rewrite one of these paths; they overlap at %s", p)
 }
 
 // selectsElements reports whether the children of a node, which must have some, are list indexes.

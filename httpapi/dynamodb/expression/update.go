@@ -41,7 +41,7 @@ func ParseUpdate(text string, placeholders *Placeholders) (*Update, error) {
 		case clause != setVerb && clause != removeVerb && clause != addVerb && clause != deleteVerb:
 			p.failExpecting("SET, REMOVE, ADD or DELETE")
 		case slices.Contains(seen, clause):
-			p.fail("the %s section can be used only once", clause)
+			p.fail("The %q section can only be used once in an update expression; separate its actions with commas", clause)
 		}
 		seen = append(seen, clause)
 		p.advance()
@@ -103,7 +103,7 @@ func (p *parser) updateOperand() operand {
 	var call operand
 	switch name {
 	case "if_not_exists":
-		call = operand{kind: ifNotExistsOperand, path: p.path()}
+		call = operand{kind: ifNotExistsOperand, path: p.pathArgument(name)}
 		p.expect(",")
 		call.arguments = []operand{p.updateOperand()}
 	case "list_append":
@@ -112,7 +112,7 @@ func (p *parser) updateOperand() operand {
 		call = operand{kind: listAppendOperand, arguments: []operand{first, p.updateOperand()}}
 		p.requireConstantsOfType(name, call.arguments, item.List)
 	default:
-		p.fail("%.40q is not a function of updates: use if_not_exists or list_append", name)
+		p.failOnFunction(name, "an update can call if_not_exists and list_append")
 	}
 	p.expect(")")
 	return call
@@ -189,7 +189,7 @@ func (r *Result) rewrite(tree *pathTree, value item.Value) (item.Value, error) {
 	for !tree.isLeaf {
 		tree = tree.children[0]
 	}
-	return item.Value{}, item.Errorf("the document path %s is invalid for the update: a map or list that it leads through does not exist", r.update.actions[tree.number].path)
+	return item.Value{}, item.Errorf("The document path provided in the update expression is invalid for update: first create the map or list that %s leads through", r.update.actions[tree.number].path)
 }
 
 // rewriteMap merges the fields of a map with the children of a tree. Both are sorted by name.
@@ -252,7 +252,7 @@ func (e *evaluator) use(value item.Value) (item.Value, error) {
 	const limit = 2 * item.MaxSize // sums and unions can be smaller than their operands
 	e.operandBytes += value.Size()
 	if e.operandBytes > limit {
-		return item.Value{}, item.Errorf("the operands of the update have more than %d bytes, which exceeds the maximum item size", limit)
+		return item.Value{}, item.Errorf("Item size to update has exceeded the maximum allowed size: the operands of the update have more than %d bytes", limit)
 	}
 	return value, nil
 }
@@ -274,7 +274,7 @@ func (e *evaluator) newValue(a *action) (item.Value, error) {
 	case current.Type == item.Missing:
 		return item.Value{}, nil
 	case current.Type != argument.Type:
-		return item.Value{}, item.Errorf("an operand of %s has an incorrect data type: %s has type %s, and the value has type %s", a.verb, a.path, current.Type, argument.Type)
+		return item.Value{}, item.Errorf("An operand in the update expression has an incorrect data type: in %s, %s has type %s, and the value has type %s", a.verb, a.path, current.Type, argument.Type)
 	case a.verb == deleteVerb:
 		return item.Difference(current, argument), nil
 	case current.Type == item.Number:
@@ -287,7 +287,7 @@ func (e *evaluator) newValue(a *action) (item.Value, error) {
 func (e *evaluator) combine(a, b item.Value) (item.Value, error) {
 	e.copiedElements += len(a.Elements) + len(b.Elements)
 	if e.copiedElements > item.MaxSize {
-		return item.Value{}, item.Errorf("the update builds lists or sets with more than %d elements, which exceeds the maximum item size", item.MaxSize)
+		return item.Value{}, item.Errorf("Item size to update has exceeded the maximum allowed size: the update builds lists or sets with more than %d elements", item.MaxSize)
 	}
 	if a.Type.IsSet() {
 		return item.Union(a, b), nil
@@ -306,7 +306,7 @@ func (e *evaluator) evaluate(o *operand) (item.Value, error) {
 		if o.kind == ifNotExistsOperand {
 			return e.evaluate(&o.arguments[0])
 		}
-		return item.Value{}, item.Errorf("the update refers to %s, which does not exist in the item", o.path)
+		return item.Value{}, item.Errorf("The provided expression refers to an attribute that does not exist in the item: give %s a default with if_not_exists", o.path)
 	}
 
 	a, err := e.evaluate(&o.arguments[0])
@@ -326,5 +326,5 @@ func (e *evaluator) evaluate(o *operand) (item.Value, error) {
 	case o.kind == differenceOperand && areNumbers:
 		return item.Subtract(a, b)
 	}
-	return item.Value{}, item.Errorf("an operand in the update has an incorrect data type: + and - need numbers, and list_append needs lists, but the operands have types %s and %s", a.Type, b.Type)
+	return item.Value{}, item.Errorf("An operand in the update expression has an incorrect data type: + and - need numbers, and list_append needs lists, but the operands have types %s and %s", a.Type, b.Type)
 }

@@ -30,13 +30,13 @@ func ParseNumber(text string) (Value, error) {
 	d, ok := parseDecimal(text)
 	switch {
 	case !ok:
-		return Value{}, Errorf("%.60q cannot be converted into a number", text)
+		return Value{}, Errorf("The parameter cannot be converted to a numeric value: %.60s", text)
 	case len(d.digits) > maxDigits:
-		return Value{}, Errorf("a number may have at most %d significant digits, but this one has %d", maxDigits, len(d.digits))
+		return Value{}, Errorf("Attempting to store more than %d significant digits in a Number: this one has %d", maxDigits, len(d.digits))
 	case d.exponent > maxExponent:
-		return Value{}, Errorf("number overflow: the magnitude must be below 1e126")
+		return Value{}, Errorf("Number overflow. Attempting to store a number with magnitude larger than supported range: the magnitude must be below 1e126")
 	case d.exponent < minExponent:
-		return Value{}, Errorf("number underflow: the magnitude must be at least 1e-130")
+		return Value{}, Errorf("Number underflow. Attempting to store a number with magnitude smaller than supported range: the magnitude must be at least 1e-130")
 	}
 	return Value{Type: Number, Text: d.String()}, nil
 }

@@ -11,6 +11,9 @@ const (
 
 	// MaxDepth is how many levels a value may have. A scalar has one.
 	MaxDepth = 32
+
+	// maxNameLength is the limit of an attribute name, in bytes.
+	maxNameLength = 1<<16 - 1
 )
 
 // Type is the type of an attribute value.
@@ -144,11 +147,11 @@ func (v *Value) Size() int {
 // CheckLimits returns an error if the item is too large or too deeply nested.
 func (it Item) CheckLimits() error {
 	if size := it.Size(); size > MaxSize {
-		return Errorf("the item size of %d bytes exceeds the maximum of %d", size, MaxSize)
+		return Errorf("Item size has exceeded the maximum allowed size: the item has %d bytes, but the limit is %d", size, MaxSize)
 	}
 	for i := range it {
 		if it[i].Name == "" {
-			return Errorf("an attribute name may not be empty")
+			return InvalidParameterf("Empty attribute name")
 		}
 		if it[i].Value.depth() > MaxDepth {
 			return errTooDeep
@@ -157,7 +160,16 @@ func (it Item) CheckLimits() error {
 	return nil
 }
 
-var errTooDeep = Errorf("a value is nested more than %d levels deep", MaxDepth)
+// CheckNameLength returns an error if an attribute name in a request is too long. It is not part of
+// CheckLimits, so that stored items with longer names remain readable.
+func CheckNameLength(name string) error {
+	if len(name) > maxNameLength {
+		return InvalidParameterf("Attribute name is too large, must be less than %d bytes: %.60q has %d", maxNameLength+1, name, len(name))
+	}
+	return nil
+}
+
+var errTooDeep = Errorf("Nesting Levels have exceeded supported limits: a value is nested more than %d levels deep", MaxDepth)
 
 func (v *Value) depth() int {
 	deepest := 0
@@ -216,15 +228,22 @@ func Difference(a, b Value) Value {
 	return Value{Type: a.Type, Elements: elements}
 }
 
+// emptySetPhrases holds DynamoDB's exact words, including their grammar and spacing.
+var emptySetPhrases = map[Type]string{
+	StringSet: "An string set  may not be empty",
+	NumberSet: "An number set  may not be empty",
+	BinarySet: "Binary sets should not be empty",
+}
+
 // newSet sorts elements in place, and returns them as a set.
 func newSet(setType Type, elements []Value) (Value, error) {
 	if len(elements) == 0 {
-		return Value{}, Errorf("a set of type %s may not be empty", setType)
+		return Value{}, InvalidParameterf("%s: omit or remove the attribute instead", emptySetPhrases[setType])
 	}
 	slices.SortFunc(elements, Compare)
 	for i := 1; i < len(elements); i++ {
 		if elements[i].Text == elements[i-1].Text {
-			return Value{}, Errorf("a set of type %s contains duplicates of %.60q", setType, elements[i].Text)
+			return Value{}, InvalidParameterf("Input collection contains duplicates: a set of type %s has %.60q twice", setType, elements[i].Text)
 		}
 	}
 	return Value{Type: setType, Elements: elements}, nil
@@ -237,7 +256,7 @@ func sortAttributes(attributes Item) error {
 	}
 	slices.SortFunc(attributes, func(a, b Attribute) int { return strings.Compare(a.Name, b.Name) })
 	if i := firstUnordered(attributes); i > 0 {
-		return Errorf("the name %.60q occurs twice in one map", attributes[i].Name)
+		return Errorf("Duplicate attribute name: the name %.60q occurs twice in one map", attributes[i].Name)
 	}
 	return nil
 }

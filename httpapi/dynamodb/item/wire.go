@@ -16,6 +16,7 @@ func (r *Reader) wireFields(depth int) Item {
 	r.BeginObject()
 	for r.MoreFields() {
 		name := r.Name()
+		r.Fail(CheckNameLength(name))
 		fields = append(fields, Attribute{Name: name, Value: r.wireValue(depth)})
 	}
 	r.Fail(sortAttributes(fields))
@@ -35,7 +36,7 @@ func (r *Reader) wireValue(depth int) Value {
 			continue
 		}
 		if value.Type != Missing {
-			r.Fail(Errorf("an attribute value must have exactly one type, but this one has %s and %.20s", value.Type, name))
+			r.Fail(Errorf("Supplied AttributeValue has more than one datatypes set, must contain exactly one of the supported datatypes: this one has %s and %.20s", value.Type, name))
 		}
 		value = r.wireContent(TypeNamed(name), depth)
 	}
@@ -45,7 +46,7 @@ func (r *Reader) wireValue(depth int) Value {
 	return value
 }
 
-var errNoType = Errorf("an attribute value must have exactly one of the types S, N, B, BOOL, NULL, L, M, SS, NS and BS")
+var errNoType = Errorf("Supplied AttributeValue is empty, must contain exactly one of the supported datatypes: S, N, B, BOOL, NULL, L, M, SS, NS and BS")
 
 // wireContent reads what follows the name of a type.
 func (r *Reader) wireContent(t Type, depth int) Value {
@@ -69,7 +70,7 @@ func (r *Reader) wireContent(t Type, depth int) Value {
 		return Value{Type: Bool, Text: strconv.FormatBool(r.Bool())}
 	case Null:
 		if !r.Bool() {
-			r.Fail(Errorf("an attribute value of type NULL must be true"))
+			r.Fail(InvalidParameterf("Null attribute value types must have the value of true"))
 		}
 		return Value{Type: Null}
 	case Map:

@@ -19,15 +19,33 @@ const (
 func (a *Attribute) CheckValue(value item.Value, maxBytes int) error {
 	switch {
 	case value.Type == item.Missing:
-		return item.Errorf("the key attribute %q is missing", a.Name)
+		return item.InvalidParameterf("Missing the key %s in the item", a.Name)
 	case value.Type.String() != a.Type:
-		return item.Errorf("type mismatch for the key attribute %q: expected %s, but got %s", a.Name, a.Type, value.Type)
+		return item.InvalidParameterf("Type mismatch for key %s expected: %s actual: %s", a.Name, a.Type, value.Type)
 	case value.Text == "":
-		return item.Errorf("the key attribute %q cannot have an empty value", a.Name)
+		return item.Errorf("One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an empty %s value. Key: %s", a.typeWord(), a.Name)
+	case len(value.Text) > maxBytes && maxBytes == MaxPartitionKey:
+		return item.InvalidParameterf("Size of hashkey has exceeded the maximum size limit: %q has %d bytes, but the limit is %d", a.Name, len(value.Text), maxBytes)
 	case len(value.Text) > maxBytes:
-		return item.Errorf("the key attribute %q has %d bytes, but the limit is %d", a.Name, len(value.Text), maxBytes)
+		return item.InvalidParameterf("Aggregated size of all range keys has exceeded the size limit of %d bytes: %q has %d", maxBytes, a.Name, len(value.Text))
 	}
 	return nil
+}
+
+// typeWord names the type in the message about an empty value. A number cannot be empty.
+func (a *Attribute) typeWord() string {
+	if a.Type == item.Binary.String() {
+		return "binary"
+	}
+	return "string"
+}
+
+// CheckOperand is CheckValue for a value in a key condition.
+func (a *Attribute) CheckOperand(value item.Value, maxBytes int) error {
+	if value.Type.String() != a.Type {
+		return item.InvalidParameterf("Condition parameter type does not match schema type: %q has type %s, not %s", a.Name, a.Type, value.Type)
+	}
+	return a.CheckValue(value, maxBytes)
 }
 
 // ValuesIn returns the values of the key attributes in an item, or an error if one is missing or
@@ -54,7 +72,12 @@ func (t *Table) StorageKey(it item.Item) (string, error) {
 // ParseKey is StorageKey for the parameter Key, which may have no other attributes.
 func (t *Table) ParseKey(key item.Item) (string, error) {
 	if len(key) != len(t.Key.Names()) {
-		return "", item.Errorf("the provided key does not match the schema: it must consist of %s", strings.Join(t.Key.Names(), " and "))
+		return "", item.Errorf("The provided key element does not match the schema: the key must consist of %s", strings.Join(t.Key.Names(), " and "))
+	}
+	for _, attribute := range t.Key.Attributes() {
+		if given := key.Get(attribute.Name).Type; given.String() != attribute.Type {
+			return "", item.Errorf("The provided key element does not match the schema: %q must be of type %s, but is %s", attribute.Name, attribute.Type, given)
+		}
 	}
 	return t.StorageKey(key)
 }
@@ -66,22 +89,31 @@ func (t *Table) CheckItem(it item.Item) error {
 	}
 	for i := range t.Indexes {
 		if err := t.Indexes[i].checkItem(it); err != nil {
-			return item.Errorf("invalid value for the index %s: %v", t.Indexes[i].Name, err)
+			return err
 		}
 	}
 	return nil
 }
 
-func (index *Index) checkItem(it item.Item) error {
-	checkIfPresent := func(attribute *Attribute, value item.Value, maxBytes int) error {
-		if value.Type == item.Missing {
-			return nil
-		}
-		return attribute.CheckValue(value, maxBytes)
+// checkValue is CheckValue for a key attribute of the index, which an item need not have.
+func (index *Index) checkValue(attribute *Attribute, value item.Value, maxBytes int) error {
+	switch {
+	case value.Type == item.Missing:
+		return nil
+	case value.Type.String() != attribute.Type:
+		return item.InvalidParameterf("Type mismatch for Index Key %s Expected: %s Actual: %s IndexName: %s", attribute.Name, attribute.Type, value.Type, index.Name)
+	case value.Text == "":
+		return item.Errorf("One or more parameter values are not valid. A value specified for a secondary index key is not supported. The AttributeValue for a key attribute cannot contain an empty %s value. IndexName: %s, IndexKey: %s; omit the attribute instead", attribute.typeWord(), index.Name, attribute.Name)
+	case len(value.Text) > maxBytes:
+		return item.InvalidParameterf("Size limit exceeded for Index Key %s Actual Size: %d bytes Max Size: %d bytes IndexName: %s", attribute.Name, len(value.Text), maxBytes, index.Name)
 	}
+	return nil
+}
+
+func (index *Index) checkItem(it item.Item) error {
 	partition := it.Get(index.Key.Partition.Name)
 	sort := it.Get(index.Key.Sort.Name)
-	err := cmp.Or(checkIfPresent(&index.Key.Partition, partition, MaxPartitionKey), checkIfPresent(&index.Key.Sort, sort, MaxSortKey))
+	err := cmp.Or(index.checkValue(&index.Key.Partition, partition, MaxPartitionKey), index.checkValue(&index.Key.Sort, sort, MaxSortKey))
 	if err != nil || partition.Type == item.Missing || sort.Type == item.Missing {
 		return err
 	}

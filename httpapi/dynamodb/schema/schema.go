@@ -144,9 +144,9 @@ func (t *Table) Check() error {
 	case t.ID == "":
 		return item.Errorf("the table has no ID")
 	case t.BillingMode != Provisioned && t.BillingMode != PayPerRequest:
-		return item.Errorf("%.60q is not a BillingMode: use %s or %s", t.BillingMode, Provisioned, PayPerRequest)
+		return item.EnumError("BillingMode", t.BillingMode, Provisioned, PayPerRequest)
 	case t.Class != "" && t.Class != "STANDARD" && t.Class != "STANDARD_INFREQUENT_ACCESS":
-		return item.Errorf("%.60q is not a TableClass: use STANDARD or STANDARD_INFREQUENT_ACCESS", t.Class)
+		return item.EnumError("TableClass", t.Class, "STANDARD", "STANDARD_INFREQUENT_ACCESS")
 	}
 	if err := cmp.Or(t.Key.check(), t.checkCapacity(t.Capacity, "the table"), t.checkIndexes(), t.checkTags()); err != nil {
 		return err
@@ -167,14 +167,14 @@ func (t *Table) Check() error {
 func (k *Key) check() error {
 	for _, attribute := range k.Attributes() {
 		if attribute.Name == "" || len(attribute.Name) > maxNameLength {
-			return item.Errorf("the name of a key attribute must have 1 to %d bytes", maxNameLength)
+			return item.ConstraintError("AttributeName", attribute.Name, "have length from 1 to %d bytes", maxNameLength)
 		}
 		if !item.TypeNamed(attribute.Type).IsOrdered() {
 			return item.Errorf("the key attribute %q has type %.20q: use S, N or B", attribute.Name, attribute.Type)
 		}
 	}
 	if k.Partition.Name == k.Sort.Name {
-		return item.Errorf("the partition key and the sort key must be different attributes, but both are %q", k.Sort.Name)
+		return item.Errorf("Both the Hash Key and the Range Key element in the KeySchema have the same name: the partition key and the sort key must be different attributes, but both are %q", k.Sort.Name)
 	}
 	return nil
 }
@@ -182,11 +182,11 @@ func (k *Key) check() error {
 func (t *Table) checkCapacity(capacity Capacity, owner string) error {
 	switch {
 	case t.BillingMode == Provisioned && (capacity.Read < 1 || capacity.Write < 1):
-		return item.Errorf("with BillingMode %s, %s needs ProvisionedThroughput with ReadCapacityUnits and WriteCapacityUnits of at least 1", Provisioned, owner)
+		return item.InvalidParameterf("ReadCapacityUnits and WriteCapacityUnits must both be specified when BillingMode is %s: %s needs ProvisionedThroughput of at least 1", Provisioned, owner)
 	case t.BillingMode == Provisioned && (capacity.MaxRead != 0 || capacity.MaxWrite != 0):
 		return item.Errorf("with BillingMode %s, %s cannot have OnDemandThroughput", Provisioned, owner)
 	case t.BillingMode == PayPerRequest && (capacity.Read != 0 || capacity.Write != 0):
-		return item.Errorf("with BillingMode %s, %s cannot have ProvisionedThroughput", PayPerRequest, owner)
+		return item.InvalidParameterf("Neither ReadCapacityUnits nor WriteCapacityUnits can be specified when BillingMode is %s: %s cannot have ProvisionedThroughput", PayPerRequest, owner)
 	case capacity.MaxRead < 0 || capacity.MaxWrite < 0:
 		return item.Errorf("the OnDemandThroughput of %s must be at least 1, or -1 for no limit", owner)
 	}
@@ -202,7 +202,7 @@ func (t *Table) checkIndexes() error {
 			return err
 		}
 		if t.Index(index.Name) != index {
-			return item.Errorf("duplicate index name: the table already has an index named %s", index.Name)
+			return item.InvalidParameterf("Duplicate index name: %s; an index with this name already exists", index.Name)
 		}
 		if err := cmp.Or(index.Key.check(), index.checkProjection(), t.checkIndexKind(index)); err != nil {
 			return err
@@ -219,10 +219,10 @@ func (t *Table) checkIndexes() error {
 	}
 
 	if local > maxLocalIndexes {
-		return item.Errorf("the table has %d local secondary indexes, but the limit is %d", local, maxLocalIndexes)
+		return item.InvalidParameterf("Number of LocalSecondaryIndexes exceeds per-table limit: the table has %d local secondary indexes, but the limit is %d", local, maxLocalIndexes)
 	}
 	if included > maxIncludedInTotal {
-		return item.Errorf("the indexes have %d NonKeyAttributes in total, but the limit is %d", included, maxIncludedInTotal)
+		return item.InvalidParameterf("Number of projected attributes in all indexes exceeds limit: the indexes have %d NonKeyAttributes in total, but the limit is %d", included, maxIncludedInTotal)
 	}
 	return nil
 }
@@ -244,14 +244,14 @@ func (t *Table) checkIndexKind(index *Index) error {
 
 func (index *Index) checkProjection() error {
 	if index.Projection != ProjectAll && index.Projection != ProjectKeys && index.Projection != ProjectIncluded {
-		return item.Errorf("the index %s needs a ProjectionType: %s, %s or %s", index.Name, ProjectAll, ProjectKeys, ProjectIncluded)
+		return item.InvalidParameterf("Unknown ProjectionType: the index %s needs a ProjectionType: %s, %s or %s", index.Name, ProjectAll, ProjectKeys, ProjectIncluded)
 	}
 	if (index.Projection == ProjectIncluded) != (len(index.Included) > 0) || len(index.Included) > maxIncluded {
-		return item.Errorf("the index %s must have 1 to %d NonKeyAttributes if its ProjectionType is %s, and none otherwise", index.Name, maxIncluded, ProjectIncluded)
+		return item.InvalidParameterf("the index %s must have 1 to %d NonKeyAttributes if its ProjectionType is %s, and none otherwise", index.Name, maxIncluded, ProjectIncluded)
 	}
 	for i, name := range index.Included {
 		if name == "" || len(name) > maxNameLength || slices.Contains(index.Included[:i], name) {
-			return item.Errorf("the NonKeyAttributes of the index %s must be distinct, and have 1 to %d bytes", index.Name, maxNameLength)
+			return item.InvalidParameterf("the NonKeyAttributes of the index %s must be distinct, and have 1 to %d bytes", index.Name, maxNameLength)
 		}
 	}
 	return nil
@@ -267,14 +267,14 @@ func checkIndexable(name string) error {
 
 func (t *Table) checkTags() error {
 	if len(t.Tags) > maxTags {
-		return item.Errorf("the table would have %d tags, but the limit is %d", len(t.Tags), maxTags)
+		return item.InvalidParameterf("the table would have %d tags, but the limit is %d", len(t.Tags), maxTags)
 	}
 	for key, value := range t.Tags {
 		if key == "" || utf8.RuneCountInString(key) > maxTagKey || utf8.RuneCountInString(value) > maxTagValue {
-			return item.Errorf("the tag %.60q must have a key of 1 to %d characters, and a value of at most %d", key, maxTagKey, maxTagValue)
+			return item.InvalidParameterf("the tag %.60q must have a key of 1 to %d characters, and a value of at most %d", key, maxTagKey, maxTagValue)
 		}
 		if strings.HasPrefix(key, "aws:") {
-			return item.Errorf("the tag %.60q has the reserved prefix aws:", key)
+			return item.InvalidParameterf("the tag %.60q has the reserved prefix aws:", key)
 		}
 	}
 	return nil
@@ -287,8 +287,14 @@ func CheckName(kind, name string) error {
 		isAlphanumeric := 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9'
 		return !isAlphanumeric && c != '_' && c != '.' && c != '-'
 	}
-	if len(name) < minNameLength || len(name) > maxNameLength || strings.ContainsFunc(name, isInvalid) {
-		return item.Errorf("invalid %s name %.60q: use %d to %d of the characters A-Z a-z 0-9 _ . -", kind, name, minNameLength, maxNameLength)
+	parameter := strings.ToUpper(kind[:1]) + kind[1:] + "Name"
+	switch {
+	case len(name) < minNameLength:
+		return item.ConstraintError(parameter, name, "have length greater than or equal to %d", minNameLength)
+	case len(name) > maxNameLength:
+		return item.ConstraintError(parameter, name, "have length less than or equal to %d", maxNameLength)
+	case strings.ContainsFunc(name, isInvalid):
+		return item.ConstraintError(parameter, name, "satisfy regular expression pattern: [a-zA-Z0-9_.-]+")
 	}
 	return nil
 }
