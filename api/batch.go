@@ -44,7 +44,7 @@ type Operation struct {
 func (o *Operation) UnmarshalJSON(b []byte) error {
 	*o = Operation{}
 	keys := 0
-	var isRestore, hasValue, hasBase64, hasType bool
+	var isRestore, hasValue, isNull, hasBase64, hasType bool
 	for name, raw := range ObjectFields(b) {
 		var err error
 		switch name {
@@ -66,6 +66,7 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 			err = json.Unmarshal(raw, &o.Context)
 		case "value":
 			hasValue = true
+			isNull = string(bytes.TrimSpace(raw)) == "null"
 		case "base64":
 			hasBase64 = true
 		case "content_type":
@@ -77,6 +78,12 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 			return fmt.Errorf("field %q: %w", name, err)
 		}
 	}
+	// Generated clients cannot omit a field that may be null, so they send "value":null everywhere.
+	takesValue := !o.Get && !o.Delete && !isRestore
+	if isNull && (!takesValue || hasBase64) {
+		hasValue = false
+	}
+
 	switch {
 	case keys != 1:
 		return errors.New(`an operation has one of "get", "put", "patch", "delete" and "restore", with its key`)
