@@ -71,6 +71,7 @@ func (x *exchange) begin(s *Server, w http.ResponseWriter, r *http.Request, rout
 // serve authenticates the request, and runs its handler. Requests beyond the in-flight limit are
 // rejected at once, not queued.
 func (x *exchange) serve() error {
+	x.ParseQuery()
 	if err := x.authenticate(); err != nil {
 		return err
 	}

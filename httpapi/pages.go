@@ -59,8 +59,10 @@ func serveWebFile(c *call.Call, name string) error {
 
 func serveOpenAPI(c *call.Call) error {
 	c.Response.BeginJSON(http.StatusOK)
-	c.Response.SetContentLength(int64(len(openAPI)))
-	c.Response.SendChunk(openAPI)
+	c.Response.SendWithLength(int64(len(openAPI)), func() {
+		c.Response.SendChunk(openAPI)
+		c.Response.Finish()
+	})
 	return nil
 }
 

@@ -37,7 +37,10 @@ func (s *Server) servePipeline(c *call.Call, _ struct{}) error {
 	return nil
 }
 
-func noParameters(*call.Call) struct{} { return struct{}{} }
+func parsePipelineQuery(c *call.Call) struct{} {
+	c.RefusePretty("a pipeline")
+	return struct{}{}
+}
 
 // pipelineHandler implements pipeline.Handler for one connection.
 type pipelineHandler struct {

@@ -43,7 +43,7 @@ func TestDescribedRequests(t *testing.T) {
 	given := map[string]string{
 		"context": token, "Rondo-Context": token, "cursor": "", "partition": "0", "from": "",
 		"to": "", "reverse": "false", "by": "", "Idempotency-Key": requestID(time.Now()),
-		"wait": "1ms", "large": "false",
+		"wait": "1ms", "large": "false", "deadline": "2200-01-31T00:00:00Z",
 	}
 	sent := 0
 	for path, item := range v.doc.Paths.Map() {

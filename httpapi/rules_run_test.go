@@ -9,7 +9,7 @@ import (
 var pipelinedGroups = []string{
 	"keys", "key limits", "buckets in paths", "value forms", "content types", "ranges", "contexts",
 	"siblings", "sessions", "parameters", "receipts", "stand-ins", "conditions",
-	"linearizable", "conditions of writes", "repeated requests", "deletes",
+	"linearizable", "conditions of writes", "repeated requests", "deletes", "pretty",
 }
 
 // Rules tests the rules of the API at their boundaries against a cluster of three nodes, and
@@ -37,6 +37,7 @@ func Rules(t *testing.T, nodes []string, maxValue int) {
 		{"siblings", testSiblings},
 		{"sessions", testSessions},
 		{"parameters", testParameters},
+		{"pretty", testPretty},
 		{"receipts", testReceipts},
 		{"stand-ins", testSloppyQuorum},
 		{"expiry", testExpiry},

@@ -10,6 +10,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -99,12 +100,14 @@ func (v *Validator) Check(req *http.Request, reqBody []byte, resp *http.Response
 			return fmt.Errorf("%s %s was accepted with %d, but: %w", req.Method, req.URL, resp.StatusCode, err)
 		}
 	}
+	// The default response must not hide a status that is missing from an operation.
+	statusesOfAllRoutes := []int{http.StatusUnauthorized, http.StatusForbidden, http.StatusGatewayTimeout}
+	if route.Operation.Responses.Status(resp.StatusCode) == nil && !slices.Contains(statusesOfAllRoutes, resp.StatusCode) {
+		return fmt.Errorf("%s %s: status %d is not in the document", req.Method, req.URL, resp.StatusCode)
+	}
 	if req.Method == http.MethodHead || resp.StatusCode == http.StatusNotModified {
 		// the library checks nothing there
-		r := route.Operation.Responses.Status(resp.StatusCode)
-		if r == nil {
-			return fmt.Errorf("%s %s: status %d is not in the document", req.Method, req.URL, resp.StatusCode)
-		}
+		r := cmp.Or(route.Operation.Responses.Status(resp.StatusCode), route.Operation.Responses.Default())
 		return headers(r.Value, resp.Header)
 	}
 	answer := &openapi3filter.ResponseValidationInput{

@@ -53,7 +53,7 @@ var shapes = []struct {
 
 // apart lists the schemas without a matching struct: strings, documents with one field, and those
 // with custom encodings in package api.
-const apart = "Context Key Value Version Page HintsChange LossAcceptance RingLimit NewPassword BackupEnd ReadOnlyChange"
+const apart = "Context Key TextKey BinaryKey Value Version Page PageEntry BatchOperation BatchResult BatchRead BatchWritten HintsChange LossAcceptance RingLimit NewPassword BackupEnd ReadOnlyChange"
 
 // The schemas of the OpenAPI document match the types of package api: the same fields, of the same
 // kinds, and the same ones optional.

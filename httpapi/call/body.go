@@ -67,6 +67,9 @@ func (c *Call) ReadBody(limit int64) error {
 	c.Body = body
 	c.markBodyRead()
 
+	if err := c.checkDeadline(); err != nil { // it may have passed while the body was arriving
+		return err
+	}
 	if len(body) > unchargedBody && !c.Memory.TryGrow(BodyCopies*int64(len(body))) {
 		return request.OverloadedError(request.TooManyBytes)
 	}

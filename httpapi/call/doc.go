@@ -11,6 +11,8 @@
 // Files:
 //
 //	call.go      Call: its life cycle, deadline and concurrency slots
+//	common.go    the parameters of all routes: "deadline" and "pretty"
+//	indent.go    the JSON formatter behind "pretty"
 //	handler.go   Handler: parse the query, authorize, serve
 //	node.go      readiness and shutdown of the node
 //	client.go    the client's address behind trusted proxies

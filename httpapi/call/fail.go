@@ -100,6 +100,8 @@ func (c *Call) ProblemFor(err error) *api.Problem {
 		p = c.topologyProblem(topologyErr)
 	case isContextErr && c.NeedsConsensus:
 		p = c.consensusTimeoutProblem()
+	case errors.Is(err, context.DeadlineExceeded):
+		p = &api.Problem{Code: api.CodeQuorumTimeout, Detail: "the request did not finish before its timeout or deadline"}
 	default:
 		p = &api.Problem{Code: api.CodeInternal, Detail: "internal error; search the node's log for the request ID"}
 	}

@@ -12,14 +12,13 @@ func (h Handler) Serve(c *Call) error { return h.serve(c) }
 // Handle returns a handler that works in three steps:
 //
 //  1. parse reads the route's parameters from Call.Query. Any parameter that it does not ask for is
-//     rejected.
+//     rejected, except for those of Call.ParseQuery.
 //  2. The user is authorized. This may depend on parameters, such as Call.Prefix.
-//  3. serve does the work and sends the response.
+//  3. serve does the work and sends the response, unless the client's deadline has passed.
 //
 // The parameters are passed by value, so that they need no heap allocation.
 func Handle[Params any](parse func(*Call) Params, serve func(*Call, Params) error) Handler {
 	return Handler{func(c *Call) error {
-		c.Query.Parse(c.Request.URL.RawQuery)
 		params := parse(c)
 		if err := c.Query.Err(); err != nil {
 			return err
@@ -27,17 +26,34 @@ func Handle[Params any](parse func(*Call) Params, serve func(*Call, Params) erro
 		if err := c.Hooks.Authorize(); err != nil {
 			return err
 		}
+		if err := c.checkDeadline(); err != nil {
+			return err
+		}
 		return serve(c, params)
 	}}
 }
 
-// HandleWithTimeout returns a handler for a route whose only parameter is "timeout".
+// HandleWithTimeout returns a handler for a route whose only parameter of its own is "timeout".
 func HandleWithTimeout(serve func(*Call) error) Handler {
 	parse := func(c *Call) struct{} {
 		c.ParseTimeout()
 		return struct{}{}
 	}
 	return Handle(parse, func(c *Call, _ struct{}) error { return serve(c) })
+}
+
+// HandleWithAnyParameters returns a handler for a route that honors the parameters of Call.ParseQuery
+// and tolerates all others. Monitoring tools add parameters of their own to bypass caches.
+func HandleWithAnyParameters(serve func(*Call) error) Handler {
+	return HandleUncheckedQuery(func(c *Call) error {
+		if c.Query.err != nil {
+			return c.Query.err
+		}
+		if err := c.checkDeadline(); err != nil {
+			return err
+		}
+		return serve(c)
+	})
 }
 
 // HandleUncheckedQuery returns a handler for a route that does not validate its query string.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/problem"
+	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -66,14 +67,31 @@ func (c *Call) AwaitLayout() *ring.Layout {
 }
 
 // StreamContext returns the context for a request that has no timeout. It ends when the client
-// disconnects or, with the cause ErrShuttingDown, when the server stops.
+// disconnects, at the client's deadline, or when the server stops; see StreamError.
 func (c *Call) StreamContext() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(c.Request.Context())
 	stop := context.AfterFunc(c.env.Stopping, func() { cancel(ErrShuttingDown) })
+	ctx, cancelDeadline := c.withDeadline(ctx)
 	return ctx, func() {
 		stop()
+		cancelDeadline()
 		cancel(nil)
 	}
+}
+
+// StreamError returns the error to report for work that has returned err under a StreamContext. If
+// the deadline or a shutdown has interrupted the work, it names that cause in place of its symptom.
+func StreamError(ctx context.Context, err error) error {
+	cause := context.Cause(ctx)
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(cause, ErrShuttingDown):
+		return &request.Error{Code: api.CodeNotReady, Detail: cause.Error(), Outcome: api.Unknown}
+	case errors.Is(cause, errDeadlinePassed):
+		return &request.Error{Code: api.CodeQuorumTimeout, Detail: cause.Error(), Outcome: api.Unknown}
+	}
+	return err
 }
 
 // ClientDisconnected reports whether the request was canceled by its client, as opposed to a shutdown.

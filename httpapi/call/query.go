@@ -114,7 +114,7 @@ func (q *Query) Err() error {
 	for i := range q.params {
 		name := q.params[i].name
 		if !slices.Contains(q.accepted, name) {
-			supported := cmp.Or(strings.Join(q.accepted, ", "), "none")
+			supported := strings.Join(q.accepted, ", ")
 			return problem.Invalid("unknown parameter %s; supported parameters: %s", problem.QuoteInput(name), supported)
 		}
 	}
@@ -202,20 +202,6 @@ func (q *Query) Timeout(name string) time.Duration {
 // ParseTimeout accepts the "timeout" parameter, which overrides c.Timeout.
 func (c *Call) ParseTimeout() {
 	c.Timeout = cmp.Or(c.Query.Timeout("timeout"), c.Timeout)
-}
-
-// ParseDeadline accepts the "deadline" parameter, which sets c.Deadline.
-func (c *Call) ParseDeadline() {
-	value, present := c.Query.Lookup("deadline")
-	if !present {
-		return
-	}
-	deadline, err := time.Parse(time.RFC3339, value)
-	if err != nil {
-		c.Query.RecordError(problem.Invalid("deadline=%s: use a time in UTC, such as 2026-11-21T10:00:00.5Z", problem.QuoteInput(value)))
-		return
-	}
-	c.Deadline = deadline
 }
 
 // CheckOneOf returns an error unless the value of a parameter or setting is one of choices.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -22,6 +23,9 @@ const (
 
 	// autoLength is the size in bytes up to which net/http sets Content-Length itself.
 	autoLength = 2048
+
+	// indentStep is how many bytes are indented at a time, which bounds the memory for the result.
+	indentStep = 2048
 )
 
 // Constant header values. All responses share these slices to save allocations, so they must never
@@ -70,6 +74,9 @@ type Response struct {
 	bufferAll bool  // Flush does nothing, so that Finish knows the length
 	measuring bool  // output is counted in measured instead of being sent
 	measured  int64 // bytes
+
+	pretty   bool      // the client has asked for indented JSON
+	indenter *indenter // formats the body; nil unless pretty is set and the body is a JSON document
 }
 
 // Header returns the response headers.
@@ -107,9 +114,8 @@ func (r *Response) sendEncoded(status int, contentType []string, document any) e
 		return fmt.Errorf("encode response: %w", err)
 	}
 
-	r.Status = status
+	r.beginDocument(status, contentType)
 	r.Buf = buf.Bytes()
-	r.Header()["Content-Type"] = contentType
 	r.Finish()
 	return nil
 }
@@ -123,10 +129,18 @@ func (r *Response) SendText(text string) {
 }
 
 // BeginJSON sets the status and the content type of a JSON response that the caller builds in Buf.
-func (r *Response) BeginJSON(status int) {
+func (r *Response) BeginJSON(status int) { r.beginDocument(status, typeJSON) }
+
+func (r *Response) beginDocument(status int, contentType []string) {
 	r.Status = status
-	r.Header()["Content-Type"] = typeJSON
+	r.Header()["Content-Type"] = contentType
+	if r.pretty {
+		r.indenter = &indenter{}
+	}
 }
+
+// IsPretty reports whether JSON documents are indented as they are sent.
+func (r *Response) IsPretty() bool { return r.pretty }
 
 // SetContentLength sets the Content-Length header.
 func (r *Response) SetContentLength(length int64) {
@@ -143,6 +157,21 @@ func (r *Response) SendHeader() {
 
 // SendChunk sends a chunk of the body directly. Buf must have been flushed before.
 func (r *Response) SendChunk(chunk []byte) {
+	if r.indenter == nil {
+		r.write(chunk)
+		return
+	}
+	var indented []byte
+	for part := range slices.Chunk(chunk, indentStep) {
+		if r.broken {
+			return
+		}
+		indented = r.indenter.appendIndented(indented[:0], part)
+		r.write(indented)
+	}
+}
+
+func (r *Response) write(chunk []byte) {
 	if r.measuring {
 		r.measured += int64(len(chunk))
 		return
@@ -176,7 +205,11 @@ func (r *Response) FlushIfLarge() {
 
 // Finish sends the rest of the body. If nothing was sent before, the response has a Content-Length.
 func (r *Response) Finish() {
-	if !r.started && len(r.Buf) > autoLength {
+	switch {
+	case r.started || r.measuring:
+	case r.indenter != nil:
+		r.measureLength(func() { r.SendChunk(r.Buf) })
+	case len(r.Buf) > autoLength:
 		r.SetContentLength(int64(len(r.Buf)))
 	}
 	r.SendChunk(r.Buf)
@@ -189,12 +222,18 @@ func (r *Response) Finish() {
 func (r *Response) SendWithLength(valueBytes int64, render func()) {
 	r.bufferAll = valueBytes <= MaxBuffered
 	if !r.bufferAll {
-		r.measuring = true
-		render()
-		r.measuring = false
-		r.SetContentLength(r.measured)
+		r.measureLength(render)
 	}
 	render()
+}
+
+// measureLength sets Content-Length to the size of the body that render produces, and sends nothing.
+func (r *Response) measureLength(render func()) {
+	r.measured = 0
+	r.measuring = true
+	render()
+	r.measuring = false
+	r.SetContentLength(r.measured)
 }
 
 // SendJSONLine sends a JSON document as one line of an NDJSON response, and flushes it to the network.

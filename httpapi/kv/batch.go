@@ -30,7 +30,6 @@ func ParseBatchQuery(c *call.Call) BatchQuery {
 	query.levels = parseLevels(&c.Query)
 	query.sloppy = parseSloppy(&c.Query)
 	c.ParseTimeout()
-	c.ParseDeadline()
 	query.fullReceipt = c.Query.OneOf("receipt", "full") != ""
 	query.large = c.Query.Bool("large")
 	return query

@@ -2,7 +2,6 @@ package kv
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -32,6 +31,7 @@ type DeletePrefixQuery struct {
 // ParseDeletePrefixQuery parses the parameters of Handlers.DeletePrefix. It sets c.Prefix, on which
 // authorization depends.
 func ParseDeletePrefixQuery(c *call.Call) DeletePrefixQuery {
+	c.RefusePretty("a stream of lines")
 	var query DeletePrefixQuery
 	c.Prefix, query.hasPrefix = keyPartParam(&c.Query, "prefix")
 	query.cursor = c.Query.String("cursor")
@@ -39,8 +39,8 @@ func ParseDeletePrefixQuery(c *call.Call) DeletePrefixQuery {
 }
 
 // DeletePrefix serves DELETE of a bucket: it deletes all keys with a prefix, page by page, and sends
-// one line of progress for each page. It has no timeout, but stops when the client disconnects. Each
-// line has a cursor with which another request can resume.
+// one line of progress for each page. It has no timeout, but stops at the deadline or when the client
+// disconnects. Each line has a cursor with which another request can resume.
 func (h *Handlers) DeletePrefix(c *call.Call, query DeletePrefixQuery) error {
 	if err := h.prepareDeletePrefix(c, query); err != nil {
 		return err
@@ -55,9 +55,7 @@ func (h *Handlers) DeletePrefix(c *call.Call, query DeletePrefixQuery) error {
 	progress := api.BulkDeleteProgress{Cursor: query.cursor}
 	for !progress.Done {
 		deleted, nextCursor, err := h.deletePage(ctx, c, progress.Cursor)
-		if errors.Is(context.Cause(ctx), call.ErrShuttingDown) {
-			err = call.ErrShuttingDown
-		}
+		err = call.StreamError(ctx, err)
 		if err != nil && !c.Response.HasStarted() && deleted == 0 {
 			return err
 		}
@@ -66,7 +64,7 @@ func (h *Handlers) DeletePrefix(c *call.Call, query DeletePrefixQuery) error {
 		progress.Deleted += int64(deleted)
 		if err != nil {
 			progress.Done = true
-			progress.Error = errorDetail(err)
+			progress.Error = problem.Detail(err)
 		} else {
 			progress.Cursor = nextCursor
 			progress.Done = nextCursor == ""
@@ -103,6 +101,9 @@ func (h *Handlers) prepareDeletePrefix(c *call.Call, query DeletePrefixQuery) er
 // the next page, or "" after the last one. After an error, the client resumes at the same cursor, and
 // the page then has only the keys that are left.
 func (h *Handlers) deletePage(ctx context.Context, c *call.Call, cursor string) (deleted int, nextCursor string, err error) {
+	if err := ctx.Err(); err != nil {
+		return 0, "", err
+	}
 	if err := h.checkWritable(); err != nil {
 		return 0, "", err
 	}
@@ -112,10 +113,13 @@ func (h *Handlers) deletePage(ctx context.Context, c *call.Call, cursor string) 
 		return 0, "", err
 	}
 
+	options := prefixDeleteOptions(settings)
+	options.StartBy = c.Deadline
+
 	// Only the keys that failed are retried: another client may have written the others again.
 	remaining := page.Keys
 	for attempt := 1; len(remaining) > 0; attempt++ {
-		remaining, err = h.deleteKeys(ctx, c.BucketID, remaining, prefixDeleteOptions(settings))
+		remaining, err = h.deleteKeys(ctx, c.BucketID, remaining, options)
 		if err != nil && !waitForRetry(ctx, attempt) {
 			return len(page.Keys) - len(remaining), "", err
 		}
@@ -189,13 +193,4 @@ func prefixDeleteOptions(settings request.Bucket) quorum.WriteOptions {
 		options.W = request.EachQuorum
 	}
 	return options
-}
-
-// errorDetail returns the text of an error for a line of progress.
-func errorDetail(err error) string {
-	var quorumErr *request.Error
-	if errors.As(err, &quorumErr) {
-		return quorumErr.Detail
-	}
-	return err.Error()
 }

@@ -35,6 +35,9 @@ func ParseReadQuery(c *call.Call) KeyQuery {
 	query := ParseWriteQuery(c)
 	query.wait = c.Query.Timeout("wait")
 	query.preview = parsePreview(&c.Query)
+	if query.raw {
+		c.RefusePretty("raw=true, which returns the exact bytes of a value")
+	}
 	if query.raw && query.preview != noPreview {
 		c.Query.RecordError(problem.Invalid("preview does not work with raw=true: send a Range header to read a part of a raw value"))
 	}
@@ -48,7 +51,6 @@ func ParseWriteQuery(c *call.Call) KeyQuery {
 	query.levels = parseLevels(params)
 	query.sloppy = parseSloppy(params)
 	c.ParseTimeout()
-	c.ParseDeadline()
 	query.context, query.hasContext = params.Lookup("context")
 	query.raw = params.Bool("raw")
 	query.fullReceipt = params.OneOf("receipt", "full") != ""

@@ -39,6 +39,7 @@ type WatchQuery struct {
 // ParseWatchQuery parses the parameters of Handlers.Watch. It sets c.Prefix, on which authorization
 // depends.
 func ParseWatchQuery(c *call.Call) WatchQuery {
+	c.RefusePretty("a stream of lines")
 	var query WatchQuery
 	c.Prefix, _ = keyPartParam(&c.Query, "prefix")
 	query.since = c.Query.String("since")
@@ -116,7 +117,7 @@ func (h *Handlers) longPoll(c *call.Call, options quorum.ReadOptions, wait time.
 		watcher.TakeChanges() // the read covers all notifications so far
 		result, err := h.readForWatcher(ctx, c, c.Key, options)
 		if err != nil {
-			return result, err
+			return result, call.StreamError(ctx, err)
 		}
 		if !etagMatches(c.Request.Header["If-None-Match"], etagOf(c, c.Key, result.Object)) {
 			return result, nil
@@ -124,7 +125,9 @@ func (h *Handlers) longPoll(c *call.Call, options quorum.ReadOptions, wait time.
 
 		select {
 		case <-watcher.Changed:
-			_ = pacing.Sleep(ctx, replicationDelay) // the next iteration notices if ctx has ended
+			if pacing.Sleep(ctx, replicationDelay) != nil {
+				return result, nil
+			}
 		case <-timer.C:
 			return result, nil
 		case <-ctx.Done():

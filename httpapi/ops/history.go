@@ -33,7 +33,9 @@ func ParseHistoryQuery(c *call.Call) HistoryQuery {
 
 // History responds with the recent metrics of one node or of all nodes.
 func (s *Service) History(c *call.Call, query HistoryQuery) error {
-	history := s.config.History.History(c.Request.Context(), query.node, query.byMinute, query.span)
+	ctx, cancel := c.Context()
+	defer cancel()
+	history := s.config.History.History(ctx, query.node, query.byMinute, query.span)
 	return sendCompressed(c, history)
 }
 
@@ -50,7 +52,9 @@ func ParseEventsQuery(c *call.Call) EventsQuery {
 
 // Events responds with the most recent events of the cluster.
 func (s *Service) Events(c *call.Call, query EventsQuery) error {
-	events := s.config.History.Events(c.Request.Context(), query.span, query.limit)
+	ctx, cancel := c.Context()
+	defer cancel()
+	events := s.config.History.Events(ctx, query.span, query.limit)
 	return sendCompressed(c, events)
 }
 
@@ -68,10 +72,11 @@ func parseSpan(params *call.Query) time.Duration {
 }
 
 // sendCompressed sends a large, repetitive JSON document, with gzip if the client accepts that.
+// Indentation happens as the body is sent, so it excludes compression.
 func sendCompressed(c *call.Call, document any) error {
 	out := &c.Response
 	out.Header().Add("Vary", "Accept-Encoding")
-	if !strings.Contains(c.Request.Header.Get("Accept-Encoding"), "gzip") {
+	if out.IsPretty() || !strings.Contains(c.Request.Header.Get("Accept-Encoding"), "gzip") {
 		return out.SendJSON(http.StatusOK, document)
 	}
 

@@ -2,7 +2,6 @@ package ops
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -32,6 +31,7 @@ type RepairQuery struct {
 
 // ParseRepairQuery parses the parameters of Service.Repair.
 func ParseRepairQuery(c *call.Call) RepairQuery {
+	c.RefusePretty("a stream of lines")
 	return RepairQuery{partition: c.Query.Int("partition", 0, ring.MaxPartitions-1, allPartitions)}
 }
 
@@ -39,7 +39,7 @@ func ParseRepairQuery(c *call.Call) RepairQuery {
 func (s *Service) RunningRepairCount() int64 { return s.repairs.Load() }
 
 // Repair synchronizes this node's partitions with their other owners, and streams the progress as
-// NDJSON. It has no timeout, but stops when the client disconnects.
+// NDJSON. It has no timeout, but stops at the deadline or when the client disconnects.
 func (s *Service) Repair(c *call.Call, query RepairQuery) error {
 	if err := s.validateRepair(c, query); err != nil {
 		return err
@@ -59,9 +59,7 @@ func (s *Service) Repair(c *call.Call, query RepairQuery) error {
 	defer cancel()
 	progress := &progressStream{response: &c.Response, cancel: cancel}
 	err := s.config.Node.Repair(ctx, query.partition, progress.send)
-	if errors.Is(context.Cause(ctx), call.ErrShuttingDown) {
-		err = call.ErrShuttingDown
-	}
+	err = call.StreamError(ctx, err)
 
 	switch {
 	case err == nil || c.Response.HasStarted():
@@ -70,8 +68,6 @@ func (s *Service) Repair(c *call.Call, query RepairQuery) error {
 	case c.ClientDisconnected():
 		c.Response.Status = statusClientClosed
 		return nil
-	case errors.Is(err, call.ErrShuttingDown):
-		return &request.Error{Code: api.CodeNotReady, Detail: err.Error(), Outcome: api.Unknown}
 	}
 	return err
 }
@@ -120,7 +116,7 @@ func (p *progressStream) finish(err error) {
 	final.OK = false
 	final.Error = "the repair ended before it was complete"
 	if err != nil {
-		final.Error = err.Error()
+		final.Error = problem.Detail(err)
 	}
 	p.send(final)
 }
