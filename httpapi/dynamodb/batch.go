@@ -52,6 +52,8 @@ type batchEntry struct {
 	key   string // the storage key
 	units float64
 	err   error // why it was not processed
+
+	collectionKey item.Attribute // of a write, if the client wants ItemCollectionMetrics
 }
 
 // parse decodes the request. readTable reads the value for one table in RequestItems.
@@ -119,7 +121,7 @@ func (b *batch) prepare(action auth.Action, decode func(*batchTable, *batchEntry
 		if err != nil {
 			return err
 		}
-		if err := cmp.Or(t.params.compile(), b.params.checkCollectionMetrics(t.table)); err != nil {
+		if err := t.params.compile(); err != nil {
 			return err
 		}
 
@@ -311,8 +313,38 @@ func (x *exchange) batchWriteItem() error {
 		}
 	}
 	b.beginResponse()
+	b.appendCollectionMetricsByTable()
 	b.finish("UnprocessedItems", func(*batchTable) (string, string) { return "[", "]" })
 	return nil
+}
+
+// appendCollectionMetricsByTable appends the field ItemCollectionMetrics, if any table has them. It lists
+// each partition key that was written once.
+func (b *batch) appendCollectionMetricsByTable() {
+	hasMetrics := func(t *batchTable) bool { return b.params.wantsCollectionMetrics(t.table) }
+	if !slices.ContainsFunc(b.tables, hasMetrics) {
+		return
+	}
+	b.beginField("ItemCollectionMetrics")
+	b.appendText("{")
+	for _, t := range b.tables {
+		if !hasMetrics(t) {
+			continue
+		}
+		b.beginField(t.requestedName)
+		b.appendText("[")
+		listed := map[string]bool{}
+		for _, entry := range t.entries {
+			if entry.err != nil || listed[entry.collectionKey.Value.Text] {
+				continue
+			}
+			listed[entry.collectionKey.Value.Text] = true
+			b.appendSeparator()
+			b.appendCollectionMetrics(entry.collectionKey)
+		}
+		b.appendText("]")
+	}
+	b.appendText("}")
 }
 
 // decodeWrite decodes and validates a write request, and sets the key and the units of its entry.
@@ -328,6 +360,9 @@ func (b *batch) decodeWrite(t *batchTable, entry *batchEntry) (quorum.Write, err
 	value, err := t.encodeItem(p.item, b.config.MaxValue)
 	if err != nil {
 		return quorum.Write{}, err
+	}
+	if b.params.wantsCollectionMetrics(t.table) {
+		entry.collectionKey = p.collectionKey(t.table)
 	}
 	entry.units = writeUnits(p.item.Size())
 	return quorum.Write{Key: ring.NewKey(t.bucketID, entry.key), Value: value}, b.reserve(int64(len(value.Bytes)))

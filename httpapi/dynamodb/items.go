@@ -53,6 +53,15 @@ func (p *parameters) storageKey(t *table) (string, error) {
 	return t.ParseKey(p.key)
 }
 
+// collectionKey returns the partition key in the parameter Item or Key.
+func (p *parameters) collectionKey(t *table) item.Attribute {
+	name := t.Key.Names()[0]
+	if p.item != nil {
+		return item.Attribute{Name: name, Value: p.item.Get(name)}
+	}
+	return item.Attribute{Name: name, Value: p.key.Get(name)}
+}
+
 func (x *exchange) getItem() error {
 	t, err := x.openItem(getItemParameters, auth.Read)
 	if err != nil {
@@ -130,18 +139,9 @@ func (x *exchange) updateItem() error {
 	return x.applyWrite(&write{table: t, key: x.params.key, update: update})
 }
 
-// checkCollectionMetrics refuses to report the size of an item collection, which Rondo does not track.
-// For tables without local indexes, DynamoDB reports nothing either.
-func (p *parameters) checkCollectionMetrics(t *table) error {
-	if p.returnCollections == "SIZE" && t.HasLocalIndex() {
-		return item.Errorf(`ReturnItemCollectionMetrics SIZE is not supported: omit it, and see "rondo status" for partition keys that have too many items`)
-	}
-	return nil
-}
-
 // applyWrite completes a write with the request's condition, performs it, and sends the response.
 func (x *exchange) applyWrite(w *write) error {
-	if err := cmp.Or(x.params.checkCollectionMetrics(w.table), kv.CheckWritable(x.config.Node.Layout())); err != nil {
+	if err := kv.CheckWritable(x.config.Node.Layout()); err != nil {
 		return err
 	}
 	w.condition = x.params.condition
@@ -169,6 +169,10 @@ func (x *exchange) applyWrite(w *write) error {
 		x.appendItem(attributes)
 		// The write has been applied, so it cannot be rejected. The charge throttles later requests.
 		_ = x.reserve(int64(cap(x.Response.Buf)))
+	}
+	if x.params.wantsCollectionMetrics(w.table) {
+		x.beginField("ItemCollectionMetrics")
+		x.appendCollectionMetrics(x.params.collectionKey(w.table))
 	}
 	if x.params.wantsConsumption() {
 		x.appendConsumption(consumption{table: w.table.name, units: writeUnits(max(result.old.Size(), result.new.Size()))})
@@ -233,13 +237,16 @@ func (w *write) evaluate(old item.Item, maxValue int64) writeResult {
 	if w.update == nil {
 		return writeResult{old: old, new: w.replacement, value: w.value}
 	}
+	if old == nil && w.update.OnlyRemoves() {
+		return writeResult{}
+	}
 
 	base := old
 	if old == nil {
 		base = w.key
 	}
 	updated, err := w.update.Apply(base)
-	if err != nil || old == nil && w.update.OnlyRemoves() {
+	if err != nil {
 		return writeResult{err: err}
 	}
 	if size := updated.Item.Size(); size > item.MaxSize {

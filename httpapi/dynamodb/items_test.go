@@ -38,7 +38,7 @@ func TestUpdateItem(t *testing.T) {
 	c := newTable(t, simpleTable)
 
 	// An update that only removes does not create the item, and a condition sees no key.
-	c.want("UpdateItem", keyA+`,"UpdateExpression":"REMOVE x","ReturnValues":"ALL_NEW"`, `{}`)
+	c.want("UpdateItem", keyA+`,"UpdateExpression":"REMOVE x, prefs.theme, l[0]","ReturnValues":"ALL_NEW"`, `{}`)
 	c.want("GetItem", keyA, `{}`)
 	c.fails("UpdateItem", keyA+`,"ConditionExpression":"attribute_exists(pk)"`, "ConditionalCheckFailedException", "The conditional request failed")
 	c.want("UpdateItem", keyA+`,"ReturnValues":"ALL_NEW"`, `{"Attributes":{"pk":{"S":"a"}}}`)
@@ -56,6 +56,24 @@ func TestUpdateItem(t *testing.T) {
 	// An item can be created again under the tombstone of its predecessor.
 	c.ok("DeleteItem", keyA)
 	c.want("UpdateItem", add+`,"ConditionExpression":"attribute_not_exists(pk)","ReturnValues":"UPDATED_NEW"`, `{"Attributes":{"n":{"N":"1"}}}`)
+}
+
+func TestItemCollectionMetrics(t *testing.T) {
+	const (
+		size    = `,"ReturnItemCollectionMetrics":"SIZE"`
+		first   = `{"pk":{"S":"a"},"sk":{"N":"1"}}`
+		second  = `{"pk":{"S":"a"},"sk":{"N":"2"}}`
+		batch   = `"RequestItems":{"$T":[{"PutRequest":{"Item":` + first + `}},{"DeleteRequest":{"Key":` + second + `}}]}`
+		metrics = `{"ItemCollectionKey":{"pk":{"S":"a"}},"SizeEstimateRangeGB":[0,1]}`
+	)
+	c := newTable(t, tableWith(attributes("pk:S", "sk:N", "g:S"), keySchema("pk", "sk"), `"LocalSecondaryIndexes":[`+index("local", "ALL", "pk", "g")+`]`))
+	c.want("PutItem", `"Item":`+first+size, `{"ItemCollectionMetrics":`+metrics+`}`)
+	c.want("UpdateItem", `"Key":`+first+size, `{"ItemCollectionMetrics":`+metrics+`}`)
+	c.want("BatchWriteItem", batch+size, `{"ItemCollectionMetrics":{"$T":[`+metrics+`]},"UnprocessedItems":{}}`)
+
+	withoutIndex := newTable(t, sortedTable)
+	withoutIndex.want("PutItem", `"Item":`+first+size, `{}`)
+	withoutIndex.want("BatchWriteItem", batch+size, `{"UnprocessedItems":{}}`)
 }
 
 func nestedList(levels int) string {

@@ -38,10 +38,11 @@ const (
 // page builds the response to a Query or a Scan from one or more listings.
 type page struct {
 	*exchange
-	table   *table
-	index   *schema.Index // nil if the table itself is read
-	options quorum.ListOptions
-	isEmpty bool // there is nothing to list
+	table    *table
+	index    *schema.Index // nil if the table itself is read
+	options  quorum.ListOptions
+	isEmpty  bool // there is nothing to list
+	isSingle bool // there is at most one item, and its key is not a valid ExclusiveStartKey
 
 	selection string   // Select, with its default
 	projected []string // the attributes that the index has; nil means all
@@ -198,6 +199,8 @@ func (p *page) readItems() (hasMore bool, err error) {
 		err := p.listOnce()
 		hasAdvanced := p.options.Cursor != start && p.options.Cursor != ""
 		switch {
+		case p.isSingle && p.last != nil:
+			return false, nil
 		case hasAdvanced && p.isLate() && p.maySeeCursor():
 			// Otherwise no client could get past a long run of values that are skipped.
 			return true, nil

@@ -226,3 +226,9 @@ func (p *parameters) compileExpression(e expressionText) (err error) {
 }
 
 func (p *parameters) wantsConsumption() bool { return cmp.Or(p.returnCapacity, "NONE") != "NONE" }
+
+// wantsCollectionMetrics reports whether a write to a table must return ItemCollectionMetrics. Only
+// tables with a local index have them.
+func (p *parameters) wantsCollectionMetrics(t *table) bool {
+	return p.returnCollections == "SIZE" && t.HasLocalIndex()
+}

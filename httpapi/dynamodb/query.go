@@ -41,6 +41,11 @@ func (x *exchange) query() error {
 		return item.Errorf("The provided starting key is outside query boundaries based on provided conditions: use a LastEvaluatedKey of the same query as the ExclusiveStartKey")
 	}
 
+	p.isSingle = p.index == nil && !key.HasSortKey()
+	if p.isSingle && p.options.After != "" {
+		return item.Errorf("The query can return at most one row and cannot be restarted: omit ExclusiveStartKey, because the table has no sort key")
+	}
+
 	p.options.Reverse = x.params.backward
 	if p.index == nil {
 		keys.selectInGroup(&p.options)

@@ -231,5 +231,12 @@ func TestIndexProjections(t *testing.T) {
 
 	long := strings.Repeat("x", 1024)
 	c.invalid("PutItem", `"Item":{"pk":{"S":"`+long+`"},"sk":{"N":"1"},"g":{"S":"`+long+`"}}`, "together are longer")
-	c.invalid("PutItem", `"Item":{`+keys+`},"ReturnItemCollectionMetrics":"SIZE"`, "not supported")
+}
+
+func TestQueryOfOneItemHasOnePage(t *testing.T) {
+	c := newTable(t, simpleTable)
+	c.ok("PutItem", `"Item":{"pk":{"S":"a"}}`)
+	const query = `"KeyConditionExpression":"pk = :a","ExpressionAttributeValues":{":a":{"S":"a"}},"Limit":1`
+	c.want("Query", query, `{"Items":[{"pk":{"S":"a"}}],"Count":1,"ScannedCount":1}`)
+	c.invalid("Query", query+`,"ExclusiveStartKey":{"pk":{"S":"a"}}`, "cannot be restarted")
 }

@@ -72,6 +72,14 @@ func (x *exchange) appendNumberField(name string, number float64) {
 	x.Response.Buf = strconv.AppendFloat(x.Response.Buf, number, 'f', -1, 64)
 }
 
+// appendCollectionMetrics appends the metrics of the items with one partition key. Their size is not
+// measured: the range is that within which a key group should stay.
+func (x *exchange) appendCollectionMetrics(partitionKey item.Attribute) {
+	x.appendText(`{"ItemCollectionKey":`)
+	x.appendItem(item.Item{partitionKey})
+	x.appendText(`,"SizeEstimateRangeGB":[0.0,1.0]}`)
+}
+
 // readUnits returns the capacity units that DynamoDB charges for reading so many bytes.
 func readUnits(bytes int, consistent bool) float64 {
 	const unit = 4 << 10

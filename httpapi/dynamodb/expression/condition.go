@@ -159,9 +159,13 @@ func (p *parser) conditionOperand() operand {
 		p.failOnFunction(name, "only size can be an operand in a condition")
 	}
 	p.expect("(")
-	measured := p.path()
+	measured := p.constantOrPath()
 	p.expect(")")
-	return operand{kind: sizeOperand, path: measured}
+	size := sizeOf(measured.constant)
+	if measured.kind == constantOperand && size.Type == item.Missing {
+		p.failOn(operandTypeError("size", measured.constant.Type))
+	}
+	return operand{kind: sizeOperand, path: measured.path, constant: size}
 }
 
 // checkOperands rejects operands that make no sense for any item.
@@ -303,6 +307,9 @@ func (o *operand) valueIn(it item.Item) item.Value {
 	case constantOperand:
 		return o.constant
 	case sizeOperand:
+		if o.path == nil {
+			return o.constant
+		}
 		return sizeOf(o.path.lookup(it))
 	}
 	return o.path.lookup(it)
@@ -338,7 +345,7 @@ func (c *Condition) Attributes() []string {
 		names = append(names, child.Attributes()...)
 	}
 	for _, o := range c.operands {
-		if o.kind != constantOperand {
+		if o.path != nil {
 			names = append(names, o.path[0].name)
 		}
 	}

@@ -48,6 +48,7 @@ var conditions = map[string]bool{
 	"attribute_exists(m.y.z)": true, "attribute_not_exists(a.b)": true, "attribute_type(a, :N)": true, "attribute_type(nope, :N)": false,
 	"begins_with(s, :h)": true, "begins_with(a, :h)": false, "contains(s, :h)": true, "contains(ns, :1)": true,
 	"contains(l, :10)": true, "contains(l, :1)": false, "size(s) = :5": true, "size(m) = size(ns)": true, "size(a) = :1": false,
+	"size(:h) = a": true, "size(:ns) < :2": false,
 }
 
 func TestConditions(t *testing.T) {
@@ -74,7 +75,7 @@ func TestInvalidConditions(t *testing.T) {
 		"a < :t": "operand type", "a BETWEEN :2 AND :1": "upper bound", "a BETWEEN :1 AND :h": "same data type", "begins_with(a, :1)": "operand type",
 		"Contains(s, :h)": "case-sensitive", "attribute_type(a, :h)": "one of the strings", "a = contains(s, :h)": "only size",
 		"a = :nope": "not defined", "#nope = :1": "not defined", "status = :1": "reserved", "a = a": "distinct", "((a = :1))": "redundant",
-		"l[-1] = :1": "list index",
+		"l[-1] = :1": "list index", "size(:1) = a": "operand type",
 
 		"a IN (:1" + strings.Repeat(",:1", 100) + ")": "limit is 100",
 		strings.Repeat("NOT ", 300) + "a = :1":        "300 operators",
@@ -100,8 +101,8 @@ func TestUnusedPlaceholders(t *testing.T) {
 var updates = []struct{ text, before, after, updatedOld, updatedNew string }{
 	{"SET a = b, b = a", `{"a":1,"b":2}`, `{"a":2,"b":1}`, `{"a":1,"b":2}`, `{"a":2,"b":1}`},
 	{"set a = if_not_exists(a, :5) - :7 Remove b", `{"b":2,"c":3}`, `{"a":-2,"c":3}`, `{"b":2}`, `{"a":-2}`},
-	{"SET l[9] = :2, l[7] = :1", `{"l":[0]}`, `{"l":[0,1,2]}`, `{}`, `{"l":[1,2]}`},
-	{"REMOVE l[0], l[1], l[8] SET l[2] = :7", `{"l":[0,1,2,3]}`, `{"l":[7,3]}`, `{"l":[0,1,2]}`, `{"l":[7]}`},
+	{"SET l[9] = :2, l[7] = :1", `{"l":[0]}`, `{"l":[0,1,2]}`, `{}`, `{}`},
+	{"REMOVE l[0], l[1], l[8] SET l[2] = :7", `{"l":[0,1,2,3]}`, `{"l":[7,3]}`, `{"l":[0,1,2]}`, `{"l":[7,3]}`},
 	{"SET l = list_append(:l, l)", `{"l":[0]}`, `{"l":[13,0]}`, `{"l":[0]}`, `{"l":[13,0]}`},
 	{"SET m.y.z = m.x + :1", `{"m":{"x":1,"y":{"w":0}}}`, `{"m":{"x":1,"y":{"w":0,"z":2}}}`, `{}`, `{"m":{"y":{"z":2}}}`},
 	{"ADD a :1, b :1, ns :more", `{"a":0.1,"ns":["!NS",1,2]}`, `{"a":1.1,"b":1,"ns":["!NS",1,2,3]}`, `{"a":0.1,"ns":["!NS",1,2]}`, `{"a":1.1,"b":1,"ns":["!NS",1,2,3]}`},
@@ -131,6 +132,7 @@ func TestInvalidUpdates(t *testing.T) {
 		"a = :1": "SET, REMOVE", "SET a = :1 SET b = :1": "only be used once", "SET a = :1 + :1 + :1": "Syntax error", "SET a = size(l)": "not allowed",
 		"SET a = :1 REMOVE a": "overlap", "SET m.x = :1, m = :1": "overlap", "REMOVE m, m.x": "overlap", "REMOVE m.x, m[0]": "conflict",
 		"SET a = a + :h": "operand type", "SET a = list_append(l, :1)": "operand type", "ADD a :h": "operand type", "DELETE a :1": "operand type", "ADD a b": "a value",
+		"SET l = list_append(list_append(l, l), l)": "not allowed",
 
 		// These depend on the item.
 		"SET nope.b = :1": "invalid for update", "SET l.b = :1": "invalid for update", "REMOVE nope[0]": "invalid for update",
@@ -145,7 +147,7 @@ func TestInvalidUpdates(t *testing.T) {
 }
 
 func TestUpdateCannotRepeatALongList(t *testing.T) {
-	text := "SET l = " + strings.Repeat("list_append(l,", 250) + "l" + strings.Repeat(")", 250)
+	text := "SET l = " + strings.Repeat("list_append(l,if_not_exists(x,", 100) + "l" + strings.Repeat("))", 100)
 	update, err := ParseUpdate(text, placeholders(t))
 	if err != nil {
 		t.Fatal(err)

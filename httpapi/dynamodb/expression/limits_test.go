@@ -14,7 +14,7 @@ func TestUpdateCannotRepeatALargeValue(t *testing.T) {
 	for i := range 10 {
 		copies = append(copies, fmt.Sprintf("a%d = l", i))
 	}
-	nested := "a = " + strings.Repeat("list_append(l,", 10) + "l" + strings.Repeat(")", 10)
+	nested := "a = " + strings.Repeat("list_append(l,if_not_exists(x,", 10) + "l" + strings.Repeat("))", 10)
 	for _, actions := range []string{strings.Join(copies, ","), nested} {
 		update, err := ParseUpdate("SET "+actions, &Placeholders{})
 		if err != nil {

@@ -248,7 +248,7 @@ type operandKind uint8
 const (
 	constantOperand operandKind = iota
 	pathOperand
-	sizeOperand // size(path); only in conditions
+	sizeOperand // size(path), or without a path, a constant size; only in conditions
 
 	// These occur only in updates.
 	ifNotExistsOperand // if_not_exists(path, arguments[0])

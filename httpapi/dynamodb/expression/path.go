@@ -107,15 +107,14 @@ func (t *pathTree) attributes() []string {
 }
 
 // extract returns a value with only the paths of the tree, or the zero Value if none has a value.
-// leafValue receives the number of each path and its value in source, and returns the value to use.
-func (t *pathTree) extract(source item.Value, leafValue func(number int, found item.Value) item.Value) item.Value {
+func (t *pathTree) extract(source item.Value) item.Value {
 	if t.isLeaf {
-		return leafValue(t.number, source)
+		return source
 	}
 
 	var extracted item.Value
 	for _, child := range t.children {
-		value := child.extract(child.step.selectFrom(source), leafValue)
+		value := child.extract(child.step.selectFrom(source))
 		switch {
 		case value.Type == item.Missing:
 		case child.step.isIndex():
@@ -131,5 +130,5 @@ func (t *pathTree) extract(source item.Value, leafValue func(number int, found i
 
 // project returns the values at the tree's paths, with their nesting. It returns nil if there are none.
 func (t *pathTree) project(it item.Item) item.Item {
-	return t.extract(asMap(it), func(_ int, found item.Value) item.Value { return found }).Fields
+	return t.extract(asMap(it)).Fields
 }

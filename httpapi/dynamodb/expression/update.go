@@ -111,6 +111,9 @@ func (p *parser) updateOperand() operand {
 		p.expect(",")
 		call = operand{kind: listAppendOperand, arguments: []operand{first, p.updateOperand()}}
 		p.requireConstantsOfType(name, call.arguments, item.List)
+		if slices.ContainsFunc(call.arguments, func(o operand) bool { return o.kind == listAppendOperand }) {
+			p.failOnFunction(name, "it cannot be an argument of itself")
+		}
 	default:
 		p.failOnFunction(name, "an update can call if_not_exists and list_append")
 	}
@@ -148,11 +151,9 @@ type Result struct {
 // UpdatedOld returns the old values at the paths that the update names, or nil.
 func (r *Result) UpdatedOld() item.Item { return r.update.paths.project(r.old) }
 
-// UpdatedNew returns the new values at the paths that the update names, or nil. They are not looked up
-// in the new item, because list elements may have moved.
-func (r *Result) UpdatedNew() item.Item {
-	return r.update.paths.extract(item.Value{}, func(number int, _ item.Value) item.Value { return r.values[number] }).Fields
-}
+// UpdatedNew returns the new values at the paths that the update names, or nil. As in DynamoDB, a list
+// index selects the element that is there now, even if it has only moved there.
+func (r *Result) UpdatedNew() item.Item { return r.update.paths.project(r.Item) }
 
 // Apply applies the update to an item. All operands and list indexes refer to the old item.
 func (u *Update) Apply(old item.Item) (Result, error) {

@@ -598,8 +598,8 @@ class Differences(Case):
         self.assertNotIn("GlobalSecondaryIndexes", used)
 
     def test_item_collection_metrics(self):
-        with self.fails(message="ReturnItemCollectionMetrics"):
-            shared.put_item(Item=self.key, ReturnItemCollectionMetrics="SIZE")
+        response = shared.put_item(Item=self.key, ReturnItemCollectionMetrics="SIZE")
+        self.assertEqual(response["ItemCollectionMetrics"]["SizeEstimateRangeGB"], [0, 1])
 
     def test_table_size(self):
         described = client.describe_table(TableName=shared.name)["Table"]
