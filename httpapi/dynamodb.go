@@ -75,6 +75,9 @@ func (x *exchange) serveOperation(operation *dynamodb.Operation) error {
 	if err := x.EnterInFlight(); err != nil {
 		return err
 	}
+	if err := x.DecompressBody(operation.MaxBody()); err != nil {
+		return err
+	}
 	return x.server.dynamoDB.Serve(&x.Call, operation)
 }
 
@@ -104,7 +107,7 @@ func (x *exchange) authenticateWithBody(limit int64) error {
 	if err != nil {
 		return err
 	}
-	return x.ReadBody(limit)
+	return x.ReadEncodedBody(limit)
 }
 
 // authenticateSigned verifies a Signature Version 4. An unknown access key is rejected before the body
@@ -128,7 +131,7 @@ func (x *exchange) authenticateSigned(limit int64) error {
 		x.SetUser(nil, &x.server.unverified)
 	}
 	x.claimedUser = session.user.Name
-	if err := x.ReadBody(limit); err != nil {
+	if err := x.ReadEncodedBody(limit); err != nil {
 		return err
 	}
 	if !x.server.isSessionCurrent(session) {

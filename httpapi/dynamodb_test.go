@@ -2,6 +2,8 @@ package httpapi
 
 import (
 	"bufio"
+	"compress/gzip"
+	"compress/zlib"
 	"crypto/hmac"
 	"crypto/sha256"
 	"fmt"
@@ -12,6 +14,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/internal/budget"
 )
 
 // signedRequest returns a request to DynamoDB's API with Signature Version 4.
@@ -69,4 +72,62 @@ func TestRevocationDuringASignedUpload(t *testing.T) {
 			}
 		})
 	}
+}
+
+func compress[W io.WriteCloser](newWriter func(io.Writer) W, text string) string {
+	var compressed strings.Builder
+	w := newWriter(&compressed)
+	io.WriteString(w, text)
+	w.Close()
+	return compressed.String()
+}
+
+func TestCompressedSignedRequests(t *testing.T) {
+	const served = "TableMaxReadCapacityUnits"
+	small := compress(gzip.NewWriter, "{}")
+	largest := small + strings.Repeat(compress(gzip.NewWriter, strings.Repeat(" ", 2<<20-1)), 2)
+	tooLarge := largest + compress(gzip.NewWriter, " ")
+
+	f := newReplica(t)
+	password := f.addUser(t, "alice", time.Time{}, "admin")
+	const memoryLimit = 96 << 20
+	memory := budget.New(memoryLimit)
+	configure := func(c *Config) {
+		c.Anonymous = 0
+		c.Memory = memory
+	}
+	inBubble(t, f, configure, func(t *testing.T, p *pipes, _ *Server) {
+		sign := func(body string) string { return signedRequest(t, "alice", password, "DescribeLimits", body) }
+		check := func(name, encoding, request, want string) {
+			t.Helper()
+			conn := p.hold(strings.Replace(request, "\r\n", "\r\nContent-Encoding: "+encoding+"\r\n", 1))
+			defer conn.Close()
+			response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			body, err := io.ReadAll(response.Body)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := response.Status + " " + string(body); !strings.Contains(got, want) {
+				t.Errorf("%s: got %s, want %q", name, got, want)
+			}
+		}
+		check("gzip", "gzip", sign(small), served)
+		check("deflate", "Deflate", sign(compress(zlib.NewWriter, "{}")), served)
+		check("at the limit", "gzip", sign(largest), served)
+		check("over the limit", "gzip", sign(tooLarge), "413 ")
+		check("truncated", "gzip", sign(small[:len(small)-1]), "does not match its Content-Encoding")
+		check("trailing data", "deflate", sign(compress(zlib.NewWriter, "{}")+"x"), "data after the end")
+		check("unknown encoding", "br", sign(small), "use gzip or deflate")
+		check("wrong signature", "gzip", strings.Replace(sign(tooLarge), "DescribeLimits", "ListTables", 1), "InvalidSignatureException")
+
+		others := memory.NewShare()
+		defer others.Release()
+		if !others.TryGrow(memoryLimit - 1<<20) {
+			t.Fatalf("%d bytes are still in use, want 0", memory.Used())
+		}
+		check("out of memory before the limit", "gzip", sign(tooLarge), "ThrottlingException")
+	})
 }

@@ -5,7 +5,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -36,8 +35,17 @@ const (
 // The call counts as in flight only once the body has arrived. Until then a slow client holds just
 // its connection and the memory for what it has sent, and only until the call's timeout.
 func (c *Call) ReadBody(limit int64) error {
-	if err := rejectPartialOrCompressedBody(c.Request.Header); err != nil {
-		return err
+	if encoding := contentEncoding(c.Request.Header); encoding != "" { // the body would be mistaken for the value
+		return problem.Reject(problem.UnsupportedEncoding, "Content-Encoding %s: only identity is supported. Send the body uncompressed or, to store a compressed file, omit the header", problem.QuoteInput(encoding))
+	}
+	return c.ReadEncodedBody(limit)
+}
+
+// ReadEncodedBody is ReadBody for a body that may be compressed. It leaves c.Body as it was sent, so
+// that a signature can be verified. The caller must then call DecompressBody.
+func (c *Call) ReadEncodedBody(limit int64) error {
+	if len(c.Request.Header["Content-Range"]) > 0 {
+		return problem.Invalid("Content-Range is not supported: a value is written as a whole")
 	}
 	declared := c.Request.ContentLength // negative if unknown
 	if declared > limit {
@@ -70,10 +78,18 @@ func (c *Call) ReadBody(limit int64) error {
 	if err := c.checkDeadline(); err != nil { // it may have passed while the body was arriving
 		return err
 	}
-	if len(body) > unchargedBody && !c.Memory.TryGrow(BodyCopies*int64(len(body))) {
-		return request.OverloadedError(request.TooManyBytes)
+	if err := c.chargeBodyCopies(); err != nil {
+		return err
 	}
 	return c.EnterInFlight()
+}
+
+// chargeBodyCopies charges the memory for writing c.Body.
+func (c *Call) chargeBodyCopies() error {
+	if len(c.Body) > unchargedBody && !c.Memory.TryGrow(BodyCopies*int64(len(c.Body))) {
+		return request.OverloadedError(request.TooManyBytes)
+	}
+	return nil
 }
 
 // receiveBody reads a body of the declared size or, if that is negative, of at most limit bytes.
@@ -146,20 +162,6 @@ func (c *Call) setReadDeadline(deadline time.Time) {
 	if w, ok := c.Response.writer.(interface{ SetReadDeadline(time.Time) error }); ok {
 		w.SetReadDeadline(deadline)
 	}
-}
-
-// rejectPartialOrCompressedBody rejects a partial or compressed body, which would be mistaken for
-// the whole value.
-func rejectPartialOrCompressedBody(header http.Header) error {
-	if len(header["Content-Range"]) > 0 {
-		return problem.Invalid("Content-Range is not supported: a value is written as a whole")
-	}
-	for _, encoding := range header["Content-Encoding"] {
-		if encoding != "" && !strings.EqualFold(encoding, "identity") {
-			return problem.Reject(problem.UnsupportedEncoding, "Content-Encoding %s: only identity is supported. Send the body uncompressed or, to store a compressed file, omit the header", problem.QuoteInput(encoding))
-		}
-	}
-	return nil
 }
 
 // TooLargeError returns the error for a body or value of size bytes that exceeds a limit.

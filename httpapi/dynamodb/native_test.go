@@ -189,5 +189,7 @@ func TestErrorsBeforeTheBodyHaveDynamoDBsForm(t *testing.T) {
 	madeUpKey.withHeader("Origin", "https://example.com").fails("GetItem", keyA, "AccessDeniedException", "another site")
 	c.withHeader("Authorization", "Bearer wrong").fails("GetItem", keyA, "UnrecognizedClientException", "incorrect")
 	c.withHeader("Content-Encoding", "gzip").invalid("GetItem", keyA, "Content-Encoding")
-	c.withHeader("Expect", "100-continue").invalid("CreateTable", strings.Repeat(" ", 256<<10), "the limit is")
+	if r := c.withHeader("Expect", "100-continue").try("CreateTable", strings.Repeat(" ", 256<<10)); r.status != http.StatusRequestEntityTooLarge {
+		t.Errorf("a body over the limit: got %d %s, want 413", r.status, r.body)
+	}
 }
