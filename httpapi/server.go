@@ -154,7 +154,6 @@ func (s *Server) initHandlers(stopping context.Context) {
 		Node:        config.Node,
 		Observer:    config.Metrics,
 		Logger:      config.Logger,
-		Memory:      config.Memory,
 		ClientName:  config.NodeID,
 		MaxValue:    config.MaxValue,
 	})

@@ -26,17 +26,17 @@ func TestRoundLimitsItsMemory(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := c.newNode("a")
-		s.config.Memory = budget.New(1 << 30)
+		memory := budget.New(1 << 30)
 		var peak int64
 		c.fault = func(int) (bool, error) {
-			peak = max(peak, s.config.Memory.Used())
+			peak = max(peak, memory.Used())
 			return false, nil
 		}
 
 		var all sync.WaitGroup
 		for range writers {
 			all.Go(func() {
-				if err := increment(s, time.Second, "").err; err != nil {
+				if err := incrementWith(new(memory.NewShare()), s, time.Second, "").err; err != nil {
 					t.Error(err)
 				}
 			})
@@ -57,15 +57,15 @@ func TestRoundsAreChargedToUsers(t *testing.T) {
 		c.apply(request.Value{ContentType: "application/json", Bytes: stored}, quorum.WriteOptions{})
 		s := c.newNode("a")
 		const limit = 8 << 20
-		s.config.Memory = budget.New(limit)
+		memory := budget.New(limit)
 		greedy := &budget.Account{}
-		otherRequests := s.config.Memory.NewShareFor(greedy)
+		otherRequests := memory.NewShareFor(greedy)
 		if !otherRequests.TryGrow(limit/2 - 1) {
 			t.Fatal("the budget is too small")
 		}
 
 		wantThrottled := func(round string) {
-			if err := incrementAs(greedy, s, time.Second, "").err; !hasCode(err, api.CodeOverloaded) {
+			if err := incrementWith(new(memory.NewShareFor(greedy)), s, time.Second, "").err; !hasCode(err, api.CodeOverloaded) {
 				t.Errorf("%s round: got %v", round, err)
 			}
 		}
@@ -74,6 +74,22 @@ func TestRoundsAreChargedToUsers(t *testing.T) {
 		wantThrottled("shared")
 		if err := (<-other).err; err != nil {
 			t.Errorf("another user's write: %v", err)
+		}
+	})
+}
+
+func TestRoundsAreNotThrottledByTheirOwnRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := (&counterRegister{}).newNode("a")
+		const limit = 4096
+		memory := budget.New(limit).NewShare()
+		memory.TryGrow(limit)
+		if err := incrementWith(&memory, s, time.Second, "").err; err != nil {
+			t.Errorf("in its own round: %v", err)
+		}
+		start(s, time.Second, "")
+		if err := incrementWith(&memory, s, time.Second, "").err; err != nil {
+			t.Errorf("in a shared round: %v", err)
 		}
 	})
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 	"github.com/rondodb/rondo/httpapi/kv"
-	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum/request"
 )
 
@@ -40,7 +39,6 @@ type Config struct {
 	Node        kv.Node
 	Observer    Observer
 	Logger      *slog.Logger
-	Memory      *budget.Budget
 
 	// ClientName names this node in idempotency keys. It must be unique in the cluster, and should
 	// survive restarts, because items remember the last write of each name.

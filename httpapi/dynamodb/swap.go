@@ -54,7 +54,7 @@ const (
 // waiter is a request that waits for the result of its write.
 type waiter struct {
 	write    *write
-	account  *budget.Account // of its user; nil if that has no quota
+	memory   budget.Share // an empty share of its request, from which rounds derive theirs
 	deadline time.Time
 	state    atomic.Int32
 	done     chan writeResult // has room for the one result
@@ -68,9 +68,9 @@ func newSwapper(config *Config) *swapper {
 // other writes of its round. memory is the share of its request.
 func (s *swapper) apply(ctx context.Context, key ring.Key, w *write, memory *budget.Share) writeResult {
 	deadline, _ := ctx.Deadline()
-	self := &waiter{write: w, account: memory.Account(), deadline: deadline, done: make(chan writeResult, 1)}
+	self := &waiter{write: w, memory: memory.NewSibling(), deadline: deadline, done: make(chan writeResult, 1)}
 	if ctx.Err() == nil && s.enqueueOrClaim(key, self) {
-		s.runAlone(ctx, key, self, memory)
+		s.runAlone(ctx, key, self)
 	}
 
 	select {
@@ -136,20 +136,20 @@ func (w *waiter) isAbandoned() bool { return w.state.Load() == abandoned }
 
 // runAlone runs the first round in the request's own goroutine, which is all that most writes need.
 // Further rounds get a goroutine that belongs to no request.
-func (s *swapper) runAlone(ctx context.Context, key ring.Key, self *waiter, memory *budget.Share) {
-	r := round{swapper: s, key: key, waiters: []*waiter{self}, memory: memory.NewSibling()}
+func (s *swapper) runAlone(ctx context.Context, key ring.Key, self *waiter) {
+	r := round{swapper: s, key: key, waiters: []*waiter{self}, memory: self.memory.NewSibling()}
 	if waiters := s.nextRound(key, r.run(ctx)); waiters != nil {
 		go s.runShared(key, waiters)
 	}
 }
 
 // runShared runs rounds until no write is waiting for the item. The memory of each is charged to the
-// user of its first write.
+// request of its first write.
 func (s *swapper) runShared(key ring.Key, waiters []*waiter) {
 	for waiters != nil {
 		latest := slices.MaxFunc(waiters, func(a, b *waiter) int { return a.deadline.Compare(b.deadline) })
 		ctx, cancel := context.WithDeadline(context.Background(), latest.deadline)
-		r := round{swapper: s, key: key, waiters: waiters, memory: s.config.Memory.NewShareFor(waiters[0].account)}
+		r := round{swapper: s, key: key, waiters: waiters, memory: waiters[0].memory.NewSibling()}
 		retries := r.run(ctx)
 		cancel()
 		waiters = s.nextRound(key, retries)
@@ -277,7 +277,7 @@ func (r *round) postponeFrom(position int) {
 // store writes a value if the key still has the revision of read. conflict is true if it has not, and the
 // value will certainly never be stored.
 func (r *round) store(ctx context.Context, read vclock.Object, value request.Value) (conflict bool, err error) {
-	options := quorum.WriteOptions{ID: r.newID(time.Now()), ReservedBytes: r.memory.Taken}
+	options := quorum.WriteOptions{ID: r.newID(time.Now()), ReservedBytes: r.memory.Taken, RequestBytes: r.memory.RequestTotal()}
 	if read.IsRegister() {
 		options.Context = new(read.Context())
 	} else {

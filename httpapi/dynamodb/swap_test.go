@@ -118,11 +118,11 @@ func (c *counterRegister) newNode(name string) *swapper {
 
 // increment adds 1 to the counter if a condition holds, which may be "".
 func increment(s *swapper, timeout time.Duration, condition string) writeResult {
-	return incrementAs(nil, s, timeout, condition)
+	return incrementWith(nil, s, timeout, condition)
 }
 
-// incrementAs is increment for the user with an account.
-func incrementAs(account *budget.Account, s *swapper, timeout time.Duration, condition string) writeResult {
+// incrementWith is increment for a request with a share of memory.
+func incrementWith(memory *budget.Share, s *swapper, timeout time.Duration, condition string) writeResult {
 	placeholders := &expression.Placeholders{Values: item.Item{{Name: ":one", Value: item.Value{Type: item.Number, Text: "1"}}}}
 	w := &write{table: counterTable, key: item.Item{{Name: "pk", Value: item.Value{Type: item.String, Text: "a"}}}}
 	w.update, _ = expression.ParseUpdate("ADD n :one", placeholders)
@@ -131,8 +131,7 @@ func incrementAs(account *budget.Account, s *swapper, timeout time.Duration, con
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	memory := s.config.Memory.NewShareFor(account)
-	return s.apply(ctx, ring.NewKey("table", "a/"), w, &memory)
+	return s.apply(ctx, ring.NewKey("table", "a/"), w, memory)
 }
 
 // start runs increment in the background, and returns once it is waiting.

@@ -157,6 +157,7 @@ func (h *Handlers) addOperation(c *call.Call, query *BatchQuery, operations *bat
 			StartBy:       c.Deadline,
 			FullReceipt:   query.fullReceipt,
 			ReservedBytes: c.Memory.Taken * int64(len(element)) / int64(len(c.Body)), // its share of the body
+			RequestBytes:  c.Memory.Taken,
 		},
 	}
 	if write.Err == nil {

@@ -59,32 +59,45 @@ type Account struct {
 
 // tryAcquireFor is TryAcquire for a share, which may have an account.
 func (b *Budget) tryAcquireFor(s *Share, n int64) (taken int64, ok bool) {
-	a := s.account
-	before := s.Taken
-	if a == nil || b == nil || n <= b.limit/4096 {
-		return b.TryAcquire(n, before)
+	if b == nil || n <= b.limit/4096 {
+		return 0, true
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	// An account's own excess does count against it, or a request could take any number of shares.
-	if !b.canGrant(n+a.excess, before-a.excess) {
-		return 0, false
-	}
-	alone := a.used == s.firstOfRequest().total
-	remaining := b.limit - (b.used - b.excess) - n
-	if !alone && a.used+n >= remaining {
+	if !b.canGrantTo(s, n) {
 		return 0, false
 	}
 	b.charge(s, n)
 	return n, true
 }
 
+// canGrantTo is canGrant for a share. Its siblings are not other requests: if they counted as such, a
+// request could be refused on an idle node, however often it was retried. The caller holds mu.
+func (b *Budget) canGrantTo(s *Share, n int64) bool {
+	before := s.usage().total
+	a := s.account
+	if a == nil {
+		return b.canGrant(n, before)
+	}
+	// An account's own excess does count against it.
+	if !b.canGrant(n+a.excess, before-a.excess) {
+		return false
+	}
+	alone := a.used == before
+	remaining := b.limit - (b.used - b.excess) - n
+	return alone || a.used+n < remaining
+}
+
 // charge adds n bytes, which may be negative, to a share's request and account. The caller holds mu.
 func (b *Budget) charge(s *Share, n int64) {
+	s.usage().total += n
 	a := s.account
+	if a == nil {
+		b.used += n
+		return
+	}
 	counted := a.used - a.excess
 	others := b.used - b.excess - counted
-	// Just below half, so that free still admits a large request beside the first one.
 	fair := (b.limit - others - 1) / 2 // Just below half, so that canGrant still admits a second large request.
 	// What was within the fair share stays so when others take more.
 	excess := max(0, a.used+n-max(fair, counted))
@@ -95,13 +108,11 @@ func (b *Budget) charge(s *Share, n int64) {
 	b.used += n
 	a.excess = excess
 	a.used += n
-	s.firstOfRequest().total += n
 }
 
 // releaseFor is Release for all of a share, which may have an account.
 func (b *Budget) releaseFor(s *Share) {
-	if s.account == nil || s.Taken == 0 {
-		b.Release(s.Taken)
+	if s.Taken == 0 {
 		return
 	}
 	b.mu.Lock()
@@ -142,18 +153,22 @@ func (b *Budget) Release(n int64) {
 // Share is one request's reservation in a Budget. It is not safe for concurrent use.
 type Share struct {
 	budget  *Budget
-	account *Account // nil = none
-	origin  *Share   // the first share of the same request; nil = this one
-	total   int64    // in a first share with an account: of all the request's shares; guarded by of.mu
-	Taken   int64    // read-only
+	account *Account      // nil = none
+	request *requestUsage // nil until it is needed; guarded by budget.mu
+	Taken   int64         // read-only
 }
 
-// firstOfRequest returns the first share of the same request.
-func (s *Share) firstOfRequest() *Share {
-	if s.origin != nil {
-		return s.origin
+// requestUsage is common to all shares of one request. The budget's lock guards it.
+type requestUsage struct {
+	total int64 // bytes
+}
+
+// usage returns the usage of the share's request. The caller holds the budget's lock.
+func (s *Share) usage() *requestUsage {
+	if s.request == nil {
+		s.request = &requestUsage{}
 	}
-	return s
+	return s.request
 }
 
 // NewShare returns an empty share.
@@ -163,16 +178,26 @@ func (b *Budget) NewShare() Share { return Share{budget: b} }
 // GrowBlocking.
 func (b *Budget) NewShareFor(a *Account) Share { return Share{budget: b, account: a} }
 
-// Account returns the account to which the share is charged, or nil.
-func (s *Share) Account() *Account { return s.account }
-
-// NewSibling returns one more empty share for the same request. s must not be moved or overwritten
-// until that is released.
+// NewSibling returns one more empty share for the same request, which may outlive s. It may be called
+// concurrently with the other methods. Together, the shares of a request get as much as a single one
+// would, so the caller must limit their number.
 func (s *Share) NewSibling() Share {
-	if s == nil {
+	if s == nil || s.budget == nil {
 		return Share{}
 	}
-	return Share{budget: s.budget, account: s.account, origin: s.firstOfRequest()}
+	s.budget.mu.Lock()
+	defer s.budget.mu.Unlock()
+	return Share{budget: s.budget, account: s.account, request: s.usage()}
+}
+
+// RequestTotal returns the bytes that the share and its siblings hold.
+func (s *Share) RequestTotal() int64 {
+	if s.budget == nil {
+		return 0
+	}
+	s.budget.mu.Lock()
+	defer s.budget.mu.Unlock()
+	return s.usage().total
 }
 
 // TryGrow extends the share to a total of bytes without blocking, and reports whether it could. A nil
@@ -192,6 +217,9 @@ func (s *Share) GrowBlocking(bytes int64) bool {
 	if !s.budget.Acquire(bytes-s.Taken, s.Taken) {
 		return false
 	}
+	s.budget.mu.Lock()
+	s.usage().total += bytes - s.Taken
+	s.budget.mu.Unlock()
 	s.Taken = bytes
 	return true
 }

@@ -90,26 +90,28 @@ func TestAccountLeavesRoom(t *testing.T) {
 	}
 }
 
-// A listing holds a value twice: in the share of the read, and in that of the page. As a user's only
-// request, it gets as much as it would without an account, and no more.
+// A request is never refused because of its own shares, but they all count against other requests.
 func TestSharesOfOneRequestCountAsOne(t *testing.T) {
-	b := New(1000)
-	var account Account
-	page := b.NewShareFor(&account)
-	read := page.NewSibling()
-	if !read.TryGrow(400) || !page.TryGrow(400) {
-		t.Fatal("the only request of an account is refused")
-	}
-	if more := read.NewSibling(); more.TryGrow(400) {
-		t.Error("further shares of a request exceed the budget")
-	}
-	if second := b.NewShareFor(&account); second.TryGrow(100) {
-		t.Error("a second request exceeds the account's half")
-	}
-	read.Release()
-	page.Release()
-	if b.used != 0 || b.excess != 0 || page.total != 0 {
-		t.Errorf("%d bytes are left, %d in excess, %d in the request", b.used, b.excess, page.total)
+	for name, account := range map[string]*Account{"with an account": {}, "without one": nil} {
+		b := New(1000)
+		page := b.NewShareFor(account)
+		read := page.NewSibling()
+		nested := read.NewSibling()
+		shares := []*Share{&page, &read, &nested}
+		for i, share := range shares {
+			if !share.TryGrow(600) {
+				t.Errorf("%s: share %d of the only request is refused", name, i)
+			}
+		}
+		if second := b.NewShareFor(account); second.TryGrow(100) {
+			t.Errorf("%s: a second request exceeds the budget", name)
+		}
+		for _, share := range shares {
+			share.Release()
+		}
+		if left := [...]int64{b.used, b.excess, page.RequestTotal()}; left != [3]int64{} {
+			t.Errorf("%s: the bytes used, in excess, and of the request are %v, want zeros", name, left)
+		}
 	}
 }
 

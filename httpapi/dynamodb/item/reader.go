@@ -20,12 +20,43 @@ const (
 	// bytesPerValue bounds the memory for one decoded value, including the spare capacity of its slice
 	// and the canonical form of a number.
 	bytesPerValue = 320
+
+	// fewValues is the number of values up to which it does not matter if they are overestimated.
+	fewValues = 64
 )
 
 // Footprint returns an upper estimate, in bytes, of the memory for decoding JSON text into values.
 func Footprint(text []byte) int64 {
-	values := 1 + bytes.Count(text, []byte(",")) + bytes.Count(text, []byte("{")) + bytes.Count(text, []byte("["))
+	values := estimateValues(text)
+	if values > fewValues {
+		values = estimateValuesOutsideStrings(text)
+	}
 	return int64(2*len(text) + bytesPerValue*min(values, maxValues))
+}
+
+// estimateValues returns an upper bound of the values in JSON text. It is fast, but also counts the
+// punctuation in strings.
+func estimateValues(text []byte) int {
+	return 1 + bytes.Count(text, []byte(",")) + bytes.Count(text, []byte("{")) + bytes.Count(text, []byte("["))
+}
+
+// estimateValuesOutsideStrings is slower than estimateValues, and skips strings.
+func estimateValuesOutsideStrings(text []byte) int {
+	values := 1
+	inString := false
+	for i := 0; i < len(text); i++ {
+		switch text[i] {
+		case '\\':
+			i++
+		case '"':
+			inString = !inString
+		case ',', '{', '[':
+			if !inString {
+				values++
+			}
+		}
+	}
+	return values
 }
 
 // Reader reads JSON text in one pass. The strings that it returns share the memory of that text.

@@ -24,3 +24,11 @@ func TestPlainLengthFindsEveryEscape(t *testing.T) {
 		}
 	}
 }
+
+func TestFootprintSkipsStrings(t *testing.T) {
+	text := `["\"` + strings.Repeat(",{[", 1000) + `\\",1,2]`
+	const values = 4
+	if got, want := Footprint([]byte(text)), int64(2*len(text)+values*bytesPerValue); got != want {
+		t.Errorf("got %d bytes, want %d", got, want)
+	}
+}
