@@ -70,6 +70,7 @@
 //	batch*.go                   many keys with one message per node
 //	list*.go                    listings, range queries and index queries
 //	explain.go                  what each replica stores for a key
+//	turns.go                    fairness between competing compare-and-sets
 //	repropose.go                rewrites registers in the background
 //	tasks.go, pressure.go       background goroutines, and load measurement
 //

@@ -81,7 +81,7 @@ func rejectSiblings(value *request.Value) *request.Error {
 // rejectLinearizableOptions rejects revisions and idempotency keys, for all other bucket types.
 func rejectLinearizableOptions(options *WriteOptions) *request.Error {
 	hasRevision := options.Context != nil && options.Context.IsRevision()
-	if !hasRevision && options.ID == (register.ID{}) {
+	if !hasRevision && options.ID == (register.ID{}) && options.Turn == 0 {
 		return nil
 	}
 	return request.Reject(api.CodeInvalidArgument, "revisions and Idempotency-Key are for linearizable buckets: give a new bucket the setting consistency=linearizable before its first key, or send the Rondo-Context of a read, so that the write replaces exactly what was read")

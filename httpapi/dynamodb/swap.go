@@ -26,6 +26,13 @@ import (
 // each item, and all writes that are waiting share the next round: one read, each write evaluated in
 // turn, and one conditional write. They take effect in that order at the moment of that write, or of
 // the read if none of them changes the item.
+//
+// The rounds of different nodes still compete, and the node nearest to the item's leader would always
+// win. So a round whose writes keep losing asks the leader for a turn; see quorum.Turn.
+
+// conflictsBeforeTurn is how often a write loses before it asks for a turn. One conflict is no sign of
+// starvation: it is how every race for a lock ends.
+const conflictsBeforeTurn = 2
 
 // maxRoundSize limits the writes in one round, so that their evaluation takes a bounded time.
 const maxRoundSize = 128
@@ -58,6 +65,8 @@ type waiter struct {
 	deadline time.Time
 	state    atomic.Int32
 	done     chan writeResult // has room for the one result
+
+	conflicts int // rounds that it has lost; used only by its current round
 }
 
 func newSwapper(config *Config) *swapper {
@@ -134,6 +143,8 @@ func (s *swapper) nextRound(key ring.Key, retries []*waiter) []*waiter {
 
 func (w *waiter) isAbandoned() bool { return w.state.Load() == abandoned }
 
+func (w *waiter) isStarving() bool { return w.conflicts >= conflictsBeforeTurn }
+
 // runAlone runs the first round in the request's own goroutine, which is all that most writes need.
 // Further rounds get a goroutine that belongs to no request.
 func (s *swapper) runAlone(ctx context.Context, key ring.Key, self *waiter) {
@@ -164,13 +175,16 @@ type round struct {
 	waiters []*waiter
 	results []writeResult // indexed like waiters, once they are evaluated
 	memory  budget.Share
+	turn    quorum.Turn // from the read that begins it until the write that ends it; otherwise zero
 }
 
 // run answers all waiters, or else returns them for another round.
 func (r *round) run(ctx context.Context) (retries []*waiter) {
-	defer r.memory.Release()
 	defer r.recoverFromPanic()
+	defer r.endUnusedTurn(ctx)
+	defer r.memory.Release()
 
+	start := time.Now()
 	object, old, err := r.read(ctx)
 	if err != nil {
 		r.failAll(err, api.NotApplied)
@@ -186,10 +200,7 @@ func (r *round) run(ctx context.Context) (retries []*waiter) {
 	switch {
 	case conflict:
 		r.config.Observer.Event(eventConflict, 1)
-		for _, w := range r.waiters {
-			w.state.CompareAndSwap(proposed, queued)
-		}
-		return r.waiters
+		return r.selectRetries(time.Since(start))
 	case err == nil:
 		r.answerAll()
 	case mayBeApplied(err):
@@ -198,6 +209,33 @@ func (r *round) run(ctx context.Context) (retries []*waiter) {
 		r.failAll(err, api.NotApplied)
 	}
 	return nil
+}
+
+// selectRetries returns the waiters of a lost round that should try again. It throttles those that keep
+// losing and are short of time: if that ran out during their write, the outcome would be unknown.
+func (r *round) selectRetries(roundTime time.Duration) (retries []*waiter) {
+	for _, w := range r.waiters {
+		w.state.CompareAndSwap(proposed, queued)
+		w.conflicts++
+		if w.isStarving() && time.Until(w.deadline) < 2*roundTime {
+			w.done <- writeResult{err: request.Reject(api.CodeOverloaded, "other nodes kept changing the item, and nothing was written: retry, or send the writes to this item to fewer nodes")}
+			continue
+		}
+		retries = append(retries, w)
+	}
+	return retries
+}
+
+// endUnusedTurn ends the turn of a round that has written nothing, so that other writes need not wait
+// until it expires.
+func (r *round) endUnusedTurn(ctx context.Context) {
+	if r.turn == 0 {
+		return
+	}
+	_, err := r.config.Coordinator.Put(ctx, r.key, request.Value{Delete: true}, quorum.WriteOptions{Barrier: true, Turn: r.turn})
+	if err != nil {
+		r.config.Logger.Debug("cannot end a turn; it will expire", "table", ring.BucketName(r.key.Bucket), "error", err)
+	}
 }
 
 // recoverFromPanic fails the writes of a round that has panicked, as the server does for a handler. A
@@ -220,10 +258,15 @@ func (r *round) recoverFromPanic() {
 }
 
 func (r *round) read(ctx context.Context) (vclock.Object, item.Item, error) {
-	result, err := r.config.Coordinator.Get(ctx, r.key, quorum.ReadOptions{Memory: &r.memory})
+	options := quorum.ReadOptions{Memory: &r.memory}
+	if slices.ContainsFunc(r.waiters, (*waiter).isStarving) {
+		options.Turn = quorum.NewTurn()
+	}
+	result, err := r.config.Coordinator.Get(ctx, r.key, options)
 	if err != nil {
 		return vclock.Object{}, nil, err
 	}
+	r.turn = options.Turn
 	if !r.memory.TryGrow(footprint(result.Object)) {
 		return vclock.Object{}, nil, request.OverloadedError(request.TooManyBytes)
 	}
@@ -278,6 +321,8 @@ func (r *round) postponeFrom(position int) {
 // value will certainly never be stored.
 func (r *round) store(ctx context.Context, read vclock.Object, value request.Value) (conflict bool, err error) {
 	options := quorum.WriteOptions{ID: r.newID(time.Now()), ReservedBytes: r.memory.Taken, RequestBytes: r.memory.RequestTotal()}
+	options.Turn = r.turn
+	r.turn = 0
 	if read.IsRegister() {
 		options.Context = new(read.Context())
 	} else {

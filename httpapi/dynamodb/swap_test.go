@@ -36,15 +36,19 @@ type counterRegister struct {
 	mu     sync.Mutex
 	object vclock.Object
 	puts   int
+	turn   quorum.Turn // the one that has begun and not ended
 
 	// fault, unless nil, decides what becomes of each write, counted from 1.
 	fault func(put int) (isApplied bool, err error)
 }
 
-func (c *counterRegister) Get(context.Context, ring.Key, quorum.ReadOptions) (quorum.ReadResult, error) {
+func (c *counterRegister) Get(_ context.Context, _ ring.Key, options quorum.ReadOptions) (quorum.ReadResult, error) {
 	time.Sleep(readLatency)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if options.Turn != 0 {
+		c.turn = options.Turn
+	}
 	return quorum.ReadResult{Object: c.object}, nil
 }
 
@@ -54,6 +58,12 @@ func (c *counterRegister) Put(ctx context.Context, _ ring.Key, value request.Val
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if options.Turn == c.turn {
+		c.turn = 0
+	}
+	if options.Barrier {
+		return quorum.WriteResult{}, nil
+	}
 	c.puts++
 	if c.fault == nil {
 		return quorum.WriteResult{}, c.apply(value, options)
@@ -212,6 +222,32 @@ func TestFailedRoundReportsNoCondition(t *testing.T) {
 		start(s, time.Second, "")
 		if err := increment(s, time.Second, "n = :one").err; !hasCode(err, api.CodeQuorumUnavailable) {
 			t.Errorf("got %v", err)
+		}
+	})
+}
+
+var errConflict = request.Reject(api.CodePreconditionFailed, "the revision has changed")
+
+func TestWriteThatKeepsLosingIsThrottled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &counterRegister{fault: func(int) (bool, error) { return false, errConflict }}
+		if err := increment(c.newNode("a"), time.Second, "").err; !hasCode(err, api.CodeOverloaded) {
+			t.Errorf("got %v, want %s", err, api.CodeOverloaded)
+		}
+	})
+}
+
+func TestFailedConditionEndsItsTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		// The last conflict creates the item, so the condition fails in the round that has a turn.
+		c := &counterRegister{fault: func(put int) (bool, error) { return put == conflictsBeforeTurn, errConflict }}
+		if err := increment(c.newNode("a"), time.Second, "attribute_not_exists(n)").err; !hasCode(err, api.CodePreconditionFailed) {
+			t.Errorf("got %v, want a failed condition", err)
+		}
+		time.Sleep(writeLatency)
+		synctest.Wait()
+		if c.turn != 0 {
+			t.Errorf("turn %d is still active, want none", c.turn)
 		}
 	})
 }
