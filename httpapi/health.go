@@ -28,6 +28,29 @@ func (s *Server) serveReadiness(c *call.Call) error {
 	return c.Response.SendJSON(http.StatusOK, map[string]string{"status": "ready", "region": node.Region()})
 }
 
+// requireReadyHeader makes a request double as a health check, for proxies that cannot poll /readyz.
+// They cannot use the status 503 for that: a write that fails with it may have been applied, and any
+// client can provoke it on a healthy node.
+const requireReadyHeader = "Rondo-Require-Ready"
+
+// checkRequiredReadiness declines a request with requireReadyHeader whenever /readyz would fail.
+func (s *Server) checkRequiredReadiness(r *http.Request) error {
+	values := r.Header[requireReadyHeader]
+	if len(values) == 0 {
+		return nil
+	}
+	if len(values) > 1 || values[0] != "true" {
+		return problem.Invalid(`invalid %s header: send it once with the value "true", or omit it`, requireReadyHeader)
+	}
+	if s.draining.Load() {
+		return problem.Reject(problem.Declined, "%v", call.ErrShuttingDown)
+	}
+	if ready, reason := s.config.Node.Ready(); !ready {
+		return problem.Reject(problem.Declined, "%s", reason)
+	}
+	return nil
+}
+
 // serveMetrics serves /metrics.
 func (s *Server) serveMetrics(c *call.Call) error {
 	c.Response.MarkStarted(http.StatusOK)

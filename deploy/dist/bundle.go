@@ -60,7 +60,7 @@ func bundleFiles(source fs.FS, version string) ([]archiveEntry, error) {
 
 // bundledExtensions are the kinds of files in the bundle. They leave out code, and the passwords and
 // certificates that the guides tell operators to save.
-var bundledExtensions = []string{".md", ".png", ".svg", ".json", ".yaml", ".yml", ".env", ".service", ".timer"}
+var bundledExtensions = []string{".md", ".png", ".svg", ".json", ".yaml", ".yml", ".env", ".service", ".timer", ".conf", ".cfg"}
 
 // belongsInBundle reports whether a file is of use without the source code.
 func belongsInBundle(name string) bool {

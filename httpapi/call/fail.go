@@ -40,7 +40,8 @@ func (c *Call) SendError(err error) {
 	p.RequestID = c.RequestID()
 	setProblemHeaders(c.Response.Header(), p)
 
-	if p.Status >= http.StatusInternalServerError && c.WantsEventStream() {
+	isForProxy := p.Code == problem.Declined // a proxy sees only the status
+	if p.Status >= http.StatusInternalServerError && !isForProxy && c.WantsEventStream() {
 		c.sendProblemEvent(p)
 		return
 	}
