@@ -271,7 +271,7 @@ func TestResponsesDoNotWaitForBodies(t *testing.T) {
 			"GET /v1/kv/b/large HTTP/1.1\r\nContent-Length: 10",
 			"GET /metrics HTTP/1.1\r\nContent-Length: 10",
 			"PUT /v1/kv/b/k?w=9 HTTP/1.1\r\nContent-Length: 1000",
-			"PUT /v1/buckets/b HTTP/1.1\r\nContent-Length: 100000",
+			"PUT /v1/buckets/b HTTP/1.1\r\nContent-Length: 2000000",
 			"DELETE /v1/kv/b/k HTTP/1.1\r\nTransfer-Encoding: chunked",
 		} {
 			c := p.Dial()

@@ -273,7 +273,7 @@ func testSettings(c *client) {
 	} {
 		c.refused(put(path, body, "Content-Type", "application/json"), "")
 	}
-	c.want(413, put(path, strings.Repeat(" ", 70_000)))
+	c.want(413, put(path, strings.Repeat(" ", 1<<20+1)))
 	c.refused(put(path+"?x=1", "{}"), "unknown")
 	c.refused(put("/v1/buckets/_system", "{}"), "system")
 	c.want(405, Request{Method: "POST", Target: path})

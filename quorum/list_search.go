@@ -249,7 +249,7 @@ func (s *searchSource) indexedDocuments(read *Read) []map[string]json.RawMessage
 	if err != nil || version.HasExpired(expiry, now) { // the read has already logged the error
 		return nil
 	}
-	return []map[string]json.RawMessage{{index: merged.AssignedValueAt(strings.Split(index, "."))}}
+	return []map[string]json.RawMessage{{index: merged.AssignedValueAt(fields.SplitPath(index))}}
 }
 
 // keyCount implements entrySource.

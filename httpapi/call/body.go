@@ -15,7 +15,7 @@ import (
 
 const (
 	// MaxDocument is the size limit, in bytes, of request bodies that hold no values, such as the
-	// settings of a bucket.
+	// grants of a user.
 	MaxDocument = 64 << 10
 
 	// BodyCopies is how many copies of a large body are in memory while it is written: as received,

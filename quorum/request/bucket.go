@@ -47,7 +47,7 @@ type Bucket struct {
 }
 
 // MaxTableSchema is the maximum length of Bucket.Table, in bytes.
-const MaxTableSchema = 48 << 10
+const MaxTableSchema = 128 << 10
 
 // MaxDelimiter is the maximum length of Bucket.Group, in bytes.
 const MaxDelimiter = 8

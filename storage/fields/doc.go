@@ -4,12 +4,12 @@
 // order-preserving encoding, followed by the key. Package storage stores the entries, and package
 // quorum queries them. This package does no I/O.
 //
-// A dot in a name always selects a field of a nested object: "address.city" is the field city of the
-// object address. So a field whose own name contains a dot cannot be indexed.
+// A dot selects a field of a nested object: "address.city" is the field city of the object address. A
+// top-level field with any other name can be quoted as in jq: ."user.email".
 //
 // Strings, numbers and booleans are indexed. Other values, such as arrays, have no entry. The order is
 // false, true, numbers by value, then strings by their bytes.
 //
-// Files: fields.go (index definitions, and extracting values), encode.go (the order-preserving
-// encoding), and query.go (translating a query into ranges of entries).
+// Files: fields.go (index definitions, and extracting values), path.go (the syntax of a field), encode.go
+// (the order-preserving encoding), and query.go (translating a query into ranges of entries).
 package fields

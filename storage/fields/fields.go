@@ -3,12 +3,9 @@ package fields
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/storage/document"
@@ -16,9 +13,9 @@ import (
 )
 
 const (
-	maxFields        = 4    // per index
-	maxIndexes       = 8    // per bucket
-	maxPathLen       = 64   // bytes in the path of a field
+	maxFields        = 8    // per index
+	maxIndexes       = 32   // per bucket; a DynamoDB table needs up to 26
+	maxPathLen       = 255  // bytes in the path of a field, without quotes and escapes
 	maxEntryValueLen = 2048 // bytes of a value in an entry; see IndexEntry
 )
 
@@ -54,27 +51,11 @@ func checkIndex(index string) error {
 		return fmt.Errorf("index %q has %d fields: use at most %d", index, len(paths), maxFields)
 	}
 	for i, path := range paths {
-		hasValidLength := path != "" && len(path) <= maxPathLen
-		isPrintable := utf8.ValidString(path) && !strings.ContainsFunc(path, unicode.IsControl)
-		if !hasValidLength || !isPrintable || slices.Contains(paths[:i], path) {
-			return fmt.Errorf(`index %q: list one or more distinct fields of at most %d bytes each, separated by commas, as in "customer,created"`, index, maxPathLen)
+		if path == "" || slices.Contains(paths[:i], path) {
+			return fmt.Errorf(`index %q: list one or more distinct fields, separated by commas, as in "customer,created"`, index)
 		}
 		if err := checkPath(path); err != nil {
 			return fmt.Errorf("index %q: %w", index, err)
-		}
-	}
-	return nil
-}
-
-// checkPath rejects a path that has an empty name, or a name with white space around it.
-func checkPath(path string) error {
-	for name := range strings.SplitSeq(path, ".") {
-		trimmed := strings.TrimSpace(name)
-		if trimmed == "" {
-			return errors.New(`a field name is empty: a dot goes between the names of nested fields, as in "address.city"`)
-		}
-		if trimmed != name {
-			return fmt.Errorf("the field name %q begins or ends with white space: write %q", name, trimmed)
 		}
 	}
 	return nil
@@ -105,7 +86,7 @@ func assignedFields(encoded []byte, paths []string) (documents []map[string]json
 		return nil
 	}
 	for _, path := range paths {
-		for _, value := range d.ConcurrentValuesAt(strings.Split(path, ".")) {
+		for _, value := range d.ConcurrentValuesAt(SplitPath(path)) {
 			documents = append(documents, map[string]json.RawMessage{path: value})
 		}
 	}
@@ -115,20 +96,33 @@ func assignedFields(encoded []byte, paths []string) (documents []map[string]json
 // selectFields returns the values at the paths in valid JSON. The value is nil for a path that does not
 // exist. If a name occurs more than once, the last occurrence wins.
 func selectFields(object []byte, paths []string) map[string]json.RawMessage {
+	names := make([][]string, len(paths))
+	for i, path := range paths {
+		names[i] = SplitPath(path)
+	}
 	fields := map[string]json.RawMessage{}
 	for name, value := range api.ObjectFields(object) {
-		for _, path := range paths {
-			first, rest, nested := strings.Cut(path, ".")
-			switch {
-			case first != name:
-			case nested:
-				fields[path] = selectFields(value, []string{rest})[rest]
-			default:
-				fields[path] = bytes.TrimSpace(value)
+		for i, path := range paths {
+			if names[i][0] == name {
+				fields[path] = nestedValue(value, names[i][1:])
 			}
 		}
 	}
 	return fields
+}
+
+// nestedValue follows field names into valid JSON. It returns nil if one of them does not exist.
+func nestedValue(value []byte, names []string) json.RawMessage {
+	for _, wanted := range names {
+		var found []byte
+		for name, field := range api.ObjectFields(value) {
+			if name == wanted {
+				found = field
+			}
+		}
+		value = found
+	}
+	return bytes.TrimSpace(value)
 }
 
 // EncodeIndexValues returns the encoded values of an index for the result of ExtractFields, sorted

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/big"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
@@ -242,13 +243,57 @@ func TestCheck(t *testing.T) {
 	for indexes, ok := range map[string]bool{
 		"": true, "email": true, "customer,created": true, "a\nb\na,b": true, "e-mail": true,
 		",": false, "a,": false, "a,a": false, "a\na": false, "a\n": false, "a\x00": false,
-		"a,b,c,d": true, "a,b,c,d,e": false, strings.Repeat("a", 65): false, "\xff": false,
+		"a,b,c,d,e,f,g,h": true, "a,b,c,d,e,f,g,h,i": false, strings.Repeat("a", 256): false, "\xff": false,
 		"address.city": true, "first name": true, "city, since": false, "a ": false, "a. b": false,
 		".a": false, "a.": false, "a..b": false,
-		"1\n2\n3\n4\n5\n6\n7\n8\n9": false,
+		`."a.b",c`: true, `."a"`: false, `.""`: false, `."a,b"`: false, `."a.b".c`: false, `."a\x2cb"`: false,
+		numberedIndexes(32): true, numberedIndexes(33): false,
 	} {
 		if err := ValidateDefinitions(indexes); (err == nil) != ok {
 			t.Errorf("%q: %v", indexes, err)
+		}
+	}
+}
+
+func numberedIndexes(count int) string {
+	var indexes []string
+	for i := range count {
+		indexes = append(indexes, fmt.Sprint(i))
+	}
+	return strings.Join(indexes, "\n")
+}
+
+func TestEveryTopLevelFieldHasAPath(t *testing.T) {
+	for name, want := range map[string]string{
+		`"a\%`:                   `"a\%`, // stored definitions have such names without quotes
+		"a.b":                    `."a.b"`,
+		"a,\n":                   `."a\u002c\u000a"`,
+		" é":                     `." é"`,
+		`."\"`:                   `.".\"\\\""`,
+		strings.Repeat(",", 255): `."` + strings.Repeat(`\u002c`, 255) + `"`,
+	} {
+		path := PathOf(name)
+		if path != want {
+			t.Errorf("PathOf(%q) = %s, want %s", name, path, want)
+		}
+		if err := ValidateDefinitions(path); err != nil {
+			t.Error(err)
+		}
+		value, err := json.Marshal(map[string]any{name: 1, "a": map[string]int{"b": 2}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := selectFields(value, []string{path})[path]; string(got) != "1" {
+			t.Errorf("%s selects %s in %s, want 1", path, got, value)
+		}
+	}
+}
+
+func TestExpansionOfAQueryIsBounded(t *testing.T) {
+	for digits, wantValid := range map[int]bool{256: true, 257: false} {
+		query := Query{By: "a,b,c,d,e,f,g,h", Is: slices.Repeat([]string{strings.Repeat("1", digits)}, 8)}
+		if _, err := query.Ranges(); (err == nil) != wantValid {
+			t.Errorf("eight numbers of %d digits: got the error %v, want valid = %v", digits, err, wantValid)
 		}
 	}
 }

@@ -7,6 +7,10 @@ import (
 	"strings"
 )
 
+// maxExpandedQuery bounds the bytes of Query.Is in all combinations of types. Each value that could be a
+// number or a boolean doubles the combinations, and all of them are sent to the replicas.
+const maxExpandedQuery = 512 << 10
+
 // Query is a query on an index. Its values are untyped text: 5 matches both the number and the
 // string "5".
 type Query struct {
@@ -32,6 +36,8 @@ func (q *Query) Ranges() ([]Range, error) {
 		return nil, fmt.Errorf("is= is given %d times, but the index %s has only %d fields", len(q.Is), q.By, fieldCount)
 	case len(q.Is) == fieldCount && hasBounds:
 		return nil, errors.New("from= and to= apply to the field after those given by is=, but the index has no further field")
+	case expandedSize(q.Is) > maxExpandedQuery:
+		return nil, errors.New("the values to search for are too long for a query with so many numbers: use at most 2,048 bytes in total")
 	}
 
 	var ranges []Range
@@ -50,6 +56,17 @@ func (q *Query) Ranges() ([]Range, error) {
 	}
 	slices.SortFunc(ranges, func(a, b Range) int { return strings.Compare(a.From, b.From) })
 	return ranges, nil
+}
+
+// expandedSize estimates the total size of the result of encodePrefixes, in bytes.
+func expandedSize(texts []string) int {
+	size := 0
+	combinations := 1
+	for _, text := range texts {
+		size += len(text)
+		combinations *= len(encodeAsAllTypes(text))
+	}
+	return size * combinations
 }
 
 // encodePrefixes returns the encodings of a sequence of untyped values, for all combinations of
