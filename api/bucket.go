@@ -121,7 +121,7 @@ func (l Level) Count(n int) int {
 }
 
 // MaxBucketName is the maximum length of a bucket name in bytes, without RecoveredSuffix.
-const MaxBucketName = 128
+const MaxBucketName = 255
 
 // RecoveredSuffix, appended to the name of a bucket, names the bucket that receives its recovered
 // writes: those that were acknowledged only by nodes that were unreachable while it was created,

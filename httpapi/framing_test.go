@@ -81,7 +81,7 @@ func TestEventStreamSurvivesTemporaryErrors(t *testing.T) {
 	if got := openWatch(t, url+"/v1/watch/b", call.TypeNDJSON[0]).StatusCode; got != 503 {
 		t.Errorf("NDJSON: got %d, want 503", got)
 	}
-	if got := openWatch(t, url+"/v1/watch/_b", call.TypeEventStream[0]).StatusCode; got != 400 {
+	if got := openWatch(t, url+"/v1/watch/a:b", call.TypeEventStream[0]).StatusCode; got != 400 {
 		t.Errorf("a permanent error: got %d, want 400", got)
 	}
 }

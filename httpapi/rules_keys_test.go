@@ -155,11 +155,11 @@ func testKeyLimits(c *client) {
 }
 
 func testBucketNames(c *client) {
-	for _, name := range []string{"a", "A-z_0.9", strings.Repeat("b", 128), "%61b"} {
+	for _, name := range []string{"a", "A-z_0.9", "_a", ".a", "...", strings.Repeat("b", 255), strings.Repeat("b", 255) + "~recovered", "%61b"} {
 		c.want(404, get("/v1/kv/"+name+"/"+fresh("k")))
 	}
 	for _, name := range []string{
-		"", strings.Repeat("b", 129), ".", "..", ".a", "_a", "_system", "a%2Fb", "a%20b", "%00",
+		"", strings.Repeat("b", 256), ".", "..", "a%2Fb", "a%20b", "%00",
 		"a%00",
 		"h%C3%A9", "a:b", "%ff", "%2e%2e", "a@b", "a+b",
 	} {

@@ -275,7 +275,7 @@ func testSettings(c *client) {
 	}
 	c.want(413, put(path, strings.Repeat(" ", 1<<20+1)))
 	c.refused(put(path+"?x=1", "{}"), "unknown")
-	c.refused(put("/v1/buckets/_system", "{}"), "system")
+	c.refused(put("/v1/buckets/a:b", "{}"), "may contain only")
 	c.want(405, Request{Method: "POST", Target: path})
 	same(c.at(0, del(path)), defaults)
 	same(c.at(0, get(path)), defaults)

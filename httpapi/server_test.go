@@ -184,7 +184,7 @@ func TestNotReady(t *testing.T) {
 		t.Errorf("ring: got %d %s", resp.StatusCode, body)
 	}
 	for path, status := range map[string]int{
-		"/livez": 200, "/v1/kv/b/k?r=x": 400, "/v1/kv/.b/k": 400, "/v1/explain/b/k": 503,
+		"/livez": 200, "/v1/kv/b/k?r=x": 400, "/v1/kv/a:b/k": 400, "/v1/explain/b/k": 503,
 	} {
 		if resp, body := fetch(t, "GET", url+path, ""); resp.StatusCode != status {
 			t.Errorf("%s: got %d %s, want %d", path, resp.StatusCode, body, status)

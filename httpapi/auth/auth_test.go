@@ -74,7 +74,7 @@ func TestInvalidGrants(t *testing.T) {
 		"", " ", "read", "read ", "write /x", "read */x", "observe a", "admin *", "own a", "Read a",
 		"read a b", "read a\x00", "read a/\xff", "read " + strings.Repeat("a", maxBucket+1),
 		"read a/" + strings.Repeat("x", maxPrefix+1),
-		"read a/*", "write a/x*", "read a/*/x", "read a*", "read a,b", "read _a", "read .a",
+		"read a/*", "write a/x*", "read a/*/x", "read a*", "read a,b", "read .", "read ..",
 	} {
 		if g, err := ParseGrant(text); err == nil {
 			t.Errorf("%q is read as %q", text, g)
@@ -205,4 +205,12 @@ func FuzzDecode(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestGrantsCanNameEveryTable(t *testing.T) {
+	for _, name := range []string{"_migrations", ".hidden", "...", strings.Repeat("t", 255)} {
+		if _, err := ParseGrant("write " + name + "/prefix"); err != nil {
+			t.Error(err)
+		}
+	}
 }

@@ -52,7 +52,7 @@ type Grant struct {
 
 // Size limits in bytes. That of a bucket name is the same as in the API.
 const (
-	maxBucket = 128
+	maxBucket = 255
 	maxPrefix = 1024
 )
 
@@ -104,8 +104,8 @@ func (g Grant) checkCommonMistakes() error {
 		prefix, _, _ := strings.Cut(g.Prefix, "*")
 		intended := Grant{Action: g.Action, Bucket: g.Bucket, Prefix: prefix}
 		return fmt.Errorf("prefixes have no wildcards: %q covers all keys with that prefix", intended)
-	case strings.HasPrefix(g.Bucket, "."), strings.HasPrefix(g.Bucket, "_"):
-		return errors.New("buckets whose names begin with . or _ are reserved for the system")
+	case g.Bucket == ".", g.Bucket == "..":
+		return errors.New("no bucket can be named . or ..: name one bucket, or * for all")
 	}
 	return nil
 }

@@ -55,8 +55,8 @@ func CheckBucketName(name string) error {
 	switch {
 	case len(name) < 1 || len(name) > api.MaxBucketName:
 		return problem.Invalid("a bucket name must have 1 to %d bytes, but this one has %d", api.MaxBucketName, len(name))
-	case name[0] == '.' || name[0] == '_':
-		return problem.Invalid("bucket %s: names that begin with . or _ are reserved for the system", problem.QuoteInput(name))
+	case name == "." || name == "..":
+		return problem.Invalid("bucket %s: use another name, because clients and proxies remove . and .. from paths", problem.QuoteInput(name))
 	case !hasOnlyNameChars(name):
 		return problem.Invalid("bucket %s: names may contain only A-Z a-z 0-9 . _ -", problem.QuoteInput(name))
 	}

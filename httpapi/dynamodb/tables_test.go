@@ -83,8 +83,6 @@ func TestInvalidTablesAreNotCreated(t *testing.T) {
 
 	c.nativeOK(http.MethodPut, "/v1/kv/$T/k", "v")
 	c.fails("CreateTable", simpleTable, "ResourceInUseException", "has held a key")
-	c.table = "_system"
-	c.invalid("CreateTable", simpleTable, "reserved")
 }
 
 // concurrently runs count functions, and returns when all have.

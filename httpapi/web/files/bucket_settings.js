@@ -189,7 +189,7 @@ function settingsForm(view, submit) {
     view,
     { class: 'card settings', onsubmit: () => submit(view) },
     h('fieldset', { disabled: !isAdmin() },
-      isNew && field('Name', textInput(view, 'bucket', { required: true, maxlength: 128 })),
+      isNew && field('Name', textInput(view, 'bucket', { required: true, maxlength: 255 })),
       typeChoice(view),
       h('div', { class: 'fields' },
         field(
@@ -322,9 +322,7 @@ function putSettings(view) {
 function create(view) {
   return runChange(view, async () => {
     if (!isBucketName(view.bucket)) {
-      throw new Refusal(
-        'A bucket name consists of A-Z a-z 0-9 . _ - and does not begin with . or _.',
-      )
+      throw new Refusal('A bucket name consists of A-Z a-z 0-9 . _ - and is not . or ..')
     }
     if (await precheck(findBucket(view.bucket))) {
       throw new Refusal(`Nothing was changed: bucket ${view.bucket} already exists.`)

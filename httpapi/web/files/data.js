@@ -33,7 +33,7 @@ export function page(route) {
   if (!isBucketName(bucket)) {
     return headline(
       'This is not a bucket name.',
-      'Names consist of A-Z a-z 0-9 . _ - and do not begin with . or _.',
+      'Names consist of A-Z a-z 0-9 . _ - and are not . or ..',
     )
   }
 

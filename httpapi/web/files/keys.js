@@ -65,7 +65,7 @@ function byteFromHex(digits) {
 
 /** Whether a name is safe in a path. The node checks the remaining rules. */
 export function isBucketName(name) {
-  return /^[A-Za-z0-9-][A-Za-z0-9._~-]*$/.test(name)
+  return /^[A-Za-z0-9._~-]+$/.test(name) && name !== '.' && name !== '..'
 }
 
 /** The console's address of a bucket. */
