@@ -91,6 +91,9 @@ type Config struct {
 	// HTTPSOnly rejects plain HTTP from other machines, except for /livez and /readyz.
 	HTTPSOnly bool
 
+	// EncryptedDisks is set if the operator has declared that all nodes store their data on encrypted disks.
+	EncryptedDisks bool
+
 	MaxValue       int64 // size of one value in bytes, at most 32 MiB; 0 means 16 MiB
 	MaxRequests    int   // client requests in flight; 0 means 1024
 	MaxConnections int   // open connections; 0 means 10,000

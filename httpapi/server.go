@@ -156,6 +156,8 @@ func (s *Server) initHandlers(stopping context.Context) {
 		Logger:      config.Logger,
 		ClientName:  config.NodeID,
 		MaxValue:    config.MaxValue,
+
+		EncryptedDisks: config.EncryptedDisks,
 	})
 	s.ops = ops.New(ops.Config{
 		Node:    config.Node,

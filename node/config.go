@@ -47,6 +47,9 @@ type Config struct {
 	Insecure   bool   // accept nodes and clients that do not have the cluster secret
 	Anonymous  string // access of unauthenticated requests: auto, none, read, write or admin
 
+	// EncryptedDisks is set if the operator has declared that all nodes store their data on encrypted disks.
+	EncryptedDisks bool
+
 	Partitions int   // a power of two; fixed when the cluster is created
 	MaxValue   int64 // maximum size of a value, in bytes
 	Cache      int64 // size of the object cache, in bytes

@@ -310,6 +310,7 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 		Metrics:              nodeMetrics,
 		Watchers:             in.watchers,
 		MaxValue:             in.config.MaxValue,
+		EncryptedDisks:       in.config.EncryptedDisks,
 		Version:              Version(),
 		NodeID:               fmt.Sprint(in.store.NodeID()),
 		Logger:               in.log,

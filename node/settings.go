@@ -169,6 +169,12 @@ func (c *Config) settings() []Setting {
 			value:       enumValue(&c.Anonymous, "auto", "none", "read", "write", "admin"),
 		},
 		{
+			Name:    "encrypted-disks",
+			Default: "false",
+			Help:    "declare that the data directories of all nodes are on encrypted disks, so that DynamoDB tables may ask for encryption; Rondo neither encrypts them nor checks this",
+			value:   boolValue(&c.EncryptedDisks),
+		},
+		{
 			Name:        "partitions",
 			Placeholder: "N",
 			Default:     "256",

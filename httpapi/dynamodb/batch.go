@@ -38,7 +38,7 @@ type batchTable struct {
 	*table
 	requestedName string // the name or the ARN, as the response must repeat it
 	entries       []batchEntry
-	units         float64 // consumed capacity
+	used          consumption
 
 	// For reads: the parameters other than Keys, and the same as JSON fields, each after a comma.
 	params     parameters
@@ -48,10 +48,10 @@ type batchTable struct {
 // batchEntry is one key to read, or one write request. Entries are decoded one at a time, because a
 // decoded item takes many times the memory of its text.
 type batchEntry struct {
-	text  string // JSON
-	key   string // the storage key
-	units float64
-	err   error // why it was not processed
+	text string      // JSON
+	key  string      // the storage key
+	used consumption // by a write
+	err  error       // why it was not processed
 
 	collectionKey item.Attribute // of a write, if the client wants ItemCollectionMetrics
 }
@@ -179,7 +179,8 @@ func (b *batch) finish(field string, enclose func(*batchTable) (before, after st
 	b.beginField(field)
 	b.appendText("{")
 	for _, t := range b.tables {
-		used = append(used, consumption{table: t.name, units: t.units})
+		t.used.table = t.name
+		used = append(used, t.used)
 		unprocessed := slices.DeleteFunc(t.entries, func(entry batchEntry) bool { return entry.err == nil })
 		if len(unprocessed) == 0 {
 			continue
@@ -270,7 +271,7 @@ func (b *batch) appendResponse(t *batchTable, entry *batchEntry, read *quorum.Re
 		return err
 	}
 
-	t.units += readUnits(found.Size(), t.params.consistentRead)
+	t.used.units += readUnits(found.Size(), t.params.consistentRead)
 	if found != nil {
 		b.appendSeparator()
 		b.appendItem(t.params.projection.Apply(found))
@@ -309,7 +310,8 @@ func (x *exchange) batchWriteItem() error {
 	for _, t := range b.tables {
 		for _, entry := range t.entries {
 			if entry.err == nil {
-				t.units += entry.units
+				t.used.units += entry.used.units
+				t.used.indexes = append(t.used.indexes, entry.used.indexes...)
 			}
 		}
 	}
@@ -348,7 +350,7 @@ func (b *batch) appendCollectionMetricsByTable() {
 	b.appendText("}")
 }
 
-// decodeWrite decodes and validates a write request, and sets the key and the units of its entry.
+// decodeWrite decodes and validates a write request, and sets the key and the consumption of its entry.
 func (b *batch) decodeWrite(t *batchTable, entry *batchEntry) (quorum.Write, error) {
 	p, err := parseWriteRequest(entry.text)
 	if err != nil {
@@ -365,7 +367,9 @@ func (b *batch) decodeWrite(t *batchTable, entry *batchEntry) (quorum.Write, err
 	if b.params.wantsCollectionMetrics(t.table) {
 		entry.collectionKey = p.collectionKey(t.table)
 	}
-	entry.units = writeUnits(p.item.Size())
+	if b.params.wantsConsumption() {
+		entry.used = t.writeConsumption(nil, p.item)
+	}
 	return quorum.Write{Key: ring.NewKey(t.bucketID, entry.key), Value: value}, b.reserve(int64(len(value.Bytes)))
 }
 

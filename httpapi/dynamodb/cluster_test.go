@@ -25,6 +25,9 @@ import (
 // patience is how long tests poll for something that must happen.
 const patience = 30 * time.Second
 
+// encryptedNode is the only node that has --encrypted-disks.
+const encryptedNode = 2
+
 var httpClient = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
 
 // cluster is three nodes in this process.
@@ -64,6 +67,7 @@ func startCluster() (*cluster, error) {
 		n, err := node.New(node.Config{
 			Data: filepath.Join(dir, name), Name: name, Cluster: "test", Join: join, Founders: []string{"n1", "n2", "n3"}, Cache: 32 << 20,
 			HTTP: "127.0.0.1:0", Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Audit: "writes",
+			EncryptedDisks: i == encryptedNode,
 		}, slog.New(slog.NewTextHandler(&c.log, &slog.HandlerOptions{Level: slog.LevelWarn})))
 		if err == nil {
 			err = n.Open()
@@ -310,13 +314,16 @@ func decode[T any](t testing.TB, text string) (decoded T) {
 	return decoded
 }
 
-// keySchema returns the field KeySchema for one or two attribute names.
-func keySchema(names ...string) string {
-	text := `"KeySchema":[{"AttributeName":"` + names[0] + `","KeyType":"HASH"}`
-	if len(names) > 1 {
-		text += `,{"AttributeName":"` + names[1] + `","KeyType":"RANGE"}`
+// keySchema returns the field KeySchema for a partition key and an optional sort key. In a key of several
+// attributes, their names are joined by "+".
+func keySchema(keys ...string) string {
+	var elements []string
+	for i, key := range keys {
+		for name := range strings.SplitSeq(key, "+") {
+			elements = append(elements, fmt.Sprintf(`{"AttributeName":%q,"KeyType":%q}`, name, []string{"HASH", "RANGE"}[i]))
+		}
 	}
-	return text + "]"
+	return `"KeySchema":[` + strings.Join(elements, ",") + "]"
 }
 
 // attributes returns the field AttributeDefinitions for definitions such as "pk:S".

@@ -2,6 +2,7 @@ package dynamodb
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"io"
@@ -40,10 +41,22 @@ type onDemandThroughput struct {
 	MaxWriteRequestUnits int64 `json:",omitempty"`
 }
 
+type warmThroughput struct {
+	ReadUnitsPerSecond  *int64
+	WriteUnitsPerSecond *int64
+}
+
+type sseSpecification struct {
+	Enabled        bool
+	SSEType        string
+	KMSMasterKeyID string `json:"KMSMasterKeyId"`
+}
+
 // throughput holds the fields that tables and global indexes share.
 type throughput struct {
 	ProvisionedThroughput *provisionedThroughput
 	OnDemandThroughput    *onDemandThroughput
+	WarmThroughput        *warmThroughput
 }
 
 type localIndexDefinition struct {
@@ -97,25 +110,35 @@ func attributeTypes(definitions []attributeDefinition) (map[string]string, error
 }
 
 func parseKeySchema(elements []keySchemaElement, types map[string]string) (schema.Key, error) {
-	hasPartitionKey := len(elements) > 0 && elements[0].KeyType == "HASH"
-	if !hasPartitionKey || len(elements) > 2 || len(elements) == 2 && elements[1].KeyType != "RANGE" {
-		return schema.Key{}, item.Errorf("a KeySchema must have one element with the KeyType HASH, optionally followed by one with RANGE")
-	}
-	var attributes [2]schema.Attribute
-	for i, element := range elements {
+	var key schema.Key
+	for _, element := range elements {
 		attributeType, defined := types[element.AttributeName]
-		if !defined {
-			return schema.Key{}, item.Errorf("the key attribute %.60q is not defined in AttributeDefinitions", element.AttributeName)
+		attribute := schema.Attribute{Name: element.AttributeName, Type: attributeType}
+		switch {
+		case !defined:
+			return key, item.InvalidParameterf("Some index key attributes are not defined in AttributeDefinitions: add %.60q", element.AttributeName)
+		case element.KeyType == "HASH" && key.HasSortKey():
+			return key, item.Errorf("Invalid KeySchema: all HASH elements must precede the RANGE elements")
+		case element.KeyType == "HASH":
+			key.Partition = append(key.Partition, attribute)
+		case element.KeyType != "RANGE":
+			return key, item.EnumError("KeyType", element.KeyType, "HASH", "RANGE")
+		case len(key.Partition) == 0:
+			return key, item.Errorf("Invalid KeySchema: The first KeySchemaElement is not a HASH key type")
+		default:
+			key.Sort = append(key.Sort, attribute)
 		}
-		attributes[i] = schema.Attribute{Name: element.AttributeName, Type: attributeType}
 	}
-	return schema.Key{Partition: attributes[0], Sort: attributes[1]}, nil
+	return key, nil
 }
 
 func formatKeySchema(key *schema.Key) []keySchemaElement {
-	elements := []keySchemaElement{{AttributeName: key.Partition.Name, KeyType: "HASH"}}
-	if key.HasSortKey() {
-		elements = append(elements, keySchemaElement{AttributeName: key.Sort.Name, KeyType: "RANGE"})
+	var elements []keySchemaElement
+	for _, attribute := range key.Partition {
+		elements = append(elements, keySchemaElement{AttributeName: attribute.Name, KeyType: "HASH"})
+	}
+	for _, attribute := range key.Sort {
+		elements = append(elements, keySchemaElement{AttributeName: attribute.Name, KeyType: "RANGE"})
 	}
 	return elements
 }
@@ -133,13 +156,16 @@ func (d *localIndexDefinition) parse(types map[string]string) (schema.Index, err
 
 func (d *globalIndexDefinition) parse(types map[string]string) (schema.Index, error) {
 	index, err := d.localIndexDefinition.parse(types)
+	if err != nil {
+		return index, err
+	}
 	index.Local = false
-	d.applyTo(&index.Capacity)
+	err = d.applyTo(&index.Capacity)
 	return index, err
 }
 
 // applyTo overwrites the settings that are given.
-func (t *throughput) applyTo(capacity *schema.Capacity) {
+func (t *throughput) applyTo(capacity *schema.Capacity) error {
 	if given := t.ProvisionedThroughput; given != nil {
 		capacity.Read = given.ReadCapacityUnits
 		capacity.Write = given.WriteCapacityUnits
@@ -148,6 +174,40 @@ func (t *throughput) applyTo(capacity *schema.Capacity) {
 		capacity.MaxRead = updatedLimit(capacity.MaxRead, given.MaxReadRequestUnits)
 		capacity.MaxWrite = updatedLimit(capacity.MaxWrite, given.MaxWriteRequestUnits)
 	}
+	if t.WarmThroughput == nil {
+		return nil
+	}
+	return t.WarmThroughput.applyTo(capacity)
+}
+
+func (w *warmThroughput) applyTo(capacity *schema.Capacity) error {
+	if w.ReadUnitsPerSecond == nil && w.WriteUnitsPerSecond == nil {
+		return item.InvalidParameterf("WarmThroughput needs ReadUnitsPerSecond, WriteUnitsPerSecond, or both")
+	}
+	read, write := capacity.Warm()
+	capacity.WarmRead = *cmp.Or(w.ReadUnitsPerSecond, &read)
+	capacity.WarmWrite = *cmp.Or(w.WriteUnitsPerSecond, &write)
+	if capacity.WarmRead < read || capacity.WarmWrite < write {
+		return item.InvalidParameterf("the requested units are lower than current WarmThroughput, which cannot decrease: use at least %d ReadUnitsPerSecond and %d WriteUnitsPerSecond", read, write)
+	}
+	return nil
+}
+
+// checkEncryption refuses a request for encryption that the cluster does not provide. sse may be nil.
+func (x *exchange) checkEncryption(sse *sseSpecification) error {
+	switch {
+	case sse == nil || *sse == sseSpecification{}:
+		return nil
+	case sse.KMSMasterKeyID != "":
+		return item.Errorf("KMSMasterKeyId is not supported in SSESpecification: Rondo cannot encrypt a table with a key of its own, so omit it, and use encrypted disks")
+	case !sse.Enabled:
+		return item.InvalidParameterf("SSEType cannot be specified unless SSESpecification is Enabled")
+	case sse.SSEType != "" && sse.SSEType != "KMS":
+		return item.InvalidParameterf("SSEType %.20s is not supported: omit it", sse.SSEType)
+	case !x.config.EncryptedDisks:
+		return item.Errorf("SSESpecification is not supported by this cluster: Rondo does not encrypt data at rest, so put the data directories on encrypted disks, and start all nodes with --encrypted-disks")
+	}
+	return nil
 }
 
 func updatedLimit(current, given int64) int64 {

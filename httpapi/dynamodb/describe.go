@@ -1,6 +1,7 @@
 package dynamodb
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"math"
@@ -14,17 +15,12 @@ import (
 	"github.com/rondodb/rondo/quorum"
 )
 
-// tableDescription is DynamoDB's TableDescription.
-type tableDescription struct {
+// tableSummary is the part of DynamoDB's TableDescription that a deleted table still has.
+type tableSummary struct {
 	TableName                 string
 	TableArn                  string
 	TableID                   string `json:"TableId"`
 	TableStatus               string
-	CreationDateTime          float64 // seconds since 1970
-	AttributeDefinitions      []attributeDefinition
-	KeySchema                 []keySchemaElement
-	LocalSecondaryIndexes     []indexDescription `json:",omitempty"`
-	GlobalSecondaryIndexes    []indexDescription `json:",omitempty"`
 	BillingModeSummary        object
 	TableClassSummary         object `json:",omitempty"`
 	DeletionProtectionEnabled bool
@@ -33,41 +29,76 @@ type tableDescription struct {
 	throughputDescription
 }
 
+// tableDescription is DynamoDB's TableDescription.
+type tableDescription struct {
+	tableSummary
+	CreationDateTime       float64
+	AttributeDefinitions   []attributeDefinition
+	KeySchema              []keySchemaElement
+	LocalSecondaryIndexes  []indexDescription `json:",omitempty"`
+	GlobalSecondaryIndexes []indexDescription `json:",omitempty"`
+	SSEDescription         object             `json:",omitempty"`
+}
+
 type indexDescription struct {
 	localIndexDefinition
-	IndexArn    string
-	IndexStatus string `json:",omitempty"`
-	Backfilling bool   `json:",omitempty"`
+	IndexArn       string
+	IndexStatus    string `json:",omitempty"`
+	Backfilling    bool   `json:",omitempty"`
+	ItemCount      int64
+	IndexSizeBytes int64
 	throughputDescription
 }
 
 type throughputDescription struct {
 	ProvisionedThroughput object             `json:",omitempty"`
 	OnDemandThroughput    onDemandThroughput `json:",omitzero"`
+	WarmThroughput        object             `json:",omitempty"`
 }
 
 func describeThroughput(capacity schema.Capacity) throughputDescription {
+	warmRead, warmWrite := capacity.Warm()
 	return throughputDescription{
 		ProvisionedThroughput: object{"ReadCapacityUnits": capacity.Read, "WriteCapacityUnits": capacity.Write, "NumberOfDecreasesToday": 0},
 		OnDemandThroughput:    onDemandThroughput{MaxReadRequestUnits: capacity.MaxRead, MaxWriteRequestUnits: capacity.MaxWrite},
+		WarmThroughput:        object{"ReadUnitsPerSecond": warmRead, "WriteUnitsPerSecond": warmWrite, "Status": "ACTIVE"},
 	}
 }
 
-// describe returns the part of a description that follows from the schema.
-func describe(name string, definition *schema.Table) *tableDescription {
-	description := &tableDescription{
+// unixSeconds returns a time as DynamoDB's JSON has it.
+func unixSeconds(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }
+
+func summarize(name string, definition *schema.Table) tableSummary {
+	summary := tableSummary{
 		TableName:                 name,
 		TableArn:                  arnPrefix + name,
 		TableID:                   definition.ID,
 		TableStatus:               "ACTIVE",
-		CreationDateTime:          float64(definition.Created.UnixMilli()) / 1000,
-		KeySchema:                 formatKeySchema(&definition.Key),
 		BillingModeSummary:        object{"BillingMode": definition.BillingMode},
 		DeletionProtectionEnabled: definition.DeletionProtection,
 		throughputDescription:     describeThroughput(definition.Capacity),
 	}
+	if switched := definition.SwitchedToPayPerRequest; definition.BillingMode == schema.PayPerRequest || !switched.IsZero() {
+		summary.BillingModeSummary["LastUpdateToPayPerRequestDateTime"] = unixSeconds(cmp.Or(switched, definition.Created))
+	}
 	if definition.Class != "" {
-		description.TableClassSummary = object{"TableClass": definition.Class}
+		summary.TableClassSummary = object{
+			"TableClass":         definition.Class,
+			"LastUpdateDateTime": unixSeconds(cmp.Or(definition.ClassChanged, definition.Created)),
+		}
+	}
+	return summary
+}
+
+// describe returns the part of a description that follows from the schema.
+func (x *exchange) describe(name string, definition *schema.Table) *tableDescription {
+	description := &tableDescription{
+		tableSummary:     summarize(name, definition),
+		CreationDateTime: unixSeconds(definition.Created),
+		KeySchema:        formatKeySchema(&definition.Key),
+	}
+	if definition.WantsEncryption && x.config.EncryptedDisks {
+		description.SSEDescription = object{"Status": "ENABLED"} // without an SSEType, because no KMS is involved
 	}
 	for _, attribute := range definition.KeyAttributes() {
 		description.AttributeDefinitions = append(description.AttributeDefinitions, attributeDefinition{attribute.Name, attribute.Type})
@@ -98,12 +129,24 @@ func (d *tableDescription) markBackfilling(indexName string) {
 	}
 }
 
+func (d *tableDescription) setSizes(sizes *tableSizes) {
+	d.ItemCount = sizes.table.Keys
+	d.TableSizeBytes = sizes.table.Bytes
+	for _, indexes := range [][]indexDescription{d.LocalSecondaryIndexes, d.GlobalSecondaryIndexes} {
+		for i := range indexes {
+			size := sizes.indexes[indexes[i].IndexName]
+			indexes[i].ItemCount = size.Keys
+			indexes[i].IndexSizeBytes = size.Bytes
+		}
+	}
+}
+
 func (x *exchange) describeTable() error {
 	t, err := x.openNamedTable()
 	if err != nil {
 		return err
 	}
-	description := describe(t.name, t.Table)
+	description := x.describe(t.name, t.Table)
 	for i := range t.Indexes {
 		building, err := x.isBuilding(t, &t.Indexes[i])
 		if err != nil {
@@ -115,9 +158,7 @@ func (x *exchange) describeTable() error {
 	}
 
 	if x.CanSeeBucketStatistics(t.name) {
-		size := x.estimateSize(t)
-		description.ItemCount = size.Keys
-		description.TableSizeBytes = size.Bytes
+		description.setSizes(x.measure(t))
 	}
 	return x.sendJSON(object{"Table": description})
 }
@@ -136,29 +177,6 @@ func (x *exchange) isBuilding(t *table, index *schema.Index) (bool, error) {
 		t.builtIndexes.Store(index.Name, true)
 	}
 	return false, err
-}
-
-// sizeEstimateAge is how long estimates are reused. Making them involves every node, and some clients
-// describe a table whenever they connect.
-const sizeEstimateAge = time.Minute
-
-// sizeEstimates holds the estimated sizes of all buckets at one time.
-type sizeEstimates struct {
-	taken time.Time
-	sizes map[string]api.BucketSize
-}
-
-func (x *exchange) estimateSize(t *table) api.BucketSize {
-	estimates := x.service.sizes.Load()
-	if estimates == nil || time.Since(estimates.taken) > sizeEstimateAge {
-		estimates = &sizeEstimates{taken: time.Now()}
-		estimates.sizes, _ = x.config.Node.BucketSizes(x.ctx) // DynamoDB's figures are approximate too
-		x.service.sizes.Store(estimates)
-	}
-	if estimates.taken.Before(t.Created) { // they are those of an earlier table with this name
-		return api.BucketSize{}
-	}
-	return estimates.sizes[t.name]
 }
 
 func (x *exchange) listTables() error {

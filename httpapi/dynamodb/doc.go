@@ -21,7 +21,8 @@
 //	operations.go   the list of operations, and those that are refused
 //	errors.go       errors in DynamoDB's form
 //	parameters.go   the parameters of operations on items
-//	response.go     building responses; consumed capacity
+//	response.go     building responses
+//	capacity.go     consumed capacity
 //	table.go        finding a table, and decoding its items
 //	items.go        GetItem, PutItem, UpdateItem and DeleteItem
 //	swap.go         read-modify-write, with concurrent changes of one item combined
@@ -31,5 +32,6 @@
 //	definitions.go  DynamoDB's JSON for keys, indexes and throughput
 //	tables.go       CreateTable, UpdateTable, DeleteTable, TTL and tags
 //	describe.go     DescribeTable, ListTables and the other descriptions
+//	sizes.go        the item counts and sizes in a description
 //	expiry.go       deleting expired items
 package dynamodb

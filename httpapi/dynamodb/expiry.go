@@ -171,7 +171,7 @@ func (e *Expirer) sweepTable(ctx context.Context, t *expiringTable) error {
 			return fmt.Errorf("read the clocks of the replicas: %w", err)
 		}
 		search = quorum.ListOptions{
-			By:       t.TTLAttribute,
+			By:       t.TTLIndex(),
 			From:     strconv.FormatInt(now.Add(-maxExpiryAge).Unix(), 10),
 			To:       strconv.FormatInt(now.Unix(), 10),
 			Limit:    expiryPageSize,

@@ -175,7 +175,7 @@ func (x *exchange) applyWrite(w *write) error {
 		x.appendCollectionMetrics(x.params.collectionKey(w.table))
 	}
 	if x.params.wantsConsumption() {
-		x.appendConsumption(consumption{table: w.table.name, units: writeUnits(max(result.old.Size(), result.new.Size()))})
+		x.appendConsumption(w.table.writeConsumption(result.old, result.new))
 	}
 	x.finishResponse()
 	return nil

@@ -141,7 +141,7 @@ func (p *page) setStartKey() (err error) {
 	}
 	p.options.After, err = p.table.StorageKey(start)
 	if err == nil && p.index != nil {
-		_, _, err = p.index.Key.ValuesIn(start)
+		err = p.index.Key.CheckValuesIn(start)
 		p.options.AfterValue = start.AppendStored(nil)
 	}
 	if err != nil {
@@ -177,9 +177,18 @@ func (p *page) serve() error {
 		p.beginField("LastEvaluatedKey")
 		p.appendItem(p.lastEvaluatedKey())
 	}
-	p.appendConsumption(consumption{table: p.table.name, index: p.index, units: readUnits(p.bytesRead, p.params.consistentRead)})
+	p.appendConsumption(p.consumption())
 	p.finishResponse()
 	return nil
+}
+
+// consumption returns the capacity that the page has used.
+func (p *page) consumption() consumption {
+	units := readUnits(p.bytesRead, p.params.consistentRead)
+	if p.index == nil {
+		return consumption{table: p.table.name, units: units}
+	}
+	return consumption{table: p.table.name, indexes: []indexConsumption{{p.index, units}}}
 }
 
 // lastEvaluatedKey returns the position at which the next page begins.
@@ -265,11 +274,8 @@ func (p *page) add(key string, object vclock.Object) {
 		p.invalid++ // an error would hide all items after this one
 		return
 	}
-	if p.index != nil {
-		// A field index also has values of other types, from before the secondary index was created.
-		if _, _, err := p.index.Key.ValuesIn(whole); err != nil {
-			return
-		}
+	if p.index != nil && !p.index.Contains(whole) {
+		return // a field index also has values of other types, from before the secondary index was created
 	}
 
 	projected := whole

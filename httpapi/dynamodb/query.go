@@ -51,9 +51,7 @@ func (x *exchange) query() error {
 		keys.selectInGroup(&p.options)
 	} else {
 		keys.selectInIndex(&p.options)
-	}
-	if p.index != nil && key.Partition == p.table.Key.Partition {
-		p.options.Prefix = item.GroupPrefix(keys.partition) // so that a grant on that prefix is enough
+		p.options.Prefix = keys.groupPrefix(key, p.table) // so that a grant on that prefix is enough
 	}
 	return p.serve()
 }
@@ -95,12 +93,13 @@ func (p *page) checkRangeAccess() error {
 	return p.ForbiddenError("read these keys of table %s", p.table.name)
 }
 
-// keyRange is what a key condition selects: one partition key, and a range of sort keys.
+// keyRange is what a key condition selects: one value for each of the leading attributes of a key, which
+// include its whole partition key, and a range for the next attribute.
 type keyRange struct {
-	partition item.Value
-	operator  expression.Operator // of the condition on the sort key; "" if there is none
-	low       bound
-	high      bound
+	fixed    []item.Value
+	operator expression.Operator // of the condition on the next attribute; "" if there is none
+	low      bound
+	high     bound
 }
 
 // bound is one end of a range. The zero value means that there is none.
@@ -120,34 +119,62 @@ func newKeyRange(condition *expression.Condition, key *schema.Key) (*keyRange, e
 		return nil, err
 	}
 
+	terms, err = inKeyOrder(terms, key)
+	if err != nil {
+		return nil, err
+	}
+
 	keys := &keyRange{}
-	for _, term := range terms {
+	attributes := key.Attributes()
+	for i, term := range terms {
 		switch {
-		case term.Attribute == key.Partition.Name && keys.partition.Type == item.Missing:
-			err = keys.setPartition(term, &key.Partition)
-		case term.Attribute == key.Sort.Name && keys.operator == "":
-			err = keys.setSortRange(term, &key.Sort)
-		case !slices.Contains(key.Names(), term.Attribute):
-			err = item.Errorf("Query condition missed key schema element: the key condition has %.60q, but the key consists of %s: set IndexName to an index with that attribute in its key, or move the condition to the FilterExpression", term.Attribute, strings.Join(key.Names(), " and "))
+		case i < len(key.Partition):
+			err = keys.addFixed(term, &attributes[i], schema.MaxPartitionKey)
+		case i < len(terms)-1:
+			err = keys.addFixed(term, &attributes[i], schema.MaxSortKey)
 		default:
-			err = item.Errorf("KeyConditionExpressions must only contain one condition per key: %.60q has two; use BETWEEN for a range", term.Attribute)
+			err = keys.setSortRange(term, &attributes[i])
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
-	if keys.partition.Type == item.Missing {
-		return nil, item.Errorf("Query condition missed key schema element: %s; the key condition must have the partition key", key.Partition.Name)
-	}
 	return keys, nil
 }
 
-func (k *keyRange) setPartition(term expression.KeyTerm, attribute *schema.Attribute) error {
-	if term.Operator != expression.Equal {
-		return item.Errorf("Query key condition not supported: the key condition can compare the partition key %q only with =", attribute.Name)
+// inKeyOrder returns the terms in the order of the key's attributes. It fails unless they cover the
+// partition key and any number of the leading attributes of the sort key, each once.
+func inKeyOrder(terms []expression.KeyTerm, key *schema.Key) ([]expression.KeyTerm, error) {
+	names := key.Names()
+	ordered := make([]expression.KeyTerm, len(names))
+	for _, term := range terms {
+		position := slices.Index(names, term.Attribute)
+		if position < 0 {
+			return nil, item.Errorf("Query condition missed key schema element: the key condition has %.60q, but the key consists of %s: set IndexName to an index with that attribute in its key, or move the condition to the FilterExpression", term.Attribute, strings.Join(names, " and "))
+		}
+		if ordered[position].Operator != "" {
+			return nil, item.Errorf("KeyConditionExpressions must only contain one condition per key: %.60q has two; use BETWEEN for a range", term.Attribute)
+		}
+		ordered[position] = term
 	}
-	k.partition = term.Values[0]
-	return attribute.CheckOperand(k.partition, schema.MaxPartitionKey)
+
+	ordered = ordered[:max(len(terms), len(key.Partition))]
+	missing := slices.IndexFunc(ordered, func(term expression.KeyTerm) bool { return term.Operator == "" })
+	switch {
+	case missing < 0:
+		return ordered, nil
+	case missing < len(key.Partition):
+		return nil, item.Errorf("Query condition missed key schema element: %s; the key condition must have the partition key", names[missing])
+	}
+	return nil, item.Errorf("Query condition missed key schema element: %s; a condition on an attribute of the sort key needs an equality condition on each one before it", names[missing])
+}
+
+func (k *keyRange) addFixed(term expression.KeyTerm, attribute *schema.Attribute, maxBytes int) error {
+	if term.Operator != expression.Equal {
+		return item.Errorf("Query key condition not supported: the key condition can compare %q only with =; other operators are for the last attribute of the sort key that has a condition", attribute.Name)
+	}
+	k.fixed = append(k.fixed, term.Values[0])
+	return attribute.CheckOperand(term.Values[0], maxBytes)
 }
 
 func (k *keyRange) setSortRange(term expression.KeyTerm, attribute *schema.Attribute) error {
@@ -176,15 +203,20 @@ func (k *keyRange) setSortRange(term expression.KeyTerm, attribute *schema.Attri
 
 // includes reports whether the key of an item, which must be valid, is in the range.
 func (k *keyRange) includes(it item.Item, key *schema.Key) bool {
-	sort := it.Get(key.Sort.Name)
+	names := key.Names()
+	for i, value := range k.fixed {
+		if !item.Equal(it.Get(names[i]), value) {
+			return false
+		}
+	}
 	isInside := func(b *bound, direction int) bool {
 		if !b.exists() {
 			return true
 		}
-		order := direction * item.Compare(sort, b.value)
+		order := direction * item.Compare(it.Get(names[len(k.fixed)]), b.value)
 		return order > 0 || order == 0 && b.inclusive
 	}
-	return item.Equal(it.Get(key.Partition.Name), k.partition) && isInside(&k.low, 1) && isInside(&k.high, -1)
+	return isInside(&k.low, 1) && isInside(&k.high, -1)
 }
 
 // halfOpen returns the range as listings need it: from is inclusive, to is exclusive, and "" is no bound.
@@ -212,7 +244,7 @@ func (k *keyRange) selectInGroup(options *quorum.ListOptions) {
 	from, to := k.halfOpen(at, above)
 
 	// The prefix is as long as possible, because the user may have a grant for only a part of the group.
-	options.Prefix = item.GroupPrefix(k.partition)
+	options.Prefix = item.GroupPrefix(k.fixed[0])
 	if k.operator == expression.BeginsWith {
 		options.Prefix += from
 		return
@@ -228,6 +260,18 @@ func (k *keyRange) selectInGroup(options *quorum.ListOptions) {
 
 // selectInIndex makes a search select the range in a field index.
 func (k *keyRange) selectInIndex(options *quorum.ListOptions) {
-	options.Is = []string{k.partition.IndexText()}
+	for i := range k.fixed {
+		options.Is = append(options.Is, k.fixed[i].IndexText())
+	}
 	options.From, options.To = k.halfOpen((*item.Value).IndexText, (*item.Value).IndexTextAbove)
+}
+
+// groupPrefix returns the prefix of the table's key group that contains this range of an index, or "" if the
+// range does not fix the table's partition key.
+func (k *keyRange) groupPrefix(indexKey *schema.Key, t *table) string {
+	position := slices.Index(indexKey.Attributes()[:len(k.fixed)], t.Key.Partition[0])
+	if position < 0 {
+		return ""
+	}
+	return item.GroupPrefix(k.fixed[position])
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
-	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
 )
 
 var contentType = []string{"application/x-amz-json-1.0"}
@@ -78,65 +77,4 @@ func (x *exchange) appendCollectionMetrics(partitionKey item.Attribute) {
 	x.appendText(`{"ItemCollectionKey":`)
 	x.appendItem(item.Item{partitionKey})
 	x.appendText(`,"SizeEstimateRangeGB":[0.0,1.0]}`)
-}
-
-// readUnits returns the capacity units that DynamoDB charges for reading so many bytes.
-func readUnits(bytes int, consistent bool) float64 {
-	const unit = 4 << 10
-	units := float64(max(1, (bytes+unit-1)/unit))
-	if consistent {
-		return units
-	}
-	return units / 2
-}
-
-// writeUnits returns the capacity units that DynamoDB charges for writing so many bytes to a table.
-func writeUnits(bytes int) float64 {
-	const unit = 1 << 10
-	return float64(max(1, (bytes+unit-1)/unit))
-}
-
-// consumption is the capacity that a request has used in one table.
-type consumption struct {
-	table string
-	index *schema.Index // nil if it has used the table itself
-	units float64
-}
-
-// appendConsumption appends the field ConsumedCapacity, if the client asked for it.
-func (x *exchange) appendConsumption(used consumption) {
-	if x.params.wantsConsumption() {
-		x.beginField("ConsumedCapacity")
-		x.appendConsumptionObject(used)
-	}
-}
-
-// appendConsumptionList is appendConsumption for a batch.
-func (x *exchange) appendConsumptionList(list []consumption) {
-	if !x.params.wantsConsumption() {
-		return
-	}
-	x.beginField("ConsumedCapacity")
-	x.appendText("[")
-	for _, used := range list {
-		x.appendSeparator()
-		x.appendConsumptionObject(used)
-	}
-	x.appendText("]")
-}
-
-func (x *exchange) appendConsumptionObject(used consumption) {
-	// Names of tables and indexes need no escapes.
-	out := fmt.Appendf(x.Response.Buf, `{"TableName":"%s","CapacityUnits":%g`, used.table, used.units)
-	const inIndex = `,"Table":{"CapacityUnits":0},"%s":{"%s":{"CapacityUnits":%g}}`
-	switch {
-	case x.params.returnCapacity != "INDEXES":
-	case used.index == nil:
-		out = fmt.Appendf(out, `,"Table":{"CapacityUnits":%g}`, used.units)
-	case used.index.Local:
-		out = fmt.Appendf(out, inIndex, "LocalSecondaryIndexes", used.index.Name, used.units)
-	default:
-		out = fmt.Appendf(out, inIndex, "GlobalSecondaryIndexes", used.index.Name, used.units)
-	}
-	x.Response.Buf = append(out, '}')
 }

@@ -44,6 +44,9 @@ type Config struct {
 	// survive restarts, because items remember the last write of each name.
 	ClientName string
 
+	// EncryptedDisks is set if the operator has declared that all nodes store their data on encrypted disks.
+	EncryptedDisks bool
+
 	// MaxValue is the size limit of a stored item in bytes.
 	MaxValue int64
 }

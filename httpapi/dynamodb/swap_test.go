@@ -101,7 +101,7 @@ func (c *counterRegister) apply(value request.Value, options quorum.WriteOptions
 
 var errLost = &request.Error{Code: api.CodeQuorumTimeout, Outcome: api.Unknown}
 
-var counterTable = &table{Table: &schema.Table{Key: schema.Key{Partition: schema.Attribute{Name: "pk", Type: "S"}}}}
+var counterTable = &table{Table: &schema.Table{Key: schema.Key{Partition: schema.KeyPart{{Name: "pk", Type: "S"}}}}}
 
 func countIn(it item.Item) int {
 	count, _ := strconv.Atoi(it.Get("n").Text)

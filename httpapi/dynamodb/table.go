@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
@@ -30,7 +31,8 @@ type table struct {
 	bucketID string
 	encoded  string // the setting from which Table was decoded
 
-	builtIndexes sync.Map // has the name of each backfilled index that was seen to be complete
+	builtIndexes   sync.Map                   // has the name of each backfilled index that was seen to be complete
+	estimatedSizes atomic.Pointer[tableSizes] // from when the table was last found too large to count
 }
 
 // tableCache holds the tables that were used under one version of the bucket settings. Replacing it as

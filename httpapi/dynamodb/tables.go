@@ -10,12 +10,15 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/quorum/request"
 )
+
+// maxGlobalIndexes is DynamoDB's limit. It applies only when indexes are added, because a stored table may
+// have more.
+const maxGlobalIndexes = 20
 
 // tableOptions holds the parameters that CreateTable and UpdateTable share.
 type tableOptions struct {
@@ -25,16 +28,12 @@ type tableOptions struct {
 	BillingMode               string
 	TableClass                string
 	DeletionProtectionEnabled *bool
+	SSESpecification          *sseSpecification
 
-	// These can only be disabled.
+	// This can only be disabled.
 	StreamSpecification *struct {
 		StreamEnabled  bool
 		StreamViewType string
-	}
-	SSESpecification *struct {
-		Enabled        bool
-		SSEType        string
-		KMSMasterKeyID string `json:"KMSMasterKeyId"`
 	}
 }
 
@@ -43,23 +42,22 @@ func (o *tableOptions) applyTo(definition *schema.Table) error {
 	if stream := o.StreamSpecification; stream != nil && (stream.StreamEnabled || stream.StreamViewType != "") {
 		return item.Errorf("StreamSpecification is not supported: %s", streamsAdvice)
 	}
-	if sse := o.SSESpecification; sse != nil && (sse.Enabled || sse.SSEType != "" || sse.KMSMasterKeyID != "") {
-		return item.Errorf("SSESpecification is not supported: Rondo does not encrypt data at rest, so put its data directories on encrypted disks")
+	if o.SSESpecification != nil {
+		definition.WantsEncryption = o.SSESpecification.Enabled
 	}
 
 	if o.BillingMode != "" && o.BillingMode != definition.BillingMode {
 		definition.BillingMode = o.BillingMode
-		definition.Capacity = schema.Capacity{}
+		definition.Capacity.ResetBilling()
 		for i := range definition.Indexes {
-			definition.Indexes[i].Capacity = schema.Capacity{}
+			definition.Indexes[i].Capacity.ResetBilling()
 		}
 	}
-	o.throughput.applyTo(&definition.Capacity)
 	definition.Class = cmp.Or(o.TableClass, definition.Class)
 	if o.DeletionProtectionEnabled != nil {
 		definition.DeletionProtection = *o.DeletionProtectionEnabled
 	}
-	return nil
+	return o.throughput.applyTo(&definition.Capacity)
 }
 
 type createTableInput struct {
@@ -80,7 +78,7 @@ func (in *createTableInput) parse() (*schema.Table, error) {
 	if err != nil {
 		return nil, err
 	}
-	definition := &schema.Table{ID: newTableID(), Created: time.Now().UTC().Truncate(time.Millisecond), BillingMode: schema.Provisioned}
+	definition := &schema.Table{ID: newTableID(), Created: schemaTime(), BillingMode: schema.Provisioned}
 	definition.Key, err = parseKeySchema(in.KeySchema, types)
 	if err := cmp.Or(err, in.applyTo(definition), addTags(definition, in.Tags)); err != nil {
 		return nil, err
@@ -98,6 +96,9 @@ func (in *createTableInput) parse() (*schema.Table, error) {
 func (in *createTableInput) parseIndexes(types map[string]string) ([]schema.Index, error) {
 	if isEmptyList(in.LocalSecondaryIndexes) || isEmptyList(in.GlobalSecondaryIndexes) {
 		return nil, item.InvalidParameterf("a list of secondary indexes must not be empty: omit it instead")
+	}
+	if len(in.GlobalSecondaryIndexes) > maxGlobalIndexes {
+		return nil, item.InvalidParameterf("GlobalSecondaryIndex count exceeds the per-table limit of %d", maxGlobalIndexes)
 	}
 	var indexes []schema.Index
 	for i := range in.LocalSecondaryIndexes {
@@ -120,6 +121,9 @@ func (in *createTableInput) parseIndexes(types map[string]string) ([]schema.Inde
 // isEmptyList reports whether a list was given, but has no elements.
 func isEmptyList[T any](list []T) bool { return list != nil && len(list) == 0 }
 
+// schemaTime returns the present time with the precision that descriptions have.
+func schemaTime() time.Time { return time.Now().UTC().Truncate(time.Millisecond) }
+
 // newTableID returns a random UUID.
 func newTableID() string {
 	var id [16]byte
@@ -140,7 +144,7 @@ func (x *exchange) createTable() error {
 	}
 	x.Bucket = name
 	definition, err := input.parse()
-	if err := cmp.Or(call.CheckBucketName(name), err, kv.CheckWritable(x.AwaitLayout())); err != nil {
+	if err := cmp.Or(err, x.checkEncryption(input.SSESpecification), kv.CheckWritable(x.AwaitLayout())); err != nil {
 		return err
 	}
 
@@ -156,7 +160,7 @@ func (x *exchange) createTable() error {
 	if err != nil {
 		return err
 	}
-	return x.sendJSON(object{"TableDescription": describe(name, definition)})
+	return x.sendJSON(object{"TableDescription": x.describe(name, definition)})
 }
 
 // isUnconfigured reports whether a bucket has the default settings, apart from the replication factor.
@@ -213,7 +217,7 @@ func (x *exchange) updateTable() error {
 	if err := x.decodeInput(&input); err != nil {
 		return err
 	}
-	if err := input.check(); err != nil {
+	if err := cmp.Or(input.check(), x.checkEncryption(input.SSESpecification)); err != nil {
 		return err
 	}
 	definition, err := x.changeTable(input.TableName, input.change)
@@ -222,7 +226,7 @@ func (x *exchange) updateTable() error {
 	}
 
 	// The change has been made, so the response must not depend on a search that could fail.
-	description := describe(x.Bucket, definition)
+	description := x.describe(x.Bucket, definition)
 	for _, update := range input.GlobalSecondaryIndexUpdates {
 		if update.Create != nil {
 			description.markBackfilling(update.Create.IndexName)
@@ -259,6 +263,13 @@ func (in *updateTableInput) check() error {
 
 func (in *updateTableInput) change(definition *schema.Table) error {
 	before := definition.Encode()
+	if in.BillingMode == schema.PayPerRequest && definition.BillingMode != schema.PayPerRequest {
+		definition.SwitchedToPayPerRequest = schemaTime()
+	}
+	if in.TableClass != "" && in.TableClass != definition.Class {
+		definition.ClassChanged = schemaTime()
+	}
+
 	types, err := attributeTypes(in.AttributeDefinitions)
 	if err := cmp.Or(err, in.applyTo(definition)); err != nil {
 		return err
@@ -298,6 +309,9 @@ func (u *indexUpdate) applyTo(definition *schema.Table, types map[string]string)
 		if definition.Index(u.Create.IndexName) != nil {
 			return item.Errorf("Attempting to create an index which already exists: %s", u.Create.IndexName)
 		}
+		if definition.GlobalIndexCount() >= maxGlobalIndexes {
+			return newError(limitExceeded, api.CodeInvalidArgument, "Subscriber limit exceeded: a table can have %d global secondary indexes; delete one first", maxGlobalIndexes)
+		}
 		index, err := u.Create.parse(types)
 		index.Backfilled = true
 		definition.Indexes = append(definition.Indexes, index)
@@ -315,8 +329,10 @@ func (u *indexUpdate) applyTo(definition *schema.Table, types map[string]string)
 		return newError(resourceNotFound, api.CodeKeyNotFound, "Requested resource not found: the table has no global secondary index %.60q", name)
 	}
 	if u.Update != nil {
-		u.Update.applyTo(&index.Capacity)
-		return nil
+		if u.Update.throughput == (throughput{}) {
+			return item.InvalidParameterf("the Update of the index %s needs ProvisionedThroughput, OnDemandThroughput or WarmThroughput", name)
+		}
+		return u.Update.applyTo(&index.Capacity)
 	}
 	definition.Indexes = slices.DeleteFunc(definition.Indexes, func(index schema.Index) bool { return index.Name == name })
 	return nil
@@ -349,7 +365,7 @@ func (x *exchange) deleteTable() error {
 	if err != nil {
 		return err
 	}
-	description := describe(t.name, t.Table)
+	description := summarize(t.name, t.Table)
 	description.TableStatus = "DELETING"
 	return x.sendJSON(object{"TableDescription": description})
 }

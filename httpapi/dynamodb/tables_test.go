@@ -21,6 +21,11 @@ func createIndex(attribute string) string {
 	return attributes(attribute) + `,"GlobalSecondaryIndexUpdates":[{"Create":` + index("by-"+name, "ALL", name) + `}]`
 }
 
+// global returns the field GlobalSecondaryIndexes.
+func global(indexes ...string) string {
+	return `"GlobalSecondaryIndexes":[` + strings.Join(indexes, ",") + "]"
+}
+
 func wantContains(t testing.TB, text string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
@@ -58,24 +63,22 @@ func TestInvalidTablesAreNotCreated(t *testing.T) {
 	c := newClient(t)
 	manyAttributes := []string{"pk:S"}
 	var manyIndexes []string
-	for i := range 9 {
+	for i := range 21 {
 		manyAttributes = append(manyAttributes, fmt.Sprintf("a%d:S", i))
 		manyIndexes = append(manyIndexes, index(fmt.Sprint("index", i), "ALL", fmt.Sprint("a", i)))
 	}
-	global := func(indexes ...string) string { return `"GlobalSecondaryIndexes":[` + strings.Join(indexes, ",") + "]" }
 	for definition, message := range map[string]string{
-		attributes("pk:S") + "," + keySchema("pk"):                                                   "needs ProvisionedThroughput",
-		tableWith(attributes("pk:S", "x:S"), keySchema("pk")):                                        "only the key attributes",
-		tableWith(attributes("pk:S"), keySchema("pk", "sk")):                                         "not defined",
-		tableWith(attributes("pk:BOOL"), keySchema("pk")):                                            "[B, N, S]",
-		tableWith(attributes("pk:S", "a.b:S"), keySchema("pk"), global(index("dots", "ALL", "a.b"))): "cannot index",
-		tableWith(attributes(manyAttributes...), keySchema("pk"), global(manyIndexes...)):            "at most 8",
-		simpleTable + "," + global(index("twice", "ALL", "pk"), index("twice", "ALL", "pk")):         "Duplicate index name",
-		simpleTable + "," + global(index("none", "INCLUDE", "pk")):                                   "NonKeyAttributes",
-		sortedTable + `,"LocalSecondaryIndexes":[` + index("other", "ALL", "sk", "pk") + `]`:         "same partition key",
-		simpleTable + `,"StreamSpecification":{"StreamEnabled":true}`:                                "rondo watch",
-		simpleTable + `,"SSESpecification":{"Enabled":true}`:                                         "encrypted disks",
-		simpleTable + `,"Colour":"red"`:                                                              "Colour",
+		attributes("pk:S") + "," + keySchema("pk"):                                           "needs ProvisionedThroughput",
+		tableWith(attributes("pk:S", "x:S"), keySchema("pk")):                                "only the key attributes",
+		tableWith(attributes("pk:S"), keySchema("pk", "sk")):                                 "not defined",
+		tableWith(attributes("pk:BOOL"), keySchema("pk")):                                    "[B, N, S]",
+		tableWith(attributes(manyAttributes...), keySchema("pk"), global(manyIndexes...)):    "limit of 20",
+		simpleTable + "," + global(index("twice", "ALL", "pk"), index("twice", "ALL", "pk")): "Duplicate index name",
+		simpleTable + "," + global(index("none", "INCLUDE", "pk")):                           "NonKeyAttributes",
+		sortedTable + `,"LocalSecondaryIndexes":[` + index("other", "ALL", "sk", "pk") + `]`: "same partition key",
+		simpleTable + `,"StreamSpecification":{"StreamEnabled":true}`:                        "rondo watch",
+		simpleTable + `,"SSESpecification":{"Enabled":true}`:                                 "encrypted disks",
+		simpleTable + `,"Colour":"red"`:                                                      "Colour",
 	} {
 		c.invalid("CreateTable", definition, message)
 	}

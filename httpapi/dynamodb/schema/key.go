@@ -1,7 +1,7 @@
 package schema
 
 import (
-	"cmp"
+	"encoding/json"
 	"slices"
 	"strings"
 
@@ -9,7 +9,7 @@ import (
 	"github.com/rondodb/rondo/storage/fields"
 )
 
-// The size limits of key values, in bytes.
+// The size limits of the value of one key attribute, in bytes.
 const (
 	MaxPartitionKey = 2048
 	MaxSortKey      = 1024
@@ -48,33 +48,48 @@ func (a *Attribute) CheckOperand(value item.Value, maxBytes int) error {
 	return a.CheckValue(value, maxBytes)
 }
 
-// ValuesIn returns the values of the key attributes in an item, or an error if one is missing or
-// invalid. sort is the zero Value if the key has no sort key.
-func (k *Key) ValuesIn(it item.Item) (partition, sort item.Value, err error) {
-	partition = it.Get(k.Partition.Name)
-	err = k.Partition.CheckValue(partition, MaxPartitionKey)
-	if err != nil || !k.HasSortKey() {
-		return partition, sort, err
+// withSizeLimits iterates over Attributes, with the size limit of each, and without allocating.
+func (k *Key) withSizeLimits(yield func(attribute *Attribute, maxBytes int) bool) {
+	for i := range k.Partition {
+		if !yield(&k.Partition[i], MaxPartitionKey) {
+			return
+		}
 	}
-	sort = it.Get(k.Sort.Name)
-	return partition, sort, k.Sort.CheckValue(sort, MaxSortKey)
+	for i := range k.Sort {
+		if !yield(&k.Sort[i], MaxSortKey) {
+			return
+		}
+	}
+}
+
+// CheckValuesIn returns an error if an attribute of the key is missing or invalid in an item.
+func (k *Key) CheckValuesIn(it item.Item) error {
+	for attribute, maxBytes := range k.withSizeLimits {
+		if err := attribute.CheckValue(it.Get(attribute.Name), maxBytes); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // StorageKey returns the key under which an item is stored. It has at most 1,281 bytes.
 func (t *Table) StorageKey(it item.Item) (string, error) {
-	partition, sort, err := t.Key.ValuesIn(it)
-	if err != nil {
+	if err := t.Key.CheckValuesIn(it); err != nil {
 		return "", err
 	}
-	return item.GroupPrefix(partition) + item.SortKeyText(sort), nil
+	prefix := item.GroupPrefix(it.Get(t.Key.Partition[0].Name))
+	if !t.Key.HasSortKey() {
+		return prefix, nil
+	}
+	return prefix + item.SortKeyText(it.Get(t.Key.Sort[0].Name)), nil
 }
 
 // ParseKey is StorageKey for the parameter Key, which may have no other attributes.
 func (t *Table) ParseKey(key item.Item) (string, error) {
-	if len(key) != len(t.Key.Names()) {
+	if len(key) != len(t.Key.Partition)+len(t.Key.Sort) {
 		return "", item.Errorf("The provided key element does not match the schema: the key must consist of %s", strings.Join(t.Key.Names(), " and "))
 	}
-	for _, attribute := range t.Key.Attributes() {
+	for attribute := range t.Key.withSizeLimits {
 		if given := key.Get(attribute.Name).Type; given.String() != attribute.Type {
 			return "", item.Errorf("The provided key element does not match the schema: %q must be of type %s, but is %s", attribute.Name, attribute.Type, given)
 		}
@@ -111,18 +126,42 @@ func (index *Index) checkValue(attribute *Attribute, value item.Value, maxBytes 
 }
 
 func (index *Index) checkItem(it item.Item) error {
-	partition := it.Get(index.Key.Partition.Name)
-	sort := it.Get(index.Key.Sort.Name)
-	err := cmp.Or(index.checkValue(&index.Key.Partition, partition, MaxPartitionKey), index.checkValue(&index.Key.Sort, sort, MaxSortKey))
-	if err != nil || partition.Type == item.Missing || sort.Type == item.Missing {
-		return err
+	size := 0
+	for attribute, maxBytes := range index.Key.withSizeLimits {
+		value := it.Get(attribute.Name)
+		if err := index.checkValue(attribute, value, maxBytes); err != nil {
+			return err
+		}
+		size += len(value.Text)
+	}
+	const alwaysFits = 512 // bytes, even if the encoding doubles each one
+	if size <= alwaysFits || !index.Key.HasSortKey() || !index.Contains(it) {
+		return nil
 	}
 
-	const alwaysFits = 512 // bytes, even if the encoding doubles each one
-	if len(partition.Text)+len(sort.Text) > alwaysFits && !fields.IsSortedExactly(partition.AppendStored(nil), sort.AppendStored(nil)) {
-		return item.Errorf("Rondo sorts index keys of up to about 2,040 bytes, or 1,520 of binary data, and %q and %q together are longer", index.Key.Partition.Name, index.Key.Sort.Name)
+	var values []json.RawMessage
+	for _, name := range index.Key.Names() {
+		value := it.Get(name)
+		values = append(values, value.AppendStored(nil))
+	}
+	if !fields.IsSortedExactly(values...) {
+		return item.Errorf("Rondo sorts index keys of up to about 2,000 bytes, or 1,480 of binary data, and %s together are longer", strings.Join(index.Key.Names(), " and "))
 	}
 	return nil
+}
+
+// Contains reports whether an item is in the index, which needs a valid value for each key attribute.
+func (index *Index) Contains(it item.Item) bool { return index.Key.CheckValuesIn(it) == nil }
+
+// IndexEntry returns the attributes that an index has of an item, or nil if it does not contain the item.
+func (t *Table) IndexEntry(index *Index, it item.Item) item.Item {
+	switch {
+	case !index.Contains(it):
+		return nil
+	case index.Projection == ProjectAll:
+		return it
+	}
+	return it.Select(t.ProjectedNames(index))
 }
 
 // KeyNames returns the distinct attributes that identify a position in an index, or in the table if

@@ -16,12 +16,12 @@ import (
 	"unicode/utf8"
 
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
-	"github.com/rondodb/rondo/storage/fields"
 )
 
 // DynamoDB's limits.
 const (
 	maxNameLength      = 255 // of an index or a key attribute
+	maxKeyAttributes   = 4   // in the partition key of a global index, and in its sort key
 	maxLocalIndexes    = 5
 	maxIncluded        = 20  // NonKeyAttributes of one index
 	maxIncludedInTotal = 100 // of all indexes
@@ -58,13 +58,24 @@ type Table struct {
 	Capacity    Capacity          `json:"capacity,omitzero"`
 	Class       string            `json:"class,omitempty"`
 	Tags        map[string]string `json:"tags,omitempty"`
+
+	// When UpdateTable last switched to PayPerRequest, and last changed Class. Zero if it never has.
+	SwitchedToPayPerRequest time.Time `json:"switched_to_pay_per_request,omitzero"`
+	ClassChanged            time.Time `json:"class_changed,omitzero"`
+
+	// WantsEncryption is set if the client has asked for encryption at rest. Whether there is any depends on
+	// the disks of the cluster, which may not be the one that created the table.
+	WantsEncryption bool `json:"wants_encryption,omitempty"`
 }
 
 // Key is the key schema of a table or an index.
 type Key struct {
-	Partition Attribute `json:"partition"`
-	Sort      Attribute `json:"sort,omitzero"` // zero if there is no sort key
+	Partition KeyPart `json:"partition"`
+	Sort      KeyPart `json:"sort,omitempty"` // empty if there is no sort key
 }
+
+// KeyPart is a partition key or a sort key. Only that of a global index can have several attributes.
+type KeyPart []Attribute
 
 // Attribute is the definition of a key attribute.
 type Attribute struct {
@@ -87,29 +98,42 @@ type Index struct {
 
 // Capacity holds throughput settings in DynamoDB's units. 0 means not set.
 type Capacity struct {
-	Read     int64 `json:"read,omitempty"` // with Provisioned
-	Write    int64 `json:"write,omitempty"`
-	MaxRead  int64 `json:"max_read,omitempty"` // with PayPerRequest
-	MaxWrite int64 `json:"max_write,omitempty"`
+	Read      int64 `json:"read,omitempty"` // with Provisioned
+	Write     int64 `json:"write,omitempty"`
+	MaxRead   int64 `json:"max_read,omitempty"` // with PayPerRequest
+	MaxWrite  int64 `json:"max_write,omitempty"`
+	WarmRead  int64 `json:"warm_read,omitempty"`
+	WarmWrite int64 `json:"warm_write,omitempty"`
 }
 
-// HasSortKey reports whether the key has two attributes.
-func (k *Key) HasSortKey() bool { return k.Sort != Attribute{} }
-
-// Attributes returns the partition key and, if there is one, the sort key.
-func (k *Key) Attributes() []Attribute {
-	if k.HasSortKey() {
-		return []Attribute{k.Partition, k.Sort}
-	}
-	return []Attribute{k.Partition}
+// Warm returns the warm throughput. Unless it was raised, that is the provisioned throughput, or what
+// DynamoDB gives to a new table with PayPerRequest.
+func (c *Capacity) Warm() (read, write int64) {
+	const (
+		initialRead  = 12000
+		initialWrite = 4000
+	)
+	return max(c.WarmRead, cmp.Or(c.Read, initialRead)), max(c.WarmWrite, cmp.Or(c.Write, initialWrite))
 }
+
+// ResetBilling removes the settings that belong to a billing mode.
+func (c *Capacity) ResetBilling() { *c = Capacity{WarmRead: c.WarmRead, WarmWrite: c.WarmWrite} }
+
+// HasSortKey reports whether there is a sort key.
+func (k *Key) HasSortKey() bool { return len(k.Sort) > 0 }
+
+func (k *Key) isMultiAttribute() bool { return len(k.Partition) > 1 || len(k.Sort) > 1 }
+
+// Attributes returns the attributes of the partition key, followed by those of the sort key.
+func (k *Key) Attributes() []Attribute { return slices.Concat(k.Partition, k.Sort) }
 
 // Names returns the names of Attributes.
 func (k *Key) Names() []string {
-	if k.HasSortKey() {
-		return []string{k.Partition.Name, k.Sort.Name}
+	names := make([]string, 0, len(k.Partition)+len(k.Sort))
+	for attribute := range k.withSizeLimits {
+		names = append(names, attribute.Name)
 	}
-	return []string{k.Partition.Name}
+	return names
 }
 
 // Index returns the index with a name, or nil.
@@ -124,6 +148,17 @@ func (t *Table) Index(name string) *Index {
 // HasLocalIndex reports whether the table has a local secondary index.
 func (t *Table) HasLocalIndex() bool {
 	return slices.ContainsFunc(t.Indexes, func(index Index) bool { return index.Local })
+}
+
+// GlobalIndexCount returns the number of global secondary indexes.
+func (t *Table) GlobalIndexCount() int {
+	count := 0
+	for i := range t.Indexes {
+		if !t.Indexes[i].Local {
+			count++
+		}
+	}
+	return count
 }
 
 // KeyAttributes returns the distinct key attributes of the table and its indexes, sorted by name.
@@ -143,6 +178,8 @@ func (t *Table) Check() error {
 	switch {
 	case t.ID == "":
 		return item.Errorf("the table has no ID")
+	case t.Key.isMultiAttribute():
+		return item.Errorf("Key Schema too big: the KeySchema of a table has one HASH element, and at most one RANGE element; only a global secondary index can have more")
 	case t.BillingMode != Provisioned && t.BillingMode != PayPerRequest:
 		return item.EnumError("BillingMode", t.BillingMode, Provisioned, PayPerRequest)
 	case t.Class != "" && t.Class != "STANDARD" && t.Class != "STANDARD_INFREQUENT_ACCESS":
@@ -158,23 +195,27 @@ func (t *Table) Check() error {
 			return item.Errorf("the attribute %q is defined with two types: %s and %s", attributes[i].Name, attributes[i-1].Type, attributes[i].Type)
 		}
 	}
-	if t.TTLAttribute == "" {
-		return nil
+	if len(t.TTLAttribute) > maxNameLength {
+		return item.ConstraintError("AttributeName", t.TTLAttribute, "have length from 1 to %d bytes", maxNameLength)
 	}
-	return checkIndexable(t.TTLAttribute)
+	return nil
 }
 
 func (k *Key) check() error {
-	for _, attribute := range k.Attributes() {
+	if len(k.Partition) < 1 || len(k.Partition) > maxKeyAttributes || len(k.Sort) > maxKeyAttributes {
+		return item.Errorf("Invalid KeySchema: it has %d HASH and %d RANGE elements, but needs a HASH element, and can have %d of each", len(k.Partition), len(k.Sort), maxKeyAttributes)
+	}
+	names := k.Names()
+	for i, attribute := range k.Attributes() {
 		if attribute.Name == "" || len(attribute.Name) > maxNameLength {
 			return item.ConstraintError("AttributeName", attribute.Name, "have length from 1 to %d bytes", maxNameLength)
 		}
 		if !item.TypeNamed(attribute.Type).IsOrdered() {
 			return item.Errorf("the key attribute %q has type %.20q: use S, N or B", attribute.Name, attribute.Type)
 		}
-	}
-	if k.Partition.Name == k.Sort.Name {
-		return item.Errorf("Both the Hash Key and the Range Key element in the KeySchema have the same name: the partition key and the sort key must be different attributes, but both are %q", k.Sort.Name)
+		if slices.Contains(names[:i], attribute.Name) {
+			return item.Errorf("Both the Hash Key and the Range Key element in the KeySchema have the same name: the attributes of a key must be distinct, but %q occurs twice", attribute.Name)
+		}
 	}
 	return nil
 }
@@ -207,11 +248,6 @@ func (t *Table) checkIndexes() error {
 		if err := cmp.Or(index.Key.check(), index.checkProjection(), t.checkIndexKind(index)); err != nil {
 			return err
 		}
-		for _, name := range index.Key.Names() {
-			if err := checkIndexable(name); err != nil {
-				return err
-			}
-		}
 		if index.Local {
 			local++
 		}
@@ -234,10 +270,10 @@ func (t *Table) checkIndexKind(index *Index) error {
 		return t.checkCapacity(index.Capacity, "the index "+index.Name)
 	case !t.Key.HasSortKey() || !index.Key.HasSortKey():
 		return item.Errorf("the local secondary index %s needs a sort key, and so does its table", index.Name)
-	case index.Key.Partition != t.Key.Partition:
+	case !slices.Equal(index.Key.Partition, t.Key.Partition):
 		return item.Errorf("the local secondary index %s must have the same partition key as its table", index.Name)
-	case index.Key.Sort == t.Key.Sort:
-		return item.Errorf("the local secondary index %s must have a different sort key from its table", index.Name)
+	case index.Key.isMultiAttribute():
+		return item.Errorf("Key Schema too big: the KeySchema of the local secondary index %s has several RANGE elements; use a global secondary index", index.Name)
 	}
 	return nil
 }
@@ -253,14 +289,6 @@ func (index *Index) checkProjection() error {
 		if name == "" || len(name) > maxNameLength || slices.Contains(index.Included[:i], name) {
 			return item.InvalidParameterf("the NonKeyAttributes of the index %s must be distinct, and have 1 to %d bytes", index.Name, maxNameLength)
 		}
-	}
-	return nil
-}
-
-// checkIndexable rejects an attribute name that the definition of a field index cannot express.
-func checkIndexable(name string) error {
-	if strings.ContainsAny(name, ".,\n") || fields.ValidateDefinitions(name) != nil {
-		return item.Errorf("Rondo cannot index the attribute %.80q: the keys of an index and the TTL attribute need names of at most 64 bytes, without dots, commas, control characters or surrounding spaces", name)
 	}
 	return nil
 }

@@ -12,23 +12,53 @@ import (
 
 // Decode decodes and validates the setting "table" of a bucket.
 func Decode(text string) (*Table, error) {
-	decoder := json.NewDecoder(strings.NewReader(text))
-	decoder.DisallowUnknownFields()
 	table := &Table{}
-	if err := decoder.Decode(table); err != nil {
+	if err := decodeStrictly(text, table); err != nil {
 		return nil, item.Errorf("it is not the schema of a table: %v", err)
 	}
 	return table, table.Check()
 }
 
+func decodeStrictly(text string, target any) error {
+	decoder := json.NewDecoder(strings.NewReader(text))
+	decoder.DisallowUnknownFields()
+	return decoder.Decode(target)
+}
+
+// MarshalJSON encodes one attribute as an object, and several as an array.
+func (p KeyPart) MarshalJSON() ([]byte, error) {
+	if len(p) == 1 {
+		return json.Marshal(p[0])
+	}
+	return json.Marshal([]Attribute(p))
+}
+
+// UnmarshalJSON decodes either form of MarshalJSON.
+func (p *KeyPart) UnmarshalJSON(encoded []byte) error {
+	text := string(encoded)
+	if strings.HasPrefix(text, "{") {
+		text = "[" + text + "]"
+	}
+	return decodeStrictly(text, (*[]Attribute)(p))
+}
+
 // Encode returns the setting "table". Equal schemas have equal encodings.
 func (t *Table) Encode() string {
-	encoded, _ := json.Marshal(t) // cannot fail: Created is the present, or was decoded from JSON
+	encoded, _ := json.Marshal(t) // cannot fail: each time is the present, or was decoded from JSON
 	return string(encoded)
 }
 
 // FieldIndex returns the definition of the field index that stores a secondary index.
-func (index *Index) FieldIndex() string { return strings.Join(index.Key.Names(), ",") }
+func (index *Index) FieldIndex() string {
+	var paths []string
+	for _, name := range index.Key.Names() {
+		paths = append(paths, fields.PathOf(name))
+	}
+	return strings.Join(paths, ",")
+}
+
+// TTLIndex returns the definition of the field index on the TTL attribute, which the table must have.
+func (t *Table) TTLIndex() string { return fields.PathOf(t.TTLAttribute) }
 
 // FieldIndexes returns the distinct field indexes that the table needs.
 func (t *Table) FieldIndexes() []string {
@@ -37,7 +67,7 @@ func (t *Table) FieldIndexes() []string {
 		definitions = append(definitions, t.Indexes[i].FieldIndex())
 	}
 	if t.TTLAttribute != "" {
-		definitions = append(definitions, t.TTLAttribute)
+		definitions = append(definitions, t.TTLIndex())
 	}
 	slices.Sort(definitions)
 	return slices.Compact(definitions)

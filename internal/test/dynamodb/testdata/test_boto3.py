@@ -527,12 +527,6 @@ class Differences(Case):
             self.assertEqual(found["Items"], [self.get()])
             self.assertEqual(found["Items"][0]["weight"], weight)
 
-    def test_table_names(self):
-        create_table(TableName=unique_name().ljust(128, "x")).delete()
-        for name in ["x" * 129, "_table", ".table"]:
-            with self.subTest(name), self.fails():
-                create_table(TableName=name)
-
     def test_table_creation(self):
         name = unique_name()
         created = client.create_table(
@@ -551,30 +545,10 @@ class Differences(Case):
         arn = elsewhere.describe_table(TableName=shared.name)["Table"]["TableArn"]
         self.assertEqual(arn, "arn:aws:dynamodb:local:000000000000:table/" + shared.name)
 
-    def test_number_of_indexes(self):
-        names = [f"key{n}" for n in range(8)]
-        table = create_table(
-            AttributeDefinitions=definitions(pk="S", sk="N", **dict.fromkeys(names, "S")),
-            GlobalSecondaryIndexes=[index(name, name) for name in names] + [index("again", "key0")],
-        )
-        with self.fails(message="8"):
-            set_time_to_live(table, "expires", True)
-
-    def test_indexed_attribute_names(self):
-        for name in ["x" * 65, "a.b", "a,b", "a\tb", " a"]:
-            with self.subTest(name), self.fails(message="cannot index"):
-                set_time_to_live(shared, name, True)
-
     def test_index_key_length(self):
         self.put(color="x" * 2020, weight=1)
         with self.fails(message="together"):
             self.put(color="x" * 2048, weight=1)
-
-    def test_index_key_attributes(self):
-        composite = index("composite", "pk", "sk")
-        composite["KeySchema"][1]["KeyType"] = "HASH"
-        with self.fails(message="KeySchema"):
-            create_table(GlobalSecondaryIndexes=[composite])
 
     def test_parallel_index_scans(self):
         fill(shared, [{"pk": str(n), "sk": 1, "color": str(n), "weight": 0} for n in range(20)])
@@ -594,17 +568,21 @@ class Differences(Case):
         self.put(data="x" * 5000)
         item = {**self.key, "color": "red", "weight": 1}
         used = shared.put_item(Item=item, ReturnConsumedCapacity="INDEXES")["ConsumedCapacity"]
-        self.assertEqual(used["CapacityUnits"], 1)
-        self.assertNotIn("GlobalSecondaryIndexes", used)
+        self.assertEqual(used["Table"]["CapacityUnits"], 1)
+        self.assertEqual(used["GlobalSecondaryIndexes"]["by-color"]["CapacityUnits"], 1)
 
     def test_item_collection_metrics(self):
         response = shared.put_item(Item=self.key, ReturnItemCollectionMetrics="SIZE")
         self.assertEqual(response["ItemCollectionMetrics"]["SizeEstimateRangeGB"], [0, 1])
 
     def test_table_size(self):
-        described = client.describe_table(TableName=shared.name)["Table"]
-        self.assertIn("ItemCount", described)
-        self.assertNotIn("ItemCount", described["GlobalSecondaryIndexes"][0])
+        table = create_table()
+        table.put_item(Item=self.key)
+        self.assertEqual(client.describe_table(TableName=table.name)["Table"]["ItemCount"], 1)
+
+    def test_encryption_at_rest(self):
+        with self.fails(message="--encrypted-disks"):
+            create_table(SSESpecification={"Enabled": True})
 
     def test_expiry(self):
         table = create_table()
@@ -619,8 +597,6 @@ class Differences(Case):
     def test_unsupported_parameters(self):
         with self.fails(message="watch"):
             create_table(StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"})
-        with self.fails(message="SSESpecification"):
-            create_table(SSESpecification={"Enabled": True})
         with self.fails(message="ReplicaUpdates"):
             shared.update(ReplicaUpdates=[{"Create": {"RegionName": "eu-west-1"}}])
 
