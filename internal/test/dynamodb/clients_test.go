@@ -43,7 +43,7 @@ var (
 func testGuregu(t *testing.T, c *cluster) {
 	const (
 		transactions = "^(TestTx|TestTxRetry)$"
-		wantPassed   = 44 // all the others in v2.3.0
+		wantPassed   = 45 // all the others in v2.6.0
 	)
 	program := filepath.Join(t.TempDir(), "guregu.test")
 	run(t, moduleDir, nil, "go", "test", "-c", "-vet=off", "-o", program, "github.com/guregu/dynamo/v2")

@@ -11,7 +11,7 @@ require (
 	github.com/aws/aws-sdk-go-v2/feature/dynamodb/attributevalue v1.21.32
 	github.com/aws/aws-sdk-go-v2/service/dynamodb v1.76.2
 	github.com/aws/smithy-go v1.31.2
-	github.com/guregu/dynamo/v2 v2.3.0
+	github.com/guregu/dynamo/v2 v2.6.0
 	github.com/rondodb/rondo v0.0.0-00010101000000-000000000000
 )
 
