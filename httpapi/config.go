@@ -72,6 +72,8 @@ type Config struct {
 	CORSOrigins []string
 	// TrustedProxies lists the networks from which X-Forwarded-For names the client in logs.
 	TrustedProxies []netip.Prefix
+	// Pipelines says on which connections clients may open a pipeline.
+	Pipelines PipelineMode
 
 	// Anonymous is the permission, on all keys, of requests without credentials; 0 means none.
 	Anonymous auth.Action

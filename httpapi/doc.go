@@ -20,7 +20,8 @@
 // Files:
 //
 //	config.go        Config
-//	server.go        Server: start, drain and shutdown
+//	server.go        Server: start and shutdown
+//	drain.go         moving clients away from a node that is stopping or not ready
 //	routes.go        the route table and routing
 //	exchange.go      the life cycle of one request
 //	connection.go    the state of client connections

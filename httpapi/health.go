@@ -18,7 +18,7 @@ func (s *Server) serveLiveness(c *call.Call) error {
 // serveReadiness serves /readyz, which succeeds if the node can serve requests. The response names the
 // region, so that clients without any permission can prefer nodes in their own region.
 func (s *Server) serveReadiness(c *call.Call) error {
-	if s.draining.Load() {
+	if s.env.Drain.Stopping.Load() {
 		return problem.Reject(api.CodeNotReady, "%v", call.ErrShuttingDown)
 	}
 	node := s.config.Node
@@ -42,7 +42,7 @@ func (s *Server) checkRequiredReadiness(r *http.Request) error {
 	if len(values) > 1 || values[0] != "true" {
 		return problem.Invalid(`invalid %s header: send it once with the value "true", or omit it`, requireReadyHeader)
 	}
-	if s.draining.Load() {
+	if s.env.Drain.Stopping.Load() {
 		return problem.Reject(problem.Declined, "%v", call.ErrShuttingDown)
 	}
 	if ready, reason := s.config.Node.Ready(); !ready {

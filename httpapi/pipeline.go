@@ -12,6 +12,17 @@ import (
 	"github.com/rondodb/rondo/internal/pipeline"
 )
 
+// PipelineMode says on which connections clients may open a pipeline. An HTTP proxy cannot apply its
+// rules to the requests in one.
+type PipelineMode int
+
+// The pipeline modes.
+const (
+	PipelinesDirect  PipelineMode = iota // direct ones, and those through TCP load balancers
+	PipelinesProxied                     // also those through HTTP proxies that forward upgrades
+	PipelinesOff                         // none
+)
+
 // pipelinedCallsPerRequest is the limit of pipelined calls, as a multiple of Config.MaxRequests. It
 // is the higher limit, because a call also counts while its response waits to be written.
 const pipelinedCallsPerRequest = 2
@@ -19,9 +30,15 @@ const pipelinedCallsPerRequest = 2
 // servePipeline upgrades the connection to a pipeline. Its calls pass through Server.ServeHTTP like
 // any other request, each with the credentials of this one.
 func (s *Server) servePipeline(c *call.Call, _ struct{}) error {
+	if s.config.Pipelines == PipelinesOff {
+		return problem.Invalid("this node was started with --pipelines off: send ordinary HTTP requests")
+	}
 	conn := connectionOf(c.Request)
 	if conn == nil || !pipeline.IsUpgrade(c.Request) {
 		return problem.Invalid(`this path starts a pipeline: send a GET with the headers "Connection: Upgrade" and "Upgrade: %s" over HTTP/1.1, and let proxies forward both`, pipeline.Protocol)
+	}
+	if ready, _ := s.config.Node.Ready(); !ready {
+		return call.NotReadyError(s.config.Node)
 	}
 
 	handler := &pipelineHandler{server: s, conn: conn, account: c.QuotaAccount()}
@@ -33,7 +50,7 @@ func (s *Server) servePipeline(c *call.Call, _ struct{}) error {
 		return err
 	}
 	conn.MarkPipeline()
-	c.Response.MarkStarted(http.StatusSwitchingProtocols)
+	c.Response.MarkStarted(s.pipelines.HandshakeStatus())
 	return nil
 }
 

@@ -8,6 +8,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httputil"
+	"net/url"
 	"strings"
 	"sync"
 	"testing"
@@ -17,6 +19,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/internal/pipeline"
+	"github.com/rondodb/rondo/internal/test/memnet"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -32,7 +35,7 @@ func openPipeline(t *testing.T, conn net.Conn, password string, headers ...strin
 	t.Cleanup(func() { conn.Close() })
 	io.WriteString(conn, upgradeRequest(password, headers...))
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-	if err != nil || resp.StatusCode != http.StatusSwitchingProtocols {
+	if err != nil || resp.StatusCode != http.StatusOK {
 		t.Fatalf("upgrade: %v, %v", resp, err)
 	}
 	p, err := pipeline.NewConn(conn, func() {})
@@ -69,7 +72,7 @@ func TestWhoMayOpenPipeline(t *testing.T) {
 			request string
 			want    int
 		}{
-			{"a user", upgradeRequest(alice), http.StatusSwitchingProtocols},
+			{"a user", upgradeRequest(alice), http.StatusOK},
 			{"a stranger", upgradeRequest(""), http.StatusUnauthorized},
 			{"a wrong password", upgradeRequest("rondo_0000"), http.StatusUnauthorized},
 			{"a page of another site", upgradeRequest(alice, "Origin: https://example.com"), http.StatusForbidden},
@@ -299,5 +302,44 @@ func TestCanceledPipelinedWrite(t *testing.T) {
 		if err := <-began; err == nil {
 			t.Errorf("TLS: %v: the canceled write has started", encrypted)
 		}
+	}
+}
+
+// The client ignores the response to its upgrade, as an attacker would, and sends frames in any case.
+func TestPipelinesPassProxiesOnlyIfAllowed(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		mode    PipelineMode
+		proxied bool
+		want    bool
+	}{
+		{"direct", PipelinesDirect, false, true},
+		{"direct behind a proxy", PipelinesDirect, true, false},
+		{"proxied", PipelinesProxied, false, true},
+		{"proxied behind a proxy", PipelinesProxied, true, true},
+		{"off", PipelinesOff, false, false},
+	} {
+		inBubble(t, newReplica(t), func(config *Config) { config.Pipelines = c.mode }, func(t *testing.T, node *pipes, _ *Server) {
+			entry := node
+			if c.proxied {
+				entry = &pipes{memnet.NewPipes()}
+				forwarder := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: "x"})
+				forwarder.Transport = &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+					return node.Dial(), nil
+				}}
+				proxy := &http.Server{Handler: forwarder}
+				go proxy.Serve(entry)
+				defer proxy.Close()
+			}
+
+			conn := entry.hold(upgradeRequest(""))
+			defer conn.Close()
+			conn.SetDeadline(time.Now().Add(time.Second))
+			statusOn(conn)
+			_, err := pipeline.NewConn(conn, func() {})
+			if got := err == nil; got != c.want {
+				t.Errorf("%s: frames reach the node: got %t (%v), want %t", c.name, got, err, c.want)
+			}
+		})
 	}
 }

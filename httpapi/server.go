@@ -75,7 +75,6 @@ type Server struct {
 	slowLogRate rateLimiter
 
 	// Shutdown.
-	draining       atomic.Bool        // Drain has been called
 	cancelStreams  context.CancelFunc // cancels env.Stopping, which ends long-running requests
 	cancelRequests context.CancelFunc // cancels all requests
 	stopped        chan struct{}      // closed when Shutdown returns
@@ -112,9 +111,10 @@ func New(config Config) (*Server, error) {
 	s.cancelStreams = cancelStreams
 	s.http = s.newHTTPServer(requestsCtx)
 	s.pipelines = pipeline.NewServer(pipeline.ServerConfig{
-		Logger:       config.Logger,
-		IdleTimeout:  idleTimeout,
-		WriteTimeout: writeTimeout,
+		Logger:         config.Logger,
+		IdleTimeout:    idleTimeout,
+		WriteTimeout:   writeTimeout,
+		ThroughProxies: config.Pipelines == PipelinesProxied,
 	})
 	// Pipelines end only once the listener is closed. The calls that they turn away then cannot
 	// connect, and so are certainly not applied.
@@ -170,12 +170,7 @@ func (s *Server) initHandlers(stopping context.Context) {
 // newHTTPServer returns the server for the connections of s.port. Canceling ctx cancels all requests.
 func (s *Server) newHTTPServer(ctx context.Context) *http.Server {
 	return &http.Server{
-		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if s.draining.Load() {
-				w.Header().Set("Connection", "close")
-			}
-			s.ServeHTTP(w, r)
-		}),
+		Handler:                      s,
 		DisableGeneralOptionsHandler: true,
 		ReadHeaderTimeout:            port.HeaderTimeout,
 		WriteTimeout:                 writeTimeout,
@@ -202,6 +197,7 @@ func (s *Server) Serve(listener net.Listener) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	var loops sync.WaitGroup
 	loops.Go(func() { s.revokeLoop(ctx) })
+	loops.Go(func() { s.drainLoop(ctx) })
 	loops.Go(func() { s.auditLog.reportRateLimited(ctx) })
 	defer loops.Wait()
 	defer cancel()
@@ -214,21 +210,12 @@ func (s *Server) Serve(listener net.Listener) error {
 	return err
 }
 
-// Drain prepares for Shutdown: /readyz fails, and every response has "Connection: close", so that
-// clients disconnect between two requests. Idle connections stay open. Closing one would race with the
-// client's next request, and the client could not tell whether that request was applied.
-// Pipelines end, so that their clients get such a response too.
-func (s *Server) Drain() {
-	s.draining.Store(true)
-	s.pipelines.GoAway()
-}
-
 // Shutdown stops accepting connections, and cancels long-running requests such as watches and repairs.
 // Other requests may finish until ctx ends, and are then aborted. Shutdown returns when all
 // connections are closed.
 func (s *Server) Shutdown(ctx context.Context) error {
 	defer s.stoppedOnce.Do(func() { close(s.stopped) })
-	s.draining.Store(true)
+	s.env.Drain.Stopping.Store(true)
 	s.cancelStreams()
 
 	err := s.http.Shutdown(ctx)

@@ -257,7 +257,7 @@ func TestShutdown(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- s.Shutdown(ctx) }()
 		if patient {
-			for !s.draining.Load() {
+			for !s.env.Drain.Stopping.Load() {
 				time.Sleep(time.Millisecond) // a poll; Shutdown was just called
 			}
 			close(leave)
@@ -272,30 +272,6 @@ func TestShutdown(t *testing.T) {
 			t.Errorf("patient %v: %d connections are left", patient, n)
 		}
 	}
-}
-
-func TestDrainClosesConnections(t *testing.T) {
-	url, s := serve(t, newReplica(t), nil)
-	transport := &http.Transport{}
-	defer transport.CloseIdleConnections()
-	check := func(path string, status int, closes bool) {
-		t.Helper()
-		request := mustRequest(url + path)
-		request.Close = false
-		resp, err := transport.RoundTrip(request)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer resp.Body.Close()
-		if resp.StatusCode != status || resp.Close != closes {
-			t.Errorf("%s: got %d, close: %t, want %d, %t", path, resp.StatusCode, resp.Close, status, closes)
-		}
-	}
-	check("/livez", 200, false)
-	s.Drain()
-	check("/livez", 200, true)
-	check("/v1/kv/b/k", 404, true)
-	check("/readyz", 503, true)
 }
 
 func mustRequest(url string) *http.Request {

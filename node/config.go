@@ -82,6 +82,9 @@ type Config struct {
 	// IgnoreRings lists the IDs of other rings with this cluster name that never supersede this one.
 	IgnoreRings []string
 
+	// Pipelines says on which connections clients may open a pipeline: direct, proxied or off.
+	Pipelines string
+
 	Audit     string        // requests in the audit log: none, changes, writes or all
 	Slow      time.Duration // threshold of the slow request log; negative = disabled
 	LogLevel  string        // debug, info, warn or error
@@ -241,6 +244,17 @@ func (c *Config) anonymousAccess() auth.Action {
 // isRepairTaskDisabled reports whether --repair disables a background task, one of repairTasks.
 func (c *Config) isRepairTaskDisabled(task string) bool {
 	return c.Repair != "all" && !strings.Contains(c.Repair, task)
+}
+
+// pipelineMode returns on which connections clients may open a pipeline.
+func (c *Config) pipelineMode() httpapi.PipelineMode {
+	switch c.Pipelines {
+	case "proxied":
+		return httpapi.PipelinesProxied
+	case "off":
+		return httpapi.PipelinesOff
+	}
+	return httpapi.PipelinesDirect
 }
 
 // auditLevel returns which requests the audit log records.

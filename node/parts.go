@@ -302,6 +302,7 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 	in.api, err = httpapi.New(httpapi.Config{
 		Anonymous:            in.config.anonymousAccess(),
 		IsAdminPassword:      isAdmin,
+		Pipelines:            in.config.pipelineMode(),
 		Audit:                in.config.auditLevel(),
 		SlowRequestThreshold: in.config.Slow,
 		Coordinator:          in.coordinator,

@@ -257,6 +257,13 @@ func (c *Config) settings() []Setting {
 			value:       listValue(&c.IgnoreRings, checkRingID),
 		},
 		{
+			Name:        "pipelines",
+			Placeholder: "MODE",
+			Default:     "direct",
+			Help:        "where clients may send many requests over one upgraded connection, as the Go client does: direct (not through HTTP proxies), proxied (also through HTTP proxies, whose rules and logs do not see these requests), or off",
+			value:       enumValue(&c.Pipelines, "direct", "proxied", "off"),
+		},
+		{
 			Name:        "audit",
 			Placeholder: "LEVEL",
 			Default:     "changes",

@@ -25,7 +25,7 @@ const maxRequestID = 128
 // maxPooledBuffer is the capacity in bytes up to which a buffer is kept for the next request.
 const maxPooledBuffer = 64 << 10
 
-// Env is what all calls of one server share. It does not change once the server runs.
+// Env is what all calls of one server share. Only Drain changes once the server runs.
 type Env struct {
 	Node        Node
 	Logger      *slog.Logger
@@ -34,6 +34,7 @@ type Env struct {
 	MaxRequests int             // limit of client requests in flight
 	Stopping    context.Context // canceled when the server begins to shut down
 	Proxies     TrustedProxies  // whose X-Forwarded-For header names the client
+	Drain       DrainState
 }
 
 // Hooks are the parts of a request's processing that the server implements.
@@ -140,6 +141,7 @@ func (c *Call) Begin(env *Env, w http.ResponseWriter, r *http.Request) {
 	c.env = env
 	c.Request = r
 	c.Response.writer = w
+	c.Response.drain = &env.Drain
 	c.Response.isHead = r.Method == http.MethodHead
 	c.Start = time.Now()
 	c.Timeout = defaultTimeout
@@ -149,10 +151,11 @@ func (c *Call) Begin(env *Env, w http.ResponseWriter, r *http.Request) {
 	header := w.Header()
 	header["Cache-Control"] = NoCache
 	header["Cross-Origin-Resource-Policy"] = sameOrigin
+	c.Response.closeIfDraining() // for responses that bypass SendHeader
 	if c.bodyUnread {
 		// To keep the connection alive, net/http would read the whole body before it sends an
 		// error response. ReadBody removes the header again.
-		header["Connection"] = connectionClose
+		c.Response.CloseConnection()
 		c.setReadDeadline(c.Start.Add(port.LingerTimeout))
 	}
 

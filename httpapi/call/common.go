@@ -62,7 +62,7 @@ func (c *Call) checkDeadline() error {
 	if late < 0 {
 		return nil
 	}
-	return problem.Reject(api.CodeQuorumTimeout, "the deadline had passed %v before the request could start, by this node's clock: send a later deadline, or check the clocks", late.Round(time.Millisecond))
+	return problem.Reject(api.CodeQuorumTimeout, api.DeadlinePassedDetail+" %v before the request could start, by this node's clock: send a later deadline, or check the clocks", late.Round(time.Millisecond))
 }
 
 // withDeadline returns a context that ends at the client's deadline, if there is one.

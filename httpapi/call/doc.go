@@ -13,6 +13,7 @@
 //	call.go      Call: its life cycle, deadline and concurrency slots
 //	common.go    the parameters of all routes: "deadline" and "pretty"
 //	indent.go    the JSON formatter behind "pretty"
+//	drain.go     when clients are asked to reconnect
 //	handler.go   Handler: parse the query, authorize, serve
 //	node.go      readiness and shutdown of the node
 //	client.go    the client's address behind trusted proxies

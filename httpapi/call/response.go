@@ -68,6 +68,7 @@ type Response struct {
 	LineFramed bool
 
 	writer    http.ResponseWriter
+	drain     *DrainState
 	isHead    bool  // the request's method is HEAD
 	started   bool  // the status line and the headers have been sent
 	broken    bool  // further output is dropped
@@ -151,6 +152,7 @@ func (r *Response) SetContentLength(length int64) {
 func (r *Response) SendHeader() {
 	if !r.started {
 		r.started = true
+		r.closeIfDraining()
 		r.writer.WriteHeader(r.Status)
 	}
 }

@@ -84,6 +84,9 @@ func (s *watchStream) sendHeader() {
 		header["Content-Type"] = call.TypeEventStream
 	}
 	header["X-Accel-Buffering"] = []string{"no"} // disables response buffering in nginx
+
+	// A stream usually ends because its client should move, and it is then too late for this header.
+	out.CloseConnection()
 	out.SendHeader()
 }
 

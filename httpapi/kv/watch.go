@@ -80,6 +80,8 @@ func (h *Handlers) Watch(c *call.Call, query WatchQuery) error {
 
 	ctx, cancel := c.StreamContext()
 	defer cancel()
+	stop := context.AfterFunc(c.DrainContext(), cancel)
+	defer stop()
 	if query.wait > 0 {
 		ctx, cancel = context.WithDeadline(ctx, c.Start.Add(query.wait))
 		defer cancel()
@@ -111,6 +113,7 @@ func (h *Handlers) longPoll(c *call.Call, options quorum.ReadOptions, wait time.
 
 	ctx, cancel := c.StreamContext()
 	defer cancel()
+	drained := c.DrainContext().Done()
 	timer := time.NewTimer(wait - time.Since(c.Start))
 	defer timer.Stop()
 	for {
@@ -128,6 +131,8 @@ func (h *Handlers) longPoll(c *call.Call, options quorum.ReadOptions, wait time.
 			if pacing.Sleep(ctx, replicationDelay) != nil {
 				return result, nil
 			}
+		case <-drained:
+			return result, nil
 		case <-timer.C:
 			return result, nil
 		case <-ctx.Done():

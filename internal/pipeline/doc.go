@@ -17,6 +17,7 @@
 //
 // Files:
 //
+//	handshake.go        the HTTP exchange that opens a pipeline
 //	frame.go            the format
 //	outbox.go           the send buffer of both ends
 //	client.go           Conn, the client's end of a connection

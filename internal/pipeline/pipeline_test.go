@@ -63,7 +63,7 @@ type testServer struct {
 	*Server
 	t       *testing.T
 	handler *testHandler
-	client  net.Conn // after the response 101
+	client  net.Conn // after the handshake
 
 	hasInput atomic.Bool // what the server's socket reports
 }
@@ -82,7 +82,7 @@ func withServer(t *testing.T, serve http.HandlerFunc, run func(s *testServer)) {
 		if err := s.Upgrade(t.Context(), testSocket{Conn: socket}, upgrade, testSocket{Conn: socket, hasInput: &s.hasInput}, s.handler); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := io.ReadFull(client, make([]byte, len(switchingProtocols))); err != nil {
+		if _, err := io.ReadFull(client, make([]byte, len(directResponse))); err != nil {
 			t.Fatal(err)
 		}
 

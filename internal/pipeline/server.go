@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -48,13 +47,15 @@ type Socket interface {
 	Abort()
 }
 
-// ServerConfig configures a Server. All fields are required.
+// ServerConfig configures a Server. The logger and the timeouts are required.
 type ServerConfig struct {
 	Logger *slog.Logger
 	// IdleTimeout is how long a client may take for its next frame.
 	IdleTimeout time.Duration
 	// WriteTimeout is how long a client may take to receive a response.
 	WriteTimeout time.Duration
+	// ThroughProxies lets HTTP proxies carry pipelines, which bypass their rules.
+	ThroughProxies bool
 }
 
 // Server serves the pipelines of one HTTP server. It is safe for concurrent use.
@@ -79,14 +80,8 @@ func NewServer(config ServerConfig) *Server {
 	}
 }
 
-// IsUpgrade reports whether a request asks for a pipeline.
-func IsUpgrade(r *http.Request) bool {
-	isBareGet := r.Method == http.MethodGet && r.ContentLength == 0 && r.ProtoAtLeast(1, 1)
-	return isBareGet && strings.EqualFold(r.Header.Get("Upgrade"), Protocol)
-}
-
-// Upgrade takes over socket, the connection of a request for which IsUpgrade is true. It responds
-// with 101, and serves calls in the background. Their contexts have the values of ctx, and the
+// Upgrade takes over socket, the connection of a request for which IsUpgrade is true. It completes
+// the handshake, and serves calls in the background. Their contexts have the values of ctx, and the
 // connection is aborted when ctx ends. After an error, nothing was written or taken over.
 func (s *Server) Upgrade(ctx context.Context, w http.ResponseWriter, r *http.Request, socket Socket, handler Handler) error {
 	// The connection is registered while net/http still tracks it, so that a shutdown cannot miss it.
@@ -138,19 +133,25 @@ func (s *Server) endIfFinished() {
 	}
 }
 
-// GoAway ends all pipelines gracefully, and refuses new ones. Calls that have arrived are served, and
-// the clients learn that all others were not. It does not wait.
-func (s *Server) GoAway() {
+// EndConnections ends the open pipelines gracefully. Calls that have arrived are served, and the
+// clients learn that all others were not. It does not wait.
+func (s *Server) EndConnections() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.goingAway {
-		return
-	}
-	s.goingAway = true
 	for c := range s.conns {
 		c.goAway()
 	}
-	s.endIfFinished()
+}
+
+// GoAway is like EndConnections, but also refuses all later pipelines.
+func (s *Server) GoAway() {
+	s.mu.Lock()
+	if !s.goingAway {
+		s.goingAway = true
+		s.endIfFinished()
+	}
+	s.mu.Unlock()
+	s.EndConnections()
 }
 
 // Shutdown calls GoAway, and waits until all connections are closed or ctx ends.

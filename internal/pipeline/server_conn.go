@@ -12,8 +12,6 @@ import (
 )
 
 const (
-	switchingProtocols = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + Protocol + "\r\n\r\n"
-
 	// queuedParts is how many parts of large responses may be in the send buffer, and so ahead of a
 	// small response.
 	queuedParts = 4
@@ -105,7 +103,7 @@ func (c *serverConn) writeLoop() {
 	// After a failed write, neither the reader nor a handler may keep waiting for the client.
 	defer c.out.close()
 	defer c.socket.Abort()
-	if _, err := c.Write([]byte(switchingProtocols)); err == nil {
+	if _, err := c.Write([]byte(c.server.handshakeResponse())); err == nil {
 		_ = c.out.writeLoop(c) // the client is gone
 	}
 }
