@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"iter"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/rondodb/rondo/api"
@@ -30,6 +31,9 @@ func (c *Client) Batch(ctx context.Context, bucket string, operations []api.Oper
 	results, err := c.sendBatch(ctx, bucket, operations)
 	if err != nil {
 		return nil, err
+	}
+	if slices.ContainsFunc(results, func(result api.Result) bool { return isDeadlineRefusal(&result.Problem) }) {
+		c.withoutDeadlines().retryFailed(ctx, bucket, operations, results)
 	}
 	for range len(c.nodes) - 1 {
 		if !c.retryFailed(ctx, bucket, operations, results) {

@@ -36,6 +36,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rondodb/rondo/internal/rawtcp"
@@ -87,8 +88,8 @@ type Config struct {
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// DisablePipelining sends every call as an ordinary HTTP request. Otherwise, once a node has
 	// answered a few calls, small requests for one key share a single upgraded connection to it,
-	// which costs much less CPU on both ends. If a proxy does not forward the upgrade, the client
-	// keeps sending ordinary requests.
+	// which costs much less CPU on both ends. If the node or a proxy does not allow that, the
+	// client keeps sending ordinary requests.
 	DisablePipelining bool
 }
 
@@ -100,8 +101,11 @@ type Client struct {
 	userAgent     string        // the User-Agent header
 	authorization string        // the Authorization header; "" if anonymous
 	http          *http.Client
-	upgrader      *http.Client   // opens pipelines, without taking the idle connections of http
-	pipelines     []nodePipeline // by node; nil if pipelining is disabled
+	transport     *http.Transport            // of http
+	lastReconnect *atomic.Pointer[time.Time] // see reconnect
+	pipelines     []nodePipeline             // by node; nil if pipelining is disabled
+	clocks        []nodeClock                // by node
+	omitDeadlines bool                       // see withoutDeadlines
 	rotation      *nodeRotation
 	locator       *regionLocator // nil if no region is preferred
 	options       Options
@@ -125,10 +129,12 @@ func New(config Config) (*Client, error) {
 		timeout:   config.Timeout,
 		userAgent: config.UserAgent,
 		// Clients with the same configuration must not all load the same node.
-		rotation:  newNodeRotation(len(config.Nodes), mathrand.IntN(len(config.Nodes))),
-		senders:   &senderPool{client: rand.Text()},
-		streaks:   &streaks{},
-		failovers: &sync.Pool{},
+		rotation:      newNodeRotation(len(config.Nodes), mathrand.IntN(len(config.Nodes))),
+		clocks:        make([]nodeClock, len(config.Nodes)),
+		senders:       &senderPool{client: rand.Text()},
+		streaks:       &streaks{},
+		failovers:     &sync.Pool{},
+		lastReconnect: &atomic.Pointer[time.Time]{},
 	}
 	switch {
 	case (config.User == "") != (config.Password == ""):
@@ -156,41 +162,40 @@ func New(config Config) (*Client, error) {
 		c.nodes = append(c.nodes, u)
 		c.names = append(c.names, u.String())
 	}
-	c.http = newHTTPClient(config)
+	c.transport = newTransport(config)
+	c.http = &http.Client{
+		Transport: c.transport,
+		CheckRedirect: func(*http.Request, []*http.Request) error {
+			return http.ErrUseLastResponse
+		},
+	}
 	if !config.DisablePipelining {
-		config.Connections = -1 // keeps none
-		c.upgrader = newHTTPClient(config)
 		c.pipelines = make([]nodePipeline, len(c.nodes))
 	}
 	return c, nil
 }
 
-// newHTTPClient returns an HTTP client that follows no redirects and uses no proxy.
-func newHTTPClient(config Config) *http.Client {
+// newTransport returns a transport that uses no proxy from the environment.
+func newTransport(config Config) *http.Transport {
 	dial := config.Dial
 	if dial == nil {
 		dial = (&net.Dialer{KeepAliveConfig: keepAlive}).DialContext
 	}
-	return &http.Client{
-		Transport: &http.Transport{
-			DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
-				ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-				defer cancel()
-				conn, err := dial(ctx, network, addr)
-				if err != nil {
-					return nil, err
-				}
-				return rawtcp.Wrap(conn), nil
-			},
-			TLSClientConfig:     config.TLS.Clone(),
-			TLSHandshakeTimeout: dialTimeout,
-			MaxIdleConnsPerHost: config.Connections,
-			IdleConnTimeout:     90 * time.Second,
-			DisableCompression:  true,
+	return &http.Transport{
+		DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+			defer cancel()
+			conn, err := dial(ctx, network, addr)
+			if err != nil {
+				return nil, err
+			}
+			return rawtcp.Wrap(conn), nil
 		},
-		CheckRedirect: func(*http.Request, []*http.Request) error {
-			return http.ErrUseLastResponse
-		},
+		TLSClientConfig:     config.TLS.Clone(),
+		TLSHandshakeTimeout: dialTimeout,
+		MaxIdleConnsPerHost: config.Connections,
+		IdleConnTimeout:     90 * time.Second,
+		DisableCompression:  true,
 	}
 }
 
@@ -237,13 +242,9 @@ func parseNodeURL(s, scheme string) (*url.URL, error) {
 // interrupt requests: a pipeline is closed when its calls have ended.
 func (c *Client) Close() {
 	c.http.CloseIdleConnections()
-	if c.pipelines == nil {
-		return
-	}
 	for i := range c.pipelines {
 		c.pipelines[i].close()
 	}
-	c.upgrader.CloseIdleConnections() // also ends its dials
 }
 
 // With returns a client that makes its requests with these options, and shares the connections.

@@ -114,6 +114,7 @@ func TestRequestCarriesOptions(t *testing.T) {
 		io.WriteString(w, `{"bucket":"b","key":"k","context":"new","version":"v","receipt":{"acked":2}}`)
 	})
 	c.timeout = 3 * time.Second
+	c.omitDeadlines = true
 	o := Options{
 		W: "all", DW: "0", Context: "tok", ContentType: "x/y", FullReceipt: true,
 		Sloppy: new(false),

@@ -14,6 +14,9 @@ import (
 // maxHedgeDelay is the longest time that the client waits for one node before it tries the next.
 const maxHedgeDelay = 2 * time.Second
 
+// minReconnectInterval keeps a client from adding a flood of TLS handshakes to an outage.
+const minReconnectInterval = time.Second
+
 // hedgeDelay returns how long to wait for one node: a third of the request's timeout.
 func (c *Client) hedgeDelay(ctx context.Context, r Request) time.Duration {
 	delay := maxHedgeDelay
@@ -165,8 +168,7 @@ func (f *failover) run(ctx context.Context, callerDone <-chan struct{}) *attempt
 			}
 			if !latest.late && !latest.done {
 				latest.late = true
-				f.client.rotation.demoteUnresponsive(latest.node)
-				f.client.locator.probeSoon()
+				f.client.leaveUnresponsive(latest.node)
 			}
 			switch {
 			case !f.hasNext(ctx):
@@ -240,16 +242,45 @@ func (f *failover) updateNodeOrder(ctx context.Context, a *attempt) {
 	rotation := f.client.rotation
 	if a.err != nil && a.err.Status == 0 {
 		if ctx.Err() == nil { // otherwise the caller has given up, which is not the node's fault
-			rotation.demoteUnresponsive(a.node)
-			f.client.locator.probeSoon()
+			f.client.leaveUnresponsive(a.node)
 		}
 		return
 	}
 	if !a.late {
 		rotation.markResponsive(a.node)
 	}
-	if a.closesConnection() || a.err != nil && a.err.isNodeSpecific() {
+	isOpenStream := a.err == nil && f.request.Each != nil // a watch always closes its connection
+	isDraining := a.closesConnection() && !isOpenStream
+	if isDraining || a.err != nil && a.err.isNodeSpecific() {
 		rotation.demote(a.node)
+	}
+	if a.err != nil && (a.err.Code == api.CodeQuorumUnavailable || a.err.Code == api.CodeQuorumTimeout) {
+		f.client.reconnect()
+	}
+}
+
+// leaveUnresponsive makes later requests avoid a node that did not answer.
+func (c *Client) leaveUnresponsive(node int) {
+	c.rotation.demoteUnresponsive(node)
+	c.locator.probeSoon()
+	c.reconnect()
+}
+
+// reconnect is how a client with a single address leaves a failing node. That address is usually a load
+// balancer, which may choose another node only for a new connection. Requests in progress continue.
+func (c *Client) reconnect() {
+	for _, name := range c.names {
+		if name != c.names[0] {
+			return
+		}
+	}
+	now := time.Now()
+	last := c.lastReconnect.Load()
+	if last != nil && now.Sub(*last) < minReconnectInterval {
+		return
+	}
+	if c.lastReconnect.CompareAndSwap(last, &now) {
+		c.Close()
 	}
 }
 

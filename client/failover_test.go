@@ -273,3 +273,35 @@ func TestCancellationEndsTheRequestAndKeepsTheNode(t *testing.T) {
 		}
 	})
 }
+
+// A TCP load balancer sends the first connection to a partitioned node, and all others to a healthy one.
+func TestSingleAddressReconnects(t *testing.T) {
+	for _, addresses := range [][]string{{"balancer"}, {"balancer", "balancer"}} {
+		synctest.Test(t, func(t *testing.T) {
+			var nodes []*memnet.Pipes
+			for _, handler := range []http.HandlerFunc{respond(503, problemNotApplied), success} {
+				listener := memnet.NewPipes()
+				server := &http.Server{Handler: handler}
+				go server.Serve(listener)
+				defer server.Close()
+				nodes = append(nodes, listener)
+			}
+			var dials atomic.Int64
+			c, err := New(Config{Nodes: addresses, Dial: func(context.Context, string, string) (net.Conn, error) {
+				return nodes[min(dials.Add(1)-1, 1)].Dial(), nil
+			}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer c.Close()
+
+			err = put(t.Context(), c)
+			if got, want := err == nil, len(addresses) > 1; got != want {
+				t.Errorf("%v: the first write succeeds: got %t (%v), want %t", addresses, got, err, want)
+			}
+			if err := put(t.Context(), c); err != nil {
+				t.Errorf("%v: the second write: %v", addresses, err)
+			}
+		})
+	}
+}

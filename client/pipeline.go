@@ -1,10 +1,13 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
-	"io"
+	"net"
 	"net/http"
+	"net/url"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -33,8 +36,8 @@ const (
 	readsAfterLarge = 16
 )
 
-// upgradeBackoff sets the delays after failed attempts to open a pipeline. Behind a proxy that does
-// not forward upgrades, they all fail.
+// upgradeBackoff sets the delays after failed attempts to open a pipeline. Behind an HTTP proxy,
+// they usually all fail.
 var upgradeBackoff = pacing.Backoff{Initial: time.Second, Max: 10 * time.Minute}
 
 // nodePipeline is the state of the pipeline to one node. It is safe for concurrent use.
@@ -95,6 +98,7 @@ func (p *nodePipeline) endUpgrade(ctx context.Context, conn *pipeline.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
+	case conn == nil && errors.Is(ctx.Err(), context.Canceled): // it says nothing about the node
 	case conn == nil:
 		p.failures++
 		p.notBefore = time.Now().Add(upgradeBackoff.Delay(p.failures, 0))
@@ -112,22 +116,18 @@ func (p *nodePipeline) endUpgrade(ctx context.Context, conn *pipeline.Conn) {
 // upgrade opens a pipeline to a node. It returns nil if that fails. The reason does not matter,
 // because ordinary requests report what is wrong with the node.
 func (c *Client) upgrade(ctx context.Context, node int) *pipeline.Conn {
-	resp, err := c.upgrader.Do(c.httpRequest(ctx, c.nodes[node], Request{
-		Method: http.MethodGet,
-		Path:   pipeline.Path,
-		Header: http.Header{"Connection": {"Upgrade"}, "Upgrade": {pipeline.Protocol}},
-	}))
+	stream, err := c.connect(ctx, c.nodes[node])
 	if err != nil {
 		return nil
 	}
-	stream, switched := resp.Body.(io.ReadWriteCloser)
-	if !switched || resp.Header.Get("Upgrade") != pipeline.Protocol {
-		_ = resp.Body.Close() // it is abandoned
-		return nil
-	}
-
 	stop := context.AfterFunc(ctx, func() { _ = stream.Close() })
 	defer stop()
+
+	request := c.httpRequest(ctx, node, Request{Method: http.MethodGet, Path: pipeline.Path})
+	if err := pipeline.Handshake(stream, request); err != nil {
+		_ = stream.Close() // it is abandoned
+		return nil
+	}
 	// When a node stops, it also closes the idle connections. A write on one of those would have an
 	// unknown outcome, whereas a refused dial certainly applies nothing.
 	conn, err := pipeline.NewConn(stream, c.http.CloseIdleConnections)
@@ -135,6 +135,23 @@ func (c *Client) upgrade(ctx context.Context, node int) *pipeline.Conn {
 		return nil
 	}
 	return conn
+}
+
+// connect opens a connection like those of ordinary requests. net/http would hand one over only after the
+// status 101. With TLS, the first write performs the handshake.
+func (c *Client) connect(ctx context.Context, node *url.URL) (net.Conn, error) {
+	port := "80"
+	if node.Scheme == "https" {
+		port = "443"
+	}
+	conn, err := c.transport.DialContext(ctx, "tcp", net.JoinHostPort(node.Hostname(), cmp.Or(node.Port(), port)))
+	if err != nil || node.Scheme != "https" {
+		return conn, err
+	}
+
+	config := cmp.Or(c.transport.TLSClientConfig.Clone(), &tls.Config{})
+	config.ServerName = cmp.Or(config.ServerName, node.Hostname())
+	return tls.Client(conn, config), nil
 }
 
 // recordResponse notes what a finished attempt says about the use of a pipeline.
@@ -184,8 +201,8 @@ func (f *failover) startPipelined(ctx context.Context, a *attempt) bool {
 		Progress: &a.receiving,
 		Done:     func() { f.finished <- a },
 	}
-	if len(r.Query) > 0 {
-		a.call.Target += "?" + r.Query.Encode()
+	if query := f.client.encodeQuery(ctx, a.node, r); query != "" {
+		a.call.Target += "?" + query
 	}
 	if !conn.Start(&a.call) {
 		return false
@@ -206,6 +223,7 @@ func (f *failover) finishPipelined(a *attempt) {
 		a.err = noResponseError(from, f.request, CodeNoAnswer, call.Err)
 	case call.Status >= http.StatusMultipleChoices:
 		resp := &http.Response{StatusCode: call.Status, Header: call.ResponseHeader()}
+		f.client.clocks[a.node].observe(resp.Header, time.Now().Add(-f.client.timeLimit()))
 		a.err = errorFromResponse(from, f.request, resp, call.ResponseBody)
 	default:
 		a.body = call.ResponseBody

@@ -241,7 +241,10 @@ func TestPipelineIsClosedAndReopened(t *testing.T) {
 func TestProxyWithoutUpgrades(t *testing.T) {
 	for name, upgrade := range map[string]http.HandlerFunc{
 		"drops the header": respond(400, ""),
-		"hangs":            hang,
+		"opens no tunnel": func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Upgrade", pipeline.Protocol)
+		},
+		"hangs": hang,
 		"forwards nothing": func(w http.ResponseWriter, _ *http.Request) {
 			conn, _, _ := http.NewResponseController(w).Hijack()
 			defer conn.Close()

@@ -75,6 +75,8 @@ func (r Request) longPollWait() time.Duration {
 // close". The failed request is retried there if that is safe: it is a read, has an
 // Idempotency-Key, or was certainly not applied. A slow node may still respond meanwhile, and the
 // first definite response wins. A stream fails over only until its headers have arrived.
+//
+// A write tells the node when the client will give up, so that it cannot start much later.
 func (c *Client) Do(ctx context.Context, r Request, out api.Response) error {
 	r.Method = cmp.Or(r.Method, http.MethodGet)
 	if r.Timed && c.timeout > 0 {
@@ -93,6 +95,9 @@ func (c *Client) Do(ctx context.Context, r Request, out api.Response) error {
 	limited, cancel := deadline.NewContext(ctx, time.Now().Add(c.timeLimit()+r.longPollWait()))
 	defer cancel()
 	a, err := c.send(limited, ctx.Done(), r)
+	if e, ok := errors.AsType[*Error](err); ok && r.needsDeadline() && isDeadlineRefusal(&e.Problem) {
+		a, err = c.withoutDeadlines().send(limited, limited.Done(), r)
+	}
 	if err != nil {
 		return err
 	}
@@ -172,13 +177,15 @@ func (c *Client) roundTrip(ctx context.Context, a *attempt, r Request) *Error {
 	})
 
 	from := c.names[a.node]
-	resp, err := c.http.Do(c.httpRequest(ctx, c.nodes[a.node], r))
+	sent := time.Now()
+	resp, err := c.http.Do(c.httpRequest(ctx, a.node, r))
 	if err != nil && a.connected.Load() {
 		return noResponseError(from, r, CodeNoAnswer, err)
 	}
 	if err != nil {
 		return noResponseError(from, r, CodeUnreachable, err)
 	}
+	c.clocks[a.node].observe(resp.Header, sent)
 	succeeded := resp.StatusCode < 300 // nodes never redirect
 	if succeeded && r.Each != nil {
 		a.response = resp
@@ -203,13 +210,14 @@ func (c *Client) roundTrip(ctx context.Context, a *attempt, r Request) *Error {
 }
 
 // httpRequest builds the request for one node.
-func (c *Client) httpRequest(ctx context.Context, node *url.URL, r Request) *http.Request {
+func (c *Client) httpRequest(ctx context.Context, node int, r Request) *http.Request {
 	path, _ := url.PathUnescape(r.Path) // Do has checked it
-	u := *node
+	base := c.nodes[node]
+	u := *base
 	// net/http sends RawPath unchanged as long as it decodes to Path.
-	u.Path = node.Path + path
-	u.RawPath = node.EscapedPath() + r.Path
-	u.RawQuery = r.Query.Encode()
+	u.Path = base.Path + path
+	u.RawPath = base.EscapedPath() + r.Path
+	u.RawQuery = c.encodeQuery(ctx, node, &r)
 
 	header := http.Header{"User-Agent": {c.userAgent}}
 	if c.authorization != "" {

@@ -37,6 +37,9 @@ func TestCalls(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
+		query := r.URL.Query()
+		query.Del("deadline") // it depends on the time
+		r.URL.RawQuery = query.Encode()
 		sent = strings.TrimSpace(r.Method + " " + r.URL.RequestURI() + " " + string(b))
 		w.WriteHeader(status)
 		io.WriteString(w, answer)

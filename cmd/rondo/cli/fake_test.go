@@ -148,6 +148,9 @@ func (f *fake) serve(w http.ResponseWriter, r *http.Request, body []byte) {
 			return
 		}
 	}
+	query := r.URL.Query()
+	query.Del("deadline") // it depends on the time
+	r.URL.RawQuery = query.Encode()
 	path := r.URL.EscapedPath()
 	switch {
 	case strings.HasPrefix(path, "/v1/kv/"):
