@@ -128,6 +128,9 @@ func (k *modelKey) writeRegister(w modelWrite, at step, expires time.Time) int {
 			}
 		}
 		patch, _ := parseObject(w.value.data)
+		if hasUnknownOperator(patch) {
+			return http.StatusBadRequest
+		}
 		patched, ok := new(modelField).assign(present, at).patch(patch, at)
 		if !ok {
 			return http.StatusConflict
@@ -160,6 +163,8 @@ func (k *modelKey) writeDocument(w modelWrite, at step, expires time.Time) int {
 
 	var next *modelField
 	switch {
+	case w.method == http.MethodPatch && hasUnknownOperator(object):
+		return http.StatusBadRequest
 	case w.method == http.MethodPatch:
 		next, ok = k.document.patch(object, at)
 	case w.context == nil:
@@ -216,6 +221,21 @@ func (f *modelField) assign(value any, at step) *modelField {
 	return object
 }
 
+// hasUnknownOperator reports whether a patch has an empty name, or one that begins with a single "$"
+// and is not an addition.
+func hasUnknownOperator(patch map[string]any) bool {
+	for name, change := range patch {
+		isOperator := name == "" || name[0] == '$' && !strings.HasPrefix(name, "$$")
+		if isOperator {
+			return name != "$add" || len(patch) > 1
+		}
+		if nested, isObject := change.(map[string]any); isObject && hasUnknownOperator(nested) {
+			return true
+		}
+	}
+	return false
+}
+
 // patch applies RFC 7396 and $add. It fails if there is no integer to add to.
 func (f *modelField) patch(patch any, at step) (_ *modelField, ok bool) {
 	changes, isObject := patch.(map[string]any)
@@ -230,6 +250,7 @@ func (f *modelField) patch(patch any, at step) (_ *modelField, ok bool) {
 	}
 	object := f.asObject(at)
 	for name, change := range changes {
+		name = strings.TrimPrefix(name, "$")
 		object.fields[name], ok = object.fields[name].patch(change, at)
 		if !ok {
 			return nil, false

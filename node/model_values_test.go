@@ -17,7 +17,7 @@ var (
 	// The long strings differ only at their end.
 	modelStrings = []string{"x", "y\n", "\"\u2028", strings.Repeat("long", 80) + "1", strings.Repeat("long", 80) + "2"}
 
-	modelFieldNames = []string{"n", "m", "$schema", "", "a\nb"}
+	modelFieldNames = []string{"n", "m", "$$schema", "a\nb", "$schema", ""}
 
 	modelJSONTypes = []string{"application/json", "application/json", "application/json; charset=utf-8", "application/ld+json"}
 

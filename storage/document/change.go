@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math"
 	"strconv"
+	"strings"
 
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -19,10 +20,16 @@ const MaxDepth = 100
 // about 200 bytes of memory, however short it is.
 const MaxFields = 100_000
 
+// addOperator is the only operator of patches.
+const addOperator = "$add"
+
 // Errors of Put and Patch. The document is unchanged after each of them.
 var (
 	// ErrInvalid means that a value or a patch is not a valid JSON object.
 	ErrInvalid = errors.New("not a document")
+
+	// ErrUnknownOperator means that a name in a patch looks like a mistyped operator.
+	ErrUnknownOperator = errors.New("unknown operator")
 
 	// ErrTooManyFields means that the document would have more than MaxFields fields.
 	ErrTooManyFields = fmt.Errorf("the object would have more than %d fields, including those of nested objects", MaxFields)
@@ -86,15 +93,18 @@ func (d *Document) Clear(version Version) {
 }
 
 // Patch applies a JSON merge patch (RFC 7396), in which null removes a field. As an extension,
-// {"$add": n} adds an integer to a field, which counts as 0 if it does not exist. No other name is
-// special.
+// {"$add": n} adds an integer to a field, which counts as 0 if it does not exist. To name a field that
+// begins with "$", double that character. Any other such name, and the empty one, is an error.
 func (d *Document) Patch(version Version, patch []byte) error {
 	parsedPatch, err := parseJSONObject(patch, "a patch is a JSON object with the fields to change")
 	if err != nil {
 		return err
 	}
-	if _, isAddition := parsedPatch.asAddOperand(); isAddition {
+	if _, isAddition := parsedPatch.children[addOperator]; isAddition {
 		return fmt.Errorf(`%w: name the field to add to, as in {"visits":{"$add":1}}`, ErrInvalid)
+	}
+	if err := parsedPatch.checkPatchNames(); err != nil {
+		return err
 	}
 
 	root, err := d.root.patch(version, parsedPatch)
@@ -131,8 +141,42 @@ func (f field) countFields() (n int) {
 
 // asAddOperand returns n if the value has the form {"$add": n}.
 func (p *jsonValue) asAddOperand() (number []byte, ok bool) {
-	n, ok := p.children["$add"]
+	n, ok := p.children[addOperator]
 	return n.text, ok && len(p.children) == 1
+}
+
+// checkPatchNames rejects mistyped operators. If they were taken for fields, an object would replace
+// the counter that the client meant to add to.
+func (p *jsonValue) checkPatchNames() error {
+	if _, isAddition := p.asAddOperand(); isAddition {
+		return nil
+	}
+	for name, child := range p.children {
+		if name == "" {
+			return fmt.Errorf(`%w "": a shell removes $add inside double quotes, so put the patch in single quotes; to write a field with an empty name, use PUT`, ErrUnknownOperator)
+		}
+		if strings.HasPrefix(name, "$") && !strings.HasPrefix(name, "$$") {
+			return fmt.Errorf(`%w %s: the only one is {"$add":N}, with nothing else in its object; to change a field with this name, write %s`, ErrUnknownOperator, quoteName(name), quoteName("$"+name))
+		}
+		if err := child.checkPatchNames(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// escapeName returns the name that stands for a field in a patch.
+func escapeName(name string) string {
+	if strings.HasPrefix(name, "$") {
+		return "$" + name
+	}
+	return name
+}
+
+// unescapeName returns the field that a name in a patch stands for. The patch must have passed
+// checkPatchNames.
+func unescapeName(name string) string {
+	return strings.TrimPrefix(name, "$")
 }
 
 // removeCovered returns the field after version has removed the changes that a clock contains.
@@ -205,6 +249,7 @@ func (f field) patch(version Version, patch jsonValue) (field, error) {
 	}
 	result := f.asObject(version)
 	for name, patch := range patch.children {
+		name = unescapeName(name)
 		child, err := result.children[name].patch(version, patch)
 		if err != nil {
 			return f, fmt.Errorf("%s: %w", quoteName(name), err)

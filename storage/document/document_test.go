@@ -87,13 +87,31 @@ func TestMergePatch(t *testing.T) {
 		{`{"a":{"b":2}}`, `{"a":1}`, `{"a":1}`},
 		{`{"a":{"b":2}}`, `{"a":{"b":null}}`, `{"a":{}}`},
 		{`{"n":1.50,"s":"\u00fc<"}`, `{}`, `{"n":1.50,"s":"\u00fc<"}`},
-		{`{"$type":"Cat"}`, `{"$type":null,"$schema":"v2","a":{"":1,"$5":2}}`, `{"$schema":"v2","a":{"":1,"$5":2}}`},
-		{`{}`, `{"a":{"$add":1,"x":2}}`, `{"a":{"$add":1,"x":2}}`},
+		{`{"$type":"Cat"}`, `{"$$type":null,"$$schema":"v2","a":{"$$$5":2}}`, `{"$schema":"v2","a":{"$$5":2}}`},
+		{`{"":{"$inc":1}}`, `{"a":{"$$add":1},"b":[{"$ref":1}]}`, `{"":{"$inc":1},"a":{"$add":1},"b":[{"$ref":1}]}`},
 		{`{"n":5}`, `{"n":{"$add":-7},"m":{"$add":2}}`, `{"m":2,"n":-2}`},
 	} {
 		w := writer{1, new(uint64)}
 		d := w.put(t, Document{}, c[0], vclock.Clock{})
 		shows(t, c[0]+" + "+c[1], w.patch(t, d, c[1]), c[2])
+	}
+}
+
+func TestMistypedOperatorIsRejected(t *testing.T) {
+	for _, patch := range []string{
+		`{"n":{"$inc":1}}`,
+		`{"n":{"$ADD":1}}`,
+		`{"n":{"\u0024inc":1}}`,
+		`{"n":{"":1}}`,
+		`{"n":{"$add":1,"$max":9}}`,
+		`{"n":{"$add":1,"max":9}}`,
+		`{"$inc":{"n":1}}`,
+		`{"new":{"n":{"$inc":1}}}`,
+	} {
+		got, err := PatchJSON([]byte(`{"n":5}`), []byte(patch))
+		if !errors.Is(err, ErrUnknownOperator) {
+			t.Errorf("%s: got %s and error %v, want %v", patch, got, err, ErrUnknownOperator)
+		}
 	}
 }
 

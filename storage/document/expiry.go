@@ -127,7 +127,7 @@ func (f field) removePatched(version Version, patch jsonValue) field {
 	}
 	result := field{assignments: f.assignments, sums: f.sums}
 	for name, child := range f.children {
-		if change, patched := patch.children[name]; patched {
+		if change, patched := patch.children[escapeName(name)]; patched {
 			child = child.removePatched(version, change)
 		}
 		result.setChild(name, child)
