@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"time"
 	"unicode/utf8"
 )
@@ -39,13 +40,19 @@ type Operation struct {
 	Restore []Value
 }
 
-// UnmarshalJSON decodes an operation. It rejects unknown fields, because ignoring one could change
-// the meaning of the operation.
+// UnmarshalJSON decodes an operation. It rejects unknown and repeated fields, and an empty context or
+// TTL, because ignoring one could change the meaning of the operation.
 func (o *Operation) UnmarshalJSON(b []byte) error {
 	*o = Operation{}
 	keys := 0
 	var isRestore, hasValue, isNull, hasBase64, hasType bool
+	seen := make([]string, 0, 8)
 	for name, raw := range ObjectFields(b) {
+		if slices.Contains(seen, name) {
+			return fmt.Errorf("field %q is given twice", name)
+		}
+		seen = append(seen, name)
+
 		var err error
 		switch name {
 		case "get", "put", "patch", "delete":
@@ -59,11 +66,11 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 			isRestore = true
 			err = json.Unmarshal(raw, &o.Key)
 		case "values":
-			err = json.Unmarshal(raw, &o.Restore)
+			err = decodeRestoredVersions(raw, &o.Restore)
 		case "ttl":
-			err = json.Unmarshal(raw, &o.TTL)
+			err = decodeNonEmpty(raw, &o.TTL)
 		case "context":
-			err = json.Unmarshal(raw, &o.Context)
+			err = decodeNonEmpty(raw, &o.Context)
 		case "value":
 			hasValue = true
 			isNull = string(bytes.TrimSpace(raw)) == "null"
@@ -103,6 +110,35 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 		return o.Value.UnmarshalJSON(b)
 	case hasValue || hasBase64 || hasType || o.TTL != "":
 		return errors.New(`only a "put" or a "patch" has a value`)
+	}
+	return nil
+}
+
+// decodeNonEmpty decodes a JSON string that must be neither empty nor null.
+func decodeNonEmpty(raw []byte, text *string) error {
+	if err := json.Unmarshal(raw, text); err != nil {
+		return err
+	}
+	if *text == "" {
+		return errors.New("it is empty: give it a value, or omit the field")
+	}
+	return nil
+}
+
+// decodeRestoredVersions decodes the versions of a restore. Unlike in a response, an unknown field is
+// an error: with a misspelled "expires", the value would never expire.
+func decodeRestoredVersions(raw []byte, versions *[]Value) error {
+	if err := json.Unmarshal(raw, versions); err != nil {
+		return err
+	}
+	for version := range ArrayElements(raw) {
+		for name := range ObjectFields(version) {
+			switch name {
+			case "value", "base64", "content_type", "modified", "expires", "version":
+			default:
+				return fmt.Errorf("a version has the unknown field %q", name)
+			}
+		}
 	}
 	return nil
 }

@@ -11,9 +11,9 @@ import (
 // Bucket holds the settings of a bucket.
 type Bucket struct {
 	N       int    `json:"n"`            // replication factor, per region
-	R       Level  `json:"r,omitempty"`  // read level; "" in a request means the default
+	R       Level  `json:"r,omitempty"`  // read level; omitted in a request, it is the default
 	W       Level  `json:"w,omitempty"`  // write level
-	DW      Level  `json:"dw,omitempty"` // durable write level; "" in a request means the default, at most W
+	DW      Level  `json:"dw,omitempty"` // durable write level; omitted in a request, it is the default, at most W
 	Sloppy  bool   `json:"sloppy"`       // allow fallback replicas (sloppy quorum)
 	Resolve string `json:"resolve"`      // conflict resolution: siblings, lww or merge
 	// Consistency is "linearizable", or "" or "quorum" for tunable consistency with R and W. It

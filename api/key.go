@@ -4,6 +4,11 @@ import (
 	"time"
 )
 
+// NoContext is the context of a key that was never written. A write with it replaces nothing or, in
+// a linearizable bucket, requires that the key does not exist. Responses have it in place of an empty
+// context, which would make the next write unconditional.
+const NoContext = "none"
+
 // Object is the response to a request for one key. GET returns Values; PUT and DELETE return
 // Version.
 type Object struct {

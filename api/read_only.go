@@ -1,6 +1,6 @@
 package api
 
-// ReadOnly is the response to GET and PUT /v1/cluster/read-only.
+// ReadOnly is the response to GET, PUT and DELETE /v1/cluster/read-only.
 type ReadOnly struct {
 	ResponseMeta
 	// Reason is returned to clients whose writes are refused. It is "" if writes are allowed.

@@ -124,7 +124,7 @@ func (c *Client) sendBatch(ctx context.Context, bucket string, operations []api.
 // applyDefaults fills in an operation's unset fields from the session and the options.
 func (c *Client) applyDefaults(bucket string, o *api.Operation) {
 	put := !o.Get && !o.Patch && !o.Delete
-	o.Context = cmp.Or(o.Context, c.session.context(pathOf(bucket, string(o.Key)), put))
+	o.Context = cmp.Or(o.Context, c.session.context(pathOf(bucket, string(o.Key))))
 	if o.Restore != nil {
 		return // its versions have their own types and expiry
 	}

@@ -176,7 +176,7 @@ func (e *Error) isIdempotencyKeyRejected() bool {
 // attempt may still be applied.
 func (e *Error) markUncertain(r Request) {
 	e.followsUncertain = true
-	revision := r.Header.Get("If-Match") != "" || isRevision(r.Header.Get("Rondo-Context"))
+	revision := isRevision(strings.Trim(r.Header.Get("If-Match"), `"`)) || isRevision(r.Header.Get("Rondo-Context"))
 	if e.Outcome == api.Unknown || e.Code == api.CodePreconditionFailed && revision {
 		return // a superseded revision never returns, so the other attempt fails too
 	}

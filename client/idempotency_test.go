@@ -44,6 +44,7 @@ func TestIdempotentWriteRetries(t *testing.T) {
 		"with a revision":       {Options{Context: "17"}, []int{0, 200}, []string{"", `{}`}, "", ""},
 		"somebody was first":    {Options{IfAbsent: true}, []int{0, 412}, []string{"", taken}, api.CodePreconditionFailed, api.Unknown},
 		"changed since":         {Options{IfMatch: "17"}, []int{0, 412}, []string{"", taken}, api.CodePreconditionFailed, api.NotApplied},
+		"created since":         {Options{IfMatch: NoContext}, []int{0, 412}, []string{"", taken}, api.CodePreconditionFailed, api.Unknown},
 		"refused at once":       {Options{IfAbsent: true}, []int{412}, []string{taken}, api.CodePreconditionFailed, api.NotApplied},
 		"forgotten after a try": {Options{Once: true}, []int{504, 409}, []string{unclear, forgotten}, api.CodeOutcomeForgotten, api.Unknown},
 		"without a name":        {Options{}, []int{0, 200}, []string{"", `{}`}, CodeNoAnswer, api.Unknown},

@@ -18,9 +18,9 @@ import (
 // keysPath is the prefix of the paths of buckets and keys.
 const keysPath = "/v1/kv/"
 
-// NoContext is the empty causal context. A write with it replaces nothing, and becomes a sibling of
-// any existing versions.
-const NoContext = "none"
+// NoContext is the causal context of a key that was never written. A write with it replaces nothing,
+// and becomes a sibling of any existing versions. In a linearizable bucket, the key must not exist.
+const NoContext = api.NoContext
 
 // Options apply to all requests of a client; see Client.With. The zero value uses the bucket's
 // settings. Reads disregard the options that describe writes, and writes those that describe reads.
@@ -48,7 +48,8 @@ type Options struct {
 
 	// IfAbsent and IfMatch are conditions for writes in linearizable buckets: the key must not
 	// exist, or must still have this Object.Context. Otherwise nothing is written, and
-	// IsPreconditionFailed reports true for the error.
+	// IsPreconditionFailed reports true for the error. "" is no condition, but the context of a
+	// successful read is never empty: see NoContext.
 	IfAbsent bool
 	IfMatch  string
 	// Once adds an idempotency key to each write in a linearizable bucket, so that the client can
@@ -95,7 +96,7 @@ func (c *Client) newKeyRequest(method, bucket, key string) Request {
 func (c *Client) sendKeyRequest(ctx context.Context, r Request) (*api.Object, error) {
 	o := &c.options
 	isWrite := !isRead(r.Method)
-	causalContext := cmp.Or(o.Context, c.session.context(r.Path, r.Method == http.MethodPut))
+	causalContext := cmp.Or(o.Context, c.session.context(r.Path))
 	if o.IfAbsent && isWrite {
 		r.Header["If-None-Match"] = []string{"*"}
 		causalContext = o.Context
@@ -104,8 +105,7 @@ func (c *Client) sendKeyRequest(ctx context.Context, r Request) (*api.Object, er
 		r.Header["If-Match"] = []string{`"` + o.IfMatch + `"`}
 		causalContext = o.Context
 	}
-	// NoContext does not constrain a read.
-	if causalContext != "" && (isWrite || causalContext != NoContext) {
+	if causalContext != "" {
 		r.Header["Rondo-Context"] = []string{causalContext}
 	}
 
@@ -137,7 +137,7 @@ func (c *Client) sendKeyRequest(ctx context.Context, r Request) (*api.Object, er
 
 // Get reads a key with all its versions, newest first. A key that does not exist has none.
 func (c *Client) Get(ctx context.Context, bucket, key string) (*api.Object, error) {
-	if key == "" { // this is the path of the listing
+	if key == "" {
 		return nil, invalidArgument("the key is empty")
 	}
 	return c.sendKeyRequest(ctx, c.newKeyRequest(http.MethodGet, bucket, key))
@@ -163,6 +163,7 @@ func (c *Client) newPutRequest(bucket, key string, value []byte) Request {
 // Patch changes fields of a JSON object, in a bucket with resolve=merge. The patch is a JSON merge
 // patch (RFC 7396): null removes a field. {"$add": n} increments a counter, and concurrent
 // increments are all kept. Retrying an increment whose outcome is api.Unknown may apply it twice.
+// To name a field that begins with "$", double that character, as in "$$schema".
 func (c *Client) Patch(ctx context.Context, bucket, key string, patch []byte) (*api.Object, error) {
 	r := c.newKeyRequest(http.MethodPatch, bucket, key)
 	r.Body = patch

@@ -14,13 +14,15 @@ import (
 	"github.com/rondodb/rondo/api"
 )
 
-// List yields the keys of a bucket that begin with prefix, in no particular order. A key that
-// exists throughout the listing is yielded exactly once. An error ends the sequence.
+// List yields the keys of a bucket that begin with prefix, in no particular order. With "", those
+// are all keys. A key that exists throughout the listing is yielded exactly once. An error ends the
+// sequence.
 //
 // List, Group and Find honor the options R and Sloppy. They refuse IfAbsent, IfMatch, Context,
 // Once, ReturnValue and FullReceipt.
 func (c *Client) List(ctx context.Context, bucket, prefix string) iter.Seq2[string, error] {
-	query := url.Values{"prefix": {prefix}}
+	query := url.Values{}
+	setUnlessEmpty(query, "prefix", prefix)
 	return func(yield func(string, error) bool) {
 		for key, err := range paginate[api.Key](ctx, c, bucket, query, math.MaxInt, api.MaxPageKeys) {
 			if !yield(string(key), err) {
@@ -65,8 +67,8 @@ func (c *Client) Find(ctx context.Context, bucket string, q Query) iter.Seq2[*ap
 
 // listObjects yields the keys of a range, with their values.
 func (c *Client) listObjects(ctx context.Context, bucket string, r Range, query url.Values) iter.Seq2[*api.Object, error] {
-	query.Set("from", r.From)
-	query.Set("to", r.To)
+	setUnlessEmpty(query, "from", r.From)
+	setUnlessEmpty(query, "to", r.To)
 	query.Set("values", "true")
 	query.Set("reverse", strconv.FormatBool(r.Reverse))
 	return func(yield func(*api.Object, error) bool) {
@@ -85,6 +87,13 @@ func (c *Client) listObjects(ctx context.Context, bucket string, r Range, query 
 				return
 			}
 		}
+	}
+}
+
+// setUnlessEmpty sets an optional parameter. Nodes reject empty ones.
+func setUnlessEmpty(query url.Values, name, value string) {
+	if value != "" {
+		query.Set(name, value)
 	}
 }
 

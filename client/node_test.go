@@ -2,8 +2,10 @@ package client_test
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"os"
 	"testing"
 	"time"
@@ -83,5 +85,31 @@ func TestResponsesOfNodeAreScanned(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+func TestCompareAndSetOfNewKeyHasOneWinner(t *testing.T) {
+	rondo, err := client.New(client.Config{Nodes: nodes})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer rondo.Close()
+	ctx := t.Context()
+	create := client.Request{Method: http.MethodPut, Path: "/v1/buckets/seats", Body: []byte(`{"consistency":"linearizable"}`)}
+	if err := rondo.Do(ctx, create, nil); err != nil {
+		t.Fatal(err)
+	}
+	seat := rand.Text()
+	read, err := rondo.Get(ctx, "seats", seat)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	buyer := rondo.With(client.Options{IfMatch: read.Context})
+	if _, err := buyer.Put(ctx, "seats", seat, []byte("alice")); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := buyer.Put(ctx, "seats", seat, []byte("bob")); !client.IsPreconditionFailed(err) {
+		t.Errorf("second write: got %v, want a failed precondition", err)
 	}
 }

@@ -1,9 +1,6 @@
 package client
 
-import (
-	"cmp"
-	"sync"
-)
+import "sync"
 
 // Session returns a client that carries causal contexts from request to request, and shares the
 // connections. It provides read-your-writes and monotonic reads for each key, on any node and at
@@ -24,25 +21,25 @@ type session struct {
 	contexts map[string]string
 }
 
-// context returns the causal context to send for a key. Only a put sends NoContext.
-func (s *session) context(path string, put bool) string {
+// context returns the causal context to send for a key.
+func (s *session) context(path string) string {
 	if s == nil {
 		return ""
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if seen := s.contexts[path]; put || seen != NoContext {
-		return seen
-	}
-	return ""
+	return s.contexts[path]
 }
 
-// remember stores the context of a response. "" means that the key was never written.
+// remember stores the context of a response. NoContext does not replace an earlier one, which
+// covers more.
 func (s *session) remember(path, context string) {
 	if s == nil {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.contexts[path] = cmp.Or(context, s.contexts[path], NoContext)
+	if context != NoContext || s.contexts[path] == "" {
+		s.contexts[path] = context
+	}
 }

@@ -47,14 +47,14 @@ func TestSessionWithoutKey(t *testing.T) {
 		switch r.Method {
 		case http.MethodGet:
 			w.WriteHeader(http.StatusNotFound)
-			io.WriteString(w, `{"code":"key_not_found","reason":"never_written"}`)
+			io.WriteString(w, `{"code":"key_not_found","reason":"never_written","context":"none"}`)
 		case http.MethodPost:
 			b, _ := io.ReadAll(r.Body)
 			sent = append(sent, string(b))
 			io.WriteString(w, `{"results":[{"status":503},{"status":503}]}`)
 			return
 		default:
-			io.WriteString(w, `{}`)
+			io.WriteString(w, `{"context":"none"}`)
 		}
 		sent = append(sent, r.Method+" "+r.Header.Get("Rondo-Context"))
 	})
@@ -74,7 +74,7 @@ func TestSessionWithoutKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []string{
-		"GET ", "GET ", "DELETE ", "PUT none", "GET ", `[{"get":"k"},{"delete":"l"}]`,
+		"GET ", "GET none", "DELETE none", "PUT none", "GET ", `[{"get":"k","context":"none"},{"delete":"l","context":"none"}]`,
 	}
 	if !slices.Equal(sent, want) {
 		t.Errorf("got %q, want %q", sent, want)
@@ -125,7 +125,7 @@ func TestUpdate(t *testing.T) {
 	const (
 		found   = `{"context":"seen","values":[{"value":2},{"value":1}]}`
 		linear  = `{"context":"17","values":[{"value":2}]}`
-		missing = `{"code":"key_not_found","reason":"never_written"}`
+		missing = `{"code":"key_not_found","reason":"never_written","context":"none"}`
 		refused = `{"code":"quorum_unavailable","outcome":"not_applied"}`
 		unclear = `{"code":"quorum_timeout","outcome":"unknown"}`
 		changed = `{"code":"precondition_failed","outcome":"not_applied"}`

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 
@@ -28,8 +27,7 @@ func (c *Client) Update(ctx context.Context, bucket, key string, merge func(vers
 				return nil, err
 			}
 			options := c.options
-			// A key that did not exist may have been written since, so this must not be a blind write.
-			options.Context = cmp.Or(object.Context, NoContext)
+			options.Context = object.Context
 			object, err = c.With(options).Put(ctx, bucket, key, value)
 		}
 

@@ -108,7 +108,8 @@ func (w *watcher) consumeStream(ctx context.Context) error {
 	defer cancel()
 	silent := time.AfterFunc(watchIdleTimeout, cancel)
 	defer silent.Stop()
-	query := url.Values{"prefix": {w.prefix}, "since": {w.mark}}
+	query := url.Values{"since": {w.mark}}
+	setUnlessEmpty(query, "prefix", w.prefix)
 	if w.options.R != "" {
 		query.Set("r", w.options.R)
 	}
@@ -151,7 +152,8 @@ func (w *watcher) consumeStream(ctx context.Context) error {
 
 // resyncAllKeys yields all keys that have changed since they were yielded last.
 func (w *watcher) resyncAllKeys(ctx context.Context) error {
-	query := url.Values{"prefix": {w.prefix}, "values": {"true"}}
+	query := url.Values{"values": {"true"}}
+	setUnlessEmpty(query, "prefix", w.prefix)
 	exists := make(map[api.Key]bool, len(w.known))
 	for object, err := range paginate[api.Object](ctx, w.Client, w.bucket, query, math.MaxInt, objectPageSize) {
 		if e, ok := errors.AsType[*Error](err); ok && e.Code == api.CodeInvalidArgument {
@@ -168,7 +170,7 @@ func (w *watcher) resyncAllKeys(ctx context.Context) error {
 	}
 	for key := range w.known {
 		if !exists[key] {
-			if err := w.yieldIfChanged(&api.Object{Bucket: w.bucket, Key: key}); err != nil {
+			if err := w.yieldIfChanged(&api.Object{Bucket: w.bucket, Key: key, Context: NoContext}); err != nil {
 				return err
 			}
 		}

@@ -104,9 +104,6 @@ func (x *exchange) checkPrefixAccess(action auth.Action, bucket string) error {
 
 // checkBucketVisible returns an error unless the user may read the settings of the bucket in the path.
 func (x *exchange) checkBucketVisible() error {
-	if x.Request.URL.Path == call.BucketsPrefix { // the list of all buckets, which is filtered
-		return nil
-	}
 	bucket, _, _, err := call.SplitBucketAndKey(x.Request.URL, call.BucketsPrefix)
 	if err != nil {
 		return err

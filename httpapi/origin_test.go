@@ -69,7 +69,11 @@ func TestCrossSiteRequests(t *testing.T) {
 func TestStoredPagesAreSandboxed(t *testing.T) {
 	url, _ := serve(t, newReplica(t), func(c *Config) { c.Ring = &fakeRing{} })
 	for _, method := range []string{http.MethodPut, http.MethodGet} {
-		req, err := http.NewRequest(method, url+"/v1/kv/b/page?raw=true", strings.NewReader("<script>alert(1)</script>"))
+		page := ""
+		if method == http.MethodPut {
+			page = "<script>alert(1)</script>"
+		}
+		req, err := http.NewRequest(method, url+"/v1/kv/b/page?raw=true", strings.NewReader(page))
 		if err != nil {
 			t.Fatal(err)
 		}

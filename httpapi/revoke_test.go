@@ -67,7 +67,7 @@ func TestRevocationAbortsRequests(t *testing.T) {
 				rawRequest(alice, "GET /v1/watch/b", ""), // a stream that is not read
 				rawRequest(alice, "GET /v1/kv/b/k?wait=30s", "", "If-None-Match: "+`"none"`),
 				rawRequest(alice, "GET /v1/kv/b/large?raw=true", ""),
-				rawRequest(alice, "DELETE /v1/kv/b?prefix=", ""),
+				rawRequest(alice, "DELETE /v1/kv/b?all=true", ""),
 				upload[:len(upload)-1],
 			} {
 				held.add(p.hold(request))

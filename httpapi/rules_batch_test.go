@@ -42,13 +42,13 @@ func testBatches(c *client) {
 		{`{"put":"ends","value":1,"ttl":"1h"}`, "ends", 200, 200, "1", "application/json"},
 		{`{"put":"seen","value":2,"context":"` + token + `"}`, "seen", 200, 200, "2", "application/json"},
 		{`{"delete":"gone"}`, "gone", 200, 404, "", ""},
-		{`{"put":"twice","value":2,"context":"none"}`, "twice", 200, 300, "", ""},
+		{`{"put":"twice","value":2,"context":"none"}`, "twice", 200, 409, "", ""},
 		{`{"put":"x1"}`, "x1", 400, 404, "", ""},
 		{`{"put":"x2","value":1,"valeu":2}`, "x2", 400, 404, "", ""},
 		{`{"put":"x3","value":1,"ttl":"1ms"}`, "x3", 400, 404, "", ""},
 		{`{"put":"x4","value":1,"context":"` + token + `"}`, "x4", 400, 404, "", ""},
 		{`{"put":"x5","base64":"AP8=","content_type":"application/json"}`, "x5", 400, 404, "", ""},
-		{`{"delete":"x6","context":"none"}`, "x6", 400, 404, "", ""},
+		{`{"delete":"x6","context":"none"}`, "x6", 200, 404, "", ""},
 		{`{"got":"x7"}`, "x7", 400, 404, "", ""},
 		{`{"put":"","value":1}`, "x8", 400, 404, "", ""},
 		{`{"patch":"x11","value":{"a":1}}`, "x11", 400, 404, "", ""}, // the bucket does not merge
@@ -109,7 +109,7 @@ func testBatchReads(c *client, path, token string, post func(status int, body st
 		{`{"get":"gone"}`, "gone", 404, ""},
 		{`{"get":"never"}`, "never", 404, ""},
 		{`{"get":"ends","context":"` + token + `"}`, "", 400, ""},
-		{`{"get":"x1","context":"none"}`, "", 400, ""},
+		{`{"get":"x1","context":"none"}`, "x1", 404, ""},
 		{`{"get":"x2","ttl":"1h"}`, "", 400, ""},
 		{`{"get":"x3","value":1}`, "", 400, ""},
 		{`{"get":""}`, "", 400, ""},
@@ -181,22 +181,22 @@ func testDeletePrefix(c *client) {
 	if got := next[len(next)-1].Deleted; got != 2500-lines[0].Deleted {
 		c.t.Errorf("from the cursor on: deleted %d keys of 2500", got)
 	}
-	all := empty("prefix=")
+	all := empty("all=true")
 	if got := all[len(all)-1].Deleted; got != lines[0].Deleted+1 {
 		c.t.Errorf("deleted %d keys in the end", got)
 	}
-	if again := empty("prefix="); len(again) != 1 || again[0].Deleted != 0 {
+	if again := empty("all=true"); len(again) != 1 || again[0].Deleted != 0 {
 		c.t.Errorf("an empty bucket: %+v", again)
 	}
 	c.want(200, put(path+"/b", "1"))
 	for target, detail := range map[string]string{
-		path: "prefix parameter is required", path + "?cursor=x&prefix=": "cursor", path + "/?prefix=": "unknown",
-		path + "/": "1 to 2048 bytes", path + "?prefix=&limit=1": "unknown",
+		path: "either prefix or all=true", path + "?cursor=x&all=true": "cursor", path + "/?prefix=": "unknown",
+		path + "/": "1 to 2048 bytes", path + "?all=true&limit=1": "unknown",
 	} {
 		c.refused(Request{Method: http.MethodDelete, Target: target}, detail)
 	}
 	c.refused(Request{
-		Method: http.MethodDelete, Target: path + "?prefix=", Body: []byte("{}"),
+		Method: http.MethodDelete, Target: path + "?all=true", Body: []byte("{}"),
 	}, "no body")
 	c.want(200, get(path+"/b"))
 }

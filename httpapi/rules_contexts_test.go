@@ -98,8 +98,6 @@ func testBadContexts(c *client) {
 	c.refused(put(path+"?context=none", "2", "Rondo-Context", good), "different")
 	c.refused(put(path, "2", "Rondo-Context", good, "Rondo-Context", good), "Rondo-Context")
 	c.refused(put(path+"?context="+good+"&context="+good, "2"), "twice")
-	c.refused(del(path, "Rondo-Context", "none"), "none")
-	c.refused(get(path, "Rondo-Context", "none"), "none")
 	if values := c.siblings(path, "1"); len(values) == 1 && values[0].Version == "" {
 		c.t.Error("a version without a name")
 	}
@@ -134,9 +132,8 @@ func testSiblings(c *client) {
 			c.t.Errorf("two nodes show siblings differently: %s and %s", a.Body, first.Body)
 		}
 	}
-	a = c.want(300, get(path+"?raw=true"))
-	if a.Header.Get("Content-Type") != "application/json" || len(c.decode(a).Values) != 3 {
-		c.t.Errorf("raw siblings: got %s %s", a.Header.Get("Content-Type"), a.Body)
+	if p := c.problem(c.want(409, get(path+"?raw=true"))); p.Code != "has_siblings" {
+		c.t.Errorf("raw siblings: got code %s, want has_siblings", p.Code)
 	}
 	// The token of a PUT covers the context that was sent and its own version, nothing else.
 	own := c.decode(c.want(200, put(path, "4", "Rondo-Context", "none"))).Context

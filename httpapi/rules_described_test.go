@@ -41,8 +41,8 @@ func TestDescribedRequests(t *testing.T) {
 	// A schema cannot know which tokens were issued, how many partitions there are, which buckets
 	// have groups or indexes, or that large=true needs a batch with one restore.
 	given := map[string]string{
-		"context": token, "Rondo-Context": token, "cursor": "", "partition": "0", "from": "",
-		"to": "", "reverse": "false", "by": "", "Idempotency-Key": requestID(time.Now()),
+		"context": token, "Rondo-Context": token, "cursor": "", "partition": "0", "all": "true",
+		"reverse": "false", "Idempotency-Key": requestID(time.Now()),
 		"wait": "1ms", "large": "false", "deadline": "2200-01-31T00:00:00Z",
 	}
 	sent := 0
@@ -83,6 +83,9 @@ func TestDescribedRequests(t *testing.T) {
 				if name == "preview" && strings.HasSuffix(path, "{bucket}") {
 					query.Set("values", "true")
 				}
+				if operation.OperationID == "empty" && name != "prefix" {
+					query.Set("all", "true")
+				}
 				if name == "dw" { // at most w
 					query.Set("w", "all")
 				}
@@ -112,7 +115,7 @@ func TestDescribedRequests(t *testing.T) {
 				send(body, "", "")
 			}
 			for _, p := range parameters {
-				if p.Value.Name == "is" { // needs an index
+				if slices.Contains([]string{"by", "is", "from", "to"}, p.Value.Name) { // need an index or groups
 					continue
 				}
 				if value, ok := given[p.Value.Name]; ok {

@@ -111,9 +111,10 @@ func (c *client) wantPreconditionFailed(r Request, revision string) {
 	c.t.Helper()
 	a := c.want(412, r)
 	var p Problem
-	if revision != "" {
-		revision = `"` + revision + `"`
+	if revision == "" {
+		revision = api.NoContext
 	}
+	revision = `"` + revision + `"`
 	json.Unmarshal(a.Body, &p)
 	if p.Code != string(api.CodePreconditionFailed) ||
 		p.Outcome != string(api.NotApplied) || a.Header.Get("ETag") != revision ||

@@ -155,7 +155,7 @@ func testDeletes(c *client) {
 	var p Problem
 	json.Unmarshal(a.Body, &p)
 	if p.Reason != "never_written" ||
-		a.Header.Get("Rondo-Context") != "" {
+		a.Header.Get("Rondo-Context") != "none" {
 		c.t.Errorf("a key that was never written: %v %s", a.Header, a.Body)
 	}
 	c.want(200, del(path))
@@ -179,7 +179,6 @@ func testDeletes(c *client) {
 	}
 	c.want(404, Request{Method: "HEAD", Target: path})
 	c.want(200, del(path))
-	c.want(200, Request{Method: "DELETE", Target: path, Body: []byte("bodies of DELETE are not read")})
 	c.want(404, get(path))
 }
 

@@ -32,7 +32,11 @@ func (c *client) readOnly(why string) {
 			c.t.Fatal(err)
 		}
 	}
-	read(c.want(200, put("/v1/cluster/read-only", string(body))))
+	change := put("/v1/cluster/read-only", string(body))
+	if why == "" {
+		change = del("/v1/cluster/read-only")
+	}
+	read(c.want(200, change))
 	end := time.Now() // all nodes know it, but for those that were too busy to say so
 	if len(now.Unreachable) > 0 {
 		end = end.Add(20 * time.Second)
@@ -58,7 +62,7 @@ func testReadOnly(c *client) {
 		put(path+"/new", "1"),
 		{Method: http.MethodPatch, Target: path + "/there", Body: []byte(`{"a":2}`)},
 		del(path + "/there"),
-		del(path + "?prefix="),
+		del(path + "?all=true"),
 		put(settings, `{"ttl":"1h"}`),
 		del(settings),
 	} {
@@ -112,7 +116,7 @@ func TestReadOnlyStopsRunningRequests(t *testing.T) {
 	}
 	end := func() { setReadOnly(t, f, "we move") }
 	url, _ := serve(t, f, func(c *Config) { c.Coordinator = listings{f, end} })
-	_, body := fetch(t, "DELETE", url+"/v1/kv/b?prefix=", "")
+	_, body := fetch(t, "DELETE", url+"/v1/kv/b?all=true", "")
 	if !strings.Contains(body, fmt.Sprintf(`"deleted":%d,`, api.MaxPageKeys)) ||
 		!strings.Contains(body, "we move") {
 		t.Errorf("the deletion ended with %s", body)

@@ -54,7 +54,6 @@ type Server struct {
 	dynamoDB    *dynamodb.Service
 	router      *chi.Mux
 	keyRoutes   map[string]route // by method: the routes for one key, which bypass router
-	listRoute   route            // for GET of a bucket with a trailing slash
 	crossOrigin http.CrossOriginProtection
 
 	// Users.

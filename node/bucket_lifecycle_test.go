@@ -225,7 +225,7 @@ func TestRingChangesWhileWritesAwaitRecovery(t *testing.T) {
 			t.Fatalf("n3 has kept %d of %d keys", kept, keys)
 		}
 
-		c.expect(http.StatusOK, n1, "PUT", "/v1/cluster/read-only", `{"reason":""}`)
+		c.expect(http.StatusOK, n1, "DELETE", "/v1/cluster/read-only", "")
 		c.eventually(time.Minute, c.unpurged)
 		for k := range keys {
 			c.expect(http.StatusOK, n1, "GET", fmt.Sprint("/v1/kv/docs~recovered/k", k), "")

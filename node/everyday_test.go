@@ -245,7 +245,7 @@ func chatRoom(p program) {
 			p.call("PUT", p.at(fmt.Sprint("room/", now, "-", who)), [2]int{who, n})
 		}
 	})
-	_, b := p.call("GET", p.at("")+"?prefix=room/&reverse=true&limit=20&values=true", nil)
+	_, b := p.call("GET", "/v1/kv/"+p.bucket+"?prefix=room/&reverse=true&limit=20&values=true", nil)
 	messages, last := parse[struct{ Keys []found[[2]int] }](p, b).Keys, [4]int{8, 8, 8, 8}
 	for _, m := range messages {
 		who, n := m.Values[0].Value[0], m.Values[0].Value[1]
@@ -259,7 +259,10 @@ func chatRoom(p program) {
 // keys lists all keys with a prefix.
 func (p program) keys(prefix string) (all []string) {
 	for cursor, more := "", true; more; more = cursor != "" {
-		query := "?limit=7&prefix=" + url.QueryEscape(prefix) + "&cursor=" + cursor
+		query := "?limit=7&cursor=" + cursor
+		if prefix != "" {
+			query += "&prefix=" + url.QueryEscape(prefix)
+		}
 		_, b := p.call("GET", "/v1/kv/"+p.bucket+query, nil)
 		page := parse[struct {
 			Cursor string
@@ -278,7 +281,7 @@ func jobQueue(p program) {
 	}
 	type job struct{ Do int }
 	free := func() []found[job] {
-		_, b := p.call("GET", p.at("")+"?by=free&to=1&limit=3&values=true", nil)
+		_, b := p.call("GET", "/v1/kv/"+p.bucket+"?by=free&to=1&limit=3&values=true", nil)
 		return parse[struct{ Keys []found[job] }](p, b).Keys
 	}
 	var mu sync.Mutex

@@ -591,6 +591,14 @@ func (r *modelRun) get(bucket *modelBucket, key string) {
 	var answer api.Object
 	status := r.send(client.Request{Path: keyPath(bucket, key)}, &answer)
 	r.checkRead(bucket, key, status, answer.Context, answer.Values)
+
+	if len(answer.Values) > 1 {
+		status := r.send(client.Request{Path: keyPath(bucket, key), Query: url.Values{"raw": {"true"}}}, nil)
+		hasSiblings := len(bucket.key(key, time.Now()).versions) > 1 // some may just have expired
+		if hasSiblings && status != http.StatusConflict {
+			r.failf("raw read of the siblings of %s/%q: status %d, want 409", bucket.kind, key, status)
+		}
+	}
 }
 
 func (r *modelRun) checkRead(bucket *modelBucket, key string, status int, token string, values []api.Value) {
@@ -664,7 +672,7 @@ func (r *modelRun) randomWrite(bucket *modelBucket, key string) (w modelWrite, t
 	case choice < 4 && len(reads) > 0:
 		read := pick(r.random, reads[max(0, len(reads)-2):]...)
 		return withContext(w, read.seen), read.token
-	case choice == 4 && (w.method == http.MethodPut || bucket.kind == linearizableBucket):
+	case choice == 4:
 		return withContext(w, 0), client.NoContext
 	}
 	return w, ""
@@ -826,6 +834,7 @@ func (r *modelRun) list(bucket *modelBucket) {
 			slices.Reverse(want)
 		}
 	}
+	maps.DeleteFunc(query, func(_ string, values []string) bool { return values[0] == "" })
 	r.checkPage(bucket, query, want, ordered)
 }
 
@@ -880,11 +889,15 @@ func (r *modelRun) checkPage(bucket *modelBucket, query url.Values, want []strin
 }
 
 func (r *modelRun) deletePrefix(bucket *modelBucket, prefix string) {
+	query := url.Values{"prefix": {prefix}}
+	if prefix == "" {
+		query = url.Values{"all": {"true"}}
+	}
 	var last api.BulkDeleteProgress
 	status := r.send(client.Request{
 		Method: http.MethodDelete,
 		Path:   "/v1/kv/" + string(bucket.kind),
-		Query:  url.Values{"prefix": {prefix}},
+		Query:  query,
 		Each:   func(line []byte) error { return json.Unmarshal(line, &last) },
 	}, nil)
 	keys := bucket.list(prefix, time.Now())

@@ -371,7 +371,7 @@ func TestThreePrimaryRegions(t *testing.T) {
 		}
 
 		a.do("cut-region ap", "wait 30s")
-		if r := a.ok("n1", "DELETE", "kv/locks?prefix=", ""); !strings.Contains(r.Body, `"ok":true`) {
+		if r := a.ok("n1", "DELETE", "kv/locks?all=true", ""); !strings.Contains(r.Body, `"ok":true`) {
 			t.Errorf("delete by prefix: %s", r.Body)
 		}
 	})

@@ -153,7 +153,7 @@ func TestRejoinSavesUnmergedWrites(t *testing.T) {
 			// Nothing can be saved, and so nothing is handed off, while the cluster is read-only.
 			a.ok("n1", http.MethodPut, "cluster/read-only", `{"reason":"test"}`)
 			a.do("heal", "wait 30s", "join n4", "wait 5s", "crash n4", "start n4", "wait 5s")
-			a.ok("n1", http.MethodPut, "cluster/read-only", `{"reason":""}`)
+			a.ok("n1", http.MethodDelete, "cluster/read-only", "")
 			a.awaitMembers("n1", "n2", "n3", "n4")
 			a.do("wait 10s")
 		},
@@ -270,7 +270,7 @@ func TestRejoinSavesOrphanedHints(t *testing.T) {
 				if test.leaves {
 					a.ok("n1", http.MethodPut, "cluster/read-only", `{"reason":"test"}`)
 					a.do("start n5", "hints pause", "wait 10s", "leave n5", "wait 2s")
-					a.ok("n1", http.MethodPut, "cluster/read-only", `{"reason":""}`)
+					a.ok("n1", http.MethodDelete, "cluster/read-only", "")
 					a.do("hints resume")
 					a.awaitMembers("n1", "n2", "n3", "n6")
 				} else {

@@ -66,7 +66,7 @@ func rejectPatch(value *request.Value) *request.Error {
 	if !value.Patch {
 		return nil
 	}
-	return request.Reject(api.CodeInvalidArgument, "PATCH requires a merge or linearizable bucket: give a new bucket the setting resolve=merge before its first write")
+	return request.Reject(api.CodeInvalidArgument, `PATCH requires a merge or linearizable bucket, and the first write fixes a bucket's type: create one with PUT /v1/buckets/NEW {"resolve":"merge"}, and bring existing keys along with "rondo copy OLD NEW"`)
 }
 
 // rejectSiblings rejects a restore of several siblings, for buckets that keep one version per key.

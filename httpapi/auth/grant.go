@@ -85,9 +85,12 @@ func splitGrant(text string) (Grant, error) {
 		return Grant{Action: action}, nil
 	}
 
-	bucket, prefix, _ := strings.Cut(target, "/")
+	bucket, prefix, hasPrefix := strings.Cut(target, "/")
 	if bucket == "" {
 		return Grant{}, errGrantSyntax
+	}
+	if hasPrefix && prefix == "" {
+		return Grant{}, errors.New("the prefix is empty: to grant access to the whole bucket, omit the slash")
 	}
 	return Grant{Action: action, Bucket: bucket, Prefix: prefix}, nil
 }

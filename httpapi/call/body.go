@@ -138,7 +138,7 @@ func (c *Call) RequireNoBody() error {
 		return err
 	}
 	if len(c.Body) > 0 {
-		return problem.Invalid("%s %s takes no body: use query parameters", c.Request.Method, c.Request.URL.Path)
+		return c.unexpectedBodyError()
 	}
 	return nil
 }

@@ -6,11 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/problem"
 )
+
+// fieldsThatMayBeEmpty lists the fields for which "" is an ordinary value. In any other, it probably
+// comes from an unset variable, and must not select the default.
+var fieldsThatMayBeEmpty = []string{"zone", "group"}
 
 // ReadJSON reads a request body of at most MaxDocument bytes, and decodes it with DecodeJSON.
 func (c *Call) ReadJSON(target any, usage string) error {
@@ -37,7 +42,8 @@ func ReadSingleJSONField[T any](c *Call, name, usage string) (T, error) {
 
 // DecodeJSON decodes body into target, a pointer to a map or to a struct with json tags. It is
 // stricter than encoding/json: field names must be known, match in case, and occur only once, and
-// nothing may be null. Each error ends with usage, which should show a valid body.
+// no field may be null or, apart from fieldsThatMayBeEmpty, an empty string. Each error ends with
+// usage, which should show a valid body.
 func DecodeJSON(body []byte, target any, usage string) error {
 	if err := api.CheckJSON(body); err != nil {
 		return problem.Invalid("%v; %s", err, usage)
@@ -123,7 +129,7 @@ func decodeScalar(raw []byte, target reflect.Value) error {
 }
 
 // forEachField calls visit with the name and the raw value of each field of a JSON object, and stops
-// at the first error. A duplicate name is an error.
+// at the first error. A duplicate name is an error, and so is an empty string; see DecodeJSON.
 func forEachField(raw []byte, visit func(name string, value []byte) error) error {
 	decoder := json.NewDecoder(bytes.NewReader(raw))
 	if token, err := decoder.Token(); err != nil || token != json.Delim('{') {
@@ -145,6 +151,9 @@ func forEachField(raw []byte, visit func(name string, value []byte) error) error
 		seen[name] = true
 		if err := visit(name, value); err != nil {
 			return fmt.Errorf("%s: %w", problem.QuoteInput(name), err)
+		}
+		if string(value) == `""` && !slices.Contains(fieldsThatMayBeEmpty, name) {
+			return fmt.Errorf("%s is empty: give it a value, or omit the field", problem.QuoteInput(name))
 		}
 	}
 	return nil

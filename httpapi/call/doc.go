@@ -19,6 +19,7 @@
 //	client.go    the client's address behind trusted proxies
 //	path.go      bucket and key in the URL path
 //	query.go     query parameters
+//	ignored.go   rejecting misspelled conditions, and bodies that no handler reads
 //	body.go      reading the request body within the memory budget
 //	decode.go    strict decoding of JSON bodies
 //	access.go    permission checks and their errors

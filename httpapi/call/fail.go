@@ -59,8 +59,11 @@ func setProblemHeaders(header http.Header, p *api.Problem) {
 		return
 	}
 	header["Rondo-Context"] = []string{p.Context}
-	if p.Code == api.CodePreconditionFailed {
+	switch p.Code {
+	case api.CodePreconditionFailed:
 		header["Etag"] = []string{`"` + p.Context + `"`}
+	case api.CodeKeyNotFound:
+		header["Etag"] = []string{`"` + api.NoContext + `"`}
 	}
 }
 
@@ -117,6 +120,9 @@ func (c *Call) quorumProblem(err *request.Error) *api.Problem {
 		if c.IsWrite() {
 			p.Quorum.Durable = &err.Durable
 		}
+	}
+	if err.Code == api.CodePreconditionFailed {
+		p.Context = api.NoContext // unless the key has a revision
 	}
 	if err.Context != nil && c.Tokens != nil {
 		p.Context = c.Tokens.Encode(c.BucketID, c.Key, *err.Context)

@@ -29,6 +29,9 @@ func Handle[Params any](parse func(*Call) Params, serve func(*Call, Params) erro
 		if err := c.checkDeadline(); err != nil {
 			return err
 		}
+		if err := c.rejectIgnoredInput(); err != nil {
+			return err
+		}
 		return serve(c, params)
 	}}
 }

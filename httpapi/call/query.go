@@ -23,6 +23,14 @@ const (
 // with more is rejected for an unknown one.
 const maxParams = 32
 
+// mayBeEmpty lists the parameters that accept an empty value. For any other, such a value probably
+// comes from an unset variable, and to ignore it would remove a restriction from the request.
+var mayBeEmpty = []string{
+	"cursor", // the first page
+	"since",  // the start of a watch
+	"is",     // matches only the empty string
+}
+
 // Query is a parsed query string. A route asks for each parameter that it accepts, and then calls
 // Err, which reports invalid values and the parameters that nobody asked for. If a parameter is
 // absent, its getter returns the zero value or the given default.
@@ -106,7 +114,7 @@ func (q *Query) RecordError(err error) {
 	}
 }
 
-// Err returns the first invalid value, or else an error for the first unknown parameter.
+// Err returns the first invalid value, or else an error for the first unknown or empty parameter.
 func (q *Query) Err() error {
 	if q.err != nil {
 		return q.err
@@ -116,6 +124,9 @@ func (q *Query) Err() error {
 		if !slices.Contains(q.accepted, name) {
 			supported := strings.Join(q.accepted, ", ")
 			return problem.Invalid("unknown parameter %s; supported parameters: %s", problem.QuoteInput(name), supported)
+		}
+		if q.params[i].value == "" && !slices.Contains(mayBeEmpty, name) {
+			return problem.Invalid("%s= is empty, perhaps because a variable is not set: give it a value, or omit the parameter", name)
 		}
 	}
 	return nil
@@ -133,7 +144,7 @@ func (q *Query) Lookup(name string) (value string, present bool) {
 	return p.value, true
 }
 
-// String returns a parameter that may have any value.
+// String returns a parameter that may be any text.
 func (q *Query) String(name string) string {
 	value, _ := q.Lookup(name)
 	return value
@@ -159,7 +170,18 @@ func (q *Query) OneOf(name string, choices ...string) string {
 
 // Bool returns a parameter whose value must be "true" or "false".
 func (q *Query) Bool(name string) bool {
-	return q.OneOf(name, "true", "false") == "true"
+	value, _ := q.LookupBool(name)
+	return value
+}
+
+// LookupBool is like Bool, and also reports whether the parameter is present. Both accept "True" and
+// "False" as well, because that is how Python's HTTP libraries format booleans.
+func (q *Query) LookupBool(name string) (value, present bool) {
+	text, present := q.Lookup(name)
+	if present && text != "True" && text != "False" {
+		q.RecordError(CheckOneOf(name, text, "true", "false"))
+	}
+	return text == "true" || text == "True", present
 }
 
 // Int returns a parameter whose value must be an integer from low to high.
@@ -173,16 +195,10 @@ func (q *Query) Int(name string, low, high, fallback int) int {
 	return n
 }
 
-// PageLimit returns the "limit" parameter, the size of a page. If it is absent or empty, it is 100.
+// PageLimit returns the "limit" parameter, the size of a page. If it is absent, it is 100.
 func (q *Query) PageLimit() int {
 	const defaultLimit = 100
-	value := q.String("limit")
-	if value == "" {
-		return defaultLimit
-	}
-	limit, err := ParseInt("limit", value, 1, api.MaxPageKeys)
-	q.RecordError(err)
-	return limit
+	return q.Int("limit", 1, api.MaxPageKeys, defaultLimit)
 }
 
 // Timeout returns a parameter whose value must be a duration from 1 ms to MaxTimeout.

@@ -121,7 +121,7 @@ func TestRestoreRecreatesATable(t *testing.T) {
 func TestReadOnlyCluster(t *testing.T) {
 	c := newTable(t, simpleTable)
 	c.nativeOK(http.MethodPut, "/v1/cluster/read-only", `{"reason":"maintenance"}`)
-	defer c.nativeOK(http.MethodPut, "/v1/cluster/read-only", `{"reason":""}`)
+	defer c.nativeOK(http.MethodDelete, "/v1/cluster/read-only", "")
 	for operation, fields := range map[string]string{
 		"PutItem":          `"Item":{"pk":{"S":"a"}}`,
 		"UpdateItem":       keyA,

@@ -48,7 +48,7 @@ func (h *Handlers) Batch(c *call.Call, query BatchQuery) error {
 	if err := parseBucket(c, call.KVPrefix); err != nil {
 		return err
 	}
-	if err := rejectConditionalHeaders(c.Request.Header, `in a batch, each operation has its own condition: send it as "context"`); err != nil {
+	if err := rejectKeyHeaders(c.Request.Header, `in a batch, each operation has its own condition: send it as "context"`); err != nil {
 		return err
 	}
 	if err := h.openBucket(c, query.levels); err != nil {
@@ -141,7 +141,7 @@ func (h *Handlers) addOperation(c *call.Call, query *BatchQuery, operations *bat
 			},
 		}
 		if read.Err == nil && op.Context != "" {
-			read.Options.Session, read.Err = decodeReadContext(c, op.Context)
+			read.Options.Session, read.Err = decodeContext(c, op.Context)
 		}
 		operations.reads = append(operations.reads, read)
 		return read.Err == nil
@@ -197,12 +197,7 @@ func (h *Handlers) setWriteValueAndContext(c *call.Call, op *api.Operation, writ
 	if op.Context == "" {
 		return nil
 	}
-
-	kind := storesValue
-	if op.Patch || op.Delete {
-		kind = modifiesValue
-	}
-	return setWriteContext(c, &write.Options, op.Context, kind)
+	return setWriteContext(c, &write.Options, op.Context)
 }
 
 // operationValue validates and returns what a put, patch, delete or restore writes.

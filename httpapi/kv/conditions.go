@@ -13,36 +13,27 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// emptyContext is the token of a write that replaces nothing: it adds a sibling or, in a linearizable
-// bucket, requires that the key does not exist.
-const emptyContext = "none"
-
-// writeKind distinguishes writes by whether they may have emptyContext in any bucket.
-type writeKind uint8
-
-const (
-	storesValue   writeKind = iota // a put or a restore
-	modifiesValue                  // a patch or a delete
-)
-
 // contextToken returns the context that the client sent in the Rondo-Context header or in the
 // "context" parameter.
 func contextToken(header http.Header, query *KeyQuery) (token string, present bool, err error) {
 	values := header["Rondo-Context"]
 	switch {
 	case len(values) == 0:
-		return query.context, query.hasContext, nil
+		return query.context, query.context != "", nil
 	case len(values) > 1:
 		return "", false, problem.Invalid("the request has %d Rondo-Context headers: send one", len(values))
-	case query.hasContext && values[0] != query.context:
+	case query.context != "" && values[0] != query.context:
 		return "", false, problem.Invalid("the Rondo-Context header and the context parameter are different: send only one of them")
 	}
 	return values[0], true, nil
 }
 
 // decodeContext decodes a token that was issued for c.Key. An invalid token is an error: treating it
-// as "no context" would turn the write into a blind write.
+// as "no context" would turn the write into a blind write. For api.NoContext, it returns nil.
 func decodeContext(c *call.Call, token string) (*vclock.Context, error) {
+	if token == api.NoContext {
+		return nil, nil
+	}
 	if len(token) > vclock.MaxToken {
 		return nil, problem.Invalid("a context may have at most %d bytes, but this one has %d", vclock.MaxToken, len(token))
 	}
@@ -53,50 +44,38 @@ func decodeContext(c *call.Call, token string) (*vclock.Context, error) {
 	return &decoded, nil
 }
 
-// decodeReadContext decodes the context of a read: the versions that the result must include.
-func decodeReadContext(c *call.Call, token string) (*vclock.Context, error) {
-	if token == emptyContext {
-		return nil, problem.Invalid("Rondo-Context: none is for PUT; omit the context to read")
-	}
-	return decodeContext(c, token)
-}
-
 // setWriteContext stores in options which versions a write replaces.
-func setWriteContext(c *call.Call, options *quorum.WriteOptions, token string, kind writeKind) error {
-	if token != emptyContext {
-		decoded, err := decodeContext(c, token)
-		options.Context = decoded
-		return err
-	}
-	if kind == modifiesValue && !c.Linearizable {
-		return problem.Invalid("Rondo-Context: none is for PUT, and means that the write replaces nothing. Omit the context for a blind write, or send the context of a read")
-	}
-	options.EmptyContext = true
-	return nil
+func setWriteContext(c *call.Call, options *quorum.WriteOptions, token string) (err error) {
+	options.EmptyContext = token == api.NoContext
+	options.Context, err = decodeContext(c, token)
+	return err
 }
 
 // setWriteConditions stores in options what a write depends on: its context and, in a linearizable
 // bucket, its conditional headers and its idempotency key.
-func setWriteConditions(c *call.Call, query *KeyQuery, options *quorum.WriteOptions, kind writeKind) error {
+func setWriteConditions(c *call.Call, query *KeyQuery, options *quorum.WriteOptions) error {
 	header := c.Request.Header
 	token, hasToken, err := contextToken(header, query)
 	if err != nil {
 		return err
 	}
 
-	if c.Linearizable {
+	switch {
+	case c.Linearizable:
 		token, hasToken, err = tokenFromConditionalHeaders(header, token, hasToken)
 		if err != nil {
 			return err
 		}
 		options.ID, err = idempotencyKey(header)
-	} else {
+	case len(header["Idempotency-Key"]) > 0:
+		err = problem.Invalid("Idempotency-Key: this header needs a bucket with consistency=linearizable. In this one, omit it, and retry a write only if it was never sent or its outcome is not_applied; otherwise read the key first")
+	default:
 		err = rejectConditionalHeaders(header, "this header needs a linearizable bucket. Set consistency=linearizable on a new bucket before its first write, or send Rondo-Context, so that the write replaces exactly what was read")
 	}
 	if err != nil || !hasToken {
 		return err
 	}
-	return setWriteContext(c, options, token, kind)
+	return setWriteContext(c, options, token)
 }
 
 // tokenFromConditionalHeaders translates If-Match or If-None-Match into the equivalent context
@@ -115,14 +94,15 @@ func tokenFromConditionalHeaders(header http.Header, token string, hasToken bool
 	case conditions > 1 || hasToken:
 		return "", false, problem.Invalid("the request has several conditions. Send one: If-Match with the ETag of a read, If-None-Match: * if the key must not exist, or Rondo-Context")
 	case len(ifNoneMatch) == 1 && ifNoneMatch[0] == "*":
-		return emptyContext, true, nil
+		return api.NoContext, true, nil
 	case len(ifNoneMatch) == 1:
 		return "", false, problem.Invalid("If-None-Match: %s: on a write it can only be *, which means that the key must not exist", problem.QuoteInput(ifNoneMatch[0]))
 	}
 
 	// A proxy that compresses responses makes ETags weak. The revision in them is still exact.
 	revision := trimQuotes(strings.TrimPrefix(ifMatch[0], "W/"))
-	if revision == "" || strings.Trim(revision, "0123456789") != "" {
+	isNumber := revision != "" && strings.Trim(revision, "0123456789") == ""
+	if !isNumber && revision != api.NoContext {
 		return "", false, problem.Invalid(`If-Match: %s: send one ETag of this key exactly as it was received, such as "1797000000000000001"`, problem.QuoteInput(ifMatch[0]))
 	}
 	return revision, true, nil
@@ -156,6 +136,15 @@ func trimQuotes(s string) string {
 
 // singleKeyOnly is the reason for rejecting conditional headers on a request for a whole bucket.
 const singleKeyOnly = "conditions are supported only for requests on one key"
+
+// rejectKeyHeaders is rejectConditionalHeaders for a request that is not on one key, and so cannot
+// honor a context either.
+func rejectKeyHeaders(header http.Header, reason string) error {
+	if len(header["Rondo-Context"]) > 0 {
+		return problem.Invalid("Rondo-Context: %s", reason)
+	}
+	return rejectConditionalHeaders(header, reason)
+}
 
 // rejectConditionalHeaders returns an error with the given reason if a request has a conditional
 // header or an idempotency key. Ignoring one could lose updates.

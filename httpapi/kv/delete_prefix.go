@@ -24,8 +24,8 @@ const (
 
 // DeletePrefixQuery holds the parameters of a delete by prefix, apart from Call.Prefix.
 type DeletePrefixQuery struct {
-	hasPrefix bool   // the parameter is required, but may be empty
-	cursor    string // where to resume an earlier request
+	all    bool   // delete every key; it takes the place of a prefix
+	cursor string // where to resume an earlier request
 }
 
 // ParseDeletePrefixQuery parses the parameters of Handlers.DeletePrefix. It sets c.Prefix, on which
@@ -33,7 +33,8 @@ type DeletePrefixQuery struct {
 func ParseDeletePrefixQuery(c *call.Call) DeletePrefixQuery {
 	c.RefusePretty("a stream of lines")
 	var query DeletePrefixQuery
-	c.Prefix, query.hasPrefix = keyPartParam(&c.Query, "prefix")
+	c.Prefix = keyPartParam(&c.Query, "prefix")
+	query.all = c.Query.Bool("all")
 	query.cursor = c.Query.String("cursor")
 	return query
 }
@@ -85,11 +86,12 @@ func (h *Handlers) prepareDeletePrefix(c *call.Call, query DeletePrefixQuery) er
 	if err := parseBucket(c, call.KVPrefix); err != nil {
 		return err
 	}
-	if err := rejectConditionalHeaders(c.Request.Header, singleKeyOnly); err != nil {
+	if err := rejectKeyHeaders(c.Request.Header, singleKeyOnly); err != nil {
 		return err
 	}
-	if !query.hasPrefix {
-		return problem.Invalid("the prefix parameter is required: ?prefix= deletes all keys of the bucket, ?prefix=a/ those that begin with a/")
+	hasPrefix := c.Prefix != ""
+	if hasPrefix == query.all {
+		return problem.Invalid("give either prefix or all=true: ?prefix=a/ deletes the keys that begin with a/, and ?all=true all keys of the bucket")
 	}
 	if err := h.openBucket(c, consistencyLevels{}); err != nil {
 		return err

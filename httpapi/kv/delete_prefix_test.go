@@ -71,7 +71,7 @@ func TestDeletePageRetriesOnlyFailedKeys(t *testing.T) {
 		handlers := New(Config{Coordinator: coordinator, Buckets: defaultBuckets{}, Node: nodeWithoutRing{}, Quotas: new(quota.Tracker)})
 		var c call.Call
 		env := &call.Env{Memory: budget.New(1 << 20), Logger: slog.New(slog.DiscardHandler)}
-		c.Begin(env, httptest.NewRecorder(), httptest.NewRequest("DELETE", "/v1/kv/b?prefix=", nil))
+		c.Begin(env, httptest.NewRecorder(), httptest.NewRequest("DELETE", "/v1/kv/b?all=true", nil))
 		c.Bucket = "b"
 
 		deleted, _, err := handlers.deletePage(t.Context(), &c, "")

@@ -3,13 +3,14 @@ package kv
 import (
 	"strings"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// absentETag stands for a key without a value in the If-None-Match header of a long poll.
-const absentETag = `"none"`
+// absentETag is the ETag of a key without a value.
+const absentETag = `"` + api.NoContext + `"`
 
 // etagOf returns the ETag of an object in c.Bucket, or absentETag.
 func etagOf(c *call.Call, key string, object vclock.Object) string {

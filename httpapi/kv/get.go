@@ -70,15 +70,21 @@ func (h *Handlers) readOptions(c *call.Call, query *KeyQuery) (quorum.ReadOption
 	if err != nil || !hasToken {
 		return options, err
 	}
-	options.Session, err = decodeReadContext(c, token)
+	options.Session, err = decodeContext(c, token)
 	return options, err
 }
 
-// sendReadResult sends the response to a successful read, or returns the problem for a missing key.
+// sendReadResult sends the response to a successful read, or returns the problem for a key that
+// is missing or has no single raw value.
 func sendReadResult(c *call.Call, query *KeyQuery, result *quorum.ReadResult) error {
 	valueCount := result.Object.CountValues()
 	if valueCount == 0 {
 		return keyNotFound(c, result, query.fullReceipt)
+	}
+
+	if query.raw && valueCount > 1 {
+		// The error has no context, with which a client could replace values that it has not seen.
+		return problem.Reject(api.CodeHasSiblings, "the key has %d concurrent versions, so there is no single raw value: read it without raw=true, merge the versions, and write the result with the context of that read", valueCount)
 	}
 
 	etag, token := setObjectHeaders(c, result.Object, valueCount)
@@ -86,12 +92,10 @@ func sendReadResult(c *call.Call, query *KeyQuery, result *quorum.ReadResult) er
 	case etagMatches(c.Request.Header["If-None-Match"], etag):
 		c.Response.Status = http.StatusNotModified
 		c.Response.SendHeader()
-	case query.raw && valueCount == 1:
-		sendRawValue(c, firstLiveSibling(result.Object))
 	case query.raw:
-		sendObject(c, http.StatusMultipleChoices, result, token, query)
+		sendRawValue(c, firstLiveSibling(result.Object))
 	default:
-		sendObject(c, http.StatusOK, result, token, query)
+		sendObject(c, result, token, query)
 	}
 	return nil
 }
@@ -103,6 +107,7 @@ func keyNotFound(c *call.Call, result *quorum.ReadResult, fullReceipt bool) erro
 		Reason:  "never_written",
 		Bucket:  c.Bucket,
 		Key:     api.Key(c.Key),
+		Context: api.NoContext,
 		Detail:  "the key was never written, according to the replicas that responded",
 		Receipt: appendReadReceipt(nil, &result.Receipt, fullReceipt),
 	}
@@ -142,9 +147,9 @@ func setObjectHeaders(c *call.Call, object vclock.Object, valueCount int) (etag,
 }
 
 // sendObject sends the values of an object as a JSON document.
-func sendObject(c *call.Call, status int, result *quorum.ReadResult, token string, query *KeyQuery) {
+func sendObject(c *call.Call, result *quorum.ReadResult, token string, query *KeyQuery) {
 	out := &c.Response
-	out.BeginJSON(status)
+	out.BeginJSON(http.StatusOK)
 	out.SendWithLength(totalValueBytes(result.Object), func() {
 		out.Buf = appendKeyFields(out.Buf[:0], c.Bucket, c.Key, token)
 		writeValuesField(out, result.Object, query.preview)

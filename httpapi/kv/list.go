@@ -29,14 +29,14 @@ func ParseListQuery(c *call.Call) ListQuery {
 	options.R = parseReadLevel(params)
 	query.sloppy = parseSloppy(params)
 	c.ParseTimeout()
-	options.Prefix, _ = keyPartParam(params, "prefix")
+	options.Prefix = keyPartParam(params, "prefix")
 	options.By = params.String("by")
 	options.Is = params.Strings("is")
 	for _, value := range options.Is {
 		params.RecordError(checkKeyPartLength("is", value))
 	}
-	options.From, _ = keyPartParam(params, "from")
-	options.To, _ = keyPartParam(params, "to")
+	options.From = keyPartParam(params, "from")
+	options.To = keyPartParam(params, "to")
 	options.Reverse = params.Bool("reverse")
 	options.Limit = params.PageLimit()
 	options.Cursor = params.String("cursor")

@@ -19,7 +19,7 @@ const typeMergePatch = "application/merge-patch+json"
 // Put serves PUT of a key. It validates the path and the headers before it reads the body, so a client
 // that expects 100-continue does not send the body of an invalid request.
 func (h *Handlers) Put(c *call.Call, query KeyQuery) error {
-	options, err := h.prepareWrite(c, &query, storesValue)
+	options, err := h.prepareWrite(c, &query)
 	if err != nil {
 		return err
 	}
@@ -42,7 +42,7 @@ func (h *Handlers) Put(c *call.Call, query KeyQuery) error {
 
 // Patch serves PATCH of a key, which changes individual fields of a JSON object.
 func (h *Handlers) Patch(c *call.Call, query KeyQuery) error {
-	options, err := h.prepareWrite(c, &query, modifiesValue)
+	options, err := h.prepareWrite(c, &query)
 	if err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func checkPatch(patch []byte) error {
 
 // Delete serves DELETE of a key. It writes a tombstone, even if the key does not exist.
 func (h *Handlers) Delete(c *call.Call, query KeyQuery) error {
-	options, err := h.prepareWrite(c, &query, modifiesValue)
+	options, err := h.prepareWrite(c, &query)
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func (h *Handlers) Delete(c *call.Call, query KeyQuery) error {
 
 // prepareWrite validates the path and the conditions of a write, and returns the coordinator's
 // options for it.
-func (h *Handlers) prepareWrite(c *call.Call, query *KeyQuery, kind writeKind) (quorum.WriteOptions, error) {
+func (h *Handlers) prepareWrite(c *call.Call, query *KeyQuery) (quorum.WriteOptions, error) {
 	options := quorum.WriteOptions{
 		W:           query.levels.w,
 		DW:          query.levels.dw,
@@ -99,7 +99,7 @@ func (h *Handlers) prepareWrite(c *call.Call, query *KeyQuery, kind writeKind) (
 	if err := h.parseKeyAndOpenBucket(c, call.KVPrefix, query.levels); err != nil {
 		return options, err
 	}
-	err := setWriteConditions(c, query, &options, kind)
+	err := setWriteConditions(c, query, &options)
 	return options, err
 }
 

@@ -21,7 +21,6 @@ type KeyQuery struct {
 	levels      consistencyLevels
 	sloppy      quorum.BoolOverride
 	context     string        // token from the "context" parameter
-	hasContext  bool          // the parameter is present, even if it is empty
 	raw         bool          // respond with the bare value instead of JSON
 	fullReceipt bool          // list each replica in the receipt
 	returnValue bool          // include the resulting values in the response to a write
@@ -51,7 +50,7 @@ func ParseWriteQuery(c *call.Call) KeyQuery {
 	query.levels = parseLevels(params)
 	query.sloppy = parseSloppy(params)
 	c.ParseTimeout()
-	query.context, query.hasContext = params.Lookup("context")
+	query.context = params.String("context")
 	query.raw = params.Bool("raw")
 	query.fullReceipt = params.OneOf("receipt", "full") != ""
 	query.returnValue = params.OneOf("return", "value") != ""
@@ -169,20 +168,20 @@ func checkLevelSatisfiable(name string, level request.Level, n, bucketN int) err
 
 // parseSloppy parses "sloppy". If it is absent, the bucket's setting applies.
 func parseSloppy(params *call.Query) (choice quorum.BoolOverride) {
-	switch params.OneOf("sloppy", "true", "false") {
-	case "true":
+	switch sloppy, present := params.LookupBool("sloppy"); {
+	case sloppy:
 		choice = quorum.Yes
-	case "false":
+	case present:
 		choice = quorum.No
 	}
 	return choice
 }
 
-// keyPartParam returns a parameter that holds a part of a key, and whether it is present.
-func keyPartParam(params *call.Query, name string) (string, bool) {
-	value, present := params.Lookup(name)
+// keyPartParam returns a parameter that holds a part of a key.
+func keyPartParam(params *call.Query, name string) string {
+	value := params.String(name)
 	params.RecordError(checkKeyPartLength(name, value))
-	return value, present
+	return value
 }
 
 // checkKeyPartLength rejects a prefix, bound or index value that is longer than any key.

@@ -87,7 +87,7 @@ func convertSettings(input api.Bucket) (request.Bucket, error) {
 	resolveErr := call.CheckOneOf("resolve", input.Resolve, "siblings", "lww", "merge")
 	r, rErr := parseLevel("r", string(input.R))
 	w, wErr := parseLevel("w", string(input.W))
-	ttl, ttlErr := parseTTL(cmp.Or(input.TTL, "0"))
+	ttl, ttlErr := parseTTL(input.TTL)
 	consistencyErr := call.CheckOneOf("consistency", cmp.Or(input.Consistency, "quorum"), "quorum", "linearizable")
 	groupErr := checkGroupDelimiter(input.Group)
 	index, indexErr := encodeIndexDefinitions(input.Index)

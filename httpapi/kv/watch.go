@@ -41,7 +41,7 @@ type WatchQuery struct {
 func ParseWatchQuery(c *call.Call) WatchQuery {
 	c.RefusePretty("a stream of lines")
 	var query WatchQuery
-	c.Prefix, _ = keyPartParam(&c.Query, "prefix")
+	c.Prefix = keyPartParam(&c.Query, "prefix")
 	query.since = c.Query.String("since")
 	query.r = parseReadLevel(&c.Query)
 	c.ParseTimeout()

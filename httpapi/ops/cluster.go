@@ -47,7 +47,7 @@ type SetReadOnlyInput struct {
 }
 
 func (in *SetReadOnlyInput) readRequest(c *call.Call) (err error) {
-	const usage = `give the reason for disabling writes, as in {"reason":"maintenance until 10:00"}, or {"reason":""} to enable them`
+	const usage = `give the reason for disabling writes, as in {"reason":"maintenance until 10:00"}; to enable them again, use DELETE`
 	in.reason, err = call.ReadSingleJSONField[string](c, "reason", usage)
 	return err
 }
@@ -62,4 +62,9 @@ func (s *Service) SetReadOnly(ctx context.Context, in SetReadOnlyInput) (api.Rea
 		return api.ReadOnly{}, err
 	}
 	return api.ReadOnly{Reason: in.reason, Unreachable: s.awaitPropagation(ctx)}, nil
+}
+
+// ClearReadOnly enables client writes again.
+func (s *Service) ClearReadOnly(ctx context.Context, _ NoInput) (api.ReadOnly, error) {
+	return s.SetReadOnly(ctx, SetReadOnlyInput{})
 }

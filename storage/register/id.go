@@ -24,7 +24,7 @@ type ID struct {
 const MaxAhead = time.Minute
 
 // errID describes the syntax of an ID.
-var errID = errors.New(`want a UUID of version 7, such as "01960000-0000-7000-8000-000000000001", or a client's name, "/", and such a UUID`)
+var errID = errors.New(`want a UUID of version 7, such as "01960000-0000-7000-8000-000000000001", or a client's name, "/", and such a UUID; to make one, replace the first 12 hexadecimal digits of a random UUID with the Unix time in milliseconds, and the next digit with 7`)
 
 // ParseID parses a UUID of version 7 (RFC 9562, section 5.7), or a client name followed by "/" and
 // such a UUID. For each named client, a register remembers only the newest request. Such a client must

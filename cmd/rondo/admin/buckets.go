@@ -58,11 +58,18 @@ func Explain(ctx context.Context, c *client.Client, bucket, key string) (*api.Ex
 
 // DeleteByPrefix deletes the keys of a bucket that start with prefix, resuming at cursor, and
 // reports each step to progress. If the response is cut off, some keys may have been deleted.
+// With an empty prefix, it deletes all keys.
 func DeleteByPrefix(ctx context.Context, c *client.Client, bucket, prefix, cursor string, progress func(api.BulkDeleteProgress)) error {
+	query := url.Values{"cursor": {cursor}}
+	if prefix == "" {
+		query.Set("all", "true")
+	} else {
+		query.Set("prefix", prefix)
+	}
 	last, err := doStreaming(ctx, c, client.Request{
 		Method: http.MethodDelete,
 		Path:   "/v1/kv/" + url.PathEscape(bucket),
-		Query:  url.Values{"prefix": {prefix}, "cursor": {cursor}},
+		Query:  query,
 	}, progress)
 	if err == nil && !last.Done {
 		err = &client.Error{

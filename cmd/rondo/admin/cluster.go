@@ -67,6 +67,10 @@ func ReadOnlyStatus(ctx context.Context, c *client.Client) (*api.ReadOnly, error
 // read-only mode off.
 func SetReadOnly(ctx context.Context, c *client.Client, reason string) (*api.ReadOnly, error) {
 	request := client.Request{Method: http.MethodPut, Path: readOnlyPath, Timed: true}
+	if reason == "" {
+		request.Method = http.MethodDelete
+		return do[api.ReadOnly](ctx, c, request, nil)
+	}
 	return do[api.ReadOnly](ctx, c, request, map[string]string{"reason": reason})
 }
 

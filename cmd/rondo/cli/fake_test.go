@@ -312,6 +312,7 @@ func (f *fake) key(w http.ResponseWriter, r *http.Request, bucket, key string, b
 func (f *fake) get(w http.ResponseWriter, r *http.Request, bucket, key string, o *stored) {
 	if len(o.versions) == 0 {
 		reason := "never_written"
+		w.Header().Set("Rondo-Context", api.NoContext)
 		if o.written {
 			reason = "deleted"
 			w.Header().Set("Rondo-Context", f.token(bucket, key, []int{f.counter}))

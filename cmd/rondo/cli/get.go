@@ -82,9 +82,11 @@ func getOne(ctx context.Context, s *shell.Session, c *client.Client, f *keyFlags
 	if err != nil {
 		return err
 	}
-	// A key that never existed has no context. Save NoContext, so that a following write replaces
-	// nothing, where an empty context would make it a blind write.
-	if err := f.saveContext(cmp.Or(object.Context, options.Context, client.NoContext)); err != nil {
+	seen := object.Context
+	if seen == client.NoContext {
+		seen = cmp.Or(options.Context, seen) // an earlier context covers more
+	}
+	if err := f.saveContext(seen); err != nil {
 		return err
 	}
 	if len(object.Values) == 0 {

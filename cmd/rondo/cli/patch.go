@@ -51,9 +51,6 @@ func newPatchCommand(s *shell.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if options.Context == client.NoContext { // a patch never replaces versions anyway
-			options.Context = ""
-		}
 
 		written, err := c.With(options).Patch(cmd.Context(), bucket, key, patch)
 		if err != nil {

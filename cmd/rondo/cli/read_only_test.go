@@ -14,6 +14,9 @@ func (y *readOnlyStory) answer(r *http.Request, body string) (int, string) {
 	if r.URL.Path != "/v1/cluster/read-only" {
 		return 0, ""
 	}
+	if r.Method == http.MethodDelete {
+		y.state = api.ReadOnly{}
+	}
 	if r.Method == http.MethodPut {
 		if err := json.Unmarshal([]byte(body), &y.state); err != nil {
 			return 400, `{"code":"invalid_argument","detail":"no JSON"}`

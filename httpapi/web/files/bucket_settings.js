@@ -105,6 +105,8 @@ function settingsForInput(name, text) {
       return { sloppy: text === 'true' }
     case 'group':
       return { group: parseDelimiter(text) }
+    case 'ttl':
+      return { ttl: text.trim() || defaultSettings.ttl }
     case 'index':
       return { index: parseIndexes(text) }
     default:

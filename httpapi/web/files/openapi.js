@@ -55,11 +55,11 @@ function range(least, most, prefix) {
   return null
 }
 
-/** A command that sends an operation to a node, with the examples of all that it requires. */
+/** A command that sends an operation to a node, with the examples of its parameters and body. */
 export function curlCommand(operation, origin) {
   let path = operation.path
   const query = new URLSearchParams()
-  for (const parameter of operation.parameters.filter((parameter) => parameter.required)) {
+  for (const parameter of operation.parameters.filter((parameter) => 'example' in parameter)) {
     if (parameter.in === 'path') path = path.replace(`{${parameter.name}}`, parameter.example)
     else query.set(parameter.name, parameter.example)
   }

@@ -11,7 +11,7 @@ import { keyToURL } from './keys.js'
 /** The preview size that returns every value completely. */
 export const wholeValues = 2 ** 31 - 1
 
-export const missingEntry = { versions: [], context: null, etag: null, wasDeleted: false }
+export const missingEntry = { versions: [], context: 'none', etag: null, wasDeleted: false }
 
 /** The part of an API path that names a key. Throws a Refusal if a browser cannot request it. */
 export function keyPath(bucket, key) {
@@ -46,7 +46,7 @@ export function isSameEntry(a, b) {
 
 /** The headers of a write that replaces the versions of an entry, and no others. */
 export function replacing(entry, settings) {
-  if (settings.consistency !== 'linearizable') return { 'Rondo-Context': entry.context ?? 'none' }
+  if (settings.consistency !== 'linearizable') return { 'Rondo-Context': entry.context }
   if (entry.versions.length === 0) return { 'If-None-Match': '*' }
   return { 'If-Match': `"${entry.context}"` }
 }

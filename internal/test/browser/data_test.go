@@ -428,7 +428,7 @@ func testFailedWrites(c *console) {
 	c.api("PUT", "/v1/cluster/read-only", `{"reason":"maintenance"}`)
 	c.press("Save")
 	c.shows("The cluster is read-only: maintenance. Nothing was changed.")
-	c.api("PUT", "/v1/cluster/read-only", `{"reason":""}`)
+	c.api("DELETE", "/v1/cluster/read-only", "")
 
 	c.interceptNext("PUT", "await send(url, options); throw new TypeError('the response was lost')")
 	c.press("Save")

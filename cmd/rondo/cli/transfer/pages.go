@@ -17,7 +17,10 @@ import (
 // listQuery returns the query that lists the keys with a prefix, including their values. An empty
 // level selects the bucket's default.
 func listQuery(prefix, level string) url.Values {
-	query := url.Values{"prefix": {prefix}, "values": {"true"}, "limit": {strconv.Itoa(api.MaxPageKeys)}}
+	query := url.Values{"values": {"true"}, "limit": {strconv.Itoa(api.MaxPageKeys)}}
+	if prefix != "" {
+		query.Set("prefix", prefix)
+	}
 	if level != "" {
 		query.Set("r", level)
 	}

@@ -243,7 +243,7 @@ func (v *Verifier) finalRead(ctx context.Context, t *target, k *key) error {
 	receipt := &got.Receipt
 	settings := &k.bucket.settings
 	op.Return = v.recorder.Now()
-	op.ContextOut = got.Context
+	op.ContextOut = recordedContext(got.Context)
 	op.Want = newQuorumSizes(o, *settings, receipt.N).reads
 	op.Acked = receipt.Replied
 	op.Sloppy = settings.Sloppy

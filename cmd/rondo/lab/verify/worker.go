@@ -213,7 +213,7 @@ func failedPrecondition(err error) (found string, refused bool) {
 	if !errors.As(err, &problem) || problem.Code != api.CodePreconditionFailed {
 		return "", false
 	}
-	return problem.Context, true
+	return recordedContext(problem.Context), true
 }
 
 // firstNode returns the index of the node to try first. All clients but one avoid unresponsive
@@ -237,7 +237,7 @@ func (w *worker) firstNode() int {
 func (v *Verifier) recordResponse(op *check.Op, r *request, got *api.Object, o client.Options) {
 	receipt := &got.Receipt
 	l := newQuorumSizes(o, r.key.bucket.settings, receipt.N)
-	op.ContextOut = got.Context
+	op.ContextOut = recordedContext(got.Context)
 	op.Fallbacks = receipt.Fallbacks
 	op.Want = l.reads
 	op.Acked = receipt.Replied
@@ -278,4 +278,13 @@ func (k *key) versionNames(values []api.Value) (names, elements []string) {
 		return names, nil
 	}
 	return names, k.internElements(elements)
+}
+
+// recordedContext returns the check.Op.ContextOut for the context of a response. Histories have none
+// for a key that was never written.
+func recordedContext(token string) string {
+	if token == api.NoContext {
+		return ""
+	}
+	return token
 }
