@@ -99,7 +99,11 @@ func TestRestoreDoesNotFallBack(t *testing.T) {
 			})
 			test.spoil(t, filesIn(t, location, "backups", 2)[test.manifest])
 			f := newFake(t)
-			stdout, stderr, code := rondo(t, f, "", "restore", location, "--overwrite", "--at="+test.at)
+			args := []string{"restore", location, "--overwrite"}
+			if test.at != "" {
+				args = append(args, "--at", test.at)
+			}
+			stdout, stderr, code := rondo(t, f, "", args...)
 			if code != test.want || !strings.Contains(stdout+stderr, test.said) {
 				t.Errorf("got exit %d, want %d and %q:\n%s%s", code, test.want, test.said, stdout, stderr)
 			}

@@ -205,8 +205,10 @@ func newBucketSetCommand(s *shell.Session) *cobra.Command {
 		"sloppy":      flags.Bool("sloppy", false, "use sloppy quorums, in which fallback replicas count for owners that are down"),
 		"ttl":         flags.String("ttl", "0", "default `TTL` of new values, such as 24h, at least 1s; 0 means no expiry; existing values are not affected"),
 		"group":       flags.String("group", "", "`DELIMITER` of key groups, such as /: keys with the same text before it are stored together and sorted; \"\" disables groups"),
-		"index":       flags.StringArray("index", nil, "JSON `FIELDS` of a secondary index, such as email, address.city or customer,created; repeat the flag for every index that the bucket should have; \"\" removes all"),
+		"index":       flags.StringArray("index", nil, "JSON `FIELDS` of a secondary index, such as email, address.city or customer,created; repeat the flag for every index that the bucket should have"),
 	}
+	flags.Bool("no-indexes", false, "remove all secondary indexes")
+	cmd.MarkFlagsMutuallyExclusive("index", "no-indexes")
 
 	cmd.RunE = s.WithClient(func(cmd *cobra.Command, args []string, c *client.Client) error {
 		name := args[0]
@@ -235,8 +237,11 @@ func newBucketSetCommand(s *shell.Session) *cobra.Command {
 func applyBucketFlags(settings api.Bucket, flags *pflag.FlagSet, flagValues map[string]any) (api.Bucket, error) {
 	changes := maps.Clone(flagValues)
 	maps.DeleteFunc(changes, func(name string, _ any) bool { return !flags.Changed(name) })
+	if flags.Lookup("no-indexes").Value.String() == "true" {
+		changes["index"] = []string{}
+	}
 	if len(changes) == 0 {
-		return settings, shell.UsageError(errors.New("nothing to change: give at least one of --n, --r, --w, --dw, --resolve, --consistency, --sloppy, --ttl, --group, --index"))
+		return settings, shell.UsageError(errors.New("nothing to change: give at least one of --n, --r, --w, --dw, --resolve, --consistency, --sloppy, --ttl, --group, --index, --no-indexes"))
 	}
 	if flags.Changed("consistency") {
 		if err := expandConsistencyFlag(changes, flags.Lookup("consistency").Value.String()); err != nil {
@@ -254,7 +259,6 @@ func applyBucketFlags(settings api.Bucket, flags *pflag.FlagSet, flagValues map[
 	}
 
 	settings.TTL = shell.ExpandDays(settings.TTL)
-	settings.Index = slices.DeleteFunc(settings.Index, func(index string) bool { return index == "" })
 	if !flags.Changed("dw") && settings.DW.Count(settings.N) > settings.W.Count(settings.N) {
 		settings.DW = "" // the node then lowers it to w
 	}

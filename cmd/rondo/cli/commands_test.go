@@ -236,7 +236,7 @@ func TestEmptyRevision(t *testing.T) {
 		{"delete", "locks", "a", "b"},
 	} {
 		_, stderr, code := rondo(t, f, "", append(args, "--if-match", "")...)
-		if code != shell.ExitUsage || !strings.Contains(stderr, "the revision is empty") {
+		if code != shell.ExitUsage || !strings.Contains(stderr, "--if-match is empty") {
 			t.Errorf("%v: got exit %d, want %d:\n%s", args, code, shell.ExitUsage, stderr)
 		}
 	}

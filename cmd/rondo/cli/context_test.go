@@ -25,7 +25,8 @@ func TestContextFileIsReplacedWhole(t *testing.T) {
 		seen.Store(&s)
 		return 0, ""
 	}
-	previous := ""
+	rondo(t, f, "", "get", "b", "k", "--context-file", file)
+	previous := client.NoContext
 	for i := range 3 {
 		if _, stderr, code := rondo(t, f, "", "put", "b", "k", fmt.Sprint(i), "--context-file", file); code != 0 {
 			t.Fatalf("got exit %d:\n%s", code, stderr)

@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -20,7 +19,6 @@ import (
 
 // keyFlags holds the flags that get, put, patch and delete share.
 type keyFlags struct {
-	flagSet *pflag.FlagSet
 	isWrite bool // whether the command modifies the key
 
 	options     *client.Options // consistency levels and write conditions
@@ -37,7 +35,6 @@ const keyBase64Help = "KEY is base64-encoded, for binary keys"
 func (f *keyFlags) addFlags(cmd *cobra.Command, requests shell.RequestKinds) {
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	f.flagSet = flags
 	f.isWrite = requests == shell.Writes
 
 	flags.StringVar(&f.contextFile, "context-file", "", "`FILE` with the key's causal context, which is sent with the request and updated from the response")
@@ -97,14 +94,13 @@ func (f *keyFlags) parseRequest(keyArg string) (key string, options client.Optio
 	options = *f.options
 	options.FullReceipt = f.receipt
 
-	// A script that failed to take a lock would otherwise go on to write unconditionally.
-	if options.IfMatch == "" && f.flagSet.Changed("if-match") {
-		return "", options, shell.UsageError(errors.New("--if-match: the revision is empty: did the command that should have printed it fail?"))
-	}
 	if f.ttl != "" {
 		ttl, err := shell.ParseDuration(f.ttl)
 		if err != nil {
 			return "", options, shell.UsageError(fmt.Errorf("--ttl: %w", err))
+		}
+		if ttl < 0 {
+			return "", options, shell.UsageError(errors.New("--ttl: must not be negative; 0 means no expiry"))
 		}
 		options.TTL = cmp.Or(ttl, -1) // the client expresses "no expiry" as a negative TTL
 	}
@@ -123,6 +119,7 @@ func (f *keyFlags) saveContext(token string) error {
 }
 
 // loadContext returns the causal context in the context file, or "" if there is no such file yet.
+// For a write, that is an error.
 //
 // In the pipeline "rondo get … | rondo put …", get saves the context before it prints the value. So
 // call this after reading the value from standard input.
@@ -132,8 +129,7 @@ func (f *keyFlags) loadContext() (string, error) {
 		return "", nil
 	}
 	content, err := os.ReadFile(f.contextFile)
-	missing := errors.Is(err, os.ErrNotExist)
-	if missing {
+	if errors.Is(err, os.ErrNotExist) {
 		// Fail before the request if the new context could not be saved afterwards.
 		_, err = os.Stat(filepath.Dir(f.contextFile))
 	}
@@ -145,11 +141,10 @@ func (f *keyFlags) loadContext() (string, error) {
 	if len(token) > maxContextLen || strings.ContainsAny(token, " \t\r\n") {
 		return "", shell.UsageError(fmt.Errorf("%s is not a context file: it must contain a single token", f.contextFile))
 	}
-	// A script whose read failed would otherwise go on to a blind write, and replace unseen versions.
-	isEmptyFile := token == "" && !missing
-	if isEmptyFile && f.isWrite && !f.fresh {
-		err := fmt.Errorf("%s is empty: did the command that should have filled it fail?", f.contextFile)
-		return "", shell.ErrorWithExitCode(shell.ExitUsage, err, "get the key with the same --context-file, or remove the file to overwrite all versions")
+	// After a failed read, or with a misspelled file name, a blind write would replace unseen versions.
+	if token == "" && f.isWrite && !f.fresh {
+		err := fmt.Errorf("%s is empty or missing: did the command that should have filled it fail?", f.contextFile)
+		return "", shell.ErrorWithExitCode(shell.ExitUsage, err, "get the key with the same --context-file, or omit the flag to overwrite all versions")
 	}
 	return token, nil
 }

@@ -22,9 +22,9 @@ after "--". In scripts, prefer --value, which never interprets its text.
 Without a context, the write is blind: it replaces all existing versions. With
 --context-file, it replaces exactly the versions that you read with "rondo get
 --context-file", and a concurrent write is kept as a sibling. If the context
-file is empty, nothing is written, because the command that should have filled
-it probably failed. With --fresh, the write replaces nothing and always becomes
-a sibling.
+file is empty or missing, nothing is written, because the command that should
+have filled it probably failed. With --fresh, the write replaces nothing and
+always becomes a sibling.
 
 With --ttl, the value expires, and the key then reads as deleted.
 
@@ -55,6 +55,8 @@ func newPutCommand(s *shell.Session) *cobra.Command {
 		Long:    putHelp,
 		Example: putExamples,
 		Args:    cobra.RangeArgs(2, 3),
+
+		Annotations: map[string]string{shell.LastArgumentMayBeEmpty: ""},
 	}
 	f := &keyFlags{}
 	literal := cmd.Flags().String("value", "", "store this `TEXT` literally, even if it starts with - or @")

@@ -132,6 +132,9 @@ func commandGroups(s *shell.Session) []commandGroup {
 const rootHelp = `Rondo is a leaderless key-value database with tunable consistency. This one
 program is both the server and the client.
 
+An empty argument or flag value is an error, unless it is data, such as the
+value of a key. An empty environment variable counts as unset.
+
 Exit codes of the client commands, unless a command's help says otherwise:
 
     0  success

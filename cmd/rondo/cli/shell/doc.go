@@ -14,6 +14,7 @@
 //
 //	session.go            Session, its streams, and confirmation prompts
 //	run.go                runs a command line, and reports usage errors
+//	empty_values.go       rejects empty flags and arguments
 //	connect.go            creates clients for the nodes of --node
 //	credentials.go        passwords, the cluster secret, and CA certificates
 //	nodes.go              queries several nodes in parallel (--all)

@@ -73,6 +73,9 @@ func AddConsistencyFlags(flags *pflag.FlagSet, requests RequestKinds) *client.Op
 
 	// --r and --w take precedence over --consistency, in whichever order they are given.
 	flags.Func("consistency", "consistency `LEVEL` for r and w: one, local, quorum, each or all (default: the bucket's)", func(level string) error {
+		if level == "" {
+			return errors.New("use one, local, quorum, each or all")
+		}
 		if reads {
 			options.R = cmp.Or(options.R, level)
 		}

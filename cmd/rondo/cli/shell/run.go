@@ -22,7 +22,7 @@ func (s *Session) Run(ctx context.Context, root *cobra.Command, args []string) i
 	root.SetErr(s.Stderr)
 
 	actionStarted := false
-	trackActionStart(root, &actionStarted)
+	guardActions(root, &actionStarted)
 	cmd, err := root.ExecuteContextC(ctx)
 
 	// In "rondo put b k $value", the variable may contain "-h". That must not look like a success.
@@ -41,17 +41,21 @@ func (s *Session) Run(ctx context.Context, root *cobra.Command, args []string) i
 	return ExitCode(err)
 }
 
-// trackActionStart makes cmd and its descendants set *started when their action begins. Cobra has
-// no error type for invalid flags and arguments, so this is how Run tells them from other errors.
-func trackActionStart(cmd *cobra.Command, started *bool) {
+// guardActions makes cmd and its descendants reject empty values, and set *started when their action
+// begins. Cobra has no error type for invalid flags and arguments, so this is how Run tells them from
+// other errors.
+func guardActions(cmd *cobra.Command, started *bool) {
 	if action := cmd.RunE; action != nil {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
+			if err := rejectEmptyValues(cmd, args); err != nil {
+				return err
+			}
 			*started = true
 			return action(cmd, args)
 		}
 	}
 	for _, sub := range cmd.Commands() {
-		trackActionStart(sub, started)
+		guardActions(sub, started)
 	}
 }
 
