@@ -212,7 +212,7 @@ e2e: ## commands, documented examples and ring changes on real processes; needs 
 	$(SYSTEM_TEST) -exec 'env GOMAXPROCS=$(SYSTEM_GOMAXPROCS)' -parallel 6 ./internal/test/e2e
 
 .PHONY: faults
-faults: ## kills, partitions, full disks and power loss; needs root, ip, tc, nft, mkfs.ext4
+faults: ## kills, partitions, full disks, power loss, proxies; needs root, ip, tc, nft, mkfs.ext4, nginx, haproxy
 	$(SYSTEM_TEST) -exec 'env GOMAXPROCS=$(SYSTEM_GOMAXPROCS)' -parallel 8 ./internal/test/faults
 
 .PHONY: dynamodb

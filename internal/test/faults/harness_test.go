@@ -183,9 +183,19 @@ func (c *cluster) awaitHealed(limit time.Duration) time.Duration {
 	return well.Sub(began)
 }
 
+// adminClient returns a client for one node, with the admin's credentials if the node needs them.
+func adminClient(p *proc.Process, timeout time.Duration) (*client.Client, error) {
+	config, err := p.Client()
+	if err != nil {
+		return nil, err
+	}
+	config.Timeout = timeout
+	return client.New(config)
+}
+
 // writeAll writes one key through a node to all of its replicas.
 func writeAll(ctx context.Context, p *proc.Process) error {
-	c, err := client.New(client.Config{Nodes: []string{p.URL()}, Timeout: time.Second})
+	c, err := adminClient(p, time.Second)
 	if err != nil {
 		return err
 	}
@@ -246,7 +256,7 @@ func healths(ctx context.Context, p *proc.Process) (map[string]int, error) {
 
 // members returns the members as one node sees them.
 func members(ctx context.Context, p *proc.Process) (all []api.Member, err error) {
-	c, err := client.New(client.Config{Nodes: []string{p.URL()}, Timeout: time.Second})
+	c, err := adminClient(p, time.Second)
 	if err != nil {
 		return nil, err
 	}
