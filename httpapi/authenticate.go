@@ -92,9 +92,15 @@ func (x *exchange) authenticateAnonymous() error {
 // attributeToUser charges the request and its connection to a user. account may be nil.
 func (x *exchange) attributeToUser(user *auth.User, account *quota.Account) {
 	x.SetUser(user, account)
-	if x.conn != nil && x.conn.user.Load() != user {
+	if x.conn == nil {
+		return
+	}
+	if x.conn.user.Load() != user {
 		x.conn.user.Store(user)
 		x.conn.SetUser(user.Name)
+	}
+	if user != x.server.anonymous || x.IsAdmin() {
+		x.conn.TrustHeaders()
 	}
 }
 

@@ -102,6 +102,8 @@ type Config struct {
 
 	// Memory is the budget for request and response bodies; nil creates one of 128 MiB.
 	Memory *budget.Budget
+
+	headerMemory int64 // port.Config.HeaderMemory; only tests set it
 }
 
 func (c *Config) validate() error {

@@ -83,6 +83,7 @@ type connectionSet struct {
 // add registers a new connection, and returns the context for its requests.
 func (s *connectionSet) add(ctx context.Context, raw *port.Conn) context.Context {
 	ctx, cancel := context.WithCancel(ctx)
+	raw.OnAbort = cancel // net/http misses the close once another request has begun to arrive
 	conn := &connection{Conn: raw, cancel: cancel, activeSessions: map[*authSession]int{}}
 	conn.ctx = context.WithValue(ctx, connectionKey{}, conn)
 

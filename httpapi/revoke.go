@@ -28,7 +28,6 @@ func (s *Server) revokeLoop(ctx context.Context) {
 			// No new request uses a revoked session, so this is still the same request.
 			if previous[session] != nil {
 				conn.Abort()
-				conn.cancel()
 			}
 		}
 		previous = revoked

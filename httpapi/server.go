@@ -96,6 +96,7 @@ func New(config Config) (*Server, error) {
 	s.exchanges.New = func() any { return new(exchange) }
 	s.port = port.New(port.Config{
 		MaxConnections: config.MaxConnections,
+		HeaderMemory:   config.headerMemory,
 		Logger:         config.Logger,
 		Certificate:    config.Certificate,
 		RewriteError:   malformedRequestProblem,
@@ -169,7 +170,10 @@ func (s *Server) initHandlers(stopping context.Context) {
 // newHTTPServer returns the server for the connections of s.port. Canceling ctx cancels all requests.
 func (s *Server) newHTTPServer(ctx context.Context) *http.Server {
 	return &http.Server{
-		Handler:                      s,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			connectionOf(r).BeginRequest(r.ContentLength)
+			s.ServeHTTP(w, r)
+		}),
 		DisableGeneralOptionsHandler: true,
 		ReadHeaderTimeout:            port.HeaderTimeout,
 		WriteTimeout:                 writeTimeout,

@@ -15,28 +15,24 @@ const (
 	// LingerTimeout is how long a client may keep sending a body that the handler did not read.
 	LingerTimeout = 2 * time.Second
 
-	// MaxHeaderLines limits the lines in the headers of a request. Each line can take up to 100 times
-	// its size in memory, and is parsed before the client has authenticated.
-	MaxHeaderLines = 100
-
 	// aliveCheckInterval is how long IsDisconnected caches a negative result, because the system call
 	// costs as much as reading a request.
 	aliveCheckInterval = 20 * time.Millisecond
 )
-
-// tooManyLinesResponse is in the form that net/http uses for oversized headers, so that
-// Config.RewriteError handles both.
-const tooManyLinesResponse = "HTTP/1.1 431 Request Header Fields Too Large\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n"
 
 // Conn is one client connection. Read and Write carry plaintext, whether or not the client uses TLS.
 type Conn struct {
 	net.Conn // the raw connection, below TLS
 	port     *Port
 
+	// OnAbort, unless nil, is called by Abort. The goroutine that accepts connections may set it.
+	OnAbort func()
+
 	tlsConn atomic.Pointer[tls.Conn] // set after the TLS handshake; nil for plain HTTP
 	socket  syscall.RawConn          // set before tlsConn; nil if the connection is not a socket
 
 	closed     atomic.Bool
+	hasUser    atomic.Bool // SetUser has been called
 	inHandler  atomic.Bool // a handler has received the current request
 	bodyUnread atomic.Bool // the handler has responded without reading the whole body
 
@@ -44,8 +40,10 @@ type Conn struct {
 	pipelinedCalls atomic.Int64 // those that are in progress
 
 	// Only the goroutine that reads requests uses these.
-	sniffed     bool              // the first byte has been checked for a TLS handshake
-	headerLines headerLineCounter // of the current request
+	sniffed   bool         // the first byte has been checked for a TLS handshake
+	tlsInput  *tlsInput    // below tlsConn
+	readAhead bytes.Buffer // plaintext that net/http has not received yet
+	request   requestProgress
 
 	// lastAlive is when IsDisconnected last found the client connected. Only the handler uses it.
 	lastAlive time.Time
@@ -53,10 +51,24 @@ type Conn struct {
 	// connTable.mu guards these.
 	client  connOwner
 	element *list.Element // in the list of its client; nil once evicted or closed
+
+	// These belong to headerBudget.
+	charged       atomic.Int64  // bytes
+	budgetElement *list.Element // nil if nothing is charged
 }
 
-// BeginRequest must be called when a handler receives a request, before it writes the response.
-func (c *Conn) BeginRequest() { c.inHandler.Store(true) }
+// BeginRequest must be called when net/http passes a request to its handler. contentLength is negative
+// if the body is chunked.
+func (c *Conn) BeginRequest(contentLength int64) {
+	c.inHandler.Store(true)
+	c.request.bodyRemaining = contentLength
+	if contentLength < 0 {
+		c.port.headers.charge(c, c.request.headerCost+chunkedCost)
+	}
+}
+
+// TrustHeaders stops counting what the client has sent so far against Config.HeaderMemory.
+func (c *Conn) TrustHeaders() { c.port.headers.release(c) }
 
 // MarkBodyUnread must be called if a handler has responded without reading the whole request body.
 func (c *Conn) MarkBodyUnread() { c.bodyUnread.Store(true) }
@@ -65,7 +77,7 @@ func (c *Conn) MarkBodyUnread() { c.bodyUnread.Store(true) }
 func (c *Conn) EndRequest() {
 	c.inHandler.Store(false)
 	c.bodyUnread.Store(false)
-	c.headerLines = headerLineCounter{}
+	c.request = requestProgress{}
 }
 
 // MarkPipeline must be called when the connection has become a pipeline.
@@ -89,6 +101,7 @@ func (c *Conn) evictionCost() int64 {
 
 // SetUser attributes the connection to the user who has authenticated on it.
 func (c *Conn) SetUser(name string) {
+	c.hasUser.Store(true)
 	c.port.connections.reassign(c, connOwner{name: name, authenticated: true})
 }
 
@@ -117,32 +130,17 @@ func (c *Conn) HasInput() bool {
 	return ok && isReadable(socket)
 }
 
-// Read reads plaintext from the client. If a request has more than MaxHeaderLines header lines, it
-// responds with 431 and returns io.EOF.
-func (c *Conn) Read(buf []byte) (int, error) {
-	n, err := c.readPlaintext(buf)
-	c.headerLines.add(buf[:n])
-	if c.headerLines.lines <= MaxHeaderLines {
-		return n, err
-	}
-	if c.SetWriteDeadline(time.Now().Add(HeaderTimeout)) == nil {
-		_, _ = c.Write([]byte(tooManyLinesResponse))
-	}
-	return 0, io.EOF
-}
-
 // readPlaintext reads from the client, and performs the TLS handshake if the first byte starts one.
 func (c *Conn) readPlaintext(buf []byte) (int, error) {
-	if tlsConn := c.tlsConn.Load(); tlsConn != nil {
-		// During each request, net/http starts a goroutine that reads one byte to detect a disconnect,
-		// and usually gets nothing. Blocking inside crypto/tls would grow that goroutine's stack,
+	if c.UsesTLS() {
+		// A probe usually gets nothing. Blocking inside crypto/tls would grow its goroutine's stack,
 		// which costs more than the encryption itself. So it waits on the socket instead.
-		if cap(buf) == 1 && c.socket != nil {
+		if isDisconnectProbe(buf) && c.socket != nil {
 			if err := awaitInput(c.socket); err != nil {
 				return 0, err
 			}
 		}
-		return tlsConn.Read(buf)
+		return c.readTLS(buf)
 	}
 
 	n, err := c.Conn.Read(buf)
@@ -158,7 +156,7 @@ func (c *Conn) readPlaintext(buf []byte) (int, error) {
 		c.port.config.Logger.Debug("TLS handshake failed", "client", c.RemoteAddr(), "error", err)
 		return 0, io.EOF // for any other error, net/http would send a plaintext response
 	}
-	return c.tlsConn.Load().Read(buf)
+	return c.readTLS(buf)
 }
 
 // Write sends plaintext to the client. Responses that net/http writes outside of a handler pass through
@@ -172,6 +170,9 @@ func (c *Conn) Write(data []byte) (int, error) {
 		return out.Write(data)
 	}
 
+	if err := c.rejectRequest(); err != nil {
+		return 0, err
+	}
 	replacement := c.port.config.RewriteError(data)
 	if replacement == nil {
 		return out.Write(data)
@@ -186,6 +187,9 @@ func (c *Conn) Write(data []byte) (int, error) {
 // must still be called.
 func (c *Conn) Abort() {
 	_ = c.Conn.Close() // fails only if it is already closed
+	if c.OnAbort != nil {
+		c.OnAbort()
+	}
 }
 
 // Close closes the connection. A TLS connection is closed in the background, because sending the
@@ -208,6 +212,7 @@ func (c *Conn) closeGracefully() error {
 	}
 	err := c.Conn.Close()
 	c.port.connections.remove(c)
+	c.port.headers.release(c)
 	c.port.open.Add(-1)
 	return err
 }
@@ -235,25 +240,4 @@ func (c *Conn) linger() {
 		return
 	}
 	_, _ = io.Copy(io.Discard, c.Conn)
-}
-
-// headerLineCounter counts the header lines of a request as they arrive.
-type headerLineCounter struct {
-	lines        int  // complete lines
-	partialBytes int  // length of the current, incomplete line
-	done         bool // the empty line that ends the headers has arrived
-}
-
-func (c *headerLineCounter) add(data []byte) {
-	for !c.done {
-		line, rest, isComplete := bytes.Cut(data, []byte("\n"))
-		c.partialBytes += len(bytes.TrimSuffix(line, []byte("\r")))
-		if !isComplete {
-			return
-		}
-		c.lines++
-		c.done = c.partialBytes == 0
-		c.partialBytes = 0
-		data = rest
-	}
 }

@@ -6,15 +6,18 @@
 //
 // Files:
 //
-//	port.go         Port and its listener
-//	conn.go         Conn: protocol detection, header limits, lingering close
-//	conn_table.go   which connection to evict at the connection limit
-//	tls.go          the TLS handshake
-//	certificate.go  reloading a certificate from files
-//	socket_*.go     peeking at a socket
+//	port.go           Port and its listener
+//	conn.go           Conn: protocol detection, lingering close
+//	headers.go        the limits of one request's headers
+//	header_budget.go  the limit of all large headers together
+//	conn_table.go     which connection to evict at the connection limit
+//	tls.go            the TLS handshake
+//	certificate.go    reloading a certificate from files
+//	socket_*.go       peeking at a socket
 package port
 
 import (
+	"cmp"
 	"container/list"
 	"crypto/tls"
 	"log/slog"
@@ -34,6 +37,10 @@ type Config struct {
 	MaxConnections int // open at the same time
 	Logger         *slog.Logger
 
+	// HeaderMemory limits the estimated bytes of memory for the large headers of all connections that
+	// are not trusted; see Conn.TrustHeaders. 0 means 64 MiB.
+	HeaderMemory int64
+
 	// Certificate is used as tls.Config.GetCertificate. nil disables TLS.
 	Certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
 
@@ -47,13 +54,16 @@ type Port struct {
 	config      Config
 	tlsConfig   *tls.Config // nil if TLS is disabled
 	connections connTable
+	headers     headerBudget
 	open        atomic.Int64 // connections that have not finished closing, including evicted ones
 	noLinger    atomic.Bool  // see DisableLinger
 }
 
 // New returns a port that has no listener yet.
 func New(config Config) *Port {
+	config.HeaderMemory = cmp.Or(config.HeaderMemory, defaultHeaderMemory)
 	p := &Port{config: config}
+	p.headers.config = &p.config
 	p.connections.limit = config.MaxConnections
 	p.connections.byClient = map[connOwner]*list.List{}
 	if config.Certificate != nil {

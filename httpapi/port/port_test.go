@@ -39,7 +39,7 @@ func TestReplace(t *testing.T) {
 	c := &Conn{Conn: side, port: p}
 	go func() {
 		c.Write([]byte("first"))
-		c.BeginRequest()
+		c.BeginRequest(0)
 		c.Write([]byte("again"))
 	}()
 	b := make([]byte, 10)

@@ -16,9 +16,21 @@ const (
 	applicationDataRecord = 0x17
 )
 
-// maxHandshakeBytes limits what a client may send during the handshake. Clients need about 2 KiB.
-// Without the limit, an unauthenticated client could make each connection buffer 128 KiB.
-const maxHandshakeBytes = 16 << 10
+// freeTLSBytes is how much a client without a user may send in one tlsPhase before it is charged to the
+// headerBudget. A handshake needs about 2 KiB.
+const freeTLSBytes = 4 << 10
+
+// tlsPhase describes a time during which crypto/tls consumes input without returning plaintext. Left
+// alone, it would buffer a handshake message of 256 KiB, even after the handshake.
+type tlsPhase struct {
+	maxBytes    int // of input
+	costPerByte int // estimated bytes of memory
+}
+
+var (
+	handshakePhase = tlsPhase{maxBytes: 16 << 10, costPerByte: 12} // the lists in a hello are parsed
+	recordPhase    = tlsPhase{maxBytes: 32 << 10, costPerByte: 4}  // a record has at most 18 KiB
+)
 
 func newTLSConfig(getCertificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)) *tls.Config {
 	return &tls.Config{
@@ -39,12 +51,12 @@ func (c *Conn) startTLS(firstBytes []byte) error {
 	if err := c.SetWriteDeadline(time.Now().Add(HeaderTimeout)); err != nil {
 		return err
 	}
-	replay := &replayConn{Conn: c.Conn, buffered: bytes.Clone(firstBytes), remaining: maxHandshakeBytes}
-	tlsConn := tls.Server(replay, c.port.tlsConfig)
+	c.tlsInput = &tlsInput{Conn: c.Conn, owner: c, buffered: bytes.Clone(firstBytes), phase: handshakePhase}
+	tlsConn := tls.Server(c.tlsInput, c.port.tlsConfig)
 	if err := tlsConn.Handshake(); err != nil {
 		return err
 	}
-	replay.unlimited = true
+	c.tlsInput.expectRecord()
 
 	if socket, ok := c.Conn.(syscall.Conn); ok {
 		c.socket, _ = socket.SyscallConn() // fails only if the connection is closed
@@ -53,29 +65,48 @@ func (c *Conn) startTLS(firstBytes []byte) error {
 	return nil
 }
 
-// replayConn returns the bytes that were read to detect TLS before it reads from the connection. It
-// also enforces maxHandshakeBytes.
-type replayConn struct {
-	net.Conn
-	buffered  []byte // not yet replayed
-	remaining int    // bytes that may still be read from the connection, unless unlimited is set
-	unlimited bool   // the handshake is complete
+// readTLS reads plaintext after the handshake.
+func (c *Conn) readTLS(buf []byte) (int, error) {
+	n, err := c.tlsConn.Load().Read(buf)
+	if n > 0 {
+		c.tlsInput.expectRecord()
+	}
+	return n, err
 }
 
-func (c *replayConn) Read(buf []byte) (int, error) {
-	if len(c.buffered) > 0 {
-		n := copy(buf, c.buffered)
-		c.buffered = c.buffered[n:]
+// tlsInput is the connection below crypto/tls. It first returns the bytes that were read to detect
+// TLS, and enforces the limits of each tlsPhase.
+type tlsInput struct {
+	net.Conn
+	owner    *Conn
+	buffered []byte // not yet replayed
+	phase    tlsPhase
+	received int // bytes in this phase
+}
+
+// expectRecord starts the phase that ends with the next plaintext.
+func (in *tlsInput) expectRecord() {
+	in.phase = recordPhase
+	in.received = 0
+}
+
+func (in *tlsInput) Read(buf []byte) (int, error) {
+	if len(in.buffered) > 0 {
+		n := copy(buf, in.buffered)
+		in.buffered = in.buffered[n:]
+		in.received += n
 		return n, nil
 	}
-	if c.unlimited {
-		return c.Conn.Read(buf)
+	remaining := in.phase.maxBytes - in.received
+	if remaining <= 0 {
+		return 0, errors.New("the TLS handshake message is too long")
 	}
-	if c.remaining == 0 {
-		return 0, errors.New("the handshake is too long")
+
+	n, err := in.Conn.Read(buf[:min(len(buf), remaining)])
+	in.received += n
+	if in.received > freeTLSBytes && !in.owner.hasUser.Load() {
+		in.owner.port.headers.charge(in.owner, int64(in.received*in.phase.costPerByte))
 	}
-	n, err := c.Conn.Read(buf[:min(len(buf), c.remaining)])
-	c.remaining -= n
 	return n, err
 }
 
