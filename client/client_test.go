@@ -84,6 +84,7 @@ func TestKeysArriveUnchanged(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
+		got += r.URL.Query().Get("key")
 		io.WriteString(w, `{"context":"c","values":[]}`)
 	})
 	check := func(key string) {

@@ -105,6 +105,9 @@ func (f *failover) release() {
 // ctx is the caller's context, with or without the client's time limit. callerDone is the Done channel
 // of the caller's own context. Unlike ctx.Done, it starts no timer.
 func (c *Client) send(ctx context.Context, callerDone <-chan struct{}, r Request) (*attempt, error) {
+	if err := checkPath(r.Path); err != nil {
+		return nil, err
+	}
 	order, err := c.nodeOrder(ctx)
 	if err != nil {
 		return nil, err

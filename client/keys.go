@@ -175,8 +175,8 @@ func (c *Client) Delete(ctx context.Context, bucket, key string) (*api.Object, e
 	return c.sendKeyRequest(ctx, c.newKeyRequest(http.MethodDelete, bucket, key))
 }
 
-// EscapeKey percent-encodes a key as one path segment that no client, proxy or router changes. It
-// also encodes "/", and the keys "." and "..".
+// EscapeKey percent-encodes a key as one segment of Request.Path. It also encodes "/", and the keys
+// "." and "..". Proxies may undo that, so in a URL of your own, use it for the "key" parameter.
 func EscapeKey(key string) string {
 	const hex = "0123456789ABCDEF"
 	dots := key == "." || key == ".."
@@ -184,9 +184,8 @@ func EscapeKey(key string) string {
 	s.Grow(len(key) + 16)
 	for i := range len(key) {
 		c := key[i]
-		isAlphanumeric := 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9'
 		isSafeMark := c == '-' || c == '_' || c == '~' || c == '.' && !dots
-		if isAlphanumeric || isSafeMark {
+		if isAlphanumeric(c) || isSafeMark {
 			s.WriteByte(c)
 		} else {
 			s.WriteByte('%')

@@ -84,9 +84,6 @@ func (c *Client) Do(ctx context.Context, r Request, out api.Response) error {
 		maps.Copy(query, r.Query)
 		r.Query = query
 	}
-	if _, err := url.PathUnescape(r.Path); err != nil {
-		return fmt.Errorf("build path: %w", err)
-	}
 	if r.Each != nil {
 		_, err := c.streamLines(ctx, r)
 		return err
@@ -211,13 +208,14 @@ func (c *Client) roundTrip(ctx context.Context, a *attempt, r Request) *Error {
 
 // httpRequest builds the request for one node.
 func (c *Client) httpRequest(ctx context.Context, node int, r Request) *http.Request {
-	path, _ := url.PathUnescape(r.Path) // Do has checked it
+	escapedPath, query := protectKey(r.Path, c.encodeQuery(ctx, node, &r))
+	path, _ := url.PathUnescape(escapedPath) // send has checked it
 	base := c.nodes[node]
 	u := *base
 	// net/http sends RawPath unchanged as long as it decodes to Path.
 	u.Path = base.Path + path
-	u.RawPath = base.EscapedPath() + r.Path
-	u.RawQuery = c.encodeQuery(ctx, node, &r)
+	u.RawPath = base.EscapedPath() + escapedPath
+	u.RawQuery = query
 
 	header := http.Header{"User-Agent": {c.userAgent}}
 	if c.authorization != "" {

@@ -222,6 +222,9 @@ func TestGrantsFilterKeys(t *testing.T) {
 		{eu, "GET /v1/explain/orders/us/1", "", 403, "read this key", "digest"},
 		{eu, "GET /v1/kv/orders%2Feu/1", "", 400, "", "secret"},
 		{eu, "GET /v1/kv/orders/eu/%2E%2E/us/1", "", 404, "", "secret"}, // a key of this very name
+		{eu, "GET /v1/kv/orders/?key=eu/../us/1", "", 404, "", "secret"},
+		{eu, "GET /v1/kv/orders/?key=us/1", "", 403, "", "secret"},
+		{eu, "GET /v1/explain/orders/?key=us/1", "", 403, "", "secret"},
 		{watch, "GET /v1/explain/orders/eu/1", "", 403, "read this key", "digest"},
 		{watch, "GET /v1/buckets", "", 200, `"staff":{"keys":1`, ""},
 		{"", "GET /v1/kv/orders/us/1", "", 200, "secret", ""},

@@ -19,7 +19,8 @@ import (
 //go:embed openapi.json
 var openAPI []byte
 
-// quickStart is the response to GET / for clients other than browsers. Its argument is the host.
+// quickStart is the response to GET / for clients other than browsers. Its argument is the host,
+// with the path prefix of a proxy.
 const quickStart = `Rondo, a leaderless key-value database.
 Write:    curl -X PUT http://%[1]s/v1/kv/carts/alice -d '{"items":3}'
 Read:     curl http://%[1]s/v1/kv/carts/alice
@@ -36,7 +37,7 @@ func serveRoot(c *call.Call) error {
 	if host == "" || len(host) > 255 || !call.IsPrintable(host) { // not safe to echo
 		host = "127.0.0.1:7070"
 	}
-	c.Response.SendText(fmt.Sprintf(quickStart, host))
+	c.Response.SendText(fmt.Sprintf(quickStart, host+c.ForwardedPrefix()))
 	return nil
 }
 

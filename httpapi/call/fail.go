@@ -110,6 +110,7 @@ func (c *Call) ProblemFor(err error) *api.Problem {
 		p = &api.Problem{Code: api.CodeInternal, Detail: "internal error; search the node's log for the request ID"}
 	}
 	problem.FillFromCode(p)
+	p.Type = c.ForwardedPrefix() + p.Type
 	return p
 }
 

@@ -1,7 +1,9 @@
 package call
 
 import (
+	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/rondodb/rondo/api"
@@ -37,6 +39,64 @@ func SplitBucketAndKey(u *url.URL, prefix string) (bucket, key string, hasKey bo
 		}
 	}
 	return bucket, key, hasKey, CheckBucketName(bucket)
+}
+
+// keyParam is the query parameter that names a key in place of the path, where proxies and HTTP
+// libraries might normalize it.
+const keyParam = "key"
+
+// WithKeyInPath turns a request for /v1/kv/BUCKET/?key=KEY into one for /v1/kv/BUCKET/KEY, and likewise
+// for /v1/explain, so that routing, authorization and logs see only one form. It returns other requests
+// unchanged. No route accepts the parameter, so one that is misplaced, empty or repeated is rejected.
+func WithKeyInPath(r *http.Request) *http.Request {
+	if r.URL.RawQuery == "" || !endsBeforeKey(RawPath(r.URL)) {
+		return r
+	}
+	pairs := strings.Split(r.URL.RawQuery, "&")
+	i := slices.IndexFunc(pairs, func(pair string) bool { return strings.HasPrefix(pair, keyParam+"=") })
+	if i < 0 {
+		return r
+	}
+	key, err := url.QueryUnescape(strings.TrimPrefix(pairs[i], keyParam+"="))
+	if err != nil || key == "" {
+		return r
+	}
+
+	u := *r.URL
+	u.Path += key
+	if u.RawPath != "" {
+		u.RawPath += url.PathEscape(key)
+	}
+	u.RawQuery = strings.Join(slices.Delete(pairs, i, i+1), "&")
+	rewritten := *r
+	rewritten.URL = &u
+	return &rewritten
+}
+
+// endsBeforeKey reports whether a path ends with the slash between a bucket and a key.
+func endsBeforeKey(path string) bool {
+	rest, takesKey := strings.CutPrefix(path, KVPrefix)
+	if !takesKey {
+		rest, takesKey = strings.CutPrefix(path, ExplainPrefix)
+	}
+	_, key, hasSlash := strings.Cut(rest, "/")
+	return takesKey && hasSlash && key == ""
+}
+
+// ForwardedPrefix returns the path under which a proxy serves the API, without a final slash, for links
+// in the response. It is "" unless the X-Forwarded-Prefix header is a plain path that is safe to echo.
+func (c *Call) ForwardedPrefix() string {
+	const maxLength = 255
+	prefix := strings.TrimSuffix(c.Request.Header.Get("X-Forwarded-Prefix"), "/")
+	if !strings.HasPrefix(prefix, "/") || len(prefix) > maxLength {
+		return ""
+	}
+	for segment := range strings.SplitSeq(prefix[1:], "/") {
+		if !hasOnlyNameChars(segment) || segment[0] == '.' {
+			return ""
+		}
+	}
+	return prefix
 }
 
 // unescapeBoth decodes two percent-encoded strings.

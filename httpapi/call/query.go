@@ -121,6 +121,9 @@ func (q *Query) Err() error {
 	}
 	for i := range q.params {
 		name := q.params[i].name
+		if name == keyParam {
+			return problem.Invalid("the parameter key takes the place of the key in the path: give it once, with a value, and keep the slash after the bucket, as in /v1/kv/BUCKET/?key=KEY")
+		}
 		if !slices.Contains(q.accepted, name) {
 			supported := strings.Join(q.accepted, ", ")
 			return problem.Invalid("unknown parameter %s; supported parameters: %s", problem.QuoteInput(name), supported)

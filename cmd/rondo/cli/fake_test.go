@@ -156,6 +156,7 @@ func (f *fake) serve(w http.ResponseWriter, r *http.Request, body []byte) {
 	case strings.HasPrefix(path, "/v1/kv/"):
 		bucket, key, one := strings.Cut(path[len("/v1/kv/"):], "/")
 		key, err := url.PathUnescape(key)
+		key += r.URL.Query().Get("key")
 		switch {
 		case err != nil:
 			problem(w, 400, "invalid_argument", err.Error(), "")
