@@ -49,6 +49,7 @@ func TestFiles(t *testing.T) {
 		text := strings.ReplaceAll(string(f.plain), "http://www.w3.org/", "") // names, not addresses
 		for _, bad := range []string{
 			`https?://`, `\sstyle="`, `\son[a-z]+="`, `<script>`, `innerHTML`, `\beval\(`,
+			`(href|src)(=|: )\W/`, // would leave the path prefix of a proxy
 		} {
 			if found := regexp.MustCompile(bad).FindString(text); found != "" {
 				t.Errorf("%s has %s", name, found)
@@ -66,7 +67,7 @@ func TestModules(t *testing.T) {
 	first := string(all()[page].plain)
 	for _, name := range []string{"app.js", "cluster.js"} {
 		for _, m := range regexp.MustCompile(`from '\./([^']+)'`).FindAllStringSubmatch(string(all()[name].plain), -1) {
-			if !strings.Contains(first, "/console/"+m[1]) {
+			if !strings.Contains(first, "console/"+m[1]) {
 				t.Errorf("%s needs %s, which %s does not load ahead", name, m[1], page)
 			}
 		}

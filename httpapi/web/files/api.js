@@ -2,7 +2,11 @@
 // itself, so the browser never attaches the credentials to requests from other pages. They are
 // kept in session storage, and discarded when the tab is closed.
 
-const credentialsKey = 'rondo-login'
+/** The node's URL, with the path prefix of a proxy if there is one, and without a final slash. */
+export const baseURL = location.origin + location.pathname.replace(/\/[^/]*$/, '')
+
+// One origin may serve several clusters, which must not receive each other's passwords.
+const credentialsKey = `rondo-login ${baseURL}`
 
 // Longer than the longest timeout that a node accepts, so that its own error arrives first.
 const timeoutMs = 70_000
@@ -64,7 +68,7 @@ export async function request(path, { method = 'GET', headers = {}, body } = {})
   }
   let response
   try {
-    response = await fetch(path, options)
+    response = await fetch(baseURL + path, options)
   } catch {
     throw new Problem(0, 'the node is unreachable')
   }

@@ -3,7 +3,7 @@
 // To add a page, add a line to `pages`. Its module exports page(route), which returns the content
 // and is called again after each redraw(). See dom.js, router.js and state.js.
 
-import { clearCredentials, loginName, setCredentials } from './api.js'
+import { baseURL, clearCredentials, loginName, setCredentials } from './api.js'
 import * as clusterPage from './cluster.js'
 import { h, mount, redraw, render } from './dom.js'
 import { sentence, time } from './format.js'
@@ -96,7 +96,7 @@ function header(current) {
   const clusterName = state.cluster?.cluster
   const showsName = Boolean(clusterName) && clusterName.toLowerCase() !== 'rondo'
   const brand = h('a', { class: 'brand', href: '#/' },
-    h('img', { src: '/console/icon.svg', alt: '', width: 22, height: 22 }),
+    h('img', { src: 'console/icon.svg', alt: '', width: 22, height: 22 }),
     'Rondo',
     showsName && h('span', { class: 'soft' }, clusterName),
   )
@@ -110,7 +110,7 @@ function header(current) {
     brand,
     h('nav', { 'aria-label': 'Pages' }, allowedPages().map(link)),
     openKeyForm(),
-    h('a', { class: 'soft', href: '/docs', title: 'API reference' }, 'API'),
+    h('a', { class: 'soft', href: 'docs', title: 'API reference' }, 'API'),
     sessionButton(),
   ]
 }
@@ -199,7 +199,7 @@ function curlFooter(path) {
   if (!path) return null
   // A quote in a key or a user name must not end the shell's quoting.
   const user = loginName() ? `-u '${loginName().replaceAll("'", '')}' ` : ''
-  const command = `curl ${user}'${location.origin}${path.replaceAll("'", '%27')}'`
+  const command = `curl ${user}'${(baseURL + path).replaceAll("'", '%27')}'`
   return h('footer', {},
     h('span', { class: 'soft' }, 'Equivalent command'),
     h('code', {}, command),

@@ -1,7 +1,7 @@
 // The Backups page. The cluster knows only when the last backup finished: "rondo backup" runs
 // outside of it, and reports that time.
 
-import { nodeTime } from './api.js'
+import { baseURL, nodeTime } from './api.js'
 import { h } from './dom.js'
 import { age, dateTime } from './format.js'
 import { currentUser } from './session.js'
@@ -54,7 +54,7 @@ function command(description, line) {
 }
 
 function backupCard() {
-  const node = `--node ${location.origin}`
+  const node = `--node ${baseURL}`
   return h('section', { class: 'card' },
     h('h2', {}, 'Back up'),
     command(
@@ -79,7 +79,7 @@ function restoreCard() {
     command('Read every file and verify its checksum.', `rondo backup verify ${exampleLocation}`),
     command(
       'See what restoring one bucket would write.',
-      `rondo restore ${exampleLocation} --node ${location.origin} --bucket NAME --dry-run`,
+      `rondo restore ${exampleLocation} --node ${baseURL} --bucket NAME --dry-run`,
     ),
   )
 }

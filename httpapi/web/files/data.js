@@ -13,7 +13,7 @@ import { bytes, count } from './format.js'
 import { loadView, messageBar } from './forms.js'
 import { keyPage, newKeyPage } from './key_page.js'
 import { keyTablePage, listingPath } from './key_table.js'
-import { bucketHash, isBucketName, keyFromURL, keyToURL } from './keys.js'
+import { bucketHash, isBucketName, keyFromURL, keyTarget } from './keys.js'
 import { nameTable } from './name_table.js'
 import { viewState } from './router.js'
 import { currentUser, isAdmin, mayObserve, onlyBucket, readablePrefixes } from './session.js'
@@ -55,7 +55,7 @@ export function apiPath(route) {
   if (!bucket) return '/v1/buckets'
   if (!isBucketName(bucket) || query === 'new') return null
   if (query === 'settings' || readablePrefixes(bucket).length === 0) return `/v1/buckets/${bucket}`
-  if (key) return `/v1/kv/${bucket}/${keyToURL(key)}`
+  if (key) return `/v1/kv/${keyTarget(bucket, key)}`
   return listingPath(bucket, query)
 }
 

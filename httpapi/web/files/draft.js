@@ -105,19 +105,19 @@ function checkJSON(text) {
 
 function ttlQuery(draft) {
   if (draft.ttlMode === 'default') return ''
-  if (draft.ttlMode === 'never') return '?ttl=0'
-  if (draft.ttlMode === 'custom') return `?ttl=${encodeURIComponent(draft.ttl.trim())}`
+  if (draft.ttlMode === 'never') return 'ttl=0'
+  if (draft.ttlMode === 'custom') return `ttl=${encodeURIComponent(draft.ttl.trim())}`
   return keepExpiryQuery(draft.expires)
 }
 
 /** The query of a PUT that keeps an expiry time. Without it, the value gets the bucket's TTL. */
 export function keepExpiryQuery(expires) {
-  if (expires === Infinity) return '?ttl=0'
+  if (expires === Infinity) return 'ttl=0'
   const secondsLeft = Math.floor((expires - nodeTime()) / 1000)
   if (secondsLeft < 1) {
     throw new Refusal('The expiry time of this value has passed. Choose a new TTL to save it.')
   }
-  return `?ttl=${Math.min(secondsLeft, maxTTLSeconds)}s`
+  return `ttl=${Math.min(secondsLeft, maxTTLSeconds)}s`
 }
 
 /** The controls that edit a draft. */

@@ -12,9 +12,9 @@ import { encodeDraft, keepExpiryOf, keepExpiryQuery } from './draft.js'
 import { plural } from './format.js'
 import { finishChange, precheck, Refusal, runChange } from './forms.js'
 import { lastListing } from './key_table.js'
-import { formatKey, keyHash } from './keys.js'
+import { formatKey, keyHash, keyTarget } from './keys.js'
 import { loadReplicas } from './replicas.js'
-import { isSameEntry, keyPath, readEntry, replacing } from './values.js'
+import { isSameEntry, readEntry, replacing } from './values.js'
 
 export function saveDraft(view) {
   return runChange(view, async () => {
@@ -84,7 +84,7 @@ async function put(view, { body, contentType, query }, successText) {
 async function writeIfUnchanged(view, { method, query = '', headers, body }) {
   await checkSettingsUnchanged(view)
   const current = await readIfUnchanged(view)
-  const path = `/v1/kv/${keyPath(view.bucket, view.key)}${query}`
+  const path = `/v1/kv/${keyTarget(view.bucket, view.key, query)}`
   const options = { method, body, headers: { ...headers, ...replacing(current, view.settings) } }
   try {
     return await readJSON(await request(path, options))

@@ -26,6 +26,20 @@ export function keyToURL(key) {
   return key.replace(/[^A-Za-z0-9._~-]/g, (byte) => `%${hex(byte)}`)
 }
 
+/**
+ * The end of an API address for a key, from the bucket to the optional query. A key that a browser
+ * or a proxy might normalize is sent in the query instead of the path.
+ */
+export function keyTarget(bucket, key, query) {
+  const isPlain = key.split('/').every(isPlainSegment)
+  if (isPlain) return `${bucket}/${keyToURL(key)}${query ? `?${query}` : ''}`
+  return `${bucket}/?key=${keyToURL(key)}${query ? `&${query}` : ''}`
+}
+
+function isPlainSegment(segment) {
+  return /^[\w.~:@=,-]+$/.test(segment) && segment !== '.' && segment !== '..'
+}
+
 export function keyFromURL(encoded) {
   return keyFromText(encoded).replace(/%([0-9a-f]{2})/gi, (_, digits) => byteFromHex(digits))
 }

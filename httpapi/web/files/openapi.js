@@ -56,7 +56,7 @@ function range(least, most, prefix) {
 }
 
 /** A command that sends an operation to a node, with the examples of its parameters and body. */
-export function curlCommand(operation, origin) {
+export function curlCommand(operation, baseURL) {
   let path = operation.path
   const query = new URLSearchParams()
   for (const parameter of operation.parameters.filter((parameter) => 'example' in parameter)) {
@@ -67,7 +67,7 @@ export function curlCommand(operation, origin) {
   const words = ['curl']
   if (operation.method === 'HEAD') words.push('--head')
   else if (operation.method !== 'GET') words.push('-X', operation.method)
-  words.push(quote(origin + path + (query.size > 0 ? `?${query}` : '')))
+  words.push(quote(baseURL + path + (query.size > 0 ? `?${query}` : '')))
 
   const [body] = Object.values(operation.requestBody?.content ?? {})
   if (body) {

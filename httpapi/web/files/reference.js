@@ -1,7 +1,7 @@
 // The API reference, which shows the node's OpenAPI document. Operations and schemas are entries
 // that open on a click, or when the address names them: /docs#put, /docs#schema-Problem.
 
-import { get } from './api.js'
+import { baseURL, get } from './api.js'
 import { h, mount, redraw, render } from './dom.js'
 import {
   constraints,
@@ -89,7 +89,7 @@ function schemaEntry([name, schema]) {
 
 function operationContent(operation) {
   const { parameters, requestBody, responses } = operation
-  const command = curlCommand(operation, location.origin)
+  const command = curlCommand(operation, baseURL)
   return [
     paragraphs(operation.description),
     h('div', { class: 'example' }, h('pre', { class: 'code' }, command), copyButton(command)),
@@ -197,7 +197,7 @@ function schemaLink(name) {
 }
 
 function errorLink(code) {
-  return h('a', { href: `/problems/${code}` }, h('code', {}, code))
+  return h('a', { href: `problems/${code}` }, h('code', {}, code))
 }
 
 function joined(items, separator) {
@@ -253,8 +253,8 @@ function header() {
     redraw()
   }
   return [
-    h('a', { class: 'brand', href: '/' },
-      h('img', { src: '/console/icon.svg', alt: '', width: 22, height: 22 }),
+    h('a', { class: 'brand', href: './' },
+      h('img', { src: 'console/icon.svg', alt: '', width: 22, height: 22 }),
       'Rondo',
     ),
     h('nav', { 'aria-label': 'Sections' },
@@ -286,7 +286,7 @@ function content() {
   return h('div', { class: 'page' },
     headline('API reference',
       'The HTTP API of this node, from its ',
-      h('a', { href: '/openapi.json' }, 'OpenAPI document'),
+      h('a', { href: 'openapi.json' }, 'OpenAPI document'),
       '.',
     ),
     found.map(sectionView),

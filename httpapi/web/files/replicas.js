@@ -3,13 +3,13 @@
 import { get } from './api.js'
 import { h } from './dom.js'
 import { latency, plural, sentence } from './format.js'
+import { keyTarget } from './keys.js'
 import { unreachableText } from './state.js'
-import { keyPath } from './values.js'
 import { nodeDot } from './widgets.js'
 
 /** Returns the explanation of a key, or { problem }: the value is worth showing without it. */
 export async function loadReplicas(bucket, key) {
-  return get(`/v1/explain/${keyPath(bucket, key)}?preview=1`).catch((problem) => ({ problem }))
+  return get(`/v1/explain/${keyTarget(bucket, key, 'preview=1')}`).catch((problem) => ({ problem }))
 }
 
 export function replicasCard({ problem, replicas = [], partition }) {

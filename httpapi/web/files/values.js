@@ -5,21 +5,12 @@
 // their exact bytes.
 
 import { readJSON, request } from './api.js'
-import { Refusal } from './forms.js'
-import { keyToURL } from './keys.js'
+import { keyTarget } from './keys.js'
 
 /** The preview size that returns every value completely. */
 export const wholeValues = 2 ** 31 - 1
 
 export const missingEntry = { versions: [], context: 'none', etag: null, wasDeleted: false }
-
-/** The part of an API path that names a key. Throws a Refusal if a browser cannot request it. */
-export function keyPath(bucket, key) {
-  if (key === '.' || key === '..') {
-    throw new Refusal('Browsers cannot request this key, because they treat it as a relative path. Use the rondo command.')
-  }
-  return `${bucket}/${keyToURL(key)}`
-}
 
 /**
  * Reads an entry with at most previewBytes of each value. level is the read's consistency level,
@@ -29,7 +20,7 @@ export async function readEntry(bucket, key, { previewBytes, level, atLeast }) {
   const query = `preview=${previewBytes}${level ? `&r=${level}` : ''}`
   const headers = atLeast ? { 'Rondo-Context': atLeast } : {}
   try {
-    const response = await request(`/v1/kv/${keyPath(bucket, key)}?${query}`, { headers })
+    const response = await request(`/v1/kv/${keyTarget(bucket, key, query)}`, { headers })
     const { values, context } = await readJSON(response)
     return { versions: values.map(decodeVersion), context, etag: response.headers.get('ETag') }
   } catch (problem) {

@@ -226,7 +226,7 @@ func testOwnUser(c *console) {
 	previous := c.opsPassword
 	c.opsPassword = c.takePassword()
 	c.wantLogin(previous, http.StatusOK) // in case the response had been lost
-	if login := eval[string](c.tab, "atob(sessionStorage['rondo-login'])"); login != "ops:"+c.opsPassword {
+	if login := eval[string](c.tab, "atob(sessionStorage['rondo-login ' + location.origin])"); login != "ops:"+c.opsPassword {
 		c.t.Error("the tab does not use the new password")
 	}
 }

@@ -173,8 +173,6 @@ func testHostileData(c *console) {
 	c.api("DELETE", "/v1/buckets/"+strings.Repeat("W", 128)+"?drop=true", "")
 
 	// These would be requests for other paths.
-	c.visit("#/data/constructor/..")
-	c.shows("Browsers cannot request this key")
 	c.visit("#/data/../users")
 	c.shows("This is not a bucket name.")
 	c.visit("#/users/" + url.PathEscape(attack))

@@ -310,7 +310,7 @@ func TestLongOpenPageDoesNotGrow(t *testing.T) {
 		window.rounds = 0
 		setTimeout = (f, t, ...more) => later(f, Math.min(t, 5), ...more)
 		fetch = (url, ...more) => {
-			if (url.startsWith('/v1/history')) window.rounds++
+			if (url.includes('/v1/history')) window.rounds++
 			return ask(url, ...more)
 		}`)
 	b.do(chromedp.Navigate(nodes[0].URL() + "/?fast"))
