@@ -72,7 +72,7 @@ func TestEveryRouteForEveryUser(t *testing.T) {
 		writeKey: "write b/k", writePrefix: "write b/k",
 		readAll:   "read *",
 		useBucket: "read b/k", seeBucket: "read b/k", anyUser: "", observe: "observe",
-		administer: "admin",
+		manageBucket: "manage b", administer: "admin",
 	}
 	past := time.Now().Add(-time.Minute)
 	credentials := map[string][2]string{
@@ -81,7 +81,7 @@ func TestEveryRouteForEveryUser(t *testing.T) {
 		"wrong name":     {"stranger", f.addUser(t, "expired", past, "admin")},
 		"expired":        {"expired", f.addUser(t, "expired", past, "admin")},
 		"without grants": {"none", f.addUser(t, "none", time.Time{})},
-		"other bucket":   {"bucket", f.addUser(t, "bucket", time.Time{}, "write bb", "write k")},
+		"other bucket":   {"bucket", f.addUser(t, "bucket", time.Time{}, "write bb", "write k", "manage bb")},
 		"other prefix":   {"prefix", f.addUser(t, "prefix", time.Time{}, "write b/kk", "write b/l")},
 		"admin":          {"admin", "secret"},
 		"user as admin":  {"boss", f.addUser(t, "boss", time.Time{}, "admin")},
@@ -143,7 +143,8 @@ func TestEveryRouteForEveryUser(t *testing.T) {
 				want = http.StatusForbidden
 				for _, g := range u.Grants {
 					right := enough[to.permission]
-					if g.Action == auth.Admin || g.String() == right ||
+					managesTheKey := g.String() == "manage b" && strings.HasSuffix(right, " b/k")
+					if managesTheKey || g.Action == auth.Admin || g.String() == right ||
 						right == "read b/k" &&
 							(g.String() == "write b/k" || g.String() == "read *") ||
 						to.permission == seeBucket && g.Action == auth.Observe {

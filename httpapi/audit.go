@@ -52,7 +52,7 @@ func (x *exchange) minAuditLevel() AuditLevel {
 	switch required := x.route.permission; {
 	case required == public:
 		return neverAudited
-	case required == administer && x.IsWrite():
+	case required == administer && x.IsWrite(), required == manageBucket:
 		return AuditChanges
 	case required == writePrefix: // it can empty a whole bucket
 		return AuditChanges
@@ -214,8 +214,8 @@ func (x *exchange) auditChange(record auditRecord) {
 		return
 	}
 
-	// This is a delete by prefix. At AuditChanges its record may be dropped, because the user could
-	// delete the same keys one by one without any record.
+	// This is a change that was never proposed, or a delete by prefix, whose keys the user could delete
+	// one by one without any record. At AuditChanges its record may therefore be dropped.
 	if x.server.config.Audit == AuditChanges && !log.allow(x.auditRateKey(x.Op)) {
 		log.rateLimited.Add(1)
 		return

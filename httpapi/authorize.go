@@ -13,17 +13,18 @@ import (
 type permission uint8
 
 const (
-	public      permission = iota + 1 // no authentication
-	readKey                           // read the key in the path
-	readPrefix                        // read all keys with the prefix in the query
-	readAll                           // read all keys of all buckets
-	writeKey                          // write the key in the path
-	writePrefix                       // write all keys with the prefix in the query
-	useBucket                         // access some keys of the bucket; the handler checks each key
-	seeBucket                         // access some keys of the bucket, or observe the cluster
-	anyUser                           // the handler omits what the user may not see
-	observe                           // read the state of the cluster
-	administer                        // change the cluster
+	public       permission = iota + 1 // no authentication
+	readKey                            // read the key in the path
+	readPrefix                         // read all keys with the prefix in the query
+	readAll                            // read all keys of all buckets
+	writeKey                           // write the key in the path
+	writePrefix                        // write all keys with the prefix in the query
+	useBucket                          // access some keys of the bucket; the handler checks each key
+	seeBucket                          // access some keys of the bucket, or observe the cluster
+	manageBucket                       // change the settings of the bucket, or drop it
+	anyUser                            // the handler omits what the user may not see
+	observe                            // read the state of the cluster
+	administer                         // change the cluster
 )
 
 // Authorize returns an error unless the user has the permission that the route requires. It runs
@@ -44,6 +45,8 @@ func (x *exchange) checkPermission() error {
 		return x.checkKeyPermission()
 	case seeBucket:
 		return x.checkBucketVisible()
+	case manageBucket:
+		return x.checkBucketManageable()
 	case anyUser:
 		return nil
 	case readAll:
@@ -112,6 +115,15 @@ func (x *exchange) checkBucketVisible() error {
 		return x.ForbiddenError("see bucket %s", bucket)
 	}
 	return nil
+}
+
+// checkBucketManageable returns an error unless the user may change the bucket in the path.
+func (x *exchange) checkBucketManageable() error {
+	bucket, _, _, err := call.SplitBucketAndKey(x.Request.URL, call.BucketsPrefix)
+	if err != nil {
+		return err
+	}
+	return x.CheckManageAccess(bucket)
 }
 
 // keyPathPrefix returns what precedes the bucket in the path of a route for keys.

@@ -34,7 +34,7 @@ func dynamoDBRoute(operation *dynamodb.Operation) route {
 	case dynamodb.Batches:
 		r.permission = useBucket
 	case dynamodb.ChangesTable:
-		r.permission = administer
+		r.permission = manageBucket
 	}
 	return r
 }
@@ -54,7 +54,7 @@ func (s *Server) serveDynamoDB(w http.ResponseWriter, r *http.Request, operation
 
 func (x *exchange) serveOperation(operation *dynamodb.Operation) error {
 	x.CountsAsInFlight = false // until the user is known
-	if x.route.permission == administer {
+	if x.route.permission == manageBucket {
 		x.Timeout = consensusTimeout
 	}
 	if err := x.server.checkOriginAndTLS(x.Request, x.conn); err != nil {
@@ -67,9 +67,6 @@ func (x *exchange) serveOperation(operation *dynamodb.Operation) error {
 		return err
 	}
 
-	if x.route.permission == administer && !x.IsAdmin() {
-		return x.ForbiddenError("change tables: that needs the admin grant")
-	}
 	x.authorized = hasKeyAccess(x.User)
 	x.CountsAsInFlight = true
 	if err := x.EnterInFlight(); err != nil {

@@ -21,15 +21,16 @@ import (
 // Action is what a grant permits. The zero value permits nothing.
 type Action uint8
 
-// The actions.
+// The actions. Their numbers are stored.
 const (
 	Read    Action = iota + 1 // read keys and their values
 	Write                     // write keys; includes Read
 	Observe                   // read the state of nodes and of the cluster, but no values
 	Admin                     // everything
+	Manage                    // create, configure and drop a bucket or table; includes Write
 )
 
-var actionNames = [...]string{Read: "read", Write: "write", Observe: "observe", Admin: "admin"}
+var actionNames = [...]string{Read: "read", Write: "write", Observe: "observe", Admin: "admin", Manage: "manage"}
 
 // String returns the name of the action in a grant.
 func (a Action) String() string {
@@ -39,11 +40,23 @@ func (a Action) String() string {
 	return actionNames[a]
 }
 
-func (a Action) isValid() bool { return a >= Read && a <= Admin }
+func (a Action) isValid() bool { return a >= Read && a <= Manage }
 
-func (a Action) appliesToKeys() bool { return a == Read || a == Write }
+func (a Action) appliesToKeys() bool { return a == Read || a == Write || a == Manage }
+
+// includes reports whether a grant of this action also permits another action on the same keys.
+func (a Action) includes(other Action) bool {
+	switch a {
+	case Manage:
+		return other.appliesToKeys()
+	case Write:
+		return other == Write || other == Read
+	}
+	return a == other
+}
 
 // Grant permits an action. Read and Write may be restricted to a bucket, and to a key prefix in it.
+// Manage may be restricted only to a bucket.
 type Grant struct {
 	Action Action
 	Bucket string // "" means all buckets
@@ -56,7 +69,7 @@ const (
 	maxPrefix = 1024
 )
 
-var errGrantSyntax = errors.New("a grant is one of: read BUCKET, read BUCKET/PREFIX, the same with write, observe, admin; BUCKET may be *")
+var errGrantSyntax = errors.New("a grant is one of: read BUCKET, read BUCKET/PREFIX, the same with write, manage BUCKET, observe, admin; BUCKET may be *")
 
 // ParseGrant parses a grant such as "read carts", "write orders/eu/", "read *", "observe" or "admin".
 func ParseGrant(text string) (Grant, error) {
@@ -123,6 +136,8 @@ func (g Grant) validate() error {
 		return errGrantSyntax
 	case hasBucket && (len(g.Bucket) > maxBucket || !hasOnlyNameChars(g.Bucket, "._-")):
 		return fmt.Errorf("a bucket name may have at most %d bytes, and contain only A-Z a-z 0-9 . _ -", maxBucket)
+	case g.Action == Manage && g.Prefix != "":
+		return errors.New("manage applies to a whole bucket: omit the prefix, or grant write")
 	case len(g.Prefix) > maxPrefix || !utf8.ValidString(g.Prefix):
 		return fmt.Errorf("a prefix must be valid UTF-8 of at most %d bytes", maxPrefix)
 	}
@@ -150,9 +165,8 @@ func (g Grant) allows(action Action, bucket, key string) bool {
 	if !action.appliesToKeys() {
 		return g.Action == action
 	}
-	includesAction := g.Action == action || g.Action == Write
 	includesBucket := g.Bucket == "" || g.Bucket == bucket
-	return includesAction && includesBucket && strings.HasPrefix(key, g.Prefix)
+	return g.Action.includes(action) && includesBucket && strings.HasPrefix(key, g.Prefix)
 }
 
 func compareGrants(a, b Grant) int {

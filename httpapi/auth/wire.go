@@ -88,7 +88,7 @@ func (u *User) wire(c *wire.Codec) {
 
 	var previous Grant
 	wire.List(c, &u.Grants, 3, func(grant *Grant) {
-		wire.Int(c, &grant.Action, 0, Admin)
+		wire.Int(c, &grant.Action, 0, Manage)
 		wire.Text(c, &grant.Bucket)
 		wire.Text(c, &grant.Prefix)
 		c.Check(compareGrants(previous, *grant) < 0, "grants out of order")

@@ -22,6 +22,14 @@ func (c *Call) CheckKeyAccess(action auth.Action, bucket, key string) error {
 	return c.ForbiddenError("%s this key in bucket %s", action, bucket)
 }
 
+// CheckManageAccess returns an error unless the user may create, configure and drop a bucket or table.
+func (c *Call) CheckManageAccess(bucket string) error {
+	if c.User.IsAllowed(auth.Manage, bucket, "") {
+		return nil
+	}
+	return c.ForbiddenError("create, change or delete %s: that needs a manage grant for it", bucket)
+}
+
 // CanSeeBucket reports whether the user may learn that a bucket exists, and read its settings.
 func (c *Call) CanSeeBucket(bucket string) bool {
 	return c.User.IsAllowed(auth.Observe, "", "") || len(c.User.AllowedPrefixes(auth.Read, bucket)) > 0

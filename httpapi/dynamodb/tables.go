@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
 	"github.com/rondodb/rondo/httpapi/kv"
@@ -148,10 +149,19 @@ func (x *exchange) createTable() error {
 		return err
 	}
 
+	// Libraries create their table at every start, and continue if it exists. That takes no more than
+	// the permission to describe it.
+	if err := x.checkTableIsMissing(name); err != nil {
+		return err
+	}
+	if err := x.admitTableChange(name); err != nil {
+		return err
+	}
+
 	err = x.config.Buckets.Update(x.ctx, name, func(current request.Bucket) (request.Bucket, error) {
 		switch {
 		case current.Table != "":
-			return current, newError(resourceInUse, api.CodeConflict, "Table already exists: %s", name)
+			return current, tableExistsError(name)
 		case !isUnconfigured(current):
 			return current, newError(resourceInUse, api.CodeConflict, "%s is a bucket with settings of its own: use another name, or delete the bucket with \"rondo buckets drop\"", name)
 		}
@@ -161,6 +171,34 @@ func (x *exchange) createTable() error {
 		return err
 	}
 	return x.sendJSON(object{"TableDescription": x.describe(name, definition)})
+}
+
+func tableExistsError(name string) *typedError {
+	return newError(resourceInUse, api.CodeConflict, "Table already exists: %s", name)
+}
+
+// checkTableIsMissing returns an error if a table exists, or may exist, and the user may know that.
+func (x *exchange) checkTableIsMissing(name string) error {
+	if !x.CanSeeBucket(name) {
+		return nil
+	}
+	if !x.User.IsAllowed(auth.Manage, name, "") { // otherwise the attempt to create it finds out
+		if err := x.confirmIfMissing(name); err != nil {
+			return err
+		}
+	}
+	if _, settings := x.config.Buckets.Resolve(name); settings.Table != "" {
+		return tableExistsError(name)
+	}
+	return nil
+}
+
+// admitTableChange must succeed before any change of a table is proposed.
+func (x *exchange) admitTableChange(name string) error {
+	if err := cmp.Or(x.CheckManageAccess(name), kv.CheckWritable(x.config.Node.Layout())); err != nil {
+		return err
+	}
+	return x.Hooks.RequireAudit()
 }
 
 // isUnconfigured reports whether a bucket has the default settings, apart from the replication factor.
@@ -174,7 +212,10 @@ func isUnconfigured(settings request.Bucket) bool {
 // is applied to the schema that the change replaces, so concurrent changes are never lost.
 func (x *exchange) changeTable(nameOrARN string, change func(*schema.Table) error) (*schema.Table, error) {
 	t, err := x.openTable(nameOrARN)
-	if err := cmp.Or(err, kv.CheckWritable(x.config.Node.Layout())); err != nil {
+	if err != nil {
+		return nil, err
+	}
+	if err := x.admitTableChange(t.name); err != nil {
 		return nil, err
 	}
 
@@ -349,7 +390,10 @@ func (x *exchange) openNamedTable() (*table, error) {
 
 func (x *exchange) deleteTable() error {
 	t, err := x.openNamedTable()
-	if err := cmp.Or(err, kv.CheckWritable(x.config.Node.Layout())); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := x.admitTableChange(t.name); err != nil {
 		return err
 	}
 	err = x.config.Buckets.Drop(x.ctx, t.name, func(current request.Bucket) error {

@@ -90,6 +90,7 @@ type grantFlags struct {
 	flagSet *pflag.FlagSet
 	read    []string // each is BUCKET, BUCKET/PREFIX or *
 	write   []string // likewise
+	manage  []string // each is BUCKET or *
 	observe bool
 	admin   bool
 	expires string // a duration, or "never"
@@ -100,6 +101,7 @@ func addGrantFlags(flags *pflag.FlagSet) *grantFlags {
 	flags.SortFlags = false
 	flags.StringArrayVar(&f.read, "read", nil, "grant read access to `BUCKET[/PREFIX]`, or to all buckets with *; can be repeated")
 	flags.StringArrayVar(&f.write, "write", nil, "grant read and write access to `BUCKET[/PREFIX]`, or to all buckets with *; can be repeated")
+	flags.StringArrayVar(&f.manage, "manage", nil, "like --write, and allow creating, configuring and dropping the `BUCKET` or table, or all with *; can be repeated")
 	flags.BoolVar(&f.observe, "observe", false, "grant access to cluster status and metrics, but not to values")
 	flags.BoolVar(&f.admin, "admin", false, "grant full access")
 	flags.StringVar(&f.expires, "expires", "never", "reject the user after this `TIME`, counted from now, such as 30d")
@@ -109,7 +111,7 @@ func addGrantFlags(flags *pflag.FlagSet) *grantFlags {
 // applyToUser returns user with the changes that the flags request. Any grant flag replaces all
 // grants.
 func (f *grantFlags) applyToUser(s *shell.Session, user api.UserChange) (api.UserChange, error) {
-	if slices.ContainsFunc([]string{"read", "write", "observe", "admin"}, f.flagSet.Changed) {
+	if slices.ContainsFunc([]string{"read", "write", "manage", "observe", "admin"}, f.flagSet.Changed) {
 		user.Grants = f.grants()
 	}
 	for _, scope := range slices.Concat(f.read, f.write) {
@@ -143,6 +145,9 @@ func (f *grantFlags) grants() []string {
 	}
 	for _, scope := range f.write {
 		grants = append(grants, "write "+scope)
+	}
+	for _, bucket := range f.manage {
+		grants = append(grants, "manage "+bucket)
 	}
 	if f.observe {
 		grants = append(grants, "observe")
@@ -182,7 +187,7 @@ func newUserAddCommand(s *shell.Session) *cobra.Command {
 			return err
 		}
 		if len(change.Grants) == 0 {
-			return shell.UsageError(errors.New("the user needs a grant: give at least one of --read, --write, --observe, --admin"))
+			return shell.UsageError(errors.New("the user needs a grant: give at least one of --read, --write, --manage, --observe, --admin"))
 		}
 		return issuePassword(s, *savePath, func() (*api.User, error) {
 			return admin.AddUser(cmd.Context(), c, args[0], change)
@@ -252,8 +257,8 @@ func warnUnreachable(s *shell.Session, nodes []string) {
 }
 
 const userSetHelp = `Change a user's grants or expiry time. If you give any of --read, --write,
---observe and --admin, they replace all existing grants. Otherwise only the
-expiry time changes.`
+--manage, --observe and --admin, they replace all existing grants. Otherwise
+only the expiry time changes.`
 
 const userSetExamples = `  rondo user set alice --write carts --write orders/eu/
   rondo user set alice --expires never`

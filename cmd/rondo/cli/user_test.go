@@ -34,8 +34,8 @@ func TestUserCommands(t *testing.T) {
 		{"user", "GET /v1/users", "read a, observe", "", 0},
 		{"user list -o json", "GET /v1/users", `"observe"`, "", 0},
 		{
-			"user add alice --write carts --read a/b/ --read c --observe",
-			`POST /v1/users/alice {"grants":["read a/b/","read c","write carts","observe"]}`,
+			"user add alice --write carts --read a/b/ --read c --manage d --observe",
+			`POST /v1/users/alice {"grants":["read a/b/","read c","write carts","manage d","observe"]}`,
 			"rondo_1\n", "n3 did not respond", 0,
 		},
 		{"user add alice", "", "", "--write", shell.ExitUsage},

@@ -32,7 +32,7 @@ import {
 import { formatFields, parseFields, pretty } from './json.js'
 import { bucketHash, formatKey, isBucketName, keyFromText, keyToURL, parseKey } from './keys.js'
 import { viewState } from './router.js'
-import { isAdmin } from './session.js'
+import { isAdmin, mayManage } from './session.js'
 import { loading, titleBar } from './widgets.js'
 
 const knownSettings = [...Object.keys(defaultSettings), 'consistency', 'group', 'index']
@@ -152,7 +152,7 @@ export function settingsPage(bucket) {
     view.inputs &&
       h('div', { class: 'stack narrow' },
         settingsForm(view, save),
-        isAdmin() && resetAndDropCard(view),
+        mayManage(bucket) && resetAndDropCard(view),
       ),
   ]
 }
@@ -190,13 +190,13 @@ function settingsForm(view, submit) {
   return form(
     view,
     { class: 'card settings', onsubmit: () => submit(view) },
-    h('fieldset', { disabled: !isAdmin() },
+    h('fieldset', { disabled: !mayManage(view.bucket) },
       isNew && field('Name', textInput(view, 'bucket', { required: true, maxlength: 255 })),
       typeChoice(view),
       h('div', { class: 'fields' },
         field(
           'Replicas (n)',
-          select(inputs, 'n', replicaCounts, { disabled: isLocked }),
+          select(inputs, 'n', replicaCounts, { disabled: isLocked || !isAdmin() }),
           'Of each key, in each region.',
         ),
         field(
@@ -223,13 +223,13 @@ function settingsForm(view, submit) {
     ),
     otherSettings(view),
     messageBar(view),
-    isAdmin()
+    mayManage(view.bucket)
       ? h('p', { class: 'actions' },
           h('button', { class: 'main', disabled: !isNew && !view.hasUnsavedChanges() },
             isNew ? 'Create' : 'Save',
           ),
         )
-      : h('p', { class: 'soft' }, 'Only an admin can change the settings.'),
+      : h('p', { class: 'soft' }, 'Changing the settings needs the manage grant.'),
   )
 }
 

@@ -16,7 +16,7 @@ import { keyTablePage, listingPath } from './key_table.js'
 import { bucketHash, isBucketName, keyFromURL, keyTarget } from './keys.js'
 import { nameTable } from './name_table.js'
 import { viewState } from './router.js'
-import { currentUser, isAdmin, mayObserve, onlyBucket, readablePrefixes } from './session.js'
+import { currentUser, mayManage, mayObserve, onlyBucket, readablePrefixes } from './session.js'
 import { headline, loading, titleBar } from './widgets.js'
 
 function parseRoute({ path, query }) {
@@ -29,7 +29,7 @@ export function page(route) {
     return headline('You have no permissions.', 'Ask an administrator for a grant.')
   }
   const { bucket, key, query } = parseRoute(route)
-  if (!bucket) return query === 'new' && isAdmin() ? newBucketPage() : bucketListPage()
+  if (!bucket) return query === 'new' && mayManage('*') ? newBucketPage() : bucketListPage()
   if (!isBucketName(bucket)) {
     return headline(
       'This is not a bucket name.',
@@ -68,7 +68,8 @@ function bucketListPage() {
     titleBar({
       title: 'Buckets',
       subtitle: 'Buckets are created on first write. Create one yourself to choose its settings.',
-      actions: isAdmin() && h('a', { class: 'button main', href: '#/data?new' }, 'New bucket'),
+      actions: mayManage('*') &&
+        h('a', { class: 'button main', href: '#/data?new' }, 'New bucket'),
     }),
     messageBar(view),
     view.isLoading && loading(),

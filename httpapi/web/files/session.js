@@ -35,11 +35,16 @@ export function maySeeBucketStatistics() {
 
 /** The key prefixes that the user may read in a bucket. The prefix '' is the whole bucket. */
 export function readablePrefixes(bucket) {
-  return prefixesFor(['read', 'write'], bucket)
+  return prefixesFor(['read', 'write', 'manage'], bucket)
 }
 
 export function writablePrefixes(bucket) {
-  return prefixesFor(['write'], bucket)
+  return prefixesFor(['write', 'manage'], bucket)
+}
+
+/** Whether the user may change the settings of a bucket, and drop it. '*' asks about all buckets. */
+export function mayManage(bucket) {
+  return prefixesFor(['manage'], bucket).length > 0
 }
 
 function prefixesFor(actions, bucket) {

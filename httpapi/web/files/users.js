@@ -140,14 +140,18 @@ function isEdited({ inputs, stored }) {
   return inputs !== null && JSON.stringify(inputs) !== JSON.stringify(inputsFor(stored))
 }
 
-function appliesToKeys(grant) {
+function hasBucket(grant) {
+  return hasPrefix(grant) || grant.action === 'manage'
+}
+
+function hasPrefix(grant) {
   return grant.action === 'read' || grant.action === 'write'
 }
 
 function formatGrant(grant) {
-  if (!appliesToKeys(grant)) return grant.action
+  if (!hasBucket(grant)) return grant.action
   const bucketGrant = `${grant.action} ${grant.bucket.trim()}`
-  return grant.prefix ? `${bucketGrant}/${grant.prefix}` : bucketGrant
+  return hasPrefix(grant) && grant.prefix ? `${bucketGrant}/${grant.prefix}` : bucketGrant
 }
 
 /** The body of the POST or PUT. */
@@ -231,6 +235,7 @@ function userForm(view, submit) {
 const actions = [
   ['read', 'Read'],
   ['write', 'Read and write'],
+  ['manage', 'Manage'],
   ['observe', 'Observe'],
   ['admin', 'Admin'],
 ]
@@ -241,13 +246,15 @@ const actionHints = {
 
 function grantRow(grants, index) {
   const grant = grants[index]
-  const target = appliesToKeys(grant)
+  const target = hasBucket(grant)
     ? [
         field(
           'Bucket',
           textInput(grant, 'bucket', { required: true, placeholder: 'a name, or * for all' }),
         ),
-        field('Key prefix', textInput(grant, 'prefix', { placeholder: 'all keys' })),
+        hasPrefix(grant)
+          ? field('Key prefix', textInput(grant, 'prefix', { placeholder: 'all keys' }))
+          : field('Key prefix', h('input', { disabled: true, value: '', placeholder: 'all keys' })),
       ]
     : h('span', { class: 'soft' }, actionHints[grant.action])
   const removeButton = button('×', () => grants.splice(index, 1), {

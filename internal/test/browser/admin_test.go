@@ -267,7 +267,7 @@ func testUserWithOnePrefix(c *console) {
 	c.inspect("prefix-key")
 
 	c.visit("#/data/invoices?settings")
-	c.shows("Only an admin can change the settings.")
+	c.shows("Changing the settings needs the manage grant.")
 	c.lacks("Save", "Reset", "Drop")
 	c.inspect("prefix-settings")
 	for _, view := range []struct{ hash, text string }{
@@ -292,7 +292,7 @@ func testReaderAndObserver(c *console) {
 	c.shows("Only an admin can change it.")
 	c.lacks("+", "Remove")
 	c.visit("#/data/private")
-	c.shows("Only an admin can change the settings.")
+	c.shows("Changing the settings needs the manage grant.")
 	c.visit("#/data/reports")
 	c.showsKeys("k")
 	c.lacks("New key")

@@ -19,7 +19,7 @@ import (
 // which makes some of them immutable. origin describes the source in a message.
 func initBucketSettings(ctx context.Context, s *shell.Session, c *client.Client, bucket string, settings api.Bucket, origin string) (api.Bucket, error) {
 	if reflect.DeepEqual(settings, api.DefaultBucket) {
-		return settings, nil // nothing to do, so no admin access is needed
+		return settings, nil // nothing to do, so no manage grant is needed
 	}
 	s.Logf("%s gets the settings of %s", bucket, origin)
 	applied, err := admin.SetBucket(ctx, c, bucket, settings)

@@ -76,9 +76,10 @@ the backup, regardless of the clocks, and rejects older idempotency keys with
 409 outcome_forgotten. Keys that are not in the backup, such as released locks,
 get their revisions from the clock, so check the clocks before you use them.
 
-The user needs write access to the keys. Admin access is required to apply
-bucket settings, to restore a value larger than --max-value, and to restore a
-revision that is more than a minute ahead of the clock.
+The user needs write access to the keys, and the manage grant to apply bucket
+settings. Admin access is required to set n, to restore a value larger than
+--max-value, and to restore a revision that is more than a minute ahead of the
+clock.
 
 With several regions, the command reads and writes at the level each, so all
 primary regions must be available.
