@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"encoding/base64"
 	"net/http"
+	"os"
 	"path/filepath"
 	"reflect"
 	"strings"
@@ -52,27 +53,59 @@ func TestNativeAPIOnATable(t *testing.T) {
 	wantContains(t, lines.Text(), `"key":"a/"`, `{"n":1,"pk":"a"}`)
 	wantContains(t, c.rondoOK("export", c.table), `{"n":1,"pk":"a"}`)
 
-	c.nativeOK(http.MethodPatch, "/v1/kv/$T/a/", `{"n":{"$add":1},"l":["x",1.50]}`)
+	c.nativeOK(http.MethodPut, "/v1/kv/$T/a/", `{"pk":"a","n":2,"l":["x",1.50]}`)
 	c.want("GetItem", keyA, `{"Item":{"pk":{"S":"a"},"n":{"N":"2"},"l":{"L":[{"S":"x"},{"N":"1.5"}]}}}`)
 }
 
-func TestValuesThatAreNotItems(t *testing.T) {
+func TestNativeWritesMustLeaveItems(t *testing.T) {
+	c := newTable(t, tableWith(attributes("pk:S", "g:S"), keySchema("pk"), `"GlobalSecondaryIndexes":[`+index("byG", "ALL", "g")+`]`))
+	const refusal = "is a DynamoDB table"
+	tooLarge := `{"pk":"a","s":"` + strings.Repeat("x", 400<<10) + `"}`
+	for _, value := range []string{`{"pk":"other"}`, `{"age":3}`, `"text"`, "[1]", `{"pk":"a","n":1e999}`, tooLarge} {
+		c.nativeFails(http.MethodPut, "/v1/kv/$T/a/", value, http.StatusBadRequest, refusal)
+		wantContains(t, c.nativeOK(http.MethodPost, "/v1/kv/$T", `[{"put":"a/","value":`+value+`}]`), refusal)
+		wantContains(t, c.nativeOK(http.MethodPost, "/v1/kv/$T", `[{"restore":"a/","values":[{"value":`+value+`}]}]`), refusal)
+	}
+	c.nativeFails(http.MethodPut, "/v1/kv/$T/a/", `{"pk":"a","g":1}`, http.StatusBadRequest, "byG")
+	c.nativeFails(http.MethodPut, "/v1/kv/$T/a/?ttl=1h", `{"pk":"a"}`, http.StatusBadRequest, "omit ttl")
+	c.nativeFails(http.MethodPatch, "/v1/kv/$T/a/", `{"pk":"a"}`, http.StatusBadRequest, "UpdateItem")
+	c.withHeader("Content-Type", "text/plain").nativeFails(http.MethodPut, "/v1/kv/$T/a/", `{"pk":"a"}`, http.StatusBadRequest, "not JSON")
+	wantContains(t, c.nativeOK(http.MethodGet, "/v1/kv/$T", ""), `"keys":[]`)
+
+	// An item may be older than an index that it violates.
+	c.nativeOK(http.MethodPost, "/v1/kv/$T", `[{"restore":"a/","values":[{"value":{"pk":"a","g":1}}]}]`)
+	c.want("GetItem", keyA, `{"Item":{"pk":{"S":"a"},"g":{"N":"1"}}}`)
+}
+
+func TestImportDerivesTheKeysOfItems(t *testing.T) {
+	c := newTable(t, sortedTable)
+	file := filepath.Join(t.TempDir(), "lines")
+	if err := os.WriteFile(file, []byte(`{"pk":"a/b","sk":3}`+"\n"+`{"pk":"no sort key"}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	output, _ := c.rondo("import", c.table, file, "--key-field", "sk")
+	wantContains(t, output, `use --key-field "pk"`)
+	output, _ = c.rondo("import", c.table, file, "--key-field", "pk")
+	wantContains(t, output, "imported 1 record", "line 2")
+	c.want("Scan", "", `{"Count":1,"ScannedCount":1,"Items":[{"pk":{"S":"a/b"},"sk":{"N":"3"}}]}`)
+}
+
+func TestCopiedTableIsANewTableWithoutTTL(t *testing.T) {
 	c := newTable(t, simpleTable)
-	c.ok("PutItem", `"Item":{"pk":{"S":"valid"}}`)
-	for key, value := range map[string]string{"a/": `{"pk":"other"}`, "b/": "text", "c/": "[1]", "no-delimiter": `{"pk":"no-delimiter"}`} {
-		c.nativeOK(http.MethodPut, "/v1/kv/$T/"+key, value)
+	c.ok("UpdateTimeToLive", enableTTL)
+	c.ok("PutItem", `"Item":{"pk":{"S":"a"}}`)
+	c.nativeFails(http.MethodPut, "/v1/buckets/u2", c.nativeOK(http.MethodGet, "/v1/buckets/$T", ""), http.StatusBadRequest, "u2")
+
+	copied := c.withNewName()
+	wantContains(t, c.rondoOK("copy", c.table, copied.table), "TTL is disabled")
+	copied.want("DescribeTimeToLive", "", `{"TimeToLiveDescription":{"TimeToLiveStatus":"DISABLED"}}`)
+	id := decode[struct{ Table struct{ TableID string } }](t, c.ok("DescribeTable", "")).Table.TableID
+	if description := copied.ok("DescribeTable", ""); strings.Contains(description, id) {
+		t.Errorf("the copy is %s, want another ID than %q", description, id)
 	}
 
-	c.invalid("GetItem", keyA, "not a valid item")
-	c.invalid("UpdateItem", keyA, "not a valid item")
-	if items := c.readAll("Scan", `"Limit":1`); len(items) != 1 {
-		t.Errorf("Scan returns %v", items)
-	}
-	if skipped := c.try("Scan", "").header.Get("Rondo-Invalid-Items"); skipped != "4" {
-		t.Errorf("Scan has skipped %q values", skipped)
-	}
-	c.ok("DeleteItem", keyA)
-	c.want("GetItem", keyA, `{}`)
+	copied.ok("UpdateTimeToLive", enableTTL)
+	wantContains(t, c.rondoOK("copy", c.table, copied.table), "has TTL enabled")
 }
 
 func TestBucketSettingsOfATable(t *testing.T) {

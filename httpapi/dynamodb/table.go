@@ -1,7 +1,6 @@
 package dynamodb
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -152,7 +151,7 @@ func footprint(object vclock.Object) int64 {
 }
 
 // decodeItem returns the item in the object of a storage key, or nil if there is none. It fails if the
-// native API has written something else there.
+// key has another value, which earlier builds accepted through the native API.
 func (t *table) decodeItem(key string, object vclock.Object) (item.Item, error) {
 	return t.decodeItemInto(nil, key, object)
 }
@@ -163,27 +162,9 @@ func (t *table) decodeItemInto(discarded item.Item, key string, object vclock.Ob
 	if value == nil {
 		return nil, nil
 	}
-	it, err := t.decodeValue(discarded, key, value)
+	it, err := t.DecodeValue(discarded, key, value.ContentType, value.Value)
 	if err != nil {
 		return nil, problem.Invalid("the key %s of table %s has a value that was written through Rondo's native API, and is not a valid item: %v. Replace or delete it with an unconditional write", problem.QuoteInput(key), t.name, err)
-	}
-	return it, nil
-}
-
-func (t *table) decodeValue(discarded item.Item, key string, value *vclock.Sibling) (item.Item, error) {
-	if value.ContentType != vclock.TypeJSON && !api.IsJSON(value.ContentType) {
-		return nil, errors.New("its content type is not JSON")
-	}
-	it, err := item.DecodeStoredInto(discarded, string(value.Value))
-	if err != nil {
-		return nil, err
-	}
-	derived, err := t.StorageKey(it)
-	if err != nil {
-		return nil, err
-	}
-	if derived != key {
-		return nil, fmt.Errorf("its key attributes belong to the key %s", problem.QuoteInput(derived))
 	}
 	return it, nil
 }

@@ -2,12 +2,9 @@ package dynamodb
 
 import (
 	"cmp"
-	"crypto/rand"
 	"encoding/json"
-	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/auth"
@@ -79,7 +76,8 @@ func (in *createTableInput) parse() (*schema.Table, error) {
 	if err != nil {
 		return nil, err
 	}
-	definition := &schema.Table{ID: newTableID(), Created: schemaTime(), BillingMode: schema.Provisioned}
+	definition := &schema.Table{BillingMode: schema.Provisioned}
+	definition.AssignIdentity()
 	definition.Key, err = parseKeySchema(in.KeySchema, types)
 	if err := cmp.Or(err, in.applyTo(definition), addTags(definition, in.Tags)); err != nil {
 		return nil, err
@@ -121,18 +119,6 @@ func (in *createTableInput) parseIndexes(types map[string]string) ([]schema.Inde
 
 // isEmptyList reports whether a list was given, but has no elements.
 func isEmptyList[T any](list []T) bool { return list != nil && len(list) == 0 }
-
-// schemaTime returns the present time with the precision that descriptions have.
-func schemaTime() time.Time { return time.Now().UTC().Truncate(time.Millisecond) }
-
-// newTableID returns a random UUID.
-func newTableID() string {
-	var id [16]byte
-	rand.Read(id[:])          // never fails
-	id[6] = id[6]&0x0f | 0x40 // version 4
-	id[8] = id[8]&0x3f | 0x80 // the standard variant
-	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
-}
 
 func (x *exchange) createTable() error {
 	var input createTableInput
@@ -305,10 +291,10 @@ func (in *updateTableInput) check() error {
 func (in *updateTableInput) change(definition *schema.Table) error {
 	before := definition.Encode()
 	if in.BillingMode == schema.PayPerRequest && definition.BillingMode != schema.PayPerRequest {
-		definition.SwitchedToPayPerRequest = schemaTime()
+		definition.SwitchedToPayPerRequest = schema.Now()
 	}
 	if in.TableClass != "" && in.TableClass != definition.Class {
-		definition.ClassChanged = schemaTime()
+		definition.ClassChanged = schema.Now()
 	}
 
 	types, err := attributeTypes(in.AttributeDefinitions)

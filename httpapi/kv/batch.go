@@ -9,6 +9,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -41,6 +42,8 @@ type batch struct {
 	reads  []quorum.Read
 	writes []quorum.Write
 	isRead []bool // for each operation in request order: whether it is in reads or in writes
+
+	table *schema.Table // of the bucket; nil unless that is a DynamoDB table
 }
 
 // Batch serves POST of a bucket: many reads and writes, each of which has its own result.
@@ -94,7 +97,11 @@ func (h *Handlers) parseBatch(c *call.Call, query *BatchQuery) (*batch, error) {
 		return nil, problem.Invalid("the body is not a JSON array; %s", usage)
 	}
 
-	operations := &batch{}
+	table, err := h.tableOf(c)
+	if err != nil {
+		return nil, err
+	}
+	operations := &batch{table: table}
 	firstUse := map[string]int{} // by key: the index of the first valid operation on it
 	for element := range api.ArrayElements(c.Body) {
 		index := len(operations.isRead)
@@ -162,6 +169,9 @@ func (h *Handlers) addOperation(c *call.Call, query *BatchQuery, operations *bat
 	}
 	if write.Err == nil {
 		write.Err = h.setWriteValueAndContext(c, &op, &write)
+	}
+	if write.Err == nil {
+		write.Err = checkTableWrite(c, operations.table, &write.Value)
 	}
 	operations.writes = append(operations.writes, write)
 	return write.Err == nil

@@ -25,6 +25,7 @@
 //	watch.go          long polls and watch streams; stream.go has the loop of a stream
 //	explain.go        the state of a key on each replica
 //	buckets.go        bucket endpoints; settings.go parses and validates settings
+//	table.go          checking writes to DynamoDB tables
 //	read_only.go      rejecting writes in read-only mode
 //	content_type.go   content types of values
 //	preview.go        the beginnings of values, in place of all their bytes

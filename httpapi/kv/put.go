@@ -109,6 +109,13 @@ func (h *Handlers) writeAndRespond(c *call.Call, query *KeyQuery, value request.
 	if err := h.checkWritable(); err != nil {
 		return err
 	}
+	table, err := h.tableOf(c)
+	if err != nil {
+		return err
+	}
+	if err := checkTableWrite(c, table, &value); err != nil {
+		return err
+	}
 
 	ctx, cancel := c.Context()
 	defer cancel()

@@ -3,7 +3,8 @@
 // every node has it in memory, and backups carry it. The package does no I/O.
 //
 // schema.go has the types and their validation, settings.go their relation to the bucket's other
-// settings, and key.go the validation of items and the derivation of their storage keys.
+// settings, key.go the validation of items and the derivation of their storage keys, and value.go the
+// same for the values of the bucket.
 //
 // Errors are of type *item.Error.
 package schema

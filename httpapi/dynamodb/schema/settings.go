@@ -1,9 +1,12 @@
 package schema
 
 import (
+	"crypto/rand"
 	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 	"github.com/rondodb/rondo/quorum/request"
@@ -41,6 +44,19 @@ func (p *KeyPart) UnmarshalJSON(encoded []byte) error {
 	}
 	return decodeStrictly(text, (*[]Attribute)(p))
 }
+
+// AssignIdentity gives a new table a random ID, and the present as its creation time.
+func (t *Table) AssignIdentity() {
+	var id [16]byte
+	rand.Read(id[:])          // never fails
+	id[6] = id[6]&0x0f | 0x40 // UUID version 4
+	id[8] = id[8]&0x3f | 0x80 // the standard variant
+	t.ID = fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+	t.Created = Now()
+}
+
+// Now returns the present time with the precision that descriptions have.
+func Now() time.Time { return time.Now().UTC().Truncate(time.Millisecond) }
 
 // Encode returns the setting "table". Equal schemas have equal encodings.
 func (t *Table) Encode() string {

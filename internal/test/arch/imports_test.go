@@ -38,7 +38,7 @@ var allowedImports = map[string][]string{
 	"httpapi":             {"api", "quorum/request", "ring", "internal/budget", "internal/logqueue", "internal/pacing", "internal/pipeline", "httpapi/advice", "httpapi/auth", "httpapi/call", "httpapi/dynamodb", "httpapi/dynamodb/sigv4", "httpapi/kv", "httpapi/metrics", "httpapi/ops", "httpapi/port", "httpapi/problem", "httpapi/quota", "httpapi/watch", "httpapi/web"},
 	"httpapi/advice":      {"api", "quorum/request", "quorum/staleness", "ring", "internal/humanize", "httpapi/auth", "httpapi/call"},
 	"httpapi/call":        {"api", "quorum/request", "ring", "ring/topology", "storage/vclock", "internal/budget", "internal/buffers", "internal/deadline", "internal/traceparent", "httpapi/auth", "httpapi/port", "httpapi/problem", "httpapi/quota"},
-	"httpapi/kv":          {"api", "quorum", "quorum/request", "ring", "storage/fields", "storage/register", "storage/vclock", "internal/budget", "internal/pacing", "internal/pipeline", "httpapi/auth", "httpapi/call", "httpapi/dynamodb/schema", "httpapi/problem", "httpapi/quota", "httpapi/watch"},
+	"httpapi/kv":          {"api", "quorum", "quorum/request", "ring", "storage/fields", "storage/register", "storage/vclock", "internal/budget", "internal/pacing", "internal/pipeline", "httpapi/auth", "httpapi/call", "httpapi/dynamodb/item", "httpapi/dynamodb/schema", "httpapi/problem", "httpapi/quota", "httpapi/watch"},
 	"httpapi/metrics":     {"quorum", "api", "ring"},
 	"httpapi/ops":         {"api", "quorum/request", "ring", "httpapi/auth", "httpapi/call", "httpapi/kv", "httpapi/problem", "httpapi/verdict"},
 	"httpapi/problem":     {"api", "quorum/request"},
@@ -54,7 +54,7 @@ var allowedImports = map[string][]string{
 	},
 	"httpapi/dynamodb/expression": {"httpapi/dynamodb/item"},
 	"httpapi/dynamodb/item":       {"internal/jsontext"},
-	"httpapi/dynamodb/schema":     {"httpapi/dynamodb/item", "quorum/request", "storage/fields"},
+	"httpapi/dynamodb/schema":     {"api", "httpapi/dynamodb/item", "quorum/request", "storage/fields"},
 	"httpapi/dynamodb/sigv4":      nil,
 
 	"quorum": {

@@ -15,7 +15,7 @@ import (
 const copyHelp = `Copy the keys of a bucket to another bucket, with all their versions and expiry
 times. Use it to change a setting that is fixed once a bucket has keys, such as
 n. Configure the new bucket first; otherwise it gets the settings of the old
-one.
+one. A copy of a DynamoDB table is created with TTL disabled.
 
 A key that has no value in NEW is written, even if it was deleted there. A key
 that has different values or a different expiry time in NEW is skipped, unless
@@ -86,10 +86,17 @@ func copyBucket(ctx context.Context, s *shell.Session, options copyOptions) erro
 	}
 	targetSettings, exists := existing.All()[options.target]
 	if !exists {
-		targetSettings, err = initBucketSettings(ctx, s, c, options.target, source.Bucket, options.source)
+		wanted, err := settingsForCopy(source.Bucket)
 		if err != nil {
 			return err
 		}
+		targetSettings, err = initBucketSettings(ctx, s, c, options.target, wanted, options.source)
+		if err != nil {
+			return err
+		}
+	}
+	if err := reportTableTTL(s, options.target, source.Bucket, targetSettings); err != nil {
+		return err
 	}
 
 	stats := &writeStats{}

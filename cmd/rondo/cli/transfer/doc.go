@@ -26,6 +26,7 @@
 //	write_stats.go          counts and reports what keyWriter did
 //	versions.go             compares the versions of a key
 //	bucket_settings.go      initializes and compares the settings of target buckets
+//	tables.go               the TTL and the keys of DynamoDB tables
 //	pages.go                reads a bucket page by page
 //	level.go                consistency levels
 //	retry.go, errors.go     the retry policy, and the classification of errors

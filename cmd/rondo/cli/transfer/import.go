@@ -25,6 +25,9 @@ not UTF-8, "values":[…] for several versions (newest first), and "expires" for
 an expiry time. Values without "expires" never expire, and expired values are
 skipped. A line may have up to 96 MiB.
 
+A DynamoDB table accepts only valid items. Give its partition key as
+--key-field; the key of each line then includes its sort key.
+
 If the cluster is unavailable, each write is retried on every node in turn for
 --retry-for; then the import stops with exit code 4. Writes are blind (they
 carry no context), so a retry replaces the earlier attempt, but also any

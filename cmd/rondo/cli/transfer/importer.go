@@ -45,6 +45,7 @@ type importer struct {
 	checkpointPath string // --resume; "" = do not save the checkpoint
 
 	client    *client.Client
+	keyOf     keyFunc        // nil without --key-field
 	file      *os.File       // the input, or nil for standard input
 	inputSize int64          // in bytes; 0 = unknown
 	budget    *budget.Budget // limits the memory of lines that are not stored yet
@@ -79,6 +80,13 @@ func (e retryTimeoutError) Unwrap() error { return e.lastErr }
 // run stores all lines, and saves the checkpoint after each round. It fails if a line cannot be
 // stored within retryFor, if reading or saving fails, or with shell.ErrInterrupted if ctx ends.
 func (im *importer) run(ctx context.Context, lines *lineReader) error {
+	if im.checkpoint.KeyField != "" {
+		keyOf, err := im.chooseKeyFunc(ctx)
+		if err != nil {
+			return err
+		}
+		im.keyOf = keyOf
+	}
 	for {
 		readErr, err := im.importRound(ctx, lines)
 		if err != nil {
@@ -137,7 +145,7 @@ func (im *importer) importRound(ctx context.Context, lines *lineReader) (readErr
 			im.blank.Add(1)
 			continue
 		}
-		rec, err := parseRecord(line, im.checkpoint.KeyField)
+		rec, err := parseRecord(line, im.keyOf)
 		if err != nil {
 			im.recordFailure(lines.line, "", err)
 			continue

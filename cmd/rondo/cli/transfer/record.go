@@ -22,13 +22,16 @@ func (r *record) needsOwnRequest() bool {
 	return r.unbatched || r.size > maxBatchBytes
 }
 
-// parseRecord parses a line. With a key field, the whole line is the value. Without one, the line
+// keyFunc returns the key of a line that is itself the value.
+type keyFunc func(line []byte) (string, error)
+
+// parseRecord parses a line. With keyOf, the whole line is the value. If that is nil, the line
 // must have the format of export. The record refers to the memory of line.
-func parseRecord(line []byte, keyField string) (record, error) {
+func parseRecord(line []byte, keyOf keyFunc) (record, error) {
 	const overhead = 256 // bytes of memory per record, besides the line
 	rec := record{size: int64(len(line)) + overhead}
-	if keyField != "" {
-		key, err := keyFromJSONField(line, keyField)
+	if keyOf != nil {
+		key, err := keyOf(line)
 		rec.key = key
 		rec.values = []api.Value{{Data: line, ContentType: "application/json"}}
 		return rec, err

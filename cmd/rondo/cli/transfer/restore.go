@@ -19,6 +19,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/backup"
 	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
 )
 
 // restorer is one run of "rondo restore".
@@ -59,7 +60,8 @@ stops the command.
 
 To preview a restore, use --dry-run, or restore a bucket under another name with
 --as. Buckets that were never used or configured get their settings from the
-backup.
+backup. With --as, a DynamoDB table is created with TTL disabled. Without it,
+the table keeps its TTL, and deletes the items that have expired meanwhile.
 
 A bucket whose immutable settings (n, group, resolve=merge, consistency) differ
 from those in the backup is skipped, and the exit code is 1. This happens if an
@@ -321,11 +323,14 @@ func (r *restorer) prepareBuckets(ctx context.Context, s *shell.Session, c *clie
 		}
 		target := cmp.Or(r.targetBucket, name)
 		settings, err := r.prepareBucket(ctx, s, c, existing, target, b.Buckets[name])
-		if errors.Is(err, errSettingsMismatch) {
+		if errors.Is(err, errSettingsMismatch) || errors.Is(err, errInvalidTableName) {
 			r.skippedBuckets = append(r.skippedBuckets, err)
 			continue
 		}
 		if err != nil {
+			return nil, err
+		}
+		if err := reportTableTTL(s, target, b.Buckets[name], settings); err != nil {
 			return nil, err
 		}
 
@@ -346,13 +351,27 @@ func skippedRangesError(files []*backup.FileError) error {
 	return shell.ErrorWithExitCode(shell.ExitFailure, fmt.Errorf("%s of keys could not be restored, because files are damaged", ranges), "take them from an older backup, with --at")
 }
 
-var errSettingsMismatch = errors.New("its immutable settings differ from those in the backup")
+// The reasons why a bucket is skipped.
+var (
+	errSettingsMismatch = errors.New("its immutable settings differ from those in the backup")
+	errInvalidTableName = errors.New("its name is not valid for a DynamoDB table")
+)
 
 // prepareBucket gives an unused bucket its saved settings, and returns the effective settings. It
 // fails with errSettingsMismatch if the restored keys would permanently behave differently than
 // before.
 func (r *restorer) prepareBucket(ctx context.Context, s *shell.Session, c *client.Client, existing *api.Buckets, bucket string, saved api.Bucket) (api.Bucket, error) {
+	if r.targetBucket != "" {
+		copied, err := settingsForCopy(saved)
+		if err != nil {
+			return api.Bucket{}, err
+		}
+		saved = copied
+	}
 	current, exists := existing.All()[bucket]
+	if !exists && saved.Table != nil && schema.CheckName("table", bucket) != nil {
+		return current, fmt.Errorf("bucket %s is skipped: %w", bucket, errInvalidTableName)
+	}
 	if !exists && r.dryRun {
 		return saved, nil
 	}
