@@ -16,20 +16,21 @@ import (
 const purgeProgressInterval = 30 * time.Second
 
 // purgeBuckets deletes this node's replicas of dropped and superseded buckets, until ctx ends. It runs
-// once after each start, because an earlier purge may be unfinished, and whenever a generation ends.
+// once after each start, because an earlier purge may be unfinished, and whenever the settings change.
+// Comparing them would not do, because a table can come and go without leaving a trace in them.
 func (in *instance) purgeBuckets(ctx context.Context) {
 	backoff := pacing.Backoff{Initial: time.Second, Max: time.Minute}
-	purged := uint64(0) // the result of EndedGenerations before the last complete purge
+	var purged ring.SettingsID // of the settings before the last complete purge
 	for ctx.Err() == nil {
-		ended := in.buckets.EndedGenerations()
-		if ended == purged || in.members.Layout() == nil {
+		layout := in.members.Layout()
+		if layout == nil || layout.SettingsID() == purged || !hasHadBucketChanges(layout) {
 			in.layoutRevised.Wait(ctx, time.Hour)
 			continue
 		}
 
 		err := in.purgeOnce(ctx)
 		if err == nil {
-			purged = ended
+			purged = layout.SettingsID()
 			backoff.Reset()
 			continue
 		}
@@ -39,6 +40,12 @@ func (in *instance) purgeBuckets(ctx context.Context) {
 		}
 		in.layoutRevised.Wait(ctx, backoff.Next())
 	}
+}
+
+// hasHadBucketChanges reports whether any bucket was ever configured or dropped.
+func hasHadBucketChanges(layout *ring.Layout) bool {
+	_, encoded := layout.Settings()
+	return len(encoded) > 0
 }
 
 func (in *instance) purgeOnce(ctx context.Context) error {

@@ -225,6 +225,10 @@ func (r *Registry) changeInTwoSteps(ctx context.Context, name string, plan planF
 			rejection = errConcurrentChange
 		}
 		if rejection == nil {
+			if isTransient(planned.Generations.Current) {
+				version, _ := layout.Settings()
+				planned.Generations.Current = firstTransient + version + 1
+			}
 			planned.Unused = planned.Settings.N != request.DefaultBucket.N && mayMarkUnused(layout)
 			_, rejection = r.encodeWithEntry(layout, name, planned) // failing instead would leave the mark
 		}
@@ -244,12 +248,15 @@ func (e Entry) withoutMark() Entry {
 	return e
 }
 
-// planDrop is the planFunc of Drop. It starts a new generation with the default settings.
+// planDrop is the planFunc of Drop. It ends the current generation, and restores the default settings.
 func (r *Registry) planDrop(ctx context.Context, old Entry) (Entry, error) {
 	layout := r.config.Membership.Layout()
 	unreachable := r.config.Agreement.AwaitLayoutPropagation(ctx)
 	if e := checkEnoughOwnersResponded(layout, old.Settings.N, unreachable, "cannot drop the bucket, because they could continue to serve its keys"); e != nil {
 		return Entry{}, e
+	}
+	if isTransient(old.Generations.Current) {
+		return defaultEntry, nil
 	}
 	next := old.Generations.Current + 1
 	dropped := defaultEntry
@@ -262,7 +269,8 @@ func (r *Registry) planDrop(ctx context.Context, old Entry) (Entry, error) {
 //
 // An unreachable member may hold, or still accept, a write that no other node has. So may a former
 // member that does not know of its removal. The bucket then starts a new generation, so that such a
-// write is never read in the wrong place or format.
+// write is never read in the wrong place or format. A table always starts one, because writes that are
+// already on their way were not checked against its schema.
 //
 // planCreation also fails during a ring change that leaves fewer than n members. That ring change was
 // planned for the buckets of its time. If one of them needed more replicas now, its quorums before and
@@ -286,7 +294,17 @@ func (r *Registry) planCreation(ctx context.Context, name string, old, wanted En
 
 	wanted.Generations = old.Generations
 	mayHaveFormerMembers := layout.Version() > 1
-	if len(unreachable) > 0 || mayHaveFormerMembers {
+	isProvenEmpty := len(unreachable) == 0 && !mayHaveFormerMembers
+	isTable := wanted.Settings.Table != ""
+	// A forced failover to another region could lose the creation, which would then look like a drop.
+	mayBeTransient := isProvenEmpty && old.Generations.Current == 0 && len(layout.Regions()) == 1
+	switch {
+	case isTable && mayBeTransient:
+		wanted.Generations.Current = firstTransient // the commit adds its version
+	case isTransient(old.Generations.Current):
+		// Nothing needs saving: a table acknowledges only writes that a majority has, and it has none.
+		wanted.Generations.Current = 1
+	case isTable || !isProvenEmpty:
 		wanted.Generations.Current++
 	}
 	return wanted, nil

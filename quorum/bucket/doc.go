@@ -2,9 +2,10 @@
 // the members agree on them through the same Paxos rounds as on the ring, and every request sees
 // the ring and the settings of one layout.
 //
-//	registry.go  Registry: lock-free reads of the settings
-//	change.go    Set, Update, Reset and Drop, and waiting for a change in progress
-//	encoding.go  the format in which a layout stores the settings
+//	registry.go     Registry: lock-free reads of the settings
+//	change.go       Set, Update, Reset and Drop, and waiting for a change in progress
+//	generations.go  which generations of a bucket have ended
+//	encoding.go     the format in which a layout stores the settings
 //
 // # Invariants
 //
@@ -16,6 +17,8 @@
 // Keys belong to one generation of a bucket (see ring.BucketID), and only the current generation is
 // served. A drop starts a new generation, and so does a change of the storage settings that some
 // present or former member has not confirmed. Both take the same two steps, and commit only after
-// every quorum of the old generation includes a node that refuses its requests. Generation numbers
-// are never reused. Package node deletes the keys of ended generations.
+// every quorum of the old generation includes a node that refuses its requests. A generation that
+// has ended never becomes current again. The drop of a transient generation resumes generation 0,
+// which was empty and has not ended; see firstTransient.
+// Package node deletes the keys of ended generations.
 package bucket
