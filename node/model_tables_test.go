@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/internal/test/effort"
 )
@@ -26,36 +27,24 @@ const modelTable = `"BillingMode":"PAY_PER_REQUEST",
 var (
 	modelPartitionKeys = []string{"a", "a/", "a%2F", strings.Repeat("long", 80)}
 	modelSortKeys      = []int{-10, -2, 0, 9, 10}
-	modelTags          = []string{"5", "x", "\x00B:"}
+
+	// The parts of the native keys of items. Long partition keys are hashed, so they have no entry.
+	nativePartitionKeys = map[string]string{"a": "a/", "a/": "a%2F/", "a%2F": "a%252F/"}
+	nativeSortKeys      = map[int]string{-10: "m4988~", -2: "m4997~", 0: "o", 9: "p5019", 10: "p5021"}
+
+	modelTags = []string{"5", "x", "\x00B:"}
 )
 
-// TestTablesMatchModel is TestReferenceModel for DynamoDB's API. It sends random sequential requests
-// through random nodes, in phases between which the cluster changes.
+// TestTablesMatchModel sends the table requests of TestReferenceModel during ring changes and a
+// failover, which that test does not have.
 func TestTablesMatchModel(t *testing.T) {
-	startSignalHandling()
+	effort.Require(t, effort.Full)
 	for i, c := range []struct {
 		name  string
 		setup []string
-		level effort.Level
 		run   func(r *tableRun)
 	}{
-		{"stale replica, and transfers", []string{"set hints=off exchange=off", "cluster 3"}, effort.Quick, func(r *tableRun) {
-			r.requests("n1", "n2", "n3")
-			r.do("drain n3", "wait 10ms")
-			r.requests("n1", "n2")
-			r.do("start n3", "whole", "drain n1", "wait 10ms")
-			r.requests("n2", "n3")
-			r.do("start n1", "whole")
-			r.checkTransfers()
-		}},
-		{"wrong clocks", []string{"cluster 4"}, effort.Full, func(r *tableRun) {
-			r.s.delayPeers("n4", 5*time.Millisecond)
-			r.do("clock n2 +1h", "clock n3 -1h")
-			r.requests("n1", "n2", "n3", "n4")
-			r.do("heal")
-			r.requests("n1", "n2", "n3", "n4")
-		}},
-		{"ring changes", []string{"cluster 3 spare=1"}, effort.Full, func(r *tableRun) {
+		{"ring changes", []string{"cluster 3 spare=1"}, func(r *tableRun) {
 			r.s.delayPeers("n2", 5*time.Millisecond)
 			r.requests("n1", "n2", "n3")
 			r.do("start n4", "until transferring")
@@ -63,7 +52,7 @@ func TestTablesMatchModel(t *testing.T) {
 			r.want("leave n1", "agreed")
 			r.requestsDuringRingChange("n2", "n3", "n4")
 		}},
-		{"read replica, and failover", []string{"regions eu=3 us=3"}, effort.Full, func(r *tableRun) {
+		{"read replica, and failover", []string{"regions eu=3 us=3"}, func(r *tableRun) {
 			r.change("region set us replica")
 			r.requests("n1", "n2", "n4", "n5")
 			r.do("wait 5s", "cut-region eu", "power eu", "wait 30s", "failover us")
@@ -72,21 +61,33 @@ func TestTablesMatchModel(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			effort.Require(t, c.level)
 			withAPI(t, c.setup, func(t *testing.T, a *apiTest) {
-				a.onTableOK("n1", "CreateTable", modelTable)
-				c.run(&tableRun{apiTest: a, random: rand.New(rand.NewPCG(cmp.Or(*singleSeed, 1), uint64(i))), items: map[itemKey]modelItem{}})
+				c.run(newTableRun(a, rand.New(rand.NewPCG(cmp.Or(*singleSeed, 1), uint64(i)))))
 			})
 		})
 	}
 }
 
-// tableRun is one case of TestTablesMatchModel.
+// tableRun sends random requests to the table "items", and compares the responses with a model.
 type tableRun struct {
 	*apiTest
-	random  *rand.Rand
-	through []string // the nodes that receive requests
-	items   map[itemKey]modelItem
+	random *rand.Rand
+	nodes  func() []string // returns those that may receive a request now
+	notef  func(format string, args ...any)
+	failf  func(format string, args ...any)
+
+	items  map[itemKey]modelItem
+	hasTTL bool
+}
+
+// newTableRun creates the table.
+func newTableRun(a *apiTest, random *rand.Rand) *tableRun {
+	a.onTableOK("n1", "CreateTable", modelTable)
+	return &tableRun{apiTest: a, random: random, notef: a.t.Logf, failf: a.t.Fatalf, items: map[itemKey]modelItem{}}
+}
+
+func (r *tableRun) sendThrough(nodes ...string) {
+	r.nodes = func() []string { return nodes }
 }
 
 // itemKey and modelItem have DynamoDB's wire form. The zero modelItem stands for a missing item.
@@ -97,8 +98,9 @@ type itemKey struct {
 
 type modelItem struct {
 	itemKey
-	Tag   stringAttribute `json:"tag,omitzero"`
-	Total numberAttribute `json:"total,omitzero"`
+	Tag     stringAttribute `json:"tag,omitzero"`
+	Total   numberAttribute `json:"total,omitzero"`
+	Expires numberAttribute `json:"expires,omitzero"`
 }
 
 type stringAttribute struct{ S string }
@@ -112,6 +114,7 @@ type tableResponse struct {
 	Item             modelItem
 	Attributes       modelItem
 	Items            []modelItem
+	Responses        map[string][]modelItem
 	LastEvaluatedKey json.RawMessage
 }
 
@@ -125,7 +128,7 @@ func toJSON(value any) string {
 
 // requests sends random requests through some nodes, and then compares the whole table.
 func (r *tableRun) requests(through ...string) {
-	r.through = through
+	r.sendThrough(through...)
 	for range 40 {
 		r.request()
 	}
@@ -134,7 +137,7 @@ func (r *tableRun) requests(through ...string) {
 
 // requestsDuringRingChange sends requests until the ring change in progress is complete, and afterward.
 func (r *tableRun) requestsDuringRingChange(through ...string) {
-	r.through = through
+	r.sendThrough(through...)
 	if r.s.newestRing().TargetLayout() == nil {
 		r.t.Fatal("no ring change is in progress")
 	}
@@ -148,15 +151,15 @@ func (r *tableRun) requestsDuringRingChange(through ...string) {
 
 // send sends a request that must succeed, or else fail its condition if isRejected is set.
 func (r *tableRun) send(operation, fields string, isRejected bool) (decoded tableResponse) {
-	node := pick(r.random, r.through...)
+	node := pick(r.random, r.nodes()...)
 	response := r.onTable(node, operation, fields)
-	r.t.Logf("%s: %s %.400s: %.400s", node, operation, fields, response.Body)
+	r.notef("%s: %s %.400s: %.400s", node, operation, fields, response.Body)
 	isExpected := response.Status == http.StatusOK
 	if isRejected {
 		isExpected = strings.Contains(response.Body, "ConditionalCheckFailedException")
 	}
 	if err := json.Unmarshal([]byte(response.Body), &decoded); err != nil || !isExpected {
-		r.t.Fatalf("unexpected response with status %d: %v %s", response.Status, err, response.Detail)
+		r.failf("%s: got %d %s %s (%v), want a failed condition: %t", operation, response.Status, response.Body, response.Detail, err, isRejected)
 	}
 	return decoded
 }
@@ -164,54 +167,217 @@ func (r *tableRun) send(operation, fields string, isRejected bool) (decoded tabl
 func (r *tableRun) wantItems(got []modelItem, want ...modelItem) {
 	r.t.Helper()
 	if !slices.Equal(got, want) {
-		r.t.Fatalf("got %s, want %s", toJSON(got), toJSON(want))
+		r.failf("got %s, want %s", toJSON(got), toJSON(want))
 	}
 }
 
-func (r *tableRun) request() {
-	key := itemKey{stringAttribute{pick(r.random, modelPartitionKeys...)}, numberAttribute{pick(r.random, modelSortKeys...)}}
-	tag := stringAttribute{pick(r.random, modelTags...)}
-	old, exists := r.items[key]
-	replacement := modelItem{key, tag, numberAttribute{1 + r.random.IntN(9)}}
-	withKey := `"Key":` + toJSON(key)
+// randomItem returns an item. Its expiry time is further from the present than any clock is wrong, and
+// is not in the past while TTL is enabled, so that all responses are deterministic.
+func (r *tableRun) randomItem() (it modelItem) {
+	const day = 24 * 60 * 60
+	now := int(time.Now().Unix())
+	it.PK.S = pick(r.random, modelPartitionKeys...)
+	it.SK.N = pick(r.random, modelSortKeys...)
+	it.Tag.S = pick(r.random, modelTags...)
+	it.Total.N = 1 + r.random.IntN(11)
+	it.Expires.N = pick(r.random, 0, now+day)
+	if !r.hasTTL && r.random.IntN(3) == 0 {
+		it.Expires.N = now - day
+	}
+	return it
+}
 
-	switch r.random.IntN(10) {
+func (r *tableRun) request() {
+	it := r.randomItem()
+	if len(r.items) > 0 && r.random.IntN(2) == 0 {
+		it.itemKey = pick(r.random, r.allItems()...).itemKey
+	}
+	switch choice := r.random.IntN(100); {
+	case choice < 40:
+		r.write(it)
+	case choice < 55:
+		r.batch()
+	case choice < 75:
+		r.nativeRequest(it)
+	case choice < 82:
+		r.checkItem(it.itemKey)
+	case choice < 88:
+		r.checkQuery(it.itemKey)
+	default:
+		r.checkIndexQueries(it)
+	}
+}
+
+// write puts an item, or updates or deletes the one with its key.
+func (r *tableRun) write(it modelItem) {
+	key := it.itemKey
+	old, exists := r.items[key]
+	withKey := `"Key":` + toJSON(key)
+	updated := old
+	updated.itemKey = key
+
+	switch r.random.IntN(6) {
 	case 0:
-		r.send("PutItem", `"Item":`+toJSON(replacement), false)
-		r.items[key] = replacement
+		r.send("PutItem", `"Item":`+toJSON(it), false)
+		r.items[key] = it
 	case 1:
-		r.send("PutItem", `"ConditionExpression":"attribute_not_exists(pk)","Item":`+toJSON(replacement), exists)
-		r.items[key] = cmp.Or(old, replacement)
-	case 2, 3:
-		updated := modelItem{key, old.Tag, numberAttribute{old.Total.N + 1}}
+		r.send("PutItem", `"ConditionExpression":"attribute_not_exists(pk)","Item":`+toJSON(it), exists)
+		r.items[key] = cmp.Or(old, it)
+	case 2:
+		updated.Total.N++
 		got := r.send("UpdateItem", withKey+`,"UpdateExpression":"ADD #t :one","ExpressionAttributeNames":{"#t":"total"},"ExpressionAttributeValues":{":one":{"N":"1"}},"ReturnValues":"ALL_NEW"`, false)
 		r.wantItems([]modelItem{got.Attributes}, updated)
 		r.items[key] = updated
+	case 3:
+		const update = `%s,"UpdateExpression":"SET tag = :tag REMOVE expires","ConditionExpression":"#t >= :min","ExpressionAttributeNames":{"#t":"total"},"ExpressionAttributeValues":{":tag":%s,":min":%s}`
+		isRejected := old.Total.N < it.Total.N
+		r.send("UpdateItem", fmt.Sprintf(update, withKey, toJSON(it.Tag), toJSON(it.Total)), isRejected)
+		if !isRejected {
+			r.items[key] = modelItem{itemKey: key, Tag: it.Tag, Total: old.Total}
+		}
 	case 4:
 		r.send("DeleteItem", withKey, false)
 		delete(r.items, key)
 	case 5:
 		r.wantItems([]modelItem{r.send("DeleteItem", withKey+`,"ReturnValues":"ALL_OLD"`, false).Attributes}, old)
 		delete(r.items, key)
-	case 6, 7:
-		r.wantItems([]modelItem{r.send("GetItem", withKey, false).Item}, old)
-	case 8:
-		r.checkQuery(key)
-	case 9:
-		got := r.readPages("Query", `"IndexName":"byTag","KeyConditionExpression":"tag = :t","ExpressionAttributeValues":{":t":`+toJSON(tag)+`}`)
-		slices.SortFunc(got, compareItems)
-		r.wantItems(got, r.selectItems(func(it modelItem) bool { return it.Tag == tag })...)
 	}
+}
+
+// batch puts and deletes some items in one request, and reads them in another.
+func (r *tableRun) batch() {
+	var keys []itemKey
+	var writes []string
+	for range 4 {
+		it := r.randomItem()
+		if slices.Contains(keys, it.itemKey) {
+			continue
+		}
+		keys = append(keys, it.itemKey)
+		if r.random.IntN(4) == 0 {
+			writes = append(writes, `{"DeleteRequest":{"Key":`+toJSON(it.itemKey)+`}}`)
+			delete(r.items, it.itemKey)
+			continue
+		}
+		writes = append(writes, `{"PutRequest":{"Item":`+toJSON(it)+`}}`)
+		r.items[it.itemKey] = it
+	}
+	r.send("BatchWriteItem", `"RequestItems":{"items":[`+strings.Join(writes, ",")+`]}`, false)
+
+	got := r.send("BatchGetItem", `"RequestItems":{"items":{"Keys":`+toJSON(keys)+`}}`, false).Responses["items"]
+	slices.SortFunc(got, compareItems)
+	r.wantItems(got, r.selectItems(func(it modelItem) bool { return slices.Contains(keys, it.itemKey) })...)
+}
+
+// nativeValue returns the item as the native API has it.
+func (it modelItem) nativeValue() string {
+	fields := map[string]any{"pk": it.PK.S, "sk": it.SK.N, "total": it.Total.N}
+	if it.Tag.S != "" {
+		fields["tag"] = strings.Replace(it.Tag.S, "\x00", "\x00\x00", 1)
+	}
+	if it.Expires.N != 0 {
+		fields["expires"] = it.Expires.N
+	}
+	return toJSON(fields)
+}
+
+// nativeRequest sends a valid or invalid native write of an item, and reads it through both APIs.
+func (r *tableRun) nativeRequest(it modelItem) {
+	group, isKnown := nativePartitionKeys[it.PK.S]
+	if !isKnown {
+		return
+	}
+	path := "kv/items/" + client.EscapeKey(group+nativeSortKeys[it.SK.N])
+	switch r.random.IntN(6) {
+	case 0, 1:
+		r.sendNative(http.MethodPut, path, it.nativeValue(), http.StatusOK)
+		r.items[it.itemKey] = it
+	case 2:
+		r.sendNative(http.MethodDelete, path, "", http.StatusOK)
+		delete(r.items, it.itemKey)
+	case 3:
+		r.sendNative(http.MethodPatch, path, `{"sk":null}`, http.StatusBadRequest)
+	case 4:
+		r.sendNative(http.MethodPut, path+"?ttl=1s", it.nativeValue(), http.StatusBadRequest)
+	case 5:
+		misplaced := it
+		misplaced.SK.N++
+		r.sendNative(http.MethodPut, path, misplaced.nativeValue(), http.StatusBadRequest)
+	}
+
+	r.checkItem(it.itemKey)
+	want, exists := r.items[it.itemKey]
+	if !exists {
+		r.sendNative(http.MethodGet, path, "", http.StatusNotFound)
+		return
+	}
+	if got := r.sendNative(http.MethodGet, path+"?raw=true", "", http.StatusOK); got != want.nativeValue() {
+		r.failf("%s has %s, want %s", path, got, want.nativeValue())
+	}
+}
+
+func (r *tableRun) sendNative(method, path, body string, wantStatus int) string {
+	node := pick(r.random, r.nodes()...)
+	response := r.call(node, method, path, body)
+	r.notef("%s: %s %s %s: %d", node, method, path, body, response.Status)
+	if response.Status != wantStatus {
+		r.failf("%s %s: got %d %s, want status %d", method, path, response.Status, response.Body, wantStatus)
+	}
+	return response.Body
+}
+
+// toggleTTL disables TTL, or enables it and waits until exactly the expired items are gone.
+func (r *tableRun) toggleTTL() {
+	r.hasTTL = !r.hasTTL
+	r.send("UpdateTimeToLive", fmt.Sprintf(`"TimeToLiveSpecification":{"Enabled":%t,"AttributeName":"expires"}`, r.hasTTL), false)
+	if !r.hasTTL {
+		return
+	}
+	maps.DeleteFunc(r.items, func(_ itemKey, it modelItem) bool {
+		return it.Expires.N != 0 && int64(it.Expires.N) < time.Now().Unix()
+	})
+	deadline := time.Now().Add(time.Minute)
+	for len(r.send("Scan", "", false).Items) > len(r.items) && time.Now().Before(deadline) {
+		time.Sleep(time.Second)
+	}
+	r.checkScan()
+}
+
+// recreate deletes the table, and creates it again.
+func (r *tableRun) recreate() {
+	r.send("DeleteTable", "", false)
+	if listing := r.sendNative(http.MethodGet, "kv/items", "", http.StatusOK); !strings.Contains(listing, `"keys":[]`) {
+		r.failf("the deleted table has %s, want no keys", listing)
+	}
+	r.send("CreateTable", modelTable, false)
+	r.items = map[itemKey]modelItem{}
+	r.hasTTL = false
+	r.checkScan()
+}
+
+func (r *tableRun) checkItem(key itemKey) {
+	r.wantItems([]modelItem{r.send("GetItem", `"Key":`+toJSON(key), false).Item}, r.items[key])
+}
+
+// checkIndexQueries searches the indexes for the attributes of a sample.
+func (r *tableRun) checkIndexQueries(sample modelItem) {
+	got := r.readPages("Query", `"IndexName":"byTag","KeyConditionExpression":"tag = :t","ExpressionAttributeValues":{":t":`+toJSON(sample.Tag)+`}`)
+	slices.SortFunc(got, compareItems)
+	r.wantItems(got, r.selectItems(func(it modelItem) bool { return it.Tag == sample.Tag })...)
 }
 
 func compareItems(a, b modelItem) int {
 	return cmp.Or(strings.Compare(a.PK.S, b.PK.S), cmp.Compare(a.SK.N, b.SK.N))
 }
 
+// allItems returns the items of the model, sorted by key.
+func (r *tableRun) allItems() []modelItem {
+	return slices.SortedFunc(maps.Values(r.items), compareItems)
+}
+
 // selectItems returns the matching items of the model, sorted by key.
 func (r *tableRun) selectItems(matches func(modelItem) bool) []modelItem {
-	all := slices.SortedFunc(maps.Values(r.items), compareItems)
-	return slices.DeleteFunc(all, func(it modelItem) bool { return !matches(it) })
+	return slices.DeleteFunc(r.allItems(), func(it modelItem) bool { return !matches(it) })
 }
 
 // checkQuery reads the items of a partition key from a sort key onward, in either direction.
@@ -228,7 +394,7 @@ func (r *tableRun) checkQuery(from itemKey) {
 func (r *tableRun) checkScan() {
 	got := r.readPages("Scan", `"ConsistentRead":true`)
 	slices.SortFunc(got, compareItems)
-	r.wantItems(got, r.selectItems(func(modelItem) bool { return true })...)
+	r.wantItems(got, r.allItems()...)
 }
 
 // readPages follows LastEvaluatedKey, through a random node for each page.
@@ -242,41 +408,28 @@ func (r *tableRun) readPages(operation, fields string) (items []modelItem) {
 	return items
 }
 
-// checkTransfers moves the table into another cluster by backup and restore, and then by export and
-// import. Each has an item that expires only after it was saved.
-func (r *tableRun) checkTransfers() {
-	run := func(s *simulation, args ...string) {
-		if out, code := runTransfer(s, s.hosts[0], args...); code != shell.ExitOK {
-			r.t.Fatalf("rondo %s: exit %d: %s", strings.Join(args, " "), code, out)
-		}
+// checkTransfers compares the table in a cluster into which it was restored. It then deletes it there,
+// and fills it again from an export.
+func (r *tableRun) checkTransfers(target *simulation) {
+	other := *r
+	other.apiTest = apiOf(r.t, target)
+	other.sendThrough("n1")
+	other.checkScan()
+	if len(r.items) == 0 { // export refuses an empty bucket
+		return
 	}
-	const enableTTL = `"TimeToLiveSpecification":{"Enabled":true,"AttributeName":"expires"}`
-	const expiringKey = `"pk":{"S":"expiring"},"sk":{"N":"1"}`
-	r.onTableOK("n1", "UpdateTimeToLive", enableTTL)
-	r.onTableOK("n1", "PutItem", fmt.Sprintf(`"Item":{%s,"expires":{"N":"%d"}}`, expiringKey, time.Now().Add(10*time.Second).Unix()))
-	backup := "file://" + filepath.ToSlash(filepath.Join(r.s.dir, "backup"))
-	export := filepath.Join(r.s.dir, "export")
-	run(r.s, "backup", backup)
-	run(r.s, "export", "items", export)
 
-	target := startTarget(r.t, r.s, 1)
-	transport := &http.Transport{DialContext: target.dialFromClients}
-	defer transport.CloseIdleConnections()
-	r.apiTest = &apiTest{t: r.t, s: target, http: &http.Client{Transport: transport}}
-	r.through = []string{"n1"}
+	file := filepath.Join(r.s.dir, "items")
+	other.rondo(shell.ExitOK, "", "export", "items", file)
+	other.recreate()
+	other.rondo(shell.ExitOK, "", "import", "items", file)
+	other.items = r.items
+	other.checkScan()
+	other.checkIndexQueries(r.randomItem())
+}
 
-	run(target, "restore", backup)
-	if r.onTableOK("n1", "GetItem", `"Key":{`+expiringKey+`}`).Body == "{}" {
-		r.t.Error("the item has expired early")
-	}
-	time.Sleep(15 * time.Second)
-	r.checkScan()
-
-	r.onTableOK("n1", "DeleteTable", "")
-	r.onTableOK("n1", "CreateTable", modelTable)
-	r.onTableOK("n1", "UpdateTimeToLive", enableTTL)
-	run(target, "import", "items", export)
-	time.Sleep(5 * time.Second)
-	r.checkScan()
-	r.requests("n1")
+// apiOf returns an apiTest for a running simulation. It keeps no connections, which a crash could break.
+func apiOf(t *testing.T, s *simulation) *apiTest {
+	transport := &http.Transport{DialContext: s.dialFromClients, DisableKeepAlives: true}
+	return &apiTest{t: t, s: s, http: &http.Client{Transport: transport}}
 }

@@ -29,7 +29,8 @@ import (
 // TestReferenceModel sends random sequential requests at quorum through random nodes, while one
 // node lags, restarts, has a wrong clock, loses its leadership or is removed. Some seeds have two
 // regions, and some of those use the level local within one of them. Every response must match the
-// model in model_reference_test.go. Add new features of the data API to both files.
+// model in model_reference_test.go. Add new features of the data API to both files. The requests to
+// a DynamoDB table, and their model, are in model_tables_test.go.
 func TestReferenceModel(t *testing.T) {
 	startSignalHandling()
 	first := *firstSeed
@@ -100,6 +101,7 @@ func regionsOf(seed uint64) modelRegions {
 type modelRun struct {
 	t          *testing.T
 	s          *simulation
+	seed       uint64
 	random     *rand.Rand
 	fault      modelFault
 	regions    modelRegions
@@ -108,6 +110,7 @@ type modelRun struct {
 	skew       time.Duration // of the faulty node's clock
 	clients    map[*simHost]*client.Client
 	buckets    []*modelBucket
+	table      *tableRun
 	through    []*simHost // the nodes that receive requests, while they are up
 
 	step     step
@@ -138,6 +141,7 @@ func newModelRun(t *testing.T, s *simulation, seed uint64) *modelRun {
 	return &modelRun{
 		t:          t,
 		s:          s,
+		seed:       seed,
 		random:     rand.New(rand.NewPCG(seed, 0)),
 		fault:      modelFaults[seed%uint64(len(modelFaults))],
 		regions:    regionsOf(seed),
@@ -150,6 +154,7 @@ func newModelRun(t *testing.T, s *simulation, seed uint64) *modelRun {
 
 func (r *modelRun) run() {
 	r.startCluster()
+	r.createTable()
 	watched := pick(r.random, r.buckets...)
 	checkWatcher := r.watch(watched)
 	r.startFault()
@@ -165,6 +170,7 @@ func (r *modelRun) run() {
 		if r.fault != clockIsFarOff && r.random.IntN(50) == 0 {
 			time.Sleep(5 * time.Second) // values expire, and tombstones are collected
 		}
+		r.useTable(i)
 		// Half of the requests go to one key, which changes now and then.
 		bucket := r.buckets[i/10%len(r.buckets)]
 		key := modelKeys[i/10%len(modelKeys)]
@@ -179,9 +185,39 @@ func (r *modelRun) run() {
 		r.avoidExpiry(bucket, modelMargin)
 		r.checkPage(bucket, url.Values{}, bucket.list("", time.Now()), false)
 	}
+	r.table.checkScan()
 	checkWatcher()
 	r.checkTransfers()
 	r.checkDrop(watched)
+}
+
+// createTable creates the table. It has its own random numbers, so that changes to its requests do not
+// affect what a seed does to the buckets.
+func (r *modelRun) createTable() {
+	r.table = newTableRun(apiOf(r.t, r.s), rand.New(rand.NewPCG(r.seed, 1)))
+	r.table.notef = r.notef
+	r.table.failf = r.failf
+	r.table.nodes = func() (names []string) {
+		for _, h := range r.s.up() {
+			if slices.Contains(r.through, h) {
+				names = append(names, h.name)
+			}
+		}
+		return names
+	}
+}
+
+// useTable does what precedes request i to the buckets. A node that restarts misses the expiry of items
+// and the deletion of the table, and returns with what it had.
+func (r *modelRun) useTable(i int) {
+	switch {
+	case i == 70, i == 100:
+		r.table.toggleTTL()
+	case i == 112:
+		r.table.recreate()
+	case i%3 == 0:
+		r.table.request()
+	}
 }
 
 // checkDrop drops a bucket under a watcher, and creates it again with other key groups. A node that
@@ -273,6 +309,7 @@ func (r *modelRun) checkTransfers() {
 		run(target, target.hosts[0], "import", imported, file)
 		r.checkTransferred(c, imported, bucket)
 	}
+	r.table.checkTransfers(target)
 }
 
 // avoidAllExpiry is avoidExpiry for all buckets at once.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"strconv"
 	"strings"
@@ -11,7 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/quorum/bucket"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
 )
 
 const createTable = `"BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeName":"pk","KeyType":"HASH"}],"AttributeDefinitions":[{"AttributeName":"pk","AttributeType":"S"}]`
@@ -19,6 +24,9 @@ const createTable = `"BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeNam
 // onTable sends a request to DynamoDB's API about the table "items". fields are its other parameters.
 func (a *apiTest) onTable(node, operation, fields string) apiResponse {
 	body := strings.TrimSuffix(`{"TableName":"items",`+fields, ",") + "}"
+	if strings.HasPrefix(operation, "Batch") { // its fields name the table
+		body = "{" + fields + "}"
+	}
 	return a.callPath(node, http.MethodPost, "/", body, "X-Amz-Target", "DynamoDB_20120810."+operation)
 }
 
@@ -174,18 +182,11 @@ func TestPagesGetPastValuesThatAreNotItems(t *testing.T) {
 		last := modelItem{itemKey: itemKey{PK: stringAttribute{"a"}}, Tag: stringAttribute{"x"}}
 		a.onTableOK("n1", "PutItem", `"Item":`+toJSON(last))
 
-		c, err := a.s.client("n1")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer c.Close()
-		var puts []api.Operation
+		var keys []string
 		for i := range 1000 {
-			puts = append(puts, api.Operation{Key: api.Key(fmt.Sprint("a/", i)), Value: api.Value{Data: []byte(`{"tag":"x"}`), ContentType: "application/json"}})
+			keys = append(keys, fmt.Sprint("a/", i))
 		}
-		if _, err := c.Batch(t.Context(), "items", puts); err != nil {
-			t.Fatal(err)
-		}
+		a.putUnchecked(`{"tag":"x"}`, keys...)
 		a.do("wait 1s")
 		a.s.delayPeers("n1", 300*time.Millisecond)
 
@@ -211,4 +212,124 @@ func TestPagesGetPastValuesThatAreNotItems(t *testing.T) {
 			}
 		}
 	})
+}
+
+// putUnchecked writes a value into the table past the HTTP API, as earlier builds allowed.
+func (a *apiTest) putUnchecked(value string, keys ...string) {
+	n := a.s.hosts[0].running()
+	id, _ := n.buckets.Resolve("items")
+	var writes []quorum.Write
+	for _, key := range keys {
+		writes = append(writes, quorum.Write{Key: ring.NewKey(id, key), Value: request.Value{ContentType: "application/json", Bytes: []byte(value)}})
+	}
+	ctx, cancel := context.WithTimeout(a.t.Context(), 5*time.Second)
+	defer cancel()
+	if err := n.coordinator.Batch(ctx, nil, writes, nil); err != nil {
+		a.t.Fatal(err)
+	}
+	for _, write := range writes {
+		if write.Err != nil {
+			a.t.Fatal(write.Err)
+		}
+	}
+}
+
+func TestValuesThatAreNotItems(t *testing.T) {
+	withTransfer(t, 1, func(t *testing.T, a *apiTest) {
+		const key = `"Key":{"pk":{"S":"a"}}`
+		a.onTableOK("n1", "CreateTable", createTable)
+		a.putUnchecked(`{"pk":"valid"}`, "valid/", "a/", "no-delimiter")
+		a.wantMention(a.onTable("n1", "GetItem", key).Body, "not a valid item")
+		a.wantMention(a.onTable("n1", "UpdateItem", key).Body, "not a valid item")
+		a.wantMention(a.onTableOK("n1", "Scan", "").Header.Get("Rondo-Invalid-Items"), "2")
+		place := a.backUp()
+		a.onTableOK("n1", "DeleteItem", key)
+		a.onTableOK("n1", "GetItem", key)
+
+		a.onTableOK("n1", "DeleteTable", "")
+		a.rondo(shell.ExitFailure, "not a valid item", "restore", place)
+		a.wantFields(a.onTableOK("n1", "Scan", ""), `{"Count":1}`)
+		a.createBucket("plain", `{"resolve":"lww"}`)
+		a.rondo(shell.ExitOK, "restored 3 keys", "restore", place, "--bucket", "items", "--as", "plain", "--keep-settings")
+	})
+}
+
+func TestRestoreOfExpiredItems(t *testing.T) {
+	withTransfer(t, 1, func(t *testing.T, a *apiTest) {
+		a.onTableOK("n1", "CreateTable", createTable)
+		a.onTableOK("n1", "UpdateTimeToLive", `"TimeToLiveSpecification":{"Enabled":true,"AttributeName":"expires"}`)
+		a.onTableOK("n1", "PutItem", fmt.Sprintf(`"Item":{"pk":{"S":"a"},"expires":{"N":"%d"}}`, time.Now().Unix()+5))
+		place := a.backUp()
+
+		a.onTableOK("n1", "DeleteTable", "")
+		a.rondo(shell.ExitOK, "has TTL enabled", "restore", place)
+		a.do("wait 10s")
+		a.wantFields(a.onTableOK("n1", "Scan", ""), `{"Count":0}`)
+
+		a.onTableOK("n1", "DeleteTable", "")
+		a.rondo(shell.ExitOK, "TTL is disabled", "restore", place, "--bucket", "items", "--as", "items")
+		a.do("wait 10s")
+		a.wantFields(a.onTableOK("n1", "Scan", ""), `{"Count":1}`)
+	})
+}
+
+func TestPutThatBeganBeforeATableStaysOutOfIt(t *testing.T) {
+	withAPI(t, []string{"cluster 1"}, func(t *testing.T, a *apiTest) {
+		body, upload := io.Pipe()
+		go func() {
+			defer upload.Close()
+			time.Sleep(100 * time.Millisecond)
+			a.onTable("n1", "CreateTable", createTable)
+		}()
+		put, err := http.NewRequest(http.MethodPut, "http://"+a.s.hosts[0].ip+":7070/v1/kv/items/a/", body)
+		if err != nil {
+			t.Fatal(err)
+		}
+		response, err := a.http.Do(put)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer response.Body.Close()
+		if response.StatusCode != http.StatusServiceUnavailable {
+			t.Errorf("got status %d, want 503", response.StatusCode)
+		}
+	})
+}
+
+// A deleted table leaves nothing in the settings. A node that has missed the deletion still deletes its
+// replicas, whatever has become of the name.
+func TestDeletedTableIsForgotten(t *testing.T) {
+	for name, reuse := range map[string]func(a *apiTest){
+		"bucket": func(*apiTest) {},
+		"table":  func(a *apiTest) { a.onTableOK("n1", "CreateTable", createTable) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
+				a.onTableOK("n1", "CreateTable", createTable)
+				a.onTableOK("n1", "PutItem", `"Item":{"pk":{"S":"old"}}`)
+				a.do("wait 1s", "drain n3", "wait 1s")
+				a.onTableOK("n1", "DeleteTable", "")
+				_, encoded := a.s.hosts[0].running().members.Layout().Settings()
+				if want := bucket.Encode(nil); string(encoded) != string(want) {
+					t.Errorf("the settings are %q, want %q", encoded, want)
+				}
+
+				reuse(a)
+				a.ok("n1", http.MethodPut, "kv/items/new/", `{"pk":"new"}`)
+				a.do("start n3", "whole", "wait 5s")
+				a.wantFields(a.ok("n3", http.MethodGet, "kv/items", ""), `{"keys":["new/"]}`)
+				a.wantFields(a.ok("n3", http.MethodGet, "kv/items~recovered", ""), `{"keys":[]}`)
+				current, _ := a.s.hosts[2].running().buckets.Resolve("items")
+				stored, err := a.s.hosts[2].running().store.Listing().Buckets(10)
+				if err != nil {
+					t.Fatal(err)
+				}
+				for _, id := range stored {
+					if id != current {
+						t.Errorf("n3 stores %s, want only %s", id, current)
+					}
+				}
+			})
+		})
+	}
 }
