@@ -272,10 +272,7 @@ func (h *Hub) maintainTopics(layout *ring.Layout, now time.Time) {
 			continue
 		}
 		sets := h.readSets(layout, key)
-		if t.isStarted() && layout != nil && t.dataVersion != sets.dataVersion() {
-			t.dataVersion = sets.dataVersion()
-			h.resetTopic(t)
-		}
+		h.resetIfDataReplaced(t, sets)
 		t.updateCoverage(sets, now)
 		t.prunePrefixes(now)
 		t.log.dropExpired(now)
@@ -290,6 +287,15 @@ func (h *Hub) readSets(layout *ring.Layout, key topicKey) readSets {
 		replicas: replicas,
 		scope:    key.scope,
 		region:   h.config.Region(),
+	}
+}
+
+// resetIfDataReplaced resets a topic after a forced failover, or if its bucket has another generation.
+// The caller holds mu.
+func (h *Hub) resetIfDataReplaced(t *topic, sets readSets) {
+	if t.isStarted() && sets.layout != nil && t.dataVersion != sets.dataVersion() {
+		t.dataVersion = sets.dataVersion()
+		h.resetTopic(t)
 	}
 }
 
@@ -326,6 +332,7 @@ func (h *Hub) applyResponse(node ring.NodeID, request *pollRequest, response pol
 		}
 
 		sets := h.readSets(layout, key)
+		h.resetIfDataReplaced(t, sets) // a table can come and go between two calls of maintainTopics
 		switch {
 		case !t.isStarted():
 			t.tryStart(sets)
