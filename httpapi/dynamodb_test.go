@@ -43,20 +43,20 @@ func signedRequest(t *testing.T, user, password, operation, body string) string 
 
 // A signed request has the rights that its user has when the body is complete.
 func TestRevocationDuringASignedUpload(t *testing.T) {
-	const authorized = "ValidationException" // the request has no parameters
+	const authorized = "ResourceNotFoundException"
 	for _, c := range []struct {
 		name   string
 		change func(t *testing.T, f *replica)
 		want   string
 	}{
 		{"new password", func(t *testing.T, f *replica) { f.addUser(t, "alice", time.Time{}, "admin") }, "UnrecognizedClientException"},
-		{"reduced", func(t *testing.T, f *replica) { f.regrant(t, time.Time{}, auth.Grant{Action: auth.Read}) }, "AccessDeniedException"},
+		{"reduced", func(t *testing.T, f *replica) { f.regrant(t, time.Time{}) }, "AccessDeniedException"},
 		{"another user", func(t *testing.T, f *replica) { f.addUser(t, "bob", time.Time{}, "read b") }, authorized},
 	} {
 		f := newReplica(t)
 		alice := f.addUser(t, "alice", time.Time{}, "admin")
 		inBubble(t, f, func(c *Config) { c.Anonymous = 0 }, func(t *testing.T, p *pipes, _ *Server) {
-			conn := p.hold(strings.TrimSuffix(signedRequest(t, "alice", alice, "DeleteTable", "{}"), "}"))
+			conn := p.hold(strings.TrimSuffix(signedRequest(t, "alice", alice, "DeleteTable", `{"TableName":"missing"}`), "}"))
 			defer conn.Close()
 			c.change(t, f)
 			time.Sleep(3 * time.Second)

@@ -282,6 +282,16 @@ func testUserWithOnePrefix(c *console) {
 	}
 }
 
+func testManager(c *console) {
+	c.switchUser("owner", c.addUser("owner", "manage drafts", "read reports"))
+	c.visit("#/data/drafts?settings")
+	c.shows("Drop the bucket")
+	c.lacks("Users")
+	c.press("Drop")
+	c.typeKeys("drafts\r")
+	c.shows("Dropped bucket drafts.")
+}
+
 func testReaderAndObserver(c *console) {
 	c.addSiblings("reports/k", "1", "2")
 	c.api("PUT", "/v1/kv/private/k", "1")

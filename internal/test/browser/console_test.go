@@ -71,6 +71,7 @@ func TestConsole(t *testing.T) {
 		{"backups", testBackups},
 		{"consistency", testConsistency},
 		{"one prefix", testUserWithOnePrefix},
+		{"manager", testManager},
 		{"reader and observer", testReaderAndObserver},
 	}
 	for _, subtest := range subtests {
