@@ -18,11 +18,13 @@ import (
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
-// modelTable has a numeric sort key, and a global index on the attribute tag.
+// modelTable has a numeric sort key, a global index on the attribute tag, and one whose partition key
+// and sort key each have two attributes.
 const modelTable = `"BillingMode":"PAY_PER_REQUEST",
-	"AttributeDefinitions":[{"AttributeName":"pk","AttributeType":"S"},{"AttributeName":"sk","AttributeType":"N"},{"AttributeName":"tag","AttributeType":"S"}],
+	"AttributeDefinitions":[{"AttributeName":"pk","AttributeType":"S"},{"AttributeName":"sk","AttributeType":"N"},{"AttributeName":"tag","AttributeType":"S"},{"AttributeName":"total","AttributeType":"N"}],
 	"KeySchema":[{"AttributeName":"pk","KeyType":"HASH"},{"AttributeName":"sk","KeyType":"RANGE"}],
-	"GlobalSecondaryIndexes":[{"IndexName":"byTag","KeySchema":[{"AttributeName":"tag","KeyType":"HASH"}],"Projection":{"ProjectionType":"ALL"}}]`
+	"GlobalSecondaryIndexes":[{"IndexName":"byTag","KeySchema":[{"AttributeName":"tag","KeyType":"HASH"}],"Projection":{"ProjectionType":"ALL"}},
+		{"IndexName":"byTotal","KeySchema":[{"AttributeName":"tag","KeyType":"HASH"},{"AttributeName":"pk","KeyType":"HASH"},{"AttributeName":"total","KeyType":"RANGE"},{"AttributeName":"sk","KeyType":"RANGE"}],"Projection":{"ProjectionType":"ALL"}}]`
 
 var (
 	modelPartitionKeys = []string{"a", "a/", "a%2F", strings.Repeat("long", 80)}
@@ -364,6 +366,20 @@ func (r *tableRun) checkIndexQueries(sample modelItem) {
 	got := r.readPages("Query", `"IndexName":"byTag","KeyConditionExpression":"tag = :t","ExpressionAttributeValues":{":t":`+toJSON(sample.Tag)+`}`)
 	slices.SortFunc(got, compareItems)
 	r.wantItems(got, r.selectItems(func(it modelItem) bool { return it.Tag == sample.Tag })...)
+
+	if len(got) > 0 {
+		sample = pick(r.random, got...) // so that the bound is the total of an item
+	}
+	want := r.selectItems(func(it modelItem) bool {
+		return it.Tag == sample.Tag && it.PK == sample.PK && it.Total.N <= sample.Total.N
+	})
+	slices.SortStableFunc(want, func(a, b modelItem) int { return cmp.Compare(a.Total.N, b.Total.N) })
+	isForward := r.random.IntN(2) == 0
+	if !isForward {
+		slices.Reverse(want)
+	}
+	const query = `"IndexName":"byTotal","KeyConditionExpression":"tag = :t AND pk = :p AND #t <= :n","ExpressionAttributeNames":{"#t":"total"},"ExpressionAttributeValues":{":t":%s,":p":%s,":n":%s},"ScanIndexForward":%t`
+	r.wantItems(r.readPages("Query", fmt.Sprintf(query, toJSON(sample.Tag), toJSON(sample.PK), toJSON(sample.Total), isForward)), want...)
 }
 
 func compareItems(a, b modelItem) int {
