@@ -59,7 +59,7 @@ func (r Request) longPollWait() time.Duration {
 	if !r.Query.Has("wait") || r.Each != nil {
 		return 0
 	}
-	wait, err := time.ParseDuration(r.Query.Get("wait"))
+	wait, err := api.ParseDuration(r.Query.Get("wait"))
 	if err != nil {
 		return 0
 	}

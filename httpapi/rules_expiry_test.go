@@ -50,6 +50,7 @@ func testExpiry(c *client) {
 	path := "/v1/kv/" + bucket + "/k"
 	for query, want := range map[string]time.Duration{
 		"": 0, "?ttl=0": 0, "?ttl=0s": 0, "?ttl=1h": time.Hour, "?ttl=90m": 90 * time.Minute,
+		"?ttl=7d": 168 * time.Hour, "?ttl=1d12h": 36 * time.Hour, "?ttl=2w": 336 * time.Hour,
 		"?ttl=87600h": 87600 * time.Hour, "?ttl=1h&return=value": time.Hour,
 	} {
 		for _, a := range []Response{

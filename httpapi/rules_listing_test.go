@@ -219,7 +219,7 @@ func testSettings(c *client) {
 			`"resolve":"siblings","ttl":"1h30m"}`,
 		`{"ttl":"1500ms"}`: `{"n":3,"r":"quorum","w":"quorum","dw":"quorum","sloppy":false,` +
 			`"resolve":"siblings","ttl":"1.5s"}`,
-		`{"ttl":"87600h"}`: `{"n":3,"r":"quorum","w":"quorum","dw":"quorum","sloppy":false,` +
+		`{"ttl":"3650d"}`: `{"n":3,"r":"quorum","w":"quorum","dw":"quorum","sloppy":false,` +
 			`"resolve":"siblings","ttl":"87600h"}`,
 		`{"ttl":"0"}`:  defaults,
 		`{"ttl":"0s"}`: defaults,
@@ -259,7 +259,7 @@ func testSettings(c *client) {
 		`{"r":4}`, `{"n":2,"r":3}`, `{"w":4}`, `{"n":1,"w":2}`, `{"r":0}`, `{"w":0}`, `{"r":"0"}`,
 		`{"r":true}`, `{"r":"two"}`, `{"dw":4}`, `{"w":1,"dw":2}`, `{"dw":"all"}`, `{"r":1.5}`,
 		`{"ttl":"x"}`, `{"ttl":24}`, `{"ttl":null}`, `{"ttl":"999ms"}`, `{"ttl":"87600h0m1s"}`,
-		`{"ttl":"-1h"}`, `{"ttl":"1d"}`, `{"ttl":" 1h"}`, `{"ttl":"1h","ttl":"1h"}`,
+		`{"ttl":"-1h"}`, `{"ttl":"1y"}`, `{"ttl":" 1h"}`, `{"ttl":"1h","ttl":"1h"}`,
 		`{"sloppy":"true"}`, `{"sloppy":"false"}`, `{"sloppy":0}`, `{"resolve":"x"}`,
 		`{"resolve":null}`,
 		`{"group":7}`, `{"group":"123456789"}`, `{"group":null}`,

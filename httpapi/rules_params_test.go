@@ -65,7 +65,7 @@ func testParameters(c *client) {
 		"return=all": "return", "return=": "return", "r=1&r=1": "twice", "r=1&%72=2": "twice",
 		"timeout=1s&timeout=2s": "twice", "x=1": "unknown", "R=1": "unknown", "n=3": "unknown",
 		"limit=1": "unknown", "=1": "unknown", "r=1&": "", "pr=1": "unknown", "r=%zz": "percent",
-		"%=1": "percent", "ttl=1": "ttl", "ttl=": "ttl", "ttl": "ttl", "ttl=1d": "ttl",
+		"%=1": "percent", "ttl=1": "ttl", "ttl=": "ttl", "ttl": "ttl", "ttl=3651d": "ttl",
 		"ttl=-1h":   "ttl",
 		"ttl=999ms": "ttl", "ttl=87600h0m1s": "ttl", "ttl=1e3s": "ttl", "ttl=never": "ttl",
 		"ttl=1h&ttl=1h": "twice", "ttl=99999999999h": "ttl", "partition=1": "unknown",

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/rondodb/rondo/api"
 )
 
 // settingValue converts between the text form of a setting and a field of Config.
@@ -200,9 +202,9 @@ func durationValue(field *time.Duration, minimum time.Duration) settingValue {
 				*field = -1
 				return nil
 			}
-			duration, err := time.ParseDuration(text)
+			duration, err := api.ParseDuration(text)
 			if err != nil || duration < minimum {
-				return fmt.Errorf("%q: use a duration of at least %v, such as 90s or 10m, or off", text, minimum)
+				return fmt.Errorf("%q: use a duration of at least %v, such as 90s, 10m or 7d, or off", text, minimum)
 			}
 			*field = duration
 			return nil

@@ -210,7 +210,7 @@ func (q *Query) Timeout(name string) time.Duration {
 	if !present {
 		return 0
 	}
-	timeout, err := time.ParseDuration(value)
+	timeout, err := api.ParseDuration(value)
 	if err != nil || timeout < minTimeout || timeout > MaxTimeout {
 		q.RecordError(problem.Invalid("%s=%s: use a duration from 1ms to 60s, such as 300ms or 5s", name, problem.QuoteInput(value)))
 		return 0

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/quorum"
@@ -194,12 +195,12 @@ func checkKeyPartLength(name, value string) error {
 
 // parseTTL parses a TTL. It returns neverExpires for "0".
 func parseTTL(text string) (time.Duration, error) {
-	ttl, err := time.ParseDuration(text)
+	ttl, err := api.ParseDuration(text)
 	if err == nil && ttl == 0 {
 		return neverExpires, nil
 	}
 	if err != nil || ttl < request.MinTTL || ttl > request.MaxTTL {
-		return 0, problem.Invalid("ttl=%s: use a duration from %s to %s, such as 90s or 24h, or 0 for values that never expire", problem.QuoteInput(text), formatDuration(request.MinTTL), formatDuration(request.MaxTTL))
+		return 0, problem.Invalid("ttl=%s: use a duration from %s to %s, such as 90s, 24h or 7d, or 0 for values that never expire", problem.QuoteInput(text), formatDuration(request.MinTTL), formatDuration(request.MaxTTL))
 	}
 	return ttl, nil
 }

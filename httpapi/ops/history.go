@@ -64,7 +64,7 @@ func parseSpan(params *call.Query) time.Duration {
 	if !present {
 		return 0
 	}
-	span, err := time.ParseDuration(text)
+	span, err := api.ParseDuration(text)
 	if err != nil || span < time.Second {
 		params.RecordError(problem.Invalid("span=%s: use a duration of at least 1s, such as 10m or 24h", problem.QuoteInput(text)))
 	}

@@ -175,7 +175,7 @@ func (in *RotatePasswordInput) readRequest(c *call.Call) error {
 	}
 
 	if body.Keep != "" {
-		grace, err := time.ParseDuration(body.Keep)
+		grace, err := api.ParseDuration(body.Keep)
 		if err != nil || grace < 0 {
 			return problem.Invalid("keep=%s is not a valid duration; %s", problem.QuoteInput(body.Keep), usage)
 		}

@@ -258,7 +258,6 @@ func applyBucketFlags(settings api.Bucket, flags *pflag.FlagSet, flagValues map[
 		return settings, fmt.Errorf("change settings: %w", err)
 	}
 
-	settings.TTL = shell.ExpandDays(settings.TTL)
 	if !flags.Changed("dw") && settings.DW.Count(settings.N) > settings.W.Count(settings.N) {
 		settings.DW = "" // the node then lowers it to w
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -37,5 +38,12 @@ func TestDurationsHaveDaysAndWeeks(t *testing.T) {
 	user, err := r.applyToUser(s, api.UserChange{})
 	if err != nil || time.Until(*user.Expires).Round(24*time.Hour) != 30*24*time.Hour {
 		t.Errorf("--expires 30d: got %v, %v", user.Expires, err)
+	}
+}
+
+func TestDurationSettingsHaveDays(t *testing.T) {
+	stdout, stderr, _ := rondo(t, &fake{}, "", "config", "print", "--auto-remove", "7d")
+	if want := "168h"; !strings.Contains(stdout, want) {
+		t.Errorf("got %s%s, want %s", stdout, stderr, want)
 	}
 }

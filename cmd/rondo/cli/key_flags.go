@@ -95,7 +95,7 @@ func (f *keyFlags) parseRequest(keyArg string) (key string, options client.Optio
 	options.FullReceipt = f.receipt
 
 	if f.ttl != "" {
-		ttl, err := shell.ParseDuration(f.ttl)
+		ttl, err := api.ParseDuration(f.ttl)
 		if err != nil {
 			return "", options, shell.UsageError(fmt.Errorf("--ttl: %w", err))
 		}

@@ -128,7 +128,7 @@ func (f *grantFlags) applyToUser(s *shell.Session, user api.UserChange) (api.Use
 		user.Expires = nil
 		return user, nil
 	}
-	validFor, err := shell.ParseDuration(f.expires)
+	validFor, err := api.ParseDuration(f.expires)
 	if err != nil || validFor <= 0 {
 		return user, shell.UsageError(fmt.Errorf("--expires %q: use a duration such as 30d or 12h, or never", f.expires))
 	}

@@ -134,7 +134,7 @@ export function draftFields(draft, label, settings) {
       !draft.file && field('Entered as', select(draft, 'format', formats)),
       field('Expiry', select(draft, 'ttlMode', ttlOptions(draft, settings))),
       draft.ttlMode === 'custom' &&
-        field('TTL', textInput(draft, 'ttl', { placeholder: '30m or 24h', required: true })),
+        field('TTL', textInput(draft, 'ttl', { placeholder: '30m, 24h or 7d', required: true })),
     ),
     h('datalist', { id: 'content-types' }, commonTypes.map((value) => h('option', { value }))),
     field(

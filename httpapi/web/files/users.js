@@ -293,7 +293,7 @@ function passwordAndRemovalCard(view) {
   const periods = [
     ['1h', 'Old one valid for 1 hour'],
     ['24h', 'Old one valid for 24 hours'],
-    ['168h', 'Old one valid for 7 days'],
+    ['7d', 'Old one valid for 7 days'],
   ]
   if (!isOwn) periods.unshift(['0s', 'Revoke the old one now'])
   const passwordText = graceEnd

@@ -1,36 +1,11 @@
 package shell
 
 import (
-	"regexp"
-	"strconv"
-	"time"
-
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/rondodb/rondo/api"
 )
-
-var daysOrWeeks = regexp.MustCompile(`[0-9.]+[dw]`)
-
-// ExpandDays rewrites the days (d) and weeks (w) in a duration as hours, which is the largest unit
-// that Go and the HTTP API accept. The rest of the text is unchanged.
-func ExpandDays(text string) string {
-	return daysOrWeeks.ReplaceAllStringFunc(text, func(part string) string {
-		count, err := strconv.ParseFloat(part[:len(part)-1], 64)
-		if err != nil {
-			return part
-		}
-		hours := count * 24
-		if part[len(part)-1] == 'w' {
-			hours *= 7
-		}
-		return strconv.FormatFloat(hours, 'f', -1, 64) + "h"
-	})
-}
-
-// ParseDuration is time.ParseDuration with days and weeks, as in 30d or 1w12h.
-func ParseDuration(text string) (time.Duration, error) {
-	return time.ParseDuration(ExpandDays(text))
-}
 
 // AllowDaysInDurationFlags makes all duration flags of a command and its subcommands accept days
 // and weeks.
@@ -54,4 +29,10 @@ func AllowDaysInDurationFlags(cmd *cobra.Command) {
 // daysDurationFlag is a duration flag that accepts days and weeks.
 type daysDurationFlag struct{ pflag.Value }
 
-func (v daysDurationFlag) Set(text string) error { return v.Value.Set(ExpandDays(text)) }
+func (v daysDurationFlag) Set(text string) error {
+	duration, err := api.ParseDuration(text)
+	if err != nil {
+		return err
+	}
+	return v.Value.Set(duration.String())
+}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 )
 
@@ -23,7 +24,7 @@ func AddWaitTimeoutFlag(flags *pflag.FlagSet) *time.Duration {
 	var timeout time.Duration
 	flags.Func("timeout", "maximum `TIME` to wait, such as 10m (default: no limit)", func(text string) error {
 		var err error
-		timeout, err = ParseDuration(text)
+		timeout, err = api.ParseDuration(text)
 		if err != nil {
 			return err
 		}
