@@ -3,6 +3,7 @@ package httpapi
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -135,5 +136,35 @@ func TestDeadlinePassesWhileTheBodyArrives(t *testing.T) {
 	server.ServeHTTP(response, httptest.NewRequest(http.MethodPost, url+"/v1/hints?deadline="+deadline.Format(time.RFC3339Nano), body))
 	if response.Code != http.StatusGatewayTimeout {
 		t.Errorf("got %d %s, want 504", response.Code, response.Body)
+	}
+}
+
+func TestStreamsEndAtTheDeadline(t *testing.T) {
+	for target, want := range map[string]string{
+		"POST /v1/repair": `"error":"the request's deadline has passed","done":true`,
+		"GET /v1/watch/b": `"mark"`,
+	} {
+		t.Run(target, func(t *testing.T) {
+			f := newReplica(t)
+			inBubble(t, f, nil, func(t *testing.T, p *pipes, _ *Server) {
+				waiting(f)
+				deadline := time.Now().Add(25 * time.Second).UTC()
+				conn := p.Dial()
+				defer conn.Close()
+				conn.SetDeadline(deadline.Add(time.Second))
+				fmt.Fprintf(conn, "%s?deadline=%s HTTP/1.0\r\nHost: x\r\nContent-Length: 0\r\n\r\n", target, deadline.Format(time.RFC3339Nano))
+
+				response, err := io.ReadAll(conn)
+				if err != nil {
+					t.Fatalf("the stream did not end: %v", err)
+				}
+				if now := time.Now(); !now.Equal(deadline) {
+					t.Errorf("the stream ended at %v, want %v", now, deadline)
+				}
+				if !bytes.Contains(response, []byte(want)) {
+					t.Errorf("got %s, want it to contain %s", response, want)
+				}
+			})
+		})
 	}
 }
