@@ -1,6 +1,9 @@
 package cli
 
 import (
+	"errors"
+	"fmt"
+
 	"github.com/spf13/cobra"
 
 	"github.com/rondodb/rondo/client"
@@ -12,6 +15,9 @@ JSON merge patch (RFC 7396): each field in it replaces that field of the object,
 and null removes a field. {"$add": 1} increments a number. Concurrent updates of
 different fields are all kept, and no increment is lost.
 
+With --return-value, the command prints the updated object in place of a
+summary. With -o json, the object is part of the response.
+
 With --ttl, the object expires that long from now. The patch {} changes only the
 TTL.
 
@@ -21,6 +27,7 @@ work as in "rondo put".`
 
 const patchExamples = `  rondo buckets set pages --resolve merge
   rondo patch pages home '{"visits":{"$add":1},"theme":"dark","draft":null}'
+  rondo patch pages home '{"visits":{"$add":1}}' --return-value
   rondo patch pages home '{}' --ttl 30m
   rondo buckets set stock --consistency linearizable
   rondo patch stock sku-9 '{"left":{"$add":-1}}' --once`
@@ -36,8 +43,12 @@ func newPatchCommand(s *shell.Session) *cobra.Command {
 	f := &keyFlags{}
 	f.addWriteFlags(s, cmd)
 	cmd.Flags().StringVar(&f.ttl, "ttl", "", "new `TTL`, counted from now, such as 90s or 24h, at least 1s; 0 means no expiry (default: unchanged)")
+	cmd.Flags().BoolVar(&f.options.ReturnValue, "return-value", false, "print the updated object")
 
 	setBucketKeyAction(cmd, s.WithClient(func(cmd *cobra.Command, args []string, c *client.Client) error {
+		if f.options.ReturnValue && s.Output != "" && !s.JSON {
+			return shell.UsageError(fmt.Errorf("-o %s does not show the value that --return-value asks for: omit -o, or use -o json", s.Output))
+		}
 		bucket := args[0]
 		key, options, err := f.parseRequest(args[1])
 		if err != nil {
@@ -53,6 +64,10 @@ func newPatchCommand(s *shell.Session) *cobra.Command {
 		}
 
 		written, err := c.With(options).Patch(cmd.Context(), bucket, key, patch)
+		if errors.Is(err, client.ErrValueForgotten) {
+			err = errors.Join(err, f.saveContext(written.Context))
+			return shell.ErrorWithExitCode(shell.ExitFailure, err, "do not repeat the patch: rondo get shows the current value")
+		}
 		if err != nil {
 			return err
 		}

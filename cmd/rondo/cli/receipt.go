@@ -23,6 +23,13 @@ func printWriteResult(s *shell.Session, verb, bucket, key string, written *api.O
 	if s.Output == "raw" {
 		return s.Print(written.Context + "\n")
 	}
+	if f.options.ReturnValue {
+		value := "null\n" // it has expired already
+		if len(written.Values) > 0 {
+			value = shell.WithNewline(written.Values[0].Data)
+		}
+		return s.PrintResult(written, value)
+	}
 
 	text := fmt.Sprintf("%s/%s %s: %d of %d replicas acknowledged, %d synced to disk", bucket, shell.Quote(key), verb, receipt.Acked, receipt.N, receipt.Durable)
 	if receipt.Fallbacks > 0 {
