@@ -62,6 +62,7 @@ func newReader(t *testing.T) reader {
 	return reader{t, strings.NewReplacer(
 		"localhost:7069", host(console),
 		"localhost:7070", host(nodes[0]),
+		"127.0.0.1:7070", host(nodes[0]),
 		"localhost:7080", host(nodes[1]),
 		"localhost:7090", host(nodes[2]),
 	)}
