@@ -3,7 +3,6 @@ package quorum
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -285,16 +284,16 @@ func (a *groupScanAttempt) record(reply groupReply) {
 
 // quorumError returns the error for an attempt without a quorum. cause is the context's error, or nil.
 func (a *groupScanAttempt) quorumError(cause error) *request.Error {
-	code, reason := explainMissingQuorum(a.results, cause)
+	failed := a.c.failedReplicas(&a.target, a.results, a.responded, cause)
 	short := a.target.shortfall(a.target.need, a.responded)
 	responded := short.count(a.responded)
 	return &request.Error{
-		Code:     code,
-		Detail:   fmt.Sprintf("%d of the %d required %s responded for the key group: %s", responded, short.need, short.describeReplicas(), reason),
+		Code:     missingQuorumCode(a.results, cause),
+		Detail:   short.explain("listing the key group", failed),
 		N:        a.target.countedOwners().Count(),
 		Required: short.need,
 		Acked:    responded,
-		Replicas: a.c.replicaReceipts(&a.target, a.results, a.responded, 0, true),
+		Replicas: failed,
 		Err:      cause,
 	}
 }

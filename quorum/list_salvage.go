@@ -69,7 +69,7 @@ func (s *salvageSource) scan(ctx context.Context) (scanResult, *request.Error) {
 		if scan.err != nil {
 			member, _ := layout.Member(scan.node)
 			detail := fmt.Sprintf("%s is considered alive, but did not return its keys (%v): try again, or stop that node to salvage without it", member.Name, scan.err)
-			return scanResult{}, &request.Error{Code: api.CodeQuorumUnavailable, Detail: detail, Err: scan.err}
+			return scanResult{}, &request.Error{Code: api.CodeQuorumUnavailable, Detail: detail, Replicas: failedScans(layout, scans), Err: scan.err}
 		}
 		for _, entry := range scan.response.Entries {
 			if len(entry.Object) > 0 { // otherwise it was garbage collected during the scan
@@ -183,12 +183,12 @@ func (s *salvageSource) readTombstones(ctx context.Context, name string) (object
 			continue
 		}
 		reply := s.c.readReplica(ctx, &t, i, time.Now())
+		if ctx.Err() != nil {
+			return nil, s.scanner.timeoutError(t.layout, []nodeScan{{node: id, err: reply.err}}, ctx.Err())
+		}
 		if reply.err == nil && len(reply.Object) > 0 {
 			objects = append(objects, reply.Object)
 		}
-	}
-	if ctx.Err() != nil {
-		return nil, s.scanner.timeoutError(t.layout, ctx.Err())
 	}
 	return objects, nil
 }

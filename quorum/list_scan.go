@@ -106,7 +106,7 @@ func (s *partitionScanner) scan(ctx context.Context, req replica.ScanRequest, wi
 		}
 		scans := s.sendAll(ctx, plan, req)
 		if ctx.Err() != nil {
-			return scanResult{}, s.timeoutError(layout, ctx.Err())
+			return scanResult{}, s.timeoutError(layout, scans, ctx.Err())
 		}
 
 		complete := layout.Version() >= c.config.Membership.Layout().MinVersion()
@@ -245,17 +245,17 @@ func newScanResult(plan *scanPlan, scans []nodeScan) scanResult {
 // unavailableError returns the error for a partition in which the available replicas are not a quorum.
 func (s *partitionScanner) unavailableError(t *target, available tally.Set, now time.Time) *request.Error {
 	short := t.shortfall(t.need, available)
-	reachable := short.count(available)
-	detail := fmt.Sprintf("listing partition %d needs %d of its %d %s, and only %d can be reached", t.partition, short.need, short.in.Count(), short.describeReplicas(), reachable)
+	failed := t.unusableReceipts(func(node ring.NodeID) error {
+		return cmp.Or(s.excluded[partitionReplica{node, t.partition}], s.pager.c.checkUsable(t, node, now, replica.ForRead))
+	})
+	detail := short.explain(fmt.Sprintf("listing partition %d", t.partition), failed)
 	err := &request.Error{
 		Code:     api.CodeQuorumUnavailable,
 		Detail:   detail + t.unreachableRegionAdvice(short, replica.ForRead),
 		N:        t.countedOwners().Count(),
 		Required: short.need,
-		Acked:    reachable,
-		Replicas: t.unusableReceipts(func(node ring.NodeID) error {
-			return cmp.Or(s.excluded[partitionReplica{node, t.partition}], s.pager.c.checkUsable(t, node, now, replica.ForRead))
-		}),
+		Acked:    short.count(available),
+		Replicas: failed,
 	}
 
 	for excluded, reason := range s.excluded {
@@ -268,16 +268,34 @@ func (s *partitionScanner) unavailableError(t *target, available tally.Set, now 
 	return err
 }
 
-// timeoutError returns the error for a scan whose context has ended.
-func (s *partitionScanner) timeoutError(layout *ring.Layout, cause error) *request.Error {
+// timeoutError returns the error for a scan whose context has ended. scans are its last requests.
+func (s *partitionScanner) timeoutError(layout *ring.Layout, scans []nodeScan, cause error) *request.Error {
+	detail := "the listing did not finish in time"
+	failed := failedScans(layout, scans)
+	if len(failed) > 0 {
+		detail += ", and " + describeFailures(failed)
+	}
+
 	t, _ := s.pager.partitionTarget(layout, s.pager.position.Partition) // only for the counts
 	return &request.Error{
 		Code:     api.CodeQuorumTimeout,
-		Detail:   "the replicas did not respond in time: request fewer keys, or increase the timeout",
+		Detail:   detail + ": request fewer keys, or increase the timeout",
 		N:        t.countedOwners().Count(),
 		Required: t.need.Owners.Need,
+		Replicas: failed,
 		Err:      cause,
 	}
+}
+
+// failedScans lists the nodes whose scans have failed.
+func failedScans(layout *ring.Layout, scans []nodeScan) (failed []api.ReplicaReceipt) {
+	t := target{layout: layout}
+	for _, scan := range scans {
+		if scan.err != nil {
+			failed = append(failed, t.failureReceipt(scan.node, scan.err))
+		}
+	}
+	return failed
 }
 
 // callScan sends a scan request to one node, which may be this one, and waits for the response.

@@ -2,7 +2,6 @@ package quorum
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"time"
 
@@ -57,7 +56,7 @@ func (c *Coordinator) joinReadRepair(ctx context.Context, a *readAttempt) (resul
 	select {
 	case <-repair.done:
 	case <-ctx.Done():
-		return ReadResult{}, false, a.newError(api.CodeQuorumTimeout, ctx.Err(), "the replicas hold different versions, and read repair did not finish in time: try again, or use a longer timeout")
+		return ReadResult{}, false, a.newError(api.CodeQuorumTimeout, ctx.Err(), a.failedReplicas(nil), "the replicas hold different versions, and read repair did not finish in time: try again, or use a longer timeout")
 	}
 
 	a.tally = repair.attempt.tally
@@ -231,6 +230,9 @@ func (a *readAttempt) writeBack(ctx context.Context, encoded []byte) *request.Er
 				send(next)
 			}
 		case <-ctx.Done():
+			for i := range open.All() {
+				a.results[i].err = ctx.Err()
+			}
 			return a.repairError(need, done, ctx.Err())
 		}
 	}
@@ -261,6 +263,6 @@ func (a *readAttempt) firstRepairable(among tally.Set) int {
 
 func (a *readAttempt) repairError(need tally.RequiredQuorums, done tally.Set, ctxErr error) *request.Error {
 	short := a.target.shortfall(need, done)
-	detail := fmt.Sprintf("only %d of the %d %s needed could be repaired and synced to disk", short.count(done), short.need, short.describeReplicas())
-	return a.newError(api.CodeQuorumTimeout, ctxErr, detail)
+	failed := a.c.failedReplicas(&a.target, a.results, done, nil)
+	return a.newError(api.CodeQuorumTimeout, ctxErr, failed, short.explain("read repair", failed))
 }

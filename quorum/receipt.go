@@ -1,7 +1,6 @@
 package quorum
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -45,59 +44,96 @@ func (t *target) replicaReceipt(i int) api.ReplicaReceipt {
 	return r
 }
 
-// unusableReceipts lists the replicas for which check returns an error.
+// failureReceipt returns a receipt that describes a node as an owner that has failed.
+func (t *target) failureReceipt(id ring.NodeID, err error) api.ReplicaReceipt {
+	r := t.nodeReceipt(id)
+	r.Error = failureReason(err)
+	return r
+}
+
+// unusableReceipts lists the replicas that count for the quorum, and for which check returns an error.
 func (t *target) unusableReceipts(check func(id ring.NodeID) error) (receipts []api.ReplicaReceipt) {
-	for i, id := range t.replicas {
-		if err := check(id); err != nil {
+	for i := range t.need.CountedReplicas().All() {
+		if err := check(t.replicas[i]); err != nil {
 			r := t.replicaReceipt(i)
-			r.Error = err.Error()
+			r.Error = failureReason(err)
 			receipts = append(receipts, r)
 		}
 	}
 	return receipts
 }
 
+// resultReceipt returns the receipt of the node that was asked for the replica with the given index.
+// If that node is a fallback, replaced holds the receipt of the owner.
+func (t *target) resultReceipt(i int, result *replicaResult) (r api.ReplicaReceipt, replaced []api.ReplicaReceipt) {
+	r = t.replicaReceipt(i)
+	if result.fallback != "" {
+		r.Error = failureReason(result.ownerErr)
+		replaced = []api.ReplicaReceipt{r}
+		r = t.nodeReceipt(result.fallback)
+		r.Role = receiptFallback
+	}
+	r.MS = millis(result.took)
+	return r, replaced
+}
+
 // replicaReceipts lists the result of each replica that was asked, followed by that of its
-// fallback, if any. With forError, it omits the replicas that succeeded, and explains why others
-// were not asked.
-func (c *Coordinator) replicaReceipts(t *target, results []replicaResult, succeeded, synced tally.Set, forError bool) []api.ReplicaReceipt {
-	now := time.Now()
+// fallback, if any.
+func (t *target) replicaReceipts(results []replicaResult, succeeded, synced tally.Set) []api.ReplicaReceipt {
 	receipts := make([]api.ReplicaReceipt, 0, len(results))
 	for i := range results {
 		result := &results[i]
-		r := t.replicaReceipt(i)
-		if result.fallback != "" {
-			r.Error = result.ownerErr.Error()
-			receipts = append(receipts, r)
-			r = t.nodeReceipt(result.fallback)
-			r.Role = receiptFallback
-		}
+		r, replaced := t.resultReceipt(i, result)
+		receipts = append(receipts, replaced...)
 		r.OK = succeeded.Has(i)
 		r.Durable = synced.Has(i)
-		r.MS = millis(result.took)
 
-		asked := !result.sentAt.IsZero()
 		switch {
-		case forError && r.OK, !forError && !asked:
+		case result.sentAt.IsZero():
 			continue
 		case r.OK:
 		case result.err != nil:
-			r.Error = result.err.Error()
-		case asked:
+			r.Error = failureReason(result.err)
+		default:
 			// It is not necessarily slow, because a request ends as soon as its outcome is certain.
 			r.Error = "no response yet when the request ended"
-			r.MS = millis(now.Sub(result.sentAt))
-		case i < t.ownerCount && !t.countedOwners().Has(i): // an owner in a region that does not count
-			continue
-		default:
-			r.Error = "not asked"
-			if err := c.checkUsable(t, t.replicas[i], now, replica.ForRead); err != nil {
-				r.Error = err.Error()
-			}
+			r.MS = millis(time.Since(result.sentAt))
 		}
 		receipts = append(receipts, r)
 	}
 	return receipts
+}
+
+// failedReplicas lists the replicas that count for the quorum and have failed, or were unfit to be
+// asked. One that has not responded yet has failed only if the request has run out of time, which is
+// when ctxErr is not nil.
+func (c *Coordinator) failedReplicas(t *target, results []replicaResult, succeeded tally.Set, ctxErr error) (failed []api.ReplicaReceipt) {
+	now := time.Now()
+	for i := range results {
+		if !t.need.CountedReplicas().Has(i) {
+			continue
+		}
+		result := &results[i]
+		r, replaced := t.resultReceipt(i, result)
+		failed = append(failed, replaced...)
+
+		var err error
+		switch {
+		case succeeded.Has(i):
+		case result.err != nil:
+			err = result.err
+		case result.sentAt.IsZero():
+			err = c.checkUsable(t, t.replicas[i], now, replica.ForRead)
+		default:
+			err = ctxErr
+			r.MS = millis(now.Sub(result.sentAt))
+		}
+		if err != nil {
+			r.Error = failureReason(err)
+			failed = append(failed, r)
+		}
+	}
+	return failed
 }
 
 // newReceipt returns a receipt with the fields that reads and writes share.
@@ -120,14 +156,14 @@ func (a *readAttempt) receipt() api.Receipt {
 	r.Lost = a.sessionLost
 	r.Fallbacks = (a.tally.ObjectKnown & a.tally.Fallbacks).Count()
 	if a.options.FullReceipt {
-		r.Replicas = a.c.replicaReceipts(&a.target, a.results, a.tally.ObjectKnown, 0, false)
+		r.Replicas = a.target.replicaReceipts(a.results, a.tally.ObjectKnown, 0)
 	}
 	return r
 }
 
 // newError returns an error with the quorum counts of a read. ctxErr is the error of its context,
 // or nil.
-func (a *readAttempt) newError(code api.Code, ctxErr error, detail string) *request.Error {
+func (a *readAttempt) newError(code api.Code, ctxErr error, failed []api.ReplicaReceipt, detail string) *request.Error {
 	return &request.Error{
 		Code:     code,
 		Detail:   detail,
@@ -135,21 +171,33 @@ func (a *readAttempt) newError(code api.Code, ctxErr error, detail string) *requ
 		N:        a.target.countedOwners().Count(),
 		Required: a.tally.Owners.Need,
 		Acked:    a.tally.CoveredOwnerCount(),
-		Replicas: a.c.replicaReceipts(&a.target, a.results, a.tally.ObjectKnown, 0, true),
+		Replicas: failed,
 	}
+}
+
+// failedReplicas lists the replicas that have failed a read. One that has returned a digest has not,
+// even if no other has returned the object.
+func (a *readAttempt) failedReplicas(ctxErr error) []api.ReplicaReceipt {
+	responded := a.tally.Asked &^ (a.tally.InFlight() | a.tally.Failed)
+	return a.c.failedReplicas(&a.target, a.results, responded|a.tally.ObjectKnown, ctxErr)
 }
 
 // quorumError returns the error of a read to which too few replicas responded.
 func (a *readAttempt) quorumError(ctxErr error) *request.Error {
-	code, reason := explainMissingQuorum(a.results, ctxErr)
+	failed := a.failedReplicas(ctxErr)
 	short := a.target.shortfall(a.tally.RequiredQuorums, a.tally.ObjectKnown)
-	detail := fmt.Sprintf("%d of the %d %s needed responded: %s", short.count(a.tally.ObjectKnown), short.need, short.describeReplicas(), reason)
-	return a.newError(code, ctxErr, detail+a.target.unreachableRegionAdvice(short, a.options.replicaUse()))
+	detail := short.explain("the read", failed) + a.target.unreachableRegionAdvice(short, a.options.replicaUse())
+	return a.newError(missingQuorumCode(a.results, ctxErr), ctxErr, failed, detail)
 }
 
 // sessionError returns the error of a read whose replicas are behind the client's session.
 func (a *readAttempt) sessionError(ctxErr error) *request.Error {
-	return a.newError(api.CodeQuorumTimeout, ctxErr, "no reachable replica has seen everything that the context covers: try again, or read without the context")
+	detail := "no reachable replica has seen everything that the context covers"
+	failed := a.failedReplicas(ctxErr)
+	if len(failed) > 0 {
+		detail += ", and " + describeFailures(failed)
+	}
+	return a.newError(api.CodeQuorumTimeout, ctxErr, failed, detail+": try again, or read without the context")
 }
 
 // receipt returns the receipt of a write. With full, it lists the replicas.
@@ -159,7 +207,7 @@ func (f *fanOut) receipt(full bool) api.Receipt {
 	r.Durable = (f.tally.Durable & f.target.countedOwners()).Count()
 	r.Fallbacks = f.tally.Fallbacks.Count()
 	if full {
-		r.Replicas = f.c.replicaReceipts(f.target, f.results, f.tally.Acked, f.tally.Durable, false)
+		r.Replicas = f.target.replicaReceipts(f.results, f.tally.Acked, f.tally.Durable)
 	}
 	return r
 }
@@ -172,25 +220,30 @@ func (f *fanOut) quorumError(ctxErr error) *request.Error {
 		need.Owners = tally.Quorum{}
 	}
 	short := f.target.shortfall(need, f.tally.Acked)
+	operation := "the write"
+	succeeded := f.tally.Acked
 	if need.Shortfall(f.tally.Acked) == 0 { // only syncs are missing
-		short = f.target.shortfall(need, f.tally.Durable)
-	}
-	syncsNeeded := min(need.Owners.NeedDurable, short.need)
-	if short.pending {
-		syncsNeeded = min(need.PendingOwners.NeedDurable, short.need)
+		operation = "syncing the write to disk"
+		succeeded = f.tally.Durable
+		short = f.target.shortfall(need, succeeded)
+		syncsNeeded := need.Owners.NeedDurable
+		if short.pending {
+			syncsNeeded = need.PendingOwners.NeedDurable
+		}
+		short.need = min(syncsNeeded, short.need)
 	}
 
-	code, reason := explainMissingQuorum(f.results, ctxErr)
+	failed := f.c.failedReplicas(f.target, f.results, succeeded&^f.tally.Failed, ctxErr)
 	counts := f.receipt(false)
 	return &request.Error{
-		Code:     code,
+		Code:     missingQuorumCode(f.results, ctxErr),
 		Outcome:  api.Unknown,
-		Detail:   fmt.Sprintf("%d of the %d %s needed hold the write, %d of the %d needed on disk: %s; the write may still take effect", short.count(f.tally.Acked), short.need, short.describeReplicas(), short.count(f.tally.Durable), syncsNeeded, reason),
+		Detail:   short.explain(operation, failed) + ": the write may still take effect",
 		Err:      ctxErr,
 		N:        counts.N,
 		Required: counts.Required,
 		Acked:    counts.Acked,
 		Durable:  counts.Durable,
-		Replicas: f.c.replicaReceipts(f.target, f.results, f.tally.Acked, f.tally.Durable, true),
+		Replicas: failed,
 	}
 }

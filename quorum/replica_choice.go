@@ -108,25 +108,21 @@ func (c *Coordinator) noQuorumError(t *target, use replica.Use, a availability, 
 		Required: short.need,
 		Replicas: t.unusableReceipts(func(id ring.NodeID) error { return c.checkUsable(t, id, now, use) }),
 	}
-	replicas := fmt.Sprintf("the key's %d %s", short.in.Count(), short.describeReplicas())
-	if short.pending {
-		replicas = fmt.Sprintf("the %d %s", short.in.Count(), short.describeReplicas())
+	operation := "the write"
+	if use == replica.ForRead {
+		operation = "the read"
 	}
+	e.Detail = short.explain(operation, e.Replicas)
 
 	if short.count(a.full) > 0 && short.count(a.usable|a.replaceable|a.full) >= short.need {
 		e.Code = api.CodeInsufficientStorage
-		e.Detail = fmt.Sprintf("the write needs %d of %s, and %d of them have no space left on their disks: nothing was sent", short.need, replicas, short.count(a.full))
+		e.Detail += ": too many replicas have no space left on their disks, so nothing was sent"
 		return e
 	}
 
-	operation := "write"
-	if use == replica.ForRead {
-		operation = "read"
-	}
-	e.Detail = fmt.Sprintf("the %s needs %d of %s, and only %d can be reached", operation, short.need, replicas, short.count(a.usable))
 	if t.sloppy && !short.pending {
 		if a.lacksCoordinator(t, use) {
-			e.Detail = fmt.Sprintf("none of %s can be reached, and one of them must coordinate the write", replicas)
+			e.Detail += ", and one of them must coordinate the write"
 		} else {
 			e.Detail += fmt.Sprintf(", with %d fallback replicas available", short.count(a.replaceable))
 		}

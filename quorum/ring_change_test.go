@@ -76,13 +76,13 @@ func TestWriteWhileTheRingChanges(t *testing.T) {
 					t.Error(err)
 				}
 			} else if e := errorOf(t, err, api.CodeQuorumTimeout); e.Outcome != api.Unknown || e.Acked != 3 ||
-				!contains(err, "1 of the 2 pending owners") {
+				!contains(err, "needs 2 of the 3 pending owners, but n") {
 				t.Errorf("%+v", e)
 			}
 			lose(fate{dropReply: true}, 2, 3)
 			_, err = c.node(1).coordinator.Put(t.Context(), key, text("w"), WriteOptions{})
 			if e := errorOf(t, err, api.CodeQuorumTimeout); e.Outcome != api.Unknown || e.Acked != 1 ||
-				!contains(err, "1 of the 2 replicas needed") {
+				!contains(err, "needs 2 of the 3 replicas, but n") {
 				t.Errorf("%+v", e)
 			}
 			lose(fate{dropReply: true}, 2, 4) // 1 and 3, 3 and 5
@@ -167,7 +167,7 @@ func TestReadWhileTheRingChanges(t *testing.T) {
 		c.set(func() { clear(c.dead) })
 		_, err = c.node(1).coordinator.Get(t.Context(), key, ReadOptions{})
 		errorOf(t, err, api.CodeQuorumUnavailable)
-		if !contains(err, "1 of the 2 pending owners") {
+		if !contains(err, "needs 2 of the 3 pending owners, but n") {
 			t.Error(err)
 		}
 	})

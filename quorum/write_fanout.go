@@ -203,7 +203,7 @@ func (w *write) translateLocalError(err error) *request.Error {
 		e.Retry = request.RetryOnOtherOwner
 		if message.OutcomeOf(w.c.store.ExplainFailure(err)) == health.DiskFull {
 			e.Code = api.CodeInsufficientStorage
-			e.Detail = "the disk of this replica is full"
+			e.Detail = "the disk of " + w.c.nodeName(w.target.layout) + " is full"
 		}
 	}
 	return e
@@ -261,7 +261,6 @@ func (w *write) awaitReplication(ctx context.Context, f *fanOut) (roundResult, *
 // awaitReplies records replies until the round is decided or ctx ends. It returns an error only if
 // the local update failed, or did not finish in time.
 func (w *write) awaitReplies(ctx context.Context, f *fanOut) *request.Error {
-	const diskStalled = "the disk of this node did not respond in time: "
 	deadline, _ := ctx.Deadline()
 	halfTime := w.c.startTimer(time.Until(deadline) / 2)
 	defer w.c.stopTimer(halfTime)
@@ -280,23 +279,32 @@ func (w *write) awaitReplies(ctx context.Context, f *fanOut) *request.Error {
 			// If the store has not even started, leave the other half of the time to another owner.
 			canForward := f == &w.firstRound && w.c.hasOtherCoordinator(w.target, time.Now())
 			if canForward && w.cancelIfQueued(f) {
-				e := w.timeoutError(api.NotApplied, nil, diskStalled+"nothing was written")
+				e := w.diskStalledError(api.NotApplied, nil, "nothing was written")
 				e.Retry = request.RetryOnOtherOwner
 				return e
 			}
 
 		case <-ctx.Done():
 			if w.cancelIfQueued(f) {
-				return w.timeoutError(api.NotApplied, ctx.Err(), diskStalled+"nothing was written")
+				return w.diskStalledError(api.NotApplied, ctx.Err(), "nothing was written")
 			}
 			w.abandoned = f.state.CompareAndSwap(stateWriting, stateAbandoned)
 			if w.abandoned {
-				return w.timeoutError(api.Unknown, ctx.Err(), diskStalled+"the write may still be applied")
+				return w.diskStalledError(api.Unknown, ctx.Err(), "the write may still be applied")
 			}
 			return f.localErr
 		}
 	}
 	return f.localErr
+}
+
+// diskStalledError returns the error of a write whose local update did not finish in time. It names
+// this node, because the client may have sent the write to another one.
+func (w *write) diskStalledError(outcome api.Outcome, cause error, consequence string) *request.Error {
+	failed := []api.ReplicaReceipt{w.target.failureReceipt(w.c.self, errDiskStalled)}
+	e := w.timeoutError(outcome, cause, describeFailures(failed)+": "+consequence)
+	e.Replicas = failed
+	return e
 }
 
 // isDecided reports whether further replies cannot change the result of the round.

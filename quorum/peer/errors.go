@@ -32,14 +32,18 @@ type Error struct {
 
 // Error names the peer, the op and the reason.
 func (e *Error) Error() string {
-	s := e.Op.String() + " on peer " + string(e.Peer) + ": " + e.text
-	if e.cause != nil {
-		if e.text != "" {
-			s += ": "
-		}
-		s += e.cause.Error()
+	return e.Op.String() + " on peer " + string(e.Peer) + ": " + e.Reason()
+}
+
+// Reason says why the call failed, for messages that name the peer themselves.
+func (e *Error) Reason() string {
+	switch {
+	case e.cause == nil:
+		return e.text
+	case e.text == "":
+		return e.cause.Error()
 	}
-	return s
+	return e.text + ": " + e.cause.Error()
 }
 
 // Unwrap returns the local cause, or nil for an error that the other node has returned.

@@ -27,7 +27,7 @@ type Error struct {
 	Acked    int // replicas that responded (reads) or acknowledged (writes)
 	Durable  int // of Acked, replicas that synced the write to disk
 
-	// Replicas lists the replicas that failed or were not asked, with the reasons.
+	// Replicas lists the replicas that failed or were unfit to be asked, with the reasons.
 	Replicas []api.ReplicaReceipt
 
 	// Context is, with api.CodeTooManySiblings, the context with which to write the merged value.
