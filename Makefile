@@ -86,6 +86,7 @@ lint: ## check formatting, go vet, staticcheck, types on macOS and Windows, the 
 	$(GO) -C internal/tools/kubernetes test -count=1 -vet=off .
 	$(GO) -C internal/test/browser vet .
 	$(GO) -C internal/test/dynamodb vet .
+	$(GO) -C internal/test/openapi vet ./...
 
 # Not part of lint, because actionlint takes half a minute to compile and the workflows rarely change.
 .PHONY: lint-workflows
@@ -109,7 +110,7 @@ test: ## level 1: every package, with a sample of the seeds; needs only Go
 test-full: test packages sim planted race ## level 2: all seeds, planted bugs, the race detector; needs a C compiler
 
 .PHONY: test-system
-test-system: e2e faults dynamodb deploy-test browser ## level 3: real processes, faults, containers, releases, the AWS SDKs, the browser
+test-system: e2e faults dynamodb openapi deploy-test browser ## level 3: real processes, faults, containers, releases, the AWS SDKs, the browser
 
 .PHONY: test-nightly
 test-nightly: ## levels 2 and 3 with the most seeds and the largest data sets; takes hours
@@ -218,6 +219,10 @@ faults: ## kills, partitions, full disks, power loss, proxies; needs root, ip, t
 .PHONY: dynamodb
 dynamodb: ## DynamoDB's API with the AWS SDKs and the AWS CLI; needs python3-boto3, awscli
 	cd internal/test/dynamodb && $(SYSTEM_TEST) -parallel 6 .
+
+.PHONY: openapi
+openapi: ## a client that oapi-codegen generates from the OpenAPI document
+	cd internal/test/openapi && $(SYSTEM_TEST) .
 
 .PHONY: deploy-test
 deploy-test: ## Compose, Kubernetes, alerts and release builds; needs Docker, prometheus
