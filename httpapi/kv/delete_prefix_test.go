@@ -65,6 +65,24 @@ type nodeWithoutRing struct{ Node }
 
 func (nodeWithoutRing) Layout() *ring.Layout { return nil }
 
+func TestDeletePageDoesNotStartAfterTheDeadline(t *testing.T) {
+	coordinator := flakyCoordinator{deletes: map[string]int{}}
+	handlers := New(Config{Coordinator: coordinator, Buckets: defaultBuckets{}, Node: nodeWithoutRing{}, Quotas: new(quota.Tracker)})
+	var c call.Call
+	env := &call.Env{Memory: budget.New(1 << 20), Stopping: t.Context()}
+	c.Begin(env, httptest.NewRecorder(), httptest.NewRequest("DELETE", "/v1/kv/b?prefix=a&deadline=2020-01-31T00:00:00Z", nil))
+	c.ParseQuery()
+	ctx, cancel := c.StreamContext()
+	defer cancel()
+
+	if _, _, err := handlers.deletePage(ctx, &c, ""); err == nil {
+		t.Error("got no error, want one for the deadline")
+	}
+	if len(coordinator.deletes) != 0 {
+		t.Errorf("got deletes %v, want none", coordinator.deletes)
+	}
+}
+
 func TestDeletePageRetriesOnlyFailedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		coordinator := flakyCoordinator{deletes: map[string]int{}}

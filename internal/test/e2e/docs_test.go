@@ -252,6 +252,9 @@ func TestApplicationRecipes(t *testing.T) {
 	r := newReader(t)
 	recipes := readGuideRecipes(t)
 	setup := after(t, guides+"connecting.md", "# Connect from curl, Python, JavaScript or Go")
+	if strings.Contains(code(setup, "js"), "http://localhost") {
+		t.Error("the JavaScript helper connects to localhost, which Node.js 18 may resolve to ::1; want 127.0.0.1")
+	}
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "cat.jpg"), make([]byte, 5<<20), 0o600); err != nil {
 		t.Fatal(err)
