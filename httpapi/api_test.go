@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"encoding/json"
 	"net/http"
 	"slices"
 	"strings"
@@ -70,6 +71,26 @@ func TestDocumentHasEveryRoute(t *testing.T) {
 	for r := range routes {
 		if !slices.Contains(operations, r) {
 			t.Errorf("%s is in the router, and the document does not have it", r)
+		}
+	}
+}
+
+// Code generators turn all components into types of one package, and ignore case and hyphens.
+func TestComponentNamesAreUnique(t *testing.T) {
+	var document struct {
+		Components map[string]map[string]json.RawMessage
+	}
+	if err := json.Unmarshal(openAPI, &document); err != nil {
+		t.Fatal(err)
+	}
+	seen := map[string]string{}
+	for section, components := range document.Components {
+		for name := range components {
+			typeName := strings.ToLower(strings.ReplaceAll(name, "-", ""))
+			if other, exists := seen[typeName]; exists {
+				t.Errorf("%s/%s and %s would be types of the same name: rename one", section, name, other)
+			}
+			seen[typeName] = section + "/" + name
 		}
 	}
 }
