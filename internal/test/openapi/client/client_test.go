@@ -3,7 +3,6 @@
 package client
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"flag"
@@ -65,6 +64,19 @@ func equal[T any](t *testing.T, what string, got, want T) {
 	if !reflect.DeepEqual(got, want) {
 		t.Fatalf("%s: got %v, want %v", what, got, want)
 	}
+}
+
+// lastLine decodes a stream of JSON lines, which the methods that end in WithResponse cannot do.
+func lastLine[Line any](t *testing.T, stream *http.Response) (line Line) {
+	t.Helper()
+	defer stream.Body.Close()
+	equal(t, "status", stream.StatusCode, 200)
+	for decoder := json.NewDecoder(stream.Body); decoder.More(); {
+		if err := decoder.Decode(&line); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return line
 }
 
 func textKey(t *testing.T, name string) *Key {
@@ -148,13 +160,7 @@ func TestListAndDeleteByPrefix(t *testing.T) {
 	equal(t, "keys with the prefix", len(page.Keys), 1)
 	equal[any](t, "value", must(page.Keys[0].AsPageEntry())(t).Values[0].Value, 2.0)
 
-	lines := expect(c.EmptyWithResponse(t.Context(), "listed", &EmptyParams{Prefix: new("b/")}))(t, 200).Body
-	var progress Emptied
-	for line := range bytes.Lines(lines) {
-		if err := json.Unmarshal(line, &progress); err != nil {
-			t.Fatal(err)
-		}
-	}
+	progress := lastLine[Emptied](t, must(c.Empty(t.Context(), "listed", &EmptyParams{Prefix: new("b/")}))(t))
 	equal(t, "deleted keys", progress.Deleted, 1)
 
 	var names []string
@@ -249,7 +255,9 @@ func TestAdministration(t *testing.T) {
 	expect(c.TombstonesWithResponse(ctx, nil))(t, 200)
 	expect(c.ExplainWithResponse(ctx, "pages", "home", &ExplainParams{Timeout: patience}))(t, 200)
 	expect(c.PauseHintsWithResponse(ctx, nil, HintsChange{Paused: false}))(t, 200)
-	expect(c.RepairWithResponse(ctx, &RepairParams{Partition: new(0)}))(t, 200)
+
+	repair := lastLine[RepairProgress](t, must(c.Repair(ctx, &RepairParams{Partition: new(0)}))(t))
+	equal(t, "the repair is done", *repair.Done, true)
 
 	change := RingChange{Remove: &[]string{"n3"}, DryRun: new(true)}
 	expect(c.ChangeRingWithResponse(ctx, &ChangeRingParams{Timeout: patience}, change))(t, 200)
