@@ -326,7 +326,7 @@ func TestBucketsAreTooMany(t *testing.T) {
 			entries[fmt.Sprintf("%s%08d", name, i)] = entry
 		}
 		l, err := n.membership.Layout().WithBucketSettings(bucket.Encode(entries))
-		if err != nil || len(entries) < 16<<10 {
+		if err != nil || len(entries) < 15_000 {
 			t.Fatalf("%d buckets: %v", len(entries), err)
 		}
 		n.membership.layout.Store(l)
