@@ -60,6 +60,7 @@ func setWriteConditions(c *call.Call, query *KeyQuery, options *quorum.WriteOpti
 		return err
 	}
 
+	isConditional := len(header["If-Match"]) > 0 || len(header["If-None-Match"]) > 0
 	switch {
 	case c.Linearizable:
 		token, hasToken, err = tokenFromConditionalHeaders(header, token, hasToken)
@@ -67,7 +68,7 @@ func setWriteConditions(c *call.Call, query *KeyQuery, options *quorum.WriteOpti
 			return err
 		}
 		options.ID, err = idempotencyKey(header)
-	case len(header["Idempotency-Key"]) > 0:
+	case len(header["Idempotency-Key"]) > 0 && !isConditional: // clients add one to a condition unasked
 		err = problem.Invalid("Idempotency-Key: this header needs a bucket with consistency=linearizable. In this one, omit it, and retry a write only if it was never sent or its outcome is not_applied; otherwise read the key first")
 	default:
 		err = rejectConditionalHeaders(header, "this header needs a linearizable bucket. Set consistency=linearizable on a new bucket before its first write, or send Rondo-Context, so that the write replaces exactly what was read")
