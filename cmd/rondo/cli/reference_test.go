@@ -173,8 +173,7 @@ var overviewPage = markdown(`# Command-line reference
 ## Global flags
 
 %s
-Durations are written like ´90s´, ´1h30m´, ´30d´ or ´2w´. The [settings](settings.md) of
-´rondo serve´ do not accept days or weeks.
+Durations are written like ´90s´, ´1h30m´, ´30d´ or ´2w´.
 
 ## Credentials
 
