@@ -88,6 +88,8 @@ func tlsAdvice(err error) string {
 		return "this is the node's peer or gossip port, not its HTTP port"
 	case errors.As(err, &unknown):
 		return "trust this cluster's CA certificate, which \"rondo ca\" prints from this cluster's secret"
+	case errors.As(err, &name) && name.Host == "rondo": // every certificate of a cluster's CA has this name
+		return "this certificate was not issued by the cluster's CA"
 	case errors.As(err, &name):
 		return "use one of these names, or start it with the name in --http-names"
 	case errors.As(err, &refused):

@@ -34,11 +34,12 @@ const patchExamples = `  rondo buckets set pages --resolve merge
 
 func newPatchCommand(s *shell.Session) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "patch BUCKET KEY [PATCH|-|@FILE]",
-		Short:   "Update fields of a JSON object, or increment a counter",
-		Long:    patchHelp,
-		Example: patchExamples,
-		Args:    cobra.RangeArgs(2, 3),
+		Use:        "patch BUCKET KEY [PATCH|-|@FILE]",
+		Short:      "Update fields of a JSON object, or increment a counter",
+		SuggestFor: []string{"incr", "increment", "update"},
+		Long:       patchHelp,
+		Example:    patchExamples,
+		Args:       cobra.RangeArgs(2, 3),
 	}
 	f := &keyFlags{}
 	f.addWriteFlags(s, cmd)

@@ -154,6 +154,8 @@ func connectionAdvice(err error, problem *client.Error) string {
 		return "use an http://… address for this node"
 	case errors.As(err, &wrongHost) && secret.IsPeerCertificate(wrongHost.Certificate):
 		return "give the node's --http address with --node or RONDO_NODE; its port is 7070 by default"
+	case errors.As(err, &wrongHost) && wrongHost.Host == secret.ServerName:
+		return "for a proxy that terminates TLS, give --ca FILE with the CA of the proxy's certificate instead of the cluster's"
 	case errors.As(err, new(x509.HostnameError)):
 		return "connect with a name or address that the node's certificate lists"
 	case errors.As(err, new(x509.UnknownAuthorityError)):

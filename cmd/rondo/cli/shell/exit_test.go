@@ -32,6 +32,7 @@ func TestAdviceOnCertificates(t *testing.T) {
 	}{
 		{x509.UnknownAuthorityError{}, "belongs to this node's cluster"},
 		{x509.HostnameError{Certificate: &x509.Certificate{}, Host: "n1"}, "that the node's certificate lists"},
+		{x509.HostnameError{Certificate: &x509.Certificate{}, Host: secret.ServerName}, "the CA of the proxy's certificate"},
 		{x509.CertificateInvalidError{Reason: x509.Expired}, "the clocks"},
 	} {
 		err := &client.Error{
