@@ -146,6 +146,14 @@ func (c *proxiedCluster) testKeys() {
 			p.must(err)
 			c.checkStored(p, key, value)
 		}
+
+		// nginx rejects these in a path.
+		for _, key := range []string{"../../../../k", "a\x00b"} {
+			value := rand.Text()
+			_, err := goClient.Put(c.t.Context(), proxiedBucket, key, []byte(value))
+			p.must(err)
+			c.checkStored(p, key, value)
+		}
 	}
 }
 
@@ -193,6 +201,7 @@ func (c *proxiedCluster) testRules() {
 	for _, config := range httpProxies {
 		p := startProxy(c.t, config, c.backends,
 			"location / {", "location / { limit_except GET { deny all; }",
+			`Connection "";`, "Connection upgrade; proxy_set_header Upgrade $http_upgrade;", // as for WebSockets
 			"default_backend", "http-request deny unless METH_GET\n default_backend")
 		goClient := p.newClient(p.clientConfig(proxiedTimeout))
 		for range 30 {
