@@ -49,7 +49,7 @@ const keyParam = "key"
 // for /v1/explain, so that routing, authorization and logs see only one form. It returns other requests
 // unchanged. No route accepts the parameter, so one that is misplaced, empty or repeated is rejected.
 func WithKeyInPath(r *http.Request) *http.Request {
-	if r.URL.RawQuery == "" || !endsBeforeKey(RawPath(r.URL)) {
+	if r.URL.RawQuery == "" || !endsBeforeKey(RawPath(r.URL)) || hasTooManyParams(r.URL.RawQuery) {
 		return r
 	}
 	pairs := strings.Split(r.URL.RawQuery, "&")

@@ -19,8 +19,8 @@ const (
 	MaxTimeout     = 60 * time.Second
 )
 
-// maxParams bounds the distinct parameters that Parse stores. No route accepts that many, so a query
-// with more is rejected for an unknown one.
+// maxParams limits the parameters of a query, including repeated ones. Each can take many times its
+// size in memory, and is parsed before the client has authenticated. No route accepts that many.
 const maxParams = 32
 
 // mayBeEmpty lists the parameters that accept an empty value. For any other, such a value probably
@@ -52,7 +52,11 @@ type param struct {
 
 // Parse splits a raw query string into parameters. q must be new or recycled.
 func (q *Query) Parse(rawQuery string) {
-	for rawQuery != "" && len(q.params) < maxParams {
+	if hasTooManyParams(rawQuery) {
+		q.RecordError(problem.Invalid("a query may have at most %d parameters: omit repeated and unknown ones", maxParams))
+		return
+	}
+	for rawQuery != "" {
 		var pair string
 		pair, rawQuery, _ = strings.Cut(rawQuery, "&")
 		if pair == "" {
@@ -73,6 +77,8 @@ func (q *Query) Parse(rawQuery string) {
 		q.params = append(q.params, param{name: name, value: value})
 	}
 }
+
+func hasTooManyParams(rawQuery string) bool { return strings.Count(rawQuery, "&") >= maxParams }
 
 // unescapeQuery is url.QueryUnescape with a fast path for strings without escapes.
 func unescapeQuery(s string) (string, error) {
