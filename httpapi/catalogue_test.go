@@ -307,7 +307,7 @@ func TestFramingIsNotConfused(t *testing.T) {
 		"chunk size beyond 64 bits": {"PUT", chunked, "10000000000000005\r\nabcde\r\n0\r\n\r\n" + inner, " 400 "},
 		"chunk longer than said":    {"PUT", chunked, "1\r\nabc\r\n0\r\n\r\n" + inner, " 400 "},
 		"GET with a body":           {"GET", length(inner), inner, " 400 "},
-		"GET with a chunked body":   {"GET", chunked, fmt.Sprintf("%x\r\n%s\r\n0\r\n\r\n", len(inner), inner), " 404 "},
+		"GET with a chunked body":   {"GET", chunked, fmt.Sprintf("%x\r\n%s\r\n0\r\n\r\n", len(inner), inner), " 400 "},
 		"HEAD with a body":          {"HEAD", length(inner), inner, " 404 "},
 		"DELETE with a body":        {"DELETE", length(inner), inner, " 400 "},
 		"POST with a body":          {"POST", length(inner), inner, " 405 "},

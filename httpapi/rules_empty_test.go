@@ -75,6 +75,14 @@ func testMistypedRequests(c *client) {
 	c.refused(del(bucket+"?prefix=k", "Rondo-Context", "none"), "Rondo-Context")
 	c.refused(Request{Method: http.MethodDelete, Target: key, Body: []byte("context=none")}, "takes no body")
 	c.refused(Request{Method: http.MethodGet, Target: bucket, Body: []byte("prefix=a")}, "takes no body")
+	c.refused(Request{Method: http.MethodDelete, Target: key, Body: []byte("context=none"), Chunked: true}, "takes no body")
+	c.want(200, Request{Method: http.MethodGet, Target: key, Chunked: true})
+	c.refused(get(bucket+"/"), "?key=.")
+	c.refused(put("/v1/users/unused", `{"grants":[]}`, "If-Match", `"1"`), "only for requests on one key")
+	c.refused(del("/v1/cluster/read-only", "Idempotency-Key", "a"), "only for requests on one key")
+	for _, name := range []string{".", "..", "%2E%2E"} {
+		c.refused(Request{Method: http.MethodPost, Target: "/v1/users/" + name, Body: []byte(`{"grants":[]}`)}, "use another name")
+	}
 	for _, header := range []string{"If-Matches", "IfMatch", "If_Match", "Rondo-Contxt", "X-Rondo-Context", "Idempotence-Key"} {
 		c.refused(put(key, "2", header, "none"), "unknown header")
 	}

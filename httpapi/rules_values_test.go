@@ -150,7 +150,7 @@ func testContentTypes(c *client) {
 		Method: "POST", Body: []byte("\x1f\x8b"), Header: []string{"Content-Encoding", "gzip"},
 	}
 	for _, packed.Target = range []string{
-		"/v1/cluster/ring", "/v1/hints", "/v1/repair", "/v1/node",
+		"/v1/cluster/ring", "/v1/hints", "/v1/node",
 	} {
 		c.want(415, packed)
 	}

@@ -134,13 +134,16 @@ func (c *Call) receiveBody(declared, limit int64) ([]byte, error) {
 
 // RequireNoBody returns an error if the request has a body.
 func (c *Call) RequireNoBody() error {
-	if err := c.ReadBody(MaxDocument); err != nil {
-		return err
+	if c.Request.ContentLength == 0 {
+		return nil
 	}
-	if len(c.Body) > 0 {
-		return c.unexpectedBodyError()
+	if c.Request.ContentLength < 0 { // some clients and proxies send even an empty body in chunks
+		if _, err := io.CopyN(io.Discard, c.Request.Body, 1); err == io.EOF {
+			c.markBodyRead()
+			return nil
+		}
 	}
-	return nil
+	return problem.Invalid("%s %s takes no body: use query parameters", c.Request.Method, c.Request.URL.Path)
 }
 
 // discardBody reads the rest of a rejected body. A client that is still sending might otherwise

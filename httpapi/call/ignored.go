@@ -17,18 +17,26 @@ var (
 	}
 )
 
+// SingleKeyOnly is the reason for rejecting a conditional header on any other request.
+const SingleKeyOnly = "conditions are supported only for requests on one key"
+
 // rejectIgnoredInput returns an error if a request has something that no handler would read, and
 // that the client may have meant as a restriction.
 func (c *Call) rejectIgnoredInput() error {
 	method := c.Request.Method
-	takesNoBody := method == http.MethodGet || method == http.MethodDelete
-	if takesNoBody && c.Request.ContentLength > 0 {
-		return c.unexpectedBodyError()
+	if method == http.MethodGet || method == http.MethodDelete {
+		if err := c.RequireNoBody(); err != nil {
+			return err
+		}
 	}
 	if !c.IsWrite() {
 		return nil
 	}
+	checksConditions := strings.HasPrefix(c.Request.URL.Path, KVPrefix)
 	for name := range c.Request.Header {
+		if !checksConditions && slices.Contains(conditionHeaders, name) {
+			return problem.Invalid("%s: %s", name, SingleKeyOnly)
+		}
 		if isMisspelledCondition(name) {
 			return problem.Invalid("unknown header %s: did you mean If-Match, If-None-Match, Idempotency-Key or Rondo-Context?", problem.QuoteInput(name))
 		}
@@ -43,8 +51,4 @@ func isMisspelledCondition(header string) bool {
 		}
 	}
 	return false
-}
-
-func (c *Call) unexpectedBodyError() error {
-	return problem.Invalid("%s %s takes no body: use query parameters", c.Request.Method, c.Request.URL.Path)
 }

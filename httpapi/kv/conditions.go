@@ -135,9 +135,6 @@ func trimQuotes(s string) string {
 	return strings.TrimSuffix(strings.TrimPrefix(s, `"`), `"`)
 }
 
-// singleKeyOnly is the reason for rejecting conditional headers on a request for a whole bucket.
-const singleKeyOnly = "conditions are supported only for requests on one key"
-
 // rejectKeyHeaders is rejectConditionalHeaders for a request that is not on one key, and so cannot
 // honor a context either.
 func rejectKeyHeaders(header http.Header, reason string) error {

@@ -86,17 +86,14 @@ func (h *Handlers) prepareDeletePrefix(c *call.Call, query DeletePrefixQuery) er
 	if err := parseBucket(c, call.KVPrefix); err != nil {
 		return err
 	}
-	if err := rejectKeyHeaders(c.Request.Header, singleKeyOnly); err != nil {
+	if err := rejectKeyHeaders(c.Request.Header, call.SingleKeyOnly); err != nil {
 		return err
 	}
 	hasPrefix := c.Prefix != ""
 	if hasPrefix == query.all {
 		return problem.Invalid("give either prefix or all=true: ?prefix=a/ deletes the keys that begin with a/, and ?all=true all keys of the bucket")
 	}
-	if err := h.openBucket(c, consistencyLevels{}); err != nil {
-		return err
-	}
-	return c.RequireNoBody()
+	return h.openBucket(c, consistencyLevels{})
 }
 
 // deletePage deletes the keys of the page at cursor. It returns how many it deleted, and the cursor of

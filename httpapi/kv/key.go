@@ -23,7 +23,7 @@ func (h *Handlers) parseKeyAndOpenBucket(c *call.Call, pathPrefix string, reques
 		return c.NoSuchPathError()
 	}
 	if key == "" {
-		return problem.Invalid(`the key is empty, but must have 1 to %d bytes. To list the bucket, omit the last slash. For the key ".", which many HTTP clients remove from paths, use the key parameter`, maxKey)
+		return problem.Invalid(`the key is empty, but must have 1 to %d bytes. To list the bucket, omit the last slash. For the key ".", which many HTTP clients remove from paths, use the key parameter, as in ?key=.`, maxKey)
 	}
 	if err := validateKey(key); err != nil {
 		return err

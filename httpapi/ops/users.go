@@ -135,6 +135,9 @@ func (in *GrantsInput) applyTo(user auth.User) (auth.User, error) {
 // AddUser creates a user. The response has a generated password, unless the request has a password
 // hash.
 func (s *Service) AddUser(ctx context.Context, in GrantsInput) (api.User, error) {
+	if in.name == "." || in.name == ".." { // stored users may have these names, and must still load
+		return api.User{}, problem.Invalid("user %q: use another name, because clients and proxies remove . and .. from paths", in.name)
+	}
 	return s.updateUser(ctx, in.name, func(user auth.User, exists bool) (auth.User, string, error) {
 		if exists {
 			return user, "", problem.Reject(api.CodeConflict, "user %s already exists: rondo user set changes its grants, and rondo user password resets its password", user.Name)
