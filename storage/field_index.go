@@ -266,16 +266,16 @@ func diffIndexEntries(indexes []*fieldIndex, name string, old, new vclock.Object
 	for _, index := range indexes {
 		indexedFields = append(indexedFields, index.fields)
 	}
-	oldDocuments := fields.ExtractFields(old, indexedFields...)
-	newDocuments := fields.ExtractFields(new, indexedFields...)
+	oldValues := fields.EntryValues(old, indexedFields)
+	newValues := fields.EntryValues(new, indexedFields)
 
-	for _, index := range indexes {
+	for i, index := range indexes {
 		sizes := map[string]int{} // by entry
-		for _, value := range fields.EncodeIndexValues(oldDocuments, index.fields) {
+		for _, value := range oldValues[i] {
 			entry, _ := fields.IndexEntry(value, name)
 			sizes[entry] = entryDeleted
 		}
-		for _, value := range fields.EncodeIndexValues(newDocuments, index.fields) {
+		for _, value := range newValues[i] {
 			entry, size := fields.IndexEntry(value, name)
 			if previous, ok := sizes[entry]; ok && (previous == entryDeleted || previous == entryUnchanged) {
 				size = entryUnchanged

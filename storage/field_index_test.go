@@ -89,3 +89,18 @@ func TestFieldIndex(t *testing.T) {
 	wantConsistent(t, s)
 	mustClose(t, s)
 }
+
+func TestLargeFieldIsEncodedOnceForAllIndexes(t *testing.T) {
+	value := `{"a":"` + strings.Repeat("x", 100_000) + `"}`
+	large := vclock.Object{Siblings: []vclock.Sibling{{ContentType: vclock.TypeJSON, Value: []byte(value)}}}
+	var indexes []*fieldIndex
+	for i := range 32 {
+		indexes = append(indexes, &fieldIndex{fields: fmt.Sprintf("a,b%d", i)})
+	}
+	allocations := func(indexes []*fieldIndex) float64 {
+		return testing.AllocsPerRun(5, func() { diffIndexEntries(indexes, "k", vclock.Object{}, large) })
+	}
+	if got, limit := allocations(indexes), 10*allocations(indexes[:1]); got > limit {
+		t.Errorf("32 indexes take %.0f allocations, want at most %.0f", got, limit)
+	}
+}

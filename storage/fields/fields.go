@@ -67,6 +67,8 @@ func checkIndex(index string) error {
 // separate map. That is sufficient because the indexes of such a bucket have only one field.
 func ExtractFields(object vclock.Object, indexes ...string) (documents []map[string]json.RawMessage) {
 	paths := strings.Split(strings.Join(indexes, ","), ",")
+	slices.Sort(paths)
+	paths = slices.Compact(paths)
 	for i := range object.Siblings {
 		sibling := &object.Siblings[i]
 		switch {
@@ -143,6 +145,40 @@ func EncodeIndexValues(documents []map[string]json.RawMessage, index string) (va
 	}
 	slices.Sort(values)
 	return slices.Compact(values)
+}
+
+// EntryValues returns the encoded values of an object for each of the indexes, as far as IndexEntry
+// uses them. It encodes each field only once, because a large one may be part of every index.
+func EntryValues(object vclock.Object, indexes []string) [][]string {
+	values := make([][]string, len(indexes))
+	for _, doc := range ExtractFields(object, indexes...) {
+		encoded := map[string][]byte{}
+		for path, value := range doc {
+			if field, ok := appendJSON(nil, value); ok {
+				encoded[path] = field
+			}
+		}
+		for i, index := range indexes {
+			if value, ok := joinEntryValue(encoded, index); ok {
+				values[i] = append(values[i], value)
+			}
+		}
+	}
+	return values
+}
+
+// joinEntryValue concatenates the encoded fields of an index, up to maxEntryValueLen bytes. It returns
+// false if one of them is missing.
+func joinEntryValue(encoded map[string][]byte, index string) (string, bool) {
+	var value strings.Builder
+	for path := range strings.SplitSeq(index, ",") {
+		field, ok := encoded[path]
+		if !ok {
+			return "", false
+		}
+		value.Write(field[:min(len(field), maxEntryValueLen-value.Len())])
+	}
+	return value.String(), true
 }
 
 // IsSortedExactly reports whether an index entry for these JSON values, one for each field, contains

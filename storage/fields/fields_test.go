@@ -297,3 +297,21 @@ func TestExpansionOfAQueryIsBounded(t *testing.T) {
 		}
 	}
 }
+
+// Queries derive an entry from the full value, and must arrive at the stored one.
+func TestEntryValuesMatchTheFullValues(t *testing.T) {
+	indexes := []string{"a", "a,b", "b,a", "a,missing", "a,c"}
+	for _, length := range []int{0, 2040, 2045, 2046, 2047, 5000} {
+		value := `{"a":"` + strings.Repeat("x", length) + `","b":-1.5,"c":null}`
+		o := vclock.Object{Siblings: []vclock.Sibling{{ContentType: vclock.TypeJSON, Value: []byte(value)}}}
+		for i, got := range EntryValues(o, indexes) {
+			want := EncodeIndexValues(ExtractFields(o, indexes[i]), indexes[i])
+			for j := range want {
+				want[j], _ = IndexEntry(want[j], "")
+			}
+			if !slices.Equal(got, want) {
+				t.Errorf("index %s, %d bytes: got %q, want %q", indexes[i], length, got, want)
+			}
+		}
+	}
+}
