@@ -46,7 +46,7 @@ const (
 	// GenerationCurrent is the generation that the bucket's name refers to.
 	GenerationCurrent GenerationState = iota
 
-	// GenerationFuture is started, or resumed, by a layout that this node does not have yet.
+	// GenerationFuture was started by a layout that this node does not have yet.
 	GenerationFuture
 
 	// GenerationSuperseded ended when the bucket got new storage settings without confirmation from

@@ -49,6 +49,9 @@ func (t *groupTable) checkGeneration(bucket string) error {
 	return nil
 }
 
+// errGenerationResumed ends the purge of a generation that has become current again.
+var errGenerationResumed = errors.New("the bucket is in use again")
+
 // PurgeOptions holds the callbacks of Store.PurgeEndedGenerations. All are required, and are called
 // without locks, from the caller's goroutine.
 type PurgeOptions struct {
@@ -118,6 +121,9 @@ func (s *Store) KeysToPurge() int64 {
 
 // purge deletes generations of buckets, to which nothing can be written. It scans the hints and the
 // garbage collection queue once for all of them.
+//
+// A superseded generation 0 becomes current again when the table that replaced it is dropped. So an
+// object is saved or deleted only if its generation is still ended after the object was read.
 type purge struct {
 	store   *Store
 	options PurgeOptions
@@ -153,11 +159,14 @@ func (p *purge) run(ctx context.Context) error {
 	return nil
 }
 
-func (p *purge) remainingBuckets() []string { return slices.Sorted(maps.Keys(p.deleted)) }
+func (p *purge) remainingBuckets() []string {
+	buckets := slices.Sorted(maps.Keys(p.deleted))
+	return slices.DeleteFunc(buckets, func(bucket string) bool { return !p.includes(bucket) })
+}
 
 func (p *purge) includes(bucket string) bool {
 	_, found := p.deleted[bucket]
-	return found
+	return found && p.store.groups.generationState(bucket).HasEnded()
 }
 
 // abandonOnError leaves the rest of a generation to a later purge if err is not nil.
@@ -166,6 +175,9 @@ func (p *purge) abandonOnError(bucket string, err error) {
 		return
 	}
 	delete(p.deleted, bucket)
+	if errors.Is(err, errGenerationResumed) {
+		return
+	}
 	p.failures = append(p.failures, fmt.Errorf("purge bucket %q: %w", ring.BucketName(bucket), err))
 }
 
@@ -247,8 +259,8 @@ func (p *purge) deleteObject(key ring.Key) error {
 		}
 	}
 
-	always := func(ring.ReplicaGroup, vclock.Object, uint64) bool { return true }
-	removed, err := p.store.removeIf(key, always)
+	isStillEnded := func(ring.ReplicaGroup, vclock.Object, uint64) bool { return p.includes(key.Bucket) }
+	removed, err := p.store.removeIf(key, isStillEnded)
 	if err != nil {
 		return err
 	}
@@ -263,6 +275,9 @@ func (p *purge) saveObject(key ring.Key) error {
 	encoded, err := p.store.getWithoutCaching(key)
 	if err != nil || encoded == nil {
 		return err
+	}
+	if !p.includes(key.Bucket) {
+		return errGenerationResumed
 	}
 	object, err := vclock.DecodeObject(encoded)
 	if err != nil {

@@ -161,3 +161,44 @@ func TestOnlyCurrentGenerationsAreWritten(t *testing.T) {
 		mustClose(t, s)
 	}
 }
+
+func TestPurgeSparesAGenerationThatResumes(t *testing.T) {
+	var superseded atomic.Bool
+	config := small(t, memdisk.New())
+	config.GenerationState = func(string) ring.GenerationState {
+		if superseded.Load() {
+			return ring.GenerationSuperseded
+		}
+		return ring.GenerationCurrent
+	}
+	s := mustOpen(t, config)
+	defer mustClose(t, s)
+	keys := []ring.Key{ring.NewKey("b", "1"), ring.NewKey("b", "2")}
+	for _, key := range keys {
+		mustPut(t, s, key, "old")
+	}
+	superseded.Store(true)
+
+	saves := 0
+	err := s.PurgeEndedGenerations(t.Context(), purgeOptions(func(key ring.Key, _ vclock.Object) error {
+		saves++
+		superseded.Store(false)
+		mustPut(t, s, key, "new")
+		return nil
+	}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if saves != 1 {
+		t.Errorf("saved %d keys, want 1", saves)
+	}
+	for _, key := range keys {
+		stored, err := s.getWithoutCaching(key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if stored == nil {
+			t.Errorf("key %s was deleted, want it kept", key.Name)
+		}
+	}
+}

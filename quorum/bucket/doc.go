@@ -18,7 +18,6 @@
 // served. A drop starts a new generation, and so does a change of the storage settings that some
 // present or former member has not confirmed. Both take the same two steps, and commit only after
 // every quorum of the old generation includes a node that refuses its requests. A generation that
-// has ended never becomes current again. The drop of a transient generation resumes generation 0,
-// which was empty and has not ended; see firstTransient.
-// Package node deletes the keys of ended generations.
+// has ended never becomes current again, except that the drop of a transient generation resumes
+// generation 0; see firstTransient. Package node deletes the keys of ended generations.
 package bucket

@@ -19,7 +19,7 @@ func TestStatesAroundATransientGeneration(t *testing.T) {
 	}{
 		{"missed the creation", Generations{}, 4, table, ring.GenerationFuture},
 		{"exists", Generations{Current: table}, 5, table, ring.GenerationCurrent},
-		{"missed the drop", Generations{Current: table}, 6, 0, ring.GenerationFuture},
+		{"written on a rolled-back disk", Generations{Current: table}, 6, 0, ring.GenerationSuperseded},
 		{"missed two drops", Generations{Current: table}, 6, 1, ring.GenerationFuture},
 		{"missed the next table", Generations{Current: table}, 6, table + 4, ring.GenerationFuture},
 		{"forgotten", Generations{}, 7, table, ring.GenerationDropped},
