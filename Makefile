@@ -246,7 +246,7 @@ fuzz: ## run every fuzz target for FUZZTIME
 .PHONY: bench
 bench: ## measure the cost of single operations; BENCH=TestTable runs one measurement
 	$(GO) test -tags system -count=1 -v -timeout 60m -run '$(BENCH)' ./internal/test/perf -rounds=$(ROUNDS) $(BENCHFLAGS)
-	$(if $(filter .,$(BENCH)),$(GO) test -run '^$$' -bench Ratio ./quorum/peer)
+	$(if $(filter .,$(BENCH)),$(GO) test -run '^$$' -bench Ratio ./peer)
 
 .PHONY: ycsb-test
 ycsb-test: ## compile and test the YCSB driver, which is a module of its own

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/rondodb/rondo/cluster/topology"
 	"github.com/rondodb/rondo/internal/pacing"
-	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/ring/topology"
 	"github.com/rondodb/rondo/storage"
 )
 

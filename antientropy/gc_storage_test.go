@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 

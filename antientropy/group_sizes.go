@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/rondodb/rondo/cluster/topology"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/ring/topology"
 )
 
 // Approximate limits on what EstimateGroupSizes reads in total.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/wire"
-	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/rondodb/rondo/antientropy/gc"
 	"github.com/rondodb/rondo/antientropy/handoff"
 	"github.com/rondodb/rondo/antientropy/lag"
-	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 )
 

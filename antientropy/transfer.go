@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rondodb/rondo/cluster/topology"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/ring/topology"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 // This file holds the rules by which a cluster gets its first ring, and shows why it gets only one.
 // It does no I/O.
 //
-// The terms are those of Paxos (see package ring/paxos), but Paxos itself does not apply: before the
+// The terms are those of Paxos (see package cluster/paxos), but Paxos itself does not apply: before the
 // first ring there is no agreed set of voters of which to take a majority. So there is no prepare
 // phase, and a proposal needs the acceptance of all its members. Like two-phase commit, the protocol
 // can block.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/dynamodb/sigv4"
 	"github.com/rondodb/rondo/httpapi/problem"

@@ -15,7 +15,7 @@ import (
 	"github.com/go-chi/chi/v5"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/internal/test/memnet"
 	"github.com/rondodb/rondo/quorum"

@@ -10,12 +10,12 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/cluster/auth"
+	"github.com/rondodb/rondo/cluster/watch"
 	"github.com/rondodb/rondo/httpapi/dynamodb"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/httpapi/ops"
-	"github.com/rondodb/rondo/httpapi/watch"
 	"github.com/rondodb/rondo/internal/budget"
 )
 

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/internal/budget"
 )
 

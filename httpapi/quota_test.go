@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rondodb/rondo/httpapi/auth"
-	"github.com/rondodb/rondo/httpapi/watch"
+	"github.com/rondodb/rondo/cluster/auth"
+	"github.com/rondodb/rondo/cluster/watch"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/topology"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/ring/topology"
 )
 
 // fakeRing is an ops.RingControl that commits changes immediately, without other nodes. Setting one

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/topology"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/ring/topology"
 )
 
 // serveRing runs a server whose ring can be changed.

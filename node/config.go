@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
-	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/internal/logqueue"
 )
 

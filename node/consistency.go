@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/antientropy/lag"
-	"github.com/rondodb/rondo/httpapi/history"
+	"github.com/rondodb/rondo/cluster/history"
 	"github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/quorum/staleness"
 	"github.com/rondodb/rondo/ring"

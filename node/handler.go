@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/rondodb/rondo/quorum/peer"
+	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/ring"
 )

@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/history"
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi/advice"
-	"github.com/rondodb/rondo/httpapi/history"
 	"github.com/rondodb/rondo/httpapi/kv"
 	apimetrics "github.com/rondodb/rondo/httpapi/metrics"
-	"github.com/rondodb/rondo/quorum/peer"
+	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/httpapi/history"
+	"github.com/rondodb/rondo/cluster/history"
 )
 
 // Every node learns that a peer's disk is full, and reports the cluster as unhealthy.

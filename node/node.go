@@ -22,7 +22,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/rondodb/rondo/httpapi/history"
+	"github.com/rondodb/rondo/cluster/history"
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/secret"

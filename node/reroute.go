@@ -5,7 +5,7 @@ import (
 	"net"
 
 	"github.com/rondodb/rondo/gossip"
-	"github.com/rondodb/rondo/quorum/peer"
+	"github.com/rondodb/rondo/peer"
 )
 
 // Reroute makes the node send its replica traffic and gossip to the address that route returns for

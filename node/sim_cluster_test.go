@@ -31,8 +31,8 @@ import (
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/quorum"
-	"github.com/rondodb/rondo/quorum/peer"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )

@@ -12,7 +12,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/client/admin"
 )
 
 // batchingConn delays each write, so that the concurrent calls of a pipeline arrive together.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/rondodb/rondo/ring/topology"
+	"github.com/rondodb/rondo/cluster/topology"
 )
 
 // progressOf returns a node's progress in the current ring change.

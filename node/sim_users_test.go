@@ -8,7 +8,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/client/admin"
 )
 
 // Every node rejects a removed user within two seconds. For a node that was paused during the

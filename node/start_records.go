@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/rondodb/rondo/quorum/peer"
+	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )

@@ -13,13 +13,13 @@ import (
 
 	"github.com/rondodb/rondo/antientropy"
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/auth"
+	"github.com/rondodb/rondo/cluster/topology"
 	"github.com/rondodb/rondo/gossip"
-	"github.com/rondodb/rondo/httpapi/auth"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/bucket"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/ring/topology"
 	"github.com/rondodb/rondo/storage"
 )
 

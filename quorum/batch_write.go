@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/rondodb/rondo/quorum/message"
-	"github.com/rondodb/rondo/quorum/peer"
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/version"

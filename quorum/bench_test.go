@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rondodb/rondo/quorum/message"
-	"github.com/rondodb/rondo/quorum/peer"
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"

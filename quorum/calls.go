@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/rondodb/rondo/quorum/health"
-	"github.com/rondodb/rondo/quorum/message"
-	"github.com/rondodb/rondo/quorum/peer"
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/health"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rondodb/rondo/quorum/health"
+	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/ring"
 )
 

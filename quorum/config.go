@@ -9,9 +9,9 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/bucket"
-	"github.com/rondodb/rondo/quorum/message"
-	"github.com/rondodb/rondo/quorum/peer"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/staleness"

@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/rondodb/rondo/quorum/health"
-	"github.com/rondodb/rondo/quorum/message"
-	"github.com/rondodb/rondo/quorum/peer"
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/health"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/tally"
 	"github.com/rondodb/rondo/ring"

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/tally"
 )
 

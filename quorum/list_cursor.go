@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/rondodb/rondo/internal/wire"
-	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/ring"
 )

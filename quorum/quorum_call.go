@@ -6,8 +6,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/rondodb/rondo/quorum/health"
-	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/peer/health"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/tally"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/rondodb/rondo/quorum/health"
+	"github.com/rondodb/rondo/peer/health"
 )
 
 // taskGroup counts operations and the work that outlives them, so that close can wait for all of

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/internal/wire"
-	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/internal/pacing"
-	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/vclock"

@@ -2,7 +2,7 @@ package handoff
 
 import (
 	"github.com/rondodb/rondo/internal/wire"
-	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/peer/message"
 )
 
 // Kind is the first byte of a hint delivery request, the only request of this package.

@@ -17,7 +17,7 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/quorum/request"

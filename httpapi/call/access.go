@@ -3,7 +3,7 @@ package call
 import (
 	"fmt"
 
-	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/httpapi/problem"
 )
 

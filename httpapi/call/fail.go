@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/topology"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/quorum/request"
-	"github.com/rondodb/rondo/ring/topology"
 )
 
 // eventStreamRetry is how long a browser waits before it reconnects after a temporary error.

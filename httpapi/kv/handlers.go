@@ -5,9 +5,9 @@ import (
 	"sync/atomic"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/watch"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/quota"
-	"github.com/rondodb/rondo/httpapi/watch"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/rondodb/rondo/httpapi/watch"
+	"github.com/rondodb/rondo/cluster/watch"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum/request"
 )

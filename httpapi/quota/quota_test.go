@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/rondodb/rondo/httpapi/watch"
+	"github.com/rondodb/rondo/cluster/watch"
 )
 
 func TestQuotaOfWatchedBuckets(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/wire"
-	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/peer/message"
 )
 
 // MaxNameLength is the maximum length of a bucket name in the registry, in bytes.

@@ -3,8 +3,8 @@ package replica
 import (
 	"context"
 
-	"github.com/rondodb/rondo/quorum/health"
-	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/peer/health"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"

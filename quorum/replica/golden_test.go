@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/rondodb/rondo/internal/test/golden"
-	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/fields"
 	"github.com/rondodb/rondo/storage/register"

@@ -4,9 +4,9 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/peer/health"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/bucket"
-	"github.com/rondodb/rondo/quorum/health"
-	"github.com/rondodb/rondo/quorum/message"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/register"

@@ -3,7 +3,7 @@ package replica
 import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/wire"
-	"github.com/rondodb/rondo/quorum/message"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/fields"
 	"github.com/rondodb/rondo/storage/vclock"

@@ -21,7 +21,7 @@ import (
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 

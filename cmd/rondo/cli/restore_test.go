@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/cmd/rondo/cli/backup"
-	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
+	"github.com/rondodb/rondo/cluster/backup"
+	"github.com/rondodb/rondo/cluster/backup/store"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 

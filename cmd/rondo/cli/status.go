@@ -11,10 +11,10 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/client/admin"
+	"github.com/rondodb/rondo/cluster/verdict"
 	"github.com/rondodb/rondo/cmd/rondo/cli/ring"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
-	"github.com/rondodb/rondo/httpapi/verdict"
 )
 
 const statusHelp = `Print a one-line health summary, including how many more node failures the

@@ -14,9 +14,9 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/client/admin"
+	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
-	"github.com/rondodb/rondo/httpapi/auth"
 )
 
 const userHelp = `Manage users and their permissions. Create one user for each application and

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
-	"github.com/rondodb/rondo/httpapi/auth"
 )
 
 // Each command sends the request that its flags describe, and standard output has only the

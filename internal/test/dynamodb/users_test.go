@@ -18,7 +18,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
 

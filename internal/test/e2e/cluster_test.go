@@ -22,7 +22,7 @@ var nextBinary = sync.OnceValues(func() (string, error) {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return "", err
 	}
-	return proc.Build(dir, "-ldflags", "-X github.com/rondodb/rondo/quorum/peer.next=1")
+	return proc.Build(dir, "-ldflags", "-X github.com/rondodb/rondo/peer.next=1")
 })
 
 // process is one "rondo serve" process. Its methods fail the test on errors.

@@ -20,8 +20,8 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
-	"github.com/rondodb/rondo/httpapi/auth"
 )
 
 // plainClient sends requests over one keep-alive connection. Unlike http.Transport, it never retries.

@@ -22,9 +22,9 @@ var constantBlocks = map[string][]string{
 	"gossip":              {"kindAccept", "replyAccepted", "stampNotice", "flagDraining", "metaLayout"},
 	"internal/pipeline":   {"frameRequest"},
 	"quorum":              {"forwardDone"},
-	"quorum/peer":         {"OpRead", "flagReply"},
+	"peer":                {"OpRead", "flagReply"},
 	"ring":                {"Users"},
-	"ring/topology":       {"kindPaxos"},
+	"cluster/topology":    {"kindPaxos"},
 	"storage/record":      {"SpaceData", "MetaPartitions", "HintReference"},
 }
 

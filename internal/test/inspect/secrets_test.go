@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/internal/secret"
 )
 

@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
-	"github.com/rondodb/rondo/httpapi/auth"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/verdict"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
-	"github.com/rondodb/rondo/httpapi/verdict"
 )
 
 // planText describes a plan: its effect on each node, its cost and its risks, or why it is

@@ -11,9 +11,9 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/client/admin"
+	"github.com/rondodb/rondo/cluster/verdict"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
-	"github.com/rondodb/rondo/httpapi/verdict"
 )
 
 const ringHelp = `Show how many partitions each node owns, by position in the preference list:

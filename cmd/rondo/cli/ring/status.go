@@ -9,9 +9,9 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/client/admin"
+	"github.com/rondodb/rondo/cluster/verdict"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
-	"github.com/rondodb/rondo/httpapi/verdict"
 )
 
 const ringStatusHelp = `Show the ring change in progress: each node's progress and transfer rate, the

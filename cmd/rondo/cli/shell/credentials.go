@@ -18,7 +18,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/internal/secret"
 )
 

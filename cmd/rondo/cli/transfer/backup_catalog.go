@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/rondodb/rondo/cmd/rondo/cli/backup"
-	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
+	"github.com/rondodb/rondo/cluster/backup"
+	"github.com/rondodb/rondo/cluster/backup/store"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 

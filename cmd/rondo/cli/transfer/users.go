@@ -9,9 +9,9 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cmd/rondo/admin"
-	"github.com/rondodb/rondo/cmd/rondo/cli/backup"
-	"github.com/rondodb/rondo/cmd/rondo/cli/backup/store"
+	"github.com/rondodb/rondo/client/admin"
+	"github.com/rondodb/rondo/cluster/backup"
+	"github.com/rondodb/rondo/cluster/backup/store"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 

@@ -21,8 +21,8 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cmd/rondo/admin"
-	"github.com/rondodb/rondo/httpapi/auth"
+	"github.com/rondodb/rondo/client/admin"
+	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/internal/secret"
 )
 

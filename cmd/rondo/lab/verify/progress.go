@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cmd/rondo/admin"
+	"github.com/rondodb/rondo/client/admin"
 )
 
 // Phases of a verification.

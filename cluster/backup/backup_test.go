@@ -1,0 +1,448 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"filippo.io/age"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/backup/store"
+	"github.com/rondodb/rondo/internal/test/effort"
+)
+
+// memory is a store that stops working after some operations, as if the process had been killed.
+type memory struct {
+	mu    sync.Mutex
+	files map[string][]byte
+	times map[string]time.Time
+	left  int // operations; negative = no end
+}
+
+var errKilled = errors.New("killed")
+
+func newMemory() *memory {
+	return &memory{files: map[string][]byte{}, times: map[string]time.Time{}, left: -1}
+}
+
+func (m *memory) operate(do func()) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.left == 0 {
+		return errKilled
+	}
+	m.left--
+	do()
+	return nil
+}
+
+func (m *memory) Put(_ context.Context, name string, b []byte) error {
+	if len(b) == 0 {
+		return errors.New("S3 takes no empty file")
+	}
+	return m.operate(func() { m.files[name], m.times[name] = bytes.Clone(b), time.Now() })
+}
+
+func (m *memory) Get(_ context.Context, name string) (b []byte, err error) {
+	there := false
+	err = m.operate(func() { b, there = m.files[name] })
+	if err == nil && !there {
+		err = store.ErrNotFound
+	}
+	return b, err
+}
+
+func (m *memory) List(_ context.Context, folder string) (files []store.File, err error) {
+	return files, m.operate(func() {
+		for name, b := range m.files {
+			if strings.HasPrefix(name, folder+"/") {
+				files = append(files, store.File{
+					Name: name, Size: int64(len(b)), Modified: m.times[name],
+				})
+			}
+		}
+	})
+}
+
+func (m *memory) Remove(_ context.Context, name string) error {
+	return m.operate(func() { delete(m.files, name) })
+}
+
+func (m *memory) copy(left int) *memory {
+	return &memory{files: maps.Clone(m.files), times: maps.Clone(m.times), left: left}
+}
+
+// table has the values of keys, which nodes list in this order.
+type table struct {
+	keys       []string // bucket/key
+	values     map[string]string
+	rangeBits  int
+	recipients Recipients
+}
+
+func newTable(keys, size int) *table {
+	r := rand.New(rand.NewPCG(1, 2))
+	t := &table{values: map[string]string{}, rangeBits: 16}
+	for i := range keys {
+		key := fmt.Sprintf("b%d/key-%d", i*3/keys, i)
+		value := make([]byte, size)
+		for j := range value {
+			value[j] = 'a' + byte(r.Uint32()>>28)
+		}
+		t.keys, t.values[key] = append(t.keys, key), string(value)
+	}
+	return t
+}
+
+// write makes a backup as the command does.
+func (t *table) write(s store.Store, keep string) (w *Writer, b *Backup, err error) {
+	ctx := context.Background()
+	catalog, err := ReadCatalog(ctx, s)
+	if err != nil {
+		return nil, nil, err
+	}
+	w, err = NewWriter(ctx, s, "c", catalog, t.recipients)
+	if err != nil {
+		return nil, nil, err
+	}
+	w.rangeBits = t.rangeBits
+	defer w.Abort()
+	last := ""
+	for _, name := range t.keys {
+		value, there := t.values[name]
+		bucket, key, _ := strings.Cut(name, "/")
+		if bucket != last {
+			w.BeginBucket(bucket, api.DefaultBucket)
+			last = bucket
+		}
+		if !there {
+			continue
+		}
+		v := api.Value{Data: []byte(value), ContentType: "text/plain"}
+		if err := w.Add(ctx, key, []api.Value{v}); err != nil {
+			return w, nil, err
+		}
+	}
+	b, err = w.Close(ctx)
+	if err != nil || keep == "" {
+		return w, b, err
+	}
+	var rules Retention
+	if err := rules.Set(keep); err != nil {
+		return w, b, err
+	}
+	_, err = rules.Prune(ctx, s, "c")
+	return w, b, err
+}
+
+// restore reads a whole backup.
+func restore(t *testing.T, s store.Store, b *Backup, identities ...age.Identity) map[string]string {
+	t.Helper()
+	r, err := NewReader(s, b, identities)
+	if err != nil {
+		t.Fatal(err)
+	}
+	values := map[string]string{}
+	for _, part := range r.RangesOfBucket("") {
+		objects, err := r.ReadRange(t.Context(), part)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, o := range objects {
+			values[o.Bucket+"/"+string(o.Key)] = string(o.Values[0].Data)
+		}
+	}
+	return values
+}
+
+// change replaces some values, deletes a few keys, and adds as many.
+func (t *table) change(keys int, round string) {
+	r := rand.New(rand.NewPCG(uint64(len(round)), 1))
+	for i := range keys {
+		at := r.IntN(len(t.keys))
+		switch key := t.keys[at]; i % 10 {
+		case 0:
+			delete(t.values, key)
+		case 1:
+			key = fmt.Sprint(key, "-", round)
+			t.keys, t.values[key] = slices.Insert(t.keys, at+1, key), "new "+round
+		default:
+			t.values[key] = fmt.Sprint("changed ", round, i)
+		}
+	}
+}
+
+// A second backup after 100 changes in 20,000 keys writes less than 1 % of the first, and both can
+// be read. After many rounds, what has changed is still small.
+func TestSecondBackup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, keys := newMemory(), newTable(20_000, 200)
+		keys.rangeBits = 19
+		first, b1, err := keys.write(s, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		want1 := maps.Clone(keys.values)
+		if n := len(b1.Ranges); n < 4 || n > 30 || first.WrittenFiles.Load() != int64(n)+1 {
+			t.Errorf("%d ranges, %d files", n, first.WrittenFiles.Load())
+		}
+		again, b2, err := keys.write(s, "")
+		if err != nil || again.WrittenFiles.Load() != 1 || b2.Number != b1.Number+1 {
+			t.Errorf("nothing has changed: %d files, %v", again.WrittenFiles.Load(), err)
+		}
+		for round := range 3 {
+			keys.change(100, strings.Repeat("x", round+1))
+			next, b, err := keys.write(s, "")
+			if err != nil {
+				t.Fatal(err)
+			}
+			share := 100 * float64(next.WrittenBytes.Load()) / float64(first.WrittenBytes.Load())
+			t.Logf("%d bytes, then %d: %.2f %%", first.WrittenBytes.Load(), next.WrittenBytes.Load(), share)
+			if share >= 1 {
+				t.Errorf("%.2f %% of the first, want less than 1 %%", share)
+			}
+			if !maps.Equal(restore(t, s, b), keys.values) {
+				t.Error("the backup has other keys")
+			}
+		}
+		if !maps.Equal(restore(t, s, b1), want1) {
+			t.Error("the first backup has other keys now")
+		}
+		keys.values = want1
+		back, b, err := keys.write(s, "")
+		if err != nil || back.WrittenFiles.Load() != 1 || !maps.Equal(restore(t, s, b), want1) {
+			t.Errorf("all is as it was at first: %d files, %v", back.WrittenFiles.Load(), err)
+		}
+	})
+}
+
+// A backup that is killed between any two file operations leaves older backups intact, and the next
+// one completes.
+func TestKilledAtAnyMoment(t *testing.T) {
+	effort.Require(t, effort.Full)
+	synctest.Test(t, func(t *testing.T) {
+		s, keys := newMemory(), newTable(600, 1000)
+		want := map[time.Time]map[string]string{}
+		for i := range 3 {
+			_, b, err := keys.write(s, "")
+			if err != nil {
+				t.Fatal(err)
+			}
+			want[b.Ended] = maps.Clone(keys.values)
+			keys.change(100, fmt.Sprint(i))
+			time.Sleep(48 * time.Hour)
+		}
+		done := 0
+		for left := 0; done == 0; left++ {
+			killed := s.copy(left)
+			_, b, err := keys.write(killed, "1d")
+			if err == nil {
+				done = left
+			} else if !errors.Is(err, errKilled) {
+				t.Fatal(err)
+			}
+			killed.left = -1
+			catalog, err := ReadCatalog(t.Context(), killed)
+			all := catalog.IntactBackups()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if n := len(all); n < 2 || n > 4 || b == nil && n != 3 {
+				t.Fatalf("killed after %d operations: %d backups", left, n)
+			}
+			for _, old := range all {
+				values := want[old.Ended]
+				if values == nil {
+					values = keys.values // it is the last one
+				}
+				if !maps.Equal(restore(t, killed, old), values) {
+					t.Errorf("killed after %d operations: backup %s has other keys", left, old.Name())
+				}
+			}
+			if left%5 != 0 {
+				continue
+			}
+			time.Sleep(48 * time.Hour)
+			_, b, err = keys.write(killed, "1d")
+			if err != nil {
+				t.Fatalf("after a backup that was killed: %v", err)
+			}
+			if !maps.Equal(restore(t, killed, b), keys.values) {
+				t.Errorf("after one killed after %d operations, a backup has other keys", left)
+			}
+		}
+		t.Logf("%d operations", done)
+		if done < 15 {
+			t.Errorf("a backup with %d operations shows little", done)
+		}
+	})
+}
+
+// After a backup whose clock was ahead, later ones have correct times and are still ordered after
+// it.
+func TestBackupsAfterClockWasAhead(t *testing.T) {
+	s := newMemory()
+	ahead := &Backup{Format: manifestFormat, Number: 7, Ended: time.Now().AddDate(1, 0, 0)}
+	ahead.Ended = ahead.Ended.Truncate(time.Second)
+	text, err := encodeManifest(ahead)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.files[ahead.path()] = text
+	b := mustWrite(t, newTable(1, 10), s, "")
+	if time.Until(b.Ended) > time.Second {
+		t.Fatalf("the next backup ended at %v", b.Ended)
+	}
+	catalog, err := ReadCatalog(t.Context(), s)
+	if err != nil || len(catalog) != 2 || catalog.LastIntact().Number != 8 {
+		t.Fatalf("got %d backups, %v", len(catalog), err)
+	}
+	if chosen := catalog.Until(ahead.Ended).LastIntact(); chosen.Number != 7 {
+		t.Errorf("the time of backup 7 selects backup %d", chosen.Number)
+	}
+}
+
+// The newest backup of each hour, day and week is kept, as far back as the rules say.
+func TestRetention(t *testing.T) {
+	var all []*Backup
+	began := time.Date(2026, 11, 2, 0, 30, 0, 0, time.UTC) // a Monday
+	for i := range 2 * 24 * 28 {
+		all = append(all, &Backup{Ended: began.Add(time.Duration(i) * 30 * time.Minute)})
+	}
+	for rules, want := range map[string][]string{
+		"1h":       {"11-29 23", "11-30 00"}, // two always stay
+		"3h":       {"11-29 22", "11-29 23", "11-30 00"},
+		"2h,3d":    {"11-28 23", "11-29 23", "11-30 00"},
+		"2d,3w":    {"11-22 23", "11-29 23", "11-30 00"},
+		"1h,100w":  {"11-08 23", "11-15 23", "11-22 23", "11-29 23", "11-30 00"},
+		" 2d , 1h": {"11-29 23", "11-30 00"},
+	} {
+		var k Retention
+		if err := k.Set(rules); err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		stay := k.selectKept(all)
+		for _, b := range all {
+			if stay[b] {
+				got = append(got, b.Ended.Format("01-02 15"))
+			}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%s keeps %q, want %q", rules, got, want)
+		}
+	}
+	for _, wrong := range []string{"", "7", "d", "0d", "-1d", "7x", "7d,,3w"} {
+		if err := new(Retention).Set(wrong); err == nil {
+			t.Errorf("%q is taken", wrong)
+		}
+	}
+}
+
+func TestKeepPrefersCompleteBackups(t *testing.T) {
+	at := func(day, hour int) time.Time { return time.Date(2026, 11, day, hour, 0, 0, 0, time.UTC) }
+	all := []*Backup{
+		{Ended: at(1, 1)},
+		{Ended: at(1, 2), MayMissWrites: true},
+		{Ended: at(2, 1), MayMissWrites: true},
+		{Ended: at(2, 2), MayMissWrites: true},
+		{Ended: at(3, 1)},
+		{Ended: at(3, 2)},
+	}
+	stay := (&Retention{{count: 3, unit: 'd'}}).selectKept(all)
+	for i, want := range []bool{true, false, false, true, true, true} {
+		if stay[all[i]] != want {
+			t.Errorf("backup %d stays: %t, want %t", i, stay[all[i]], want)
+		}
+	}
+}
+
+// Files that only removed backups need are deleted too, once they are a day old.
+func TestPrune(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, keys := newMemory(), newTable(20, 1000)
+		for i := range 10 {
+			// so much that all is rewritten
+			keys.values[keys.keys[0]] = strings.Repeat(fmt.Sprint(i), 3000)
+			keys.values[keys.keys[9]] = newTable(1, 3000+i).values["b0/key-0"]
+			if _, _, err := keys.write(s, "2d"); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(25 * time.Hour)
+		}
+		catalog, err := ReadCatalog(t.Context(), s)
+		all := catalog.IntactBackups()
+		if err != nil || len(all) != 2 {
+			t.Errorf("%d backups, %v", len(all), err)
+		}
+		for _, b := range all {
+			restore(t, s, b)
+		}
+		if n := len(s.files); n > 5 {
+			t.Errorf("%d files are left: %v", n, slices.Sorted(maps.Keys(s.files)))
+		}
+	})
+}
+
+// Damaged files are detected, and the next backup rewrites them once they are removed.
+func TestVerify(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, keys := newMemory(), newTable(1000, 1000)
+		for i := range 2 {
+			if _, _, err := keys.write(s, ""); err != nil {
+				t.Fatal(err)
+			}
+			keys.change(10, fmt.Sprint(i))
+			time.Sleep(24 * time.Hour)
+		}
+		verify := func() (files int, wrong []string) {
+			catalog, err := ReadCatalog(t.Context(), s)
+			all := catalog.IntactBackups()
+			if err != nil {
+				t.Fatal(err)
+			}
+			var mu sync.Mutex
+			err = Verify(t.Context(), s, all, nil, func(File) { mu.Lock(); files++; mu.Unlock() },
+				func(d *FileError) { wrong = append(wrong, d.File) })
+			if err != nil {
+				t.Fatal(err)
+			}
+			return files, wrong
+		}
+		files, wrong := verify()
+		if files != len(s.files)-2 || wrong != nil {
+			t.Errorf("%d of %d files were read, damaged: %v", files, len(s.files), wrong)
+		}
+		var victim string
+		for name := range s.files {
+			if strings.HasPrefix(name, dataDir) {
+				victim = max(victim, name)
+			}
+		}
+		s.files[victim][7] ^= 1
+		if _, wrong := verify(); !slices.Equal(wrong, []string{victim}) {
+			t.Errorf("damaged: %v, want %s", wrong, victim)
+		}
+		delete(s.files, victim)
+		if _, wrong := verify(); !slices.Equal(wrong, []string{victim}) {
+			t.Errorf("missing: %v, want %s", wrong, victim)
+		}
+		_, b, err := keys.write(s, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !maps.Equal(restore(t, s, b), keys.values) {
+			t.Error("the next backup has other keys")
+		}
+	})
+}

@@ -1,0 +1,152 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/rondodb/rondo/cluster/backup/store"
+)
+
+// Catalog lists all manifests in a store, oldest first. It includes unusable ones, so that an older
+// backup is never mistaken for the newest.
+type Catalog []CatalogEntry
+
+// CatalogEntry is one manifest. Exactly one of Backup and Err is set.
+type CatalogEntry struct {
+	// Number and Ended come from the file name, so they are known even if the content is damaged.
+	Number int64
+	Ended  time.Time
+
+	Backup *Backup
+	Err    *FileError
+
+	path string
+}
+
+// parseManifestName returns the entry for a file name, or false if that is not the name of a
+// manifest.
+func parseManifestName(name string) (CatalogEntry, bool) {
+	match := manifestName.FindStringSubmatch(name)
+	if match == nil {
+		return CatalogEntry{}, false
+	}
+	ended, err := time.Parse(manifestTimeFormat, match[1])
+	if err != nil {
+		return CatalogEntry{}, false
+	}
+	number, err := strconv.ParseInt(match[2], 10, 64)
+	if err != nil {
+		return CatalogEntry{}, false
+	}
+	return CatalogEntry{Number: number, Ended: ended, path: name}, true
+}
+
+// ReadCatalog reads all manifests in a store. A damaged or unreadable one does not make it fail,
+// but gets a CatalogEntry with Err set.
+func ReadCatalog(ctx context.Context, s store.Store) (Catalog, error) {
+	files, err := s.List(ctx, manifestDir)
+	if err != nil {
+		return nil, err
+	}
+	var listed []CatalogEntry
+	for _, f := range files {
+		if entry, ok := parseManifestName(f.Name); ok {
+			listed = append(listed, entry)
+		}
+	}
+	slices.SortFunc(listed, func(a, b CatalogEntry) int {
+		return cmp.Or(cmp.Compare(a.Number, b.Number), a.Ended.Compare(b.Ended))
+	})
+	var catalog Catalog
+	for i, entry := range listed {
+		entry.Backup, err = readManifest(ctx, s, entry.path)
+		if errors.Is(err, errMissing) && i < len(listed)-1 {
+			continue // another process has just pruned it; that never happens to the newest
+		}
+		if err != nil && !errors.As(err, &entry.Err) {
+			return nil, err
+		}
+		catalog = append(catalog, entry)
+	}
+	return catalog, nil
+}
+
+// readManifest reads and decodes a manifest. Errors that concern only this file are a *FileError.
+func readManifest(ctx context.Context, s store.Store, path string) (*Backup, error) {
+	text, err := readFile(ctx, s, path)
+	if err != nil {
+		return nil, err
+	}
+	b, err := decodeManifest(path, text)
+	if err != nil {
+		return nil, &FileError{path, err}
+	}
+	return b, nil
+}
+
+// IntactBackups returns the backups whose manifests can be used, oldest first.
+func (c Catalog) IntactBackups() []*Backup {
+	var intact []*Backup
+	for _, entry := range c {
+		if entry.Backup != nil {
+			intact = append(intact, entry.Backup)
+		}
+	}
+	return intact
+}
+
+// LastIntact returns the newest of IntactBackups, or nil if there is none.
+func (c Catalog) LastIntact() *Backup {
+	intact := c.IntactBackups()
+	if len(intact) == 0 {
+		return nil
+	}
+	return intact[len(intact)-1]
+}
+
+// ManifestErrors returns the errors of the manifests that are damaged or unreadable.
+func (c Catalog) ManifestErrors() []*FileError {
+	var unusable []*FileError
+	for _, entry := range c {
+		if entry.Err != nil {
+			unusable = append(unusable, entry.Err)
+		}
+	}
+	return unusable
+}
+
+// CheckReadable returns a *FileError if a manifest is unreadable. Unlike a damaged one, it may
+// describe a good backup, whose cluster, encryption and files are then unknown.
+func (c Catalog) CheckReadable() error {
+	for _, err := range c.ManifestErrors() {
+		if err.IsUnreadable() {
+			return err
+		}
+	}
+	return nil
+}
+
+// Until returns the catalog up to and including the backup that a time selects, which is the newest
+// one that was complete by then. The exact time of an intact backup always selects that backup,
+// even if the clock was set back afterwards. The zero time selects the newest. The result is empty
+// if there is no such backup.
+func (c Catalog) Until(at time.Time) Catalog {
+	if at.IsZero() {
+		return c
+	}
+	for i, entry := range slices.Backward(c) {
+		if entry.Backup != nil && entry.Ended.Equal(at) {
+			return c[:i+1]
+		}
+	}
+	for i, entry := range slices.Backward(c) {
+		if !entry.Ended.After(at) {
+			return c[:i+1]
+		}
+	}
+	return nil
+}

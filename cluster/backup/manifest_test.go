@@ -1,0 +1,163 @@
+package backup
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rondodb/rondo/cluster/backup/store"
+)
+
+func mustWrite(t *testing.T, keys *table, s *memory, keep string) *Backup {
+	t.Helper()
+	_, b, err := keys.write(s, keep)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func TestForeignFilesStay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemory()
+		foreign := []string{
+			"data/LOCK", "data/dump.zst", "data/sub/" + strings.Repeat("a", 64) + ".zst",
+			"backups/settings.json", "backups/2000-01-01T00-00-00Z-1 copy.json",
+			"backups/2000-01-01T00-00-00Z.json", "backups/2000-01-01T00-00-00Z-0.json",
+			"backups/2000-13-01T00-00-00Z-1.json",
+		}
+		for _, name := range foreign {
+			if err := s.Put(t.Context(), name, []byte("{}")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(2 * orphanGracePeriod)
+		mustWrite(t, newTable(3, 10), s, "1d")
+		for _, name := range foreign {
+			if s.files[name] == nil {
+				t.Errorf("%s was removed", name)
+			}
+		}
+		catalog, err := ReadCatalog(t.Context(), s)
+		all := catalog.IntactBackups()
+		damaged := catalog.ManifestErrors()
+		if err != nil || len(all) != 1 || len(damaged) != 0 {
+			t.Errorf("got %d backups, damaged %v, error %v", len(all), damaged, err)
+		}
+	})
+}
+
+// No bit flip changes the meaning of a manifest without being detected.
+func TestManifestChecksum(t *testing.T) {
+	s := newMemory()
+	b := mustWrite(t, newTable(1, 10), s, "")
+	original := s.files[b.path()]
+	for i := range original {
+		text := bytes.Clone(original)
+		text[i] ^= 1
+		if _, err := decodeManifest(b.path(), text); err == nil {
+			t.Fatalf("a flipped bit in byte %d was not noticed: %s", i, text)
+		}
+	}
+}
+
+// A damaged manifest stops no other backup, and its files stay until it is removed.
+func TestDamagedManifest(t *testing.T) {
+	for name, text := range map[string]string{
+		"truncated":      `{"sha256":`,
+		"without number": `{"format":1}`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newMemory()
+				oldKeys := newTable(3, 10)
+				old := mustWrite(t, oldKeys, s, "")
+				s.files[old.path()] = []byte(text)
+				time.Sleep(2 * orphanGracePeriod)
+
+				keys := newTable(3, 20)
+				mustWrite(t, keys, s, "1d")
+				catalog, err := ReadCatalog(t.Context(), s)
+				all := catalog.IntactBackups()
+				damaged := catalog.ManifestErrors()
+				if err != nil || len(all) != 1 || len(damaged) != 1 || damaged[0].File != old.path() {
+					t.Fatalf("got %d backups, damaged %v, error %v", len(all), damaged, err)
+				}
+				if !maps.Equal(restore(t, s, all[0]), keys.values) || !maps.Equal(restore(t, s, old), oldKeys.values) {
+					t.Error("a backup has other keys")
+				}
+				keep := Retention{{1, 'd'}}
+				held, err := keep.Prune(t.Context(), s, "c")
+				if err != nil || held.HeldBytes == 0 || held.Bytes != 0 {
+					t.Errorf("with the damaged manifest: %+v, %v", held, err)
+				}
+				delete(s.files, old.path())
+				freed, err := keep.Prune(t.Context(), s, "c")
+				if err != nil || freed != (PruneResult{Bytes: held.HeldBytes}) {
+					t.Errorf("without it: %+v, %v", freed, err)
+				}
+			})
+		})
+	}
+}
+
+func TestBackupsOfOtherClustersStay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemory()
+		foreignKeys := newTable(3, 10)
+		foreign := mustWrite(t, foreignKeys, s, "")
+		foreign.Cluster = "other"
+		text, err := encodeManifest(foreign)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.files[foreign.path()] = text
+		time.Sleep(2 * orphanGracePeriod)
+
+		for range 3 {
+			mustWrite(t, newTable(4, 200), s, "1d")
+		}
+		if s.files[foreign.path()] == nil {
+			t.Fatal("the other cluster's backup was removed")
+		}
+		if !maps.Equal(restore(t, s, foreign), foreignKeys.values) {
+			t.Error("the other cluster's backup has other keys")
+		}
+	})
+}
+
+// A manifest of a later version is unreadable, not damaged: nothing is written or removed beside
+// it.
+func TestLaterFormatIsUnreadable(t *testing.T) {
+	s := newMemory()
+	keys := newTable(1, 10)
+	const later = `{"format":99,"ranges":{"has":"another type"}}`
+	s.files[mustWrite(t, keys, s, "").path()] = fmt.Appendf(nil, `{"sha256":%q,"backup":%s}`, checksum([]byte(later)), later)
+	if _, _, err := keys.write(s, ""); !errors.Is(err, store.ErrUnreadable) {
+		t.Errorf("backup: got %v", err)
+	}
+	keep := Retention{{1, 'd'}}
+	if _, err := keep.Prune(t.Context(), s, "c"); !errors.Is(err, store.ErrUnreadable) {
+		t.Errorf("prune: got %v", err)
+	}
+}
+
+// Each backup has its own time for --at, and that time is only rounded up.
+func TestQuickBackupsHaveTrueTimes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemory()
+		var last time.Time
+		for range 4 {
+			b := mustWrite(t, newTable(1, 10), s, "")
+			if ahead := time.Until(b.Ended); ahead < 0 || ahead >= time.Second || !b.Ended.After(last) {
+				t.Errorf("backup %d ended at %v, which is %v from now", b.Number, b.Ended, ahead)
+			}
+			last = b.Ended
+		}
+	})
+}

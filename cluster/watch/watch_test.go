@@ -1,0 +1,368 @@
+package watch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/ring"
+)
+
+// The nodes of the tests. The hub is on a.
+var (
+	a = ring.NodeID(strings.Repeat("a", 32))
+	b = ring.NodeID(strings.Repeat("b", 32))
+	c = ring.NodeID(strings.Repeat("c", 32))
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// nodes is a cluster without stores, in which a test injects changes.
+type nodes struct {
+	t      *testing.T
+	layout atomic.Pointer[ring.Layout]
+	fenced atomic.Bool
+	polls  atomic.Int64 // that the hub has sent
+
+	mu      sync.Mutex // guards what follows
+	sources map[ring.NodeID]*Source
+	down    map[ring.NodeID]bool
+}
+
+// set partitions nodes from the hub, or reconnects them. With fresh, they also lose their change
+// logs.
+func (n *nodes) set(down, fresh bool, ids ...ring.NodeID) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, id := range ids {
+		n.down[id] = down
+		if fresh {
+			n.sources[id] = NewSource()
+		}
+	}
+}
+
+func newNodes(t *testing.T) *nodes {
+	t.Helper()
+	var members []ring.Member
+	for _, id := range []ring.NodeID{a, b, c} {
+		members = append(members, ring.Member{ID: id, Name: string(id[:1]), Weight: 1})
+	}
+	return newNodesOf(t, members)
+}
+
+func newNodesOf(t *testing.T, members []ring.Member) *nodes {
+	t.Helper()
+	n := &nodes{t: t, sources: map[ring.NodeID]*Source{}, down: map[ring.NodeID]bool{}}
+	for _, m := range members {
+		n.sources[m.ID] = NewSource()
+	}
+	layout, err := ring.NewLayout("test", 16, members)
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.layout.Store(layout)
+	return n
+}
+
+func (n *nodes) Self() ring.NodeID    { return a }
+func (n *nodes) Layout() *ring.Layout { return n.layout.Load() }
+func (n *nodes) OutOfService() bool   { return n.fenced.Load() }
+
+func (n *nodes) Call(ctx context.Context, to ring.NodeID, _ uint64, op peer.Op, request []byte) ([]byte, error) {
+	if op != peer.OpChanges {
+		n.t.Errorf("got a message %q, want only changes", op)
+	}
+	n.polls.Add(1)
+	n.mu.Lock()
+	source, down := n.sources[to], n.down[to]
+	n.mu.Unlock()
+	if down {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+
+	response, err := source.Handle(ctx, a, request)
+	n.mu.Lock()
+	isLost := n.down[to] || n.sources[to] != source
+	n.mu.Unlock()
+	if isLost || ctx.Err() != nil {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return response, err
+}
+
+func (n *nodes) hub() *Hub {
+	return New(Config{
+		Source: n.sources[a], Peers: n, Membership: n,
+		Bucket: func(name string) (string, int) { return name, 3 },
+		Region: func() string { return n.Layout().RegionOf(a) },
+	})
+}
+
+// change changes a key on some nodes.
+func (n *nodes) change(name string, on ...ring.NodeID) {
+	for _, id := range on {
+		n.sources[id].RecordChange("flags", name)
+	}
+}
+
+// expectChanges waits until all changes have arrived, and checks what a watcher reports.
+func expectChanges(t *testing.T, what string, w *Watcher, reset bool, keys ...string) (mark string) {
+	t.Helper()
+	time.Sleep(3 * time.Second)
+	news := w.TakeChanges()
+	slices.Sort(news.Keys)
+	if news.Reset != reset || !slices.Equal(news.Keys, keys) {
+		t.Errorf("%s: got reset %t and %q, want %t and %q", what, news.Reset, news.Keys, reset, keys)
+	}
+	return news.Mark
+}
+
+func mustWatch(t *testing.T, w *Watcher, err error) *Watcher {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return w
+}
+
+func watchPrefix(t *testing.T, h *Hub, prefix, mark string) *Watcher {
+	t.Helper()
+	w, err := h.WatchPrefix(t.Context(), "flags", prefix, mark, AllPrimaries)
+	return mustWatch(t, w, err)
+}
+
+func TestWatchersReceiveTheirKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNodes(t)
+		h := n.hub()
+		defer h.Close()
+		n.change("before", a, b, c)
+		all, rooms := watchPrefix(t, h, "", ""), watchPrefix(t, h, "room", "")
+		one, err := h.WatchKey(t.Context(), "flags", "room1", AllPrimaries)
+		mustWatch(t, one, err)
+		expectChanges(t, "the beginning", all, true)
+		expectChanges(t, "the beginning of a prefix", rooms, true)
+		one.TakeChanges()
+
+		n.change("x", a, b, c)
+		n.change("room1", c) // one owner is enough
+		n.change("room10", b)
+		n.sources[b].RecordChange("others", "room1")
+		expectChanges(t, "the key", one, false, "room1")
+		mark := expectChanges(t, "the prefix", rooms, false, "room1", "room10")
+		expectChanges(t, "the bucket", all, false, "room1", "room10", "x")
+		rooms.Close()
+
+		n.change("room2", a, c)
+		n.change("y", a, c)
+		time.Sleep(time.Second)
+		expectChanges(t, "a mark", watchPrefix(t, h, "room", mark), false, "room2")
+		for _, bad := range []string{"x", "x-", "-", "1-1", mark + "zz"} {
+			expectChanges(t, "the mark "+bad, watchPrefix(t, h, "room", bad), true)
+		}
+
+		for i := range maxPendingKeys + 1 {
+			n.change(fmt.Sprint("many", i), a)
+		}
+		expectChanges(t, "too much for a slow watcher", all, true)
+		expectChanges(t, "nothing", one, false)
+	})
+}
+
+// A restarted node has lost its change log. That causes a reset only if the other owners may have
+// missed the same changes.
+func TestRestartedNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNodes(t)
+		h := n.hub()
+		defer h.Close()
+		w := watchPrefix(t, h, "", "")
+		expectChanges(t, "the beginning", w, true)
+		restart := func(ids ...ring.NodeID) {
+			n.set(true, false, ids...)
+			time.Sleep(time.Minute)
+			n.set(false, true, ids...)
+		}
+		restart(b)
+		expectChanges(t, "a restart", w, false)
+		restart(c)
+		mark := expectChanges(t, "a restart after another one", w, false)
+		n.change("x", b)
+		expectChanges(t, "a change there", w, false, "x")
+		restart(b, c)
+		expectChanges(t, "two restarts at once", w, true)
+		expectChanges(t, "a mark from before", watchPrefix(t, h, "", mark), true)
+
+		n.set(true, false, c)
+		n.change("y", a)
+		n.change("y", c) // it is only cut off
+		expectChanges(t, "a change beside a cut", w, false, "y")
+		n.set(false, false, c)
+		expectChanges(t, "the end of the cut", w, false, "y")
+	})
+}
+
+func TestIsolatedHub(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNodes(t)
+		h := n.hub()
+		defer h.Close()
+		n.set(true, false, b, c)
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		if _, err := h.WatchPrefix(ctx, "flags", "", "", AllPrimaries); !errors.Is(err, ErrIsolated) {
+			t.Errorf("got %v, want %v", err, ErrIsolated)
+		}
+		n.set(false, false, b)
+		watchPrefix(t, h, "", "").Close()
+		if got := h.Stats(); got.Watchers != 0 || got.Buckets != 1 {
+			t.Errorf("got %+v, want no watcher of one bucket", got)
+		}
+	})
+}
+
+// Without watchers, no state is kept.
+func TestNoStateWithoutWatchers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNodes(t)
+		h := n.hub()
+		defer h.Close()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		expired := 0
+		go n.sources[b].Run(ctx, nil, func(since uint64, yield func(bucket, name string)) (
+			uint64, error,
+		) {
+			expired++
+			if since == 5 {
+				yield("flags", "old")
+			}
+			return since + 1, nil
+		})
+		time.Sleep(time.Hour)
+		if expired > 0 {
+			t.Errorf("looked %d times for expired values while nobody watched", expired)
+		}
+		w := watchPrefix(t, h, "", "")
+		w.TakeChanges()
+		time.Sleep(10 * time.Second)
+		expectChanges(t, "a value that expires", w, false, "old")
+		w.Close()
+		time.Sleep(3 * retention)
+		if got := n.sources[b].WatchedBucketCount(); got != 0 {
+			t.Errorf("%d buckets are watched, want none", got)
+		}
+		if got := h.Stats(); got.Buckets != 0 {
+			t.Errorf("got %+v, want nothing", got)
+		}
+	})
+}
+
+// Under a steady load, the logs stop growing long before they reach their size limit.
+func TestOldChangesExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNodes(t)
+		h := n.hub()
+		defer h.Close()
+		go n.sources[b].Run(t.Context(), nil, func(since uint64, _ func(bucket, name string)) (uint64, error) {
+			return since, nil
+		})
+		w := watchPrefix(t, h, "", "")
+		beforeOld := expectChanges(t, "the beginning", w, true)
+		n.change("old", b)
+		afterOld := expectChanges(t, "the first change", w, false, "old")
+
+		time.Sleep(retention - 10*time.Second)
+		expectChanges(t, "a mark within the retention", watchPrefix(t, h, "", beforeOld), false, "old")
+		n.change("new", b)
+		time.Sleep(2 * checkpointInterval)
+		expectChanges(t, "a mark before an expired change", watchPrefix(t, h, "", beforeOld), true)
+		expectChanges(t, "an old mark that has missed no expired change", watchPrefix(t, h, "", afterOld), false, "new")
+		expectChanges(t, "a watcher that stayed", w, false, "new")
+
+		log := n.sources[b].currentLogs()["flags"]
+		if _, _, complete := log.read(log.id, 0, maxLogBytes); complete {
+			t.Error("the source still has the expired change")
+		}
+		if keys, _, _ := log.read(log.id, 1, maxLogBytes); !slices.Equal(keys, []string{"new"}) {
+			t.Errorf("the source has %q, want the recent change", keys)
+		}
+	})
+}
+
+func TestChangeLogDropsOldest(t *testing.T) {
+	r, room := newChangeLog(), 10*entrySize("k00")
+	for i := range 25 {
+		r.add(fmt.Sprintf("k%02d", i), room)
+	}
+	if got := r.size; got > room || got != len(r.keys)*entrySize("k00") {
+		t.Errorf("%d names take %d bytes, want at most %d", len(r.keys), got, room)
+	}
+	if _, _, known := r.read(r.id, r.first-1, room); known {
+		t.Error("what is forgotten is known")
+	}
+	names, next, known := r.read(r.id, 20, 2*entrySize("k00"))
+	if !known || next != 22 || !slices.Equal(names, []string{"k20", "k21"}) {
+		t.Errorf("got %q up to %d, %t", names, next, known)
+	}
+	names, next, known = r.read(r.id, 25, room)
+	if !known || next != 25 || len(names) > 0 {
+		t.Errorf("at the end: got %q up to %d, %t", names, next, known)
+	}
+	_, _, known = r.read(r.id+1, 20, room)
+	if known {
+		t.Error("the numbers of others are known")
+	}
+}
+
+// Measures the overhead of a write while nothing is watched.
+func BenchmarkChangedForNobody(b *testing.B) {
+	s := NewSource()
+	for b.Loop() {
+		s.RecordChange("flags", "dark-mode")
+	}
+}
+
+// Buckets without watchers are evicted for new ones, in the hub and in all sources.
+func TestIdleBucketsMakeRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNodes(t)
+		h := n.hub()
+		defer h.Close()
+		w := watchPrefix(t, h, "", "")
+		w.TakeChanges()
+		expired, cancel := context.WithCancel(t.Context())
+		cancel()
+		for round := range 4 {
+			for i := range MaxBuckets {
+				idle, err := h.WatchKey(expired, fmt.Sprint(round, "-", i), "k", AllPrimaries)
+				if errors.Is(err, ErrTooManyBuckets) {
+					t.Fatalf("round %d, bucket %d: %v", round, i, err)
+				}
+				if err == nil {
+					idle.Close()
+				}
+			}
+			time.Sleep(silenceTimeout)
+		}
+		if got := n.sources[b].WatchedBucketCount(); got > 3*MaxBuckets {
+			t.Errorf("a source keeps %d buckets", got)
+		}
+		n.change("k", a, b)
+		time.Sleep(time.Second)
+		expectChanges(t, "the bucket that was watched all along", w, false, "k")
+	})
+}
