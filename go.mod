@@ -28,6 +28,7 @@ require (
 )
 
 require (
+	github.com/stretchr/testify v1.12.1
 	golang.org/x/net v0.60.0
 	golang.org/x/sync v0.23.0
 )
