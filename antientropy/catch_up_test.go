@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 )
@@ -48,9 +50,7 @@ func TestCatchUp(t *testing.T) {
 				members = append(members, ring.Member{ID: catchUpID(name), Name: name, Region: region, Weight: 1})
 			}
 			layout, err := ring.NewLayout("test", 1, members)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			group := ring.ReplicaGroup{N: len(members)}
 			w := &catchUpWorld{layout: layout, dead: map[ring.NodeID]bool{}}
 			r := &Repairer{self: w.Self(), schedule: newSchedule(), config: Config{

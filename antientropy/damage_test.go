@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -54,9 +57,7 @@ func damagedExchange(t *testing.T) error {
 }
 
 func TestExchangeContinuesDespiteCorruption(t *testing.T) {
-	if err := damagedExchange(t); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, damagedExchange(t))
 }
 
 // A leaf with an incorrect hash still receives objects, but the group does not count as equal.
@@ -80,10 +81,9 @@ func TestExchangeRepairsDamagedLeaves(t *testing.T) {
 		}
 		nodes[1-at].write(other, "new")
 		bad := unequal(mustExchange(t, a, b))
-		if len(bad) != 1 || bad[0].ReplicaGroup != g ||
-			!strings.Contains(bad[0].Error, lost.name(lost.id)) {
-			t.Fatalf("unequal: %v, want %v", bad, g)
-		}
+		require.Len(t, bad, 1, "unequal")
+		require.Equal(t, g, bad[0].ReplicaGroup, "unequal")
+		require.Contains(t, bad[0].Error, lost.name(lost.id), "unequal")
 		sameEverywhere(t, a, b)
 	}
 }
@@ -120,11 +120,10 @@ func TestRebuildStartsDuringExchange(t *testing.T) {
 			return 0, false, nil
 		}
 		result := mustExchange(t, a, b)
-		if bad := unequal(result); len(bad) != 1 ||
-			bad[0].ReplicaGroup != a.store.group(testKey(1)) ||
-			!strings.Contains(bad[0].Error, nodes[at].name(nodes[at].id)) {
-			t.Errorf("unequal: %v", bad)
-		}
+		bad := unequal(result)
+		require.Len(t, bad, 1, "unequal")
+		assert.Equal(t, a.store.group(testKey(1)), bad[0].ReplicaGroup, "unequal")
+		assert.Contains(t, bad[0].Error, nodes[at].name(nodes[at].id), "unequal")
 		sameEverywhere(t, a, b)
 	}
 }
@@ -141,9 +140,7 @@ func TestExchangeForgetsWhatWasCollected(t *testing.T) {
 		for i := range 50 { // deleted, and collected on one node only; the other was rolled back
 			late.write(testKey(i), "old")
 			o, _, err := late.store.Get(testKey(i))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			mark = max(mark, decoded(t, o).MaxTime())
 			gone.put(testKey(i), nil)
 		}
@@ -166,9 +163,9 @@ func TestExchangeForgetsWhatWasCollected(t *testing.T) {
 			return 0, false, nil
 		}
 		result := mustExchange(t, a, b)
-		if bad := unequal(result); len(bad) > 0 || meanwhile == 0 {
-			t.Fatalf("unequal: %v; %d were collected meanwhile", bad, meanwhile)
-		}
+		bad := unequal(result)
+		require.Empty(t, bad, "unequal")
+		require.NotZero(t, meanwhile, "unequal")
 		sameEverywhere(t, a, b)
 		if got := len(a.store.dump()); got != 251 {
 			t.Errorf("%d objects, want 251", got)

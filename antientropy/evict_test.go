@@ -12,6 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -60,16 +63,12 @@ func gainWithStaleReplica(t *testing.T) error {
 			if s == d && i%2 == 0 || j == i%2 && s != d { // one owner lacks it
 				continue
 			}
-			if err := s.config.Store.Merge(testKey(i), o); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, s.config.Store.Merge(testKey(i), o))
 		}
 	}
 	groups = d.config.Store.Groups()
 	at := uint64(time.Now().UnixNano())
-	if err := errors.Join(d.config.Store.SetClosed(groups, at), d.config.Store.SetStable(groups, at)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(d.config.Store.SetClosed(groups, at), d.config.Store.SetStable(groups, at)))
 	if err := changeRing(t, nodes, acked, nodes...); err != nil {
 		return err
 	}
@@ -84,9 +83,7 @@ func gainWithStaleReplica(t *testing.T) error {
 }
 
 func TestGainWithStaleReplica(t *testing.T) {
-	if err := gainWithStaleReplica(t); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, gainWithStaleReplica(t))
 }
 
 // gainAfterDrop makes a node lose groups that have a stable timestamp, evict them, and gain them
@@ -105,9 +102,7 @@ func gainAfterDrop(t *testing.T) error {
 			o = first.put(t, testKey(i), vclock.Sibling{Tombstone: true})
 		}
 		for _, id := range l.Owners(p, 3)[1:] {
-			if err := nodes[0].network.nodes[id].config.Store.Merge(testKey(i), o); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, nodes[0].network.nodes[id].config.Store.Merge(testKey(i), o))
 		}
 	}
 	at := uint64(time.Now().UnixNano())
@@ -115,14 +110,10 @@ func gainAfterDrop(t *testing.T) error {
 	for _, s := range nodes {
 		store := s.config.Store
 		groups := store.Groups()
-		if err := errors.Join(store.SetClosed(groups, at), store.SetStable(groups, at), store.SetCollected(groups, at)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(store.SetClosed(groups, at), store.SetStable(groups, at), store.SetCollected(groups, at)))
 		for _, g := range groups {
 			n, _, err := store.Collect(g, keys)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			gone += n
 		}
 	}
@@ -151,9 +142,7 @@ func gainAfterDrop(t *testing.T) error {
 }
 
 func TestGainAfterDrop(t *testing.T) {
-	if err := gainAfterDrop(t); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, gainAfterDrop(t))
 }
 
 // Owners receive what they lack of a leftover, garbage collected objects are removed, and nothing
@@ -217,9 +206,10 @@ func TestLeftoversGoToTheirOwners(t *testing.T) {
 					}
 				}
 			}
-			if got := d.TransferStatus(); got.Leftovers != 0 || got.Error != "" || got.Bytes != 0 {
-				t.Errorf("%+v", got)
-			}
+			got := d.TransferStatus()
+			assert.Zero(t, got.Leftovers)
+			assert.Empty(t, got.Error)
+			assert.Zero(t, got.Bytes)
 			if got := d.store.RecoveringGroups(); len(got) != 0 {
 				t.Errorf("without votes: %v", got)
 			}
@@ -398,13 +388,9 @@ func TestLeavingNodeDeliversHints(t *testing.T) {
 				}
 			}
 			next, err := l.BeginChange(members, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			for _, g := range p.nodes {
-				if err := g.PrepareLayout(l, next); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, g.PrepareLayout(l, next))
 			}
 			p.layout = next
 			dead := map[string][]*modelNode{"dead": {to}, "all dead": p.owners(key)}[target]
@@ -423,10 +409,9 @@ func TestLeavingNodeDeliversHints(t *testing.T) {
 				t.Errorf("%s: synced %v: %+v", target, got, leaver.TransferStatus())
 			}
 			if target == "all dead" {
-				if got := leaver.TransferStatus(); got.Kept != 1 ||
-					!strings.Contains(got.Error, "holds 1 hinted object for other nodes: ") {
-					t.Errorf("%+v", got)
-				}
+				got := leaver.TransferStatus()
+				assert.Equal(t, int64(1), got.Kept)
+				assert.Contains(t, got.Error, "holds 1 hinted object for other nodes: ")
 				if got := leaver.StopRisks(leaver.id); len(got) != 1 ||
 					!strings.Contains(got[0], "holds 1 hinted object") {
 					t.Errorf("risks %q", got)
@@ -435,10 +420,9 @@ func TestLeavingNodeDeliversHints(t *testing.T) {
 				leaver.NodeConnected(p.owners(key)[0].id)
 				time.Sleep(10 * time.Second)
 			}
-			if leaver.Synced() != next.Version() || leaver.left() != 0 ||
-				len(leaver.StopRisks(leaver.id)) > 0 {
-				t.Errorf("%s: synced %d, %d hints: %+v", target, leaver.Synced(), leaver.left(), leaver.TransferStatus())
-			}
+			assert.Equal(t, next.Version(), leaver.Synced(), target)
+			assert.Zero(t, leaver.left(), target)
+			assert.Empty(t, leaver.StopRisks(leaver.id), target)
 			for i, g := range p.owners(key) {
 				if got, want := len(g.store.values(key)) == 1, target == "alive" && g == to ||
 					target != "alive" && !g.down; got != want {
@@ -462,9 +446,7 @@ func TestRemovedNodeDeliversHints(t *testing.T) {
 			}
 		}
 		next, err := p.layout.WithMembers(members)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		p.layout = next
 		gone.PauseHints(true)
 		gone.advanceAll(t.Context())

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -54,9 +56,9 @@ func TestExchangeMovesWhatDiffers(t *testing.T) {
 				t.Fatalf("unequal: %v", bad)
 			}
 			sameEverywhere(t, a, b)
-			if result.Sent != 120 || result.Received != 150 || result.Partitions != result.Total {
-				t.Errorf("got %+v", result.RepairProgress)
-			}
+			assert.Equal(t, int64(120), result.Sent)
+			assert.Equal(t, int64(150), result.Received)
+			assert.Equal(t, result.Total, result.Partitions)
 			again := mustExchange(t, b, a)
 			if again.Messages != 1 && partitions < 65536 || again.Different != 0 {
 				t.Errorf("once more: %+v", again.RepairProgress)
@@ -196,9 +198,7 @@ func TestExchangeOfKeysWithOneToken(t *testing.T) {
 				b.write(y, value)
 			case 2:
 				o := a.write(x, value)
-				if err := b.store.Merge(x, o); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, b.store.Merge(x, o))
 				b.write(y, value)
 			case 3:
 				a.write(x, value)
@@ -240,17 +240,15 @@ func TestExchangeOfACrowdedLeaf(t *testing.T) {
 			Repairer: a.Repairer, ctx: t.Context(), peer: b.id, window: window,
 			pacer: a.config.Load.NewTimeSlicer(true),
 		}
-		if err := x.run(nil, nil); err != nil {
-			t.Fatal(err)
-		}
-		if bad := unequal(exchanged{x.result(nil), 0}); len(bad) > 0 || len(x.groups) != 1 ||
-			x.groups[0].pending != 0 {
-			t.Fatalf("unequal: %v", bad)
-		}
+		require.NoError(t, x.run(nil, nil))
+		bad := unequal(exchanged{x.result(nil), 0})
+		require.Empty(t, bad, "unequal")
+		require.Len(t, x.groups, 1, "unequal")
+		require.Zero(t, x.groups[0].pending, "unequal")
 		sameEverywhere(t, a, b)
-		if got := a.network.kinds[kindLists]; got < 2 || got > 25 {
-			t.Errorf("window %d: %d messages of lists", window, got)
-		}
+		got := a.network.kinds[kindLists]
+		assert.GreaterOrEqual(t, got, 2, "window %d", window)
+		assert.LessOrEqual(t, got, 25, "window %d", window)
 	}
 }
 
@@ -316,9 +314,7 @@ func TestExchangeModel(t *testing.T) {
 			}
 			if to := nodes[rapid.IntRange(0, 2).Draw(rt, "to")]; rapid.Bool().Draw(rt, "replicated") &&
 				to.layout.Load().Owns(to.id, to.store.group(k).Partition, to.store.group(k).N) {
-				if err := to.store.Merge(k, o); err != nil {
-					rt.Fatal(err)
-				}
+				require.NoError(rt, to.store.Merge(k, o))
 			}
 		}
 		for _, pair := range [][2]int{{0, 1}, {2, 1}, {0, 2}, {1, 0}} {

@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
@@ -521,9 +523,7 @@ func testLayout(t testing.TB, partitions, nodes int) *ring.Layout {
 		members = append(members, ring.Member{ID: nodeID(i), Name: fmt.Sprintf("n%x", i+1), Weight: 1})
 	}
 	l, err := ring.NewLayout("test", partitions, members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return l
 }
 
@@ -615,9 +615,7 @@ func everywhere(t testing.TB, nodes []*testNode, keys int) {
 	for i := range keys {
 		o := nodes[0].write(testKey(i), fmt.Sprintf("value %d", i))
 		for _, s := range nodes[1:] {
-			if err := s.store.Merge(testKey(i), o); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, s.store.Merge(testKey(i), o))
 		}
 	}
 }
@@ -633,9 +631,7 @@ func mustExchange(t testing.TB, a, b *testNode) exchanged {
 	t.Helper()
 	before, _, _ := a.network.traffic()
 	result, err := a.exchangeWithPeer(t.Context(), b.id, roleOwner, nil, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	after, _, _ := a.network.traffic()
 	return exchanged{result, after - before}
 }
@@ -670,9 +666,7 @@ func sameEverywhere(t testing.TB, nodes ...*testNode) {
 func decoded(t testing.TB, b []byte) vclock.Object {
 	t.Helper()
 	o, err := vclock.DecodeObject(b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return o
 }
 

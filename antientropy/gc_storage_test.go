@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -29,9 +31,7 @@ func TestHandoverOfRealStores(t *testing.T) {
 		old[i] = by.put(t, testKey(i), text(fmt.Sprint("value ", i)))
 		for _, s := range nodes {
 			if s != by {
-				if err := s.config.Store.Merge(testKey(i), old[i]); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, s.config.Store.Merge(testKey(i), old[i]))
 			}
 		}
 	}
@@ -44,12 +44,8 @@ func TestHandoverOfRealStores(t *testing.T) {
 		}
 		by, other := nodes[i/2%2], nodes[1-i/2%2]
 		o := by.put(t, testKey(i), vclock.Sibling{Tombstone: true})
-		if err := other.config.Store.Merge(testKey(i), o); err != nil {
-			t.Fatal(err)
-		}
-		if err := by.config.Store.(*diskStore).AddHint(away.id, testKey(i), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, other.config.Store.Merge(testKey(i), o))
+		require.NoError(t, by.config.Store.(*diskStore).AddHint(away.id, testKey(i), nil))
 	}
 	collect := func() (left int64) {
 		for _, s := range nodes {
@@ -102,9 +98,7 @@ func TestHandoverOfRealStores(t *testing.T) {
 	for i := 1; i < keys; i += 2 {
 		by := nodes[i%3]
 		o := by.put(t, testKey(i), text("again"))
-		if err := nodes[(i+1)%3].config.Store.Merge(testKey(i), o); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, nodes[(i+1)%3].config.Store.Merge(testKey(i), o))
 	}
 	for _, s := range nodes {
 		for _, other := range nodes {

@@ -11,6 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/antientropy/gc"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
@@ -49,10 +52,11 @@ func (g *modelNode) blocker() string { return g.gc.Status().Blocker }
 func TestCollect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, owners, value := deleted(t, 4)
-		if s := owners[1].gc.Status(); s.Waiting != 1 || len(s.Partitions) != 1 ||
-			s.Partitions[0].Waiting != 1 || s.OldestS == 0 {
-			t.Errorf("status before: %+v", s)
-		}
+		s := owners[1].gc.Status()
+		assert.Equal(t, int64(1), s.Waiting, "status before")
+		require.Len(t, s.Partitions, 1, "status before")
+		assert.Equal(t, int64(1), s.Partitions[0].Waiting, "status before")
+		assert.NotZero(t, s.OldestS, "status before")
 		owners[1].round(t.Context()) // not the collector
 		if stored(owners) != 3 || len(p.asked) != 0 {
 			t.Fatalf("%d objects left, messages %v, want 3 and none", stored(owners), p.asked)
@@ -140,25 +144,22 @@ func TestCollectWaitsForRequiredNodes(t *testing.T) {
 				owners[0].round(t.Context())
 			}
 			if who == "a stand-in" { // a non-owner holds nothing that an owner lacks
-				if stored(owners) != 0 || owners[0].blocker() != "" {
-					t.Errorf("%s away: %d objects left, %q", who, stored(owners), owners[0].blocker())
-				}
+				assert.Zero(t, stored(owners), "%s away", who)
+				assert.Empty(t, owners[0].blocker(), "%s away", who)
 				continue
 			}
 			want = away.config.NodeName(away.id) + want
-			if got := owners[0].gc.Status(); stored(owners) != 3 ||
-				!strings.Contains(got.Blocker, want) ||
-				!strings.Contains(got.Partitions[0].Blocker, want) {
-				t.Fatalf("%s away: %d objects left, %q, want %q", who, stored(owners), got.Blocker, want)
-			}
+			got := owners[0].gc.Status()
+			require.Equal(t, 3, stored(owners), "%s away", who)
+			require.Contains(t, got.Blocker, want, "%s away", who)
+			require.Contains(t, got.Partitions[0].Blocker, want, "%s away", who)
 			if got := owners[1].blocker(); who == "an owner" && !strings.Contains(got, want) {
 				t.Errorf("%s away: another owner says %q", who, got)
 			}
 			p.setDown(away.id, false)
 			owners[0].round(t.Context())
-			if stored(owners) != 0 || owners[0].blocker() != "" {
-				t.Errorf("%s back: %d objects left, %q", who, stored(owners), owners[0].blocker())
-			}
+			assert.Zero(t, stored(owners), "%s back", who)
+			assert.Empty(t, owners[0].blocker(), "%s back", who)
 		}
 	})
 }
@@ -235,10 +236,9 @@ func TestCollectRefusals(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			owners[0].round(t.Context())
 			got := owners[0].gc.Status()
-			if stored(owners) != 3 || !strings.Contains(got.Blocker, test.want) ||
-				!strings.Contains(got.Blocker, g.config.NodeName(g.id)) {
-				t.Errorf("%s: %d objects left, blocker %q, want %q of %s", test.name, stored(owners), got.Blocker, test.want, g.config.NodeName(g.id))
-			}
+			assert.Equal(t, 3, stored(owners), test.name)
+			assert.Contains(t, got.Blocker, test.want, test.name)
+			assert.Contains(t, got.Blocker, g.config.NodeName(g.id), test.name)
 		}
 	})
 }
@@ -273,9 +273,7 @@ func TestCollectRecreated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, owners, _ := deleted(t, 4)
 		tombstone, _, err := owners[1].store.Get(key)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		p.interfere = func(m envelope) interference {
 			return interference{lost: m.kind == gc.KindCollect && m.to == owners[1].id}
 		}
@@ -467,9 +465,7 @@ func TestCollectAnotherLayout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, owners, _ := deleted(t, 4)
 		next, err := p.layout.WithMembers(p.layout.Members())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		p.interfere = func(m envelope) interference {
 			if m.kind == gc.KindCommit {
 				p.mu.Lock()
@@ -555,9 +551,7 @@ func TestDropContinuesWhileRoundWaits(t *testing.T) {
 		}
 		remove(mine)
 		end, err := a.schedule.lockPeer(t.Context(), peerRole{p.owners(mine)[1].id, roleOwner})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		for _, id := range p.ids {
@@ -623,19 +617,18 @@ func TestCollectReportsBlockers(t *testing.T) {
 			return stable.BeginChange(stable.Members()[:3], nil)
 		})
 		c.round(t.Context())
-		if got := c.blocker(); !strings.Contains(got, "a ring change") || logged.Len() > 0 {
-			t.Errorf("while the ring changes: blocker %q, log %s", got, &logged)
-		}
+		got := c.blocker()
+		assert.Contains(t, got, "a ring change", "while the ring changes")
+		assert.LessOrEqual(t, logged.Len(), 0, "while the ring changes")
 		p.layout = step(t, p.layout.CancelChange)
 		if got := c.gc.Status(); got.Blocker != "" || got.Partitions[0].Blocker != "" {
 			t.Errorf("after the change: %+v", got)
 		}
 		p.setDown(owners[2].id, true)
 		c.round(t.Context())
-		if got := c.blocker(); !strings.Contains(got, " is dead and may still hold deleted values") ||
-			strings.Count(logged.String(), "level=WARN") != 1 {
-			t.Errorf("a member is dead: blocker %q, log %s", got, &logged)
-		}
+		got = c.blocker()
+		assert.Contains(t, got, " is dead and may still hold deleted values", "a member is dead")
+		assert.Equal(t, 1, strings.Count(logged.String(), "level=WARN"), "a member is dead")
 		p.setDown(owners[2].id, false)
 		if got := c.gc.Status(); got.Blocker != "" || got.Partitions[0].Blocker != "" {
 			t.Errorf("it is back: %+v", got)
@@ -663,16 +656,12 @@ func TestCollectWaitsForTheRing(t *testing.T) {
 		p, owners, _ := deleted(t, 4)
 		stable := p.layout
 		filling, err := stable.BeginChange(stable.Members()[:3], nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, l := range []func() (*ring.Layout, error){
 			func() (*ring.Layout, error) { return filling, nil }, filling.AdvancePhase,
 		} {
 			p.layout, err = l()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			owners[0].round(t.Context())
 			if got := owners[0].blocker(); stored(owners) != 3 ||
 				got != "a ring change is in progress" || len(p.asked) > 0 {
@@ -683,9 +672,7 @@ func TestCollectWaitsForTheRing(t *testing.T) {
 			}
 		}
 		p.layout, err = p.layout.CancelChange()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		owners[0].round(t.Context())
 		if stored(owners) != 0 || owners[0].blocker() != "" {
 			t.Errorf("%d objects left when it is cancelled, blocker %q", stored(owners), owners[0].blocker())

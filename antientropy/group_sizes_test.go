@@ -9,6 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 )
@@ -45,9 +48,7 @@ func TestEstimateGroupSizes(t *testing.T) {
 			}
 		}
 		weights, err := a.EstimateGroupSizes(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		gotObjects, gotBytes := make([]float64, 5), make([]float64, 5)
 		for i, w := range weights {
 			if i > 0 && weights[i-1].ReplicaGroup.Compare(w.ReplicaGroup) >= 0 {
@@ -83,9 +84,7 @@ func TestEstimateGroupSizesCancelAndDamage(t *testing.T) {
 	a.store.damaged[testKey(3)] = true
 	sum := int64(0)
 	weights, err := a.EstimateGroupSizes(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, w := range weights {
 		sum += w.Objects
 	}
@@ -97,9 +96,9 @@ func TestEstimateGroupSizesCancelAndDamage(t *testing.T) {
 	if _, err := a.EstimateGroupSizes(ctx); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v", err)
 	}
-	if got := a.sampleGroup(ring.ReplicaGroup{Partition: 1, N: 3}, []int{1 << 14}, 1, 8); got.ReplicaGroup.Partition != 1 || got.Objects != 0 {
-		t.Errorf("got %+v", got)
-	}
+	got := a.sampleGroup(ring.ReplicaGroup{Partition: 1, N: 3}, []int{1 << 14}, 1, 8)
+	assert.Equal(t, 1, got.ReplicaGroup.Partition)
+	assert.Zero(t, got.Objects)
 }
 
 // slowStore takes 50 microseconds for each object.

@@ -3,11 +3,13 @@ package antientropy
 import (
 	"context"
 	"errors"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
@@ -26,16 +28,19 @@ func TestRepairReportsProgress(t *testing.T) {
 			return 1500 * time.Millisecond, false, nil
 		}
 		var lines []api.RepairProgress
-		if err := a.Repair(t.Context(), -1, func(p api.RepairProgress) { lines = append(lines, p) }); err != nil {
-			t.Fatal(err)
-		}
+		err := a.Repair(t.Context(), -1, func(p api.RepairProgress) { lines = append(lines, p) })
+		require.NoError(t, err)
 		last := lines[len(lines)-1]
-		if !last.Done || !last.OK || last.Error != "" || last.Partitions != 192 ||
-			last.Total != 192 ||
-			last.Different == 0 || last.Sent != 101 || last.Received != 102 || last.Bytes == 0 ||
-			last.Read < 100 {
-			t.Errorf("last: %+v", last)
-		}
+		assert.True(t, last.Done, "last")
+		assert.True(t, last.OK, "last")
+		assert.Empty(t, last.Error, "last")
+		assert.Equal(t, 192, last.Partitions, "last")
+		assert.Equal(t, 192, last.Total, "last")
+		assert.NotZero(t, last.Different, "last")
+		assert.Equal(t, int64(101), last.Sent, "last")
+		assert.Equal(t, int64(102), last.Received, "last")
+		assert.NotZero(t, last.Bytes, "last")
+		assert.GreaterOrEqual(t, last.Read, int64(100), "last")
 		before := api.RepairProgress{}
 		for i, p := range lines {
 			if p.Seconds-before.Seconds > 1.01 {
@@ -49,13 +54,13 @@ func TestRepairReportsProgress(t *testing.T) {
 		}
 		a.network.fault = nil
 		lines = nil
-		if err := a.Repair(t.Context(), -1, func(p api.RepairProgress) { lines = append(lines, p) }); err != nil {
-			t.Fatal(err)
-		}
-		if last := lines[len(lines)-1]; len(lines) != 3 || !last.OK || last.Different != 0 ||
-			last.Sent+last.Received != 0 {
-			t.Errorf("once more: %+v", lines)
-		}
+		err = a.Repair(t.Context(), -1, func(p api.RepairProgress) { lines = append(lines, p) })
+		require.NoError(t, err)
+		last = lines[len(lines)-1]
+		require.Len(t, lines, 3, "once more")
+		assert.True(t, last.OK, "once more")
+		assert.Zero(t, last.Different, "once more")
+		assert.Zero(t, last.Sent+last.Received, "once more")
 		sameEverywhere(t, nodes...) // also what only the last node had
 	})
 }
@@ -67,9 +72,8 @@ func TestRepairOfOnePartition(t *testing.T) {
 	for i := range 300 {
 		b.write(testKey(i), "only on b")
 	}
-	if err := a.Repair(t.Context(), 5, func(api.RepairProgress) {}); err != nil {
-		t.Fatal(err)
-	}
+	err := a.Repair(t.Context(), 5, func(api.RepairProgress) {})
+	require.NoError(t, err)
 	for k, o := range b.store.dump() {
 		if got, want := a.store.dump()[k] == o, a.store.group(k).Partition == 5; got != want {
 			t.Fatalf("partition %d repaired: %v, want %v", a.store.group(k).Partition, got, want)
@@ -83,15 +87,15 @@ func TestRepairSkipsDeadNode(t *testing.T) {
 	a.write(testKey(1), "x")
 	nodes[1].dead.Store(true)
 	var lines []api.RepairProgress
-	if err := a.Repair(t.Context(), -1, func(p api.RepairProgress) { lines = append(lines, p) }); err != nil {
-		t.Fatal(err)
-	}
-	if last := lines[len(lines)-1]; !last.Done || last.OK || last.Sent != 1 {
-		t.Errorf("last: %+v", last)
-	}
-	if first := lines[0]; first.Peer != "n2" || !strings.Contains(first.Error, "alive") {
-		t.Errorf("first: %+v", first)
-	}
+	err := a.Repair(t.Context(), -1, func(p api.RepairProgress) { lines = append(lines, p) })
+	require.NoError(t, err)
+	last := lines[len(lines)-1]
+	assert.True(t, last.Done, "last")
+	assert.False(t, last.OK, "last")
+	assert.Equal(t, int64(1), last.Sent, "last")
+	first := lines[0]
+	assert.Equal(t, "n2", first.Peer, "first")
+	assert.Contains(t, first.Error, "alive", "first")
 }
 
 func TestRepairReportsDamage(t *testing.T) {
@@ -100,13 +104,11 @@ func TestRepairReportsDamage(t *testing.T) {
 	a.write(testKey(1), "x")
 	nodes[1].store.damaged[testKey(1)] = true
 	var lines []api.RepairProgress
-	if err := a.Repair(t.Context(), -1, func(p api.RepairProgress) { lines = append(lines, p) }); err != nil {
-		t.Fatal(err)
-	}
-	if last := lines[len(lines)-1]; last.OK ||
-		!strings.Contains(lines[0].Error, errDamaged.Error()) {
-		t.Errorf("got %+v", lines)
-	}
+	err := a.Repair(t.Context(), -1, func(p api.RepairProgress) { lines = append(lines, p) })
+	require.NoError(t, err)
+	last := lines[len(lines)-1]
+	assert.False(t, last.OK, "last.OK")
+	assert.Contains(t, lines[0].Error, errDamaged.Error())
 }
 
 func TestRepairThatCannotBegin(t *testing.T) {

@@ -6,9 +6,10 @@ import (
 	"math"
 	"reflect"
 	"slices"
-	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/internal/wire"
@@ -65,9 +66,7 @@ func drawBitmap(t *rapid.T, n int) bitmap {
 // roundTrip encodes a message and decodes it into blank. Empty and nil slices count as equal.
 func roundTrip[T any, M wire.Pointer[T]](t *rapid.T, m, blank T) {
 	got, err := message.ParseResponse[T, M](wire.Marshal(nil, M(&m)), blank)
-	if err != nil {
-		t.Fatalf("read %+v: %v", m, err)
-	}
+	require.NoError(t, err, "read %+v", m)
 	if !reflect.DeepEqual(plain(reflect.ValueOf(got)), plain(reflect.ValueOf(m))) {
 		t.Fatalf("got %+v, want %+v", got, m)
 	}
@@ -261,9 +260,7 @@ func TestMessagesOfAnotherVersionAreRefused(t *testing.T) {
 	b := message.EncodeRequest(kindRoots, &rootsRequest{})
 	b[1]++
 	_, err := message.ParseRequest(b[1:], rootsRequest{})
-	if err == nil || !strings.Contains(err.Error(), "version 2") {
-		t.Errorf("got %v", err)
-	}
+	assert.ErrorContains(t, err, "version 2")
 }
 
 // Decoding arbitrary bytes never panics, allocates at most a small multiple of their size, and

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -610,9 +612,7 @@ func newModelCluster(t testing.TB, n int, change func(*Config)) *modelCluster {
 		members = append(members, ring.Member{ID: id, Name: fmt.Sprintf("n%d", i+1), Weight: 1})
 	}
 	layout, err := ring.NewLayout("party", testPartitions, members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	p.layout = layout
 	for _, id := range p.ids {
 		g := &modelNode{modelCluster: p, id: id}

@@ -4,6 +4,9 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -22,14 +25,12 @@ func TestHintsDivergent(t *testing.T) {
 			t.Error("the mark went before the replica group was equal")
 		}
 		a.syncGroupsForGC(t.Context(), b.id, []ring.ReplicaGroup{g})
-		if len(a.store.divergent[b.id]) != 0 || len(b.store.data) != 1 {
-			t.Errorf("after an exchange: marks %v, %d objects", a.store.divergent, len(b.store.data))
-		}
+		assert.Empty(t, a.store.divergent[b.id], "after an exchange")
+		assert.Len(t, b.store.data, 1, "after an exchange")
 		// A node that shares nothing with the target cannot exchange with it.
 		fallback.store.divergent[b.id] = []int{g.Partition}
-		if _, err := fallback.exchangeWithPeer(t.Context(), a.id, roleOwner, nil, nil); err != nil {
-			t.Fatal(err)
-		}
+		_, err := fallback.exchangeWithPeer(t.Context(), a.id, roleOwner, nil, nil)
+		require.NoError(t, err)
 		if len(fallback.store.divergent[b.id]) != 0 {
 			t.Error("the mark of a partition that is not shared stays for ever")
 		}

@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/rondodb/rondo/antientropy/gc"
@@ -95,9 +97,8 @@ func TestNoExchangeMeansNone(t *testing.T) {
 		if got, _, _ := nodes[0].network.traffic(); got != 0 {
 			t.Errorf("%d messages", got)
 		}
-		if err := nodes[0].Repair(t.Context(), -1, func(api.RepairProgress) {}); err != nil {
-			t.Fatal(err)
-		}
+		err := nodes[0].Repair(t.Context(), -1, func(api.RepairProgress) {})
+		require.NoError(t, err)
 		sameEverywhere(t, nodes...)
 	})
 }
@@ -168,9 +169,7 @@ func TestEqualMeansBothHoldEverythingUnderLoad(t *testing.T) {
 					o := nodes[w%2].write(k, fmt.Sprint(w, i))
 					time.Sleep(time.Duration(r.IntN(10)) * time.Millisecond)
 					if r.IntN(3) > 0 {
-						if err := nodes[1-w%2].store.Merge(k, o); err != nil {
-							t.Error(err)
-						}
+						assert.NoError(t, nodes[1-w%2].store.Merge(k, o))
 					}
 				}
 			})
@@ -330,9 +329,7 @@ func TestExchangeUnderAChangingLayout(t *testing.T) {
 			a.write(testKey(i), "x")
 		}
 		next, err := a.layout.Load().WithMembers(a.layout.Load().Members())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		a.network.fault = func(_, _ ring.NodeID, request []byte) (time.Duration, bool, error) {
 			if request[0] == kindLists {
 				nodes[side].layout.Store(next)
@@ -340,18 +337,15 @@ func TestExchangeUnderAChangingLayout(t *testing.T) {
 			return 0, false, nil
 		}
 		result, err := a.exchangeWithPeer(t.Context(), b.id, roleOwner, nil, nil)
-		if err == nil || !strings.Contains(err.Error(), "ring") {
-			t.Fatalf("got %v", err)
-		}
+		require.ErrorContains(t, err, "ring")
 		for _, g := range result.Groups {
 			if g.Equal {
 				t.Errorf("%v is equal", g)
 			}
 		}
-		if got := a.peerSyncs.get(result.Groups[0].ReplicaGroup, b.id); got.seq != 0 ||
-			got.lastError == "" {
-			t.Errorf("got %+v", got)
-		}
+		got := a.peerSyncs.get(result.Groups[0].ReplicaGroup, b.id)
+		assert.Zero(t, got.seq)
+		assert.NotEmpty(t, got.lastError)
 		for _, s := range nodes {
 			s.layout.Store(next)
 		}
@@ -368,9 +362,7 @@ func TestHandleRefuses(t *testing.T) {
 	a := cluster[0]
 	good := message.EncodeRequest(kindRoots, &rootsRequest{end: 64})
 	next, err := a.layout.Load().WithMembers(a.layout.Load().Members())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	a.layout.Store(next)
 	type fault interface {
 		NotApplied() bool
@@ -423,13 +415,9 @@ func TestHandleRefuses(t *testing.T) {
 	push := func(from ring.NodeID, m pushRequest) pushResponse {
 		t.Helper()
 		b, err := a.Handle(t.Context(), from, 2, message.EncodeRequest(kindPush, &m))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		got, err := message.ParseResponse(b, newPushResponse(&m))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return got
 	}
 	if got := push(cluster[1].id, pushRequest{
@@ -448,9 +436,8 @@ func TestHandleRefuses(t *testing.T) {
 			objects: []pushEntry{{n: 1, key: testKey(ownKey), object: object}},
 			forget:  []pushEntry{{n: 1, key: testKey(ownKey), digest: ring.Digest(object)}},
 		})
-		if got.objects[0] != pushApplied || got.forget[0] != pushFailed {
-			t.Errorf("%s gives and has forgotten: %+v", from, got)
-		}
+		assert.Equal(t, pushApplied, got.objects[0], "%s gives and has forgotten", from)
+		assert.Equal(t, pushFailed, got.forget[0], "%s gives and has forgotten", from)
 		for name, b := range map[string][]byte{
 			"is given":   message.EncodeRequest(kindLists, &listsRequest{budget: 1, items: items}),
 			"timestamps": message.EncodeRequest(kindTimestamps, &timestampsRequest{groups: []ring.ReplicaGroup{own}}),
@@ -462,14 +449,11 @@ func TestHandleRefuses(t *testing.T) {
 		}
 		if from == "stranger" {
 			_, err := a.Handle(t.Context(), from, 2, []byte{gc.KindClose, 2})
-			if err == nil || !strings.Contains(err.Error(), "is not a member") {
-				t.Errorf("%s orders: %v", from, err)
-			}
+			assert.ErrorContains(t, err, "is not a member", "%s orders", from)
 		}
 		lacked := message.EncodeRequest(kindLists, &listsRequest{items: items})
-		if _, err := a.Handle(t.Context(), from, 2, lacked); err != nil {
-			t.Errorf("%s asks what is lacked: %v", from, err)
-		}
+		_, err := a.Handle(t.Context(), from, 2, lacked)
+		assert.NoError(t, err, "%s asks what is lacked", from)
 	}
 }
 
@@ -551,9 +535,7 @@ func TestRecoveringNodeFetchesOnce(t *testing.T) {
 		nodes := newNodes(t, 16, 3, nil)
 		value := strings.Repeat("x", 10_000)
 		for i := range keys {
-			if err := nodes[1].store.Merge(testKey(i), nodes[0].write(testKey(i), value)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, nodes[1].store.Merge(testKey(i), nodes[0].write(testKey(i), value)))
 		}
 		for p := range 16 {
 			nodes[2].store.unsynced[ring.ReplicaGroup{Partition: p, N: 3}] = true

@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -150,9 +152,9 @@ func TestScrubFindsDamage(t *testing.T) {
 		defer stop()
 		time.Sleep(59 * time.Minute)
 		s := a.Status().Repair
-		if s.CorrectedLeaves != 3 || s.DamagedObjects != 1 || s.ScrubAgeS != nil {
-			t.Errorf("got %+v", s)
-		}
+		assert.Equal(t, uint64(3), s.CorrectedLeaves)
+		assert.Equal(t, uint64(1), s.DamagedObjects)
+		assert.Nil(t, s.ScrubAgeS)
 		if s.Exchanges < 4 || s.Exchanges > 6 { // two at the start, and one more with each
 			t.Errorf("%d exchanges, want 4", s.Exchanges)
 		}

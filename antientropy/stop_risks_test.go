@@ -1,8 +1,10 @@
 package antientropy
 
 import (
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -26,9 +28,9 @@ func TestDroppedHintsOfADeadMemberAreNoStopRisk(t *testing.T) {
 	target := nodes[1]
 	stopping.Repairer.config.Store = hintLimitStore{stopping.Repairer.config.Store, target.id}
 
-	if risks := stopping.StopRisks(stopping.id); len(risks) != 1 || !strings.Contains(risks[0], "reached its hint limit") {
-		t.Errorf("with a live target: %q", risks)
-	}
+	risks := stopping.StopRisks(stopping.id)
+	require.Len(t, risks, 1, "with a live target")
+	assert.Contains(t, risks[0], "reached its hint limit", "with a live target")
 	target.dead.Store(true)
 	if risks := stopping.StopRisks(stopping.id); len(risks) > 0 {
 		t.Errorf("with a dead target: %q", risks)

@@ -5,6 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -32,17 +35,11 @@ func onDiskWith(t testing.TB, nodes []*testNode, buffer int) {
 		disk, err := storage.Open(storage.Config{
 			Dir: t.TempDir(), WriteBuffer: buffer, CacheBytes: -1, Reserve: 1,
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		t.Cleanup(func() {
-			if err := disk.Close(); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, disk.Close())
 		})
-		if err := disk.SetPartitions(16); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, disk.SetPartitions(16))
 		s.config.Store = newDiskStore(disk)
 		s.actor = disk.Incarnation()
 		s.reopen(t)
@@ -58,9 +55,7 @@ func (s *testNode) put(t testing.TB, key ring.Key, sib vclock.Sibling) []byte {
 			next, _ := old.Put(s.actor, old.Clock, sib)
 			return next, nil
 		})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return object
 }
 
@@ -68,9 +63,7 @@ func (s *testNode) put(t testing.TB, key ring.Key, sib vclock.Sibling) []byte {
 func (s *testNode) stored(t testing.TB, key ring.Key) string {
 	t.Helper()
 	o, _, err := s.config.Store.Get(key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return string(o)
 }
 
@@ -81,9 +74,7 @@ func TestExchangeOfRealStores(t *testing.T) {
 	for i := range 500 {
 		o := a.put(t, testKey(i), value)
 		if i%5 > 0 {
-			if err := b.config.Store.Merge(testKey(i), o); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, b.config.Store.Merge(testKey(i), o))
 		}
 		switch i % 7 {
 		case 0:
@@ -102,9 +93,9 @@ func TestExchangeOfRealStores(t *testing.T) {
 			t.Fatalf("key %d differs", i)
 		}
 	}
-	if again := mustExchange(t, b, a); again.Different != 0 || again.Messages != 1 {
-		t.Errorf("once more: %+v", again.RepairProgress)
-	}
+	again := mustExchange(t, b, a)
+	assert.Zero(t, again.Different, "once more")
+	assert.Equal(t, 1, again.Messages, "once more")
 	for p := range 16 {
 		for _, s := range nodes[:2] {
 			if !s.scrubPartition(t.Context(), p, time.Second) {
@@ -112,10 +103,10 @@ func TestExchangeOfRealStores(t *testing.T) {
 			}
 		}
 	}
-	if got := a.Status(); got.Repair.CorrectedLeaves+got.Repair.DamagedObjects != 0 ||
-		got.Repair.ScrubbedObjects == 0 || len(got.Trees) != 16 {
-		t.Errorf("got %+v", got)
-	}
+	got := a.Status()
+	assert.Zero(t, got.Repair.CorrectedLeaves+got.Repair.DamagedObjects)
+	assert.NotZero(t, got.Repair.ScrubbedObjects)
+	assert.Len(t, got.Trees, 16)
 }
 
 // The complete recovery of a rolled back node that still has a value whose delete the others have
@@ -128,9 +119,7 @@ func TestRolledBackRealStore(t *testing.T) {
 	value := a.put(t, k, vclock.Sibling{ContentType: vclock.TypeText, Value: []byte("long deleted")})
 	keep := testKey(2)
 	for _, s := range nodes[1:] {
-		if err := s.config.Store.Merge(k, value); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.config.Store.Merge(k, value))
 	}
 	gone := nodes[1].put(t, k, vclock.Sibling{Tombstone: true})
 	at := decoded(t, gone).MaxTime()
@@ -145,9 +134,7 @@ func TestRolledBackRealStore(t *testing.T) {
 			store.SetStable([]ring.ReplicaGroup{group}, at),
 			store.SetCollected([]ring.ReplicaGroup{group}, at),
 		} {
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 		}
 		if n, _, err := store.Collect(group, 10); n != 1 || err != nil {
 			t.Fatalf("collected %d, %v", n, err)
@@ -157,9 +144,9 @@ func TestRolledBackRealStore(t *testing.T) {
 	if got := a.stored(t, k); got != "" {
 		t.Error("the value is still there")
 	}
-	if got := a.config.Store.RecoveringGroups(); len(got) != 1 || got[0] != group {
-		t.Fatalf("unsynced: %v", got)
-	}
+	got := a.config.Store.RecoveringGroups()
+	require.Len(t, got, 1, "unsynced")
+	require.Equal(t, group, got[0], "unsynced")
 	mustExchange(t, a, nodes[1])
 	mustExchange(t, a, nodes[2])
 	if got := a.config.Store.RecoveringGroups(); len(got) != 0 {
@@ -179,10 +166,9 @@ func TestRolledBackRealStore(t *testing.T) {
 			t.Errorf("%s has it again", s.name(s.id))
 		}
 	}
-	if bad := unequal(mustExchange(t, a, nodes[1])); len(bad) > 0 ||
-		len(a.config.Store.RecoveringGroups()) > 0 {
-		t.Errorf("unequal: %v", bad)
-	}
+	bad := unequal(mustExchange(t, a, nodes[1]))
+	assert.Empty(t, bad, "unequal")
+	assert.Empty(t, a.config.Store.RecoveringGroups(), "unequal")
 }
 
 // diskStore combines the parts of a real store that implement Store.

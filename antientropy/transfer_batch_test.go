@@ -3,6 +3,8 @@ package antientropy
 import (
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -23,8 +25,8 @@ func TestTransferComparesManyPartitionsAtOnce(t *testing.T) {
 		adopt(t, l, nodes...)
 		acked.Store(l.Version())
 		d.advanceAll(t.Context())
-		if got := d.Status().Repair.Exchanges; d.Synced() != l.Version() || got > most {
-			t.Errorf("%d objects: synced %d after %d exchanges, want %d after %d at most", objects, d.Synced(), got, l.Version(), most)
-		}
+		got := d.Status().Repair.Exchanges
+		assert.Equal(t, l.Version(), d.Synced(), "%d objects", objects)
+		assert.LessOrEqual(t, got, most, "%d objects", objects)
 	}
 }

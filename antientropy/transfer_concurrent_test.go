@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -31,12 +33,9 @@ func TestExchangesContinueDuringTransfer(t *testing.T) {
 		stop := run(t, d)
 		defer stop()
 		time.Sleep(time.Minute)
-		if d.Synced() > 0 || d.TransferStatus().Bytes == 0 {
-			t.Fatalf("it is not being filled: %+v", d.TransferStatus())
-		}
-		if err := d.store.SetState([]ring.ReplicaGroup{group}, storage.Recovering, "a test"); err != nil {
-			t.Fatal(err)
-		}
+		require.LessOrEqual(t, d.Synced(), uint64(0), "it is not being filled")
+		require.NotZero(t, d.TransferStatus().Bytes, "it is not being filled")
+		require.NoError(t, d.store.SetState([]ring.ReplicaGroup{group}, storage.Recovering, "a test"))
 		time.Sleep(time.Minute)
 		if d.store.unsynced[group] {
 			t.Errorf("partition %d has no vote after a minute", group.Partition)
@@ -124,8 +123,7 @@ func TestSyncStateOfRemovedNodesIsDropped(t *testing.T) {
 	next := step(t, func() (*ring.Layout, error) { return a.Layout().WithMembers(membersOf(nodes[:2]...)) })
 	a.reschedule(next)
 	for at, s := range a.peerSyncs.byPeer {
-		if at.node != nodes[1].id || s.seq == 0 {
-			t.Fatalf("%v: %v", at, s)
-		}
+		require.Equal(t, nodes[1].id, at.node, "%v", at)
+		require.NotZero(t, s.seq, "%v", at)
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 )
@@ -28,9 +30,7 @@ func TestSyncedIsOnDisk(t *testing.T) {
 				if !l.OwnsOrWillOwn(s.id, l.Partition(testKey(i).Token), 3) {
 					continue
 				}
-				if err := s.store.Merge(testKey(i), object); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, s.store.Merge(testKey(i), object))
 			}
 		}
 		fail := func(err error) {
@@ -60,9 +60,7 @@ func TestLeftoversAreOnTheDisksOfTheirOwners(t *testing.T) {
 			d := nodes[3]
 			for i := range 50 {
 				writeTo(t, nodes, testKey(i), "v", all)
-				if err := d.store.Merge(testKey(i), nodes[0].store.objects[testKey(i)]); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, d.store.Merge(testKey(i), nodes[0].store.objects[testKey(i)]))
 			}
 			late := testKey(7)
 			var value []byte

@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -31,9 +33,7 @@ func newRingModel(t testing.TB, nodes, members, replicas int, seed uint64) *ring
 	w := &ringModel{collectModel: newCollectModel(t, nodes, replicas, seed), replicas: replicas}
 	w.all = w.layout.Members()
 	l, err := ring.NewLayout("party", ringModelPartitions, w.all[:members])
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	w.layout = l
 	for _, g := range w.nodes {
 		g.store.partitions = ringModelPartitions
@@ -129,9 +129,7 @@ func (w *ringModel) write(value string) {
 func (w *ringModel) adopt(l *ring.Layout) {
 	old := w.layout
 	for _, id := range w.ids {
-		if err := w.nodes[id].PrepareLayout(old, l); err != nil {
-			w.t.Fatal(err)
-		}
+		require.NoError(w.t, w.nodes[id].PrepareLayout(old, l))
 	}
 	w.modelCluster.mu.Lock()
 	w.layout = l
@@ -144,9 +142,7 @@ func (w *ringModel) adopt(l *ring.Layout) {
 }
 
 func (w *ringModel) must(l *ring.Layout, err error) *ring.Layout {
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	require.NoError(w.t, err)
 	return l
 }
 

@@ -13,6 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
@@ -50,9 +53,7 @@ func membersOf(nodes ...*testNode) (out []ring.Member) {
 func adopt(t testing.TB, l *ring.Layout, nodes ...*testNode) {
 	t.Helper()
 	for _, s := range nodes {
-		if err := s.PrepareLayout(s.Layout(), l); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.PrepareLayout(s.Layout(), l))
 		s.layout.Store(l)
 		s.LayoutChanged()
 	}
@@ -62,9 +63,7 @@ func adopt(t testing.TB, l *ring.Layout, nodes ...*testNode) {
 func step(t testing.TB, next func() (*ring.Layout, error)) *ring.Layout {
 	t.Helper()
 	l, err := next()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return l
 }
 
@@ -205,9 +204,7 @@ func TestTransferToNewNode(t *testing.T) {
 // Every write is on two of three owners, so no single source has everything.
 func TestTransferFromEveryOldOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		if err := transferFromIncompleteOwners(t); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, transferFromIncompleteOwners(t))
 	})
 }
 
@@ -268,16 +265,16 @@ func TestTransferWaitsForDeadButNotLostOwners(t *testing.T) {
 			if risks := nodes[0].StopRisks(d.id); len(risks) > 0 {
 				t.Errorf("a source that is filled by nobody: %v", risks)
 			}
-			if risks := d.StopRisks(dead.id); len(risks) != 1 || !strings.Contains(risks[0], "n2") {
-				t.Errorf("risks: %q", risks)
-			}
+			risks := d.StopRisks(dead.id)
+			require.Len(t, risks, 1, "risks")
+			assert.Contains(t, risks[0], "n2", "risks")
 			dead.dead.Store(false)
 			adopt(t, l, dead)
 			d.NodeConnected(dead.id)
 			synced(t, 20, d)
-			if got := d.TransferStatus(); got.Error != "" || len(d.StopRisks(dead.id)) > 0 {
-				t.Errorf("%+v, %v", got, d.StopRisks(dead.id))
-			}
+			got := d.TransferStatus()
+			assert.Empty(t, got.Error)
+			assert.Empty(t, d.StopRisks(dead.id))
 		})
 	}
 }
@@ -295,9 +292,9 @@ func TestTransferFromSourceWithStaleRing(t *testing.T) {
 		stop := run(t, d)
 		defer stop()
 		time.Sleep(5 * time.Second)
-		if got := d.TransferStatus(); got.Left == 0 || got.Error != "" {
-			t.Errorf("%+v", got)
-		}
+		got := d.TransferStatus()
+		assert.NotZero(t, got.Left)
+		assert.Empty(t, got.Error)
 		adopt(t, l, late)
 		synced(t, 20, d)
 	})
@@ -317,9 +314,9 @@ func TestTransferFromSourceWithStaleRing(t *testing.T) {
 		stop := run(t, gone)
 		defer stop()
 		time.Sleep(5 * time.Second)
-		if got := gone.TransferStatus(); got.Leftovers == 0 || got.Error != "" {
-			t.Errorf("afterwards: %+v", got)
-		}
+		got := gone.TransferStatus()
+		assert.NotZero(t, got.Leftovers, "afterwards")
+		assert.Empty(t, got.Error, "afterwards")
 		adopt(t, l, late)
 		retired(t, 20, gone)
 	})
@@ -478,9 +475,7 @@ func TestTwoSourcesLoseDataAtOnce(t *testing.T) {
 				groupResult: groupResult{ReplicaGroup: d.incomingMoves(l)[group].group}, needsVote: true,
 			}},
 		}
-		if err := x.fetchGCTimestamps(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, x.fetchGCTimestamps())
 		return x.groups[0].Error
 	}
 	if first, second := told(nodes[0]), told(nodes[1]); first != "" ||
@@ -685,9 +680,10 @@ func TestTransferIsCanceled(t *testing.T) {
 			if after := nodes[0].store.dump(); len(after) != len(before) {
 				t.Errorf("an owner has %d objects, had %d", len(after), len(before))
 			}
-			if got := d.TransferStatus(); got.Leftovers != 0 || got.Error != "" || got.Groups != 0 {
-				t.Errorf("%+v", got)
-			}
+			got := d.TransferStatus()
+			assert.Zero(t, got.Leftovers)
+			assert.Empty(t, got.Error)
+			assert.Zero(t, got.Groups)
 		})
 	}
 }
@@ -723,9 +719,7 @@ func TestTransferWhileClientsWrite(t *testing.T) {
 					written++
 					object := old[0].write(key, fmt.Sprint("value ", written))
 					for _, s := range slices.Concat(old[1:], group(l.OwnersAfterChange(p, 3))) {
-						if err := s.store.Merge(key, object); err != nil {
-							t.Fatal(err)
-						}
+						require.NoError(t, s.store.Merge(key, object))
 					}
 				}
 			}
@@ -835,9 +829,7 @@ func TestSyncedWithoutGainedGroups(t *testing.T) {
 			return l.Owns(nodes[1].id, g.Partition, 3) && slices.Contains(l.OwnersAfterChange(g.Partition, 3), nodes[1].id)
 		})
 		lost := nodes[0].store.Groups()[c]
-		if err := nodes[1].store.SetState([]ring.ReplicaGroup{lost}, storage.Recovering, "a test"); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, nodes[1].store.SetState([]ring.ReplicaGroup{lost}, storage.Recovering, "a test"))
 		stop := run(t, nodes[:4]...)
 		defer stop()
 		time.Sleep(5 * time.Second)
@@ -849,9 +841,7 @@ func TestSyncedWithoutGainedGroups(t *testing.T) {
 		if got := nodes[1].TransferStatus().Error; !strings.Contains(got, "has lost data in 1 partition") {
 			t.Errorf("got %q", got)
 		}
-		if err := nodes[1].store.SetState([]ring.ReplicaGroup{lost}, storage.Serving, ""); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, nodes[1].store.SetState([]ring.ReplicaGroup{lost}, storage.Serving, ""))
 		synced(t, 5, nodes[:4]...)
 		l = step(t, l.AdvancePhase)
 		adopt(t, l, nodes...)
@@ -988,18 +978,16 @@ func TestStopRisksCountPartitions(t *testing.T) {
 		gains += len(l.NewOwners(p, 3))
 	}
 	want := fmt.Sprintf("n4 is receiving %d partitions from n1", gains)
-	if got := d.StopRisks(nodes[0].id); gains == 64 || !slices.Equal(got, []string{want}) {
-		t.Errorf("got %q, want %q", got, want)
-	}
+	got := d.StopRisks(nodes[0].id)
+	assert.NotEqual(t, 64, gains)
+	assert.Equal(t, []string{want}, got)
 	var filled []ring.ReplicaGroup
 	for _, g := range d.store.RecoveringGroups() {
 		if g.N <= 3 {
 			filled = append(filled, g)
 		}
 	}
-	if err := d.store.SetState(filled, storage.Serving, ""); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, d.store.SetState(filled, storage.Serving, ""))
 	if got := d.StopRisks(nodes[0].id); !slices.Equal(got, []string{"n4 is receiving 64 partitions of buckets with n=4 from n1"}) {
 		t.Errorf("got %q", got)
 	}
@@ -1011,13 +999,11 @@ func TestPrepareStopsEviction(t *testing.T) {
 	d, l := nodes[3], nodes[0].Layout()
 	done := 0
 	do := func() error { done++; return nil }
-	if err := d.evictIfLayoutUnchanged(l, do); err != nil || done != 1 {
-		t.Fatal(err, done)
-	}
+	err := d.evictIfLayoutUnchanged(l, do)
+	require.NoError(t, err)
+	require.Equal(t, 1, done)
 	next := start(t, l, nil, nodes...)
-	if err := d.PrepareLayout(l, next); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, d.PrepareLayout(l, next))
 	if err := d.evictIfLayoutUnchanged(l, do); !message.IsRingMismatch(err) || done != 1 {
 		t.Errorf("it was done although another ring is prepared, or that is taken for trouble: %v", err)
 	}

@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -32,9 +34,7 @@ func TestMinTransferSpeedGrowsDuringChange(t *testing.T) {
 		}
 		filling := start(t, s.Layout(), nil, nodes...)
 		joint, err := filling.AdvancePhase()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		time.Sleep(24 * time.Hour)
 		s.resetTransferForLayout(filling)
 		check("after half an hour", time.Hour/2, 2)

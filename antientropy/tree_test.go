@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/ring"
@@ -16,9 +17,9 @@ func TestShapes(t *testing.T) {
 		if got, want := s.nodeCount(s.innerLevels()), 1<<bits; got != want {
 			t.Errorf("%d bits: %d leaves, want %d", bits, got, want)
 		}
-		if got, want := s.innerLevels(), (bits+maxFanoutBits-1)/maxFanoutBits; got != want || got > maxLevels {
-			t.Errorf("%d bits: %d levels, want %d", bits, got, want)
-		}
+		got, want := s.innerLevels(), (bits+maxFanoutBits-1)/maxFanoutBits
+		assert.Equal(t, want, got, "%d bits", bits)
+		assert.LessOrEqual(t, got, maxLevels, "%d bits", bits)
 		if len(s.fanoutBits) > 0 &&
 			(slices.Max(s.fanoutBits) > maxFanoutBits || slices.Max(s.fanoutBits)-slices.Min(s.fanoutBits) > 1 ||
 				slices.Min(s.fanoutBits) < 1) {

@@ -9,6 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -98,9 +101,7 @@ func TestAMajorityThatLostDataHasNoVotes(t *testing.T) {
 				t.Errorf("partition %d has its vote", p)
 			}
 		}
-		if err := b.store.SetState(b.store.RecoveringGroups(), storage.Serving, ""); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, b.store.SetState(b.store.RecoveringGroups(), storage.Serving, ""))
 		time.Sleep(30 * time.Second)
 		if slices.ContainsFunc(a.store.RecoveringGroups(), func(g ring.ReplicaGroup) bool { return g.N == 3 }) {
 			t.Error("no vote, though a majority of the owners has its own")
@@ -196,11 +197,10 @@ func TestRolledBackNodeRevokesItsVotes(t *testing.T) {
 		if told != 1 {
 			t.Errorf("its node was told %d times", told)
 		}
-		if got := a.store.RecoveringGroups(); !slices.Equal(got, []ring.ReplicaGroup{group}) ||
-			len(a.store.why) != 1 ||
-			len(b.store.why)+len(c.store.why) != 0 {
-			t.Fatalf("unsynced: %v, distrusted: %v, others %v %v", got, a.store.why, b.store.why, c.store.why)
-		}
+		got := a.store.RecoveringGroups()
+		require.Equal(t, []ring.ReplicaGroup{group}, got, "unsynced")
+		require.Len(t, a.store.why, 1, "unsynced")
+		require.Zero(t, len(b.store.why)+len(c.store.why), "unsynced")
 		if got, want := a.store.Timestamps(group), (storage.Timestamps{Closed: 100}); got != want {
 			t.Errorf("timestamps %+v, want %+v", got, want)
 		}
@@ -222,9 +222,9 @@ func TestRolledBackNodeRevokesItsVotes(t *testing.T) {
 		}
 		mustExchange(t, a, b)
 		mustExchange(t, c, a)
-		if got := a.store.RecoveringGroups(); len(got) != 0 || len(a.store.why) != 1 {
-			t.Errorf("distrusts itself again: %v", a.store.why)
-		}
+		got = a.store.RecoveringGroups()
+		assert.Empty(t, got, "distrusts itself again")
+		assert.Len(t, a.store.why, 1, "distrusts itself again")
 	}
 }
 
@@ -261,9 +261,7 @@ func TestOlderExchangesDoNotCountForLostVotes(t *testing.T) {
 	var lost atomic.Bool
 	a.network.fault = func(ring.NodeID, ring.NodeID, []byte) (time.Duration, bool, error) {
 		if !lost.Swap(true) {
-			if err := a.store.SetState([]ring.ReplicaGroup{group}, storage.Recovering, "another reason"); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, a.store.SetState([]ring.ReplicaGroup{group}, storage.Recovering, "another reason"))
 		}
 		return 0, false, nil
 	}
@@ -297,15 +295,15 @@ func TestIncorrectTreesInvalidateSyncs(t *testing.T) {
 			return 0, false, nil
 		}
 		result := mustExchange(t, a, b)
-		if bad := unequal(result); len(bad) != 1 || bad[0].ReplicaGroup != wrong {
-			t.Errorf("unequal: %v, want %v", bad, wrong)
-		}
-		if got := a.peerSyncs.get(wrong, b.id); got.seq != 0 || got.lastError == "" {
-			t.Errorf("got %+v", got)
-		}
-		if s := a.Status().Repair; s.CorrectedLeaves != 1 || s.ScrubbedObjects != 6 {
-			t.Errorf("got %+v", s)
-		}
+		bad := unequal(result)
+		require.Len(t, bad, 1, "unequal")
+		assert.Equal(t, wrong, bad[0].ReplicaGroup, "unequal")
+		got := a.peerSyncs.get(wrong, b.id)
+		assert.Zero(t, got.seq)
+		assert.NotEmpty(t, got.lastError)
+		s := a.Status().Repair
+		assert.Equal(t, uint64(1), s.CorrectedLeaves)
+		assert.Equal(t, uint64(6), s.ScrubbedObjects)
 	})
 }
 

@@ -3,6 +3,8 @@ package api
 import (
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func TestParseDuration(t *testing.T) {
@@ -18,9 +20,7 @@ func TestParseDuration(t *testing.T) {
 		"1w1.5d30m": 8*day + 12*time.Hour + 30*time.Minute,
 	} {
 		got, err := ParseDuration(text)
-		if err != nil {
-			t.Errorf("%q: %v", text, err)
-		}
+		assert.NoError(t, err, "%q", text)
 		if got != want {
 			t.Errorf("%q: got %v, want %v", text, got, want)
 		}

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/stretchr/testify/require"
 )
 
 func TestIsJSON(t *testing.T) {
@@ -65,9 +67,7 @@ func FuzzOperationStaysInItsFrame(f *testing.F) {
 			t.Fatalf("%.80q makes %d operations", data, len(elements))
 		}
 		var got Operation
-		if err := got.UnmarshalJSON(elements[0]); err != nil {
-			t.Fatalf("%.80q: %v", data, err)
-		}
+		require.NoError(t, got.UnmarshalJSON(elements[0]), "%.80q", data)
 		if got.Key != "k" || got.TTL != "" || !bytes.Equal(got.Value.Data, data) {
 			t.Fatalf("%.80q arrives as %.80q", data, elements[0])
 		}

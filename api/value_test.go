@@ -4,12 +4,13 @@ import (
 	"bytes"
 	"encoding/json"
 	"maps"
-	"reflect"
 	"slices"
 	"testing"
 	"time"
 	"unicode/utf8"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
 
@@ -80,9 +81,9 @@ func TestValues(t *testing.T) {
 		`{"value":null}`: {Data: []byte("null")},
 	} {
 		var got Value
-		if err := json.Unmarshal([]byte(in), &got); err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("%s: got %+v %v, want %+v", in, got, err, want)
-		}
+		err := json.Unmarshal([]byte(in), &got)
+		require.NoError(t, err, in)
+		assert.Equal(t, want, got, in)
 	}
 	for _, in := range []string{
 		`{}`, "{\"value\":\"\xff\",\"content_type\":\"text/plain\"}", `{"value":1,"content_type":"text/plain"}`,
@@ -103,9 +104,7 @@ func TestKeysSurviveJSON(t *testing.T) {
 		}
 		b := AppendKey(nil, want)
 		var got Key
-		if err := json.Unmarshal(b, &got); err != nil {
-			t.Fatalf("%s: %v", b, err)
-		}
+		require.NoError(t, json.Unmarshal(b, &got), b)
 		if string(got) != want {
 			t.Fatalf("got %q, want %q, through %s", got, want, b)
 		}
@@ -123,7 +122,7 @@ func TestUndecodableKeysAreRejected(t *testing.T) {
 		}
 	}
 	var k Key
-	if err := json.Unmarshal([]byte(`"\ufffd"`), &k); err != nil || k != "\uFFFD" {
-		t.Errorf("got %q %v, want the replacement character that was meant", k, err)
-	}
+	err := json.Unmarshal([]byte(`"\ufffd"`), &k)
+	require.NoError(t, err)
+	assert.Equal(t, Key("\uFFFD"), k)
 }

@@ -16,6 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/api"
@@ -38,18 +40,14 @@ func serve(t *testing.T, handler http.HandlerFunc, before ...string) *Client {
 	}))
 	t.Cleanup(server.Close)
 	c, err := New(Config{Nodes: append(before, server.URL)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(c.Close)
 	return c.Prefer(0)
 }
 
 func TestPreferAcceptsAnyNumber(t *testing.T) {
 	c, err := New(Config{Nodes: []string{"a:7070", "b:7070", "c:7070"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer c.Close()
 	for i, want := range map[int]int{0: 0, 4: 1, -1: 2, -3: 0} {
 		if got := c.Prefer(i).rotation.order()[0]; got != want {
@@ -62,13 +60,9 @@ func TestPreferAcceptsAnyNumber(t *testing.T) {
 func refusing(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	addr := l.Addr().String()
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, l.Close())
 	return "http://" + addr
 }
 
@@ -81,16 +75,13 @@ func TestKeysArriveUnchanged(t *testing.T) {
 		}
 		var err error
 		got, err = url.PathUnescape(rest)
-		if err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, err)
 		got += r.URL.Query().Get("key")
 		io.WriteString(w, `{"context":"c","values":[]}`)
 	})
 	check := func(key string) {
-		if _, err := c.Get(context.Background(), "b", key); err != nil {
-			t.Fatalf("get %q: %v", key, err)
-		}
+		_, err := c.Get(context.Background(), "b", key)
+		require.NoError(t, err, "get %q", key)
 		if got != key {
 			t.Fatalf("got key %q, want %q", got, key)
 		}
@@ -122,26 +113,25 @@ func TestRequestCarriesOptions(t *testing.T) {
 		TTL:    24 * time.Hour, ReturnValue: true,
 	}
 	w, err := c.With(o).Put(t.Context(), "b", "k", []byte("\x00v"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	want := "dw=0&receipt=full&return=value&sloppy=false&timeout=3s&ttl=24h0m0s&w=all"
-	if got.URL.RawQuery != want || got.Method != http.MethodPut || string(body) != "\x00v" ||
-		got.Header.Get("Rondo-Context") != "tok" || got.Header.Get("Content-Type") != "x/y" {
-		t.Errorf("got %s %s %v with body %q, want %s", got.Method, got.URL, got.Header, body, want)
-	}
+	assert.Equal(t, want, got.URL.RawQuery)
+	assert.Equal(t, http.MethodPut, got.Method)
+	assert.Equal(t, "\x00v", string(body))
+	assert.Equal(t, "tok", got.Header.Get("Rondo-Context"))
+	assert.Equal(t, "x/y", got.Header.Get("Content-Type"))
 	if w.Key != "k" || w.Context != "new" || w.Version != "v" || w.Receipt.Acked != 2 ||
 		!strings.HasPrefix(string(w.Raw), `{"bucket"`) {
 		t.Errorf("got %+v", w)
 	}
-	if _, err := c.Put(t.Context(), "b", "k", nil); err != nil || got.ContentLength != 0 ||
-		got.Header["Content-Type"] != nil || got.URL.RawQuery != "timeout=3s" {
-		t.Errorf("empty value: got %v, length %d, %v", err, got.ContentLength, got.URL)
-	}
-	if _, err := c.With(Options{TTL: -1}).Put(t.Context(), "b", "k", nil); err != nil ||
-		got.URL.Query().Get("ttl") != "0s" {
-		t.Errorf("for ever: got %v, %v", err, got.URL)
-	}
+	_, err = c.Put(t.Context(), "b", "k", nil)
+	require.NoError(t, err, "empty value")
+	assert.Zero(t, got.ContentLength, "empty value")
+	assert.Nil(t, got.Header["Content-Type"], "empty value")
+	assert.Equal(t, "timeout=3s", got.URL.RawQuery, "empty value")
+	_, err = c.With(Options{TTL: -1}).Put(t.Context(), "b", "k", nil)
+	require.NoError(t, err, "for ever")
+	assert.Equal(t, "0s", got.URL.Query().Get("ttl"), "for ever")
 }
 
 func TestProblems(t *testing.T) {
@@ -204,10 +194,11 @@ func TestNotFound(t *testing.T) {
 			`"bucket":"b","key":{"base64":"/w=="},"receipt":{"n":3,"replied":2}}`)
 	})
 	got, err := c.Get(t.Context(), "b", "\xff")
-	if err != nil || len(got.Values) != 0 || got.Key != "\xff" || got.Context != "T" ||
-		got.Receipt.Replied != 2 {
-		t.Errorf("got %+v, %v", got, err)
-	}
+	require.NoError(t, err)
+	assert.Empty(t, got.Values)
+	assert.Equal(t, api.Key("\xff"), got.Key)
+	assert.Equal(t, "T", got.Context)
+	assert.Equal(t, 2, got.Receipt.Replied)
 }
 
 // An empty key has the same path as the key listing, which must not be mistaken for a key without a
@@ -270,9 +261,7 @@ func TestFailover(t *testing.T) {
 			urls = append(urls, s.URL)
 		}
 		c, err := New(Config{Nodes: urls})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		c = c.Prefer(0)
 		if test.method == "GET" {
 			_, err = c.Get(t.Context(), "b", "k")
@@ -310,9 +299,8 @@ func TestClientSticksToResponsiveNode(t *testing.T) {
 		t.Error("want an error of the node that breaks off")
 	}
 	for range 2 {
-		if _, err := c.Put(t.Context(), "b", "k", nil); err != nil {
-			t.Error(err)
-		}
+		_, err := c.Put(t.Context(), "b", "k", nil)
+		assert.NoError(t, err)
 	}
 	if got := c.rotation.order()[0]; got != 2 || answers != 2 {
 		t.Errorf("node %d is first after %d answers, want 2 and 2", got, answers)
@@ -365,9 +353,7 @@ func TestList(t *testing.T) {
 	var keys []string
 	list := c.With(Options{R: "one"}).List(t.Context(), "b", "p\xff")
 	for key, err := range list {
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		keys = append(keys, key)
 	}
 	if want := []string{"a", "\xff", "é"}; !slices.Equal(keys, want) {
@@ -426,9 +412,7 @@ func testNoConnectionMeansNotApplied(t *testing.T) {
 			return nil, ctx.Err()
 		},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
@@ -453,12 +437,9 @@ func TestResponsesWithoutBody(t *testing.T) {
 	})
 	var e *Error
 	err := c.Do(t.Context(), Request{Method: http.MethodDelete, Path: "/moved"}, nil)
-	if !errors.As(err, &e) || e.Status != http.StatusMovedPermanently {
-		t.Errorf("moved: got %v", err)
-	}
+	require.ErrorAs(t, err, &e, "moved")
+	assert.Equal(t, http.StatusMovedPermanently, e.Status, "moved")
 	for _, method := range []string{http.MethodGet, http.MethodHead, http.MethodDelete} {
-		if err := c.Do(t.Context(), Request{Method: method, Path: "/"}, nil); err != nil {
-			t.Errorf("%s: %v", method, err)
-		}
+		assert.NoError(t, c.Do(t.Context(), Request{Method: method, Path: "/"}, nil), method)
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 func TestPasswordStaysEncrypted(t *testing.T) {
@@ -64,9 +66,7 @@ func TestRedirectsGetNoCredentials(t *testing.T) {
 			w.WriteHeader(status)
 		}))
 		c, err := New(Config{Nodes: []string{node.URL}, User: "alice", Password: "p:w"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if _, err := c.Get(t.Context(), "b", "k"); err == nil {
 			t.Errorf("%d: taken for an answer", status)
 		}
@@ -106,9 +106,7 @@ func TestEncryptionErrors(t *testing.T) {
 		{strings.Replace(plain.URL, "http:", "https:", 1), nil, "use http://"},
 	} {
 		c, err := New(Config{Nodes: []string{test.node}, TLS: test.tls})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		_, err = c.Put(t.Context(), "b", "k", nil)
 		if (err == nil) != (test.want == "") || err != nil && (IsTemporary(err) ||
 			!strings.Contains(err.Error(), test.want)) {

@@ -9,6 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -52,9 +55,7 @@ func TestAbandonedWriteDoesNotStartLate(t *testing.T) {
 						}
 						skewedNode(skew, &applied)(w, r)
 					})
-					if err := write(t.Context(), c); err != nil {
-						t.Fatalf("the first write: %v", err)
-					}
+					require.NoError(t, write(t.Context(), c), "the first write")
 
 					paused.Store(true)
 					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -97,9 +98,7 @@ func TestBatchSurvivesSkewBetweenNodes(t *testing.T) {
 			}
 			success(w, r)
 		})
-		if err := writeCalls["batch"](t.Context(), c); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, writeCalls["batch"](t.Context(), c))
 	})
 }
 

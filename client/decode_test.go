@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -58,9 +60,7 @@ func FuzzScanObject(f *testing.F) {
 		} {
 			var got, want api.Object
 			if scanObject([]byte(response), &got) {
-				if err := json.Unmarshal([]byte(response), &want); err != nil {
-					t.Fatalf("%q was accepted, but: %v", response, err)
-				}
+				require.NoError(t, json.Unmarshal([]byte(response), &want), "%q was accepted, but", response)
 			}
 			if !reflect.DeepEqual(got, want) {
 				t.Fatalf("%q: got %+v, want %+v", response, got, want)

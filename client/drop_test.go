@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/client"
 )
 
@@ -19,9 +21,7 @@ type replaceable struct {
 
 func newReplaceable(t *testing.T, settings string) replaceable {
 	c, err := client.New(client.Config{Nodes: nodes})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(c.Close)
 	b := replaceable{Client: c, t: t, name: t.Name()}
 	b.recreate(settings)
@@ -35,17 +35,14 @@ func (b replaceable) recreate(settings string) {
 		{Method: http.MethodDelete, Path: path, Query: map[string][]string{"drop": {"true"}}},
 		{Method: http.MethodPut, Path: path, Body: []byte(settings)},
 	} {
-		if err := b.Do(b.t.Context(), r, nil); err != nil {
-			b.t.Fatal(err)
-		}
+		require.NoError(b.t, b.Do(b.t.Context(), r, nil))
 	}
 }
 
 func (b replaceable) put(key, value string) {
 	b.t.Helper()
-	if _, err := b.Put(b.t.Context(), b.name, key, []byte(value)); err != nil {
-		b.t.Fatal(err)
-	}
+	_, err := b.Put(b.t.Context(), b.name, key, []byte(value))
+	require.NoError(b.t, err)
 }
 
 // The stream of the first bucket reads at the level local, which a linearizable bucket rejects.

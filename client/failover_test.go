@@ -13,6 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/memnet"
 )
@@ -47,9 +50,7 @@ func cluster(t *testing.T, handlers ...http.HandlerFunc) *Client {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
 		c.Close()
 		time.Sleep(time.Minute) // lets slow handlers end before the bubble does
@@ -121,9 +122,7 @@ func TestClientsStartAtRandomNodes(t *testing.T) {
 	seen := map[int]bool{}
 	for range 200 {
 		c, err := New(Config{Nodes: []string{"a", "b", "c"}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		seen[c.rotation.order()[0]] = true
 	}
 	if len(seen) != 3 {
@@ -194,9 +193,7 @@ func TestFailoverRule(t *testing.T) {
 func TestHedgingDoesNotCutASlowNodeShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cluster(t, after(10*time.Second, success), hang, respond(503, problemNotApplied))
-		if err := get(t.Context(), c); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, get(t.Context(), c))
 	})
 }
 
@@ -205,9 +202,8 @@ func TestExpectedDelaysDoNotCauseFailover(t *testing.T) {
 		var second atomic.Int64
 		c := cluster(t, after(30*time.Second, success), counted(&second, success))
 		err := c.Do(t.Context(), Request{Path: "/", Query: url.Values{"wait": {"30s"}}}, nil)
-		if err != nil || second.Load() != 0 {
-			t.Errorf("long poll: got %v, and %d hedged requests", err, second.Load())
-		}
+		require.NoError(t, err, "long poll")
+		assert.Zero(t, second.Load(), "long poll")
 
 		trickle := func(w http.ResponseWriter, _ *http.Request) {
 			for range 10 {
@@ -218,9 +214,8 @@ func TestExpectedDelaysDoNotCauseFailover(t *testing.T) {
 			io.WriteString(w, "{}")
 		}
 		err = get(t.Context(), cluster(t, trickle, counted(&second, success)))
-		if err != nil || second.Load() != 0 {
-			t.Errorf("slow download: got %v, and %d hedged requests", err, second.Load())
-		}
+		require.NoError(t, err, "slow download")
+		assert.Zero(t, second.Load(), "slow download")
 	})
 }
 
@@ -257,9 +252,10 @@ func TestClientDoesNotReturnToASilentNode(t *testing.T) {
 		var silent atomic.Int64
 		c := cluster(t, counted(&silent, hang), electing, electing)
 		err := putOnce(t.Context(), c)
-		if took := time.Since(began); err != nil || took > 5*time.Second || silent.Load() != 1 {
-			t.Errorf("got %v after %v and %d requests to the silent node", err, took, silent.Load())
-		}
+		took := time.Since(began)
+		require.NoError(t, err)
+		assert.LessOrEqual(t, took, 5*time.Second)
+		assert.Equal(t, int64(1), silent.Load())
 	})
 }
 
@@ -268,9 +264,9 @@ func TestCancellationEndsTheRequestAndKeepsTheNode(t *testing.T) {
 		c := cluster(t, hang, success)
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Millisecond, cancel)
-		if err := get(ctx, c); !errors.Is(err, context.Canceled) || c.rotation.order()[0] != 0 {
-			t.Errorf("got %v, order %v", err, c.rotation.order())
-		}
+		err := get(ctx, c)
+		require.ErrorIs(t, err, context.Canceled)
+		assert.Zero(t, c.rotation.order()[0])
 	})
 }
 
@@ -290,18 +286,14 @@ func TestSingleAddressReconnects(t *testing.T) {
 			c, err := New(Config{Nodes: addresses, Dial: func(context.Context, string, string) (net.Conn, error) {
 				return nodes[min(dials.Add(1)-1, 1)].Dial(), nil
 			}})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			defer c.Close()
 
 			err = put(t.Context(), c)
 			if got, want := err == nil, len(addresses) > 1; got != want {
 				t.Errorf("%v: the first write succeeds: got %t (%v), want %t", addresses, got, err, want)
 			}
-			if err := put(t.Context(), c); err != nil {
-				t.Errorf("%v: the second write: %v", addresses, err)
-			}
+			assert.NoError(t, put(t.Context(), c), "%v", addresses)
 		})
 	}
 }

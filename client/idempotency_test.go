@@ -18,6 +18,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -113,14 +116,13 @@ func TestTransparentRetryByNetHTTP(t *testing.T) {
 			w.WriteHeader(http.StatusPreconditionFailed)
 			io.WriteString(w, `{"code":"precondition_failed","outcome":"not_applied"}`)
 		})
-		if _, err := c.Get(t.Context(), "b", "k"); err != nil {
-			t.Fatal(err)
-		}
-		_, err := c.With(test.options).Put(t.Context(), "b", "k", nil)
+		_, err := c.Get(t.Context(), "b", "k")
+		require.NoError(t, err)
+		_, err = c.With(test.options).Put(t.Context(), "b", "k", nil)
 		var e *Error
-		if !errors.As(err, &e) || e.Outcome != test.want || puts != 2 {
-			t.Errorf("%+v: got %v after %d tries, want %s", test.options, err, puts, test.want)
-		}
+		require.ErrorAs(t, err, &e, "%+v", test.options)
+		assert.Equal(t, test.want, e.Outcome, "%+v", test.options)
+		assert.Equal(t, 2, puts, "%+v", test.options)
 	}
 }
 
@@ -136,21 +138,18 @@ func TestOutcomeUnknownAfterNodeDies(t *testing.T) {
 			near, far := net.Pipe()
 			go func() {
 				defer far.Close()
-				if _, err := http.ReadRequest(bufio.NewReader(far)); err != nil {
-					t.Error(err)
-				}
+				_, err := http.ReadRequest(bufio.NewReader(far))
+				assert.NoError(t, err)
 			}()
 			return near, nil
 		}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer c.Close()
 		_, err = c.With(Options{Once: true}).Put(t.Context(), "b", "k", nil)
 		var e *Error
-		if !errors.As(err, &e) || e.Outcome != api.Unknown || e.Code != CodeNoAnswer {
-			t.Errorf("got %v, want %s with the outcome %s", err, CodeNoAnswer, api.Unknown)
-		}
+		require.ErrorAs(t, err, &e)
+		assert.Equal(t, api.Unknown, e.Outcome)
+		assert.Equal(t, CodeNoAnswer, e.Code)
 		began := time.Now()
 		_, err = c.With(Options{Once: true}).Put(t.Context(), "b", "k", nil)
 		if !errors.As(err, &e) || e.Outcome != api.NotApplied || time.Since(began) > 0 {
@@ -167,9 +166,8 @@ func TestConditions(t *testing.T) {
 		got = r.Header
 		io.WriteString(w, `{"context":"17"}`)
 	}).Session()
-	if _, err := c.Get(t.Context(), "b", "k"); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.Get(t.Context(), "b", "k")
+	require.NoError(t, err)
 	for _, test := range []struct {
 		options                Options
 		match, absent, context string
@@ -178,13 +176,11 @@ func TestConditions(t *testing.T) {
 		{Options{IfMatch: "5"}, `"5"`, "", ""},
 		{Options{IfAbsent: true}, "", "*", ""},
 	} {
-		if _, err := c.With(test.options).Delete(t.Context(), "b", "k"); err != nil {
-			t.Fatal(err)
-		}
-		if got.Get("If-Match") != test.match || got.Get("If-None-Match") != test.absent ||
-			got.Get("Rondo-Context") != test.context {
-			t.Errorf("%+v: got %v", test.options, got)
-		}
+		_, err := c.With(test.options).Delete(t.Context(), "b", "k")
+		require.NoError(t, err)
+		assert.Equal(t, test.match, got.Get("If-Match"), "%+v", test.options)
+		assert.Equal(t, test.absent, got.Get("If-None-Match"), "%+v", test.options)
+		assert.Equal(t, test.context, got.Get("Rondo-Context"), "%+v", test.options)
 	}
 }
 
@@ -240,12 +236,10 @@ func TestKeyChangesOnlyWhileNothingWasApplied(t *testing.T) {
 			keys = append(keys, r.Header.Get("Idempotency-Key"))
 			script[len(keys)-1](w, r)
 		})
-		if err := putOnce(t.Context(), c); err != nil {
-			t.Fatal(err)
-		}
-		if keys[0] == keys[1] || keys[1] != keys[2] || keys[2] != keys[3] {
-			t.Errorf("got %q, want a new key only for the second attempt", keys)
-		}
+		require.NoError(t, putOnce(t.Context(), c))
+		assert.NotEqual(t, keys[1], keys[0])
+		assert.Equal(t, keys[2], keys[1])
+		assert.Equal(t, keys[3], keys[2])
 	})
 }
 
@@ -269,9 +263,8 @@ func TestWrongClockIsCorrected(t *testing.T) {
 				}
 			})
 			err := errors.Join(putOnce(t.Context(), c), putOnce(t.Context(), c))
-			if err != nil || requests != 3 {
-				t.Errorf("skew %v: got %v after %d requests, want 3 for two writes", skew, err, requests)
-			}
+			require.NoError(t, err, "skew %v", skew)
+			assert.Equal(t, 3, requests, "skew %v", skew)
 		})
 	}
 }
@@ -281,15 +274,13 @@ func TestRefusedKeyIsReplacedOnlyIfSafe(t *testing.T) {
 		var requests atomic.Int64
 		forgetful := counted(&requests, respond(409, problemForgotten))
 		err := putOnce(t.Context(), cluster(t, forgetful))
-		if outcomeOf(err) != api.NotApplied || requests.Load() != 1+maxClockCorrections {
-			t.Errorf("got %v after %d requests", err, requests.Load())
-		}
+		assert.Equal(t, api.NotApplied, outcomeOf(err))
+		assert.Equal(t, int64(1+maxClockCorrections), requests.Load())
 
 		requests.Store(0)
 		err = putOnce(t.Context(), cluster(t, hang, forgetful))
-		if outcomeOf(err) != api.Unknown || requests.Load() != 1 {
-			t.Errorf("after an uncertain attempt: got %v after %d requests", err, requests.Load())
-		}
+		assert.Equal(t, api.Unknown, outcomeOf(err), "after an uncertain attempt")
+		assert.Equal(t, int64(1), requests.Load(), "after an uncertain attempt")
 	})
 }
 

@@ -14,6 +14,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -134,13 +137,9 @@ func TestLock(t *testing.T) {
 				}
 				last = lock.Token
 				time.Sleep(5 * time.Minute)
-				if err := lock.Context().Err(); err != nil {
-					t.Errorf("after five minutes: %v", err)
-				}
+				assert.NoError(t, lock.Context().Err(), "after five minutes")
 				holders--
-				if err := errors.Join(lock.Unlock(), lock.Unlock()); err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, errors.Join(lock.Unlock(), lock.Unlock()))
 				if err := context.Cause(lock.Context()); !errors.Is(err, context.Canceled) {
 					t.Errorf("after Unlock: %v", err)
 				}
@@ -167,9 +166,7 @@ func TestLostLock(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inMemory(t, func(t *testing.T, s *register, c *Client) {
 				lock, err := c.Lock(t.Context(), "locks", "report", nil)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				time.Sleep(time.Minute)
 				s.set(func() { test.lose(s) })
 				began := time.Now()
@@ -196,9 +193,7 @@ func TestLockWithinContext(t *testing.T) {
 	inMemory(t, func(t *testing.T, s *register, c *Client) {
 		ctx, cancel := context.WithCancel(t.Context())
 		lock, err := c.Lock(ctx, "locks", "report", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		cancel()
 		short, end := context.WithTimeout(t.Context(), time.Minute)
 		defer end()
@@ -206,20 +201,17 @@ func TestLockWithinContext(t *testing.T) {
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a lock that is taken: got %v", err)
 		}
-		if err := lock.Context().Err(); err != nil {
-			t.Errorf("the lock ended with the context of the wait: %v", err)
-		}
-		if err := lock.Unlock(); err != nil || s.revision != 0 {
-			t.Errorf("got %v, revision %d", err, s.revision)
-		}
+		assert.NoError(t, lock.Context().Err(), "the lock ended with the context of the wait")
+		err = lock.Unlock()
+		require.NoError(t, err)
+		assert.Zero(t, s.revision)
 		s.set(func() { s.silent = true })
 		var e *Error
 		short, end = context.WithTimeout(t.Context(), time.Minute)
 		defer end()
-		if _, err := c.Lock(short, "locks", "report", nil); !errors.As(err, &e) ||
-			e.Outcome != api.Unknown {
-			t.Errorf("a node that says nothing: got %v", err)
-		}
+		_, err = c.Lock(short, "locks", "report", nil)
+		require.ErrorAs(t, err, &e, "a node that says nothing")
+		assert.Equal(t, api.Unknown, e.Outcome, "a node that says nothing")
 	})
 }
 
@@ -244,15 +236,10 @@ func TestLockWaitsThroughAnOutage(t *testing.T) {
 				s.ServeHTTP(w, r)
 			})
 			lock, err := c.With(Options{TTL: 12 * time.Second}).Lock(t.Context(), "locks", "report", nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if lock.Token != test.token || time.Since(ends) > 2*time.Second {
-				t.Errorf("got token %d, %v after the outage; want %d", lock.Token, time.Since(ends), test.token)
-			}
-			if err := lock.Unlock(); err != nil {
-				t.Error(err)
-			}
+			require.NoError(t, err)
+			assert.Equal(t, test.token, lock.Token)
+			assert.LessOrEqual(t, time.Since(ends), 2*time.Second)
+			assert.NoError(t, lock.Unlock())
 		})
 	}
 }
@@ -276,14 +263,10 @@ func TestLockSurvivesAFailingNode(t *testing.T) {
 				}
 				c := cluster(t, first, s.ServeHTTP, s.ServeHTTP)
 				lock, err := c.With(Options{TTL: 3 * time.Second}).Lock(t.Context(), "locks", "report", nil)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				failing.Store(true)
 				time.Sleep(time.Minute)
-				if err := lock.Unlock(); err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, lock.Unlock())
 			})
 		})
 	}
@@ -308,9 +291,7 @@ func TestLockWaitersTakeTurns(t *testing.T) {
 						return
 					}
 					time.Sleep(100 * time.Millisecond)
-					if err := lock.Unlock(); err != nil {
-						t.Error(err)
-					}
+					assert.NoError(t, lock.Unlock())
 				}
 			})
 		}
@@ -324,21 +305,15 @@ func TestLockWaitersTakeTurns(t *testing.T) {
 func TestLockWaiterLongPolls(t *testing.T) {
 	inMemory(t, func(t *testing.T, s *register, c *Client) {
 		first, err := c.Lock(t.Context(), "locks", "report", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		const held = 10 * time.Second
 		began := time.Now()
 		time.AfterFunc(held, func() { _ = first.Unlock() })
 		second, err := c.Lock(t.Context(), "locks", "report", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if late := time.Since(began) - held; late > maxHandoffDelay || s.polls > 25 {
-			t.Errorf("got the lock %v after its release, with %d reads", late, s.polls)
-		}
-		if err := second.Unlock(); err != nil {
-			t.Error(err)
-		}
+		require.NoError(t, err)
+		late := time.Since(began) - held
+		assert.LessOrEqual(t, late, maxHandoffDelay)
+		assert.LessOrEqual(t, s.polls, 25)
+		assert.NoError(t, second.Unlock())
 	})
 }

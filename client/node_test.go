@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/node"
@@ -65,20 +67,14 @@ func start() (stop func(), err error) {
 // If a node changed the order of its fields, only the client's speed would show it.
 func TestResponsesOfNodeAreScanned(t *testing.T) {
 	rondo, err := client.New(client.Config{Nodes: nodes})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer rondo.Close()
 	for _, options := range []client.Options{{}, {TTL: time.Hour, ReturnValue: true}} {
 		for _, value := range []string{`{"a":1}`, "text\n", "\xff"} {
 			written, err := rondo.With(options).Put(t.Context(), "scanned", "k", []byte(value))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			read, err := rondo.Get(t.Context(), "scanned", "k")
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			for _, response := range [][]byte{written.Raw, read.Raw} {
 				if !client.ScanObject(response, &api.Object{}) {
 					t.Errorf("not scanned: %s", response)
@@ -90,25 +86,18 @@ func TestResponsesOfNodeAreScanned(t *testing.T) {
 
 func TestCompareAndSetOfNewKeyHasOneWinner(t *testing.T) {
 	rondo, err := client.New(client.Config{Nodes: nodes})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer rondo.Close()
 	ctx := t.Context()
 	create := client.Request{Method: http.MethodPut, Path: "/v1/buckets/seats", Body: []byte(`{"consistency":"linearizable"}`)}
-	if err := rondo.Do(ctx, create, nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, rondo.Do(ctx, create, nil))
 	seat := rand.Text()
 	read, err := rondo.Get(ctx, "seats", seat)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 
 	buyer := rondo.With(client.Options{IfMatch: read.Context})
-	if _, err := buyer.Put(ctx, "seats", seat, []byte("alice")); err != nil {
-		t.Fatal(err)
-	}
+	_, err = buyer.Put(ctx, "seats", seat, []byte("alice"))
+	require.NoError(t, err)
 	if _, err := buyer.Put(ctx, "seats", seat, []byte("bob")); !client.IsPreconditionFailed(err) {
 		t.Errorf("second write: got %v, want a failed precondition", err)
 	}

@@ -11,6 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -49,9 +52,7 @@ func TestUnsupportedOptionsAreRefused(t *testing.T) {
 		} {
 			for call := range strings.FieldsSeq(test.calls) {
 				err := calls[call](c.With(test.options))
-				if err == nil || !strings.Contains(err.Error(), "Options."+option) {
-					t.Errorf("%s with %s: got %v", call, option, err)
-				}
+				assert.ErrorContains(t, err, "Options."+option, "%s with %s", call, option)
 			}
 		}
 	})
@@ -78,17 +79,15 @@ func TestOptionsReachBatchesAndListings(t *testing.T) {
 			{Key: "own", TTL: "5s", Value: api.Value{ContentType: "text/html"}},
 			{Key: "deleted", Delete: true},
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for i, want := range []string{"1m0s text/csv", "5s text/html", " "} {
 			if got := sent[i].TTL + " " + sent[i].Value.ContentType; got != want {
 				t.Errorf("%s: got %q, want %q", sent[i].Key, got, want)
 			}
 		}
-		if err := firstError(c.List(t.Context(), "b", "")); err != nil || query.Get("sloppy") != "true" {
-			t.Errorf("listing: got %v, query %v", err, query)
-		}
+		err = firstError(c.List(t.Context(), "b", ""))
+		require.NoError(t, err, "listing")
+		assert.Equal(t, "true", query.Get("sloppy"), "listing")
 	})
 }
 

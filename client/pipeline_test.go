@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -12,6 +11,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/pipeline"
@@ -71,9 +73,7 @@ func withPipelines(t *testing.T, run func(t *testing.T, c *Client, first, second
 		c, err := New(Config{Nodes: []string{"n0", "n1"}, Dial: func(_ context.Context, _, addr string) (net.Conn, error) {
 			return listeners[addr].Dial(), nil
 		}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer c.Close()
 
 		for i, url := range c.nodes {
@@ -101,9 +101,7 @@ func withPipelines(t *testing.T, run func(t *testing.T, c *Client, first, second
 func readTimes(t *testing.T, c *Client, times int) {
 	t.Helper()
 	for range times {
-		if err := get(t.Context(), c); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, get(t.Context(), c))
 		synctest.Wait()
 	}
 }
@@ -139,9 +137,9 @@ func TestPipelinedCallsKeepTheirDeadlines(t *testing.T) {
 		if took := time.Since(began); took != 0 {
 			t.Errorf("reads beside a slow write took %v", took)
 		}
-		if err := <-written; outcomeOf(err) != api.Unknown || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("the slow write: %v", err)
-		}
+		err := <-written
+		assert.Equal(t, api.Unknown, outcomeOf(err), "the slow write")
+		assert.ErrorIs(t, err, context.DeadlineExceeded, "the slow write")
 		if err := put(ctx, c); outcomeOf(err) != api.NotApplied {
 			t.Errorf("a write after its deadline: %v", err)
 		}
@@ -198,15 +196,12 @@ func TestPipelinedCallsFailOver(t *testing.T) {
 
 func TestOrdinaryRequestsBesidePipeline(t *testing.T) {
 	withPipelines(t, func(t *testing.T, c *Client, first, _ *pipelinedNode) {
-		if _, err := c.Put(t.Context(), "b", "large", make([]byte, pipeline.MaxRequestBytes)); err != nil {
-			t.Error(err)
-		}
+		_, err := c.Put(t.Context(), "b", "large", make([]byte, pipeline.MaxRequestBytes))
+		assert.NoError(t, err)
 		first.wantCalls(t, 0, 1)
 
 		first.refuses.Store(true)
-		if err := put(t.Context(), c); err != nil {
-			t.Errorf("a refused call: %v", err)
-		}
+		assert.NoError(t, put(t.Context(), c), "a refused call")
 		first.wantCalls(t, 0, 2)
 		first.refuses.Store(false)
 
@@ -268,14 +263,14 @@ func TestProxyWithoutUpgrades(t *testing.T) {
 
 			for range 200 {
 				began := time.Now()
-				if err := put(t.Context(), c); err != nil || time.Since(began) != 0 {
-					t.Fatalf("%s: %v after %v", name, err, time.Since(began))
-				}
+				err := put(t.Context(), c)
+				require.NoError(t, err, name)
+				require.Zero(t, time.Since(began), name)
 				time.Sleep(time.Second)
 			}
-			if got := upgrades.Load(); got < 2 || got > 10 {
-				t.Errorf("%s: %d upgrades", name, got)
-			}
+			got := upgrades.Load()
+			assert.GreaterOrEqual(t, got, int64(2), name)
+			assert.LessOrEqual(t, got, int64(10), name)
 		})
 	}
 }
@@ -290,9 +285,7 @@ func TestDisablePipelining(t *testing.T) {
 		c, err := New(Config{DisablePipelining: true, Dial: func(context.Context, string, string) (net.Conn, error) {
 			return listener.Dial(), nil
 		}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer c.Close()
 
 		const reads = 2 * callsBeforePipeline

@@ -1,13 +1,15 @@
 package client
 
 import (
-	"errors"
 	"fmt"
 	"net/http"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 )
@@ -56,9 +58,7 @@ func TestRegionIsPreferred(t *testing.T) {
 			t.Helper()
 			before := eu1.served.Load() + eu2.served.Load()
 			began := time.Now()
-			if err := get(t.Context(), c); err != nil {
-				t.Fatalf("%s: %v", what, err)
-			}
+			require.NoError(t, get(t.Context(), c), what)
 			inEU := eu1.served.Load()+eu2.served.Load() > before
 			if took := time.Since(began); inEU != (region == "eu") || took > 0 {
 				t.Errorf("%s: served in eu: %t after %v, want %s at once", what, inEU, took, region)
@@ -69,9 +69,7 @@ func TestRegionIsPreferred(t *testing.T) {
 		notice := func() {
 			t.Helper()
 			time.Sleep(probeInterval)
-			if err := get(t.Context(), c); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, get(t.Context(), c))
 			time.Sleep(2 * probeTimeout)
 		}
 
@@ -108,12 +106,10 @@ func TestUnknownRegionIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		us1, us2 := &regionNode{region: "us"}, &regionNode{region: "us"}
 		var e *Error
-		if err := get(t.Context(), inRegion(t, "ue", us1, us2)); !errors.As(err, &e) || e.Code != api.CodeInvalidArgument {
-			t.Errorf("got %v, want %s", err, api.CodeInvalidArgument)
-		}
+		err := get(t.Context(), inRegion(t, "ue", us1, us2))
+		require.ErrorAs(t, err, &e)
+		assert.Equal(t, api.CodeInvalidArgument, e.Code)
 		us2.hangs.Store(true)
-		if err := get(t.Context(), inRegion(t, "eu", us1, us2)); err != nil {
-			t.Errorf("the node that does not answer may be in the region: got %v", err)
-		}
+		assert.NoError(t, get(t.Context(), inRegion(t, "eu", us1, us2)), "the node that does not answer may be in the region")
 	})
 }

@@ -8,6 +8,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -30,9 +33,8 @@ func TestSession(t *testing.T) {
 		},
 		func() (*api.Object, error) { return c.Get(ctx, "b", "k") },
 	} {
-		if _, err := request(); err != nil {
-			t.Fatal(err)
-		}
+		_, err := request()
+		require.NoError(t, err)
 	}
 	if want := []string{"", "after-GET", "after-PUT", "", "none", ""}; !slices.Equal(sent, want) {
 		t.Errorf("got %q, want %q", sent, want)
@@ -60,9 +62,8 @@ func TestSessionWithoutKey(t *testing.T) {
 	})
 	s, ctx := c.Session(), t.Context()
 	for range 2 {
-		if _, err := s.Get(ctx, "b", "k"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := s.Get(ctx, "b", "k")
+		require.NoError(t, err)
 	}
 	_, err := s.Delete(ctx, "b", "k")
 	_, put := s.Put(ctx, "b", "k", nil)
@@ -70,9 +71,7 @@ func TestSessionWithoutKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, batch := s.Batch(ctx, "b", []api.Operation{{Get: true, Key: "k"}, {Delete: true, Key: "l"}})
-	if err := errors.Join(err, put, batch); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(err, put, batch))
 	want := []string{
 		"GET ", "GET none", "DELETE none", "PUT none", "GET ", `[{"get":"k","context":"none"},{"delete":"l","context":"none"}]`,
 	}
@@ -91,9 +90,7 @@ func TestSessionWithBatches(t *testing.T) {
 			return
 		}
 		var operations []api.Operation
-		if err := json.NewDecoder(r.Body).Decode(&operations); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, json.NewDecoder(r.Body).Decode(&operations))
 		for _, o := range operations {
 			sent = append(sent, o.Context)
 		}
@@ -102,15 +99,13 @@ func TestSessionWithBatches(t *testing.T) {
 	})
 	s, value := c.Session(), api.Value{ContentType: "application/json", Data: []byte("1")}
 	for range 2 {
-		if _, err := s.Batch(t.Context(), "b", []api.Operation{
+		_, err := s.Batch(t.Context(), "b", []api.Operation{
 			{Key: "k", Value: value}, {Key: "other", Value: value},
-		}); err != nil {
-			t.Fatal(err)
-		}
+		})
+		require.NoError(t, err)
 		for _, key := range []string{"k", "other"} {
-			if _, err := s.Get(t.Context(), "b", key); err != nil {
-				t.Fatal(err)
-			}
+			_, err := s.Get(t.Context(), "b", key)
+			require.NoError(t, err)
 		}
 	}
 	want := []string{"", "", "together", "", "alone", "alone", "together", "alone"}

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/traceparent"
 )
@@ -29,9 +31,9 @@ func TestTraceparent(t *testing.T) {
 			node.refuses.Store(!isPipelined)
 			err := put(traced, c)
 			failure, ok := errors.AsType[*Error](err)
-			if !ok || failure.TraceID != traceID || !strings.Contains(err.Error(), traceID) {
-				t.Errorf("pipelined %v: got %v", isPipelined, err)
-			}
+			require.True(t, ok, "pipelined %v", isPipelined)
+			assert.Equal(t, traceID, failure.TraceID, "pipelined %v", isPipelined)
+			assert.Contains(t, err.Error(), traceID, "pipelined %v", isPipelined)
 
 			err = put(WithTraceparent(traced, "not\nvalid"), c)
 			failure, ok = errors.AsType[*Error](err)

@@ -13,6 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/memnet"
 )
@@ -72,9 +75,9 @@ func TestWatchResumes(t *testing.T) {
 		}
 		asked++
 		a := answers[asked]
-		if got := r.URL.Query().Get("since"); r.URL.Path != "/v1/watch/flags" || got != a.since {
-			t.Errorf("request %d: got %s since %q, want %q", asked, r.URL.Path, got, a.since)
-		}
+		got := r.URL.Query().Get("since")
+		assert.Equal(t, "/v1/watch/flags", r.URL.Path, "request %d", asked)
+		assert.Equal(t, a.since, got, "request %d", asked)
 		if a.status != 0 {
 			w.WriteHeader(a.status)
 			return
@@ -131,9 +134,7 @@ func TestWatchLeavesAFrozenNode(t *testing.T) {
 				return here, nil
 			},
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		began := time.Now()
 		for o, err := range c.Prefer(0).Watch(context.Background(), "flags", "") {
 			if got := say(o, err); got != "a=1" {

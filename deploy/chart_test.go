@@ -15,6 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/effort"
 )
@@ -121,9 +124,7 @@ func render(t *testing.T, release string, valuesFiles ...string) manifest {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	var rendered manifest
-	if err := json.Unmarshal([]byte(out), &rendered); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal([]byte(out), &rendered))
 	return rendered
 }
 
@@ -131,9 +132,7 @@ func render(t *testing.T, release string, valuesFiles ...string) manifest {
 func TestChartConfiguresTheProgram(t *testing.T) {
 	t.Parallel()
 	binary, err := proc.Build(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	runQuietly := func(env []string, args ...string) error {
 		var stderr strings.Builder
 		cmd := exec.CommandContext(t.Context(), binary, args...)
@@ -155,18 +154,14 @@ func TestChartConfiguresTheProgram(t *testing.T) {
 		for _, c := range containers {
 			env := c.environment("shop-rondo-0", "10.0.0.1", func(secretKey) string { return "secret" })
 			// This validates the settings, and warns of unknown variables.
-			if err := runQuietly(env, "config", "print"); err != nil {
-				t.Errorf("%s: %v", file, err)
-			}
+			assert.NoError(t, runQuietly(env, "config", "print"), file)
 			for _, command := range [][]string{c.Command, c.Lifecycle.PreStop.Exec.Command} {
 				if len(command) == 0 {
 					continue
 				}
 				// A command parses its flags before it prints its help, but refuses other arguments.
 				flags := slices.DeleteFunc(command[2:], func(arg string) bool { return !strings.HasPrefix(arg, "--") })
-				if err := runQuietly(env, slices.Concat(command[1:2], flags, []string{"--help"})...); err != nil {
-					t.Errorf("%s: %v", file, err)
-				}
+				assert.NoError(t, runQuietly(env, slices.Concat(command[1:2], flags, []string{"--help"})...), file)
 			}
 		}
 	}
@@ -202,9 +197,7 @@ func TestChartAlertRules(t *testing.T) {
 
 	dir := t.TempDir()
 	for name, text := range map[string]string{"rules.yaml": string(rendered.PrometheusRules[0].Spec), "cases.yaml": cases} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
 	}
 	if out, err := exec.CommandContext(t.Context(), promtool, "test", "rules", filepath.Join(dir, "cases.yaml")).CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)

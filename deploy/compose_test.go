@@ -5,9 +5,10 @@ package deploy_test
 import (
 	"encoding/json"
 	"net/http"
-	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 // put writes through a container's API; want is the number of replicas that must have it on disk.
@@ -32,9 +33,9 @@ func (p *project) get(t *testing.T, container, key, want string) {
 	t.Helper()
 	status, body, err := request(http.MethodGet, p.url(t, container)+"/v1/kv/carts/"+key+
 		"?raw=true&timeout=10s", "")
-	if err != nil || status != http.StatusOK || body != want {
-		t.Fatalf("get %s: got %d %q %v, want 200 %q", key, status, body, err, want)
-	}
+	require.NoError(t, err, "get %s", key)
+	require.Equal(t, http.StatusOK, status, "get %s", key)
+	require.Equal(t, want, body, "get %s", key)
 }
 
 func TestCompose(t *testing.T) {
@@ -108,9 +109,9 @@ func TestComposeRegions(t *testing.T) {
 	succeeds := func(method, url, value, want string) {
 		t.Helper()
 		status, body, err := request(method, url, value)
-		if err != nil || status != http.StatusOK || !strings.Contains(body, want) {
-			t.Fatalf("%s %s: got %d %s %v, want 200 with %s", method, url, status, body, err, want)
-		}
+		require.NoError(t, err, "%s %s", method, url)
+		require.Equal(t, http.StatusOK, status, "%s %s", method, url)
+		require.Contains(t, body, want, "%s %s", method, url)
 	}
 	succeeds(http.MethodPut, eu+"each", `["tea"]`, `"n":6`)
 

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 // "docker run -p … IMAGE dev" serves all nodes and the console, and stops cleanly.
@@ -19,9 +21,9 @@ func TestDevInContainer(t *testing.T) {
 			t.Helper()
 			url := "http://" + e.run(t, "docker", "port", container, port) + path
 			status, body, err := request(method, url, value)
-			if err != nil || status != http.StatusOK || !strings.Contains(body, want) {
-				t.Fatalf("%s %s: got %d %s %v, want 200 with %s", method, url, status, body, err, want)
-			}
+			require.NoError(t, err, "%s %s", method, url)
+			require.Equal(t, http.StatusOK, status, "%s %s", method, url)
+			require.Contains(t, body, want, "%s %s", method, url)
 		}
 		succeeds(http.MethodPut, "7070", "/v1/kv/carts/alice?timeout=10s", `["tea"]`, `"n":3`)
 		succeeds(http.MethodPost, "7069", "/play/nodes/n2/kill", "", `"killed"`)

@@ -20,6 +20,8 @@ import (
 	"time"
 
 	// Makes the test cache depend on the binary's source code; see buildImage.
+	"github.com/stretchr/testify/require"
+
 	_ "github.com/rondodb/rondo/client"
 	_ "github.com/rondodb/rondo/cmd/rondo/lab/load"
 	_ "github.com/rondodb/rondo/node"
@@ -103,9 +105,7 @@ func TestMain(m *testing.M) {
 func sharedImage(t *testing.T) string {
 	t.Helper()
 	image.once.Do(func() { image.name, image.err = buildImage(t.TempDir()) })
-	if image.err != nil {
-		t.Fatal(image.err)
-	}
+	require.NoError(t, image.err)
 	return image.name
 }
 

@@ -17,6 +17,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/internal/test/inspect"
@@ -51,12 +53,8 @@ func newPods(t *testing.T, e *engine, set statefulSet, clusterSecret string) *po
 		now:     map[int]string{},
 	}
 	image.once.Do(func() { image.name, image.err = buildImage(t.TempDir()) })
-	if image.err != nil {
-		t.Fatal(image.err)
-	}
-	if err := os.Chmod(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, image.err)
+	require.NoError(t, os.Chmod(dir, 0o755))
 	p.createSecret(t, set.Metadata.Name, map[string]string{"cluster": clusterSecret})
 	file := filepath.Join(p.secrets, set.Metadata.Name, "cluster")
 	p.resolve(t)
@@ -86,15 +84,11 @@ func newPods(t *testing.T, e *engine, set statefulSet, clusterSecret string) *po
 		}
 	}
 	ports, err := proc.FreePorts(p.set.Spec.Replicas)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i, port := range ports {
 		node := proc.New(proc.Spec{Host: "127.0.0.1", HTTP: port, SecretFile: file})
 		as, err := node.Client()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		p.ports = append(p.ports, port)
 		p.nodes = append(p.nodes, inspect.Node{Name: p.podName(i), URL: node.URL(), As: &as})
 	}
@@ -108,18 +102,14 @@ func (p *pods) podName(i int) string { return fmt.Sprint(p.set.Metadata.Name, "-
 func (p *pods) createSecret(t *testing.T, name string, data map[string]string) {
 	t.Helper()
 	dir := filepath.Join(p.secrets, name)
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.MkdirAll(dir, 0o755))
 	for key, value := range data {
 		file := filepath.Join(dir, key)
 		err := os.WriteFile(file, []byte(value), 0o444)
 		if err == nil && os.Getuid() == 0 { // as Kubernetes does it for fsGroup
 			err = errors.Join(os.Chown(file, 0, 65532), os.Chmod(file, 0o440))
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 }
 
@@ -135,9 +125,7 @@ func (p *pods) resolve(t *testing.T) {
 	for _, address := range p.now {
 		text += address + " " + p.set.Spec.ServiceName + " " + p.set.Metadata.Name + "\n"
 	}
-	if err := os.WriteFile(p.hosts, []byte(text), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(p.hosts, []byte(text), 0o644))
 }
 
 // runArguments returns the flags of "docker run" that give a container the environment and the
@@ -310,9 +298,7 @@ func TestChartWithCertificateAndBackup(t *testing.T) {
 	p.set = single.StatefulSets[0]
 
 	otherCA, err := secret.New([]byte(strings.Repeat("6b", 32)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	certificate, key := inspect.Certificate(t, otherCA, "db.example.com")
 	p.createSecret(t, "certificate", map[string]string{"tls.crt": string(certificate), "tls.key": string(key)})
 	p.start(t, 0)
@@ -325,16 +311,12 @@ func TestChartWithCertificateAndBackup(t *testing.T) {
 		config := &tls.Config{ServerName: serverName, RootCAs: x509.NewCertPool()}
 		config.RootCAs.AppendCertsFromPEM([]byte(ca))
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, p.nodes[0].URL+path, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		req.SetBasicAuth(user, password)
 		req.Close = true
 		client := http.Client{Transport: &http.Transport{TLSClientConfig: config}, Timeout: time.Minute}
 		response, err := client.Do(req)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer response.Body.Close()
 		body, err := io.ReadAll(response.Body)
 		if err != nil || response.StatusCode != http.StatusOK {

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/node"
 )
 
@@ -44,9 +46,7 @@ func TestChartKnowsEverySetting(t *testing.T) {
 			Settings struct{ PropertyNames struct{ Enum []string } }
 		}
 	}
-	if err := json.Unmarshal([]byte(read(t, chart+"values.schema.json")), &schema); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal([]byte(read(t, chart+"values.schema.json")), &schema))
 	var names, booleans []string
 	for _, setting := range node.Settings() {
 		names = append(names, setting.Name)

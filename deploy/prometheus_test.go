@@ -16,6 +16,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/effort"
 )
@@ -46,23 +49,15 @@ func TestAlertsOfPrometheus(t *testing.T) {
 	}
 	dir := t.TempDir()
 	binary, err := proc.Build(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	nodes, err := proc.Loopback(binary, dir, "alerts", 3)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
-		if err := proc.KillAll(nodes); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, proc.KillAll(nodes))
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	if err := proc.StartAll(ctx, nodes); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, proc.StartAll(ctx, nodes))
 	quick := regexp.MustCompile(`for: \d+[mh]`).ReplaceAllString(read(t, rules), "for: 1s")
 	targets := ""
 	for _, n := range nodes {
@@ -72,23 +67,17 @@ func TestAlertsOfPrometheus(t *testing.T) {
 		"scrape_interval: 1s\n  evaluation_interval: 1s", 1)
 	config = regexp.MustCompile(`targets: \[.*\]`).ReplaceAllString(config, "targets: ["+strings.TrimSuffix(targets, ",")+"]")
 	for name, text := range map[string]string{"rules.yaml": quick, "prometheus.yml": config} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
 	}
 	port, err := proc.FreePorts(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	address := fmt.Sprintf("127.0.0.1:%d", port[0])
 	cmd := exec.CommandContext(ctx, prometheus,
 		"--config.file", filepath.Join(dir, "prometheus.yml"),
 		"--storage.tsdb.path", filepath.Join(dir, "tsdb"),
 		"--web.listen-address", address)
 	cmd.Stderr = t.Output()
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, cmd.Start())
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill() // it may have ended with ctx
 		_ = cmd.Wait()
@@ -110,15 +99,11 @@ func TestAlertsOfPrometheus(t *testing.T) {
 	await("quiet", func(up int, firing []string) bool {
 		return up == 3 && slices.Equal(firing, []string{"RondoBackupMissing"}) // nobody has made one
 	})
-	if err := nodes[1].Kill(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, nodes[1].Kill())
 	await("an alert", func(_ int, firing []string) bool {
 		return slices.Contains(firing, "RondoNodeDown")
 	})
-	if err := nodes[1].Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, nodes[1].Start())
 	await("quiet again", func(up int, firing []string) bool {
 		return up == 3 && !slices.Contains(firing, "RondoNodeDown")
 	})

@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
@@ -78,13 +80,9 @@ func newLoad(t *testing.T, nodes []inspect.Node) *load {
 		}
 	}
 	v, err := verify.New(config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(v.Close)
-	if err := v.Prepare(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, v.Prepare(t.Context()))
 	ctx, cancel := context.WithCancel(t.Context())
 	l := &load{t, v, cancel, make(chan error, 1)}
 	go func() { l.ended <- v.GenerateLoad(ctx) }()
@@ -96,9 +94,7 @@ func newLoad(t *testing.T, nodes []inspect.Node) *load {
 func (l *load) finish(oneIn int) {
 	l.t.Helper()
 	l.stop()
-	if err := <-l.ended; err != nil {
-		l.t.Fatal(err)
-	}
+	require.NoError(l.t, <-l.ended)
 	failed := 0
 	history := l.v.History()
 	for _, o := range history {
@@ -107,9 +103,7 @@ func (l *load) finish(oneIn int) {
 		}
 	}
 	result, err := l.v.Finish(l.t.Context())
-	if err != nil {
-		l.t.Fatal(err)
-	}
+	require.NoError(l.t, err)
 	l.t.Logf("%s: %d of %d requests failed; %s", result.Verdict(), failed, len(history), result.Report)
 	if got, want := result.Verdict(), "PASS"; got != want {
 		for _, e := range result.Events {
@@ -146,9 +140,7 @@ func (p *project) shell(t *testing.T, script string) {
 	cmd.WaitDelay = 5 * time.Second
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s%s", script, out)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 }
 
 // F28: under load, a cluster scales from three containers to five, replaces a container that was

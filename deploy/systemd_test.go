@@ -5,18 +5,16 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // The backup service passes on every setting that backup.env offers, including further flags.
 func TestBackupServiceSettings(t *testing.T) {
 	unit, err := os.ReadFile("rondo-backup.service")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	env, err := os.ReadFile("backup.env")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	// With all examples enabled, systemd would run this.
 	settings := map[string]string{}
 	for _, match := range regexp.MustCompile(`(?m)^#(\w+)=(.*)$`).FindAllStringSubmatch(string(env), -1) {

@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/ring"
 )
@@ -75,10 +77,7 @@ func TestALayoutIsPreparedFor(t *testing.T) {
 				}
 				p.set(errors.New("not now"), 0)
 				l := nextLayout(t, hosts[0].Layout(), 2)
-				if err := test.hear(hosts, l); err == nil ||
-					!strings.Contains(err.Error(), "not now") {
-					t.Errorf("got %v", err)
-				}
+				assert.ErrorContains(t, test.hear(hosts, l), "not now")
 				time.Sleep(10 * time.Second)
 				if b, err := hosts[1].disk.GetMeta(metaLayout); err != nil ||
 					string(b) == string(l.Encode()) {
@@ -198,9 +197,9 @@ func TestSlowPreparationBlocksNothingElse(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		hosts[0].adopts(third)
 		time.Sleep(time.Second)
-		if fault := allSee(hosts...); fault != "" || hosts[1].Layout().Version() != 1 {
-			t.Errorf("while it prepares: layout %d, %s", hosts[1].Layout().Version(), fault)
-		}
+		fault := allSee(hosts...)
+		assert.Empty(t, fault, "while it prepares")
+		assert.Equal(t, uint64(1), hosts[1].Layout().Version(), "while it prepares")
 		c.within(20*time.Second, "adopting", func() string { return knows(third, hosts...) })
 		if got := p.called(); !slices.Equal(got, []string{"1→2", "2→3"}) &&
 			!slices.Equal(got, []string{"1→2", "1→3"}) {
@@ -217,20 +216,15 @@ func TestTheFirstLayoutIsPreparedFor(t *testing.T) {
 		h.conf.Prepare = p.prepare
 		p.set(errors.New("not now"), 0)
 		transport, err := c.net.Host(h.ip).Transport(h.ip + ":7072")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		conf := h.conf
 		conf.HTTPAddr, conf.PeerAddr, conf.Transport, conf.Meta, conf.Peers =
 			"h:1", "p:1", transport, h.disk, h
 		m, err := New(conf)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := m.Open(); err == nil || !strings.Contains(err.Error(), "not now") ||
-			m.Layout() != nil {
-			t.Fatalf("opened: %v", err)
-		}
+		require.NoError(t, err)
+		err = m.Open()
+		require.ErrorContains(t, err, "not now", "opened")
+		require.Nil(t, m.Layout(), "opened")
 		p.set(nil, 0)
 		h.start()
 		c.within(5*time.Second, "forming", func() string { return oneRing(h) })

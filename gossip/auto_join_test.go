@@ -6,6 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -27,18 +30,14 @@ func members(hosts ...*host) []ring.Member {
 func begun(t *testing.T, l *ring.Layout, lost []ring.NodeID, hosts ...*host) *ring.Layout {
 	t.Helper()
 	next, err := l.BeginChange(members(hosts...), lost)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return next
 }
 
 func advanced(t *testing.T, l *ring.Layout) *ring.Layout {
 	t.Helper()
 	next, err := l.AdvancePhase()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return next
 }
 
@@ -87,9 +86,9 @@ func TestNodeJoinsAutomaticallyOnce(t *testing.T) {
 		c.within(5*time.Second, "being filled", func() string { return knows(transferring, all...) })
 		c.within(5*time.Second, "asking no more", isJoining(false, id, all...))
 		notReady(t, late, "joining ring 2: this node is receiving its data")
-		if n, _ := hosts[1].Node(id); n.Member || !n.Joining {
-			t.Errorf("while it joins: %+v", n)
-		}
+		n, _ := hosts[1].Node(id)
+		assert.False(t, n.Member, "while it joins")
+		assert.True(t, n.Joining, "while it joins")
 		again()
 		notReady(t, late, "joining ring 2")
 
@@ -98,9 +97,10 @@ func TestNodeJoinsAutomaticallyOnce(t *testing.T) {
 		hosts[1].adopts(joint)
 		hosts[1].adopts(stable)
 		c.within(5*time.Second, "being a member", func() string { return oneRing(all...) })
-		if n, _ := hosts[1].Node(id); !n.Member || n.Joining || n.WantsToJoin {
-			t.Errorf("when it has joined: %+v", n)
-		}
+		n, _ = hosts[1].Node(id)
+		assert.True(t, n.Member, "when it has joined")
+		assert.False(t, n.Joining, "when it has joined")
+		assert.False(t, n.WantsToJoin, "when it has joined")
 
 		for _, l := range through(t, begun(t, stable, nil, hosts...)) {
 			// it coordinates, and owns what it owned, until it is over
@@ -155,10 +155,9 @@ func TestNodesThatDoNotAskToJoin(t *testing.T) {
 					late.SetDraining()
 				}
 				if len(late.conf.Join) == 0 {
-					if _,
-						err := hosts[0].list.Load().Join([]string{late.GossipAddr()}); err != nil {
-						t.Fatal(err)
-					}
+					_,
+						err := hosts[0].list.Load().Join([]string{late.GossipAddr()})
+					require.NoError(t, err)
 				}
 				c.within(10*time.Second, "meeting", func() string { return allSee(append(hosts, late)...) })
 				time.Sleep(10 * time.Second)
@@ -236,9 +235,7 @@ func TestACancelledJoinIsNotAskedForAgain(t *testing.T) {
 		hosts[0].adopts(transferring)
 		c.within(5*time.Second, "the change", func() string { return knows(transferring, all...) })
 		back, err := transferring.CancelChange()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		hosts[1].adopts(back)
 		c.within(5*time.Second, "its end", func() string { return knows(back, all...) })
 		for range 2 {

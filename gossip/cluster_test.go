@@ -16,6 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/rondodb/rondo/internal/test/memnet"
@@ -143,9 +145,7 @@ func gossipAt(n int) string { return fmt.Sprintf("10.0.0.%d:7072", n) }
 func (h *host) start() {
 	h.c.t.Helper()
 	transport, err := h.c.net.Host(h.ip).Transport(h.ip + ":7072")
-	if err != nil {
-		h.c.t.Fatal(err)
-	}
+	require.NoError(h.c.t, err)
 	conf := h.conf
 	conf.HTTPAddr, conf.PeerAddr, conf.Transport, conf.Meta, conf.Peers = h.ip+":7070", h.ip+
 		":7071", transport, h.disk, h
@@ -163,17 +163,13 @@ func (h *host) start() {
 		conf.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})).With("on", conf.Name)
 	}
 	m, err := New(conf)
-	if err != nil {
-		h.c.t.Fatal(err)
-	}
+	require.NoError(h.c.t, err)
 	h.c.mu.Lock()
 	// a call that began before the last process ended may still look up its target
 	h.Membership = m
 	h.c.hosts[h.ip] = h
 	h.c.mu.Unlock()
-	if err := m.Open(); err != nil {
-		h.c.t.Fatal(err)
-	}
+	require.NoError(h.c.t, m.Open())
 }
 
 // kill ends the process without announcing it.
@@ -181,16 +177,12 @@ func (h *host) kill() {
 	h.c.mu.Lock()
 	delete(h.c.hosts, h.ip)
 	h.c.mu.Unlock()
-	if err := h.Close(); err != nil {
-		h.c.t.Error(err)
-	}
+	assert.NoError(h.c.t, h.Close())
 }
 
 // stop ends the process in order.
 func (h *host) stop() {
-	if err := h.Leave(time.Second); err != nil {
-		h.c.t.Error(err)
-	}
+	assert.NoError(h.c.t, h.Leave(time.Second))
 	h.kill()
 }
 

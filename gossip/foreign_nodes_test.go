@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 func TestOtherClustersAreKeptOut(t *testing.T) {
@@ -160,9 +162,7 @@ func TestForgedClaimIsHarmless(t *testing.T) {
 			forged := idClaim{Process: 1, Echo: echo, Uptime: math.MaxInt64, Addr: gossipAt(9)}
 			forged.ID = hosts[1].conf.Self
 			b, err := json.Marshal(forged)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			hosts[1].handleIDClaim(b)
 			time.Sleep(time.Minute)
 			if fault := oneRing(hosts...) + allSee(hosts...); fault != "" {

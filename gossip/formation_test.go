@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -74,9 +76,7 @@ func TestMembersFinishWithoutTheProposer(t *testing.T) {
 		m := hosts[0].Membership
 		m.form.mu.Lock()
 		if m.form.state.Accepted == nil && m.Layout() == nil {
-			if err := m.proposeFirstRing(m.view.Load(), []ring.NodeID{testID(1), testID(2), testID(3)}); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, m.proposeFirstRing(m.view.Load(), []ring.NodeID{testID(1), testID(2), testID(3)}))
 		}
 		lock := m.form.state.Accepted
 		m.form.mu.Unlock()
@@ -342,9 +342,7 @@ func (h *host) lockOn(others []*host, members ...ring.NodeID) {
 	err := h.proposeFirstRing(h.view.Load(), members)
 	lock := h.form.state.Accepted
 	h.form.mu.Unlock()
-	if err != nil {
-		h.c.t.Fatal(err)
-	}
+	require.NoError(h.c.t, err)
 	for _, o := range others {
 		o.form.mu.Lock()
 		s, reply := o.form.state.handleAccept(lock)
@@ -356,9 +354,7 @@ func (h *host) lockOn(others []*host, members ...ring.NodeID) {
 	}
 	h.form.mu.Lock()
 	defer h.form.mu.Unlock()
-	if err := h.adoptChosenProposal("all have locked"); err != nil {
-		h.c.t.Fatal(err)
-	}
+	require.NoError(h.c.t, h.adoptChosenProposal("all have locked"))
 }
 
 // A member loses its disk after others have locked on a ring with it: it can neither lock nor
@@ -375,9 +371,7 @@ func TestMemberLosesItsDiskWhileForming(t *testing.T) {
 		m.form.mu.Lock()
 		err := m.proposeFirstRing(m.view.Load(), []ring.NodeID{testID(1), testID(2), testID(3)})
 		m.form.mu.Unlock()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		time.Sleep(10 * time.Second)
 		hosts[2].disk, hosts[2].conf.Self = &memStore{records: map[string][]byte{}}, testID(9)
 		hosts[2].start()

@@ -7,6 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -14,9 +16,7 @@ import (
 func withSettings(t *testing.T, l *ring.Layout, settings string) *ring.Layout {
 	t.Helper()
 	next, err := l.WithBucketSettings([]byte(settings))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return next
 }
 

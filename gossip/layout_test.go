@@ -5,9 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
-	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/ring"
 )
@@ -17,9 +19,7 @@ func nextLayout(t *testing.T, l *ring.Layout, weight int) *ring.Layout {
 	members := append([]ring.Member(nil), l.Members()...)
 	members[0].Weight = weight
 	next, err := l.WithMembers(members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return next
 }
 
@@ -29,9 +29,9 @@ func TestNewerLayoutsSpread(t *testing.T) {
 		late := hosts[2]
 		late.kill()
 		want := nextLayout(t, hosts[0].Layout(), 2)
-		if ok, err := hosts[0].adoptReceivedLayout(want, "test"); !ok || err != nil {
-			t.Fatal(ok, err)
-		}
+		ok, err := hosts[0].adoptReceivedLayout(want, "test")
+		require.NoError(t, err)
+		require.True(t, ok, "ok")
 		c.within(2*time.Second, "spreading", func() string {
 			if l := hosts[1].Layout(); !l.Equal(want) {
 				return "old layout"
@@ -98,9 +98,8 @@ func TestTwoLayoutsUnderOneVersionRaiseTheAlarm(t *testing.T) {
 		c.net.Split([]string{hosts[0].ip}, []string{hosts[1].ip, hosts[2].ip})
 		a, b := nextLayout(t, hosts[0].Layout(), 2), nextLayout(t, hosts[0].Layout(), 3)
 		for i, l := range []*ring.Layout{a, b} {
-			if _, err := hosts[i].adoptReceivedLayout(l, "test"); err != nil {
-				t.Fatal(err)
-			}
+			_, err := hosts[i].adoptReceivedLayout(l, "test")
+			require.NoError(t, err)
 		}
 		time.Sleep(time.Minute)
 		c.net.HealAll()
@@ -121,9 +120,7 @@ func TestAnotherRingsLayoutIsRefused(t *testing.T) {
 		h := c.host(1, 1)
 		h.start()
 		other, err := ring.NewLayout("other", 16, h.Layout().Members())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if _, err := h.adoptReceivedLayout(nextLayout(t, other, 2), "test"); !errors.Is(err, errOtherRing) {
 			t.Errorf("got %v", err)
 		}
@@ -139,9 +136,7 @@ func TestFormMessagesAreChecked(t *testing.T) {
 		}
 		layout := func(partitions int, members ...ring.Member) []byte {
 			l, err := ring.NewLayout("r", partitions, members)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			return l.Encode()
 		}
 		good := layout(16, member(1), member(2))
@@ -159,13 +154,9 @@ func TestFormMessagesAreChecked(t *testing.T) {
 			{testID(2), formRequest{Kind: kindAccept, Proposer: testID(2), Ballot: 1, Layout: layout(32, member(1), member(2))}, "partitions"},
 		} {
 			b, err := json.Marshal(r.req)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if _, err := h.HandleFormation(r.from, b); err == nil ||
-				!strings.Contains(err.Error(), r.want) {
-				t.Errorf("got %v, want %q", err, r.want)
-			}
+			require.NoError(t, err)
+			_, err = h.HandleFormation(r.from, b)
+			assert.ErrorContains(t, err, r.want)
 		}
 		if _, err := h.HandleFormation(testID(2), []byte("{")); err == nil {
 			t.Error("no error for broken JSON")
@@ -194,9 +185,7 @@ func FuzzHandleForm(f *testing.F) {
 			Bind: "127.0.0.1:0", Founders: firstNames(3), Meta: &memStore{records: map[string][]byte{}},
 			Peers: deaf{},
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		out, err := m.HandleFormation(testID(2), b)
 		var a formResponse
 		if err == nil && (json.Unmarshal(out, &a) != nil || a.Reply == 0) {

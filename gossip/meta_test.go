@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/ring"
@@ -48,13 +50,12 @@ func TestMetaRoundTrip(t *testing.T) {
 			t.Fatalf("%d bytes", len(b))
 		}
 		got, err := decodeMeta(b)
-		if err != nil || got != want {
-			t.Fatalf("got %+v, %v, want %+v", got, err, want)
-		}
+		require.NoError(t, err)
+		require.Equal(t, want, got)
 		later := append(bytes.Clone(b), rapid.SliceOf(rapid.Byte()).Draw(t, "appended by a later release")...)
-		if got, err := decodeMeta(later); err != nil || got != want {
-			t.Fatalf("later release: got %+v, %v, want %+v", got, err, want)
-		}
+		got, err = decodeMeta(later)
+		require.NoError(t, err, "later release")
+		require.Equal(t, want, got, "later release")
 		if _, err := decodeMeta(b[:rapid.IntRange(0, len(b)-1).Draw(t, "cut")]); err == nil {
 			t.Fatal("a cut description was read")
 		}
@@ -98,9 +99,8 @@ func FuzzDecodeMeta(f *testing.F) {
 			return
 		}
 		again, err := decodeMeta(m.appendEncoded(nil, 0))
-		if err != nil || again != m {
-			t.Errorf("got %+v, %v, want %+v", again, err, m)
-		}
+		require.NoError(t, err)
+		assert.Equal(t, m, again)
 	})
 }
 
@@ -113,9 +113,7 @@ func TestConfigIsChecked(t *testing.T) {
 		}
 	}
 	c := good()
-	if err := c.validate(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.validate())
 	long := strings.Repeat("x", 200)
 	for what, change := range map[string]func(*Config){
 		"node id":         func(c *Config) { c.Self = "n1" },
@@ -133,9 +131,7 @@ func TestConfigIsChecked(t *testing.T) {
 	} {
 		c := good()
 		change(&c)
-		if err := c.validate(); err == nil || !strings.Contains(err.Error(), what) {
-			t.Errorf("got %v, want an error about %s", err, what)
-		}
+		assert.ErrorContains(t, c.validate(), what)
 	}
 }
 

@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memnet"
 )
@@ -155,9 +158,7 @@ func TestSettingsSpread(t *testing.T) {
 			if err == nil {
 				_, err = hosts[round%3].AdoptLayout(l, "test")
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			c.within(time.Second, "spreading", func() string {
 				for _, h := range hosts {
 					if !h.Layout().Equal(l) || h.Layout().Version() != 1 {
@@ -191,10 +192,11 @@ func TestDeadMembersStayListed(t *testing.T) {
 			t.Fatalf("got %d nodes: %+v", len(nodes), nodes)
 		}
 		n := nodes[2]
-		if n.Health != Dead || !n.Member || n.Name != "n3" || n.PeerAddr != "10.0.0.3:7071" ||
-			n.HTTPAddr != "10.0.0.3:7070" {
-			t.Errorf("got %+v", n)
-		}
+		assert.Equal(t, Dead, n.Health)
+		assert.True(t, n.Member, "n.Member")
+		assert.Equal(t, "n3", n.Name)
+		assert.Equal(t, "10.0.0.3:7071", n.PeerAddr)
+		assert.Equal(t, "10.0.0.3:7070", n.HTTPAddr)
 	})
 }
 
@@ -339,9 +341,7 @@ func TestSeedsOfBothKindsAreKept(t *testing.T) {
 	}
 	for range 200 {
 		got, err := m.resolveSeeds()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		slices.Sort(got)
 		slices.Sort(want)
 		if !slices.Equal(got, want) {

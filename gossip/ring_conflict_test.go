@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -121,13 +123,10 @@ func (c *cluster) refound(left *atomic.Int32) (founders []*host, survivor *host)
 	survivor.start()
 	first := founders[0].Layout()
 	grown, err := first.WithMembers(append([]ring.Member{{ID: testID(4), Name: "n4", Weight: 1}}, first.Members()...))
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	grown = grown.WithSettingsOf(first)
-	if _, err := founders[0].AdoptLayout(grown, "test"); err != nil {
-		c.t.Fatal(err)
-	}
+	_, err = founders[0].AdoptLayout(grown, "test")
+	require.NoError(c.t, err)
 	c.within(time.Minute, "growing", func() string { return knows(grown, survivor) })
 
 	c.net.Split([]string{"10.0.0.1", "10.0.0.2", "10.0.0.3"}, []string{survivor.ip})
@@ -184,12 +183,9 @@ func TestSupersededRingWithUsersIsKept(t *testing.T) {
 		var left atomic.Int32
 		founders, _ := c.refound(&left)
 		withUsers, err := founders[0].Layout().WithPart(ring.Users, []byte("alice"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := founders[0].AdoptLayout(withUsers, "test"); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		_, err = founders[0].AdoptLayout(withUsers, "test")
+		require.NoError(t, err)
 		c.net.HealAll()
 		time.Sleep(leaveRingDelay + 3*rejoinInterval)
 		wantOutOfService(t, true, founders...)

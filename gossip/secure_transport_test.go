@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memnet"
@@ -22,9 +24,7 @@ import (
 func secretOf(t *testing.T, lines ...int) *secret.Secret {
 	t.Helper()
 	s, err := secret.New(secretText(lines...))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return s
 }
 
@@ -80,9 +80,7 @@ func TestClusterGetsASecret(t *testing.T) {
 		for _, lines := range [][]int{{1, 2}, {2, 1}, {2}} {
 			for _, h := range hosts {
 				s := h.conf.Identity.(*secret.Identity).Secret
-				if err := s.Replace(secretText(lines...)); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, s.Replace(secretText(lines...)))
 				c.stay(fmt.Sprintf("%s has lines %v", h.conf.Name, lines), hosts...)
 			}
 			_, want := hosts[0].conf.Identity.Fingerprints()
@@ -109,13 +107,9 @@ func TestOtherSecretsAreKeptOut(t *testing.T) {
 				if other {
 					line = 2
 				}
-				if err := os.WriteFile(path, secretText(line), 0o600); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, os.WriteFile(path, secretText(line), 0o600))
 				s, err := secret.Open(path, slog.New(slog.NewTextHandler(logs[line-1], nil)))
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				conf.Identity = s.Identity(string(conf.Self), false)
 			})
 			c.within(30*time.Second, "forming", func() string {
@@ -150,9 +144,7 @@ func TestUnauthenticatedStreams(t *testing.T) {
 		late.know(secretOf(t, 1), false)
 		for range 3 * maxUnauthenticated {
 			silent, err := c.net.Host("10.0.0.66").Dial(context.Background(), gossipAt(1))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			defer silent.Close()
 		}
 		late.start()

@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/ring"
 )
@@ -66,19 +69,13 @@ func threeOnRealSockets(t *testing.T, s *secret.Secret) {
 			config.Identity = s.Identity(string(id), false)
 		}
 		m, err := New(config)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		d.mu.Lock()
 		d.nodes[id] = m
 		d.mu.Unlock()
-		if err := m.Open(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.Open())
 		t.Cleanup(func() {
-			if err := m.Close(); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, m.Close())
 		})
 		if !strings.HasPrefix(m.GossipAddr(), "127.0.0.1:") {
 			t.Errorf("bound to %s", m.GossipAddr())
@@ -94,13 +91,11 @@ func threeOnRealSockets(t *testing.T, s *secret.Secret) {
 		}
 		return true
 	})
-	if err := all[2].Leave(time.Second); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, all[2].Leave(time.Second))
 	waitFor(t, "leave", func() bool { return !all[0].Alive(testID(3)) })
-	if n, _ := all[0].Node(testID(3)); n.Health != Dead || !n.Member {
-		t.Errorf("got %+v", n)
-	}
+	n, _ := all[0].Node(testID(3))
+	assert.Equal(t, Dead, n.Health)
+	assert.True(t, n.Member, "n.Member")
 }
 
 // A node that binds to all interfaces needs an address to advertise.
@@ -124,9 +119,7 @@ func TestAdvertisedAddress(t *testing.T) {
 				return []net.IP{net.ParseIP("2001:db8::7"), net.IPv4(192, 0, 2, 7)}, nil
 			},
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		err = m.Open()
 		if (err != nil) != (c.want == "") {
 			t.Errorf("%+v: %v", c, err)
@@ -135,9 +128,7 @@ func TestAdvertisedAddress(t *testing.T) {
 			strings.HasSuffix(got, ":0")) {
 			t.Errorf("%+v: got %s", c, got)
 		}
-		if err := m.Close(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, m.Close())
 	}
 }
 

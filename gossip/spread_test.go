@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 )
@@ -114,9 +116,7 @@ func TestPushedLayoutIsChecked(t *testing.T) {
 		h, first := hosts[0], hosts[0].Layout()
 		second, third := nextLayout(t, first, 2), nextLayout(t, nextLayout(t, first, 2), 3)
 		otherRing, err := ring.NewLayout("other", 16, first.Members())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		foreign := nextLayout(t, nextLayout(t, nextLayout(t, otherRing, 2), 3), 4)
 		for _, step := range []struct {
 			what    string

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/httpapi/call"
@@ -26,9 +28,7 @@ func (f *replica) addUser(t testing.TB, name string, expires time.Time, grants .
 	var parsed []auth.Grant
 	for _, text := range grants {
 		g, err := auth.ParseGrant(text)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		parsed = append(parsed, g)
 	}
 	u, password := auth.User{Name: name}.WithGrants(parsed, expires).WithRandomPassword(time.Time{})
@@ -40,9 +40,7 @@ func (f *replica) addUser(t testing.TB, name string, expires time.Time, grants .
 	if err == nil {
 		layout, err = f.layout.Load().WithPart(ring.Users, list.Encode())
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	f.layout.Store(layout)
 	return password
 }
@@ -63,9 +61,7 @@ func TestEveryRouteForEveryUser(t *testing.T) {
 		Coordinator: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(t),
 		IsAdminPassword: func(password string) bool { return password == "secret" },
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	// the minimal grant for each permission
 	enough := map[permission]string{
 		readKey: "read b/k", readPrefix: "read b/k",
@@ -235,9 +231,7 @@ func TestGrantsFilterKeys(t *testing.T) {
 	} {
 		method, path, _ := strings.Cut(c.request, " ")
 		r, err := http.NewRequest(method, url+path, strings.NewReader(c.body))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if c.password != "" {
 			r.Header.Set("Authorization", "Bearer "+c.password)
 		}
@@ -272,9 +266,7 @@ func TestSessionsAreRevalidated(t *testing.T) {
 			}
 			go r.Write(c)
 			resp, err := http.ReadResponse(answers, r)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			io.Copy(io.Discard, resp.Body)
 			return resp.StatusCode
 		}

@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/httpapi/advice"
 	"github.com/rondodb/rondo/httpapi/ops"
 	"github.com/rondodb/rondo/httpapi/quota"
@@ -41,9 +43,7 @@ func TestAdviceFollowsGrants(t *testing.T) {
 		Coordinator: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(t), History: cluster,
 		IsAdminPassword: func(string) bool { return false },
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	passwords := map[string]string{
 		"tenant":   f.addUser(t, "tenant", time.Time{}, "write orders/eu/", "read carts"),
 		"observer": f.addUser(t, "observer", time.Time{}, "observe"),
@@ -102,9 +102,7 @@ func TestQueriesOfAllNodesAreLimitedPerUser(t *testing.T) {
 			Coordinator: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(t), History: cluster,
 			IsAdminPassword: func(string) bool { return false },
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		passwords := map[string]string{
 			"greedy": f.addUser(t, "greedy", time.Time{}, "read carts"),
 			"other":  f.addUser(t, "other", time.Time{}, "read carts"),

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/go-chi/chi/v5"
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/rondodb/rondo/httpapi/call"
@@ -59,9 +60,7 @@ func TestDocumentHasEveryRoute(t *testing.T) {
 			}
 			return nil
 		})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	operations := validator(t).Operations()
 	for _, o := range operations {
 		if !routes[o] {
@@ -80,9 +79,7 @@ func TestComponentNamesAreUnique(t *testing.T) {
 	var document struct {
 		Components map[string]map[string]json.RawMessage
 	}
-	if err := json.Unmarshal(openAPI, &document); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(openAPI, &document))
 	seen := map[string]string{}
 	for section, components := range document.Components {
 		for name := range components {

@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/internal/logqueue"
@@ -85,9 +87,7 @@ user=admin action="GET /v1/node" bucket="" key="" outcome=ok`,
 			} {
 				method, path, _ := strings.Cut(ask[2], " ")
 				r, err := http.NewRequest(method, url+path, strings.NewReader(ask[3]))
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				if ask[0] != "" {
 					r.SetBasicAuth(ask[0], ask[1])
 				}
@@ -142,9 +142,8 @@ func TestAuditNeverWaits(t *testing.T) {
 		defer close(log.release)
 		for range 2 * auditsPerMinute {
 			resp, _, err := p.ask("PUT", "/v1/kv/b/k", "")
-			if err != nil || resp.StatusCode != 401 {
-				t.Fatal(resp, err)
-			}
+			require.NoError(t, err)
+			require.Equal(t, 401, resp.StatusCode)
 		}
 		if n := s.auditLog.dropped(); n != auditsPerMinute {
 			t.Errorf("%d refusals were dropped, want %d", n, auditsPerMinute)
@@ -189,9 +188,7 @@ func TestSlowRequests(t *testing.T) {
 	ask := func(key string) {
 		t.Helper()
 		req, err := http.NewRequest(http.MethodGet, url+"/v1/kv/b/"+key, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		req.Header.Set("Traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01")
 		req.Header.Set("X-Request-Id", "mine")
 		send(t, req)

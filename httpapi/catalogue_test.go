@@ -16,6 +16,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cluster/watch"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/internal/test/memnet"
@@ -38,9 +41,7 @@ func inBubble(t *testing.T, f *replica, change func(*Config), run func(t *testin
 		run(t, p, s)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
-		if err := errors.Join(s.Shutdown(ctx), <-done); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, errors.Join(s.Shutdown(ctx), <-done))
 	})
 }
 
@@ -178,9 +179,8 @@ func TestSlowClients(t *testing.T) {
 		} {
 			group.Go(func() {
 				at, said := trickle(p.Dial(), c.text, c.filler, time.Second)
-				if at > c.limit || at < 4*time.Second {
-					t.Errorf("%s: closed after %v, the limit is %v", name, at, c.limit)
-				}
+				assert.LessOrEqual(t, at, c.limit, name)
+				assert.GreaterOrEqual(t, at, 4*time.Second, name)
 				if !strings.Contains(said, c.says) ||
 					c.says == "" && said != "" && !strings.HasPrefix(said, "HTTP/1.1 4") {
 					t.Errorf("%s: got %q", name, said)
@@ -260,9 +260,8 @@ func TestBodyWithoutEnd(t *testing.T) {
 				}
 			}()
 			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-			if err != nil || resp.StatusCode != 413 {
-				t.Fatal(resp, err)
-			}
+			require.NoError(t, err)
+			require.Equal(t, 413, resp.StatusCode)
 			c.Close()
 			synctest.Wait()
 			if sent.Load() > 16<<20 || most.Load() > call.BodyCopies*(1<<20+1) {
@@ -315,9 +314,7 @@ func TestFramingIsNotConfused(t *testing.T) {
 		"too large, with a body":    {"PUT", "Content-Length: 1000000000\r\n", inner, " 413 "},
 	} {
 		conn, err := net.Dial("tcp", addr)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		conn.SetDeadline(time.Now().Add(10 * time.Second))
 		key := strings.ReplaceAll(name, " ", "-")
 		io.WriteString(conn, c.method+" /v1/kv/b/"+key+" HTTP/1.1\r\nHost: x\r\n"+c.fields+"\r\n"+
@@ -339,9 +336,7 @@ func TestFramingIsNotConfused(t *testing.T) {
 	// With both Transfer-Encoding and Content-Length, the former wins (RFC 9112, section 6.3): the
 	// value is the chunks, whatever the length says.
 	conn, err := net.Dial("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(10 * time.Second))
 	io.WriteString(conn, "PUT /v1/kv/b/both HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n"+chunked+
@@ -379,9 +374,7 @@ func TestOddRequests(t *testing.T) {
 		"upgrade is not taken up": {"GET /v1/kv/b/k?raw=true HTTP/1.1\r\nHost: x\r\nConnection: upgrade, close\r\nUpgrade: h2c\r\n\r\n", "200"},
 	} {
 		conn, err := net.Dial("tcp", addr)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		conn.SetDeadline(time.Now().Add(10 * time.Second))
 		io.WriteString(conn, c.wire)
 		said, err := io.ReadAll(conn)
@@ -429,9 +422,7 @@ func TestAbortInTheBody(t *testing.T) {
 		"Transfer-Encoding: chunked\r\n\r\n20000\r\n" + strings.Repeat("x", 100_000),
 	} {
 		conn, err := net.Dial("tcp", strings.TrimPrefix(url, "http://"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		io.WriteString(conn, "PUT /v1/kv/b/k HTTP/1.1\r\nHost: x\r\n"+wire)
 		for limit := time.Now().Add(5 * time.Second); opened.Load() == 0; time.Sleep(time.Millisecond) {
 			if time.Now().After(limit) {

@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/node"
@@ -28,15 +31,11 @@ func TestRulesOfCluster(t *testing.T) {
 		if err == nil {
 			err = n.Open()
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		t.Cleanup(func() {
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 			defer cancel()
-			if err := n.Close(ctx); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, n.Close(ctx))
 		})
 		join, urls = append(join, n.GossipAddr()), append(urls, "http://"+n.HTTPAddr())
 		nodes = append(nodes, n)

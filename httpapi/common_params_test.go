@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 // forEachAPIRoute runs a subtest for each route that serves JSON, with a request that has no query.
@@ -155,9 +157,7 @@ func TestStreamsEndAtTheDeadline(t *testing.T) {
 				fmt.Fprintf(conn, "%s?deadline=%s HTTP/1.0\r\nHost: x\r\nContent-Length: 0\r\n\r\n", target, deadline.Format(time.RFC3339Nano))
 
 				response, err := io.ReadAll(conn)
-				if err != nil {
-					t.Fatalf("the stream did not end: %v", err)
-				}
+				require.NoError(t, err, "the stream did not end")
 				if now := time.Now(); !now.Equal(deadline) {
 					t.Errorf("the stream ended at %v, want %v", now, deadline)
 				}

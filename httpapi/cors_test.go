@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 const appOrigin = "https://app.example.com"
@@ -17,9 +20,7 @@ func (p *pipes) head(t *testing.T, request string) *http.Response {
 	conn := p.hold(request)
 	defer conn.Close()
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return resp
 }
 
@@ -90,9 +91,8 @@ func TestCORS(t *testing.T) {
 func TestCORSIsOffByDefault(t *testing.T) {
 	inBubble(t, newReplica(t), nil, func(t *testing.T, p *pipes, _ *Server) {
 		resp := p.head(t, rawRequest("", "OPTIONS /v1/kv/b/k", "", "Origin: "+appOrigin, "Access-Control-Request-Method: GET"))
-		if resp.StatusCode != http.StatusForbidden || resp.Header.Get("Access-Control-Allow-Origin") != "" {
-			t.Errorf("got %d with %v", resp.StatusCode, resp.Header)
-		}
+		assert.Equal(t, http.StatusForbidden, resp.StatusCode)
+		assert.Empty(t, resp.Header.Get("Access-Control-Allow-Origin"))
 	})
 }
 

@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -53,12 +56,9 @@ func (d *drainTest) finish(conn net.Conn) *http.Response {
 	d.Helper()
 	conn.SetReadDeadline(time.Now().Add(2 * time.Second))
 	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
-	if err != nil {
-		d.Fatalf("read the headers: %v", err)
-	}
-	if _, err := io.ReadAll(response.Body); err != nil {
-		d.Fatalf("read the body: %v", err)
-	}
+	require.NoError(d, err, "read the headers")
+	_, err = io.ReadAll(response.Body)
+	require.NoError(d, err, "read the body")
 	return response
 }
 
@@ -166,9 +166,7 @@ func TestUnreadyNodeEndsPipelines(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		d.unready.Store(false)
 		time.Sleep(readinessInterval)
-		if err := callOn(openPipeline(d.T, d.Dial(), ""), "GET", "/v1/kv/b/k").Err; err != nil {
-			d.Errorf("call when ready again: %v", err)
-		}
+		assert.NoError(d, callOn(openPipeline(d.T, d.Dial(), ""), "GET", "/v1/kv/b/k").Err, "call when ready again")
 		d.wantClose("GET /livez", "", false)
 	})
 }

@@ -13,6 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/internal/budget"
 )
@@ -21,9 +24,7 @@ import (
 func signedRequest(t *testing.T, user, password, operation, body string) string {
 	t.Helper()
 	accessKey, err := auth.AccessKey(user, password)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	const signedHeaders = "host;x-amz-target"
 	target := "DynamoDB_20120810." + operation
 	timestamp := time.Now().UTC().Format("20060102T150405Z")
@@ -63,13 +64,10 @@ func TestRevocationDuringASignedUpload(t *testing.T) {
 			go io.WriteString(conn, "}")
 
 			response, err := http.ReadResponse(bufio.NewReader(conn), nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			body, err := io.ReadAll(response.Body)
-			if err != nil || !strings.Contains(string(body), c.want) {
-				t.Errorf("%s: got %s (%v), want %s", c.name, body, err, c.want)
-			}
+			require.NoError(t, err, c.name)
+			assert.Contains(t, string(body), c.want, c.name)
 		})
 	}
 }
@@ -103,13 +101,9 @@ func TestCompressedSignedRequests(t *testing.T) {
 			conn := p.hold(strings.Replace(request, "\r\n", "\r\nContent-Encoding: "+encoding+"\r\n", 1))
 			defer conn.Close()
 			response, err := http.ReadResponse(bufio.NewReader(conn), nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			body, err := io.ReadAll(response.Body)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if got := response.Status + " " + string(body); !strings.Contains(got, want) {
 				t.Errorf("%s: got %s, want %q", name, got, want)
 			}

@@ -17,6 +17,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/cluster/watch"
@@ -70,9 +73,7 @@ func replicaOf(t testing.TB, n int) *replica {
 		})
 	}
 	layout, err := ring.NewLayout("cluster-under-test", 16, members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	formed := make(chan struct{})
 	close(formed)
 	f := &replica{
@@ -668,9 +669,7 @@ func newServer(t testing.TB, f *replica, change func(*Config)) *Server {
 		change(&config)
 	}
 	s, err := New(config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return s
 }
 
@@ -682,12 +681,8 @@ func serveOn(t testing.TB, l net.Listener, f *replica, change func(*Config)) (ur
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		if err := s.Shutdown(ctx); err != nil {
-			t.Error(err)
-		}
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, s.Shutdown(ctx))
+		assert.NoError(t, <-done)
 	})
 	return "http://" + l.Addr().String(), s
 }

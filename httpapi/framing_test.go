@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/quota"
@@ -17,15 +19,11 @@ import (
 func openWatch(t *testing.T, url, accept string) *http.Response {
 	t.Helper()
 	req, err := http.NewRequest(http.MethodGet, url+"?wait=10s", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	req.Header.Set("Accept", accept)
 	req.Close = true
 	resp, err := http.DefaultTransport.RoundTrip(req)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { resp.Body.Close() })
 	return resp
 }
@@ -60,9 +58,7 @@ func TestWatchSendsJSONWithLineBreaksInOneLine(t *testing.T) {
 func TestEventStreamSurvivesTemporaryErrors(t *testing.T) {
 	url, s := serve(t, newReplica(t), nil)
 	for range s.config.MaxConnections { // further watchers get 503
-		if err := s.quotas.Acquire(nil, quota.Watchers, s.config.MaxConnections); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.quotas.Acquire(nil, quota.Watchers, s.config.MaxConnections))
 	}
 	const path = "/v1/watch/b"
 	req, _ := http.NewRequest(http.MethodGet, url+path, nil)
@@ -110,9 +106,7 @@ func TestInvalidBytesFailOneOperationOfABatch(t *testing.T) {
 	}
 	_, answer := fetch(t, http.MethodPost, url+"/v1/kv/b", string(body)+"]")
 	var results api.Results
-	if err := json.Unmarshal([]byte(answer), &results); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal([]byte(answer), &results))
 	var got []int
 	for _, r := range results.Results {
 		got = append(got, r.Status)

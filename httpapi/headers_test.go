@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/httpapi/port"
 )
@@ -54,12 +56,9 @@ func statusesAfter(t *testing.T, conn net.Conn, packets ...string) (statuses []i
 			go io.WriteString(conn, packet)
 		}
 		response, err := http.ReadResponse(responses, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := io.Copy(io.Discard, response.Body); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		_, err = io.Copy(io.Discard, response.Body)
+		require.NoError(t, err)
 		statuses = append(statuses, response.StatusCode)
 		synctest.Wait()
 	}

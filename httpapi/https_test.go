@@ -16,6 +16,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/quorum"
@@ -26,9 +29,7 @@ import (
 func trusted(t testing.TB) (func(*tls.ClientHelloInfo) (*tls.Certificate, error), *tls.Config) {
 	t.Helper()
 	s, err := secret.New(fmt.Appendf(nil, "%064x", 1))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return s.NewCertIssuer(nil).Certificate, &tls.Config{RootCAs: s.CACertPool(), ServerName: secret.ServerName}
 }
 
@@ -59,17 +60,12 @@ func onePort(t *testing.T, change func(*Config)) (dial map[string]func(...func(*
 func say(t *testing.T, c net.Conn, request string) (*http.Response, string) {
 	t.Helper()
 	c.SetDeadline(time.Now().Add(time.Minute))
-	if _, err := io.WriteString(c, request); err != nil {
-		t.Fatalf("send %.20q: %v", request, err)
-	}
+	_, err := io.WriteString(c, request)
+	require.NoError(t, err, "send %.20q", request)
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-	if err != nil {
-		t.Fatalf("answer to %.20q: %v", request, err)
-	}
+	require.NoError(t, err, "answer to %.20q", request)
 	b, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatalf("answer to %.20q: %v", request, err)
-	}
+	require.NoError(t, err, "answer to %.20q", request)
 	return resp, string(b)
 }
 
@@ -79,14 +75,10 @@ func TestBothOnOnePort(t *testing.T) {
 	value := strings.Repeat("x", 1<<20)
 	for scheme, dial := range dials {
 		silent, err := dials["http"]() // holds nobody up
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer silent.Close()
 		c, err := dial()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, request := range []struct{ sent, status, answer string }{
 			{"PUT /v1/kv/b/k?timeout=60s HTTP/1.1\r\nHost: x\r\nContent-Length: 1048576\r\n\r\n" + value, "200", ""},
 			{"GET /v1/kv/b/k?raw=true HTTP/1.1\r\nHost: x\r\n\r\n", "200", value},
@@ -102,13 +94,10 @@ func TestBothOnOnePort(t *testing.T) {
 		}
 		c.Close()
 		c, err = dial()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		resp, body := say(t, c, "nonsense\r\n\r\n")
-		if resp.StatusCode != 400 || !strings.Contains(body, `"code":"invalid_argument"`) {
-			t.Errorf("%s, nonsense: got %s %q", scheme, resp.Status, body)
-		}
+		assert.Equal(t, 400, resp.StatusCode, "%s, nonsense", scheme)
+		assert.Contains(t, body, `"code":"invalid_argument"`, "%s, nonsense", scheme)
 		if n, err := c.Read(make([]byte, 1)); err != io.EOF { // not cut off
 			t.Errorf("%s: the connection ends with %d bytes, %v", scheme, n, err)
 		}
@@ -218,27 +207,22 @@ func TestHeaderLineLimit(t *testing.T) {
 	dial, _ := onePort(t, nil)
 	for scheme, dial := range dial {
 		c, err := dial()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer c.Close()
 		lines := strings.Repeat("a:\r\n", port.MaxHeaderLines-4)
 		body := strings.Repeat("\n", 1000)
 		for range 3 {
 			head := fmt.Sprintf("PUT /v1/kv/b/k HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n%s\r", len(body), lines)
-			if _, err := io.WriteString(c, head); err != nil {
-				t.Fatal(err)
-			}
+			_, err := io.WriteString(c, head)
+			require.NoError(t, err)
 			time.Sleep(10 * time.Millisecond) // the head ends in another packet
 			if resp, text := say(t, c, "\n"+body); resp.StatusCode != http.StatusOK {
 				t.Errorf("%s: %d %s", scheme, resp.StatusCode, text)
 			}
 		}
 		resp, text := say(t, c, "GET /livez HTTP/1.1\r\nHost: x\r\n"+lines+"a:\r\na:\r\na:\r\n")
-		if resp.StatusCode != http.StatusRequestEntityTooLarge ||
-			!strings.Contains(text, "100 lines") {
-			t.Errorf("%s: %d %s", scheme, resp.StatusCode, text)
-		}
+		assert.Equal(t, http.StatusRequestEntityTooLarge, resp.StatusCode, scheme)
+		assert.Contains(t, text, "100 lines", scheme)
 	}
 }
 
@@ -257,9 +241,7 @@ func (d unreadConn) Read([]byte) (int, error) {
 func TestShutdownOfHTTPS(t *testing.T) {
 	dial, s := onePort(t, nil)
 	c, err := dial["https"]()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer c.Close()
 	say(t, c, "GET /livez HTTP/1.1\r\nHost: x\r\n\r\n")
 	if err := s.Shutdown(t.Context()); err != nil || s.port.OpenConnections() != 0 {
@@ -290,17 +272,13 @@ func TestDisconnectCancelsRequest(t *testing.T) {
 	url, _ := serve(t, f, func(c *Config) { c.Certificate = certificate })
 	for range 3 {
 		c, err := tls.Dial("tcp", strings.TrimPrefix(url, "http://"), trust)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		const request = "GET /v1/kv/b/%s HTTP/1.1\r\nHost: x\r\n\r\n"
 		fmt.Fprintf(c, request+request+request, "a", "b", "c") // in one record
 		in := bufio.NewReader(c)
 		for range 3 {
 			resp, err := http.ReadResponse(in, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			io.Copy(io.Discard, resp.Body)
 		}
 		fmt.Fprintf(c, request, "wait")
@@ -342,9 +320,7 @@ func TestHTTPSOnly(t *testing.T) {
 			} {
 				for _, scheme := range []string{"http", "https"} {
 					resp, err := client.Get(scheme + "://" + l.Addr().String() + path)
-					if err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, err)
 					b, _ := io.ReadAll(resp.Body)
 					resp.Body.Close()
 					want := only && far && scheme == "http" && !strings.HasSuffix(path, "z")

@@ -14,6 +14,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/internal/budget"
@@ -41,10 +44,9 @@ func TestOverload(t *testing.T) {
 	}
 	for _, method := range []string{"GET", "PUT", "DELETE"} {
 		resp, body := fetch(t, method, url+"/v1/kv/b/k", "")
-		if resp.StatusCode != 503 || !strings.Contains(body, "overloaded") ||
-			resp.Header.Get("Retry-After") != "1" {
-			t.Errorf("%s: got %d %s", method, resp.StatusCode, body)
-		}
+		assert.Equal(t, 503, resp.StatusCode, method)
+		assert.Contains(t, body, "overloaded", method)
+		assert.Equal(t, "1", resp.Header.Get("Retry-After"), method)
 	}
 	for _, path := range []string{
 		"/livez", "/readyz", "/metrics", "/v1/cluster", "/v1/node", "/v1/buckets/b",
@@ -105,10 +107,9 @@ func TestBodyBudget(t *testing.T) {
 		group.Go(func() { fetch(t, "PUT", url+"/v1/kv/b/k", large) })
 		<-enter
 	}
-	if resp, body := fetch(t, "PUT", url+"/v1/kv/b/k", large); resp.StatusCode != 503 ||
-		!strings.Contains(body, "overloaded") {
-		t.Errorf("a fifth body: got %d %s", resp.StatusCode, body)
-	}
+	resp, body := fetch(t, "PUT", url+"/v1/kv/b/k", large)
+	assert.Equal(t, 503, resp.StatusCode, "a fifth body")
+	assert.Contains(t, body, "overloaded", "a fifth body")
 	close(leave)
 	group.Wait()
 	if resp, body := fetch(t, "PUT", url+"/v1/kv/b/k", "small"); resp.StatusCode != 200 {
@@ -154,18 +155,16 @@ func TestDeadline(t *testing.T) {
 		for query, want := range map[string]time.Duration{
 			"": 5 * time.Second, "?timeout=60s": time.Minute, "?timeout=250ms": 250 * time.Millisecond,
 		} {
-			if _, _, err := p.ask("GET", "/v1/kv/b/k"+query, ""); err != nil {
-				t.Fatal(err)
-			}
+			_, _, err := p.ask("GET", "/v1/kv/b/k"+query, "")
+			require.NoError(t, err)
 			if left != want {
 				t.Errorf("%q: %v are left, want %v", query, left, want)
 			}
 		}
 		const partOfABody = "PUT /v1/kv/b/k?timeout=100ms HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n12345"
 		took, response := trickle(p.Dial(), partOfABody, "", 0)
-		if !strings.Contains(response, " 400 ") || took > 2*time.Second {
-			t.Errorf("a body that does not come: got %q after %v", response, took)
-		}
+		assert.Contains(t, response, " 400 ", "a body that does not come")
+		assert.LessOrEqual(t, took, 2*time.Second, "a body that does not come")
 	})
 }
 
@@ -176,15 +175,12 @@ func TestExpectContinue(t *testing.T) {
 		"": "HTTP/1.1 100 Continue\r\n", "?w=9": "HTTP/1.1 400 Bad Request\r\n",
 	} {
 		c, err := net.Dial("tcp", strings.TrimPrefix(url, "http://"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		c.SetDeadline(time.Now().Add(10 * time.Second))
 		fmt.Fprintf(c, "PUT /v1/kv/b/k%s HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nExpect: 100-continue\r\n\r\n", query)
 		got, err := bufio.NewReader(c).ReadString('\n')
-		if err != nil || got != want {
-			t.Errorf("%q: got %q, %v", query, got, err)
-		}
+		require.NoError(t, err, "%q", query)
+		assert.Equal(t, want, got, "%q", query)
 		c.Close()
 	}
 }
@@ -222,13 +218,9 @@ func TestWriteOfDisconnectedClient(t *testing.T) {
 	} {
 		for _, gone := range []bool{true, false} {
 			l, err := net.Listen("tcp", "127.0.0.1:0")
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			c, err := net.Dial("tcp", l.Addr().String())
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			io.WriteString(c, request)
 			if gone {
 				c.Close()
@@ -247,20 +239,16 @@ func TestWriteOfDisconnectedClient(t *testing.T) {
 func TestRefusedBodyIsDropped(t *testing.T) {
 	url, _ := serve(t, newReplica(t), nil)
 	c, err := net.Dial("tcp", strings.TrimPrefix(url, "http://"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer c.Close()
 	c.SetDeadline(time.Now().Add(time.Minute))
 	const size = 40 << 20
 	fmt.Fprintf(c, "PUT /v1/kv/b/k HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", size)
-	if _, err := c.Write(make([]byte, size)); err != nil {
-		t.Fatalf("send the body: %v", err)
-	}
-	if resp, err := http.ReadResponse(bufio.NewReader(c), nil); err != nil ||
-		resp.StatusCode != 413 {
-		t.Errorf("got %v, %v", resp, err)
-	}
+	_, err = c.Write(make([]byte, size))
+	require.NoError(t, err, "send the body")
+	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+	require.NoError(t, err)
+	assert.Equal(t, 413, resp.StatusCode)
 }
 
 // A response does not wait for a body that the handler does not need.
@@ -278,9 +266,9 @@ func TestResponsesDoNotWaitForBodies(t *testing.T) {
 			began := time.Now()
 			go io.WriteString(c, head+"\r\nHost: x\r\n\r\n")
 			_, err := http.ReadResponse(bufio.NewReader(c), nil)
-			if took := time.Since(began); err != nil || took > port.LingerTimeout {
-				t.Errorf("%.30s: %v, after %v", head, err, took)
-			}
+			took := time.Since(began)
+			require.NoError(t, err, "%.30s", head)
+			assert.LessOrEqual(t, took, port.LingerTimeout, "%.30s", head)
 			c.Close()
 		}
 	})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 )
@@ -54,9 +55,7 @@ func TestMetrics(t *testing.T) {
 		}
 	}
 	problems, err := promlint.New(strings.NewReader(body)).Lint()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, p := range problems {
 		if strings.HasPrefix(p.Metric, "rondo_") {
 			t.Errorf("%s: %s", p.Metric, p.Text)

@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // A page of another site can neither read nor write through a browser, even with DNS rebinding.
@@ -45,9 +47,7 @@ func TestCrossSiteRequests(t *testing.T) {
 	} {
 		method, path, _ := strings.Cut(c.request, " ")
 		req, err := http.NewRequest(method, url+path, strings.NewReader(`{"paused":true}`))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		req.Host, req.Close = c.host, true
 		for h := range strings.SplitSeq(c.headers, ", ") {
 			if name, value, ok := strings.Cut(h, ": "); ok {
@@ -74,9 +74,7 @@ func TestStoredPagesAreSandboxed(t *testing.T) {
 			page = "<script>alert(1)</script>"
 		}
 		req, err := http.NewRequest(method, url+"/v1/kv/b/page?raw=true", strings.NewReader(page))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		req.Header.Set("Content-Type", "text/html")
 		resp, body := send(t, req)
 		if method == http.MethodPut {

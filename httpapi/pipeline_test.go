@@ -16,6 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/internal/pipeline"
@@ -35,13 +37,10 @@ func openPipeline(t *testing.T, conn net.Conn, password string, headers ...strin
 	t.Cleanup(func() { conn.Close() })
 	io.WriteString(conn, upgradeRequest(password, headers...))
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-	if err != nil || resp.StatusCode != http.StatusOK {
-		t.Fatalf("upgrade: %v, %v", resp, err)
-	}
+	require.NoError(t, err, "upgrade")
+	require.Equal(t, http.StatusOK, resp.StatusCode, "upgrade")
 	p, err := pipeline.NewConn(conn, func() {})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return p
 }
 
@@ -270,15 +269,11 @@ func TestCanceledPipelinedWrite(t *testing.T) {
 			return quorum.WriteResult{Receipt: f.receipt(2)}, nil
 		}
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var paused sync.RWMutex
 		serveOn(t, pausedListener{listener, &paused}, f, func(c *Config) { c.Certificate = certificate })
 		socket, err := net.Dial("tcp", listener.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if encrypted {
 			socket = tls.Client(socket, clientTLS)
 		}

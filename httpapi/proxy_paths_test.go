@@ -10,6 +10,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	rondo "github.com/rondodb/rondo/client"
 )
@@ -35,9 +38,7 @@ func TestKeysSurviveNormalizingProxy(t *testing.T) {
 	}))
 	defer proxy.Close()
 	c, err := rondo.New(rondo.Config{Nodes: []string{proxy.URL + "/rondo"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer c.Close()
 
 	for _, key := range []string{
@@ -54,9 +55,7 @@ func TestKeysSurviveNormalizingProxy(t *testing.T) {
 			t.Errorf("wrote %q, want %q", got, want)
 		}
 		var explanation api.Explanation
-		if err := c.Do(t.Context(), rondo.Request{Path: "/v1/explain/b/" + rondo.EscapeKey(key)}, &explanation); err != nil {
-			t.Errorf("explain %q: %v", key, err)
-		}
+		assert.NoError(t, c.Do(t.Context(), rondo.Request{Path: "/v1/explain/b/" + rondo.EscapeKey(key)}, &explanation), "explain %q", key)
 		if got := string(explanation.Key); got != key {
 			t.Errorf("explained %q, want %q", got, key)
 		}
@@ -121,9 +120,7 @@ func TestForwardedPrefix(t *testing.T) {
 	} {
 		var p api.Problem
 		response := record(s, http.MethodGet, "/missing", "X-Forwarded-Prefix", header)
-		if err := json.Unmarshal(response.Body.Bytes(), &p); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, json.Unmarshal(response.Body.Bytes(), &p))
 		if want := prefix + "/problems/not_found"; p.Type != want {
 			t.Errorf("%q: got the type %q, want %q", header, p.Type, want)
 		}

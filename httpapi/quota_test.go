@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/cluster/watch"
 	"github.com/rondodb/rondo/internal/budget"
@@ -202,7 +204,7 @@ func TestConnectionLimit(t *testing.T) {
 			t.Errorf("%d connections are open", n)
 		}
 	})
-	if got := log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "LimitNOFILE") {
-		t.Errorf("the log has: %s", got)
-	}
+	got := log.String()
+	assert.Equal(t, 1, strings.Count(got, "\n"), "the log has")
+	assert.Contains(t, got, "LimitNOFILE", "the log has")
 }

@@ -15,6 +15,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/ops"
@@ -46,10 +49,9 @@ func TestRepairHasNoTimeout(t *testing.T) {
 		go fmt.Fprint(c, "POST /v1/repair HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n")
 		began := time.Now()
 		resp, err := http.ReadResponse(r, nil)
-		if err != nil || resp.StatusCode != 200 ||
-			resp.Header.Get("Content-Type") != "application/x-ndjson" {
-			t.Fatal(resp, err)
-		}
+		require.NoError(t, err)
+		require.Equal(t, 200, resp.StatusCode)
+		require.Equal(t, "application/x-ndjson", resp.Header.Get("Content-Type"))
 		lines := bufio.NewScanner(resp.Body)
 		for i := range steps {
 			if !lines.Scan() {
@@ -65,9 +67,9 @@ func TestRepairHasNoTimeout(t *testing.T) {
 			t.Errorf("one line more: %s", lines.Bytes())
 		}
 		go fmt.Fprint(c, "GET /livez HTTP/1.1\r\nHost: x\r\n\r\n")
-		if resp, err := http.ReadResponse(r, nil); err != nil || resp.StatusCode != 200 {
-			t.Errorf("the next request: %v %v", resp, err)
-		}
+		resp, err = http.ReadResponse(r, nil)
+		require.NoError(t, err, "the next request")
+		assert.Equal(t, 200, resp.StatusCode, "the next request")
 	})
 }
 
@@ -130,9 +132,8 @@ func beginRepair(t *testing.T, p *pipes) (net.Conn, *bufio.Reader) {
 	go fmt.Fprint(c, "POST /v1/repair HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n")
 	r := bufio.NewReader(c)
 	resp, err := http.ReadResponse(r, nil)
-	if err != nil || resp.StatusCode != 200 {
-		t.Fatal(resp, err)
-	}
+	require.NoError(t, err)
+	require.Equal(t, 200, resp.StatusCode)
 	body := bufio.NewReader(resp.Body)
 	if line, err := body.ReadString('\n'); err != nil || !strings.Contains(line, `"total":2`) {
 		t.Fatalf("first line %q, %v", line, err)
@@ -198,10 +199,8 @@ func TestRepairEndsWithTheServer(t *testing.T) {
 			}
 		})
 		rest, err := io.ReadAll(body)
-		if err != nil ||
-			!strings.Contains(string(rest), `"error":"this node is shutting down","done":true`) {
-			t.Errorf("got %q, %v", rest, err)
-		}
+		require.NoError(t, err)
+		assert.Contains(t, string(rest), `"error":"this node is shutting down","done":true`)
 	})
 }
 
@@ -215,9 +214,9 @@ func TestRepairsAreBounded(t *testing.T) {
 			defer c.Close()
 		}
 		resp, body, err := p.ask("POST", "/v1/repair", "")
-		if err != nil || resp.StatusCode != 503 || resp.Header.Get("Retry-After") == "" ||
-			!strings.Contains(body, `"overloaded"`) {
-			t.Errorf("got %v %s, %v", resp, body, err)
-		}
+		require.NoError(t, err)
+		assert.Equal(t, 503, resp.StatusCode)
+		assert.NotEmpty(t, resp.Header.Get("Retry-After"))
+		assert.Contains(t, body, `"overloaded"`)
 	})
 }

@@ -14,6 +14,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/pipeline"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
@@ -33,9 +36,7 @@ func TestClientAndTraceInLogs(t *testing.T) {
 	ordinary := func(method, path, body string, header http.Header) func(*testing.T, string) string {
 		return func(t *testing.T, url string) string {
 			req, err := http.NewRequest(method, url+path, strings.NewReader(body))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			req.Header = header
 			req.Header.Set("X-Forwarded-For", forwardedFor)
 			req.Header.Set("Traceparent", exampleTraceparent)
@@ -45,9 +46,7 @@ func TestClientAndTraceInLogs(t *testing.T) {
 	}
 	pipelined := func(t *testing.T, url string) string {
 		socket, err := net.Dial("tcp", strings.TrimPrefix(url, "http://"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		conn := openPipeline(t, socket, "", "X-Forwarded-For: "+forwardedFor)
 		forged := &pipeline.Call{Method: "GET", Target: "/v1/kv/b/k", Header: http.Header{"X-Forwarded-For": {"192.0.2.2"}}}
 		if err := startCall(conn, forged)().Err; !errors.Is(err, pipeline.ErrNotServed) {
@@ -117,9 +116,8 @@ func TestInvalidTraceparentIsIgnored(t *testing.T) {
 		r.Header["Traceparent"] = values
 		w := httptest.NewRecorder()
 		s.ServeHTTP(w, r)
-		if w.Code != http.StatusNotFound || strings.Contains(w.Body.String(), "trace_id") {
-			t.Errorf("%q: got %d %s", values, w.Code, w.Body)
-		}
+		assert.Equal(t, http.StatusNotFound, w.Code, "%q", values)
+		assert.NotContains(t, w.Body.String(), "trace_id", "%q", values)
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
@@ -20,13 +22,9 @@ func (f *replica) regrant(t *testing.T, expires time.Time, grants ...auth.Grant)
 	list, _ := auth.Decode(f.layout.Load().Part(ring.Users))
 	alice, _ := list.User("alice")
 	list, err := list.With(alice.WithGrants(grants, expires))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	layout, err := f.layout.Load().WithPart(ring.Users, list.Encode())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	f.layout.Store(layout)
 }
 

@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/topology"
 	"github.com/rondodb/rondo/ring"
@@ -32,9 +35,7 @@ func checked(t *testing.T, method, url, body string) (*http.Response, string) {
 	if err == nil {
 		err = validator(t).Check(req, []byte(body), resp, []byte(got))
 	}
-	if err != nil {
-		t.Errorf("%s %s: %v", method, url, err)
-	}
+	assert.NoError(t, err, "%s %s", method, url)
 	return resp, got
 }
 
@@ -126,21 +127,18 @@ func TestRingErrors(t *testing.T) {
 		} {
 			resp, body := fetch(t, q.method, url+"/v1/cluster/ring"+q.path, q.body)
 			if q.outcome == "" {
-				if resp.StatusCode != 200 ||
-					!strings.Contains(body, `"refused":["first","second"]`) {
-					t.Errorf("dry run with %v: got %d %s", c.err, resp.StatusCode, body)
-				}
+				assert.Equal(t, 200, resp.StatusCode, "dry run with %v", c.err)
+				assert.Contains(t, body, `"refused":["first","second"]`, "dry run with %v", c.err)
 				continue
 			}
 			if q.method == "POST" {
 				resp, body = checked(t, q.method, url+"/v1/cluster/ring", q.body)
 			}
-			if resp.StatusCode != c.status || !strings.Contains(body, `"code":"`+c.code+`"`) ||
-				!strings.Contains(body, `"outcome":"`+q.outcome+`"`) ||
-				!strings.Contains(body, c.want) ||
-				strings.Contains(body, "secret") {
-				t.Errorf("%s %s with %v: got %d %s", q.method, q.body, c.err, resp.StatusCode, body)
-			}
+			assert.Equal(t, c.status, resp.StatusCode, "%s %s with %v", q.method, q.body, c.err)
+			assert.Contains(t, body, `"code":"`+c.code+`"`, "%s %s with %v", q.method, q.body, c.err)
+			assert.Contains(t, body, `"outcome":"`+q.outcome+`"`, "%s %s with %v", q.method, q.body, c.err)
+			assert.Contains(t, body, c.want, "%s %s with %v", q.method, q.body, c.err)
+			assert.NotContains(t, body, "secret", "%s %s with %v", q.method, q.body, c.err)
 		}
 	}
 }
@@ -164,9 +162,9 @@ func TestSafeToStopResponses(t *testing.T) {
 	r.safe = func(context.Context, string) (api.SafeToStop, error) {
 		return api.SafeToStop{}, &topology.Error{Code: topology.Unavailable, Detail: "nobody answers"}
 	}
-	if resp, body := checked(t, "GET", url+"/v1/cluster/safe-to-stop?node=n1", ""); resp.StatusCode != 503 || !strings.Contains(body, "nobody answers") {
-		t.Errorf("got %d %s", resp.StatusCode, body)
-	}
+	resp, body := checked(t, "GET", url+"/v1/cluster/safe-to-stop?node=n1", "")
+	assert.Equal(t, 503, resp.StatusCode)
+	assert.Contains(t, body, "nobody answers")
 }
 
 // changing returns the fake's layout during a change to four members.
@@ -174,9 +172,7 @@ func changing(t *testing.T, f *replica) *ring.Layout {
 	t.Helper()
 	layout, err := f.layout.Load().BeginChange(append(f.layout.Load().Members()[:3:3],
 		ring.Member{ID: ring.NodeID(strings.Repeat("4", 32)), Name: "n4", Weight: 1}), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return layout
 }
 
@@ -184,11 +180,9 @@ func changing(t *testing.T, f *replica) *ring.Layout {
 // each partition that moves.
 func TestRingShowsAChange(t *testing.T) {
 	url, f, r := serveRing(t)
-	if _, body := checked(t, "GET", url+"/v1/cluster/ring", ""); !strings.Contains(body,
-		`"n":3,"phase":"stable","min_version":0,"change":null,"partitions":[{"id":0,"owners":[`) ||
-		strings.Contains(body, "pending") {
-		t.Errorf("without a change: got %s", body)
-	}
+	_, body := checked(t, "GET", url+"/v1/cluster/ring", "")
+	assert.Contains(t, body, `"n":3,"phase":"stable","min_version":0,"change":null,"partitions":[{"id":0,"owners":[`, "without a change")
+	assert.NotContains(t, body, "pending", "without a change")
 	f.layout.Store(changing(t, f))
 	left := 12.5
 	r.progress = &api.RingProgress{
@@ -199,16 +193,14 @@ func TestRingShowsAChange(t *testing.T) {
 			{Name: "n4", ID: strings.Repeat("4", 32), State: "joining", Health: "alive", Ring: 2, ReplicaGroupsLeft: 5, ReplicaGroups: 12},
 		},
 	}
-	_, body := checked(t, "GET", url+"/v1/cluster/ring", "")
+	_, body = checked(t, "GET", url+"/v1/cluster/ring", "")
 	var got struct {
 		Ring       uint64
 		Phase      string
 		Change     *api.RingProgress
 		Partitions []struct{ Owners, Pending []string }
 	}
-	if err := json.Unmarshal([]byte(body), &got); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal([]byte(body), &got))
 	if got.Ring != 2 || got.Phase != "transferring" || got.Change == nil || got.Change.Removes == nil ||
 		got.Change.WaitsFor == nil || *got.Change.LeftS != left {
 		t.Errorf("got %s", body)
@@ -228,9 +220,8 @@ func TestRingShowsAChange(t *testing.T) {
 	if moved == 0 || moved == len(got.Partitions) {
 		t.Errorf("%d of %d partitions get another owner", moved, len(got.Partitions))
 	}
-	if _, _, err := r.StartChange(t.Context(), api.RingChange{Add: []string{"n4"}}); err != nil {
-		t.Error(err)
-	}
+	_, _, err := r.StartChange(t.Context(), api.RingChange{Add: []string{"n4"}})
+	assert.NoError(t, err)
 }
 
 // A node without a ring rejects ring changes.
@@ -244,9 +235,8 @@ func TestRingChangeWithoutARing(t *testing.T) {
 		{"GET", "/v1/cluster/safe-to-stop?node=n1", ""},
 		{"GET", "/v1/cluster/ring", ""},
 	} {
-		if resp, body := fetch(t, q.method, url+q.path, q.body); resp.StatusCode != 503 ||
-			!strings.Contains(body, "not_ready") {
-			t.Errorf("%s %s: got %d %s", q.method, q.path, resp.StatusCode, body)
-		}
+		resp, body := fetch(t, q.method, url+q.path, q.body)
+		assert.Equal(t, 503, resp.StatusCode, "%s %s", q.method, q.path)
+		assert.Contains(t, body, "not_ready", "%s %s", q.method, q.path)
 	}
 }

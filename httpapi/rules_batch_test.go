@@ -8,6 +8,9 @@ import (
 	"reflect"
 	"strings"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -23,9 +26,7 @@ func testBatches(c *client) {
 			Header: []string{"Content-Type", "application/json"},
 		})
 		var out api.Results
-		if err := json.Unmarshal(a.Body, &out); err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, json.Unmarshal(a.Body, &out))
 		return out.Results
 	}
 	token := c.want(200, put(path+"/seen", "1")).Header.Get("Rondo-Context")
@@ -119,9 +120,8 @@ func testBatchReads(c *client, path, token string, post func(status int, body st
 		body = append(body, r.read)
 	}
 	results := post(200, "["+strings.Join(body, ",")+"]")
-	if len(results) != len(reads)+1 || results[0].Status != 200 {
-		c.t.Fatalf("got %+v", results)
-	}
+	require.Len(c.t, results, len(reads)+1)
+	require.Equal(c.t, 200, results[0].Status)
 	for i, r := range reads {
 		got := results[i+1]
 		if got.Status != r.status || got.Version != "" || got.Status != 400 && got.Outcome != "" {
@@ -132,9 +132,9 @@ func testBatchReads(c *client, path, token string, post func(status int, body st
 		}
 		var want api.Object
 		a := c.at(0, get(path+"/"+r.key))
-		if err := json.Unmarshal(a.Body, &want); err != nil || a.Status != r.status {
-			c.t.Fatalf("%s: GET is %d, %v", r.read, a.Status, err)
-		}
+		err := json.Unmarshal(a.Body, &want)
+		require.NoError(c.t, err, r.read)
+		require.Equal(c.t, r.status, a.Status, r.read)
 		if got.Context != want.Context || !reflect.DeepEqual(got.Values, want.Values) ||
 			len(got.Receipt) == 0 || r.value != "" && string(got.Values[0].Data) != r.value {
 			c.t.Errorf("%s: got %+v, and GET answers %+v", r.read, got, want)
@@ -173,9 +173,10 @@ func testDeletePrefix(c *client) {
 	c.want(200, put(path+"/b", "1"))
 	fill()
 	lines := empty("prefix=a%2F")
-	if got := lines[len(lines)-1].Deleted; got != 2500 || lines[0].Done || lines[0].Cursor == "" {
-		c.t.Errorf("deleted %d keys: %+v", got, lines)
-	}
+	got := lines[len(lines)-1].Deleted
+	assert.Equal(c.t, int64(2500), got, "deleted %d keys", got)
+	assert.False(c.t, lines[0].Done, "deleted %d keys", got)
+	assert.NotEmpty(c.t, lines[0].Cursor, "deleted %d keys", got)
 	fill()
 	next := empty("prefix=a/&cursor=" + lines[0].Cursor)
 	if got := next[len(next)-1].Deleted; got != 2500-lines[0].Deleted {

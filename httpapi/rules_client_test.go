@@ -16,6 +16,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/pipeline"
 )
 
@@ -64,9 +67,7 @@ func newClient(t *testing.T, urls []string, maxValue int) *client {
 	c := &client{t: t, maxValue: maxValue, validator: validator(t)}
 	for _, u := range urls {
 		parsed, err := url.Parse(u)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		c.nodes = append(c.nodes, parsed.Host)
 	}
 	return c
@@ -121,9 +122,7 @@ func (c *client) withPipelines(t *testing.T) *client {
 	n.pipelined = new(int)
 	for _, node := range c.nodes {
 		conn, err := net.DialTimeout("tcp", node, 5*time.Second)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		n.pipelines = append(n.pipelines, openPipeline(t, conn, ""))
 	}
 	return n
@@ -159,9 +158,7 @@ func (c *client) at(node int, r Request) Response {
 		return response
 	}
 	conn, err := net.DialTimeout("tcp", c.nodes[node], 5*time.Second)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(70 * time.Second))
 	sent := make(chan struct{})
@@ -231,9 +228,7 @@ func (c *client) check(r Request, resp *http.Response, body []byte) {
 		Method: r.Method, URL: u, Header: header,
 		ContentLength: int64(len(r.Body)),
 	}
-	if err := c.validator.Check(req, r.Body, resp, body); err != nil {
-		c.t.Errorf("not as the OpenAPI document says: %s", short(err.Error()))
-	}
+	assert.NoError(c.t, c.validator.Check(req, r.Body, resp, body), "not as the OpenAPI document says")
 }
 
 // codeStatus maps the stable error codes to their statuses.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/getkin/kin-openapi/openapi3"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -105,9 +106,7 @@ func TestDescribedRequests(t *testing.T) {
 				bodies = nil
 				for _, value := range examples(b.Value.Content["application/json"].Schema.Value) {
 					body, err := json.Marshal(value)
-					if err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, err)
 					bodies = append(bodies, body)
 				}
 			}

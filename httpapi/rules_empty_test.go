@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -97,9 +99,7 @@ func testMistypedRequests(c *client) {
 	} {
 		response := c.want(200, Request{Method: http.MethodPost, Target: bucket, Body: []byte("[" + operation + "]")})
 		var batch api.Results
-		if err := json.Unmarshal(response.Body, &batch); err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, json.Unmarshal(response.Body, &batch))
 		if got := batch.Results[0].Status; got != 400 {
 			c.t.Errorf("%s: got status %d, want 400", operation, got)
 		}

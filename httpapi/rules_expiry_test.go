@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"strings"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // expires returns the expiry in a response, or the zero time if it has none. All versions in the
@@ -31,9 +33,7 @@ func (c *client) expires(a Response) time.Time {
 		return time.Time{}
 	}
 	at, err := time.Parse(time.RFC3339Nano, v.Expires)
-	if err != nil {
-		c.t.Error(err)
-	}
+	assert.NoError(c.t, err)
 	return at
 }
 
@@ -118,9 +118,8 @@ func (c *client) testExpiredValues() {
 	}
 	var p Problem
 	json.Unmarshal(a.Body, &p)
-	if p.Reason != "deleted" || a.Header.Get("Rondo-Context") == "" {
-		c.t.Errorf("an expired key: %v %s", a.Header, a.Body)
-	}
+	assert.Equal(c.t, "deleted", p.Reason, "an expired key")
+	assert.NotEmpty(c.t, a.Header.Get("Rondo-Context"), "an expired key")
 	c.want(404, Request{Method: "HEAD", Target: alone})
 	c.want(404, get(alone+"?raw=true"))
 	c.siblings(beside, "stays")
@@ -152,9 +151,8 @@ func testSloppyQuorum(c *client) {
 			c.want(200, del(path+query)),
 		} {
 			r := c.decode(a).Receipt
-			if r.Standins != 0 || r.Replied+r.Acked < r.Required {
-				c.t.Errorf("%s: %+v", query, r)
-			}
+			assert.Zero(c.t, r.Standins, query)
+			assert.GreaterOrEqual(c.t, r.Replied+r.Acked, r.Required, query)
 			for _, replica := range r.Replicas {
 				if replica.Role != "owner" {
 					c.t.Errorf("%s: %+v", query, replica)

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func testIndexes(c *client) {
@@ -36,9 +38,9 @@ func testIndexes(c *client) {
 		for end := time.Now().Add(10 * time.Second); a.Status == 409 && time.Now().Before(end); {
 			a = c.at(0, r) // the index is still being built
 		}
-		if got, _ := c.ordered(query, a); a.Status != 200 || got != want {
-			c.t.Errorf("%s: got %s, want %s", query, got, want)
-		}
+		got, _ := c.ordered(query, a)
+		assert.Equal(c.t, 200, a.Status, query)
+		assert.Equal(c.t, want, got, query)
 	}
 	for _, query := range []string{
 		"by=mail&is=3@x&is=4@x", "by=mail&is=3@x&from=4", "by=customer", "is=3@x",

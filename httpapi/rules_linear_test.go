@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -116,11 +118,10 @@ func (c *client) wantPreconditionFailed(r Request, revision string) {
 	}
 	revision = `"` + revision + `"`
 	json.Unmarshal(a.Body, &p)
-	if p.Code != string(api.CodePreconditionFailed) ||
-		p.Outcome != string(api.NotApplied) || a.Header.Get("ETag") != revision ||
-		p.Context != strings.Trim(revision, `"`) {
-		c.t.Errorf("%s %s %q: got %v %s, want revision %s", r.Method, r.Target, r.Header, a.Header, a.Body, revision)
-	}
+	assert.Equal(c.t, string(api.CodePreconditionFailed), p.Code, "%s %s %q", r.Method, r.Target, r.Header)
+	assert.Equal(c.t, string(api.NotApplied), p.Outcome, "%s %s %q", r.Method, r.Target, r.Header)
+	assert.Equal(c.t, revision, a.Header.Get("ETag"), "%s %s %q", r.Method, r.Target, r.Header)
+	assert.Equal(c.t, strings.Trim(revision, `"`), p.Context, "%s %s %q", r.Method, r.Target, r.Header)
 }
 
 func testWriteConditions(c *client) {
@@ -202,9 +203,9 @@ func testRepeatedRequests(c *client) {
 	} {
 		first := c.decode(c.want(200, patch(path, `{"n":{"$add":1}}`, "Idempotency-Key", id)))
 		again := c.decode(c.want(200, patch(path, `{"n":{"$add":1}}`, "Idempotency-Key", id)))
-		if first.Repeated || !again.Repeated || again.Context != first.Context {
-			c.t.Errorf("%s: got %+v, then %+v", id, first, again)
-		}
+		assert.False(c.t, first.Repeated, id)
+		assert.True(c.t, again.Repeated, id)
+		assert.Equal(c.t, first.Context, again.Context, id)
 		c.holds(path, fmt.Sprintf(`{"n":%d}`, i+1))
 	}
 	// For a named client, only the latest request is remembered.

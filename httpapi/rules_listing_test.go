@@ -7,6 +7,9 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -33,9 +36,7 @@ func (c *client) walk(bucket, prefix string, limit int) map[string]int {
 		}
 		for _, raw := range p.Keys {
 			var k key
-			if err := json.Unmarshal(raw, &k); err != nil {
-				c.t.Fatal(err)
-			}
+			require.NoError(c.t, json.Unmarshal(raw, &k))
 			out[string(k)]++
 		}
 		cursor = p.Cursor
@@ -245,13 +246,11 @@ func testSettings(c *client) {
 	}
 	for node := range c.nodes {
 		var all api.Buckets
-		if err := json.Unmarshal(c.at(node, get("/v1/buckets")).Body, &all); err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, json.Unmarshal(c.at(node, get("/v1/buckets")).Body, &all))
 		// Sampling has a time limit, so a busy node may report 0 bytes. storage.TestBucketSizes has none.
-		if got := all.Estimates[unset]; got.Keys != 1 || got.Bytes > 1000 {
-			c.t.Errorf("a bucket with one key: got %+v", got)
-		}
+		got := all.Estimates[unset]
+		assert.Equal(c.t, int64(1), got.Keys, "a bucket with one key")
+		assert.LessOrEqual(c.t, got.Bytes, int64(1000), "a bucket with one key")
 	}
 	for _, body := range []string{
 		"", "x", "[]", "null", "3", `{"n":0}`, `{"n":8}`, `{"n":-1}`, `{"n":"3"}`, `{"n":3.0}`,

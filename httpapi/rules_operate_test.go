@@ -9,6 +9,9 @@ import (
 	"net/http"
 	"strings"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func testMethods(c *client) {
@@ -65,10 +68,8 @@ func testPaths(c *client) {
 	}
 	for code, status := range codeStatus {
 		a := c.want(200, get("/problems/"+code))
-		if !strings.Contains(string(a.Body), code) ||
-			!strings.Contains(string(a.Body), fmt.Sprint(status)) {
-			c.t.Errorf("/problems/%s: %s", code, a.Body)
-		}
+		assert.Contains(c.t, string(a.Body), code, "/problems/%s", code)
+		assert.Contains(c.t, string(a.Body), fmt.Sprint(status), "/problems/%s", code)
 	}
 }
 
@@ -100,9 +101,8 @@ func testOperators(c *client) {
 		c.t.Errorf("/v1/cluster/ring: %v: %s", err, short(string(a.Body)))
 	}
 	for i, p := range ring.Partitions {
-		if p.ID != i || len(p.Owners) != min(3, 3) {
-			c.t.Errorf("partition %d: %+v", i, p)
-		}
+		assert.Equal(c.t, i, p.ID, "partition %d", i)
+		assert.Len(c.t, p.Owners, min(3, 3), "partition %d", i)
 	}
 	var node struct{ Name, ID, HTTP, Peer, Gossip, Incarnation string }
 	a = c.want(200, get("/v1/node"))
@@ -207,9 +207,7 @@ func testBrokenRequests(c *client) {
 		{"PUT /v1/kv/b/k HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: x\r\n\r\n12", 400, "invalid_argument"},
 	} {
 		conn, err := net.DialTimeout("tcp", c.nodes[0], 5*time.Second)
-		if err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, err)
 		conn.SetDeadline(time.Now().Add(10 * time.Second))
 		io.WriteString(conn, r.wire)
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)

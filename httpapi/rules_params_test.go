@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func testParameters(c *client) {
@@ -91,16 +93,21 @@ func testParameters(c *client) {
 func testReceipts(c *client) {
 	path := "/v1/kv/" + fresh("receipts-") + "/k"
 	w := c.decode(c.want(200, put(path+"?receipt=full", "1"))).Receipt
-	if w.N != 3 || w.Required != 2 || w.Acked < 2 || w.Durable < 2 || w.Standins != 0 ||
-		w.Ring == 0 ||
-		w.Coordinator == "" || len(w.Replicas) < 2 {
-		c.t.Errorf("receipt of a write: %+v", w)
-	}
+	assert.Equal(c.t, 3, w.N, "receipt of a write")
+	assert.Equal(c.t, 2, w.Required, "receipt of a write")
+	assert.GreaterOrEqual(c.t, w.Acked, 2, "receipt of a write")
+	assert.GreaterOrEqual(c.t, w.Durable, 2, "receipt of a write")
+	assert.Zero(c.t, w.Standins, "receipt of a write")
+	assert.NotZero(c.t, w.Ring, "receipt of a write")
+	assert.NotEmpty(c.t, w.Coordinator, "receipt of a write")
+	assert.GreaterOrEqual(c.t, len(w.Replicas), 2, "receipt of a write")
 	r := c.decode(c.want(200, get(path+"?receipt=full"))).Receipt
-	if r.N != 3 || r.Required != 2 || r.Replied < 2 || r.Ring == 0 || r.Coordinator == "" ||
-		len(r.Replicas) < 2 {
-		c.t.Errorf("receipt of a read: %+v", r)
-	}
+	assert.Equal(c.t, 3, r.N, "receipt of a read")
+	assert.Equal(c.t, 2, r.Required, "receipt of a read")
+	assert.GreaterOrEqual(c.t, r.Replied, 2, "receipt of a read")
+	assert.NotZero(c.t, r.Ring, "receipt of a read")
+	assert.NotEmpty(c.t, r.Coordinator, "receipt of a read")
+	assert.GreaterOrEqual(c.t, len(r.Replicas), 2, "receipt of a read")
 	for _, replica := range r.Replicas {
 		if replica.Node == "" || replica.Role != "owner" || replica.OK == (replica.Error != "") {
 			c.t.Errorf("replica in a receipt: %+v", replica)
@@ -130,10 +137,9 @@ func testConditions(c *client) {
 			a := c.want(304, Request{
 				Method: method, Target: path, Header: []string{"If-None-Match", header},
 			})
-			if len(a.Body) != 0 || a.Header.Get("ETag") != tag ||
-				a.Header.Get("Rondo-Context") == "" {
-				c.t.Errorf("304 to %s: %v %s", header, a.Header, a.Body)
-			}
+			assert.Empty(c.t, a.Body, "304 to %s", header)
+			assert.Equal(c.t, tag, a.Header.Get("ETag"), "304 to %s", header)
+			assert.NotEmpty(c.t, a.Header.Get("Rondo-Context"), "304 to %s", header)
 		}
 		c.want(304, get(path+"?raw=true", "If-None-Match", header))
 	}
@@ -154,17 +160,14 @@ func testDeletes(c *client) {
 	a := c.want(404, get(path))
 	var p Problem
 	json.Unmarshal(a.Body, &p)
-	if p.Reason != "never_written" ||
-		a.Header.Get("Rondo-Context") != "none" {
-		c.t.Errorf("a key that was never written: %v %s", a.Header, a.Body)
-	}
+	assert.Equal(c.t, "never_written", p.Reason, "a key that was never written")
+	assert.Equal(c.t, "none", a.Header.Get("Rondo-Context"), "a key that was never written")
 	c.want(200, del(path))
 	a = c.want(404, get(path))
 	json.Unmarshal(a.Body, &p)
-	if p.Reason != "deleted" || a.Header.Get("Rondo-Context") == "" ||
-		p.Context != a.Header.Get("Rondo-Context") {
-		c.t.Errorf("a deleted key: %v %s", a.Header, a.Body)
-	}
+	assert.Equal(c.t, "deleted", p.Reason, "a deleted key")
+	assert.NotEmpty(c.t, a.Header.Get("Rondo-Context"), "a deleted key")
+	assert.Equal(c.t, a.Header.Get("Rondo-Context"), p.Context, "a deleted key")
 	c.want(200, put(path, "1", "Rondo-Context", a.Header.Get("Rondo-Context")))
 	one := c.want(200, get(path)).Header.Get("Rondo-Context")
 	c.want(200, put(path, "2", "Rondo-Context", "none"))

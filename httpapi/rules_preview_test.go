@@ -4,6 +4,8 @@ import (
 	"encoding/base64"
 	"fmt"
 	"strings"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // testPreviews checks that reads, listings and explanations return the beginning and the size of a
@@ -19,9 +21,8 @@ func testPreviews(c *client) {
 			body := string(c.want(200, get(fmt.Sprintf("%spreview=%d", target, size))).Body)
 			beginning := base64.StdEncoding.EncodeToString([]byte(value[:min(size, len(value))]))
 			want := fmt.Sprintf(`{"preview":%q,"size":%d,"content_type":"application/json"`, beginning, len(value))
-			if !strings.Contains(body, want) || strings.Contains(body, "é") {
-				c.t.Errorf("%spreview=%d: got %s", target, size, short(body))
-			}
+			assert.Contains(c.t, body, want, "%spreview=%d", target, size)
+			assert.NotContains(c.t, body, "é", "%spreview=%d", target, size)
 		}
 		c.refused(get(target+"preview=0"), "preview")
 	}

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -21,16 +23,12 @@ import (
 func (c *client) readOnly(why string) {
 	c.t.Helper()
 	body, err := json.Marshal(map[string]string{"reason": why})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	var now api.ReadOnly
 	read := func(a Response) {
 		c.t.Helper()
 		now = api.ReadOnly{}
-		if err := json.Unmarshal(a.Body, &now); err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, json.Unmarshal(a.Body, &now))
 	}
 	change := put("/v1/cluster/read-only", string(body))
 	if why == "" {
@@ -131,16 +129,12 @@ func TestReadOnlyStopsRunningRequests(t *testing.T) {
 		_ = rest.Close()
 	}()
 	r, err := http.NewRequest(http.MethodPut, url+"/v1/kv/b/slow", slow)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	r.ContentLength = 2
 	r.Header.Set("Expect", "100-continue")
 	transport := &http.Transport{ExpectContinueTimeout: time.Minute, DisableKeepAlives: true}
 	resp, err := transport.RoundTrip(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusConflict {
 		t.Errorf("a slow body: got status %d", resp.StatusCode)

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+
+	"github.com/stretchr/testify/require"
 )
 
 func post(target, body string, header ...string) Request {
@@ -16,10 +18,9 @@ func post(target, body string, header ...string) Request {
 func (c *client) partitions() int {
 	c.t.Helper()
 	var ring struct{ Partitions []json.RawMessage }
-	if err := json.Unmarshal(c.want(200, get("/v1/cluster/ring")).Body, &ring); err != nil ||
-		len(ring.Partitions) == 0 {
-		c.t.Fatalf("no partitions: %v", err)
-	}
+	err := json.Unmarshal(c.want(200, get("/v1/cluster/ring")).Body, &ring)
+	require.NoError(c.t, err, "no partitions")
+	require.NotEmpty(c.t, ring.Partitions, "no partitions")
 	return len(ring.Partitions)
 }
 
@@ -35,9 +36,8 @@ func testRepair(c *client) {
 			"/v1/repair", "/v1/repair?partition=0", fmt.Sprintf("/v1/repair?partition=%d", count-1),
 		} {
 			a := c.at(node, post(target, ""))
-			if a.Status != 200 || a.Header.Get("Content-Type") != ndjson {
-				c.t.Fatalf("%s: %d %v %s", target, a.Status, a.Header, short(string(a.Body)))
-			}
+			require.Equal(c.t, 200, a.Status, target)
+			require.Equal(c.t, ndjson, a.Header.Get("Content-Type"), target)
 			c.checkProgress(target, a.Body)
 		}
 	}
@@ -105,9 +105,8 @@ func testHints(c *client) {
 	for node := range c.nodes {
 		for _, want := range []bool{true, true, false, false} {
 			a := c.at(node, post("/v1/hints", fmt.Sprintf(`{"paused": %t}`, want)))
-			if a.Status != 200 || *read(a).Paused != want {
-				c.t.Fatalf("paused=%t: %d %s", want, a.Status, a.Body)
-			}
+			require.Equal(c.t, 200, a.Status, "paused=%t", want)
+			require.Equal(c.t, want, *read(a).Paused, "paused=%t", want)
 			if got := read(c.at(node, get("/v1/hints"))); *got.Paused != want {
 				c.t.Errorf("GET after paused=%t: %t", want, *got.Paused)
 			}
@@ -135,10 +134,12 @@ func testTombstones(c *client) {
 			Partitions []struct{ Partition, N, Waiting int }
 		}
 		a := c.at(node, get("/v1/tombstones"))
-		if err := json.Unmarshal(a.Body, &v); err != nil || a.Status != 200 || v.Waiting == nil ||
-			v.Blocker == nil || v.Partitions == nil {
-			c.t.Fatalf("/v1/tombstones: %v: %s", err, short(string(a.Body)))
-		}
+		err := json.Unmarshal(a.Body, &v)
+		require.NoError(c.t, err, "/v1/tombstones")
+		require.Equal(c.t, 200, a.Status, "/v1/tombstones")
+		require.NotNil(c.t, v.Waiting, "/v1/tombstones")
+		require.NotNil(c.t, v.Blocker, "/v1/tombstones")
+		require.NotNil(c.t, v.Partitions, "/v1/tombstones")
 		var sum int64
 		for _, p := range v.Partitions {
 			sum += int64(p.Waiting)

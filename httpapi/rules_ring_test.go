@@ -6,6 +6,9 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // memberNames returns the names of the ring's members.
@@ -14,9 +17,7 @@ func (c *client) memberNames() []string {
 	var cluster struct {
 		Members []struct{ Name, State string }
 	}
-	if err := json.Unmarshal(c.want(200, get("/v1/cluster")).Body, &cluster); err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, json.Unmarshal(c.want(200, get("/v1/cluster")).Body, &cluster))
 	var out []string
 	for _, m := range cluster.Members {
 		if m.State == "member" {
@@ -94,10 +95,9 @@ func testRingChanges(c *client) {
 			c.t.Errorf("%v: %s", err, short(string(a.Body)))
 		}
 	}
-	if p := c.problem(c.want(409, del(target+"/change"))); p.Code != "conflict" ||
-		p.Outcome != "not_applied" {
-		c.t.Errorf("cancel without a change: got %+v", p)
-	}
+	p := c.problem(c.want(409, del(target+"/change")))
+	assert.Equal(c.t, "conflict", p.Code, "cancel without a change")
+	assert.Equal(c.t, "not_applied", p.Outcome, "cancel without a change")
 	for _, limit := range []int{1024, 32 << 20, 0} {
 		var limited struct {
 			Limit  int `json:"bytes_per_s"`
@@ -119,9 +119,7 @@ func (c *client) testRefusedChanges(target string, names []string) {
 		c.t.Fatalf("members %v: want 3 or more", names)
 	}
 	remove, err := json.Marshal(names[2:])
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	var answer struct {
 		DryRun bool `json:"dry_run"`
 		Plan   struct {
@@ -149,10 +147,9 @@ func (c *client) testRefusedChanges(target string, names []string) {
 		`{"set":{"%s":{"weight":2}}}`, `{"replace":[{"old":"` + names[0] + `","new":"%s"}]}`,
 	} {
 		p := c.problem(c.want(404, post(target, fmt.Sprintf(body, nobody))))
-		if p.Code != "node_not_found" || !strings.Contains(p.Detail, nobody) ||
-			p.Outcome != "not_applied" {
-			c.t.Errorf("%s of nobody: got %+v", body, p)
-		}
+		assert.Equal(c.t, "node_not_found", p.Code, "%s of nobody", body)
+		assert.Contains(c.t, p.Detail, nobody, "%s of nobody", body)
+		assert.Equal(c.t, "not_applied", p.Outcome, "%s of nobody", body)
 	}
 }
 

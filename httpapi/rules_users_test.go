@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
 )
@@ -20,9 +22,7 @@ func testUsers(c *client) {
 			Method: method, Target: target, Body: []byte(body),
 		})
 		if status == 200 {
-			if err := json.Unmarshal(a.Body, &u); err != nil {
-				c.t.Fatal(err)
-			}
+			require.NoError(c.t, json.Unmarshal(a.Body, &u))
 		}
 		if want, _ := auth.AccessKey(u.Name, u.Password); u.AccessKey != want { // none without a password
 			c.t.Errorf("%s %s: got the access key %q, want %q", method, target, u.AccessKey, want)

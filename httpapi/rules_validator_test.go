@@ -18,6 +18,7 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 	"github.com/getkin/kin-openapi/openapi3filter"
 	"github.com/getkin/kin-openapi/routers"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/httpapi/problem"
 )
@@ -48,9 +49,7 @@ var loadDocument = sync.OnceValues(func() (*openapi3.T, error) {
 func validator(t testing.TB) *Validator {
 	t.Helper()
 	doc, err := loadDocument()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return &Validator{doc: doc}
 }
 

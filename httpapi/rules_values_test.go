@@ -8,6 +8,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -79,9 +82,8 @@ func testValues(c *client) {
 				c.t.Errorf("%s: the write says %s, %v, want %s", name, a.Body, err, v.kept)
 			}
 			a = c.want(200, get(path+"?raw=true"))
-			if string(a.Body) != v.value || a.Header.Get("Content-Type") != v.kept {
-				c.t.Errorf("%s: raw: got %q as %s, want %q as %s", name, short(string(a.Body)), a.Header.Get("Content-Type"), short(v.value), v.kept)
-			}
+			assert.Equal(c.t, v.value, string(a.Body), name)
+			assert.Equal(c.t, v.kept, a.Header.Get("Content-Type"), name)
 			a = c.want(200, get(path))
 			values := c.decode(a).Values
 			if len(values) != 1 || values[0].ContentType != v.kept {
@@ -182,10 +184,10 @@ func testRanges(c *client) {
 		{[]string{"Range", "bytes=0-0", "If-Range", `"0123456789abcdef"`}, 200, value, ""},
 	} {
 		a := c.want(v.status, get(path+"?raw=true", v.header...))
-		if string(a.Body) != v.body || a.Header.Get("Content-Range") != v.about ||
-			a.Header.Get("Accept-Ranges") != "bytes" || a.Header.Get("ETag") != tag {
-			c.t.Errorf("%q: got %v %s", v.header, a.Header, short(string(a.Body)))
-		}
+		assert.Equal(c.t, v.body, string(a.Body), "%q", v.header)
+		assert.Equal(c.t, v.about, a.Header.Get("Content-Range"), "%q", v.header)
+		assert.Equal(c.t, "bytes", a.Header.Get("Accept-Ranges"), "%q", v.header)
+		assert.Equal(c.t, tag, a.Header.Get("ETag"), "%q", v.header)
 		a = c.want(v.status, Request{Method: "HEAD", Target: path + "?raw=true", Header: v.header})
 		if a.Header.Get("Content-Length") != fmt.Sprint(len(v.body)) {
 			c.t.Errorf("HEAD %q: got %v", v.header, a.Header)
@@ -246,9 +248,7 @@ func testBrokenBodies(c *client) {
 		"PUT %s HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n12345\r\n0\r\n\r\n",
 	} {
 		conn, err := net.DialTimeout("tcp", c.nodes[0], 5*time.Second)
-		if err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, err)
 		fmt.Fprintf(conn, wire, path)
 		conn.(*net.TCPConn).CloseWrite()
 		conn.SetReadDeadline(time.Now().Add(10 * time.Second))
@@ -262,9 +262,7 @@ func testBrokenBodies(c *client) {
 	}
 	// Two requests in one packet, and an old HTTP version.
 	conn, err := net.DialTimeout("tcp", c.nodes[0], 5*time.Second)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(10 * time.Second))
 	fmt.Fprintf(conn, "PUT %s HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\n123GET %s?raw=true HTTP/1.0\r\n\r\n", path, path)

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // watched is one line of a watch stream.
@@ -117,9 +119,9 @@ func testWatching(c *client) {
 		a := c.want(200, get(path+"/"+step.key+"?wait=30s&raw=true", "If-None-Match", step.tag))
 		beside.Wait()
 		// If the write did not wake the request, it would last for its whole wait.
-		if took := time.Since(began); string(a.Body) != step.value || took >= 30*time.Second {
-			c.t.Errorf("%s: got %s after %v, want %s", step.key, a.Body, took, step.value)
-		}
+		took := time.Since(began)
+		assert.Equal(c.t, step.value, string(a.Body), step.key)
+		assert.Less(c.t, took, 30*time.Second, step.key)
 	}
 	c.want(200, get(path+"/later?wait=30s"))                         // there is nothing to compare
 	c.want(200, get(path+"/later?wait=30s", "If-None-Match", `"x"`)) // it differs

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/quorum"
@@ -95,9 +97,7 @@ func TestErrors(t *testing.T) {
 				t.Errorf("%s, %v: got %d %s", method, c.err, resp.StatusCode, body)
 			}
 			req, _ := http.NewRequest(method, target, nil)
-			if err := v.Check(req, nil, resp, []byte(body)); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, v.Check(req, nil, resp, []byte(body)))
 			if c.code == "overloaded" && resp.Header.Get("Retry-After") != "2" {
 				t.Errorf("Retry-After is %q", resp.Header.Get("Retry-After"))
 			}
@@ -116,9 +116,9 @@ func TestErrors(t *testing.T) {
 			if read {
 				wantOutcome = ""
 			}
-			if p.Code != c.code || p.Outcome != wantOutcome || strings.Contains(body, "secret") {
-				t.Errorf("%s, %v: got %s", method, c.err, body)
-			}
+			assert.Equal(t, c.code, p.Code, "%s, %v", method, c.err)
+			assert.Equal(t, wantOutcome, p.Outcome, "%s, %v", method, c.err)
+			assert.NotContains(t, body, "secret", "%s, %v", method, c.err)
 			var e *request.Error
 			if errors.As(c.err, &e) && (p.Quorum != nil) != (e.N > 0) || e != nil &&
 				len(p.Replicas) != len(e.Replicas) || e != nil &&
@@ -146,20 +146,17 @@ func TestPanic(t *testing.T) {
 		RequestID     string `json:"request_id"`
 	}
 	json.Unmarshal([]byte(body), &p)
-	if resp.StatusCode != 500 || p.Code != "internal" || p.Outcome != "unknown" ||
-		p.RequestID == "" ||
-		strings.Contains(body, "planted") {
-		t.Errorf("got %d %s", resp.StatusCode, body)
-	}
-	if !strings.Contains(logs.String(), "planted") ||
-		!strings.Contains(logs.String(), p.RequestID) ||
-		!strings.Contains(logs.String(), "stack") {
-		t.Errorf("the log has: %s", logs.String())
-	}
-	if resp, body := fetch(t, "GET", url+"/metrics", ""); resp.StatusCode != 200 ||
-		!strings.Contains(body, "rondo_http_panics_total 1\n") {
-		t.Errorf("after the panic: got %d, and the panic is not counted", resp.StatusCode)
-	}
+	assert.Equal(t, 500, resp.StatusCode)
+	assert.Equal(t, "internal", p.Code)
+	assert.Equal(t, "unknown", p.Outcome)
+	assert.NotEmpty(t, p.RequestID)
+	assert.NotContains(t, body, "planted")
+	assert.Contains(t, logs.String(), "planted", "the log has")
+	assert.Contains(t, logs.String(), p.RequestID, "the log has")
+	assert.Contains(t, logs.String(), "stack", "the log has")
+	resp, body = fetch(t, "GET", url+"/metrics", "")
+	assert.Equal(t, 200, resp.StatusCode, "after the panic")
+	assert.Contains(t, body, "rondo_http_panics_total 1\n", "after the panic")
 }
 
 // Without a ring, requests for keys fail as not ready, with what the node is waiting for. Invalid
@@ -171,15 +168,13 @@ func TestNotReady(t *testing.T) {
 	url, _ := serve(t, f, nil)
 	for _, path := range []string{"/v1/kv/b/k", "/v1/kv/b", "/readyz"} {
 		resp, body := fetch(t, "GET", url+path, "")
-		if resp.StatusCode != 503 || !strings.Contains(body, "not_ready") ||
-			!strings.Contains(body, "2 seen: n1, n2") {
-			t.Errorf("%s: got %d %s", path, resp.StatusCode, body)
-		}
+		assert.Equal(t, 503, resp.StatusCode, path)
+		assert.Contains(t, body, "not_ready", path)
+		assert.Contains(t, body, "2 seen: n1, n2", path)
 	}
-	if resp, body := fetch(t, "PUT", url+"/v1/kv/b/k", "1"); resp.StatusCode != 503 ||
-		!strings.Contains(body, `"outcome":"not_applied"`) {
-		t.Errorf("PUT: got %d %s", resp.StatusCode, body)
-	}
+	resp, body := fetch(t, "PUT", url+"/v1/kv/b/k", "1")
+	assert.Equal(t, 503, resp.StatusCode, "PUT")
+	assert.Contains(t, body, `"outcome":"not_applied"`, "PUT")
 	if resp, body := fetch(t, "GET", url+"/v1/cluster/ring", ""); resp.StatusCode != 503 {
 		t.Errorf("ring: got %d %s", resp.StatusCode, body)
 	}
@@ -305,9 +300,8 @@ func TestConfig(t *testing.T) {
 	}
 	m := metrics.New()
 	good.Metrics = m
-	if _, err := New(good); err != nil {
-		t.Error(err)
-	}
+	_, err := New(good)
+	assert.NoError(t, err)
 	if _, err := New(good); err == nil {
 		t.Error("two servers share one registry")
 	}

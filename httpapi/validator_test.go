@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // The validator detects responses with missing, extra or wrong fields, and requests that should
@@ -53,9 +55,7 @@ func TestValidatorCatches(t *testing.T) {
 		{"settings", "PUT", "/v1/buckets/b", `{"n":9}`, 200, headers, `{"n":3,"r":"quorum","w":"quorum","dw":"quorum","sloppy":false,"resolve":"lww"}`, false},
 	} {
 		req, err := http.NewRequest(c.method, c.target, strings.NewReader(c.requestBody))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		err = v.Check(req, []byte(c.requestBody), &http.Response{StatusCode: c.status, Header: c.header}, []byte(c.body))
 		if (err == nil) != c.good {
 			t.Errorf("%s: got %v", c.name, err)

@@ -14,6 +14,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // forward proxies TCP, and optionally UDP, from a free port to another address, like a container's
@@ -21,9 +24,7 @@ import (
 func forward(t *testing.T, to string, udp bool) (port string) {
 	t.Helper()
 	outer, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	closers := []io.Closer{outer}
 	var mu sync.Mutex
 	var pumps sync.WaitGroup
@@ -66,13 +67,9 @@ func forward(t *testing.T, to string, udp bool) (port string) {
 		return port
 	}
 	packets, err := net.ListenPacket("udp", "127.0.0.1:"+port)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	inner, err := net.Dial("udp", to)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	open(packets)
 	open(inner)
 	pumps.Go(func() { // responses go back to the sender of the request
@@ -91,9 +88,7 @@ func forward(t *testing.T, to string, udp bool) (port string) {
 func freePort(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer l.Close()
 	return l.Addr().String()
 }
@@ -110,12 +105,8 @@ func TestPublishedPorts(t *testing.T) {
 	config.Advertise = fmt.Sprintf("127.0.0.1:%s,%s,%s", forward(t, config.HTTP, false), forward(t, config.Peer, false), outer)
 	config.Join = []string{"127.0.0.1:" + outer}
 	n, err := New(config, slog.New(slog.NewTextHandler(t.Output(), nil)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := n.Open(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, n.Open())
 	c.nodes["n1"] = n
 	t.Cleanup(func() { c.stop("n1") })
 	if want := "127.0.0.1:" + outer; n.GossipAddr() != want {
@@ -190,11 +181,10 @@ func TestStartsWithoutNameService(t *testing.T) {
 		l.advertised != (addresses{host + ":7070", host + ":7071", "127.0.0.1:7072"}) {
 		t.Errorf("it announces %+v, asked %v: %v", l.advertised, yes, err)
 	}
-	if own,
-		fault := sourceAddress(ctx, []string{"seed.rondo.example:7072", host + ":7072"}); own != host ||
-		fault != nil {
-		t.Errorf("to reach %s it has %q: %v", host, own, fault)
-	}
+	own,
+		fault := sourceAddress(ctx, []string{"seed.rondo.example:7072", host + ":7072"})
+	assert.Equal(t, host, own, "to reach %s it has %q", host, own)
+	assert.NoError(t, fault, "to reach %s it has %q", host, own)
 }
 
 // A node that could not determine its advertised address at startup restarts its components once it

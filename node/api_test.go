@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -33,10 +35,9 @@ func TestNotReady(t *testing.T) {
 	c.start("n1")
 	for _, method := range []string{"GET", "PUT", "DELETE"} {
 		status, _, body := c.do(method, c.url("n1")+"/v1/kv/b/k", "")
-		if status != 503 || !strings.Contains(string(body), "not_ready") ||
-			!strings.Contains(string(body), "founders") {
-			t.Errorf("%s without a ring: %d %s", method, status, body)
-		}
+		assert.Equal(t, 503, status, "%s without a ring", method)
+		assert.Contains(t, string(body), "not_ready", "%s without a ring", method)
+		assert.Contains(t, string(body), "founders", "%s without a ring", method)
 	}
 	if status, _, body := c.do("GET", c.url("n1")+"/livez", ""); status != 200 {
 		t.Errorf("/livez without a ring: %d %s", status, body)

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
 )
@@ -26,9 +28,8 @@ func (c *large) expect(status int, h *simHost, method, path, body string) string
 func (c *large) script(lines ...string) {
 	c.t.Helper()
 	for _, line := range lines {
-		if _, err := c.run(line); err != nil {
-			c.t.Fatalf("%s: %v", line, err)
-		}
+		_, err := c.run(line)
+		require.NoError(c.t, err, line)
 	}
 }
 
@@ -153,9 +154,7 @@ func TestDropDiscardsWritesOfAnUnreachableNode(t *testing.T) {
 		n1 := c.hosts[0]
 		isolated := c.hosts[2]
 		var old api.Object
-		if err := json.Unmarshal([]byte(c.expect(http.StatusOK, n1, "PUT", "/v1/kv/b/k", "old")), &old); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, json.Unmarshal([]byte(c.expect(http.StatusOK, n1, "PUT", "/v1/kv/b/k", "old")), &old))
 		c.script("split n1 n2 / n3", "wait 15s")
 		c.expect(http.StatusOK, n1, "DELETE", "/v1/buckets/b?drop=true", "")
 		c.expect(http.StatusOK, isolated, "PUT", "/v1/kv/b/late?w=1", "late")

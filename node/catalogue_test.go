@@ -13,6 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/storage"
 )
 
@@ -93,10 +96,8 @@ func TestHotKey(t *testing.T) {
 		t.Fatalf("merge: %d %s", status, b)
 	}
 	c.get(c.url("n3")+"/v1/kv/hot/key?r=all", &got)
-	if len(got.Values) != 1 ||
-		string(got.Values[0].Value) != `"merged"` {
-		t.Errorf("after the merge: %d versions", len(got.Values))
-	}
+	require.Len(t, got.Values, 1, "after the merge")
+	assert.Equal(t, `"merged"`, string(got.Values[0].Value), "after the merge")
 }
 
 // F43: a context from before a delete is reused on another node. It neither resurrects the deleted
@@ -122,10 +123,10 @@ func TestContextFromBeforeADelete(t *testing.T) {
 	}
 	for _, name := range []string{"n1", "n2", "n3"} {
 		_, header, b := c.do("GET", c.url(name)+path+"?r=all", "")
-		if header.Get("Rondo-Siblings") != "2" || strings.Contains(string(b), "first") ||
-			!strings.Contains(string(b), "again 0") || !strings.Contains(string(b), "again 1") {
-			t.Errorf("%s: got %s", name, b)
-		}
+		assert.Equal(t, "2", header.Get("Rondo-Siblings"), name)
+		assert.NotContains(t, string(b), "first", name)
+		assert.Contains(t, string(b), "again 0", name)
+		assert.Contains(t, string(b), "again 1", name)
 	}
 }
 
@@ -172,9 +173,8 @@ func TestDamagedTablesOfOneNode(t *testing.T) {
 		for _, name := range []string{"n1", "n2"} {
 			for _, query := range []string{"?raw=true", "?raw=true&r=1"} {
 				status, _, b := c.do("GET", c.url(name)+path+query, "")
-				if status != 200 || string(b) != strconv.Itoa(i)+" "+fill {
-					t.Fatalf("GET k%d%s through %s: %d %.60s", i, query, name, status, b)
-				}
+				require.Equal(t, 200, status, "GET k%d%s through %s", i, query, name)
+				require.Equal(t, strconv.Itoa(i)+" "+fill, string(b), "GET k%d%s through %s", i, query, name)
 			}
 		}
 	}
@@ -200,17 +200,14 @@ func TestRemovedDatabase(t *testing.T) {
 	}
 	c.stop("n3")
 	for _, name := range []string{"db"} {
-		if err := os.RemoveAll(filepath.Join(c.dir, "n3", name)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.RemoveAll(filepath.Join(c.dir, "n3", name)))
 	}
 	c.start("n3")
 	c.await(10*time.Second, "in the ring", func() bool { return c.ring("n3") == c.ring("n1") })
 	for range 20 {
-		if status, _, b := c.do("GET", c.url("n3")+"/v1/kv/b/k0?r=1&raw=true", ""); status != 200 ||
-			string(b) != "1" {
-			t.Fatalf("GET through the empty node: %d %s", status, b)
-		}
+		status, _, b := c.do("GET", c.url("n3")+"/v1/kv/b/k0?r=1&raw=true", "")
+		require.Equal(t, 200, status, "GET through the empty node")
+		require.Equal(t, "1", string(b), "GET through the empty node")
 	}
 	c.awaitReady()
 	c.equal("n3", 1)

@@ -15,6 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/storage"
 )
 
@@ -59,12 +62,8 @@ func (c *cluster) start(name string) *Node {
 		machine: machine,
 	}, slog.New(slog.NewTextHandler(c.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).
 		With("node", name))
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	if err := n.Open(); err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
+	require.NoError(c.t, n.Open())
 	c.nodes[name] = n
 	c.t.Cleanup(func() {
 		if c.nodes[name] == n {
@@ -90,9 +89,7 @@ func (c *cluster) stop(name string) {
 	defer cancel()
 	n := c.nodes[name]
 	delete(c.nodes, name)
-	if err := n.Close(ctx); err != nil {
-		c.t.Errorf("close %s: %v", name, err)
-	}
+	assert.NoError(c.t, n.Close(ctx), "close %s", name)
 }
 
 // startThreeNodes starts n1, n2 and n3, and waits until they have formed a cluster.
@@ -135,21 +132,15 @@ func (c *cluster) url(name string) string { return "http://" + c.nodes[name].HTT
 func (c *cluster) do(method, url string, body string, header ...string) (int, http.Header, []byte) {
 	c.t.Helper()
 	req, err := http.NewRequest(method, url, strings.NewReader(body))
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	for i := 0; i+1 < len(header); i += 2 {
 		req.Header.Set(header[i], header[i+1])
 	}
 	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	defer resp.Body.Close()
 	b, err := io.ReadAll(resp.Body)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	return resp.StatusCode, resp.Header, b
 }
 
@@ -181,18 +172,13 @@ func (c *cluster) ring(name string) string {
 func (c *cluster) damageTables(name string, change func(b []byte)) {
 	c.t.Helper()
 	tables, err := filepath.Glob(filepath.Join(c.dir, name, "db", "*.ldb"))
-	if err != nil || len(tables) == 0 {
-		c.t.Fatalf("no table to damage: %v", err)
-	}
+	require.NoError(c.t, err, "no table to damage")
+	require.NotEmpty(c.t, tables, "no table to damage")
 	for _, table := range tables {
 		b, err := os.ReadFile(table)
-		if err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, err)
 		change(b)
-		if err := os.WriteFile(table, b, 0o600); err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, os.WriteFile(table, b, 0o600))
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -31,9 +33,7 @@ func TestCutOffFor(t *testing.T) {
 			dead[id] = d
 		}
 		l, err := ring.NewLayout("c", 4, members)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		got := timeWithoutMajority(l, func(id ring.NodeID) time.Duration { return dead[id] })
 		if got != c.want {
 			t.Errorf("dead for %v: cut off for %v, want %v", c.dead, got, c.want)

@@ -14,6 +14,9 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // program is an application that uses the cluster over plain HTTP, following the documentation.
@@ -29,9 +32,7 @@ func (p program) call(method, path string, body any, header ...string) (int, []b
 	if !raw && body != nil {
 		var err error
 		b, err = json.Marshal(body)
-		if err != nil {
-			p.t.Fatal(err)
-		}
+		require.NoError(p.t, err)
 	}
 	for {
 		status, _, answer := p.do(method, p.url("n"+strconv.Itoa(1+rand.IntN(3)))+path, string(b), header...)
@@ -363,9 +364,9 @@ func featureFlags(p program) {
 		took := time.Since(began)
 		// A request that the change did not wake would last for its whole wait.
 		// TestWatchersKnowTheLastState bounds the delay, in virtual time.
-		if status != 200 || !strings.Contains(string(b), `"flag 0":7`) || took >= 30*time.Second {
-			p.t.Errorf("process %d: got %d %s after %v", process, status, b, took)
-		}
+		assert.Equal(p.t, 200, status, "process %d", process)
+		assert.Contains(p.t, string(b), `"flag 0":7`, "process %d", process)
+		assert.Less(p.t, took, 30*time.Second, "process %d", process)
 	})
 }
 

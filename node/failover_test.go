@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/client"
 )
 
@@ -59,9 +62,7 @@ func TestClientFailsOver(t *testing.T) {
 				a.createBucket("merge", mergeSettings)
 				c := a.client().Prefer(0)
 				lock, err := c.With(client.Options{TTL: 12 * time.Second}).Lock(context.Background(), "b", a.lockKeyOf("n1"), []byte("1"))
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				stop := a.mixedLoad(c, 6*time.Second)
 				a.do("wait 1s", fault, "wait 18s")
 				results := stop()
@@ -70,9 +71,8 @@ func TestClientFailsOver(t *testing.T) {
 				for _, count := range results.counts {
 					total += count
 				}
-				if total < 300 || results.counts["200"]*100 < total*99 {
-					t.Errorf("from 5 s after the fault: %v", results)
-				}
+				assert.GreaterOrEqual(t, total, 300, "from 5 s after the fault")
+				assert.GreaterOrEqual(t, results.counts["200"]*100, total*99, "from 5 s after the fault")
 				if err := lock.Unlock(); err != nil {
 					t.Errorf("unlock: %v: %v", err, context.Cause(lock.Context()))
 				}
@@ -105,16 +105,12 @@ func TestLockContextLimitsOnlyTheWait(t *testing.T) {
 			return a.client().With(client.Options{TTL: 3 * time.Second}).Lock(ctx, "b", "report", []byte("1"))
 		}
 		first, err := take(time.Second)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if second, err := take(8 * time.Second); err == nil {
 			t.Error("a second program has the lock")
 			_ = second.Unlock()
 		}
-		if err := first.Unlock(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, first.Unlock())
 	})
 }
 
@@ -124,12 +120,8 @@ func TestLockWaitsThroughAnOutage(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		lock, err := a.client().Lock(ctx, "b", "report", []byte("1"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := lock.Unlock(); err != nil {
-			t.Error(err)
-		}
+		require.NoError(t, err)
+		assert.NoError(t, lock.Unlock())
 	})
 }
 
@@ -151,9 +143,7 @@ func TestLockDoesNotStarveWaiters(t *testing.T) {
 						return
 					}
 					time.Sleep(100 * time.Millisecond)
-					if err := lock.Unlock(); err != nil {
-						t.Error(err)
-					}
+					assert.NoError(t, lock.Unlock())
 				}
 			})
 		}

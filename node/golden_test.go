@@ -16,6 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/internal/test/golden"
@@ -141,9 +143,7 @@ var goldenSecondPages = map[string]int{
 func withGoldenFacts(t *testing.T, release string, check func(*apiTest, *goldenFacts)) {
 	t.Parallel()
 	facts := &goldenFacts{dir: release}
-	if err := json.Unmarshal(golden.ReadFile(t, filepath.Join(release, "cluster.json")), facts); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(golden.ReadFile(t, filepath.Join(release, "cluster.json")), facts))
 	simulatedAPI(t, func(a *apiTest) {
 		time.Sleep(time.Until(facts.Time) + time.Minute)
 		check(a, facts)
@@ -199,9 +199,7 @@ func (a *apiTest) startGoldenCluster(archive string, facts *goldenFacts) {
 	s := a.s
 	s.realFiles = true
 	s.secretFile = filepath.Join(s.dir, "secret")
-	if err := os.WriteFile(s.secretFile, []byte(facts.Secret), 0o600); err != nil {
-		a.t.Fatal(err)
-	}
+	require.NoError(a.t, os.WriteFile(s.secretFile, []byte(facts.Secret), 0o600))
 	dirs := extractDataDirectories(a.t, archive)
 	for _, name := range goldenNodes {
 		s.add().dir = filepath.Join(dirs, name)
@@ -209,9 +207,7 @@ func (a *apiTest) startGoldenCluster(archive string, facts *goldenFacts) {
 	s.founders = nodeNames(len(s.hosts))
 	s.applyLinkFaults()
 	for _, h := range s.hosts {
-		if err := s.open(h); err != nil {
-			a.t.Fatal(err)
-		}
+		require.NoError(a.t, s.open(h))
 	}
 	a.want("whole", "within a minute")
 	if err := s.awaitReady(time.Minute); err != nil {
@@ -233,19 +229,13 @@ func extractDataDirectories(t *testing.T, archive string) string {
 func removeFromIdentity(t *testing.T, dir string, fields ...string) {
 	path := filepath.Join(dir, identityFile)
 	var identity map[string]json.RawMessage
-	if err := json.Unmarshal(golden.ReadFile(t, path), &identity); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(golden.ReadFile(t, path), &identity))
 	for _, field := range fields {
 		delete(identity, field)
 	}
 	content, err := json.Marshal(identity)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(path, content, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(path, content, 0o600))
 }
 
 // merkleRootsOf opens the stores in an archive, checks that they find nothing to repair, and returns the
@@ -261,9 +251,7 @@ func merkleRootsOf(t *testing.T, archive string) map[string]string {
 			WriteBuffer: 64 << 10,
 			Replicas:    func(string) int { return 0 }, // as stored
 		})
-		if err != nil {
-			t.Fatalf("open %s: %v", node, err)
-		}
+		require.NoError(t, err, "open %s", node)
 		synctest.Wait()
 		for _, group := range store.Trees().Groups() {
 			roots[fmt.Sprintf("%s %d %d", node, group.Partition, group.N)] = fmt.Sprintf("%016x", store.Trees().Root(group))
@@ -279,9 +267,7 @@ func merkleRootsOf(t *testing.T, archive string) map[string]string {
 		if hints, _ := store.Hints().HintStats(); len(hints) > 0 {
 			nodesWithHints = append(nodesWithHints, node)
 		}
-		if err := store.Close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, store.Close())
 	}
 	// Which nodes hold the hints for n4 depends on the placement, and thus on the random node IDs.
 	if len(nodesWithHints) == 0 || slices.Contains(nodesWithHints, "n4") {
@@ -347,9 +333,7 @@ func (a *apiTest) wantAdminOverTLS(facts *goldenFacts) {
 		DisableKeepAlives: true,
 	}}
 	response, err := client.Get("https://admin:" + facts.AdminPassword + "@" + a.s.hosts[0].ip + ":7070/v1/whoami")
-	if err != nil {
-		a.t.Fatal(err)
-	}
+	require.NoError(a.t, err)
 	defer response.Body.Close()
 	var user api.User
 	if err := json.NewDecoder(response.Body).Decode(&user); err != nil || user.Name != "admin" {
@@ -494,7 +478,5 @@ func (a *apiTest) wantBodyWith(path, want string) {
 
 func (a *apiTest) decode(response apiResponse, into any) {
 	a.t.Helper()
-	if err := json.Unmarshal([]byte(response.Body), into); err != nil {
-		a.t.Fatalf("decode %s: %v", response.Body, err)
-	}
+	require.NoError(a.t, json.Unmarshal([]byte(response.Body), into), "decode %s", response.Body)
 }

@@ -18,6 +18,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/rondodb/rondo/api"
@@ -61,9 +62,7 @@ func writeGoldenCluster(a *apiTest, output string) {
 		if h.name == "n2" {
 			removeFromIdentity(t, h.dir, "stopped") // as after a crash, which leaves records of its own
 		}
-		if err := a.s.reopen(h); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, a.s.reopen(h))
 		a.want("whole", "within a minute")
 	}
 	w.writeLateKeys()
@@ -80,9 +79,7 @@ func writeGoldenCluster(a *apiTest, output string) {
 	synctest.Wait() // no node is writing, so a copy shows the files as kill -9 would leave them
 	dirs := t.TempDir()
 	for _, h := range a.s.hosts {
-		if err := os.CopyFS(filepath.Join(dirs, h.name), os.DirFS(h.dir)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.CopyFS(filepath.Join(dirs, h.name), os.DirFS(h.dir)))
 	}
 	archive := filepath.Join(output, "cluster.zip")
 	golden.Archive(t, archive, dirs)
@@ -92,9 +89,7 @@ func writeGoldenCluster(a *apiTest, output string) {
 	w.facts.Time = time.Now().UTC()
 	w.facts.MerkleRoots = merkleRootsOf(t, archive)
 	facts, err := json.MarshalIndent(w.facts, "", "  ")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	golden.WriteFile(t, filepath.Join(output, "cluster.json"), append(facts, '\n'))
 }
 
@@ -235,17 +230,13 @@ func checkRecordKinds(t *testing.T, dirs string) {
 			}
 		}
 		db, err := leveldb.OpenFile(dir, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		records := db.NewIterator(nil, nil)
 		for records.Next() {
 			maps.DeleteFunc(missing, func(_, prefix string) bool { return strings.HasPrefix(string(records.Key()), prefix) })
 		}
 		records.Release()
-		if err := errors.Join(records.Error(), db.Close()); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(records.Error(), db.Close()))
 	}
 	for name := range missing {
 		t.Errorf("no data directory has a record of the kind record.%s: make writeGoldenCluster store one", name)
@@ -257,9 +248,7 @@ func recordPrefixes(t *testing.T) map[string]string {
 	prefixes := map[string]string{}
 	for _, path := range []string{"../storage/record/keys.go", "../storage/record/metadata.go"} {
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for node := range ast.Preorder(file) {
 			constant, ok := node.(*ast.ValueSpec)
 			if !ok || len(constant.Values) != 1 {
@@ -278,8 +267,7 @@ func recordPrefixes(t *testing.T) map[string]string {
 			}
 		}
 	}
-	if prefixes["SpaceData"] == "" || prefixes["MetaPromise"] == "" {
-		t.Fatalf("found only these kinds of records: %q", prefixes)
-	}
+	require.NotEmpty(t, prefixes["SpaceData"], "found only these kinds of records")
+	require.NotEmpty(t, prefixes["MetaPromise"], "found only these kinds of records")
 	return prefixes
 }

@@ -7,6 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -18,17 +21,11 @@ import (
 func TestOversizedGroupsAreFound(t *testing.T) {
 	const partitions = 4
 	store, err := storage.Open(storage.Config{Dir: t.TempDir(), CacheBytes: -1, Reserve: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
-		if err := store.Close(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, store.Close())
 	})
-	if err := store.SetPartitions(partitions); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, store.SetPartitions(partitions))
 	fill := func(bucket, group string, keys, size int, deleted bool) {
 		t.Helper()
 		partition := int(ring.NewKey(bucket, group).Token % partitions)
@@ -41,9 +38,7 @@ func TestOversizedGroupsAreFound(t *testing.T) {
 					})
 					return next, nil
 				})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 		}
 	}
 	fill("grouped", "large", 30, 0, false)
@@ -64,9 +59,7 @@ func TestOversizedGroupsAreFound(t *testing.T) {
 		time.Sleep(time.Millisecond) // the store is still counting its keys after startup
 		found, err = g.findLargeGroups(t.Context(), partitions, 25, 8000)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i := range found {
 		if found[i].Bytes < found[i].Keys {
 			t.Errorf("%+v: too few bytes", found[i])

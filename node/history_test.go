@@ -1,9 +1,10 @@
 package node
 
 import (
-	"slices"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/history"
@@ -23,9 +24,8 @@ func TestVerdictOnAFullDisk(t *testing.T) {
 		v = api.Verdict{}
 		return c.get(c.url("n1")+"/v1/cluster/verdict", &v) == 200 && len(v.FullDisks) > 0
 	})
-	if v.State != "degraded" || !slices.Equal(v.FullDisks, []string{"n3"}) {
-		t.Errorf("got %+v, want a degraded cluster in which the disk of n3 is full", v)
-	}
+	assert.Equal(t, "degraded", v.State)
+	assert.Equal(t, []string{"n3"}, v.FullDisks)
 }
 
 // BenchmarkReading measures the sample that a node takes every second for its metrics history.

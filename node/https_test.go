@@ -9,6 +9,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/internal/test/inspect"
@@ -18,25 +21,17 @@ import (
 // certificate it presents to other clients.
 func TestCertificates(t *testing.T) {
 	cluster, err := secret.New(fmt.Appendf(nil, "%064x", 1))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	dir := t.TempDir()
 	files := []string{filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key")}
 	other, err := secret.New(fmt.Appendf(nil, "%064x", 2))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	certificate, key := inspect.Certificate(t, other, "db.test")
 	for i, b := range [][]byte{certificate, key} {
-		if err := os.WriteFile(files[i], b, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(files[i], b, 0o600))
 	}
 	own, err := port.LoadCertificate(files[0], files[1], nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, test := range []struct {
 		secret *secret.Secret
 		https  *port.CertificateFiles
@@ -54,19 +49,14 @@ func TestCertificates(t *testing.T) {
 		l := &instance{secret: test.secret, https: test.https}
 		get := l.httpsCertificateSource([]string{"n1", "10.0.0.1", ".example.com"})
 		if get == nil || test.issuer == nil {
-			if get != nil || test.issuer != nil {
-				t.Errorf("%+v: HTTPS is %v", test, get != nil)
-			}
+			assert.Nil(t, get, "%+v", test)
+			assert.Nil(t, test.issuer, "%+v", test)
 			continue
 		}
 		got, err := get(&tls.ClientHelloInfo{ServerName: test.asked})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		leaf, err := x509.ParseCertificate(got.Certificate[0])
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if _, err := leaf.Verify(x509.VerifyOptions{Roots: test.issuer.CACertPool()}); err != nil {
 			t.Errorf("asked for %q, it shows a certificate of another authority", test.asked)
 		}
@@ -79,22 +69,16 @@ func TestCertificates(t *testing.T) {
 // An unauthenticated client cannot make a node issue a certificate for an unrelated host name.
 func TestCertificateHostNames(t *testing.T) {
 	cluster, err := secret.New(fmt.Appendf(nil, "%064x", 1))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	get := (&instance{secret: cluster}).httpsCertificateSource([]string{"n1", "db.example.org", ".example.com"})
 	for name, want := range map[string]bool{
 		"n1": true, "balancer": true, "db.example.org": true, "a.example.com": true,
 		"rondo.shop.svc": true, "www.bank.example": false, "example.org": false,
 	} {
 		got, err := get(&tls.ClientHelloInfo{ServerName: name})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		leaf, err := x509.ParseCertificate(got.Certificate[0])
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if err := leaf.VerifyHostname(name); (err == nil) != want {
 			t.Errorf("%s: got %v, want valid: %v", name, err, want)
 		}

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/internal/test/effort"
 )
@@ -21,15 +23,15 @@ func TestReplayReturnsTheOriginalResult(t *testing.T) {
 		ann := uuidAt(time.Now())
 		draw(ann)
 		draw(uuidAt(time.Now()))
-		if again := draw(ann); again.value() != `{"n":1}` || !again.Repeated {
-			t.Errorf("replay: %s", again.Body)
-		}
+		again := draw(ann)
+		assert.Equal(t, `{"n":1}`, again.value(), "replay")
+		assert.True(t, again.Repeated, "replay")
 
 		time.Sleep(61 * time.Second)
 		draw(uuidAt(time.Now()))
-		if again := draw(ann); !again.ValueForgotten || again.Values != nil {
-			t.Errorf("late replay: %s", again.Body)
-		}
+		again = draw(ann)
+		assert.True(t, again.ValueForgotten, "late replay")
+		assert.Nil(t, again.Values, "late replay")
 		a.wantValue("n2", "kv/b/invoice", `{"n":3}`)
 
 		id := uuidAt(time.Now())

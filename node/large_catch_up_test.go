@@ -4,11 +4,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -67,9 +69,7 @@ func checkReadsAfterAbsences(t *testing.T, nodes int) {
 				c.each("PUT", keys)
 				held.Store(true)
 				back()
-				if err := c.awaitConverged(time.Minute); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, c.awaitConverged(time.Minute))
 
 				stale := 0
 				for _, h := range c.up() {
@@ -83,9 +83,9 @@ func checkReadsAfterAbsences(t *testing.T, nodes int) {
 				if stale > 0 {
 					t.Errorf("%d reads are stale", stale)
 				}
-				if v := c.verdict(); v.State != "degraded" || !slices.Equal(v.CatchingUp, []string{away.name}) {
-					t.Errorf("while %s is catching up: %+v", away.name, v)
-				}
+				v := c.verdict()
+				assert.Equal(t, "degraded", v.State, "while %s is catching up", away.name)
+				assert.Equal(t, []string{away.name}, v.CatchingUp, "while %s is catching up", away.name)
 				if _, metrics := c.askNode(away, "GET", "/metrics", ""); strings.Contains(metrics, "\nrondo_catching_up_partitions 0\n") {
 					t.Error("the metric is 0")
 				}
@@ -116,13 +116,9 @@ func TestCatchingUpEnds(t *testing.T) {
 			c.crash(h, false)
 		}
 		for _, h := range c.hosts[:3] {
-			if err := c.boot(h); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, c.boot(h))
 		}
-		if err := c.awaitConverged(time.Minute); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.awaitConverged(time.Minute))
 		deadline := time.Now().Add(10 * time.Second)
 		for v := c.verdict(); v.State != "healthy"; v = c.verdict() {
 			if time.Now().After(deadline) {
@@ -137,9 +133,7 @@ func TestCatchingUpEnds(t *testing.T) {
 func (c *large) verdict() (v api.Verdict) {
 	c.t.Helper()
 	_, answer := c.ask("GET", "/v1/cluster/verdict", "")
-	if err := json.Unmarshal([]byte(answer), &v); err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, json.Unmarshal([]byte(answer), &v))
 	return v
 }
 

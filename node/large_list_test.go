@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -24,9 +26,8 @@ func (c *large) fill(keys int) {
 	for k := range keys {
 		key := ring.NewKey("b", fmt.Sprint("k", k))
 		for _, id := range layout.Owners(layout.Partition(key.Token), 3) {
-			if _, err := stores[id].MergeWrite(key, encoded); err != nil {
-				c.t.Fatal(err)
-			}
+			_, err := stores[id].MergeWrite(key, encoded)
+			require.NoError(c.t, err)
 		}
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	leveldb "github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/api"
@@ -76,12 +78,8 @@ func TestLargeUnrelatedNodeRestartsBesideADeadOne(t *testing.T) {
 
 		c.drain(apart)
 		c.each("GET", 30)
-		if err := c.reopen(apart); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.awaitReady(time.Minute); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.reopen(apart))
+		require.NoError(t, c.awaitReady(time.Minute))
 	})
 }
 
@@ -94,9 +92,7 @@ func TestLargeDeadMemberIsRemoved(t *testing.T) {
 		c.crash(apart, false) // collection now waits for the dead member in the partitions of this one too
 		fresh := c.hosts[c.nodes]
 		for _, h := range []*simHost{apart, fresh} {
-			if err := c.boot(h); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, c.boot(h))
 		}
 		announcement := dead.name + " will be removed in "
 		c.awaitAnswer(c.hosts[0], "/v1/cluster/verdict", announcement)
@@ -104,12 +100,10 @@ func TestLargeDeadMemberIsRemoved(t *testing.T) {
 		c.each("DELETE", 30)
 
 		status, answer := c.ask("POST", "/v1/cluster/ring", `{"add":["`+fresh.name+`"]}`)
-		if status != http.StatusConflict || !strings.Contains(answer, "rondo ring replace "+dead.name+" "+fresh.name) {
-			t.Errorf("a change that cannot finish: %d %s", status, answer)
-		}
-		if c.tombstones() == "" || c.newestRing().Version() != 1 {
-			t.Fatalf("nothing waits for %s: %s", dead.name, c.describeRing(c.newestRing()))
-		}
+		assert.Equal(t, http.StatusConflict, status, "a change that cannot finish")
+		assert.Contains(t, answer, "rondo ring replace "+dead.name+" "+fresh.name, "a change that cannot finish")
+		require.NotEmpty(t, c.tombstones(), "nothing waits for %s", dead.name)
+		require.Equal(t, uint64(1), c.newestRing().Version(), "nothing waits for %s", dead.name)
 
 		c.awaitMembers(c.up())
 		c.eventually(time.Minute, c.replicaDifference)
@@ -121,9 +115,7 @@ func TestLargeDeadMemberIsRemoved(t *testing.T) {
 			t.Errorf("the status still shows %s: %v %s", dead.name, err, answer)
 		}
 
-		if err := c.boot(dead); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.boot(dead))
 		c.awaitMembers(c.hosts)
 		for k := range 60 {
 			want := http.StatusOK
@@ -141,9 +133,7 @@ func TestLargeMemberThatDiesDuringAChangeIsRemoved(t *testing.T) {
 	effort.Require(t, effort.Full)
 	inLarge(t, func(t *testing.T, c *large) {
 		c.each("PUT", 30)
-		if err := c.boot(c.hosts[c.nodes]); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.boot(c.hosts[c.nodes]))
 		for c.newestRing().Phase() == ring.Stable {
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -165,9 +155,7 @@ func TestLargeZoneOutageRemovesNoMember(t *testing.T) {
 
 		// The time of the outage does not count against a node that is slow to return.
 		for _, h := range zone[1:] {
-			if err := c.boot(h); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, c.boot(h))
 		}
 		c.awaitAnswer(c.hosts[0], "/v1/cluster/verdict", zone[0].name+" will be removed in ")
 		time.Sleep(largeAutoRemove / 3)
@@ -227,11 +215,8 @@ func TestLargeNoRemoval(t *testing.T) {
 // fillDisk fills a share of a node's disk, in percent, with a file that the store does not own.
 func (c *large) fillDisk(h *simHost, percent int64) {
 	file, err := h.disk.Create(leveldb.FileDesc{Type: leveldb.TypeTemp, Num: 1 << 30})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	defer file.Close()
-	if _, err := file.Write(make([]byte, c.diskSize*percent/100)); err != nil {
-		c.t.Fatal(err)
-	}
+	_, err = file.Write(make([]byte, c.diskSize*percent/100))
+	require.NoError(c.t, err)
 }

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 // The TestLarge tests check what must hold in a large cluster. By default they run with 12 nodes
@@ -49,12 +51,8 @@ func inClusterOf(t *testing.T, nodes int, test func(t *testing.T, c *large), pre
 		for _, f := range prepare {
 			f(c)
 		}
-		if err := s.form(); err != nil {
-			t.Fatal(err)
-		}
-		if err := s.awaitConverged(time.Minute); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.form())
+		require.NoError(t, s.awaitConverged(time.Minute))
 		test(t, c)
 	})
 }
@@ -69,18 +67,12 @@ func (c *large) ask(method, path, body string) (status int, answer string) {
 func (c *large) askNode(h *simHost, method, path, body string) (status int, answer string) {
 	c.t.Helper()
 	request, err := http.NewRequest(method, "http://"+h.ip+":7070"+path, strings.NewReader(body))
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	response, err := c.web.Do(request)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	defer response.Body.Close()
 	b, err := io.ReadAll(response.Body)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	return response.StatusCode, string(b)
 }
 

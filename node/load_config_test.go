@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func loadWithFlag(name, value string) (Config, error) {
@@ -14,9 +17,9 @@ func loadWithFlag(name, value string) (Config, error) {
 
 func TestTrustedProxiesSetting(t *testing.T) {
 	config, err := loadWithFlag("trusted-proxies", "10.0.0.0/8, 192.0.2.1,fd00::/8,::1")
-	if got := fmt.Sprint(config.TrustedProxies); err != nil || got != "[10.0.0.0/8 192.0.2.1/32 fd00::/8 ::1/128]" {
-		t.Errorf("got %s, %v", got, err)
-	}
+	got := fmt.Sprint(config.TrustedProxies)
+	require.NoError(t, err)
+	assert.Equal(t, "[10.0.0.0/8 192.0.2.1/32 fd00::/8 ::1/128]", got)
 }
 
 func TestInvalidOriginsAndProxies(t *testing.T) {

@@ -11,6 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/storage"
 )
 
@@ -32,13 +35,10 @@ func TestLostJournal(t *testing.T) {
 	})
 	c.stop("n3")
 	logs, err := filepath.Glob(filepath.Join(c.dir, "n3", "db", "*.log"))
-	if err != nil || len(logs) == 0 {
-		t.Fatalf("no journal: %v", err)
-	}
+	require.NoError(t, err, "no journal")
+	require.NotEmpty(t, logs, "no journal")
 	for _, l := range logs {
-		if err := os.Remove(l); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Remove(l))
 	}
 	c.start("n3")
 	c.await(10*time.Second, "in the ring", func() bool { return c.ring("n3") == c.ring("n1") })
@@ -85,15 +85,12 @@ func TestUnrecoverableLossNeedsOperator(t *testing.T) {
 	}
 	c.stop("n1")
 	for _, name := range []string{"db"} {
-		if err := os.RemoveAll(filepath.Join(c.dir, "n1", name)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.RemoveAll(filepath.Join(c.dir, "n1", name)))
 	}
 	c.start("n1")
-	if status, _, b := c.do("GET", c.url("n1")+"/v1/kv/b/k", ""); status != 503 ||
-		!strings.Contains(string(b), "rondo accept-loss "+c.nodes["n1"].currentInstance().store.Recovery().UnacceptedLossID()) {
-		t.Errorf("GET of what may have been lost: %d %s", status, b)
-	}
+	status, _, b := c.do("GET", c.url("n1")+"/v1/kv/b/k", "")
+	assert.Equal(t, 503, status, "GET of what may have been lost")
+	assert.Contains(t, string(b), "rondo accept-loss "+c.nodes["n1"].currentInstance().store.Recovery().UnacceptedLossID(), "GET of what may have been lost")
 	if status, _, b := c.do("POST", c.url("n1")+"/v1/node", `{"accept_loss":"00000001"}`); status != 400 {
 		t.Errorf("a word about another loss: %d %s", status, b)
 	}
@@ -119,9 +116,7 @@ func TestCorruptionDuringStartup(t *testing.T) {
 		pad[i] = byte(rand.Uint32()) // incompressible, so that the records in between get their own blocks
 	}
 	for _, name := range []string{"0", "a", "zz"} {
-		if err := c.nodes["n1"].currentInstance().store.PutMeta(name, pad); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.nodes["n1"].currentInstance().store.PutMeta(name, pad))
 	}
 	c.stop("n1")
 	c.start("n1") // flushes the journal to a table

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -160,9 +162,7 @@ func TestRemovedNodeDoesNotBringBackDeletedFields(t *testing.T) {
 func (a *apiTest) storedSize(node, key string) int {
 	h, _ := a.s.host(node)
 	object, _, err := h.running().store.Get(ring.NewKey("b", key))
-	if err != nil {
-		a.t.Fatal(err)
-	}
+	require.NoError(a.t, err)
 	return len(object)
 }
 

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
 )
@@ -18,9 +20,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	t.Parallel()
 	c := startThreeNodes(t)
 	doc, err := os.ReadFile("../docs/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	documented := map[string]string{}
 	for _, m := range regexp.MustCompile("(?m)^\\| `(rondo_[a-z_]+)` \\| ([a-z]+) \\| (.*) \\|$").
 		FindAllStringSubmatch(string(doc), -1) {
@@ -76,9 +76,7 @@ func TestMetricsPage(t *testing.T) {
 	const path = "../docs/metrics.md"
 	const tableHeader = "| metric | type | description |\n| --- | --- | --- |\n"
 	current, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	rows := map[string]string{} // by section
 	for _, d := range newMetrics().Definitions() {
 		rows[string(d.Section)] += fmt.Sprintf("| `%s` | %s | %s |\n", d.Name, d.Kind, d.Help)
@@ -101,9 +99,7 @@ func TestMetricsPage(t *testing.T) {
 	switch {
 	case generated == string(current):
 	case *rewrite:
-		if err := os.WriteFile(path, []byte(generated), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(path, []byte(generated), 0o644))
 	default:
 		t.Errorf("%s is out of date: run go test ./node -run TestMetricsPage -rewrite", path)
 	}
@@ -116,13 +112,9 @@ func TestRingMetrics(t *testing.T) {
 		{ID: ring.NodeID(self), Name: "n1", Weight: 1}, {ID: ring.NodeID(other), Name: "n2", Weight: 1},
 	}
 	stable, err := ring.NewLayout("cluster", 16, members[:1])
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	changing, err := stable.BeginChange(members, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, c := range []struct {
 		layout *ring.Layout
 		change *api.RingProgress

@@ -19,6 +19,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
@@ -288,18 +290,14 @@ func (r *modelRun) checkTransfers() {
 	run(r.s, source, backup...)
 	run(target, target.hosts[0], restore...)
 	c, err := target.client("n1")
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	require.NoError(r.t, err)
 	defer c.Close()
 	for _, bucket := range r.buckets {
 		restored := string(bucket.kind)
 		r.checkTransferred(c, restored, bucket)
 
 		imported := "imported-" + restored
-		if err := target.setBucket("n1", imported, bucket.settings()); err != nil {
-			r.t.Fatal(err)
-		}
+		require.NoError(r.t, target.setBucket("n1", imported, bucket.settings()))
 		r.avoidExpiry(bucket, modelMargin)
 		if len(bucket.list("", time.Now())) == 0 { // export refuses an empty bucket
 			continue
@@ -400,9 +398,7 @@ func (r *modelRun) startCluster() {
 	}
 	for _, h := range r.s.hosts {
 		c, err := client.New(client.Config{Nodes: []string{h.ip}, Dial: r.s.dialFromClients})
-		if err != nil {
-			r.t.Fatal(err)
-		}
+		require.NoError(r.t, err)
 		r.s.onClose = append(r.s.onClose, c.Close)
 		r.clients[h] = c
 	}
@@ -417,9 +413,7 @@ func (r *modelRun) startCluster() {
 		if r.regions == localInOneOfTwo && kind != linearizableBucket {
 			bucket.level = "local"
 		}
-		if err := r.s.setBucket("n1", string(kind), bucket.settings()); err != nil {
-			r.t.Fatal(err)
-		}
+		require.NoError(r.t, r.s.setBucket("n1", string(kind), bucket.settings()))
 		r.buckets = append(r.buckets, bucket)
 	}
 	time.Sleep(2 * time.Second) // until all nodes know the settings
@@ -952,9 +946,7 @@ func (r *modelRun) deletePrefix(bucket *modelBucket, prefix string) {
 func (r *modelRun) watch(bucket *modelBucket) (check func()) {
 	urls, _ := r.s.urls()
 	c, err := client.New(client.Config{Nodes: urls, Dial: r.s.dialFromClients})
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	require.NoError(r.t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	var watching sync.WaitGroup
 	stop := func() {

@@ -9,6 +9,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // Three new nodes form exactly one ring regardless of their start order, and keep it through
@@ -82,9 +85,7 @@ func TestRenamedMember(t *testing.T) {
 	t.Parallel()
 	c := startThreeNodes(t)
 	c.stop("n3")
-	if err := os.Rename(filepath.Join(c.dir, "n3"), filepath.Join(c.dir, "other")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Rename(filepath.Join(c.dir, "n3"), filepath.Join(c.dir, "other")))
 	c.start("other")
 	c.awaitReady()
 	for _, node := range []string{"n1", "other"} {
@@ -113,10 +114,9 @@ func TestLateNode(t *testing.T) {
 	if status, _, b := c.do("PUT", c.url("n4")+"/v1/kv/b/k", `{"a":1}`); status != 200 {
 		t.Fatalf("PUT through the late node: %d %s", status, b)
 	}
-	if status, _, b := c.do("GET", c.url("n4")+"/v1/kv/b/k?raw=true", ""); status != 200 ||
-		string(b) != `{"a":1}` {
-		t.Errorf("GET through the late node: %d %s", status, b)
-	}
+	status, _, b := c.do("GET", c.url("n4")+"/v1/kv/b/k?raw=true", "")
+	assert.Equal(t, 200, status, "GET through the late node")
+	assert.Equal(t, `{"a":1}`, string(b), "GET through the late node")
 	ok, why := late.Ready()
 	if ok || !strings.Contains(why, "not a member") {
 		t.Errorf("the late node says ready %v, %q", ok, why)
@@ -135,10 +135,9 @@ func TestNodesStop(t *testing.T) {
 	if status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/b/k", "1"); status != 200 {
 		t.Fatalf("PUT with two of three: %d %s", status, b)
 	}
-	if status, _, b := c.do("GET", c.url("n2")+"/v1/kv/b/k?raw=true", ""); status != 200 ||
-		string(b) != "1" {
-		t.Errorf("GET with two of three: %d %s", status, b)
-	}
+	status, _, b := c.do("GET", c.url("n2")+"/v1/kv/b/k?raw=true", "")
+	assert.Equal(t, 200, status, "GET with two of three")
+	assert.Equal(t, "1", string(b), "GET with two of three")
 	c.stop("n2")
 	c.await(10*time.Second, "refused at once", func() bool {
 		status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/b/k", "2")
@@ -232,12 +231,8 @@ func TestFailedStartFormsNothing(t *testing.T) {
 		Data: dir, Name: "n2", Cluster: "other", HTTP: "127.0.0.1:0", Peer: "127.0.0.1:0",
 		Gossip: first.GossipAddr(),
 	}, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := n.Open(); err == nil || !strings.Contains(err.Error(), "address already in use; stop the process") {
-		t.Fatalf("open with a taken gossip address: %v", err)
-	}
+	require.NoError(t, err)
+	require.ErrorContains(t, n.Open(), "address already in use; stop the process", "open with a taken gossip address")
 	late := c.start("n2") // the same data directory, in the cluster of n1
 	c.await(10*time.Second, "in the ring of n1", func() bool { return c.ring("n2") == c.ring("n1") })
 	if ok, _ := late.Ready(); ok {

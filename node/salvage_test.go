@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
@@ -20,9 +22,7 @@ func (a *apiTest) salvage(bucket, query string) (keys []string, missing []int) {
 	for {
 		var page api.Page[string]
 		r := a.ok("n1", "GET", "kv/"+bucket+"?salvage=true&limit=3"+query+cursor, "")
-		if err := json.Unmarshal([]byte(r.Body), &page); err != nil {
-			a.t.Fatal(err)
-		}
+		require.NoError(a.t, json.Unmarshal([]byte(r.Body), &page))
 		keys = append(keys, page.Keys...)
 		missing = append(missing, page.MissingPartitions...)
 		if page.Cursor == "" {
@@ -41,9 +41,7 @@ func TestSalvageNamesMissingPartitions(t *testing.T) {
 			key := fmt.Sprintf("k%02d", i)
 			a.ok("n1", "PUT", "kv/b/"+key, "1")
 			var placed api.Explanation
-			if err := json.Unmarshal([]byte(a.ok("n1", "GET", "explain/b/"+key, "").Body), &placed); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, json.Unmarshal([]byte(a.ok("n1", "GET", "explain/b/"+key, "").Body), &placed))
 			lost[placed.Partition] = !slices.Contains(a.owners("b", key), "n1")
 			if !lost[placed.Partition] {
 				wantKeys = append(wantKeys, key)
@@ -66,9 +64,7 @@ func TestSalvageNamesMissingPartitions(t *testing.T) {
 		wantError := fmt.Sprintf("incomplete: no live and intact replica of %d partitions", len(missing))
 		a.rondo(shell.ExitFailure, wantError, "export", "b", file, "--salvage")
 		exported, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if got := strings.Count(string(exported), "\n"); got != len(wantKeys) {
 			t.Errorf("the file has %d keys, want %d", got, len(wantKeys))
 		}

@@ -13,6 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/antientropy/lag"
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -154,9 +157,7 @@ func (tt *truthTest) run(tick func(elapsed time.Duration)) {
 
 func (a *apiTest) getJSON(node, path string, into any) {
 	a.t.Helper()
-	if err := json.Unmarshal([]byte(a.ok(node, http.MethodGet, path, "").Body), into); err != nil {
-		a.t.Fatal(err)
-	}
+	require.NoError(a.t, json.Unmarshal([]byte(a.ok(node, http.MethodGet, path, "").Body), into))
 }
 
 // choice returns what a node advises about one choice for a bucket.
@@ -213,9 +214,7 @@ func TestAdviceMatchesTheTruth(t *testing.T) {
 			}
 			tt.s.repair.held.Store(true)
 			tt.do("wait 5s", "start n3")
-			if err := tt.s.awaitConverged(time.Minute); err != nil {
-				tt.t.Fatal(err)
-			}
+			require.NoError(tt.t, tt.s.awaitConverged(time.Minute))
 			tt.watchArrival(0, 2, sent)
 			tt.read(noTick)
 			if metrics := tt.callPath("n1", http.MethodGet, "/metrics", "").Body; !strings.Contains(metrics, `rondo_lagging_peer_seconds{name="n3"`) {
@@ -354,17 +353,17 @@ func TestAdviceReportsWhatIsMissing(t *testing.T) {
 		for _, node := range []string{"n1", "n2", "n3"} {
 			a.ok(node, http.MethodPut, "kv/b/k", "1")
 		}
-		if choice := a.choice("n1", "b", "w=one"); choice.Samples != 3 || choice.State != api.ChoiceTooFewSamples {
-			t.Errorf("after a write through each node: %+v", choice)
-		}
+		choice := a.choice("n1", "b", "w=one")
+		assert.Equal(t, int64(3), choice.Samples, "after a write through each node")
+		assert.Equal(t, api.ChoiceTooFewSamples, choice.State, "after a write through each node")
 
 		a.do("crash n3", "wait 10s")
 		a.ok("n1", http.MethodPut, "kv/b/k", "2")
 		var advice api.Advice
 		a.getJSON("n1", "advice", &advice)
-		if advice.Silent["n3"] == "" || len(advice.Notes) != 1 || !strings.Contains(advice.Notes[0], "n3") {
-			t.Errorf("while n3 is down: %+v", advice)
-		}
+		assert.NotEmpty(t, advice.Silent["n3"], "while n3 is down")
+		require.Len(t, advice.Notes, 1, "while n3 is down")
+		assert.Contains(t, advice.Notes[0], "n3", "while n3 is down")
 
 		a.do("wait 20s")
 		var history api.History

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/internal/test/memnet"
 	"github.com/rondodb/rondo/ring"
@@ -172,9 +174,7 @@ func (a *apiTest) createBucket(name, settings string) {
 func (a *apiTest) client() *client.Client {
 	urls, _ := a.s.urls()
 	c, err := client.New(client.Config{Nodes: urls, Dial: a.s.dialFromClients, Connections: 300})
-	if err != nil {
-		a.t.Fatal(err)
-	}
+	require.NoError(a.t, err)
 	a.s.onClose = append(a.s.onClose, c.Close)
 	return c
 }

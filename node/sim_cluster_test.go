@@ -22,6 +22,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	leveldb "github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/antientropy"
@@ -198,9 +199,7 @@ func simulated(t *testing.T, test func(t *testing.T, s *simulation)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSimulation(dir, 1)
 		defer func() {
-			if err := s.close(); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, s.close())
 			time.Sleep(simLinger)
 		}()
 		test(t, s)

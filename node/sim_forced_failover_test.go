@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/storage"
 )
@@ -234,14 +237,14 @@ func (a *apiTest) wantFenced(nodes ...string) {
 			a.t.Fatalf("/readyz of %s: %d %s\n%s", node, status, why, a.s.log.tail(60))
 		}
 		for _, path := range []string{"kv/script/k?w=local", "kv/script/k?w=one", "kv/locks/lock"} {
-			if r := a.call(node, "PUT", path, "1"); r.Outcome != "not_applied" || !strings.Contains(r.Detail, "fenced") {
-				a.t.Errorf("PUT %s through %s: %s: %s", path, node, r.summary(), r.Detail)
-			}
+			r := a.call(node, "PUT", path, "1")
+			assert.Equal(a.t, "not_applied", r.Outcome, "PUT %s through %s", path, node)
+			assert.Contains(a.t, r.Detail, "fenced", "PUT %s through %s", path, node)
 		}
 		for _, path := range []string{"kv/script/k?r=one", "kv/script/k?r=all", "kv/script", "kv/locks/lock"} {
-			if r := a.call(node, "GET", path, ""); r.Status != http.StatusServiceUnavailable || !strings.Contains(r.Detail, "fenced") {
-				a.t.Errorf("GET %s through %s: %s: %s", path, node, r.summary(), r.Detail)
-			}
+			r := a.call(node, "GET", path, "")
+			assert.Equal(a.t, http.StatusServiceUnavailable, r.Status, "GET %s through %s", path, node)
+			assert.Contains(a.t, r.Detail, "fenced", "GET %s through %s", path, node)
 		}
 	}
 }
@@ -277,9 +280,7 @@ func (c failoverCase) checkRecovery(a *apiTest) {
 func (a *apiTest) awaitMember(node string) {
 	a.t.Helper()
 	h, err := a.s.host(node)
-	if err != nil {
-		a.t.Fatal(err)
-	}
+	require.NoError(a.t, err)
 	a.wantWithinMinute(node+" is a member", func() string {
 		if a.s.outside(h) {
 			return a.s.describeRing(a.s.newestRing())
@@ -388,9 +389,7 @@ func (a *apiTest) awaitMeta(l *instance, name string) {
 	a.t.Helper()
 	for range 20_000 {
 		record, err := l.store.GetMeta(name)
-		if err != nil {
-			a.t.Fatal(err)
-		}
+		require.NoError(a.t, err)
 		if record != nil {
 			return
 		}

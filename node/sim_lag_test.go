@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
@@ -50,9 +53,7 @@ func withReadReplica(t *testing.T, test func(t *testing.T, l *lagTest)) {
 func (a *apiTest) reportedLag(node, region string) *time.Duration {
 	a.t.Helper()
 	var cluster api.Cluster
-	if err := json.Unmarshal([]byte(a.ok(node, http.MethodGet, "cluster", "").Body), &cluster); err != nil {
-		a.t.Fatal(err)
-	}
+	require.NoError(a.t, json.Unmarshal([]byte(a.ok(node, http.MethodGet, "cluster", "").Body), &cluster))
 	for _, r := range cluster.Regions {
 		if r.Name == region && r.LagS != nil {
 			return new(time.Duration(*r.LagS * float64(time.Second)))
@@ -69,9 +70,7 @@ func (l *lagTest) realLag() time.Duration {
 				continue
 			}
 			object, _, err := h.running().store.Get(l.pending[0].key)
-			if err != nil {
-				l.t.Fatal(err)
-			}
+			require.NoError(l.t, err)
 			if object == nil {
 				return time.Since(l.pending[0].acked)
 			}
@@ -85,9 +84,8 @@ func (l *lagTest) sample() lagSample {
 	l.t.Helper()
 	inPrimary := l.reportedLag("n2", "us")
 	inReplica := l.reportedLag("n5", "us")
-	if inPrimary == nil || inReplica == nil {
-		l.t.Fatalf("the lag is unknown: n2 reports %v, n5 %v", inPrimary, inReplica)
-	}
+	require.NotNil(l.t, inPrimary, "the lag is unknown")
+	require.NotNil(l.t, inReplica, "the lag is unknown")
 	s := lagSample{real: l.realLag(), inPrimary: *inPrimary, inReplica: *inReplica}
 	if min(s.inPrimary, s.inReplica) < s.real-lagTolerance {
 		l.t.Fatalf("less than the real lag is reported: %v\n%s", s, l.s.log.tail(30))
@@ -132,9 +130,8 @@ func (s lagSample) String() string {
 func (l *lagTest) want(what string, s lagSample, least, most time.Duration) {
 	l.t.Helper()
 	l.t.Logf("%s: %v", what, s)
-	if s.real < least || max(s.inPrimary, s.inReplica) > most {
-		l.t.Errorf("%s: %v; want from %v to %v", what, s, least, most)
-	}
+	assert.GreaterOrEqual(l.t, s.real, least, what)
+	assert.LessOrEqual(l.t, max(s.inPrimary, s.inReplica), most, what)
 }
 
 func TestLagDuringPartition(t *testing.T) {

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
@@ -46,13 +48,9 @@ func TestFenceIsRelearnedAfterDiskLoss(t *testing.T) {
 		}
 		at := uint64(time.Now().Add(-time.Second).UnixNano())
 		for _, h := range s.hosts {
-			if err := h.running().store.Tombstones().SetClosed(groups, at); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, h.running().store.Tombstones().SetClosed(groups, at))
 		}
-		if err := s.hosts[0].running().store.Tombstones().SetStable(groups, at); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.hosts[0].running().store.Tombstones().SetStable(groups, at))
 		do("lose n3 for 1s", "")
 		do("wait 2s", "")
 		do("whole", "within a minute")
@@ -130,10 +128,9 @@ func TestWritesSurviveLossOfOwnership(t *testing.T) {
 			writes.Go(func() {
 				key := ring.NewKey(scriptBucket, fmt.Sprint("k", i))
 				two := request.Value{ContentType: vclock.TypeText, Bytes: []byte("two")}
-				if _,
-					err := s.hosts[0].running().coordinator.Put(&stalled{Context: ctx, goOn: goOn}, key, two, quorum.WriteOptions{EmptyContext: true}); err != nil {
-					t.Errorf("%s: %v", key.Name, err)
-				}
+				_,
+					err := s.hosts[0].running().coordinator.Put(&stalled{Context: ctx, goOn: goOn}, key, two, quorum.WriteOptions{EmptyContext: true})
+				assert.NoError(t, err, key.Name)
 			})
 		}
 		do("settled n1 n2 n3 n4", "ring of n1 n2 n3 n4")

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
@@ -41,17 +43,13 @@ func newGroupedReader(t *testing.T, s *simulation) *groupedReader {
 		return batchingConn{conn}, err
 	}
 	c, err := client.New(client.Config{Nodes: urls[:1], Dial: dial})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s.onClose = append(s.onClose, c.Close)
-	if _, err := admin.SetBucket(t.Context(), c, "linearizable", api.Bucket{N: 3, Resolve: "siblings", Consistency: "linearizable"}); err != nil {
-		t.Fatal(err)
-	}
+	_, err = admin.SetBucket(t.Context(), c, "linearizable", api.Bucket{N: 3, Resolve: "siblings", Consistency: "linearizable"})
+	require.NoError(t, err)
 	for range groupedKeys { // the client opens a pipeline after some ordinary requests
-		if _, err := c.Get(t.Context(), "eventual", "missing"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Get(t.Context(), "eventual", "missing")
+		require.NoError(t, err)
 	}
 	return &groupedReader{t: t, sim: s, client: c}
 }
@@ -67,16 +65,13 @@ func (r *groupedReader) entry(i int) (bucket, key, value string) {
 // writeAll gives each key a new value through n2.
 func (r *groupedReader) writeAll() {
 	c, err := r.sim.client("n2")
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	require.NoError(r.t, err)
 	defer c.Close()
 	r.version++
 	for i := range groupedKeys {
 		bucket, key, value := r.entry(i)
-		if _, err := c.Put(r.t.Context(), bucket, key, []byte(value)); err != nil {
-			r.t.Fatal(err)
-		}
+		_, err := c.Put(r.t.Context(), bucket, key, []byte(value))
+		require.NoError(r.t, err)
 	}
 }
 

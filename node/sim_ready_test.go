@@ -1,8 +1,10 @@
 package node
 
 import (
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/effort"
 )
@@ -14,17 +16,14 @@ func TestReadinessNamesTheMissingOwner(t *testing.T) {
 		for _, line := range []string{
 			"cluster 3", "puts n1 k 20 v", "crash n3", "lose n2 for 1s", "wait 1m",
 		} {
-			if _, err := s.run(line); err != nil {
-				t.Fatalf("%s: %v", line, err)
-			}
+			_, err := s.run(line)
+			require.NoError(t, err, line)
 		}
 		n2, err := s.host("n2")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if ok, why := n2.node.Ready(); ok || !strings.Contains(why, "n3 is dead: bring it back, or remove or replace it") ||
-			strings.Contains(why, "n1 is") {
-			t.Errorf("ready: %v, %s", ok, why)
-		}
+		require.NoError(t, err)
+		ok, why := n2.node.Ready()
+		require.False(t, ok, "ready")
+		assert.Contains(t, why, "n3 is dead: bring it back, or remove or replace it", "ready")
+		assert.NotContains(t, why, "n1 is", "ready")
 	})
 }

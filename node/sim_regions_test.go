@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
@@ -78,9 +81,7 @@ func (a *apiTest) wantReady() {
 // nodeClient returns a Go client of one node.
 func (a *apiTest) nodeClient(node string) *client.Client {
 	c, err := a.s.client(node)
-	if err != nil {
-		a.t.Fatal(err)
-	}
+	require.NoError(a.t, err)
 	a.s.onClose = append(a.s.onClose, c.Close)
 	return c
 }
@@ -337,15 +338,13 @@ func TestReadReplicaIsCutOff(t *testing.T) {
 			{"PUT", "kv/locks/counter"},
 		} {
 			r := a.call("n4", request[0], request[1], "")
-			if r.Status != http.StatusServiceUnavailable || !strings.Contains(r.Detail, "region us is a read replica") {
-				t.Errorf("%s in the read replica: %s: %s", request, r.summary(), r.Detail)
-			}
+			assert.Equal(t, http.StatusServiceUnavailable, r.Status, "%s in the read replica", request)
+			assert.Contains(t, r.Detail, "region us is a read replica", "%s in the read replica", request)
 		}
 
 		a.ok("n1", "PUT", "buckets/b", `{"ttl":"1h"}`)
-		if _, err := admin.AddUser(t.Context(), a.nodeClient("n1"), "alice", api.UserChange{Grants: []string{"write b"}}); err != nil {
-			t.Errorf("add a user in the primary region: %v", err)
-		}
+		_, err := admin.AddUser(t.Context(), a.nodeClient("n1"), "alice", api.UserChange{Grants: []string{"write b"}})
+		assert.NoError(t, err, "add a user in the primary region")
 		a.do("heal")
 		a.want("whole", "within a minute")
 		a.want("digests", "within a minute")
@@ -393,8 +392,7 @@ func TestRepeatedPromotionNamesTheChangeUnderWay(t *testing.T) {
 	withAPI(t, []string{"regions eu=3 us=3"}, func(t *testing.T, a *apiTest) {
 		a.call("n1", "POST", "cluster/ring", `{"promote":"us"}`)
 		r := a.call("n1", "POST", "cluster/ring", `{"promote":"us"}`)
-		if r.Status != 409 || !strings.Contains(r.Detail, "rondo ring status --watch") {
-			t.Errorf("got %s: %s", r.summary(), r.Detail)
-		}
+		assert.Equal(t, 409, r.Status)
+		assert.Contains(t, r.Detail, "rondo ring status --watch")
 	})
 }

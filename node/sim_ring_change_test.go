@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
@@ -33,18 +35,14 @@ type ringChange struct {
 func TestRingChangesAlone(t *testing.T) {
 	effort.Require(t, effort.Nightly)
 	simulated(t, func(t *testing.T, s *simulation) {
-		if err := s.start(3, 2); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.start(3, 2))
 		s.fillWith(t, ringKeys, 300)
 		err := s.startLoad(verify.Config{
 			Run: "ring", Clients: 8, Keys: 20, Pace: 30 * time.Millisecond,
 			Timeout:            2 * time.Second,
 			ConvergenceTimeout: time.Minute,
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		time.Sleep(20 * time.Second)
 		walks, endWalks := s.listContinuously(t, ringKeys)
 		var before sample
@@ -86,9 +84,7 @@ func TestRingChangesAlone(t *testing.T) {
 		endWalks()
 		t.Logf("%d walks over all keys", walks.Load())
 		result, err := s.finish()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if v := result.Verdict(); v != "PASS" {
 			t.Error(v)
 		}
@@ -143,15 +139,12 @@ func (s *simulation) listContinuously(t *testing.T, keys int) (walks *atomic.Int
 func (s *simulation) fillWith(t *testing.T, keys, size int) {
 	t.Helper()
 	c, err := s.client("n1")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer c.Close()
 	value := make([]byte, size)
 	for i := range keys {
-		if _, err := c.Put(t.Context(), scriptBucket, fmt.Sprint("fill", i), value); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Put(t.Context(), scriptBucket, fmt.Sprint("fill", i), value)
+		require.NoError(t, err)
 	}
 }
 
@@ -211,13 +204,9 @@ func (s *simulation) changeRing(t *testing.T, c ringChange) {
 func (s *simulation) planOf(t *testing.T, c api.RingChange) *api.RingPlan {
 	t.Helper()
 	b, err := json.Marshal(c)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	body := map[string]any{}
-	if err := json.Unmarshal(b, &body); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(b, &body))
 	body["dry_run"] = true
 	status, answer := s.call(ringRequest{
 		method: http.MethodPost, path: "/v1/cluster/ring", body: body, first: s.hosts[0],
@@ -276,9 +265,7 @@ func (s *simulation) leastMoves(t *testing.T, from, to *ring.Layout) (sum int64)
 	t.Helper()
 	for _, h := range s.up() {
 		weights, err := groupSizesOf(h)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, w := range weights {
 			if to.PreferenceList(w.ReplicaGroup.Partition)[0] != h.id {
 				continue // counted once

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 )
 
@@ -52,14 +54,11 @@ func TestSecretIsReplacedUnderLoad(t *testing.T) {
 	t.Parallel()
 	simulated(t, func(t *testing.T, s *simulation) {
 		mustRun(t, s, "secret")
-		if err := s.start(3, 0); err != nil {
-			t.Fatal(err)
-		}
-		if err := s.startLoad(verify.Config{
+		require.NoError(t, s.start(3, 0))
+		err := s.startLoad(verify.Config{
 			Run: "secret", Clients: 8, Keys: 40, Pace: 100 * time.Millisecond, ConvergenceTimeout: time.Minute,
-		}); err != nil {
-			t.Fatal(err)
-		}
+		})
+		require.NoError(t, err)
 		time.Sleep(5 * time.Second)
 		began := s.hosts[0].running().secret.AdminPassword()
 		for range 2 {
@@ -85,9 +84,7 @@ func TestSecretIsReplacedUnderLoad(t *testing.T) {
 			t.Errorf("only %d requests", all)
 		}
 		result, err := s.finish()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if v := result.Verdict(); v != "PASS" {
 			t.Error(v)
 		}

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
@@ -33,9 +35,7 @@ func TestSlowNode(t *testing.T) {
 					t.Parallel()
 					var before, during sample
 					simulated(t, func(t *testing.T, s *simulation) {
-						if err := s.start(test.nodes, 0); err != nil {
-							t.Fatal(err)
-						}
+						require.NoError(t, s.start(test.nodes, 0))
 						if test.zones != "" {
 							mustRun(t, s, test.zones, "settled")
 						}
@@ -46,17 +46,13 @@ func TestSlowNode(t *testing.T) {
 							ConvergenceTimeout: time.Minute, Sticky: true,
 							Workloads: []verify.Workload{verify.Registers},
 						})
-						if err != nil {
-							t.Fatal(err)
-						}
+						require.NoError(t, err)
 						time.Sleep(5 * time.Second)
 						before = measure(observe(t, s, test.slow), test.slow)
 						mustRun(t, s, fault)
 						during = measure(observe(t, s, test.slow), test.slow)
 						result, err := s.finish()
-						if err != nil {
-							t.Fatal(err)
-						}
+						require.NoError(t, err)
 						if v := result.Verdict(); v != "PASS" {
 							t.Error(v)
 						}
@@ -94,9 +90,7 @@ func observe(t *testing.T, s *simulation, except string) []check.Op {
 				continue
 			}
 			c, err := s.client(h.name)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			for kind, ask := range map[check.Kind]func() error{
 				listing: func() error {
 					query := url.Values{"limit": {"10"}}
@@ -132,9 +126,8 @@ func observe(t *testing.T, s *simulation, except string) []check.Op {
 func mustRun(t *testing.T, s *simulation, lines ...string) {
 	t.Helper()
 	for _, line := range lines {
-		if _, err := s.run(line); err != nil {
-			t.Fatalf("%s: %v", line, err)
-		}
+		_, err := s.run(line)
+		require.NoError(t, err, line)
 	}
 }
 

@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/bucket"
@@ -103,9 +106,7 @@ func TestTableCounterUnderFaults(t *testing.T) {
 		clients.Wait()
 
 		var final struct{ Item tableCounter }
-		if err := json.Unmarshal([]byte(a.onTableOK("n4", "GetItem", key).Body), &final); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, json.Unmarshal([]byte(a.onTableOK("n4", "GetItem", key).Body), &final))
 		if total, additions := final.Item.Total.N, len(final.Item.Additions.SS); total != additions || len(totals) < 50 {
 			t.Errorf("the total is %d after %d additions, of which %d were acknowledged", total, additions, len(totals))
 		}
@@ -200,16 +201,14 @@ func TestPagesGetPastValuesThatAreNotItems(t *testing.T) {
 			for start := json.RawMessage("null"); start != nil; {
 				var page tableResponse
 				body := a.onTableOK("n1", read.operation, fmt.Sprintf(`%s,"Limit":1,"ExclusiveStartKey":%s`, read.fields, start)).Body
-				if err := json.Unmarshal([]byte(body), &page); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, json.Unmarshal([]byte(body), &page))
 				items = append(items, page.Items...)
 				start = page.LastEvaluatedKey
 				cursors += strings.Count(string(start), "Cursor")
 			}
-			if len(items) != 1 || items[0] != last || cursors == 0 {
-				t.Errorf("%s %s: got %v, with %d cursors", read.operation, read.fields, items, cursors)
-			}
+			require.Len(t, items, 1, "%s %s", read.operation, read.fields)
+			assert.Equal(t, last, items[0], "%s %s", read.operation, read.fields)
+			assert.NotZero(t, cursors, "%s %s", read.operation, read.fields)
 		}
 	})
 }
@@ -224,13 +223,9 @@ func (a *apiTest) putUnchecked(value string, keys ...string) {
 	}
 	ctx, cancel := context.WithTimeout(a.t.Context(), 5*time.Second)
 	defer cancel()
-	if err := n.coordinator.Batch(ctx, nil, writes, nil); err != nil {
-		a.t.Fatal(err)
-	}
+	require.NoError(a.t, n.coordinator.Batch(ctx, nil, writes, nil))
 	for _, write := range writes {
-		if write.Err != nil {
-			a.t.Fatal(write.Err)
-		}
+		require.NoError(a.t, write.Err)
 	}
 }
 
@@ -282,13 +277,9 @@ func TestPutThatBeganBeforeATableStaysOutOfIt(t *testing.T) {
 			a.onTable("n1", "CreateTable", createTable)
 		}()
 		put, err := http.NewRequest(http.MethodPut, "http://"+a.s.hosts[0].ip+":7070/v1/kv/items/a/", body)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		response, err := a.http.Do(put)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer response.Body.Close()
 		if response.StatusCode != http.StatusServiceUnavailable {
 			t.Errorf("got status %d, want 503", response.StatusCode)
@@ -321,9 +312,7 @@ func TestDeletedTableIsForgotten(t *testing.T) {
 				a.wantFields(a.ok("n3", http.MethodGet, "kv/items~recovered", ""), `{"keys":[]}`)
 				current, _ := a.s.hosts[2].running().buckets.Resolve("items")
 				stored, err := a.s.hosts[2].running().store.Listing().Buckets(10)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				for _, id := range stored {
 					if id != current {
 						t.Errorf("n3 stores %s, want only %s", id, current)

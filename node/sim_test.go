@@ -16,6 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -283,9 +285,8 @@ var quickScripts = []string{
 // expected output.
 func TestScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatal("no scripts: ", err)
-	}
+	require.NoError(t, err, "no scripts")
+	require.NotEmpty(t, files, "no scripts")
 	for _, name := range quickScripts {
 		if !slices.Contains(files, filepath.Join("testdata", name+".txt")) {
 			t.Errorf("quickScripts names %s, which does not exist", name)
@@ -306,9 +307,7 @@ func TestScripts(t *testing.T) {
 				return
 			}
 			if *rewrite {
-				if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, os.WriteFile(file, []byte(got), 0o644))
 				return
 			}
 			t.Errorf("the answers have changed (-rewrite keeps them):\n%s\nlog:\n%s", got, r.log)
@@ -323,9 +322,7 @@ func TestScripts(t *testing.T) {
 func runScriptFile(t *testing.T, file string) (got, want string, r *simRun) {
 	t.Helper()
 	b, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var script, kept []string // kept has the lines that are not output
 	for _, line := range strings.Split(strings.TrimRight(string(b), "\n"), "\n") {
 		command, is := strings.CutPrefix(line, "> ")

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
@@ -23,17 +25,13 @@ func TestRemovedUserIsRefusedInTime(t *testing.T) {
 			c, err := client.New(client.Config{
 				Nodes: []string{node}, Dial: s.dialFromClients, User: user, Password: password, PlainHTTP: true,
 			})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			t.Cleanup(c.Close)
 			return c
 		}
 		operator := connect(nodes[0], "", "")
 		alice, err := admin.AddUser(t.Context(), operator, "alice", api.UserChange{Grants: []string{"write carts"}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		refuses := func(node string) bool {
 			_, err := connect(node, alice.Name, alice.Password).Put(t.Context(), "carts", "k", []byte("1"))
 			var refusal *client.Error
@@ -58,9 +56,7 @@ func TestRemovedUserIsRefusedInTime(t *testing.T) {
 				t.Errorf("%s still serves the user %v after the removal began", node, limit)
 			}
 		}
-		if err := <-removed; err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, <-removed)
 
 		time.Sleep(time.Until(resumes) + limit)
 		if !refuses(nodes[2]) {

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/client"
 )
 
@@ -28,9 +30,7 @@ func TestWatchersInRegions(t *testing.T) {
 		connect := func(region, level string, nodes ...string) *client.Client {
 			t.Helper()
 			c, err := client.New(client.Config{Nodes: nodes, Region: region, Dial: s.dialFromClients, Timeout: time.Second})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			t.Cleanup(c.Close)
 			return c.With(client.Options{R: level, W: level})
 		}
@@ -38,9 +38,8 @@ func TestWatchersInRegions(t *testing.T) {
 		us := connect("us", "local", nodes...)
 		put := func(c *client.Client, key, value string) {
 			t.Helper()
-			if _, err := c.Put(t.Context(), "watched", key, []byte(value)); err != nil {
-				t.Fatalf("put %s: %v", key, err)
-			}
+			_, err := c.Put(t.Context(), "watched", key, []byte(value))
+			require.NoError(t, err, "put %s", key)
 		}
 
 		ctx, cancel := context.WithCancel(t.Context())

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -54,9 +56,7 @@ func TestWatchersKnowTheLastState(t *testing.T) {
 		c, err := client.New(client.Config{
 			Nodes: nodes, Dial: s.dialFromClients, Timeout: time.Second,
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer c.Close()
 		const keys = 12
 		// write changes keys of its own until the context ends, each time to a new value.

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -111,9 +113,7 @@ func TestSizesOfALargeTableAreExtrapolated(t *testing.T) {
 				GlobalSecondaryIndexes [1]struct{ ItemCount int }
 			}
 		}
-		if err := json.Unmarshal([]byte(a.onTableOK("n1", "DescribeTable", "").Body), &described); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, json.Unmarshal([]byte(a.onTableOK("n1", "DescribeTable", "").Body), &described))
 		if got := described.Table.ItemCount; got != 30 {
 			t.Errorf("the table has %d items, want 30", got)
 		}

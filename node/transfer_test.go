@@ -14,6 +14,8 @@ import (
 
 	"filippo.io/age"
 	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/cmd/rondo/cli/transfer"
@@ -54,13 +56,9 @@ func startTarget(t *testing.T, first *simulation, nodes int, setup ...func(*simu
 		set(target)
 	}
 	first.onClose = append(first.onClose, func() {
-		if err := target.close(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, target.close())
 	})
-	if err := target.start(nodes, 0); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, target.start(nodes, 0))
 	return target
 }
 
@@ -91,13 +89,9 @@ func (a *apiTest) rondo(wantCode int, wantOutput string, args ...string) string 
 func newBackupKey(t *testing.T) (publicKey, identityFile string) {
 	t.Helper()
 	key, err := age.GenerateX25519Identity()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	identityFile = filepath.Join(t.TempDir(), "key.txt")
-	if err := os.WriteFile(identityFile, []byte(key.String()+"\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(identityFile, []byte(key.String()+"\n"), 0o600))
 	return key.Recipient().String(), identityFile
 }
 
@@ -142,9 +136,8 @@ func TestSiblingsAreTransferredOrReported(t *testing.T) {
 		a.rondo(shell.ExitOK, "imported 9 records", "import", "imported", file)
 		for i := range keys {
 			got := a.ok("n2", http.MethodGet, fmt.Sprint("kv/imported/k", i, "?r=all"), "")
-			if len(got.Values) != 2 || got.value() != "2" {
-				t.Errorf("got %s, want 2 and 1", got.Body)
-			}
+			require.Len(t, got.Values, 2)
+			assert.Equal(t, "2", got.value())
 		}
 
 		a.createBucket("one", linearizableSettings)
@@ -231,8 +224,7 @@ func TestSalvageFromOneReplica(t *testing.T) {
 		a.rondo(shell.ExitUsage, "--salvage", "export", "b", "--r", "one")
 		a.rondo(shell.ExitUnavailable, "--salvage", "export", "b")
 		out := a.rondo(shell.ExitOK, "warning: --salvage", "export", "b", "--salvage")
-		if !strings.Contains(out, `{"key":"stays",`) || !strings.Contains(out, "exported 1 key ") {
-			t.Errorf("got %s", out)
-		}
+		assert.Contains(t, out, `{"key":"stays",`)
+		assert.Contains(t, out, "exported 1 key ")
 	})
 }

@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"net/http"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // A watcher on one node is notified of writes through other nodes, and of expirations.
@@ -23,9 +26,7 @@ func TestWatchersSeeWritesThroughAnyNode(t *testing.T) {
 func hearsOfWrites(t *testing.T, c *cluster, bucket string) {
 	c.do("PUT", c.url("n1")+"/v1/kv/"+bucket+"/before", "1")
 	response, err := http.Get(c.url("n1") + "/v1/watch/" + bucket)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer response.Body.Close()
 	lines := bufio.NewScanner(response.Body)
 	next := func() (key string, values int, reset bool) {
@@ -59,9 +60,8 @@ func hearsOfWrites(t *testing.T, c *cluster, bucket string) {
 		for key == want && values == 0 {
 			key, values, _ = next()
 		}
-		if key != want || values != 1 {
-			t.Fatalf("got %s with %d values, want %s with one", key, values, want)
-		}
+		require.Equal(t, want, key)
+		require.Equal(t, 1, values)
 	}
 	put := func(node, keyAndQuery string) {
 		t.Helper()
@@ -83,7 +83,6 @@ func hearsOfWrites(t *testing.T, c *cluster, bucket string) {
 	for key == "brief" && values == 1 {
 		key, values, _ = next()
 	}
-	if key != "brief" || values != 0 {
-		t.Errorf("got %s with %d values, want brief with none", key, values)
-	}
+	assert.Equal(t, "brief", key)
+	assert.Zero(t, values)
 }

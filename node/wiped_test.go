@@ -7,6 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/storage"
 )
 
@@ -16,9 +19,7 @@ func TestWipedWhileRunning(t *testing.T) {
 	c := startThreeNodes(t)
 	n := c.nodes["n3"]
 	dir := filepath.Join(c.dir, "n3")
-	if err := errors.Join(os.Rename(dir, dir+".was"), os.Mkdir(dir, 0o700)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(os.Rename(dir, dir+".was"), os.Mkdir(dir, 0o700)))
 	select {
 	case <-n.done:
 	case <-time.After(30 * time.Second):
@@ -36,7 +37,7 @@ func TestWipedWhileRunning(t *testing.T) {
 	if err := n.Close(t.Context()); !errors.Is(err, storage.ErrDirectoryLost) {
 		t.Errorf("close: got %v, want ErrDirectoryLost", err)
 	}
-	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
-		t.Errorf("the directory holds %v: %v", files, err)
-	}
+	files, err := os.ReadDir(dir)
+	require.NoError(t, err, "the directory holds %v", files)
+	assert.Empty(t, files, "the directory holds %v", files)
 }

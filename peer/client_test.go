@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
@@ -79,9 +82,7 @@ func TestCalls(t *testing.T) {
 		t.Errorf("digest: got %s, want %s", got, want)
 	}
 	for _, object := range [][]byte{big, []byte("small"), big, big} {
-		if err := write(ctx, client, ring.NewKey("b", "k"), object); err != nil {
-			t.Errorf("write: %v", err)
-		}
+		assert.NoError(t, write(ctx, client, ring.NewKey("b", "k"), object), "write")
 	}
 	client.Write(ctx, idB, 7, ring.NewKey("b", "k"), []byte("small"), true, true,
 		func(more bool, err error) {
@@ -91,9 +92,9 @@ func TestCalls(t *testing.T) {
 		t.Errorf("write to a replica that holds more: got %s, want %s", got, want)
 	}
 	answer, err := client.Call(ctx, idB, 3, OpCoordinate, []byte("x"))
-	if want := string(idA) + " 3 coordinate x"; err != nil || string(answer) != want {
-		t.Errorf("coordinate: got %q, %v, want %q", answer, err, want)
-	}
+	want := string(idA) + " 3 coordinate x"
+	require.NoError(t, err, "coordinate")
+	assert.Equal(t, want, string(answer), "coordinate")
 	answer, err = client.Call(ctx, idB, 4, OpList, nil)
 	if err != nil ||
 		!strings.HasSuffix(string(answer), "4 list ") {
@@ -107,11 +108,13 @@ func TestCalls(t *testing.T) {
 
 	eventually(t, "two connections", func() bool { return client.Stats()[0].Connects == 2 })
 	s := client.Stats()[0]
-	if s.Peer != idB || !s.Connected || s.InFlight != 0 || s.BytesIn < 4<<20 ||
-		s.BytesOut < 9<<20 ||
-		s.FramesIn != s.FramesOut || s.StrayReplies != 0 {
-		t.Errorf("got stats %+v", s)
-	}
+	assert.Equal(t, idB, s.Peer)
+	assert.True(t, s.Connected, "s.Connected")
+	assert.Zero(t, s.InFlight)
+	assert.GreaterOrEqual(t, s.BytesIn, uint64(4<<20))
+	assert.GreaterOrEqual(t, s.BytesOut, uint64(9<<20))
+	assert.Equal(t, s.FramesOut, s.FramesIn)
+	assert.Zero(t, s.StrayReplies)
 	eventually(t, "a server at rest", func() bool {
 		inFlight, queued := atWork(server)
 		return inFlight == 0 && queued == 0 && server.smallBudget.Used()+server.largeBudget.Used() == 0 &&
@@ -164,10 +167,9 @@ func TestHandlerErrors(t *testing.T) {
 		_, onCall := client.Call(ctx, idB, 1, OpForm, nil)
 		for _, got := range []error{onRead, onWrite, onCall} {
 			e := failed(t, got, test.outcome, test.notApplied)
-			if e.StaleLayout() != test.stale || !strings.Contains(e.Error(), test.err.Error()) ||
-				!strings.Contains(e.Error(), string(idB)) {
-				t.Errorf("got %v, stale layout %d, want %v, %d", e, e.StaleLayout(), test.err, test.stale)
-			}
+			assert.Equal(t, test.stale, e.StaleLayout())
+			assert.Contains(t, e.Error(), test.err.Error())
+			assert.Contains(t, e.Error(), string(idB))
 		}
 	}
 }
@@ -197,9 +199,7 @@ func TestRepliesOutOfOrder(t *testing.T) {
 		client.Write(within(t, 10*time.Second), idB, 1, ring.NewKey("b", name), nil, false, false,
 			func(_ bool, err error) {
 				defer calls.Done()
-				if err == nil || !strings.Contains(err.Error(), "about "+name) {
-					t.Errorf("%s: got %v", name, err)
-				}
+				assert.ErrorContains(t, err, "about "+name, name)
 			})
 	}
 	calls.Wait()
@@ -212,9 +212,7 @@ func TestLargeOnItsOwnConnection(t *testing.T) {
 	ctx := within(t, 10*time.Second)
 	large := make([]byte, 1<<20)
 	for _, object := range [][]byte{nil, large} { // over the ordinary one: there is no other yet
-		if err := write(ctx, client, ring.NewKey("b", "k"), object); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, write(ctx, client, ring.NewKey("b", "k"), object))
 	}
 	l := (*client.links.Load())[idB]
 	eventually(t, "a large connection", func() bool { return l.conn.Load().large.Load() != nil })
@@ -227,9 +225,7 @@ func TestLargeOnItsOwnConnection(t *testing.T) {
 		func(_ bool, err error) {
 			done <- err
 		})
-	if err := write(ctx, client, ring.NewKey("b", "small"), []byte("small")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, write(ctx, client, ring.NewKey("b", "small"), []byte("small")))
 	select {
 	case err := <-done:
 		t.Fatalf("the large write has ended: %v", err)
@@ -238,9 +234,7 @@ func TestLargeOnItsOwnConnection(t *testing.T) {
 	c.mu.Lock()
 	c.busy = false
 	c.flushAndUnlock()
-	if err := <-done; err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, <-done)
 }
 
 func TestConcurrentCalls(t *testing.T) {
@@ -271,9 +265,7 @@ func TestConcurrentCalls(t *testing.T) {
 					!strings.HasPrefix(string(object), key.Name) {
 					t.Errorf("read %s: got %.20q, %d, %v", key.Name, object, digest, err)
 				}
-				if err := write(ctx, client, key, append([]byte(key.Name), make([]byte, (i%5)*40000)...)); err != nil {
-					t.Errorf("write %s: %v", key.Name, err)
-				}
+				assert.NoError(t, write(ctx, client, key, append([]byte(key.Name), make([]byte, (i%5)*40000)...)), "write %s", key.Name)
 			}
 		})
 	}
@@ -344,9 +336,7 @@ func TestOverload(t *testing.T) {
 	failed(t, err, OutcomeOverloaded, true)
 	close(release)
 	for range 7 {
-		if err := <-results; err != nil {
-			t.Errorf("got %v", err)
-		}
+		assert.NoError(t, <-results)
 	}
 }
 
@@ -379,9 +369,7 @@ func TestWritesAreGrouped(t *testing.T) {
 		pending.Add(1)
 		client.Write(within(t, time.Minute), idB, uint64(i), ring.NewKey("b", name), []byte(object), synced, repair, func(_ bool, err error) {
 			defer pending.Done()
-			if err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("got %v, want %s", err, want)
-			}
+			assert.ErrorContains(t, err, want)
 		})
 	}
 	close(queued)
@@ -412,12 +400,9 @@ func TestQueues(t *testing.T) {
 	held.Go(func() { client.Call(ctx, idB, 1, OpCoordinate, nil) })
 	held.Go(func() { client.Call(ctx, idB, 1, OpExchange, nil) })
 	eventually(t, "busy workers", func() bool { return begun.Load() == 3 })
-	if err := write(ctx, client, someKey, nil); err != nil {
-		t.Errorf("a write behind a read: %v", err)
-	}
-	if _, err := client.Call(ctx, idB, 1, OpRing, nil); err != nil {
-		t.Errorf("a message about the ring behind a forwarded write: %v", err)
-	}
+	assert.NoError(t, write(ctx, client, someKey, nil), "a write behind a read")
+	_, err := client.Call(ctx, idB, 1, OpRing, nil)
+	assert.NoError(t, err, "a message about the ring behind a forwarded write")
 	close(release)
 	held.Wait()
 }

@@ -11,6 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -108,9 +111,8 @@ func TestClientRefuses(t *testing.T) {
 			return
 		}
 		defer nc.Close()
-		if _, err := readHello(nc); err != nil {
-			t.Error(err)
-		}
+		_, err = readHello(nc)
+		assert.NoError(t, err)
 		nc.Write(appendHello(nil, hello{versions: versionRange{1, 1}, cluster: "test", from: "cccc"}))
 		f, err := newFrameReader(nc, nil).next()
 		if err != nil || f.op != OpRefuse {
@@ -122,9 +124,9 @@ func TestClientRefuses(t *testing.T) {
 	_, err := client.Call(within(t, 10*time.Second), idB, 1, OpForm, nil)
 	failed(t, err, OutcomeUnreachable, true)
 	want := "node " + string(idB) + " was expected"
-	if got := <-told; !strings.Contains(got, want) || !strings.Contains(err.Error(), want) {
-		t.Errorf("got %q and %v, want %q", got, err, want)
-	}
+	got := <-told
+	assert.Contains(t, got, want)
+	assert.Contains(t, err.Error(), want)
 }
 
 // raw is a stand-in for a server: it says hello on one connection and leaves the rest to serve.
@@ -144,9 +146,8 @@ func raw(t *testing.T, serve func(nc net.Conn, frames *frameReader)) (dial func(
 			return
 		}
 		h.from, h.to = h.to, h.from
-		if _, err := nc.Write(appendHello(nil, h)); err != nil {
-			t.Error(err)
-		}
+		_, err = nc.Write(appendHello(nil, h))
+		assert.NoError(t, err)
 		serve(nc, newFrameReader(nc, nil))
 	})
 	t.Cleanup(func() { net.Close(); done.Wait() })
@@ -174,9 +175,8 @@ func TestDuplicateAndUnknownReplies(t *testing.T) {
 	client := openClient(t, "b", func(c *Config) { c.Dial = dial })
 	for i := range 3 {
 		got, err := client.Call(within(t, 10*time.Second), idB, 1, OpForm, nil)
-		if err != nil || string(got) != "answer" {
-			t.Errorf("call %d: got %q, %v", i, got, err)
-		}
+		require.NoError(t, err, "call %d", i)
+		assert.Equal(t, "answer", string(got), "call %d", i)
 	}
 	eventually(t, "stray replies", func() bool { return client.Stats()[0].StrayReplies == 12 })
 }
@@ -243,12 +243,8 @@ func TestBrokenRequests(t *testing.T) {
 		}),
 	} {
 		nc, err := net.Dial("tcp", server.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := nc.SetDeadline(time.Now().Add(10 * time.Second)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		require.NoError(t, nc.SetDeadline(time.Now().Add(10*time.Second)))
 		nc.Write(b) // the server may have closed it already
 		var buf [4096]byte
 		for err == nil {
@@ -263,19 +259,16 @@ func TestBrokenRequests(t *testing.T) {
 
 	// What only a later version knows is refused without an end.
 	nc, err := net.Dial("tcp", server.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer nc.Close()
 	nc.Write(request(OpRead, 0x40, "\x01\x01ab"))
-	if h, err := readHello(nc); err != nil || h.refusal != "" {
-		t.Fatalf("got hello %+v, %v", h, err)
-	}
+	h, err := readHello(nc)
+	require.NoError(t, err)
+	require.Empty(t, h.refusal)
 	f, err := newFrameReader(nc, nil).next()
-	if err != nil || f.flags != flagReply|flagError ||
-		!strings.Contains(string(f.payload), "unknown to this version") {
-		t.Errorf("got flags %d, %q, %v", f.flags, f.payload, err)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, byte(flagReply|flagError), f.flags)
+	assert.Contains(t, string(f.payload), "unknown to this version")
 }
 
 // Connections that say nothing are limited. Nodes always get in, however many there are.
@@ -295,14 +288,10 @@ func silentConnections(t *testing.T, secure func(*Config)) {
 	})
 	for range 4 {
 		nc, err := net.Dial("tcp", server.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer nc.Close()
 		client := openClient(t, server.Addr().String(), secure)
-		if err := write(within(t, 10*time.Second), client, someKey, nil); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, write(within(t, 10*time.Second), client, someKey, nil))
 	}
 	if got := connections(server); got > 4+2 {
 		t.Errorf("got %d connections, want those of 4 nodes and 2 that are silent", got)
@@ -317,9 +306,7 @@ func TestSilentAddress(t *testing.T) {
 	dial := func(from byte) net.Conn {
 		dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, from)}}
 		nc, err := dialer.Dial("tcp", server.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		t.Cleanup(func() { nc.Close() })
 		return nc
 	}
@@ -330,14 +317,13 @@ func TestSilentAddress(t *testing.T) {
 	eventually(t, "all of them to be sent away but a few", func() bool {
 		return connections(server) == 1+16/8
 	})
-	if _, err := node.Write(appendHello(nil, hello{
+	_, err := node.Write(appendHello(nil, hello{
 		versions: versionRange{1, 1}, cluster: "test", from: idA, to: idB,
-	})); err != nil {
-		t.Fatal(err)
-	}
-	if h, err := readHello(node); err != nil || h.refusal != "" {
-		t.Errorf("a node among them: got hello %+v, %v", h, err)
-	}
+	}))
+	require.NoError(t, err)
+	h, err := readHello(node)
+	require.NoError(t, err, "a node among them")
+	assert.Empty(t, h.refusal, "a node among them")
 }
 
 func TestServerRestart(t *testing.T) {
@@ -345,9 +331,7 @@ func TestServerRestart(t *testing.T) {
 	addr := server.Addr().String()
 	client := openClient(t, addr, nil)
 	key := ring.NewKey("b", "k")
-	if err := write(within(t, 10*time.Second), client, key, nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, write(within(t, 10*time.Second), client, key, nil))
 	closing(t, server)
 	eventually(t, "the end of the connection", func() bool { return !client.Stats()[0].Connected })
 	failed(t, write(within(t, 10*time.Second), client, key, nil), OutcomeUnreachable, true)
@@ -381,9 +365,7 @@ func TestServerDrains(t *testing.T) {
 	eventually(t, "draining", server.draining.Load)
 	failed(t, write(within(t, 10*time.Second), client, ring.NewKey("b", "k"), nil), OutcomeUnreachable, true)
 	close(release)
-	if err := <-result; err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, <-result)
 	stop.Wait()
 }
 
@@ -413,9 +395,8 @@ func TestCloseFailsCalls(t *testing.T) {
 func TestUnsentIsNotApplied(t *testing.T) {
 	gate := make(chan struct{})
 	dial, _ := raw(t, func(nc net.Conn, frames *frameReader) {
-		if _, err := frames.next(); err != nil {
-			t.Error(err)
-		}
+		_, err := frames.next()
+		assert.NoError(t, err)
 		<-gate // reads no more
 	})
 	client := openClient(t, "b", func(c *Config) { c.Dial = dial })
@@ -455,9 +436,7 @@ func TestAddressChange(t *testing.T) {
 		}
 	})
 	key := ring.NewKey("b", "k")
-	if err := write(within(t, 10*time.Second), client, key, nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, write(within(t, 10*time.Second), client, key, nil))
 	mu.Lock()
 	addr = two.Addr().String()
 	mu.Unlock()

@@ -6,6 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/ring"
 )
@@ -36,16 +39,15 @@ func TestLongPollsAreBoundedAndTakeNoWorker(t *testing.T) {
 	bubble(t, &handler{call: holdPolls}, func(*Config) {}, func(t *testing.T, _ *pipes, server *Server, client *Client) {
 		results := startLongPolls(t, client, maxLongPolls+1)
 		failed(t, <-results, OutcomeOverloaded, true)
-		if _, err := client.Call(within(t, time.Second), idB, 1, OpRing, nil); err != nil {
-			t.Errorf("a call beside long polls: %v", err)
-		}
+		_, err := client.Call(within(t, time.Second), idB, 1, OpRing, nil)
+		assert.NoError(t, err, "a call beside long polls")
 
 		synctest.Wait() // the response can arrive before the writer has counted the request's bytes
 		before := client.Stats()[0]
 		time.Sleep(3 * pingAfter)
-		if after := client.Stats()[0]; after.BytesOut != before.BytesOut || after.InFlight != 0 {
-			t.Errorf("long polls count as stalled calls: got %+v after %+v", after, before)
-		}
+		after := client.Stats()[0]
+		assert.Equal(t, before.BytesOut, after.BytesOut, "long polls count as stalled calls")
+		assert.Zero(t, after.InFlight, "long polls count as stalled calls")
 		if client.sweepingFast.Load() {
 			t.Error("long polls keep the sweeper at its fast interval")
 		}
@@ -56,9 +58,7 @@ func TestLongPollsAreBoundedAndTakeNoWorker(t *testing.T) {
 			t.Errorf("long polls delayed Close by %v", took)
 		}
 		for range maxLongPolls {
-			if err := <-results; err != nil {
-				t.Fatalf("a long poll got no response at Close: %v", err)
-			}
+			require.NoError(t, <-results, "a long poll got no response at Close")
 		}
 	})
 }
@@ -69,9 +69,7 @@ func TestLongPollsDoNotDelayRotation(t *testing.T) {
 		c.Identity = secrets[c.Self].Identity(string(c.Self), false)
 	}, func(t *testing.T, _ *pipes, _ *Server, client *Client) {
 		results := startLongPolls(t, client, 1)
-		if err := secrets[idA].Replace([]byte(textOf([]int{2, 1}))); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, secrets[idA].Replace([]byte(textOf([]int{2, 1}))))
 		began := time.Now()
 		failed(t, <-results, OutcomeError, false)
 		if took := time.Since(began); took > 3*slowSweepInterval {

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/rondodb/rondo/peer/message"
@@ -90,9 +92,7 @@ func openServer(t testing.TB, h *handler, change func(*Config)) *Server {
 		config.Listener = listen(t, "127.0.0.1:0")
 	}
 	s, err := NewServer(config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s.Open()
 	t.Cleanup(func() { closing(t, s) })
 	return s
@@ -101,9 +101,7 @@ func openServer(t testing.TB, h *handler, change func(*Config)) *Server {
 func listen(t testing.TB, addr string) net.Listener {
 	t.Helper()
 	l, err := net.Listen("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return l
 }
 
@@ -119,18 +117,14 @@ func openClient(t testing.TB, addr string, change func(*Config)) *Client {
 		change(&config)
 	}
 	c, err := NewClient(config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { closing(t, c) })
 	return c
 }
 
 func closing(t testing.TB, c interface{ Close() error }) {
 	t.Helper()
-	if err := c.Close(); err != nil {
-		t.Errorf("close: %v", err)
-	}
+	assert.NoError(t, c.Close(), "close")
 }
 
 // within is a context for calls that should succeed.

@@ -7,6 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -26,20 +29,16 @@ func withBlockedServer(t *testing.T, test func(t *testing.T, s *blockedServer, o
 	}}
 	bubble(t, h, nil, func(t *testing.T, pipes *pipes, server *Server, other *Client) {
 		nc, err := pipes.dial(t.Context(), "")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer nc.Close()
 		mine := hello{versions: own(t), cluster: "test", from: "cccc", to: idB}
-		if _, err := exchangeHellos(t.Context(), nc, mine); err != nil {
-			t.Fatal(err)
-		}
+		_, err = exchangeHellos(t.Context(), nc, mine)
+		require.NoError(t, err)
 
 		writeFrame := sealFrame(appendKey(beginFrame(nil, header{op: OpWrite, id: 2}), someKey), 0)
 		pingFrame := sealFrame(beginFrame(nil, header{op: OpPing}), 0)
-		if _, err := nc.Write(append(writeFrame, pingFrame...)); err != nil {
-			t.Fatal(err)
-		}
+		_, err = nc.Write(append(writeFrame, pingFrame...))
+		require.NoError(t, err)
 		synctest.Wait()
 		if s.finishWrite == nil {
 			t.Fatal("the reader has blocked before dispatching the write")
@@ -57,9 +56,8 @@ func (s *blockedServer) wantResponses(t *testing.T, ops ...Op) {
 	frames := newFrameReader(s.peer, nil)
 	for _, op := range ops {
 		f, err := frames.next()
-		if err != nil || f.op != op {
-			t.Fatalf("got %v and the error %v, want %v", f.op, err, op)
-		}
+		require.NoError(t, err)
+		require.Equal(t, op, f.op)
 	}
 	between(t, "the responses", time.Since(began), 0, 0)
 }
@@ -75,9 +73,8 @@ func TestDirectFlushHandsOverToWriter(t *testing.T) {
 func TestDirectFlushToPeerThatDoesNotRead(t *testing.T) {
 	withBlockedServer(t, func(t *testing.T, s *blockedServer, other *Client) {
 		defer s.finishWrite(nil)
-		if _, _, err := read(within(t, time.Second), other, someKey); err != nil {
-			t.Errorf("a read of another peer: %v", err)
-		}
+		_, _, err := read(within(t, time.Second), other, someKey)
+		assert.NoError(t, err, "a read of another peer")
 		time.Sleep(idleTimeout + 2*pingAfter)
 		if got := connections(s.Server); got != 1 {
 			t.Errorf("got %d connections, want only that of the other peer", got)
@@ -101,9 +98,7 @@ func TestCloseInterruptsDirectFlush(t *testing.T) {
 	withBlockedServer(t, func(t *testing.T, s *blockedServer, _ *Client) {
 		s.finishWrite(nil)
 		took, err := timed(s.Close)
-		if err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, err)
 		between(t, "Close", took, 0, closeFlushTimeout)
 	})
 }
@@ -134,12 +129,9 @@ func TestDirectFlushWithBothDirectionsFull(t *testing.T) {
 		for range 8 {
 			callers.Go(func() {
 				for _, key := range []ring.Key{largeKey, someKey, someKey, largeKey, someKey} {
-					if _, _, err := read(ctx, client, key); err != nil {
-						t.Error(err)
-					}
-					if err := write(ctx, client, key, large); err != nil {
-						t.Error(err)
-					}
+					_, _, err := read(ctx, client, key)
+					assert.NoError(t, err)
+					assert.NoError(t, write(ctx, client, key, large))
 				}
 			})
 			time.Sleep(1300 * time.Microsecond) // so that requests arrive during the writes of responses

@@ -7,15 +7,16 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // own is what this build says hello with.
 func own(t *testing.T) versionRange {
 	t.Helper()
 	c := Config{Cluster: "test", Self: idA}
-	if err := c.validate(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.validate())
 	return c.versions
 }
 
@@ -46,9 +47,8 @@ func TestVersionNegotiationOfThisBuild(t *testing.T) {
 			}, hello{versions: test.theirs, cluster: "test", from: idB}
 			here, errHere := negotiateVersion(a, b, "")
 			there, errThere := negotiateVersion(b, a, "")
-			if here != test.version || there != test.version {
-				t.Errorf("got versions %d and %d, want %d", here, there, test.version)
-			}
+			assert.Equal(t, test.version, here)
+			assert.Equal(t, test.version, there)
 			for _, err := range []error{errHere, errThere} {
 				checkUpgrade(t, err, test.upgrade != "", idA)
 			}

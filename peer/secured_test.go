@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/ring"
 )
@@ -20,9 +23,7 @@ func secretLine(n int) string { return fmt.Sprintf("%064x\n", n) }
 func newSecret(t testing.TB, lines ...int) *secret.Secret {
 	t.Helper()
 	s, err := secret.New([]byte(textOf(lines)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return s
 }
 
@@ -73,9 +74,7 @@ func TestSecured(t *testing.T) {
 			})
 			err := write(within(t, 5*time.Second), client, someKey, []byte("x"))
 			if c.want == "" {
-				if err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, err)
 				return
 			}
 			failed(t, err, OutcomeUnreachable, true)
@@ -117,9 +116,7 @@ func TestRotation(t *testing.T) {
 		} {
 			calls.Go(func() {
 				for ctx.Err() == nil {
-					if err := call(); err != nil {
-						t.Error(err)
-					}
+					assert.NoError(t, call())
 					time.Sleep(100 * time.Millisecond)
 				}
 			})
@@ -128,9 +125,7 @@ func TestRotation(t *testing.T) {
 		for _, step := range [][]int{{1}, {1, 2}, {2, 1}, {2}} {
 			for _, id := range []ring.NodeID{idB, idA} {
 				before := client.Stats()
-				if err := secrets[id].Replace([]byte(textOf(step))); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, secrets[id].Replace([]byte(textOf(step))))
 				time.Sleep(12 * time.Second)
 				moved := id == idA && len(step) == 2 && step[0] == 2
 				if now := client.Stats(); (now[0].Connects > before[0].Connects) != moved {
@@ -157,12 +152,8 @@ func TestSecretRevoked(t *testing.T) {
 		bubble(t, h, func(c *Config) {
 			c.Identity = secrets[c.Self].Identity(string(c.Self), false)
 		}, func(t *testing.T, _ *pipes, _ *Server, client *Client) {
-			if err := write(within(t, time.Second), client, someKey, nil); err != nil {
-				t.Fatal(err)
-			}
-			if err := secrets[changed].Replace([]byte(secretLine(2))); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, write(within(t, time.Second), client, someKey, nil))
+			require.NoError(t, secrets[changed].Replace([]byte(secretLine(2))))
 			took, err := timed(func() error {
 				_, err := client.Call(within(t, time.Minute), idB, 1, OpForm, nil)
 				return err

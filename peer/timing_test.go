@@ -12,6 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -72,9 +75,7 @@ func TestHalfOpen(t *testing.T) {
 	var cut atomic.Bool
 	bubble(t, &handler{}, nil, func(t *testing.T, pipes *pipes, server *Server, client *Client) {
 		pipes.wrap = func(nc net.Conn) net.Conn { return hole{nc, &cut} }
-		if err := write(within(t, time.Second), client, someKey, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, write(within(t, time.Second), client, someKey, nil))
 		cut.Store(true)
 		began := time.Now()
 		took, err := timed(func() error {
@@ -171,13 +172,11 @@ func TestExpiredInQueue(t *testing.T) {
 				})
 			synctest.Wait()
 			failed(t, write(within(t, 100*time.Millisecond), client, someKey, nil), OutcomeTimeout, false)
-			if err := <-first; err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, <-first)
 			time.Sleep(time.Second)
-			if n, late := begun.Load(), client.Stats()[0].StrayReplies; n != 1 || late != 1 {
-				t.Errorf("got %d writes begun and %d late answers, want 1 and 1", n, late)
-			}
+			n, late := begun.Load(), client.Stats()[0].StrayReplies
+			assert.Equal(t, int32(1), n)
+			assert.Equal(t, uint64(1), late)
 		})
 }
 
@@ -193,9 +192,7 @@ func TestSlowIsNotDown(t *testing.T) {
 				err := timed(func() error {
 				return write(within(t, time.Minute), client, someKey, nil)
 			})
-			if err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, err)
 			between(t, "a slow write", took, 20*time.Second, 20*time.Second)
 			if got := client.Stats()[0].Connects; got != 1 {
 				t.Errorf("got %d connections, want 1", got)
@@ -207,16 +204,15 @@ func TestIdleConnection(t *testing.T) {
 	var cut atomic.Bool
 	bubble(t, &handler{}, nil, func(t *testing.T, pipes *pipes, server *Server, client *Client) {
 		pipes.wrap = func(nc net.Conn) net.Conn { return hole{nc, &cut} }
-		if err := write(within(t, time.Second), client, someKey, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, write(within(t, time.Second), client, someKey, nil))
 		before := client.Stats()[0].FramesIn
 		time.Sleep(10 * time.Minute)
 		s := client.Stats()[0]
-		if pings := s.FramesIn - before; !s.Connected || s.Connects != 1 || pings < 90 ||
-			pings > 125 {
-			t.Errorf("after ten idle minutes: %d pings, %+v", pings, s)
-		}
+		pings := s.FramesIn - before
+		assert.True(t, s.Connected, "after ten idle minutes")
+		assert.Equal(t, uint64(1), s.Connects, "after ten idle minutes")
+		assert.GreaterOrEqual(t, pings, uint64(90), "after ten idle minutes")
+		assert.LessOrEqual(t, pings, uint64(125), "after ten idle minutes")
 		cut.Store(true)
 		time.Sleep(9 * time.Second)
 		if client.Stats()[0].Connected {
@@ -229,18 +225,14 @@ func TestIdleConnection(t *testing.T) {
 func TestServerIdleTimeout(t *testing.T) {
 	bubble(t, &handler{}, nil, func(t *testing.T, pipes *pipes, server *Server, client *Client) {
 		nc, err := pipes.dial(context.Background(), "")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer nc.Close()
-		if _, err := nc.Write(appendHello(nil, hello{
+		_, err = nc.Write(appendHello(nil, hello{
 			versions: versionRange{1, 1}, cluster: "test", from: idA, to: idB,
-		})); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := readHello(nc); err != nil {
-			t.Fatal(err)
-		}
+		}))
+		require.NoError(t, err)
+		_, err = readHello(nc)
+		require.NoError(t, err)
 		took, err := timed(func() error { _, err := nc.Read(make([]byte, 1)); return err })
 		if err == nil {
 			t.Error("got a byte")
@@ -293,9 +285,7 @@ func TestExpiredWhileDialling(t *testing.T) {
 			results := make(chan error, 1)
 			client.Write(within(t, time.Second), idB, 1, someKey, []byte("in time"), false, false, func(_ bool, err error) { results <- err })
 			failed(t, write(within(t, 100*time.Millisecond), client, someKey, []byte("too late")), OutcomeTimeout, true)
-			if err := <-results; err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, <-results)
 			synctest.Wait()
 			if got := begun.Load(); got != 1 {
 				t.Errorf("got %d writes on the server, want 1", got)
@@ -334,9 +324,9 @@ func TestBackoff(t *testing.T) {
 					6*time.Millisecond
 			between(t, "pause", at-dials[i], min(low, time.Second), high)
 		}
-		if n := len(dials); n < 30 || n > 70 {
-			t.Errorf("got %d dials in a minute", n)
-		}
+		n := len(dials)
+		assert.GreaterOrEqual(t, n, 30)
+		assert.LessOrEqual(t, n, 70)
 		eventually(t, "a connection", func() bool {
 			return write(within(t, time.Second), client, someKey, nil) == nil
 		})
@@ -350,9 +340,7 @@ func TestForgottenPeer(t *testing.T) {
 	bubble(t, &handler{}, func(c *Config) {
 		c.Addr = func(ring.NodeID) (string, bool) { return "b", known.Load() }
 	}, func(t *testing.T, pipes *pipes, server *Server, client *Client) {
-		if err := write(within(t, time.Second), client, someKey, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, write(within(t, time.Second), client, someKey, nil))
 		known.Store(false)
 		closing(t, server)
 		failed(t, write(within(t, time.Second), client, someKey, nil), OutcomeUnreachable, true)
@@ -373,9 +361,7 @@ func TestPeerThatDoesNotRead(t *testing.T) {
 		func(c *Config) { c.SendBuffer = 1 << 20 },
 		func(t *testing.T, pipes *pipes, server *Server, client *Client) {
 			nc, err := pipes.dial(context.Background(), "")
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			defer nc.Close()
 			if _, err := nc.Write(appendHello(nil, hello{
 				versions: versionRange{1, 1}, cluster: "test", from: "cccc", to: idB,
@@ -385,9 +371,7 @@ func TestPeerThatDoesNotRead(t *testing.T) {
 			if _, err := readHello(nc); err != nil {
 				t.Fatal(err)
 			}
-			if err := nc.SetWriteDeadline(time.Now().Add(time.Second)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, nc.SetWriteDeadline(time.Now().Add(time.Second)))
 			request := sealFrame(appendKey(beginFrame(nil, header{op: OpRead, id: 2, timeout: 1e6}), someKey), 0)
 			sent := 0
 			for ; sent < 1e6; sent++ {
@@ -399,9 +383,8 @@ func TestPeerThatDoesNotRead(t *testing.T) {
 			if sent > 10_000 {
 				t.Errorf("the server has taken %d requests from a peer that reads nothing", sent)
 			}
-			if _, _, err := read(within(t, time.Second), client, someKey); err != nil {
-				t.Error(err)
-			}
+			_, _, err = read(within(t, time.Second), client, someKey)
+			assert.NoError(t, err)
 		})
 }
 
@@ -426,16 +409,13 @@ func TestInFlightBudget(t *testing.T) {
 			for range 2 {
 				failed(t, <-results, OutcomeOverloaded, true)
 			}
-			if _, err := client.Call(within(t, time.Second), idB, 1, OpRing, make([]byte, 30_000)); err != nil {
-				t.Errorf("a message about the ring: %v", err)
-			}
+			_, err := client.Call(within(t, time.Second), idB, 1, OpRing, make([]byte, 30_000))
+			assert.NoError(t, err, "a message about the ring")
 			for range 2 {
 				send(500_000) // alone, it may be more than the limit
 			}
 			for range 5 {
-				if err := <-results; err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, <-results)
 			}
 			if got := client.Stats()[0].Connects; got > 2 {
 				t.Errorf("got %d connections, want no more than a pair", got)
@@ -453,18 +433,14 @@ func TestAnnouncedMessages(t *testing.T) {
 			var group sync.WaitGroup
 			for i := range uint64(9) {
 				nc, err := pipes.dial(context.Background(), "")
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				defer nc.Close()
-				if _, err := nc.Write(appendHello(nil, hello{
+				_, err = nc.Write(appendHello(nil, hello{
 					versions: versionRange{1, 1}, session: i, cluster: "test", from: "cccc", to: idB,
-				})); err != nil {
-					t.Fatal(err)
-				}
-				if _, err := readHello(nc); err != nil {
-					t.Fatal(err)
-				}
+				}))
+				require.NoError(t, err)
+				_, err = readHello(nc)
+				require.NoError(t, err)
 				group.Go(func() {
 					for _, err := nc.Write(announced); err == nil &&
 						time.Since(began) < time.Hour; _, err = nc.Write([]byte{0}) {
@@ -474,9 +450,7 @@ func TestAnnouncedMessages(t *testing.T) {
 			}
 			synctest.Wait()
 			for _, size := range []int{100, 100_000, 4 << 20} {
-				if err := write(within(t, time.Second), client, someKey, make([]byte, size)); err != nil {
-					t.Errorf("a write of %d bytes: %v", size, err)
-				}
+				assert.NoError(t, write(within(t, time.Second), client, someKey, make([]byte, size)), "a write of %d bytes", size)
 			}
 			group.Wait()
 			between(t, "to send them away", time.Since(began), largeRequestTimeout, largeRequestTimeout+10*time.Second)
@@ -509,11 +483,8 @@ func TestLongMessages(t *testing.T) {
 	h := &handler{read: func(ring.Key, bool) ([]byte, uint64, error) { return answer, 1, nil }}
 	bubble(t, h, nil, func(t *testing.T, pipes *pipes, _ *Server, client *Client) {
 		pipes.wrap = func(nc net.Conn) net.Conn { return narrow{nc} }
-		if err := write(within(t, time.Minute), client, someKey, answer[:4<<20]); err != nil {
-			t.Errorf("a write of 4 MiB: %v", err)
-		}
-		if _, _, err := read(within(t, time.Minute), client, someKey); err != nil {
-			t.Errorf("a read of 32 MiB: %v", err)
-		}
+		assert.NoError(t, write(within(t, time.Minute), client, someKey, answer[:4<<20]), "a write of 4 MiB")
+		_, _, err := read(within(t, time.Minute), client, someKey)
+		assert.NoError(t, err, "a read of 32 MiB")
 	})
 }

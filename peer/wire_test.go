@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"errors"
 	"io"
-	"reflect"
 	"runtime"
 	"strings"
 	"testing"
 	"testing/iotest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
@@ -96,17 +98,16 @@ func TestVoidFrame(t *testing.T) {
 	raw := exampleFrame([]byte("payload"))
 	markFrameWithdrawn(raw)
 	f, err := parseFrame(raw)
-	if err != nil || f.op != OpNone || f.flags != 0 {
-		t.Errorf("got op %v, flags %d, %v, want a valid frame that is skipped", f.op, f.flags, err)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, OpNone, f.op)
+	assert.Zero(t, f.flags)
 }
 
 func TestWireErrorText(t *testing.T) {
 	b := appendWireError(nil, wireError{text: strings.Repeat("ü", maxErrorText)})
 	f, err := parseWireError(b)
-	if err != nil || f.text != strings.Repeat("ü", maxErrorText/2) {
-		t.Errorf("got %d bytes, %v, want a text cut at %d", len(f.text), err, maxErrorText)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, strings.Repeat("ü", maxErrorText/2), f.text)
 }
 
 func FuzzDecodeFrame(f *testing.F) {
@@ -156,9 +157,8 @@ func FuzzDecodeMessages(f *testing.F) {
 		}
 		if h, err := readHello(bytes.NewReader(b)); err == nil {
 			again, err := parseHello(appendHello(nil, h))
-			if err != nil || !reflect.DeepEqual(again, h) {
-				t.Errorf("hello: got %+v, %v, want %+v", again, err, h)
-			}
+			require.NoError(t, err, "hello")
+			assert.Equal(t, h, again, "hello")
 		}
 	})
 }

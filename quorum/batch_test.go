@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/peer/message"
@@ -89,14 +91,13 @@ func TestBatchIsOneMessage(t *testing.T) {
 					}
 					began := time.Now()
 					by := c.nodes[c.ids[0]].coordinator
-					if err := by.Batch(t.Context(), nil, batch, nil); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, by.Batch(t.Context(), nil, batch, nil))
 					for _, w := range batch {
-						if r := w.Result.Receipt; w.Err != nil || r.Acked < 2 || r.Durable < 2 ||
-							r.N != 3 {
-							t.Fatalf("%s: %+v, %v", w.Key.Name, r, w.Err)
-						}
+						r := w.Result.Receipt
+						require.NoError(t, w.Err, w.Key.Name)
+						require.GreaterOrEqual(t, r.Acked, 2, w.Key.Name)
+						require.GreaterOrEqual(t, r.Durable, 2, w.Key.Name)
+						require.Equal(t, 3, r.N, w.Key.Name)
 					}
 					if took := time.Since(began); took > 100*time.Millisecond {
 						t.Errorf("took %v", took)
@@ -105,9 +106,7 @@ func TestBatchIsOneMessage(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				// a ring change does not wait for leftover work
 				for _, n := range c.nodes {
-					if err := n.coordinator.fence.Drain(t.Context()); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, n.coordinator.fence.Drain(t.Context()))
 				}
 				c.close()
 				want := map[string]int{"batch": 4, "write": 0}
@@ -149,13 +148,9 @@ func TestBatchThroughAnotherNode(t *testing.T) {
 			writes[i] = Write{Key: ring.NewKey("b", fmt.Sprint(i)), Value: text(fmt.Sprint(i))}
 			reads[i] = Read{Key: writes[i].Key}
 		}
-		if err := by.Batch(t.Context(), nil, writes, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, by.Batch(t.Context(), nil, writes, nil))
 		time.Sleep(time.Second) // every owner has them
-		if err := by.Batch(t.Context(), reads, nil, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, by.Batch(t.Context(), reads, nil, nil))
 		for i := range writes {
 			w, r := &writes[i], &reads[i]
 			if w.Err != nil || w.Result.Receipt.Acked < 2 || r.Err != nil ||
@@ -189,9 +184,7 @@ func TestBatchWithWritesThatHang(t *testing.T) {
 		for i := range writes {
 			writes[i] = Write{Key: ring.NewKey("b", fmt.Sprint(i)), Value: text("x")}
 		}
-		if err := c.node(1).coordinator.Batch(t.Context(), nil, writes, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.node(1).coordinator.Batch(t.Context(), nil, writes, nil))
 		for _, w := range writes {
 			owners := c.layout.Owners(c.layout.Partition(w.Key.Token), 3)
 			both := slices.Contains(owners, hangs[0]) && slices.Contains(owners, hangs[1])
@@ -273,15 +266,12 @@ func TestBatchResponseIsBounded(t *testing.T) {
 		var left []Read
 		for i := range 7 {
 			key := ring.NewKey("b", fmt.Sprint(i))
-			if _, err := by.Put(t.Context(), key, large, WriteOptions{}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := by.Put(t.Context(), key, large, WriteOptions{})
+			require.NoError(t, err)
 			left = append(left, Read{Key: key})
 		}
 		for round := 0; len(left) > 0; round++ {
-			if err := by.Batch(t.Context(), left, nil, nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, by.Batch(t.Context(), left, nil, nil))
 			var again []Read
 			for _, r := range left {
 				if r.Err != nil {

@@ -6,6 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/quorum/request"
@@ -18,9 +21,8 @@ func missed(t *testing.T, c *cluster, key ring.Key) []*memNode {
 	t.Helper()
 	owners := c.owners(key)
 	c.set(func() { c.down[owners[0].id] = true })
-	if _, err := owners[1].coordinator.Put(t.Context(), key, text("old"), WriteOptions{}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := owners[1].coordinator.Put(t.Context(), key, text("old"), WriteOptions{})
+	require.NoError(t, err)
 	time.Sleep(time.Microsecond) // writes at the same instant would tie in a last-write-wins bucket
 	c.set(func() { clear(c.down); clear(c.calls) })
 	owners[0].coordinator.NodeConnected(owners[1].id)
@@ -32,9 +34,7 @@ func missed(t *testing.T, c *cluster, key ring.Key) []*memNode {
 func shownBy(t *testing.T, n *memNode, key ring.Key) []string {
 	t.Helper()
 	got, err := n.coordinator.Get(t.Context(), key, ReadOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return values(got.Object)
 }
 
@@ -63,33 +63,26 @@ func TestBlindWriteReplacesWhatItsCoordinatorMissed(t *testing.T) {
 				if test.bucket.LWW {
 					b := request.DefaultBucket
 					b.LWW = true
-					if err := c.nodes[c.ids[0]].buckets.Set(t.Context(), key.Bucket, b); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, c.nodes[c.ids[0]].buckets.Set(t.Context(), key.Bucket, b))
 				}
 				fast := c.owners(key)[1]
 				fast.coordinator.config.Now = func() time.Time { return time.Now().Add(test.ahead) }
 				owners := missed(t, c, key)
 				put, err := owners[0].coordinator.Put(t.Context(), key, test.value, test.options)
-				if err != nil {
-					t.Fatal(err)
-				}
-				if put.Receipt.Acked < 2 || put.Receipt.Durable < 2 {
-					t.Errorf("got receipt %+v, want a quorum", put.Receipt)
-				}
+				require.NoError(t, err)
+				assert.GreaterOrEqual(t, put.Receipt.Acked, 2)
+				assert.GreaterOrEqual(t, put.Receipt.Durable, 2)
 				for _, n := range owners {
 					if got := shownBy(t, n, key); !slices.Equal(got, test.want) {
 						t.Errorf("a quorum read through %s: got %q, want %q", n.id, got, test.want)
 					}
 				}
 				c.set(func() { clear(c.calls) })
-				if _, err := owners[3].coordinator.Put(t.Context(), key, text("next"), WriteOptions{}); err != nil {
-					t.Fatal(err)
-				}
-				if writes, reads := c.sent("write"), c.sent("read")+c.sent("digest"); writes != 2 ||
-					reads != 0 {
-					t.Errorf("where replicas agree: %d writes and %d reads were sent, want 2 and 0", writes, reads)
-				}
+				_, err = owners[3].coordinator.Put(t.Context(), key, text("next"), WriteOptions{})
+				require.NoError(t, err)
+				writes, reads := c.sent("write"), c.sent("read")+c.sent("digest")
+				assert.Equal(t, 2, writes, "where replicas agree")
+				assert.Zero(t, reads, "where replicas agree")
 			})
 		})
 	}
@@ -122,12 +115,8 @@ func TestBlindWriteDoesNotComeBack(t *testing.T) {
 		}
 		seen := read.Object.Context()
 		_, err = owners[1].coordinator.Put(t.Context(), key, text("newer"), WriteOptions{Context: &seen})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := <-done; err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		require.NoError(t, <-done)
 		if got := shownBy(t, owners[2], key); !slices.Equal(got, []string{"newer"}) {
 			t.Errorf("got %q, want what replaced both", got)
 		}
@@ -153,9 +142,8 @@ func TestBlindWriteWhileTheRingChanges(t *testing.T) {
 			})
 		})
 		put, err := owners[0].coordinator.Put(t.Context(), key, text("new"), WriteOptions{})
-		if err != nil || put.Receipt.Ring != steps[1].Version() {
-			t.Fatalf("got ring %d, %v, want ring %d", put.Receipt.Ring, err, steps[1].Version())
-		}
+		require.NoError(t, err)
+		require.Equal(t, steps[1].Version(), put.Receipt.Ring)
 		if got := shownBy(t, owners[2], key); !slices.Equal(got, []string{"new"}) {
 			t.Errorf("got %q, want the new value alone", got)
 		}
@@ -183,9 +171,7 @@ func TestConcurrentBlindWrites(t *testing.T) {
 				}()
 			}
 			for range owners {
-				if err := <-done; err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, <-done)
 			}
 			if got := shownBy(t, owners[0], key); len(got) == 0 {
 				t.Errorf("%d ms: three writes were acknowledged, and none is there", delay)
@@ -217,9 +203,7 @@ func TestBlindWriteWithoutAReadQuorum(t *testing.T) {
 		// A write with a context needs no read.
 		seen := vclock.Context{}
 		_, err = owners[0].coordinator.Put(t.Context(), key, text("new"), WriteOptions{Context: &seen})
-		if err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, err)
 	})
 }
 
@@ -231,9 +215,8 @@ func TestBlindWriteWithAReplicaThatLostItsData(t *testing.T) {
 			c := newCluster(t, 3)
 			key := ring.NewKey("b", "k")
 			owners := c.owners(key)
-			if _, err := owners[0].coordinator.Put(t.Context(), key, text("old"), WriteOptions{}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := owners[0].coordinator.Put(t.Context(), key, text("old"), WriteOptions{})
+			require.NoError(t, err)
 			class := ring.ReplicaGroup{Partition: c.layout.Partition(key.Token), N: 3}
 			for i, n := range owners[:2] { // the third one alone has the value that was acknowledged
 				n.store.set(func() { clear(n.store.objects); n.store.silent[class] = i == lost })
@@ -246,9 +229,8 @@ func TestBlindWriteWithAReplicaThatLostItsData(t *testing.T) {
 					return fate{}
 				})
 			})
-			if _, err := owners[0].coordinator.Put(t.Context(), key, text("new"), WriteOptions{}); err != nil {
-				t.Fatal(err)
-			}
+			_, err = owners[0].coordinator.Put(t.Context(), key, text("new"), WriteOptions{})
+			require.NoError(t, err)
 			if got := shownBy(t, owners[2], key); !slices.Equal(got, []string{"new"}) {
 				t.Errorf("owner %d has lost its data: got %q, want the new value alone", lost, got)
 			}
@@ -288,8 +270,8 @@ func TestBlindWriteKeepsItsReceipt(t *testing.T) {
 			})
 		})
 		put, err := owners[0].coordinator.Put(t.Context(), key, text("new"), WriteOptions{})
-		if err != nil || put.Receipt.Acked < 2 || put.Receipt.Durable < 2 {
-			t.Errorf("got receipt %+v, %v, want a quorum", put.Receipt, err)
-		}
+		require.NoError(t, err)
+		assert.GreaterOrEqual(t, put.Receipt.Acked, 2)
+		assert.GreaterOrEqual(t, put.Receipt.Durable, 2)
 	})
 }

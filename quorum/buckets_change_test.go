@@ -12,6 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/bucket"
 	"github.com/rondodb/rondo/quorum/request"
@@ -69,17 +72,12 @@ func TestSameSettingsOvertakeAChange(t *testing.T) {
 				if calls != overtakeAt {
 					return fiveReplicas, nil
 				}
-				if err := c.node(2).buckets.Set(t.Context(), "b", fiveReplicas); err != nil {
-					t.Fatal(err)
-				}
-				if _, err := c.node(2).coordinator.Put(t.Context(), ring.NewKey("b", "k"), text("x"), WriteOptions{}); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, c.node(2).buckets.Set(t.Context(), "b", fiveReplicas))
+				_, err := c.node(2).coordinator.Put(t.Context(), ring.NewKey("b", "k"), text("x"), WriteOptions{})
+				require.NoError(t, err)
 				return fiveReplicas, nil
 			})
-			if err != nil {
-				t.Errorf("overtaken at call %d: got %v, want success", overtakeAt, err)
-			}
+			assert.NoError(t, err, "overtaken at call %d", overtakeAt)
 		})
 	}
 }
@@ -107,13 +105,9 @@ func TestChangeOfNNeedsResponsesUnderTheMark(t *testing.T) {
 			t.Errorf("the failed change has left %+v, and %d marks", buckets.All(), buckets.ChangingCount())
 		}
 
-		if err := buckets.Set(t.Context(), "b", fiveReplicas); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, buckets.Set(t.Context(), "b", fiveReplicas))
 		c.away(true, c.node(4), c.node(5))
-		if err := buckets.Set(t.Context(), "b", request.Bucket{N: 5, R: 1, W: 1, DW: 1}); err != nil {
-			t.Errorf("other settings need only a majority of the members: %v", err)
-		}
+		assert.NoError(t, buckets.Set(t.Context(), "b", request.Bucket{N: 5, R: 1, W: 1, DW: 1}), "other settings need only a majority of the members")
 	})
 }
 
@@ -186,9 +180,10 @@ func TestChangeOfNWhileTheRingBeginsToChange(t *testing.T) {
 		})
 		err := c.node(1).buckets.Set(t.Context(), "b", fiveReplicas)
 		_, settings := c.node(5).buckets.Resolve("b")
-		if err != nil || settings != fiveReplicas || !began || asked < 2 {
-			t.Errorf("got %v, and n5, asked %d times, has %+v", err, asked, settings)
-		}
+		require.NoError(t, err)
+		assert.Equal(t, fiveReplicas, settings)
+		require.True(t, began, "began")
+		assert.GreaterOrEqual(t, asked, 2)
 	})
 }
 
@@ -214,10 +209,11 @@ func TestNodeDiesWhileChangingN(t *testing.T) {
 		for name, least := range map[string]time.Duration{"other": 0, "b": time.Second} {
 			began := time.Now()
 			put, err := c.node(2).coordinator.Put(t.Context(), ring.NewKey(name, "k"), text("x"), WriteOptions{})
-			if took := time.Since(began); err != nil || put.Receipt.N != 3 || took < least ||
-				took > least*4 {
-				t.Errorf("%s: %+v after %v, %v", name, put.Receipt, took, err)
-			}
+			took := time.Since(began)
+			require.NoError(t, err, name)
+			assert.Equal(t, 3, put.Receipt.N, name)
+			assert.GreaterOrEqual(t, took, least, name)
+			assert.LessOrEqual(t, took, least*4, name)
 		}
 		c.back(c.node(1))
 		for _, n := range c.nodes {
@@ -253,14 +249,11 @@ func TestWriteStallsWhileNChanges(t *testing.T) {
 			err := other.buckets.Set(t.Context(), "b", fiveReplicas)
 			writing.Wait()
 			if other.buckets.GenerationState("b") == ring.GenerationSuperseded {
-				if journal < time.Second || errorOf(t, writeErr, api.CodeQuorumUnavailable).Outcome != api.Unknown {
-					t.Errorf("journal %v: the change proceeded without the owner, and the write returned %v", journal, writeErr)
-				}
+				assert.GreaterOrEqual(t, journal, time.Second, "journal %v", journal)
+				assert.Equal(t, api.Unknown, errorOf(t, writeErr, api.CodeQuorumUnavailable).Outcome, "journal %v", journal)
 				return
 			}
-			if writeErr != nil {
-				t.Error(writeErr)
-			}
+			assert.NoError(t, writeErr)
 			for _, n := range c.nodes {
 				got, failed := n.coordinator.Get(t.Context(), key, ReadOptions{})
 				if failed != nil || got.Object.CountValues() != 1 ||
@@ -306,9 +299,7 @@ func TestNodePausesWhileNChanges(t *testing.T) {
 				return
 			}
 			changing.Go(func() {
-				if err := owners[1].buckets.Set(t.Context(), "b", fiveReplicas); err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, owners[1].buckets.Set(t.Context(), "b", fiveReplicas))
 			})
 			time.Sleep(75 * time.Millisecond)
 		}}
@@ -345,9 +336,7 @@ func TestReadThatTakesLongWhileNChanges(t *testing.T) {
 		})
 		synctest.Wait()
 		c.set(func() { clear(c.dead) })
-		if err := owners[3].buckets.Set(t.Context(), "b", fiveReplicas); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, owners[3].buckets.Set(t.Context(), "b", fiveReplicas))
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		if _, err := owners[0].coordinator.Put(ctx, key, text("x"), WriteOptions{}); err == nil {
@@ -372,9 +361,7 @@ func TestNodeDiesWhileChangingNWithShortTimeouts(t *testing.T) {
 		marked, err := c.layout.WithBucketSettings(bucket.Encode(map[string]bucket.Entry{
 			"b": {Changing: true, Settings: request.DefaultBucket, ChangeRevision: 3, ChangedBy: "gone"},
 		}))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		c.adopt(marked)
 		for try := 1; ; try++ {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -407,20 +394,16 @@ func TestFirstWriteWithAnNOfItsOwn(t *testing.T) {
 		}
 		set := func() {
 			t.Helper()
-			if err := c.node(1).buckets.Set(t.Context(), key.Bucket, one); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, c.node(1).buckets.Set(t.Context(), key.Bucket, one))
 		}
 		set()
-		if _, err := c.node(2).coordinator.Get(t.Context(), key, ReadOptions{}); err != nil {
-			t.Error(err)
-		}
+		_, err := c.node(2).coordinator.Get(t.Context(), key, ReadOptions{})
+		assert.NoError(t, err)
 		set()
 		used(3)
 		for i := range 4 { // one of them owns the key, and the others forward the write
-			if _, err := c.node(i+1).coordinator.Put(t.Context(), key, text("x"), WriteOptions{}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.node(i+1).coordinator.Put(t.Context(), key, text("x"), WriteOptions{})
+			require.NoError(t, err)
 			used(1, 3)
 		}
 		one.LWW = true
@@ -447,9 +430,7 @@ func TestFullSettingsAllowDrops(t *testing.T) {
 			entries[fmt.Sprint("large", i)] = bucket.Entry{Settings: tableOf(request.MaxTableSchema - 256)}
 		}
 		layout, err := n.membership.Layout().WithBucketSettings(bucket.Encode(entries))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		n.membership.layout.Store(layout)
 
 		wantFull := func(err error) {
@@ -471,11 +452,8 @@ func TestFullSettingsAllowDrops(t *testing.T) {
 			}
 		}
 
-		if err := n.buckets.Drop(t.Context(), "large0", func(request.Bucket) error { return nil }); err != nil {
-			t.Fatal(err)
-		}
-		if err := n.buckets.Set(t.Context(), "new", tableOf(1)); err != nil {
-			t.Error(err)
-		}
+		err = n.buckets.Drop(t.Context(), "large0", func(request.Bucket) error { return nil })
+		require.NoError(t, err)
+		assert.NoError(t, n.buckets.Set(t.Context(), "new", tableOf(1)))
 	})
 }

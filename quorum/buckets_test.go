@@ -9,6 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/peer/message"
@@ -24,9 +27,7 @@ func TestBucketsSpread(t *testing.T) {
 		defer c.close()
 		five := request.Bucket{N: 5, R: 2, W: request.All, DW: 1, LWW: true}
 		node := c.nodes[c.ids[0]]
-		if err := node.buckets.Set(t.Context(), "b", five); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, node.buckets.Set(t.Context(), "b", five))
 		for _, n := range c.nodes {
 			if got := n.buckets.Get("b"); got != five {
 				t.Errorf("got %+v", got)
@@ -35,28 +36,24 @@ func TestBucketsSpread(t *testing.T) {
 			if err != nil || reopened.Get("b") != five || !reopened.HasLayout() {
 				t.Errorf("after a restart: %+v, %v", reopened.All(), err)
 			}
-			if got := n.buckets.All(); len(got) != 1 || got["b"] != five {
-				t.Errorf("all: %+v", got)
-			}
+			got := n.buckets.All()
+			require.Len(t, got, 1, "all")
+			assert.Equal(t, five, got["b"], "all")
 		}
 		away := c.nodes[c.ids[2]]
 		c.set(func() { c.down[away.id], c.dead[away.id] = true, true })
 		later := request.Bucket{N: 5, R: 3, W: 3, DW: request.None}
-		if err := node.buckets.Set(t.Context(), "b", later); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, node.buckets.Set(t.Context(), "b", later))
 		c.set(func() { c.down[away.id], c.dead[away.id] = false, false })
 		c.gossip()
 		if away.buckets.Get("b") != later {
 			t.Errorf("the node that was away has %+v", away.buckets.Get("b"))
 		}
-		if err := node.buckets.Reset(t.Context(), "b"); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, node.buckets.Reset(t.Context(), "b"))
 		for _, n := range c.nodes {
-			if got := n.buckets.Get("b"); got != request.DefaultBucket || len(n.buckets.All()) != 0 {
-				t.Errorf("after delete: %+v", got)
-			}
+			got := n.buckets.Get("b")
+			assert.Equal(t, request.DefaultBucket, got, "after delete")
+			assert.Empty(t, n.buckets.All(), "after delete")
 		}
 	})
 }
@@ -98,13 +95,10 @@ func TestBucketNIsFixedOnceItHoldsAKey(t *testing.T) {
 		node := c.nodes[c.ids[0]]
 		one := request.Bucket{N: 1, R: 1, W: 1, DW: 1}
 		two := request.Bucket{N: 2, R: 1, W: 1, DW: 1}
-		if err := node.buckets.Set(t.Context(), "b", one); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, node.buckets.Set(t.Context(), "b", one))
 		put, err := node.coordinator.Put(t.Context(), ring.NewKey("b", "k"), text("x"), WriteOptions{})
-		if err != nil || put.Receipt.N != 1 {
-			t.Fatalf("%+v, %v", put, err)
-		}
+		require.NoError(t, err)
+		require.Equal(t, 1, put.Receipt.N)
 		for _, n := range c.nodes { // wherever the key is
 			e := errorOf(t, n.buckets.Set(t.Context(), "b", two), api.CodeConflict)
 			if e.Outcome != api.NotApplied {
@@ -114,12 +108,9 @@ func TestBucketNIsFixedOnceItHoldsAKey(t *testing.T) {
 		}
 		lww := one
 		lww.LWW = true
-		if err := node.buckets.Set(t.Context(), "b", lww); err != nil {
-			t.Errorf("the other settings can change: %v", err)
-		}
-		if _, err := node.coordinator.Put(t.Context(), ring.NewKey("b", "k"), request.Value{Delete: true}, WriteOptions{}); err != nil {
-			t.Fatal(err)
-		}
+		assert.NoError(t, node.buckets.Set(t.Context(), "b", lww), "the other settings can change")
+		_, err = node.coordinator.Put(t.Context(), ring.NewKey("b", "k"), request.Value{Delete: true}, WriteOptions{})
+		require.NoError(t, err)
 		// tombstones count as keys
 		errorOf(t, node.buckets.Set(t.Context(), "b", two), api.CodeConflict)
 		forget(ring.NewKey("b", "k"), 1, c.owners(ring.NewKey("b", "k"))[:1]...)
@@ -135,17 +126,13 @@ func TestCreationWithoutAMemberStartsANewGeneration(t *testing.T) {
 		defer c.close()
 		buckets := c.nodes[c.ids[0]].buckets
 		two := request.Bucket{N: 2, R: 1, W: 1, DW: 1}
-		if err := buckets.Set(t.Context(), "complete", two); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, buckets.Set(t.Context(), "complete", two))
 		if id, _ := buckets.Resolve("complete"); id != "complete" {
 			t.Errorf("all members have responded, but the bucket has the ID %q", id)
 		}
 
 		c.set(func() { c.down[c.ids[4]] = true })
-		if err := buckets.Set(t.Context(), "b", two); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, buckets.Set(t.Context(), "b", two))
 		id, settings := buckets.Resolve("b")
 		if id == "b" || settings != two || buckets.GenerationState("b") != ring.GenerationSuperseded {
 			t.Errorf("the bucket has the ID %q and the settings %+v, and generation 0 has state %d", id, settings, buckets.GenerationState("b"))
@@ -157,18 +144,14 @@ func TestCreationWithoutAMemberStartsANewGeneration(t *testing.T) {
 			return buckets.Drop(ctx, name, func(request.Bucket) error { return nil })
 		}
 		for _, change := range []func(context.Context, string) error{buckets.Reset, drop, drop} {
-			if err := change(t.Context(), "b"); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, change(t.Context(), "b"))
 			id, settings = buckets.Resolve("b")
 			if seen[id] || settings != request.DefaultBucket {
 				t.Fatalf("the bucket has the ID %q after %v, and the settings %+v", id, seen, settings)
 			}
 			seen[id] = true
 		}
-		if err := buckets.Reset(t.Context(), "b"); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, buckets.Reset(t.Context(), "b"))
 		if after, _ := buckets.Resolve("b"); after != id || buckets.GenerationState("b") != ring.GenerationDropped {
 			t.Errorf("a reset has changed the ID from %q to %q, and generation 0 has state %d", id, after, buckets.GenerationState("b"))
 		}
@@ -183,14 +166,11 @@ func TestReplicasRefuseEndedGenerations(t *testing.T) {
 		defer c.close()
 		node := c.nodes[c.ids[0]]
 		key := ring.NewKey("b", "k")
-		if _, err := node.coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: request.All}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := node.coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: request.All})
+		require.NoError(t, err)
 		local := node.coordinator.Replica()
 		stored, err := local.Read("", node.coordinator.config.Membership.Layout().Version(), key, false)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 
 		next := bucket.Generations{Current: 1, AfterLastDrop: 1}
 		for name, entry := range map[string]bucket.Entry{
@@ -200,9 +180,7 @@ func TestReplicasRefuseEndedGenerations(t *testing.T) {
 			err := node.ChangeSettings(t.Context(), func(*ring.Layout) ([]byte, error) {
 				return bucket.Encode(map[string]bucket.Entry{"b": entry}), nil
 			})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			version := node.coordinator.config.Membership.Layout().Version()
 			errs := map[string]error{}
 			_, errs["read"] = local.Read("", version, key, false)
@@ -226,19 +204,16 @@ func TestSettingsWithoutAMajority(t *testing.T) {
 		defer c.close()
 		node, key := c.nodes[c.ids[0]], ring.NewKey("b", "k")
 		one := request.Bucket{N: 3, R: 1, W: 1, DW: request.None}
-		if err := node.buckets.Set(t.Context(), "b", one); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, node.buckets.Set(t.Context(), "b", one))
 		c.set(func() {
 			c.down[c.ids[1]], c.down[c.ids[2]], c.dead[c.ids[1]], c.dead[c.ids[2]] = true, true, true,
 				true
 		})
-		if _, err := node.coordinator.Put(t.Context(), key, text("v"), WriteOptions{}); err != nil {
-			t.Error(err)
-		}
-		if got, err := node.coordinator.Get(t.Context(), key, ReadOptions{}); err != nil || got.Object.CountValues() != 1 {
-			t.Errorf("got %+v, %v", got, err)
-		}
+		_, err := node.coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
+		assert.NoError(t, err)
+		got, err := node.coordinator.Get(t.Context(), key, ReadOptions{})
+		require.NoError(t, err)
+		assert.Equal(t, 1, got.Object.CountValues())
 		e := errorOf(t, node.buckets.Set(t.Context(), "b", request.DefaultBucket), api.CodeQuorumUnavailable)
 		if e.Outcome != api.NotApplied || node.buckets.Get("b") != one {
 			t.Errorf("%+v, and the bucket has %+v", e, node.buckets.Get("b"))
@@ -256,12 +231,8 @@ func TestBucketsComeAndGo(t *testing.T) {
 		settings, empty := request.Bucket{N: 3, R: 1, W: 1, DW: 1, TTL: time.Hour}, 0
 		for i := range 20_000 {
 			name := fmt.Sprint("bucket", i)
-			if err := b.Set(t.Context(), name, settings); err != nil {
-				t.Fatal(err)
-			}
-			if err := b.Reset(t.Context(), name); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, b.Set(t.Context(), name, settings))
+			require.NoError(t, b.Reset(t.Context(), name))
 			if i == 0 {
 				empty = size()
 			}
@@ -297,14 +268,11 @@ func TestManyBuckets(t *testing.T) {
 		}
 		before := heap()
 		l, err := n.membership.Layout().WithBucketSettings(encoded)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		n.membership.layout.Store(l)
 		b, err := bucket.NewRegistry(bucket.Config{Membership: n.membership})
-		if err != nil || len(b.All()) != 10_000 {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		require.Len(t, b.All(), 10_000)
 		if cost := heap() - before; cost > 20<<20 {
 			t.Errorf("it costs %d bytes", cost)
 		}
@@ -334,12 +302,8 @@ func TestBucketsAreTooMany(t *testing.T) {
 		if e.Outcome != api.NotApplied {
 			t.Errorf("got %+v", e)
 		}
-		if err := n.buckets.Set(t.Context(), name+"00000001", request.Bucket{N: 3, R: 1, W: 1, DW: 1}); err != nil {
-			t.Error(err)
-		}
-		if err := n.buckets.Reset(t.Context(), name+"00000001"); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, n.buckets.Set(t.Context(), name+"00000001", request.Bucket{N: 3, R: 1, W: 1, DW: 1}))
+		assert.NoError(t, n.buckets.Reset(t.Context(), name+"00000001"))
 	})
 }
 
@@ -349,9 +313,7 @@ func TestUnknownSettings(t *testing.T) {
 		c := newCluster(t, 1)
 		defer c.close()
 		l, err := c.layout.WithBucketSettings([]byte{bucket.FormatVersion + 1})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if err := c.nodes[c.ids[0]].buckets.PrepareLayout(l); err == nil {
 			t.Error("they were read")
 		}

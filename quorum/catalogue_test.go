@@ -7,6 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -40,9 +43,7 @@ func TestOneClockIsAhead(t *testing.T) {
 					if lww {
 						settings := request.DefaultBucket
 						settings.LWW = true
-						if err := owners[0].buckets.Set(t.Context(), "b", settings); err != nil {
-							t.Fatal(err)
-						}
+						require.NoError(t, owners[0].buckets.Set(t.Context(), "b", settings))
 						time.Sleep(time.Second) // the settings are everywhere
 					}
 					ahead := uint64(time.Now().Add(time.Hour).UnixNano())
@@ -55,22 +56,17 @@ func TestOneClockIsAhead(t *testing.T) {
 						if i == 0 && !test.seen {
 							continue
 						}
-						if err := n.store.Merge(key, vclock.AppendObject(nil, o)); err != nil {
-							t.Fatal(err)
-						}
+						require.NoError(t, n.store.Merge(key, vclock.AppendObject(nil, o)))
 					}
-					if _, err := owners[0].coordinator.Put(t.Context(), key, text("new"), WriteOptions{EmptyContext: test.blind}); err != nil {
-						t.Fatal(err)
-					}
+					_, err := owners[0].coordinator.Put(t.Context(), key, text("new"), WriteOptions{EmptyContext: test.blind})
+					require.NoError(t, err)
 					want := test.siblings
 					if lww {
 						want = test.last
 					}
 					for _, n := range owners {
 						got, err := n.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
-						if err != nil {
-							t.Fatal(err)
-						}
+						require.NoError(t, err)
 						have := values(got.Object)
 						slices.Sort(have)
 						if !slices.Equal(have, want) {
@@ -96,18 +92,15 @@ func TestVersionFromTheFuture(t *testing.T) {
 			ContentType: "text/plain",
 			Value:       []byte("future"),
 		})
-		if err := owners[0].store.Merge(key, vclock.AppendObject(nil, o)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, owners[0].store.Merge(key, vclock.AppendObject(nil, o)))
 		for _, n := range owners {
 			if got, err := n.coordinator.Get(t.Context(), key, ReadOptions{R: request.All}); err != nil ||
 				!slices.Equal(values(got.Object), []string{"future"}) {
 				t.Errorf("through %s: %q, %v", n.id, values(got.Object), err)
 			}
 		}
-		if _, err := owners[1].coordinator.Put(t.Context(), key, text("new"), WriteOptions{}); err != nil {
-			t.Error(err)
-		}
+		_, err := owners[1].coordinator.Put(t.Context(), key, text("new"), WriteOptions{})
+		assert.NoError(t, err)
 		for _, n := range owners {
 			got, err := n.coordinator.Get(t.Context(), key, ReadOptions{})
 			if err != nil || !slices.Equal(values(got.Object), []string{"new"}) {
@@ -131,22 +124,22 @@ func TestOneDiskStalls(t *testing.T) {
 		for i, n := range owners {
 			began := time.Now()
 			put, err := n.coordinator.Put(t.Context(), key, text("x"), WriteOptions{})
-			if took := time.Since(began); err != nil || took > 100*time.Millisecond ||
-				put.Receipt.Durable != 2 {
-				t.Errorf("coordinated by owner %d: %v after %v, %+v", i, err, took, put.Receipt)
-			}
+			took := time.Since(began)
+			require.NoError(t, err, "coordinated by owner %d", i)
+			assert.LessOrEqual(t, took, 100*time.Millisecond, "coordinated by owner %d", i)
+			assert.Equal(t, 2, put.Receipt.Durable, "coordinated by owner %d", i)
 			got, err := n.coordinator.Get(t.Context(), key, ReadOptions{})
-			if took := time.Since(began); err != nil || took > 200*time.Millisecond ||
-				len(values(got.Object)) != 1 {
-				t.Errorf("read through owner %d: %q, %v after %v", i, values(got.Object), err, took)
-			}
+			took = time.Since(began)
+			require.NoError(t, err, "read through owner %d", i)
+			assert.LessOrEqual(t, took, 200*time.Millisecond, "read through owner %d", i)
+			assert.Len(t, values(got.Object), 1, "read through owner %d", i)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		_, err := owners[1].coordinator.Put(ctx, key, text("x"), WriteOptions{W: request.All, DW: request.All})
-		if e := errorOf(t, err, api.CodeQuorumTimeout); e.Outcome != api.Unknown || e.Durable > 2 {
-			t.Errorf("dw=all: %+v", e)
-		}
+		e := errorOf(t, err, api.CodeQuorumTimeout)
+		assert.Equal(t, api.Unknown, e.Outcome, "dw=all")
+		assert.LessOrEqual(t, e.Durable, 2, "dw=all")
 		owners[0].store.set(func() {
 			owners[0].store.cold, owners[0].store.stuck = true, time.Now().Add(time.Minute)
 		})
@@ -174,11 +167,10 @@ func TestOneDiskStalls(t *testing.T) {
 			t.Errorf("written through the node whose disk stalls: %v after %v", err, time.Since(began))
 		}
 		time.Sleep(2 * time.Minute) // what that node has not begun it does not do later
-		if got,
-			err := owners[1].coordinator.Get(t.Context(), key, ReadOptions{R: request.All}); err != nil ||
-			!slices.Equal(values(got.Object), []string{"y"}) {
-			t.Errorf("after it moved: %q, %v", values(got.Object), err)
-		}
+		got,
+			err := owners[1].coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
+		require.NoError(t, err, "after it moved")
+		assert.Equal(t, []string{"y"}, values(got.Object), "after it moved")
 	})
 }
 

@@ -8,6 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/ring"
 )
@@ -49,9 +52,7 @@ func TestSlowNeighbour(t *testing.T) {
 					},
 				} {
 					began := time.Now()
-					if err := ask(); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, ask())
 					if time.Since(began) > 50*time.Millisecond {
 						late[what]++
 					}
@@ -85,9 +86,8 @@ func TestRefusalIsRemembered(t *testing.T) {
 		slow := 0
 		for i := range 500 {
 			began := time.Now()
-			if _, err := c.node(1).coordinator.Get(t.Context(), ring.NewKey("b", fmt.Sprint(i)), ReadOptions{}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.node(1).coordinator.Get(t.Context(), ring.NewKey("b", fmt.Sprint(i)), ReadOptions{})
+			require.NoError(t, err)
 			if time.Since(began) > trip {
 				slow++
 			}
@@ -109,9 +109,7 @@ func TestConcurrentWritesNeedRecoveredOwner(t *testing.T) {
 		recovered := coordinator.health.Of(c.node(2).id)
 		for range silentAfter {
 			now := time.Now()
-			if err := recovered.BeginRequest(now); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, recovered.BeginRequest(now))
 			recovered.EndRequest(now, now, "write", health.Timeout)
 		}
 		time.Sleep(time.Minute)
@@ -125,9 +123,8 @@ func TestConcurrentWritesNeedRecoveredOwner(t *testing.T) {
 		var writes sync.WaitGroup
 		for i := range 4 {
 			writes.Go(func() {
-				if _, err := coordinator.Put(t.Context(), ring.NewKey("b", fmt.Sprint(i)), text("a"), WriteOptions{}); err != nil {
-					t.Error(err)
-				}
+				_, err := coordinator.Put(t.Context(), ring.NewKey("b", fmt.Sprint(i)), text("a"), WriteOptions{})
+				assert.NoError(t, err)
 			})
 		}
 		writes.Wait()

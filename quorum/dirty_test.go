@@ -1,10 +1,12 @@
 package quorum
 
 import (
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -48,17 +50,14 @@ func TestReadsWaitForDirtyObjectsToSync(t *testing.T) {
 					began := time.Now()
 					got, err := n.coordinator.Get(t.Context(), key, ReadOptions{R: test.r})
 					took := time.Since(began)
-					if err != nil || !slices.Equal(values(got.Object), []string{"v"}) ||
-						got.Receipt.Repaired > 0 {
-						t.Errorf("got %q, %+v, %v", values(got.Object), got.Receipt, err)
-					}
+					require.NoError(t, err)
+					assert.Equal(t, []string{"v"}, values(got.Object))
+					assert.LessOrEqual(t, got.Receipt.Repaired, 0)
 					if n == owners[1] && took.Round(10*time.Millisecond) != test.want {
 						t.Errorf("took %v, want %v", took, test.want)
 					}
 				}
-				if err := <-done; err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, <-done)
 				if reads := c.sent("write"); test.want == 0 && reads != 2 {
 					t.Errorf("%d messages to write, want those of the write", reads)
 				}
@@ -87,13 +86,10 @@ func TestReadDoesNotRepeatASync(t *testing.T) {
 		time.Sleep(35 * time.Millisecond) // the others have it on disk after 50
 		began := time.Now()
 		got, err := owners[1].coordinator.Get(t.Context(), key, ReadOptions{})
-		if took := time.Since(began); err != nil ||
-			!slices.Equal(values(got.Object), []string{"v"}) ||
-			took != trip {
-			t.Errorf("got %q, %v after %v", values(got.Object), err, took)
-		}
-		if err := <-wrote; err != nil {
-			t.Error(err)
-		}
+		took := time.Since(began)
+		require.NoError(t, err)
+		assert.Equal(t, []string{"v"}, values(got.Object))
+		assert.Equal(t, trip, took)
+		assert.NoError(t, <-wrote)
 	})
 }

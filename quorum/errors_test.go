@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -61,9 +63,8 @@ func TestQuorumErrorsNameTheFailedReplicas(t *testing.T) {
 						c, key := newClusterWith(t, 5, "b", settings)
 						defer c.close()
 						owners := c.owners(key)
-						if _, err := owners[0].coordinator.Put(t.Context(), key, text("first"), WriteOptions{}); err != nil {
-							t.Fatal(err)
-						}
+						_, err := owners[0].coordinator.Put(t.Context(), key, text("first"), WriteOptions{})
+						require.NoError(t, err)
 						synctest.Wait()
 
 						want := c.failRequestsTo(owners[2:], fault)

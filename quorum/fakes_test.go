@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/rondodb/rondo/api"
@@ -172,9 +173,7 @@ func newCluster(t testing.TB, n int, zones ...string) *cluster {
 	}
 	var err error
 	c.layout, err = ring.NewLayout("test", 16, members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i, id := range c.ids {
 		node := &memNode{id: id, cluster: c, incarnation: vclock.Actor(i+1) << 32}
 		node.membership = &memMembership{node: node}
@@ -190,9 +189,7 @@ func newCluster(t testing.TB, n int, zones ...string) *cluster {
 		node.buckets, err = bucket.NewRegistry(bucket.Config{
 			Membership: node.membership, Agreement: node,
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		node.start(Config{})
 	}
 	return c
@@ -202,9 +199,7 @@ func newCluster(t testing.TB, n int, zones ...string) *cluster {
 func newClusterWith(t testing.TB, n int, bucket string, settings request.Bucket) (*cluster, ring.Key) {
 	t.Helper()
 	c := newCluster(t, n)
-	if err := c.node(1).buckets.Set(t.Context(), bucket, settings); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.node(1).buckets.Set(t.Context(), bucket, settings))
 	return c, ring.NewKey(bucket, "k")
 }
 
@@ -229,9 +224,7 @@ func (c *cluster) turn(from, to []ring.NodeID) [4]*ring.Layout {
 		return out
 	}
 	first, err := ring.NewLayout("test", 16, members(from))
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	out := steps(c.t, first, members(to)...)
 	c.adopt(first)
 	return out
@@ -253,14 +246,10 @@ func steps(t testing.TB, l *ring.Layout, members ...ring.Member) (out [4]*ring.L
 	out[0] = l
 	var err error
 	out[1], err = l.BeginChange(members, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i := range 2 {
 		out[i+2], err = out[i+1].AdvancePhase()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	return out
 }
@@ -278,9 +267,7 @@ func (n *memNode) start(config Config) {
 	}
 	var err error
 	n.coordinator, err = New(config)
-	if err != nil {
-		n.cluster.t.Fatal(err)
-	}
+	require.NoError(n.cluster.t, err)
 }
 
 // serving returns the node's current coordinator. A crash replaces it.

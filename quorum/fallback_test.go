@@ -9,6 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/peer/message"
@@ -62,24 +65,20 @@ func TestTwoOfThreeOwnersAreDown(t *testing.T) {
 			defer c.close()
 			key := ring.NewKey("b", "k")
 			nodes := c.owners(key)
-			if _, err := nodes[0].coordinator.Put(t.Context(), key, text("old"), WriteOptions{W: request.All}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := nodes[0].coordinator.Put(t.Context(), key, text("old"), WriteOptions{W: request.All})
+			require.NoError(t, err)
 			c.away(dead, nodes[1], nodes[2])
 			if dead {
 				_, err := nodes[0].coordinator.Put(t.Context(), key, text("strict"), WriteOptions{})
-				if e := errorOf(t, err, api.CodeQuorumUnavailable); e.Outcome != api.NotApplied ||
-					len(e.Replicas) != 2 {
-					t.Errorf("got %+v", e)
-				}
+				e := errorOf(t, err, api.CodeQuorumUnavailable)
+				assert.Equal(t, api.NotApplied, e.Outcome)
+				assert.Len(t, e.Replicas, 2)
 			}
 			for _, by := range []*memNode{nodes[0], nodes[5]} {
 				// the remaining owner, and a node that must forward to it
 				put, err := by.coordinator.Put(t.Context(), key, text("new"),
 					WriteOptions{Sloppy: Yes, W: request.All, DW: request.All, FullReceipt: true})
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				r := put.Receipt
 				if r.N != 3 || r.Acked != 3 || r.Durable != 3 || r.Fallbacks != 2 ||
 					len(r.Replicas) != 5 {
@@ -107,9 +106,7 @@ func TestTwoOfThreeOwnersAreDown(t *testing.T) {
 			}
 			for _, by := range nodes[:1] {
 				got, err := by.coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes, R: request.All, FullReceipt: true})
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				if v := values(got.Object); !slices.Equal(v, []string{"new"}) ||
 					got.Receipt.Replied != 3 ||
 					got.Receipt.Fallbacks != 2 || !got.Receipt.Agreed {
@@ -123,9 +120,7 @@ func TestTwoOfThreeOwnersAreDown(t *testing.T) {
 			c.away(dead, nodes[0])
 			for _, by := range nodes[3:] {
 				got, err := by.coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes})
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				if v := values(got.Object); !slices.Equal(v, []string{"new"}) ||
 					got.Receipt.Fallbacks != 2 ||
 					got.Receipt.Repaired != 0 {
@@ -133,10 +128,9 @@ func TestTwoOfThreeOwnersAreDown(t *testing.T) {
 				}
 				if dead {
 					_, err = by.coordinator.Put(t.Context(), key, text("nobody"), WriteOptions{Sloppy: Yes})
-					if e := errorOf(t, err, api.CodeQuorumUnavailable); e.Outcome != api.NotApplied ||
-						!strings.Contains(e.Detail, "must coordinate") {
-						t.Errorf("without any owner: %+v", e)
-					}
+					e := errorOf(t, err, api.CodeQuorumUnavailable)
+					assert.Equal(t, api.NotApplied, e.Outcome, "without any owner")
+					assert.Contains(t, e.Detail, "must coordinate", "without any owner")
 				}
 			}
 			c.back(nodes...)
@@ -194,9 +188,7 @@ func TestHintsOfStrictWrites(t *testing.T) {
 				nodes := c.owners(key)
 				c.set(func() { test.ail(c, nodes[2].id) })
 				put, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				var want []int
 				if test.hinted {
 					want = []int{-nodes[2].number()}
@@ -223,14 +215,11 @@ func TestHintsOfStrictWrites(t *testing.T) {
 			state := nodes[0].coordinator.health.Of(nodes[2].id)
 			now := time.Now()
 			for range silentAfter {
-				if state.BeginRequest(now) != nil {
-					t.Fatal("silent")
-				}
+				require.NoError(t, state.BeginRequest(now), "silent")
 				state.EndRequest(now, now, "write", health.Timeout)
 			}
-			if _, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
+			require.NoError(t, err)
 			if got := nodes[0].store.hinted(c, key); !slices.Equal(got, []int{-nodes[2].number()}) ||
 				c.sent("write "+string(nodes[2].id)) != 0 {
 				t.Errorf("hints %v", got)
@@ -249,9 +238,8 @@ func TestHintsThatCannotBeStored(t *testing.T) {
 		c.away(true, nodes[2])
 		nodes[0].store.hintErr = errors.New("the limit is reached")
 		for range 3 {
-			if _, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
+			require.NoError(t, err)
 		}
 		if failed, left := nodes[0].events.count("hint_failed"),
 			nodes[0].events.count("hint"); failed != 3 || left != 0 {
@@ -295,19 +283,18 @@ func TestFallbacksThatFail(t *testing.T) {
 		c.away(false, nodes[3])
 		nodes[4].store.fullErr = errors.New("no space")
 		put, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes, W: request.All, FullReceipt: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if got := roles(put.Receipt.Replicas, "standin"); !slices.Equal(got, []string{nodes[5].name()}) {
 			t.Errorf("stood in: %v", got)
 		}
 		nodes[5].store.set(func() { nodes[5].store.hintErr = errors.New("limit") })
 		_, err = nodes[0].coordinator.Put(t.Context(), key, text("w"), WriteOptions{Sloppy: Yes, W: request.All})
 		e := errorOf(t, err, api.CodeQuorumUnavailable)
-		if e.Outcome != api.Unknown || e.Acked != 2 || len(e.Replicas) != 2 ||
-			e.Replicas[1].Role != "standin" || e.Replicas[1].Error == "" {
-			t.Errorf("got %+v", e)
-		}
+		assert.Equal(t, api.Unknown, e.Outcome)
+		assert.Equal(t, 2, e.Acked)
+		require.Len(t, e.Replicas, 2)
+		assert.Equal(t, "standin", e.Replicas[1].Role)
+		assert.NotEmpty(t, e.Replicas[1].Error)
 		time.Sleep(time.Second)
 		if got := nodes[0].store.hinted(c, key); !slices.Equal(got, []int{-nodes[2].number()}) {
 			t.Errorf("hints %v", got)
@@ -323,11 +310,11 @@ func TestFallbacksThatFail(t *testing.T) {
 		c.away(true, nodes[2])
 		began := time.Now()
 		put, err = nodes[0].coordinator.Put(t.Context(), key, text("x"), WriteOptions{Sloppy: Yes, W: request.All})
-		if took := time.Since(began); err != nil || put.Receipt.Fallbacks != 1 ||
-			took < 2*time.Second ||
-			took > 3*time.Second {
-			t.Errorf("got %+v, %v after %v", put.Receipt, err, took)
-		}
+		took := time.Since(began)
+		require.NoError(t, err)
+		assert.Equal(t, 1, put.Receipt.Fallbacks)
+		assert.GreaterOrEqual(t, took, 2*time.Second)
+		assert.LessOrEqual(t, took, 3*time.Second)
 	})
 }
 
@@ -376,9 +363,7 @@ func TestSloppySettings(t *testing.T) {
 		defer c.close()
 		settings := request.DefaultBucket
 		settings.Sloppy = true
-		if err := c.nodes[c.ids[0]].buckets.Set(t.Context(), "b", settings); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.nodes[c.ids[0]].buckets.Set(t.Context(), "b", settings))
 		nodes = c.owners(key)
 		c.away(true, nodes[1], nodes[2])
 		for choice, ok := range map[BoolOverride]bool{AsBucket: true, Yes: true, No: false} {
@@ -452,19 +437,15 @@ func TestSloppyReadRepairsOwners(t *testing.T) {
 		key := ring.NewKey("b", "k")
 		nodes := c.owners(key)
 		held(t, key, nodes[:3], "a", "a", "a")
-		if err := nodes[3].store.AddHint(nodes[1].id, key, vclock.AppendObject(nil, sample("ab"))); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, nodes[3].store.AddHint(nodes[1].id, key, vclock.AppendObject(nil, sample("ab"))))
 		c.away(true, nodes[1])
 		// Two owners are enough for r=2, so no fallback replica is asked.
 		got, err := nodes[0].coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes})
-		if err != nil || got.Receipt.Fallbacks != 0 || c.sent("standin") != 0 {
-			t.Fatalf("got %+v, %v", got.Receipt, err)
-		}
+		require.NoError(t, err)
+		require.Zero(t, got.Receipt.Fallbacks)
+		require.Zero(t, c.sent("standin"))
 		got, err = nodes[0].coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes, R: request.All})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if r := got.Receipt; r.Fallbacks != 1 || r.Replied != 3 || r.Agreed || r.Repaired != 2 {
 			t.Errorf("receipt %+v", r)
 		}
@@ -501,9 +482,7 @@ func TestSloppySession(t *testing.T) {
 		nodes := c.owners(key)
 		c.away(true, nodes[1], nodes[2])
 		put, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		c.back(nodes[1])
 		c.away(true, nodes[0])
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
@@ -525,15 +504,12 @@ func TestExplainShowsHints(t *testing.T) {
 		key := ring.NewKey("b", "k")
 		nodes := c.owners(key)
 		c.away(true, nodes[2], nodes[3], nodes[4], nodes[5])
-		if _, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes, W: request.All}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes, W: request.All})
+		require.NoError(t, err)
 		c.set(func() { clear(c.down); clear(c.dead) })
 		for _, by := range []*memNode{nodes[0], nodes[6]} {
 			got, err := by.coordinator.Explain(t.Context(), key)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if len(got.Replicas) != 6 {
 				t.Fatalf("%d replicas: %+v", len(got.Replicas), got.Replicas)
 			}
@@ -542,9 +518,10 @@ func TestExplainShowsHints(t *testing.T) {
 				if i >= 3 {
 					wantRole, wantHint, wantFound = "standin", i == 5, i == 5
 				}
-				if !r.OK || r.Role != wantRole || r.Hint != wantHint || r.Found != wantFound {
-					t.Errorf("replica %d: %+v", i, r)
-				}
+				assert.True(t, r.OK, "replica %d", i)
+				assert.Equal(t, wantRole, r.Role, "replica %d", i)
+				assert.Equal(t, wantHint, r.Hint, "replica %d", i)
+				assert.Equal(t, wantFound, r.Found, "replica %d", i)
 			}
 			if last := got.Replicas[5]; last.Node != nodes[6].name() ||
 				last.Digest != got.Replicas[0].Digest {
@@ -579,15 +556,17 @@ func TestFallbacksUnderANewerLayout(t *testing.T) {
 		}
 		learn()
 		put, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes})
-		if r := put.Receipt; err != nil || r.Ring != 4 || r.Fallbacks == 0 {
-			t.Errorf("put: %+v, %v", r, err)
-		}
+		r := put.Receipt
+		require.NoError(t, err, "put")
+		assert.Equal(t, uint64(4), r.Ring, "put")
+		assert.NotZero(t, r.Fallbacks, "put")
 		learn()
 		got, err := nodes[0].coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes})
-		if r := got.Receipt; err != nil || r.Ring != 4 || r.Fallbacks == 0 ||
-			!slices.Equal(values(got.Object), []string{"v"}) {
-			t.Errorf("get: %q, %+v, %v", values(got.Object), r, err)
-		}
+		r = got.Receipt
+		require.NoError(t, err, "get")
+		assert.Equal(t, uint64(4), r.Ring, "get")
+		assert.NotZero(t, r.Fallbacks, "get")
+		assert.Equal(t, []string{"v"}, values(got.Object), "get")
 		time.Sleep(time.Second)
 	})
 }
@@ -601,12 +580,10 @@ func TestNoFallbacksWithoutNeed(t *testing.T) {
 		node := c.owners(key)[0]
 		for _, sloppy := range []BoolOverride{No, Yes} {
 			for range 10 {
-				if _, err := node.coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: request.All, Sloppy: sloppy}); err != nil {
-					t.Fatal(err)
-				}
-				if _, err := node.coordinator.Get(t.Context(), key, ReadOptions{Sloppy: sloppy}); err != nil {
-					t.Fatal(err)
-				}
+				_, err := node.coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: request.All, Sloppy: sloppy})
+				require.NoError(t, err)
+				_, err = node.coordinator.Get(t.Context(), key, ReadOptions{Sloppy: sloppy})
+				require.NoError(t, err)
 			}
 		}
 		if n := c.sent("standin"); n != 0 || len(node.store.hinted(c, key)) != 0 {

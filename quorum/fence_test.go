@@ -8,6 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/peer/message"
@@ -89,17 +92,13 @@ func TestFenceWaitsForReplicaWrites(t *testing.T) {
 			t.Errorf("a late read: %v", err)
 		}
 		close(through)
-		if err := errors.Join(<-done, <-wrote); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, errors.Join(<-done, <-wrote))
 		if n.store.object(early).Empty() || !n.store.object(late).Empty() {
 			t.Error("the early write must be there when the fence is done, the late one never")
 		}
 		n.coordinator.Replica().Write("peer", 3, late, object, false, false,
 			func(_ bool, err error) {
-				if err != nil {
-					t.Errorf("a write of the version that is fenced: %v", err)
-				}
+				assert.NoError(t, err, "a write of the version that is fenced")
 			})
 	})
 }
@@ -128,9 +127,7 @@ func TestFenceWaitsForOwnWrites(t *testing.T) {
 		waits(t, done)
 		waits(t, lower)
 		close(through)
-		if err := errors.Join(<-done, <-lower, <-wrote); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, errors.Join(<-done, <-lower, <-wrote))
 		if got := n.coordinator.fence.Floor(); got != 3 || n.coordinator.fence.OldEpochCount() > 0 {
 			t.Errorf("floor %d, %d old epochs", got, n.coordinator.fence.OldEpochCount())
 		}
@@ -149,9 +146,8 @@ func TestFenceIgnoresCanceledWrites(t *testing.T) {
 		key := ring.NewKey("b", "k")
 		n := c.owners(key)[0]
 		n.store.set(func() { n.store.stuck = time.Now().Add(time.Minute) })
-		if _, err := n.coordinator.Put(t.Context(), key, text("v"), WriteOptions{}); err != nil {
-			t.Error(err)
-		}
+		_, err := n.coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
+		assert.NoError(t, err)
 		if err := n.coordinator.Fence(t.Context(), 2); err != nil ||
 			!time.Now().Before(n.store.stuck) {
 			t.Errorf("the fence has waited for the disk, %v", err)
@@ -211,9 +207,7 @@ func TestFencedWriteBeginsAgain(t *testing.T) {
 			// an owner; one that forwards
 			c.adopt(change[1])
 			for _, n := range c.nodes {
-				if err := n.coordinator.Fence(t.Context(), 3); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, n.coordinator.Fence(t.Context(), 3))
 			}
 			time.AfterFunc(300*time.Millisecond, func() { c.adopt(change[2]) })
 			began := time.Now()
@@ -229,9 +223,9 @@ func TestFencedWriteBeginsAgain(t *testing.T) {
 		c.adopt(change[1])
 		began := time.Now()
 		_, err := c.nodes[c.ids[1]].coordinator.Put(t.Context(), key, text("w"), WriteOptions{})
-		if e := errorOf(t, err, api.CodeQuorumUnavailable); e.Outcome != api.NotApplied || time.Since(began) > 4*time.Second {
-			t.Errorf("got %+v after %v", e, time.Since(began))
-		}
+		e := errorOf(t, err, api.CodeQuorumUnavailable)
+		assert.Equal(t, api.NotApplied, e.Outcome)
+		assert.LessOrEqual(t, time.Since(began), 4*time.Second)
 	})
 }
 
@@ -244,9 +238,7 @@ func TestCompatibleRingVersions(t *testing.T) {
 		one := c.turn(c.ids[:3], c.ids[1:4])                                      // 1 to 4, minimum version 3
 		two := steps(t, one[3], c.layout.Members()[2:5]...)                       // 4 to 7, minimum version 6
 		cancelled, err := steps(t, one[3], one[0].Members()...)[2].CancelChange() // 7, minimum version 3
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		n := c.nodes[c.ids[2]] // an owner throughout
 		key := ring.NewKey("b", "k")
 		for _, test := range []struct {
@@ -270,9 +262,7 @@ func TestCompatibleRingVersions(t *testing.T) {
 			n.membership.layout.Store(test.own)
 			n.coordinator.Close()
 			n.start(Config{})
-			if err := n.coordinator.Fence(t.Context(), test.floor); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, n.coordinator.Fence(t.Context(), test.floor))
 			for version := range uint64(12) {
 				_, _, read := n.coordinator.Replica().TryRead("peer", version, key, false)
 				var write error

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 )
@@ -15,9 +17,7 @@ func TestDistantDeadlineSurvivesForwarding(t *testing.T) {
 		sent := forwardedWrite{key: ring.NewKey("b", "k"), value: text("v"), maxRole: rolePreferred}
 		sent.options.StartBy = time.Date(year, time.December, 31, 0, 0, 0, 0, time.UTC)
 		received, err := message.Decode(message.Encode(&sent, sent.sizeHint()), forwardedWrite{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if got := received.options.StartBy.Year(); got != lastEncodableYear {
 			t.Errorf("a deadline in %d: got the year %d, want %d", year, got, lastEncodableYear)
 		}

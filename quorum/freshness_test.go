@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -93,9 +95,7 @@ func withReturnedNode(t *testing.T, others message.Freshness, test func(t *testi
 						ctx, cancel := context.WithTimeout(t.Context(), timeout)
 						defer cancel()
 						found, err := read(ctx, coordinator)
-						if err != nil {
-							t.Fatal(err)
-						}
+						require.NoError(t, err)
 						return found
 					})
 				})

@@ -8,6 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/quorum/request"
@@ -20,9 +23,7 @@ func held(t *testing.T, key ring.Key, owners []*memNode, names ...string) {
 	t.Helper()
 	for i, name := range names {
 		if o := sample(name); !o.Empty() {
-			if err := owners[i].store.Merge(key, vclock.AppendObject(nil, o)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, owners[i].store.Merge(key, vclock.AppendObject(nil, o)))
 		}
 	}
 }
@@ -59,9 +60,7 @@ func TestReadRepairsBeforeItResponds(t *testing.T) {
 					get = owners[test.through].coordinator.getInBatch
 				}
 				got, err := get(t.Context(), key, ReadOptions{R: test.r})
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				if v := values(got.Object); !slices.Equal(v, test.want) {
 					t.Errorf("got %q, want %q", v, test.want)
 				}
@@ -111,16 +110,14 @@ func TestQuorumReadsAreMonotonic(t *testing.T) {
 			return fate{}
 		})
 		got, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{})
-		if err != nil || !slices.Equal(values(got.Object), []string{"ab"}) ||
-			got.Receipt.Repaired != 1 {
-			t.Fatalf("got %+v, %v", got, err)
-		}
+		require.NoError(t, err)
+		require.Equal(t, []string{"ab"}, values(got.Object))
+		require.Equal(t, 1, got.Receipt.Repaired)
 		c.setFates(func(_, to ring.NodeID, class string) fate { return fate{} })
 		for _, reader := range owners[1:] {
 			got, err := reader.coordinator.Get(t.Context(), key, ReadOptions{})
-			if err != nil || !slices.Equal(values(got.Object), []string{"ab"}) {
-				t.Errorf("a later read: %q, %v", values(got.Object), err)
-			}
+			require.NoError(t, err, "a later read")
+			assert.Equal(t, []string{"ab"}, values(got.Object), "a later read")
 		}
 		c.close()
 	})
@@ -209,15 +206,12 @@ func TestSessions(t *testing.T) {
 		session := sample("ab").Context()
 		got,
 			err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{R: 1, Session: &session})
-		if err != nil || !slices.Equal(values(got.Object), []string{"ab"}) {
-			t.Fatalf("r=1 with a session: %q, %v", values(got.Object), err)
-		}
+		require.NoError(t, err, "r=1 with a session")
+		require.Equal(t, []string{"ab"}, values(got.Object), "r=1 with a session")
 		// No owner has the version yet. The read waits for it until its deadline.
 		session = sample("abc").Context()
 		keep := func(values string) {
-			if err := owners[3].store.AddHint(owners[2].id, key, vclock.AppendObject(nil, sample(values))); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, owners[3].store.AddHint(owners[2].id, key, vclock.AppendObject(nil, sample(values))))
 		}
 		keep("abc")
 		began := time.Now()
@@ -226,9 +220,8 @@ func TestSessions(t *testing.T) {
 			held(t, key, owners[2:3], "abc")
 		}()
 		got, err = owners[0].coordinator.Get(t.Context(), key, ReadOptions{R: 1, Session: &session})
-		if err != nil || !slices.Equal(values(got.Object), []string{"abc"}) {
-			t.Fatalf("session ahead of all replicas: %q, %v", values(got.Object), err)
-		}
+		require.NoError(t, err, "session ahead of all replicas")
+		require.Equal(t, []string{"abc"}, values(got.Object), "session ahead of all replicas")
 		if took := time.Since(began); took < 500*time.Millisecond || took > time.Second {
 			t.Errorf("took %v", took)
 		}
@@ -252,9 +245,9 @@ func TestSessions(t *testing.T) {
 		owners[3].store.set(func() { clear(owners[3].store.hints) })
 		session = sample("abcde").Context()
 		got, err = owners[0].coordinator.Get(t.Context(), key, ReadOptions{Session: &session})
-		if err != nil || !got.Receipt.Lost || !slices.Equal(values(got.Object), []string{"abcd"}) {
-			t.Errorf("a version that is lost: %q, %+v, %v", values(got.Object), got.Receipt, err)
-		}
+		require.NoError(t, err, "a version that is lost")
+		assert.True(t, got.Receipt.Lost, "a version that is lost")
+		assert.Equal(t, []string{"abcd"}, values(got.Object), "a version that is lost")
 	})
 }
 
@@ -278,9 +271,8 @@ func TestHedges(t *testing.T) {
 		read := func() time.Duration {
 			t.Helper()
 			began := time.Now()
-			if _, err := node.coordinator.Get(t.Context(), key, ReadOptions{}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := node.coordinator.Get(t.Context(), key, ReadOptions{})
+			require.NoError(t, err)
 			return time.Since(began)
 		}
 		for range 200 {
@@ -321,9 +313,8 @@ func TestSilenceIsFailure(t *testing.T) {
 			return fate{dropRequest: to == silent}
 		})
 		began := time.Now()
-		if _, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{})
+		require.NoError(t, err)
 		if took := time.Since(began); took > 400*time.Millisecond {
 			t.Errorf("took %v", took)
 		}
@@ -352,9 +343,8 @@ func TestBreakerSparesADeadPeer(t *testing.T) {
 		node := owners[0]
 		c.down[owners[1].id] = true
 		for range 100 {
-			if _, err := node.coordinator.Put(t.Context(), key, text("x"), WriteOptions{}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := node.coordinator.Put(t.Context(), key, text("x"), WriteOptions{})
+			require.NoError(t, err)
 		}
 		if got := c.sent("write " + string(owners[1].id)); got != silentAfter {
 			t.Errorf("%d writes went to a dead peer, want %d", got, silentAfter)
@@ -365,9 +355,8 @@ func TestBreakerSparesADeadPeer(t *testing.T) {
 		for range 100 {
 			time.Sleep(100 * time.Millisecond)
 			for range 10 {
-				if _, err := node.coordinator.Put(t.Context(), key, text("x"), WriteOptions{}); err != nil {
-					t.Fatal(err)
-				}
+				_, err := node.coordinator.Put(t.Context(), key, text("x"), WriteOptions{})
+				require.NoError(t, err)
 			}
 		}
 		if got := c.sent("write " + string(owners[1].id)); got > silentAfter+20 {
@@ -380,9 +369,8 @@ func TestBreakerSparesADeadPeer(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 		}
-		if _, err := node.coordinator.Put(t.Context(), key, text("x"), WriteOptions{W: request.All}); err != nil {
-			t.Errorf("the peer is back, but: %v", err)
-		}
+		_, err := node.coordinator.Put(t.Context(), key, text("x"), WriteOptions{W: request.All})
+		assert.NoError(t, err, "the peer is back, but")
 	})
 }
 
@@ -419,22 +407,17 @@ func TestLastWriterWins(t *testing.T) {
 		settings.LWW = true
 		owners := c.owners(key)
 		held(t, key, owners, "a", "b", "c") // from before the bucket was one
-		if err := owners[0].buckets.Set(t.Context(), "lww", settings); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, owners[0].buckets.Set(t.Context(), "lww", settings))
 		for _, n := range owners {
 			got, err := n.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
-			if err != nil || len(got.Object.Siblings) != 1 {
-				t.Fatalf("got %q, %v", values(got.Object), err)
-			}
+			require.NoError(t, err)
+			require.Len(t, got.Object.Siblings, 1)
 		}
-		if _, err := owners[0].coordinator.Put(t.Context(), key, text("x"), WriteOptions{EmptyContext: true}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := owners[0].coordinator.Put(t.Context(), key, text("x"), WriteOptions{EmptyContext: true})
+		require.NoError(t, err)
 		got, err := owners[1].coordinator.Get(t.Context(), key, ReadOptions{})
-		if err != nil || !slices.Equal(values(got.Object), []string{"x"}) {
-			t.Errorf("got %q, %v", values(got.Object), err)
-		}
+		require.NoError(t, err)
+		assert.Equal(t, []string{"x"}, values(got.Object))
 	})
 }
 
@@ -447,13 +430,11 @@ func TestExplain(t *testing.T) {
 		held(t, key, owners, "a", "ab", "-", "a")
 		c.down[owners[1].id] = true
 		got, err := owners[4].coordinator.Explain(t.Context(), key)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if len(got.Replicas) != 5 || len(got.Preference) != 5 || got.Ring != 1 ||
-			got.Token != key.Token {
-			t.Fatalf("got %+v", got)
-		}
+		require.NoError(t, err)
+		require.Len(t, got.Replicas, 5)
+		require.Len(t, got.Preference, 5)
+		require.Equal(t, uint64(1), got.Ring)
+		require.Equal(t, key.Token, got.Token)
 		for i, want := range []struct {
 			found, ok bool
 			role      string
@@ -493,10 +474,9 @@ func TestSlowRepairIsNotWaitedFor(t *testing.T) {
 		})
 		began := time.Now()
 		got, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{})
-		if err != nil || !slices.Equal(values(got.Object), []string{"ab"}) ||
-			got.Receipt.Repaired != 1 {
-			t.Errorf("got %+v, %v", got, err)
-		}
+		require.NoError(t, err)
+		assert.Equal(t, []string{"ab"}, values(got.Object))
+		assert.Equal(t, 1, got.Receipt.Repaired)
 		if took := time.Since(began); slow == "" || took > time.Second {
 			t.Errorf("the read took %v", took)
 		}

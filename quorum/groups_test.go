@@ -6,6 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -17,9 +20,7 @@ var grouped = request.Bucket{N: 3, R: request.Quorum, W: request.Quorum, DW: req
 // the partition that it would have in any bucket.
 func TestGroupsAreInOnePartition(t *testing.T) {
 	l, err := ring.NewLayout("c", 256, []ring.Member{{ID: nodeID(1), Name: "n1", Weight: 1}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	partitions := map[int]bool{}
 	for group := range 200 {
 		name := fmt.Sprint("room", group)
@@ -53,9 +54,7 @@ func TestGroupsAreSpreadOverTheNodes(t *testing.T) {
 	}
 	members := []ring.Member{member(1), member(2), member(3)}
 	l, err := ring.NewLayout("c", 256, members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	held := make([]int, l.Partitions())
 	for group := range groups {
 		for i := range keys {
@@ -79,9 +78,7 @@ func TestGroupsAreSpreadOverTheNodes(t *testing.T) {
 		}
 		members = append(members, member(len(members)+1))
 		l, err = l.WithMembers(members)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 }
 
@@ -91,18 +88,14 @@ func TestGroupsAreFixedByTheFirstKey(t *testing.T) {
 		c := newCluster(t, 4)
 		defer c.close()
 		first, other := c.node(1), c.node(2)
-		if err := first.buckets.Set(t.Context(), "chat", grouped); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, first.buckets.Set(t.Context(), "chat", grouped))
 		for i := range 20 {
 			key := ring.NewKey("chat", fmt.Sprintf("room%d/%d", i%3, i))
-			if _, err := other.coordinator.Put(t.Context(), key, text("x"), WriteOptions{}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := other.coordinator.Put(t.Context(), key, text("x"), WriteOptions{})
+			require.NoError(t, err)
 			got, err := first.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
-			if err != nil || got.Object.CountValues() != 1 {
-				t.Errorf("%q: %d values, %v", key.Name, got.Object.CountValues(), err)
-			}
+			require.NoError(t, err, "%q", key.Name)
+			assert.Equal(t, 1, got.Object.CountValues(), "%q", key.Name)
 		}
 		e := errorOf(t, other.buckets.Set(t.Context(), "chat", request.DefaultBucket), api.CodeConflict)
 		if !contains(e, "a new bucket") {
@@ -111,12 +104,9 @@ func TestGroupsAreFixedByTheFirstKey(t *testing.T) {
 		errorOf(t, other.buckets.Reset(t.Context(), "chat"), api.CodeConflict)
 		lww := grouped
 		lww.LWW = true
-		if err := other.buckets.Set(t.Context(), "chat", lww); err != nil {
-			t.Errorf("a setting that moves no key: %v", err)
-		}
-		if _, err := first.coordinator.Put(t.Context(), ring.NewKey("plain", "room1/1"), text("x"), WriteOptions{}); err != nil {
-			t.Fatal(err)
-		}
+		assert.NoError(t, other.buckets.Set(t.Context(), "chat", lww), "a setting that moves no key")
+		_, err := first.coordinator.Put(t.Context(), ring.NewKey("plain", "room1/1"), text("x"), WriteOptions{})
+		require.NoError(t, err)
 		errorOf(t, other.buckets.Set(t.Context(), "plain", grouped), api.CodeConflict)
 	})
 }
@@ -126,9 +116,7 @@ func TestGroupsInBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5)
 		defer c.close()
-		if err := c.node(1).buckets.Set(t.Context(), "chat", grouped); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.node(1).buckets.Set(t.Context(), "chat", grouped))
 		var writes []Write
 		var reads []Read
 		for i := range 60 {
@@ -136,24 +124,19 @@ func TestGroupsInBatches(t *testing.T) {
 			writes = append(writes, Write{Key: key, Value: text("x")})
 			reads = append(reads, Read{Key: key})
 		}
-		if err := c.node(1).coordinator.Batch(t.Context(), nil, writes, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.node(1).coordinator.Batch(t.Context(), nil, writes, nil))
 		for _, w := range writes {
 			got, err := c.node(2).coordinator.Get(t.Context(), w.Key, ReadOptions{})
-			if w.Err != nil || err != nil || got.Object.CountValues() != 1 {
-				t.Fatalf("%q: %v, then %d values, %v", w.Key.Name, w.Err, got.Object.CountValues(), err)
-			}
+			require.NoError(t, err, "%q", w.Key.Name)
+			require.NoError(t, w.Err, "%q", w.Key.Name)
+			require.Equal(t, 1, got.Object.CountValues(), "%q", w.Key.Name)
 		}
 		time.Sleep(time.Second) // every owner has them
 		before := c.sent("read")
-		if err := c.node(3).coordinator.Batch(t.Context(), reads, nil, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.node(3).coordinator.Batch(t.Context(), reads, nil, nil))
 		for _, r := range reads {
-			if r.Err != nil || r.Result.Object.CountValues() != 1 {
-				t.Errorf("%q: %d values, %v", r.Key.Name, r.Result.Object.CountValues(), r.Err)
-			}
+			require.NoError(t, r.Err, "%q", r.Key.Name)
+			assert.Equal(t, 1, r.Result.Object.CountValues(), "%q", r.Key.Name)
 		}
 		if alone := c.sent("read") - before; alone > 0 {
 			t.Errorf("%d reads one by one", alone)
@@ -168,16 +151,13 @@ func TestNodeThatDoesNotKnowTheGroups(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
 		before := c.layout
-		if err := c.node(1).buckets.Set(t.Context(), "chat", grouped); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.node(1).buckets.Set(t.Context(), "chat", grouped))
 		key := ring.NewKey("chat", "room1/1")
 		for l := c.node(1).membership.Layout(); !grouped.PlaceKey(l, key.Bucket, key.Name).IsRelocated(); {
 			key = ring.NewKey("chat", key.Name+"1")
 		}
-		if _, err := c.node(1).coordinator.Put(t.Context(), key, text("x"), WriteOptions{}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.node(1).coordinator.Put(t.Context(), key, text("x"), WriteOptions{})
+		require.NoError(t, err)
 		c.node(3).membership.layout.Store(before)
 		got, err := c.node(3).coordinator.Get(t.Context(), key, ReadOptions{})
 		if err == nil {

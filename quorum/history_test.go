@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/quorum/request"
@@ -228,9 +230,7 @@ func (s storm) run(t *testing.T, seed uint64) (acked, failed int, err error) {
 				key := stormKey(k)
 				invoke := h.tick()
 				got, err := c.nodes[c.ids[0]].coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				inc[k], final[k] = h.read(k, invoke, got.Object, true),
 					h.reads[len(h.reads)-1].shown
 				time.Sleep(time.Second)

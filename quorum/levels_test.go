@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/quorum/replica"
@@ -60,9 +62,7 @@ func TestLevelsWithRegions(t *testing.T) {
 		{"ap=3r eu=3", "eu", request.All, "3 of 3 in eu", "3 of 3 in eu"},
 	} {
 		l, err := ring.NewLayout("c", 1, inRegions(c.regions))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		target := targetIn(l, c.from, 3)
 		for u, want := range map[replica.Use]string{replica.ForWrite: c.write, replica.ForRead: c.read} {
 			g := target.quorumsForLevel(c.level, u).Owners
@@ -83,9 +83,7 @@ func TestReadBeforeWriteDuringPromotion(t *testing.T) {
 	if err == nil {
 		l, err = l.AdvancePhase()
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 
 	for _, from := range []string{"eu", "us"} {
 		write := targetIn(l, from, 3)
@@ -95,17 +93,14 @@ func TestReadBeforeWriteDuringPromotion(t *testing.T) {
 		readOptions := write.readBeforeWriteOptions(&options)
 		read := targetIn(l, readOptions.region, 3)
 		need, e := read.readQuorums(readOptions.R, readOptions.replicaUse())
-		if e != nil || need != write.need {
-			t.Errorf("from %s: the write needs %+v, but its read needs %+v (%v)", from, write.need, need, e)
-		}
+		assert.Nil(t, e, "from %s", from)
+		assert.Equal(t, write.need, need, "from %s", from)
 	}
 }
 
 func TestDurabilityWithRegions(t *testing.T) {
 	l, err := ring.NewLayout("c", 1, inRegions("ap=3 eu=3 us=3"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	const refused = -1
 	for _, c := range []struct {
 		w, dw request.Level
@@ -139,9 +134,7 @@ func TestDurabilityWithRegions(t *testing.T) {
 
 func TestEachNeedsEveryRegion(t *testing.T) {
 	l, err := ring.NewLayout("c", 1, inRegions("eu=3 us=3"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	target := targetIn(l, "eu", 3)
 	need, e := target.writeQuorums(WriteOptions{W: request.EachQuorum})
 	if e != nil {
@@ -154,9 +147,8 @@ func TestEachNeedsEveryRegion(t *testing.T) {
 		write.RecordAck(i, true)
 		read.RecordObject(i, 1, sample("a"), 0)
 	}
-	if write.Verdict() != tally.Pending || read.Verdict() != tally.Pending {
-		t.Errorf("three in eu and one in us: write %v, read %v", write.Verdict(), read.Verdict())
-	}
+	assert.Equal(t, tally.Pending, write.Verdict(), "three in eu and one in us")
+	assert.Equal(t, tally.Pending, read.Verdict(), "three in eu and one in us")
 	write.RecordAckPendingSync(us[1])
 	if write.Verdict() != tally.Pending {
 		t.Errorf("the second one in us has not synced: write %v", write.Verdict())
@@ -196,17 +188,11 @@ func TestQuorumsOverlapAcrossChangesOfRegions(t *testing.T) {
 			return inRegions(description)
 		}
 		before, err := ring.NewLayout("c", 1, draw())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		filling, err := before.BeginChange(draw(), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		joint, err := filling.AdvancePhase()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		after := joint.TargetLayout()
 
 		from := rapid.SampledFrom(names).Draw(t, "region of the client")
@@ -259,9 +245,7 @@ func canMiss(target target, r request.Level, holders []ring.NodeID) bool {
 
 func TestWeakWritesConfirmInTheirRegion(t *testing.T) {
 	l, err := ring.NewLayout("c", 1, inRegions("eu=3 us=3"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	target := targetIn(l, "eu", 3)
 	for w, want := range map[request.Level]request.Level{1: request.LocalQuorum, 2: request.LocalQuorum, request.LocalQuorum: request.LocalQuorum, request.Quorum: request.Quorum, request.All: request.EachQuorum} {
 		if got := target.majorityLevel(&WriteOptions{W: w}); got != want {

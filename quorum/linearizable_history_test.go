@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -54,18 +56,16 @@ func TestRegisterHistories(t *testing.T) {
 			r := runRegisterStorm(t, seed)
 			total.Writes, total.Unknown = total.Writes+r.Writes, total.Unknown+r.Unknown
 			total.StrictReads += r.StrictReads
-			if len(r.Violations) > 0 || r.Undecided > 0 {
-				t.Errorf("seed %d: %v", seed, r)
-			}
+			assert.Empty(t, r.Violations, "seed %d", seed)
+			assert.LessOrEqual(t, r.Undecided, 0, "seed %d", seed)
 		})
 		if t.Failed() {
 			return
 		}
 	}
 	t.Log(total)
-	if total.Writes < 80*int(runs) || total.Unknown < int(runs) {
-		t.Errorf("the histories are too thin: %v", total)
-	}
+	assert.GreaterOrEqual(t, total.Writes, 80*int(runs), "the histories are too thin")
+	assert.GreaterOrEqual(t, total.Unknown, int(runs), "the histories are too thin")
 }
 
 func runRegisterStorm(t *testing.T, seed uint64) check.Report {

@@ -11,6 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/peer/message"
@@ -33,13 +36,9 @@ func TestBatchBeforeBucketBecameLinear(t *testing.T) {
 				{key: other, value: text(value), options: WriteOptions{EmptyContext: true}},
 			}}
 			answer, err := owners[i].coordinator.HandleForwardedBatch(t.Context(), owners[3].id, c.layout.Version(), message.Encode(&m, 0))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			reply, err := message.Decode(answer, forwardedBatchResponse{})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if a := reply.responses[0]; a.kind != forwardUnable {
 				t.Errorf("%q returned %+v", value, a)
 			}
@@ -68,9 +67,8 @@ func TestLeaderRespondsLate(t *testing.T) {
 		_, err := asker.coordinator.Put(t.Context(), key, patch(`{"a":{"$add":1}}`),
 			WriteOptions{ID: named(t, "web3/019b0000-0000-7000-8000-000000000001")})
 		var e *request.Error
-		if !errors.As(err, &e) || e.Outcome != api.Unknown {
-			t.Errorf("got %v, want an unknown outcome", err)
-		}
+		require.ErrorAs(t, err, &e)
+		assert.Equal(t, api.Unknown, e.Outcome)
 		c.setFates(func(_, _ ring.NodeID, _ string) fate { return fate{} })
 		allShow(t, c, key, `{"a":1}`)
 	})
@@ -94,9 +92,7 @@ func TestRefusedAfterSilence(t *testing.T) {
 		mustWrite(t, owners[1], key, request.Value{Delete: true}, WriteOptions{})
 		_, err = owners[0].coordinator.HandleForwardedWrite(t.Context(), owners[3].id,
 			c.layout.Version(), message.Encode(&forwardedWrite{key, text("late"), options, roleLastResort, anyBallot}, 0))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		allShow(t, c, key, "late")
 		if refused.Outcome != api.Unknown {
 			t.Errorf("it was said to be %s", refused.Outcome)
@@ -112,9 +108,8 @@ func preempt(t *testing.T, c *cluster, key ring.Key, owners ...*memNode) {
 	later := register.Promise{Leader: to.id}
 	to.store.set(func() { later.Ballot = to.store.promises[group].Ballot + 1<<20 })
 	for _, n := range owners {
-		if _, err := n.store.Promise(group, later); err != nil {
-			t.Fatal(err)
-		}
+		_, err := n.store.Promise(group, later)
+		require.NoError(t, err)
 	}
 }
 
@@ -174,9 +169,7 @@ func TestLeaderBehindRing(t *testing.T) {
 		defer c.close()
 		owners := c.owners(key)
 		next, err := owners[0].membership.Layout().BumpVersion()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		c.adopt(next, owners[1], owners[2])
 		c.set(func() { c.down[owners[0].id] = true })
 		mustWrite(t, owners[1], key, text("one"), WriteOptions{})
@@ -222,9 +215,7 @@ func TestPreemptedAdditionsHaveTheirSums(t *testing.T) {
 					writing.Go(func() {
 						time.Sleep(time.Duration(i) * time.Millisecond)
 						result, err := owners[0].coordinator.Put(t.Context(), key, patch(`{"a":{"$add":1}}`), o)
-						if err != nil {
-							t.Error(err)
-						}
+						assert.NoError(t, err)
 						sums[i] = values(result.Object)
 					})
 				}
@@ -358,9 +349,8 @@ func TestPreemptedAdditionCountsOnce(t *testing.T) {
 		time.Sleep(100 * time.Millisecond) // all have it
 		preempt(t, c, key, owners[1], owners[2])
 		result, e := takeOver(t.Context(), owners[0], key, patch(`{"a":{"$add":1}}`), WriteOptions{ReturnValue: true})
-		if e != nil || fmt.Sprint(values(result.Object)) != `[{"a":1}]` {
-			t.Errorf("%q, %v", values(result.Object), e)
-		}
+		assert.Nil(t, e)
+		assert.Equal(t, `[{"a":1}]`, fmt.Sprint(values(result.Object)))
 		allShow(t, c, key, `{"a":1}`)
 	})
 }

@@ -11,6 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -56,9 +59,7 @@ func (s *registerStorm) loseDisks(t *testing.T, over chan struct{}) {
 				if other == lost || !slices.Contains(s.owners(key)[:3], lost) {
 					continue
 				}
-				if err := lost.store.Merge(key, object); err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, lost.store.Merge(key, object))
 			}
 		}
 		now := lost.membership.Layout()
@@ -147,9 +148,7 @@ func TestForgottenPromiseOfReader(t *testing.T) {
 			clear(third.store.promises)
 			third.promisesFrom.Store(99)
 		})
-		if err := third.store.Merge(key, first.store.objects[key]); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, third.store.Merge(key, first.store.objects[key]))
 		read, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		got, err := first.coordinator.Get(read, key, ReadOptions{})
@@ -247,9 +246,7 @@ func TestWaivedVersionIsNoVote(t *testing.T) {
 		time.Sleep(100 * time.Millisecond) // all have it
 		owner := owners[2]
 		stored, _, err := owner.store.Get(key)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 
 		for _, waived := range []uint64{0, 1 << 63} {
 			owner.store.waived.Store(waived)

@@ -7,6 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum/request"
@@ -27,9 +30,7 @@ func newLinear(t *testing.T, n int) (*cluster, ring.Key) {
 func named(t *testing.T, text string) register.ID {
 	t.Helper()
 	id, err := register.ParseID(text)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return id
 }
 
@@ -67,10 +68,9 @@ func TestRegister(t *testing.T) {
 		put(patch(`{"a":{"$add":"x"}}`), WriteOptions{}, api.CodeConflict)
 		once := WriteOptions{ID: named(t, "web3/019b0000-0000-7000-8000-000000000001")}
 		third := put(patch(`{"a":{"$add":1}}`), once, "")
-		if again := put(patch(`{"a":{"$add":1}}`), once, ""); !again.Repeated ||
-			again.Context.Time != third.Context.Time {
-			t.Errorf("repeated: %+v, want revision %d", again, third.Context.Time)
-		}
+		again := put(patch(`{"a":{"$add":1}}`), once, "")
+		assert.True(t, again.Repeated, "repeated")
+		assert.Equal(t, third.Context.Time, again.Context.Time, "repeated")
 		allShow(t, c, key, `{"a":7}`)
 		put(request.Value{Delete: true}, match(first.Context.Time), api.CodePreconditionFailed)
 		gone := match(put(request.Value{Delete: true}, match(third.Context.Time), "").Context.Time)
@@ -180,9 +180,7 @@ func TestBlindWriteAfterBucketBecameLinear(t *testing.T) {
 		}
 		b := request.DefaultBucket
 		b.Linearizable = true
-		if err := c.node(1).buckets.Set(t.Context(), key.Bucket, b); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.node(1).buckets.Set(t.Context(), key.Bucket, b))
 		mustWrite(t, c.node(1), ring.NewKey(key.Bucket, "other"), text("v"), WriteOptions{})
 		_, e = owner.coordinate(t.Context(), &writePlan{target: target, protocol: protocolFor(&target.bucket), value: text("late")})
 		if e == nil || e.Outcome != api.NotApplied {

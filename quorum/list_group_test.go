@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/api"
@@ -220,9 +222,8 @@ func TestPagesWhileOthersWrite(t *testing.T) {
 		})
 		put := func(node, i int, v request.Value) {
 			key := ring.NewKey("chat", fmt.Sprintf("room/%03d", i))
-			if _, err := c.node(node).coordinator.Put(t.Context(), key, v, WriteOptions{}); err != nil {
-				t.Error(err)
-			}
+			_, err := c.node(node).coordinator.Put(t.Context(), key, v, WriteOptions{})
+			assert.NoError(t, err)
 		}
 		for i := 0; i < 200; i += 2 {
 			put(1, i, text("stays"))
@@ -251,9 +252,7 @@ func TestPagesWhileOthersWrite(t *testing.T) {
 			var got []string
 			for begin := true; begin || o.Cursor != ""; begin = false {
 				page, err := c.node(1+rand.IntN(4)).coordinator.List(t.Context(), "chat", o)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				got, o.Cursor = append(got, page.Keys...), page.Cursor
 			}
 			if o.Reverse {
@@ -284,9 +283,8 @@ func TestPageIsOneRoundTrip(t *testing.T) {
 		defer c.close()
 		for i := range 80 {
 			key := ring.NewKey("chat", fmt.Sprintf("room/%03d", i))
-			if _, err := c.node(1).coordinator.Put(t.Context(), key, text("x"), WriteOptions{W: request.All}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.node(1).coordinator.Put(t.Context(), key, text("x"), WriteOptions{W: request.All})
+			require.NoError(t, err)
 		}
 		time.Sleep(time.Second)
 		hangs := ring.NodeID("")
@@ -307,10 +305,10 @@ func TestPageIsOneRoundTrip(t *testing.T) {
 		for _, hangs = range c.ids[1:] {
 			began := time.Now()
 			page, err := c.node(1).coordinator.List(t.Context(), "chat", o)
-			if took := time.Since(began); err != nil || len(page.Keys) != 50 ||
-				took > 500*time.Millisecond {
-				t.Errorf("with one owner that hangs: %d keys after %v, %v", len(page.Keys), took, err)
-			}
+			took := time.Since(began)
+			require.NoError(t, err, "with one owner that hangs")
+			require.Len(t, page.Keys, 50, "with one owner that hangs")
+			assert.LessOrEqual(t, took, 500*time.Millisecond, "with one owner that hangs")
 		}
 	})
 }
@@ -327,9 +325,8 @@ func TestPagesWaitForDurability(t *testing.T) {
 		c.setFates(func(_, _ ring.NodeID, _ string) fate { return fate{delay: time.Microsecond} })
 		var writing sync.WaitGroup
 		writing.Go(func() {
-			if _, err := c.node(1).coordinator.Put(t.Context(), ring.NewKey("chat", "room/1"), text("v"), WriteOptions{}); err != nil {
-				t.Error(err)
-			}
+			_, err := c.node(1).coordinator.Put(t.Context(), ring.NewKey("chat", "room/1"), text("v"), WriteOptions{})
+			assert.NoError(t, err)
 		})
 		time.Sleep(time.Millisecond)
 		for i, values := range []bool{true, false} {
@@ -369,19 +366,18 @@ func TestPageErrors(t *testing.T) {
 		}
 		c.away(true, c.node(2), c.node(3))
 		_, err := node.List(t.Context(), "chat", ListOptions{Prefix: "room/", Limit: 10})
-		if e := errorOf(t, err, api.CodeQuorumUnavailable); e.N != 3 || e.Required != 2 ||
-			len(e.Replicas) == 0 {
-			t.Errorf("got %+v", e)
-		}
+		e := errorOf(t, err, api.CodeQuorumUnavailable)
+		assert.Equal(t, 3, e.N)
+		assert.Equal(t, 2, e.Required)
+		assert.NotEmpty(t, e.Replicas)
 	})
 }
 
 // The range from src/src/b is valid, even if it looks like a repeated prefix.
 func TestPageBoundMayBeginLikeThePrefix(t *testing.T) {
 	s := groupSpan(&ListOptions{Prefix: "src/", From: "src/b", To: "src/c"})
-	if s.From != "src/src/b" || s.To != "src/src/c" {
-		t.Errorf("got %+v", s)
-	}
+	assert.Equal(t, "src/src/b", s.From)
+	assert.Equal(t, "src/src/c", s.To)
 }
 
 // A scan that waits for a distant replica is not hedged just because a near one would be faster, and
@@ -401,9 +397,8 @@ func TestScanHedgesOnlyAgainstOverdueReplicas(t *testing.T) {
 		})
 		coordinator := owners[0].coordinator
 		for range 100 {
-			if _, err := coordinator.Get(t.Context(), key, ReadOptions{R: request.All}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
+			require.NoError(t, err)
 		}
 
 		target := mustTarget(t, owners[0], key)

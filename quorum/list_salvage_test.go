@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -47,9 +49,7 @@ func TestSalvageFromARecoveringReplica(t *testing.T) {
 		c.away(true, c.node(2), c.node(3))
 
 		page, err := c.node(1).coordinator.List(t.Context(), "b", ListOptions{Salvage: true, Limit: 10})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if want := []string{"k"}; !slices.Equal(page.Keys, want) {
 			t.Errorf("got %q, want %q", page.Keys, want)
 		}
@@ -74,9 +74,7 @@ func TestSalvageOnAFencedNodeSkipsSurvivors(t *testing.T) {
 
 		fenced.config.OutOfService = func() bool { return true }
 		page, err := fenced.List(t.Context(), "b", options)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if want := []string{"k"}; !slices.Equal(page.Keys, want) {
 			t.Errorf("got %q, want %q", page.Keys, want)
 		}

@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/api"
@@ -32,9 +34,7 @@ func (o order) value() request.Value {
 // orders returns a cluster with an indexed bucket.
 func orders(t testing.TB, nodes int, settings request.Bucket) *cluster {
 	c := newCluster(t, nodes)
-	if err := c.node(1).buckets.Set(t.Context(), "orders", settings); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.node(1).buckets.Set(t.Context(), "orders", settings))
 	return c
 }
 
@@ -161,9 +161,7 @@ func runSearchSteps(t *testing.T, steps []searchStep, settings request.Bucket, w
 			if both { // a concurrent change of the same field: one of them wins
 				other.Go(func() {
 					_, err := c.node(1+s.node%4).coordinator.Put(t.Context(), key, patch(fmt.Sprintf(`{"t":%d}`, s.t+1)), WriteOptions{})
-					if err != nil {
-						t.Error(err)
-					}
+					assert.NoError(t, err)
 				})
 			}
 			_, err := node.Put(t.Context(), key, value, WriteOptions{EmptyContext: fresh})
@@ -177,9 +175,7 @@ func runSearchSteps(t *testing.T, steps []searchStep, settings request.Bucket, w
 				if err == nil {
 					err = json.Unmarshal(got.Object.Siblings[0].Value, &shown)
 				}
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				after = []order{{2, shown.T}}
 			}
 			model[name] = after
@@ -237,16 +233,16 @@ func TestSearchIsFewMessages(t *testing.T) {
 		c := orders(t, 3, indexed)
 		defer c.close()
 		for i := range 80 {
-			if _, err := c.node(1).coordinator.Put(t.Context(), ring.NewKey("orders", fmt.Sprint(i)), order{i / 10, i}.value(), WriteOptions{W: request.All}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.node(1).coordinator.Put(t.Context(), ring.NewKey("orders", fmt.Sprint(i)), order{i / 10, i}.value(), WriteOptions{W: request.All})
+			require.NoError(t, err)
 		}
 		time.Sleep(time.Second)
 		before := [...]int{c.sent("list"), c.sent("reads"), c.sent("read")}
 		page, err := c.node(2).coordinator.List(t.Context(), "orders", ListOptions{By: "c,t", Is: []string{"3"}, Limit: 20})
-		if err != nil || len(page.Keys) != 10 || page.Keys[0] != "30" || page.Cursor != "" {
-			t.Errorf("%q, %v", page.Keys, err)
-		}
+		require.NoError(t, err)
+		require.Len(t, page.Keys, 10)
+		assert.Equal(t, "30", page.Keys[0])
+		assert.Empty(t, page.Cursor)
 		if l, b, r := c.sent("list")-before[0], c.sent("reads")-before[1], c.sent("read")-before[2]; l != 1 || b > 2 || r != 0 {
 			t.Errorf("%d questions, %d batches and %d reads, want 1, 1 or 2, and 0", l, b, r)
 		}
@@ -276,9 +272,7 @@ func TestSearchWhileTheIndexIsBuilt(t *testing.T) {
 			store := c.node(1).store
 			store.set(func() { store.building = false })
 		})
-		if err := find(); err != nil {
-			t.Errorf("an index that is complete in a moment: %v", err)
-		}
+		assert.NoError(t, find(), "an index that is complete in a moment")
 	})
 }
 

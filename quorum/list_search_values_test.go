@@ -8,6 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -22,9 +25,7 @@ func putOrders(t *testing.T, c *cluster, values ...string) {
 	for i, v := range values {
 		_, err := c.node(1).coordinator.Put(t.Context(), ring.NewKey("orders", fmt.Sprintf("%04d", i)), request.Value{ContentType: vclock.TypeJSON, Bytes: []byte(v)},
 			WriteOptions{W: request.All})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 }
 
@@ -70,17 +71,13 @@ func TestSearchByNestedField(t *testing.T) {
 			} {
 				v := request.Value{ContentType: vclock.TypeJSON, Bytes: []byte(value)}
 				_, err := c.node(1).coordinator.Put(t.Context(), ring.NewKey("orders", key), v, WriteOptions{})
-				if err != nil {
-					t.Fatalf("%s: %v", name, err)
-				}
+				require.NoError(t, err, name)
 			}
 			var got []string
 			options := ListOptions{By: "a.b", Limit: 1}
 			for {
 				page, err := c.node(2).coordinator.List(t.Context(), "orders", options)
-				if err != nil {
-					t.Fatalf("%s: %v", name, err)
-				}
+				require.NoError(t, err, name)
 				got = append(got, page.Keys...)
 				if page.Cursor == "" {
 					break
@@ -114,9 +111,7 @@ func TestSearchOfLargeValues(t *testing.T) {
 			share := memory.NewShare()
 			o.Memory = &share
 			page, err := c.node(2).coordinator.List(t.Context(), "orders", o)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if page.Size > maxListBytes+api.MaxBatchBytes || share.Taken < int64(page.Size) {
 				t.Errorf("a page of %d MiB, %d are counted", page.Size>>20, share.Taken>>20)
 			}
@@ -144,14 +139,11 @@ func TestSearchAfterExpiredValues(t *testing.T) {
 		time.Sleep(time.Minute)
 		_, err := c.node(1).coordinator.Put(t.Context(), ring.NewKey("orders", "x"),
 			request.Value{ContentType: vclock.TypeJSON, Bytes: []byte(`{"t":1}`)}, WriteOptions{W: request.All})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		before := c.sent("list") + c.sent("reads") + c.sent("read")
 		page, err := c.node(2).coordinator.List(t.Context(), "orders", ListOptions{By: "t", Is: []string{"1"}, Limit: 1})
-		if err != nil || !slices.Equal(page.Keys, []string{"x"}) {
-			t.Errorf("%q, %v", page.Keys, err)
-		}
+		require.NoError(t, err)
+		assert.Equal(t, []string{"x"}, page.Keys)
 		if sent := c.sent("list") + c.sent("reads") + c.sent("read") - before; sent > 100 {
 			t.Errorf("it took %d messages", sent)
 		}

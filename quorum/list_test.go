@@ -10,6 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum/replica"
@@ -23,9 +26,7 @@ func walkAll(t *testing.T, node func() *memNode, bucket string, o ListOptions, b
 	t.Helper()
 	for range 10_000 {
 		page, err := node().coordinator.List(t.Context(), bucket, o)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if len(page.Keys) > o.Limit {
 			t.Fatalf("%d keys, limit %d", len(page.Keys), o.Limit)
 		}
@@ -135,9 +136,7 @@ func TestListEveryKeyOnce(t *testing.T) {
 
 func mustMerge(t *testing.T, n *memNode, key ring.Key, o vclock.Object) {
 	t.Helper()
-	if err := n.store.Merge(key, vclock.AppendObject(nil, o)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, n.store.Merge(key, vclock.AppendObject(nil, o)))
 }
 
 func TestListErrors(t *testing.T) {
@@ -146,14 +145,13 @@ func TestListErrors(t *testing.T) {
 		defer c.close()
 		node := c.nodes[c.ids[0]].coordinator
 		for i := range 20 {
-			if _, err := node.Put(t.Context(), ring.NewKey("b", fmt.Sprint(i)), text("x"), WriteOptions{}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := node.Put(t.Context(), ring.NewKey("b", fmt.Sprint(i)), text("x"), WriteOptions{})
+			require.NoError(t, err)
 		}
 		page, err := node.List(t.Context(), "b", ListOptions{Limit: 5})
-		if err != nil || len(page.Keys) != 5 || page.Cursor == "" {
-			t.Fatalf("got %+v, %v", page, err)
-		}
+		require.NoError(t, err)
+		require.Len(t, page.Keys, 5)
+		require.NotEmpty(t, page.Cursor)
 		for _, test := range []struct {
 			bucket string
 			o      ListOptions
@@ -172,16 +170,14 @@ func TestListErrors(t *testing.T) {
 		}
 		// The last page has no cursor, so no empty page follows.
 		page, err = node.List(t.Context(), "b", ListOptions{Limit: 20})
-		if err != nil || len(page.Keys) != 20 || page.Cursor != "" {
-			t.Errorf("got %d keys, cursor %q, %v", len(page.Keys), page.Cursor, err)
-		}
+		require.NoError(t, err)
+		require.Len(t, page.Keys, 20)
+		assert.Empty(t, page.Cursor)
 		// One node that fails during a page is replaced. Two are too many.
 		c.set(func() { c.down[c.ids[1]] = true })
 		page, err = node.List(t.Context(), "b", ListOptions{Limit: 20})
-		if err != nil ||
-			len(page.Keys) != 20 {
-			t.Errorf("got %d keys, %v", len(page.Keys), err)
-		}
+		require.NoError(t, err)
+		assert.Len(t, page.Keys, 20)
 		c.set(func() { c.down[c.ids[2]] = true })
 		_, err = node.List(t.Context(), "b", ListOptions{Limit: 20})
 		errorOf(t, err, api.CodeQuorumUnavailable)
@@ -224,9 +220,9 @@ func TestListWithStalledNode(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
 		defer cancel()
 		page, err := node.coordinator.List(ctx, "b", ListOptions{Limit: 100})
-		if err != nil || len(page.Keys) != 20 || page.Cursor != "" {
-			t.Errorf("got %d keys, %v", len(page.Keys), err)
-		}
+		require.NoError(t, err)
+		require.Len(t, page.Keys, 20)
+		assert.Empty(t, page.Cursor)
 	})
 }
 
@@ -238,9 +234,8 @@ func TestListWithLittleMemory(t *testing.T) {
 		const size = 512 << 10
 		large := request.Value{ContentType: vclock.TypeBytes, Bytes: make([]byte, size)}
 		for i := range maxListReads {
-			if _, err := c.node(1).coordinator.Put(t.Context(), ring.NewKey("b", fmt.Sprint(i)), large, WriteOptions{}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.node(1).coordinator.Put(t.Context(), ring.NewKey("b", fmt.Sprint(i)), large, WriteOptions{})
+			require.NoError(t, err)
 		}
 		memory := budget.New(8 * size)
 		others, own := memory.NewShare(), memory.NewShare()
@@ -267,9 +262,8 @@ func TestLargeKeyIsListed(t *testing.T) {
 		mustWrite(t, c.node(1), ring.NewKey("b", "k"), text(strings.Repeat("x", 60_000)), WriteOptions{W: request.All})
 		memory := budget.New(100_000).NewShare()
 		page, err := c.node(1).coordinator.List(t.Context(), "b", ListOptions{Limit: 10, Values: true, Memory: &memory})
-		if err != nil || len(page.Keys) != 1 {
-			t.Errorf("%q, %v", page.Keys, err)
-		}
+		require.NoError(t, err)
+		assert.Len(t, page.Keys, 1)
 	})
 }
 
@@ -303,9 +297,7 @@ func TestListScansWindowsOfPartitions(t *testing.T) {
 					before := c.sent("list")
 					start := time.Now()
 					page, err := c.node(1).coordinator.List(t.Context(), "b", options)
-					if err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, err)
 					calls := c.sent("list") - before
 					rounds := int(time.Since(start) / latency)
 					if calls > test.wantMaxCalls || rounds > test.wantMaxWait {
@@ -360,9 +352,9 @@ func TestListReachesAnUnavailablePartition(t *testing.T) {
 
 		node := c.nodes[c.layout.Owners(unavailable, 3)[2]].coordinator
 		page, err := node.List(t.Context(), "b", ListOptions{Limit: 1000})
-		if err != nil || len(page.Keys) != want || page.Cursor == "" {
-			t.Fatalf("got %d keys, cursor %q, %v; want %d keys and a cursor", len(page.Keys), page.Cursor, err, want)
-		}
+		require.NoError(t, err)
+		require.Len(t, page.Keys, want)
+		require.NotEmpty(t, page.Cursor)
 		_, err = node.List(t.Context(), "b", ListOptions{Limit: 1000, Cursor: page.Cursor})
 		errorOf(t, err, api.CodeQuorumUnavailable)
 	})

@@ -5,6 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -19,9 +21,8 @@ func TestPressureOfACluster(t *testing.T) {
 		c.setFates(func(_, _ ring.NodeID, _ string) fate { return fate{delay: slow} })
 		run := func(n int) {
 			for range n {
-				if _, err := node.coordinator.Put(t.Context(), key, text("v"), WriteOptions{}); err != nil {
-					t.Fatal(err)
-				}
+				_, err := node.coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
+				require.NoError(t, err)
 				time.Sleep(10 * time.Millisecond)
 			}
 		}

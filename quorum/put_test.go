@@ -9,6 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/peer/health"
@@ -26,22 +29,21 @@ func TestPutAndGet(t *testing.T) {
 			for i, id := range c.ids { // owners and others, each replaces what the one before wrote
 				node := c.nodes[id]
 				put, err := node.coordinator.Put(t.Context(), key, text(string(id)), WriteOptions{ReturnValue: true, FullReceipt: true})
-				if err != nil {
-					t.Fatalf("%d nodes, put through node %d: %v", nodes, i, err)
-				}
+				require.NoError(t, err, "%d nodes, put through node %d", nodes, i)
 				n := min(nodes, 3)
-				if r := put.Receipt; r.N != n || r.Required != n/2+1 || r.Acked < r.Required ||
-					r.Durable < r.Required || r.Ring != 1 || len(r.Replicas) != n {
-					t.Errorf("%d nodes: receipt %+v", nodes, r)
-				}
+				r := put.Receipt
+				assert.Equal(t, n, r.N, "%d nodes", nodes)
+				assert.Equal(t, n/2+1, r.Required, "%d nodes", nodes)
+				assert.GreaterOrEqual(t, r.Acked, r.Required, "%d nodes", nodes)
+				assert.GreaterOrEqual(t, r.Durable, r.Required, "%d nodes", nodes)
+				assert.Equal(t, uint64(1), r.Ring, "%d nodes", nodes)
+				assert.Len(t, r.Replicas, n, "%d nodes", nodes)
 				if got := values(put.Object); !slices.Equal(got, []string{string(id)}) {
 					t.Errorf("put returned %q", got)
 				}
 				for _, reader := range c.nodes {
 					got, err := reader.coordinator.Get(t.Context(), key, ReadOptions{FullReceipt: true})
-					if err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, err)
 					if v := values(got.Object); !slices.Equal(v, []string{string(id)}) {
 						t.Errorf("read %q, want %q", v, id)
 					}
@@ -83,9 +85,8 @@ func TestPutDeadline(t *testing.T) {
 			}
 		}
 		for _, node := range c.nodes {
-			if _, err := node.coordinator.Put(t.Context(), key, text("early"), WriteOptions{StartBy: time.Now().Add(time.Minute)}); err != nil {
-				t.Error(err)
-			}
+			_, err := node.coordinator.Put(t.Context(), key, text("early"), WriteOptions{StartBy: time.Now().Add(time.Minute)})
+			assert.NoError(t, err)
 		}
 	})
 }
@@ -100,17 +101,13 @@ func TestPutContexts(t *testing.T) {
 			t.Helper()
 			o.W = request.All
 			r, err := by.Put(t.Context(), key, v, o)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			return r
 		}
 		read := func() ReadResult {
 			t.Helper()
 			r, err := a.Get(t.Context(), key, ReadOptions{})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			return r
 		}
 		one := put(a, text("one"), WriteOptions{EmptyContext: true})
@@ -162,9 +159,8 @@ func TestLevels(t *testing.T) {
 		} {
 			_, err := node.Put(t.Context(), key, text("x"), test.o)
 			e := errorOf(t, err, api.CodeInvalidArgument)
-			if e.Outcome != api.NotApplied || !strings.Contains(e.Detail, test.want) {
-				t.Errorf("%+v: got %q (%s), want %q", test.o, e.Detail, e.Outcome, test.want)
-			}
+			assert.Equal(t, api.NotApplied, e.Outcome, "%+v", test.o)
+			assert.Contains(t, e.Detail, test.want, "%+v", test.o)
 		}
 		_, err := node.Get(t.Context(), key, ReadOptions{R: 7})
 		errorOf(t, err, api.CodeInvalidArgument)
@@ -172,9 +168,7 @@ func TestLevels(t *testing.T) {
 			{W: 1}, {W: request.All, DW: request.None}, {W: request.All, DW: request.All}, {W: 1, DW: request.None}, {W: 2, DW: 1},
 		} {
 			put, err := node.Put(t.Context(), key, text("x"), o)
-			if err != nil {
-				t.Fatalf("%+v: %v", o, err)
-			}
+			require.NoError(t, err, "%+v", o)
 			if put.Receipt.Required != o.W.RequiredReplicas(3) {
 				t.Errorf("%+v: receipt %+v", o, put.Receipt)
 			}
@@ -186,10 +180,9 @@ func TestLevels(t *testing.T) {
 		small := newCluster(t, 1)
 		defer small.close()
 		one := small.nodes[small.ids[0]]
-		if put, err := one.coordinator.Put(t.Context(), key, text("x"), WriteOptions{}); err != nil ||
-			put.Receipt.N != 1 {
-			t.Errorf("one node: %+v, %v", put, err)
-		}
+		put, err := one.coordinator.Put(t.Context(), key, text("x"), WriteOptions{})
+		require.NoError(t, err, "one node")
+		assert.Equal(t, 1, put.Receipt.N, "one node")
 		_, err = one.coordinator.Put(t.Context(), key, text("x"), WriteOptions{W: 2})
 		if e := errorOf(t, err, api.CodeInvalidArgument); !strings.Contains(e.Detail, "the ring has 1 members") {
 			t.Errorf("got %q", e.Detail)
@@ -204,17 +197,15 @@ func TestPutSyncs(t *testing.T) {
 		defer c.close()
 		key := ring.NewKey("b", "k")
 		owner := c.owners(key)[0]
-		if _, err := owner.coordinator.Put(t.Context(), key, text("x"), WriteOptions{W: request.All, DW: request.None}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := owner.coordinator.Put(t.Context(), key, text("x"), WriteOptions{W: request.All, DW: request.None})
+		require.NoError(t, err)
 		for _, n := range c.nodes {
 			if got := n.store.syncs.Load(); got != 0 {
 				t.Errorf("dw=0 synced %d times", got)
 			}
 		}
-		if _, err := owner.coordinator.Put(t.Context(), key, text("x"), WriteOptions{W: request.All, DW: 1}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = owner.coordinator.Put(t.Context(), key, text("x"), WriteOptions{W: request.All, DW: 1})
+		require.NoError(t, err)
 		for _, n := range c.nodes {
 			if got := n.store.syncs.Load(); got != 1 {
 				t.Errorf("dw=1 synced %d times, want 1", got)
@@ -235,9 +226,8 @@ func TestLocalSyncOverlapsWithReplicas(t *testing.T) {
 		})
 		began := time.Now()
 		put, err := owners[0].coordinator.Put(t.Context(), key, text("x"), WriteOptions{DW: request.All, W: request.All})
-		if err != nil || put.Receipt.Durable != 3 {
-			t.Fatalf("%+v, %v", put.Receipt, err)
-		}
+		require.NoError(t, err)
+		require.Equal(t, 3, put.Receipt.Durable)
 		if took := time.Since(began); took != 40*time.Millisecond {
 			t.Errorf("took %v, want 40ms: sync and replicas at the same time", took)
 		}
@@ -392,22 +382,19 @@ func TestSiblingLimits(t *testing.T) {
 		}
 		_, err := node.coordinator.Put(t.Context(), key, text("x"), WriteOptions{EmptyContext: true})
 		e := errorOf(t, err, api.CodeTooManySiblings)
-		if e.Outcome != api.NotApplied || e.Context == nil {
-			t.Fatalf("got %+v", e)
-		}
+		require.Equal(t, api.NotApplied, e.Outcome)
+		require.NotNil(t, e.Context)
 		if got := len(node.store.object(key).Siblings); got != request.MaxSiblings {
 			t.Errorf("%d siblings stored", got)
 		}
-		if _, err := node.coordinator.Put(t.Context(), key, text("merged"), WriteOptions{Context: e.Context}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = node.coordinator.Put(t.Context(), key, text("merged"), WriteOptions{Context: e.Context})
+		require.NoError(t, err)
 		if got := values(node.store.object(key)); !slices.Equal(got, []string{"merged"}) {
 			t.Errorf("after the merge: %q", got)
 		}
 		big := text(strings.Repeat("x", version.MaxObjectSize/2))
-		if _, err := node.coordinator.Put(t.Context(), key, big, WriteOptions{}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = node.coordinator.Put(t.Context(), key, big, WriteOptions{})
+		require.NoError(t, err)
 		_, err = node.coordinator.Put(t.Context(), key, big, WriteOptions{EmptyContext: true})
 		if e := errorOf(t, err, api.CodeTooLarge); e.Outcome != api.NotApplied {
 			t.Errorf("outcome %s", e.Outcome)
@@ -425,18 +412,13 @@ func TestInvisibleVersionsDoNotCountAsSiblings(t *testing.T) {
 		for i := range 2 * request.MaxSiblings {
 			value := text("v")
 			value.TTL = time.Second
-			if _, err := n.coordinator.Put(t.Context(), sessions, value, WriteOptions{EmptyContext: true}); err != nil {
-				t.Fatalf("write %d of values that expire: %v", i, err)
-			}
+			_, err := n.coordinator.Put(t.Context(), sessions, value, WriteOptions{EmptyContext: true})
+			require.NoError(t, err, "write %d of values that expire", i)
 			time.Sleep(2 * time.Second)
 			put, err := n.coordinator.Put(t.Context(), carts, text("v"), WriteOptions{EmptyContext: true})
-			if err != nil {
-				t.Fatalf("put %d: %v", i, err)
-			}
+			require.NoError(t, err, "put %d", i)
 			_, err = n.coordinator.Put(t.Context(), carts, request.Value{Delete: true}, WriteOptions{Context: &put.Context})
-			if err != nil {
-				t.Fatalf("delete %d: %v", i, err)
-			}
+			require.NoError(t, err, "delete %d", i)
 		}
 		for _, key := range []ring.Key{sessions, carts} {
 			if got := len(n.store.object(key).Siblings); got >= version.SiblingsWarning {
@@ -470,10 +452,9 @@ func TestContextAtTheEndOfTimeIsRefused(t *testing.T) {
 		defer c.close()
 		node := c.nodes[c.ids[0]].coordinator
 		_, err := node.Put(t.Context(), ring.NewKey("b", "k"), text("x"), WriteOptions{Context: &vclock.Context{Time: request.MaxTimestamp}})
-		if e := errorOf(t, err, api.CodeQuorumUnavailable); e.Outcome != api.NotApplied ||
-			!strings.Contains(e.Detail, "after the year 2250") {
-			t.Errorf("got %+v", e)
-		}
+		e := errorOf(t, err, api.CodeQuorumUnavailable)
+		assert.Equal(t, api.NotApplied, e.Outcome)
+		assert.Contains(t, e.Detail, "after the year 2250")
 	})
 }
 
@@ -506,13 +487,9 @@ func TestOverload(t *testing.T) {
 				t.Errorf("%s: no Retry-After", class)
 			}
 			for range 2 {
-				if err := <-done; err != nil {
-					t.Errorf("%s: %v", class, err)
-				}
+				assert.NoError(t, <-done, class)
 			}
-			if err := call(); err != nil {
-				t.Errorf("%s afterwards: %v", class, err)
-			}
+			assert.NoError(t, call(), "%s afterwards", class)
 		}
 		c.close()
 		errorOf(t, func() error {
@@ -542,28 +519,21 @@ func TestNoMemory(t *testing.T) {
 			_, err := node.coordinator.Get(t.Context(), key, ReadOptions{Memory: &share})
 			return err
 		}
-		if err := put(strings.Repeat("x", 200_000)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, put(strings.Repeat("x", 200_000)))
 		memory.TryAcquire(600_000, 0)
-		if e := errorOf(t, put("tiny"), api.CodeOverloaded); e.Outcome != api.NotApplied ||
-			e.RetryAfter <= 0 {
-			t.Errorf("got %+v", e)
-		}
+		e := errorOf(t, put("tiny"), api.CodeOverloaded)
+		assert.Equal(t, api.NotApplied, e.Outcome)
+		assert.Greater(t, e.RetryAfter, time.Duration(0))
 		for _, owner := range c.owners(key) {
 			if n := len(owner.store.object(key).Siblings); n != 1 {
 				t.Errorf("%d versions are stored, want the first one alone", n)
 			}
 		}
-		if err := get(); err != nil {
-			t.Errorf("a read that fits: %v", err)
-		}
+		assert.NoError(t, get(), "a read that fits")
 		memory.TryAcquire(400_000, 0)
 		errorOf(t, get(), api.CodeOverloaded)
 		memory.Release(1_000_000)
-		if err := errors.Join(put("tiny"), get()); err != nil {
-			t.Errorf("with room again: %v", err)
-		}
+		assert.NoError(t, errors.Join(put("tiny"), get()), "with room again")
 		if n := memory.Used(); n != 0 {
 			t.Errorf("%d bytes are still counted", n)
 		}
@@ -578,10 +548,9 @@ func TestNoRing(t *testing.T) {
 		node.membership.layout.Store(nil)
 		key := ring.NewKey("b", "k")
 		_, err := node.coordinator.Put(t.Context(), key, text("x"), WriteOptions{})
-		if e := errorOf(t, err, api.CodeNotReady); e.Outcome != api.NotApplied ||
-			e.Detail != "waiting for 3 fresh nodes" {
-			t.Errorf("got %+v", e)
-		}
+		e := errorOf(t, err, api.CodeNotReady)
+		assert.Equal(t, api.NotApplied, e.Outcome)
+		assert.Equal(t, "waiting for 3 fresh nodes", e.Detail)
 		_, err = node.coordinator.Get(t.Context(), key, ReadOptions{})
 		errorOf(t, err, api.CodeNotReady)
 		_, err = node.coordinator.List(t.Context(), "b", ListOptions{Limit: 1})
@@ -605,9 +574,8 @@ func TestCloseJoinsLateWork(t *testing.T) {
 			return fate{}
 		})
 		began := time.Now()
-		if _, err := owners[0].coordinator.Put(t.Context(), key, text("x"), WriteOptions{}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := owners[0].coordinator.Put(t.Context(), key, text("x"), WriteOptions{})
+		require.NoError(t, err)
 		if took := time.Since(began); took != 0 {
 			t.Errorf("the write waited %v for the slowest", took)
 		}
@@ -635,9 +603,7 @@ func TestForwardedWriteFindsAnOwnerWithAQuorum(t *testing.T) {
 			for _, n := range others { // they will not be tried again for an hour
 				now, of := time.Now(), node.health.Of(n.id)
 				for range silentAfter {
-					if err := of.BeginRequest(now); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, of.BeginRequest(now))
 					of.EndRequest(now.Add(time.Hour), now, "write", health.Timeout)
 				}
 			}
@@ -647,13 +613,11 @@ func TestForwardedWriteFindsAnOwnerWithAQuorum(t *testing.T) {
 			t.Fatalf("the owner alone: %v", err)
 		}
 		got, err := outside.Put(t.Context(), key, text("forwarded"), WriteOptions{})
-		if err != nil || got.Receipt.Acked < 2 {
-			t.Fatalf("got %+v, %v", got.Receipt, err)
-		}
+		require.NoError(t, err)
+		require.GreaterOrEqual(t, got.Receipt.Acked, 2)
 		first.NodeConnected(owners[1].id)
-		if _, err := first.Put(t.Context(), key, text("y"), WriteOptions{}); err != nil {
-			t.Errorf("after one of them has connected: %v", err)
-		}
+		_, err = first.Put(t.Context(), key, text("y"), WriteOptions{})
+		assert.NoError(t, err, "after one of them has connected")
 	})
 }
 
@@ -667,9 +631,7 @@ func TestLastWriterWinsOverWhatItReplaced(t *testing.T) {
 		now := func() time.Time { return time.Unix(1e9, 0).Add(ahead) }
 		m := &version.Write{Actor: actor, Now: now, Value: text(value), Context: o.Context, EmptyContext: o.EmptyContext, Type: request.LastWriteWins}
 		out, err := m.Apply(old, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return out
 	}
 	join := func(a, b vclock.Object) vclock.Object { return vclock.MergeObjects(a, b).KeepNewestSibling() }

@@ -8,6 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -69,10 +72,9 @@ func TestWriteInFlightNeedsNoRepair(t *testing.T) {
 			time.Sleep(15 * time.Millisecond) // between the first digest and the second
 			held(t, key, owners, "ab", "ab", "ab")
 		}()
-		if got, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{}); err != nil ||
-			!got.Receipt.Agreed {
-			t.Errorf("got %+v, %v", got, err)
-		}
+		got, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{})
+		require.NoError(t, err)
+		assert.True(t, got.Receipt.Agreed, "got.Receipt.Agreed")
 		if reads, writes := c.sent("read"), c.sent("write"); reads+writes > 0 {
 			t.Errorf("%d objects were fetched and %d written", reads, writes)
 		}

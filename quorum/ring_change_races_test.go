@@ -8,6 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
@@ -76,9 +79,7 @@ func TestReadsEndWithTheirVersion(t *testing.T) {
 				once.Do(func() {
 					c.adopt(change[2])
 					for _, n := range c.nodes {
-						if err := n.coordinator.Fence(t.Context(), 3); err != nil {
-							t.Error(err)
-						}
+						assert.NoError(t, n.coordinator.Fence(t.Context(), 3))
 					}
 					// At this point the new owners are compared with the old ones. Then a write
 					// begins, and its coordinator dies halfway.
@@ -94,9 +95,7 @@ func TestReadsEndWithTheirVersion(t *testing.T) {
 				n.coordinator.store.Local = store
 			}
 			before, err := c.node(by).coordinator.Get(t.Context(), key, ReadOptions{})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			c.adopt(change[3])
 			after, err := c.node(4).coordinator.Get(t.Context(), key, ReadOptions{})
 			if err != nil || !slices.Equal(values(before.Object), values(after.Object)) {
@@ -183,9 +182,9 @@ func TestTransferringOwnerDoesNotSync(t *testing.T) {
 			was := c.node(4).store.syncs.Load()
 			for range 10 {
 				got, err := c.node(2).coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: request.All, DW: request.All})
-				if r := got.Receipt; err != nil || r.Durable != 3 {
-					t.Fatalf("%+v, %v", r, err)
-				}
+				r := got.Receipt
+				require.NoError(t, err)
+				require.Equal(t, 3, r.Durable)
 			}
 			if got := c.node(4).store.syncs.Load() - was; got != want ||
 				phase > 0 && c.node(4).store.object(key).Empty() {
@@ -209,14 +208,12 @@ func TestForwardedToAnOwnerThatStays(t *testing.T) {
 			}
 			c.set(func() { clear(c.calls) })
 			for range 10 {
-				if _, err := c.node(5).coordinator.Put(t.Context(), key, text("v"), WriteOptions{}); err != nil {
-					t.Fatal(err)
-				}
+				_, err := c.node(5).coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
+				require.NoError(t, err)
 			}
-			if all, leaves := c.sent("coordinate"), c.sent("coordinate "+string(c.ids[0])); all != 10 ||
-				leaves != 0 {
-				t.Errorf("over=%v: 10 writes were forwarded %d times, %d of them to the owner that leaves", over, all, leaves)
-			}
+			all, leaves := c.sent("coordinate"), c.sent("coordinate "+string(c.ids[0]))
+			assert.Equal(t, 10, all, "over=%v", over)
+			assert.Zero(t, leaves, "over=%v", over)
 		}
 	})
 }
@@ -242,9 +239,7 @@ func TestNoMoreReplicasInAShrinkingRing(t *testing.T) {
 				t.Error(err)
 			}
 			two := request.Bucket{N: 2, R: request.Quorum, W: request.Quorum, DW: request.Quorum}
-			if err := c.node(1).buckets.Set(t.Context(), name+"-two", two); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, c.node(1).buckets.Set(t.Context(), name+"-two", two))
 		}
 	})
 }

@@ -7,6 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/peer/message"
@@ -72,9 +75,7 @@ func TestWriteWhileTheRingChanges(t *testing.T) {
 			lose(fate{dropReply: true}, 4, 5)
 			_, err = c.node(1).coordinator.Put(t.Context(), key, text("w"), WriteOptions{})
 			if phase == 1 {
-				if err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, err)
 			} else if e := errorOf(t, err, api.CodeQuorumTimeout); e.Outcome != api.Unknown || e.Acked != 3 ||
 				!contains(err, "needs 2 of the 3 pending owners, but n") {
 				t.Errorf("%+v", e)
@@ -87,26 +88,20 @@ func TestWriteWhileTheRingChanges(t *testing.T) {
 			}
 			lose(fate{dropReply: true}, 2, 4) // 1 and 3, 3 and 5
 			_, err = c.node(1).coordinator.Put(t.Context(), key, text("w"), WriteOptions{})
-			if err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, err)
 			lose(fate{})
 			c.set(func() { clear(c.dead) })
 			c.away(true, c.node(4), c.node(5))
 			_, err = c.node(1).coordinator.Put(t.Context(), key, text("w"), WriteOptions{})
 			if phase == 1 {
-				if err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, err)
 			} else if e := errorOf(t, err, api.CodeQuorumUnavailable); e.Outcome != api.NotApplied ||
 				!contains(err, "needs 2 of the 3 pending owners") {
 				t.Errorf("%+v", e)
 			}
 			c.back(c.node(5))
 			_, err = c.node(1).coordinator.Put(t.Context(), key, text("w"), WriteOptions{})
-			if err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, err)
 			if got, want := c.node(1).store.hinted(c, key),
 				[][]int{nil, nil, {-4}}[phase]; !slices.Equal(got, want) {
 				t.Errorf("%v: hints %v, want %v: a pending owner that is down gets one only in the joint phase", change[phase].Phase(), got, want)
@@ -190,9 +185,7 @@ func TestReadRepairsBothGroups(t *testing.T) {
 			}
 			for _, by := range []int{1, 4} {
 				got, err := c.node(by).coordinator.Get(t.Context(), key, ReadOptions{})
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				have := func(nodes ...int) (n int) {
 					for _, i := range nodes {
 						if digestOf(c.node(i).store.object(key)) == digestOf(got.Object) {
@@ -238,23 +231,22 @@ func TestFallbacksWhileTheRingChanges(t *testing.T) {
 		c.away(true, c.nodes[owners[1]], c.nodes[owners[2]])
 		got,
 			err := by.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes, FullReceipt: true})
-		if r := got.Receipt; err != nil || r.Fallbacks < 1 || r.Acked < 2 {
-			t.Fatalf("%+v, %v", r, err)
-		}
+		r := got.Receipt
+		require.NoError(t, err)
+		require.GreaterOrEqual(t, r.Fallbacks, 1)
+		require.GreaterOrEqual(t, r.Acked, 2)
 		time.Sleep(time.Second)
 		if n := c.nodes[behind[0]].store.hinted(c, key); len(n) == 0 {
 			t.Error("the fallback replica keeps nothing")
 		}
 		read, err := by.Get(t.Context(), key, ReadOptions{Sloppy: Yes})
-		if err != nil || read.Receipt.Fallbacks < 1 {
-			t.Errorf("%+v, %v", read.Receipt, err)
-		}
+		require.NoError(t, err)
+		assert.GreaterOrEqual(t, read.Receipt.Fallbacks, 1)
 		c.adopt(change[1])
 		read, err = by.Get(t.Context(), key, ReadOptions{Sloppy: Yes})
-		if err != nil ||
-			read.Receipt.Fallbacks < 1 || !slices.Equal(values(read.Object), []string{"v"}) {
-			t.Errorf("%+v, %v", read.Receipt, err)
-		}
+		require.NoError(t, err)
+		assert.GreaterOrEqual(t, read.Receipt.Fallbacks, 1)
+		assert.Equal(t, []string{"v"}, values(read.Object))
 		_, err = by.Get(t.Context(), key, ReadOptions{})
 		errorOf(t, err, api.CodeQuorumUnavailable)
 		time.Sleep(10 * time.Second)
@@ -283,9 +275,10 @@ func TestLeavingNodeIsNoFallback(t *testing.T) {
 		c.adopt(change[1])
 		c.away(true, c.nodes[owners[1]], c.nodes[owners[2]])
 		got, err := c.nodes[owners[0]].coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes})
-		if r := got.Receipt; err != nil || r.Fallbacks != 1 || r.Acked != 2 {
-			t.Fatalf("%+v, %v", r, err)
-		}
+		r := got.Receipt
+		require.NoError(t, err)
+		require.Equal(t, 1, r.Fallbacks)
+		require.Equal(t, 2, r.Acked)
 		time.Sleep(time.Second)
 		if n := c.nodes[behind[0]].store.hinted(c, key); len(n) > 0 {
 			t.Error("the node that leaves keeps something for others")
@@ -333,9 +326,8 @@ func TestDroppedWhileItIsRead(t *testing.T) {
 			if !ok {
 				_, err = leaves.coordinator.Replica().Read("peer", 3, key, false)
 			}
-			if message.NewerRingVersion(err) != 4 || message.OutcomeOf(err) != health.Stale {
-				t.Errorf("got %v", err)
-			}
+			assert.Equal(t, uint64(4), message.NewerRingVersion(err))
+			assert.Equal(t, health.Stale, message.OutcomeOf(err))
 			for _, r := range []request.Level{1, request.All} {
 				c.adopt(change[2])
 				got, err := leaves.coordinator.Get(t.Context(), key, ReadOptions{R: r})
@@ -347,9 +339,8 @@ func TestDroppedWhileItIsRead(t *testing.T) {
 			}
 			c.adopt(change[2])
 			page, err := c.node(1).coordinator.List(t.Context(), "b", ListOptions{Limit: 10})
-			if err != nil || !slices.Equal(page.Keys, []string{"k"}) {
-				t.Errorf("%+v, %v", page, err)
-			}
+			require.NoError(t, err)
+			assert.Equal(t, []string{"k"}, page.Keys)
 		})
 	}
 }
@@ -411,9 +402,7 @@ func TestListWhileTheRingChanges(t *testing.T) {
 					for _, n := range c.nodes {
 						for key, object := range everything(c) {
 							if change[1].OwnsOrWillOwn(n.id, change[1].Partition(key.Token), 3) {
-								if err := n.store.Merge(key, object); err != nil {
-									t.Error(err)
-								}
+								assert.NoError(t, n.store.Merge(key, object))
 							}
 						}
 					}
@@ -459,17 +448,17 @@ func TestExplainWhileTheRingChanges(t *testing.T) {
 		c.adopt(change[1])
 		held(t, key, []*memNode{c.node(1), c.node(2), c.node(3), c.node(4), c.node(5)}, "a", "a", "a", "ab", "")
 		got, err := c.node(2).coordinator.Explain(t.Context(), key)
-		if err != nil || len(got.Preference) != 3 || len(got.Replicas) != 5 {
-			t.Fatalf("%+v, %v", got, err)
-		}
+		require.NoError(t, err)
+		require.Len(t, got.Preference, 3)
+		require.Len(t, got.Replicas, 5)
 		for i, r := range got.Replicas {
 			role, found := "owner", r.Node != "n5"
 			if i >= 3 {
 				role = "pending"
 			}
-			if r.Role != role || r.Found != found || !r.OK {
-				t.Errorf("replica %d: %+v", i, r)
-			}
+			assert.Equal(t, role, r.Role, "replica %d", i)
+			assert.Equal(t, found, r.Found, "replica %d", i)
+			assert.True(t, r.OK, "replica %d", i)
 		}
 	})
 }
@@ -485,9 +474,7 @@ func TestBucketsWhileTheRingChanges(t *testing.T) {
 			t.Errorf("n is one of %d", got)
 		}
 		five := request.Bucket{N: 5, R: request.Quorum, W: request.Quorum, DW: 1}
-		if err := c.node(1).buckets.Set(t.Context(), "five", five); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.node(1).buckets.Set(t.Context(), "five", five))
 		for _, n := range c.nodes {
 			_, settings := n.buckets.Resolve("five")
 			most, got := n.buckets.ReplicaCounts(nil)
@@ -498,9 +485,7 @@ func TestBucketsWhileTheRingChanges(t *testing.T) {
 		c.away(true, c.node(4), c.node(5)) // they do not count
 		lww := request.DefaultBucket
 		lww.LWW = true
-		if err := c.node(1).buckets.Set(t.Context(), "lww", lww); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, c.node(1).buckets.Set(t.Context(), "lww", lww))
 		c.back(c.node(4), c.node(5))
 		c.away(true, c.node(2), c.node(3)) // nor do they make up for members
 		errorOf(t, c.node(1).buckets.Set(t.Context(), "lww", five), api.CodeQuorumUnavailable)

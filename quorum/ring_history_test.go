@@ -13,6 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -169,9 +172,7 @@ func (m *mover) merge(to *memNode, key ring.Key, object []byte) {
 	for range 1000 {
 		err = to.store.Merge(key, object)
 		if !message.IsPreempted(err) {
-			if err != nil {
-				m.t.Error(err)
-			}
+			assert.NoError(m.t, err)
 			return
 		}
 		l := to.membership.Layout()
@@ -231,9 +232,7 @@ func (m *mover) clear(n *memNode, l *ring.Layout) {
 func (m *mover) fence(n *memNode, version uint64) {
 	m.pause(30 * time.Millisecond)
 	m.c.set(func() { m.floor[n.id] = max(m.floor[n.id], version) })
-	if err := n.serving().Fence(m.ctx, version); err != nil {
-		m.t.Errorf("fence: %v", err)
-	}
+	assert.NoError(m.t, n.serving().Fence(m.ctx, version), "fence")
 }
 
 // change changes the ring to other members, or cancels that change.
@@ -256,9 +255,7 @@ func (m *mover) change(l *ring.Layout, result *ringResult) *ring.Layout {
 		return members, lost
 	}
 	must := func(l *ring.Layout, err error) *ring.Layout {
-		if err != nil {
-			m.t.Fatal(err)
-		}
+		require.NoError(m.t, err)
 		return l
 	}
 	cancel := func(l *ring.Layout) *ring.Layout {
@@ -346,9 +343,7 @@ func (m *mover) crash(n *memNode) {
 	m.pause(50 * time.Millisecond)
 	m.c.set(func() {
 		n.start(Config{})
-		if err := n.coordinator.Fence(m.ctx, m.floor[n.id]); err != nil {
-			m.t.Errorf("fence after a start: %v", err)
-		}
+		assert.NoError(m.t, n.coordinator.Fence(m.ctx, m.floor[n.id]), "fence after a start")
 		m.c.down[n.id], m.c.dead[n.id] = false, false
 	})
 	m.c.group.Go(old.Close)
@@ -386,9 +381,7 @@ func (s ringStorm) run(t *testing.T, seed uint64) (result ringResult) {
 		if err == nil {
 			first, err = first.WithSettingsOf(c.layout).WithBucketSettings(bucket.Encode(map[string]bucket.Entry{bucketName: {Settings: settings}}))
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, n := range c.nodes {
 			m.locks[n.id] = &sync.Mutex{}
 			n.membership.layout.Store(first)

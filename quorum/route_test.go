@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/quorum/request"
@@ -30,9 +32,7 @@ func TestBatchRejectsWhatPutRejects(t *testing.T) {
 
 					// Two writes, because a single one is not forwarded as a batch.
 					writes := []Write{invalid, invalid}
-					if err := node.coordinator.Batch(t.Context(), nil, writes, nil); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, node.coordinator.Batch(t.Context(), nil, writes, nil))
 					errorOf(t, writes[0].Err, api.CodeInvalidArgument)
 				}
 				allShow(t, c, invalid.Key)
@@ -67,9 +67,7 @@ func TestLastResortNeedsTheCurrentRing(t *testing.T) {
 
 				_, err := recovering.coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
 				if !ringIsStale {
-					if err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, err)
 					allShow(t, c, key, "v")
 					return
 				}

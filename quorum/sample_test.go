@@ -7,6 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/staleness"
@@ -36,9 +39,8 @@ func withStaleOwner(t *testing.T, settings request.Bucket, test func(t *testing.
 func readTimes(t *testing.T, n *memNode, key ring.Key, options ReadOptions, times int) {
 	t.Helper()
 	for range times {
-		if _, err := n.coordinator.Get(t.Context(), key, options); err != nil {
-			t.Fatal(err)
-		}
+		_, err := n.coordinator.Get(t.Context(), key, options)
+		require.NoError(t, err)
 	}
 	synctest.Wait()
 }
@@ -56,9 +58,9 @@ func TestStalenessIsSampledInEveryBucketType(t *testing.T) {
 			withStaleOwner(t, settings, func(t *testing.T, _ *cluster, stale *memNode, key ring.Key, samples *staleness.Recorder) {
 				// All checks find the key stale, because they repair nothing.
 				readTimes(t, stale, key, ReadOptions{R: 1}, 20)
-				if served := samples.Totals().Served[staleness.ReadOne]; served.Samples < 5 || served.Stale != served.Reads {
-					t.Errorf("checks of reads at r=one: %+v", served)
-				}
+				served := samples.Totals().Served[staleness.ReadOne]
+				assert.GreaterOrEqual(t, served.Samples, uint64(5), "checks of reads at r=one")
+				assert.Equal(t, served.Reads, served.Stale, "checks of reads at r=one")
 				// The first quorum read repairs it.
 				readTimes(t, stale, key, ReadOptions{}, 3)
 				if predicted := samples.Totals().Predicted[staleness.ReadOne]; predicted != (staleness.Counts{Samples: 3, Reads: 3, Stale: 1}) {
@@ -88,9 +90,9 @@ func TestPredictionAvoidsAReplicaThatIsCatchingUp(t *testing.T) {
 	withStaleOwner(t, request.DefaultBucket, func(t *testing.T, _ *cluster, stale *memNode, key ring.Key, samples *staleness.Recorder) {
 		stale.start(Config{Samples: samples, Freshness: func(ring.ReplicaGroup) message.Freshness { return message.Restarted }})
 		readTimes(t, stale, key, ReadOptions{}, 1)
-		if predicted := samples.Totals().Predicted[staleness.ReadOne]; predicted.Samples != 1 || predicted.Stale != 0 {
-			t.Errorf("got %+v", predicted)
-		}
+		predicted := samples.Totals().Predicted[staleness.ReadOne]
+		assert.Equal(t, uint64(1), predicted.Samples)
+		assert.Zero(t, predicted.Stale)
 	})
 }
 
@@ -121,9 +123,7 @@ func TestChecksNeverAffectReads(t *testing.T) {
 
 		time.Sleep(2 * checkTimeout)
 		for _, id := range c.ids {
-			if err := stale.coordinator.checkReachable(id, time.Now()); err != nil {
-				t.Errorf("after the checks: %v", err)
-			}
+			assert.NoError(t, stale.coordinator.checkReachable(id, time.Now()), "after the checks")
 		}
 		if totals := samples.Totals(); totals != (staleness.Totals{}) {
 			t.Errorf("checks without a response were counted: %+v", totals)

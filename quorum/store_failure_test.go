@@ -8,6 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/peer/message"
@@ -65,15 +68,13 @@ func TestReplicaWithoutVote(t *testing.T) {
 				N:         3,
 			}] = true
 		})
-		if _, err := nodes[2].coordinator.Get(t.Context(), other, ReadOptions{R: request.All}); err != nil {
-			t.Errorf("a key of another class: %v", err)
-		}
-		_, err := nodes[2].coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
+		_, err := nodes[2].coordinator.Get(t.Context(), other, ReadOptions{R: request.All})
+		assert.NoError(t, err, "a key of another class")
+		_, err = nodes[2].coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
 		errorOf(t, err, api.CodeQuorumUnavailable)
 		put, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: request.All})
-		if err != nil || put.Receipt.Acked != 3 {
-			t.Errorf("write to all: %+v, %v", put.Receipt, err)
-		}
+		require.NoError(t, err, "write to all")
+		assert.Equal(t, 3, put.Receipt.Acked, "write to all")
 	})
 }
 
@@ -163,9 +164,8 @@ func TestListWithoutVotes(t *testing.T) {
 			}
 			_, err := c.nodes[id].coordinator.List(t.Context(), "b", ListOptions{Limit: 10, R: request.All})
 			e := errorOf(t, err, api.CodeQuorumUnavailable)
-			if len(e.Replicas) != 1 || !strings.Contains(e.Replicas[0].Error, "resynced") {
-				t.Errorf("r=all: %+v", e)
-			}
+			require.Len(t, e.Replicas, 1, "r=all")
+			assert.Contains(t, e.Replicas[0].Error, "resynced", "r=all")
 		}
 	})
 }
@@ -181,9 +181,7 @@ func TestBucketNNeedsVotes(t *testing.T) {
 		settings := request.Bucket{N: 2, R: 1, W: 1, DW: 1}
 		errorOf(t, nodes[0].buckets.Set(t.Context(), "b", settings), api.CodeQuorumUnavailable)
 		c.hush(false, nodes[1])
-		if err := nodes[0].buckets.Set(t.Context(), "b", settings); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, nodes[0].buckets.Set(t.Context(), "b", settings))
 	})
 }
 
@@ -296,17 +294,16 @@ func TestOneDiskIsFull(t *testing.T) {
 		if !nodes[0].store.object(key).Empty() {
 			t.Error("the full disk took a client's write")
 		}
-		if _, err := nodes[3].coordinator.Get(t.Context(), key, ReadOptions{R: request.All}); err != nil {
-			t.Error(err)
-		}
+		_, err := nodes[3].coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
+		assert.NoError(t, err)
 		if nodes[0].store.object(key).Empty() {
 			t.Error("the full disk did not take a repair")
 		}
 		nodes[0].store.set(func() { nodes[0].store.fullErr = nil })
 		time.Sleep(2 * health.DiskFullPeriod)
-		if put, err := nodes[0].coordinator.Put(t.Context(), key, text("w"), WriteOptions{W: request.All}); err != nil || put.Receipt.Acked != 3 {
-			t.Errorf("with space again: %+v, %v", put.Receipt, err)
-		}
+		put, err := nodes[0].coordinator.Put(t.Context(), key, text("w"), WriteOptions{W: request.All})
+		require.NoError(t, err, "with space again")
+		assert.Equal(t, 3, put.Receipt.Acked, "with space again")
 	})
 }
 
@@ -322,9 +319,9 @@ func TestMajorityOfDisksIsFull(t *testing.T) {
 			n.store.fullErr = errors.New("full")
 		}
 		_, err := nodes[0].coordinator.Put(t.Context(), key, text("first"), WriteOptions{})
-		if e := errorOf(t, err, api.CodeQuorumUnavailable); e.Outcome != api.Unknown || e.Acked != 1 {
-			t.Errorf("got %+v", e)
-		}
+		e := errorOf(t, err, api.CodeQuorumUnavailable)
+		assert.Equal(t, api.Unknown, e.Outcome)
+		assert.Equal(t, 1, e.Acked)
 		for _, by := range nodes {
 			_, err := by.coordinator.Put(t.Context(), key, text("second"), WriteOptions{})
 			if e := errorOf(t, err, api.CodeInsufficientStorage); e.Outcome != api.NotApplied || e.N != 3 ||
@@ -360,11 +357,10 @@ func TestDeletesAndReadsOnFullDisks(t *testing.T) {
 			}
 		}
 		for _, by := range nodes {
-			if _, err := by.coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: request.All}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := by.coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: request.All})
+			require.NoError(t, err)
 			each(full(errors.New("full")))
-			_, err := by.coordinator.Put(t.Context(), key, text("w"), WriteOptions{})
+			_, err = by.coordinator.Put(t.Context(), key, text("w"), WriteOptions{})
 			errorOf(t, err, api.CodeInsufficientStorage)
 			if put, err := by.coordinator.Put(t.Context(), key, request.Value{Delete: true}, WriteOptions{W: request.All}); err != nil || put.Receipt.Acked != 3 {
 				t.Errorf("a delete through node %d: %+v, %v", by.number(), put.Receipt, err)
@@ -397,14 +393,13 @@ func TestDiskFillsUpMeanwhile(t *testing.T) {
 		nodes := c.owners(key)
 		local := &filling{memStore: nodes[0].store}
 		nodes[0].coordinator.store.Local = local
-		if put,
-			err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{}); err != nil ||
-			put.Receipt.Coordinator == nodes[0].name() {
-			t.Errorf("got %+v, %v", put.Receipt, err)
-		}
+		put,
+			err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
+		require.NoError(t, err)
+		assert.NotEqual(t, nodes[0].name(), put.Receipt.Coordinator)
 		local.full = false
 		c.away(false, nodes[1], nodes[2])
-		_, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: 1})
+		_, err = nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: 1})
 		if e := errorOf(t, err, api.CodeInsufficientStorage); e.Outcome != api.NotApplied {
 			t.Errorf("got %+v", e)
 		}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/quorum/request"
@@ -23,13 +24,9 @@ func TestTargets(t *testing.T) {
 			return out
 		}
 		l, err := ring.NewLayout("test", 8, set("members"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		l, err = l.BeginChange(set("later"), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		bucket := request.DefaultBucket
 		bucket.N = rapid.IntRange(1, ring.MaxReplicas).Draw(t, "n")
 		self := nodeID(rapid.IntRange(1, 18).Draw(t, "self"))
@@ -77,9 +74,7 @@ func TestTargets(t *testing.T) {
 				break
 			}
 			l, err = l.AdvancePhase()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 		}
 	})
 }

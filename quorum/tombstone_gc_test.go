@@ -6,6 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -54,16 +57,12 @@ func TestReadAcrossCollection(t *testing.T) {
 					forget(key, tt.mark, owners...)
 					if tt.again {
 						for _, n := range owners {
-							if err := n.store.Merge(key, vclock.AppendObject(nil, newer)); err != nil {
-								t.Error(err)
-							}
+							assert.NoError(t, n.store.Merge(key, vclock.AppendObject(nil, newer)))
 						}
 					}
 				}()
 				got, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				if v := values(got.Object); !slices.Equal(v, tt.want) {
 					t.Errorf("got %q, want %q", v, tt.want)
 				}
@@ -118,9 +117,9 @@ func TestStableTimestampOfARead(t *testing.T) {
 		store := &collecting{memStore: n.store, stable: []uint64{1, 2, 2, 2}}
 		n.coordinator.store.Local = store
 		got, _, err := n.coordinator.Replica().TryRead("peer", 1, ring.NewKey("b", "k"), false)
-		if err != nil || got.StableTimestamp != 2 || store.reads != 2 {
-			t.Errorf("got %d after %d reads, %v, want 2 after 2", got.StableTimestamp, store.reads, err)
-		}
+		require.NoError(t, err)
+		assert.Equal(t, uint64(2), got.StableTimestamp)
+		assert.Equal(t, 2, store.reads)
 	})
 }
 

@@ -6,6 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/version"
@@ -38,9 +41,7 @@ func TestTTL(t *testing.T) {
 				if test.room > 0 {
 					settings := request.DefaultBucket
 					settings.TTL = test.room
-					if err := nodes[0].buckets.Set(t.Context(), "b", settings); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, nodes[0].buckets.Set(t.Context(), "b", settings))
 				}
 				// an owner, and a node that forwards
 				for _, by := range []*memNode{nodes[0], nodes[3]} {
@@ -54,9 +55,7 @@ func TestTTL(t *testing.T) {
 						}
 						continue
 					}
-					if err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, err)
 					s := put.Object.Siblings[0]
 					want := uint64(0)
 					if test.want > 0 {
@@ -79,9 +78,9 @@ func TestTTL(t *testing.T) {
 	// Tombstones do not expire, even in a bucket with a TTL.
 	m := &version.Write{Actor: 1, Now: time.Now, Value: request.Value{Delete: true}}
 	m.TTL = m.Value.EffectiveTTL(request.Bucket{TTL: time.Hour})
-	if o, err := m.Apply(vclock.Object{}, 0); err != nil || o.Siblings[0].Expiry != 0 {
-		t.Errorf("got %+v, %v", o, err)
-	}
+	o, err := m.Apply(vclock.Object{}, 0)
+	require.NoError(t, err)
+	assert.Zero(t, o.Siblings[0].Expiry)
 }
 
 // A value with an absolute expiry keeps it, in every bucket type and through any coordinator.
@@ -94,16 +93,13 @@ func TestGivenExpiry(t *testing.T) {
 			nodes := c.owners(key)
 			settings.N, settings.R, settings.W, settings.DW = 3, request.Quorum, request.Quorum, request.Quorum
 			settings.TTL = time.Hour
-			if err := nodes[0].buckets.Set(t.Context(), key.Bucket, settings); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, nodes[0].buckets.Set(t.Context(), key.Bucket, settings))
 			for n, by := range []*memNode{nodes[0], nodes[3]} {
 				want := version.Nanos(time.Now()) + uint64(time.Minute) + uint64(n)
 				value := request.Value{ContentType: vclock.TypeJSON, Bytes: []byte("{}"), Expiry: want}
 				put, err := by.coordinator.Put(t.Context(), key, value, WriteOptions{})
-				if err != nil || put.Expiry != want {
-					t.Errorf("%+v: expires at %d, %v, want %d", settings, put.Expiry, err, want)
-				}
+				require.NoError(t, err, "%+v", settings)
+				assert.Equal(t, want, put.Expiry, "%+v", settings)
 			}
 		}
 	})
@@ -118,9 +114,9 @@ func TestTTLCountsFromTheClock(t *testing.T) {
 		TTL: time.Minute,
 	}
 	o, err := m.Apply(vclock.Object{}, request.MaxTimestamp-7)
-	if err != nil || o.Siblings[0].Time != request.MaxTimestamp-6 || o.Siblings[0].Expiry != request.MaxTimestamp {
-		t.Errorf("got %+v, %v", o, err)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, request.MaxTimestamp-6, o.Siblings[0].Time)
+	assert.Equal(t, request.MaxTimestamp, o.Siblings[0].Expiry)
 	m.TTL++
 	_, err = m.Apply(vclock.Object{}, 0)
 	if e := errorOf(t, err, api.CodeInvalidArgument); e.Outcome != api.NotApplied {
@@ -141,9 +137,7 @@ func TestExpiredValues(t *testing.T) {
 			v.TTL = ttl
 			o.W = request.All
 			got, err := nodes[0].coordinator.Put(t.Context(), ring.NewKey("b", name), v, o)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			return got
 		}
 		read := func(name string, want ...string) ReadResult {
@@ -151,9 +145,7 @@ func TestExpiredValues(t *testing.T) {
 			var last ReadResult
 			for _, n := range nodes {
 				got, err := n.coordinator.Get(t.Context(), ring.NewKey("b", name), ReadOptions{R: request.All})
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				if v := values(got.Object); !slices.Equal(v, want) || !got.Receipt.Agreed ||
 					got.Receipt.Repaired > 0 {
 					t.Errorf("%s through node %d: %q, want %q, receipt %+v", name, n.number(), v, want, got.Receipt)
@@ -196,10 +188,9 @@ func TestExpiredValues(t *testing.T) {
 		read("both", "later")
 		read("mixed", "stays")
 		list("both", "ever", "mixed")
-		if o := nodes[1].store.object(ring.NewKey("b", "k")); o.CountValues() != 1 ||
-			o.Siblings[0].Expiry == 0 {
-			t.Errorf("stored: %+v", o)
-		}
+		o := nodes[1].store.object(ring.NewKey("b", "k"))
+		assert.Equal(t, 1, o.CountValues(), "stored")
+		assert.NotZero(t, o.Siblings[0].Expiry, "stored")
 		if got,
 			err := nodes[0].coordinator.Explain(t.Context(), ring.NewKey("b", "k")); err != nil ||
 			got.Replicas[1].Object.CountValues() != 1 {
@@ -232,18 +223,14 @@ func TestExpiredLastWriter(t *testing.T) {
 		node := c.owners(key)[0]
 		settings := request.DefaultBucket
 		settings.LWW = true
-		if err := node.buckets.Set(t.Context(), "b", settings); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, node.buckets.Set(t.Context(), "b", settings))
 		for _, v := range []request.Value{text("stays"), {Bytes: []byte("soon"), TTL: time.Second}} {
-			if _, err := node.coordinator.Put(t.Context(), key, v, WriteOptions{EmptyContext: true}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := node.coordinator.Put(t.Context(), key, v, WriteOptions{EmptyContext: true})
+			require.NoError(t, err)
 		}
 		time.Sleep(time.Second + time.Millisecond)
 		got, err := node.coordinator.Get(t.Context(), key, ReadOptions{})
-		if err != nil || got.Object.State() != vclock.Deleted {
-			t.Errorf("got %+v, %v", got.Object, err)
-		}
+		require.NoError(t, err)
+		assert.Equal(t, vclock.Deleted, got.Object.State())
 	})
 }

@@ -6,6 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/quorum/request"
 )
 
@@ -29,24 +32,21 @@ func TestTurnDelaysOtherWrites(t *testing.T) {
 				leader := c.owners(key)[0].coordinator
 				holder := c.owners(key)[1].coordinator
 				turn := NewTurn()
-				if _, err := holder.Get(t.Context(), key, ReadOptions{Turn: turn}); err != nil {
-					t.Fatal(err)
-				}
+				_, err := holder.Get(t.Context(), key, ReadOptions{Turn: turn})
+				require.NoError(t, err)
 				if test.end != nil {
 					test.end.Turn = turn
 					time.AfterFunc(holdTime, func() {
-						if _, err := holder.Put(t.Context(), key, request.Value{Delete: true}, *test.end); err != nil {
-							t.Errorf("end the turn: %v", err)
-						}
+						_, err := holder.Put(t.Context(), key, request.Value{Delete: true}, *test.end)
+						assert.NoError(t, err, "end the turn")
 					})
 				}
 
 				ctx, cancel := context.WithTimeout(t.Context(), test.timeout)
 				defer cancel()
 				start := time.Now()
-				if _, err := leader.Put(ctx, key, text("other"), WriteOptions{}); err != nil {
-					t.Fatal(err)
-				}
+				_, err = leader.Put(ctx, key, text("other"), WriteOptions{})
+				require.NoError(t, err)
 				if delay := time.Since(start); delay != test.delay {
 					t.Errorf("the other write took %v, want %v", delay, test.delay)
 				}

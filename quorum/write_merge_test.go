@@ -10,6 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -36,9 +39,7 @@ func object(text string) request.Value {
 func mustWrite(t *testing.T, n *memNode, key ring.Key, v request.Value, o WriteOptions) WriteResult {
 	t.Helper()
 	result, err := n.coordinator.Put(t.Context(), key, v, o)
-	if err != nil {
-		t.Fatalf("%s: %v", v.Bytes, err)
-	}
+	require.NoError(t, err, v.Bytes)
 	return result
 }
 
@@ -195,9 +196,7 @@ func TestDocumentsWithContexts(t *testing.T) {
 		c.set(func() { c.down[owners[0].id] = true })
 		mustWrite(t, owners[1], key, patch(`{"n":{"$add":3},"b":1}`), WriteOptions{})
 		read, err := owners[1].coordinator.Get(t.Context(), key, ReadOptions{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		seen := read.Object.Context()
 		c.set(func() { clear(c.down) })
 		for _, o := range owners[1:] {
@@ -299,10 +298,10 @@ func TestPatchNeedsABucketThatMerges(t *testing.T) {
 			},
 		} {
 			var e *request.Error
-			if err := write(t.Context()); !errors.As(err, &e) || e.Code != api.CodeInvalidArgument ||
-				e.Outcome != api.NotApplied {
-				t.Errorf("%s: %v", what, err)
-			}
+			err := write(t.Context())
+			require.ErrorAs(t, err, &e, what)
+			assert.Equal(t, api.CodeInvalidArgument, e.Code, what)
+			assert.Equal(t, api.NotApplied, e.Outcome, what)
 		}
 	})
 }
@@ -338,9 +337,7 @@ func TestDeletedFieldsStayDeleted(t *testing.T) {
 			})
 			for _, to := range owners {
 				if to != owners[from] && (from > 0 || to == owners[2]) {
-					if err := to.store.Merge(key, vclock.AppendObject(nil, o)); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, to.store.Merge(key, vclock.AppendObject(nil, o)))
 				}
 			}
 		}
@@ -357,16 +354,12 @@ func TestContextOutlivesItsDocument(t *testing.T) {
 		owners := c.owners(key)
 		mustWrite(t, owners[0], key, patch(`{"n":{"$add":3}}`), WriteOptions{W: request.All})
 		read, err := owners[1].coordinator.Get(t.Context(), key, ReadOptions{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		seen := read.Object.Context()
 		for i, v := range []request.Value{object(`{"a":1}`), patch(`{"a":1}`), {Delete: true}} {
 			forget(key, seen.Time, owners...)
 			result, err := owners[i].coordinator.Put(t.Context(), key, v, WriteOptions{Context: &seen})
-			if err != nil {
-				t.Fatalf("%s: %v", v.Bytes, err)
-			}
+			require.NoError(t, err, v.Bytes)
 			if !result.Context.Clock.Covers(seen.Clock) {
 				t.Errorf("%s: the context of the answer does not cover that of the write", v.Bytes)
 			}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // The removed members survive encoding and every step of a change. Cancelling a removal forgets it,
@@ -16,13 +18,9 @@ func TestAutoRemovedMembers(t *testing.T) {
 	removed := []AutoRemoved{{Member: members[3], Vacant: true}}
 	decoded := func(l *Layout, err error) *Layout {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		l, err = Decode(l.Encode())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return l
 	}
 	check := func(when string, l *Layout, want []AutoRemoved) {

@@ -6,15 +6,15 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
 
 func must(t testing.TB) func(*Layout, error) *Layout {
 	return func(l *Layout, err error) *Layout {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return l
 	}
 }
@@ -42,10 +42,10 @@ func TestChangeStepByStep(t *testing.T) {
 		if got, want := step.l.Version(), uint64(i+1); got != want {
 			t.Errorf("step %d: version %d", i, got)
 		}
-		if step.l.Phase() != step.phase || step.l.MinVersion() != step.minVersion ||
-			len(step.l.LostMembers()) != step.lost || len(step.l.Members()) != len(step.members) {
-			t.Errorf("step %d: %v, barrier %d, lost %v, %d members", i, step.l.Phase(), step.l.MinVersion(), step.l.LostMembers(), len(step.l.Members()))
-		}
+		assert.Equal(t, step.phase, step.l.Phase(), "step %d", i)
+		assert.Equal(t, step.minVersion, step.l.MinVersion(), "step %d", i)
+		require.Len(t, step.l.LostMembers(), step.lost, "step %d", i)
+		assert.Len(t, step.l.Members(), len(step.members), "step %d", i)
 		for _, m := range step.members {
 			if !step.l.IsMember(m.ID) {
 				t.Errorf("step %d: %s has no vote", i, m.Name)
@@ -273,9 +273,7 @@ func drawChange(t *rapid.T) *Layout {
 	}
 	l, err := NewLayout(rapid.StringN(1, 16, MaxName).Draw(t, "cluster"), 1<<rapid.IntRange(0, 6).Draw(t, "partition bits"), some("first"))
 	for range rapid.IntRange(0, 8).Draw(t, "steps") {
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		switch step := rapid.IntRange(0, 5).Draw(t, "step"); {
 		case l.Phase() == Stable || step == 2:
 			to := some("next")
@@ -298,9 +296,7 @@ func drawChange(t *rapid.T) *Layout {
 			l, err = l.AdvancePhase()
 		}
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return l
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
 
@@ -15,9 +16,7 @@ func TestDecodeIsTheInverseOfEncodeInEveryPhase(t *testing.T) {
 		want := drawChange(t)
 		b := want.Encode()
 		got, err := Decode(b)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if !got.Equal(want) || got.AcceptsLoss() != want.AcceptsLoss() ||
 			got.Phase() != want.Phase() ||
 			got.MinVersion() != want.MinVersion() || !slices.Equal(got.LostMembers(), want.LostMembers()) ||
@@ -91,9 +90,7 @@ func TestEarlierPlacementStaysValid(t *testing.T) {
 	members := testMembers(1, 7, 1, 1)
 	members[6].Zone = ""
 	earlier := &Layout{version: 1, cluster: "c", partitions: 16}
-	if err := earlier.setMembers(members, 16); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, earlier.setMembers(members, 16))
 	alone := earlier.index[members[6].ID]
 	earlier.placements[0].table.depth = 7
 	for p := range 16 {

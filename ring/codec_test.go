@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -19,14 +20,10 @@ func drawLayout(t *rapid.T) *Layout {
 	members := testMembers(rapid.Uint64().Draw(t, "seed"), rapid.IntRange(2, 20).Draw(t, "members"),
 		rapid.IntRange(1, 5).Draw(t, "zones"), MaxWeight)
 	l, err := NewLayout(rapid.StringN(1, 16, MaxName).Draw(t, "cluster"), 1<<rapid.IntRange(0, 7).Draw(t, "partition bits"), members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for range rapid.IntRange(0, 2).Draw(t, "changes") {
 		next, err := l.WithMembers(members[:rapid.IntRange(1, len(members)).Draw(t, "stay")])
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		l = next
 	}
 	return l
@@ -37,9 +34,7 @@ func TestDecodeIsTheInverseOfEncode(t *testing.T) {
 		want := drawLayout(t)
 		b := want.Encode()
 		got, err := Decode(b)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		clear(b) // the layout must keep no part of it
 		if !got.Equal(want) || got.Hash() != want.Hash() || got.Version() != want.Version() ||
 			got.ClusterID() != want.ClusterID() || !slices.Equal(got.Members(), want.Members()) {
@@ -51,9 +46,7 @@ func TestDecodeIsTheInverseOfEncode(t *testing.T) {
 			}
 		}
 		next, err := want.WithMembers(want.Members()[:1])
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if again, err := got.WithMembers(got.Members()[:1]); err != nil || !again.Equal(next) {
 			t.Fatalf("the decoded layout has another next one: %v", err)
 		}
@@ -82,9 +75,7 @@ func TestHashChangesWithAnyField(t *testing.T) {
 		return mustFirst(t, 64, other)
 	}
 	other, err := NewLayout("d", 64, members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	swapped := *base
 	swapped.placements[0].table = table{base.placements[0].table.depth, slices.Clone(base.placements[0].table.owner)}
 	swapped.placements[0].table.owner[0], swapped.placements[0].table.owner[1] = swapped.placements[0].table.owner[1], swapped.placements[0].table.owner[0]
@@ -197,9 +188,7 @@ func FuzzDecodeLayout(f *testing.F) {
 	for _, count := range []int{1, 2, 3, 9} {
 		for range 3 {
 			l, err := NewLayout("c", 1<<r.IntN(5), testMembers(r.Uint64(), count, 1+r.IntN(3), 5))
-			if err != nil {
-				f.Fatal(err)
-			}
+			require.NoError(f, err)
 			f.Add(l.Encode())
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
 
@@ -36,9 +38,9 @@ func TestDiffOfEqualOwners(t *testing.T) {
 	if got := Diff(l, again, 3); got != nil {
 		t.Errorf("another order of the same owners: got %v, want nothing", got)
 	}
-	if got := Diff(l, again, 1); len(got) != 1 || got[0].Partition != 5 {
-		t.Errorf("another first owner: got %v, want partition 5", got)
-	}
+	got := Diff(l, again, 1)
+	require.Len(t, got, 1, "another first owner")
+	assert.Equal(t, 5, got[0].Partition, "another first owner")
 }
 
 // Without a layout before, or with another number of partitions, everything is gained.
@@ -65,9 +67,7 @@ func TestDiffLeadsFromOldToNew(t *testing.T) {
 		members := append(slices.Clone(old.Members()[1:]),
 			Member{ID: "ffffffffffffffffffffffffffffffff", Name: "newcomer", Zone: "z0", Weight: 1})
 		next, err := old.WithMembers(members)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		n := rapid.IntRange(1, 7).Draw(t, "n")
 		moves := Diff(old, next, n)
 		for p := range old.Partitions() {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
 
@@ -14,9 +15,7 @@ func TestForcedFailover(t *testing.T) {
 	before := mustFirst(t, 8, slices.Concat(eu, regionMembers("us", 4, 3, true)))
 	us := regionMembers("us", 4, 3, false)
 	forced, err := before.ForceFailover(us, 7)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if len(forced.LostMembers()) != 3 || !forced.AcceptsLoss() || !forced.StayingOwnersMustSync() || forced.Epoch().Failovers() != 1 {
 		t.Errorf("lost %v, accepts loss %t, catches up %t, epoch %x", forced.LostMembers(), forced.AcceptsLoss(), forced.StayingOwnersMustSync(), forced.Epoch())
 	}
@@ -26,14 +25,10 @@ func TestForcedFailover(t *testing.T) {
 
 	// A survivor dies, and the failover goes on without it.
 	repaired, err := forced.BeginChange(us[:2], append([]NodeID{us[2].ID}, forced.LostMembers()...))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for l, voters := range map[*Layout]int{forced: 3, repaired: 2, repaired.TargetLayout(): 2} {
 		decoded, err := Decode(l.Encode())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if len(decoded.Voters()) != voters || decoded.IsVoter(eu[0].ID) || decoded.Epoch() != forced.Epoch() {
 			t.Errorf("ring %d has the voters %v in epoch %x", l.Version(), decoded.Voters(), decoded.Epoch())
 		}
@@ -89,9 +84,7 @@ func (m *failoverModel) hear(t *rapid.T, id NodeID, l *Layout) {
 
 // decide makes a layout the newest of its epoch, known to one node.
 func (m *failoverModel) decide(t *rapid.T, id NodeID, l *Layout, err error) {
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	m.newest[l.Epoch()] = l
 	m.sent = append(m.sent, l)
 	m.hear(t, id, l)
@@ -119,9 +112,7 @@ func (m *failoverModel) force(t *rapid.T) {
 	}
 	order := uint64(rapid.IntRange(0, 3).Draw(t, "order")<<16 + len(m.sent))
 	forced, err := base.ForceFailover(survivors, order)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	m.survivors[forced.Epoch()] = survivors
 	m.newest[forced.Epoch()] = forced
 	m.sent = append(m.sent, forced)

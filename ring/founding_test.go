@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 func TestFoundingOutlivesTheFounders(t *testing.T) {
@@ -14,18 +16,12 @@ func TestFoundingOutlivesTheFounders(t *testing.T) {
 	}
 	want := Founding{Time: time.UnixMilli(1_700_000_000_123).UTC(), Founders: []string{"a", "b"}}
 	first, err := NewFoundingLayout("cluster", 16, members, want.Time)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	failedOver, err := first.ForceFailover(members[:1], 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, l := range []*Layout{first, failedOver} {
 		decoded, err := Decode(l.Encode())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if got := decoded.Founding(); !reflect.DeepEqual(got, want) {
 			t.Errorf("ring %d: got %v, want %v", l.Version(), got, want)
 		}

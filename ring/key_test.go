@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/cespare/xxhash/v2"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
 
@@ -25,9 +27,8 @@ func TestToken(t *testing.T) {
 		if got := k.Token; got != test.want {
 			t.Errorf("token of %q %.8q: %#x, want %#x", test.bucket, test.name, got, test.want)
 		}
-		if k.Bucket != test.bucket || k.Name != test.name {
-			t.Errorf("got %q %q", k.Bucket, k.Name)
-		}
+		assert.Equal(t, test.bucket, k.Bucket)
+		assert.Equal(t, test.name, k.Name)
 	}
 }
 
@@ -122,9 +123,7 @@ func TestMovedKeysKeepTheirPlaceInAPartition(t *testing.T) {
 		l, err := NewLayout("c", partitions, []Member{{
 			ID: "00000000000000000000000000000001", Name: "n1", Weight: 1,
 		}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		key := NewKey("chat", "room42/1")
 		if home := l.Partition(key.Token); key.InPartition(home, partitions) != key || key.IsRelocated() {
 			t.Errorf("%d partitions: a key in its own partition has moved", partitions)
@@ -135,9 +134,9 @@ func TestMovedKeysKeepTheirPlaceInAPartition(t *testing.T) {
 				moved.Token<<16 != key.Token<<16 {
 				t.Errorf("%d partitions: %x was moved to partition %d as %x", partitions, key.Token, p, moved.Token)
 			}
-			if got, ok := key.WithToken(moved.Token); ok != moved.IsRelocated() || got != moved {
-				t.Errorf("%d partitions: token %x: %v", partitions, moved.Token, ok)
-			}
+			got, ok := key.WithToken(moved.Token)
+			assert.Equal(t, moved.IsRelocated(), ok, "%d partitions", partitions)
+			assert.Equal(t, moved, got, "%d partitions", partitions)
 		}
 		if _, ok := key.WithToken(key.Token ^ 1); ok {
 			t.Error("the token of another key is taken")

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
 
@@ -23,27 +25,21 @@ func testMembers(seed uint64, count, zones, heaviest int) []Member {
 func mustFirst(t testing.TB, partitions int, members []Member) *Layout {
 	t.Helper()
 	l, err := NewLayout("c", partitions, members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return l
 }
 
 func mustNext(t testing.TB, l *Layout, members []Member) *Layout {
 	t.Helper()
 	next, err := l.WithMembers(members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return next
 }
 
 func TestAccessors(t *testing.T) {
 	members := testMembers(1, 5, 2, 3)
 	l, err := NewLayout("random identity", 64, members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if l.Version() != 1 || l.ClusterID() != "random identity" || l.Partitions() != 64 ||
 		len(l.Members()) != 5 {
 		t.Errorf("version %d, cluster %q, %d partitions, %d members", l.Version(), l.ClusterID(), l.Partitions(), len(l.Members()))
@@ -52,9 +48,9 @@ func TestAccessors(t *testing.T) {
 		t.Error("members are not sorted by id")
 	}
 	for _, want := range members {
-		if got, ok := l.Member(want.ID); !ok || got != want {
-			t.Errorf("member %s: got %v, %v", want.Name, got, ok)
-		}
+		got, ok := l.Member(want.ID)
+		require.True(t, ok, "member %s", want.Name)
+		assert.Equal(t, want, got, "member %s", want.Name)
 	}
 	if got, ok := l.Member("nobody"); ok {
 		t.Errorf("found %v for an id that is no member", got)
@@ -73,11 +69,10 @@ func TestAccessors(t *testing.T) {
 		}
 	}
 	next := mustNext(t, l, members[1:])
-	if next.Version() != 2 || next.ClusterID() != l.ClusterID() || next.Partitions() != 64 ||
-		len(next.Members()) != 4 {
-		t.Errorf("next: version %d, cluster %q, %d partitions, %d members", next.Version(),
-			next.ClusterID(), next.Partitions(), len(next.Members()))
-	}
+	assert.Equal(t, uint64(2), next.Version(), "next")
+	assert.Equal(t, l.ClusterID(), next.ClusterID(), "next")
+	assert.Equal(t, 64, next.Partitions(), "next")
+	assert.Len(t, next.Members(), 4, "next")
 }
 
 // The caller's slice stays the caller's.
@@ -103,25 +98,17 @@ func TestOrderOfMembersDoesNotMatter(t *testing.T) {
 		members := testMembers(seed, rapid.IntRange(1, 15).Draw(t, "members"), rapid.IntRange(1, 4).Draw(t, "zones"), 5)
 		shuffled := rapid.Permutation(members).Draw(t, "order")
 		a, err := NewLayout("c", 32, members)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		b, err := NewLayout("c", 32, shuffled)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if !a.Equal(b) {
 			t.Fatal("first layouts differ")
 		}
 		joiner := testMember(rand.New(rand.NewPCG(seed, 9)), 99, "z1", 2)
 		a, err = a.WithMembers(append(slices.Clone(members), joiner))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		b, err = b.WithMembers(append([]Member{joiner}, shuffled...))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if !a.Equal(b) {
 			t.Fatal("next layouts differ")
 		}
@@ -184,20 +171,14 @@ func TestLimits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			l, err := NewLayout(test.cluster, test.partitions, test.members)
 			if test.want == "" {
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				checkSpread(t, l)
 				return
 			}
-			if err == nil || !strings.Contains(err.Error(), test.want) {
-				t.Errorf("got %v, want an error with %q", err, test.want)
-			}
+			assert.ErrorContains(t, err, test.want)
 			if base := mustFirst(t, 256, good()); test.partitions == 256 && test.cluster == "c" {
-				if _, err := base.WithMembers(test.members); err == nil ||
-					!strings.Contains(err.Error(), test.want) {
-					t.Errorf("next: got %v, want an error with %q", err, test.want)
-				}
+				_, err := base.WithMembers(test.members)
+				assert.ErrorContains(t, err, test.want, "next")
 			}
 		})
 	}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -20,9 +22,7 @@ func TestLargePartitionCounts(t *testing.T) {
 
 		for _, partitions := range []int{256, 1024, 4096} {
 			layout, err := NewLayout("cluster", partitions, members)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			owned := map[NodeID]int{}
 			pairs := map[[2]NodeID]bool{}
 			fullest := 0

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -221,13 +222,9 @@ func TestPlacement(t *testing.T) {
 // joinAndLeave checks a first layout, the join of one member, and from both the leave of one.
 func joinAndLeave(t *testing.T, r *rand.Rand, members []Member, joiner Member) {
 	first, err := NewLayout("c", 256, members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	joined, err := first.WithMembers(append(slices.Clone(members), joiner))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, l := range []*Layout{first, joined} {
 		checkSpread(t, l)
 		checkBalance(t, l, 3)
@@ -237,9 +234,7 @@ func joinAndLeave(t *testing.T, r *rand.Rand, members []Member, joiner Member) {
 		at := r.IntN(len(from.Members()))
 		leaver := from.Members()[at]
 		left, err := from.WithMembers(slices.Delete(slices.Clone(from.Members()), at, at+1))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		checkSpread(t, left)
 		checkBalance(t, left, 3)
 		if len(left.Members()) >= 3 { // else there are fewer slots
@@ -289,9 +284,7 @@ func TestPlacementHistories(t *testing.T) {
 			members = append(members, fresh())
 		}
 		l, err := NewLayout("c", partitions, members)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		checkSpread(t, l)
 		checkBalance(t, l, 3)
 		for range rapid.IntRange(1, 6).Draw(t, "changes") {
@@ -324,9 +317,7 @@ func TestPlacementHistories(t *testing.T) {
 				members = append(members[at/2:], fresh(), fresh(), fresh())
 			}
 			next, err := l.WithMembers(members)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			checkSpread(t, next)
 			checkBalance(t, next, 3)
 			least := grown(l, next)
@@ -352,9 +343,7 @@ func TestSharesAreCapped(t *testing.T) {
 		testMember(r, 3, "", 2),
 	}
 	l, err := NewLayout("c", 256, heavy)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	held := slots(l, 3)
 	got := []int{held[heavy[0].ID], held[heavy[1].ID], held[heavy[2].ID], held[heavy[3].ID]}
 	if want := []int{256, 128, 128, 256}; !slices.Equal(got, want) {
@@ -374,13 +363,9 @@ func TestBalanceOfEveryN(t *testing.T) {
 			}
 			joiner := testMember(r, count, "z0", 1)
 			first, err := NewLayout("c", 256, members)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			next, err := first.WithMembers(append(members, joiner))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			for n := 1; n <= tableDepth; n++ {
 				t.Logf("%3d members, %d zones, n=%d: excess %.3f, after a join %.3f with %d slots moved for %d",
 					count, zones, n, excess(first, n), excess(next, n), moved(first, next, n),

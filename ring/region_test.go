@@ -3,9 +3,10 @@ package ring
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
 
@@ -56,9 +57,7 @@ func TestEachRegionIsPlacedOnItsOwn(t *testing.T) {
 			regions = append(regions, regionMembers(fmt.Sprint("r", i), 100*(i+1), size, false))
 		}
 		l := mustFirst(t, 64, slices.Concat(regions...))
-		if err := checkRegions(l); err != nil {
-			t.Errorf("%v: %v", sizes, err)
-		}
+		assert.NoError(t, checkRegions(l), "%v", sizes)
 		for _, members := range regions {
 			alone := mustFirst(t, 64, members)
 			for p := range l.Partitions() {
@@ -86,19 +85,13 @@ func TestRandomChangesOfRegions(t *testing.T) {
 			return members
 		}
 		l, err := NewLayout("c", 8, draw())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for range 2 {
 			transferring, err := l.BeginChange(draw(), nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			next := transferring.TargetLayout()
 			for _, step := range []*Layout{transferring, next} {
-				if err := checkRegions(step); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, checkRegions(step))
 			}
 			for _, before := range l.Regions() {
 				if after, _ := FindRegion(next.Regions(), before.Name); after.Members != before.Members {
@@ -123,8 +116,7 @@ func TestInvalidRegions(t *testing.T) {
 		"at most 3":            slices.Concat(eu, regionMembers("a", 3, 1, false), regionMembers("b", 4, 1, false), regionMembers("c", 5, 1, false)),
 		"changes its region":   regionMembers("us", 1, 2, false),
 	} {
-		if _, err := mustFirst(t, 4, eu).BeginChange(members, nil); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
-		}
+		_, err := mustFirst(t, 4, eu).BeginChange(members, nil)
+		assert.ErrorContains(t, err, want)
 	}
 }

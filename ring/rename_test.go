@@ -4,27 +4,23 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 func TestRenameMember(t *testing.T) {
 	a := NodeID(strings.Repeat("a", 32))
 	b := NodeID(strings.Repeat("b", 32))
 	before, err := NewLayout("cluster", 16, []Member{{ID: a, Name: "a", Weight: 1}, {ID: b, Name: "b", Weight: 1}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if _, err := before.RenameMember(a, "b"); err == nil {
 		t.Error("got no error for the name of another member, want one")
 	}
 
 	renamed, err := before.RenameMember(a, "z")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	after, err := Decode(renamed.Encode())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for layout, want := range map[*Layout]string{before: "a", renamed: "z", after: "z"} {
 		if got, _ := layout.Member(a); got.Name != want {
 			t.Errorf("ring %d: got the name %q, want %q", layout.Version(), got.Name, want)

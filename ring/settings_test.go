@@ -6,6 +6,8 @@ import (
 	"math"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
 
@@ -15,9 +17,7 @@ func TestAmend(t *testing.T) {
 		l := drawChange(t)
 		encoded := rapid.SliceOfN(rapid.Byte(), 0, 9).Draw(t, "settings")
 		next, err := l.WithBucketSettings(encoded)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		version, got := next.Settings()
 		if version != 1 || string(got) != string(encoded) || next.Version() != l.Version() ||
 			next.Revision() != l.Revision()+1 || next.Hash() == l.Hash() ||
@@ -53,9 +53,7 @@ func TestParts(t *testing.T) {
 			number := Part(rapid.IntRange(1, 4).Draw(t, "number"))
 			want[number] = rapid.SliceOfN(rapid.Byte(), 0, 3).Draw(t, "part")
 			next, err := l.WithPart(number, want[number])
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if next.Revision() != l.Revision()+1 || next.Version() != l.Version() {
 				t.Fatalf("revision %d after %d", next.Revision(), l.Revision())
 			}
@@ -67,9 +65,7 @@ func TestParts(t *testing.T) {
 			func() (*Layout, error) { return Decode(l.Encode()) },
 		} {
 			next, err := step()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			l = next
 		}
 		for number, encoded := range want {
@@ -115,16 +111,13 @@ func TestPartsRefuse(t *testing.T) {
 
 func TestAmendRefuses(t *testing.T) {
 	l := mustFirst(t, 4, testMembers(1, 3, 1, 1))
-	if _, err := l.WithBucketSettings(make([]byte, MaxSettings)); err != nil {
-		t.Error(err)
-	}
+	_, err := l.WithBucketSettings(make([]byte, MaxSettings))
+	assert.NoError(t, err)
 	if _, err := l.WithBucketSettings(make([]byte, MaxSettings+1)); err == nil {
 		t.Error("too many settings were taken")
 	}
 	next, err := l.WithBucketSettings([]byte("settings"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	at := len(next.Encode()) - hashBytes - len("settings") - settingsBytes
 	for _, version := range []uint64{0, math.MaxUint64} {
 		b := next.Encode()

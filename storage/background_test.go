@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
@@ -25,13 +26,9 @@ func TestBackgroundTasksRetry(t *testing.T) {
 	s := mustOpen(t, cfg)
 	for i := range 300 {
 		mustPut(t, s, testKey(i), "v")
-		if err := s.Hints().AddHint("n2", testKey(i), object(9, 1, "v")); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Hints().AddHint("n2", testKey(i), object(9, 1, "v")))
 	}
-	if err := s.db.CompactRange(util.Range{}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.db.CompactRange(util.Range{}))
 	for _, function := range []string{
 		"rebuildPartition", "countLiveKeys", "countStoredHints", "partitionsWithBucket",
 	} {
@@ -50,9 +47,7 @@ func TestBackgroundTasksRetry(t *testing.T) {
 		s = mustOpen(t, cfg)
 		s.db.background.Wait()
 		n = 8 - n
-		if err := s.trees.regroup("b", n); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.trees.regroup("b", n))
 		wantConsistent(t, s)
 		if bad := s.miscounted(t); bad != "" || !failed.Load() {
 			t.Fatalf("%s: %s; failed: %v", function, bad, failed.Load())
@@ -75,15 +70,12 @@ func TestNewBucketsLeaveTreesAlone(t *testing.T) {
 	s.db.background.Wait()
 	invalidateAllTrees(t, s)
 	for p := range testPartitions {
-		if _, err := s.trees.rebuildPartition(p); err != nil {
-			t.Fatal(err)
-		}
+		_, err := s.trees.rebuildPartition(p)
+		require.NoError(t, err)
 		for i := range 100 {
 			mustPut(t, s, ring.NewKey("fives"[:1+p%5], testKey(i).Name), "v")
 		}
-		if err := s.trees.markRebuilt(p); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.trees.markRebuilt(p))
 		if got := s.trees.countRebuildingPartitions(); got != testPartitions-1-p {
 			t.Fatalf("%d partitions are unsound after %d were computed", got, p+1)
 		}

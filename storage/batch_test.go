@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -47,9 +50,7 @@ func TestWriteAllMatchesSingleWrites(t *testing.T) {
 	}
 	before := together.db.disk.JournalOffset()
 	together.WriteAll(writes)
-	if err := wait(together); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, wait(together))
 	t.Logf("%d bytes of journal", together.db.disk.JournalOffset()-before)
 	for i, got := range writes {
 		want := single[i]
@@ -70,10 +71,9 @@ func TestWriteAllMatchesSingleWrites(t *testing.T) {
 		if got != want {
 			t.Errorf("the trees of partition %d differ", p)
 		}
-		if v, err := together.Trees().Scrub(p, func(int) error { return nil }); err != nil ||
-			v.WrongLeaves+v.Corrupt > 0 {
-			t.Errorf("partition %d: %+v, %v", p, v, err)
-		}
+		v, err := together.Trees().Scrub(p, func(int) error { return nil })
+		require.NoError(t, err, "partition %d", p)
+		assert.LessOrEqual(t, v.WrongLeaves+v.Corrupt, 0, "partition %d", p)
 	}
 }
 
@@ -97,9 +97,9 @@ func TestWriteAllFailsAsAWhole(t *testing.T) {
 	if got := s.Trees().Leaves(nil, s.groups.groupOf(testKey(1))); fmt.Sprint(got) != fmt.Sprint(before) {
 		t.Error("a leaf knows an object that is not there")
 	}
-	if o, _, err := s.Get(testKey(1)); o != nil || err != nil {
-		t.Errorf("got %x, %v", o, err)
-	}
+	o, _, err := s.Get(testKey(1))
+	require.NoError(t, err)
+	assert.Nil(t, o)
 }
 
 func BenchmarkWriteAll(b *testing.B) {

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -146,9 +148,8 @@ func TestMemoryOfAMillionKeys(t *testing.T) {
 	t.Logf("loaded in %v, %s", time.Since(start), rss(t))
 	start = time.Now()
 	for i := range 200_000 {
-		if _, _, err := s.Get(testKey(i * 7919 % keys)); err != nil {
-			t.Fatal(err)
-		}
+		_, _, err := s.Get(testKey(i * 7919 % keys))
+		require.NoError(t, err)
 	}
 	t.Logf("200,000 reads in %v, %s", time.Since(start), rss(t))
 	st := s.Stats()
@@ -160,9 +161,7 @@ func TestMemoryOfAMillionKeys(t *testing.T) {
 
 func rss(t *testing.T) string {
 	b, err := os.ReadFile("/proc/self/status")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	out := fmt.Sprintf("Go heap in use %d MiB", m.HeapInuse>>20)

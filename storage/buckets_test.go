@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -78,9 +80,8 @@ func TestRegroupOfEmptyBucketRebuildsNothing(t *testing.T) {
 	for w := range 8 {
 		group.Go(func() {
 			for i := range 20 {
-				if _, err := put(s, ring.NewKey("fives", fmt.Sprint(w, i)), "v"); err != nil {
-					t.Error(err)
-				}
+				_, err := put(s, ring.NewKey("fives", fmt.Sprint(w, i)), "v")
+				assert.NoError(t, err)
 			}
 		})
 	}
@@ -136,9 +137,7 @@ func TestStableTimestampExcludesLaterBuckets(t *testing.T) {
 	five := []ring.ReplicaGroup{{Partition: s.groups.groupOf(key).Partition, N: 5}}
 	update(t, s, ring.NewKey("five", "k"), vclock.Sibling{Value: []byte("v"), Time: 5})
 	collect(t, s, five, 100)
-	if err := s.Tombstones().SetClosed(five, 200); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Tombstones().SetClosed(five, 200))
 	update(t, s, testKey(2), vclock.Sibling{Value: []byte("under n=3"), Time: 40})
 	n.Store(5)
 	early, _ := vclock.Object{}.Put(7, vclock.Clock{}, vclock.Sibling{Value: []byte("early"), Time: 50})
@@ -307,9 +306,7 @@ func TestBucketSizesReadLittle(t *testing.T) {
 	for p := range s.groups.partitions {
 		n, err := s.listing.samplePartition(t.Context(), p, samples, time.Now().Add(time.Minute))
 		done += n
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	if b := samples["b"]; done != 1 || b.sampledKeys != 2 {
 		t.Errorf("%d of 1 buckets done after %d values, want 2", done, b.sampledKeys)

@@ -7,6 +7,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestCacheSizes(t *testing.T) {
@@ -14,9 +17,7 @@ func TestCacheSizes(t *testing.T) {
 		{-1, -1}, {0, 128 << 20}, {1, 1 << 20}, {1 << 20, 1 << 20}, {5 << 20, 5 << 20},
 	} {
 		cfg := Config{Dir: "d", CacheBytes: c.bytes}
-		if err := cfg.validate(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, cfg.validate())
 		if cfg.CacheBytes != c.want {
 			t.Errorf("CacheBytes %d take %d bytes, want %d", c.bytes, cfg.CacheBytes, c.want)
 		}
@@ -66,9 +67,10 @@ func TestTryGetAllocatesOnce(t *testing.T) {
 		}
 	}
 	_, digest, _ := s.TryGet(k, false)
-	if object, got, _ := s.TryGet(k, true); object != nil || got != digest || got == 0 {
-		t.Errorf("the digest alone: %x and %d bytes, want %x", got, len(object), digest)
-	}
+	object, got, _ := s.TryGet(k, true)
+	assert.Nil(t, object, "the digest alone")
+	assert.Equal(t, digest, got, "the digest alone")
+	assert.NotZero(t, got, "the digest alone")
 }
 
 // TryGet races with Close, which unmaps the cache's memory.

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -51,9 +53,7 @@ func TestCorruptCurrentOrManifest(t *testing.T) {
 					if !clean {
 						unclean(t, cfg.Dir)
 					}
-					if err := damage(filepath.Join(cfg.Dir, databaseName)); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, damage(filepath.Join(cfg.Dir, databaseName)))
 					again := mustOpen(t, cfg)
 					defer mustClose(t, again)
 					whole := true
@@ -123,9 +123,7 @@ func TestObstructedDirectory(t *testing.T) {
 			s := mustOpen(t, cfg)
 			mustPut(t, s, testKey(1), "v")
 			mustClose(t, s)
-			if err := obstruct(cfg.Dir); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, obstruct(cfg.Dir))
 			before := tree(t, cfg.Dir)
 			if s, err := Open(cfg); err == nil {
 				t.Errorf("opened, with health %v", s.Healthy())
@@ -155,9 +153,7 @@ func TestWrongClockDoesNotAffectMerges(t *testing.T) {
 		o, _ := vclock.Object{}.Put(vclock.Actor(actor+1), vclock.Clock{},
 			vclock.Sibling{Time: uint64(at.UnixNano()), Value: []byte(at.String())})
 		b := vclock.AppendObject(nil, o)
-		if err := s.Merge(k, bytes.Clone(b)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Merge(k, bytes.Clone(b)))
 		if actor == 1 {
 			last = b
 		}

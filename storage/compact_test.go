@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
@@ -31,21 +33,16 @@ func TestSpaceIsReclaimed(t *testing.T) {
 		},
 		"drop": func(t *testing.T, s *Store) {
 			for _, c := range s.Trees().Groups() {
-				if err := s.Recovery().SetState([]ring.ReplicaGroup{c}, Transferring, "moved"); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, s.Recovery().SetState([]ring.ReplicaGroup{c}, Transferring, "moved"))
 				dropAll(t, s, c, keys)
 			}
 		},
 		"hints": func(t *testing.T, s *Store) {
 			var hints []Hint
-			if err := s.Hints().ScanHints(nodeA, nil, func(h Hint) bool { hints = append(hints, h); return true }); err != nil {
-				t.Fatal(err)
-			}
+			err := s.Hints().ScanHints(nodeA, nil, func(h Hint) bool { hints = append(hints, h); return true })
+			require.NoError(t, err)
 			for _, h := range hints {
-				if err := s.Hints().DropHint(nodeA, h.Key, h.Version); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, s.Hints().DropHint(nodeA, h.Key, h.Version))
 			}
 		},
 	} {
@@ -106,9 +103,7 @@ func TestManualCompactionEndsUnderLoad(t *testing.T) {
 	for n := range most {
 		select {
 		case err := <-merged:
-			if err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, err)
 			return
 		case <-fill:
 			for i := range 10 {
@@ -127,15 +122,11 @@ func TestRangesAreSplit(t *testing.T) {
 	rng := rand.NewChaCha8([32]byte{})
 	for i := range 500 {
 		mustPut(t, s, testKey(i), noise(rng, 2000))
-		if err := s.PutMeta("all-begin-alike-"+testKey(i).Name, []byte(noise(rng, 2000))); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.PutMeta("all-begin-alike-"+testKey(i).Name, []byte(noise(rng, 2000))))
 	}
 	for _, space := range []byte{record.SpaceData, record.SpaceCallerMetadata} {
 		whole := *util.BytesPrefix([]byte{space})
-		if err := s.db.CompactRange(whole); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.db.CompactRange(whole))
 		const most = 100_000
 		parts, at := 0, whole.Start
 		for rest := []util.Range{whole}; len(rest) > 0; rest = rest[1:] {
@@ -171,9 +162,7 @@ func TestDeletesFreeSpace(t *testing.T) {
 		if err == nil {
 			err = s.SetPartitions(256)
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		rng := rand.NewChaCha8([32]byte{})
 		written := 0
 		for refused := 0; refused < 20; { // some room comes back by itself
@@ -249,8 +238,7 @@ func TestLevelSizes(t *testing.T) {
 	} {
 		o := databaseOptions(32<<20, test.volume, minHandles)
 		first, second := o.GetCompactionTotalSize(1), o.GetCompactionTotalSize(2)
-		if first != test.first || second != test.second {
-			t.Errorf("volume of %d bytes: level 1 has %d bytes and level 2 %d, want %d and %d", test.volume, first, second, test.first, test.second)
-		}
+		assert.Equal(t, test.first, first, "volume of %d bytes", test.volume)
+		assert.Equal(t, test.second, second, "volume of %d bytes", test.volume)
 	}
 }

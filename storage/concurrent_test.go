@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -191,9 +192,7 @@ func TestGroupCommit(t *testing.T) {
 	}
 	close(release)
 	for range 101 {
-		if err := <-done; err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, <-done)
 	}
 	if got := s.Stats().JournalSyncs.Count - before; got != 2 {
 		t.Fatalf("%d fsyncs for the one under way and the 100 that waited, want 2", got)

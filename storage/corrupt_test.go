@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
@@ -98,9 +99,7 @@ func TestDamagedIndexIsAnError(t *testing.T) {
 	cfg.WriteBuffer = 4 << 20
 	s := mustOpen(t, cfg)
 	for i := range 3000 {
-		if err := s.Merge(testKey(i), object1); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Merge(testKey(i), object1))
 	}
 	mustClose(t, s)
 	s = mustOpen(t, cfg) // the journal has become a table
@@ -138,17 +137,13 @@ func TestWrongDigestIsAnError(t *testing.T) {
 		"digest": append(make([]byte, record.DigestLen), object1...), "empty": {},
 		"no object": make([]byte, record.DigestLen),
 	} {
-		if err := s.db.Put(record.AppendDataKey(nil, k), value, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.db.Put(record.AppendDataKey(nil, k), value, nil))
 		if object, _, err := s.Get(k); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s: got %x, %v; want ErrCorrupt", name, object, err)
 		}
 	}
 	// A right digest over bytes that are no object.
-	if err := s.db.Put(record.AppendDataKey(nil, k), record.AppendDigestAndObject(nil, []byte("nonsense")), nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.db.Put(record.AppendDataKey(nil, k), record.AppendDigestAndObject(nil, []byte("nonsense")), nil))
 	if err := s.Merge(k, object1); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("merge: %v, want ErrCorrupt", err)
 	}

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -83,11 +85,10 @@ func crashes(t *testing.T, seed uint64, every int) []crash {
 				var err error
 				var enc []byte
 				if w == 0 && i%20 == 0 { // indexes come and go
-					if err := s.Indexes().SetIndexes(map[string][]string{
+					err := s.Indexes().SetIndexes(map[string][]string{
 						"people": [][]string{nil, {"age"}, {"x,age"}, {"age", "x,age"}}[i/20%4],
-					}); err != nil {
-						t.Error(err)
-					}
+					})
+					assert.NoError(t, err)
 				}
 				if rng.IntN(4) == 0 {
 					k = ring.NewKey("people", fmt.Sprint(rng.IntN(50)))
@@ -116,9 +117,8 @@ func crashes(t *testing.T, seed uint64, every int) []crash {
 	}
 	writers.Wait()
 	mustClose(t, s)
-	if len(acked.acks) < 300 || s.Stats().JournalSyncs.Count < 50 {
-		t.Fatalf("the workload did too little: %d acknowledged, %d syncs", len(acked.acks), s.Stats().JournalSyncs.Count)
-	}
+	require.GreaterOrEqual(t, len(acked.acks), 300, "the workload did too little")
+	require.GreaterOrEqual(t, s.Stats().JournalSyncs.Count, uint64(50), "the workload did too little")
 	return out
 }
 
@@ -195,14 +195,12 @@ func TestFailedFsyncIsFinal(t *testing.T) {
 	cfg := small(t, live)
 	s := mustOpen(t, cfg)
 	mustPut(t, s, testKey(1), "safe")
-	if err := wait(s); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, wait(s))
 	fail.Store(1)
 	mustPut(t, s, testKey(2), "lost")
-	if err := wait(s); !errors.Is(err, ErrFailed) || !errors.Is(err, broken) {
-		t.Fatalf("sync: %v, want ErrFailed and the cause", err)
-	}
+	err := wait(s)
+	require.ErrorIs(t, err, ErrFailed, "sync")
+	require.ErrorIs(t, err, broken, "sync")
 	before := syncs.Load()
 	for what, err := range map[string]error{
 		"sync again": wait(s), "health": s.Healthy(),
@@ -246,13 +244,11 @@ func TestFullDiskFailsWritesAndNotReads(t *testing.T) {
 	cfg := small(t, live)
 	s := mustOpen(t, cfg)
 	mustPut(t, s, testKey(1), "v")
-	if err := wait(s); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, wait(s))
 	fail.Store(true)
-	if _, err := put(s, testKey(1), "w"); !errors.Is(err, ErrFailed) || !errors.Is(err, full) {
-		t.Fatalf("write to a full disk: %v", err)
-	}
+	_, err := put(s, testKey(1), "w")
+	require.ErrorIs(t, err, ErrFailed, "write to a full disk")
+	require.ErrorIs(t, err, full, "write to a full disk")
 	fail.Store(false)
 	if _, err := put(s, testKey(1), "w"); !errors.Is(err, ErrFailed) {
 		t.Fatalf("a journal with a hole was written on: %v", err)
@@ -270,9 +266,7 @@ func TestFullDiskFailsWritesAndNotReads(t *testing.T) {
 func mustGet(t *testing.T, s *Store, key ring.Key) []byte {
 	t.Helper()
 	object, _, err := s.Get(key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return object
 }
 
@@ -292,9 +286,7 @@ func TestPowerLossWhileOpeningLosesNothing(t *testing.T) {
 			return nil
 		})
 		s, err := Open(small(t, first.disk))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		s.db.background.Wait()
 		mustClose(t, s)
 		end()
@@ -347,9 +339,7 @@ func TestFirstStartSurvivesCrashes(t *testing.T) {
 			t.Errorf("broken off before %s: %v", b.op, err)
 			continue
 		}
-		if err := s.SetPartitions(16); err != nil {
-			t.Errorf("broken off before %s: %v", b.op, err)
-		}
+		assert.NoError(t, s.SetPartitions(16), "broken off before %s", b.op)
 		mustPut(t, s, testKey(1), "v")
 		mustClose(t, s)
 	}

@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
@@ -33,9 +35,7 @@ func tree(t *testing.T, dir string) map[string]string {
 		out[path] = string(b)
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return out
 }
 
@@ -45,9 +45,8 @@ func TestDirectoryInUseIsRefusedUntouched(t *testing.T) {
 	mustPut(t, s, testKey(1), "v")
 	before := tree(t, cfg.Dir)
 	_, err := Open(cfg)
-	if !errors.Is(err, ErrLocked) || !strings.Contains(err.Error(), strconv.Itoa(os.Getpid())) {
-		t.Fatalf("got %v, want ErrLocked and who holds it", err)
-	}
+	require.ErrorIs(t, err, ErrLocked)
+	require.ErrorContains(t, err, strconv.Itoa(os.Getpid()))
 	if after := tree(t, cfg.Dir); !maps.Equal(before, after) {
 		t.Fatal("a refused start changed files")
 	}
@@ -64,24 +63,16 @@ func TestUnmountedVolume(t *testing.T) {
 	id := s.NodeID()
 	mustClose(t, s)
 	cfg.MustExist = true
-	if err := os.Rename(cfg.Dir, cfg.Dir+".away"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Rename(cfg.Dir, cfg.Dir+".away"))
 	if _, err := Open(cfg); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("without the directory: got %v, want that it does not exist", err)
 	}
-	if err := os.Mkdir(cfg.Dir, 0o700); err != nil {
-		t.Fatalf("the directory was made: %v", err)
-	}
+	require.NoError(t, os.Mkdir(cfg.Dir, 0o700), "the directory was made")
 	if _, err := Open(cfg); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("with an empty directory: got %v, want that there is no node", err)
 	}
-	if err := os.Remove(cfg.Dir); err != nil {
-		t.Errorf("something was left where the volume belongs: %v", err)
-	}
-	if err := os.Rename(cfg.Dir+".away", cfg.Dir); err != nil {
-		t.Fatal(err)
-	}
+	assert.NoError(t, os.Remove(cfg.Dir), "something was left where the volume belongs")
+	require.NoError(t, os.Rename(cfg.Dir+".away", cfg.Dir))
 	s = mustOpen(t, cfg)
 	if got := s.NodeID(); got != id {
 		t.Errorf("with the volume back it is node %s, want %s", got, id)
@@ -104,12 +95,8 @@ func TestForeignDirectoryIsRefusedUntouched(t *testing.T) {
 			dir := t.TempDir()
 			for path, content := range files {
 				path = filepath.Join(dir, path)
-				if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-					t.Fatal(err)
-				}
-				if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
+				require.NoError(t, os.WriteFile(path, []byte(content), 0o600))
 			}
 			before := tree(t, dir)
 			if _, err := Open(Config{Dir: dir}); !errors.Is(err, ErrForeign) {
@@ -127,9 +114,7 @@ func TestForeignDirectoryIsRefusedUntouched(t *testing.T) {
 
 func TestFileInPlaceOfTheDirectory(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
-	if err := os.WriteFile(path, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, nil, 0o600))
 	if _, err := Open(Config{Dir: path}); !errors.Is(err, syscall.ENOTDIR) {
 		t.Fatalf("got %v", err)
 	}
@@ -147,9 +132,9 @@ func TestIdentityAndIncarnation(t *testing.T) {
 	}
 	mustClose(t, s)
 	s = mustOpen(t, cfg)
-	if s.NodeID() != id || s.Incarnation() != first || s.Stats().UncleanStart {
-		t.Fatalf("after a clean stop: id %q, incarnation %x; want %q, %x", s.NodeID(), s.Incarnation(), id, first)
-	}
+	require.Equal(t, id, s.NodeID(), "after a clean stop")
+	require.Equal(t, first, s.Incarnation(), "after a clean stop")
+	require.False(t, s.Stats().UncleanStart, "after a clean stop")
 	if s.dir.Identity().CleanShutdown != nil {
 		t.Fatal("an open store is noted as stopped")
 	}
@@ -160,13 +145,11 @@ func TestIdentityAndIncarnation(t *testing.T) {
 	copyDir(t, killed.Dir, cfg.Dir)
 	mustClose(t, s)
 	k := mustOpen(t, killed)
-	if k.NodeID() != id || k.Incarnation() == first || !k.Stats().UncleanStart {
-		t.Fatalf("after an unclean stop: id %q, incarnation %x; want %q and a new one", k.NodeID(), k.Incarnation(), id)
-	}
+	require.Equal(t, id, k.NodeID(), "after an unclean stop")
+	require.NotEqual(t, first, k.Incarnation(), "after an unclean stop")
+	require.True(t, k.Stats().UncleanStart, "after an unclean stop")
 	wantValues(t, k, testKey(1), "v")
-	if err := k.Healthy(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, k.Healthy())
 	mustClose(t, k)
 
 	// A copy of a cleanly stopped one may be put back at any time: it must not mint the same dots
@@ -194,9 +177,7 @@ func TestRenumberedInodesAreNotACopy(t *testing.T) {
 	if err == nil {
 		err = os.WriteFile(path, bytes.Replace(b, []byte(`"inode": `), []byte(`"inode": 1`), 1), 0o600)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s = mustOpen(t, cfg)
 	defer mustClose(t, s)
 	if s.Recovery().IsRestoredOrLossAccepted() || s.Incarnation() != before {
@@ -214,9 +195,7 @@ func TestDirectoryKnowsTheFormatOfObjects(t *testing.T) {
 
 func copyDir(t *testing.T, to, from string) {
 	t.Helper()
-	if err := os.CopyFS(to, os.DirFS(from)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.CopyFS(to, os.DirFS(from)))
 }
 
 // Checks what a start logs and does if files were corrupted while the store was stopped.
@@ -282,18 +261,17 @@ func TestCorruptionWhileStopped(t *testing.T) {
 			if loud := strings.Contains(logged.String(), `"level":"ERROR"`); loud != c.damaged {
 				t.Errorf("logged as an error: %v, want %v:\n%s", loud, c.damaged, logged.String())
 			}
-			if _, err := put(again, testKey(1), "after"); err != nil {
-				t.Errorf("cannot be written: %v", err)
-			}
+			_, err := put(again, testKey(1), "after")
+			assert.NoError(t, err, "cannot be written")
 			mustClose(t, again)
 			again = mustOpen(t, cfg) // what was lost is still lost
 			defer mustClose(t, again)
 			if told := reportsLoss(t, again); told != c.damaged {
 				t.Errorf("loss told after another start: %v, want %v", told, c.damaged)
 			}
-			if ok, err := again.Recovery().AcceptLoss(again.Recovery().UnacceptedLossID()); err != nil || ok != c.damaged {
-				t.Errorf("accepted: %v, %v", ok, err)
-			}
+			ok, err := again.Recovery().AcceptLoss(again.Recovery().UnacceptedLossID())
+			require.NoError(t, err, "accepted")
+			assert.Equal(t, c.damaged, ok, "accepted")
 		})
 	}
 }

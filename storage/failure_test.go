@@ -15,6 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
@@ -54,9 +56,7 @@ func TestFailedDiskNeedsOnlyRestart(t *testing.T) {
 			cfg := small(t, live)
 			s := mustOpen(t, cfg)
 			mustPut(t, s, testKey(1), "safe")
-			if err := wait(s); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, wait(s))
 			c.fail(live)
 			_, err := put(s, testKey(2), "lost")
 			err = errors.Join(err, wait(s))
@@ -137,9 +137,7 @@ func TestCorruptionFoundWhileOpening(t *testing.T) {
 	cfg := small(t, live)
 	s := mustOpen(t, cfg)
 	s.db.background.Wait()
-	if err := s.db.Put(record.AppendHintKey(nil, "n2", testKey(1)), []byte("cut"), nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.db.Put(record.AppendHintKey(nil, "n2", testKey(1)), []byte("cut"), nil))
 	mustClose(t, s)
 	unclean(t, cfg.Dir)
 	remove := live.Inject(func(op memdisk.Op, _ storage.FileDesc) error {
@@ -197,9 +195,9 @@ func TestTransientReadError(t *testing.T) {
 		return nil
 	}
 	remove := live.Inject(bad)
-	if _, _, err := s.Get(testKey(8)); !errors.Is(err, syscall.EIO) || errors.Is(err, ErrCorrupt) {
-		t.Errorf("read: %v", err)
-	}
+	_, _, err := s.Get(testKey(8))
+	require.ErrorIs(t, err, syscall.EIO, "read")
+	assert.NotErrorIs(t, err, ErrCorrupt, "read")
 	if err := s.Close(); err != nil {
 		t.Log(err) // a compaction could not read either
 	}
@@ -245,9 +243,7 @@ func TestPersistentReadError(t *testing.T) {
 					s, err = Open(cfg)
 					if err == nil {
 						// the dropped data may be that metadata record
-						if err := s.SetPartitions(testPartitions); err != nil {
-							t.Fatal(err)
-						}
+						require.NoError(t, s.SetPartitions(testPartitions))
 						_, err = readDamaged(t, s)
 						if s.Stats().DataLoss != "" {
 							break
@@ -260,9 +256,7 @@ func TestPersistentReadError(t *testing.T) {
 						t.Fatalf("it is not left out after %v: %v", took, err)
 					}
 				}
-				if err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, err)
 				remove()
 				time.Sleep(2 * maxQuarantineDelay)
 				found, err := readDamaged(t, s)
@@ -391,14 +385,10 @@ func TestUnreadableMiddleOfABlock(t *testing.T) {
 		defer time.Sleep(2 * time.Second)
 		defer func() { mustClose(t, s) }()
 		tables, err := disk.List(storage.TypeTable)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, fd := range tables {
 			size, err := s.db.disk.FileSize(fd)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if size > 1<<19 {
 				disk.mu.Lock()
 				disk.file, disk.at = fd, size/2
@@ -434,28 +424,20 @@ func TestQuarantinedFileWithCollectedObjects(t *testing.T) {
 	fillToDamage(t, s)
 	mustClose(t, s)
 	tables, err := before.List(storage.TypeTable)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s = mustOpen(t, small(t, now))
 	defer mustClose(t, s)
 	collected := groupOf(s, testKey(0))
 	collect(t, s, collected, 1000)
 	for _, fd := range tables {
 		from, err := before.Open(fd)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		to, err := now.Create(disk.QuarantineName(fd))
 		if err == nil {
 			_, err = io.Copy(to, from)
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := s.mergeQuarantinedFile(disk.QuarantineName(fd)); err != nil {
-			t.Error(err)
-		}
+		require.NoError(t, err)
+		assert.NoError(t, s.mergeQuarantinedFile(disk.QuarantineName(fd)))
 	}
 	merged := 0
 	for i := range damageKeys {

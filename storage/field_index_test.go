@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -20,9 +22,8 @@ func findKeys(t *testing.T, s *Store, index, from, to string, reverse bool) (nam
 		names = append(names, entry[size:])
 		return true
 	})
-	if err != nil || !complete {
-		t.Fatalf("complete: %v, %v", complete, err)
-	}
+	require.NoError(t, err, "complete")
+	require.True(t, complete, "complete")
 	return names
 }
 
@@ -34,9 +35,9 @@ func TestFieldIndex(t *testing.T) {
 	for i := range 300 {
 		update(t, s, person(i), jsonValue(`{"age":%d,"name":"x"}`, i%10))
 	}
-	if complete, err := s.Indexes().Find("people", "age", "", "\xff", false, nil); complete || err != nil {
-		t.Fatalf("an index that nobody wants: %v, %v", complete, err)
-	}
+	complete, err := s.Indexes().Find("people", "age", "", "\xff", false, nil)
+	require.NoError(t, err, "an index that nobody wants")
+	require.False(t, complete, "an index that nobody wants")
 	var writers sync.WaitGroup
 	for w := range 3 {
 		writers.Go(func() {
@@ -62,12 +63,11 @@ func TestFieldIndex(t *testing.T) {
 		t.Error("in reverse order there are other keys")
 	}
 	object, digest, err := s.Get(person(1))
-	if err != nil || object == nil {
-		t.Fatal(err)
-	}
-	if dropped, err := s.Tombstones().RemoveIfUnchanged(person(1), digest); !dropped || err != nil {
-		t.Fatal(dropped, err)
-	}
+	require.NoError(t, err)
+	require.NotNil(t, object)
+	dropped, err := s.Tombstones().RemoveIfUnchanged(person(1), digest)
+	require.NoError(t, err)
+	require.True(t, dropped, "dropped")
 	update(t, s, person(2), vclock.Sibling{Tombstone: true})
 	update(t, s, person(3), jsonValue(`[]`))
 	long := strings.Repeat("long", 600)

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -21,9 +23,7 @@ func TestOpensPinnedDirectory(t *testing.T) {
 	}
 	moveDir(t, cfg.Dir, "testdata/directory")
 	files := os.DirFS("testdata/directory/db")
-	if err := os.CopyFS(filepath.Join(cfg.Dir, databaseName), files); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.CopyFS(filepath.Join(cfg.Dir, databaseName), files))
 	s := mustOpen(t, cfg)
 	defer mustClose(t, s)
 	if s.NodeID() != "c3ecc635e50f24a5d0d21d894dbbfa34" || s.Incarnation() != 7899116458403245133 ||
@@ -65,9 +65,7 @@ func TestLeave(t *testing.T) {
 	cfg := Config{Dir: t.TempDir()}
 	s := mustOpen(t, cfg)
 	id := s.NodeID()
-	if err := s.PutMeta("of the ring", []byte("x")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.PutMeta("of the ring", []byte("x")))
 	if err := s.ResetOnNextOpen(); err != nil || brokenBy(t, s).Cause != Leaving || s.NodeID() != id {
 		t.Errorf("%v; it was %s and is %s", err, id, s.NodeID())
 	}

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/rondodb/rondo/ring"
@@ -36,18 +38,15 @@ func TestListingsBesideGaps(t *testing.T) {
 			o, _ = o.Put(s.Incarnation(), o.Clock, v)
 			return o, nil
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		from, to := fmt.Sprintf("k%03d", random.IntN(60)), fmt.Sprintf("k%03d", random.IntN(62))
 		reverse, most := random.IntN(2) == 0, 1+random.IntN(4)
 		var got []string
-		if err := s.Listing().Range("b", 3, from, to, reverse, func(_ int, name string, _ vclock.State) bool {
+		err = s.Listing().Range("b", 3, from, to, reverse, func(_ int, name string, _ vclock.State) bool {
 			got = append(got, name)
 			return len(got) < most
-		}); err != nil {
-			t.Fatal(err)
-		}
+		})
+		require.NoError(t, err)
 		want := slices.DeleteFunc(slices.Sorted(maps.Keys(have)), func(name string) bool {
 			return name < from || name >= to
 		})
@@ -71,9 +70,7 @@ func TestGapsBesideWriters(t *testing.T) {
 			found = got == name
 			return got < name
 		})
-		if err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, err)
 		return found
 	}
 	var group sync.WaitGroup
@@ -96,9 +93,7 @@ func TestGapsBesideWriters(t *testing.T) {
 				o, _ = o.Put(s.Incarnation(), o.Clock, v)
 				return o, nil
 			})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if found := list(k.Name); found == deleted {
 				t.Fatalf("write %d: listed %v, deleted %v", i, found, deleted)
 			}

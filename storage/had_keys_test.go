@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
@@ -22,13 +24,9 @@ func forgotten(t testing.TB, s *Store, bucket string) bool {
 		listed = true
 		return false
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	held, err := s.Listing().HadKeys(bucket)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return !listed && !held
 }
 
@@ -54,25 +52,17 @@ func TestHadKeys(t *testing.T) {
 
 	collect(t, s, groupOf(s, collected), 10)
 	_, digest, err := s.Get(forgot)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if gone, err := s.Tombstones().RemoveIfUnchanged(forgot, digest); !gone || err != nil {
-		t.Fatal(gone, err)
-	}
-	if err := s.Recovery().SetState(groupOf(s, dropped), Transferring, "for a test"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	gone, err := s.Tombstones().RemoveIfUnchanged(forgot, digest)
+	require.NoError(t, err)
+	require.True(t, gone, "gone")
+	require.NoError(t, s.Recovery().SetState(groupOf(s, dropped), Transferring, "for a test"))
 	dropAll(t, s, s.groups.groupOf(dropped), 10)
-	if err := s.db.Delete(record.AppendDataKey(nil, vanished), nil); err != nil {
-		t.Fatal(err)
-	}
-	if changed, err := s.trees.repairDerivedRecords(vanished); !changed || err != nil {
-		t.Fatal(changed, err)
-	}
-	if err := s.db.Put(record.AppendDataKey(nil, unread), []byte("nonsense"), nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.db.Delete(record.AppendDataKey(nil, vanished), nil))
+	changed, err := s.trees.repairDerivedRecords(vanished)
+	require.NoError(t, err)
+	require.True(t, changed, "changed")
+	require.NoError(t, s.db.Put(record.AppendDataKey(nil, unread), []byte("nonsense"), nil))
 	s.db.cache.Set(unread.Token, record.AppendDataKey(nil, unread), absentValue)
 
 	for _, state := range []string{"at once", "after a restart", "in a copy"} {
@@ -89,9 +79,9 @@ func TestHadKeys(t *testing.T) {
 			!slices.Equal(names, want) {
 			t.Errorf("%s: got buckets %v %v, want %v", state, names, err, want)
 		}
-		if names, err := s.Listing().Buckets(2); err != nil || len(names) != 2 {
-			t.Errorf("%s: got %v %v, want two buckets", state, names, err)
-		}
+		names, err = s.Listing().Buckets(2)
+		require.NoError(t, err, state)
+		assert.Len(t, names, 2, state)
 		if state == "after a restart" {
 			s.db.reportFailure(ErrCorrupt)
 		}
@@ -116,9 +106,7 @@ func TestHintsCountAsHadKeys(t *testing.T) {
 		t.Error("nothing is known of the bucket of a key that is kept for another node")
 	}
 	for _, h := range hintsOf(t, s, nodeA, nil) {
-		if err := s.Hints().DropHint(nodeA, h.Key, h.Version); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Hints().DropHint(nodeA, h.Key, h.Version))
 	}
 	if forgotten(t, s, kept.Bucket) {
 		t.Error("nothing is known of the bucket once the key is with the other node")
@@ -139,9 +127,7 @@ func TestHadKeysSurvivesCrashes(t *testing.T) {
 		keys[i] = ring.NewKey(fmt.Sprint("bucket", i), "k")
 		update(t, s, keys[i], vclock.Sibling{Tombstone: true, Time: 10})
 	}
-	if err := wait(s); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, wait(s))
 	rng := rand.New(rand.NewPCG(1, 1))
 	var cuts []*memdisk.Disk
 	_, end := underFault(live, func(op memdisk.Op, _ storage.FileDesc) error {
@@ -152,9 +138,7 @@ func TestHadKeysSurvivesCrashes(t *testing.T) {
 	})
 	groups := s.Trees().Groups()
 	collect(t, s, groups[:len(groups)/2], 10)
-	if err := s.Recovery().SetState(groups, Transferring, "for a test"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Recovery().SetState(groups, Transferring, "for a test"))
 	for _, c := range groups {
 		dropAll(t, s, c, 10)
 	}

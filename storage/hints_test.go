@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -38,17 +40,13 @@ func hintsOf(t testing.TB, s *Store, target ring.NodeID, after *ring.Key) (out [
 		out = append(out, heldHint{h, values(t, h.Object)})
 		return true
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return out
 }
 
 func mustHint(t testing.TB, s *Store, target ring.NodeID, key ring.Key, object []byte) {
 	t.Helper()
-	if err := s.Hints().AddHint(target, key, object); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Hints().AddHint(target, key, object))
 }
 
 func TestHintedObjectsAreMerged(t *testing.T) {
@@ -68,13 +66,13 @@ func TestHintedObjectsAreMerged(t *testing.T) {
 		t.Errorf("b is to get %+v", b)
 	}
 	all, digest, err := s.Hints().MergedHintedObject(k)
-	if err != nil || digest != ring.Digest(all) ||
-		!slices.Equal(values(t, all), []string{"two", "one more"}) {
-		t.Errorf("for all: %q, %v", values(t, all), err)
-	}
-	if none, digest, err := s.Hints().MergedHintedObject(testKey(1)); none != nil || digest != 0 || err != nil {
-		t.Errorf("nothing is kept: %x, %x, %v", none, digest, err)
-	}
+	require.NoError(t, err, "for all")
+	assert.Equal(t, ring.Digest(all), digest, "for all")
+	assert.Equal(t, []string{"two", "one more"}, values(t, all), "for all")
+	none, digest, err := s.Hints().MergedHintedObject(testKey(1))
+	require.NoError(t, err, "nothing is kept")
+	assert.Nil(t, none, "nothing is kept")
+	assert.Zero(t, digest, "nothing is kept")
 	if object, _, err := s.Get(k); object != nil || err != nil {
 		t.Errorf("what is kept for others is read as an object: %x, %v", object, err)
 	}
@@ -100,18 +98,18 @@ func TestOwnHintsAreReferences(t *testing.T) {
 	defer mustClose(t, s)
 	k := testKey(1)
 	mustHint(t, s, nodeA, k, nil)
-	if got := hintsOf(t, s, nodeA, nil); len(got) != 1 || !got[0].Own || got[0].Object != nil {
-		t.Errorf("of nothing: %+v", got)
-	}
+	got := hintsOf(t, s, nodeA, nil)
+	require.Len(t, got, 1, "of nothing")
+	assert.True(t, got[0].Own, "of nothing")
+	assert.Nil(t, got[0].Object, "of nothing")
 	mustPut(t, s, k, "v")
 	mustPut(t, s, k, "w")
 	before := hintsOf(t, s, nodeA, nil)[0]
-	if !before.Own || !slices.Equal(before.values, []string{"w"}) {
-		t.Errorf("got %+v", before)
-	}
-	if object, _, err := s.Hints().MergedHintedObject(k); object != nil || err != nil {
-		t.Errorf("an own object is kept for others: %x, %v", object, err)
-	}
+	assert.True(t, before.Own, "before.Own")
+	assert.Equal(t, []string{"w"}, before.values)
+	object, _, err := s.Hints().MergedHintedObject(k)
+	require.NoError(t, err, "an own object is kept for others")
+	assert.Nil(t, object, "an own object is kept for others")
 	mustPut(t, s, k, "x")
 	mustHint(t, s, nodeA, k, nil)
 	if err := s.Hints().DropHint(nodeA, k, before.Version); err != nil ||
@@ -141,9 +139,8 @@ func TestBothHintKindsForOneKey(t *testing.T) {
 			step()
 		}
 		got := hintsOf(t, s, nodeA, nil)
-		if len(got) != 1 || got[0].Own {
-			t.Fatalf("got %+v", got)
-		}
+		require.Len(t, got, 1)
+		require.False(t, got[0].Own, "got[0].Own")
 		slices.Sort(got[0].values)
 		if !slices.Equal(got[0].values, []string{"kept", "own"}) {
 			t.Errorf("kept first %v: a is to get %q", keptFirst, got[0].values)
@@ -230,9 +227,7 @@ func TestHintLimit(t *testing.T) {
 		s = mustOpen(t, cfg)
 	}
 	for _, p := range append(want, 15) {
-		if err := errors.Join(s.Hints().ClearDivergent(nodeA, p), s.Hints().ClearDivergent(nodeB, p)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(s.Hints().ClearDivergent(nodeA, p), s.Hints().ClearDivergent(nodeB, p)))
 	}
 	mustClose(t, s)
 	s = mustOpen(t, cfg)
@@ -244,9 +239,7 @@ func TestHintLimit(t *testing.T) {
 
 func TestHintsNeedThePartitionCount(t *testing.T) {
 	s, err := Open(Config{Dir: t.TempDir()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer mustClose(t, s)
 	for what, err := range map[string]error{
 		"hint": s.Hints().AddHint(nodeA, testKey(1), nil), "drop": s.Hints().DropHint(nodeA, testKey(1), 1),
@@ -271,21 +264,18 @@ func TestHintAges(t *testing.T) {
 		mustHint(t, s, nodeA, testKey(0), nil) // as old as it was
 		for i := range 5 {
 			stats, _ := s.Hints().HintStats()
-			if want := began + int64(i)*int64(10*time.Minute); stats[0].Oldest != want ||
-				stats[0].Count != int64(5-i) {
-				t.Errorf("%d dropped: %+v, want the oldest of %d", i, stats, want)
-			}
+			want := began + int64(i)*int64(10*time.Minute)
+			assert.Equal(t, want, stats[0].Oldest, "%d dropped", i)
+			assert.Equal(t, int64(5-i), stats[0].Count, "%d dropped", i)
 			for _, h := range hintsOf(t, s, nodeA, nil) {
 				if h.Key == testKey(i) {
-					if err := s.Hints().DropHint(nodeA, h.Key, h.Version); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, s.Hints().DropHint(nodeA, h.Key, h.Version))
 				}
 			}
 		}
-		if stats, known := s.Hints().HintStats(); len(stats) != 0 || !known {
-			t.Errorf("nothing is left: %+v", stats)
-		}
+		stats, known := s.Hints().HintStats()
+		assert.Empty(t, stats, "nothing is left")
+		assert.True(t, known, "nothing is left")
 		mustClose(t, s)
 		time.Sleep(2 * time.Second) // a goroutine of goleveldb
 	})
@@ -314,14 +304,10 @@ func TestHintsAreCountedDuringWrites(t *testing.T) {
 					if i%5 == 0 {
 						target = nodeB
 					}
-					if err := s.Hints().AddHint(target, key, object(2, 1, "w")); err != nil {
-						t.Error(err)
-					}
+					assert.NoError(t, s.Hints().AddHint(target, key, object(2, 1, "w")))
 					if i%2 == 0 {
 						for _, h := range hintsOf(t, s, target, nil)[:1] {
-							if err := s.Hints().DropHint(target, h.Key, h.Version); err != nil {
-								t.Error(err)
-							}
+							assert.NoError(t, s.Hints().DropHint(target, h.Key, h.Version))
 						}
 					}
 				}
@@ -371,9 +357,8 @@ func TestHintsMatchModel(t *testing.T) {
 				err := s.Hints().ScanHints(id, nil, func(h Hint) bool {
 					n++
 					m, there := want[h.Key]
-					if !there || h.Own != m.own {
-						t.Fatalf("hint of %q: own %v, want %+v (%v)", h.Key.Name, h.Own, m, there)
-					}
+					require.True(t, there, "hint of %q", h.Key.Name)
+					require.Equal(t, m.own, h.Own, "hint of %q", h.Key.Name)
 					o := m.object
 					if h.Own {
 						object, _, err := s.Get(h.Key)
@@ -397,15 +382,12 @@ func TestHintsMatchModel(t *testing.T) {
 		}
 		rt.Repeat(map[string]func(*rapid.T){
 			"write": func(t *rapid.T) {
-				if _, err := put(s, drawKey(t), fmt.Sprint(rapid.Int().Draw(t, "value"))); err != nil {
-					t.Fatal(err)
-				}
+				_, err := put(s, drawKey(t), fmt.Sprint(rapid.Int().Draw(t, "value")))
+				require.NoError(t, err)
 			},
 			"own": func(t *rapid.T) {
 				id, k := target.Draw(t, "target"), drawKey(t)
-				if err := s.Hints().AddHint(id, k, nil); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, s.Hints().AddHint(id, k, nil))
 				m, there := model[id][k]
 				if !there || m.own {
 					m.own = true
@@ -413,9 +395,7 @@ func TestHintsMatchModel(t *testing.T) {
 					t.Fatal(err)
 				} else if object != nil {
 					o, err := vclock.DecodeObject(object)
-					if err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, err)
 					m.object = vclock.MergeObjects(m.object, o)
 				}
 				model[id][k] = m
@@ -429,18 +409,14 @@ func TestHintsMatchModel(t *testing.T) {
 					}
 					return
 				}
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				m := model[id][k]
 				if m.own {
 					if object, _, err := s.Get(k); err != nil {
 						t.Fatal(err)
 					} else if object != nil {
 						m.object, err = vclock.DecodeObject(object)
-						if err != nil {
-							t.Fatal(err)
-						}
+						require.NoError(t, err)
 					}
 				}
 				m.own, m.object = false, vclock.MergeObjects(o, m.object)
@@ -453,9 +429,7 @@ func TestHintsMatchModel(t *testing.T) {
 				if wrong {
 					m.version++
 				}
-				if err := s.Hints().DropHint(id, k, m.version); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, s.Hints().DropHint(id, k, m.version))
 				if there && !wrong {
 					delete(model[id], k)
 				}

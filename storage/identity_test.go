@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/memdisk"
 )
 
@@ -41,14 +44,14 @@ func TestRolledBackStoreReopensAsCopy(t *testing.T) {
 	cfg := Config{Dir: t.TempDir()}
 	s := mustOpen(t, cfg)
 	mustPut(t, s, testKey(1), "v")
-	if back, err := s.CheckRollback(s.Starts()[0]); back || err != nil {
-		t.Fatalf("this very start was seen: %v, %v", back, err)
-	}
+	back, err := s.CheckRollback(s.Starts()[0])
+	require.NoError(t, err, "this very start was seen")
+	require.False(t, back, "this very start was seen")
 	seen := s.Starts()[0] ^ 1
-	if back, err := s.CheckRollback(seen); !back || err != nil ||
-		brokenBy(t, s).Cause != RolledBack {
-		t.Fatalf("another start was seen: %v, %v", back, err)
-	}
+	back, err = s.CheckRollback(seen)
+	require.NoError(t, err, "another start was seen")
+	require.True(t, back, "another start was seen")
+	require.Equal(t, RolledBack, brokenBy(t, s).Cause, "another start was seen")
 	mustClose(t, s)
 	again := mustOpen(t, cfg)
 	defer func() { mustClose(t, again) }()
@@ -56,13 +59,13 @@ func TestRolledBackStoreReopensAsCopy(t *testing.T) {
 		again.Recovery().CountsInReadQuorum(again.groups.groupOf(testKey(1))) || again.DataLossID() == "" {
 		t.Error("it goes on as if nothing had happened")
 	}
-	if back, err := again.CheckRollback(seen); back || err != nil {
-		t.Errorf("it is rolled back for ever: %v, %v", back, err)
-	}
+	back, err = again.CheckRollback(seen)
+	require.NoError(t, err, "it is rolled back for ever")
+	assert.False(t, back, "it is rolled back for ever")
 	before := again.DataLossID()
-	if err := again.MarkRolledBack("a test"); err != nil || brokenBy(t, again).Cause != RolledBack {
-		t.Errorf("another part has found out: %v", err)
-	}
+	err = again.MarkRolledBack("a test")
+	require.NoError(t, err, "another part has found out")
+	assert.Equal(t, RolledBack, brokenBy(t, again).Cause, "another part has found out")
 	mustClose(t, again)
 	again = mustOpen(t, cfg)
 	if again.DataLossID() == "" || again.DataLossID() == before {
@@ -124,9 +127,7 @@ func mirror(t *testing.T, to, from string) {
 		}
 	}
 	err = errors.Join(err, gerr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 }
 
 // An old copy of the data directory is restored with rsync. Writes acknowledged since are missing,

@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
@@ -40,9 +41,7 @@ func TestHoleBeforeAStableTimestampIsALoss(t *testing.T) {
 			for _, set := range []func([]ring.ReplicaGroup, uint64) error{
 				s.Tombstones().SetClosed, s.Tombstones().SetStable, s.Tombstones().SetCollected,
 			} {
-				if err := set(all, 1_000_000); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, set(all, 1_000_000))
 			}
 			for i := range 200 {
 				mustPut(t, s, testKey(1000+i), strings.Repeat("y", 500))
@@ -92,9 +91,8 @@ func twoJournals(t *testing.T, live *memdisk.Disk, cfg Config) []storage.FileDes
 	}
 	remove()
 	journals, err := live.List(storage.TypeJournal)
-	if err != nil || len(journals) != 2 {
-		t.Fatal(journals, err)
-	}
+	require.NoError(t, err)
+	require.Len(t, journals, 2)
 	slices.SortFunc(journals, func(a, b storage.FileDesc) int { return cmp.Compare(a.Num, b.Num) })
 	return journals
 }
@@ -109,9 +107,8 @@ func TestJournalCutBetweenRecords(t *testing.T) {
 		t.Fatal(err)
 	}
 	journals, err := killed.List(storage.TypeJournal)
-	if err != nil || len(journals) != 2 {
-		t.Fatal(journals, err)
-	}
+	require.NoError(t, err)
+	require.Len(t, journals, 2)
 	first := slices.MinFunc(journals, func(a, b storage.FileDesc) int {
 		return cmp.Compare(a.Num, b.Num)
 	})
@@ -133,9 +130,8 @@ func TestPowerLossIsNotCorruption(t *testing.T) {
 	s := mustOpen(t, Config{Dir: t.TempDir(), Backend: live})
 	mustPut(t, s, testKey(0), "synced")
 	journals, err := live.List(storage.TypeJournal)
-	if err != nil || len(journals) != 1 {
-		t.Fatal(journals, err)
-	}
+	require.NoError(t, err)
+	require.Len(t, journals, 1)
 	journal := journals[0]
 	var synced int64
 	var found *memdisk.Disk
@@ -155,9 +151,7 @@ func TestPowerLossIsNotCorruption(t *testing.T) {
 		}
 		return nil
 	})
-	if err := s.PutMeta("layout", []byte("version 7")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.PutMeta("layout", []byte("version 7")))
 	remove()
 	mustClose(t, s)
 	page := (synced/4096 + 2) * 4096
@@ -186,9 +180,7 @@ func TestHoleBeforeASyncIsALoss(t *testing.T) {
 	for i := range 200 {
 		mustPut(t, s, testKey(i), strings.Repeat("x", 500))
 	}
-	if err := wait(s); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, wait(s))
 	mustPut(t, s, testKey(200), "later")
 	killed := live.Crash(memdisk.Everything, nil)
 	mustClose(t, s)

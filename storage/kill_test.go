@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
@@ -62,9 +63,7 @@ func TestManifestCorruptedAfterCrash(t *testing.T) {
 	})
 	for i := range 96 {
 		if i == 64 {
-			if err := s.db.CompactRange(util.Range{}); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, s.db.CompactRange(util.Range{}))
 			for deadline := time.Now().Add(time.Minute); removed.Load() < 2; runtime.Gosched() {
 				// the tables that it has replaced
 				if time.Now().After(deadline) {
@@ -73,9 +72,7 @@ func TestManifestCorruptedAfterCrash(t *testing.T) {
 			}
 		}
 		mustPut(t, s, testKey(i), strings.Repeat("x", 500))
-		if err := wait(s); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, wait(s))
 		acked.Store(int64(i + 1))
 	}
 	end()
@@ -85,9 +82,7 @@ func TestManifestCorruptedAfterCrash(t *testing.T) {
 	}
 	for _, k := range kills {
 		fd, err := k.disk.GetMeta()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for back := 1; back <= 2; back++ {
 			disk := k.disk.Crash(memdisk.Everything, nil)
 			disk.Edit(fd, func(b []byte) []byte {

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
@@ -33,9 +35,8 @@ func TestLargeReadsAreLimited(t *testing.T) {
 	}
 	get := func(n int) {
 		t.Helper()
-		if _, _, err := s.Get(testKey(n)); err != nil {
-			t.Fatal(err)
-		}
+		_, _, err := s.Get(testKey(n))
+		require.NoError(t, err)
 	}
 	waits(sizeLarge)
 	mustClose(t, s)
@@ -77,12 +78,8 @@ func TestOpenTablesTakeLittleMemory(t *testing.T) {
 		for n := range 12_000 {
 			b.Put(fmt.Append(prefix, n), []byte{1})
 		}
-		if err := s.db.write(&b); err != nil {
-			t.Fatal(err)
-		}
-		if err := s.db.CompactRange(*util.BytesPrefix(prefix)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.db.write(&b))
+		require.NoError(t, s.db.CompactRange(*util.BytesPrefix(prefix)))
 		if held, err := s.db.hasPrefix(prefix); !held { // opens the new table
 			t.Fatal("the records are gone: ", err)
 		}
@@ -97,13 +94,12 @@ func TestObjectsAreLookedUp(t *testing.T) {
 	s := mustOpen(t, Config{Dir: t.TempDir(), CacheBytes: -1})
 	defer mustClose(t, s)
 	mustPut(t, s, testKey(1), "x")
-	if err := s.db.CompactRange(util.Range{}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.db.CompactRange(util.Range{}))
 	wantValues(t, s, testKey(1), "x")
-	if got := s.Stats().Lookups; got.Tables != 1 || got.Bytes == 0 || got.Fallbacks > 0 {
-		t.Errorf("after one lookup: %+v", got)
-	}
+	got := s.Stats().Lookups
+	assert.Equal(t, 1, got.Tables, "after one lookup")
+	assert.NotZero(t, got.Bytes, "after one lookup")
+	assert.LessOrEqual(t, got.Fallbacks, uint64(0), "after one lookup")
 }
 
 func TestTablesLeaveHandlesForConnections(t *testing.T) {

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/internal/buffers"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -24,13 +26,9 @@ func TestLargeValuesSurviveBufferReuse(t *testing.T) {
 			for version := range 10 {
 				value := strings.Repeat(string(rune('A'+10*writer+version)), 2*buffers.Large)
 				encoded := object(1, version+1, value)
-				if err := s.Merge(key, encoded); err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, s.Merge(key, encoded))
 				stored, _, err := s.Get(key)
-				if err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, err)
 				written = append(written, encoded)
 				read = append(read, stored)
 			}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -116,14 +118,10 @@ func TestRecreatedKeyAndOldTombstone(t *testing.T) {
 	at := tombstone.MaxTime()
 	for _, s := range []*Store{a, b} {
 		for _, step := range []func([]ring.ReplicaGroup, uint64) error{s.Tombstones().SetClosed, s.Tombstones().SetStable} {
-			if err := step(groupOf(s, key), at); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, step(groupOf(s, key), at))
 		}
 	}
-	if err := a.Tombstones().SetCollected(groupOf(a, key), at); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, a.Tombstones().SetCollected(groupOf(a, key), at))
 	if got := purgeAll(t, a, groupOf(a, key)); got != 1 {
 		t.Fatalf("%d dropped", got)
 	}
@@ -209,12 +207,8 @@ func TestIncompleteLeafAcceptsLateVersions(t *testing.T) {
 	key := testKey(1)
 	o := update(t, s, key, vclock.Sibling{Value: []byte("v"), Time: 10})
 	collect(t, s, groupOf(s, key), 20)
-	if err := s.db.Delete(record.AppendDataKey(nil, key), nil); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Merge(key, encoded(o)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.db.Delete(record.AppendDataKey(nil, key), nil))
+	require.NoError(t, s.Merge(key, encoded(o)))
 	wantSiblings(t, s, key, "v")
 	if got := s.Tombstones().Timestamps(groupOf(s, key)[0]); got.Stable != 0 || got.Collected != 0 ||
 		got.Closed != 20 {
@@ -237,9 +231,7 @@ func TestCorruptLeafProvesNothing(t *testing.T) {
 		t.Fatal("not collected")
 	}
 	wantPurged(t, s.Merge(key, encoded(gone)))
-	if err := s.db.Put(record.AppendDataKey(nil, neighbour), append(make([]byte, record.DigestLen), object1...), nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.db.Put(record.AppendDataKey(nil, neighbour), append(make([]byte, record.DigestLen), object1...), nil))
 	var late interface{ Collected() bool }
 	if err := s.Merge(key, encoded(gone)); !errors.Is(err, ErrCorrupt) || errors.As(err, &late) {
 		t.Fatalf("got %v, want ErrCorrupt", err)

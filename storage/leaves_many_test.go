@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -27,9 +29,8 @@ func TestReadLeaves(t *testing.T) {
 					want = append(want, found{len(leaves), key, digest})
 					return true
 				})
-				if !sound || err != nil {
-					t.Fatalf("leaf %d: %v, %v", leaf, sound, err)
-				}
+				require.NoError(t, err, "leaf %d", leaf)
+				require.True(t, sound, "leaf %d", leaf)
 				leaves = append(leaves, leaf)
 			}
 			for _, most := range []int{len(want) + 1, len(want) / 2} {

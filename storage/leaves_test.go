@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
@@ -32,9 +33,7 @@ func readLeaf(t testing.TB, s *Store, c ring.ReplicaGroup, leaf int) (keys []rin
 		keys = append(keys, key)
 		return true
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return keys, sound
 }
 
@@ -59,37 +58,34 @@ func TestReadLeaf(t *testing.T) {
 	if got, sound := readLeaf(t, s, c, leaf); !slices.Equal(got, want) || !sound {
 		t.Fatalf("got %v, sound %v; want %v", got, sound, want)
 	}
-	if got, sound := readLeaf(t, s, ring.ReplicaGroup{Partition: c.Partition, N: 2}, leaf); !slices.Equal(got, []ring.Key{foreign}) || !sound {
-		t.Fatalf("got %v, sound %v; want %v", got, sound, foreign)
-	}
+	got, sound := readLeaf(t, s, ring.ReplicaGroup{Partition: c.Partition, N: 2}, leaf)
+	require.Equal(t, []ring.Key{foreign}, got)
+	require.True(t, sound, "sound")
 	if got, sound := readLeaf(t, s, ring.ReplicaGroup{Partition: c.Partition, N: 7}, leaf); got != nil || !sound {
 		t.Fatalf("an empty replica group has %v, sound %v", got, sound)
 	}
 	n := 0
-	if sound, err := s.ReadLeaf(c, leaf, func(ring.Key, []byte, uint64) bool { n++; return false }); sound || err != nil || n != 1 {
-		t.Fatalf("stopped after %d: sound %v, %v", n, sound, err)
-	}
+	sound, err := s.ReadLeaf(c, leaf, func(ring.Key, []byte, uint64) bool { n++; return false })
+	require.NoError(t, err, "stopped after %d", n)
+	require.False(t, sound, "stopped after %d", n)
+	require.Equal(t, 1, n, "stopped after %d", n)
 	if _, err := s.ReadLeaf(ring.ReplicaGroup{Partition: c.Partition + 1, N: 3}, leaf, nil); err == nil {
 		t.Fatal("a leaf of another partition was read")
 	}
 
 	s.groups.rebuilt[c.Partition].Store(false)
-	if got, sound := readLeaf(t, s, c, leaf); len(got) != 2 || sound {
-		t.Fatalf("while trees are computed: got %v, sound %v", got, sound)
-	}
+	got, sound = readLeaf(t, s, c, leaf)
+	require.Len(t, got, 2, "while trees are computed")
+	require.False(t, sound, "while trees are computed")
 	s.groups.rebuilt[c.Partition].Store(true)
-	if err := s.db.Delete(record.AppendDataKey(nil, neighbour), nil); err != nil {
-		t.Fatal(err)
-	}
-	if got, sound := readLeaf(t, s, c, leaf); !slices.Equal(got, []ring.Key{key}) || sound {
-		t.Fatalf("where an object has vanished: got %v, sound %v", got, sound)
-	}
-	if err := s.db.Put(record.AppendDataKey(nil, neighbour), append(make([]byte, record.DigestLen), object1...), nil); err != nil {
-		t.Fatal(err)
-	}
-	if got, sound := readLeaf(t, s, c, leaf); !slices.Equal(got, []ring.Key{key}) || sound {
-		t.Fatalf("where an object is damaged: got %v, sound %v", got, sound)
-	}
+	require.NoError(t, s.db.Delete(record.AppendDataKey(nil, neighbour), nil))
+	got, sound = readLeaf(t, s, c, leaf)
+	require.Equal(t, []ring.Key{key}, got, "where an object has vanished")
+	require.False(t, sound, "where an object has vanished")
+	require.NoError(t, s.db.Put(record.AppendDataKey(nil, neighbour), append(make([]byte, record.DigestLen), object1...), nil))
+	got, sound = readLeaf(t, s, c, leaf)
+	require.Equal(t, []ring.Key{key}, got, "where an object is damaged")
+	require.False(t, sound, "where an object is damaged")
 }
 
 // A leaf is read from a snapshot, regardless of concurrent writes, including those of the reader.
@@ -178,9 +174,7 @@ func TestReadLeavesSkipsCorruptBlocks(t *testing.T) {
 	var v ScrubResult
 	for p := range testPartitions {
 		got, err := s.Trees().Scrub(p, func(int) error { return nil })
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		v.Objects += got.Objects
 		v.Corrupt += got.Corrupt
 		v.WrongLeaves += got.WrongLeaves

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/ring"
@@ -83,13 +84,12 @@ func TestListHidesWhatHasExpired(t *testing.T) {
 	merge(t, s, testKey(3), lasting)
 	list := func() map[string]vclock.State {
 		out := map[string]vclock.State{}
-		if err := s.Listing().List("b", "", allPartitions(), -1, "",
+		err := s.Listing().List("b", "", allPartitions(), -1, "",
 			func(_ int, name string, state vclock.State) bool {
 				out[name] = state
 				return true
-			}); err != nil {
-			t.Fatal(err)
-		}
+			})
+		require.NoError(t, err)
 		return out
 	}
 	want := func(states ...vclock.State) {
@@ -291,12 +291,8 @@ func TestListAmongDeletedKeys(t *testing.T) {
 		// Remembered gaps would hide the deleted keys from all listings but the first.
 		cfg := Config{Dir: t.TempDir(), minGapScanTime: time.Hour}
 		s, err := Open(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := s.SetPartitions(len(partitions)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		require.NoError(t, s.SetPartitions(len(partitions)))
 		for i := range keys {
 			key := ring.NewKey("b", fmt.Sprintf("a/%d", i))
 			mustPut(t, s, key, "v")
@@ -305,9 +301,7 @@ func TestListAmongDeletedKeys(t *testing.T) {
 		// Reopening moves the deleted keys from the journal into a table.
 		mustClose(t, s)
 		s, err = Open(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		t.Cleanup(func() { mustClose(t, s) })
 		return s
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 	"go.uber.org/goleak"
@@ -51,20 +52,14 @@ func mustOpen(t testing.TB, cfg Config) *Store {
 		cfg.WriteBuffer = 2 << 20
 	}
 	s, err := Open(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := s.SetPartitions(testPartitions); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, s.SetPartitions(testPartitions))
 	return s
 }
 
 func mustClose(t testing.TB, s *Store) {
 	t.Helper()
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Close())
 }
 
 // wait makes a Sync blocking.
@@ -88,9 +83,7 @@ func put(s *Store, key ring.Key, value string) ([]byte, error) {
 func mustPut(t testing.TB, s *Store, key ring.Key, value string) []byte {
 	t.Helper()
 	object, err := put(s, key, value)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return object
 }
 
@@ -101,9 +94,7 @@ func jsonValue(format string, args ...any) vclock.Sibling {
 
 func mustSetIndexes(t testing.TB, s *Store, want map[string][]string) {
 	t.Helper()
-	if err := s.Indexes().SetIndexes(want); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Indexes().SetIndexes(want))
 }
 
 // scan calls yield for every object, in token order, until it returns false.
@@ -134,9 +125,7 @@ func values(t testing.TB, object []byte) []string {
 		return nil
 	}
 	o, err := vclock.DecodeObject(object)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var out []string
 	for _, s := range o.Siblings {
 		out = append(out, string(s.Value))
@@ -147,9 +136,7 @@ func values(t testing.TB, object []byte) []string {
 func wantValues(t testing.TB, s *Store, key ring.Key, want ...string) {
 	t.Helper()
 	got, _, err := s.Get(key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if got, want := fmt.Sprint(values(t, got)), fmt.Sprint(want); got != want {
 		t.Fatalf("%q holds %.60s, want %.60s", key.Name, got, want)
 	}
@@ -180,9 +167,7 @@ func reportsLoss(t testing.TB, s *Store) bool {
 	if told && votes > 0 || !told && votes < testPartitions*record.MaxReplicas && !s.Recovery().IsRestoredOrLossAccepted() {
 		t.Fatalf("loss told: %v, %d replica groups vote", told, votes)
 	}
-	if err := s.Healthy(); err != nil {
-		t.Fatalf("a store that takes writes: %v", err)
-	}
+	require.NoError(t, s.Healthy(), "a store that takes writes")
 	return told
 }
 
@@ -212,9 +197,7 @@ func (s *Store) miscounted(t testing.TB) string {
 		it := s.db.NewIterator(util.BytesPrefix(record.AppendHintPrefix(nil, st.Target)), nil)
 		for it.Next() {
 			_, key, err := record.ParseHintKey(it.Key())
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			got.Count++
 			got.Bytes += record.HintSize(it.Key(), it.Value())
 			if at := record.HintCreationTime(it.Value()); got.Oldest == 0 || at < got.Oldest {
@@ -272,9 +255,7 @@ func unclean(t testing.TB, dir string) {
 	if err == nil {
 		err = os.WriteFile(path, b, 0o600) // the same file: it is no copy
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 }
 
 // Files of a data directory.
@@ -290,8 +271,6 @@ func identityOf(t testing.TB, dir string) (node directory.Identity) {
 	if err == nil {
 		err = json.Unmarshal(b, &node)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return node
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	leveljournal "github.com/syndtr/goleveldb/leveldb/journal"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
@@ -23,13 +25,9 @@ func records(t *testing.T, b []byte) (out [][]byte) {
 		if err == io.EOF {
 			return out
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		one, err := io.ReadAll(record)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		out = append(out, one)
 	}
 }
@@ -70,9 +68,7 @@ func TestShortManifestAfterUncleanStop(t *testing.T) {
 			for i := range 100 { // some journals become tables, each with a record of the manifest
 				mustPut(t, s, testKey(i), strings.Repeat("x", 500))
 			}
-			if err := wait(s); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, wait(s))
 			killed := live.Crash(memdisk.Everything, nil)
 			mustClose(t, s)
 			for _, fd := range killed.Files() {
@@ -85,9 +81,7 @@ func TestShortManifestAfterUncleanStop(t *testing.T) {
 			missing := 0
 			for i := range 100 {
 				object, _, err := again.Get(testKey(i))
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				if object == nil {
 					missing++
 				}
@@ -120,9 +114,7 @@ func TestDetectedLossSurvivesInterruptedStart(t *testing.T) {
 			for _, fd := range d.Files() {
 				d.Edit(fd, func([]byte) []byte { return nil })
 			}
-			if err := d.SetMeta(storage.FileDesc{}); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, d.SetMeta(storage.FileDesc{}))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -130,9 +122,7 @@ func TestDetectedLossSurvivesInterruptedStart(t *testing.T) {
 			cfg := small(t, live)
 			s := mustOpen(t, cfg)
 			mustPut(t, s, testKey(1), "v")
-			if err := wait(s); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, wait(s))
 			killed := live.Crash(memdisk.Everything, nil)
 			mustClose(t, s)
 			unclean(t, cfg.Dir)
@@ -228,9 +218,8 @@ func TestTornManifestOfInterruptedStart(t *testing.T) {
 	s = mustOpen(t, cfg)
 	killed := live.Crash(memdisk.Everything, nil)
 	mustClose(t, s)
-	if err := s.dir.UpdateIdentity(func(node *directory.Identity) { node.CleanShutdown = stopped }); err != nil {
-		t.Fatal(err)
-	}
+	err := s.dir.UpdateIdentity(func(node *directory.Identity) { node.CleanShutdown = stopped })
+	require.NoError(t, err)
 	manifest, err := killed.GetMeta()
 	if err != nil || !killed.Edit(manifest, func(b []byte) []byte { return append(b, b[:20]...) }) {
 		t.Fatal(manifest, err)

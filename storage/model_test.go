@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/ring"
@@ -130,9 +131,7 @@ func TestStoreMatchesModel(t *testing.T) {
 				slices.SortFunc(o.Siblings, func(a, b vclock.Sibling) int {
 					return -cmp.Compare(a.Time, b.Time)
 				})
-				if err := s.Merge(k, vclock.AppendObject(nil, o)); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, s.Merge(k, vclock.AppendObject(nil, o)))
 				settle(k, vclock.MergeObjects(m[k], o))
 			},
 			"update": func(t *rapid.T) {
@@ -147,9 +146,7 @@ func TestStoreMatchesModel(t *testing.T) {
 					return o, nil
 				}
 				got, _, err := s.Update(k, step)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				want, _ := step(m[k], 0)
 				if !bytes.Equal(got, vclock.AppendObject(nil, want)) {
 					t.Fatalf("update gave %x, want %x", got, vclock.AppendObject(nil, want))
@@ -169,9 +166,7 @@ func TestStoreMatchesModel(t *testing.T) {
 			"get": func(t *rapid.T) {
 				k := drawKey(t)
 				got, digest, err := s.Get(k)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				var want []byte
 				if o, there := m[k]; there {
 					want = vclock.AppendObject(nil, o)
@@ -227,9 +222,7 @@ func checkList(t *rapid.T, s *Store, m model, bucket, prefix string, page int) {
 				n++
 				return n < page
 			})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if n < page {
 			break
 		}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -14,9 +16,7 @@ func TestMergeIfSafeIsAllOrNothing(t *testing.T) {
 	s := mustOpen(t, Config{Dir: t.TempDir()})
 	defer mustClose(t, s)
 	key := testKey(1)
-	if err := s.Tombstones().SetClosed(groupOf(s, key), 20); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Tombstones().SetClosed(groupOf(s, key), 20))
 	object, early := vclock.Object{}.Put(5, vclock.Clock{}, vclock.Sibling{Value: []byte("early"), Time: 10})
 	object, late := object.Put(6, vclock.Clock{}, vclock.Sibling{Value: []byte("late"), Time: 30})
 

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -32,22 +34,17 @@ func TestOnChangeIsCalled(t *testing.T) {
 			o, _ = o.Put(s.Incarnation(), o.Clock, v)
 			return o, nil
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	a, b := ring.NewKey("flags", "a"), ring.NewKey("flags", "b")
 
 	mustPut(t, s, a, "1")
 	check("an update", "flags/a")
 	theirs := object(7, 1, "x")
-	if err := s.Merge(b, theirs); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Merge(b, theirs))
 	check("a merge", "flags/b")
-	if _, err := s.MergeWrite(b, theirs); err != nil {
-		t.Fatal(err)
-	}
+	_, err := s.MergeWrite(b, theirs)
+	require.NoError(t, err)
 	check("a merge of what is there")
 	writes := []Write{{Key: a, Object: object(8, 1, "y")}, {Key: b, Object: object(8, 1, "y")}}
 	s.WriteAll(writes)
@@ -55,23 +52,16 @@ func TestOnChangeIsCalled(t *testing.T) {
 	check("a batch", "flags/a", "flags/b")
 
 	groups := []ring.ReplicaGroup{s.groups.groupOf(a)}
-	if err := s.Recovery().SetState(groups, Transferring, "test"); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Merge(a, object(9, 1, "z")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Recovery().SetState(groups, Transferring, "test"))
+	require.NoError(t, s.Merge(a, object(9, 1, "z")))
 	check("a transfer")
-	if _, err := s.MergeWrite(a, object(10, 1, "z")); err != nil {
-		t.Fatal(err)
-	}
+	_, err = s.MergeWrite(a, object(10, 1, "z"))
+	require.NoError(t, err)
 	check("a client's write beside it", "flags/a")
 
 	found := func(bucket, name string) { got = append(got, "expired "+name) }
 	since, err := s.Tombstones().ExpiredSince(0, found)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	at := uint64(now.UnixNano())
 	write(ring.NewKey("flags", "soon"), vclock.Sibling{Time: at, Expiry: at + 3e9})
 	write(ring.NewKey("flags", "late"), vclock.Sibling{Time: at, Expiry: at + 9e9})
@@ -88,9 +78,7 @@ func TestOnChangeIsCalled(t *testing.T) {
 	} {
 		now = now.Add(step.after)
 		since, err = s.Tombstones().ExpiredSince(since, found)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		check("at "+now.String(), step.want...)
 	}
 }

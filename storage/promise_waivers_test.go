@@ -3,6 +3,8 @@ package storage
 import (
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -15,9 +17,8 @@ func TestWaiverLastsUntilItIsEnded(t *testing.T) {
 	defer func() { mustClose(t, s) }()
 	key := testKey(1)
 	promised := register.FirstBallot(2)
-	if _, err := s.Promises().Promise(s.groups.groupOf(key), register.Promise{Ballot: promised}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := s.Promises().Promise(s.groups.groupOf(key), register.Promise{Ballot: promised})
+	require.NoError(t, err)
 	wantWaiver := func(when string, want register.Ballot) {
 		t.Helper()
 		if got := s.Promises().WaivedBelow(key); got != want {
@@ -31,9 +32,8 @@ func TestWaiverLastsUntilItIsEnded(t *testing.T) {
 	}
 	endWaivers := func(synced bool) {
 		t.Helper()
-		if err := s.Promises().EndWaivers(func(ring.ReplicaGroup) bool { return synced }); err != nil {
-			t.Fatal(err)
-		}
+		err := s.Promises().EndWaivers(func(ring.ReplicaGroup) bool { return synced })
+		require.NoError(t, err)
 	}
 
 	first := registerUnder(t, register.FirstBallot(1), vclock.Object{}, "missed")
@@ -47,9 +47,7 @@ func TestWaiverLastsUntilItIsEnded(t *testing.T) {
 	}
 	wantWaiver("after rejections", 0)
 
-	if err := s.Merge(key, missed); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Merge(key, missed))
 	late := vclock.AppendObject(nil, registerUnder(t, register.FirstBallot(1), first, "late"))
 	if _, err := s.MergeWrite(key, late); !isOvertaken(err) {
 		t.Fatalf("a proposal under a waiver: got %v, want it preempted", err)

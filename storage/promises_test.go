@@ -3,9 +3,11 @@ package storage
 import (
 	"errors"
 	"math/rand/v2"
-	"slices"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
@@ -21,9 +23,7 @@ func registerUnder(t *testing.T, b register.Ballot, old vclock.Object, value str
 			return vclock.Sibling{Value: []byte(value), Tombstone: value == ""}, nil
 		},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return o
 }
 
@@ -41,20 +41,14 @@ func TestPromises(t *testing.T) {
 	key := testKey(1)
 	group := s.groups.groupOf(key)
 	first, err := register.Ballot(0).Next(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	second, err := first.Next(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	promise := func(b register.Ballot, nonce uint64) bool {
 		t.Helper()
 		p := register.Promise{Ballot: b, Nonce: nonce, Leader: "n"}
 		now, err := s.Promises().Promise(group, p)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return now == p
 	}
 	merge := func(o vclock.Object) error { return s.Merge(key, vclock.AppendObject(nil, o)) }
@@ -66,9 +60,7 @@ func TestPromises(t *testing.T) {
 	}
 	one := registerUnder(t, first, vclock.Object{}, "one")
 	two := registerUnder(t, second, one, "two")
-	if err := merge(one); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, merge(one))
 	if !promise(second, 1) || promise(second, 2) || promise(first, 1) {
 		t.Fatal("two holders have the same ballot, or an earlier one")
 	}
@@ -85,32 +77,22 @@ func TestPromises(t *testing.T) {
 	if err := update(late); !isOvertaken(err) {
 		t.Fatalf("an update that was promised away: %v", err)
 	}
-	if err := merge(one); err != nil {
-		t.Errorf("what is there already: %v", err)
-	}
-	if err := merge(two); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, merge(one), "what is there already")
+	assert.NoError(t, merge(two))
 	if more, err := s.MergeWrite(key, vclock.AppendObject(nil, one)); !more || err != nil {
 		t.Errorf("an older version than the one that is there: more %v, %v", more, err)
 	}
 	third, err := second.Next(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if !promise(third, 1) {
 		t.Fatal("a later ballot is refused")
 	}
-	if err := s.Recovery().SetState([]ring.ReplicaGroup{group}, Recovering, "test"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Recovery().SetState([]ring.ReplicaGroup{group}, Recovering, "test"))
 	late = registerUnder(t, second, two, "late")
 	if err := update(late); !isOvertaken(err) {
 		t.Errorf("a holder that has lost its vote counts on itself: %v", err)
 	}
-	if err := merge(late); err != nil {
-		t.Errorf("a copy for a store without a vote: %v", err)
-	}
+	assert.NoError(t, merge(late), "a copy for a store without a vote")
 }
 
 // A register that was collected here is not recreated with a version that another owner, which
@@ -120,13 +102,9 @@ func TestRegisterRecreated(t *testing.T) {
 	defer func() { mustClose(t, s) }()
 	key := testKey(1)
 	b, err := register.Ballot(0).Next(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	gone := registerUnder(t, b, registerUnder(t, b, vclock.Object{}, "one"), "")
-	if err := s.Merge(key, vclock.AppendObject(nil, gone)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Merge(key, vclock.AppendObject(nil, gone)))
 	if n := collect(t, s, groupOf(s, key), gone.MaxTime()+vclock.MinRegisterTombstoneAge); n != 1 {
 		t.Fatalf("%d objects were collected, want 1", n)
 	}
@@ -141,12 +119,10 @@ func TestRegisterRecreated(t *testing.T) {
 		t.Errorf("with the tombstone, it is %v: %v", vclock.MergeObjects(gone, next).Siblings, err)
 	}
 	b, err = b.Next(1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if next, err := create(b); err != nil || vclock.MergeObjects(gone, next).Siblings[0].Tombstone {
-		t.Errorf("under the next ballot: %v", err)
-	}
+	require.NoError(t, err)
+	next, err := create(b)
+	require.NoError(t, err, "under the next ballot")
+	assert.False(t, vclock.MergeObjects(gone, next).Siblings[0].Tombstone, "under the next ballot")
 }
 
 // A promise is on disk before Promise returns.
@@ -155,16 +131,11 @@ func TestPromiseSurvivesPowerLoss(t *testing.T) {
 	s := mustOpen(t, small(t, live))
 	group := s.groups.groupOf(testKey(1))
 	first, err := register.Ballot(0).Next(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	second, err := first.Next(1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := s.Promises().Promise(group, register.Promise{Ballot: second, Leader: "a"}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	_, err = s.Promises().Promise(group, register.Promise{Ballot: second, Leader: "a"})
+	require.NoError(t, err)
 	after := live.Crash(memdisk.Nothing, rand.New(rand.NewPCG(1, 1)))
 	mustClose(t, s)
 	s = mustOpen(t, small(t, after))
@@ -181,14 +152,13 @@ func TestWriteAllReportsPreemptedRegisters(t *testing.T) {
 	s := mustOpen(t, Config{Dir: t.TempDir(), OnPreempted: func(key ring.Key) { asked = append(asked, key) }})
 	defer mustClose(t, s)
 	key := testKey(1)
-	if _, err := s.Promises().Promise(s.groups.groupOf(key), register.Promise{Ballot: register.FirstBallot(2), Leader: "n"}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := s.Promises().Promise(s.groups.groupOf(key), register.Promise{Ballot: register.FirstBallot(2), Leader: "n"})
+	require.NoError(t, err)
 
 	late := registerUnder(t, register.FirstBallot(1), vclock.Object{}, "late")
 	writes := []Write{{Key: key, Object: vclock.AppendObject(nil, late)}, {Key: testKey(2), Object: object(1, 1, "v")}}
 	s.WriteAll(writes)
-	if writes[0].Err == nil || writes[1].Err != nil || !slices.Equal(asked, []ring.Key{key}) {
-		t.Errorf("got the errors %v and %v, and reports for %v", writes[0].Err, writes[1].Err, asked)
-	}
+	require.Error(t, writes[0].Err)
+	require.NoError(t, writes[1].Err)
+	assert.Equal(t, []ring.Key{key}, asked)
 }

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -30,9 +32,7 @@ func purgeFixture(t *testing.T, state ring.GenerationState) (*Store, Config) {
 		mustPut(t, s, ring.NewKey("old", fmt.Sprint(i)), "v")
 	}
 	tombstone, _ := vclock.Object{}.Put(1, vclock.Clock{}, vclock.Sibling{Time: 1, Tombstone: true})
-	if err := s.Merge(ring.NewKey("old", "deleted"), encoded(tombstone)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Merge(ring.NewKey("old", "deleted"), encoded(tombstone)))
 	mustHint(t, s, "target", ring.NewKey("old", "hinted"), object(1, 1, "v"))
 	ended.Store(true)
 	return s, config
@@ -54,9 +54,8 @@ func wantOnlyKept(t *testing.T, s *Store) {
 	objects := int64(0)
 	for partition := range testPartitions {
 		result, err := s.Trees().Scrub(partition, func(int) error { return nil })
-		if err != nil || result.WrongLeaves > 0 {
-			t.Fatalf("partition %d: %+v, %v", partition, result, err)
-		}
+		require.NoError(t, err, "partition %d", partition)
+		require.LessOrEqual(t, result.WrongLeaves, 0, "partition %d", partition)
 		objects += result.Objects
 	}
 	if objects != 1 {
@@ -77,16 +76,14 @@ func TestPurgeContinuesAfterARestart(t *testing.T) {
 			cancel()
 		}
 	}
-	if err := s.PurgeEndedGenerations(ctx, interrupted); !errors.Is(err, context.Canceled) || steps != 11 {
-		t.Fatalf("after %d deletions: %v", steps, err)
-	}
+	err := s.PurgeEndedGenerations(ctx, interrupted)
+	require.ErrorIs(t, err, context.Canceled, "after %d deletions", steps)
+	require.Equal(t, 11, steps, "after %d deletions", steps)
 	mustClose(t, s)
 
 	s = mustOpen(t, config)
 	defer mustClose(t, s)
-	if err := s.PurgeEndedGenerations(t.Context(), options); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.PurgeEndedGenerations(t.Context(), options))
 	wantOnlyKept(t, s)
 }
 
@@ -103,12 +100,8 @@ func TestPurgeLeavesOutdatedIndexesToTheRebuild(t *testing.T) {
 	if !errors.Is(err, ErrTreeNotReady) {
 		t.Fatalf("got %v, want ErrTreeNotReady", err)
 	}
-	if err := s.trees.rebuildOutdatedPartitions(); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.PurgeEndedGenerations(t.Context(), options); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.trees.rebuildOutdatedPartitions())
+	require.NoError(t, s.PurgeEndedGenerations(t.Context(), options))
 	wantOnlyKept(t, s)
 }
 
@@ -186,17 +179,13 @@ func TestPurgeSparesAGenerationThatResumes(t *testing.T) {
 		mustPut(t, s, key, "new")
 		return nil
 	}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if saves != 1 {
 		t.Errorf("saved %d keys, want 1", saves)
 	}
 	for _, key := range keys {
 		stored, err := s.getWithoutCaching(key)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if stored == nil {
 			t.Errorf("key %s was deleted, want it kept", key.Name)
 		}

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -59,9 +60,7 @@ func spoil(t testing.TB, s *Store, spaces ...byte) {
 		b.Put(record.AppendGCKey(nil, c, 9, testKey(i).Bucket, testKey(i).Name), nil)
 		putLeaf(&b, c, ring.Leaf(key.Token), 7)
 	}
-	if err := s.db.Write(&b, nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.db.Write(&b, nil))
 }
 
 // invalidateAllTrees marks all trees as outdated, in memory and on disk, as a change of replica
@@ -76,9 +75,7 @@ func invalidateAllTrees(t testing.TB, s *Store) {
 		putGeneration(&b, p, 0)
 		s.groups.rebuilt[p].Store(false)
 	}
-	if err := s.db.writeSynced(&b); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.db.writeSynced(&b))
 }
 
 // Missing or outdated trees are rebuilt from the objects.
@@ -93,9 +90,7 @@ func TestTreesAreRebuilt(t *testing.T) {
 				}
 				it.Release()
 			}
-			if err := s.db.Write(&b, nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, s.db.Write(&b, nil))
 		},
 		"distrusted": func(t *testing.T, s *Store) {
 			spoil(t, s, record.SpaceTree, record.SpaceListing, record.SpaceGCQueue)
@@ -139,9 +134,7 @@ func TestTreesWithoutObjectsAreNotTrusted(t *testing.T) {
 	for i := range 50 {
 		b.Delete(record.AppendDataKey(nil, testKey(i)))
 	}
-	if err := errors.Join(s.db.Write(b, nil), s.dir.RecordCorruption(ErrCorrupt, false)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(s.db.Write(b, nil), s.dir.RecordCorruption(ErrCorrupt, false)))
 	mustClose(t, s)
 	s = mustOpen(t, cfg)
 	defer mustClose(t, s)
@@ -254,9 +247,7 @@ func TestTreesAfterTornJournals(t *testing.T) {
 		cfg.WriteBuffer = 1 << 20
 		s := mustOpen(t, cfg)
 		fill(t, s, 40)
-		if err := wait(s); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, wait(s))
 		fill(t, s, 80)
 		rng := rand.New(rand.NewPCG(seed, 7))
 		after := live.Crash(memdisk.Something, rng)
@@ -280,9 +271,7 @@ func TestTreesAfterTornJournals(t *testing.T) {
 			}
 			t.Fatal(err)
 		}
-		if err := s.SetPartitions(testPartitions); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.SetPartitions(testPartitions))
 		if n := s.trees.countRebuildingPartitions(); n > 0 && !s.db.skippedRecords {
 			t.Errorf("seed %d: %d partitions are rebuilt", seed, n)
 		}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"pgregory.net/rapid"
 
@@ -57,15 +59,14 @@ func TestGroupsRecoverIndividually(t *testing.T) {
 		if s.Recovery().CountsInReadQuorum(c) {
 			t.Fatalf("%v votes before it has synced", c)
 		}
-		if err := s.Recovery().SetState([]ring.ReplicaGroup{
+		err := s.Recovery().SetState([]ring.ReplicaGroup{
 			c,
 			{Partition: -1, N: 3},
 			{Partition: testPartitions, N: 3},
 			{Partition: 0, N: 0},
 			{Partition: 0, N: 8},
-		}, Serving, ""); err != nil {
-			t.Fatal(err)
-		}
+		}, Serving, "")
+		require.NoError(t, err)
 		if !s.Recovery().CountsInReadQuorum(c) || s.Stats().DataLoss == "" != (i == len(all)-1) {
 			t.Fatalf("%v has synced: votes %v, damage %q", c, s.Recovery().CountsInReadQuorum(c), s.Stats().DataLoss)
 		}
@@ -89,13 +90,9 @@ func TestRecoveringResetsTimestamps(t *testing.T) {
 	s := mustOpen(t, cfg)
 	a, b := ring.ReplicaGroup{Partition: 3, N: 3}, ring.ReplicaGroup{Partition: 3, N: 5}
 	for _, c := range []ring.ReplicaGroup{a, b} {
-		if err := s.db.putSynced(record.GroupMetadataKey(record.MetaStable, c), record.EncodeUint64Pair(7, 5)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.db.putSynced(record.GroupMetadataKey(record.MetaStable, c), record.EncodeUint64Pair(7, 5)))
 	}
-	if err := s.Recovery().SetState([]ring.ReplicaGroup{a}, Recovering, "it was rolled back"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Recovery().SetState([]ring.ReplicaGroup{a}, Recovering, "it was rolled back"))
 	for range 2 {
 		if s.Recovery().CountsInReadQuorum(a) || !s.Recovery().CountsInReadQuorum(b) || !s.Recovery().IsRestoredOrLossAccepted() ||
 			!slices.Equal(s.Recovery().RecoveringGroups(), []ring.ReplicaGroup{a}) ||
@@ -116,10 +113,10 @@ func TestRecoveringResetsTimestamps(t *testing.T) {
 	if s.Recovery().IsRestoredOrLossAccepted() || s.Recovery().CountsInReadQuorum(b) {
 		t.Error("a loss is told as a copy")
 	}
-	if got, err := s.db.readRecord(record.GroupMetadataKey(record.MetaStable, b)); err != nil || got != nil ||
-		s.Tombstones().Timestamps(b).Stable != 0 {
-		t.Errorf("marks after a loss: %x, %v", got, err)
-	}
+	got, err := s.db.readRecord(record.GroupMetadataKey(record.MetaStable, b))
+	require.NoError(t, err, "marks after a loss")
+	assert.Nil(t, got, "marks after a loss")
+	assert.Zero(t, s.Tombstones().Timestamps(b).Stable, "marks after a loss")
 	first := s.Recovery().UnacceptedLossID()
 	for _, name := range []string{"", "00000000", first} {
 		if ok, err := s.Recovery().AcceptLoss(name); err != nil || ok != (name == first) ||
@@ -147,18 +144,12 @@ func TestRecoveryBeforeThePartitionCount(t *testing.T) {
 	live := memdisk.New()
 	cfg := small(t, live)
 	s, err := Open(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := s.PutMeta("x", []byte("y")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, s.PutMeta("x", []byte("y")))
 	mustClose(t, s)
 	loseJournals(live)
 	s, err = Open(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	c := ring.ReplicaGroup{Partition: 9999, N: 3}
 	if s.Recovery().CountsInReadQuorum(c) || s.Recovery().RecoveringGroups() != nil || s.Stats().RecoveringGroups != -1 {
 		t.Errorf("votes %v, unsynced %v", s.Recovery().CountsInReadQuorum(c), s.Stats().RecoveringGroups)
@@ -171,18 +162,14 @@ func TestRecoveryBeforeThePartitionCount(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	if err := s.SetPartitions(1 << 14); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.SetPartitions(1<<14))
 	if err := s.Recovery().SetState([]ring.ReplicaGroup{c}, Serving, ""); err != nil || !s.Recovery().CountsInReadQuorum(c) ||
 		s.Stats().RecoveringGroups != 7<<14-1 {
 		t.Errorf("%v, votes %v, unsynced %v", err, s.Recovery().CountsInReadQuorum(c), s.Stats().RecoveringGroups)
 	}
 	mustClose(t, s)
 	s, err = Open(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer mustClose(t, s)
 	if !s.Recovery().CountsInReadQuorum(c) || s.Stats().RecoveringGroups != 7<<14-1 {
 		t.Errorf("after a start: votes %v, unsynced %v", s.Recovery().CountsInReadQuorum(c), s.Stats().RecoveringGroups)
@@ -201,9 +188,7 @@ func TestRecoveryMatchesModel(t *testing.T) {
 			if err == nil {
 				err = s.SetPartitions(partitions)
 			}
-			if err != nil {
-				rt.Fatal(err)
-			}
+			require.NoError(rt, err)
 			return s
 		}
 		s := open()
@@ -220,18 +205,14 @@ func TestRecoveryMatchesModel(t *testing.T) {
 		rt.Repeat(map[string]func(*rapid.T){
 			"sync": func(t *rapid.T) {
 				groups := draw(t)
-				if err := s.Recovery().SetState(groups, Serving, ""); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, s.Recovery().SetState(groups, Serving, ""))
 				for _, c := range groups {
 					delete(without, c)
 				}
 			},
 			"distrust": func(t *rapid.T) {
 				groups := draw(t)
-				if err := s.Recovery().SetState(groups, Recovering, "for a test"); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, s.Recovery().SetState(groups, Recovering, "for a test"))
 				for _, c := range groups {
 					without[c] = true
 				}
@@ -264,9 +245,7 @@ func TestCopiedDirectoryIsRecovering(t *testing.T) {
 		cfg := Config{Dir: filepath.Join(t.TempDir(), "data")}
 		s := mustOpen(t, cfg)
 		mustPut(t, s, testKey(1), "v")
-		if err := wait(s); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, wait(s))
 		backup := filepath.Join(t.TempDir(), "backup")
 		if !clean {
 			copyDir(t, backup, cfg.Dir)
@@ -275,29 +254,22 @@ func TestCopiedDirectoryIsRecovering(t *testing.T) {
 		if clean {
 			copyDir(t, backup, cfg.Dir)
 		}
-		if err := os.RemoveAll(cfg.Dir); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.RemoveAll(cfg.Dir))
 		copyDir(t, cfg.Dir, backup)
 		for _, file := range []string{identityName, "db/CURRENT"} {
 			// what a start reads or writes late is in the way: it fails
 			path := filepath.Join(cfg.Dir, file)
-			if err := errors.Join(os.Rename(path, path+".was"), os.Mkdir(path, 0o700)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, errors.Join(os.Rename(path, path+".was"), os.Mkdir(path, 0o700)))
 			if s, err := Open(cfg); err == nil {
 				t.Errorf("opened with %s in the way", file)
 				mustClose(t, s)
 			}
-			if err := errors.Join(os.Remove(path), os.Rename(path+".was", path)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, errors.Join(os.Remove(path), os.Rename(path+".was", path)))
 		}
 		for i := range 2 {
 			again := mustOpen(t, cfg)
-			if again.Incarnation() == s.Incarnation() || again.NodeID() != s.NodeID() {
-				t.Errorf("start %d of a copy: incarnation %x", i, again.Incarnation())
-			}
+			assert.NotEqual(t, s.Incarnation(), again.Incarnation(), "start %d of a copy", i)
+			assert.Equal(t, s.NodeID(), again.NodeID(), "start %d of a copy", i)
 			if !again.Recovery().IsRestoredOrLossAccepted() || len(again.Recovery().RecoveringGroups()) != len(allGroups(testPartitions)) ||
 				again.Stats().DataLoss != "" {
 				t.Errorf("start %d of a copy: restored %v, damage %q", i, again.Recovery().IsRestoredOrLossAccepted(), again.Stats().DataLoss)
@@ -328,9 +300,8 @@ func TestShortCopyIsALoss(t *testing.T) {
 	mustClose(t, s)
 	short := filepath.Join(t.TempDir(), "short")
 	copyDir(t, short, cfg.Dir)
-	if err := each(filepath.Join(short, databaseName), "*.log", func(f string) error { return os.Truncate(f, 10) }); err != nil {
-		t.Fatal(err)
-	}
+	err := each(filepath.Join(short, databaseName), "*.log", func(f string) error { return os.Truncate(f, 10) })
+	require.NoError(t, err)
 	cfg.Dir = short
 	s = mustOpen(t, cfg)
 	defer mustClose(t, s)

@@ -8,6 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/storage/engine/directory"
 )
 
@@ -35,15 +38,13 @@ func TestRemovedDirectoryFailsTheStore(t *testing.T) {
 				s := mustOpen(t, Config{Dir: dir})
 				mustPut(t, s, testKey(1), "v")
 				synctest.Wait()
-				if err := c.change(filepath.Join(dir, c.path)); err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, c.change(filepath.Join(dir, c.path)))
 				before, _ := os.ReadFile(filepath.Join(dir, identityName)) // empty if it is missing
 
 				time.Sleep(2 * directoryCheckInterval)
-				if err := s.Healthy(); !errors.Is(err, ErrFailed) || len(s.Broken()) == 0 {
-					t.Errorf("got %v, want a reported failure", err)
-				}
+				err := s.Healthy()
+				require.ErrorIs(t, err, ErrFailed)
+				assert.NotEmpty(t, s.Broken())
 				time.Sleep(directory.RewriteInterval)
 				if err := s.Close(); !errors.Is(err, ErrDirectoryLost) {
 					t.Errorf("close: got %v, want ErrDirectoryLost", err)
@@ -64,13 +65,7 @@ func TestCopiesAndTransientErrorsAreNoRemoval(t *testing.T) {
 
 	// A link to itself makes stat fail with ELOOP.
 	lock := filepath.Join(dir, lockName)
-	if err := errors.Join(os.Link(lock, lock+".was"), os.Symlink(lock, lock+".loop"), os.Rename(lock+".loop", lock)); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.CheckDirectory(); err != nil {
-		t.Error(err)
-	}
-	if err := os.Rename(lock+".was", lock); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(os.Link(lock, lock+".was"), os.Symlink(lock, lock+".loop"), os.Rename(lock+".loop", lock)))
+	assert.NoError(t, s.CheckDirectory())
+	require.NoError(t, os.Rename(lock+".was", lock))
 }

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
@@ -45,19 +47,11 @@ func fillToDamage(t testing.TB, s *Store) {
 		mustPut(t, s, testKey(i), damageValue(i))
 	}
 	for i := range damageHints {
-		if err := s.Hints().AddHint(damageTarget, testKey(i), nil); err != nil {
-			t.Fatal(err)
-		}
-		if err := s.Hints().AddHint(damageTarget, testKey(1000+i), object(9, 1, "kept")); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Hints().AddHint(damageTarget, testKey(i), nil))
+		require.NoError(t, s.Hints().AddHint(damageTarget, testKey(1000+i), object(9, 1, "kept")))
 	}
-	if err := s.PutMeta("setting", []byte("value")); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.hints.setDivergent(damageTarget, 3, true); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.PutMeta("setting", []byte("value")))
+	require.NoError(t, s.hints.setDivergent(damageTarget, 3, true))
 	mustSetIndexes(t, s, damageFields)
 	for i := range damageKeys {
 		update(t, s, ring.NewKey("people", fmt.Sprint(i)), jsonValue(`{"age":%d}`, i%9))
@@ -65,9 +59,7 @@ func fillToDamage(t testing.TB, s *Store) {
 	for i := 0; i < damageKeys; i += 7 { // some in the journal alone
 		mustPut(t, s, testKey(i), damageValue(i))
 	}
-	if err := wait(s); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, wait(s))
 }
 
 // contents is what a store holds of what fillToDamage put there.
@@ -166,12 +158,8 @@ func checkHealed(t testing.TB, s *Store, found contents) {
 		t.Error(what)
 	}
 	mustPut(t, s, testKey(1), damageValue(1))
-	if err := s.Hints().AddHint(damageTarget, testKey(1), nil); err != nil {
-		t.Error(err)
-	}
-	if err := wait(s); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, s.Hints().AddHint(damageTarget, testKey(1), nil))
+	assert.NoError(t, wait(s))
 }
 
 // damage is done to one file, by what the file is and how.
@@ -275,25 +263,17 @@ func TestAnyDamageAtRestHeals(t *testing.T) {
 // for a copy.
 func moveDir(t testing.TB, to, from string) {
 	t.Helper()
-	if err := os.MkdirAll(to, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.MkdirAll(to, 0o700))
 	b, err := os.ReadFile(filepath.Join(from, identityName))
 	if err == nil {
 		err = os.WriteFile(filepath.Join(to, identityName), b, 0o600)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	d, err := directory.Open(to, false)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	err = d.UpdateIdentity(func(node *directory.Identity) { node.IsCopy = false })
 	err = errors.Join(err, d.Close())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 }
 
 // If files are corrupted while the node runs, reads return either the written data or ErrCorrupt,
@@ -321,9 +301,9 @@ func TestAnyDamageWhileOpenHeals(t *testing.T) {
 		}
 		if err != nil {
 			met++
-			if b := brokenBy(t, s); b.Cause != Corruption || !errors.Is(b, ErrCorrupt) {
-				t.Fatalf("round %d: told %v", round, b)
-			}
+			b := brokenBy(t, s)
+			require.Equal(t, Corruption, b.Cause, "round %d", round)
+			require.ErrorIs(t, b, ErrCorrupt, "round %d", round)
 		}
 		killed := round%2 == 0
 		if killed { // the note must not need a clean stop
@@ -467,9 +447,7 @@ func TestSalvageOfFiles(t *testing.T) {
 			s := mustOpen(t, cfg)
 			fillToDamage(t, s)
 			mustClose(t, s)
-			if err := do(cfg.Dir); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, do(cfg.Dir))
 			healed, found := heal(t, cfg)
 			defer mustClose(t, healed)
 			checkHealed(t, healed, found)
@@ -494,9 +472,7 @@ func TestRepairLosesOneBlock(t *testing.T) {
 	for i := range keys {
 		mustPut(t, s, testKey(i), noise(rng, 2000))
 	}
-	if err := s.db.CompactRange(util.Range{}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.db.CompactRange(util.Range{}))
 	levels := s.Stats().Levels
 	mustClose(t, s)
 	tables := slices.DeleteFunc(disk.Files(), func(fd storage.FileDesc) bool {
@@ -549,18 +525,14 @@ func TestSalvageResurrectsNothing(t *testing.T) {
 			for i := range keys {
 				update(t, s, testKey(i), vclock.Sibling{Value: []byte("secret")})
 			}
-			if err := s.db.CompactRange(util.Range{}); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, s.db.CompactRange(util.Range{}))
 			for i := range keys {
 				update(t, s, testKey(i), vclock.Sibling{Tombstone: true})
 			}
 			if n := collect(t, s, s.Trees().Groups(), 1000); n != keys {
 				t.Fatal(n)
 			}
-			if err := damage(s, disk); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, damage(s, disk))
 			mustClose(t, s)
 			s = mustOpen(t, cfg) // the journal has become a table
 			if _, _, err := s.Get(testKey(5000)); err != nil {
@@ -597,9 +569,7 @@ func TestSalvageDropsInvalidRecords(t *testing.T) {
 		string(record.SpaceListing) + "x":                      {1},
 		string(record.MetadataKey(record.MetaDivergent)) + "x": {1},
 	} {
-		if err := s.db.Put([]byte(k), v, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.db.Put([]byte(k), v, nil))
 	}
 	if _, _, err := s.Get(testKey(5000)); !errors.Is(err, ErrCorrupt) {
 		t.Fatal(err)
@@ -632,9 +602,7 @@ func TestCorruptionAfterSalvage(t *testing.T) {
 	for i := range 60 {
 		mustPut(t, s, testKey(i), strings.Repeat("x", 500))
 	}
-	if err := s.db.CompactRange(util.Range{}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.db.CompactRange(util.Range{}))
 	s.db.background.Wait()
 	for _, fd := range live.Files() {
 		if fd.Type == storage.TypeTable {
@@ -662,9 +630,7 @@ func TestOrphanedTableAndLostRecord(t *testing.T) {
 	for i := range 200 {
 		mustPut(t, s, testKey(i), fmt.Sprint(strings.Repeat("z", 100), i*7919))
 	}
-	if err := s.db.CompactRange(util.Range{}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.db.CompactRange(util.Range{}))
 	mustClose(t, s)
 	journals := twoJournals(t, live, cfg)
 	unclean(t, cfg.Dir)
@@ -688,9 +654,7 @@ func TestOrphanedTableAndLostRecord(t *testing.T) {
 		_, err = w.Write(leftover)
 	}
 	err = errors.Join(err, w.Sync(), w.Close())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s = mustOpen(t, cfg)
 	defer mustClose(t, s)
 	if !reportsLoss(t, s) {

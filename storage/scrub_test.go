@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -15,9 +17,7 @@ import (
 func mustVerify(t testing.TB, s *Store, partition int) ScrubResult {
 	t.Helper()
 	v, err := s.Trees().Scrub(partition, func(int) error { return nil })
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return v
 }
 
@@ -26,19 +26,13 @@ func TestScrubRepairsLeaves(t *testing.T) {
 	leaf := ring.Leaf(key.Token)
 	for name, harm := range map[string]func(*testing.T, *Store, ring.ReplicaGroup){
 		"on disk": func(t *testing.T, s *Store, c ring.ReplicaGroup) {
-			if err := s.db.Put(record.AppendLeafKey(nil, c, leaf), binary.BigEndian.AppendUint64(nil, 7), nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, s.db.Put(record.AppendLeafKey(nil, c, leaf), binary.BigEndian.AppendUint64(nil, 7), nil))
 		},
 		"on disk, gone": func(t *testing.T, s *Store, c ring.ReplicaGroup) {
-			if err := s.db.Delete(record.AppendLeafKey(nil, c, leaf), nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, s.db.Delete(record.AppendLeafKey(nil, c, leaf), nil))
 		},
 		"on disk, of nothing": func(t *testing.T, s *Store, c ring.ReplicaGroup) {
-			if err := s.db.Put(record.AppendLeafKey(nil, c, leaf+1), binary.BigEndian.AppendUint64(nil, 7), nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, s.db.Put(record.AppendLeafKey(nil, c, leaf+1), binary.BigEndian.AppendUint64(nil, 7), nil))
 		},
 		"in memory": func(_ *testing.T, s *Store,
 			c ring.ReplicaGroup,
@@ -58,14 +52,10 @@ func TestScrubRepairsLeaves(t *testing.T) {
 		},
 		"an object gone": func(t *testing.T, s *Store, _ ring.ReplicaGroup) {
 			k := record.AppendDataKey(nil, key)
-			if err := s.db.Delete(k, nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, s.db.Delete(k, nil))
 			s.db.cache.Set(key.Token, k, absentValue)
 			k = record.AppendListingKey(nil, s.groups.groupOf(key).Partition, key.Bucket, key.Name)
-			if err := s.db.Delete(k, nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, s.db.Delete(k, nil))
 			s.listing.live.applyStateChange(key.Bucket, vclock.Live, vclock.Absent)
 		},
 	} {
@@ -82,10 +72,10 @@ func TestScrubRepairsLeaves(t *testing.T) {
 			}
 			c := s.groups.groupOf(key)
 			collect(t, s, []ring.ReplicaGroup{c, {Partition: c.Partition, N: 5}}, 1000)
-			if v := mustVerify(t, s, c.Partition); v.WrongLeaves != 0 || v.Objects == 0 ||
-				v.Bytes == 0 {
-				t.Fatalf("before: %+v", v)
-			}
+			v := mustVerify(t, s, c.Partition)
+			require.Zero(t, v.WrongLeaves, "before")
+			require.NotZero(t, v.Objects, "before")
+			require.NotZero(t, v.Bytes, "before")
 			harm(t, s, c)
 			if v := mustVerify(t, s, c.Partition); v.WrongLeaves != 1 || v.Corrupt != 0 {
 				t.Fatalf("%+v, want one wrong leaf", v)
@@ -117,13 +107,9 @@ func TestScrubFindsCorruptObjects(t *testing.T) {
 	}
 	before := mustVerify(t, s, s.groups.groupOf(key).Partition)
 	v, err := s.db.Get(record.AppendDataKey(nil, key), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	v[len(v)-1] ^= 1
-	if err := s.db.Put(record.AppendDataKey(nil, key), v, nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.db.Put(record.AppendDataKey(nil, key), v, nil))
 	got := mustVerify(t, s, s.groups.groupOf(key).Partition)
 	if got.Objects != before.Objects-1 || got.Corrupt != 1 || got.WrongLeaves != 0 {
 		t.Fatalf("%+v, before %+v", got, before)
@@ -154,9 +140,9 @@ func TestScrubIsPaced(t *testing.T) {
 			mustPut(t, s, testKey(1000), "w") // writes go on between steps
 			return nil
 		})
-		if err != nil || got.WrongLeaves > 0 || got.Corrupt > 0 {
-			t.Fatalf("%+v, %v", got, err)
-		}
+		require.NoError(t, err)
+		require.LessOrEqual(t, got.WrongLeaves, 0)
+		require.LessOrEqual(t, got.Corrupt, 0)
 		v.Bytes += got.Bytes
 		v.Objects += got.Objects
 	}

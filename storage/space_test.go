@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -40,9 +42,7 @@ func wantRefusals(t testing.TB, s *Store, client, repair bool) {
 		"full": {s.Space().CheckRoom(false), client}, "delete": {deleteErr, repair}, "merge": {s.Merge(k, object1), repair}, "settings": {s.PutMeta("m", []byte("v")), false}, "health": {s.Healthy(), false},
 	} {
 		if !c.full {
-			if c.err != nil {
-				t.Errorf("%s: %v", what, c.err)
-			}
+			assert.NoError(t, c.err, what)
 			continue
 		}
 		var refused interface{ NotApplied() bool }
@@ -259,10 +259,10 @@ func TestFullDisk(t *testing.T) {
 		t.Errorf("a write beyond the end: %v", err)
 	}
 	var told interface{ Outcome() string }
-	if err := s.Healthy(); !errors.As(err, &told) || told.Outcome() != "full" ||
-		!errors.Is(err, ErrFailed) {
-		t.Errorf("health: %v", err)
-	}
+	err := s.Healthy()
+	require.ErrorAs(t, err, &told, "health")
+	assert.Equal(t, "full", told.Outcome(), "health")
+	assert.ErrorIs(t, err, ErrFailed, "health")
 	if got := mustGet(t, s, testKey(1)); string(got) != string(want) {
 		t.Errorf("got %q", got)
 	}
@@ -277,9 +277,7 @@ func TestFullDisk(t *testing.T) {
 		_, err = w.Write(make([]byte, 1<<20))
 	}
 	err = errors.Join(err, w.Close())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	live.SetCapacity(live.Used())
 	s = mustOpen(t, cfg)
 	if got := mustGet(t, s, testKey(1)); string(got) != string(want) {
@@ -301,14 +299,14 @@ func TestExhaustedQuotaIsNoSpace(t *testing.T) {
 			}
 			return nil
 		})
-		if err := s.Space().ProbeSpace(); s.Space().CheckRoom(false) != nil || !errors.Is(err, syscall.EDQUOT) {
-			t.Errorf("%s: %v, %v", at, s.Space().CheckRoom(false), err)
-		}
+		err := s.Space().ProbeSpace()
+		require.NoError(t, s.Space().CheckRoom(false), at)
+		assert.ErrorIs(t, err, syscall.EDQUOT, at)
 		remove()
 	}
-	if err := s.Space().ProbeSpace(); err != nil || live.Used() > 1<<20 {
-		t.Errorf("with measureVolume: %v, %d bytes are used", err, live.Used())
-	}
+	err := s.Space().ProbeSpace()
+	require.NoError(t, err, "with measureVolume")
+	assert.LessOrEqual(t, live.Used(), int64(1<<20), "with measureVolume")
 }
 
 func TestVolumeSpace(t *testing.T) {
@@ -321,9 +319,8 @@ func TestVolumeSpace(t *testing.T) {
 		t.Errorf("%d of %d free, %v", free, total, err)
 	}
 	_, later, err := disk.VolumeSpace(filepath.Join(dir, "not", "made", "yet"))
-	if err != nil || later != total {
-		t.Errorf("of a directory that is to be made: %d, %v; want %d", later, err, total)
-	}
+	require.NoError(t, err, "of a directory that is to be made")
+	assert.Equal(t, total, later, "of a directory that is to be made")
 	for total, want := range map[int64]int64{
 		0: 0, 1000: 250, 1 << 30: 64<<20 + 1<<30/20, 1 << 40: 64<<20 + 1<<40/20,
 		100 << 20: 25 << 20,
@@ -334,7 +331,8 @@ func TestVolumeSpace(t *testing.T) {
 	}
 	s := mustOpen(t, Config{Dir: dir})
 	defer mustClose(t, s)
-	if st := s.Stats(); st.TotalBytes != total || st.FreeBytes <= 0 || st.ReserveBytes <= 0 {
-		t.Errorf("figures: %+v", st)
-	}
+	st := s.Stats()
+	assert.Equal(t, total, st.TotalBytes, "figures")
+	assert.Greater(t, st.FreeBytes, int64(0), "figures")
+	assert.Greater(t, st.ReserveBytes, int64(0), "figures")
 }

@@ -3,6 +3,8 @@ package storage
 import (
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -21,8 +23,6 @@ func TestStableTimestampOfAKey(t *testing.T) {
 	update(t, s, key, vclock.Sibling{Tombstone: true, Time: 10})
 	collect(t, s, group, 30)
 	want("collected", 30)
-	if err := s.Recovery().SetState(group, Recovering, "test"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Recovery().SetState(group, Recovering, "test"))
 	want("rolled back", 0)
 }

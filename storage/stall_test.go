@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
@@ -26,15 +28,11 @@ func TestStalledDiskRefusesWrites(t *testing.T) {
 		})
 		s.Sync(func(error) {})
 		time.Sleep(5*time.Second - time.Millisecond)
-		if err := s.Healthy(); err != nil {
-			t.Errorf("a slow disk: %v", err)
-		}
+		assert.NoError(t, s.Healthy(), "a slow disk")
 		mustPut(t, s, testKey(1), "slow")
 		time.Sleep(2 * time.Millisecond)
 		object, _, err := s.Get(testKey(1))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for what, err := range map[string]error{
 			"merge": s.Merge(testKey(2), object), "health": s.Healthy(),
 		} {
@@ -49,9 +47,7 @@ func TestStalledDiskRefusesWrites(t *testing.T) {
 		remove()
 		close(moves)
 		time.Sleep(time.Millisecond)
-		if err := s.Healthy(); err != nil {
-			t.Errorf("the disk moves again: %v", err)
-		}
+		assert.NoError(t, s.Healthy(), "the disk moves again")
 		mustPut(t, s, testKey(2), "after")
 		mustClose(t, s)
 		// a goroutine of goleveldb looks up once a second whether its database is closed

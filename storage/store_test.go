@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
@@ -19,18 +21,17 @@ func TestNeverWrittenIsEmptyNotAnError(t *testing.T) {
 	defer mustClose(t, s)
 	for range 2 { // from disk, then from the cache
 		object, digest, err := s.Get(testKey(1))
-		if object != nil || digest != 0 || err != nil {
-			t.Fatalf("got %x, %x, %v, want nothing", object, digest, err)
-		}
+		require.NoError(t, err)
+		require.Nil(t, object)
+		require.Zero(t, digest)
 	}
 	cached := func() bool { _, _, ok := s.TryGet(testKey(1), false); return ok }
 	for end := time.Now().Add(10 * time.Second); !cached(); { // not while the key is locked
 		if time.Now().After(end) {
 			t.Fatal("the absence of the key was not cached")
 		}
-		if _, _, err := s.Get(testKey(1)); err != nil {
-			t.Fatal(err)
-		}
+		_, _, err := s.Get(testKey(1))
+		require.NoError(t, err)
 	}
 	mustPut(t, s, testKey(1), "v")
 	wantValues(t, s, testKey(1), "v")
@@ -89,9 +90,7 @@ func TestObjectsOfEveryShapeSurviveReopening(t *testing.T) {
 		got[name]++
 		return true
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if len(got) != len(names)+5 {
 		t.Fatalf("listed %d keys, want %d", len(got), len(names)+5)
 	}
@@ -124,9 +123,7 @@ func TestMergeOfTheSameWritesNothing(t *testing.T) {
 	k := testKey(1)
 	newer, older := object(7, 2, "new"), object(7, 1, "old")
 	for _, o := range [][]byte{newer, newer, older} {
-		if err := s.Merge(k, o); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Merge(k, o))
 	}
 	wantValues(t, s, k, "new")
 	if got := s.Stats().Unchanged; got != 2 {
@@ -156,9 +153,8 @@ func TestUpdateFailureChangesNothing(t *testing.T) {
 	object, digest, err := s.Update(k, func(o vclock.Object, _ uint64) (vclock.Object, error) {
 		return o, nil
 	})
-	if err != nil || ring.Digest(object) != digest {
-		t.Fatalf("an update that changes nothing: digest %x of an object with %x, %v", digest, ring.Digest(object), err)
-	}
+	require.NoError(t, err, "an update that changes nothing")
+	require.Equal(t, digest, ring.Digest(object), "an update that changes nothing")
 }
 
 func TestLastWriteWinsKeepsOne(t *testing.T) {
@@ -176,23 +172,18 @@ func TestLastWriteWinsKeepsOne(t *testing.T) {
 		for bucket, want := range map[string][]string{"lww": {"b"}, "other": {"b", "a"}} {
 			k := ring.NewKey(bucket, time.Now().String())
 			for _, o := range order {
-				if err := s.Merge(k, o); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, s.Merge(k, o))
 			}
 			wantValues(t, s, k, want...)
 		}
 	}
 	k := ring.NewKey("lww", "k")
-	if err := s.Merge(k, a); err != nil {
-		t.Fatal(err)
-	}
-	if _, _, err := s.Update(k, func(o vclock.Object, _ uint64) (vclock.Object, error) {
+	require.NoError(t, s.Merge(k, a))
+	_, _, err := s.Update(k, func(o vclock.Object, _ uint64) (vclock.Object, error) {
 		o, _ = o.Put(9, vclock.Clock{}, vclock.Sibling{Time: 5, Value: []byte("c")})
 		return o, nil
-	}); err != nil {
-		t.Fatal(err)
-	}
+	})
+	require.NoError(t, err)
 	wantValues(t, s, k, "c")
 }
 
@@ -200,15 +191,13 @@ func TestMetaIsThereAfterPowerLoss(t *testing.T) {
 	disk := memdisk.New()
 	s := mustOpen(t, small(t, disk))
 	defer mustClose(t, s)
-	if v, err := s.GetMeta("x"); v != nil || err != nil {
-		t.Fatalf("absent meta: %x, %v", v, err)
-	}
+	v, err := s.GetMeta("x")
+	require.NoError(t, err, "absent meta")
+	require.Nil(t, v, "absent meta")
 	for _, step := range []struct{ name, value string }{
 		{"x", "1"}, {"partitions", "mine"}, {"y", "2"}, {"x", ""},
 	} {
-		if err := s.PutMeta(step.name, []byte(step.value)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.PutMeta(step.name, []byte(step.value)))
 	}
 	again := mustOpen(t, small(t, disk.Crash(memdisk.Nothing, nil)))
 	defer mustClose(t, again)
@@ -222,9 +211,7 @@ func TestMetaIsThereAfterPowerLoss(t *testing.T) {
 func TestPartitionCountIsPermanent(t *testing.T) {
 	cfg := Config{Dir: t.TempDir()}
 	s, err := Open(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if err := s.Merge(testKey(1), object(1, 1, "v")); !errors.Is(err, ErrPartitions) {
 		t.Fatalf("merge before the partition count is known: %v", err)
 	}
@@ -236,21 +223,15 @@ func TestPartitionCountIsPermanent(t *testing.T) {
 			t.Fatalf("%d partitions: %v", n, err)
 		}
 	}
-	if err := s.SetPartitions(256); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.SetPartitions(256))
 	mustClose(t, s)
 	s, err = Open(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer mustClose(t, s)
 	if err := s.SetPartitions(128); !errors.Is(err, ErrPartitions) {
 		t.Fatalf("another count: %v", err)
 	}
-	if err := s.Merge(testKey(1), object(1, 1, "v")); err != nil {
-		t.Fatalf("the count is known from before: %v", err)
-	}
+	require.NoError(t, s.Merge(testKey(1), object(1, 1, "v")), "the count is known from before")
 }
 
 func TestPartitionOfIsTheTopBits(t *testing.T) {

@@ -11,6 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/race"
 )
 
@@ -18,13 +21,9 @@ import (
 // process, because the limit is per process.
 func TestTooFewFileHandles(t *testing.T) {
 	if dir := os.Getenv("TEST_FEW_HANDLES_DIR"); dir != "" {
-		if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 64, Max: 64}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 64, Max: 64}))
 		_, err := Open(Config{Dir: dir})
-		if err == nil || !strings.Contains(err.Error(), "64") {
-			t.Fatalf("got %v", err)
-		}
+		require.ErrorContains(t, err, "64")
 		return
 	}
 	dir := t.TempDir()
@@ -56,14 +55,10 @@ func TestNoFreeFileHandle(t *testing.T) {
 		mustPut(t, s, testKey(i), strings.Repeat("v", 1000))
 	}
 	var limit syscall.Rlimit
-	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
 	few := limit
 	few.Cur = 100
-	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &few); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &few))
 	var clients []*os.File
 	for {
 		f, err := os.Open(os.DevNull)
@@ -80,9 +75,7 @@ func TestNoFreeFileHandle(t *testing.T) {
 	for _, f := range clients {
 		f.Close()
 	}
-	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit))
 	var n interface{ NotApplied() bool }
 	if synced != nil || !errors.As(refused, &n) || !n.NotApplied() {
 		t.Errorf("synced: %v; refused: %v", synced, refused)
@@ -93,7 +86,5 @@ func TestNoFreeFileHandle(t *testing.T) {
 			t.Fatal("no write is taken though handles are free again")
 		}
 	}
-	if err := errors.Join(wait(s), s.Healthy()); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, errors.Join(wait(s), s.Healthy()))
 }

@@ -6,6 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -103,20 +106,17 @@ func TestClosedHoldsForNewVersions(t *testing.T) {
 	defer mustClose(t, s)
 	key := testKey(1)
 	after := func() (got uint64) {
-		if _, _, err := s.Update(key, func(o vclock.Object, after uint64) (vclock.Object, error) {
+		_, _, err := s.Update(key, func(o vclock.Object, after uint64) (vclock.Object, error) {
 			got = after
 			return o, nil
-		}); err != nil {
-			t.Fatal(err)
-		}
+		})
+		require.NoError(t, err)
 		return got
 	}
 	if got := after(); got != 0 {
 		t.Fatalf("after %d", got)
 	}
-	if err := s.Tombstones().SetClosed(groupOf(s, key), 100); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Tombstones().SetClosed(groupOf(s, key), 100))
 	if got := after(); got != 100 {
 		t.Fatalf("after %d, want 100", got)
 	}
@@ -143,9 +143,7 @@ func TestClosedWaitsForWrites(t *testing.T) {
 			o, _ = o.Put(s.Incarnation(), o.Clock, vclock.Sibling{Time: after + 1, Value: []byte("v")})
 			return o, nil
 		})
-		if err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, err)
 	})
 	<-inside
 	closed := make(chan error, 1)
@@ -156,9 +154,7 @@ func TestClosedWaitsForWrites(t *testing.T) {
 	case <-time.After(20 * time.Millisecond):
 	}
 	close(goOn)
-	if err := <-closed; err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, <-closed)
 	wantSiblings(t, s, key, "v")
 	group.Wait()
 }
@@ -166,9 +162,7 @@ func TestClosedWaitsForWrites(t *testing.T) {
 // Operations that need the partition count fail with ErrPartitions until it is set.
 func TestTimestampsNeedThePartitionCount(t *testing.T) {
 	s, err := Open(small(t, memdisk.New()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer mustClose(t, s)
 	groups := []ring.ReplicaGroup{{Partition: 1, N: 3}}
 	if err := s.Tombstones().SetClosed(groups, 1); !errors.Is(err, ErrPartitions) {

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -21,9 +23,7 @@ func dropAll(t testing.TB, s *Store, c ring.ReplicaGroup, limit int) (dropped in
 	t.Helper()
 	for {
 		n, more, err := s.Tombstones().EvictGroup(c, limit)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		dropped += n
 		if !more {
 			return dropped
@@ -75,12 +75,8 @@ func TestDropRemovesAGroupAndNothingElse(t *testing.T) {
 		if _, _, err := s.Tombstones().EvictGroup(gone[0], 10); !errors.Is(err, ErrServing) {
 			t.Fatalf("a replica group with its vote: %v", err)
 		}
-		if err := errors.Join(s.Tombstones().SetClosed(gone, 50), s.Tombstones().SetStable(gone, 50), s.Tombstones().SetCollected(gone, 50)); err != nil {
-			t.Fatal(err)
-		}
-		if err := s.Recovery().SetState(gone, Transferring, "for a test"); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(s.Tombstones().SetClosed(gone, 50), s.Tombstones().SetStable(gone, 50), s.Tombstones().SetCollected(gone, 50)))
+		require.NoError(t, s.Recovery().SetState(gone, Transferring, "for a test"))
 		dropped := map[ring.ReplicaGroup]bool{}
 		for _, c := range gone {
 			if got := dropAll(t, s, c, limit); got != count[c] {
@@ -101,9 +97,7 @@ func TestDropRemovesAGroupAndNothingElse(t *testing.T) {
 			}
 		}
 		wantConsistent(t, s)
-		if err := s.Recovery().SetState(gone, Serving, ""); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Recovery().SetState(gone, Serving, ""))
 		if s.Recovery().RecoveringGroups() != nil {
 			t.Errorf("without votes: %v", s.Recovery().RecoveringGroups())
 		}
@@ -121,13 +115,13 @@ func TestDropOfMissingGroup(t *testing.T) {
 			t.Errorf("replica group %v was dropped", bad)
 		}
 	}
-	if n, more, err := s.Tombstones().EvictGroup(ring.ReplicaGroup{Partition: 1, N: 3}, 1); n != 0 || more ||
-		err != nil {
-		t.Errorf("an empty replica group: %d, %v, %v", n, more, err)
-	}
-	if err := s.Recovery().SetState(nil, Transferring, "for a test"); err != nil || s.Recovery().RecoveringGroups() != nil {
-		t.Errorf("%v, %v", err, s.Recovery().RecoveringGroups())
-	}
+	n, more, err := s.Tombstones().EvictGroup(ring.ReplicaGroup{Partition: 1, N: 3}, 1)
+	require.NoError(t, err, "an empty replica group")
+	assert.Zero(t, n, "an empty replica group")
+	assert.False(t, more, "an empty replica group")
+	err = s.Recovery().SetState(nil, Transferring, "for a test")
+	require.NoError(t, err)
+	assert.Nil(t, s.Recovery().RecoveringGroups())
 }
 
 // Gaining a group resets its timestamps on disk, even if it is already excluded from read quorums.
@@ -135,15 +129,9 @@ func TestTransferResetsTimestampsAgain(t *testing.T) {
 	live := memdisk.New()
 	s := mustOpen(t, small(t, live))
 	c := []ring.ReplicaGroup{{Partition: 3, N: 3}}
-	if err := s.Recovery().SetState(c, Transferring, "for a test"); err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(s.Tombstones().SetClosed(c, 9), s.Tombstones().SetStable(c, 9)); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Recovery().SetState(c, Transferring, "for a test, again"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Recovery().SetState(c, Transferring, "for a test"))
+	require.NoError(t, errors.Join(s.Tombstones().SetClosed(c, 9), s.Tombstones().SetStable(c, 9)))
+	require.NoError(t, s.Recovery().SetState(c, Transferring, "for a test, again"))
 	if got, want := s.Tombstones().Timestamps(c[0]), (Timestamps{Closed: 9}); got != want {
 		t.Errorf("timestamps %+v, want %+v", got, want)
 	}
@@ -175,9 +163,7 @@ func TestDropKeepsTheCounterFloor(t *testing.T) {
 	}
 	top := uint64(0)
 	for _, c := range s.Trees().Groups() {
-		if err := s.Recovery().SetState([]ring.ReplicaGroup{c}, Transferring, "for a test"); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Recovery().SetState([]ring.ReplicaGroup{c}, Transferring, "for a test"))
 		dropAll(t, s, c, 10_000)
 		top = max(top, highest[c])
 		if s.incarnation.floor.Load() != top {
@@ -201,13 +187,9 @@ func TestDropSkipsCorruptObjects(t *testing.T) {
 		update(t, s, testKey(i), vclock.Sibling{Tombstone: true, Time: uint64(10 + i)})
 	}
 	key := testKey(7)
-	if err := s.db.Put(record.AppendDataKey(nil, key), append(make([]byte, record.DigestLen), object1...), nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.db.Put(record.AppendDataKey(nil, key), append(make([]byte, record.DigestLen), object1...), nil))
 	groups := s.Trees().Groups()
-	if err := s.Recovery().SetState(groups, Transferring, "for a test"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Recovery().SetState(groups, Transferring, "for a test"))
 	if dropped, damaged := besideDamage(t, groups, s.Tombstones().EvictGroup); dropped != 59 || damaged != 1 {
 		t.Fatalf("%d dropped, %d replica groups damaged", dropped, damaged)
 	}
@@ -221,9 +203,8 @@ func TestDropSkipsCorruptObjects(t *testing.T) {
 		dropAll(t, s, c, 10)
 	}
 	wantConsistent(t, s)
-	if len(s.Trees().Groups()) > 0 || len(s.Tombstones().TombstoneStats()) > 0 {
-		t.Errorf("left: %v, %v", s.Trees().Groups(), s.Tombstones().TombstoneStats())
-	}
+	assert.Empty(t, s.Trees().Groups(), "left")
+	assert.Empty(t, s.Tombstones().TombstoneStats(), "left")
 }
 
 // A leaf is cleared even if some of its objects were missing.
@@ -231,13 +212,9 @@ func TestDropClearsLeavesOfMissingObjects(t *testing.T) {
 	s := mustOpen(t, Config{Dir: t.TempDir(), CacheBytes: -1})
 	defer mustClose(t, s)
 	mustPut(t, s, testKey(1), "v")
-	if err := s.db.Delete(record.AppendDataKey(nil, testKey(1)), nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.db.Delete(record.AppendDataKey(nil, testKey(1)), nil))
 	c := s.groups.groupOf(testKey(1))
-	if err := s.Recovery().SetState([]ring.ReplicaGroup{c}, Transferring, "for a test"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Recovery().SetState([]ring.ReplicaGroup{c}, Transferring, "for a test"))
 	if n := dropAll(t, s, c, 10); n != 0 || len(s.Trees().Groups()) > 0 {
 		t.Errorf("%d dropped, left %v", n, s.Trees().Groups())
 	}
@@ -267,9 +244,7 @@ func TestDropSurvivesCrashes(t *testing.T) {
 		if i%2 == 0 {
 			continue
 		}
-		if err := s.Recovery().SetState([]ring.ReplicaGroup{c}, Transferring, "for a test"); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Recovery().SetState([]ring.ReplicaGroup{c}, Transferring, "for a test"))
 		dropAll(t, s, c, 5)
 		mustPut(t, s, testKey(i), strings.Repeat("x", 3000))
 	}
@@ -304,9 +279,7 @@ func TestDropUnderConcurrency(t *testing.T) {
 	for p := range testPartitions {
 		groups = append(groups, ring.ReplicaGroup{Partition: p, N: 3})
 	}
-	if err := s.Recovery().SetState(groups, Transferring, "for a test"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Recovery().SetState(groups, Transferring, "for a test"))
 	failed := make(chan error, 3)
 	stop := make(chan struct{})
 	loop := func(fn func(i int) error) {
@@ -344,16 +317,13 @@ func TestDropUnderConcurrency(t *testing.T) {
 	rounds := effort.Pick(1, 5)
 	for range rounds {
 		for _, c := range groups {
-			if _, _, err := s.Tombstones().EvictGroup(c, 300); err != nil {
-				t.Fatal(err)
-			}
+			_, _, err := s.Tombstones().EvictGroup(c, 300)
+			require.NoError(t, err)
 		}
 	}
 	close(stop)
 	for range 3 {
-		if err := <-failed; err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, <-failed)
 	}
 	wantConsistent(t, s)
 }
@@ -407,9 +377,7 @@ func TestDropKeepsMisgroupedObjects(t *testing.T) {
 	}
 	update(t, s, other, vclock.Sibling{Value: []byte("v")})
 	n = 5 // the settings come
-	if err := s.Recovery().SetState([]ring.ReplicaGroup{group}, Transferring, "a test"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Recovery().SetState([]ring.ReplicaGroup{group}, Transferring, "a test"))
 	for more := true; more; {
 		var err error
 		_, more, err = s.Tombstones().EvictGroup(group, 10)

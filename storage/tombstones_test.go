@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -43,15 +44,11 @@ func TestCollectRemovesOnlyCollectedObjects(t *testing.T) {
 		}
 	}
 	groups := s.Trees().Groups()
-	if err := errors.Join(s.Tombstones().SetClosed(groups, 20), s.Tombstones().SetStable(groups, 20)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(s.Tombstones().SetClosed(groups, 20), s.Tombstones().SetStable(groups, 20)))
 	if got := purgeAll(t, s, groups); got != 0 {
 		t.Fatalf("%d dropped before anything was collected", got)
 	}
-	if err := s.Tombstones().SetCollected(groups, 10); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Tombstones().SetCollected(groups, 10))
 	for round := range 2 {
 		if got, want := purgeAll(t, s, groups), len(goes)*(1-round); got != want {
 			t.Fatalf("round %d: %d dropped, want %d", round, got, want)
@@ -72,9 +69,7 @@ func TestForget(t *testing.T) {
 	update(t, s, key, vclock.Sibling{Value: []byte("v")})
 	update(t, s, key, vclock.Sibling{Tombstone: true})
 	_, digest, err := s.Get(key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, step := range []struct {
 		key    ring.Key
 		digest uint64
@@ -82,9 +77,9 @@ func TestForget(t *testing.T) {
 	}{
 		{key, digest + 1, false}, {testKey(2), digest, true}, {key, digest, true}, {key, digest, true},
 	} {
-		if got, err := s.Tombstones().RemoveIfUnchanged(step.key, step.digest); got != step.want || err != nil {
-			t.Fatalf("%+v: %v, %v", step, got, err)
-		}
+		got, err := s.Tombstones().RemoveIfUnchanged(step.key, step.digest)
+		require.NoError(t, err, "%+v", step)
+		require.Equal(t, step.want, got, "%+v", step)
 	}
 	if dot := update(t, s, key, vclock.Sibling{Value: []byte("w")}).Siblings[0].Dot; dot.Counter != 3 {
 		t.Fatalf("the next version is %v, want counter 3", dot)
@@ -116,13 +111,9 @@ func TestCollectSkipsCorruptObjects(t *testing.T) {
 		update(t, s, testKey(i), vclock.Sibling{Tombstone: true, Time: 10})
 	}
 	key := testKey(7)
-	if err := s.db.Put(record.AppendDataKey(nil, key), append(make([]byte, record.DigestLen), object1...), nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.db.Put(record.AppendDataKey(nil, key), append(make([]byte, record.DigestLen), object1...), nil))
 	groups := s.Trees().Groups()
-	if err := errors.Join(s.Tombstones().SetClosed(groups, 20), s.Tombstones().SetStable(groups, 20), s.Tombstones().SetCollected(groups, 20)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(s.Tombstones().SetClosed(groups, 20), s.Tombstones().SetStable(groups, 20), s.Tombstones().SetCollected(groups, 20)))
 	if dropped, damaged := besideDamage(t, groups, s.Tombstones().Collect); dropped != 49 || damaged != 1 {
 		t.Fatalf("%d dropped, %d replica groups damaged", dropped, damaged)
 	}
@@ -183,20 +174,14 @@ func TestCollectionSurvivesCrashes(t *testing.T) {
 			}
 		}
 		at += 100
-		if err := s.Tombstones().SetClosed(groups, at); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Tombstones().SetClosed(groups, at))
 		mu.Lock()
 		closed = at
 		mu.Unlock()
-		if err := errors.Join(s.Tombstones().SetStable(groups, at), s.Tombstones().SetCollected(groups, at)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(s.Tombstones().SetStable(groups, at), s.Tombstones().SetCollected(groups, at)))
 		purgeAll(t, s, groups)
 		if round%2 == 0 {
-			if err := wait(s); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, wait(s))
 			mu.Lock()
 			for k := range gone {
 				synced[k] = true

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
@@ -97,9 +98,7 @@ func (m *treeModel) update(t *rapid.T) {
 		m.minted[name] = true
 		return out, nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if !given.Clock.Covers(m.want[k].Clock) || !slices.EqualFunc(given.Siblings, m.want[k].Siblings,
 		func(a, b vclock.Sibling) bool { return same(a, b) }) {
 		t.Fatalf("update of %q was given %+v, the store held %+v", k.Name, given, m.want[k])
@@ -160,19 +159,13 @@ func (m *treeModel) arrive(t *rapid.T, k ring.Key, o vclock.Object) {
 func (m *treeModel) collect(t *rapid.T) {
 	at := m.clock.now() - uint64(rapid.IntRange(0, 50).Draw(t, "ago"))
 	groups := m.groups()
-	if err := m.s.Tombstones().SetClosed(groups, at); err != nil {
-		t.Fatal(err)
-	}
-	if err := m.s.Tombstones().SetStable(groups, at); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.s.Tombstones().SetClosed(groups, at))
+	require.NoError(t, m.s.Tombstones().SetStable(groups, at))
 	for _, n := range m.n {
 		m.stables[n] = max(m.stables[n], at)
 	}
 	if rapid.Bool().Draw(t, "released") {
-		if err := m.s.Tombstones().SetCollected(groups, at); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.s.Tombstones().SetCollected(groups, at))
 		m.purge(groups)
 	}
 }
@@ -199,17 +192,13 @@ func (m *treeModel) groups() (out []ring.ReplicaGroup) {
 func (m *treeModel) forget(t *rapid.T) {
 	k := m.key(t)
 	_, digest, err := m.s.Get(k)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	at, ok := m.want[k].CollectableAt()
 	if !ok || at > m.stable(k) { // nobody would ask for it
 		digest++
 	}
 	gone, err := m.s.Tombstones().RemoveIfUnchanged(k, digest)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if gone != (m.want[k].Empty() || ok && at <= m.stable(k)) {
 		t.Fatalf("forgotten: %v, held %+v", gone, m.want[k])
 	}
@@ -236,9 +225,7 @@ func (m *treeModel) settings(t *rapid.T) {
 		}
 	}
 	m.n[bucket] = rapid.IntRange(1, 7).Draw(t, "n")
-	if err := m.s.trees.regroup(bucket, m.n[bucket]); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.s.trees.regroup(bucket, m.n[bucket]))
 	m.s.db.background.Wait()
 }
 
@@ -251,9 +238,7 @@ func (m *treeModel) reopen() {
 func (m *treeModel) crash(t *rapid.T) {
 	m.crashes++
 	if rapid.Bool().Draw(t, "synced") {
-		if err := wait(m.s); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, wait(m.s))
 	}
 	residue := memdisk.Residue(rapid.IntRange(0, 2).Draw(t, "residue"))
 	after := m.disk.Crash(residue, rand.New(rand.NewPCG(m.crashes, rapid.Uint64().Draw(t, "seed"))))
@@ -264,9 +249,7 @@ func (m *treeModel) crash(t *rapid.T) {
 	// The crash may have undone a change of a replica count. The store would repeat it with the next
 	// operation, and would reject garbage collection until it has rebuilt the trees.
 	for _, bucket := range slices.Sorted(maps.Keys(m.n)) {
-		if err := m.s.trees.regroupIfChanged(bucket); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.s.trees.regroupIfChanged(bucket))
 	}
 	m.s.db.background.Wait()
 	for n, want := range m.stables {
@@ -275,12 +258,11 @@ func (m *treeModel) crash(t *rapid.T) {
 		}
 	}
 	m.want = map[ring.Key]vclock.Object{}
-	if err := scan(m.s, func(k ring.Key, object []byte) bool {
+	err := scan(m.s, func(k ring.Key, object []byte) bool {
 		m.hold(k, mustDecode(m.test, slices.Clone(object)))
 		return true
-	}); err != nil {
-		t.Fatal(err)
-	}
+	})
+	require.NoError(t, err)
 	// What was not on disk was on no other owner either, as far as this test goes; but a stable
 	// timestamp promises that what is older was here.
 	m.sent = map[ring.Key][]vclock.Object{}
@@ -350,9 +332,9 @@ func TestTreesMatchModel(t *testing.T) {
 			"verify": func(t *rapid.T) {
 				p := rapid.IntRange(0, testPartitions-1).Draw(t, "partition")
 				got, err := m.s.Trees().Scrub(p, func(int) error { return nil })
-				if err != nil || got.Corrupt > 0 || got.WrongLeaves > 0 {
-					t.Fatalf("%+v, %v", got, err)
-				}
+				require.NoError(t, err)
+				require.LessOrEqual(t, got.Corrupt, 0)
+				require.LessOrEqual(t, got.WrongLeaves, 0)
 			},
 		})
 	})

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
@@ -161,37 +162,27 @@ func update(t testing.TB, s *Store, key ring.Key, v vclock.Sibling) vclock.Objec
 		o, _ = o.Put(s.Incarnation(), o.Clock, v)
 		return o, nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	o, err := vclock.DecodeObject(object)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return o
 }
 
 func merge(t testing.TB, s *Store, key ring.Key, o vclock.Object) {
 	t.Helper()
-	if err := s.Merge(key, vclock.AppendObject(nil, o)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Merge(key, vclock.AppendObject(nil, o)))
 }
 
 // stored is the object that is stored under a key.
 func stored(t testing.TB, s *Store, key ring.Key) vclock.Object {
 	t.Helper()
 	object, _, err := s.Get(key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if object == nil {
 		return vclock.Object{}
 	}
 	o, err := vclock.DecodeObject(object)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return o
 }
 
@@ -206,9 +197,7 @@ func collect(t testing.TB, s *Store, groups []ring.ReplicaGroup, at uint64) (dro
 	for _, step := range []func([]ring.ReplicaGroup, uint64) error{
 		s.Tombstones().SetClosed, s.Tombstones().SetStable, s.Tombstones().SetCollected,
 	} {
-		if err := step(groups, at); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, step(groups, at))
 	}
 	return purgeAll(t, s, groups)
 }
@@ -220,9 +209,7 @@ func purgeAll(t testing.TB, s *Store, groups []ring.ReplicaGroup) (dropped int) 
 			var n int
 			var err error
 			n, more, err = s.Tombstones().Collect(c, 3)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			dropped += n
 		}
 	}
@@ -304,9 +291,7 @@ func TestEqualObjectsHaveEqualLeaves(t *testing.T) {
 func mustDecode(t testing.TB, object []byte) vclock.Object {
 	t.Helper()
 	o, err := vclock.DecodeObject(object)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return o
 }
 

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -33,9 +35,7 @@ func threeOwners(t *testing.T) (stable *ring.Layout, owners []ring.NodeID) {
 	stable, err := ring.NewLayout("test", 16, []ring.Member{
 		{ID: id("a"), Name: "a", Weight: 1}, {ID: id("b"), Name: "b", Weight: 1}, {ID: id("c"), Name: "c", Weight: 1},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return stable, stable.Owners(0, 3)
 }
 
@@ -60,13 +60,9 @@ func TestOnlyFirstOwnerMayCoordinate(t *testing.T) {
 func TestRequestsAreRejectedDuringRingChange(t *testing.T) {
 	stable, owners := threeOwners(t)
 	filling, err := stable.BeginChange(stable.Members()[:2], nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	joint, err := filling.AdvancePhase()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, l := range []*ring.Layout{filling, joint} {
 		c := collector(owners[1], l)
 		for _, kind := range []byte{KindAsk, KindClose, KindCommit, KindCollect} {

@@ -12,6 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -84,9 +87,7 @@ func (g *testNode) running(t *testing.T) {
 func (p envelope) hints(t *testing.T) []message.Object {
 	t.Helper()
 	got, err := message.ParseRequest(p.request[1:], request{})
-	if err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, err)
 	return got.objects
 }
 
@@ -114,10 +115,11 @@ func TestHintsDelivered(t *testing.T) {
 		if a.left() != 10_000 || p.sent != 0 {
 			t.Fatalf("%d hints left, %d messages, while the target is away", a.left(), p.sent)
 		}
-		if s := a.Status(); !s.Known || len(s.Targets) != 1 || s.Targets[0].Count != 10_000 ||
-			!strings.Contains(s.Targets[0].Error, "is dead") {
-			t.Errorf("status %+v", s)
-		}
+		s := a.Status()
+		assert.True(t, s.Known, "s.Known")
+		require.Len(t, s.Targets, 1)
+		assert.Equal(t, 10_000, s.Targets[0].Count)
+		assert.Contains(t, s.Targets[0].Error, "is dead")
 		p.setDown(b.id, false)
 		began := time.Now()
 		a.NodeConnected()
@@ -263,9 +265,9 @@ func TestHintsBadObjects(t *testing.T) {
 			return k == refused || k == malformed || k == gone || k == large
 		}))
 		s := a.Status().Targets
-		if len(s) != 1 || s[0].Error == "" || s[0].Delivered != 97 {
-			t.Errorf("status %+v", s)
-		}
+		require.Len(t, s, 1)
+		assert.NotEmpty(t, s[0].Error)
+		assert.Equal(t, uint64(97), s[0].Delivered)
 		delete(b.store.broken, refused)
 		time.Sleep(maxRetryDelay)
 		a.deliver(t.Context())
@@ -324,9 +326,7 @@ func TestHintsFormerOwner(t *testing.T) {
 				}
 			}
 			next, err := p.layout.WithMembers(members)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			partition := next.Partition(key.Token)
 			if next.Owns(target.id, partition, 3) {
 				t.Fatal("the layout moved other partitions")
@@ -358,9 +358,8 @@ func TestHintsFormerOwner(t *testing.T) {
 					t.Errorf("%s: owner n%s has %v", gone, g.id[31:], got)
 				}
 			}
-			if len(target.store.data) > 1 || fallback.store.hints[target.id][key] != nil {
-				t.Errorf("%s: %d objects on the former owner, hint %v", gone, len(target.store.data), fallback.store.hints[target.id][key])
-			}
+			require.LessOrEqual(t, len(target.store.data), 1, gone)
+			assert.Nil(t, fallback.store.hints[target.id][key], gone)
 			if stays := p.layout.Owns(target.id, p.layout.Partition(own.Token), 3) &&
 				gone == "dead"; !stays && fallback.store.hints[target.id][own] != nil {
 				t.Errorf("%s: the own hint is left", gone)
@@ -378,9 +377,9 @@ func TestHintsTargetSaysItIsNoOwner(t *testing.T) {
 		for _, n := range []int{2, 3} {
 			target.store.replicas = n
 			fallback.deliver(t.Context())
-			if got := len(target.store.values(key)); got != n-2 || int(fallback.left()) != 3-n {
-				t.Errorf("n=%d: %d values, %d hints left", n, got, fallback.left())
-			}
+			got := len(target.store.values(key))
+			assert.Equal(t, n-2, got, "n=%d", n)
+			assert.Equal(t, 3-n, int(fallback.left()), "n=%d", n)
 			time.Sleep(maxRetryDelay)
 		}
 	})
@@ -467,9 +466,9 @@ func TestHintsPaused(t *testing.T) {
 		if a.left() != left || left == 0 || left == 5000 {
 			t.Errorf("%d hints left when it was paused, %d later", left, a.left())
 		}
-		if s := a.Status().Targets; !strings.Contains(s[0].Error, "paused") || !a.Status().Paused {
-			t.Errorf("status %+v", s)
-		}
+		s := a.Status().Targets
+		assert.Contains(t, s[0].Error, "paused")
+		assert.True(t, a.Status().Paused, "a.Status().Paused")
 		a.SetPaused(false)
 		time.Sleep(time.Minute)
 		if a.left() != 0 {
@@ -535,9 +534,7 @@ func TestHintsReceiverChecks(t *testing.T) {
 		} {
 			m := message.EncodeRequest(Kind, &request{[]message.Object{{Key: key, Data: test.object}}})
 			b, err := test.g.Handle(t.Context(), p.ids[0], p.layout, m[1:])
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			got, err := message.ParseResponse(b, make(response, 1))
 			if err != nil || got[0].status != test.want || got[0].status >= statusNotOwner &&
 				got[0].reason == "" {
@@ -598,9 +595,7 @@ func TestHintsWhileTheRingChanges(t *testing.T) {
 			}
 		}
 		next, err := p.layout.BeginChange(members, []ring.NodeID{lost.id})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		partition := next.Partition(key.Token)
 		gains := next.NewOwners(partition, 3)
 		if len(gains) != 1 {
@@ -645,9 +640,7 @@ func TestHintsWhileTheRingChanges(t *testing.T) {
 			t.Errorf("the gaining node has %+v", got)
 		}
 		p.layout, err = next.CancelChange()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		owner.own(gainer, []ring.Key{key}) // no longer an owner: anti-entropy does the rest
 		owner.NodeConnected()
 		owner.deliver(t.Context())

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
@@ -234,9 +236,7 @@ func newTestCluster(t testing.TB, n int, change func(*Config)) *testCluster {
 		members = append(members, ring.Member{ID: id, Name: fmt.Sprintf("n%d", i+1), Weight: 1})
 	}
 	layout, err := ring.NewLayout("party", 1<<10, members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	p.layout = layout
 	for _, id := range p.ids {
 		g := &testNode{testCluster: p, id: id, store: newMemStore(p.actor())}

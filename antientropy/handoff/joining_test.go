@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -14,17 +16,11 @@ func TestHintsForJoiningNode(t *testing.T) {
 		p := newTestCluster(t, 3, nil)
 		all := p.layout.Members()
 		before, err := ring.NewLayout("party", 1<<10, all[:2])
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		transferring, err := before.BeginChange(all, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		p.layout, err = transferring.AdvancePhase()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		owner, joining := p.nodes[all[0].ID], p.nodes[all[2].ID]
 		owner.own(joining, []ring.Key{key})
 

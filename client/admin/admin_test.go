@@ -6,10 +6,12 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"reflect"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -21,9 +23,7 @@ func serve(t *testing.T, timeout time.Duration, handler http.HandlerFunc) *clien
 	server := httptest.NewServer(handler)
 	t.Cleanup(server.Close)
 	c, err := client.New(client.Config{Nodes: []string{server.URL}, Timeout: timeout})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(c.Close)
 	return c
 }
@@ -34,9 +34,7 @@ func TestCalls(t *testing.T) {
 	status := 200
 	c := serve(t, 30*time.Second, func(w http.ResponseWriter, r *http.Request) {
 		b, err := io.ReadAll(r.Body)
-		if err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, err)
 		query := r.URL.Query()
 		query.Del("deadline") // it depends on the time
 		r.URL.RawQuery = query.Encode()
@@ -77,16 +75,17 @@ func TestCalls(t *testing.T) {
 		{func() (any, error) { return SafeToStop(ctx, c, "n 1") }, "GET /v1/cluster/safe-to-stop?node=n+1&timeout=30s", `{"safe":true}`},
 	} {
 		answer = test.answer
-		if _, err := test.call(); err != nil || sent != test.want {
-			t.Errorf("got %s, %v, want %s", sent, err, test.want)
-		}
+		_, err := test.call()
+		require.NoError(t, err)
+		assert.Equal(t, test.want, sent)
 	}
 	answer = `{"buckets":{"a":{"n":1,"r":1,"w":"all","dw":0}},"without_settings":["b"]}`
 	all, err := Buckets(ctx, c)
-	if err != nil || all.All()["a"].W.Count(5) != 5 || all.All()["a"].R != "1" ||
-		!reflect.DeepEqual(all.All()["b"], api.DefaultBucket) || string(all.Raw) != answer {
-		t.Errorf("got %+v, %v", all, err)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, 5, all.All()["a"].W.Count(5))
+	assert.Equal(t, api.Level("1"), all.All()["a"].R)
+	assert.Equal(t, api.DefaultBucket, all.All()["b"])
+	assert.Equal(t, answer, string(all.Raw))
 
 	// Refusals come with their reasons, and with the plan where there is one; that a node cannot be
 	// stopped is no error.
@@ -94,14 +93,17 @@ func TestCalls(t *testing.T) {
 		`"reasons":["first","second"],"plan":{"ring":7,"refused":["first","second"]}}`
 	_, err = ChangeRing(ctx, c, change, false)
 	var e *client.Error
-	if !errors.As(err, &e) || len(e.Reasons) != 2 || e.Plan == nil || e.Plan.Ring != 7 ||
-		!strings.Contains(err.Error(), "nothing was changed") {
-		t.Errorf("got %v", err)
-	}
-	if s, err := SafeToStop(ctx, c, "n1"); err != nil || s.Safe || s.Node != "n1" ||
-		len(s.Reasons) != 2 || string(s.Raw) != answer {
-		t.Errorf("got %+v, %v", s, err)
-	}
+	require.ErrorAs(t, err, &e)
+	require.Len(t, e.Reasons, 2)
+	require.NotNil(t, e.Plan)
+	assert.Equal(t, uint64(7), e.Plan.Ring)
+	assert.ErrorContains(t, err, "nothing was changed")
+	s, err := SafeToStop(ctx, c, "n1")
+	require.NoError(t, err)
+	assert.False(t, s.Safe, "s.Safe")
+	assert.Equal(t, "n1", s.Node)
+	require.Len(t, s.Reasons, 2)
+	assert.Equal(t, answer, string(s.Raw))
 	status, answer = 404, `{"code":"node_not_found","detail":"no n9"}`
 	if s, err := SafeToStop(ctx, c, "n9"); err == nil {
 		t.Errorf("got %+v, want an error", s)
@@ -125,9 +127,8 @@ func TestRepair(t *testing.T) {
 		"refused":      {400, []string{`{"code":"invalid_argument","detail":"no such partition"}`}, 0, "no such partition"},
 	} {
 		c := serve(t, 10*time.Millisecond, func(w http.ResponseWriter, r *http.Request) {
-			if r.Method != http.MethodPost || r.URL.RequestURI() != "/v1/repair?partition=5" {
-				t.Errorf("got %s %s", r.Method, r.URL)
-			}
+			assert.Equal(t, http.MethodPost, r.Method)
+			assert.Equal(t, "/v1/repair?partition=5", r.URL.RequestURI())
 			w.WriteHeader(test.status)
 			for _, line := range test.lines {
 				io.WriteString(w, line)

@@ -4,6 +4,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // Applications keep their access keys in configuration files, so the derivation must never change.
@@ -26,9 +29,8 @@ func TestAccessKeyNeedsGeneratedPassword(t *testing.T) {
 		{"shop", passwordPrefix + strings.Repeat("A", 2*passwordBytes)},
 	} {
 		_, err := AccessKey(credentials[0], credentials[1])
-		if err == nil || strings.Contains(err.Error(), password) {
-			t.Errorf("%q: got the error %v", credentials, err)
-		}
+		require.Error(t, err, "%q", credentials)
+		assert.NotContains(t, err.Error(), password, "%q", credentials)
 	}
 }
 

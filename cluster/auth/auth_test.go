@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
 
@@ -85,9 +87,7 @@ func TestInvalidGrants(t *testing.T) {
 func must[T any](t testing.TB) func(v T, err error) T {
 	return func(v T, err error) T {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return v
 	}
 }
@@ -147,9 +147,8 @@ func TestLimits(t *testing.T) {
 	if _, err := full.With(user); err == nil {
 		t.Error("there was room for one more user")
 	}
-	if _, err := full.With(users[7].WithGrants([]Grant{{Action: Admin}}, time.Time{})); err != nil {
-		t.Errorf("a known user: %v", err)
-	}
+	_, err := full.With(users[7].WithGrants([]Grant{{Action: Admin}}, time.Time{}))
+	assert.NoError(t, err, "a known user")
 	empty := newList(nil)
 	many := make([]Grant, maxGrants+1)
 	for i := range many {
@@ -209,8 +208,7 @@ func FuzzDecode(f *testing.F) {
 
 func TestGrantsCanNameEveryTable(t *testing.T) {
 	for _, name := range []string{"_migrations", ".hidden", "...", strings.Repeat("t", 255)} {
-		if _, err := ParseGrant("write " + name + "/prefix"); err != nil {
-			t.Error(err)
-		}
+		_, err := ParseGrant("write " + name + "/prefix")
+		assert.NoError(t, err)
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/golden"
 )
 
@@ -11,9 +13,7 @@ import (
 func TestGoldenSamples(t *testing.T) {
 	const password = "rondo_000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f"
 	accessKey, err := AccessKey("alice", password)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	users := userList{
 		{Name: "alice", passwordHash: hashPassword(password), Grants: []Grant{{Action: Admin}}},
 		{

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"filippo.io/age"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup/store"
@@ -149,15 +151,11 @@ func (t *table) write(s store.Store, keep string) (w *Writer, b *Backup, err err
 func restore(t *testing.T, s store.Store, b *Backup, identities ...age.Identity) map[string]string {
 	t.Helper()
 	r, err := NewReader(s, b, identities)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	values := map[string]string{}
 	for _, part := range r.RangesOfBucket("") {
 		objects, err := r.ReadRange(t.Context(), part)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, o := range objects {
 			values[o.Bucket+"/"+string(o.Key)] = string(o.Values[0].Data)
 		}
@@ -189,23 +187,19 @@ func TestSecondBackup(t *testing.T) {
 		s, keys := newMemory(), newTable(20_000, 200)
 		keys.rangeBits = 19
 		first, b1, err := keys.write(s, "")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		want1 := maps.Clone(keys.values)
 		if n := len(b1.Ranges); n < 4 || n > 30 || first.WrittenFiles.Load() != int64(n)+1 {
 			t.Errorf("%d ranges, %d files", n, first.WrittenFiles.Load())
 		}
 		again, b2, err := keys.write(s, "")
-		if err != nil || again.WrittenFiles.Load() != 1 || b2.Number != b1.Number+1 {
-			t.Errorf("nothing has changed: %d files, %v", again.WrittenFiles.Load(), err)
-		}
+		require.NoError(t, err, "nothing has changed")
+		assert.Equal(t, int64(1), again.WrittenFiles.Load(), "nothing has changed")
+		assert.Equal(t, b1.Number+1, b2.Number, "nothing has changed")
 		for round := range 3 {
 			keys.change(100, strings.Repeat("x", round+1))
 			next, b, err := keys.write(s, "")
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			share := 100 * float64(next.WrittenBytes.Load()) / float64(first.WrittenBytes.Load())
 			t.Logf("%d bytes, then %d: %.2f %%", first.WrittenBytes.Load(), next.WrittenBytes.Load(), share)
 			if share >= 1 {
@@ -235,9 +229,7 @@ func TestKilledAtAnyMoment(t *testing.T) {
 		want := map[time.Time]map[string]string{}
 		for i := range 3 {
 			_, b, err := keys.write(s, "")
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			want[b.Ended] = maps.Clone(keys.values)
 			keys.change(100, fmt.Sprint(i))
 			time.Sleep(48 * time.Hour)
@@ -254,9 +246,7 @@ func TestKilledAtAnyMoment(t *testing.T) {
 			killed.left = -1
 			catalog, err := ReadCatalog(t.Context(), killed)
 			all := catalog.IntactBackups()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if n := len(all); n < 2 || n > 4 || b == nil && n != 3 {
 				t.Fatalf("killed after %d operations: %d backups", left, n)
 			}
@@ -274,9 +264,7 @@ func TestKilledAtAnyMoment(t *testing.T) {
 			}
 			time.Sleep(48 * time.Hour)
 			_, b, err = keys.write(killed, "1d")
-			if err != nil {
-				t.Fatalf("after a backup that was killed: %v", err)
-			}
+			require.NoError(t, err, "after a backup that was killed")
 			if !maps.Equal(restore(t, killed, b), keys.values) {
 				t.Errorf("after one killed after %d operations, a backup has other keys", left)
 			}
@@ -295,18 +283,16 @@ func TestBackupsAfterClockWasAhead(t *testing.T) {
 	ahead := &Backup{Format: manifestFormat, Number: 7, Ended: time.Now().AddDate(1, 0, 0)}
 	ahead.Ended = ahead.Ended.Truncate(time.Second)
 	text, err := encodeManifest(ahead)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s.files[ahead.path()] = text
 	b := mustWrite(t, newTable(1, 10), s, "")
 	if time.Until(b.Ended) > time.Second {
 		t.Fatalf("the next backup ended at %v", b.Ended)
 	}
 	catalog, err := ReadCatalog(t.Context(), s)
-	if err != nil || len(catalog) != 2 || catalog.LastIntact().Number != 8 {
-		t.Fatalf("got %d backups, %v", len(catalog), err)
-	}
+	require.NoError(t, err)
+	require.Len(t, catalog, 2)
+	require.Equal(t, int64(8), catalog.LastIntact().Number)
 	if chosen := catalog.Until(ahead.Ended).LastIntact(); chosen.Number != 7 {
 		t.Errorf("the time of backup 7 selects backup %d", chosen.Number)
 	}
@@ -328,9 +314,7 @@ func TestRetention(t *testing.T) {
 		" 2d , 1h": {"11-29 23", "11-30 00"},
 	} {
 		var k Retention
-		if err := k.Set(rules); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, k.Set(rules))
 		var got []string
 		stay := k.selectKept(all)
 		for _, b := range all {
@@ -375,9 +359,8 @@ func TestPrune(t *testing.T) {
 			// so much that all is rewritten
 			keys.values[keys.keys[0]] = strings.Repeat(fmt.Sprint(i), 3000)
 			keys.values[keys.keys[9]] = newTable(1, 3000+i).values["b0/key-0"]
-			if _, _, err := keys.write(s, "2d"); err != nil {
-				t.Fatal(err)
-			}
+			_, _, err := keys.write(s, "2d")
+			require.NoError(t, err)
 			time.Sleep(25 * time.Hour)
 		}
 		catalog, err := ReadCatalog(t.Context(), s)
@@ -399,24 +382,19 @@ func TestVerify(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, keys := newMemory(), newTable(1000, 1000)
 		for i := range 2 {
-			if _, _, err := keys.write(s, ""); err != nil {
-				t.Fatal(err)
-			}
+			_, _, err := keys.write(s, "")
+			require.NoError(t, err)
 			keys.change(10, fmt.Sprint(i))
 			time.Sleep(24 * time.Hour)
 		}
 		verify := func() (files int, wrong []string) {
 			catalog, err := ReadCatalog(t.Context(), s)
 			all := catalog.IntactBackups()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			var mu sync.Mutex
 			err = Verify(t.Context(), s, all, nil, func(File) { mu.Lock(); files++; mu.Unlock() },
 				func(d *FileError) { wrong = append(wrong, d.File) })
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			return files, wrong
 		}
 		files, wrong := verify()
@@ -438,9 +416,7 @@ func TestVerify(t *testing.T) {
 			t.Errorf("missing: %v, want %s", wrong, victim)
 		}
 		_, b, err := keys.write(s, "")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if !maps.Equal(restore(t, s, b), keys.values) {
 			t.Error("the next backup has other keys")
 		}

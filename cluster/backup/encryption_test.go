@@ -10,18 +10,16 @@ import (
 	"time"
 
 	"filippo.io/age"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func newKey(t *testing.T) (*age.X25519Identity, Recipients) {
 	t.Helper()
 	identity, err := age.GenerateX25519Identity()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	recipients, err := ParseRecipients([]string{identity.Recipient().String()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return identity, recipients
 }
 
@@ -83,9 +81,8 @@ func TestWrongRecipients(t *testing.T) {
 	identity, _ := newKey(t)
 	for _, wrong := range []string{"", "age1x", "# comment", identity.String()} {
 		_, err := ParseRecipients([]string{identity.Recipient().String(), wrong})
-		if err == nil || strings.Contains(err.Error(), "SECRET") {
-			t.Errorf("%q: got %v", wrong, err)
-		}
+		require.Error(t, err, "%q", wrong)
+		assert.NotContains(t, err.Error(), "SECRET", "%q", wrong)
 	}
 }
 

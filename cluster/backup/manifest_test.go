@@ -10,15 +10,16 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cluster/backup/store"
 )
 
 func mustWrite(t *testing.T, keys *table, s *memory, keep string) *Backup {
 	t.Helper()
 	_, b, err := keys.write(s, keep)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return b
 }
 
@@ -32,9 +33,7 @@ func TestForeignFilesStay(t *testing.T) {
 			"backups/2000-13-01T00-00-00Z-1.json",
 		}
 		for _, name := range foreign {
-			if err := s.Put(t.Context(), name, []byte("{}")); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, s.Put(t.Context(), name, []byte("{}")))
 		}
 		time.Sleep(2 * orphanGracePeriod)
 		mustWrite(t, newTable(3, 10), s, "1d")
@@ -46,9 +45,9 @@ func TestForeignFilesStay(t *testing.T) {
 		catalog, err := ReadCatalog(t.Context(), s)
 		all := catalog.IntactBackups()
 		damaged := catalog.ManifestErrors()
-		if err != nil || len(all) != 1 || len(damaged) != 0 {
-			t.Errorf("got %d backups, damaged %v, error %v", len(all), damaged, err)
-		}
+		require.NoError(t, err)
+		require.Len(t, all, 1)
+		assert.Empty(t, damaged)
 	})
 }
 
@@ -85,22 +84,22 @@ func TestDamagedManifest(t *testing.T) {
 				catalog, err := ReadCatalog(t.Context(), s)
 				all := catalog.IntactBackups()
 				damaged := catalog.ManifestErrors()
-				if err != nil || len(all) != 1 || len(damaged) != 1 || damaged[0].File != old.path() {
-					t.Fatalf("got %d backups, damaged %v, error %v", len(all), damaged, err)
-				}
+				require.NoError(t, err)
+				require.Len(t, all, 1)
+				require.Len(t, damaged, 1)
+				require.Equal(t, old.path(), damaged[0].File)
 				if !maps.Equal(restore(t, s, all[0]), keys.values) || !maps.Equal(restore(t, s, old), oldKeys.values) {
 					t.Error("a backup has other keys")
 				}
 				keep := Retention{{1, 'd'}}
 				held, err := keep.Prune(t.Context(), s, "c")
-				if err != nil || held.HeldBytes == 0 || held.Bytes != 0 {
-					t.Errorf("with the damaged manifest: %+v, %v", held, err)
-				}
+				require.NoError(t, err, "with the damaged manifest")
+				assert.NotZero(t, held.HeldBytes, "with the damaged manifest")
+				assert.Zero(t, held.Bytes, "with the damaged manifest")
 				delete(s.files, old.path())
 				freed, err := keep.Prune(t.Context(), s, "c")
-				if err != nil || freed != (PruneResult{Bytes: held.HeldBytes}) {
-					t.Errorf("without it: %+v, %v", freed, err)
-				}
+				require.NoError(t, err, "without it")
+				assert.Equal(t, PruneResult{Bytes: held.HeldBytes}, freed, "without it")
 			})
 		})
 	}
@@ -113,9 +112,7 @@ func TestBackupsOfOtherClustersStay(t *testing.T) {
 		foreign := mustWrite(t, foreignKeys, s, "")
 		foreign.Cluster = "other"
 		text, err := encodeManifest(foreign)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		s.files[foreign.path()] = text
 		time.Sleep(2 * orphanGracePeriod)
 

@@ -16,6 +16,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -183,10 +186,11 @@ func TestUnresponsiveNodes(t *testing.T) {
 			t.Errorf("after %v: %v", time.Since(began), e.Silent)
 		}
 		h := nodes["n1"].History(t.Context(), "", false, time.Minute)
-		if len(h.Nodes) != 3 || h.Nodes[0].Now == nil || h.Nodes[1].Error == "" ||
-			h.Nodes[2].Error == "" || h.Points[0].Nodes != 1 {
-			t.Errorf("got %+v", h)
-		}
+		require.Len(t, h.Nodes, 3)
+		require.NotNil(t, h.Nodes[0].Now)
+		assert.NotEmpty(t, h.Nodes[1].Error)
+		assert.NotEmpty(t, h.Nodes[2].Error)
+		assert.Equal(t, 1, h.Points[0].Nodes)
 	})
 }
 
@@ -259,9 +263,9 @@ func TestOngoingFailures(t *testing.T) {
 func TestConditionsAreReportedAgainAfterStart(t *testing.T) {
 	w := eventDetector{self: "n1"}
 	got := w.detectEvents(time.Unix(1_800_000_000, 0), ClusterState{DiskFull: true, Loss: "a table is damaged"}, 0)
-	if len(got) != 2 || got[0].Kind != diskFull || got[1].Kind != dataLost {
-		t.Errorf("got %+v", got)
-	}
+	require.Len(t, got, 2)
+	assert.Equal(t, diskFull, got[0].Kind)
+	assert.Equal(t, dataLost, got[1].Kind)
 }
 
 // A joining node has no ring at first. Receiving the existing ring is not reported as a ring
@@ -378,9 +382,7 @@ func TestEventFile(t *testing.T) {
 		for range count {
 			l.add(api.Event{Kind: "a", Detail: strings.Repeat("x", 2*maxText)})
 		}
-		if err := l.flush(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, l.flush())
 		return l, err
 	}
 	count := func(l *eventLog) int { return len(l.since(time.Time{}, maxEvents)) }
@@ -388,17 +390,14 @@ func TestEventFile(t *testing.T) {
 		t.Fatalf("%v, %d events", err, count(l))
 	}
 	whole, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for end := 0; end <= len(whole); end += 7 {
-		if err := os.WriteFile(path, whole[:end], 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(path, whole[:end], 0o600))
 		kept := bytes.Count(whole[:end], []byte("}\n"))
-		if l, err := keep(dir, 1); err != nil || count(l) < kept+2 || count(l) > kept+3 {
-			t.Fatalf("cut at %d: %v, %d events, want those of %d whole lines", end, err, count(l), kept)
-		}
+		l, err := keep(dir, 1)
+		require.NoError(t, err, "cut at %d", end)
+		require.GreaterOrEqual(t, count(l), kept+2, "cut at %d", end)
+		require.LessOrEqual(t, count(l), kept+3, "cut at %d", end)
 	}
 	for name, damage := range map[string]func() error{
 		"zeros": func() error { return os.WriteFile(path, make([]byte, 1<<16), 0o600) },
@@ -407,39 +406,32 @@ func TestEventFile(t *testing.T) {
 		},
 		"huge": func() error { return os.Truncate(path, 1<<30) },
 	} {
-		if err := damage(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, damage())
 		if l, err := keep(dir, 1); count(l) != 2 || (err != nil) != (name == "huge") {
 			t.Errorf("%s: %v, %d events", name, err, count(l))
 		}
-		if l, err := keep(dir, 0); err != nil || count(l) != 3 {
-			t.Errorf("after %s: %v, %d events", name, err, count(l))
-		}
+		l, err := keep(dir, 0)
+		require.NoError(t, err, "after %s", name)
+		assert.Equal(t, 3, count(l), "after %s", name)
 	}
-	if err := errors.Join(os.Remove(path), os.Mkdir(path, 0o700)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(os.Remove(path), os.Mkdir(path, 0o700)))
 	l := new(eventLog)
 	errOpen := l.open(dir)
 	l.add(api.Event{Kind: "a"})
-	if errWrite := l.flush(); errOpen == nil || errWrite == nil || count(l) != 1 {
-		t.Errorf("a directory: %v, %v, %d events", errOpen, errWrite, count(l))
-	}
+	errWrite := l.flush()
+	require.Error(t, errOpen, "a directory")
+	require.Error(t, errWrite, "a directory")
+	assert.Equal(t, 1, count(l), "a directory")
 }
 
 // The file and the memory stay bounded, regardless of the number of events.
 func TestEventsAreBounded(t *testing.T) {
 	l, dir := new(eventLog), t.TempDir()
-	if err := l.open(dir); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, l.open(dir))
 	for i := range 5 * maxEvents {
 		l.add(api.Event{Kind: "a", At: time.Unix(int64(i), 0), Detail: strings.Repeat("x", 1000)})
 		if i%100 == 0 {
-			if err := l.flush(); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, l.flush())
 		}
 	}
 	info, err := os.Stat(filepath.Join(dir, fileName))
@@ -454,22 +446,16 @@ func TestEventsAreBounded(t *testing.T) {
 // A failure that recurs for days evicts only similar events, both in memory and on disk.
 func TestFloodOfEvents(t *testing.T) {
 	l, dir := new(eventLog), t.TempDir()
-	if err := l.open(dir); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, l.open(dir))
 	l.add(api.Event{Kind: ringChanged})
 	for i := range 5 * maxEvents {
 		l.add(api.Event{Kind: requestsFailed})
 		if i%100 == 0 {
-			if err := l.flush(); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, l.flush())
 		}
 	}
 	again := new(eventLog)
-	if err := again.open(dir); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, again.open(dir))
 	for _, l := range []*eventLog{l, again} {
 		if l.entries[0].Kind != ringChanged || len(l.entries) != maxEvents {
 			t.Errorf("%d events, the first is %s", len(l.entries), l.entries[0].Kind)
@@ -520,13 +506,9 @@ func FuzzAnswer(f *testing.F) {
 // Clients match on event kinds, so docs/operations/monitoring.md must list them all.
 func TestKindsAreDocumented(t *testing.T) {
 	code, err := os.ReadFile("detector.go")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	doc, err := os.ReadFile("../../docs/operations/monitoring.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	kinds := regexp.MustCompile(`(?m)^\t\w+ += "(\w+)"`).FindAllSubmatch(code, -1)
 	if len(kinds) < 10 {
 		t.Errorf("watcher.go has only %d kinds; has its form changed?", len(kinds))
@@ -580,7 +562,6 @@ func TestRingEventNamesReplacedAndRemovedMembers(t *testing.T) {
 		MemberIDs: map[string]string{"n1": "d"}, AutoRemoved: []string{"c"},
 	}, 0)
 	const want = "n1 was replaced, n2 left, n3 was dead and was removed automatically"
-	if len(events) != 1 || events[0].Detail != want {
-		t.Errorf("got %+v, want %q", events, want)
-	}
+	require.Len(t, events, 1)
+	assert.Equal(t, want, events[0].Detail)
 }

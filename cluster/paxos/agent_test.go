@@ -8,6 +8,9 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestProposalsAgree(t *testing.T) {
@@ -16,9 +19,8 @@ func TestProposalsAgree(t *testing.T) {
 			var all sync.WaitGroup
 			for _, node := range c.nodes {
 				all.Go(func() {
-					if _, err := node.propose(time.Hour, 1, "by "+node.id); err != nil {
-						t.Errorf("%d nodes: %v", n, err)
-					}
+					_, err := node.propose(time.Hour, 1, "by "+node.id)
+					assert.NoError(t, err, "%d nodes", n)
 				})
 			}
 			all.Wait()
@@ -171,10 +173,9 @@ func TestVotersThatDoNotParticipate(t *testing.T) {
 		c.nodes["c"].mu.Unlock()
 		c.set(func() { c.cut = func(from, to string) bool { return from == "b" || to == "b" } })
 		c.nodes["a"].adopt(3, "three")
-		if _, err := c.nodes["a"].propose(time.Minute, 4, "x"); !errors.Is(err, ErrNoMajority) ||
-			!strings.Contains(err.Error(), "c: does not participate: it has moved on to instance 5") {
-			t.Errorf("an old instance: %v", err)
-		}
+		_, err := c.nodes["a"].propose(time.Minute, 4, "x")
+		assert.ErrorIs(t, err, ErrNoMajority, "an old instance")
+		assert.ErrorContains(t, err, "c: does not participate: it has moved on to instance 5", "an old instance")
 	})
 }
 
@@ -206,9 +207,9 @@ func TestPending(t *testing.T) {
 			b.start()
 		}
 		c.set(func() { c.drop = nil })
-		if got, err := b.propose(time.Minute, 1, "y"); err != nil || got != "x" {
-			t.Fatalf("to find out: %q, %v", got, err)
-		}
+		got, err := b.propose(time.Minute, 1, "y")
+		require.NoError(t, err, "to find out")
+		require.Equal(t, "x", got, "to find out")
 		for _, n := range []*node{b, c.nodes["c"]} {
 			agent, _, _ := n.now()
 			if instance, value, _, ok := agent.UndecidedValue("ring"); !ok || instance != 1 ||
@@ -223,9 +224,9 @@ func TestPending(t *testing.T) {
 				t.Error("a register that nobody has used is pending")
 			}
 		}
-		if got, err := b.propose(time.Minute, 2, "z"); err != nil || got != "z" {
-			t.Fatalf("the next: %q, %v", got, err)
-		}
+		got, err = b.propose(time.Minute, 2, "z")
+		require.NoError(t, err, "the next")
+		require.Equal(t, "z", got, "the next")
 		agent, _, _ := b.now()
 		if instance, value, _, ok := agent.UndecidedValue("ring"); !ok || instance != 2 ||
 			string(value) != "z" {
@@ -241,9 +242,7 @@ func TestAbstain(t *testing.T) {
 		a := c.nodes["a"]
 		agent, _, _ := a.now()
 		for _, through := range []uint64{2, 1} {
-			if err := agent.Abstain("ring", through); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, agent.Abstain("ring", through))
 		}
 		if a.disk.puts != 1 {
 			t.Errorf("%d records were written, want 1", a.disk.puts)
@@ -270,10 +269,7 @@ func TestAbstain(t *testing.T) {
 		}
 		agent, _, _ = a.now()
 		a.disk.failing(errors.New("disk full"))
-		if err := agent.Abstain("ring", 9); err == nil ||
-			!strings.Contains(err.Error(), "disk full") {
-			t.Errorf("a full disk: %v", err)
-		}
+		assert.ErrorContains(t, agent.Abstain("ring", 9), "disk full", "a full disk")
 		a.disk.failing(nil)
 		if got, err := a.propose(20*time.Second, 4, "y"); err != nil || got != "y" {
 			t.Errorf("instance 4: %q, %v", got, err)

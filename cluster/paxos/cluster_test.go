@@ -12,6 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 // cluster is nodes on a network in memory, in virtual time. Messages are lost, doubled, late and
@@ -214,9 +216,7 @@ func (n *node) start() {
 	s := session{n.disk, n.disk.life}
 	n.disk.mu.Unlock()
 	agent, err := New(Config{Self: n.id, Peers: link{n, s.life}, Store: s, Admit: n.admit})
-	if err != nil {
-		n.c.t.Fatal(err)
-	}
+	require.NoError(n.c.t, err)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.life, n.agent = s.life, agent

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -18,9 +20,7 @@ func TestModelAgreesInEveryRun(t *testing.T) {
 	}
 	for _, attempts := range bounds {
 		m := newModel(noBug, attempts...)
-		if err := m.run(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.run())
 		if m.acceptedValue == 0 || m.acceptedValue == len(m.states) {
 			t.Errorf("a value is chosen in %d of %d states", m.acceptedValue, len(m.states))
 		}
@@ -63,14 +63,10 @@ func TestModelChoosesWithASingleProposer(t *testing.T) {
 	effort.Require(t, effort.Full)
 	for _, attempts := range [][]int{{2, 1}, {1, 1, 1}} {
 		m := newModel(noBug, attempts...)
-		if err := m.run(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.run())
 		for _, s := range m.states {
 			chosen, err := m.choice(s)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			runners := []*Proposer{
 				NewProposer("a", modelVoters, []byte("new")),
 				NewProposer("z", modelVoters, []byte("new")),

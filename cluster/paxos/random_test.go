@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
 
@@ -74,9 +75,7 @@ func (m *mess) send(p int) {
 // answers.
 func (m *mess) request(t *rapid.T, at addressed, lost bool) {
 	msg, err := decodeMessage(at.payload)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var a int
 	fmt.Sscanf(at.voter, "n%d", &a)
 	rec := m.acceptors[a]
@@ -120,18 +119,14 @@ func (m *mess) crash(t *rapid.T, a int) {
 		return
 	}
 	rec, err := decodeRecord(bytes.Clone(m.disks[a]))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	m.acceptors[a] = rec
 }
 
 // reply has an answer arrive.
 func (m *mess) reply(t *rapid.T, at addressed) {
 	ans, err := decodeResponse(at.payload)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	p := m.proposers[at.proposer]
 	before, _ := p.Request()
 	p.HandleReply(at.voter, ans.reply)

@@ -8,6 +8,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // prepare and accept are messages of an instance, as b sends them.
@@ -34,9 +37,7 @@ func (n *node) given(t *testing.T, payload []byte) (response, error) {
 		return response{}, err
 	}
 	a, err := decodeResponse(b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return a, nil
 }
 
@@ -89,12 +90,12 @@ func TestLoadedRecordIsSyncedBeforeReplying(t *testing.T) {
 			t.Fatal("a dead process has answered")
 		}
 		a.start()
-		if got, err := a.given(t, accept(1, 5, "x")); err != nil || !got.reply.Granted {
-			t.Fatalf("after the restart: %+v, %v", got, err)
-		}
+		got, err := a.given(t, accept(1, 5, "x"))
+		require.NoError(t, err, "after the restart")
+		require.True(t, got.reply.Granted, "after the restart")
 		a.crash(true)
 		a.start()
-		got, err := a.given(t, prepare(1, 6))
+		got, err = a.given(t, prepare(1, 6))
 		if err != nil || string(got.reply.Value) != "x" {
 			t.Errorf("after the power was lost: %+v, %v: want x accepted", got, err)
 		}
@@ -105,9 +106,8 @@ func TestLoadedRecordIsSyncedBeforeReplying(t *testing.T) {
 func TestFailedWriteIsNoPromise(t *testing.T) {
 	inBubble(t, 1, 1, func(c *cluster) {
 		a := c.nodes["a"]
-		if _, err := a.given(t, prepare(1, 1)); err != nil {
-			t.Fatal(err)
-		}
+		_, err := a.given(t, prepare(1, 1))
+		require.NoError(t, err)
 		a.disk.failing(errors.New("disk full"))
 		if got, err := a.given(t, accept(1, 5, "x")); err == nil ||
 			!strings.Contains(err.Error(), "handle Paxos request for ring 1: persist the acceptor state: disk full") {
@@ -134,9 +134,9 @@ func TestDamagedRecord(t *testing.T) {
 	inBubble(t, 1, 1, func(c *cluster) {
 		a := c.nodes["a"]
 		a.adopt(2, "two")
-		if got, err := a.given(t, accept(3, 5, "x")); err != nil || !got.reply.Granted {
-			t.Fatalf("got %+v, %v", got, err)
-		}
+		got, err := a.given(t, accept(3, 5, "x"))
+		require.NoError(t, err)
+		require.True(t, got.reply.Granted, "got.reply.Granted")
 		a.crash(true)
 		a.disk.written["paxos/ring"][20] ^= 1
 		a.start()
@@ -149,9 +149,7 @@ func TestDamagedRecord(t *testing.T) {
 				t.Errorf("%q is pending", value)
 			}
 		}
-		if err := agent.Abstain("ring", 3); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, agent.Abstain("ring", 3))
 		if got, err := a.given(t, prepare(3, 9)); err != nil || got.refused == "" {
 			t.Errorf("instance 3: %+v, %v", got, err)
 		}
@@ -175,9 +173,8 @@ func TestDamagedRecord(t *testing.T) {
 func TestStalledDisk(t *testing.T) {
 	inBubble(t, 3, 1, func(c *cluster) {
 		a := c.nodes["a"]
-		if _, err := a.given(t, accept(1, 1, "x")); err != nil {
-			t.Fatal(err)
-		}
+		_, err := a.given(t, accept(1, 1, "x"))
+		require.NoError(t, err)
 		hang := make(chan struct{})
 		a.disk.mu.Lock()
 		a.disk.hang = hang
@@ -205,9 +202,7 @@ func TestStalledDisk(t *testing.T) {
 		a.disk.hang = nil
 		a.disk.mu.Unlock()
 		close(hang)
-		if err := <-first; err != nil {
-			t.Errorf("the first message: %v", err)
-		}
+		assert.NoError(t, <-first, "the first message")
 	})
 }
 
@@ -233,9 +228,7 @@ func silent(t testing.TB) *Agent {
 		Self: "a", Peers: link{}, Store: session{d, 0},
 		Admit: func(string, uint64, string, []byte) Admission { return Admission{} },
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return agent
 }
 
@@ -256,10 +249,9 @@ func TestReplyToAnotherRequest(t *testing.T) {
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
 		_, err := agent.Propose(ctx, "ring", 1, []string{"b", "c"}, nil, []byte("x"))
-		if !errors.Is(err, ErrNoMajority) || errors.Is(err, ErrOutcomeUnknown) ||
-			!strings.Contains(err.Error(), "c: the reply belongs to another request") {
-			t.Errorf("got %v", err)
-		}
+		require.ErrorIs(t, err, ErrNoMajority)
+		require.NotErrorIs(t, err, ErrOutcomeUnknown)
+		assert.ErrorContains(t, err, "c: the reply belongs to another request")
 	})
 }
 

@@ -7,6 +7,9 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 var (
@@ -49,9 +52,9 @@ func TestEncodings(t *testing.T) {
 		wantSame(t, got, want, err)
 	}
 	long := response{refused: strings.Repeat("x", 2*maxReason)}
-	if got, err := decodeResponse(long.encode()); err != nil || len(got.refused) != maxReason {
-		t.Errorf("a long reason: %d bytes, %v", len(got.refused), err)
-	}
+	got, err := decodeResponse(long.encode())
+	require.NoError(t, err, "a long reason")
+	assert.Len(t, got.refused, maxReason, "a long reason")
 	largest := response{
 		reply: Reply{
 			Kind: Prepare, Ballot: highBallot, Granted: true, Promised: highBallot,
@@ -59,7 +62,7 @@ func TestEncodings(t *testing.T) {
 			Value:    make([]byte, MaxValue),
 		},
 	}
-	got, err := decodeResponse(largest.encode())
+	got, err = decodeResponse(largest.encode())
 	wantSame(t, got, largest, err)
 }
 
@@ -92,10 +95,9 @@ func TestBadEncodings(t *testing.T) {
 		}
 		other := bytes.Clone(good[name])
 		other[0] = 2
-		if err := decode(other); !errors.Is(err, ErrEncoding) ||
-			!strings.Contains(err.Error(), "version 2, this build reads 1") {
-			t.Errorf("%s of another format: %v", name, err)
-		}
+		err := decode(other)
+		assert.ErrorIs(t, err, ErrEncoding, "%s of another format", name)
+		assert.ErrorContains(t, err, "version 2, this build reads 1", "%s of another format", name)
 	}
 	for n := range good["record"] {
 		damaged := bytes.Clone(good["record"])

@@ -7,6 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
 )
@@ -95,9 +98,8 @@ func TestCancelledRemovalWaitsAgain(t *testing.T) {
 		w.host(5).kill()
 		w.until(2*testAutoRemove, "the removal begins", func() bool { return w.newest().Version() > 1 })
 		w.settle()
-		if _, err := w.manager(1).CancelChange(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		_, err := w.manager(1).CancelChange(t.Context())
+		require.NoError(t, err)
 		w.staysUnchanged(testAutoRemove * 3 / 4)
 	})
 }
@@ -115,9 +117,7 @@ func TestShrinkingIsBounded(t *testing.T) {
 		w.host(5).kill()
 		w.announces(1, "n5 will not be removed automatically: the cluster has already removed n6, and shrinks by at most 1 member")
 		w.staysUnchanged(2 * testAutoRemove)
-		if err := w.change(1, api.RingChange{Remove: []string{"n5"}}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.change(1, api.RingChange{Remove: []string{"n5"}}))
 		w.ends("n1 n2 n3 n4 n8")
 		w.host(4).kill()
 		w.ends("n1 n2 n3 n8")
@@ -139,9 +139,7 @@ func TestRecoveringOwnerPreventsRemoval(t *testing.T) {
 func TestBlockedChangeIsFreedFromAllDeadNodes(t *testing.T) {
 	inRemovingWorld(t, 5, 6, func(t *testing.T, w *world) {
 		w.with(func() { w.host(6).noFill = true })
-		if err := w.change(1, api.RingChange{Add: []string{"n6"}}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.change(1, api.RingChange{Add: []string{"n6"}}))
 		w.settle()
 		w.host(5).kill()
 		w.host(6).kill()
@@ -189,9 +187,7 @@ func TestRemovalKeepsTheZoneSpread(t *testing.T) {
 			n.Zone = zones[i-1 : i]
 		})
 		_, next, err := s.planChange(api.RingChange{Remove: []string{fmt.Sprint("n", len(zones))}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if got := describeZoneLoss(next, nil); (got != "") != reduced {
 			t.Errorf("zones %s: %q", zones, got)
 		}
@@ -221,9 +217,8 @@ func TestTimeUntilRemoval(t *testing.T) {
 		}
 		s := testSituation(t, 16, 5, 5, dead(5))
 		got, obstacle := s.timeUntilRemoval(s.awaitedDeadNodes(), reports)
-		if got != test.want || obstacle != test.obstacle {
-			t.Errorf("%s: got %v and %q, want %v and %q", name, got, obstacle, test.want, test.obstacle)
-		}
+		assert.Equal(t, test.want, got, name)
+		assert.Equal(t, test.obstacle, obstacle, name)
 	}
 }
 
@@ -248,9 +243,7 @@ func TestRemovedMemberRejoinsAfterItsHandoff(t *testing.T) {
 	})
 	s.automatic = true
 	_, removing, err := s.planChange(api.RingChange{Remove: []string{"n4"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	removed := removing.TargetLayout()
 	s.view = newView(testID(1), removed, []Node{testNode(1), testNode(2), testNode(3), testNode(4)}, Progress{})
 
@@ -260,9 +253,7 @@ func TestRemovedMemberRejoinsAfterItsHandoff(t *testing.T) {
 	} {
 		s.probeReports = map[ring.NodeID]progressReport{testID(4): {Progress: Progress{Retired: retired}}}
 		p, next, err := s.planChange(api.RingChange{Add: []string{string(testID(4))}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if got := strings.Join(p.Refused, "; "); got != want {
 			t.Errorf("cleaned up under ring %d: refused %q, want %q", retired, got, want)
 		}
@@ -348,9 +339,7 @@ func TestVacanciesFollowTheClusterSize(t *testing.T) {
 			}
 			s.view = newView(testID(1), layout, nodes, Progress{})
 			_, next, err := s.planChange(step.change)
-			if err != nil {
-				t.Fatalf("%s: %v", name, err)
-			}
+			require.NoError(t, err, name)
 			layout = next
 			if step.completes {
 				layout = next.TargetLayout()

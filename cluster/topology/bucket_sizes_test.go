@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -16,9 +18,7 @@ func TestBucketListNeedsEachPrimaryRegion(t *testing.T) {
 		members = append(members, ring.Member{ID: id, Name: name, Weight: 1, Region: name[:2], ReadReplica: name[:2] == "ap"})
 	}
 	l, err := ring.NewLayout("test", 16, members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for silent, want := range map[string]bool{"eu1 eu2 us1 us2": true, "ap1 ap2 ap3": true, "us1 us2 us3": false} {
 		got := coversEveryBucket(l, func(id ring.NodeID) bool {
 			m, _ := l.Member(id)

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
@@ -118,9 +120,7 @@ func TestChangesComplete(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			noFaults(t, inWorld(t, 1, test.members, 5, func(t *testing.T, w *world) {
 				w.settle()
-				if err := w.change(1, test.change); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, w.change(1, test.change))
 				if got := w.newest(); got.Version() != 2 || got.Phase() != ring.Transferring {
 					t.Fatalf("ring %d is %v", got.Version(), got.Phase())
 				}
@@ -191,9 +191,7 @@ func TestCancelAtEveryStep(t *testing.T) {
 						hit = hit || fmt.Sprintf("%s %d", at, version) == step
 					}
 				})
-				if err := w.change(1, api.RingChange{Add: []string{"n4"}}); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, w.change(1, api.RingChange{Add: []string{"n4"}}))
 				w.until(time.Minute, step, func() bool { w.mu.Lock(); defer w.mu.Unlock(); return hit })
 				w.until(10*time.Second, "n3 knows", func() bool { return w.layout(3).Version() >= 2 })
 				_, err := w.manager(3).CancelChange(t.Context())
@@ -207,9 +205,7 @@ func TestCancelAtEveryStep(t *testing.T) {
 				w.until(10*time.Second, "n2 knows", func() bool {
 					return w.layout(2).Version() == w.newest().Version()
 				})
-				if err := w.change(2, api.RingChange{Add: []string{"n5"}}); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, w.change(2, api.RingChange{Add: []string{"n5"}}))
 				if over {
 					w.ends("n1 n2 n3 n4 n5")
 				} else {
@@ -226,9 +222,7 @@ func TestOneChangeAtATime(t *testing.T) {
 	noFaults(t, inWorld(t, 1, 3, 5, func(t *testing.T, w *world) {
 		w.settle()
 		w.with(func() { w.host(4).noFill = true })
-		if err := w.change(1, api.RingChange{Add: []string{"n4"}}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.change(1, api.RingChange{Add: []string{"n4"}}))
 		w.until(10*time.Second, "n2 knows", func() bool { return w.layout(2).Phase() == ring.Transferring })
 		time.Sleep(2 * time.Second)
 		err := w.change(2, api.RingChange{Add: []string{"n5"}})
@@ -240,9 +234,8 @@ func TestOneChangeAtATime(t *testing.T) {
 				t.Errorf("%v: want %q in it", err, want)
 			}
 		}
-		if _, err := w.manager(2).CancelChange(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		_, err = w.manager(2).CancelChange(t.Context())
+		require.NoError(t, err)
 		if _, err := w.manager(2).CancelChange(t.Context()); codeOf(err) != Conflict {
 			t.Errorf("cancelled twice: %v", err)
 		}
@@ -291,11 +284,10 @@ func TestLostMemberIsNotWaitedFor(t *testing.T) {
 		w.settle()
 		w.host(1).kill() // the member of rank 0
 		w.settle()
-		if err := w.change(3, api.RingChange{
+		err := w.change(3, api.RingChange{
 			Replace: []api.Replacement{{Old: "n1", New: "n5"}},
-		}); err != nil {
-			t.Fatal(err)
-		}
+		})
+		require.NoError(t, err)
 		w.ends("n2 n3 n4 n5")
 		w.host(1).start(false) // it is not a member, and does no harm
 		time.Sleep(10 * time.Second)
@@ -316,9 +308,7 @@ func TestJointRevertsWhileANodeIsDown(t *testing.T) {
 				}
 			}
 		})
-		if err := w.change(1, api.RingChange{Add: []string{"n5"}}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.change(1, api.RingChange{Add: []string{"n5"}}))
 		w.until(time.Minute, "ring 4 is transferring again", func() bool { return w.newest().Version() == 4 })
 		w.host(3).kill()
 		if got := w.newest(); got.Phase() != ring.Transferring || got.MinVersion() != 0 {
@@ -353,9 +343,7 @@ func TestJointRevertsWhileANodeIsUnresponsive(t *testing.T) {
 				}
 			}
 		})
-		if err := w.change(1, api.RingChange{Add: []string{"n5"}}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.change(1, api.RingChange{Add: []string{"n5"}}))
 		w.until(time.Minute, "ring 4 is transferring again", func() bool { return w.newest().Version() == 4 })
 		time.Sleep(time.Minute)
 		if got := w.newest(); got.Version() != 4 || got.Phase() != ring.Transferring {
@@ -376,9 +364,7 @@ func TestJointRevertsWhenANodeDiesAfterAcknowledging(t *testing.T) {
 				w.host(5).noFill = w.host(5).noFill || at == "adopt joint"
 			}
 		})
-		if err := w.change(1, api.RingChange{Add: []string{"n5"}}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.change(1, api.RingChange{Add: []string{"n5"}}))
 		w.until(time.Minute, "everyone knows that all have acknowledged ring 3", func() bool {
 			for i := 1; i <= 5; i++ {
 				if !w.manager(i).AllAckedJointVersion(3) {
@@ -405,9 +391,7 @@ func TestChangeDurationIsLogged(t *testing.T) {
 		noFaults(t, inWorld(t, seed, 3, 4, func(t *testing.T, w *world) {
 			w.settle()
 			began := time.Now()
-			if err := w.change(1, api.RingChange{Add: []string{"n4"}}); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, w.change(1, api.RingChange{Add: []string{"n4"}}))
 			w.ends("n1 n2 n3 n4")
 			most := time.Since(began)
 			w.mu.Lock()

@@ -5,6 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
 )
@@ -29,9 +32,7 @@ func (w *world) renewed(i int) {
 	if err == nil {
 		err = w.manager(i).commitNextVersion(context.Background(), l, next, "test")
 	}
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	require.NoError(w.t, err)
 }
 
 // A node that does not know the newest ring has certainly changed nothing, and says so.
@@ -54,16 +55,13 @@ func TestCancelAlreadyDoneByAnotherNode(t *testing.T) {
 	noFaults(t, inWorld(t, 1, 3, 4, func(t *testing.T, w *world) {
 		w.settle()
 		w.with(func() { w.host(4).noFill = true })
-		if err := w.change(1, api.RingChange{Add: []string{"n4"}}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.change(1, api.RingChange{Add: []string{"n4"}}))
 		w.settle()
 		err := w.late(1,
 			func() error { _, err := w.manager(1).CancelChange(context.Background()); return err },
 			func() {
-				if _, err := w.manager(2).CancelChange(t.Context()); err != nil {
-					t.Error(err)
-				}
+				_, err := w.manager(2).CancelChange(t.Context())
+				assert.NoError(t, err)
 				w.renewed(2)
 			})
 		if err != nil || w.newest().Phase() != ring.Stable {

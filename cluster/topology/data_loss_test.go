@@ -6,6 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
 )
@@ -57,9 +60,7 @@ func TestPlanCountsRecoveringOwners(t *testing.T) {
 				delete(s.recovering, testID(3))
 			}
 			p, _, err := s.planChange(test.change)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if got := strings.Join(p.Refused, "; "); test.want == "" && got != "" ||
 				!strings.Contains(got, test.want) {
 				t.Errorf("refused with %q, want %q", got, test.want)
@@ -74,17 +75,13 @@ func TestOnlyMovingPartitionsAreAtRisk(t *testing.T) {
 	s := testSituation(t, 32, 4, 5, nil)
 	s.usedReplicaCounts = []int{1, 3}
 	_, next, err := s.planChange(join)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	moves, stays := 0, 0
 	for p := range 32 {
 		owner, moved := next.Owners(p, 1)[0], len(next.NewOwners(p, 1)) > 0
 		s.hear(int(owner[31]-'0'), []ring.ReplicaGroup{{Partition: p, N: 1}})
 		plan, _, err := s.planChange(join)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if refused := len(plan.Refused) > 0; refused != moved {
 			t.Errorf("partition %d moves: %v; refused with %q", p, moved, plan.Refused)
 		}
@@ -108,9 +105,7 @@ func TestPlanChecksEveryReplicaCount(t *testing.T) {
 			s.usedReplicaCounts = []int{1, 3}
 		}
 		p, _, err := s.planChange(api.RingChange{Remove: []string{"n3"}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if got := strings.Contains(strings.Join(p.Refused, "; "), "(n=1) would lose more than half"); got != asked {
 			t.Errorf("a bucket with n=1: %v; refused with %q", asked, p.Refused)
 		}
@@ -123,10 +118,9 @@ func TestMembersReportRecoveringGroups(t *testing.T) {
 		remove := api.RingChange{Remove: []string{"n1"}}
 		refused := func(want string) {
 			t.Helper()
-			if err := w.change(2, remove); codeOf(err) != Conflict ||
-				!strings.Contains(err.Error(), want) {
-				t.Errorf("got %v, want a refusal with %q", err, want)
-			}
+			err := w.change(2, remove)
+			assert.Equal(t, Conflict, codeOf(err))
+			assert.Contains(t, err.Error(), want)
 		}
 		w.settle()
 		w.host(1).kill()
@@ -142,9 +136,7 @@ func TestMembersReportRecoveringGroups(t *testing.T) {
 		time.Sleep(time.Second)
 		refused("lost data (n3)")
 		remove.AcceptLoss = true
-		if err := w.change(2, remove); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.change(2, remove))
 		w.ends("n2 n3 n4 n5")
 	}))
 }

@@ -1,11 +1,12 @@
 package topology
 
 import (
-	"errors"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
@@ -46,9 +47,7 @@ func (w *world) abandonFailover(voter int, promote string, survivors ...int) {
 		f.survivors = append(f.survivors, member)
 	}
 	next, err := f.firstLayout(time.Now())
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	require.NoError(w.t, err)
 	w.voteForFailover(voter, next)
 }
 
@@ -58,17 +57,14 @@ func (w *world) voteForFailover(voter int, next *ring.Layout) {
 	from := w.layout(voter)
 	voters := []string{string(testID(voter))}
 	_, err := w.manager(voter).paxosAgent.Propose(w.t.Context(), failoverRegister, from.Revision()+1, voters, layoutStamp(from), next.Encode())
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	require.NoError(w.t, err)
 }
 
 func wantError(t *testing.T, err error, code Code, fragments ...string) {
 	t.Helper()
 	var e *Error
-	if !errors.As(err, &e) || e.Code != code {
-		t.Fatalf("got %v (%s), want %s", err, codeOf(err), code)
-	}
+	require.ErrorAs(t, err, &e)
+	require.Equal(t, code, e.Code)
 	isMissing := func(fragment string) bool { return !strings.Contains(err.Error(), fragment) }
 	if slices.ContainsFunc(fragments, isMissing) {
 		t.Fatalf("got %v, want %q in it", err, fragments)
@@ -114,9 +110,7 @@ func TestAbandonedFailoverIsAvoidedByStoppingItsVoter(t *testing.T) {
 		w.abandonFailover(2, "us", 2, 3)
 		w.host(2).kill()
 		w.settle()
-		if err := w.force(3, "us"); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.force(3, "us"))
 		w.ends("n3 n4")
 	})
 }
@@ -127,9 +121,7 @@ func TestRepeatingAnAbandonedFailoverNeedsNoWarning(t *testing.T) {
 		if risk := w.failoverRisk(3, "us"); strings.Contains(risk, "interrupted") {
 			t.Error(risk)
 		}
-		if err := w.force(2, "us"); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.force(2, "us"))
 	})
 }
 
@@ -137,9 +129,7 @@ func TestRepeatingAnAbandonedFailoverNeedsNoWarning(t *testing.T) {
 func (w *world) failoverRisk(i int, promote string) string {
 	w.t.Helper()
 	p, _, err := w.manager(i).planFailover(w.t.Context(), api.RingChange{Promote: promote, Force: true})
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	require.NoError(w.t, err)
 	return p.Risk
 }
 
@@ -149,9 +139,7 @@ func TestFailoverOutcomeIsUnknownAfterANewerRevision(t *testing.T) {
 	afterLosingEU(t, []string{"ap", "ap", "ap", "us"}, func(t *testing.T, w *world) {
 		const proposer = 5
 		newer, err := w.newest().WithTransferLimit(1000)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		fromProposer := map[ring.NodeID]bool{testID(proposer): true}
 		writes := map[*host]int{} // of the acceptor's state: first the promise, then the vote
 		w.with(func() {
@@ -207,9 +195,7 @@ func TestFailoverAfterItsRecordWasCorrupted(t *testing.T) {
 		w.with(func() { w.host(2).meta["paxos/"+failoverRegister] = []byte("corrupt") })
 		w.host(2).start(true)
 		w.settle()
-		if err := w.force(3, "us"); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.force(3, "us"))
 	})
 }
 
@@ -230,9 +216,7 @@ func TestFailoverDropsSettingsAgreedWhileItStarts(t *testing.T) {
 	afterLosingEU(t, []string{"us", "us", "us"}, func(t *testing.T, w *world) {
 		from := w.newest()
 		newer, err := from.WithBucketSettings([]byte("newer"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		w.with(func() {
 			w.host(4).layout = newer
 			w.host(4).unheard = true

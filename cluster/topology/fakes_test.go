@@ -15,6 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/rondodb/rondo/ring"
@@ -120,9 +122,7 @@ func inWorldOf(t *testing.T, seed uint64, in []ring.Member, nodes int, test func
 			w.hosts[h.node.ID] = h
 		}
 		first, err := ring.NewLayout("c", 16, in)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		w.decided[1] = first
 		for _, m := range in {
 			w.hosts[m.ID].layout = first
@@ -226,14 +226,10 @@ func (h *host) start(doubtful bool) {
 		Logger: slog.New(slog.NewTextHandler(p, nil)).With("host", h.node.Name),
 	})
 	w.mu.Lock()
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	require.NoError(w.t, err)
 	p.m = m
 	p.done.Go(func() {
-		if err := m.Run(ctx); err != nil {
-			w.t.Error(err)
-		}
+		assert.NoError(w.t, m.Run(ctx))
 	})
 	p.done.Go(func() { p.gossip(ctx) })
 	p.done.Go(func() { p.move(ctx) })

@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -63,9 +66,7 @@ func TestIdenticalChangesAreAllApplied(t *testing.T) {
 			var proposing sync.WaitGroup
 			for i := 1; i <= 3; i++ {
 				proposing.Go(func() {
-					if err := w.add(i, 'x'); err != nil {
-						t.Errorf("n%d: %v", i, err)
-					}
+					assert.NoError(t, w.add(i, 'x'), "n%d", i)
 				})
 			}
 			proposing.Wait()
@@ -111,9 +112,7 @@ func TestRevertedChangeIsNotRepeated(t *testing.T) {
 		w.until(time.Second, "n3 has the reverted settings", func() bool { return w.layout(3).Equal(w.newest()) })
 		w.split()
 
-		if err := <-result; err != nil {
-			t.Errorf("n1 has not learned of its success: %v", err)
-		}
+		assert.NoError(t, <-result, "n1 has not learned of its success")
 		if _, settings := w.newest().Settings(); len(settings) > 0 {
 			t.Errorf("the settings are %q again", settings)
 		}
@@ -125,16 +124,12 @@ func TestMissedResult(t *testing.T) {
 	noFaults(t, inWorld(t, 1, 3, 3, func(t *testing.T, w *world) {
 		w.settle()
 		loser, err := w.layout(1).WithBucketSettings([]byte("x"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		w.split([]int{1}, []int{2, 3})
 		var chosen []*ring.Layout
 		for _, appended := range []byte("abc") {
 			w.settle()
-			if err := w.add(2, appended); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, w.add(2, appended))
 			chosen = append(chosen, w.layout(2))
 		}
 		winner := chosen[0]
@@ -148,12 +143,12 @@ func TestMissedResult(t *testing.T) {
 		w.split()
 		w.until(10*time.Second, "n1 has caught up", func() bool { return w.layout(1).Equal(w.newest()) })
 		w.settle()
-		if won, err := wasChosen(winner); !won || err != nil {
-			t.Errorf("the winner: got %t, %v", won, err)
-		}
-		if won, err := wasChosen(loser); won || err != nil {
-			t.Errorf("the loser: got %t, %v", won, err)
-		}
+		won, err := wasChosen(winner)
+		require.NoError(t, err, "the winner")
+		assert.True(t, won, "the winner")
+		won, err = wasChosen(loser)
+		require.NoError(t, err, "the loser")
+		assert.False(t, won, "the loser")
 	}))
 }
 
@@ -162,9 +157,9 @@ func TestHistoryDoesNotConfuseRevisions(t *testing.T) {
 	l := threeMembers(t, 16)
 	history.record(l)
 	id := revisionOf(l)
-	if got := history.lookUp(id); !got.Known || got.Hash != l.Hash() {
-		t.Errorf("got %+v, want the hash %d", got, l.Hash())
-	}
+	got := history.lookUp(id)
+	assert.True(t, got.Known, "got.Known")
+	assert.Equal(t, l.Hash(), got.Hash)
 	for _, other := range []revisionID{{id.Epoch + 1, id.Revision}, {id.Epoch, id.Revision + rememberedRevisions}, {}} {
 		if got := history.lookUp(other); got.Known {
 			t.Errorf("%+v: got %+v, want nothing", other, got)

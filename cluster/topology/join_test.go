@@ -1,11 +1,13 @@
 package topology
 
 import (
-	"errors"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
@@ -97,10 +99,9 @@ func TestWipedNodeIsNotAdvisedToRename(t *testing.T) {
 		w.joins(4)
 		w.until(5*time.Minute, "n2 is replaced", func() bool { return w.newest().Version() == 4 })
 		w.with(func() {
-			if log := w.log.String(); strings.Contains(log, "with another --name") ||
-				!strings.Contains(log, "has been dead for 1m0s") {
-				t.Errorf("got the log\n%s", log)
-			}
+			log := w.log.String()
+			assert.NotContains(t, log, "with another --name")
+			assert.Contains(t, log, "has been dead for 1m0s")
 		})
 	}))
 }
@@ -174,11 +175,10 @@ func TestNewNodesWaitForDeadMembers(t *testing.T) {
 			!strings.Contains(why, "rondo ring replace n3 n4") || w.newest().Version() != 1 {
 			t.Fatalf("ring %d, reason: %s", w.newest().Version(), why)
 		}
-		if err := w.change(1, api.RingChange{
+		err := w.change(1, api.RingChange{
 			Replace: []api.Replacement{{Old: "n3", New: "n4"}},
-		}); err != nil {
-			t.Fatal(err)
-		}
+		})
+		require.NoError(t, err)
 		w.ends("n1 n2 n4")
 	}))
 }
@@ -194,16 +194,13 @@ func TestAutoJoinedNodesStayAMinority(t *testing.T) {
 		w.ends("n1 n2 n3 n4 n5")
 		time.Sleep(time.Minute)
 		const why = "add it with rondo ring add n6"
-		if p := w.manager(2).Progress(t.Context()); p == nil ||
-			!strings.Contains(strings.Join(p.WaitsFor, ";"), "n6 is not added: ") {
-			t.Errorf("the members do not say why: %+v", p)
-		}
+		p := w.manager(2).Progress(t.Context())
+		require.NotNil(t, p, "the members do not say why")
+		assert.Contains(t, strings.Join(p.WaitsFor, ";"), "n6 is not added: ", "the members do not say why")
 		if said := w.manager(6).NotJoinedReason(); !strings.Contains(said, why) {
 			t.Errorf("n6 says: %s", said)
 		}
-		if err := w.change(1, api.RingChange{Add: []string{"n6"}}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.change(1, api.RingChange{Add: []string{"n6"}}))
 		// four have been asked for, so that a third other one may come
 		w.ends("n1 n2 n3 n4 n5 n6 n7")
 	}))
@@ -223,9 +220,7 @@ func TestPermanentlyDeadNodeDoesNotBlockAChange(t *testing.T) {
 			noFaults(t, inWorld(t, 1, 4, 6, func(t *testing.T, w *world) {
 				w.settle()
 				w.with(func() { w.host(1).noFill, w.host(5).noFill = true, true })
-				if err := w.change(1, test.change); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, w.change(1, test.change))
 				w.host(test.dies).kill()
 				w.with(func() { w.host(1).noFill = false })
 				w.joins(6)
@@ -247,18 +242,16 @@ func TestNodeWithAClosedPortIsNotAdded(t *testing.T) {
 		w.settle()
 		w.joins(4)
 		time.Sleep(time.Minute)
-		if err := w.change(1, api.RingChange{Add: []string{"n4"}}); codeOf(err) != Conflict ||
-			!strings.Contains(err.Error(), "n4 does not respond on its replica port") {
-			t.Errorf("added by name: %v", err)
-		}
+		err := w.change(1, api.RingChange{Add: []string{"n4"}})
+		assert.Equal(t, Conflict, codeOf(err), "added by name")
+		assert.Contains(t, err.Error(), "n4 does not respond on its replica port", "added by name")
 		if got := w.newest().Version(); got != 1 {
 			t.Errorf("added by itself, in ring %d", got)
 		}
 		const why = "n4 does not respond on its replica port: open that port to the members"
-		if p := w.manager(2).Progress(t.Context()); p == nil ||
-			!strings.Contains(strings.Join(p.WaitsFor, ";"), why) {
-			t.Errorf("the members do not say why: %+v", p)
-		}
+		p := w.manager(2).Progress(t.Context())
+		require.NotNil(t, p, "the members do not say why")
+		assert.Contains(t, strings.Join(p.WaitsFor, ";"), why, "the members do not say why")
 		if said := w.manager(4).NotJoinedReason(); !strings.Contains(said, why) {
 			t.Errorf("n4 says: %s", said)
 		}
@@ -298,9 +291,7 @@ func TestAllNodesMustReachTheNewOwners(t *testing.T) {
 	noFaults(t, inWorld(t, 1, 3, 4, func(t *testing.T, w *world) {
 		w.settle()
 		w.with(func() { w.host(4).shut = map[ring.NodeID]bool{testID(3): true} })
-		if err := w.change(1, api.RingChange{Add: []string{"n4"}}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.change(1, api.RingChange{Add: []string{"n4"}}))
 		time.Sleep(time.Minute)
 		if l := w.newest(); l.Phase() != ring.Transferring {
 			t.Fatalf("ring %d is %v", l.Version(), l.Phase())
@@ -325,17 +316,14 @@ func TestJoinDoesNotFightWithCancel(t *testing.T) {
 		w.until(time.Minute, "n3 and n4 know", func() bool {
 			return w.layout(3).Version() == 2 && w.layout(4).Version() == 2
 		})
-		if _, err := w.manager(3).CancelChange(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		_, err := w.manager(3).CancelChange(t.Context())
+		require.NoError(t, err)
 		time.Sleep(5 * time.Minute)
 		if l := w.newest(); l.Version() != 3 || l.Phase() != ring.Stable {
 			t.Fatalf("ring %d is %v", l.Version(), l.Phase())
 		}
 		w.with(func() { w.host(4).noFill = false })
-		if err := w.change(2, api.RingChange{Add: []string{"n4"}}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.change(2, api.RingChange{Add: []string{"n4"}}))
 		w.ends("n1 n2 n3 n4")
 	}))
 }
@@ -346,25 +334,20 @@ func TestConfirmedPlanID(t *testing.T) {
 		w.settle()
 		c := api.RingChange{Remove: []string{"n2"}}
 		seen, err := w.manager(1).PlanChange(t.Context(), c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		again, err := w.manager(3).PlanChange(t.Context(), c)
-		if err != nil || again.ID != seen.ID || seen.ID == "" {
-			t.Errorf("two plans of one change: %q and %q, %v", seen.ID, again.ID, err)
-		}
+		require.NoError(t, err, "two plans of one change")
+		assert.Equal(t, seen.ID, again.ID, "two plans of one change")
+		assert.NotEmpty(t, seen.ID, "two plans of one change")
 		w.host(2).kill()
 		w.settle()
 		c.Plan = seen.ID
-		if err := w.change(1, c); codeOf(err) != Conflict ||
-			!strings.Contains(err.Error(), "the cluster has changed") {
-			t.Errorf("who was to leave is given up: %v", err)
-		}
+		err = w.change(1, c)
+		assert.Equal(t, Conflict, codeOf(err), "who was to leave is given up")
+		assert.Contains(t, err.Error(), "the cluster has changed", "who was to leave is given up")
 		w.host(2).start(false)
 		w.settle()
-		if err := w.change(1, c); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, w.change(1, c))
 		w.ends("n1 n3 n4")
 	}))
 }
@@ -376,19 +359,17 @@ func TestLimit(t *testing.T) {
 		w.settle()
 		w.host(4).kill()
 		w.settle()
-		if err := w.add(1, 1); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.add(1, 1))
 		if _, err := w.manager(1).SetTransferLimit(t.Context(), -1); codeOf(err) != Invalid {
 			t.Errorf("a limit below nothing: %v", err)
 		}
 		w.host(3).kill()
 		w.settle()
 		got, err := w.manager(1).SetTransferLimit(t.Context(), 1000)
-		if err != nil || strings.Join(got.Nodes, " ") != "n1 n2" || len(got.Failed) != 1 ||
-			!strings.Contains(got.Failed["n3"], "dead") {
-			t.Fatalf("%+v, %v", got, err)
-		}
+		require.NoError(t, err)
+		require.Equal(t, "n1 n2", strings.Join(got.Nodes, " "))
+		require.Len(t, got.Failed, 1)
+		require.Contains(t, got.Failed["n3"], "dead")
 		w.host(2).kill()
 		w.with(func() { w.host(2).limit = 0 })
 		w.host(2).start(false)
@@ -399,9 +380,8 @@ func TestLimit(t *testing.T) {
 				t.Errorf("n%d has limit %d", i, got)
 			}
 		}
-		if _, err := w.manager(2).SetTransferLimit(t.Context(), 0); err != nil {
-			t.Fatal(err)
-		}
+		_, err = w.manager(2).SetTransferLimit(t.Context(), 0)
+		require.NoError(t, err)
 		w.host(1).kill()
 		w.settle()
 		if _, err := w.manager(2).SetTransferLimit(t.Context(), 2000); codeOf(err) != Unavailable {
@@ -409,9 +389,8 @@ func TestLimit(t *testing.T) {
 		}
 		w.host(3).start(false) // no limit was ever set
 		w.settle()
-		if _, err := w.manager(2).SetTransferLimit(t.Context(), 2000); err != nil {
-			t.Fatal(err)
-		}
+		_, err = w.manager(2).SetTransferLimit(t.Context(), 2000)
+		require.NoError(t, err)
 		w.host(1).start(false) // the last setting was no limit
 		w.until(time.Minute, "all have the limit that was asked for last", func() bool {
 			for i := 1; i <= 4; i++ {
@@ -436,9 +415,7 @@ func TestSafeToStop(t *testing.T) {
 		ask := func(node, want string) {
 			t.Helper()
 			s, err := w.manager(1).SafeToStop(t.Context(), node)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if got := strings.Join(s.Reasons, "; "); s.Safe != (want == "") ||
 				!strings.Contains(got, want) || s.Safe != (got == "") {
 				t.Errorf("%s: safe %v, %s; want %q", node, s.Safe, got, want)
@@ -451,10 +428,9 @@ func TestSafeToStop(t *testing.T) {
 		w.with(func() { w.host(1).unused = []int{1} })
 		ask("n2", "")
 		var fault *Error
-		if _, err := w.manager(1).SafeToStop(t.Context(), "n9"); !errors.As(err, &fault) ||
-			fault.Code != NotFound {
-			t.Errorf("of no node: %v", err)
-		}
+		_, err := w.manager(1).SafeToStop(t.Context(), "n9")
+		require.ErrorAs(t, err, &fault, "of no node")
+		assert.Equal(t, NotFound, fault.Code, "of no node")
 		w.with(func() { w.host(3).node.Name = "renamed" })
 		w.settle()
 		ask("renamed", "")
@@ -482,28 +458,24 @@ func TestSafeToStop(t *testing.T) {
 		w.host(3).start(false)
 		w.settle()
 		w.with(func() { w.host(5).noFill = true })
-		if err := w.change(1, api.RingChange{Add: []string{"n5"}}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.change(1, api.RingChange{Add: []string{"n5"}}))
 		ask("n4", "n4 participates in a ring change: ring 4, which adds n5")
 		ask("n5", "participates")
 	}))
 	noFaults(t, inWorld(t, 1, 1, 1, func(t *testing.T, w *world) {
 		s, err := w.manager(1).SafeToStop(t.Context(), "n1")
-		if err != nil || s.Safe ||
-			!strings.Contains(strings.Join(s.Reasons, ";"), "the only member") {
-			t.Errorf("%+v, %v", s, err)
-		}
+		require.NoError(t, err)
+		assert.False(t, s.Safe, "s.Safe")
+		assert.Contains(t, strings.Join(s.Reasons, ";"), "the only member")
 	}))
 }
 
 func TestProgress(t *testing.T) {
 	noFaults(t, inWorld(t, 1, 3, 4, func(t *testing.T, w *world) {
 		w.settle()
-		if p := w.manager(1).Progress(t.Context()); p != nil ||
-			w.manager(1).LocalProgress() != nil {
-			t.Errorf("progress without a change: %+v", p)
-		}
+		p := w.manager(1).Progress(t.Context())
+		assert.Nil(t, p, "progress without a change")
+		assert.Nil(t, w.manager(1).LocalProgress(), "progress without a change")
 		left := progressReport{Ring: 1, TransferStatus: TransferStatus{Ring: 1, Leftovers: 2, Error: "n3 is dead"}}
 		if p := w.manager(1).combineReports(w.manager(1).snapshotView(), map[ring.NodeID]progressReport{w.host(2).node.ID: left}); !slices.Equal(p.WaitsFor, []string{
 			"n2 still holds 2 partitions that it does not own, and is stalled: n3 is dead",
@@ -511,17 +483,16 @@ func TestProgress(t *testing.T) {
 			t.Errorf("what is left of a change waits: %q", p.WaitsFor)
 		}
 		w.with(func() { w.host(4).noFill = true })
-		if err := w.change(1, api.RingChange{Add: []string{"n4"}}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.change(1, api.RingChange{Add: []string{"n4"}}))
 		w.settle()
 		for i := 1; i <= 4; i++ { // n1 knows the forecast from the plan, the others work it out
 			p := w.manager(i).Progress(t.Context())
-			if p == nil || p.Ring != 2 || p.Phase != "transferring" ||
-				strings.Join(p.Adds, " ") != "n4" ||
-				len(p.Removes)+len(p.Lost) > 0 || len(p.Nodes) != 4 {
-				t.Fatalf("n%d: %+v", i, p)
-			}
+			require.NotNil(t, p, "n%d", i)
+			require.Equal(t, uint64(2), p.Ring, "n%d", i)
+			require.Equal(t, "transferring", p.Phase, "n%d", i)
+			require.Equal(t, "n4", strings.Join(p.Adds, " "), "n%d", i)
+			require.LessOrEqual(t, len(p.Removes)+len(p.Lost), 0, "n%d", i)
+			require.Len(t, p.Nodes, 4, "n%d", i)
 			if p.BytesDone != 0 || p.BytesTotal != 12_000 || p.Rate != 100 || p.LeftS == nil ||
 				*p.LeftS != 120 || p.SinceS < 1 {
 				t.Errorf("n%d: %d of %d bytes at %v, left %v, since %v", i, p.BytesDone, p.BytesTotal, p.Rate, p.LeftS, p.SinceS)
@@ -529,13 +500,17 @@ func TestProgress(t *testing.T) {
 			if got := strings.Join(p.WaitsFor, "; "); !strings.Contains(got, "n4: receiving new partitions") {
 				t.Errorf("n%d waits: %s", i, got)
 			}
-			if n := p.Nodes[3]; n.State != "joining" || n.Health != "alive" || n.Ring != 2 ||
-				n.ReplicaGroupsLeft != 16 || n.ReplicaGroups != 16 || n.Expected != 12_000 {
-				t.Errorf("n%d: %+v", i, n)
-			}
-			if l := w.manager(i).LocalProgress(); l == nil || l.Ring != 2 || len(l.Nodes) != 4 {
-				t.Errorf("n%d: local %+v", i, l)
-			}
+			n := p.Nodes[3]
+			assert.Equal(t, "joining", n.State, "n%d", i)
+			assert.Equal(t, "alive", n.Health, "n%d", i)
+			assert.Equal(t, uint64(2), n.Ring, "n%d", i)
+			assert.Equal(t, 16, n.ReplicaGroupsLeft, "n%d", i)
+			assert.Equal(t, 16, n.ReplicaGroups, "n%d", i)
+			assert.Equal(t, int64(12_000), n.Expected, "n%d", i)
+			l := w.manager(i).LocalProgress()
+			require.NotNil(t, l, "n%d", i)
+			assert.Equal(t, uint64(2), l.Ring, "n%d", i)
+			assert.Len(t, l.Nodes, 4, "n%d", i)
 		}
 		long := w.manager(1).Progress(t.Context()).SinceS
 		w.host(2).kill()
@@ -553,11 +528,10 @@ func TestProgress(t *testing.T) {
 		}
 		w.host(4).kill()
 		w.settle()
-		p := w.manager(2).Progress(t.Context())
-		if got := strings.Join(p.WaitsFor, "; "); !strings.Contains(got, "n4: dead") ||
-			p.Nodes[3].Health != "dead" {
-			t.Errorf("waits: %s, %+v", got, p.Nodes[3])
-		}
+		p = w.manager(2).Progress(t.Context())
+		got := strings.Join(p.WaitsFor, "; ")
+		assert.Contains(t, got, "n4: dead", "waits")
+		assert.Equal(t, "dead", p.Nodes[3].Health, "waits")
 		w.with(func() { w.host(4).noFill = false })
 		w.host(4).start(false)
 		w.ends("n1 n2 n3 n4")
@@ -593,9 +567,7 @@ func TestPlanWithoutAMajority(t *testing.T) {
 		plan := func(want string) {
 			t.Helper()
 			p, err := w.manager(1).PlanChange(t.Context(), api.RingChange{Add: []string{"n5"}})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if got := strings.Join(p.Refused, "; "); got != want {
 				t.Errorf("refused: %q, want %q", got, want)
 			}
@@ -626,9 +598,9 @@ func TestRecoveringMemberAbstainsForOneVersion(t *testing.T) {
 			t.Error("n1 takes part, and has heard from one other member only")
 		}
 		replace := api.RingChange{Replace: []api.Replacement{{Old: "n2", New: "n4"}}}
-		if err := w.change(3, replace); codeOf(err) != Unavailable || !strings.Contains(err.Error(), "can vote now") {
-			t.Errorf("a change without a majority: %v", err)
-		}
+		err := w.change(3, replace)
+		assert.Equal(t, Unavailable, codeOf(err), "a change without a majority")
+		assert.Contains(t, err.Error(), "can vote now", "a change without a majority")
 		w.host(1).kill() // the recovery state survives a restart
 		w.host(1).start(false)
 		w.settle()
@@ -642,9 +614,7 @@ func TestRecoveringMemberAbstainsForOneVersion(t *testing.T) {
 		w.settle()
 		w.host(2).kill()
 		w.settle()
-		if err := w.change(3, replace); err != nil {
-			t.Errorf("n1 and n3 are a majority: %v", err)
-		}
+		assert.NoError(t, w.change(3, replace), "n1 and n3 are a majority")
 	}))
 	// A member whose vote is needed for a majority votes again when all others have responded and
 	// earlier proposals have expired.
@@ -654,9 +624,7 @@ func TestRecoveringMemberAbstainsForOneVersion(t *testing.T) {
 		delete(w.host(1).meta, "paxos/ring")
 		w.host(1).start(true)
 		w.until(2*time.Minute, "n1 takes part", func() bool { return !w.manager(1).mayHaveLostVotes.Load() })
-		if err := w.change(2, api.RingChange{Add: []string{"n3"}}); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, w.change(2, api.RingChange{Add: []string{"n3"}}))
 		w.ends("n1 n2 n3")
 	}))
 }

@@ -1,13 +1,14 @@
 package topology
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/api"
@@ -86,22 +87,17 @@ func TestPlanWithAnUnresponsiveMember(t *testing.T) {
 	delete(s.sizes, testID(5))
 	for node, refused := range map[string]bool{"n5": true, "n4": false} {
 		p, _, err := s.planChange(api.RingChange{Remove: []string{node}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := strings.Contains(strings.Join(p.Refused, ";"), "n5 has to hand off"); got != refused ||
-			len(p.Refused) > 1 {
-			t.Errorf("remove %s: refused with %q", node, p.Refused)
-		}
+		require.NoError(t, err)
+		got := strings.Contains(strings.Join(p.Refused, ";"), "n5 has to hand off")
+		assert.Equal(t, refused, got, "remove %s", node)
+		assert.LessOrEqual(t, len(p.Refused), 1, "remove %s", node)
 	}
 }
 
 func TestPlanOfAJoin(t *testing.T) {
 	s := testSituation(t, 64, 3, 4, nil)
 	p, next, err := s.planChange(api.RingChange{Add: []string{"n4"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if p.Ring != 1 || p.Partitions != 64 || len(p.Refused) > 0 || len(p.Unknown) > 0 {
 		t.Errorf("ring %d, %d partitions, refused %q, unknown %q", p.Ring, p.Partitions, p.Refused, p.Unknown)
 	}
@@ -139,10 +135,8 @@ func TestPlanOfAJoin(t *testing.T) {
 	}; !slices.Equal(p.Zones, want) {
 		t.Errorf("zones %+v, want %+v", p.Zones, want)
 	}
-	if !strings.Contains(p.Redundancy, "keeps all its replicas throughout") ||
-		!strings.Contains(p.Risk, "none known") {
-		t.Errorf("redundancy: %s\nrisk: %s", p.Redundancy, p.Risk)
-	}
+	assert.Contains(t, p.Redundancy, "keeps all its replicas throughout", "redundancy")
+	assert.Contains(t, p.Risk, "none known", "redundancy")
 	if next.Version() != 2 || next.Phase() != ring.Transferring || len(next.LostMembers()) > 0 {
 		t.Errorf("ring %d, %v, lost %v", next.Version(), next.Phase(), next.LostMembers())
 	}
@@ -160,9 +154,8 @@ func TestPlanOfReplacingADeadNode(t *testing.T) {
 		}
 	})
 	p, next, err := s.planChange(api.RingChange{Replace: []api.Replacement{{Old: "n5", New: "n5"}}})
-	if err != nil || len(p.Refused) > 0 {
-		t.Fatal(err, p)
-	}
+	require.NoError(t, err)
+	require.Empty(t, p.Refused)
 	if got := next.LostMembers(); !slices.Equal(got, []ring.NodeID{testID(5)}) {
 		t.Errorf("lost %v", got)
 	}
@@ -173,26 +166,21 @@ func TestPlanOfReplacingADeadNode(t *testing.T) {
 	for _, n := range p.Nodes {
 		switch ring.NodeID(n.ID) {
 		case testID(5):
-			if n.State != "lost" || n.SendsBytes != 0 {
-				t.Errorf("the dead one: %+v", n)
-			}
+			assert.Equal(t, "lost", n.State, "the dead one")
+			assert.Zero(t, n.SendsBytes, "the dead one")
 		case testID(6):
-			if n.State != "joins" || n.PartitionsAfter != owned {
-				t.Errorf("the new one: %+v, want %d partitions", n, owned)
-			}
+			assert.Equal(t, "joins", n.State, "the new one")
+			assert.Equal(t, owned, n.PartitionsAfter, "the new one")
 		default:
-			if n.State != "stays" || n.PartitionsBefore != n.PartitionsAfter {
-				t.Errorf("another one: %+v", n)
-			}
+			assert.Equal(t, "stays", n.State, "another one")
+			assert.Equal(t, n.PartitionsAfter, n.PartitionsBefore, "another one")
 		}
 	}
 	if want := fmt.Sprintf("until the change completes, %d partitions with 2 of 3 replicas live: another failure would stop quorum requests for them, but lose no write that a quorum acknowledged; replicas afterwards: 3", owned); p.Redundancy != want {
 		t.Errorf("got  %s\nwant %s", p.Redundancy, want)
 	}
-	if !strings.Contains(p.Risk, "writes that only n5 may hold are lost") ||
-		!slices.Equal(p.Unknown, []string{"n5"}) {
-		t.Errorf("risk: %s; unknown: %v", p.Risk, p.Unknown)
-	}
+	assert.Contains(t, p.Risk, "writes that only n5 may hold are lost", "risk")
+	assert.Equal(t, []string{"n5"}, p.Unknown, "risk")
 }
 
 // Errors for changes that are invalid, or not possible in the current state.
@@ -308,17 +296,15 @@ func TestPlanRefuses(t *testing.T) {
 			s.maxReplicaCount, s.usedReplicaCounts = test.given.replicas, []int{test.given.replicas}
 			p, _, err := s.planChange(test.change)
 			if test.code == "" {
-				if err != nil || len(p.Refused) == 0 ||
-					!strings.Contains(strings.Join(p.Refused, "; "), test.want) {
-					t.Errorf("%v, %+v: want a refusal with %q", err, p, test.want)
-				}
+				require.NoError(t, err, "%v, %+v", err, p)
+				require.NotEmpty(t, p.Refused, "%v, %+v", err, p)
+				assert.Contains(t, strings.Join(p.Refused, "; "), test.want, "%v, %+v", err, p)
 				return
 			}
 			var e *Error
-			if !errors.As(err, &e) || e.Code != test.code ||
-				!strings.Contains(err.Error(), test.want) {
-				t.Errorf("got %v, want %s with %q", err, test.code, test.want)
-			}
+			require.ErrorAs(t, err, &e)
+			assert.Equal(t, test.code, e.Code)
+			assert.ErrorContains(t, err, test.want)
 		})
 	}
 }
@@ -341,9 +327,8 @@ func TestPlanAllows(t *testing.T) {
 			s := testSituation(t, 32, test.members, test.nodes, test.node)
 			s.maxReplicaCount, s.usedReplicaCounts = test.replicas, []int{test.replicas}
 			p, next, err := s.planChange(test.change)
-			if err != nil || len(p.Refused) > 0 {
-				t.Fatalf("%v, %+v", err, p)
-			}
+			require.NoError(t, err)
+			require.Empty(t, p.Refused)
 			if w, ok := test.change.Set["n4"]; ok {
 				if m, _ := next.Member(testID(4)); m.Weight != *w.Weight {
 					t.Errorf("added as %+v", m)
@@ -357,9 +342,7 @@ func TestPlanAllows(t *testing.T) {
 func TestPlanDrainsLiveMembers(t *testing.T) {
 	s := testSituation(t, 32, 5, 5, dead(4))
 	p, next, err := s.planChange(api.RingChange{Remove: []string{"n4", "n5"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if got := next.LostMembers(); !slices.Equal(got, []ring.NodeID{testID(4)}) {
 		t.Errorf("lost %v, want n4 alone", got)
 	}
@@ -394,9 +377,8 @@ func TestPlanMovesLittle(t *testing.T) {
 			return
 		}
 		p, next, err := s.planChange(c)
-		if err != nil || len(p.Refused) > 0 {
-			t.Fatalf("%v, %+v", err, p)
-		}
+		require.NoError(t, err)
+		require.Empty(t, p.Refused)
 		if p.Moves < p.MinimumMoves {
 			t.Fatalf("%d moves, at least %d", p.Moves, p.MinimumMoves)
 		}
@@ -433,9 +415,7 @@ func TestPlanForASmallDisk(t *testing.T) {
 		for _, autoJoined := range []bool{false, true} {
 			s.automatic = autoJoined
 			p, _, err := s.planChange(api.RingChange{Add: []string{"n4"}})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			short := room == 1000
 			if got := strings.HasPrefix(p.Risk, "n4 has 0 MiB free"); got != short ||
 				(len(p.Refused) > 0) != (short && autoJoined) {

@@ -7,6 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
 )
@@ -23,9 +26,7 @@ func regionSituation(t *testing.T, usRole api.RegionRole, deadNodes ...int) *pla
 		members[i].ReadReplica = m.Region == "us" && usRole == api.RoleReplica
 	}
 	l, err := ring.NewLayout("c", 16, members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s.layout = l
 	return s
 }
@@ -81,9 +82,7 @@ func TestPlanNamesBucketsThatBecomeSlow(t *testing.T) {
 		s := regionSituation(t, api.RoleReplica)
 		s.crossRegionBuckets = []string{"carts", "locks"}
 		p, _, err := s.planChange(api.RingChange{Regions: map[string]api.RegionChange{"ap": {Add: true, Role: role}}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if strings.Contains(p.Risk, "carts and locks") != named {
 			t.Errorf("a new %s region: %s", role, p.Risk)
 		}
@@ -93,9 +92,9 @@ func TestPlanNamesBucketsThatBecomeSlow(t *testing.T) {
 // Four of six owners would be left, but local requests need two of three.
 func TestSafeToStopCountsInEachRegion(t *testing.T) {
 	s := regionSituation(t, api.RolePrimary, 4)
-	if reasons := s.describeQuorumRisks(testID(5)); len(reasons) != 1 || !strings.Contains(reasons[0], "1 of 3 owners in region us") {
-		t.Errorf("n5: %q", reasons)
-	}
+	reasons := s.describeQuorumRisks(testID(5))
+	require.Len(t, reasons, 1, "n5")
+	assert.Contains(t, reasons[0], "1 of 3 owners in region us", "n5")
 	if reasons := s.describeQuorumRisks(testID(2)); len(reasons) > 0 {
 		t.Errorf("n2: %q", reasons)
 	}
@@ -133,18 +132,17 @@ func TestSurvivorsOfAForcedFailover(t *testing.T) {
 				primaries = append(primaries, m.Name)
 			}
 		}
-		if got := strings.Join(primaries, " "); got != c.want || len(primaries) != len(f.survivors) {
-			t.Errorf("%s: got %v, want %s", name, f.survivors, c.want)
-		}
+		got := strings.Join(primaries, " ")
+		assert.Equal(t, c.want, got, name)
+		assert.Len(t, primaries, len(f.survivors), name)
 	}
 }
 
 func TestNoFailoverForALostReadReplica(t *testing.T) {
 	s := regionSituation(t, api.RoleReplica, 4, 5, 6)
 	s.probeReports = map[ring.NodeID]progressReport{testID(1): {}, testID(2): {}, testID(3): {}}
-	if _, err := s.chooseSurvivors("eu"); err == nil || !strings.Contains(err.Error(), "rondo region remove us") {
-		t.Errorf("got %v, want the advice to remove us", err)
-	}
+	_, err := s.chooseSurvivors("eu")
+	assert.ErrorContains(t, err, "rondo region remove us")
 }
 
 func TestRepeatedFailover(t *testing.T) {
@@ -152,9 +150,7 @@ func TestRepeatedFailover(t *testing.T) {
 	answer := progressReport{Revision: s.layout.Revision()}
 	s.probeReports = map[ring.NodeID]progressReport{testID(1): answer, testID(2): answer, testID(3): answer}
 	f, err := s.chooseSurvivors("eu")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for keeps, obstacles := range map[string]int{"eu": 0, "us": 1} {
 		answer.FailoverSurvivors = []string{keeps}
 		s.probeReports[testID(2)] = answer
@@ -164,12 +160,9 @@ func TestRepeatedFailover(t *testing.T) {
 	}
 
 	s.layout, err = f.firstLayout(time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := s.chooseSurvivors("eu"); err == nil || !strings.Contains(err.Error(), "already in progress") {
-		t.Errorf("got %v, want that it is under way", err)
-	}
+	require.NoError(t, err)
+	_, err = s.chooseSurvivors("eu")
+	assert.ErrorContains(t, err, "already in progress")
 }
 
 func TestFailoverPlanNamesSurvivorsThatHaveLostData(t *testing.T) {
@@ -178,13 +171,9 @@ func TestFailoverPlanNamesSurvivorsThatHaveLostData(t *testing.T) {
 	s.probeReports = map[ring.NodeID]progressReport{testID(4): {}, testID(5): {}, testID(6): {}}
 	s.recovering = map[ring.NodeID]recoveringGroups{testID(4): {0}, testID(5): {1 << 3}}
 	f, err := s.chooseSurvivors("us")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	next, err := f.firstLayout(time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if risk := s.describeFailoverRisk(next); !strings.Contains(risk, "; n5 may have lost data") {
 		t.Error(risk)
 	}
@@ -193,9 +182,7 @@ func TestFailoverPlanNamesSurvivorsThatHaveLostData(t *testing.T) {
 func TestRemovingADeadReadReplicaLosesNoWrites(t *testing.T) {
 	for role, want := range map[api.RegionRole]bool{api.RolePrimary: true, api.RoleReplica: false} {
 		p, _, err := regionSituation(t, role, 4, 5, 6).planChange(api.RingChange{Regions: map[string]api.RegionChange{"us": {Remove: true}}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if strings.Contains(p.Risk, "may hold are lost") != want {
 			t.Errorf("a dead %s region: %s", role, p.Risk)
 		}
@@ -209,9 +196,7 @@ func TestAddingARegionAfterAFailoverNamesFencedNodes(t *testing.T) {
 		t.Errorf("before a failover: %v", err)
 	}
 	next, err := s.layout.ForceFailover(s.layout.Members()[:3], 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s.layout = next
 	if _, _, err := s.planChange(add); !strings.Contains(fmt.Sprint(err), "empty data directories") {
 		t.Errorf("after a failover: %v", err)
@@ -223,9 +208,7 @@ func TestAddingARegionAgainNamesTheChangeUnderWay(t *testing.T) {
 	s := regionSituation(t, api.RolePrimary)
 	add := api.RingChange{Regions: map[string]api.RegionChange{"ap": {Add: true}}}
 	_, next, err := s.planChange(add)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s.layout = next
 	if _, _, err := s.planChange(add); !strings.Contains(fmt.Sprint(err), "rondo ring status --watch") {
 		t.Errorf("got %v", err)

@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
 )
@@ -37,9 +40,7 @@ func TestSettingsWhileTheRingChanges(t *testing.T) {
 						return
 					case <-time.After(w.between(0, 3*time.Second)):
 					}
-					if err := w.add(i, byte(i)); err != nil {
-						t.Errorf("n%d: %v", i, err)
-					}
+					assert.NoError(t, w.add(i, byte(i)), "n%d", i)
 					made[i]++
 				}
 			})
@@ -51,9 +52,7 @@ func TestSettingsWhileTheRingChanges(t *testing.T) {
 			{api.RingChange{Add: []string{"n4", "n5"}}, "n1 n2 n3 n4 n5"},
 			{api.RingChange{Remove: []string{"n5"}}, "n1 n2 n3 n4"},
 		} {
-			if err := w.change(2, c.change); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, w.change(2, c.change))
 			w.until(5*time.Minute, c.want, func() bool {
 				return w.layout(2).Phase() == ring.Stable && w.members() == c.want
 			})
@@ -76,9 +75,7 @@ func TestSettingsWhileTheRingChanges(t *testing.T) {
 func TestSettingsAreRefused(t *testing.T) {
 	noFaults(t, inWorld(t, 1, 3, 4, func(t *testing.T, w *world) {
 		w.settle()
-		if err := w.add(1, 1); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, w.add(1, 1))
 		w.settle()
 		w.split([]int{1}, []int{2, 3, 4})
 		w.settle()
@@ -86,9 +83,7 @@ func TestSettingsAreRefused(t *testing.T) {
 		if err := w.add(1, 1); codeOf(err) != Unavailable || time.Since(began) > time.Second {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
-		if err := w.add(2, 2); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, w.add(2, 2))
 		w.split()
 		w.until(10*time.Second, "n1 knows", func() bool {
 			_, settings := w.layout(1).Settings()
@@ -114,9 +109,7 @@ func TestChangePart(t *testing.T) {
 		}
 		w.settle()
 		for i, next := range []string{"a", "b", ""} {
-			if err := change(i+1, next); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, change(i+1, next))
 			if got := w.layout(i + 1).Part(ring.Users); string(got) != next {
 				t.Errorf("n%d has %q, want %q", i+1, got, next)
 			}
@@ -133,10 +126,9 @@ func TestHeld(t *testing.T) {
 			t.Fatal(err)
 		}
 		for bucket, want := range map[string]bool{"a": false, "b": true, "c": true, "": false} {
-			if held, silent := w.manager(1).AnyNodeEverStoredBucket(t.Context(), bucket); held != want ||
-				len(silent) > 0 {
-				t.Errorf("bucket %q: %v, without %v", bucket, held, silent)
-			}
+			held, silent := w.manager(1).AnyNodeEverStoredBucket(t.Context(), bucket)
+			assert.Equal(t, want, held, "bucket %q", bucket)
+			assert.Empty(t, silent, "bucket %q", bucket)
 		}
 		for i := 1; i <= 4; i++ {
 			if w.layout(i).Revision() != 2 {
@@ -144,8 +136,8 @@ func TestHeld(t *testing.T) {
 			}
 		}
 		w.split([]int{1, 2, 4}, []int{3})
-		if held, silent := w.manager(1).AnyNodeEverStoredBucket(t.Context(), "b"); held || !slices.Equal(silent, []string{"n3"}) {
-			t.Errorf("without n3: %v, without %v", held, silent)
-		}
+		held, silent := w.manager(1).AnyNodeEverStoredBucket(t.Context(), "b")
+		require.False(t, held, "without n3")
+		assert.Equal(t, []string{"n3"}, silent, "without n3")
 	}))
 }

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
 )
@@ -13,17 +15,11 @@ import (
 func TestWaitReasons(t *testing.T) {
 	s := testSituation(t, 64, 4, 4, nil)
 	_, transferring, err := s.planChange(api.RingChange{Remove: []string{"n4"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	joint, err := transferring.AdvancePhase()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	_, joining, err := testSituation(t, 64, 3, 4, nil).planChange(api.RingChange{Add: []string{"n4"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	const away = "n4 is dead, and may have what no other owner has"
 	for _, c := range []struct {
 		layout  *ring.Layout

@@ -4,6 +4,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
 )
@@ -143,9 +146,7 @@ func TestVoteIsRecoveredWhileTransferring(t *testing.T) {
 	noFaults(t, inWorld(t, 1, 3, 4, func(t *testing.T, w *world) {
 		w.settle()
 		w.with(func() { w.host(4).noFill = true })
-		if err := w.change(1, api.RingChange{Add: []string{"n4"}}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.change(1, api.RingChange{Add: []string{"n4"}}))
 		w.settle()
 		w.forgets(3)
 		time.Sleep(time.Minute)
@@ -154,9 +155,8 @@ func TestVoteIsRecoveredWhileTransferring(t *testing.T) {
 		}
 		w.host(2).kill()
 		w.settle()
-		if _, err := w.manager(1).CancelChange(t.Context()); err != nil {
-			t.Errorf("n1 and n3 are a majority: %v", err)
-		}
+		_, err := w.manager(1).CancelChange(t.Context())
+		assert.NoError(t, err, "n1 and n3 are a majority")
 	}))
 }
 
@@ -176,9 +176,7 @@ func TestAcceptLossRestoresTheVote(t *testing.T) {
 		w.with(func() { w.host(3).accept = true })
 		w.host(3).start(false)
 		w.until(2*time.Minute, "n3 takes part again", w.trusts(3))
-		if err := w.change(1, c); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.change(1, c))
 		w.ends("n1 n3 n4")
 	}))
 }
@@ -191,11 +189,10 @@ func TestVoteOfALostMember(t *testing.T) {
 		w.host(4).kill()
 		w.settle()
 		w.with(func() { w.host(5).noFill = true })
-		if err := w.change(1, api.RingChange{
+		err := w.change(1, api.RingChange{
 			Replace: []api.Replacement{{Old: "n4", New: "n5"}},
-		}); err != nil {
-			t.Fatal(err)
-		}
+		})
+		require.NoError(t, err)
 		w.host(4).start(false)
 		w.settle()
 		w.leftAlone(4, 3, func() error { _, err := w.manager(4).CancelChange(t.Context()); return err })
@@ -215,9 +212,7 @@ func TestObjectsVanishWhileOpen(t *testing.T) {
 	noFaults(t, inWorld(t, 1, 3, 3, func(t *testing.T, w *world) {
 		w.registers.Store(true)
 		w.settle()
-		if err := w.manager(2).InvalidatePromises(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.manager(2).InvalidatePromises())
 		w.host(2).kill()
 		w.host(2).start(false)
 		from := w.manager(2).PromisesFrom()

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/ring"
@@ -17,9 +19,8 @@ func TestWeightsOverTheWire(t *testing.T) {
 		{ring.ReplicaGroup{Partition: 0, N: 3}, 1, 2}, {ring.ReplicaGroup{Partition: 15, N: 7}, 0, 1 << 40},
 	}
 	got, err := readSizes(appendSizes(nil, want), 16)
-	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("got %v, %v, want %v", got, err, want)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, want, got)
 	huge, err := readSizes(appendSizes(nil, []GroupSize{
 		{ring.ReplicaGroup{Partition: 1, N: 1}, math.MaxInt64, math.MaxInt64},
 	}), 16)
@@ -136,9 +137,7 @@ func TestAnotherRingOfTheSameVersionIsAnAlarm(t *testing.T) {
 		other, err := ring.NewLayout("c", 16, []ring.Member{
 			memberOf(w.host(1).node), memberOf(w.host(2).node),
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		m := w.manager(1)
 		own := m.config.Membership.Layout()
 		for name, test := range map[string]struct {
@@ -152,18 +151,16 @@ func TestAnotherRingOfTheSameVersionIsAnAlarm(t *testing.T) {
 			"no such about":    {ringRegister, 2, []byte{1}, "unknown register"},
 			"a later instance": {ringRegister, 3, layoutStamp(own), "does not follow"},
 		} {
-			if got := m.checkProposalBasis(test.register, test.instance, "x", test.about); got.Chosen != nil ||
-				!strings.Contains(got.Refused, test.want) {
-				t.Errorf("%s: %+v", name, got)
-			}
+			got := m.checkProposalBasis(test.register, test.instance, "x", test.about)
+			assert.Nil(t, got.Chosen, name)
+			assert.Contains(t, got.Refused, test.want, name)
 		}
 		if got := m.SafetyViolations(); got != 1 {
 			t.Errorf("%d alarms, want 1", got)
 		}
-		if got := m.checkProposalBasis(ringRegister, 2, "x", layoutStamp(own)); got.Chosen != nil ||
-			got.Refused != "" {
-			t.Errorf("what is right is refused: %+v", got)
-		}
+		got := m.checkProposalBasis(ringRegister, 2, "x", layoutStamp(own))
+		assert.Nil(t, got.Chosen, "what is right is refused")
+		assert.Empty(t, got.Refused, "what is right is refused")
 		if got := m.checkProposalBasis(ringRegister, 1, "x", append(make([]byte, 8), layoutStamp(own)[8:]...)); got.Chosen == nil {
 			t.Errorf("a version that is decided: %+v", got)
 		}

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -71,7 +73,7 @@ func TestHighLagDegrades(t *testing.T) {
 func TestFencedNodeIsUnavailable(t *testing.T) {
 	cluster, ring := regionsOf("eu=aaa us:replica=ddd")
 	cluster.Fenced = true
-	if v := of(cluster, ring); v.State != Unavailable || v.Message != fencedMessage {
-		t.Errorf("%s: %s", v.State, v.Message)
-	}
+	v := of(cluster, ring)
+	assert.Equal(t, Unavailable, v.State, v.State)
+	assert.Equal(t, fencedMessage, v.Message, v.State)
 }

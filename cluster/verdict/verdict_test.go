@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -51,9 +53,8 @@ func TestVerdicts(t *testing.T) {
 	}
 	for _, test := range tests {
 		v := of(clusterOf(test.health))
-		if v.State != test.state || v.Message != test.sentence {
-			t.Errorf("%s:\ngot  %s: %s\nwant %s: %s", test.health, v.State, v.Message, test.state, test.sentence)
-		}
+		assert.Equal(t, test.state, v.State, "%s:\ngot  %s", test.health, v.State)
+		assert.Equal(t, test.sentence, v.Message, "%s:\ngot  %s", test.health, v.State)
 	}
 }
 
@@ -121,9 +122,9 @@ func TestSlowNodes(t *testing.T) {
 			})
 		}
 		v := Evaluate(cluster, ring, nodes)
-		if got := strings.Join(v.Slow, " "); got != test.want || v.State != Healthy {
-			t.Errorf("%v: got %q and %s, want %q", test.ms, got, v.State, test.want)
-		}
+		got := strings.Join(v.Slow, " ")
+		assert.Equal(t, test.want, got, "%v", test.ms)
+		assert.Equal(t, Healthy, v.State, "%v", test.ms)
 	}
 }
 
@@ -169,9 +170,9 @@ func TestVerdictWithoutRing(t *testing.T) {
 	}
 	c, r := clusterOf("aaa")
 	c.Members = append(c.Members, api.Member{Name: "spare", State: "none", Health: "dead"})
-	if got := of(c, r); got.State != Healthy || got.Members != 3 {
-		t.Errorf("got %+v, want a node outside the ring not to count", got)
-	}
+	got := of(c, r)
+	assert.Equal(t, Healthy, got.State)
+	assert.Equal(t, 3, got.Members)
 }
 
 // In the joint phase, quorums must hold among both the old and the new owners. A joining node is
@@ -245,7 +246,6 @@ func TestVerdictNamesNodesThatAreCatchingUp(t *testing.T) {
 	cluster, ring := clusterOf("aaa")
 	v := Evaluate(cluster, ring, []api.NodeHistory{{ID: "id-n1"}, {ID: "id-n2", CatchingUp: true}})
 	want := "Degraded: n2 is catching up on missed writes; quorum reads and writes continue; any one more node can fail."
-	if v.State != Degraded || v.Message != want {
-		t.Errorf("got %s: %s\nwant %s", v.State, v.Message, want)
-	}
+	assert.Equal(t, Degraded, v.State)
+	assert.Equal(t, want, v.Message)
 }

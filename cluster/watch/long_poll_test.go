@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/internal/wire"
 )
 
@@ -98,9 +100,9 @@ func TestUnwatchedKeysWait(t *testing.T) {
 
 		resumed := watchPrefix(t, h, "user", mark)
 		time.Sleep(3 * minPollInterval)
-		if got := resumed.TakeChanges(); got.Reset || len(got.Keys) != 100 {
-			t.Errorf("got reset %t and %d keys, want 100 keys", got.Reset, len(got.Keys))
-		}
+		got := resumed.TakeChanges()
+		assert.False(t, got.Reset, "got.Reset")
+		assert.Len(t, got.Keys, 100)
 	})
 }
 
@@ -155,9 +157,7 @@ func TestSourceHoldsOnePollPerNode(t *testing.T) {
 			t.Fatal("a poll is held for longer than maxHold")
 		}
 		for range cap(responses) {
-			if err := <-responses; err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, <-responses)
 		}
 	})
 }

@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -125,9 +127,7 @@ func TestForcedFailover(t *testing.T) {
 		defer h.Close()
 		w := watchScope(t, h, OwnRegion)
 		next, err := n.Layout().ForceFailover(n.Layout().Members()[:3], 1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		n.layout.Store(next)
 		expectChanges(t, "a survivor", w, true)
 		expectChanges(t, "afterwards", w, false)

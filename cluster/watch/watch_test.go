@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/rondodb/rondo/peer"
@@ -68,9 +70,7 @@ func newNodesOf(t *testing.T, members []ring.Member) *nodes {
 		n.sources[m.ID] = NewSource()
 	}
 	layout, err := ring.NewLayout("test", 16, members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	n.layout.Store(layout)
 	return n
 }
@@ -132,9 +132,7 @@ func expectChanges(t *testing.T, what string, w *Watcher, reset bool, keys ...st
 
 func mustWatch(t *testing.T, w *Watcher, err error) *Watcher {
 	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return w
 }
 
@@ -228,9 +226,9 @@ func TestIsolatedHub(t *testing.T) {
 		}
 		n.set(false, false, b)
 		watchPrefix(t, h, "", "").Close()
-		if got := h.Stats(); got.Watchers != 0 || got.Buckets != 1 {
-			t.Errorf("got %+v, want no watcher of one bucket", got)
-		}
+		got := h.Stats()
+		assert.Zero(t, got.Watchers)
+		assert.Equal(t, 1, got.Buckets)
 	})
 }
 
@@ -315,13 +313,13 @@ func TestChangeLogDropsOldest(t *testing.T) {
 		t.Error("what is forgotten is known")
 	}
 	names, next, known := r.read(r.id, 20, 2*entrySize("k00"))
-	if !known || next != 22 || !slices.Equal(names, []string{"k20", "k21"}) {
-		t.Errorf("got %q up to %d, %t", names, next, known)
-	}
+	require.True(t, known, "known")
+	assert.Equal(t, uint64(22), next)
+	assert.Equal(t, []string{"k20", "k21"}, names)
 	names, next, known = r.read(r.id, 25, room)
-	if !known || next != 25 || len(names) > 0 {
-		t.Errorf("at the end: got %q up to %d, %t", names, next, known)
-	}
+	require.True(t, known, "at the end")
+	assert.Equal(t, uint64(25), next, "at the end")
+	assert.Empty(t, names, "at the end")
 	_, _, known = r.read(r.id+1, 20, room)
 	if known {
 		t.Error("the numbers of others are known")

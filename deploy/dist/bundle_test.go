@@ -8,14 +8,14 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/stretchr/testify/require"
 )
 
 // The bundle has every file that its pages link to, and every deployment file that their commands use.
 func TestBundleIsSelfContained(t *testing.T) {
 	files, err := bundleFiles(os.DirFS("../.."), "1.2.3")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	bundle := fstest.MapFS{}
 	for _, f := range files {
 		bundle[f.name] = &fstest.MapFile{Data: f.data}

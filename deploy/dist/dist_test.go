@@ -19,6 +19,9 @@ import (
 	"testing"
 
 	// What the release contains: so that go test takes no old result for another program.
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	_ "github.com/rondodb/rondo/cmd/rondo/cli"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -61,9 +64,7 @@ func releases(t *testing.T) [2]string {
 			}
 		}
 	})
-	if built.err != nil {
-		t.Fatal(built.err)
-	}
+	require.NoError(t, built.err)
 	return built.dirs
 }
 
@@ -115,9 +116,7 @@ func TestReproducible(t *testing.T) {
 	for i, dir := range dirs {
 		var err error
 		sums[i], err = os.ReadFile(filepath.Join(dir, "dist", "SHA256SUMS"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	if !bytes.Equal(sums[0], sums[1]) {
 		t.Errorf("two builds differ:\n%s\n%s", sums[0], sums[1])
@@ -131,9 +130,7 @@ func TestEveryFileIsListed(t *testing.T) {
 	readme := string(readFile(t, filepath.Join(dir, "README.txt")))
 	platform := strings.NewReplacer("linux", "OS", "darwin", "OS", "amd64", "ARCH", "arm64", "ARCH")
 	files, err := os.ReadDir(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, file := range files {
 		name := file.Name()
 		line := fmt.Appendf(nil, "%x  %s\n", sha256.Sum256(readFile(t, filepath.Join(dir, name))), name)
@@ -153,9 +150,7 @@ func TestSBOM(t *testing.T) {
 	platform := "*_linux_" + runtime.GOARCH
 	binary := filepath.Join(extract(t, one(t, dir, platform+".tar.gz")), "rondo")
 	info, err := buildinfo.ReadFile(binary)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 
 	type component struct {
 		Name, Version string
@@ -166,9 +161,7 @@ func TestSBOM(t *testing.T) {
 		Metadata   struct{ Component component }
 		Components []component
 	}
-	if err := json.Unmarshal(readFile(t, one(t, dir, platform+".cdx.json")), &sbom); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(readFile(t, one(t, dir, platform+".cdx.json")), &sbom))
 	hash := fmt.Sprintf("%x", sha256.Sum256(readFile(t, binary)))
 	if got := sbom.Metadata.Component.Hashes; len(got) != 1 || got[0].Content != hash {
 		t.Errorf("the SBOM describes the binary %v, want %s", got, hash)
@@ -204,9 +197,7 @@ func TestSBOM(t *testing.T) {
 func readFile(t *testing.T, name string) []byte {
 	t.Helper()
 	data, err := os.ReadFile(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return data
 }
 
@@ -251,9 +242,8 @@ func runIn(t *testing.T, env []string, args ...string) (string, error) {
 func one(t *testing.T, dir, pattern string) string {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join(dir, "dist", pattern))
-	if err != nil || len(found) != 1 {
-		t.Fatalf("%s: got %q, %v", pattern, found, err)
-	}
+	require.NoError(t, err, pattern)
+	require.Len(t, found, 1, pattern)
 	return found[0]
 }
 
@@ -288,17 +278,15 @@ func TestInstall(t *testing.T) {
 		"usr/local/lib/systemd/system/rondo.service", "etc/rondo/rondo.env",
 		"usr/local/lib/systemd/system/rondo-backup.timer", "etc/rondo/backup.env",
 	} {
-		if info, err := os.Stat(filepath.Join(root, name)); err != nil || info.Size() == 0 {
-			t.Errorf("%s: %v", name, err)
-		}
+		info, err := os.Stat(filepath.Join(root, name))
+		require.NoError(t, err, name)
+		assert.NotZero(t, info.Size(), name)
 	}
 	checkManPages(t, filepath.Join(root, "usr/local"))
 
 	// A newer release leaves the settings alone, and goes elsewhere if told to.
 	settings := filepath.Join(root, "etc/rondo/rondo.env")
-	if err := os.WriteFile(settings, []byte("RONDO_NAME=n1\n"), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(settings, []byte("RONDO_NAME=n1\n"), 0o644))
 	if out, err := runIn(t, append(env, "PREFIX=/opt/db"), "sh", script, archive); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -310,31 +298,27 @@ func TestInstall(t *testing.T) {
 	// What is damaged, or not listed, is not installed.
 	bad := t.TempDir()
 	b, err := os.ReadFile(archive)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	b[len(b)/2] ^= 1
 	copied := filepath.Join(bad, filepath.Base(archive))
-	if err := os.WriteFile(copied, b, 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(copied, b, 0o644))
 	for _, sums := range []string{"", "00  other.tar.gz\n"} {
 		if sums != "" {
 			err = os.WriteFile(filepath.Join(bad, "SHA256SUMS"), []byte(sums), 0o644)
 		}
 		out, ran := runIn(t, []string{"DESTDIR=" + bad}, "sh", script, copied)
-		if err != nil || ran == nil || !strings.Contains(out, "SHA256SUMS") {
-			t.Errorf("with the checksums %q: %v, %v\n%s", sums, err, ran, out)
-		}
+		require.NoError(t, err, "with the checksums %q", sums)
+		require.Error(t, ran, "with the checksums %q", sums)
+		assert.Contains(t, out, "SHA256SUMS", "with the checksums %q", sums)
 	}
 	b, err = os.ReadFile(filepath.Join(dir, "dist", "SHA256SUMS"))
 	if err == nil {
 		err = os.WriteFile(filepath.Join(bad, "SHA256SUMS"), b, 0o644)
 	}
 	out, ran := runIn(t, []string{"DESTDIR=" + bad}, "sh", script, copied)
-	if err != nil || ran == nil || !strings.Contains(out, "damaged") {
-		t.Errorf("a damaged archive: %v, %v\n%s", err, ran, out)
-	}
+	require.NoError(t, err, "a damaged archive")
+	require.Error(t, ran, "a damaged archive")
+	assert.Contains(t, out, "damaged", "a damaged archive")
 	if _, err := os.Stat(filepath.Join(bad, "usr")); err == nil {
 		t.Error("a damaged archive was installed")
 	}

@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"net/netip"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func TestClientAddress(t *testing.T) {
@@ -35,8 +37,8 @@ func TestClientAddress(t *testing.T) {
 		if c.want == c.peer {
 			wantProxy = ""
 		}
-		if client, proxy := call.ClientAddress(); client != c.want || proxy != wantProxy {
-			t.Errorf("%s: got %q through %q, want %q through %q", c.name, client, proxy, c.want, wantProxy)
-		}
+		client, proxy := call.ClientAddress()
+		assert.Equal(t, c.want, client, c.name)
+		assert.Equal(t, wantProxy, proxy, c.name)
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
 )
@@ -43,8 +45,6 @@ func FuzzKeyPath(f *testing.F) {
 		if u.Path != want {
 			t.Errorf("%q: got bucket %q and key %q, want what makes %q", rest, bucket, key, u.Path)
 		}
-		if CheckBucketName(bucket) != nil {
-			t.Errorf("%q: bucket %q is let through", rest, bucket)
-		}
+		assert.NoError(t, CheckBucketName(bucket), "%q", rest)
 	})
 }

@@ -19,6 +19,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/node"
 )
 
@@ -143,9 +146,7 @@ var tableCount atomic.Int64
 
 // newClient returns a client of the shared cluster, with the name of a table that does not exist yet.
 func newClient(t testing.TB) client {
-	if err := startShared(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, startShared())
 	return client{TB: t, cluster: shared}.withNewName()
 }
 
@@ -154,14 +155,10 @@ func newOwnCluster(t testing.TB) client {
 	own, err := startCluster()
 	if own != nil {
 		t.Cleanup(func() {
-			if err := own.close(); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, own.close())
 		})
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return client{TB: t, cluster: own}.withNewName()
 }
 
@@ -223,9 +220,7 @@ func (c client) native(method, path, body string) response {
 	}
 	defer received.Body.Close()
 	text, err := io.ReadAll(received.Body)
-	if err != nil {
-		c.Error(err)
-	}
+	assert.NoError(c, err)
 	return response{status: received.StatusCode, header: received.Header, body: string(text)}
 }
 

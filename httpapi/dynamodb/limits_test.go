@@ -8,6 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
@@ -22,9 +25,8 @@ func TestRoundLimitsItsMemory(t *testing.T) {
 		const writers = 16
 		stored := []byte(`{"pk":"a","l":[` + strings.Repeat("0,", 12_000) + `0]}`)
 		c := &counterRegister{}
-		if _, err := c.Put(context.Background(), ring.Key{}, request.Value{ContentType: "application/json", Bytes: stored}, quorum.WriteOptions{}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Put(context.Background(), ring.Key{}, request.Value{ContentType: "application/json", Bytes: stored}, quorum.WriteOptions{})
+		require.NoError(t, err)
 		s := c.newNode("a")
 		memory := budget.New(1 << 30)
 		var peak int64
@@ -36,9 +38,7 @@ func TestRoundLimitsItsMemory(t *testing.T) {
 		var all sync.WaitGroup
 		for range writers {
 			all.Go(func() {
-				if err := incrementWith(new(memory.NewShare()), s, time.Second, "").err; err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, incrementWith(new(memory.NewShare()), s, time.Second, "").err)
 			})
 		}
 		all.Wait()
@@ -72,9 +72,7 @@ func TestRoundsAreChargedToUsers(t *testing.T) {
 		wantThrottled("own")
 		other := start(s, time.Second, "")
 		wantThrottled("shared")
-		if err := (<-other).err; err != nil {
-			t.Errorf("another user's write: %v", err)
-		}
+		assert.NoError(t, (<-other).err, "another user's write")
 	})
 }
 
@@ -84,13 +82,9 @@ func TestRoundsAreNotThrottledByTheirOwnRequest(t *testing.T) {
 		const limit = 4096
 		memory := budget.New(limit).NewShare()
 		memory.TryGrow(limit)
-		if err := incrementWith(&memory, s, time.Second, "").err; err != nil {
-			t.Errorf("in its own round: %v", err)
-		}
+		assert.NoError(t, incrementWith(&memory, s, time.Second, "").err, "in its own round")
 		start(s, time.Second, "")
-		if err := incrementWith(&memory, s, time.Second, "").err; err != nil {
-			t.Errorf("in a shared round: %v", err)
-		}
+		assert.NoError(t, incrementWith(&memory, s, time.Second, "").err, "in a shared round")
 	})
 }
 

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli"
 )
@@ -39,9 +41,7 @@ func (c client) rondoOK(args ...string) string {
 func TestNativeAPIOnATable(t *testing.T) {
 	c := newTable(t, simpleTable)
 	stream, err := httpClient.Get("http://" + c.cluster.nodes[1].HTTPAddr() + "/v1/watch/" + c.table)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer stream.Body.Close()
 	lines := bufio.NewScanner(stream.Body)
 	lines.Scan() // the watch has begun
@@ -80,9 +80,7 @@ func TestNativeWritesMustLeaveItems(t *testing.T) {
 func TestImportDerivesTheKeysOfItems(t *testing.T) {
 	c := newTable(t, sortedTable)
 	file := filepath.Join(t.TempDir(), "lines")
-	if err := os.WriteFile(file, []byte(`{"pk":"a/b","sk":3}`+"\n"+`{"pk":"no sort key"}`), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(file, []byte(`{"pk":"a/b","sk":3}`+"\n"+`{"pk":"no sort key"}`), 0o600))
 	output, _ := c.rondo("import", c.table, file, "--key-field", "sk")
 	wantContains(t, output, `use --key-field "pk"`)
 	output, _ = c.rondo("import", c.table, file, "--key-field", "pk")

@@ -9,6 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/dynamodb/expression"
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
@@ -164,9 +167,9 @@ func TestWaitingSwapsShareARound(t *testing.T) {
 		last := start(s, time.Second, "")
 
 		for want, done := range map[int]<-chan writeResult{1: first, 2: second, 4: last} {
-			if result := <-done; result.err != nil || countIn(result.new) != want {
-				t.Errorf("got %d and %v, want %d", countIn(result.new), result.err, want)
-			}
+			result := <-done
+			require.NoError(t, result.err)
+			assert.Equal(t, want, countIn(result.new))
 		}
 		if err := (<-rejected).err; !hasCode(err, api.CodePreconditionFailed) {
 			t.Errorf("the condition did not see the write before it: %v", err)
@@ -201,9 +204,10 @@ func TestUnknownOutcomeIsResolved(t *testing.T) {
 			done := start(s, time.Second, "")
 			time.Sleep(writeLatency / 4)
 			other := increment(c.newNode("b"), time.Second, "")
-			if result := <-done; result.err != nil || other.err != nil || c.count() != 3 {
-				t.Errorf("applied=%v: the count is %d after %v and %v", isApplied, c.count(), result.err, other.err)
-			}
+			result := <-done
+			require.NoError(t, result.err, "applied=%v", isApplied)
+			require.NoError(t, other.err, "applied=%v", isApplied)
+			assert.Equal(t, 3, c.count(), "applied=%v", isApplied)
 		})
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 const (
@@ -174,9 +176,7 @@ func withExpiry(id int, attributeType string, offset time.Duration) string {
 func TestTimeToLiveWithANodeDown(t *testing.T) {
 	t.Parallel()
 	own := newOwnCluster(t)
-	if err := own.cluster.stopNode(2); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, own.cluster.stopNode(2))
 
 	// With this many tables, the stopped node would almost certainly be responsible for one.
 	var tables []client

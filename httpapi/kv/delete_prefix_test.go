@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/quota"
@@ -28,9 +30,9 @@ func TestPrefixDeleteOptions(t *testing.T) {
 		{request.Bucket{N: 3, W: request.Quorum, Linearizable: true}, request.Unset, quorum.No},
 		{request.Bucket{N: 3, W: request.All}, request.Unset, quorum.No},
 	} {
-		if got := prefixDeleteOptions(c.bucket); got.W != c.w || got.Sloppy != c.sloppy {
-			t.Errorf("%+v: got %+v", c.bucket, got)
-		}
+		got := prefixDeleteOptions(c.bucket)
+		assert.Equal(t, c.w, got.W, "%+v", c.bucket)
+		assert.Equal(t, c.sloppy, got.Sloppy, "%+v", c.bucket)
 	}
 }
 
@@ -93,9 +95,8 @@ func TestDeletePageRetriesOnlyFailedKeys(t *testing.T) {
 		c.Bucket = "b"
 
 		deleted, _, err := handlers.deletePage(t.Context(), &c, "")
-		if deleted != 2 || err == nil {
-			t.Errorf("got %d keys deleted and error %v, want 2 and an error", deleted, err)
-		}
+		assert.Equal(t, 2, deleted)
+		assert.Error(t, err)
 		if want := map[string]int{"b": 1, "c": 1}; !maps.Equal(coordinator.deletes, want) {
 			t.Errorf("got deletes %v, want %v", coordinator.deletes, want)
 		}

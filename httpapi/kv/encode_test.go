@@ -6,6 +6,9 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -31,15 +34,11 @@ func FuzzValueForm(f *testing.F) {
 			Value  *string
 			Base64 *string
 		}
-		if err := json.Unmarshal(b, &doc); err != nil {
-			t.Fatalf("%s: %v", b, err)
-		}
+		require.NoError(t, json.Unmarshal(b, &doc), b)
 		got := doc.Value
 		if doc.Base64 != nil {
 			raw, err := base64.StdEncoding.DecodeString(*doc.Base64)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			text := string(raw)
 			got = &text
 		}
@@ -48,10 +47,9 @@ func FuzzValueForm(f *testing.F) {
 		}
 		var name string
 		if utf8.Valid(value) {
-			if err := json.Unmarshal(api.AppendKey(nil, string(value)), &name); err != nil ||
-				name != string(value) {
-				t.Errorf("key %q: got %q, %v", value, name, err)
-			}
+			err := json.Unmarshal(api.AppendKey(nil, string(value)), &name)
+			require.NoError(t, err, "key %q", value)
+			assert.Equal(t, string(value), name, "key %q", value)
 		}
 	})
 }

@@ -1,12 +1,14 @@
 package kv
 
 import (
-	"errors"
 	"net/url"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
@@ -59,9 +61,10 @@ func FuzzQuery(f *testing.F) {
 			got := parse(c)
 			if err := c.Query.Err(); err != nil {
 				var e *request.Error
-				if !errors.As(err, &e) || e.Code != api.CodeInvalidArgument || e.Detail == "" || e.Outcome != api.NotApplied {
-					t.Fatalf("%q: %v", query, err)
-				}
+				require.ErrorAs(t, err, &e, "%q", query)
+				require.Equal(t, api.CodeInvalidArgument, e.Code, "%q", query)
+				require.NotEmpty(t, e.Detail, "%q", query)
+				require.Equal(t, api.NotApplied, e.Outcome, "%q", query)
 				continue
 			}
 
@@ -79,9 +82,9 @@ func FuzzQuery(f *testing.F) {
 					t.Errorf("%q: parameter %q is accepted as %q", query, name, all)
 				}
 			}
-			if c.Prefix != values.Get("prefix") || got.cursor != values.Get("cursor") || got.context != values.Get("context") {
-				t.Errorf("%q: %+v with prefix %q", query, got, c.Prefix)
-			}
+			assert.Equal(t, values.Get("prefix"), c.Prefix, "%q", query)
+			assert.Equal(t, values.Get("cursor"), got.cursor, "%q", query)
+			assert.Equal(t, values.Get("context"), got.context, "%q", query)
 		}
 	})
 }

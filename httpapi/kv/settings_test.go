@@ -2,9 +2,11 @@ package kv
 
 import (
 	"encoding/json"
-	"errors"
 	"reflect"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
@@ -25,9 +27,9 @@ func FuzzSettings(f *testing.F) {
 		b, err := parseSettings(body)
 		if err != nil {
 			var e *request.Error
-			if !errors.As(err, &e) || e.Code != api.CodeInvalidArgument || e.Detail == "" {
-				t.Fatalf("%q: %v", body, err)
-			}
+			require.ErrorAs(t, err, &e, "%q", body)
+			require.Equal(t, api.CodeInvalidArgument, e.Code, "%q", body)
+			require.NotEmpty(t, e.Detail, "%q", body)
 			return
 		}
 		if b.N < 1 || b.N > ring.MaxReplicas || b.TTL != 0 && (b.TTL < request.MinTTL ||
@@ -37,12 +39,10 @@ func FuzzSettings(f *testing.F) {
 			t.Fatalf("%q: %+v", body, b)
 		}
 		shown, err := json.Marshal(formatSettings(b))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if again, err := parseSettings(shown); err != nil || again != b {
-			t.Errorf("%q: %+v, and a second time %+v %v", body, b, again, err)
-		}
+		require.NoError(t, err)
+		again, err := parseSettings(shown)
+		require.NoError(t, err, "%q", body)
+		assert.Equal(t, b, again, "%q", body)
 	})
 }
 

@@ -1,12 +1,13 @@
 package ops
 
 import (
-	"errors"
 	"net/url"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
@@ -55,16 +56,16 @@ func FuzzQuery(f *testing.F) {
 			withinLimits := parse(c)
 			if err := c.Query.Err(); err != nil {
 				var e *request.Error
-				if !errors.As(err, &e) || e.Code != api.CodeInvalidArgument || e.Detail == "" || e.Outcome != api.NotApplied {
-					t.Fatalf("%q: %v", query, err)
-				}
+				require.ErrorAs(t, err, &e, "%q", query)
+				require.Equal(t, api.CodeInvalidArgument, e.Code, "%q", query)
+				require.NotEmpty(t, e.Detail, "%q", query)
+				require.Equal(t, api.NotApplied, e.Outcome, "%q", query)
 				continue
 			}
 
 			values, err := url.ParseQuery(strings.ReplaceAll(query, ";", "%3B"))
-			if err != nil || !withinLimits {
-				t.Fatalf("%q is accepted: within limits %v, net/url says %v", query, withinLimits, err)
-			}
+			require.NoError(t, err, "%q is accepted", query)
+			require.True(t, withinLimits, "%q is accepted", query)
 			for name, all := range values {
 				if len(all) != 1 || !slices.Contains(strings.Fields(supported), name) {
 					t.Errorf("%q: parameter %q is accepted as %q", query, name, all)

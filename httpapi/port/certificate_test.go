@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
@@ -24,9 +26,7 @@ func TestCertificateExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		write := func(certificate, key []byte) {
 			err := errors.Join(os.WriteFile(certificateFile, certificate, 0o600), os.WriteFile(keyFile, key, 0o600))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 		}
 		var logs bytes.Buffer
 		log := slog.New(slog.NewTextHandler(&logs, nil))
@@ -40,9 +40,7 @@ func TestCertificateExpires(t *testing.T) {
 		oldCertificate, oldKey := inspect.Certificate(t, newSecret(t), "x")
 		write(oldCertificate, oldKey)
 		f, err := LoadCertificate(certificateFile, keyFile, log)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		follow := func() {
 			ctx, cancel := context.WithTimeout(t.Context(), 3*reloadInterval)
 			defer cancel()
@@ -55,9 +53,8 @@ func TestCertificateExpires(t *testing.T) {
 		time.Sleep(expiryWarning)
 		follow()
 		logged("clients will reject the TLS certificate")
-		if _, err := LoadCertificate(certificateFile, keyFile, log); err != nil {
-			t.Fatal(err)
-		}
+		_, err = LoadCertificate(certificateFile, keyFile, log)
+		require.NoError(t, err)
 		logged("clients will reject the TLS certificate")
 
 		write(inspect.Certificate(t, newSecret(t), "x"))
@@ -87,19 +84,13 @@ func TestHandshakesDoNotWaitForReload(t *testing.T) {
 	keyFile := filepath.Join(dir, "tls.key")
 	synctest.Test(t, func(t *testing.T) {
 		certificate, key := inspect.Certificate(t, newSecret(t), "x")
-		if err := errors.Join(os.WriteFile(certificateFile, certificate, 0o600), os.WriteFile(keyFile, key, 0o600)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(os.WriteFile(certificateFile, certificate, 0o600), os.WriteFile(keyFile, key, 0o600)))
 		log := make(stalledLog)
 		defer close(log)
 		f, err := LoadCertificate(certificateFile, keyFile, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		f.log = slog.New(slog.NewTextHandler(log, nil))
-		if err := os.Remove(keyFile); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Remove(keyFile))
 		go f.ReloadLoop(t.Context())
 		time.Sleep(2 * reloadInterval)
 

@@ -17,6 +17,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
@@ -24,9 +27,7 @@ import (
 func newSecret(t *testing.T) *secret.Secret {
 	t.Helper()
 	s, err := secret.New(fmt.Appendf(nil, "%064x", 1))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return s
 }
 
@@ -43,9 +44,9 @@ func TestReplace(t *testing.T) {
 		c.Write([]byte("again"))
 	}()
 	b := make([]byte, 10)
-	if _, err := io.ReadFull(end, b); err != nil || string(b) != "otheragain" {
-		t.Errorf("got %q, %v", b, err)
-	}
+	_, err := io.ReadFull(end, b)
+	require.NoError(t, err)
+	assert.Equal(t, "otheragain", string(b))
 }
 
 // A disconnect is detected even while the client's last record is unread.
@@ -60,19 +61,13 @@ func TestDisconnectedHTTPS(t *testing.T) {
 		shaken := make(chan net.Conn, 1)
 		go func() {
 			c, err := tls.Dial("tcp", l.Addr().String(), trust)
-			if err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, err)
 			shaken <- c
 		}()
 		raw, err := l.Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer raw.Close()
-		if err := tls.Server(raw, newTLSConfig(s.NewCertIssuer(nil).Certificate)).Handshake(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, tls.Server(raw, newTLSConfig(s.NewCertIssuer(nil).Certificate)).Handshake())
 		client, c := <-shaken, &Conn{Conn: raw}
 		if c.IsDisconnected() {
 			t.Errorf("%x: the client is there", version)
@@ -97,18 +92,12 @@ func TestDisconnectedHTTPS(t *testing.T) {
 // The cached result of Disconnected expires, however often it is called.
 func TestDisconnectedCacheExpires(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer l.Close()
 	client, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	side, err := l.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer side.Close()
 	c := &Conn{Conn: side}
 	if c.IsDisconnected() {
@@ -136,9 +125,7 @@ func TestCertificateFiles(t *testing.T) {
 		second = pair()
 	})
 	write := func(which int, b []byte) {
-		if err := os.WriteFile(files[which], b, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(files[which], b, 0o600))
 	}
 	if _, err := LoadCertificate(files[0], files[1], nil); err == nil {
 		t.Error("a missing file is accepted")
@@ -152,9 +139,7 @@ func TestCertificateFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var logs bytes.Buffer
 		f, err := LoadCertificate(files[0], files[1], slog.New(slog.NewTextHandler(&logs, nil)))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, step := range []struct {
 			which int
 			b     []byte

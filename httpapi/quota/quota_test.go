@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/cluster/watch"
 )
 
@@ -16,10 +18,6 @@ func TestQuotaOfWatchedBuckets(t *testing.T) {
 		}
 	}
 	tracker.ReleaseBucketWatch(greedy, "0", watch.AllPrimaries)
-	if err := tracker.AcquireBucketWatch(greedy, "new", watch.AllPrimaries); err != nil {
-		t.Errorf("after a release: %v", err)
-	}
-	if err := tracker.AcquireBucketWatch(tracker.Account("other"), "other", watch.AllPrimaries); err != nil {
-		t.Errorf("another user: %v", err)
-	}
+	assert.NoError(t, tracker.AcquireBucketWatch(greedy, "new", watch.AllPrimaries), "after a release")
+	assert.NoError(t, tracker.AcquireBucketWatch(tracker.Account("other"), "other", watch.AllPrimaries), "another user")
 }

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // serve asks for a file, and returns the answer.
@@ -40,9 +42,7 @@ func TestFiles(t *testing.T) {
 			t.Errorf("%s comes with %v", name, resp.Header)
 		}
 		z, err := gzip.NewReader(resp.Body)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if text, err := io.ReadAll(z); err != nil || string(text) != string(f.plain) {
 			t.Errorf("%s arrives as something else: %v", name, err)
 		}

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // A request larger than the whole budget waits until the others use less than half of it.
@@ -84,9 +86,9 @@ func TestAccountLeavesRoom(t *testing.T) {
 		for _, s := range held {
 			s.Release()
 		}
-		if b.used != 0 || b.excess != 0 || greedy.used != 0 {
-			t.Errorf("%d bytes: %d are left, %d in excess, %d in the account", size, b.used, b.excess, greedy.used)
-		}
+		assert.Zero(t, b.used, "%d bytes", size)
+		assert.Zero(t, b.excess, "%d bytes", size)
+		assert.Zero(t, greedy.used, "%d bytes", size)
 	}
 }
 
@@ -138,8 +140,7 @@ func TestLargeRequestsLeaveRoom(t *testing.T) {
 		for _, s := range append(held, user, admin) {
 			s.Release()
 		}
-		if b.used != 0 || b.excess != 0 {
-			t.Errorf("%v: %d bytes are left, %d in excess", sizes, b.used, b.excess)
-		}
+		assert.Zero(t, b.used, "%v", sizes)
+		assert.Zero(t, b.excess, "%v", sizes)
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 type constructor func(context.Context, time.Time) (context.Context, context.CancelFunc)
@@ -64,9 +66,7 @@ func TestBehavesLikeWithDeadline(t *testing.T) {
 func TestErrStartsNoTimer(t *testing.T) {
 	ctx, cancel := NewContext(t.Context(), time.Now().Add(time.Hour))
 	defer cancel()
-	if err := ctx.Err(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, ctx.Err())
 	if ctx.(*lazyContext).cancelTimer != nil {
 		t.Error("Err has started the timer")
 	}

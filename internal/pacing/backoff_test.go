@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 func TestBackoffDoublesUpToMaxAndResets(t *testing.T) {
@@ -43,9 +45,8 @@ func TestBackoffJitter(t *testing.T) {
 	seen := map[time.Duration]bool{}
 	for range 100 {
 		delay := backoff.Next()
-		if delay < 500*time.Millisecond || delay >= 1500*time.Millisecond {
-			t.Fatalf("got a delay of %v, want 0.5 to 1.5 s", delay)
-		}
+		require.GreaterOrEqual(t, delay, 500*time.Millisecond)
+		require.Less(t, delay, 1500*time.Millisecond)
 		seen[delay] = true
 	}
 	if len(seen) < 2 {

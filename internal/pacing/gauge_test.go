@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // Pressure rises within a second or two when operations slow down. It is 1 at normal latency,
@@ -87,9 +89,9 @@ func TestTail(t *testing.T) {
 	}
 	near := func(what string, want time.Duration) {
 		t.Helper()
-		if got := time.Duration(p.tail.Load()); got < want*2/3 || got > want*4/3 {
-			t.Errorf("%s: %v, want %v", what, got, want)
-		}
+		got := time.Duration(p.tail.Load())
+		assert.GreaterOrEqual(t, got, want*2/3, what)
+		assert.LessOrEqual(t, got, want*4/3, what)
 	}
 	run(2*time.Minute, 1)
 	near("as usual", 6*time.Millisecond)

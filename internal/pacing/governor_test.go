@@ -4,6 +4,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // usual returns a load with normal latency.
@@ -50,9 +53,9 @@ func TestGovernorFindsTheSpeed(t *testing.T) {
 		}
 		share = func(float64) float64 { return 1 }
 		pass(5 * time.Second)
-		if got := g.BytesPerSecond(); got < minSpeed || got > minSpeed*9/8 {
-			t.Errorf("all requests are slow: %d bytes per second", got)
-		}
+		got := g.BytesPerSecond()
+		assert.GreaterOrEqual(t, got, int64(minSpeed), "all requests are slow")
+		assert.LessOrEqual(t, got, int64(minSpeed*9/8), "all requests are slow")
 		pressure = 0
 		g.RecordTransfer(1 << 30)
 		if got := g.PauseNeeded(); got != 0 {
@@ -99,9 +102,7 @@ func TestGovernorPausesForAFlush(t *testing.T) {
 		g := load.NewGovernor()
 		waits := func() time.Duration {
 			began := time.Now()
-			if err := g.WaitToTransfer(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, g.WaitToTransfer(t.Context()))
 			return time.Since(began)
 		}
 		if got := waits(); got < flushWait || got > flushWait+flushPollInterval {

@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/golden"
 )
 
@@ -20,13 +22,11 @@ func TestGoldenSamples(t *testing.T) {
 	// The handler repeats the request in its response, so this also shows how the server decodes it.
 	var response []byte
 	withServer(t, byPath, func(s *testServer) {
-		if _, err := s.client.Write(request); err != nil {
-			t.Fatal(err)
-		}
+		_, err := s.client.Write(request)
+		require.NoError(t, err)
 		f, err := readFrame(bufio.NewReader(s.client), maxResponseFrame)
-		if err != nil || f.kind != frameResponse {
-			t.Fatalf("got %+v, %v", f, err)
-		}
+		require.NoError(t, err)
+		require.Equal(t, frameResponse, f.kind)
 		response = appendFrame(nil, f.kind, f.id, f.payload, nil)
 	})
 

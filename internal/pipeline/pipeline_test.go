@@ -16,6 +16,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/wire"
 )
 
@@ -79,19 +82,14 @@ func withServer(t *testing.T, serve http.HandlerFunc, run func(s *testServer)) {
 		}
 		upgrade := httptest.NewRequest(http.MethodGet, Path, nil)
 		upgrade.Header.Set("Authorization", "Bearer secret")
-		if err := s.Upgrade(t.Context(), testSocket{Conn: socket}, upgrade, testSocket{Conn: socket, hasInput: &s.hasInput}, s.handler); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := io.ReadFull(client, make([]byte, len(directResponse))); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Upgrade(t.Context(), testSocket{Conn: socket}, upgrade, testSocket{Conn: socket, hasInput: &s.hasInput}, s.handler))
+		_, err := io.ReadFull(client, make([]byte, len(directResponse)))
+		require.NoError(t, err)
 
 		run(s)
 
 		client.Close()
-		if err := s.Shutdown(t.Context()); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, s.Shutdown(t.Context()))
 		if slots := s.handler.slots.Load(); slots != 0 || !s.handler.closed.Load() {
 			t.Errorf("after the end: %d slots in use, closed: %v", slots, s.handler.closed.Load())
 		}
@@ -101,9 +99,7 @@ func withServer(t *testing.T, serve http.HandlerFunc, run func(s *testServer)) {
 func (s *testServer) connect() *Conn {
 	s.t.Helper()
 	conn, err := NewConn(s.client, func() {})
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, err)
 	return conn
 }
 
@@ -187,9 +183,9 @@ func TestCallsAreIndependent(t *testing.T) {
 
 		echo.wait()
 		seen := echo.ResponseHeader().Get("Seen")
-		if echo.Status != http.StatusCreated || string(echo.ResponseBody) != "body" || seen != "PUT /a%2Fb?w=all Bearer secret 7" {
-			s.t.Errorf("got %v, %d, %q, %q", echo.Err, echo.Status, echo.ResponseBody, seen)
-		}
+		assert.Equal(s.t, http.StatusCreated, echo.Status)
+		assert.Equal(s.t, "body", string(echo.ResponseBody))
+		assert.Equal(s.t, "PUT /a%2Fb?w=all Bearer secret 7", seen)
 		if !bytes.Equal(large.wait().ResponseBody, largeBody) {
 			s.t.Errorf("the large response has %d bytes, and the error %v", len(large.ResponseBody), large.Err)
 		}
@@ -204,9 +200,7 @@ func TestCallsAreIndependent(t *testing.T) {
 		if !hanging.hasEnded() || !errors.Is(hanging.Err, context.Canceled) || s.handler.slots.Load() != 0 {
 			s.t.Errorf("after Cancel: %v, with %d slots in use", hanging.Err, s.handler.slots.Load())
 		}
-		if err := start(s.t, conn, "GET", "/", "").wait().Err; err != nil {
-			s.t.Errorf("a later call: %v", err)
-		}
+		assert.NoError(s.t, start(s.t, conn, "GET", "/", "").wait().Err, "a later call")
 	})
 }
 
@@ -380,9 +374,9 @@ func TestClientEchoesSync(t *testing.T) {
 
 		reader := bufio.NewReader(server)
 		for _, want := range []frameType{frameRequest, frameRequest, frameCancel, frameSync} {
-			if f, err := readFrame(reader, MaxRequestBytes); err != nil || f.kind != want {
-				t.Fatalf("got type %d and %v, want type %d", f.kind, err, want)
-			}
+			f, err := readFrame(reader, MaxRequestBytes)
+			require.NoError(t, err)
+			require.Equal(t, want, f.kind)
 		}
 	})
 }
@@ -394,9 +388,7 @@ func TestConnectionsEnd(t *testing.T) {
 		"retired": func(s *testServer, conn *Conn) {
 			call := start(s.t, conn, "GET", "/slow", "")
 			conn.Retire()
-			if err := call.wait().Err; err != nil {
-				s.t.Errorf("a call in progress: %v", err)
-			}
+			assert.NoError(s.t, call.wait().Err, "a call in progress")
 		},
 	} {
 		withServer(t, byPath, func(s *testServer) {
@@ -425,9 +417,7 @@ func withScriptedServer(t *testing.T, run func(t *testing.T, conn *Conn, server 
 		defer server.Close()
 		go io.CopyN(server, server, frameHeaderBytes) // the ping
 		conn, err := NewConn(client, func() {})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		run(t, conn, server)
 	})
 }

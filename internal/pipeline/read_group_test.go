@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 // bySteps performs the steps that the segments of the path name.
@@ -35,9 +37,8 @@ func (s *testServer) sendTogether(requests ...string) {
 		method, target, _ := strings.Cut(request, " ")
 		frames = append(frames, requestFrame(uint64(i+1), method, target, nil)...)
 	}
-	if _, err := s.client.Write(frames); err != nil {
-		s.t.Fatal(err)
-	}
+	_, err := s.client.Write(frames)
+	require.NoError(s.t, err)
 }
 
 // latencies sends requests together, and returns how long each has taken.
@@ -48,9 +49,7 @@ func (s *testServer) latencies(requests ...string) []time.Duration {
 	reader := bufio.NewReader(s.client)
 	for range requests {
 		f, err := readFrame(reader, maxResponseFrame)
-		if err != nil {
-			s.t.Fatal(err)
-		}
+		require.NoError(s.t, err)
 		took[f.id-1] = time.Since(began)
 	}
 	return took

@@ -3,6 +3,8 @@ package pipeline
 import (
 	"runtime"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // Whoever shuts the server down may be locked to a thread, as every init function is.
@@ -14,9 +16,7 @@ func TestShutdownFromLockedThread(t *testing.T) {
 	runtime.LockOSThread()
 	err := s.Shutdown(t.Context())
 	runtime.UnlockOSThread()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if _, running := w.resume(); running {
 		t.Error("the idle worker was not stopped")
 	}

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 // A goroutine that computes after a read must not starve the others. The bytes come from another process,
@@ -15,21 +17,16 @@ func TestGoroutineIsPreemptedAfterRead(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	near, far := connect(t)
 	output, err := far.File()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer output.Close()
 	sender := exec.Command("sh", "-c", "sleep 0.2; printf a; sleep 0.02; printf b; exec sleep 30")
 	sender.Stdout = output
-	if err := sender.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, sender.Start())
 	defer sender.Wait()
 	defer sender.Process.Kill()
 
-	if _, err := io.ReadFull(Wrap(near), make([]byte, 2)); err != nil {
-		t.Fatal(err)
-	}
+	_, err = io.ReadFull(Wrap(near), make([]byte, 2))
+	require.NoError(t, err)
 	var otherHasRun atomic.Bool
 	go otherHasRun.Store(true)
 	for began := time.Now(); !otherHasRun.Load(); {

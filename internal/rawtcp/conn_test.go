@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"golang.org/x/net/nettest"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -22,19 +23,13 @@ import (
 func connect(t *testing.T) (near, far *net.TCPConn) {
 	t.Helper()
 	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer listener.Close()
 	near, err = net.DialTCP("tcp", nil, listener.Addr().(*net.TCPAddr))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { near.Close() })
 	far, err = listener.AcceptTCP()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { far.Close() })
 	return near, far
 }
@@ -53,9 +48,7 @@ func TestConnContract(t *testing.T) {
 // The peer protocol derives the outcome of a request from how many bytes a failed write has sent.
 func TestInterruptedWriteCountsItsBytes(t *testing.T) {
 	near, far := connect(t)
-	if err := near.SetWriteBuffer(16 << 10); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, near.SetWriteBuffer(16<<10))
 	conn := Wrap(near)
 	data := make([]byte, 16<<20)
 	rand.Read(data)
@@ -74,12 +67,9 @@ func TestInterruptedWriteCountsItsBytes(t *testing.T) {
 
 	// Interrupt the first write once it has begun. It is larger than the buffers of the sockets.
 	reader := bufio.NewReader(Wrap(far))
-	if _, err := reader.Peek(1); err != nil {
-		t.Fatal(err)
-	}
-	if err := conn.SetWriteDeadline(time.Unix(1, 0)); err != nil {
-		t.Fatal(err)
-	}
+	_, err := reader.Peek(1)
+	require.NoError(t, err)
+	require.NoError(t, conn.SetWriteDeadline(time.Unix(1, 0)))
 	writer.Wait()
 
 	received, err := io.ReadAll(reader)
@@ -106,9 +96,7 @@ func TestErrorsAreThoseOfPackageNet(t *testing.T) {
 		readAndWrite := func(wrap func(net.Conn) net.Conn) [2]string {
 			near, far := connect(t)
 			conn := wrap(near)
-			if err := inject(near, far); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, inject(near, far))
 			buf := make([]byte, 1)
 			return [2]string{describe(conn.Read(buf)), describe(conn.Write(buf))}
 		}

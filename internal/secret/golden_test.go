@@ -4,6 +4,8 @@ import (
 	"crypto/x509"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/golden"
 )
 
@@ -13,9 +15,7 @@ func TestGoldenSamples(t *testing.T) {
 	lines := *s.lines.Load()
 	fingerprint, _ := s.Fingerprints()
 	certificate, err := s.Identity("node", false).certificate(lines[0])
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	authenticate := func(der []byte) (string, error) {
 		chain, err := x509.ParseCertificates(der)
 		if err != nil {

@@ -16,6 +16,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func digits(n int) string { return fmt.Sprintf("%064x\n", n) }
@@ -23,9 +26,7 @@ func digits(n int) string { return fmt.Sprintf("%064x\n", n) }
 func mustNew(t *testing.T, text string) *Secret {
 	t.Helper()
 	s, err := New([]byte(text))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return s
 }
 
@@ -54,9 +55,8 @@ func TestFormat(t *testing.T) {
 		digits(1) + "0" + digits(2):  "line 2",
 		strings.Repeat(digits(1), 5): "5 lines",
 	} {
-		if _, err := New([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v, want %q", text, err, want)
-		}
+		_, err := New([]byte(text))
+		assert.ErrorContains(t, err, want, "%q", text)
 	}
 	mustNew(t, strings.ReplaceAll(digits(1)+"\n"+digits(10), "\n", "\r\n"))
 }
@@ -86,9 +86,9 @@ func TestConcurrentCreation(t *testing.T) {
 	if err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("%v, %v", info.Mode(), err)
 	}
-	if names, err := os.ReadDir(filepath.Dir(path)); err != nil || len(names) != 1 {
-		t.Errorf("left behind: %v, %v", names, err)
-	}
+	names, err := os.ReadDir(filepath.Dir(path))
+	require.NoError(t, err, "left behind")
+	assert.Len(t, names, 1, "left behind")
 }
 
 func TestPackets(t *testing.T) {
@@ -130,9 +130,7 @@ func TestPackets(t *testing.T) {
 func meet(t *testing.T, client, server *Identity) (dialed, accepted string, err error) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer l.Close()
 	var group sync.WaitGroup
 	defer group.Wait()
@@ -211,12 +209,9 @@ func TestConnectionValidityAfterRotation(t *testing.T) {
 		{digits(2) + digits(1), false, true},
 		{digits(2), false, false},
 	} {
-		if err := s.Replace([]byte(step.lines)); err != nil {
-			t.Fatal(err)
-		}
-		if i.Current(both[0]) != step.dialed || i.Current(both[1]) != step.accepted {
-			t.Errorf("with %q: %v, %v", step.lines, i.Current(both[0]), i.Current(both[1]))
-		}
+		require.NoError(t, s.Replace([]byte(step.lines)))
+		assert.Equal(t, step.dialed, i.Current(both[0]), "with %q", step.lines)
+		assert.Equal(t, step.accepted, i.Current(both[1]), "with %q", step.lines)
 	}
 	if !i.Current(&conn{dialed: true, own: two, theirs: two}) || i.Current(&peekedConn{}) {
 		t.Error("wrong after the change")
@@ -230,17 +225,13 @@ func TestLongWrites(t *testing.T) {
 	accepted := make(chan net.Conn, 1)
 	go func() {
 		c, _, err := s.Identity("b", false).Accept(t.Context(), far)
-		if err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, err)
 		accepted <- c
 	}()
 	a, _, err := s.Identity("a", false).Dial(t.Context(), func(context.Context) (net.Conn, error) {
 		return near, nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	b := <-accepted
 	defer a.Close()
 	defer b.Close()
@@ -312,9 +303,7 @@ func TestHTTPS(t *testing.T) {
 		if name == "" {
 			config.ServerName = "10.0.0.1"
 		}
-		if err := tls.Client(client, config).HandshakeContext(t.Context()); err != nil {
-			t.Errorf("%q: %v", name, err)
-		}
+		assert.NoError(t, tls.Client(client, config).HandshakeContext(t.Context()), "%q", name)
 		client.Close()
 	}
 }
@@ -323,9 +312,8 @@ func TestHTTPS(t *testing.T) {
 // them for a day.
 func TestClockIsSet(t *testing.T) {
 	server := mustNew(t, digits(1)).NewCertIssuer(nil)
-	if _, err := server.Certificate(&tls.ClientHelloInfo{ServerName: "a"}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := server.Certificate(&tls.ClientHelloInfo{ServerName: "a"})
+	require.NoError(t, err)
 	if at := server.issued["a"].at; at != at.Round(0) {
 		t.Errorf("the age is measured from %v: a monotonic clock does not notice another time", at)
 	}
@@ -335,16 +323,12 @@ func TestFollow(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "secret")
 	write := func(text string) {
 		t.Helper()
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 	}
 	synctest.Test(t, func(t *testing.T) {
 		write(digits(1))
 		s, err := Open(path, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go s.WatchFile(ctx)
@@ -370,7 +354,6 @@ func TestFollow(t *testing.T) {
 // it.
 func TestMissingFileIsNamed(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "misspelt", "secret")
-	if _, err := Open(path, nil); err == nil || !strings.Contains(err.Error(), path+" does not exist") {
-		t.Errorf("got %v", err)
-	}
+	_, err := Open(path, nil)
+	assert.ErrorContains(t, err, path+" does not exist")
 }

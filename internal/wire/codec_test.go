@@ -3,10 +3,11 @@ package wire
 import (
 	"errors"
 	"math"
-	"reflect"
-	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // every has a field of each kind.
@@ -50,9 +51,9 @@ func TestCodec(t *testing.T) {
 	}
 	b := Marshal([]byte("before"), &m)[len("before"):]
 	var got every
-	if err := Unmarshal(NewReader(b, errBad), &got); err != nil || !reflect.DeepEqual(got, m) {
-		t.Errorf("got %+v, %v, want %+v", got, err, m)
-	}
+	err := Unmarshal(NewReader(b, errBad), &got)
+	require.NoError(t, err)
+	assert.Equal(t, m, got)
 	for i := range b {
 		if err := Unmarshal(NewReader(b[:i], errBad), &every{}); !errors.Is(err, errBad) {
 			t.Errorf("%d bytes of %d: %v", i, len(b), err)
@@ -65,9 +66,8 @@ func TestCodec(t *testing.T) {
 		"number out of range": Marshal(nil, &beyond),
 		"a bad text":          Marshal(nil, &bad),
 	} {
-		if err := Unmarshal(NewReader(b, errBad), &every{}); !errors.Is(err, errBad) ||
-			!strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %s", err, want)
-		}
+		err := Unmarshal(NewReader(b, errBad), &every{})
+		assert.ErrorIs(t, err, errBad)
+		assert.ErrorContains(t, err, want)
 	}
 }

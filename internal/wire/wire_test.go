@@ -8,6 +8,9 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 var errBad = errors.New("bad message")
@@ -50,9 +53,9 @@ func TestEncodingsAreStable(t *testing.T) {
 			t.Errorf("%s: got %s after %q, want %s", name, got, w.B[:len("before")], test.bytes)
 		}
 		r := NewReader(w.B[len("before"):], errBad)
-		if got := test.read(&r); !reflect.DeepEqual(got, test.value) || r.Finish() != nil {
-			t.Errorf("%s: got %v, %v, want %v", name, got, r.Finish(), test.value)
-		}
+		got := test.read(&r)
+		assert.Equal(t, test.value, got, name)
+		assert.NoError(t, r.Finish(), name)
 	}
 }
 
@@ -86,16 +89,14 @@ func TestReaderRefuses(t *testing.T) {
 		"a byte too many":         {"0102", func(r *Reader) any { r.Byte(); _ = r.Finish(); return 0 }, "trailing bytes"},
 	} {
 		b, err := hex.DecodeString(test.bytes)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		r := NewReader(b, errBad)
 		if got := test.read(&r); !reflect.ValueOf(got).IsZero() {
 			t.Errorf("%s: got %v", name, got)
 		}
-		if err := r.Err(); !errors.Is(err, errBad) || !strings.Contains(err.Error(), test.want) {
-			t.Errorf("%s: got %v, want %q", name, err, test.want)
-		}
+		err = r.Err()
+		assert.ErrorIs(t, err, errBad, name)
+		assert.ErrorContains(t, err, test.want, name)
 	}
 }
 
@@ -106,9 +107,9 @@ func TestCountFits(t *testing.T) {
 		size, want int
 	}{{[]byte{2, 1, 2, 3, 4, 5}, 2, 2}, {[]byte{0}, 9, 0}} {
 		r := NewReader(test.bytes, errBad)
-		if got := r.ListLen(test.size); got != test.want || r.Err() != nil {
-			t.Errorf("%x: got %d, %v, want %d", test.bytes, got, r.Err(), test.want)
-		}
+		got := r.ListLen(test.size)
+		assert.Equal(t, test.want, got, "%x", test.bytes)
+		assert.NoError(t, r.Err(), "%x", test.bytes)
 	}
 }
 

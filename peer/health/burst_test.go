@@ -3,6 +3,8 @@ package health
 import (
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 func TestReadsJoinBurst(t *testing.T) {
@@ -14,9 +16,7 @@ func TestReadsJoinBurst(t *testing.T) {
 	}
 	begin := func(requests int) {
 		for range requests {
-			if err := n.BeginRequest(now); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, n.BeginRequest(now))
 		}
 	}
 	idle := costAt(now, classRead)

@@ -3,6 +3,8 @@ package health
 import (
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func TestBreaker(t *testing.T) {
@@ -107,9 +109,9 @@ func TestLatency(t *testing.T) {
 		}
 		l.observe(now, "read", took)
 	}
-	if got := l.p95WithMargin(); got < 40*time.Millisecond || got > 46*time.Millisecond {
-		t.Errorf("one in ten takes 40ms: p95 %v", got)
-	}
+	got := l.p95WithMargin()
+	assert.GreaterOrEqual(t, got, 40*time.Millisecond, "one in ten takes 40ms")
+	assert.LessOrEqual(t, got, 46*time.Millisecond, "one in ten takes 40ms")
 	for range sampleWindow {
 		l.observe(now, "read", time.Millisecond)
 	}

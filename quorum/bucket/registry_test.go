@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
@@ -13,9 +15,7 @@ import (
 func TestSettingsAfterForcedFailover(t *testing.T) {
 	must := func(layout *ring.Layout, err error) *ring.Layout {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return layout
 	}
 	withN := func(n int) []byte {
@@ -34,9 +34,7 @@ func TestSettingsAfterForcedFailover(t *testing.T) {
 
 	var r Registry
 	for _, layout := range []*ring.Layout{fork, lost, failover, next} {
-		if err := r.PrepareLayout(layout); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, r.PrepareLayout(layout))
 	}
 	if entry, _ := r.EntryAt(next, "b"); entry.Settings.N != 1 {
 		t.Errorf("n is %d, but the survivors have agreed on 1", entry.Settings.N)

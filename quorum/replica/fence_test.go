@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // The floor rises under many concurrent writers. When Raise has returned, no write of an older
@@ -38,9 +40,7 @@ func TestFenceUnderLoad(t *testing.T) {
 		for was := entered.Load(); entered.Load() < was+writers; {
 			runtime.Gosched()
 		}
-		if err := f.RaiseFloor(t.Context(), v); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, f.RaiseFloor(t.Context(), v))
 		for old := range v {
 			if n := holding[old].Load(); n != 0 {
 				t.Fatalf("%d writes of version %d behind the fence of %d", n, old, v)

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -21,15 +23,12 @@ var rewrite = flag.Bool("rewrite", false, "write the outputs of testdata/*.txt a
 // state of the tally.
 func TestTallyScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatalf("no scripts: %v", err)
-	}
+	require.NoError(t, err, "no scripts")
+	require.NotEmpty(t, files, "no scripts")
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			want, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			var got bytes.Buffer
 			run := &script{}
 			lines := bufio.NewScanner(bytes.NewReader(want))
@@ -43,9 +42,7 @@ func TestTallyScripts(t *testing.T) {
 				}
 			}
 			if *rewrite {
-				if err := os.WriteFile(file, got.Bytes(), 0o644); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, os.WriteFile(file, got.Bytes(), 0o644))
 				return
 			}
 			if got.String() != string(want) {
@@ -71,9 +68,8 @@ func (s *script) step(t *testing.T, line string) string {
 	f := strings.Fields(line)
 	number := func(i int) int {
 		var n int
-		if _, err := fmt.Sscan(f[i], &n); err != nil {
-			t.Fatalf("step %q: %v", line, err)
-		}
+		_, err := fmt.Sscan(f[i], &n)
+		require.NoError(t, err, "step %q", line)
 		return n
 	}
 	switch f[0] {

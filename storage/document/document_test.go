@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/storage/vclock"
@@ -60,9 +61,7 @@ func (w writer) put(t failer, d Document, value string, covers vclock.Clock) Doc
 func shows(t *testing.T, what string, d Document, want string) {
 	t.Helper()
 	decoded, err := Decode(d.Encode())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, d := range []Document{d, decoded} {
 		if got := string(d.AppendJSON(nil)); got != want {
 			t.Errorf("%s: %s, want %s", what, got, want)
@@ -388,9 +387,7 @@ func TestHistories(t *testing.T) {
 			all = append(all, c)
 		}
 		want, err := json.Marshal(modelOf(all))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for range 3 { // in any order
 			order := rand.Perm(replicas)
 			end := Join(Join(docs[order[0]], docs[order[1]]), docs[order[2]])

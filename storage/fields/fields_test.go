@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/storage/vclock"
@@ -96,10 +98,10 @@ func TestOrder(t *testing.T) {
 		for _, b := range scalars {
 			ea, ok1 := appendJSON(nil, json.RawMessage(a))
 			eb, ok2 := appendJSON(nil, json.RawMessage(b))
-			if want := meaning(a).compare(meaning(b)); !ok1 || !ok2 ||
-				strings.Compare(string(ea), string(eb)) != want {
-				t.Errorf("%s and %s: %x and %x, want %d", a, b, ea, eb, want)
-			}
+			want := meaning(a).compare(meaning(b))
+			require.True(t, ok1, "%s and %s", a, b)
+			require.True(t, ok2, "%s and %s", a, b)
+			assert.Equal(t, want, strings.Compare(string(ea), string(eb)), "%s and %s", a, b)
 			if string(ea) != string(eb) && strings.HasPrefix(string(ea), string(eb)) {
 				t.Errorf("%s begins like %s", a, b)
 			}
@@ -127,9 +129,7 @@ func TestQuestions(t *testing.T) {
 			q.From, q.To = text(t), text(t)
 		}
 		ranges, err := q.Ranges()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var o vclock.Object
 		want := false
 		for i := range rapid.IntRange(1, 3).Draw(t, "siblings") {
@@ -276,13 +276,9 @@ func TestEveryTopLevelFieldHasAPath(t *testing.T) {
 		if path != want {
 			t.Errorf("PathOf(%q) = %s, want %s", name, path, want)
 		}
-		if err := ValidateDefinitions(path); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, ValidateDefinitions(path))
 		value, err := json.Marshal(map[string]any{name: 1, "a": map[string]int{"b": 2}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if got := selectFields(value, []string{path})[path]; string(got) != "1" {
 			t.Errorf("%s selects %s in %s, want 1", path, got, value)
 		}

@@ -3,15 +3,15 @@ package register
 import (
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/golden"
 )
 
 // Other releases read and write these encodings; see package golden.
 func TestGoldenSamples(t *testing.T) {
 	named, err := ParseID("client/019b3a5c-7e00-7a31-9c0e-5f0c81d2a417")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	golden.Check(t,
 		golden.Constant("first ballot of a ring version", FirstBallot(5)),
 		golden.Bytes("idempotency key of a named client", named.Append(nil)),

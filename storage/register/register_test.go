@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -16,9 +19,7 @@ func nameAt(t *testing.T, at time.Time, i int) ID {
 	t.Helper()
 	b := binary.BigEndian.AppendUint64(nil, uint64(at.UnixMilli())<<16|7<<12)
 	id, err := ParseID(fmt.Sprintf("%x-%x-%x-8000-%012x", b[:4], b[4:6], b[6:8], i))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return id
 }
 
@@ -35,16 +36,14 @@ func TestDeleteOfNothing(t *testing.T) {
 				return vclock.Sibling{Tombstone: tombstone}, nil
 			},
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return r
 	}
 	change(id, true)
 	change(ID{}, false)
-	if r := change(id, true); !r.Replayed || o.Siblings[0].Tombstone {
-		t.Errorf("repeated: %+v, the key is %+v", r, o.Siblings)
-	}
+	r := change(id, true)
+	assert.True(t, r.Replayed, "repeated")
+	assert.False(t, o.Siblings[0].Tombstone, "repeated")
 }
 
 // TestClockThatWasAhead checks that requests with IDs are still applied, and only once, after a
@@ -58,15 +57,14 @@ func TestClockThatWasAhead(t *testing.T) {
 		})
 		return r, err
 	}
-	if _, err := change(now.AddDate(1, 0, 0), ID{}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := change(now.AddDate(1, 0, 0), ID{})
+	require.NoError(t, err)
 	const requests = maxRequests + 10
 	for i := range requests {
 		at := now.Add(time.Duration(i) * time.Second)
-		if r, err := change(at, nameAt(t, at, i)); err != nil || r.Replayed {
-			t.Fatalf("request %d: %+v, %v", i, r, err)
-		}
+		r, err := change(at, nameAt(t, at, i))
+		require.NoError(t, err, "request %d", i)
+		require.False(t, r.Replayed, "request %d", i)
 	}
 	for i := range requests {
 		at := now.Add(time.Duration(i) * time.Second)
@@ -111,9 +109,8 @@ func TestFastClockAffectsOnlyItsClient(t *testing.T) {
 		if _, err := c.add(nameAt(t, c.now.Add(30*time.Second), i)); errors.Is(err, ErrAhead) {
 			refused++
 		}
-		if _, err := c.add(nameAt(t, c.now.Add(-100*time.Millisecond), i)); err != nil {
-			t.Fatalf("request %d of a client with a correct clock: %v", i, err)
-		}
+		_, err := c.add(nameAt(t, c.now.Add(-100*time.Millisecond), i))
+		require.NoError(t, err, "request %d of a client with a correct clock", i)
 	}
 	if want := maxRequests/2 + 100; refused != want {
 		t.Errorf("%d requests from the future were refused, want %d", refused, want)
@@ -125,21 +122,21 @@ func TestRepeatedRequestsAsTheyAge(t *testing.T) {
 	var ids []ID
 	for i := range 2 * minRequests {
 		ids = append(ids, nameAt(t, c.now, i))
-		if _, err := c.add(ids[i]); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.add(ids[i])
+		require.NoError(t, err)
 	}
-	if r, err := c.add(ids[0]); err != nil || !r.Replayed || string(r.Version.Value) != "1" {
-		t.Errorf("repeated at once: %+v, %v", r, err)
-	}
+	r, err := c.add(ids[0])
+	require.NoError(t, err, "repeated at once")
+	assert.True(t, r.Replayed, "repeated at once")
+	assert.Equal(t, "1", string(r.Version.Value), "repeated at once")
 
 	c.now = c.now.Add(2 * time.Minute)
-	if _, err := c.add(ID{}); err != nil {
-		t.Fatal(err)
-	}
-	if r, err := c.add(ids[minRequests]); err != nil || !r.Replayed || r.Version != nil {
-		t.Errorf("one of the newest, repeated late: %+v, %v", r, err)
-	}
+	_, err = c.add(ID{})
+	require.NoError(t, err)
+	r, err = c.add(ids[minRequests])
+	require.NoError(t, err, "one of the newest, repeated late")
+	assert.True(t, r.Replayed, "one of the newest, repeated late")
+	assert.Nil(t, r.Version, "one of the newest, repeated late")
 	if _, err := c.add(ids[0]); !errors.Is(err, ErrForgotten) {
 		t.Errorf("the oldest, repeated late: %v", err)
 	}
@@ -148,9 +145,7 @@ func TestRepeatedRequestsAsTheyAge(t *testing.T) {
 func TestIncludesAcrossBallots(t *testing.T) {
 	change := func(o vclock.Object, b Ballot) (vclock.Object, ChangeMark) {
 		o, r, err := ApplyChange(o, b, 1, 0, Change{Apply: func(*vclock.Sibling) (s vclock.Sibling, err error) { return s, nil }})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return o, r.Applied
 	}
 	o, chosen := change(vclock.Object{}, FirstBallot(1))
@@ -174,9 +169,7 @@ func TestKnownClientsWithAFastClock(t *testing.T) {
 	send := func(name string, made time.Time) (Result, error) {
 		ms := made.UnixMilli()
 		id, err := ParseID(fmt.Sprintf("%s/%08x-%04x-7000-8000-000000000001", name, ms>>16, ms&0xffff))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		next, r, err := ApplyChange(o, FirstBallot(1), uint64(now.UnixNano()), 0, Change{
 			ID:    id,
 			Apply: func(*vclock.Sibling) (vclock.Sibling, error) { return vclock.Sibling{Value: []byte("1")}, nil },
@@ -192,13 +185,11 @@ func TestKnownClientsWithAFastClock(t *testing.T) {
 			_, _ = send(fmt.Sprint("fast-", i), now.Add(ahead))
 		}
 	}
-	if _, err := send("ann", now); err != nil {
-		t.Fatal(err)
-	}
+	_, err := send("ann", now)
+	require.NoError(t, err)
 	if r, err := send("ann", now); !r.Replayed {
 		t.Errorf("ann's immediate replay: %v", err)
 	}
-	if _, err := send("bob", now.Add(-time.Millisecond)); err != nil {
-		t.Errorf("bob's first attempt, 1 ms on its way: %v", err)
-	}
+	_, err = send("bob", now.Add(-time.Millisecond))
+	assert.NoError(t, err, "bob's first attempt, 1 ms on its way")
 }

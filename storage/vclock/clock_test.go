@@ -4,6 +4,8 @@ import (
 	"math"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
 
@@ -38,9 +40,8 @@ func TestClockFoldsGaps(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			c := clockOf(tt.dots...)
-			if len(c.vector) != tt.vector || len(c.cloud) != tt.cloud {
-				t.Errorf("got %+v, want %d entries and %d in the cloud", c, tt.vector, tt.cloud)
-			}
+			require.Len(t, c.vector, tt.vector)
+			assert.Len(t, c.cloud, tt.cloud)
 			if got, want := c.Len(), tt.vector+tt.cloud; got != want {
 				t.Errorf("Len: got %d, want %d", got, want)
 			}
@@ -164,9 +165,8 @@ func TestClocksDoNotChange(t *testing.T) {
 				j.With(dot(actor, n)).Join(b)
 			}
 		}
-		if string(AppendClock(nil, a)) != before || string(AppendClock(nil, b)) != other ||
-			string(AppendClock(nil, j)) != joined {
-			t.Fatalf("a clock changed: %+v, %+v, %+v", a, b, j)
-		}
+		require.Equal(t, before, string(AppendClock(nil, a)), "a clock changed")
+		require.Equal(t, other, string(AppendClock(nil, b)), "a clock changed")
+		require.Equal(t, joined, string(AppendClock(nil, j)), "a clock changed")
 	})
 }

@@ -7,6 +7,9 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // sample is an object with everything in it: several actors, a cloud, an expiry, a tombstone, an
@@ -41,13 +44,10 @@ func TestDecodeObjectRoundTrip(t *testing.T) {
 	for _, o := range []Object{{}, {Clock: clockOf(dot(1, 2))}, sample()} {
 		b := AppendObject([]byte("prefix"), o)[6:]
 		got, err := DecodeObject(b)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		sameBytes(t, "round trip", got, o)
-		if got.State() != o.State() || got.Clock.Len() != o.Clock.Len() {
-			t.Errorf("got %+v, want %+v", got, o)
-		}
+		assert.Equal(t, o.State(), got.State())
+		assert.Equal(t, o.Clock.Len(), got.Clock.Len())
 	}
 }
 
@@ -153,9 +153,7 @@ func FuzzDecodeObject(f *testing.F) {
 	f.Add(AppendObject(nil, Object{}))
 	f.Add(AppendObject(nil, sample()))
 	h := newHistory(genuine(), rand.New(rand.NewPCG(1, 1)).IntN)
-	if err := h.run(40); err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, h.run(40))
 	for _, o := range h.seen[len(h.seen)/2:] {
 		f.Add(AppendObject(nil, o))
 	}

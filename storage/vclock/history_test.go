@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
 
@@ -15,17 +16,13 @@ func drawn(t *rapid.T) func(n int) int {
 // At every step, the state equals that of a model that keeps full causal histories.
 func TestHistoriesKeepExactlyTheMaximalSet(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		if err := newHistory(genuine(), drawn(t)).run(rapid.IntRange(1, 60).Draw(t, "steps")); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, newHistory(genuine(), drawn(t)).run(rapid.IntRange(1, 60).Draw(t, "steps")))
 	})
 }
 
 func TestManySeededHistories(t *testing.T) {
 	for seed := range uint64(2000) {
-		if err := newHistory(genuine(), rand.New(rand.NewPCG(seed, 1)).IntN).run(40); err != nil {
-			t.Fatalf("seed %d: %v", seed, err)
-		}
+		require.NoError(t, newHistory(genuine(), rand.New(rand.NewPCG(seed, 1)).IntN).run(40), "seed %d", seed)
 	}
 }
 
@@ -114,18 +111,14 @@ func TestCutContextsLoseNothing(t *testing.T) {
 			return ctx.withDotWithinLimit(limit, d, time)
 		}
 		h.cut = true
-		if err := h.run(40); err != nil {
-			t.Fatalf("seed %d: %v", seed, err)
-		}
+		require.NoError(t, h.run(40), "seed %d", seed)
 	}
 }
 
 func TestMergeLaws(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := newHistory(genuine(), drawn(t))
-		if err := h.run(rapid.IntRange(1, 40).Draw(t, "steps")); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, h.run(rapid.IntRange(1, 40).Draw(t, "steps")))
 		h.seen = append(h.seen, Object{})
 		one := rapid.SampledFrom(h.seen)
 		a, b, c := one.Draw(t, "a"), one.Draw(t, "b"), one.Draw(t, "c")
@@ -142,9 +135,7 @@ func TestMergeLaws(t *testing.T) {
 		// Decoding what was encoded changes nothing.
 		e := AppendObject(nil, a)
 		d, err := DecodeObject(e)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		sameBytes(t, "round trip", d, a)
 		if len(e) > EncodedSize(a) {
 			t.Fatalf("encoded to %d bytes, the bound is %d", len(e), EncodedSize(a))

@@ -3,6 +3,8 @@ package vclock
 import (
 	"fmt"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func value(time uint64, v string) Sibling {
@@ -116,9 +118,9 @@ func TestState(t *testing.T) {
 		{Object{Clock: clockOf(dot(1, 1))}, Deleted, "deleted", 0, false},
 	}
 	for _, tt := range tests {
-		if got := tt.object.State(); got != tt.state || got.String() != tt.name {
-			t.Errorf("state of %+v: got %v, want %v", tt.object, got, tt.name)
-		}
+		got := tt.object.State()
+		assert.Equal(t, tt.state, got, "state of %+v", tt.object)
+		assert.Equal(t, tt.name, got.String(), "state of %+v", tt.object)
 		if got := tt.object.CountValues(); got != tt.values {
 			t.Errorf("values of %+v: got %d, want %d", tt.object, got, tt.values)
 		}

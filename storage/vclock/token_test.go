@@ -4,6 +4,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func sampleContext() Context { return sample().Context() }
@@ -34,9 +36,8 @@ func TestTokenIsTheSameOnEveryNode(t *testing.T) {
 	if got := b.Encode("b", "k", sampleContext()); got != token {
 		t.Errorf("got %s, want %s", got, token)
 	}
-	if _, err := b.Decode("b", "k", token); err != nil {
-		t.Error(err)
-	}
+	_, err := b.Decode("b", "k", token)
+	assert.NoError(t, err)
 }
 
 func TestTokenRejects(t *testing.T) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -24,6 +23,8 @@ import (
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 	"github.com/minio/minio-go/v7/pkg/signer"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup"
@@ -33,9 +34,7 @@ import (
 
 func must(t *testing.T, err error) {
 	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 }
 
 // fakeS3 returns a server with the bucket "safe", and sets the credentials for it.
@@ -142,9 +141,9 @@ func TestUnreliableProxy(t *testing.T) {
 				catalog, err := backup.ReadCatalog(ctx, s)
 				all := catalog.IntactBackups()
 				damaged := catalog.ManifestErrors()
-				if err != nil || len(all) != round+1 || len(damaged) != 0 {
-					t.Fatalf("got %d backups, damaged %v, error %v", len(all), damaged, err)
-				}
+				require.NoError(t, err)
+				require.Len(t, all, round+1)
+				require.Empty(t, damaged)
 				r, err := backup.NewReader(s, all[round], nil)
 				must(t, err)
 				got := map[string]string{}
@@ -187,9 +186,8 @@ func TestResume(t *testing.T) {
 			t.Errorf("got %q, %v", got, err)
 		}
 		files, err := s.List(t.Context(), "data")
-		if err != nil || len(files) != 9 {
-			t.Errorf("got %v, %v", files, err)
-		}
+		require.NoError(t, err)
+		assert.Len(t, files, 9)
 	})
 }
 
@@ -212,9 +210,8 @@ func TestGivingUp(t *testing.T) {
 			return &http.Response{StatusCode: http.StatusForbidden, Body: http.NoBody}, nil
 		})
 		err = refusing.Put(t.Context(), "data/a", []byte("a"))
-		if !errors.Is(err, fs.ErrPermission) || requests != 1 {
-			t.Errorf("after %d requests: %v", requests, err)
-		}
+		require.ErrorIs(t, err, fs.ErrPermission, "after %d requests", requests)
+		assert.Equal(t, 1, requests, "after %d requests", requests)
 	})
 }
 
@@ -236,9 +233,9 @@ func TestEndpointPathAndChecksum(t *testing.T) {
 		must(t, s.Put(t.Context(), "data/a", []byte("a")))
 		must(t, s.Put(t.Context(), "data/below/b", []byte("b")))
 		files, err := s.List(t.Context(), "data")
-		if err != nil || len(files) != 1 || files[0].Name != "data/a" {
-			t.Errorf("got %v, %v", files, err)
-		}
+		require.NoError(t, err)
+		require.Len(t, files, 1)
+		assert.Equal(t, "data/a", files[0].Name)
 	})
 }
 
@@ -265,8 +262,6 @@ func TestCABundle(t *testing.T) {
 
 	effort.RequireLinux(t, "the errors of Go's own certificate verifier")
 	for _, wrong := range []string{"", bundle + ".missing", os.DevNull} {
-		if err := put(wrong); err == nil || !strings.Contains(err.Error(), "AWS_CA_BUNDLE") {
-			t.Errorf("with the bundle %q: %v", wrong, err)
-		}
+		assert.ErrorContains(t, put(wrong), "AWS_CA_BUNDLE", "with the bundle %q", wrong)
 	}
 }

@@ -13,6 +13,8 @@ import (
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func noEnv(string) (string, bool) { return "", false }
@@ -21,9 +23,7 @@ func noEnv(string) (string, bool) { return "", false }
 func s3(t *testing.T, bucket string) func(string) (string, bool) {
 	t.Helper()
 	backend := s3mem.New()
-	if err := backend.CreateBucket(bucket); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, backend.CreateBucket(bucket))
 	server := httptest.NewServer(gofakes3.New(backend).Server())
 	t.Cleanup(server.Close)
 	t.Setenv("AWS_ACCESS_KEY_ID", "key")
@@ -54,50 +54,40 @@ func TestStores(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, err := open(t)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			ctx := t.Context()
-			if files, err := s.List(ctx, "data"); err != nil || len(files) != 0 {
-				t.Fatalf("at first: %v, %v", files, err)
-			}
+			files, err := s.List(ctx, "data")
+			require.NoError(t, err, "at first")
+			require.Empty(t, files, "at first")
 			large := bytes.Repeat([]byte("large"), 1<<20)
 			for name, content := range map[string][]byte{
 				"data/a": []byte("a"), "data/b": large, "data/c": []byte("old"),
 				"lists/d": []byte("d"),
 			} {
-				if err := s.Put(ctx, name, content); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, s.Put(ctx, name, content))
 			}
-			if err := s.Put(ctx, "data/c", []byte("new")); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, s.Put(ctx, "data/c", []byte("new")))
 			for name, want := range map[string]string{
 				"data/a": "a", "data/b": string(large), "data/c": "new",
 			} {
-				if got, err := s.Get(ctx, name); err != nil || string(got) != want {
-					t.Errorf("%s: got %d bytes, %v, want %d", name, len(got), err, len(want))
-				}
+				got, err := s.Get(ctx, name)
+				require.NoError(t, err, name)
+				assert.Equal(t, want, string(got), name)
 			}
 			if _, err := s.Get(ctx, "data/x"); !errors.Is(err, ErrNotFound) {
 				t.Errorf("a file that is not there: %v", err)
 			}
 			for range 2 {
-				if err := s.Remove(ctx, "data/a"); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, s.Remove(ctx, "data/a"))
 			}
-			files, err := s.List(ctx, "data")
-			if err != nil {
-				t.Fatal(err)
-			}
+			files, err = s.List(ctx, "data")
+			require.NoError(t, err)
 			slices.SortFunc(files, func(a, b File) int { return strings.Compare(a.Name, b.Name) })
-			if len(files) != 2 || files[0].Name != "data/b" ||
-				files[0].Size != int64(len(large)) || files[1].Name != "data/c" ||
-				time.Since(files[1].Modified).Abs() > time.Minute {
-				t.Errorf("got %+v", files)
-			}
+			require.Len(t, files, 2)
+			assert.Equal(t, "data/b", files[0].Name)
+			assert.Equal(t, int64(len(large)), files[0].Size)
+			assert.Equal(t, "data/c", files[1].Name)
+			assert.LessOrEqual(t, time.Since(files[1].Modified).Abs(), time.Minute)
 		})
 	}
 }
@@ -105,22 +95,15 @@ func TestStores(t *testing.T) {
 // The temporary file of a killed process is not listed, and is removed after a day.
 func TestStaleTempFile(t *testing.T) {
 	s := Dir(filepath.Join(t.TempDir(), "new"))
-	if err := s.Put(t.Context(), "data/a", []byte("a")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Put(t.Context(), "data/a", []byte("a")))
 	part := s.path("data/" + tempPrefix + "1")
-	if err := os.WriteFile(part, []byte("half"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(part, []byte("half"), 0o600))
 	for _, age := range []time.Duration{0, staleTempAge + time.Hour} {
 		then := time.Now().Add(-age)
-		if err := os.Chtimes(part, then, then); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Chtimes(part, then, then))
 		files, err := s.List(t.Context(), "data")
-		if err != nil || len(files) != 1 {
-			t.Errorf("got %v, %v", files, err)
-		}
+		require.NoError(t, err)
+		assert.Len(t, files, 1)
 		if _, err := os.Stat(part); errors.Is(err, os.ErrNotExist) != (age > 0) {
 			t.Errorf("%v old: %v", age, err)
 		}
@@ -133,9 +116,9 @@ func TestInvalidLocations(t *testing.T) {
 		"", "backups", "file://backups", "file://backups/x", "file:///", "s3:///x",
 		"s3://", "http://host/x", "s3://bucket/x?region=eu", "s3://key:secret@bucket/x",
 	} {
-		if _, err := Open(url, noEnv); err == nil || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%q: got %v", url, err)
-		}
+		_, err := Open(url, noEnv)
+		require.Error(t, err, "%q", url)
+		assert.NotContains(t, err.Error(), "secret", "%q", url)
 	}
 	s := Dir(filepath.Join(t.TempDir(), "missing", "backups"))
 	if err := s.Put(t.Context(), "data/a", nil); err == nil {

@@ -3,9 +3,11 @@
 package store_test
 
 import (
-	"errors"
 	"syscall"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cluster/backup/store"
 )
@@ -19,7 +21,6 @@ func TestTooManyOpenFiles(t *testing.T) {
 	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Max: limit.Max}))
 	_, err := folder.Get(t.Context(), "data/file")
 	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit))
-	if !errors.Is(err, syscall.EMFILE) || errors.Is(err, store.ErrUnreadable) {
-		t.Errorf("got %v", err)
-	}
+	require.ErrorIs(t, err, syscall.EMFILE)
+	assert.NotErrorIs(t, err, store.ErrUnreadable)
 }

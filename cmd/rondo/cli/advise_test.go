@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
@@ -40,9 +42,7 @@ func TestAdvise(t *testing.T) {
 	choices := func() []api.Choice {
 		t.Helper()
 		var advice api.Advice
-		if err := json.Unmarshal([]byte(advise("carts", "-o", "json")), &advice); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, json.Unmarshal([]byte(advise("carts", "-o", "json")), &advice))
 		return advice.Buckets[0].Choices
 	}
 
@@ -51,14 +51,11 @@ func TestAdvise(t *testing.T) {
 	}
 	run("put", "carts", "alice", "1", "--w", "all")
 	c, err := client.New(client.Config{Nodes: []string{f.url}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer c.Close()
 	for range 500 {
-		if _, err := c.Get(t.Context(), "carts", "alice"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Get(t.Context(), "carts", "alice")
+		require.NoError(t, err)
 	}
 
 	text := advise("carts")

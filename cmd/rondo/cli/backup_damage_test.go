@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"filippo.io/age"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
@@ -27,19 +29,13 @@ func filesIn(t *testing.T, location, folder string, want int) []string {
 // makeUnreadable replaces a file with a link to itself, because permissions do not stop root.
 func makeUnreadable(t *testing.T, file string) {
 	t.Helper()
-	if err := os.Remove(file); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Symlink(file, file); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Remove(file))
+	require.NoError(t, os.Symlink(file, file))
 }
 
 func makeDamaged(t *testing.T, file string) {
 	t.Helper()
-	if err := os.Truncate(file, 10); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Truncate(file, 10))
 }
 
 func TestUnusableManifestDoesNotEndEncryption(t *testing.T) {
@@ -48,9 +44,7 @@ func TestUnusableManifestDoesNotEndEncryption(t *testing.T) {
 	put, _ := keysOf(t, c)
 	put("carts", "a", "1", client.Options{})
 	key, err := age.GenerateX25519Identity()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	encrypt := "--encrypt-to=" + key.Recipient().String()
 
 	location := t.TempDir()
@@ -104,9 +98,8 @@ func TestRestoreDoesNotFallBack(t *testing.T) {
 				args = append(args, "--at", test.at)
 			}
 			stdout, stderr, code := rondo(t, f, "", args...)
-			if code != test.want || !strings.Contains(stdout+stderr, test.said) {
-				t.Errorf("got exit %d, want %d and %q:\n%s%s", code, test.want, test.said, stdout, stderr)
-			}
+			assert.Equal(t, test.want, code)
+			assert.Contains(t, stdout+stderr, test.said)
 			if code != shell.ExitOK && f.puts > 0 {
 				t.Error("the refused restore has written a key")
 			}
@@ -122,8 +115,8 @@ func TestRestoreOfUnreadableData(t *testing.T) {
 	}
 	for _, users := range []string{"--users=false", "--users=true"} {
 		_, stderr, code := rondo(t, newFake(t), "", "restore", location, users)
-		if code != shell.ExitFailure || !strings.Contains(stderr, "check the permissions") || strings.Contains(stderr, "--at") {
-			t.Errorf("%s: got exit %d:\n%s", users, code, stderr)
-		}
+		assert.Equal(t, shell.ExitFailure, code, users)
+		assert.Contains(t, stderr, "check the permissions", users)
+		assert.NotContains(t, stderr, "--at", users)
 	}
 }

@@ -9,6 +9,9 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
@@ -30,28 +33,19 @@ func TestBackupOfDroppedBuckets(t *testing.T) {
 	run(shell.ExitNotFound, "has no bucket gone", "restore", place, "--bucket", "gone")
 
 	stored, err := c.Get(t.Context(), "a", "k")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	node, err := url.Parse(stored.From)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	// recreateAt returns the URL of a proxy that replaces the merge bucket "b" with a plain one, just
 	// before the first request for a path.
 	recreateAt := func(path string) string {
 		merge := api.DefaultBucket
 		merge.Resolve = "merge"
-		if err := admin.DropBucket(t.Context(), c, "b"); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := admin.SetBucket(t.Context(), c, "b", merge); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, admin.DropBucket(t.Context(), c, "b"))
+		_, err := admin.SetBucket(t.Context(), c, "b", merge)
+		require.NoError(t, err)
 		recreate := sync.OnceFunc(func() {
-			if err := admin.DropBucket(t.Context(), c, "b"); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, admin.DropBucket(t.Context(), c, "b"))
 			put("b", "k", "not JSON", client.Options{})
 		})
 		proxy := httputil.NewSingleHostReverseProxy(node)

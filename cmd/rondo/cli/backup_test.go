@@ -19,6 +19,8 @@ import (
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
@@ -57,19 +59,15 @@ func TestBackupAndRestore(t *testing.T) {
 	run(shell.ExitOK, `"buckets":["carts","pages"]`, "backup", "list", place, "-o", "json")
 	run(shell.ExitOK, "no damage found", "backup", "verify", place)
 	lists, err := filepath.Glob(filepath.Join(strings.TrimPrefix(place, "file://"), "backups", "*"))
-	if err != nil || len(lists) != 1 {
-		t.Fatal(lists, err)
-	}
+	require.NoError(t, err)
+	require.Len(t, lists, 1)
 	ended := strings.TrimSuffix(filepath.Base(lists[0]), "-1.json")
 	complete, err := time.Parse("2006-01-02T15-04-05Z", ended)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	first := complete.Format(time.RFC3339)
 
-	if _, err := c.Delete(ctx, "carts", "k1"); err != nil {
-		t.Fatal(err)
-	}
+	_, err = c.Delete(ctx, "carts", "k1")
+	require.NoError(t, err)
 	put("carts", "k2", "later", client.Options{})
 	put("carts", "siblings", "resolved", client.Options{})
 	put("carts", "new", "new", client.Options{})
@@ -101,10 +99,10 @@ func TestBackupAndRestore(t *testing.T) {
 	want("old", "empty", "")
 	want("old", "large", large)
 	want("old", "siblings", "three", `"two"`, "1")
-	if ends, err := c.Get(ctx, "old", "ends"); err != nil || len(ends.Values) != 1 ||
-		time.Until(ends.Values[0].Expires) > time.Hour {
-		t.Errorf("got %+v, %v", ends, err)
-	}
+	ends, err := c.Get(ctx, "old", "ends")
+	require.NoError(t, err)
+	require.Len(t, ends.Values, 1)
+	assert.LessOrEqual(t, time.Until(ends.Values[0].Expires), time.Hour)
 
 	run(shell.ExitNotFound, "no backup exists at or before 2020-01-01", "restore", place, "--at", "2020-01-01")
 	run(shell.ExitNotFound, "choose one of its buckets: carts and pages", "restore", place, "--bucket", "cart")
@@ -112,38 +110,26 @@ func TestBackupAndRestore(t *testing.T) {
 	run(shell.ExitUsage, "--at yesterday: use a time such as", "restore", place, "--at", "yesterday")
 
 	files, err := filepath.Glob(filepath.Join(strings.TrimPrefix(place, "file://"), "data", "*"))
-	if err != nil || len(files) == 0 {
-		t.Fatal(files, err)
-	}
-	if err := os.Truncate(files[0], 10); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NotEmpty(t, files)
+	require.NoError(t, os.Truncate(files[0], 10))
 	run(shell.ExitFailure, filepath.Base(files[0])+" is damaged", "backup", "verify", place)
 	for _, file := range files[1:] {
-		if err := os.Truncate(file, 10); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Truncate(file, 10))
 	}
 	run(shell.ExitFailure, "because files are damaged", "restore", place)
 
 	// Two clusters do not mix their backups, nor remove those of each other.
 	lists, err = filepath.Glob(filepath.Join(filepath.Dir(lists[0]), "*"))
-	if err != nil || len(lists) != 2 {
-		t.Fatal(lists, err)
-	}
+	require.NoError(t, err)
+	require.Len(t, lists, 2)
 	text, err := os.ReadFile(lists[1])
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var manifest struct{ Backup json.RawMessage }
-	if err := json.Unmarshal(text, &manifest); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(text, &manifest))
 	text = bytes.Replace(manifest.Backup, []byte(`"cluster":"`), []byte(`"cluster":"x`), 1)
 	text = fmt.Appendf(nil, `{"sha256":"%x","backup":%s}`, sha256.Sum256(text), text)
-	if err := os.WriteFile(lists[1], text, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(lists[1], text, 0o600))
 	run(shell.ExitFailure, "backups of another cluster", "backup", place, "--keep", "1h")
 }
 
@@ -165,9 +151,8 @@ func TestKeyWithoutTTLKeepsNoTTL(t *testing.T) {
 	run(shell.ExitOK, "", "restore", place, "--as", "restored", "--bucket", "b")
 	for _, bucket := range []string{"copied", "imported", "restored"} {
 		settings, err := admin.Bucket(t.Context(), c, bucket)
-		if err != nil || settings.TTL != "48h" {
-			t.Errorf("%s: %+v, %v", bucket, settings, err)
-		}
+		require.NoError(t, err, bucket)
+		assert.Equal(t, "48h", settings.TTL, bucket)
 		o, err := c.Get(t.Context(), bucket, "k")
 		if err != nil || len(o.Values) != 1 || !o.Values[0].Expires.IsZero() {
 			t.Errorf("%s: got %+v, %v", bucket, o, err)
@@ -190,13 +175,9 @@ func TestRestoreWithoutAnswers(t *testing.T) {
 	run(shell.ExitOK, "backed up 2 keys", "backup", place)
 	run(shell.ExitOK, "deleted 2 keys", "empty", "carts", "--yes")
 	gone, err := c.Get(t.Context(), "carts", "a")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	node, err := url.Parse(gone.From)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	proxy := httputil.NewSingleHostReverseProxy(node)
 	var writes atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -220,9 +201,7 @@ func TestRestoreWithoutAnswers(t *testing.T) {
 // S3 settings come from the standard AWS variables. Linearizable buckets are restored too.
 func TestBackupToS3(t *testing.T) {
 	backend := s3mem.New()
-	if err := backend.CreateBucket("safe"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, backend.CreateBucket("safe"))
 	server := httptest.NewServer(gofakes3.New(backend).Server())
 	defer server.Close()
 	t.Setenv("AWS_ACCESS_KEY_ID", "key")

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"filippo.io/age"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -21,9 +22,7 @@ func TestEncryptedBackupWithUsers(t *testing.T) {
 	put, want := keysOf(t, c)
 	must := func(err error) {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	key, err := age.GenerateX25519Identity()
 	must(err)

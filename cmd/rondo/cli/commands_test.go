@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"go.uber.org/goleak"
 
 	"github.com/rondodb/rondo/api"
@@ -72,10 +73,9 @@ func TestBenchCommand(t *testing.T) {
 	}
 	f.refuse = func(*http.Request) (int, string) { return 400, "invalid_value" }
 	_, stderr, code = rondo(t, f, "", "bench", "--load", "--keys", "200", "--connections", "2")
-	if code != shell.ExitUnavailable || !strings.Contains(stderr, "none of the first ") ||
-		!strings.Contains(stderr, "rondo status") {
-		t.Errorf("got exit %d:\n%s", code, stderr)
-	}
+	assert.Equal(t, shell.ExitUnavailable, code)
+	assert.Contains(t, stderr, "none of the first ")
+	assert.Contains(t, stderr, "rondo status")
 	f.refuse = func(*http.Request) (int, string) { return 400, "invalid_argument" }
 	for _, args := range [][]string{
 		{"--mix", "200"}, {"--connections", "0"}, {"--duration", "0"}, {"--r", "9"},
@@ -89,10 +89,9 @@ func TestBenchCommand(t *testing.T) {
 	if code != shell.ExitUnavailable {
 		t.Errorf("nobody there: got exit %d, want %d", code, shell.ExitUnavailable)
 	}
-	if _, stderr, code := rondo(t, f, "", "ring", "set", "n1", "--weight", "x"); code != shell.ExitUsage ||
-		!strings.Contains(stderr, `"x" for "--weight" flag: invalid syntax`+"\n") {
-		t.Errorf("a weight of x: got exit %d, want %d:\n%s", code, shell.ExitUsage, stderr)
-	}
+	_, stderr, code = rondo(t, f, "", "ring", "set", "n1", "--weight", "x")
+	assert.Equal(t, shell.ExitUsage, code, "a weight of x")
+	assert.Contains(t, stderr, `"x" for "--weight" flag: invalid syntax`+"\n", "a weight of x")
 }
 
 // A command that is interrupted before it has any result says so.
@@ -115,10 +114,9 @@ func TestHelpFlagAmongArguments(t *testing.T) {
 	f := newFake(t)
 	for _, args := range [][]string{{"put", "b", "k", "-h"}, {"get", "b", "--help"}} {
 		stdout, stderr, code := rondo(t, f, "", args...)
-		if code != shell.ExitUsage || !strings.Contains(stdout, "Usage:") ||
-			!strings.Contains(stderr, `begin with "-" go after "--"`) {
-			t.Errorf("%v: got exit %d:\n%s", args, code, stderr)
-		}
+		assert.Equal(t, shell.ExitUsage, code, "%v", args)
+		assert.Contains(t, stdout, "Usage:", "%v", args)
+		assert.Contains(t, stderr, `begin with "-" go after "--"`, "%v", args)
 	}
 	for _, args := range [][]string{{"put", "-h"}, {"help", "put"}, {"config"}} {
 		if _, stderr, code := rondo(t, newFake(t), "", args...); code != shell.ExitOK {
@@ -138,10 +136,9 @@ func TestUnknownAndEmptyBuckets(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "out")
 	check := func(want int, said string, args ...string) {
 		t.Helper()
-		if _, stderr, code := rondo(t, f, "", args...); code != want ||
-			!strings.Contains(stderr, said) {
-			t.Errorf("%v: got exit %d, want %d and %q:\n%s", args, code, want, said, stderr)
-		}
+		_, stderr, code := rondo(t, f, "", args...)
+		assert.Equal(t, want, code, "%v", args)
+		assert.Contains(t, stderr, said, "%v", args)
 	}
 	check(shell.ExitNotFound, "no bucket has held a key yet", "list", "carts")
 	check(shell.ExitOK, "", "put", "carts/alice", "1")
@@ -218,10 +215,10 @@ func TestExitCodes(t *testing.T) {
 	} {
 		f.refuse = func(*http.Request) (int, string) { return test.status, test.code }
 		_, stderr, code := rondo(t, f, "", "get", "b", "k")
-		if code != test.want || !strings.Contains(stderr, "error: ") ||
-			!strings.Contains(stderr, "next:  ") || !strings.Contains(stderr, test.next) {
-			t.Errorf("%d %s: got exit %d, want %d with %q:\n%s", test.status, test.code, code, test.want, test.next, stderr)
-		}
+		assert.Equal(t, test.want, code, "%d %s", test.status, test.code)
+		assert.Contains(t, stderr, "error: ", "%d %s", test.status, test.code)
+		assert.Contains(t, stderr, "next:  ", "%d %s", test.status, test.code)
+		assert.Contains(t, stderr, test.next, "%d %s", test.status, test.code)
 	}
 }
 
@@ -236,9 +233,8 @@ func TestEmptyRevision(t *testing.T) {
 		{"delete", "locks", "a", "b"},
 	} {
 		_, stderr, code := rondo(t, f, "", append(args, "--if-match", "")...)
-		if code != shell.ExitUsage || !strings.Contains(stderr, "--if-match is empty") {
-			t.Errorf("%v: got exit %d, want %d:\n%s", args, code, shell.ExitUsage, stderr)
-		}
+		assert.Equal(t, shell.ExitUsage, code, "%v", args)
+		assert.Contains(t, stderr, "--if-match is empty", "%v", args)
 	}
 	if len(f.keys) > 0 {
 		t.Errorf("got %v written, want nothing", f.keys)
@@ -301,8 +297,7 @@ func TestHelpHasExamples(t *testing.T) {
 		"verify", "dev", "health", "version",
 	} {
 		stdout, _, code := rondo(t, newFake(t), "", append(strings.Fields(args), "--help")...)
-		if code != 0 || !strings.Contains(stdout, "Examples:\n  ") {
-			t.Errorf("%s --help: got exit %d:\n%s", args, code, stdout)
-		}
+		assert.Zero(t, code, "%s --help", args)
+		assert.Contains(t, stdout, "Examples:\n  ", "%s --help", args)
 	}
 }

@@ -10,6 +10,9 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
@@ -35,20 +38,18 @@ func TestContextFileIsReplacedWhole(t *testing.T) {
 			t.Errorf("got context %q sent, want %q", *seen.Load(), previous)
 		}
 		b, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		previous = strings.TrimSuffix(string(b), "\n")
 		if ids, ok := covers("b", "k", previous); !ok || len(ids) != i+1 {
 			t.Errorf("got %q, which covers %v, want %d versions", b, ids, i+1)
 		}
 	}
-	if left, err := os.ReadDir(dir); err != nil || len(left) != 1 {
-		t.Errorf("got %v %v, want the context file only", left, err)
-	}
-	if _, _, code := rondo(t, f, "", "put", "b", "k", "x", "--context-file", file, "--fresh"); code != 0 || *seen.Load() != client.NoContext {
-		t.Errorf("--fresh: got exit %d and context %q, want none", code, *seen.Load())
-	}
+	left, err := os.ReadDir(dir)
+	require.NoError(t, err)
+	assert.Len(t, left, 1)
+	_, _, code := rondo(t, f, "", "put", "b", "k", "x", "--context-file", file, "--fresh")
+	assert.Zero(t, code, "--fresh")
+	assert.Equal(t, client.NoContext, *seen.Load(), "--fresh")
 }
 
 // An empty context file means that the preceding read failed, so a write must not proceed as a
@@ -66,9 +67,7 @@ func TestEmptyContextFile(t *testing.T) {
 		{"put b k 1 --fresh", shell.ExitOK},
 		{"get b k", shell.ExitOK},
 	} {
-		if err := os.WriteFile(file, nil, 0o644); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(file, nil, 0o644))
 		args := append(strings.Fields(test.args), "--context-file", file)
 		_, stderr, code := rondo(t, f, "", args...)
 		refused := strings.Contains(stderr, "is empty")
@@ -137,8 +136,6 @@ func TestContextThatComesWithTheValue(t *testing.T) {
 		if got, want := sent.Load(), f.token("b", "k", []int{7}); got != want {
 			t.Errorf("%s: got context %q sent, want %q:\n%s", command, got, want, &errs)
 		}
-		if err := os.Remove(file); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Remove(file))
 	}
 }

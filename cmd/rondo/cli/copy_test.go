@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
@@ -19,16 +22,14 @@ func realCluster(t *testing.T) (*client.Client, func(want int, said string, args
 	t.Helper()
 	url := cluster(t)
 	c, err := client.New(client.Config{Nodes: []string{url}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(c.Close)
 	return c, func(want int, said string, args ...string) {
 		t.Helper()
 		stdout, stderr, code := rondo(t, &fake{url: url}, "", args...)
-		if all := stdout + stderr; code != want || !strings.Contains(all, said) {
-			t.Errorf("%v: got exit %d, want %d and %q:\n%s", args, code, want, said, all)
-		}
+		all := stdout + stderr
+		assert.Equal(t, want, code, "%v", args)
+		assert.Contains(t, all, said, "%v", args)
 	}
 }
 
@@ -39,16 +40,13 @@ func keysOf(t *testing.T, c *client.Client) (
 ) {
 	put = func(bucket, key, value string, o client.Options) {
 		t.Helper()
-		if _, err := c.With(o).Put(t.Context(), bucket, key, []byte(value)); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.With(o).Put(t.Context(), bucket, key, []byte(value))
+		require.NoError(t, err)
 	}
 	want = func(bucket, key string, values ...string) {
 		t.Helper()
 		got, err := c.Get(t.Context(), bucket, key)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var have []string
 		for _, v := range got.Values {
 			have = append(have, string(v.Data))
@@ -85,15 +83,14 @@ func TestCopy(t *testing.T) {
 	want("new", "k1199", "1199")
 	want("new", "siblings", "three", `"two"`, "1")
 	want("new", "k7", "of the new bucket")
-	if ends, err := c.Get(ctx, "new", "ends"); err != nil || len(ends.Values) != 1 ||
-		time.Until(ends.Values[0].Expires) > time.Hour {
-		t.Errorf("got %+v, %v", ends, err)
-	}
+	ends, err := c.Get(ctx, "new", "ends")
+	require.NoError(t, err)
+	require.Len(t, ends.Values, 1)
+	assert.LessOrEqual(t, time.Until(ends.Values[0].Expires), time.Hour)
 
 	run(shell.ExitOK, "old     ~1,203  ~", "buckets")
-	if _, err := c.Delete(ctx, "new", "k1"); err != nil {
-		t.Fatal(err)
-	}
+	_, err = c.Delete(ctx, "new", "k1")
+	require.NoError(t, err)
 	put("old", "k2", "later", client.Options{})
 	run(shell.ExitOK, "copied 1 key (", "copy", "old", "new")
 	want("new", "k1", "1")
@@ -109,10 +106,10 @@ func TestCopy(t *testing.T) {
 		run(shell.ExitOK, rule, "buckets", "set", rule, flag, rule)
 		run(shell.ExitOK, "copied 1 key (", "copy", "documents", rule)
 		run(shell.ExitOK, "copied 0 keys", "copy", "documents", rule)
-		if got, err := c.Get(ctx, rule, "d"); err != nil || len(got.Values) != 1 ||
-			!strings.Contains(string(got.Values[0].Data), "2") {
-			t.Errorf("%s: got %+v, %v", rule, got, err)
-		}
+		got, err := c.Get(ctx, rule, "d")
+		require.NoError(t, err, rule)
+		require.Len(t, got.Values, 1, rule)
+		assert.Contains(t, string(got.Values[0].Data), "2", rule)
 	}
 
 	run(shell.ExitOK, "copied 111 keys", "copy", "old", "linearizable", "--prefix", "k11")
@@ -137,18 +134,16 @@ func TestCopyThatFails(t *testing.T) {
 		return 0, ""
 	}
 	_, stderr, code := rondo(t, f, "", "copy", "old", "new")
-	if code == shell.ExitOK || !strings.Contains(stderr, "run the same command to continue") {
-		t.Errorf("got exit %d:\n%s", code, stderr)
-	}
+	assert.NotEqual(t, shell.ExitOK, code)
+	assert.Contains(t, stderr, "run the same command to continue")
 }
 
 func TestSeveralKeys(t *testing.T) {
 	t.Parallel()
 	c, run := realCluster(t)
 	for _, key := range []string{"a", "b", "c"} {
-		if _, err := c.Put(t.Context(), "b", key, []byte(`"of `+key+`"`)); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Put(t.Context(), "b", key, []byte(`"of `+key+`"`))
+		require.NoError(t, err)
 	}
 	run(shell.ExitOK, "b    1         application/json  6      \"of b\"", "get", "b", "c", "b")
 	run(shell.ExitOK, `"values":[{"content_type":"application/json","value":"of c","modified":"`, "get", "b/c", "a", "-o", "json")
@@ -170,9 +165,8 @@ func TestEmpty(t *testing.T) {
 			Key: api.Key(fmt.Sprintf("%d/%d", i%2, i)), Value: api.Value{Data: []byte("1")},
 		})
 	}
-	if _, err := c.Batch(t.Context(), "b", batch); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.Batch(t.Context(), "b", batch)
+	require.NoError(t, err)
 	run(shell.ExitUsage, "--yes", "empty", "b")
 	run(shell.ExitOK, "deleted 250 keys of b", "empty", "b", "--prefix", "1/", "--yes")
 	run(shell.ExitOK, "deleted 0 keys of b", "empty", "b", "--prefix", "1/", "--yes")

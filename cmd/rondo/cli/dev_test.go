@@ -12,6 +12,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -63,27 +66,22 @@ func TestDevPassesAuditSetting(t *testing.T) {
 	cmd := exec.Command(os.Args[0], "dev", "--nodes", "1", "--port", "0")
 	cmd.Env = append(os.Environ(), mainVariable+"=1", "RONDO_AUDIT=some")
 	out, err := cmd.CombinedOutput()
-	if err == nil || !strings.Contains(string(out), "RONDO_AUDIT") {
-		t.Errorf("got %v:\n%s", err, out)
-	}
+	require.Error(t, err)
+	assert.Contains(t, string(out), "RONDO_AUDIT")
 }
 
 // Another cluster that already has the ports must not be mistaken for the new one.
 func TestDevWithPortsInUse(t *testing.T) {
 	other, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer other.Close()
 	_, port, _ := net.SplitHostPort(other.Addr().String())
 	cmd := exec.Command(os.Args[0], "dev", "--nodes", "1", "--port", port)
 	cmd.Env = append(os.Environ(), mainVariable+"=1")
 	out, _ := cmd.CombinedOutput()
-	if cmd.ProcessState.ExitCode() != shell.ExitFailure ||
-		strings.Contains(string(out), "Rondo is ready") ||
-		!strings.Contains(string(out), "is another cluster running? try --port") {
-		t.Errorf("got %v:\n%s", cmd.ProcessState, out)
-	}
+	assert.Equal(t, shell.ExitFailure, cmd.ProcessState.ExitCode())
+	assert.NotContains(t, string(out), "Rondo is ready")
+	assert.Contains(t, string(out), "is another cluster running? try --port")
 }
 
 // Both commands refuse the data of a later release with one message, before they create a lock, a log
@@ -91,13 +89,9 @@ func TestDevWithPortsInUse(t *testing.T) {
 func TestDataOfALaterReleaseIsRefusedUntouched(t *testing.T) {
 	root := t.TempDir()
 	data := filepath.Join(root, "n2")
-	if err := os.Mkdir(data, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Mkdir(data, 0o700))
 	identity := `{"format":99,"id":"0123456789abcdef0123456789abcdef","database":{"engine":"other"}}`
-	if err := os.WriteFile(filepath.Join(data, "node.json"), []byte(identity), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(filepath.Join(data, "node.json"), []byte(identity), 0o600))
 	before := snapshotTree(t, root)
 
 	for _, args := range [][]string{
@@ -133,8 +127,6 @@ func snapshotTree(t *testing.T, root string) map[string]string {
 		tree[path] += " " + string(content)
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return tree
 }

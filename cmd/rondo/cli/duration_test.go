@@ -7,6 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
@@ -32,13 +34,10 @@ func TestDurationsHaveDaysAndWeeks(t *testing.T) {
 
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	r := addGrantFlags(flags)
-	if err := flags.Set("expires", "30d"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, flags.Set("expires", "30d"))
 	user, err := r.applyToUser(s, api.UserChange{})
-	if err != nil || time.Until(*user.Expires).Round(24*time.Hour) != 30*24*time.Hour {
-		t.Errorf("--expires 30d: got %v, %v", user.Expires, err)
-	}
+	require.NoError(t, err, "--expires 30d")
+	assert.Equal(t, 30*24*time.Hour, time.Until(*user.Expires).Round(24*time.Hour), "--expires 30d")
 }
 
 func TestDurationSettingsHaveDays(t *testing.T) {

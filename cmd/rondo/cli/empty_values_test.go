@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
@@ -20,9 +21,7 @@ func reachesAction(t *testing.T, path []string, args ...string) bool {
 	s := &shell.Session{Stdout: io.Discard, Stderr: io.Discard, Env: func(string) (string, bool) { return "", false }}
 	root := newRootCommand(s)
 	cmd, _, err := root.Find(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	reached := false
 	cmd.Args = cobra.ArbitraryArgs
 	cmd.RunE = func(*cobra.Command, []string) error {

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
@@ -92,9 +94,7 @@ func TestExportWalksAllPages(t *testing.T) {
 		t.Fatalf("got exit %d:\n%s", code, stderr)
 	}
 	b, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	lines := bytes.Split(bytes.TrimSuffix(b, []byte("\n")), []byte("\n"))
 	if len(lines) != 2500 {
 		t.Fatalf("got %d lines, want 2500", len(lines))
@@ -144,7 +144,6 @@ func TestExportLeavesNoPartialFile(t *testing.T) {
 		t.Errorf("got exit %d:\n%s", code, stderr)
 	}
 	left, err := os.ReadDir(dir)
-	if err != nil || len(left) != 0 {
-		t.Errorf("got %v %v, want an empty folder", left, err)
-	}
+	require.NoError(t, err)
+	assert.Empty(t, left)
 }

@@ -20,6 +20,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 )
@@ -422,8 +424,7 @@ func (f *fake) value(t *testing.T, bucket, key string) []byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	o := f.keys[bucket][key]
-	if o == nil || len(o.versions) != 1 {
-		t.Fatalf("%s/%s: got %+v, want one version", bucket, key, o)
-	}
+	require.NotNil(t, o, "%s/%s", bucket, key)
+	require.Len(t, o.versions, 1, "%s/%s", bucket, key)
 	return o.versions[0].data
 }

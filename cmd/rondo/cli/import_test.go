@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"github.com/klauspost/compress/zstd"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
@@ -30,9 +32,7 @@ func writeLines(t *testing.T, n int) string {
 		fmt.Fprintf(&b, "{\"k\":\"k%d\",\"i\":%d}\n", i, i)
 	}
 	path := filepath.Join(t.TempDir(), "lines.ndjson")
-	if err := os.WriteFile(path, b.Bytes(), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, b.Bytes(), 0o644))
 	return path
 }
 
@@ -42,13 +42,9 @@ type point struct{ Offset, Line, Failed int64 }
 func readPoint(t *testing.T, path string) point {
 	t.Helper()
 	b, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var c point
-	if err := json.Unmarshal(b, &c); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(b, &c))
 	return c
 }
 
@@ -70,19 +66,17 @@ func TestImportResumes(t *testing.T) {
 	}
 	var errs bytes.Buffer
 	code := Main(ctx, args, strings.NewReader(""), io.Discard, &errs, os.LookupEnv)
-	if code != shell.ExitFailure || !strings.Contains(errs.String(), "error: interrupted\nnext:  run the same command to continue after line ") {
-		t.Fatalf("got exit %d:\n%s", code, errs.String())
-	}
+	require.Equal(t, shell.ExitFailure, code)
+	require.Contains(t, errs.String(), "error: interrupted\nnext:  run the same command to continue after line ")
 	c := readPoint(t, point)
 	// two requests, and what was read for a third
-	if c.Line < n/2 || c.Line > n/2+1500 || c.Offset == 0 {
-		t.Errorf("got checkpoint at line %d, want about %d", c.Line, n/2)
-	}
+	assert.GreaterOrEqual(t, c.Line, int64(n/2))
+	assert.LessOrEqual(t, c.Line, int64(n/2+1500))
+	assert.NotZero(t, c.Offset)
 	before := f.puts
 	_, stderr, code := rondo(t, f, "", args[:7]...)
-	if code != 0 || !strings.Contains(stderr, "import: continuing after line ") {
-		t.Fatalf("got exit %d:\n%s", code, stderr)
-	}
+	require.Zero(t, code)
+	require.Contains(t, stderr, "import: continuing after line ")
 	if again, want := f.puts-before, n-int(c.Line); again != want {
 		t.Errorf("got %d writes in the second run, want the %d lines after the checkpoint", again, want)
 	}
@@ -108,31 +102,23 @@ func TestImportOfForeignFiles(t *testing.T) {
 	var zipped, zst bytes.Buffer
 	z := gzip.NewWriter(&zipped)
 	e, err := zstd.NewWriter(&zst, zstd.WithEncoderConcurrency(1))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, w := range []io.WriteCloser{z, e} {
-		if _, err := io.WriteString(w, "\ufeff"+lines); err != nil {
-			t.Fatal(err)
-		}
-		if err := w.Close(); err != nil {
-			t.Fatal(err)
-		}
+		_, err := io.WriteString(w, "\ufeff"+lines)
+		require.NoError(t, err)
+		require.NoError(t, w.Close())
 	}
 	for name, text := range map[string]string{
 		"plain": lines, "marked": "\ufeff" + lines, "gzip": zipped.String(), "zstd": zst.String(),
 	} {
 		f := newFake(t)
 		file := filepath.Join(t.TempDir(), name)
-		if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(file, []byte(text), 0o644))
 		for _, from := range []string{file, "-"} {
 			_, stderr, code := rondo(t, f, text, "import", "b", from, "--key-field", "id")
-			if code != 0 || !strings.Contains(stderr, "imported 2 records") ||
-				!strings.Contains(stderr, "0 failed, 2 blank") {
-				t.Errorf("%s from %s: got exit %d:\n%s", name, from, code, stderr)
-			}
+			assert.Zero(t, code, "%s from %s", name, from)
+			assert.Contains(t, stderr, "imported 2 records", "%s from %s", name, from)
+			assert.Contains(t, stderr, "0 failed, 2 blank", "%s from %s", name, from)
 		}
 		point := filepath.Join(t.TempDir(), "point")
 		_, stderr, code := rondo(t, f, "", "import", "b", file, "--key-field", "id", "--resume", point)
@@ -142,10 +128,9 @@ func TestImportOfForeignFiles(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"\xff\xfe{\x00", "PK\x03\x04...", "\x1f\x8b..."} {
-		if _, stderr, code := rondo(t, newFake(t), text, "import", "b", "-"); code == 0 ||
-			strings.Contains(stderr, "line 1") {
-			t.Errorf("%q: got exit %d:\n%s", text, code, stderr)
-		}
+		_, stderr, code := rondo(t, newFake(t), text, "import", "b", "-")
+		assert.NotZero(t, code, "%q", text)
+		assert.NotContains(t, stderr, "line 1", "%q", text)
 	}
 }
 
@@ -158,16 +143,12 @@ func TestCheckpointBelongsToItsInput(t *testing.T) {
 	}
 	// The same lines and one more: it goes on. Changed lines, another bucket, another field:
 	// refused.
-	if _, stderr, code := rondo(t, f, "", "import", "b", other, "--key-field", "k", "--resume", point); code != 0 || !strings.Contains(stderr, "imported 1 record") {
-		t.Errorf("a file that grew: got exit %d:\n%s", code, stderr)
-	}
+	_, stderr, code := rondo(t, f, "", "import", "b", other, "--key-field", "k", "--resume", point)
+	assert.Zero(t, code, "a file that grew")
+	assert.Contains(t, stderr, "imported 1 record", "a file that grew")
 	b, err := os.ReadFile(other)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(other, bytes.Replace(b, []byte(`"i":99`), []byte(`"i":98`), 1), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(other, bytes.Replace(b, []byte(`"i":99`), []byte(`"i":98`), 1), 0o644))
 	for _, args := range [][]string{
 		{"import", "b", other, "--key-field", "k", "--resume", point},
 		{"import", "c", file, "--key-field", "k", "--resume", point},
@@ -191,10 +172,9 @@ func TestImportRetries(t *testing.T) {
 		return 0, ""
 	}
 	_, stderr, code := rondo(t, f, "", "import", "b", writeLines(t, 40), "--key-field", "k")
-	if code != 0 || !strings.Contains(stderr, "imported 40 records") ||
-		!strings.Contains(stderr, "80 retries") {
-		t.Errorf("got exit %d:\n%s", code, stderr)
-	}
+	assert.Zero(t, code)
+	assert.Contains(t, stderr, "imported 40 records")
+	assert.Contains(t, stderr, "80 retries")
 }
 
 func TestImportGivesUp(t *testing.T) {
@@ -202,11 +182,9 @@ func TestImportGivesUp(t *testing.T) {
 	f.refuse = func(*http.Request) (int, string) { return 503, "quorum_unavailable" }
 	point := filepath.Join(t.TempDir(), "point")
 	_, stderr, code := rondo(t, f, "", "import", "b", writeLines(t, 40), "--key-field", "k", "--retry-for", "200ms", "--resume", point)
-	if code != shell.ExitUnavailable ||
-		!strings.Contains(stderr, "was not acknowledged for 200ms") ||
-		!strings.Contains(stderr, "rondo status shows what is down") {
-		t.Errorf("got exit %d:\n%s", code, stderr)
-	}
+	assert.Equal(t, shell.ExitUnavailable, code)
+	assert.Contains(t, stderr, "was not acknowledged for 200ms")
+	assert.Contains(t, stderr, "rondo status shows what is down")
 	if _, err := os.Stat(point); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("got a checkpoint, want nothing done and nothing failed for good: %v", err)
 	}
@@ -224,10 +202,9 @@ func TestImportRemembersFailedLines(t *testing.T) {
 	file := writeLines(t, 20)
 	for i := range 2 { // the second run has nothing to do, and still says so
 		_, stderr, code := rondo(t, f, "", "import", "b", file, "--key-field", "k", "--resume", point)
-		if code != shell.ExitFailure || !strings.Contains(stderr, "line 8 (key k7): the test says so (413 too_large") ||
-			!strings.Contains(stderr, "1 failed") {
-			t.Errorf("run %d: got exit %d:\n%s", i, code, stderr)
-		}
+		assert.Equal(t, shell.ExitFailure, code, "run %d", i)
+		assert.Contains(t, stderr, "line 8 (key k7): the test says so (413 too_large", "run %d", i)
+		assert.Contains(t, stderr, "1 failed", "run %d", i)
 	}
 	if got, want := len(f.keys["b"]), 19; got != want {
 		t.Errorf("got %d keys, want %d", got, want)
@@ -275,14 +252,11 @@ func TestImportKeepsExpiry(t *testing.T) {
 		`{"content_type":"application/json","value":2}`, value(at(-time.Hour)))
 	fmt.Fprintf(&lines, `{"key":"none","values":[%s,%s]}`+"\n", value(at(-time.Hour)), value(at(-time.Minute)))
 	file := filepath.Join(t.TempDir(), "lines")
-	if err := os.WriteFile(file, []byte(lines.String()), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(file, []byte(lines.String()), 0o644))
 	_, stderr, code := rondo(t, f, "", "import", "b", file, "--resume", file+".point")
-	if code != 0 || !strings.Contains(stderr, "imported 3 records") ||
-		!strings.Contains(stderr, "skipped 2 records: they have expired") {
-		t.Errorf("got exit %d:\n%s", code, stderr)
-	}
+	assert.Zero(t, code)
+	assert.Contains(t, stderr, "imported 3 records")
+	assert.Contains(t, stderr, "skipped 2 records: they have expired")
 	inAnHour := fmt.Sprintf(`,"expires":%q`, at(time.Hour))
 	for key, want := range map[string][]string{
 		"soon": {inAnHour},
@@ -319,21 +293,17 @@ func TestImportAbortsOnFatalError(t *testing.T) {
 	}
 	file := filepath.Join(t.TempDir(), "lines")
 	lines := `{"key":"a","value":1}` + "\n" + `{"key":"b","value":2}` + "\n"
-	if err := os.WriteFile(file, []byte(lines), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(file, []byte(lines), 0o644))
 	for _, code := range []string{"forbidden", "read_only"} {
 		why.Store(&code)
 		_, stderr, exit := rondo(t, f, "", "import", "b", file, "--resume", file+".point")
-		if exit == 0 || !strings.Contains(stderr, code) {
-			t.Errorf("%s: got exit %d:\n%s", code, exit, stderr)
-		}
+		assert.NotZero(t, exit, code)
+		assert.Contains(t, stderr, code, code)
 	}
 	why.Store(nil)
 	_, stderr, exit := rondo(t, f, "", "import", "b", file, "--resume", file+".point")
-	if exit != 0 || !strings.Contains(stderr, "imported 2 records") {
-		t.Errorf("got exit %d:\n%s", exit, stderr)
-	}
+	assert.Zero(t, exit)
+	assert.Contains(t, stderr, "imported 2 records")
 
 	other := newFake(t)
 	other.refuse = func(r *http.Request) (int, string) {
@@ -343,9 +313,8 @@ func TestImportAbortsOnFatalError(t *testing.T) {
 		return 0, ""
 	}
 	_, stderr, exit = rondo(t, other, "", "import", "b", file, "--resume", file+".point")
-	if exit != 2 || !strings.Contains(stderr, "another cluster") {
-		t.Errorf("into another cluster: got exit %d:\n%s", exit, stderr)
-	}
+	assert.Equal(t, 2, exit, "into another cluster")
+	assert.Contains(t, stderr, "another cluster", "into another cluster")
 }
 
 // A line that is invalid, or whose key the user may not write, does not affect the others.
@@ -360,9 +329,8 @@ func TestImportSkipsBadLines(t *testing.T) {
 	lines := `{"key":"a","value":1}` + "\n" + `{"key":"secret","value":1}` + "\n" +
 		`{"key":"b","value":2}` + "\n"
 	_, stderr, exit := rondo(t, f, lines, "import", "b", "-")
-	if exit != 1 || !strings.Contains(stderr, "imported 2 records") {
-		t.Errorf("a key that is forbidden: got exit %d:\n%s", exit, stderr)
-	}
+	assert.Equal(t, 1, exit, "a key that is forbidden")
+	assert.Contains(t, stderr, "imported 2 records", "a key that is forbidden")
 }
 
 // A line that is not UTF-8 does not affect the others either, but an invalid flag ends the import.
@@ -371,12 +339,10 @@ func TestImportOfInvalidUTF8(t *testing.T) {
 	c, run := realCluster(t)
 	file := filepath.Join(t.TempDir(), "lines")
 	bad := `{"k":"a","v":1}` + "\n{\"k\":\"b\",\"v\":\"caf\xe9\"}\n" + `{"k":"c","v":1}` + "\n"
-	if err := os.WriteFile(file, []byte(bad), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(file, []byte(bad), 0o644))
 	run(shell.ExitFailure, "imported 2 records", "import", "b", file, "--key-field", "k")
-	if o, err := c.Get(t.Context(), "b", "c"); err != nil || len(o.Values) != 1 {
-		t.Errorf("got %v, %v", o, err)
-	}
+	o, err := c.Get(t.Context(), "b", "c")
+	require.NoError(t, err)
+	assert.Len(t, o.Values, 1)
 	run(shell.ExitUsage, "w=4", "import", "b", file, "--key-field", "k", "--w", "4")
 }

@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -79,24 +82,21 @@ func TestLeaveWithoutMembership(t *testing.T) {
 	y := shrinking()
 	y.at = 6
 	stdout, _, code := rondo(t, tell(t, y), "", "leave")
-	if code != 0 || stdout != "n4 is not a member of the ring: there is nothing to leave.\n" ||
-		y.posted != nil {
-		t.Errorf("got exit %d, %v:\n%s", code, y.posted, stdout)
-	}
+	assert.Zero(t, code)
+	assert.Equal(t, "n4 is not a member of the ring: there is nothing to leave.\n", stdout)
+	assert.Nil(t, y.posted)
 	y = &ringStory{
 		steps: []ringStep{{ring: `{"ring":0,"partitions":[]}`, members: "n4:none", node: nodeN4}},
 	}
 	stdout, _, code = rondo(t, tell(t, y), "", "leave")
-	if code != 0 || !strings.Contains(stdout, "not a member of a ring") {
-		t.Errorf("without a ring: got exit %d:\n%s", code, stdout)
-	}
+	assert.Zero(t, code, "without a ring")
+	assert.Contains(t, stdout, "not a member of a ring", "without a ring")
 	y = shrinking()
 	y.at, y.node = 3, nodeN4
 	y.steps[3].ring = leaveLeft
 	stdout, _, code = rondo(t, tell(t, y), "", "leave", "--wait=false")
-	if code != 0 || stdout != "n4 is no longer a member, and is still verifying the handoff: n4 still holds 3 partitions.\n" {
-		t.Errorf("with leftovers: got exit %d:\n%s", code, stdout)
-	}
+	assert.Zero(t, code, "with leftovers")
+	assert.Equal(t, "n4 is no longer a member, and is still verifying the handoff: n4 still holds 3 partitions.\n", stdout, "with leftovers")
 }
 
 // If the ring cannot shrink or the change is cancelled, the command reports it and exits with 1.
@@ -105,19 +105,18 @@ func TestLeaveFails(t *testing.T) {
 	y.refused = `409 {"code":"conflict","detail":"fewer than 3 members would stay",` +
 		`"outcome":"not_applied","reasons":["fewer"],"plan":{"ring":7,"refused":["fewer than 3 members would stay"]}}`
 	stdout, stderr, code := rondo(t, tell(t, y), "", "leave")
-	if code != shell.ExitFailure || stdout != "" ||
-		!strings.Contains(stderr, "error: fewer than 3 members would stay") {
-		t.Errorf("got exit %d:\n%s%s", code, stdout, stderr)
-	}
+	assert.Equal(t, shell.ExitFailure, code)
+	assert.Empty(t, stdout)
+	assert.Contains(t, stderr, "error: fewer than 3 members would stay")
 
 	y = shrinking()
 	y.steps = append(y.steps[:3:3], ringStep{
 		ring: ringCancelled, members: "n1:member n2:member n3:member n4:member",
 	})
 	_, stderr, code = rondo(t, tell(t, y), "", "leave")
-	if code != shell.ExitFailure || !strings.Contains(stderr, "error: the change was cancelled: n4 is a member of ring 9") || len(y.posted) != 1 {
-		t.Errorf("cancelled: got exit %d, %v:\n%s", code, y.posted, stderr)
-	}
+	assert.Equal(t, shell.ExitFailure, code, "cancelled")
+	assert.Contains(t, stderr, "error: the change was cancelled: n4 is a member of ring 9", "cancelled")
+	assert.Len(t, y.posted, 1, "cancelled")
 }
 
 // The change is cancelled between the request for the members and that for the ring.
@@ -133,9 +132,9 @@ func TestLeaveIsCancelledBetweenTwoRequests(t *testing.T) {
 		return y.answer(r, body)
 	}
 	_, stderr, code := rondo(t, f, "", "leave", "--timeout", "5s")
-	if code != shell.ExitFailure || !strings.Contains(stderr, "error: the change was cancelled: n4 is a member of ring 9") || len(y.posted) != 1 {
-		t.Errorf("got exit %d, %v:\n%s", code, y.posted, stderr)
-	}
+	assert.Equal(t, shell.ExitFailure, code)
+	assert.Contains(t, stderr, "error: the change was cancelled: n4 is a member of ring 9")
+	assert.Len(t, y.posted, 1)
 }
 
 // The command waits for another change in progress, so that nodes can leave in sequence.
@@ -152,17 +151,16 @@ func TestLeaveQueues(t *testing.T) {
 		return y.answer(r, body)
 	}
 	stdout, stderr, code := rondo(t, f, "", "leave")
-	if code != 0 || other != 0 || len(y.posted) != 1 ||
-		strings.Count(stderr, "another change is in progress; n4 leaves after it") != 1 ||
-		!strings.Contains(stdout, "n4 has left") {
-		t.Errorf("got exit %d, %d, %v:\n%s%s", code, other, y.posted, stdout, stderr)
-	}
+	assert.Zero(t, code)
+	assert.Zero(t, other)
+	require.Len(t, y.posted, 1)
+	assert.Equal(t, 1, strings.Count(stderr, "another change is in progress; n4 leaves after it"))
+	assert.Contains(t, stdout, "n4 has left")
 	y, other = shrinking(), 3
 	_, stderr, code = rondo(t, f, "", "leave", "--wait=false")
-	if code != shell.ExitFailure ||
-		!strings.Contains(stderr, "error: another change is in progress") || y.posted != nil {
-		t.Errorf("without waiting: got exit %d:\n%s", code, stderr)
-	}
+	assert.Equal(t, shell.ExitFailure, code, "without waiting")
+	assert.Contains(t, stderr, "error: another change is in progress", "without waiting")
+	assert.Nil(t, y.posted, "without waiting")
 	// The other change begins between the look and the request.
 	y, other = shrinking(), 0
 	refused := false
@@ -217,10 +215,9 @@ func TestLeaveInterrupted(t *testing.T) {
 			Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: &errs,
 			PollInterval: time.Millisecond, Env: f.env,
 		}
-		if code := s.Run(ctx, newRootCommand(s), []string{"leave"}); code != shell.ExitFailure ||
-			!strings.Contains(errs.String(), c.want) {
-			t.Errorf("got exit %d, want %q:\n%s", code, c.want, errs.String())
-		}
+		code := s.Run(ctx, newRootCommand(s), []string{"leave"})
+		assert.Equal(t, shell.ExitFailure, code)
+		assert.Contains(t, errs.String(), c.want)
 		cancel()
 	}
 }
@@ -229,9 +226,9 @@ func TestLeaveInterrupted(t *testing.T) {
 func TestLeaveRejectsArguments(t *testing.T) {
 	y := shrinking()
 	_, stderr, code := rondo(t, tell(t, y), "", "leave", "n4")
-	if code != shell.ExitUsage || !strings.Contains(stderr, "error: give the URL of the leaving node with --node") || y.posted != nil {
-		t.Errorf("got exit %d, %v:\n%s", code, y.posted, stderr)
-	}
+	assert.Equal(t, shell.ExitUsage, code)
+	assert.Contains(t, stderr, "error: give the URL of the leaving node with --node")
+	assert.Nil(t, y.posted)
 }
 
 // When --timeout expires, the error says what the command was waiting for.
@@ -240,11 +237,9 @@ func TestLeaveTimesOut(t *testing.T) {
 	y := shrinking()
 	y.steps = append(y.steps[:1:1], ringStep{ring: leaveFilling, members: "n1:member n4:leaving"})
 	_, stderr, code := rondo(t, tell(t, y), "", "leave", "--timeout", "1s")
-	if code != shell.ExitUnavailable ||
-		!strings.Contains(stderr, "error: not done within 1s: Ring 8, transferring") ||
-		!strings.Contains(stderr, "next:  rondo ring status") {
-		t.Errorf("got exit %d:\n%s", code, stderr)
-	}
+	assert.Equal(t, shell.ExitUnavailable, code)
+	assert.Contains(t, stderr, "error: not done within 1s: Ring 8, transferring")
+	assert.Contains(t, stderr, "next:  rondo ring status")
 }
 
 // A node that responds but cannot reach a majority is not reported as unresponsive.
@@ -259,7 +254,6 @@ func TestLeaveTimesOutWithoutAMajority(t *testing.T) {
 		return y.answer(r, body)
 	}
 	_, stderr, code := rondo(t, f, "", "leave", "--timeout", "500ms")
-	if code != shell.ExitUnavailable || !strings.Contains(stderr, "error: not done within 500ms: a majority of the members has not agreed yet") {
-		t.Errorf("got exit %d:\n%s", code, stderr)
-	}
+	assert.Equal(t, shell.ExitUnavailable, code)
+	assert.Contains(t, stderr, "error: not done within 500ms: a majority of the members has not agreed yet")
 }

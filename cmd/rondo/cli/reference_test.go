@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/node"
@@ -25,9 +26,7 @@ func TestReferencePages(t *testing.T) {
 	for name, want := range pages {
 		path := filepath.Join(docsDir, name)
 		if *rewrite {
-			if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.WriteFile(path, []byte(want), 0o644))
 		}
 		if got, err := os.ReadFile(path); err != nil || string(got) != want {
 			t.Errorf("docs/%s is stale: run go test ./cmd/rondo/cli -run TestReferencePages -rewrite", name)
@@ -35,9 +34,7 @@ func TestReferencePages(t *testing.T) {
 	}
 
 	files, err := os.ReadDir(filepath.Join(docsDir, "commands"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, file := range files {
 		if _, generated := pages["commands/"+file.Name()]; !generated {
 			t.Errorf("docs/commands/%s belongs to no command group: delete it", file.Name())

@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
@@ -143,9 +146,9 @@ func TestRegionOfAFencedNodeFails(t *testing.T) {
 	f := newFake(t)
 	f.pages["/v1/cluster"] = `{"fenced":true,"regions":[{"name":"eu","role":"primary","members":3,"alive":3}]}`
 	stdout, stderr, code := rondo(t, f, "", "region")
-	if code != shell.ExitUnavailable || stdout != "" || !strings.Contains(stderr, "is fenced") {
-		t.Errorf("got exit %d:\n%s%s", code, stdout, stderr)
-	}
+	assert.Equal(t, shell.ExitUnavailable, code)
+	assert.Empty(t, stdout)
+	assert.Contains(t, stderr, "is fenced")
 }
 
 func TestRingOfAFencedNodeWarns(t *testing.T) {
@@ -153,17 +156,14 @@ func TestRingOfAFencedNodeWarns(t *testing.T) {
 	f.pages = fixtures()
 	f.pages["/v1/cluster"] = `{"fenced":true}`
 	_, stderr, code := rondo(t, f, "", "ring")
-	if code != shell.ExitOK || !strings.Contains(stderr, "is fenced") {
-		t.Errorf("got exit %d:\n%s", code, stderr)
-	}
+	assert.Equal(t, shell.ExitOK, code)
+	assert.Contains(t, stderr, "is fenced")
 }
 
 // The first node hangs, the second one is in another region, and the third one is not a member.
 func TestForcedFailoverPicksASurvivor(t *testing.T) {
 	frozen, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer frozen.Close()
 	urls := []string{"http://" + frozen.Addr().String()}
 	var stories []*regionStory

@@ -2,9 +2,11 @@ package cli
 
 import (
 	"net/http"
-	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup"
@@ -23,24 +25,15 @@ func backupOfOneKey(t *testing.T, expires time.Time) string {
 func addBackupOfOneKey(t *testing.T, place string, expires time.Time) {
 	t.Helper()
 	catalog, err := backup.ReadCatalog(t.Context(), store.Dir(place))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	w, err := backup.NewWriter(t.Context(), store.Dir(place), "c", catalog, backup.Recipients{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := w.AddUsers(t.Context(), []api.User{{Name: "alice", Grants: []string{"read b/a*"}, PasswordHash: "saved"}}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, w.AddUsers(t.Context(), []api.User{{Name: "alice", Grants: []string{"read b/a*"}, PasswordHash: "saved"}}))
 	w.BeginBucket("b", api.DefaultBucket)
 	value := api.Value{Data: []byte("1"), ContentType: "application/json", Expires: expires}
-	if err := w.Add(t.Context(), "k", []api.Value{value}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := w.Close(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, w.Add(t.Context(), "k", []api.Value{value}))
+	_, err = w.Close(t.Context())
+	require.NoError(t, err)
 }
 
 func TestRefusedUserDoesNotStopRestore(t *testing.T) {
@@ -53,9 +46,8 @@ func TestRefusedUserDoesNotStopRestore(t *testing.T) {
 		return 0, ""
 	}
 	_, stderr, code := rondo(t, f, "", "restore", backupOfOneKey(t, time.Time{}), "--users")
-	if code != shell.ExitFailure || !strings.Contains(stderr, "1 user could not be restored") {
-		t.Errorf("got exit %d:\n%s", code, stderr)
-	}
+	assert.Equal(t, shell.ExitFailure, code)
+	assert.Contains(t, stderr, "1 user could not be restored")
 	if got := f.value(t, "b", "k"); string(got) != "1" {
 		t.Errorf("got %q", got)
 	}
@@ -64,9 +56,8 @@ func TestRefusedUserDoesNotStopRestore(t *testing.T) {
 func TestRestoreReportsExpiredKeys(t *testing.T) {
 	place := backupOfOneKey(t, time.Now().Add(-time.Hour))
 	_, stderr, code := rondo(t, newFake(t), "", "restore", place)
-	if code != shell.ExitOK || !strings.Contains(stderr, "skipped 1 key: expired") {
-		t.Errorf("got exit %d:\n%s", code, stderr)
-	}
+	assert.Equal(t, shell.ExitOK, code)
+	assert.Contains(t, stderr, "skipped 1 key: expired")
 }
 
 // After a conflict, only the password hash tells whether this restore has created the user.
@@ -87,8 +78,7 @@ func TestRestoreOfUserWithConflict(t *testing.T) {
 			return http.StatusConflict, "conflict"
 		}
 		stdout, stderr, code := rondo(t, f, "", "restore", place, "--users")
-		if code != shell.ExitOK || !strings.Contains(stdout+stderr, want) {
-			t.Errorf("hash %s: got exit %d, want %q:\n%s%s", hash, code, want, stdout, stderr)
-		}
+		assert.Equal(t, shell.ExitOK, code, "hash %s", hash)
+		assert.Contains(t, stdout+stderr, want, "hash %s", hash)
 	}
 }

@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -75,10 +78,10 @@ func TestRingChangeRequiresConfirmation(t *testing.T) {
 	for _, args := range [][]string{
 		{"ring", "add", "n4"}, {"ring", "remove", "n2"}, {"ring", "cancel"}, {"accept-loss", "5f0c"},
 	} {
-		if _, stderr, code := rondo(t, tell(t, y), "", args...); code != shell.ExitUsage ||
-			!strings.Contains(stderr, "--yes") || y.posted != nil {
-			t.Errorf("%v in a script: got exit %d, %v:\n%s", args, code, y.posted, stderr)
-		}
+		_, stderr, code := rondo(t, tell(t, y), "", args...)
+		assert.Equal(t, shell.ExitUsage, code, "%v in a script", args)
+		assert.Contains(t, stderr, "--yes", "%v in a script", args)
+		assert.Nil(t, y.posted, "%v in a script", args)
 	}
 	y = growing()
 	y.planID = `"id":"5be0",`
@@ -102,9 +105,8 @@ func TestRingCommandRequests(t *testing.T) {
 		y := growing()
 		_, stderr, code := rondo(t, tell(t, y), "", append([]string{"ring"}, strings.Fields(args+" --yes")...)...)
 		if want == "" {
-			if code != shell.ExitUsage || y.posted != nil {
-				t.Errorf("%s: got exit %d, %v", args, code, y.posted)
-			}
+			assert.Equal(t, shell.ExitUsage, code, args)
+			assert.Nil(t, y.posted, args)
 			continue
 		}
 		if code != 0 || len(y.posted) != 1 || y.posted[0] != want {
@@ -116,9 +118,8 @@ func TestRingCommandRequests(t *testing.T) {
 // --wait follows a change until it is complete or cancelled.
 func TestRingChangeWaits(t *testing.T) {
 	stdout, stderr, code := rondo(t, tell(t, growing()), "", "ring", "add", "n4", "--yes", "--wait")
-	if code != 0 || strings.Contains(stderr, "--watch") {
-		t.Errorf("got exit %d:\n%s", code, stderr)
-	}
+	assert.Zero(t, code)
+	assert.NotContains(t, stderr, "--watch")
 	has(t, "stdout", stdout, "The change has started, with ring 8.", "The change is complete: ring 10 is stable.")
 	has(t, "stderr", stderr, "Ring 8, transferring", "Ring 9, joint")
 
@@ -127,9 +128,8 @@ func TestRingChangeWaits(t *testing.T) {
 		ring: ringCancelled, members: "n1:member n2:member n3:member n4:none",
 	})
 	stdout, stderr, code = rondo(t, tell(t, y), "", "ring", "add", "n4", "--yes", "--wait")
-	if code != shell.ExitFailure || strings.Contains(stdout, "over") {
-		t.Errorf("cancelled: got exit %d:\n%s", code, stdout)
-	}
+	assert.Equal(t, shell.ExitFailure, code, "cancelled")
+	assert.NotContains(t, stdout, "over", "cancelled")
 	has(t, "cancelled", stderr, "error: the change was cancelled: ring 9 has the old owners")
 
 	stdout, stderr, code = rondo(t, tell(t, growing()), "", "ring", "add", "n4", "--yes", "--wait", "-o", "json")
@@ -138,12 +138,15 @@ func TestRingChangeWaits(t *testing.T) {
 		Ring uint64
 		Done bool
 	}
-	if err := docs.Decode(&begun); err != nil || begun.Ring != 8 || code != 0 || stderr != "" {
-		t.Errorf("got exit %d, %+v, %v:\n%s", code, begun, err, stderr)
-	}
-	if err := docs.Decode(&over); err != nil || over.Ring != 10 || !over.Done {
-		t.Errorf("got %+v, %v", over, err)
-	}
+	err := docs.Decode(&begun)
+	require.NoError(t, err)
+	assert.Equal(t, uint64(8), begun.Ring)
+	assert.Zero(t, code)
+	assert.Empty(t, stderr)
+	err = docs.Decode(&over)
+	require.NoError(t, err)
+	assert.Equal(t, uint64(10), over.Ring)
+	assert.True(t, over.Done, "over.Done")
 }
 
 // With --wait, the request is retried for a limited time while a joining node is missing. No other
@@ -208,31 +211,29 @@ func TestRingChangeRefused(t *testing.T) {
 		`"outcome":"not_applied","reasons":["a"],"plan":` + plan + `}`
 	for _, args := range [][]string{{}, {"--wait"}} {
 		stdout, stderr, code := rondo(t, tell(t, y), "", append([]string{"ring", "remove", "n2", "--yes"}, args...)...)
-		if code != shell.ExitFailure || stdout != "" ||
-			stderr != "error: the ring is not changed: n2 is dead (409 conflict; nothing was changed)\n" {
-			t.Errorf("%v: got exit %d:\n%s%s", args, code, stdout, stderr)
-		}
+		assert.Equal(t, shell.ExitFailure, code, "%v", args)
+		assert.Empty(t, stdout, "%v", args)
+		assert.Equal(t, "error: the ring is not changed: n2 is dead (409 conflict; nothing was changed)\n", stderr, "%v", args)
 	}
-	if stdout, _, code := rondo(t, tell(t, y), "", "ring", "remove", "n2", "--yes", "-o", "json"); code != shell.ExitFailure || !strings.Contains(stdout, `"reasons":["a"]`) {
-		t.Errorf("as JSON: got exit %d:\n%s", code, stdout)
-	}
+	stdout, _, code := rondo(t, tell(t, y), "", "ring", "remove", "n2", "--yes", "-o", "json")
+	assert.Equal(t, shell.ExitFailure, code, "as JSON")
+	assert.Contains(t, stdout, `"reasons":["a"]`, "as JSON")
 	y.refused = `200 {"dry_run":true,"plan":` + plan + `}`
 	stdout, stderr, code := rondo(t, tell(t, y), "", "ring", "remove", "n2", "--dry-run")
 	const want = "Ring 7: n4 joins.\nRefused: fewer than 3 members would stay\nRefused: n2 is dead\n"
-	if code != shell.ExitFailure || stdout != want || stderr != "" {
-		t.Errorf("a dry run: got exit %d:\n%s%s", code, stdout, stderr)
-	}
+	assert.Equal(t, shell.ExitFailure, code, "a dry run")
+	assert.Equal(t, want, stdout, "a dry run")
+	assert.Empty(t, stderr, "a dry run")
 	stdout, stderr, code = atTerminal(t, tell(t, y), "y\n", "ring", "remove", "n2")
 	const refusal = "error: the ring was not changed: fewer than 3 members would stay; n2 is dead\n"
-	if code != shell.ExitFailure || stdout != "" || stderr != refusal {
-		t.Errorf("at a terminal: got exit %d:\n%s%s", code, stdout, stderr)
-	}
+	assert.Equal(t, shell.ExitFailure, code, "at a terminal")
+	assert.Empty(t, stdout, "at a terminal")
+	assert.Equal(t, refusal, stderr, "at a terminal")
 	y.refused = `503 {"code":"ring_unavailable","detail":"no majority","outcome":"unknown"}`
-	if _, stderr, code := rondo(t, tell(t, y), "", "ring", "add", "n4", "--yes"); code != shell.ExitUnavailable ||
-		!strings.Contains(stderr, "it may still take effect") ||
-		!strings.Contains(stderr, "rondo ring status") {
-		t.Errorf("undecided: got exit %d:\n%s", code, stderr)
-	}
+	_, stderr, code = rondo(t, tell(t, y), "", "ring", "add", "n4", "--yes")
+	assert.Equal(t, shell.ExitUnavailable, code, "undecided")
+	assert.Contains(t, stderr, "it may still take effect", "undecided")
+	assert.Contains(t, stderr, "rondo ring status", "undecided")
 }
 
 // On a terminal, cancel shows the change in progress and asks for confirmation.
@@ -252,9 +253,9 @@ func TestRingCancel(t *testing.T) {
 	}
 	y := growing()
 	y.at, y.cancelled = 1, &ringStep{ring: ringCancelled, members: "n1:member"}
-	if stdout, _, code := rondo(t, tell(t, y), "", "ring", "cancel", "--yes", "-o", "json"); code != 0 || stdout != "{\"ring\":9}\n" {
-		t.Errorf("got exit %d: %s", code, stdout)
-	}
+	stdout, _, code := rondo(t, tell(t, y), "", "ring", "cancel", "--yes", "-o", "json")
+	assert.Zero(t, code)
+	assert.Equal(t, "{\"ring\":9}\n", stdout)
 }
 
 // On a terminal, each frame replaces the previous one, and no line exceeds the terminal's width.
@@ -292,9 +293,8 @@ func TestRingWatchRetries(t *testing.T) {
 	has(t, "why nothing moves", stderr, "it starts (503 not_ready): retrying for up to 30s\n")
 	y.at, asked = 1, 0 // a picture is not drawn over what was said below it
 	stdout, _, _ = atTerminal(t, f, "", "ring", "status", "--watch")
-	if !strings.Contains(stdout, "Ring 10 is stable") || strings.Contains(stdout, "\x1b[") {
-		t.Errorf("on a terminal: got\n%q", stdout)
-	}
+	assert.Contains(t, stdout, "Ring 10 is stable", "on a terminal")
+	assert.NotContains(t, stdout, "\x1b[", "on a terminal")
 	f.answer = func(*http.Request, string) (int, string) {
 		return 400, `{"code":"invalid_argument","detail":"no"}`
 	}
@@ -311,9 +311,8 @@ func TestWatchUnreachableNode(t *testing.T) {
 		{"ring", "status", "--watch"}, {"leave"}, {"safe-to-stop", "n1", "--wait"},
 	} {
 		_, stderr, code := rondo(t, f, "", args...)
-		if code != shell.ExitUnavailable || !strings.Contains(stderr, "check that a node is running there") {
-			t.Errorf("%v: got exit %d:\n%s", args, code, stderr)
-		}
+		assert.Equal(t, shell.ExitUnavailable, code, "%v", args)
+		assert.Contains(t, stderr, "check that a node is running there", "%v", args)
 	}
 }
 
@@ -328,19 +327,17 @@ func TestSafeToStop(t *testing.T) {
 	}
 	f := told(not, not, `503 {"code":"ring_unavailable","detail":"nobody answers"}`, `200 {"node":"n3","safe":true,"reasons":[]}`)
 	stdout, stderr, code := rondo(t, f, "", "safe-to-stop", "n3", "--wait")
-	if code != 0 || stdout != "n3 can be stopped: every quorum can be met without it.\n" ||
-		strings.Count(stderr, "n1 stores 3 hints for n3") != 1 {
-		t.Errorf("got exit %d:\n%s%s", code, stdout, stderr)
-	}
+	assert.Zero(t, code)
+	assert.Equal(t, "n3 can be stopped: every quorum can be met without it.\n", stdout)
+	assert.Equal(t, 1, strings.Count(stderr, "n1 stores 3 hints for n3"))
 	f = told(not)
-	if _, stderr, code := rondo(t, f, "", "safe-to-stop", "n3", "--wait", "--timeout", "1s"); code != shell.ExitUnavailable ||
-		!strings.Contains(stderr, "error: n3 cannot be stopped within 1s: n1 stores 3 hints for n3") {
-		t.Errorf("got exit %d:\n%s", code, stderr)
-	}
+	_, stderr, code = rondo(t, f, "", "safe-to-stop", "n3", "--wait", "--timeout", "1s")
+	assert.Equal(t, shell.ExitUnavailable, code)
+	assert.Contains(t, stderr, "error: n3 cannot be stopped within 1s: n1 stores 3 hints for n3")
 	f = told(`404 {"code":"node_not_found","detail":"there is no node n9"}`)
-	if _, stderr, code := rondo(t, f, "", "safe-to-stop", "n9", "--wait"); code != shell.ExitFailure || !strings.Contains(stderr, "rondo status lists the nodes") {
-		t.Errorf("got exit %d:\n%s", code, stderr)
-	}
+	_, stderr, code = rondo(t, f, "", "safe-to-stop", "n9", "--wait")
+	assert.Equal(t, shell.ExitFailure, code)
+	assert.Contains(t, stderr, "rondo status lists the nodes")
 	f = told(`503 {"code":"ring_unavailable","detail":"nobody answers"}`)
 	if _, _, code := rondo(t, f, "", "safe-to-stop", "n1"); code != shell.ExitUnavailable {
 		t.Errorf("got exit %d", code)

@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/inspect"
@@ -26,35 +29,25 @@ func TestClosedCluster(t *testing.T) {
 	dir := t.TempDir()
 	for i, name := range []string{"secret", "other"} {
 		line := fmt.Appendf(nil, "%064x\n", i+1)
-		if err := os.WriteFile(filepath.Join(dir, name), line, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), line, 0o600))
 	}
 	nodes, err := proc.Loopback(os.Args[0], dir, "closed", 3)
 	if err == nil {
 		err = proc.Secure(nodes, filepath.Join(dir, "secret"))
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, n := range nodes {
 		n.Env = []string{mainVariable + "=1"}
 	}
 	t.Cleanup(func() { inspect.End(t, nodes...) })
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := proc.StartAll(ctx, nodes); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, proc.StartAll(ctx, nodes))
 	defer func() {
-		if err := proc.StopAll(nodes, 20*time.Second); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, proc.StopAll(nodes, 20*time.Second))
 	}()
 	want, err := os.ReadFile(script)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	f := &fake{url: nodes[0].URL()}
 	var got strings.Builder
 	for line := range strings.SplitSeq(string(want), "\n") {
@@ -72,23 +65,17 @@ func TestClosedCluster(t *testing.T) {
 			continue
 		}
 		out, said, code := rondo(t, f, "", split(command)[2:]...)
-		if err := os.WriteFile(file, []byte(out), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(file, []byte(out), 0o600))
 		if code != 0 {
 			fmt.Fprintf(&got, "%s%sexit %d\n", out, said, code)
 		}
 		if name := filepath.Base(file); name == "password" || name == "ca.pem" {
 			continue // the one is shown once, and the other is no secret
 		}
-		if err := inspect.NoSecrets([]byte(out + said)); err != nil {
-			t.Errorf("%s: %v", command, err)
-		}
+		assert.NoError(t, inspect.NoSecrets([]byte(out+said)), command)
 	}
 	if *rewrite {
-		if err := os.WriteFile(script, []byte(got.String()), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(script, []byte(got.String()), 0o644))
 		return
 	}
 	if got.String() != string(want) {

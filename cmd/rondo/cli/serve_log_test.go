@@ -14,6 +14,9 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // A node whose log is not read keeps serving, counts the lines that it drops, and obeys SIGTERM.
@@ -25,12 +28,8 @@ func TestServeWithBlockedLog(t *testing.T) {
 		"--peer", "127.0.0.1:0", "--gossip", "127.0.0.1:0", "--drain-delay", "off", "--audit", "all")
 	cmd.Env = append(os.Environ(), mainVariable+"=1")
 	log, err := cmd.StderrPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
 	url := ""
 	for lines := bufio.NewScanner(log); url == "" && lines.Scan(); {
 		if m := regexp.MustCompile(`node is up.* http=(\S+)`).FindStringSubmatch(lines.Text()); m != nil {
@@ -42,14 +41,10 @@ func TestServeWithBlockedLog(t *testing.T) {
 	get := func(path string) []byte {
 		t.Helper()
 		response, err := client.Get(url + path)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer response.Body.Close()
 		body, err := io.ReadAll(response.Body)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return body
 	}
 	// If no line is ever dropped, the deadline kills the node, and a request fails.
@@ -61,10 +56,6 @@ func TestServeWithBlockedLog(t *testing.T) {
 	}
 	client.CloseIdleConnections()
 
-	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Wait(); err != nil {
-		t.Errorf("after SIGTERM: got %v, want exit code 0", err)
-	}
+	require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))
+	assert.NoError(t, cmd.Wait(), "after SIGTERM")
 }

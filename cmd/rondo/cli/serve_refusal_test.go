@@ -17,6 +17,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -50,27 +53,19 @@ func TestServeRefusesToStart(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "data")
 			if c.files == nil {
-				if err := os.WriteFile(dir, []byte("x"), 0o600); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, os.WriteFile(dir, []byte("x"), 0o600))
 			} else if err := os.Mkdir(dir, 0o700); err != nil {
 				t.Fatal(err)
 			}
 			for path, content := range c.files {
 				path = filepath.Join(dir, path)
-				if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(content), 0o600)); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(content), 0o600)))
 			}
 			if name == "used by another process" {
 				lock, err := os.OpenFile(filepath.Join(dir, "LOCK"), os.O_RDWR|os.O_CREATE, 0o600)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				defer lock.Close()
-				if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, syscall.Flock(int(lock.Fd()), syscall.LOCK_EX))
 			}
 			before := files(t, dir)
 			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -116,11 +111,10 @@ func TestServeRefusesOpenNetworks(t *testing.T) {
 			var stderr bytes.Buffer
 			code := Main(ctx, args, nil, io.Discard, &stderr, none)
 			cancel()
-			if code != shell.ExitUsage || !strings.Contains(stderr.String(), "--"+flag+" ") ||
-				!strings.Contains(stderr.String(), "--secret-file") ||
-				!strings.Contains(stderr.String(), "--insecure") {
-				t.Errorf("--%s %s: got exit %d:\n%s", flag, addr, code, stderr.String())
-			}
+			assert.Equal(t, shell.ExitUsage, code, "--%s %s", flag, addr)
+			assert.Contains(t, stderr.String(), "--"+flag+" ", "--%s %s", flag, addr)
+			assert.Contains(t, stderr.String(), "--secret-file", "--%s %s", flag, addr)
+			assert.Contains(t, stderr.String(), "--insecure", "--%s %s", flag, addr)
 			if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 				t.Errorf("--%s %s: the data directory was made: %v", flag, addr, err)
 			}
@@ -131,9 +125,7 @@ func TestServeRefusesOpenNetworks(t *testing.T) {
 // serveAs puts this process into the case, and serves.
 func serveAs(t *testing.T, name, dir string) {
 	if name == "with few handles" {
-		if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 64, Max: 64}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 64, Max: 64}))
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second) // should it start after all
 	defer cancel()
@@ -164,8 +156,6 @@ func files(t *testing.T, root string) map[string]string {
 		}
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return out
 }

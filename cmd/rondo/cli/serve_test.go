@@ -8,10 +8,12 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // A node survives the loss of its terminal and of its log reader. After SIGTERM, it reports "not
@@ -21,12 +23,8 @@ func TestServeOutlastsAndDrains(t *testing.T) {
 		"127.0.0.1:0", "--peer", "127.0.0.1:0", "--gossip", "127.0.0.1:0", "--drain-delay", "1h")
 	cmd.Env = append(os.Environ(), mainVariable+"=1")
 	log, err := cmd.StderrPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
 	url := ""
 	for lines := bufio.NewScanner(log); url == "" && lines.Scan(); {
 		if m := regexp.MustCompile(`node is up.* http=(\S+)`).FindStringSubmatch(lines.Text()); m != nil {
@@ -57,9 +55,7 @@ func TestServeOutlastsAndDrains(t *testing.T) {
 	}
 	signal := func(s os.Signal) {
 		t.Helper()
-		if err := cmd.Process.Signal(s); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, cmd.Process.Signal(s))
 	}
 	await("/readyz", 200)
 	signal(syscall.SIGHUP)
@@ -67,9 +63,7 @@ func TestServeOutlastsAndDrains(t *testing.T) {
 	await("/readyz", 503)
 	await("/v1/buckets", 200)
 	signal(syscall.SIGTERM)
-	if err := cmd.Wait(); err != nil {
-		t.Errorf("the second signal: %v", err)
-	}
+	assert.NoError(t, cmd.Wait(), "the second signal")
 }
 
 // Unlike serve, other commands exit when the reader of their output goes away.
@@ -77,15 +71,9 @@ func TestClientCommandsExitOnBrokenPipe(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "help")
 	cmd.Env = append(os.Environ(), mainVariable+"=1")
 	read, write, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := read.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, read.Close())
 	defer write.Close()
 	cmd.Stdout = write
-	if err := cmd.Run(); err == nil || !strings.Contains(err.Error(), "broken pipe") {
-		t.Errorf("got %v", err)
-	}
+	assert.ErrorContains(t, cmd.Run(), "broken pipe")
 }

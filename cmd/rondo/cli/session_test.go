@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -26,15 +28,12 @@ var timing = regexp.MustCompile(`in [0-9.]+(µs|ms|s), [0-9,]+/s`)
 // code other than 0. With -rewrite, the files are rewritten.
 func TestSessions(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatalf("no sessions in testdata: %v", err)
-	}
+	require.NoError(t, err, "no sessions in testdata")
+	require.NotEmpty(t, files, "no sessions in testdata")
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
 			want, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			f := newFake(t)
 			f.pages = fixtures()
 			if strings.HasSuffix(file, "ring.txt") {
@@ -57,9 +56,7 @@ func TestSessions(t *testing.T) {
 				}
 			}
 			if *rewrite {
-				if err := os.WriteFile(file, []byte(got.String()), 0o644); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, os.WriteFile(file, []byte(got.String()), 0o644))
 				return
 			}
 			if got.String() != string(want) {

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -53,9 +55,7 @@ func TestSecretMismatchText(t *testing.T) {
 // script would move on too early instead of failing.
 func TestRotationScriptMatchesStatus(t *testing.T) {
 	guide, err := os.ReadFile("../../../docs/operations/tls.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	pattern := regexp.MustCompile(`echo "\$now" \| grep "(.+)"`).FindSubmatch(guide)
 	if pattern == nil {
 		t.Fatal("the rotation script does not search the output of rondo status")

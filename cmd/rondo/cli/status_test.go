@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -160,7 +162,7 @@ func TestReplicaCountIsComparedWithEachRegion(t *testing.T) {
 	f.pages = fixtures()
 	f.pages["/v1/cluster"] = `{"regions":[{"name":"eu","members":3},{"name":"us","members":1}]}`
 	_, stderr, code := rondo(t, f, "", "buckets", "set", "carts", "--n", "2")
-	if code != 0 || !strings.Contains(stderr, "region us has 1 member") || strings.Contains(stderr, "region eu") {
-		t.Errorf("got exit %d:\n%s", code, stderr)
-	}
+	assert.Zero(t, code)
+	assert.Contains(t, stderr, "region us has 1 member")
+	assert.NotContains(t, stderr, "region eu")
 }

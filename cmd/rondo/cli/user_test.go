@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
@@ -90,29 +93,25 @@ func TestSavePassword(t *testing.T) {
 			t.Errorf("%d: the file has %q, %v, %v", answer, b, info.Mode(), err)
 		}
 	}
-	if left, err := os.ReadDir(filepath.Dir(file)); err != nil || len(left) != 1 {
-		t.Errorf("left behind: %v, %v", left, err)
-	}
+	left, err := os.ReadDir(filepath.Dir(file))
+	require.NoError(t, err, "left behind")
+	assert.Len(t, left, 1, "left behind")
 }
 
 func TestAccessKeyOfSavedPassword(t *testing.T) {
 	_, password := auth.User{}.WithRandomPassword(time.Time{})
 	want, err := auth.AccessKey("shop", password)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	file := filepath.Join(t.TempDir(), "password")
-	if err := os.WriteFile(file, []byte(password+"\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(file, []byte(password+"\n"), 0o600))
 
 	f := newFake(t)
 	stdout, stderr, code := rondo(t, f, "", "user", "access-key", "shop", "--password-file", file)
-	if stdout != want+"\n" || stderr != "" || code != shell.ExitOK {
-		t.Errorf("exit %d: %s%s", code, stdout, stderr)
-	}
+	assert.Equal(t, want+"\n", stdout, "exit %d", code)
+	assert.Empty(t, stderr, "exit %d", code)
+	assert.Equal(t, shell.ExitOK, code, "exit %d", code)
 	stdout, stderr, code = rondo(t, f, "", "user", "access-key", "shop")
-	if stdout != "" || !strings.Contains(stderr, "--password-file") || code != shell.ExitUsage {
-		t.Errorf("without a password: exit %d: %s%s", code, stdout, stderr)
-	}
+	assert.Empty(t, stdout, "without a password")
+	assert.Contains(t, stderr, "--password-file", "without a password")
+	assert.Equal(t, shell.ExitUsage, code, "without a password")
 }

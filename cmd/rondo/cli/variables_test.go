@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/node"
 )
@@ -57,10 +59,9 @@ func TestServiceVariablesAreIgnored(t *testing.T) {
 	}
 	env := func(name string) (string, bool) { v, ok := vars[name]; return v, ok }
 	var out strings.Builder
-	if code := Main(t.Context(), []string{"config", "print"}, nil, &out, &out, env); code != 0 ||
-		strings.Contains(out.String(), "/web/rondo") {
-		t.Errorf("exit %d: %s", code, &out)
-	}
+	code := Main(t.Context(), []string{"config", "print"}, nil, &out, &out, env)
+	assert.Zero(t, code, "exit %d", code)
+	assert.NotContains(t, out.String(), "/web/rondo", "exit %d", code)
 	if code := Main(t.Context(), []string{"put", "b", "k", "1"}, nil, &out, &out, env); code != 0 {
 		t.Errorf("a client command: exit %d: %s", code, &out)
 	}
@@ -76,10 +77,8 @@ func TestJoinNeedsAPort(t *testing.T) {
 	var out strings.Builder
 	args := []string{"serve", "--data", t.TempDir() + "/none", "--join", "10.0.0.1:7072,10.0.0.2"}
 	code := Main(t.Context(), args, nil, &out, &out, func(string) (string, bool) { return "", false })
-	if code != shell.ExitUsage ||
-		!strings.Contains(out.String(), `--join "10.0.0.2" is not HOST:PORT`) {
-		t.Errorf("got exit %d: %s", code, out.String())
-	}
+	assert.Equal(t, shell.ExitUsage, code)
+	assert.Contains(t, out.String(), `--join "10.0.0.2" is not HOST:PORT`)
 }
 
 func TestConfigPrintReportsMisspelledVariables(t *testing.T) {
@@ -96,10 +95,9 @@ func TestClientsReportMisspelledVariables(t *testing.T) {
 	f := newFake(t)
 	var out strings.Builder
 	code := Main(t.Context(), []string{"put", "b", "k", "1"}, nil, io.Discard, &out, f.env)
-	if code != 0 || out.String() != shell.UnknownVariablesWarning+
-		": RONDO_PASWORD (did you mean RONDO_PASSWORD?)\n" {
-		t.Errorf("exit %d: %s", code, &out)
-	}
+	assert.Zero(t, code, "exit %d", code)
+	assert.Equal(t, shell.UnknownVariablesWarning+
+		": RONDO_PASWORD (did you mean RONDO_PASSWORD?)\n", out.String(), "exit %d", code)
 }
 
 // With RONDO_NODES instead of RONDO_NODE, a command for another cluster must not reach the local

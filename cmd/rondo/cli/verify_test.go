@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/node"
@@ -43,9 +46,11 @@ func TestVerifyJSON(t *testing.T) {
 			t.Errorf("%s: got %q, exit %d, %d violations, %q", file, doc.Verdict, code, len(doc.Violations), stderr)
 		}
 		for _, v := range doc.Violations {
-			if v.Rule == "" || v.Key == "" || v.Detail == "" || v.Meaning == "" || len(v.Ops) == 0 {
-				t.Errorf("%s: got %+v", file, v)
-			}
+			assert.NotEmpty(t, v.Rule, file)
+			assert.NotEmpty(t, v.Key, file)
+			assert.NotEmpty(t, v.Detail, file)
+			assert.NotEmpty(t, v.Meaning, file)
+			assert.NotEmpty(t, v.Ops, file)
 		}
 	}
 }
@@ -61,12 +66,8 @@ func cluster(t *testing.T) string {
 			HTTP: "127.0.0.1:0",
 			Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Join: seed, Founders: []string{"n1", "n2", "n3"}, Cache: 1 << 20,
 		}, slog.New(slog.DiscardHandler))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := n.Open(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		require.NoError(t, n.Open())
 		nodes = append(nodes, n)
 		seed = append(seed, n.GossipAddr())
 	}
@@ -76,9 +77,7 @@ func cluster(t *testing.T) string {
 		var group sync.WaitGroup
 		for _, n := range nodes {
 			group.Go(func() {
-				if err := n.Close(ctx); err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, n.Close(ctx))
 			})
 		}
 		group.Wait()
@@ -122,24 +121,20 @@ func TestVerifyBucketWithoutSiblings(t *testing.T) {
 	if _, stderr, code := rondo(t, f, "", "buckets", "set", "logs", "--resolve", "lww"); code != shell.ExitOK {
 		t.Fatalf("got exit %d: %s", code, stderr)
 	}
-	if _, stderr, code := rondo(t, f, "", "verify", "--bucket", "logs", "--duration", "1s"); code != shell.ExitFailure ||
-		!strings.Contains(stderr, "resolves conflicts automatically (lww)") {
-		t.Errorf("got exit %d: %s", code, stderr)
-	}
+	_, stderr, code := rondo(t, f, "", "verify", "--bucket", "logs", "--duration", "1s")
+	assert.Equal(t, shell.ExitFailure, code)
+	assert.Contains(t, stderr, "resolves conflicts automatically (lww)")
 }
 
 func TestVerifyHelp(t *testing.T) {
 	stdout, _, code := rondo(t, newFake(t), "", "verify", "--help")
-	if code != shell.ExitOK || !strings.Contains(stdout, "Examples:\n  rondo dev --chaos") ||
-		!strings.Contains(stdout, "Exit codes:\n\n    0 ") {
-		t.Errorf("got exit %d:\n%s", code, stdout)
-	}
+	assert.Equal(t, shell.ExitOK, code)
+	assert.Contains(t, stdout, "Examples:\n  rondo dev --chaos")
+	assert.Contains(t, stdout, "Exit codes:\n\n    0 ")
 }
 
 func TestVerifyUnreachable(t *testing.T) {
 	_, stderr, code := rondo(t, &fake{url: "http://127.0.0.1:1"}, "", "verify")
-	if code != shell.ExitUnavailable ||
-		!strings.Contains(stderr, "next:  check that a node is running there") {
-		t.Errorf("got exit %d: %s", code, stderr)
-	}
+	assert.Equal(t, shell.ExitUnavailable, code)
+	assert.Contains(t, stderr, "next:  check that a node is running there")
 }

@@ -4,6 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 )
 
@@ -13,9 +16,7 @@ const example = `{"a":1,"b":2,"s":"héllo","l":[10,11,12],"m":{"x":1,"y":{"z":2}
 func stored(t testing.TB, text string) item.Item {
 	t.Helper()
 	it, err := item.DecodeStored(strings.ReplaceAll(text, "!", `\u0000`))
-	if err != nil {
-		t.Fatalf("%s: %v", text, err)
-	}
+	require.NoError(t, err, text)
 	return it
 }
 
@@ -64,9 +65,7 @@ func TestConditions(t *testing.T) {
 
 func wantError(t *testing.T, input string, err error, message string) {
 	t.Helper()
-	if err == nil || !strings.Contains(err.Error(), message) {
-		t.Errorf("%.80s: got %v, want an error with %q", input, err, message)
-	}
+	assert.ErrorContains(t, err, message, "%.80s", input)
 }
 
 func TestInvalidConditions(t *testing.T) {
@@ -93,9 +92,7 @@ func TestUnusedPlaceholders(t *testing.T) {
 	ParseCondition("ConditionExpression", "a = :1", shared)
 	wantError(t, "#a", shared.CheckAllUsed(), "#a")
 	ParseProjection("#a", shared)
-	if err := shared.CheckAllUsed(); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, shared.CheckAllUsed())
 }
 
 var updates = []struct{ text, before, after, updatedOld, updatedNew string }{
@@ -112,14 +109,10 @@ var updates = []struct{ text, before, after, updatedOld, updatedNew string }{
 func TestUpdates(t *testing.T) {
 	for _, test := range updates {
 		update, err := ParseUpdate(test.text, placeholders(t))
-		if err != nil {
-			t.Fatalf("%s: %v", test.text, err)
-		}
+		require.NoError(t, err, test.text)
 		before := stored(t, test.before)
 		result, err := update.Apply(before)
-		if err != nil {
-			t.Fatalf("%s: %v", test.text, err)
-		}
+		require.NoError(t, err, test.text)
 		got := [...]string{format(before), format(result.Item), format(result.UpdatedOld()), format(result.UpdatedNew())}
 		if want := [...]string{test.before, test.after, test.updatedOld, test.updatedNew}; got != want {
 			t.Errorf("%s:\n got %v\nwant %v", test.text, got, want)
@@ -149,9 +142,7 @@ func TestInvalidUpdates(t *testing.T) {
 func TestUpdateCannotRepeatALongList(t *testing.T) {
 	text := "SET l = " + strings.Repeat("list_append(l,if_not_exists(x,", 100) + "l" + strings.Repeat("))", 100)
 	update, err := ParseUpdate(text, placeholders(t))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	_, err = update.Apply(stored(t, `{"l":[`+strings.Repeat("0,", 1000)+`0]}`))
 	wantError(t, text, err, "exceeded the maximum allowed size")
 }
@@ -164,9 +155,7 @@ func TestProjections(t *testing.T) {
 		"nope, m.nope, a.b, s[0]": `{}`,
 	} {
 		projection, err := ParseProjection(text, placeholders(t))
-		if err != nil {
-			t.Fatalf("%s: %v", text, err)
-		}
+		require.NoError(t, err, text)
 		if got := format(projection.Apply(stored(t, example))); got != want {
 			t.Errorf("%s gives %s, want %s", text, got, want)
 		}

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 )
 
@@ -17,9 +19,7 @@ func TestUpdateCannotRepeatALargeValue(t *testing.T) {
 	nested := "a = " + strings.Repeat("list_append(l,if_not_exists(x,", 10) + "l" + strings.Repeat("))", 10)
 	for _, actions := range []string{strings.Join(copies, ","), nested} {
 		update, err := ParseUpdate("SET "+actions, &Placeholders{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		_, err = update.Apply(old)
 		wantError(t, actions, err, "exceeded the maximum allowed size")
 	}

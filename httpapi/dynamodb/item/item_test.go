@@ -7,14 +7,14 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 func number(t *testing.T, text string) Value {
 	t.Helper()
 	value, err := ParseNumber(text)
-	if err != nil {
-		t.Fatalf("%s: %v", text, err)
-	}
+	require.NoError(t, err, text)
 	return value
 }
 
@@ -103,9 +103,7 @@ func decodeWire(text string) (Item, error) {
 // The stored form is on disk and in backups.
 func TestGoldenForms(t *testing.T) {
 	it, err := decodeWire(wireExample)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if stored := string(it.AppendStored(nil)); stored != storedExample {
 		t.Errorf("the stored form is %s", stored)
 	}

@@ -3,13 +3,15 @@ package sigv4
 import (
 	"bufio"
 	"encoding/json"
-	"errors"
 	"io"
 	"net/http"
 	"os"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // The credentials of testdata/generate.py.
@@ -27,13 +29,9 @@ type vector struct {
 func loadVectors(t testing.TB) []vector {
 	t.Helper()
 	encoded, err := os.ReadFile("testdata/botocore.json")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var vectors []vector
-	if err := json.Unmarshal(encoded, &vectors); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(encoded, &vectors))
 	return vectors
 }
 
@@ -50,13 +48,9 @@ func readRequest(raw string) (*http.Request, []byte, error) {
 func (v vector) read(t testing.TB) (*http.Request, []byte, time.Time) {
 	t.Helper()
 	r, body, err := readRequest(v.Request)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	signedAt, err := time.Parse(timeLayout, r.Header.Get("X-Amz-Date"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return r, body, signedAt
 }
 
@@ -72,9 +66,8 @@ func verify(r *http.Request, body []byte, secret string, now time.Time) error {
 func wantError(t *testing.T, err error, errorType string) {
 	t.Helper()
 	var typed *Error
-	if !errors.As(err, &typed) || typed.Type != errorType {
-		t.Fatalf("got %#v, want an %s", err, errorType)
-	}
+	require.ErrorAs(t, err, &typed)
+	require.Equal(t, errorType, typed.Type)
 	if strings.Contains(typed.Message, accessKey) || strings.Contains(typed.Message, secretKey) {
 		t.Errorf("the error contains credentials: %v", err)
 	}
@@ -85,13 +78,10 @@ func TestSignaturesOfBotocore(t *testing.T) {
 		t.Run(v.Name, func(t *testing.T) {
 			r, body, now := v.read(t)
 			signature, err := Parse(r, now)
-			if err != nil || signature.AccessKey != accessKey {
-				t.Fatalf("got the access key %q and the error %v", signature.AccessKey, err)
-			}
+			require.NoError(t, err)
+			require.Equal(t, accessKey, signature.AccessKey)
 			r.Header.Set("X-Forwarded-For", "192.0.2.1") // a proxy may add headers
-			if err := verify(r, body, secretKey, now); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, verify(r, body, secretKey, now))
 			wantError(t, verify(r, body, accessKey, now), Invalid)
 			wantError(t, verify(r, append(body, ' '), secretKey, now), Invalid)
 		})
@@ -101,9 +91,7 @@ func TestSignaturesOfBotocore(t *testing.T) {
 func TestSignatureExpires(t *testing.T) {
 	r, body, signedAt := loadVectors(t)[0].read(t)
 	for _, skew := range []time.Duration{MaxSkew, -MaxSkew} {
-		if err := verify(r, body, secretKey, signedAt.Add(skew)); err != nil {
-			t.Errorf("after %v: %v", skew, err)
-		}
+		assert.NoError(t, verify(r, body, secretKey, signedAt.Add(skew)), "after %v", skew)
 	}
 	for _, skew := range []time.Duration{MaxSkew + time.Second, -MaxSkew - time.Second, 24 * time.Hour} {
 		_, err := Parse(r, signedAt.Add(skew))
@@ -142,9 +130,7 @@ func TestAlteredRequestsAreRejected(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			r, body, err := readRequest(strings.Replace(original.Request, test.old, test.new, 1))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			wantError(t, verify(r, body, secretKey, now), test.errorType)
 		})
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 const module = "github.com/rondodb/rondo/"
@@ -54,9 +55,7 @@ func packages(t *testing.T) []goPackage {
 		if errors.Is(err, io.EOF) {
 			break
 		}
-		if err != nil {
-			t.Fatalf("read the packages: %v", err)
-		}
+		require.NoError(t, err, "read the packages")
 		all = append(all, p)
 	}
 	if len(all) < 5 {
@@ -108,9 +107,7 @@ func TestGoleveldbIsPinned(t *testing.T) {
 		Version string
 		Replace *struct{ Path, Version string }
 	}
-	if err := json.Unmarshal(goList(t, "-m", "-json", "github.com/syndtr/goleveldb"), &m); err != nil {
-		t.Fatalf("read the module: %v", err)
-	}
+	require.NoError(t, json.Unmarshal(goList(t, "-m", "-json", "github.com/syndtr/goleveldb"), &m), "read the module")
 	if got, want := m.Version, "v1.0.1-0.20210819022825-2ae1ddf74ef7"; got != want {
 		t.Errorf("goleveldb is at %s, want %s", got, want)
 	}

@@ -10,6 +10,9 @@ import (
 	"strings"
 	"testing"
 	"unicode"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 var (
@@ -40,9 +43,7 @@ func TestMarkdownLinksResolve(t *testing.T) {
 			if file != "" {
 				target = path.Join(path.Dir(page), file)
 			}
-			if err := resolveLink(tree, target, anchor); err != nil {
-				t.Errorf("%s links to %s: %v", page, link, err)
-			}
+			assert.NoError(t, resolveLink(tree, target, anchor), "%s links to %s", page, link)
 			checked++
 		}
 	}
@@ -58,9 +59,7 @@ func TestDocsPathsInSourceResolve(t *testing.T) {
 	for _, source := range filesWithExtension(t, tree, ".go", ".yaml", ".yml", ".json") {
 		for _, link := range docsPath.FindAllString(readText(t, tree, source), -1) {
 			file, anchor, _ := strings.Cut(link, "#")
-			if err := resolveLink(tree, file, anchor); err != nil {
-				t.Errorf("%s names %s: %v", source, link, err)
-			}
+			assert.NoError(t, resolveLink(tree, file, anchor), "%s names %s", source, link)
 			checked++
 		}
 	}
@@ -128,17 +127,13 @@ func filesWithExtension(t *testing.T, tree fs.FS, extensions ...string) []string
 		}
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return files
 }
 
 func readText(t *testing.T, tree fs.FS, name string) string {
 	t.Helper()
 	text, err := fs.ReadFile(tree, name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return string(text)
 }

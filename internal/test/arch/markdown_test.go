@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/stretchr/testify/require"
 )
 
 // markdownColumns is where prose is wrapped, so that a diff shows which sentence changed.
@@ -39,9 +41,7 @@ func TestMarkdownIsWrapped(t *testing.T) {
 		checkWrapped(t, name, string(text))
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if checked < 10 {
 		t.Errorf("found only %d Markdown files", checked)
 	}

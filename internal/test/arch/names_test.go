@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 var (
@@ -28,9 +30,7 @@ func TestNamesInDocs(t *testing.T) {
 	declared, files := declarations(t)
 	tree := os.DirFS(root)
 	pages, err := fs.Glob(tree, "docs/design/*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 
 	checked := 0
 	for _, page := range append(pages, "CONTRIBUTING.md") {
@@ -121,8 +121,6 @@ func declarations(t *testing.T) (declared map[string]map[string]bool, files map[
 		})
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return declared, files
 }

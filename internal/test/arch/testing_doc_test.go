@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // faultCatalogue is the page that lists the faults and their tests.
@@ -28,9 +30,7 @@ var (
 // every named test exists.
 func TestTestingDoc(t *testing.T) {
 	b, err := os.ReadFile(faultCatalogue)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	doc := string(b)
 	rows := map[string]int{}
 	for _, row := range caseRow.FindAllStringSubmatch(doc, -1) {
@@ -53,9 +53,7 @@ func TestTestingDoc(t *testing.T) {
 
 	for _, page := range []string{"testing.md", "security.md"} {
 		text, err := os.ReadFile(filepath.Join(root, "docs", page))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		doc += string(text)
 	}
 	named := testName.FindAllStringSubmatch(doc, -1)
@@ -83,15 +81,11 @@ func TestTestingDoc(t *testing.T) {
 func testsOf(t *testing.T, folder string) map[string]bool {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(root, folder, "*_test.go"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	tests := map[string]bool{}
 	for _, file := range files {
 		parsed, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, d := range parsed.Decls {
 			if f, ok := d.(*ast.FuncDecl); ok && f.Recv == nil {
 				tests[f.Name.Name] = true

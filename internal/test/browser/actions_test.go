@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/require"
 )
 
 //go:embed check.js
@@ -123,11 +124,7 @@ func (b *tab) docShot(file string, height int64) {
 	b.do(chromedp.EmulateViewport(1040, height))
 	b.until("scrollTo(0, 0), " + nextFrame)
 	picture, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join("docs", "operations", file), picture, 0o644); err != nil {
-		b.t.Fatal(err)
-	}
+	require.NoError(b.t, err)
+	require.NoError(b.t, os.WriteFile(filepath.Join("docs", "operations", file), picture, 0o644))
 	b.look("light", 1280)
 }

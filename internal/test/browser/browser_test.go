@@ -24,6 +24,8 @@ import (
 	"github.com/chromedp/cdproto/network"
 	cdp "github.com/chromedp/cdproto/page"
 	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -54,22 +56,16 @@ func TestMain(m *testing.M) {
 func cluster(t *testing.T, count int, prepare func(all []*proc.Process)) []*proc.Process {
 	t.Helper()
 	all, err := proc.Loopback(binary, t.TempDir(), "shop", count)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if prepare != nil {
 		prepare(all)
 	}
 	t.Cleanup(func() {
-		if err := proc.KillAll(all); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, proc.KillAll(all))
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := proc.StartAll(ctx, all); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, proc.StartAll(ctx, all))
 	return all
 }
 
@@ -101,9 +97,8 @@ func open(t *testing.T, address string, expects ...string) *tab {
 	messages := chromedp.Console(ctx)
 	requests := chromedp.Events(ctx, network.RequestWillBeSent)
 	dialogs := chromedp.Events(ctx, cdp.JavascriptDialogOpening)
-	if _, err := chromedp.Call(ctx, network.Enable, network.EnableParams{}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := chromedp.Call(ctx, network.Enable, network.EnableParams{})
+	require.NoError(t, err)
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		for m, err := range messages {
@@ -146,9 +141,7 @@ func open(t *testing.T, address string, expects ...string) *tab {
 func (b *tab) allowHost(address string) {
 	b.t.Helper()
 	parsed, err := url.Parse(address)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	require.NoError(b.t, err)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.hosts = append(b.hosts, parsed.Host)
@@ -173,18 +166,14 @@ func (b *tab) expected(message string) bool {
 
 func (b *tab) do(steps ...chromedp.Action[chromedp.Void]) {
 	b.t.Helper()
-	if err := chromedp.Do(b.ctx, steps...); err != nil {
-		b.t.Fatal(err)
-	}
+	require.NoError(b.t, chromedp.Do(b.ctx, steps...))
 }
 
 // eval evaluates an expression in the page.
 func eval[T any](b *tab, expression string) T {
 	b.t.Helper()
 	v, err := chromedp.Run(b.ctx, chromedp.Evaluate[T](expression, chromedp.EvalAwaitPromise))
-	if err != nil {
-		b.t.Fatalf("%s: %v", expression, err)
-	}
+	require.NoError(b.t, err, expression)
 	return v
 }
 
@@ -212,9 +201,8 @@ func (b *tab) shows(text string) {
 // prepare runs a script at the start of each page that is opened from now on.
 func (b *tab) prepare(script string) {
 	b.t.Helper()
-	if _, err := chromedp.Call(b.ctx, cdp.AddScriptToEvaluateOnNewDocument, cdp.AddScriptToEvaluateOnNewDocumentParams{Source: script}); err != nil {
-		b.t.Fatal(err)
-	}
+	_, err := chromedp.Call(b.ctx, cdp.AddScriptToEvaluateOnNewDocument, cdp.AddScriptToEvaluateOnNewDocumentParams{Source: script})
+	require.NoError(b.t, err)
 }
 
 // shot saves a screenshot if -shots is set.
@@ -224,28 +212,23 @@ func (b *tab) shot(name string) {
 	if dir == "" {
 		return
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		b.t.Fatal(err)
-	}
+	require.NoError(b.t, os.MkdirAll(dir, 0o755))
 	picture, err := chromedp.Run(b.ctx, chromedp.FullScreenshot(100))
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, name+".png"), picture, 0o644)
 	}
-	if err != nil {
-		b.t.Error(err)
-	}
+	assert.NoError(b.t, err)
 }
 
 // look sets the color scheme and the viewport width.
 func (b *tab) look(scheme string, width int64) {
 	b.t.Helper()
 	b.do(chromedp.EmulateViewport(width, 900))
-	if _, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
+	_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
 		Features: []*emulation.MediaFeature{
 			{Name: "prefers-color-scheme", Value: scheme},
 			{Name: "prefers-reduced-motion", Value: "reduce"},
 		},
-	}); err != nil {
-		b.t.Fatal(err)
-	}
+	})
+	require.NoError(b.t, err)
 }

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/secret"
@@ -31,14 +33,10 @@ type console struct {
 func TestConsole(t *testing.T) {
 	secretFile := filepath.Join(t.TempDir(), "secret")
 	nodes := cluster(t, 3, func(all []*proc.Process) {
-		if err := proc.Secure(all, secretFile); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, proc.Secure(all, secretFile))
 	})
 	clusterSecret, err := secret.Open(secretFile, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 
 	// Any 403 fails the test: the console must not offer what a user may not do.
 	node := strings.Replace(nodes[0].URL(), "https:", "http:", 1) // allowed on loopback
@@ -131,19 +129,13 @@ func (c *console) api(method, path, body string, header ...string) string {
 func (c *console) getWith(password, path string) (status int, body string) {
 	c.t.Helper()
 	req, err := http.NewRequestWithContext(c.t.Context(), http.MethodGet, c.node+path, nil)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	req.Header.Set("Authorization", "Bearer "+password)
 	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	defer resp.Body.Close()
 	data, err := io.ReadAll(resp.Body)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	return resp.StatusCode, string(data)
 }
 
@@ -159,9 +151,7 @@ func decode[T any](c *console, document string) T {
 func (c *console) addUser(name string, grants ...string) (password string) {
 	c.t.Helper()
 	body, err := json.Marshal(api.UserChange{Grants: grants})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	return decode[api.User](c, c.api("POST", "/v1/users/"+name, string(body))).Password
 }
 

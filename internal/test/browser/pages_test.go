@@ -20,6 +20,8 @@ import (
 	"github.com/chromedp/cdproto/heapprofiler"
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 )
@@ -28,16 +30,12 @@ import (
 func request(t *testing.T, method, url, body string, header ...string) string {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i := 0; i+1 < len(header); i += 2 {
 		req.Header.Set(header[i], header[i+1])
 	}
 	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer resp.Body.Close()
 	b, err := io.ReadAll(resp.Body)
 	if err != nil || resp.StatusCode >= 300 {
@@ -141,9 +139,7 @@ func TestRegions(t *testing.T) {
 	b.shows("12345")
 	b.do(chromedp.Navigate(node))
 
-	if err := nodes[2].Kill(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, nodes[2].Kill())
 	b.shows("region us is unreachable; local requests continue in eu")
 	showsRegion(`unreachablelag [\d.]+ s`)
 	b.shot("region-down")
@@ -176,9 +172,7 @@ func TestAnIncident(t *testing.T) {
 	b := open(t, nodes[0].URL())
 	b.shows("Healthy:")
 	b.shows("n1, n2 and n3 started")
-	if err := nodes[1].Kill(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, nodes[1].Kill())
 	b.shows("Degraded: n2 is down")
 	b.until(`/hints? pending for n2/.test(document.getElementById('page').innerText)`)
 	b.until("!!document.querySelector('.copies.dead')")
@@ -188,9 +182,7 @@ func TestAnIncident(t *testing.T) {
 	b.shows("Gray: the node is down")
 	b.shot("incident")
 	time.Sleep(5 * time.Second) // long enough for the outage to be reported
-	if err := nodes[1].Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, nodes[1].Start())
 	b.shows("Healthy:")
 	b.shows("n2 has caught up")
 	later := open(t, nodes[2].URL()+"/#/events")
@@ -242,18 +234,12 @@ func TestRingChange(t *testing.T) {
 		request(t, "PUT", url, strings.Repeat("x", 1e5))
 	}
 	fresh, err := proc.NewNode(nodes[0], 4)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	fresh.Args = append(fresh.Args, "--auto-join=false")
 	t.Cleanup(func() {
-		if err := fresh.Kill(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, fresh.Kill())
 	})
-	if err := fresh.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, fresh.Start())
 	b := open(t, nodes[0].URL()+"/#/ring")
 	b.press("Add")
 	b.shows("n4 joins")
@@ -286,16 +272,10 @@ func TestAddANode(t *testing.T) {
 	cmd := exec.Command("sh", "-c", "exec "+line)
 	cmd.Dir, cmd.Stderr = t.TempDir(), os.Stderr
 	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(binary))
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, cmd.Start())
 	t.Cleanup(func() {
-		if err := cmd.Process.Signal(os.Interrupt); err != nil {
-			t.Error(err)
-		}
-		if err := cmd.Wait(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, cmd.Process.Signal(os.Interrupt))
+		assert.NoError(t, cmd.Wait())
 	})
 	b.visit("#/")
 	b.shows("Healthy: 2 of 2 nodes up")
@@ -317,13 +297,9 @@ func TestLongOpenPageDoesNotGrow(t *testing.T) {
 	size := func() (heap, elements float64) {
 		t.Helper()
 		_, err := chromedp.Call(b.ctx, heapprofiler.CollectGarbage, cdproto.Empty{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		used, err := chromedp.Call(b.ctx, runtime.GetHeapUsage, cdproto.Empty{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return used.UsedSize, eval[float64](b, "document.querySelectorAll('*').length")
 	}
 	b.until("rounds > 50")
@@ -343,25 +319,17 @@ func openPlay(t *testing.T, args ...string) *tab {
 	var out bytes.Buffer
 	read, write := io.Pipe()
 	cmd.Stdout, cmd.Stderr = io.MultiWriter(&out, write), os.Stderr
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, cmd.Start())
 	t.Cleanup(func() {
-		if err := cmd.Process.Signal(os.Interrupt); err != nil {
-			t.Error(err)
-		}
-		if err := cmd.Wait(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, cmd.Process.Signal(os.Interrupt))
+		assert.NoError(t, cmd.Wait())
 	})
 	timeout := time.AfterFunc(*pageTimeout, func() { read.CloseWithError(errors.New("rondo dev has not printed the address of the console")) })
 	defer timeout.Stop()
 	address, text := "", make([]byte, 1<<16)
 	for all := ""; address == ""; {
 		n, err := read.Read(text)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		all += string(text[:n])
 		if m := regexp.MustCompile(`Web console with fault injection: (\S+)\n`).FindStringSubmatch(all); m != nil {
 			address = m[1]

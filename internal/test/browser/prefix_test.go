@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/require"
 )
 
 // proxyUnderPrefix serves a node under /db/rondo/ and normalizes paths, as nginx does. It returns the
@@ -18,9 +19,7 @@ func proxyUnderPrefix(t *testing.T, node string) string {
 	t.Helper()
 	const prefix = "/db/rondo"
 	target, err := url.Parse(node)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	forward := http.StripPrefix(prefix, httputil.NewSingleHostReverseProxy(target))
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		normalized := path.Clean(r.URL.Path)

@@ -16,6 +16,7 @@ import (
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+	"github.com/stretchr/testify/assert"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client/admin"
@@ -91,12 +92,9 @@ func testSignatures(t *testing.T, c *cluster) {
 			t.Fatalf("a valid request: %d %s", status, response)
 		}
 		status, response := send(attack.prepare)
-		if status != http.StatusBadRequest || !strings.Contains(response, "#"+attack.errorType+`"`) {
-			t.Errorf("%s: got %d %s, want 400 %s", attack.name, status, response, attack.errorType)
-		}
-		if err := inspect.NoSecrets([]byte(response)); err != nil {
-			t.Errorf("%s: %v", attack.name, err)
-		}
+		assert.Equal(t, http.StatusBadRequest, status, attack.name)
+		assert.Contains(t, response, "#"+attack.errorType+`"`, attack.name)
+		assert.NoError(t, inspect.NoSecrets([]byte(response)), attack.name)
 	}
 
 	// The connection's signed session must not serve the native API.

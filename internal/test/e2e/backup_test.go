@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -72,9 +74,7 @@ func (b *backups) size() (bytes int64) {
 		}
 		return err
 	})
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	require.NoError(b.t, err)
 	return bytes
 }
 
@@ -98,9 +98,7 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 	for i := range changes {
 		_, err := c.Update(t.Context(), "many", fmt.Sprintf("key%012d", i*keys/changes),
 			func([]api.Value) ([]byte, error) { return []byte("changed"), nil })
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	if second := backup(); second*100 > first {
 		t.Errorf("the first backup has %d bytes, the second %d: want at most 1 %%", first, second)
@@ -145,9 +143,7 @@ func connect(t *testing.T, nodes ...*process) *client.Client {
 		config.Nodes = append(config.Nodes, p.url)
 	}
 	c, err := client.New(config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(c.Close)
 	return c.Prefer(0)
 }

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
@@ -31,9 +33,7 @@ const changeTime = 3 * time.Minute
 func newNode(t *testing.T, like *process, number int, extra ...string) *process {
 	t.Helper()
 	p, err := proc.NewNode(like.Process, number)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	p.Args = append(p.Args, extra...)
 	t.Cleanup(func() { inspect.End(t, p) })
 	return &process{p, t, p.URL()}
@@ -85,9 +85,7 @@ func fill(t *testing.T, count, size int, through ...*process) {
 		config.Nodes = append(config.Nodes, p.url)
 	}
 	result, err := load.Run(t.Context(), config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if len(result.LoadFailed) > 0 || result.Loaded != uint64(count) {
 		t.Errorf("%d of %d keys written, failed: %v", result.Loaded, count, result.LoadFailed)
 	}
@@ -117,12 +115,8 @@ func startClients(t *testing.T, config verify.Config, nodes ...*process) *client
 	c := &clients{t: t, began: time.Now(), ended: make(chan error, 1)}
 	var err error
 	c.v, err = verify.New(config)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := c.v.Prepare(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, c.v.Prepare(t.Context()))
 	ctx, stop := context.WithCancel(t.Context())
 	c.stop = stop
 	go func() { c.ended <- c.v.GenerateLoad(ctx) }()
@@ -134,13 +128,9 @@ func startClients(t *testing.T, config verify.Config, nodes ...*process) *client
 func (c *clients) finish() *verify.Result {
 	c.t.Helper()
 	c.stop()
-	if err := <-c.ended; err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, <-c.ended)
 	result, err := c.v.Finish(c.t.Context())
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	c.t.Logf("%s: %s; replicas agree after %v", result.Verdict(), result.Report, result.ConvergedIn.Round(time.Millisecond))
 	if got, want := result.Verdict(), "PASS"; got != want {
 		for _, e := range result.Events {

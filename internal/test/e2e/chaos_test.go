@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/chaos"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
@@ -23,13 +26,9 @@ func withChaos(t *testing.T, c chaos.Config, nodes []*process, last time.Duratio
 		load.Nodes, load.Names = append(load.Nodes, p.url), append(load.Names, p.Name)
 	}
 	v, err := verify.New(load)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer v.Close()
-	if err := v.Prepare(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, v.Prepare(t.Context()))
 	faults := 0
 	c.OnEvent = func(e chaos.Event) {
 		if e.Ended {
@@ -40,9 +39,7 @@ func withChaos(t *testing.T, c chaos.Config, nodes []*process, last time.Duratio
 		v.RecordEvent(fmt.Sprintf("%s: %s for %v", e.Node, e.Kind, e.Duration.Round(time.Millisecond)))
 	}
 	breaker, err := chaos.New(c)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), last)
 	defer cancel()
 	broken := make(chan error, 1)
@@ -50,16 +47,10 @@ func withChaos(t *testing.T, c chaos.Config, nodes []*process, last time.Duratio
 		defer cancel() // a node that fails to restart also stops the load
 		broken <- breaker.Run(ctx)
 	}()
-	if err := v.GenerateLoad(ctx); err != nil {
-		t.Error(err)
-	}
-	if err := <-broken; err != nil {
-		t.Fatal(err)
-	}
+	assert.NoError(t, v.GenerateLoad(ctx))
+	require.NoError(t, <-broken)
 	result, err := v.Finish(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Logf("%s: %d faults; %s; replicas agree after %v", result.Verdict(), faults, result.Report, result.ConvergedIn.Round(time.Millisecond))
 	if got, want := result.Verdict(), "PASS"; got != want || t.Failed() {
 		for _, e := range result.Events {

@@ -11,6 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
@@ -43,9 +46,7 @@ func startCluster(t *testing.T, n int, extra ...string) []*process {
 func startClusterWith(t *testing.T, n int, prepare func(i int, p *proc.Process)) []*process {
 	t.Helper()
 	all, err := proc.Loopback(binary, t.TempDir(), "e2e", n)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { inspect.End(t, all...) })
 	nodes := make([]*process, n)
 	for i, p := range all {
@@ -55,18 +56,14 @@ func startClusterWith(t *testing.T, n int, prepare func(i int, p *proc.Process))
 	proc.MakeFounders(all) // prepare may have renamed them
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	if err := proc.StartAll(ctx, all); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, proc.StartAll(ctx, all))
 	return nodes
 }
 
 // start starts or restarts the process.
 func (p *process) start() {
 	p.t.Helper()
-	if err := p.Start(); err != nil {
-		p.t.Error(err)
-	}
+	assert.NoError(p.t, p.Start())
 }
 
 func lastLines(s string, n int) string {
@@ -76,30 +73,22 @@ func lastLines(s string, n int) string {
 
 // freeze pauses the process until resume.
 func (p *process) freeze() {
-	if err := p.Pause(); err != nil {
-		p.t.Error(err)
-	}
+	assert.NoError(p.t, p.Pause())
 }
 
 func (p *process) resume() {
-	if err := p.Resume(); err != nil {
-		p.t.Error(err)
-	}
+	assert.NoError(p.t, p.Resume())
 }
 
 // kill ends the process as kill -9 does, and waits until it is gone.
 func (p *process) kill() {
-	if err := p.Kill(); err != nil {
-		p.t.Error(err)
-	}
+	assert.NoError(p.t, p.Kill())
 }
 
 // drain stops the process gracefully, and checks that it exits with code 0 within ten seconds.
 func (p *process) drain() {
 	p.t.Helper()
-	if err := p.Stop(10 * time.Second); err != nil {
-		p.t.Error(err)
-	}
+	assert.NoError(p.t, p.Stop(10*time.Second))
 }
 
 // waitReady waits until the node is ready.
@@ -107,7 +96,5 @@ func (p *process) waitReady(limit time.Duration) {
 	p.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	if err := p.WaitReady(ctx); err != nil {
-		p.t.Error(err)
-	}
+	assert.NoError(p.t, p.WaitReady(ctx))
 }

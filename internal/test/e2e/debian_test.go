@@ -20,6 +20,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -38,9 +40,7 @@ func debianRecords(t *testing.T) []record {
 	}
 	cmd := exec.Command("apt-cache", "dumpavail")
 	out, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("apt-cache dumpavail: %v", err)
-	}
+	require.NoError(t, err, "apt-cache dumpavail")
 	var records []record
 	seen := map[string]bool{}
 	for _, stanza := range strings.Split(string(out), "\n\n") {
@@ -67,9 +67,7 @@ func debianRecords(t *testing.T) []record {
 		seen[id] = true
 		fields["Id"] = id
 		b, err := json.Marshal(fields)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		records = append(records, record{id, b})
 	}
 	return records
@@ -125,9 +123,7 @@ func TestDebianPackages(t *testing.T) {
 		t.Fatalf("export: %v\n%s", err, out)
 	}
 	got, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	exported := bytes.Split(bytes.TrimSuffix(got, []byte("\n")), []byte("\n"))
 	imported := make([][]byte, len(records))
 	for i, r := range records {
@@ -146,14 +142,10 @@ func importThrough(t *testing.T, p *process, records []record, at func(i int)) {
 	t.Helper()
 	cmd := exec.Command(binary, "import", "--node", p.url, "--key-field", "Id", "packages", "-")
 	in, err := cmd.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var output bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &output, &output
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, cmd.Start())
 	w := bufio.NewWriterSize(in, 1<<16)
 	for i, r := range records {
 		at(i)
@@ -162,9 +154,7 @@ func importThrough(t *testing.T, p *process, records []record, at func(i int)) {
 			t.Fatalf("import stopped reading: %v\n%s", err, output.String())
 		}
 	}
-	if err := w.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, w.Flush())
 	in.Close()
 	if err := cmd.Wait(); err != nil {
 		t.Fatalf("import: %v\n%s", err, output.String())

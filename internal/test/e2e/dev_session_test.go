@@ -13,6 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
@@ -37,13 +40,9 @@ func startDev(t *testing.T, args ...string) *devSession {
 	}
 	s.cmd.Env = append(os.Environ(), "TMPDIR="+t.TempDir())
 	out, err := s.cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s.cmd.Stderr = s.cmd.Stdout
-	if err := s.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.cmd.Start())
 	go func() {
 		defer close(s.lines)
 		for in := bufio.NewScanner(out); in.Scan(); {
@@ -77,9 +76,7 @@ func (s *devSession) until(pattern string) []string {
 
 // interrupt simulates Ctrl-C.
 func (s *devSession) interrupt() {
-	if err := s.cmd.Process.Signal(os.Interrupt); err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, s.cmd.Process.Signal(os.Interrupt))
 }
 
 // end waits for the process to exit and reads the remaining output. It checks that no node is left
@@ -89,9 +86,7 @@ func (s *devSession) end(wantCode int, wantData bool) {
 	for line := range s.lines {
 		s.text.WriteString(line + "\n")
 	}
-	if err := inspect.NoSecrets([]byte(s.text.String())); err != nil {
-		s.t.Errorf("what it printed: %v", err)
-	}
+	assert.NoError(s.t, inspect.NoSecrets([]byte(s.text.String())), "what it printed")
 	err := s.cmd.Wait()
 	if got := s.cmd.ProcessState.ExitCode(); got != wantCode {
 		s.t.Errorf("exit code %d (%v), want %d:\n%s", got, err, wantCode, s.text.String())

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/internal/test/effort"
 )
@@ -24,9 +26,7 @@ func TestDev(t *testing.T) {
 	defer signal.Stop(heard)
 	s := startDev(t)
 	s.until(`^Ctrl-C stops it\.$`)
-	if err := s.cmd.Process.Signal(syscall.SIGHUP); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.cmd.Process.Signal(syscall.SIGHUP))
 	s.end(shell.ExitOK, false)
 }
 
@@ -65,9 +65,7 @@ func TestDevChaosKillsAtTheSecondInterrupt(t *testing.T) {
 		effort.Missing(t, "needs /proc")
 	}
 	for _, pid := range pids { // a paused node cannot drain
-		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, syscall.Kill(pid, syscall.SIGSTOP))
 	}
 	s.interrupt()
 	s.until(`^Stopping\.$`)
@@ -86,9 +84,7 @@ func TestDevChaosReportsUnexpectedExit(t *testing.T) {
 	if len(pids) == 0 {
 		effort.Missing(t, "needs /proc")
 	}
-	if err := syscall.Kill(pids[0], syscall.SIGKILL); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, syscall.Kill(pids[0], syscall.SIGKILL))
 	s.until(`^Data and logs are kept in ` + regexp.QuoteMeta(s.data) + `$`)
 	// The cluster may just be waiting for all nodes to see each other.
 	s.until(`^error: (.*: )?n[123] (ended unexpectedly(; its last output:)?|` +

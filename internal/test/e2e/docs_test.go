@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/internal/test/effort"
 )
@@ -24,9 +26,7 @@ import (
 func after(t testing.TB, page, line string) string {
 	t.Helper()
 	b, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	_, text, found := strings.Cut(string(b), line+"\n")
 	if !found {
 		t.Fatalf("%s has no line %q", page, line)
@@ -207,9 +207,7 @@ type guideRecipe struct {
 func readGuideRecipes(t *testing.T) []guideRecipe {
 	t.Helper()
 	pages, err := filepath.Glob(guides + "*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 
 	var recipes []guideRecipe
 	for _, page := range pages {
@@ -219,9 +217,7 @@ func readGuideRecipes(t *testing.T) []guideRecipe {
 			continue
 		}
 		text, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for section := range strings.SplitSeq(string(text), "\n## ") {
 			fences := strings.Count(section, "\n```")
 			if fences == 0 {
@@ -256,9 +252,7 @@ func TestApplicationRecipes(t *testing.T) {
 		t.Error("the JavaScript helper connects to localhost, which Node.js 18 may resolve to ::1; want 127.0.0.1")
 	}
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "cat.jpg"), make([]byte, 5<<20), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "cat.jpg"), make([]byte, 5<<20), 0o600))
 
 	for _, recipe := range recipes {
 		r.prints(recipe.blocks["sh"], r.bash(dir, recipe.blocks["sh"]))
@@ -307,8 +301,6 @@ func TestApplicationRecipes(t *testing.T) {
 func (r reader) save(dir, name, program string) string {
 	r.t.Helper()
 	file := filepath.Join(dir, name)
-	if err := os.WriteFile(file, []byte(r.addresses.Replace(program)), 0o600); err != nil {
-		r.t.Fatal(err)
-	}
+	require.NoError(r.t, os.WriteFile(file, []byte(r.addresses.Replace(program)), 0o600))
 	return file
 }

@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 // On SIGTERM under load, a node finishes the requests that it has accepted and exits with 0 within
@@ -90,13 +92,10 @@ func TestDrainAbortsStuckRequests(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 3)
 	c, err := net.Dial("tcp", strings.TrimPrefix(nodes[2].url, "http://"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer c.Close()
-	if _, err := c.Write([]byte("PUT /v1/kv/b/k?timeout=60s HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n\r\nabc")); err != nil {
-		t.Fatal(err)
-	}
+	_, err = c.Write([]byte("PUT /v1/kv/b/k?timeout=60s HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n\r\nabc"))
+	require.NoError(t, err)
 	nodes[1].freeze()
 	defer nodes[1].resume()
 	for i := range 5 { // each write leaves an acknowledgement outstanding

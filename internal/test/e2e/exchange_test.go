@@ -13,6 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
@@ -39,13 +42,10 @@ func TestExchangeCost(t *testing.T) {
 	took := write(t, "key", "dw=0", keys, nodes...)
 	t.Logf("%d keys written in %v", keys, took.Round(time.Millisecond))
 	for i := range pages { // wait for writes that reached a replica late to be resent
-		if _, err := repair(t.Context(), pages[i]); err != nil {
-			t.Fatal(err)
-		}
+		_, err := repair(t.Context(), pages[i])
+		require.NoError(t, err)
 	}
-	if err := inspect.Equal(t.Context(), pages); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, inspect.Equal(t.Context(), pages))
 	var table strings.Builder
 	fmt.Fprintf(&table, "\n| keys that differ, of %d | bytes, both ways | objects listed | objects moved | seconds |\n|---|---|---|---|---|\n", keys)
 	base := int64(0)
@@ -62,19 +62,15 @@ func TestExchangeCost(t *testing.T) {
 			}
 		}
 		p, err := repair(t.Context(), pages[2])
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := inspect.Equal(t.Context(), pages); err != nil {
-			t.Errorf("after a repair of %d differing keys: %v", differing, err)
-		}
+		require.NoError(t, err)
+		assert.NoError(t, inspect.Equal(t.Context(), pages), "after a repair of %d differing keys", differing)
 		fmt.Fprintf(&table, "| %d | %d | %d | %d | %.3f |\n", differing, p.Bytes, p.Read, p.Sent+p.Received, p.Seconds)
 		switch {
 		case differing == 0:
 			base = p.Bytes
-			if p.Bytes > rootsOnly || p.Read+p.Sent+p.Received > 0 || p.Different > 0 {
-				t.Errorf("a repair with nothing different: %+v, want roots only", p)
-			}
+			assert.LessOrEqual(t, p.Bytes, int64(rootsOnly), "a repair with nothing different")
+			assert.LessOrEqual(t, p.Read+p.Sent+p.Received, int64(0), "a repair with nothing different")
+			assert.LessOrEqual(t, p.Different, 0, "a repair with nothing different")
 		case p.Bytes-base > int64(differing)*perKey:
 			t.Errorf("%d differing keys cost %d bytes, want %d at most", differing, p.Bytes-base, differing*perKey)
 		case p.Read > int64(differing)*perKeyRead:
@@ -117,9 +113,7 @@ func restartWithoutScan(t *testing.T, p *process, page inspect.Node) {
 			}
 			return err
 		})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	p.Args = []string{"--repair", "exchange"}
 	began := time.Now()
 	p.start()
@@ -133,9 +127,7 @@ func restartWithoutScan(t *testing.T, p *process, page inspect.Node) {
 		return err
 	})
 	m, err := page.Metrics(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	read := bytesRead(t, p.PID())
 	t.Logf("ready %v after the start, every partition compared with both others %v later: %d objects verified, %.0f read from the store; %d KiB read of %d KiB on disk",
 		ready.Round(time.Millisecond), compared.Round(time.Millisecond),
@@ -153,14 +145,10 @@ func restartWithoutScan(t *testing.T, p *process, page inspect.Node) {
 func bytesRead(t *testing.T, pid int) int64 {
 	t.Helper()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	_, rest, _ := strings.Cut(string(b), "rchar: ")
 	line, _, _ := strings.Cut(rest, "\n")
 	n, err := strconv.ParseInt(line, 10, 64)
-	if err != nil {
-		t.Fatalf("read /proc/%d/io: %v", pid, err)
-	}
+	require.NoError(t, err, "read /proc/%d/io", pid)
 	return n
 }

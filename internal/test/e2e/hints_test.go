@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cmd/rondo/lab/load"
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -63,9 +65,7 @@ func write(t *testing.T, prefix, query string, count int, through ...*process) t
 	}
 	began := time.Now()
 	result, err := load.Run(t.Context(), config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if failed := result.All.Failed(); failed > 0 {
 		t.Errorf("%d writes failed: %v", failed, result.All.Errors)
 	}
@@ -120,9 +120,7 @@ func TestHintsDeliverEverything(t *testing.T) {
 	kept := 0
 	for _, n := range adminAPIs(rest...) {
 		h, err := inspect.Ask(t.Context(), n, admin.Hints)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		hints, _ := inspect.CountHints(h)
 		kept += hints
 		t.Logf("%s keeps %d hints, %+v", n.Name, hints, h.Targets)
@@ -148,9 +146,7 @@ func TestHintsDeliverEverything(t *testing.T) {
 	})
 	for _, n := range adminAPIs(nodes...) {
 		m, err := n.Metrics(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if exchanges, repairs := m.Sum("rondo_antientropy_exchanges_total"),
 			m.Sum("rondo_read_repairs_total"); exchanges+repairs > 0 {
 			t.Errorf("%s made %v exchanges and %v read repairs: the hints were not alone", n.Name, exchanges, repairs)

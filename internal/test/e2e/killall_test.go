@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 // All nodes are killed at once under load, and restarted in a different order. The ring is
@@ -77,8 +79,9 @@ func ringOf(t *testing.T, p *process) string {
 		Ring uint64
 		Hash string
 	}
-	if err != nil || status != http.StatusOK || json.Unmarshal(body, &v) != nil || v.Hash == "" {
-		t.Fatalf("ring of %s: %d %.200s %v", p.Name, status, body, err)
-	}
+	require.NoError(t, err, "ring of %s", p.Name)
+	require.Equal(t, http.StatusOK, status, "ring of %s", p.Name)
+	require.NoError(t, json.Unmarshal(body, &v), "ring of %s", p.Name)
+	require.NotEmpty(t, v.Hash, "ring of %s", p.Name)
 	return strconv.FormatUint(v.Ring, 10) + " " + v.Hash
 }

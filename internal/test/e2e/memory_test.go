@@ -16,6 +16,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -27,15 +30,11 @@ func (p *process) resident() float64 {
 // metric returns the value of a metric without labels.
 func (p *process) metric(name string) float64 {
 	_, page, err := request(context.Background(), "GET", p.url+"/metrics", nil, nil)
-	if err != nil {
-		p.t.Error(err)
-	}
+	assert.NoError(p.t, err)
 	_, rest, _ := strings.Cut(string(page), "\n"+name+" ")
 	line, _, _ := strings.Cut(rest, "\n")
 	n, err := strconv.ParseFloat(line, 64)
-	if err != nil {
-		p.t.Error(err)
-	}
+	assert.NoError(p.t, err)
 	return n
 }
 
@@ -126,16 +125,13 @@ func TestLargeValuesInBoundedMemory(t *testing.T) {
 		var clients sync.WaitGroup
 		for range 40 { // at once
 			c, err := net.Dial("tcp", strings.TrimPrefix(p.url, "http://"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			t.Cleanup(func() { c.Close() })
 			clients.Go(func() {
 				fmt.Fprintf(c, "GET /v1/kv/large/siblings?timeout=28s HTTP/1.1\r\nHost: x\r\n\r\n")
 				head := make([]byte, len("HTTP/1.1 200")) // read no more than this
-				if _, err := io.ReadFull(c, head); err != nil {
-					t.Error(err)
-				}
+				_, err := io.ReadFull(c, head)
+				assert.NoError(t, err)
 				if strings.HasSuffix(string(head), "200") {
 					served.Add(1)
 				}

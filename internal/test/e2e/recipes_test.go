@@ -20,6 +20,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -85,9 +88,7 @@ var (
 func readGuide(t *testing.T, page string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(guidesDir, page))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return string(text)
 }
 
@@ -115,9 +116,7 @@ func readRecipes(t *testing.T, pages ...string) []recipe {
 func singleRegionGuides(t *testing.T) []string {
 	t.Helper()
 	entries, err := os.ReadDir(guidesDir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var pages []string
 	for _, entry := range entries {
 		if !slices.Contains(regionGuides, entry.Name()) {
@@ -231,9 +230,7 @@ func newRecipeEnv(t *testing.T, p scenario) *recipeEnv {
 	t.Helper()
 	env := &recipeEnv{t: t, scenario: p, dir: t.TempDir(), upgradedNodes: map[string]bool{}}
 	if p.secured {
-		if err := os.WriteFile(filepath.Join(env.dir, "secret"), []byte(firstSecret), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(env.dir, "secret"), []byte(firstSecret), 0o600))
 	}
 	flags := []string{"--auto-replace", "3s", "--cache", "16MiB"}
 	zoned := func(i int) []string {
@@ -268,9 +265,7 @@ var firstSecret = strings.Repeat("0123456789abcdef", 4) + "\n"
 // writeSecretFile writes the file that --secret-file names on a machine.
 func (env *recipeEnv) writeSecretFile(p *proc.Process, text []byte) {
 	p.SecretFile = p.Data + ".secret"
-	if err := os.WriteFile(p.SecretFile, text, 0o600); err != nil {
-		env.t.Error(err)
-	}
+	assert.NoError(env.t, os.WriteFile(p.SecretFile, text, 0o600))
 }
 
 // runUnderLoad runs the commands of a recipe under load.
@@ -311,9 +306,7 @@ func (env *recipeEnv) run(script string) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*changeTime)
 	defer cancel()
 	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var urls []string
 	for _, p := range env.nodes {
 		urls = append(urls, strings.TrimPrefix(p.url, "http://"))
@@ -329,9 +322,7 @@ func (env *recipeEnv) run(script string) {
 	}
 	out, err := cmd.CombinedOutput()
 	t.Logf("%.1f s:\n%s", time.Since(began).Seconds(), out)
-	if err != nil {
-		t.Fatalf("the recipe failed: %v", err)
-	}
+	require.NoError(t, err, "the recipe failed")
 }
 
 // named returns the node with the given name, or nil.

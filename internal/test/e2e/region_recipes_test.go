@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 )
@@ -155,9 +157,7 @@ func regionClient(t *testing.T, region string, nodes []*process) *client.Client 
 		config.Nodes = append(config.Nodes, p.url)
 	}
 	c, err := client.New(config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(c.Close)
 	return c.With(client.Options{R: "local", W: "local"})
 }

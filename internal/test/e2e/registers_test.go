@@ -16,6 +16,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
@@ -78,9 +81,7 @@ func TestExactCount(t *testing.T) {
 	nodes[2].resume()
 	pause(time.Second)
 	nodes[3].kill()
-	if err := os.RemoveAll(nodes[3].Data); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.RemoveAll(nodes[3].Data))
 	nodes[3].start()
 	eventually(t, changeTime, func(ctx context.Context) error {
 		_, err := inspect.Settled(ctx, adminAPIs(nodes...), names(nodes)...)
@@ -93,10 +94,10 @@ func TestExactCount(t *testing.T) {
 		p.waitReady(30 * time.Second)
 		status, body, err := request(t.Context(), "GET", p.url+"/v1/kv/stock/sku?raw=true", nil, nil)
 		var stock struct{ Sold int64 }
-		if err != nil || status != http.StatusOK || json.Unmarshal(body, &stock) != nil ||
-			stock.Sold != acked.Load() {
-			t.Errorf("through %s: %d %s %v, want %d", p.Name, status, body, err, acked.Load())
-		}
+		require.NoError(t, err, "through %s", p.Name)
+		assert.Equal(t, http.StatusOK, status, "through %s", p.Name)
+		require.NoError(t, json.Unmarshal(body, &stock), "through %s", p.Name)
+		assert.Equal(t, acked.Load(), stock.Sold, "through %s", p.Name)
 	}
 	t.Logf("%d additions, sent %d times", acked.Load(), sent.Load())
 }
@@ -126,9 +127,7 @@ func TestLeaderKilled(t *testing.T) {
 		func(ctx context.Context, c *client.Client) (*api.Explanation, error) {
 			return admin.Explain(ctx, c, "locks", "k")
 		})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	holder := nodes[slices.Index(names(nodes), e.Preference[0])]
 	if holder == through {
 		through = nodes[1]

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
@@ -142,9 +144,7 @@ func (c *changes) checkBalanced(what string, ring *api.Ring, owners []*process) 
 	held, all := map[string]float64{}, 0.0
 	for _, n := range adminAPIs(owners...) {
 		a, err := inspect.Ask(c.t.Context(), n, admin.NodeStatusWithPartitions)
-		if err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, err)
 		held[n.Name] = float64(a.Keys)
 		all += float64(a.Keys)
 	}
@@ -186,9 +186,7 @@ func TestRingChangesUnderLoad(t *testing.T) {
 	awaitAliveCount(t, 5, all...)
 	begin := func(change api.RingChange) expected {
 		b, err := adminAPIs(n1)[0].Change(t.Context(), change)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return expected{plan: &b.Plan}
 	}
 	c.change("3 to 5 nodes", all, func() expected {
@@ -201,9 +199,7 @@ func TestRingChangesUnderLoad(t *testing.T) {
 			func(ctx context.Context, c *client.Client) (*api.RingChangeResult, error) {
 				return admin.ChangeRing(ctx, c, api.RingChange{Remove: []string{"n5"}}, true)
 			})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		n5.cli("leave", "--timeout", "2m")
 		return expected{plan: &planned.Plan}
 	})
@@ -218,9 +214,7 @@ func TestRingChangesUnderLoad(t *testing.T) {
 
 	c.change("a wiped node is replaced", nodes, func() expected {
 		n2.kill()
-		if err := os.RemoveAll(n2.Data); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.RemoveAll(n2.Data))
 		n2.Args = []string{"--auto-replace", "3s"} // let it join automatically
 		n2.start()
 		t.Logf("a wiped node is replaced: %d bytes forecast", awaitTransfer(t, n1))

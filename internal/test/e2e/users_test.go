@@ -21,6 +21,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
@@ -47,9 +50,7 @@ func startClosed(t *testing.T) *securedCluster {
 	c := &securedCluster{t: t, shown: map[string][]byte{}}
 	var err error
 	c.authority, err = secret.New(fmt.Appendf(nil, "%064x", 1))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	c.nodes = startClusterWith(t, 3, func(_ int, p *proc.Process) {
 		p.SecretFile = p.Data + ".secret"
 		c.write(p.SecretFile, []byte(firstSecret))
@@ -64,9 +65,7 @@ func startClosed(t *testing.T) *securedCluster {
 
 func (c *securedCluster) write(file string, b []byte) {
 	c.t.Helper()
-	if err := os.WriteFile(file, b, 0o600); err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, os.WriteFile(file, b, 0o600))
 }
 
 // certify gives a node a new certificate.
@@ -90,9 +89,7 @@ func (c *securedCluster) dial(p *process, u *api.User) *client.Client {
 		config.TLS = &tls.Config{RootCAs: c.authority.CACertPool()}
 	}
 	one, fault := client.New(config)
-	if err := errors.Join(err, fault); err != nil {
-		c.t.Error(err)
-	}
+	assert.NoError(c.t, errors.Join(err, fault))
 	return one
 }
 
@@ -104,9 +101,8 @@ func (c *securedCluster) add(name string) *api.User {
 	u, err := admin.AddUser(c.t.Context(), root, name, api.UserChange{
 		Grants: []string{"write " + name},
 	})
-	if err != nil || len(u.Unreachable) > 0 {
-		c.t.Fatalf("add %s: %+v, %v", name, u, err)
-	}
+	require.NoError(c.t, err, "add %s", name)
+	require.Empty(c.t, u.Unreachable, "add %s", name)
 	return u
 }
 
@@ -241,9 +237,8 @@ func TestRemovedUserIsRefused(t *testing.T) {
 		}
 		return err
 	})
-	if err != nil || files < 10 {
-		t.Errorf("looked at %d files: %v", files, err)
-	}
+	require.NoError(t, err, "looked at %d files", files)
+	assert.GreaterOrEqual(t, files, 10, "looked at %d files", files)
 }
 
 // Users are removed during a three-step rotation of the cluster secret and a renewal of all
@@ -271,9 +266,7 @@ func TestSecretAndCertificateRotationUnderLoad(t *testing.T) {
 	}
 	stop()
 	old, err := secret.New([]byte(firstSecret))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	former := &api.User{Name: "admin", Password: old.AdminPassword()}
 	c.refused(former, c.nodes...)(time.Now())
 }
@@ -283,9 +276,7 @@ func TestSecretAndCertificateRotationUnderLoad(t *testing.T) {
 func (c *securedCluster) follow(lines string) {
 	c.t.Helper()
 	want, err := secret.New([]byte(lines))
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	_, accepts := want.Fingerprints()
 	eventually(c.t, 30*time.Second, func(ctx context.Context) error {
 		for _, p := range c.nodes {

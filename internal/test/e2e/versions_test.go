@@ -6,6 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 )
@@ -16,9 +19,7 @@ import (
 func TestMixedVersions(t *testing.T) {
 	t.Parallel()
 	next, err := nextBinary()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	nodes := startCluster(t, 3, "--auto-join", "false")
 	n4 := newNode(t, nodes[0], 4)
 	n4.Binary = next
@@ -41,25 +42,21 @@ func TestMixedVersions(t *testing.T) {
 	upgrade(nodes[0], next)
 	n4.start()
 	awaitAliveCount(t, 4, all...)
-	if _, err := adminAPIs(nodes[0])[0].Change(t.Context(), api.RingChange{Add: []string{"n4"}}); err != nil {
-		t.Fatalf("the ring is to grow with releases mixed: %v", err)
-	}
+	_, err = adminAPIs(nodes[0])[0].Change(t.Context(), api.RingChange{Add: []string{"n4"}})
+	require.NoError(t, err, "the ring is to grow with releases mixed")
 	awaitSettled(t, all...)
 	upgrade(nodes[1], next)
 	upgrade(nodes[0], old) // roll one node back
 	upgrade(nodes[0], next)
 	upgrade(nodes[2], next)
-	if _, err := adminAPIs(nodes[2])[0].Change(t.Context(), api.RingChange{Remove: []string{"n4"}}); err != nil {
-		t.Fatalf("the ring is to shrink after the upgrade: %v", err)
-	}
+	_, err = adminAPIs(nodes[2])[0].Change(t.Context(), api.RingChange{Remove: []string{"n4"}})
+	require.NoError(t, err, "the ring is to shrink after the upgrade")
 	awaitSettled(t, nodes...)
 	seen := c.between(began, time.Now())
 	t.Logf("%d requests, %.3f %% succeeded, p99 %v", seen.all, seen.successRate(), seen.p99)
 	c.checkSuccessRate("while releases were mixed", seen, 0)
 	for _, p := range all {
-		if err := checkAliveCount(t.Context(), adminAPIs(p)[0], 4); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, checkAliveCount(t.Context(), adminAPIs(p)[0], 4))
 	}
 	c.finish()
 }

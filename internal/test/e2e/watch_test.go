@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/internal/test/effort"
 )
@@ -62,9 +64,7 @@ func TestIdleWatchersAreCheap(t *testing.T) {
 		})
 	}
 	for range watchers {
-		if err := <-begun; err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, <-begun)
 	}
 	if got := p.metric("rondo_watchers"); got != watchers {
 		t.Errorf("got %v watchers, want %d", got, watchers)
@@ -88,9 +88,7 @@ func TestWatchersThroughFaults(t *testing.T) {
 		urls = append(urls, p.url)
 	}
 	c, err := client.New(client.Config{Nodes: urls, Timeout: time.Second})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer c.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup

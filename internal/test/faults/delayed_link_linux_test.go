@@ -12,6 +12,9 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 )
 
@@ -31,29 +34,24 @@ func (n *network) slow(p *proc.Process, line delayedLink) (heal func()) {
 	n.t.Helper()
 	lobby := n.prefix + ".switch"
 	outer, inner, err := n.taps(lobby)
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	require.NoError(n.t, err)
 	var copiers sync.WaitGroup
 	copiers.Go(func() { line.carry(outer, inner, n.t.Error) })
 	copiers.Go(func() { line.carry(inner, outer, n.t.Error) })
 	heal = sync.OnceFunc(func() {
 		err := sh("", "ip", "-n", lobby, "link", "set", p.Name, "master", "bridge0")
-		if err := errors.Join(err, outer.Close(), inner.Close(), sh("", "ip", "-n", lobby, "link", "del", "br-slow")); err != nil {
-			n.t.Error(err)
-		}
+		assert.NoError(n.t, errors.Join(err, outer.Close(), inner.Close(), sh("", "ip", "-n", lobby, "link", "del", "br-slow")))
 		copiers.Wait()
 	})
 	n.t.Cleanup(heal)
-	if err := runCommands(
+	err = runCommands(
 		"ip -n "+lobby+" link add br-slow type bridge",
 		"ip -n "+lobby+" link set br-slow up",
 		"ip -n "+lobby+" link set "+n.prefix+"o master bridge0 up",
 		"ip -n "+lobby+" link set "+n.prefix+"i master br-slow up",
 		"ip -n "+lobby+" link set "+p.Name+" master br-slow",
-	); err != nil {
-		n.t.Fatal(err)
-	}
+	)
+	require.NoError(n.t, err)
 	return heal
 }
 

@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
@@ -371,9 +373,7 @@ func (c *cluster) awaitWrites(l *load, count int) {
 // stop sends SIGTERM to a node, and expects a clean shutdown.
 func (c *cluster) stop(p *proc.Process) {
 	c.t.Helper()
-	if err := p.Stop(20 * time.Second); err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, p.Stop(20*time.Second))
 }
 
 // notReady waits until a node's /readyz returns 503 with the given reason.

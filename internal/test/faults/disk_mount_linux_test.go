@@ -17,6 +17,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -63,13 +66,9 @@ func needMounts(t *testing.T, programs ...string) {
 func mountDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", mountPrefix+strconv.Itoa(os.Getpid())+"-")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
-		if err := dropMounts(dir); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, dropMounts(dir))
 	})
 	return dir
 }
@@ -77,9 +76,7 @@ func mountDir(t *testing.T) string {
 // sweepMounts removes the mounts left by killed test processes.
 func sweepMounts(t *testing.T) {
 	left, err := filepath.Glob(filepath.Join(os.TempDir(), mountPrefix+"*"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, dir := range left {
 		number, _, _ := strings.Cut(strings.TrimPrefix(filepath.Base(dir), mountPrefix), "-")
 		pid, err := strconv.Atoi(number)
@@ -87,9 +84,7 @@ func sweepMounts(t *testing.T) {
 			continue // not ours, or its process is still running
 		}
 		t.Logf("removing %s, which process %d has left", dir, pid)
-		if err := dropMounts(dir); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, dropMounts(dir))
 	}
 }
 
@@ -133,12 +128,8 @@ func unmountSoon(dir string) error {
 // mountTmpfs mounts a small file system in memory.
 func mountTmpfs(t *testing.T, dir, size string) {
 	t.Helper()
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size="+size); err != nil {
-		t.Fatalf("mount tmpfs of %s: %v", size, err)
-	}
+	require.NoError(t, os.MkdirAll(dir, 0o700))
+	require.NoError(t, syscall.Mount("tmpfs", dir, "tmpfs", 0, "size="+size), "mount tmpfs of %s", size)
 }
 
 // image is an ext4 file system in a file, mounted as one node's data directory. Unsynced data
@@ -167,9 +158,7 @@ func newImage(t *testing.T, file, dir string) *image {
 	if err == nil {
 		err = i.attach()
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return i
 }
 
@@ -223,16 +212,12 @@ func TestPowerCutLosesUnsyncedData(t *testing.T) {
 		if err == nil && sync {
 			err = f.Sync()
 		}
-		if err := errors.Join(err, f.Close()); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(err, f.Close()))
 	}
 	write("kept", "synced", true)
 	write("kept", " and not", false)
 	write("gone", "never synced", false)
-	if err := disk.cut(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, disk.cut())
 	got, err := os.ReadFile(filepath.Join(disk.mount, "kept"))
 	if err != nil || string(got) != "synced" {
 		t.Errorf("the synced file holds %q, %v; want what was synced", got, err)

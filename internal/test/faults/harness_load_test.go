@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 )
@@ -37,9 +39,7 @@ func (c *cluster) newLoad(edit func(*verify.Config)) *load {
 		edit(&config)
 	}
 	v, err := verify.New(config)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	l := &load{c: c, v: v}
 	c.t.Cleanup(func() {
 		if l.cancel != nil {
@@ -77,9 +77,7 @@ func (l *load) end() {
 	l.cancel()
 	err := <-l.ended
 	l.cancel = nil
-	if err != nil {
-		l.c.t.Fatal(err)
-	}
+	require.NoError(l.c.t, err)
 }
 
 // note logs an event in both the history and the test log.
@@ -95,9 +93,7 @@ func (l *load) note(format string, args ...any) {
 func (l *load) finish() *verify.Result {
 	l.c.t.Helper()
 	result, err := l.v.Finish(l.c.t.Context())
-	if err != nil {
-		l.c.t.Fatal(err)
-	}
+	require.NoError(l.c.t, err)
 	l.c.t.Logf("%s: %s; converged in %v", result.Verdict(), firstLine(result.Report.String()), result.ConvergedIn.Round(time.Millisecond))
 	return result
 }

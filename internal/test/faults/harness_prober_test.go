@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 )
@@ -55,9 +57,7 @@ func (c *cluster) watch(nodes ...*proc.Process) *prober {
 	var clients []*client.Client
 	for _, p := range nodes {
 		one, err := client.New(client.Config{Nodes: []string{p.URL()}, Timeout: probeTimeout})
-		if err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, err)
 		clients = append(clients, one)
 	}
 	stop := background(c.t.Context(), func(ctx context.Context) {

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
@@ -229,10 +231,10 @@ func (c *cluster) checkCollected(keys []string) {
 	one := c.clientFor(c.nodes[0])
 	for _, key := range keys {
 		for _, r := range c.replicas(one, key) {
-			if r.Error != "" || r.Found || r.Tombstones > 0 || len(r.Values) > 0 {
-				c.t.Errorf("%s on %s: found %v, %d versions, %d tombstones, error %q; want nothing", key,
-					r.Node, r.Found, len(r.Values), r.Tombstones, r.Error)
-			}
+			assert.Empty(c.t, r.Error, "%s on %s", key, r.Node)
+			assert.False(c.t, r.Found, "%s on %s", key, r.Node)
+			assert.LessOrEqual(c.t, r.Tombstones, 0, "%s on %s", key, r.Node)
+			assert.Empty(c.t, r.Values, "%s on %s", key, r.Node)
 		}
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
@@ -46,9 +48,7 @@ type cluster struct {
 func loopback(t *testing.T, count int) *cluster {
 	t.Helper()
 	nodes, err := proc.Loopback(binary, t.TempDir(), "faults", count)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return newCluster(t, nodes)
 }
 
@@ -75,9 +75,7 @@ func (c *cluster) start() {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), readyTime)
 	defer cancel()
-	if err := proc.StartAll(ctx, c.nodes); err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, proc.StartAll(ctx, c.nodes))
 	c.awaitAllAlive(readyTime)
 }
 
@@ -85,9 +83,7 @@ func (c *cluster) start() {
 func (c *cluster) restart(nodes ...*proc.Process) {
 	c.t.Helper()
 	for _, p := range nodes {
-		if err := p.Start(); err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, p.Start())
 	}
 	c.ready(nodes...)
 }
@@ -98,26 +94,20 @@ func (c *cluster) ready(nodes ...*proc.Process) {
 	ctx, cancel := context.WithTimeout(c.t.Context(), readyTime)
 	defer cancel()
 	for _, p := range nodes {
-		if err := p.WaitReady(ctx); err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, p.WaitReady(ctx))
 	}
 }
 
 // kill sends SIGKILL to the nodes simultaneously.
 func (c *cluster) kill(nodes ...*proc.Process) {
 	c.t.Helper()
-	if err := proc.KillAll(nodes); err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, proc.KillAll(nodes))
 }
 
 // must fails the test on an error.
 func (c *cluster) must(err error) {
 	c.t.Helper()
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 }
 
 // urls returns the base URLs of the nodes.

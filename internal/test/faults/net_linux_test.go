@@ -18,6 +18,9 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/effort"
 )
@@ -69,9 +72,7 @@ func namespaces(t *testing.T, count int) (*network, *cluster) {
 			effort.Missing(t, "the programs ip (iproute2) and nft (nftables) are needed: "+err.Error())
 		}
 	}
-	if err := sweep(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, sweep())
 	namespaceMu.Lock()
 	defer namespaceMu.Unlock()
 	made++
@@ -102,9 +103,7 @@ func namespaces(t *testing.T, count int) (*network, *cluster) {
 		effort.Missing(t, "cannot make a bridge with nft rules in a network namespace: "+err.Error())
 	}
 	t.Cleanup(func() { // the kernel would delete it only some time after its namespace
-		if err := sh("", "ip", "link", "del", n.prefix); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, sh("", "ip", "link", "del", n.prefix))
 	})
 	dir := t.TempDir()
 	var nodes []*proc.Process
@@ -119,18 +118,15 @@ func namespaces(t *testing.T, count int) (*network, *cluster) {
 			Data: filepath.Join(dir, name), Log: filepath.Join(dir, name+".log"),
 			Args: []string{"--insecure"},
 		})
-		if err := n.addNamespace(space); err != nil {
-			t.Fatal(err)
-		}
-		if err := runCommands(
+		require.NoError(t, n.addNamespace(space))
+		err := runCommands(
 			"ip link add eth0 netns "+space+" type veth peer name "+name+" netns "+lobby,
 			"ip -n "+lobby+" link set "+name+" master bridge0 up",
 			"ip -n "+space+" addr add "+addr.String()+"/24 dev eth0",
 			"ip -n "+space+" link set lo up",
 			"ip -n "+space+" link set eth0 up",
-		); err != nil {
-			t.Fatal(err)
-		}
+		)
+		require.NoError(t, err)
 		n.addr[p] = addr
 		nodes, join = append(nodes, p), append(join, addr.String()+":7072")
 	}
@@ -151,9 +147,7 @@ func (n *network) addNamespace(name string) error {
 		return err
 	}
 	n.t.Cleanup(func() {
-		if err := sh("", "ip", "netns", "del", name); err != nil {
-			n.t.Error(err)
-		}
+		assert.NoError(n.t, sh("", "ip", "netns", "del", name))
 	})
 	return nil
 }
@@ -161,9 +155,7 @@ func (n *network) addNamespace(name string) error {
 // switchRules changes the switch's rules atomically.
 func (n *network) switchRules(script string) {
 	n.t.Helper()
-	if err := sh(script, "ip", "netns", "exec", n.prefix+".switch", "nft", "-f", "-"); err != nil {
-		n.t.Fatal(err)
-	}
+	require.NoError(n.t, sh(script, "ip", "netns", "exec", n.prefix+".switch", "nft", "-f", "-"))
 }
 
 // cut drops every packet between two groups of nodes, both ways.

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -128,9 +130,7 @@ func (c tuple) element() string {
 func (n *network) established(p *proc.Process) (open []tuple) {
 	n.t.Helper()
 	out, err := output("", "ip", "netns", "exec", n.prefix+"."+p.Name, "ss", "-Htn", "state", "established")
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	require.NoError(n.t, err)
 	for line := range strings.Lines(out) {
 		f := strings.Fields(line)
 		if len(f) < 4 {
@@ -172,12 +172,9 @@ func (n *network) silence(all []tuple) {
 func (n *network) lost() (packets int) {
 	n.t.Helper()
 	out, err := output("", "ip", "netns", "exec", n.prefix+".switch", "nft", "list", "chain", "bridge", "faults", "loss")
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	require.NoError(n.t, err)
 	_, after, _ := strings.Cut(out, "counter packets ")
-	if _, err := fmt.Sscan(after, &packets); err != nil {
-		n.t.Fatalf("read the counter of %q: %v", out, err)
-	}
+	_, err = fmt.Sscan(after, &packets)
+	require.NoError(n.t, err, "read the counter of %q", out)
 	return packets
 }

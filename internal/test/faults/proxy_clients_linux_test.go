@@ -18,6 +18,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/auth"
@@ -266,9 +268,7 @@ func (a *application) finish() {
 	if a.client == nil {
 		return
 	}
-	if err := a.lock.Unlock(); err != nil {
-		a.proxy.t.Errorf("%s: unlock: %v", a.name, err)
-	}
+	assert.NoError(a.proxy.t, a.lock.Unlock(), a.name)
 	a.proxy.until(func(context.Context) error {
 		a.mu.Lock()
 		defer a.mu.Unlock()

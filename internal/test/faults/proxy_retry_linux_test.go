@@ -12,6 +12,9 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/secret"
 )
 
@@ -58,17 +61,14 @@ func TestProxyRetries(t *testing.T) {
 func startFailingNodes(t *testing.T, attempts *atomic.Int64) backends {
 	t.Helper()
 	clusterSecret, err := secret.Open(filepath.Join(t.TempDir(), "secret"), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/readyz" {
 			return
 		}
 		attempts.Add(1)
-		if _, err := io.Copy(io.Discard, r.Body); err != nil {
-			t.Error(err)
-		}
+		_, err := io.Copy(io.Discard, r.Body)
+		assert.NoError(t, err)
 		status, err := strconv.Atoi(r.URL.Path[1:])
 		if err != nil {
 			panic(http.ErrAbortHandler)

@@ -15,6 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
@@ -153,9 +156,7 @@ func noneDead(ctx context.Context, nodes []*proc.Process) error {
 func peakMemory(t *testing.T, p *proc.Process) int {
 	t.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return numberAfter(t, "VmHWM:", string(status)) << 10
 }
 
@@ -186,17 +187,13 @@ func (n *network) separate(nodes []*proc.Process, delay time.Duration) *regionLi
 	}
 	lobby := n.prefix + ".switch"
 	outer, inner, err := n.taps(lobby)
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	require.NoError(n.t, err)
 	line := delayedLink{delay: delay}
 	var copiers sync.WaitGroup
 	copiers.Go(func() { line.carry(outer, inner, n.t.Error) })
 	copiers.Go(func() { line.carry(inner, outer, n.t.Error) })
 	n.t.Cleanup(func() {
-		if err := errors.Join(outer.Close(), inner.Close()); err != nil {
-			n.t.Error(err)
-		}
+		assert.NoError(n.t, errors.Join(outer.Close(), inner.Close()))
 		copiers.Wait()
 	})
 
@@ -215,14 +212,10 @@ func (n *network) separate(nodes []*proc.Process, delay time.Duration) *regionLi
 	for _, p := range nodes {
 		commands = append(commands, "ip -n "+lobby+" link set "+p.Name+" master bridge1", "ip route add "+p.Host+" dev "+plug+" src "+source)
 	}
-	if err := runCommands(commands...); err != nil {
-		n.t.Fatal(err)
-	}
+	require.NoError(n.t, runCommands(commands...))
 	for _, device := range []string{n.prefix, plug} {
 		// Otherwise each device also answers for the address of the other, from across the link.
-		if err := os.WriteFile("/proc/sys/net/ipv4/conf/"+device+"/arp_ignore", []byte("1"), 0o644); err != nil {
-			n.t.Fatal(err)
-		}
+		require.NoError(n.t, os.WriteFile("/proc/sys/net/ipv4/conf/"+device+"/arp_ignore", []byte("1"), 0o644))
 	}
 	return &regionLink{n: n, lobby: lobby, devices: []string{n.prefix + "o", n.prefix + "i"}}
 }
@@ -242,9 +235,7 @@ func (l *regionLink) dropped() (packets int) {
 	l.n.t.Helper()
 	for _, device := range l.devices {
 		statistics, err := output("", "tc", "-n", l.lobby, "-s", "qdisc", "show", "dev", device)
-		if err != nil {
-			l.n.t.Fatal(err)
-		}
+		require.NoError(l.n.t, err)
 		packets += numberAfter(l.n.t, "dropped", statistics)
 	}
 	return packets
@@ -253,8 +244,6 @@ func (l *regionLink) dropped() (packets int) {
 func (l *regionLink) unlimit() {
 	l.n.t.Helper()
 	for _, device := range l.devices {
-		if err := runCommands("tc -n " + l.lobby + " qdisc del dev " + device + " root"); err != nil {
-			l.n.t.Fatal(err)
-		}
+		require.NoError(l.n.t, runCommands("tc -n "+l.lobby+" qdisc del dev "+device+" root"))
 	}
 }

@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
@@ -46,13 +49,11 @@ func TestRingChangesOnBothSidesOfPartition(t *testing.T) {
 	group.Go(func() { many = c.requestWeight(large[0], "n3", 2) })
 	group.Wait()
 	var problem *client.Error
-	if !errors.As(many, &problem) || problem.Status != http.StatusConflict {
-		t.Errorf("on the larger side: %v, want 409", many)
-	}
-	if !errors.As(few, &problem) || problem.Status != http.StatusServiceUnavailable ||
-		problem.Outcome == "" {
-		t.Errorf("on the smaller side: %v, want 503 with an outcome", few)
-	}
+	require.ErrorAs(t, many, &problem, "on the larger side")
+	assert.Equal(t, http.StatusConflict, problem.Status, "on the larger side")
+	require.ErrorAs(t, few, &problem, "on the smaller side")
+	assert.Equal(t, http.StatusServiceUnavailable, problem.Status, "on the smaller side")
+	assert.NotEmpty(t, problem.Outcome, "on the smaller side")
 	if err := c.requestWeight(small[1], "n4", 2); !errors.As(err, &problem) ||
 		problem.Status != http.StatusServiceUnavailable {
 		t.Errorf("a second change on the smaller side: %v, want 503", err)

@@ -14,6 +14,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
@@ -222,9 +225,8 @@ func TestCancelUnderLoad(t *testing.T) {
 		return err
 	})
 	_, err = inspect.Ask(t.Context(), adminAPI(old[1]), admin.CancelRingChange)
-	if !errors.As(err, &problem) || problem.Status != http.StatusConflict {
-		t.Errorf("cancel of nothing: %v, want 409", err)
-	}
+	require.ErrorAs(t, err, &problem, "cancel of nothing")
+	assert.Equal(t, http.StatusConflict, problem.Status, "cancel of nothing")
 	enough()
 	l.note("once more")
 	c.begin(old[2], api.RingChange{Add: []string{joins.Name}})
@@ -254,13 +256,11 @@ func TestConcurrentRingChanges(t *testing.T) {
 		}
 		group.Wait()
 		won := slices.Index(errs[:], nil)
-		if won < 0 || errs[1-won] == nil {
-			t.Fatalf("round %d: one is told %v, the other %v: want exactly one change", round, errs[0], errs[1])
-		}
+		require.GreaterOrEqual(t, won, 0, "round %d", round)
+		require.Error(t, errs[1-won], "round %d", round)
 		var problem *client.Error
-		if !errors.As(errs[1-won], &problem) || problem.Status != http.StatusConflict {
-			t.Errorf("round %d: the one that came too late is told %v, want 409", round, errs[1-won])
-		}
+		require.ErrorAs(t, errs[1-won], &problem, "round %d", round)
+		assert.Equal(t, http.StatusConflict, problem.Status, "round %d", round)
 		c.awaitSettled(c.nodes...)
 		c.awaitWeight("n3", 2+2*round+won)
 	}

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/effort"
 )
@@ -222,17 +224,12 @@ func TestKillWhileDraining(t *testing.T) {
 func sendPartialRequest(t *testing.T, p *proc.Process) {
 	t.Helper()
 	conn, err := net.Dial("tcp", net.JoinHostPort(p.Host, fmt.Sprint(p.HTTP)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close() }) // the node has reset it by then
-	if _, err := fmt.Fprint(conn, "PUT /v1/kv/held/k?timeout=60s HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\nExpect: 100-continue\r\n\r\n"); err != nil {
-		t.Fatal(err)
-	}
+	_, err = fmt.Fprint(conn, "PUT /v1/kv/held/k?timeout=60s HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\nExpect: 100-continue\r\n\r\n")
+	require.NoError(t, err)
 	// The node sends "100 Continue" once it is handling the request.
-	if err := conn.SetReadDeadline(time.Now().Add(5 * time.Second)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, conn.SetReadDeadline(time.Now().Add(5*time.Second)))
 	if line, err := bufio.NewReader(conn).ReadString('\n'); err != nil ||
 		line != "HTTP/1.1 100 Continue\r\n" {
 		t.Fatalf("half a request is answered %q, %v, want 100 Continue", line, err)

@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
@@ -67,10 +70,11 @@ func (h *halves) checkSloppyAccepted(value string) {
 				roles[r.Role]++
 			}
 		}
-		if r := written.Receipt; r.Fallbacks < 1 || r.Acked < 2 || roles["standin"] < 1 ||
-			roles["owner"] < 1 {
-			h.t.Errorf("sloppy write of %s: %+v, want an owner and a stand-in at least", key, r)
-		}
+		r := written.Receipt
+		assert.GreaterOrEqual(h.t, r.Fallbacks, 1, "sloppy write of %s", key)
+		assert.GreaterOrEqual(h.t, r.Acked, 2, "sloppy write of %s", key)
+		assert.GreaterOrEqual(h.t, roles["standin"], 1, "sloppy write of %s", key)
+		assert.GreaterOrEqual(h.t, roles["owner"], 1, "sloppy write of %s", key)
 		object, err := h.clientFor(h.rest[(i+1)%len(h.rest)]).
 			With(client.Options{R: "quorum", Sloppy: new(true)}).Get(h.t.Context(), loadBucket, key)
 		if err != nil || len(object.Values) != 1 || string(object.Values[0].Data) != value ||
@@ -131,8 +135,7 @@ func TestSloppyWhileTwoOwnersAreCutOff(t *testing.T) {
 	for i, key := range h.keys {
 		object, err := h.clientFor(h.nodes[i%len(h.nodes)]).
 			With(client.Options{R: "quorum", Sloppy: new(false)}).Get(t.Context(), loadBucket, key)
-		if err != nil || len(object.Values) != 2 {
-			t.Errorf("%s: %+v, %v; want both versions", key, object, err)
-		}
+		require.NoError(t, err, key)
+		assert.Len(t, object.Values, 2, key)
 	}
 }

@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
@@ -187,9 +189,7 @@ func startSoak(t *testing.T) *soak {
 // clientConfig returns the configuration of a client for these nodes. nil is the administrator.
 func (s *soak) clientConfig(user *api.User, nodes ...*proc.Process) client.Config {
 	config, err := nodes[0].Client()
-	if err != nil {
-		s.t.Error(err)
-	}
+	assert.NoError(s.t, err)
 	config.Timeout = soakTimeout
 	for _, p := range nodes[1:] {
 		config.Nodes = append(config.Nodes, p.URL())

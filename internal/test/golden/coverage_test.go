@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // constantBlocks names, by package, one constant of each declaration that lists kinds of messages or
@@ -60,9 +62,7 @@ func TestEveryMessageAndRecordHasASample(t *testing.T) {
 		}
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for dir, names := range constantBlocks {
 		if blocksFound[dir] != len(names) {
 			t.Errorf("%s does not declare all of %v: update constantBlocks", dir, names)
@@ -74,9 +74,7 @@ func TestEveryMessageAndRecordHasASample(t *testing.T) {
 func TestRecordedSamplesAreChecked(t *testing.T) {
 	for _, release := range Releases(t) {
 		files, err := os.ReadDir(filepath.Join(release, "samples"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, file := range files {
 			dir := strings.ReplaceAll(strings.TrimSuffix(file.Name(), ".txt"), ".", "/")
 			if !identifiersInSamples(t, filepath.Join(moduleRoot(t), dir))["TestGoldenSamples"] {
@@ -90,9 +88,7 @@ func TestRecordedSamplesAreChecked(t *testing.T) {
 func declarations(t *testing.T, dir string) (all []ast.Decl) {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, entry := range entries {
 		if strings.HasSuffix(entry.Name(), ".go") && !strings.HasSuffix(entry.Name(), "_test.go") {
 			all = append(all, parseGoFile(t, filepath.Join(dir, entry.Name())).Decls...)
@@ -120,9 +116,7 @@ func identifiersInSamples(t *testing.T, dir string) map[string]bool {
 func parseGoFile(t *testing.T, path string) *ast.File {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return file
 }
 

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // Nothing that a release has offered may disappear or change its type. The lists come from the OpenAPI
@@ -75,9 +77,7 @@ func (s items) addTableRows(t *testing.T, kind, page string, row *regexp.Regexp)
 func (s items) addCommands(t *testing.T, docs string) {
 	s.addFlags("rondo", string(ReadFile(t, filepath.Join(docs, "commands.md"))))
 	pages, err := filepath.Glob(filepath.Join(docs, "commands", "*.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, page := range pages {
 		for _, section := range strings.Split(string(ReadFile(t, page)), "\n## ")[1:] {
 			command, text, _ := strings.Cut(section, "\n")
@@ -110,9 +110,7 @@ type openAPI struct {
 
 func (s items) addHTTPAPI(t *testing.T, file string) {
 	api := openAPI{items: s}
-	if err := json.Unmarshal(ReadFile(t, file), &api.document); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(ReadFile(t, file), &api.document))
 	api.addSchema("http error ", object{"$ref": "#/components/schemas/Problem"})
 	for path, value := range api.resolve(api.document["paths"]) {
 		isStable := strings.HasPrefix(path, "/v1/") || slices.Contains([]string{"/livez", "/readyz", "/metrics", "/openapi.json"}, path)

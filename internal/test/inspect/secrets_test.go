@@ -12,6 +12,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/internal/secret"
@@ -22,9 +25,7 @@ import (
 func TestNoSecrets(t *testing.T) {
 	line := strings.Repeat("0123456789abcdef", 4)
 	cluster, err := secret.New([]byte(line))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	_, key := Certificate(t, cluster, "x")
 	_, password := auth.User{}.WithRandomPassword(auth.User{}.Expires)
 	for what, leak := range map[string]any{
@@ -35,9 +36,7 @@ func TestNoSecrets(t *testing.T) {
 		var log strings.Builder
 		slog.New(slog.NewTextHandler(&log, nil)).Info("careless", "what", leak)
 		asJSON, err := json.Marshal(map[string]any{"what": leak})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if NoSecrets([]byte(log.String())) == nil || NoSecrets(asJSON) == nil {
 			t.Errorf("%s is not found in %s%s", what, log.String(), asJSON)
 		}
@@ -56,9 +55,8 @@ func TestNoSecrets(t *testing.T) {
 		r.SetBasicAuth(name, "rondo_1")
 		text := fmt.Sprint(r.Header)
 		_, encoded, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-		if NoSecrets([]byte(text)) == nil || NoSecrets([]byte(encoded)) == nil {
-			t.Errorf("not found: %s", text)
-		}
+		require.Error(t, NoSecrets([]byte(text)), "not found")
+		assert.Error(t, NoSecrets([]byte(encoded)), "not found")
 	}
 	uses, _ := cluster.Fingerprints()
 	for _, text := range []string{
@@ -66,9 +64,7 @@ func TestNoSecrets(t *testing.T) {
 		`user=alice action="GET /v1/kv" key=a/b outcome=unauthenticated`, "basic settings",
 		"file=/tmp/TestSomethingWithALongName3149463793/001/n3.secret",
 	} {
-		if err := NoSecrets([]byte(text)); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, NoSecrets([]byte(text)))
 	}
 }
 

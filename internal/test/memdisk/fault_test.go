@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
@@ -47,9 +49,7 @@ func full(t *testing.T) (s script, w storage.Writer, r storage.Reader) {
 func TestEveryOperationWorks(t *testing.T) {
 	s, w, r := full(t)
 	for op, err := range s.every(w, r) {
-		if err != nil {
-			t.Errorf("%s: %v", op, err)
-		}
+		assert.NoError(t, err, op)
 	}
 }
 
@@ -114,9 +114,7 @@ func TestInjectAtRunTime(t *testing.T) {
 			for i := 0; err == nil && i < 1000; i++ {
 				_, err = w.Write([]byte("x"))
 			}
-			if err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, err)
 		})
 		wg.Go(func() {
 			for range 1000 {
@@ -238,9 +236,8 @@ func TestFlipBit(t *testing.T) {
 			table: s.content(s.Disk, table), second: s.content(s.Disk, second),
 		}
 		fd, bit, ok := s.FlipBit(rng, storage.TypeTable)
-		if !ok || fd.Type != storage.TypeTable {
-			t.Fatalf("got %v, %v", fd, ok)
-		}
+		require.True(t, ok, "ok")
+		require.Equal(t, storage.TypeTable, fd.Type)
 		files[fd]++
 		for each, old := range was {
 			got, flipped := s.content(s.Disk, each), 0

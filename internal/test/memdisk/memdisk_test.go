@@ -9,6 +9,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
@@ -29,24 +31,20 @@ type script struct {
 func (s script) create(fd storage.FileDesc) storage.Writer {
 	s.t.Helper()
 	w, err := s.Create(fd)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, err)
 	return w
 }
 
 func (s script) write(w storage.Writer, text string) {
 	s.t.Helper()
-	if n, err := io.WriteString(w, text); n != len(text) || err != nil {
-		s.t.Fatalf("wrote %d of %q: %v", n, text, err)
-	}
+	n, err := io.WriteString(w, text)
+	require.NoError(s.t, err, "wrote %d of %q", n, text)
+	require.Equal(s.t, len(text), n, "wrote %d of %q", n, text)
 }
 
 func (s script) ok(err error) {
 	s.t.Helper()
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, err)
 }
 
 // saved writes a file durably.
@@ -120,9 +118,9 @@ func TestManifestSyncsTheDirectory(t *testing.T) {
 	s.ok(w.Sync())
 	s.want(s.Crash(Nothing, nil), journal, "")
 	s.ok(s.SetMeta(manifest))
-	if got, err := s.Crash(Nothing, nil).GetMeta(); got != manifest || err != nil {
-		t.Errorf("got %v, %v", got, err)
-	}
+	got, err := s.Crash(Nothing, nil).GetMeta()
+	require.NoError(t, err)
+	assert.Equal(t, manifest, got)
 	s.ok(s.Rename(manifest, storage.FileDesc{Type: storage.TypeManifest, Num: 9}))
 	if _, err := s.GetMeta(); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("got %v", err)
@@ -201,32 +199,22 @@ func TestClone(t *testing.T) {
 func TestDatabase(t *testing.T) {
 	disk := New()
 	db, err := leveldb.Open(disk, &opt.Options{WriteBuffer: 4 << 10})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	key := func(i int) []byte { return []byte{byte(i >> 8), byte(i)} }
 	for i := range 1000 {
-		if err := db.Put(key(i), bytes.Repeat(key(i), 50), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.Put(key(i), bytes.Repeat(key(i), 50), nil))
 	}
 	found := disk.Crash(Everything, nil) // goleveldb alone does not sync the name of a new journal
-	if err := db.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, db.Close())
 	db, err = leveldb.Open(found, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i := range 1000 {
 		if got, err := db.Get(key(i), nil); err != nil ||
 			!bytes.Equal(got, bytes.Repeat(key(i), 50)) {
 			t.Fatalf("%d: %d bytes, %v", i, len(got), err)
 		}
 	}
-	if err := db.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, db.Close())
 	var sum int64
 	for _, fd := range found.Files() {
 		sum += int64(len(script{t, found}.content(found, fd)))

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
@@ -19,9 +20,7 @@ func writeTo(t *testing.T, d *Disk, fd storage.FileDesc, content string, sync bo
 		err = errors.Join(w.Sync(), d.SyncDir())
 	}
 	err = errors.Join(err, w.Close())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 }
 
 func contentOf(t *testing.T, d storage.Storage, fd storage.FileDesc) string {
@@ -30,13 +29,9 @@ func contentOf(t *testing.T, d storage.Storage, fd storage.FileDesc) string {
 	if errors.Is(err, fs.ErrNotExist) {
 		return "(none)"
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	b, err := io.ReadAll(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return string(b)
 }
 
@@ -46,9 +41,7 @@ func TestRot(t *testing.T) {
 	writeTo(t, d, table, "abc", true)
 	other := d.Clone()
 	r, err := d.Open(table)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if !d.Rot(table, func(b []byte) { b[1] = 'X' }) || d.Rot(journal, func([]byte) {}) {
 		t.Error("the wrong file has rotted")
 	}

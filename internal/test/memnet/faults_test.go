@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -91,9 +93,7 @@ func randomFaults(t *testing.T, seed uint64) (whole, broken int) {
 		} else if err := c.SetReadDeadline(time.Now().Add(2 * time.Minute)); err == nil {
 			both.Wait()
 		}
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, c.Close())
 		both.Wait()
 	}
 	boot := func(name string) {

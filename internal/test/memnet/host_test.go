@@ -11,6 +11,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestKill(t *testing.T) {
@@ -89,9 +92,7 @@ func TestPowerLoss(t *testing.T) {
 		j.write(x3, "x")
 		j.expect("the reset of what was sent after it", j.ends(x3, syscall.ECONNRESET), time.Second)
 		l, err := again.Listen("y:1")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		j.l = l
 		x, y := j.dial()
 		j.write(x, "on")
@@ -101,9 +102,7 @@ func TestPowerLoss(t *testing.T) {
 		j.read(x, "on")
 		j.close(x)
 		j.close(y)
-		if err := l.Close(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, l.Close())
 	})
 }
 
@@ -113,9 +112,8 @@ func TestCrashUnblocksCalls(t *testing.T) {
 		n := New(1)
 		x, y := pair(t, n)
 		n.SetLink(a, b, Rule{Delay: time.Second})
-		if _, err := x.WriteTo([]byte("under way"), y.Listener.addr); err != nil {
-			t.Fatal(err)
-		}
+		_, err := x.WriteTo([]byte("under way"), y.Listener.addr)
+		require.NoError(t, err)
 		n.Cut(a, "10.0.0.3")
 		failed := make(chan error, 1)
 		go func() {
@@ -136,15 +134,11 @@ func TestCrashUnblocksCalls(t *testing.T) {
 		}
 		n.HealAll()
 		again, err := n.Host(a).Transport(a + ":1")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if got := sent(t, y, again, 5); got != 5 || len(x.PacketCh()) != 0 {
 			t.Errorf("the new life got %d of 5, the old %d", got, len(x.PacketCh()))
 		}
-		if err := again.Shutdown(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, again.Shutdown())
 	})
 }
 
@@ -183,16 +177,12 @@ func TestPauseStreams(t *testing.T) {
 		j.expect("what had left", j.read(j.x, "left before; "), 0)
 		j.silent(j.x, time.Hour) // and no user timeout: the kernel acknowledges
 		dialed, err := j.n.Host("x").Dial(t.Context(), "y:1")
-		if err != nil {
-			t.Fatal("the kernel does not answer: ", err)
-		}
+		require.NoError(t, err, "the kernel does not answer")
 		j.write(dialed, "hello")
 		accepted := make(chan net.Conn, 1)
 		go func() {
 			c, err := j.l.Accept()
-			if err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, err)
 			accepted <- c
 		}()
 		outgoing := make(chan error, 1)
@@ -206,9 +196,7 @@ func TestPauseStreams(t *testing.T) {
 		}
 		filled := make(chan int)
 		go func() { // up to the window
-			if err := j.x.SetWriteDeadline(time.Now().Add(time.Second)); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, j.x.SetWriteDeadline(time.Now().Add(time.Second)))
 			n, err := j.x.Write(make([]byte, 2*window))
 			if err == nil {
 				t.Error("the window has no end")
@@ -241,9 +229,7 @@ func TestPausePackets(t *testing.T) {
 			t.Errorf("%d to a frozen host, %d from it", there, back)
 		}
 		stream, err := x.DialTimeout(b+":1", time.Second)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		synctest.Wait()
 		if len(y.StreamCh()) != 0 {
 			t.Error("a frozen host is handed a stream")
@@ -267,9 +253,7 @@ func TestPausePackets(t *testing.T) {
 		if got := len(y.PacketCh()); got != 0 {
 			t.Errorf("the dead got %d packets", got)
 		}
-		if err := errors.Join(stream.Close(), far.Close()); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, errors.Join(stream.Close(), far.Close()))
 	})
 }
 
@@ -281,9 +265,7 @@ func TestHTTP(t *testing.T) {
 		n.SetLink("client", "server", Rule{Delay: 5 * time.Millisecond, Jitter: 5 * time.Millisecond})
 		server := n.Host("server")
 		l, err := server.Listen("server:80")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		s := &http.Server{
 			ReadHeaderTimeout: time.Second, IdleTimeout: time.Minute,
 			Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -291,9 +273,8 @@ func TestHTTP(t *testing.T) {
 				if err != nil {
 					return // the client has given up
 				}
-				if _, err := w.Write(body); err != nil {
-					t.Error(err)
-				}
+				_, err = w.Write(body)
+				assert.NoError(t, err)
 			}),
 		}
 		served := make(chan error, 1)
@@ -307,9 +288,7 @@ func TestHTTP(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
 			defer cancel()
 			req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://server", strings.NewReader(body))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			resp, err := client.Do(req)
 			if err != nil {
 				return err
@@ -324,9 +303,7 @@ func TestHTTP(t *testing.T) {
 			return nil
 		}
 		for i := range 20 {
-			if err := post(strings.Repeat("x", i*i*2000), time.Minute); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, post(strings.Repeat("x", i*i*2000), time.Minute))
 		}
 		if got := len(n.streams); got != 2 {
 			t.Errorf("%d ends of connections, want two that are kept", got)
@@ -336,9 +313,7 @@ func TestHTTP(t *testing.T) {
 			t.Errorf("over a cut: %v", err)
 		}
 		n.HealAll()
-		if err := post("x", time.Minute); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, post("x", time.Minute))
 		server.Crash(false)
 		if err := <-served; !errors.Is(err, net.ErrClosed) {
 			t.Errorf("serve: %v", err)

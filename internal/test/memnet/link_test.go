@@ -10,6 +10,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // Delay shifts every byte by the same amount, so many bytes are in flight together.
@@ -43,9 +46,7 @@ func TestJitterKeepsTheOrder(t *testing.T) {
 		const count = 2000
 		go func() {
 			for i := range count {
-				if err := binary.Write(j.x, binary.BigEndian, uint32(i)); err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, binary.Write(j.x, binary.BigEndian, uint32(i)))
 				time.Sleep(time.Millisecond)
 			}
 			j.close(j.x)
@@ -54,9 +55,9 @@ func TestJitterKeepsTheOrder(t *testing.T) {
 		last := time.Now()
 		for want := range count {
 			var got uint32
-			if err := binary.Read(j.y, binary.BigEndian, &got); err != nil || int(got) != want {
-				t.Fatalf("got %d, %v; want %d", got, err, want)
-			}
+			err := binary.Read(j.y, binary.BigEndian, &got)
+			require.NoError(t, err)
+			require.Equal(t, want, int(got))
 			gaps[time.Since(last)] = true
 			last = time.Now()
 		}
@@ -256,11 +257,10 @@ func TestDialOverACut(t *testing.T) {
 			j.n.CutOneWay(way[0], way[1])
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			began := time.Now()
-			if _,
-				err := j.n.Host("x").Dial(ctx, "y:1"); !errors.Is(err, context.DeadlineExceeded) ||
-				time.Since(began) != time.Minute {
-				t.Errorf("got %v after %v", err, time.Since(began))
-			}
+			_,
+				err := j.n.Host("x").Dial(ctx, "y:1")
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+			assert.Equal(t, time.Minute, time.Since(began))
 			cancel()
 			go func() {
 				time.Sleep(time.Second)
@@ -285,9 +285,8 @@ func TestDialOverACut(t *testing.T) {
 func TestBacklog(t *testing.T) {
 	inBubble(t, func(t *testing.T, j *hostPair) {
 		for range backlog {
-			if _, err := j.n.Host("x").Dial(t.Context(), "y:1"); err != nil {
-				t.Fatal(err)
-			}
+			_, err := j.n.Host("x").Dial(t.Context(), "y:1")
+			require.NoError(t, err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -295,14 +294,11 @@ func TestBacklog(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 		go func() {
-			if _, err := j.l.Accept(); err != nil {
-				t.Error(err)
-			}
+			_, err := j.l.Accept()
+			assert.NoError(t, err)
 		}()
 		c, err := j.n.Host("x").Dial(t.Context(), "y:1")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if err := j.l.Close(); err != nil { // with streams still in the backlog
 			t.Fatal(err)
 		}
@@ -320,9 +316,8 @@ func TestPacketFaults(t *testing.T) {
 		}
 		n.SetLink(a, b, Rule{Duplicate: 1, Delay: time.Second, Jitter: time.Second})
 		for i := range 100 {
-			if _, err := x.WriteTo([]byte{byte(i)}, y.Listener.addr); err != nil {
-				t.Fatal(err)
-			}
+			_, err := x.WriteTo([]byte{byte(i)}, y.Listener.addr)
+			require.NoError(t, err)
 		}
 		time.Sleep(3 * time.Second)
 		var got, overtaken int
@@ -342,13 +337,11 @@ func TestPacketFaults(t *testing.T) {
 			p.Buf[0] = 200 // each packet has its own buffer
 			got++
 		}
-		if got != 200 || overtaken < 20 {
-			t.Errorf("got %d packets, %d overtaken", got, overtaken)
-		}
+		assert.Equal(t, 200, got)
+		assert.GreaterOrEqual(t, overtaken, 20)
 		n.SetLink(a, b, Rule{Delay: time.Second})
-		if _, err := x.WriteTo([]byte("x"), y.Listener.addr); err != nil {
-			t.Fatal(err)
-		}
+		_, err := x.WriteTo([]byte("x"), y.Listener.addr)
+		require.NoError(t, err)
 		n.Cut(a, b) // while the packet is in flight
 		time.Sleep(time.Hour)
 		if got := sent(t, y, x, 0) + sent(t, x, y, 0); got != 0 {

@@ -8,6 +8,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 const a, b = "10.0.0.1", "10.0.0.2"
@@ -15,17 +18,11 @@ const a, b = "10.0.0.1", "10.0.0.2"
 func pair(t *testing.T, n *Network) (x, y *Transport) {
 	t.Helper()
 	x, err := n.Host(a).Transport(a + ":1")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	y, err = n.Host(b).Transport(b + ":1")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
-		if err := errors.Join(x.Shutdown(), y.Shutdown()); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, errors.Join(x.Shutdown(), y.Shutdown()))
 	})
 	return x, y
 }
@@ -34,18 +31,16 @@ func pair(t *testing.T, n *Network) (x, y *Transport) {
 func sent(t *testing.T, from, to *Transport, packets int) int {
 	t.Helper()
 	for range packets {
-		if _, err := from.WriteTo([]byte("hi"), to.Listener.addr); err != nil {
-			t.Fatal(err)
-		}
+		_, err := from.WriteTo([]byte("hi"), to.Listener.addr)
+		require.NoError(t, err)
 	}
 	synctest.Wait()
 	got := 0
 	for {
 		select {
 		case p := <-to.PacketCh():
-			if string(p.Buf) != "hi" || p.From.String() != from.Listener.addr {
-				t.Errorf("got %q from %s", p.Buf, p.From)
-			}
+			assert.Equal(t, "hi", string(p.Buf))
+			assert.Equal(t, from.Listener.addr, p.From.String())
 			got++
 		default:
 			return got
@@ -61,17 +56,17 @@ func TestPackets(t *testing.T) {
 			t.Errorf("got %d of 10", got)
 		}
 		n.CutOneWay(a, b)
-		if there, back := sent(t, x, y, 10), sent(t, y, x, 10); there != 0 || back != 10 {
-			t.Errorf("one-way cut: %d there, %d back", there, back)
-		}
+		there, back := sent(t, x, y, 10), sent(t, y, x, 10)
+		assert.Zero(t, there, "one-way cut")
+		assert.Equal(t, 10, back, "one-way cut")
 		if n.Reaches(a, b) || n.Reaches(b, a) {
 			t.Error("a round trip over a cut")
 		}
 		n.HealAll()
 		n.SetLink(a, b, Rule{Drop: 0.5})
-		if got := sent(t, x, y, 1000); got < 400 || got > 600 {
-			t.Errorf("half lost: got %d of 1000", got)
-		}
+		got := sent(t, x, y, 1000)
+		assert.GreaterOrEqual(t, got, 400, "half lost")
+		assert.LessOrEqual(t, got, 600, "half lost")
 		n.HealAll()
 		n.SetLink(a, b, Rule{Delay: time.Second})
 		if got := sent(t, x, y, 10); got != 0 {
@@ -93,17 +88,14 @@ func TestStreams(t *testing.T) {
 		n := New(1)
 		x, y := pair(t, n)
 		near, err := x.DialTimeout(b+":1", time.Second)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		far := <-y.StreamCh()
-		if _, err := near.Write([]byte("hi")); err != nil {
-			t.Fatal(err)
-		}
+		_, err = near.Write([]byte("hi"))
+		require.NoError(t, err)
 		got := make([]byte, 2)
-		if _, err := io.ReadFull(far, got); err != nil || string(got) != "hi" {
-			t.Errorf("got %q, %v", got, err)
-		}
+		_, err = io.ReadFull(far, got)
+		require.NoError(t, err)
+		assert.Equal(t, "hi", string(got))
 		n.CutOneWay(b, a)
 		began := time.Now()
 		var timeout net.Error
@@ -126,9 +118,7 @@ func TestShutdownHangsUp(t *testing.T) {
 		n := New(1)
 		x, y := pair(t, n)
 		near, err := x.DialTimeout(b+":1", time.Second)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if err := y.Shutdown(); err != nil { // it never accepted the stream
 			t.Fatal(err)
 		}
@@ -142,9 +132,7 @@ func TestShutdownHangsUp(t *testing.T) {
 			failed <- err
 		}()
 		synctest.Wait()
-		if err := x.Shutdown(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, x.Shutdown())
 		if err := <-failed; err == nil {
 			t.Error("dialed after the shutdown")
 		}
@@ -160,21 +148,15 @@ func TestListener(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := New(1)
 		l, err := n.Host(b).Listen(b + ":7")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		near, err := n.Host(a).Dial(t.Context(), b+":7")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		far, err := l.Accept()
-		if err != nil || far.LocalAddr().String() != b+":7" || near.RemoteAddr().String() != b+
-			":7" {
-			t.Errorf("got %v, %v", far, err)
-		}
-		if err := errors.Join(near.Close(), far.Close(), l.Close(), l.Close()); err != nil {
-			t.Error(err)
-		}
+		require.NoError(t, err)
+		assert.Equal(t, b+":7", far.LocalAddr().String())
+		assert.Equal(t, b+
+			":7", near.RemoteAddr().String())
+		assert.NoError(t, errors.Join(near.Close(), far.Close(), l.Close(), l.Close()))
 		if _, err := l.Accept(); !errors.Is(err, net.ErrClosed) {
 			t.Errorf("got %v", err)
 		}

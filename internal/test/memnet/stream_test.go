@@ -11,6 +11,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // hostPair is two hosts and a stream between them, which x has dialed.
@@ -26,9 +29,7 @@ func inBubble(t *testing.T, test func(t *testing.T, j *hostPair)) {
 	synctest.Test(t, func(t *testing.T) {
 		n := New(1)
 		l, err := n.Host("y").Listen("y:1")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		j := &hostPair{t: t, n: n, l: l}
 		t.Cleanup(func() {
 			n.mu.Lock()
@@ -45,9 +46,7 @@ func inBubble(t *testing.T, test func(t *testing.T, j *hostPair)) {
 			if len(n.streams) > 0 {
 				t.Errorf("%d ends of streams are remembered", len(n.streams))
 			}
-			if err := l.Close(); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, l.Close())
 		})
 		j.x, j.y = j.dial()
 		test(t, j)
@@ -58,21 +57,17 @@ func inBubble(t *testing.T, test func(t *testing.T, j *hostPair)) {
 func (j *hostPair) dial() (x, y net.Conn) {
 	j.t.Helper()
 	x, err := j.n.Host("x").Dial(j.t.Context(), "y:1")
-	if err != nil {
-		j.t.Fatal(err)
-	}
+	require.NoError(j.t, err)
 	y, err = j.l.Accept()
-	if err != nil {
-		j.t.Fatal(err)
-	}
+	require.NoError(j.t, err)
 	return x, y
 }
 
 func (j *hostPair) write(c net.Conn, text string) {
 	j.t.Helper()
-	if n, err := io.WriteString(c, text); n != len(text) || err != nil {
-		j.t.Fatalf("wrote %d of %q: %v", n, text, err)
-	}
+	n, err := io.WriteString(c, text)
+	require.NoError(j.t, err, "wrote %d of %q", n, text)
+	require.Equal(j.t, len(text), n, "wrote %d of %q", n, text)
 }
 
 // writeFails checks that a write fails with the given error.
@@ -110,23 +105,17 @@ func (j *hostPair) silent(c net.Conn, d time.Duration) {
 	if got := j.ends(c, os.ErrDeadlineExceeded); got != d {
 		j.t.Fatalf("the deadline came after %v, want %v", got, d)
 	}
-	if err := c.SetReadDeadline(time.Time{}); err != nil {
-		j.t.Fatal(err)
-	}
+	require.NoError(j.t, c.SetReadDeadline(time.Time{}))
 }
 
 func (j *hostPair) deadline(c net.Conn, d time.Duration) {
 	j.t.Helper()
-	if err := c.SetReadDeadline(time.Now().Add(d)); err != nil {
-		j.t.Fatal(err)
-	}
+	require.NoError(j.t, c.SetReadDeadline(time.Now().Add(d)))
 }
 
 func (j *hostPair) close(c net.Conn) {
 	j.t.Helper()
-	if err := c.Close(); err != nil {
-		j.t.Fatal(err)
-	}
+	require.NoError(j.t, c.Close())
 }
 
 // expect checks a duration.
@@ -217,9 +206,7 @@ func TestDeadlines(t *testing.T) {
 		synctest.Wait()
 		began := time.Now()
 		for _, d := range []time.Duration{time.Hour, time.Second} { // the second deadline replaces the first
-			if err := j.x.SetDeadline(began.Add(d)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, j.x.SetDeadline(began.Add(d)))
 		}
 		for range 2 {
 			var timeout net.Error
@@ -229,9 +216,7 @@ func TestDeadlines(t *testing.T) {
 			}
 		}
 		j.expect("the deadline", time.Since(began), time.Second)
-		if err := j.x.SetDeadline(time.Time{}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, j.x.SetDeadline(time.Time{}))
 		j.read(j.y, string(make([]byte, window)))
 		j.write(j.x, "on")
 		j.read(j.y, "on")
@@ -243,9 +228,7 @@ func (j *hostPair) silentAtOnce() {
 	j.t.Helper()
 	j.deadline(j.x, -time.Second)
 	j.expect("a deadline in the past", j.ends(j.x, os.ErrDeadlineExceeded), 0)
-	if err := j.x.SetReadDeadline(time.Time{}); err != nil {
-		j.t.Fatal(err)
-	}
+	require.NoError(j.t, j.x.SetReadDeadline(time.Time{}))
 }
 
 // A slow reader blocks the writer indefinitely, and no data is lost.

@@ -11,6 +11,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -54,37 +57,28 @@ func parse(text string) (m mutant, ok bool) {
 // of them, disabled, into an overlay of the source, and enables one at a time.
 func TestMutants(t *testing.T) {
 	root, err := filepath.Abs("../../..")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatal("no mutants: ", err)
-	}
+	require.NoError(t, err, "no mutants")
+	require.NotEmpty(t, files, "no mutants")
 	var all []mutant
 	o := overlay{root: root, dir: t.TempDir(), files: map[string]*source{}}
 	for _, file := range files {
 		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		m, ok := parse(string(text))
 		if !ok {
 			t.Fatalf("%s is not in the form of a mutant: see the comment of this test's type", file)
 		}
 		m.name = strings.TrimSuffix(filepath.Base(file), ".txt")
-		if err := o.plant(m); err != nil {
-			t.Errorf("%s: %v", m.name, err)
-		}
+		assert.NoError(t, o.plant(m), m.name)
 		all = append(all, m)
 	}
 	if !effort.AtLeast(effort.Full) || t.Failed() {
 		return
 	}
 	binaries := t.TempDir()
-	if err := o.build(t.Context(), all, binaries); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, o.build(t.Context(), all, binaries))
 	for _, m := range all {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
@@ -71,14 +73,10 @@ func runGo(t *testing.T, args ...string) {
 	cmd.Dir = moduleDir
 	cmd.Stdout = t.Output()
 	cmd.Stderr = cmd.Stdout
-	if err := cmd.Run(); err != nil {
-		t.Fatalf("%v: %v", cmd, err)
-	}
+	require.NoError(t, cmd.Run(), "%v", cmd)
 }
 
 func check(t *testing.T, err error) {
 	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 }

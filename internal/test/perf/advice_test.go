@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/serve"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
@@ -118,9 +120,7 @@ func placeLastNodeBehind(link *wan.Link, nodes []*proc.Process) error {
 }
 
 func (r *stalenessRun) check(err error) {
-	if err != nil {
-		r.t.Error(err)
-	}
+	assert.NoError(r.t, err)
 }
 
 // request returns the body of the response, whatever its status.

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/load"
@@ -117,9 +118,7 @@ func writeLargeValues(t *testing.T, nodes []*proc.Process) {
 		url := fmt.Sprintf("%s/v1/kv/large/key%d?timeout=30s", nodes[i%len(nodes)].URL(), i%largeValueKeys)
 		clients.Go(func() error { return putBytes(transport, url, value) })
 	}
-	if err := clients.Wait(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, clients.Wait())
 }
 
 func putBytes(transport *http.Transport, url string, value []byte) error {

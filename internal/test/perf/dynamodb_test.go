@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rondodb/rondo/client"
@@ -84,9 +85,7 @@ func cpuPerOperation(t *testing.T, nodes []*proc.Process, operation func(itemID)
 			return nil
 		})
 	}
-	if err := clients.Wait(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, clients.Wait())
 	return (cpu(t, nodes...) - before) / time.Duration(count.Load())
 }
 
@@ -134,9 +133,7 @@ func newItemClient(t *testing.T, nodes []*proc.Process) *itemClient {
 	t.Helper()
 	user := addUser(t, nodes[0], "admin")
 	accessKey, err := auth.AccessKey(user.User, user.Password)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	transport := &http.Transport{TLSClientConfig: user.TLS, MaxIdleConnsPerHost: itemClients}
 	t.Cleanup(transport.CloseIdleConnections)
 	return &itemClient{nodes: nodes, user: user, accessKey: accessKey, transport: transport}
@@ -148,12 +145,9 @@ func (c *itemClient) createBuckets(t *testing.T) {
 	err := c.sendSigned("CreateTable", `{"TableName":"table","BillingMode":"PAY_PER_REQUEST",
 		"KeySchema":[{"AttributeName":"pk","KeyType":"HASH"},{"AttributeName":"sk","KeyType":"RANGE"}],
 		"AttributeDefinitions":[{"AttributeName":"pk","AttributeType":"S"},{"AttributeName":"sk","AttributeType":"S"}]}`)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.sendNative(http.MethodPut, "/v1/buckets/native", `{"consistency":"linearizable","group":"/"}`, ""); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	_, err = c.sendNative(http.MethodPut, "/v1/buckets/native", `{"consistency":"linearizable","group":"/"}`, "")
+	require.NoError(t, err)
 
 	var writers errgroup.Group
 	writers.SetLimit(itemClients)
@@ -161,9 +155,7 @@ func (c *itemClient) createBuckets(t *testing.T) {
 		writers.Go(func() error { return c.putItem(id) })
 		writers.Go(func() error { return c.put(id) })
 	}
-	if err := writers.Wait(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, writers.Wait())
 }
 
 func (c *itemClient) getItem(id itemID) error {

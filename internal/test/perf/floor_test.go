@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/go-chi/chi/v5"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/inspect"
@@ -79,22 +80,16 @@ func run(t *testing.T, all []*proc.Process) {
 	t.Cleanup(func() { inspect.End(t, all...) })
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	if err := proc.StartAll(ctx, all); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, proc.StartAll(ctx, all))
 }
 
 // startBaseline runs the bare server.
 func startBaseline(t *testing.T) *proc.Process {
 	t.Helper()
 	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	all, err := proc.Loopback(self, t.TempDir(), "floor", 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	at := strings.TrimPrefix(all[0].URL(), "http://")
 	all[0].Env = []string{floorVariable + "=" + at} // the bare server ignores its arguments
 	run(t, all)
@@ -106,16 +101,12 @@ func startBaseline(t *testing.T) *proc.Process {
 func startCluster(t *testing.T, n int, changes ...func([]*proc.Process) error) []*proc.Process {
 	t.Helper()
 	all, err := proc.Loopback(binary, t.TempDir(), "perf", n)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, p := range all {
 		p.Args = []string{"--log-level", "warn"}
 	}
 	for _, change := range changes {
-		if err := change(all); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, change(all))
 	}
 	run(t, all)
 	return all
@@ -127,15 +118,11 @@ func cpu(t *testing.T, processes ...*proc.Process) time.Duration {
 	var total time.Duration
 	for _, p := range processes {
 		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.PID()))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		fields := strings.Fields(string(b[strings.LastIndexByte(string(b), ')')+1:]))
 		for _, f := range fields[11:13] { // utime, stime
 			ticks, err := strconv.ParseInt(f, 10, 64)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			total += time.Duration(ticks) * 10 * time.Millisecond // USER_HZ is 100
 		}
 	}
@@ -146,15 +133,11 @@ func cpu(t *testing.T, processes ...*proc.Process) time.Duration {
 func resident(t *testing.T, p *proc.Process) int64 {
 	t.Helper()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, line := range strings.Split(string(b), "\n") {
 		if rest, ok := strings.CutPrefix(line, "VmRSS:"); ok {
 			kb, err := strconv.ParseInt(strings.TrimSpace(strings.TrimSuffix(rest, "kB")), 10, 64)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			return kb << 10
 		}
 	}

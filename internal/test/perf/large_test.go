@@ -19,6 +19,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/load"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 )
@@ -63,9 +66,7 @@ func startBenchNode(t *testing.T) *benchNode {
 
 func (s *benchNode) end(t *testing.T) {
 	t.Helper()
-	if err := s.Stop(time.Minute); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Stop(time.Minute))
 }
 
 // run loads the node for one turn.
@@ -145,13 +146,9 @@ func inTurns(t *testing.T, c load.Config, a, b *benchNode) (ofA, ofB sample) {
 	nodes := [2]*benchNode{a, b}
 	for i := range 2 * largeTurns {
 		running, paused := nodes[i%2], nodes[1-i%2]
-		if err := paused.Pause(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, paused.Pause())
 		turns[i%2] = append(turns[i%2], running.run(t, c))
-		if err := paused.Resume(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, paused.Resume())
 	}
 	return mean(turns[0]), mean(turns[1])
 }
@@ -199,17 +196,13 @@ func pinTables(t *testing.T, dir string) (release func()) {
 		}
 		return err
 	}
-	if err := look(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, look())
 	stop := make(chan struct{})
 	var looking sync.WaitGroup
 	looking.Go(func() {
 		defer func() {
 			for _, table := range tables {
-				if err := syscall.Munmap(table); err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, syscall.Munmap(table))
 			}
 		}()
 		for {
@@ -265,23 +258,15 @@ func killAndRestart(t *testing.T, node *proc.Process, keys int) {
 			Nodes: []string{node.URL()}, Connections: 32, Keys: keys, Duration: time.Minute,
 			Query: "dw=0",
 		})
-		if err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, err)
 	}()
 	time.Sleep(5 * time.Second)
-	if err := node.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, node.Kill())
 	stop()
 	<-ended
 	began := time.Now()
-	if err := node.Start(); err != nil {
-		t.Fatal(err)
-	}
-	if err := node.WaitReady(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, node.Start())
+	require.NoError(t, node.WaitReady(t.Context()))
 	ready, read := time.Since(began), ioCounter(t, node.PID(), "rchar")
 	settle(t, node)
 	compacted := metric(t, node, "rondo_leveldb_compaction_read_bytes_total")
@@ -294,19 +279,14 @@ func killAndRestart(t *testing.T, node *proc.Process, keys int) {
 func metric(t *testing.T, p *proc.Process, name string) (n int64) {
 	t.Helper()
 	answer, err := http.Get(p.URL() + "/metrics")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer answer.Body.Close()
 	page, err := io.ReadAll(answer.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	_, rest, ok := strings.Cut(string(page), "\n"+name+" ")
 	value, err := strconv.ParseFloat(strings.SplitN(rest, "\n", 2)[0], 64)
-	if !ok || err != nil {
-		t.Fatalf("no %s: %v", name, err)
-	}
+	require.NoError(t, err, "no %s", name)
+	require.True(t, ok, "no %s", name)
 	return int64(value)
 }
 
@@ -328,15 +308,11 @@ func settle(t *testing.T, node *proc.Process) {
 func ioCounter(t *testing.T, pid int, name string) (n int64) {
 	t.Helper()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for line := range strings.Lines(string(b)) {
 		if rest, ok := strings.CutPrefix(line, name+":"); ok {
 			n, err = strconv.ParseInt(strings.TrimSpace(rest), 10, 64)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 		}
 	}
 	return n

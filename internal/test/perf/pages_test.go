@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
@@ -24,21 +26,16 @@ import (
 func connect(t *testing.T, node *proc.Process) func(method, path, body string) (got int64) {
 	t.Helper()
 	conn, err := net.Dial("tcp", strings.TrimPrefix(node.URL(), "http://"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { conn.Close() })
 	in := bufio.NewReaderSize(conn, 128<<10)
 	return func(method, path, body string) int64 {
-		if _, err := fmt.Fprintf(conn, "%s %s HTTP/1.1\r\nHost: localhost\r\n"+
+		_, err := fmt.Fprintf(conn, "%s %s HTTP/1.1\r\nHost: localhost\r\n"+
 			"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", method, path,
-			len(body), body); err != nil {
-			t.Fatal(err)
-		}
+			len(body), body)
+		require.NoError(t, err)
 		answer, err := http.ReadResponse(in, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		got, err := io.Copy(io.Discard, answer.Body)
 		if err != nil || answer.StatusCode != 200 {
 			t.Fatalf("%s %s: %d with %d bytes, %v", method, path, answer.StatusCode, got, err)
@@ -111,16 +108,12 @@ func TestPages(t *testing.T) {
 func deletePages(t *testing.T, node *proc.Process, messages int, page func() time.Duration) {
 	t.Helper()
 	c, err := client.New(client.Config{Nodes: []string{node.URL()}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer c.Close()
 	look := func() *api.Node {
 		t.Helper()
 		n, err := admin.NodeStatus(t.Context(), c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return n
 	}
 	before, began := look(), time.Now()
@@ -135,9 +128,9 @@ func deletePages(t *testing.T, node *proc.Process, messages int, page func() tim
 		select {
 		case err := <-ended:
 			running = false
-			if err != nil || !last.OK || last.Deleted != int64(messages) {
-				t.Fatalf("%+v, %v", last, err)
-			}
+			require.NoError(t, err)
+			require.True(t, last.OK, "last.OK")
+			require.Equal(t, int64(messages), last.Deleted)
 		case <-time.After(50 * time.Millisecond):
 		}
 	}

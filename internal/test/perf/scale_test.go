@@ -18,6 +18,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
@@ -112,9 +114,7 @@ func (c *scaleCluster) requireSuccess(what string, began time.Time, err error) {
 // must ends the test after an error in a step that is not being judged.
 func (c *scaleCluster) must(err error) {
 	c.t.Helper()
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 }
 
 // await polls until check succeeds, and returns its last error after the limit.

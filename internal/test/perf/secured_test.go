@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
@@ -56,18 +58,12 @@ func TestSecured(t *testing.T) {
 func addUser(t *testing.T, node *proc.Process, grants ...string) client.Config {
 	t.Helper()
 	config, err := node.Client()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	c, err := client.New(config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer c.Close()
 	u, err := admin.AddUser(t.Context(), c, "bench", api.UserChange{Grants: grants})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	config.User, config.Password = u.Name, u.Password
 	return config
 }

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/load"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 )
@@ -47,14 +49,10 @@ func drive(t *testing.T, servers []*proc.Process, config load.Config) sample {
 	if config.Client.User == "" {
 		var err error
 		config.Client, err = servers[0].Client()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	result, err := load.Run(context.Background(), config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if result.All.Failed() > 0 || result.All.Count == 0 {
 		t.Errorf("%d of %d operations failed: %v", result.All.Failed(), result.All.Count, result.All.Errors)
 	}
@@ -211,15 +209,11 @@ func roundTrips(t *testing.T, servers []*proc.Process, method, query string) sam
 			body = strings.NewReader(value)
 		}
 		req, err := http.NewRequest(method, fmt.Sprintf(url, i%keys), body)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		req.Header.Set("Content-Type", "application/octet-stream")
 		sent := time.Now()
 		resp, err := client.Do(req)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		_, err = io.Copy(io.Discard, resp.Body)
 		resp.Body.Close()
 		if err != nil || resp.StatusCode != http.StatusOK {

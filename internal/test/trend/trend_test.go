@@ -4,6 +4,9 @@ import (
 	"math"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 const length = 45 * time.Minute
@@ -41,9 +44,8 @@ func TestMeasure(t *testing.T) {
 		{"a leak after a high warm-up", func(m float64) float64 { return max(1000-100*m, 100+2*m) }, false},
 	} {
 		growth, err := Measure(series(length, test.value), length, noise)
-		if err != nil || growth.IsLevel() != test.level {
-			t.Errorf("%s: %+v, %v; want level = %v", test.name, growth, err, test.level)
-		}
+		require.NoError(t, err, test.name)
+		assert.Equal(t, test.level, growth.IsLevel(), test.name)
 	}
 }
 

@@ -9,6 +9,9 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -19,9 +22,7 @@ func TestOverwritingKeepsWhatFits(t *testing.T) {
 		size, keys = size/16, keys/18 // few shards are filled less evenly
 	}
 	a, err := New(int64(size))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	rng := rand.New(rand.NewPCG(2, 2))
 	value := make([]byte, 1100+growthRoom)
 	for i := range keys {
@@ -42,9 +43,7 @@ func TestOverwritingKeepsWhatFits(t *testing.T) {
 	if hits != 3*keys || entries != uint64(keys) {
 		t.Errorf("%d of %d writes hit, %d of %d keys are left", hits, 3*keys, entries, keys)
 	}
-	if err := a.Close(); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, a.Close())
 }
 
 // Keys that are in use all the time survive others that are met once, be they ten times as many as
@@ -137,15 +136,10 @@ func TestSizes(t *testing.T) {
 		1 << 30: 256,
 	} {
 		c, err := New(bytes)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if len(c.shards) != want || int64(len(c.memory)) != bytes {
-			t.Errorf("%d bytes: %d shards of %d bytes in all, want %d", bytes, len(c.shards), len(c.memory), want)
-		}
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
+		require.NoError(t, err)
+		require.Len(t, c.shards, want, "%d bytes", bytes)
+		assert.Equal(t, bytes, int64(len(c.memory)), "%d bytes", bytes)
+		assert.NoError(t, c.Close())
 	}
 }
 
@@ -225,9 +219,7 @@ func TestConcurrently(t *testing.T) {
 func TestNothingTouchesMemoryThatIsGone(t *testing.T) {
 	for range 20 {
 		a, err := New(4 << 20)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var group sync.WaitGroup
 		stop := make(chan struct{})
 		var ready sync.WaitGroup
@@ -253,9 +245,7 @@ func TestNothingTouchesMemoryThatIsGone(t *testing.T) {
 			})
 		}
 		ready.Wait()
-		if err := a.Close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, a.Close())
 		hash, k := testKey(1)
 		a.Set(hash, k, k)
 		if _, ok := a.Get(nil, hash, k); ok {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
@@ -15,18 +16,14 @@ import (
 func files(t *testing.T, path string) Files {
 	t.Helper()
 	d, err := OpenFiles(path, func(err error) { t.Error(err) })
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return d
 }
 
 func names(t *testing.T, path string) map[string]bool {
 	t.Helper()
 	entries, err := os.ReadDir(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	out := map[string]bool{}
 	for _, e := range entries {
 		out[e.Name()] = true
@@ -41,24 +38,17 @@ func TestLargeFilesAreRemovedInPieces(t *testing.T) {
 	d := files(t, path)
 	write := func(fd storage.FileDesc, size int) {
 		w, err := d.Create(fd)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := w.Write(make([]byte, size)); err != nil {
-			t.Fatal(err)
-		}
-		if err := w.Close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		_, err = w.Write(make([]byte, size))
+		require.NoError(t, err)
+		require.NoError(t, w.Close())
 	}
 	large, small := storage.FileDesc{Type: storage.TypeJournal, Num: 1},
 		storage.FileDesc{Type: storage.TypeTable, Num: 2}
 	write(large, 40*truncateStep)
 	write(small, truncateStep)
 	for _, fd := range []storage.FileDesc{large, small} {
-		if err := d.Remove(fd); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, d.Remove(fd))
 	}
 	if fds, err := d.List(storage.TypeAll); err != nil || len(fds) != 0 {
 		t.Errorf("goleveldb still sees %v (%v)", fds, err)
@@ -84,23 +74,15 @@ func TestLargeFilesAreRemovedInPieces(t *testing.T) {
 		t.Fatal(err)
 	}
 	began := time.Now()
-	if err := d.Remove(large); err != nil {
-		t.Fatal(err)
-	}
-	if err := d.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, d.Remove(large))
+	require.NoError(t, d.Close())
 	if names(t, path)[large.String()+deletingSuffix] {
 		t.Errorf("still there when the store has closed, after %v", time.Since(began))
 	}
 
-	if err := os.WriteFile(filepath.Join(path, "000007.log"+deletingSuffix), make([]byte, 3*truncateStep), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(filepath.Join(path, "000007.log"+deletingSuffix), make([]byte, 3*truncateStep), 0o600))
 	d = files(t, path)
-	if err := d.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, d.Close())
 	if names(t, path)["000007.log"+deletingSuffix] {
 		t.Error("what a killed process left is still there")
 	}
@@ -134,26 +116,18 @@ func TestManyRemovedFilesDoNotWait(t *testing.T) {
 func TestRemovingAFileKeepsItsHardLinks(t *testing.T) {
 	const size = 2 * truncateStep
 	table := filepath.Join(t.TempDir(), "000001.ldb"+deletingSuffix)
-	if err := os.WriteFile(table, make([]byte, size), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(table, make([]byte, size), 0o600))
 	snapshot := filepath.Join(t.TempDir(), "000001.ldb")
-	if err := os.Link(table, snapshot); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Link(table, snapshot))
 
 	deleter := &fileDeleter{}
-	if err := deleter.remove(table); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, deleter.remove(table))
 
 	if _, err := os.Stat(table); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the table was not removed: %v", err)
 	}
 	info, err := os.Stat(snapshot)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if info.Size() != size {
 		t.Errorf("the snapshot has %d bytes, want %d", info.Size(), size)
 	}

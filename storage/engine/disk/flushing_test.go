@@ -3,6 +3,7 @@ package disk
 import (
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
@@ -17,9 +18,7 @@ func TestFlushing(t *testing.T) {
 		fd := storage.FileDesc{Type: storage.TypeJournal, Num: int64(i + 1)}
 		if i < 2 {
 			w, err := d.Create(fd)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			defer w.Close()
 		} else if err := d.Remove(storage.FileDesc{Type: storage.TypeJournal, Num: 1}); err != nil {
 			t.Fatal(err)

@@ -4,9 +4,10 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
-	"reflect"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	leveljournal "github.com/syndtr/goleveldb/leveldb/journal"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
@@ -17,9 +18,7 @@ func TestOnEdit(t *testing.T) {
 	var got []ManifestEdit
 	d.OnManifestEdit(func(e ManifestEdit) { got = append(got, e) })
 	file, err := d.Create(storage.FileDesc{Type: storage.TypeManifest, Num: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	records := leveljournal.NewWriter(file)
 	commit := func(record []byte) error {
 		got = nil
@@ -28,9 +27,8 @@ func TestOnEdit(t *testing.T) {
 			_, err = w.Write(record)
 		}
 		err = errors.Join(err, records.Flush())
-		if err != nil || got != nil {
-			t.Fatalf("before the sync: %v, %v", got, err)
-		}
+		require.NoError(t, err, "before the sync")
+		require.Nil(t, got, "before the sync")
 		return file.Sync()
 	}
 	// The records end at each of the last bytes of a block, and some take several blocks.
@@ -43,11 +41,11 @@ func TestOnEdit(t *testing.T) {
 			Snapshot: i == 0, Journal: 9, Removed: []Table{{Level: 1, Number: 5}},
 			Added: []Table{{Level: 2, Number: 5, Size: 99, First: []byte("a"), Last: key}},
 		}}
-		if err := commit(record); err != nil || !reflect.DeepEqual(got, want) {
-			t.Fatalf("record %d: %d edits, %v", i, len(got), err)
-		}
+		err := commit(record)
+		require.NoError(t, err, "record %d", i)
+		require.Equal(t, want, got, "record %d", i)
 	}
-	if err := commit([]byte{99}); !errors.Is(err, ErrFailed) || got != nil {
-		t.Errorf("an invalid record: %v, %v", got, err)
-	}
+	err = commit([]byte{99})
+	require.ErrorIs(t, err, ErrFailed, "an invalid record")
+	assert.Nil(t, got, "an invalid record")
 }

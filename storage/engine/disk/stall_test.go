@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
@@ -32,9 +33,7 @@ func TestStalledReadIsNoticed(t *testing.T) {
 		if err := d.CheckStall(); !errors.Is(err, ErrStalled) {
 			t.Errorf("while a read hangs: %v", err)
 		}
-		if err := errors.Join(<-read, d.CheckStall()); err != nil {
-			t.Errorf("when it is over: %v", err)
-		}
+		assert.NoError(t, errors.Join(<-read, d.CheckStall()), "when it is over")
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
@@ -40,9 +41,8 @@ func TestTablesAreWrittenInPieces(t *testing.T) {
 			d.finishedWrites.Store(test.arrived)
 			time.Sleep(test.worked)
 			began := time.Now()
-			if _, err := f.Write([]byte("x")); err != nil {
-				t.Fatal(err)
-			}
+			_, err := f.Write([]byte("x"))
+			require.NoError(t, err)
 			if got := time.Since(began); got != test.want {
 				t.Errorf("%s: rested for %v, want %v", test.what, got, test.want)
 			}

@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb"
 	lderrors "github.com/syndtr/goleveldb/leveldb/errors"
 	"github.com/syndtr/goleveldb/leveldb/filter"
@@ -466,9 +468,9 @@ func TestCompactedTablesStayClosed(t *testing.T) {
 	if _, err := before.find(&db.tables, nthKey(0), token); !errors.Is(err, errObsolete) {
 		t.Errorf("a lookup in an old view: %v, want %v", err, errObsolete)
 	}
-	if got := db.LookupStats(); got.Tables != 0 || got.Bytes != 0 {
-		t.Errorf("still open: %+v", got)
-	}
+	got := db.LookupStats()
+	assert.Zero(t, got.Tables, "still open")
+	assert.Zero(t, got.Bytes, "still open")
 }
 
 // Many keys with the same token do not make a lookup scan all of them.
@@ -652,9 +654,9 @@ func TestFailedRead(t *testing.T) {
 			reads.Add(1)
 			return syscall.EIO
 		})
-		if _, err := db.Get(nthKey(0), nil); !errors.Is(err, syscall.EIO) || reads.Load() != 1 {
-			t.Errorf("the table is %s: %v after %d reads", state, err, reads.Load())
-		}
+		_, err := db.Get(nthKey(0), nil)
+		require.ErrorIs(t, err, syscall.EIO, "the table is %s", state)
+		assert.Equal(t, int64(1), reads.Load(), "the table is %s", state)
 		heal()
 		want(t, db, nthKey(0), nthValue(0))
 	}

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/internal/test/memdisk"
 )
 
@@ -18,8 +20,6 @@ func FuzzManifest(f *testing.F) {
 			b = memdisk.Journal([][]byte{b})
 		}
 		var m manifest
-		if err := m.read(bytes.NewReader(b)); err != nil {
-			t.Errorf("reading memory failed: %v", err)
-		}
+		assert.NoError(t, m.read(bytes.NewReader(b)), "reading memory failed")
 	})
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/table"
@@ -31,29 +33,23 @@ func TestMendedTableCanBeRead(t *testing.T) {
 	for size := range 64 {
 		fd := storage.FileDesc{Type: storage.TypeTable, Num: int64(1000 + size)}
 		file, err := files.Create(fd)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		w := table.NewWriter(file, &opt.Options{Comparer: internalKeyComparer{}}, nil, 0)
 		err = errors.Join(
 			w.Append(append([]byte("ix"), put...), []byte("nonsense")),
 			w.Append(append([]byte("note"), put...), noise[:size]),
 			w.Close(), repairTable(d, fd, validate))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		repaired, err := d.Open(fd)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		found := 0
 		damaged, err := ScanTableRecords(repaired, fd, validate, func(_, _ []byte) error {
 			found++
 			return nil
 		})
-		if err != nil || damaged || found != 1 {
-			t.Errorf("a value of %d bytes: %d are left, damaged %v, %v", size, found, damaged, err)
-		}
+		require.NoError(t, err, "a value of %d bytes", size)
+		require.False(t, damaged, "a value of %d bytes", size)
+		assert.Equal(t, 1, found, "a value of %d bytes", size)
 	}
 }
 
@@ -65,9 +61,7 @@ func TestMendedTableKeepsItsSize(t *testing.T) {
 		d := disk.New(files, func(error) {}, func(int64) error { return nil })
 		fd := storage.FileDesc{Type: storage.TypeTable, Num: 1}
 		file, err := files.Create(fd)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		options := &opt.Options{Comparer: internalKeyComparer{}, BlockSize: blockSize}
 		w := table.NewWriter(file, options, nil, 0)
 		for n := range 20_000 {
@@ -76,13 +70,12 @@ func TestMendedTableKeepsItsSize(t *testing.T) {
 			err = errors.Join(err, w.Append(key, value))
 		}
 		err = errors.Join(err, w.Close())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		files.Rot(fd, func(b []byte) { b[100] ^= 1 })
 		err = repairTable(d, fd, func(_, _ []byte) error { return nil })
-		if size, serr := d.FileSize(fd); err != nil || serr != nil || size != int64(w.BytesLen()) {
-			t.Errorf("blocks of %d: %d bytes became %d: %v, %v", blockSize, w.BytesLen(), size, err, serr)
-		}
+		size, serr := d.FileSize(fd)
+		require.NoError(t, err, "blocks of %d", blockSize)
+		require.NoError(t, serr, "blocks of %d", blockSize)
+		assert.Equal(t, int64(w.BytesLen()), size, "blocks of %d", blockSize)
 	}
 }

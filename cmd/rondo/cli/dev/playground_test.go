@@ -9,6 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 )
 
@@ -20,18 +23,12 @@ func TestPlayground(t *testing.T) {
 	}))
 	defer node.Close()
 	at, err := url.Parse(node.URL)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	port, err := strconv.Atoi(at.Port())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	n := proc.New(proc.Spec{Name: "n1", Host: at.Hostname(), HTTP: port})
 	p, err := startPlayground(t.Context(), []*proc.Process{n}, nil, "127.0.0.1", 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, c := range []struct {
 		method, path, headers, want string
 		status                      int
@@ -51,9 +48,7 @@ func TestPlayground(t *testing.T) {
 		{"GET", "/play/nodes", "Host: evil.example:80", "only requests from", 403},
 	} {
 		req, err := http.NewRequestWithContext(t.Context(), c.method, p.url+c.path, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if name, value, ok := strings.Cut(c.headers, ": "); ok {
 			req.Header.Set(name, value)
 			if name == "Host" {
@@ -61,13 +56,11 @@ func TestPlayground(t *testing.T) {
 			}
 		}
 		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		b, err := io.ReadAll(resp.Body)
 		resp.Body.Close()
-		if err != nil || resp.StatusCode != c.status || !strings.Contains(string(b), c.want) {
-			t.Errorf("%s %s %s: got %d %s %v, want %d %s", c.method, c.path, c.headers, resp.StatusCode, b, err, c.status, c.want)
-		}
+		require.NoError(t, err, "%s %s %s", c.method, c.path, c.headers)
+		assert.Equal(t, c.status, resp.StatusCode, "%s %s %s", c.method, c.path, c.headers)
+		assert.Contains(t, string(b), c.want, "%s %s %s", c.method, c.path, c.headers)
 	}
 }

@@ -9,6 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/internal/secret"
 )
@@ -17,15 +20,11 @@ func TestCredentials(t *testing.T) {
 	dir := t.TempDir()
 	file := func(name string, b []byte) string {
 		path := filepath.Join(dir, name)
-		if err := os.WriteFile(path, b, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(path, b, 0o600))
 		return path
 	}
 	cluster, err := secret.New(fmt.Appendf(nil, "%064x", 1))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	key, ca := file("secret", fmt.Appendf(nil, "%064x", 1)), file("ca.pem", cluster.CACertificates())
 	password, none := file("password", []byte("from file\n")), filepath.Join(dir, "none")
 	type env = map[string]string
@@ -59,9 +58,8 @@ func TestCredentials(t *testing.T) {
 		for range 2 { // it asks once
 			c, err := s.ClientConfig(Node{URL: s.NodeList()[0]})
 			if err != nil {
-				if test.user != "" || !strings.Contains(err.Error(), test.trusts) {
-					t.Errorf("%s: %v, want %q", name, err, test.trusts)
-				}
+				assert.Empty(t, test.user, name)
+				assert.Contains(t, err.Error(), test.trusts, name)
 				continue
 			}
 			trusts := "system"
@@ -69,10 +67,10 @@ func TestCredentials(t *testing.T) {
 				c.TLS.RootCAs.Equal(cluster.CACertPool()) {
 				trusts = "cluster"
 			}
-			if c.User != test.user || c.Password != test.password || trusts != test.trusts ||
-				c.Nodes[0] != test.node {
-				t.Errorf("%s: %s with %q, trusts %s, asks %s; want %+v", name, c.User, c.Password, trusts, c.Nodes[0], test)
-			}
+			assert.Equal(t, test.user, c.User, name)
+			assert.Equal(t, test.password, c.Password, name)
+			assert.Equal(t, test.trusts, trusts, name)
+			assert.Equal(t, test.node, c.Nodes[0], name)
 		}
 	}
 	if _, err := os.Stat(none); err == nil {
@@ -103,12 +101,9 @@ func TestAdvertisedAddresses(t *testing.T) {
 			},
 		}
 		c, err := s.ClientConfig(Node{URL: test.url, Advertised: test.announced})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		proof := c.TLS != nil && c.TLS.ServerName == secret.ServerName
-		if c.Nodes[0] != test.want || proof != test.proof {
-			t.Errorf("%+v: asks %s, with proof: %v", test, c.Nodes[0], proof)
-		}
+		assert.Equal(t, test.want, c.Nodes[0], "%+v", test)
+		assert.Equal(t, test.proof, proof, "%+v", test)
 	}
 }

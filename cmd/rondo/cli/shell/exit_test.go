@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -47,13 +49,9 @@ func TestAdviceOnCertificates(t *testing.T) {
 
 func TestAdviceOnThePeerPort(t *testing.T) {
 	clusterSecret, err := secret.New([]byte(strings.Repeat("ab", 32)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer listener.Close()
 	go func() {
 		for {
@@ -66,14 +64,10 @@ func TestAdviceOnThePeerPort(t *testing.T) {
 	}()
 
 	c, err := client.New(client.Config{Nodes: []string{listener.Addr().String()}, TLS: &tls.Config{RootCAs: clusterSecret.CACertPool()}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer c.Close()
 	_, err = c.Put(t.Context(), "b", "k", nil)
-	if err == nil || !strings.Contains(err.Error(), "not its HTTP port") {
-		t.Errorf("got %v", err)
-	}
+	assert.ErrorContains(t, err, "not its HTTP port")
 	if got := adviceForError(&cobra.Command{}, err); !strings.Contains(got, "7070 by default") {
 		t.Errorf("got %q", got)
 	}

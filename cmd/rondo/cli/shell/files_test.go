@@ -5,15 +5,16 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // A symbolic link is followed, because it may point to a volume with more space.
 func TestWriteFileAtomicallyKeepsSymlinks(t *testing.T) {
 	dir := t.TempDir()
 	file, link := filepath.Join(dir, "file"), filepath.Join(dir, "link")
-	if err := os.WriteFile(file, []byte("old"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(file, []byte("old"), 0o600))
 	if err := os.Symlink("file", link); err != nil {
 		t.Skip("SKIPPED: no links here: ", err)
 	}
@@ -22,8 +23,10 @@ func TestWriteFileAtomicallyKeepsSymlinks(t *testing.T) {
 		return err
 	})
 	got, readErr := os.ReadFile(file)
-	if to, linkErr := os.Readlink(link); err != nil || readErr != nil || linkErr != nil ||
-		to != "file" || string(got) != "new" {
-		t.Errorf("got %q through a link to %q: %v, %v, %v", got, to, err, readErr, linkErr)
-	}
+	to, linkErr := os.Readlink(link)
+	require.NoError(t, err)
+	require.NoError(t, readErr)
+	require.NoError(t, linkErr)
+	assert.Equal(t, "file", to)
+	assert.Equal(t, "new", string(got))
 }

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // An export has all values of a bucket, so it must not be more readable than the user allows.
@@ -16,21 +18,16 @@ func TestWriteFileAtomicallyHonorsUmask(t *testing.T) {
 	defer syscall.Umask(syscall.Umask(0o027))
 	wantMode := func(want os.FileMode) {
 		t.Helper()
-		if err := WriteFileAtomically(path, func(io.Writer) error { return nil }); err != nil {
-			t.Fatal(err)
-		}
+		err := WriteFileAtomically(path, func(io.Writer) error { return nil })
+		require.NoError(t, err)
 		info, err := os.Stat(path)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if info.Mode() != want {
 			t.Errorf("got mode %v, want %v", info.Mode(), want)
 		}
 	}
 
 	wantMode(0o640)
-	if err := os.Chmod(path, 0o664); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Chmod(path, 0o664))
 	wantMode(0o664) // an existing file keeps its permissions
 }

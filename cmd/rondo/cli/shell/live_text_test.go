@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // Prose is wrapped and tables are truncated, because an overlong line would break the line count.
@@ -13,9 +15,7 @@ func TestLiveTextFitsTheTerminal(t *testing.T) {
 	table := NewTable("NODE", "STATE", "FILLED", "RECEIVED")
 	table.AddRow("n4", "joining", strings.Repeat("#", 30), "553.0 MiB of 1.2 GiB")
 	text := "Ring 8, transferring for 12s: n4 joins; 44 % of 1.2 GiB moved, about 23s left.\n\n"
-	if err := v.Draw(text+table.String(), ""); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, v.Draw(text+table.String(), ""))
 	if !strings.Contains(out.String(), "44 %") || !strings.Contains(out.String(), "23s left.\n") {
 		t.Errorf("something of the sentence is cut off:\n%s", out.String())
 	}

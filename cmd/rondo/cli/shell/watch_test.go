@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 )
@@ -14,9 +16,8 @@ func TestPollWaitsForRestartingNode(t *testing.T) {
 	for _, answered := range []bool{false, true} {
 		s := &Session{Stderr: io.Discard, PollInterval: time.Millisecond}
 		if answered {
-			if err := s.Poll(t.Context(), func() (bool, error) { return true, nil }); err != nil {
-				t.Fatal(err)
-			}
+			err := s.Poll(t.Context(), func() (bool, error) { return true, nil })
+			require.NoError(t, err)
 		}
 		looks := 0
 		err := s.Poll(t.Context(), func() (bool, error) {

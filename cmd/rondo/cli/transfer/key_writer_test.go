@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 )
@@ -35,14 +38,10 @@ func TestKeyWriterIgnoresFallbackReplicas(t *testing.T) {
 	}))
 	defer node.Close()
 	c, err := client.New(client.Config{Nodes: []string{node.URL}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer c.Close()
 
 	writer := newKeyWriter(c, "b", api.Bucket{Resolve: "lww", Sloppy: true}, &writeStats{})
 	saved := api.Object{Key: "k", Values: []api.Value{{Data: []byte("1")}}}
-	if err := writer.writeMissing(t.Context(), []api.Object{saved}); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, writer.writeMissing(t.Context(), []api.Object{saved}))
 }

@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
@@ -20,9 +22,7 @@ import (
 // TestVerifyMeanings: each rule of package check is explained.
 func TestVerifyMeanings(t *testing.T) {
 	source, err := os.ReadFile("../../lab/check/check.go")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	found := regexp.MustCompile(`\bRule\s+= "([a-z ]+)"`).FindAllSubmatch(source, -1)
 	if len(found) < 12 {
 		t.Fatalf("got %d rules, want all", len(found))
@@ -100,9 +100,8 @@ func TestVerifyView(t *testing.T) {
 	v.Show(p)
 	v.Clear()
 	frames := strings.Split(out.String(), "\x1b[5A\x1b[J")
-	if len(frames) != 4 || frames[3] != "" {
-		t.Fatalf("got %d frames: %q", len(frames), frames)
-	}
+	require.Len(t, frames, 4)
+	require.Empty(t, frames[3])
 	want := `  1m4s  n2 stopped answering
 
   1m3s  of 2m0s: 500/s, 50 % succeeded, p99 32ms   n1 ●  n2 ○ no response, 3.2s  n3 ◐ not ready, 1s

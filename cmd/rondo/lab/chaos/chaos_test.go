@@ -15,6 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 )
 
@@ -93,26 +96,18 @@ func fake(role string, args []string) int {
 func cluster(t *testing.T, roles ...string) []*proc.Process {
 	t.Helper()
 	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	nodes, err := proc.Loopback(self, t.TempDir(), "chaos", len(roles))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i, n := range nodes {
 		n.Env = []string{fakeVariable + "=" + roles[i]}
 	}
 	t.Cleanup(func() {
-		if err := proc.KillAll(nodes); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, proc.KillAll(nodes))
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if err := proc.StartAll(ctx, nodes); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, proc.StartAll(ctx, nodes))
 	return nodes
 }
 
@@ -161,12 +156,8 @@ func TestRun(t *testing.T) {
 					used[e.Kind], broken[e.Node] = true, true
 				},
 			})
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := c.Run(ctx); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
+			require.NoError(t, c.Run(ctx))
 			if over < 20 {
 				t.Fatalf("%d faults in 30 s", over)
 			}
@@ -200,12 +191,8 @@ func TestRunHealsActiveFaults(t *testing.T) {
 			what = e.Kind
 			cancel()
 		}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := c.Run(ctx); err != nil {
-			t.Fatalf("%s: %v", what, err)
-		}
+		require.NoError(t, err)
+		require.NoError(t, c.Run(ctx), what)
 		for _, n := range nodes {
 			if !n.Running() || n.Paused() {
 				t.Errorf("%s was left broken by %s", n.Name, what)
@@ -235,9 +222,7 @@ func TestRunReports(t *testing.T) {
 			c, err := New(Config{Nodes: nodes, MeanInterval: 100 * time.Millisecond, OnEvent: func(Event) {
 				told.Add(1)
 			}})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if err := c.InjectFaults(ctx); err == nil || !strings.Contains(err.Error(), test.want) ||
 				!strings.Contains(err.Error(), "n2") {
 				t.Errorf("after %d events: got %v, want an error with %q of n2", told.Load(), err, test.want)
@@ -254,10 +239,6 @@ func TestRunReportsAFailedStart(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	c, err := New(Config{Nodes: nodes, MeanInterval: 100 * time.Millisecond})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := c.InjectFaults(ctx); err == nil || !strings.Contains(err.Error(), "start n2") {
-		t.Errorf("got %v, want an error of the start of n2", err)
-	}
+	require.NoError(t, err)
+	assert.ErrorContains(t, c.InjectFaults(ctx), "start n2")
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
 
@@ -33,9 +34,7 @@ func TestPlan(t *testing.T) {
 		every := time.Duration(rapid.Int64Range(int64(10*time.Millisecond), int64(time.Minute)).Draw(t, "every"))
 		seed := rapid.Uint64().Draw(t, "seed")
 		p, err := NewPlan(level, nodes, every, seed)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		turns := make([]int, nodes)
 		for range 20 * nodes {
 			r := p.NextRound()
@@ -72,9 +71,7 @@ func TestPlan(t *testing.T) {
 func TestPlanIsDeterministic(t *testing.T) {
 	rounds := func(seed uint64) (out []Round) {
 		p, err := NewPlan(Harsh, 5, time.Second, seed)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for range 50 {
 			out = append(out, p.NextRound())
 		}
@@ -98,9 +95,7 @@ func TestPlanIsDeterministic(t *testing.T) {
 func TestPlanMixes(t *testing.T) {
 	for _, level := range []Level{Gentle, Harsh} {
 		p, err := NewPlan(level, 3, 0, 1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		const rounds = 2000
 		var total time.Duration
 		used, most := map[FaultKind]int{}, map[int]int{}
@@ -158,9 +153,7 @@ func TestPlanRejects(t *testing.T) {
 func TestPlanCutsTheLink(t *testing.T) {
 	for _, hasLink := range []bool{false, true} {
 		plan, err := NewPlan(Gentle, 6, 0, 1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		plan.cutsLink = hasLink
 		for i := range 9 {
 			faults := plan.NextRound().Faults

@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -258,18 +261,12 @@ func TestSaveAndLoad(t *testing.T) {
 	want := m.run(100)
 	want = append(want, put(1000, "a", "<&>\u2028\"", EmptyContext, ""))
 	var b bytes.Buffer
-	if err := Save(&b, want); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, Save(&b, want))
 	text := b.String()
 	got, err := Load(&b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var again bytes.Buffer
-	if err := Save(&again, got); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, Save(&again, got))
 	if len(got) != len(want) || again.String() != text {
 		t.Errorf("%d operations came back as %d, or changed", len(want), len(got))
 	}
@@ -292,7 +289,7 @@ func TestRecorder(t *testing.T) {
 		ops[c].Invoke < ops[a].Return {
 		t.Fatalf("recorded %v", ops)
 	}
-	if got := History(ops); len(got.Violations) > 0 || got.Finals != 1 {
-		t.Error(got)
-	}
+	got := History(ops)
+	assert.Empty(t, got.Violations)
+	assert.Equal(t, 1, got.Finals)
 }

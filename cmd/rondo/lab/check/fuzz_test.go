@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // Any history that loads can be checked, summarized and saved again.
@@ -12,9 +14,7 @@ func FuzzLoad(f *testing.F) {
 		m := newModel(seed)
 		everything(m)
 		var b bytes.Buffer
-		if err := Save(&b, m.run(30)); err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, Save(&b, m.run(30)))
 		f.Add(b.String())
 	}
 	f.Add(`{"key":"k","kind":"put","value":"x","context_in":"none","invoke":9223372036854775807,` +
@@ -47,9 +47,7 @@ func FuzzLoad(f *testing.F) {
 			}
 		}
 		var b bytes.Buffer
-		if err := Save(&b, ops); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, Save(&b, ops))
 		if again, err := Load(&b); err != nil || len(again) != len(ops) {
 			t.Fatalf("%d operations came back as %d: %v", len(ops), len(again), err)
 		}

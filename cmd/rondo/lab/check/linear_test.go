@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // registerRun generates the client history of one register, which is linearizable unless a bug is
@@ -135,9 +137,9 @@ func runRegister(seed uint64, mistake string) []Op {
 
 func TestLinearizableHistories(t *testing.T) {
 	for seed := range uint64(300) {
-		if r := History(runRegister(seed, "")); len(r.Violations) > 0 || r.Undecided > 0 {
-			t.Fatalf("seed %d: %v", seed, r)
-		}
+		r := History(runRegister(seed, ""))
+		require.Empty(t, r.Violations, "seed %d", seed)
+		require.LessOrEqual(t, r.Undecided, 0, "seed %d", seed)
 	}
 }
 

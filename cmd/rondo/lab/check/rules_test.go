@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestReceiptsDigestsAndSets(t *testing.T) {
@@ -175,11 +178,10 @@ func TestFallbackReplicasAndExpiry(t *testing.T) {
 
 func TestLoadNamesTheOperation(t *testing.T) {
 	var b bytes.Buffer
-	if err := Save(&b, []Op{
+	err := Save(&b, []Op{
 		put(0, "a", "x", EmptyContext, "1"), get(10, "a", "1", "x"), get(20, "a", "1", "x"),
-	}); err != nil {
-		t.Fatal(err)
-	}
+	})
+	require.NoError(t, err)
 	text := b.String()
 	lines := strings.SplitAfter(text, "\n")
 	tests := []struct{ name, text, want string }{
@@ -190,14 +192,12 @@ func TestLoadNamesTheOperation(t *testing.T) {
 	}
 	for _, tt := range tests {
 		ops, err := Load(strings.NewReader(tt.text))
-		if err == nil || !strings.Contains(err.Error(), tt.want) || ops != nil {
-			t.Errorf("%s: got %v, %v; want no operation and %q", tt.name, ops, err, tt.want)
-		}
+		require.ErrorContains(t, err, tt.want, tt.name)
+		assert.Nil(t, ops, tt.name)
 	}
-	if ops, err := Load(strings.NewReader("\n" + strings.TrimSuffix(text, "\n"))); err != nil ||
-		len(ops) != 3 {
-		t.Errorf("without its last newline: %d operations, %v", len(ops), err)
-	}
+	ops, err := Load(strings.NewReader("\n" + strings.TrimSuffix(text, "\n")))
+	require.NoError(t, err, "without its last newline")
+	assert.Len(t, ops, 3, "without its last newline")
 }
 
 // When the clock does not advance, events are still ordered as they were recorded.
@@ -231,9 +231,9 @@ func TestRecorderGrows(t *testing.T) {
 		}
 		last := int64(0)
 		for i, o := range r.History() {
-			if o.ID != i || o.Invoke <= last || o.Return <= o.Invoke {
-				t.Fatalf("operation %d: %v after %d", i, o, last)
-			}
+			require.Equal(t, i, o.ID, "operation %d", i)
+			require.Greater(t, o.Invoke, last, "operation %d", i)
+			require.Greater(t, o.Return, o.Invoke, "operation %d", i)
 			last = o.Return
 		}
 		if r.Len() != 3*chunkSize || r.Now() <= last {

@@ -5,6 +5,9 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // Every violation can be shrunk to a minimal subset of the history that still reproduces it.
@@ -43,9 +46,8 @@ func TestShrink(t *testing.T) {
 				}
 			}
 			t.Logf("%v: %d operations, %d after", found, before, after)
-			if len(found) == 0 || after*2 > before {
-				t.Errorf("%v: %d operations, %d after", found, before, after)
-			}
+			require.NotEmpty(t, found, "%v", found)
+			assert.LessOrEqual(t, after*2, before, "%v", found)
 		})
 	}
 }

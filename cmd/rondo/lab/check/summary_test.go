@@ -5,6 +5,9 @@ import (
 	"reflect"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 const second = int64(time.Second)
@@ -49,13 +52,11 @@ func TestSummarize(t *testing.T) {
 		t.Errorf("got\n%+v\nwant\n%+v", got, want)
 	}
 	line, err := json.Marshal(got)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var back Summary
-	if err := json.Unmarshal(line, &back); err != nil || !reflect.DeepEqual(back, got) {
-		t.Errorf("came back from JSON as %+v: %v", back, err)
-	}
+	err = json.Unmarshal(line, &back)
+	require.NoError(t, err, "came back from JSON as %+v", back)
+	assert.Equal(t, got, back, "came back from JSON as %+v", back)
 }
 
 func TestStaleness(t *testing.T) {

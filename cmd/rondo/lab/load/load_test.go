@@ -15,6 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -104,26 +106,23 @@ func TestClosedLoop(t *testing.T) {
 			Duration: 700 * time.Millisecond, Progress: func(p Progress) { phases[p.Phase] = true },
 			PIDs: []int{os.Getpid()},
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if r.Loaded != 50 || len(m.values) != 50 {
-			t.Errorf("got %d keys loaded, %d stored, want 50", r.Loaded, len(m.values))
-		}
+		require.NoError(t, err)
+		assert.Equal(t, uint64(50), r.Loaded)
+		assert.Len(t, m.values, 50)
 		for path, v := range m.values {
 			if len(v) != 300 || (content == JSON) != json.Valid(v) ||
 				!strings.HasPrefix(path, "/v1/kv/bench/key0000") {
 				t.Fatalf("%s: got a value of %d bytes: %.60q", path, len(v), v)
 			}
 		}
-		if r.Reads.Count == 0 || r.Writes.Count == 0 || r.All.Failed() != 0 ||
-			r.Reads.Misses != 0 ||
-			r.All.Count != r.Reads.Count+r.Writes.Count {
-			t.Errorf("got reads %+v writes %+v", r.Reads, r.Writes)
-		}
-		if sum := uint64(m.gets + m.puts - 50); r.All.Count > sum || r.All.Count < sum/8 {
-			t.Errorf("got %d operations measured, the server saw %d", r.All.Count, sum)
-		}
+		assert.NotZero(t, r.Reads.Count)
+		assert.NotZero(t, r.Writes.Count)
+		assert.Zero(t, r.All.Failed())
+		assert.Zero(t, r.Reads.Misses)
+		assert.Equal(t, r.Reads.Count+r.Writes.Count, r.All.Count)
+		sum := uint64(m.gets + m.puts - 50)
+		assert.LessOrEqual(t, r.All.Count, sum)
+		assert.GreaterOrEqual(t, r.All.Count, sum/8)
 		if share := float64(r.Reads.Count) / float64(r.All.Count); share < 0.35 || share > 0.65 {
 			t.Errorf("got %.2f of reads, want about 0.5", share)
 		}
@@ -163,9 +162,7 @@ func TestOpenLoopChargesStalls(t *testing.T) {
 		Nodes: []string{url}, Connections: 2, Rate: 500, Keys: 10, Warmup: -1,
 		Duration: time.Second,
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if due := r.All.Count + r.Unsent; due < 495 || due > 505 || r.All.Count < 100 {
 		// The number of unsent requests depends on the machine.
 		t.Errorf("got %d operations and %d unsent, want about 500 together", r.All.Count, r.Unsent)
@@ -187,12 +184,11 @@ func TestOpenLoopReportsUnsentRequests(t *testing.T) {
 		Nodes: []string{url}, Connections: 1, Rate: 5000, Keys: 10, Warmup: -1,
 		Duration: 300 * time.Millisecond,
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if due := r.Unsent + r.All.Count; due < 1400 || due > 1600 || r.Unsent < 500 {
-		t.Errorf("got %d sent and %d unsent, want 1500 together and most of them unsent", r.All.Count, r.Unsent)
-	}
+	require.NoError(t, err)
+	due := r.Unsent + r.All.Count
+	assert.GreaterOrEqual(t, due, uint64(1400))
+	assert.LessOrEqual(t, due, uint64(1600))
+	assert.GreaterOrEqual(t, r.Unsent, uint64(500))
 }
 
 // A sleep that is interrupted by a signal does not send a request early, which would understate its
@@ -218,21 +214,19 @@ func TestErrorsAreCounted(t *testing.T) {
 		Nodes: []string{url}, Connections: 2, Keys: 10, Warmup: -1,
 		Duration: 100 * time.Millisecond,
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if r.All.Count != 0 || r.Writes.Errors["overloaded"] == 0 ||
-		r.All.Failed() != r.Writes.Errors["overloaded"] {
-		t.Errorf("got %+v, want overloaded only", r.All)
-	}
+	require.NoError(t, err)
+	assert.Zero(t, r.All.Count)
+	assert.NotZero(t, r.Writes.Errors["overloaded"])
+	assert.Equal(t, r.Writes.Errors["overloaded"], r.All.Failed())
 	m.refuse.Store(0)
 	r, err = Run(context.Background(), Config{
 		Nodes: []string{url}, Connections: 2, Keys: 10, ReadPercent: 100, Warmup: -1,
 		Duration: 100 * time.Millisecond,
 	})
-	if err != nil || r.Reads.Misses == 0 || r.Reads.Misses != r.Reads.Count || r.All.Failed() != 0 {
-		t.Errorf("got %+v %v, want misses only", r.Reads, err)
-	}
+	require.NoError(t, err)
+	assert.NotZero(t, r.Reads.Misses)
+	assert.Equal(t, r.Reads.Count, r.Reads.Misses)
+	assert.Zero(t, r.All.Failed())
 }
 
 // If writes cannot succeed at all, the remaining keys are not tried.
@@ -243,11 +237,9 @@ func TestLoadStopsIfWritesCannotSucceed(t *testing.T) {
 		Nodes: []string{url}, Connections: 2, Keys: 1000, Load: true, Warmup: -1,
 		Duration: time.Minute,
 	})
-	if err == nil || !strings.Contains(err.Error(), "overloaded:") ||
-		r.LoadFailed["overloaded"] > 4 ||
-		m.puts > 4 {
-		t.Errorf("got %v after %d writes, failed %v", err, m.puts, r.LoadFailed)
-	}
+	require.ErrorContains(t, err, "overloaded:")
+	assert.LessOrEqual(t, r.LoadFailed["overloaded"], uint64(4))
+	assert.LessOrEqual(t, m.puts, 4)
 }
 
 // TestLostConnections closes every third connection, as a failing node would. The run continues.
@@ -263,12 +255,9 @@ func TestLostConnections(t *testing.T) {
 		Nodes: []string{url}, Connections: 2, Keys: 10, Warmup: -1,
 		Duration: 200 * time.Millisecond,
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if r.All.Count == 0 || r.All.Errors["connection_lost"] == 0 {
-		t.Errorf("got %+v, want both successes and lost connections", r.All)
-	}
+	require.NoError(t, err)
+	assert.NotZero(t, r.All.Count)
+	assert.NotZero(t, r.All.Errors["connection_lost"])
 }
 
 func TestInterrupt(t *testing.T) {
@@ -283,9 +272,10 @@ func TestInterrupt(t *testing.T) {
 	r, err := Run(ctx, Config{
 		Nodes: []string{url}, Connections: 2, Keys: 10, Warmup: -1, Duration: time.Hour,
 	})
-	if err != nil || !r.Interrupted || r.All.Count < 40 || r.All.Failed() != 0 {
-		t.Errorf("got %+v interrupted %v %v, want the 50 operations until then", r.All, r.Interrupted, err)
-	}
+	require.NoError(t, err)
+	assert.True(t, r.Interrupted, "r.Interrupted")
+	assert.GreaterOrEqual(t, r.All.Count, uint64(40))
+	assert.Zero(t, r.All.Failed())
 }
 
 func TestBadConfigs(t *testing.T) {
@@ -325,17 +315,16 @@ func TestDistributions(t *testing.T) {
 		}
 		counts[kind] = count
 	}
-	if low, high := slices.Min(counts[Uniform]), slices.Max(counts[Uniform]); low < 100 ||
-		high > 320 {
-		t.Errorf("uniform: got %d to %d of one key, want about 200", low, high)
-	}
+	low, high := slices.Min(counts[Uniform]), slices.Max(counts[Uniform])
+	assert.GreaterOrEqual(t, low, 100, "uniform")
+	assert.LessOrEqual(t, high, 320, "uniform")
 	// The first rank has 1/7.25 of all draws, the second half as many.
-	if got := counts[Zipf][0]; got < 26_000 || got > 29_000 {
-		t.Errorf("zipf: got %d of the first key, want about 27,600", got)
-	}
-	if got := counts[Zipf][1]; got < 12_500 || got > 15_000 {
-		t.Errorf("zipf: got %d of the second key, want about 13,700", got)
-	}
+	got := counts[Zipf][0]
+	assert.GreaterOrEqual(t, got, 26_000, "zipf")
+	assert.LessOrEqual(t, got, 29_000, "zipf")
+	got = counts[Zipf][1]
+	assert.GreaterOrEqual(t, got, 12_500, "zipf")
+	assert.LessOrEqual(t, got, 15_000, "zipf")
 	if got := counts[Latest][keys-1]; got < 26_000 {
 		t.Errorf("latest: got %d of the newest key, want about 27,600", got)
 	}

@@ -14,6 +14,9 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // fakeVariable makes this test binary act as a node instead of running tests.
@@ -66,20 +69,14 @@ func fakes(t *testing.T, roles ...string) []*Process {
 		t.Skip("SKIPPED: needs the signals of Unix")
 	}
 	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	all, err := Loopback(self, t.TempDir(), "proc", len(roles))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i, p := range all {
 		p.Env = []string{fakeVariable + "=" + roles[i]}
 	}
 	t.Cleanup(func() {
-		if err := KillAll(all); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, KillAll(all))
 	})
 	return all
 }
@@ -104,12 +101,8 @@ func TestLifecycle(t *testing.T) {
 	}
 	start := func() {
 		t.Helper()
-		if err := p.Start(); err != nil {
-			t.Fatal(err)
-		}
-		if err := p.WaitReady(within(t, 20*time.Second)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, p.Start())
+		require.NoError(t, p.WaitReady(within(t, 20*time.Second)))
 		if !p.Running() || p.Paused() {
 			t.Error("it is ready and does not run")
 		}
@@ -134,19 +127,15 @@ func TestLifecycle(t *testing.T) {
 	if err := p.Resume(); err != nil || p.Paused() {
 		t.Errorf("resume: %v", err)
 	}
-	if err := p.WaitReady(within(t, 20*time.Second)); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, p.WaitReady(within(t, 20*time.Second)))
 	if err := p.Kill(); err != nil || p.Running() {
 		t.Errorf("kill: %v", err)
 	}
-	if code, err := p.Wait(time.Second); code != -1 || err != nil {
-		t.Errorf("killed: exit code %d, %v, want -1", code, err)
-	}
+	code, err := p.Wait(time.Second)
+	require.NoError(t, err, "killed")
+	assert.Equal(t, -1, code, "killed")
 	start()
-	if err := p.Pause(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, p.Pause())
 	if err := p.Stop(20 * time.Second); err == nil ||
 		!strings.Contains(err.Error(), "exit code 5") ||
 		p.Running() || p.Paused() {
@@ -161,9 +150,7 @@ func TestStartAllFails(t *testing.T) {
 	for role, want := range map[string]string{"bad": "hello from n2", "late": "503"} {
 		all := fakes(t, "good", role)
 		err := StartAll(within(t, 3*time.Second), all)
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: got %v, want an error with %q", role, err, want)
-		}
+		assert.ErrorContains(t, err, want, role)
 		if slices.ContainsFunc(all, (*Process).Running) {
 			t.Errorf("%s: something runs still", role)
 		}
@@ -174,18 +161,12 @@ func TestStartAllFails(t *testing.T) {
 func TestStopAll(t *testing.T) {
 	t.Parallel()
 	all := fakes(t, "good", "deaf", "good")
-	if err := StartAll(within(t, 20*time.Second), all); err != nil {
-		t.Fatal(err)
-	}
-	if err := all[2].Kill(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, StartAll(within(t, 20*time.Second), all))
+	require.NoError(t, all[2].Kill())
 	err := StopAll(all, 2*time.Second)
-	if err == nil ||
-		!strings.Contains(err.Error(), "n1 was asked to stop and ended with exit code 5") ||
-		!strings.Contains(err.Error(), "n2 has not ended") || strings.Contains(err.Error(), "n3") {
-		t.Errorf("got %v, want errors of n1 and n2", err)
-	}
+	require.ErrorContains(t, err, "n1 was asked to stop and ended with exit code 5")
+	assert.ErrorContains(t, err, "n2 has not ended")
+	assert.NotContains(t, err.Error(), "n3")
 	if all[0].Running() || !all[1].Running() {
 		t.Error("n1 runs, or n2 does not")
 	}
@@ -196,22 +177,16 @@ func TestAddNode(t *testing.T) {
 	all := fakes(t, "good", "good")
 	all[0].Args = []string{"--more", "flags"}
 	third, err := NewNode(all[0], 3)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	all = append(all, third)
 	t.Cleanup(func() {
-		if err := third.Kill(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, third.Kill())
 	})
 	if got, want := third.Join, all[0].Join; !slices.Equal(got, want) || third.Name != "n3" ||
 		third.Data == all[0].Data || third.Cluster != all[0].Cluster {
 		t.Errorf("%+v beside %+v", third.Spec, all[0].Spec)
 	}
-	if err := StartAll(within(t, 20*time.Second), all); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, StartAll(within(t, 20*time.Second), all))
 	if got, want := third.LogTail(1), "hello from n3 more flags setting  own "; got != want {
 		t.Errorf("last line %q, want %q", got, want)
 	}
@@ -220,13 +195,9 @@ func TestAddNode(t *testing.T) {
 		t.Error("the flags are shared")
 	}
 	alone, err := Loopback(all[0].Binary, t.TempDir(), "proc", 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	second, err := NewNode(alone[0], 2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if len(second.Join) != 1 {
 		t.Errorf("it joins %v, want the one that was alone", second.Join)
 	}
@@ -235,17 +206,13 @@ func TestAddNode(t *testing.T) {
 // Start fails if the port is in use, because the other node would respond in place of this process.
 func TestStartNeedsItsPorts(t *testing.T) {
 	other, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer other.Close()
 	for i := range 3 {
 		p := fakes(t, "good")[0]
 		*[]*int{&p.HTTP, &p.Peer, &p.Gossip}[i] = other.Addr().(*net.TCPAddr).Port
 		p.Host = "127.0.0.1"
-		if err := p.Start(); err == nil || !strings.Contains(err.Error(), "in use") {
-			t.Errorf("port %d is another's: got %v, want that it is in use", i, err)
-		}
+		assert.ErrorContains(t, p.Start(), "in use", "port %d is another's", i)
 	}
 }
 
@@ -261,9 +228,7 @@ func TestLogTailKeepsTheCauseOfACrash(t *testing.T) {
 		},
 	} {
 		p := New(Spec{Log: filepath.Join(t.TempDir(), "log")})
-		if err := os.WriteFile(p.Log, []byte(test.log), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(p.Log, []byte(test.log), 0o600))
 		if got := p.LogTail(2); got != test.want {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
 		}

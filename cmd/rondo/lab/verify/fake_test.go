@@ -18,6 +18,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/internal/pipeline"
@@ -165,9 +167,7 @@ func newFake(t *testing.T, bug string) *fake {
 	t.Cleanup(func() {
 		close(f.healing)
 		for _, s := range f.servers {
-			if err := s.Close(); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, s.Close())
 		}
 		f.requests.Wait()
 	})

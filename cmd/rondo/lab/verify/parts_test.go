@@ -14,6 +14,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
@@ -44,9 +47,9 @@ func TestOutcome(t *testing.T) {
 		{"cannot be read", check.Put, errors.New("decode answer"), check.Unknown, false},
 		{"a read refused", check.Read, failed(503, "", ""), check.Fail, false},
 	} {
-		if got, next := outcomeOf(test.kind, test.err); got != test.want || next != test.next {
-			t.Errorf("%s: got %s %v, want %s %v", test.name, got, next, test.want, test.next)
-		}
+		got, next := outcomeOf(test.kind, test.err)
+		assert.Equal(t, test.want, got, test.name)
+		assert.Equal(t, test.next, next, test.name)
 	}
 }
 
@@ -66,15 +69,15 @@ func TestValue(t *testing.T) {
 			t.Errorf("%s of another key: got %q", data, by)
 		}
 		for i := range data {
-			if by, got := decodeValue("k", data[:i]); by == "c1-3" || len(got) > 0 {
-				t.Errorf("cut at %d: got %q %q", i, by, got)
-			}
+			by, got := decodeValue("k", data[:i])
+			assert.NotEqual(t, "c1-3", by, "cut at %d", i)
+			assert.Empty(t, got, "cut at %d", i)
 			for bit := range 8 {
 				bad := bytes.Clone(data)
 				bad[i] ^= 1 << bit
-				if by, got := decodeValue("k", bad); by == "c1-3" || len(got) > 0 {
-					t.Errorf("%s: got %q %q", bad, by, got)
-				}
+				by, got := decodeValue("k", bad)
+				assert.NotEqual(t, "c1-3", by, bad)
+				assert.Empty(t, got, bad)
 			}
 		}
 	}
@@ -98,10 +101,10 @@ func TestLevels(t *testing.T) {
 		{client.Options{R: "nonsense"}, 3, 0, 2, 2, false, "proves nothing"},
 	} {
 		l := newQuorumSizes(test.o, b, test.n)
-		if l.reads != test.r || l.writes != test.w || l.durable != test.dw ||
-			l.quorumsOverlap() != test.strict {
-			t.Errorf("%s: got %+v", test.description, l)
-		}
+		assert.Equal(t, test.r, l.reads, test.description)
+		assert.Equal(t, test.w, l.writes, test.description)
+		assert.Equal(t, test.dw, l.durable, test.description)
+		assert.Equal(t, test.strict, l.quorumsOverlap(), test.description)
 	}
 }
 
@@ -124,9 +127,9 @@ func TestConfig(t *testing.T) {
 		}
 	}
 	c := Config{Nodes: []string{"http://n1:7070"}}
-	if err := c.Validate(); err != nil || c.Names != nil {
-		t.Errorf("got %v and a changed configuration %+v", err, c)
-	}
+	err := c.Validate()
+	require.NoError(t, err)
+	assert.Nil(t, c.Names)
 }
 
 // The number of keys is bounded: it grows far slower than the operations.
@@ -145,9 +148,9 @@ func TestKeys(t *testing.T) {
 			names[p.pick(random).name] = true
 		}
 		all := p.allPickedKeys()
-		if len(all) != len(names) || len(all) > most || len(all) < 100 {
-			t.Errorf("%s: got %d keys of %d picked, want at most %d", w, len(all), len(names), most)
-		}
+		require.Len(t, all, len(names), w)
+		require.LessOrEqual(t, len(all), most, w)
+		assert.GreaterOrEqual(t, len(all), 100, w)
 	}
 	k := key{name: "k", isSet: true}
 	adds := 0
@@ -202,14 +205,12 @@ func TestNoNodeResponds(t *testing.T) {
 		}
 		for _, limit := range []time.Duration{time.Second, time.Hour} {
 			v, err := New(f.config())
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
 			began := time.Now()
-			if err := v.Prepare(ctx); err == nil || time.Since(began) > setupTimeout+time.Second {
-				t.Errorf("got %v after %v", err, time.Since(began))
-			}
+			err = v.Prepare(ctx)
+			require.Error(t, err)
+			assert.LessOrEqual(t, time.Since(began), setupTimeout+time.Second)
 			cancel()
 			if _, err := v.Finish(t.Context()); err == nil {
 				t.Error("finished what never began")
@@ -236,9 +237,9 @@ func TestAllNodesDown(t *testing.T) {
 				f.setDown(i, false)
 			}
 		})
-		if n := r.Summary.Ops; n > 4000 || len(r.Report.Violations) > 0 {
-			t.Errorf("got %d operations, %v", n, r.Report)
-		}
+		n := r.Summary.Ops
+		assert.LessOrEqual(t, n, 4000)
+		assert.Empty(t, r.Report.Violations)
 	})
 }
 
@@ -247,13 +248,9 @@ func TestBucketThatDrops(t *testing.T) {
 		f := newFake(t, "")
 		f.settings.Resolve = "lww"
 		v, err := New(f.config())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer v.Close()
-		if err := v.Prepare(t.Context()); err == nil || !strings.Contains(err.Error(), "automatically") {
-			t.Errorf("got %v", err)
-		}
+		assert.ErrorContains(t, v.Prepare(t.Context()), "automatically")
 	})
 }
 
@@ -282,22 +279,17 @@ func TestBucketSetupFails(t *testing.T) {
 				config := f.config()
 				config.Workloads = test.workloads
 				v, err := New(config)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				defer v.Close()
 
 				err = v.Prepare(t.Context())
 				if test.wantSkipped {
 					events := fmt.Sprint(v.recorder.allEvents())
-					if err != nil || !strings.Contains(events, "skipping the workload counters") {
-						t.Errorf("got %v and the events %s, want the workload skipped", err, events)
-					}
+					require.NoError(t, err)
+					assert.Contains(t, events, "skipping the workload counters")
 					return
 				}
-				if err == nil || !strings.Contains(err.Error(), "workload counters") {
-					t.Fatalf("got %v, want an error that names the workload", err)
-				}
+				require.ErrorContains(t, err, "workload counters")
 				if err := v.GenerateLoad(t.Context()); err == nil {
 					t.Error("the load ran without its buckets")
 				}
@@ -316,22 +308,14 @@ func TestDeniedRequestEndsTheLoad(t *testing.T) {
 			return 0, ""
 		}
 		v, err := New(f.config())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer v.Close()
-		if err := v.Prepare(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, v.Prepare(t.Context()))
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		err = v.GenerateLoad(ctx)
-		if err == nil || !strings.Contains(err.Error(), "write access to bucket verify-counters") {
-			t.Errorf("got %v, want an error that names the bucket", err)
-		}
-		if ctx.Err() != nil {
-			t.Error("the load ran for its whole duration")
-		}
+		assert.ErrorContains(t, err, "write access to bucket verify-counters")
+		assert.NoError(t, ctx.Err(), "the load ran for its whole duration")
 	})
 }
 
@@ -340,18 +324,12 @@ func TestEndedEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t, "mute replica")
 		v, err := New(f.config())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer v.Close()
-		if err := v.Prepare(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, v.Prepare(t.Context()))
 		load, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
-		if err := v.GenerateLoad(load); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, v.GenerateLoad(load))
 		finish, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
 		r, err := v.Finish(finish)

@@ -10,6 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/internal/test/effort"
 )
@@ -18,13 +21,9 @@ import (
 func trial(t *testing.T, c Config, load time.Duration, meanwhile func(v *Verifier)) *Result {
 	t.Helper()
 	v, err := New(c)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer v.Close()
-	if err := v.Prepare(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, v.Prepare(t.Context()))
 	ctx, cancel := context.WithTimeout(t.Context(), load)
 	defer cancel()
 	var faults sync.WaitGroup
@@ -32,14 +31,10 @@ func trial(t *testing.T, c Config, load time.Duration, meanwhile func(v *Verifie
 	if meanwhile != nil {
 		faults.Go(func() { meanwhile(v) })
 	}
-	if err := v.GenerateLoad(ctx); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, v.GenerateLoad(ctx))
 	faults.Wait()
 	r, err := v.Finish(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return r
 }
 
@@ -96,9 +91,10 @@ func TestPass(t *testing.T) {
 					}
 				})
 				t.Logf("%s: %v, converged in %v\n%+v", r.Verdict(), r.Report, r.ConvergedIn, r.Summary)
-				if r.Verdict() != "PASS" || !r.Converged || !r.Strict || len(r.NotRead) > 0 {
-					t.Errorf("got %s %v", r.Verdict(), rules(r))
-				}
+				assert.Equal(t, "PASS", r.Verdict())
+				assert.True(t, r.Converged, "r.Converged")
+				assert.True(t, r.Strict, "r.Strict")
+				assert.Empty(t, r.NotRead)
 				standins, expiring := 0, 0
 				for _, o := range r.History {
 					standins += o.Fallbacks

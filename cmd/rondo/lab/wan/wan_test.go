@@ -6,6 +6,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func must[T any](value T, err error) T {
@@ -41,9 +44,9 @@ func TestStream(t *testing.T) {
 		must(io.WriteString(sender, "c"))
 		sender.Close()
 		rest := string(must(io.ReadAll(receiver)))
-		if took := time.Since(began); rest != "c" || took != time.Minute {
-			t.Errorf("across a cut of a minute: got %q after %v, want c when it ends", rest, took)
-		}
+		took := time.Since(began)
+		assert.Equal(t, "c", rest, "across a cut of a minute")
+		assert.Equal(t, time.Minute, took, "across a cut of a minute")
 	})
 }
 
@@ -70,7 +73,6 @@ func TestRelays(t *testing.T) {
 	must(io.WriteString(sender, "ping"))
 	buffer := make([]byte, 16)
 	n, _, err := socket.ReadFrom(buffer)
-	if err != nil || string(buffer[:n]) != "ping" {
-		t.Errorf("UDP: got %q, %v, want ping", buffer[:n], err)
-	}
+	require.NoError(t, err, "UDP")
+	assert.Equal(t, "ping", string(buffer[:n]), "UDP")
 }
