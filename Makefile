@@ -114,7 +114,7 @@ test-system: e2e faults dynamodb openapi deploy-test browser ## level 3: real pr
 
 .PHONY: test-nightly
 test-nightly: ## levels 2 and 3 with the most seeds and the largest data sets; takes hours
-	$(MAKE) test-full test-system RONDO_EFFORT=nightly TIMEOUT=6h RACE_SKIP= SYSTEM_GOMAXPROCS=
+	$(MAKE) test-full test-system RONDO_EFFORT=nightly TIMEOUT=6h RACE_SLOW_TESTS=true SYSTEM_GOMAXPROCS=
 
 .PHONY: soak
 soak: ## mixed workloads under faults for DURATION, with results in bin/soak; needs root, ip, nft
@@ -154,38 +154,7 @@ RACE_PACKAGES = $$($(GO) list ./... | grep -vE '/(deploy|dist|arch|e2e|faults|mu
 RACE_EXEMPT = github.com/golang/snappy github.com/cespare/xxhash/v2 $(addprefix github.com/syndtr/goleveldb/leveldb/,comparer filter iterator journal memdb table)
 RACE_FLAGS  = -race -gcflags=all=-dwarf=false $(RACE_EXEMPT:%=-gcflags=%=-race=false)
 
-# Slow tests whose concurrent code is also covered by other tests. Only test-nightly runs them under
-# the race detector. Each word is a pattern for a name without "Test".
-#
-# Models, and tests of one goroutine with much data or many crash points:
-SLOW_UNDER_RACE := (.*Match|.*Matches|Leftovers|Collect|RingChanges)?Model ModelAgreesInEveryRun Rules \
-	AnyDamageAtRestHeals SalvageSurvivesCrashes NoAcknowledgedWriteIsLostToPowerLoss \
-	RecoveryBeforeThePartitionCount SearchesMatchSortedList SearchesWhereValuesMerge BucketsComeAndGo \
-	BucketsAreTooMany GroupsAreSpreadOverTheNodes RefusedBodyIsDropped LargestItems PagingRules
-# Variants of histories that do run under the race detector:
-SLOW_UNDER_RACE += RingHistoriesOfOtherQuorums SloppyRingHistories SlowNeighbour ExchangeOverABadNetwork
-# Nodes in real time:
-SLOW_UNDER_RACE += BackupAndRestore LostJournal RemovedDatabase DamagedTablesOfOneNode \
-	SecretIsReplacedUnderLoad EverydayTasks RestoreRecreatesATable
-# Simulated clusters. TestSimulation runs the same code:
-SLOW_UNDER_RACE += Rejoin(Keeps|Saves).* EmptyRefoundedRingRejoins
-SLOW_UNDER_RACE += Scripts Regions Operations RingCrashAtEachStep ForcedFailover LagDuringPartition DeadNodesAreNoLag \
-	LagIsUnknownAfterRestartInPartition LocalRequestsStayInTheirRegion ReadReplicaIsCutOff \
-	RegionOutageIsReported ThreePrimaryRegions FirstLocalWriteToABucketDuringAPartition \
-	RepeatedPromotionNamesTheChangeUnderWay FastClockDoesNotDropAConcurrentWrite \
-	CoordinatorWithASlowClockDoesNotReviveASession RenewedDocumentKeepsConcurrentWrites \
-	RemovedNodeDoesNotBringBackDeletedFields ExpiredSiblingKeepsItsRemovals CopyReplacesOnlyWithOverwrite \
-	ManyExpiredRegistersAreDeleted FirstAttemptsAreNotRefused UnhealthyLeaderIsReplaced \
-	ReplayReturnsTheOriginalResult LockDoesNotStarveWaiters LockWaitsThroughAnOutage \
-	LocksWorkOnceTheClocksAreRightAgain ListingShowsLeasesThatAreHeld RollingRestartFailsNoRequest GoldenCluster \
-	ChangeWithoutMajoritySyncsRegisters CancelKeepsWaivers FailoverPlanNamesFormerMembers \
-	AdviceMatchesTheTruth ReadsThatCannotBeComparedAreNotSampled \
-	Large(Metric|Gossip|Listing|Unrelated|Zone|Serves).*
-
-space := $() $()
-RACE_SKIP ?= ^Test($(subst $(space),|,$(strip $(SLOW_UNDER_RACE))))$$|^TestReferenceModel$$/seed=[2-578]|^TestInterruptedForcedFailover$$/^(only|all_have_promised)
-
-RACE = RONDO_EFFORT=quick GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 $(GO) test $(RACE_FLAGS) -vet=off -p 3 -timeout $(TIMEOUT) -skip '$(RACE_SKIP)' $(RACE_PACKAGES)
+RACE = RONDO_EFFORT=quick GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 $(GO) test $(RACE_FLAGS) -vet=off -p 3 -timeout $(TIMEOUT) $(RACE_PACKAGES)
 
 # CI calls this early, to compile while the system tests wait.
 .PHONY: race-compile

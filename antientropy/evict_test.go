@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -326,6 +327,7 @@ func TestNodeThatWasAwayThroughChanges(t *testing.T) {
 // With random replicas on random nodes and failing messages, every owner eventually has all
 // versions, and no other node has any.
 func TestLeftoversModel(t *testing.T) {
+	race.SkipSlow(t)
 	t.Parallel()
 	for seed := range effort.Pick[uint64](2, 20) {
 		synctest.Test(t, func(t *testing.T) {

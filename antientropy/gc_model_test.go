@@ -13,6 +13,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -513,6 +514,7 @@ func (w *collectModel) play(steps int) error {
 // garbage collection rounds, with lost, delayed and duplicated messages, crashes, downtime and disk
 // rollbacks.
 func TestCollectModel(t *testing.T) {
+	race.SkipSlow(t)
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		nodes, seed, steps := rapid.IntRange(3, 5).Draw(rt, "nodes"),

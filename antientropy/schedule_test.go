@@ -18,6 +18,7 @@ import (
 	"github.com/rondodb/rondo/antientropy/gc"
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -213,6 +214,7 @@ func TestEqualMeansBothHoldEverythingUnderLoad(t *testing.T) {
 
 // Nodes converge although messages are lost, duplicated, delayed or rejected.
 func TestExchangeOverABadNetwork(t *testing.T) {
+	race.SkipSlow(t)
 	for seed := range uint64(3) {
 		synctest.Test(t, func(t *testing.T) {
 			nodes := newNodes(t, 64, 3, nil)

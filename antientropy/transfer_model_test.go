@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -353,6 +354,7 @@ func (w *ringModel) settleRing() error {
 // write is lost, no delete is undone, all final owners are equal, and no other node stores
 // anything.
 func TestRingChangesModel(t *testing.T) {
+	race.SkipSlow(t)
 	t.Parallel()
 	seeds := effort.Pick[uint64](1, 24)
 	changes := 0

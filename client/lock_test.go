@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // register is a fake node with a single linearizable key.
@@ -217,6 +218,7 @@ func TestLockWithinContext(t *testing.T) {
 
 // The first attempt acquires the lock, but its response is lost in an outage.
 func TestLockWaitsThroughAnOutage(t *testing.T) {
+	race.SkipSlow(t)
 	for _, test := range []struct {
 		outage time.Duration
 		token  uint64

@@ -12,6 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // The goroutines of memberlist and goleveldb stop on their own, within their timeouts.
@@ -30,6 +31,7 @@ func TestMain(m *testing.M) {
 // Tests the rules of the API at their boundaries, and validates every request and response against
 // the OpenAPI document.
 func TestRules(t *testing.T) {
+	race.SkipSlow(t)
 	f := newReplica(t)
 	const largest = 4 << 20
 	url, _ := serve(t, f, func(c *Config) {

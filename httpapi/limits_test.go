@@ -20,6 +20,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -237,6 +238,7 @@ func TestWriteOfDisconnectedClient(t *testing.T) {
 // Many clients read the response only after they have sent the whole body. They must get it even if
 // the body was rejected.
 func TestRefusedBodyIsDropped(t *testing.T) {
+	race.SkipSlow(t)
 	url, _ := serve(t, newReplica(t), nil)
 	c, err := net.Dial("tcp", strings.TrimPrefix(url, "http://"))
 	require.NoError(t, err)

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/storage"
 )
 
@@ -133,6 +134,7 @@ func TestContextFromBeforeADelete(t *testing.T) {
 // F32: bits flip in one node's tables. The node never returns corrupt data or a false "not found":
 // every key reads correctly through every node.
 func TestDamagedTablesOfOneNode(t *testing.T) {
+	race.SkipSlow(t)
 	t.Parallel()
 	c := startThreeNodes(t)
 	const keys = 120
@@ -193,6 +195,7 @@ func TestDamagedTablesOfOneNode(t *testing.T) {
 // F26, F36: a node is killed and its database is deleted. After the restart it is treated as
 // neither new nor healthy: its empty replicas do not count in read quorums, and they are rebuilt.
 func TestRemovedDatabase(t *testing.T) {
+	race.SkipSlow(t)
 	t.Parallel()
 	c := startThreeNodes(t)
 	if status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/b/k0?w=all", "1"); status != 200 {

@@ -17,6 +17,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // program is an application that uses the cluster over plain HTTP, following the documentation.
@@ -134,6 +136,7 @@ func (p program) lock(name string) (token string, unlock func()) {
 
 // Common application patterns work correctly with many concurrent clients.
 func TestEverydayTasks(t *testing.T) {
+	race.SkipSlow(t)
 	t.Parallel()
 	c := startThreeNodes(t)
 	for name, task := range map[string]func(program){

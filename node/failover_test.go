@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // mixedLoad has a client read and write until the returned function is called. It counts the results
@@ -82,6 +83,7 @@ func TestClientFailsOver(t *testing.T) {
 }
 
 func TestRollingRestartFailsNoRequest(t *testing.T) {
+	race.SkipSlow(t)
 	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
 		a.createBucket("merge", mergeSettings)
 		stop := a.mixedLoad(a.client().Prefer(0), 0)
@@ -115,6 +117,7 @@ func TestLockContextLimitsOnlyTheWait(t *testing.T) {
 }
 
 func TestLockWaitsThroughAnOutage(t *testing.T) {
+	race.SkipSlow(t)
 	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
 		a.do("crash all for 10s")
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -127,6 +130,7 @@ func TestLockWaitsThroughAnOutage(t *testing.T) {
 
 // Four programs take a lock again as soon as they have released it.
 func TestLockDoesNotStarveWaiters(t *testing.T) {
+	race.SkipSlow(t)
 	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
 		ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
 		defer cancel()

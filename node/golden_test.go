@@ -21,6 +21,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/internal/test/golden"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -31,6 +32,7 @@ import (
 // The expectations in this file hold for all releases. Those for a new feature must be skipped for the
 // releases that lack it.
 func TestGoldenCluster(t *testing.T) {
+	race.SkipSlow(t)
 	t.Parallel()
 	startSignalHandling()
 	output := golden.Output(t)

@@ -11,11 +11,13 @@ import (
 
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 const takeOne = `{"left":{"$add":-1}}`
 
 func TestReplayReturnsTheOriginalResult(t *testing.T) {
+	race.SkipSlow(t)
 	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
 		draw := func(id string) apiResponse {
 			return a.ok("n1", "PATCH", "kv/b/invoice?return=value", `{"n":{"$add":1}}`, "Idempotency-Key", id)
@@ -50,6 +52,7 @@ func TestReplayReturnsTheOriginalResult(t *testing.T) {
 // Neither a client with a fast clock nor a busy key makes other clients' first attempts fail, even
 // if those spend 100 ms in transit.
 func TestFirstAttemptsAreNotRefused(t *testing.T) {
+	race.SkipSlow(t)
 	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
 		take := func(made time.Time) string {
 			return a.call("n1", "PATCH", "kv/b/tea", takeOne, "Idempotency-Key", uuidAt(made)).summary()
@@ -67,6 +70,7 @@ func TestFirstAttemptsAreNotRefused(t *testing.T) {
 
 // All clocks are a day ahead for a moment, and tombstones are collected in that moment.
 func TestLocksWorkOnceTheClocksAreRightAgain(t *testing.T) {
+	race.SkipSlow(t)
 	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
 		a.do("puts n1 session 50 one ttl=30m", "clock n1 +24h", "clock n2 +24h", "clock n3 +24h", "wait 10s", "heal")
 		var results histogram

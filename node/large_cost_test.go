@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -87,6 +88,7 @@ func (c *large) keyNotOn(h *simHost, number int) string {
 
 // The count includes what a node adds once it has called every peer in every class, with every outcome.
 func TestLargeMetricSeries(t *testing.T) {
+	race.SkipSlow(t)
 	inLarge(t, func(t *testing.T, c *large) {
 		c.each("PUT", 20)
 		c.each("GET", 20)
@@ -126,6 +128,7 @@ func TestLargeMetricSeries(t *testing.T) {
 
 // The limit is the same for every cluster size.
 func TestLargeGossipAfterASetting(t *testing.T) {
+	race.SkipSlow(t)
 	inLarge(t, func(t *testing.T, c *large) {
 		sent := func() (gossip, peer int) {
 			for _, h := range c.up() {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -35,6 +36,7 @@ func (c *large) fill(keys int) {
 // TestLargeListingAsksFewNodes counts the calls for pages of 100 keys. With 256 partitions, the bucket
 // has 100,000 keys.
 func TestLargeListingAsksFewNodes(t *testing.T) {
+	race.SkipSlow(t)
 	inLarge(t, func(t *testing.T, c *large) {
 		keys := 2000
 		if c.partitions == 256 {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -65,6 +66,7 @@ func (c *large) checkNoRemoval(reason string) {
 }
 
 func TestLargeUnrelatedNodeRestartsBesideADeadOne(t *testing.T) {
+	race.SkipSlow(t)
 	inLarge(t, func(t *testing.T, c *large) {
 		c.each("PUT", 30)
 		dead, apart := c.loseOne()
@@ -148,6 +150,7 @@ func TestLargeMemberThatDiesDuringAChangeIsRemoved(t *testing.T) {
 }
 
 func TestLargeZoneOutageRemovesNoMember(t *testing.T) {
+	race.SkipSlow(t)
 	inLarge(t, func(t *testing.T, c *large) {
 		zone := slices.DeleteFunc(c.up(), func(h *simHost) bool { return h.zone != "z2" })
 		c.lose(zone...)

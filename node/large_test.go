@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // The TestLarge tests check what must hold in a large cluster. By default they run with 12 nodes
@@ -157,6 +159,7 @@ func (c *large) sharePartition(a, b *simHost) bool {
 
 // TestLargeServesWithADeadMember checks that reads and writes do not depend on any one member.
 func TestLargeServesWithADeadMember(t *testing.T) {
+	race.SkipSlow(t)
 	inLarge(t, func(t *testing.T, c *large) {
 		c.each("PUT", 20)
 		c.loseOne()

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -33,6 +34,7 @@ func (a *apiTest) addFor(d time.Duration, path string, nodes ...string) (*histog
 // The leader n1 still responds, but cannot do its work. Two of three replicas are healthy, so
 // writes must be fast again after a few seconds.
 func TestUnhealthyLeaderIsReplaced(t *testing.T) {
+	race.SkipSlow(t)
 	for name, fault := range map[string]struct {
 		script []string
 		nodes  []string // the nodes that clients connect to
@@ -76,6 +78,7 @@ func TestSlowNodeDoesNotDeposeTheLeader(t *testing.T) {
 
 // The leader's clock decides when a value expires, for listings as for reads.
 func TestListingShowsLeasesThatAreHeld(t *testing.T) {
+	race.SkipSlow(t)
 	withBucket(t, linearizableSettings, func(t *testing.T, a *apiTest) {
 		path := "kv/b/" + a.keyOf("b", "n1")
 		a.do("clock n1 -12s")
@@ -91,6 +94,7 @@ func TestListingShowsLeasesThatAreHeld(t *testing.T) {
 }
 
 func TestManyExpiredRegistersAreDeleted(t *testing.T) {
+	race.SkipSlow(t)
 	const keys = 500
 	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
 		a.createBucket("b", `{"consistency":"linearizable","group":"/"}`)

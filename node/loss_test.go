@@ -14,12 +14,14 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/storage"
 )
 
 // A node whose journal was deleted while it was down reports that it is recovering and does not
 // count in read quorums. It is rebuilt from the other replicas, and serves requests.
 func TestLostJournal(t *testing.T) {
+	race.SkipSlow(t)
 	t.Parallel()
 	c := startThreeNodes(t)
 	const keys = 200

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -132,6 +133,7 @@ func TestOneWrongClockDoesNotDecideAboutExpiry(t *testing.T) {
 // A member is partitioned away and removed. It accepts a PATCH before or after the others garbage
 // collect the document's tombstone, and hands the write off when the partition heals.
 func TestRemovedNodeDoesNotBringBackDeletedFields(t *testing.T) {
+	race.SkipSlow(t)
 	withAPI(t, []string{"cluster 4"}, func(t *testing.T, a *apiTest) {
 		a.createBucket("b", mergeSettings)
 		var paths []string
@@ -193,6 +195,7 @@ func TestRemovedCountersAreCollected(t *testing.T) {
 
 // A sibling that has expired still hides what it has removed.
 func TestExpiredSiblingKeepsItsRemovals(t *testing.T) {
+	race.SkipSlow(t)
 	withBucket(t, mergeSettings, func(t *testing.T, a *apiTest) {
 		a.ok("n1", "PATCH", "kv/b/k?w=all", `{"card":"4111","credit":{"$add":500}}`)
 		a.do("split n1 n2 / n3", "wait 10s")
@@ -207,6 +210,7 @@ func TestExpiredSiblingKeepsItsRemovals(t *testing.T) {
 
 // A change survives the expiry of its own version if a concurrent write has renewed the document.
 func TestRenewedDocumentKeepsConcurrentWrites(t *testing.T) {
+	race.SkipSlow(t)
 	withBucket(t, mergeSettings, func(t *testing.T, a *apiTest) {
 		a.ok("n1", "PATCH", "kv/b/k?w=all&ttl=20s", `{"card":"4111"}`)
 		a.do("split n1 n2 / n3", "wait 10s")
@@ -220,6 +224,7 @@ func TestRenewedDocumentKeepsConcurrentWrites(t *testing.T) {
 }
 
 func TestCoordinatorWithASlowClockDoesNotReviveASession(t *testing.T) {
+	race.SkipSlow(t)
 	withBucket(t, mergeSettings, func(t *testing.T, a *apiTest) {
 		a.do("clock n3 -1m")
 		a.ok("n1", "PATCH", "kv/b/s?ttl=1s&w=all", `{"user":"ann"}`)
@@ -235,6 +240,7 @@ func TestCoordinatorWithASlowClockDoesNotReviveASession(t *testing.T) {
 
 // Two concurrent quorum writes, with no network partition. The later expiry must win.
 func TestFastClockDoesNotDropAConcurrentWrite(t *testing.T) {
+	race.SkipSlow(t)
 	withBucket(t, mergeSettings, func(t *testing.T, a *apiTest) {
 		a.ok("n1", "PATCH", "kv/b/k?w=all&ttl=10s", `{"card":"4111"}`)
 		a.do("clock n3 +8s")

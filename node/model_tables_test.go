@@ -16,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // modelTable has a numeric sort key, a global index on the attribute tag, and one whose partition key
@@ -40,6 +41,7 @@ var (
 // TestTablesMatchModel sends the table requests of TestReferenceModel during ring changes and a
 // failover, which that test does not have.
 func TestTablesMatchModel(t *testing.T) {
+	race.SkipSlow(t)
 	effort.Require(t, effort.Full)
 	for i, c := range []struct {
 		name  string

@@ -26,6 +26,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // TestReferenceModel sends random sequential requests at quorum through random nodes, while one
@@ -42,6 +43,9 @@ func TestReferenceModel(t *testing.T) {
 	}
 	for seed := first; seed < first+count; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			if seed%5 != 1 {
+				race.SkipSlow(t)
+			}
 			t.Parallel()
 			simulated(t, func(t *testing.T, s *simulation) {
 				newModelRun(t, s, seed).run()

@@ -20,6 +20,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/quorum/staleness"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -179,6 +180,7 @@ func withinFactorOfTwo(a, b float64) bool { return a <= 2*b && b <= 2*a }
 // The reported staleness is within a factor of two or 0.5 percentage points of the truth, and the
 // reported lag within a factor of two.
 func TestAdviceMatchesTheTruth(t *testing.T) {
+	race.SkipSlow(t)
 	noTick := func(time.Duration) {}
 	states := []struct {
 		name       string
@@ -318,6 +320,7 @@ func TestAdviceAcrossRegions(t *testing.T) {
 
 // The replicas that these reads reach agree with each other, which says nothing about staleness.
 func TestReadsThatCannotBeComparedAreNotSampled(t *testing.T) {
+	race.SkipSlow(t)
 	tests := []struct {
 		name  string
 		setup func(*apiTest)

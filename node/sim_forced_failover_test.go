@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/storage"
 )
 
@@ -30,6 +31,7 @@ type failoverCase struct {
 }
 
 func TestForcedFailover(t *testing.T) {
+	race.SkipSlow(t)
 	for name, c := range map[string]failoverCase{
 		"to a read replica": {
 			effort: effort.Quick, regions: "eu=3 us=3", readReplica: true, keepsAlive: true,
@@ -351,6 +353,9 @@ func TestInterruptedForcedFailover(t *testing.T) {
 		"only it has adopted":         {hops: 4.5, began: true, repeat: true},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "all have voted" {
+				race.SkipSlow(t)
+			}
 			withAPI(t, []string{"regions eu=1 us=3"}, func(t *testing.T, a *apiTest) {
 				a.change("region set us replica")
 				a.do("power eu", "wait 30s")

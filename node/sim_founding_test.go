@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // wantPage checks that a node's response to a GET contains a text.
@@ -90,6 +92,7 @@ func TestRefoundedRingWithDataStops(t *testing.T) {
 }
 
 func TestEmptyRefoundedRingRejoins(t *testing.T) {
+	race.SkipSlow(t)
 	withAPI(t, nil, func(t *testing.T, a *apiTest) {
 		a.refoundWipedRegion()
 		a.do("heal", "wait 10s")

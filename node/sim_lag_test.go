@@ -13,6 +13,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -135,6 +136,7 @@ func (l *lagTest) want(what string, s lagSample, least, most time.Duration) {
 }
 
 func TestLagDuringPartition(t *testing.T) {
+	race.SkipSlow(t)
 	withReadReplica(t, func(t *testing.T, l *lagTest) {
 		l.want("connected", l.run(5*time.Second), 0, 400*time.Millisecond)
 		l.do("cut-region us")
@@ -180,6 +182,7 @@ func TestLagOnThinLink(t *testing.T) {
 }
 
 func TestDeadNodesAreNoLag(t *testing.T) {
+	race.SkipSlow(t)
 	withReadReplica(t, func(t *testing.T, l *lagTest) {
 		l.do("crash n3 n6")
 		l.run(20 * time.Second)
@@ -188,6 +191,7 @@ func TestDeadNodesAreNoLag(t *testing.T) {
 }
 
 func TestLagIsUnknownAfterRestartInPartition(t *testing.T) {
+	race.SkipSlow(t)
 	withReadReplica(t, func(t *testing.T, l *lagTest) {
 		l.do("cut-region us", "crash n2", "start n2", "wait 10s")
 		if lag := l.reportedLag("n2", "us"); lag != nil {
@@ -201,6 +205,7 @@ func TestLagIsUnknownAfterRestartInPartition(t *testing.T) {
 
 // What operators see of two primary regions: during a partition, and after a forced failover.
 func TestRegionOutageIsReported(t *testing.T) {
+	race.SkipSlow(t)
 	withAPI(t, []string{"regions eu=3 us=3", "wait 5s"}, func(t *testing.T, a *apiTest) {
 		shows := func(node, path, want string) {
 			t.Helper()

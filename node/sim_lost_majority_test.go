@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // wantKeysOK sends a request for each of 20 keys, and expects all to succeed. The path has a %d.
@@ -47,6 +49,7 @@ func countWaived(in *instance) (count int) {
 
 // No leader is left that could propose again what a survivor has missed.
 func TestChangeWithoutMajoritySyncsRegisters(t *testing.T) {
+	race.SkipSlow(t)
 	for name, c := range map[string]struct{ cluster, n, lost, change string }{
 		"forced failover": {"regions eu=3 us=3", "3", "us", "region promote eu force"},
 		"region removed":  {"regions eu=4 us=3", "3", "us", "region remove us accept-loss"},
@@ -71,6 +74,7 @@ func TestChangeWithoutMajoritySyncsRegisters(t *testing.T) {
 }
 
 func TestCancelKeepsWaivers(t *testing.T) {
+	race.SkipSlow(t)
 	withAPI(t, []string{"set hints=off exchange=off collection=off", "regions eu=3 us=2"}, func(t *testing.T, a *apiTest) {
 		a.createBucket("b", `{"consistency":"linearizable"}`)
 		a.makeRegistersStale("n3")
@@ -118,6 +122,7 @@ func TestFailoverNeedsConsentToLosePartitions(t *testing.T) {
 
 // n7 was removed automatically, is running again, and cannot rejoin while eu is down.
 func TestFailoverPlanNamesFormerMembers(t *testing.T) {
+	race.SkipSlow(t)
 	withAPI(t, []string{"set auto-remove=30s", "regions eu=3 us=4"}, func(_ *testing.T, a *apiTest) {
 		a.do("power n7", "wait 70s", "power eu", "wait 20s", "start n7", "wait 10s")
 		plan := a.ok("n4", "POST", "cluster/ring", `{"promote":"us","force":true,"dry_run":true}`).Body

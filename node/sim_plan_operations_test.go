@@ -8,12 +8,15 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // TestOperations simulates the incidents in which a cluster or its operator gives something up:
 // members are removed and return, regions are lost and rebuilt, and empty nodes start during a network
 // partition. The ledger checks the data, and checkRings the rings.
 func TestOperations(t *testing.T) {
+	race.SkipSlow(t)
 	first, count := seedRange(2)
 	var mu sync.Mutex
 	seen := eventCounts{}

@@ -9,11 +9,13 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // TestRegions is TestSimulation for clusters with regions. Whole regions are also cut off, slowed
 // down, powered off, added, removed, promoted and lost.
 func TestRegions(t *testing.T) {
+	race.SkipSlow(t)
 	first, count := seedRange(5)
 	if count == 0 {
 		effort.Require(t, effort.Full)

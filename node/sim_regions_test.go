@@ -16,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 const (
@@ -89,6 +90,7 @@ func (a *apiTest) nodeClient(node string) *client.Client {
 // A node of the region is down, so every request needs both other replicas. Meanwhile the link to the
 // other region is cut, and it takes the nodes some seconds to notice.
 func TestLocalRequestsStayInTheirRegion(t *testing.T) {
+	race.SkipSlow(t)
 	for _, size := range []int{3, 4} {
 		t.Run(fmt.Sprint(size, " nodes each"), func(t *testing.T) {
 			if size == 3 {
@@ -296,6 +298,7 @@ func TestPlannedRegionChangesUnderLoad(t *testing.T) {
 }
 
 func TestReadReplicaIsCutOff(t *testing.T) {
+	race.SkipSlow(t)
 	withAPI(t, []string{"secret", "regions eu=3 us=3"}, func(t *testing.T, a *apiTest) {
 		a.change("region set us replica")
 		a.createBucket("locks", linearizableSettings)
@@ -357,6 +360,7 @@ func TestReadReplicaIsCutOff(t *testing.T) {
 
 // A linearizable bucket keeps its majority when one of three primary regions is cut off.
 func TestThreePrimaryRegions(t *testing.T) {
+	race.SkipSlow(t)
 	withAPI(t, []string{"regions eu=1 us=1 ap=1"}, func(t *testing.T, a *apiTest) {
 		a.createBucket("locks", linearizableSettings)
 		a.ok("n1", "PUT", "kv/locks/k", "1")
@@ -377,6 +381,7 @@ func TestThreePrimaryRegions(t *testing.T) {
 }
 
 func TestFirstLocalWriteToABucketDuringAPartition(t *testing.T) {
+	race.SkipSlow(t)
 	withAPI(t, []string{"regions eu=3 us=3"}, func(t *testing.T, a *apiTest) {
 		a.createBucket("two", `{"n":2,"r":"local","w":"local"}`)
 		a.createBucket("merged", `{"resolve":"merge","r":"local","w":"local"}`)
@@ -389,6 +394,7 @@ func TestFirstLocalWriteToABucketDuringAPartition(t *testing.T) {
 }
 
 func TestRepeatedPromotionNamesTheChangeUnderWay(t *testing.T) {
+	race.SkipSlow(t)
 	withAPI(t, []string{"regions eu=3 us=3"}, func(t *testing.T, a *apiTest) {
 		a.call("n1", "POST", "cluster/ring", `{"promote":"us"}`)
 		r := a.call("n1", "POST", "cluster/ring", `{"promote":"us"}`)

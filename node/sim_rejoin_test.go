@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // These tests remove a node while it is unreachable, and then let it return with its old data.
@@ -79,6 +80,7 @@ func (a *apiTest) awaitMembers(names ...string) {
 }
 
 func TestRejoinKeepsTheOrderOfWrites(t *testing.T) {
+	race.SkipSlow(t)
 	withAPI(t, []string{"set auto-remove=20s", "cluster 4"}, func(_ *testing.T, a *apiTest) {
 		a.createBucket("b", `{"resolve":"lww"}`)
 		keys := a.keysOwnedBy("b", "n4")
@@ -99,6 +101,7 @@ func TestRejoinKeepsTheOrderOfWrites(t *testing.T) {
 
 // The coordinator has n hints for each key, although the owners in its own region have the writes.
 func TestRejoinKeepsDeletesWithRegions(t *testing.T) {
+	race.SkipSlow(t)
 	for name, test := range map[string]struct{ role, level string }{
 		"default level": {role: "replica", level: "quorum"},
 		"local writes":  {role: "primary", level: "local"},
@@ -124,6 +127,7 @@ func TestRejoinKeepsDeletesWithRegions(t *testing.T) {
 
 // The new owners have never stored a key of the bucket.
 func TestRejoinKeepsDeletesOnNewOwners(t *testing.T) {
+	race.SkipSlow(t)
 	withAPI(t, []string{"cluster 4 spare=2"}, func(_ *testing.T, a *apiTest) {
 		a.createBucket("b", `{"n":2}`)
 		keys := numberedKeys(100)
@@ -144,6 +148,7 @@ func TestRejoinKeepsDeletesOnNewOwners(t *testing.T) {
 }
 
 func TestRejoinSavesUnmergedWrites(t *testing.T) {
+	race.SkipSlow(t)
 	for name, returnN4 := range map[string]func(*apiTest){
 		"after a restart": func(a *apiTest) {
 			a.do("crash n4", "heal", "start n4", "wait 30s")
@@ -196,6 +201,7 @@ func TestRejoinSavesUnmergedWrites(t *testing.T) {
 
 // The owners reset a counter and prune its sums, one of which the removed node then extends.
 func TestRejoinSavesAdditionsToAPrunedSum(t *testing.T) {
+	race.SkipSlow(t)
 	withAPI(t, []string{"set collection=off", "cluster 4"}, func(_ *testing.T, a *apiTest) {
 		a.createBucket("b", mergeSettings)
 		keys := a.keysOwnedBy("b", "n4")[:1]
@@ -214,6 +220,7 @@ func TestRejoinSavesAdditionsToAPrunedSum(t *testing.T) {
 
 // The coordinator never returns, so a fallback replica has the only copy.
 func TestRejoinSavesHintedObjects(t *testing.T) {
+	race.SkipSlow(t)
 	withAPI(t, []string{"cluster 5"}, func(_ *testing.T, a *apiTest) {
 		key := ""
 		for _, candidate := range a.keysOwnedBy("b", "n4") {
@@ -234,6 +241,7 @@ func TestRejoinSavesHintedObjects(t *testing.T) {
 
 // The fallback replica stays a member, but is down during garbage collection.
 func TestRejoinSavesOrphanedHints(t *testing.T) {
+	race.SkipSlow(t)
 	for name, test := range map[string]struct {
 		coordinatorLost bool
 		leaves          bool // the fallback replica leaves before it can save anything
@@ -290,6 +298,7 @@ func TestRejoinSavesOrphanedHints(t *testing.T) {
 
 // With one owner, a round of garbage collection does not show that another node has a version.
 func TestRejoinSavesTheOnlyReplica(t *testing.T) {
+	race.SkipSlow(t)
 	withAPI(t, []string{"cluster 4"}, func(t *testing.T, a *apiTest) {
 		a.createBucket("b", `{"n":1,"consistency":"linearizable"}`)
 		a.createBucket("other", `{"n":1}`)
@@ -314,6 +323,7 @@ func TestRejoinSavesTheOnlyReplica(t *testing.T) {
 
 // By the clock of the removed node alone, its writes have expired.
 func TestRejoinSavesWritesDespiteAFastClock(t *testing.T) {
+	race.SkipSlow(t)
 	withAPI(t, []string{"cluster 4"}, func(_ *testing.T, a *apiTest) {
 		keys := a.keysOwnedBy("b", "n4")
 		a.do("split n1 n2 n3 / n4", "wait 15s")

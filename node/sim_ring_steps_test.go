@@ -7,12 +7,14 @@ import (
 	"testing"
 
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // TestRingCrashAtEachStep checks that a ring change completes as requested if any participant
 // crashes at any step: the joining or leaving node, the driver, a node that only sends or receives
 // data, or all nodes at once. The node is killed or loses power, and restarts seconds later.
 func TestRingCrashAtEachStep(t *testing.T) {
+	race.SkipSlow(t)
 	steps := []string{
 		"decided", "adopted", "half", "filled", "joint", "acked", "synced", "stable",
 		"retiring", "retired",

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // enableSecret gives a cluster secret to nodes started from now on. They share one secret file.
@@ -51,6 +52,7 @@ func (s *simulation) rotate() error {
 
 // During a secret rotation no request fails, and no node is marked as dead.
 func TestSecretIsReplacedUnderLoad(t *testing.T) {
+	race.SkipSlow(t)
 	t.Parallel()
 	simulated(t, func(t *testing.T, s *simulation) {
 		mustRun(t, s, "secret")

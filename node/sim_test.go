@@ -21,6 +21,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 var (
@@ -284,6 +285,7 @@ var quickScripts = []string{
 // TestScripts runs the scenarios in testdata. Each command follows a ">", and is followed by its
 // expected output.
 func TestScripts(t *testing.T) {
+	race.SkipSlow(t)
 	files, err := filepath.Glob("testdata/*.txt")
 	require.NoError(t, err, "no scripts")
 	require.NotEmpty(t, files, "no scripts")

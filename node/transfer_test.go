@@ -19,6 +19,7 @@ import (
 
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/cmd/rondo/cli/transfer"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // startSignalHandling must be called before a simulation runs a command. Commands listen for
@@ -104,6 +105,7 @@ func (a *apiTest) backUp() string {
 }
 
 func TestCopyReplacesOnlyWithOverwrite(t *testing.T) {
+	race.SkipSlow(t)
 	withTransfer(t, 1, func(t *testing.T, a *apiTest) {
 		a.createBucket("new", `{"resolve":"lww"}`)
 		a.ok("n1", http.MethodPut, "kv/old/order", `"open"`)

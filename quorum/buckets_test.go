@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/bucket"
@@ -223,6 +224,7 @@ func TestSettingsWithoutAMajority(t *testing.T) {
 
 // Buckets are created and deleted repeatedly, and deleted settings leave nothing behind.
 func TestBucketsComeAndGo(t *testing.T) {
+	race.SkipSlow(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		defer c.close()
@@ -283,6 +285,7 @@ func TestManyBuckets(t *testing.T) {
 // When the registry is full, adding settings for another bucket fails and changes nothing. Existing
 // settings can still be changed.
 func TestBucketsAreTooMany(t *testing.T) {
+	race.SkipSlow(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		defer c.close()

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/ring"
 )
@@ -18,6 +19,7 @@ import (
 // F16: one of six nodes is slow, and each of its keys has two other replicas. The other node in its
 // zone must stop asking it first, for reads, forwarded writes and listings.
 func TestSlowNeighbour(t *testing.T) {
+	race.SkipSlow(t)
 	for _, zones := range [][]string{nil, {"a", "b", "c"}} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 6, zones...)

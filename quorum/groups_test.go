@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
@@ -48,6 +49,7 @@ func TestGroupsAreInOnePartition(t *testing.T) {
 
 // 10,000 groups of 100 keys are spread over 3 to 12 nodes: none has more than 15 % above its share.
 func TestGroupsAreSpreadOverTheNodes(t *testing.T) {
+	race.SkipSlow(t)
 	const groups, keys = 10_000, 100
 	member := func(i int) ring.Member {
 		return ring.Member{ID: nodeID(i), Name: fmt.Sprint("n", i), Weight: 1}

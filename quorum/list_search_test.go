@@ -17,6 +17,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -83,11 +84,15 @@ func drawSearchStep(t *rapid.T) searchStep {
 
 // Search results match a sorted list, while keys are written, deleted and merged, and one owner at
 // a time misses all writes.
-func TestSearchesMatchSortedList(t *testing.T) { checkSearches(t, indexed, writeOrder) }
+func TestSearchesMatchSortedList(t *testing.T) {
+	race.SkipSlow(t)
+	checkSearches(t, indexed, writeOrder)
+}
 
 // The same with resolve=merge, where several nodes set and add to fields of one document. A field
 // is indexed unless something was added to it since it was last set.
 func TestSearchesWhereValuesMerge(t *testing.T) {
+	race.SkipSlow(t)
 	checkSearches(t, request.Bucket{N: 3, R: request.Quorum, W: request.Quorum, DW: request.Quorum, Index: "t", Merge: true}, changeOrder)
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/bucket"
@@ -621,11 +622,13 @@ func TestRingHistoriesOfRegisters(t *testing.T) {
 }
 
 func TestSloppyRingHistories(t *testing.T) {
+	race.SkipSlow(t)
 	playRings(t, ringStorm{clients: 4, keys: 3, ops: 120, sloppy: true}, 40)
 }
 
 // The same with other replica counts, and other levels with r+w>n.
 func TestRingHistoriesOfOtherQuorums(t *testing.T) {
+	race.SkipSlow(t)
 	for name, s := range map[string]ringStorm{
 		"one replica":   {n: 1},
 		"two replicas":  {n: 2},

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -163,6 +164,7 @@ func (c crash) lost(t *testing.T) string {
 }
 
 func TestNoAcknowledgedWriteIsLostToPowerLoss(t *testing.T) {
+	race.SkipSlow(t)
 	t.Parallel()
 	every := effort.Pick(61, 17)
 	n := 0

@@ -18,6 +18,7 @@ import (
 
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -344,6 +345,7 @@ type modelHint struct {
 }
 
 func TestHintsMatchModel(t *testing.T) {
+	race.SkipSlow(t)
 	test := t
 	rapid.Check(t, func(rt *rapid.T) {
 		cfg := small(t, memdisk.New())

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -96,6 +97,7 @@ func drawKey(t *rapid.T) ring.Key {
 }
 
 func TestStoreMatchesModel(t *testing.T) {
+	race.SkipSlow(t)
 	isLWW := func(b string) bool { return b == "lww" }
 	test := t
 	rapid.Check(t, func(rt *rapid.T) {

@@ -15,6 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
 )
@@ -140,6 +141,7 @@ func TestRecoveringResetsTimestamps(t *testing.T) {
 
 // All groups are recovering even if the partition count is not known yet.
 func TestRecoveryBeforeThePartitionCount(t *testing.T) {
+	race.SkipSlow(t)
 	t.Parallel()
 	live := memdisk.New()
 	cfg := small(t, live)
@@ -178,6 +180,7 @@ func TestRecoveryBeforeThePartitionCount(t *testing.T) {
 
 // After any sequence of state changes, the store reports the correct states, also after a restart.
 func TestRecoveryMatchesModel(t *testing.T) {
+	race.SkipSlow(t)
 	t.Parallel()
 	test := t
 	rapid.Check(t, func(rt *rapid.T) {

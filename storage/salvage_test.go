@@ -205,6 +205,7 @@ var damages = []damage{
 // serves what remains. After a clean shutdown it reports every loss; after a kill, every loss that
 // does not look like a torn end of the last journal.
 func TestAnyDamageAtRestHeals(t *testing.T) {
+	race.SkipSlow(t)
 	rounds := effort.Pick(3, 12)
 	for _, c := range damages {
 		for _, clean := range []bool{true, false} {
@@ -363,6 +364,7 @@ func TestEveryBitOfAFooter(t *testing.T) {
 // A salvage that is interrupted at any point, by a kill or power loss, starts over and gives the
 // same result.
 func TestSalvageSurvivesCrashes(t *testing.T) {
+	race.SkipSlow(t)
 	for name, damage := range map[string]func(d *memdisk.Disk){
 		"a table": func(d *memdisk.Disk) {
 			for _, fd := range d.Files() {

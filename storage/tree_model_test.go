@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -292,6 +293,7 @@ func (m *treeModel) check(t *rapid.T) {
 }
 
 func TestTreesMatchModel(t *testing.T) {
+	race.SkipSlow(t)
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		m := &treeModel{

@@ -8,12 +8,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // Three proposers that try once, two that try twice, one that tries three times beside another:
 // whatever arrives, crashes and comes back in whatever order, one value is chosen, that was
 // proposed, and it stays the only one.
 func TestModelAgreesInEveryRun(t *testing.T) {
+	race.SkipSlow(t)
 	bounds := [][]int{{1, 1}, {2, 1}, {1, 1, 1}, {3, 1}, {2, 2}}
 	if !effort.AtLeast(effort.Full) {
 		bounds = bounds[:3]

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -121,6 +122,7 @@ func TestFarNodesDoNotCoverForNearOnes(t *testing.T) {
 
 // A forced failover may lose writes that watchers have seen.
 func TestForcedFailover(t *testing.T) {
+	race.SkipSlow(t)
 	synctest.Test(t, func(t *testing.T) {
 		n := twoRegions(t, "")
 		h := n.hub()

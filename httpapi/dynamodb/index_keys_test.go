@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // wideKeyModel is a table with the index "wide", whose key has the attributes k0, k1 and so on.
@@ -111,6 +113,7 @@ func (m *wideKeyModel) checkRandomQuery() {
 }
 
 func TestMultiAttributeKeysMatchModel(t *testing.T) {
+	race.SkipSlow(t)
 	for _, types := range []string{"SNBS-NBSN", "S-SS", "NB-"} {
 		t.Run(types, func(t *testing.T) {
 			partitionTypes, sortTypes, _ := strings.Cut(types, "-")

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 const (
@@ -86,6 +87,7 @@ func itemOfSize(bytes int) string {
 }
 
 func TestLargestItems(t *testing.T) {
+	race.SkipSlow(t)
 	c := newTable(t, simpleTable)
 	c.want("PutItem", `"Item":`+itemOfSize(400<<10)+`,"ReturnConsumedCapacity":"TOTAL"`, `{"ConsumedCapacity":{"TableName":"$T","CapacityUnits":400}}`)
 	c.invalid("UpdateItem", keyA+`,"UpdateExpression":"SET n = :one",`+one, "Item size to update has exceeded")

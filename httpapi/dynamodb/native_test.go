@@ -14,6 +14,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // rondo runs a command of the CLI, and returns its output and whether it succeeded.
@@ -125,6 +126,7 @@ func TestBucketSettingsOfATable(t *testing.T) {
 }
 
 func TestRestoreRecreatesATable(t *testing.T) {
+	race.SkipSlow(t)
 	t.Parallel()
 	c := newOwnCluster(t) // a backup includes all tables
 	c.ok("CreateTable", tableWith(attributes("pk:S", "sk:B", "g:N"), keySchema("pk", "sk"), `"GlobalSecondaryIndexes":[`+index("byG", "ALL", "g")+`]`))

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // keyValues holds, for each key type, awkward values in ascending order. The model compares positions
@@ -126,6 +128,7 @@ func (m *queryModel) checkRandomQuery(partitions []int) {
 }
 
 func TestQueriesMatchModel(t *testing.T) {
+	race.SkipSlow(t)
 	for _, keyType := range []string{"S", "N", "B"} {
 		t.Run(keyType, func(t *testing.T) {
 			c := newTable(t, tableWith(attributes("pk:"+keyType, "sk:"+keyType, "g:"+keyType, "l:"+keyType), keySchema("pk", "sk"),
@@ -184,6 +187,7 @@ const (
 )
 
 func TestPagingRules(t *testing.T) {
+	race.SkipSlow(t)
 	c := newTable(t, sortedTable)
 	c.putNumbered(4, `"pk":{"S":"a"},"sk":{"N":"#"}`)
 

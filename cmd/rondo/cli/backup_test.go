@@ -25,11 +25,13 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/internal/test/race"
 )
 
 // A restore brings back deleted keys, and skips changed keys unless --overwrite is given. It
 // preserves all versions, settings and expiry times exactly.
 func TestBackupAndRestore(t *testing.T) {
+	race.SkipSlow(t)
 	t.Parallel()
 	c, run := realCluster(t)
 	ctx := t.Context()

@@ -27,6 +27,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/storage/engine/disk"
 )
 
@@ -141,6 +142,7 @@ func want(t failer, db *DB, key, value []byte) {
 // Get agrees with a map, whatever was written, compacted and opened again, and whichever settings
 // wrote the tables.
 func TestModel(t *testing.T) {
+	race.SkipSlow(t)
 	keys := [][]byte{[]byte("a"), []byte("d"), []byte("d\x01"), []byte("e"), []byte("z")}
 	for _, token := range []uint64{0, 1, 1 << 56, 1<<56 - 1, 1<<56 + 1, math.MaxUint64} {
 		keys = append(keys, keyOf(token, ""), keyOf(token, "a"), keyOf(token, "ab"))
