@@ -91,7 +91,7 @@ func TestLargeCreatesAndDropsBucketsWithADeadMember(t *testing.T) {
 		}
 		c.eventually(10*time.Second, allDeleted)
 
-		c.script("start "+dead.name, "whole")
+		c.script("start "+dead.name, "reconnected")
 		c.awaitSettings()
 		c.eventually(time.Minute, allDeleted)
 		for k := range keys {
@@ -112,7 +112,7 @@ func TestCreationRecoversWritesOfAnUnreachableNode(t *testing.T) {
 		c.expect(http.StatusOK, n1, "PUT", "/v1/kv/locks/after", "new")
 		c.expect(http.StatusOK, isolated, "PUT", "/v1/kv/locks/after?w=1", "two")
 
-		c.script("heal", "whole")
+		c.script("heal", "reconnected")
 		c.awaitSettings()
 		c.eventually(time.Minute, c.unpurged)
 
@@ -162,7 +162,7 @@ func TestDropDiscardsWritesOfAnUnreachableNode(t *testing.T) {
 		// The old context would cover the dot of the new value, which the client has never seen.
 		c.expect(http.StatusBadRequest, n1, "PUT", "/v1/kv/b/k?context="+old.Context, "stale")
 
-		c.script("heal", "whole")
+		c.script("heal", "reconnected")
 		c.awaitSettings()
 		c.eventually(time.Minute, c.unpurged)
 		c.eventually(time.Minute, c.replicaDifference)
@@ -193,7 +193,7 @@ func TestDropAndCreationNeedAMajorityOfEachPartition(t *testing.T) {
 				t.Errorf("the error does not say what happened and what to do: %s", answer)
 			}
 		}
-		c.script("heal", "whole")
+		c.script("heal", "reconnected")
 		c.each("GET", 20)
 	})
 }
@@ -211,7 +211,7 @@ func TestRingChangesWhileWritesAwaitRecovery(t *testing.T) {
 		}
 		c.expect(http.StatusOK, n1, "PUT", "/v1/buckets/docs", `{"resolve":"merge"}`)
 		c.expect(http.StatusOK, n1, "PUT", "/v1/cluster/read-only", `{"reason":"maintenance"}`)
-		c.script("heal", "whole", "start n4") // n4 joins automatically
+		c.script("heal", "reconnected", "start n4") // n4 joins automatically
 		c.eventually(time.Minute, func() string {
 			layout := isolated.running().Layout()
 			if layout.Phase() != ring.Stable || len(layout.Members()) != 4 {

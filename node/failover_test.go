@@ -93,7 +93,7 @@ func TestRollingRestartFailsNoRequest(t *testing.T) {
 			if r := a.call(h.name, "GET", "kv/plain/k0", ""); !r.Close {
 				t.Errorf("a draining node keeps the connection open: %v", r.Header)
 			}
-			a.do("wait 500ms", "drain "+h.name, "wait 500ms", "start "+h.name, "whole")
+			a.do("wait 500ms", "drain "+h.name, "wait 500ms", "start "+h.name, "reconnected")
 		}
 		stop().wantOnly(t, "200")
 	})

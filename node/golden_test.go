@@ -211,7 +211,7 @@ func (a *apiTest) startGoldenCluster(archive string, facts *goldenFacts) {
 	for _, h := range s.hosts {
 		require.NoError(a.t, s.open(h))
 	}
-	a.want("whole", "within a minute")
+	a.want("reconnected", "within a minute")
 	if err := s.awaitReady(time.Minute); err != nil {
 		a.t.Fatalf("%v\n%s", err, s.log.tail(50))
 	}

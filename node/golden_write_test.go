@@ -63,7 +63,7 @@ func writeGoldenCluster(a *apiTest, output string) {
 			removeFromIdentity(t, h.dir, "stopped") // as after a crash, which leaves records of its own
 		}
 		require.NoError(t, a.s.reopen(h))
-		a.want("whole", "within a minute")
+		a.want("reconnected", "within a minute")
 	}
 	w.writeLateKeys()
 	a.want("digests", "within a minute")

@@ -132,7 +132,7 @@ func TestDeleteByPrefixUsesQuorum(t *testing.T) {
 		for i := range 20 {
 			a.ok("n1", "PUT", fmt.Sprint("kv/b/", i, "?w=quorum"), `"new"`)
 		}
-		a.do("start n3", "whole")
+		a.do("start n3", "reconnected")
 		deleted := a.ok("n3", "DELETE", "kv/b?all=true", "").Body
 		if left := len(a.ok("n1", "GET", "kv/b", "").Keys); left > 0 {
 			t.Errorf("%d keys are left after %s", left, deleted)

@@ -45,7 +45,7 @@ func TestExpiryDuringAPartitionBetweenRegions(t *testing.T) {
 		a.ok("n2", "PATCH", "kv/b/changed-after", `{"user":null,"n":2}`)
 		a.ok("n2", "DELETE", "kv/b/deleted", "")
 
-		a.do("heal", "whole", "wait 30s")
+		a.do("heal", "reconnected", "wait 30s")
 		for key, value := range want {
 			a.wantValue("n1", "kv/b/"+key+"?r=all", value)
 			if key != "deleted" {
@@ -65,7 +65,7 @@ func TestMajorityOfRegionsDoesNotEmptyADocument(t *testing.T) {
 		a.ok("n1", "PATCH", "kv/b/k?ttl=24h&w=local", `{}`)
 		time.Sleep(20 * time.Second)
 		a.ok("n2", "PATCH", "kv/b/k?ttl=24h", addOneBody)
-		a.do("heal", "whole", "wait 30s")
+		a.do("heal", "reconnected", "wait 30s")
 		a.wantValue("n1", "kv/b/k?r=all", `{"n":1,"user":"alice"}`)
 	})
 }

@@ -104,7 +104,7 @@ func TestRestartedNodeDoesNotDecideAboutExpiry(t *testing.T) {
 			})
 		}
 		visitors.Wait()
-		a.do("whole", "wait 2s")
+		a.do("reconnected", "wait 2s")
 		for i := range keys {
 			carts.add(a.ok("n1", "GET", fmt.Sprint("kv/b/cart", i, "?r=all"), "").value())
 		}
@@ -183,7 +183,7 @@ func TestRemovedCountersAreCollected(t *testing.T) {
 		a.ok("n1", "PATCH", "kv/b/k", "{"+strings.Join(removed, ",")+"}")
 		a.ok("n3", "PATCH", "kv/b/k?w=1", `{"c7":{"$add":5}}`)
 		a.ok("n2", "PATCH", "kv/b/k", `{"all":{"$add":1}}`)
-		a.do("heal", "whole", "wait 5s")
+		a.do("heal", "reconnected", "wait 5s")
 
 		a.ok("n1", "PATCH", "kv/b/k?w=all", `{"all":{"$add":1}}`)
 		a.wantValue("n2", "kv/b/k", `{"all":2,"c7":5}`)
@@ -203,7 +203,7 @@ func TestExpiredSiblingKeepsItsRemovals(t *testing.T) {
 		a.ok("n1", "PATCH", "kv/b/k?ttl=2s", `{"guest":true}`)
 		time.Sleep(3 * time.Second)
 		a.ok("n3", "PATCH", "kv/b/k?w=1", `{"visits":{"$add":1}}`)
-		a.do("heal", "whole", "wait 5s")
+		a.do("heal", "reconnected", "wait 5s")
 		a.wantValue("n1", "kv/b/k?r=all", `{"guest":true,"visits":1}`) // the later expiry wins
 	})
 }
@@ -218,7 +218,7 @@ func TestRenewedDocumentKeepsConcurrentWrites(t *testing.T) {
 		a.ok("n3", "PATCH", "kv/b/k?w=1&ttl=1h", `{}`)
 		time.Sleep(15 * time.Second)
 		a.ok("n3", "PATCH", "kv/b/k?w=1&ttl=1h", `{}`)
-		a.do("heal", "whole", "wait 5s")
+		a.do("heal", "reconnected", "wait 5s")
 		a.wantValue("n1", "kv/b/k?r=all", `{"paid":5}`)
 	})
 }

@@ -683,7 +683,7 @@ func (s *simulation) healAll() error {
 	if err := s.awaitReady(time.Minute); err != nil {
 		return err
 	}
-	s.logEvent("whole again after %v", time.Since(began).Round(time.Millisecond))
+	s.logEvent("reconnected after %v", time.Since(began).Round(time.Millisecond))
 	return nil
 }
 
@@ -741,7 +741,7 @@ func (s *simulation) awaitConverged(limit time.Duration) error {
 			return nil
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("not whole after %v: %s", limit, wrong)
+			return fmt.Errorf("not reconnected after %v: %s", limit, wrong)
 		}
 	}
 }

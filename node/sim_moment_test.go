@@ -53,7 +53,7 @@ func TestFenceIsRelearnedAfterDiskLoss(t *testing.T) {
 		require.NoError(t, s.hosts[0].running().store.Tombstones().SetStable(groups, at))
 		do("lose n3 for 1s", "")
 		do("wait 2s", "")
-		do("whole", "within a minute")
+		do("reconnected", "within a minute")
 		do("synced", "within a minute")
 		do("puts n3 new 40 one", "40 times ok")
 		do("wait 2s", "")

@@ -120,7 +120,7 @@ func TestGroupedReadsUnderFaults(t *testing.T) {
 
 		mustRun(t, s, "split n1 / n2 n3", "wait 10s")
 		r.writeAll()
-		mustRun(t, s, "heal", "whole", "wait 5s")
+		mustRun(t, s, "heal", "reconnected", "wait 5s")
 		if r.readAll(t.Context(), "a stale replica") == 0 {
 			t.Error("no read has repaired the stale replica")
 		}

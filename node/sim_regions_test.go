@@ -203,7 +203,7 @@ func TestLongCutBetweenRegions(t *testing.T) {
 		a.want("tombstones", "waiting at n1 n2 n3 n4 n5 n6")
 
 		a.do("heal")
-		for _, line := range []string{"whole", "digests", "delivered", "collect", "digests"} {
+		for _, line := range []string{"reconnected", "digests", "delivered", "collect", "digests"} {
 			a.want(line, "within a minute")
 		}
 		for _, node := range []string{"n2", "n5"} {
@@ -349,7 +349,7 @@ func TestReadReplicaIsCutOff(t *testing.T) {
 		_, err := admin.AddUser(t.Context(), a.nodeClient("n1"), "alice", api.UserChange{Grants: []string{"write b"}})
 		assert.NoError(t, err, "add a user in the primary region")
 		a.do("heal")
-		a.want("whole", "within a minute")
+		a.want("reconnected", "within a minute")
 		a.want("digests", "within a minute")
 		a.wantValue("n6", "kv/b/other?consistency=local", "2")
 		if r := a.ok("n6", "GET", "buckets/b", ""); !strings.Contains(r.Body, "1h") {

@@ -337,7 +337,7 @@ func (s *simulation) requestEachKey(kind string, args []string) (string, error) 
 }
 
 // never reads count keys, ignoring failures. It reports how often a given value was returned, or,
-// for the command "besides", which other responses occurred.
+// for the command "unexpected", which other responses occurred.
 func (s *simulation) never(name string, args []string) (string, error) {
 	if len(args) < 4 {
 		return "", fmt.Errorf("%s needs a node, a key, a count and a value", name)
@@ -358,7 +358,7 @@ func (s *simulation) never(name string, args []string) (string, error) {
 			others[answer] = true
 		}
 	}
-	if name == "besides" {
+	if name == "unexpected" {
 		return cmp.Or(strings.Join(slices.Sorted(maps.Keys(others)), "; "), "none"), nil
 	}
 	return fmt.Sprintf("%d times %s", shown, args[3]), nil

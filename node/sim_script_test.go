@@ -114,7 +114,7 @@ import (
 //	                                  while clients write to it
 //	list n1                           count the keys in a listing, and the duplicates
 //	never n1 key 100 value [r=1 …]    read key0 to key99, and count how often this value is returned
-//	besides n1 key 100 value          read key0 to key99, and print the responses other than this
+//	unexpected n1 key 100 value       read key0 to key99, and print the responses other than this
 //	                                  value
 //	set exchange=off hints=off …      also collection, verification, hint-limit=BYTES: for nodes
 //	                                  that
@@ -133,7 +133,7 @@ import (
 //	votes n1                          whether the node's replicas count in read quorums
 //	synced                            wait until the replicas of all nodes count in read quorums
 //	members n1                        the members as n1 sees them; suspect nodes count as alive
-//	whole                             wait up to a minute until all nodes see each other as alive
+//	reconnected                       wait up to a minute until all nodes see each other as alive
 //	finish                            stop the load, remove all faults, and check the history
 //
 // The following commands need a cluster that was started with the first of them:
@@ -168,7 +168,7 @@ func (s *simulation) run(line string) (out string, err error) {
 		return s.request(name, args)
 	case "puts", "gets", "deletes":
 		return s.requestEachKey(name, args)
-	case "never", "besides":
+	case "never", "unexpected":
 		return s.never(name, args)
 	case "bucket":
 		return s.bucket(args)
@@ -242,12 +242,12 @@ func (s *simulation) run(line string) (out string, err error) {
 	case "leftovers":
 		s.withClusterLocked(func() { out = s.leftovers() })
 		return cmp.Or(out, "none"), nil
-	case "whole":
+	case "reconnected":
 		began := time.Now()
 		if err := s.awaitConverged(time.Minute); err != nil {
 			return err.Error(), nil
 		}
-		s.logEvent("whole after %v", time.Since(began).Round(time.Millisecond))
+		s.logEvent("reconnected after %v", time.Since(began).Round(time.Millisecond))
 		return "within a minute", nil
 	}
 	if name != "cluster" && name != "regions" && name != "load" {

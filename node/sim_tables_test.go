@@ -307,7 +307,7 @@ func TestDeletedTableIsForgotten(t *testing.T) {
 
 				reuse(a)
 				a.ok("n1", http.MethodPut, "kv/items/new/", `{"pk":"new"}`)
-				a.do("start n3", "whole", "wait 5s")
+				a.do("start n3", "reconnected", "wait 5s")
 				a.wantFields(a.ok("n3", http.MethodGet, "kv/items", ""), `{"keys":["new/"]}`)
 				a.wantFields(a.ok("n3", http.MethodGet, "kv/items~recovered", ""), `{"keys":[]}`)
 				current, _ := a.s.hosts[2].running().buckets.Resolve("items")

@@ -77,7 +77,7 @@ func TestWatchersInRegions(t *testing.T) {
 		do("wait 1s")
 		knows("two primary regions are apart", keys{"a": "eu"}, inEU)
 		knows("two primary regions are apart", keys{"b": "us"}, inUS)
-		do("heal", "whole", "digests", "wait 2s")
+		do("heal", "reconnected", "digests", "wait 2s")
 		both := keys{"a": "eu", "b": "us"}
 		knows("they have met again", both, inEU, inUS, everywhere)
 

@@ -140,7 +140,7 @@ func TestWatchersKnowTheLastState(t *testing.T) {
 			}
 			cancel()
 			watchers.Wait()
-			do("whole")
+			do("reconnected")
 		}
 	})
 }

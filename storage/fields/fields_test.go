@@ -111,7 +111,7 @@ func TestOrder(t *testing.T) {
 
 // A question finds exactly the keys that a model finds, each at one entry, and that lies in the
 // ranges that a store searches.
-func TestQuestions(t *testing.T) {
+func TestQueriesFindWhatAModelFinds(t *testing.T) {
 	text := func(t *rapid.T) string {
 		if s := meaning(drawScalar(t)); s.kind != 2 {
 			return s.text

@@ -19,7 +19,7 @@ import (
 
 // Every command works with a cluster that has a secret. The command lines are as for TestSessions;
 // "> FILE" keeps the output, which is only compared if the command fails.
-func TestClosedCluster(t *testing.T) {
+func TestSecuredCluster(t *testing.T) {
 	effort.Require(t, effort.Full)
 	t.Parallel()
 	if !proc.CanSignal {

@@ -16,7 +16,7 @@ import (
 )
 
 // A repaired table is readable for any block length: no block is mistaken for the footer.
-func TestMendedTableCanBeRead(t *testing.T) {
+func TestRepairedTableCanBeRead(t *testing.T) {
 	files := memdisk.New()
 	d := disk.New(files, func(error) {}, func(int64) error { return nil })
 	validate := func(k, _ []byte) error {
@@ -55,7 +55,7 @@ func TestMendedTableCanBeRead(t *testing.T) {
 
 // A repaired table keeps the size recorded in the manifest, whichever block size it was written
 // with. Otherwise the manifest would be rebuilt, with all tables in level 0.
-func TestMendedTableKeepsItsSize(t *testing.T) {
+func TestRepairedTableKeepsItsSize(t *testing.T) {
 	for _, blockSize := range []int{4 << 10, 8 << 10} {
 		files := memdisk.New()
 		d := disk.New(files, func(error) {}, func(int64) error { return nil })
