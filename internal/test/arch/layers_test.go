@@ -1,9 +1,14 @@
 package arch
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // layers lists the top-level folders from the top down. A package may import packages of its own
@@ -67,6 +72,29 @@ func TestImportsPointDown(t *testing.T) {
 			if to != from && layerOf(to) <= layerOf(from) {
 				t.Errorf("%s imports %s, but %s is not in a layer below %s", p.name(), imported, to, from)
 			}
+		}
+	}
+}
+
+func TestDesignPageShowsTheTree(t *testing.T) {
+	page, err := os.ReadFile(filepath.Join(root, "docs/design/README.md"))
+	require.NoError(t, err)
+	picture, err := os.ReadFile(filepath.Join(root, "docs/architecture.svg"))
+	require.NoError(t, err)
+
+	for _, p := range packages(t) {
+		if strings.HasPrefix(p.name(), testSupport) {
+			continue
+		}
+		assert.True(t, strings.Contains(string(page), "`"+p.name()+"`"), "the package table lacks %s", p.name())
+	}
+	for _, row := range layers {
+		cell := "| `" + strings.Join(row, "`, `") + "` |"
+		assert.True(t, strings.Contains(string(page), cell), "the layer table lacks %s", cell)
+	}
+	for _, folder := range slices.Concat(layers...) {
+		if folder != "internal" {
+			assert.True(t, strings.Contains(string(picture), folder+"/"), "the picture lacks %s", folder)
 		}
 	}
 }
