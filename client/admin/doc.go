@@ -2,6 +2,9 @@
 // not cover. Each function sends one request through a client.Client, so failover, authentication
 // and errors work as they do there: an error response is returned as a *client.Error.
 //
+// Unlike package client, it is not stable: it exists for the rondo command, and any release may
+// change it.
+//
 // The files:
 //
 //	request.go  encodes requests and decodes responses
