@@ -67,10 +67,9 @@ func TestCalls(t *testing.T) {
 	} {
 		for range 3 { // the large connection comes up behind the first large answer
 			object, digest, err := read(ctx, client, ring.NewKey("b", name))
-			if err != nil || !bytes.Equal(object, want.object) || digest != want.digest ||
-				(object == nil) != (want.object == nil) {
-				t.Errorf("read %s: got %d bytes, digest %d, %v", name, len(object), digest, err)
-			}
+			require.NoError(t, err, "read %s", name)
+			assert.Equal(t, want.object, object, "read %s", name)
+			assert.Equal(t, want.digest, digest, "read %s", name)
 		}
 	}
 	got := make(chan string, 1)
@@ -96,15 +95,11 @@ func TestCalls(t *testing.T) {
 	require.NoError(t, err, "coordinate")
 	assert.Equal(t, want, string(answer), "coordinate")
 	answer, err = client.Call(ctx, idB, 4, OpList, nil)
-	if err != nil ||
-		!strings.HasSuffix(string(answer), "4 list ") {
-		t.Errorf("list: got %q, %v", answer, err)
-	}
+	require.NoError(t, err, "list")
+	assert.Regexp(t, "4 list $", string(answer))
 	answer, err = client.Call(ctx, idB, 5, Op(200), []byte("future"))
-	if err != nil ||
-		!strings.HasSuffix(string(answer), "op 200 future") {
-		t.Errorf("call: got %q, %v", answer, err)
-	}
+	require.NoError(t, err, "call")
+	assert.Regexp(t, "op 200 future$", string(answer))
 
 	eventually(t, "two connections", func() bool { return client.Stats()[0].Connects == 2 })
 	s := client.Stats()[0]
@@ -261,10 +256,9 @@ func TestConcurrentCalls(t *testing.T) {
 			for i := range effort.Pick(25, 100) {
 				key := ring.NewKey("b", fmt.Sprintf("%d-%d", g, i))
 				object, digest, err := read(ctx, client, key)
-				if err != nil || digest != key.Token ||
-					!strings.HasPrefix(string(object), key.Name) {
-					t.Errorf("read %s: got %.20q, %d, %v", key.Name, object, digest, err)
-				}
+				assert.NoError(t, err, "read %s", key.Name)
+				assert.Equal(t, key.Token, digest, "read %s", key.Name)
+				assert.True(t, strings.HasPrefix(string(object), key.Name), "read %s returned %.20q", key.Name, object)
 				assert.NoError(t, write(ctx, client, key, append([]byte(key.Name), make([]byte, (i%5)*40000)...)), "write %s", key.Name)
 			}
 		})

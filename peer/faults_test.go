@@ -92,9 +92,8 @@ func TestHelloRefusals(t *testing.T) {
 				return j.matching(strings.ReplaceAll(test.want, `"`, `\"`)) + j.matching(test.want)
 			}
 			eventually(t, "both logs", func() bool { return logged(&onServer) > 0 && logged(&onClient) > 0 })
-			if s, c := logged(&onServer), logged(&onClient); s > 2 || c > 2 {
-				t.Errorf("refusal was logged %d times by the server and %d times by the client", s, c)
-			}
+			assert.LessOrEqual(t, logged(&onServer), 2, "refusals logged by the server")
+			assert.LessOrEqual(t, logged(&onClient), 2, "refusals logged by the client")
 		})
 	}
 }
@@ -115,9 +114,8 @@ func TestClientRefuses(t *testing.T) {
 		assert.NoError(t, err)
 		nc.Write(appendHello(nil, hello{versions: versionRange{1, 1}, cluster: "test", from: "cccc"}))
 		f, err := newFrameReader(nc, nil).next()
-		if err != nil || f.op != OpRefuse {
-			t.Errorf("got %v, %v, want a refusal", f.op, err)
-		}
+		assert.NoError(t, err)
+		assert.Equal(t, OpRefuse, f.op)
 		told <- string(f.payload)
 	})
 	defer peer.Wait()

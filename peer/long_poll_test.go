@@ -72,8 +72,6 @@ func TestLongPollsDoNotDelayRotation(t *testing.T) {
 		require.NoError(t, secrets[idA].Replace([]byte(textOf([]int{2, 1}))))
 		began := time.Now()
 		failed(t, <-results, OutcomeError, false)
-		if took := time.Since(began); took > 3*slowSweepInterval {
-			t.Errorf("the old connection was closed after %v", took)
-		}
+		assert.LessOrEqual(t, time.Since(began), 3*slowSweepInterval, "time until the old connection is closed")
 	})
 }

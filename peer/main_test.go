@@ -163,9 +163,8 @@ func failed(t testing.TB, err error, outcome string, notApplied bool) *Error {
 	if !errors.As(err, &e) {
 		t.Fatalf("got error %v, want a peer error with outcome %s", err, outcome)
 	}
-	if e.Outcome() != outcome || e.NotApplied() != notApplied {
-		t.Fatalf("got outcome %q, not applied %v, want %q, %v: %v", e.Outcome(), e.NotApplied(), outcome, notApplied, err)
-	}
+	require.Equal(t, outcome, e.Outcome(), "error: %v", err)
+	require.Equal(t, notApplied, e.NotApplied(), "error: %v", err)
 	return e
 }
 

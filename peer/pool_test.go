@@ -4,6 +4,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+
+	"github.com/stretchr/testify/assert"
 )
 
 type runnerFunc func()
@@ -30,9 +32,7 @@ func TestPoolShrinksAfterABurst(t *testing.T) {
 			synctest.Wait()
 			p.trySubmit(runnerFunc(func() {}))
 		}
-		if workers := p.workers.Load(); workers > 1 {
-			t.Errorf("%d workers are left for one job at a time", workers)
-		}
+		assert.LessOrEqual(t, p.workers.Load(), int32(1), "workers left for one job at a time")
 	})
 }
 

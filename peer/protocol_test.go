@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"strings"
 	"testing"
 	"time"
 
@@ -72,9 +71,11 @@ func TestVersionNegotiationOfThisBuild(t *testing.T) {
 func checkUpgrade(t *testing.T, err error, due bool, older any) {
 	t.Helper()
 	want := fmt.Sprintf(": upgrade node %s", older)
-	if due != (err != nil) || due && !strings.Contains(err.Error(), want) {
-		t.Errorf("got %v, want a refusal with %q: %v", err, want, due)
+	if !due {
+		assert.NoError(t, err)
+		return
 	}
+	assert.ErrorContains(t, err, want)
 }
 
 // callBetween makes one call from a client of one build to a server of another.
@@ -97,10 +98,8 @@ func TestTheNextBuildAnnouncesOneMore(t *testing.T) {
 	}
 	next = "1"
 	later := own(t)
-	if got := AnnouncedProtocolVersion(); got != ProtocolMax+1 ||
-		later != (versionRange{ProtocolMin, ProtocolMax + 1}) {
-		t.Errorf("announced %d, hello %v", got, later)
-	}
+	assert.Equal(t, ProtocolMax+1, AnnouncedProtocolVersion())
+	assert.Equal(t, versionRange{ProtocolMin, ProtocolMax + 1}, later)
 	next = ""
 	for _, pair := range [][2]versionRange{{later, own(t)}, {own(t), later}, {later, later}} {
 		if err := callBetween(t, pair[0], pair[1]); err != nil {
@@ -108,9 +107,8 @@ func TestTheNextBuildAnnouncesOneMore(t *testing.T) {
 		}
 	}
 	got, err := negotiateVersion(hello{versions: own(t), from: idA, cluster: "test"}, hello{versions: later, from: idB, cluster: "test"}, "")
-	if got != ProtocolMax || err != nil {
-		t.Errorf("agreed on %d, %v, want %d", got, err, ProtocolMax)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, uint64(ProtocolMax), got)
 }
 
 // The answer to a call that was taken back comes while the next call waits. It must not be taken
@@ -141,7 +139,6 @@ func TestLateReply(t *testing.T) {
 		t.Fatal("the first call was answered")
 	}
 	got, err := client.Call(within(t, 10*time.Second), idB, 1, OpForm, nil)
-	if err != nil || string(got) != "to the second" {
-		t.Errorf("the second call got %q, %v", got, err)
-	}
+	require.NoError(t, err, "second call")
+	assert.Equal(t, "to the second", string(got), "second call")
 }

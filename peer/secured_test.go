@@ -2,7 +2,6 @@ package peer
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -161,9 +160,7 @@ func TestSecretRevoked(t *testing.T) {
 			failed(t, err, OutcomeError, false)
 			between(t, "the last call", took, replaceGracePeriod, 2*replaceGracePeriod+2*time.Second)
 			err = write(within(t, time.Second), client, someKey, nil)
-			if !errors.Is(err, secret.ErrWrongSecret) {
-				t.Errorf("got %v", err)
-			}
+			assert.ErrorIs(t, err, secret.ErrWrongSecret)
 		})
 	}
 }

@@ -62,9 +62,8 @@ func timed(call func() error) (time.Duration, error) {
 
 func between(t *testing.T, what string, got, low, high time.Duration) {
 	t.Helper()
-	if got < low || got > high {
-		t.Errorf("%s took %v, want %v to %v", what, got, low, high)
-	}
+	assert.GreaterOrEqual(t, got, low, "duration of %s", what)
+	assert.LessOrEqual(t, got, high, "duration of %s", what)
 }
 
 var someKey = ring.NewKey("b", "k")
@@ -380,9 +379,7 @@ func TestPeerThatDoesNotRead(t *testing.T) {
 					break
 				}
 			}
-			if sent > 10_000 {
-				t.Errorf("the server has taken %d requests from a peer that reads nothing", sent)
-			}
+			assert.LessOrEqual(t, sent, 10_000, "requests accepted from a peer that reads nothing")
 			_, _, err = read(within(t, time.Second), client, someKey)
 			assert.NoError(t, err)
 		})

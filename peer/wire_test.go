@@ -51,10 +51,11 @@ func TestFrameReader(t *testing.T) {
 		r := newFrameReader(src, nil)
 		for i, want := range []int{5, 3 * readBuffer, 5, 5} {
 			f, err := r.next()
-			if err != nil || len(f.payload) != want || f.owned != (i == 1) || f.op != OpWrite ||
-				f.ringVersion != 9 {
-				t.Fatalf("%s: frame %d: got %d bytes, owned %v, %v", name, i, len(f.payload), f.owned, err)
-			}
+			require.NoError(t, err, "%s: frame %d", name, i)
+			require.Equal(t, want, len(f.payload), "%s: frame %d", name, i)
+			require.Equal(t, i == 1, f.owned, "%s: frame %d", name, i)
+			require.Equal(t, OpWrite, f.op, "%s: frame %d", name, i)
+			require.Equal(t, uint64(9), f.ringVersion, "%s: frame %d", name, i)
 		}
 		if _, err := r.next(); err != io.EOF {
 			t.Errorf("%s: got %v at the end, want EOF", name, err)
@@ -89,9 +90,7 @@ func TestFrameReaderLyingLength(t *testing.T) {
 		t.Errorf("got %v, want unexpected EOF", err)
 	}
 	runtime.ReadMemStats(&after)
-	if got := after.TotalAlloc - before.TotalAlloc; got > 32<<20 {
-		t.Errorf("256 MiB announced and 5 MiB sent took %d MiB", got>>20)
-	}
+	assert.LessOrEqual(t, after.TotalAlloc-before.TotalAlloc, uint64(32<<20), "bytes allocated with 256 MiB announced and 5 MiB sent")
 }
 
 func TestVoidFrame(t *testing.T) {
@@ -190,9 +189,10 @@ func TestNegotiate(t *testing.T) {
 		if version != test.version {
 			t.Errorf("%s: got version %d, want %d", test.name, version, test.version)
 		}
-		if (err == nil) != (test.want == "") || err != nil &&
-			!strings.Contains(err.Error(), test.want) {
-			t.Errorf("%s: got %v, want %q", test.name, err, test.want)
+		if test.want == "" {
+			assert.NoError(t, err, test.name)
+		} else {
+			assert.ErrorContains(t, err, test.want, test.name)
 		}
 	}
 }

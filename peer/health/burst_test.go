@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -25,14 +26,8 @@ func TestReadsJoinBurst(t *testing.T) {
 	if got := costAt(now, classRead); got != idle {
 		t.Errorf("a read in the burst costs %v, want %v", got, idle)
 	}
-	if got := costAt(now, classWrite); got <= idle {
-		t.Errorf("a write costs only %v", got)
-	}
-	if got := costAt(now.Add(burstDuration), classRead); got <= idle {
-		t.Errorf("a read after the burst costs only %v", got)
-	}
+	assert.Greater(t, costAt(now, classWrite), idle, "cost of a write")
+	assert.Greater(t, costAt(now.Add(burstDuration), classRead), idle, "cost of a read after the burst")
 	begin(1)
-	if got := costAt(now, classRead); got <= idle {
-		t.Errorf("a read beyond a full burst costs only %v", got)
-	}
+	assert.Greater(t, costAt(now, classRead), idle, "cost of a read beyond a full burst")
 }

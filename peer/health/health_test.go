@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestBreaker(t *testing.T) {
@@ -12,13 +13,11 @@ func TestBreaker(t *testing.T) {
 	var b breaker
 	fail := func() bool { return b.recordFailure(now, now.Add(-time.Second)) }
 	for i := range failuresToOpen - 1 {
-		if fail() || !b.allowsRequest(now) {
-			t.Fatalf("open after %d failures", i+1)
-		}
+		require.False(t, fail(), "failure %d must not open the breaker", i+1)
+		require.True(t, b.allowsRequest(now), "requests must be allowed after %d failures", i+1)
 	}
-	if !fail() || b.allowsRequest(now) {
-		t.Fatal("not open at the threshold")
-	}
+	require.True(t, fail(), "the breaker must open at the threshold")
+	require.False(t, b.allowsRequest(now), "an open breaker must refuse requests")
 	for range 2 {
 		if fail() {
 			t.Error("a straggler opens it again")
@@ -49,15 +48,13 @@ func TestBreaker(t *testing.T) {
 	now = now.Add(wait)
 	b.beginRequest(now)
 	b.recordInconclusive(now) // the probe hit a full queue: another one follows soon
-	if b.allowsRequest(now) || !b.allowsRequest(now.Add(initialProbeDelay)) {
-		t.Error("a trial that told nothing")
-	}
+	assert.False(t, b.allowsRequest(now), "an inconclusive probe must leave the breaker open")
+	assert.True(t, b.allowsRequest(now.Add(initialProbeDelay)), "the next probe must follow after the initial delay")
 	now = now.Add(initialProbeDelay)
 	b.beginRequest(now)
 	b.recordResponse(now)
-	if !b.allowsRequest(now) || b.failures != 0 {
-		t.Error("a reply does not end it")
-	}
+	assert.True(t, b.allowsRequest(now), "a response must close the breaker")
+	assert.Zero(t, b.failures)
 	// A slow node does not trip the breaker: timeouts of requests sent before the last response do
 	// not count.
 	for range 100 {
@@ -91,17 +88,14 @@ func TestProbeAfterIdlePeriodIsShared(t *testing.T) {
 	for range 3 {
 		b.recordFailure(now, probeStart)
 	}
-	if b.failures != failuresToOpen+1 || b.allowsRequest(now) {
-		t.Errorf("the requests must count as one failed probe: %+v", b)
-	}
+	assert.Equal(t, failuresToOpen+1, b.failures, "the requests must count as one failed probe")
+	assert.False(t, b.allowsRequest(now), "the breaker must stay open")
 }
 
 func TestLatency(t *testing.T) {
 	now := time.Unix(0, 0)
 	var l latencyTracker
-	if got := l.p95WithMargin(); got != defaultPercentile {
-		t.Errorf("without samples: %v", got)
-	}
+	assert.Equal(t, defaultPercentile, l.p95WithMargin(), "without samples")
 	for i := range 1000 {
 		took := time.Millisecond
 		if i%10 == 0 {
@@ -115,27 +109,15 @@ func TestLatency(t *testing.T) {
 	for range sampleWindow {
 		l.observe(now, "read", time.Millisecond)
 	}
-	if got := l.p95WithMargin(); got > 2*time.Millisecond {
-		t.Errorf("after a window of 1ms: p95 %v", got)
-	}
+	assert.LessOrEqual(t, l.p95WithMargin(), 2*time.Millisecond, "after a window of 1ms")
 	quick := l
 	l.observeSlow(now, "read", 500*time.Millisecond)
-	if l.cost(now, "read", 0) < 100*quick.cost(now, "read", 0) {
-		t.Error("a late answer does not show")
-	}
-	if l.p95WithMargin() != quick.p95WithMargin() {
-		t.Error("a late answer must not feed the percentile")
-	}
-	if quick.cost(now, "read", 3) <= quick.cost(now, "read", 0) {
-		t.Error("load does not show")
-	}
+	assert.GreaterOrEqual(t, l.cost(now, "read", 0), 100*quick.cost(now, "read", 0), "a late answer does not show")
+	assert.Equal(t, quick.p95WithMargin(), l.p95WithMargin(), "a late answer must not feed the percentile")
+	assert.Greater(t, quick.cost(now, "read", 3), quick.cost(now, "read", 0), "load does not show")
 	later := now.Add(time.Minute)
-	if l.cost(later, "read", 0) > quick.cost(now, "read", 0) {
-		t.Error("a slow replica is never tried again")
-	}
-	if l.cost(later, "read", 1) < quick.cost(now, "read", 0) {
-		t.Error("a slow replica is tried by several at once")
-	}
+	assert.LessOrEqual(t, l.cost(later, "read", 0), quick.cost(now, "read", 0), "a slow replica is never tried again")
+	assert.GreaterOrEqual(t, l.cost(later, "read", 1), quick.cost(now, "read", 0), "a slow replica is tried by several at once")
 }
 
 func TestHedgeBudget(t *testing.T) {
@@ -150,15 +132,12 @@ func TestHedgeBudget(t *testing.T) {
 			sent++
 		}
 	}
-	if sent < 450 || sent > 500 {
-		t.Errorf("%d hedges in 10000 reads, want at most 5%%", sent)
-	}
+	assert.GreaterOrEqual(t, sent, 450, "hedges in 10000 reads")
+	assert.LessOrEqual(t, sent, 500, "hedges in 10000 reads")
 	for range 100_000 {
 		b.CreditRead()
 	}
 	for sent = 0; b.TrySpend(); sent++ {
 	}
-	if sent > 10 {
-		t.Errorf("%d hedges saved up", sent)
-	}
+	assert.LessOrEqual(t, sent, 10, "hedges saved up")
 }
