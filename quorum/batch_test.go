@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -9,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -99,9 +101,7 @@ func TestBatchIsOneMessage(t *testing.T) {
 						require.GreaterOrEqual(t, r.Durable, 2, w.Key.Name)
 						require.Equal(t, 3, r.N, w.Key.Name)
 					}
-					if took := time.Since(began); took > 100*time.Millisecond {
-						t.Errorf("took %v", took)
-					}
+					assert.LessOrEqual(t, time.Since(began), 100*time.Millisecond)
 				}
 				time.Sleep(10 * time.Second)
 				// a ring change does not wait for leftover work
@@ -124,9 +124,8 @@ func TestBatchIsOneMessage(t *testing.T) {
 				for i := range writes {
 					key := ring.NewKey("b", fmt.Sprint(i))
 					for _, n := range c.nodes {
-						if got := len(n.store.object(key).Siblings); got != 1 &&
-							(n != last || test.stored) {
-							t.Fatalf("%s has %d versions of %s", n.id, got, key.Name)
+						if n != last || test.stored {
+							require.Len(t, n.store.object(key).Siblings, 1, "key %s on %s", key.Name, n.id)
 						}
 					}
 				}
@@ -153,11 +152,11 @@ func TestBatchThroughAnotherNode(t *testing.T) {
 		require.NoError(t, by.Batch(t.Context(), reads, nil, nil))
 		for i := range writes {
 			w, r := &writes[i], &reads[i]
-			if w.Err != nil || w.Result.Receipt.Acked < 2 || r.Err != nil ||
-				r.Result.Receipt.Replied != 2 ||
-				!slices.Equal(values(r.Result.Object), []string{fmt.Sprint(i)}) {
-				t.Fatalf("%s: wrote %+v, %v, read %+v, %v", w.Key.Name, w.Result, w.Err, r.Result, r.Err)
-			}
+			require.NoError(t, w.Err, "key %s", w.Key.Name)
+			require.GreaterOrEqual(t, w.Result.Receipt.Acked, 2, "key %s", w.Key.Name)
+			require.NoError(t, r.Err, "key %s", w.Key.Name)
+			require.Equal(t, 2, r.Result.Receipt.Replied, "key %s", w.Key.Name)
+			require.Equal(t, []string{fmt.Sprint(i)}, values(r.Result.Object), "key %s", w.Key.Name)
 		}
 		for class, most := range map[string]int{
 			"bundle": 5, "coordinate": 0, "batch": 6 * 5, "reads": 5, "read": 0, "digest": 0, "write": 0,
@@ -211,8 +210,7 @@ func TestManyBatches(t *testing.T) {
 				}
 				err := c.node(i%nodes+1).coordinator.Batch(t.Context(), nil, writes, nil)
 				for _, w := range writes {
-					if err != nil || w.Err != nil {
-						t.Error(err, w.Err)
+					if !assert.NoError(t, errors.Join(err, w.Err), "key %s", w.Key.Name) {
 						return
 					}
 				}
@@ -243,9 +241,9 @@ func TestBatchesOfSlowReads(t *testing.T) {
 					{Key: ring.NewKey("b", fmt.Sprint("other", i))},
 				}
 				err := by.coordinator.Batch(t.Context(), reads, nil, nil)
-				if err != nil || reads[0].Err != nil || reads[1].Err != nil {
-					t.Error(err, reads[0].Err, reads[1].Err)
-				}
+				assert.NoError(t, err)
+				assert.NoError(t, reads[0].Err)
+				assert.NoError(t, reads[1].Err)
 			})
 		}
 		batches.Wait()
@@ -279,9 +277,9 @@ func TestBatchResponseIsBounded(t *testing.T) {
 					again = append(again, Read{Key: r.Key})
 				}
 			}
-			if done := len(left) - len(again); done < 1 || done > 3 {
-				t.Fatalf("round %d: %d of %d reads were answered", round, done, len(left))
-			}
+			done := len(left) - len(again)
+			require.GreaterOrEqual(t, done, 1, "reads answered in round %d", round)
+			require.LessOrEqual(t, done, 3, "reads answered in round %d", round)
 			left = again
 		}
 	})

@@ -110,9 +110,9 @@ func TestBlindWriteDoesNotComeBack(t *testing.T) {
 		}()
 		synctest.Wait()
 		read, err := owners[1].coordinator.Get(t.Context(), key, ReadOptions{})
-		if got := values(read.Object); err != nil || !slices.Contains(got, "new") {
-			t.Fatalf("got %q, %v, want the new value among them", got, err)
-		}
+		got := values(read.Object)
+		require.NoError(t, err)
+		require.Contains(t, got, "new")
 		seen := read.Object.Context()
 		_, err = owners[1].coordinator.Put(t.Context(), key, text("newer"), WriteOptions{Context: &seen})
 		require.NoError(t, err)

@@ -2,7 +2,6 @@ package quorum
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -44,16 +43,13 @@ func TestBucketCreatedConcurrently(t *testing.T) {
 						return
 					}
 					put, err := n.coordinator.Put(t.Context(), ring.NewKey(name, fmt.Sprint(i)), text("x"), WriteOptions{})
-					if err != nil || put.Receipt.N != 5 {
-						t.Errorf("round %d, client %d: n=%d, %v", round, i, put.Receipt.N, err)
-					}
+					assert.NoError(t, err, "round %d, client %d", round, i)
+					assert.Equal(t, 5, put.Receipt.N, "round %d, client %d", round, i)
 				})
 			}
 			group.Wait()
 			for _, n := range c.nodes {
-				if got := n.buckets.Get(name); got != fiveReplicas {
-					t.Fatalf("round %d: %+v", round, got)
-				}
+				require.Equal(t, fiveReplicas, n.buckets.Get(name), "round %d", round)
 			}
 		}
 	})
@@ -98,12 +94,13 @@ func TestChangeOfNNeedsResponsesUnderTheMark(t *testing.T) {
 			return fate{dropRequest: asked[to] == 2}
 		})
 		e := errorOf(t, buckets.Set(t.Context(), "b", fiveReplicas), api.CodeQuorumUnavailable)
-		if e.Outcome != api.NotApplied || !contains(e, "n4, n5") || e.N != 3 || e.Required != 2 || e.Acked != 1 {
-			t.Errorf("got %+v", e)
-		}
-		if len(buckets.All()) != 0 || buckets.ChangingCount() != 0 {
-			t.Errorf("the failed change has left %+v, and %d marks", buckets.All(), buckets.ChangingCount())
-		}
+		assert.Equal(t, api.NotApplied, e.Outcome)
+		assert.ErrorContains(t, e, "n4, n5")
+		assert.Equal(t, 3, e.N)
+		assert.Equal(t, 2, e.Required)
+		assert.Equal(t, 1, e.Acked)
+		assert.Empty(t, buckets.All(), "after the failed change")
+		assert.Zero(t, buckets.ChangingCount(), "after the failed change")
 
 		require.NoError(t, buckets.Set(t.Context(), "b", fiveReplicas))
 		c.away(true, c.node(4), c.node(5))
@@ -147,14 +144,11 @@ func TestKeysWrittenWhilePlacementChanges(t *testing.T) {
 			for _, key := range written {
 				for _, n := range c.nodes {
 					got, err := n.coordinator.Get(t.Context(), key, ReadOptions{})
-					if err != nil || got.Object.CountValues() != 1 {
-						t.Fatalf("after %d ms, %+v: %s finds %d values of %q, %v", at, n.buckets.Get("b"), n.id, got.Object.CountValues(), key.Name, err)
-					}
+					require.NoError(t, err, "after %d ms: key %q through %s", at, key.Name, n.id)
+					require.Equal(t, 1, got.Object.CountValues(), "after %d ms: key %q through %s", at, key.Name, n.id)
 				}
 			}
-			if len(written) < 30 {
-				t.Errorf("after %d ms: only %d of 40 keys were written", at, len(written))
-			}
+			assert.GreaterOrEqual(t, len(written), 30, "keys written, change after %d ms", at)
 		})
 	}
 }
@@ -217,9 +211,8 @@ func TestNodeDiesWhileChangingN(t *testing.T) {
 		}
 		c.back(c.node(1))
 		for _, n := range c.nodes {
-			if got := n.buckets.All(); len(got) != 0 || n.buckets.ChangingCount() > 0 {
-				t.Errorf("%s: %+v", n.id, got)
-			}
+			assert.Empty(t, n.buckets.All(), "node %s", n.id)
+			assert.Zero(t, n.buckets.ChangingCount(), "node %s", n.id)
 		}
 	})
 }
@@ -256,10 +249,12 @@ func TestWriteStallsWhileNChanges(t *testing.T) {
 			assert.NoError(t, writeErr)
 			for _, n := range c.nodes {
 				got, failed := n.coordinator.Get(t.Context(), key, ReadOptions{})
-				if failed != nil || got.Object.CountValues() != 1 ||
-					(got.Receipt.N == 5) != (err == nil) {
-					t.Errorf("journal %v: the change ended with %v; %s reads %d values of %d replicas, %v",
-						journal, err, n.id, got.Object.CountValues(), got.Receipt.N, failed)
+				require.NoError(t, failed, "journal %v, node %s, change: %v", journal, n.id, err)
+				assert.Equal(t, 1, got.Object.CountValues(), "journal %v, node %s, change: %v", journal, n.id, err)
+				if err == nil {
+					assert.Equal(t, 5, got.Receipt.N, "journal %v, node %s, change: %v", journal, n.id, err)
+				} else {
+					assert.NotEqual(t, 5, got.Receipt.N, "journal %v, node %s, change: %v", journal, n.id, err)
 				}
 			}
 		})
@@ -305,9 +300,8 @@ func TestNodePausesWhileNChanges(t *testing.T) {
 		}}
 		put, err := owners[0].coordinator.Put(t.Context(), key, text("x"), WriteOptions{})
 		changing.Wait()
-		if err != nil || put.Receipt.N != 5 {
-			t.Errorf("a bucket of n=5 has a key with n=%d, %v", put.Receipt.N, err)
-		}
+		require.NoError(t, err)
+		assert.Equal(t, 5, put.Receipt.N)
 	})
 }
 
@@ -435,14 +429,12 @@ func TestFullSettingsAllowDrops(t *testing.T) {
 
 		wantFull := func(err error) {
 			t.Helper()
-			if e := errorOf(t, err, api.CodeConflict); !errors.Is(e, request.ErrSettingsFull) || e.Outcome != api.NotApplied {
-				t.Errorf("got %+v", e)
-			}
+			e := errorOf(t, err, api.CodeConflict)
+			assert.ErrorIs(t, e, request.ErrSettingsFull)
+			assert.Equal(t, api.NotApplied, e.Outcome)
 		}
 		wantFull(n.buckets.Set(t.Context(), "new", tableOf(request.MaxTableSchema)))
-		if n.buckets.ChangingCount() != 0 {
-			t.Error("the refused creation has left its mark")
-		}
+		assert.Zero(t, n.buckets.ChangingCount(), "the refused creation has left its mark")
 		for step := 1 << 15; step > 0; step /= 2 { // to the last byte
 			err := n.buckets.Update(t.Context(), "growing", func(current request.Bucket) (request.Bucket, error) {
 				return tableOf(len(current.Table) + step), nil

@@ -30,13 +30,11 @@ func TestBucketsSpread(t *testing.T) {
 		node := c.nodes[c.ids[0]]
 		require.NoError(t, node.buckets.Set(t.Context(), "b", five))
 		for _, n := range c.nodes {
-			if got := n.buckets.Get("b"); got != five {
-				t.Errorf("got %+v", got)
-			}
+			assert.Equal(t, five, n.buckets.Get("b"))
 			reopened, err := bucket.NewRegistry(bucket.Config{Membership: n.membership})
-			if err != nil || reopened.Get("b") != five || !reopened.HasLayout() {
-				t.Errorf("after a restart: %+v, %v", reopened.All(), err)
-			}
+			require.NoError(t, err, "after a restart")
+			assert.Equal(t, five, reopened.Get("b"), "after a restart")
+			assert.True(t, reopened.HasLayout(), "the layout must survive a restart")
 			got := n.buckets.All()
 			require.Len(t, got, 1, "all")
 			assert.Equal(t, five, got["b"], "all")
@@ -47,9 +45,7 @@ func TestBucketsSpread(t *testing.T) {
 		require.NoError(t, node.buckets.Set(t.Context(), "b", later))
 		c.set(func() { c.down[away.id], c.dead[away.id] = false, false })
 		c.gossip()
-		if away.buckets.Get("b") != later {
-			t.Errorf("the node that was away has %+v", away.buckets.Get("b"))
-		}
+		assert.Equal(t, later, away.buckets.Get("b"), "the node that was away")
 		require.NoError(t, node.buckets.Reset(t.Context(), "b"))
 		for _, n := range c.nodes {
 			got := n.buckets.Get("b")
@@ -78,14 +74,11 @@ func TestBucketChecks(t *testing.T) {
 			{N: 3, R: 1, W: 1, DW: 1, TTL: -time.Hour},
 			{N: 3, R: 1, W: 1, DW: 1, TTL: request.MaxTTL + 1},
 		} {
-			if e := errorOf(t, b.Set(t.Context(), "b", bad), api.CodeInvalidArgument); e.Outcome != api.NotApplied {
-				t.Errorf("%+v: outcome %s", bad, e.Outcome)
-			}
+			e := errorOf(t, b.Set(t.Context(), "b", bad), api.CodeInvalidArgument)
+			assert.Equal(t, api.NotApplied, e.Outcome, "%+v", bad)
 		}
 		errorOf(t, b.Set(t.Context(), "", request.DefaultBucket), api.CodeInvalidArgument)
-		if len(b.All()) != 0 {
-			t.Error("something was set")
-		}
+		assert.Empty(t, b.All(), "something was set")
 	})
 }
 
@@ -102,9 +95,7 @@ func TestBucketNIsFixedOnceItHoldsAKey(t *testing.T) {
 		require.Equal(t, 1, put.Receipt.N)
 		for _, n := range c.nodes { // wherever the key is
 			e := errorOf(t, n.buckets.Set(t.Context(), "b", two), api.CodeConflict)
-			if e.Outcome != api.NotApplied {
-				t.Errorf("outcome %s", e.Outcome)
-			}
+			assert.Equal(t, api.NotApplied, e.Outcome)
 			errorOf(t, n.buckets.Reset(t.Context(), "b"), api.CodeConflict)
 		}
 		lww := one
@@ -128,16 +119,15 @@ func TestCreationWithoutAMemberStartsANewGeneration(t *testing.T) {
 		buckets := c.nodes[c.ids[0]].buckets
 		two := request.Bucket{N: 2, R: 1, W: 1, DW: 1}
 		require.NoError(t, buckets.Set(t.Context(), "complete", two))
-		if id, _ := buckets.Resolve("complete"); id != "complete" {
-			t.Errorf("all members have responded, but the bucket has the ID %q", id)
-		}
+		id, _ := buckets.Resolve("complete")
+		assert.Equal(t, "complete", id, "all members have responded")
 
 		c.set(func() { c.down[c.ids[4]] = true })
 		require.NoError(t, buckets.Set(t.Context(), "b", two))
 		id, settings := buckets.Resolve("b")
-		if id == "b" || settings != two || buckets.GenerationState("b") != ring.GenerationSuperseded {
-			t.Errorf("the bucket has the ID %q and the settings %+v, and generation 0 has state %d", id, settings, buckets.GenerationState("b"))
-		}
+		assert.NotEqual(t, "b", id)
+		assert.Equal(t, two, settings)
+		assert.Equal(t, ring.GenerationSuperseded, buckets.GenerationState("b"))
 
 		// Neither a reset nor a drop may return to an earlier generation.
 		seen := map[string]bool{"b": true, id: true}
@@ -147,15 +137,14 @@ func TestCreationWithoutAMemberStartsANewGeneration(t *testing.T) {
 		for _, change := range []func(context.Context, string) error{buckets.Reset, drop, drop} {
 			require.NoError(t, change(t.Context(), "b"))
 			id, settings = buckets.Resolve("b")
-			if seen[id] || settings != request.DefaultBucket {
-				t.Fatalf("the bucket has the ID %q after %v, and the settings %+v", id, seen, settings)
-			}
+			require.NotContains(t, seen, id, "a bucket ID must not be reused")
+			require.Equal(t, request.DefaultBucket, settings)
 			seen[id] = true
 		}
 		require.NoError(t, buckets.Reset(t.Context(), "b"))
-		if after, _ := buckets.Resolve("b"); after != id || buckets.GenerationState("b") != ring.GenerationDropped {
-			t.Errorf("a reset has changed the ID from %q to %q, and generation 0 has state %d", id, after, buckets.GenerationState("b"))
-		}
+		after, _ := buckets.Resolve("b")
+		assert.Equal(t, id, after, "after a reset")
+		assert.Equal(t, ring.GenerationDropped, buckets.GenerationState("b"), "after a reset")
 	})
 }
 
@@ -216,9 +205,8 @@ func TestSettingsWithoutAMajority(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, 1, got.Object.CountValues())
 		e := errorOf(t, node.buckets.Set(t.Context(), "b", request.DefaultBucket), api.CodeQuorumUnavailable)
-		if e.Outcome != api.NotApplied || node.buckets.Get("b") != one {
-			t.Errorf("%+v, and the bucket has %+v", e, node.buckets.Get("b"))
-		}
+		assert.Equal(t, api.NotApplied, e.Outcome)
+		assert.Equal(t, one, node.buckets.Get("b"))
 	})
 }
 
@@ -239,9 +227,8 @@ func TestBucketsComeAndGo(t *testing.T) {
 				empty = size()
 			}
 		}
-		if size() != empty || len(b.All()) != 0 {
-			t.Errorf("%d bytes, want %d; %d buckets", size(), empty, len(b.All()))
-		}
+		assert.Equal(t, empty, size())
+		assert.Empty(t, b.All())
 	})
 }
 
@@ -275,9 +262,7 @@ func TestManyBuckets(t *testing.T) {
 		b, err := bucket.NewRegistry(bucket.Config{Membership: n.membership})
 		require.NoError(t, err)
 		require.Len(t, b.All(), 10_000)
-		if cost := heap() - before; cost > 20<<20 {
-			t.Errorf("it costs %d bytes", cost)
-		}
+		assert.LessOrEqual(t, heap()-before, int64(20<<20), "cost in bytes")
 		runtime.KeepAlive(b)
 	})
 }
@@ -297,14 +282,11 @@ func TestBucketsAreTooMany(t *testing.T) {
 			entries[fmt.Sprintf("%s%08d", name, i)] = entry
 		}
 		l, err := n.membership.Layout().WithBucketSettings(bucket.Encode(entries))
-		if err != nil || len(entries) < 15_000 {
-			t.Fatalf("%d buckets: %v", len(entries), err)
-		}
+		require.NoError(t, err)
+		require.GreaterOrEqual(t, len(entries), 15_000)
 		n.membership.layout.Store(l)
 		e := errorOf(t, n.buckets.Set(t.Context(), name+"another", request.DefaultBucket), api.CodeConflict)
-		if e.Outcome != api.NotApplied {
-			t.Errorf("got %+v", e)
-		}
+		assert.Equal(t, api.NotApplied, e.Outcome)
 		assert.NoError(t, n.buckets.Set(t.Context(), name+"00000001", request.Bucket{N: 3, R: 1, W: 1, DW: 1}))
 		assert.NoError(t, n.buckets.Reset(t.Context(), name+"00000001"))
 	})

@@ -94,18 +94,16 @@ func TestVersionFromTheFuture(t *testing.T) {
 		})
 		require.NoError(t, owners[0].store.Merge(key, vclock.AppendObject(nil, o)))
 		for _, n := range owners {
-			if got, err := n.coordinator.Get(t.Context(), key, ReadOptions{R: request.All}); err != nil ||
-				!slices.Equal(values(got.Object), []string{"future"}) {
-				t.Errorf("through %s: %q, %v", n.id, values(got.Object), err)
-			}
+			got, err := n.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
+			require.NoError(t, err, "through %s", n.id)
+			assert.Equal(t, []string{"future"}, values(got.Object), "through %s", n.id)
 		}
 		_, err := owners[1].coordinator.Put(t.Context(), key, text("new"), WriteOptions{})
 		assert.NoError(t, err)
 		for _, n := range owners {
 			got, err := n.coordinator.Get(t.Context(), key, ReadOptions{})
-			if err != nil || !slices.Equal(values(got.Object), []string{"new"}) {
-				t.Errorf("afterwards, through %s: %q, %v", n.id, values(got.Object), err)
-			}
+			require.NoError(t, err, "through %s", n.id)
+			assert.Equal(t, []string{"new"}, values(got.Object), "through %s", n.id)
 		}
 	})
 }
@@ -146,26 +144,26 @@ func TestOneDiskStalls(t *testing.T) {
 		for i := range 100 {
 			began := time.Now()
 			_, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{})
-			if took := time.Since(began); err != nil || took > time.Second ||
-				took > 50*time.Millisecond && i > 0 {
-				t.Errorf("read %d through the node whose disk stalls: %v after %v", i, err, took)
+			took := time.Since(began)
+			require.NoError(t, err, "read %d with a stalled disk", i)
+			assert.LessOrEqual(t, took, time.Second, "read %d with a stalled disk", i)
+			if i > 0 {
+				assert.LessOrEqual(t, took, 50*time.Millisecond, "read %d with a stalled disk", i)
 			}
 		}
 		ctx, cancel = context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		began := time.Now()
 		_, err = owners[0].coordinator.List(ctx, "b", ListOptions{Limit: 10})
-		if took := time.Since(began); err != nil || took > 1500*time.Millisecond {
-			t.Errorf("listed through the node whose disk stalls: %v after %v", err, took)
-		}
+		took := time.Since(began)
+		require.NoError(t, err, "listing with a stalled disk")
+		assert.LessOrEqual(t, took, 1500*time.Millisecond, "listing with a stalled disk")
 		ctx, cancel = context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		began = time.Now()
 		_, err = owners[0].coordinator.Put(ctx, key, text("y"), WriteOptions{})
-		if err != nil ||
-			time.Since(began) > 1500*time.Millisecond {
-			t.Errorf("written through the node whose disk stalls: %v after %v", err, time.Since(began))
-		}
+		require.NoError(t, err, "write with a stalled disk")
+		assert.LessOrEqual(t, time.Since(began), 1500*time.Millisecond, "write with a stalled disk")
 		time.Sleep(2 * time.Minute) // what that node has not begun it does not do later
 		got,
 			err := owners[1].coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
@@ -189,16 +187,14 @@ func TestLateLocalWriteIsUnknown(t *testing.T) {
 		defer cancel()
 		began := time.Now()
 		_, err := node.coordinator.Put(ctx, key, text("x"), WriteOptions{})
-		if e := errorOf(t, err, api.CodeQuorumTimeout); e.Outcome != api.Unknown ||
-			time.Since(began) != 2*time.Second {
-			t.Errorf("after %v: %s, %v", time.Since(began), e.Outcome, err)
-		}
+		assert.Equal(t, api.Unknown, errorOf(t, err, api.CodeQuorumTimeout).Outcome)
+		assert.Equal(t, 2*time.Second, time.Since(began))
 		for _, want := range []bool{true, false} { // written, and synced
 			time.Sleep(time.Minute)
 			got, _, err := node.coordinator.replica.TryRead(node.id, c.layout.Version(), key, false)
-			if node.store.object(key).Empty() || err != nil || got.Dirty != want {
-				t.Errorf("after %v: %q, volatile %v, %v", time.Since(began), values(node.store.object(key)), got.Dirty, err)
-			}
+			require.NoError(t, err, "after %v", time.Since(began))
+			assert.False(t, node.store.object(key).Empty(), "the write must reach the store")
+			assert.Equal(t, want, got.Dirty, "after %v", time.Since(began))
 		}
 	})
 }

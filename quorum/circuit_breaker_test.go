@@ -62,9 +62,7 @@ func TestSlowNeighbour(t *testing.T) {
 				}
 			}
 			for what, n := range late {
-				if n > all/100 {
-					t.Errorf("zones %v: %d of %d times a %s waited for the slow node", zones, n, all, what)
-				}
+				assert.LessOrEqual(t, n, all/100, "zones %v: times that a %s waited for the slow node", zones, what)
 			}
 		})
 	}
@@ -95,9 +93,7 @@ func TestRefusalIsRemembered(t *testing.T) {
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
-		if slow > 5 {
-			t.Errorf("%d of 500 reads took two round trips", slow)
-		}
+		assert.LessOrEqual(t, slow, 5, "reads that took two round trips")
 	})
 }
 

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -626,8 +625,6 @@ func errorOf(t testing.TB, err error, code api.Code) *request.Error {
 	}
 	return e
 }
-
-func contains(err error, text string) bool { return strings.Contains(err.Error(), text) }
 
 // sample makes objects by name: "-" was never written; a, b, c are concurrent first writes; "ab" is
 // b over a.

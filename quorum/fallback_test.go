@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -80,10 +79,11 @@ func TestTwoOfThreeOwnersAreDown(t *testing.T) {
 					WriteOptions{Sloppy: Yes, W: request.All, DW: request.All, FullReceipt: true})
 				require.NoError(t, err)
 				r := put.Receipt
-				if r.N != 3 || r.Acked != 3 || r.Durable != 3 || r.Fallbacks != 2 ||
-					len(r.Replicas) != 5 {
-					t.Errorf("receipt %+v", r)
-				}
+				assert.Equal(t, 3, r.N)
+				assert.Equal(t, 3, r.Acked)
+				assert.Equal(t, 3, r.Durable)
+				assert.Equal(t, 2, r.Fallbacks)
+				assert.Len(t, r.Replicas, 5)
 				if got, want := roles(r.Replicas, "standin"), sorted(nodes[3].name(), nodes[4].name()); !slices.Equal(got, want) {
 					t.Errorf("stood in: %v, want %v", got, want)
 				}
@@ -99,19 +99,17 @@ func TestTwoOfThreeOwnersAreDown(t *testing.T) {
 				t.Errorf("%d writes by fallback replicas, want 4", n)
 			}
 			for _, n := range nodes[3:5] {
-				if got := n.store.hinted(c, key); len(got) == 0 || n.store.syncs.Load() == 0 ||
-					!n.store.object(key).Empty() {
-					t.Errorf("node %d keeps hints %v, %d syncs; as data it holds %v", n.number(), got, n.store.syncs.Load(), values(n.store.object(key)))
-				}
+				require.NotEmpty(t, n.store.hinted(c, key), "node %d", n.number())
+				assert.NotZero(t, n.store.syncs.Load(), "node %d", n.number())
+				assert.Zero(t, n.store.object(key), "node %d", n.number())
 			}
 			for _, by := range nodes[:1] {
 				got, err := by.coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes, R: request.All, FullReceipt: true})
 				require.NoError(t, err)
-				if v := values(got.Object); !slices.Equal(v, []string{"new"}) ||
-					got.Receipt.Replied != 3 ||
-					got.Receipt.Fallbacks != 2 || !got.Receipt.Agreed {
-					t.Errorf("read %q, receipt %+v", v, got.Receipt)
-				}
+				assert.Equal(t, []string{"new"}, values(got.Object))
+				assert.Equal(t, 3, got.Receipt.Replied)
+				assert.Equal(t, 2, got.Receipt.Fallbacks)
+				assert.True(t, got.Receipt.Agreed, "the replicas must agree")
 				_, err = by.coordinator.Get(t.Context(), key, ReadOptions{})
 				errorOf(t, err, api.CodeQuorumUnavailable)
 			}
@@ -121,11 +119,9 @@ func TestTwoOfThreeOwnersAreDown(t *testing.T) {
 			for _, by := range nodes[3:] {
 				got, err := by.coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes})
 				require.NoError(t, err)
-				if v := values(got.Object); !slices.Equal(v, []string{"new"}) ||
-					got.Receipt.Fallbacks != 2 ||
-					got.Receipt.Repaired != 0 {
-					t.Errorf("read %q through node %d, receipt %+v", v, by.number(), got.Receipt)
-				}
+				assert.Equal(t, []string{"new"}, values(got.Object), "through node %d", by.number())
+				assert.Equal(t, 2, got.Receipt.Fallbacks, "through node %d", by.number())
+				assert.Zero(t, got.Receipt.Repaired, "through node %d", by.number())
 				if dead {
 					_, err = by.coordinator.Put(t.Context(), key, text("nobody"), WriteOptions{Sloppy: Yes})
 					e := errorOf(t, err, api.CodeQuorumUnavailable)
@@ -136,9 +132,7 @@ func TestTwoOfThreeOwnersAreDown(t *testing.T) {
 			c.back(nodes...)
 			c.deliver()
 			for _, n := range nodes[:3] {
-				if v := values(n.store.object(key)); !slices.Equal(v, []string{"new"}) {
-					t.Errorf("after the hints, owner %d holds %q", n.number(), v)
-				}
+				assert.Equal(t, []string{"new"}, values(n.store.object(key)), "owner %d after hinted handoff", n.number())
 			}
 		})
 	}
@@ -196,12 +190,9 @@ func TestHintsOfStrictWrites(t *testing.T) {
 				if got := nodes[0].store.hinted(c, key); !slices.Equal(got, want) {
 					t.Errorf("hints %v, want %v", got, want)
 				}
-				if got := nodes[0].events.count("hint"); got != len(want) {
-					t.Errorf("%d hints counted", got)
-				}
-				if put.Receipt.Fallbacks != 0 || c.sent("standin") != 0 {
-					t.Errorf("a strict write asked fallback replicas: %+v", put.Receipt)
-				}
+				assert.Equal(t, len(want), nodes[0].events.count("hint"), "hints counted")
+				assert.Zero(t, put.Receipt.Fallbacks, "a strict write must not use fallback replicas")
+				assert.Zero(t, c.sent("standin"), "a strict write must not use fallback replicas")
 				time.Sleep(10 * time.Second)
 			})
 		})
@@ -220,10 +211,8 @@ func TestHintsOfStrictWrites(t *testing.T) {
 			}
 			_, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
 			require.NoError(t, err)
-			if got := nodes[0].store.hinted(c, key); !slices.Equal(got, []int{-nodes[2].number()}) ||
-				c.sent("write "+string(nodes[2].id)) != 0 {
-				t.Errorf("hints %v", got)
-			}
+			assert.Equal(t, []int{-nodes[2].number()}, nodes[0].store.hinted(c, key))
+			assert.Zero(t, c.sent("write "+string(nodes[2].id)))
 		})
 	})
 }
@@ -241,10 +230,8 @@ func TestHintsThatCannotBeStored(t *testing.T) {
 			_, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
 			require.NoError(t, err)
 		}
-		if failed, left := nodes[0].events.count("hint_failed"),
-			nodes[0].events.count("hint"); failed != 3 || left != 0 {
-			t.Errorf("%d hints failed, %d left", failed, left)
-		}
+		assert.Equal(t, 3, nodes[0].events.count("hint_failed"))
+		assert.Zero(t, nodes[0].events.count("hint"))
 	})
 }
 
@@ -264,10 +251,9 @@ func TestHintWaitsForNoDisk(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		began := time.Now()
-		if _, err := owners[0].coordinator.Put(ctx, key, text("v"), WriteOptions{}); err != nil ||
-			time.Since(began) > 1500*time.Millisecond {
-			t.Errorf("%v after %v", err, time.Since(began))
-		}
+		_, err := owners[0].coordinator.Put(ctx, key, text("v"), WriteOptions{})
+		require.NoError(t, err)
+		assert.LessOrEqual(t, time.Since(began), 1500*time.Millisecond)
 	})
 }
 
@@ -284,9 +270,7 @@ func TestFallbacksThatFail(t *testing.T) {
 		nodes[4].store.fullErr = errors.New("no space")
 		put, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes, W: request.All, FullReceipt: true})
 		require.NoError(t, err)
-		if got := roles(put.Receipt.Replicas, "standin"); !slices.Equal(got, []string{nodes[5].name()}) {
-			t.Errorf("stood in: %v", got)
-		}
+		assert.Equal(t, []string{nodes[5].name()}, roles(put.Receipt.Replicas, "standin"), "fallback replicas")
 		nodes[5].store.set(func() { nodes[5].store.hintErr = errors.New("limit") })
 		_, err = nodes[0].coordinator.Put(t.Context(), key, text("w"), WriteOptions{Sloppy: Yes, W: request.All})
 		e := errorOf(t, err, api.CodeQuorumUnavailable)
@@ -296,9 +280,7 @@ func TestFallbacksThatFail(t *testing.T) {
 		assert.Equal(t, "standin", e.Replicas[1].Role)
 		assert.NotEmpty(t, e.Replicas[1].Error)
 		time.Sleep(time.Second)
-		if got := nodes[0].store.hinted(c, key); !slices.Equal(got, []int{-nodes[2].number()}) {
-			t.Errorf("hints %v", got)
-		}
+		assert.Equal(t, []int{-nodes[2].number()}, nodes[0].store.hinted(c, key))
 		// A fallback replica that does not respond uses half of the time.
 		c.set(func() {
 			c.setFates(func(_, to ring.NodeID, class string) fate {
@@ -329,9 +311,7 @@ func TestSlowOwnersHaveNoFallbacks(t *testing.T) {
 			return fate{dropRequest: to == nodes[1].id || to == nodes[2].id}
 		})
 		_, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes})
-		if e := errorOf(t, err, api.CodeQuorumTimeout); e.Outcome != api.Unknown {
-			t.Errorf("got %+v", e)
-		}
+		assert.Equal(t, api.Unknown, errorOf(t, err, api.CodeQuorumTimeout).Outcome)
 		if n := c.sent("standin"); n != 0 {
 			t.Errorf("%d calls of fallback replicas", n)
 		}
@@ -353,9 +333,7 @@ func TestSloppySettings(t *testing.T) {
 		nodes := c.owners(key)
 		c.away(true, nodes[1], nodes[2])
 		_, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes})
-		if e := errorOf(t, err, api.CodeQuorumUnavailable); e.Outcome != api.NotApplied {
-			t.Errorf("got %+v", e)
-		}
+		assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeQuorumUnavailable).Outcome)
 		_, err = nodes[0].coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes})
 		errorOf(t, err, api.CodeQuorumUnavailable)
 
@@ -370,8 +348,12 @@ func TestSloppySettings(t *testing.T) {
 			for _, by := range []*memNode{nodes[0], nodes[3]} {
 				_, put := by.coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: choice})
 				_, get := by.coordinator.Get(t.Context(), key, ReadOptions{Sloppy: choice})
-				if (put == nil) != ok || (get == nil) != ok {
-					t.Errorf("sloppy=%v through node %d: put %v, get %v", choice, by.number(), put, get)
+				if ok {
+					assert.NoError(t, put, "put with sloppy=%v through node %d", choice, by.number())
+					assert.NoError(t, get, "get with sloppy=%v through node %d", choice, by.number())
+				} else {
+					assert.Error(t, put, "put with sloppy=%v through node %d", choice, by.number())
+					assert.Error(t, get, "get with sloppy=%v through node %d", choice, by.number())
 				}
 			}
 		}
@@ -417,10 +399,10 @@ func TestFallbackRefusals(t *testing.T) {
 				test.ail(test.at)
 			}
 			_, err := test.at.coordinator.HandleFallback(t.Context(), nodes[0].id, test.layout, test.payload)
-			if err == nil || !message.NotApplied(err) || message.OutcomeOf(err) != test.outcome ||
-				!strings.Contains(err.Error(), test.text) {
-				t.Errorf("%s: got %v, outcome %s, want %q, %s", test.name, err, message.OutcomeOf(err), test.text, test.outcome)
-			}
+			require.Error(t, err, test.name)
+			assert.True(t, message.NotApplied(err), "%s: %v must be marked as not applied", test.name, err)
+			assert.Equal(t, test.outcome, message.OutcomeOf(err), test.name)
+			assert.ErrorContains(t, err, test.text, test.name)
 			if got := test.at.store.hinted(c, key); len(got) > 0 {
 				t.Errorf("%s: it keeps hints %v", test.name, got)
 			}
@@ -446,27 +428,29 @@ func TestSloppyReadRepairsOwners(t *testing.T) {
 		require.Zero(t, c.sent("standin"))
 		got, err = nodes[0].coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes, R: request.All})
 		require.NoError(t, err)
-		if r := got.Receipt; r.Fallbacks != 1 || r.Replied != 3 || r.Agreed || r.Repaired != 2 {
-			t.Errorf("receipt %+v", r)
-		}
+		r := got.Receipt
+		assert.Equal(t, 1, r.Fallbacks)
+		assert.Equal(t, 3, r.Replied)
+		assert.False(t, r.Agreed, "the replicas must disagree")
+		assert.Equal(t, 2, r.Repaired)
 		for _, n := range []*memNode{nodes[0], nodes[2]} {
-			if digestOf(n.store.object(key)) != digestOf(sample("ab")) {
-				t.Errorf("owner %d was not brought up to date", n.number())
-			}
+			assert.Equal(t, digestOf(sample("ab")), digestOf(n.store.object(key)), "owner %d must be repaired", n.number())
 		}
 		// A fallback replica with an older hint, or none, is not repaired and does not fail the
 		// read.
 		held(t, key, []*memNode{nodes[0], nodes[2]}, "abc", "abc")
 		c.away(true, nodes[2])
 		got, err = nodes[0].coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes, R: request.All})
-		if r := got.Receipt; err != nil || r.Fallbacks != 2 || r.Agreed || r.Repaired != 0 ||
-			digestOf(got.Object) != digestOf(sample("abc")) {
-			t.Errorf("receipt %+v, %v", r, err)
-		}
-		if kept, digest, _ := nodes[3].store.MergedHintedObject(key); kept == nil ||
-			digest != digestOf(sample("ab")) || !nodes[4].store.object(key).Empty() {
-			t.Error("a fallback replica was written to")
-		}
+		r = got.Receipt
+		require.NoError(t, err)
+		assert.Equal(t, 2, r.Fallbacks)
+		assert.False(t, r.Agreed, "the replicas must disagree")
+		assert.Zero(t, r.Repaired)
+		assert.Equal(t, digestOf(sample("abc")), digestOf(got.Object))
+		kept, digest, _ := nodes[3].store.MergedHintedObject(key)
+		require.NotNil(t, kept, "a read must not repair fallback replicas")
+		assert.Equal(t, digestOf(sample("ab")), digest, "a read must not repair fallback replicas")
+		assert.Zero(t, nodes[4].store.object(key), "a read must not repair fallback replicas")
 		if n := nodes[0].events.count("fallback_read"); n != 3 {
 			t.Errorf("%d answers of fallback replicas counted, want 3", n)
 		}
@@ -490,10 +474,9 @@ func TestSloppySession(t *testing.T) {
 		_, err = nodes[5].coordinator.Get(ctx, key, ReadOptions{R: 1, Session: &put.Context})
 		errorOf(t, err, api.CodeQuorumTimeout)
 		got, err := nodes[5].coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes, R: 1, Session: &put.Context})
-		if err != nil || !slices.Equal(values(got.Object), []string{"v"}) ||
-			digestOf(nodes[1].store.object(key)) != digestOf(got.Object) {
-			t.Errorf("read %q, %v; the owner that was read holds %q", values(got.Object), err, values(nodes[1].store.object(key)))
-		}
+		require.NoError(t, err)
+		assert.Equal(t, []string{"v"}, values(got.Object))
+		assert.Equal(t, digestOf(got.Object), digestOf(nodes[1].store.object(key)))
 	})
 }
 
@@ -510,9 +493,7 @@ func TestExplainShowsHints(t *testing.T) {
 		for _, by := range []*memNode{nodes[0], nodes[6]} {
 			got, err := by.coordinator.Explain(t.Context(), key)
 			require.NoError(t, err)
-			if len(got.Replicas) != 6 {
-				t.Fatalf("%d replicas: %+v", len(got.Replicas), got.Replicas)
-			}
+			require.Len(t, got.Replicas, 6)
 			for i, r := range got.Replicas {
 				wantRole, wantHint, wantFound := "owner", false, i < 2
 				if i >= 3 {
@@ -523,10 +504,9 @@ func TestExplainShowsHints(t *testing.T) {
 				assert.Equal(t, wantHint, r.Hint, "replica %d", i)
 				assert.Equal(t, wantFound, r.Found, "replica %d", i)
 			}
-			if last := got.Replicas[5]; last.Node != nodes[6].name() ||
-				last.Digest != got.Replicas[0].Digest {
-				t.Errorf("fallback replica %+v", last)
-			}
+			last := got.Replicas[5]
+			assert.Equal(t, nodes[6].name(), last.Node)
+			assert.Equal(t, got.Replicas[0].Digest, last.Digest)
 		}
 	})
 }
@@ -586,8 +566,7 @@ func TestNoFallbacksWithoutNeed(t *testing.T) {
 				require.NoError(t, err)
 			}
 		}
-		if n := c.sent("standin"); n != 0 || len(node.store.hinted(c, key)) != 0 {
-			t.Errorf("%d calls of fallback replicas, hints %v", n, node.store.hinted(c, key))
-		}
+		assert.Zero(t, c.sent("standin"))
+		assert.Empty(t, node.store.hinted(c, key))
 	})
 }

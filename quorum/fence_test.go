@@ -3,7 +3,6 @@ package quorum
 import (
 	"context"
 	"errors"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -83,19 +82,17 @@ func TestFenceWaitsForReplicaWrites(t *testing.T) {
 		for _, repair := range []bool{false, true} {
 			n.coordinator.Replica().Write("peer", 2, late, object, false, repair,
 				func(_ bool, err error) {
-					if message.OutcomeOf(err) != health.Stale || message.NewerRingVersion(err) != 3 || !message.NotApplied(err) {
-						t.Errorf("a late write: %v", err)
-					}
+					assert.Equal(t, health.Stale, message.OutcomeOf(err), "late write")
+					assert.Equal(t, uint64(3), message.NewerRingVersion(err), "late write")
+					assert.True(t, message.NotApplied(err), "%v must be marked as not applied", err)
 				})
 		}
-		if _, _, err := n.coordinator.Replica().TryRead("peer", 2, late, false); message.NewerRingVersion(err) != 3 {
-			t.Errorf("a late read: %v", err)
-		}
+		_, _, err := n.coordinator.Replica().TryRead("peer", 2, late, false)
+		assert.Equal(t, uint64(3), message.NewerRingVersion(err), "a late read")
 		close(through)
 		assert.NoError(t, errors.Join(<-done, <-wrote))
-		if n.store.object(early).Empty() || !n.store.object(late).Empty() {
-			t.Error("the early write must be there when the fence is done, the late one never")
-		}
+		assert.False(t, n.store.object(early).Empty(), "the early write must be stored when the fence completes")
+		assert.Zero(t, n.store.object(late), "the late write must not be stored")
 		n.coordinator.Replica().Write("peer", 3, late, object, false, false,
 			func(_ bool, err error) {
 				assert.NoError(t, err, "a write of the version that is fenced")
@@ -119,18 +116,15 @@ func TestFenceWaitsForOwnWrites(t *testing.T) {
 		c.adopt(change[2])
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := n.coordinator.Fence(ctx, 3); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v", err)
-		}
+		assert.ErrorIs(t, n.coordinator.Fence(ctx, 3), context.DeadlineExceeded)
 		done := fencing(t.Context(), n, 3)
 		lower := fencing(t.Context(), n, 2) // waits likewise, and lowers nothing
 		waits(t, done)
 		waits(t, lower)
 		close(through)
 		assert.NoError(t, errors.Join(<-done, <-lower, <-wrote))
-		if got := n.coordinator.fence.Floor(); got != 3 || n.coordinator.fence.OldEpochCount() > 0 {
-			t.Errorf("floor %d, %d old epochs", got, n.coordinator.fence.OldEpochCount())
-		}
+		assert.Equal(t, uint64(3), n.coordinator.fence.Floor())
+		assert.Zero(t, n.coordinator.fence.OldEpochCount())
 		if n.store.object(key).Empty() {
 			t.Error("the write is not there")
 		}
@@ -148,10 +142,8 @@ func TestFenceIgnoresCanceledWrites(t *testing.T) {
 		n.store.set(func() { n.store.stuck = time.Now().Add(time.Minute) })
 		_, err := n.coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
 		assert.NoError(t, err)
-		if err := n.coordinator.Fence(t.Context(), 2); err != nil ||
-			!time.Now().Before(n.store.stuck) {
-			t.Errorf("the fence has waited for the disk, %v", err)
-		}
+		require.NoError(t, n.coordinator.Fence(t.Context(), 2))
+		assert.Less(t, time.Now(), n.store.stuck, "the fence must not wait for the disk")
 	})
 }
 
@@ -175,9 +167,7 @@ func TestFenceWaitsAfterACanceledRound(t *testing.T) {
 			n.store.set(func() { n.store.stuck = time.Now().Add(time.Minute) })
 		})
 		_, err := n.coordinator.Put(t.Context(), key, text("new"), WriteOptions{})
-		if e := errorOf(t, err, api.CodeQuorumTimeout); e.Outcome != api.Unknown {
-			t.Errorf("got %v", e)
-		}
+		assert.Equal(t, api.Unknown, errorOf(t, err, api.CodeQuorumTimeout).Outcome)
 		time.Sleep(2 * time.Minute)
 		n.store.set(func() { n.store.journal = time.Minute })
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
@@ -187,10 +177,8 @@ func TestFenceWaitsAfterACanceledRound(t *testing.T) {
 			t.Fatal("the disk has not taken it")
 		}
 		began := time.Now()
-		if err := n.coordinator.Fence(t.Context(), 2); err != nil ||
-			time.Since(began) < 50*time.Second {
-			t.Errorf("a write is under way, and the fence has waited for %v, %v", time.Since(began), err)
-		}
+		require.NoError(t, n.coordinator.Fence(t.Context(), 2))
+		assert.GreaterOrEqual(t, time.Since(began), 50*time.Second, "the fence must wait for the write in progress")
 	})
 }
 
@@ -212,14 +200,12 @@ func TestFencedWriteBeginsAgain(t *testing.T) {
 			time.AfterFunc(300*time.Millisecond, func() { c.adopt(change[2]) })
 			began := time.Now()
 			got, err := by.coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
-			if err != nil || got.Receipt.Ring != 3 || time.Since(began) < 300*time.Millisecond {
-				t.Errorf("%+v after %v, %v", got.Receipt, time.Since(began), err)
-			}
+			require.NoError(t, err)
+			assert.Equal(t, uint64(3), got.Receipt.Ring)
+			assert.GreaterOrEqual(t, time.Since(began), 300*time.Millisecond)
 			time.Sleep(time.Second)
 		}
-		if v := values(c.nodes[c.ids[2]].store.object(key)); len(v) != 1 {
-			t.Errorf("two writes without a context left %q", v)
-		}
+		assert.Len(t, values(c.nodes[c.ids[2]].store.object(key)), 1, "after two blind writes")
 		c.adopt(change[1])
 		began := time.Now()
 		_, err := c.nodes[c.ids[1]].coordinator.Put(t.Context(), key, text("w"), WriteOptions{})
@@ -290,9 +276,7 @@ func TestCompatibleRingVersions(t *testing.T) {
 				}
 			}
 		}
-		if !slices.Equal(values(n.store.object(key)), []string{"a"}) {
-			t.Error("nothing was written")
-		}
+		assert.Equal(t, []string{"a"}, values(n.store.object(key)), "nothing was written")
 	})
 }
 
@@ -340,9 +324,11 @@ func TestNotOwnerUnderAnotherRingVersion(t *testing.T) {
 		} {
 			test.node.membership.layout.Store(test.own)
 			err := test.call(test.node, test.version)
-			if message.OutcomeOf(err) != test.outcome || message.NewerRingVersion(err) != test.stale ||
-				err != nil && (!message.NotApplied(err) || !contains(err, test.text)) {
-				t.Errorf("%s: got %v, outcome %s, version %d", test.name, err, message.OutcomeOf(err), message.NewerRingVersion(err))
+			assert.Equal(t, test.outcome, message.OutcomeOf(err), test.name)
+			assert.Equal(t, test.stale, message.NewerRingVersion(err), test.name)
+			if err != nil {
+				assert.True(t, message.NotApplied(err), "%s: %v must be marked as not applied", test.name, err)
+				assert.ErrorContains(t, err, test.text, test.name)
 			}
 		}
 	})

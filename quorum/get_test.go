@@ -64,16 +64,12 @@ func TestReadRepairsBeforeItResponds(t *testing.T) {
 				if v := values(got.Object); !slices.Equal(v, test.want) {
 					t.Errorf("got %q, want %q", v, test.want)
 				}
-				if got.Receipt.Agreed != test.agreed {
-					t.Errorf("agreed: got %v (%+v)", got.Receipt.Agreed, got.Receipt)
-				}
+				assert.Equal(t, test.agreed, got.Receipt.Agreed)
 				c.close()
 				for i, want := range test.after {
 					o := owners[i].store.object(key)
 					if want == "*" {
-						if !slices.Equal(values(o), test.want) {
-							t.Errorf("owner %d holds %q", i, values(o))
-						}
+						assert.Equal(t, test.want, values(o), "owner %d", i)
 					} else if digestOf(o) != digestOf(sample(want)) {
 						t.Errorf("owner %d holds %q, want %q", i, values(o), want)
 					}
@@ -97,9 +93,7 @@ func TestQuorumReadsAreMonotonic(t *testing.T) {
 		// No replica accepts the repair, so the newer version must not be returned.
 		_, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{})
 		e := errorOf(t, err, api.CodeQuorumTimeout)
-		if e.Required != 2 {
-			t.Errorf("got %+v", e)
-		}
+		assert.Equal(t, 2, e.Required)
 		// The first repair target fails, and the third owner replaces it.
 		var failed ring.NodeID
 		c.setFates(func(_, to ring.NodeID, class string) fate {
@@ -186,9 +180,10 @@ func TestReadFailures(t *testing.T) {
 				got, err := get(ctx, key, ReadOptions{R: test.r, FullReceipt: true})
 				if test.code != "" {
 					errorOf(t, err, test.code)
-				} else if err != nil || !slices.Equal(values(got.Object), []string{"a"}) ||
-					got.Receipt.Replied != test.replied {
-					t.Errorf("got %q, %+v, %v", values(got.Object), got.Receipt, err)
+				} else {
+					require.NoError(t, err)
+					assert.Equal(t, []string{"a"}, values(got.Object))
+					assert.Equal(t, test.replied, got.Receipt.Replied)
 				}
 				c.close()
 			})
@@ -222,9 +217,9 @@ func TestSessions(t *testing.T) {
 		got, err = owners[0].coordinator.Get(t.Context(), key, ReadOptions{R: 1, Session: &session})
 		require.NoError(t, err, "session ahead of all replicas")
 		require.Equal(t, []string{"abc"}, values(got.Object), "session ahead of all replicas")
-		if took := time.Since(began); took < 500*time.Millisecond || took > time.Second {
-			t.Errorf("took %v", took)
-		}
+		took := time.Since(began)
+		assert.GreaterOrEqual(t, took, 500*time.Millisecond)
+		assert.LessOrEqual(t, took, time.Second)
 		session = sample("abcd").Context()
 		keep("abcd")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -292,9 +287,9 @@ func TestHedges(t *testing.T) {
 		if worst > 3*usual {
 			t.Errorf("with one slow replica the worst read took %v, want at most %v", worst, 3*usual)
 		}
-		if got := node.events.count("hedge"); got == 0 || got > 20 {
-			t.Errorf("%d hedges in 400 reads", got)
-		}
+		got := node.events.count("hedge")
+		assert.NotZero(t, got, "hedges in 400 reads")
+		assert.LessOrEqual(t, got, 20, "hedges in 400 reads")
 		time.Sleep(time.Second)
 	})
 }
@@ -315,9 +310,7 @@ func TestSilenceIsFailure(t *testing.T) {
 		began := time.Now()
 		_, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{})
 		require.NoError(t, err)
-		if took := time.Since(began); took > 400*time.Millisecond {
-			t.Errorf("took %v", took)
-		}
+		assert.LessOrEqual(t, time.Since(began), 400*time.Millisecond)
 		if got := owners[0].events.count("hedge"); got != 0 {
 			t.Errorf("%d hedges without a budget", got)
 		}
@@ -349,9 +342,7 @@ func TestBreakerSparesADeadPeer(t *testing.T) {
 		if got := c.sent("write " + string(owners[1].id)); got != silentAfter {
 			t.Errorf("%d writes went to a dead peer, want %d", got, silentAfter)
 		}
-		if got := node.events.count("breaker_open"); got != 1 {
-			t.Errorf("breaker opened %d times", got)
-		}
+		assert.Equal(t, 1, node.events.count("breaker_open"), "times that the breaker opened")
 		for range 100 {
 			time.Sleep(100 * time.Millisecond)
 			for range 10 {
@@ -359,9 +350,7 @@ func TestBreakerSparesADeadPeer(t *testing.T) {
 				require.NoError(t, err)
 			}
 		}
-		if got := c.sent("write " + string(owners[1].id)); got > silentAfter+20 {
-			t.Errorf("%d writes went to a dead peer within 10 s", got)
-		}
+		assert.LessOrEqual(t, c.sent("write "+string(owners[1].id)), silentAfter+20, "writes sent to a dead peer within 10 s")
 		c.set(func() { c.down[owners[1].id] = false })
 		time.Sleep(lastRetry)
 		for range 3 {
@@ -442,14 +431,13 @@ func TestExplain(t *testing.T) {
 			{true, true, "owner"}, {false, false, "owner"}, {false, true, "owner"}, {true, true, "standin"}, {false, true, "standin"},
 		} {
 			r := got.Replicas[i]
-			if r.Found != want.found || r.OK != want.ok || r.Role != want.role ||
-				r.OK == (r.Error != "") {
-				t.Errorf("replica %d: %+v", i, r)
-			}
+			assert.Equal(t, want.found, r.Found, "replica %d", i)
+			assert.Equal(t, want.ok, r.OK, "replica %d", i)
+			assert.Equal(t, want.role, r.Role, "replica %d", i)
+			assert.Equal(t, r.OK, r.Error == "", "replica %d has error %q", i, r.Error)
 		}
-		if got.Replicas[0].Digest != got.Replicas[3].Digest || got.Replicas[2].Digest != 0 {
-			t.Error("digests are equal exactly where the objects are")
-		}
+		assert.Equal(t, got.Replicas[3].Digest, got.Replicas[0].Digest, "equal objects must have equal digests")
+		assert.Zero(t, got.Replicas[2].Digest)
 		if n := c.sent("write"); n != 0 {
 			t.Errorf("looking wrote %d times", n)
 		}
@@ -477,8 +465,8 @@ func TestSlowRepairIsNotWaitedFor(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, []string{"ab"}, values(got.Object))
 		assert.Equal(t, 1, got.Receipt.Repaired)
-		if took := time.Since(began); slow == "" || took > time.Second {
-			t.Errorf("the read took %v", took)
-		}
+		took := time.Since(began)
+		assert.NotEmpty(t, slow, "no replica was slowed down")
+		assert.LessOrEqual(t, took, time.Second)
 	})
 }

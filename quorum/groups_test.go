@@ -35,16 +35,10 @@ func TestGroupsAreInOnePartition(t *testing.T) {
 			}
 			leaves[ring.Leaf(key.Token)] = true
 		}
-		if len(leaves) < 80 {
-			t.Errorf("100 keys of %s have only %d leaves", name, len(leaves))
-		}
-		if got := grouped.PlaceKey(l, "chat", name); got != ring.NewKey("chat", name) {
-			t.Errorf("%q has token %x", name, got.Token)
-		}
+		assert.GreaterOrEqual(t, len(leaves), 80, "leaves used by 100 keys of %s", name)
+		assert.Equal(t, ring.NewKey("chat", name), grouped.PlaceKey(l, "chat", name), "key %q", name)
 	}
-	if len(partitions) < 100 {
-		t.Errorf("200 groups are in %d of 256 partitions", len(partitions))
-	}
+	assert.GreaterOrEqual(t, len(partitions), 100, "partitions used by 200 groups")
 }
 
 // 10,000 groups of 100 keys are spread over 3 to 12 nodes: none has more than 15 % above its share.
@@ -72,9 +66,7 @@ func TestGroupsAreSpreadOverTheNodes(t *testing.T) {
 			}
 		}
 		share := float64(groups*keys*grouped.N) / float64(len(members))
-		if over := float64(most)/share - 1; over > 0.15 {
-			t.Errorf("%d nodes: one has %.0f %% more than its share", len(members), 100*over)
-		}
+		assert.LessOrEqual(t, float64(most)/share-1, 0.15, "largest excess share among %d nodes", len(members))
 		if len(members) == 12 {
 			return
 		}
@@ -100,9 +92,7 @@ func TestGroupsAreFixedByTheFirstKey(t *testing.T) {
 			assert.Equal(t, 1, got.Object.CountValues(), "%q", key.Name)
 		}
 		e := errorOf(t, other.buckets.Set(t.Context(), "chat", request.DefaultBucket), api.CodeConflict)
-		if !contains(e, "a new bucket") {
-			t.Errorf("got %v", e)
-		}
+		assert.ErrorContains(t, e, "a new bucket")
 		errorOf(t, other.buckets.Reset(t.Context(), "chat"), api.CodeConflict)
 		lww := grouped
 		lww.LWW = true
@@ -169,8 +159,7 @@ func TestNodeThatDoesNotKnowTheGroups(t *testing.T) {
 			t.Error("a node without the setting writes")
 		}
 		got, err = c.node(1).coordinator.Get(t.Context(), key, ReadOptions{})
-		if err != nil || got.Object.CountValues() != 1 {
-			t.Errorf("a node with the setting finds %d values, %v", got.Object.CountValues(), err)
-		}
+		require.NoError(t, err, "through a node that has the setting")
+		assert.Equal(t, 1, got.Object.CountValues(), "through a node that has the setting")
 	})
 }

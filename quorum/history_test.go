@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -389,14 +390,11 @@ func TestHistories(t *testing.T) {
 	for seed := range seeds {
 		a, f, err := storm{nodes: 3 + int(seed%3), clients: 4, keys: 2, ops: 25}.run(t, seed)
 		acked, failed = acked+a, failed+f
-		if err != nil || t.Failed() {
-			t.Fatalf("seed %d: %v", seed, err)
-		}
+		require.NoError(t, err, "seed %d", seed)
+		require.False(t, t.Failed(), "seed %d failed", seed)
 	}
 	t.Logf("%d writes acknowledged, %d not", acked, failed)
-	if acked < 9*failed {
-		t.Errorf("only %d of %d writes were acknowledged", acked, acked+failed)
-	}
+	assert.GreaterOrEqual(t, acked, 9*failed, "acknowledged writes")
 }
 
 // Fallback replicas affect only what readers may miss. No acknowledged write is lost, no replaced
@@ -414,13 +412,14 @@ func TestSloppyHistories(t *testing.T) {
 			reads += n.events.count("fallback_read")
 		}
 		acked, failed = acked+a, failed+f
-		if err != nil || t.Failed() {
-			t.Fatalf("seed %d: %v", seed, err)
-		}
+		require.NoError(t, err, "seed %d", seed)
+		require.False(t, t.Failed(), "seed %d failed", seed)
 	}
 	t.Logf("%d writes acknowledged, %d not; fallback replicas took %d and answered reads %d times", acked, failed, standins, reads)
-	if effort.AtLeast(effort.Full) && (acked < 5*failed || standins < 100 || reads < 10) {
-		t.Error("too few")
+	if effort.AtLeast(effort.Full) {
+		assert.GreaterOrEqual(t, acked, 5*failed, "acknowledged writes")
+		assert.GreaterOrEqual(t, standins, 100, "writes to fallback replicas")
+		assert.GreaterOrEqual(t, reads, 10, "reads from fallback replicas")
 	}
 }
 

@@ -150,15 +150,12 @@ func TestEachNeedsEveryRegion(t *testing.T) {
 	assert.Equal(t, tally.Pending, write.Verdict(), "three in eu and one in us")
 	assert.Equal(t, tally.Pending, read.Verdict(), "three in eu and one in us")
 	write.RecordAckPendingSync(us[1])
-	if write.Verdict() != tally.Pending {
-		t.Errorf("the second one in us has not synced: write %v", write.Verdict())
-	}
+	assert.Equal(t, tally.Pending, write.Verdict(), "the second one in us has not synced")
 	write.RecordAck(us[1], true)
 	read.RecordFailure(us[1])
 	read.RecordFailure(us[2])
-	if write.Verdict() != tally.Won || read.Verdict() != tally.Lost {
-		t.Errorf("write %v, want won; read %v, want lost", write.Verdict(), read.Verdict())
-	}
+	assert.Equal(t, tally.Won, write.Verdict())
+	assert.Equal(t, tally.Lost, read.Verdict())
 }
 
 // After any change of regions and roles, a read finds a write that was acknowledged before the change

@@ -297,8 +297,7 @@ func TestDuelingLeadersRecover(t *testing.T) {
 		}
 		clients.Wait()
 		t.Logf("writes in two seconds each: %v", done)
-		if min(done[1], done[3]) < done[0]/2 || done[2] < done[0]/10 {
-			t.Error("they do not go on as before")
-		}
+		assert.GreaterOrEqual(t, min(done[1], done[3]), done[0]/2, "writes per period: %v", done)
+		assert.GreaterOrEqual(t, done[2], done[0]/10, "writes per period: %v", done)
 	})
 }

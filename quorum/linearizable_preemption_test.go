@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -39,9 +38,7 @@ func TestBatchBeforeBucketBecameLinear(t *testing.T) {
 			require.NoError(t, err)
 			reply, err := message.Decode(answer, forwardedBatchResponse{})
 			require.NoError(t, err)
-			if a := reply.responses[0]; a.kind != forwardUnable {
-				t.Errorf("%q returned %+v", value, a)
-			}
+			assert.Equal(t, forwardUnable, reply.responses[0].kind, "value %q", value)
 		}
 		allShow(t, c, key)
 	})
@@ -94,9 +91,7 @@ func TestRefusedAfterSilence(t *testing.T) {
 			c.layout.Version(), message.Encode(&forwardedWrite{key, text("late"), options, roleLastResort, anyBallot}, 0))
 		require.NoError(t, err)
 		allShow(t, c, key, "late")
-		if refused.Outcome != api.Unknown {
-			t.Errorf("it was said to be %s", refused.Outcome)
-		}
+		assert.Equal(t, api.Unknown, refused.Outcome)
 	})
 }
 
@@ -141,9 +136,8 @@ func TestSecondTryFails(t *testing.T) {
 		owners[0].store.set(func() { owners[0].store.getErr = nil })
 		time.Sleep(5 * time.Second)
 		found, failed := owners[0].coordinator.Get(t.Context(), key, ReadOptions{})
-		if failed != nil || values(found.Object)[0] != `{"a":1}` {
-			t.Errorf("one change returned %v, the key is %s, %v", err, values(found.Object), failed)
-		}
+		require.NoError(t, failed, "the change returned %v", err)
+		assert.Equal(t, `{"a":1}`, values(found.Object)[0], "the change returned %v", err)
 	})
 }
 
@@ -319,8 +313,9 @@ func refusedWriteIsNotApplied(t *testing.T) {
 	healed.Store(true)
 	all.Wait()
 
-	if got := shownBy(t, third, key); bobs != nil && bobs.Outcome == api.NotApplied && slices.Equal(got, []string{"bob"}) {
-		t.Errorf("Bob is told %v, and the key has %q", bobs, got)
+	got := shownBy(t, third, key)
+	if bobs != nil && bobs.Outcome == api.NotApplied {
+		assert.NotEqual(t, []string{"bob"}, got, "Bob's write was reported as not applied: %v", bobs)
 	}
 }
 
@@ -404,9 +399,7 @@ func TestEarlierLeaderCannotRuleOutAProposal(t *testing.T) {
 				message.Encode(&forwardedWrite{other, text("x"), WriteOptions{}, roleLastResort, anyBallot}, 0))
 		}()
 		if _, err := asker.coordinator.Put(t.Context(), key, patch(`{"a":{"$add":1}}`), WriteOptions{}); err != nil {
-			if errorOf(t, err, api.CodeQuorumUnavailable).Outcome != api.Unknown {
-				t.Fatal(err)
-			}
+			require.Equal(t, api.Unknown, errorOf(t, err, api.CodeQuorumUnavailable).Outcome)
 			return // an honest answer
 		}
 		c.setFates(func(ring.NodeID, ring.NodeID, string) fate { return fate{} })

@@ -231,9 +231,7 @@ func TestLeaderLosesItsVote(t *testing.T) {
 		group := ring.ReplicaGroup{Partition: c.layout.Partition(key.Token), N: 3}
 		first.store.set(func() { first.store.silent[group] = true })
 		writing.Wait()
-		if done != 1 {
-			t.Errorf("%d changes of the same revision were made", done)
-		}
+		assert.Equal(t, 1, done, "successful changes of the same revision")
 	})
 }
 

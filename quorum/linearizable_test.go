@@ -1,7 +1,6 @@
 package quorum
 
 import (
-	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -45,9 +44,11 @@ func TestRegister(t *testing.T) {
 			step++
 			result, err := c.node(1+step%4).coordinator.Put(t.Context(), key, v, o)
 			var e *request.Error
-			errors.As(err, &e)
-			if (err == nil) != (want == "") || err != nil && e.Code != want {
-				t.Fatalf("%s: %v, want %q", v.Bytes, err, want)
+			if want == "" {
+				require.NoError(t, err, "write of %s", v.Bytes)
+			} else {
+				require.ErrorAs(t, err, &e, "write of %s", v.Bytes)
+				require.Equal(t, want, e.Code, "write of %s: %v", v.Bytes, err)
 			}
 			return result
 		}
@@ -108,9 +109,10 @@ func TestRefusalSaysWhy(t *testing.T) {
 			{patch(`{"a":1}`), WriteOptions{}, "with PUT"},
 		} {
 			_, err := c.node(1).coordinator.Put(t.Context(), key, test.value, test.options)
-			if (err == nil) != (test.want == "") ||
-				err != nil && !strings.Contains(err.Error(), test.want) {
-				t.Errorf("got %v, want %q", err, test.want)
+			if test.want == "" {
+				assert.NoError(t, err)
+			} else {
+				assert.ErrorContains(t, err, test.want)
 			}
 		}
 	})
@@ -128,9 +130,7 @@ func TestLeaderDies(t *testing.T) {
 		for i, id := range c.ids {
 			if n := c.nodes[id]; n != holder {
 				mustWrite(t, n, key, patch(`{"a":{"$add":1}}`), WriteOptions{})
-				if took := time.Since(began); took > time.Second {
-					t.Errorf("write %d ended after %v", i, took)
-				}
+				assert.LessOrEqual(t, time.Since(began), time.Second, "duration of write %d", i)
 			}
 		}
 		c.set(func() { c.down[holder.id] = false })
@@ -160,9 +160,8 @@ func TestRegisterNeedsPromises(t *testing.T) {
 				c.set(func() { c.down[owners[2].id] = true })
 				_, err := owners[0].coordinator.Put(t.Context(), key, text("two"), WriteOptions{})
 				var e *request.Error
-				if !errors.As(err, &e) || e.Code != api.CodeQuorumUnavailable && e.Code != api.CodeQuorumTimeout {
-					t.Errorf("with one other owner, which does not count: %v", err)
-				}
+				require.ErrorAs(t, err, &e, "the only other owner does not count")
+				assert.Contains(t, []api.Code{api.CodeQuorumUnavailable, api.CodeQuorumTimeout}, e.Code, "the only other owner does not count")
 			})
 		})
 	}
@@ -183,9 +182,8 @@ func TestBlindWriteAfterBucketBecameLinear(t *testing.T) {
 		require.NoError(t, c.node(1).buckets.Set(t.Context(), key.Bucket, b))
 		mustWrite(t, c.node(1), ring.NewKey(key.Bucket, "other"), text("v"), WriteOptions{})
 		_, e = owner.coordinate(t.Context(), &writePlan{target: target, protocol: protocolFor(&target.bucket), value: text("late")})
-		if e == nil || e.Outcome != api.NotApplied {
-			t.Errorf("the blind write returned %v", e)
-		}
+		require.NotNil(t, e, "blind write")
+		assert.Equal(t, api.NotApplied, e.Outcome, "blind write")
 		allShow(t, c, key)
 	})
 }
@@ -199,9 +197,7 @@ func TestNoMemoryForRegister(t *testing.T) {
 		node.start(Config{Memory: memory})
 		memory.TryAcquire(900_000, 0)
 		_, err := node.coordinator.Put(t.Context(), key, text(strings.Repeat("x", 100_000)), WriteOptions{})
-		if e := errorOf(t, err, api.CodeOverloaded); e.Outcome != api.NotApplied {
-			t.Errorf("got %+v", e)
-		}
+		assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeOverloaded).Outcome)
 		allShow(t, c, key)
 	})
 }

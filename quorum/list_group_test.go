@@ -294,14 +294,13 @@ func TestPageIsOneRoundTrip(t *testing.T) {
 		o := ListOptions{Prefix: "room/", Limit: 50, Values: true, Reverse: true}
 		before := [...]int{c.sent("list"), c.sent("read")}
 		page, err := c.node(1).coordinator.List(t.Context(), "chat", o)
-		if err != nil || len(page.Keys) != 50 || page.Keys[0] != "room/079" ||
-			!page.Receipt.Agreed || page.Receipt.Repaired != 0 {
-			t.Errorf("%d keys, receipt %+v, %v", len(page.Keys), page.Receipt, err)
-		}
-		if lists, reads := c.sent("list")-before[0], c.sent("read")-before[1]; lists != 1 ||
-			reads != 0 {
-			t.Errorf("%d questions and %d reads, want 1 and 0", lists, reads)
-		}
+		require.NoError(t, err)
+		require.Len(t, page.Keys, 50)
+		assert.Equal(t, "room/079", page.Keys[0])
+		assert.True(t, page.Receipt.Agreed, "the replicas must agree")
+		assert.Zero(t, page.Receipt.Repaired)
+		assert.Equal(t, 1, c.sent("list")-before[0], "list requests")
+		assert.Zero(t, c.sent("read")-before[1], "reads")
 		for _, hangs = range c.ids[1:] {
 			began := time.Now()
 			page, err := c.node(1).coordinator.List(t.Context(), "chat", o)
@@ -333,10 +332,10 @@ func TestPagesWaitForDurability(t *testing.T) {
 			writing.Go(func() {
 				began := time.Now()
 				page, err := c.node(2+i).coordinator.List(t.Context(), "chat", ListOptions{Prefix: "room/", Limit: 10, Values: values})
-				if took := time.Since(began).Round(10 * time.Millisecond); err != nil ||
-					len(page.Keys) != 1 || took != slow {
-					t.Errorf("%q after %v, %v", page.Keys, took, err)
-				}
+				took := time.Since(began).Round(10 * time.Millisecond)
+				assert.NoError(t, err, "through node %d", 2+i)
+				assert.Len(t, page.Keys, 1, "through node %d", 2+i)
+				assert.Equal(t, slow, took, "through node %d", 2+i)
 			})
 		}
 		writing.Wait()
@@ -360,9 +359,7 @@ func TestPageErrors(t *testing.T) {
 		} {
 			test.o.Limit = 10
 			_, err := node.List(t.Context(), test.bucket, test.o)
-			if e := errorOf(t, err, api.CodeInvalidArgument); !contains(e, test.want) {
-				t.Errorf("%+v: %v", test.o, e)
-			}
+			assert.ErrorContains(t, errorOf(t, err, api.CodeInvalidArgument), test.want, "%+v", test.o)
 		}
 		c.away(true, c.node(2), c.node(3))
 		_, err := node.List(t.Context(), "chat", ListOptions{Prefix: "room/", Limit: 10})
@@ -407,8 +404,6 @@ func TestScanHedgesOnlyAgainstOverdueReplicas(t *testing.T) {
 		if got := scan.hedgeDelay(waiting, near); got < distantLatency {
 			t.Errorf("the scan is hedged after %v, before the replica's usual %v", got, distantLatency)
 		}
-		if got := scan.nextReplica(waiting); got != -1 {
-			t.Errorf("the scan would be hedged to replica %d, which no quorum needs", got)
-		}
+		assert.Equal(t, -1, scan.nextReplica(waiting), "the scan must not be hedged to a replica that no quorum needs")
 	})
 }

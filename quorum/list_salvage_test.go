@@ -5,6 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -33,9 +34,7 @@ func TestSalvageMergesAllLiveReplicas(t *testing.T) {
 		// A live replica that does not respond must not be left out silently.
 		c.setFates(func(_, _ ring.NodeID, _ string) fate { return fate{dropRequest: true} })
 		_, err := c.node(1).coordinator.List(t.Context(), "b", options)
-		if e := errorOf(t, err, api.CodeQuorumUnavailable); !contains(e, "n2") {
-			t.Errorf("got %v, want an error that names n2", e)
-		}
+		assert.ErrorContains(t, errorOf(t, err, api.CodeQuorumUnavailable), "n2")
 	})
 }
 

@@ -248,9 +248,9 @@ func TestSearchIsFewMessages(t *testing.T) {
 		require.Len(t, page.Keys, 10)
 		assert.Equal(t, "30", page.Keys[0])
 		assert.Empty(t, page.Cursor)
-		if l, b, r := c.sent("list")-before[0], c.sent("reads")-before[1], c.sent("read")-before[2]; l != 1 || b > 2 || r != 0 {
-			t.Errorf("%d questions, %d batches and %d reads, want 1, 1 or 2, and 0", l, b, r)
-		}
+		assert.Equal(t, 1, c.sent("list")-before[0], "list requests")
+		assert.LessOrEqual(t, c.sent("reads")-before[1], 2, "batches of reads")
+		assert.Zero(t, c.sent("read")-before[2], "single reads")
 	})
 }
 
@@ -299,9 +299,7 @@ func TestSearchErrors(t *testing.T) {
 		} {
 			test.o.Limit = 10
 			_, err := c.node(1).coordinator.List(t.Context(), test.bucket, test.o)
-			if e := errorOf(t, err, api.CodeInvalidArgument); !contains(e, test.want) {
-				t.Errorf("%+v: %v", test.o, e)
-			}
+			assert.ErrorContains(t, errorOf(t, err, api.CodeInvalidArgument), test.want, "%+v", test.o)
 		}
 		merges := request.Bucket{N: 3, R: request.Quorum, W: request.Quorum, DW: request.Quorum, Index: "c,t", Merge: true}
 		errorOf(t, c.node(1).buckets.Set(t.Context(), "merges", merges), api.CodeInvalidArgument)
@@ -313,7 +311,7 @@ func TestPageReceiptDuringRegionChange(t *testing.T) {
 	r := &api.Receipt{N: 9, Required: 6, Replied: 6}
 	addToSearchReceipt(r, &api.Receipt{N: 6, Required: 4, Replied: 4})
 	addToSearchReceipt(r, &api.Receipt{N: 6, Required: 4, Replied: 5})
-	if r.N != 6 || r.Required != 4 || r.Replied != 4 {
-		t.Errorf("%d of %d replicas replied and %d were required, want 4 of 6 and 4", r.Replied, r.N, r.Required)
-	}
+	assert.Equal(t, 6, r.N)
+	assert.Equal(t, 4, r.Required)
+	assert.Equal(t, 4, r.Replied)
 }

@@ -45,9 +45,8 @@ func TestSearchAfterLongValue(t *testing.T) {
 			page, err := c.node(2).coordinator.List(t.Context(), "orders", ListOptions{
 				By: "c,t", Is: []string{long, "5"}, Limit: 10, Reverse: reverse,
 			})
-			if err != nil || !slices.Equal(page.Keys, want) {
-				t.Errorf("reverse=%v: %q, %v", reverse, page.Keys, err)
-			}
+			require.NoError(t, err, "reverse=%v", reverse)
+			assert.Equal(t, want, page.Keys, "reverse=%v", reverse)
 		}
 	})
 }
@@ -84,9 +83,7 @@ func TestSearchByNestedField(t *testing.T) {
 				}
 				options.Cursor = page.Cursor
 			}
-			if !slices.Equal(got, []string{"2", "1"}) {
-				t.Errorf("%s: got %q", name, got)
-			}
+			assert.Equal(t, []string{"2", "1"}, got, name)
 		})
 	}
 }
@@ -112,9 +109,8 @@ func TestSearchOfLargeValues(t *testing.T) {
 			o.Memory = &share
 			page, err := c.node(2).coordinator.List(t.Context(), "orders", o)
 			require.NoError(t, err)
-			if page.Size > maxListBytes+api.MaxBatchBytes || share.Taken < int64(page.Size) {
-				t.Errorf("a page of %d MiB, %d are counted", page.Size>>20, share.Taken>>20)
-			}
+			assert.LessOrEqual(t, page.Size, maxListBytes+api.MaxBatchBytes)
+			assert.GreaterOrEqual(t, share.Taken, int64(page.Size))
 			share.Release()
 			got = append(got, page.Keys...)
 			o.Cursor = page.Cursor
@@ -122,9 +118,7 @@ func TestSearchOfLargeValues(t *testing.T) {
 				break
 			}
 		}
-		if !slices.Equal(got, want) {
-			t.Errorf("got %d keys: %q", len(got), got)
-		}
+		assert.Equal(t, want, got)
 	})
 }
 
@@ -144,8 +138,6 @@ func TestSearchAfterExpiredValues(t *testing.T) {
 		page, err := c.node(2).coordinator.List(t.Context(), "orders", ListOptions{By: "t", Is: []string{"1"}, Limit: 1})
 		require.NoError(t, err)
 		assert.Equal(t, []string{"x"}, page.Keys)
-		if sent := c.sent("list") + c.sent("reads") + c.sent("read") - before; sent > 100 {
-			t.Errorf("it took %d messages", sent)
-		}
+		assert.LessOrEqual(t, c.sent("list")+c.sent("reads")+c.sent("read")-before, 100, "messages sent")
 	})
 }

@@ -126,9 +126,8 @@ func TestListEveryKeyOnce(t *testing.T) {
 				}
 			}
 			slices.Sort(got)
-			if !slices.Equal(got, wantB) || len(objects) != len(got) {
-				t.Errorf("seed %d, prefix: %d keys, %d objects, want %d", seed, len(got), len(objects), len(wantB))
-			}
+			assert.Equal(t, wantB, got, "seed %d, with a prefix", seed)
+			assert.Len(t, objects, len(got), "seed %d, with a prefix", seed)
 			c.close()
 		}
 	})
@@ -198,9 +197,7 @@ func TestListManyTombstones(t *testing.T) {
 		mustMerge(t, node, ring.NewKey("b", "last"), sample("a"))
 		got,
 			_ := walkAll(t, func() *memNode { return node }, "b", ListOptions{Limit: 10}, func() {})
-		if !slices.Equal(got, []string{"last"}) {
-			t.Errorf("got %q", got)
-		}
+		assert.Equal(t, []string{"last"}, got)
 	})
 }
 
@@ -248,9 +245,8 @@ func TestListWithLittleMemory(t *testing.T) {
 		if err != nil {
 			errorOf(t, err, api.CodeOverloaded)
 		}
-		if page.Size > 3*size || memory.Used() > 8*size {
-			t.Errorf("a page of %d bytes, and %d in use", page.Size, memory.Used())
-		}
+		assert.LessOrEqual(t, page.Size, 3*size)
+		assert.LessOrEqual(t, memory.Used(), int64(8*size))
 	})
 }
 
@@ -300,9 +296,8 @@ func TestListScansWindowsOfPartitions(t *testing.T) {
 					require.NoError(t, err)
 					calls := c.sent("list") - before
 					rounds := int(time.Since(start) / latency)
-					if calls > test.wantMaxCalls || rounds > test.wantMaxWait {
-						t.Errorf("a page took %d calls in %d rounds", calls, rounds)
-					}
+					assert.LessOrEqual(t, calls, test.wantMaxCalls)
+					assert.LessOrEqual(t, rounds, test.wantMaxWait)
 					if page.Cursor != "" && len(page.Keys) != options.Limit {
 						t.Errorf("a page with a cursor has only %d keys", len(page.Keys))
 					}

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/ring"
@@ -27,27 +28,19 @@ func TestPressureOfACluster(t *testing.T) {
 			}
 		}
 		run(3000)
-		if got := node.coordinator.LatencyPressure(); got > 1.2 {
-			t.Errorf("as usual: %.2f", got)
-		}
+		assert.LessOrEqual(t, node.coordinator.LatencyPressure(), 1.2, "at the usual latency")
 		c.set(func() { slow = 20 * time.Millisecond })
 		run(100)
 		before := node.coordinator.LatencyPressure()
-		if before < 5 {
-			t.Errorf("twenty times slower: %.2f", before)
-		}
+		assert.GreaterOrEqual(t, before, float64(5), "twenty times slower")
 		c.set(func() { slow = 3 * time.Second })
 		done := make(chan struct{})
 		go func() { run(1); close(done) }()
 		time.Sleep(2 * time.Second)
-		if got := node.coordinator.LatencyPressure(); got < before/2 {
-			t.Errorf("hanging: %.2f, before %.2f", got, before)
-		}
+		assert.GreaterOrEqual(t, node.coordinator.LatencyPressure(), before/2, "hanging")
 		<-done
 		c.set(func() { slow = time.Millisecond })
 		time.Sleep(10 * time.Second)
-		if got := node.coordinator.LatencyPressure(); got > 1.2 {
-			t.Errorf("idle: %.2f", got)
-		}
+		assert.LessOrEqual(t, node.coordinator.LatencyPressure(), 1.2, "when idle")
 	})
 }

@@ -38,9 +38,7 @@ func TestPutAndGet(t *testing.T) {
 				assert.GreaterOrEqual(t, r.Durable, r.Required, "%d nodes", nodes)
 				assert.Equal(t, uint64(1), r.Ring, "%d nodes", nodes)
 				assert.Len(t, r.Replicas, n, "%d nodes", nodes)
-				if got := values(put.Object); !slices.Equal(got, []string{string(id)}) {
-					t.Errorf("put returned %q", got)
-				}
+				assert.Equal(t, []string{string(id)}, values(put.Object))
 				for _, reader := range c.nodes {
 					got, err := reader.coordinator.Get(t.Context(), key, ReadOptions{FullReceipt: true})
 					require.NoError(t, err)
@@ -50,9 +48,10 @@ func TestPutAndGet(t *testing.T) {
 					if !got.Object.Clock.Covers(put.Context.Clock) {
 						t.Error("the read does not cover the write before it")
 					}
-					if r := got.Receipt; r.N != n || r.Required != n/2+1 || r.Replied < r.Required {
-						t.Errorf("receipt %+v", r)
-					}
+					r := got.Receipt
+					assert.Equal(t, n, r.N)
+					assert.Equal(t, n/2+1, r.Required)
+					assert.GreaterOrEqual(t, r.Replied, r.Required)
 				}
 			}
 			c.close()
@@ -76,13 +75,10 @@ func TestPutDeadline(t *testing.T) {
 		}
 		for _, node := range c.nodes {
 			_, err := node.coordinator.Put(t.Context(), key, text("late"), WriteOptions{StartBy: time.Now().Add(-time.Millisecond)})
-			if e := errorOf(t, err, api.CodeQuorumTimeout); e.Outcome != api.NotApplied {
-				t.Errorf("outcome %s: %v", e.Outcome, err)
-			}
+			assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeQuorumTimeout).Outcome)
 			got, err := node.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
-			if err != nil || !got.Object.Empty() {
-				t.Errorf("after it: %q, %v", values(got.Object), err)
-			}
+			require.NoError(t, err)
+			assert.Zero(t, got.Object)
 		}
 		for _, node := range c.nodes {
 			_, err := node.coordinator.Put(t.Context(), key, text("early"), WriteOptions{StartBy: time.Now().Add(time.Minute)})
@@ -112,30 +108,21 @@ func TestPutContexts(t *testing.T) {
 		}
 		one := put(a, text("one"), WriteOptions{EmptyContext: true})
 		two := put(b, text("two"), WriteOptions{EmptyContext: true})
-		if got := values(read().Object); !slices.Equal(got, []string{"one", "two"}) {
-			t.Fatalf("two fresh writes: got %q", got)
-		}
+		require.Equal(t, []string{"one", "two"}, values(read().Object), "two fresh writes")
 		// The context that a write returns never covers a sibling that its writer has not seen.
-		if two.Context.Clock.Contains(one.Dot) || !two.Context.Clock.Contains(two.Dot) {
-			t.Errorf("context of the second write is wrong: %+v", two.Context)
-		}
+		assert.False(t, two.Context.Clock.Contains(one.Dot), "context %+v must not cover the sibling %v", two.Context, one.Dot)
+		assert.True(t, two.Context.Clock.Contains(two.Dot), "context %+v must cover its own write %v", two.Context, two.Dot)
 		put(a, text("three"), WriteOptions{Context: &one.Context})
-		if got := values(read().Object); !slices.Equal(got, []string{"three", "two"}) {
-			t.Errorf("a write with the first one's context: got %q", got)
-		}
+		assert.Equal(t, []string{"three", "two"}, values(read().Object), "a write with the first one's context")
 		// A blind write replaces what the coordinator holds, and the returned context covers that.
 		four := put(b, text("four"), WriteOptions{})
-		if !four.Context.Clock.Contains(one.Dot) || !four.Context.Clock.Contains(two.Dot) {
-			t.Error("the context of a blind write must cover what it replaced")
-		}
-		if got := values(read().Object); !slices.Equal(got, []string{"four"}) {
-			t.Errorf("a blind write: got %q", got)
-		}
+		assert.True(t, four.Context.Clock.Contains(one.Dot), "context %+v must cover the replaced %v", four.Context, one.Dot)
+		assert.True(t, four.Context.Clock.Contains(two.Dot), "context %+v must cover the replaced %v", four.Context, two.Dot)
+		assert.Equal(t, []string{"four"}, values(read().Object), "a blind write")
 		gone := put(a, request.Value{Delete: true}, WriteOptions{Context: &four.Context})
 		r := read()
-		if r.Object.State() != vclock.Deleted || !r.Object.Clock.Contains(gone.Dot) {
-			t.Errorf("after a delete: %+v", r.Object)
-		}
+		assert.Equal(t, vclock.Deleted, r.Object.State())
+		assert.True(t, r.Object.Clock.Contains(gone.Dot), "clock %+v must cover the delete %v", r.Object.Clock, gone.Dot)
 		if _, err := a.Put(t.Context(), key, text("x"), WriteOptions{EmptyContext: true, Context: &four.Context}); err == nil {
 			t.Error("a fresh write with a context must be refused")
 		}
@@ -169,9 +156,7 @@ func TestLevels(t *testing.T) {
 		} {
 			put, err := node.Put(t.Context(), key, text("x"), o)
 			require.NoError(t, err, "%+v", o)
-			if put.Receipt.Required != o.W.RequiredReplicas(3) {
-				t.Errorf("%+v: receipt %+v", o, put.Receipt)
-			}
+			assert.Equal(t, o.W.RequiredReplicas(3), put.Receipt.Required, "%+v", o)
 			if o.DW == request.None && put.Receipt.Durable != 0 {
 				t.Errorf("%+v: nothing asked for a sync, receipt %+v", o, put.Receipt)
 			}
@@ -184,9 +169,7 @@ func TestLevels(t *testing.T) {
 		require.NoError(t, err, "one node")
 		assert.Equal(t, 1, put.Receipt.N, "one node")
 		_, err = one.coordinator.Put(t.Context(), key, text("x"), WriteOptions{W: 2})
-		if e := errorOf(t, err, api.CodeInvalidArgument); !strings.Contains(e.Detail, "the ring has 1 members") {
-			t.Errorf("got %q", e.Detail)
-		}
+		assert.Contains(t, errorOf(t, err, api.CodeInvalidArgument).Detail, "the ring has 1 members")
 	})
 }
 
@@ -384,21 +367,15 @@ func TestSiblingLimits(t *testing.T) {
 		e := errorOf(t, err, api.CodeTooManySiblings)
 		require.Equal(t, api.NotApplied, e.Outcome)
 		require.NotNil(t, e.Context)
-		if got := len(node.store.object(key).Siblings); got != request.MaxSiblings {
-			t.Errorf("%d siblings stored", got)
-		}
+		assert.Len(t, node.store.object(key).Siblings, request.MaxSiblings)
 		_, err = node.coordinator.Put(t.Context(), key, text("merged"), WriteOptions{Context: e.Context})
 		require.NoError(t, err)
-		if got := values(node.store.object(key)); !slices.Equal(got, []string{"merged"}) {
-			t.Errorf("after the merge: %q", got)
-		}
+		assert.Equal(t, []string{"merged"}, values(node.store.object(key)), "after the merge")
 		big := text(strings.Repeat("x", version.MaxObjectSize/2))
 		_, err = node.coordinator.Put(t.Context(), key, big, WriteOptions{})
 		require.NoError(t, err)
 		_, err = node.coordinator.Put(t.Context(), key, big, WriteOptions{EmptyContext: true})
-		if e := errorOf(t, err, api.CodeTooLarge); e.Outcome != api.NotApplied {
-			t.Errorf("outcome %s", e.Outcome)
-		}
+		assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeTooLarge).Outcome)
 	})
 }
 
@@ -483,9 +460,7 @@ func TestOverload(t *testing.T) {
 				go func() { done <- call() }()
 			}
 			synctest.Wait()
-			if e := errorOf(t, call(), api.CodeOverloaded); e.RetryAfter <= 0 {
-				t.Errorf("%s: no Retry-After", class)
-			}
+			assert.Positive(t, errorOf(t, call(), api.CodeOverloaded).RetryAfter, "%s", class)
 			for range 2 {
 				assert.NoError(t, <-done, class)
 			}
@@ -609,9 +584,8 @@ func TestForwardedWriteFindsAnOwnerWithAQuorum(t *testing.T) {
 			}
 		}
 		lonely(first, owners[1:3])
-		if _, err := first.Put(t.Context(), key, text("x"), WriteOptions{}); errorOf(t, err, api.CodeQuorumUnavailable).Outcome != api.NotApplied {
-			t.Fatalf("the owner alone: %v", err)
-		}
+		_, err := first.Put(t.Context(), key, text("x"), WriteOptions{})
+		require.Equal(t, api.NotApplied, errorOf(t, err, api.CodeQuorumUnavailable).Outcome, "the owner alone")
 		got, err := outside.Put(t.Context(), key, text("forwarded"), WriteOptions{})
 		require.NoError(t, err)
 		require.GreaterOrEqual(t, got.Receipt.Acked, 2)

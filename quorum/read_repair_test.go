@@ -2,7 +2,6 @@ package quorum
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -37,21 +36,18 @@ func TestReadRepairsAreCoalesced(t *testing.T) {
 				readers.Go(func() {
 					time.Sleep(time.Duration(i%20) * time.Millisecond)
 					got, err := owners[through].coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
-					if err != nil || !slices.Equal(values(got.Object), []string{"ab"}) {
-						t.Errorf("got %q, %v", values(got.Object), err)
-					}
+					assert.NoError(t, err, "through node %d", through)
+					assert.Equal(t, []string{"ab"}, values(got.Object), "through node %d", through)
 				})
 			}
 			readers.Wait()
-			if took := time.Since(began); took > 200*time.Millisecond {
-				t.Errorf("through node %d: %v until all had an answer", through, took)
-			}
+			assert.LessOrEqual(t, time.Since(began), 200*time.Millisecond, "through node %d", through)
 			// A node that is no owner fetches one object per read in any case. The others need at
 			// most two in total.
-			if reads, writes := c.sent("read"), c.sent("write"); through < 3 && reads > 2 ||
-				writes > 3 {
-				t.Errorf("through node %d: %d objects were fetched and %d written for one difference", through, reads, writes)
+			if through < 3 {
+				assert.LessOrEqual(t, c.sent("read"), 2, "objects fetched through node %d", through)
 			}
+			assert.LessOrEqual(t, c.sent("write"), 3, "objects written through node %d", through)
 		})
 	}
 }
@@ -103,8 +99,6 @@ func TestSessionFetchesOnlyWhatIsNew(t *testing.T) {
 		defer cancel()
 		_, err := c.owners(key)[4].coordinator.Get(ctx, key, ReadOptions{Session: &session})
 		errorOf(t, err, api.CodeQuorumTimeout)
-		if n := c.sent("read"); n != 1 {
-			t.Errorf("the same object was fetched %d times", n)
-		}
+		assert.Equal(t, 1, c.sent("read"), "fetches of the same object")
 	})
 }

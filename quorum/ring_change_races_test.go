@@ -2,7 +2,6 @@ package quorum
 
 import (
 	"errors"
-	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -47,9 +46,8 @@ func TestListNeedsBothGroupsWhereverItBegins(t *testing.T) {
 		for _, n := range c.nodes {
 			page, err := n.coordinator.List(t.Context(), "b",
 				ListOptions{Limit: 10, Cursor: encodeCursor("b", "", replica.Position{Partition: stays, Name: ""})})
-			if err != nil || !slices.Equal(page.Keys, []string{key.Name}) {
-				t.Errorf("%s: %q, %v", n.id, page.Keys, err)
-			}
+			require.NoError(t, err, "through %s", n.id)
+			assert.Equal(t, []string{key.Name}, page.Keys, "through %s", n.id)
 		}
 	})
 }
@@ -98,10 +96,8 @@ func TestReadsEndWithTheirVersion(t *testing.T) {
 			require.NoError(t, err)
 			c.adopt(change[3])
 			after, err := c.node(4).coordinator.Get(t.Context(), key, ReadOptions{})
-			if err != nil || !slices.Equal(values(before.Object), values(after.Object)) {
-				t.Errorf("under ring %d %q, then under ring %d %q, %v", before.Receipt.Ring,
-					values(before.Object), after.Receipt.Ring, values(after.Object), err)
-			}
+			require.NoError(t, err)
+			assert.Equal(t, values(before.Object), values(after.Object), "reads under rings %d and %d", before.Receipt.Ring, after.Receipt.Ring)
 		})
 	}
 }
@@ -119,10 +115,10 @@ func TestStalePendingOwnerCausesNoRetry(t *testing.T) {
 		}
 		began := time.Now()
 		_, err := c.node(1).coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
-		if e := errorOf(t, err, api.CodeQuorumUnavailable); e.Acked != 1 || time.Since(began) > 0 ||
-			c.sent("write") != 3 {
-			t.Errorf("%+v after %v and %d messages, want one to each of three nodes", e, time.Since(began), c.sent("write"))
-		}
+		e := errorOf(t, err, api.CodeQuorumUnavailable)
+		assert.Equal(t, 1, e.Acked)
+		assert.Zero(t, time.Since(began), "the write must fail at once")
+		assert.Equal(t, 3, c.sent("write"), "one message to each of three nodes")
 	})
 }
 
@@ -162,9 +158,8 @@ func TestNewerRingsAreTakenAtOnce(t *testing.T) {
 					time.AfterFunc(late, turn)
 				}
 				began := time.Now()
-				if err := do(c.node(1).coordinator); err != nil || time.Since(began) > 2*late {
-					t.Errorf("a %s whose node knew of the new ring after %v: %v, %v", name, late, time.Since(began), err)
-				}
+				require.NoError(t, do(c.node(1).coordinator), "%s, new ring known after %v", name, late)
+				assert.LessOrEqual(t, time.Since(began), 2*late, "%s, new ring known after %v", name, late)
 				c.setFates(func(_, _ ring.NodeID, _ string) fate { return fate{} })
 			}
 		}
@@ -186,9 +181,10 @@ func TestTransferringOwnerDoesNotSync(t *testing.T) {
 				require.NoError(t, err)
 				require.Equal(t, 3, r.Durable)
 			}
-			if got := c.node(4).store.syncs.Load() - was; got != want ||
-				phase > 0 && c.node(4).store.object(key).Empty() {
-				t.Errorf("%v: %d writes were synced, want %d", change[phase].Phase(), got, want)
+			got := c.node(4).store.syncs.Load() - was
+			assert.Equal(t, want, got, "syncs in phase %v", change[phase].Phase())
+			if phase > 0 {
+				assert.False(t, c.node(4).store.object(key).Empty(), "node 4 must store the write in phase %v", change[phase].Phase())
 			}
 		}
 	})
@@ -231,10 +227,8 @@ func TestNoMoreReplicasInAShrinkingRing(t *testing.T) {
 			name := "b" + change[phase].Phase().String() + string(rune('0'+phase))
 			switch err := c.node(1).buckets.Set(t.Context(), name, five); {
 			case code != "":
-				if e := errorOf(t, err, code); e.Outcome != api.NotApplied ||
-					c.node(2).buckets.Get(name) != request.DefaultBucket {
-					t.Errorf("%+v, and the bucket has %+v", e, c.node(2).buckets.Get(name))
-				}
+				assert.Equal(t, api.NotApplied, errorOf(t, err, code).Outcome, "bucket %s", name)
+				assert.Equal(t, request.DefaultBucket, c.node(2).buckets.Get(name), "bucket %s", name)
 			case err != nil:
 				t.Error(err)
 			}

@@ -43,10 +43,13 @@ func TestWriteWhileTheRingChanges(t *testing.T) {
 			got, err := c.node(1).coordinator.Put(t.Context(), key, text("v"), WriteOptions{FullReceipt: true})
 			time.Sleep(time.Second)
 			r := got.Receipt
-			if err != nil || r.N != 3 || r.Required != 2 || r.Acked < 2 || r.Acked > 3 ||
-				len(r.Replicas) != 5 || r.Ring != uint64(phase+1) {
-				t.Fatalf("%v: %+v, %v", change[phase].Phase(), r, err)
-			}
+			require.NoError(t, err, "phase %d", phase)
+			require.Equal(t, 3, r.N, "phase %d", phase)
+			require.Equal(t, 2, r.Required, "phase %d", phase)
+			require.GreaterOrEqual(t, r.Acked, 2, "phase %d", phase)
+			require.LessOrEqual(t, r.Acked, 3, "phase %d", phase)
+			require.Len(t, r.Replicas, 5, "phase %d", phase)
+			require.Equal(t, uint64(phase+1), r.Ring, "phase %d", phase)
 			for _, p := range r.Replicas {
 				want := "owner"
 				if p.Node == "n4" || p.Node == "n5" {
@@ -76,16 +79,18 @@ func TestWriteWhileTheRingChanges(t *testing.T) {
 			_, err = c.node(1).coordinator.Put(t.Context(), key, text("w"), WriteOptions{})
 			if phase == 1 {
 				assert.NoError(t, err)
-			} else if e := errorOf(t, err, api.CodeQuorumTimeout); e.Outcome != api.Unknown || e.Acked != 3 ||
-				!contains(err, "needs 2 of the 3 pending owners, but n") {
-				t.Errorf("%+v", e)
+			} else {
+				e := errorOf(t, err, api.CodeQuorumTimeout)
+				assert.Equal(t, api.Unknown, e.Outcome)
+				assert.Equal(t, 3, e.Acked)
+				assert.ErrorContains(t, err, "needs 2 of the 3 pending owners, but n")
 			}
 			lose(fate{dropReply: true}, 2, 3)
 			_, err = c.node(1).coordinator.Put(t.Context(), key, text("w"), WriteOptions{})
-			if e := errorOf(t, err, api.CodeQuorumTimeout); e.Outcome != api.Unknown || e.Acked != 1 ||
-				!contains(err, "needs 2 of the 3 replicas, but n") {
-				t.Errorf("%+v", e)
-			}
+			e := errorOf(t, err, api.CodeQuorumTimeout)
+			assert.Equal(t, api.Unknown, e.Outcome)
+			assert.Equal(t, 1, e.Acked)
+			assert.ErrorContains(t, err, "needs 2 of the 3 replicas, but n")
 			lose(fate{dropReply: true}, 2, 4) // 1 and 3, 3 and 5
 			_, err = c.node(1).coordinator.Put(t.Context(), key, text("w"), WriteOptions{})
 			assert.NoError(t, err)
@@ -95,9 +100,10 @@ func TestWriteWhileTheRingChanges(t *testing.T) {
 			_, err = c.node(1).coordinator.Put(t.Context(), key, text("w"), WriteOptions{})
 			if phase == 1 {
 				assert.NoError(t, err)
-			} else if e := errorOf(t, err, api.CodeQuorumUnavailable); e.Outcome != api.NotApplied ||
-				!contains(err, "needs 2 of the 3 pending owners") {
-				t.Errorf("%+v", e)
+			} else {
+				e := errorOf(t, err, api.CodeQuorumUnavailable)
+				assert.Equal(t, api.NotApplied, e.Outcome)
+				assert.ErrorContains(t, err, "needs 2 of the 3 pending owners")
 			}
 			c.back(c.node(5))
 			_, err = c.node(1).coordinator.Put(t.Context(), key, text("w"), WriteOptions{})
@@ -126,45 +132,37 @@ func TestReadWhileTheRingChanges(t *testing.T) {
 		for _, r := range []request.Level{request.Quorum, request.All} {
 			for _, n := range c.nodes {
 				got, err := n.coordinator.Get(t.Context(), key, ReadOptions{R: r})
-				if err != nil || !slices.Equal(values(got.Object), values(sample("a"))) ||
-					!got.Receipt.Agreed {
-					t.Errorf("%v at %s: %q, %+v, %v", r, n.id, values(got.Object), got.Receipt, err)
-				}
+				require.NoError(t, err, "r=%v through %s", r, n.id)
+				assert.Equal(t, values(sample("a")), values(got.Object), "r=%v through %s", r, n.id)
+				assert.True(t, got.Receipt.Agreed, "r=%v through %s: the replicas must agree", r, n.id)
 			}
 		}
-		if asked(4) != 0 {
-			t.Error("a node that is still receiving data was asked")
-		}
+		assert.Zero(t, asked(4), "a node that is still receiving data was asked")
 		c.adopt(change[2])
 		c.set(func() { clear(c.calls) })
 		got, err := c.node(1).coordinator.Get(t.Context(), key, ReadOptions{})
-		if err != nil || got.Receipt.Replied != 2 || asked(4) != 0 || asked(2)+asked(3) != 2 {
-			t.Errorf("%+v, %v; asked %d %d %d", got.Receipt, err, asked(2), asked(3), asked(4))
-		}
+		require.NoError(t, err)
+		assert.Equal(t, 2, got.Receipt.Replied)
+		assert.Zero(t, asked(4))
+		assert.Equal(t, 2, asked(2)+asked(3))
 		c.away(true, c.node(3))
 		// 1 and 2, 2 and 4; 4 has nothing yet
 		got, err = c.node(1).coordinator.Get(t.Context(), key, ReadOptions{FullReceipt: true})
-		if err != nil || got.Receipt.Replied != 2 || got.Receipt.Agreed ||
-			got.Receipt.Repaired != 1 ||
-			!slices.Equal(values(got.Object), values(sample("a"))) {
-			t.Errorf("%+v, %v", got.Receipt, err)
-		}
-		if digestOf(c.node(4).store.object(key)) != digestOf(sample("a")) {
-			t.Error("what a read has shown is not on a quorum of those that are to own the key")
-		}
+		require.NoError(t, err)
+		assert.Equal(t, 2, got.Receipt.Replied)
+		assert.False(t, got.Receipt.Agreed, "the replicas must disagree")
+		assert.Equal(t, 1, got.Receipt.Repaired)
+		assert.Equal(t, values(sample("a")), values(got.Object))
+		assert.Equal(t, digestOf(sample("a")), digestOf(c.node(4).store.object(key)), "a read must repair a quorum of the pending owners")
 		c.away(true, c.node(4))
 		_, err = c.node(1).coordinator.Get(t.Context(), key, ReadOptions{})
 		errorOf(t, err, api.CodeQuorumUnavailable)
-		if !contains(err, "needs 2 of the 3 pending owners") {
-			t.Error(err)
-		}
+		assert.ErrorContains(t, err, "needs 2 of the 3 pending owners")
 		// The failure detectors have not noticed, so the read finds out itself.
 		c.set(func() { clear(c.dead) })
 		_, err = c.node(1).coordinator.Get(t.Context(), key, ReadOptions{})
 		errorOf(t, err, api.CodeQuorumUnavailable)
-		if !contains(err, "needs 2 of the 3 pending owners, but n") {
-			t.Error(err)
-		}
+		assert.ErrorContains(t, err, "needs 2 of the 3 pending owners, but n")
 	})
 }
 
@@ -194,9 +192,8 @@ func TestReadRepairsBothGroups(t *testing.T) {
 					}
 					return n
 				}
-				if have(1, 2, 3) < 2 || have(3, 4, 5) < 2 {
-					t.Errorf("n%d shows %q, which %d of the owners hold and %d of those to be", by, values(got.Object), have(1, 2, 3), have(3, 4, 5))
-				}
+				assert.GreaterOrEqual(t, have(1, 2, 3), 2, "owners that hold the %q read through n%d", values(got.Object), by)
+				assert.GreaterOrEqual(t, have(3, 4, 5), 2, "pending owners that hold the %q read through n%d", values(got.Object), by)
 			}
 		})
 	}
@@ -224,10 +221,8 @@ func TestFallbacksWhileTheRingChanges(t *testing.T) {
 		c.adopt(change[2])
 		c.away(true, c.nodes[gains[0]], c.nodes[gains[1]])
 		_, err := by.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes})
-		if e := errorOf(t, err, api.CodeQuorumUnavailable); e.Outcome != api.NotApplied ||
-			!contains(err, "pending owners") {
-			t.Errorf("%+v", e)
-		}
+		assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeQuorumUnavailable).Outcome)
+		assert.ErrorContains(t, err, "pending owners")
 		c.away(true, c.nodes[owners[1]], c.nodes[owners[2]])
 		got,
 			err := by.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes, FullReceipt: true})
@@ -280,9 +275,7 @@ func TestLeavingNodeIsNoFallback(t *testing.T) {
 		require.Equal(t, 1, r.Fallbacks)
 		require.Equal(t, 2, r.Acked)
 		time.Sleep(time.Second)
-		if n := c.nodes[behind[0]].store.hinted(c, key); len(n) > 0 {
-			t.Error("the node that leaves keeps something for others")
-		}
+		assert.Empty(t, c.nodes[behind[0]].store.hinted(c, key), "a leaving node must not store hints")
 		if n := c.nodes[behind[1]].store.hinted(c, key); len(n) == 0 {
 			t.Error("the node behind it keeps nothing")
 		}
@@ -331,10 +324,11 @@ func TestDroppedWhileItIsRead(t *testing.T) {
 			for _, r := range []request.Level{1, request.All} {
 				c.adopt(change[2])
 				got, err := leaves.coordinator.Get(t.Context(), key, ReadOptions{R: r})
-				if err != nil || !slices.Equal(values(got.Object), values(sample("a"))) ||
-					r == request.All && got.Receipt.Ring != 4 {
-					// one answer may do without it
-					t.Errorf("r=%v: %q, %+v, %v", r, values(got.Object), got.Receipt, err)
+				require.NoError(t, err, "r=%v", r)
+				assert.Equal(t, values(sample("a")), values(got.Object), "r=%v", r)
+				// A read that needs only one response may finish without the new ring.
+				if r == request.All {
+					assert.Equal(t, uint64(4), got.Receipt.Ring, "r=%v", r)
 				}
 			}
 			c.adopt(change[2])
@@ -363,9 +357,8 @@ func TestReadsUnderObsoleteRingVersions(t *testing.T) {
 			})
 			time.AfterFunc(25*time.Millisecond, func() { c.adopt(change[3]) })
 			got, err := c.node(4).coordinator.Get(t.Context(), key, ReadOptions{})
-			if err != nil || got.Receipt.Ring != want {
-				t.Errorf("begun under %d: %+v, %v", from+1, got.Receipt, err)
-			}
+			require.NoError(t, err, "begun under ring %d", from+1)
+			assert.Equal(t, want, got.Receipt.Ring, "begun under ring %d", from+1)
 			time.Sleep(time.Second)
 		})
 	}
@@ -422,9 +415,8 @@ func TestListWhileTheRingChanges(t *testing.T) {
 				time.Sleep(100 * time.Millisecond)
 			})
 		slices.Sort(got)
-		if !slices.Equal(got, want) || step != 3 {
-			t.Errorf("%d keys, want %d; %d steps", len(got), len(want), step)
-		}
+		assert.Equal(t, want, got)
+		assert.Equal(t, 3, step)
 	})
 }
 
@@ -469,18 +461,17 @@ func TestBucketsWhileTheRingChanges(t *testing.T) {
 		c, change, _ := turned(t, 5, 3, 4, 5)
 		defer c.close()
 		c.adopt(change[1])
-		if most, got := c.node(1).buckets.ReplicaCounts(nil); most != 3 ||
-			!slices.Equal(got, []int{3}) {
-			t.Errorf("n is one of %d", got)
-		}
+		most, got := c.node(1).buckets.ReplicaCounts(nil)
+		assert.Equal(t, 3, most)
+		assert.Equal(t, []int{3}, got)
 		five := request.Bucket{N: 5, R: request.Quorum, W: request.Quorum, DW: 1}
 		require.NoError(t, c.node(1).buckets.Set(t.Context(), "five", five))
 		for _, n := range c.nodes {
 			_, settings := n.buckets.Resolve("five")
 			most, got := n.buckets.ReplicaCounts(nil)
-			if settings != five || most != 5 || !slices.Equal(got, []int{3}) {
-				t.Errorf("%s: %+v, n is one of %d, at most %d", n.id, settings, got, most)
-			}
+			assert.Equal(t, five, settings, "node %s", n.id)
+			assert.Equal(t, 5, most, "node %s", n.id)
+			assert.Equal(t, []int{3}, got, "node %s", n.id)
 		}
 		c.away(true, c.node(4), c.node(5)) // they do not count
 		lww := request.DefaultBucket

@@ -670,9 +670,9 @@ func playRings(t *testing.T, s ringStorm, seeds uint64) {
 	var all ringResult
 	for seed := range seeds {
 		r := s.run(t, seed)
-		if len(r.report.Violations) > 0 || r.stuck != nil || t.Failed() {
-			t.Fatalf("seed %d: %v, %v", seed, r.stuck, r.report)
-		}
+		require.Empty(t, r.report.Violations, "seed %d: %v", seed, r.report)
+		require.NoError(t, r.stuck, "seed %d", seed)
+		require.False(t, t.Failed(), "seed %d failed", seed)
 		all.changes, all.cancels, all.lost = all.changes+r.changes, all.cancels+r.cancels, all.lost+
 			r.lost
 		all.retreats += r.retreats
@@ -685,10 +685,13 @@ func playRings(t *testing.T, s ringStorm, seeds uint64) {
 		return // too few seeds to say how often things happen
 	}
 	usual := s.n == 0 && s.w == 0 && !s.linear // else more depends on each node
-	if all.changes < int(seeds) || all.cancels < int(seeds)/4 || all.retreats < int(seeds)/4 ||
-		all.amended < int(seeds)/8 || usual && all.lost < int(seeds)/8 ||
-		all.acked < 2*all.failed ||
-		usual && all.acked < 5*all.failed {
-		t.Error("too few")
+	assert.GreaterOrEqual(t, all.changes, int(seeds), "ring changes")
+	assert.GreaterOrEqual(t, all.cancels, int(seeds)/4, "cancellations")
+	assert.GreaterOrEqual(t, all.retreats, int(seeds)/4, "retreats")
+	assert.GreaterOrEqual(t, all.amended, int(seeds)/8, "amended changes")
+	assert.GreaterOrEqual(t, all.acked, 2*all.failed, "acknowledged writes")
+	if usual {
+		assert.GreaterOrEqual(t, all.lost, int(seeds)/8, "losses")
+		assert.GreaterOrEqual(t, all.acked, 5*all.failed, "acknowledged writes")
 	}
 }

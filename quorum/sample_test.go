@@ -63,12 +63,10 @@ func TestStalenessIsSampledInEveryBucketType(t *testing.T) {
 				assert.Equal(t, served.Reads, served.Stale, "checks of reads at r=one")
 				// The first quorum read repairs it.
 				readTimes(t, stale, key, ReadOptions{}, 3)
-				if predicted := samples.Totals().Predicted[staleness.ReadOne]; predicted != (staleness.Counts{Samples: 3, Reads: 3, Stale: 1}) {
-					t.Errorf("predictions of quorum reads: %+v", predicted)
-				}
-				if age := samples.Recent(time.Now(), key.Bucket).Reads[staleness.ReadOne].Age.Quantile(0.5); age < 45*time.Second || age > 75*time.Second {
-					t.Errorf("stale by %v, want about a minute", age)
-				}
+				assert.Equal(t, staleness.Counts{Samples: 3, Reads: 3, Stale: 1}, samples.Totals().Predicted[staleness.ReadOne], "predictions of quorum reads")
+				age := samples.Recent(time.Now(), key.Bucket).Reads[staleness.ReadOne].Age.Quantile(0.5)
+				assert.GreaterOrEqual(t, age, 45*time.Second, "median staleness")
+				assert.LessOrEqual(t, age, 75*time.Second, "median staleness")
 			})
 		})
 	}
@@ -79,9 +77,7 @@ func TestLinearizableReadsAreNotSampled(t *testing.T) {
 	settings.Linearizable = true
 	withStaleOwner(t, settings, func(t *testing.T, _ *cluster, stale *memNode, key ring.Key, samples *staleness.Recorder) {
 		readTimes(t, stale, key, ReadOptions{}, 3)
-		if totals := samples.Totals(); totals != (staleness.Totals{}) {
-			t.Errorf("got %+v", totals)
-		}
+		assert.Equal(t, staleness.Totals{}, samples.Totals())
 	})
 }
 
@@ -125,9 +121,7 @@ func TestChecksNeverAffectReads(t *testing.T) {
 		for _, id := range c.ids {
 			assert.NoError(t, stale.coordinator.checkReachable(id, time.Now()), "after the checks")
 		}
-		if totals := samples.Totals(); totals != (staleness.Totals{}) {
-			t.Errorf("checks without a response were counted: %+v", totals)
-		}
+		assert.Equal(t, staleness.Totals{}, samples.Totals(), "checks without a response were counted")
 	})
 }
 
@@ -137,9 +131,9 @@ func TestFewReadsAreChecked(t *testing.T) {
 		stale.coordinator.config.ReadsPerCheckCall = defaultReadsPerCheckCall
 		before := c.sent("read")
 		readTimes(t, stale, key, ReadOptions{R: 1}, reads)
-		if calls := c.sent("read") - before; calls < reads/100 || calls > reads/50 {
-			t.Errorf("%d reads caused %d calls", reads, calls)
-		}
+		calls := c.sent("read") - before
+		assert.GreaterOrEqual(t, calls, reads/100, "calls caused by %d reads", reads)
+		assert.LessOrEqual(t, calls, reads/50, "calls caused by %d reads", reads)
 	})
 }
 

@@ -45,9 +45,8 @@ func TestReplicaWithoutVote(t *testing.T) {
 		for _, by := range nodes {
 			for range 5 {
 				got, err := by.coordinator.Get(t.Context(), key, ReadOptions{})
-				if err != nil || !slices.Equal(values(got.Object), values(sample("a"))) {
-					t.Errorf("through node %d: %q, %v", by.number(), values(got.Object), err)
-				}
+				require.NoError(t, err, "through node %d", by.number())
+				assert.Equal(t, values(sample("a")), values(got.Object), "through node %d", by.number())
 			}
 			_, err := by.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
 			e := errorOf(t, err, api.CodeQuorumUnavailable)
@@ -116,19 +115,13 @@ func TestWritesThroughOwnersWithoutVotes(t *testing.T) {
 			}
 		}
 		c.away(true, nodes[1])
-		if got := put(nodes[0], WriteOptions{W: 1}); got != nodes[0].name() {
-			t.Errorf("alone: coordinated by %s", got)
-		}
-		if got := put(nodes[4], WriteOptions{W: 1}); got != nodes[0].name() {
-			t.Errorf("asked by another: coordinated by %s", got)
-		}
+		assert.Equal(t, nodes[0].name(), put(nodes[0], WriteOptions{W: 1}), "alone")
+		assert.Equal(t, nodes[0].name(), put(nodes[4], WriteOptions{W: 1}), "asked by another")
 		// The remaining owner refuses connections, which no node has noticed yet.
 		c.back(nodes[1])
 		c.hush(false, nodes[1])
 		c.away(false, nodes[1])
-		if got := put(nodes[0], WriteOptions{W: 1}); got != nodes[0].name() {
-			t.Errorf("the other one unreachable: coordinated by %s", got)
-		}
+		assert.Equal(t, nodes[0].name(), put(nodes[0], WriteOptions{W: 1}), "the other one unreachable")
 	})
 }
 
@@ -230,8 +223,10 @@ func TestGarbageCollectedByReplica(t *testing.T) {
 				nodes[1].coordinator.Replica().Write(nodes[0].id, 1, key,
 					vclock.AppendObject(nil, test.object),
 					true, repair, func(_ bool, err error) { got = err })
-				if (got == nil) != test.ok || got != nil && !message.NotApplied(got) {
-					t.Errorf("%s: got %v", test.name, got)
+				if test.ok {
+					assert.NoError(t, got, test.name)
+				} else if assert.Error(t, got, test.name) {
+					assert.True(t, message.NotApplied(got), "%s: %v must be marked as not applied", test.name, got)
 				}
 			}
 			// A read finds the value on only one replica. The other two hold nothing, and refuse the
@@ -239,10 +234,8 @@ func TestGarbageCollectedByReplica(t *testing.T) {
 			mustMerge(t, nodes[0], key, test.object)
 			nodes[2].store.mergeErr = purgedError{}
 			for _, by := range nodes { // the replica that refuses is this node itself, or another one
-				got, err := by.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
-				if (err == nil) != test.ok {
-					t.Errorf("%s: read through node %d: %v, %v", test.name, by.number(), values(got.Object), err)
-				}
+				_, err := by.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
+				assert.Equal(t, test.ok, err == nil, "%s: read through node %d: %v", test.name, by.number(), err)
 			}
 			c.close()
 		}
@@ -260,10 +253,9 @@ func TestGarbageCollectedByOneReplica(t *testing.T) {
 		held(t, key, nodes, "a", "", "a")
 		nodes[1].store.mergeErr = purgedError{}
 		for _, by := range nodes {
-			if got, err := by.coordinator.Get(t.Context(), key, ReadOptions{}); err != nil ||
-				got.Object.CountValues() != 1 {
-				t.Errorf("through node %d: %q, %v", by.number(), values(got.Object), err)
-			}
+			got, err := by.coordinator.Get(t.Context(), key, ReadOptions{})
+			require.NoError(t, err, "through node %d", by.number())
+			assert.Equal(t, 1, got.Object.CountValues(), "through node %d", by.number())
 		}
 		time.Sleep(10 * time.Second)
 	})
@@ -280,14 +272,12 @@ func TestOneDiskIsFull(t *testing.T) {
 		nodes[0].store.fullErr = errors.New("5 MB are free, 100 MB are to be kept")
 		for _, by := range nodes {
 			put, err := by.coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
-			if err != nil || put.Receipt.Acked != 2 || put.Receipt.Coordinator == nodes[0].name() {
-				t.Errorf("through node %d: %+v, %v", by.number(), put.Receipt, err)
-			}
+			require.NoError(t, err, "through node %d", by.number())
+			assert.Equal(t, 2, put.Receipt.Acked, "through node %d", by.number())
+			assert.NotEqual(t, nodes[0].name(), put.Receipt.Coordinator, "through node %d", by.number())
 			if by != nodes[3] { // the other ones know by now, this one asks any of them
 				_, err = by.coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: request.All})
-				if e := errorOf(t, err, api.CodeInsufficientStorage); e.Outcome != api.NotApplied {
-					t.Errorf("w=all through node %d: %+v", by.number(), e)
-				}
+				assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeInsufficientStorage).Outcome, "w=all through node %d", by.number())
 			}
 			time.Sleep(2 * health.DiskFullPeriod)
 		}
@@ -324,20 +314,16 @@ func TestMajorityOfDisksIsFull(t *testing.T) {
 		assert.Equal(t, 1, e.Acked)
 		for _, by := range nodes {
 			_, err := by.coordinator.Put(t.Context(), key, text("second"), WriteOptions{})
-			if e := errorOf(t, err, api.CodeInsufficientStorage); e.Outcome != api.NotApplied || e.N != 3 ||
-				e.Required != 2 {
-				t.Errorf("through node %d: %+v", by.number(), e)
-			}
+			e := errorOf(t, err, api.CodeInsufficientStorage)
+			assert.Equal(t, api.NotApplied, e.Outcome, "through node %d", by.number())
+			assert.Equal(t, 3, e.N, "through node %d", by.number())
+			assert.Equal(t, 2, e.Required, "through node %d", by.number())
 		}
-		if got := values(nodes[0].store.object(key)); !slices.Equal(got, []string{"first"}) {
-			t.Errorf("got %q", got)
-		}
+		assert.Equal(t, []string{"first"}, values(nodes[0].store.object(key)))
 		nodes[0].store.set(func() { nodes[0].store.fullErr = errors.New("full") })
 		for _, by := range nodes {
 			_, err := by.coordinator.Put(t.Context(), key, text("second"), WriteOptions{W: 1})
-			if e := errorOf(t, err, api.CodeInsufficientStorage); e.Outcome != api.NotApplied {
-				t.Errorf("all full, through node %d: %+v", by.number(), e)
-			}
+			assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeInsufficientStorage).Outcome, "all full, through node %d", by.number())
 		}
 	})
 }
@@ -362,9 +348,9 @@ func TestDeletesAndReadsOnFullDisks(t *testing.T) {
 			each(full(errors.New("full")))
 			_, err = by.coordinator.Put(t.Context(), key, text("w"), WriteOptions{})
 			errorOf(t, err, api.CodeInsufficientStorage)
-			if put, err := by.coordinator.Put(t.Context(), key, request.Value{Delete: true}, WriteOptions{W: request.All}); err != nil || put.Receipt.Acked != 3 {
-				t.Errorf("a delete through node %d: %+v, %v", by.number(), put.Receipt, err)
-			}
+			put, err := by.coordinator.Put(t.Context(), key, request.Value{Delete: true}, WriteOptions{W: request.All})
+			require.NoError(t, err, "delete through node %d", by.number())
+			assert.Equal(t, 3, put.Receipt.Acked, "delete through node %d", by.number())
 			each(full(nil))
 			time.Sleep(2 * health.DiskFullPeriod)
 		}
@@ -374,9 +360,7 @@ func TestDeletesAndReadsOnFullDisks(t *testing.T) {
 		})
 		for _, by := range nodes {
 			_, err := by.coordinator.Put(t.Context(), key, request.Value{Delete: true}, WriteOptions{})
-			if e := errorOf(t, err, api.CodeInsufficientStorage); e.Outcome != api.NotApplied {
-				t.Errorf("a delete through node %d: %+v", by.number(), e)
-			}
+			assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeInsufficientStorage).Outcome, "a delete through node %d", by.number())
 			if _, err := by.coordinator.Get(t.Context(), key, ReadOptions{R: request.All}); err != nil {
 				t.Errorf("a read through node %d: %v", by.number(), err)
 			}
@@ -400,9 +384,7 @@ func TestDiskFillsUpMeanwhile(t *testing.T) {
 		local.full = false
 		c.away(false, nodes[1], nodes[2])
 		_, err = nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{W: 1})
-		if e := errorOf(t, err, api.CodeInsufficientStorage); e.Outcome != api.NotApplied {
-			t.Errorf("got %+v", e)
-		}
+		assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeInsufficientStorage).Outcome)
 	})
 }
 

@@ -34,40 +34,43 @@ func TestTargets(t *testing.T) {
 			for p := range l.Partitions() {
 				owners, pending := l.Owners(p, bucket.N), l.OwnersAfterChange(p, bucket.N)
 				got := newTarget(l, bucket, p, self)
-				if !slices.Equal(got.owners(), owners) || got.ownerCount != len(owners) ||
-					got.self != slices.Index(got.replicas, self) ||
-					got.selfIsCountedOwner() != slices.Contains(owners, self) {
-					t.Fatalf("partition %d: %+v", p, got)
-				}
+				require.Equal(t, owners, got.owners(), "partition %d", p)
+				require.Equal(t, len(owners), got.ownerCount, "partition %d", p)
+				require.Equal(t, slices.Index(got.replicas, self), got.self, "partition %d", p)
+				require.Equal(t, slices.Contains(owners, self), got.selfIsCountedOwner(), "partition %d", p)
 				same := len(pending) == 0 || len(pending) == len(owners) &&
 					len(l.NewOwners(p, bucket.N)) == 0
-				if same != (got.pending == 0) || same && len(got.replicas) > got.ownerCount {
-					t.Fatalf("partition %d: %+v, incoming %v", p, got, pending)
+				require.Equal(t, same, got.pending == 0, "partition %d: %+v, pending owners %v", p, got, pending)
+				if same {
+					require.LessOrEqual(t, len(got.replicas), got.ownerCount, "partition %d: %+v, pending owners %v", p, got, pending)
 				}
 				for i, id := range got.replicas {
-					if !same && got.pending.Has(i) != slices.Contains(pending, id) ||
-						!l.OwnsOrWillOwn(id, p, bucket.N) {
-						t.Fatalf("partition %d, place %d: %+v, incoming %v", p, i, got, pending)
+					if !same {
+						require.Equal(t, slices.Contains(pending, id), got.pending.Has(i), "partition %d, replica %d", p, i)
 					}
+					require.True(t, l.OwnsOrWillOwn(id, p, bucket.N), "partition %d: %s must be an owner or a pending owner", p, id)
 				}
-				if !same &&
-					(got.pending.Count() != len(pending) || len(got.replicas) > tally.MaxReplicas) {
-					t.Fatalf("partition %d: %+v, incoming %v", p, got, pending)
+				if !same {
+					require.Equal(t, len(pending), got.pending.Count(), "partition %d", p)
+					require.LessOrEqual(t, len(got.replicas), tally.MaxReplicas, "partition %d", p)
 				}
-				if q, e := got.writeQuorums(WriteOptions{}); e != nil ||
-					q.Owners.Need != len(owners)/2+1 ||
-					q.PendingOwners.NeedDurable != q.PendingOwners.Need || !same &&
-					q.PendingOwners.Need != map[ring.Phase]int{
-						ring.Transferring: 0, ring.Joint: len(pending)/2 + 1,
-					}[l.Phase()] {
-					t.Fatalf("partition %d: %+v, %v", p, q, e)
+				q, e := got.writeQuorums(WriteOptions{})
+				require.Nil(t, e, "partition %d", p)
+				require.Equal(t, len(owners)/2+1, q.Owners.Need, "partition %d", p)
+				require.Equal(t, q.PendingOwners.Need, q.PendingOwners.NeedDurable, "partition %d", p)
+				if !same {
+					need := map[ring.Phase]int{ring.Transferring: 0, ring.Joint: len(pending)/2 + 1}
+					require.Equal(t, need[l.Phase()], q.PendingOwners.Need, "partition %d", p)
 				}
 				reads := got
 				reads.restrictToReadable(self)
-				if joint := l.Phase() == ring.Joint; joint != (reads.pending != 0) && !same ||
-					!slices.Equal(reads.owners(), owners) || !joint &&
-					len(reads.replicas) > reads.ownerCount {
-					t.Fatalf("partition %d, %v: reads go to %+v", p, l.Phase(), reads)
+				joint := l.Phase() == ring.Joint
+				if !same {
+					require.Equal(t, joint, reads.pending != 0, "partition %d, %v", p, l.Phase())
+				}
+				require.Equal(t, owners, reads.owners(), "partition %d, %v", p, l.Phase())
+				if !joint {
+					require.LessOrEqual(t, len(reads.replicas), reads.ownerCount, "partition %d, %v", p, l.Phase())
 				}
 			}
 			if l.Phase() == ring.Stable {

@@ -3,6 +3,8 @@ package quorum
 import (
 	"testing"
 	"testing/synctest"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func TestTaskGroupShrinksAfterABurst(t *testing.T) {
@@ -30,8 +32,6 @@ func TestTaskGroupShrinksAfterABurst(t *testing.T) {
 				isIdle = false
 			}
 		}
-		if idle > 1 {
-			t.Errorf("%d goroutines are left for one task at a time", idle)
-		}
+		assert.LessOrEqual(t, idle, 1, "goroutines left for one task at a time")
 	})
 }

@@ -99,9 +99,9 @@ func TestSessionOutlivesItsKey(t *testing.T) {
 				owners := c.owners(key)
 				forget(key, tt.mark, owners...)
 				got, err := owners[3].coordinator.Get(t.Context(), key, ReadOptions{R: tt.r, Session: &session})
-				if err != nil || !got.Object.Empty() || got.Receipt.Lost != tt.lost {
-					t.Errorf("got %v, %+v, %v", got.Object, got.Receipt, err)
-				}
+				require.NoError(t, err)
+				assert.Zero(t, got.Object)
+				assert.Equal(t, tt.lost, got.Receipt.Lost)
 				c.close()
 			})
 		})

@@ -50,9 +50,7 @@ func TestTTL(t *testing.T) {
 					began := version.Nanos(time.Now())
 					put, err := by.coordinator.Put(t.Context(), key, value, WriteOptions{W: request.All, ReturnValue: true})
 					if test.want < 0 {
-						if e := errorOf(t, err, api.CodeInvalidArgument); e.Outcome != api.NotApplied {
-							t.Errorf("got %+v", e)
-						}
+						assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeInvalidArgument).Outcome)
 						continue
 					}
 					require.NoError(t, err)
@@ -61,9 +59,8 @@ func TestTTL(t *testing.T) {
 					if test.want > 0 {
 						want = began + uint64(test.want)
 					}
-					if s.Expiry != want || put.Expiry != want {
-						t.Errorf("expires at %d and %d, want %d", s.Expiry, put.Expiry, want)
-					}
+					assert.Equal(t, want, s.Expiry)
+					assert.Equal(t, want, put.Expiry)
 				}
 			})
 		})
@@ -119,9 +116,7 @@ func TestTTLCountsFromTheClock(t *testing.T) {
 	assert.Equal(t, request.MaxTimestamp, o.Siblings[0].Expiry)
 	m.TTL++
 	_, err = m.Apply(vclock.Object{}, 0)
-	if e := errorOf(t, err, api.CodeInvalidArgument); e.Outcome != api.NotApplied {
-		t.Errorf("got %+v", e)
-	}
+	assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeInvalidArgument).Outcome)
 }
 
 // A value is visible to every reader until it expires, and hidden from then on. The stored object
@@ -146,10 +141,9 @@ func TestExpiredValues(t *testing.T) {
 			for _, n := range nodes {
 				got, err := n.coordinator.Get(t.Context(), ring.NewKey("b", name), ReadOptions{R: request.All})
 				require.NoError(t, err)
-				if v := values(got.Object); !slices.Equal(v, want) || !got.Receipt.Agreed ||
-					got.Receipt.Repaired > 0 {
-					t.Errorf("%s through node %d: %q, want %q, receipt %+v", name, n.number(), v, want, got.Receipt)
-				}
+				assert.Equal(t, want, values(got.Object), "%s through node %d", name, n.number())
+				assert.True(t, got.Receipt.Agreed, "%s through node %d: the replicas must agree", name, n.number())
+				assert.Zero(t, got.Receipt.Repaired, "%s through node %d", name, n.number())
 				last = got
 			}
 			return last
@@ -181,21 +175,18 @@ func TestExpiredValues(t *testing.T) {
 		list("both", "ever", "k", "mixed")
 		time.Sleep(2 * time.Millisecond)
 		gone := read("k")
-		if gone.Object.Empty() || gone.Object.State() != vclock.Deleted ||
-			len(gone.Object.Siblings[0].Value) > 0 || gone.Object.Siblings[0].Expiry != 0 {
-			t.Errorf("an expired value is shown as %+v, want a tombstone", gone.Object)
-		}
+		require.Equal(t, vclock.Deleted, gone.Object.State(), "an expired value must read as a tombstone")
+		assert.Empty(t, gone.Object.Siblings[0].Value)
+		assert.Zero(t, gone.Object.Siblings[0].Expiry)
 		read("both", "later")
 		read("mixed", "stays")
 		list("both", "ever", "mixed")
 		o := nodes[1].store.object(ring.NewKey("b", "k"))
 		assert.Equal(t, 1, o.CountValues(), "stored")
 		assert.NotZero(t, o.Siblings[0].Expiry, "stored")
-		if got,
-			err := nodes[0].coordinator.Explain(t.Context(), ring.NewKey("b", "k")); err != nil ||
-			got.Replicas[1].Object.CountValues() != 1 {
-			t.Errorf("explained: %+v, %v", got, err)
-		}
+		explained, err := nodes[0].coordinator.Explain(t.Context(), ring.NewKey("b", "k"))
+		require.NoError(t, err)
+		assert.Equal(t, 1, explained.Replicas[1].Object.CountValues())
 		// The context of a read covers the expired versions. A blind write replaces them too.
 		context := gone.Object.Context()
 		if got := put("k", "again", 0, WriteOptions{
@@ -204,13 +195,9 @@ func TestExpiredValues(t *testing.T) {
 			t.Errorf("after a write with the context: %+v", got.Object)
 		}
 		got := put("both", "blind", 0, WriteOptions{EmptyContext: true, ReturnValue: true})
-		if v := values(got.Object); !slices.Equal(v, []string{"blind", "later"}) ||
-			len(got.Object.Siblings) != 3 {
-			t.Errorf("a fresh write returned %q of %d versions", v, len(got.Object.Siblings))
-		}
-		if got := put("both", "only", 0, WriteOptions{ReturnValue: true}); len(got.Object.Siblings) != 1 {
-			t.Errorf("after a write without a context: %+v", got.Object)
-		}
+		assert.Equal(t, []string{"blind", "later"}, values(got.Object))
+		assert.Len(t, got.Object.Siblings, 3)
+		assert.Len(t, put("both", "only", 0, WriteOptions{ReturnValue: true}).Object.Siblings, 1, "after a write without a context")
 	})
 }
 

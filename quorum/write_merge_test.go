@@ -77,8 +77,10 @@ func TestAdditionsAreExact(t *testing.T) {
 							if err == nil {
 								break
 							}
-							if !errors.As(err, &e) || e.Outcome != api.NotApplied {
-								t.Errorf("the outcome is not known: %v", err)
+							if !assert.ErrorAs(t, err, &e) {
+								break
+							}
+							if !assert.Equal(t, api.NotApplied, e.Outcome, "error: %v", err) {
 								break
 							}
 						}
@@ -115,14 +117,11 @@ func TestConcurrentDeletesLeaveNothing(t *testing.T) {
 		}
 		deletes.Wait()
 		time.Sleep(time.Second)
-		if n := len(c.node(3).store.object(key).Siblings); n != 2 {
-			t.Fatalf("%d siblings: the deletes were not concurrent", n)
-		}
+		require.Len(t, c.node(3).store.object(key).Siblings, 2, "concurrent deletes must be siblings")
 		allShow(t, c, key)
 		page, err := c.node(3).coordinator.List(t.Context(), key.Bucket, ListOptions{Limit: 10})
-		if err != nil || len(page.Keys) > 0 {
-			t.Errorf("listed %q, %v", page.Keys, err)
-		}
+		require.NoError(t, err)
+		assert.Empty(t, page.Keys)
 	})
 }
 
@@ -209,9 +208,9 @@ func TestDocumentsWithContexts(t *testing.T) {
 		allShow(t, c, key, `{"c":1,"n":8}`)
 		_, err = owners[0].coordinator.Put(t.Context(), key, object(`{}`), WriteOptions{Context: &put.Context})
 		var e *request.Error
-		if !errors.As(err, &e) || e.Code != api.CodeConflict || e.Outcome != api.NotApplied {
-			t.Errorf("a write that has not seen an addition: %v", err)
-		}
+		require.ErrorAs(t, err, &e, "a write that has not seen an addition")
+		assert.Equal(t, api.CodeConflict, e.Code)
+		assert.Equal(t, api.NotApplied, e.Outcome)
 	})
 }
 
@@ -260,9 +259,7 @@ func TestDocumentsExpire(t *testing.T) {
 		renew := patch(`{}`)
 		renew.TTL = time.Hour
 		got := mustWrite(t, n, key, renew, WriteOptions{ReturnValue: true})
-		if v := values(got.Object); fmt.Sprint(v) != `[{"user":"alice"}]` {
-			t.Errorf("a renewal returns %q", v)
-		}
+		assert.Equal(t, `[{"user":"alice"}]`, fmt.Sprint(values(got.Object)))
 		mustWrite(t, n, key, patch(`{"seen":1}`), WriteOptions{}) // keeps the expiry
 		time.Sleep(59 * time.Minute)
 		allShow(t, c, key, `{"seen":1,"user":"alice"}`)

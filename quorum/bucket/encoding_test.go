@@ -2,9 +2,11 @@ package bucket
 
 import (
 	"fmt"
-	"maps"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/quorum/request"
 )
@@ -26,9 +28,9 @@ func TestBucketsOnDisk(t *testing.T) {
 	if got := fmt.Sprintf("%x", Encode(entries)); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	if got, err := Decode(Encode(entries)); err != nil || !maps.Equal(got, entries) {
-		t.Errorf("got %v, %v", got, err)
-	}
+	got, err := Decode(Encode(entries))
+	require.NoError(t, err)
+	assert.Equal(t, entries, got)
 
 	merging.LWW = true
 	contradictory := Encode(map[string]Entry{"b": {Settings: merging}})

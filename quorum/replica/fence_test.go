@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -49,9 +50,9 @@ func TestFenceUnderLoad(t *testing.T) {
 	}
 	stop.Store(true)
 	group.Wait()
-	if entered.Load() == 0 || len(f.old) > 0 || f.current.Load().refs.Load() != 1 {
-		t.Errorf("%d entered, %d refused, %d old epochs, %d held", entered.Load(), refused.Load(), len(f.old), f.current.Load().refs.Load())
-	}
+	assert.NotZero(t, entered.Load(), "all %d attempts were refused", refused.Load())
+	assert.Empty(t, f.old, "old epochs")
+	assert.Equal(t, int64(1), f.current.Load().refs.Load(), "references to the current epoch")
 }
 
 func BenchmarkFence(b *testing.B) {

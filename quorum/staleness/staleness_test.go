@@ -6,6 +6,9 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -52,9 +55,7 @@ func TestHistogramIsAccurateToAQuarter(t *testing.T) {
 	for d := 4 * time.Microsecond; d < time.Hour; d += d / 7 {
 		var h Histogram
 		h.observe(d, 1)
-		if got := h.Quantile(0.5); (got - d).Abs() > d/4 {
-			t.Errorf("the median of %v is %v", d, got)
-		}
+		assert.LessOrEqual(t, (h.Quantile(0.5) - d).Abs(), d/4, "error of the median of %v", d)
 	}
 }
 
@@ -69,9 +70,9 @@ func TestSamplesAreWeighted(t *testing.T) {
 	}
 	// Half of the result rests on ten samples, so it must not pass for one of 1,010.
 	stats := r.Recent(now, "b").Reads[ReadOne]
-	if stats.Reads != 2000 || stats.Stale != 1000 || stats.Samples() != 40 {
-		t.Errorf("%d of %d reads are stale, with %d samples", stats.Stale, stats.Reads, stats.Samples())
-	}
+	assert.Equal(t, uint64(2000), stats.Reads)
+	assert.Equal(t, uint64(1000), stats.Stale)
+	assert.Equal(t, uint64(40), stats.Samples())
 }
 
 func TestSamplesExpire(t *testing.T) {
@@ -97,9 +98,9 @@ func TestMemoryIsBounded(t *testing.T) {
 		r.RecordRead(now, fmt.Sprint("b", i), []ReadSample{{Weight: 1}})
 	}
 	activity, full := r.Activity(now)
-	if len(activity) != MaxBuckets || !full || unsafe.Sizeof(Stats{}) > 4096 {
-		t.Errorf("%d buckets of %d bytes each are kept; full is %t", len(activity), unsafe.Sizeof(Stats{}), full)
-	}
+	require.Len(t, activity, MaxBuckets)
+	assert.True(t, full, "the limit on buckets must be reported")
+	assert.LessOrEqual(t, int(unsafe.Sizeof(Stats{})), 4096, "bytes per bucket")
 	if got := r.Totals().Predicted[ReadOne].Samples; got != buckets {
 		t.Errorf("the totals have %d samples, want all %d", got, buckets)
 	}

@@ -3,6 +3,7 @@ package tally
 import (
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/ring"
@@ -154,9 +155,8 @@ func TestReadInTwoGroups(t *testing.T) {
 				over := (FirstN(n)&^failed).Count() < needs.Owners.Need ||
 					(in&^failed).Count() < needs.PendingOwners.Need
 				v := tally.Verdict()
-				if (v == Won) != met || (v == Lost) != over {
-					t.Fatalf("%+v: %v; met %v, over %v", tally, v, met, over)
-				}
+				require.Equal(t, met, v == Won, "verdict %v of %+v", v, tally)
+				require.Equal(t, over, v == Lost, "verdict %v of %+v", v, tally)
 				if v != NeedsFetch {
 					break
 				}

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/quorum/request"
 )
 
@@ -24,9 +26,12 @@ func TestTimestamp(t *testing.T) {
 		{"nothing left", time.Unix(0, at), request.MaxTimestamp, 0},
 		{"no overflow", time.Unix(0, at), ^uint64(0), 0},
 	} {
-		if got, err := NextTimestamp(test.wall, test.floor); got != test.want ||
-			(err == nil) != (test.want > 0) {
-			t.Errorf("%s: got %d, %v, want %d", test.name, got, err, test.want)
+		got, err := NextTimestamp(test.wall, test.floor)
+		assert.Equal(t, test.want, got, test.name)
+		if test.want > 0 {
+			assert.NoError(t, err, test.name)
+		} else {
+			assert.Error(t, err, test.name)
 		}
 	}
 }
