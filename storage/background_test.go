@@ -49,9 +49,8 @@ func TestBackgroundTasksRetry(t *testing.T) {
 		n = 8 - n
 		require.NoError(t, s.trees.regroup("b", n))
 		wantConsistent(t, s)
-		if bad := s.miscounted(t); bad != "" || !failed.Load() {
-			t.Fatalf("%s: %s; failed: %v", function, bad, failed.Load())
-		}
+		require.Empty(t, s.miscounted(t), function)
+		require.True(t, failed.Load(), "%s: no failure was injected", function)
 		remove()
 	}
 	mustClose(t, s)
@@ -76,9 +75,7 @@ func TestNewBucketsLeaveTreesAlone(t *testing.T) {
 			mustPut(t, s, ring.NewKey("fives"[:1+p%5], testKey(i).Name), "v")
 		}
 		require.NoError(t, s.trees.markRebuilt(p))
-		if got := s.trees.countRebuildingPartitions(); got != testPartitions-1-p {
-			t.Fatalf("%d partitions are unsound after %d were computed", got, p+1)
-		}
+		require.Equal(t, testPartitions-1-p, s.trees.countRebuildingPartitions(), "partitions left to rebuild after %d", p+1)
 	}
 	wantConsistent(t, s)
 }

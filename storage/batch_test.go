@@ -54,23 +54,21 @@ func TestWriteAllMatchesSingleWrites(t *testing.T) {
 	t.Logf("%d bytes of journal", together.db.disk.JournalOffset()-before)
 	for i, got := range writes {
 		want := single[i]
-		if !errors.Is(got.Err, want.Err) || got.More != want.More || got.Digest != want.Digest ||
-			string(got.Object) != string(want.Object) {
-			t.Fatalf("write %d: got %+v, want %+v", i, got, want)
-		}
+		require.ErrorIs(t, got.Err, want.Err, "write %d", i)
+		require.Equal(t, want.More, got.More, "write %d", i)
+		require.Equal(t, want.Digest, got.Digest, "write %d", i)
+		require.Equal(t, string(want.Object), string(got.Object), "write %d", i)
 	}
 	for i := range keys {
 		want, _, _ := alone.Get(testKey(i))
-		if got, _, err := together.Get(testKey(i)); err != nil || string(got) != string(want) {
-			t.Fatalf("key %d is %x, %v; want %x", i, got, err, want)
-		}
+		got, _, err := together.Get(testKey(i))
+		require.NoError(t, err, "key %d", i)
+		require.Equal(t, string(want), string(got), "key %d", i)
 	}
 	for p := range testPartitions {
 		c := ring.ReplicaGroup{Partition: p, N: 3}
 		got, want := fmt.Sprint(together.Trees().Leaves(nil, c)), fmt.Sprint(alone.Trees().Leaves(nil, c))
-		if got != want {
-			t.Errorf("the trees of partition %d differ", p)
-		}
+		assert.Equal(t, want, got, "trees of partition %d", p)
 		v, err := together.Trees().Scrub(p, func(int) error { return nil })
 		require.NoError(t, err, "partition %d", p)
 		assert.LessOrEqual(t, v.WrongLeaves+v.Corrupt, 0, "partition %d", p)
@@ -90,9 +88,7 @@ func TestWriteAllFailsAsAWhole(t *testing.T) {
 	}
 	s.WriteAll(writes)
 	for i, w := range writes {
-		if !errors.Is(w.Err, ErrFailed) {
-			t.Errorf("write %d: %v", i, w.Err)
-		}
+		assert.ErrorIs(t, w.Err, ErrFailed, "write %d", i)
 	}
 	if got := s.Trees().Leaves(nil, s.groups.groupOf(testKey(1))); fmt.Sprint(got) != fmt.Sprint(before) {
 		t.Error("a leaf knows an object that is not there")

@@ -148,9 +148,7 @@ func TestStableTimestampExcludesLaterBuckets(t *testing.T) {
 		t.Fatal("a round that began before the bucket came went on")
 	}
 	update(t, s, key, vclock.Sibling{Tombstone: true, Time: 150})
-	if got := collect(t, s, five, 300); got != 1 {
-		t.Fatalf("%d dropped", got)
-	}
+	require.Equal(t, 1, collect(t, s, five, 300), "tombstones collected")
 	wantPurged(t, s.Merge(key, encoded(early)))
 	wantConsistent(t, s)
 }
@@ -265,9 +263,9 @@ func TestBucketSizes(t *testing.T) {
 			clear(got)
 			err := s.Listing().BucketSizes(t.Context(), time.Hour, func(bucket string, keys, bytes int64) {
 				got[bucket] = keys
-				if size := bytes / keys; size < 1000 || size > 1200 {
-					t.Errorf("%s: %d keys with %d bytes", bucket, keys, bytes)
-				}
+				size := bytes / keys
+				assert.GreaterOrEqual(t, size, int64(1000), "bytes per key in %s", bucket)
+				assert.LessOrEqual(t, size, int64(1200), "bytes per key in %s", bucket)
 			})
 			if err == nil {
 				break
@@ -308,7 +306,7 @@ func TestBucketSizesReadLittle(t *testing.T) {
 		done += n
 		require.NoError(t, err)
 	}
-	if b := samples["b"]; done != 1 || b.sampledKeys != 2 {
-		t.Errorf("%d of 1 buckets done after %d values, want 2", done, b.sampledKeys)
-	}
+	b := samples["b"]
+	assert.Equal(t, 1, done)
+	assert.Equal(t, int64(2), b.sampledKeys)
 }

@@ -41,14 +41,12 @@ func TestSmallCache(t *testing.T) {
 		wantValues(t, s, testKey(i), strings.Repeat("x", 1000)+testKey(i).Name)
 	}
 	st := s.Stats()
-	if st.CacheBytes == 0 || st.CacheBytes > 1<<20 || st.CacheEntries == 0 ||
-		st.CacheEntries >= keys {
-		t.Errorf("%d bytes and %d objects are cached", st.CacheBytes, st.CacheEntries)
-	}
+	assert.NotZero(t, st.CacheBytes)
+	assert.LessOrEqual(t, st.CacheBytes, uint64(1<<20))
+	assert.NotZero(t, st.CacheEntries)
+	assert.Less(t, st.CacheEntries, uint64(keys))
 	wantValues(t, s, testKey(keys-1), strings.Repeat("x", 1000)+testKey(keys-1).Name)
-	if got := s.Stats().CacheHits; got <= st.CacheHits {
-		t.Error("what was read last was not in the cache")
-	}
+	assert.Greater(t, s.Stats().CacheHits, st.CacheHits, "what was read last was not in the cache")
 }
 
 // A cache hit allocates only the bytes that it returns.

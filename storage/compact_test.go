@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"bytes"
 	"math/rand/v2"
 	"sync/atomic"
 	"syscall"
@@ -65,9 +64,8 @@ func TestSpaceIsReclaimed(t *testing.T) {
 				full := live.Used()
 				remove(t, s)
 				time.Sleep(10 * reclaimInterval)
-				if left := live.Used(); full < 5000*keys || left > full/4 {
-					t.Errorf("%d of %d bytes are left", left, full)
-				}
+				assert.GreaterOrEqual(t, full, int64(5000*keys), "bytes before the removal")
+				assert.LessOrEqual(t, live.Used(), full/4, "bytes after the removal")
 				mustClose(t, s)
 				time.Sleep(2 * time.Second)
 			})
@@ -133,18 +131,17 @@ func TestRangesAreSplit(t *testing.T) {
 			var size int64
 			var err error
 			rest, size, err = s.space.splitFirstRange(rest, most)
-			if err != nil || size > most ||
-				!bytes.Equal(rest[0].Start, at) {
-				t.Fatalf("%q follows %q, and has %d bytes: %v", rest[0], at, size, err)
-			}
+			require.NoError(t, err, "range from %q", at)
+			require.LessOrEqual(t, size, int64(most), "range from %q", at)
+			require.Equal(t, at, rest[0].Start, "range from %q", at)
 			if size > 0 {
 				parts++
 			}
 			at = rest[0].Limit
 		}
-		if !bytes.Equal(at, whole.Limit) || parts < 10 || parts > 40 {
-			t.Errorf("%c: %d parts, up to %q", space, parts, at)
-		}
+		assert.Equal(t, whole.Limit, at, "key space %c", space)
+		assert.GreaterOrEqual(t, parts, 10, "key space %c", space)
+		assert.LessOrEqual(t, parts, 40, "key space %c", space)
 	}
 }
 
@@ -193,9 +190,7 @@ func TestDeletesFreeSpace(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		time.Sleep(10 * reclaimInterval)
-		if free := total - live.Used(); free < total/3 {
-			t.Errorf("%d of %d bytes are free after %d of %d values were deleted", free, total, written/2, written)
-		}
+		assert.GreaterOrEqual(t, total-live.Used(), int64(total/3), "free bytes after deleting half of the values")
 		mustClose(t, s)
 		time.Sleep(2 * time.Second)
 	})

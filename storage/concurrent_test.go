@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
@@ -117,9 +118,7 @@ func TestCloseUnderLoad(t *testing.T) {
 			for i := 0; ; i++ {
 				k := testKey(w*1000 + i%1000)
 				if _, err := put(s, k, fmt.Sprint(i)); err != nil {
-					if !errors.Is(err, ErrClosed) {
-						t.Error(err)
-					}
+					assert.ErrorIs(t, err, ErrClosed)
 					return
 				}
 				asked.Add(1)

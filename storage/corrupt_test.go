@@ -52,22 +52,17 @@ func TestCorruptTableIsAnError(t *testing.T) {
 			sound++
 		case errors.Is(err, ErrCorrupt):
 			damaged++
-			if err := s.Merge(testKey(i), object1); !errors.Is(err, ErrCorrupt) {
-				t.Fatalf("merge over a damaged object: %v", err)
-			}
-			if _, err := put(s, testKey(i), "v"); !errors.Is(err, ErrCorrupt) {
-				t.Fatalf("update of a damaged object: %v", err)
-			}
+			require.ErrorIs(t, s.Merge(testKey(i), object1), ErrCorrupt, "merge over a damaged object")
+			_, err := put(s, testKey(i), "v")
+			require.ErrorIs(t, err, ErrCorrupt, "update of a damaged object")
 		default:
 			t.Fatalf("key %d: %x, %v", i, object, err)
 		}
 	}
-	if damaged == 0 || sound == 0 {
-		t.Fatalf("%d keys damaged, %d sound: nothing was tested", damaged, sound)
-	}
-	if err := scan(s, func(ring.Key, []byte) bool { return true }); !errors.Is(err, ErrCorrupt) {
-		t.Fatalf("a scan over damaged blocks: %v", err)
-	}
+	require.NotZero(t, damaged, "the test needs damaged keys")
+	require.NotZero(t, sound, "the test needs intact keys")
+	err := scan(s, func(ring.Key, []byte) bool { return true })
+	require.ErrorIs(t, err, ErrCorrupt, "a scan over damaged blocks")
 	if got := s.Stats().CorruptObjects; got < uint64(damaged) {
 		t.Fatalf("%d damaged objects counted, met %d", got, damaged)
 	}
@@ -86,9 +81,8 @@ func TestCorruptTableIsAnError(t *testing.T) {
 			lost++
 		}
 	}
-	if lost != damaged || !reportsLoss(t, s) {
-		t.Fatalf("%d of %d objects are gone, %d of them were damaged; loss told: %v", lost, keys, damaged, reportsLoss(t, s))
-	}
+	require.Equal(t, damaged, lost, "only damaged objects may be lost")
+	require.True(t, reportsLoss(t, s), "the store must report a loss")
 }
 
 var object1 = object(1, 1, "v")
@@ -119,12 +113,8 @@ func TestDamagedIndexIsAnError(t *testing.T) {
 		n++
 		return true
 	})
-	if !errors.Is(err, ErrCorrupt) {
-		t.Fatalf("a listing over damaged blocks gave %d keys and %v", n, err)
-	}
-	if err := brokenBy(t, s); err.Cause != Corruption {
-		t.Fatalf("told: %v", err)
-	}
+	require.ErrorIs(t, err, ErrCorrupt, "a listing over damaged blocks")
+	require.Equal(t, Corruption, brokenBy(t, s).Cause)
 }
 
 // The object's digest detects what goleveldb's checksums cannot: bytes that were already wrong when

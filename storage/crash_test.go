@@ -218,9 +218,7 @@ func TestFailedFsyncIsFinal(t *testing.T) {
 	if err := s.Close(); !errors.Is(err, ErrFailed) {
 		t.Errorf("close: %v, want ErrFailed", err)
 	}
-	if after := syncs.Load(); after != before {
-		t.Errorf("a failed fsync was followed by %d more", after-before)
-	}
+	assert.Equal(t, before, syncs.Load(), "no fsync may follow a failed one")
 	again := cfg
 	again.Backend = live.Crash(memdisk.Nothing, nil)
 	s2 := mustOpen(t, again)
@@ -252,13 +250,10 @@ func TestFullDiskFailsWritesAndNotReads(t *testing.T) {
 	require.ErrorIs(t, err, ErrFailed, "write to a full disk")
 	require.ErrorIs(t, err, full, "write to a full disk")
 	fail.Store(false)
-	if _, err := put(s, testKey(1), "w"); !errors.Is(err, ErrFailed) {
-		t.Fatalf("a journal with a hole was written on: %v", err)
-	}
+	_, err = put(s, testKey(1), "w")
+	require.ErrorIs(t, err, ErrFailed, "a journal with a hole was written on")
 	wantValues(t, s, testKey(1), "v")
-	if err := s.Close(); !errors.Is(err, ErrFailed) {
-		t.Fatalf("close: %v", err)
-	}
+	require.ErrorIs(t, s.Close(), ErrFailed, "close")
 	s = mustOpen(t, cfg)
 	defer mustClose(t, s)
 	wantValues(t, s, testKey(1), "v")
@@ -332,9 +327,7 @@ func TestFirstStartSurvivesCrashes(t *testing.T) {
 	s := mustOpen(t, cfg)
 	end()
 	mustClose(t, s)
-	if len(broken) < 15 {
-		t.Fatalf("broken off at %d places only", len(broken))
-	}
+	require.GreaterOrEqual(t, len(broken), 15, "crash points")
 	for _, b := range broken {
 		s, err := Open(b.cfg)
 		if err != nil {

@@ -105,9 +105,8 @@ func TestForeignDirectoryIsRefusedUntouched(t *testing.T) {
 			if after := tree(t, dir); !maps.Equal(before, after) {
 				t.Fatal("a refused start changed files")
 			}
-			if _, err := os.Stat(filepath.Join(dir, lockName)); !errors.Is(err, fs.ErrNotExist) {
-				t.Fatal("a refused start left a lock file")
-			}
+			_, err := os.Stat(filepath.Join(dir, lockName))
+			require.ErrorIs(t, err, fs.ErrNotExist, "a refused start left a lock file")
 		})
 	}
 }
@@ -115,9 +114,8 @@ func TestForeignDirectoryIsRefusedUntouched(t *testing.T) {
 func TestFileInPlaceOfTheDirectory(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, os.WriteFile(path, nil, 0o600))
-	if _, err := Open(Config{Dir: path}); !errors.Is(err, syscall.ENOTDIR) {
-		t.Fatalf("got %v", err)
-	}
+	_, err := Open(Config{Dir: path})
+	require.ErrorIs(t, err, syscall.ENOTDIR)
 	if _, err := Open(Config{}); err == nil {
 		t.Fatal("opened without a directory")
 	}
@@ -127,17 +125,14 @@ func TestIdentityAndIncarnation(t *testing.T) {
 	cfg := Config{Dir: filepath.Join(t.TempDir(), "a", "b")}
 	s := mustOpen(t, cfg)
 	id, first := s.NodeID(), s.Incarnation()
-	if len(id) != 32 || strings.Trim(string(id), "0123456789abcdef") != "" || first == 0 {
-		t.Fatalf("id %q, incarnation %x", id, first)
-	}
+	require.Regexp(t, "^[0-9a-f]{32}$", id)
+	require.NotZero(t, first, "incarnation")
 	mustClose(t, s)
 	s = mustOpen(t, cfg)
 	require.Equal(t, id, s.NodeID(), "after a clean stop")
 	require.Equal(t, first, s.Incarnation(), "after a clean stop")
 	require.False(t, s.Stats().UncleanStart, "after a clean stop")
-	if s.dir.Identity().CleanShutdown != nil {
-		t.Fatal("an open store is noted as stopped")
-	}
+	require.Nil(t, s.dir.Identity().CleanShutdown, "an open store is noted as stopped")
 	mustPut(t, s, testKey(1), "v")
 
 	// A copy of the running store's directory is what kill -9 leaves.
@@ -180,9 +175,8 @@ func TestRenumberedInodesAreNotACopy(t *testing.T) {
 	require.NoError(t, err)
 	s = mustOpen(t, cfg)
 	defer mustClose(t, s)
-	if s.Recovery().IsRestoredOrLossAccepted() || s.Incarnation() != before {
-		t.Errorf("taken for a copy: %v; another actor: %v", s.Recovery().IsRestoredOrLossAccepted(), s.Incarnation() != before)
-	}
+	assert.False(t, s.Recovery().IsRestoredOrLossAccepted(), "restored or loss accepted")
+	assert.Equal(t, before, s.Incarnation())
 }
 
 // An older build must reject the directory rather than mistake objects of a newer format for
@@ -286,11 +280,10 @@ func TestCleanStopNamesTheFiles(t *testing.T) {
 		t.Fatalf("%+v", node)
 	}
 	names := slices.Sorted(maps.Keys(node.CleanShutdown.FileSizes))
-	if len(names) != 2 || !strings.HasSuffix(names[0], ".log") ||
-		!strings.HasPrefix(names[1], "MANIFEST-") {
-		t.Fatalf("the note names %q, want a journal and a manifest", names)
-	}
-	if a := node.CleanShutdown.Incarnation; a != s.Incarnation() || a == 0 {
-		t.Fatalf("the note names incarnation %x, want %x", a, s.Incarnation())
-	}
+	require.Len(t, names, 2)
+	require.Regexp(t, `\.log$`, names[0])
+	require.Regexp(t, "^MANIFEST-", names[1])
+	a := node.CleanShutdown.Incarnation
+	require.Equal(t, s.Incarnation(), a)
+	require.NotZero(t, a)
 }

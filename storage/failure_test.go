@@ -60,12 +60,10 @@ func TestFailedDiskNeedsOnlyRestart(t *testing.T) {
 			c.fail(live)
 			_, err := put(s, testKey(2), "lost")
 			err = errors.Join(err, wait(s))
-			if !errors.Is(err, ErrFailed) {
-				t.Fatalf("write: %v", err)
-			}
-			if b := brokenBy(t, s); b.Cause != c.cause || !errors.Is(b, ErrFailed) {
-				t.Errorf("told %v: %v, want %v", b.Cause, b, c.cause)
-			}
+			require.ErrorIs(t, err, ErrFailed, "write")
+			b := brokenBy(t, s)
+			assert.Equal(t, c.cause, b.Cause)
+			assert.ErrorIs(t, b, ErrFailed)
 			if err := s.Close(); err == nil {
 				t.Error("closed without an error")
 			}
@@ -73,9 +71,8 @@ func TestFailedDiskNeedsOnlyRestart(t *testing.T) {
 			s = mustOpen(t, cfg)
 			defer mustClose(t, s)
 			wantValues(t, s, testKey(1), "safe")
-			if reportsLoss(t, s) || s.Recovery().RecoveringGroups() != nil {
-				t.Error("nothing was lost")
-			}
+			assert.False(t, reportsLoss(t, s), "the store must not report a loss")
+			assert.Nil(t, s.Recovery().RecoveringGroups())
 			select {
 			case err := <-s.Broken():
 				t.Errorf("told again: %v", err)
@@ -105,17 +102,15 @@ func TestCorruptionFoundByCompaction(t *testing.T) {
 	}
 	deadline := time.Now().Add(time.Minute)
 	for i := 0; !s.db.failure.reported.Load(); i++ {
-		if _, err := put(s, testKey(i), strings.Repeat("y", 500)); err != nil &&
-			!errors.Is(err, ErrFailed) && !recovery.IsCorruption(err) {
-			t.Fatal(err)
+		_, err := put(s, testKey(i), strings.Repeat("y", 500))
+		if err != nil && !recovery.IsCorruption(err) {
+			require.ErrorIs(t, err, ErrFailed)
 		}
 		if time.Now().After(deadline) {
 			t.Fatal("nothing was told")
 		}
 	}
-	if b := brokenBy(t, s); b.Cause != Corruption {
-		t.Errorf("told %v: %v", b.Cause, b)
-	}
+	assert.Equal(t, Corruption, brokenBy(t, s).Cause)
 	if err := s.Close(); err != nil {
 		t.Log(err)
 	}
@@ -169,16 +164,13 @@ func TestLongManifest(t *testing.T) {
 	s := mustOpen(t, cfg)
 	fillToDamage(t, s)
 	s.db.reportFailure(disk.ErrLongManifest)
-	if b := brokenBy(t, s); b.Cause != LongManifest || s.Healthy() != nil {
-		t.Errorf("told %v, %v", b, s.Healthy())
-	}
+	assert.Equal(t, LongManifest, brokenBy(t, s).Cause)
+	assert.NoError(t, s.Healthy())
 	mustClose(t, s)
 	before := s.Incarnation()
 	s = mustOpen(t, cfg)
 	defer mustClose(t, s)
-	if s.Incarnation() != before {
-		t.Error("another actor")
-	}
+	assert.Equal(t, before, s.Incarnation())
 }
 
 // A transient I/O error fails the read and nothing else: it is not corruption, and causes no reopen
@@ -201,15 +193,15 @@ func TestTransientReadError(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Log(err) // a compaction could not read either
 	}
-	if _, err := Open(cfg); !errors.Is(err, syscall.EIO) {
-		t.Errorf("open: %v", err)
-	}
+	_, err = Open(cfg)
+	assert.ErrorIs(t, err, syscall.EIO, "open")
 	remove()
 	s = mustOpen(t, cfg)
 	defer mustClose(t, s)
-	if found, err := readDamaged(t, s); err != nil || found != allContents || reportsLoss(t, s) {
-		t.Errorf("%+v is left, %v", found, err)
-	}
+	found, err := readDamaged(t, s)
+	require.NoError(t, err)
+	assert.Equal(t, allContents, found)
+	assert.False(t, reportsLoss(t, s), "the store must not report a loss")
 }
 
 // Data that is unreadable for many minutes is dropped, so that a bad sector does not stop the
@@ -252,17 +244,16 @@ func TestPersistentReadError(t *testing.T) {
 						brokenBy(t, s)
 						mustClose(t, s)
 					}
-					if took := time.Since(began); took > 2*directory.UnreadableFor {
-						t.Fatalf("it is not left out after %v: %v", took, err)
-					}
+					require.LessOrEqual(t, time.Since(began), 2*directory.UnreadableFor, "the unreadable file must be skipped by now: %v", err)
 				}
 				assert.NoError(t, err)
 				remove()
 				time.Sleep(2 * maxQuarantineDelay)
 				found, err := readDamaged(t, s)
-				if err != nil || types != storage.TypeJournal && (found.objects != damageKeys ||
-					found.kept != damageHints) {
-					t.Errorf("an hour after it can be read again %+v is there: %v", found, err)
+				require.NoError(t, err)
+				if types != storage.TypeJournal {
+					assert.Equal(t, damageKeys, found.objects)
+					assert.Equal(t, damageHints, found.kept)
 				}
 				mustClose(t, s)
 			})
@@ -285,9 +276,8 @@ func TestIntermittentReadErrors(t *testing.T) {
 				}
 				return nil
 			})
-			if _, err := Open(cfg); !errors.Is(err, syscall.EIO) {
-				t.Errorf("open: %v", err)
-			}
+			_, err := Open(cfg)
+			assert.ErrorIs(t, err, syscall.EIO, "open")
 			remove()
 			time.Sleep(time.Hour)
 		}
@@ -325,9 +315,8 @@ func TestReadErrorDuringSuspend(t *testing.T) {
 			}
 			return syscall.EIO
 		})()
-		if _, _, err := s.Get(testKey(1)); !errors.Is(err, syscall.EIO) {
-			t.Errorf("read: %v", err)
-		}
+		_, _, err := s.Get(testKey(1))
+		assert.ErrorIs(t, err, syscall.EIO, "read")
 		time.Sleep(2 * time.Hour)
 		if !again.Load() {
 			t.Error("nobody has tried again")
@@ -395,13 +384,10 @@ func TestUnreadableMiddleOfABlock(t *testing.T) {
 				disk.mu.Unlock()
 			}
 		}
-		if _, _, err := s.Get(testKey(1)); !errors.Is(err, syscall.EIO) {
-			t.Fatalf("read: %v", err)
-		}
+		_, _, err = s.Get(testKey(1))
+		require.ErrorIs(t, err, syscall.EIO, "read")
 		time.Sleep(2 * directory.UnreadableFor)
-		if b := brokenBy(t, s); b.Cause != Corruption {
-			t.Errorf("told %v", b)
-		}
+		assert.Equal(t, Corruption, brokenBy(t, s).Cause)
 		mustClose(t, s)
 		s = mustOpen(t, cfg)
 		mustGet(t, s, testKey(2))
@@ -410,9 +396,7 @@ func TestUnreadableMiddleOfABlock(t *testing.T) {
 		}
 		// the file has another name now, under which all of it can be read
 		time.Sleep(2 * maxQuarantineDelay)
-		if got := len(mustGet(t, s, testKey(1))); got < len(noise) {
-			t.Errorf("an hour later %d bytes are there", got)
-		}
+		assert.GreaterOrEqual(t, len(mustGet(t, s, testKey(1))), len(noise), "bytes an hour later")
 	})
 }
 
@@ -448,9 +432,7 @@ func TestQuarantinedFileWithCollectedObjects(t *testing.T) {
 			merged++
 		}
 	}
-	if merged < damageKeys/2 {
-		t.Errorf("only %d of %d keys were merged", merged, damageKeys)
-	}
+	assert.GreaterOrEqual(t, merged, damageKeys/2, "keys merged")
 }
 
 // An invalid object from another node does not count as corruption of this store.
@@ -461,9 +443,8 @@ func TestInvalidInputIsNotCorruption(t *testing.T) {
 		"merge": s.Merge(testKey(1), []byte("nonsense")),
 		"hint":  s.Hints().AddHint(damageTarget, testKey(1), []byte("nonsense")),
 	} {
-		if err == nil || recovery.IsCorruption(err) {
-			t.Errorf("%s: %v", what, err)
-		}
+		require.Error(t, err, what)
+		assert.False(t, recovery.IsCorruption(err), "%s: %v must not count as corruption", what, err)
 	}
 	if s.db.failure.reported.Load() {
 		t.Errorf("told %v", <-s.Broken())

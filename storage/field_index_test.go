@@ -7,6 +7,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/ring"
@@ -49,9 +50,9 @@ func TestFieldIndex(t *testing.T) {
 	mustSetIndexes(t, s, map[string][]string{"people": {"age", "name,age"}})
 	writers.Wait()
 	wantConsistent(t, s)
-	if got := findKeys(t, s, "age", "", "\xff", false); len(got) != 300 || got[1] != "007" {
-		t.Fatalf("%d keys, the second is %s", len(got), got[1])
-	}
+	got := findKeys(t, s, "age", "", "\xff", false)
+	require.Len(t, got, 300)
+	require.Equal(t, "007", got[1])
 	mustClose(t, s)
 
 	s = mustOpen(t, cfg)
@@ -59,9 +60,7 @@ func TestFieldIndex(t *testing.T) {
 	before := findKeys(t, s, "age", "", "\xff", false)
 	reversed := findKeys(t, s, "age", "", "\xff", true)
 	slices.Reverse(reversed)
-	if !slices.Equal(before, reversed) {
-		t.Error("in reverse order there are other keys")
-	}
+	assert.Equal(t, reversed, before, "in reverse order there are other keys")
 	object, digest, err := s.Get(person(1))
 	require.NoError(t, err)
 	require.NotNil(t, object)
@@ -74,17 +73,16 @@ func TestFieldIndex(t *testing.T) {
 	update(t, s, person(4), jsonValue(`{"age":"%s"}`, long+"1"))
 	update(t, s, person(4), jsonValue(`{"age":"%s"}`, long+"2")) // the entry is the same
 	wantConsistent(t, s)
-	if got := findKeys(t, s, "age", "", "\xff", false); len(got) != 297 || got[296] != "004" {
-		t.Errorf("%d keys, the last is %s", len(got), got[len(got)-1])
-	}
+	got = findKeys(t, s, "age", "", "\xff", false)
+	require.Len(t, got, 297)
+	assert.Equal(t, "004", got[296])
 
 	mustSetIndexes(t, s, map[string][]string{"people": {"name,age"}})
 	update(t, s, person(5), jsonValue(`{"age":99,"name":"z"}`)) // "age" knows nothing of this
 	mustSetIndexes(t, s, map[string][]string{"people": {"name,age", "age"}})
 	wantConsistent(t, s)
-	if got := findKeys(t, s, "age", "", "\xff", false); got[len(got)-2] != "005" {
-		t.Errorf("the last ones are %s", got[len(got)-3:])
-	}
+	got = findKeys(t, s, "age", "", "\xff", false)
+	assert.Equal(t, "005", got[len(got)-2])
 	mustSetIndexes(t, s, nil)
 	wantConsistent(t, s)
 	mustClose(t, s)

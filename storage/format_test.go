@@ -3,11 +3,11 @@ package storage
 import (
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/ring"
@@ -26,10 +26,9 @@ func TestOpensPinnedDirectory(t *testing.T) {
 	require.NoError(t, os.CopyFS(filepath.Join(cfg.Dir, databaseName), files))
 	s := mustOpen(t, cfg)
 	defer mustClose(t, s)
-	if s.NodeID() != "c3ecc635e50f24a5d0d21d894dbbfa34" || s.Incarnation() != 7899116458403245133 ||
-		s.Stats().UncleanStart {
-		t.Errorf("it is node %s, incarnation %d", s.NodeID(), s.Incarnation())
-	}
+	assert.Equal(t, ring.NodeID("c3ecc635e50f24a5d0d21d894dbbfa34"), s.NodeID())
+	assert.EqualValues(t, 7899116458403245133, s.Incarnation())
+	assert.False(t, s.Stats().UncleanStart, "the start must be clean")
 	for i := range 10 {
 		want := "value " + plainKey(i).Name
 		if i == 4 {
@@ -40,23 +39,20 @@ func TestOpensPinnedDirectory(t *testing.T) {
 		}
 		wantValues(t, s, ring.NewKey("five", plainKey(i).Name), "five "+testKey(i).Name)
 	}
-	if o := stored(t, s, plainKey(3)); len(o.Siblings) != 1 || !o.Siblings[0].Tombstone {
-		t.Errorf("a tombstone has become %+v", o)
-	}
+	o := stored(t, s, plainKey(3))
+	require.Len(t, o.Siblings, 1)
+	assert.True(t, o.Siblings[0].Tombstone, "%+v must be a tombstone", o.Siblings[0])
 	hints := hintsOf(t, s, ring.NodeID(strings.Repeat("a", 32)), nil)
-	if len(hints) != 2 || hints[0].Own == hints[1].Own {
-		t.Errorf("hints %+v", hints)
-	}
-	if v, err := s.GetMeta("setting"); string(v) != "value" || err != nil {
-		t.Errorf("the setting is %q, %v", v, err)
-	}
+	require.Len(t, hints, 2)
+	assert.NotEqual(t, hints[1].Own, hints[0].Own, "one hint of each kind")
+	v, err := s.GetMeta("setting")
+	require.NoError(t, err)
+	assert.Equal(t, "value", string(v))
 	if got, want := s.Tombstones().Timestamps(ring.ReplicaGroup{Partition: 1, N: 3}),
 		(Timestamps{Closed: 100, Stable: 90, Collected: 1, Incomplete: true}); got != want {
 		t.Errorf("timestamps %+v, want %+v", got, want)
 	}
-	if got := s.Recovery().RecoveringGroups(); !slices.Equal(got, []ring.ReplicaGroup{{Partition: 7, N: 5}}) {
-		t.Errorf("without votes: %v", got)
-	}
+	assert.Equal(t, []ring.ReplicaGroup{{Partition: 7, N: 5}}, s.Recovery().RecoveringGroups())
 	wantConsistent(t, s)
 }
 
@@ -66,14 +62,15 @@ func TestLeave(t *testing.T) {
 	s := mustOpen(t, cfg)
 	id := s.NodeID()
 	require.NoError(t, s.PutMeta("of the ring", []byte("x")))
-	if err := s.ResetOnNextOpen(); err != nil || brokenBy(t, s).Cause != Leaving || s.NodeID() != id {
-		t.Errorf("%v; it was %s and is %s", err, id, s.NodeID())
-	}
+	require.NoError(t, s.ResetOnNextOpen())
+	assert.Equal(t, Leaving, brokenBy(t, s).Cause)
+	assert.Equal(t, id, s.NodeID())
 	mustClose(t, s)
 	s = mustOpen(t, cfg)
-	if v, err := s.GetMeta("of the ring"); s.NodeID() == id || v != nil || err != nil {
-		t.Errorf("opened again it is %s, and knows %q, %v", s.NodeID(), v, err)
-	}
+	v, err := s.GetMeta("of the ring")
+	require.NoError(t, err, "after the reset")
+	assert.NotEqual(t, id, s.NodeID(), "after the reset")
+	assert.Nil(t, v, "after the reset")
 	mustPut(t, s, plainKey(1), "v")
 	if err := s.ResetOnNextOpen(); err == nil {
 		t.Error("a store with keys has left its ring")

@@ -3,7 +3,6 @@ package storage
 import (
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -45,9 +44,9 @@ func TestHadKeys(t *testing.T) {
 		update(t, s, key, vclock.Sibling{Value: []byte("v")})
 	}
 	for _, key := range all[1:] {
-		if held, err := s.Listing().HadKeys(key.Bucket); held || err != nil {
-			t.Fatalf("bucket %q, whose value is there: %v, %v", key.Bucket, held, err)
-		}
+		held, err := s.Listing().HadKeys(key.Bucket)
+		require.NoError(t, err, "bucket %q", key.Bucket)
+		require.False(t, held, "bucket %q still has its value", key.Bucket)
 	}
 
 	collect(t, s, groupOf(s, collected), 10)
@@ -75,10 +74,9 @@ func TestHadKeys(t *testing.T) {
 			t.Errorf("%s: a bucket without keys has held one", state)
 		}
 		names, err := s.Listing().Buckets(len(all) + 1)
-		if want := []string{"collected", "dropped", "forgot", "unread", "vanished"}; err != nil ||
-			!slices.Equal(names, want) {
-			t.Errorf("%s: got buckets %v %v, want %v", state, names, err, want)
-		}
+		want := []string{"collected", "dropped", "forgot", "unread", "vanished"}
+		require.NoError(t, err, state)
+		assert.Equal(t, want, names, state)
 		names, err = s.Listing().Buckets(2)
 		require.NoError(t, err, state)
 		assert.Len(t, names, 2, state)

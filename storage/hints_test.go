@@ -59,13 +59,13 @@ func TestHintedObjectsAreMerged(t *testing.T) {
 	mustHint(t, s, nodeA, k, object(2, 2, "two"))
 	mustHint(t, s, nodeB, k, object(1, 2, "one more"))
 	a, b := hintsOf(t, s, nodeA, nil), hintsOf(t, s, nodeB, nil)
-	if len(a) != 1 || a[0].Key != k || a[0].Own ||
-		!slices.Equal(a[0].values, []string{"two", "one"}) || a[0].Version == first.Version {
-		t.Errorf("a is to get %+v", a)
-	}
-	if len(b) != 1 || !slices.Equal(b[0].values, []string{"one more"}) {
-		t.Errorf("b is to get %+v", b)
-	}
+	require.Len(t, a, 1)
+	assert.Equal(t, k, a[0].Key)
+	assert.False(t, a[0].Own, "the hint must carry its object")
+	assert.Equal(t, []string{"two", "one"}, a[0].values)
+	assert.NotEqual(t, first.Version, a[0].Version, "a merge must change the hint's version")
+	require.Len(t, b, 1)
+	assert.Equal(t, []string{"one more"}, b[0].values)
 	all, digest, err := s.Hints().MergedHintedObject(k)
 	require.NoError(t, err, "for all")
 	assert.Equal(t, ring.Digest(all), digest, "for all")
@@ -74,19 +74,15 @@ func TestHintedObjectsAreMerged(t *testing.T) {
 	require.NoError(t, err, "nothing is kept")
 	assert.Nil(t, none, "nothing is kept")
 	assert.Zero(t, digest, "nothing is kept")
-	if object, _, err := s.Get(k); object != nil || err != nil {
-		t.Errorf("what is kept for others is read as an object: %x, %v", object, err)
-	}
-	if err := s.Hints().DropHint(nodeA, k, first.Version); err != nil ||
-		len(hintsOf(t, s, nodeA, nil)) != 1 {
-		t.Errorf("a hint that has changed was dropped (%v)", err)
-	}
+	object, _, err := s.Get(k)
+	require.NoError(t, err)
+	assert.Nil(t, object, "a hint must not be read as an object")
+	require.NoError(t, s.Hints().DropHint(nodeA, k, first.Version))
+	assert.Len(t, hintsOf(t, s, nodeA, nil), 1, "a hint that has changed must not be dropped")
 	for range 2 {
-		if err := s.Hints().DropHint(nodeA, k, a[0].Version); err != nil ||
-			len(hintsOf(t, s, nodeA, nil)) != 0 ||
-			len(hintsOf(t, s, nodeB, nil)) != 1 {
-			t.Errorf("the wrong hints are left (%v)", err)
-		}
+		require.NoError(t, s.Hints().DropHint(nodeA, k, a[0].Version))
+		assert.Empty(t, hintsOf(t, s, nodeA, nil))
+		assert.Len(t, hintsOf(t, s, nodeB, nil), 1)
 	}
 	if what := s.miscounted(t); what != "" {
 		t.Error(what)
@@ -113,14 +109,12 @@ func TestOwnHintsAreReferences(t *testing.T) {
 	assert.Nil(t, object, "an own object is kept for others")
 	mustPut(t, s, k, "x")
 	mustHint(t, s, nodeA, k, nil)
-	if err := s.Hints().DropHint(nodeA, k, before.Version); err != nil ||
-		len(hintsOf(t, s, nodeA, nil)) != 1 {
-		t.Errorf("a write since was forgotten (%v)", err)
-	}
+	require.NoError(t, s.Hints().DropHint(nodeA, k, before.Version))
+	assert.Len(t, hintsOf(t, s, nodeA, nil), 1, "a later write must keep the hint")
 	s.db.background.Wait() // what an earlier run left is counted by then
-	if n, known := s.Hints().CountHintsInPartition(partitionOf(k.Token, testPartitions)); n != 0 || !known {
-		t.Errorf("%d kept hints (%v)", n, known)
-	}
+	n, known := s.Hints().CountHintsInPartition(partitionOf(k.Token, testPartitions))
+	assert.Zero(t, n)
+	assert.True(t, known, "the hints must have been counted")
 }
 
 // A node that was a fallback replica and is now an owner, or vice versa, keeps the data of both
@@ -143,9 +137,7 @@ func TestBothHintKindsForOneKey(t *testing.T) {
 		require.Len(t, got, 1)
 		require.False(t, got[0].Own, "got[0].Own")
 		slices.Sort(got[0].values)
-		if !slices.Equal(got[0].values, []string{"kept", "own"}) {
-			t.Errorf("kept first %v: a is to get %q", keptFirst, got[0].values)
-		}
+		assert.Equal(t, []string{"kept", "own"}, got[0].values, "kept first %v", keptFirst)
 		if what := s.miscounted(t); what != "" {
 			t.Error(what)
 		}
@@ -161,27 +153,24 @@ func TestScanHintsResumesAfterKey(t *testing.T) {
 		mustHint(t, s, nodeB, testKey(i), nil)
 	}
 	all := hintsOf(t, s, nodeA, nil)
-	if len(all) != 50 ||
-		!slices.IsSortedFunc(all,
-			func(a, b heldHint) int {
-				return bytes.Compare(record.AppendDataKey(nil, a.Key), record.AppendDataKey(nil, b.Key))
-			}) {
-		t.Fatalf("%d hints, or out of order", len(all))
+	require.Len(t, all, 50)
+	byKey := func(a, b heldHint) int {
+		return bytes.Compare(record.AppendDataKey(nil, a.Key), record.AppendDataKey(nil, b.Key))
 	}
+	require.Equal(t, slices.SortedStableFunc(slices.Values(all), byKey), all, "hints must be in key order")
 	for i, h := range all {
 		rest := hintsOf(t, s, nodeA, &h.Key)
-		if len(rest) != 49-i || len(rest) > 0 && rest[0].Key != all[i+1].Key {
-			t.Fatalf("%d hints after the %d-th", len(rest), i)
+		require.Len(t, rest, 49-i, "after hint %d", i)
+		if len(rest) > 0 {
+			require.Equal(t, all[i+1].Key, rest[0].Key, "after hint %d", i)
 		}
 	}
 	gone := ring.Key{Bucket: "b", Name: "none", Token: all[20].Key.Token}
-	if rest := hintsOf(t, s, nodeA, &gone); len(rest) < 29 {
-		t.Errorf("%d hints after a key that is gone", len(rest))
-	}
+	assert.GreaterOrEqual(t, len(hintsOf(t, s, nodeA, &gone)), 29, "hints after a key that is gone")
 	n := 0
-	if err := s.Hints().ScanHints(nodeA, nil, func(Hint) bool { n++; return n < 7 }); err != nil || n != 7 {
-		t.Errorf("stopped after %d (%v)", n, err)
-	}
+	err := s.Hints().ScanHints(nodeA, nil, func(Hint) bool { n++; return n < 7 })
+	require.NoError(t, err)
+	assert.Equal(t, 7, n, "hints scanned")
 }
 
 // Above the limit, a hint is rejected, and its partition is marked as divergent until it has been
@@ -198,9 +187,7 @@ func TestHintLimit(t *testing.T) {
 			t.Errorf("got %v, want ErrHintLimit", err)
 		}
 	}
-	if err := s.Hints().AddHint(nodeA, testKey(1), object(2, 1, "more")); !errors.Is(err, ErrHintLimit) {
-		t.Errorf("a hint that grows: %v", err)
-	}
+	assert.ErrorIs(t, s.Hints().AddHint(nodeA, testKey(1), object(2, 1, "more")), ErrHintLimit, "a hint that grows")
 	mustHint(t, s, nodeA, testKey(1), object(1, 2, "")) // less
 	mustHint(t, s, nodeB, testKey(1), nil)
 	for i := range 12 {
@@ -216,11 +203,11 @@ func TestHintLimit(t *testing.T) {
 	for range 2 {
 		s.db.background.Wait()
 		stats, known := s.Hints().HintStats()
-		if !known || len(stats) != 2 || stats[0].Count != 13 ||
-			!slices.Equal(stats[0].Divergent, want) ||
-			stats[1].Divergent != nil {
-			t.Fatalf("%+v (%v), want %v to be divergent", stats, known, want)
-		}
+		require.True(t, known, "the hints must have been counted")
+		require.Len(t, stats, 2)
+		require.Equal(t, int64(13), stats[0].Count)
+		require.Equal(t, want, stats[0].Divergent)
+		require.Nil(t, stats[1].Divergent)
 		if what := s.miscounted(t); what != "" {
 			t.Error(what)
 		}
@@ -245,9 +232,7 @@ func TestHintsNeedThePartitionCount(t *testing.T) {
 	for what, err := range map[string]error{
 		"hint": s.Hints().AddHint(nodeA, testKey(1), nil), "drop": s.Hints().DropHint(nodeA, testKey(1), 1),
 	} {
-		if !errors.Is(err, ErrPartitions) {
-			t.Errorf("%s: %v", what, err)
-		}
+		assert.ErrorIs(t, err, ErrPartitions, what)
 	}
 	if _, known := s.Hints().HintStats(); known {
 		t.Error("the hints are known")
@@ -364,9 +349,8 @@ func TestHintsMatchModel(t *testing.T) {
 					o := m.object
 					if h.Own {
 						object, _, err := s.Get(h.Key)
-						if err != nil || !bytes.Equal(object, h.Object) {
-							t.Fatalf("own object %x, %v; handed over %x", object, err, h.Object)
-						}
+						require.NoError(t, err, "key %q", h.Key.Name)
+						require.Equal(t, string(object), string(h.Object), "key %q", h.Key.Name)
 					} else if !bytes.Equal(h.Object, vclock.AppendObject(nil, o)) {
 						t.Fatalf("kept %x, want %x", h.Object, vclock.AppendObject(nil, o))
 					}
@@ -374,9 +358,8 @@ func TestHintsMatchModel(t *testing.T) {
 					want[h.Key] = m
 					return true
 				})
-				if err != nil || n != len(want) {
-					t.Fatalf("%d hints, %v; want %d", n, err, len(want))
-				}
+				require.NoError(t, err)
+				require.Equal(t, len(want), n)
 			}
 			if what := s.miscounted(test); what != "" {
 				t.Fatal(what)

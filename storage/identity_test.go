@@ -55,10 +55,10 @@ func TestRolledBackStoreReopensAsCopy(t *testing.T) {
 	mustClose(t, s)
 	again := mustOpen(t, cfg)
 	defer func() { mustClose(t, again) }()
-	if again.Incarnation() == s.Incarnation() || !again.Recovery().IsRestoredOrLossAccepted() ||
-		again.Recovery().CountsInReadQuorum(again.groups.groupOf(testKey(1))) || again.DataLossID() == "" {
-		t.Error("it goes on as if nothing had happened")
-	}
+	assert.NotEqual(t, s.Incarnation(), again.Incarnation())
+	assert.True(t, again.Recovery().IsRestoredOrLossAccepted(), "restored or loss accepted")
+	assert.False(t, again.Recovery().CountsInReadQuorum(again.groups.groupOf(testKey(1))), "the group must not count in read quorums")
+	assert.NotEmpty(t, again.DataLossID())
 	back, err = again.CheckRollback(seen)
 	require.NoError(t, err, "it is rolled back for ever")
 	assert.False(t, back, "it is rolled back for ever")
@@ -68,9 +68,8 @@ func TestRolledBackStoreReopensAsCopy(t *testing.T) {
 	assert.Equal(t, RolledBack, brokenBy(t, again).Cause, "another part has found out")
 	mustClose(t, again)
 	again = mustOpen(t, cfg)
-	if again.DataLossID() == "" || again.DataLossID() == before {
-		t.Errorf("after loss %q there is loss %q", before, again.DataLossID())
-	}
+	assert.NotEmpty(t, again.DataLossID())
+	assert.NotEqual(t, before, again.DataLossID())
 }
 
 // Each start has a higher number than the previous one, regardless of the clock.
@@ -146,9 +145,9 @@ func TestRsyncRestoreIsDetected(t *testing.T) {
 	mirror(t, cfg.Dir, backup)
 	s = mustOpen(t, cfg)
 	defer mustClose(t, s)
-	if s.Recovery().CountsInReadQuorum(s.groups.groupOf(testKey(2))) || !s.Recovery().IsRestoredOrLossAccepted() || s.DataLossID() == "" {
-		t.Error("it is not taken for a copy")
-	}
+	assert.False(t, s.Recovery().CountsInReadQuorum(s.groups.groupOf(testKey(2))), "the group must not count in read quorums")
+	assert.True(t, s.Recovery().IsRestoredOrLossAccepted(), "restored or loss accepted")
+	assert.NotEmpty(t, s.DataLossID())
 }
 
 // Only the database files are restored, next to the node.json of a later clean shutdown. Neither
@@ -173,8 +172,9 @@ func TestDatabaseRolledBackAlone(t *testing.T) {
 		}
 		cfg.Backend = before
 		again := mustOpen(t, cfg)
-		if again.Incarnation() == s.Incarnation() || !reportsLoss(t, again) && !again.Recovery().IsRestoredOrLossAccepted() {
-			t.Errorf("%d starts later: the loss is not told", later)
+		assert.NotEqual(t, s.Incarnation(), again.Incarnation(), "%d starts later", later)
+		if !reportsLoss(t, again) {
+			assert.True(t, again.Recovery().IsRestoredOrLossAccepted(), "%d starts later: neither a loss nor a restore is reported", later)
 		}
 		mustClose(t, again)
 	}

@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
@@ -58,9 +59,8 @@ func TestHoleBeforeAStableTimestampIsALoss(t *testing.T) {
 			if told := reportsLoss(t, again); told != c.told {
 				t.Errorf("loss is told: %v, want %v", told, c.told)
 			}
-			if got := again.Tombstones().Timestamps(all[0]).Stable; (got == 0) != c.told {
-				t.Errorf("stable timestamp %d, and loss is told: %v", got, c.told)
-			}
+			got := again.Tombstones().Timestamps(all[0]).Stable
+			assert.Equal(t, c.told, got == 0, "stable timestamp %d", got)
 		})
 	}
 }
@@ -162,9 +162,9 @@ func TestPowerLossIsNotCorruption(t *testing.T) {
 	if reportsLoss(t, again) {
 		t.Errorf("a loss is told: %s", again.Stats().DataLoss)
 	}
-	if o, _, err := again.Get(testKey(99)); o != nil || err != nil {
-		t.Errorf("what came after the missing page is there: %x, %v", o, err)
-	}
+	o, _, err := again.Get(testKey(99))
+	require.NoError(t, err)
+	assert.Nil(t, o, "a write after the missing page must be gone")
 	if n := again.trees.countRebuildingPartitions(); n > 0 {
 		t.Errorf("%d partitions are rebuilt", n)
 	}

@@ -77,9 +77,7 @@ func TestManifestCorruptedAfterCrash(t *testing.T) {
 	}
 	end()
 	mustClose(t, s)
-	if len(kills) < 50 {
-		t.Fatalf("killed at %d places only", len(kills))
-	}
+	require.GreaterOrEqual(t, len(kills), 50, "crash points")
 	for _, k := range kills {
 		fd, err := k.disk.GetMeta()
 		require.NoError(t, err)

@@ -25,13 +25,9 @@ func TestLargeReadsAreLimited(t *testing.T) {
 	waits := func(size int32) {
 		t.Helper()
 		end := s.db.acquireReadSlot(s.db.stripeOf(large))
-		if len(s.db.readLimiters[size]) != 1 {
-			t.Errorf("a read of a large object has no turn among those of size %d", size)
-		}
+		assert.Len(t, s.db.readLimiters[size], 1, "a large read must hold a slot of size class %d", size)
 		end()
-		if len(s.db.readLimiters[size]) != 0 {
-			t.Error("a read that has ended keeps its turn")
-		}
+		assert.Empty(t, s.db.readLimiters[size], "a read that has ended keeps its turn")
 	}
 	get := func(n int) {
 		t.Helper()
@@ -84,9 +80,7 @@ func TestOpenTablesTakeLittleMemory(t *testing.T) {
 			t.Fatal("the records are gone: ", err)
 		}
 	}
-	if grown := heap() - before; grown > tables<<20 {
-		t.Errorf("%d open tables take %d MiB", s.Stats().OpenTables, grown>>20)
-	}
+	assert.LessOrEqual(t, heap()-before, int64(tables<<20), "memory used by open tables")
 }
 
 // Objects in tables are found without goleveldb's search.

@@ -19,9 +19,9 @@ func wantPurged(t *testing.T, err error) {
 		Collected() bool
 		NotApplied() bool
 	}
-	if !errors.As(err, &late) || !late.Collected() || !late.NotApplied() {
-		t.Fatalf("got %v, want an error that says that everything was collected", err)
-	}
+	require.ErrorAs(t, err, &late)
+	require.True(t, late.Collected(), "%v must be marked as collected", err)
+	require.True(t, late.NotApplied(), "%v must be marked as not applied", err)
 }
 
 func wantSiblings(t *testing.T, s *Store, key ring.Key, want ...string) {
@@ -78,9 +78,7 @@ func TestLateVersionsAreRefused(t *testing.T) {
 	merge(t, s, key, beside)                    // this it has: an ordinary merge
 	wantSiblings(t, s, key, "later")
 	// The replica that held the late version receives the result.
-	if got := vclock.MergeObjects(later, stored(t, s, key)); len(got.Siblings) != 1 {
-		t.Fatalf("the other side is left with %+v", got.Siblings)
-	}
+	require.Len(t, vclock.MergeObjects(later, stored(t, s, key)).Siblings, 1)
 	wantConsistent(t, s)
 }
 
@@ -92,9 +90,7 @@ func TestExpiredValuesAreCollected(t *testing.T) {
 	key := testKey(1)
 	at := clock.now()
 	o := update(t, s, key, vclock.Sibling{Value: []byte("v"), Time: at, Expiry: at + 100})
-	if got := collect(t, s, groupOf(s, key), at+99); got != 0 {
-		t.Fatal("collected before it had expired")
-	}
+	require.Zero(t, collect(t, s, groupOf(s, key), at+99), "collected before it had expired")
 	wantSiblings(t, s, key, "v")
 	if got := collect(t, s, groupOf(s, key), at+100); got != 1 {
 		t.Fatalf("%d dropped, want 1", got)
@@ -122,13 +118,10 @@ func TestRecreatedKeyAndOldTombstone(t *testing.T) {
 		}
 	}
 	require.NoError(t, a.Tombstones().SetCollected(groupOf(a, key), at))
-	if got := purgeAll(t, a, groupOf(a, key)); got != 1 {
-		t.Fatalf("%d dropped", got)
-	}
+	require.Equal(t, 1, purgeAll(t, a, groupOf(a, key)), "tombstones collected")
 	again := update(t, a, key, vclock.Sibling{Value: []byte("new")})
-	if dot := again.Siblings[0].Dot; dot.Counter != 7 || again.Siblings[0].Time <= at {
-		t.Fatalf("the new version is %v at %d, want counter 7 and a time after %d", dot, again.Siblings[0].Time, at)
-	}
+	require.Equal(t, uint64(7), again.Siblings[0].Dot.Counter)
+	require.Greater(t, again.Siblings[0].Time, at)
 	merge(t, b, key, again)
 	wantSiblings(t, b, key, "new")
 	merge(t, a, key, tombstone) // seen, for its dot is below the floor
@@ -139,9 +132,7 @@ func TestRecreatedKeyAndOldTombstone(t *testing.T) {
 	dead, _ := vclock.Object{}.Put(9, vclock.Clock{}, vclock.Sibling{Tombstone: true, Time: 1})
 	merge(t, a, other, dead)
 	merge(t, b, other, dead)
-	if got := collect(t, a, groupOf(a, other), at); got != 1 {
-		t.Fatalf("%d dropped", got)
-	}
+	require.Equal(t, 1, collect(t, a, groupOf(a, other), at), "tombstones collected")
 	again = update(t, a, other, vclock.Sibling{Value: []byte("new")})
 	merge(t, b, other, again)
 	wantSiblings(t, b, other, "new", "-") // until b collects, or hears from a
@@ -177,10 +168,9 @@ func TestCounterFloorHoldsForKeysThatCameBack(t *testing.T) {
 	if dot := next.Siblings[0].Dot; gone.Clock.Contains(dot) {
 		t.Fatalf("dot %v was used before", dot)
 	}
-	if got := vclock.MergeObjects(gone, next); len(got.Siblings) != 1 ||
-		string(got.Siblings[0].Value) != "next" {
-		t.Fatalf("a replica that still has the tombstone shows %+v", got.Siblings)
-	}
+	got := vclock.MergeObjects(gone, next)
+	require.Len(t, got.Siblings, 1, "merged with the tombstone")
+	require.Equal(t, "next", string(got.Siblings[0].Value), "merged with the tombstone")
 }
 
 // The counters of a new incarnation begin at 1.
@@ -194,9 +184,8 @@ func TestFloorIsPerIncarnation(t *testing.T) {
 	}
 	merge(t, s, key, o)
 	collect(t, s, groupOf(s, key), 100)
-	if dot := update(t, s, key, vclock.Sibling{Value: []byte("v")}).Siblings[0].Dot; dot != (vclock.Dot{Actor: s.Incarnation(), Counter: 1}) {
-		t.Fatalf("the first dot is %v", dot)
-	}
+	dot := update(t, s, key, vclock.Sibling{Value: []byte("v")}).Siblings[0].Dot
+	require.Equal(t, vclock.Dot{Actor: s.Incarnation(), Counter: 1}, dot)
 }
 
 // If objects are missing from a leaf, nothing is rejected as collected, because it may be a missing
@@ -210,13 +199,11 @@ func TestIncompleteLeafAcceptsLateVersions(t *testing.T) {
 	require.NoError(t, s.db.Delete(record.AppendDataKey(nil, key), nil))
 	require.NoError(t, s.Merge(key, encoded(o)))
 	wantSiblings(t, s, key, "v")
-	if got := s.Tombstones().Timestamps(groupOf(s, key)[0]); got.Stable != 0 || got.Collected != 0 ||
-		got.Closed != 20 {
-		t.Fatalf("timestamps %+v, want only the closed timestamp", got)
-	}
-	if got := s.Stats().WrongLeaves; got != 1 {
-		t.Fatalf("%d wrong leaves", got)
-	}
+	got := s.Tombstones().Timestamps(groupOf(s, key)[0])
+	require.Zero(t, got.Stable)
+	require.Zero(t, got.Collected)
+	require.Equal(t, uint64(20), got.Closed)
+	require.Equal(t, uint64(1), s.Stats().WrongLeaves, "wrong leaves")
 }
 
 // If another object of the leaf is corrupt, the store cannot tell what is missing.
@@ -227,15 +214,13 @@ func TestCorruptLeafProvesNothing(t *testing.T) {
 	neighbour := sameLeaf(t, key)
 	gone := update(t, s, key, vclock.Sibling{Tombstone: true, Time: 10})
 	update(t, s, neighbour, vclock.Sibling{Value: []byte("v"), Time: 11})
-	if got := collect(t, s, groupOf(s, key), 20); got != 1 {
-		t.Fatal("not collected")
-	}
+	require.Equal(t, 1, collect(t, s, groupOf(s, key), 20), "tombstones collected")
 	wantPurged(t, s.Merge(key, encoded(gone)))
 	require.NoError(t, s.db.Put(record.AppendDataKey(nil, neighbour), append(make([]byte, record.DigestLen), object1...), nil))
 	var late interface{ Collected() bool }
-	if err := s.Merge(key, encoded(gone)); !errors.Is(err, ErrCorrupt) || errors.As(err, &late) {
-		t.Fatalf("got %v, want ErrCorrupt", err)
-	}
+	err := s.Merge(key, encoded(gone))
+	require.ErrorIs(t, err, ErrCorrupt)
+	require.NotErrorAs(t, err, &late)
 	if o := stored(t, s, key); !o.Empty() {
 		t.Fatalf("%+v is back", o)
 	}
@@ -265,11 +250,10 @@ func TestLateVersionsWaitForRebuild(t *testing.T) {
 	s.groups.rebuilt[group[0].Partition].Store(false)
 	var refused interface{ NotApplied() bool }
 	var purged interface{ Collected() bool }
-	if err := s.Merge(key, encoded(gone)); !errors.Is(err, ErrTreeNotReady) ||
-		!errors.As(err, &refused) ||
-		errors.As(err, &purged) {
-		t.Fatalf("got %v, want ErrTreeNotReady", err)
-	}
+	err := s.Merge(key, encoded(gone))
+	require.ErrorIs(t, err, ErrTreeNotReady)
+	require.ErrorAs(t, err, &refused)
+	require.NotErrorAs(t, err, &purged)
 	fresh, _ := vclock.Object{}.Put(5, vclock.Clock{}, vclock.Sibling{Value: []byte("new"), Time: 21})
 	merge(t, s, key, fresh)
 	wantSiblings(t, s, key, "new")

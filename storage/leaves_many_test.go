@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -40,17 +39,19 @@ func TestReadLeaves(t *testing.T) {
 						got = append(got, found{at, key, digest})
 						return len(got) < most
 					})
-				if err != nil || !slices.Equal(got, want[:len(got)]) ||
-					len(got) != min(max(most, 1), len(want)) {
-					t.Fatalf("%v, every %d: %d objects, want %d, %v", c, every, len(got), len(want), err)
-				}
+				require.NoError(t, err, "%v, every %d", c, every)
+				require.Len(t, got, min(max(most, 1), len(want)), "%v, every %d", c, every)
+				require.Equal(t, want[:len(got)], got, "%v, every %d", c, every)
 				ended := len(leaves)
 				if most <= len(want) && len(got) > 0 {
 					ended = got[len(got)-1].at
 				}
 				for at, ok := range sound {
-					if ok && at >= ended || !ok && most > len(want) {
-						t.Fatalf("%v, every %d: leaf %d of %d is sound: %v, ended at %d", c, every, at, len(leaves), ok, ended)
+					if ok {
+						require.Less(t, at, ended, "%v, every %d: an unfinished leaf is reported as sound", c, every)
+					}
+					if most > len(want) {
+						require.True(t, ok, "%v, every %d: leaf %d must be sound", c, every, at)
 					}
 				}
 			}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
@@ -55,15 +56,15 @@ func TestReadLeaf(t *testing.T) {
 	want := []ring.Key{key, neighbour}
 	slices.SortFunc(want, func(a, b ring.Key) int { return int(a.Token>>32) - int(b.Token>>32) })
 	c := groupOf(s, key)[0]
-	if got, sound := readLeaf(t, s, c, leaf); !slices.Equal(got, want) || !sound {
-		t.Fatalf("got %v, sound %v; want %v", got, sound, want)
-	}
-	got, sound := readLeaf(t, s, ring.ReplicaGroup{Partition: c.Partition, N: 2}, leaf)
+	got, sound := readLeaf(t, s, c, leaf)
+	require.Equal(t, want, got)
+	require.True(t, sound, "the leaf must be sound")
+	got, sound = readLeaf(t, s, ring.ReplicaGroup{Partition: c.Partition, N: 2}, leaf)
 	require.Equal(t, []ring.Key{foreign}, got)
 	require.True(t, sound, "sound")
-	if got, sound := readLeaf(t, s, ring.ReplicaGroup{Partition: c.Partition, N: 7}, leaf); got != nil || !sound {
-		t.Fatalf("an empty replica group has %v, sound %v", got, sound)
-	}
+	got, sound = readLeaf(t, s, ring.ReplicaGroup{Partition: c.Partition, N: 7}, leaf)
+	require.Nil(t, got, "empty replica group")
+	require.True(t, sound, "an empty leaf must be sound")
 	n := 0
 	sound, err := s.ReadLeaf(c, leaf, func(ring.Key, []byte, uint64) bool { n++; return false })
 	require.NoError(t, err, "stopped after %d", n)
@@ -100,16 +101,14 @@ func TestReadLeafIsASnapshot(t *testing.T) {
 	sound, err := s.ReadLeaf(groupOf(s, key)[0], ring.Leaf(key.Token),
 		func(_ ring.Key, object []byte, _ uint64) bool {
 			n++
-			if got := values(t, object); !slices.Equal(got, []string{"v"}) {
-				t.Errorf("read %q", got)
-			}
+			assert.Equal(t, []string{"v"}, values(t, object))
 			mustPut(t, s, key, "w")
 			mustPut(t, s, neighbour, "w")
 			return true
 		})
-	if !sound || err != nil || n != 2 {
-		t.Fatalf("%d objects, sound %v, %v", n, sound, err)
-	}
+	require.NoError(t, err)
+	require.True(t, sound, "the leaf must be sound")
+	require.Equal(t, 2, n)
 }
 
 // damagedStore holds keys in a table of which some blocks are damaged.
@@ -151,9 +150,8 @@ func TestReadLeavesSkipsCorruptBlocks(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if len(readable) == 0 || len(readable) == keys {
-		t.Fatalf("%d keys can be read: nothing is tested", len(readable))
-	}
+	require.NotEmpty(t, readable, "the test needs intact keys")
+	require.NotEqual(t, keys, len(readable), "the test needs damaged keys")
 	found, unsound := 0, 0
 	for i := range keys {
 		key := testKey(i)
@@ -179,7 +177,7 @@ func TestReadLeavesSkipsCorruptBlocks(t *testing.T) {
 		v.Corrupt += got.Corrupt
 		v.WrongLeaves += got.WrongLeaves
 	}
-	if v.Objects != int64(len(readable)) || v.Corrupt == 0 || v.WrongLeaves != 0 {
-		t.Fatalf("verification %+v, want %d objects, damage and no wrong leaf", v, len(readable))
-	}
+	require.Equal(t, int64(len(readable)), v.Objects)
+	require.NotZero(t, v.Corrupt)
+	require.Zero(t, v.WrongLeaves)
 }

@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -9,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
@@ -41,9 +41,8 @@ func TestListingEntryMatchesObject(t *testing.T) {
 		}
 		encoded := e.Append(nil)
 		again, err := record.ParseListingEntry(encoded)
-		if err != nil || again != e {
-			t.Fatalf("%x of %+v is read as %+v, %v", encoded, e, again, err)
-		}
+		require.NoError(t, err, "encoded as %x", encoded)
+		require.Equal(t, e, again, "encoded as %x", encoded)
 		for now := uint64(vclock.ExpiryDeleted); now < 8; now++ {
 			if got, want := e.StateAt(now), o.StateAt(now); got != want {
 				t.Fatalf("at %d: got %v, want %v of %+v", now, got, want, o)
@@ -62,9 +61,8 @@ func TestListingEntryMatchesObject(t *testing.T) {
 		append([]byte{1}, make([]byte, 16)...),
 		append([]byte{3}, make([]byte, 16)...),
 	} {
-		if e, err := record.ParseListingEntry(bad); !errors.Is(err, ErrCorrupt) {
-			t.Errorf("%x is read as %+v, %v", bad, e, err)
-		}
+		_, err := record.ParseListingEntry(bad)
+		assert.ErrorIs(t, err, ErrCorrupt, "entry %x", bad)
 	}
 }
 
@@ -146,8 +144,10 @@ func TestTombstoneStats(t *testing.T) {
 	}
 	want := func(n int64, oldest uint64) {
 		t.Helper()
-		if got, at := count(); got != n || n > 0 && at != oldest {
-			t.Fatalf("%d wait since %d, want %d since %d", got, at, n, oldest)
+		got, at := count()
+		require.Equal(t, n, got)
+		if n > 0 {
+			require.Equal(t, oldest, at)
 		}
 	}
 	want(0, 0)
@@ -165,9 +165,7 @@ func TestTombstoneStats(t *testing.T) {
 	mustClose(t, s)
 	s = mustOpen(t, cfg)
 	want(keys/3+100, start-7)
-	if got := collect(t, s, s.Trees().Groups(), start-1); got != keys/3 {
-		t.Fatalf("%d collected", got)
-	}
+	require.Equal(t, keys/3, collect(t, s, s.Trees().Groups(), start-1), "tombstones collected")
 	want(100, start+2)
 	for i := range keys {
 		if i%3 == 1 {
@@ -177,9 +175,7 @@ func TestTombstoneStats(t *testing.T) {
 	want(50, start+3)
 	clock.nanos.Add(1000)
 	want(100, start+3)
-	if got := collect(t, s, s.Trees().Groups(), clock.now()); got != 100 {
-		t.Fatalf("%d collected", got)
-	}
+	require.Equal(t, 100, collect(t, s, s.Trees().Groups(), clock.now()), "tombstones collected")
 	want(0, 0)
 	clock.nanos.Add(-5000) // a clock that is rolled back counts nothing twice
 	update(t, s, testKey(1), vclock.Sibling{Tombstone: true})
@@ -200,18 +196,16 @@ func TestTombstoneCountStartsAtQueueHead(t *testing.T) {
 	want := func(count int, oldest uint64) {
 		t.Helper()
 		got := s.Tombstones().TombstoneStats()
-		if len(got) != count ||
-			count > 0 && got[0] != (TombstoneStat{ReplicaGroup: c, Count: 1, Oldest: oldest}) {
-			t.Fatalf("%+v wait, want %d since %d", got, count, oldest)
+		require.Len(t, got, count)
+		if count > 0 {
+			require.Equal(t, TombstoneStat{ReplicaGroup: c, Count: 1, Oldest: oldest}, got[0])
 		}
 	}
 	update(t, s, key, vclock.Sibling{Time: 70, Tombstone: true})
 	want(1, 70)
 	collect(t, s, s.Trees().Groups(), 80)
 	want(0, 0)
-	if got := first.Load(); got != math.MaxUint64 {
-		t.Fatalf("the next count begins at %d", got)
-	}
+	require.Equal(t, uint64(math.MaxUint64), first.Load())
 	for _, at := range []uint64{200, 100} {
 		update(t, s, key, vclock.Sibling{Time: at, Tombstone: true})
 		want(1, at)
@@ -232,9 +226,8 @@ func TestIndexHasNoDeletedKeys(t *testing.T) {
 		seen++
 		return true
 	})
-	if err != nil || seen != 1 {
-		t.Fatalf("%d entries were looked at, want 1 (%v)", seen, err)
-	}
+	require.NoError(t, err)
+	require.Equal(t, 1, seen, "entries visited")
 }
 
 // A range has the keys of one partition between two names, in both directions.
@@ -271,8 +264,9 @@ func TestRange(t *testing.T) {
 							return len(got) < limit && partition == 5 && state == vclock.Live
 						})
 					want := want[:min(len(want), limit)]
-					if err != nil || !slices.Equal(got, want) {
-						t.Errorf("from %q to %q, reverse %v: got %q, %v, want %q", from, to, reverse, got, err, want)
+					require.NoError(t, err, "from %q to %q, reverse %v", from, to, reverse)
+					if !slices.Equal(got, want) {
+						t.Errorf("from %q to %q, reverse %v: got %q, want %q", from, to, reverse, got, want)
 					}
 				}
 			}

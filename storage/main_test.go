@@ -164,8 +164,10 @@ func reportsLoss(t testing.TB, s *Store) bool {
 			}
 		}
 	}
-	if told && votes > 0 || !told && votes < testPartitions*record.MaxReplicas && !s.Recovery().IsRestoredOrLossAccepted() {
-		t.Fatalf("loss told: %v, %d replica groups vote", told, votes)
+	if told {
+		require.Zero(t, votes, "replica groups in read quorums after a loss")
+	} else if !s.Recovery().IsRestoredOrLossAccepted() {
+		require.GreaterOrEqual(t, votes, testPartitions*record.MaxReplicas, "replica groups in read quorums without a loss")
 	}
 	require.NoError(t, s.Healthy(), "a store that takes writes")
 	return told

@@ -89,11 +89,12 @@ func TestShortManifestAfterUncleanStop(t *testing.T) {
 			// Losing a last record that describes a compaction loses no data if the compaction's
 			// input still exists.
 			harmless := c.file == storage.TypeManifest && missing == 0
-			if told := reportsLoss(t, again); told != c.told && !(c.told && harmless) {
-				t.Errorf("%d of 100 keys are gone, and loss is told: %v; want %v", missing, told, c.told)
+			told := reportsLoss(t, again)
+			if !c.told || !harmless {
+				assert.Equal(t, c.told, told, "loss reported, with %d of 100 keys missing", missing)
 			}
-			if missing > 0 && (!c.told || c.file == storage.TypeManifest) {
-				t.Errorf("%d of 100 keys are gone", missing)
+			if !c.told || c.file == storage.TypeManifest {
+				assert.Zero(t, missing, "missing keys")
 			}
 		})
 	}
@@ -146,9 +147,7 @@ func TestDetectedLossSurvivesInterruptedStart(t *testing.T) {
 				t.Error("loss is not told")
 			}
 			mustClose(t, again)
-			if len(broken) < 10 {
-				t.Fatalf("broken off at %d places only", len(broken))
-			}
+			require.GreaterOrEqual(t, len(broken), 10, "crash points")
 			for i, at := range broken {
 				s := mustOpen(t, at)
 				if !reportsLoss(t, s) {
@@ -221,9 +220,8 @@ func TestTornManifestOfInterruptedStart(t *testing.T) {
 	err := s.dir.UpdateIdentity(func(node *directory.Identity) { node.CleanShutdown = stopped })
 	require.NoError(t, err)
 	manifest, err := killed.GetMeta()
-	if err != nil || !killed.Edit(manifest, func(b []byte) []byte { return append(b, b[:20]...) }) {
-		t.Fatal(manifest, err)
-	}
+	require.NoError(t, err)
+	require.True(t, killed.Edit(manifest, func(b []byte) []byte { return append(b, b[:20]...) }), "cannot edit %v", manifest)
 	cfg.Backend = killed
 	again := mustOpen(t, cfg)
 	defer mustClose(t, again)

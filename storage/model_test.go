@@ -172,9 +172,7 @@ func TestStoreMatchesModel(t *testing.T) {
 				var want []byte
 				if o, there := m[k]; there {
 					want = vclock.AppendObject(nil, o)
-					if digest != ring.Digest(want) {
-						t.Fatal("wrong digest")
-					}
+					require.Equal(t, ring.Digest(want), digest)
 				}
 				if !bytes.Equal(got, want) {
 					t.Fatalf("%q holds %x, want %x", k.Name, got, want)

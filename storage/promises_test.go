@@ -61,27 +61,26 @@ func TestPromises(t *testing.T) {
 	one := registerUnder(t, first, vclock.Object{}, "one")
 	two := registerUnder(t, second, one, "two")
 	require.NoError(t, merge(one))
-	if !promise(second, 1) || promise(second, 2) || promise(first, 1) {
-		t.Fatal("two holders have the same ballot, or an earlier one")
-	}
+	require.True(t, promise(second, 1), "a later ballot must be promised")
+	require.False(t, promise(second, 2), "a ballot must not be promised to two leaders")
+	require.False(t, promise(first, 1), "an earlier ballot must be refused")
 	mustClose(t, s)
 	s = mustOpen(t, cfg)
 	defer func() { mustClose(t, s) }()
-	if promise(first, 1) || !promise(second, 1) {
-		t.Fatal("a promise is forgotten")
-	}
+	require.False(t, promise(first, 1), "an earlier ballot must be refused after a restart")
+	require.True(t, promise(second, 1), "the promise must survive a restart")
 	late := registerUnder(t, first, one, "late")
-	if err := merge(late); !isOvertaken(err) || len(asked) != 1 || asked[0] != key {
-		t.Fatalf("a version that was promised away: %v, asked for %v", err, asked)
-	}
+	err = merge(late)
+	require.True(t, isOvertaken(err), "got %v, want a refusal of the earlier ballot", err)
+	require.Equal(t, []ring.Key{key}, asked)
 	if err := update(late); !isOvertaken(err) {
 		t.Fatalf("an update that was promised away: %v", err)
 	}
 	assert.NoError(t, merge(one), "what is there already")
 	assert.NoError(t, merge(two))
-	if more, err := s.MergeWrite(key, vclock.AppendObject(nil, one)); !more || err != nil {
-		t.Errorf("an older version than the one that is there: more %v, %v", more, err)
-	}
+	more, err := s.MergeWrite(key, vclock.AppendObject(nil, one))
+	require.NoError(t, err)
+	assert.True(t, more, "the store must report that it has a newer version")
 	third, err := second.Next(1)
 	require.NoError(t, err)
 	if !promise(third, 1) {
@@ -141,9 +140,8 @@ func TestPromiseSurvivesPowerLoss(t *testing.T) {
 	s = mustOpen(t, small(t, after))
 	defer func() { mustClose(t, s) }()
 	now, err := s.Promises().Promise(group, register.Promise{Ballot: first, Leader: "b"})
-	if err != nil || now.Ballot != second {
-		t.Errorf("after the loss of power, %x is promised, want %x: %v", now.Ballot, second, err)
-	}
+	require.NoError(t, err, "after a power loss")
+	assert.Equal(t, second, now.Ballot, "after a power loss")
 }
 
 // A merge in a batch reports a preempted register, as a single merge does.

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/memdisk"
@@ -45,9 +45,9 @@ func purgeOptions(save func(ring.Key, vclock.Object) error) PurgeOptions {
 // wantOnlyKept checks that nothing of bucket "old" is left, and that the Merkle trees agree.
 func wantOnlyKept(t *testing.T, s *Store) {
 	t.Helper()
-	if buckets, err := s.Listing().Buckets(10); err != nil || !slices.Equal(buckets, []string{"kept"}) {
-		t.Errorf("buckets %v, %v", buckets, err)
-	}
+	buckets, err := s.Listing().Buckets(10)
+	assert.NoError(t, err)
+	assert.Equal(t, []string{"kept"}, buckets)
 	if hints := hintsOf(t, s, "target", nil); len(hints) > 0 {
 		t.Errorf("hints are left: %v", hints)
 	}
@@ -118,18 +118,15 @@ func TestPurgeDeletesSupersededKeysOnlyAfterSavingThem(t *testing.T) {
 			saved[key.Name] = true
 			return nil
 		}))
-		if !errors.Is(err, errUnavailable) {
-			t.Fatalf("after %d keys: %v", len(saved), err)
-		}
+		require.ErrorIs(t, err, errUnavailable, "after %d keys", len(saved))
 	}
 
 	err := s.PurgeEndedGenerations(t.Context(), purgeOptions(func(key ring.Key, _ vclock.Object) error {
 		saved[key.Name] = true
 		return nil
 	}))
-	if err != nil || len(saved) != 12 {
-		t.Errorf("saved %v, %v", saved, err)
-	}
+	require.NoError(t, err)
+	assert.Len(t, saved, 12)
 	wantOnlyKept(t, s)
 }
 
@@ -147,9 +144,7 @@ func TestOnlyCurrentGenerationsAreWritten(t *testing.T) {
 				t.Fatalf("state %d: got %v, want a refusal", state, err)
 			}
 			// The sender deletes its replica if this is true.
-			if refusal.Collected() != (state == ring.GenerationDropped) {
-				t.Errorf("state %d: Collected is %v", state, refusal.Collected())
-			}
+			assert.Equal(t, state == ring.GenerationDropped, refusal.Collected(), "state %d", state)
 		}
 		mustClose(t, s)
 	}

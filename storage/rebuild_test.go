@@ -161,9 +161,8 @@ func TestTreesAreRebuiltWhileOpen(t *testing.T) {
 		update(t, s, testKey(i), vclock.Sibling{Value: []byte("w")})
 	}
 	s.db.background.Wait()
-	if v := mustVerify(t, s, 3); v.WrongLeaves > 0 || s.trees.countRebuildingPartitions() > 0 {
-		t.Fatalf("%+v, %d partitions unsound", v, s.trees.countRebuildingPartitions())
-	}
+	require.Zero(t, mustVerify(t, s, 3).WrongLeaves)
+	require.Zero(t, s.trees.countRebuildingPartitions())
 }
 
 // The trees of a new store are ready without a rebuild.
@@ -200,9 +199,7 @@ func TestRebuildSurvivesCrashes(t *testing.T) {
 	s.db.background.Wait()
 	end()
 	mustClose(t, s)
-	if len(broken) < 10 {
-		t.Fatalf("%d crashes only", len(broken))
-	}
+	require.GreaterOrEqual(t, len(broken), 10, "crash points")
 	for i, disk := range broken {
 		s := mustOpen(t, small(t, disk))
 		s.db.background.Wait()
@@ -283,7 +280,5 @@ func TestTreesAfterTornJournals(t *testing.T) {
 		}
 		mustClose(t, s)
 	}
-	if torn < 5 {
-		t.Fatalf("only %d starts dropped anything", torn)
-	}
+	require.GreaterOrEqual(t, torn, 5, "starts that dropped a torn write")
 }

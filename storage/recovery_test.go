@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"bytes"
 	"errors"
 	"os"
 	"path/filepath"
@@ -45,17 +44,16 @@ func TestGroupsRecoverIndividually(t *testing.T) {
 	live := memdisk.New()
 	cfg := small(t, live)
 	s := mustOpen(t, cfg)
-	if got := s.Recovery().RecoveringGroups(); got != nil || !s.Recovery().CountsInReadQuorum(ring.ReplicaGroup{Partition: 1, N: 3}) {
-		t.Fatalf("a new store: unsynced %v", got)
-	}
+	require.Nil(t, s.Recovery().RecoveringGroups())
+	require.True(t, s.Recovery().CountsInReadQuorum(ring.ReplicaGroup{Partition: 1, N: 3}), "the group must count in read quorums")
 	mustPut(t, s, testKey(1), "v")
 	mustClose(t, s)
 	loseJournals(live)
 	all := allGroups(testPartitions)
 	s = mustOpen(t, cfg)
-	if s.Recovery().IsRestoredOrLossAccepted() || !slices.Equal(s.Recovery().RecoveringGroups(), all) || s.Stats().RecoveringGroups != len(all) {
-		t.Fatalf("after a loss: restored %v, %d unsynced", s.Recovery().IsRestoredOrLossAccepted(), len(s.Recovery().RecoveringGroups()))
-	}
+	require.False(t, s.Recovery().IsRestoredOrLossAccepted(), "after a loss")
+	require.Equal(t, all, s.Recovery().RecoveringGroups(), "after a loss")
+	require.Equal(t, len(all), s.Stats().RecoveringGroups, "after a loss")
 	for i, c := range all {
 		if s.Recovery().CountsInReadQuorum(c) {
 			t.Fatalf("%v votes before it has synced", c)
@@ -68,8 +66,11 @@ func TestGroupsRecoverIndividually(t *testing.T) {
 			{Partition: 0, N: 8},
 		}, Serving, "")
 		require.NoError(t, err)
-		if !s.Recovery().CountsInReadQuorum(c) || s.Stats().DataLoss == "" != (i == len(all)-1) {
-			t.Fatalf("%v has synced: votes %v, damage %q", c, s.Recovery().CountsInReadQuorum(c), s.Stats().DataLoss)
+		require.True(t, s.Recovery().CountsInReadQuorum(c), "%v must count in read quorums once it has synced", c)
+		if i == len(all)-1 {
+			require.Empty(t, s.Stats().DataLoss, "all groups have synced")
+		} else {
+			require.NotEmpty(t, s.Stats().DataLoss, "only %d groups have synced", i+1)
 		}
 		if i%20 == 0 || i == len(all)-1 {
 			killed := live.Crash(memdisk.Nothing, nil)
@@ -95,15 +96,15 @@ func TestRecoveringResetsTimestamps(t *testing.T) {
 	}
 	require.NoError(t, s.Recovery().SetState([]ring.ReplicaGroup{a}, Recovering, "it was rolled back"))
 	for range 2 {
-		if s.Recovery().CountsInReadQuorum(a) || !s.Recovery().CountsInReadQuorum(b) || !s.Recovery().IsRestoredOrLossAccepted() ||
-			!slices.Equal(s.Recovery().RecoveringGroups(), []ring.ReplicaGroup{a}) ||
-			s.Stats().DataLoss != "" {
-			t.Errorf("distrusted %v, unsynced %v, restored %v", a, s.Recovery().RecoveringGroups(), s.Recovery().IsRestoredOrLossAccepted())
-		}
+		assert.False(t, s.Recovery().CountsInReadQuorum(a), "the group must not count in read quorums")
+		assert.True(t, s.Recovery().CountsInReadQuorum(b), "the group must count in read quorums")
+		assert.True(t, s.Recovery().IsRestoredOrLossAccepted(), "restored or loss accepted")
+		assert.Equal(t, []ring.ReplicaGroup{a}, s.Recovery().RecoveringGroups())
+		assert.Empty(t, s.Stats().DataLoss)
 		for c, want := range map[ring.ReplicaGroup][]byte{a: nil, b: record.EncodeUint64Pair(7, 5)} {
-			if got, err := s.db.readRecord(record.GroupMetadataKey(record.MetaStable, c)); err != nil || !bytes.Equal(got, want) {
-				t.Errorf("marks of %v: %x, %v; want %x", c, got, err, want)
-			}
+			got, err := s.db.readRecord(record.GroupMetadataKey(record.MetaStable, c))
+			require.NoError(t, err, "timestamps of %v", c)
+			assert.Equal(t, want, got, "timestamps of %v", c)
 		}
 		mustClose(t, s)
 		s = mustOpen(t, cfg)
@@ -111,32 +112,32 @@ func TestRecoveringResetsTimestamps(t *testing.T) {
 	mustClose(t, s)
 	loseJournals(live) // now there is a loss too
 	s = mustOpen(t, cfg)
-	if s.Recovery().IsRestoredOrLossAccepted() || s.Recovery().CountsInReadQuorum(b) {
-		t.Error("a loss is told as a copy")
-	}
+	assert.False(t, s.Recovery().IsRestoredOrLossAccepted(), "restored or loss accepted")
+	assert.False(t, s.Recovery().CountsInReadQuorum(b), "the group must not count in read quorums")
 	got, err := s.db.readRecord(record.GroupMetadataKey(record.MetaStable, b))
 	require.NoError(t, err, "marks after a loss")
 	assert.Nil(t, got, "marks after a loss")
 	assert.Zero(t, s.Tombstones().Timestamps(b).Stable, "marks after a loss")
 	first := s.Recovery().UnacceptedLossID()
 	for _, name := range []string{"", "00000000", first} {
-		if ok, err := s.Recovery().AcceptLoss(name); err != nil || ok != (name == first) ||
-			s.Recovery().IsRestoredOrLossAccepted() != ok {
-			t.Errorf("accept loss %q: %v, %v", name, ok, err)
-		}
+		ok, err := s.Recovery().AcceptLoss(name)
+		require.NoError(t, err, "accept loss %q", name)
+		assert.Equal(t, name == first, ok, "accept loss %q", name)
+		assert.Equal(t, ok, s.Recovery().IsRestoredOrLossAccepted(), "accept loss %q", name)
 	}
 	mustClose(t, s)
 	s = mustOpen(t, cfg)
-	if !s.Recovery().IsRestoredOrLossAccepted() || s.Recovery().UnacceptedLossID() != "" {
-		t.Error("accepted, and forgotten at the next start")
-	}
+	assert.True(t, s.Recovery().IsRestoredOrLossAccepted(), "restored or loss accepted")
+	assert.Empty(t, s.Recovery().UnacceptedLossID())
 	mustClose(t, s)
 	loseJournals(live)
 	s = mustOpen(t, cfg)
 	defer mustClose(t, s)
-	if ok, err := s.Recovery().AcceptLoss(first); err != nil || ok || s.Recovery().IsRestoredOrLossAccepted() || s.Recovery().UnacceptedLossID() == first {
-		t.Errorf("a word about one loss is taken for one about the next: %v, %v", ok, err)
-	}
+	ok, err := s.Recovery().AcceptLoss(first)
+	require.NoError(t, err)
+	assert.False(t, ok, "the ID of an earlier loss must be refused")
+	assert.False(t, s.Recovery().IsRestoredOrLossAccepted(), "restored or loss accepted")
+	assert.NotEqual(t, first, s.Recovery().UnacceptedLossID())
 }
 
 // All groups are recovering even if the partition count is not known yet.
@@ -153,29 +154,25 @@ func TestRecoveryBeforeThePartitionCount(t *testing.T) {
 	s, err = Open(cfg)
 	require.NoError(t, err)
 	c := ring.ReplicaGroup{Partition: 9999, N: 3}
-	if s.Recovery().CountsInReadQuorum(c) || s.Recovery().RecoveringGroups() != nil || s.Stats().RecoveringGroups != -1 {
-		t.Errorf("votes %v, unsynced %v", s.Recovery().CountsInReadQuorum(c), s.Stats().RecoveringGroups)
-	}
+	assert.False(t, s.Recovery().CountsInReadQuorum(c), "the group must not count in read quorums")
+	assert.Nil(t, s.Recovery().RecoveringGroups())
+	assert.Equal(t, -1, s.Stats().RecoveringGroups)
 	for what, err := range map[string]error{
 		"sync":     s.Recovery().SetState([]ring.ReplicaGroup{c}, Serving, ""),
 		"distrust": s.Recovery().SetState([]ring.ReplicaGroup{c}, Recovering, "x"),
 	} {
-		if !errors.Is(err, ErrPartitions) {
-			t.Errorf("%s: %v", what, err)
-		}
+		assert.ErrorIs(t, err, ErrPartitions, what)
 	}
 	require.NoError(t, s.SetPartitions(1<<14))
-	if err := s.Recovery().SetState([]ring.ReplicaGroup{c}, Serving, ""); err != nil || !s.Recovery().CountsInReadQuorum(c) ||
-		s.Stats().RecoveringGroups != 7<<14-1 {
-		t.Errorf("%v, votes %v, unsynced %v", err, s.Recovery().CountsInReadQuorum(c), s.Stats().RecoveringGroups)
-	}
+	require.NoError(t, s.Recovery().SetState([]ring.ReplicaGroup{c}, Serving, ""))
+	assert.True(t, s.Recovery().CountsInReadQuorum(c), "the group must count in read quorums")
+	assert.Equal(t, 7<<14-1, s.Stats().RecoveringGroups)
 	mustClose(t, s)
 	s, err = Open(cfg)
 	require.NoError(t, err)
 	defer mustClose(t, s)
-	if !s.Recovery().CountsInReadQuorum(c) || s.Stats().RecoveringGroups != 7<<14-1 {
-		t.Errorf("after a start: votes %v, unsynced %v", s.Recovery().CountsInReadQuorum(c), s.Stats().RecoveringGroups)
-	}
+	assert.True(t, s.Recovery().CountsInReadQuorum(c), "after a restart")
+	assert.Equal(t, 7<<14-1, s.Stats().RecoveringGroups, "after a restart")
 }
 
 // After any sequence of state changes, the store reports the correct states, also after a restart.
@@ -226,14 +223,12 @@ func TestRecoveryMatchesModel(t *testing.T) {
 			},
 			"": func(t *rapid.T) {
 				got := s.Recovery().RecoveringGroups()
-				if len(got) != len(without) || s.Recovery().IsRestoredOrLossAccepted() != (len(without) > 0) ||
-					!slices.IsSortedFunc(got, ring.ReplicaGroup.Compare) {
-					t.Fatalf("unsynced %v, want %v; restored %v", got, without, s.Recovery().IsRestoredOrLossAccepted())
-				}
+				require.Len(t, got, len(without))
+				require.Equal(t, len(without) > 0, s.Recovery().IsRestoredOrLossAccepted())
+				require.True(t, slices.IsSortedFunc(got, ring.ReplicaGroup.Compare), "%v must be sorted", got)
 				for _, c := range got {
-					if !without[c] || s.Recovery().CountsInReadQuorum(c) {
-						t.Fatalf("%v is told as unsynced, votes %v", c, s.Recovery().CountsInReadQuorum(c))
-					}
+					require.True(t, without[c], "%v is recovering, want only %v", c, without)
+					require.False(t, s.Recovery().CountsInReadQuorum(c), "the group must not count in read quorums")
 				}
 			},
 		})
@@ -273,24 +268,19 @@ func TestCopiedDirectoryIsRecovering(t *testing.T) {
 			again := mustOpen(t, cfg)
 			assert.NotEqual(t, s.Incarnation(), again.Incarnation(), "start %d of a copy", i)
 			assert.Equal(t, s.NodeID(), again.NodeID(), "start %d of a copy", i)
-			if !again.Recovery().IsRestoredOrLossAccepted() || len(again.Recovery().RecoveringGroups()) != len(allGroups(testPartitions)) ||
-				again.Stats().DataLoss != "" {
-				t.Errorf("start %d of a copy: restored %v, damage %q", i, again.Recovery().IsRestoredOrLossAccepted(), again.Stats().DataLoss)
-			}
+			assert.True(t, again.Recovery().IsRestoredOrLossAccepted(), "start %d of a copy", i)
+			require.Len(t, again.Recovery().RecoveringGroups(), len(allGroups(testPartitions)), "start %d of a copy", i)
+			assert.Empty(t, again.Stats().DataLoss, "start %d of a copy", i)
 			wantValues(t, again, testKey(1), "v")
 			if i == 1 {
-				if err := again.Recovery().SetState(allGroups(testPartitions), Serving, ""); err != nil ||
-					again.Recovery().IsRestoredOrLossAccepted() ||
-					again.Recovery().RecoveringGroups() != nil {
-					t.Errorf("synced: %v, restored %v", err, again.Recovery().IsRestoredOrLossAccepted())
-				}
+				require.NoError(t, again.Recovery().SetState(allGroups(testPartitions), Serving, ""))
+				assert.False(t, again.Recovery().IsRestoredOrLossAccepted(), "restored or loss accepted")
+				assert.Nil(t, again.Recovery().RecoveringGroups())
 			}
 			mustClose(t, again)
 		}
 		again := mustOpen(t, cfg)
-		if again.Recovery().RecoveringGroups() != nil {
-			t.Error("taken for a copy once more")
-		}
+		assert.Nil(t, again.Recovery().RecoveringGroups(), "taken for a copy once more")
 		mustClose(t, again)
 	}
 }
@@ -308,7 +298,6 @@ func TestShortCopyIsALoss(t *testing.T) {
 	cfg.Dir = short
 	s = mustOpen(t, cfg)
 	defer mustClose(t, s)
-	if s.Recovery().IsRestoredOrLossAccepted() || !reportsLoss(t, s) {
-		t.Error("the loss is told as a copy")
-	}
+	assert.False(t, s.Recovery().IsRestoredOrLossAccepted(), "restored or loss accepted")
+	assert.True(t, reportsLoss(t, s), "the store must report a loss")
 }

@@ -49,9 +49,8 @@ func TestRemovedDirectoryFailsTheStore(t *testing.T) {
 				if err := s.Close(); !errors.Is(err, ErrDirectoryLost) {
 					t.Errorf("close: got %v, want ErrDirectoryLost", err)
 				}
-				if after, _ := os.ReadFile(filepath.Join(dir, identityName)); string(after) != string(before) {
-					t.Errorf("node.json was written: %s", after)
-				}
+				after, _ := os.ReadFile(filepath.Join(dir, identityName))
+				assert.Equal(t, string(before), string(after))
 			})
 		})
 	}

@@ -85,9 +85,7 @@ func readDamaged(t testing.TB, s *Store) (found contents, err error) {
 		if err != nil || object == nil {
 			continue
 		}
-		if got := values(t, object); len(got) != 1 || got[0] != damageValue(i) {
-			t.Fatalf("key %d holds %.40q", i, got)
-		}
+		require.Equal(t, []string{damageValue(i)}, values(t, object), "key %d", i)
 		found.objects++
 	}
 	note(s.Hints().ScanHints(damageTarget, nil, func(h Hint) bool {
@@ -129,9 +127,7 @@ func heal(t testing.TB, cfg Config) (s *Store, found contents) {
 		if err == nil && !s.db.failure.reported.Load() {
 			return s, found
 		}
-		if b := brokenBy(t, s); b.Cause != Corruption {
-			t.Fatalf("damage is told as %v", b)
-		}
+		require.Equal(t, Corruption, brokenBy(t, s).Cause)
 		if err := s.Close(); err != nil {
 			t.Logf("close: %v", err)
 		}
@@ -243,9 +239,9 @@ func TestAnyDamageAtRestHeals(t *testing.T) {
 							found = allContents
 						}
 						checkHealed(t, again, found)
-						if again.NodeID() != s.NodeID() || again.Incarnation() == s.Incarnation() &&
-							found != allContents {
-							t.Error("the node is another one, or goes on under its old actor")
+						assert.Equal(t, s.NodeID(), again.NodeID())
+						if found != allContents {
+							assert.NotEqual(t, s.Incarnation(), again.Incarnation(), "a loss must start a new incarnation")
 						}
 						if c.exact && found.objects != damageKeys {
 							t.Errorf("%s: %+v is left, though all objects were there", fd, found)
@@ -326,9 +322,7 @@ func TestAnyDamageWhileOpenHeals(t *testing.T) {
 			t.Fatalf("round %d", round)
 		}
 	}
-	if met < rounds/4 {
-		t.Errorf("damage was met in %d of %d rounds only", met, rounds)
-	}
+	assert.GreaterOrEqual(t, met, rounds/4, "rounds that hit damage")
 }
 
 // No flipped bit in a table's footer, which no checksum covers, crashes the process or causes a
@@ -410,9 +404,7 @@ func TestSalvageSurvivesCrashes(t *testing.T) {
 			end()
 			checkHealed(t, again, whole)
 			mustClose(t, again)
-			if len(broken) < 20 {
-				t.Fatalf("broken off at %d places only", len(broken))
-			}
+			require.GreaterOrEqual(t, len(broken), 20, "crash points")
 			step := effort.Pick(7, 1)
 			for i := 0; i < len(broken); i += step {
 				at := broken[i]
@@ -421,9 +413,8 @@ func TestSalvageSurvivesCrashes(t *testing.T) {
 				if found != whole {
 					t.Errorf("%+v is left, without the break it is %+v", found, whole)
 				}
-				if s.NodeID() != again.NodeID() || !reportsLoss(t, s) {
-					t.Error("another node, or the loss is not told")
-				}
+				assert.Equal(t, again.NodeID(), s.NodeID())
+				assert.True(t, reportsLoss(t, s), "the store must report a loss")
 				mustClose(t, s)
 				if t.Failed() {
 					t.Fatalf("broken off at place %d of %d", i, len(broken))
@@ -453,9 +444,8 @@ func TestSalvageOfFiles(t *testing.T) {
 			healed, found := heal(t, cfg)
 			defer mustClose(t, healed)
 			checkHealed(t, healed, found)
-			if found != allContents || !reportsLoss(t, healed) {
-				t.Errorf("left is %+v", found)
-			}
+			assert.Equal(t, allContents, found)
+			assert.True(t, reportsLoss(t, healed), "the store must report a loss")
 		})
 	}
 }
@@ -498,10 +488,11 @@ func TestRepairLosesOneBlock(t *testing.T) {
 			lost++
 		}
 	}
-	if after := s.Stats().Levels; lost == 0 || lost > 5 || len(after) < len(levels) ||
-		after[len(levels)-1] != levels[len(levels)-1] {
-		t.Errorf("%d keys are gone, the levels are %+v and were %+v", lost, after, levels)
-	}
+	after := s.Stats().Levels
+	assert.NotZero(t, lost)
+	assert.LessOrEqual(t, lost, 5)
+	require.GreaterOrEqual(t, len(after), len(levels))
+	assert.Equal(t, levels[len(levels)-1], after[len(levels)-1])
 }
 
 // A salvage keeps goleveldb's deletion records, so deleted and collected objects do not return.
@@ -531,9 +522,7 @@ func TestSalvageResurrectsNothing(t *testing.T) {
 			for i := range keys {
 				update(t, s, testKey(i), vclock.Sibling{Tombstone: true})
 			}
-			if n := collect(t, s, s.Trees().Groups(), 1000); n != keys {
-				t.Fatal(n)
-			}
+			require.Equal(t, keys, collect(t, s, s.Trees().Groups(), 1000))
 			require.NoError(t, damage(s, disk))
 			mustClose(t, s)
 			s = mustOpen(t, cfg) // the journal has become a table
@@ -573,9 +562,8 @@ func TestSalvageDropsInvalidRecords(t *testing.T) {
 	} {
 		require.NoError(t, s.db.Put([]byte(k), v, nil))
 	}
-	if _, _, err := s.Get(testKey(5000)); !errors.Is(err, ErrCorrupt) {
-		t.Fatal(err)
-	}
+	_, _, err := s.Get(testKey(5000))
+	require.ErrorIs(t, err, ErrCorrupt)
 	brokenBy(t, s)
 	mustClose(t, s)
 	healed, found := heal(t, cfg)
@@ -615,9 +603,7 @@ func TestCorruptionAfterSalvage(t *testing.T) {
 	if err := s.db.CompactRange(util.Range{}); err == nil {
 		t.Fatal("the compaction has left out what it could not read")
 	}
-	if b := brokenBy(t, s); b.Cause != Corruption {
-		t.Errorf("told %v", b)
-	}
+	assert.Equal(t, Corruption, brokenBy(t, s).Cause)
 	if err := s.Close(); err != nil {
 		t.Log(err)
 	}
@@ -690,9 +676,8 @@ func TestRepairWriteError(t *testing.T) {
 		}
 		return nil
 	})
-	if _, err := Open(cfg); !errors.Is(err, syscall.EIO) {
-		t.Fatalf("opened beside a damaged table: %v", err)
-	}
+	_, err := Open(cfg)
+	require.ErrorIs(t, err, syscall.EIO, "opened beside a damaged table")
 	remove()
 	s, found := heal(t, cfg)
 	defer mustClose(t, s)

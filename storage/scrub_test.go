@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/ring"
@@ -77,9 +78,9 @@ func TestScrubRepairsLeaves(t *testing.T) {
 			require.NotZero(t, v.Objects, "before")
 			require.NotZero(t, v.Bytes, "before")
 			harm(t, s, c)
-			if v := mustVerify(t, s, c.Partition); v.WrongLeaves != 1 || v.Corrupt != 0 {
-				t.Fatalf("%+v, want one wrong leaf", v)
-			}
+			v = mustVerify(t, s, c.Partition)
+			require.Equal(t, 1, v.WrongLeaves)
+			require.Zero(t, v.Corrupt)
 			if !told {
 				t.Error("nobody heard of it before votes were lost")
 			}
@@ -91,9 +92,10 @@ func TestScrubRepairsLeaves(t *testing.T) {
 			if name == "of another replica group too" {
 				marked.N = 5
 			}
-			if m := s.Tombstones().Timestamps(marked); m.Stable != 0 || m.Collected != 0 || m.Closed != 1000 {
-				t.Fatalf("timestamps %+v, want the closed timestamp only", m)
-			}
+			m := s.Tombstones().Timestamps(marked)
+			require.Zero(t, m.Stable)
+			require.Zero(t, m.Collected)
+			require.Equal(t, uint64(1000), m.Closed)
 		})
 	}
 }
@@ -111,9 +113,9 @@ func TestScrubFindsCorruptObjects(t *testing.T) {
 	v[len(v)-1] ^= 1
 	require.NoError(t, s.db.Put(record.AppendDataKey(nil, key), v, nil))
 	got := mustVerify(t, s, s.groups.groupOf(key).Partition)
-	if got.Objects != before.Objects-1 || got.Corrupt != 1 || got.WrongLeaves != 0 {
-		t.Fatalf("%+v, before %+v", got, before)
-	}
+	require.Equal(t, before.Objects-1, got.Objects)
+	require.Equal(t, 1, got.Corrupt)
+	require.Zero(t, got.WrongLeaves)
 	if s.Stats().CorruptObjects == 0 {
 		t.Fatal("not counted")
 	}
@@ -133,9 +135,7 @@ func TestScrubIsPaced(t *testing.T) {
 			if bytes > 0 {
 				steps++
 			}
-			if bytes > 3*scrubStepBytes {
-				t.Errorf("a step of %d bytes", bytes)
-			}
+			assert.LessOrEqual(t, bytes, 3*scrubStepBytes, "bytes in one step")
 			total += int64(bytes)
 			mustPut(t, s, testKey(1000), "w") // writes go on between steps
 			return nil
@@ -146,16 +146,14 @@ func TestScrubIsPaced(t *testing.T) {
 		v.Bytes += got.Bytes
 		v.Objects += got.Objects
 	}
-	if v.Objects < 40 || total != v.Bytes || steps < 2*testPartitions {
-		t.Fatalf("%+v in %d steps of %d bytes in all", v, steps, total)
-	}
+	require.GreaterOrEqual(t, v.Objects, int64(40))
+	require.Equal(t, v.Bytes, total)
+	require.GreaterOrEqual(t, steps, 2*testPartitions)
 	stop := errors.New("enough")
-	if _, err := s.Trees().Scrub(0, func(int) error { return stop }); !errors.Is(err, stop) {
-		t.Fatalf("got %v", err)
-	}
-	if _, err := s.Trees().Scrub(testPartitions, func(int) error { return nil }); !errors.Is(err, ErrPartitions) {
-		t.Fatalf("got %v", err)
-	}
+	_, err := s.Trees().Scrub(0, func(int) error { return stop })
+	require.ErrorIs(t, err, stop)
+	_, err = s.Trees().Scrub(testPartitions, func(int) error { return nil })
+	require.ErrorIs(t, err, ErrPartitions)
 }
 
 // Objects that were written before a bucket's replica count changed are found and regrouped without
@@ -171,8 +169,6 @@ func TestScrubRegroupsObjects(t *testing.T) {
 	mustVerify(t, s, s.groups.groupOf(testKey(1)).Partition)
 	wantConsistent(t, s)
 	for _, c := range s.Trees().Groups() {
-		if c.N != 5 {
-			t.Fatalf("replica group %v holds something", c)
-		}
+		require.Equal(t, 5, c.N, "replica group %v", c)
 	}
 }

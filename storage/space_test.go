@@ -46,9 +46,9 @@ func wantRefusals(t testing.TB, s *Store, client, repair bool) {
 			continue
 		}
 		var refused interface{ NotApplied() bool }
-		if !errors.Is(c.err, ErrFull) || !errors.As(c.err, &refused) || !refused.NotApplied() {
-			t.Errorf("%s: %v, want ErrFull, not applied", what, c.err)
-		}
+		assert.ErrorIs(t, c.err, ErrFull, what)
+		require.ErrorAs(t, c.err, &refused, what)
+		assert.True(t, refused.NotApplied(), "%s: %v must be marked as not applied", what, c.err)
 	}
 	if got := s.Stats().Full; got != client {
 		t.Errorf("full is told: %v, want %v", got, client)
@@ -89,10 +89,10 @@ func TestSpaceReserve(t *testing.T) {
 			free.Store(c.free * mega)
 			time.Sleep(spaceCheckInterval + time.Millisecond)
 			wantRefusals(t, s, c.client, c.repair)
-			if st := s.Stats(); st.FreeBytes != c.free*mega || st.TotalBytes != 1000*mega ||
-				st.ReserveBytes != 160*mega {
-				t.Errorf("figures %+v", st)
-			}
+			st := s.Stats()
+			assert.Equal(t, c.free*mega, st.FreeBytes)
+			assert.Equal(t, int64(1000*mega), st.TotalBytes)
+			assert.Equal(t, int64(160*mega), st.ReserveBytes)
 			if t.Failed() {
 				t.Errorf("%d MiB of 1000 free, 160 in reserve", c.free)
 				break
@@ -103,10 +103,10 @@ func TestSpaceReserve(t *testing.T) {
 		s = mustOpen(t, cfg) // known from the first moment
 		wantRefusals(t, s, true, true)
 		s.db.background.Wait()
-		if stats, _ := s.Hints().HintStats(); len(stats) != 2 || len(stats[0].Divergent) != 1 ||
-			stats[1].Divergent != nil {
-			t.Errorf("own hints that were refused leave marks: %+v", stats)
-		}
+		stats, _ := s.Hints().HintStats()
+		require.Len(t, stats, 2)
+		require.Len(t, stats[0].Divergent, 1)
+		assert.Nil(t, stats[1].Divergent)
 		mustClose(t, s)
 		time.Sleep(2 * time.Second) // a goroutine of goleveldb
 	})
@@ -129,9 +129,8 @@ func TestSpaceForNextCompaction(t *testing.T) {
 		for mebibytes, full := range map[int64]bool{5: true, 8: false} {
 			free.Store(mebibytes * mega)
 			time.Sleep(spaceCheckInterval + time.Millisecond)
-			if got := s.Space().CheckRoom(false); (got != nil) != full {
-				t.Errorf("%d MiB free, %+v: %v", mebibytes, s.Stats().Levels, got)
-			}
+			got := s.Space().CheckRoom(false)
+			assert.Equal(t, full, got != nil, "%d MiB free: %v", mebibytes, got)
 		}
 		mustClose(t, s)
 		time.Sleep(2 * time.Second)
@@ -208,18 +207,18 @@ func fillDisk(t *testing.T, size int) {
 				continue
 			}
 			var e interface{ NotApplied() bool }
-			if !errors.Is(err, ErrFull) || !errors.As(err, &e) || !e.NotApplied() {
-				t.Fatalf("refused with %v", err)
-			}
+			require.ErrorIs(t, err, ErrFull)
+			require.ErrorAs(t, err, &e)
+			require.True(t, e.NotApplied(), "%v must be marked as not applied", err)
 			refused++
 			time.Sleep(spaceCheckInterval)
 		}
 	}
 	fill()
 	first := written
-	if s.Healthy() != nil || least < reserve/8 || live.Used() < total/2 {
-		t.Errorf("%d values take %d bytes; %d were free at the worst; %v", written, live.Used(), least, s.Healthy())
-	}
+	assert.NoError(t, s.Healthy())
+	assert.GreaterOrEqual(t, least, int64(reserve/8), "lowest free space")
+	assert.GreaterOrEqual(t, live.Used(), int64(total/2), "bytes used by %d values", written)
 	for i := range first / 2 {
 		for tries := 0; s.Space().CheckRoom(true) != nil && tries < 100; tries++ {
 			time.Sleep(spaceCheckInterval) // a compaction has the room just now
@@ -234,13 +233,11 @@ func fillDisk(t *testing.T, size int) {
 	s = mustOpen(t, cfg)
 	time.Sleep(10 * reclaimInterval)
 	fill()
-	if again := written - first; again < first/3 || s.Healthy() != nil || least < reserve/8 {
-		t.Errorf("after %d deletes %d values found room; %d were free at the worst; %v", first/2, again, least, s.Healthy())
-	}
+	assert.GreaterOrEqual(t, written-first, first/3, "values written after %d deletes", first/2)
+	assert.NoError(t, s.Healthy())
+	assert.GreaterOrEqual(t, least, int64(reserve/8), "lowest free space")
 	for i := first / 2; i < written; i++ {
-		if len(mustGet(t, s, testKey(i))) < size {
-			t.Fatalf("value %d of %d is gone", i, written)
-		}
+		require.GreaterOrEqual(t, len(mustGet(t, s, testKey(i))), size, "size of value %d", i)
 	}
 	mustClose(t, s)
 	time.Sleep(2 * time.Second)
@@ -255,17 +252,14 @@ func TestFullDisk(t *testing.T) {
 	s := mustOpen(t, cfg)
 	want := mustPut(t, s, testKey(1), "v")
 	live.SetCapacity(live.Used() + 1000)
-	if _, err := put(s, testKey(2), strings.Repeat("v", 2000)); !errors.Is(err, syscall.ENOSPC) {
-		t.Errorf("a write beyond the end: %v", err)
-	}
+	_, err := put(s, testKey(2), strings.Repeat("v", 2000))
+	assert.ErrorIs(t, err, syscall.ENOSPC, "a write beyond the end")
 	var told interface{ Outcome() string }
-	err := s.Healthy()
+	err = s.Healthy()
 	require.ErrorAs(t, err, &told, "health")
 	assert.Equal(t, "full", told.Outcome(), "health")
 	assert.ErrorIs(t, err, ErrFailed, "health")
-	if got := mustGet(t, s, testKey(1)); string(got) != string(want) {
-		t.Errorf("got %q", got)
-	}
+	assert.Equal(t, string(want), string(mustGet(t, s, testKey(1))))
 	if err := s.Close(); err == nil {
 		t.Error("closed as if nothing had happened")
 	}
@@ -280,9 +274,7 @@ func TestFullDisk(t *testing.T) {
 	require.NoError(t, err)
 	live.SetCapacity(live.Used())
 	s = mustOpen(t, cfg)
-	if got := mustGet(t, s, testKey(1)); string(got) != string(want) {
-		t.Errorf("after a restart: %q", got)
-	}
+	assert.Equal(t, string(want), string(mustGet(t, s, testKey(1))), "after a restart")
 	mustClose(t, s)
 }
 
@@ -315,9 +307,10 @@ func TestVolumeSpace(t *testing.T) {
 	if errors.Is(err, errors.ErrUnsupported) {
 		t.Skip("SKIPPED: this system does not tell the free space of a volume")
 	}
-	if err != nil || total <= 0 || free <= 0 || free > total {
-		t.Errorf("%d of %d free, %v", free, total, err)
-	}
+	require.NoError(t, err)
+	assert.Positive(t, total)
+	assert.Positive(t, free)
+	assert.LessOrEqual(t, free, total)
 	_, later, err := disk.VolumeSpace(filepath.Join(dir, "not", "made", "yet"))
 	require.NoError(t, err, "of a directory that is to be made")
 	assert.Equal(t, total, later, "of a directory that is to be made")

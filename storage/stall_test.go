@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -37,13 +36,12 @@ func TestStalledDiskRefusesWrites(t *testing.T) {
 			"merge": s.Merge(testKey(2), object), "health": s.Healthy(),
 		} {
 			var refused interface{ NotApplied() bool }
-			if !errors.Is(err, ErrStalled) || !errors.As(err, &refused) || !refused.NotApplied() {
-				t.Errorf("%s: %v", what, err)
-			}
+			assert.ErrorIs(t, err, ErrStalled, what)
+			require.ErrorAs(t, err, &refused, what)
+			assert.True(t, refused.NotApplied(), "%s: %v must be marked as not applied", what, err)
 		}
-		if _, _, err := s.Update(testKey(1), nil); !errors.Is(err, ErrStalled) {
-			t.Errorf("update: %v", err)
-		}
+		_, _, err = s.Update(testKey(1), nil)
+		assert.ErrorIs(t, err, ErrStalled, "update")
 		remove()
 		close(moves)
 		time.Sleep(time.Millisecond)

@@ -1,13 +1,13 @@
 package storage
 
 import (
-	"bytes"
 	"errors"
 	"math"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -63,11 +63,9 @@ func TestObjectsOfEveryShapeSurviveReopening(t *testing.T) {
 		t.Helper()
 		for k, want := range written {
 			got, digest, err := s.Get(k)
-			if err != nil || !bytes.Equal(got, want) || digest != ring.Digest(want) {
-				t.Fatalf("%.20q: got %d bytes, digest %x, error %v; want %d bytes, digest %x",
-					k.Name, len(got),
-					digest, err, len(want), ring.Digest(want))
-			}
+			require.NoError(t, err, "key %.20q", k.Name)
+			require.Equal(t, want, got, "key %.20q", k.Name)
+			require.Equal(t, ring.Digest(want), digest, "key %.20q", k.Name)
 		}
 	}
 	check()
@@ -84,9 +82,8 @@ func TestObjectsOfEveryShapeSurviveReopening(t *testing.T) {
 	}
 	got := map[string]int{}
 	err := s.Listing().List("b", "", allPartitions(), -1, "", func(p int, name string, st vclock.State) bool {
-		if want := partitionOf(tokens[name], testPartitions); p != want || st != vclock.Live {
-			t.Errorf("%.20q listed in partition %d as %v, want %d, live", name, p, st, want)
-		}
+		assert.Equal(t, partitionOf(tokens[name], testPartitions), p, "key %.20q", name)
+		assert.Equal(t, vclock.Live, st, "key %.20q", name)
 		got[name]++
 		return true
 	})
@@ -97,16 +94,14 @@ func TestObjectsOfEveryShapeSurviveReopening(t *testing.T) {
 	var last uint64
 	n := 0
 	err = scan(s, func(k ring.Key, object []byte) bool {
-		if !bytes.Equal(object, written[k]) || k.Token < last {
-			t.Errorf("scan gave %.20q wrongly or out of order", k.Name)
-		}
+		assert.Equal(t, written[k], object, "key %.20q", k.Name)
+		assert.GreaterOrEqual(t, k.Token, last, "key %.20q", k.Name)
 		last = k.Token
 		n++
 		return true
 	})
-	if err != nil || n != len(written) {
-		t.Fatalf("scanned %d objects, %v; want %d", n, err, len(written))
-	}
+	require.NoError(t, err)
+	require.Equal(t, len(written), n, "objects scanned")
 }
 
 func allPartitions() []int {
@@ -129,9 +124,7 @@ func TestMergeOfTheSameWritesNothing(t *testing.T) {
 	if got := s.Stats().Unchanged; got != 2 {
 		t.Fatalf("%d merges changed nothing, want 2", got)
 	}
-	if err := s.Merge(k, []byte{9, 9}); !errors.Is(err, vclock.ErrCorrupt) {
-		t.Fatalf("bytes that are no object: %v", err)
-	}
+	require.ErrorIs(t, s.Merge(k, []byte{9, 9}), vclock.ErrCorrupt, "bytes that are no object")
 	wantValues(t, s, k, "new")
 }
 
@@ -202,9 +195,9 @@ func TestMetaIsThereAfterPowerLoss(t *testing.T) {
 	again := mustOpen(t, small(t, disk.Crash(memdisk.Nothing, nil)))
 	defer mustClose(t, again)
 	for name, want := range map[string]string{"x": "", "partitions": "mine", "y": "2"} {
-		if v, err := again.GetMeta(name); string(v) != want || err != nil {
-			t.Errorf("meta %s is %q, %v; want %q", name, v, err, want)
-		}
+		v, err := again.GetMeta(name)
+		require.NoError(t, err, "metadata %s", name)
+		assert.Equal(t, want, string(v), "metadata %s", name)
 	}
 }
 
@@ -212,25 +205,17 @@ func TestPartitionCountIsPermanent(t *testing.T) {
 	cfg := Config{Dir: t.TempDir()}
 	s, err := Open(cfg)
 	require.NoError(t, err)
-	if err := s.Merge(testKey(1), object(1, 1, "v")); !errors.Is(err, ErrPartitions) {
-		t.Fatalf("merge before the partition count is known: %v", err)
-	}
-	if err := s.Listing().List("b", "", []int{0}, -1, "", nil); !errors.Is(err, ErrPartitions) {
-		t.Fatalf("list before the partition count is known: %v", err)
-	}
+	require.ErrorIs(t, s.Merge(testKey(1), object(1, 1, "v")), ErrPartitions, "merge before the partition count is known")
+	require.ErrorIs(t, s.Listing().List("b", "", []int{0}, -1, "", nil), ErrPartitions, "list before the partition count is known")
 	for _, n := range []int{0, -1, 3, 1 << 17} {
-		if err := s.SetPartitions(n); !errors.Is(err, ErrPartitions) {
-			t.Fatalf("%d partitions: %v", n, err)
-		}
+		require.ErrorIs(t, s.SetPartitions(n), ErrPartitions, "%d partitions", n)
 	}
 	require.NoError(t, s.SetPartitions(256))
 	mustClose(t, s)
 	s, err = Open(cfg)
 	require.NoError(t, err)
 	defer mustClose(t, s)
-	if err := s.SetPartitions(128); !errors.Is(err, ErrPartitions) {
-		t.Fatalf("another count: %v", err)
-	}
+	require.ErrorIs(t, s.SetPartitions(128), ErrPartitions, "another count")
 	require.NoError(t, s.Merge(testKey(1), object(1, 1, "v")), "the count is known from before")
 }
 

@@ -32,9 +32,9 @@ func TestTooFewFileHandles(t *testing.T) {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	if entries, err := os.ReadDir(dir); err != nil || len(entries) != 0 {
-		t.Fatalf("%d files were made (%v)", len(entries), err)
-	}
+	entries, err := os.ReadDir(dir)
+	require.NoError(t, err)
+	require.Empty(t, entries)
 }
 
 // Client connections have used up the process's file descriptors. The disk is healthy, so syncs
@@ -77,9 +77,9 @@ func TestNoFreeFileHandle(t *testing.T) {
 	}
 	require.NoError(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit))
 	var n interface{ NotApplied() bool }
-	if synced != nil || !errors.As(refused, &n) || !n.NotApplied() {
-		t.Errorf("synced: %v; refused: %v", synced, refused)
-	}
+	require.NoError(t, synced)
+	require.ErrorAs(t, refused, &n)
+	assert.True(t, n.NotApplied(), "%v must be marked as not applied", refused)
 	for began := time.Now(); write() != nil; time.Sleep(10 * time.Millisecond) {
 		// goleveldb pauses after a failed flush
 		if time.Since(began) > 20*time.Second {

@@ -28,10 +28,10 @@ func TestTimestamps(t *testing.T) {
 	}
 	want := func(c ring.ReplicaGroup, closed, stable, collected uint64) {
 		t.Helper()
-		if got := s.Tombstones().Timestamps(c); got.Closed != closed || got.Stable != stable ||
-			got.Collected != collected {
-			t.Fatalf("marks of %v are %+v, want %d, %d, %d", c, got, closed, stable, collected)
-		}
+		got := s.Tombstones().Timestamps(c)
+		require.Equal(t, closed, got.Closed, "timestamps of %v", c)
+		require.Equal(t, stable, got.Stable, "timestamps of %v", c)
+		require.Equal(t, collected, got.Collected, "timestamps of %v", c)
 	}
 	forgot := func(c ring.ReplicaGroup, want bool) {
 		t.Helper()
@@ -165,7 +165,5 @@ func TestTimestampsNeedThePartitionCount(t *testing.T) {
 	require.NoError(t, err)
 	defer mustClose(t, s)
 	groups := []ring.ReplicaGroup{{Partition: 1, N: 3}}
-	if err := s.Tombstones().SetClosed(groups, 1); !errors.Is(err, ErrPartitions) {
-		t.Errorf("set closed timestamp: %v", err)
-	}
+	assert.ErrorIs(t, s.Tombstones().SetClosed(groups, 1), ErrPartitions, "set closed timestamp")
 }

@@ -72,9 +72,8 @@ func TestDropRemovesAGroupAndNothingElse(t *testing.T) {
 				gone = append(gone, c)
 			}
 		}
-		if _, _, err := s.Tombstones().EvictGroup(gone[0], 10); !errors.Is(err, ErrServing) {
-			t.Fatalf("a replica group with its vote: %v", err)
-		}
+		_, _, err := s.Tombstones().EvictGroup(gone[0], 10)
+		require.ErrorIs(t, err, ErrServing, "a serving replica group")
 		require.NoError(t, errors.Join(s.Tombstones().SetClosed(gone, 50), s.Tombstones().SetStable(gone, 50), s.Tombstones().SetCollected(gone, 50)))
 		require.NoError(t, s.Recovery().SetState(gone, Transferring, "for a test"))
 		dropped := map[ring.ReplicaGroup]bool{}
@@ -139,11 +138,9 @@ func TestTransferResetsTimestampsAgain(t *testing.T) {
 	mustClose(t, s)
 	s = mustOpen(t, after)
 	defer mustClose(t, s)
-	if got, want := s.Tombstones().Timestamps(c[0]), (Timestamps{Closed: 9, Incomplete: true}); got != want ||
-		s.Recovery().CountsInReadQuorum(c[0]) ||
-		s.Stats().DataLoss != "" {
-		t.Errorf("after a crash: timestamps %+v, votes %v, damage %q", got, s.Recovery().CountsInReadQuorum(c[0]), s.Stats().DataLoss)
-	}
+	assert.Equal(t, Timestamps{Closed: 9, Incomplete: true}, s.Tombstones().Timestamps(c[0]), "after a crash")
+	assert.False(t, s.Recovery().CountsInReadQuorum(c[0]), "after a crash")
+	assert.Empty(t, s.Stats().DataLoss, "after a crash")
 	if !s.Recovery().CountsInReadQuorum(ring.ReplicaGroup{Partition: 4, N: 3}) {
 		t.Error("another replica group has lost its vote")
 	}
@@ -190,9 +187,9 @@ func TestDropSkipsCorruptObjects(t *testing.T) {
 	require.NoError(t, s.db.Put(record.AppendDataKey(nil, key), append(make([]byte, record.DigestLen), object1...), nil))
 	groups := s.Trees().Groups()
 	require.NoError(t, s.Recovery().SetState(groups, Transferring, "for a test"))
-	if dropped, damaged := besideDamage(t, groups, s.Tombstones().EvictGroup); dropped != 59 || damaged != 1 {
-		t.Fatalf("%d dropped, %d replica groups damaged", dropped, damaged)
-	}
+	dropped, damaged := besideDamage(t, groups, s.Tombstones().EvictGroup)
+	require.Equal(t, 59, dropped)
+	require.Equal(t, 1, damaged)
 	for range 2 { // the first start makes a table of the journal
 		mustClose(t, s)
 		s = mustOpen(t, cfg)
@@ -215,9 +212,8 @@ func TestDropClearsLeavesOfMissingObjects(t *testing.T) {
 	require.NoError(t, s.db.Delete(record.AppendDataKey(nil, testKey(1)), nil))
 	c := s.groups.groupOf(testKey(1))
 	require.NoError(t, s.Recovery().SetState([]ring.ReplicaGroup{c}, Transferring, "for a test"))
-	if n := dropAll(t, s, c, 10); n != 0 || len(s.Trees().Groups()) > 0 {
-		t.Errorf("%d dropped, left %v", n, s.Trees().Groups())
-	}
+	assert.Zero(t, dropAll(t, s, c, 10))
+	assert.Empty(t, s.Trees().Groups())
 }
 
 // Injects power loss or a kill at every point while groups are dropped and written again.
@@ -394,9 +390,9 @@ func TestDropKeepsMisgroupedObjects(t *testing.T) {
 	if !stored(t, s, other).Empty() {
 		t.Error("the replica group is still there")
 	}
-	if got := s.Trees().Groups(); len(got) != 1 || got[0].N != 5 {
-		t.Errorf("replica groups %v", got)
-	}
+	got := s.Trees().Groups()
+	require.Len(t, got, 1)
+	assert.Equal(t, 5, got[0].N)
 }
 
 // Objects that arrived before their bucket's settings move to the correct group with the next write
@@ -414,9 +410,8 @@ func TestObjectsFollowTheSettings(t *testing.T) {
 	s.db.background.Wait() // the trees are rebuilt
 	after := s.Trees().Groups()
 	for i, c := range after {
-		if c.N != 5 || c.Partition != before[i].Partition {
-			t.Errorf("replica group %v, was %v", c, before[i])
-		}
+		assert.Equal(t, 5, c.N, "replica group %d", i)
+		assert.Equal(t, before[i].Partition, c.Partition, "replica group %d", i)
 	}
 	if len(after) != len(before) {
 		t.Errorf("%d replica groups, there were %d", len(after), len(before))

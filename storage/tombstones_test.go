@@ -96,8 +96,9 @@ func besideDamage(t *testing.T, groups []ring.ReplicaGroup, step func(ring.Repli
 		dropped += n
 		if errors.Is(err, ErrCorrupt) {
 			damaged++
-		} else if err != nil || more {
-			t.Fatal(more, err)
+		} else {
+			require.NoError(t, err)
+			require.False(t, more, "one call must finish the group")
 		}
 	}
 	return dropped, damaged
@@ -114,12 +115,11 @@ func TestCollectSkipsCorruptObjects(t *testing.T) {
 	require.NoError(t, s.db.Put(record.AppendDataKey(nil, key), append(make([]byte, record.DigestLen), object1...), nil))
 	groups := s.Trees().Groups()
 	require.NoError(t, errors.Join(s.Tombstones().SetClosed(groups, 20), s.Tombstones().SetStable(groups, 20), s.Tombstones().SetCollected(groups, 20)))
-	if dropped, damaged := besideDamage(t, groups, s.Tombstones().Collect); dropped != 49 || damaged != 1 {
-		t.Fatalf("%d dropped, %d replica groups damaged", dropped, damaged)
-	}
-	if _, _, err := s.Get(key); !errors.Is(err, ErrCorrupt) {
-		t.Fatalf("got %v", err)
-	}
+	dropped, damaged := besideDamage(t, groups, s.Tombstones().Collect)
+	require.Equal(t, 49, dropped)
+	require.Equal(t, 1, damaged)
+	_, _, err := s.Get(key)
+	require.ErrorIs(t, err, ErrCorrupt)
 }
 
 // Injects power loss or a kill at every point of garbage collection rounds with writes in between.

@@ -100,14 +100,14 @@ func (m *treeModel) update(t *rapid.T) {
 		return out, nil
 	})
 	require.NoError(t, err)
-	if !given.Clock.Covers(m.want[k].Clock) || !slices.EqualFunc(given.Siblings, m.want[k].Siblings,
-		func(a, b vclock.Sibling) bool { return same(a, b) }) {
-		t.Fatalf("update of %q was given %+v, the store held %+v", k.Name, given, m.want[k])
+	if !given.Clock.Covers(m.want[k].Clock) {
+		t.Fatalf("update of %q got clock %+v, want one that covers %+v", k.Name, given.Clock, m.want[k].Clock)
+	}
+	if !slices.EqualFunc(given.Siblings, m.want[k].Siblings, func(a, b vclock.Sibling) bool { return same(a, b) }) {
+		t.Fatalf("update of %q got siblings %+v, want %+v", k.Name, given.Siblings, m.want[k].Siblings)
 	}
 	o := mustDecode(m.test, object)
-	if digest != ring.Digest(object) {
-		t.Fatal("wrong digest")
-	}
+	require.Equal(t, ring.Digest(object), digest)
 	m.hold(k, o)
 }
 

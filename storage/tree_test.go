@@ -227,12 +227,8 @@ func TestLeavesFollowTheObjects(t *testing.T) {
 		}
 	}
 	wantConsistent(t, s)
-	if got := len(s.Trees().Groups()); got < testPartitions {
-		t.Fatalf("%d replica groups", got)
-	}
-	if got := s.Trees().Leaves(nil, ring.ReplicaGroup{Partition: 1, N: 3}); len(got) != ring.Leaves/testPartitions {
-		t.Fatalf("%d leaves", len(got))
-	}
+	require.GreaterOrEqual(t, len(s.Trees().Groups()), testPartitions)
+	require.Len(t, s.Trees().Leaves(nil, ring.ReplicaGroup{Partition: 1, N: 3}), ring.Leaves/testPartitions)
 	for _, c := range []ring.ReplicaGroup{
 		{Partition: -1, N: 3}, {Partition: testPartitions, N: 3}, {Partition: 0, N: 0}, {Partition: 0, N: 8},
 	} {
@@ -283,9 +279,9 @@ func TestEqualObjectsHaveEqualLeaves(t *testing.T) {
 	}
 	key := testKey(11)
 	update(t, a, key, vclock.Sibling{Value: []byte("w")})
-	if got := differ(); len(got) != 1 || got[0] != ring.Leaf(key.Token) {
-		t.Fatalf("leaves %v differ, want %d", got, ring.Leaf(key.Token))
-	}
+	got := differ()
+	require.Len(t, got, 1, "leaves that differ")
+	require.Equal(t, ring.Leaf(key.Token), got[0], "leaves that differ")
 }
 
 func mustDecode(t testing.TB, object []byte) vclock.Object {
@@ -327,7 +323,5 @@ func TestStartReadsNoObject(t *testing.T) {
 	}
 	few, many := reads(10), reads(8<<10) // 1.6 MB in 200 blocks
 	t.Logf("%d and %d reads", few, many)
-	if many > few+60 {
-		t.Fatalf("%d reads with large values, %d with small ones", many, few)
-	}
+	require.LessOrEqual(t, many, few+60, "reads with large values")
 }

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"reflect"
 	"runtime"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
@@ -170,9 +170,7 @@ func TestConcurrentChanges(t *testing.T) {
 		shows(t, c.what, Join(left, right), c.want)
 		shows(t, c.what, Join(right, left), c.want)
 		again := Join(Join(left, right), left)
-		if !reflect.DeepEqual(again, Join(left, right)) {
-			t.Errorf("%s: a version counts twice", c.what)
-		}
+		assert.Equal(t, Join(left, right), again, c.what)
 	}
 }
 
@@ -195,9 +193,7 @@ func TestRefusals(t *testing.T) {
 	}
 	read := d.Seen
 	d = writer{2, w.clock}.patch(t, d, `{"n":{"$add":-1}}`)
-	if err := d.Put(w.next(d), []byte(`{}`), read); !errors.Is(err, ErrUnseenAdditions) {
-		t.Errorf("a write that has not seen an addition: %v", err)
-	}
+	assert.ErrorIs(t, d.Put(w.next(d), []byte(`{}`), read), ErrUnseenAdditions, "a write that has not seen an addition")
 	shows(t, "after refusals", d, `{"n":9223372036854775806,"o":{},"s":"x"}`)
 }
 
@@ -221,9 +217,7 @@ func TestDeepValuesCostNoMore(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	d := w.patch(t, w.put(t, Document{}, deep, vclock.Clock{}), deep)
 	runtime.ReadMemStats(&after)
-	if took := after.TotalAlloc - before.TotalAlloc; took > 10*size {
-		t.Errorf("two changes of %d bytes took %d bytes", size, took)
-	}
+	assert.LessOrEqual(t, after.TotalAlloc-before.TotalAlloc, uint64(10*size), "bytes taken by two changes")
 	shows(t, "a deep value", d, deep)
 }
 
@@ -239,15 +233,11 @@ func TestTooManyMembers(t *testing.T) {
 	}
 	var d Document
 	err := d.Patch(w.next(d), []byte(many(0, MaxFields+1)))
-	if !errors.Is(err, ErrTooManyFields) {
-		t.Errorf("all at once: %v", err)
-	}
+	assert.ErrorIs(t, err, ErrTooManyFields, "all at once")
 	d = w.patch(t, d, many(0, MaxFields))
 	other := writer{2, w.clock}.patch(t, Document{}, many(MaxFields, 10))
 	for _, d := range []Document{d, Join(d, other)} {
-		if err := d.Patch(w.next(d), []byte(`{"x":{"y":1}}`)); !errors.Is(err, ErrTooManyFields) {
-			t.Errorf("one by one: %v", err)
-		}
+		assert.ErrorIs(t, d.Patch(w.next(d), []byte(`{"x":{"y":1}}`)), ErrTooManyFields, "one by one")
 		w.patch(t, d, `{"1":null,"2":2}`)
 	}
 }
@@ -423,13 +413,10 @@ func TestForgottenSumsLeaveNothing(t *testing.T) {
 	w := writer{1, new(uint64)}
 	added := w.patch(t, Document{}, `{"a":{"n":{"$add":1}},"m":{"$add":2}}`)
 	d := w.patch(t, added, `{"a":null}`)
-	if n := CountRemovedSums(d.Encode()); n != 1 {
-		t.Errorf("%d removed sums before Forget", n)
-	}
+	assert.Equal(t, 1, CountRemovedSums(d.Encode()), "removed sums before pruning")
 	d.PruneRemovedSums(func(vclock.Dot) bool { return true })
-	if n := CountRemovedSums(d.Encode()); n != 0 || len(d.root.children) != 1 {
-		t.Errorf("%d removed sums and %d members after Forget", n, len(d.root.children))
-	}
+	assert.Zero(t, CountRemovedSums(d.Encode()), "after pruning")
+	assert.Len(t, d.root.children, 1, "after pruning")
 	shows(t, "joined with an old version", Join(d, added), `{"m":2}`)
 }
 
@@ -473,8 +460,7 @@ func TestWithoutCollected(t *testing.T) {
 
 func TestOnlyObjectsCanBePatched(t *testing.T) {
 	for _, value := range [][]byte{nil, {}, []byte("1"), []byte("[]"), []byte("text")} {
-		if _, err := PatchJSON(value, []byte(`{"a":1}`)); !errors.Is(err, ErrNotObject) {
-			t.Errorf("%q: %v", value, err)
-		}
+		_, err := PatchJSON(value, []byte(`{"a":1}`))
+		assert.ErrorIs(t, err, ErrNotObject, "%q", value)
 	}
 }

@@ -202,8 +202,10 @@ func TestNestedFields(t *testing.T) {
 			{ContentType: "application/ld+json", Value: []byte(value)},
 		}}
 		got := EncodeIndexValues(ExtractFields(o, "a.b.c"), "a.b.c")
-		if found != (len(got) == 1) || found && got[0] != paris {
-			t.Errorf("%s: got %q", value, got)
+		if found {
+			assert.Equal(t, []string{paris}, got, value)
+		} else {
+			assert.Empty(t, got, value)
 		}
 	}
 }
@@ -213,12 +215,8 @@ func TestOrderOfLongValues(t *testing.T) {
 		e, _ := IndexEntry(string(appendString(nil, strings.Repeat("x", length)+end)), key)
 		return e
 	}
-	if entry(2046, "a", "2") > entry(2046, "b", "1") {
-		t.Error("the last byte within the limit does not decide")
-	}
-	if entry(2047, "a", "2") < entry(2047, "b", "1") {
-		t.Error("beyond the limit, the key does not decide")
-	}
+	assert.LessOrEqual(t, entry(2046, "a", "2"), entry(2046, "b", "1"), "the last byte within the limit does not decide")
+	assert.GreaterOrEqual(t, entry(2047, "a", "2"), entry(2047, "b", "1"), "beyond the limit, the key does not decide")
 }
 
 // Each write to a bucket with an index does this, while it holds the key.
@@ -234,9 +232,8 @@ func TestManyMembersTakeLittleMemory(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	found := EncodeIndexValues(ExtractFields(o, "a"), "a")
 	runtime.ReadMemStats(&after)
-	if took := int(after.TotalAlloc - before.TotalAlloc); len(found) != 1 || took > 4*len(value) {
-		t.Errorf("%d entries; %d bytes for an object of %d", len(found), took, len(value))
-	}
+	assert.Len(t, found, 1)
+	assert.LessOrEqual(t, int(after.TotalAlloc-before.TotalAlloc), 4*len(value), "bytes allocated")
 }
 
 func TestCheck(t *testing.T) {
@@ -249,9 +246,8 @@ func TestCheck(t *testing.T) {
 		`."a.b",c`: true, `."a"`: false, `.""`: false, `."a,b"`: false, `."a.b".c`: false, `."a\x2cb"`: false,
 		numberedIndexes(32): true, numberedIndexes(33): false,
 	} {
-		if err := ValidateDefinitions(indexes); (err == nil) != ok {
-			t.Errorf("%q: %v", indexes, err)
-		}
+		err := ValidateDefinitions(indexes)
+		assert.Equal(t, ok, err == nil, "%q: %v", indexes, err)
 	}
 }
 

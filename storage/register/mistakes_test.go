@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/anishathalye/porcupine"
+	"github.com/stretchr/testify/assert"
 
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -70,9 +71,8 @@ func TestLateVersion(t *testing.T) {
 			found++
 		}
 	}
-	if found == 0 || collected == 0 {
-		t.Errorf("the mistake shows in %d runs, tombstones were collected in %d", found, collected)
-	}
+	assert.NotZero(t, found, "runs that exposed the mistake")
+	assert.NotZero(t, collected, "runs that collected tombstones")
 }
 
 // forget makes an owner promise a ballot, lose its disk and recover, all before the promise reaches

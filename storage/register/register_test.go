@@ -69,8 +69,12 @@ func TestClockThatWasAhead(t *testing.T) {
 	for i := range requests {
 		at := now.Add(time.Duration(i) * time.Second)
 		r, err := change(at, nameAt(t, at, i))
-		if known := i >= requests-maxRequests; known != r.Replayed || known != (err == nil) {
-			t.Fatalf("request %d again: %+v, %v", i, r, err)
+		known := i >= requests-maxRequests
+		require.Equal(t, known, r.Replayed, "replay of request %d", i)
+		if known {
+			require.NoError(t, err, "replay of request %d", i)
+		} else {
+			require.Error(t, err, "replay of request %d", i)
 		}
 	}
 }
@@ -137,9 +141,8 @@ func TestRepeatedRequestsAsTheyAge(t *testing.T) {
 	require.NoError(t, err, "one of the newest, repeated late")
 	assert.True(t, r.Replayed, "one of the newest, repeated late")
 	assert.Nil(t, r.Version, "one of the newest, repeated late")
-	if _, err := c.add(ids[0]); !errors.Is(err, ErrForgotten) {
-		t.Errorf("the oldest, repeated late: %v", err)
-	}
+	_, err = c.add(ids[0])
+	assert.ErrorIs(t, err, ErrForgotten, "the oldest, repeated late")
 }
 
 func TestIncludesAcrossBallots(t *testing.T) {
@@ -153,12 +156,12 @@ func TestIncludesAcrossBallots(t *testing.T) {
 	for ring := uint64(2); ring <= maxMarks+1; ring++ {
 		o, _ = change(o, FirstBallot(ring))
 		known := ring <= maxMarks
-		if in, sure := IncludesChange(o, chosen); in != known || sure != known {
-			t.Errorf("under ballot %d, the chosen change: in=%t, sure=%t", ring, in, sure)
-		}
-		if in, sure := IncludesChange(o, lost); in || sure != known {
-			t.Errorf("under ballot %d, the lost change: in=%t, sure=%t", ring, in, sure)
-		}
+		in, sure := IncludesChange(o, chosen)
+		assert.Equal(t, known, in, "chosen change under ballot %d", ring)
+		assert.Equal(t, known, sure, "chosen change under ballot %d", ring)
+		in, sure = IncludesChange(o, lost)
+		assert.False(t, in, "lost change under ballot %d", ring)
+		assert.Equal(t, known, sure, "lost change under ballot %d", ring)
 	}
 }
 

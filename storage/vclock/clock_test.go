@@ -92,10 +92,9 @@ func TestClockAgainstPlainSets(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m, n := drawDots(t, "a"), drawDots(t, "b")
 		a, b := m.clock(drawn(t)), n.clock(drawn(t))
-		if again := m.clock(drawn(t)); !again.Equal(a) ||
-			string(AppendClock(nil, again)) != string(AppendClock(nil, a)) {
-			t.Fatalf("two orders, two clocks: %+v, %+v", a, again)
-		}
+		again := m.clock(drawn(t))
+		requireEqualClocks(t, a, again)
+		require.Equal(t, AppendClock(nil, a), AppendClock(nil, again), "the order of the dots must not affect the encoding")
 		if got, want := a.Equal(b), m.covers(n) && n.covers(m); got != want {
 			t.Fatalf("Equal(%+v, %+v): got %v, want %v", a, b, got, want)
 		}
@@ -143,12 +142,10 @@ func TestJoinLaws(t *testing.T) {
 		if !a.Join(b).Join(c).Equal(a.Join(b.Join(c))) {
 			t.Fatalf("not associative: %+v, %+v, %+v", a, b, c)
 		}
-		if !a.Join(a).Equal(a) || !a.Join(Clock{}).Equal(a) {
-			t.Fatalf("not idempotent: %+v", a)
-		}
-		if j := a.Join(b); !j.Covers(a) || !j.Covers(b) {
-			t.Fatalf("the join of %+v and %+v forgot a dot", a, b)
-		}
+		requireEqualClocks(t, a, a.Join(a))
+		requireEqualClocks(t, a, a.Join(Clock{}))
+		requireCovers(t, a.Join(b), a)
+		requireCovers(t, a.Join(b), b)
 	})
 }
 
@@ -169,4 +166,15 @@ func TestClocksDoNotChange(t *testing.T) {
 		require.Equal(t, other, string(AppendClock(nil, b)), "a clock changed")
 		require.Equal(t, joined, string(AppendClock(nil, j)), "a clock changed")
 	})
+}
+
+// requireEqualClocks compares with Clock.Equal, which does not distinguish nil from empty slices.
+func requireEqualClocks(t rapid.TB, want, got Clock) {
+	t.Helper()
+	require.True(t, got.Equal(want), "got clock %+v, want %+v", got, want)
+}
+
+func requireCovers(t rapid.TB, clock, covered Clock) {
+	t.Helper()
+	require.True(t, clock.Covers(covered), "clock %+v must cover %+v", clock, covered)
 }

@@ -111,9 +111,8 @@ func TestDecodeObjectRejects(t *testing.T) {
 func TestDecodeObjectOfDamagedBytes(t *testing.T) {
 	b := AppendObject(nil, sample())
 	for n := range b {
-		if o, err := DecodeObject(b[:n]); !errors.Is(err, ErrCorrupt) {
-			t.Errorf("cut to %d of %d bytes: %+v, %v", n, len(b), o, err)
-		}
+		_, err := DecodeObject(b[:n])
+		assert.ErrorIs(t, err, ErrCorrupt, "cut to %d of %d bytes", n, len(b))
 	}
 	for bit := range len(b) * 8 {
 		damaged := bytes.Clone(b)
@@ -127,9 +126,8 @@ func checkObject(t *testing.T, b []byte) {
 	t.Helper()
 	o, err := DecodeObject(b)
 	if err != nil {
-		if !errors.Is(err, ErrCorrupt) || !o.Empty() {
-			t.Errorf("%x: got %+v, %v, want nothing and ErrCorrupt", b, o, err)
-		}
+		assert.ErrorIs(t, err, ErrCorrupt, "input %x", b)
+		assert.Zero(t, o, "input %x", b)
 		return
 	}
 	again := AppendObject(nil, o)
@@ -167,9 +165,8 @@ func FuzzDecodeClock(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c, rest, err := DecodeClock(b)
 		if err != nil {
-			if !errors.Is(err, ErrCorrupt) || !c.Empty() {
-				t.Fatalf("%x: got %+v, %v", b, c, err)
-			}
+			require.ErrorIs(t, err, ErrCorrupt, "input %x", b)
+			require.Zero(t, c, "input %x", b)
 			return
 		}
 		if got := append(AppendClock(nil, c), rest...); !bytes.Equal(got, b) {
@@ -180,9 +177,9 @@ func FuzzDecodeClock(f *testing.F) {
 		for _, d := range c.cloud {
 			again = again.With(d)
 		}
-		if !again.Equal(c) || !c.Covers(again) || !c.Join(again).Equal(c) {
-			t.Fatalf("built again as %+v, want %+v", again, c)
-		}
+		requireEqualClocks(t, c, again)
+		requireCovers(t, c, again)
+		requireEqualClocks(t, c, c.Join(again))
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
@@ -93,9 +94,7 @@ func TestHistoriesCatchPlantedBugs(t *testing.T) {
 				}
 			}
 			t.Logf("caught in %d of %d histories", caught, seeds)
-			if caught < seeds/20 {
-				t.Errorf("the model caught it in %d of %d histories", caught, seeds)
-			}
+			assert.GreaterOrEqual(t, caught, seeds/20, "histories in which the model caught the bug")
 		})
 	}
 }
@@ -126,11 +125,11 @@ func TestMergeLaws(t *testing.T) {
 		sameBytes(t, "associative", MergeObjects(MergeObjects(a, b), c), MergeObjects(a, MergeObjects(b, c)))
 		sameBytes(t, "idempotent", MergeObjects(a, a), a)
 		sameBytes(t, "absorbing", MergeObjects(MergeObjects(a, b), b), MergeObjects(a, b))
-		if m := MergeObjects(a, b); !m.Clock.Covers(a.Clock) || !m.Clock.Covers(b.Clock) {
-			t.Fatalf("the merge of %+v and %+v forgot a dot: %+v", a, b, m)
-		}
-		if a.State() == Live && b.State() == Live && MergeObjects(a, b).State() != Live {
-			t.Fatalf("two live objects merge into %v: %+v, %+v", MergeObjects(a, b).State(), a, b)
+		m := MergeObjects(a, b)
+		requireCovers(t, m.Clock, a.Clock)
+		requireCovers(t, m.Clock, b.Clock)
+		if a.State() == Live && b.State() == Live {
+			require.Equal(t, Live, MergeObjects(a, b).State(), "merge of %+v and %+v", a, b)
 		}
 		// Decoding what was encoded changes nothing.
 		e := AppendObject(nil, a)
@@ -177,9 +176,8 @@ func TestLastWriterIsTheNewestInAnyOrder(t *testing.T) {
 			if len(known) == 0 {
 				continue
 			}
-			if len(got.Siblings) != 1 || got.Siblings[0].Dot != newest.dot {
-				t.Fatalf("the winner is %+v, want only %v", got.Siblings, newest.dot)
-			}
+			require.Len(t, got.Siblings, 1, "the newest version must win")
+			require.Equal(t, newest.dot, got.Siblings[0].Dot, "the newest version must win")
 		}
 	})
 }

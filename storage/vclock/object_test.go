@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func value(time uint64, v string) Sibling {
@@ -92,10 +93,10 @@ func TestPutMintsANewDot(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			got, d := tt.object.Put(a, tt.ctx, value(2, "y"))
-			if want := dot(a, tt.want); d != want || !got.Clock.Contains(want) ||
-				!got.Clock.Covers(tt.ctx) {
-				t.Errorf("got %v in %+v, want %v", d, got.Clock, want)
-			}
+			want := dot(a, tt.want)
+			assert.Equal(t, want, d)
+			assert.True(t, got.Clock.Contains(want), "clock %+v must contain %v", got.Clock, want)
+			requireCovers(t, got.Clock, tt.ctx)
 		})
 	}
 }
@@ -165,9 +166,9 @@ func TestExpiry(t *testing.T) {
 				t.Errorf("%s, at %d: got %v, want %v", tt.name, now, got, want)
 			}
 		}
-		if got, ok := tt.object.CollectableAt(); got != tt.at || ok != (tt.at > 0) {
-			t.Errorf("%s: collectable from %d (%v), want %d", tt.name, got, ok, tt.at)
-		}
+		got, ok := tt.object.CollectableAt()
+		assert.Equal(t, tt.at, got, tt.name)
+		assert.Equal(t, tt.at > 0, ok, tt.name)
 	}
 }
 
@@ -209,13 +210,11 @@ func TestContextsAreCutToFitAToken(t *testing.T) {
 				t.Error("the context covers what was not shown")
 			}
 			token := s.Encode("b", "k", c)
-			if len(token) > MaxToken {
-				t.Fatalf("token of %d bytes", len(token))
-			}
+			require.LessOrEqual(t, len(token), MaxToken)
 			got, err := s.Decode("b", "k", token)
-			if err != nil || !got.Clock.Equal(c.Clock) || got.Time != o.MaxTime() {
-				t.Fatalf("opened as %+v, %v, want %+v", got, err, c)
-			}
+			require.NoError(t, err)
+			requireEqualClocks(t, c.Clock, got.Clock)
+			require.Equal(t, o.MaxTime(), got.Time)
 			// And on: a chain of writes by ever new actors, none of which reads again.
 			for i := range 400 {
 				d := dot(Actor(i)<<44+3, 1<<60)
@@ -223,9 +222,7 @@ func TestContextsAreCutToFitAToken(t *testing.T) {
 				if !c.Clock.Contains(d) {
 					t.Fatalf("the context of the writer lacks %v", d)
 				}
-				if n := len(s.Encode("b", "k", c)); n > MaxToken {
-					t.Fatalf("token of %d bytes after %d writes", n, i+1)
-				}
+				require.LessOrEqual(t, len(s.Encode("b", "k", c)), MaxToken, "token size after %d writes", i+1)
 			}
 		})
 	}

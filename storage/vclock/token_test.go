@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func sampleContext() Context { return sample().Context() }
@@ -21,9 +22,9 @@ func TestTokenRoundTrip(t *testing.T) {
 				t.Errorf("AppendEncoded: got %s, want x%s", got, token)
 			}
 			got, err := s.Decode(key[0], key[1], token)
-			if err != nil || !got.Clock.Equal(c.Clock) || got.Time != c.Time {
-				t.Errorf("opened as %+v, %v, want %+v", got, err, c)
-			}
+			require.NoError(t, err)
+			requireEqualClocks(t, c.Clock, got.Clock)
+			assert.Equal(t, c.Time, got.Time)
 		}
 	}
 }
@@ -45,10 +46,10 @@ func TestTokenRejects(t *testing.T) {
 	token := s.Encode("bucket", "key", sampleContext())
 	refuse := func(what, bucket, key, token string) {
 		t.Helper()
-		if c, err := s.Decode(bucket, key, token); !errors.Is(err, ErrToken) || !c.Clock.Empty() ||
-			c.Time != 0 {
-			t.Errorf("%s: opened as %+v, %v, want ErrToken", what, c, err)
-		}
+		c, err := s.Decode(bucket, key, token)
+		assert.ErrorIs(t, err, ErrToken, what)
+		assert.Zero(t, c.Clock, what)
+		assert.Zero(t, c.Time, what)
 	}
 	for n := range token {
 		refuse("cut", "bucket", "key", token[:n])
@@ -88,9 +89,7 @@ func TestTokenTooLong(t *testing.T) {
 		c.Clock = c.Clock.With(dot(Actor(i), 1))
 	}
 	token := s.Encode("b", "k", c)
-	if len(token) <= MaxToken {
-		t.Fatalf("token of %d bytes", len(token))
-	}
+	require.Greater(t, len(token), MaxToken)
 	if _, err := s.Decode("b", "k", token); !errors.Is(err, ErrToken) {
 		t.Errorf("got %v, want ErrToken", err)
 	}
@@ -108,9 +107,8 @@ func TestTokenHoldsManyActors(t *testing.T) {
 			c = c.With(dot(Actor(i)<<32, tt.counter))
 		}
 		more := c.With(dot(Actor(tt.actors)<<32, tt.counter))
-		if !c.encodingFits(maxClockLen) || more.encodingFits(maxClockLen) {
-			t.Errorf("counters of %d: %d actors fit: %v, one more: %v", tt.counter, tt.actors, c.encodingFits(maxClockLen), more.encodingFits(maxClockLen))
-		}
+		assert.True(t, c.encodingFits(maxClockLen), "%d actors with counters of %d must fit", tt.actors, tt.counter)
+		assert.False(t, more.encodingFits(maxClockLen), "%d actors with counters of %d must not fit", tt.actors+1, tt.counter)
 	}
 }
 
@@ -145,9 +143,9 @@ func FuzzOpenToken(f *testing.F) {
 		if clock, _, err := DecodeClock([]byte(token)); err == nil && clock.encodingFits(maxClockLen) &&
 			clock.maxCounter() <= maxCounter {
 			got, err := s.Decode(bucket, key, s.Encode(bucket, key, Context{Clock: clock, Time: uint64(len(key))}))
-			if err != nil || !got.Clock.Equal(clock) || got.Time != uint64(len(key)) {
-				t.Fatalf("opened as %+v, %v, want %+v", got, err, clock)
-			}
+			require.NoError(t, err)
+			requireEqualClocks(t, clock, got.Clock)
+			require.Equal(t, uint64(len(key)), got.Time)
 		}
 	})
 }

@@ -40,9 +40,8 @@ func TestOverwritingKeepsWhatFits(t *testing.T) {
 	}
 	used, entries := a.Usage()
 	t.Logf("%d of %d writes hit; %d entries in %d bytes", hits, 3*keys, entries, used)
-	if hits != 3*keys || entries != uint64(keys) {
-		t.Errorf("%d of %d writes hit, %d of %d keys are left", hits, 3*keys, entries, keys)
-	}
+	assert.Equal(t, 3*keys, hits)
+	assert.Equal(t, uint64(keys), entries)
 	assert.NoError(t, a.Close())
 }
 
@@ -116,8 +115,9 @@ func TestSizes(t *testing.T) {
 		v := bytes.Repeat([]byte{7}, c.size)
 		a.Set(hash, k, v)
 		got, ok := a.Get(nil, hash, k)
-		if ok != c.kept || ok && !bytes.Equal(got, v) {
-			t.Errorf("%d bytes: hit %v with %d bytes, want %v", c.size, ok, len(got), c.kept)
+		assert.Equal(t, c.kept, ok, "value of %d bytes", c.size)
+		if ok {
+			assert.Equal(t, string(v), string(got), "value of %d bytes", c.size)
 		}
 	}
 	// An eighth of a small shard is the limit there.
@@ -157,9 +157,9 @@ func TestGrowthInPlace(t *testing.T) {
 		a.Set(hash, k, make([]byte, i))
 		a.Set(hash, k, make([]byte, 100+i+growthRoom))
 	}
-	if after, entries := a.Usage(); after != before || entries != 100 {
-		t.Errorf("%d entries take %d bytes, were 100 and %d", entries, after, before)
-	}
+	after, entries := a.Usage()
+	assert.Equal(t, before, after)
+	assert.Equal(t, uint64(100), entries)
 }
 
 // Keys with equal hashes displace each other, but a lookup examines only a short chain.
@@ -170,8 +170,9 @@ func TestEqualHashes(t *testing.T) {
 	}
 	for i := range 1000 {
 		got, ok := a.Get(nil, 7, fmt.Append(nil, i))
-		if ok != (i >= 1000-maxChain) || ok && string(got) != fmt.Sprint("value ", i) {
-			t.Errorf("key %d: hit %v with %q", i, ok, got)
+		assert.Equal(t, i >= 1000-maxChain, ok, "key %d", i)
+		if ok {
+			assert.Equal(t, fmt.Sprint("value ", i), string(got), "key %d", i)
 		}
 	}
 }
@@ -200,9 +201,16 @@ func TestConcurrently(t *testing.T) {
 					continue
 				}
 				have := binary.BigEndian.Uint64(v)
-				if have>>32 != uint64(i) || have&(1<<32-1) < least ||
-					!bytes.Equal(v, bytes.Repeat(v[:8], len(v)/8)) {
-					t.Errorf("key %d: got %.16x, want write %d or later", i, v, least)
+				if have>>32 != uint64(i) {
+					t.Errorf("key %d: got the value of key %d", i, have>>32)
+					return
+				}
+				if write := have & (1<<32 - 1); write < least {
+					t.Errorf("key %d: got write %d, want %d or later", i, write, least)
+					return
+				}
+				if !bytes.Equal(v, bytes.Repeat(v[:8], len(v)/8)) {
+					t.Errorf("key %d: got %x, want repetitions of %x", i, v, v[:8])
 					return
 				}
 				if rng.IntN(100) == 0 {
@@ -251,9 +259,9 @@ func TestNothingTouchesMemoryThatIsGone(t *testing.T) {
 		if _, ok := a.Get(nil, hash, k); ok {
 			t.Error("a hit after Close")
 		}
-		if used, entries := a.Usage(); used != 0 || entries != 0 {
-			t.Errorf("%d bytes, %d entries after Close", used, entries)
-		}
+		used, entries := a.Usage()
+		assert.Zero(t, used, "after Close")
+		assert.Zero(t, entries, "after Close")
 		close(stop)
 		group.Wait()
 	}

@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
 
@@ -50,9 +52,11 @@ func TestCacheIsTheModel(t *testing.T) {
 				last[string(k)] = v
 				got, ok := c.Get(nil, hash, k)
 				need := headerLen + len(k) + len(v)
-				if fits := need+growthRoom <= s.maxEntrySize(); fits && !ok || ok && !bytes.Equal(got, v) ||
-					ok && need > s.maxEntrySize() {
-					t.Fatalf("after a set of %d bytes: hit %v with %d bytes", len(v), ok, len(got))
+				if ok {
+					require.Equal(t, string(v), string(got))
+					require.LessOrEqual(t, need, s.maxEntrySize(), "an oversized entry was cached")
+				} else {
+					require.Greater(t, need+growthRoom, s.maxEntrySize(), "an entry that fits was not cached")
 				}
 				if s.head/s.size > round {
 					rounds++
@@ -66,9 +70,11 @@ func TestCacheIsTheModel(t *testing.T) {
 			case 1, 2, 3, 4:
 				got, ok := c.Get([]byte("before"), hash, k)
 				want, set := last[string(k)]
-				if ok && (!set || string(got) != "before"+string(want)) || !ok &&
-					string(got) != "before" {
-					t.Fatalf("hit %v with %.20x, want %.20x", ok, got, want)
+				if ok {
+					require.True(t, set, "hit for key %q, which is not set", k)
+					require.Equal(t, "before"+string(want), string(got), "key %q", k)
+				} else {
+					require.Equal(t, "before", string(got), "a miss must leave the buffer unchanged")
 				}
 			}
 			if s.head-s.tail > s.size {
@@ -80,15 +86,14 @@ func TestCacheIsTheModel(t *testing.T) {
 					live++
 				}
 			}
-			if used, entries := c.Usage(); used > size || entries != live {
-				t.Fatalf("%d bytes of %d, %d entries, counted %d", used, size, live, entries)
-			}
+			used, entries := c.Usage()
+			require.LessOrEqual(t, used, uint64(size))
+			require.Equal(t, live, entries)
 		}
 	})
 	t.Logf("the ring came around %d times, %d inserts moved entries", rounds, moved)
-	if rounds == 0 || moved == 0 {
-		t.Error("not everything was met")
-	}
+	assert.NotZero(t, rounds, "the ring buffer never wrapped around")
+	assert.NotZero(t, moved, "no insert moved an entry")
 }
 
 // The same, with a real load: every size, all shards, more than fits.
@@ -112,16 +117,22 @@ func TestUnderLoad(t *testing.T) {
 			delete(last, i)
 		default:
 			got, ok := c.Get(nil, hash, k)
-			if want, set := last[i]; ok && (!set || !bytes.Equal(got, want)) {
-				t.Fatalf("key %d: got %.10x, want %.10x", i, got, want)
+			if ok {
+				want, set := last[i]
+				require.True(t, set, "hit for key %d, which is not set", i)
+				if !bytes.Equal(got, want) {
+					t.Fatalf("key %d: got %.10x, want %.10x", i, got, want)
+				}
 			}
 			if ok {
 				hits++
 			}
 		}
 	}
-	if used, entries := c.Usage(); len(c.shards) != 8 || used < size*9/10 || used > size ||
-		entries == 0 || hits == 0 {
-		t.Errorf("%d shards, %d bytes, %d entries, %d hits", len(c.shards), used, entries, hits)
-	}
+	used, entries := c.Usage()
+	require.Len(t, c.shards, 8)
+	assert.GreaterOrEqual(t, used, uint64(size*9/10))
+	assert.LessOrEqual(t, used, uint64(size))
+	assert.NotZero(t, entries)
+	assert.NotZero(t, hits)
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
@@ -50,20 +51,20 @@ func TestLargeFilesAreRemovedInPieces(t *testing.T) {
 	for _, fd := range []storage.FileDesc{large, small} {
 		require.NoError(t, d.Remove(fd))
 	}
-	if fds, err := d.List(storage.TypeAll); err != nil || len(fds) != 0 {
-		t.Errorf("goleveldb still sees %v (%v)", fds, err)
-	}
-	if left := names(t, path); !left[large.String()+deletingSuffix] || left[small.String()] {
-		t.Errorf("removed at once: the large one; or not: the small one: %v", left)
-	}
+	fds, err := d.List(storage.TypeAll)
+	require.NoError(t, err)
+	assert.Empty(t, fds, "files that goleveldb sees")
+	left := names(t, path)
+	assert.Contains(t, left, large.String()+deletingSuffix, "a large file is deleted gradually")
+	assert.NotContains(t, left, small.String(), "a small file is deleted at once")
 	for last, deadline := int64(40*truncateStep), time.Now().Add(time.Minute); ; {
 		info, err := os.Stat(filepath.Join(path, large.String()+deletingSuffix))
 		if errors.Is(err, fs.ErrNotExist) {
 			break
 		}
-		if err != nil || info.Size() > last || time.Now().After(deadline) {
-			t.Fatalf("%d bytes after %d: %v", info.Size(), last, err)
-		}
+		require.NoError(t, err)
+		require.LessOrEqual(t, info.Size(), last)
+		require.Less(t, time.Now(), deadline, "%d bytes are left at the deadline", info.Size())
 		last = info.Size()
 		time.Sleep(time.Millisecond) // a poll, bounded by the deadline
 	}
@@ -86,9 +87,7 @@ func TestLargeFilesAreRemovedInPieces(t *testing.T) {
 	if names(t, path)["000007.log"+deletingSuffix] {
 		t.Error("what a killed process left is still there")
 	}
-	if err := d.Remove(large); !errors.Is(err, storage.ErrClosed) {
-		t.Errorf("after Close: %v", err)
-	}
+	assert.ErrorIs(t, d.Remove(large), storage.ErrClosed, "after Close")
 }
 
 // Many files that wait are removed without rests, so that they cannot pile up.
@@ -123,9 +122,8 @@ func TestRemovingAFileKeepsItsHardLinks(t *testing.T) {
 	deleter := &fileDeleter{}
 	require.NoError(t, deleter.remove(table))
 
-	if _, err := os.Stat(table); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the table was not removed: %v", err)
-	}
+	_, err := os.Stat(table)
+	assert.ErrorIs(t, err, fs.ErrNotExist, "the table was not removed")
 	info, err := os.Stat(snapshot)
 	require.NoError(t, err)
 	if info.Size() != size {

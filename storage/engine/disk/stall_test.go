@@ -30,9 +30,7 @@ func TestStalledReadIsNoticed(t *testing.T) {
 			read <- err
 		}()
 		time.Sleep(stallLimit + time.Millisecond)
-		if err := d.CheckStall(); !errors.Is(err, ErrStalled) {
-			t.Errorf("while a read hangs: %v", err)
-		}
+		assert.ErrorIs(t, d.CheckStall(), ErrStalled, "while a read hangs")
 		assert.NoError(t, errors.Join(<-read, d.CheckStall()), "when it is over")
 	})
 }
@@ -44,17 +42,13 @@ func TestStallWatchIsBounded(t *testing.T) {
 	for range len(w.startTimes) {
 		places[w.begin()] = true
 	}
-	if len(places) != len(w.startTimes) || places[-1] {
-		t.Errorf("got places %v", places)
-	}
-	if w.begin() != -1 || w.oldestOperationAge() <= 0 {
-		t.Error("the watch has no bound, or sees nothing")
-	}
+	assert.Len(t, places, len(w.startTimes))
+	assert.NotContains(t, places, -1)
+	assert.Equal(t, -1, w.begin(), "with all slots taken")
+	assert.Positive(t, w.oldestOperationAge(), "with all slots taken")
 	for p := range places {
 		w.end(p)
 	}
 	w.end(-1)
-	if w.oldestOperationAge() != 0 {
-		t.Error("nothing is under way")
-	}
+	assert.Zero(t, w.oldestOperationAge(), "nothing is under way")
 }

@@ -5,6 +5,7 @@ import (
 	"hash/crc32"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
@@ -34,8 +35,7 @@ func TestFilter(t *testing.T) {
 				wrong++
 			}
 		}
-		if sum := crc32.ChecksumIEEE(filter.Bytes()); wrong > keys/400 || sum != test.sum {
-			t.Errorf("keys like %q: %d false positives, checksum %#x; want at most %d, and %#x", test.key(0), wrong, sum, keys/400, test.sum)
-		}
+		assert.LessOrEqual(t, wrong, keys/400, "false positives for keys like %q", test.key(0))
+		assert.Equal(t, test.sum, crc32.ChecksumIEEE(filter.Bytes()), "checksum for keys like %q", test.key(0))
 	}
 }

@@ -31,19 +31,6 @@ import (
 	"github.com/rondodb/rondo/storage/engine/disk"
 )
 
-// failer is what a test and a check of rapid have in common.
-type failer interface {
-	Helper()
-	Fatalf(format string, args ...any)
-}
-
-func must(t failer, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatalf("%v", err)
-	}
-}
-
 // setup describes a database in which a few hundred keys fill several levels.
 type setup struct {
 	files   storage.Storage
@@ -70,26 +57,26 @@ func newSetup(files storage.Storage) *setup {
 	return s
 }
 
-func (s *setup) start(t failer) *DB {
+func (s *setup) start(t rapid.TB) *DB {
 	t.Helper()
 	s.config.Disk = disk.New(s.files, func(error) {}, func(int64) error { return nil })
 	db, err := Open(s.config, func() (*leveldb.DB, error) {
 		return s.open(s.config.Disk, &s.options)
 	})
-	must(t, err)
+	require.NoError(t, err)
 	return db
 }
 
 // stop closes a database as the store does. goleveldb cannot be closed during a flush, so stop
 // requests a compaction, which waits for the flush and then fails to create a journal.
-func stop(t failer, db *DB) {
+func stop(t rapid.TB, db *DB) {
 	t.Helper()
 	db.cfg.Disk.StopGroupCommit()
 	if err := db.CompactRange(util.Range{}); !errors.Is(err, disk.ErrStopped) &&
 		!lderrors.IsCorrupted(err) {
 		t.Fatalf("a compaction after Stop: %v", err)
 	}
-	must(t, db.Close())
+	require.NoError(t, db.Close())
 }
 
 func keyOf(token uint64, name string) []byte {
@@ -107,9 +94,9 @@ func (s *setup) filled(t *testing.T, keys int) *DB {
 	t.Helper()
 	db := s.start(t)
 	for n := range keys {
-		must(t, db.Put(nthKey(n), nthValue(n), nil))
+		require.NoError(t, db.Put(nthKey(n), nthValue(n), nil))
 	}
-	must(t, db.CompactRange(util.Range{}))
+	require.NoError(t, db.CompactRange(util.Range{}))
 	t.Cleanup(func() { stop(t, db) })
 	return db
 }
@@ -120,7 +107,7 @@ func (s *setup) onlyTable(t *testing.T) storage.FileDesc {
 	t.Helper()
 	stop(t, s.start(t))
 	tables, err := s.files.List(storage.TypeTable)
-	must(t, err)
+	require.NoError(t, err)
 	if len(tables) != 1 {
 		t.Fatalf("tables: %v, want one", tables)
 	}
@@ -128,15 +115,15 @@ func (s *setup) onlyTable(t *testing.T) storage.FileDesc {
 }
 
 // want checks the value of a key; nil stands for none.
-func want(t failer, db *DB, key, value []byte) {
+func want(t rapid.TB, db *DB, key, value []byte) {
 	t.Helper()
 	got, err := db.Get(key, nil)
 	if value == nil && errors.Is(err, leveldb.ErrNotFound) {
 		return
 	}
-	if err != nil || value == nil || got == nil || !bytes.Equal(got, value) {
-		t.Fatalf("Get(%q) = %.40q, %v; want %.40q", key, got, err, value)
-	}
+	require.NoError(t, err, "Get(%q)", key)
+	require.NotNil(t, value, "Get(%q) = %.40q, want no value", key, got)
+	require.Equal(t, value, got, "Get(%q)", key)
 }
 
 // Get agrees with a map, whatever was written, compacted and opened again, and whichever settings
@@ -173,11 +160,11 @@ func TestModel(t *testing.T) {
 					b.Put(key, value)
 					model[string(key)] = append([]byte{}, value...)
 				}
-				must(t, db.Write(&b, nil))
+				require.NoError(t, db.Write(&b, nil))
 			},
 			"compact": func(t *rapid.T) {
 				from := rapid.SampledFrom(keys).Draw(t, "from")
-				must(t, db.CompactRange(util.Range{Start: from, Limit: append(from[:1:1], 0xff)}))
+				require.NoError(t, db.CompactRange(util.Range{Start: from, Limit: append(from[:1:1], 0xff)}))
 			},
 			"open again": func(t *rapid.T) {
 				fallbacks += db.LookupStats().Fallbacks
@@ -198,9 +185,7 @@ func TestModel(t *testing.T) {
 		fallbacks += db.LookupStats().Fallbacks
 	})
 	// Otherwise, this would be a test of goleveldb.
-	if fallbacks > lookups/20 {
-		t.Errorf("goleveldb repeated %d of %d lookups", fallbacks, lookups)
-	}
+	assert.LessOrEqual(t, fallbacks, lookups/20, "lookups that fell back to goleveldb")
 }
 
 // After a salvage, all tables are in level 0, and their file numbers do not show which is newer.
@@ -209,7 +194,7 @@ func TestTablesOfLevelZeroInAnyOrder(t *testing.T) {
 	db, newest := s.start(t), map[int]int{}
 	for version := range 2000 {
 		n := rand.IntN(200)
-		must(t, db.Put(nthKey(n), nthValue(version), nil))
+		require.NoError(t, db.Put(nthKey(n), nthValue(version), nil))
 		newest[n] = version
 	}
 	stop(t, db)
@@ -221,17 +206,16 @@ func TestTablesOfLevelZeroInAnyOrder(t *testing.T) {
 	for n, version := range newest {
 		want(t, db, nthKey(n), nthValue(version))
 	}
-	if got := db.LookupStats(); got.Fallbacks > 0 || len(db.view.Load().levels) != 1 {
-		t.Errorf("%+v in %d levels", got, len(db.view.Load().levels))
-	}
+	assert.Zero(t, db.LookupStats().Fallbacks)
+	assert.Len(t, db.view.Load().levels, 1)
 }
 
 // While memory tables are flushed and tables are compacted and closed, a read sees each write that
 // has ended, and each that an earlier read has seen.
 func TestReadsBesideWrites(t *testing.T) {
 	files, err := disk.OpenFiles(t.TempDir(), func(err error) { t.Error(err) })
-	must(t, err)
-	defer func() { must(t, files.Close()) }()
+	require.NoError(t, err)
+	defer func() { require.NoError(t, files.Close()) }()
 	s := newSetup(noSync{files})
 	s.config.MaxTables = 8
 	db := s.start(t)
@@ -264,8 +248,14 @@ func TestReadsBesideWrites(t *testing.T) {
 				if err == nil {
 					_, err = fmt.Sscanf(string(value), "%d", &version)
 				}
-				if err != nil && !errors.Is(err, leveldb.ErrNotFound) || version < least {
-					t.Errorf("key %d has version %d (%v), and had %d", n, version, err, least)
+				if errors.Is(err, leveldb.ErrNotFound) {
+					err = nil
+				}
+				if !assert.NoError(t, err, "key %d", n) {
+					return
+				}
+				if version < least {
+					t.Errorf("key %d has version %d, want %d or later", n, version, least)
 					return
 				}
 				raise(n, version)
@@ -300,22 +290,22 @@ func TestWriteThatWaits(t *testing.T) {
 	token, _ := db.token(key)
 	r := db.beginWrite()
 	r.Put(key, nil)
-	must(t, db.CompactRange(util.Range{})) // flushes the journal with which it began
-	must(t, db.Put(nthKey(8), nil, nil))
-	must(t, db.CompactRange(util.Range{}))
+	require.NoError(t, db.CompactRange(util.Range{})) // flushes the journal with which it began
+	require.NoError(t, db.Put(nthKey(8), nil, nil))
+	require.NoError(t, db.CompactRange(util.Range{}))
 	var batch leveldb.Batch
 	batch.Put(key, []byte("late"))
-	must(t, db.DB.Write(&batch, nil))
+	require.NoError(t, db.DB.Write(&batch, nil))
 	want(t, db, key, []byte("late"))
-	must(t, db.carryOver(&batch, r))
+	require.NoError(t, db.carryOver(&batch, r))
 	db.endWrite(r)
 	db.applyEdit(disk.ManifestEdit{Journal: db.cfg.Disk.NewestJournal()}) // a flush of the journal before its own
 	want(t, db, key, []byte("late"))
 
-	must(t, db.CompactRange(util.Range{}))
-	if v := db.view.Load(); v.mayBeInMemtable(token) || len(v.writeFilters) > 0 {
-		t.Errorf("%d filters are left after a flush", len(v.writeFilters))
-	}
+	require.NoError(t, db.CompactRange(util.Range{}))
+	v := db.view.Load()
+	assert.False(t, v.mayBeInMemtable(token), "a flushed key must not be looked up in the memtable")
+	assert.Empty(t, v.writeFilters, "after a flush")
 	want(t, db, key, []byte("late"))
 }
 
@@ -347,10 +337,10 @@ func TestOneBlockForOverwrittenKey(t *testing.T) {
 			stop(t, db)
 			db = s.start(t)
 		}
-		must(t, db.Put(nthKey(0), nthValue(version), nil))
+		require.NoError(t, db.Put(nthKey(0), nthValue(version), nil))
 		// Each of these fills a memtable, which waits for the flush of the previous one.
 		for range 3 {
-			must(t, db.Put([]byte("filler"), make([]byte, s.options.WriteBuffer), nil))
+			require.NoError(t, db.Put([]byte("filler"), make([]byte, s.options.WriteBuffer), nil))
 		}
 		want(t, db, nthKey(0), nthValue(version))
 	}
@@ -372,7 +362,7 @@ func TestOneBlockForEachKey(t *testing.T) {
 	s.options.WriteL0SlowdownTrigger, s.options.WriteL0PauseTrigger = 1<<20, 1<<20
 	db := s.start(t)
 	for n := range keys {
-		must(t, db.Put(nthKey(n), nthValue(n), nil))
+		require.NoError(t, db.Put(nthKey(n), nthValue(n), nil))
 	}
 	stop(t, db)
 	db = s.start(t)
@@ -388,10 +378,11 @@ func TestOneBlockForEachKey(t *testing.T) {
 	for n := range keys {
 		want(t, db, nthKey(keys+n), nil)
 	}
-	if got := db.LookupStats(); found > keys*11/10 || reads.Load() > keys/10 || got.Fallbacks > 0 ||
-		got.Tables < 5 {
-		t.Errorf("%d reads for %d keys, %d for as many others; %+v", found, keys, reads.Load(), got)
-	}
+	assert.LessOrEqual(t, found, int64(keys*11/10), "reads for keys that exist")
+	assert.LessOrEqual(t, reads.Load(), int64(keys/10), "reads for absent keys")
+	got := db.LookupStats()
+	assert.Zero(t, got.Fallbacks)
+	assert.GreaterOrEqual(t, got.Tables, 5)
 }
 
 // counting counts the tables that are open for reading.
@@ -441,13 +432,13 @@ func TestLimits(t *testing.T) {
 		db := s.filled(t, 2000)
 		for n := range 2000 {
 			want(t, db, nthKey(n), nthValue(n))
-			if got := db.LookupStats(); got.Tables > limit.MaxTables || got.Bytes > limit.MaxBytes {
-				t.Fatalf("%+v with limits of %d and %d", got, limit.MaxTables, limit.MaxBytes)
-			}
+			got := db.LookupStats()
+			require.LessOrEqual(t, got.Tables, limit.MaxTables, "key %d", n)
+			require.LessOrEqual(t, got.Bytes, limit.MaxBytes, "key %d", n)
 		}
-		if got := log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, advice) {
-			t.Errorf("the log should name %s once, and has: %s", advice, got)
-		}
+		got := log.String()
+		assert.Equal(t, 1, strings.Count(got, "\n"), "lines in the log: %s", got)
+		assert.Contains(t, got, advice)
 	}
 }
 
@@ -464,8 +455,8 @@ func TestCompactedTablesStayClosed(t *testing.T) {
 		}
 		return nil
 	})
-	must(t, db.Put(nthKey(0), nthValue(1), nil))
-	must(t, db.CompactRange(util.Range{}))
+	require.NoError(t, db.Put(nthKey(0), nthValue(1), nil))
+	require.NoError(t, db.CompactRange(util.Range{}))
 	token, _ := db.token(nthKey(0))
 	if _, err := before.find(&db.tables, nthKey(0), token); !errors.Is(err, errObsolete) {
 		t.Errorf("a lookup in an old view: %v, want %v", err, errObsolete)
@@ -482,16 +473,14 @@ func TestSameToken(t *testing.T) {
 	s.options.CompactionTableSize, s.options.CompactionTotalSize = 1<<20, 1<<20
 	db := s.filled(t, 0)
 	for n := range 500 {
-		must(t, db.Put(keyOf(7, fmt.Sprint(1000+n)), nthValue(n), nil))
+		require.NoError(t, db.Put(keyOf(7, fmt.Sprint(1000+n)), nthValue(n), nil))
 	}
-	must(t, db.CompactRange(util.Range{}))
+	require.NoError(t, db.CompactRange(util.Range{}))
 	reads := countReads(t, files)
 	for n := range 500 {
 		want(t, db, keyOf(7, fmt.Sprint(1000+n)), nthValue(n))
 	}
-	if reads.Load() > 500*6 {
-		t.Errorf("%d reads for 500 keys", reads.Load())
-	}
+	assert.LessOrEqual(t, reads.Load(), int64(500*6), "reads for 500 keys")
 }
 
 // The caller owns a value, whether its block was small or large.
@@ -501,13 +490,13 @@ func TestValuesAreNotShared(t *testing.T) {
 	value := func(n int) []byte { return bytes.Repeat([]byte{byte(n)}, sizes[n%len(sizes)]) }
 	var got [28][]byte
 	for n := range got {
-		must(t, db.Put(nthKey(n), value(n), nil))
+		require.NoError(t, db.Put(nthKey(n), value(n), nil))
 	}
-	must(t, db.CompactRange(util.Range{}))
+	require.NoError(t, db.CompactRange(util.Range{}))
 	for n := range got {
 		var err error
 		got[n], err = db.Get(nthKey(n), nil)
-		must(t, err)
+		require.NoError(t, err)
 	}
 	for n := range got {
 		if !bytes.Equal(got[n], value(n)) {
@@ -523,11 +512,11 @@ func TestSmallValuesAreCopied(t *testing.T) {
 		var b leveldb.Batch
 		b.Put(small, []byte("x"))
 		b.Put(append(slices.Clone(small), 'z'), make([]byte, 1<<20))
-		must(t, db.Write(&b, nil))
-		must(t, db.CompactRange(util.Range{}))
-		if got, err := db.Get(small, nil); err != nil || cap(got) > 64 {
-			t.Errorf("%q holds %d bytes: %v", small, cap(got), err)
-		}
+		require.NoError(t, db.Write(&b, nil))
+		require.NoError(t, db.CompactRange(util.Range{}))
+		got, err := db.Get(small, nil)
+		require.NoError(t, err, "key %q", small)
+		assert.LessOrEqual(t, cap(got), 64, "key %q", small)
 	}
 }
 
@@ -538,9 +527,9 @@ func TestDamageIsNeverAnAnswer(t *testing.T) {
 	s := newSetup(closesAll(t, files))
 	db := s.start(t)
 	for n := range keys {
-		must(t, db.Put(nthKey(n), nthValue(n), nil))
+		require.NoError(t, db.Put(nthKey(n), nthValue(n), nil))
 	}
-	must(t, db.CompactRange(util.Range{}))
+	require.NoError(t, db.CompactRange(util.Range{}))
 	stop(t, db)
 	table := s.onlyTable(t)
 	var opens atomic.Int64
@@ -561,8 +550,9 @@ func TestDamageIsNeverAnAnswer(t *testing.T) {
 			got, err := db.Get(nthKey(n), nil)
 			if lderrors.IsCorrupted(err) {
 				reported++
-			} else if err != nil || !bytes.Equal(got, nthValue(n)) {
-				t.Fatalf("byte %d of %d is damaged: key %d has %.20q, %v", at, size, n, got, err)
+			} else {
+				require.NoError(t, err, "key %d, byte %d of %d damaged", n, at, size)
+				require.Equal(t, nthValue(n), got, "key %d, byte %d of %d damaged", n, at, size)
 			}
 		}
 		stop(t, db)
@@ -585,9 +575,9 @@ func TestAnotherTableInItsPlace(t *testing.T) {
 		s := newSetup(files)
 		db := s.start(t)
 		for n := range keys {
-			must(t, db.Put(nthKey(100*keys+n), nthValue(n), nil))
+			require.NoError(t, db.Put(nthKey(100*keys+n), nthValue(n), nil))
 		}
-		must(t, db.CompactRange(util.Range{}))
+		require.NoError(t, db.CompactRange(util.Range{}))
 		stop(t, db)
 		table := s.onlyTable(t)
 		if content == nil {
@@ -636,9 +626,7 @@ func TestEdits(t *testing.T) {
 		if got := fmt.Sprint(show(next), " ", slices.Sorted(maps.Keys(gone))); got != step.want {
 			t.Errorf("%s: got %s, want %s", step.what, got, step.want)
 		}
-		if show(levels) != before {
-			t.Errorf("%s: the old view has changed", step.what)
-		}
+		assert.Equal(t, before, show(levels), step.what)
 		levels = next
 	}
 }
@@ -666,7 +654,7 @@ func TestFailedRead(t *testing.T) {
 
 func TestClosed(t *testing.T) {
 	db := newSetup(memdisk.New()).start(t)
-	must(t, db.Close())
+	require.NoError(t, db.Close())
 	_, read := db.Get(nthKey(0), nil)
 	for _, err := range []error{read, db.Put(nthKey(0), nil, nil), db.Close()} {
 		if !errors.Is(err, leveldb.ErrClosed) {
@@ -695,8 +683,8 @@ func FuzzBlock(f *testing.F) {
 // BenchmarkGet compares lookups of random keys with those of goleveldb, in 200 MB of tables.
 func BenchmarkGet(b *testing.B) {
 	files, err := disk.OpenFiles(b.TempDir(), func(err error) { b.Error(err) })
-	must(b, err)
-	defer func() { must(b, files.Close()) }()
+	require.NoError(b, err)
+	defer func() { require.NoError(b, files.Close()) }()
 	s := newSetup(noSync{files})
 	s.options.WriteBuffer, s.options.BlockSize, s.options.CompactionL0Trigger = 4<<20, 4<<10, 6
 	s.options.CompactionTableSize, s.options.CompactionTotalSize = 1<<20, 4<<20
@@ -709,7 +697,7 @@ func BenchmarkGet(b *testing.B) {
 		keys[n] = nthKey(n)
 		if n < stored {
 			_, _ = noise.Read(value) // never fails
-			must(b, db.Put(keys[n], value, nil))
+			require.NoError(b, db.Put(keys[n], value, nil))
 		}
 	}
 	for _, side := range []struct {
@@ -726,7 +714,7 @@ func BenchmarkGet(b *testing.B) {
 			b.ReportAllocs()
 			for n := 0; b.Loop(); n++ {
 				if _, err := side.get(side.keys[n%stored], nil); err != leveldb.ErrNotFound {
-					must(b, err)
+					require.NoError(b, err)
 				}
 			}
 		})
