@@ -85,7 +85,7 @@ func TestHandoverOfRealStores(t *testing.T) {
 		for _, s := range nodes {
 			got := s.stored(t, testKey(i))
 			if (got != "") != (i%2 == 0) {
-				t.Fatalf("key %d on %s: %q; blocker %q", i, s.name(s.id), got, s.gc.Status().Blocker)
+				t.Fatalf("key %d on %s: %q; blocker %q", i, s.name(s.id), got, s.gc.Status().BlockedBy)
 			}
 			if i%2 == 1 {
 				if err := s.config.Store.Merge(testKey(i), old[i]); !message.IsCollected(err) {

@@ -47,7 +47,7 @@ func stored(nodes []*modelNode) int {
 	return n
 }
 
-func (g *modelNode) blocker() string { return g.gc.Status().Blocker }
+func (g *modelNode) blocker() string { return g.gc.Status().BlockedBy }
 
 func TestCollect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -127,14 +127,14 @@ func TestCollectLateHint(t *testing.T) {
 func TestCollectWaitsForRequiredNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, who := range []string{
-			"an owner", "a stand-in", "a stand-in, and an owner forgot something",
+			"an owner", "a fallback", "a fallback, and an owner forgot something",
 		} {
 			p, owners, _ := deleted(t, 4)
 			away, want := owners[2], " is dead and may still hold deleted values"
 			if who != "an owner" {
 				away, want =
 					p.others(key)[0], " does not respond, and may hold the only replica of data that n"
-				if who != "a stand-in" {
+				if who != "a fallback" {
 					owners[1].store.forget()
 				}
 			}
@@ -143,7 +143,7 @@ func TestCollectWaitsForRequiredNodes(t *testing.T) {
 				time.Sleep(24 * time.Hour)
 				owners[0].round(t.Context())
 			}
-			if who == "a stand-in" { // a non-owner holds nothing that an owner lacks
+			if who == "a fallback" { // a non-owner holds nothing that an owner lacks
 				assert.Zero(t, stored(owners), "%s away", who)
 				assert.Empty(t, owners[0].blocker(), "%s away", who)
 				continue
@@ -151,8 +151,8 @@ func TestCollectWaitsForRequiredNodes(t *testing.T) {
 			want = away.config.NodeName(away.id) + want
 			got := owners[0].gc.Status()
 			require.Equal(t, 3, stored(owners), "%s away", who)
-			require.Contains(t, got.Blocker, want, "%s away", who)
-			require.Contains(t, got.Partitions[0].Blocker, want, "%s away", who)
+			require.Contains(t, got.BlockedBy, want, "%s away", who)
+			require.Contains(t, got.Partitions[0].BlockedBy, want, "%s away", who)
 			if got := owners[1].blocker(); who == "an owner" && !strings.Contains(got, want) {
 				t.Errorf("%s away: another owner says %q", who, got)
 			}
@@ -237,8 +237,8 @@ func TestCollectRefusals(t *testing.T) {
 			owners[0].round(t.Context())
 			got := owners[0].gc.Status()
 			assert.Equal(t, 3, stored(owners), test.name)
-			assert.Contains(t, got.Blocker, test.want, test.name)
-			assert.Contains(t, got.Blocker, g.config.NodeName(g.id), test.name)
+			assert.Contains(t, got.BlockedBy, test.want, test.name)
+			assert.Contains(t, got.BlockedBy, g.config.NodeName(g.id), test.name)
 		}
 	})
 }
@@ -621,7 +621,7 @@ func TestCollectReportsBlockers(t *testing.T) {
 		assert.Contains(t, got, "a ring change", "while the ring changes")
 		assert.LessOrEqual(t, logged.Len(), 0, "while the ring changes")
 		p.layout = step(t, p.layout.CancelChange)
-		if got := c.gc.Status(); got.Blocker != "" || got.Partitions[0].Blocker != "" {
+		if got := c.gc.Status(); got.BlockedBy != "" || got.Partitions[0].BlockedBy != "" {
 			t.Errorf("after the change: %+v", got)
 		}
 		p.setDown(owners[2].id, true)
@@ -630,7 +630,7 @@ func TestCollectReportsBlockers(t *testing.T) {
 		assert.Contains(t, got, " is dead and may still hold deleted values", "a member is dead")
 		assert.Equal(t, 1, strings.Count(logged.String(), "level=WARN"), "a member is dead")
 		p.setDown(owners[2].id, false)
-		if got := c.gc.Status(); got.Blocker != "" || got.Partitions[0].Blocker != "" {
+		if got := c.gc.Status(); got.BlockedBy != "" || got.Partitions[0].BlockedBy != "" {
 			t.Errorf("it is back: %+v", got)
 		}
 		owners[1].store.counting = true
@@ -638,8 +638,8 @@ func TestCollectReportsBlockers(t *testing.T) {
 		c.round(t.Context())
 		time.Sleep(12 * time.Second)
 		want := fmt.Sprintf("is still counting its hints, as of %s (12s ago)", found.UTC().Format("15:04:05"))
-		if got := c.gc.Status(); !strings.HasSuffix(got.Blocker, want) ||
-			!strings.HasSuffix(got.Partitions[0].Blocker, want) {
+		if got := c.gc.Status(); !strings.HasSuffix(got.BlockedBy, want) ||
+			!strings.HasSuffix(got.Partitions[0].BlockedBy, want) {
 			t.Errorf("12 s after somebody has refused: %+v, want %q", got, want)
 		}
 		owners[1].store.counting = false

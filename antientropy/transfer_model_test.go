@@ -72,7 +72,7 @@ func (w *ringModel) write(value string) {
 	o, dot := w.writeOn(g, k, value)
 	b := vclock.AppendObject(nil, o)
 	have := []*modelNode{g}
-	standins := w.fallbacks(k)
+	fallbacks := w.fallbacks(k)
 	substitutes := 0
 	for _, id := range w.layout.AllOwners(p, w.replicas) {
 		to := w.nodes[id]
@@ -82,8 +82,8 @@ func (w *ringModel) write(value string) {
 		switch fate := w.rand.IntN(6); {
 		case to.down:
 			g.store.Hint(to.id, k, nil)
-			if fate < 3 && len(standins) > 0 && slices.Contains(owners, id) {
-				if s := standins[w.rand.IntN(len(standins))]; !s.down {
+			if fate < 3 && len(fallbacks) > 0 && slices.Contains(owners, id) {
+				if s := fallbacks[w.rand.IntN(len(fallbacks))]; !s.down {
 					s.store.Hint(to.id, k, b)
 					s.store.Sync(func(error) {})
 					substitutes++

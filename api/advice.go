@@ -9,8 +9,8 @@ type Advice struct {
 	Buckets []BucketAdvice `json:"buckets"`
 	// MoreBuckets counts the further buckets that have samples, and that the user may see.
 	MoreBuckets int `json:"more_buckets,omitempty"`
-	// Silent maps the nodes that did not respond to the reason. Their samples are missing.
-	Silent map[string]string `json:"silent,omitempty"`
+	// Unreachable maps the nodes that did not respond to the reason. Their samples are missing.
+	Unreachable map[string]string `json:"unreachable,omitempty"`
 	// Notes says in sentences what is missing from the samples.
 	Notes []string `json:"notes,omitempty"`
 }

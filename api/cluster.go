@@ -44,10 +44,10 @@ type OtherRing struct {
 
 // AutoRemoval says when dead members will be removed automatically, or why they will not be.
 type AutoRemoval struct {
-	Nodes    []string `json:"nodes"`              // names of the dead members
-	InS      *float64 `json:"in_s,omitempty"`     // seconds until the removal; nil if there is an obstacle
-	Obstacle string   `json:"obstacle,omitempty"` // why they will not be removed, and what to do
-	Message  string   `json:"message"`            // all of the above in one sentence
+	Nodes      []string `json:"nodes"`                 // names of the dead members
+	RemainingS *float64 `json:"remaining_s,omitempty"` // seconds until the removal; nil if it is blocked
+	BlockedBy  string   `json:"blocked_by,omitempty"`  // why they will not be removed, and what to do
+	Message    string   `json:"message"`               // all of the above in one sentence
 }
 
 // RegionRole says whether a region accepts writes.

@@ -78,8 +78,8 @@ type HistoryPoint struct {
 type Events struct {
 	ResponseMeta
 	Events []Event `json:"events"`
-	// Silent maps the nodes that did not respond to the reason. Their events are missing.
-	Silent map[string]string `json:"silent,omitempty"`
+	// Unreachable maps the nodes that did not respond to the reason. Their events are missing.
+	Unreachable map[string]string `json:"unreachable,omitempty"`
 }
 
 // Event is an entry in the cluster's event log.
@@ -99,6 +99,6 @@ type Event struct {
 	User      string  `json:"user,omitempty"`       // the user who performed Action
 	Action    string  `json:"action,omitempty"`     // an administrative action
 	Detail    string  `json:"detail,omitempty"`     // the reason, or the target of Action
-	// Also lists the next few targets if the user repeated the action.
-	Also []string `json:"also,omitempty"`
+	// MoreTargets lists the next few targets if the user repeated the action.
+	MoreTargets []string `json:"more_targets,omitempty"`
 }

@@ -24,11 +24,11 @@ type Object struct {
 	Version     string    `json:"version,omitempty"`      // writes: identifies the new version
 	ContentType string    `json:"content_type,omitempty"` // PUT: the content type it is stored with
 	Expires     time.Time `json:"expires,omitzero"`       // PUT: zero = never
-	// Repeated means that an earlier request with the same Idempotency-Key had applied the write.
-	Repeated bool `json:"repeated,omitempty"`
-	// ValueForgotten is set on a repeated write with return=value whose original result is no
+	// Replayed means that an earlier request with the same Idempotency-Key had applied the write.
+	Replayed bool `json:"replayed,omitempty"`
+	// ResultExpired is set on a replayed write with return=value whose original result is no
 	// longer stored. Values is then empty.
-	ValueForgotten bool `json:"value_forgotten,omitempty"`
+	ResultExpired bool `json:"result_expired,omitempty"`
 
 	Receipt Receipt `json:"receipt"`
 }
@@ -45,7 +45,7 @@ type Receipt struct {
 	// Lost is set on a read if a version in the request's context no longer exists on any node.
 	Lost bool `json:"lost,omitempty"`
 	// Fallbacks is how many of Acked or Replied are fallback replicas (sloppy quorum).
-	Fallbacks   int              `json:"standins"`
+	Fallbacks   int              `json:"fallbacks"`
 	Ring        uint64           `json:"ring"`
 	Coordinator string           `json:"coordinator"` // node name
 	Region      string           `json:"region"`      // of the coordinator
@@ -57,7 +57,7 @@ type Replica struct {
 	Node   string `json:"node"`
 	Region string `json:"region"`
 	Zone   string `json:"zone"`
-	// Role is owner, standin (a fallback replica), or pending (an owner after the ring change).
+	// Role is owner, fallback, or pending (an owner after the ring change).
 	Role  string  `json:"role"`
 	OK    bool    `json:"ok"`
 	MS    float64 `json:"ms"`
@@ -92,8 +92,8 @@ type WatchEvent struct {
 	Values  []Value `json:"values,omitempty"` // none = deleted or expired
 	// Reset means that changes may have been missed, so the client must read all keys again.
 	Reset bool `json:"reset,omitempty"`
-	// Mark, if set, is a position from which a new request to the same node can resume.
-	Mark string `json:"mark,omitempty"`
+	// ResumeToken, if set, is a position from which a new request to the same node can resume.
+	ResumeToken string `json:"resume_token,omitempty"`
 }
 
 // BulkDeleteProgress is one progress line of a bulk delete.

@@ -57,9 +57,9 @@ type Tombstones struct {
 
 // TombstonesSummary counts the tombstones awaiting garbage collection.
 type TombstonesSummary struct {
-	Waiting int64   `json:"waiting"`  // tombstones and expired values on this node
-	OldestS float64 `json:"oldest_s"` // age of the oldest; 0 if there is none
-	Blocker string  `json:"blocker"`  // the node that blocks collection, and why; "" if none
+	Waiting   int64   `json:"waiting"`    // tombstones and expired values on this node
+	OldestS   float64 `json:"oldest_s"`   // age of the oldest; 0 if there is none
+	BlockedBy string  `json:"blocked_by"` // the node that blocks collection, and why; "" if none
 }
 
 // TombstonesPartition describes one replica group: a partition and a replication factor.

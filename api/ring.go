@@ -24,9 +24,9 @@ type Partition struct {
 	Owners []string `json:"owners"`
 	// Pending lists the owners after the ring change in progress; nil if they do not change.
 	Pending []string `json:"pending,omitempty"`
-	// NonVoting lists live owners that do not count in read quorums, because they are recovering or
+	// UnavailableForReads lists live owners that do not count in read quorums, because they are recovering or
 	// do not respond.
-	NonVoting []string `json:"non_voting,omitempty"`
+	UnavailableForReads []string `json:"unavailable_for_reads,omitempty"`
 }
 
 // RingChange is a requested change of the ring. Nodes are given by name or id.
@@ -170,7 +170,7 @@ type RingProgress struct {
 	BytesDone  int64          `json:"bytes_done"`
 	BytesTotal int64          `json:"bytes_total"` // an estimate, at least BytesDone
 	Rate       float64        `json:"bytes_per_s"`
-	LeftS      *float64       `json:"left_s"`            // nil = unknown
+	RemainingS *float64       `json:"remaining_s"`       // nil = unknown
 	Limit      int64          `json:"limit_bytes_per_s"` // 0 = none
 	WaitsFor   []string       `json:"waits_for"`         // what the change is waiting for, and on which node
 	Nodes      []NodeProgress `json:"nodes"`
@@ -195,9 +195,9 @@ type NodeProgress struct {
 	// Expected estimates the total bytes to receive. It is at least Received.
 	Expected int64   `json:"expected_bytes"`
 	Rate     float64 `json:"bytes_per_s"`
-	// Leftovers counts the replica groups that it still stores but no longer owns.
-	Leftovers int    `json:"leftovers"`
-	Error     string `json:"error"` // what blocks it; "" = nothing
+	// CleanupReplicaGroups counts the replica groups that it still stores but no longer owns.
+	CleanupReplicaGroups int    `json:"cleanup_replica_groups"`
+	Error                string `json:"error"` // what blocks it; "" = nothing
 }
 
 // SafeToStop says whether a node can be stopped without losing a quorum.

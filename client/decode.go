@@ -184,7 +184,7 @@ func (s *objectScanner) receipt(r *api.Receipt) {
 		s.expect(`,"repaired":`)
 		r.Repaired = s.count()
 	}
-	s.expect(`,"standins":`)
+	s.expect(`,"fallbacks":`)
 	r.Fallbacks = s.count()
 	s.expect(`,"ring":`)
 	r.Ring = uint64(s.count())

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	readReceipt   = `"receipt":{"n":3,"required":2,"replied":2,"agreed":true,"repaired":0,"standins":0,"ring":12,"coordinator":"n1","region":"eu"}}` + "\n"
-	writeResponse = `{"bucket":"b","key":"é","context":"c","version":"00-1","content_type":"text/plain","expires":"2026-12-26T10:00:00.000000001Z","receipt":{"n":3,"required":2,"acked":3,"durable":2,"standins":1,"ring":1,"coordinator":"n1","region":""}}`
+	readReceipt   = `"receipt":{"n":3,"required":2,"replied":2,"agreed":true,"repaired":0,"fallbacks":0,"ring":12,"coordinator":"n1","region":"eu"}}` + "\n"
+	writeResponse = `{"bucket":"b","key":"é","context":"c","version":"00-1","content_type":"text/plain","expires":"2026-12-26T10:00:00.000000001Z","receipt":{"n":3,"required":2,"acked":3,"durable":2,"fallbacks":1,"ring":1,"coordinator":"n1","region":""}}`
 )
 
 // readResponse returns the response to a read. Each version is the text before its content type.

@@ -169,7 +169,7 @@ func (e *Error) isIdempotencyKeyRejected() bool {
 	if e.Code == api.CodeInvalidArgument {
 		return strings.HasPrefix(e.Detail, api.IdempotencyKeyDetail)
 	}
-	return e.Code == api.CodeOutcomeForgotten
+	return e.Code == api.CodeOutcomeExpired
 }
 
 // markUncertain adjusts the error of one attempt to describe the whole write, given that another

@@ -31,7 +31,7 @@ func TestIdempotentWriteRetries(t *testing.T) {
 		busy      = `{"code":"overloaded","outcome":"not_applied"}`
 		unclear   = `{"code":"quorum_timeout","outcome":"unknown"}`
 		taken     = `{"code":"precondition_failed","outcome":"not_applied"}`
-		forgotten = `{"code":"outcome_forgotten","outcome":"not_applied"}`
+		forgotten = `{"code":"outcome_expired","outcome":"not_applied"}`
 	)
 	for name, test := range map[string]struct {
 		options  Options
@@ -49,7 +49,7 @@ func TestIdempotentWriteRetries(t *testing.T) {
 		"changed since":         {Options{IfMatch: "17"}, []int{0, 412}, []string{"", taken}, api.CodePreconditionFailed, api.NotApplied},
 		"created since":         {Options{IfMatch: NoContext}, []int{0, 412}, []string{"", taken}, api.CodePreconditionFailed, api.Unknown},
 		"refused at once":       {Options{IfAbsent: true}, []int{412}, []string{taken}, api.CodePreconditionFailed, api.NotApplied},
-		"forgotten after a try": {Options{Once: true}, []int{504, 409}, []string{unclear, forgotten}, api.CodeOutcomeForgotten, api.Unknown},
+		"forgotten after a try": {Options{Once: true}, []int{504, 409}, []string{unclear, forgotten}, api.CodeOutcomeExpired, api.Unknown},
 		"without a name":        {Options{}, []int{0, 200}, []string{"", `{}`}, CodeNoAnswer, api.Unknown},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -243,7 +243,7 @@ func TestKeyChangesOnlyWhileNothingWasApplied(t *testing.T) {
 	})
 }
 
-const problemForgotten = `{"code":"outcome_forgotten","outcome":"not_applied"}`
+const problemExpired = `{"code":"outcome_expired","outcome":"not_applied"}`
 
 func TestWrongClockIsCorrected(t *testing.T) {
 	for _, skew := range []time.Duration{-time.Hour, time.Hour} {
@@ -257,7 +257,7 @@ func TestWrongClockIsCorrected(t *testing.T) {
 				case ahead > time.Second:
 					respond(400, `{"code":"invalid_argument","detail":"Idempotency-Key: in the future"}`)(w, r)
 				case ahead < -time.Second:
-					respond(409, problemForgotten)(w, r)
+					respond(409, problemExpired)(w, r)
 				default:
 					success(w, r)
 				}
@@ -272,7 +272,7 @@ func TestWrongClockIsCorrected(t *testing.T) {
 func TestRefusedKeyIsReplacedOnlyIfSafe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var requests atomic.Int64
-		forgetful := counted(&requests, respond(409, problemForgotten))
+		forgetful := counted(&requests, respond(409, problemExpired))
 		err := putOnce(t.Context(), cluster(t, forgetful))
 		assert.Equal(t, api.NotApplied, outcomeOf(err))
 		assert.Equal(t, int64(1+maxClockCorrections), requests.Load())
@@ -297,11 +297,11 @@ func TestSenderIsRetiredWhenTheClockIsSetBack(t *testing.T) {
 	})
 }
 
-func TestValueForgotten(t *testing.T) {
+func TestResultExpired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := cluster(t, respond(200, `{"context":"7","repeated":true,"value_forgotten":true}`))
+		c := cluster(t, respond(200, `{"context":"7","replayed":true,"result_expired":true}`))
 		object, err := c.With(Options{Once: true, ReturnValue: true}).Patch(t.Context(), "b", "k", nil)
-		if !errors.Is(err, ErrValueForgotten) || IsTemporary(err) || object == nil || object.Context != "7" {
+		if !errors.Is(err, ErrResultExpired) || IsTemporary(err) || object == nil || object.Context != "7" {
 			t.Errorf("got %+v, %v", object, err)
 		}
 	})

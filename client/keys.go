@@ -43,7 +43,7 @@ type Options struct {
 	Context string
 	// FullReceipt adds each replica's result to Object.Receipt.
 	FullReceipt bool
-	// ReturnValue makes writes return the resulting versions. See also ErrValueForgotten.
+	// ReturnValue makes writes return the resulting versions. See also ErrResultExpired.
 	ReturnValue bool
 
 	// IfAbsent and IfMatch are conditions for writes in linearizable buckets: the key must not
@@ -129,8 +129,8 @@ func (c *Client) sendKeyRequest(ctx context.Context, r Request) (*api.Object, er
 		return nil, err
 	}
 	c.session.remember(r.Path, object.Context)
-	if object.ValueForgotten {
-		return object, ErrValueForgotten
+	if object.ResultExpired {
+		return object, ErrResultExpired
 	}
 	return object, nil
 }

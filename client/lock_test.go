@@ -83,7 +83,7 @@ func (s *register) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	key := r.Header.Get("Idempotency-Key")
 	if revision, ok := s.applied[key]; ok {
-		fmt.Fprintf(w, `{"context":"%d","repeated":true}`, revision)
+		fmt.Fprintf(w, `{"context":"%d","replayed":true}`, revision)
 		return
 	}
 	if match := r.Header.Get("If-Match"); match != "" && match != fmt.Sprintf(`"%d"`, s.revision) ||

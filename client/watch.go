@@ -58,7 +58,7 @@ func (c *Client) Watch(ctx context.Context, bucket, prefix string) iter.Seq2[*ap
 			var e *Error
 			switch {
 			case errors.Is(err, errUndecodable), errors.Is(err, errListingRejected):
-				w.mark = "" // reading all keys recovers what was missed
+				w.resumeToken = "" // reading all keys recovers what was missed
 				if !yield(nil, err) {
 					return
 				}
@@ -96,10 +96,10 @@ type watcher struct {
 	prefix string
 	yield  func(*api.Object, error) bool
 
-	known    map[api.Key]uint64 // for each existing key, a hash of the state that was yielded last
-	seed     maphash.Seed
-	mark     string // the resume position; "" means that all keys must be read
-	received bool   // the current stream has delivered a line
+	known       map[api.Key]uint64 // for each existing key, a hash of the state that was yielded last
+	seed        maphash.Seed
+	resumeToken string // the resume position; "" means that all keys must be read
+	received    bool   // the current stream has delivered a line
 }
 
 // consumeStream opens one stream, and yields its changes until it ends.
@@ -108,7 +108,7 @@ func (w *watcher) consumeStream(ctx context.Context) error {
 	defer cancel()
 	silent := time.AfterFunc(watchIdleTimeout, cancel)
 	defer silent.Stop()
-	query := url.Values{"since": {w.mark}}
+	query := url.Values{"since": {w.resumeToken}}
 	setUnlessEmpty(query, "prefix", w.prefix)
 	if w.options.R != "" {
 		query.Set("r", w.options.R)
@@ -126,13 +126,13 @@ func (w *watcher) consumeStream(ctx context.Context) error {
 				return fmt.Errorf("%w: %w", errUndecodable, err)
 			}
 			if event.Reset {
-				w.mark = ""
+				w.resumeToken = ""
 				if err := w.resyncAllKeys(ctx); err != nil {
 					w.received = false
 					return err
 				}
 			}
-			w.mark = cmp.Or(event.Mark, w.mark)
+			w.resumeToken = cmp.Or(event.ResumeToken, w.resumeToken)
 			if event.Key == "" {
 				return nil
 			}

@@ -48,15 +48,15 @@ func TestWatchResumes(t *testing.T) {
 	answers := []answer{
 		{
 			lines: []string{
-				`{"reset":true,"mark":"1"}`, entry("b", "b2", "2"), entry("b", "b2", "2"),
-				entry("never", "n", ""), `{"mark":"2"}`, entry("c", "c1", "3"),
+				`{"reset":true,"resume_token":"1"}`, entry("b", "b2", "2"), entry("b", "b2", "2"),
+				entry("never", "n", ""), `{"resume_token":"2"}`, entry("c", "c1", "3"),
 			},
 			keys: []string{entry("a", "a1", "1"), entry("b", "b1", "1")},
 		},
-		{since: "2", lines: []string{entry("c", "c1", "3"), entry("a", "a1", ""), `{"mark":"3"}`}},
+		{since: "2", lines: []string{entry("c", "c1", "3"), entry("a", "a1", ""), `{"resume_token":"3"}`}},
 		{since: "3", status: 503},
 		{
-			since: "3", lines: []string{`{"reset":true,"mark":"9"}`, entry("d", "d1", "4")},
+			since: "3", lines: []string{`{"reset":true,"resume_token":"9"}`, entry("d", "d1", "4")},
 			keys: []string{entry("b", "b3", "5")},
 		},
 		{since: "9", status: 403},
@@ -119,7 +119,7 @@ func TestWatchLeavesAFrozenNode(t *testing.T) {
 						`{"value":1,"content_type":"application/json"}]}]}`)
 					return
 				}
-				io.WriteString(w, `{"reset":true,"mark":"1"}`+"\n")
+				io.WriteString(w, `{"reset":true,"resume_token":"1"}`+"\n")
 			})}
 		var serving sync.WaitGroup
 		serving.Go(func() { _ = server.Serve(pipes) })
@@ -153,7 +153,7 @@ func TestWatchLeavesAFrozenNode(t *testing.T) {
 
 func TestWatchReportsUndecodableLines(t *testing.T) {
 	brokenOff := func(w http.ResponseWriter, _ *http.Request) {
-		io.WriteString(w, `{"mark":"1"}`+"\n"+`{"key":"a","val`)
+		io.WriteString(w, `{"resume_token":"1"}`+"\n"+`{"key":"a","val`)
 		w.(http.Flusher).Flush()
 		panic(http.ErrAbortHandler)
 	}
@@ -164,7 +164,7 @@ func TestWatchReportsUndecodableLines(t *testing.T) {
 	}{
 		"invalid line":    {respond(200, `{"key":"a","val`+"\n"), "error"},
 		"incomplete line": {brokenOff, "a=1"},
-		"end of stream":   {respond(200, `{"mark":"1"}`+"\n"), "a=1"},
+		"end of stream":   {respond(200, `{"resume_token":"1"}`+"\n"), "a=1"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			for o, err := range cluster(t, test.first, healthy).Watch(t.Context(), "b", "") {
@@ -184,7 +184,7 @@ func TestWatchSurvivesDropDuringListing(t *testing.T) {
 		switch {
 		case r.URL.Path == "/v1/watch/b":
 			streams++
-			io.WriteString(w, `{"reset":true,"mark":"1"}`+"\n")
+			io.WriteString(w, `{"reset":true,"resume_token":"1"}`+"\n")
 		case streams > 1:
 			io.WriteString(w, `{"keys":[]}`)
 		case r.URL.Query().Has("cursor"):

@@ -144,7 +144,7 @@ func TestDeadlinePassesWhileTheBodyArrives(t *testing.T) {
 func TestStreamsEndAtTheDeadline(t *testing.T) {
 	for target, want := range map[string]string{
 		"POST /v1/repair": `"error":"the request's deadline has passed","done":true`,
-		"GET /v1/watch/b": `"mark"`,
+		"GET /v1/watch/b": `"resume_token"`,
 	} {
 		t.Run(target, func(t *testing.T) {
 			f := newReplica(t)

@@ -287,7 +287,7 @@ func (f *replica) change(key ring.Key, v request.Value, o quorum.WriteOptions) (
 	}
 	if errors.Is(err, register.ErrForgotten) {
 		err = &request.Error{
-			Code: api.CodeOutcomeForgotten, Detail: "forgotten", Outcome: api.NotApplied,
+			Code: api.CodeOutcomeExpired, Detail: "forgotten", Outcome: api.NotApplied,
 		}
 	}
 	err = cmp.Or(err, result.Err)
@@ -309,7 +309,7 @@ func (f *replica) change(key ring.Key, v request.Value, o quorum.WriteOptions) (
 	}
 	out := quorum.WriteResult{
 		Context: revision, Dot: object.Siblings[0].Dot, Expiry: object.Siblings[0].Expiry,
-		Repeated: result.Replayed, Receipt: f.full(f.receipt(2), o.FullReceipt),
+		Replayed: result.Replayed, Receipt: f.full(f.receipt(2), o.FullReceipt),
 	}
 	if o.ReturnValue {
 		out.Object = object
@@ -622,12 +622,12 @@ func (f *replica) Tombstones() api.Tombstones {
 	return api.Tombstones{
 		TombstonesSummary: api.TombstonesSummary{
 			Waiting: 5, OldestS: 90,
-			Blocker: "n3 is not alive",
+			BlockedBy: "n3 is not alive",
 		},
 		Collected: 11, Refused: 1,
 		Partitions: []api.TombstonesPartition{
 			{Partition: 3, N: 3, WatermarkS: &age, TombstonesSummary: api.TombstonesSummary{
-				Waiting: 5, OldestS: 90, Blocker: "n3 is not alive",
+				Waiting: 5, OldestS: 90, BlockedBy: "n3 is not alive",
 			}},
 		},
 	}

@@ -188,7 +188,7 @@ func TestRingShowsAChange(t *testing.T) {
 	r.progress = &api.RingProgress{
 		Ring: 2, Phase: "transferring", SinceS: 3, Adds: []string{"n4"}, Removes: []string{},
 		Lost:     []string{},
-		WaitsFor: []string{}, BytesDone: 10, BytesTotal: 100, Rate: 7, LeftS: &left,
+		WaitsFor: []string{}, BytesDone: 10, BytesTotal: 100, Rate: 7, RemainingS: &left,
 		Nodes: []api.NodeProgress{
 			{Name: "n4", ID: strings.Repeat("4", 32), State: "joining", Health: "alive", Ring: 2, ReplicaGroupsLeft: 5, ReplicaGroups: 12},
 		},
@@ -202,7 +202,7 @@ func TestRingShowsAChange(t *testing.T) {
 	}
 	require.NoError(t, json.Unmarshal([]byte(body), &got))
 	if got.Ring != 2 || got.Phase != "transferring" || got.Change == nil || got.Change.Removes == nil ||
-		got.Change.WaitsFor == nil || *got.Change.LeftS != left {
+		got.Change.WaitsFor == nil || *got.Change.RemainingS != left {
 		t.Errorf("got %s", body)
 	}
 	moved := 0

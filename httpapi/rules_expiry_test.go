@@ -137,7 +137,7 @@ func (c *client) testExpiredValues() {
 // testSloppyQuorum requests a sloppy quorum while all owners are up, so no fallback replica is
 // used.
 func testSloppyQuorum(c *client) {
-	bucket := fresh("standins-")
+	bucket := fresh("fallbacks-")
 	path := "/v1/kv/" + bucket + "/k"
 	if a := c.at(0, put("/v1/buckets/"+bucket, `{"sloppy":true}`)); a.Status != 200 {
 		c.t.Fatalf("set sloppy: %d %s", a.Status, a.Body)
@@ -151,7 +151,7 @@ func testSloppyQuorum(c *client) {
 			c.want(200, del(path+query)),
 		} {
 			r := c.decode(a).Receipt
-			assert.Zero(c.t, r.Standins, query)
+			assert.Zero(c.t, r.Fallbacks, query)
 			assert.GreaterOrEqual(c.t, r.Replied+r.Acked, r.Required, query)
 			for _, replica := range r.Replicas {
 				if replica.Role != "owner" {

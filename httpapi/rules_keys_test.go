@@ -46,7 +46,7 @@ func (v version) bytes() (string, bool) {
 }
 
 type answer struct {
-	Repeated bool
+	Replayed bool
 	Bucket   string
 	Key      key
 	Context  string
@@ -56,11 +56,11 @@ type answer struct {
 }
 
 type receipt struct {
-	N, Required, Acked, Durable, Replied, Repaired, Standins int
-	Agreed                                                   bool
-	Ring                                                     uint64
-	Coordinator                                              string
-	Replicas                                                 []struct {
+	N, Required, Acked, Durable, Replied, Repaired, Fallbacks int
+	Agreed                                                    bool
+	Ring                                                      uint64
+	Coordinator                                               string
+	Replicas                                                  []struct {
 		Node, Zone, Role, Error string
 		OK, Durable             bool
 		MS                      float64

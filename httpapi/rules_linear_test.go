@@ -203,8 +203,8 @@ func testRepeatedRequests(c *client) {
 	} {
 		first := c.decode(c.want(200, patch(path, `{"n":{"$add":1}}`, "Idempotency-Key", id)))
 		again := c.decode(c.want(200, patch(path, `{"n":{"$add":1}}`, "Idempotency-Key", id)))
-		assert.False(c.t, first.Repeated, id)
-		assert.True(c.t, again.Repeated, id)
+		assert.False(c.t, first.Replayed, id)
+		assert.True(c.t, again.Replayed, id)
 		assert.Equal(c.t, first.Context, again.Context, id)
 		c.holds(path, fmt.Sprintf(`{"n":%d}`, i+1))
 	}
@@ -212,7 +212,7 @@ func testRepeatedRequests(c *client) {
 	old, next := "web3-8/"+requestID(time.Now().Add(-time.Second)), "web3-8/"+requestID(time.Now())
 	c.want(200, patch(path, `{"n":{"$add":1}}`, "Idempotency-Key", next))
 	a := c.want(409, patch(path, `{"n":{"$add":1}}`, "Idempotency-Key", old))
-	if !strings.Contains(string(a.Body), `"outcome_forgotten"`) {
+	if !strings.Contains(string(a.Body), `"outcome_expired"`) {
 		c.t.Errorf("got %s", a.Body)
 	}
 	// On a retry, a condition that was met by the first attempt is not evaluated again.

@@ -97,7 +97,7 @@ func testReceipts(c *client) {
 	assert.Equal(c.t, 2, w.Required, "receipt of a write")
 	assert.GreaterOrEqual(c.t, w.Acked, 2, "receipt of a write")
 	assert.GreaterOrEqual(c.t, w.Durable, 2, "receipt of a write")
-	assert.Zero(c.t, w.Standins, "receipt of a write")
+	assert.Zero(c.t, w.Fallbacks, "receipt of a write")
 	assert.NotZero(c.t, w.Ring, "receipt of a write")
 	assert.NotEmpty(c.t, w.Coordinator, "receipt of a write")
 	assert.GreaterOrEqual(c.t, len(w.Replicas), 2, "receipt of a write")

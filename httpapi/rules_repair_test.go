@@ -130,7 +130,7 @@ func testTombstones(c *client) {
 	for node := range c.nodes {
 		var v struct {
 			Waiting    *int64
-			Blocker    *string
+			BlockedBy  *string `json:"blocked_by"`
 			Partitions []struct{ Partition, N, Waiting int }
 		}
 		a := c.at(node, get("/v1/tombstones"))
@@ -138,7 +138,7 @@ func testTombstones(c *client) {
 		require.NoError(c.t, err, "/v1/tombstones")
 		require.Equal(c.t, 200, a.Status, "/v1/tombstones")
 		require.NotNil(c.t, v.Waiting, "/v1/tombstones")
-		require.NotNil(c.t, v.Blocker, "/v1/tombstones")
+		require.NotNil(c.t, v.BlockedBy, "/v1/tombstones")
 		require.NotNil(c.t, v.Partitions, "/v1/tombstones")
 		var sum int64
 		for _, p := range v.Partitions {

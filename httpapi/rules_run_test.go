@@ -8,7 +8,7 @@ import (
 // pipelinedGroups are the groups of rules about single keys, which also run over a pipeline.
 var pipelinedGroups = []string{
 	"keys", "key limits", "buckets in paths", "value forms", "content types", "ranges", "contexts",
-	"siblings", "sessions", "parameters", "receipts", "stand-ins", "conditions",
+	"siblings", "sessions", "parameters", "receipts", "fallbacks", "conditions",
 	"linearizable", "conditions of writes", "repeated requests", "deletes", "pretty",
 }
 
@@ -43,7 +43,7 @@ func Rules(t *testing.T, nodes []string, maxValue int) {
 		{"mistyped requests", testMistypedRequests},
 		{"context of a missing key", testContextOfMissingKey},
 		{"receipts", testReceipts},
-		{"stand-ins", testSloppyQuorum},
+		{"fallbacks", testSloppyQuorum},
 		{"expiry", testExpiry},
 		{"conditions", testConditions},
 		{"linearizable", testLinearizable},

@@ -14,13 +14,13 @@ import (
 
 // watched is one line of a watch stream.
 type watched struct {
-	Bucket   string
-	Key      key
-	Values   []json.RawMessage
-	Reset    bool
-	Mark     string
-	Told     float64
-	Settings uint64
+	Bucket      string
+	Key         key
+	Values      []json.RawMessage
+	Reset       bool
+	ResumeToken string `json:"resume_token"`
+	Told        float64
+	Settings    uint64
 }
 
 // watchOnce watches a bucket through one node for half a second, and calls during in that time.
@@ -58,33 +58,33 @@ func testWatching(c *client) {
 		write("others", "3")
 		other.want(200, del(path+"/room%2F1"))
 	})
-	if !lines[0].Reset || lines[0].Mark == "" {
+	if !lines[0].Reset || lines[0].ResumeToken == "" {
 		c.t.Errorf("the stream begins with %+v", lines[0])
 	}
-	last, mark := map[string]string{}, ""
+	last, token := map[string]string{}, ""
 	for _, line := range lines[1:] {
-		if line.Mark != "" {
-			mark = line.Mark
+		if line.ResumeToken != "" {
+			token = line.ResumeToken
 		} else {
 			last[string(line.Key)] = fmt.Sprintf("%s", line.Values)
 		}
 	}
 	if len(last) != 2 || last["room/1"] != "[]" || !strings.Contains(last["room/2"], `"two"`) ||
-		mark == "" {
-		c.t.Errorf("got %q and the mark %q", last, mark)
+		token == "" {
+		c.t.Errorf("got %q and the token %q", last, token)
 	}
 
 	write("room%2F3", "3")
 	time.Sleep(300 * time.Millisecond) // heard by now
-	lines = c.watchOnce(0, stream+"&since="+mark, func() {})
+	lines = c.watchOnce(0, stream+"&since="+token, func() {})
 	if len(lines) == 0 || lines[0].Reset || !slices.ContainsFunc(lines, func(w watched) bool {
 		return w.Key == "room/3"
 	}) {
-		c.t.Errorf("from a mark: got %+v", lines)
+		c.t.Errorf("from a token: got %+v", lines)
 	}
 	lines = c.watchOnce(0, stream+"&since=x%22%0A-0", func() {})
 	if !lines[0].Reset {
-		c.t.Errorf("from no mark of this node: got %+v", lines)
+		c.t.Errorf("from no token of this node: got %+v", lines)
 	}
 	lines = c.watchOnce(0, stream+"&consistency=local", func() { write("room%2F4", "4") })
 	if !slices.ContainsFunc(lines, func(w watched) bool { return w.Key == "room/4" }) {
@@ -94,7 +94,7 @@ func testWatching(c *client) {
 	events := c.at(0, get(stream+"&wait=50ms", "Accept", "text/event-stream"))
 	c.untouched = false
 	if kind := events.Header.Get("Content-Type"); kind != "text/event-stream" ||
-		!strings.HasPrefix(string(events.Body), `data: {"reset":true,"mark":"`) ||
+		!strings.HasPrefix(string(events.Body), `data: {"reset":true,"resume_token":"`) ||
 		!strings.Contains(string(events.Body), "}\nid: ") {
 		c.t.Errorf("events: got %s %q", kind, events.Body)
 	}

@@ -20,7 +20,7 @@ var shapes = []struct {
 	schemas string
 }{
 	{api.Receipt{}, "ReadReceipt WriteReceipt"},
-	{api.Object{}, "Read Written"},
+	{api.Object{}, "ReadResult WriteResult"},
 	{api.ReplicaReceipt{}, "ReplicaReceipt"},
 	{api.Bucket{}, "Bucket"},
 	{api.Bucket{}, "BucketChange"},
@@ -28,8 +28,8 @@ var shapes = []struct {
 	{api.Cluster{}, "Cluster"},
 	{api.LastBackup{}, "LastBackup"},
 	{api.Node{}, "Node"},
-	{api.Verdict{}, "Verdict"},
-	{api.HistoryPoint{}, "Moment"},
+	{api.ClusterHealth{}, "ClusterHealth"},
+	{api.HistoryPoint{}, "HistoryPoint"},
 	{api.NodeHistory{}, "NodeHistory"},
 	{api.History{}, "History"},
 	{api.Advice{}, "Advice"},
@@ -38,22 +38,22 @@ var shapes = []struct {
 	{api.Hints{}, "Hints"},
 	{api.Tombstones{}, "Tombstones"},
 	{api.RepairProgress{}, "RepairProgress"},
-	{api.BulkDeleteProgress{}, "Emptied"},
+	{api.BulkDeleteProgress{}, "BulkDeleteProgress"},
 	{api.Ring{}, "Ring"},
 	{api.RingChange{}, "RingChange"},
-	{api.RingLimitResult{}, "RingLimited"},
+	{api.RingLimitResult{}, "RingLimitResult"},
 	{api.SafeToStop{}, "Safety"},
 	{api.Users{}, "Users"},
 	{api.User{}, "User"},
 	{api.UserChange{}, "UserChange"},
-	{api.WatchEvent{}, "Watched"},
+	{api.WatchEvent{}, "WatchEvent"},
 	{api.ReadOnly{}, "ReadOnly"},
 	{api.Problem{}, "Problem"},
 }
 
 // apart lists the schemas without a matching struct: strings, documents with one field, and those
 // with custom encodings in package api.
-const apart = "Context Key TextKey BinaryKey Value Version Page PageEntry BatchOperation BatchResult BatchRead BatchWritten HintsChange LossAcceptance RingLimit NewPassword BackupEnd ReadOnlyChange"
+const apart = "Context Key TextKey BinaryKey Value Version Page PageEntry BatchOperation BatchResult BatchReadResult BatchWriteResult HintsChange LossAcceptance RingLimit NewPassword BackupEnd ReadOnlyChange"
 
 // The schemas of the OpenAPI document match the types of package api: the same fields, of the same
 // kinds, and the same ones optional.

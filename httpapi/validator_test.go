@@ -15,7 +15,7 @@ func TestValidatorCatches(t *testing.T) {
 	const read = `{"bucket":"b","key":"k","context":"AAAA","values":[{"value":1,` +
 		`"content_type":"application/json","modified":"2026-11-21T10:00:00.123456789Z",` +
 		`"version":"00000000000000a1-1"}],"receipt":{"n":3,"required":2,"replied":2,"agreed":true,` +
-		`"repaired":0,"standins":0,"ring":1,"coordinator":"n1","region":"default"}}`
+		`"repaired":0,"fallbacks":0,"ring":1,"coordinator":"n1","region":"default"}}`
 	const problem = `{"type":"/problems/key_not_found","title":"t","status":404,"detail":"d",` +
 		`"code":"key_not_found"}`
 	headers := http.Header{

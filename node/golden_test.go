@@ -357,7 +357,7 @@ func (a *apiTest) wantGoldenClientState(facts *goldenFacts) {
 	a.ok("n2", http.MethodPut, "kv/plain/siblings", `"third"`, "Rondo-Context", facts.SiblingContext)
 	a.wantVersions("n3", "plain/siblings", `application/json "third" | application/json "second" until 2009-12-29`)
 
-	if got := a.addToGoldenCounter(facts.IdempotencyKey); !got.Repeated || got.value() != `{"n":2}` {
+	if got := a.addToGoldenCounter(facts.IdempotencyKey); !got.Replayed || got.value() != `{"n":2}` {
 		t.Errorf("a repeated addition returns %s", got.Body)
 	}
 	a.ok("n2", http.MethodPut, "kv/registers/counter", `{"n":3}`, "If-Match", facts.Revision)

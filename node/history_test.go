@@ -11,7 +11,7 @@ import (
 )
 
 // Every node learns that a peer's disk is full, and reports the cluster as unhealthy.
-func TestVerdictOnAFullDisk(t *testing.T) {
+func TestHealthOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.start("n1")
@@ -19,12 +19,12 @@ func TestVerdictOnAFullDisk(t *testing.T) {
 	c.reserve = 1 << 60 // more than any volume has
 	c.start("n3")
 	c.awaitReady()
-	var v api.Verdict
+	var v api.ClusterHealth
 	c.await(30*time.Second, "degraded", func() bool {
-		v = api.Verdict{}
-		return c.get(c.url("n1")+"/v1/cluster/verdict", &v) == 200 && len(v.FullDisks) > 0
+		v = api.ClusterHealth{}
+		return c.get(c.url("n1")+"/v1/cluster/health", &v) == 200 && len(v.FullDisks) > 0
 	})
-	assert.Equal(t, "degraded", v.State)
+	assert.Equal(t, "degraded", v.Status)
 	assert.Equal(t, []string{"n3"}, v.FullDisks)
 }
 

@@ -27,12 +27,12 @@ func TestReplayReturnsTheOriginalResult(t *testing.T) {
 		draw(uuidAt(time.Now()))
 		again := draw(ann)
 		assert.Equal(t, `{"n":1}`, again.value(), "replay")
-		assert.True(t, again.Repeated, "replay")
+		assert.True(t, again.Replayed, "replay")
 
 		time.Sleep(61 * time.Second)
 		draw(uuidAt(time.Now()))
 		again = draw(ann)
-		assert.True(t, again.ValueForgotten, "late replay")
+		assert.True(t, again.ResultExpired, "late replay")
 		assert.Nil(t, again.Values, "late replay")
 		a.wantValue("n2", "kv/b/invoice", `{"n":3}`)
 

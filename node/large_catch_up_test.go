@@ -83,8 +83,8 @@ func checkReadsAfterAbsences(t *testing.T, nodes int) {
 				if stale > 0 {
 					t.Errorf("%d reads are stale", stale)
 				}
-				v := c.verdict()
-				assert.Equal(t, "degraded", v.State, "while %s is catching up", away.name)
+				v := c.health()
+				assert.Equal(t, "degraded", v.Status, "while %s is catching up", away.name)
 				assert.Equal(t, []string{away.name}, v.CatchingUp, "while %s is catching up", away.name)
 				if _, metrics := c.askNode(away, "GET", "/metrics", ""); strings.Contains(metrics, "\nrondo_catching_up_partitions 0\n") {
 					t.Error("the metric is 0")
@@ -108,7 +108,7 @@ func checkReadsAfterAbsences(t *testing.T, nodes int) {
 // Neither a restart of all nodes nor continuous writes keep a node catching up.
 func TestCatchingUpEnds(t *testing.T) {
 	inClusterOf(t, 3, func(t *testing.T, c *large) {
-		if v := c.verdict(); v.State != "healthy" {
+		if v := c.health(); v.Status != "healthy" {
 			t.Errorf("a new cluster: %s", v.Message)
 		}
 		c.each("PUT", 20)
@@ -120,7 +120,7 @@ func TestCatchingUpEnds(t *testing.T) {
 		}
 		require.NoError(t, c.awaitConverged(time.Minute))
 		deadline := time.Now().Add(10 * time.Second)
-		for v := c.verdict(); v.State != "healthy"; v = c.verdict() {
+		for v := c.health(); v.Status != "healthy"; v = c.health() {
 			if time.Now().After(deadline) {
 				t.Fatal(v.Message)
 			}
@@ -129,10 +129,10 @@ func TestCatchingUpEnds(t *testing.T) {
 	})
 }
 
-// verdict returns the health summary of n1.
-func (c *large) verdict() (v api.Verdict) {
+// health returns the health summary of n1.
+func (c *large) health() (v api.ClusterHealth) {
 	c.t.Helper()
-	_, answer := c.ask("GET", "/v1/cluster/verdict", "")
+	_, answer := c.ask("GET", "/v1/cluster/health", "")
 	require.NoError(c.t, json.Unmarshal([]byte(answer), &v))
 	return v
 }
@@ -140,7 +140,7 @@ func (c *large) verdict() (v api.Verdict) {
 func (c *large) awaitHealthy() {
 	c.t.Helper()
 	c.eventually(15*time.Second, func() string {
-		if v := c.verdict(); v.State != "healthy" {
+		if v := c.health(); v.Status != "healthy" {
 			return v.Message
 		}
 		return ""

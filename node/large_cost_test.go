@@ -94,7 +94,7 @@ func TestLargeMetricSeries(t *testing.T) {
 		c.each("GET", 20)
 		worstCase := newMetrics()
 		for _, peer := range c.hosts[1:c.nodes] {
-			for _, class := range []string{"read", "write", "coordinate", "bundle", "list", "standin", "batch", "reads", "prepare"} {
+			for _, class := range []string{"read", "write", "coordinate", "forwarded_batch", "list", "fallback", "write_batch", "read_batch", "prepare"} {
 				for _, outcome := range []string{"ok", "timeout", "unreachable", "overloaded", "error"} {
 					worstCase.PeerCall(peer.id, class, outcome, time.Millisecond)
 				}

@@ -57,7 +57,7 @@ func (c *large) awaitMembers(hosts []*simHost) {
 func (c *large) checkNoRemoval(reason string) {
 	c.t.Helper()
 	version := c.newestRing().Version()
-	c.awaitAnswer(c.hosts[0], "/v1/cluster/verdict", "will not be removed automatically: "+reason)
+	c.awaitAnswer(c.hosts[0], "/v1/cluster/health", "will not be removed automatically: "+reason)
 	time.Sleep(largeAutoRemove + 10*time.Second)
 	if l := c.newestRing(); l.Version() != version {
 		c.t.Fatalf("the ring has changed: %s", c.describeRing(l))
@@ -97,7 +97,7 @@ func TestLargeDeadMemberIsRemoved(t *testing.T) {
 			require.NoError(t, c.boot(h))
 		}
 		announcement := dead.name + " will be removed in "
-		c.awaitAnswer(c.hosts[0], "/v1/cluster/verdict", announcement)
+		c.awaitAnswer(c.hosts[0], "/v1/cluster/health", announcement)
 		c.awaitAnswer(fresh, "/readyz", announcement)
 		c.each("DELETE", 30)
 
@@ -160,7 +160,7 @@ func TestLargeZoneOutageRemovesNoMember(t *testing.T) {
 		for _, h := range zone[1:] {
 			require.NoError(t, c.boot(h))
 		}
-		c.awaitAnswer(c.hosts[0], "/v1/cluster/verdict", zone[0].name+" will be removed in ")
+		c.awaitAnswer(c.hosts[0], "/v1/cluster/health", zone[0].name+" will be removed in ")
 		time.Sleep(largeAutoRemove / 3)
 		if l := c.newestRing(); l.Version() != 1 {
 			t.Errorf("the ring has changed: %s", c.describeRing(l))

@@ -77,7 +77,7 @@ var clusterMetrics = []metrics.Definition{
 	metrics.Membership.Gauge("rondo_auto_removal_blocked", "1 if dead members will not be removed automatically, else 0. rondo status says why."),
 	metrics.Membership.Gauge("rondo_auto_removed_members", "Members that were removed automatically, and whose place no node has taken. Any ring change by an operator resets it."),
 	metrics.Membership.Gauge("rondo_ring_conflict", "1 if this node has met another ring with the same cluster name within the last minute, or is superseded by one, else 0."),
-	metrics.RingChanges.Counter("rondo_ring_alarms_total", "Safety violations: two different rings with the same version (split brain), or agreement on an invalid ring. The rings are not merged. This must never happen: investigate at once."),
+	metrics.RingChanges.Counter("rondo_ring_safety_violations_total", "Safety violations: two different rings with the same version (split brain), or agreement on an invalid ring. The rings are not merged. This must never happen: investigate at once."),
 	metrics.Regions.Gauge("rondo_fenced", "1 if a forced failover has excluded this node from the cluster, else 0."),
 }
 
@@ -96,7 +96,7 @@ func (in *instance) sendClusterMetrics(send metrics.SampleFunc) {
 	send("rondo_gossip_refused_nodes_total", gossip.Refused.Load()+gossip.OtherCluster.Load())
 	send("rondo_gossip_packet_bytes_total", gossip.PacketBytes.Load())
 	send("rondo_ring_conflict", cluster.Conflict != nil)
-	send("rondo_ring_alarms_total", gossip.LayoutAlarms.Load()+in.topology.SafetyViolations())
+	send("rondo_ring_safety_violations_total", gossip.LayoutAlarms.Load()+in.topology.SafetyViolations())
 
 	type memberKind struct{ health, state string }
 	counts := map[memberKind]int{}
@@ -117,10 +117,10 @@ func (in *instance) sendClusterMetrics(send metrics.SampleFunc) {
 
 // sendRemovalMetrics sends the state of automatic removal. layout and removal may be nil.
 func sendRemovalMetrics(send metrics.SampleFunc, layout *ring.Layout, removal *api.AutoRemoval) {
-	if removal != nil && removal.InS != nil {
-		send("rondo_auto_removal_seconds", *removal.InS)
+	if removal != nil && removal.RemainingS != nil {
+		send("rondo_auto_removal_seconds", *removal.RemainingS)
 	}
-	send("rondo_auto_removal_blocked", removal != nil && removal.InS == nil)
+	send("rondo_auto_removal_blocked", removal != nil && removal.RemainingS == nil)
 	vacancies := 0
 	if layout != nil {
 		for _, region := range layout.Regions() {
@@ -182,7 +182,7 @@ func sendRingMetrics(send metrics.SampleFunc, layout *ring.Layout, change *api.R
 	send("rondo_ring_pending_replica_groups", own.ReplicaGroupsLeft)
 	send("rondo_ring_received_bytes_total", own.Received)
 	send("rondo_ring_transfer_limit_bytes", change.Limit)
-	send("rondo_ring_cleanup_replica_groups", own.Leftovers)
+	send("rondo_ring_cleanup_replica_groups", own.CleanupReplicaGroups)
 	send("rondo_ring_acked_version", own.Acked)
 	send("rondo_ring_synced_version", own.Synced)
 	send("rondo_ring_retired_version", own.Retired)
@@ -221,7 +221,7 @@ var storeMetrics = []metrics.Definition{
 	metrics.Storage.Counter("rondo_store_corrupt_objects_total", "Reads that found a corrupt object. Corrupt objects are never served."),
 	metrics.Storage.Gauge("rondo_store_damaged", "1 if the store has lost data that has not yet been restored from other replicas, else 0."),
 	metrics.Storage.Gauge("rondo_store_unclean_start", "1 if the previous shutdown was not clean, else 0."),
-	metrics.Storage.Gauge("rondo_store_lenient_start", "1 if corrupt records were dropped at startup, else 0."),
+	metrics.Storage.Gauge("rondo_store_salvaged", "1 if corrupt records were dropped at startup, else 0."),
 	metrics.Storage.Gauge("rondo_store_disk_bytes", "Size of tables and journals on disk."),
 	metrics.Storage.Gauge("rondo_store_cache_bytes", "Memory used by the object cache."),
 	metrics.Storage.Gauge("rondo_store_cache_entries", "Objects in the object cache."),
@@ -244,7 +244,7 @@ func sendStoreMetrics(send metrics.SampleFunc, stats storage.Stats, reopened map
 	send("rondo_store_corrupt_objects_total", stats.CorruptObjects)
 	send("rondo_store_damaged", stats.DataLoss != "")
 	send("rondo_store_unclean_start", stats.UncleanStart)
-	send("rondo_store_lenient_start", stats.SkippedRecords)
+	send("rondo_store_salvaged", stats.SkippedRecords)
 	send("rondo_store_disk_bytes", stats.DiskBytes)
 	send("rondo_store_cache_bytes", stats.CacheBytes)
 	send("rondo_store_cache_entries", stats.CacheEntries)
@@ -395,5 +395,5 @@ func sendRepairMetrics(send metrics.SampleFunc, repair api.Repair, tombstones ap
 	send("rondo_tombstones_oldest_seconds", tombstones.OldestS)
 	send("rondo_tombstones_collected_total", tombstones.Collected)
 	send("rondo_tombstones_refused_total", tombstones.Refused)
-	send("rondo_tombstones_blocked", tombstones.Blocker != "")
+	send("rondo_tombstones_blocked", tombstones.BlockedBy != "")
 }

@@ -126,7 +126,7 @@ func TestRingMetrics(t *testing.T) {
 			SinceS: 3.5, Limit: 4096, WaitsFor: []string{"n2: 5 partitions"},
 			Nodes: []api.NodeProgress{
 				{ID: other, ReplicaGroupsLeft: 99, Received: 99},
-				{ID: self, ReplicaGroupsLeft: 5, Received: 700, Leftovers: 2, Acked: 11, Synced: 12, Retired: 13},
+				{ID: self, ReplicaGroupsLeft: 5, Received: 700, CleanupReplicaGroups: 2, Acked: 11, Synced: 12, Retired: 13},
 			},
 		}, "[1 3.5 5 700 4096 2 11 12 13 1]"},
 	} {

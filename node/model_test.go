@@ -802,12 +802,12 @@ func (r *modelRun) replay() {
 	}
 	first := pick(r.random, r.replays...)
 	var again api.Object
-	if status := r.send(first.request, &again); status != http.StatusOK || !again.Repeated {
+	if status := r.send(first.request, &again); status != http.StatusOK || !again.Replayed {
 		r.failf("replay: status %d, %s", status, again.Raw)
 	}
 	sameValues := slices.Equal(describeValues(again.Values), describeValues(first.answer.Values))
-	saysForgotten := again.Values == nil && strings.Contains(string(again.Raw), `"value_forgotten":true`)
-	if again.Context != first.answer.Context || !again.Expires.Equal(first.answer.Expires) || !sameValues && !saysForgotten {
+	saysExpired := again.Values == nil && strings.Contains(string(again.Raw), `"result_expired":true`)
+	if again.Context != first.answer.Context || !again.Expires.Equal(first.answer.Expires) || !sameValues && !saysExpired {
 		r.failf("replay: got %.900s, first %.900s", again.Raw, first.answer.Raw)
 	}
 }

@@ -249,10 +249,10 @@ func (in *instance) buildRepairer() {
 		Absences:     in.members.Absences,
 		SaveUnmerged: in.saveUnmerged,
 		OnRollback:   in.store.MarkRolledBack,
-		NoExchange:   in.config.isRepairTaskDisabled("exchange"),
+		NoExchange:   in.config.isRepairTaskDisabled("anti-entropy"),
 		NoHints:      in.config.isRepairTaskDisabled("hints"),
-		NoGC:         in.config.isRepairTaskDisabled("collect"),
-		NoScrub:      in.config.isRepairTaskDisabled("verify"),
+		NoGC:         in.config.isRepairTaskDisabled("gc"),
+		NoScrub:      in.config.isRepairTaskDisabled("scrub"),
 	}))
 }
 

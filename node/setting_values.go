@@ -61,7 +61,7 @@ func lossIDValue(field *string) settingValue {
 }
 
 // repairTasks are the background tasks that --repair can list.
-var repairTasks = []string{"exchange", "hints", "collect", "verify"}
+var repairTasks = []string{"anti-entropy", "hints", "gc", "scrub"}
 
 // repairTasksValue accepts "all", "none", or a comma-separated list of repairTasks.
 func repairTasksValue(field *string) settingValue {

@@ -234,7 +234,7 @@ func (c *Config) settings() []Setting {
 			Name:        "repair",
 			Placeholder: "TASKS",
 			Default:     "all",
-			Help:        "background repair tasks to run: all, none, or a list of exchange (anti-entropy), hints (hinted handoff), collect (garbage collection) and verify (disk scrubbing)",
+			Help:        "background repair tasks to run: all, none, or a list of anti-entropy, hints, gc and scrub",
 			value:       repairTasksValue(&c.Repair),
 		},
 		{

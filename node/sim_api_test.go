@@ -71,20 +71,20 @@ func (a *apiTest) do(lines ...string) {
 
 // apiResponse is a node's response. Status is 0 if there was none.
 type apiResponse struct {
-	Status         int `json:"-"`
-	Code           string
-	Detail         string
-	Outcome        string
-	Context        string
-	Expires        string
-	Repeated       bool
-	ValueForgotten bool `json:"value_forgotten"`
-	Keys           []json.RawMessage
-	Values         []struct{ Value json.RawMessage }
-	Receipt        struct{ Coordinator string }
-	Body           string      `json:"-"`
-	Header         http.Header `json:"-"`
-	Close          bool        `json:"-"` // it has "Connection: close"
+	Status        int `json:"-"`
+	Code          string
+	Detail        string
+	Outcome       string
+	Context       string
+	Expires       string
+	Replayed      bool
+	ResultExpired bool `json:"result_expired"`
+	Keys          []json.RawMessage
+	Values        []struct{ Value json.RawMessage }
+	Receipt       struct{ Coordinator string }
+	Body          string      `json:"-"`
+	Header        http.Header `json:"-"`
+	Close         bool        `json:"-"` // it has "Connection: close"
 }
 
 // value returns the first value of the response, or its summary if it has none.

@@ -63,7 +63,7 @@ func (a *apiTest) refoundWipedRegion() {
 	a.ok("n1", http.MethodPut, "kv/b/k?w=all", "1")
 	a.do("wait 1s", "cut-region eu", "wait 15s", "failover us", "until stable n4")
 	a.do("crash n1 n2 n3", "wipe n1", "wipe n2", "wipe n3", "wait 10s")
-	a.wantPage("n1", "/v1/cluster/verdict", "Healthy: 3 of 3")
+	a.wantPage("n1", "/v1/cluster/health", "Healthy: 3 of 3")
 }
 
 func TestRefoundedRingWithDataStops(t *testing.T) {
@@ -74,13 +74,13 @@ func TestRefoundedRingWithDataStops(t *testing.T) {
 
 		a.wantValue("n4", "kv/b/k", "1")
 		a.ok("n4", http.MethodPut, "kv/b/next", "3")
-		a.wantPage("n4", "/v1/cluster/verdict", "Degraded: another ring has the same cluster name")
-		a.wantPage("n4", "/v1/cluster/verdict", "which has stopped serving")
+		a.wantPage("n4", "/v1/cluster/health", "Degraded: another ring has the same cluster name")
+		a.wantPage("n4", "/v1/cluster/health", "which has stopped serving")
 		a.wantPage("n4", "/metrics", "rondo_ring_conflict 1")
 		for _, node := range []string{"n1", "n2", "n3"} {
 			a.wantNoService(node)
 		}
-		a.wantPage("n1", "/v1/cluster/verdict", "Unavailable: another ring")
+		a.wantPage("n1", "/v1/cluster/health", "Unavailable: another ring")
 		a.wantPage("n1", "/readyz", "rondo export --salvage")
 
 		// Follow the advice.

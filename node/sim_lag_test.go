@@ -221,13 +221,13 @@ func TestRegionOutageIsReported(t *testing.T) {
 				}
 			}
 		}
-		shows("n1", "cluster/verdict", "region us is unreachable; local requests continue in eu")
-		shows("n4", "cluster/verdict", "region eu is unreachable; local requests continue in us")
+		shows("n1", "cluster/health", "region us is unreachable; local requests continue in eu")
+		shows("n4", "cluster/health", "region eu is unreachable; local requests continue in us")
 		shows("n1", "node", "region us is unreachable and may still hold deleted values")
 
 		a.do("region promote us force via n4", "wait 20s", "heal", "wait 60s")
-		shows("n4", "cluster/verdict", "Healthy: 3 of 3 nodes up")
-		shows("n1", "cluster/verdict", "this node is fenced")
+		shows("n4", "cluster/health", "Healthy: 3 of 3 nodes up")
+		shows("n1", "cluster/health", "this node is fenced")
 		metrics := map[string]any{}
 		a.s.hosts[0].running().sendClusterMetrics(func(name string, value any, _ ...string) { metrics[name] = value })
 		if metrics["rondo_fenced"] != true || metrics["rondo_region_members"] != nil {

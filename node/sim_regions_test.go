@@ -249,7 +249,7 @@ func (l *lockAndCounter) check(node string) {
 	renewed := a.ok(node, "PUT", "kv/locks/lock", "1", "If-Match", `"`+l.token+`"`).Context
 	a.wantHigherToken(renewed, l.token)
 	l.token = renewed
-	if r := a.ok(node, "PATCH", "kv/locks/counter", addOneBody, "Idempotency-Key", l.idempotencyKey); !r.Repeated {
+	if r := a.ok(node, "PATCH", "kv/locks/counter", addOneBody, "Idempotency-Key", l.idempotencyKey); !r.Replayed {
 		a.t.Errorf("%s did not recognize a repeated request: %s", node, r.Body)
 	}
 	a.wantValue(node, "kv/locks/counter", `{"n":1}`)

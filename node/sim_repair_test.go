@@ -214,7 +214,7 @@ func (s *simulation) blockers() string {
 	var out []string
 	for _, other := range s.hosts {
 		if slices.ContainsFunc(s.up(), func(h *simHost) bool {
-			return strings.Contains(h.running().repairer.Status().Tombstones.Blocker, other.name)
+			return strings.Contains(h.running().repairer.Status().Tombstones.BlockedBy, other.name)
 		}) {
 			out = append(out, other.name)
 		}
@@ -372,7 +372,7 @@ type eventCounts map[string]int
 var requiredEvents = []string{
 	"reads that failed", "volumes rolled back", "copies put back", "connections to closed ports",
 	"starts without --join", "values beside a wrong clock",
-	"stores that lost something", "operations with stand-ins", "values that expire",
+	"stores that lost something", "operations with fallbacks", "values that expire",
 	"hints delivered", "objects exchanged", "objects collected",
 	"settings agreed", "settings refused",
 	"runs whose ring changed", "changes agreed", "changes refused", "participants broken at a step",
@@ -415,7 +415,7 @@ func (s *simulation) seen() eventCounts {
 	if s.result != nil {
 		for _, o := range s.result.History {
 			if o.Fallbacks > 0 {
-				out["operations with stand-ins"]++
+				out["operations with fallbacks"]++
 			}
 			if o.Expires != 0 {
 				out["values that expire"]++

@@ -886,7 +886,7 @@ func (s *simulation) request(kind string, args []string) (string, error) {
 	}
 	s.tokens[key] = w.Context
 	if w.Receipt.Fallbacks > 0 {
-		return "ok, with stand-ins", nil
+		return "ok, with fallbacks", nil
 	}
 	return "ok", nil
 }

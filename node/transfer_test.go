@@ -202,7 +202,7 @@ func TestRestoreKeepsFencingAndIdempotency(t *testing.T) {
 
 		b.do("clock n1 -30s")
 		b.rondo(shell.ExitOK, "warning: the clocks of this cluster are behind", "restore", place)
-		if replay := b.call("n1", http.MethodPatch, "kv/b/k", add, "Idempotency-Key", id); replay.Code != "outcome_forgotten" {
+		if replay := b.call("n1", http.MethodPatch, "kv/b/k", add, "Idempotency-Key", id); replay.Code != "outcome_expired" {
 			t.Errorf("the replay got %s", replay.summary())
 		}
 		restored := b.ok("n1", http.MethodGet, "kv/b/k", "")

@@ -48,13 +48,13 @@ var opNames = [...]string{
 	OpPing:           "ping",
 	OpRefuse:         "refuse",
 	OpExchange:       "exchange",
-	OpFallback:       "standin",
+	OpFallback:       "fallback",
 	OpRing:           "ring",
-	OpWriteBatch:     "batch",
-	OpReadBatch:      "reads",
+	OpWriteBatch:     "write_batch",
+	OpReadBatch:      "read_batch",
 	OpHistory:        "history",
 	OpChanges:        "changes",
-	OpForwardedBatch: "bundle",
+	OpForwardedBatch: "forwarded_batch",
 }
 
 // String returns the op's name in messages and metrics.

@@ -78,7 +78,7 @@ func TestBatchIsOneMessage(t *testing.T) {
 				last := c.nodes[c.ids[2]]
 				c.dead[last.id], last.store.fullErr = test.dead, test.full
 				c.setFates(func(_, to ring.NodeID, class string) fate {
-					if to == last.id && class == "batch" {
+					if to == last.id && class == "write_batch" {
 						return test.fates
 					}
 					return fate{}
@@ -109,9 +109,9 @@ func TestBatchIsOneMessage(t *testing.T) {
 					require.NoError(t, n.coordinator.fence.Drain(t.Context()))
 				}
 				c.close()
-				want := map[string]int{"batch": 4, "write": 0}
+				want := map[string]int{"write_batch": 4, "write": 0}
 				if test.dead {
-					want["batch"] = 2
+					want["write_batch"] = 2
 				}
 				for class, n := range want {
 					if got := c.sent(class); got != n {
@@ -159,7 +159,7 @@ func TestBatchThroughAnotherNode(t *testing.T) {
 			require.Equal(t, []string{fmt.Sprint(i)}, values(r.Result.Object), "key %s", w.Key.Name)
 		}
 		for class, most := range map[string]int{
-			"bundle": 5, "coordinate": 0, "batch": 6 * 5, "reads": 5, "read": 0, "digest": 0, "write": 0,
+			"forwarded_batch": 5, "coordinate": 0, "write_batch": 6 * 5, "read_batch": 5, "read": 0, "digest": 0, "write": 0,
 		} {
 			if got := c.sent(class); got > most {
 				t.Errorf("got %d messages %q, want %d at most", got, class, most)
@@ -177,7 +177,7 @@ func TestBatchWithWritesThatHang(t *testing.T) {
 		hangs := c.ids[4:]
 		c.setFates(func(_, to ring.NodeID, class string) fate {
 			return fate{dropRequest: slices.Contains(hangs, to) &&
-				(class == "batch" || class == "write")}
+				(class == "write_batch" || class == "write")}
 		})
 		writes := make([]Write, 100)
 		for i := range writes {
@@ -217,7 +217,7 @@ func TestManyBatches(t *testing.T) {
 			})
 		}
 		batches.Wait()
-		if got, most := c.sent("coordinate")+c.sent("bundle"), (nodes-1)*nodes*clients; got > most {
+		if got, most := c.sent("coordinate")+c.sent("forwarded_batch"), (nodes-1)*nodes*clients; got > most {
 			t.Errorf("%d writes or batches were forwarded, want %d at most", got, most)
 		}
 	})

@@ -468,9 +468,9 @@ func (n *memNode) Call(ctx context.Context, to ring.NodeID, layout uint64, op pe
 	return n.blocking(ctx, to, class, func(r *memNode) ([]byte, error) {
 		handle := map[string]func(context.Context, ring.NodeID, uint64, []byte) ([]byte, error){
 			"coordinate": r.serving().HandleForwardedWrite, "list": r.serving().HandleList,
-			"standin": r.serving().HandleFallback, "batch": r.serving().Replica().HandleWriteBatch,
-			"reads": r.serving().Replica().HandleReadBatch, "prepare": r.serving().Replica().HandlePrepare,
-			"bundle": r.serving().HandleForwardedBatch,
+			"fallback": r.serving().HandleFallback, "write_batch": r.serving().Replica().HandleWriteBatch,
+			"read_batch": r.serving().Replica().HandleReadBatch, "prepare": r.serving().Replica().HandlePrepare,
+			"forwarded_batch": r.serving().HandleForwardedBatch,
 		}
 		return handle[class](ctx, n.id, layout, slices.Clone(request))
 	})

@@ -84,7 +84,7 @@ func TestTwoOfThreeOwnersAreDown(t *testing.T) {
 				assert.Equal(t, 3, r.Durable)
 				assert.Equal(t, 2, r.Fallbacks)
 				assert.Len(t, r.Replicas, 5)
-				if got, want := roles(r.Replicas, "standin"), sorted(nodes[3].name(), nodes[4].name()); !slices.Equal(got, want) {
+				if got, want := roles(r.Replicas, "fallback"), sorted(nodes[3].name(), nodes[4].name()); !slices.Equal(got, want) {
 					t.Errorf("stood in: %v, want %v", got, want)
 				}
 				if got, want := roles(r.Replicas, "owner"),
@@ -192,7 +192,7 @@ func TestHintsOfStrictWrites(t *testing.T) {
 				}
 				assert.Equal(t, len(want), nodes[0].events.count("hint"), "hints counted")
 				assert.Zero(t, put.Receipt.Fallbacks, "a strict write must not use fallback replicas")
-				assert.Zero(t, c.sent("standin"), "a strict write must not use fallback replicas")
+				assert.Zero(t, c.sent("fallback"), "a strict write must not use fallback replicas")
 				time.Sleep(10 * time.Second)
 			})
 		})
@@ -270,21 +270,21 @@ func TestFallbacksThatFail(t *testing.T) {
 		nodes[4].store.fullErr = errors.New("no space")
 		put, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes, W: request.All, FullReceipt: true})
 		require.NoError(t, err)
-		assert.Equal(t, []string{nodes[5].name()}, roles(put.Receipt.Replicas, "standin"), "fallback replicas")
+		assert.Equal(t, []string{nodes[5].name()}, roles(put.Receipt.Replicas, "fallback"), "fallback replicas")
 		nodes[5].store.set(func() { nodes[5].store.hintErr = errors.New("limit") })
 		_, err = nodes[0].coordinator.Put(t.Context(), key, text("w"), WriteOptions{Sloppy: Yes, W: request.All})
 		e := errorOf(t, err, api.CodeQuorumUnavailable)
 		assert.Equal(t, api.Unknown, e.Outcome)
 		assert.Equal(t, 2, e.Acked)
 		require.Len(t, e.Replicas, 2)
-		assert.Equal(t, "standin", e.Replicas[1].Role)
+		assert.Equal(t, "fallback", e.Replicas[1].Role)
 		assert.NotEmpty(t, e.Replicas[1].Error)
 		time.Sleep(time.Second)
 		assert.Equal(t, []int{-nodes[2].number()}, nodes[0].store.hinted(c, key))
 		// A fallback replica that does not respond uses half of the time.
 		c.set(func() {
 			c.setFates(func(_, to ring.NodeID, class string) fate {
-				return fate{dropRequest: class == "standin" && to == nodes[3].id}
+				return fate{dropRequest: class == "fallback" && to == nodes[3].id}
 			})
 		})
 		nodes[5].store.set(func() { nodes[5].store.hintErr = nil })
@@ -312,12 +312,12 @@ func TestSlowOwnersHaveNoFallbacks(t *testing.T) {
 		})
 		_, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes})
 		assert.Equal(t, api.Unknown, errorOf(t, err, api.CodeQuorumTimeout).Outcome)
-		if n := c.sent("standin"); n != 0 {
+		if n := c.sent("fallback"); n != 0 {
 			t.Errorf("%d calls of fallback replicas", n)
 		}
 		_, err = nodes[0].coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes})
 		errorOf(t, err, api.CodeQuorumTimeout)
-		if n := c.sent("standin"); n != 0 {
+		if n := c.sent("fallback"); n != 0 {
 			t.Errorf("%d calls of fallback replicas by a read", n)
 		}
 	})
@@ -425,7 +425,7 @@ func TestSloppyReadRepairsOwners(t *testing.T) {
 		got, err := nodes[0].coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes})
 		require.NoError(t, err)
 		require.Zero(t, got.Receipt.Fallbacks)
-		require.Zero(t, c.sent("standin"))
+		require.Zero(t, c.sent("fallback"))
 		got, err = nodes[0].coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes, R: request.All})
 		require.NoError(t, err)
 		r := got.Receipt
@@ -497,7 +497,7 @@ func TestExplainShowsHints(t *testing.T) {
 			for i, r := range got.Replicas {
 				wantRole, wantHint, wantFound := "owner", false, i < 2
 				if i >= 3 {
-					wantRole, wantHint, wantFound = "standin", i == 5, i == 5
+					wantRole, wantHint, wantFound = "fallback", i == 5, i == 5
 				}
 				assert.True(t, r.OK, "replica %d", i)
 				assert.Equal(t, wantRole, r.Role, "replica %d", i)
@@ -566,7 +566,7 @@ func TestNoFallbacksWithoutNeed(t *testing.T) {
 				require.NoError(t, err)
 			}
 		}
-		assert.Zero(t, c.sent("standin"))
+		assert.Zero(t, c.sent("fallback"))
 		assert.Empty(t, node.store.hinted(c, key))
 	})
 }

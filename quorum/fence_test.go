@@ -258,9 +258,9 @@ func TestCompatibleRingVersions(t *testing.T) {
 				list := replica.ScanRequest{Bucket: "b", Limit: 1, MaxScanned: 1, Partitions: []int{0}}
 				_, listed := n.coordinator.HandleList(t.Context(), "peer", version, message.Encode(&list, 0))
 				ask := message.Encode(&replica.FallbackRequest{Key: key}, 0)
-				_, standin := n.coordinator.HandleFallback(t.Context(), "peer", version, ask)
+				_, fallback := n.coordinator.HandleFallback(t.Context(), "peer", version, ask)
 				for what, err := range map[string]error{
-					"read": read, "write": write, "list": listed, "standin": standin,
+					"read": read, "write": write, "list": listed, "fallback": fallback,
 				} {
 					want := version >= test.first && version <= test.last
 					switch {

@@ -428,7 +428,7 @@ func TestExplain(t *testing.T) {
 			found, ok bool
 			role      string
 		}{
-			{true, true, "owner"}, {false, false, "owner"}, {false, true, "owner"}, {true, true, "standin"}, {false, true, "standin"},
+			{true, true, "owner"}, {false, false, "owner"}, {false, true, "owner"}, {true, true, "fallback"}, {false, true, "fallback"},
 		} {
 			r := got.Replicas[i]
 			assert.Equal(t, want.found, r.Found, "replica %d", i)

@@ -29,10 +29,10 @@ func TestGoldenSamples(t *testing.T) {
 
 	replicas := []api.ReplicaReceipt{
 		{Replica: api.Replica{Node: "n1", Region: "eu", Zone: "z", Role: "owner", OK: true, MS: 1000}},
-		{Replica: api.Replica{Node: "n2", Role: "standin", Error: "gone"}, Durable: true},
+		{Replica: api.Replica{Node: "n2", Role: "fallback", Error: "gone"}, Durable: true},
 	}
 	done := forwardResponse{kind: forwardDone, result: WriteResult{
-		Repeated: true, Dot: vclock.Dot{Actor: 3, Counter: 9}, Expiry: 99, Context: context, Object: object,
+		Replayed: true, Dot: vclock.Dot{Actor: 3, Counter: 9}, Expiry: 99, Context: context, Object: object,
 		Receipt: api.Receipt{N: 5, Required: 3, Acked: 4, Durable: 2, Fallbacks: 1, Ring: 7, Coordinator: "n1", Region: "eu", Replicas: replicas},
 	}}
 	failure := &request.Error{

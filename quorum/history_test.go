@@ -204,7 +204,7 @@ func (s storm) run(t *testing.T, seed uint64) (acked, failed int, err error) {
 				f.dropReply = true
 			case 2, 3:
 				// the one message that is not a merge; a stream never doubles it
-				f.twice = class != "coordinate" && class != "bundle"
+				f.twice = class != "coordinate" && class != "forwarded_batch"
 			case 4:
 				f.delay += 200 * time.Millisecond
 			}
@@ -401,24 +401,24 @@ func TestHistories(t *testing.T) {
 // version reappears, and strict requests keep their guarantees among sloppy ones.
 func TestSloppyHistories(t *testing.T) {
 	seeds := effort.Pick(20, 100)
-	acked, failed, standins, reads := 0, 0, 0, 0
+	acked, failed, fallbacks, reads := 0, 0, 0, 0
 	for seed := range uint64(seeds) {
 		s := storm{nodes: 4 + int(seed%3), clients: 4, keys: 2, ops: 25, sloppy: true}
 		var nodes map[ring.NodeID]*memNode
 		s.planted = func(c *cluster) { nodes = c.nodes }
 		a, f, err := s.run(t, seed)
 		for _, n := range nodes {
-			standins += n.events.count("fallback_write")
+			fallbacks += n.events.count("fallback_write")
 			reads += n.events.count("fallback_read")
 		}
 		acked, failed = acked+a, failed+f
 		require.NoError(t, err, "seed %d", seed)
 		require.False(t, t.Failed(), "seed %d failed", seed)
 	}
-	t.Logf("%d writes acknowledged, %d not; fallback replicas took %d and answered reads %d times", acked, failed, standins, reads)
+	t.Logf("%d writes acknowledged, %d not; fallback replicas took %d and answered reads %d times", acked, failed, fallbacks, reads)
 	if effort.AtLeast(effort.Full) {
 		assert.GreaterOrEqual(t, acked, 5*failed, "acknowledged writes")
-		assert.GreaterOrEqual(t, standins, 100, "writes to fallback replicas")
+		assert.GreaterOrEqual(t, fallbacks, 100, "writes to fallback replicas")
 		assert.GreaterOrEqual(t, reads, 10, "reads from fallback replicas")
 	}
 }

@@ -217,7 +217,7 @@ func (s *registerStorm) try(t *testing.T, kind check.Kind, value request.Value, 
 		o.ReturnValue = true
 		r, err = c.Put(ctx, key, value, o)
 		now = r.Context.Time
-		if err == nil && !r.Repeated {
+		if err == nil && !r.Replayed {
 			s.show(t, op.Key, now, r.Object)
 		}
 	}

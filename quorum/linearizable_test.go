@@ -70,7 +70,7 @@ func TestRegister(t *testing.T) {
 		once := WriteOptions{ID: named(t, "web3/019b0000-0000-7000-8000-000000000001")}
 		third := put(patch(`{"a":{"$add":1}}`), once, "")
 		again := put(patch(`{"a":{"$add":1}}`), once, "")
-		assert.True(t, again.Repeated, "repeated")
+		assert.True(t, again.Replayed, "repeated")
 		assert.Equal(t, third.Context.Time, again.Context.Time, "repeated")
 		allShow(t, c, key, `{"a":7}`)
 		put(request.Value{Delete: true}, match(first.Context.Time), api.CodePreconditionFailed)

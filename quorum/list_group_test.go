@@ -300,7 +300,7 @@ func TestPageIsOneRoundTrip(t *testing.T) {
 		assert.True(t, page.Receipt.Agreed, "the replicas must agree")
 		assert.Zero(t, page.Receipt.Repaired)
 		assert.Equal(t, 1, c.sent("list")-before[0], "list requests")
-		assert.Zero(t, c.sent("read")-before[1], "reads")
+		assert.Zero(t, c.sent("read")-before[1], "read_batch")
 		for _, hangs = range c.ids[1:] {
 			began := time.Now()
 			page, err := c.node(1).coordinator.List(t.Context(), "chat", o)

@@ -242,14 +242,14 @@ func TestSearchIsFewMessages(t *testing.T) {
 			require.NoError(t, err)
 		}
 		time.Sleep(time.Second)
-		before := [...]int{c.sent("list"), c.sent("reads"), c.sent("read")}
+		before := [...]int{c.sent("list"), c.sent("read_batch"), c.sent("read")}
 		page, err := c.node(2).coordinator.List(t.Context(), "orders", ListOptions{By: "c,t", Is: []string{"3"}, Limit: 20})
 		require.NoError(t, err)
 		require.Len(t, page.Keys, 10)
 		assert.Equal(t, "30", page.Keys[0])
 		assert.Empty(t, page.Cursor)
 		assert.Equal(t, 1, c.sent("list")-before[0], "list requests")
-		assert.LessOrEqual(t, c.sent("reads")-before[1], 2, "batches of reads")
+		assert.LessOrEqual(t, c.sent("read_batch")-before[1], 2, "batches of reads")
 		assert.Zero(t, c.sent("read")-before[2], "single reads")
 	})
 }

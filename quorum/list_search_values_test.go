@@ -134,10 +134,10 @@ func TestSearchAfterExpiredValues(t *testing.T) {
 		_, err := c.node(1).coordinator.Put(t.Context(), ring.NewKey("orders", "x"),
 			request.Value{ContentType: vclock.TypeJSON, Bytes: []byte(`{"t":1}`)}, WriteOptions{W: request.All})
 		require.NoError(t, err)
-		before := c.sent("list") + c.sent("reads") + c.sent("read")
+		before := c.sent("list") + c.sent("read_batch") + c.sent("read")
 		page, err := c.node(2).coordinator.List(t.Context(), "orders", ListOptions{By: "t", Is: []string{"1"}, Limit: 1})
 		require.NoError(t, err)
 		assert.Equal(t, []string{"x"}, page.Keys)
-		assert.LessOrEqual(t, c.sent("list")+c.sent("reads")+c.sent("read")-before, 100, "messages sent")
+		assert.LessOrEqual(t, c.sent("list")+c.sent("read_batch")+c.sent("read")-before, 100, "messages sent")
 	})
 }

@@ -292,7 +292,7 @@ func TestPutFailures(t *testing.T) {
 			stored: 3,
 			break_: func(c *cluster, o []*memNode) {
 				c.setFates(func(_, _ ring.NodeID, class string) fate {
-					return fate{dropReply: class == "coordinate" || class == "bundle"}
+					return fate{dropReply: class == "coordinate" || class == "forwarded_batch"}
 				})
 			},
 		},

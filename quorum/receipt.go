@@ -18,7 +18,7 @@ import (
 const (
 	receiptOwner    = "owner"
 	receiptPending  = "pending"
-	receiptFallback = "standin"
+	receiptFallback = "fallback"
 )
 
 // millis converts a duration to milliseconds, with a resolution of one microsecond.

@@ -401,7 +401,7 @@ func (s ringStorm) run(t *testing.T, seed uint64) (result ringResult) {
 			case 2, 3:
 				f.delay += time.Duration(chaos.IntN(300)) * time.Millisecond
 			case 4:
-				f.twice = class != "coordinate" && class != "bundle"
+				f.twice = class != "coordinate" && class != "forwarded_batch"
 			}
 			return f
 		})

@@ -189,7 +189,7 @@ func (c *Collector) RunRounds(ctx context.Context) {
 
 	// If the ring has changed in the meantime, rejections are expected and need no warning.
 	if message.CheckRingVersion(c.config.Membership.Layout(), layout.Version()) == nil {
-		c.logBlocker(c.Status().Blocker)
+		c.logBlocker(c.Status().BlockedBy)
 	}
 }
 

@@ -32,9 +32,9 @@ func (c *Collector) Status() api.Tombstones {
 		}
 		switch {
 		case c.config.Disabled:
-			entry.Blocker = "garbage collection is disabled"
+			entry.BlockedBy = "garbage collection is disabled"
 		case layout != nil:
-			entry.Blocker = cmp.Or(ringChangeBlocker(layout), c.deadOwnerBlocker(layout, group), lastBlockers.describe(group, now))
+			entry.BlockedBy = cmp.Or(ringChangeBlocker(layout), c.deadOwnerBlocker(layout, group), lastBlockers.describe(group, now))
 		}
 		if stable := c.config.Store.Timestamps(group).Stable; stable > 0 {
 			age := ageSeconds(stable)
@@ -43,7 +43,7 @@ func (c *Collector) Status() api.Tombstones {
 
 		status.Waiting += entry.Waiting
 		status.OldestS = max(status.OldestS, entry.OldestS)
-		status.Blocker = cmp.Or(status.Blocker, entry.Blocker)
+		status.BlockedBy = cmp.Or(status.BlockedBy, entry.BlockedBy)
 		status.Partitions = append(status.Partitions, entry)
 	}
 	return status

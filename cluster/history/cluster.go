@@ -302,10 +302,10 @@ func (r *Recorder) Events(ctx context.Context, span time.Duration, limit int) ap
 			err = json.Unmarshal(a.events, &events)
 		}
 		if err != nil {
-			if out.Silent == nil {
-				out.Silent = map[string]string{}
+			if out.Unreachable == nil {
+				out.Unreachable = map[string]string{}
 			}
-			out.Silent[a.name] = err.Error()
+			out.Unreachable[a.name] = err.Error()
 			continue
 		}
 		for _, e := range events {
@@ -345,7 +345,7 @@ func mergeEvents(events []api.Event) []api.Event {
 		if report.Kind == operatorAction {
 			// Each node reports only the actions that it has served.
 			addTargets(same, report.Detail)
-			addTargets(same, report.Also...)
+			addTargets(same, report.MoreTargets...)
 		}
 	}
 	for _, event := range merged {

@@ -87,7 +87,7 @@ func setSeverityAndText(e *api.Event) {
 		if e.Detail != "" {
 			e.Text += " " + actionTargets(e)
 		}
-		if many > 1+len(e.Also) {
+		if many > 1+len(e.MoreTargets) {
 			e.Text += ", " + humanize.Plural(many, "time") + " in total"
 		}
 		e.Text += "."
@@ -99,7 +99,7 @@ func setSeverityAndText(e *api.Event) {
 // actionTargets lists the targets of an operator's action.
 func actionTargets(e *api.Event) string {
 	names := []string{humanize.Quote(e.Detail)}
-	for _, name := range e.Also {
+	for _, name := range e.MoreTargets {
 		names = append(names, humanize.Quote(name))
 	}
 	if len(names) > maxTargets {

@@ -122,9 +122,9 @@ const maxTargets = 3
 func addTargets(e *api.Event, targets ...string) {
 	for _, target := range targets {
 		target = truncate(target)
-		if target != e.Detail && len(e.Also) < maxTargets &&
-			!slices.Contains(e.Also, target) {
-			e.Also = append(e.Also, target)
+		if target != e.Detail && len(e.MoreTargets) < maxTargets &&
+			!slices.Contains(e.MoreTargets, target) {
+			e.MoreTargets = append(e.MoreTargets, target)
 		}
 	}
 }
@@ -213,12 +213,16 @@ func readEventFile(path string) ([]numberedEvent, error) {
 
 	byNumber := map[uint64]numberedEvent{}
 	for line := range bytes.Lines(content) {
-		var e numberedEvent
+		var e struct {
+			numberedEvent
+			Also []string `json:"also"` // the name of more_targets in older files
+		}
 		if json.Unmarshal(bytes.Trim(line, "\x00\n"), &e) != nil {
 			continue
 		}
 		if e.Number > 0 && e.Number < 1<<50 && e.Kind != "" {
-			byNumber[e.Number] = e
+			e.MoreTargets = append(e.MoreTargets, e.Also...)
+			byNumber[e.Number] = e.numberedEvent
 		}
 	}
 	return slices.SortedFunc(maps.Values(byNumber), func(a, b numberedEvent) int { return cmp.Compare(a.Number, b.Number) }), nil

@@ -28,7 +28,7 @@ func TestGoldenSamples(t *testing.T) {
 		}),
 		golden.JSON("stored event", numberedEvent{Number: 1, Event: api.Event{
 			At: time.Unix(1000, 0).UTC(), Kind: "kind", Node: "n", Text: "text", Severity: "info", SeenBy: []string{"m"},
-			DurationS: 2, Count: 3, Ring: 4, User: "user", Action: "action", Detail: "detail", Also: []string{"also"},
+			DurationS: 2, Count: 3, Ring: 4, User: "user", Action: "action", Detail: "detail", MoreTargets: []string{"also"},
 		}}),
 	)
 }

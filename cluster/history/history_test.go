@@ -181,9 +181,9 @@ func TestUnresponsiveNodes(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		began := time.Now()
 		e := nodes["n1"].Events(t.Context(), time.Hour, 10)
-		if e.Silent["n3"] != "it is down" || e.Silent["n2"] == "" ||
+		if e.Unreachable["n3"] != "it is down" || e.Unreachable["n2"] == "" ||
 			time.Since(began) > queryTimeout {
-			t.Errorf("after %v: %v", time.Since(began), e.Silent)
+			t.Errorf("after %v: %v", time.Since(began), e.Unreachable)
 		}
 		h := nodes["n1"].History(t.Context(), "", false, time.Minute)
 		require.Len(t, h.Nodes, 3)

@@ -62,9 +62,9 @@ type removalTracker struct {
 
 // removalNotice is the outcome of a review. The JSON names are part of the peer protocol.
 type removalNotice struct {
-	Nodes    []ring.NodeID `json:"nodes"`    // the dead nodes, sorted
-	InS      float64       `json:"in_s"`     // seconds until they are removed, if there is no obstacle
-	Obstacle string        `json:"obstacle"` // why they are not removed
+	Nodes      []ring.NodeID `json:"nodes"`       // the dead nodes, sorted
+	RemainingS float64       `json:"remaining_s"` // seconds until they are removed, if there is no obstacle
+	BlockedBy  string        `json:"blocked_by"`  // why they are not removed
 
 	// Responding lists those of Nodes that have responded on their replica port. Their time starts again.
 	Responding []ring.NodeID `json:"responding,omitempty"`
@@ -177,7 +177,7 @@ func (m *Manager) reviewRemovalIfDue(ctx context.Context, v *view, dead []ring.N
 func (m *Manager) reviewRemoval(ctx context.Context, v *view, dead []ring.NodeID) (notice *removalNotice, wait time.Duration) {
 	soon := m.reviewInterval(minReviewInterval)
 	later := m.reviewInterval(maxReviewInterval)
-	blocked := func(obstacle string) *removalNotice { return &removalNotice{Nodes: dead, Obstacle: obstacle} }
+	blocked := func(obstacle string) *removalNotice { return &removalNotice{Nodes: dead, BlockedBy: obstacle} }
 
 	if obstacle := cmp.Or(v.describeOutage(dead), v.describeShrinkage(dead), m.describeWeakWrites(ctx, v, dead)); obstacle != "" {
 		return blocked(obstacle), later
@@ -217,7 +217,7 @@ func (m *Manager) reviewRemoval(ctx context.Context, v *view, dead []ring.NodeID
 	}
 	if remaining > 0 {
 		remaining = max(time.Until(removeAt), 0)
-		return &removalNotice{Nodes: dead, InS: remaining.Seconds()}, min(later, remaining+time.Second)
+		return &removalNotice{Nodes: dead, RemainingS: remaining.Seconds()}, min(later, remaining+time.Second)
 	}
 
 	if err := m.commitNextVersion(ctx, current, next, "dead members are removed automatically"); err != nil {
@@ -252,22 +252,22 @@ func (m *Manager) announceRemoval(ctx context.Context, v *view, notice removalNo
 // recordRemovalNotice stores an announcement, and logs it unless it repeats the previous one.
 func (m *Manager) recordRemovalNotice(notice removalNotice) {
 	notice.Nodes = notice.Nodes[:min(len(notice.Nodes), 2*ring.MaxMembers)]
-	notice.InS = min(max(notice.InS, 0), maxAgeSeconds)
-	notice.Obstacle = truncate(notice.Obstacle, maxErrorBytes)
+	notice.RemainingS = min(max(notice.RemainingS, 0), maxAgeSeconds)
+	notice.BlockedBy = truncate(notice.BlockedBy, maxErrorBytes)
 
 	m.mu.Lock()
 	previous := m.removal.notice
-	repeated := slices.Equal(previous.Nodes, notice.Nodes) && previous.Obstacle == notice.Obstacle && time.Since(m.removal.noticeAt) < noticeLifetime
+	repeated := slices.Equal(previous.Nodes, notice.Nodes) && previous.BlockedBy == notice.BlockedBy && time.Since(m.removal.noticeAt) < noticeLifetime
 	m.removal.applyNotice(notice, m.warningPeriod())
 	m.mu.Unlock()
 
 	removal := m.AutoRemoval()
 	switch {
 	case repeated || removal == nil:
-	case removal.InS == nil:
-		m.config.Logger.Warn("dead members will not be removed automatically", "nodes", removal.Nodes, "reason", removal.Obstacle)
+	case removal.RemainingS == nil:
+		m.config.Logger.Warn("dead members will not be removed automatically", "nodes", removal.Nodes, "reason", removal.BlockedBy)
 	default:
-		m.config.Logger.Warn("dead members will be removed automatically unless they return", "nodes", removal.Nodes, "in", formatCountdown(*removal.InS), "setting", "--auto-remove")
+		m.config.Logger.Warn("dead members will be removed automatically unless they return", "nodes", removal.Nodes, "in", formatCountdown(*removal.RemainingS), "setting", "--auto-remove")
 	}
 }
 
@@ -284,7 +284,7 @@ func (t *removalTracker) applyNotice(notice removalNotice, warningPeriod time.Du
 	t.noticeAt = now
 
 	switch {
-	case notice.Obstacle == "":
+	case notice.BlockedBy == "":
 		t.warnedAt = cmp.Or(t.warnedAt, now)
 		t.blockedAt = time.Time{}
 	case t.blockedAt.IsZero():
@@ -315,19 +315,19 @@ func (m *Manager) AutoRemoval() *api.AutoRemoval {
 		return nil
 	}
 
-	out := &api.AutoRemoval{Nodes: v.names(notice.Nodes), Obstacle: notice.Obstacle}
-	if notice.Obstacle != "" && len(notice.Responding) == 0 && m.awaitsReplacement(v, notice.Nodes) {
+	out := &api.AutoRemoval{Nodes: v.names(notice.Nodes), BlockedBy: notice.BlockedBy}
+	if notice.BlockedBy != "" && len(notice.Responding) == 0 && m.awaitsReplacement(v, notice.Nodes) {
 		// Advice on how to make the removal possible would mislead.
-		out.Obstacle = "a new node with the same name is waiting to take over"
-		out.Message = fmt.Sprintf("%s due for automatic replacement (--auto-replace): %s.", namesWithIsOrAre(out.Nodes), out.Obstacle)
+		out.BlockedBy = "a new node with the same name is waiting to take over"
+		out.Message = fmt.Sprintf("%s due for automatic replacement (--auto-replace): %s.", namesWithIsOrAre(out.Nodes), out.BlockedBy)
 		return out
 	}
-	if notice.Obstacle != "" {
-		out.Message = fmt.Sprintf("%s will not be removed automatically: %s.", joinNames(out.Nodes), notice.Obstacle)
+	if notice.BlockedBy != "" {
+		out.Message = fmt.Sprintf("%s will not be removed automatically: %s.", joinNames(out.Nodes), notice.BlockedBy)
 		return out
 	}
-	seconds := math.Ceil(max(notice.InS-age.Seconds(), 0))
-	out.InS = &seconds
+	seconds := math.Ceil(max(notice.RemainingS-age.Seconds(), 0))
+	out.RemainingS = &seconds
 	condition := "it returns"
 	if len(out.Nodes) > 1 {
 		condition = "they return"

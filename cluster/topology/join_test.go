@@ -493,9 +493,9 @@ func TestProgress(t *testing.T) {
 			require.Equal(t, "n4", strings.Join(p.Adds, " "), "n%d", i)
 			require.LessOrEqual(t, len(p.Removes)+len(p.Lost), 0, "n%d", i)
 			require.Len(t, p.Nodes, 4, "n%d", i)
-			if p.BytesDone != 0 || p.BytesTotal != 12_000 || p.Rate != 100 || p.LeftS == nil ||
-				*p.LeftS != 120 || p.SinceS < 1 {
-				t.Errorf("n%d: %d of %d bytes at %v, left %v, since %v", i, p.BytesDone, p.BytesTotal, p.Rate, p.LeftS, p.SinceS)
+			if p.BytesDone != 0 || p.BytesTotal != 12_000 || p.Rate != 100 || p.RemainingS == nil ||
+				*p.RemainingS != 120 || p.SinceS < 1 {
+				t.Errorf("n%d: %d of %d bytes at %v, left %v, since %v", i, p.BytesDone, p.BytesTotal, p.Rate, p.RemainingS, p.SinceS)
 			}
 			if got := strings.Join(p.WaitsFor, "; "); !strings.Contains(got, "n4: receiving new partitions") {
 				t.Errorf("n%d waits: %s", i, got)
@@ -554,8 +554,8 @@ func TestTimeLeft(t *testing.T) {
 	} {
 		p := api.RingProgress{BytesDone: 100, Rate: 10, Nodes: []api.NodeProgress{transferring, c.other}}
 		estimateTotals(&p, map[ring.NodeID]int64{"a": 200})
-		if (p.LeftS == nil) != (c.left == nil) || p.LeftS != nil && *p.LeftS != *c.left {
-			t.Errorf("%s, %s: left %v", c.other.State, c.other.Health, p.LeftS)
+		if (p.RemainingS == nil) != (c.left == nil) || p.RemainingS != nil && *p.RemainingS != *c.left {
+			t.Errorf("%s, %s: left %v", c.other.State, c.other.Health, p.RemainingS)
 		}
 	}
 }

@@ -177,10 +177,10 @@ func estimateTotals(p *api.RingProgress, expectedBytes map[ring.NodeID]int64) {
 	case blocked:
 	// The remaining time is unknown.
 	case !workLeft:
-		p.LeftS = new(float64)
+		p.RemainingS = new(float64)
 	case p.Rate > 0 && p.BytesTotal > p.BytesDone:
 		seconds := float64(p.BytesTotal-p.BytesDone) / p.Rate
-		p.LeftS = &seconds
+		p.RemainingS = &seconds
 	}
 }
 
@@ -329,7 +329,7 @@ func nodeProgress(v *view, n Node, p progressReport) api.NodeProgress {
 	out.ReplicaGroups = p.TransferStatus.Groups
 	out.Received = p.TransferStatus.Bytes
 	out.Rate = p.TransferStatus.Rate
-	out.Leftovers = p.TransferStatus.Leftovers
+	out.CleanupReplicaGroups = p.TransferStatus.Leftovers
 	if p.TransferStatus.Rate == 0 {
 		// An old error does not matter while data moves.
 		out.Error = p.TransferStatus.Error

@@ -83,12 +83,12 @@ func TestPollsAreBatchedUnderLoad(t *testing.T) {
 	})
 }
 
-// Keys without watchers end no hold, but a watcher that resumes from a mark still receives them.
+// Keys without watchers end no hold, but a watcher that resumes from a token still receives them.
 func TestUnwatchedKeysWait(t *testing.T) {
 	withHeldPolls(t, func(t *testing.T, n *nodes, h *Hub, w *Watcher) {
 		watchPrefix(t, h, "user", "").Close()
 		time.Sleep(prefixPruneInterval + maxHold)
-		mark := w.TakeChanges().Mark
+		token := w.TakeChanges().ResumeToken
 		n.polls.Store(0)
 		for i := range 100 {
 			n.change(fmt.Sprint("user", i), b, c)
@@ -98,7 +98,7 @@ func TestUnwatchedKeysWait(t *testing.T) {
 			t.Errorf("got %d polls of two nodes in one hold", got)
 		}
 
-		resumed := watchPrefix(t, h, "user", mark)
+		resumed := watchPrefix(t, h, "user", token)
 		time.Sleep(3 * minPollInterval)
 		got := resumed.TakeChanges()
 		assert.False(t, got.Reset, "got.Reset")

@@ -34,7 +34,7 @@ type dataVersion struct {
 // topic is the state of a bucket that is watched on this node. Hub.mu guards it.
 type topic struct {
 	dataVersion dataVersion                // of the data that the watchers have read
-	log         *changeLog                 // the changes of all nodes, for watchers that resume from a mark
+	log         *changeLog                 // the changes of all nodes, for watchers that resume from a token
 	cursors     map[ring.NodeID]*logCursor // the position in the change log of each node
 
 	started     chan struct{} // closed once enough owners have responded
@@ -173,7 +173,7 @@ func (t *topic) publish(key string, maxLogSize int) {
 	}
 }
 
-// reset resets all watchers, and invalidates all marks.
+// reset resets all watchers, and invalidates all resume tokens.
 func (t *topic) reset() {
 	t.log = newChangeLog()
 	for watcher := range t.watchers {
@@ -181,15 +181,15 @@ func (t *topic) reset() {
 	}
 }
 
-// currentMark returns the current end of the topic's log as LOGID-SEQUENCE, both in base 36.
-func (t *topic) currentMark() string {
+// currentToken returns the current end of the topic's log as LOGID-SEQUENCE, both in base 36.
+func (t *topic) currentToken() string {
 	return strconv.FormatUint(t.log.id, 36) + "-" + strconv.FormatUint(t.log.nextSequence(), 36)
 }
 
-// changesSince returns the keys that have changed since a mark. complete is false if the mark is
+// changesSince returns the keys that have changed since a token. complete is false if the token is
 // malformed, is from another log, or is too old.
-func (t *topic) changesSince(mark string) (keys []string, complete bool) {
-	idText, fromText, _ := strings.Cut(mark, "-")
+func (t *topic) changesSince(token string) (keys []string, complete bool) {
+	idText, fromText, _ := strings.Cut(token, "-")
 	logID, idErr := strconv.ParseUint(idText, 36, 64)
 	from, fromErr := strconv.ParseUint(fromText, 36, 64)
 	if idErr != nil || fromErr != nil {

@@ -119,7 +119,7 @@ func (n *nodes) change(name string, on ...ring.NodeID) {
 }
 
 // expectChanges waits until all changes have arrived, and checks what a watcher reports.
-func expectChanges(t *testing.T, what string, w *Watcher, reset bool, keys ...string) (mark string) {
+func expectChanges(t *testing.T, what string, w *Watcher, reset bool, keys ...string) (token string) {
 	t.Helper()
 	time.Sleep(3 * time.Second)
 	news := w.TakeChanges()
@@ -127,7 +127,7 @@ func expectChanges(t *testing.T, what string, w *Watcher, reset bool, keys ...st
 	if news.Reset != reset || !slices.Equal(news.Keys, keys) {
 		t.Errorf("%s: got reset %t and %q, want %t and %q", what, news.Reset, news.Keys, reset, keys)
 	}
-	return news.Mark
+	return news.ResumeToken
 }
 
 func mustWatch(t *testing.T, w *Watcher, err error) *Watcher {
@@ -136,9 +136,9 @@ func mustWatch(t *testing.T, w *Watcher, err error) *Watcher {
 	return w
 }
 
-func watchPrefix(t *testing.T, h *Hub, prefix, mark string) *Watcher {
+func watchPrefix(t *testing.T, h *Hub, prefix, token string) *Watcher {
 	t.Helper()
-	w, err := h.WatchPrefix(t.Context(), "flags", prefix, mark, AllPrimaries)
+	w, err := h.WatchPrefix(t.Context(), "flags", prefix, token, AllPrimaries)
 	return mustWatch(t, w, err)
 }
 
@@ -160,16 +160,16 @@ func TestWatchersReceiveTheirKeys(t *testing.T) {
 		n.change("room10", b)
 		n.sources[b].RecordChange("others", "room1")
 		expectChanges(t, "the key", one, false, "room1")
-		mark := expectChanges(t, "the prefix", rooms, false, "room1", "room10")
+		token := expectChanges(t, "the prefix", rooms, false, "room1", "room10")
 		expectChanges(t, "the bucket", all, false, "room1", "room10", "x")
 		rooms.Close()
 
 		n.change("room2", a, c)
 		n.change("y", a, c)
 		time.Sleep(time.Second)
-		expectChanges(t, "a mark", watchPrefix(t, h, "room", mark), false, "room2")
-		for _, bad := range []string{"x", "x-", "-", "1-1", mark + "zz"} {
-			expectChanges(t, "the mark "+bad, watchPrefix(t, h, "room", bad), true)
+		expectChanges(t, "a token", watchPrefix(t, h, "room", token), false, "room2")
+		for _, bad := range []string{"x", "x-", "-", "1-1", token + "zz"} {
+			expectChanges(t, "the token "+bad, watchPrefix(t, h, "room", bad), true)
 		}
 
 		for i := range maxPendingKeys + 1 {
@@ -197,12 +197,12 @@ func TestRestartedNodes(t *testing.T) {
 		restart(b)
 		expectChanges(t, "a restart", w, false)
 		restart(c)
-		mark := expectChanges(t, "a restart after another one", w, false)
+		token := expectChanges(t, "a restart after another one", w, false)
 		n.change("x", b)
 		expectChanges(t, "a change there", w, false, "x")
 		restart(b, c)
 		expectChanges(t, "two restarts at once", w, true)
-		expectChanges(t, "a mark from before", watchPrefix(t, h, "", mark), true)
+		expectChanges(t, "a token from before", watchPrefix(t, h, "", token), true)
 
 		n.set(true, false, c)
 		n.change("y", a)
@@ -284,11 +284,11 @@ func TestOldChangesExpire(t *testing.T) {
 		afterOld := expectChanges(t, "the first change", w, false, "old")
 
 		time.Sleep(retention - 10*time.Second)
-		expectChanges(t, "a mark within the retention", watchPrefix(t, h, "", beforeOld), false, "old")
+		expectChanges(t, "a token within the retention", watchPrefix(t, h, "", beforeOld), false, "old")
 		n.change("new", b)
 		time.Sleep(2 * checkpointInterval)
-		expectChanges(t, "a mark before an expired change", watchPrefix(t, h, "", beforeOld), true)
-		expectChanges(t, "an old mark that has missed no expired change", watchPrefix(t, h, "", afterOld), false, "new")
+		expectChanges(t, "a token before an expired change", watchPrefix(t, h, "", beforeOld), true)
+		expectChanges(t, "an old token that has missed no expired change", watchPrefix(t, h, "", afterOld), false, "new")
 		expectChanges(t, "a watcher that stayed", w, false, "new")
 
 		log := n.sources[b].currentLogs()["flags"]

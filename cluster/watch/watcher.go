@@ -31,12 +31,12 @@ type Watcher struct {
 // Changes is what has happened since the previous call of TakeChanges.
 type Changes struct {
 	// Reset is set if changes may have been missed, so that the client must read all keys again. A
-	// watcher that does not resume from a valid mark starts with a reset.
+	// watcher that does not resume from a valid token starts with a reset.
 	Reset bool
 	// Keys lists the keys that may have changed, in no particular order.
 	Keys []string
-	// Mark is the position after these changes. WatchPrefix on the same node can resume from it.
-	Mark string
+	// ResumeToken is the position after these changes. WatchPrefix on the same node can resume from it.
+	ResumeToken string
 }
 
 // WatchKey subscribes to one key. It blocks until enough owners are logging changes, so that the
@@ -46,13 +46,13 @@ func (h *Hub) WatchKey(ctx context.Context, bucket, key string, scope OwnerScope
 	return h.startWatcher(ctx, topicKey{bucket: bucket, scope: scope}, keyFilter{key: key}, "")
 }
 
-// WatchPrefix is like WatchKey for all keys with a prefix. It resumes from a mark, unless that is "".
-func (h *Hub) WatchPrefix(ctx context.Context, bucket, prefix, mark string, scope OwnerScope) (*Watcher, error) {
-	return h.startWatcher(ctx, topicKey{bucket: bucket, scope: scope}, keyFilter{key: prefix, isPrefix: true}, mark)
+// WatchPrefix is like WatchKey for all keys with a prefix. It resumes from a token, unless that is "".
+func (h *Hub) WatchPrefix(ctx context.Context, bucket, prefix, token string, scope OwnerScope) (*Watcher, error) {
+	return h.startWatcher(ctx, topicKey{bucket: bucket, scope: scope}, keyFilter{key: prefix, isPrefix: true}, token)
 }
 
-func (h *Hub) startWatcher(ctx context.Context, key topicKey, filter keyFilter, mark string) (*Watcher, error) {
-	watcher, err := h.registerWatcher(key, filter, mark)
+func (h *Hub) startWatcher(ctx context.Context, key topicKey, filter keyFilter, token string) (*Watcher, error) {
+	watcher, err := h.registerWatcher(key, filter, token)
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func (h *Hub) startWatcher(ctx context.Context, key topicKey, filter keyFilter, 
 }
 
 // registerWatcher adds a new watcher to a topic, and creates the topic if necessary.
-func (h *Hub) registerWatcher(key topicKey, filter keyFilter, mark string) (*Watcher, error) {
+func (h *Hub) registerWatcher(key topicKey, filter keyFilter, token string) (*Watcher, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.closed {
@@ -80,7 +80,7 @@ func (h *Hub) registerWatcher(key topicKey, filter keyFilter, mark string) (*Wat
 	}
 
 	watcher := &Watcher{Changed: pacing.NewSignal(), hub: h, topic: h.topics[key], filter: filter}
-	watcher.resumeFrom(mark)
+	watcher.resumeFrom(token)
 	watcher.topic.addWatcher(watcher)
 	h.watchers++
 	if !watcher.topic.prefixes.matches(filter.key) {
@@ -147,9 +147,9 @@ func (w *Watcher) TakeChanges() Changes {
 	w.hub.mu.Lock()
 	defer w.hub.mu.Unlock()
 	changes := Changes{
-		Reset: w.pendingReset,
-		Keys:  slices.Collect(maps.Keys(w.pendingKeys)),
-		Mark:  w.topic.currentMark(),
+		Reset:       w.pendingReset,
+		Keys:        slices.Collect(maps.Keys(w.pendingKeys)),
+		ResumeToken: w.topic.currentToken(),
 	}
 	w.pendingKeys = nil
 	w.pendingReset = false
@@ -188,10 +188,10 @@ func (w *Watcher) reset() {
 	w.Changed.Notify()
 }
 
-// resumeFrom enqueues the matching changes since a mark, or a reset if those are not known. The caller
+// resumeFrom enqueues the matching changes since a token, or a reset if those are not known. The caller
 // holds Hub.mu.
-func (w *Watcher) resumeFrom(mark string) {
-	keys, complete := w.topic.changesSince(mark)
+func (w *Watcher) resumeFrom(token string) {
+	keys, complete := w.topic.changesSince(token)
 	if !complete {
 		w.reset()
 		return

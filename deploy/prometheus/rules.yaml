@@ -65,7 +65,7 @@ groups:
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondodiskfull
 
       - alert: RondoTwoRings
-        expr: rondo_ring_conflict == 1 or increase(rondo_ring_alarms_total[15m]) > 0
+        expr: rondo_ring_conflict == 1 or increase(rondo_ring_safety_violations_total[15m]) > 0
         labels: {severity: critical}
         annotations:
           summary: Split brain detected. {{ $labels.instance }} found a conflicting ring with the same cluster name.

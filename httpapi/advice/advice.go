@@ -119,7 +119,7 @@ func describeGaps(advice *api.Advice, g *gatherer, isObserver bool) {
 		nodes := humanize.Plural(len(g.silent), "node")
 		if isObserver {
 			nodes = humanize.AndList(slices.Sorted(maps.Keys(g.silent)))
-			advice.Silent = g.silent
+			advice.Unreachable = g.silent
 		}
 		advice.Notes = append(advice.Notes, fmt.Sprintf("The samples of %s are missing: no response. Requests through a node that has problems are often the stalest.", nodes))
 	}

@@ -330,7 +330,7 @@ func (r *round) store(ctx context.Context, read vclock.Object, value request.Val
 	}
 
 	_, err = r.config.Coordinator.Put(ctx, r.key, value, options)
-	if hasCode(err, api.CodeOutcomeForgotten) && !mayBeApplied(err) && read.IsRegister() {
+	if hasCode(err, api.CodeOutcomeExpired) && !mayBeApplied(err) && read.IsRegister() {
 		// This node's clock is behind, or was set back. A revision is later than all earlier IDs.
 		options.ID = r.newID(time.Unix(0, int64(read.MaxTime())))
 		_, err = r.config.Coordinator.Put(ctx, r.key, value, options)
@@ -361,7 +361,7 @@ func (r *round) resolveOutcome(ctx context.Context, value request.Value, options
 		case hasCode(err, api.CodePreconditionFailed):
 			// A revision never returns, so a stalled attempt must fail too. But a key can become absent again.
 			return !options.EmptyContext, unknown
-		case hasCode(err, api.CodeOutcomeForgotten), r.isTableDeleted():
+		case hasCode(err, api.CodeOutcomeExpired), r.isTableDeleted():
 			return false, unknown
 		}
 	}

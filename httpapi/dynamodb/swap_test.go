@@ -95,7 +95,7 @@ func (c *counterRegister) apply(value request.Value, options quorum.WriteOptions
 	c.object = object
 	switch {
 	case err != nil:
-		return request.Reject(api.CodeOutcomeForgotten, "%v", err)
+		return request.Reject(api.CodeOutcomeExpired, "%v", err)
 	case result.ConditionFailed:
 		return request.Reject(api.CodePreconditionFailed, "the revision has changed")
 	}

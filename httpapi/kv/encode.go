@@ -221,7 +221,7 @@ func appendWriteReceipt(dst []byte, receipt *api.Receipt, full bool) []byte {
 
 // appendReceiptEnd appends the fields with which all receipts end, and the closing brace.
 func appendReceiptEnd(dst []byte, receipt *api.Receipt, full bool) []byte {
-	dst = appendInt(dst, `,"standins":`, receipt.Fallbacks)
+	dst = appendInt(dst, `,"fallbacks":`, receipt.Fallbacks)
 	dst = append(dst, `,"ring":`...)
 	dst = strconv.AppendUint(dst, receipt.Ring, 10)
 	dst = append(dst, `,"coordinator":`...)

@@ -154,11 +154,11 @@ func sendWriteResult(c *call.Call, query *KeyQuery, value *request.Value, result
 		out.Buf = appendString(out.Buf, value.ContentType)
 	}
 	out.Buf = appendExpiry(out.Buf, result.Expiry)
-	if result.Repeated {
-		out.Buf = append(out.Buf, `,"repeated":true`...)
+	if result.Replayed {
+		out.Buf = append(out.Buf, `,"replayed":true`...)
 	}
-	if result.ValueForgotten {
-		out.Buf = append(out.Buf, `,"value_forgotten":true`...)
+	if result.ResultExpired {
+		out.Buf = append(out.Buf, `,"result_expired":true`...)
 	} else if query.returnValue {
 		writeValuesField(out, result.Object, noPreview)
 	}

@@ -36,7 +36,7 @@ const (
 )
 
 // watchStream is the response to a watch on a prefix. It consists of three kinds of lines: a key
-// with its current values; a mark, from which the client can resume; and a reset, after which the
+// with its current values; a token, from which the client can resume; and a reset, after which the
 // client must list all keys again.
 type watchStream struct {
 	handlers *Handlers
@@ -46,9 +46,9 @@ type watchStream struct {
 	level         request.Level // of all reads, even if the bucket's r changes
 	isEventStream bool          // lines are framed as server-sent events instead of NDJSON
 
-	mark          string    // all changes before this position have been sent
-	sentSinceMark bool      // keys have been sent since the mark last advanced
-	lastHeartbeat time.Time // when the stream was last caught up, or last repeated its mark
+	resumeToken    string    // all changes before this position have been sent
+	sentSinceToken bool      // keys have been sent since the token last advanced
+	lastHeartbeat  time.Time // when the stream was last caught up, or last repeated its token
 
 	pending   map[string]bool   // keys that have changed, and are still to be read and sent
 	retry     pacing.Backoff    // between attempts to read pending keys
@@ -63,7 +63,7 @@ func newStream(h *Handlers, c *call.Call, watcher *watch.Watcher, level request.
 		watcher:       watcher,
 		level:         level,
 		isEventStream: c.WantsEventStream(),
-		mark:          since,
+		resumeToken:   since,
 		lastHeartbeat: time.Now(),
 		pending:       map[string]bool{},
 		retry:         pacing.Backoff{Initial: 100 * time.Millisecond, Max: time.Second},
@@ -107,7 +107,7 @@ func (s *watchStream) run(ctx context.Context) {
 
 		var delay time.Duration
 		if len(s.pending) == 0 {
-			s.advanceMark(changes.Mark, heartbeatDue)
+			s.advanceToken(changes.ResumeToken, heartbeatDue)
 			delay = s.idleDelay()
 		} else {
 			// These keys lack a quorum. Retry them later, so that they do not block other keys.
@@ -134,9 +134,9 @@ func (s *watchStream) enqueueChanges(changes watch.Changes) {
 	if changes.Reset || len(s.pending) > maxPendingKeys {
 		clear(s.pending)
 		clear(s.sentETags)
-		s.mark = changes.Mark
-		s.sentSinceMark = false
-		s.sendMarkLine(`"reset":true,`)
+		s.resumeToken = changes.ResumeToken
+		s.sentSinceToken = false
+		s.sendTokenLine(`"reset":true,`)
 	}
 
 	for key, expiry := range s.expiries {
@@ -193,29 +193,29 @@ func (s *watchStream) sendKey(ctx context.Context, key string) error {
 	}
 	s.sentETags[key] = etag
 
-	s.sentSinceMark = true
+	s.sentSinceToken = true
 	s.beginLine()
 	encodeListEntry(s.call, key, result.Object, noPreview)
 	s.endLine()
 	return nil
 }
 
-// advanceMark records that everything before mark has been sent. It sends the mark if keys were sent
+// advanceToken records that everything before token has been sent. It sends the token if keys were sent
 // since the last one, or as a heartbeat.
-func (s *watchStream) advanceMark(mark string, heartbeatDue bool) {
-	s.mark = mark
+func (s *watchStream) advanceToken(token string, heartbeatDue bool) {
+	s.resumeToken = token
 	s.lastHeartbeat = time.Now()
 	s.retry.Reset()
-	if s.sentSinceMark || heartbeatDue {
-		s.sentSinceMark = false
-		s.sendMarkLine("")
+	if s.sentSinceToken || heartbeatDue {
+		s.sentSinceToken = false
+		s.sendTokenLine("")
 	}
 }
 
-// sendHeartbeatIfDue sends the old mark as a heartbeat while pending keys keep it from advancing.
+// sendHeartbeatIfDue sends the old token as a heartbeat while pending keys keep it from advancing.
 func (s *watchStream) sendHeartbeatIfDue() {
 	if time.Since(s.lastHeartbeat) > heartbeatInterval {
-		s.sendMarkLine("")
+		s.sendTokenLine("")
 		s.lastHeartbeat = time.Now()
 	}
 }
@@ -243,19 +243,19 @@ func (s *watchStream) awaitChange(ctx context.Context, timeout time.Duration) (t
 	}
 }
 
-// sendMarkLine sends a line with the current mark. otherFields is "", or JSON fields that end with a
+// sendTokenLine sends a line with the current token. otherFields is "", or JSON fields that end with a
 // comma.
-func (s *watchStream) sendMarkLine(otherFields string) {
+func (s *watchStream) sendTokenLine(otherFields string) {
 	out := &s.call.Response
 	s.beginLine()
 	out.Buf = append(out.Buf, '{')
 	out.Buf = append(out.Buf, otherFields...)
-	out.Buf = append(out.Buf, `"mark":"`...)
-	out.Buf = append(out.Buf, s.mark...)
+	out.Buf = append(out.Buf, `"resume_token":"`...)
+	out.Buf = append(out.Buf, s.resumeToken...)
 	out.Buf = append(out.Buf, `"}`...)
 	if s.isEventStream { // a browser returns the ID in Last-Event-ID
 		out.Buf = append(out.Buf, "\nid: "...)
-		out.Buf = append(out.Buf, s.mark...)
+		out.Buf = append(out.Buf, s.resumeToken...)
 	}
 	s.endLine()
 }

@@ -31,7 +31,7 @@ const (
 
 // WatchQuery holds the parameters of a watch stream, apart from Call.Prefix.
 type WatchQuery struct {
-	since string        // the mark after which the stream resumes
+	since string        // the token after which the stream resumes
 	r     request.Level // of the stream's reads
 	wait  time.Duration // after which the stream ends; 0 means never
 }

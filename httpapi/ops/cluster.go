@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/cluster/verdict"
+	"github.com/rondodb/rondo/cluster/health"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/quorum/request"
@@ -20,11 +20,11 @@ func (s *Service) ClusterStatus(context.Context, NoInput) (api.Cluster, error) {
 }
 
 // HealthSummary returns the health summary with which "rondo status" begins.
-func (s *Service) HealthSummary(ctx context.Context, _ NoInput) (api.Verdict, error) {
+func (s *Service) HealthSummary(ctx context.Context, _ NoInput) (api.ClusterHealth, error) {
 	node := s.config.Node
 	cluster := node.Cluster()
 	if node.Layout() == nil {
-		summary := verdict.Evaluate(&cluster, &api.Ring{}, nil)
+		summary := health.Evaluate(&cluster, &api.Ring{}, nil)
 		if ready, reason := node.Ready(); !ready {
 			summary.Message = "Not ready: " + reason
 		}
@@ -33,7 +33,7 @@ func (s *Service) HealthSummary(ctx context.Context, _ NoInput) (api.Verdict, er
 
 	ringStatus := s.ringStatus(ctx, request.DefaultBucket.N)
 	lastSecond := s.config.History.History(ctx, "", false, time.Second)
-	return verdict.Evaluate(&cluster, &ringStatus, lastSecond.Nodes), nil
+	return health.Evaluate(&cluster, &ringStatus, lastSecond.Nodes), nil
 }
 
 // ReadOnlyStatus reports whether the cluster is read-only, and why.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/cluster/verdict"
+	"github.com/rondodb/rondo/cluster/health"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/quorum/request"
@@ -39,7 +39,7 @@ func (s *Service) Ring(ctx context.Context, in RingInput) (api.Ring, error) {
 // ringStatus describes the ring for a replication factor. The node must have a ring.
 func (s *Service) ringStatus(ctx context.Context, replicas int) api.Ring {
 	progress := s.config.Ring.Progress(ctx)
-	nonVoting := s.config.Ring.RecoveringOwners(ctx)
+	recovering := s.config.Ring.RecoveringOwners(ctx)
 	layout := s.config.Node.Layout() // read last, so that it is at least as new as the progress
 
 	partitions := make([]api.Partition, layout.Partitions())
@@ -47,9 +47,9 @@ func (s *Service) ringStatus(ctx context.Context, replicas int) api.Ring {
 		owners := layout.Owners(id, replicas)
 		group := ring.ReplicaGroup{Partition: id, N: replicas}
 		partitions[id] = api.Partition{
-			ID:        id,
-			Owners:    memberNames(layout, owners),
-			NonVoting: memberNames(layout, nonVoting(layout, group)),
+			ID:                  id,
+			Owners:              memberNames(layout, owners),
+			UnavailableForReads: memberNames(layout, recovering(layout, group)),
 		}
 		if pending := layout.OwnersAfterChange(id, replicas); !slices.Equal(pending, owners) {
 			partitions[id].Pending = memberNames(layout, pending)
@@ -102,7 +102,7 @@ func (s *Service) ChangeRing(c *call.Call) error {
 	if err != nil {
 		return err
 	}
-	c.LogDetails.RingEffect = verdict.PlanLine(plan)
+	c.LogDetails.RingEffect = health.PlanLine(plan)
 	return c.Response.SendJSON(http.StatusAccepted, api.RingChangeResult{Ring: version, Plan: *plan})
 }
 

@@ -35,23 +35,23 @@ func TestWriteInTwoGroups(t *testing.T) {
 			Sloppy: rapid.Bool().Draw(t, "sloppy"),
 		}
 		type said struct {
-			holds, disk, standin bool
+			holds, disk, fallback bool
 		}
 		replies := map[int]said{}
 		for _, i := range rapid.Permutation(list(FirstN(n+gains))).Draw(t, "order") {
 			r := said{holds: rapid.IntRange(0, 2).Draw(t, "holds") > 0}
 			r.disk = r.holds && rapid.Bool().Draw(t, "disk")
-			r.standin = tally.Sloppy && i < n && rapid.IntRange(0, 3).Draw(t, "standin") == 0
+			r.fallback = tally.Sloppy && i < n && rapid.IntRange(0, 3).Draw(t, "fallback") == 0
 			replies[i] = r
 			if r.holds {
 				tally.RecordAck(i, r.disk)
 			} else {
 				tally.RecordFailure(i)
 			}
-			if r.holds && r.standin {
+			if r.holds && r.fallback {
 				tally.Fallbacks |= 1 << i
 			}
-			standins := 0
+			fallbacks := 0
 			met := func(g Quorum, standinsCount bool) (now, ever bool) {
 				acked, durable, open := 0, 0, 0
 				for k := range n + gains {
@@ -60,7 +60,7 @@ func TestWriteInTwoGroups(t *testing.T) {
 					case !g.Replicas.Has(k):
 					case !ok:
 						open++
-					case r.standin && !standinsCount, !r.holds:
+					case r.fallback && !standinsCount, !r.holds:
 					default:
 						acked++
 						if r.disk {
@@ -75,17 +75,17 @@ func TestWriteInTwoGroups(t *testing.T) {
 			for k := range n {
 				r, ok := replies[k]
 				silent = silent || !ok
-				if ok && r.standin && r.holds {
-					standins++
+				if ok && r.fallback && r.holds {
+					fallbacks++
 				}
 			}
 			now, ever := met(tally.Owners, true)
 			nextNow, nextEver := met(tally.PendingOwners, false)
 			want := Pending
 			switch {
-			case now && (nextNow || standins > 0):
+			case now && (nextNow || fallbacks > 0):
 				want = Won
-			case !ever, !nextEver && standins == 0 && !(tally.Sloppy && silent):
+			case !ever, !nextEver && fallbacks == 0 && !(tally.Sloppy && silent):
 				want = Lost
 			}
 			if got := tally.Verdict(); got != want {

@@ -47,9 +47,9 @@ func TestContextFileIsReplacedWhole(t *testing.T) {
 	left, err := os.ReadDir(dir)
 	require.NoError(t, err)
 	assert.Len(t, left, 1)
-	_, _, code := rondo(t, f, "", "put", "b", "k", "x", "--context-file", file, "--fresh")
-	assert.Zero(t, code, "--fresh")
-	assert.Equal(t, client.NoContext, *seen.Load(), "--fresh")
+	_, _, code := rondo(t, f, "", "put", "b", "k", "x", "--context-file", file, "--add-sibling")
+	assert.Zero(t, code, "--add-sibling")
+	assert.Equal(t, client.NoContext, *seen.Load(), "--add-sibling")
 }
 
 // An empty context file means that the preceding read failed, so a write must not proceed as a
@@ -64,7 +64,7 @@ func TestEmptyContextFile(t *testing.T) {
 		{"put b k 1", shell.ExitUsage},
 		{"patch b k {}", shell.ExitUsage},
 		{"delete b k", shell.ExitUsage},
-		{"put b k 1 --fresh", shell.ExitOK},
+		{"put b k 1 --add-sibling", shell.ExitOK},
 		{"get b k", shell.ExitOK},
 	} {
 		require.NoError(t, os.WriteFile(file, nil, 0o644))

@@ -43,8 +43,8 @@ func newEventsCommand(s *shell.Session) *cobra.Command {
 			return err
 		}
 		text := cmp.Or(eventsText(response.Events), "No events.\n")
-		for _, node := range slices.Sorted(maps.Keys(response.Silent)) {
-			text += fmt.Sprintf("Could not get the events of %s: %s\n", shell.Quote(node), response.Silent[node])
+		for _, node := range slices.Sorted(maps.Keys(response.Unreachable)) {
+			text += fmt.Sprintf("Could not get the events of %s: %s\n", shell.Quote(node), response.Unreachable[node])
 		}
 		return s.PrintResult(response, text)
 	})

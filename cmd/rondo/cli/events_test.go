@@ -13,7 +13,7 @@ func TestEventsCommand(t *testing.T) {
 	f.pages["/v1/events"] = `{"events":[
 		{"at":"2026-12-24T05:50:49Z","kind":"node_up","text":"n2 is back after 8s.","severity":"resolved"},
 		{"at":"2026-12-24T05:50:41Z","kind":"node_down","text":"n2 is down.","severity":"warning"}
-	],"silent":{"n3":"it is down"}}`
+	],"unreachable":{"n3":"it is down"}}`
 	at := func(second int) string {
 		return time.Date(2026, 12, 24, 5, 50, second, 0, time.UTC).Local().Format(time.DateTime)
 	}

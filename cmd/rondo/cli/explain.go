@@ -117,7 +117,7 @@ func syncSummary(explanation *api.Explanation) string {
 	var unresponsive, withHints []string
 	for _, replica := range explanation.Replicas {
 		switch {
-		case replica.Role == "standin": // a fallback replica is not expected to have the key
+		case replica.Role == "fallback": // a fallback replica is not expected to have the key
 			if replica.Hint {
 				withHints = append(withHints, replica.Node)
 			}

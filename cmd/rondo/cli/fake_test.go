@@ -298,18 +298,18 @@ func (f *fake) key(w http.ResponseWriter, r *http.Request, bucket, key string, b
 		f.keys[bucket] = map[string]*stored{}
 	}
 	f.keys[bucket][key] = o
-	standins := 0
+	fallbacks := 0
 	if r.URL.Query().Get("sloppy") == "true" {
-		standins = 1
+		fallbacks = 1
 	}
 	version := fmt.Sprint("v", f.counter)
 	if f.linear(bucket) {
 		version = version[1:]
 	}
 	fmt.Fprintf(w, `{"bucket":%q,"key":%s,"context":%q,"version":%q%s,"receipt":{"n":3,`+
-		`"required":2,"acked":2,"durable":2,"standins":%d,"ring":1,"coordinator":"n1"}}`,
+		`"required":2,"acked":2,"durable":2,"fallbacks":%d,"ring":1,"coordinator":"n1"}}`,
 		bucket, api.AppendKey(nil, key), f.token(bucket, key, append(seen, f.counter)), version,
-		about, standins)
+		about, fallbacks)
 }
 
 func (f *fake) get(w http.ResponseWriter, r *http.Request, bucket, key string, o *stored) {
@@ -329,7 +329,7 @@ func (f *fake) get(w http.ResponseWriter, r *http.Request, bucket, key string, o
 			`"zone":"","role":"owner","ok":false,"ms":3,"error":"timeout"}]`
 	}
 	w.Write(append(f.appendObject(nil, bucket, key, o), `,"receipt":{"n":3,"required":2,"replied":2,`+
-		`"agreed":true,"repaired":0,"standins":0,"ring":1,"coordinator":"n1"`+more+`}}`...))
+		`"agreed":true,"repaired":0,"fallbacks":0,"ring":1,"coordinator":"n1"`+more+`}}`...))
 }
 
 // appendObject appends an object without its receipt and last brace.

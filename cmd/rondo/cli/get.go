@@ -53,7 +53,7 @@ func newGetCommand(s *shell.Session) *cobra.Command {
 	f := &keyFlags{}
 	f.addFlags(cmd, shell.Reads)
 	s.AddOutputFlag(cmd.Flags(), "raw (the value)", "json (the node's response)", "table (all versions)")
-	cmd.Flags().BoolVar(&f.fresh, "fresh", false, "send no context, even if the context file contains one")
+	cmd.Flags().BoolVar(&f.ignoreSaved, "ignore-context", false, "send no context, even if the context file contains one")
 
 	setBucketKeyAction(cmd, s.WithClient(func(cmd *cobra.Command, args []string, c *client.Client) error {
 		if len(args) > 2 {
@@ -74,7 +74,7 @@ func getOne(ctx context.Context, s *shell.Session, c *client.Client, f *keyFlags
 	if err != nil {
 		return err
 	}
-	if f.fresh {
+	if f.ignoreSaved {
 		options.Context = ""
 	}
 

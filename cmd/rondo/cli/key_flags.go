@@ -24,7 +24,7 @@ type keyFlags struct {
 	options     *client.Options // consistency levels and write conditions
 	ttl         string          // --ttl, not parsed yet
 	contextFile string          // --context-file
-	fresh       bool            // --fresh: ignore the saved context, but still save the new one
+	ignoreSaved bool            // ignore the saved context, but still save the new one
 	receipt     bool            // --receipt
 	base64      bool            // --key-base64
 }
@@ -142,7 +142,7 @@ func (f *keyFlags) loadContext() (string, error) {
 		return "", shell.UsageError(fmt.Errorf("%s is not a context file: it must contain a single token", f.contextFile))
 	}
 	// After a failed read, or with a misspelled file name, a blind write would replace unseen versions.
-	if token == "" && f.isWrite && !f.fresh {
+	if token == "" && f.isWrite && !f.ignoreSaved {
 		err := fmt.Errorf("%s is empty or missing: did the command that should have filled it fail?", f.contextFile)
 		return "", shell.ErrorWithExitCode(shell.ExitUsage, err, "get the key with the same --context-file, or omit the flag to overwrite all versions")
 	}

@@ -65,7 +65,7 @@ func newPatchCommand(s *shell.Session) *cobra.Command {
 		}
 
 		written, err := c.With(options).Patch(cmd.Context(), bucket, key, patch)
-		if errors.Is(err, client.ErrValueForgotten) {
+		if errors.Is(err, client.ErrResultExpired) {
 			err = errors.Join(err, f.saveContext(written.Context))
 			return shell.ErrorWithExitCode(shell.ExitFailure, err, "do not repeat the patch: rondo get shows the current value")
 		}

@@ -13,7 +13,7 @@ import (
 func TestPatchReturnsValue(t *testing.T) {
 	const (
 		withValue = `{"context":"7","values":[{"value":{"visits":2},"content_type":"application/json"}]}` + "\n"
-		forgotten = `{"context":"7","repeated":true,"value_forgotten":true}` + "\n"
+		forgotten = `{"context":"7","replayed":true,"result_expired":true}` + "\n"
 	)
 	for _, test := range []struct {
 		name, flags, response string

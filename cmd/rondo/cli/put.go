@@ -23,8 +23,8 @@ Without a context, the write is blind: it replaces all existing versions. With
 --context-file, it replaces exactly the versions that you read with "rondo get
 --context-file", and a concurrent write is kept as a sibling. If the context
 file is empty or missing, nothing is written, because the command that should
-have filled it probably failed. With --fresh, the write replaces nothing and
-always becomes a sibling.
+have filled it probably failed. With --add-sibling, the write replaces nothing
+and always becomes a sibling.
 
 With --ttl, the value expires, and the key then reads as deleted.
 
@@ -62,7 +62,7 @@ func newPutCommand(s *shell.Session) *cobra.Command {
 	literal := cmd.Flags().String("value", "", "store this `TEXT` literally, even if it starts with - or @")
 	f.addWriteFlags(s, cmd)
 	cmd.Flags().StringVar(&f.ttl, "ttl", "", "`TTL` of the value, such as 90s or 24h, at least 1s; 0 means no expiry (default: the bucket's)")
-	cmd.Flags().BoolVar(&f.fresh, "fresh", false, "replace no existing version: always add a sibling")
+	cmd.Flags().BoolVar(&f.ignoreSaved, "add-sibling", false, "replace no existing version: always add a sibling")
 	contentType := cmd.Flags().String("content-type", "", "media `TYPE` of the value (default: the node detects JSON, text or binary)")
 
 	getValue := func(args []string) ([]byte, error) {
@@ -89,7 +89,7 @@ func newPutCommand(s *shell.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if f.fresh {
+		if f.ignoreSaved {
 			options.Context = client.NoContext
 		}
 

@@ -108,16 +108,16 @@ const (
 	ringBefore = `{"ring":7,"hash":"0a","n":3,"phase":"stable","min_version":5,"change":null,` +
 		`"partitions":[{"id":0,"owners":["n1","n2","n3"]},{"id":1,"owners":["n2","n3","n1"]}]}`
 	ringFilling = `{"ring":8,"hash":"0b","n":3,"phase":"transferring","min_version":5,"change":{"ring":8,"phase":"transferring","since_s":12.4,"adds":["n4"],"removes":[],"lost":[],"bytes_done":579820584,"bytes_total":1288490188,
- "bytes_per_s":31457280,"left_s":22.5,"limit_bytes_per_s":0,"waits_for":["n4: receiving new partitions"],"nodes":[
- {"name":"n1","id":"a1","state":"member","health":"alive","ring":8,"acked":5,"synced":8,"retired":7,"replica_groups_left":0,"replica_groups":2,"received_bytes":0,"bytes_per_s":0,"leftovers":0,"error":""},
- {"name":"n4","id":"a4","state":"joining","health":"alive","ring":8,"acked":0,"synced":0,"retired":0,"replica_groups_left":2,"replica_groups":3,"received_bytes":579820584,"expected_bytes":1288490188,"bytes_per_s":31457280,"leftovers":0,"error":"n2 does not answer"}]},
+ "bytes_per_s":31457280,"remaining_s":22.5,"limit_bytes_per_s":0,"waits_for":["n4: receiving new partitions"],"nodes":[
+ {"name":"n1","id":"a1","state":"member","health":"alive","ring":8,"acked":5,"synced":8,"retired":7,"replica_groups_left":0,"replica_groups":2,"received_bytes":0,"bytes_per_s":0,"cleanup_replica_groups":0,"error":""},
+ {"name":"n4","id":"a4","state":"joining","health":"alive","ring":8,"acked":0,"synced":0,"retired":0,"replica_groups_left":2,"replica_groups":3,"received_bytes":579820584,"expected_bytes":1288490188,"bytes_per_s":31457280,"cleanup_replica_groups":0,"error":"n2 does not answer"}]},
  "partitions":[{"id":0,"owners":["n1","n2","n3"],"pending":["n1","n4","n3"]},{"id":1,"owners":["n2","n3","n1"]}]}`
 	ringJoint = `{"ring":9,"hash":"0c","n":3,"phase":"joint","min_version":5,"change":{"ring":9,"phase":"joint","since_s":1.1,"adds":["n4"],"removes":[],"lost":[],"bytes_done":1288490188,"bytes_total":1288490188,
- "bytes_per_s":0,"left_s":null,"limit_bytes_per_s":0,"waits_for":["n2 has not acknowledged ring 9"],"nodes":[
- {"name":"n4","id":"a4","state":"joining","health":"alive","ring":9,"acked":9,"synced":8,"retired":0,"replica_groups_left":0,"replica_groups":3,"received_bytes":1288490188,"bytes_per_s":0,"leftovers":0,"error":""}]},
+ "bytes_per_s":0,"remaining_s":null,"limit_bytes_per_s":0,"waits_for":["n2 has not acknowledged ring 9"],"nodes":[
+ {"name":"n4","id":"a4","state":"joining","health":"alive","ring":9,"acked":9,"synced":8,"retired":0,"replica_groups_left":0,"replica_groups":3,"received_bytes":1288490188,"bytes_per_s":0,"cleanup_replica_groups":0,"error":""}]},
  "partitions":[{"id":0,"owners":["n1","n2","n3"],"pending":["n1","n4","n3"]},{"id":1,"owners":["n2","n3","n1"]}]}`
 	ringAfter = `{"ring":10,"hash":"0d","n":3,"phase":"stable","min_version":9,"change":{"ring":10,"phase":"stable","since_s":0.2,"adds":[],"removes":[],"lost":[],"bytes_done":0,"bytes_total":0,
- "bytes_per_s":0,"left_s":null,"limit_bytes_per_s":0,"waits_for":["n2 still holds 2 partitions that it does not own, and clears them away"],"nodes":[{"name":"n2","id":"a2","state":"member","health":"alive","ring":10,"acked":9,"synced":9,"retired":7,"replica_groups_left":0,"replica_groups":0,"received_bytes":0,"bytes_per_s":0,"leftovers":2,"error":""}]},
+ "bytes_per_s":0,"remaining_s":null,"limit_bytes_per_s":0,"waits_for":["n2 still holds 2 partitions that it does not own, and clears them away"],"nodes":[{"name":"n2","id":"a2","state":"member","health":"alive","ring":10,"acked":9,"synced":9,"retired":7,"replica_groups_left":0,"replica_groups":0,"received_bytes":0,"bytes_per_s":0,"cleanup_replica_groups":2,"error":""}]},
  "partitions":[{"id":0,"owners":["n1","n4","n3"]},{"id":1,"owners":["n2","n3","n1"]}]}`
 	ringCancelled = `{"ring":9,"hash":"0e","n":3,"phase":"stable","min_version":5,"change":null,` +
 		`"partitions":[{"id":0,"owners":["n1","n2","n3"]},{"id":1,"owners":["n2","n3","n1"]}]}`

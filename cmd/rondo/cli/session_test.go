@@ -153,18 +153,18 @@ func fixtures() map[string]string {
  "hints":[{"target":"n2","id":"a2","count":1234,"bytes":56789,"oldest_s":191.5,"delivered":7,"rate":0,"error":"it is not alive","divergent_partitions":2}],
  "repair":{"max_sync_age_s":12.4,"never_in_sync":2,"recovering":1,"exchanges":9,"failed":1,"objects_sent":3,"objects_received":4,"bytes":900,"scrubbed_objects":24,"damaged_objects":1,"corrected_leaves":0,"scrub_age_s":null},
  "disk":{"free_bytes":104857600,"total_bytes":8589934592,"reserve_bytes":268435456,"full":true},
- "tombstones":{"waiting":3,"oldest_s":86400.5,"blocker":"n2 is not alive"},
+ "tombstones":{"waiting":3,"oldest_s":86400.5,"blocked_by":"n2 is not alive"},
  "merkle":[{"partition":0,"n":3,"root":"00000000000000ff","sync_age_s":12.4,"peers":[{"node":"n2","sync_age_s":12.4,"error":"it is not alive"},{"node":"n3","sync_age_s":3.25,"error":""}],"synced":true},
   {"partition":3,"n":3,"root":"0000000000000001","sync_age_s":null,"peers":[{"node":"n2","sync_age_s":null,"error":"it is not alive"},{"node":"n3","sync_age_s":0.5,"error":""}],"synced":false}]}`,
-		"/v1/watch/carts": `{"reset":true,"mark":"1"}
+		"/v1/watch/carts": `{"reset":true,"resume_token":"1"}
 {"key":"bob","context":"c9","values":[{"value":"tea\nmilk","content_type":"text/plain; charset=utf-8","modified":"2026-11-21T10:00:00Z","version":"v9"}]}
 {"key":"bob","context":"c10","values":[]}
 `,
 		"/v1/hints": `{"paused":false,"known":true,"targets":[{"target":"n2","id":"a2","count":1234,"bytes":56789,"oldest_s":191.5,"delivered":7,"rate":0,"error":"it is not alive","divergent_partitions":2},
  {"target":"n3","id":"a3","count":0,"bytes":0,"oldest_s":0,"delivered":2000,"rate":812.5,"error":"","divergent_partitions":0}]}`,
 		"POST /v1/hints": `{"paused":true,"known":false,"targets":[]}`,
-		"/v1/tombstones": `{"waiting":3,"oldest_s":86400.5,"blocker":"n2 is not alive","collected":11,"refused":1,
- "partitions":[{"partition":0,"n":3,"waiting":2,"oldest_s":86400.5,"watermark_s":3605,"blocker":"n2 is not alive"},{"partition":3,"n":1,"waiting":1,"oldest_s":5,"watermark_s":null,"blocker":""}]}`,
+		"/v1/tombstones": `{"waiting":3,"oldest_s":86400.5,"blocked_by":"n2 is not alive","collected":11,"refused":1,
+ "partitions":[{"partition":0,"n":3,"waiting":2,"oldest_s":86400.5,"watermark_s":3605,"blocked_by":"n2 is not alive"},{"partition":3,"n":1,"waiting":1,"oldest_s":5,"watermark_s":null,"blocked_by":""}]}`,
 		"POST /v1/repair": `{"peer":"n2","partitions":0,"total":8,"different":0,"objects_sent":0,"objects_received":0,"objects_read":0,"bytes":0,"seconds":0.001,"error":"it is not alive"}
 {"peer":"n3","partitions":4,"total":8,"different":1,"objects_sent":2,"objects_received":1500,"objects_read":5,"bytes":123456,"seconds":1.5}
 {"partitions":4,"total":8,"different":1,"objects_sent":2,"objects_received":1500,"objects_read":5,"bytes":123456,"seconds":1.5,"done":true}
@@ -174,8 +174,8 @@ func fixtures() map[string]string {
 		"/v1/explain/carts/stood-in": `{"partition":2,"token":"8f3a","preference":["n3","n1","n2","n4"],"replicas":[
  {"node":"n3","role":"owner","found":true,"values":[{"value":1,"content_type":"application/json","modified":"2026-11-21T10:00:00Z","expires":"2226-11-22T10:00:00Z","version":"v9"}],"tombstones":0,"digest":"77aa","hint":false,"ms":0.31},
  {"node":"n1","role":"owner","found":true,"values":[{"value":1,"content_type":"application/json","modified":"2026-11-21T10:00:00Z","expires":"2001-11-22T10:00:00Z","version":"v9"}],"tombstones":0,"digest":"77aa","hint":false,"ms":0.2},
- {"node":"n4","role":"standin","found":true,"values":[{"value":1,"content_type":"application/json","modified":"2026-11-21T10:00:00Z","version":"v9"}],"tombstones":0,"digest":"77ab","hint":true,"ms":0.2},
- {"node":"n5","role":"standin","found":false,"values":[],"tombstones":0,"digest":"0000","hint":false,"ms":0.2}]}`,
+ {"node":"n4","role":"fallback","found":true,"values":[{"value":1,"content_type":"application/json","modified":"2026-11-21T10:00:00Z","version":"v9"}],"tombstones":0,"digest":"77ab","hint":true,"ms":0.2},
+ {"node":"n5","role":"fallback","found":false,"values":[],"tombstones":0,"digest":"0000","hint":false,"ms":0.2}]}`,
 		"/v1/explain/carts/alice": `{"bucket":"carts","key":"alice","partition":2,"token":"8f3a","preference":["n3","n1","n2"],"replicas":[
  {"node":"n3","role":"owner","found":true,"values":[{"value":{"items":3},"content_type":"application/json","modified":"2026-11-21T10:00:00Z","version":"v9"}],"tombstones":0,"digest":"77aa","ms":0.31},
  {"node":"n1","role":"owner","found":true,"values":[{"value":{"items":2},"content_type":"application/json","modified":"2026-11-21T09:00:00Z","version":"v8"}],"tombstones":1,"digest":"12bc","ms":0.2},

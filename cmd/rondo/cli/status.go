@@ -12,7 +12,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
-	"github.com/rondodb/rondo/cluster/verdict"
+	"github.com/rondodb/rondo/cluster/health"
 	"github.com/rondodb/rondo/cmd/rondo/cli/ring"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
@@ -51,7 +51,7 @@ const statusExamples = `  rondo status
   rondo status --node http://n1:7070,http://n2:7070
   rondo status --all
   rondo status --partitions | grep 'not yet'
-  rondo status -o json | jq .verdict`
+  rondo status -o json | jq .status`
 
 // Exit codes of "rondo status". They follow the convention of monitoring plugins.
 const (
@@ -118,7 +118,7 @@ func watchStatus(ctx context.Context, s *shell.Session, c *client.Client, perPar
 
 // clusterStatus is everything that "rondo status" shows. The exported fields are its JSON output.
 type clusterStatus struct {
-	api.Verdict
+	api.ClusterHealth
 	Phase    string                          `json:"phase,omitempty"`  // phase of the ring
 	Change   *api.RingProgress               `json:"change,omitempty"` // ring change in progress
 	Cluster  *api.Cluster                    `json:"cluster"`
@@ -152,7 +152,7 @@ func fetchStatus(ctx context.Context, s *shell.Session, c *client.Client, perPar
 	}
 
 	status := &clusterStatus{
-		Verdict:        verdict.Evaluate(cluster, currentRing, history.Nodes),
+		ClusterHealth:  health.Evaluate(cluster, currentRing, history.Nodes),
 		Phase:          currentRing.Phase,
 		Change:         currentRing.Change,
 		Cluster:        cluster,
@@ -164,7 +164,7 @@ func fetchStatus(ctx context.Context, s *shell.Session, c *client.Client, perPar
 	if readOnly, err := admin.ReadOnlyStatus(ctx, c); err == nil {
 		status.ReadOnly = readOnly.Reason
 	}
-	if status.State == verdict.Unformed {
+	if status.Status == health.Unformed {
 		var notReady *client.Error
 		if errors.As(admin.CheckReady(ctx, c), &notReady) && notReady.Detail != "" {
 			status.Message = "Not ready: " + notReady.Detail
@@ -185,10 +185,10 @@ func fetchStatus(ctx context.Context, s *shell.Session, c *client.Client, perPar
 
 // exitError returns nil for a healthy cluster, and otherwise a silent error with the exit code.
 func (status *clusterStatus) exitError() error {
-	switch status.State {
-	case verdict.Healthy:
+	switch status.Status {
+	case health.Healthy:
 		return nil
-	case verdict.Degraded:
+	case health.Degraded:
 		return shell.SilentExitError(exitDegraded)
 	}
 	return shell.SilentExitError(exitCritical)

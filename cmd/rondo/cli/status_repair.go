@@ -89,8 +89,8 @@ func nodeWarnings(node *api.Node, reportedGroups map[string]bool) []string {
 	for _, build := range node.Indexes {
 		warn("is building the index %s of bucket %s: %d of %s.", build.Index, build.Bucket, build.Done, shell.Plural(build.Keys, "key"))
 	}
-	if node.Tombstones.Blocker != "" {
-		warn("cannot collect %s: %s.", shell.Plural(node.Tombstones.Waiting, "tombstone"), node.Tombstones.Blocker)
+	if node.Tombstones.BlockedBy != "" {
+		warn("cannot collect %s: %s.", shell.Plural(node.Tombstones.Waiting, "tombstone"), node.Tombstones.BlockedBy)
 	}
 	return warnings
 }

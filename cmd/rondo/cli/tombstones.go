@@ -50,9 +50,9 @@ func tombstoneTables(responses []shell.NodeResponse[*api.Tombstones]) (byNode, b
 			continue
 		}
 		gc := node.Response
-		nodes.AddRow(node.Name, shell.FormatCount(gc.Waiting), shell.FormatQueueAge(gc.OldestS), shell.FormatCount(gc.Collected), shell.FormatCount(gc.Refused), gc.Blocker)
+		nodes.AddRow(node.Name, shell.FormatCount(gc.Waiting), shell.FormatQueueAge(gc.OldestS), shell.FormatCount(gc.Collected), shell.FormatCount(gc.Refused), gc.BlockedBy)
 		for _, p := range gc.Partitions {
-			partitions.AddRow(node.Name, p.Partition, p.N, shell.FormatCount(p.Waiting), shell.FormatQueueAge(p.OldestS), shell.Ago(p.WatermarkS), p.Blocker)
+			partitions.AddRow(node.Name, p.Partition, p.N, shell.FormatCount(p.Waiting), shell.FormatQueueAge(p.OldestS), shell.Ago(p.WatermarkS), p.BlockedBy)
 		}
 	}
 	return nodes.String(), partitions.String()

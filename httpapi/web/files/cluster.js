@@ -9,7 +9,7 @@ import { groupStartEvents } from './start_events.js'
 import { state, unreachableText } from './state.js'
 import { choiceButtons, headline, loading, nodeDot } from './widgets.js'
 
-const highLagSeconds = 60 // the threshold of the verdict
+const highLagSeconds = 60 // the threshold of the health summary
 
 export const requestLines = [
   { name: 'reads', key: 'reads', kind: 'first' },
@@ -27,7 +27,7 @@ let resolution = 'seconds' // the field of state that the charts show
 export function page() {
   if (!state.cluster) return !state.problem && loading()
   return [
-    headline(verdictTitle(), repairText(), backupText()),
+    headline(healthTitle(), repairText(), backupText()),
     state.readOnlyReason && readOnlyCard(),
     h('div', { class: 'overview' }, h('section', { class: 'card' }, ringPicture()), charts()),
     nodeTable(),
@@ -36,24 +36,24 @@ export function page() {
 }
 
 /** The health summary of "rondo status", with its first word colored. */
-function verdictTitle() {
-  if (!state.verdict) return '\u00a0' // keeps the height of the line
-  const [word, ...rest] = state.verdict.message.split(':')
-  const tone = { healthy: 'good', degraded: 'warn' }[state.verdict.verdict] ?? 'bad'
+function healthTitle() {
+  if (!state.health) return '\u00a0' // keeps the height of the line
+  const [word, ...rest] = state.health.message.split(':')
+  const tone = { healthy: 'good', degraded: 'warn' }[state.health.status] ?? 'bad'
   return [h('span', { class: tone }, `${word}:`), rest.join(':')]
 }
 
 /** What is being repaired, and which nodes are slow. */
 function repairText() {
-  const verdict = state.verdict ?? {}
+  const health = state.health ?? {}
   const latest = state.seconds.at(-1) ?? {}
-  const messages = [verdict.conflict_message, verdict.removal_message, verdict.ring_message]
+  const messages = [health.conflict_message, health.removal_message, health.ring_message]
   const sentences = messages.filter(Boolean)
 
   if (latest.hints_pending) {
     const hints = plural(latest.hints_pending, 'hint')
-    if (verdict.down?.length) {
-      sentences.push(`Hinted handoff: ${hints} pending for ${list(verdict.down)}.`)
+    if (health.down?.length) {
+      sentences.push(`Hinted handoff: ${hints} pending for ${list(health.down)}.`)
     } else {
       sentences.push(`Hinted handoff: delivering ${hints}.`)
     }
@@ -68,10 +68,10 @@ function repairText() {
     const partitions = plural(latest.recovering, 'partition')
     sentences.push(`Recovering ${partitions} from other replicas after data loss.`)
   }
-  if (verdict.catching_up?.length) {
-    sentences.push(`Reads with r=1 avoid ${list(verdict.catching_up)} until repair has finished.`)
+  if (health.catching_up?.length) {
+    sentences.push(`Reads with r=1 avoid ${list(health.catching_up)} until repair has finished.`)
   }
-  for (const name of verdict.slow ?? []) sentences.push(`${name} is slower than the others.`)
+  for (const name of health.slow ?? []) sentences.push(`${name} is slower than the others.`)
   return sentences.join(' ') || 'No repairs pending.'
 }
 
@@ -176,7 +176,7 @@ function nodeRow(member) {
 function nodeStatus(member) {
   if (member.health === 'dead') return { tone: 'bad', text: unreachableText(member.name) }
   if (member.health === 'suspect') return { tone: 'warn', text: 'suspect' }
-  if (state.verdict?.slow?.includes(member.name)) return { tone: 'warn', text: 'slow' }
+  if (state.health?.slow?.includes(member.name)) return { tone: 'warn', text: 'slow' }
   if (member.state === 'member') return { tone: 'good', text: 'up' }
   if (member.state === 'none') return { tone: 'warn', text: 'not in the ring' }
   return { tone: 'warn', text: member.state }
@@ -227,14 +227,14 @@ function recentEvents() {
     h('h2', {}, 'Recent events'),
     events.length === 0 && h('p', { class: 'soft' }, 'No events yet.'),
     h('ol', { class: 'events short' }, events.map(eventItem)),
-    silentNodeNotes(),
+    unreachableNodeNotes(),
     h('p', {}, h('a', { href: '#/events' }, 'All events')),
   )
 }
 
 /** Says whose events are missing. Only a node itself knows some of them, such as its start. */
-export function silentNodeNotes() {
-  return Object.entries(state.silentNodes).map(([name, reason]) =>
+export function unreachableNodeNotes() {
+  return Object.entries(state.unreachableNodes).map(([name, reason]) =>
     h('p', { class: 'soft', title: reason },
       `${name} is ${unreachableText(name)}, so some of its events may be missing.`,
     ),

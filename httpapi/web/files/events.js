@@ -2,7 +2,7 @@
 
 import { get, nodeTime } from './api.js'
 import { chart } from './chart.js'
-import { requestLines, silentNodeNotes } from './cluster.js'
+import { requestLines, unreachableNodeNotes } from './cluster.js'
 import { h, redraw } from './dom.js'
 import { count, date, duration, list, plural, sentence, time } from './format.js'
 import { groupStartEvents } from './start_events.js'
@@ -46,7 +46,7 @@ export function page() {
       mayHaveOlder && h('button', { onclick: loadOlderEvents }, 'Show older events'),
       olderEventsProblem &&
         h('p', { class: 'bad', role: 'alert' }, sentence(olderEventsProblem.message)),
-      silentNodeNotes(),
+      unreachableNodeNotes(),
     ),
   ]
 }

@@ -289,7 +289,7 @@ function progress(view) {
       h('p', { class: 'actions' }, button('Cancel the change', () => cancelChange(view))),
   )
   return [
-    headline('The ring is changing.', state.verdict?.ring_message),
+    headline('The ring is changing.', state.health?.ring_message),
     h('div', { class: 'overview' }, h('section', { class: 'card' }, ringPicture()), details),
   ]
 }

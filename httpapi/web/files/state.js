@@ -15,13 +15,13 @@ export const maxEvents = 200
 export const state = {
   cluster: null, // GET /v1/cluster
   ring: null, // GET /v1/cluster/ring
-  verdict: null, // GET /v1/cluster/verdict
+  health: null, // GET /v1/cluster/health
   readOnlyReason: null, // set while the cluster rejects writes
   seconds: [], // points of GET /v1/history for the last ten minutes, oldest first
   minutes: [], // the same for the last day
   nodes: new Map(), // the latest metrics of each node, by name
   events: [], // newest first
-  silentNodes: {}, // the nodes whose events are missing, each with the reason
+  unreachableNodes: {}, // the nodes whose events are missing, each with the reason
   problem: null, // why the last polling round failed
   lastResponse: 0, // when a round last succeeded, by the node's clock
 }
@@ -96,26 +96,26 @@ async function loadRound(round) {
   return results.find((result) => result.status === 'rejected')?.reason ?? null
 }
 
-/** Loads the verdict and, if it has changed, the details that explain it. */
+/** Loads the health summary and, if it has changed, the details that explain it. */
 async function loadHealth(round) {
   if (round === 0 || !state.cluster) {
-    await Promise.all([loadVerdict(), loadReadOnlyReason(), loadCluster(), loadRing()])
+    await Promise.all([loadHealth(), loadReadOnlyReason(), loadCluster(), loadRing()])
     return
   }
 
-  const previous = JSON.stringify(state.verdict)
-  const requests = [loadVerdict(), loadReadOnlyReason()]
-  // The lag of regions changes without a change of the verdict.
+  const previous = JSON.stringify(state.health)
+  const requests = [loadHealth(), loadReadOnlyReason()]
+  // The lag of regions changes without a change of the health summary.
   if (state.cluster?.regions.length > 1) requests.push(loadCluster())
   await Promise.all(requests)
 
-  if (JSON.stringify(state.verdict) !== previous || round % 10 === 0) {
+  if (JSON.stringify(state.health) !== previous || round % 10 === 0) {
     await Promise.all([loadCluster(), loadRing(), loadEvents()])
   }
 }
 
-async function loadVerdict() {
-  state.verdict = await get('/v1/cluster/verdict')
+async function loadHealth() {
+  state.health = await get('/v1/cluster/health')
 }
 
 async function loadReadOnlyReason() {
@@ -134,18 +134,18 @@ async function loadRing() {
   try {
     state.ring = await get('/v1/cluster/ring')
   } catch (problem) {
-    // 503 means that no ring has formed yet, which the verdict reports.
+    // 503 means that no ring has formed yet, which the health summary reports.
     if (problem.status !== 503) throw problem
   }
 }
 
 async function loadEvents() {
-  const { events, silent = {} } = await get(`/v1/events?limit=${maxEvents}`)
+  const { events, unreachable = {} } = await get(`/v1/events?limit=${maxEvents}`)
   // Keep what only unreachable nodes know, or the past would change during an outage.
-  const kept = state.events.filter((event) => event.seen_by.every((name) => name in silent))
+  const kept = state.events.filter((event) => event.seen_by.every((name) => name in unreachable))
   const all = [...withTimes(events), ...kept]
   state.events = all.sort((a, b) => b.t - a.t).slice(0, maxEvents)
-  state.silentNodes = silent
+  state.unreachableNodes = unreachable
 }
 
 async function loadMinutes() {

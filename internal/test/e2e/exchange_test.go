@@ -114,7 +114,7 @@ func restartWithoutScan(t *testing.T, p *process, page inspect.Node) {
 			return err
 		})
 	require.NoError(t, err)
-	p.Args = []string{"--repair", "exchange"}
+	p.Args = []string{"--repair", "anti-entropy"}
 	began := time.Now()
 	p.start()
 	p.waitReady(30 * time.Second)

@@ -51,11 +51,11 @@ func (c *cluster) awaitGCBlocker(by *proc.Process, nodes ...*proc.Process) strin
 			if t.Collected > 0 {
 				c.t.Fatalf("%s has collected %d tombstones while %s is away", p.Name, t.Collected, by.Name)
 			}
-			blocker = t.Blocker
+			blocker = t.BlockedBy
 			if t.Waiting > 0 && strings.Contains(blocker, by.Name) {
 				return nil
 			}
-			seen = append(seen, fmt.Sprintf("%s: %d wait, %q", p.Name, t.Waiting, t.Blocker))
+			seen = append(seen, fmt.Sprintf("%s: %d wait, %q", p.Name, t.Waiting, t.BlockedBy))
 		}
 		return fmt.Errorf("no node names %s as what stops it: %v", by.Name, seen)
 	})
@@ -105,7 +105,7 @@ func TestRestoredCopyResurrectsNothing(t *testing.T) {
 	t.Parallel()
 	c := loopback(t, 4)
 	c.start()
-	away, owner, standin := c.nodes[0], c.nodes[2], c.nodes[3]
+	away, owner, fallback := c.nodes[0], c.nodes[2], c.nodes[3]
 	late := c.keysOwnedBy("late", 20, c.nodes[:3]...)
 	again := c.keysOwnedBy("again", 20, c.nodes[:3]...)
 	old := c.keysOwnedBy("old", 20, c.nodes[:3]...)
@@ -118,15 +118,15 @@ func TestRestoredCopyResurrectsNothing(t *testing.T) {
 	for _, key := range late {
 		if got := c.put(one, key, "first", client.Options{W: "all", Sloppy: new(true)}).
 			Receipt; got.Fallbacks != 1 {
-			t.Fatalf("%s is acknowledged as %+v, want one stand-in", key, got)
+			t.Fatalf("%s is acknowledged as %+v, want one fallback", key, got)
 		}
 	}
 	for _, key := range again {
 		c.remove(one, key, client.Options{W: "all", Sloppy: new(true)})
 	}
-	c.kill(standin, owner)
-	hints, data := c.copyDataDir(standin), c.copyDataDir(owner)
-	c.restart(standin, owner, away)
+	c.kill(fallback, owner)
+	hints, data := c.copyDataDir(fallback), c.copyDataDir(owner)
+	c.restart(fallback, owner, away)
 	c.awaitAllAlive(readyTime)
 	c.awaitHintsDelivered(repairTime)
 	for _, key := range append(append([]string{}, late...), old...) {
@@ -139,14 +139,14 @@ func TestRestoredCopyResurrectsNothing(t *testing.T) {
 		c.put(one, key, "second", client.Options{W: "all"})
 	}
 
-	c.kill(standin)
-	c.restoreDataDir(standin, hints)
-	c.restart(standin)
+	c.kill(fallback)
+	c.restoreDataDir(fallback, hints)
+	c.restart(fallback)
 	c.awaitHintsDelivered(repairTime)
-	m, err := adminAPI(standin).Metrics(t.Context())
+	m, err := adminAPI(fallback).Metrics(t.Context())
 	c.must(err)
 	if got := m.Sum("rondo_hints_delivered_total"); got < float64(len(late)+len(again)) {
-		t.Errorf("the copy of %s came back with %v hints, want %d", standin.Name, got, len(late)+len(again))
+		t.Errorf("the copy of %s came back with %v hints, want %d", fallback.Name, got, len(late)+len(again))
 	}
 	c.kill(owner)
 	c.restoreDataDir(owner, data)

@@ -24,7 +24,7 @@ const repairTime = time.Minute
 // created during a round waits for the next round.
 const collectTime = 2 * time.Minute
 
-// enableRepair enables only the listed repair mechanisms: exchange, hints, collect or verify.
+// enableRepair enables only the listed repair mechanisms: anti-entropy, hints, gc or scrub.
 func (c *cluster) enableRepair(mechanisms string) { c.flags("--repair", mechanisms) }
 
 // flags adds flags to every node. They take effect at the next start.
@@ -118,7 +118,7 @@ func (c *cluster) awaitCollected() (count uint64) {
 		for _, p := range c.nodes {
 			t, err := inspect.Ask(ctx, adminAPI(p), admin.TombstoneStatus)
 			if err == nil && t.Waiting > 0 {
-				err = fmt.Errorf("%d tombstones wait on %s, blocked by %q", t.Waiting, p.Name, t.Blocker)
+				err = fmt.Errorf("%d tombstones wait on %s, blocked by %q", t.Waiting, p.Name, t.BlockedBy)
 			}
 			if err != nil {
 				return err

@@ -147,29 +147,29 @@ func TestKillsWhileHintsAreDelivered(t *testing.T) {
 func TestFallbackReplicasLoseTheirDisks(t *testing.T) {
 	t.Parallel()
 	c := loopback(t, 5)
-	c.enableRepair("exchange") // hints are stored, but not delivered
+	c.enableRepair("anti-entropy") // hints are stored, but not delivered
 	c.start()
-	left, standins, down := c.nodes[0], c.nodes[1:3], c.nodes[3:]
+	left, fallbacks, down := c.nodes[0], c.nodes[1:3], c.nodes[3:]
 	keys := c.keysOwnedBy("kept", 40, left, down[0], down[1])
 	c.kill(down...)
 	c.awaitDead(down, c.nodes[:3])
-	one := c.clientFor(standins[0])
+	one := c.clientFor(fallbacks[0])
 	for _, key := range keys {
 		if got := c.put(one, key, key, client.Options{W: "2", Sloppy: new(true)}).
 			Receipt; got.Fallbacks < 1 {
-			t.Fatalf("%s is acknowledged without a stand-in: %+v", key, got)
+			t.Fatalf("%s is acknowledged without a fallback: %+v", key, got)
 		}
 	}
-	c.kill(standins...)
-	for _, p := range standins {
+	c.kill(fallbacks...)
+	for _, p := range fallbacks {
 		c.must(os.RemoveAll(filepath.Join(p.Data, "db")))
 	}
 	c.restart(down...)
-	for _, p := range standins {
+	for _, p := range fallbacks {
 		c.must(p.Start())
 	}
 	c.awaitAllAlive(readyTime)
-	for _, p := range standins {
+	for _, p := range fallbacks {
 		for _, l := range c.nodeStatus(p).Losses {
 			_, err := admin.AcceptLoss(t.Context(), c.clientFor(p), l)
 			c.must(err)
@@ -178,7 +178,7 @@ func TestFallbackReplicasLoseTheirDisks(t *testing.T) {
 	t.Logf("all owners are equal %v after all are back", c.awaitInSync(repairTime).Round(time.Millisecond))
 	c.checkOnAllOwners(keys, 1)
 	c.checkValues(keys, "")
-	c.ready(standins...)
+	c.ready(fallbacks...)
 }
 
 // F22: hints exceed their size limit. Writes continue, the partitions with dropped hints are

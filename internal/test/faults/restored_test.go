@@ -153,7 +153,7 @@ func (c *cluster) countReadResults(keys []string, nodes ...*proc.Process) (absen
 func TestSilentDivergenceHeals(t *testing.T) {
 	t.Parallel()
 	c := loopback(t, 3)
-	c.enableRepair("exchange")
+	c.enableRepair("anti-entropy")
 	c.start()
 	victim := c.nodes[2]
 	db := filepath.Join(victim.Data, "db")

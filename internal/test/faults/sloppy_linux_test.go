@@ -73,13 +73,13 @@ func (h *halves) checkSloppyAccepted(value string) {
 		r := written.Receipt
 		assert.GreaterOrEqual(h.t, r.Fallbacks, 1, "sloppy write of %s", key)
 		assert.GreaterOrEqual(h.t, r.Acked, 2, "sloppy write of %s", key)
-		assert.GreaterOrEqual(h.t, roles["standin"], 1, "sloppy write of %s", key)
+		assert.GreaterOrEqual(h.t, roles["fallback"], 1, "sloppy write of %s", key)
 		assert.GreaterOrEqual(h.t, roles["owner"], 1, "sloppy write of %s", key)
 		object, err := h.clientFor(h.rest[(i+1)%len(h.rest)]).
 			With(client.Options{R: "quorum", Sloppy: new(true)}).Get(h.t.Context(), loadBucket, key)
 		if err != nil || len(object.Values) != 1 || string(object.Values[0].Data) != value ||
 			object.Receipt.Fallbacks < 1 {
-			h.t.Errorf("sloppy read of %s: %+v, %v; want %q with the help of a stand-in", key, object, err, value)
+			h.t.Errorf("sloppy read of %s: %+v, %v; want %q with the help of a fallback", key, object, err, value)
 		}
 	}
 }

@@ -205,7 +205,7 @@ func (s *soak) countNodeMetrics() {
 		for name, metric := range requiredMetrics {
 			s.counts.add(name, int(metrics.Sum(metric)))
 		}
-		for _, metric := range []string{"rondo_http_panics_total", "rondo_ring_alarms_total", "rondo_store_corrupt_objects_total"} {
+		for _, metric := range []string{"rondo_http_panics_total", "rondo_ring_safety_violations_total", "rondo_store_corrupt_objects_total"} {
 			n, found := metrics[metric]
 			switch {
 			case !found:

@@ -252,9 +252,9 @@ func checkStable(r *api.Ring) error {
 	}
 	var errs []error
 	for _, n := range r.Change.Nodes {
-		if n.Leftovers > 0 || n.Health == "alive" && n.Retired < r.Ring {
+		if n.CleanupReplicaGroups > 0 || n.Health == "alive" && n.Retired < r.Ring {
 			errs = append(errs,
-				fmt.Errorf("%s holds %d replica groups that it does not own, and has retired %d of ring %d %s", n.Name, n.Leftovers, n.Retired, r.Ring, n.Error))
+				fmt.Errorf("%s holds %d replica groups that it does not own, and has retired %d of ring %d %s", n.Name, n.CleanupReplicaGroups, n.Retired, r.Ring, n.Error))
 		}
 	}
 	return errors.Join(errs...)

@@ -468,7 +468,7 @@ func (c *scaleCluster) checkSelfHealing(dead *proc.Process) {
 				return err
 			}
 			if tombstones.Waiting > 0 {
-				return fmt.Errorf("%s has %d tombstones: %s", node.Name, tombstones.Waiting, tombstones.Blocker)
+				return fmt.Errorf("%s has %d tombstones: %s", node.Name, tombstones.Waiting, tombstones.BlockedBy)
 			}
 		}
 		return nil

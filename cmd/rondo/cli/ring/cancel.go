@@ -7,7 +7,7 @@ import (
 
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
-	"github.com/rondodb/rondo/cluster/verdict"
+	"github.com/rondodb/rondo/cluster/health"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -58,6 +58,6 @@ func confirmCancel(s *shell.Session, cmd *cobra.Command, c *client.Client) error
 	if !ring.Changing() {
 		return nil // the node will report that there is nothing to cancel
 	}
-	s.Logf("%s", shell.Wrap(verdict.ChangeLine(ring), shell.TerminalWidth(s.Stderr)))
+	s.Logf("%s", shell.Wrap(health.ChangeLine(ring), shell.TerminalWidth(s.Stderr)))
 	return s.Confirm(cmd, "Cancel it?")
 }

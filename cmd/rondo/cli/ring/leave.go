@@ -12,7 +12,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
-	"github.com/rondodb/rondo/cluster/verdict"
+	"github.com/rondodb/rondo/cluster/health"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -140,10 +140,10 @@ func (d *decommission) takeNextAction(ctx context.Context) (done bool, err error
 	case state == "none":
 		return d.checkHandoff(self, ring)
 	case isLeaving && !started && !d.wait:
-		return true, d.printf("%s is already leaving the ring: %s\n", d.name, verdict.ChangeLine(ring))
+		return true, d.printf("%s is already leaving the ring: %s\n", d.name, health.ChangeLine(ring))
 	case isLeaving:
 		d.ringVersion = max(d.ringVersion, ring.Ring)
-		d.status = verdict.ChangeText(ring)
+		d.status = health.ChangeText(ring)
 		return false, nil
 	case started:
 		return false, shell.MarkPermanent(fmt.Errorf("the change was cancelled: %s is a member of ring %d", d.name, cluster.Ring))
@@ -162,7 +162,7 @@ func (d *decommission) printf(format string, args ...any) error {
 // error.
 func (d *decommission) waitForOtherChange(ring *api.Ring) error {
 	if !d.wait {
-		err := errors.New("another change is in progress: " + verdict.ChangeLine(ring))
+		err := errors.New("another change is in progress: " + health.ChangeLine(ring))
 		return shell.MarkPermanent(shell.ErrorWithExitCode(shell.ExitFailure, err, "wait for it, or cancel it with rondo ring cancel"))
 	}
 	d.status = "another change is in progress; " + d.name + " leaves after it"

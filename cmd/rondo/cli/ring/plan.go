@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/cluster/verdict"
+	"github.com/rondodb/rondo/cluster/health"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -14,7 +14,7 @@ import (
 // rejected.
 func planText(plan *api.RingPlan) string {
 	var out strings.Builder
-	fmt.Fprintf(&out, "Ring %d: %s.\n", plan.Ring, verdict.PlanLine(plan))
+	fmt.Fprintf(&out, "Ring %d: %s.\n", plan.Ring, health.PlanLine(plan))
 	if len(plan.Refused) > 0 {
 		for _, reason := range plan.Refused {
 			fmt.Fprintf(&out, "Refused: %s\n", reason)

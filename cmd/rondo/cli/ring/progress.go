@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/cluster/verdict"
+	"github.com/rondodb/rondo/cluster/health"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -13,8 +13,8 @@ const barWidth = 20 // characters
 
 // progressText describes the ring change in progress, with a row for each node that takes part.
 func progressText(ring *api.Ring) string {
-	text := verdict.ChangeLine(ring) + "\n"
-	if waitsFor := verdict.BlockersLine(ring); waitsFor != "" {
+	text := health.ChangeLine(ring) + "\n"
+	if waitsFor := health.BlockersLine(ring); waitsFor != "" {
 		text += waitsFor + "\n"
 	}
 	if !ring.Changing() || ring.Change == nil {
@@ -54,9 +54,9 @@ func progressText(ring *api.Ring) string {
 // transferredPercent returns how much of its new data a node has received. It counts bytes where it
 // can, because partitions are transferred in parallel and all finish at about the same time.
 func transferredPercent(node *api.NodeProgress) int64 {
-	percent := verdict.Percent(int64(node.ReplicaGroups-node.ReplicaGroupsLeft), int64(node.ReplicaGroups))
+	percent := health.Percent(int64(node.ReplicaGroups-node.ReplicaGroupsLeft), int64(node.ReplicaGroups))
 	if node.Expected > 0 {
-		percent = verdict.Percent(node.Received, node.Expected)
+		percent = health.Percent(node.Received, node.Expected)
 	}
 	if node.ReplicaGroupsLeft > 0 {
 		percent = min(percent, 99) // the expected size is only an estimate

@@ -12,7 +12,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
-	"github.com/rondodb/rondo/cluster/verdict"
+	"github.com/rondodb/rondo/cluster/health"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -62,7 +62,7 @@ func New(s *shell.Session) *cobra.Command {
 		text := fmt.Sprintf("Ring %d, %s, hash %s\n\n", ring.Ring, shell.Plural(len(ring.Partitions), "partition"), ring.Hash)
 		text += ownershipText(ring, regionsOfNodes(cluster))
 		if ring.Changing() || ring.Change != nil {
-			text += "\n" + verdict.ChangeText(ring) + "\n"
+			text += "\n" + health.ChangeText(ring) + "\n"
 		}
 		return s.PrintResult(ring, text)
 	})

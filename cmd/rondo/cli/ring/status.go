@@ -10,7 +10,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
-	"github.com/rondodb/rondo/cluster/verdict"
+	"github.com/rondodb/rondo/cluster/health"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -71,7 +71,7 @@ func showProgressUntil(ctx context.Context, s *shell.Session, c *client.Client, 
 			return shell.WatchFrame{}, err
 		}
 		latest = ring
-		view := shell.WatchFrame{Text: progressText(ring), Line: verdict.ChangeText(ring) + "\n", Done: isDone(ring)}
+		view := shell.WatchFrame{Text: progressText(ring), Line: health.ChangeText(ring) + "\n", Done: isDone(ring)}
 		if w == s.Stdout {
 			view.Document = withoutPartitions(ring)
 		}

@@ -22,7 +22,7 @@ var adviceByCode = map[api.Code]string{
 	api.CodeTooManySiblings:     "get the key with --context-file, merge its siblings, and put the result with the same --context-file",
 	api.CodeTooLarge:            "store a smaller value, or raise --max-value on the nodes",
 	api.CodePreconditionFailed:  "another client changed the key first: read it again before you retry",
-	api.CodeOutcomeForgotten:    "read the key to see whether the change was applied",
+	api.CodeOutcomeExpired:      "read the key to see whether the change was applied",
 	api.CodeReadOnly:            "rondo read-only off makes the cluster accept writes again",
 	api.CodeNodeNotFound:        "rondo status lists the nodes; a node that was just started appears within seconds",
 	api.CodeUserNotFound:        "rondo user lists the users",

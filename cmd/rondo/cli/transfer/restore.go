@@ -75,7 +75,7 @@ only missing keys, each atomically.
 
 In a linearizable bucket, a restored key gets a higher revision than it has in
 the backup, regardless of the clocks, and rejects older idempotency keys with
-409 outcome_forgotten. Keys that are not in the backup, such as released locks,
+409 outcome_expired. Keys that are not in the backup, such as released locks,
 get their revisions from the clock, so check the clocks before you use them.
 
 The user needs write access to the keys, and the manage grant to apply bucket

@@ -58,8 +58,8 @@ type mail struct {
 
 // acks counts the acknowledgements that a coordinator has received for a write.
 type acks struct {
-	all, durable, standins int
-	more                   bool // one of the replicas has versions that were not sent
+	all, durable, fallbacks int
+	more                    bool // one of the replicas has versions that were not sent
 }
 
 type client struct {
@@ -440,7 +440,7 @@ func (m *model) write(c *client) {
 			case o.Sloppy && m.chance(50), strings.HasPrefix(m.bug, "fallback replicas") && m.chance(30):
 				count.all, count.durable = count.all+1, count.durable+1
 				if m.bug != "fallback replicas hidden" {
-					count.standins++
+					count.fallbacks++
 				}
 				m.mail = append(m.mail, mail{to: k, object: after}) // its hint
 			default:
@@ -500,7 +500,7 @@ func (m *model) write(c *client) {
 		r.Outcome, r.Return, r.ContextOut, r.Acked, r.Durable = OK, m.tick(), token(next),
 			count.all,
 			count.durable
-		r.Fallbacks, r.Strict = count.standins, count.standins == 0
+		r.Fallbacks, r.Strict = count.fallbacks, count.fallbacks == 0
 		if r.Expires != 0 {
 			r.Skew += r.Return - r.Invoke // it was timestamped at some point during the request
 		}

@@ -64,7 +64,7 @@ type Op struct {
 	// counted replicas were fallbacks. A write on fallback replicas is guaranteed to arrive, but
 	// not to be in the next read, so such an operation cannot be Strict.
 	Sloppy    bool `json:"sloppy,omitempty"`
-	Fallbacks int  `json:"standins,omitempty"`
+	Fallbacks int  `json:"fallbacks,omitempty"`
 
 	// Expires is when the version of a put expires, by the clock of this history; 0 =
 	// never. Skew is how far that may be off in either direction, because of the duration of the

@@ -100,7 +100,7 @@ func TestReceiptsDigestsAndSets(t *testing.T) {
 }
 
 func TestFallbackReplicasAndExpiry(t *testing.T) {
-	standins := func(o Op, n int) Op { o.Sloppy, o.Fallbacks, o.Strict = true, n, false; return o }
+	fallbacks := func(o Op, n int) Op { o.Sloppy, o.Fallbacks, o.Strict = true, n, false; return o }
 	sloppy := func(o Op) Op { o.Sloppy = true; return o }
 	expires := func(o Op, at, skew int64) Op { o.Expires, o.Skew = at, skew; return o }
 	unknown := func(o Op) Op { o.Outcome, o.ContextOut = Unknown, ""; return o }
@@ -116,19 +116,19 @@ func TestFallbackReplicasAndExpiry(t *testing.T) {
 		ops  []Op
 		want []Rule
 	}{
-		{"fallback replicas that were allowed", []Op{standins(x, 1), final(get(20, "f", "1", "x"))}, nil},
+		{"fallback replicas that were allowed", []Op{fallbacks(x, 1), final(get(20, "f", "1", "x"))}, nil},
 		{"fallback replicas that nobody allowed", []Op{with(x, func(o *Op) { o.Fallbacks, o.Strict = 1, false })}, []Rule{Receipt}},
 		{"fallback replicas in a read that allowed none", []Op{x, with(get(20, "b", "1", "x"), func(o *Op) { o.Fallbacks, o.Strict = 1, false })}, []Rule{Receipt}},
 		{"strict, with fallback replicas", []Op{with(x, func(o *Op) { o.Fallbacks, o.Sloppy = 1, true })}, []Rule{Malformed}},
-		{"what fallback replicas took may be missed", []Op{standins(x, 1), get(20, "b", "")}, nil},
-		{"but not in the end", []Op{standins(x, 1), final(weak(get(20, "f", "")))}, []Rule{Lost}},
-		{"a delete that fallback replicas took may be missed", []Op{x, standins(del(10, "a", "1", "2"), 1), get(20, "b", "1", "x")}, nil},
-		{"but not in the end either", []Op{x, standins(del(10, "a", "1", "2"), 1), final(get(20, "f", "1", "x"))}, []Rule{Zombie}},
-		{"what fallback replicas took and a quorum has shown may not be missed", []Op{standins(x, 1), get(20, "b", "1", "x"), get(30, "c", "")}, []Rule{Backwards}},
-		{"what fallback replicas have shown may be", []Op{standins(x, 1), standins(get(20, "b", "1", "x"), 1), get(30, "c", "")}, nil},
-		{"fallback replicas show no phantom", []Op{standins(get(20, "b", "1", "x"), 1)}, []Rule{Phantom}},
-		{"nor two versions of which one replaced the other", []Op{x, y, standins(get(20, "b", "2", "y", "x"), 1)}, []Rule{Stale}},
-		{"nor what is older than the context", []Op{standins(x, 1), standins(with(get(20, "b", ""), func(o *Op) { o.ContextIn = "1" }), 1)}, []Rule{Session}},
+		{"what fallback replicas took may be missed", []Op{fallbacks(x, 1), get(20, "b", "")}, nil},
+		{"but not in the end", []Op{fallbacks(x, 1), final(weak(get(20, "f", "")))}, []Rule{Lost}},
+		{"a delete that fallback replicas took may be missed", []Op{x, fallbacks(del(10, "a", "1", "2"), 1), get(20, "b", "1", "x")}, nil},
+		{"but not in the end either", []Op{x, fallbacks(del(10, "a", "1", "2"), 1), final(get(20, "f", "1", "x"))}, []Rule{Zombie}},
+		{"what fallback replicas took and a quorum has shown may not be missed", []Op{fallbacks(x, 1), get(20, "b", "1", "x"), get(30, "c", "")}, []Rule{Backwards}},
+		{"what fallback replicas have shown may be", []Op{fallbacks(x, 1), fallbacks(get(20, "b", "1", "x"), 1), get(30, "c", "")}, nil},
+		{"fallback replicas show no phantom", []Op{fallbacks(get(20, "b", "1", "x"), 1)}, []Rule{Phantom}},
+		{"nor two versions of which one replaced the other", []Op{x, y, fallbacks(get(20, "b", "2", "y", "x"), 1)}, []Rule{Stale}},
+		{"nor what is older than the context", []Op{fallbacks(x, 1), fallbacks(with(get(20, "b", ""), func(o *Op) { o.ContextIn = "1" }), 1)}, []Rule{Session}},
 		{"allowed, and none was needed: as strict as ever", []Op{sloppy(x), sloppy(get(20, "b", ""))}, []Rule{Quorum}},
 
 		{"shown before it expires", []Op{expires(x, 100, 10), get(80, "b", "1", "x")}, nil},

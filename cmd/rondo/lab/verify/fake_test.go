@@ -437,11 +437,11 @@ func (f *fake) store(i int, key string, o object) {
 
 func (f *fake) write(node int, w http.ResponseWriter, r *http.Request, key, body string) {
 	up := f.reachable(node)
-	standins := 0
+	fallbacks := 0
 	if len(up) == 1 && r.URL.Query().Get("sloppy") == "true" {
-		standins = 1
+		fallbacks = 1
 	}
-	if len(up)+standins < 2 {
+	if len(up)+fallbacks < 2 {
 		refuse(w, 503, `{"code":"quorum_unavailable","outcome":"not_applied"}`)
 		return
 	}
@@ -496,11 +496,11 @@ func (f *fake) write(node int, w http.ResponseWriter, r *http.Request, key, body
 			}
 		}
 	}
-	if standins > 0 {
+	if fallbacks > 0 {
 		f.hints = append(f.hints, hint{(up[0] + 1) % 3, key, o.clone()})
 	}
 	if f.bug == "fallbacks of their own accord" && f.chance(5) {
-		standins = 1
+		fallbacks = 1
 	}
 	acked, durable := 2, 2
 	if f.bug == "write receipts" && f.chance(5) {
@@ -510,8 +510,8 @@ func (f *fake) write(node int, w http.ResponseWriter, r *http.Request, key, body
 		durable = 1
 	}
 	fmt.Fprintf(w, `{"bucket":"verify","key":%q,"context":%q,"version":"%d","receipt":{"n":3,`+
-		`"required":2,"acked":%d,"durable":%d,"standins":%d,"ring":1,"coordinator":"n1"}}`,
-		key, token(past), f.next, acked, durable, standins)
+		`"required":2,"acked":%d,"durable":%d,"fallbacks":%d,"ring":1,"coordinator":"n1"}}`,
+		key, token(past), f.next, acked, durable, fallbacks)
 }
 
 // discard is a ResponseWriter that drops the response.
@@ -538,6 +538,6 @@ func (f *fake) explain(w http.ResponseWriter, key string) {
 				`"digest":"%x","ms":0.1,"error":%q}`,
 				i+1, len(o.seen) > 0, values, h.Sum64(), problem))
 	}
-	parts = append(parts, `{"node":"n4","role":"standin","found":false,"values":[],"digest":"0","ms":0.1,"error":""}`)
+	parts = append(parts, `{"node":"n4","role":"fallback","found":false,"values":[],"digest":"0","ms":0.1,"error":""}`)
 	fmt.Fprintf(w, `{"partition":1,"token":"00","preference":["n1","n2","n3"],"replicas":[%s]}`, strings.Join(parts, ","))
 }

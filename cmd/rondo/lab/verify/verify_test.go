@@ -95,16 +95,16 @@ func TestPass(t *testing.T) {
 				assert.True(t, r.Converged, "r.Converged")
 				assert.True(t, r.Strict, "r.Strict")
 				assert.Empty(t, r.NotRead)
-				standins, expiring := 0, 0
+				fallbacks, expiring := 0, 0
 				for _, o := range r.History {
-					standins += o.Fallbacks
+					fallbacks += o.Fallbacks
 					if o.Expires != 0 {
 						expiring++
 					}
 				}
-				if (standins > 0) != (c.SloppyPercent > 0 || c.Options.Sloppy != nil) ||
+				if (fallbacks > 0) != (c.SloppyPercent > 0 || c.Options.Sloppy != nil) ||
 					(expiring > 100) != (c.TTL > 0) {
-					t.Errorf("got %d fallbacks and %d values that expire", standins, expiring)
+					t.Errorf("got %d fallbacks and %d values that expire", fallbacks, expiring)
 				}
 				s := r.Summary
 				if test.faults > 0 {

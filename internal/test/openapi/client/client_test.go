@@ -85,7 +85,7 @@ func textKey(t *testing.T, name string) *Key {
 	return must(&key, key.FromTextKey(name))(t)
 }
 
-func put(t *testing.T, bucket, key, document string, params PutParams) *Written {
+func put(t *testing.T, bucket, key, document string, params PutParams) *WriteResult {
 	t.Helper()
 	params.Timeout = patience
 	return expect(connect(t).PutWithBodyWithResponse(t.Context(), bucket, key, &params, "application/json", strings.NewReader(document)))(t, 200).JSON200
@@ -160,7 +160,7 @@ func TestListAndDeleteByPrefix(t *testing.T) {
 	equal(t, "keys with the prefix", len(page.Keys), 1)
 	equal[any](t, "value", must(page.Keys[0].AsPageEntry())(t).Values[0].Value, 2.0)
 
-	progress := lastLine[Emptied](t, must(c.Empty(t.Context(), "listed", &EmptyParams{Prefix: new("b/")}))(t))
+	progress := lastLine[BulkDeleteProgress](t, must(c.Empty(t.Context(), "listed", &EmptyParams{Prefix: new("b/")}))(t))
 	equal(t, "deleted keys", progress.Deleted, 1)
 
 	var names []string
@@ -187,12 +187,12 @@ func TestBatch(t *testing.T) {
 		{Delete: textKey(t, "deleted")},
 	}))(t, 200).JSON200.Results
 
-	read := must(results[0].AsBatchRead())(t)
+	read := must(results[0].AsBatchReadResult())(t)
 	equal(t, "status of the get", read.Status, 200)
 	equal[any](t, "value", read.Values[0].Value, 1.0)
 	equal(t, "code", must(results[1].AsProblem())(t).Code, "key_not_found")
 	for _, result := range results[2:] {
-		equal(t, "status of a write", must(result.AsBatchWritten())(t).Status, 200)
+		equal(t, "status of a write", must(result.AsBatchWriteResult())(t).Status, 200)
 	}
 
 	equal[any](t, "JSON value", get(t, "batch", "json", 200).JSON200.Values[0].Value, []any{3.0})
@@ -245,7 +245,7 @@ func TestBuckets(t *testing.T) {
 func TestAdministration(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
-	equal(t, "members", expect(c.VerdictWithResponse(ctx, nil))(t, 200).JSON200.Members, 3)
+	equal(t, "members", expect(c.ClusterHealthWithResponse(ctx, nil))(t, 200).JSON200.Members, 3)
 	expect(c.ClusterWithResponse(ctx, nil))(t, 200)
 	expect(c.NodeWithResponse(ctx, &NodeParams{Merkle: new(true)}))(t, 200)
 	expect(c.RingWithResponse(ctx, nil))(t, 200)

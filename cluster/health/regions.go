@@ -1,4 +1,4 @@
-package verdict
+package health
 
 import (
 	"fmt"
@@ -113,7 +113,7 @@ func (r regions) describeLocalAvailability(ring *api.Ring, up map[string]bool, f
 		noWrites := 0
 		for _, p := range ring.Partitions {
 			owners := r.ownersIn(region.Name, p.Owners)
-			if _, spare := availableReplicas(owners, p.NonVoting, up); spare < 0 {
+			if _, spare := availableReplicas(owners, p.UnavailableForReads, up); spare < 0 {
 				noReads++
 			}
 			if _, spare := availableReplicas(owners, fullDisks, up); spare < 0 && region.Role == api.RolePrimary {

@@ -1,4 +1,4 @@
-package verdict
+package health
 
 import (
 	"fmt"
@@ -37,7 +37,7 @@ func regionsOf(text string) (*api.Cluster, *api.Ring) {
 	return cluster, ring
 }
 
-func TestVerdictsWithRegions(t *testing.T) {
+func TestHealthsWithRegions(t *testing.T) {
 	for text, want := range map[string]string{
 		"eu=aaa us=aaa":         "Healthy: 6 of 6 nodes up, every key has 3 replicas in eu and 3 replicas in us; any 2 nodes can fail without stopping quorum requests.",
 		"eu=aaa us:replica=a":   "Healthy: 4 of 4 nodes up, every key has 3 replicas in eu and 1 replica in us; any one node can fail without stopping quorum requests.",
@@ -52,8 +52,8 @@ func TestVerdictsWithRegions(t *testing.T) {
 		"eu=add us:replica=ddd": "Unavailable: quorum and linearizable requests fail for all keys: region us is unreachable, and eu2 and eu3 are down; local requests fail in eu for all keys; bring one of them back.",
 	} {
 		v := of(regionsOf(text))
-		if v.Message != want || !strings.HasPrefix(strings.ToLower(want), v.State) {
-			t.Errorf("%s is %s:\ngot  %s\nwant %s", text, v.State, v.Message, want)
+		if v.Message != want || !strings.HasPrefix(strings.ToLower(want), v.Status) {
+			t.Errorf("%s is %s:\ngot  %s\nwant %s", text, v.Status, v.Message, want)
 		}
 	}
 }
@@ -61,7 +61,7 @@ func TestVerdictsWithRegions(t *testing.T) {
 func TestHighLagDegrades(t *testing.T) {
 	cluster, ring := regionsOf("eu=aaa us:replica=aaa")
 	cluster.Regions[1].LagS = new(59.0)
-	if v := of(cluster, ring); v.State != Healthy {
+	if v := of(cluster, ring); v.Status != Healthy {
 		t.Errorf("with a lag of 59 s: %s", v.Message)
 	}
 	cluster.Regions[1].LagS = new(300.0)
@@ -74,6 +74,6 @@ func TestFencedNodeIsUnavailable(t *testing.T) {
 	cluster, ring := regionsOf("eu=aaa us:replica=ddd")
 	cluster.Fenced = true
 	v := of(cluster, ring)
-	assert.Equal(t, Unavailable, v.State, v.State)
-	assert.Equal(t, fencedMessage, v.Message, v.State)
+	assert.Equal(t, Unavailable, v.Status, v.Status)
+	assert.Equal(t, fencedMessage, v.Message, v.Status)
 }

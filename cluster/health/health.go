@@ -1,6 +1,6 @@
-// Package verdict computes the health summary of a cluster, and describes the progress of a ring
+// Package health computes the health summary of a cluster, and describes the progress of a ring
 // change. The CLI and the console both show its text, so they always agree. It does no I/O.
-package verdict
+package health
 
 import (
 	"fmt"
@@ -24,42 +24,42 @@ const (
 // Evaluate computes the health summary from the membership, the ring, and the recent metrics of each
 // node. The result applies to buckets with the default n and quorums. A node that is missing from
 // nodes, or has not responded, counts as neither full, slow nor catching up.
-func Evaluate(cluster *api.Cluster, ring *api.Ring, nodes []api.NodeHistory) api.Verdict {
+func Evaluate(cluster *api.Cluster, ring *api.Ring, nodes []api.NodeHistory) api.ClusterHealth {
 	recent := map[string]*api.HistoryPoint{} // by node ID
 	for _, node := range nodes {
 		recent[node.ID] = node.Now
 	}
 	e := evaluation{
-		Verdict:    api.Verdict{Down: []string{}},
-		regions:    newRegions(cluster),
-		aliveNow:   map[string]bool{},
-		aliveAfter: map[string]bool{},
+		ClusterHealth: api.ClusterHealth{Down: []string{}},
+		regions:       newRegions(cluster),
+		aliveNow:      map[string]bool{},
+		aliveAfter:    map[string]bool{},
 	}
 	for _, member := range cluster.Members {
 		e.addMember(member, recent[member.ID])
 	}
 	if len(ring.Partitions) == 0 || e.Members == 0 {
-		e.State = Unformed
+		e.Status = Unformed
 		e.Message = "Not ready: no ring has formed yet; a new cluster needs all of its --founders."
-		return e.Verdict
+		return e.ClusterHealth
 	}
 
 	e.Slow = slowNodes(cluster.Members, recent)
 	e.assessQuorums(ring)
-	e.collectNonVoting(ring)
+	e.collectUnavailableForReads(ring)
 	e.collectCatchingUp(cluster.Members, nodes)
 	if cluster.Conflict != nil {
 		e.ConflictMessage = "Ring conflict: " + cluster.Conflict.Message + "."
 	}
 	if cluster.Fenced {
-		e.State = Unavailable
+		e.Status = Unavailable
 		e.Message = fencedMessage
-		return e.Verdict
+		return e.ClusterHealth
 	}
 	if cluster.Conflict != nil && cluster.Conflict.SupersededBy != "" {
-		e.State = Unavailable
+		e.Status = Unavailable
 		e.Message = "Unavailable: another ring with the same cluster name supersedes this one."
-		return e.Verdict
+		return e.ClusterHealth
 	}
 
 	e.hasConflict = cluster.Conflict != nil
@@ -70,12 +70,12 @@ func Evaluate(cluster *api.Cluster, ring *api.Ring, nodes []api.NodeHistory) api
 	if ring.Changing() || ring.Change != nil {
 		e.RingMessage = ChangeText(ring)
 	}
-	return e.Verdict
+	return e.ClusterHealth
 }
 
 // evaluation is the working state of Evaluate.
 type evaluation struct {
-	api.Verdict
+	api.ClusterHealth
 	regions regions
 
 	// The live owners, keyed by both name and ID: now, and after the ring change in progress.
@@ -123,10 +123,10 @@ func (e *evaluation) assessQuorums(ring *api.Ring) {
 	e.ToleratedFailures = math.MaxInt
 	for _, partition := range ring.Partitions {
 		weakest := quorumMargin{spare: math.MaxInt}
-		e.assessOwnerSet(&weakest, partition.Owners, partition.NonVoting, e.aliveNow)
+		e.assessOwnerSet(&weakest, partition.Owners, partition.UnavailableForReads, e.aliveNow)
 		if partition.Pending != nil && ring.Phase == "joint" {
 			// The joint phase needs a quorum of the old owners and one of the new owners.
-			e.assessOwnerSet(&weakest, partition.Pending, partition.NonVoting, e.aliveAfter)
+			e.assessOwnerSet(&weakest, partition.Pending, partition.UnavailableForReads, e.aliveAfter)
 		}
 
 		e.ToleratedFailures = min(e.ToleratedFailures, max(weakest.spare, -1))
@@ -169,16 +169,16 @@ func (m *quorumMargin) include(replicas []string, spare int) {
 	}
 }
 
-// assessOwnerSet adds the read and the write quorum of one set of owners to weakest. A non-voting
+// assessOwnerSet adds the read and the write quorum of one set of owners to weakest. An unreadable
 // node does not count for reads, and a node with a full disk does not count for writes.
-func (e *evaluation) assessOwnerSet(weakest *quorumMargin, owners, nonVoting []string, alive map[string]bool) {
+func (e *evaluation) assessOwnerSet(weakest *quorumMargin, owners, unreadable []string, alive map[string]bool) {
 	owners = e.regions.quorumOwners(owners)
 	if len(owners) == 0 {
 		// The ring change removes every region that is primary now.
 		return
 	}
 
-	readers, spare := availableReplicas(owners, nonVoting, alive)
+	readers, spare := availableReplicas(owners, unreadable, alive)
 	weakest.include(readers, spare)
 	if spare < 0 {
 		e.readsFail = true
@@ -191,13 +191,13 @@ func (e *evaluation) assessOwnerSet(weakest *quorumMargin, owners, nonVoting []s
 	}
 }
 
-// collectNonVoting lists the nodes that are up, but do not count for reads in some partition.
-func (e *evaluation) collectNonVoting(ring *api.Ring) {
+// collectUnavailableForReads lists the nodes that are up, but do not count for reads in some partition.
+func (e *evaluation) collectUnavailableForReads(ring *api.Ring) {
 	for _, partition := range ring.Partitions {
-		e.NonVoting = append(e.NonVoting, partition.NonVoting...)
+		e.UnavailableForReads = append(e.UnavailableForReads, partition.UnavailableForReads...)
 	}
-	slices.Sort(e.NonVoting)
-	e.NonVoting = slices.DeleteFunc(slices.Compact(e.NonVoting), func(name string) bool {
+	slices.Sort(e.UnavailableForReads)
+	e.UnavailableForReads = slices.DeleteFunc(slices.Compact(e.UnavailableForReads), func(name string) bool {
 		return slices.Contains(e.Down, name)
 	})
 }
@@ -209,7 +209,7 @@ func (e *evaluation) collectCatchingUp(members []api.Member, nodes []api.NodeHis
 		catchingUp[node.ID] = node.CatchingUp
 	}
 	for _, member := range members {
-		if catchingUp[member.ID] && e.aliveNow[member.ID] && !slices.Contains(e.NonVoting, member.Name) {
+		if catchingUp[member.ID] && e.aliveNow[member.ID] && !slices.Contains(e.UnavailableForReads, member.Name) {
 			e.CatchingUp = append(e.CatchingUp, member.Name)
 		}
 	}
@@ -246,7 +246,7 @@ func (e *evaluation) summarize(ring *api.Ring) {
 		if e.regions.isMultiRegion() && e.readsFail && e.writesFail {
 			failing = "quorum and linearizable requests"
 		}
-		e.State = Unavailable
+		e.Status = Unavailable
 		e.Message = fmt.Sprintf("Unavailable: %s fail for %s: %s; %s.", failing, formatKeyShare(e.UnavailableShare), causes, e.describeRemedy(down))
 
 	case len(problems) == 0:
@@ -259,17 +259,17 @@ func (e *evaluation) summarize(ring *api.Ring) {
 				tolerance += " without stopping quorum requests"
 			}
 		}
-		e.State = Healthy
+		e.Status = Healthy
 		e.Message = fmt.Sprintf("Healthy: %d of %d nodes up, every key has %s; %s.", e.Up, e.Members, replicas, tolerance)
 
 	default:
-		// Non-voting nodes still accept writes, and nodes with full disks still serve reads.
-		atRisk := affectedRequestKinds(len(e.NonVoting) > 0, len(e.FullDisks) > 0)
+		// Recovering nodes still accept writes, and nodes with full disks still serve reads.
+		atRisk := affectedRequestKinds(len(e.UnavailableForReads) > 0, len(e.FullDisks) > 0)
 		working := atRisk
 		if e.regions.isMultiRegion() {
 			working = "quorum and linearizable requests"
 		}
-		e.State = Degraded
+		e.Status = Degraded
 		e.Message = fmt.Sprintf("Degraded: %s; %s continue; %s.", causes, working, e.describeNextFailure(atRisk))
 	}
 }
@@ -281,8 +281,8 @@ func (e *evaluation) describeProblems() (problems, down []string) {
 	if len(down) > 0 {
 		problems = append(problems, humanize.AndList(down)+isOrAre(down)+"down")
 	}
-	if len(e.NonVoting) > 0 {
-		problems = append(problems, humanize.AndList(e.NonVoting)+" cannot serve quorum reads (recovering or unreachable)")
+	if len(e.UnavailableForReads) > 0 {
+		problems = append(problems, humanize.AndList(e.UnavailableForReads)+" cannot serve quorum reads (recovering or unreachable)")
 	}
 	if len(e.CatchingUp) > 0 {
 		problems = append(problems, humanize.AndList(e.CatchingUp)+isOrAre(e.CatchingUp)+"catching up on missed writes")
@@ -311,7 +311,7 @@ func affectedRequestKinds(reads, writes bool) string {
 // describeRemedy tells the operator how to restore the quorums. down excludes nodes in unreachable
 // regions.
 func (e *evaluation) describeRemedy(down []string) string {
-	others := len(e.NonVoting) + len(e.FullDisks) // up, but not counting for a quorum
+	others := len(e.UnavailableForReads) + len(e.FullDisks) // up, but not counting for a quorum
 	switch {
 	case e.regions.isAnyPrimaryUnreachable() && e.regions.failoverCandidate() == "":
 		return "reconnect the region, and bring the other nodes back"
@@ -323,7 +323,7 @@ func (e *evaluation) describeRemedy(down []string) string {
 		return "bring one of them back"
 	case len(down) > 0:
 		return "bring " + humanize.AndList(down) + " back"
-	case len(e.NonVoting) == 0:
+	case len(e.UnavailableForReads) == 0:
 		return "delete keys, or enlarge the volumes"
 	}
 	return "see rondo status --all"

@@ -1,4 +1,4 @@
-package verdict
+package health
 
 import (
 	"fmt"
@@ -32,9 +32,9 @@ func clusterOf(health string) (*api.Cluster, *api.Ring) {
 }
 
 // of returns the verdict when no node reports recent activity.
-func of(cluster *api.Cluster, ring *api.Ring) api.Verdict { return Evaluate(cluster, ring, nil) }
+func of(cluster *api.Cluster, ring *api.Ring) api.ClusterHealth { return Evaluate(cluster, ring, nil) }
 
-func TestVerdicts(t *testing.T) {
+func TestHealths(t *testing.T) {
 	tests := []struct {
 		health, state, sentence string
 	}{
@@ -53,14 +53,14 @@ func TestVerdicts(t *testing.T) {
 	}
 	for _, test := range tests {
 		v := of(clusterOf(test.health))
-		assert.Equal(t, test.state, v.State, "%s:\ngot  %s", test.health, v.State)
-		assert.Equal(t, test.sentence, v.Message, "%s:\ngot  %s", test.health, v.State)
+		assert.Equal(t, test.state, v.Status, "%s:\ngot  %s", test.health, v.Status)
+		assert.Equal(t, test.sentence, v.Message, "%s:\ngot  %s", test.health, v.Status)
 	}
 }
 
 // A recovering member does not count in read quorums. Here one of three nodes is dead and another
 // has lost its disk.
-func TestVerdictCountsRecoveringNodes(t *testing.T) {
+func TestHealthCountsRecoveringNodes(t *testing.T) {
 	for test, want := range map[string]string{
 		"aad n2": "Unavailable: quorum reads fail for all keys: n3 is down, and n2 cannot serve quorum reads (recovering or unreachable); bring n3 back.",
 		"aad n3": "Degraded: n3 is down; quorum reads and writes continue; one more failure may stop quorum reads and writes for all keys.",
@@ -69,7 +69,7 @@ func TestVerdictCountsRecoveringNodes(t *testing.T) {
 		health, mute, _ := strings.Cut(test, " ")
 		cluster, ring := clusterOf(health)
 		for p := range ring.Partitions {
-			ring.Partitions[p].NonVoting = []string{mute}
+			ring.Partitions[p].UnavailableForReads = []string{mute}
 		}
 		if v := of(cluster, ring); v.Message != want {
 			t.Errorf("%s:\ngot  %s\nwant %s", test, v.Message, want)
@@ -78,7 +78,7 @@ func TestVerdictCountsRecoveringNodes(t *testing.T) {
 }
 
 // A member with a full disk does not count in write quorums, but still serves reads.
-func TestVerdictCountsFullDisks(t *testing.T) {
+func TestHealthCountsFullDisks(t *testing.T) {
 	for test, want := range map[string]string{
 		"aaa n2":    "Degraded: the disk of n2 is full; quorum writes continue; one more failure may stop quorum writes for all keys.",
 		"aaaaaa n1": "Degraded: the disk of n1 is full; quorum writes continue; one more failure may stop quorum writes for 33 % of the keys.",
@@ -124,12 +124,12 @@ func TestSlowNodes(t *testing.T) {
 		v := Evaluate(cluster, ring, nodes)
 		got := strings.Join(v.Slow, " ")
 		assert.Equal(t, test.want, got, "%v", test.ms)
-		assert.Equal(t, Healthy, v.State, "%v", test.ms)
+		assert.Equal(t, Healthy, v.Status, "%v", test.ms)
 	}
 }
 
-// TestVerdictAgainstBruteForce compares the verdict with trying every possible next failure.
-func TestVerdictAgainstBruteForce(t *testing.T) {
+// TestHealthAgainstBruteForce compares the verdict with trying every possible next failure.
+func TestHealthAgainstBruteForce(t *testing.T) {
 	for n := 1; n <= 7; n++ {
 		for mask := range 1 << n {
 			health := strings.Builder{}
@@ -164,21 +164,21 @@ func TestVerdictAgainstBruteForce(t *testing.T) {
 	}
 }
 
-func TestVerdictWithoutRing(t *testing.T) {
-	if got := of(&api.Cluster{}, &api.Ring{}); got.State != Unformed {
+func TestHealthWithoutRing(t *testing.T) {
+	if got := of(&api.Cluster{}, &api.Ring{}); got.Status != Unformed {
 		t.Errorf("got %+v, want unformed", got)
 	}
 	c, r := clusterOf("aaa")
 	c.Members = append(c.Members, api.Member{Name: "spare", State: "none", Health: "dead"})
 	got := of(c, r)
-	assert.Equal(t, Healthy, got.State)
+	assert.Equal(t, Healthy, got.Status)
 	assert.Equal(t, 3, got.Members)
 }
 
 // In the joint phase, quorums must hold among both the old and the new owners. A joining node is
 // not an owner yet, and does not count as a departed member of the same name. During the data
 // transfer, nothing depends on pending owners.
-func TestVerdictsWhileTheRingChanges(t *testing.T) {
+func TestHealthsWhileTheRingChanges(t *testing.T) {
 	for _, test := range []struct {
 		phase, name, members string // name:state:health
 		incoming             []string
@@ -207,10 +207,10 @@ func TestVerdictsWhileTheRingChanges(t *testing.T) {
 				Pending: test.incoming,
 			}},
 		}
-		if v := of(c, r); v.State != test.state ||
+		if v := of(c, r); v.Status != test.state ||
 			!strings.HasPrefix(v.Message, test.sentence) ||
 			!strings.HasPrefix(v.RingMessage, "Ring 2, "+test.phase) {
-			t.Errorf("%s:\ngot  %s: %s\nwant %s: %s", test.name, v.State, v.Message, test.state, test.sentence)
+			t.Errorf("%s:\ngot  %s: %s\nwant %s: %s", test.name, v.Status, v.Message, test.state, test.sentence)
 		}
 	}
 }
@@ -242,10 +242,10 @@ func TestWaitsLine(t *testing.T) {
 	}
 }
 
-func TestVerdictNamesNodesThatAreCatchingUp(t *testing.T) {
+func TestHealthNamesNodesThatAreCatchingUp(t *testing.T) {
 	cluster, ring := clusterOf("aaa")
 	v := Evaluate(cluster, ring, []api.NodeHistory{{ID: "id-n1"}, {ID: "id-n2", CatchingUp: true}})
 	want := "Degraded: n2 is catching up on missed writes; quorum reads and writes continue; any one more node can fail."
-	assert.Equal(t, Degraded, v.State)
+	assert.Equal(t, Degraded, v.Status)
 	assert.Equal(t, want, v.Message)
 }

@@ -1,4 +1,4 @@
-package verdict
+package health
 
 import (
 	"fmt"
@@ -41,8 +41,8 @@ func ChangeLine(ring *api.Ring) string {
 	if change.Limit > 0 {
 		text += " (at most " + humanize.Bytes(change.Limit) + "/s per node)"
 	}
-	if change.LeftS != nil && change.SinceS >= minSecondsForEstimate {
-		text += ", about " + humanize.Seconds(*change.LeftS) + " left"
+	if change.RemainingS != nil && change.SinceS >= minSecondsForEstimate {
+		text += ", about " + humanize.Seconds(*change.RemainingS) + " left"
 	}
 	return text + "."
 }
