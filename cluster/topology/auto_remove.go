@@ -8,6 +8,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -38,9 +39,15 @@ const (
 	maxDeadTimeStep = 5 * reconcileInterval
 )
 
-// removalTracker is the state of automatic removal. Manager.mu guards it. It does not use
-// Node.DeadFor, which keeps growing during outages and while this process is paused.
-type removalTracker struct {
+// autoRemover removes members that stay dead. It does not use Node.DeadFor, which keeps growing
+// during outages and while this process is paused. It is safe for concurrent use.
+type autoRemover struct {
+	manager *Manager
+	config  *Config
+
+	// mu guards the fields below. It is never held during calls to the manager.
+	mu sync.Mutex
+
 	// deadTimes holds the nodes of awaitedDeadNodes, and for how long this process has seen each of
 	// them dead without interruption.
 	deadTimes map[ring.NodeID]time.Duration
@@ -58,6 +65,15 @@ type removalTracker struct {
 	reviewed   string    // summarizes the view of the last review
 	reviewedAt time.Time // when that began
 	nextReview time.Time // when the next one is due, if the view stays the same
+}
+
+func newAutoRemover(m *Manager) *autoRemover {
+	return &autoRemover{
+		manager:    m,
+		config:     &m.config,
+		deadTimes:  map[ring.NodeID]time.Duration{},
+		reviewedAt: time.Now(),
+	}
 }
 
 // removalNotice is the outcome of a review. The JSON names are part of the peer protocol.
@@ -84,105 +100,114 @@ func (v *view) awaitedDeadNodes() []ring.NodeID {
 // trackDeadTimes advances the time for which each dead node has been absent. It uses the monotonic
 // clock. The time starts again when the node returns, and when its removal is cancelled. It does not
 // advance during an outage: when that ends, the nodes that are slower to return get the full period.
-func (m *Manager) trackDeadTimes(v *view, dead []ring.NodeID) {
+func (r *autoRemover) trackDeadTimes(v *view, dead []ring.NodeID) {
 	inOutage := len(dead) > 0 && v.describeOutage(dead) != ""
 
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	t := &m.removal
-	step := min(time.Since(t.trackedAt), maxDeadTimeStep)
-	t.trackedAt = time.Now()
-	for _, id := range t.notice.Nodes {
-		if _, wasDead := t.deadTimes[id]; wasDead && !slices.Contains(dead, id) {
-			t.notice = removalNotice{} // it must not be shown again if the node dies again
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	step := min(time.Since(r.trackedAt), maxDeadTimeStep)
+	r.trackedAt = time.Now()
+	for _, id := range r.notice.Nodes {
+		if _, wasDead := r.deadTimes[id]; wasDead && !slices.Contains(dead, id) {
+			r.notice = removalNotice{} // it must not be shown again if the node dies again
 		}
 	}
-	maps.DeleteFunc(t.deadTimes, func(id ring.NodeID, _ time.Duration) bool { return !slices.Contains(dead, id) })
+	maps.DeleteFunc(r.deadTimes, func(id ring.NodeID, _ time.Duration) bool { return !slices.Contains(dead, id) })
 	for _, id := range dead {
-		if _, known := t.deadTimes[id]; !known {
-			t.deadTimes[id] = 0
+		if _, known := r.deadTimes[id]; !known {
+			r.deadTimes[id] = 0
 		} else if !inOutage {
-			t.deadTimes[id] += step
+			r.deadTimes[id] += step
 		}
 	}
+}
+
+// deadSeconds returns for how many seconds this node has seen each dead node dead.
+func (r *autoRemover) deadSeconds() map[ring.NodeID]float64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	seconds := make(map[ring.NodeID]float64, len(r.deadTimes))
+	for id, absence := range r.deadTimes {
+		seconds[id] = absence.Seconds()
+	}
+	return seconds
 }
 
 // reviewInterval scales an interval down for a short Config.AutoRemove.
-func (m *Manager) reviewInterval(limit time.Duration) time.Duration {
-	if m.config.AutoRemove < 0 {
+func (r *autoRemover) reviewInterval(limit time.Duration) time.Duration {
+	if r.config.AutoRemove < 0 {
 		return limit
 	}
-	return min(limit, max(m.config.AutoRemove/10, time.Second))
+	return min(limit, max(r.config.AutoRemove/10, time.Second))
 }
 
 // warningPeriod is the shortest time between the announcement of a removal and its start.
-func (m *Manager) warningPeriod() time.Duration { return m.config.AutoRemove / 10 }
+func (r *autoRemover) warningPeriod() time.Duration { return r.config.AutoRemove / 10 }
 
 // remainingWarning returns how much of the warning period for these dead nodes is left. Without it,
 // an overdue removal would start as soon as its obstacle is gone, while operators expect none.
-func (m *Manager) remainingWarning(dead []ring.NodeID) time.Duration {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	t := &m.removal
-	if t.warnedAt.IsZero() || !slices.Equal(t.notice.Nodes, dead) {
-		return m.warningPeriod()
+func (r *autoRemover) remainingWarning(dead []ring.NodeID) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.warnedAt.IsZero() || !slices.Equal(r.notice.Nodes, dead) {
+		return r.warningPeriod()
 	}
-	return m.warningPeriod() - time.Since(t.warnedAt)
+	return r.warningPeriod() - time.Since(r.warnedAt)
 }
 
-// reviewRemovalIfDue starts a review in the background if it is this member's turn.
-func (m *Manager) reviewRemovalIfDue(ctx context.Context, v *view, dead []ring.NodeID) {
+// reviewIfDue starts a review in the background if it is this member's turn.
+func (r *autoRemover) reviewIfDue(ctx context.Context, v *view, dead []ring.NodeID) {
 	rank, isMember := v.proposerRank()
-	isReviewer := isMember && rank == 0 && !m.config.OutOfService()
+	isReviewer := isMember && rank == 0 && !r.config.OutOfService()
+	inProgress := r.manager.jobRunning("review removal")
 
-	m.mu.Lock()
-	t := &m.removal
+	r.mu.Lock()
 	due := false
 	if len(dead) == 0 || !isReviewer {
 		// The first review comes one interval after a death, so that a quick restart causes none.
-		t.reviewed = ""
-		t.reviewedAt = time.Now()
-	} else if !m.runningJobs["review removal"] {
+		r.reviewed = ""
+		r.reviewedAt = time.Now()
+	} else if !inProgress {
 		// The number of live nodes is included so that a new node soon gets the announcement.
 		summary := fmt.Sprint(dead, len(liveNodes(v)), v.layout.Revision())
-		changed := summary != t.reviewed
+		changed := summary != r.reviewed
 		if changed {
-			due = time.Since(t.reviewedAt) >= m.reviewInterval(minReviewInterval)
+			due = time.Since(r.reviewedAt) >= r.reviewInterval(minReviewInterval)
 		} else {
-			due = !time.Now().Before(t.nextReview)
+			due = !time.Now().Before(r.nextReview)
 		}
 		if due {
-			t.reviewed = summary
-			t.reviewedAt = time.Now()
+			r.reviewed = summary
+			r.reviewedAt = time.Now()
 		}
 	}
-	m.mu.Unlock()
+	r.mu.Unlock()
 	if !due {
 		return
 	}
 
-	m.startJob("review removal", func() {
-		notice, wait := m.reviewRemoval(ctx, v, dead)
-		m.mu.Lock()
-		m.removal.nextReview = time.Now().Add(wait)
-		m.mu.Unlock()
+	r.manager.startJob("review removal", func() {
+		notice, wait := r.reviewRemoval(ctx, v, dead)
+		r.mu.Lock()
+		r.nextReview = time.Now().Add(wait)
+		r.mu.Unlock()
 		if notice != nil && ctx.Err() == nil {
-			m.announceRemoval(ctx, v, *notice)
+			r.announceRemoval(ctx, v, *notice)
 		}
 	})
 }
 
 // reviewRemoval removes the dead nodes if that is due and safe, and then returns no notice. Otherwise
 // the notice says when they will be removed, or why not. wait is the time until the next review.
-func (m *Manager) reviewRemoval(ctx context.Context, v *view, dead []ring.NodeID) (notice *removalNotice, wait time.Duration) {
-	soon := m.reviewInterval(minReviewInterval)
-	later := m.reviewInterval(maxReviewInterval)
+func (r *autoRemover) reviewRemoval(ctx context.Context, v *view, dead []ring.NodeID) (notice *removalNotice, wait time.Duration) {
+	soon := r.reviewInterval(minReviewInterval)
+	later := r.reviewInterval(maxReviewInterval)
 	blocked := func(obstacle string) *removalNotice { return &removalNotice{Nodes: dead, BlockedBy: obstacle} }
 
-	if obstacle := cmp.Or(v.describeOutage(dead), v.describeShrinkage(dead), m.describeWeakWrites(ctx, v, dead)); obstacle != "" {
+	if obstacle := cmp.Or(v.describeOutage(dead), v.describeShrinkage(dead), r.describeWeakWrites(ctx, v, dead)); obstacle != "" {
 		return blocked(obstacle), later
 	}
-	reports := m.fetchProgressReports(ctx, slices.Concat(liveNodes(v), dead))
+	reports := r.manager.fetchProgressReports(ctx, slices.Concat(liveNodes(v), dead))
 	if responding := respondingNodes(dead, reports); len(responding) > 0 {
 		notice = blocked(fmt.Sprintf("%s unreachable on the gossip port, but the replica port responds: check the network", namesWithIsOrAre(v.names(responding))))
 		notice.Responding = responding
@@ -195,7 +220,7 @@ func (m *Manager) reviewRemoval(ctx context.Context, v *view, dead []ring.NodeID
 	if obstacle != "" {
 		return blocked(obstacle), soon
 	}
-	remaining = max(remaining, m.remainingWarning(dead))
+	remaining = max(remaining, r.remainingWarning(dead))
 	removeAt := time.Now().Add(remaining)
 
 	// Plan long before the removal is due, so that operators learn of an obstacle early.
@@ -203,14 +228,14 @@ func (m *Manager) reviewRemoval(ctx context.Context, v *view, dead []ring.NodeID
 	for _, id := range dead {
 		change.Remove = append(change.Remove, string(id))
 	}
-	p, current, next, err := m.gatherFactsAndPlan(ctx, change, true)
+	p, current, next, err := r.manager.gatherFactsAndPlan(ctx, change, true)
 	if err != nil {
 		return blocked(err.Error()), soon
 	}
-	if current.Revision() != v.layout.Revision() || !slices.Equal(m.snapshotView().awaitedDeadNodes(), dead) {
+	if current.Revision() != v.layout.Revision() || !slices.Equal(r.manager.snapshotView().awaitedDeadNodes(), dead) {
 		return nil, soon // the checks above are outdated
 	}
-	_, replicaCounts := m.config.Requests.Replicas(current)
+	_, replicaCounts := r.config.Requests.Replicas(current)
 	obstacle = cmp.Or(strings.Join(p.Refused, "; "), describeZoneLoss(next, replicaCounts), v.describeDiskShortage(p, reports))
 	if obstacle != "" {
 		return blocked(obstacle), later
@@ -220,10 +245,10 @@ func (m *Manager) reviewRemoval(ctx context.Context, v *view, dead []ring.NodeID
 		return &removalNotice{Nodes: dead, RemainingS: remaining.Seconds()}, min(later, remaining+time.Second)
 	}
 
-	if err := m.commitNextVersion(ctx, current, next, "dead members are removed automatically"); err != nil {
+	if err := r.manager.commitNextVersion(ctx, current, next, "dead members are removed automatically"); err != nil {
 		return blocked(err.Error()), soon
 	}
-	m.config.Logger.Warn("removing dead members automatically, and re-replicating their data", "nodes", v.names(dead), "ring", next.Version(), "moves", p.Moves, "bytes", p.Bytes)
+	r.config.Logger.Warn("removing dead members automatically, and re-replicating their data", "nodes", v.names(dead), "ring", next.Version(), "moves", p.Moves, "bytes", p.Bytes)
 	return nil, soon
 }
 
@@ -237,64 +262,64 @@ func respondingNodes(nodes []ring.NodeID, reports map[ring.NodeID]progressReport
 
 // announceRemoval sends the outcome of a review to all live nodes, including this one. A node that
 // misses it gets the next one.
-func (m *Manager) announceRemoval(ctx context.Context, v *view, notice removalNotice) {
+func (r *autoRemover) announceRemoval(ctx context.Context, v *view, notice removalNotice) {
 	queryInParallel(liveNodes(v), func(id ring.NodeID) (struct{}, error) {
 		var resp struct{}
-		if id == m.self {
-			m.recordRemovalNotice(notice)
+		if id == r.manager.self {
+			r.recordRemovalNotice(notice)
 			return resp, nil
 		}
-		err := m.callJSON(ctx, id, kindRemovalNotice, notice, &resp, progressTimeout)
+		err := r.manager.callJSON(ctx, id, kindRemovalNotice, notice, &resp, progressTimeout)
 		return resp, err
 	})
 }
 
 // recordRemovalNotice stores an announcement, and logs it unless it repeats the previous one.
-func (m *Manager) recordRemovalNotice(notice removalNotice) {
+func (r *autoRemover) recordRemovalNotice(notice removalNotice) {
 	notice.Nodes = notice.Nodes[:min(len(notice.Nodes), 2*ring.MaxMembers)]
 	notice.RemainingS = min(max(notice.RemainingS, 0), maxAgeSeconds)
 	notice.BlockedBy = truncate(notice.BlockedBy, maxErrorBytes)
 
-	m.mu.Lock()
-	previous := m.removal.notice
-	repeated := slices.Equal(previous.Nodes, notice.Nodes) && previous.BlockedBy == notice.BlockedBy && time.Since(m.removal.noticeAt) < noticeLifetime
-	m.removal.applyNotice(notice, m.warningPeriod())
-	m.mu.Unlock()
+	r.mu.Lock()
+	previous := r.notice
+	repeated := slices.Equal(previous.Nodes, notice.Nodes) && previous.BlockedBy == notice.BlockedBy && time.Since(r.noticeAt) < noticeLifetime
+	r.applyNotice(notice)
+	r.mu.Unlock()
 
-	removal := m.AutoRemoval()
+	removal := r.status()
 	switch {
 	case repeated || removal == nil:
 	case removal.RemainingS == nil:
-		m.config.Logger.Warn("dead members will not be removed automatically", "nodes", removal.Nodes, "reason", removal.BlockedBy)
+		r.config.Logger.Warn("dead members will not be removed automatically", "nodes", removal.Nodes, "reason", removal.BlockedBy)
 	default:
-		m.config.Logger.Warn("dead members will be removed automatically unless they return", "nodes", removal.Nodes, "in", formatCountdown(*removal.RemainingS), "setting", "--auto-remove")
+		r.config.Logger.Warn("dead members will be removed automatically unless they return", "nodes", removal.Nodes, "in", formatCountdown(*removal.RemainingS), "setting", "--auto-remove")
 	}
 }
 
 // applyNotice makes a notice the current one. An obstacle that lasts for the warning period voids
 // the warning. A shorter one does not, or a large cluster, in which some member is often slow to
-// respond, might never complete that period.
-func (t *removalTracker) applyNotice(notice removalNotice, warningPeriod time.Duration) {
+// respond, might never complete that period. The caller holds mu.
+func (r *autoRemover) applyNotice(notice removalNotice) {
 	now := time.Now()
-	if !slices.Equal(t.notice.Nodes, notice.Nodes) {
-		t.warnedAt = time.Time{}
-		t.blockedAt = time.Time{}
+	if !slices.Equal(r.notice.Nodes, notice.Nodes) {
+		r.warnedAt = time.Time{}
+		r.blockedAt = time.Time{}
 	}
-	t.notice = notice
-	t.noticeAt = now
+	r.notice = notice
+	r.noticeAt = now
 
 	switch {
 	case notice.BlockedBy == "":
-		t.warnedAt = cmp.Or(t.warnedAt, now)
-		t.blockedAt = time.Time{}
-	case t.blockedAt.IsZero():
-		t.blockedAt = now
-	case now.Sub(t.blockedAt) >= warningPeriod:
-		t.warnedAt = time.Time{}
+		r.warnedAt = cmp.Or(r.warnedAt, now)
+		r.blockedAt = time.Time{}
+	case r.blockedAt.IsZero():
+		r.blockedAt = now
+	case now.Sub(r.blockedAt) >= r.warningPeriod():
+		r.warnedAt = time.Time{}
 	}
 	for _, id := range notice.Responding {
-		if _, isDead := t.deadTimes[id]; isDead {
-			t.deadTimes[id] = 0
+		if _, isDead := r.deadTimes[id]; isDead {
+			r.deadTimes[id] = 0
 		}
 	}
 }
@@ -302,21 +327,24 @@ func (t *removalTracker) applyNotice(notice removalNotice, warningPeriod time.Du
 // AutoRemoval returns when the dead members will be removed automatically, or why they will not be.
 // It returns nil if no member is dead, and for some seconds after a death, until the first review.
 // It does no I/O.
-func (m *Manager) AutoRemoval() *api.AutoRemoval {
-	m.mu.Lock()
-	notice := m.removal.notice
-	age := time.Since(m.removal.noticeAt)
-	m.mu.Unlock()
+func (m *Manager) AutoRemoval() *api.AutoRemoval { return m.remover.status() }
+
+// status implements Manager.AutoRemoval.
+func (r *autoRemover) status() *api.AutoRemoval {
+	r.mu.Lock()
+	notice := r.notice
+	age := time.Since(r.noticeAt)
+	r.mu.Unlock()
 	if len(notice.Nodes) == 0 || age >= noticeLifetime {
 		return nil
 	}
-	v := m.snapshotView()
+	v := r.manager.snapshotView()
 	if v.layout == nil || !slices.Equal(v.awaitedDeadNodes(), notice.Nodes) {
 		return nil
 	}
 
 	out := &api.AutoRemoval{Nodes: v.names(notice.Nodes), BlockedBy: notice.BlockedBy}
-	if notice.BlockedBy != "" && len(notice.Responding) == 0 && m.awaitsReplacement(v, notice.Nodes) {
+	if notice.BlockedBy != "" && len(notice.Responding) == 0 && r.awaitsReplacement(v, notice.Nodes) {
 		// Advice on how to make the removal possible would mislead.
 		out.BlockedBy = "a new node with the same name is waiting to take over"
 		out.Message = fmt.Sprintf("%s due for automatic replacement (--auto-replace): %s.", namesWithIsOrAre(out.Nodes), out.BlockedBy)
@@ -338,14 +366,14 @@ func (m *Manager) AutoRemoval() *api.AutoRemoval {
 
 // awaitsReplacement reports whether a new node is waiting to replace each of the dead members
 // automatically. It returns false during an outage, which may need an operator anyway.
-func (m *Manager) awaitsReplacement(v *view, dead []ring.NodeID) bool {
-	if m.config.AutoReplace < 0 || v.describeOutage(dead) != "" {
+func (r *autoRemover) awaitsReplacement(v *view, dead []ring.NodeID) bool {
+	if r.config.AutoReplace < 0 || v.describeOutage(dead) != "" {
 		return false
 	}
 	for _, id := range dead {
 		member, _ := v.layout.Member(id)
 		// What prevents the removal, such as a risk of data loss, may prevent the replacement too.
-		overdue := v.node(id).DeadFor-m.config.AutoReplace > maxReviewInterval
+		overdue := v.node(id).DeadFor-r.config.AutoReplace > maxReviewInterval
 		if !v.hasSuccessor(member) || overdue {
 			return false
 		}

@@ -77,15 +77,15 @@ func (v *view) describeShrinkage(dead []ring.NodeID) string {
 
 // describeWeakWrites names a bucket whose acknowledged writes may be missing on all remaining owners.
 // The rule for every ring change (ring.MayLoseData) covers only writes that a majority acknowledged.
-func (m *Manager) describeWeakWrites(ctx context.Context, v *view, dead []ring.NodeID) string {
-	if m.config.WeakBuckets == nil {
+func (r *autoRemover) describeWeakWrites(ctx context.Context, v *view, dead []ring.NodeID) string {
+	if r.config.WeakBuckets == nil {
 		return ""
 	}
-	buckets := m.config.WeakBuckets()
+	buckets := r.config.WeakBuckets()
 	if len(buckets) == 0 {
 		return ""
 	}
-	s := &planner{view: v, recovering: m.fetchRecoveringGroups(ctx, v)}
+	s := &planner{view: v, recovering: r.manager.fetchRecoveringGroups(ctx, v)}
 	return s.describeWeakBucket(buckets, slices.Concat(dead, v.layout.LostMembers()))
 }
 

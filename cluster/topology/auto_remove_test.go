@@ -225,12 +225,12 @@ func TestTimeUntilRemoval(t *testing.T) {
 // A process that was paused has not observed the dead member in that time.
 func TestPauseDoesNotCountAsAbsence(t *testing.T) {
 	s := testSituation(t, 16, 5, 5, dead(5))
-	m := &Manager{removal: removalTracker{
+	r := &autoRemover{
 		deadTimes: map[ring.NodeID]time.Duration{testID(5): 0},
 		trackedAt: time.Now().Add(-time.Hour),
-	}}
-	m.trackDeadTimes(s.view, s.awaitedDeadNodes())
-	if got := m.removal.deadTimes[testID(5)]; got != maxDeadTimeStep {
+	}
+	r.trackDeadTimes(s.view, s.awaitedDeadNodes())
+	if got := r.deadTimes[testID(5)]; got != maxDeadTimeStep {
 		t.Errorf("absent for %v after a pause", got)
 	}
 }

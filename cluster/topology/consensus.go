@@ -67,7 +67,7 @@ func (m *Manager) checkProposalBasis(name string, instance uint64, from string, 
 		return paxos.Admission{}
 	case !l.IsVoter(m.self):
 		return refuse("is in a read replica, and has no vote in ring %d", l.Version())
-	case m.mayHaveLostVotes.Load() && m.onlyRevision.Load() != instance:
+	case m.votes.mayHaveLostVoteOn(instance):
 		return refuse("may have lost Paxos promises, and votes again once enough members have responded to it")
 	}
 	return paxos.Admission{}

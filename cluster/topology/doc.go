@@ -19,11 +19,11 @@
 //   - forecast.go, risk.go, data_loss.go: what a plan reports: data movement, redundancy, risks
 //   - consensus.go: proposing and adopting layouts with Paxos
 //   - drive.go, roles.go: the loop that advances a change, and the conditions for each step
-//   - join.go: automatic joins and replacements
+//   - join.go: autoJoiner, for automatic joins and replacements
 //   - rename.go: members that are restarted under a new name
-//   - auto_remove.go, auto_remove_rules.go: automatic removal of dead members
+//   - auto_remove.go, auto_remove_rules.go: autoRemover, for automatic removal of dead members
 //   - failover.go: forced failover, without a majority of the voters
-//   - vote_recovery.go: how a node that has lost data regains its Paxos vote
+//   - vote_recovery.go: voteRecovery, by which a node that has lost data regains its Paxos vote
 //   - settings.go: agreeing on bucket settings and other cluster-wide settings
 //   - history.go: how a proposer learns a result that it has missed
 //   - status.go, status_text.go, bucket_sizes.go, safe_to_stop.go: reports for operators

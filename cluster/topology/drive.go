@@ -108,7 +108,7 @@ func (m *Manager) reconcile(ctx context.Context, state *loopState) {
 	r := m.rolesOf(v.layout)
 	m.recordFirstSeen(v)
 	m.applyTransferLimit(state, v.layout)
-	m.startVoteRecovery(ctx, v)
+	m.votes.startIfNeeded(ctx, v)
 	m.finishInterruptedFailover(ctx, state, v.layout)
 
 	if v.layout.Version() != state.fenceVersion {
@@ -123,8 +123,8 @@ func (m *Manager) reconcile(ctx context.Context, state *loopState) {
 	}
 
 	dead := v.awaitedDeadNodes()
-	m.trackDeadTimes(v, dead)
-	m.reviewRemovalIfDue(ctx, v, dead)
+	m.remover.trackDeadTimes(v, dead)
+	m.remover.reviewIfDue(ctx, v, dead)
 
 	m.logWaitReasons(state, v, r)
 	m.proposeNextStepIfDue(ctx, state, v, r)
@@ -234,8 +234,7 @@ func (m *Manager) recordFirstSeen(v *view) {
 	now := time.Now()
 	m.seen.layout = v.layout
 	m.seen.since = now
-	m.joins.lastRefusal = "" // it was about the previous ring
-	clear(m.joins.logged)
+	m.joiner.forgetRefusals()
 	if previous == nil || !isSameChange(previous, v.layout) {
 		m.seen.changeVersion = v.layout.Version()
 		m.seen.changeBegan = now
@@ -306,7 +305,7 @@ func (m *Manager) proposeNextStepIfDue(ctx context.Context, state *loopState, v 
 	if !isMember || m.jobRunning("step") {
 		return
 	}
-	if m.needsVersionBump(v.layout) || v.canRenameSelf() {
+	if m.votes.needsVersionBump(v.layout) || v.canRenameSelf() {
 		rank = 0 // no other member has a reason to propose this step
 	}
 	name, step := m.nextStep(state, v, r)
@@ -349,7 +348,7 @@ func (m *Manager) nextStep(state *loopState, v *view, r *changeRoles) (name stri
 			return m.resolveUndecidedProposal(ctx, l, value)
 		}
 	}
-	if name, step := m.nextVersionBumpStep(v); step != nil {
+	if name, step := m.votes.nextVersionBumpStep(v); step != nil {
 		return name, step
 	}
 	if v.canRenameSelf() {
@@ -357,7 +356,7 @@ func (m *Manager) nextStep(state *loopState, v *view, r *changeRoles) (name stri
 	}
 	if l.Phase() == ring.Stable {
 		m.resetUnresponsiveTimeout()
-		return m.nextAutoJoinStep(v)
+		return m.joiner.nextJoinStep(v)
 	}
 
 	if !r.isJointPhaseBlocked(v) {
@@ -365,7 +364,7 @@ func (m *Manager) nextStep(state *loopState, v *view, r *changeRoles) (name stri
 	} else if state.stuckSince.IsZero() {
 		state.stuckSince = time.Now()
 	}
-	if name, step := m.nextAmendmentStep(v, r); step != nil {
+	if name, step := m.joiner.nextAmendmentStep(v, r); step != nil {
 		return name, step
 	}
 	if r.canAdvance(v) {

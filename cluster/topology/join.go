@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -27,8 +28,14 @@ const (
 	maxDebounceFactor = 5
 )
 
-// joinTracker tracks nodes that want to become members. Manager.mu guards it.
-type joinTracker struct {
+// autoJoiner adds the nodes that ask to join, and lets them replace dead members with the same name.
+// It is safe for concurrent use.
+type autoJoiner struct {
+	manager *Manager
+	config  *Config
+
+	// mu guards the fields below. It is never held during calls to the manager.
+	mu          sync.Mutex
 	candidates  map[ring.NodeID]joinCandidate
 	logged      map[string]bool // refusals that were logged, once per reason and ring
 	retryAt     time.Time       // no automatic change starts before this time
@@ -43,23 +50,49 @@ type joinCandidate struct {
 	lastChanged time.Time // when node last changed
 }
 
-func (j *joinTracker) reset() {
-	j.candidates = map[ring.NodeID]joinCandidate{}
-	j.logged = map[string]bool{}
+func newAutoJoiner(m *Manager) *autoJoiner {
+	return &autoJoiner{
+		manager:    m,
+		config:     &m.config,
+		candidates: map[ring.NodeID]joinCandidate{},
+		logged:     map[string]bool{},
+	}
 }
 
-// nextAutoJoinStep returns the step that adds the nodes that want to join, once all of them have been
+// forgetRefusals is called for each new version of the ring, to which earlier refusals do not apply.
+func (j *autoJoiner) forgetRefusals() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.lastRefusal = ""
+	clear(j.logged)
+}
+
+// recentRefusal returns why the last automatic change was refused. It returns "" if that is outdated:
+// the join has been retried since, or no node still wants to join.
+func (j *autoJoiner) recentRefusal() string {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if time.Since(j.retryAt) >= joinRetryDelay {
+		return ""
+	}
+	return j.lastRefusal
+}
+
+// nextJoinStep returns the step that adds the nodes that want to join, once all of them have been
 // unchanged for a while. The step is nil if there is nothing to do yet.
-func (m *Manager) nextAutoJoinStep(v *view) (name string, step stepFunc) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (j *autoJoiner) nextJoinStep(v *view) (name string, step stepFunc) {
+	// While the version is new, a newer one that cancels a change may be about to arrive.
+	ringSettled := time.Since(j.manager.firstSeenAt(v.layout)) >= joinDebounce
+
+	j.mu.Lock()
+	defer j.mu.Unlock()
 	now := time.Now()
-	m.joins.updateCandidates(v, now)
-	change, ready := m.buildAutoJoinChange(v, now)
+	j.updateCandidates(v, now)
+	change, ready := j.buildChange(v, now)
 
 	// One unfit node can make the whole change fail. So that it does not block the others, retry with
 	// only the replacements, or else with one added node at a time.
-	if failures := m.joins.failures; failures > 0 {
+	if failures := j.failures; failures > 0 {
 		if len(change.Replace) > 0 {
 			change.Add = nil
 		} else if len(change.Add) > 0 {
@@ -79,37 +112,35 @@ func (m *Manager) nextAutoJoinStep(v *view) (name string, step stepFunc) {
 		}
 	}
 
-	// While the version is new, a newer one that cancels a change may be about to arrive.
-	ringSettled := m.seen.isCurrent(v.layout) && now.Sub(m.seen.since) >= joinDebounce
-	if !ready || !ringSettled || now.Before(m.joins.retryAt) {
+	if !ready || !ringSettled || now.Before(j.retryAt) {
 		return "", nil
 	}
 	return fmt.Sprintf("join %d", v.layout.Version()), func(ctx context.Context) error {
-		return m.startAutoJoin(ctx, change)
+		return j.startAutoJoin(ctx, change)
 	}
 }
 
-// buildAutoJoinChange builds the change that adds all eligible candidates that have settled. ready
+// buildChange builds the change that adds all eligible candidates that have settled. ready
 // is false if there are none, or if it is worth waiting for another one to settle. The caller holds
 // mu.
-func (m *Manager) buildAutoJoinChange(v *view, now time.Time) (change api.RingChange, ready bool) {
+func (j *autoJoiner) buildChange(v *view, now time.Time) (change api.RingChange, ready bool) {
 	waiting := false
 	takenNames := map[string]bool{}
 	for _, n := range v.nodes {
-		c, isCandidate := m.joins.candidates[n.ID]
+		c, isCandidate := j.candidates[n.ID]
 		if !isCandidate {
 			continue
 		}
 		overdue := now.Sub(c.firstSeen) >= maxDebounceFactor*joinDebounce
 
-		replaces, obstacle := m.checkAutoJoinEligibility(v, n)
+		replaces, obstacle := j.checkEligibility(v, n)
 		if obstacle == "" && takenNames[n.Name] {
 			obstacle = "another node with the same name is added first"
 		}
 		if obstacle != "" {
 			// Do not log at once: a member that has just died may still be considered alive.
 			if overdue {
-				m.warnOncePerNode("a new node is waiting to join the ring", v, n, obstacle)
+				j.warnOncePerNode("a new node is waiting to join the ring", v, n, obstacle)
 			}
 			continue
 		}
@@ -133,16 +164,16 @@ func (m *Manager) buildAutoJoinChange(v *view, now time.Time) (change api.RingCh
 // node has been dead for Config.AutoReplace. The new change no longer waits for dead nodes that are
 // joining or leaving. A new node replaces a dead member with the same name, as it would in a stable
 // ring.
-func (m *Manager) nextAmendmentStep(v *view, r *changeRoles) (name string, step stepFunc) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.config.AutoReplace < 0 || time.Now().Before(m.joins.retryAt) {
+func (j *autoJoiner) nextAmendmentStep(v *view, r *changeRoles) (name string, step stepFunc) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.config.AutoReplace < 0 || time.Now().Before(j.retryAt) {
 		return "", nil
 	}
 
 	var change api.RingChange
 	for _, n := range r.deadNodes(v) {
-		deadLongEnough := !n.Alive && n.DeadFor >= m.config.AutoReplace
+		deadLongEnough := !n.Alive && n.DeadFor >= j.config.AutoReplace
 		staysMember := v.layout.IsMember(n.ID) && v.layout.WillBeMember(n.ID)
 		if deadLongEnough && !staysMember {
 			change.Remove = append(change.Remove, string(n.ID))
@@ -154,7 +185,7 @@ func (m *Manager) nextAmendmentStep(v *view, r *changeRoles) (name string, step 
 		if v.inLayout(n.ID) || !n.WantsToJoin || !n.Alive {
 			continue
 		}
-		old, obstacle := m.checkAutoJoinEligibility(v, n)
+		old, obstacle := j.checkEligibility(v, n)
 		if obstacle != "" || old == "" || replaced[old] {
 			continue
 		}
@@ -167,12 +198,12 @@ func (m *Manager) nextAmendmentStep(v *view, r *changeRoles) (name string, step 
 		return "", nil
 	}
 	return fmt.Sprintf("amend %d", v.layout.Version()), func(ctx context.Context) error {
-		return m.startAutoJoin(ctx, change)
+		return j.startAutoJoin(ctx, change)
 	}
 }
 
-// updateCandidates updates the candidates from the view.
-func (j *joinTracker) updateCandidates(v *view, now time.Time) {
+// updateCandidates updates the candidates from the view. The caller holds mu.
+func (j *autoJoiner) updateCandidates(v *view, now time.Time) {
 	isCandidate := func(n Node) bool { return n.WantsToJoin && n.Alive && !v.layout.IsMember(n.ID) }
 	for id := range j.candidates {
 		if !isCandidate(v.node(id)) {
@@ -198,9 +229,9 @@ func (j *joinTracker) updateCandidates(v *view, now time.Time) {
 	}
 }
 
-// checkAutoJoinEligibility decides whether a node may join automatically now. replaces is the dead
+// checkEligibility decides whether a node may join automatically now. replaces is the dead
 // member that it would replace, if any. obstacle says why it may not join, and is "" if it may.
-func (m *Manager) checkAutoJoinEligibility(v *view, n Node) (replaces ring.NodeID, obstacle string) {
+func (j *autoJoiner) checkEligibility(v *view, n Node) (replaces ring.NodeID, obstacle string) {
 	if n.Draining {
 		return "", "it is shutting down"
 	}
@@ -219,10 +250,10 @@ func (m *Manager) checkAutoJoinEligibility(v *view, n Node) (replaces ring.NodeI
 			return "", fmt.Sprintf("a live member has the name %s (%s): start the new node with another --name, or stop that member; if it has just stopped, wait until it is declared dead", n.Name, member.ID)
 		case member.Region != n.Region:
 			return "", fmt.Sprintf("the member %s (%s) is in region %s, and the new node in region %s: start it with --region %s, or with another --name", n.Name, member.ID, member.Region, n.Region, member.Region)
-		case m.config.AutoReplace < 0 || !n.WantsToJoin:
+		case j.config.AutoReplace < 0 || !n.WantsToJoin:
 			return "", fmt.Sprintf("the member %s (%s) is dead, and is not replaced automatically: use rondo ring replace", n.Name, member.ID)
-		case state.DeadFor < m.config.AutoReplace:
-			return "", fmt.Sprintf("it will replace the member %s (%s) once that has been dead for %s", n.Name, member.ID, m.config.AutoReplace)
+		case state.DeadFor < j.config.AutoReplace:
+			return "", fmt.Sprintf("it will replace the member %s (%s) once that has been dead for %s", n.Name, member.ID, j.config.AutoReplace)
 		}
 		replaces = member.ID
 	}
@@ -236,7 +267,7 @@ func (m *Manager) checkAutoJoinEligibility(v *view, n Node) (replaces ring.NodeI
 		if member.ID == replaces || v.node(member.ID).Alive || !v.layout.WillBeMember(member.ID) {
 			continue
 		}
-		if replaces != "" && m.willBeReplaced(v, member) {
+		if replaces != "" && j.willBeReplaced(v, member) {
 			continue
 		}
 		dead := v.name(member.ID)
@@ -292,8 +323,8 @@ func (v *view) limitToAutoJoinCapacity(ids []string) []string {
 
 // willBeReplaced reports whether a dead member will be replaced automatically as soon as all others
 // are alive or replaced.
-func (m *Manager) willBeReplaced(v *view, dead ring.Member) bool {
-	return v.node(dead.ID).DeadFor >= m.config.AutoReplace && v.hasSuccessor(dead)
+func (j *autoJoiner) willBeReplaced(v *view, dead ring.Member) bool {
+	return v.node(dead.ID).DeadFor >= j.config.AutoReplace && v.hasSuccessor(dead)
 }
 
 // hasSuccessor reports whether a new node with the name and region of a dead member is waiting to join.
@@ -305,35 +336,35 @@ func (v *view) hasSuccessor(dead ring.Member) bool {
 }
 
 // warnOncePerNode logs a warning once per node, reason and ring version. The caller holds mu.
-func (m *Manager) warnOncePerNode(message string, v *view, n Node, reason string) {
+func (j *autoJoiner) warnOncePerNode(message string, v *view, n Node, reason string) {
 	key := string(n.ID) + " " + reason
-	if m.joins.logged[key] || len(m.joins.logged) > ring.MaxMembers {
+	if j.logged[key] || len(j.logged) > ring.MaxMembers {
 		return
 	}
-	m.joins.logged[key] = true
-	m.config.Logger.Warn(message, "node", v.name(n.ID), "id", string(n.ID), "reason", reason)
+	j.logged[key] = true
+	j.config.Logger.Warn(message, "node", v.name(n.ID), "id", string(n.ID), "reason", reason)
 }
 
 // startAutoJoin starts an automatic ring change. A refusal is recorded for NotJoinedReason and logged
 // once, and is not returned as an error.
-func (m *Manager) startAutoJoin(ctx context.Context, c api.RingChange) error {
-	_, version, err := m.beginChange(ctx, c, true)
+func (j *autoJoiner) startAutoJoin(ctx context.Context, c api.RingChange) error {
+	_, version, err := j.manager.beginChange(ctx, c, true)
 	if err == nil {
-		m.config.Logger.Info("adding new nodes automatically", "ring", version, "add", c.Add, "replace", c.Replace)
+		j.config.Logger.Info("adding new nodes automatically", "ring", version, "add", c.Add, "replace", c.Replace)
 	}
 
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	j.mu.Lock()
+	defer j.mu.Unlock()
 	if err == nil {
-		m.joins.failures = 0
+		j.failures = 0
 		return nil
 	}
-	m.joins.failures++
-	m.joins.retryAt = time.Now().Add(joinRetryDelay)
-	m.joins.lastRefusal = err.Error()
+	j.failures++
+	j.retryAt = time.Now().Add(joinRetryDelay)
+	j.lastRefusal = err.Error()
 	var e *Error
 	if errors.As(err, &e) && e.Code == Conflict {
-		m.warnOncePerNode("cannot add new nodes to the ring automatically", &view{}, Node{}, err.Error())
+		j.warnOncePerNode("cannot add new nodes to the ring automatically", &view{}, Node{}, err.Error())
 		return nil
 	}
 	return err
@@ -364,7 +395,7 @@ func (m *Manager) NotJoinedReason() string {
 	if reason := v.noMajorityReason(v.layout); reason != "" {
 		return reason
 	}
-	if _, obstacle := m.checkAutoJoinEligibility(v, n); obstacle != "" {
+	if _, obstacle := m.joiner.checkEligibility(v, n); obstacle != "" {
 		// Advice on removing a dead member would mislead if this node is about to replace it.
 		isReplacement := slices.ContainsFunc(v.layout.Members(), func(member ring.Member) bool { return member.Name == n.Name })
 		if removal := m.AutoRemoval(); removal != nil && !isReplacement {

@@ -594,7 +594,7 @@ func TestRecoveringMemberAbstainsForOneVersion(t *testing.T) {
 		w.host(2).kill()
 		w.host(1).start(true)
 		time.Sleep(time.Minute)
-		if !w.manager(1).mayHaveLostVotes.Load() {
+		if !w.manager(1).votes.mayHaveLostVotes.Load() {
 			t.Error("n1 takes part, and has heard from one other member only")
 		}
 		replace := api.RingChange{Replace: []api.Replacement{{Old: "n2", New: "n4"}}}
@@ -604,7 +604,7 @@ func TestRecoveringMemberAbstainsForOneVersion(t *testing.T) {
 		w.host(1).kill() // the recovery state survives a restart
 		w.host(1).start(false)
 		w.settle()
-		if !w.manager(1).mayHaveLostVotes.Load() {
+		if !w.manager(1).votes.mayHaveLostVotes.Load() {
 			t.Error("n1 has forgotten its doubt")
 		}
 		w.host(2).start(false)
@@ -623,7 +623,7 @@ func TestRecoveringMemberAbstainsForOneVersion(t *testing.T) {
 		w.host(1).kill()
 		delete(w.host(1).meta, "paxos/ring")
 		w.host(1).start(true)
-		w.until(2*time.Minute, "n1 takes part", func() bool { return !w.manager(1).mayHaveLostVotes.Load() })
+		w.until(2*time.Minute, "n1 takes part", func() bool { return !w.manager(1).votes.mayHaveLostVotes.Load() })
 		assert.NoError(t, w.change(2, api.RingChange{Add: []string{"n3"}}))
 		w.ends("n1 n2 n3")
 	}))

@@ -20,7 +20,6 @@ import (
 // called at any time after New, concurrently.
 type Manager struct {
 	config     Config
-	createdAt  time.Time
 	self       ring.NodeID
 	paxosAgent *paxos.Agent   // this node's acceptor and proposers
 	history    layoutHistory  // the layouts that the acceptor has seen
@@ -33,14 +32,10 @@ type Manager struct {
 	acked            atomic.Uint64 // this node's Progress.Acked
 	reached          atomic.Uint64 // this node's Progress.Reached
 
-	// Recovery of the Paxos vote after a loss of data: see vote_recovery.go.
-	mayHaveLostVotes atomic.Bool        // this node's acceptor may have lost promises, and does not vote
-	abstainThrough   atomic.Uint64      // this node's acceptor abstains up to this revision
-	promisesFrom     atomic.Uint64      // see PromisesFrom
-	onlyRevision     atomic.Uint64      // the one revision that this node votes on despite mayHaveLostVotes
-	lossID           string             // id of the event that caused mayHaveLostVotes; set in New
-	votesMu          sync.Mutex         // guards votes
-	votes            voteRecoveryRecord // the record on disk, which the atomics above mirror
+	// Each of these parts has its own lock, which comes after mu in the lock order.
+	votes   *voteRecovery
+	joiner  *autoJoiner
+	remover *autoRemover
 
 	// mu guards the fields below. It is never held during network calls.
 	mu                  sync.Mutex
@@ -51,8 +46,6 @@ type Manager struct {
 	unresponsiveTimeout time.Duration                  // how long a node may miss polls before it counts as unresponsive
 	runningJobs         map[string]bool                // names of the running jobs
 	seen                observedRing
-	joins               joinTracker
-	removal             removalTracker
 }
 
 // missedPolls is a series of consecutive polls that a node did not respond to.
@@ -93,7 +86,6 @@ func New(config Config) (*Manager, error) {
 	}
 	m := &Manager{
 		config:              config,
-		createdAt:           time.Now(),
 		self:                config.Membership.Self(),
 		proposing:           make(chan struct{}, 1),
 		wake:                pacing.NewSignal(),
@@ -101,16 +93,16 @@ func New(config Config) (*Manager, error) {
 		missedPolls:         map[ring.NodeID]missedPolls{},
 		unresponsiveTimeout: initialUnresponsiveTimeout,
 	}
-	m.joins.reset()
-	m.removal.deadTimes = map[ring.NodeID]time.Duration{}
-	m.removal.reviewedAt = m.createdAt
+	m.joiner = newAutoJoiner(m)
+	m.remover = newAutoRemover(m)
 
 	var err error
 	m.paxosAgent, err = m.newPaxosAgent()
 	if err != nil {
 		return nil, fmt.Errorf("create topology manager: %w", err)
 	}
-	if err := m.loadVoteRecord(); err != nil {
+	m.votes, err = loadVoteRecovery(m)
+	if err != nil {
 		return nil, fmt.Errorf("create topology manager: %w", err)
 	}
 	return m, nil

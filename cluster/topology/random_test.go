@@ -32,7 +32,7 @@ func (w *world) amnesia(i int) {
 	w.host(i).kill()
 	w.mu.Lock()
 	for _, h := range w.hosts {
-		if h != w.host(i) && (!h.up() || h.live.m.mayHaveLostVotes.Load()) {
+		if h != w.host(i) && (!h.up() || h.live.m.votes.mayHaveLostVotes.Load()) {
 			w.mu.Unlock()
 			return
 		}
@@ -92,7 +92,7 @@ func anything(t *testing.T, w *world) {
 			l := w.newest()
 			return l.Phase() == ring.Stable &&
 				!slices.ContainsFunc(l.Members(), func(m ring.Member) bool {
-					return w.hosts[m.ID].live.m.mayHaveLostVotes.Load()
+					return w.hosts[m.ID].live.m.votes.mayHaveLostVotes.Load()
 				})
 		})
 	time.Sleep(10 * time.Second)

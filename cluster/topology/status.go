@@ -39,17 +39,11 @@ func (m *Manager) ownReport() progressReport {
 		rep.FailoverChange = describeLayout(next)
 		rep.FailoverHash = next.Hash()
 	}
+	rep.AbsentS = m.remover.deadSeconds()
+	rep.Refused = m.joiner.recentRefusal()
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	rep.AbsentS = make(map[ring.NodeID]float64, len(m.removal.deadTimes))
-	for id, absence := range m.removal.deadTimes {
-		rep.AbsentS[id] = absence.Seconds()
-	}
-	// An older refusal is outdated: the join has been retried since, or no node still wants to join.
-	if time.Since(m.joins.retryAt) < joinRetryDelay {
-		rep.Refused = m.joins.lastRefusal
-	}
 	if l.Phase() == ring.Transferring && rep.Progress.Reached < rep.Ring && len(m.unreached) > 0 {
 		rep.TransferStatus.Error = fmt.Sprintf("cannot reach the replica port of %s", joinNames(m.unreached))
 	}
@@ -257,7 +251,7 @@ func (m *Manager) joinObstacles(v *view) []string {
 		if v.inLayout(n.ID) || !n.WantsToJoin || !n.Alive {
 			continue
 		}
-		_, reason := m.checkAutoJoinEligibility(v, n)
+		_, reason := m.joiner.checkEligibility(v, n)
 		if reason == "" {
 			continue
 		}

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rondodb/rondo/ring"
@@ -55,75 +57,97 @@ type voteRecoveryRecord struct {
 	PromisesFrom     uint64 `json:"promises"`            // see Manager.PromisesFrom
 }
 
-// loadVoteRecord finds out whether this node may have lost votes. That stays true across restarts
+// voteRecovery decides on which revisions this node may vote. It is safe for concurrent use.
+type voteRecovery struct {
+	manager   *Manager
+	config    *Config
+	startedAt time.Time
+	lossID    string // id of the event that caused mayHaveLostVotes
+
+	onlyRevision atomic.Uint64 // the one revision that this node votes on despite mayHaveLostVotes
+
+	mu     sync.Mutex         // guards record
+	record voteRecoveryRecord // as it is on disk
+
+	// These mirror record, so that readers need not wait for the disk.
+	mayHaveLostVotes atomic.Bool
+	abstainThrough   atomic.Uint64
+	promisesFrom     atomic.Uint64
+}
+
+// loadVoteRecovery finds out whether this node may have lost votes. That stays true across restarts
 // until it has recovered.
-func (m *Manager) loadVoteRecord() error {
-	b, err := m.config.Meta.GetMeta(voteRecordName)
+func loadVoteRecovery(m *Manager) (*voteRecovery, error) {
+	r := &voteRecovery{manager: m, config: &m.config, startedAt: time.Now()}
+	b, err := r.config.Meta.GetMeta(voteRecordName)
 	if err != nil {
-		return fmt.Errorf("read the vote recovery state: %w", err)
+		return nil, fmt.Errorf("read the vote recovery state: %w", err)
 	}
 	if b != nil {
-		if err := json.Unmarshal(b, &m.votes); err != nil {
-			return fmt.Errorf("read the vote recovery state: %w", err)
+		if err := json.Unmarshal(b, &r.record); err != nil {
+			return nil, fmt.Errorf("read the vote recovery state: %w", err)
 		}
 	}
-	m.applyVoteRecord()
+	r.applyRecord()
 
-	newLoss := m.config.DataLoss != "" && m.config.DataLoss != m.votes.Loss
+	newLoss := r.config.DataLoss != "" && r.config.DataLoss != r.record.Loss
 	if newLoss {
-		m.resetCorruptFailoverRecord()
-		err = m.changeVoteRecord(func(rec *voteRecoveryRecord) {
+		r.resetCorruptFailoverRecord()
+		err = r.changeRecord(func(rec *voteRecoveryRecord) {
 			rec.MayHaveLostVotes = true
-			rec.Loss = m.config.DataLoss
+			rec.Loss = r.config.DataLoss
 		})
+		if err != nil {
+			return nil, err
+		}
 	}
-	m.lossID = m.votes.Loss
-	return err
+	r.lossID = r.record.Loss
+	return r, nil
 }
 
 // resetCorruptFailoverRecord replaces a corrupt acceptor record of failoverRegister with an empty
 // one, and keeps a valid one. It abstains from no instance: a node that has lost data votes on
 // failovers even if the record is missing (see checkProposalBasis).
-func (m *Manager) resetCorruptFailoverRecord() {
-	if err := m.paxosAgent.Abstain(failoverRegister, 0); err != nil {
-		m.config.Logger.Warn("this node may be unable to vote on a forced failover", "error", err)
+func (r *voteRecovery) resetCorruptFailoverRecord() {
+	if err := r.manager.paxosAgent.Abstain(failoverRegister, 0); err != nil {
+		r.config.Logger.Warn("this node may be unable to vote on a forced failover", "error", err)
 	}
 }
 
-// changeVoteRecord changes the state on disk first, and then in memory.
-func (m *Manager) changeVoteRecord(change func(*voteRecoveryRecord)) error {
-	m.votesMu.Lock()
-	defer m.votesMu.Unlock()
-	next := m.votes
+// changeRecord changes the state on disk first, and then in memory.
+func (r *voteRecovery) changeRecord(change func(*voteRecoveryRecord)) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	next := r.record
 	change(&next)
 
 	b, err := json.Marshal(next)
 	if err != nil {
 		return fmt.Errorf("encode the vote recovery state: %w", err)
 	}
-	if err := m.config.Meta.PutMeta(voteRecordName, b); err != nil {
+	if err := r.config.Meta.PutMeta(voteRecordName, b); err != nil {
 		return fmt.Errorf("save the vote recovery state: %w", err)
 	}
-	m.votes = next
-	m.applyVoteRecord()
+	r.record = next
+	r.applyRecord()
 	return nil
 }
 
-// applyVoteRecord copies the record to the atomic fields. It stores mayHaveLostVotes last and
+// applyRecord copies the record to the atomic fields. It stores mayHaveLostVotes last and
 // readers load it first, so a reader that sees it cleared also sees the new limits.
-func (m *Manager) applyVoteRecord() {
-	m.abstainThrough.Store(m.votes.AbstainThrough)
-	m.promisesFrom.Store(m.votes.PromisesFrom)
-	m.mayHaveLostVotes.Store(m.votes.MayHaveLostVotes)
+func (r *voteRecovery) applyRecord() {
+	r.abstainThrough.Store(r.record.AbstainThrough)
+	r.promisesFrom.Store(r.record.PromisesFrom)
+	r.mayHaveLostVotes.Store(r.record.MayHaveLostVotes)
 }
 
 // PromisesFrom returns the first ring version under which this node may make Paxos promises for
 // linearizable keys. After a loss of data, it may have forgotten promises of earlier versions.
 func (m *Manager) PromisesFrom() uint64 {
-	if m.mayHaveLostVotes.Load() {
+	if m.votes.mayHaveLostVotes.Load() {
 		return math.MaxUint64
 	}
-	return m.promisesFrom.Load()
+	return m.votes.promisesFrom.Load()
 }
 
 // InvalidatePromises raises PromisesFrom, because the store has lost data while it was open. It skips
@@ -134,66 +158,71 @@ func (m *Manager) InvalidatePromises() error {
 	if l == nil {
 		return nil
 	}
-	return m.changeVoteRecord(func(rec *voteRecoveryRecord) { rec.PromisesFrom = max(rec.PromisesFrom, l.Version()+2) })
+	return m.votes.changeRecord(func(rec *voteRecoveryRecord) { rec.PromisesFrom = max(rec.PromisesFrom, l.Version()+2) })
 }
 
 // UnresolvedDataLossID returns the id of the data loss that keeps this node from voting on the next
 // ring, or "" if it can vote.
 func (m *Manager) UnresolvedDataLossID() string {
-	if !m.mayHaveLostVotes.Load() {
+	if !m.votes.mayHaveLostVotes.Load() {
 		return ""
 	}
-	return m.lossID
+	return m.votes.lossID
+}
+
+// mayHaveLostVoteOn reports whether a loss of data keeps this node from voting on a revision.
+func (r *voteRecovery) mayHaveLostVoteOn(revision uint64) bool {
+	return r.mayHaveLostVotes.Load() && r.onlyRevision.Load() != revision
 }
 
 // knownRevisions returns which revisions this node knows or has voted on.
-func (m *Manager) knownRevisions() knownRevisions {
+func (r *voteRecovery) knownRevisions() knownRevisions {
 	// Read this before abstainThrough, which is set before mayHaveLostVotes is cleared.
-	out := knownRevisions{MayHaveLostVotes: m.mayHaveLostVotes.Load()}
-	if instance, _, _, ok := m.paxosAgent.UndecidedValue(ringRegister); ok {
+	out := knownRevisions{MayHaveLostVotes: r.mayHaveLostVotes.Load()}
+	if instance, _, _, ok := r.manager.paxosAgent.UndecidedValue(ringRegister); ok {
 		out.Pending = instance
 	}
 	// Read the layout after the vote: if a value was chosen in the meantime, the revision shows it.
-	if l := m.config.Membership.Layout(); l != nil {
+	if l := r.config.Membership.Layout(); l != nil {
 		out.Revision = l.Revision()
 	}
-	out.MayHaveLostVotes = out.MayHaveLostVotes || m.abstainThrough.Load() > out.Revision
+	out.MayHaveLostVotes = out.MayHaveLostVotes || r.abstainThrough.Load() > out.Revision
 	return out
 }
 
-// startVoteRecovery starts an attempt to regain this node's vote in the background, if it has none.
-func (m *Manager) startVoteRecovery(ctx context.Context, v *view) {
-	if !m.mayHaveLostVotes.Load() || !v.layout.IsMember(v.self) {
+// startIfNeeded starts an attempt to regain this node's vote in the background, if it has none.
+func (r *voteRecovery) startIfNeeded(ctx context.Context, v *view) {
+	if !r.mayHaveLostVotes.Load() || !v.layout.IsMember(v.self) {
 		return
 	}
-	m.startJob("recover vote", func() {
-		through, err := m.abstainFromLostVotes(ctx, v)
+	r.manager.startJob("recover vote", func() {
+		through, err := r.abstainFromLostVotes(ctx, v)
 		if err != nil {
 			if ctx.Err() == nil {
-				m.config.Logger.Warn("this node may have lost Paxos promises, and cannot vote on the next ring yet", "reason", err)
+				r.config.Logger.Warn("this node may have lost Paxos promises, and cannot vote on the next ring yet", "reason", err)
 			}
 			sleep(ctx, logInterval)
 			return
 		}
-		m.config.Logger.Info("this node may have lost Paxos promises; it votes again on the revisions after this one", "ring", max(through, v.layout.Version()))
+		r.config.Logger.Info("this node may have lost Paxos promises; it votes again on the revisions after this one", "ring", max(through, v.layout.Version()))
 	})
 }
 
 // abstainFromLostVotes finds out which revisions this node may have voted on, abstains from them,
 // and records that it votes again. It returns the last revision that it abstains from.
-func (m *Manager) abstainFromLostVotes(ctx context.Context, v *view) (through uint64, err error) {
-	through, err = m.highestPossiblePromise(ctx, v)
+func (r *voteRecovery) abstainFromLostVotes(ctx context.Context, v *view) (through uint64, err error) {
+	through, err = r.highestPossiblePromise(ctx, v)
 	if err != nil {
 		return 0, err
 	}
 	if through > 0 {
-		if err := m.paxosAgent.Abstain(ringRegister, through); err != nil {
+		if err := r.manager.paxosAgent.Abstain(ringRegister, through); err != nil {
 			return 0, err
 		}
 	}
 
-	through = max(through, m.abstainThrough.Load()) // an earlier abstention remains in effect
-	err = m.changeVoteRecord(func(rec *voteRecoveryRecord) {
+	through = max(through, r.abstainThrough.Load()) // an earlier abstention remains in effect
+	err = r.changeRecord(func(rec *voteRecoveryRecord) {
 		rec.MayHaveLostVotes = false
 		rec.AbstainThrough = through
 		rec.PromisesFrom = max(rec.PromisesFrom, v.layout.Version()+1)
@@ -203,7 +232,7 @@ func (m *Manager) abstainFromLostVotes(ctx context.Context, v *view) (through ui
 
 // highestPossiblePromise returns the newest revision for which this node may have made a promise that
 // still matters, or 0 if there is none. It returns an error if that cannot be determined yet.
-func (m *Manager) highestPossiblePromise(ctx context.Context, v *view) (uint64, error) {
+func (r *voteRecovery) highestPossiblePromise(ctx context.Context, v *view) (uint64, error) {
 	var others []ring.NodeID
 	for _, voter := range v.layout.Voters() {
 		if voter.ID != v.self {
@@ -212,7 +241,7 @@ func (m *Manager) highestPossiblePromise(ctx context.Context, v *view) (uint64, 
 	}
 	responses := queryInParallel(others, func(id ring.NodeID) (knownRevisions, error) {
 		var resp knownRevisions
-		err := m.callJSON(ctx, id, kindRevisions, struct{}{}, &resp, revisionsTimeout)
+		err := r.manager.callJSON(ctx, id, kindRevisions, struct{}{}, &resp, revisionsTimeout)
 		return resp, err
 	})
 
@@ -228,7 +257,7 @@ func (m *Manager) highestPossiblePromise(ctx context.Context, v *view) (uint64, 
 		}
 	}
 
-	lossAccepted := m.lossID != "" && m.config.AcceptLoss == m.lossID
+	lossAccepted := r.lossID != "" && r.config.AcceptLoss == r.lossID
 	missing := 0 // voters that did not respond and must be waited for
 	for _, id := range others {
 		_, responded := responses[id]
@@ -247,11 +276,11 @@ func (m *Manager) highestPossiblePromise(ctx context.Context, v *view) (uint64, 
 	case intactMajority:
 		return v.layout.Revision() + 1, nil
 	case missing > 0:
-		return 0, fmt.Errorf("%d of %d other members respond, which is not enough: bring the others back, or if they are permanently lost, run rondo accept-loss %s", len(responses), len(others), m.lossID)
-	case time.Since(m.createdAt) < proposalsExpired:
+		return 0, fmt.Errorf("%d of %d other members respond, which is not enough: bring the others back, or if they are permanently lost, run rondo accept-loss %s", len(responses), len(others), r.lossID)
+	case time.Since(r.startedAt) < proposalsExpired:
 		return 0, errors.New("waiting for proposals from before its start to expire")
 	case outcomeUnknown:
-		m.onlyRevision.Store(pending)
+		r.onlyRevision.Store(pending)
 		return 0, fmt.Errorf("a member has voted on ring %d, and the outcome cannot be learned without this node: it votes on that one only", pending)
 	}
 	return 0, nil
@@ -259,23 +288,23 @@ func (m *Manager) highestPossiblePromise(ctx context.Context, v *view) (uint64, 
 
 // needsVersionBump reports whether this node needs a new version of the ring, to vote again on the ring
 // or on linearizable keys. It does not wait for the end of Transferring, which may take long.
-func (m *Manager) needsVersionBump(l *ring.Layout) bool {
+func (r *voteRecovery) needsVersionBump(l *ring.Layout) bool {
 	if l.Phase() == ring.Joint {
 		return false
 	}
-	if m.abstainThrough.Load() > l.Revision() {
+	if r.abstainThrough.Load() > l.Revision() {
 		return true
 	}
-	return m.promisesFrom.Load() > l.Version() && m.config.HasLinearizableBuckets != nil && m.config.HasLinearizableBuckets()
+	return r.promisesFrom.Load() > l.Version() && r.config.HasLinearizableBuckets != nil && r.config.HasLinearizableBuckets()
 }
 
 // nextVersionBumpStep returns the step that gets past a revision from which this node abstains, or nil.
-func (m *Manager) nextVersionBumpStep(v *view) (name string, step stepFunc) {
+func (r *voteRecovery) nextVersionBumpStep(v *view) (name string, step stepFunc) {
 	l := v.layout
-	if !m.needsVersionBump(l) || time.Since(m.firstSeenAt(l)) < renewAfter {
+	if !r.needsVersionBump(l) || time.Since(r.manager.firstSeenAt(l)) < renewAfter {
 		return "", nil
 	}
 	return fmt.Sprintf("renew %d", l.Version()), func(ctx context.Context) error {
-		return m.proposeStep(ctx, l, l.BumpVersion, "ring renewed so that a recovered member can vote again")
+		return r.manager.proposeStep(ctx, l, l.BumpVersion, "ring renewed so that a recovered member can vote again")
 	}
 }

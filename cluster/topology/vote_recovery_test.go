@@ -64,7 +64,7 @@ func (w *world) forgets(i int) {
 }
 
 func (w *world) trusts(i int) func() bool {
-	return func() bool { return !w.manager(i).mayHaveLostVotes.Load() }
+	return func() bool { return !w.manager(i).votes.mayHaveLostVotes.Load() }
 }
 
 // changes waits until a change of the ring is agreed on.

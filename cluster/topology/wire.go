@@ -137,7 +137,7 @@ func (m *Manager) Handle(ctx context.Context, from ring.NodeID, payload []byte) 
 			return stopRisksResponse{m.config.Data.StopRisks(req.Node)}, nil
 		})
 	case kindRevisions:
-		return serveJSON(body, func(struct{}) (knownRevisions, error) { return m.knownRevisions(), nil })
+		return serveJSON(body, func(struct{}) (knownRevisions, error) { return m.votes.knownRevisions(), nil })
 	case kindHeld:
 		return serveJSON(body, func(req bucketKeysRequest) (bool, error) { return m.serveEverStoredBucket(ctx, req) })
 	case kindChosen:
@@ -148,7 +148,7 @@ func (m *Manager) Handle(ctx context.Context, from ring.NodeID, payload []byte) 
 		})
 	case kindRemovalNotice:
 		return serveJSON(body, func(notice removalNotice) (struct{}, error) {
-			m.recordRemovalNotice(notice)
+			m.remover.recordRemovalNotice(notice)
 			return struct{}{}, nil
 		})
 	case kindRecovering:
