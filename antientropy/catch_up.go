@@ -18,6 +18,11 @@ const maxCatchUpAttempts = 5
 // loss of a vote, this affects no quorum. It only makes reads from a single replica prefer other
 // owners. See docs/design/read.md.
 type catchUp struct {
+	config   *Config
+	self     ring.NodeID
+	sequence *atomic.Uint64 // see Repairer.sequence
+	schedule *schedule
+
 	// state is read without a lock by every read. It is nil if nothing is tracked.
 	state atomic.Pointer[catchUpState]
 
@@ -58,28 +63,30 @@ func (e *fullExchanges) isExhausted(since absence) bool {
 	return e.attempts[maxCatchUpAttempts-1] > since.seq
 }
 
-// beginCatchUp marks all groups that this node shares with others as behind. A node that starts
+// newCatchUp marks all groups that this node shares with others as behind. A node that starts
 // without a ring has missed nothing. Without scheduled exchanges, a node could never catch up, so it
 // tracks nothing.
-func (r *Repairer) beginCatchUp() {
-	if r.config.Absences == nil || r.config.NoExchange {
-		return
+func newCatchUp(config *Config, sequence *atomic.Uint64, schedule *schedule) *catchUp {
+	c := &catchUp{config: config, self: config.Membership.Self(), sequence: sequence, schedule: schedule}
+	if c.config.Absences == nil || c.config.NoExchange {
+		return c
 	}
 	state := &catchUpState{behind: map[ring.ReplicaGroup]absence{}}
-	if layout := r.config.Membership.Layout(); layout != nil {
+	if layout := c.config.Membership.Layout(); layout != nil {
 		for group := range groupsInPartitions(0, layout.Partitions()) {
-			if r.sharesGroup(layout, group) {
+			if c.sharesGroup(layout, group) {
 				state.behind[group] = absence{freshness: message.Restarted}
 			}
 		}
 	}
-	r.catchUp.exchanges = map[ring.NodeID]fullExchanges{}
-	r.catchUp.state.Store(state)
+	c.exchanges = map[ring.NodeID]fullExchanges{}
+	c.state.Store(state)
+	return c
 }
 
 // sharesGroup reports whether this node owns a group together with others.
-func (r *Repairer) sharesGroup(layout *ring.Layout, group ring.ReplicaGroup) bool {
-	return isOwner(layout, group, r.self) && len(layout.Owners(group.Partition, group.N)) > 1
+func (c *catchUp) sharesGroup(layout *ring.Layout, group ring.ReplicaGroup) bool {
+	return isOwner(layout, group, c.self) && len(layout.Owners(group.Partition, group.N)) > 1
 }
 
 // Freshness reports whether this node may have missed writes of a group while it was away. It is
@@ -93,7 +100,7 @@ func (r *Repairer) Freshness(group ring.ReplicaGroup) message.Freshness {
 		return since.freshness
 	}
 	if ended, ongoing := r.config.Absences(); ongoing || ended != state.absences {
-		return message.Disconnected // updateCatchUp has not seen this absence yet
+		return message.Disconnected // catchUp.update has not seen this absence yet
 	}
 	return message.CaughtUp
 }
@@ -101,7 +108,7 @@ func (r *Repairer) Freshness(group ring.ReplicaGroup) message.Freshness {
 // CatchingUpPartitions returns the number of partitions in which this node has been away, and has yet
 // to sync with an owner that is alive. Partitions that wait only for dead owners are not included.
 func (r *Repairer) CatchingUpPartitions() int {
-	waiting := r.updateCatchUp()
+	waiting := r.catchUp.update()
 	if len(waiting) == 0 {
 		return 0
 	}
@@ -117,57 +124,57 @@ func (r *Repairer) CatchingUpPartitions() int {
 
 // recordFullExchange records an exchange of all groups that this node shares with a peer. err is the
 // error that ended it, if any.
-func (r *Repairer) recordFullExchange(peer ring.NodeID, result *exchangeResult, err error) {
-	if r.catchUp.state.Load() == nil {
+func (c *catchUp) recordFullExchange(peer ring.NodeID, result *exchangeResult, err error) {
+	if c.state.Load() == nil {
 		return
 	}
-	r.catchUp.mu.Lock()
-	defer r.catchUp.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	exchanges := r.catchUp.exchanges[peer]
+	exchanges := c.exchanges[peer]
 	copy(exchanges.attempts[1:], exchanges.attempts[:])
 	exchanges.attempts[0] = result.seq
 	if err == nil {
 		exchanges.completed = *result
 	}
-	r.catchUp.exchanges[peer] = exchanges
+	c.exchanges[peer] = exchanges
 }
 
-// updateCatchUp decides which groups are behind, and brings forward the exchanges that they need. It
+// update decides which groups are behind, and brings forward the exchanges that they need. It
 // returns the groups that are waiting for a live owner.
-func (r *Repairer) updateCatchUp() (waiting []ring.ReplicaGroup) {
-	layout := r.config.Membership.Layout()
-	if layout == nil || r.catchUp.state.Load() == nil {
+func (c *catchUp) update() (waiting []ring.ReplicaGroup) {
+	layout := c.config.Membership.Layout()
+	if layout == nil || c.state.Load() == nil {
 		return nil
 	}
-	r.catchUp.mu.Lock()
-	defer r.catchUp.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	previous := r.catchUp.state.Load()
-	absences, absentNow := r.config.Absences()
+	previous := c.state.Load()
+	absences, absentNow := c.config.Absences()
 	wasAbsent := absentNow || absences != previous.absences
-	dead := r.deadMembers(layout)
+	dead := c.deadMembers(layout)
 	if !wasAbsent && len(previous.behind) == 0 && len(dead) == 0 {
 		return nil
 	}
 
-	maps.DeleteFunc(r.catchUp.exchanges, func(id ring.NodeID, _ fullExchanges) bool { return !layout.IsMember(id) })
+	maps.DeleteFunc(c.exchanges, func(id ring.NodeID, _ fullExchanges) bool { return !layout.IsMember(id) })
 	next := &catchUpState{absences: absences, behind: map[ring.ReplicaGroup]absence{}}
-	now := r.sequence.Add(1)
+	now := c.sequence.Add(1)
 	awaited := map[ring.NodeID]bool{}
 	for group := range groupsInPartitions(0, layout.Partitions()) {
-		if !r.sharesGroup(layout, group) {
+		if !c.sharesGroup(layout, group) {
 			continue
 		}
 		since, behind := previous.behind[group]
-		connected := r.overlapsWriteQuorums(layout, group, func(id ring.NodeID) bool { return !dead[id] })
+		connected := c.overlapsWriteQuorums(layout, group, func(id ring.NodeID) bool { return !dead[id] })
 		if wasAbsent || !connected {
 			since = absence{freshness: max(since.freshness, message.Disconnected), seq: now}
 		} else if !behind {
 			continue
 		}
 
-		sources, done := r.catchUpSources(layout, group, since, dead)
+		sources, done := c.remainingSources(layout, group, since, dead)
 		if done {
 			continue
 		}
@@ -179,35 +186,35 @@ func (r *Repairer) updateCatchUp() (waiting []ring.ReplicaGroup) {
 			}
 		}
 	}
-	r.catchUp.state.Store(next)
+	c.state.Store(next)
 
 	if !absentNow { // otherwise the exchanges would not count
-		r.schedule.bringForward(awaited)
+		c.schedule.bringForward(awaited)
 	}
 	return waiting
 }
 
 // deadMembers returns the other members that the failure detector considers dead.
-func (r *Repairer) deadMembers(layout *ring.Layout) map[ring.NodeID]bool {
+func (c *catchUp) deadMembers(layout *ring.Layout) map[ring.NodeID]bool {
 	dead := map[ring.NodeID]bool{}
 	for _, member := range layout.Members() {
-		if member.ID != r.self && !r.config.Membership.Alive(member.ID) {
+		if member.ID != c.self && !c.config.Membership.Alive(member.ID) {
 			dead[member.ID] = true
 		}
 	}
 	return dead
 }
 
-// catchUpSources returns the live owners with which a group has yet to sync after an absence, and
-// whether it has caught up. The caller holds catchUp.mu.
+// remainingSources returns the live owners with which a group has yet to sync after an absence, and
+// whether it has caught up. The caller holds mu.
 //
 // It must sync with every live owner, because those that were away at the same time lack the same
 // writes. Dead owners are skipped, but only if the others have every write that a quorum has
 // acknowledged.
-func (r *Repairer) catchUpSources(layout *ring.Layout, group ring.ReplicaGroup, since absence, dead map[ring.NodeID]bool) (sources []ring.NodeID, done bool) {
+func (c *catchUp) remainingSources(layout *ring.Layout, group ring.ReplicaGroup, since absence, dead map[ring.NodeID]bool) (sources []ring.NodeID, done bool) {
 	var synced []ring.NodeID
-	for _, id := range otherOwners(layout, group, r.self) {
-		exchanges := r.catchUp.exchanges[id]
+	for _, id := range otherOwners(layout, group, c.self) {
+		exchanges := c.exchanges[id]
 		switch {
 		case exchanges.hasSynced(layout, group, since):
 			synced = append(synced, id)
@@ -218,13 +225,13 @@ func (r *Repairer) catchUpSources(layout *ring.Layout, group ring.ReplicaGroup, 
 	if len(sources) > 0 || len(synced) == 0 {
 		return sources, false
 	}
-	return nil, r.overlapsWriteQuorums(layout, group, func(id ring.NodeID) bool { return slices.Contains(synced, id) })
+	return nil, c.overlapsWriteQuorums(layout, group, func(id ring.NodeID) bool { return slices.Contains(synced, id) })
 }
 
 // overlapsWriteQuorums reports whether every majority of a group's owners in this node's write region
 // includes this node or one that is selected.
-func (r *Repairer) overlapsWriteQuorums(layout *ring.Layout, group ring.ReplicaGroup, selected func(ring.NodeID) bool) bool {
-	region := ring.WriteRegion(layout.Regions(), layout.RegionOf(r.self))
+func (c *catchUp) overlapsWriteQuorums(layout *ring.Layout, group ring.ReplicaGroup, selected func(ring.NodeID) bool) bool {
+	region := ring.WriteRegion(layout.Regions(), layout.RegionOf(c.self))
 	owners := 0
 	included := 0
 	for _, id := range layout.Owners(group.Partition, group.N) {
@@ -232,7 +239,7 @@ func (r *Repairer) overlapsWriteQuorums(layout *ring.Layout, group ring.ReplicaG
 			continue
 		}
 		owners++
-		if id == r.self || selected(id) {
+		if id == c.self || selected(id) {
 			included++
 		}
 	}

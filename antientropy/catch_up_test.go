@@ -58,7 +58,7 @@ func TestCatchUp(t *testing.T) {
 				Absences:           func() (uint64, bool) { return w.absences, w.absent },
 				KnownReplicaCounts: func() []int { return []int{group.N} },
 			}}
-			r.beginCatchUp()
+			r.catchUp = newCatchUp(&r.config, &r.sequence, &r.schedule)
 
 			for step := range strings.SplitSeq(test.events, ", ") {
 				event, want, _ := strings.Cut(step, ": ")
@@ -89,12 +89,12 @@ func (w *catchUpWorld) apply(r *Repairer, group ring.ReplicaGroup, event string)
 		w.absent = false
 		w.absences++
 	case "sync":
-		r.recordFullExchange(peer, result, nil)
+		r.catchUp.recordFullExchange(peer, result, nil)
 	case "differ":
 		result.Groups = []groupResult{{ReplicaGroup: group, Error: "the tree is being rebuilt"}}
-		r.recordFullExchange(peer, result, nil)
+		r.catchUp.recordFullExchange(peer, result, nil)
 	case "fail":
-		r.recordFullExchange(peer, result, errors.New("the disk has failed"))
+		r.catchUp.recordFullExchange(peer, result, errors.New("the disk has failed"))
 	default:
 		panic("unknown event " + event)
 	}

@@ -45,7 +45,7 @@
 //   - ownership.go: which nodes may exchange which groups
 //   - peer_syncs.go: when each group was last equal with each peer
 //   - catch_up.go: in which groups this node may have missed writes while it was away
-//   - votes.go: revoking and restoring read votes
+//   - recovery.go: excluding groups from read quorums, and letting them return
 //   - prepare.go, transfer.go, evict.go: before, during and after a ring change
 //   - removal.go, offer.go: handing off the data of a node that was removed in its absence
 //   - scrub.go: background verification of the disk

@@ -91,7 +91,7 @@ func (r *Repairer) exchangeWithPeer(ctx context.Context, peer ring.NodeID, role 
 		peer:     peer,
 		role:     role,
 		window:   listWindow,
-		urgent:   r.needsSyncWith(peer),
+		urgent:   r.recovery.needsSyncWith(peer),
 		pacer:    r.transfer.governor.NewTimeSlicer(role == roleOwner),
 		began:    time.Now(),
 		seq:      r.sequence.Add(1),
@@ -105,7 +105,7 @@ func (r *Repairer) exchangeWithPeer(ctx context.Context, peer ring.NodeID, role 
 	r.peerSyncs.record(peer, &result)
 	isFullExchange := role == roleOwner && groups == nil
 	if isFullExchange {
-		r.recordFullExchange(peer, &result, err)
+		r.catchUp.recordFullExchange(peer, &result, err)
 	}
 	if isFullExchange && result.firstError(err) == "" {
 		r.lag.RecordExchange(peer, result.Began)
@@ -113,7 +113,7 @@ func (r *Repairer) exchangeWithPeer(ctx context.Context, peer ring.NodeID, role 
 	if layout := r.config.Membership.Layout(); layout != nil {
 		r.clearDroppedHintFlags(layout, peer, &result)
 	}
-	r.tryFinishRecovery()
+	r.recovery.tryFinish()
 	r.counters.update(func(totals *api.Repair) {
 		totals.Exchanges++
 		totals.ObjectsSent += uint64(result.Sent)

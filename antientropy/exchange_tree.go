@@ -61,7 +61,7 @@ func (x *exchange) compareRoots(discoverGroups bool) error {
 	if x.role == roleFormerOwner {
 		return nil
 	}
-	return x.detectRollback(x.peer, peerCollected)
+	return x.recovery.detectRollback(x.peer, peerCollected)
 }
 
 // newRootsRequest returns a request with the local root hashes and timestamps of x.groups.

@@ -110,7 +110,7 @@ func (r *Repairer) handleRoots(ctx context.Context, from ring.NodeID, layout *ri
 	}
 
 	response.extraGroups = r.rootsOmittedByPeer(layout, from, &request, nonVoting)
-	if err := r.detectRollback(from, peerCollected); err != nil {
+	if err := r.recovery.detectRollback(from, peerCollected); err != nil {
 		return nil, err
 	}
 	if isHandover {

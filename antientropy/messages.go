@@ -98,7 +98,7 @@ type rootsResponse struct {
 	recovering bitmap
 
 	// collected is the responder's collected timestamp if that exceeds the initiator's stable
-	// timestamp, and 0 otherwise. See Repairer.detectRollback.
+	// timestamp, and 0 otherwise. See recovery.detectRollback.
 	collected []uint64
 
 	// extraGroups lists the shared groups in the requested partitions that the request omitted.

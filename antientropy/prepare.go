@@ -36,7 +36,7 @@ func (r *Repairer) PrepareLayout(old, next *ring.Layout) error {
 	}
 	r.recovery.mu.Lock()
 	defer r.recovery.mu.Unlock()
-	r.reloadRecoveringGroups()
+	r.recovery.reload()
 	return nil
 }
 

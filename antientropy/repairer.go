@@ -24,8 +24,8 @@ type Repairer struct {
 
 	schedule  schedule
 	peerSyncs peerSyncs
-	recovery  recoveryState
-	catchUp   catchUp
+	recovery  *recovery
+	catchUp   *catchUp
 	transfer  transferState
 	scrub     *scrubber
 	counters  repairCounters
@@ -40,10 +40,6 @@ type Repairer struct {
 	// sequence is a logical clock. It tells whether an exchange began before or after an event such
 	// as the loss of a vote.
 	sequence atomic.Uint64
-
-	// nonVotingCount caches len(votes.nonVoting) for lock-free checks. It is -1 before the first
-	// reloadRecoveringGroups.
-	nonVotingCount atomic.Int64
 
 	// noRemoval is true if the store is known to have neither a removalRecord nor the mark for orphaned
 	// hints, which saves reading them. It changes only under transfer.evictMu.
@@ -60,12 +56,11 @@ func New(config Config) *Repairer {
 		self:         config.Membership.Self(),
 		schedule:     newSchedule(),
 		peerSyncs:    newPeerSyncs(),
-		recovery:     newRecoveryState(),
 		scrub:        newScrubber(),
 		handlerSlots: make(chan struct{}, maxConcurrentRequests),
 	}
-	r.nonVotingCount.Store(-1)
-	r.beginCatchUp()
+	r.recovery = newRecovery(&r.config, &r.sequence, &r.schedule, &r.peerSyncs)
+	r.catchUp = newCatchUp(&r.config, &r.sequence, &r.schedule)
 	r.transfer.governor = r.config.Load.NewGovernor()
 
 	r.hints = handoff.New(handoff.Config{
@@ -98,7 +93,7 @@ func New(config Config) *Repairer {
 	r.lag = lag.New(lag.Config{
 		Peers:        config.Peers,
 		Membership:   config.Membership,
-		ExchangeSoon: r.scheduleExchangesSoon,
+		ExchangeSoon: r.schedule.exchangeSoon,
 		CoOwners: func(layout *ring.Layout) []ring.NodeID {
 			return coOwners(layout, r.self, 0, layout.Partitions())
 		},
@@ -124,7 +119,7 @@ func (r *Repairer) Run(ctx context.Context) {
 // NodeConnected notifies the Repairer that a peer is reachable again, so that work that was waiting
 // for the peer starts immediately. It does not block.
 func (r *Repairer) NodeConnected(id ring.NodeID) {
-	r.scheduleExchangesSoon(id)
+	r.schedule.exchangeSoon(id)
 	r.hints.NodeConnected()
 	r.gc.NodeConnected()
 }

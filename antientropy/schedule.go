@@ -60,7 +60,7 @@ type peerSchedule struct {
 	lastStart time.Time     // when the last scheduled exchange started
 	alive     bool          // the peer was alive at the last check
 	running   bool          // a scheduled exchange is in progress
-	expedited bool          // scheduleExchangesSoon was called after the last exchange started
+	expedited bool          // exchangeSoon was called after the last exchange started
 	failures  int           // consecutive failed exchanges
 	lastError string        // error of the last exchange, if operators should see it
 }
@@ -155,30 +155,30 @@ func (s *schedule) lockPeer(ctx context.Context, peer peerRole) (unlock func(), 
 	}
 }
 
-// scheduleExchangesSoon schedules exchanges with the given peers, in all roles, as early as
+// exchangeSoon schedules exchanges with the given peers, in all roles, as early as
 // minExchangeGap allows. Exchanges with a dead peer start once it is alive. It does not block.
-func (r *Repairer) scheduleExchangesSoon(peers ...ring.NodeID) {
-	r.schedule.mu.Lock()
+func (s *schedule) exchangeSoon(peers ...ring.NodeID) {
+	s.mu.Lock()
 	for _, id := range peers {
 		for _, role := range allRoles {
-			entry := r.schedule.getOrCreatePeer(peerRole{id, role})
+			entry := s.getOrCreatePeer(peerRole{id, role})
 			entry.expedited = true
 			entry.makeDueSoon()
 		}
 	}
-	r.schedule.mu.Unlock()
+	s.mu.Unlock()
 
-	r.schedule.wake()
+	s.wake()
 }
 
 // runExchanges periodically syncs the groups that this node owns with their other owners, until ctx
 // is canceled.
 func (r *Repairer) runExchanges(ctx context.Context) {
 	r.runScheduler(ctx, r.schedule.wakeExchanges, func(context.Context) exchangeRole {
-		if r.nonVotingCount.Load() != 0 {
-			r.tryFinishRecovery() // groups without other owners may vote again without an exchange
+		if r.recovery.mayBeNeeded() {
+			r.recovery.tryFinish() // groups without other owners may vote again without an exchange
 		}
-		r.updateCatchUp()
+		r.catchUp.update()
 		return roleOwner
 	})
 }
@@ -313,7 +313,7 @@ func (r *Repairer) runScheduledExchange(ctx context.Context, peer peerRole, grou
 			"different", result.Different, "sent", result.Sent, "received", result.Received)
 	}
 
-	failed := err != nil || r.needsSyncWith(peer.node)
+	failed := err != nil || r.recovery.needsSyncWith(peer.node)
 	delay := r.exchangeInterval()
 	backoff := pacing.Backoff{Initial: minExchangeGap, Max: delay}
 	if peer.role != roleOwner {

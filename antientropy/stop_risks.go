@@ -56,7 +56,7 @@ func (r *Repairer) peerStopRisks(layout *ring.Layout, peer ring.NodeID) []string
 	var recovering, transferring []ring.ReplicaGroup
 	for _, group := range r.config.Store.RecoveringGroups() {
 		isSource := isOwnerOrPending(layout, group, r.self) && slices.Contains(syncSources(layout, group, r.self), peer)
-		if !isSource || r.hasSyncedWith(layout, group, peer) {
+		if !isSource || r.recovery.hasSyncedWith(layout, group, peer) {
 			continue
 		}
 		if isOwner(layout, group, r.self) {

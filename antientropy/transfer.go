@@ -213,7 +213,7 @@ func (r *Repairer) rankTransferSources(layout *ring.Layout, group ring.ReplicaGr
 // The caller must hold recovery.mu.
 func (r *Repairer) isSyncedForMove(group ring.ReplicaGroup, peer ring.NodeID) bool {
 	last := r.peerSyncs.get(group, peer)
-	return last.seq > r.transfer.ackedSeq && r.isValidSync(r.transfer.layout, group, last)
+	return last.seq > r.transfer.ackedSeq && r.recovery.isValidSync(r.transfer.layout, group, last)
 }
 
 // isMoveDone reports whether a move is complete for the current phase. A gained group must have its
@@ -225,7 +225,7 @@ func (r *Repairer) isMoveDone(m groupMove) bool {
 	if layout.Phase() != ring.Stable {
 		// Only gained groups need their vote. An owner that catches up may not regain a lost vote
 		// until the change is over; see unrecoveredPartitions.
-		lacksVote := r.recovery.nonVoting[m.group] && isGainingGroup(layout, m.group, r.self)
+		lacksVote := r.recovery.groups[m.group] && isGainingGroup(layout, m.group, r.self)
 		if lacksVote || !r.recovery.initialized {
 			return false
 		}
@@ -305,7 +305,7 @@ func (r *Repairer) movesBlocker(moves []groupMove, deadSuffix string) string {
 // this node has completed the current phase.
 func (r *Repairer) updateTransferProgress(ctx context.Context, layout *ring.Layout) {
 	transfer := &r.transfer
-	r.tryFinishRecovery() // restores votes that need no exchange, and refreshes votes.nonVoting
+	r.recovery.tryFinish() // restores votes that need no exchange, and refreshes recovery.groups
 	if layout.Phase() == ring.Joint && !transfer.allAcked && r.config.AllAcked(layout.Version()) {
 		transfer.allAcked = true
 		transfer.ackedSeq = r.sequence.Add(1)
@@ -384,7 +384,7 @@ func (r *Repairer) raiseGainedTimestamps() bool {
 
 	r.recovery.mu.Lock()
 	defer r.recovery.mu.Unlock()
-	return len(r.raiseGCTimestamps(groups)) == len(groups)
+	return len(r.recovery.raiseGCTimestamps(groups)) == len(groups)
 }
 
 // unrecoveredPartitions counts the partitions that this node keeps through the ring change, and must
@@ -402,7 +402,7 @@ func (r *Repairer) unrecoveredPartitions(layout *ring.Layout) int {
 		}
 		survivors := survivingOwners(layout, group, r.self)
 		for _, id := range survivors {
-			if !r.hasSyncedWith(layout, group, id) {
+			if !r.recovery.hasSyncedWith(layout, group, id) {
 				return true
 			}
 		}

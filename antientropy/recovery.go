@@ -4,21 +4,31 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/rondodb/rondo/antientropy/gc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
 
-// recoveryState tracks the groups for which this node does not count towards read quorums. The
+// recovery tracks the groups for which this node does not count towards read quorums. The
 // store holds the durable state. This adds what is needed to decide when a group may vote again.
-type recoveryState struct {
+type recovery struct {
+	config    *Config
+	self      ring.NodeID
+	sequence  *atomic.Uint64 // see Repairer.sequence
+	schedule  *schedule
+	peerSyncs *peerSyncs
+
+	// groupCount caches len(groups). It is -1 before the first reload.
+	groupCount atomic.Int64
+
 	// mu guards the fields below. It is also held while votes are revoked or restored, and while
 	// garbage collection changes timestamps.
 	mu sync.Mutex
 
-	nonVoting   map[ring.ReplicaGroup]bool // the store's state at the last reloadRecoveringGroups
-	initialized bool                       // reloadRecoveringGroups has run
+	groups      map[ring.ReplicaGroup]bool // the store's state at the last reload
+	initialized bool                       // reload has run
 
 	// lostAt holds the Repairer.sequence at which this process noticed that a group lost its vote.
 	lostAt map[ring.ReplicaGroup]uint64
@@ -33,20 +43,30 @@ type timestampTarget struct {
 	stable uint64 // the highest collected timestamp of any other owner
 }
 
-func newRecoveryState() recoveryState {
-	return recoveryState{
-		lostAt:  make(map[ring.ReplicaGroup]uint64),
-		targets: make(map[ring.ReplicaGroup]timestampTarget),
+func newRecovery(config *Config, sequence *atomic.Uint64, schedule *schedule, syncs *peerSyncs) *recovery {
+	r := &recovery{
+		config:    config,
+		self:      config.Membership.Self(),
+		sequence:  sequence,
+		schedule:  schedule,
+		peerSyncs: syncs,
+		lostAt:    make(map[ring.ReplicaGroup]uint64),
+		targets:   make(map[ring.ReplicaGroup]timestampTarget),
 	}
+	r.groupCount.Store(-1)
+	return r
 }
+
+// mayBeNeeded returns false if no group was recovering at the last reload. It takes no lock.
+func (r *recovery) mayBeNeeded() bool { return r.groupCount.Load() != 0 }
 
 // raiseTimestampTarget merges another owner's timestamps into the group's target. The caller must
 // hold mu.
-func (v *recoveryState) raiseTimestampTarget(group ring.ReplicaGroup, closed, collected uint64) {
-	target := v.targets[group]
+func (r *recovery) raiseTimestampTarget(group ring.ReplicaGroup, closed, collected uint64) {
+	target := r.targets[group]
 	target.closed = max(target.closed, closed)
 	target.stable = max(target.stable, collected)
-	v.targets[group] = target
+	r.targets[group] = target
 }
 
 // RecoveringGroups returns, sorted, the groups for which this node does not count towards read quorums,
@@ -82,30 +102,30 @@ func countPartitions(groups []ring.ReplicaGroup, matches func(ring.ReplicaGroup)
 
 // isValidSync reports whether a successful exchange counts towards restoring the vote of a group, or
 // towards evicting it. The exchange must have begun after the vote was lost, under a recent enough
-// ring version. The caller must hold recovery.mu.
-func (r *Repairer) isValidSync(layout *ring.Layout, group ring.ReplicaGroup, last peerSync) bool {
+// ring version. The caller must hold mu.
+func (r *recovery) isValidSync(layout *ring.Layout, group ring.ReplicaGroup, last peerSync) bool {
 	minVersion := layout.MinVersion()
 	if !isOwner(layout, group, r.self) { // a pending or former owner
 		minVersion = changeStartVersion(layout)
 	}
-	return last.seq > r.recovery.lostAt[group] && last.ringVersion >= minVersion
+	return last.seq > r.lostAt[group] && last.ringVersion >= minVersion
 }
 
 // hasSyncedWith reports whether the last successful exchange of a group with a peer is valid; see
-// isValidSync. The caller must hold recovery.mu.
-func (r *Repairer) hasSyncedWith(layout *ring.Layout, group ring.ReplicaGroup, peer ring.NodeID) bool {
+// isValidSync. The caller must hold mu.
+func (r *recovery) hasSyncedWith(layout *ring.Layout, group ring.ReplicaGroup, peer ring.NodeID) bool {
 	return r.isValidSync(layout, group, r.peerSyncs.get(group, peer))
 }
 
 // needsSyncWith reports whether this node must still sync any group with a peer to regain its vote.
-func (r *Repairer) needsSyncWith(peer ring.NodeID) bool {
+func (r *recovery) needsSyncWith(peer ring.NodeID) bool {
 	layout := r.config.Membership.Layout()
-	if layout == nil || r.nonVotingCount.Load() == 0 {
+	if layout == nil || !r.mayBeNeeded() {
 		return false
 	}
 
-	r.recovery.mu.Lock()
-	defer r.recovery.mu.Unlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	return slices.ContainsFunc(r.config.Store.RecoveringGroups(), func(group ring.ReplicaGroup) bool {
 		return bothOwn(layout, group, r.self, peer) && !r.hasSyncedWith(layout, group, peer)
 	})
@@ -116,15 +136,15 @@ func (r *Repairer) needsSyncWith(peer ring.NodeID) bool {
 // No owner collects up to a timestamp until all owners have durably stored it as stable. So if the
 // peer is ahead, this node's disk was rolled back, and the affected groups lose their votes until
 // they have synced again.
-func (r *Repairer) detectRollback(peer ring.NodeID, peerGroups []groupRoot) error {
-	r.recovery.mu.Lock()
-	defer r.recovery.mu.Unlock()
+func (r *recovery) detectRollback(peer ring.NodeID, peerGroups []groupRoot) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
 	var behind []groupRoot
 	for _, remote := range peerGroups {
 		if remote.collected > r.config.Store.Timestamps(remote.group).Stable {
 			behind = append(behind, remote)
-			r.recovery.raiseTimestampTarget(remote.group, 0, remote.collected)
+			r.raiseTimestampTarget(remote.group, 0, remote.collected)
 		}
 	}
 	if len(behind) == 0 {
@@ -132,7 +152,7 @@ func (r *Repairer) detectRollback(peer ring.NodeID, peerGroups []groupRoot) erro
 	}
 
 	// Non-voting groups are expected to be behind.
-	nonVoting := toSet(r.reloadRecoveringGroups())
+	nonVoting := toSet(r.reload())
 	var rolledBack []ring.ReplicaGroup
 	for _, remote := range behind {
 		if !nonVoting[remote.group] {
@@ -149,8 +169,8 @@ func (r *Repairer) detectRollback(peer ring.NodeID, peerGroups []groupRoot) erro
 }
 
 // markRolledBack reports a rollback that an exchange with a peer has revealed, revokes the votes of
-// the groups, and starts their recovery. The caller must hold recovery.mu.
-func (r *Repairer) markRolledBack(peer ring.NodeID, groups []ring.ReplicaGroup) error {
+// the groups, and starts their recovery. The caller must hold mu.
+func (r *recovery) markRolledBack(peer ring.NodeID, groups []ring.ReplicaGroup) error {
 	peerName := r.config.NodeName(peer)
 	reason := fmt.Sprintf("rolled back: %s has garbage collected partition %d in a round that this node has no record of", peerName, groups[0].Partition)
 	r.config.Logger.Error("this node was rolled back", "groups", len(groups), "peer", peerName)
@@ -163,16 +183,16 @@ func (r *Repairer) markRolledBack(peer ring.NodeID, groups []ring.ReplicaGroup) 
 	if err := r.config.Store.SetState(groups, storage.Recovering, reason); err != nil {
 		return fmt.Errorf("mark replica groups as recovering: %w", err)
 	}
-	r.reloadRecoveringGroups()
-	r.scheduleExchangesSoon(r.schedule.coOwners()...)
+	r.reload()
+	r.schedule.exchangeSoon(r.schedule.coOwners()...)
 	return nil
 }
 
 // raiseClosedTimestamps raises the local closed timestamps to a peer's collected timestamps. This
 // cannot wait for recovery: the other owners would discard any new version with an older timestamp as
 // garbage collected. Failures are only logged, because the next exchange retries. The caller must
-// hold recovery.mu.
-func (r *Repairer) raiseClosedTimestamps(peerGroups []groupRoot) {
+// hold mu.
+func (r *recovery) raiseClosedTimestamps(peerGroups []groupRoot) {
 	groupsByTimestamp := make(map[uint64][]ring.ReplicaGroup)
 	for _, remote := range peerGroups {
 		if r.config.Store.Timestamps(remote.group).Closed < remote.collected {
@@ -186,39 +206,39 @@ func (r *Repairer) raiseClosedTimestamps(peerGroups []groupRoot) {
 	}
 }
 
-// reloadRecoveringGroups reloads the non-voting groups from the store, and returns them. For a
+// reload reloads the non-voting groups from the store, and returns them. For a
 // group that has lost its vote since the previous call, exchanges that began earlier no longer
-// count. The caller must hold recovery.mu.
-func (r *Repairer) reloadRecoveringGroups() []ring.ReplicaGroup {
+// count. The caller must hold mu.
+func (r *recovery) reload() []ring.ReplicaGroup {
 	groups := r.config.Store.RecoveringGroups()
-	r.nonVotingCount.Store(int64(len(groups)))
+	r.groupCount.Store(int64(len(groups)))
 
-	if r.recovery.initialized {
+	if r.initialized {
 		seq := r.sequence.Add(1)
 		for _, group := range groups {
-			if !r.recovery.nonVoting[group] {
-				r.recovery.lostAt[group] = seq
+			if !r.groups[group] {
+				r.lostAt[group] = seq
 			}
 		}
 	}
-	r.recovery.nonVoting = toSet(groups)
-	r.recovery.initialized = true
+	r.groups = toSet(groups)
+	r.initialized = true
 	return groups
 }
 
-// tryFinishRecovery calls finishRecovery and logs its error. A later call retries.
-func (r *Repairer) tryFinishRecovery() {
-	if err := r.finishRecovery(); err != nil {
+// tryFinish calls finish and logs its error. A later call retries.
+func (r *recovery) tryFinish() {
+	if err := r.finish(); err != nil {
 		r.config.Logger.Error("cannot return synced replica groups to read quorums", "error", err)
 	}
 }
 
-// finishRecovery restores the votes of all groups that have finished syncing; see canFinishRecovery.
-func (r *Repairer) finishRecovery() error {
-	r.recovery.mu.Lock()
-	defer r.recovery.mu.Unlock()
+// finish restores the votes of all groups that have finished syncing; see canFinish.
+func (r *recovery) finish() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
-	nonVoting := r.reloadRecoveringGroups()
+	nonVoting := r.reload()
 	layout := r.config.Membership.Layout()
 	if len(nonVoting) == 0 || layout == nil {
 		return nil
@@ -230,7 +250,7 @@ func (r *Repairer) finishRecovery() error {
 	var synced []ring.ReplicaGroup
 	for _, group := range nonVoting {
 		neverUsed := len(replicaCounts) > 0 && !slices.Contains(replicaCounts, group.N)
-		if r.canFinishRecovery(layout, group, restored, lossAccepted || neverUsed) {
+		if r.canFinish(layout, group, restored, lossAccepted || neverUsed) {
 			synced = append(synced, group)
 		}
 	}
@@ -242,20 +262,20 @@ func (r *Repairer) finishRecovery() error {
 	if err := r.config.Store.SetState(synced, storage.Serving, ""); err != nil {
 		return fmt.Errorf("mark replica groups as synced: %w", err)
 	}
-	r.reloadRecoveringGroups()
+	r.reload()
 	return nil
 }
 
-// canFinishRecovery reports whether a non-voting group has synced with all its sources and may vote
+// canFinish reports whether a non-voting group has synced with all its sources and may vote
 // again. restored says that the local store was restored from a backup. ignoreLoss says that data
 // loss is impossible in this group, or has been accepted by an operator. The caller must hold
-// recovery.mu.
+// mu.
 //
 // An acknowledged write is on a majority of the owners in some primary region. If such a majority has
 // lost data, the write may be gone, so syncing with each other does not qualify them to vote. An
 // operator must then accept the loss, or has implicitly done so by restoring all of them from backups.
 // Pending owners follow a different rule; see exchange.mayMissWrites.
-func (r *Repairer) canFinishRecovery(layout *ring.Layout, group ring.ReplicaGroup, restored, ignoreLoss bool) bool {
+func (r *recovery) canFinish(layout *ring.Layout, group ring.ReplicaGroup, restored, ignoreLoss bool) bool {
 	if !isOwnerOrPending(layout, group, r.self) {
 		return false
 	}
@@ -288,7 +308,7 @@ func (r *Repairer) canFinishRecovery(layout *ring.Layout, group ring.ReplicaGrou
 }
 
 // raiseGCTimestamps raises the garbage collection timestamps of synced groups to their targets, and
-// returns the groups for which that succeeded. The caller must hold recovery.mu.
+// returns the groups for which that succeeded. The caller must hold mu.
 //
 // The stable timestamp must be raised before the group votes, or the next exchange would report a
 // rollback. Raising it is safe, because all owners had everything up to a collected timestamp, and
@@ -297,11 +317,11 @@ func (r *Repairer) canFinishRecovery(layout *ring.Layout, group ring.ReplicaGrou
 // The closed timestamp must be at least every other owner's before this node creates versions. The
 // others discard unknown versions below their stable timestamp, and every stable timestamp was a
 // closed timestamp first.
-func (r *Repairer) raiseGCTimestamps(groups []ring.ReplicaGroup) (raised []ring.ReplicaGroup) {
+func (r *recovery) raiseGCTimestamps(groups []ring.ReplicaGroup) (raised []ring.ReplicaGroup) {
 	groupsByTarget := make(map[timestampTarget][]ring.ReplicaGroup)
 	for _, group := range groups {
 		current := r.config.Store.Timestamps(group)
-		target := r.recovery.targets[group]
+		target := r.targets[group]
 		target.closed = max(current.Closed, target.closed, target.stable)
 		target.stable = max(current.Stable, target.stable)
 		if target.closed == current.Closed && target.stable == current.Stable {
