@@ -15,23 +15,24 @@ const minAbsence = 3 * time.Second
 
 // contactLog detects that this node was cut off from all others, or that its process was paused.
 type contactLog struct {
+	*agent
 	last     atomic.Int64  // monotonicNanos of the last contact with any node
 	absences atomic.Uint64 // those that have ended
 }
 
 // recordContact records a probe, an ack or a response over TCP from another node.
-func (m *Membership) recordContact() {
-	if m.isAbsent() {
-		m.contacts.absences.Add(1) // first, so that Absences never misses it
+func (c *contactLog) recordContact() {
+	if c.isAbsent() {
+		c.absences.Add(1) // first, so that Absences never misses it
 	}
-	m.contacts.last.Store(m.monotonicNanos())
+	c.last.Store(c.monotonicNanos())
 }
 
-func (m *Membership) isAbsent() bool {
-	if m.monotonicNanos()-m.contacts.last.Load() < int64(minAbsence) {
+func (c *contactLog) isAbsent() bool {
+	if c.monotonicNanos()-c.last.Load() < int64(minAbsence) {
 		return false
 	}
-	l := m.layout.Load()
+	l := c.layout()
 	return l != nil && len(l.Members()) > 1
 }
 
@@ -39,8 +40,12 @@ func (m *Membership) isAbsent() bool {
 // several seconds, and whether it is out of contact now. The result is correct immediately after a
 // pause of the process, before any other goroutine has run. It is cheap, and never blocks.
 func (m *Membership) Absences() (ended uint64, ongoing bool) {
-	ongoing = m.isAbsent()
-	return m.contacts.absences.Load(), ongoing
+	return m.contacts.countAbsences()
+}
+
+func (c *contactLog) countAbsences() (ended uint64, ongoing bool) {
+	ongoing = c.isAbsent()
+	return c.absences.Load(), ongoing
 }
 
 // contactTransport records responses on the streams that this node opens. If UDP is blocked, memberlist

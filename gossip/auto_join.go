@@ -38,8 +38,8 @@ func parseMembershipHistory(record []byte) int {
 
 // historyImpliedBy returns this node's membership history as implied by the step from layout old to
 // next. old may be nil, and next too if old is.
-func (m *Membership) historyImpliedBy(old, next *ring.Layout) int {
-	self := m.config.Self
+func (lm *layoutManager) historyImpliedBy(old, next *ring.Layout) int {
+	self := lm.config.Self
 	if old != nil && old.IsMember(self) || next != nil && next.IsMember(self) {
 		return wasMember
 	}
@@ -51,42 +51,41 @@ func (m *Membership) historyImpliedBy(old, next *ring.Layout) int {
 }
 
 // loadHistory reads the membership history, and updates it if data was lost or a loss was accepted.
-func (m *Membership) loadHistory() error {
-	record, err := m.config.Meta.GetMeta(metaHistory)
+func (lm *layoutManager) loadHistory() error {
+	record, err := lm.config.Meta.GetMeta(metaHistory)
 	if err != nil {
 		return fmt.Errorf("load the membership history: %w", err)
 	}
 	stored := parseMembershipHistory(record)
 	history := stored
 	switch {
-	case m.config.AcceptLoss && stored == lostData:
+	case lm.config.AcceptLoss && stored == lostData:
 		history = neverMember
-	case m.config.LostData && !m.config.AcceptLoss && record == nil:
+	case lm.config.LostData && !lm.config.AcceptLoss && record == nil:
 		history = lostData
 	}
 	if history != stored {
-		if err := m.config.Meta.PutMeta(metaHistory, []byte(historyNames[history])); err != nil {
+		if err := lm.config.Meta.PutMeta(metaHistory, []byte(historyNames[history])); err != nil {
 			return fmt.Errorf("record the loss of data in the membership history: %w", err)
 		}
 	}
 
 	// A salvaged database may have lost the record and kept the layout.
-	m.history.Store(uint32(max(history, m.historyImpliedBy(nil, m.layout.Load()))))
+	lm.local.history.Store(uint32(max(history, lm.historyImpliedBy(nil, lm.layout()))))
 	return nil
 }
 
-// saveHistory updates the membership history on disk before next is written. The caller holds
-// form.mu.
-func (m *Membership) saveHistory(old, next *ring.Layout) error {
-	record, err := m.config.Meta.GetMeta(metaHistory)
+// saveHistory updates the membership history on disk before next is written. The caller holds mu.
+func (lm *layoutManager) saveHistory(old, next *ring.Layout) error {
+	record, err := lm.config.Meta.GetMeta(metaHistory)
 	if err != nil {
 		return fmt.Errorf("save the membership history: %w", err)
 	}
-	history := m.historyImpliedBy(old, next)
+	history := lm.historyImpliedBy(old, next)
 	if history <= parseMembershipHistory(record) {
 		return nil
 	}
-	if err := m.config.Meta.PutMeta(metaHistory, []byte(historyNames[history])); err != nil {
+	if err := lm.config.Meta.PutMeta(metaHistory, []byte(historyNames[history])); err != nil {
 		return fmt.Errorf("save the membership history: %w", err)
 	}
 	return nil
@@ -94,15 +93,15 @@ func (m *Membership) saveHistory(old, next *ring.Layout) error {
 
 // wantsToJoin reports whether this node asks to be added to the ring. Only a node with a layout
 // does: before that, it may still be bound by a proposal to form another ring. The caller holds mu.
-func (m *Membership) wantsToJoin(l *ring.Layout) bool {
-	enabled := m.config.AutoJoin && len(m.config.Join) > 0
+func (t *nodeTable) wantsToJoin(l *ring.Layout) bool {
+	enabled := t.config.AutoJoin && len(t.config.Join) > 0
 	if !enabled || l == nil {
 		return false
 	}
-	mayAsk := m.history.Load() == neverMember || l.WasAutoRemoved(m.config.Self)
-	isNew := !isMemberOrJoining(l, m.config.Self) && mayAsk
-	stopping := m.duplicateIDErr != nil || m.own.isDraining()
-	return isNew && !stopping && !m.hasNameClashWithDeadMember(l)
+	mayAsk := t.local.history.Load() == neverMember || l.WasAutoRemoved(t.config.Self)
+	isNew := !isMemberOrJoining(l, t.config.Self) && mayAsk
+	stopping := t.duplicateIDErr != nil || t.own.isDraining()
+	return isNew && !stopping && !t.hasNameClashWithDeadMember(l)
 }
 
 // longLivedAfter is longer than it takes to detect a dead node.
@@ -111,10 +110,10 @@ const longLivedAfter = time.Minute
 // hasNameClashWithDeadMember reports whether a dead member with this node's name was once alive at
 // the same time as this node. Then two machines share a name by mistake, and this one must not
 // replace the other when that one reboots. The caller holds mu.
-func (m *Membership) hasNameClashWithDeadMember(l *ring.Layout) bool {
+func (t *nodeTable) hasNameClashWithDeadMember(l *ring.Layout) bool {
 	return slices.ContainsFunc(l.AllMembers(), func(member ring.Member) bool {
-		e := m.table[member.ID]
-		if member.Name != m.config.Name || e == nil {
+		e := t.entries[member.ID]
+		if member.Name != t.config.Name || e == nil {
 			return false
 		}
 		return !e.up && e.longLived
@@ -127,7 +126,7 @@ func (m *Membership) notMemberReason(l *ring.Layout) string {
 		return "was removed from the ring automatically while it was down: " + m.notJoinedReason()
 	}
 	var cause string
-	switch m.history.Load() {
+	switch m.local.history.Load() {
 	case lostData:
 		cause = "has lost its data, and may have been removed from the ring"
 	case wasJoining:

@@ -296,10 +296,10 @@ func TestAJoiningNodeIsNotForgotten(t *testing.T) {
 		late.kill()
 		time.Sleep(rememberDead + time.Minute)
 		for _, h := range hosts { // longer ago than others are kept on disk
-			h.mu.Lock()
-			h.table[late.conf.Self].lastSeen = time.Now().Add(-nonMemberRetention - time.Hour)
-			h.peersDirty = true
-			h.mu.Unlock()
+			h.table.mu.Lock()
+			h.table.entries[late.conf.Self].lastSeen = time.Now().Add(-nonMemberRetention - time.Hour)
+			h.table.peersDirty = true
+			h.table.mu.Unlock()
 		}
 		time.Sleep(5 * time.Second)
 		hosts[0].kill()

@@ -26,12 +26,16 @@ const (
 // layout, or nil if there is none or the sender already has it. The caller owns the result.
 // HandleLayout blocks while it writes to disk.
 func (m *Membership) HandleLayout(payload []byte) ([]byte, error) {
+	return m.layouts.serveLayout(payload)
+}
+
+func (lm *layoutManager) serveLayout(payload []byte) ([]byte, error) {
 	if len(payload) > 0 {
-		if err := m.receiveLayout(payload); err != nil {
+		if err := lm.receiveLayout(payload); err != nil {
 			return nil, fmt.Errorf("receive layout: %w", err)
 		}
 	}
-	l := m.layout.Load()
+	l := lm.layout()
 	if l == nil || isEncodingOf(payload, l) {
 		return nil, nil
 	}
@@ -40,8 +44,8 @@ func (m *Membership) HandleLayout(payload []byte) ([]byte, error) {
 
 // receiveLayout processes an encoded layout from another node. A node without a ring ignores it: it
 // chooses itself which ring to follow.
-func (m *Membership) receiveLayout(b []byte) error {
-	own := m.layout.Load()
+func (lm *layoutManager) receiveLayout(b []byte) error {
+	own := lm.layout()
 	switch {
 	case own == nil || isEncodingOf(b, own):
 		return nil
@@ -53,11 +57,11 @@ func (m *Membership) receiveLayout(b []byte) error {
 	if err != nil {
 		return err
 	}
-	if err := m.checkRunning(); err != nil {
+	if err := lm.table.checkRunning(); err != nil {
 		return err
 	}
-	if _, err := m.adoptReceivedLayout(l, "pushed by another node"); err != nil {
-		m.wakeLayout.Notify() // to retry
+	if _, err := lm.adoptReceivedLayout(l, "pushed by another node"); err != nil {
+		lm.wakeLayout.Notify() // to retry
 		return err
 	}
 	return nil
@@ -67,63 +71,63 @@ func (m *Membership) receiveLayout(b []byte) error {
 func isEncodingOf(b []byte, l *ring.Layout) bool { return bytes.Equal(b, l.Encode()) }
 
 // broadcastLoop pushes each layout that this node adopts to other nodes.
-func (m *Membership) broadcastLoop() {
+func (lm *layoutManager) broadcastLoop() {
 	for {
 		select {
-		case <-m.ctx.Done():
+		case <-lm.ctx.Done():
 			return
-		case <-m.wakeBroadcast:
+		case <-lm.wakeBroadcast:
 		}
-		l := m.layout.Load()
-		for _, n := range m.broadcastTargets(l) {
-			m.loops.Go(func() { m.pushLayout(n, l.Encode()) })
+		l := lm.layout()
+		for _, n := range lm.broadcastTargets(l) {
+			lm.loops.Go(func() { lm.pushLayout(n, l.Encode()) })
 		}
 	}
 }
 
 // broadcastTargets chooses the nodes to send a layout to: live nodes of the ring that do not
 // announce this layout or a newer one.
-func (m *Membership) broadcastTargets(l *ring.Layout) []*nodeState {
-	v := m.view.Load()
+func (lm *layoutManager) broadcastTargets(l *ring.Layout) []*nodeState {
+	v := lm.table.currentView()
 	var out []*nodeState
 	for _, id := range v.ids {
 		n := v.nodes[id]
 		// A member that has just formed the ring may not have announced it yet.
 		sameRing := n.meta.ClusterID == l.ClusterID() || isMemberOrJoining(l, id)
-		livePeer := id != m.config.Self && n.up
+		livePeer := id != lm.config.Self && n.up
 		if livePeer && sameRing && n.newestPosition().before(positionOf(l)) {
 			out = append(out, n)
 		}
 	}
 
-	m.shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
+	lm.shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
 	fanout := fanoutForwarded
-	if m.chosenRevision.Load() >= l.Revision() {
+	if lm.chosenRevision.Load() >= l.Revision() {
 		fanout = fanoutChosen
 	}
 	return out[:min(len(out), fanout)]
 }
 
 // pushLayout pushes a layout to one node. A failure is harmless, so it is only logged.
-func (m *Membership) pushLayout(to *nodeState, layout []byte) {
-	err := m.exchangeLayout(to, layout)
+func (lm *layoutManager) pushLayout(to *nodeState, layout []byte) {
+	err := lm.exchangeLayout(to, layout)
 	if err != nil && !errors.Is(err, context.Canceled) {
-		m.log.Debug("cannot push the layout to a node; gossip will deliver it", "node", to.Name, "error", err)
+		lm.log.Debug("cannot push the layout to a node; gossip will deliver it", "node", to.Name, "error", err)
 	}
 }
 
 // exchangeLayout sends a layout to one node, and adopts the newer one that it may return.
-func (m *Membership) exchangeLayout(to *nodeState, layout []byte) error {
-	ctx, cancel := context.WithTimeout(m.ctx, callTimeout)
+func (lm *layoutManager) exchangeLayout(to *nodeState, layout []byte) error {
+	ctx, cancel := context.WithTimeout(lm.ctx, callTimeout)
 	defer cancel()
-	response, err := m.config.Peers.Call(ctx, to.ID, callLayout, layout)
+	response, err := lm.config.Peers.Call(ctx, to.ID, callLayout, layout)
 	if err != nil || len(response) == 0 {
 		return err
 	}
-	l, err := ring.DecodeReusing(m.layout.Load(), response)
+	l, err := ring.DecodeReusing(lm.layout(), response)
 	if err != nil {
 		return err
 	}
-	_, err = m.adoptReceivedLayout(l, "returned by "+to.Name)
+	_, err = lm.adoptReceivedLayout(l, "returned by "+to.Name)
 	return err
 }

@@ -15,12 +15,27 @@
 //
 // A "new node" is one that has no ring yet.
 //
+// # Locks
+//
+// Membership consists of parts, and "mu" in a comment is the lock of the part in question. A goroutine
+// takes locks in this order:
+//
+//  1. either layoutManager.mu and then peerStore.mu, which are held while writing to disk; or
+//     agent.shutdownMu, then agent.updateMu, and then memberlist's own locks
+//  2. one of ringConflicts.mu, duplicateDetector.mu and stampExchange.mu
+//  3. nodeTable.mu
+//  4. agent.randMu or agent.loggedMu
+//
+// memberlist's callbacks take locks of levels 2 to 4, so those must not be held while calling
+// memberlist or writing to disk.
+//
 // # Files
 //
 //   - membership.go, config.go, stats.go: Membership, its life cycle and configuration
+//   - agent.go: what its parts share
 //   - meta.go: the metadata that each node gossips about itself
-//   - delegate.go: memberlist's callbacks, which maintain the table of nodes
-//   - nodes.go: immutable views of that table, and node health
+//   - delegate.go: memberlist's callbacks
+//   - node_table.go, nodes.go: the table of nodes, its immutable views, and node health
 //   - absence.go: whether this node was cut off or paused
 //   - ready.go: readiness, and the reasons for not being ready
 //   - rejoin.go, saved_peers.go: finding seeds and missing nodes

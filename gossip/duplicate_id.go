@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -36,25 +37,39 @@ const (
 	challengesPerAddress = 3   // challenges per address
 )
 
-// idDisputes tracks the addresses at which another process may be using this node's id.
-type idDisputes struct {
+// duplicateDetector challenges the addresses at which another process may be using this node's id.
+type duplicateDetector struct {
+	*agent
+	table  *nodeTable
+	failed chan error // see Membership.Failed
+
+	mu             sync.Mutex     // guards the remaining fields
 	challengesLeft map[string]int // by address: challenges left to send
 	challenge      uint64         // the random number in this node's challenges, new for each dispute
 }
 
-// scheduleChallenges schedules challenges to an address.
-func (c *idDisputes) scheduleChallenges(addr string) {
-	if len(c.challengesLeft) == 0 {
-		c.challengesLeft = map[string]int{}
-		c.challenge = randomID()
+// disputeAddress handles gossip that claims this node's id at another address.
+func (d *duplicateDetector) disputeAddress(addr string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.scheduleChallenges(addr)
+	d.table.markAddressDisputed()
+	d.wakeJoin.Notify()
+}
+
+// scheduleChallenges schedules challenges to an address. The caller holds mu.
+func (d *duplicateDetector) scheduleChallenges(addr string) {
+	if len(d.challengesLeft) == 0 {
+		d.challengesLeft = map[string]int{}
+		d.challenge = randomID()
 	}
-	if len(c.challengesLeft) < maxDisputed {
-		c.challengesLeft[addr] = challengesPerAddress
+	if len(d.challengesLeft) < maxDisputed {
+		d.challengesLeft[addr] = challengesPerAddress
 	}
 }
 
 // handleIDClaim processes a message, and responds if it is a challenge.
-func (m *Membership) handleIDClaim(b []byte) {
+func (d *duplicateDetector) handleIDClaim(b []byte) {
 	if len(b) > maxClaim {
 		return
 	}
@@ -65,97 +80,95 @@ func (m *Membership) handleIDClaim(b []byte) {
 	if CheckAddr(c.Addr) != nil {
 		return
 	}
-	if m.evaluateIDClaim(&c) {
-		m.sendIDClaim(c.Addr, m.processID, c.Process)
+	if d.evaluateIDClaim(&c) {
+		d.sendIDClaim(c.Addr, d.processID, c.Process)
 	}
 }
 
 // evaluateIDClaim processes a message, and reports whether it needs a response. If the message proves
 // that an older process has this node's id, it marks this node as failed.
-func (m *Membership) evaluateIDClaim(c *idClaim) (respond bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (d *duplicateDetector) evaluateIDClaim(c *idClaim) (respond bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	// A process with two addresses may receive its own message.
-	fromSelf := c.Process == m.processID || c.Process == m.disputes.challenge
-	stopped := m.closed || m.duplicateIDErr != nil
-	if c.ID != m.config.Self || fromSelf || stopped {
+	fromSelf := c.Process == d.processID || c.Process == d.challenge
+	stopped := d.table.checkRunning() != nil
+	if c.ID != d.config.Self || fromSelf || stopped {
 		return false
 	}
 
 	// Without the echo, the message proves nothing: challenge its sender in turn.
-	if c.Echo == 0 || c.Echo != m.disputes.challenge {
-		if _, scheduled := m.disputes.challengesLeft[c.Addr]; !scheduled {
-			m.disputes.scheduleChallenges(c.Addr)
+	if c.Echo == 0 || c.Echo != d.challenge {
+		if _, scheduled := d.challengesLeft[c.Addr]; !scheduled {
+			d.scheduleChallenges(c.Addr)
 		}
-		m.wakeJoin.Notify()
+		d.wakeJoin.Notify()
 		return true
 	}
 
-	uptime := time.Since(m.openedAt).Nanoseconds()
-	startedFirst := uptime > c.Uptime || uptime == c.Uptime && m.processID > c.Process
+	uptime := time.Since(d.table.currentView().openedAt).Nanoseconds()
+	startedFirst := uptime > c.Uptime || uptime == c.Uptime && d.processID > c.Process
 	if startedFirst {
-		if m.markFirstOccurrence("duplicate " + c.Addr) {
-			m.log.Error("another process runs with this node's id, from a copy of its data directory; it has to be stopped", "id", m.config.Self, "addr", c.Addr)
+		if d.markFirstOccurrence("duplicate " + c.Addr) {
+			d.log.Error("another process runs with this node's id, from a copy of its data directory; it has to be stopped", "id", d.config.Self, "addr", c.Addr)
 		}
 		return false
 	}
 
-	m.duplicateIDErr = fmt.Errorf("another running node at %s has this node's id %s: the data directory was copied; stop one of the two, and give it an empty data directory", c.Addr, m.config.Self)
-	m.log.Error("duplicate node id: this node is leaving the cluster", "error", m.duplicateIDErr)
+	err := fmt.Errorf("another running node at %s has this node's id %s: the data directory was copied; stop one of the two, and give it an empty data directory", c.Addr, d.config.Self)
+	if !d.table.markDuplicate(err) {
+		return false
+	}
+	d.log.Error("duplicate node id: this node is leaving the cluster", "error", err)
 	select {
-	case m.failed <- m.duplicateIDErr:
+	case d.failed <- err:
 	default:
 	}
-	m.rebuildView()
-	m.wakeJoin.Notify()
+	d.wakeJoin.Notify()
 	return false
 }
 
 // sendIDChallenges sends the challenges that are due. If this node turned out to be a duplicate, it
 // stops gossiping. It does not announce that it leaves, because that would affect the other
 // process.
-func (m *Membership) sendIDChallenges(list *memberlist.Memberlist) error {
-	m.mu.Lock()
-	duplicate := m.duplicateIDErr != nil
-	challenge := m.disputes.challenge
-	addrs := slices.Collect(maps.Keys(m.disputes.challengesLeft))
+func (d *duplicateDetector) sendIDChallenges() error {
+	d.mu.Lock()
+	duplicate := d.table.isDuplicate()
+	challenge := d.challenge
+	addrs := slices.Collect(maps.Keys(d.challengesLeft))
 	for _, addr := range addrs {
-		m.disputes.challengesLeft[addr]--
-		if m.disputes.challengesLeft[addr] == 0 {
-			delete(m.disputes.challengesLeft, addr)
+		d.challengesLeft[addr]--
+		if d.challengesLeft[addr] == 0 {
+			delete(d.challengesLeft, addr)
 		}
 	}
-	m.mu.Unlock()
+	d.mu.Unlock()
 
 	if duplicate {
-		m.shutdownMu.Lock()
-		defer m.shutdownMu.Unlock()
-		return list.Shutdown()
+		return d.stopMemberlist()
 	}
 	for _, addr := range addrs {
-		m.sendIDClaim(addr, challenge, 0)
+		d.sendIDClaim(addr, challenge, 0)
 	}
 	return nil
 }
 
 // sendIDClaim sends a challenge (echo is 0) or a response.
-func (m *Membership) sendIDClaim(addr string, process, echo uint64) {
-	list := m.list.Load()
+func (d *duplicateDetector) sendIDClaim(addr string, process, echo uint64) {
+	list := d.list.Load()
 	if list == nil { // not open yet; the challenge will be repeated
 		return
 	}
-	m.mu.Lock()
 	c := idClaim{
-		ID:      m.config.Self,
+		ID:      d.config.Self,
 		Process: process,
 		Echo:    echo,
-		Uptime:  time.Since(m.openedAt).Nanoseconds(),
-		Addr:    m.ownAddr,
+		Uptime:  time.Since(d.table.currentView().openedAt).Nanoseconds(),
+		Addr:    d.table.ownAddress(),
 	}
-	m.mu.Unlock()
 
 	b, _ := json.Marshal(c) // strings and integers cannot fail
 	if err := list.SendToAddress(memberlist.Address{Addr: addr}, b); err != nil {
-		m.log.Debug("cannot check an address for a duplicate node id", "addr", addr, "error", err)
+		d.log.Debug("cannot check an address for a duplicate node id", "addr", addr, "error", err)
 	}
 }

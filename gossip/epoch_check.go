@@ -25,14 +25,26 @@ const (
 	epochCheckReason = "asking the other regions whether a forced failover has excluded this node: retry in a few seconds, or use another node"
 )
 
+// epochCheck asks the other regions for a forced failover, once after each start.
+type epochCheck struct {
+	*agent
+	table   *nodeTable
+	layouts *layoutManager
+	done    chan struct{} // closed by checkEpoch
+}
+
 // AwaitEpochCheck reports whether this node has finished asking the other regions for a forced
 // failover. If it has not, AwaitEpochCheck first waits for up to a second, or until ctx ends.
 func (m *Membership) AwaitEpochCheck(ctx context.Context) bool {
-	if !m.isCheckingEpoch() {
+	return m.epoch.await(ctx)
+}
+
+func (c *epochCheck) await(ctx context.Context) bool {
+	if !c.isCheckingEpoch() {
 		return true
 	}
 	select {
-	case <-m.epochChecked:
+	case <-c.done:
 		return true
 	case <-ctx.Done():
 	case <-time.After(maxRequestHold):
@@ -40,21 +52,21 @@ func (m *Membership) AwaitEpochCheck(ctx context.Context) bool {
 	return false
 }
 
-func (m *Membership) isCheckingEpoch() bool {
+func (c *epochCheck) isCheckingEpoch() bool {
 	select {
-	case <-m.epochChecked:
+	case <-c.done:
 		return false
 	default:
-		l := m.layout.Load()
-		return l != nil && len(l.Regions()) > 1 && !m.Fenced()
+		l := c.layout()
+		return l != nil && len(l.Regions()) > 1 && !c.local.isFenced()
 	}
 }
 
-// checkEpoch runs once, as soon as this node has a layout, and closes epochChecked when it is done.
-func (m *Membership) checkEpoch() {
-	ctx, cancel := context.WithCancel(m.ctx)
+// checkEpoch runs once, as soon as this node has a layout, and closes done at the end.
+func (c *epochCheck) checkEpoch() {
+	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
-	for m.layout.Load() == nil {
+	for c.layout() == nil {
 		if pacing.Sleep(ctx, epochCheckRetry) != nil {
 			return
 		}
@@ -62,17 +74,17 @@ func (m *Membership) checkEpoch() {
 
 	deadline := time.Now().Add(epochCheckTimeout)
 	responses := epochResponses{}
-	for m.isCheckingEpoch() {
-		l := m.layout.Load()
-		own := m.config.Region
-		if self, inRing := l.Member(m.config.Self); inRing {
+	for c.isCheckingEpoch() {
+		l := c.layout()
+		own := c.config.Region
+		if self, inRing := l.Member(c.config.Self); inRing {
 			own = self.Region
 		}
 		for _, member := range l.Members() {
 			if member.Region != own && responses[member.ID] == nil {
 				responded := new(atomic.Bool)
 				responses[member.ID] = responded
-				m.loops.Go(func() { responded.Store(m.adoptLayoutOf(ctx, member.ID)) })
+				c.loops.Go(func() { responded.Store(c.adoptLayoutOf(ctx, member.ID)) })
 			}
 		}
 
@@ -80,15 +92,15 @@ func (m *Membership) checkEpoch() {
 		if len(silent) == 0 {
 			break
 		}
-		if time.Now().After(deadline) && !m.seesLaterEpoch(l) {
-			m.log.Warn("other regions do not respond; serving without them: if one has taken over by a forced failover, stop this node", "regions", silent)
+		if time.Now().After(deadline) && !c.seesLaterEpoch(l) {
+			c.log.Warn("other regions do not respond; serving without them: if one has taken over by a forced failover, stop this node", "regions", silent)
 			break
 		}
 		if pacing.Sleep(ctx, epochCheckPoll) != nil {
 			return
 		}
 	}
-	close(m.epochChecked)
+	close(c.done)
 }
 
 // epochResponses records, for each member that was asked, whether it has sent a layout that does not
@@ -111,20 +123,20 @@ func (r epochResponses) silentRegions(l *ring.Layout, own string) (names []strin
 
 // adoptLayoutOf fetches a member's layout and adopts it if it is newer, which may fence this node. It
 // retries until that succeeds, and returns false if ctx ends first.
-func (m *Membership) adoptLayoutOf(ctx context.Context, id ring.NodeID) bool {
+func (c *epochCheck) adoptLayoutOf(ctx context.Context, id ring.NodeID) bool {
 	for {
-		n := m.view.Load().nodes[id]
+		n := c.table.currentView().nodes[id]
 		if n == nil {
 			return false // no longer a member
 		}
-		l, err := m.fetchLayoutFrom(n)
+		l, err := c.layouts.fetchLayoutFrom(n)
 		if err == nil {
-			_, err = m.adoptReceivedLayout(l, "fetched from "+n.Name)
+			_, err = c.layouts.adoptReceivedLayout(l, "fetched from "+n.Name)
 		}
 		if err == nil {
 			return true
 		}
-		m.log.Debug("a member of another region has not confirmed the ring", "node", n.Name, "error", err)
+		c.log.Debug("a member of another region has not confirmed the ring", "node", n.Name, "error", err)
 		if pacing.Sleep(ctx, epochCheckRetry) != nil {
 			return false
 		}
@@ -132,8 +144,8 @@ func (m *Membership) adoptLayoutOf(ctx context.Context, id ring.NodeID) bool {
 }
 
 // seesLaterEpoch reports whether a live node announces a forced failover that this node has not fetched.
-func (m *Membership) seesLaterEpoch(l *ring.Layout) bool {
-	for _, n := range m.view.Load().nodes {
+func (c *epochCheck) seesLaterEpoch(l *ring.Layout) bool {
+	for _, n := range c.table.currentView().nodes {
 		if n.up && ring.Epoch(n.meta.Epoch) > l.Epoch() {
 			return true
 		}

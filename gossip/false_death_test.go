@@ -22,7 +22,7 @@ func TestFalseDeathIsIgnored(t *testing.T) {
 				h := hosts[0]
 				time.Sleep(5 * time.Second)
 				// The order of probes is random, so wait for the next ack of n2.
-				lastAck := h.view.Load().nodes[testID(2)].lastAck
+				lastAck := h.table.currentView().nodes[testID(2)].lastAck
 				for before := lastAck.Load(); lastAck.Load() == before; {
 					time.Sleep(10 * time.Millisecond)
 				}

@@ -19,40 +19,40 @@ var errFenced = errors.New("a forced failover has excluded this node from the cl
 const fencedReason = "this node is fenced: a forced failover has excluded it from the cluster, and it serves neither reads nor writes; save any data that exists only here (rondo export --salvage), then empty its data directory and start it again"
 
 // Fenced reports whether this node knows that a forced failover has excluded it. It never blocks.
-func (m *Membership) Fenced() bool {
-	l := m.layout.Load()
-	return l != nil && ring.Epoch(m.fencedBy.Load()) > l.Epoch()
+func (m *Membership) Fenced() bool { return m.local.isFenced() }
+
+func (s *ringState) isFenced() bool {
+	l := s.layout.Load()
+	return l != nil && ring.Epoch(s.fencedBy.Load()) > l.Epoch()
 }
 
 // mayHoldDataOfEpoch reports whether this node may hold data of the epoch of its layout. A node that is
 // only waiting to join holds none, so it need not be fenced, and follows a forced failover.
-func (m *Membership) mayHoldDataOfEpoch(l *ring.Layout) bool {
-	return isMemberOrJoining(l, m.config.Self) || m.history.Load() != neverMember
+func (lm *layoutManager) mayHoldDataOfEpoch(l *ring.Layout) bool {
+	return isMemberOrJoining(l, lm.config.Self) || lm.local.history.Load() != neverMember
 }
 
 // fenceSelf records that the epoch of a layout excludes this node. It returns errFenced, unless the
-// record cannot be written. The caller holds form.mu.
-func (m *Membership) fenceSelf(by *ring.Layout) error {
+// record cannot be written. The caller holds mu.
+func (lm *layoutManager) fenceSelf(by *ring.Layout) error {
 	epoch := uint64(by.Epoch())
-	if m.fencedBy.Load() >= epoch {
+	if lm.local.fencedBy.Load() >= epoch {
 		return errFenced
 	}
-	if err := m.config.Meta.PutMeta(metaFenced, binary.BigEndian.AppendUint64(nil, epoch)); err != nil {
+	if err := lm.config.Meta.PutMeta(metaFenced, binary.BigEndian.AppendUint64(nil, epoch)); err != nil {
 		return fmt.Errorf("record that this node is fenced: %w", err)
 	}
-	m.fencedBy.Store(epoch)
-	m.log.Error(fencedReason, "ring", by.Version())
+	lm.local.fencedBy.Store(epoch)
+	lm.log.Error(fencedReason, "ring", by.Version())
 
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.rebuildView()
-	m.announce.Notify()
+	lm.table.refresh()
+	lm.announce.Notify()
 	return errFenced
 }
 
-func (m *Membership) loadFenced() error {
-	epoch, err := m.loadNumber(metaFenced)
-	m.fencedBy.Store(epoch)
+func (lm *layoutManager) loadFenced() error {
+	epoch, err := lm.loadNumber(metaFenced)
+	lm.local.fencedBy.Store(epoch)
 	return err
 }
 

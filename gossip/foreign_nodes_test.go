@@ -163,7 +163,7 @@ func TestForgedClaimIsHarmless(t *testing.T) {
 			forged.ID = hosts[1].conf.Self
 			b, err := json.Marshal(forged)
 			require.NoError(t, err)
-			hosts[1].handleIDClaim(b)
+			hosts[1].duplicates.handleIDClaim(b)
 			time.Sleep(time.Minute)
 			if fault := oneRing(hosts...) + allSee(hosts...); fault != "" {
 				t.Errorf("after a claim with echo %d: %s", echo, fault)

@@ -15,51 +15,42 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
-// formation is the state of the protocol in formation_core.go, and of the adoption of layouts.
+// formation is the state of the protocol in formation_core.go.
 type formation struct {
-	// mu guards the next fields and serializes the adoption of layouts. It is held while writing to
-	// disk.
-	mu             chanMutex
+	// layoutManager.mu guards these fields.
 	state          formState            // as it is on disk
 	acceptedBy     map[ring.NodeID]bool // members that are known to have accepted the same proposal
 	proposerSeenAt time.Time            // when the proposer of the accepted proposal last responded
-	followedRing   string               // the id of the first ring that this new node found
-	pending        *ring.Layout         // a newer layout that could not be adopted yet
-	pendingTriedAt time.Time            // when that was last tried
 
 	// These fields are used only by layoutLoop.
 	newNodesStableSince time.Time // since when all founders have seen the same set of founders
 	newNodesHash        uint64    // hash of that set
 
-	hasAccepted atomic.Bool            // whether state has an accepted proposal
-	reason      atomic.Pointer[string] // why this node has no ring yet, for Ready
+	reason atomic.Pointer[string] // why this node has no ring yet, for Ready
 }
 
 func (f *formation) setReason(reason string) { f.reason.Store(&reason) }
 
-// setState sets the current state, which must be on disk already. The caller holds mu.
-func (f *formation) setState(state formState) {
-	if f.state.Accepted != state.Accepted {
-		f.acceptedBy = map[ring.NodeID]bool{}
-		f.proposerSeenAt = time.Now()
-	}
-	f.state = state
-	f.hasAccepted.Store(state.Accepted != nil)
-}
+// noRingReason returns why this node has no ring yet. It never blocks.
+func (lm *layoutManager) noRingReason() string { return *lm.form.reason.Load() }
 
-// reset clears the state once the node has a layout. The caller holds mu.
-func (f *formation) reset() {
-	f.setState(formState{})
-	f.setReason("")
+// setFormState sets the current state, which must be on disk already. The caller holds mu.
+func (lm *layoutManager) setFormState(state formState) {
+	if lm.form.state.Accepted != state.Accepted {
+		lm.form.acceptedBy = map[ring.NodeID]bool{}
+		lm.form.proposerSeenAt = time.Now()
+	}
+	lm.form.state = state
+	lm.local.hasAccepted.Store(state.Accepted != nil)
 }
 
 // loadFormState reads the formation state from disk, unless this node has a layout.
-func (m *Membership) loadFormState() error {
-	m.form.setReason("starting")
-	if m.layout.Load() != nil {
+func (lm *layoutManager) loadFormState() error {
+	lm.form.setReason("starting")
+	if lm.layout() != nil {
 		return nil
 	}
-	b, err := m.config.Meta.GetMeta(metaForm)
+	b, err := lm.config.Meta.GetMeta(metaForm)
 	if err != nil {
 		return fmt.Errorf("load forming state: %w", err)
 	}
@@ -69,63 +60,60 @@ func (m *Membership) loadFormState() error {
 			return fmt.Errorf("load forming state: %w", err)
 		}
 	}
-	m.form.setState(state)
+	lm.setFormState(state)
 	return nil
 }
 
-// saveFormState writes the state to disk and then makes it the current one. The caller holds
-// form.mu.
-func (m *Membership) saveFormState(state formState) error {
-	if state.equal(m.form.state) {
+// saveFormState writes the state to disk and then makes it the current one. The caller holds mu.
+func (lm *layoutManager) saveFormState(state formState) error {
+	if state.equal(lm.form.state) {
 		return nil
 	}
 	b, err := json.Marshal(state)
 	if err != nil {
 		return fmt.Errorf("encode forming state: %w", err)
 	}
-	if err := m.config.Meta.PutMeta(metaForm, b); err != nil {
+	if err := lm.config.Meta.PutMeta(metaForm, b); err != nil {
 		return fmt.Errorf("save forming state: %w", err)
 	}
-	m.form.setState(state)
+	lm.setFormState(state)
 
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.rebuildView()
-	m.announce.Notify()
+	lm.table.refresh()
+	lm.announce.Notify()
 	return nil
 }
 
 // formSingleNodeRing forms a ring if this node is the only founder and has no seeds to ask, unless a
 // cluster contacts it first. A node that has lost its data does not, because it may be a member of a
 // ring that still exists.
-func (m *Membership) formSingleNodeRing() error {
-	standalone := m.config.isFounder() && len(m.config.Founders) == 1 && len(m.config.Join) == 0
-	if m.layout.Load() != nil || !standalone || m.history.Load() == lostData {
+func (lm *layoutManager) formSingleNodeRing() error {
+	standalone := lm.config.isFounder() && len(lm.config.Founders) == 1 && len(lm.config.Join) == 0
+	if lm.layout() != nil || !standalone || lm.local.history.Load() == lostData {
 		return nil
 	}
-	time.Sleep(m.remainingFoundingDelay())
-	if m.view.Load().anyNodeWithRing() != nil {
+	time.Sleep(lm.remainingFoundingDelay())
+	if lm.table.currentView().anyNodeWithRing() != nil {
 		return nil
 	}
 
-	m.form.mu.Lock()
-	defer m.form.mu.Unlock()
-	if m.form.state.Accepted != nil {
+	lm.mu.Lock()
+	defer lm.mu.Unlock()
+	if lm.form.state.Accepted != nil {
 		return nil // accepted during an earlier start with other flags; layoutLoop learns the outcome
 	}
-	if err := m.proposeFirstRing(m.view.Load(), []ring.NodeID{m.config.Self}); err != nil {
+	if err := lm.proposeFirstRing(lm.table.currentView(), []ring.NodeID{lm.config.Self}); err != nil {
 		return err
 	}
-	return m.adoptChosenProposal("formed alone")
+	return lm.adoptChosenProposal("formed alone")
 }
 
 // remainingFoundingDelay returns how much longer this node listens for a cluster before it may form
 // a ring.
-func (m *Membership) remainingFoundingDelay() time.Duration {
-	if strings.HasSuffix(m.config.Bind, ":0") && m.config.Transport == nil {
+func (lm *layoutManager) remainingFoundingDelay() time.Duration {
+	if strings.HasSuffix(lm.config.Bind, ":0") && lm.config.Transport == nil {
 		return 0 // no cluster can know a port that was just picked
 	}
-	return foundingDelay - time.Since(m.view.Load().openedAt)
+	return foundingDelay - time.Since(lm.table.currentView().openedAt)
 }
 
 // anyNodeWithRing returns a live node that has a ring, or nil.
@@ -139,8 +127,8 @@ func (v *view) anyNodeWithRing() *nodeState {
 }
 
 // proposeFirstRing creates a first ring with these members, and accepts it under a new ballot. The
-// caller holds form.mu.
-func (m *Membership) proposeFirstRing(v *view, ids []ring.NodeID) error {
+// caller holds mu.
+func (lm *layoutManager) proposeFirstRing(v *view, ids []ring.NodeID) error {
 	var random [16]byte
 	crand.Read(random[:]) // never fails
 	clusterID := hex.EncodeToString(random[:])
@@ -150,74 +138,74 @@ func (m *Membership) proposeFirstRing(v *view, ids []ring.NodeID) error {
 		n := v.nodes[id]
 		members[i] = ring.Member{ID: id, Name: n.Name, Region: n.Region, Zone: n.Zone, Weight: n.Weight}
 	}
-	l, err := ring.NewFoundingLayout(clusterID, m.config.Partitions, members, time.Now())
+	l, err := ring.NewFoundingLayout(clusterID, lm.config.Partitions, members, time.Now())
 	if err != nil {
 		return fmt.Errorf("propose a ring: %w", err)
 	}
-	return m.saveFormState(m.form.state.propose(m.config.Self, clusterID, ids, l.Encode()))
+	return lm.saveFormState(lm.form.state.propose(lm.config.Self, clusterID, ids, l.Encode()))
 }
 
 // adoptChosenProposal adopts the layout of the accepted proposal, which must be chosen. The caller
-// holds form.mu.
-func (m *Membership) adoptChosenProposal(reason string) error {
-	l, err := ring.Decode(m.form.state.Accepted.Layout)
+// holds mu.
+func (lm *layoutManager) adoptChosenProposal(reason string) error {
+	l, err := ring.Decode(lm.form.state.Accepted.Layout)
 	if err != nil {
 		return fmt.Errorf("adopt the ring that was formed: %w", err)
 	}
-	_, err = m.adoptLocked(l, reason)
+	_, err = lm.adoptLocked(l, reason)
 	return err
 }
 
 // formOrFetchLayout runs one iteration of layoutLoop.
-func (m *Membership) formOrFetchLayout() {
-	m.retryPostponedAdoption()
-	m.saveSuperseded()
-	m.leaveRingIfSuperseded()
-	if m.fetchNewerLayout() || m.layout.Load() != nil {
+func (lm *layoutManager) formOrFetchLayout() {
+	lm.retryPostponedAdoption()
+	lm.conflicts.saveSuperseded()
+	lm.conflicts.leaveRingIfSuperseded()
+	if lm.fetchNewerLayout() || lm.layout() != nil {
 		return
 	}
 
 	// No ring is known anywhere, so one has to be formed.
-	m.form.mu.Lock()
-	accepted := m.form.state.Accepted
-	m.form.mu.Unlock()
+	lm.mu.Lock()
+	accepted := lm.form.state.Accepted
+	lm.mu.Unlock()
 	if accepted != nil {
-		m.resolveProposal(accepted)
+		lm.resolveProposal(accepted)
 		return
 	}
-	members, reason := m.chooseFoundingMembers()
+	members, reason := lm.chooseFoundingMembers()
 	if members == nil {
-		m.form.setReason(reason)
+		lm.form.setReason(reason)
 		return
 	}
 
 	// Check again under the lock. The next step sends the proposal to the other members.
-	m.form.mu.Lock()
-	defer m.form.mu.Unlock()
-	if m.form.state.Accepted != nil || m.layout.Load() != nil {
+	lm.mu.Lock()
+	defer lm.mu.Unlock()
+	if lm.form.state.Accepted != nil || lm.layout() != nil {
 		return
 	}
-	if err := m.proposeFirstRing(m.view.Load(), members); err != nil {
-		m.form.setReason(err.Error())
+	if err := lm.proposeFirstRing(lm.table.currentView(), members); err != nil {
+		lm.form.setReason(err.Error())
 	}
 }
 
 // resolveProposal tries to learn the outcome of the proposal that this node has accepted. The
 // proposer sends accept requests. Any other member queries the proposer, and also the remaining
 // members if the proposer may be down.
-func (m *Membership) resolveProposal(p *proposal) {
-	self := m.config.Self
-	m.form.mu.Lock()
-	missing := p.membersYetToAccept(self, m.form.acceptedBy)
-	proposerDown := time.Since(m.form.proposerSeenAt) >= proposerTimeout
-	m.form.mu.Unlock()
+func (lm *layoutManager) resolveProposal(p *proposal) {
+	self := lm.config.Self
+	lm.mu.Lock()
+	missing := p.membersYetToAccept(self, lm.form.acceptedBy)
+	proposerDown := time.Since(lm.form.proposerSeenAt) >= proposerTimeout
+	lm.mu.Unlock()
 
 	if len(missing) == 0 {
-		m.finishProposal(p, outcomeChosen, nil)
+		lm.finishProposal(p, outcomeChosen, nil)
 		return
 	}
-	if slices.ContainsFunc(p.Members, m.wasReplaced) {
-		m.finishProposal(p, outcomeAborted, nil)
+	if slices.ContainsFunc(p.Members, lm.wasReplaced) {
+		lm.finishProposal(p, outcomeAborted, nil)
 		return
 	}
 
@@ -234,43 +222,43 @@ func (m *Membership) resolveProposal(p *proposal) {
 	}
 	payload, err := json.Marshal(request)
 	if err != nil {
-		m.form.setReason(err.Error())
+		lm.form.setReason(err.Error())
 		return
 	}
 	var calls sync.WaitGroup
 	for _, id := range targets {
-		calls.Go(func() { m.sendProposalRequest(p, id, payload) })
+		calls.Go(func() { lm.sendProposalRequest(p, id, payload) })
 	}
 	calls.Wait()
-	m.recordProposalWaitReason(p, proposerDown)
+	lm.recordProposalWaitReason(p, proposerDown)
 }
 
 // recordProposalWaitReason records for Ready which nodes a proposal waits for, if it is still
 // unresolved.
-func (m *Membership) recordProposalWaitReason(p *proposal, proposerDown bool) {
-	m.form.mu.Lock()
-	unresolved := m.form.state.Accepted == p
-	missing := p.membersYetToAccept(m.config.Self, m.form.acceptedBy)
-	m.form.mu.Unlock()
+func (lm *layoutManager) recordProposalWaitReason(p *proposal, proposerDown bool) {
+	lm.mu.Lock()
+	unresolved := lm.form.state.Accepted == p
+	missing := p.membersYetToAccept(lm.config.Self, lm.form.acceptedBy)
+	lm.mu.Unlock()
 	if !unresolved {
 		return
 	}
 
 	switch {
-	case p.Proposer == m.config.Self:
-		m.form.setReason("forming the ring that this node has proposed: waiting for a response from " + m.addressesOf(missing) + unreachableAdvice)
+	case p.Proposer == lm.config.Self:
+		lm.form.setReason("forming the ring that this node has proposed: waiting for a response from " + lm.table.addressesOf(missing) + unreachableAdvice)
 	case proposerDown:
-		proposer := m.addressesOf([]ring.NodeID{p.Proposer})
-		m.form.setReason(fmt.Sprintf("forming the ring that %s has proposed: no response from it, nor from %s; waiting for it, or for all of these%s", proposer, m.addressesOf(missing), unreachableAdvice))
+		proposer := lm.table.addressesOf([]ring.NodeID{p.Proposer})
+		lm.form.setReason(fmt.Sprintf("forming the ring that %s has proposed: no response from it, nor from %s; waiting for it, or for all of these%s", proposer, lm.table.addressesOf(missing), unreachableAdvice))
 	default:
-		m.form.setReason(fmt.Sprintf("forming the ring that %s has proposed", m.nameOf(p.Proposer)))
+		lm.form.setReason(fmt.Sprintf("forming the ring that %s has proposed", lm.table.nameOf(p.Proposer)))
 	}
 }
 
 // wasReplaced reports whether a node has lost its disk, and with it what it had accepted: another
 // node with its name is running at its address.
-func (m *Membership) wasReplaced(id ring.NodeID) bool {
-	v := m.view.Load()
+func (lm *layoutManager) wasReplaced(id ring.NodeID) bool {
+	v := lm.table.currentView()
 	old := v.nodes[id]
 	if old == nil || old.up {
 		return false
@@ -283,10 +271,10 @@ func (m *Membership) wasReplaced(id ring.NodeID) bool {
 
 // sendProposalRequest sends a request about the proposal to one member, and acts on the response.
 // It ignores failures, since the next step retries.
-func (m *Membership) sendProposalRequest(p *proposal, id ring.NodeID, payload []byte) {
-	reply, formed, err := m.callFormation(id, payload)
+func (lm *layoutManager) sendProposalRequest(p *proposal, id ring.NodeID, payload []byte) {
+	reply, formed, err := lm.callFormation(id, payload)
 	if err != nil {
-		m.log.Debug("no response about the proposed ring", "node", m.nameOf(id), "error", err)
+		lm.log.Debug("no response about the proposed ring", "node", lm.table.nameOf(id), "error", err)
 		return
 	}
 	formedRing := ""
@@ -294,28 +282,28 @@ func (m *Membership) sendProposalRequest(p *proposal, id ring.NodeID, payload []
 		formedRing = formed.ClusterID()
 	}
 
-	m.form.mu.Lock()
-	if m.form.state.Accepted != p {
-		m.form.mu.Unlock()
+	lm.mu.Lock()
+	if lm.form.state.Accepted != p {
+		lm.mu.Unlock()
 		return
 	}
 	if id == p.Proposer {
-		m.form.proposerSeenAt = time.Now()
+		lm.form.proposerSeenAt = time.Now()
 	}
-	result := p.evaluateReply(m.config.Self, id, reply, formedRing, m.form.acceptedBy)
-	m.form.mu.Unlock()
+	result := p.evaluateReply(lm.config.Self, id, reply, formedRing, lm.form.acceptedBy)
+	lm.mu.Unlock()
 
 	if result != outcomeUnknown {
-		m.finishProposal(p, result, formed)
+		lm.finishProposal(p, result, formed)
 	}
 }
 
 // callFormation sends an encoded formRequest to a node. formed is that node's layout if the reply is
 // replyFormed, and nil otherwise.
-func (m *Membership) callFormation(id ring.NodeID, payload []byte) (reply formReply, formed *ring.Layout, err error) {
-	ctx, cancel := context.WithTimeout(m.ctx, callTimeout)
+func (lm *layoutManager) callFormation(id ring.NodeID, payload []byte) (reply formReply, formed *ring.Layout, err error) {
+	ctx, cancel := context.WithTimeout(lm.ctx, callTimeout)
 	defer cancel()
-	b, err := m.config.Peers.Call(ctx, id, callForm, payload)
+	b, err := lm.config.Peers.Call(ctx, id, callForm, payload)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -332,73 +320,73 @@ func (m *Membership) callFormation(id ring.NodeID, payload []byte) (reply formRe
 
 // finishProposal applies the outcome of a proposal on this node. formed is the layout that another
 // member has already adopted, or nil.
-func (m *Membership) finishProposal(p *proposal, result proposalOutcome, formed *ring.Layout) {
-	m.form.mu.Lock()
-	defer m.form.mu.Unlock()
-	if m.form.state.Accepted != p || m.layout.Load() != nil {
+func (lm *layoutManager) finishProposal(p *proposal, result proposalOutcome, formed *ring.Layout) {
+	lm.mu.Lock()
+	defer lm.mu.Unlock()
+	if lm.form.state.Accepted != p || lm.layout() != nil {
 		return
 	}
 
 	var err error
 	switch {
 	case result == outcomeAborted:
-		err = m.saveFormState(m.form.state.abandonProposal())
+		err = lm.saveFormState(lm.form.state.abandonProposal())
 	case formed != nil:
-		_, err = m.adoptLocked(formed, "formed by others")
+		_, err = lm.adoptLocked(formed, "formed by others")
 	default:
-		err = m.adoptChosenProposal("formed with all its members")
+		err = lm.adoptChosenProposal("formed with all its members")
 	}
 	if err != nil {
-		m.log.Error("cannot finish forming the ring; retrying", "error", err)
+		lm.log.Error("cannot finish forming the ring; retrying", "error", err)
 	}
 }
 
 // chooseFoundingMembers decides whether this node should propose the first ring now. It returns the
 // members, or nil and the reason why not. The founder with the lowest id proposes. Only layoutLoop
 // calls it.
-func (m *Membership) chooseFoundingMembers() (members []ring.NodeID, reason string) {
-	v := m.view.Load()
-	self := m.config.Self
-	if m.history.Load() == lostData {
+func (lm *layoutManager) chooseFoundingMembers() (members []ring.NodeID, reason string) {
+	v := lm.table.currentView()
+	self := lm.config.Self
+	if lm.local.history.Load() == lostData {
 		return nil, "this node has lost its data, including its ring: it waits for a member of that ring, and does not form a new one"
 	}
 	if n := v.anyNodeWithRing(); n != nil {
 		return nil, fmt.Sprintf("%s is fenced or superseded, so the cluster exists elsewhere: waiting for a node that is in service; add the address of one to --join", n.Name)
 	}
-	if !m.config.isFounder() {
-		return nil, m.notFounderReason()
+	if !lm.config.isFounder() {
+		return nil, lm.notFounderReason()
 	}
 
-	newNodes := m.foundersWithoutRing(v)
-	if obstacle := m.formationObstacle(v, newNodes); obstacle != "" {
-		m.form.newNodesStableSince = time.Time{}
+	newNodes := lm.table.foundersWithoutRing(v)
+	if obstacle := lm.formationObstacle(v, newNodes); obstacle != "" {
+		lm.form.newNodesStableSince = time.Time{}
 		return nil, obstacle
 	}
-	if hash := hashList(newNodes); hash != m.form.newNodesHash || m.form.newNodesStableSince.IsZero() {
-		m.form.newNodesHash = hash
-		m.form.newNodesStableSince = time.Now()
+	if hash := hashList(newNodes); hash != lm.form.newNodesHash || lm.form.newNodesStableSince.IsZero() {
+		lm.form.newNodesHash = hash
+		lm.form.newNodesStableSince = time.Now()
 	}
-	if time.Since(m.form.newNodesStableSince) < formationSettleTime || m.remainingFoundingDelay() > 0 {
-		return nil, fmt.Sprintf("%d founders see each other and are about to form a ring: %s", len(newNodes), m.namesOf(newNodes))
+	if time.Since(lm.form.newNodesStableSince) < formationSettleTime || lm.remainingFoundingDelay() > 0 {
+		return nil, fmt.Sprintf("%d founders see each other and are about to form a ring: %s", len(newNodes), lm.table.namesOf(newNodes))
 	}
 	if newNodes[0] != self {
-		return nil, fmt.Sprintf("%d founders see each other: %s; waiting for %s to propose the ring", len(newNodes), m.namesOf(newNodes), m.nameOf(newNodes[0]))
+		return nil, fmt.Sprintf("%d founders see each other: %s; waiting for %s to propose the ring", len(newNodes), lm.table.namesOf(newNodes), lm.table.nameOf(newNodes[0]))
 	}
 	return newNodes, ""
 }
 
 // notFounderReason says what a new node that is not a founder waits for.
-func (m *Membership) notFounderReason() string {
+func (lm *layoutManager) notFounderReason() string {
 	role := "this node has no --founders, so it only joins an existing cluster. For a new cluster, name its first nodes with --founders"
-	if len(m.config.Founders) > 0 {
-		role = fmt.Sprintf("the name of this node, %s, is not in --founders (%s), so it only joins an existing cluster. If it is meant to be a founder, correct --name or --founders", m.config.Name, formatList(m.config.Founders))
+	if len(lm.config.Founders) > 0 {
+		role = fmt.Sprintf("the name of this node, %s, is not in --founders (%s), so it only joins an existing cluster. If it is meant to be a founder, correct --name or --founders", lm.config.Name, formatList(lm.config.Founders))
 	}
-	return fmt.Sprintf("no ring found yet: %s. Check that --join (%s) has the gossip address of a running node (port 7072 by default), and that the cluster has the --cluster name %s. If it has a secret, this node needs the same --secret-file", role, strings.Join(m.config.Join, ","), m.config.Cluster)
+	return fmt.Sprintf("no ring found yet: %s. Check that --join (%s) has the gossip address of a running node (port 7072 by default), and that the cluster has the --cluster name %s. If it has a secret, this node needs the same --secret-file", role, strings.Join(lm.config.Join, ","), lm.config.Cluster)
 }
 
 // formationObstacle returns why these founders cannot form a ring yet, or "" if they can.
-func (m *Membership) formationObstacle(v *view, newNodes []ring.NodeID) string {
-	own := v.nodes[m.config.Self].meta
+func (lm *layoutManager) formationObstacle(v *view, newNodes []ring.NodeID) string {
+	own := v.nodes[lm.config.Self].meta
 	names := map[string]bool{}
 	var busy []ring.NodeID        // nodes that still hold a proposal
 	var disagreeing []ring.NodeID // nodes that see a different set of new nodes
@@ -406,7 +394,7 @@ func (m *Membership) formationObstacle(v *view, newNodes []ring.NodeID) string {
 		n := v.nodes[id]
 		switch {
 		case n.meta.FoundersHash != own.FoundersHash:
-			return fmt.Sprintf("%s was started with different --founders than this node (%s): they must be equal to form a ring", n.Name, formatList(m.config.Founders))
+			return fmt.Sprintf("%s was started with different --founders than this node (%s): they must be equal to form a ring", n.Name, formatList(lm.config.Founders))
 		case n.meta.Partitions != own.Partitions:
 			return fmt.Sprintf("%s was started with --partitions %d and this node with %d: they must be equal to form a ring", n.Name, n.meta.Partitions, own.Partitions)
 		case names[n.Name]:
@@ -421,14 +409,14 @@ func (m *Membership) formationObstacle(v *view, newNodes []ring.NodeID) string {
 		names[n.Name] = true
 	}
 
-	missing := slices.DeleteFunc(slices.Clone(m.config.Founders), func(name string) bool { return names[name] })
+	missing := slices.DeleteFunc(slices.Clone(lm.config.Founders), func(name string) bool { return names[name] })
 	switch {
 	case len(missing) > 0:
 		return fmt.Sprintf("waiting for an existing cluster, or for the remaining founders of a new one: %s. If they are running, check their --name, that --join has their gossip addresses, and that all nodes have the same cluster secret and --cluster name", formatList(missing))
 	case len(busy) > 0:
-		return fmt.Sprintf("waiting for %s to resolve an earlier proposal to form a ring", m.namesOf(busy))
+		return fmt.Sprintf("waiting for %s to resolve an earlier proposal to form a ring", lm.table.namesOf(busy))
 	case len(disagreeing) > 0:
-		return fmt.Sprintf("waiting until all %d founders see each other; not yet: %s", len(newNodes), m.namesOf(disagreeing))
+		return fmt.Sprintf("waiting until all %d founders see each other; not yet: %s", len(newNodes), lm.table.namesOf(disagreeing))
 	}
 	return ""
 }

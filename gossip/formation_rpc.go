@@ -2,7 +2,6 @@ package gossip
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 
 	"github.com/rondodb/rondo/ring"
@@ -36,6 +35,10 @@ const (
 // HandleFormation serves a request of the formation protocol from another node. By the time it returns,
 // the acceptance or rejection is on disk.
 func (m *Membership) HandleFormation(from ring.NodeID, payload []byte) ([]byte, error) {
+	return m.layouts.serveFormation(from, payload)
+}
+
+func (lm *layoutManager) serveFormation(from ring.NodeID, payload []byte) ([]byte, error) {
 	if len(payload) > maxFormMessage {
 		return nil, fmt.Errorf("form: message of %d bytes", len(payload))
 	}
@@ -46,13 +49,13 @@ func (m *Membership) HandleFormation(from ring.NodeID, payload []byte) ([]byte, 
 	if !request.Proposer.Valid() || request.Ballot == 0 {
 		return nil, fmt.Errorf("form: invalid proposer %q or ballot %d", request.Proposer, request.Ballot)
 	}
-	if err := m.checkRunning(); err != nil {
+	if err := lm.table.checkRunning(); err != nil {
 		return nil, fmt.Errorf("form: %w", err)
 	}
 
-	m.form.mu.Lock()
-	defer m.form.mu.Unlock()
-	if l := m.layout.Load(); l != nil {
+	lm.mu.Lock()
+	defer lm.mu.Unlock()
+	if l := lm.layout(); l != nil {
 		return json.Marshal(formResponse{Reply: replyFormed, Layout: l.Encode()})
 	}
 
@@ -60,13 +63,13 @@ func (m *Membership) HandleFormation(from ring.NodeID, payload []byte) ([]byte, 
 	var reply formReply
 	switch request.Kind {
 	case kindAccept:
-		p, err := m.decodeProposal(from, &request)
+		p, err := lm.decodeProposal(from, &request)
 		if err != nil {
 			return nil, fmt.Errorf("form: %w", err)
 		}
-		state, reply = m.form.state.handleAccept(p)
+		state, reply = lm.form.state.handleAccept(p)
 	case kindQuery:
-		state, reply = m.form.state.handleQuery(request.Proposer, request.Ballot)
+		state, reply = lm.form.state.handleQuery(request.Proposer, request.Ballot)
 	default:
 		return nil, fmt.Errorf("form: kind %q is unknown to this version", request.Kind)
 	}
@@ -74,26 +77,14 @@ func (m *Membership) HandleFormation(from ring.NodeID, payload []byte) ([]byte, 
 	if len(state.Rejected) > maxRejectedProposers {
 		return nil, fmt.Errorf("form: proposals of %d nodes have been rejected; cannot record another", maxRejectedProposers)
 	}
-	if err := m.saveFormState(state); err != nil {
+	if err := lm.saveFormState(state); err != nil {
 		return nil, err
 	}
 	return json.Marshal(formResponse{Reply: reply})
 }
 
-// checkRunning returns an error if this process must not accept proposals or layouts any more.
-func (m *Membership) checkRunning() error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.closed {
-		return errClosed
-	}
-	return m.duplicateIDErr
-}
-
-var errClosed = errors.New("this node is stopping")
-
 // decodeProposal validates an accept request, and returns its proposal.
-func (m *Membership) decodeProposal(from ring.NodeID, request *formRequest) (*proposal, error) {
+func (lm *layoutManager) decodeProposal(from ring.NodeID, request *formRequest) (*proposal, error) {
 	l, err := ring.Decode(request.Layout)
 	if err != nil {
 		return nil, err
@@ -101,10 +92,10 @@ func (m *Membership) decodeProposal(from ring.NodeID, request *formRequest) (*pr
 	switch {
 	case from != request.Proposer:
 		return nil, fmt.Errorf("%s sent a proposal of %s", from, request.Proposer)
-	case l.Version() != 1 || !isMemberOrJoining(l, m.config.Self) || !isMemberOrJoining(l, from):
+	case l.Version() != 1 || !isMemberOrJoining(l, lm.config.Self) || !isMemberOrJoining(l, from):
 		return nil, fmt.Errorf("layout %d, proposed by %s to this node, is not a first one with both as members", l.Version(), from)
-	case l.Partitions() != m.config.Partitions:
-		return nil, fmt.Errorf("%d partitions were proposed, and this node was started with %d", l.Partitions(), m.config.Partitions)
+	case l.Partitions() != lm.config.Partitions:
+		return nil, fmt.Errorf("%d partitions were proposed, and this node was started with %d", l.Partitions(), lm.config.Partitions)
 	}
 
 	p := &proposal{Proposer: request.Proposer, Ballot: request.Ballot, Ring: l.ClusterID(), Layout: request.Layout}

@@ -74,20 +74,20 @@ func TestMembersFinishWithoutTheProposer(t *testing.T) {
 		}
 		c.within(10*time.Second, "seeing each other", func() string { return allSee(hosts...) })
 		m := hosts[0].Membership
-		m.form.mu.Lock()
-		if m.form.state.Accepted == nil && m.Layout() == nil {
-			require.NoError(t, m.proposeFirstRing(m.view.Load(), []ring.NodeID{testID(1), testID(2), testID(3)}))
+		m.layouts.mu.Lock()
+		if m.layouts.form.state.Accepted == nil && m.Layout() == nil {
+			require.NoError(t, m.layouts.proposeFirstRing(m.table.currentView(), []ring.NodeID{testID(1), testID(2), testID(3)}))
 		}
-		lock := m.form.state.Accepted
-		m.form.mu.Unlock()
+		lock := m.layouts.form.state.Accepted
+		m.layouts.mu.Unlock()
 		if lock == nil {
 			t.Fatal("formed before the proposer could fall silent")
 		}
 		for _, h := range hosts[1:] {
-			h.form.mu.Lock()
-			s, reply := h.form.state.handleAccept(lock)
-			err := h.saveFormState(s)
-			h.form.mu.Unlock()
+			h.layouts.mu.Lock()
+			s, reply := h.layouts.form.state.handleAccept(lock)
+			err := h.layouts.saveFormState(s)
+			h.layouts.mu.Unlock()
 			if err != nil || reply != replyAccepted {
 				t.Fatalf("reply %v, %v", reply, err)
 			}
@@ -338,23 +338,23 @@ func (h *host) lockOn(others []*host, members ...ring.NodeID) {
 	h.c.within(time.Minute, "seeing each other", func() string {
 		return allSee(slices.Concat(others, []*host{h})...)
 	})
-	h.form.mu.Lock()
-	err := h.proposeFirstRing(h.view.Load(), members)
-	lock := h.form.state.Accepted
-	h.form.mu.Unlock()
+	h.layouts.mu.Lock()
+	err := h.layouts.proposeFirstRing(h.table.currentView(), members)
+	lock := h.layouts.form.state.Accepted
+	h.layouts.mu.Unlock()
 	require.NoError(h.c.t, err)
 	for _, o := range others {
-		o.form.mu.Lock()
-		s, reply := o.form.state.handleAccept(lock)
-		err := o.saveFormState(s)
-		o.form.mu.Unlock()
+		o.layouts.mu.Lock()
+		s, reply := o.layouts.form.state.handleAccept(lock)
+		err := o.layouts.saveFormState(s)
+		o.layouts.mu.Unlock()
 		if err != nil || reply != replyAccepted {
 			h.c.t.Fatalf("reply %v, %v", reply, err)
 		}
 	}
-	h.form.mu.Lock()
-	defer h.form.mu.Unlock()
-	require.NoError(h.c.t, h.adoptChosenProposal("all have locked"))
+	h.layouts.mu.Lock()
+	defer h.layouts.mu.Unlock()
+	require.NoError(h.c.t, h.layouts.adoptChosenProposal("all have locked"))
 }
 
 // A member loses its disk after others have locked on a ring with it: it can neither lock nor
@@ -368,9 +368,9 @@ func TestMemberLosesItsDiskWhileForming(t *testing.T) {
 		c.within(10*time.Second, "seeing each other", func() string { return allSee(hosts...) })
 		hosts[2].kill()
 		m := hosts[0].Membership
-		m.form.mu.Lock()
-		err := m.proposeFirstRing(m.view.Load(), []ring.NodeID{testID(1), testID(2), testID(3)})
-		m.form.mu.Unlock()
+		m.layouts.mu.Lock()
+		err := m.layouts.proposeFirstRing(m.table.currentView(), []ring.NodeID{testID(1), testID(2), testID(3)})
+		m.layouts.mu.Unlock()
 		require.NoError(t, err)
 		time.Sleep(10 * time.Second)
 		hosts[2].disk, hosts[2].conf.Self = &memStore{records: map[string][]byte{}}, testID(9)

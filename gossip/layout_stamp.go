@@ -3,6 +3,8 @@ package gossip
 import (
 	"encoding/binary"
 	"math/bits"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -67,51 +69,61 @@ func decodeStamp(b []byte) *layoutStamp {
 	return s
 }
 
+// stampExchange sends this node's stamp, and passes those of other nodes to the table.
+type stampExchange struct {
+	*agent
+	table    *nodeTable
+	toGossip atomic.Int64 // gossip messages that are still to carry this node's stamp
+
+	mu        sync.Mutex // guards queriedAt
+	queriedAt time.Time  // start of the last round of queries
+}
+
 // ownStamp returns this node's encoded stamp, or nil if it has no ring.
-func (m *Membership) ownStamp(kind byte) []byte {
-	l := m.layout.Load()
+func (s *stampExchange) ownStamp(kind byte) []byte {
+	l := s.layout()
 	if l == nil {
 		return nil
 	}
-	stamp := layoutStamp{node: m.config.Self, process: m.processID, position: positionOf(l), hash: l.Hash()}
+	stamp := layoutStamp{node: s.config.Self, process: s.processID, position: positionOf(l), hash: l.Hash()}
 	return stamp.encode(kind)
 }
 
 // startGossipingStamp schedules this node's stamp for about as many gossip messages as memberlist
 // uses for its own announcements.
-func (m *Membership) startGossipingStamp() {
-	livePeers := m.view.Load().livePeers
-	m.stampsToGossip.Store(int64(3 + bits.Len(uint(livePeers))))
+func (s *stampExchange) startGossipingStamp() {
+	livePeers := s.table.currentView().livePeers
+	s.toGossip.Store(int64(3 + bits.Len(uint(livePeers))))
 }
 
 // nextGossipStamp returns the stamp for a gossip message with room bytes left, or nil if none is due.
-func (m *Membership) nextGossipStamp(room int) []byte {
-	if room < stampSize || m.stampsToGossip.Load() <= 0 {
+func (s *stampExchange) nextGossipStamp(room int) []byte {
+	if room < stampSize || s.toGossip.Load() <= 0 {
 		return nil
 	}
-	m.stampsToGossip.Add(-1)
-	return m.ownStamp(stampNotice)
+	s.toGossip.Add(-1)
+	return s.ownStamp(stampNotice)
 }
 
 // receiveStamp records another node's stamp, and responds if it is a query. It ignores any other
 // message. It does not rebuild the view.
-func (m *Membership) receiveStamp(b []byte) {
+func (s *stampExchange) receiveStamp(b []byte) {
 	if !isStamp(b) {
 		return
 	}
 	stamp := decodeStamp(b)
-	m.recordStamp(stamp)
-	if sender := m.view.Load().nodes[stamp.node]; sender != nil && b[0] == stampQuery {
-		m.sendStamp(sender, stampNotice)
+	s.table.recordStamp(stamp)
+	if sender := s.table.currentView().nodes[stamp.node]; sender != nil && b[0] == stampQuery {
+		s.sendStamp(sender, stampNotice)
 	}
 }
 
 // recordStamp keeps a stamp unless it is outdated, and has a newer layout fetched.
-func (m *Membership) recordStamp(stamp *layoutStamp) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	e := m.table[stamp.node]
-	if m.closed || e == nil || e.stamp == nil || !e.isCurrent(stamp) {
+func (t *nodeTable) recordStamp(stamp *layoutStamp) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e := t.entries[stamp.node]
+	if t.closed || e == nil || e.stamp == nil || !e.isCurrent(stamp) {
 		return
 	}
 	if previous := e.currentStamp(); previous != nil && stamp.position.before(previous.position) {
@@ -119,21 +131,21 @@ func (m *Membership) recordStamp(stamp *layoutStamp) {
 	}
 
 	e.stamp.Store(stamp)
-	m.detectSplitBrain(stamp.node, e)
-	if l := m.layout.Load(); l == nil || positionOf(l).before(stamp.position) {
-		m.wakeLayout.Notify()
+	t.detectSplitBrain(stamp.node, e)
+	if l := t.layout(); l == nil || positionOf(l).before(stamp.position) {
+		t.wakeLayout.Notify()
 	}
 }
 
 // sendStamp sends this node's stamp to one node. It may be lost.
-func (m *Membership) sendStamp(to *nodeState, kind byte) {
-	list := m.list.Load()
-	stamp := m.ownStamp(kind)
+func (s *stampExchange) sendStamp(to *nodeState, kind byte) {
+	list := s.list.Load()
+	stamp := s.ownStamp(kind)
 	if list == nil || stamp == nil {
 		return
 	}
 	if err := list.SendToAddress(memberlist.Address{Addr: to.GossipAddr, Name: string(to.ID)}, stamp); err != nil {
-		m.log.Debug("cannot send the layout revision to a node", "node", to.Name, "error", err)
+		s.log.Debug("cannot send the layout revision to a node", "node", to.Name, "error", err)
 	}
 }
 
@@ -174,7 +186,11 @@ func (e *entry) newestPosition() layoutPosition {
 // layout, and has announced no newer one since. If not, it asks the live members in question, so that
 // a later call can succeed. It does not wait for them.
 func (m *Membership) AllMembersHaveLayout(l *ring.Layout) bool {
-	v := m.view.Load()
+	return m.stamps.confirmLayout(l)
+}
+
+func (s *stampExchange) confirmLayout(l *ring.Layout) bool {
+	v := s.table.currentView()
 	var unconfirmed []*nodeState
 	for _, member := range l.Members() {
 		n := v.nodes[member.ID]
@@ -183,7 +199,7 @@ func (m *Membership) AllMembersHaveLayout(l *ring.Layout) bool {
 		}
 		// Metadata is no evidence: it may predate any number of changes of the settings.
 		stamp := n.currentStamp()
-		if member.ID != m.config.Self && (stamp == nil || stamp.hash != l.Hash()) {
+		if member.ID != s.config.Self && (stamp == nil || stamp.hash != l.Hash()) {
 			unconfirmed = append(unconfirmed, n)
 		}
 	}
@@ -191,11 +207,11 @@ func (m *Membership) AllMembersHaveLayout(l *ring.Layout) bool {
 		return true
 	}
 
-	queriesDue := m.startStampQueries()
+	queriesDue := s.startStampQueries()
 	if queriesDue {
 		for _, n := range unconfirmed {
 			if n.up {
-				m.sendStamp(n, stampQuery)
+				s.sendStamp(n, stampQuery)
 			}
 		}
 	}
@@ -203,12 +219,12 @@ func (m *Membership) AllMembersHaveLayout(l *ring.Layout) bool {
 }
 
 // startStampQueries reports whether a round of queries is due, and if so records its start.
-func (m *Membership) startStampQueries() bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.closed || time.Since(m.stampsQueriedAt) < stampQueryInterval {
+func (s *stampExchange) startStampQueries() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.table.isClosed() || time.Since(s.queriedAt) < stampQueryInterval {
 		return false
 	}
-	m.stampsQueriedAt = time.Now()
+	s.queriedAt = time.Now()
 	return true
 }

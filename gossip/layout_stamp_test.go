@@ -35,9 +35,9 @@ func TestSettingsSpreadWithoutMetadata(t *testing.T) {
 		hosts[0].adopts(l)
 		c.within(2*time.Second, "spreading", func() string { return knows(l, hosts...) })
 
-		view := hosts[1].view.Load()
+		view := hosts[1].table.currentView()
 		time.Sleep(5 * time.Second)
-		if hosts[1].view.Load() != view {
+		if hosts[1].table.currentView() != view {
 			t.Error("the stamps of other nodes have rebuilt the view")
 		}
 		if got := view.nodes[testID(1)].meta.SettingsVersion; got != 0 {
@@ -54,7 +54,7 @@ func TestMissedSettingsArriveWithAProbe(t *testing.T) {
 		for range 3 { // a full state sync could deliver one of them
 			l = withSettings(t, l, "a")
 			hosts[0].adopts(l)
-			hosts[0].stampsToGossip.Store(0)
+			hosts[0].stamps.toGossip.Store(0)
 			c.within(2*probeInterval, "catching up", func() string { return knows(l, hosts...) })
 		}
 	})
@@ -95,7 +95,7 @@ func TestAllMembersHaveLayout(t *testing.T) {
 		second := withSettings(t, first, "a")
 		for _, h := range hosts {
 			h.adopts(second)
-			h.stampsToGossip.Store(0)
+			h.stamps.toGossip.Store(0)
 		}
 		if hosts[0].AllMembersHaveLayout(second) {
 			t.Error("the layout is confirmed before any member was asked")
@@ -132,8 +132,8 @@ func TestOutdatedStampsAreIgnored(t *testing.T) {
 			"another epoch":       {node: testID(2), process: process, position: layoutPosition{epoch: 1, revision: 9}},
 			"an unknown node":     {node: testID(3), process: process, position: layoutPosition{revision: 9}},
 		} {
-			hosts[0].receiveStamp(stamp.encode(stampQuery))
-			if got := hosts[0].view.Load().nodes[testID(2)].newestPosition(); got != positionOf(l) {
+			hosts[0].stamps.receiveStamp(stamp.encode(stampQuery))
+			if got := hosts[0].table.currentView().nodes[testID(2)].newestPosition(); got != positionOf(l) {
 				t.Errorf("after a stamp of %s: got %+v, want %+v", what, got, positionOf(l))
 			}
 		}

@@ -29,7 +29,7 @@ func TestNewerLayoutsSpread(t *testing.T) {
 		late := hosts[2]
 		late.kill()
 		want := nextLayout(t, hosts[0].Layout(), 2)
-		ok, err := hosts[0].adoptReceivedLayout(want, "test")
+		ok, err := hosts[0].layouts.adoptReceivedLayout(want, "test")
 		require.NoError(t, err)
 		require.True(t, ok, "ok")
 		c.within(2*time.Second, "spreading", func() string {
@@ -45,7 +45,7 @@ func TestNewerLayoutsSpread(t *testing.T) {
 			}
 			return ""
 		})
-		if ok, err := late.adoptReceivedLayout(hosts[0].Layout(), "test"); ok || err != nil {
+		if ok, err := late.layouts.adoptReceivedLayout(hosts[0].Layout(), "test"); ok || err != nil {
 			t.Errorf("the same layout twice: %v, %v", ok, err)
 		}
 		for _, h := range hosts {
@@ -83,7 +83,7 @@ func TestALayoutThatIsNotOnDiskIsNotAnnounced(t *testing.T) {
 		hosts[1].disk.failAfter(1)
 		_ = hosts[1].disk.PutMeta("x", nil)
 		want := nextLayout(t, hosts[0].Layout(), 2)
-		if _, err := hosts[1].adoptReceivedLayout(want, "test"); err == nil {
+		if _, err := hosts[1].layouts.adoptReceivedLayout(want, "test"); err == nil {
 			t.Error("no error")
 		}
 		if got := hosts[1].Layout().Version(); got != 1 {
@@ -98,7 +98,7 @@ func TestTwoLayoutsUnderOneVersionRaiseTheAlarm(t *testing.T) {
 		c.net.Split([]string{hosts[0].ip}, []string{hosts[1].ip, hosts[2].ip})
 		a, b := nextLayout(t, hosts[0].Layout(), 2), nextLayout(t, hosts[0].Layout(), 3)
 		for i, l := range []*ring.Layout{a, b} {
-			_, err := hosts[i].adoptReceivedLayout(l, "test")
+			_, err := hosts[i].layouts.adoptReceivedLayout(l, "test")
 			require.NoError(t, err)
 		}
 		time.Sleep(time.Minute)
@@ -121,7 +121,7 @@ func TestAnotherRingsLayoutIsRefused(t *testing.T) {
 		h.start()
 		other, err := ring.NewLayout("other", 16, h.Layout().Members())
 		require.NoError(t, err)
-		if _, err := h.adoptReceivedLayout(nextLayout(t, other, 2), "test"); !errors.Is(err, errOtherRing) {
+		if _, err := h.layouts.adoptReceivedLayout(nextLayout(t, other, 2), "test"); !errors.Is(err, errOtherRing) {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -161,8 +161,8 @@ func TestFormMessagesAreChecked(t *testing.T) {
 		if _, err := h.HandleFormation(testID(2), []byte("{")); err == nil {
 			t.Error("no error for broken JSON")
 		}
-		if h.form.state.Accepted != nil || len(h.form.state.Rejected) > 0 {
-			t.Errorf("left behind %+v", h.form.state)
+		if h.layouts.form.state.Accepted != nil || len(h.layouts.form.state.Rejected) > 0 {
+			t.Errorf("left behind %+v", h.layouts.form.state)
 		}
 	})
 }
@@ -191,6 +191,6 @@ func FuzzHandleForm(f *testing.F) {
 		if err == nil && (json.Unmarshal(out, &a) != nil || a.Reply == 0) {
 			t.Errorf("answer %q", out)
 		}
-		m.handleIDClaim(b)
+		m.duplicates.handleIDClaim(b)
 	})
 }

@@ -2,15 +2,10 @@ package gossip
 
 import (
 	"context"
-	crand "crypto/rand"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"strconv"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -22,61 +17,24 @@ import (
 // Membership is one node's view of the cluster, and its gossip agent. Call New, Open and Close. All
 // methods are safe for concurrent use. Before Open, the node sees only what it has on disk.
 //
-// Lock order: form.mu, then saving, then mu. memberlist's callbacks take mu, so it must not be held
-// while calling memberlist.
+// Membership owns the life cycle and the API. The state is in its parts, and no part takes the
+// lock of another. The package comment gives the lock order.
 type Membership struct {
 	// Stats may be read at any time.
 	Stats Stats
 
-	config    Config
-	log       *slog.Logger
-	processID uint64    // random; distinguishes this process from others with the same id
-	createdAt time.Time // origin of monotonicNanos
-	form      formation
-	contacts  contactLog
-	randMu    sync.Mutex // guards config.Rand
+	*agent
 
-	layout         atomic.Pointer[ring.Layout]           // the current layout, or nil; written under form.mu
-	view           atomic.Pointer[view]                  // written by rebuildView
-	list           atomic.Pointer[memberlist.Memberlist] // nil before Open
-	history        atomic.Uint32                         // this node's membership history: neverMember to wasMember
-	chosenRevision atomic.Uint64                         // the newest revision passed to AdoptLayout; written under form.mu
-	fencedBy       atomic.Uint64                         // the newest epoch that has excluded this node, or 0
-	stampsToGossip atomic.Int64                          // gossip messages that are still to carry this node's stamp
-
-	// mu guards the following group of fields.
-	mu              sync.Mutex
-	own             nodeMeta               // this node's metadata
-	ownAddr         string                 // this node's advertised gossip address
-	openedAt        time.Time              // when this process started to listen
-	table           map[ring.NodeID]*entry // all other known nodes
-	foreign         map[ring.NodeID]string // nodes of other rings, with the ids of those rings
-	logged          map[string]struct{}    // see markFirstOccurrence
-	duplicateIDErr  error                  // set if an older process has this node's id
-	disputes        idDisputes
-	addrDisputedAt  time.Time // when other nodes last claimed another address for this one
-	seeds           []string  // addresses of Config.Join, as last resolved
-	conflict        ringConflict
-	closed          bool
-	peersDirty      bool      // the table has changed since it was last saved
-	stampsQueriedAt time.Time // see startStampQueries
-
-	updateMu   chanMutex // serializes memberlist.UpdateNode
-	saveMu     chanMutex // serializes savePeers
-	shutdownMu chanMutex // serializes memberlist's Leave and Shutdown
-	savedPeers []byte    // contents on disk; guarded by saveMu
-
-	changes       pacing.Signal // see Changes
-	failed        chan error    // see Failed
-	epochChecked  chan struct{} // closed by checkEpoch
-	announce      pacing.Signal // wakes announceLoop: this node's metadata has changed
-	wakeLayout    pacing.Signal // wakes layoutLoop: the view has changed
-	wakeJoin      pacing.Signal // wakes joinLoop: a member was lost, or an address is disputed
-	wakeBroadcast pacing.Signal // wakes broadcastLoop: a layout was adopted
-
-	ctx    context.Context // lasts from Open to Close
-	cancel context.CancelFunc
-	loops  sync.WaitGroup // the goroutines that Close waits for
+	// A part calls only those that are listed before it.
+	contacts   *contactLog
+	table      *nodeTable
+	peers      *peerStore
+	stamps     *stampExchange
+	conflicts  *ringConflicts
+	duplicates *duplicateDetector
+	rejoiner   *rejoiner
+	layouts    *layoutManager
+	epoch      *epochCheck
 }
 
 // New loads the node's records from Config.Meta without starting anything.
@@ -84,109 +42,58 @@ func New(config Config) (*Membership, error) {
 	if err := config.validate(); err != nil {
 		return nil, fmt.Errorf("configure membership: %w", err)
 	}
-	m := &Membership{
-		config:        config,
-		log:           config.Logger,
-		processID:     randomID(),
-		createdAt:     time.Now(),
-		openedAt:      time.Now(),
-		form:          formation{mu: make(chanMutex, 1)},
-		table:         map[ring.NodeID]*entry{},
-		foreign:       map[ring.NodeID]string{},
-		conflict:      ringConflict{met: map[uint64]metRing{}, selfHasData: config.HasData},
-		logged:        map[string]struct{}{},
-		updateMu:      make(chanMutex, 1),
-		saveMu:        make(chanMutex, 1),
-		shutdownMu:    make(chanMutex, 1),
-		changes:       pacing.NewSignal(),
-		failed:        make(chan error, 1),
-		epochChecked:  make(chan struct{}),
-		announce:      pacing.NewSignal(),
-		wakeLayout:    pacing.NewSignal(),
-		wakeJoin:      pacing.NewSignal(),
-		wakeBroadcast: pacing.NewSignal(),
-	}
+	m := &Membership{}
+	m.createParts(newAgent(config, &m.Stats))
 	if err := m.loadPersistedState(); err != nil {
 		return nil, err
 	}
 
-	m.own = nodeMeta{
-		Weight:       uint16(config.Weight),
-		FoundersHash: hashList(config.Founders),
-		Partitions:   uint32(config.Partitions),
-		Process:      m.processID,
-		Name:         config.Name,
-		Region:       config.Region,
-		Zone:         config.Zone,
-		HTTPAddr:     config.HTTPAddr,
-		PeerAddr:     config.PeerAddr,
-		Version:      config.Version,
-		Protocol:     uint8(config.Protocol),
-	}
-	m.announceSecretFingerprints()
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.rebuildView()
+	m.table.announceSecretFingerprints()
+	m.table.refresh()
 	return m, nil
 }
 
-// randomID returns a cryptographically random number.
-func randomID() uint64 {
-	var random [8]byte
-	crand.Read(random[:]) // never fails
-	return binary.BigEndian.Uint64(random[:])
+// createParts builds the parts, bottom up, with empty state.
+func (m *Membership) createParts(a *agent) {
+	m.agent = a
+	m.contacts = &contactLog{agent: a}
+	m.table = newNodeTable(a)
+	m.peers = &peerStore{agent: a, table: m.table, mu: make(chanMutex, 1)}
+	m.stamps = &stampExchange{agent: a, table: m.table}
+	m.conflicts = &ringConflicts{agent: a, table: m.table, met: map[uint64]metRing{}}
+	m.duplicates = &duplicateDetector{agent: a, table: m.table, failed: make(chan error, 1)}
+	m.rejoiner = &rejoiner{agent: a, table: m.table, peers: m.peers, conflicts: m.conflicts, duplicates: m.duplicates}
+	m.layouts = &layoutManager{
+		agent:         a,
+		table:         m.table,
+		peers:         m.peers,
+		stamps:        m.stamps,
+		conflicts:     m.conflicts,
+		wakeBroadcast: pacing.NewSignal(),
+		mu:            make(chanMutex, 1),
+	}
+	m.epoch = &epochCheck{agent: a, table: m.table, layouts: m.layouts, done: make(chan struct{})}
 }
-
-// monotonicNanos returns nanoseconds on a monotonic clock.
-func (m *Membership) monotonicNanos() int64 { return int64(time.Since(m.createdAt)) }
 
 // loadPersistedState reads all of this package's records from disk.
 func (m *Membership) loadPersistedState() error {
-	b, err := m.config.Meta.GetMeta(metaLayout)
-	if err != nil {
-		return fmt.Errorf("load layout: %w", err)
-	}
-	if b != nil {
-		l, err := ring.Decode(b)
-		if err != nil {
-			return fmt.Errorf("load layout: %w", err)
-		}
-		m.layout.Store(l)
-	}
-	if err := m.loadHistory(); err != nil {
+	if err := m.layouts.loadRingState(); err != nil {
 		return err
 	}
-	if err := m.loadFenced(); err != nil {
+	if err := m.conflicts.loadSuperseded(); err != nil {
 		return err
 	}
-	if err := m.loadSuperseded(); err != nil {
+	if err := m.layouts.loadFormState(); err != nil {
 		return err
 	}
-	if err := m.loadFormState(); err != nil {
-		return err
-	}
-	return m.loadPeers()
-}
-
-// loadNumber reads a record that consists of one number. It returns 0 if there is no such record.
-func (m *Membership) loadNumber(name string) (uint64, error) {
-	b, err := m.config.Meta.GetMeta(name)
-	switch {
-	case err != nil:
-		return 0, fmt.Errorf("load %s: %w", name, err)
-	case b == nil:
-		return 0, nil
-	case len(b) != 8:
-		return 0, fmt.Errorf("load %s: the record has %d bytes", name, len(b))
-	}
-	return binary.BigEndian.Uint64(b), nil
+	return m.peers.loadPeers()
 }
 
 // The names of this package's records in MetaStore.
 const (
 	metaLayout     = "gossip/layout"
-	metaFenced     = "gossip/fenced"     // see Membership.fencedBy
-	metaSuperseded = "gossip/superseded" // see ringConflict.supersededBy
+	metaFenced     = "gossip/fenced"     // see ringState.fencedBy
+	metaSuperseded = "gossip/superseded" // see nodeTable.supersededBy
 	metaForm       = "gossip/form"
 	metaPeers      = "gossip/peers"
 	metaAddr       = "gossip/address" // this node's address at its last start
@@ -207,15 +114,15 @@ func (m *Membership) Open() error {
 		return fmt.Errorf("open membership: %w", errors.Join(err, transport.Shutdown()))
 	}
 	// Do this only now: a start that fails to bind must not leave a ring behind.
-	if err := m.formSingleNodeRing(); err != nil {
+	if err := m.layouts.formSingleNodeRing(); err != nil {
 		return fmt.Errorf("open membership: %w", errors.Join(err, m.Close()))
 	}
 
 	m.loops.Go(m.announceLoop)
-	m.loops.Go(m.joinLoop)
-	m.loops.Go(m.layoutLoop)
-	m.loops.Go(m.checkEpoch)
-	m.loops.Go(m.broadcastLoop)
+	m.loops.Go(m.rejoiner.joinLoop)
+	m.loops.Go(m.layouts.layoutLoop)
+	m.loops.Go(m.epoch.checkEpoch)
+	m.loops.Go(m.layouts.broadcastLoop)
 	return nil
 }
 
@@ -242,7 +149,7 @@ func (m *Membership) openTransport() (memberlist.Transport, error) {
 	if m.config.Identity != nil {
 		wrapped = m.startSecureTransport(wrapped)
 	}
-	return contactTransport{NodeAwareTransport: wrapped, recordContact: m.recordContact}, nil
+	return contactTransport{NodeAwareTransport: wrapped, recordContact: m.contacts.recordContact}, nil
 }
 
 // startMemberlist records this node's address, and starts memberlist on the transport.
@@ -251,7 +158,7 @@ func (m *Membership) startMemberlist(transport memberlist.Transport) error {
 	if err != nil {
 		return err
 	}
-	if err := m.recordAddress(net.JoinHostPort(ip.String(), strconv.Itoa(port))); err != nil {
+	if err := m.table.recordAddress(net.JoinHostPort(ip.String(), strconv.Itoa(port))); err != nil {
 		return err
 	}
 	list, err := memberlist.Create(m.memberlistConfig(transport))
@@ -259,30 +166,6 @@ func (m *Membership) startMemberlist(transport memberlist.Transport) error {
 		return err
 	}
 	m.list.Store(list)
-	return nil
-}
-
-// recordAddress records this node's address. If it has changed since the last start, other nodes
-// may still use the old one, so it counts as disputed.
-func (m *Membership) recordAddress(addr string) error {
-	last, err := m.config.Meta.GetMeta(metaAddr)
-	if err != nil {
-		return fmt.Errorf("load own address: %w", err)
-	}
-	if string(last) != addr {
-		if err := m.config.Meta.PutMeta(metaAddr, []byte(addr)); err != nil {
-			return fmt.Errorf("save own address: %w", err)
-		}
-	}
-
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.openedAt = time.Now()
-	m.ownAddr = addr
-	if last != nil && string(last) != addr {
-		m.addrDisputedAt = m.openedAt
-	}
-	m.rebuildView()
 	return nil
 }
 
@@ -294,11 +177,8 @@ func (m *Membership) Leave(timeout time.Duration) error {
 	m.shutdownMu.Lock()
 	defer m.shutdownMu.Unlock()
 	list := m.list.Load()
-	m.mu.Lock()
 	// A duplicate must not announce that it leaves, because that would affect the other process.
-	skip := m.closed || list == nil || m.duplicateIDErr != nil
-	m.mu.Unlock()
-	if skip {
+	if list == nil || m.table.checkRunning() != nil {
 		return nil
 	}
 
@@ -315,10 +195,7 @@ func (m *Membership) Leave(timeout time.Duration) error {
 // only after its timeouts. Their callbacks no longer have any effect.
 func (m *Membership) Close() error {
 	list := m.list.Load()
-	m.mu.Lock()
-	wasClosed := m.closed
-	m.closed = true
-	m.mu.Unlock()
+	wasClosed := m.table.markClosed()
 	if wasClosed {
 		return nil
 	}
@@ -332,9 +209,7 @@ func (m *Membership) Close() error {
 	}
 
 	m.cancel()
-	m.shutdownMu.Lock()
-	err := list.Shutdown()
-	m.shutdownMu.Unlock()
+	err := m.stopMemberlist()
 	m.loops.Wait()
 	if err != nil {
 		return fmt.Errorf("close membership: %w", err)
@@ -346,63 +221,16 @@ func (m *Membership) Close() error {
 func (m *Membership) Self() ring.NodeID { return m.config.Self }
 
 // Layout returns the current layout, or nil if there is none yet. It never blocks.
-func (m *Membership) Layout() *ring.Layout { return m.layout.Load() }
+func (m *Membership) Layout() *ring.Layout { return m.layout() }
 
 // GossipAddr returns the address that other nodes pass to --join. It is "" before Open.
-func (m *Membership) GossipAddr() string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.ownAddr
-}
+func (m *Membership) GossipAddr() string { return m.table.ownAddress() }
 
 // Changes signals that something has changed: a new layout was adopted, a node came up or went
 // down, or its metadata changed. Several changes may cause one signal. The channel must have only
 // one reader.
-func (m *Membership) Changes() <-chan struct{} { return m.changes }
+func (m *Membership) Changes() <-chan struct{} { return m.table.changes }
 
 // Failed delivers an error once if another running process has this node's id and started earlier.
 // This node has then stopped gossiping, is never ready again, and must be stopped.
-func (m *Membership) Failed() <-chan error { return m.failed }
-
-// chanMutex is a mutex that does not hold up virtual time in tests while callers wait.
-type chanMutex chan struct{}
-
-func (g chanMutex) Lock()   { g <- struct{}{} }
-func (g chanMutex) Unlock() { <-g }
-
-// markFirstOccurrence reports whether an event with this key is new, and remembers it, so that it
-// is logged only once. The caller holds mu.
-func (m *Membership) markFirstOccurrence(key string) bool {
-	if _, known := m.logged[key]; known {
-		return false
-	}
-	if len(m.logged) >= maxLogged {
-		clear(m.logged)
-	}
-	m.logged[key] = struct{}{}
-	return true
-}
-
-// maxLogged bounds the maps that other nodes can cause to grow. A full map is cleared.
-const maxLogged = 4096
-
-// jitter returns d, changed by up to a tenth at random.
-func (m *Membership) jitter(d time.Duration) time.Duration {
-	m.randMu.Lock()
-	defer m.randMu.Unlock()
-	return d - d/10 + time.Duration(m.config.Rand.Int64N(int64(d/5)+1))
-}
-
-// randomInt returns a random number below n.
-func (m *Membership) randomInt(n int) int {
-	m.randMu.Lock()
-	defer m.randMu.Unlock()
-	return m.config.Rand.IntN(n)
-}
-
-// shuffle puts n elements in random order.
-func (m *Membership) shuffle(n int, swap func(i, j int)) {
-	m.randMu.Lock()
-	defer m.randMu.Unlock()
-	m.config.Rand.Shuffle(n, swap)
-}
+func (m *Membership) Failed() <-chan error { return m.duplicates.failed }

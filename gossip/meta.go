@@ -38,7 +38,7 @@ type nodeMeta struct {
 	Epoch           uint64 `json:"epoch,omitempty"` // of the layout
 
 	FoundersHash uint64 `json:"-"` // of Config.Founders
-	SupersededBy uint64 `json:"-"` // see ringConflict.supersededBy
+	SupersededBy uint64 `json:"-"` // see nodeTable.supersededBy
 
 	// NewNodesHash is a hash of the ids of all founders without a ring that this node sees, itself
 	// included. It is 0 if the node cannot form a ring.
@@ -184,42 +184,42 @@ func (m *nodeMeta) validate() error {
 
 // SetDraining announces that this node is shutting down.
 func (m *Membership) SetDraining() {
-	m.updateOwnMeta(func(own *nodeMeta) { own.setFlag(flagDraining, true) })
+	m.table.updateOwnMeta(func(own *nodeMeta) { own.setFlag(flagDraining, true) })
 }
 
 // updateOwnMeta changes this node's metadata and announces it. change runs with mu held.
-func (m *Membership) updateOwnMeta(change func(*nodeMeta)) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	before := m.own
-	change(&m.own)
-	if m.own != before {
-		m.rebuildView()
-		m.announce.Notify()
+func (t *nodeTable) updateOwnMeta(change func(*nodeMeta)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	before := t.own
+	change(&t.own)
+	if t.own != before {
+		t.rebuildView()
+		t.announce.Notify()
 	}
 }
 
 // announceLoop gossips this node's metadata when it has changed, and repeats it a few times.
 // Messages may be lost, and a full state sync would correct that only much later.
-func (m *Membership) announceLoop() {
+func (a *agent) announceLoop() {
 	repeats := len(announceRepeatDelays) // done since the last change
 	for {
 		var repeatDue <-chan time.Time
 		if repeats < len(announceRepeatDelays) {
-			repeatDue = time.After(m.jitter(announceRepeatDelays[repeats]))
+			repeatDue = time.After(a.jitter(announceRepeatDelays[repeats]))
 		}
 		select {
-		case <-m.ctx.Done():
+		case <-a.ctx.Done():
 			return
-		case <-m.announce:
+		case <-a.announce:
 			repeats = 0
 		case <-repeatDue:
 			repeats++
 		}
 
 		// UpdateNode queues the metadata at once. It will be sent even if this timeout is too short.
-		if err := m.gossipOwnMeta(time.Millisecond); err != nil {
-			m.log.Debug("own metadata is still queued for gossip", "reason", err)
+		if err := a.gossipOwnMeta(time.Millisecond); err != nil {
+			a.log.Debug("own metadata is still queued for gossip", "reason", err)
 		}
 	}
 }
@@ -229,8 +229,8 @@ var announceRepeatDelays = [...]time.Duration{300 * time.Millisecond, 700 * time
 
 // gossipOwnMeta queues this node's metadata for gossip, and waits until it has been sent once.
 // memberlist allows only one caller at a time.
-func (m *Membership) gossipOwnMeta(timeout time.Duration) error {
-	m.updateMu.Lock()
-	defer m.updateMu.Unlock()
-	return m.list.Load().UpdateNode(timeout)
+func (a *agent) gossipOwnMeta(timeout time.Duration) error {
+	a.updateMu.Lock()
+	defer a.updateMu.Unlock()
+	return a.list.Load().UpdateNode(timeout)
 }

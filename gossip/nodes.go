@@ -81,58 +81,58 @@ type nodeState struct {
 
 // rebuildView updates this node's metadata and publishes a new view after any change, and signals
 // the change. The caller holds mu.
-func (m *Membership) rebuildView() {
-	l := m.layout.Load()
-	m.syncOwnMeta(l)
-	v := m.buildView(l)
+func (t *nodeTable) rebuildView() {
+	l := t.layout()
+	t.syncOwnMeta(l)
+	v := t.buildView(l)
 
 	// This part of the metadata depends on the view.
 	var newNodesHash uint64
-	if l == nil && m.history.Load() != lostData {
-		newNodesHash = hashList(m.foundersWithoutRing(v))
+	if l == nil && t.local.history.Load() != lostData {
+		newNodesHash = hashList(t.foundersWithoutRing(v))
 	}
-	if newNodesHash != m.own.NewNodesHash {
-		m.own.NewNodesHash = newNodesHash
-		m.announce.Notify()
+	if newNodesHash != t.own.NewNodesHash {
+		t.own.NewNodesHash = newNodesHash
+		t.announce.Notify()
 	}
-	v.nodes[m.config.Self].meta = m.own
+	v.nodes[t.config.Self].meta = t.own
 
-	m.peersDirty = true
-	m.view.Store(v)
-	m.wakeLayout.Notify()
-	m.changes.Notify()
+	t.peersDirty = true
+	t.view.Store(v)
+	t.wakeLayout.Notify()
+	t.changes.Notify()
 }
 
 // syncOwnMeta updates the parts of this node's metadata that depend on its layout, which may be nil.
 // The caller holds mu.
-func (m *Membership) syncOwnMeta(l *ring.Layout) {
+func (t *nodeTable) syncOwnMeta(l *ring.Layout) {
 	if l == nil {
-		m.own.LayoutVersion = 0
-		m.own.LayoutHash = 0
-		m.own.SettingsVersion = 0
-		m.own.ClusterID = ""
+		t.own.LayoutVersion = 0
+		t.own.LayoutHash = 0
+		t.own.SettingsVersion = 0
+		t.own.ClusterID = ""
 	} else {
-		m.own.LayoutVersion = l.Version()
-		m.own.LayoutHash = l.Hash()
-		m.own.SettingsVersion, _ = l.Settings()
-		m.own.ClusterID = l.ClusterID()
-		m.own.Epoch = uint64(l.Epoch())
-		m.syncConflictMeta(l)
+		t.own.LayoutVersion = l.Version()
+		t.own.LayoutHash = l.Hash()
+		t.own.SettingsVersion, _ = l.Settings()
+		t.own.ClusterID = l.ClusterID()
+		t.own.Epoch = uint64(l.Epoch())
+		t.syncConflictMeta(l)
 	}
 
-	m.own.setFlag(flagAccepted, l == nil && m.form.hasAccepted.Load())
-	if joins := m.wantsToJoin(l); joins != m.own.wantsToJoin() {
-		m.own.setFlag(flagWantsToJoin, joins)
-		m.announce.Notify()
+	t.own.setFlag(flagAccepted, l == nil && t.local.hasAccepted.Load())
+	if joins := t.wantsToJoin(l); joins != t.own.wantsToJoin() {
+		t.own.setFlag(flagWantsToJoin, joins)
+		t.announce.Notify()
 	}
 }
 
 // buildView combines the table, this node and the members of the layout, which may be nil. The
 // caller holds mu.
-func (m *Membership) buildView(l *ring.Layout) *view {
-	v := &view{nodes: make(map[ring.NodeID]*nodeState, len(m.table)+1), openedAt: m.openedAt}
-	for id, e := range m.table {
-		if m.isForeignNode(id, &e.meta) {
+func (t *nodeTable) buildView(l *ring.Layout) *view {
+	v := &view{nodes: make(map[ring.NodeID]*nodeState, len(t.entries)+1), openedAt: t.openedAt}
+	for id, e := range t.entries {
+		if t.isForeignNode(id, &e.meta) {
 			continue
 		}
 		n := e.snapshot(id)
@@ -141,8 +141,8 @@ func (m *Membership) buildView(l *ring.Layout) *view {
 			v.livePeers++
 		}
 	}
-	self := entry{meta: m.own, gossipAddr: m.ownAddr, up: true}
-	v.nodes[m.config.Self] = self.snapshot(m.config.Self)
+	self := entry{meta: t.own, gossipAddr: t.ownAddr, up: true}
+	v.nodes[t.config.Self] = self.snapshot(t.config.Self)
 
 	if l != nil {
 		for _, member := range l.AllMembers() {
@@ -194,12 +194,12 @@ func (e *entry) snapshot(id ring.NodeID) *nodeState {
 }
 
 // foundersWithoutRing lists the live founders that have no ring, by id. It may include this node.
-func (m *Membership) foundersWithoutRing(v *view) []ring.NodeID {
+func (t *nodeTable) foundersWithoutRing(v *view) []ring.NodeID {
 	var out []ring.NodeID
 	for _, id := range v.ids {
 		n := v.nodes[id]
-		staysUp := n.up && (id == m.config.Self || !n.meta.isDraining())
-		if staysUp && n.meta.hasNoRing() && slices.Contains(m.config.Founders, n.Name) {
+		staysUp := n.up && (id == t.config.Self || !n.meta.isDraining())
+		if staysUp && n.meta.hasNoRing() && slices.Contains(t.config.Founders, n.Name) {
 			out = append(out, id)
 		}
 	}
@@ -221,7 +221,7 @@ func hashList[S ~string](list []S) uint64 {
 // network partition could spread that all others have died, and no quorum would be available until
 // they refute it. Alive never blocks.
 func (m *Membership) Alive(id ring.NodeID) bool {
-	n := m.view.Load().nodes[id]
+	n := m.table.currentView().nodes[id]
 	switch {
 	case n == nil:
 		return false
@@ -236,7 +236,7 @@ func (m *Membership) Alive(id ring.NodeID) bool {
 // PeerAddrOf returns the address of the node's replica protocol, even if the node is dead. It never
 // blocks.
 func (m *Membership) PeerAddrOf(id ring.NodeID) (string, bool) {
-	n := m.view.Load().nodes[id]
+	n := m.table.currentView().nodes[id]
 	if n == nil || n.PeerAddr == "" {
 		return "", false
 	}
@@ -245,24 +245,28 @@ func (m *Membership) PeerAddrOf(id ring.NodeID) (string, bool) {
 
 // Node returns one node, which may be this one.
 func (m *Membership) Node(id ring.NodeID) (Node, bool) {
-	v := m.view.Load()
+	return m.table.node(id)
+}
+
+func (t *nodeTable) node(id ring.NodeID) (Node, bool) {
+	v := t.currentView()
 	n := v.nodes[id]
 	if n == nil {
 		return Node{}, false
 	}
-	return m.withHealth(v, n), true
+	return t.withHealth(v, n), true
 }
 
 // Nodes lists this node, all members and joining nodes even if they are dead, and all other nodes
 // that were alive within the last ten minutes, sorted by id.
 func (m *Membership) Nodes() []Node {
-	v := m.view.Load()
+	v := m.table.currentView()
 	out := make([]Node, 0, len(v.ids))
 	for _, id := range v.ids {
 		n := v.nodes[id]
 		inRing := n.Member || n.Joining
 		if inRing || n.up || time.Since(n.changedAt) < rememberDead {
-			out = append(out, m.withHealth(v, n))
+			out = append(out, m.table.withHealth(v, n))
 		}
 	}
 	return out
@@ -270,7 +274,7 @@ func (m *Membership) Nodes() []Node {
 
 // withHealth adds how long a dead node has been dead, and marks a live node as Suspect if it
 // has not acknowledged a probe for two rounds.
-func (m *Membership) withHealth(v *view, n *nodeState) Node {
+func (t *nodeTable) withHealth(v *view, n *nodeState) Node {
 	out := n.Node
 	if !n.up {
 		since := n.changedAt
@@ -279,11 +283,11 @@ func (m *Membership) withHealth(v *view, n *nodeState) Node {
 		}
 		out.DeadFor = max(time.Since(since), 1)
 	}
-	list := m.list.Load()
+	list := t.list.Load()
 	if n.up && n.lastAck != nil && list != nil {
 		// memberlist probes one node per interval, and slows down when its own health is poor.
 		round := time.Duration(v.livePeers) * probeInterval * time.Duration(list.GetHealthScore()+1)
-		sinceAck := time.Duration(m.monotonicNanos() - n.lastAck.Load())
+		sinceAck := time.Duration(t.monotonicNanos() - n.lastAck.Load())
 		if sinceAck > max(2*round, minSuspect) {
 			out.Health = Suspect
 		}

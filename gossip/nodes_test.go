@@ -330,9 +330,9 @@ func TestSeedsOfBothKindsAreKept(t *testing.T) {
 		}
 		want = append(want, fmt.Sprintf("10.1.0.%d:7072", i))
 	}
-	m := &Membership{ctx: t.Context()}
-	m.config.Join = names
-	m.config.Resolve = func(_ context.Context, host string) ([]net.IP, error) {
+	r := &rejoiner{agent: &agent{ctx: t.Context()}}
+	r.config.Join = names
+	r.config.Resolve = func(_ context.Context, host string) ([]net.IP, error) {
 		var i byte
 		if _, err := fmt.Sscanf(host, "name%d.example", &i); err != nil {
 			return nil, err
@@ -340,7 +340,7 @@ func TestSeedsOfBothKindsAreKept(t *testing.T) {
 		return []net.IP{net.IPv4(10, 1, 0, i)}, nil
 	}
 	for range 200 {
-		got, err := m.resolveSeeds()
+		got, err := r.resolveSeeds()
 		require.NoError(t, err)
 		slices.Sort(got)
 		slices.Sort(want)

@@ -12,15 +12,8 @@ import (
 // Ready reports whether this node is a member of the ring and can serve. If not, it returns the
 // reason, and what to do if action is needed.
 func (m *Membership) Ready() (bool, string) {
-	m.mu.Lock()
-	conflict := m.duplicateIDErr
-	draining := m.own.isDraining()
-	m.mu.Unlock()
-	if conflict != nil {
-		return false, conflict.Error()
-	}
-	if draining {
-		return false, "stopping"
+	if reason := m.table.stopReason(); reason != "" {
+		return false, reason
 	}
 	if m.Fenced() {
 		return false, fencedReason
@@ -29,17 +22,17 @@ func (m *Membership) Ready() (bool, string) {
 		return false, reason
 	}
 
-	l := m.layout.Load()
+	l := m.layout()
 	switch {
 	case l == nil:
-		reason := *m.form.reason.Load() + m.describeUnreachable()
+		reason := m.layouts.noRingReason() + m.describeUnreachable()
 		if m.Stats.OtherCluster.Load() > 0 {
 			reason += "; received gossip from nodes with a cluster name other than " + m.config.Cluster + ", or with a secret"
 		}
 		return false, reason
-	case m.isCheckingEpoch():
+	case m.epoch.isCheckingEpoch():
 		return false, epochCheckReason
-	case l.IsMember(m.config.Self) && m.isIsolated(l):
+	case l.IsMember(m.config.Self) && m.table.isIsolated(l):
 		members := "members"
 		if len(l.Regions()) > 1 {
 			members = "members of region " + l.RegionOf(m.config.Self)
@@ -56,14 +49,14 @@ func (m *Membership) Ready() (bool, string) {
 // isIsolated reports whether this node reaches too few members of its region for most quorums: fewer
 // than half of them, or no other one. Other nodes can then serve clients better, if any can. Other
 // regions do not count, because local requests need none of them.
-func (m *Membership) isIsolated(l *ring.Layout) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	up, members := l.CountInRegion(l.RegionOf(m.config.Self), func(id ring.NodeID) bool {
-		if id == m.config.Self {
+func (t *nodeTable) isIsolated(l *ring.Layout) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	up, members := l.CountInRegion(l.RegionOf(t.config.Self), func(id ring.NodeID) bool {
+		if id == t.config.Self {
 			return true
 		}
-		e := m.table[id]
+		e := t.entries[id]
 		if e == nil {
 			return false
 		}
@@ -85,7 +78,7 @@ func (m *Membership) describeUnreachable() string {
 	if len(ids) == 0 {
 		return ""
 	}
-	return "; no response from " + m.addressesOf(ids) + unreachableAdvice
+	return "; no response from " + m.table.addressesOf(ids) + unreachableAdvice
 }
 
 // unreachableAdvice says what to do about nodes that do not respond.
@@ -96,24 +89,24 @@ const unreachableAdvice = ": if they are running, check the network, or start th
 const isolatedAfter = 5 * time.Second
 
 // nameOf returns a node's name, or its id if the name is unknown.
-func (m *Membership) nameOf(id ring.NodeID) string {
-	if n := m.view.Load().nodes[id]; n != nil && n.Name != "" {
+func (t *nodeTable) nameOf(id ring.NodeID) string {
+	if n := t.currentView().nodes[id]; n != nil && n.Name != "" {
 		return n.Name
 	}
 	return string(id)
 }
 
 // namesOf lists the names of nodes for a message.
-func (m *Membership) namesOf(ids []ring.NodeID) string { return formatNodeList(ids, m.nameOf) }
+func (t *nodeTable) namesOf(ids []ring.NodeID) string { return formatNodeList(ids, t.nameOf) }
 
 // addressesOf is namesOf with the addresses that the nodes advertise.
-func (m *Membership) addressesOf(ids []ring.NodeID) string {
+func (t *nodeTable) addressesOf(ids []ring.NodeID) string {
 	return formatNodeList(ids, func(id ring.NodeID) string {
-		n, _ := m.Node(id)
+		n, _ := t.node(id)
 		if n.PeerAddr == "" {
-			return m.nameOf(id)
+			return t.nameOf(id)
 		}
-		return fmt.Sprintf("%s (peer %s, gossip %s)", m.nameOf(id), n.PeerAddr, n.GossipAddr)
+		return fmt.Sprintf("%s (peer %s, gossip %s)", t.nameOf(id), n.PeerAddr, n.GossipAddr)
 	})
 }
 

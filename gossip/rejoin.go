@@ -25,8 +25,14 @@ const fastPhase = 30 * time.Second
 // joinLogInterval is how often the log says that no node can be reached.
 const joinLogInterval = time.Minute
 
-// joinState is the state of the join loop. Only that loop uses it.
-type joinState struct {
+// rejoiner runs the join loop. Only that loop uses it, so it needs no lock.
+type rejoiner struct {
+	*agent
+	table      *nodeTable
+	peers      *peerStore
+	conflicts  *ringConflicts
+	duplicates *duplicateDetector
+
 	lastRound      time.Time     // start of the last round
 	interval       time.Duration // time from then to the next regular round
 	lastLoss       time.Time     // when a member was last lost, or this node's address was disputed
@@ -39,41 +45,37 @@ type joinState struct {
 
 // joinLoop looks for missing nodes. About once a second it also does periodic housekeeping: checking
 // for a duplicate id, saving the peers, and announcing changes of the cluster secret.
-func (m *Membership) joinLoop() {
-	list := m.list.Load()
-	var s joinState
+func (r *rejoiner) joinLoop() {
 	for {
-		if err := m.sendIDChallenges(list); err != nil {
-			m.log.Warn("cannot stop gossip", "error", err)
+		if err := r.duplicates.sendIDChallenges(); err != nil {
+			r.log.Warn("cannot stop gossip", "error", err)
 		}
-		m.savePeers()
-		m.announceSecretFingerprints()
-		if m.isJoinDue(&s) {
-			m.joinRound(&s)
+		r.peers.savePeers()
+		r.table.announceSecretFingerprints()
+		if r.isJoinDue() {
+			r.joinRound()
 		}
 		select {
-		case <-m.ctx.Done():
-			m.savePeers()
+		case <-r.ctx.Done():
+			r.peers.savePeers()
 			return
-		case <-time.After(m.jitter(fastRetryInterval)):
-		case <-m.wakeJoin:
-			s.lastLoss = time.Now()
-			_ = pacing.Sleep(m.ctx, 100*time.Millisecond) // nodes often fail in groups
+		case <-time.After(r.jitter(fastRetryInterval)):
+		case <-r.wakeJoin:
+			r.lastLoss = time.Now()
+			_ = pacing.Sleep(r.ctx, 100*time.Millisecond) // nodes often fail in groups
 		}
 	}
 }
 
 // isJoinDue decides whether to look for nodes now. The rate is higher while this node is alone or
 // has recently lost a member.
-func (m *Membership) isJoinDue(s *joinState) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.duplicateIDErr != nil {
+func (r *rejoiner) isJoinDue() bool {
+	v, disputed, duplicate := r.table.joinStatus()
+	if duplicate {
 		return false
 	}
 
-	v := m.view.Load()
-	l := m.layout.Load()
+	l := r.layout()
 	missing := 0
 	if l != nil {
 		for _, member := range l.AllMembers() {
@@ -82,23 +84,23 @@ func (m *Membership) isJoinDue(s *joinState) bool {
 			}
 		}
 	}
-	if missing > s.missing {
-		s.lastLoss = time.Now()
+	if missing > r.missing {
+		r.lastLoss = time.Now()
 	}
-	s.missing = missing
+	r.missing = missing
 
-	isolated := v.livePeers == 0 && (missing > 0 || len(m.config.Join) > 0)
-	tooFewToForm := l == nil && len(m.foundersWithoutRing(v)) < len(m.config.Founders)
+	isolated := v.livePeers == 0 && (missing > 0 || len(r.config.Join) > 0)
+	tooFewToForm := l == nil && len(r.table.foundersWithoutRing(v)) < len(r.config.Founders)
 	// Founders that start again without their data must find this ring within foundingDelay.
-	foundersLost := l != nil && s.hadTargets && !hasLiveFounder(v, l)
-	recentLoss := !s.lastLoss.IsZero() && time.Since(s.lastLoss) < fastPhase
-	urgent := isolated || tooFewToForm || foundersLost || recentLoss || m.isOwnAddressDisputed()
+	foundersLost := l != nil && r.hadTargets && !hasLiveFounder(v, l)
+	recentLoss := !r.lastLoss.IsZero() && time.Since(r.lastLoss) < fastPhase
+	urgent := isolated || tooFewToForm || foundersLost || recentLoss || disputed
 
-	elapsed := time.Since(s.lastRound)
+	elapsed := time.Since(r.lastRound)
 	if urgent && elapsed >= fastRetryInterval*9/10 { // the shortest jittered interval
 		return true
 	}
-	return s.lastRound.IsZero() || elapsed >= s.interval
+	return r.lastRound.IsZero() || elapsed >= r.interval
 }
 
 // hasLiveFounder reports whether a live node has the name of one of the ring's founders.
@@ -110,10 +112,17 @@ func hasLiveFounder(v *view, l *ring.Layout) bool {
 	})
 }
 
+// joinStatus returns the view, whether this node's address is disputed, and whether it is a duplicate.
+func (t *nodeTable) joinStatus() (v *view, disputed, duplicate bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.currentView(), t.isOwnAddressDisputed(), t.duplicateIDErr != nil
+}
+
 // isOwnAddressDisputed reports whether other nodes have recently claimed another address for this
 // node. The caller holds mu.
-func (m *Membership) isOwnAddressDisputed() bool {
-	return !m.addrDisputedAt.IsZero() && time.Since(m.addrDisputedAt) < disputePhase
+func (t *nodeTable) isOwnAddressDisputed() bool {
+	return !t.addrDisputedAt.IsZero() && time.Since(t.addrDisputedAt) < disputePhase
 }
 
 // disputePhase is how long an address counts as disputed.
@@ -123,16 +132,14 @@ const disputePhase = 15 * time.Second
 const parallelJoins = 8
 
 // joinRound resolves the seeds and dials all missing nodes.
-func (m *Membership) joinRound(s *joinState) {
-	s.lastRound = time.Now()
-	s.interval = m.jitter(rejoinInterval)
-	seeds, lookUpErr := m.resolveSeeds()
-	m.mu.Lock()
-	m.seeds = slices.Clone(seeds)
-	m.mu.Unlock()
-	targets := m.joinTargets(seeds)
-	s.hadTargets = len(targets) > 0
-	m.warnIfLoopbackAddress(s, seeds)
+func (r *rejoiner) joinRound() {
+	r.lastRound = time.Now()
+	r.interval = r.jitter(rejoinInterval)
+	seeds, lookUpErr := r.resolveSeeds()
+	r.conflicts.setSeeds(seeds)
+	targets := r.table.joinTargets(seeds)
+	r.hadTargets = len(targets) > 0
+	r.warnIfLoopbackAddress(seeds)
 
 	var (
 		dials   errgroup.Group
@@ -143,11 +150,11 @@ func (m *Membership) joinRound(s *joinState) {
 	dials.SetLimit(parallelJoins)
 	for _, addr := range targets {
 		dials.Go(func() error {
-			if m.ctx.Err() != nil {
+			if r.ctx.Err() != nil {
 				return nil
 			}
-			m.Stats.JoinAttempts.Add(1)
-			_, err := m.list.Load().Join([]string{addr})
+			r.stats.JoinAttempts.Add(1)
+			_, err := r.list.Load().Join([]string{addr})
 
 			mu.Lock()
 			defer mu.Unlock()
@@ -160,30 +167,30 @@ func (m *Membership) joinRound(s *joinState) {
 		})
 	}
 	_ = dials.Wait() // failures are in lastErr
-	m.logJoinOutcome(s, reached, lastErr)
+	r.logJoinOutcome(reached, lastErr)
 }
 
 // logJoinOutcome logs that no node can be reached, at once and then every minute, and logs when that is
 // over.
-func (m *Membership) logJoinOutcome(s *joinState, reached int, err error) {
-	alone := m.view.Load().livePeers == 0
-	if m.ctx.Err() != nil {
+func (r *rejoiner) logJoinOutcome(reached int, err error) {
+	alone := r.table.currentView().livePeers == 0
+	if r.ctx.Err() != nil {
 		return
 	}
 	switch {
 	case alone && reached == 0 && err != nil:
-		if !s.failing || time.Since(s.loggedAt) >= joinLogInterval {
-			s.loggedAt = time.Now()
+		if !r.failing || time.Since(r.loggedAt) >= joinLogInterval {
+			r.loggedAt = time.Now()
 			reason := lastLine(err)
 			if strings.HasSuffix(reason, "EOF") || strings.HasSuffix(reason, "connection reset by peer") {
 				reason += ": check that this is its gossip port, and that it has the same --cluster and --secret-file"
 			}
-			m.log.Warn("cannot reach any peer; retrying", "join", m.config.Join, "cluster", m.config.Cluster, "reason", reason)
+			r.log.Warn("cannot reach any peer; retrying", "join", r.config.Join, "cluster", r.config.Cluster, "reason", reason)
 		}
-		s.failing = true
-	case s.failing && !alone:
-		s.failing = false
-		m.log.Info("connected to peers")
+		r.failing = true
+	case r.failing && !alone:
+		r.failing = false
+		r.log.Info("connected to peers")
 	}
 }
 
@@ -194,8 +201,8 @@ func lastLine(err error) string {
 }
 
 // resolveSeeds returns all addresses of all seeds, and one of the errors if any lookup failed.
-func (m *Membership) resolveSeeds() ([]string, error) {
-	ctx, cancel := context.WithTimeout(m.ctx, streamTimeout)
+func (r *rejoiner) resolveSeeds() ([]string, error) {
+	ctx, cancel := context.WithTimeout(r.ctx, streamTimeout)
 	defer cancel()
 
 	var (
@@ -204,9 +211,9 @@ func (m *Membership) resolveSeeds() ([]string, error) {
 		found   []string
 		lastErr error
 	)
-	for _, seed := range m.config.Join {
+	for _, seed := range r.config.Join {
 		lookups.Go(func() {
-			addrs, err := m.resolveSeed(ctx, seed)
+			addrs, err := r.resolveSeed(ctx, seed)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -221,12 +228,12 @@ func (m *Membership) resolveSeeds() ([]string, error) {
 }
 
 // resolveSeed returns ip:port for each address of a seed's host.
-func (m *Membership) resolveSeed(ctx context.Context, seed string) ([]string, error) {
+func (r *rejoiner) resolveSeed(ctx context.Context, seed string) ([]string, error) {
 	host, port, err := net.SplitHostPort(seed)
 	if err != nil {
 		return nil, err
 	}
-	ips, err := m.lookupHost(ctx, host)
+	ips, err := r.lookupHost(ctx, host)
 	if err != nil {
 		return nil, err
 	}
@@ -244,18 +251,18 @@ const maxTargets = 64
 // joinTargets returns the addresses to dial: seeds and known nodes that are not alive. While other
 // nodes use a wrong address for this one, they cannot reach it, so it also dials some live nodes
 // until they have learned the new address.
-func (m *Membership) joinTargets(seeds []string) []string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	l := m.layout.Load()
-	alone := m.view.Load().livePeers == 0
-	skip := map[string]bool{m.ownAddr: true}
+func (t *nodeTable) joinTargets(seeds []string) []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := t.layout()
+	alone := t.currentView().livePeers == 0
+	skip := map[string]bool{t.ownAddr: true}
 	var known []string
-	for id, e := range m.table {
-		if e.gossipAddr == "" || m.isForeignNode(id, &e.meta) {
+	for id, e := range t.entries {
+		if e.gossipAddr == "" || t.isForeignNode(id, &e.meta) {
 			continue
 		}
-		if e.up && !m.isOwnAddressDisputed() {
+		if e.up && !t.isOwnAddressDisputed() {
 			skip[e.gossipAddr] = true
 			continue
 		}
@@ -265,8 +272,8 @@ func (m *Membership) joinTargets(seeds []string) []string {
 		}
 	}
 
-	m.shuffle(len(known), func(i, j int) { known[i], known[j] = known[j], known[i] })
-	m.shuffle(len(seeds), func(i, j int) { seeds[i], seeds[j] = seeds[j], seeds[i] })
+	t.shuffle(len(known), func(i, j int) { known[i], known[j] = known[j], known[i] })
+	t.shuffle(len(seeds), func(i, j int) { seeds[i], seeds[j] = seeds[j], seeds[i] })
 	var out []string
 	for _, addr := range slices.Concat(seeds[:min(len(seeds), maxTargets/2)], known) {
 		if !skip[addr] && len(out) < maxTargets {
@@ -278,15 +285,15 @@ func (m *Membership) joinTargets(seeds []string) []string {
 }
 
 // warnIfLoopbackAddress warns once that other nodes cannot dial this one.
-func (m *Membership) warnIfLoopbackAddress(s *joinState, seeds []string) {
-	host, _, err := net.SplitHostPort(m.GossipAddr())
-	if err != nil || s.warnedLoopback || !net.ParseIP(host).IsLoopback() {
+func (r *rejoiner) warnIfLoopbackAddress(seeds []string) {
+	host, _, err := net.SplitHostPort(r.table.ownAddress())
+	if err != nil || r.warnedLoopback || !net.ParseIP(host).IsLoopback() {
 		return
 	}
 	for _, seed := range seeds {
 		if host, _, err := net.SplitHostPort(seed); err == nil && !net.ParseIP(host).IsLoopback() {
-			s.warnedLoopback = true
-			m.log.Warn("this node advertises a loopback address, which its seeds cannot reach: set --advertise", "gossip", m.GossipAddr(), "join", seed)
+			r.warnedLoopback = true
+			r.log.Warn("this node advertises a loopback address, which its seeds cannot reach: set --advertise", "gossip", r.table.ownAddress(), "join", seed)
 			return
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/rondodb/rondo/ring"
@@ -26,15 +26,19 @@ type OtherRing struct {
 	OutOfService bool   // that node refuses requests
 }
 
-// ringConflict is the state of the conflicts with other rings. Membership.mu guards it, except for
-// the fields that say otherwise.
-type ringConflict struct {
-	met                map[uint64]metRing // by ringID
-	selfHasData        bool               // this node's own store has held a key at some time
-	allSupersededSince time.Time          // since when all members are superseded and none has data
+// ringConflicts tracks the other rings that this node meets, and acts when its own is superseded.
+// Whether it is superseded is part of this node's metadata, so the nodeTable holds that.
+type ringConflicts struct {
+	*agent
+	table *nodeTable
 
-	supersededBy atomic.Uint64 // the ringID of the ring that supersedes this one, or 0; written under mu
-	saved        bool          // supersededBy is on disk; used only by layoutLoop
+	// These fields are used only by layoutLoop.
+	saved              bool      // the disk says that this ring is superseded
+	allSupersededSince time.Time // since when all members are superseded and none has data
+
+	mu    sync.Mutex         // guards the remaining fields
+	met   map[uint64]metRing // by ringID
+	seeds []string           // addresses of Config.Join, as last resolved
 }
 
 // metRing is the last contact with another ring.
@@ -62,8 +66,12 @@ func formatRingID(id uint64) string { return fmt.Sprintf("%016x", id) }
 
 // MarkHasData records that this node's store has held a key.
 func (m *Membership) MarkHasData() {
-	m.updateOwnMeta(func(own *nodeMeta) {
-		m.conflict.selfHasData = true
+	m.table.markHasData()
+}
+
+func (t *nodeTable) markHasData() {
+	t.updateOwnMeta(func(own *nodeMeta) {
+		t.selfHasData = true
 		own.setFlag(flagHasData, true)
 	})
 }
@@ -72,13 +80,17 @@ func (m *Membership) MarkHasData() {
 // fenced or its ring is superseded. It must then serve only reads that salvage its data. Ready gives
 // the reason. OutOfService never blocks.
 func (m *Membership) OutOfService() bool {
-	return m.Fenced() || m.conflict.supersededBy.Load() != 0
+	return m.table.isOutOfService()
+}
+
+func (t *nodeTable) isOutOfService() bool {
+	return t.local.isFenced() || t.supersededBy.Load() != 0
 }
 
 // SupersededBy returns the ID of the ring that supersedes this node's ring, and a message that says
 // what to do. Both are "" if there is none. It never blocks.
 func (m *Membership) SupersededBy() (id, message string) {
-	other := m.conflict.supersededBy.Load()
+	other := m.table.supersededBy.Load()
 	if other == 0 {
 		return "", ""
 	}
@@ -86,7 +98,7 @@ func (m *Membership) SupersededBy() (id, message string) {
 
 	var advice string
 	switch {
-	case m.view.Load().nodes[m.config.Self].meta.hasData():
+	case m.table.currentView().nodes[m.config.Self].meta.hasData():
 		advice = fmt.Sprintf("save each bucket (rondo export --salvage BUCKET FILE --node %s), and if the other ring has a live majority, stop this ring's nodes, empty their data directories, and start them with --join", m.config.HTTPAddr)
 	case len(m.config.Join) == 0:
 		advice = "it holds no data: restart this node with --join and the address of a node of the cluster"
@@ -98,35 +110,133 @@ func (m *Membership) SupersededBy() (id, message string) {
 
 // OtherRings lists the other rings that this node has met within the last minute, sorted by ID.
 func (m *Membership) OtherRings() []OtherRing {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.conflict.forgetSilentRings()
+	return m.conflicts.otherRings()
+}
+
+func (c *ringConflicts) otherRings() []OtherRing {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.forgetSilentRings()
 	var out []OtherRing
-	for _, other := range m.conflict.met {
+	for _, other := range c.met {
 		out = append(out, other.OtherRing)
 	}
 	slices.SortFunc(out, func(a, b OtherRing) int { return cmp.Compare(a.ID, b.ID) })
 	return out
 }
 
-func (c *ringConflict) forgetSilentRings() {
+// forgetSilentRings drops the rings that were not met recently. The caller holds mu.
+func (c *ringConflicts) forgetSilentRings() {
 	maps.DeleteFunc(c.met, func(_ uint64, other metRing) bool { return time.Since(other.at) >= rememberOtherRing })
 }
 
+// setSeeds records the resolved addresses of Config.Join.
+func (c *ringConflicts) setSeeds(seeds []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.seeds = slices.Clone(seeds)
+}
+
+// receiveRingSummary handles another node's encoded summary.
+func (c *ringConflicts) receiveRingSummary(b []byte) {
+	other := new(ringSummary)
+	if err := json.Unmarshal(b, other); err != nil {
+		c.log.Warn("ignoring a malformed summary of a ring", "error", err)
+		return
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	isOtherRing := c.table.compareRing(other, slices.Contains(c.seeds, other.Addr))
+	if isOtherRing {
+		c.recordOtherRing(other)
+	}
+}
+
+// recordOtherRing records a contact for OtherRings. The caller holds mu.
+func (c *ringConflicts) recordOtherRing(other *ringSummary) {
+	c.forgetSilentRings()
+	_, known := c.met[other.Ring]
+	if !known && len(c.met) >= maxOtherRings {
+		return
+	}
+	c.met[other.Ring] = metRing{
+		OtherRing: OtherRing{ID: formatRingID(other.Ring), Node: other.Node, Addr: other.Addr, OutOfService: other.OutOfService},
+		at:        time.Now(),
+	}
+}
+
+// saveSuperseded writes to disk that this ring is superseded, if it is. Only layoutLoop calls it.
+func (c *ringConflicts) saveSuperseded() {
+	by := c.table.supersededBy.Load()
+	if by == 0 || c.saved {
+		return
+	}
+	if err := c.config.Meta.PutMeta(metaSuperseded, binary.BigEndian.AppendUint64(nil, by)); err != nil {
+		c.log.Error("cannot record that this ring is superseded; retrying", "error", err)
+		return
+	}
+	c.saved = true
+}
+
+// loadSuperseded reads whether this ring is superseded, and clears the record if the operator has
+// decided to keep the ring.
+func (c *ringConflicts) loadSuperseded() error {
+	by, err := c.loadNumber(metaSuperseded)
+	if err != nil || by == 0 {
+		return err
+	}
+	if c.layout() != nil && !slices.Contains(c.config.IgnoreRings, formatRingID(by)) {
+		c.table.restoreSuperseded(by)
+		c.saved = true
+		return nil
+	}
+	if err := c.config.Meta.PutMeta(metaSuperseded, make([]byte, 8)); err != nil {
+		return fmt.Errorf("record that this ring is no longer superseded: %w", err)
+	}
+	return nil
+}
+
+// leaveRingIfSuperseded makes this node forget a superseded ring that has no data. Only layoutLoop
+// calls it.
+func (c *ringConflicts) leaveRingIfSuperseded() {
+	if !c.mustLeaveRing() {
+		return
+	}
+	if err := c.config.LeaveRing(); err != nil {
+		c.log.Error("this node cannot leave its ring for the other one; retrying", "error", err)
+	}
+}
+
+// mustLeaveRing tracks since when all members are superseded, and reports whether that was at least
+// leaveRingDelay ago. The time is not reset when a member disappears: the first node to leave is
+// missing from the ring, and the others must follow.
+func (c *ringConflicts) mustLeaveRing() bool {
+	canLeave := len(c.config.Join) > 0 && c.config.LeaveRing != nil
+	self, all := c.table.supersededWithoutData()
+	if !self || !canLeave {
+		return false
+	}
+	if c.allSupersededSince.IsZero() && all {
+		c.allSupersededSince = time.Now()
+	}
+	return !c.allSupersededSince.IsZero() && time.Since(c.allSupersededSince) >= leaveRingDelay
+}
+
 // summarizeRing returns this node's account of the ring l. The caller holds mu.
-func (m *Membership) summarizeRing(l *ring.Layout) *ringSummary {
-	alwaysAlone := l.MinVersion() == 0 && len(l.AllMembers()) == 1 && l.IsMember(m.config.Self)
+func (t *nodeTable) summarizeRing(l *ring.Layout) *ringSummary {
+	alwaysAlone := l.MinVersion() == 0 && len(l.AllMembers()) == 1 && l.IsMember(t.config.Self)
 	s := &ringSummary{
 		Ring:         ringID(l),
 		Founding:     l.Founding(),
-		Node:         m.config.Name,
-		Addr:         m.ownAddr,
-		HasData:      m.own.hasData(),
-		OutOfService: m.OutOfService(),
-		SeeksCluster: alwaysAlone && len(m.config.Join) > 0,
+		Node:         t.config.Name,
+		Addr:         t.ownAddr,
+		HasData:      t.own.hasData(),
+		OutOfService: t.isOutOfService(),
+		SeeksCluster: alwaysAlone && len(t.config.Join) > 0,
 	}
 
-	v := m.view.Load()
+	v := t.currentView()
 	recorded := slices.Clone(s.Founding.Founders)
 	for _, member := range l.Members() {
 		// The view lacks a new member for a moment after the layout has changed.
@@ -143,121 +253,79 @@ func (m *Membership) summarizeRing(l *ring.Layout) *ringSummary {
 	s.HasMajority = 2*len(s.Live) > len(l.Members())
 
 	// A node that was always alone misses nobody: another name in its layout is its own former one.
-	if !alwaysAlone && time.Since(m.openedAt) >= discoveryTime {
+	if !alwaysAlone && time.Since(t.openedAt) >= discoveryTime {
 		s.Missing = slices.DeleteFunc(recorded, func(name string) bool { return slices.Contains(s.Live, name) })
 	}
 	return s
 }
 
 // encodedRingSummary returns the summary of this node's ring, which must exist.
-func (m *Membership) encodedRingSummary() []byte {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	b, err := json.Marshal(m.summarizeRing(m.layout.Load()))
+func (t *nodeTable) encodedRingSummary() []byte {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	b, err := json.Marshal(t.summarizeRing(t.layout()))
 	if err != nil {
-		m.log.Error("cannot encode the summary of the ring", "error", err)
+		t.log.Error("cannot encode the summary of the ring", "error", err)
 	}
 	return b
 }
 
-// receiveRingSummary handles another node's encoded summary.
-func (m *Membership) receiveRingSummary(b []byte) {
-	other := new(ringSummary)
-	if err := json.Unmarshal(b, other); err != nil {
-		m.log.Warn("ignoring a malformed summary of a ring", "error", err)
-		return
+// compareRing takes this node out of service if a summary is of a ring that supersedes its own. It
+// returns false if the summary is of its own ring, if it has none, or if the table is closed.
+func (t *nodeTable) compareRing(other *ringSummary, fromSeed bool) (isOtherRing bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := t.layout()
+	if t.closed || l == nil || other.Ring == ringID(l) {
+		return false
 	}
 
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	l := m.layout.Load()
-	if m.closed || l == nil || other.Ring == ringID(l) {
-		return
-	}
-	m.recordOtherRing(other)
-
-	own := m.summarizeRing(l)
-	meantToJoin := slices.Contains(m.seeds, other.Addr) && own.wasMeantToJoin(other, m.config.isFounder())
+	own := t.summarizeRing(l)
+	meantToJoin := fromSeed && own.wasMeantToJoin(other, t.config.isFounder())
 	if meantToJoin || own.isRefoundingOf(other, time.Now()) {
-		m.markSuperseded(other.Ring)
-		m.rebuildView()
+		t.markSuperseded(other.Ring)
+		t.rebuildView()
 	}
-}
-
-// recordOtherRing records a contact for OtherRings. The caller holds mu.
-func (m *Membership) recordOtherRing(other *ringSummary) {
-	m.conflict.forgetSilentRings()
-	_, known := m.conflict.met[other.Ring]
-	if !known && len(m.conflict.met) >= maxOtherRings {
-		return
-	}
-	m.conflict.met[other.Ring] = metRing{
-		OtherRing: OtherRing{ID: formatRingID(other.Ring), Node: other.Node, Addr: other.Addr, OutOfService: other.OutOfService},
-		at:        time.Now(),
-	}
+	return true
 }
 
 // markSuperseded takes this node out of service in favor of another ring, unless the operator has
 // ruled that out. The caller holds mu, and rebuilds the view.
-func (m *Membership) markSuperseded(by uint64) {
-	if m.OutOfService() || slices.Contains(m.config.IgnoreRings, formatRingID(by)) {
+func (t *nodeTable) markSuperseded(by uint64) {
+	if t.isOutOfService() || slices.Contains(t.config.IgnoreRings, formatRingID(by)) {
 		return
 	}
-	m.conflict.supersededBy.Store(by)
-	m.announce.Notify()
-	m.log.Error("another ring with the same cluster name supersedes this node's ring; refusing reads and writes: see rondo status", "other_ring", formatRingID(by))
+	t.supersededBy.Store(by)
+	t.announce.Notify()
+	t.log.Error("another ring with the same cluster name supersedes this node's ring; refusing reads and writes: see rondo status", "other_ring", formatRingID(by))
 }
 
-// saveSuperseded writes to disk that this ring is superseded, if it is. Only layoutLoop calls it.
-func (m *Membership) saveSuperseded() {
-	by := m.conflict.supersededBy.Load()
-	if by == 0 || m.conflict.saved {
-		return
-	}
-	if err := m.config.Meta.PutMeta(metaSuperseded, binary.BigEndian.AppendUint64(nil, by)); err != nil {
-		m.log.Error("cannot record that this ring is superseded; retrying", "error", err)
-		return
-	}
-	m.conflict.saved = true
-}
-
-// loadSuperseded reads whether this ring is superseded, and clears the record if the operator has
-// decided to keep the ring.
-func (m *Membership) loadSuperseded() error {
-	by, err := m.loadNumber(metaSuperseded)
-	if err != nil || by == 0 {
-		return err
-	}
-	if m.layout.Load() != nil && !slices.Contains(m.config.IgnoreRings, formatRingID(by)) {
-		m.conflict.supersededBy.Store(by)
-		m.conflict.saved = true
-		return nil
-	}
-	if err := m.config.Meta.PutMeta(metaSuperseded, make([]byte, 8)); err != nil {
-		return fmt.Errorf("record that this ring is no longer superseded: %w", err)
-	}
-	return nil
+// restoreSuperseded records that the ring was superseded before this process started.
+func (t *nodeTable) restoreSuperseded(by uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.supersededBy.Store(by)
 }
 
 // syncConflictMeta learns from the other nodes of the ring l whether it has data and whether it is
 // superseded, and updates this node's metadata. The caller holds mu.
-func (m *Membership) syncConflictMeta(l *ring.Layout) {
-	for _, e := range m.table {
+func (t *nodeTable) syncConflictMeta(l *ring.Layout) {
+	for _, e := range t.entries {
 		if e.up && e.meta.SupersededBy != 0 && e.meta.ClusterID == l.ClusterID() {
-			m.markSuperseded(e.meta.SupersededBy)
+			t.markSuperseded(e.meta.SupersededBy)
 		}
 	}
 	_, buckets := l.Settings()
 	hasSettings := len(buckets) > 0 || l.Part(ring.Users) != nil
-	m.own.setFlag(flagHasData, m.conflict.selfHasData || hasSettings || m.anyMemberHasData(l))
-	m.own.setFlag(flagOutOfService, m.OutOfService())
-	m.own.SupersededBy = m.conflict.supersededBy.Load()
+	t.own.setFlag(flagHasData, t.selfHasData || hasSettings || t.anyMemberHasData(l))
+	t.own.setFlag(flagOutOfService, t.isOutOfService())
+	t.own.SupersededBy = t.supersededBy.Load()
 }
 
 // anyMemberHasData reports whether a live node of the layout announces that its ring has data.
 // The caller holds mu.
-func (m *Membership) anyMemberHasData(l *ring.Layout) bool {
-	for id, e := range m.table {
+func (t *nodeTable) anyMemberHasData(l *ring.Layout) bool {
+	for id, e := range t.entries {
 		inRing := isMemberOrJoining(l, id) && e.meta.ClusterID == l.ClusterID()
 		if inRing && e.up && e.meta.hasData() {
 			return true
@@ -266,42 +334,23 @@ func (m *Membership) anyMemberHasData(l *ring.Layout) bool {
 	return false
 }
 
-// leaveRingIfSuperseded makes this node forget a superseded ring that has no data. Only layoutLoop
-// calls it.
-func (m *Membership) leaveRingIfSuperseded() {
-	if !m.mustLeaveRing() {
-		return
-	}
-	if err := m.config.LeaveRing(); err != nil {
-		m.log.Error("this node cannot leave its ring for the other one; retrying", "error", err)
-	}
-}
-
-// mustLeaveRing tracks since when all members are superseded, and reports whether that was at least
-// leaveRingDelay ago. The time is not reset when a member disappears: the first node to leave is
-// missing from the ring, and the others must follow.
-func (m *Membership) mustLeaveRing() bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	canLeave := len(m.config.Join) > 0 && m.config.LeaveRing != nil
-	if m.own.SupersededBy == 0 || m.own.hasData() || !canLeave {
-		return false
-	}
-	c := &m.conflict
-	if c.allSupersededSince.IsZero() && m.allOthersAreSuperseded(m.layout.Load()) {
-		c.allSupersededSince = time.Now()
-	}
-	return !c.allSupersededSince.IsZero() && time.Since(c.allSupersededSince) >= leaveRingDelay
+// supersededWithoutData reports whether this node is superseded and has no data, and whether that is
+// true of all nodes of its ring.
+func (t *nodeTable) supersededWithoutData() (self, all bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	self = t.own.SupersededBy != 0 && !t.own.hasData()
+	return self, self && t.allOthersAreSuperseded(t.layout())
 }
 
 // allOthersAreSuperseded reports whether all other nodes of the layout are up, are superseded, and
 // have no data. The caller holds mu.
-func (m *Membership) allOthersAreSuperseded(l *ring.Layout) bool {
+func (t *nodeTable) allOthersAreSuperseded(l *ring.Layout) bool {
 	for _, member := range l.AllMembers() {
-		if member.ID == m.config.Self {
+		if member.ID == t.config.Self {
 			continue
 		}
-		e := m.table[member.ID]
+		e := t.entries[member.ID]
 		if e == nil || !e.up || e.meta.ClusterID != l.ClusterID() {
 			return false
 		}

@@ -26,41 +26,39 @@ const (
 	nonMemberRetention = 24 * time.Hour // after they were last seen
 )
 
-// loadPeers loads the table from disk. It skips invalid records, since they only help to find nodes.
-func (m *Membership) loadPeers() error {
-	b, err := m.config.Meta.GetMeta(metaPeers)
+// peerStore keeps a copy of the node table on disk.
+type peerStore struct {
+	*agent
+	table *nodeTable
+
+	mu    chanMutex // serializes savePeers, and guards saved
+	saved []byte    // the contents on disk
+}
+
+// loadPeers loads the table from disk.
+func (s *peerStore) loadPeers() error {
+	b, err := s.config.Meta.GetMeta(metaPeers)
 	if err != nil {
 		return fmt.Errorf("load peers: %w", err)
 	}
 	var records []peerRecord
 	if len(b) > 0 {
 		if err := json.Unmarshal(b, &records); err != nil {
-			m.log.Warn("the list of known peers on disk cannot be read; starting without it", "error", err)
+			s.log.Warn("the list of known peers on disk cannot be read; starting without it", "error", err)
 		}
 	}
 
-	for _, r := range records {
-		valid := r.ID.Valid() && r.ID != m.config.Self && CheckAddr(r.Gossip) == nil
-		if !valid || len(m.table) >= maxTable {
-			continue
-		}
-		seen := time.Unix(r.LastSeen, 0)
-		// A time in the future means that the clock was ahead. The peer would then never be forgotten.
-		if r.LastSeen == 0 || time.Until(seen) > 0 {
-			seen = time.Now()
-		}
-		m.table[r.ID] = &entry{meta: r.nodeMeta, gossipAddr: r.Gossip, lastSeen: seen, longLived: r.LongLived}
-	}
-	m.savedPeers = b
+	s.table.restorePeers(records)
+	s.saved = b
 	return nil
 }
 
 // savePeers writes the table to disk if it has changed. If that fails, it logs the error and tries
 // again later.
-func (m *Membership) savePeers() {
-	m.saveMu.Lock()
-	defer m.saveMu.Unlock()
-	members, others, changed := m.collectPeerRecords()
+func (s *peerStore) savePeers() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	members, others, changed := s.table.collectPeerRecords()
 	if !changed {
 		return
 	}
@@ -72,35 +70,70 @@ func (m *Membership) savePeers() {
 	records := append(members, others[:min(len(others), maxSavedNonMembers)]...)
 	slices.SortFunc(records, func(a, b peerRecord) int { return cmp.Compare(a.ID, b.ID) })
 
-	if err := m.writePeerRecords(records); err != nil {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.peersDirty = true
-		if m.markFirstOccurrence("peers " + err.Error()) {
-			m.log.Error("cannot save the list of peers", "error", err)
+	if err := s.writePeerRecords(records); err != nil {
+		s.table.markUnsaved()
+		if s.markFirstOccurrence("peers " + err.Error()) {
+			s.log.Error("cannot save the list of peers", "error", err)
 		}
+	}
+}
+
+// writePeerRecords writes the records unless the disk already has them. The caller holds mu.
+func (s *peerStore) writePeerRecords(records []peerRecord) error {
+	if len(records) == 0 && len(s.saved) == 0 {
+		return nil
+	}
+	b, err := json.Marshal(records)
+	if err != nil {
+		return err
+	}
+	if bytes.Equal(b, s.saved) {
+		return nil
+	}
+	if err := s.config.Meta.PutMeta(metaPeers, b); err != nil {
+		return err
+	}
+	s.saved = b
+	return nil
+}
+
+// restorePeers adds saved nodes. It skips invalid records, since they only help to find nodes.
+func (t *nodeTable) restorePeers(records []peerRecord) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, r := range records {
+		valid := r.ID.Valid() && r.ID != t.config.Self && CheckAddr(r.Gossip) == nil
+		if !valid || len(t.entries) >= maxTable {
+			continue
+		}
+		seen := time.Unix(r.LastSeen, 0)
+		// A time in the future means that the clock was ahead. The peer would then never be forgotten.
+		if r.LastSeen == 0 || time.Until(seen) > 0 {
+			seen = time.Now()
+		}
+		t.entries[r.ID] = &entry{meta: r.nodeMeta, gossipAddr: r.Gossip, lastSeen: seen, longLived: r.LongLived}
 	}
 }
 
 // collectPeerRecords returns the records to save, for the nodes of the layout and for other nodes,
 // and marks the table as saved. changed is false if there is nothing to do.
-func (m *Membership) collectPeerRecords() (members, others []peerRecord, changed bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, e := range m.table {
+func (t *nodeTable) collectPeerRecords() (members, others []peerRecord, changed bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, e := range t.entries {
 		if e.up && !e.longLived && time.Since(e.changedAt) > longLivedAfter {
 			e.longLived = true
-			m.peersDirty = true
+			t.peersDirty = true
 		}
 	}
-	if !m.peersDirty {
+	if !t.peersDirty {
 		return nil, nil, false
 	}
-	m.peersDirty = false
+	t.peersDirty = false
 
-	l := m.layout.Load()
-	for id, e := range m.table {
-		if m.isForeignNode(id, &e.meta) {
+	l := t.layout()
+	for id, e := range t.entries {
+		if t.isForeignNode(id, &e.meta) {
 			continue
 		}
 		r := peerRecord{ID: id, nodeMeta: e.meta, Gossip: e.gossipAddr, LongLived: e.longLived}
@@ -117,21 +150,9 @@ func (m *Membership) collectPeerRecords() (members, others []peerRecord, changed
 	return members, others, true
 }
 
-// writePeerRecords writes the records unless the disk already has them. The caller holds saveMu.
-func (m *Membership) writePeerRecords(records []peerRecord) error {
-	if len(records) == 0 && len(m.savedPeers) == 0 {
-		return nil
-	}
-	b, err := json.Marshal(records)
-	if err != nil {
-		return err
-	}
-	if bytes.Equal(b, m.savedPeers) {
-		return nil
-	}
-	if err := m.config.Meta.PutMeta(metaPeers, b); err != nil {
-		return err
-	}
-	m.savedPeers = b
-	return nil
+// markUnsaved records that the result of collectPeerRecords could not be written.
+func (t *nodeTable) markUnsaved() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.peersDirty = true
 }

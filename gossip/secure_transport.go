@@ -59,7 +59,7 @@ func (m *Membership) startSecureTransport(transport memberlist.Transport) *secur
 	s := &secureTransport{
 		Transport: transport,
 		identity:  m.config.Identity,
-		accepts:   m.peerAcceptsOwnSecret,
+		accepts:   m.table.peerAcceptsOwnSecret,
 		packets:   make(chan *memberlist.Packet),
 		streams:   make(chan net.Conn),
 	}
@@ -160,16 +160,16 @@ func (s *secureTransport) Shutdown() error {
 const fingerprintSize = 4 // bytes
 
 // announceSecretFingerprints announces which lines of the secret this node uses and accepts.
-func (m *Membership) announceSecretFingerprints() {
-	if m.config.Identity == nil {
+func (t *nodeTable) announceSecretFingerprints() {
+	if t.config.Identity == nil {
 		return
 	}
-	_, accepts := m.config.Identity.Fingerprints()
+	_, accepts := t.config.Identity.Fingerprints()
 	var lines []byte
 	for _, fingerprint := range accepts {
 		lines, _ = hex.AppendDecode(lines, []byte(fingerprint))
 	}
-	m.updateOwnMeta(func(own *nodeMeta) { own.Secret = string(lines) })
+	t.updateOwnMeta(func(own *nodeMeta) { own.Secret = string(lines) })
 }
 
 // fingerprints decodes the fingerprints that announceSecretFingerprints has announced.
@@ -182,11 +182,11 @@ func (m *nodeMeta) fingerprints() (accepts []string) {
 
 // peerAcceptsOwnSecret reports whether a node has announced that it accepts the line that this one
 // uses.
-func (m *Membership) peerAcceptsOwnSecret(id ring.NodeID) bool {
-	n := m.view.Load().nodes[id]
+func (t *nodeTable) peerAcceptsOwnSecret(id ring.NodeID) bool {
+	n := t.currentView().nodes[id]
 	if n == nil {
 		return false
 	}
-	uses, _ := m.config.Identity.Fingerprints()
+	uses, _ := t.config.Identity.Fingerprints()
 	return slices.Contains(n.Secret, uses)
 }

@@ -179,8 +179,8 @@ func TestResponseToAPushIsAdopted(t *testing.T) {
 		c.untold.Store(true)
 		hosts[1].adopts(third)
 		c.untold.Store(false)
-		n := hosts[0].view.Load().nodes[testID(2)]
-		hosts[0].pushLayout(n, second.Encode())
+		n := hosts[0].table.currentView().nodes[testID(2)]
+		hosts[0].layouts.pushLayout(n, second.Encode())
 		if got := hosts[0].Layout().Version(); got != 3 {
 			t.Errorf("layout %d is in force, want 3", got)
 		}

@@ -25,15 +25,15 @@ type sockets struct {
 }
 
 // openSockets listens on TCP and UDP at the configured address.
-func (m *Membership) openSockets(ctx context.Context) (*sockets, error) {
-	bind, port, err := m.resolveEndpoint(ctx, m.config.Bind)
+func (a *agent) openSockets(ctx context.Context) (*sockets, error) {
+	bind, port, err := a.resolveEndpoint(ctx, a.config.Bind)
 	if err != nil {
 		return nil, fmt.Errorf("bind gossip: %w", err)
 	}
 	advertise := bind
 	advertisePort := 0
-	if m.config.Advertise != "" {
-		advertise, advertisePort, err = m.resolveEndpoint(ctx, m.config.Advertise)
+	if a.config.Advertise != "" {
+		advertise, advertisePort, err = a.resolveEndpoint(ctx, a.config.Advertise)
 		if err != nil {
 			return nil, fmt.Errorf("find the address to advertise: %w", err)
 		}
@@ -45,7 +45,7 @@ func (m *Membership) openSockets(ctx context.Context) (*sockets, error) {
 	config := &memberlist.NetTransportConfig{
 		BindAddrs: []string{bind.String()},
 		BindPort:  port,
-		Logger:    newLogBridge(m.log, func() {}),
+		Logger:    newLogBridge(a.log, func() {}),
 	}
 	t, err := memberlist.NewNetTransport(config)
 	for range 10 { // a free TCP port may be in use for UDP
@@ -55,7 +55,7 @@ func (m *Membership) openSockets(ctx context.Context) (*sockets, error) {
 		t, err = memberlist.NewNetTransport(config)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("bind gossip at %s: %w", m.config.Bind, err)
+		return nil, fmt.Errorf("bind gossip at %s: %w", a.config.Bind, err)
 	}
 
 	if advertisePort == 0 {
@@ -67,7 +67,7 @@ func (m *Membership) openSockets(ctx context.Context) (*sockets, error) {
 }
 
 // resolveEndpoint resolves a host to its first address, IPv4 before IPv6, and parses the port.
-func (m *Membership) resolveEndpoint(ctx context.Context, addr string) (net.IP, int, error) {
+func (a *agent) resolveEndpoint(ctx context.Context, addr string) (net.IP, int, error) {
 	host, p, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, 0, err
@@ -76,7 +76,7 @@ func (m *Membership) resolveEndpoint(ctx context.Context, addr string) (net.IP, 
 	if err != nil || host == "" {
 		return net.IPv4zero, port, err
 	}
-	ips, err := m.lookupHost(ctx, host)
+	ips, err := a.lookupHost(ctx, host)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -85,11 +85,11 @@ func (m *Membership) resolveEndpoint(ctx context.Context, addr string) (net.IP, 
 }
 
 // lookupHost returns the addresses of a host, at least one.
-func (m *Membership) lookupHost(ctx context.Context, host string) ([]net.IP, error) {
+func (a *agent) lookupHost(ctx context.Context, host string) ([]net.IP, error) {
 	if ip := net.ParseIP(host); ip != nil {
 		return []net.IP{ip}, nil
 	}
-	ips, err := m.config.Resolve(ctx, host)
+	ips, err := a.config.Resolve(ctx, host)
 	if err == nil && len(ips) == 0 {
 		err = errors.New("no address")
 	}
