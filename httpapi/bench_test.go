@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/go-chi/chi/v5"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
@@ -51,10 +52,8 @@ func drive(b *testing.B, h http.Handler, method, target string, body []byte, hea
 	for i := 0; i+1 < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
 	}
-	ctx, cancel := context.WithCancel(context.Background()) // as net/http gives it
-	defer cancel()
-	c := &connection{Conn: acceptedConn(b)}
-	r = r.WithContext(context.WithValue(ctx, connectionKey{}, c))
+	var connections connectionSet
+	r = r.WithContext(connections.add(b.Context(), acceptedConn(b)))
 	w := &sinkWriter{h: http.Header{}}
 	b.ReportAllocs()
 	for b.Loop() {
@@ -62,9 +61,8 @@ func drive(b *testing.B, h http.Handler, method, target string, body []byte, hea
 		reader.Seek(0, io.SeekStart)
 		h.ServeHTTP(w, r)
 	}
-	if w.n == 0 || w.status >= 400 {
-		b.Fatalf("%d bytes were answered, with status %d", w.n, w.status)
-	}
+	require.Less(b, w.status, 400, "status")
+	require.NotZero(b, w.n, "response bytes")
 }
 
 // acceptedConn returns a connection of a port.
