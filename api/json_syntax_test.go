@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // syntaxSamples together use every rule of the grammar.
@@ -48,9 +50,9 @@ func TestJSONValueLength(t *testing.T) {
 		nested(MaxJSONDepth) + "]": 2 * MaxJSONDepth,
 		nested(MaxJSONDepth + 1):   0,
 	} {
-		if got, ok := JSONValueLength([]byte(text)); got != want || ok != (want > 0) {
-			t.Errorf("%.30q: got %d and %v, want %d", text, got, ok, want)
-		}
+		got, ok := JSONValueLength([]byte(text))
+		assert.Equal(t, want, got, "%.30q", text)
+		assert.Equal(t, want > 0, ok, "%.30q", text)
 	}
 }
 

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"slices"
@@ -68,8 +67,8 @@ func FuzzOperationStaysInItsFrame(f *testing.F) {
 		}
 		var got Operation
 		require.NoError(t, got.UnmarshalJSON(elements[0]), "%.80q", data)
-		if got.Key != "k" || got.TTL != "" || !bytes.Equal(got.Value.Data, data) {
-			t.Fatalf("%.80q arrives as %.80q", data, elements[0])
-		}
+		require.EqualValues(t, "k", got.Key, "%.80q", data)
+		require.Empty(t, got.TTL, "%.80q", data)
+		require.Equal(t, string(data), string(got.Value.Data))
 	})
 }

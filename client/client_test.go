@@ -70,9 +70,8 @@ func TestKeysArriveUnchanged(t *testing.T) {
 	var got string
 	c := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		rest, ok := strings.CutPrefix(r.URL.EscapedPath(), "/v1/kv/b/")
-		if !ok || strings.Contains(rest, "/") {
-			t.Errorf("path %q is not one segment after the bucket", r.URL.EscapedPath())
-		}
+		assert.True(t, ok, "got the path %q, want one below /v1/kv/b/", r.URL.EscapedPath())
+		assert.NotContains(t, rest, "/", "the key must be one segment")
 		var err error
 		got, err = url.PathUnescape(rest)
 		assert.NoError(t, err)
@@ -120,10 +119,11 @@ func TestRequestCarriesOptions(t *testing.T) {
 	assert.Equal(t, "\x00v", string(body))
 	assert.Equal(t, "tok", got.Header.Get("Rondo-Context"))
 	assert.Equal(t, "x/y", got.Header.Get("Content-Type"))
-	if w.Key != "k" || w.Context != "new" || w.Version != "v" || w.Receipt.Acked != 2 ||
-		!strings.HasPrefix(string(w.Raw), `{"bucket"`) {
-		t.Errorf("got %+v", w)
-	}
+	assert.EqualValues(t, "k", w.Key)
+	assert.Equal(t, "new", w.Context)
+	assert.Equal(t, "v", w.Version)
+	assert.Equal(t, 2, w.Receipt.Acked)
+	assert.Regexp(t, `^\{"bucket"`, string(w.Raw))
 	_, err = c.Put(t.Context(), "b", "k", nil)
 	require.NoError(t, err, "empty value")
 	assert.Zero(t, got.ContentLength, "empty value")
@@ -170,9 +170,13 @@ func TestProblems(t *testing.T) {
 		if !errors.As(err, &got) {
 			t.Fatalf("%d: got %v, want an *Error", test.status, err)
 		}
-		if got.Status != test.status || got.Code != test.code || got.Outcome != test.outcome ||
-			(got.RetryAfter == 2*time.Second) != (test.header == "2") {
-			t.Errorf("got %+v, want %+v", got, test)
+		assert.Equal(t, test.status, got.Status)
+		assert.Equal(t, test.code, got.Code, "status %d", test.status)
+		assert.Equal(t, test.outcome, got.Outcome, "status %d", test.status)
+		if test.header == "2" {
+			assert.Equal(t, 2*time.Second, got.RetryAfter, "status %d", test.status)
+		} else {
+			assert.NotEqual(t, 2*time.Second, got.RetryAfter, "status %d", test.status)
 		}
 		if strings.Contains(got.Error(), "<html>") {
 			t.Errorf("a page of a proxy is told as an error: %v", got)
@@ -208,10 +212,9 @@ func TestEmptyKey(t *testing.T) {
 		io.WriteString(w, `{"keys":["a"]}`)
 	})
 	var problem *Error
-	if got, err := c.Get(t.Context(), "b", ""); !errors.As(err, &problem) ||
-		problem.Code != api.CodeInvalidArgument {
-		t.Errorf("got %+v, %v", got, err)
-	}
+	_, err := c.Get(t.Context(), "b", "")
+	require.ErrorAs(t, err, &problem)
+	assert.Equal(t, api.CodeInvalidArgument, problem.Code)
 }
 
 // A request that one node cannot serve is retried on the next, provided that it cannot be applied
@@ -273,9 +276,11 @@ func TestFailover(t *testing.T) {
 		if !errors.As(err, &e) {
 			e = &Error{}
 		}
-		if (err == nil) != (test.code == "") || e.Code != test.code || e.Outcome != test.outcome {
-			t.Errorf("%s: got %v, want %q %s", name, err, test.code, test.outcome)
+		if test.code == "" {
+			assert.NoError(t, err, name)
 		}
+		assert.Equal(t, test.code, e.Code, "%s: %v", name, err)
+		assert.Equal(t, test.outcome, e.Outcome, "%s: %v", name, err)
 		for i := range calls {
 			if got, want := int(calls[i].Load()), test.calls[i]; got != want {
 				t.Errorf("%s: got %d calls of node %d, want %d", name, got, i, want)
@@ -302,9 +307,8 @@ func TestClientSticksToResponsiveNode(t *testing.T) {
 		_, err := c.Put(t.Context(), "b", "k", nil)
 		assert.NoError(t, err)
 	}
-	if got := c.rotation.order()[0]; got != 2 || answers != 2 {
-		t.Errorf("node %d is first after %d answers, want 2 and 2", got, answers)
-	}
+	assert.Equal(t, 2, c.rotation.order()[0], "the first node")
+	assert.Equal(t, 2, answers)
 }
 
 func TestNodeAddresses(t *testing.T) {
@@ -388,9 +392,7 @@ func TestGroupNeedsTheDelimiter(t *testing.T) {
 		io.WriteString(w, `{"keys":[{"key":"room421/1","context":"x","values":[]}]}`)
 	})
 	for object, err := range c.Group(t.Context(), "b", "room42", Range{}) {
-		if err == nil || !strings.Contains(err.Error(), `"room42" are not one group`) {
-			t.Errorf("got %+v, %v", object, err)
-		}
+		assert.ErrorContains(t, err, `"room42" are not one group`, "got %+v", object)
 	}
 }
 
@@ -418,10 +420,11 @@ func testNoConnectionMeansNotApplied(t *testing.T) {
 	defer cancel()
 	_, err = c.Prefer(0).Put(ctx, "b", "k", nil)
 	var e *Error
-	if !errors.As(err, &e) || e.Code != CodeUnreachable || e.Outcome != api.NotApplied ||
-		!errors.Is(err, reason) || !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("got %v", err)
-	}
+	require.ErrorAs(t, err, &e)
+	assert.Equal(t, CodeUnreachable, e.Code)
+	assert.Equal(t, api.NotApplied, e.Outcome)
+	assert.ErrorIs(t, err, reason)
+	assert.ErrorIs(t, err, context.DeadlineExceeded)
 }
 
 // A request that expects no response body succeeds on its status alone, so a proxy's redirect must

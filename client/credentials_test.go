@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -59,9 +60,9 @@ func TestRedirectsGetNoCredentials(t *testing.T) {
 	defer other.Close()
 	for _, status := range []int{301, 302, 303, 307, 308} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if user, password, ok := r.BasicAuth(); !ok || user != "alice" || password != "p:w" {
-				t.Errorf("the node got %q", r.Header["Authorization"])
-			}
+			user, password, _ := r.BasicAuth()
+			assert.Equal(t, "alice", user)
+			assert.Equal(t, "p:w", password)
 			w.Header().Set("Location", other.URL)
 			w.WriteHeader(status)
 		}))
@@ -108,9 +109,11 @@ func TestEncryptionErrors(t *testing.T) {
 		c, err := New(Config{Nodes: []string{test.node}, TLS: test.tls})
 		require.NoError(t, err)
 		_, err = c.Put(t.Context(), "b", "k", nil)
-		if (err == nil) != (test.want == "") || err != nil && (IsTemporary(err) ||
-			!strings.Contains(err.Error(), test.want)) {
-			t.Errorf("%s: %v, want %q", test.node, err, test.want)
+		if test.want == "" {
+			assert.NoError(t, err, test.node)
+		} else {
+			assert.ErrorContains(t, err, test.want, test.node)
+			assert.False(t, IsTemporary(err), "%s: got %v, want a permanent error", test.node, err)
 		}
 		c.Close()
 	}

@@ -173,9 +173,10 @@ func TestFailoverRule(t *testing.T) {
 				defer cancel()
 				began := time.Now()
 				err := test.call(ctx, c)
-				if (err == nil) != (test.outcome == "") || outcomeOf(err) != test.outcome {
-					t.Errorf("got %v, want outcome %q", err, test.outcome)
+				if test.outcome == "" {
+					assert.NoError(t, err)
 				}
+				assert.Equal(t, test.outcome, outcomeOf(err), "error: %v", err)
 				if took := time.Since(began); took != test.took {
 					t.Errorf("took %v, want %v", took, test.took)
 				}

@@ -75,20 +75,24 @@ func TestIdempotentWriteRetries(t *testing.T) {
 			if !errors.As(err, &e) {
 				e = &Error{}
 			}
-			if (err == nil) != (test.code == "") || e.Code != test.code ||
-				e.Outcome != test.outcome {
-				t.Errorf("got %v, want %q %s", err, test.code, test.outcome)
+			if test.code == "" {
+				assert.NoError(t, err)
 			}
+			assert.Equal(t, test.code, e.Code, "error: %v", err)
+			assert.Equal(t, test.outcome, e.Outcome, "error: %v", err)
 			if e.Outcome == api.Unknown && strings.Contains(string(e.Raw), "not_applied") {
 				t.Errorf("the document is only about the last try: %s", e.Raw)
 			}
 			mu.Lock()
 			defer mu.Unlock()
 			named := test.options != Options{}
-			if tries := len(test.statuses); named && len(names) != tries ||
-				(names[0] != "") != named || len(slices.Compact(names)) != 1 {
-				t.Errorf("got %q, want one name", names)
+			if named {
+				require.Len(t, names, len(test.statuses), "idempotency keys")
+				assert.NotEmpty(t, names[0], "idempotency keys")
+			} else {
+				assert.Empty(t, names[0], "idempotency keys")
 			}
+			assert.Len(t, slices.Compact(names), 1, "all attempts must use the same key")
 		})
 	}
 }
@@ -152,9 +156,9 @@ func TestOutcomeUnknownAfterNodeDies(t *testing.T) {
 		assert.Equal(t, CodeNoAnswer, e.Code)
 		began := time.Now()
 		_, err = c.With(Options{Once: true}).Put(t.Context(), "b", "k", nil)
-		if !errors.As(err, &e) || e.Outcome != api.NotApplied || time.Since(began) > 0 {
-			t.Errorf("with nobody there from the beginning: %v after %v", err, time.Since(began))
-		}
+		require.ErrorAs(t, err, &e, "no node was ever reachable")
+		assert.Equal(t, api.NotApplied, e.Outcome, "no node was ever reachable")
+		assert.Zero(t, time.Since(began), "no node was ever reachable")
 	})
 }
 
@@ -200,11 +204,12 @@ func TestIdempotencyKeysIncreasePerSender(t *testing.T) {
 				sender := taken.name
 				parts := form.FindStringSubmatch(name)
 				mu.Lock()
-				if parts == nil || parts[1] != sender || busy[sender] ||
-					strings.Compare(parts[2], last[sender]) <= 0 {
-					t.Errorf("%s after %s, busy: %t", name, last[sender], busy[sender])
-				} else {
-					busy[sender], last[sender] = true, parts[2]
+				if assert.NotNil(t, parts, "%q must match %s", name, form) {
+					assert.Equal(t, sender, parts[1])
+					assert.False(t, busy[sender], "sender %s is in use twice", sender)
+					assert.Greater(t, parts[2], last[sender])
+					busy[sender] = true
+					last[sender] = parts[2]
 				}
 				mu.Unlock()
 				mu.Lock()
@@ -291,9 +296,9 @@ func TestSenderIsRetiredWhenTheClockIsSetBack(t *testing.T) {
 		pool.nextIdempotencyKey(s)
 		before := s.name
 		pool.offset = 0
-		if key := pool.nextIdempotencyKey(s); s.name == before || timeOfKey(key).After(time.Now()) {
-			t.Errorf("got %s after sender %s", key, before)
-		}
+		key := pool.nextIdempotencyKey(s)
+		assert.NotEqual(t, before, s.name)
+		assert.LessOrEqual(t, timeOfKey(key), time.Now())
 	})
 }
 
@@ -301,8 +306,9 @@ func TestResultExpired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cluster(t, respond(200, `{"context":"7","replayed":true,"result_expired":true}`))
 		object, err := c.With(Options{Once: true, ReturnValue: true}).Patch(t.Context(), "b", "k", nil)
-		if !errors.Is(err, ErrResultExpired) || IsTemporary(err) || object == nil || object.Context != "7" {
-			t.Errorf("got %+v, %v", object, err)
-		}
+		assert.ErrorIs(t, err, ErrResultExpired)
+		assert.False(t, IsTemporary(err), "got %v, want a permanent error", err)
+		require.NotNil(t, object)
+		assert.Equal(t, "7", object.Context)
 	})
 }

@@ -133,9 +133,8 @@ func TestLock(t *testing.T) {
 					return
 				}
 				holders++
-				if holders != 1 || lock.Token <= last {
-					t.Errorf("%d have the lock, token %d after %d", holders, lock.Token, last)
-				}
+				assert.Equal(t, 1, holders, "holders of the lock")
+				assert.Greater(t, lock.Token, last)
 				last = lock.Token
 				time.Sleep(5 * time.Minute)
 				assert.NoError(t, lock.Context().Err(), "after five minutes")

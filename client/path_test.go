@@ -1,10 +1,12 @@
 package client
 
 import (
-	"errors"
 	"net/http"
 	"net/url"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 )
@@ -25,9 +27,9 @@ func TestAmbiguousNamesAreNotSent(t *testing.T) {
 			{Path: "/v1/watch/" + escaped, Each: func([]byte) error { return nil }},
 		} {
 			err := c.Do(t.Context(), r, nil)
-			if e, ok := errors.AsType[*Error](err); !ok || e.Code != api.CodeInvalidArgument {
-				t.Errorf("%s: got %v, want %s", r.Path, err, api.CodeInvalidArgument)
-			}
+			var e *Error
+			require.ErrorAs(t, err, &e, r.Path)
+			assert.Equal(t, api.CodeInvalidArgument, e.Code, r.Path)
 		}
 	}
 }

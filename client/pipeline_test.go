@@ -109,9 +109,8 @@ func readTimes(t *testing.T, c *Client, times int) {
 func (n *pipelinedNode) wantCalls(t *testing.T, pipelined uint64, ordinary int64) {
 	t.Helper()
 	synctest.Wait()
-	if n.pipelines.Served() != pipelined || n.ordinary.Load() != ordinary {
-		t.Errorf("%d pipelined and %d ordinary requests, want %d and %d", n.pipelines.Served(), n.ordinary.Load(), pipelined, ordinary)
-	}
+	assert.Equal(t, pipelined, n.pipelines.Served(), "pipelined requests")
+	assert.Equal(t, ordinary, n.ordinary.Load(), "ordinary requests")
 }
 
 func TestPipelinedCallsKeepTheirDeadlines(t *testing.T) {
@@ -170,9 +169,10 @@ func TestBrokenPipeline(t *testing.T) {
 				hang(w, r)
 			})
 			err := c.call(t.Context(), client)
-			if outcomeOf(err) != c.outcome || (err == nil) != (c.outcome == "") {
-				t.Errorf("%s: %v", c.name, err)
+			if c.outcome == "" {
+				assert.NoError(t, err, c.name)
 			}
+			assert.Equal(t, c.outcome, outcomeOf(err), "%s: %v", c.name, err)
 			first.wantCalls(t, 1, c.repeated)
 			second.wantCalls(t, c.moved, 0)
 		})

@@ -60,9 +60,8 @@ func TestRegionIsPreferred(t *testing.T) {
 			began := time.Now()
 			require.NoError(t, get(t.Context(), c), what)
 			inEU := eu1.served.Load()+eu2.served.Load() > before
-			if took := time.Since(began); inEU != (region == "eu") || took > 0 {
-				t.Errorf("%s: served in eu: %t after %v, want %s at once", what, inEU, took, region)
-			}
+			assert.Equal(t, region == "eu", inEU, "%s: whether eu served the request", what)
+			assert.Zero(t, time.Since(began), what)
 			synctest.Wait()
 		}
 		// notice lets the client find out what has changed.

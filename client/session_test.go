@@ -164,9 +164,13 @@ func TestUpdate(t *testing.T) {
 			}
 			return out, nil
 		})
-		if (err != nil) != test.fails || written != test.merged || context != test.context {
-			t.Errorf("%s: got %v, wrote %q with %q", name, err, written, context)
+		if test.fails {
+			assert.Error(t, err, name)
+		} else {
+			assert.NoError(t, err, name)
 		}
+		assert.Equal(t, test.merged, written, name)
+		assert.Equal(t, test.context, context, name)
 	}
 	want := errors.New("cannot be merged")
 	c := serve(t, func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, found) })

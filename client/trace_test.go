@@ -36,10 +36,9 @@ func TestTraceparent(t *testing.T) {
 			assert.Contains(t, err.Error(), traceID, "pipelined %v", isPipelined)
 
 			err = put(WithTraceparent(traced, "not\nvalid"), c)
-			failure, ok = errors.AsType[*Error](err)
-			if !ok || failure.Status != http.StatusBadRequest || failure.TraceID != "" {
-				t.Errorf("pipelined %v, with an invalid value: got %v", isPipelined, err)
-			}
+			require.ErrorAs(t, err, &failure, "pipelined %v", isPipelined)
+			assert.Equal(t, http.StatusBadRequest, failure.Status, "pipelined %v", isPipelined)
+			assert.Empty(t, failure.TraceID, "pipelined %v", isPipelined)
 			if ordinary := node.ordinary.Load(); (ordinary == 0) != isPipelined {
 				t.Errorf("pipelined %v: %d ordinary requests", isPipelined, ordinary)
 			}

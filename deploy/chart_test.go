@@ -166,9 +166,8 @@ func TestChartConfiguresTheProgram(t *testing.T) {
 		}
 	}
 
-	if runQuietly([]string{"RONDO_CAHCE=1GiB"}, "config", "print") == nil || runQuietly(nil, "backup", "--kep=7d", "--help") == nil {
-		t.Error("this test does not notice an unknown variable or flag")
-	}
+	assert.Error(t, runQuietly([]string{"RONDO_CAHCE=1GiB"}, "config", "print"), "this test must notice an unknown variable")
+	assert.Error(t, runQuietly(nil, "backup", "--kep=7d", "--help"), "this test must notice an unknown flag")
 }
 
 // The chart's alerts pass the tests of the plain ones, with the labels that its PodMonitor adds. The

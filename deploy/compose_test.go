@@ -22,10 +22,11 @@ func (p *project) put(t *testing.T, container, key, value string) {
 	if err == nil {
 		err = json.Unmarshal([]byte(body), &answer)
 	}
-	if r := answer.Receipt; err != nil || status != http.StatusOK || r.N != 3 || r.Acked < 2 ||
-		r.Durable < 2 {
-		t.Fatalf("put %s: got %d %s %v, want 200 with 2 of 3 replicas synced", key, status, body, err)
-	}
+	require.NoError(t, err, "put %s: %s", key, body)
+	require.Equal(t, http.StatusOK, status, "put %s: %s", key, body)
+	require.Equal(t, 3, answer.Receipt.N, "put %s: %s", key, body)
+	require.GreaterOrEqual(t, answer.Receipt.Acked, 2, "put %s: %s", key, body)
+	require.GreaterOrEqual(t, answer.Receipt.Durable, 2, "put %s: %s", key, body)
 }
 
 // get reads through a container's API, from a quorum.

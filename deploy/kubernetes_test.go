@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
@@ -241,9 +242,9 @@ func TestKubernetes(t *testing.T) {
 		p.waitStatus(t, i, "/readyz", http.StatusOK)
 	}
 
-	if status, body, err := request(http.MethodPut, fmt.Sprintf("http://127.0.0.1:%d/v1/kv/b/k", p.ports[0]), "v"); err != nil || status != http.StatusBadRequest {
-		t.Errorf("a write without HTTPS: got %d %s %v, want 400", status, body, err)
-	}
+	status, body, err := request(http.MethodPut, fmt.Sprintf("http://127.0.0.1:%d/v1/kv/b/k", p.ports[0]), "v")
+	require.NoError(t, err)
+	assert.Equal(t, http.StatusBadRequest, status, "a write without HTTPS: %s", body)
 
 	load := newLoad(t, p.nodes)
 
@@ -319,9 +320,8 @@ func TestChartWithCertificateAndBackup(t *testing.T) {
 		require.NoError(t, err)
 		defer response.Body.Close()
 		body, err := io.ReadAll(response.Body)
-		if err != nil || response.StatusCode != http.StatusOK {
-			t.Fatalf("GET %s: %s %s %v", path, response.Status, body, err)
-		}
+		require.NoError(t, err, "GET %s", path)
+		require.Equal(t, http.StatusOK, response.StatusCode, "GET %s: %s", path, body)
 		return string(body)
 	}
 	password := p.rondo(t, "user", "add", "shop", "--write", "carts")

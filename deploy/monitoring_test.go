@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -44,10 +45,8 @@ func TestMonitoringNamesWhatExists(t *testing.T) {
 		}
 	}
 	var board struct{ Panels []struct{ Title string } }
-	if err := json.Unmarshal([]byte(read(t, dashboard)), &board); err != nil ||
-		len(board.Panels) < 10 {
-		t.Errorf("the dashboard has %d panels, %v", len(board.Panels), err)
-	}
+	require.NoError(t, json.Unmarshal([]byte(read(t, dashboard)), &board))
+	assert.GreaterOrEqual(t, len(board.Panels), 10, "panels of the dashboard")
 }
 
 // Every alert links to its own section of the runbook, and the runbook has no other alerts.

@@ -122,9 +122,8 @@ func leaveCommands(t *testing.T) string {
 	_, section, _ := strings.Cut(read(t, guides+"docker-compose.md"), "\n## Scale down\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	blocks := regexp.MustCompile("(?ms)^```sh\n(.*?)^```$").FindAllStringSubmatch(section, -1)
-	if len(blocks) != 1 || !strings.Contains(blocks[0][1], "leave") {
-		t.Fatalf(`the section "Scale down" has %d command blocks, want one with "rondo leave": %q`, len(blocks), blocks)
-	}
+	require.Len(t, blocks, 1, `command blocks of the section "Scale down"`)
+	require.Contains(t, blocks[0][1], "leave", `command blocks of the section "Scale down"`)
 	return blocks[0][1]
 }
 
@@ -190,9 +189,8 @@ func TestComposeScaleChanges(t *testing.T) {
 	number := p.run(t, "docker", "inspect", "-f", `{{index .Config.Labels "com.docker.compose.container-number"}}`, last)
 	p.shell(t, strings.ReplaceAll(leaveCommands(t), "--index=2", "--index="+number))
 	four := slices.Concat(three, p.containers(t, "rondo"))
-	if len(four) != 4 || slices.Contains(four, last) {
-		t.Fatalf("%v run, want all of %v but %s", four, five, last)
-	}
+	require.Len(t, four, 4, "running containers, of %v", five)
+	require.NotContains(t, four, last, "running containers, of %v", five)
 	settled(t, p.nodes(t, four))
 	last = four[len(four)-1]
 	p.run(t, "docker", "exec", last, "/rondo", "leave")

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -118,8 +119,8 @@ func TestEveryRouteForEveryUser(t *testing.T) {
 		return w.Code, w.Body.String(), w.Header()
 	}
 	for _, to := range s.routes() {
-		if to.permission != public && enough[to.permission] == "" && to.permission != anyUser {
-			t.Fatalf("%s %s: the test does not know need %d", to.method, to.pattern, to.permission)
+		if to.permission != public && to.permission != anyUser {
+			require.NotEmpty(t, enough[to.permission], "%s %s: the test does not know permission %d", to.method, to.pattern, to.permission)
 		}
 		for kind, c := range credentials {
 			u := &auth.User{}
@@ -151,16 +152,21 @@ func TestEveryRouteForEveryUser(t *testing.T) {
 			f.objects = map[ring.Key]vclock.Object{}
 			got, body, header := ask(to, kind, want != 0)
 			refused := got == http.StatusUnauthorized || got == http.StatusForbidden
-			if refused != (want != 0) || refused && got != want {
-				t.Errorf("%s %s, %s: got %d %s, want %d", to.method, to.pattern, kind, got, body, want)
+			what := fmt.Sprintf("%s %s, %s: %d %s", to.method, to.pattern, kind, got, body)
+			assert.Equal(t, want != 0, refused, "whether it is refused: %s", what)
+			if refused {
+				assert.Equal(t, want, got, what)
 			}
 			if !refused {
 				continue
 			}
 			var p api.Problem
-			if err := json.Unmarshal([]byte(body), &p); err != nil || p.Status != got ||
-				(header.Get("WWW-Authenticate") != "") != (got == http.StatusUnauthorized) {
-				t.Errorf("%s %s, %s: %v %s", to.method, to.pattern, kind, header, body)
+			require.NoError(t, json.Unmarshal([]byte(body), &p), what)
+			assert.Equal(t, got, p.Status, what)
+			if got == http.StatusUnauthorized {
+				assert.NotEmpty(t, header.Get("WWW-Authenticate"), what)
+			} else {
+				assert.Empty(t, header.Get("WWW-Authenticate"), what)
 			}
 			f.objects = map[ring.Key]vclock.Object{ring.NewKey("b", "k"): oneValue("v")}
 			if _, again, _ := ask(to, kind, true); again != body {
@@ -236,9 +242,10 @@ func TestGrantsFilterKeys(t *testing.T) {
 			r.Header.Set("Authorization", "Bearer "+c.password)
 		}
 		resp, body := send(t, r)
-		if resp.StatusCode != c.status || !strings.Contains(body, c.has) ||
-			c.lacks != "" && strings.Contains(body, c.lacks) {
-			t.Errorf("%s: got %d %s", c.request, resp.StatusCode, body)
+		assert.Equal(t, c.status, resp.StatusCode, "%s: %s", c.request, body)
+		assert.Contains(t, body, c.has, c.request)
+		if c.lacks != "" {
+			assert.NotContains(t, body, c.lacks, c.request)
 		}
 	}
 	if _, written := f.objects[ring.NewKey("orders", "us/2")]; written {
@@ -316,8 +323,9 @@ func TestProfiles(t *testing.T) {
 	} {
 		url, _ := serve(t, newReplica(t), func(c *Config) { c.Anonymous = anonymous })
 		resp, body := fetch(t, "GET", url+"/debug/pprof/heap", "")
-		if resp.StatusCode != want || want == 200 && len(body) == 0 {
-			t.Errorf("without a password, and right %v: got %d, want %d", anonymous, resp.StatusCode, want)
+		assert.Equal(t, want, resp.StatusCode, "anonymous right %v", anonymous)
+		if want == 200 {
+			assert.NotEmpty(t, body, "anonymous right %v", anonymous)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -101,10 +102,8 @@ user=admin action="GET /v1/node" bucket="" key="" outcome=ok`,
 		got := log.String()
 		for line := range strings.Lines(want) {
 			user, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
-			if !strings.Contains(got, "msg=audit "+user+" address=127.0.0.1:") ||
-				!strings.Contains(got, " "+rest+"\n") {
-				t.Errorf("setting %d: the log lacks %s:\n%s", audit, line, got)
-			}
+			assert.Contains(t, got, "msg=audit "+user+" address=127.0.0.1:", "setting %d", audit)
+			assert.Contains(t, got, " "+rest+"\n", "setting %d", audit)
 		}
 		lines := map[AuditLevel]int{AuditNone: 0, AuditChanges: 9, AuditWrites: 11, AuditAll: 14}[audit]
 		if n := strings.Count(got, "msg=audit"); n != lines {
@@ -216,9 +215,8 @@ func TestSlowRequests(t *testing.T) {
 			allowed++
 		}
 	}
-	if allowed != maxSlowLogsPerSecond || !rate.allow(1_800_000_001, maxSlowLogsPerSecond) {
-		t.Errorf("%d lines in a second, want %d", allowed, maxSlowLogsPerSecond)
-	}
+	assert.Equal(t, maxSlowLogsPerSecond, allowed, "lines in one second")
+	assert.True(t, rate.allow(1_800_000_001, maxSlowLogsPerSecond), "the next second must allow a line")
 }
 
 // Floods of denials and changes are rate-limited, and crowd out neither the records of other users
@@ -319,9 +317,8 @@ func TestAuditOfPasswordHashes(t *testing.T) {
 		p.status(rawRequest("secret", "GET /v1/users?hashes=true", ""))
 	})
 	got := log.String()
-	if strings.Count(got, "msg=audit") != 1 || !strings.Contains(got, `action="GET /v1/users?hashes=true"`) {
-		t.Errorf("the log has:\n%s", got)
-	}
+	assert.Equal(t, 1, strings.Count(got, "msg=audit"), got)
+	assert.Contains(t, got, `action="GET /v1/users?hashes=true"`)
 }
 
 func TestAuditOfAbortedRequest(t *testing.T) {

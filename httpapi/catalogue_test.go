@@ -111,17 +111,15 @@ func TestTenTimesTheCapacity(t *testing.T) {
 			}
 			group.Wait()
 			capacity := int64(slots * duration / work)
-			if ok.Load() < capacity*8/10 || refused.Load() < ok.Load() {
-				t.Errorf("%d answered of %d possible, %d refused", ok.Load(), capacity, refused.Load())
-			}
-			if most.Load() > slots || applied.Load() != ok.Load() {
-				t.Errorf("%d at once, %d applied of %d answered", most.Load(), applied.Load(), ok.Load())
-			}
+			assert.GreaterOrEqual(t, ok.Load(), capacity*8/10, "successful requests")
+			assert.GreaterOrEqual(t, refused.Load(), ok.Load(), "refused requests")
+			assert.LessOrEqual(t, most.Load(), int64(slots), "concurrent requests")
+			assert.Equal(t, ok.Load(), applied.Load(), "applied writes")
 			for range slots {
 				group.Go(func() {
-					if resp, body, err := p.ask("PUT", "/v1/kv/b/k", "1"); err != nil ||
-						resp.StatusCode != 200 {
-						t.Errorf("right after the flood: %v %s", err, body)
+					resp, body, err := p.ask("PUT", "/v1/kv/b/k", "1")
+					if assert.NoError(t, err, "right after the flood") {
+						assert.Equal(t, 200, resp.StatusCode, "right after the flood: %s", body)
 					}
 				})
 			}
@@ -156,10 +154,9 @@ func TestSlowClients(t *testing.T) {
 	f := newReplica(t)
 	inBubble(t, f, nil, func(t *testing.T, p *pipes, s *Server) {
 		large := strings.Repeat("x", 1<<20)
-		if resp, body, err := p.ask("PUT", "/v1/kv/b/large", large); err != nil ||
-			resp.StatusCode != 200 {
-			t.Fatal(err, body)
-		}
+		resp, body, err := p.ask("PUT", "/v1/kv/b/large", large)
+		require.NoError(t, err)
+		require.Equal(t, 200, resp.StatusCode, body)
 		var group sync.WaitGroup
 		for name, c := range map[string]struct {
 			text, filler string
@@ -181,9 +178,9 @@ func TestSlowClients(t *testing.T) {
 				at, said := trickle(p.Dial(), c.text, c.filler, time.Second)
 				assert.LessOrEqual(t, at, c.limit, name)
 				assert.GreaterOrEqual(t, at, 4*time.Second, name)
-				if !strings.Contains(said, c.says) ||
-					c.says == "" && said != "" && !strings.HasPrefix(said, "HTTP/1.1 4") {
-					t.Errorf("%s: got %q", name, said)
+				assert.Contains(t, said, c.says, name)
+				if c.says == "" && said != "" {
+					assert.Regexp(t, `^HTTP/1\.1 4`, said, name)
 				}
 			})
 		}
@@ -197,21 +194,19 @@ func TestSlowClients(t *testing.T) {
 			}
 		})
 		for range 20 { // meanwhile
-			if resp, body, err := p.ask("PUT", "/v1/kv/b/k", "1"); err != nil ||
-				resp.StatusCode != 200 {
-				t.Error(err, body)
+			resp, body, err := p.ask("PUT", "/v1/kv/b/k", "1")
+			if assert.NoError(t, err) {
+				assert.Equal(t, 200, resp.StatusCode, body)
 			}
 			time.Sleep(time.Second)
 		}
 		group.Wait()
-		if resp, body, err := p.ask("GET", "/v1/kv/b/slow", ""); err != nil ||
-			resp.StatusCode != 404 {
-			t.Errorf("half a body was written: %v %s", err, body)
-		}
+		resp, body, err = p.ask("GET", "/v1/kv/b/slow", "")
+		require.NoError(t, err)
+		assert.Equal(t, 404, resp.StatusCode, "half a body was written: %s", body)
 		synctest.Wait()
-		if conns, bytes := s.port.OpenConnections(), s.config.Memory.Used(); conns != 0 || bytes != 0 {
-			t.Errorf("%d connections and %d bytes of bodies are left", conns, bytes)
-		}
+		assert.Zero(t, s.port.OpenConnections(), "open connections")
+		assert.Zero(t, s.config.Memory.Used(), "bytes held for bodies")
 	})
 }
 
@@ -229,8 +224,9 @@ func TestSilentClientsHoldEveryConnection(t *testing.T) {
 				t.Errorf("%d connections are open, the limit is 50", n)
 			}
 			began := time.Now()
-			if resp, body, err := p.ask("GET", "/livez", ""); err != nil || resp.StatusCode != 200 {
-				t.Error(err, body)
+			resp, body, err := p.ask("GET", "/livez", "")
+			if assert.NoError(t, err) {
+				assert.Equal(t, 200, resp.StatusCode, body)
 			}
 			if took := time.Since(began); took > 0 {
 				t.Errorf("answered after %v", took)
@@ -264,16 +260,14 @@ func TestBodyWithoutEnd(t *testing.T) {
 			require.Equal(t, 413, resp.StatusCode)
 			c.Close()
 			synctest.Wait()
-			if sent.Load() > 16<<20 || most.Load() > call.BodyCopies*(1<<20+1) {
-				t.Errorf("%d bytes were taken in, %d were held", sent.Load(), most.Load())
-			}
+			assert.LessOrEqual(t, sent.Load(), int64(16<<20), "bytes received")
+			assert.LessOrEqual(t, most.Load(), int64(call.BodyCopies*(1<<20+1)), "bytes held")
 			if n := s.config.Memory.Used(); n != 0 {
 				t.Errorf("%d bytes are still counted", n)
 			}
-			if resp, body, err := p.ask("GET", "/v1/kv/b/endless", ""); err != nil ||
-				resp.StatusCode != 404 {
-				t.Errorf("it was written: %v %s", err, body)
-			}
+			resp, body, err := p.ask("GET", "/v1/kv/b/endless", "")
+			require.NoError(t, err)
+			assert.Equal(t, 404, resp.StatusCode, "the value was written: %s", body)
 		})
 }
 
@@ -325,10 +319,8 @@ func TestFramingIsNotConfused(t *testing.T) {
 		if err != nil {
 			t.Errorf("%s: %v after %q", name, err, said)
 		}
-		if got := string(said); strings.Count(got, "HTTP/1.1 ") != 1 ||
-			!strings.HasPrefix(got, "HTTP/1.1"+c.status) {
-			t.Errorf("%s: got %q, want one answer, %s", name, got, c.status)
-		}
+		assert.Equal(t, 1, strings.Count(string(said), "HTTP/1.1 "), "%s: responses in %q", name, said)
+		assert.Regexp(t, `^HTTP/1\.1`+c.status, string(said), name)
 		if resp, body := fetch(t, "GET", url+"/v1/kv/b/smuggled", ""); resp.StatusCode != 404 {
 			t.Errorf("%s: the inner request was executed: %s", name, body)
 		}
@@ -341,13 +333,12 @@ func TestFramingIsNotConfused(t *testing.T) {
 	conn.SetDeadline(time.Now().Add(10 * time.Second))
 	io.WriteString(conn, "PUT /v1/kv/b/both HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n"+chunked+
 		"\r\n5\r\nwhole\r\n0\r\n\r\n")
-	if resp, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil ||
-		resp.StatusCode != 200 && resp.StatusCode != 400 {
-		t.Error(resp, err)
-	} else if resp.StatusCode == 200 {
-		if _, got := fetch(t, "GET", url+"/v1/kv/b/both?raw=true", ""); got != "whole" {
-			t.Errorf("got %q", got)
-		}
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	require.NoError(t, err)
+	assert.Contains(t, []int{200, 400}, resp.StatusCode)
+	if resp.StatusCode == 200 {
+		_, got := fetch(t, "GET", url+"/v1/kv/b/both?raw=true", "")
+		assert.Equal(t, "whole", got)
 	}
 }
 
@@ -379,10 +370,9 @@ func TestOddRequests(t *testing.T) {
 		io.WriteString(conn, c.wire)
 		said, err := io.ReadAll(conn)
 		conn.Close()
-		if _, status, _ := strings.Cut(string(said), " "); err != nil ||
-			!strings.HasPrefix(status, c.status) {
-			t.Errorf("%s: got %q, %v, want %s", name, said, err, c.status)
-		}
+		assert.NoError(t, err, name)
+		_, status, _ := strings.Cut(string(said), " ")
+		assert.Regexp(t, "^"+c.status, status, name)
 	}
 	for key, want := range map[string]int{"expect": 404, "lower": 404, "k": 200} {
 		if resp, body := fetch(t, "GET", url+"/v1/kv/b/"+key, ""); resp.StatusCode != want {

@@ -75,9 +75,8 @@ func TestCORS(t *testing.T) {
 			if got := header.Get("Access-Control-Allow-Origin"); got != wantOrigin {
 				t.Errorf("%s: the allowed origin is %q, want %q", c.name, got, wantOrigin)
 			}
-			if !slices.Contains(header["Vary"], "Origin") || header.Get("Access-Control-Allow-Credentials") != "" {
-				t.Errorf("%s: got %v", c.name, header)
-			}
+			assert.Contains(t, header["Vary"], "Origin", c.name)
+			assert.Empty(t, header.Get("Access-Control-Allow-Credentials"), c.name)
 		}
 
 		// With credentials, any host name is accepted. So it must be in the preflight, which has none.
@@ -112,8 +111,10 @@ func TestCheckCORSOrigin(t *testing.T) {
 		"https://app.example.com:443":   "use " + appOrigin,
 	} {
 		err := CheckCORSOrigin(origin)
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: got %v, want %q", origin, err, want)
+		if want == "" {
+			assert.NoError(t, err, origin)
+		} else {
+			assert.ErrorContains(t, err, want, origin)
 		}
 	}
 }

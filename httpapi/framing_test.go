@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -65,15 +66,14 @@ func TestEventStreamSurvivesTemporaryErrors(t *testing.T) {
 	req.Header.Set("Accept", call.TypeEventStream[0])
 	req.Close = true
 	resp, body := send(t, req)
-	if resp.StatusCode != 200 || resp.Header.Get("Content-Type") != call.TypeEventStream[0] {
-		t.Fatalf("%s: got %d %s", path, resp.StatusCode, body)
-	}
+	require.Equal(t, 200, resp.StatusCode, "%s: %s", path, body)
+	require.Equal(t, call.TypeEventStream[0], resp.Header.Get("Content-Type"), path)
 	data, _ := strings.CutPrefix(body, "retry: 2000\nevent: problem\ndata: ")
 	var p api.Problem
 	err := json.Unmarshal([]byte(data), &p)
-	if err != nil || p.Code != api.CodeOverloaded || !strings.HasSuffix(data, "}\n\n") {
-		t.Errorf("%s: got %q", path, body)
-	}
+	require.NoError(t, err, "%s: %q", path, body)
+	assert.Equal(t, api.CodeOverloaded, p.Code, path)
+	assert.Regexp(t, `}\n\n$`, data, path)
 	if got := openWatch(t, url+"/v1/watch/b", call.TypeNDJSON[0]).StatusCode; got != 503 {
 		t.Errorf("NDJSON: got %d, want 503", got)
 	}

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cluster/auth"
@@ -116,9 +117,9 @@ func TestHeaderBudget(t *testing.T) {
 					go attack(conns.add(p.Dial()))
 					synctest.Wait()
 				}
-				if kept := s.port.OpenConnections() - len(legitimate); kept < 1 || kept > maxKept {
-					t.Errorf("the attackers keep %d connections, want 1 to %d", kept, maxKept)
-				}
+				kept := s.port.OpenConnections() - len(legitimate)
+				assert.Positive(t, kept, "connections of the attackers")
+				assert.LessOrEqual(t, kept, maxKept, "connections of the attackers")
 
 				legitimate["later probe"] = conns.add(p.hold(rawRequest("", "GET /livez", "")))
 				legitimate["later large request"] = conns.add(p.hold(largeRequest))

@@ -87,9 +87,11 @@ func TestBothOnOnePort(t *testing.T) {
 			{"PUT /v1/kv/b/k HTTP/1.1\r\nHost: x\r\nContent-Length: 40000000\r\n\r\n" + strings.Repeat("x", 4e7), "413", ""},
 		} {
 			resp, body := say(t, c, request.sent)
-			if !strings.HasPrefix(resp.Status, request.status) || resp.Proto != "HTTP/1.1" ||
-				request.answer != "" && body != request.answer {
-				t.Errorf("%s, %.20q: got %s %.100q", scheme, request.sent, resp.Status, body)
+			what := fmt.Sprintf("%s, %.20q", scheme, request.sent)
+			assert.Regexp(t, "^"+request.status, resp.Status, what)
+			assert.Equal(t, "HTTP/1.1", resp.Proto, what)
+			if request.answer != "" {
+				assert.Equal(t, request.answer, body, what)
 			}
 		}
 		c.Close()
@@ -195,9 +197,8 @@ func TestLongHandshakes(t *testing.T) {
 			}
 		}
 		io.Copy(io.Discard, c)
-		if took := time.Since(began); sent > 32<<10 || took >= port.HeaderTimeout {
-			t.Errorf("the connection ended after %v and %d bytes", took, sent)
-		}
+		assert.Less(t, time.Since(began), port.HeaderTimeout, "time until the connection ended")
+		assert.LessOrEqual(t, sent, 32<<10, "bytes until the connection ended")
 	})
 }
 
@@ -244,9 +245,8 @@ func TestShutdownOfHTTPS(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	say(t, c, "GET /livez HTTP/1.1\r\nHost: x\r\n\r\n")
-	if err := s.Shutdown(t.Context()); err != nil || s.port.OpenConnections() != 0 {
-		t.Errorf("%v, %d connections are left", err, s.port.OpenConnections())
-	}
+	assert.NoError(t, s.Shutdown(t.Context()))
+	assert.Zero(t, s.port.OpenConnections(), "open connections")
 	if _, err := c.Read(make([]byte, 1)); err != io.EOF {
 		t.Errorf("the client sees %v", err)
 	}
@@ -325,9 +325,9 @@ func TestHTTPSOnly(t *testing.T) {
 					resp.Body.Close()
 					want := only && far && scheme == "http" && !strings.HasSuffix(path, "z")
 					refused := bytes.Contains(b, []byte("use https://"))
-					if refused != want || refused != (resp.StatusCode == 400) {
-						t.Errorf("%s%s, another machine: %v, HTTPS only: %v: got %s %s", scheme, path, far, only, resp.Status, b)
-					}
+					what := fmt.Sprintf("refusal of %s%s, another machine: %v, HTTPS only: %v: %s %s", scheme, path, far, only, resp.Status, b)
+					assert.Equal(t, want, refused, what)
+					assert.Equal(t, want, resp.StatusCode == 400, what)
 				}
 			}
 		}

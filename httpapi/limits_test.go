@@ -80,10 +80,9 @@ func TestUnsentBodiesHoldNoResources(t *testing.T) {
 		}
 		synctest.Wait()
 		for _, value := range []string{"small", strings.Repeat("x", 1<<20)} {
-			if resp, body, err := p.ask("PUT", "/v1/kv/b/k", value); err != nil ||
-				resp.StatusCode != 200 {
-				t.Errorf("a body of %d bytes: got %v %s", len(value), err, body)
-			}
+			resp, body, err := p.ask("PUT", "/v1/kv/b/k", value)
+			require.NoError(t, err, "a body of %d bytes", len(value))
+			assert.Equal(t, 200, resp.StatusCode, "a body of %d bytes: %s", len(value), body)
 		}
 	})
 }
@@ -283,9 +282,9 @@ func TestExplanationsTakeMemory(t *testing.T) {
 		return quorum.Explanation{Replicas: make([]quorum.ReplicaState, 1)}, nil
 	}
 	inBubble(t, f, nil, func(t *testing.T, p *pipes, s *Server) {
-		if _, body, err := p.ask("GET", "/v1/explain/b/k", ""); err != nil || s.config.Memory.Used() != 0 {
-			t.Errorf("%d bytes for a small one: %v %s", s.config.Memory.Used(), err, body)
-		}
+		_, body, err := p.ask("GET", "/v1/explain/b/k", "")
+		require.NoError(t, err)
+		assert.Zero(t, s.config.Memory.Used(), "bytes held after a small response: %s", body)
 		f.explain = func(context.Context, ring.Key) (quorum.Explanation, error) {
 			return quorum.Explanation{
 				Replicas: []quorum.ReplicaState{{Object: largeObject()}, {Object: largeObject()}},

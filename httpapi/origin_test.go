@@ -1,10 +1,12 @@
 package httpapi
 
 import (
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -55,9 +57,12 @@ func TestCrossSiteRequests(t *testing.T) {
 			}
 		}
 		resp, body := send(t, req)
-		if got := resp.StatusCode == http.StatusForbidden; got != (c.denied != "") ||
-			!strings.Contains(body, c.denied) {
-			t.Errorf("%s, host %q, %s: got %d %s", c.request, c.host, c.headers, resp.StatusCode, body)
+		what := fmt.Sprintf("%s, host %q, %s: %s", c.request, c.host, c.headers, body)
+		if c.denied == "" {
+			assert.NotEqual(t, http.StatusForbidden, resp.StatusCode, what)
+		} else {
+			assert.Equal(t, http.StatusForbidden, resp.StatusCode, what)
+			assert.Contains(t, body, c.denied, what)
 		}
 		if got := resp.Header.Get("Cross-Origin-Resource-Policy"); got != "same-origin" {
 			t.Errorf("%s: other pages may embed the answer: %q", c.request, got)
@@ -81,9 +86,8 @@ func TestStoredPagesAreSandboxed(t *testing.T) {
 			continue
 		}
 		h := resp.Header
-		if !strings.HasPrefix(body, "<script>") || h.Get("X-Content-Type-Options") != "nosniff" ||
-			!strings.HasPrefix(h.Get("Content-Security-Policy"), "sandbox;") {
-			t.Errorf("got %q with %v", body, h)
-		}
+		assert.Regexp(t, "^<script>", body)
+		assert.Equal(t, "nosniff", h.Get("X-Content-Type-Options"))
+		assert.Regexp(t, "^sandbox;", h.Get("Content-Security-Policy"))
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cluster/auth"
@@ -115,13 +116,11 @@ func TestPipelinedCallsFollowPermissions(t *testing.T) {
 		if got := callOn(conn, "GET", "/v1/kv/b/k").Status; got != http.StatusUnauthorized {
 			t.Errorf("with the old password: %d", got)
 		}
-		if err := poll().Err; err == nil || time.Since(revoked) > 2*time.Second {
-			t.Errorf("the long poll ended after %v with %v", time.Since(revoked), err)
-		}
+		assert.Error(t, poll().Err, "the long poll must end")
+		assert.LessOrEqual(t, time.Since(revoked), 2*time.Second, "the long poll must end")
 		synctest.Wait()
-		if open := s.port.OpenConnections(); open != 0 || len(s.connections.open) != 0 {
-			t.Errorf("%d connections are open, and %d are known", open, len(s.connections.open))
-		}
+		assert.Zero(t, s.port.OpenConnections(), "open connections")
+		assert.Empty(t, s.connections.open)
 	})
 }
 
@@ -169,9 +168,9 @@ func TestPipelinedCallsShareTheLimits(t *testing.T) {
 			startCall(conn, &pipeline.Call{Method: "GET", Target: "/v1/kv/b/k"})
 		}
 		time.Sleep(10 * time.Millisecond) // reads that arrive together start one after another
-		if got := callOn(conn, "GET", "/v1/kv/b/k"); got.Status != http.StatusServiceUnavailable || got.ResponseHeader().Get("Retry-After") == "" {
-			t.Errorf("beyond her share of the requests in flight: %d %s", got.Status, got.ResponseBody)
-		}
+		excess := callOn(conn, "GET", "/v1/kv/b/k")
+		assert.Equal(t, http.StatusServiceUnavailable, excess.Status, "beyond the user's share of the requests in flight")
+		assert.NotEmpty(t, excess.ResponseHeader().Get("Retry-After"), "beyond the user's share of the requests in flight")
 
 		// Long polls are not in flight, but count as pipelined calls.
 		for range 10 * limit {

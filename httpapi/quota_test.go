@@ -113,9 +113,9 @@ func TestOthersAreServedDuringAnAttack(t *testing.T) {
 					rawRequest("secret", "GET /v1/cluster", ""),
 				} {
 					began := time.Now()
-					if got := p.status(request); got != http.StatusOK || time.Since(began) > time.Second {
-						t.Errorf("anonymous %v, round %d: %.30s: got %d after %v", anonymous, round, request, got, time.Since(began))
-					}
+					what := fmt.Sprintf("anonymous %v, round %d: %.30s", anonymous, round, request)
+					assert.Equal(t, http.StatusOK, p.status(request), what)
+					assert.LessOrEqual(t, time.Since(began), time.Second, what)
 				}
 				time.Sleep(6 * time.Second)
 			}

@@ -58,10 +58,9 @@ func TestRepairHasNoTimeout(t *testing.T) {
 				t.Fatalf("the answer ends after %d lines: %v", i, lines.Err())
 			}
 			var got api.RepairProgress
-			if err := json.Unmarshal(lines.Bytes(), &got); err != nil || got.Partitions != i+1 ||
-				time.Since(began) != time.Duration(i+1)*pause {
-				t.Errorf("line %d after %v: %v: %s", i, time.Since(began), err, lines.Bytes())
-			}
+			require.NoError(t, json.Unmarshal(lines.Bytes(), &got), "line %d: %s", i, lines.Bytes())
+			assert.Equal(t, i+1, got.Partitions, "line %d: %s", i, lines.Bytes())
+			assert.Equal(t, time.Duration(i+1)*pause, time.Since(began), "line %d: %s", i, lines.Bytes())
 		}
 		if lines.Scan() {
 			t.Errorf("one line more: %s", lines.Bytes())
@@ -101,8 +100,8 @@ func TestRepairEnds(t *testing.T) {
 		url, _ := serve(t, f, nil)
 		resp, body := fetch(t, "POST", url+"/v1/repair", "")
 		lines := strings.SplitAfter(strings.TrimSuffix(body, "\n"), "\n")
-		if resp.StatusCode != c.status || len(lines) != len(c.want) {
-			t.Errorf("%s: got %d and %d lines: %s", name, resp.StatusCode, len(lines), body)
+		assert.Equal(t, c.status, resp.StatusCode, "%s: %s", name, body)
+		if !assert.Len(t, lines, len(c.want), name) {
 			continue
 		}
 		for i, want := range c.want {
@@ -135,9 +134,9 @@ func beginRepair(t *testing.T, p *pipes) (net.Conn, *bufio.Reader) {
 	require.NoError(t, err)
 	require.Equal(t, 200, resp.StatusCode)
 	body := bufio.NewReader(resp.Body)
-	if line, err := body.ReadString('\n'); err != nil || !strings.Contains(line, `"total":2`) {
-		t.Fatalf("first line %q, %v", line, err)
-	}
+	line, err := body.ReadString('\n')
+	require.NoError(t, err)
+	require.Contains(t, line, `"total":2`)
 	return c, body
 }
 
@@ -194,9 +193,8 @@ func TestRepairEndsWithTheServer(t *testing.T) {
 		defer group.Wait()
 		began := time.Now()
 		group.Go(func() {
-			if err := s.Shutdown(t.Context()); err != nil || time.Since(began) > 5*time.Second {
-				t.Errorf("Shutdown: %v after %v", err, time.Since(began))
-			}
+			assert.NoError(t, s.Shutdown(t.Context()))
+			assert.LessOrEqual(t, time.Since(began), 5*time.Second, "duration of Shutdown")
 		})
 		rest, err := io.ReadAll(body)
 		require.NoError(t, err)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -44,9 +45,9 @@ func TestRingResponses(t *testing.T) {
 	url, _, r := serveRing(t)
 	var got api.RingChange
 	r.change = func(ctx context.Context, c api.RingChange) (*api.RingPlan, uint64, error) {
-		if left, ok := ctx.Deadline(); !ok || time.Until(left) > consensusTimeout {
-			t.Errorf("the change has until %v", left)
-		}
+		deadline, ok := ctx.Deadline()
+		assert.True(t, ok, "the change must have a deadline")
+		assert.LessOrEqual(t, time.Until(deadline), consensusTimeout)
 		got = c
 		plan, err := r.PlanChange(ctx, api.RingChange{Add: []string{"n4"}})
 		return plan, 8, err
@@ -74,11 +75,14 @@ func TestRingResponses(t *testing.T) {
 		}
 		if c.status == 202 && c.method == "POST" {
 			s := got.Set["n3"]
-			if got.Plan != "5be0" || got.Add[0] != "n4" || got.Remove[0] != "n1" ||
-				got.Replace[0] != (api.Replacement{Old: "n2", New: "n4"}) || s.Weight == nil ||
-				*s.Weight != 2 || s.Zone == nil || *s.Zone != "b" {
-				t.Errorf("the change came in as %+v", got)
-			}
+			assert.Equal(t, "5be0", got.Plan)
+			assert.Equal(t, "n4", got.Add[0])
+			assert.Equal(t, "n1", got.Remove[0])
+			assert.Equal(t, api.Replacement{Old: "n2", New: "n4"}, got.Replace[0])
+			require.NotNil(t, s.Weight)
+			assert.EqualValues(t, 2, *s.Weight)
+			require.NotNil(t, s.Zone)
+			assert.Equal(t, "b", *s.Zone)
 		}
 	}
 }
@@ -154,10 +158,9 @@ func TestSafeToStopResponses(t *testing.T) {
 		"":   `400 {"type":"/problems/invalid_argument",`,
 	} {
 		resp, body := checked(t, "GET", url+"/v1/cluster/safe-to-stop?node="+path, "")
-		if got := fmt.Sprint(resp.StatusCode, " ", body); !strings.HasPrefix(got, want) ||
-			strings.Contains(got, "outcome") {
-			t.Errorf("%q: got %s, want %s", path, got, want)
-		}
+		got := fmt.Sprint(resp.StatusCode, " ", body)
+		assert.Regexp(t, "^"+regexp.QuoteMeta(want), got, "node %q", path)
+		assert.NotContains(t, got, "outcome", "node %q", path)
 	}
 	r.safe = func(context.Context, string) (api.SafeToStop, error) {
 		return api.SafeToStop{}, &topology.Error{Code: topology.Unavailable, Detail: "nobody answers"}
@@ -201,25 +204,30 @@ func TestRingShowsAChange(t *testing.T) {
 		Partitions []struct{ Owners, Pending []string }
 	}
 	require.NoError(t, json.Unmarshal([]byte(body), &got))
-	if got.Ring != 2 || got.Phase != "transferring" || got.Change == nil || got.Change.Removes == nil ||
-		got.Change.WaitsFor == nil || *got.Change.RemainingS != left {
-		t.Errorf("got %s", body)
-	}
+	assert.EqualValues(t, 2, got.Ring)
+	assert.EqualValues(t, "transferring", got.Phase)
+	require.NotNil(t, got.Change, body)
+	assert.NotNil(t, got.Change.Removes, body)
+	assert.NotNil(t, got.Change.WaitsFor, body)
+	assert.Equal(t, left, *got.Change.RemainingS)
 	moved := 0
 	for p, one := range got.Partitions {
 		gains := len(f.layout.Load().NewOwners(p, 3)) > 0
-		if gains != strings.Contains(strings.Join(one.Pending, " "), "n4") ||
-			len(one.Owners) != 3 ||
-			one.Pending != nil && len(one.Pending) != 3 {
-			t.Errorf("partition %d: %+v", p, one)
+		if gains {
+			assert.Contains(t, one.Pending, "n4", "partition %d", p)
+		} else {
+			assert.NotContains(t, one.Pending, "n4", "partition %d", p)
+		}
+		assert.Len(t, one.Owners, 3, "partition %d", p)
+		if one.Pending != nil {
+			assert.Len(t, one.Pending, 3, "partition %d", p)
 		}
 		if gains {
 			moved++
 		}
 	}
-	if moved == 0 || moved == len(got.Partitions) {
-		t.Errorf("%d of %d partitions get another owner", moved, len(got.Partitions))
-	}
+	assert.Positive(t, moved, "partitions that get another owner")
+	assert.Less(t, moved, len(got.Partitions), "partitions that get another owner")
 	_, _, err := r.StartChange(t.Context(), api.RingChange{Add: []string{"n4"}})
 	assert.NoError(t, err)
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"reflect"
 	"strings"
 
 	"github.com/stretchr/testify/assert"
@@ -66,14 +65,18 @@ func testBatches(c *client) {
 	}
 	for i, w := range writes {
 		r := results[i]
-		if r.Status != w.status || (r.Version == "") == (r.Status == 200) ||
-			r.Status != 200 && r.Outcome != api.NotApplied {
-			c.t.Errorf("%s: got %+v", w.write, r)
+		assert.Equal(c.t, w.status, r.Status, "%s: %+v", w.write, r)
+		if r.Status == 200 {
+			assert.NotEmpty(c.t, r.Version, w.write)
+		} else {
+			assert.Empty(c.t, r.Version, w.write)
+			assert.Equal(c.t, api.NotApplied, r.Outcome, w.write)
 		}
 		a := c.at(0, get(path+"/"+w.key+"?raw=true"))
-		if a.Status != w.then || a.Status == 200 &&
-			(string(a.Body) != w.value || a.Header.Get("Content-Type") != w.kind) {
-			c.t.Errorf("%s: then GET is %d %s %s", w.write, a.Status, a.Header.Get("Content-Type"), short(string(a.Body)))
+		assert.Equal(c.t, w.then, a.Status, "GET after %s", w.write)
+		if a.Status == 200 {
+			assert.Equal(c.t, w.value, string(a.Body), "GET after %s", w.write)
+			assert.Equal(c.t, w.kind, a.Header.Get("Content-Type"), "GET after %s", w.write)
 		}
 	}
 	if got := post(200, "[]"); len(got) != 0 {
@@ -124,8 +127,10 @@ func testBatchReads(c *client, path, token string, post func(status int, body st
 	require.Equal(c.t, 200, results[0].Status)
 	for i, r := range reads {
 		got := results[i+1]
-		if got.Status != r.status || got.Version != "" || got.Status != 400 && got.Outcome != "" {
-			c.t.Errorf("%s: got %+v", r.read, got)
+		assert.Equal(c.t, r.status, got.Status, r.read)
+		assert.Empty(c.t, got.Version, r.read)
+		if got.Status != 400 {
+			assert.Empty(c.t, got.Outcome, r.read)
 		}
 		if r.key == "" {
 			continue
@@ -135,9 +140,11 @@ func testBatchReads(c *client, path, token string, post func(status int, body st
 		err := json.Unmarshal(a.Body, &want)
 		require.NoError(c.t, err, r.read)
 		require.Equal(c.t, r.status, a.Status, r.read)
-		if got.Context != want.Context || !reflect.DeepEqual(got.Values, want.Values) ||
-			len(got.Receipt) == 0 || r.value != "" && string(got.Values[0].Data) != r.value {
-			c.t.Errorf("%s: got %+v, and GET answers %+v", r.read, got, want)
+		assert.Equal(c.t, want.Context, got.Context, r.read)
+		require.Equal(c.t, want.Values, got.Values, r.read)
+		assert.NotEmpty(c.t, got.Receipt, r.read)
+		if r.value != "" {
+			assert.Equal(c.t, r.value, string(got.Values[0].Data), r.read)
 		}
 	}
 }
@@ -165,9 +172,10 @@ func testDeletePrefix(c *client) {
 			}
 			lines = append(lines, p)
 		}
-		if last := lines[len(lines)-1]; !last.Done || !last.OK || last.Cursor != "" {
-			c.t.Fatalf("%s ended with %+v", query, last)
-		}
+		last := lines[len(lines)-1]
+		require.True(c.t, last.Done, "%s must end with done: %+v", query, last)
+		require.True(c.t, last.OK, "%s must end with ok: %+v", query, last)
+		require.Empty(c.t, last.Cursor, query)
 		return lines
 	}
 	c.want(200, put(path+"/b", "1"))
@@ -186,9 +194,9 @@ func testDeletePrefix(c *client) {
 	if got := all[len(all)-1].Deleted; got != lines[0].Deleted+1 {
 		c.t.Errorf("deleted %d keys in the end", got)
 	}
-	if again := empty("all=true"); len(again) != 1 || again[0].Deleted != 0 {
-		c.t.Errorf("an empty bucket: %+v", again)
-	}
+	again := empty("all=true")
+	require.Len(c.t, again, 1, "an empty bucket")
+	assert.Zero(c.t, again[0].Deleted, "an empty bucket")
 	c.want(200, put(path+"/b", "1"))
 	for target, detail := range map[string]string{
 		path: "either prefix or all=true", path + "?cursor=x&all=true": "cursor", path + "/?prefix=": "unknown",

@@ -245,20 +245,21 @@ var codeStatus = map[string]int{
 func (c *client) checkProblem(what, method string, resp *http.Response, body []byte) {
 	c.t.Helper()
 	var p Problem
-	if err := json.Unmarshal(body, &p); err != nil ||
-		resp.Header.Get("Content-Type") != "application/problem+json" {
-		c.t.Errorf("%s: %d is not a problem document: %s", what, resp.StatusCode, short(string(body)))
+	what = fmt.Sprintf("%s: %d %s", what, resp.StatusCode, short(string(body)))
+	assert.Equal(c.t, "application/problem+json", resp.Header.Get("Content-Type"), what)
+	if !assert.NoError(c.t, json.Unmarshal(body, &p), what) {
 		return
 	}
-	if codeStatus[p.Code] != resp.StatusCode || p.Status != resp.StatusCode ||
-		p.Type != "/problems/"+p.Code || p.Detail == "" || p.Title == "" {
-		c.t.Errorf("%s: %d does not fit its problem document: %s", what, resp.StatusCode, short(string(body)))
-	}
-	write, read := method == http.MethodPut || method == http.MethodDelete,
-		method == http.MethodGet ||
-			method == http.MethodHead
-	if write && p.Outcome == "" || read && p.Outcome != "" {
-		c.t.Errorf("%s: the outcome is %q", what, p.Outcome)
+	assert.Equal(c.t, codeStatus[p.Code], resp.StatusCode, what)
+	assert.Equal(c.t, resp.StatusCode, p.Status, what)
+	assert.Equal(c.t, "/problems/"+p.Code, p.Type, what)
+	assert.NotEmpty(c.t, p.Detail, what)
+	assert.NotEmpty(c.t, p.Title, what)
+	switch method {
+	case http.MethodPut, http.MethodDelete:
+		assert.NotEmpty(c.t, p.Outcome, "outcome of %s", what)
+	case http.MethodGet, http.MethodHead:
+		assert.Empty(c.t, p.Outcome, "outcome of %s", what)
 	}
 	if p.Code == "overloaded" && resp.Header.Get("Retry-After") == "" {
 		c.t.Errorf("%s: overloaded without Retry-After", what)
@@ -284,11 +285,11 @@ func (c *client) refused(r Request, contains string) {
 	}
 	var p Problem
 	json.Unmarshal(a.Body, &p)
-	if p.Code != "invalid_argument" || !strings.Contains(p.Detail, contains) {
-		c.t.Errorf("%s %s: got %s %q, want a detail with %q", r.Method, short(r.Target), p.Code, p.Detail, contains)
-	}
-	if (r.Method == http.MethodPut || r.Method == http.MethodDelete) && p.Outcome != "not_applied" {
-		c.t.Errorf("%s %s: outcome %q", r.Method, short(r.Target), p.Outcome)
+	what := r.Method + " " + short(r.Target)
+	assert.Equal(c.t, "invalid_argument", p.Code, what)
+	assert.Contains(c.t, p.Detail, contains, what)
+	if r.Method == http.MethodPut || r.Method == http.MethodDelete {
+		assert.Equal(c.t, "not_applied", p.Outcome, what)
 	}
 }
 

@@ -5,6 +5,9 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -126,11 +129,11 @@ func testSiblings(c *client) {
 			first = a
 			continue
 		}
-		if x, y := c.decode(a), c.decode(first); len(x.Values) != len(y.Values) ||
-			x.Values[0].Version != y.Values[0].Version ||
-			a.Header.Get("ETag") != first.Header.Get("ETag") {
-			c.t.Errorf("two nodes show siblings differently: %s and %s", a.Body, first.Body)
-		}
+		want := c.decode(first).Values
+		got := c.decode(a).Values
+		require.Len(c.t, got, len(want), "all nodes must show the same siblings")
+		assert.Equal(c.t, want[0].Version, got[0].Version, "all nodes must show the same siblings")
+		assert.Equal(c.t, first.Header.Get("ETag"), a.Header.Get("ETag"), "all nodes must show the same siblings")
 	}
 	if p := c.problem(c.want(409, get(path+"?raw=true"))); p.Code != "has_siblings" {
 		c.t.Errorf("raw siblings: got code %s, want has_siblings", p.Code)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/getkin/kin-openapi/openapi3"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
@@ -97,9 +98,8 @@ func TestDescribedRequests(t *testing.T) {
 					r.Target += "?" + query.Encode()
 				}
 				sent++
-				if a := c.do(r); a.Status == 400 || a.Status == 405 {
-					t.Errorf("%s %s %q %s: the document allows it, and the answer is %s", method, r.Target, r.Header, body, short(string(a.Body)))
-				}
+				a := c.do(r)
+				assert.NotContains(t, []int{400, 405}, a.Status, "the document allows %s %s %q %s: %s", method, r.Target, r.Header, body, short(string(a.Body)))
 			}
 			bodies := [][]byte{nil}
 			if b := operation.RequestBody; b != nil && b.Value.Content["application/json"] != nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // expires returns the expiry in a response, or the zero time if it has none. All versions in the
@@ -37,11 +38,15 @@ func (c *client) expires(a Response) time.Time {
 	return at
 }
 
-// about reports whether a time is about the expected duration from now, with a minute of slack for
-// slow machines.
-func about(at time.Time, want time.Duration) bool {
-	left := time.Until(at)
-	return left <= want+time.Minute && left > want-time.Minute
+// wantTTL checks that the value in a response expires after ttl, or never if ttl is 0. It allows a
+// minute of slack for slow machines.
+func (c *client) wantTTL(a Response, ttl time.Duration, what string) {
+	c.t.Helper()
+	if ttl == 0 {
+		assert.Zero(c.t, c.expires(a), what)
+		return
+	}
+	assert.WithinDuration(c.t, time.Now().Add(ttl), c.expires(a), time.Minute, what)
 }
 
 // testExpiry writes values with a TTL, which comes from the request or else from the bucket.
@@ -57,9 +62,7 @@ func testExpiry(c *client) {
 			c.want(200, put(path+query, "1")), c.want(200, get(path)),
 			c.want(200, get(path+"?r=all")),
 		} {
-			if got := c.expires(a); got.IsZero() != (want == 0) || want != 0 && !about(got, want) {
-				c.t.Errorf("PUT %s: it expires at %v: %s", query, got, short(string(a.Body)))
-			}
+			c.wantTTL(a, want, "PUT "+query)
 		}
 	}
 	// The responses agree to the nanosecond, and so does a listing with values.
@@ -88,10 +91,7 @@ func testExpiry(c *client) {
 	for query, want := range map[string]time.Duration{
 		"": 3 * time.Hour, "?ttl=0": 0, "?ttl=1h": time.Hour,
 	} {
-		if a := c.at(0, put(path+query, "1")); c.expires(a).IsZero() != (want == 0) ||
-			want != 0 && !about(c.expires(a), want) {
-			c.t.Errorf("in a bucket with ttl=3h, PUT %s: %s", query, a.Body)
-		}
+		c.wantTTL(c.at(0, put(path+query, "1")), want, "in a bucket with ttl=3h, PUT "+query)
 	}
 	c.testExpiredValues()
 }
@@ -111,9 +111,8 @@ func (c *client) testExpiredValues() {
 		if a.Status == 404 {
 			break
 		}
-		if a.Status != 200 || asked.After(end.Add(10*time.Second)) {
-			c.t.Fatalf("it ends at %v; read at %v: %d %s", end, asked, a.Status, a.Body)
-		}
+		require.Equal(c.t, 200, a.Status, "%s", a.Body)
+		require.LessOrEqual(c.t, asked.Sub(end), 10*time.Second, "the value is readable after it expired")
 		time.Sleep(20 * time.Millisecond)
 	}
 	var p Problem

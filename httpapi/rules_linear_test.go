@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 )
@@ -31,10 +32,15 @@ func (c *client) revision(a Response, last uint64) uint64 {
 	c.t.Helper()
 	o := c.decode(a)
 	n, err := strconv.ParseUint(o.Context, 10, 63)
-	if err != nil || n <= last || a.Header.Get("ETag") != `"`+o.Context+`"` ||
-		a.Header.Get("Rondo-Context") != o.Context || o.Version != "" && o.Version != o.Context ||
-		len(o.Values) > 0 && o.Values[0].Version != o.Context {
-		c.t.Errorf("want one revision above %d: %v %s", last, a.Header, a.Body)
+	assert.NoError(c.t, err, "%s", a.Body)
+	assert.Greater(c.t, n, last, "%s", a.Body)
+	assert.Equal(c.t, `"`+o.Context+`"`, a.Header.Get("ETag"), "%s", a.Body)
+	assert.Equal(c.t, o.Context, a.Header.Get("Rondo-Context"), "%s", a.Body)
+	if o.Version != "" {
+		assert.Equal(c.t, o.Context, o.Version, "%s", a.Body)
+	}
+	if len(o.Values) > 0 {
+		assert.Equal(c.t, o.Context, o.Values[0].Version, "%s", a.Body)
 	}
 	return n
 }
@@ -95,12 +101,13 @@ func testLinearizable(c *client) {
 		Method: http.MethodPost, Target: strings.TrimSuffix(path, "/"), Body: []byte(body),
 		Header: []string{"Content-Type", "application/json"},
 	})
-	if err := json.Unmarshal(a.Body, &out); err != nil || len(out.Results) != 4 ||
-		out.Results[0].Context != now || out.Results[1].Status != 200 ||
-		out.Results[1].Version != out.Results[1].Context || out.Results[2].Status != 200 ||
-		out.Results[3].Code != api.CodePreconditionFailed {
-		c.t.Errorf("a batch: %s", a.Body)
-	}
+	require.NoError(c.t, json.Unmarshal(a.Body, &out), "%s", a.Body)
+	require.Len(c.t, out.Results, 4, "%s", a.Body)
+	assert.Equal(c.t, now, out.Results[0].Context, "%s", a.Body)
+	assert.Equal(c.t, 200, out.Results[1].Status, "%s", a.Body)
+	assert.Equal(c.t, out.Results[1].Context, out.Results[1].Version, "%s", a.Body)
+	assert.Equal(c.t, 200, out.Results[2].Status, "%s", a.Body)
+	assert.Equal(c.t, api.CodePreconditionFailed, out.Results[3].Code, "%s", a.Body)
 	c.refused(Request{
 		Method: http.MethodPost, Target: strings.TrimSuffix(path, "/"), Body: []byte("[]"),
 		Header: []string{"If-Match", tag},

@@ -31,9 +31,9 @@ func (c *client) walk(bucket, prefix string, limit int) map[string]int {
 		}
 		a := c.want(200, get(target))
 		var p page
-		if err := json.Unmarshal(a.Body, &p); err != nil || p.Keys == nil || len(p.Keys) > limit {
-			c.t.Fatalf("page of %s: %v: %s", bucket, err, short(string(a.Body)))
-		}
+		require.NoError(c.t, json.Unmarshal(a.Body, &p), "%s: %.200s", target, a.Body)
+		require.NotNil(c.t, p.Keys, "%s: %.200s", target, a.Body)
+		require.LessOrEqual(c.t, len(p.Keys), limit, "%s: %.200s", target, a.Body)
 		for _, raw := range p.Keys {
 			var k key
 			require.NoError(c.t, json.Unmarshal(raw, &k))
@@ -62,9 +62,8 @@ func testListing(c *client) {
 	c.want(200, del("/v1/kv/"+bucket+"/gone"))
 	for _, limit := range []int{1, 10, 58, 1000} {
 		got := c.walk(bucket, "", limit)
-		if len(got) != keys+1 || got["\xff\x00"] != 1 {
-			c.t.Errorf("limit=%d: %d keys, want %d", limit, len(got), keys+1)
-		}
+		assert.Len(c.t, got, keys+1, "limit=%d", limit)
+		assert.Equal(c.t, 1, got["\xff\x00"], "limit=%d", limit)
 		for k, n := range got {
 			if n != 1 {
 				c.t.Errorf("limit=%d: %q came %d times", limit, k, n)
@@ -80,16 +79,14 @@ func testListing(c *client) {
 	}
 	a := c.want(200, get("/v1/kv/"+bucket+"?prefix=k%2F00&values=true&limit=3"))
 	var p page
-	if err := json.Unmarshal(a.Body, &p); err != nil || len(p.Keys) == 0 {
-		c.t.Fatalf("with values: %v: %s", err, a.Body)
-	}
+	require.NoError(c.t, json.Unmarshal(a.Body, &p), "%s", a.Body)
+	require.NotEmpty(c.t, p.Keys, "%s", a.Body)
 	for _, raw := range p.Keys {
 		var o answer
-		if err := json.Unmarshal(raw, &o); err != nil || len(o.Values) != 1 || o.Context == "" ||
-			!strings.HasPrefix(string(o.Key), "k/00") {
-			c.t.Errorf("with values: %v: %s", err, raw)
-			continue
-		}
+		require.NoError(c.t, json.Unmarshal(raw, &o), "%s", raw)
+		require.Len(c.t, o.Values, 1, "%s", raw)
+		assert.NotEmpty(c.t, o.Context, "%s", raw)
+		assert.Regexp(c.t, "^k/00", string(o.Key))
 		c.want(200, put("/v1/kv/"+bucket+"/"+escape(string(o.Key)), "new", "Rondo-Context", o.Context))
 	}
 	for _, query := range []string{
@@ -121,17 +118,15 @@ func (c *client) ordered(query string, a Response) (keys, cursor string) {
 		Cursor  string
 		Receipt receipt
 	}
-	if err := json.Unmarshal(a.Body, &p); err != nil || p.Receipt.Required < 1 ||
-		p.Receipt.Replied < p.Receipt.Required {
-		c.t.Errorf("%s: %v: %s", query, err, a.Body)
-	}
+	require.NoError(c.t, json.Unmarshal(a.Body, &p), "%s: %s", query, a.Body)
+	assert.Positive(c.t, p.Receipt.Required, "%s: %s", query, a.Body)
+	assert.GreaterOrEqual(c.t, p.Receipt.Replied, p.Receipt.Required, "%s: %s", query, a.Body)
 	var all []string
 	for _, raw := range p.Keys {
 		var o answer
 		if strings.Contains(query, "values=true") {
-			if err := json.Unmarshal(raw, &o); err != nil || len(o.Values) != 1 {
-				c.t.Errorf("%s: %v: %s", query, err, raw)
-			}
+			require.NoError(c.t, json.Unmarshal(raw, &o), "%s: %s", query, raw)
+			assert.Len(c.t, o.Values, 1, "%s: %s", query, raw)
 		} else if err := json.Unmarshal(raw, &o.Key); err != nil {
 			c.t.Error(err)
 		}

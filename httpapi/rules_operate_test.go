@@ -83,10 +83,9 @@ func testOperators(c *client) {
 		Members []struct{ Name, ID, State, Health string }
 	}
 	a := c.want(200, get("/v1/cluster"))
-	if err := json.Unmarshal(a.Body, &cluster); err != nil || cluster.Ring == 0 ||
-		len(cluster.Members) < 3 {
-		c.t.Errorf("/v1/cluster: %v: %s", err, a.Body)
-	}
+	require.NoError(c.t, json.Unmarshal(a.Body, &cluster), "%s", a.Body)
+	assert.NotZero(c.t, cluster.Ring, "%s", a.Body)
+	assert.GreaterOrEqual(c.t, len(cluster.Members), 3, "%s", a.Body)
 	var ring struct {
 		Ring       uint64
 		Hash       string
@@ -96,20 +95,21 @@ func testOperators(c *client) {
 		}
 	}
 	a = c.want(200, get("/v1/cluster/ring"))
-	if err := json.Unmarshal(a.Body, &ring); err != nil || ring.Ring != cluster.Ring ||
-		len(ring.Hash) != 16 || len(ring.Partitions) == 0 {
-		c.t.Errorf("/v1/cluster/ring: %v: %s", err, short(string(a.Body)))
-	}
+	require.NoError(c.t, json.Unmarshal(a.Body, &ring), short(string(a.Body)))
+	assert.Equal(c.t, cluster.Ring, ring.Ring)
+	assert.Len(c.t, ring.Hash, 16)
+	assert.NotEmpty(c.t, ring.Partitions, short(string(a.Body)))
 	for i, p := range ring.Partitions {
 		assert.Equal(c.t, i, p.ID, "partition %d", i)
 		assert.Len(c.t, p.Owners, min(3, 3), "partition %d", i)
 	}
 	var node struct{ Name, ID, HTTP, Peer, Gossip, Incarnation string }
 	a = c.want(200, get("/v1/node"))
-	if json.Unmarshal(a.Body, &node) != nil || node.Name == "" ||
-		node.ID == "" || node.HTTP == "" || node.Incarnation == "" {
-		c.t.Errorf("/v1/node: %s", a.Body)
-	}
+	require.NoError(c.t, json.Unmarshal(a.Body, &node), "%s", a.Body)
+	assert.NotEmpty(c.t, node.Name, "%s", a.Body)
+	assert.NotEmpty(c.t, node.ID, "%s", a.Body)
+	assert.NotEmpty(c.t, node.HTTP, "%s", a.Body)
+	assert.NotEmpty(c.t, node.Incarnation, "%s", a.Body)
 	for _, path := range []string{"/v1/cluster?x=1", "/v1/cluster/ring?n=8", "/v1/node?x"} {
 		c.refused(get(path), "")
 	}
@@ -118,18 +118,16 @@ func testOperators(c *client) {
 		c.t.Errorf("the hint has not five lines: %s", a.Body)
 	}
 	a = c.want(200, get("/metrics"))
-	if !strings.Contains(string(a.Body), "rondo_http_requests_total{") || !strings.Contains(string(a.Body), "go_goroutines") {
-		c.t.Error("/metrics lacks the most usual figures")
-	}
+	assert.Contains(c.t, string(a.Body), "rondo_http_requests_total{")
+	assert.Contains(c.t, string(a.Body), "go_goroutines")
 	c.want(200, get("/openapi.json"))
 	a = c.want(200, get("/livez", "X-Request-Id", "my-request.1"))
 	if a.Header.Get("X-Request-Id") != "my-request.1" {
 		c.t.Errorf("X-Request-Id is not echoed: %v", a.Header)
 	}
 	a = c.want(404, get("/v1/kv/b/"+fresh("k"), "X-Request-Id", "not valid"))
-	if id := a.Header.Get("X-Request-Id"); id == "" || id == "not valid" {
-		c.t.Errorf("X-Request-Id of an error is %q", id)
-	}
+	assert.NotEmpty(c.t, a.Header.Get("X-Request-Id"), "request ID of an error")
+	assert.NotEqual(c.t, "not valid", a.Header.Get("X-Request-Id"), "request ID of an error")
 	c.testExplain()
 }
 
@@ -138,8 +136,9 @@ func (c *client) testBackup() {
 	tell := func(status int, body, want string) {
 		c.t.Helper()
 		a := c.at(0, Request{Method: "PUT", Target: "/v1/cluster/backup", Body: []byte(body)})
-		if a.Status != status || status == 200 && !strings.Contains(string(a.Body), want) {
-			c.t.Errorf("%s: got %d %s, want %d %s", body, a.Status, a.Body, status, want)
+		assert.Equal(c.t, status, a.Status, "%s: %s", body, a.Body)
+		if status == 200 {
+			assert.Contains(c.t, string(a.Body), want, body)
 		}
 	}
 	tell(200, `{"ended":"2025-12-24T02:00:00.5+01:00"}`, `,"ended":"2025-12-24T01:00:00Z"}`)
@@ -169,21 +168,23 @@ func (c *client) testExplain() {
 		}
 	}
 	a := c.want(200, get("/v1/explain/"+bucket+"/a/b"))
-	if err := json.Unmarshal(a.Body, &e); err != nil || e.Key != "a/b" || len(e.Token) != 16 ||
-		len(e.Preference) < 3 || len(e.Replicas) < 3 {
-		c.t.Fatalf("explain: %v: %s", err, a.Body)
-	}
+	require.NoError(c.t, json.Unmarshal(a.Body, &e), "%s", a.Body)
+	assert.EqualValues(c.t, "a/b", e.Key)
+	assert.Len(c.t, e.Token, 16)
+	assert.GreaterOrEqual(c.t, len(e.Preference), 3, "%s", a.Body)
+	require.GreaterOrEqual(c.t, len(e.Replicas), 3, "%s", a.Body)
 	for _, r := range e.Replicas[:3] {
-		if r.Role != "owner" || !r.Found || len(r.Values) != 1 ||
-			r.Digest != e.Replicas[0].Digest ||
-			len(r.Digest) != 16 || r.Node == "" {
-			c.t.Errorf("replica %+v", r)
-		}
+		assert.Equal(c.t, "owner", r.Role, "replica %+v", r)
+		assert.True(c.t, r.Found, "replica %+v", r)
+		assert.Len(c.t, r.Values, 1, "replica %+v", r)
+		assert.Equal(c.t, e.Replicas[0].Digest, r.Digest, "replica %+v", r)
+		assert.Len(c.t, r.Digest, 16, "replica %+v", r)
+		assert.NotEmpty(c.t, r.Node, "replica %+v", r)
 	}
 	a = c.want(200, get("/v1/explain/"+bucket+"/%ff"))
-	if err := json.Unmarshal(a.Body, &e); err != nil || e.Key != "\xff" || e.Replicas[0].Found {
-		c.t.Errorf("explain a key that is not there: %v: %s", err, a.Body)
-	}
+	require.NoError(c.t, json.Unmarshal(a.Body, &e), "%s", a.Body)
+	assert.EqualValues(c.t, "\xff", e.Key)
+	assert.False(c.t, e.Replicas[0].Found, "%s", a.Body)
 	c.want(404, get("/v1/explain/"+bucket))
 	c.refused(get("/v1/explain/"+bucket+"/"), "key")
 	c.refused(get("/v1/explain/"+bucket+"/k?r=1"), "unknown")
@@ -218,9 +219,9 @@ func testBrokenRequests(c *client) {
 		}
 		body, _ := io.ReadAll(resp.Body)
 		conn.Close()
-		if resp.StatusCode != r.status || problemCode(body) != r.code ||
-			resp.Header.Get("Content-Type") != "application/problem+json" {
-			c.t.Errorf("%q: got %d %s", short(r.wire), resp.StatusCode, short(string(body)))
-		}
+		what := fmt.Sprintf("%q: %s", short(r.wire), short(string(body)))
+		assert.Equal(c.t, r.status, resp.StatusCode, what)
+		assert.Equal(c.t, r.code, problemCode(body), what)
+		assert.Equal(c.t, "application/problem+json", resp.Header.Get("Content-Type"), what)
 	}
 }

@@ -109,9 +109,9 @@ func testReceipts(c *client) {
 	assert.NotEmpty(c.t, r.Coordinator, "receipt of a read")
 	assert.GreaterOrEqual(c.t, len(r.Replicas), 2, "receipt of a read")
 	for _, replica := range r.Replicas {
-		if replica.Node == "" || replica.Role != "owner" || replica.OK == (replica.Error != "") {
-			c.t.Errorf("replica in a receipt: %+v", replica)
-		}
+		assert.NotEmpty(c.t, replica.Node, "replica %+v", replica)
+		assert.Equal(c.t, "owner", replica.Role, "replica %+v", replica)
+		assert.Equal(c.t, replica.Error == "", replica.OK, "replica %+v", replica)
 	}
 	if r := c.decode(c.want(200, get(path))).Receipt; r.Replicas != nil {
 		c.t.Error("replicas are listed without receipt=full")
@@ -128,10 +128,8 @@ func testConditions(c *client) {
 	c.want(200, put(path, "1"))
 	a := c.want(200, get(path))
 	tag := a.Header.Get("ETag")
-	if len(tag) < 3 || tag[0] != '"' || tag[len(tag)-1] != '"' ||
-		a.Header.Get("Last-Modified") == "" {
-		c.t.Errorf("ETag %q, Last-Modified %q", tag, a.Header.Get("Last-Modified"))
-	}
+	assert.Regexp(c.t, `^".+"$`, tag)
+	assert.NotEmpty(c.t, a.Header.Get("Last-Modified"), "Last-Modified")
 	for _, header := range []string{tag, "*", "W/" + tag, `"x", ` + tag, `"x",W/"y" , W/` + tag} {
 		for _, method := range []string{"GET", "HEAD"} {
 			a := c.want(304, Request{
@@ -198,10 +196,10 @@ func testHead(c *client) {
 				"Content-Type", "Content-Length", "ETag", "Last-Modified", "Rondo-Context",
 				"Rondo-Siblings",
 			} {
-				if g.Header.Get(name) != h.Header.Get(name) && (name != "Content-Length" ||
-					query == "?raw=true") {
-					c.t.Errorf("%d bytes%s: %s is %q with GET and %q with HEAD", len(value), query, name, g.Header.Get(name), h.Header.Get(name))
+				if name == "Content-Length" && query != "?raw=true" {
+					continue
 				}
+				assert.Equal(c.t, g.Header.Get(name), h.Header.Get(name), "%s of HEAD, %d bytes%s", name, len(value), query)
 			}
 			if h.Header.Get("Content-Length") == "" {
 				c.t.Errorf("HEAD%s of %d bytes has no Content-Length", query, len(value))

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -66,22 +66,23 @@ func testReadOnly(c *client) {
 	} {
 		var p Problem
 		a := c.want(409, r)
-		if err := json.Unmarshal(a.Body, &p); err != nil || p.Code != "read_only" ||
-			p.Detail != why || p.Outcome != "not_applied" {
-			c.t.Errorf("%s %s: got %s", r.Method, r.Target, a.Body)
-		}
+		require.NoError(c.t, json.Unmarshal(a.Body, &p), "%s %s", r.Method, r.Target)
+		assert.Equal(c.t, "read_only", p.Code, "%s %s", r.Method, r.Target)
+		assert.Equal(c.t, why, p.Detail, "%s %s", r.Method, r.Target)
+		assert.Equal(c.t, "not_applied", p.Outcome, "%s %s", r.Method, r.Target)
 	}
 	a := c.want(200, Request{Method: http.MethodPost, Target: path, Body: []byte(
 		`[{"put":"new","value":1},{"get":"there"},{"delete":"there"},{"patch":"x","value":{}}]`,
 	)})
 	var all api.Results
-	if err := json.Unmarshal(a.Body, &all); err != nil || len(all.Results) != 4 {
-		c.t.Fatalf("%v: %s", err, a.Body)
-	}
+	require.NoError(c.t, json.Unmarshal(a.Body, &all), "%s", a.Body)
+	require.Len(c.t, all.Results, 4, "%s", a.Body)
 	for i, r := range all.Results {
-		if i == 1 && r.Status != 200 ||
-			i != 1 && (r.Code != api.CodeReadOnly || r.Detail != why) {
-			c.t.Errorf("operation %d: got %+v", i, r)
+		if i == 1 {
+			assert.Equal(c.t, 200, r.Status, "the read")
+		} else {
+			assert.Equal(c.t, api.CodeReadOnly, r.Code, "operation %d", i)
+			assert.Equal(c.t, why, r.Detail, "operation %d", i)
 		}
 	}
 	c.want(404, get(path+"/new"))
@@ -115,10 +116,8 @@ func TestReadOnlyStopsRunningRequests(t *testing.T) {
 	end := func() { setReadOnly(t, f, "we move") }
 	url, _ := serve(t, f, func(c *Config) { c.Coordinator = listings{f, end} })
 	_, body := fetch(t, "DELETE", url+"/v1/kv/b?all=true", "")
-	if !strings.Contains(body, fmt.Sprintf(`"deleted":%d,`, api.MaxPageKeys)) ||
-		!strings.Contains(body, "we move") {
-		t.Errorf("the deletion ended with %s", body)
-	}
+	assert.Contains(t, body, fmt.Sprintf(`"deleted":%d,`, api.MaxPageKeys))
+	assert.Contains(t, body, "we move")
 	setReadOnly(t, f, "")
 	slow, rest := io.Pipe()
 	go func() {
@@ -159,8 +158,7 @@ func TestReadOnlyDuringWrite(t *testing.T) {
 	} {
 		setReadOnly(t, f, "")
 		_, body := fetch(t, r[0], url+r[1], r[2])
-		if !strings.Contains(body, `"outcome":"unknown"`) || !strings.Contains(body, "we move") {
-			t.Errorf("%s: got %s", r[0], body)
-		}
+		assert.Contains(t, body, `"outcome":"unknown"`, r[0])
+		assert.Contains(t, body, "we move", r[0])
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -76,14 +77,14 @@ func (c *client) checkProgress(what string, body []byte) {
 		if err := json.Unmarshal(line, &s); err != nil {
 			c.t.Fatalf("%s: %v: %s", what, err, line)
 		}
-		if s.Error != "" || s.Seconds < last.Seconds || s.Partitions < 0 || s.Partitions > s.Total {
-			c.t.Errorf("%s: %s", what, line)
-		}
+		assert.Empty(c.t, s.Error, "%s: %s", what, line)
+		assert.GreaterOrEqual(c.t, s.Seconds, last.Seconds, "%s: %s", what, line)
+		assert.GreaterOrEqual(c.t, s.Partitions, 0, "%s: %s", what, line)
+		assert.LessOrEqual(c.t, s.Partitions, s.Total, "%s: %s", what, line)
 		last = s
 	}
-	if !last.Done || !last.OK {
-		c.t.Errorf("%s did not end well: %s", what, short(string(body)))
-	}
+	assert.True(c.t, last.Done, "%s must end with done: %+v", what, last)
+	assert.True(c.t, last.OK, "%s must end with ok: %+v", what, last)
 }
 
 func testHints(c *client) {
@@ -96,10 +97,10 @@ func testHints(c *client) {
 	},
 	) {
 		c.t.Helper()
-		if err := json.Unmarshal(a.Body, &v); err != nil || v.Paused == nil || v.Known == nil ||
-			v.Targets == nil {
-			c.t.Fatalf("/v1/hints: %v: %s", err, short(string(a.Body)))
-		}
+		require.NoError(c.t, json.Unmarshal(a.Body, &v), short(string(a.Body)))
+		require.NotNil(c.t, v.Paused, short(string(a.Body)))
+		require.NotNil(c.t, v.Known, short(string(a.Body)))
+		require.NotNil(c.t, v.Targets, short(string(a.Body)))
 		return v
 	}
 	for node := range c.nodes {
@@ -172,15 +173,18 @@ func testNodeStatus(c *client) {
 	for i := range c.nodes {
 		var v node
 		a := c.at(i, get("/v1/node"))
-		if err := json.Unmarshal(a.Body, &v); err != nil || v.Repair == nil || v.Disk == nil ||
-			v.Tombstones == nil || v.Merkle != nil {
-			c.t.Errorf("/v1/node: %v: %s", err, short(string(a.Body)))
-		}
+		require.NoError(c.t, json.Unmarshal(a.Body, &v), short(string(a.Body)))
+		assert.NotNil(c.t, v.Repair, short(string(a.Body)))
+		assert.NotNil(c.t, v.Disk, short(string(a.Body)))
+		assert.NotNil(c.t, v.Tombstones, short(string(a.Body)))
+		assert.Nil(c.t, v.Merkle)
 		for _, target := range []string{"/v1/node?merkle=true", "/v1/node?merkle=false"} {
 			v = node{}
-			if err := json.Unmarshal(c.at(i, get(target)).Body, &v); err != nil ||
-				(v.Merkle != nil) != strings.HasSuffix(target, "true") {
-				c.t.Fatalf("%s: %v: %+v", target, err, v)
+			require.NoError(c.t, json.Unmarshal(c.at(i, get(target)).Body, &v), target)
+			if strings.HasSuffix(target, "true") {
+				require.NotNil(c.t, v.Merkle, target)
+			} else {
+				require.Nil(c.t, v.Merkle, target)
 			}
 			if v.Merkle == nil {
 				continue
@@ -189,10 +193,11 @@ func testNodeStatus(c *client) {
 				c.t.Errorf("%s lists no partition, though the node holds keys", target)
 			}
 			for _, p := range *v.Merkle {
-				if p.Partition < 0 || p.Partition >= count || p.N < 1 || len(p.Root) != 16 ||
-					p.Synced == nil {
-					c.t.Errorf("%s: %+v", target, p)
-				}
+				assert.GreaterOrEqual(c.t, p.Partition, 0, "%s: %+v", target, p)
+				assert.Less(c.t, p.Partition, count, "%s: %+v", target, p)
+				assert.Positive(c.t, p.N, "%s: %+v", target, p)
+				assert.Len(c.t, p.Root, 16, "%s: %+v", target, p)
+				assert.NotNil(c.t, p.Synced, "%s: %+v", target, p)
 			}
 		}
 	}

@@ -90,10 +90,10 @@ func testRingChanges(c *client) {
 	}
 	for node := range c.nodes {
 		a := c.at(node, get(target))
-		if err := json.Unmarshal(a.Body, &ring); err != nil || ring.Phase == nil ||
-			*ring.Phase != "stable" || ring.MinVersion == nil {
-			c.t.Errorf("%v: %s", err, short(string(a.Body)))
-		}
+		require.NoError(c.t, json.Unmarshal(a.Body, &ring), short(string(a.Body)))
+		require.NotNil(c.t, ring.Phase, short(string(a.Body)))
+		assert.Equal(c.t, "stable", *ring.Phase, short(string(a.Body)))
+		assert.NotNil(c.t, ring.MinVersion, short(string(a.Body)))
 	}
 	p := c.problem(c.want(409, del(target+"/change")))
 	assert.Equal(c.t, "conflict", p.Code, "cancel without a change")
@@ -105,10 +105,10 @@ func testRingChanges(c *client) {
 			Failed map[string]string
 		}
 		a := c.want(200, put(target+"/limit", fmt.Sprintf(`{"bytes_per_s":%d}`, limit)))
-		if err := json.Unmarshal(a.Body, &limited); err != nil || limited.Limit != limit ||
-			len(limited.Nodes) == 0 || limited.Failed == nil {
-			c.t.Errorf("limit %d: %v: %s", limit, err, a.Body)
-		}
+		require.NoError(c.t, json.Unmarshal(a.Body, &limited), "%s", a.Body)
+		assert.Equal(c.t, limit, limited.Limit, "%s", a.Body)
+		assert.NotEmpty(c.t, limited.Nodes, "%s", a.Body)
+		assert.NotNil(c.t, limited.Failed, "%s", a.Body)
 	}
 }
 
@@ -130,16 +130,15 @@ func (c *client) testRefusedChanges(target string, names []string) {
 	}
 	for node := range c.nodes {
 		a := c.at(node, post(target, fmt.Sprintf(`{"remove":%s,"dry_run":true}`, remove)))
-		if err := json.Unmarshal(a.Body, &answer); err != nil || a.Status != 200 ||
-			!answer.DryRun ||
-			len(answer.Plan.Refused) == 0 {
-			c.t.Errorf("dry run of a change that is not made: %v: %d %s", err, a.Status, short(string(a.Body)))
-		}
+		assert.Equal(c.t, 200, a.Status, short(string(a.Body)))
+		require.NoError(c.t, json.Unmarshal(a.Body, &answer), short(string(a.Body)))
+		assert.True(c.t, answer.DryRun, short(string(a.Body)))
+		assert.NotEmpty(c.t, answer.Plan.Refused, short(string(a.Body)))
 		p := c.problem(c.at(node, post(target, fmt.Sprintf(`{"remove":%s}`, remove))))
-		if p.Status != 409 || p.Code != "conflict" || len(p.Reasons) == 0 ||
-			p.Outcome != "not_applied" {
-			c.t.Errorf("a change that is not made: got %+v", p)
-		}
+		assert.Equal(c.t, 409, p.Status, "a refused change: %+v", p)
+		assert.Equal(c.t, "conflict", p.Code, "a refused change: %+v", p)
+		assert.NotEmpty(c.t, p.Reasons, "a refused change: %+v", p)
+		assert.Equal(c.t, "not_applied", p.Outcome, "a refused change: %+v", p)
 	}
 	nobody := fresh("nobody-")
 	for _, body := range []string{
@@ -176,15 +175,16 @@ func testSafeToStop(c *client) {
 					Safe    bool
 					Reasons *[]string
 				}
-				if err := json.Unmarshal(a.Body, &s); err != nil || s.Node != name || !s.Safe ||
-					s.Reasons == nil || len(*s.Reasons) != 0 {
-					c.t.Errorf("%v: %s", err, a.Body)
-				}
+				require.NoError(c.t, json.Unmarshal(a.Body, &s), "%s", a.Body)
+				assert.Equal(c.t, name, s.Node, "%s", a.Body)
+				assert.True(c.t, s.Safe, "%s", a.Body)
+				require.NotNil(c.t, s.Reasons, "%s", a.Body)
+				assert.Empty(c.t, *s.Reasons, "%s", a.Body)
 			case http.StatusConflict:
-				if p := c.problem(a); p.Code != "conflict" || len(p.Reasons) == 0 ||
-					!strings.Contains(p.Detail, name) {
-					c.t.Errorf("not safe: got %+v", p)
-				}
+				p := c.problem(a)
+				assert.Equal(c.t, "conflict", p.Code, "%s", a.Body)
+				assert.NotEmpty(c.t, p.Reasons, "%s", a.Body)
+				assert.Contains(c.t, p.Detail, name)
 			default:
 				c.t.Errorf("safe-to-stop of %s: %d %s", name, a.Status, short(string(a.Body)))
 			}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -29,9 +30,7 @@ func testUsers(c *client) {
 		}
 		return u
 	}
-	if me := ask(200, "GET", "/v1/whoami", ""); len(me.Grants) != 1 || me.Grants[0] != "admin" {
-		c.t.Errorf("whoami: got %+v, want the grant admin", me)
-	}
+	assert.Equal(c.t, []string{"admin"}, ask(200, "GET", "/v1/whoami", "").Grants)
 	ask(404, "GET", path, "")
 	ask(404, "PUT", path, `{"grants":[]}`)
 	ask(404, "PUT", path+"/password", `{}`)
@@ -51,25 +50,22 @@ func testUsers(c *client) {
 	}
 	ask(400, "POST", "/v1/users/a:b", `{"grants":[]}`)
 	u := ask(200, "POST", path, `{"grants":["write b/x/","read a","read a"]}`)
-	if strings.Join(u.Grants, ",") != "read a,write b/x/" || u.Expires != nil ||
-		!strings.HasPrefix(u.Password, "rondo_") {
-		c.t.Errorf("made %+v", u)
-	}
+	assert.Equal(c.t, []string{"read a", "write b/x/"}, u.Grants)
+	assert.Nil(c.t, u.Expires)
+	assert.Regexp(c.t, "^rondo_", u.Password)
 	ask(409, "POST", path, `{"grants":["admin"]}`)
 	u = ask(200, "PUT", path, `{"grants":["observe"],"expires":"2100-01-01T00:00:00Z"}`)
-	if len(u.Grants) != 1 || u.Expires == nil || u.Password != "" {
-		c.t.Errorf("changed to %+v", u)
-	}
+	assert.Len(c.t, u.Grants, 1)
+	assert.NotNil(c.t, u.Expires)
+	assert.Empty(c.t, u.Password)
 	ask(400, "PUT", path+"/password", `{"keep":"long"}`)
 	u = ask(200, "PUT", path+"/password", `{"keep":"1h"}`)
-	if u.OldPasswordUntil == nil ||
-		time.Until(*u.OldPasswordUntil) > time.Hour || !strings.HasPrefix(u.Password, "rondo_") {
-		c.t.Errorf("got another password: %+v", u)
-	}
+	require.NotNil(c.t, u.OldPasswordUntil)
+	assert.LessOrEqual(c.t, time.Until(*u.OldPasswordUntil), time.Hour)
+	assert.Regexp(c.t, "^rondo_", u.Password)
 	u = ask(200, "GET", path, "")
-	if u.OldPasswordUntil == nil || u.Password != "" {
-		c.t.Errorf("it is %+v", u)
-	}
+	assert.NotNil(c.t, u.OldPasswordUntil)
+	assert.Empty(c.t, u.Password)
 	if all := string(c.want(200, get("/v1/users")).Body); !strings.Contains(all, u.Name) {
 		c.t.Errorf("users: %s", all)
 	}
@@ -79,9 +75,8 @@ func testUsers(c *client) {
 	hash := fmt.Sprintf("%x", sha256.Sum256([]byte(path)))
 	withHash := `{"grants":[],"password_hash":"` + hash + `"}`
 	u = ask(200, "PUT", path, withHash)
-	if u.OldPasswordUntil != nil || u.Password != "" {
-		c.t.Errorf("with a hash, it is %+v", u)
-	}
+	assert.Nil(c.t, u.OldPasswordUntil)
+	assert.Empty(c.t, u.Password)
 	if all := string(c.want(200, get("/v1/users?hashes=true")).Body); !strings.Contains(all, hash) {
 		c.t.Errorf("users with hashes: %s", all)
 	}

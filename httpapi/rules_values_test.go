@@ -77,19 +77,17 @@ func testValues(c *client) {
 				ContentType string `json:"content_type"`
 			}
 			a := c.want(200, r)
-			if err := json.Unmarshal(a.Body, &written); err != nil ||
-				written.ContentType != v.kept {
-				c.t.Errorf("%s: the write says %s, %v, want %s", name, a.Body, err, v.kept)
-			}
+			require.NoError(c.t, json.Unmarshal(a.Body, &written), name)
+			assert.Equal(c.t, v.kept, written.ContentType, name)
 			a = c.want(200, get(path+"?raw=true"))
 			assert.Equal(c.t, v.value, string(a.Body), name)
 			assert.Equal(c.t, v.kept, a.Header.Get("Content-Type"), name)
 			a = c.want(200, get(path))
 			values := c.decode(a).Values
-			if len(values) != 1 || values[0].ContentType != v.kept {
-				c.t.Errorf("%s: got %s", name, short(string(a.Body)))
+			if !assert.Len(c.t, values, 1, name) {
 				continue
 			}
+			assert.Equal(c.t, v.kept, values[0].ContentType, name)
 			if v.kept == "application/json" &&
 				!bytes.Contains(a.Body, []byte(`"value":`+v.value+`,"content_type"`)) {
 				c.t.Errorf("%s: JSON is not embedded as it was sent: %s", name, short(string(a.Body)))
@@ -157,10 +155,8 @@ func testContentTypes(c *client) {
 		c.want(415, packed)
 	}
 	a := c.want(415, put(path, "1", "Content-Encoding", "gzip"))
-	if a.Header.Get("Accept-Encoding") != "identity" ||
-		!bytes.Contains(a.Body, []byte(`"not_applied"`)) {
-		c.t.Errorf("a compressed body: %v %s", a.Header, a.Body)
-	}
+	assert.Equal(c.t, "identity", a.Header.Get("Accept-Encoding"))
+	assert.Contains(c.t, string(a.Body), `"not_applied"`)
 	c.refused(put(path, "1", "Content-Range", "bytes 0-0/2"), "Content-Range")
 	c.want(404, get(path))
 	c.want(200, put(path, "1", "Content-Encoding", "identity"))
@@ -215,9 +211,10 @@ func testValueLimits(c *client) {
 		if a := c.want(200, get(path+patient+"&raw=true")); !bytes.Equal(a.Body, value) {
 			c.t.Errorf("a value of %d bytes did not come back", limit)
 		}
-		if got, ok := c.decode(c.want(200, get(path+patient))).Values[0].bytes(); !ok ||
-			got != string(value) {
-			c.t.Errorf("a value of %d bytes did not come back in JSON", limit)
+		got, ok := c.decode(c.want(200, get(path+patient))).Values[0].bytes()
+		assert.True(c.t, ok, "the JSON response must contain the value")
+		if got != string(value) {
+			c.t.Errorf("in JSON: got %d bytes %.40q, want %d bytes %.40q", len(got), got, len(value), value)
 		}
 		r.Body = append(value[:limit:limit], 'x')
 		c.want(413, r)
@@ -268,7 +265,6 @@ func testBrokenBodies(c *client) {
 	fmt.Fprintf(conn, "PUT %s HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\n123GET %s?raw=true HTTP/1.0\r\n\r\n", path, path)
 	var all bytes.Buffer
 	all.ReadFrom(conn)
-	if s := all.String(); strings.Count(s, "200 OK") != 2 || !strings.HasSuffix(s, "\r\n\r\n123") {
-		c.t.Errorf("two requests in one packet: got %s", s)
-	}
+	assert.Equal(c.t, 2, strings.Count(all.String(), "200 OK"), "two requests in one packet: %s", &all)
+	assert.Regexp(c.t, `\r\n\r\n123$`, all.String())
 }

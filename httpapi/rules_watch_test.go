@@ -5,11 +5,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // watched is one line of a watch stream.
@@ -58,9 +58,8 @@ func testWatching(c *client) {
 		write("others", "3")
 		other.want(200, del(path+"/room%2F1"))
 	})
-	if !lines[0].Reset || lines[0].ResumeToken == "" {
-		c.t.Errorf("the stream begins with %+v", lines[0])
-	}
+	assert.True(c.t, lines[0].Reset, "first line: %+v", lines[0])
+	assert.NotEmpty(c.t, lines[0].ResumeToken, "first line: %+v", lines[0])
 	last, token := map[string]string{}, ""
 	for _, line := range lines[1:] {
 		if line.ResumeToken != "" {
@@ -69,19 +68,18 @@ func testWatching(c *client) {
 			last[string(line.Key)] = fmt.Sprintf("%s", line.Values)
 		}
 	}
-	if len(last) != 2 || last["room/1"] != "[]" || !strings.Contains(last["room/2"], `"two"`) ||
-		token == "" {
-		c.t.Errorf("got %q and the token %q", last, token)
-	}
+	assert.Len(c.t, last, 2)
+	assert.Equal(c.t, "[]", last["room/1"])
+	assert.Contains(c.t, last["room/2"], `"two"`)
+	assert.NotEmpty(c.t, token)
 
 	write("room%2F3", "3")
 	time.Sleep(300 * time.Millisecond) // heard by now
 	lines = c.watchOnce(0, stream+"&since="+token, func() {})
-	if len(lines) == 0 || lines[0].Reset || !slices.ContainsFunc(lines, func(w watched) bool {
-		return w.Key == "room/3"
-	}) {
-		c.t.Errorf("from a token: got %+v", lines)
-	}
+	require.NotEmpty(c.t, lines, "a resumed stream")
+	assert.False(c.t, lines[0].Reset, "a resumed stream must not begin with a reset")
+	hasChange := slices.ContainsFunc(lines, func(w watched) bool { return w.Key == "room/3" })
+	assert.True(c.t, hasChange, "got %+v, want a change of room/3", lines)
 	lines = c.watchOnce(0, stream+"&since=x%22%0A-0", func() {})
 	if !lines[0].Reset {
 		c.t.Errorf("from no token of this node: got %+v", lines)
@@ -93,11 +91,9 @@ func testWatching(c *client) {
 	c.untouched = true // the body is text to the document
 	events := c.at(0, get(stream+"&wait=50ms", "Accept", "text/event-stream"))
 	c.untouched = false
-	if kind := events.Header.Get("Content-Type"); kind != "text/event-stream" ||
-		!strings.HasPrefix(string(events.Body), `data: {"reset":true,"resume_token":"`) ||
-		!strings.Contains(string(events.Body), "}\nid: ") {
-		c.t.Errorf("events: got %s %q", kind, events.Body)
-	}
+	assert.Equal(c.t, "text/event-stream", events.Header.Get("Content-Type"))
+	assert.Regexp(c.t, `^data: \{"reset":true,"resume_token":"`, string(events.Body))
+	assert.Contains(c.t, string(events.Body), "}\nid: ")
 
 	// one key
 	tag := c.want(200, get(path+"/room%2F3")).Header.Get("ETag")

@@ -92,10 +92,8 @@ func TestErrors(t *testing.T) {
 			}
 			target := url + "/v1/kv/b/k"
 			resp, body := fetch(t, method, target, "")
-			if resp.StatusCode != c.status ||
-				resp.Header.Get("Content-Type") != "application/problem+json" {
-				t.Errorf("%s, %v: got %d %s", method, c.err, resp.StatusCode, body)
-			}
+			assert.Equal(t, c.status, resp.StatusCode, "%s, %v", method, c.err)
+			assert.Equal(t, "application/problem+json", resp.Header.Get("Content-Type"), "%s, %v", method, c.err)
 			req, _ := http.NewRequest(method, target, nil)
 			assert.NoError(t, v.Check(req, nil, resp, []byte(body)))
 			if c.code == "overloaded" && resp.Header.Get("Retry-After") != "2" {
@@ -120,10 +118,10 @@ func TestErrors(t *testing.T) {
 			assert.Equal(t, wantOutcome, p.Outcome, "%s, %v", method, c.err)
 			assert.NotContains(t, body, "secret", "%s, %v", method, c.err)
 			var e *request.Error
-			if errors.As(c.err, &e) && (p.Quorum != nil) != (e.N > 0) || e != nil &&
-				len(p.Replicas) != len(e.Replicas) || e != nil &&
-				(e.Context != nil) != (p.Context != "") {
-				t.Errorf("%s, %v: got %s", method, c.err, body)
+			if errors.As(c.err, &e) {
+				assert.Equal(t, e.N > 0, p.Quorum != nil, "%s: whether there is a quorum in %s", method, body)
+				assert.Len(t, p.Replicas, len(e.Replicas), "%s, %v", method, c.err)
+				assert.Equal(t, e.Context != nil, p.Context != "", "%s: whether there is a context in %s", method, body)
 			}
 		}
 	}
@@ -259,9 +257,12 @@ func TestShutdown(t *testing.T) {
 		}
 		err := <-done
 		cancel()
-		if status := <-answered; patient && (err != nil || status != 404) || !patient &&
-			err == nil {
-			t.Errorf("patient %v: Shutdown says %v, the answer is %d", patient, err, status)
+		status := <-answered
+		if patient {
+			assert.NoError(t, err)
+			assert.Equal(t, 404, status)
+		} else {
+			assert.Error(t, err, "Shutdown must report that it did not wait for the request")
 		}
 		if n := s.port.OpenConnections(); n != 0 {
 			t.Errorf("patient %v: %d connections are left", patient, n)

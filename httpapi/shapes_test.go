@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/getkin/kin-openapi/openapi3"
+	"github.com/stretchr/testify/assert"
 
 	"github.com/rondodb/rondo/api"
 )
@@ -106,9 +107,9 @@ func (s *shapeTest) object(at string, shape reflect.Type, schemas ...*openapi3.S
 			continue
 		}
 		delete(members, name)
-		if len(schemas) == 1 && required[name] > 0 && options == "omitempty" &&
-			shape != reflect.TypeFor[api.Bucket]() { // also what is asked for, where less will do
-			s.t.Errorf("%s: %s.%s may leave %q out, which is required", at, shape, field.Name, name)
+		// api.Bucket is also the body of requests, in which every field is optional.
+		if len(schemas) == 1 && required[name] > 0 && shape != reflect.TypeFor[api.Bucket]() {
+			assert.NotEqual(s.t, "omitempty", options, "%s: %s.%s may leave %q out, which is required", at, shape, field.Name, name)
 		}
 		s.member(at+"."+name, field.Type, member)
 	}

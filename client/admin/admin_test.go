@@ -138,14 +138,16 @@ func TestRepair(t *testing.T) {
 		})
 		var steps []api.RepairProgress
 		last, err := Repair(t.Context(), c, 5, func(p api.RepairProgress) { steps = append(steps, p) })
-		if len(steps) != test.steps || (err == nil) != (test.err == "") ||
-			err != nil && !strings.Contains(err.Error(), test.err) {
-			t.Errorf("%s: got %d steps and %v", name, len(steps), err)
+		require.Len(t, steps, test.steps, name)
+		if test.err != "" {
+			assert.ErrorContains(t, err, test.err, name)
+			continue
 		}
-		if err == nil &&
-			(!last.OK || !last.Done || last != steps[len(steps)-1] || steps[0].Sent != 7) {
-			t.Errorf("%s: got %+v", name, steps)
-		}
+		require.NoError(t, err, name)
+		assert.True(t, last.OK, name)
+		assert.True(t, last.Done, name)
+		assert.Equal(t, steps[len(steps)-1], last, name)
+		assert.EqualValues(t, 7, steps[0].Sent, name)
 	}
 	c := serve(t, 0, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.RawQuery != "" {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/fstest"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -56,10 +57,10 @@ func TestBundleIsSelfContained(t *testing.T) {
 
 	for _, name := range []string{"deploy/compose.yaml", "deploy/compose.regions.yaml", "deploy/compose.scale.yaml"} {
 		text, err := fs.ReadFile(bundle, name)
-		needsSource := strings.Contains(string(text), "build") || strings.Contains(string(text), "Dockerfile")
-		if err != nil || needsSource || !strings.Contains(string(text), "image: ${RONDO_IMAGE:-rondo:1.2.3}\n") {
-			t.Errorf("%s does not run the image of the release: %v\n%s", name, err, text)
-		}
+		require.NoError(t, err)
+		assert.NotContains(t, string(text), "build", name)
+		assert.NotContains(t, string(text), "Dockerfile", name)
+		assert.Contains(t, string(text), "image: ${RONDO_IMAGE:-rondo:1.2.3}\n", name)
 	}
 }
 

@@ -163,9 +163,9 @@ func TestSBOM(t *testing.T) {
 	}
 	require.NoError(t, json.Unmarshal(readFile(t, one(t, dir, platform+".cdx.json")), &sbom))
 	hash := fmt.Sprintf("%x", sha256.Sum256(readFile(t, binary)))
-	if got := sbom.Metadata.Component.Hashes; len(got) != 1 || got[0].Content != hash {
-		t.Errorf("the SBOM describes the binary %v, want %s", got, hash)
-	}
+	hashes := sbom.Metadata.Component.Hashes
+	require.Len(t, hashes, 1)
+	assert.Equal(t, hash, hashes[0].Content, "the SBOM must describe the binary")
 
 	want := map[string]string{"stdlib": "v" + strings.TrimPrefix(info.GoVersion, "go")}
 	for _, module := range info.Deps {
@@ -224,9 +224,9 @@ func checkManPages(t *testing.T, prefix string) {
 		"rondo-user-add": "--password-file FILE",
 	} {
 		out, err := runIn(t, env, "man", "--warnings=w", page)
-		if err != nil || !strings.Contains(out, want) || strings.Contains(out, "troff:") {
-			t.Errorf("man %s: %v; want %q and no warning in:\n%s", page, err, want, out)
-		}
+		assert.NoError(t, err, "man %s", page)
+		assert.Contains(t, out, want, "man %s", page)
+		assert.NotContains(t, out, "troff:", "man %s", page)
 	}
 }
 
@@ -254,9 +254,8 @@ func checkUnits(t *testing.T, folder, program string) {
 		"rondo.service": "serve\n", "rondo-backup.service": "backup ${BACKUP_URL} ",
 	} {
 		unit, err := os.ReadFile(filepath.Join(folder, name))
-		if err != nil || !bytes.Contains(unit, []byte("\nExecStart="+program+" "+args)) {
-			t.Errorf("%s does not run %s: %v\n%s", name, program, err, unit)
-		}
+		require.NoError(t, err)
+		assert.Contains(t, string(unit), "\nExecStart="+program+" "+args, name)
 	}
 }
 
@@ -270,9 +269,8 @@ func TestInstall(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	out, err := runIn(t, nil, filepath.Join(root, "usr/local/bin/rondo"), "version")
-	if err != nil || !strings.HasPrefix(out, "rondo ") {
-		t.Errorf("the installed program says %q, %v", out, err)
-	}
+	assert.NoError(t, err, out)
+	assert.Regexp(t, "^rondo ", out)
 	for _, name := range []string{
 		"usr/local/share/bash-completion/completions/rondo", "usr/local/share/doc/rondo/NOTICES",
 		"usr/local/lib/systemd/system/rondo.service", "etc/rondo/rondo.env",
@@ -334,9 +332,8 @@ func TestDebianPackage(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	out, err := runIn(t, nil, filepath.Join(root, "usr/bin/rondo"), "version")
-	if err != nil || !strings.HasPrefix(out, "rondo ") {
-		t.Errorf("the program says %q, %v", out, err)
-	}
+	assert.NoError(t, err, out)
+	assert.Regexp(t, "^rondo ", out)
 	checkUnits(t, filepath.Join(root, "usr/lib/systemd/system"), "/usr/bin/rondo")
 	checkManPages(t, filepath.Join(root, "usr"))
 	control := t.TempDir()

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -41,9 +43,9 @@ func TestToleranceAndCommands(t *testing.T) {
 		b := bucket{name: "b", settings: test.settings, regions: test.regions}
 		var got []string
 		for _, choice := range b.advise().Choices {
-			if choice.Summary == "" || choice.StaleShare != nil || choice.WriteSavingMS != nil {
-				t.Errorf("without samples, a choice must have a reason and no figures: %+v", choice)
-			}
+			assert.NotEmpty(t, choice.Summary, "without samples: %+v", choice)
+			assert.Nil(t, choice.StaleShare, "without samples: %+v", choice)
+			assert.Nil(t, choice.WriteSavingMS, "without samples: %+v", choice)
 			if choice.State == api.ChoiceNotApplicable {
 				got = append(got, "none")
 				continue

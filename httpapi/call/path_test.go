@@ -1,13 +1,13 @@
 package call
 
 import (
-	"errors"
 	"net/url"
 	"strings"
 	"testing"
 	"unicode/utf8"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
@@ -31,11 +31,10 @@ func FuzzKeyPath(f *testing.F) {
 		bucket, key, hasKey, err := SplitBucketAndKey(u, KVPrefix)
 		if err != nil {
 			var e *request.Error
-			if !errors.As(err, &e) || e.Code != api.CodeInvalidArgument ||
-				e.Outcome != api.NotApplied ||
-				!utf8.ValidString(e.Detail) {
-				t.Fatalf("%q: %v", rest, err)
-			}
+			require.ErrorAs(t, err, &e, "%q", rest)
+			require.Equal(t, api.CodeInvalidArgument, e.Code, "%q", rest)
+			require.Equal(t, api.NotApplied, e.Outcome, "%q", rest)
+			require.True(t, utf8.ValidString(e.Detail), "%q: the detail %q must be UTF-8", rest, e.Detail)
 			return
 		}
 		want := KVPrefix + bucket

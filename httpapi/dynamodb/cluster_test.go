@@ -282,9 +282,10 @@ func (c client) want(operation, fields, want string) {
 func (c client) fails(operation, fields, errorType, message string) {
 	c.Helper()
 	r := c.try(operation, fields)
-	if r.status != http.StatusBadRequest || r.errorType() != errorType || !strings.Contains(r.body, message) {
-		c.Errorf("%s %.300s:\n got %d %.500s\nwant %s with %q", operation, fields, r.status, r.body, errorType, message)
-	}
+	what := fmt.Sprintf("%s %.300s", operation, fields)
+	assert.Equal(c, http.StatusBadRequest, r.status, what)
+	assert.Equal(c, errorType, r.errorType(), what)
+	assert.Contains(c, r.body, message, what)
 }
 
 func (c client) invalid(operation, fields, message string) {

@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/race"
 )
@@ -207,13 +210,12 @@ func TestBatchGetBeyondTheResponseLimit(t *testing.T) {
 			UnprocessedKeys json.RawMessage
 		}](t, c.ok("BatchGetItem", `"RequestItems":`+remaining))
 		items := response.Responses[c.table]
-		if len(items) == 0 || len(items[0]) != 2 {
-			t.Fatalf("request %d has returned no items, or has lost the projection", requests)
-		}
+		require.NotEmpty(t, items, "request %d", requests)
+		require.Len(t, items[0], 2, "request %d must keep the projection", requests)
 		got = append(got, ids(items)...)
 		remaining = string(response.UnprocessedKeys)
 	}
-	if slices.Sort(got); requests < 2 || !slices.Equal(got, want) {
-		t.Errorf("%d requests have returned %v", requests, got)
-	}
+	assert.GreaterOrEqual(t, requests, 2)
+	slices.Sort(got)
+	assert.Equal(t, want, got)
 }

@@ -42,9 +42,8 @@ func TestRoundLimitsItsMemory(t *testing.T) {
 			})
 		}
 		all.Wait()
-		if limit := maxRoundBytes + 3*item.Footprint(stored); c.count() != writers || peak > limit {
-			t.Errorf("the count is %d, and a round took %d bytes; want %d, and at most %d", c.count(), peak, writers, limit)
-		}
+		assert.EqualValues(t, writers, c.count())
+		assert.LessOrEqual(t, peak, maxRoundBytes+3*item.Footprint(stored), "bytes of one round")
 	})
 }
 
@@ -104,9 +103,9 @@ func TestAbandonedWritesLeaveTheQueue(t *testing.T) {
 
 func TestFullSettingsAreNoExistingTable(t *testing.T) {
 	full := &request.Error{Code: api.CodeConflict, Err: request.ErrSettingsFull}
-	if typed, ok := classifyError(full).(*typedError); !ok || typed.errorType != limitExceeded {
-		t.Errorf("got %v", classifyError(full))
-	}
+	err := classifyError(full)
+	require.IsType(t, &typedError{}, err)
+	assert.Equal(t, limitExceeded, err.(*typedError).errorType)
 }
 
 // auditedKeys records the keys of a batch that are audited.
@@ -131,8 +130,9 @@ func TestUnknownWriteIsNotReturnedAsUnprocessed(t *testing.T) {
 		b := &batch{exchange: &exchange{Call: &call.Call{Hooks: audit}}}
 		b.tables = []*batchTable{{table: counterTable, entries: []batchEntry{{key: "a/"}, {key: "b/"}}}}
 		err := b.recordResults(true, func(position int) error { return c.errs[position] })
-		if err != c.want || len(audit.keys) != 2 {
-			t.Errorf("%v: got %v, and audited %q", c.errs, err, audit.keys)
+		if err != c.want {
+			t.Errorf("%v: got %v, want %v", c.errs, err, c.want)
 		}
+		assert.Len(t, audit.keys, 2, "%v", c.errs)
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/race"
 )
 
@@ -122,9 +124,8 @@ func (m *queryModel) checkRandomQuery(partitions []int) {
 		}
 		return -order
 	})
-	if !isInOrder || !slices.Equal(slices.Sorted(slices.Values(got)), want) {
-		m.Fatalf("%s:\n got %v\nwant %v, in the order of %s", fields, got, want, target.sortKey)
-	}
+	require.ElementsMatch(m, want, got, fields)
+	require.True(m, isInOrder, "%s: got %v, want the order of %s", fields, got, target.sortKey)
 }
 
 func TestQueriesMatchModel(t *testing.T) {

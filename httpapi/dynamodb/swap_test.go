@@ -174,16 +174,16 @@ func TestWaitingSwapsShareARound(t *testing.T) {
 		if err := (<-rejected).err; !hasCode(err, api.CodePreconditionFailed) {
 			t.Errorf("the condition did not see the write before it: %v", err)
 		}
-		if err := (<-leavesInQueue).err; err == nil || mayBeApplied(err) {
-			t.Errorf("the write that left the queue ended with %v", err)
-		}
-		if err := (<-leavesInRound).err; err == nil || !mayBeApplied(err) {
-			t.Errorf("the write that left its round ended with %v", err)
-		}
+		err := (<-leavesInQueue).err
+		require.Error(t, err, "the write that left the queue")
+		assert.False(t, mayBeApplied(err), "the write that left the queue cannot be applied: %v", err)
+		err = (<-leavesInRound).err
+		require.Error(t, err, "the write that left its round")
+		assert.True(t, mayBeApplied(err), "the write that left its round may be applied: %v", err)
 		synctest.Wait()
-		if c.count() != 4 || c.puts != 2 || len(s.queues) != 0 {
-			t.Errorf("the count is %d after %d writes, with %d queues left", c.count(), c.puts, len(s.queues))
-		}
+		assert.EqualValues(t, 4, c.count())
+		assert.Equal(t, 2, c.puts)
+		assert.Empty(t, s.queues)
 	})
 }
 
@@ -266,13 +266,12 @@ func TestPanicFailsOnlyItsRound(t *testing.T) {
 		}}
 		s := c.newNode("a")
 		for _, done := range []<-chan writeResult{start(s, time.Second, ""), start(s, time.Second, ""), start(s, time.Second, "")} {
-			if err := (<-done).err; !hasCode(err, api.CodeInternal) || !mayBeApplied(err) {
-				t.Errorf("got %v", err)
-			}
+			err := (<-done).err
+			assert.True(t, hasCode(err, api.CodeInternal), "got %v, want an internal error", err)
+			assert.True(t, mayBeApplied(err), "got %v, want an unknown outcome", err)
 		}
-		if err := increment(s, time.Second, "").err; err != nil || c.count() != 1 {
-			t.Errorf("the count is %d after %v", c.count(), err)
-		}
+		assert.NoError(t, increment(s, time.Second, "").err)
+		assert.EqualValues(t, 1, c.count())
 	})
 }
 
@@ -281,9 +280,8 @@ func TestSwapAfterTheClockWasSetBack(t *testing.T) {
 		c := &counterRegister{}
 		earlier := quorum.WriteOptions{ID: register.NewID("a", time.Now().Add(time.Hour), 1)}
 		c.apply(request.Value{ContentType: vclock.TypeJSON, Bytes: []byte(`{"pk":"a"}`)}, earlier)
-		if result := increment(c.newNode("a"), time.Second, ""); result.err != nil || c.count() != 1 {
-			t.Errorf("the count is %d after %v", c.count(), result.err)
-		}
+		assert.NoError(t, increment(c.newNode("a"), time.Second, "").err)
+		assert.EqualValues(t, 1, c.count())
 	})
 }
 

@@ -42,9 +42,8 @@ func FuzzValueForm(f *testing.F) {
 			text := string(raw)
 			got = &text
 		}
-		if got == nil || *got != string(value) {
-			t.Errorf("%q as %q: got %s", value, kind, b)
-		}
+		require.NotNil(t, got, "%q as %q: %s", value, kind, b)
+		assert.Equal(t, string(value), *got, "%q as %q: %s", value, kind, b)
 		var name string
 		if utf8.Valid(value) {
 			err := json.Unmarshal(api.AppendKey(nil, string(value)), &name)

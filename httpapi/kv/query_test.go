@@ -2,7 +2,6 @@ package kv
 
 import (
 	"net/url"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -68,18 +67,22 @@ func FuzzQuery(f *testing.F) {
 				continue
 			}
 
-			validTTL := got.ttl == 0 || got.ttl == neverExpires || got.ttl >= request.MinTTL && got.ttl <= request.MaxTTL
-			validTimeout := c.Timeout >= time.Millisecond && c.Timeout <= time.Minute
-			if !validTTL || !validTimeout || got.limit < 1 || got.limit > 1000 {
-				t.Fatalf("%q: %+v with timeout %v", query, got, c.Timeout)
+			if got.ttl != 0 && got.ttl != neverExpires {
+				require.GreaterOrEqual(t, got.ttl, request.MinTTL, "%q", query)
+				require.LessOrEqual(t, got.ttl, request.MaxTTL, "%q", query)
 			}
+			require.GreaterOrEqual(t, c.Timeout, time.Millisecond, "%q", query)
+			require.LessOrEqual(t, c.Timeout, time.Minute, "%q", query)
+			require.Positive(t, got.limit, "%q", query)
+			require.LessOrEqual(t, got.limit, 1000, "%q", query)
 			values, err := url.ParseQuery(strings.ReplaceAll(query, ";", "%3B"))
 			if err != nil {
 				t.Fatalf("%q is accepted, but net/url says %v", query, err)
 			}
 			for name, all := range values {
-				if len(all) != 1 && name != "is" || !slices.Contains(strings.Fields(supported), name) {
-					t.Errorf("%q: parameter %q is accepted as %q", query, name, all)
+				assert.Contains(t, strings.Fields(supported), name, "%q is accepted", query)
+				if name != "is" {
+					assert.Len(t, all, 1, "%q: parameter %q", query, name)
 				}
 			}
 			assert.Equal(t, values.Get("prefix"), c.Prefix, "%q", query)

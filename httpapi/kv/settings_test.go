@@ -32,12 +32,19 @@ func FuzzSettings(f *testing.F) {
 			require.NotEmpty(t, e.Detail, "%q", body)
 			return
 		}
-		if b.N < 1 || b.N > ring.MaxReplicas || b.TTL != 0 && (b.TTL < request.MinTTL ||
-			b.TTL > request.MaxTTL) || b.R.RequiredReplicas(b.N) < 1 || b.R.RequiredReplicas(b.N) > b.N ||
-			b.W.RequiredReplicas(b.N) < 1 ||
-			b.W.RequiredReplicas(b.N) > b.N || b.DW.RequiredReplicas(b.N) > b.W.RequiredReplicas(b.N) {
-			t.Fatalf("%q: %+v", body, b)
+		require.Positive(t, b.N, "n of %q", body)
+		require.LessOrEqual(t, b.N, ring.MaxReplicas, "n of %q", body)
+		if b.TTL != 0 {
+			require.GreaterOrEqual(t, b.TTL, request.MinTTL, "ttl of %q", body)
+			require.LessOrEqual(t, b.TTL, request.MaxTTL, "ttl of %q", body)
 		}
+		r := b.R.RequiredReplicas(b.N)
+		require.Positive(t, r, "r of %q", body)
+		require.LessOrEqual(t, r, b.N, "r of %q", body)
+		w := b.W.RequiredReplicas(b.N)
+		require.Positive(t, w, "w of %q", body)
+		require.LessOrEqual(t, w, b.N, "w of %q", body)
+		require.LessOrEqual(t, b.DW.RequiredReplicas(b.N), w, "dw of %q", body)
 		shown, err := json.Marshal(formatSettings(b))
 		require.NoError(t, err)
 		again, err := parseSettings(shown)

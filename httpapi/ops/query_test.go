@@ -2,11 +2,11 @@ package ops
 
 import (
 	"net/url"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -67,9 +67,8 @@ func FuzzQuery(f *testing.F) {
 			require.NoError(t, err, "%q is accepted", query)
 			require.True(t, withinLimits, "%q is accepted", query)
 			for name, all := range values {
-				if len(all) != 1 || !slices.Contains(strings.Fields(supported), name) {
-					t.Errorf("%q: parameter %q is accepted as %q", query, name, all)
-				}
+				assert.Contains(t, strings.Fields(supported), name, "%q is accepted", query)
+				assert.Len(t, all, 1, "%q: parameter %q", query, name)
 			}
 		}
 	})

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/inspect"
@@ -97,11 +98,12 @@ func TestHandshakesDoNotWaitForReload(t *testing.T) {
 		served := make(chan bool, 1)
 		go func() {
 			got, err := f.Certificate(nil)
-			served <- err == nil && got != nil && !f.ExpiresAt().IsZero()
+			assert.NoError(t, err)
+			assert.NotNil(t, got)
+			assert.NotZero(t, f.ExpiresAt())
+			served <- true
 		}()
 		synctest.Wait()
-		if len(served) == 0 || !<-served {
-			t.Error("a handshake gets no certificate")
-		}
+		assert.Len(t, served, 1, "a handshake must not wait for the files")
 	})
 }

@@ -158,9 +158,8 @@ func TestCertificateFiles(t *testing.T) {
 			cancel()
 			got, err := f.Certificate(nil)
 			want, _ := pem.Decode(step.now[0])
-			if err != nil || !bytes.Equal(got.Certificate[0], want.Bytes) {
-				t.Errorf("after a change of %s: another certificate, %v", files[step.which], err)
-			}
+			require.NoError(t, err, "after a change of %s", files[step.which])
+			assert.Equal(t, want.Bytes, got.Certificate[0], "after a change of %s", files[step.which])
 			if n := strings.Count(logs.String(), "\n"); n != step.lines {
 				t.Errorf("%d lines, want %d: %s", n, step.lines, logs.String())
 			}

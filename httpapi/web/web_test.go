@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -36,16 +37,15 @@ func TestFiles(t *testing.T) {
 		total += len(f.zipped)
 		resp := serve(t, name, "Accept-Encoding", "gzip, br")
 		policy := resp.Header.Get("Content-Security-Policy")
-		if !strings.HasPrefix(policy, "default-src 'self';") ||
-			strings.Contains(policy, "unsafe") || f.kind == "" ||
-			resp.Header.Get("X-Content-Type-Options") != "nosniff" {
-			t.Errorf("%s comes with %v", name, resp.Header)
-		}
+		assert.Regexp(t, "^default-src 'self';", policy, name)
+		assert.NotContains(t, policy, "unsafe", name)
+		assert.NotEmpty(t, f.kind, name)
+		assert.Equal(t, "nosniff", resp.Header.Get("X-Content-Type-Options"), name)
 		z, err := gzip.NewReader(resp.Body)
 		require.NoError(t, err)
-		if text, err := io.ReadAll(z); err != nil || string(text) != string(f.plain) {
-			t.Errorf("%s arrives as something else: %v", name, err)
-		}
+		unzipped, err := io.ReadAll(z)
+		require.NoError(t, err, name)
+		assert.Equal(t, string(f.plain), string(unzipped), name)
 		text := strings.ReplaceAll(string(f.plain), "http://www.w3.org/", "") // names, not addresses
 		for _, bad := range []string{
 			`https?://`, `\sstyle="`, `\son[a-z]+="`, `<script>`, `innerHTML`, `\beval\(`,
@@ -96,7 +96,6 @@ func TestServe(t *testing.T) {
 		}
 	}
 	b, err := io.ReadAll(serve(t, Play).Body)
-	if err != nil || !strings.Contains(string(b), "<html data-play lang") {
-		t.Errorf("the page of rondo dev begins with %.80s, %v", b, err)
-	}
+	require.NoError(t, err)
+	assert.Contains(t, string(b), "<html data-play lang")
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -78,8 +79,9 @@ func TestAdvise(t *testing.T) {
 		run(strings.Fields(command)[1:]...)
 	}
 	for _, choice := range choices() {
-		if choice.State != api.ChoiceNotApplicable && (!choice.InUse || choice.Command != "") {
-			t.Errorf("after running the commands: %+v", choice)
+		if choice.State != api.ChoiceNotApplicable {
+			assert.True(t, choice.InUse, "after running the commands: %+v", choice)
+			assert.Empty(t, choice.Command, "after running the commands: %+v", choice)
 		}
 	}
 

@@ -20,9 +20,8 @@ import (
 func filesIn(t *testing.T, location, folder string, want int) []string {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(location, folder, "*"))
-	if err != nil || len(files) != want {
-		t.Fatalf("got %v, %v, want %d files in %s", files, err, want, folder)
-	}
+	require.NoError(t, err)
+	require.Len(t, files, want, folder)
 	return files
 }
 

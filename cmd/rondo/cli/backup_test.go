@@ -156,9 +156,9 @@ func TestKeyWithoutTTLKeepsNoTTL(t *testing.T) {
 		require.NoError(t, err, bucket)
 		assert.Equal(t, "48h", settings.TTL, bucket)
 		o, err := c.Get(t.Context(), bucket, "k")
-		if err != nil || len(o.Values) != 1 || !o.Values[0].Expires.IsZero() {
-			t.Errorf("%s: got %+v, %v", bucket, o, err)
-		}
+		require.NoError(t, err, bucket)
+		require.Len(t, o.Values, 1, bucket)
+		assert.Zero(t, o.Values[0].Expires, bucket)
 	}
 }
 
@@ -235,8 +235,7 @@ func TestBackupToS3(t *testing.T) {
 	} {
 		var out, errs strings.Builder
 		code := Main(t.Context(), strings.Fields(step.args), strings.NewReader(""), &out, &errs, env)
-		if code != shell.ExitOK || !strings.Contains(out.String(), step.want) {
-			t.Fatalf("%s: got exit %d, want %q:\n%s%s", step.args, code, step.want, &out, &errs)
-		}
+		require.Equal(t, shell.ExitOK, code, "%s:\n%s%s", step.args, &out, &errs)
+		require.Contains(t, out.String(), step.want, step.args)
 	}
 }

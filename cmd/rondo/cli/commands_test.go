@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/rondodb/rondo/api"
@@ -48,12 +49,10 @@ func TestBenchCommand(t *testing.T) {
 	stdout, stderr, code := rondo(t, f, "", "bench", "--load", "--keys", "20", "--connections", "2",
 		"--duration", "150ms", "--warmup", "0", "--size", "100", "--w", "one", "--dw", "0", "--pid",
 		fmt.Sprint(os.Getpid()))
-	if code != 0 ||
-		!strings.Contains(stdout, "closed loop, 2 connections over 1 node, 50 % reads, 20 keys (uniform), 100 B of json, dw=0&w=one") ||
-		!strings.Contains(stdout, "Loaded 20 keys first") ||
-		!strings.Contains(stdout, " in the nodes, ") {
-		t.Errorf("got exit %d:\n%s%s", code, stdout, stderr)
-	}
+	assert.Equal(t, shell.ExitOK, code, stderr)
+	assert.Contains(t, stdout, "closed loop, 2 connections over 1 node, 50 % reads, 20 keys (uniform), 100 B of json, dw=0&w=one")
+	assert.Contains(t, stdout, "Loaded 20 keys first")
+	assert.Contains(t, stdout, " in the nodes, ")
 	stdout, stderr, code = rondo(t, f, "", "bench", "--keys", "20", "--connections", "2",
 		"--duration", "150ms", "--warmup", "0", "--rate", "200", "-o", "json")
 	var result struct {
@@ -62,15 +61,15 @@ func TestBenchCommand(t *testing.T) {
 			Latency_ns map[string]float64
 		}
 	}
-	if err := json.Unmarshal([]byte(stdout), &result); err != nil || code != 0 ||
-		result.All.Count < 20 || result.All.Count > 31 || result.All.Latency_ns["p99"] <= 0 {
-		t.Errorf("got exit %d, %v, %+v:\n%s%s", code, err, result, stdout, stderr)
-	}
+	assert.Equal(t, shell.ExitOK, code, stderr)
+	require.NoError(t, json.Unmarshal([]byte(stdout), &result), stdout)
+	assert.GreaterOrEqual(t, result.All.Count, 20, stdout)
+	assert.LessOrEqual(t, result.All.Count, 31, stdout)
+	assert.Positive(t, result.All.Latency_ns["p99"], stdout)
 	f.refuse = func(*http.Request) (int, string) { return 503, "quorum_unavailable" }
 	stdout, stderr, code = rondo(t, f, "", "bench", "--keys", "20", "--connections", "2", "--duration", "50ms", "--warmup", "0")
-	if code != shell.ExitUnavailable || !strings.Contains(stdout, " quorum_unavailable\n") {
-		t.Errorf("got exit %d:\n%s%s", code, stdout, stderr)
-	}
+	assert.Equal(t, shell.ExitUnavailable, code, stderr)
+	assert.Contains(t, stdout, " quorum_unavailable\n")
 	f.refuse = func(*http.Request) (int, string) { return 400, "invalid_value" }
 	_, stderr, code = rondo(t, f, "", "bench", "--load", "--keys", "200", "--connections", "2")
 	assert.Equal(t, shell.ExitUnavailable, code)
@@ -103,9 +102,8 @@ func TestInterruptedBeforeOutput(t *testing.T) {
 		var out, errs strings.Builder
 		s := &shell.Session{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errs, Env: f.env}
 		code := s.Run(ctx, newRootCommand(s), args)
-		if code != shell.ExitFailure || !strings.Contains(errs.String(), "interrupted") {
-			t.Errorf("%v: got exit %d:\n%s%s", args, code, &out, &errs)
-		}
+		assert.Equal(t, shell.ExitFailure, code, "%v:\n%s%s", args, &out, &errs)
+		assert.Contains(t, errs.String(), "interrupted", "%v", args)
 	}
 }
 
@@ -161,10 +159,9 @@ func TestReplicationFactorAboveMemberCount(t *testing.T) {
 		`"state":"none"}]}`
 	for n, want := range map[string]bool{"1": false, "2": true} {
 		_, stderr, code := rondo(t, f, "", "buckets", "set", "carts", "--n", n)
-		if got := strings.Contains(stderr, "note: the ring has 1 member, so"); got != want ||
-			code != 0 {
-			t.Errorf("n=%s: got exit %d, warned: %t, want %t:\n%s", n, code, got, want, stderr)
-		}
+		assert.Equal(t, shell.ExitOK, code, "n=%s: %s", n, stderr)
+		warned := strings.Contains(stderr, "note: the ring has 1 member, so")
+		assert.Equal(t, want, warned, "n=%s: whether it warns: %s", n, stderr)
 	}
 }
 
@@ -179,10 +176,9 @@ func TestConfigOfANode(t *testing.T) {
 		if node != "" {
 			args = append(args, "--node", node)
 		}
-		if stdout, stderr, code := rondo(t, f, "", args...); code != shell.ExitOK ||
-			!strings.Contains(stdout, want) {
-			t.Errorf("%v: got exit %d:\n%s%s", args, code, stdout, stderr)
-		}
+		stdout, stderr, code := rondo(t, f, "", args...)
+		assert.Equal(t, shell.ExitOK, code, "%v: %s", args, stderr)
+		assert.Contains(t, stdout, want, "%v", args)
 	}
 }
 
@@ -269,19 +265,17 @@ func TestFailuresInTheMiddle(t *testing.T) {
 			}
 		}))
 		_, stderr, code := rondo(t, &fake{url: server.URL}, "", test.args...)
-		if code == shell.ExitOK || !strings.Contains(stderr, test.said) {
-			t.Errorf("%s: got exit %d, want %q:\n%s", test.args[0], code, test.said, stderr)
-		}
+		assert.NotEqual(t, shell.ExitOK, code, test.args[0])
+		assert.Contains(t, stderr, test.said, test.args[0])
 		server.Close()
 	}
 }
 
 func TestVersion(t *testing.T) {
 	stdout, _, code := rondo(t, newFake(t), "", "version")
-	if code != 0 || !strings.HasPrefix(stdout, "rondo ") ||
-		!strings.Contains(stdout, "HTTP API v1") {
-		t.Errorf("got exit %d: %s", code, stdout)
-	}
+	assert.Equal(t, shell.ExitOK, code)
+	assert.Regexp(t, "^rondo ", stdout)
+	assert.Contains(t, stdout, "HTTP API v1")
 }
 
 // TestHelpHasExamples walks all commands.

@@ -40,9 +40,9 @@ func TestContextFileIsReplacedWhole(t *testing.T) {
 		b, err := os.ReadFile(file)
 		require.NoError(t, err)
 		previous = strings.TrimSuffix(string(b), "\n")
-		if ids, ok := covers("b", "k", previous); !ok || len(ids) != i+1 {
-			t.Errorf("got %q, which covers %v, want %d versions", b, ids, i+1)
-		}
+		ids, ok := covers("b", "k", previous)
+		assert.True(t, ok, "invalid context %q", b)
+		assert.Len(t, ids, i+1, "versions that %q covers", b)
 	}
 	left, err := os.ReadDir(dir)
 	require.NoError(t, err)
@@ -71,11 +71,14 @@ func TestEmptyContextFile(t *testing.T) {
 		args := append(strings.Fields(test.args), "--context-file", file)
 		_, stderr, code := rondo(t, f, "", args...)
 		refused := strings.Contains(stderr, "is empty")
-		if code != test.want || refused != (code == shell.ExitUsage) {
-			t.Errorf("%s: got exit %d, want %d:\n%s", test.args, code, test.want, stderr)
-		}
-		if b, err := os.ReadFile(file); err != nil || (len(b) > 0) != (code == shell.ExitOK) {
-			t.Errorf("%s: the file has %q, %v", test.args, b, err)
+		assert.Equal(t, test.want, code, "%s: %s", test.args, stderr)
+		assert.Equal(t, code == shell.ExitUsage, refused, "%s: whether it refuses the empty file: %s", test.args, stderr)
+		b, err := os.ReadFile(file)
+		require.NoError(t, err, test.args)
+		if code == shell.ExitOK {
+			assert.NotEmpty(t, string(b), test.args)
+		} else {
+			assert.Empty(t, string(b), test.args)
 		}
 	}
 }

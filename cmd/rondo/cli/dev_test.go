@@ -102,9 +102,8 @@ func TestDataOfALaterReleaseIsRefusedUntouched(t *testing.T) {
 		cmd := exec.Command(os.Args[0], args...)
 		cmd.Env = append(os.Environ(), mainVariable+"=1")
 		out, err := cmd.CombinedOutput()
-		if cmd.ProcessState.ExitCode() != shell.ExitFailure || strings.Count(string(out), "the later release that wrote it") != 1 {
-			t.Errorf("%v: got %v:\n%s", args, err, out)
-		}
+		assert.Equal(t, shell.ExitFailure, cmd.ProcessState.ExitCode(), "%v: %v:\n%s", args, err, out)
+		assert.Equal(t, 1, strings.Count(string(out), "the later release that wrote it"), "%v: %v:\n%s", args, err, out)
 		if after := snapshotTree(t, root); !maps.Equal(after, before) {
 			t.Fatalf("%v changed the directory from %q to %q", args, before, after)
 		}

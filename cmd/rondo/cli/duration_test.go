@@ -22,9 +22,8 @@ func TestDurationsHaveDaysAndWeeks(t *testing.T) {
 			if f.Value.Type() != "duration" {
 				return
 			}
-			if err := f.Value.Set("1w1.5d30m"); err != nil || f.Value.String() != "204h30m0s" {
-				t.Errorf("%s --%s: got %s, %v", cmd.CommandPath(), f.Name, f.Value, err)
-			}
+			assert.NoError(t, f.Value.Set("1w1.5d30m"), "%s --%s", cmd.CommandPath(), f.Name)
+			assert.Equal(t, "204h30m0s", f.Value.String(), "%s --%s", cmd.CommandPath(), f.Name)
 		})
 		for _, sub := range cmd.Commands() {
 			check(sub)

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -19,10 +21,9 @@ func TestEventsCommand(t *testing.T) {
 	}
 	want := at(41) + "  ! n2 is down.\n" + at(49) + "  + n2 is back after 8s.\n" +
 		"Could not get the events of n3: it is down\n"
-	if stdout, stderr, code := rondo(t, f, "", "events", "--span", "24h"); stdout != want ||
-		code != shell.ExitOK {
-		t.Errorf("got exit %d:\n%s%s\nwant\n%s", code, stdout, stderr, want)
-	}
+	stdout, stderr, code := rondo(t, f, "", "events", "--span", "24h")
+	assert.Equal(t, shell.ExitOK, code, stderr)
+	assert.Equal(t, want, stdout)
 	f.pages["/v1/events"] = `{"events":[]}`
 	if stdout, _, _ := rondo(t, f, "", "events"); !strings.Contains(stdout, "No events") {
 		t.Errorf("got %s", stdout)

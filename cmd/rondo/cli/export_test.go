@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -54,11 +53,11 @@ func TestExportImportRoundTrip(t *testing.T) {
 		}
 		for key, want := range f.keys["a"] {
 			got := f.keys["b"][key]
-			if got == nil || !slices.EqualFunc(got.versions, want.versions,
-				func(a, b version) bool {
-					return a.contentType == b.contentType && bytes.Equal(a.data, b.data)
-				}) {
-				rt.Fatalf("%q: got %+v, want %+v", key, got, want)
+			require.NotNil(rt, got, "key %q", key)
+			require.Len(rt, got.versions, len(want.versions), "key %q", key)
+			for i, v := range want.versions {
+				require.Equal(rt, v.contentType, got.versions[i].contentType, "key %q", key)
+				require.Equal(rt, string(v.data), string(got.versions[i].data), "key %q", key)
 			}
 		}
 		second, _, _ := rondo(t, f, "", "export", "b")
@@ -117,9 +116,9 @@ func TestExportCompresses(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "a"+end)
 		_, stderr, code := rondo(t, f, "", "export", "a", file)
 		b, err := os.ReadFile(file)
-		if code != 0 || err != nil || !strings.HasPrefix(string(b), magic) {
-			t.Errorf("%s: got exit %d, %v, %q:\n%s", end, code, err, b, stderr)
-		}
+		assert.Equal(t, shell.ExitOK, code, "%s: %s", end, stderr)
+		require.NoError(t, err)
+		assert.Equal(t, magic, string(b[:min(len(b), len(magic))]), end)
 		_, stderr, code = rondo(t, f, "", "import", "b"+end, file)
 		if code != 0 {
 			t.Errorf("import of %s: got exit %d:\n%s", end, code, stderr)
@@ -128,8 +127,9 @@ func TestExportCompresses(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", end, again, plain)
 		}
 		_, stderr, code = rondo(t, f, string(b[:len(b)-5]), "import", "c", "-")
-		if end != ".ndjson" && (code == 0 || !strings.Contains(stderr, "truncated")) {
-			t.Errorf("a cut %s: got exit %d:\n%s", end, code, stderr)
+		if end != ".ndjson" {
+			assert.NotEqual(t, shell.ExitOK, code, "a truncated %s", end)
+			assert.Contains(t, stderr, "truncated", "a truncated %s", end)
 		}
 	}
 }

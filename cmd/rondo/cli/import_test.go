@@ -87,9 +87,9 @@ func TestImportResumes(t *testing.T) {
 		}
 	}
 	before = f.puts
-	if _, stderr, code := rondo(t, f, "", args[:7]...); code != 0 || f.puts != before {
-		t.Errorf("a finished import: got exit %d and %d more writes:\n%s", code, f.puts-before, stderr)
-	}
+	_, stderr, code = rondo(t, f, "", args[:7]...)
+	assert.Equal(t, shell.ExitOK, code, stderr)
+	assert.Equal(t, before, f.puts, "a finished import must not write again")
 	if c := readPoint(t, point); c.Line != n {
 		t.Errorf("got checkpoint at line %d, want the end", c.Line)
 	}
@@ -122,9 +122,12 @@ func TestImportOfForeignFiles(t *testing.T) {
 		}
 		point := filepath.Join(t.TempDir(), "point")
 		_, stderr, code := rondo(t, f, "", "import", "b", file, "--key-field", "id", "--resume", point)
-		if packed := text[0] != '{' && text[0] != 0xef; packed != (code == shell.ExitUsage) ||
-			packed != strings.Contains(stderr, "an uncompressed file") {
-			t.Errorf("%s with --resume: got exit %d:\n%s", name, code, stderr)
+		if compressed := text[0] != '{' && text[0] != 0xef; compressed {
+			assert.Equal(t, shell.ExitUsage, code, "%s with --resume", name)
+			assert.Contains(t, stderr, "an uncompressed file", "%s with --resume", name)
+		} else {
+			assert.NotEqual(t, shell.ExitUsage, code, "%s with --resume", name)
+			assert.NotContains(t, stderr, "an uncompressed file", "%s with --resume", name)
 		}
 	}
 	for _, text := range []string{"\xff\xfe{\x00", "PK\x03\x04...", "\x1f\x8b..."} {

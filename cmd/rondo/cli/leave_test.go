@@ -51,9 +51,8 @@ func shrinking() *ringStory {
 func TestLeave(t *testing.T) {
 	y := shrinking()
 	stdout, stderr, code := rondo(t, tell(t, y), "", "leave")
-	if code != 0 || len(y.posted) != 1 || y.posted[0] != `{"remove":["a4"]}` {
-		t.Errorf("got exit %d, %v:\n%s", code, y.posted, stderr)
-	}
+	assert.Equal(t, shell.ExitOK, code, stderr)
+	assert.Equal(t, []string{`{"remove":["a4"]}`}, y.posted)
 	if want := "n4 is leaving the ring: about 1.2 GiB to hand off, with ring 8.\nn4 has left: it is not in ring 10, and has handed off all its data. You can stop it permanently.\n"; stdout != want {
 		t.Errorf("got\n%s\nwant\n%s", stdout, want)
 	}
@@ -63,18 +62,17 @@ func TestLeave(t *testing.T) {
 
 	y = shrinking()
 	stdout, _, code = rondo(t, tell(t, y), "", "leave", "--wait=false")
-	if code != 0 || !strings.HasPrefix(stdout, "n4 is leaving the ring") || y.at != 1 {
-		t.Errorf("without waiting: got exit %d at step %d:\n%s", code, y.at, stdout)
-	}
+	assert.Equal(t, shell.ExitOK, code, stdout)
+	assert.Regexp(t, "^n4 is leaving the ring", stdout)
+	assert.Equal(t, 1, y.at, "it must not wait for later steps")
 	stdout, _, code = rondo(t, tell(t, y), "", "leave", "--wait=false")
-	if code != 0 || !strings.HasPrefix(stdout, "n4 is already leaving the ring") ||
-		len(y.posted) != 1 {
-		t.Errorf("once more: got exit %d:\n%s", code, stdout)
-	}
+	assert.Equal(t, shell.ExitOK, code, stdout)
+	assert.Regexp(t, "^n4 is already leaving the ring", stdout)
+	assert.Len(t, y.posted, 1)
 	stdout, _, code = rondo(t, tell(t, y), "", "leave")
-	if code != 0 || !strings.HasPrefix(stdout, "n4 has left") || len(y.posted) != 1 {
-		t.Errorf("and waiting: got exit %d:\n%s", code, stdout)
-	}
+	assert.Equal(t, shell.ExitOK, code, stdout)
+	assert.Regexp(t, "^n4 has left", stdout)
+	assert.Len(t, y.posted, 1)
 }
 
 // Leaving succeeds on a node that is not a member.
@@ -181,11 +179,10 @@ func TestLeaveQueues(t *testing.T) {
 		return y.answer(r, body)
 	}
 	stdout, stderr, code = rondo(t, f, "", "leave")
-	if code != 0 || !refused ||
-		len(y.posted) != 1 ||
-		!strings.Contains(stdout, "n4 has left") {
-		t.Errorf("a race: got exit %d:\n%s%s", code, stdout, stderr)
-	}
+	assert.Equal(t, shell.ExitOK, code, stderr)
+	assert.True(t, refused, "the first attempt must lose the race")
+	assert.Len(t, y.posted, 1)
+	assert.Contains(t, stdout, "n4 has left")
 }
 
 // After Ctrl-C, the error says whether the node is still leaving. It is not if the command was

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
@@ -28,8 +29,10 @@ func TestReferencePages(t *testing.T) {
 		if *rewrite {
 			require.NoError(t, os.WriteFile(path, []byte(want), 0o644))
 		}
-		if got, err := os.ReadFile(path); err != nil || string(got) != want {
-			t.Errorf("docs/%s is stale: run go test ./cmd/rondo/cli -run TestReferencePages -rewrite", name)
+		stale := "docs/" + name + " is stale: run go test ./cmd/rondo/cli -run TestReferencePages -rewrite"
+		got, err := os.ReadFile(path)
+		if assert.NoError(t, err, stale) {
+			assert.Equal(t, want, string(got), stale)
 		}
 	}
 
@@ -45,9 +48,9 @@ func TestReferencePages(t *testing.T) {
 // TestEverythingHasHelp checks that no command or setting is added without documentation.
 func TestEverythingHasHelp(t *testing.T) {
 	for _, cmd := range runnableCommands(newRootCommand(&shell.Session{})) {
-		if cmd.Short == "" || cmd.Long == "" || cmd.Example == "" {
-			t.Errorf("%s needs Short, Long and Example", cmd.CommandPath())
-		}
+		assert.NotEmpty(t, cmd.Short, "Short of %s", cmd.CommandPath())
+		assert.NotEmpty(t, cmd.Long, "Long of %s", cmd.CommandPath())
+		assert.NotEmpty(t, cmd.Example, "Example of %s", cmd.CommandPath())
 	}
 	for _, setting := range node.Settings() {
 		if setting.Help == "" {

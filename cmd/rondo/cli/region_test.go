@@ -64,8 +64,11 @@ func TestRegionCommandRequests(t *testing.T) {
 		f := newFake(t)
 		f.answer = y.answer
 		_, stderr, code := rondo(t, f, "", strings.Fields("region "+args+" --yes")...)
-		if got := strings.Join(y.posted, " "); got != want || (code == shell.ExitUsage) != (want == "") {
-			t.Errorf("%s: got exit %d and %s, want %s\n%s", args, code, got, want, stderr)
+		assert.Equal(t, want, strings.Join(y.posted, " "), "%s: %s", args, stderr)
+		if want == "" {
+			assert.Equal(t, shell.ExitUsage, code, "%s: %s", args, stderr)
+		} else {
+			assert.NotEqual(t, shell.ExitUsage, code, "%s: %s", args, stderr)
 		}
 	}
 }
@@ -112,9 +115,9 @@ func TestTransfersReadAllRegions(t *testing.T) {
 		}
 		_, stderr, code := rondo(t, f, "", test.args...)
 		warns := strings.Contains(stderr, "acknowledged writes may be missing")
-		if got := strings.Join(levels, " "); code != 0 || got != test.levels || warns != test.warns {
-			t.Errorf("%v: got exit %d and the levels %q, want %q:\n%s", test.args, code, got, test.levels, stderr)
-		}
+		assert.Equal(t, shell.ExitOK, code, "%v: %s", test.args, stderr)
+		assert.Equal(t, test.levels, strings.Join(levels, " "), "%v", test.args)
+		assert.Equal(t, test.warns, warns, "%v: whether it warns: %s", test.args, stderr)
 	}
 	weak := filepath.Join(t.TempDir(), "weak")
 	if _, stderr, code := rondo(t, f, "", "backup", weak, "--consistency", "local"); code != 0 {
@@ -176,9 +179,8 @@ func TestForcedFailoverPicksASurvivor(t *testing.T) {
 		stories = append(stories, y)
 	}
 	_, stderr, code := rondo(t, newFake(t), "", "region", "promote", "us", "--force", "--yes", "--timeout", "500ms", "--node", strings.Join(urls, ","))
-	if code != 0 || len(stories[2].posted) != 1 {
-		t.Errorf("got exit %d, and the member of us got %q:\n%s", code, stories[2].posted, stderr)
-	}
+	assert.Equal(t, shell.ExitOK, code, stderr)
+	assert.Len(t, stories[2].posted, 1, "requests to the member in us")
 }
 
 func TestForcedFailoverShowsTheLagBeforeItAsks(t *testing.T) {

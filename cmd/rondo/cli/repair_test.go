@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -82,9 +84,9 @@ func TestAllNodesSkipsNonMembers(t *testing.T) {
 		"tombstones --all": "n2    3", "repair --all": "n2: in sync with all replicas",
 	} {
 		stdout, stderr, code := rondo(t, a, "", strings.Fields(args)...)
-		if text := "\n" + stdout + stderr; code != shell.ExitOK ||
-			strings.Count(text, "\n"+want) != 1 || strings.Contains(text, "connect to") {
-			t.Errorf("%s: exit %d, want 0, one line that begins with %q, and no try to reach n3:\n%s", args, code, want, text)
-		}
+		text := "\n" + stdout + stderr
+		assert.Equal(t, shell.ExitOK, code, "%s:%s", args, text)
+		assert.Equal(t, 1, strings.Count(text, "\n"+want), "%s: lines that begin with %q:%s", args, want, text)
+		assert.NotContains(t, text, "connect to", "%s must not try to reach n3", args)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -67,8 +68,13 @@ func TestRingChangeRequiresConfirmation(t *testing.T) {
 		y := growing()
 		stdout, stderr, code := atTerminal(t, tell(t, y), c.stdin, append([]string{"ring", "add", "n4"}, c.args...)...)
 		asked := strings.Contains(stderr, "Move about 1.2 GiB and change the ring? [y/N]")
-		if code != c.code || asked != c.asked || (len(y.posted) == 1) != c.made {
-			t.Errorf("%q %v: got exit %d, asked %v, %d changes:\n%s%s", c.stdin, c.args, code, asked, len(y.posted), stdout, stderr)
+		what := fmt.Sprintf("%q %v:\n%s%s", c.stdin, c.args, stdout, stderr)
+		assert.Equal(t, c.code, code, what)
+		assert.Equal(t, c.asked, asked, "whether it asks: %s", what)
+		if c.made {
+			assert.Len(t, y.posted, 1, what)
+		} else {
+			assert.Empty(t, y.posted, what)
 		}
 		if n := strings.Count(stdout, "Ring 7: n4 joins."); n != 1 && len(c.args) == 0 {
 			t.Errorf("%q: the plan is shown %d times:\n%s", c.stdin, n, stdout)
@@ -85,10 +91,10 @@ func TestRingChangeRequiresConfirmation(t *testing.T) {
 	}
 	y = growing()
 	y.planID = `"id":"5be0",`
-	if _, stderr, code := atTerminal(t, tell(t, y), "y\n", "ring", "add", "n4"); code != 0 ||
-		len(y.posted) != 1 || !strings.Contains(y.posted[0], `"plan":"5be0"`) {
-		t.Errorf("a yes to another plan than the one that is shown: exit %d, %v:\n%s", code, y.posted, stderr)
-	}
+	_, stderr, code := atTerminal(t, tell(t, y), "y\n", "ring", "add", "n4")
+	assert.Equal(t, shell.ExitOK, code, stderr)
+	require.Len(t, y.posted, 1)
+	assert.Contains(t, y.posted[0], `"plan":"5be0"`, "the confirmation applies to the plan that was shown")
 }
 
 // Checks the request that each command sends.
@@ -109,9 +115,8 @@ func TestRingCommandRequests(t *testing.T) {
 			assert.Nil(t, y.posted, args)
 			continue
 		}
-		if code != 0 || len(y.posted) != 1 || y.posted[0] != want {
-			t.Errorf("%s: got exit %d and %v, want %s\n%s", args, code, y.posted, want, stderr)
-		}
+		assert.Equal(t, shell.ExitOK, code, "%s: %s", args, stderr)
+		assert.Equal(t, []string{want}, y.posted, args)
 	}
 }
 
@@ -179,12 +184,10 @@ func TestRingChangeWaitsForNodes(t *testing.T) {
 			return y.answer(r, body)
 		}
 		_, stderr, code := rondo(t, f, "", append([]string{"ring"}, strings.Fields(c.args+" --yes")...)...)
-		if code != c.code || asked != c.asked ||
-			strings.Count(stderr, "there is no node n4: waiting for it") > 1 {
-			t.Errorf("%s, %d times %s: got exit %d, asked %d times, want %d and %d:\n%s", c.args,
-				c.times,
-				c.problem, code, asked, c.code, c.asked, stderr)
-		}
+		what := fmt.Sprintf("%s, %d times %s:\n%s", c.args, c.times, c.problem, stderr)
+		assert.Equal(t, c.code, code, what)
+		assert.Equal(t, c.asked, asked, what)
+		assert.LessOrEqual(t, strings.Count(stderr, "there is no node n4: waiting for it"), 1, what)
 	}
 }
 
@@ -242,18 +245,20 @@ func TestRingCancel(t *testing.T) {
 		y := growing()
 		y.at, y.cancelled = 1, &ringStep{ring: ringCancelled, members: "n1:member n2:member n3:member"}
 		stdout, stderr, code := atTerminal(t, tell(t, y), answer, "ring", "cancel")
-		if code != want ||
-			strings.Contains(stdout, "The change is cancelled. Ring 9") != (want == 0) {
-			t.Errorf("%q: got exit %d:\n%s%s", answer, code, stdout, stderr)
+		assert.Equal(t, want, code, "answer %q: %s", answer, stderr)
+		if want == shell.ExitOK {
+			assert.Contains(t, stdout, "The change is cancelled. Ring 9", "answer %q", answer)
+		} else {
+			assert.NotContains(t, stdout, "The change is cancelled. Ring 9", "answer %q", answer)
 		}
 		has(t, "question", stderr, "Ring 8, transferring for 12.4s: n4 joins;", "Cancel it? [y/N]")
 	}
-	if stdout, stderr, code := atTerminal(t, tell(t, growing()), "", "ring", "cancel"); code != shell.ExitFailure || strings.Contains(stderr, "[y/N]") {
-		t.Errorf("nothing to cancel: got exit %d:\n%s%s", code, stdout, stderr)
-	}
+	stdout, stderr, code := atTerminal(t, tell(t, growing()), "", "ring", "cancel")
+	assert.Equal(t, shell.ExitFailure, code, "nothing to cancel:\n%s%s", stdout, stderr)
+	assert.NotContains(t, stderr, "[y/N]")
 	y := growing()
 	y.at, y.cancelled = 1, &ringStep{ring: ringCancelled, members: "n1:member"}
-	stdout, _, code := rondo(t, tell(t, y), "", "ring", "cancel", "--yes", "-o", "json")
+	stdout, _, code = rondo(t, tell(t, y), "", "ring", "cancel", "--yes", "-o", "json")
 	assert.Zero(t, code)
 	assert.Equal(t, "{\"ring\":9}\n", stdout)
 }
@@ -265,9 +270,8 @@ func TestRingWatchDrawsInPlace(t *testing.T) {
 	stdout, _, code := atTerminal(t, tell(t, y), "", "ring", "status", "--watch")
 	has(t, "pictures", stdout, "[########------------]  44 %", "\x1b[5A\x1b[J", "Ring 9, joint", "Ring 10 is stable; n2 still holds")
 	// two redraws of two sequences each
-	if n := strings.Count(stdout, "\x1b["); code != 0 || n != 4 {
-		t.Errorf("got exit %d, %d sequences:\n%q", code, n, stdout)
-	}
+	assert.Equal(t, 4, strings.Count(stdout, "\x1b["), "escape sequences in %q", stdout)
+	assert.Equal(t, shell.ExitOK, code)
 }
 
 // Watching survives temporary errors, and ends on a permanent one.
@@ -284,9 +288,8 @@ func TestRingWatchRetries(t *testing.T) {
 		return y.answer(r, body)
 	}
 	stdout, stderr, code := rondo(t, f, "", "ring", "status", "--watch")
-	if code != 0 || !strings.Contains(stdout, "Ring 10 is stable") {
-		t.Errorf("got exit %d:\n%s%s", code, stdout, stderr)
-	}
+	assert.Equal(t, shell.ExitOK, code, stderr)
+	assert.Contains(t, stdout, "Ring 10 is stable")
 	if n := strings.Count(stdout, "transferring for"); n != 1 {
 		t.Errorf("what did not change was told %d times:\n%s", n, stdout)
 	}

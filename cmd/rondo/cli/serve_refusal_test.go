@@ -74,13 +74,10 @@ func TestServeRefusesToStart(t *testing.T) {
 			cmd.Env = append(os.Environ(), envServe+"="+dir, envCase+"="+name)
 			out, err := cmd.CombinedOutput()
 			var exit *exec.ExitError
-			if !errors.As(err, &exit) || exit.ExitCode() != shell.ExitFailure {
-				t.Errorf("got %v, want exit code %d:\n%s", err, shell.ExitFailure, out)
-			}
-			if !strings.Contains(string(out), "error: start node: ") ||
-				!strings.Contains(string(out), c.says) {
-				t.Errorf("it does not say %q:\n%s", c.says, out)
-			}
+			require.ErrorAs(t, err, &exit, "%s", out)
+			assert.Equal(t, shell.ExitFailure, exit.ExitCode(), "%s", out)
+			assert.Contains(t, string(out), "error: start node: ")
+			assert.Contains(t, string(out), c.says)
 			if after := files(t, dir); !maps.Equal(before, after) {
 				t.Errorf("a refused start changed files: %v, were %v", after, before)
 			}

@@ -3,12 +3,14 @@ package cli
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
@@ -19,10 +21,9 @@ func TestStatusWithoutNode(t *testing.T) {
 	f.pages = fixtures()
 	delete(f.pages, "/v1/node")
 	stdout, _, code := rondo(t, f, "", "status")
-	if code != 1 || !strings.HasPrefix(stdout, "Degraded: n2 is down") ||
-		!strings.Contains(stdout, "No response from "+f.url) {
-		t.Errorf("got exit %d:\n%s", code, stdout)
-	}
+	assert.Equal(t, 1, code, stdout)
+	assert.Regexp(t, "^Degraded: n2 is down", stdout)
+	assert.Contains(t, stdout, "No response from "+f.url)
 }
 
 // --watch prints each change once, and its exit code reflects the last status.
@@ -51,10 +52,10 @@ func TestStatusWatch(t *testing.T) {
 	}
 	code := s.Run(ctx, newRootCommand(s), []string{"status", "--watch"})
 	lines := strings.Split(out.String(), "\n")
-	if code != 1 || len(lines) != 3 || !strings.HasPrefix(lines[0], "Healthy: ") ||
-		!strings.HasPrefix(lines[1], "Degraded: n2 is down") {
-		t.Errorf("got exit %d:\n%s%s", code, out.String(), errs.String())
-	}
+	assert.Equal(t, 1, code, errs.String())
+	require.Len(t, lines, 3)
+	assert.Regexp(t, "^Healthy: ", lines[0])
+	assert.Regexp(t, "^Degraded: n2 is down", lines[1])
 }
 
 // A slow node gets a line of its own, and a full disk makes the cluster degraded.
@@ -66,10 +67,9 @@ func TestStatusOfSlowAndFullNodes(t *testing.T) {
 		{"node":"n1","id":"a1","now":{"sync_ms":3,"full_disks":1}},
 		{"node":"n2","id":"a2","now":{"sync_ms":300}},{"node":"n3","id":"a3","now":{"sync_ms":4}}]}`
 	stdout, _, code := rondo(t, f, "", "status")
-	if code != 1 || !strings.HasPrefix(stdout, "Degraded: the disk of n1 is full;") ||
-		!strings.Contains(stdout, "\nn2 is slower than the other nodes.\n") {
-		t.Errorf("got exit %d:\n%s", code, stdout)
-	}
+	assert.Equal(t, 1, code, stdout)
+	assert.Regexp(t, "^Degraded: the disk of n1 is full;", stdout)
+	assert.Contains(t, stdout, "\nn2 is slower than the other nodes.\n")
 }
 
 // The status shows the age of the last backup, if there is one.
@@ -125,11 +125,11 @@ func TestStatusWatchFetchesEventsOnlyForTerminals(t *testing.T) {
 			Env: f.env, TerminalOverride: func(any) bool { return test.terminal },
 		}
 		s.Run(ctx, newRootCommand(s), strings.Fields(test.args))
-		if shown := strings.Contains(out.String(), "+ n2 is back."); asked != test.want ||
-			shown != test.want || out.Len() == 0 {
-			t.Errorf("%s, terminal %v: asked for events: %v, want %v:\n%s%s", test.args,
-				test.terminal, asked, test.want, out.String(), errs.String())
-		}
+		what := fmt.Sprintf("%s, terminal %v:\n%s%s", test.args, test.terminal, out.String(), errs.String())
+		shown := strings.Contains(out.String(), "+ n2 is back.")
+		assert.Equal(t, test.want, asked, "whether it requests events: %s", what)
+		assert.Equal(t, test.want, shown, "whether it shows events: %s", what)
+		assert.NotEmpty(t, out.String(), what)
 	}
 }
 
@@ -144,6 +144,7 @@ func TestStatusShowsRegions(t *testing.T) {
  {"name":"ap","role":"replica","members":1,"alive":1,"lag_s":null},
  {"name":"us","role":"replica","members":1,"alive":0,"lag_s":92.4}]}`
 	stdout, _, code := rondo(t, f, "", "status")
+	assert.Equal(t, 1, code, stdout)
 	words := strings.Join(strings.Fields(stdout), " ")
 	for _, want := range []string{
 		"Degraded: region us is unreachable",
@@ -151,9 +152,7 @@ func TestStatusShowsRegions(t *testing.T) {
 		"NODE STATE HEALTH REGION ZONE",
 		"n2 member dead us",
 	} {
-		if code != 1 || !strings.Contains(words, want) {
-			t.Errorf("want exit 1 and %q, got exit %d:\n%s", want, code, stdout)
-		}
+		assert.Contains(t, words, want)
 	}
 }
 

@@ -63,10 +63,12 @@ func TestUserCommands(t *testing.T) {
 		if len(asked) > 0 {
 			last = asked[len(asked)-1]
 		}
-		if last != c.asks || !strings.Contains(stdout, c.stdout) || code != c.code ||
-			!strings.Contains(stderr, c.stderr) ||
-			strings.HasPrefix(c.stdout, "rondo_") && stdout != c.stdout {
-			t.Errorf("rondo %s: asked %q, exit %d:\n%s%s", c.args, asked, code, stdout, stderr)
+		assert.Equal(t, c.code, code, "%s: %s", c.args, stderr)
+		assert.Equal(t, c.asks, last, c.args)
+		assert.Contains(t, stdout, c.stdout, c.args)
+		assert.Contains(t, stderr, c.stderr, c.args)
+		if strings.HasPrefix(c.stdout, "rondo_") {
+			assert.Equal(t, c.stdout, stdout, "%s must print only the password", c.args)
 		}
 	}
 }
@@ -83,15 +85,21 @@ func TestSavePassword(t *testing.T) {
 	for _, answer := range []int{200, 503} {
 		status = answer
 		stdout, stderr, code := rondo(t, f, "", "user", "add", "alice", "--admin", "--save", file)
-		if stdout != "" || (code == 0) != (answer == 200) || strings.Contains(stderr, "rondo_1") ||
-			(code == 0) == strings.Contains(stderr, "next:  rondo user shows") {
-			t.Errorf("%d: exit %d: %s%s", answer, code, stdout, stderr)
+		assert.Empty(t, stdout, "status %d", answer)
+		assert.NotContains(t, stderr, "rondo_1", "status %d", answer)
+		if answer == 200 {
+			assert.Equal(t, shell.ExitOK, code, stderr)
+			assert.NotContains(t, stderr, "next:  rondo user shows")
+		} else {
+			assert.NotEqual(t, shell.ExitOK, code, stderr)
+			assert.Contains(t, stderr, "next:  rondo user shows")
 		}
 		b, err := os.ReadFile(file)
-		info, serr := os.Stat(file)
-		if err != nil || serr != nil || string(b) != "rondo_1\n" || info.Mode().Perm() != 0o600 {
-			t.Errorf("%d: the file has %q, %v, %v", answer, b, info.Mode(), err)
-		}
+		require.NoError(t, err, "status %d", answer)
+		assert.Equal(t, "rondo_1\n", string(b), "status %d", answer)
+		info, err := os.Stat(file)
+		require.NoError(t, err, "status %d", answer)
+		assert.Equal(t, os.FileMode(0o600), info.Mode().Perm(), "status %d", answer)
 	}
 	left, err := os.ReadDir(filepath.Dir(file))
 	require.NoError(t, err, "left behind")

@@ -32,10 +32,9 @@ func TestVariablesFromEnvFiles(t *testing.T) {
 		}
 		for _, quote := range []string{`"`, `'`} {
 			code, said := show(map[string]string{s.EnvVarName(): quote + s.Default + quote})
-			if code != shell.ExitUsage || !strings.Contains(said, s.EnvVarName()+": ") ||
-				!strings.Contains(said, "quotes") {
-				t.Errorf("%s in quotes: exit %d: %s", s.EnvVarName(), code, said)
-			}
+			assert.Equal(t, shell.ExitUsage, code, "%s in quotes: %s", s.EnvVarName(), said)
+			assert.Contains(t, said, s.EnvVarName()+": ")
+			assert.Contains(t, said, "quotes")
 		}
 	}
 	if _, got := show(empty); got != plain {

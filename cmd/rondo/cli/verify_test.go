@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"log/slog"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -41,10 +42,15 @@ func TestVerifyJSON(t *testing.T) {
 		if err := json.Unmarshal([]byte(stdout), &doc); err != nil {
 			t.Fatalf("%s: %v:\n%s", file, err, stdout)
 		}
-		if doc.Verdict != want.verdict || code != want.code || stderr != "" ||
-			(len(doc.Violations) > 0) != want.violations || doc.Summary.All.OK == 0 {
-			t.Errorf("%s: got %q, exit %d, %d violations, %q", file, doc.Verdict, code, len(doc.Violations), stderr)
+		assert.Equal(t, want.verdict, doc.Verdict, file)
+		assert.Equal(t, want.code, code, file)
+		assert.Empty(t, stderr, file)
+		if want.violations {
+			assert.NotEmpty(t, doc.Violations, file)
+		} else {
+			assert.Empty(t, doc.Violations, file)
 		}
+		assert.NotZero(t, doc.Summary.All.OK, file)
 		for _, v := range doc.Violations {
 			assert.NotEmpty(t, v.Rule, file)
 			assert.NotEmpty(t, v.Key, file)
@@ -99,17 +105,14 @@ func TestVerifyCluster(t *testing.T) {
 	history := filepath.Join(t.TempDir(), "run.jsonl")
 	stdout, stderr, code := rondo(t, f, "", "verify", "--duration", "2s", "--keys", "3",
 		"--clients", "6", "--timeout", "1s", "--history", history)
-	if code != shell.ExitOK || !strings.HasPrefix(stdout, "PASS: no violations in ") ||
-		!strings.Contains(stdout, "Convergence  all replicas were in sync") ||
-		!strings.Contains(stderr, "verify: n1, n2 and n3 for 2s with 6 clients; found through "+
-			f.url) {
-		t.Errorf("got exit %d:\n%s%s", code, stdout, stderr)
-	}
+	assert.Equal(t, shell.ExitOK, code, stderr)
+	assert.Regexp(t, "^PASS: no violations in ", stdout)
+	assert.Contains(t, stdout, "Convergence  all replicas were in sync")
+	assert.Contains(t, stderr, "verify: n1, n2 and n3 for 2s with 6 clients; found through "+f.url)
 	again, stderr, code := rondo(t, f, "", "verify", "--check", history)
-	if line, _, _ := strings.Cut(stdout, "\n"); code != shell.ExitOK ||
-		!strings.HasPrefix(again, line+"\n") {
-		t.Errorf("got exit %d:\n%s%s\nwant as before:\n%s", code, again, stderr, stdout)
-	}
+	assert.Equal(t, shell.ExitOK, code, stderr)
+	line, _, _ := strings.Cut(stdout, "\n")
+	assert.Regexp(t, "^"+regexp.QuoteMeta(line)+`\n`, again)
 }
 
 func TestVerifyBucketWithoutSiblings(t *testing.T) {

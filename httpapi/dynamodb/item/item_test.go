@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -64,9 +65,8 @@ func TestNumbersAgainstRationals(t *testing.T) {
 		a := draw()
 		b := draw()
 		order := exact(a.Text).Cmp(exact(b.Text))
-		if Compare(a, b) != order || strings.Compare(SortKeyText(a), SortKeyText(b)) != order {
-			t.Fatalf("%s and %s are not in order %d", a.Text, b.Text, order)
-		}
+		require.Equal(t, order, Compare(a, b), "order of %s and %s", a.Text, b.Text)
+		require.Equal(t, order, strings.Compare(SortKeyText(a), SortKeyText(b)), "order of the sort keys of %s and %s", a.Text, b.Text)
 		if above := exact(a.IndexTextAbove()); (above.Cmp(exact(b.Text)) > 0) != (order >= 0) {
 			t.Fatalf("the bound above %s is on the wrong side of %s", a.Text, b.Text)
 		}
@@ -82,9 +82,9 @@ func TestGroupPrefixesAreDistinct(t *testing.T) {
 	seen := map[string]bool{}
 	for _, text := range []string{"a", "a/", "a%2F", "a%", "%%", long, long + "a", GroupPrefix(Value{Text: long})} {
 		prefix := GroupPrefix(Value{Type: String, Text: text})
-		if seen[prefix] || len(prefix) > 257 || strings.Index(prefix, Delimiter) != len(prefix)-1 {
-			t.Errorf("%.20q has the prefix %q", text, prefix)
-		}
+		assert.NotContains(t, seen, prefix, "prefix of %.20q", text)
+		assert.LessOrEqual(t, len(prefix), 257, "prefix of %.20q", text)
+		assert.Equal(t, len(prefix)-1, strings.Index(prefix, Delimiter), "position of the delimiter in %q", prefix)
 		seen[prefix] = true
 	}
 }
@@ -160,8 +160,8 @@ func checkRoundTrips(t *testing.T, it Item) {
 		decode  func(string) (Item, error)
 	}{{it.AppendWire(nil), decodeWire}, {it.AppendStored(nil), DecodeStored}} {
 		decoded, err := form.decode(string(form.encoded))
-		if err != nil || !json.Valid(form.encoded) || !Equal(Value{Fields: it}, Value{Fields: decoded}) {
-			t.Fatalf("%s does not survive: %v", form.encoded, err)
-		}
+		require.NoError(t, err, "%s", form.encoded)
+		require.True(t, json.Valid(form.encoded), "invalid JSON: %s", form.encoded)
+		require.True(t, Equal(Value{Fields: it}, Value{Fields: decoded}), "%s: got %v, want %v", form.encoded, decoded, it)
 	}
 }

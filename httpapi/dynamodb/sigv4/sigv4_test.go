@@ -68,9 +68,8 @@ func wantError(t *testing.T, err error, errorType string) {
 	var typed *Error
 	require.ErrorAs(t, err, &typed)
 	require.Equal(t, errorType, typed.Type)
-	if strings.Contains(typed.Message, accessKey) || strings.Contains(typed.Message, secretKey) {
-		t.Errorf("the error contains credentials: %v", err)
-	}
+	assert.NotContains(t, typed.Message, accessKey)
+	assert.NotContains(t, typed.Message, secretKey)
 }
 
 func TestSignaturesOfBotocore(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -16,9 +17,8 @@ func TestLiveTextFitsTheTerminal(t *testing.T) {
 	table.AddRow("n4", "joining", strings.Repeat("#", 30), "553.0 MiB of 1.2 GiB")
 	text := "Ring 8, transferring for 12s: n4 joins; 44 % of 1.2 GiB moved, about 23s left.\n\n"
 	require.NoError(t, v.Draw(text+table.String(), ""))
-	if !strings.Contains(out.String(), "44 %") || !strings.Contains(out.String(), "23s left.\n") {
-		t.Errorf("something of the sentence is cut off:\n%s", out.String())
-	}
+	assert.Contains(t, out.String(), "44 %")
+	assert.Contains(t, out.String(), "23s left.\n")
 	for l := range strings.Lines(out.String()) {
 		if n := len([]rune(strings.TrimSuffix(l, "\n"))); n >= 40 {
 			t.Errorf("%d characters: %q", n, l)

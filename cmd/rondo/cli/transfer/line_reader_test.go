@@ -1,11 +1,11 @@
 package transfer
 
 import (
-	"errors"
 	"io"
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -20,9 +20,9 @@ func TestLongLines(t *testing.T) {
 		{"a", nil, 3}, {"", errLongLine, maxLine + 14}, {"last", nil, maxLine + 18}, {"", io.EOF, maxLine + 18},
 	} {
 		got, err := r.readLine()
-		if string(got) != want.text || !errors.Is(err, want.err) || r.offset != want.end {
-			t.Errorf("line %d: got %.20q %v at %d, want %+v", i+1, got, err, r.offset, want)
-		}
+		assert.Equal(t, want.text, string(got), "line %d", i+1)
+		assert.ErrorIs(t, err, want.err, "line %d", i+1)
+		assert.Equal(t, want.end, r.offset, "line %d", i+1)
 	}
 }
 

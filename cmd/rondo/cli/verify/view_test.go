@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
@@ -69,10 +70,9 @@ func TestVerifyFindsNodes(t *testing.T) {
 			for _, n := range got {
 				names = append(names, n.Name)
 			}
-			if err != nil || strings.Join(names, " ") != test.want ||
-				!strings.Contains(why, test.why) {
-				t.Errorf("got %+v, %s, %v, want %s", got, why, err, test.want)
-			}
+			require.NoError(t, err, test.why)
+			assert.Equal(t, test.want, strings.Join(names, " "), test.why)
+			assert.Contains(t, why, test.why)
 		})
 	}
 }

@@ -131,19 +131,16 @@ func TestRun(t *testing.T) {
 			c, err := New(Config{
 				Nodes: nodes, Seed: 1, Level: level, MeanInterval: 200 * time.Millisecond,
 				OnEvent: func(e Event) {
-					if e.At < last || e.Duration <= 0 {
-						t.Errorf("event %+v after %v", e, last)
-					}
+					assert.GreaterOrEqual(t, e.At, last, "event %+v", e)
+					assert.Positive(t, e.Duration, "event %+v", e)
 					last = e.At
 					p := byName[e.Node]
 					if e.Ended {
-						if begin, ok := down[e.Node]; !ok || begin.Kind != e.Kind ||
-							e.Duration < begin.Duration {
-							t.Errorf("over: %+v, began: %+v", e, begin)
-						}
-						if !p.Running() || p.Paused() {
-							t.Errorf("%s is said to be back and is not", e.Node)
-						}
+						assert.Contains(t, down, e.Node, "event %+v", e)
+						assert.Equal(t, down[e.Node].Kind, e.Kind, "event %+v", e)
+						assert.GreaterOrEqual(t, e.Duration, down[e.Node].Duration, "event %+v", e)
+						assert.True(t, p.Running(), "%s must run after its fault", e.Node)
+						assert.False(t, p.Paused(), "%s is paused after its fault", e.Node)
 						delete(down, e.Node)
 						over++
 						if over == 20 {
@@ -161,16 +158,14 @@ func TestRun(t *testing.T) {
 			if over < 20 {
 				t.Fatalf("%d faults in 30 s", over)
 			}
-			if len(used) != 3 || len(broken) != 3 {
-				t.Errorf("used %v on %v, want every way and every node", used, broken)
-			}
+			assert.Len(t, used, 3, "kinds of fault")
+			assert.Len(t, broken, 3, "nodes with a fault")
 			if want := map[Level]int{Gentle: 1, Harsh: 3}[level]; most != want {
 				t.Errorf("at most %d nodes were down, want %d", most, want)
 			}
 			for _, n := range nodes {
-				if !n.Running() || n.Paused() {
-					t.Errorf("%s was left broken", n.Name)
-				}
+				assert.True(t, n.Running(), "%s was left stopped", n.Name)
+				assert.False(t, n.Paused(), "%s was left paused", n.Name)
 			}
 		})
 	}
@@ -194,9 +189,8 @@ func TestRunHealsActiveFaults(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, c.Run(ctx), what)
 		for _, n := range nodes {
-			if !n.Running() || n.Paused() {
-				t.Errorf("%s was left broken by %s", n.Name, what)
-			}
+			assert.True(t, n.Running(), "%s was left stopped by %s", n.Name, what)
+			assert.False(t, n.Paused(), "%s was left paused by %s", n.Name, what)
 		}
 		delete(left, what)
 	}
@@ -223,10 +217,9 @@ func TestRunReports(t *testing.T) {
 				told.Add(1)
 			}})
 			require.NoError(t, err)
-			if err := c.InjectFaults(ctx); err == nil || !strings.Contains(err.Error(), test.want) ||
-				!strings.Contains(err.Error(), "n2") {
-				t.Errorf("after %d events: got %v, want an error with %q of n2", told.Load(), err, test.want)
-			}
+			err = c.InjectFaults(ctx)
+			assert.ErrorContains(t, err, test.want, "after %d events", told.Load())
+			assert.ErrorContains(t, err, "n2", "after %d events", told.Load())
 		})
 	}
 }

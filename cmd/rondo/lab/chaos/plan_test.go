@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
@@ -38,27 +39,25 @@ func TestPlan(t *testing.T) {
 		turns := make([]int, nodes)
 		for range 20 * nodes {
 			r := p.NextRound()
-			if r.Wait < 0 || r.Wait > 2*every {
-				t.Fatalf("waits %v with a fault every %v", r.Wait, every)
-			}
+			require.GreaterOrEqual(t, r.Wait, time.Duration(0))
+			require.LessOrEqual(t, r.Wait, 2*every)
 			if level == Gentle && mostDown(r) != 1 {
 				t.Fatalf("%d nodes are down at once: %+v", mostDown(r), r)
 			}
 			var seen []int
 			for _, f := range r.Faults {
-				if f.Node < 0 || f.Node >= nodes || slices.Contains(seen, f.Node) {
-					t.Fatalf("node %d of %d, after %v: %+v", f.Node, nodes, seen, r)
-				}
-				if f.Duration < every/8 || f.Duration > every+every/4 || f.After < 0 ||
-					!slices.Contains(methods, f.Kind) {
-					t.Fatalf("fault %+v with a fault every %v", f, every)
-				}
+				require.GreaterOrEqual(t, f.Node, 0)
+				require.Less(t, f.Node, nodes)
+				require.NotContains(t, seen, f.Node, "round %+v", r)
+				require.GreaterOrEqual(t, f.Duration, every/8)
+				require.LessOrEqual(t, f.Duration, every+every/4)
+				require.GreaterOrEqual(t, f.After, time.Duration(0))
+				require.Contains(t, methods, f.Kind)
 				seen = append(seen, f.Node)
 				turns[f.Node]++
 			}
-			if most := slices.Max(turns); len(seen) == 1 && level == Gentle &&
-				most > slices.Min(turns)+1 {
-				t.Fatalf("a node comes again before each had its turn: %v", turns)
+			if len(seen) == 1 && level == Gentle {
+				require.LessOrEqual(t, slices.Max(turns), slices.Min(turns)+1, "a node comes again before each had its turn: %v", turns)
 			}
 		}
 		if slices.Max(turns) > slices.Min(turns)+2 {
@@ -114,9 +113,9 @@ func TestPlanMixes(t *testing.T) {
 			}
 			total += r.Wait + end
 		}
-		if got := total / rounds; level == Gentle && (got < DefaultEvery*9/10 ||
-			got > DefaultEvery*11/10) {
-			t.Errorf("a fault every %v, want about %v", got, DefaultEvery)
+		if level == Gentle {
+			assert.GreaterOrEqual(t, total/rounds, DefaultEvery*9/10, "mean interval")
+			assert.LessOrEqual(t, total/rounds, DefaultEvery*11/10, "mean interval")
 		}
 		for _, w := range methods {
 			if used[w] < rounds/6 {
@@ -157,8 +156,11 @@ func TestPlanCutsTheLink(t *testing.T) {
 		plan.cutsLink = hasLink
 		for i := range 9 {
 			faults := plan.NextRound().Faults
-			if wantCut := hasLink && i%3 == 0; len(faults) != 1 || (faults[0].Kind == Cut) != wantCut {
-				t.Errorf("link %v, round %d: got %v, want one fault, and a cut: %v", hasLink, i, faults, wantCut)
+			require.Len(t, faults, 1, "link %v, round %d", hasLink, i)
+			if hasLink && i%3 == 0 {
+				assert.Equal(t, Cut, faults[0].Kind, "link %v, round %d", hasLink, i)
+			} else {
+				assert.NotEqual(t, Cut, faults[0].Kind, "link %v, round %d", hasLink, i)
 			}
 		}
 	}

@@ -59,8 +59,9 @@ func TestNoFalseAlarms(t *testing.T) {
 			}
 			t.Logf("%v", total)
 			fewest := min(total.Writes, total.Unknown, total.StrictReads, total.Finals, total.Receipts, total.Digests)
-			if fewest < seeds || strings.Contains(name, "sets") && total.Elements < seeds {
-				t.Errorf("the histories hold too little: %v", total)
+			assert.GreaterOrEqual(t, fewest, seeds, "the histories hold too little: %v", total)
+			if strings.Contains(name, "sets") {
+				assert.GreaterOrEqual(t, total.Elements, seeds, "the histories hold too little: %v", total)
 			}
 		})
 	}
@@ -124,9 +125,8 @@ func TestCatchesPlantedBugs(t *testing.T) {
 				if i := slices.IndexFunc(r.Violations, func(v Violation) bool { return v.Rule == tt.rule }); i >= 0 {
 					named++
 					example = r.Violations[i].String()
-					if n := len(r.Violations[i].Ops); n == 0 || n > 4 {
-						t.Errorf("evidence of %d operations: %v", n, r.Violations[i])
-					}
+					assert.NotEmpty(t, r.Violations[i].Ops, example)
+					assert.LessOrEqual(t, len(r.Violations[i].Ops), 4, example)
 				}
 			}
 			t.Logf("caught in %d of %d histories, as %q in %d\n%s", caught, seeds, tt.rule, named, example)
@@ -267,9 +267,8 @@ func TestSaveAndLoad(t *testing.T) {
 	require.NoError(t, err)
 	var again bytes.Buffer
 	require.NoError(t, Save(&again, got))
-	if len(got) != len(want) || again.String() != text {
-		t.Errorf("%d operations came back as %d, or changed", len(want), len(got))
-	}
+	assert.Equal(t, len(want), len(got), "operations")
+	assert.Equal(t, text, again.String())
 	for _, bad := range []string{text[:len(text)-5], "{", `{"what":1}`, "[]"} {
 		if _, err := Load(strings.NewReader(bad)); err == nil {
 			t.Errorf("loaded %.20q", bad)
@@ -285,10 +284,11 @@ func TestRecorder(t *testing.T) {
 	c := r.Invoke(Op{Client: "c", Key: "k", Kind: Read, Final: true})
 	r.Return(c, func(o *Op) { o.Outcome, o.Values = OK, []string{"x"} })
 	ops := r.History()
-	if len(ops) != 3 || ops[a].Outcome != OK || ops[b].Outcome != Unknown || ops[b].Return != 0 ||
-		ops[c].Invoke < ops[a].Return {
-		t.Fatalf("recorded %v", ops)
-	}
+	require.Len(t, ops, 3)
+	assert.Equal(t, OK, ops[a].Outcome)
+	assert.Equal(t, Unknown, ops[b].Outcome)
+	assert.Zero(t, ops[b].Return)
+	assert.GreaterOrEqual(t, ops[c].Invoke, ops[a].Return)
 	got := History(ops)
 	assert.Empty(t, got.Violations)
 	assert.Equal(t, 1, got.Finals)

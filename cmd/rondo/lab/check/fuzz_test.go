@@ -37,10 +37,10 @@ func FuzzLoad(f *testing.F) {
 		if r.Ops != len(ops) {
 			t.Fatalf("checked %d of %d operations", r.Ops, len(ops))
 		}
-		if s, same := Summarize(ops); s.Ops != len(ops) || s.Keys != r.Keys ||
-			same.String() != r.String() {
-			t.Fatalf("measured %d operations on %d keys, checked %d on %d", s.Ops, s.Keys, r.Ops, r.Keys)
-		}
+		s, same := Summarize(ops)
+		require.Equal(t, len(ops), s.Ops)
+		require.Equal(t, r.Keys, s.Keys)
+		require.Equal(t, r.String(), same.String())
 		if len(r.Violations) > 0 {
 			if part := Shrink(ops, r.Violations[0]); len(part) > len(ops) {
 				t.Fatalf("%d operations shrank to %d", len(ops), len(part))
@@ -48,8 +48,8 @@ func FuzzLoad(f *testing.F) {
 		}
 		var b bytes.Buffer
 		require.NoError(t, Save(&b, ops))
-		if again, err := Load(&b); err != nil || len(again) != len(ops) {
-			t.Fatalf("%d operations came back as %d: %v", len(ops), len(again), err)
-		}
+		again, err := Load(&b)
+		require.NoError(t, err)
+		require.Len(t, again, len(ops))
 	})
 }

@@ -236,9 +236,8 @@ func TestRecorderGrows(t *testing.T) {
 			require.Greater(t, o.Return, o.Invoke, "operation %d", i)
 			last = o.Return
 		}
-		if r.Len() != 3*chunkSize || r.Now() <= last {
-			t.Errorf("%d operations, until %d", r.Len(), last)
-		}
+		assert.Equal(t, 3*chunkSize, r.Len())
+		assert.Greater(t, r.Now(), last)
 	})
 }
 

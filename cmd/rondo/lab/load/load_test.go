@@ -8,7 +8,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -32,9 +31,8 @@ func TestNodeAddressSyntax(t *testing.T) {
 		{"n2:80", "n2:80", "", nil},
 		{"n3:80", "n3", "/rondo", nil},
 	}
-	if err != nil || !slices.Equal(got, want) {
-		t.Errorf("got %v %v, want %v", got, err, want)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, want, got)
 }
 
 // memory is a fake server that stores as much as the load generator needs.
@@ -110,10 +108,9 @@ func TestClosedLoop(t *testing.T) {
 		assert.Equal(t, uint64(50), r.Loaded)
 		assert.Len(t, m.values, 50)
 		for path, v := range m.values {
-			if len(v) != 300 || (content == JSON) != json.Valid(v) ||
-				!strings.HasPrefix(path, "/v1/kv/bench/key0000") {
-				t.Fatalf("%s: got a value of %d bytes: %.60q", path, len(v), v)
-			}
+			require.Regexp(t, "^/v1/kv/bench/key0000", path)
+			require.Len(t, v, 300, path)
+			require.Equal(t, content == JSON, json.Valid(v), "%s: whether %.60q is JSON", path, v)
 		}
 		assert.NotZero(t, r.Reads.Count)
 		assert.NotZero(t, r.Writes.Count)
@@ -123,22 +120,23 @@ func TestClosedLoop(t *testing.T) {
 		sum := uint64(m.gets + m.puts - 50)
 		assert.LessOrEqual(t, r.All.Count, sum)
 		assert.GreaterOrEqual(t, r.All.Count, sum/8)
-		if share := float64(r.Reads.Count) / float64(r.All.Count); share < 0.35 || share > 0.65 {
-			t.Errorf("got %.2f of reads, want about 0.5", share)
-		}
+		assert.InDelta(t, 0.5, float64(r.Reads.Count)/float64(r.All.Count), 0.15, "share of reads")
 		l := r.All.Latency
 		if !slices.IsSorted([]time.Duration{
 			1, l.Min, l.P50, l.P90, l.P95, l.P99, l.P999, l.P9999, l.Max + l.Max/500,
 		}) {
 			t.Errorf("got latencies out of order: %+v", l)
 		}
-		if m.query != "r=one&dw=0" || (m.kind == "application/json") != (content == JSON) {
-			t.Errorf("got query %q, content type %q", m.query, m.kind)
+		assert.Equal(t, "r=one&dw=0", m.query)
+		if content == JSON {
+			assert.Equal(t, "application/json", m.kind)
+		} else {
+			assert.NotEqual(t, "application/json", m.kind)
 		}
-		if r.Generator.PerOp <= 0 || r.Target.Total <= 0 || !phases["warmup"] ||
-			!phases["measure"] {
-			t.Errorf("got CPU %+v and %+v, phases %v", r.Generator, r.Target, phases)
-		}
+		assert.Positive(t, r.Generator.PerOp, "CPU of the generator")
+		assert.Positive(t, r.Target.Total, "CPU of the target")
+		assert.Contains(t, phases, "warmup")
+		assert.Contains(t, phases, "measure")
 	}
 }
 
@@ -163,10 +161,9 @@ func TestOpenLoopChargesStalls(t *testing.T) {
 		Duration: time.Second,
 	})
 	require.NoError(t, err)
-	if due := r.All.Count + r.Unsent; due < 495 || due > 505 || r.All.Count < 100 {
-		// The number of unsent requests depends on the machine.
-		t.Errorf("got %d operations and %d unsent, want about 500 together", r.All.Count, r.Unsent)
-	}
+	// The number of unsent requests depends on the machine.
+	assert.InDelta(t, 500, r.All.Count+r.Unsent, 5, "sent and unsent requests")
+	assert.GreaterOrEqual(t, r.All.Count, uint64(100))
 	// 150 requests were due in the stall; half of them waited 150 ms or more. One per connection
 	// would be 2.
 	if r.All.Latency.P90 < 100*time.Millisecond {
@@ -201,9 +198,8 @@ func TestSleepUntil(t *testing.T) {
 			woken++
 			time.Sleep(min(d, 5*time.Millisecond))
 		})
-		if now := time.Now(); !now.Equal(due) || woken != 4 {
-			t.Errorf("returned %v early after %d sleeps, want 0s and 4", due.Sub(now), woken)
-		}
+		assert.Zero(t, time.Until(due), "time left")
+		assert.Equal(t, 4, woken, "sleeps")
 	})
 }
 

@@ -93,9 +93,10 @@ func TestLifecycle(t *testing.T) {
 	p := fakes(t, "good")[0]
 	p.Args = []string{"--more", "flags"}
 	p.Env = append(p.Env, "RONDO_OWN=1")
-	if p.Running() || p.PID() != 0 || p.Pause() != nil || p.Paused() {
-		t.Error("it runs before it was started")
-	}
+	assert.False(t, p.Running(), "running before Start")
+	assert.Zero(t, p.PID())
+	assert.NoError(t, p.Pause())
+	assert.False(t, p.Paused(), "paused before Start")
 	if _, err := p.Wait(time.Second); err == nil {
 		t.Error("waited for a process that never ran")
 	}
@@ -103,9 +104,8 @@ func TestLifecycle(t *testing.T) {
 		t.Helper()
 		require.NoError(t, p.Start())
 		require.NoError(t, p.WaitReady(within(t, 20*time.Second)))
-		if !p.Running() || p.Paused() {
-			t.Error("it is ready and does not run")
-		}
+		assert.True(t, p.Running(), "running when ready")
+		assert.False(t, p.Paused(), "paused when ready")
 	}
 	start()
 	if err := p.Start(); err == nil {
@@ -114,33 +114,27 @@ func TestLifecycle(t *testing.T) {
 	if got, want := p.LogTail(1), "hello from n1 more flags setting  own 1"; got != want {
 		t.Errorf("last line %q, want %q: a node has the settings of its Spec only", got, want)
 	}
-	if err := p.Resume(); err != nil || p.Paused() {
-		t.Errorf("resume of what is not paused: %v", err)
-	}
-	if err := p.Pause(); err != nil || !p.Paused() {
-		t.Errorf("pause: %v", err)
-	}
+	assert.NoError(t, p.Resume(), "Resume without Pause")
+	assert.False(t, p.Paused(), "paused after Resume")
+	assert.NoError(t, p.Pause())
+	assert.True(t, p.Paused(), "paused after Pause")
 	short := within(t, 300*time.Millisecond)
 	if err := p.WaitReady(short); err == nil {
 		t.Error("it is ready while paused")
 	}
-	if err := p.Resume(); err != nil || p.Paused() {
-		t.Errorf("resume: %v", err)
-	}
+	assert.NoError(t, p.Resume())
+	assert.False(t, p.Paused(), "paused after Resume")
 	assert.NoError(t, p.WaitReady(within(t, 20*time.Second)))
-	if err := p.Kill(); err != nil || p.Running() {
-		t.Errorf("kill: %v", err)
-	}
+	assert.NoError(t, p.Kill())
+	assert.False(t, p.Running(), "running after Kill")
 	code, err := p.Wait(time.Second)
 	require.NoError(t, err, "killed")
 	assert.Equal(t, -1, code, "killed")
 	start()
 	require.NoError(t, p.Pause())
-	if err := p.Stop(20 * time.Second); err == nil ||
-		!strings.Contains(err.Error(), "exit code 5") ||
-		p.Running() || p.Paused() {
-		t.Errorf("stopped while paused: %v, want exit code 5", err)
-	}
+	assert.ErrorContains(t, p.Stop(20*time.Second), "exit code 5", "Stop while paused")
+	assert.False(t, p.Running(), "running after Stop")
+	assert.False(t, p.Paused(), "paused after Stop")
 }
 
 // StartAll fails if a node exits immediately or never becomes ready. The error includes the end of
@@ -167,9 +161,8 @@ func TestStopAll(t *testing.T) {
 	require.ErrorContains(t, err, "n1 was asked to stop and ended with exit code 5")
 	assert.ErrorContains(t, err, "n2 has not ended")
 	assert.NotContains(t, err.Error(), "n3")
-	if all[0].Running() || !all[1].Running() {
-		t.Error("n1 runs, or n2 does not")
-	}
+	assert.False(t, all[0].Running(), "n1 must have ended")
+	assert.True(t, all[1].Running(), "n2 must still run")
 }
 
 // An added node has its own ports and directory, joins the others, and inherits their flags.
@@ -182,10 +175,10 @@ func TestAddNode(t *testing.T) {
 	t.Cleanup(func() {
 		assert.NoError(t, third.Kill())
 	})
-	if got, want := third.Join, all[0].Join; !slices.Equal(got, want) || third.Name != "n3" ||
-		third.Data == all[0].Data || third.Cluster != all[0].Cluster {
-		t.Errorf("%+v beside %+v", third.Spec, all[0].Spec)
-	}
+	assert.Equal(t, all[0].Join, third.Join)
+	assert.Equal(t, "n3", third.Name)
+	assert.NotEqual(t, all[0].Data, third.Data)
+	assert.Equal(t, all[0].Cluster, third.Cluster)
 	require.NoError(t, StartAll(within(t, 20*time.Second), all))
 	if got, want := third.LogTail(1), "hello from n3 more flags setting  own "; got != want {
 		t.Errorf("last line %q, want %q", got, want)

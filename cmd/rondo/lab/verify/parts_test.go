@@ -8,7 +8,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
-	"slices"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -61,10 +61,9 @@ func failed(status int, code api.Code, outcome api.Outcome) error {
 func TestValue(t *testing.T) {
 	for _, set := range [][]string{nil, {"c1-1"}, {"c1-1", "c2-9", "c1-3"}} {
 		data := encodeValue("k", "c1-3", set)
-		if by, got := decodeValue("k", append([]byte(" "), data...)); by != "c1-3" ||
-			!slices.Equal(got, set) {
-			t.Errorf("%s: got %q %q", data, by, got)
-		}
+		by, got := decodeValue("k", append([]byte(" "), data...))
+		assert.Equal(t, "c1-3", by, "%s", data)
+		assert.Equal(t, set, got, "%s", data)
 		if by, _ := decodeValue("other", data); by == "c1-3" {
 			t.Errorf("%s of another key: got %q", data, by)
 		}
@@ -121,10 +120,9 @@ func TestConfig(t *testing.T) {
 	} {
 		c := Config{Nodes: []string{"http://n1:1"}}
 		change(&c)
-		if v, err := New(c); err == nil || !strings.Contains(err.Error(), text) &&
-			!strings.Contains(err.Error(), "address") {
-			t.Errorf("%s: got %v %v", text, v, err)
-		}
+		_, err := New(c)
+		require.Error(t, err, text)
+		assert.Regexp(t, regexp.QuoteMeta(text)+"|address", err.Error())
 	}
 	c := Config{Nodes: []string{"http://n1:7070"}}
 	err := c.Validate()
@@ -161,9 +159,8 @@ func TestKeys(t *testing.T) {
 		t.Errorf("got %d elements, want %d", adds, maxElements)
 	}
 	a, b := k.internElements([]string{"b", "a", "b"}), k.internElements([]string{"a", "b"})
-	if !slices.Equal(a, []string{"a", "b"}) || &a[0] != &b[0] {
-		t.Errorf("got %q and %q, want the same twice", a, b)
-	}
+	require.Equal(t, []string{"a", "b"}, a)
+	assert.Same(t, &a[0], &b[0], "equal sets must share their memory")
 }
 
 // Progress reports every second, and reports each operation and event exactly once.
@@ -187,12 +184,12 @@ func TestProgress(t *testing.T) {
 				t.Errorf("got %+v", p.Nodes)
 			}
 		}
-		if events != 1 || len(r.Events) != 1 || ended != r.Summary.Ops-r.Summary.Finals ||
-			len(told) < 6 || !phases[PhaseLoad] || !phases[PhaseQuiet] {
-			t.Errorf("got %d events, %v, %d operations of %d, %d calls, phases %v", events,
-				r.Events, ended,
-				r.Summary.Ops-r.Summary.Finals, len(told), phases)
-		}
+		assert.Equal(t, 1, events)
+		assert.Len(t, r.Events, 1)
+		assert.Equal(t, r.Summary.Ops-r.Summary.Finals, ended, "finished operations")
+		assert.GreaterOrEqual(t, len(told), 6, "progress reports")
+		assert.Contains(t, phases, PhaseLoad)
+		assert.Contains(t, phases, PhaseQuiet)
 	})
 }
 
@@ -333,10 +330,8 @@ func TestEndedEarly(t *testing.T) {
 		finish, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
 		r, err := v.Finish(finish)
-		if err != nil ||
-			!strings.HasPrefix(r.Verdict(), "INCONCLUSIVE: it was ended before the final reads") {
-			t.Errorf("got %v %v", r, err)
-		}
+		require.NoError(t, err)
+		assert.Regexp(t, "^INCONCLUSIVE: it was ended before the final reads", r.Verdict())
 	})
 }
 

@@ -5,6 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 )
 
@@ -17,8 +19,7 @@ func TestOneClock(t *testing.T) {
 		r.recordEvent("a clock was turned")
 		r.finishOp(r.Invoke(check.Op{}), new(check.Op))
 		event, op := r.allEvents()[0].At, time.Duration(r.History()[0].Invoke)
-		if event != 13*time.Millisecond || op != event {
-			t.Errorf("the event is at %v, the operation at %v; want both at 13ms", event, op)
-		}
+		assert.Equal(t, 13*time.Millisecond, event)
+		assert.Equal(t, 13*time.Millisecond, op)
 	})
 }

@@ -102,25 +102,28 @@ func TestPass(t *testing.T) {
 						expiring++
 					}
 				}
-				if (fallbacks > 0) != (c.SloppyPercent > 0 || c.Options.Sloppy != nil) ||
-					(expiring > 100) != (c.TTL > 0) {
-					t.Errorf("got %d fallbacks and %d values that expire", fallbacks, expiring)
+				if c.SloppyPercent > 0 || c.Options.Sloppy != nil {
+					assert.Positive(t, fallbacks, "fallbacks")
+				} else {
+					assert.Zero(t, fallbacks, "fallbacks")
+				}
+				if c.TTL > 0 {
+					assert.Greater(t, expiring, 100, "values that expire")
+				} else {
+					assert.LessOrEqual(t, expiring, 100, "values that expire")
 				}
 				s := r.Summary
 				if test.faults > 0 {
-					if !slices.ContainsFunc(r.Events,
-						func(e Event) bool {
-							return strings.HasSuffix(e.Text, "stopped answering")
-						}) ||
-						!slices.ContainsFunc(r.Events,
-							func(e Event) bool {
-								return strings.Contains(e.Text, "is back after ")
-							}) {
-						t.Errorf("got events %v", r.Events)
+					var events strings.Builder
+					for _, e := range r.Events {
+						events.WriteString(e.Text + "\n")
 					}
+					assert.Contains(t, events.String(), "stopped answering\n")
+					assert.Contains(t, events.String(), "is back after ")
 				}
-				if len(c.Workloads) != 1 && (s.Staleness.Reads < 100 || r.Report.Elements < 50) {
-					t.Errorf("got %+v, %d elements", s.Staleness, r.Report.Elements)
+				if len(c.Workloads) != 1 {
+					assert.GreaterOrEqual(t, s.Staleness.Reads, 100)
+					assert.GreaterOrEqual(t, r.Report.Elements, 50)
 				}
 			})
 		})
@@ -174,11 +177,9 @@ func TestFail(t *testing.T) {
 					c.Workloads = []Workload{Ranges}
 				}
 				r := trial(t, c, 2*time.Second, nil)
-				if !strings.HasPrefix(r.Verdict(), "FAIL: ") ||
-					!slices.Contains(rules(r), test.want) ||
-					slices.Contains(rules(r), check.Malformed) {
-					t.Errorf("got %s %v, want %s", r.Verdict(), rules(r), test.want)
-				}
+				assert.Regexp(t, "^FAIL: ", r.Verdict())
+				assert.Contains(t, rules(r), test.want)
+				assert.NotContains(t, rules(r), check.Malformed)
 			})
 		})
 	}
@@ -190,10 +191,9 @@ func TestReplicasStayDivergentWithoutRepair(t *testing.T) {
 		c := newFake(t, "").config()
 		c.NoReadRepair = true
 		r := trial(t, c, 2*time.Second, nil)
-		if got := r.Verdict(); !strings.HasPrefix(got, "INCONCLUSIVE: ") || r.Converged ||
-			len(r.Unconverged) == 0 {
-			t.Errorf("got %s, %d keys unsettled", got, len(r.Unconverged))
-		}
+		assert.Regexp(t, "^INCONCLUSIVE: ", r.Verdict())
+		assert.False(t, r.Converged, "converged without read repair")
+		assert.NotEmpty(t, r.Unconverged)
 	})
 }
 
@@ -232,10 +232,8 @@ func TestInconclusive(t *testing.T) {
 				f := newFake(t, test.bug)
 				f.fault = test.fault
 				r := trial(t, f.config(), test.load, nil)
-				if got := r.Verdict(); !strings.HasPrefix(got, "INCONCLUSIVE: ") ||
-					!strings.Contains(got, test.want) {
-					t.Errorf("got %s %v, want %s", got, r.Report, test.want)
-				}
+				assert.Regexp(t, "^INCONCLUSIVE: ", r.Verdict(), "%v", r.Report)
+				assert.Contains(t, r.Verdict(), test.want, "%v", r.Report)
 			})
 		})
 	}
