@@ -67,7 +67,7 @@ value by itself.
   {{- if has $setting (list "data" "name" "http" "peer" "gossip" "advertise") }}
     {{- fail (printf "the pods depend on the chart's own settings.%s: remove it" $setting) }}
   {{- end }}
-  {{- if and (kindIs "bool" $value) (not (has $setting (list "auto-join" "insecure" "plain-http"))) }}
+  {{- if and (kindIs "bool" $value) (not (has $setting (list "auto-join" "encrypted-disks" "insecure" "plain-http"))) }}
     {{- fail (printf "settings.%s is not a boolean, but YAML reads off as false: put the value in quotes" $setting) }}
   {{- end }}
 {{- end }}
