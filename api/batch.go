@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 	"unicode/utf8"
+
+	"github.com/rondodb/rondo/internal/jsontext"
 )
 
 // Limits of a batch.
@@ -198,12 +200,11 @@ type Results struct {
 func ArrayElements(list []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for rest := bytes.TrimSpace(list); len(rest) > 1; {
-			rest = rest[1:] // skip the bracket or comma
-			end := nextDelimiter(rest)
-			if one := bytes.TrimSpace(rest[:end]); len(one) > 0 && !yield(one) {
+			element, after, ok := jsontext.CutValue(rest[1:]) // after the bracket or comma
+			if !ok || !yield(bytes.TrimSpace(element)) {
 				return
 			}
-			rest = rest[end:]
+			rest = after
 		}
 	}
 }

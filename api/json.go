@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/rondodb/rondo/internal/jsontext"
 )
 
 // MaxJSONDepth is how deeply a JSON value may be nested: the limit of encoding/json, minus room for
@@ -13,7 +15,6 @@ import (
 const MaxJSONDepth = 9_990
 
 var (
-	errJSONSyntax   = errors.New("the JSON is malformed")
 	errJSONDepth    = fmt.Errorf("the JSON is nested deeper than %d levels", MaxJSONDepth)
 	errJSONEncoding = errors.New("the JSON is not UTF-8")
 )
@@ -30,36 +31,16 @@ func IsJSON(contentType string) bool {
 // MaxJSONDepth levels deep. Only such bytes are safe to embed in another JSON document. They may
 // still contain line breaks.
 func CheckJSON(b []byte) error {
-	isWellFormed := hasJSONSyntax(b)
+	length, err := jsontext.ValueLength(b, MaxJSONDepth)
 	switch {
-	case !isWellFormed && exceedsMaxDepth(b):
+	case errors.Is(err, jsontext.ErrDepth):
 		return errJSONDepth
-	case !isWellFormed:
-		return errJSONSyntax
+	case err != nil, length < len(b):
+		return jsontext.ErrSyntax
 	case !utf8.Valid(b):
 		return errJSONEncoding
 	}
 	return nil
-}
-
-// exceedsMaxDepth reports whether brackets are nested deeper than MaxJSONDepth.
-func exceedsMaxDepth(b []byte) bool {
-	depth := 0
-	quoted := false
-	for i := 0; i < len(b) && depth <= MaxJSONDepth; i++ {
-		switch c := b[i]; {
-		case quoted && c == '\\':
-			i++
-		case c == '"':
-			quoted = !quoted
-		case quoted:
-		case c == '[' || c == '{':
-			depth++
-		case c == ']' || c == '}':
-			depth--
-		}
-	}
-	return depth > MaxJSONDepth
 }
 
 // HasLineBreak reports whether b contains CR or LF, and so cannot be embedded in a line of NDJSON

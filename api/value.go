@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/rondodb/rondo/internal/jsontext"
 )
 
 // Value is one version of a key. In JSON, its bytes are in the field "value" if they are JSON or
@@ -141,20 +143,27 @@ func ObjectFields(object []byte) iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
 		rest := bytes.TrimSpace(object)
 		for bytes.HasPrefix(rest, []byte("{")) || bytes.HasPrefix(rest, []byte(",")) {
-			rest = rest[1:] // skip the brace or comma
-			colon := nextDelimiter(rest)
-			name, ok := decodeFieldName(bytes.TrimSpace(rest[:colon]))
-			if !ok {
-				return // the object is empty
-			}
-			rest = rest[colon+1:]
-			end := nextDelimiter(rest)
-			if !yield(name, rest[:end:end]) {
+			name, value, after, ok := cutField(rest[1:]) // after the brace or comma
+			if !ok || !yield(name, value) {
 				return
 			}
-			rest = rest[end:]
+			rest = after
 		}
 	}
+}
+
+// cutField splits b after the field with which it begins. ok is false if there is none.
+func cutField(b []byte) (name string, value, rest []byte, ok bool) {
+	quoted, rest, ok := jsontext.CutValue(b)
+	if !ok || !bytes.HasPrefix(rest, []byte(":")) {
+		return "", nil, nil, false
+	}
+	name, ok = decodeFieldName(bytes.TrimSpace(quoted))
+	if !ok {
+		return "", nil, nil, false
+	}
+	value, rest, ok = jsontext.CutValue(rest[1:])
+	return name, value, rest, ok
 }
 
 // decodeFieldName decodes a JSON string. Names without escapes skip encoding/json, because a
@@ -166,29 +175,6 @@ func decodeFieldName(quoted []byte) (string, bool) {
 	var name string
 	err := json.Unmarshal(quoted, &name)
 	return name, err == nil
-}
-
-// nextDelimiter returns how many bytes come before the next colon, comma or closing bracket that is not
-// inside a string or brackets.
-func nextDelimiter(b []byte) int {
-	depth := 0
-	quoted := false
-	for i := 0; i < len(b); i++ {
-		switch c := b[i]; {
-		case quoted && c == '\\':
-			i++
-		case c == '"':
-			quoted = !quoted
-		case quoted:
-		case c == '[' || c == '{':
-			depth++
-		case depth > 0 && (c == ']' || c == '}'):
-			depth--
-		case depth == 0 && strings.IndexByte(":,]}", c) >= 0:
-			return i
-		}
-	}
-	return len(b)
 }
 
 // Key is a key in JSON: a string if it is valid UTF-8, else {"base64":"…"}. The Go string holds the

@@ -38,8 +38,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/rondodb/rondo/internal/rawtcp"
 )
 
 // DefaultNode is used if Config.Nodes is empty.
@@ -185,11 +183,7 @@ func newTransport(config Config) *http.Transport {
 		DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 			defer cancel()
-			conn, err := dial(ctx, network, addr)
-			if err != nil {
-				return nil, err
-			}
-			return rawtcp.Wrap(conn), nil
+			return dial(ctx, network, addr)
 		},
 		TLSClientConfig:     config.TLS.Clone(),
 		TLSHandshakeTimeout: dialTimeout,

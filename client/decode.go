@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/jsontext"
 )
 
 // typicalTextBytes is enough for all strings of most responses: names, the context and a version.
@@ -23,38 +24,40 @@ func decodeResponse(body []byte, out api.Response) error {
 }
 
 // scanObject decodes the response to a request for one key, several times faster than encoding/json.
-// It accepts only the common fields, in the order in which a node writes them, and otherwise returns
-// false and leaves object unchanged. If it returns true, json.Unmarshal would have had the same
-// result, which FuzzScanObject checks. The values of the object may share memory with body.
+// It takes fields in any order, and skips unknown ones, so that it stays fast when newer nodes add some.
+// For uncommon input, such as a binary key or a full receipt, it returns false and leaves object
+// unchanged. If it returns true, json.Unmarshal would have had the same result, which FuzzScanObject
+// checks. The values of the object may share memory with body.
 func scanObject(body []byte, object *api.Object) bool {
 	s := objectScanner{rest: body}
 	s.texts.Grow(typicalTextBytes)
 	o := *object
-	s.expect(`{"bucket":`)
-	o.Bucket = s.text()
-	s.expect(`,"key":`)
-	o.Key = api.Key(s.text())
-	s.expect(`,"context":`)
-	o.Context = s.text()
-	if s.accept(`,"version":`) {
-		o.Version = s.text()
-	}
-	if s.accept(`,"content_type":`) {
-		o.ContentType = s.text()
-	}
-	if s.accept(`,"expires":`) {
-		o.Expires = s.time()
-	}
-	if s.accept(`,"values":[`) {
-		o.Values = []api.Value{s.version()}
-		for s.accept(",") {
-			o.Values = append(o.Values, s.version())
+	for name := range s.fields {
+		switch string(name) {
+		case "bucket":
+			o.Bucket = s.text()
+		case "key":
+			o.Key = api.Key(s.text())
+		case "context":
+			o.Context = s.text()
+		case "values":
+			o.Values = s.versions()
+		case "version":
+			o.Version = s.text()
+		case "content_type":
+			o.ContentType = s.text()
+		case "expires":
+			o.Expires = s.time()
+		case "replayed":
+			o.Replayed = s.boolean()
+		case "result_expired":
+			o.ResultExpired = s.boolean()
+		case "receipt":
+			s.receipt(&o.Receipt)
+		default:
+			s.skipValue()
 		}
-		s.expect("]")
 	}
-	s.expect(`,"receipt":`)
-	s.receipt(&o.Receipt)
-	s.expect("}")
 
 	if s.failed || len(bytes.TrimLeft(s.rest, " \t\r\n")) > 0 {
 		return false
@@ -92,10 +95,41 @@ func (s *objectScanner) expect(literal string) {
 	}
 }
 
+// fields consumes an object that is not empty. It yields the name of each field, and the caller must
+// then consume the value.
+func (s *objectScanner) fields(yield func(name []byte) bool) {
+	s.expect("{")
+	for yield(s.fieldName()) {
+		if !s.accept(",") {
+			s.expect("}")
+			return
+		}
+	}
+}
+
+// fieldName consumes a name in snake case, and its colon. Other names fail, because they might be known
+// ones: encoding/json resolves escapes and ignores case.
+func (s *objectScanner) fieldName() []byte {
+	s.expect(`"`)
+	length := 0
+	for length < len(s.rest) && isSnakeCase(s.rest[length]) {
+		length++
+	}
+	name := s.rest[:length]
+	s.rest = s.rest[length:]
+	s.expect(`":`)
+	return name
+}
+
+func isSnakeCase(c byte) bool { return 'a' <= c && c <= 'z' || c == '_' || '0' <= c && c <= '9' }
+
+// skipValue consumes the value of an unknown field.
+func (s *objectScanner) skipValue() { s.value() }
+
 // value consumes any JSON value, and returns it with the white space around it.
 func (s *objectScanner) value() []byte {
-	length, ok := api.JSONValueLength(s.rest)
-	if !ok {
+	length, err := jsontext.ValueLength(s.rest, api.MaxJSONDepth)
+	if err != nil {
 		s.fail()
 		return nil
 	}
@@ -104,33 +138,48 @@ func (s *objectScanner) value() []byte {
 	return value
 }
 
+// versions consumes a list of versions that is not empty.
+func (s *objectScanner) versions() []api.Value {
+	s.expect("[")
+	versions := []api.Value{s.version()}
+	for s.accept(",") {
+		versions = append(versions, s.version())
+	}
+	s.expect("]")
+	return versions
+}
+
 // version consumes one element of "values".
 func (s *objectScanner) version() (v api.Value) {
 	var encoded, embedded []byte
-	if s.accept(`{"base64":`) {
-		encoded = s.plainString()
-	} else {
-		s.expect(`{"value":`)
-		embedded = s.value()
+	for name := range s.fields {
+		switch string(name) {
+		case "base64":
+			encoded = s.plainString()
+		case "value":
+			embedded = s.value()
+		case "content_type":
+			v.ContentType = s.text()
+		case "modified":
+			v.Modified = s.time()
+		case "expires":
+			v.Expires = s.time()
+		case "version":
+			v.Version = s.text()
+		default:
+			s.skipValue()
+		}
 	}
-	s.expect(`,"content_type":`)
-	v.ContentType = s.text()
-	s.expect(`,"modified":`)
-	v.Modified = s.time()
-	if s.accept(`,"expires":`) {
-		v.Expires = s.time()
-	}
-	s.expect(`,"version":`)
-	v.Version = s.text()
-	s.expect("}")
 	if s.failed {
 		return v
 	}
 
 	var err error
 	switch {
-	case embedded == nil:
+	case encoded != nil:
 		v.Data, err = api.DecodeBase64(string(encoded))
+	case embedded == nil:
+		s.fail()
 	case api.IsJSON(v.ContentType):
 		v.Data = embedded
 	case v.ContentType == "" || !utf8.Valid(embedded):
@@ -166,33 +215,46 @@ func unquote(quoted []byte) ([]byte, error) {
 
 // receipt consumes a receipt without a list of replicas.
 func (s *objectScanner) receipt(r *api.Receipt) {
-	s.expect(`{"n":`)
-	r.N = s.count()
-	s.expect(`,"required":`)
-	r.Required = s.count()
-	if s.accept(`,"acked":`) {
-		r.Acked = s.count()
-		s.expect(`,"durable":`)
-		r.Durable = s.count()
-	} else {
-		s.expect(`,"replied":`)
-		r.Replied = s.count()
-		r.Agreed = s.accept(`,"agreed":true`)
-		if !r.Agreed {
-			s.expect(`,"agreed":false`)
+	for name := range s.fields {
+		switch string(name) {
+		case "n":
+			r.N = s.count()
+		case "required":
+			r.Required = s.count()
+		case "acked":
+			r.Acked = s.count()
+		case "durable":
+			r.Durable = s.count()
+		case "replied":
+			r.Replied = s.count()
+		case "agreed":
+			r.Agreed = s.boolean()
+		case "repaired":
+			r.Repaired = s.count()
+		case "lost":
+			r.Lost = s.boolean()
+		case "fallbacks":
+			r.Fallbacks = s.count()
+		case "ring":
+			r.Ring = uint64(s.count())
+		case "coordinator":
+			r.Coordinator = s.text()
+		case "region":
+			r.Region = s.text()
+		case "replicas":
+			s.fail()
+		default:
+			s.skipValue()
 		}
-		s.expect(`,"repaired":`)
-		r.Repaired = s.count()
 	}
-	s.expect(`,"fallbacks":`)
-	r.Fallbacks = s.count()
-	s.expect(`,"ring":`)
-	r.Ring = uint64(s.count())
-	s.expect(`,"coordinator":`)
-	r.Coordinator = s.text()
-	s.expect(`,"region":`)
-	r.Region = s.text()
-	s.expect("}")
+}
+
+func (s *objectScanner) boolean() bool {
+	if s.accept("true") {
+		return true
+	}
+	s.expect("false")
+	return false
 }
 
 // count consumes a non-negative integer that fits any int.

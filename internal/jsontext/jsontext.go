@@ -1,6 +1,6 @@
-// Package jsontext finds the bytes that must be escaped in a JSON string: control characters, quotes
-// and backslashes (RFC 8259, section 7). Its functions run for every byte of a value, so they are
-// small enough to be inlined. They are safe for concurrent use.
+// Package jsontext scans JSON (RFC 8259) without decoding it. It finds where a value ends, checking
+// its syntax on the way, and which bytes of a string must be escaped. Its functions do not allocate,
+// and are safe for concurrent use.
 package jsontext
 
 var needsEscape = func() (table [256]bool) {
@@ -12,7 +12,8 @@ var needsEscape = func() (table [256]bool) {
 	return table
 }()
 
-// NeedsEscape reports whether a byte must be escaped in a JSON string.
+// NeedsEscape reports whether a byte must be escaped in a JSON string: a control character, a quote or
+// a backslash. Like IsPlainWord, it runs for every byte of a value, so it is small enough to be inlined.
 func NeedsEscape(c byte) bool {
 	return needsEscape[c]
 }

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+
+	"github.com/rondodb/rondo/internal/jsontext"
 )
 
 // jsonValue is a parsed JSON value. The input is parsed in a single pass, because this happens while
@@ -31,8 +33,8 @@ func parseJSONObject(text []byte, usage string) (jsonValue, error) {
 // decrements fieldsLeft for each field, and fails if that becomes negative.
 func parseNextValue(text []byte, depth int, fieldsLeft *int) (value jsonValue, rest []byte, err error) {
 	if text[0] != '{' {
-		end := valueLen(text)
-		return jsonValue{text: text[:end]}, text[end:], nil
+		value.text, rest = cutValue(text)
+		return value, rest, nil
 	}
 	if depth > MaxDepth {
 		return value, nil, fmt.Errorf("%w: objects are nested deeper than %d levels", ErrInvalid, MaxDepth)
@@ -43,12 +45,12 @@ func parseNextValue(text []byte, depth int, fieldsLeft *int) (value jsonValue, r
 		if *fieldsLeft < 0 {
 			return value, nil, ErrTooManyFields
 		}
-		end := valueLen(rest)
+		quoted, afterName := cutValue(rest)
 		var name string
-		if err := json.Unmarshal(rest[:end], &name); err != nil {
+		if err := json.Unmarshal(quoted, &name); err != nil {
 			return value, nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 		}
-		rest = skipSeparator(rest[end:], ":")
+		rest = skipSeparator(afterName, ":")
 		value.children[name], rest, err = parseNextValue(rest, depth+1, fieldsLeft)
 		if err != nil {
 			return value, nil, err
@@ -64,32 +66,9 @@ func skipSeparator(text []byte, separator string) []byte {
 	return bytes.TrimLeft(text, " \t\r\n"+separator)
 }
 
-// valueLen returns the length of the first value in text, which must be valid JSON.
-func valueLen(text []byte) int {
-	depth := 0
-	for i := 0; i < len(text); i++ {
-		switch text[i] {
-		case '"':
-			for i++; text[i] != '"'; i++ {
-				if text[i] == '\\' {
-					i++
-				}
-			}
-			if depth == 0 {
-				return i + 1
-			}
-		case '[', '{':
-			depth++
-		case ']', '}':
-			if depth <= 1 {
-				return i + depth // at depth 0, the bracket closes the enclosing value
-			}
-			depth--
-		case ',', ' ', '\t', '\r', '\n':
-			if depth == 0 {
-				return i
-			}
-		}
-	}
-	return len(text)
+// cutValue returns the first value in text without the white space around it, and the rest. It cannot
+// fail, because parseJSONObject has validated the text.
+func cutValue(text []byte) (value, rest []byte) {
+	value, rest, _ = jsontext.CutValue(text)
+	return bytes.TrimSpace(value), rest
 }

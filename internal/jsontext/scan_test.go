@@ -1,4 +1,4 @@
-package api
+package jsontext
 
 import (
 	"encoding/json"
@@ -15,10 +15,15 @@ var syntaxSamples = []string{
 	`[]`, `[ ]`, `{}`, `{ }`, `[1, [2,"x"] ,{}]`, `{"a":1, "b" : {"c":[null]} }`,
 }
 
+func isValid(text []byte) bool {
+	_, rest, ok := CutValue(text)
+	return ok && len(rest) == 0
+}
+
 func checkAgreesWithStandardLibrary(t *testing.T, text []byte) {
 	t.Helper()
-	if got, want := hasJSONSyntax(text), json.Valid(text); got != want {
-		t.Fatalf("hasJSONSyntax(%q) = %v, but json.Valid says %v", text, got, want)
+	if got, want := isValid(text), json.Valid(text); got != want {
+		t.Fatalf("isValid(%q) = %v, but json.Valid says %v", text, got, want)
 	}
 }
 
@@ -40,19 +45,32 @@ func TestJSONSyntaxAfterEveryEdit(t *testing.T) {
 	}
 }
 
-func TestJSONValueLength(t *testing.T) {
-	nested := func(depth int) string { return strings.Repeat("[", depth) + strings.Repeat("]", depth) }
-	for text, want := range map[string]int{
-		``:                         0,
-		`[1,]`:                     0,
-		`12,3`:                     2,
-		` {"a":"}"} ,"b":1}`:       11,
-		nested(MaxJSONDepth) + "]": 2 * MaxJSONDepth,
-		nested(MaxJSONDepth + 1):   0,
+func TestValueLength(t *testing.T) {
+	const maxDepth = 2
+	for _, test := range []struct {
+		text   string
+		length int
+		err    error
+	}{
+		{``, 0, ErrSyntax},
+		{`[1,]`, 0, ErrSyntax},
+		{`12,3`, 2, nil},
+		{` {"a":"}"} ,"b":1}`, 11, nil},
+		{`[[],["["]]]`, 10, nil},
+		{`[[[]]]`, 0, ErrDepth},
+		{`{"a":[1,{}]}`, 0, ErrDepth},
 	} {
-		got, ok := JSONValueLength([]byte(text))
-		assert.Equal(t, want, got, "%.30q", text)
-		assert.Equal(t, want > 0, ok, "%.30q", text)
+		length, err := ValueLength([]byte(test.text), maxDepth)
+		assert.Equal(t, test.length, length, test.text)
+		assert.ErrorIs(t, err, test.err, test.text)
+	}
+}
+
+// Callers validate with encoding/json, and then rely on CutValue to accept the same text.
+func TestMaxDepthIsThatOfTheStandardLibrary(t *testing.T) {
+	for _, depth := range []int{MaxDepth, MaxDepth + 1} {
+		text := []byte(strings.Repeat("[", depth) + strings.Repeat("]", depth))
+		assert.Equal(t, json.Valid(text), isValid(text), "depth %d", depth)
 	}
 }
 
@@ -60,11 +78,7 @@ func FuzzJSONSyntax(f *testing.F) {
 	for _, sample := range syntaxSamples {
 		f.Add([]byte(sample))
 	}
-	f.Fuzz(func(t *testing.T, text []byte) {
-		if !exceedsMaxDepth(text) {
-			checkAgreesWithStandardLibrary(t, text)
-		}
-	})
+	f.Fuzz(checkAgreesWithStandardLibrary)
 }
 
 func BenchmarkJSONSyntax(b *testing.B) {
@@ -72,7 +86,7 @@ func BenchmarkJSONSyntax(b *testing.B) {
 		"strings": `{` + strings.Repeat(`"field":"`+strings.Repeat("x", 100)+`",`, 10) + `"n":1}`,
 		"mixed":   `[` + strings.Repeat(`{"id":12345,"tags":["a","b"],"ok":true,"price":9.5},`, 20) + `null]`,
 	}
-	checks := map[string]func([]byte) bool{"rondo": hasJSONSyntax, "standard": json.Valid}
+	checks := map[string]func([]byte) bool{"rondo": isValid, "standard": json.Valid}
 	for textName, text := range texts {
 		for checkName, check := range checks {
 			b.Run(textName+"/"+checkName, func(b *testing.B) {
