@@ -85,7 +85,7 @@ func TestDescribedRequests(t *testing.T) {
 				if name == "preview" && strings.HasSuffix(path, "{bucket}") {
 					query.Set("values", "true")
 				}
-				if operation.OperationID == "empty" && name != "prefix" {
+				if operation.OperationID == "bulkDelete" && name != "prefix" {
 					query.Set("all", "true")
 				}
 				if name == "dw" { // at most w

@@ -160,7 +160,7 @@ func TestListAndDeleteByPrefix(t *testing.T) {
 	equal(t, "keys with the prefix", len(page.Keys), 1)
 	equal[any](t, "value", must(page.Keys[0].AsPageEntry())(t).Values[0].Value, 2.0)
 
-	progress := lastLine[BulkDeleteProgress](t, must(c.Empty(t.Context(), "listed", &EmptyParams{Prefix: new("b/")}))(t))
+	progress := lastLine[BulkDeleteProgress](t, must(c.BulkDelete(t.Context(), "listed", &BulkDeleteParams{Prefix: new("b/")}))(t))
 	equal(t, "deleted keys", progress.Deleted, 1)
 
 	var names []string
