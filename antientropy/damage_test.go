@@ -95,9 +95,8 @@ func TestRebuildingTreesProveNothing(t *testing.T) {
 		everywhere(t, nodes[:2], 200)
 		nodes[at].store.recomputed = true
 		result := mustExchange(t, nodes[0], nodes[1])
-		if got := len(unequal(result)); got != 16 || result.Messages != 1 {
-			t.Fatalf("%d unequal after %d messages, want all 16", got, result.Messages)
-		}
+		require.Len(t, unequal(result), 16)
+		require.Equal(t, 1, result.Messages)
 		nodes[at].store.recomputed = false
 		if bad := unequal(mustExchange(t, nodes[0], nodes[1])); len(bad) > 0 {
 			t.Fatalf("unequal: %v", bad)
@@ -213,9 +212,10 @@ func TestExchangeReportsStoreErrors(t *testing.T) {
 		test.fail(nodes[test.at].store)
 		result, _ := a.exchangeWithPeer(t.Context(), b.id, roleOwner, nil, nil)
 		for _, g := range result.Groups {
-			if want := !slices.Contains(touched, g.ReplicaGroup); g.Equal != want ||
-				!want && !strings.Contains(g.Error, broken.Error()) {
-				t.Errorf("%s: %v: equal %v, want %v: %s", name, g.ReplicaGroup, g.Equal, want, g.Error)
+			wantEqual := !slices.Contains(touched, g.ReplicaGroup)
+			assert.Equal(t, wantEqual, g.Equal, "%s: %+v", name, g)
+			if !wantEqual {
+				assert.Contains(t, g.Error, broken.Error(), "%s: %+v", name, g)
 			}
 		}
 		if len(result.Groups) != 16 {

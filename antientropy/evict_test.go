@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -188,10 +187,10 @@ func TestLeftoversGoToTheirOwners(t *testing.T) {
 			stop := run(t, d)
 			defer stop()
 			time.Sleep(time.Minute)
-			if got := d.TransferStatus(); d.Retired() != 0 || got.Leftovers == 0 ||
-				!strings.Contains(got.Error, " owns some of the data, but is dead") {
-				t.Errorf("retired %d: %+v", d.Retired(), got)
-			}
+			got := d.TransferStatus()
+			assert.Zero(t, d.Retired())
+			assert.NotZero(t, got.Leftovers)
+			assert.Contains(t, got.Error, " owns some of the data, but is dead")
 			dead.dead.Store(false)
 			d.NodeConnected(dead.id)
 			retired(t, 20, d)
@@ -207,16 +206,16 @@ func TestLeftoversGoToTheirOwners(t *testing.T) {
 					}
 				}
 			}
-			got := d.TransferStatus()
+			got = d.TransferStatus()
 			assert.Zero(t, got.Leftovers)
 			assert.Empty(t, got.Error)
 			assert.Zero(t, got.Bytes)
 			if got := d.store.RecoveringGroups(); len(got) != 0 {
 				t.Errorf("without votes: %v", got)
 			}
-			if got := d.store.Timestamps(group); got.Stable != 0 || got.Collected != 0 {
-				t.Errorf("timestamps %+v", got)
-			}
+			timestamps := d.store.Timestamps(group)
+			assert.Zero(t, timestamps.Stable)
+			assert.Zero(t, timestamps.Collected)
 		})
 	}
 }
@@ -364,10 +363,13 @@ func TestLeftoversModel(t *testing.T) {
 				for _, s := range cluster {
 					o := s.store.dump()[testKey(i)]
 					owned := l.Owns(s.id, l.Partition(testKey(i).Token), 3)
-					if owned != (o != "") || owned &&
-						!decoded(t, []byte(o)).Clock.Covers(want[testKey(i)].Clock) {
-						t.Fatalf("seed %d: %s, key %d: holds it %v, owns it %v", seed, s.name(s.id), i, o != "", owned)
+					if !owned {
+						require.Empty(t, o, "seed %d: %s, key %d", seed, s.name(s.id), i)
+						continue
 					}
+					require.NotEmpty(t, o, "seed %d: %s, key %d", seed, s.name(s.id), i)
+					got, written := decoded(t, []byte(o)).Clock, want[testKey(i)].Clock
+					require.True(t, got.Covers(written), "seed %d: %s, key %d: the clock %v must cover %v", seed, s.name(s.id), i, got, written)
 				}
 			}
 		})
@@ -414,10 +416,9 @@ func TestLeavingNodeDeliversHints(t *testing.T) {
 				got := leaver.TransferStatus()
 				assert.Equal(t, int64(1), got.Kept)
 				assert.Contains(t, got.Error, "holds 1 hinted object for other nodes: ")
-				if got := leaver.StopRisks(leaver.id); len(got) != 1 ||
-					!strings.Contains(got[0], "holds 1 hinted object") {
-					t.Errorf("risks %q", got)
-				}
+				risks := leaver.StopRisks(leaver.id)
+				require.Len(t, risks, 1)
+				assert.Contains(t, risks[0], "holds 1 hinted object")
 				p.setDown(p.owners(key)[0].id, false)
 				leaver.NodeConnected(p.owners(key)[0].id)
 				time.Sleep(10 * time.Second)
@@ -452,16 +453,15 @@ func TestRemovedNodeDeliversHints(t *testing.T) {
 		p.layout = next
 		gone.PauseHints(true)
 		gone.advanceAll(t.Context())
-		if got := gone.TransferStatus(); gone.Retired() != 0 || got.Kept != 1 ||
-			got.Error != "delivery is paused" {
-			t.Errorf("retired %d with what may be a last copy: %+v", gone.Retired(), got)
-		}
+		got := gone.TransferStatus()
+		assert.Zero(t, gone.Retired(), "retired with what may be a last copy")
+		assert.Equal(t, int64(1), got.Kept)
+		assert.Equal(t, "delivery is paused", got.Error)
 		gone.PauseHints(false)
 		gone.deliver(t.Context())
 		gone.advanceAll(t.Context())
-		if gone.Retired() != next.Version() || gone.left() != 0 {
-			t.Errorf("retired %d, %d hints: %+v", gone.Retired(), gone.left(), gone.TransferStatus())
-		}
+		assert.Equal(t, next.Version(), gone.Retired(), "%+v", gone.TransferStatus())
+		assert.Zero(t, gone.left(), "hints left")
 		if got := to.store.values(key); len(got) != 1 {
 			t.Errorf("the target has %q", got)
 		}

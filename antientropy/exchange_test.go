@@ -21,16 +21,13 @@ func TestExchangeOfEqualNodesIsRootsOnly(t *testing.T) {
 	nodes := newNodes(t, 256, 3, nil)
 	everywhere(t, nodes, 5000)
 	result := mustExchange(t, nodes[0], nodes[1])
-	if bad := unequal(result); len(bad) > 0 || len(result.Groups) != 256 {
-		t.Fatalf("%d replica groups, unequal: %v", len(result.Groups), bad)
-	}
-	if result.Messages != 1 || nodes[0].network.messages != 1 ||
-		nodes[0].network.kinds[kindRoots] != 1 {
-		t.Errorf("%d messages, want one", result.Messages)
-	}
-	if got := int(result.Bytes); got > 256*13+512 || got != nodes[0].network.bytes {
-		t.Errorf("%d bytes (%d on the wire), want roots only", got, nodes[0].network.bytes)
-	}
+	require.Empty(t, unequal(result))
+	require.Len(t, result.Groups, 256)
+	assert.Equal(t, 1, result.Messages)
+	assert.Equal(t, 1, nodes[0].network.messages)
+	assert.Equal(t, 1, nodes[0].network.kinds[kindRoots])
+	assert.LessOrEqual(t, int(result.Bytes), 256*13+512, "only roots should be sent")
+	assert.Equal(t, nodes[0].network.bytes, int(result.Bytes))
 	if result.Read+result.Sent+result.Received+int64(result.Different) != 0 {
 		t.Errorf("got %+v", result.RepairProgress)
 	}
@@ -60,9 +57,10 @@ func TestExchangeMovesWhatDiffers(t *testing.T) {
 			assert.Equal(t, int64(150), result.Received)
 			assert.Equal(t, result.Total, result.Partitions)
 			again := mustExchange(t, b, a)
-			if again.Messages != 1 && partitions < 65536 || again.Different != 0 {
-				t.Errorf("once more: %+v", again.RepairProgress)
+			if partitions < 65536 {
+				assert.Equal(t, 1, again.Messages, "second exchange")
 			}
+			assert.Zero(t, again.Different, "second exchange")
 		})
 	}
 }
@@ -149,10 +147,9 @@ func TestExchangeBoundsItsMessages(t *testing.T) {
 		if largest > 3<<20+1000 {
 			t.Errorf("a message of %d bytes", largest)
 		}
-		if got := int(result.Bytes); got > total+total/20 || result.Messages < 11 ||
-			result.Messages > 30 {
-			t.Errorf("%d bytes in %d messages, for %d", got, result.Messages, total)
-		}
+		assert.LessOrEqual(t, int(result.Bytes), total+total/20)
+		assert.GreaterOrEqual(t, result.Messages, 11)
+		assert.LessOrEqual(t, result.Messages, 30)
 	}
 }
 
@@ -185,9 +182,8 @@ func TestExchangeOfKeysWithOneToken(t *testing.T) {
 		a, b := nodes[0], nodes[1]
 		for i := range 8 {
 			x, y := collide(i)
-			if x.Token != y.Token || x == y {
-				t.Fatalf("%v and %v do not collide", x, y)
-			}
+			require.Equal(t, x.Token, y.Token)
+			require.NotEqual(t, x, y)
 			value := strings.Repeat("x", budget)
 			switch i % 4 {
 			case 0:
@@ -274,14 +270,16 @@ func TestRangesAreSplitBetweenTokens(t *testing.T) {
 			if len(it.objects) > n {
 				rest = it.split(n)
 			}
-			if it.from != from || it.to < it.from || rest != nil && rest.from != it.to+1 ||
-				rest == nil && it.to != last {
-				t.Fatalf("piece from %d to %d, want it from %d", it.from, it.to, from)
+			require.Equal(t, from, it.from)
+			require.GreaterOrEqual(t, it.to, it.from)
+			if rest != nil {
+				require.Equal(t, it.to+1, rest.from)
+			} else {
+				require.Equal(t, last, it.to)
 			}
 			for _, h := range it.objects {
-				if h.key.Token < it.from || h.key.Token > it.to {
-					t.Fatalf("token %d in a piece from %d to %d", h.key.Token, it.from, it.to)
-				}
+				require.GreaterOrEqual(t, h.key.Token, it.from)
+				require.LessOrEqual(t, h.key.Token, it.to)
 			}
 			got, from, it = append(got, it.objects...), it.to+1, rest
 		}
@@ -327,10 +325,9 @@ func TestExchangeModel(t *testing.T) {
 				if i == j {
 					continue
 				}
-				if got := mustExchange(t, nodes[i], nodes[j]); got.Different != 0 ||
-					got.Messages != 1 {
-					rt.Fatalf("n%d and n%d still differ: %+v", i+1, j+1, got.RepairProgress)
-				}
+				got := mustExchange(t, nodes[i], nodes[j])
+				require.Zero(rt, got.Different, "n%d and n%d", i+1, j+1)
+				require.Equal(rt, 1, got.Messages, "n%d and n%d", i+1, j+1)
 			}
 		}
 	})

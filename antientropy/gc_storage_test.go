@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/peer/message"
@@ -69,10 +70,10 @@ func TestHandoverOfRealStores(t *testing.T) {
 		for _, start := range s.hints.ClaimDuePasses() {
 			start(t.Context())
 		}
-		if stats := s.hints.Status().Targets; len(stats) != 1 || stats[0].Count != 0 ||
-			stats[0].Delivered != keys/4 {
-			t.Fatalf("hints of %s: %+v", s.name(s.id), stats)
-		}
+		stats := s.hints.Status().Targets
+		require.Len(t, stats, 1, "hints of %s", s.name(s.id))
+		require.Zero(t, stats[0].Count, "hints of %s", s.name(s.id))
+		require.Equal(t, uint64(keys/4), stats[0].Delivered, "hints of %s", s.name(s.id))
 	}
 	for i := range keys {
 		if x, y := a.stored(t, testKey(i)), away.stored(t, testKey(i)); x != y {
@@ -111,15 +112,14 @@ func TestHandoverOfRealStores(t *testing.T) {
 	}
 	for i := range keys {
 		for _, s := range nodes {
-			if o := decoded(t, []byte(s.stored(t, testKey(i)))); o.CountValues() != 1 ||
-				len(o.Siblings) != 1 {
-				t.Fatalf("key %d on %s: %+v", i, s.name(s.id), o)
-			}
+			o := decoded(t, []byte(s.stored(t, testKey(i))))
+			require.Equal(t, 1, o.CountValues(), "key %d on %s", i, s.name(s.id))
+			require.Len(t, o.Siblings, 1, "key %d on %s", i, s.name(s.id))
 		}
 	}
 	for _, s := range nodes {
-		if got := s.gc.Status(); got.Waiting != 0 || got.Collected == 0 {
-			t.Errorf("%s: %+v", s.name(s.id), got)
-		}
+		got := s.gc.Status()
+		assert.Zero(t, got.Waiting, s.name(s.id))
+		assert.NotZero(t, got.Collected, s.name(s.id))
 	}
 }

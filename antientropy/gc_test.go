@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -58,24 +59,23 @@ func TestCollect(t *testing.T) {
 		assert.Equal(t, int64(1), s.Partitions[0].Waiting, "status before")
 		assert.NotZero(t, s.OldestS, "status before")
 		owners[1].round(t.Context()) // not the collector
-		if stored(owners) != 3 || len(p.asked) != 0 {
-			t.Fatalf("%d objects left, messages %v, want 3 and none", stored(owners), p.asked)
-		}
+		require.Equal(t, 3, stored(owners))
+		require.Empty(t, p.asked)
 		owners[0].round(t.Context())
-		if stored(owners) != 0 || owners[0].blocker() != "" {
-			t.Fatalf("%d objects left, blocker %q", stored(owners), owners[0].blocker())
-		}
-		if p.asked[gc.KindAsk] != 3 || p.asked[gc.KindClose] != 2 || p.asked[gc.KindCommit] != 2 ||
-			p.asked[gc.KindCollect] != 2 || p.asked[kindRoots] != 3 {
-			t.Errorf("messages %v", p.asked)
-		}
+		require.Empty(t, owners[0].blocker())
+		require.Zero(t, stored(owners))
+		assert.Equal(t, 3, p.asked[gc.KindAsk])
+		assert.Equal(t, 2, p.asked[gc.KindClose])
+		assert.Equal(t, 2, p.asked[gc.KindCommit])
+		assert.Equal(t, 2, p.asked[gc.KindCollect])
+		assert.Equal(t, 3, p.asked[kindRoots])
 		for _, g := range owners {
 			if want := []string{"closed", "stable", "collected"}; !slices.Equal(g.store.steps, want) {
 				t.Errorf("%s: steps %v, want %v", g.id, g.store.steps, want)
 			}
-			if s := g.gc.Status(); s.Waiting != 0 || s.Collected != 1 {
-				t.Errorf("%s: status %+v", g.id, s)
-			}
+			s := g.gc.Status()
+			assert.Zero(t, s.Waiting, g.id)
+			assert.Equal(t, uint64(1), s.Collected, g.id)
 		}
 		if got := p.others(key)[0].store.steps; len(got) > 0 {
 			t.Errorf("who owns nothing: steps %v", got)
@@ -99,10 +99,8 @@ func TestCollectLateHint(t *testing.T) {
 		fallback := p.others(key)[0]
 		fallback.store.Hint(owners[2].id, key, vclock.AppendObject(nil, value))
 		owners[0].round(t.Context())
-		if got := owners[0].blocker(); stored(owners) != 3 ||
-			!strings.Contains(got, fallback.config.NodeName(fallback.id)+" holds 1 hints") {
-			t.Fatalf("%d objects left, blocker %q: the hint must be waited for", stored(owners), got)
-		}
+		require.Equal(t, 3, stored(owners), "collection must wait for the hint")
+		require.Contains(t, owners[0].blocker(), fallback.config.NodeName(fallback.id)+" holds 1 hints")
 		late := fallback.store.hints[owners[2].id][key]
 		fallback.deliver(t.Context())
 		if stats, _ := fallback.store.HintStats(); len(stats) != 0 {
@@ -115,9 +113,9 @@ func TestCollectLateHint(t *testing.T) {
 		// The fallback replica's disk is rolled back to when it still had the hint.
 		fallback.store.hints[owners[2].id][key] = late
 		fallback.deliver(t.Context())
-		if stats, _ := fallback.store.HintStats(); len(stats) != 0 || stored(owners) != 0 {
-			t.Errorf("hints left %+v, %d objects came back", stats, stored(owners))
-		}
+		stats, _ := fallback.store.HintStats()
+		assert.Empty(t, stats, "hints left")
+		assert.Zero(t, stored(owners), "objects came back")
 		if got := owners[2].Status().Tombstones.Refused; got != 1 {
 			t.Errorf("%d refused, want 1", got)
 		}
@@ -250,9 +248,8 @@ func TestCollectSlowClock(t *testing.T) {
 		slow := owners[1]
 		slow.skew = -30 * time.Second
 		owners[0].round(t.Context())
-		if stored(owners) != 3 || owners[0].blocker() != "" {
-			t.Errorf("%d objects left before their time by the slow clock, %q", stored(owners), owners[0].blocker())
-		}
+		assert.Equal(t, 3, stored(owners), "by the slow clock, it is too early to collect")
+		assert.Empty(t, owners[0].blocker())
 		time.Sleep(30 * time.Second)
 		owners[0].round(t.Context())
 		if stored(owners) != 0 {
@@ -299,10 +296,8 @@ func TestCollectRecreated(t *testing.T) {
 			}
 		}
 		for _, g := range owners {
-			if got := g.store.values(key); !slices.Equal(got, []string{"new"}) ||
-				len(g.store.object(key).Siblings) != 1 {
-				t.Errorf("%s has %v, %d siblings", g.id, got, len(g.store.object(key).Siblings))
-			}
+			assert.Equal(t, []string{"new"}, g.store.values(key), g.id)
+			assert.Len(t, g.store.object(key).Siblings, 1, g.id)
 		}
 	})
 }
@@ -333,10 +328,8 @@ func TestCollectRestoredDisk(t *testing.T) {
 			if stored(owners) != 0 {
 				t.Errorf("the value came back: %v", owners[2].store.values(key))
 			}
-			if got := owners[2].store.timestamps[g]; owners[2].store.lost[g] ||
-				got.Stable < owners[0].store.timestamps[g].Collected {
-				t.Errorf("after it has synced: no vote %v, timestamps %+v", owners[2].store.lost[g], got)
-			}
+			assert.False(t, owners[2].store.lost[g], "still recovering after it has synced")
+			assert.GreaterOrEqual(t, owners[2].store.timestamps[g].Stable, owners[0].store.timestamps[g].Collected)
 		}
 	})
 }
@@ -445,18 +438,14 @@ func TestCollectOwnerRestartsBeforeCommit(t *testing.T) {
 			return interference{}
 		}
 		owners[0].round(t.Context())
-		if got := owners[0].blocker(); !strings.Contains(got, "restarted during the round") ||
-			len(owners[2].store.values(other)) != 0 {
-			t.Fatalf("%d objects left, blocker %q", stored(owners), got)
-		}
+		require.Contains(t, owners[0].blocker(), "restarted during the round")
+		require.Empty(t, owners[2].store.values(other))
 		p.interfere = nil
 		time.Sleep(time.Minute)
 		owners[0].round(t.Context())
 		for _, g := range owners {
-			if got := g.store.values(other); !slices.Equal(got, []string{"live"}) ||
-				len(g.store.data) != 1 {
-				t.Errorf("%s has %v of %d objects", g.id, got, len(g.store.data))
-			}
+			assert.Equal(t, []string{"live"}, g.store.values(other), g.id)
+			assert.Len(t, g.store.data, 1, g.id)
 		}
 	})
 }
@@ -475,9 +464,8 @@ func TestCollectAnotherLayout(t *testing.T) {
 			return interference{}
 		}
 		owners[0].round(t.Context())
-		if got := owners[0].blocker(); stored(owners) != 3 || !strings.Contains(got, "ring") {
-			t.Errorf("%d objects left, blocker %q", stored(owners), got)
-		}
+		assert.Equal(t, 3, stored(owners))
+		assert.Contains(t, owners[0].blocker(), "ring")
 		p.owners(key)[0].round(t.Context())
 		if stored(owners) != 0 {
 			t.Errorf("%d objects left under the new layout, %q", stored(owners), p.owners(key)[0].blocker())
@@ -496,9 +484,8 @@ func TestCollectExpired(t *testing.T) {
 		spread(t, key, o, owners[1:]...)
 		time.Sleep(30 * time.Second)
 		owners[0].round(t.Context())
-		if stored(owners) != 3 || p.asked[gc.KindClose] != 0 {
-			t.Fatalf("%d objects left before they expire, messages %v", stored(owners), p.asked)
-		}
+		require.Equal(t, 3, stored(owners), "before the objects expire")
+		require.Zero(t, p.asked[gc.KindClose], "before the objects expire")
 		time.Sleep(time.Minute)
 		owners[0].round(t.Context())
 		if stored(owners) != 0 {
@@ -621,32 +608,30 @@ func TestCollectReportsBlockers(t *testing.T) {
 		assert.Contains(t, got, "a ring change", "while the ring changes")
 		assert.LessOrEqual(t, logged.Len(), 0, "while the ring changes")
 		p.layout = step(t, p.layout.CancelChange)
-		if got := c.gc.Status(); got.BlockedBy != "" || got.Partitions[0].BlockedBy != "" {
-			t.Errorf("after the change: %+v", got)
-		}
+		status := c.gc.Status()
+		assert.Empty(t, status.BlockedBy, "after the change")
+		assert.Empty(t, status.Partitions[0].BlockedBy, "after the change")
 		p.setDown(owners[2].id, true)
 		c.round(t.Context())
 		got = c.blocker()
 		assert.Contains(t, got, " is dead and may still hold deleted values", "a member is dead")
 		assert.Equal(t, 1, strings.Count(logged.String(), "level=WARN"), "a member is dead")
 		p.setDown(owners[2].id, false)
-		if got := c.gc.Status(); got.BlockedBy != "" || got.Partitions[0].BlockedBy != "" {
-			t.Errorf("it is back: %+v", got)
-		}
+		status = c.gc.Status()
+		assert.Empty(t, status.BlockedBy, "after the node is back")
+		assert.Empty(t, status.Partitions[0].BlockedBy, "after the node is back")
 		owners[1].store.counting = true
 		found := time.Now()
 		c.round(t.Context())
 		time.Sleep(12 * time.Second)
 		want := fmt.Sprintf("is still counting its hints, as of %s (12s ago)", found.UTC().Format("15:04:05"))
-		if got := c.gc.Status(); !strings.HasSuffix(got.BlockedBy, want) ||
-			!strings.HasSuffix(got.Partitions[0].BlockedBy, want) {
-			t.Errorf("12 s after somebody has refused: %+v, want %q", got, want)
-		}
+		status = c.gc.Status()
+		assert.Regexp(t, regexp.QuoteMeta(want)+"$", status.BlockedBy)
+		assert.Regexp(t, regexp.QuoteMeta(want)+"$", status.Partitions[0].BlockedBy)
 		owners[1].store.counting = false
 		c.round(t.Context())
-		if stored(owners) != 0 || !strings.Contains(logged.String(), "has resumed") {
-			t.Errorf("%d objects left, log %s", stored(owners), &logged)
-		}
+		assert.Zero(t, stored(owners))
+		assert.Contains(t, logged.String(), "has resumed")
 	})
 }
 
@@ -663,10 +648,9 @@ func TestCollectWaitsForTheRing(t *testing.T) {
 			p.layout, err = l()
 			require.NoError(t, err)
 			owners[0].round(t.Context())
-			if got := owners[0].blocker(); stored(owners) != 3 ||
-				got != "a ring change is in progress" || len(p.asked) > 0 {
-				t.Errorf("%v: %d objects left, blocker %q, messages %v", p.layout.Phase(), stored(owners), got, p.asked)
-			}
+			assert.Equal(t, 3, stored(owners), p.layout.Phase())
+			assert.Equal(t, "a ring change is in progress", owners[0].blocker(), p.layout.Phase())
+			assert.Empty(t, p.asked, p.layout.Phase())
 			if got := owners[1].store.timestamps[owners[0].store.group(key)]; got != (storage.Timestamps{}) {
 				t.Errorf("%v: timestamps %+v", p.layout.Phase(), got)
 			}
@@ -674,9 +658,8 @@ func TestCollectWaitsForTheRing(t *testing.T) {
 		p.layout, err = p.layout.CancelChange()
 		require.NoError(t, err)
 		owners[0].round(t.Context())
-		if stored(owners) != 0 || owners[0].blocker() != "" {
-			t.Errorf("%d objects left when it is cancelled, blocker %q", stored(owners), owners[0].blocker())
-		}
+		assert.Zero(t, stored(owners), "after the change is cancelled")
+		assert.Empty(t, owners[0].blocker(), "after the change is cancelled")
 	})
 }
 
@@ -703,25 +686,21 @@ func TestCollectWrongClock(t *testing.T) {
 			time.Sleep(5 * time.Second)
 			owners[0].round(t.Context())
 			for _, g := range owners {
-				if got := g.store.timestamps[group].Closed; got == 0 ||
-					got > uint64(time.Now().UnixNano()) ||
-					len(g.store.data) != 1 {
-					t.Errorf("clock %d is wrong: closed timestamp %d, %d objects left, %q", fast, got, len(g.store.data), owners[0].blocker())
-				}
+				got := g.store.timestamps[group].Closed
+				assert.NotZero(t, got, "clock %d is wrong", fast)
+				assert.LessOrEqual(t, got, uint64(time.Now().UnixNano()), "clock %d is wrong", fast)
+				assert.Len(t, g.store.data, 1, "clock %d is wrong", fast)
 			}
 			owners[fast].skew = 0
 			time.Sleep(time.Minute)
 			owners[1].store.timestamps[group] = storage.Timestamps{Closed: closed, Stable: closed}
 			owners[0].round(t.Context())
-			if got := owners[1].store.timestamps[group].Closed; got != closed ||
-				stored(owners) != 3 {
-				t.Errorf("a stable timestamp stands on the closed timestamp, and it is %d, %d objects left", got, stored(owners))
-			}
+			assert.Equal(t, closed, owners[1].store.timestamps[group].Closed, "a stable timestamp depends on the closed timestamp")
+			assert.Equal(t, 3, stored(owners))
 			owners[1].store.timestamps[group] = owners[0].store.timestamps[group]
 			owners[0].round(t.Context())
-			if stored(owners) != 0 || len(p.others(key)[0].store.steps) != 0 {
-				t.Errorf("%d objects left, %q", stored(owners), owners[0].blocker())
-			}
+			assert.Zero(t, stored(owners), "blocked by %q", owners[0].blocker())
+			assert.Empty(t, p.others(key)[0].store.steps)
 		}
 	})
 }

@@ -88,9 +88,7 @@ func TestEstimateGroupSizesCancelAndDamage(t *testing.T) {
 	for _, w := range weights {
 		sum += w.Objects
 	}
-	if sum < 990 || sum > 1010 {
-		t.Errorf("%d objects, want about 999", sum)
-	}
+	assert.InDelta(t, 1000, sum, 10, "estimated objects")
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := a.EstimateGroupSizes(ctx); !errors.Is(err, context.Canceled) {
@@ -125,9 +123,8 @@ func TestEstimateGroupSizesIsFast(t *testing.T) {
 		}
 		a.Repairer.config.Store = slowStore{a.Repairer.config.Store}
 		began := time.Now()
-		if _, err := a.EstimateGroupSizes(t.Context()); err != nil ||
-			time.Since(began) > 4*time.Second {
-			t.Errorf("%v after %v", err, time.Since(began))
-		}
+		_, err := a.EstimateGroupSizes(t.Context())
+		assert.NoError(t, err)
+		assert.LessOrEqual(t, time.Since(began), 4*time.Second)
 	})
 }

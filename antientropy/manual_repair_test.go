@@ -46,9 +46,14 @@ func TestRepairReportsProgress(t *testing.T) {
 			if p.Seconds-before.Seconds > 1.01 {
 				t.Errorf("nothing was told between second %.1f and %.1f", before.Seconds, p.Seconds)
 			}
-			if p.Partitions < before.Partitions || p.Sent < before.Sent || p.Total < before.Total ||
-				p.Done != (i == len(lines)-1) || p.Done != (p.Peer == "") {
-				t.Errorf("line %d: %+v after %+v", i, p, before)
+			assert.GreaterOrEqual(t, p.Partitions, before.Partitions, "line %d", i)
+			assert.GreaterOrEqual(t, p.Sent, before.Sent, "line %d", i)
+			assert.GreaterOrEqual(t, p.Total, before.Total, "line %d", i)
+			assert.Equal(t, i == len(lines)-1, p.Done, "line %d", i)
+			if p.Done {
+				assert.Empty(t, p.Peer, "line %d", i)
+			} else {
+				assert.NotEmpty(t, p.Peer, "line %d", i)
 			}
 			before = p
 		}
@@ -147,9 +152,9 @@ func TestConcurrentRepairs(t *testing.T) {
 		for i := range 6 {
 			all.Go(func() {
 				ok := false
-				if err := nodes[i%3].Repair(t.Context(), -1, func(p api.RepairProgress) { ok = p.OK }); err != nil || !ok {
-					t.Errorf("%v, ok %v", err, ok)
-				}
+				err := nodes[i%3].Repair(t.Context(), -1, func(p api.RepairProgress) { ok = p.OK })
+				assert.NoError(t, err, "repair %d", i)
+				assert.True(t, ok, "repair %d", i)
 			})
 		}
 		all.Wait()

@@ -250,8 +250,10 @@ func TestListsResponseMustMatchRequest(t *testing.T) {
 	} {
 		test.answer.requested = []listItem{item(leaf)}
 		_, err := message.ParseResponse(wire.Marshal(nil, &test.answer), listsResponse{requested: test.asked})
-		if (err == nil) != test.ok || err != nil && !errors.Is(err, message.ErrMalformed) {
-			t.Errorf("%s: got %v", name, err)
+		if test.ok {
+			assert.NoError(t, err, name)
+		} else {
+			assert.ErrorIs(t, err, message.ErrMalformed, name)
 		}
 	}
 }

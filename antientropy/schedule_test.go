@@ -48,9 +48,9 @@ func TestRunningNodesBecomeEqualAndStayQuiet(t *testing.T) {
 		nodes[0].network.forgetTraffic()
 		time.Sleep(100 * time.Second)
 		got, bytes, kinds := nodes[0].network.traffic()
-		if got != kinds[kindRoots] || got < 3*2*9 || got > 3*2*11+6 {
-			t.Errorf("%d messages in 100 s, by kind %v; want about 60, roots only", got, kinds)
-		}
+		assert.Equal(t, got, kinds[kindRoots], "only roots should be sent: %v", kinds)
+		assert.GreaterOrEqual(t, got, 3*2*9, "messages in 100 s")
+		assert.LessOrEqual(t, got, 3*2*11+6, "messages in 100 s")
 		if most := got * 4500; bytes > most {
 			t.Errorf("%d bytes in 100 s", bytes)
 		}
@@ -131,9 +131,9 @@ func TestManyNodesExchangeLessOften(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		net.forgetTraffic()
 		time.Sleep(time.Minute)
-		if _, _, kinds := net.traffic(); kinds[kindRoots] < 180 || kinds[kindRoots] > 60*45/10 {
-			t.Errorf("%d exchanges in a minute, want about 240", kinds[kindRoots])
-		}
+		_, _, kinds := net.traffic()
+		assert.GreaterOrEqual(t, kinds[kindRoots], 180, "exchanges in a minute")
+		assert.LessOrEqual(t, kinds[kindRoots], 60*45/10, "exchanges in a minute")
 	})
 }
 
@@ -204,9 +204,8 @@ func TestEqualMeansBothHoldEverythingUnderLoad(t *testing.T) {
 		}
 		cancel()
 		writers.Wait()
-		if equal != 30*64 || moved == 0 {
-			t.Errorf("%d of %d replica groups equal, %d objects moved", equal, 30*64, moved)
-		}
+		assert.Equal(t, 30*64, equal, "equal replica groups")
+		assert.NotZero(t, moved, "objects moved")
 		mustExchange(t, nodes[0], nodes[1])
 		sameEverywhere(t, nodes[:2]...)
 	})
@@ -315,9 +314,8 @@ func TestOneExchangeWithANodeAtATime(t *testing.T) {
 			}
 		})
 		all.Wait()
-		if min(began[0], began[1]) != 0 || max(began[0], began[1]) != 2*time.Second {
-			t.Errorf("they began after %v, want 0 and 2 s", began)
-		}
+		assert.Zero(t, min(began[0], began[1]), "start of the first exchange")
+		assert.Equal(t, 2*time.Second, max(began[0], began[1]), "start of the second exchange")
 	})
 }
 
@@ -374,10 +372,10 @@ func TestHandleRefuses(t *testing.T) {
 	for version, stale := range map[uint64]uint64{1: 2, 3: 0} {
 		_, err := a.Handle(t.Context(), cluster[1].id, version, good)
 		var f fault
-		if !errors.As(err, &f) || !f.NotApplied() || f.StaleLayout() != stale ||
-			f.Outcome() != "stale" {
-			t.Errorf("version %d: got %v", version, err)
-		}
+		require.ErrorAs(t, err, &f, "version %d: %v", version, err)
+		assert.True(t, f.NotApplied(), "version %d: %v", version, err)
+		assert.Equal(t, stale, f.StaleLayout(), "version %d: %v", version, err)
+		assert.Equal(t, "stale", f.Outcome(), "version %d: %v", version, err)
 	}
 	foreign := ring.ReplicaGroup{Partition: 64, N: 3}
 	alone := ring.ReplicaGroup{Partition: 1, N: 1}
@@ -422,11 +420,11 @@ func TestHandleRefuses(t *testing.T) {
 		require.NoError(t, err)
 		return got
 	}
-	if got := push(cluster[1].id, pushRequest{
+	got := push(cluster[1].id, pushRequest{
 		objects: []pushEntry{{n: 1, key: testKey(foreignKey), object: object}},
-	}); got.objects[0] != pushFailed || got.firstError == "" {
-		t.Errorf("an object of a replica group that this node does not own: %+v", got)
-	}
+	})
+	assert.Equal(t, pushFailed, got.objects[0], "an object of a replica group that this node does not own")
+	assert.NotEmpty(t, got.firstError)
 
 	// A non-member or non-owner may hand over its objects, and nothing else.
 	own := ring.ReplicaGroup{Partition: a.Layout().Partition(testKey(ownKey).Token), N: 1}
@@ -480,9 +478,8 @@ func TestPressureSlowsExchanges(t *testing.T) {
 			took[pressure] = time.Since(start)
 		})
 	}
-	if took[3] < 2*took[1] || took[3] > 3*took[1]+10*time.Millisecond {
-		t.Errorf("it took %v", took)
-	}
+	assert.GreaterOrEqual(t, took[3], 2*took[1])
+	assert.LessOrEqual(t, took[3], 3*took[1]+10*time.Millisecond)
 }
 
 // timeToRepair writes to one of two nodes, and returns how long the other one lacks it.

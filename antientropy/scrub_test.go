@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/ring"
@@ -59,23 +60,19 @@ func TestScrubCoversAllPartitions(t *testing.T) {
 			t.Errorf("verified wholly %v s ago", *s.ScrubAgeS)
 		}
 		time.Sleep(2 * time.Minute)
-		if s := a.Status().Repair; s.ScrubAgeS == nil || *s.ScrubAgeS > 120 ||
-			s.ScrubbedObjects < 640 {
-			t.Errorf("got %+v", s)
-		}
+		s := a.Status().Repair
+		require.NotNil(t, s.ScrubAgeS)
+		assert.LessOrEqual(t, *s.ScrubAgeS, float64(120))
+		assert.GreaterOrEqual(t, s.ScrubbedObjects, uint64(640))
 		time.Sleep(time.Hour)
 		stop()
-		if got := len(w.walks); got < 128 || got > 132 {
-			t.Errorf("%d walks in two hours, want about 130", got)
-		}
+		assert.InDelta(t, 130, len(w.walks), 2, "walks in two hours")
 		first := slices.Sorted(slices.Values(w.walks[:64]))
 		if len(slices.Compact(first)) != 64 {
 			t.Errorf("a cycle over %v", w.walks[:64])
 		}
 		for _, took := range w.took {
-			if took < 1900*time.Millisecond || took > 2100*time.Millisecond { // 8 MiB at 4 MiB/s
-				t.Errorf("a walk took %v", took)
-			}
+			assert.InDelta(t, 2*time.Second, took, float64(100*time.Millisecond), "8 MiB at 4 MiB/s")
 		}
 	})
 }
@@ -155,9 +152,8 @@ func TestScrubFindsDamage(t *testing.T) {
 		assert.Equal(t, uint64(3), s.CorrectedLeaves)
 		assert.Equal(t, uint64(1), s.DamagedObjects)
 		assert.Nil(t, s.ScrubAgeS)
-		if s.Exchanges < 4 || s.Exchanges > 6 { // two at the start, and one more with each
-			t.Errorf("%d exchanges, want 4", s.Exchanges)
-		}
+		assert.GreaterOrEqual(t, s.Exchanges, uint64(4), "two at the start, and one more with each peer")
+		assert.LessOrEqual(t, s.Exchanges, uint64(6))
 		broken.Store(false)
 		time.Sleep(62 * time.Minute)
 		if s := a.Status().Repair; s.ScrubAgeS == nil {

@@ -136,9 +136,9 @@ func TestRolledBackRealStore(t *testing.T) {
 		} {
 			require.NoError(t, err)
 		}
-		if n, _, err := store.Collect(group, 10); n != 1 || err != nil {
-			t.Fatalf("collected %d, %v", n, err)
-		}
+		n, _, err := store.Collect(group, 10)
+		require.NoError(t, err)
+		require.Equal(t, 1, n, "objects collected")
 	}
 	mustExchange(t, nodes[1], a)
 	if got := a.stored(t, k); got != "" {
@@ -152,9 +152,9 @@ func TestRolledBackRealStore(t *testing.T) {
 	if got := a.config.Store.RecoveringGroups(); len(got) != 0 {
 		t.Fatalf("unsynced: %v", got)
 	}
-	if got := a.config.Store.Timestamps(group); got.Stable != at || got.Closed < at {
-		t.Errorf("timestamps %+v, want %d", got, at)
-	}
+	timestamps := a.config.Store.Timestamps(group)
+	assert.Equal(t, at, timestamps.Stable)
+	assert.GreaterOrEqual(t, timestamps.Closed, at)
 	if got := a.stored(t, keep); got != string(kept) {
 		t.Error("what was to be kept is not here")
 	}

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/ring"
@@ -107,9 +108,8 @@ func TestHintForOutgoingOwnerReachesNewOwner(t *testing.T) {
 		p.layout = step(t, filling.AdvancePhase)
 		fallback.keep(goes, key, "last copy")
 		fallback.deliver(t.Context())
-		if got := gainer.store.values(key); fallback.left() != 0 || len(got) != 1 {
-			t.Errorf("%d hints are left, the new owner has %q", fallback.left(), got)
-		}
+		assert.Zero(t, fallback.left())
+		assert.Len(t, gainer.store.values(key), 1)
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/peer/message"
@@ -43,9 +44,8 @@ func TestSyncedIsOnDisk(t *testing.T) {
 		acked.Store(joint.Version())
 		adopt(t, joint, nodes...)
 		time.Sleep(10 * time.Second)
-		if d.Synced() == joint.Version() || !strings.Contains(d.TransferStatus().Error, "no such luck") {
-			t.Errorf("synced %d under ring %d, and nothing of it is on disk: %+v", d.Synced(), joint.Version(), d.TransferStatus())
-		}
+		assert.NotEqual(t, joint.Version(), d.Synced(), "synced although nothing is on disk")
+		assert.Contains(t, d.TransferStatus().Error, "no such luck")
 		fail(nil)
 		synced(t, 10, d)
 	})
@@ -122,8 +122,7 @@ func TestHandoverUsesSmallMessages(t *testing.T) {
 		stop := run(t, d)
 		defer stop()
 		retired(t, 120, d)
-		if largest > transferMessageBytes+1000 || most > 2*transferListWindow {
-			t.Errorf("a message of %d bytes, one of %d leaves and objects", largest, most)
-		}
+		assert.LessOrEqual(t, largest, transferMessageBytes+1000, "bytes in a message")
+		assert.LessOrEqual(t, most, 2*transferListWindow, "leaves and objects in a message")
 	})
 }

@@ -158,12 +158,10 @@ func TestTransferToNewNode(t *testing.T) {
 		l := start(t, nodes[0].Layout(), nil, nodes...)
 		adopt(t, l, nodes...)
 		gains := len(d.incomingMoves(l))
-		if len(d.store.RecoveringGroups()) != gains || gains == 0 {
-			t.Fatalf("%d without votes, %d gained", len(d.store.RecoveringGroups()), gains)
-		}
-		if d.RecoveringPartitions() != 0 || len(d.Status().Trees) != 0 {
-			t.Error("what it gains counts as lost")
-		}
+		require.NotZero(t, gains)
+		require.Len(t, d.store.RecoveringGroups(), gains)
+		assert.Zero(t, d.RecoveringPartitions(), "gained partitions must not count as lost")
+		assert.Empty(t, d.Status().Trees, "gained partitions must not count as lost")
 		nodes[0].network.forgetTraffic()
 		stop := run(t, d)
 		defer stop()
@@ -181,10 +179,11 @@ func TestTransferToNewNode(t *testing.T) {
 		if float64(bytes) > 1.1*float64(data) {
 			t.Errorf("%d bytes were sent for %d of data", bytes, data)
 		}
-		if got := d.TransferStatus(); got.Groups != gains || got.Left != 0 || got.Bytes != int64(data) ||
-			got.Error != "" {
-			t.Errorf("%+v, want %d replica groups and %d bytes", got, gains, data)
-		}
+		got := d.TransferStatus()
+		assert.Equal(t, gains, got.Groups)
+		assert.Zero(t, got.Left)
+		assert.Equal(t, int64(data), got.Bytes)
+		assert.Empty(t, got.Error)
 
 		adopt(t, step(t, l.AdvancePhase), nodes...)
 		time.Sleep(20 * time.Second)
@@ -258,10 +257,10 @@ func TestTransferWaitsForDeadButNotLostOwners(t *testing.T) {
 				return
 			}
 			time.Sleep(time.Minute)
-			if got := d.TransferStatus(); d.Synced() != 0 || got.Left == 0 ||
-				!strings.Contains(got.Error, "n2 is dead") {
-				t.Errorf("synced %d: %+v", d.Synced(), got)
-			}
+			got := d.TransferStatus()
+			assert.Zero(t, d.Synced())
+			assert.NotZero(t, got.Left)
+			assert.Contains(t, got.Error, "n2 is dead")
 			if risks := nodes[0].StopRisks(d.id); len(risks) > 0 {
 				t.Errorf("a source that is filled by nobody: %v", risks)
 			}
@@ -272,7 +271,7 @@ func TestTransferWaitsForDeadButNotLostOwners(t *testing.T) {
 			adopt(t, l, dead)
 			d.NodeConnected(dead.id)
 			synced(t, 20, d)
-			got := d.TransferStatus()
+			got = d.TransferStatus()
 			assert.Empty(t, got.Error)
 			assert.Empty(t, d.StopRisks(dead.id))
 		})
@@ -368,10 +367,10 @@ func TestSourceLosesDataDuringTransfer(t *testing.T) {
 				defer func() { stop() }()
 				if test.waits {
 					time.Sleep(time.Minute)
-					if got := d.TransferStatus(); d.Synced() != 0 || got.Left == 0 ||
-						!strings.Contains(got.Error, "n1 has lost data") {
-						t.Fatalf("synced %d: %+v", d.Synced(), got)
-					}
+					got := d.TransferStatus()
+					require.Zero(t, d.Synced())
+					require.NotZero(t, got.Left)
+					require.Contains(t, got.Error, "n1 has lost data")
 					stop()
 					a.store, a.config.Store = before, before // its disk is back
 					a.reopen(t)
@@ -444,9 +443,8 @@ func TestTransferResumesWhenDataIsRestored(t *testing.T) {
 			stop := run(t, live...)
 			defer func() { stop() }()
 			time.Sleep(time.Minute)
-			if got := d.TransferStatus(); d.Synced() != 0 || !strings.Contains(got.Error, "has lost data") {
-				t.Fatalf("synced %d: %+v", d.Synced(), got)
-			}
+			require.Zero(t, d.Synced())
+			require.Contains(t, d.TransferStatus().Error, "has lost data")
 			stop()
 			nodes[back].store, nodes[back].config.Store = before, before
 			nodes[back].reopen(t)
@@ -478,10 +476,8 @@ func TestTwoSourcesLoseDataAtOnce(t *testing.T) {
 		require.NoError(t, x.fetchGCTimestamps())
 		return x.groups[0].Error
 	}
-	if first, second := told(nodes[0]), told(nodes[1]); first != "" ||
-		!strings.Contains(second, "n2 has lost data") {
-		t.Errorf("%q, then %q", first, second)
-	}
+	assert.Empty(t, told(nodes[0]))
+	assert.Contains(t, told(nodes[1]), "n2 has lost data")
 }
 
 // A node has lost its data, and another owner is declared lost. That owner's data is given up only
@@ -505,8 +501,8 @@ func TestNoVoteUntilLostOwnerIsRemoved(t *testing.T) {
 				t.Helper()
 				time.Sleep(15 * time.Second)
 				for _, g := range a.store.RecoveringGroups() {
-					if l := a.Layout(); want && g.N > 1 && l.Owns(a.id, g.Partition, g.N) {
-						t.Fatalf("%s: %v has no vote", when, g)
+					if want && g.N > 1 {
+						require.False(t, a.Layout().Owns(a.id, g.Partition, g.N), "%s: the owned group %v is recovering", when, g)
 					}
 				}
 				for p := range 16 {
@@ -876,15 +872,12 @@ func TestTransferLimit(t *testing.T) {
 		}
 		near := func(got, want int64) {
 			t.Helper()
-			if got < want*8/10 || got > want*12/10 {
-				t.Errorf("%d bytes per second, want %d", got, want)
-			}
+			assert.GreaterOrEqual(t, got, want*8/10, "bytes per second")
+			assert.LessOrEqual(t, got, want*12/10, "bytes per second")
 		}
 		time.Sleep(time.Second)
 		near(rate(5), 50_000)
-		if got := d.TransferStatus().Rate; got < 35_000 || got > 65_000 {
-			t.Errorf("told are %.0f bytes per second", got)
-		}
+		assert.InDelta(t, 50_000, d.TransferStatus().Rate, 15_000, "reported bytes per second")
 		d.SetTransferLimit(10_000)
 		time.Sleep(time.Second)
 		near(rate(10), 10_000)
@@ -931,9 +924,9 @@ func TestGroupsToSync(t *testing.T) {
 	anew := func(l *ring.Layout, g ring.ReplicaGroup, id ring.NodeID) bool {
 		return isGainingGroup(l, g, id) && !isGainingGroup(filling, g, id)
 	}
-	if n := count(instead, anew, d.id); n == 0 || n == count(instead, gain, d.id) {
-		t.Fatalf("%d replica groups are gained only by the second change: want some", n)
-	}
+	n := count(instead, anew, d.id)
+	require.NotZero(t, n, "replica groups gained only by the second change")
+	require.NotEqual(t, count(instead, gain, d.id), n, "replica groups gained only by the second change")
 	for _, test := range []struct {
 		name      string
 		old, next *ring.Layout
@@ -960,9 +953,8 @@ func TestGroupsToSync(t *testing.T) {
 		{"the next change, and it saw the joint version", joint, other, d, count(other, gain, d.id)},
 	} {
 		got := GroupsToSync(test.old, test.next, test.node.id)
-		if len(got) != test.want || !slices.IsSortedFunc(got, ring.ReplicaGroup.Compare) {
-			t.Errorf("%s: %d replica groups, want %d", test.name, len(got), test.want)
-		}
+		assert.Len(t, got, test.want, test.name)
+		assert.True(t, slices.IsSortedFunc(got, ring.ReplicaGroup.Compare), "%s: not sorted: %v", test.name, got)
 	}
 }
 
@@ -1004,9 +996,9 @@ func TestPrepareStopsEviction(t *testing.T) {
 	require.Equal(t, 1, done)
 	next := start(t, l, nil, nodes...)
 	require.NoError(t, d.PrepareLayout(l, next))
-	if err := d.evictIfLayoutUnchanged(l, do); !message.IsRingMismatch(err) || done != 1 {
-		t.Errorf("it was done although another ring is prepared, or that is taken for trouble: %v", err)
-	}
+	err = d.evictIfLayoutUnchanged(l, do)
+	assert.True(t, message.IsRingMismatch(err), "got %v, want a ring mismatch", err)
+	assert.Equal(t, 1, done, "evicted although another ring is prepared")
 	var logged strings.Builder
 	d.Repairer.config.Logger = slog.New(slog.NewTextHandler(&logged, nil))
 	d.evictLeftovers(t.Context(), l)
@@ -1014,7 +1006,6 @@ func TestPrepareStopsEviction(t *testing.T) {
 		t.Errorf("a ring that changes is no reason to worry: %s", &logged)
 	}
 	d.layout.Store(next)
-	if err := d.evictIfLayoutUnchanged(l, do); err == nil || done != 1 {
-		t.Errorf("it was done although another ring is in force")
-	}
+	assert.Error(t, d.evictIfLayoutUnchanged(l, do))
+	assert.Equal(t, 1, done, "evicted although another ring is in force")
 }

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -28,9 +29,9 @@ func TestMinTransferSpeedGrowsDuringChange(t *testing.T) {
 				time.Sleep(250 * time.Millisecond)
 				s.transfer.governor.PauseNeeded()
 			}
-			if got := float64(s.transfer.governor.BytesPerSecond()) / (512 << 10); got < want || got > want*9/8 {
-				t.Errorf("%s: %.2f times the least speed, want %.0f", when, got, want)
-			}
+			got := float64(s.transfer.governor.BytesPerSecond()) / (512 << 10)
+			assert.GreaterOrEqual(t, got, want, "%s: multiple of the minimum rate", when)
+			assert.LessOrEqual(t, got, want*9/8, "%s: multiple of the minimum rate", when)
 		}
 		filling := start(t, s.Layout(), nil, nodes...)
 		joint, err := filling.AdvancePhase()
@@ -84,9 +85,8 @@ func TestBusySourcesThrottleTransfer(t *testing.T) {
 			took[what] = time.Since(start)
 		})
 	}
-	if took["usual"] < 2*took["idle"] || took["slow"] < 2*took["usual"] {
-		t.Errorf("it took %v", took)
-	}
+	assert.GreaterOrEqual(t, took["usual"], 2*took["idle"])
+	assert.GreaterOrEqual(t, took["slow"], 2*took["usual"])
 }
 
 // Exchanges between owners are not throttled like transfers during a ring change, because an owner

@@ -20,10 +20,10 @@ func TestShapes(t *testing.T) {
 		got, want := s.innerLevels(), (bits+maxFanoutBits-1)/maxFanoutBits
 		assert.Equal(t, want, got, "%d bits", bits)
 		assert.LessOrEqual(t, got, maxLevels, "%d bits", bits)
-		if len(s.fanoutBits) > 0 &&
-			(slices.Max(s.fanoutBits) > maxFanoutBits || slices.Max(s.fanoutBits)-slices.Min(s.fanoutBits) > 1 ||
-				slices.Min(s.fanoutBits) < 1) {
-			t.Errorf("%d bits: fans %v", bits, s.fanoutBits)
+		for _, fanout := range s.fanoutBits {
+			assert.Positive(t, fanout, "%d bits: %v", bits, s.fanoutBits)
+			assert.LessOrEqual(t, fanout, uint8(maxFanoutBits), "%d bits: %v", bits, s.fanoutBits)
+			assert.LessOrEqual(t, fanout, slices.Min(s.fanoutBits)+1, "%d bits: %v", bits, s.fanoutBits)
 		}
 	}
 	if got, want := treeShapeFor(1024).fanoutBits, []uint8{5, 5}; !slices.Equal(got, want) {

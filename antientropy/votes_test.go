@@ -3,7 +3,6 @@ package antientropy
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -51,9 +50,9 @@ func TestVotesComeBackAfterEveryOwner(t *testing.T) {
 		}
 		// Groups with two owners, of which the other one is b, are synced; the others wait for c.
 		for _, group := range a.store.RecoveringGroups() {
-			if owners := a.Layout().Owners(group.Partition, group.N); !alone(group) &&
-				slices.Contains(owners, a.id) && !slices.Contains(owners, c.id) {
-				t.Errorf("%v has no vote", group)
+			owners := a.Layout().Owners(group.Partition, group.N)
+			if !alone(group) && slices.Contains(owners, a.id) {
+				assert.Contains(t, owners, c.id, "%v is still recovering", group)
 			}
 		}
 		for _, group := range a.store.synced {
@@ -62,9 +61,9 @@ func TestVotesComeBackAfterEveryOwner(t *testing.T) {
 				t.Errorf("%v has its vote without c", group)
 			}
 		}
-		if s := a.Status(); s.Repair.Recovering < 16*5 || len(s.Trees) == 0 {
-			t.Errorf("%d unsynced", s.Repair.Recovering)
-		}
+		s := a.Status()
+		assert.GreaterOrEqual(t, s.Repair.Recovering, 16*5)
+		assert.NotEmpty(t, s.Trees)
 		c.dead.Store(false)
 		time.Sleep(12 * time.Second)
 		if got := a.store.dump()[testKey(1000)]; got != string(only) {
@@ -130,9 +129,12 @@ func TestVotesOfADamagedGroupWait(t *testing.T) {
 		}
 		for _, p := range a.Status().Trees {
 			for _, d := range p.Peers {
-				if want := p.Partition == group.Partition && p.N == group.N &&
-					d.Node == b.name(b.id); want != strings.Contains(d.Error, errDamaged.Error()) || want != (d.SyncAgeS == nil) {
-					t.Errorf("%v with %s: %+v", p, d.Node, d)
+				if p.Partition == group.Partition && p.N == group.N && d.Node == b.name(b.id) {
+					assert.Contains(t, d.Error, errDamaged.Error(), "%v with %s", p, d.Node)
+					assert.Nil(t, d.SyncAgeS, "%v with %s", p, d.Node)
+				} else {
+					assert.NotContains(t, d.Error, errDamaged.Error(), "%v with %s", p, d.Node)
+					assert.NotNil(t, d.SyncAgeS, "%v with %s", p, d.Node)
 				}
 			}
 		}
@@ -331,8 +333,8 @@ func TestRecoveringNodeRetries(t *testing.T) {
 		for i := 0; i < len(tries); i += 3 {
 			starts = append(starts, tries[i])
 		}
-		if len(starts) < 6 || len(starts) > 9 || starts[1] > 3*time.Second {
-			t.Errorf("exchanges began at %v", starts)
-		}
+		require.GreaterOrEqual(t, len(starts), 6, "exchanges began at %v", starts)
+		assert.LessOrEqual(t, len(starts), 9, "exchanges began at %v", starts)
+		assert.LessOrEqual(t, starts[1], 3*time.Second, "exchanges began at %v", starts)
 	})
 }

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -136,9 +135,11 @@ func TestAdvertiseTakesHostOrAllPorts(t *testing.T) {
 		"10.0.0.1:1,2,0": false, "10.0.0.1:1,2,x": false, ":1,2,3": false, "http://n1": false,
 	} {
 		c := Config{Advertise: v}
-		if err := c.validate(); (err == nil) != ok ||
-			err != nil && !strings.Contains(err.Error(), "use a host") {
-			t.Errorf("--advertise %q: %v", v, err)
+		err := c.validate()
+		if ok {
+			assert.NoError(t, err, "--advertise %q", v)
+		} else {
+			assert.ErrorContains(t, err, "use a host", "--advertise %q", v)
 		}
 	}
 }
@@ -177,10 +178,11 @@ func TestStartsWithoutNameService(t *testing.T) {
 	defer cancel()
 	err := l.setAdvertisedAddresses(ctx)
 	host, _, _ := net.SplitHostPort(l.advertised.http)
-	if _, yes := asked.Load("asked"); err != nil || !yes || net.ParseIP(host) == nil ||
-		l.advertised != (addresses{host + ":7070", host + ":7071", "127.0.0.1:7072"}) {
-		t.Errorf("it announces %+v, asked %v: %v", l.advertised, yes, err)
-	}
+	_, yes := asked.Load("asked")
+	assert.NoError(t, err)
+	assert.True(t, yes, "no other node was asked for the address")
+	assert.NotNil(t, net.ParseIP(host), "%q is not an IP address", host)
+	assert.Equal(t, addresses{host + ":7070", host + ":7071", "127.0.0.1:7072"}, l.advertised)
 	own,
 		fault := sourceAddress(ctx, []string{"seed.rondo.example:7072", host + ":7072"})
 	assert.Equal(t, host, own, "to reach %s it has %q", host, own)
@@ -200,8 +202,9 @@ func TestRetriesAddressDetection(t *testing.T) {
 			n := &Node{config: Config{Join: join}, log: slog.New(slog.DiscardHandler)}
 			l := n.newInstance(nil)
 			l.recheckOwnAddress(t.Context(), told)
-			if len(l.addressChanged) != moves || moves > 0 && <-l.addressChanged != own {
-				t.Errorf("told %s, and reached at %s: it moves %d times", told, own, len(l.addressChanged))
+			require.Len(t, l.addressChanged, moves, "told %s, and reached at %s", told, own)
+			if moves > 0 {
+				assert.Equal(t, own, <-l.addressChanged, "told %s, and reached at %s", told, own)
 			}
 		})
 	}

@@ -2,7 +2,6 @@ package node
 
 import (
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -22,10 +21,9 @@ func TestContextOfAnotherCluster(t *testing.T) {
 		t.Fatal("no context in the answer of a PUT")
 	}
 	status, _, body := b.do("PUT", b.url("m1")+"/v1/kv/b/k", "2", "Rondo-Context", token)
-	if status != 400 || !strings.Contains(string(body), "invalid_argument") ||
-		!strings.Contains(string(body), "not_applied") {
-		t.Errorf("PUT with a context of another cluster: %d %s", status, body)
-	}
+	assert.Equal(t, 400, status, "PUT with a context of another cluster")
+	assert.Contains(t, string(body), "invalid_argument")
+	assert.Contains(t, string(body), "not_applied")
 }
 
 // A node that has no ring yet reports that it is not ready, and why.

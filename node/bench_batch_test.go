@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 // BenchmarkBatch compares the CPU time of one batch of 100 operations with that of 100 requests, on
@@ -32,9 +34,8 @@ func BenchmarkBatch(b *testing.B) {
 			b.Fatal(err)
 		}
 		answer, err := http.ReadResponse(in, nil)
-		if err != nil || answer.StatusCode != 200 {
-			b.Fatal(answer, err)
-		}
+		require.NoError(b, err)
+		require.Equal(b, http.StatusOK, answer.StatusCode)
 		if _, err := io.Copy(io.Discard, answer.Body); err != nil {
 			b.Fatal(err)
 		}

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/load"
 )
 
@@ -34,9 +36,8 @@ func BenchmarkCluster(b *testing.B) {
 				config.Nodes = append(config.Nodes, c.url(name))
 			}
 			result, err := load.Run(b.Context(), config)
-			if err != nil || result.All.Failed() > 0 {
-				b.Fatal(err, result.All.Errors)
-			}
+			require.NoError(b, err)
+			require.Zero(b, result.All.Failed(), "errors: %v", result.All.Errors)
 			b.ReportMetric(result.All.Rate, "ops/s")
 			b.ReportMetric(float64(result.All.Latency.P50.Microseconds()), "p50-µs")
 			b.ReportMetric(0, "ns/op")

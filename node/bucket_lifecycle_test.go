@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -119,14 +120,13 @@ func TestCreationRecoversWritesOfAnUnreachableNode(t *testing.T) {
 		read := func(path string) api.Value {
 			var object api.Object
 			answer := c.expect(http.StatusOK, n1, "GET", path, "")
-			if err := json.Unmarshal([]byte(answer), &object); err != nil || len(object.Values) != 1 {
-				t.Fatalf("%s: %s %v", path, answer, err)
-			}
+			require.NoError(t, json.Unmarshal([]byte(answer), &object), "%s: %s", path, answer)
+			require.Len(t, object.Values, 1, "%s: %s", path, answer)
 			return object.Values[0]
 		}
-		if value := read("/v1/kv/locks~recovered/before"); string(value.Data) != "one" || value.Expires.IsZero() {
-			t.Errorf("the write before the creation was recovered as %+v", value)
-		}
+		value := read("/v1/kv/locks~recovered/before")
+		assert.Equal(t, "one", string(value.Data))
+		assert.False(t, value.Expires.IsZero(), "the recovered value has lost its TTL")
 		if value := read("/v1/kv/locks~recovered/after"); string(value.Data) != "two" {
 			t.Errorf("the write after the creation was recovered as %+v", value)
 		}
@@ -189,9 +189,8 @@ func TestDropAndCreationNeedAMajorityOfEachPartition(t *testing.T) {
 			c.expect(http.StatusServiceUnavailable, n1, "DELETE", "/v1/buckets/b?drop=true", ""),
 			c.expect(http.StatusServiceUnavailable, n1, "PUT", "/v1/buckets/new", `{"resolve":"merge"}`),
 		} {
-			if !strings.Contains(answer, "bring back or remove n4, n5") || !strings.Contains(answer, `"outcome":"not_applied"`) {
-				t.Errorf("the error does not say what happened and what to do: %s", answer)
-			}
+			assert.Contains(t, answer, "bring back or remove n4, n5")
+			assert.Contains(t, answer, `"outcome":"not_applied"`)
 		}
 		c.script("heal", "reconnected")
 		c.each("GET", 20)

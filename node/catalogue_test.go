@@ -70,16 +70,14 @@ func TestHotKey(t *testing.T) {
 		})
 	}
 	group.Wait()
-	if refused == 0 || !strings.Contains(lastRefusal, "too_many_siblings") ||
-		!strings.Contains(lastRefusal, `"not_applied"`) ||
-		!strings.Contains(lastRefusal, `"context":"`) {
-		t.Errorf("%d refused, the last with %s", refused, lastRefusal)
-	}
+	assert.NotZero(t, refused)
+	assert.Contains(t, lastRefusal, "too_many_siblings")
+	assert.Contains(t, lastRefusal, `"not_applied"`)
+	assert.Contains(t, lastRefusal, `"context":"`)
 	t.Logf("%d versions were taken, %d refused", len(acked), refused)
-	if len(acked) < 100 || len(acked) > 100+writers {
-		// Owners that coordinate concurrently do not see each other's new siblings.
-		t.Errorf("%d versions were taken, the cap is 100", len(acked))
-	}
+	assert.GreaterOrEqual(t, len(acked), 100)
+	// Owners that coordinate concurrently do not see each other's new siblings.
+	assert.LessOrEqual(t, len(acked), 100+writers)
 	var got keyView
 	if status := c.get(c.url("n2")+"/v1/kv/hot/key?r=all", &got); status != 200 {
 		t.Fatalf("read: %d", status)
@@ -168,9 +166,10 @@ func TestDamagedTablesOfOneNode(t *testing.T) {
 	})
 	for i := range keys { // these reads make n3 hit the corruption
 		path := "/v1/kv/b/k" + strconv.Itoa(i)
-		if status, _, b := c.do("GET", c.url("n2")+path+"?r=all", ""); status == 404 ||
-			status == 200 && !strings.Contains(string(b), fill) {
-			t.Fatalf("GET k%d from all: %d %.60s", i, status, b)
+		status, _, b := c.do("GET", c.url("n2")+path+"?r=all", "")
+		require.NotEqual(t, 404, status, "GET k%d from all", i)
+		if status == 200 {
+			require.Contains(t, string(b), fill, "GET k%d from all", i)
 		}
 		for _, name := range []string{"n1", "n2"} {
 			for _, query := range []string{"?raw=true", "?raw=true&r=1"} {

@@ -162,8 +162,9 @@ func shoppingCart(p program) {
 		p.patch("alice", "0", fmt.Sprintf(`{"%d-0":null}`, device))
 	})
 	carts, seen := read[map[string]int](p, "alice")
-	if len(carts) != 1 || len(carts[0]) != 16 || carts[0]["tea"] != 20 {
-		p.t.Errorf("got %v, want 20 tea and 15 other things", carts)
+	if assert.Len(p.t, carts, 1) {
+		assert.Len(p.t, carts[0], 16)
+		assert.Equal(p.t, 20, carts[0]["tea"])
 	}
 	p.patch("alice", "0", `{"tea":{"$add":1}}`)
 	if status, b := p.call("DELETE", p.at("alice"), nil, "Rondo-Context", seen); status != 409 {
@@ -176,9 +177,8 @@ func sessions(p program) {
 	p.set(`{"resolve":"merge"}`)
 	_, first := p.patch("alice", "30m", `{"user":"alice"}`)
 	visit, ends := p.patch("alice", "30m", `{}`)
-	if visit["user"] != "alice" || !ends.After(first) {
-		p.t.Errorf("%v ends at %v, want alice, and an end after %v", visit, ends, first)
-	}
+	assert.Equal(p.t, "alice", visit["user"])
+	assert.Greater(p.t, ends, first)
 	together(4, func(i int) {
 		p.patch("alice", "30m", `{}`)
 		if i == 0 {
@@ -213,8 +213,9 @@ func pageViews(p program) {
 			p.patch("home", "0", `{"views":{"$add":1}}`)
 		}
 	})
-	if pages, _ := read[map[string]int](p, "home"); len(pages) != 1 || pages[0]["views"] != 80 {
-		p.t.Errorf("got %v, want 80 views", pages)
+	pages, _ := read[map[string]int](p, "home")
+	if assert.Len(p.t, pages, 1) {
+		assert.Equal(p.t, 80, pages[0]["views"])
 	}
 }
 
@@ -226,9 +227,8 @@ func oneAtATime(p program) {
 	together(4, func(int) {
 		for range 3 {
 			token, unlock := p.lock("printer")
-			if busy.Add(1) != 1 || token <= last {
-				p.t.Errorf("two have the lock, or token %s came after %s", token, last)
-			}
+			assert.Equal(p.t, int32(1), busy.Add(1), "clients that hold the lock")
+			assert.Greater(p.t, token, last, "tokens must increase")
 			last = token
 			total++
 			busy.Add(-1)
@@ -254,9 +254,8 @@ func chatRoom(p program) {
 	for _, m := range messages {
 		who, n := m.Values[0].Value[0], m.Values[0].Value[1]
 		last[who]--
-		if n != last[who] || len(messages) != 20 {
-			p.t.Errorf("%d of %d: got %d, want %d", who, len(messages), n, last[who])
-		}
+		assert.Equal(p.t, last[who], n, "message of sender %d", who)
+		assert.Len(p.t, messages, 20)
 	}
 }
 
@@ -305,9 +304,9 @@ func jobQueue(p program) {
 	})
 	slices.Sort(done)
 	once := slices.Compact(slices.Clone(done))
-	if len(done) != 12 || len(once) != 12 || len(p.keys("")) > 0 {
-		p.t.Errorf("done: %v, want each of 12 jobs once", done)
-	}
+	assert.Len(p.t, done, 12, "jobs done")
+	assert.Len(p.t, once, 12, "distinct jobs done")
+	assert.Empty(p.t, p.keys(""), "jobs left")
 }
 
 // Customers can be found by city, even when several clerks move them concurrently. There is an
@@ -339,8 +338,9 @@ func featureFlags(p program) {
 		}
 	})
 	flags, _ := read[map[string]int](p, "flags")
-	if len(flags) != 1 || flags[0]["flag 0"] != 4 || flags[0]["flag 1"] != 4 {
-		p.t.Errorf("got %v, want the last change of each admin", flags)
+	if assert.Len(p.t, flags, 1) {
+		assert.Equal(p.t, 4, flags[0]["flag 0"])
+		assert.Equal(p.t, 4, flags[0]["flag 1"])
 	}
 	tag := ""
 	for _, want := range []int{200, 304, 200, 304} {

@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -163,9 +164,9 @@ func checkGoldenDirectories(a *apiTest, facts *goldenFacts) {
 	a.do("set exchange=off collection=off")
 	a.startGoldenCluster(archive, facts)
 	isJoiner := func(m ring.Member) bool { return m.Name == "n4" && m.Zone == "b" && m.Weight == 2 }
-	if members := a.s.newestRing().Members(); len(members) != len(goldenNodes) || !slices.ContainsFunc(members, isJoiner) {
-		t.Errorf("the ring has the members %+v", members)
-	}
+	members := a.s.newestRing().Members()
+	assert.Len(t, members, len(goldenNodes))
+	assert.True(t, slices.ContainsFunc(members, isJoiner), "n4 is missing or has changed: %+v", members)
 	a.want("delivered", "within a minute")
 	a.want("digests", "within a minute")
 	if got := a.placementOfGoldenKeys(); !reflect.DeepEqual(got, facts.Placement) {
@@ -258,23 +259,22 @@ func merkleRootsOf(t *testing.T, archive string) map[string]string {
 		for _, group := range store.Trees().Groups() {
 			roots[fmt.Sprintf("%s %d %d", node, group.Partition, group.N)] = fmt.Sprintf("%016x", store.Trees().Root(group))
 			result, err := store.Trees().Scrub(group.Partition, func(int) error { return nil })
-			if err != nil || result.Corrupt > 0 || result.WrongLeaves > 0 {
-				t.Errorf("scrub partition %d of %s: %+v, %v", group.Partition, node, result, err)
-			}
+			assert.NoError(t, err, "scrub partition %d of %s", group.Partition, node)
+			assert.Zero(t, result.Corrupt, "scrub partition %d of %s", group.Partition, node)
+			assert.Zero(t, result.WrongLeaves, "scrub partition %d of %s", group.Partition, node)
 		}
 		stats := store.Stats()
-		if stats.UncleanStart != (node != "n4") || stats.SkippedRecords || stats.RecoveringGroups != 0 {
-			t.Errorf("%s: unclean start %t, skipped records %t, %d recovering groups", node, stats.UncleanStart, stats.SkippedRecords, stats.RecoveringGroups)
-		}
+		assert.Equal(t, node != "n4", stats.UncleanStart, "%s: unclean start", node)
+		assert.False(t, stats.SkippedRecords, "%s: skipped records", node)
+		assert.Zero(t, stats.RecoveringGroups, "%s: recovering groups", node)
 		if hints, _ := store.Hints().HintStats(); len(hints) > 0 {
 			nodesWithHints = append(nodesWithHints, node)
 		}
 		require.NoError(t, store.Close())
 	}
 	// Which nodes hold the hints for n4 depends on the placement, and thus on the random node IDs.
-	if len(nodesWithHints) == 0 || slices.Contains(nodesWithHints, "n4") {
-		t.Errorf("the nodes with hints are %q, want some of those that were running", nodesWithHints)
-	}
+	assert.NotEmpty(t, nodesWithHints)
+	assert.NotContains(t, nodesWithHints, "n4")
 	return roots
 }
 
@@ -338,9 +338,8 @@ func (a *apiTest) wantAdminOverTLS(facts *goldenFacts) {
 	require.NoError(a.t, err)
 	defer response.Body.Close()
 	var user api.User
-	if err := json.NewDecoder(response.Body).Decode(&user); err != nil || user.Name != "admin" {
-		a.t.Errorf("admin logs in as %q: %s, %v", user.Name, response.Status, err)
-	}
+	assert.NoError(a.t, json.NewDecoder(response.Body).Decode(&user), response.Status)
+	assert.Equal(a.t, "admin", user.Name, response.Status)
 }
 
 // wantGoldenClientState uses the tokens that clients received from the release.
@@ -357,9 +356,9 @@ func (a *apiTest) wantGoldenClientState(facts *goldenFacts) {
 	a.ok("n2", http.MethodPut, "kv/plain/siblings", `"third"`, "Rondo-Context", facts.SiblingContext)
 	a.wantVersions("n3", "plain/siblings", `application/json "third" | application/json "second" until 2009-12-29`)
 
-	if got := a.addToGoldenCounter(facts.IdempotencyKey); !got.Replayed || got.value() != `{"n":2}` {
-		t.Errorf("a repeated addition returns %s", got.Body)
-	}
+	got := a.addToGoldenCounter(facts.IdempotencyKey)
+	assert.True(t, got.Replayed, "the addition was applied again: %s", got.Body)
+	assert.Equal(t, `{"n":2}`, got.value())
 	a.ok("n2", http.MethodPut, "kv/registers/counter", `{"n":3}`, "If-Match", facts.Revision)
 }
 
@@ -372,9 +371,9 @@ func checkGoldenBackups(a *apiTest, facts *goldenFacts) {
 	dir := golden.Extract(t, filepath.Join(facts.dir, "backups.zip"))
 	plain := filepath.Join(dir, "plain")
 	manifests, err := filepath.Glob(filepath.Join(plain, "backups", "*-2.json"))
-	if err != nil || len(manifests) != 1 || !strings.Contains(string(golden.ReadFile(t, manifests[0])), `"changes"`) {
-		t.Errorf("the second backup is not incremental: %v, %v", manifests, err)
-	}
+	require.NoError(t, err)
+	require.Len(t, manifests, 1)
+	assert.Contains(t, string(golden.ReadFile(t, manifests[0])), `"changes"`, "the second backup must be incremental")
 
 	a.do("cluster 1")
 	a.wantGoldenRestore(facts, plain)

@@ -18,6 +18,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb"
 
@@ -225,9 +226,9 @@ func checkRecordKinds(t *testing.T, dirs string) {
 		dir := filepath.Join(dirs, node, "db")
 		for _, pattern := range []string{"*.ldb", "*.log"} {
 			files, err := filepath.Glob(filepath.Join(dir, pattern))
-			if err != nil || len(files) == 0 || len(golden.ReadFile(t, files[0])) == 0 {
-				t.Errorf("%s has no data in %s: %v", node, pattern, err)
-			}
+			require.NoError(t, err, "%s of %s", pattern, node)
+			require.NotEmpty(t, files, "%s of %s", pattern, node)
+			assert.NotEmpty(t, golden.ReadFile(t, files[0]), "%s of %s", pattern, node)
 		}
 		db, err := leveldb.OpenFile(dir, nil)
 		require.NoError(t, err)

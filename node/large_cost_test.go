@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/race"
@@ -120,9 +121,8 @@ func TestLargeMetricSeries(t *testing.T) {
 		}
 		scaled := total + perPeer*(referenceNodes-c.nodes)
 		t.Logf("%d nodes: %d series, %d for each peer; %d at %d nodes", c.nodes, total, perPeer, scaled, referenceNodes)
-		if perPeer == 0 || scaled > 1500 {
-			t.Errorf("want some series for each peer, and at most 1500 at %d nodes", referenceNodes)
-		}
+		assert.NotZero(t, perPeer, "series for each peer")
+		assert.LessOrEqual(t, scaled, 1500, "series at %d nodes", referenceNodes)
 	})
 }
 

@@ -54,9 +54,9 @@ func TestLargeListingAsksFewNodes(t *testing.T) {
 				Cursor string
 			}
 			err := json.Unmarshal([]byte(answer), &page)
-			if err != nil || status != http.StatusOK || len(page.Keys) != 100 {
-				t.Fatalf("%d %s (%v)", status, answer, err)
-			}
+			require.Equal(t, http.StatusOK, status, answer)
+			require.NoError(t, err, answer)
+			require.Len(t, page.Keys, 100)
 			cursor = page.Cursor
 		}
 

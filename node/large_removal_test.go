@@ -113,9 +113,9 @@ func TestLargeDeadMemberIsRemoved(t *testing.T) {
 		c.awaitAnswer(c.hosts[0], "/v1/events", dead.name+" was dead and was removed automatically")
 		var cluster api.Cluster
 		_, answer = c.ask("GET", "/v1/cluster", "")
-		if err := json.Unmarshal([]byte(answer), &cluster); err != nil || len(cluster.Members) != c.nodes || cluster.AutoRemoval != nil {
-			t.Errorf("the status still shows %s: %v %s", dead.name, err, answer)
-		}
+		assert.NoError(t, json.Unmarshal([]byte(answer), &cluster), answer)
+		assert.Len(t, cluster.Members, c.nodes, "after the removal of %s", dead.name)
+		assert.Nil(t, cluster.AutoRemoval)
 
 		require.NoError(t, c.boot(dead))
 		c.awaitMembers(c.hosts)

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -107,9 +109,8 @@ func TestManyExpiredRegistersAreDeleted(t *testing.T) {
 			left++
 			return true
 		})
-		if err != nil || left > 0 {
-			t.Errorf("%d of %d expired values are still stored: %v", left, keys, err)
-		}
+		assert.NoError(t, err)
+		assert.Zero(t, left, "expired values still stored, of %d", keys)
 	})
 }
 

@@ -2,7 +2,6 @@ package node
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -31,8 +30,8 @@ func TestInvalidOriginsAndProxies(t *testing.T) {
 		{"trusted-proxies", "10.0.0.1/8", "use 10.0.0.1 for one proxy, or 10.0.0.0/8"},
 	} {
 		_, err := loadWithFlag(c.name, c.value)
-		if err == nil || !strings.HasPrefix(err.Error(), "--"+c.name) || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("--%s %s: got %v, want %q", c.name, c.value, err, c.want)
+		if assert.ErrorContains(t, err, c.want, "--%s %s", c.name, c.value) {
+			assert.Regexp(t, "^--"+c.name, err.Error(), "--%s %s", c.name, c.value)
 		}
 	}
 }

@@ -69,9 +69,8 @@ func (c *cluster) equal(name string, keys int) {
 		for _, r := range explained.Replicas {
 			digests[r.Node] = r.Digest
 		}
-		if digests[name] == "" || digests[name] != digests["n1"] {
-			c.t.Fatalf("k%d: %s", i, b)
-		}
+		require.NotEmpty(c.t, digests[name], "k%d on %s: %s", i, name, b)
+		require.Equal(c.t, digests["n1"], digests[name], "k%d on %s: %s", i, name, b)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -146,9 +147,8 @@ func TestRingMetrics(t *testing.T) {
 // If a repair or a scrub has never completed, its age is the uptime, so that alerts still fire.
 func TestRepairLagWithoutHistory(t *testing.T) {
 	sendRepairMetrics(func(name string, value any, _ ...string) {
-		if (name == "rondo_repair_lag_seconds" || name == "rondo_scrub_age_seconds") &&
-			value != 90.0 {
-			t.Errorf("%s is %v, want 90", name, value)
+		if name == "rondo_repair_lag_seconds" || name == "rondo_scrub_age_seconds" {
+			assert.Equal(t, 90.0, value, name)
 		}
 	}, api.Repair{NeverInSync: 3}, api.Tombstones{}, 90*time.Second)
 }

@@ -68,9 +68,9 @@ func TestRestartedNodeServesAtOnce(t *testing.T) {
 	c.stop("n2")
 	c.stop("n3")
 	n := c.start("n3")
-	if ok, why := n.Ready(); ok || !strings.Contains(why, "discovering the other members") {
-		t.Errorf("ready before it had looked for the others: %v %q", ok, why)
-	}
+	ok, why := n.Ready()
+	assert.False(t, ok, "ready before it has looked for the others")
+	assert.Contains(t, why, "discovering the other members")
 	c.await(10*time.Second, "told that it is cut off", func() bool {
 		_, why := n.Ready()
 		return strings.Contains(why, "cannot reach a majority of the members")
@@ -118,9 +118,8 @@ func TestLateNode(t *testing.T) {
 	assert.Equal(t, 200, status, "GET through the late node")
 	assert.Equal(t, `{"a":1}`, string(b), "GET through the late node")
 	ok, why := late.Ready()
-	if ok || !strings.Contains(why, "not a member") {
-		t.Errorf("the late node says ready %v, %q", ok, why)
-	}
+	assert.False(t, ok, "the late node is ready")
+	assert.Contains(t, why, "not a member")
 	if status, _, b := c.do("GET", c.url("n4")+"/readyz", ""); status != 503 {
 		t.Errorf("/readyz of the late node: %d %s", status, b)
 	}

@@ -295,9 +295,8 @@ func TestAdviceAcrossRegions(t *testing.T) {
 
 		local := a.choice("n4", "b", "local")
 		for _, saving := range []*float64{local.ReadSavingMS, local.WriteSavingMS} {
-			if saving == nil || *saving < 60 || *saving > 100 {
-				t.Errorf("local should save the round trip of 80 ms: %s", local.Summary)
-			}
+			require.NotNil(t, saving, "local should save the round trip: %s", local.Summary)
+			assert.InDelta(t, 80, *saving, 20, "local should save the round trip: %s", local.Summary)
 		}
 
 		// Local reads in us miss local writes in eu. The checks cross the regions, but no read waits.
@@ -312,9 +311,8 @@ func TestAdviceAcrossRegions(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		served := a.s.hosts[3].running().samples.Totals().Served[staleness.ReadLocal]
-		if served.Samples == 0 || served.Stale != served.Reads {
-			t.Errorf("every local read was stale, but the checks found %+v", served)
-		}
+		assert.NotZero(t, served.Samples)
+		assert.Equal(t, served.Reads, served.Stale, "every local read was stale")
 	})
 }
 
@@ -371,9 +369,7 @@ func TestAdviceReportsWhatIsMissing(t *testing.T) {
 		a.do("wait 20s")
 		var history api.History
 		a.getJSON("n2", "history?span=1s", &history)
-		if lag := history.Nodes[2].LagMS; lag < 20_000 || lag > 21_000 {
-			t.Errorf("n3 has missed a write 20 s ago, and its lag is %v ms", lag)
-		}
+		assert.InDelta(t, 20_500, history.Nodes[2].LagMS, 500, "n3 missed a write 20 s ago")
 		if metrics := a.callPath("n1", http.MethodGet, "/metrics", "").Body; !strings.Contains(metrics, "\nrondo_replication_lag_seconds 0\n") {
 			t.Error("a dead node counts in rondo_replication_lag_seconds")
 		}
@@ -395,8 +391,7 @@ func TestAdviceReportsWhatIsMissing(t *testing.T) {
 		a.ok("n1", http.MethodDelete, "buckets/b?drop=true", "")
 		advice = api.Advice{}
 		a.getJSON("n1", "advice", &advice)
-		if len(advice.Buckets) != 0 || a.choice("n1", "b", "w=one").Samples != 0 {
-			t.Errorf("the samples of a dropped bucket remain: %+v", advice)
-		}
+		assert.Empty(t, advice.Buckets, "after the bucket was dropped")
+		assert.Zero(t, a.choice("n1", "b", "w=one").Samples, "after the bucket was dropped")
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/client"
@@ -249,7 +250,6 @@ func (h *histogram) String() string {
 // wantOnly fails the test unless there were results, and all were this one.
 func (h *histogram) wantOnly(t *testing.T, result string) {
 	t.Helper()
-	if len(h.counts) != 1 || h.counts[result] == 0 {
-		t.Errorf("got %v, want only %s", h, result)
-	}
+	assert.Len(t, h.counts, 1, "got %v, want only %s", h, result)
+	assert.NotZero(t, h.counts[result], "got %v, want only %s", h, result)
 }

@@ -206,12 +206,12 @@ func (c failoverCase) checkFencing(a *apiTest, survivors []*simHost) {
 	a.wantAbsent("n4", "stranded", "all")
 	a.wantAbsent("n4", "deleted", "all")
 	a.want("gets n4 everywhere 20 r=all", "20 times v")
-	if r := a.ok("n1", "GET", "kv/script?salvage=true&values=true", ""); strings.Count(r.Body, `"stranded`) != 20 || strings.Contains(r.Body, `"after`) {
-		a.t.Errorf("a fenced node has %s", r.Body)
-	}
-	if r := a.ok("n4", "GET", "buckets", ""); strings.Contains(r.Body, "stranded") || !strings.Contains(r.Body, "after") {
-		a.t.Errorf("the survivors have the buckets %s", r.Body)
-	}
+	salvaged := a.ok("n1", "GET", "kv/script?salvage=true&values=true", "").Body
+	assert.Equal(a.t, 20, strings.Count(salvaged, `"stranded`), "a fenced node has %s", salvaged)
+	assert.NotContains(a.t, salvaged, `"after`)
+	buckets := a.ok("n4", "GET", "buckets", "").Body
+	assert.NotContains(a.t, buckets, "stranded")
+	assert.Contains(a.t, buckets, "after")
 	for _, h := range survivors {
 		if l := h.running().members.Layout(); !l.Equal(ringBefore) {
 			a.t.Errorf("%s now has %s", h.name, a.s.describeRing(l))
@@ -235,9 +235,9 @@ func (a *apiTest) wantAbsent(node, prefix, level string) {
 func (a *apiTest) wantFenced(nodes ...string) {
 	a.t.Helper()
 	for _, node := range nodes {
-		if status, why := a.readiness(node); status != http.StatusServiceUnavailable || !strings.Contains(why, "forced failover") {
-			a.t.Fatalf("/readyz of %s: %d %s\n%s", node, status, why, a.s.log.tail(60))
-		}
+		status, why := a.readiness(node)
+		require.Equal(a.t, http.StatusServiceUnavailable, status, "/readyz of %s\n%s", node, a.s.log.tail(60))
+		require.Contains(a.t, why, "forced failover", "/readyz of %s\n%s", node, a.s.log.tail(60))
 		for _, path := range []string{"kv/script/k?w=local", "kv/script/k?w=one", "kv/locks/lock"} {
 			r := a.call(node, "PUT", path, "1")
 			assert.Equal(a.t, "not_applied", r.Outcome, "PUT %s through %s", path, node)

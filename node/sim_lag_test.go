@@ -197,9 +197,9 @@ func TestLagIsUnknownAfterRestartInPartition(t *testing.T) {
 		if lag := l.reportedLag("n2", "us"); lag != nil {
 			t.Errorf("n2 has never heard from us, and reports a lag of %v", *lag)
 		}
-		if lag := l.reportedLag("n2", "eu"); lag == nil || *lag != 0 {
-			t.Errorf("the only primary region has a lag of %v, want 0", lag)
-		}
+		lag := l.reportedLag("n2", "eu")
+		require.NotNil(t, lag, "lag of the only primary region")
+		assert.Zero(t, *lag, "lag of the only primary region")
 	})
 }
 
@@ -216,9 +216,9 @@ func TestRegionOutageIsReported(t *testing.T) {
 		a.do("put n1 k x w=each", "cut-region us", "delete n1 k w=local r=local", "wait 30s")
 		for _, node := range []string{"n1", "n4"} {
 			for _, region := range []string{"eu", "us"} {
-				if lag := a.reportedLag(node, region); lag == nil || (*lag-30*time.Second).Abs() > lagTolerance {
-					t.Errorf("%s reports a lag of %v for %s, want 30s", node, lag, region)
-				}
+				lag := a.reportedLag(node, region)
+				require.NotNil(t, lag, "lag that %s reports for %s", node, region)
+				assert.InDelta(t, 30*time.Second, *lag, float64(lagTolerance), "lag that %s reports for %s", node, region)
 			}
 		}
 		shows("n1", "cluster/health", "region us is unreachable; local requests continue in eu")
@@ -230,8 +230,7 @@ func TestRegionOutageIsReported(t *testing.T) {
 		shows("n1", "cluster/health", "this node is fenced")
 		metrics := map[string]any{}
 		a.s.hosts[0].running().sendClusterMetrics(func(name string, value any, _ ...string) { metrics[name] = value })
-		if metrics["rondo_fenced"] != true || metrics["rondo_region_members"] != nil {
-			t.Errorf("n1 should report that it is fenced, and no regions: %v", metrics)
-		}
+		assert.Equal(t, true, metrics["rondo_fenced"])
+		assert.Nil(t, metrics["rondo_region_members"], "a fenced node reports no regions")
 	})
 }

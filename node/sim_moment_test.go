@@ -24,9 +24,9 @@ func withScriptCommands(t *testing.T, test func(t *testing.T, s *simulation, do 
 	simulated(t, func(t *testing.T, s *simulation) {
 		test(t, s, func(line, want string) {
 			t.Helper()
-			if out, err := s.run(line); err != nil || out != want {
-				t.Fatalf("%s: got %q %v, want %q\n%s", line, out, err, want, s.log.tail(50))
-			}
+			out, err := s.run(line)
+			require.NoError(t, err, "%s\n%s", line, s.log.tail(50))
+			require.Equal(t, want, out, "%s\n%s", line, s.log.tail(50))
 		})
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -101,8 +102,8 @@ func (r *groupedReader) readAll(oddCtx context.Context, situation string) (repai
 		if errs[i] != nil {
 			continue
 		}
-		if len(object.Values) != 1 || string(object.Values[0].Data) != want {
-			r.t.Errorf("%s: got %q, want %q", situation, object.Values, want)
+		if assert.Len(r.t, object.Values, 1, situation) {
+			assert.Equal(r.t, want, string(object.Values[0].Data), situation)
 		}
 		repaired += object.Receipt.Repaired
 	}

@@ -3,7 +3,6 @@ package node
 import (
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -32,9 +31,9 @@ const (
 // want runs a script command, and compares its output.
 func (a *apiTest) want(line, want string) {
 	a.t.Helper()
-	if out, err := a.s.run(line); err != nil || out != want {
-		a.t.Fatalf("%s: got %q %v, want %q\n%s", line, out, err, want, a.s.log.tail(60))
-	}
+	out, err := a.s.run(line)
+	require.NoError(a.t, err, "%s\n%s", line, a.s.log.tail(60))
+	require.Equal(a.t, want, out, "%s\n%s", line, a.s.log.tail(60))
 }
 
 // change asks for a ring change, and waits until it is complete.
@@ -155,8 +154,9 @@ func (a *apiTest) localRequests(node string, i int) map[string]func() {
 				{Key: api.Key("b" + key), Value: api.Value{Data: []byte(`{}`), ContentType: "application/json"}},
 				{Key: api.Key("c" + key), Delete: true},
 			})
-			if err != nil || slices.ContainsFunc(results, func(r api.Result) bool { return r.Status != http.StatusOK }) {
-				a.t.Fatalf("batch through %s: %+v %v", node, results, err)
+			require.NoError(a.t, err, "batch through %s", node)
+			for _, result := range results {
+				require.Equal(a.t, http.StatusOK, result.Status, "batch through %s: %+v", node, result)
 			}
 		},
 	}
@@ -214,9 +214,8 @@ func TestLongCutBetweenRegions(t *testing.T) {
 				t.Errorf("%s lists %s, want 4 sums", node, sums.Body)
 			}
 			all := a.ok(node, "GET", "kv/b?limit=1000", "")
-			if len(all.Keys) != 2*rounds || strings.Count(all.Body, `"new-`) != 2*rounds {
-				t.Errorf("%s lists %s, want the %d new keys", node, all.Body, 2*rounds)
-			}
+			assert.Len(t, all.Keys, 2*rounds, node)
+			assert.Equal(t, 2*rounds, strings.Count(all.Body, `"new-`), "new keys that %s lists: %s", node, all.Body)
 		}
 	})
 }

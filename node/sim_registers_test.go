@@ -3,6 +3,8 @@ package node
 import (
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -14,7 +16,6 @@ func TestRegistersAreCollected(t *testing.T) {
 		"cluster 3", "load clients=6 pace=20ms keys=6 work=linearizable", "wait 10s", "finish",
 		"wait 10m30s",
 	})
-	if r.failure() != "" || r.seen["objects collected"] == 0 {
-		t.Errorf("%d objects were collected: %s", r.seen["objects collected"], r.failure())
-	}
+	assert.Empty(t, r.failure())
+	assert.NotZero(t, r.seen["objects collected"], "objects collected")
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -162,19 +163,18 @@ func (s *simulation) changeRing(t *testing.T, c ringChange) {
 	base := s.newestRing()
 	moved := s.watchMoves()
 	for _, line := range c.begin {
-		if out, err := s.run(line); err != nil || out != "" && out != "agreed" {
-			t.Fatalf("%s: %s %v", line, out, err)
-		}
+		out, err := s.run(line)
+		require.NoError(t, err, line)
+		require.Contains(t, []string{"", "agreed"}, out, line)
 	}
 	if plan == nil && c.ask.Add != nil {
 		// Request the change once the nodes are up, but before they join automatically.
 		time.Sleep(time.Second)
 		plan = s.planOf(t, c.ask)
 	}
-	if out, err := s.run("settled " + strings.Join(c.members, " ")); err != nil ||
-		!strings.HasPrefix(out, "ring of") {
-		t.Fatalf("%s: %s %v\n%s", c.name, out, err, s.log.tail(100))
-	}
+	out, err := s.run("settled " + strings.Join(c.members, " "))
+	require.NoError(t, err, "%s\n%s", c.name, s.log.tail(100))
+	require.Regexp(t, "^ring of", out, "%s\n%s", c.name, s.log.tail(100))
 	got := moved()
 	now := s.newestRing()
 	shares := partitionCounts(now)
@@ -195,9 +195,7 @@ func (s *simulation) changeRing(t *testing.T, c ringChange) {
 	if minimum := plan.Bytes * int64(plan.MinimumMoves) / int64(max(1, plan.Moves)); got > minimum*13/10 {
 		t.Errorf("%s: %d bytes were moved, the least is %d", c.name, got, minimum)
 	}
-	if off := float64(plan.Bytes)/float64(got) - 1; off > 0.1 || off < -0.1 {
-		t.Errorf("%s: %d bytes were moved, the plan said %d", c.name, got, plan.Bytes)
-	}
+	assert.InDelta(t, got, plan.Bytes, 0.1*float64(got), "%s: bytes moved and bytes planned", c.name)
 }
 
 // planOf returns the dry-run plan of a change.
@@ -212,10 +210,9 @@ func (s *simulation) planOf(t *testing.T, c api.RingChange) *api.RingPlan {
 		method: http.MethodPost, path: "/v1/cluster/ring", body: body, first: s.hosts[0],
 	})
 	var planned struct{ Plan *api.RingPlan }
-	if err := json.Unmarshal(answer, &planned); err != nil || status != http.StatusOK ||
-		planned.Plan == nil {
-		t.Fatalf("plan: %d %s %v", status, answer, err)
-	}
+	require.Equal(t, http.StatusOK, status, "plan: %s", answer)
+	require.NoError(t, json.Unmarshal(answer, &planned), "plan: %s", answer)
+	require.NotNil(t, planned.Plan, "plan: %s", answer)
 	if len(planned.Plan.Refused) > 0 {
 		t.Fatalf("plan: %q", planned.Plan.Refused)
 	}

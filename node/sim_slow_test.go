@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -60,8 +61,7 @@ func TestSlowNode(t *testing.T) {
 					t.Logf("before: %v\nwith %s: %v", before, fault, during)
 					for to, b := range before.took {
 						d := during.took[to]
-						if len(b) < 300 || len(d) < 300 {
-							t.Errorf("%v: %d and %d are too few to tell a p99", to, len(b), len(d))
+						if !assert.GreaterOrEqual(t, min(len(b), len(d)), 300, "%v: too few samples for a p99", to) {
 							continue
 						}
 						if share := float64(p99(d)) / float64(p99(b)); share > 1.5 {

@@ -74,9 +74,9 @@ func TestTableCounterUnderFaults(t *testing.T) {
 			var response struct{ Attributes tableCounter }
 			err := json.Unmarshal([]byte(r.Body), &response)
 			total := response.Attributes.Total.N
-			if err != nil || totals[total] || total != len(response.Attributes.Additions.SS) {
-				t.Errorf("addition %s returned a repeated or wrong total: %s (%v)", id, r.Body, err)
-			}
+			assert.NoError(t, err, "addition %s: %s", id, r.Body)
+			assert.False(t, totals[total], "addition %s repeats the total %d", id, total)
+			assert.Len(t, response.Attributes.Additions.SS, total, "addition %s", id)
 			totals[total] = true
 		}
 
@@ -107,9 +107,8 @@ func TestTableCounterUnderFaults(t *testing.T) {
 
 		var final struct{ Item tableCounter }
 		require.NoError(t, json.Unmarshal([]byte(a.onTableOK("n4", "GetItem", key).Body), &final))
-		if total, additions := final.Item.Total.N, len(final.Item.Additions.SS); total != additions || len(totals) < 50 {
-			t.Errorf("the total is %d after %d additions, of which %d were acknowledged", total, additions, len(totals))
-		}
+		assert.Equal(t, len(final.Item.Additions.SS), final.Item.Total.N, "the total must count each addition once")
+		assert.GreaterOrEqual(t, len(totals), 50, "acknowledged additions")
 		for _, id := range final.Item.Additions.SS {
 			if applied, known := isApplied[id]; known && !applied {
 				t.Errorf("addition %s was reported as not applied", id)

@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
@@ -266,14 +267,15 @@ func TestSimulation(t *testing.T) {
 		played, virtual.Hours(), took.Round(time.Second), virtual.Hours()/took.Minutes(), total.Ops,
 		total.Writes, total.Unknown, total.StrictReads, failed)
 	t.Logf("met: %v", seen)
-	if missing := seen.missing(); count >= 100 && len(failed) == 0 && len(missing) > 0 {
-		t.Errorf("never met: %s", strings.Join(missing, ", "))
+	if count >= 100 && len(failed) == 0 {
+		assert.Empty(t, seen.missing(), "situations that never occurred")
 	}
-	if count >= 2 && len(failed) == 0 && seen["pipelined requests"] == 0 {
-		t.Error("the clients of the simulation did not use pipelining")
+	if count >= 2 && len(failed) == 0 {
+		assert.NotZero(t, seen["pipelined requests"], "the clients of the simulation did not use pipelining")
 	}
-	if count >= 10 && (total.Writes < int(count)*50 || total.StrictReads < int(count)*50) {
-		t.Errorf("the histories are too thin to show anything: %+v", total)
+	if count >= 10 {
+		assert.GreaterOrEqual(t, total.Writes, int(count)*50, "the histories are too short to show anything")
+		assert.GreaterOrEqual(t, total.StrictReads, int(count)*50, "the histories are too short to show anything")
 	}
 }
 
@@ -302,9 +304,8 @@ func TestScripts(t *testing.T) {
 			}
 			t.Parallel()
 			got, want, r := runScriptFile(t, file)
-			if r.err != nil || len(r.problems) > 0 {
-				t.Errorf("%s\n%s", r.failure(), r.log)
-			}
+			assert.NoError(t, r.err, r.log)
+			assert.Empty(t, r.problems, r.log)
 			if got == want {
 				return
 			}

@@ -80,9 +80,8 @@ func (a *apiTest) target(setup ...func(*simulation)) *apiTest {
 func (a *apiTest) rondo(wantCode int, wantOutput string, args ...string) string {
 	a.t.Helper()
 	out, code := runTransfer(a.s, a.s.hosts[0], args...)
-	if code != wantCode || !strings.Contains(out, wantOutput) {
-		a.t.Errorf("rondo %s: got exit %d, want %d and %q:\n%s", strings.Join(args, " "), code, wantCode, wantOutput, out)
-	}
+	assert.Equal(a.t, wantCode, code, "exit code of rondo %s:\n%s", strings.Join(args, " "), out)
+	assert.Contains(a.t, out, wantOutput, "rondo %s", strings.Join(args, " "))
 	return out
 }
 

@@ -112,9 +112,8 @@ func TestHintsDelivered(t *testing.T) {
 		}
 		a.running(t)
 		time.Sleep(time.Minute)
-		if a.left() != 10_000 || p.sent != 0 {
-			t.Fatalf("%d hints left, %d messages, while the target is away", a.left(), p.sent)
-		}
+		require.Equal(t, int64(10_000), a.left(), "while the target is down")
+		require.Zero(t, p.sent, "while the target is down")
 		s := a.Status()
 		assert.True(t, s.Known, "s.Known")
 		require.Len(t, s.Targets, 1)
@@ -127,15 +126,16 @@ func TestHintsDelivered(t *testing.T) {
 			time.Sleep(5 * time.Millisecond)
 		}
 		b.has(t, keys)
-		if took := time.Since(began); took > time.Second || largest != maxBatchSize || p.sent > 100 {
-			t.Errorf("took %v, largest message %d, %d messages", took, largest, p.sent)
-		}
+		assert.LessOrEqual(t, time.Since(began), time.Second)
+		assert.Equal(t, maxBatchSize, largest)
+		assert.LessOrEqual(t, p.sent, 100)
 		time.Sleep(2 * time.Second)
-		if s := a.Status().Targets; len(s) != 1 || s[0].Delivered != 10_000 || s[0].Count != 0 ||
-			s[0].Error != "" ||
-			s[0].Rate == 0 {
-			t.Errorf("status afterwards %+v", s)
-		}
+		targets := a.Status().Targets
+		require.Len(t, targets, 1)
+		assert.Equal(t, uint64(10_000), targets[0].Delivered)
+		assert.Zero(t, targets[0].Count)
+		assert.Empty(t, targets[0].Error)
+		assert.NotZero(t, targets[0].Rate)
 	})
 }
 
@@ -164,9 +164,8 @@ func TestHintsTargetDies(t *testing.T) {
 				arrived++
 			}
 		}
-		if left := int(a.left()); left == 0 || left < 1000-arrived {
-			t.Fatalf("%d arrived, %d hints left", arrived, left)
-		}
+		require.NotZero(t, a.left())
+		require.GreaterOrEqual(t, int(a.left()), 1000-arrived, "hints that did not arrive must be kept")
 		b.store.crash(p.actor())
 		p.setDown(b.id, false)
 		a.NodeConnected()
@@ -201,10 +200,11 @@ func TestHintsSlowTarget(t *testing.T) {
 		a.deliver(t.Context())
 		took := time.Since(began)
 		b.has(t, keys)
-		if a.left() != 0 || len(sizes) < 41 || sizes[0] != initialBatchSize || sizes[19] <= sizes[0] ||
-			sizes[25] >= sizes[19]/4 {
-			t.Errorf("%d hints left, sizes %v", a.left(), sizes)
-		}
+		assert.Zero(t, a.left())
+		require.GreaterOrEqual(t, len(sizes), 41)
+		assert.Equal(t, initialBatchSize, sizes[0])
+		assert.Greater(t, sizes[19], sizes[0], "sizes %v", sizes)
+		assert.Less(t, sizes[25], sizes[19]/4, "sizes %v", sizes)
 		if last := len(sizes) - 2; sizes[last] <= sizes[39] {
 			t.Errorf("it has recovered, and sizes do not: %v", sizes)
 		}
@@ -258,9 +258,8 @@ func TestHintsBadObjects(t *testing.T) {
 			return fault{}
 		}
 		a.deliver(t.Context())
-		if a.left() != 2 || biggest < 2*maxBatchBytes {
-			t.Errorf("%d hints left, want those of the two bad objects; largest message %d bytes", a.left(), biggest)
-		}
+		assert.Equal(t, int64(2), a.left(), "the hints of the two bad objects must remain")
+		assert.GreaterOrEqual(t, biggest, 2*maxBatchBytes)
 		b.has(t, slices.DeleteFunc(slices.Clone(keys), func(k ring.Key) bool {
 			return k == refused || k == malformed || k == gone || k == large
 		}))
@@ -403,9 +402,8 @@ func TestHintsOwnerReturnsDuringPass(t *testing.T) {
 		}
 		fallback.running(t)
 		time.Sleep(10 * time.Second)
-		if len(first.store.values(key)) == 0 || fallback.left() != 0 {
-			t.Errorf("it has %q, %d hints left", first.store.values(key), fallback.left())
-		}
+		assert.NotEmpty(t, first.store.values(key))
+		assert.Zero(t, fallback.left())
 	})
 }
 
@@ -420,9 +418,8 @@ func TestHintsDeadTargetIsNotFast(t *testing.T) {
 			return 3
 		}
 		a.deliver(t.Context())
-		if size := a.targets[b.id].sizer.size; size >= initialBatchSize || p.sent != 0 {
-			t.Errorf("%d messages, the next one of %d objects", p.sent, size)
-		}
+		assert.Less(t, a.targets[b.id].sizer.size, initialBatchSize)
+		assert.Zero(t, p.sent)
 	})
 }
 
@@ -444,9 +441,8 @@ func TestHintsChangedMeanwhile(t *testing.T) {
 			t.Fatalf("%d hints left, want the newer one", a.left())
 		}
 		a.deliver(t.Context())
-		if got := b.store.values(k); a.left() != 0 || !slices.Equal(got, []string{"newer"}) {
-			t.Errorf("%d hints left, %v arrived", a.left(), got)
-		}
+		assert.Zero(t, a.left())
+		assert.Equal(t, []string{"newer"}, b.store.values(k))
 	})
 }
 
@@ -463,9 +459,9 @@ func TestHintsPaused(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		left := a.left()
 		time.Sleep(time.Minute)
-		if a.left() != left || left == 0 || left == 5000 {
-			t.Errorf("%d hints left when it was paused, %d later", left, a.left())
-		}
+		assert.Equal(t, left, a.left(), "hints were delivered while paused")
+		assert.NotZero(t, left, "delivery ended before the pause")
+		assert.NotEqual(t, int64(5000), left, "delivery did not start before the pause")
 		s := a.Status().Targets
 		assert.Contains(t, s[0].Error, "paused")
 		assert.True(t, a.Status().Paused, "a.Status().Paused")
@@ -536,9 +532,10 @@ func TestHintsReceiverChecks(t *testing.T) {
 			b, err := test.g.Handle(t.Context(), p.ids[0], p.layout, m[1:])
 			require.NoError(t, err)
 			got, err := message.ParseResponse(b, make(response, 1))
-			if err != nil || got[0].status != test.want || got[0].status >= statusNotOwner &&
-				got[0].reason == "" {
-				t.Errorf("%s: got %+v, %v, want %v", test.name, got, err, test.want)
+			require.NoError(t, err, test.name)
+			assert.Equal(t, test.want, got[0].status, test.name)
+			if test.want >= statusNotOwner {
+				assert.NotEmpty(t, got[0].reason, test.name)
 			}
 		}
 		if len(owner.store.durable) != 0 {
@@ -570,9 +567,8 @@ func TestHintsTargetWithStaleRing(t *testing.T) {
 		fallback.keep(target, key, "v")
 		late.Store(true)
 		fallback.deliver(t.Context())
-		if why := fallback.BlockedReason(); why != "" || fallback.left() != 1 {
-			t.Errorf("%d hints left, trouble %q", fallback.left(), why)
-		}
+		assert.Empty(t, fallback.BlockedReason())
+		assert.Equal(t, int64(1), fallback.left())
 		late.Store(false)
 		time.Sleep(initialRetryDelay)
 		fallback.deliver(t.Context())
@@ -635,10 +631,9 @@ func TestHintsWhileTheRingChanges(t *testing.T) {
 		owner := p.owners(key)[0]
 		owner.own(gainer, []ring.Key{key})
 		owner.deliver(t.Context())
-		if got := gainer.store.object(key); len(got.Siblings) != 1 ||
-			string(got.Siblings[0].Value) != "v"+key.Name {
-			t.Errorf("the gaining node has %+v", got)
-		}
+		got := gainer.store.object(key)
+		require.Len(t, got.Siblings, 1)
+		assert.Equal(t, "v"+key.Name, string(got.Siblings[0].Value))
 		p.layout, err = next.CancelChange()
 		require.NoError(t, err)
 		owner.own(gainer, []ring.Key{key}) // no longer an owner: anti-entropy does the rest

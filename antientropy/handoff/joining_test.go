@@ -1,10 +1,10 @@
 package handoff
 
 import (
-	"slices"
 	"testing"
 	"testing/synctest"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/ring"
@@ -31,8 +31,7 @@ func TestHintsForJoiningNode(t *testing.T) {
 
 		p.setDown(joining.id, false)
 		owner.deliver(t.Context())
-		if got := joining.store.values(key); !slices.Equal(got, []string{"v" + key.Name}) || owner.left() != 0 {
-			t.Errorf("the joining node has %q, and %d hints are left", got, owner.left())
-		}
+		assert.Equal(t, []string{"v" + key.Name}, joining.store.values(key))
+		assert.Zero(t, owner.left())
 	})
 }

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func TestBacklog(t *testing.T) {
@@ -12,9 +14,9 @@ func TestBacklog(t *testing.T) {
 		b := backlog{started: ago(100)}
 		want := func(what string, seconds time.Duration) {
 			t.Helper()
-			if age, known := b.oldestWriteAge(); !known || age != seconds*time.Second {
-				t.Errorf("%s: age %v, known %t; want %v", what, age, known, seconds*time.Second)
-			}
+			age, known := b.oldestWriteAge()
+			assert.True(t, known, "%s: the age is unknown", what)
+			assert.Equal(t, seconds*time.Second, age, what)
 		}
 
 		b.recordExchange(ago(101))

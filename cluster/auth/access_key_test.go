@@ -42,15 +42,16 @@ func TestAccessKeyFollowsPassword(t *testing.T) {
 	wantValid := func(password string, wantExpires time.Time) {
 		t.Helper()
 		user, got, expires := list.ResolveAccessKey(must[string](t)(AccessKey(name, password)))
-		if user == nil || user.Name != name || got != password || !expires.Equal(wantExpires) {
-			t.Errorf("got %v until %v, want %s until %v", user, expires, name, wantExpires)
-		}
+		require.NotNil(t, user, name)
+		assert.Equal(t, name, user.Name)
+		assert.Equal(t, password, got)
+		assert.WithinDuration(t, wantExpires, expires, 0)
 	}
 	wantInvalid := func(accessKey string) {
 		t.Helper()
-		if user, password, _ := list.ResolveAccessKey(accessKey); user != nil || password != "" {
-			t.Errorf("%q is accepted", accessKey)
-		}
+		user, password, _ := list.ResolveAccessKey(accessKey)
+		assert.Nil(t, user, "access key %q", accessKey)
+		assert.Empty(t, password, "access key %q", accessKey)
 	}
 
 	user, first := User{Name: name}.WithRandomPassword(time.Time{})

@@ -32,9 +32,8 @@ func TestGrantsAllowWhatTheySay(t *testing.T) {
 				}
 			}
 			g, err := ParseGrant(text)
-			if err != nil || g.String() != text {
-				t.Fatalf("%q is read as %q, %v", text, g, err)
-			}
+			require.NoError(t, err, text)
+			require.Equal(t, text, g.String())
 			texts = append(texts, text)
 			u.Grants = append(u.Grants, g)
 		}
@@ -64,10 +63,9 @@ func TestGrantsAllowWhatTheySay(t *testing.T) {
 				}
 			}
 		}
-		if u.IsAllowed(Observe, "", "") != (is("observe") || is("admin")) ||
-			u.IsAllowed(Admin, "", "") != is("admin") {
-			t.Fatalf("%q: observe %v, admin %v", texts, u.IsAllowed(Observe, "", ""), u.IsAllowed(Admin, "", ""))
-		}
+		mayObserve := is("observe") || is("admin")
+		require.Equal(t, mayObserve, u.IsAllowed(Observe, "", ""), "observe with %q", texts)
+		require.Equal(t, is("admin"), u.IsAllowed(Admin, "", ""), "admin with %q", texts)
 	})
 }
 
@@ -102,9 +100,8 @@ func TestLogin(t *testing.T) {
 		t.Helper()
 		l = must[*List](t)(Decode(l.Encode()))
 		u, until := l.Authenticate(name, password)
-		if (u != nil) != known || !until.Equal(want) {
-			t.Errorf("%s: got %v until %v, want %v until %v", name, u, until, known, want)
-		}
+		assert.Equal(t, known, u != nil, "whether %s is authenticated", name)
+		assert.WithinDuration(t, want, until, 0, name)
 	}
 	l = must[*List](t)(must[*List](t)(l.With(bob)).With(alice))
 	check(l, "alice", first, time.Time{}, true)

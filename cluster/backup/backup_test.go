@@ -189,9 +189,9 @@ func TestSecondBackup(t *testing.T) {
 		first, b1, err := keys.write(s, "")
 		require.NoError(t, err)
 		want1 := maps.Clone(keys.values)
-		if n := len(b1.Ranges); n < 4 || n > 30 || first.WrittenFiles.Load() != int64(n)+1 {
-			t.Errorf("%d ranges, %d files", n, first.WrittenFiles.Load())
-		}
+		assert.GreaterOrEqual(t, len(b1.Ranges), 4)
+		assert.LessOrEqual(t, len(b1.Ranges), 30)
+		assert.Equal(t, int64(len(b1.Ranges))+1, first.WrittenFiles.Load())
 		again, b2, err := keys.write(s, "")
 		require.NoError(t, err, "nothing has changed")
 		assert.Equal(t, int64(1), again.WrittenFiles.Load(), "nothing has changed")
@@ -214,9 +214,9 @@ func TestSecondBackup(t *testing.T) {
 		}
 		keys.values = want1
 		back, b, err := keys.write(s, "")
-		if err != nil || back.WrittenFiles.Load() != 1 || !maps.Equal(restore(t, s, b), want1) {
-			t.Errorf("all is as it was at first: %d files, %v", back.WrittenFiles.Load(), err)
-		}
+		require.NoError(t, err)
+		assert.Equal(t, int64(1), back.WrittenFiles.Load(), "the ranges of the first backup should be reused")
+		assert.Equal(t, want1, restore(t, s, b))
 	})
 }
 
@@ -247,8 +247,9 @@ func TestKilledAtAnyMoment(t *testing.T) {
 			catalog, err := ReadCatalog(t.Context(), killed)
 			all := catalog.IntactBackups()
 			require.NoError(t, err)
-			if n := len(all); n < 2 || n > 4 || b == nil && n != 3 {
-				t.Fatalf("killed after %d operations: %d backups", left, n)
+			require.Contains(t, []int{2, 3, 4}, len(all), "backups when killed after %d operations", left)
+			if b == nil {
+				require.Len(t, all, 3, "backups when killed after %d operations", left)
 			}
 			for _, old := range all {
 				values := want[old.Ended]
@@ -365,9 +366,8 @@ func TestPrune(t *testing.T) {
 		}
 		catalog, err := ReadCatalog(t.Context(), s)
 		all := catalog.IntactBackups()
-		if err != nil || len(all) != 2 {
-			t.Errorf("%d backups, %v", len(all), err)
-		}
+		assert.NoError(t, err)
+		assert.Len(t, all, 2)
 		for _, b := range all {
 			restore(t, s, b)
 		}
@@ -398,9 +398,8 @@ func TestVerify(t *testing.T) {
 			return files, wrong
 		}
 		files, wrong := verify()
-		if files != len(s.files)-2 || wrong != nil {
-			t.Errorf("%d of %d files were read, damaged: %v", files, len(s.files), wrong)
-		}
+		assert.Equal(t, len(s.files)-2, files, "files read")
+		assert.Nil(t, wrong, "damaged files")
 		var victim string
 		for name := range s.files {
 			if strings.HasPrefix(name, dataDir) {

@@ -3,7 +3,6 @@ package backup
 import (
 	"bytes"
 	"errors"
-	"maps"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -47,9 +46,8 @@ func TestEncryptedBackups(t *testing.T) {
 		key := keys.keys[50]
 		keys.values[key] = strings.ToUpper(keys.values[key])
 		w, second, err := keys.write(s, "")
-		if err != nil || w.WrittenFiles.Load() != 2 {
-			t.Fatalf("want one range and the manifest, got %d files, %v", w.WrittenFiles.Load(), err)
-		}
+		require.NoError(t, err)
+		require.Equal(t, int64(2), w.WrittenFiles.Load(), "one range and the manifest")
 
 		time.Sleep(2 * orphanGracePeriod)
 		otherIdentity, otherRecipients := newKey(t)
@@ -58,17 +56,15 @@ func TestEncryptedBackups(t *testing.T) {
 		if want := 2 + len(second.Files()) + len(third.Files()); len(s.files) != want {
 			t.Errorf("%d files are left, want %d", len(s.files), want)
 		}
-		if !maps.Equal(restore(t, s, second, identity), keys.values) || !maps.Equal(restore(t, s, third, otherIdentity), keys.values) {
-			t.Error("a backup has other keys")
-		}
+		assert.Equal(t, keys.values, restore(t, s, second, identity))
+		assert.Equal(t, keys.values, restore(t, s, third, otherIdentity))
 
 		r, err := NewReader(s, third, Identities{identity})
 		if err == nil {
 			_, err = r.ReadRange(t.Context(), &third.Ranges[0])
 		}
-		if err == nil || errors.As(err, new(*FileError)) {
-			t.Errorf("a wrong key must be an error, but not damage: %v", err)
-		}
+		assert.Error(t, err, "a wrong key")
+		assert.NotErrorAs(t, err, new(*FileError), "a wrong key is not damage")
 
 		keys.recipients = Recipients{}
 		if _, _, err := keys.write(s, ""); !errors.Is(err, ErrNeedsRecipients) {

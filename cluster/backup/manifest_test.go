@@ -88,9 +88,8 @@ func TestDamagedManifest(t *testing.T) {
 				require.Len(t, all, 1)
 				require.Len(t, damaged, 1)
 				require.Equal(t, old.path(), damaged[0].File)
-				if !maps.Equal(restore(t, s, all[0]), keys.values) || !maps.Equal(restore(t, s, old), oldKeys.values) {
-					t.Error("a backup has other keys")
-				}
+				assert.Equal(t, keys.values, restore(t, s, all[0]))
+				assert.Equal(t, oldKeys.values, restore(t, s, old))
 				keep := Retention{{1, 'd'}}
 				held, err := keep.Prune(t.Context(), s, "c")
 				require.NoError(t, err, "with the damaged manifest")
@@ -151,9 +150,10 @@ func TestQuickBackupsHaveTrueTimes(t *testing.T) {
 		var last time.Time
 		for range 4 {
 			b := mustWrite(t, newTable(1, 10), s, "")
-			if ahead := time.Until(b.Ended); ahead < 0 || ahead >= time.Second || !b.Ended.After(last) {
-				t.Errorf("backup %d ended at %v, which is %v from now", b.Number, b.Ended, ahead)
-			}
+			ahead := time.Until(b.Ended)
+			assert.GreaterOrEqual(t, ahead, time.Duration(0), "end of backup %d", b.Number)
+			assert.Less(t, ahead, time.Second, "end of backup %d", b.Number)
+			assert.Greater(t, b.Ended, last, "end of backup %d", b.Number)
 			last = b.Ended
 		}
 	})

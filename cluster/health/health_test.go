@@ -2,10 +2,12 @@ package health
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 )
@@ -155,11 +157,8 @@ func TestHealthAgainstBruteForce(t *testing.T) {
 				worst = max(worst, lost(mask|1<<i))
 			}
 			total := float64(len(ring.Partitions))
-			if got.UnavailableShare != float64(lost(mask))/total || got.NextFailureShare != float64(worst)/total {
-				t.Fatalf("%s: got %v lost now and %v next, want %v and %v", health.String(),
-					got.UnavailableShare,
-					got.NextFailureShare, float64(lost(mask))/total, float64(worst)/total)
-			}
+			require.Equal(t, float64(lost(mask))/total, got.UnavailableShare, health.String())
+			require.Equal(t, float64(worst)/total, got.NextFailureShare, health.String())
 		}
 	}
 }
@@ -207,11 +206,10 @@ func TestHealthsWhileTheRingChanges(t *testing.T) {
 				Pending: test.incoming,
 			}},
 		}
-		if v := of(c, r); v.Status != test.state ||
-			!strings.HasPrefix(v.Message, test.sentence) ||
-			!strings.HasPrefix(v.RingMessage, "Ring 2, "+test.phase) {
-			t.Errorf("%s:\ngot  %s: %s\nwant %s: %s", test.name, v.Status, v.Message, test.state, test.sentence)
-		}
+		v := of(c, r)
+		assert.Equal(t, test.state, v.Status, test.name)
+		assert.Regexp(t, "^"+regexp.QuoteMeta(test.sentence), v.Message, test.name)
+		assert.Regexp(t, "^Ring 2, "+regexp.QuoteMeta(test.phase), v.RingMessage, test.name)
 	}
 }
 

@@ -52,9 +52,8 @@ func TestHealthsWithRegions(t *testing.T) {
 		"eu=add us:replica=ddd": "Unavailable: quorum and linearizable requests fail for all keys: region us is unreachable, and eu2 and eu3 are down; local requests fail in eu for all keys; bring one of them back.",
 	} {
 		v := of(regionsOf(text))
-		if v.Message != want || !strings.HasPrefix(strings.ToLower(want), v.Status) {
-			t.Errorf("%s is %s:\ngot  %s\nwant %s", text, v.Status, v.Message, want)
-		}
+		assert.Equal(t, want, v.Message, text)
+		assert.Regexp(t, "^"+v.Status, strings.ToLower(want), text)
 	}
 }
 

@@ -153,21 +153,19 @@ func TestAnIncidentIsRemembered(t *testing.T) {
 		for _, p := range h.Points {
 			counts[fmt.Sprint(p.Nodes, " nodes, ", p.Reads, " reads, ", p.Failed, " failed")]++
 		}
-		if counts["2 nodes, 200 reads, 6 failed"] != 1 ||
-			counts["2 nodes, 200 reads, 0 failed"] < 38 ||
-			counts["3 nodes, 300 reads, 0 failed"] < 500 {
-			t.Errorf("the seconds were %v", counts)
-		}
-		if p := h.Points[100]; p.ReadMS != .175 || p.ReadP99MS != .249 {
-			t.Errorf("reads took %v ms, 99 %% %v ms", p.ReadMS, p.ReadP99MS)
-		}
-		if n := h.Nodes[1]; n.Node != "n2" || n.Now == nil || n.Now.Reads != 100 {
-			t.Errorf("n2 did %+v lately", n.Now)
-		}
+		assert.Equal(t, 1, counts["2 nodes, 200 reads, 6 failed"], counts)
+		assert.GreaterOrEqual(t, counts["2 nodes, 200 reads, 0 failed"], 38, counts)
+		assert.GreaterOrEqual(t, counts["3 nodes, 300 reads, 0 failed"], 500, counts)
+		assert.Equal(t, .175, h.Points[100].ReadMS)
+		assert.Equal(t, .249, h.Points[100].ReadP99MS)
+		n := h.Nodes[1]
+		assert.Equal(t, "n2", n.Node)
+		require.NotNil(t, n.Now)
+		assert.Equal(t, float64(100), n.Now.Reads)
 		minutes := nodes["n1"].History(t.Context(), "n1", true, 0)
-		if len(minutes.Nodes) != 1 || len(minutes.Points) < 9 || minutes.Points[5].Reads != 100 {
-			t.Errorf("by the minute, n1 did %+v", minutes.Points)
-		}
+		assert.Len(t, minutes.Nodes, 1)
+		require.GreaterOrEqual(t, len(minutes.Points), 9)
+		assert.Equal(t, float64(100), minutes.Points[5].Reads)
 	})
 }
 
@@ -181,10 +179,9 @@ func TestUnresponsiveNodes(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		began := time.Now()
 		e := nodes["n1"].Events(t.Context(), time.Hour, 10)
-		if e.Unreachable["n3"] != "it is down" || e.Unreachable["n2"] == "" ||
-			time.Since(began) > queryTimeout {
-			t.Errorf("after %v: %v", time.Since(began), e.Unreachable)
-		}
+		assert.Equal(t, "it is down", e.Unreachable["n3"])
+		assert.NotEmpty(t, e.Unreachable["n2"])
+		assert.LessOrEqual(t, time.Since(began), queryTimeout)
 		h := nodes["n1"].History(t.Context(), "", false, time.Minute)
 		require.Len(t, h.Nodes, 3)
 		require.NotNil(t, h.Nodes[0].Now)
@@ -254,9 +251,9 @@ func TestOngoingFailures(t *testing.T) {
 			count, sum = count+1, sum+e.Count
 		}
 	}
-	if first > time.Minute || count > 10 || sum != 7200 {
-		t.Errorf("%d events with %d requests, the first after %v", count, sum, first)
-	}
+	assert.LessOrEqual(t, first, time.Minute, "time of the first event")
+	assert.LessOrEqual(t, count, 10, "events")
+	assert.Equal(t, int64(7200), sum, "requests")
 }
 
 // A start event ends the node's earlier conditions, so those that persist are reported again.
@@ -386,9 +383,9 @@ func TestEventFile(t *testing.T) {
 		return l, err
 	}
 	count := func(l *eventLog) int { return len(l.since(time.Time{}, maxEvents)) }
-	if l, err := keep(dir, 3); err != nil || count(l) != 4 {
-		t.Fatalf("%v, %d events", err, count(l))
-	}
+	l, err := keep(dir, 3)
+	require.NoError(t, err)
+	require.Equal(t, 4, count(l))
 	whole, err := os.ReadFile(path)
 	require.NoError(t, err)
 	for end := 0; end <= len(whole); end += 7 {
@@ -407,15 +404,19 @@ func TestEventFile(t *testing.T) {
 		"huge": func() error { return os.Truncate(path, 1<<30) },
 	} {
 		require.NoError(t, damage())
-		if l, err := keep(dir, 1); count(l) != 2 || (err != nil) != (name == "huge") {
-			t.Errorf("%s: %v, %d events", name, err, count(l))
+		l, err := keep(dir, 1)
+		assert.Equal(t, 2, count(l), name)
+		if name == "huge" {
+			assert.Error(t, err, name)
+		} else {
+			assert.NoError(t, err, name)
 		}
-		l, err := keep(dir, 0)
+		l, err = keep(dir, 0)
 		require.NoError(t, err, "after %s", name)
 		assert.Equal(t, 3, count(l), "after %s", name)
 	}
 	require.NoError(t, errors.Join(os.Remove(path), os.Mkdir(path, 0o700)))
-	l := new(eventLog)
+	l = new(eventLog)
 	errOpen := l.open(dir)
 	l.add(api.Event{Kind: "a"})
 	errWrite := l.flush()
@@ -435,9 +436,9 @@ func TestEventsAreBounded(t *testing.T) {
 		}
 	}
 	info, err := os.Stat(filepath.Join(dir, fileName))
-	if err != nil || info.Size() > 2*maxEvents*1000 || len(l.entries) != maxEvents {
-		t.Errorf("%v, %d bytes, %d events", err, info.Size(), len(l.entries))
-	}
+	require.NoError(t, err)
+	assert.LessOrEqual(t, info.Size(), int64(2*maxEvents*1000))
+	assert.Equal(t, maxEvents, len(l.entries))
 	if got := l.since(time.Time{}, 1); got[0].At != time.Unix(5*maxEvents-1, 0) {
 		t.Errorf("the newest is of %v", got[0].At)
 	}
@@ -457,9 +458,8 @@ func TestFloodOfEvents(t *testing.T) {
 	again := new(eventLog)
 	require.NoError(t, again.open(dir))
 	for _, l := range []*eventLog{l, again} {
-		if l.entries[0].Kind != ringChanged || len(l.entries) != maxEvents {
-			t.Errorf("%d events, the first is %s", len(l.entries), l.entries[0].Kind)
-		}
+		assert.Equal(t, ringChanged, l.entries[0].Kind)
+		assert.Equal(t, maxEvents, len(l.entries))
 	}
 }
 
@@ -546,9 +546,9 @@ func TestRegionEvents(t *testing.T) {
 	}
 
 	restarted := eventDetector{self: "eu1"}
-	if events := restarted.detectEvents(time.Unix(0, 0), ClusterState{Ring: 7, Stable: true, Fenced: true}, 0); len(events) != 1 || events[0].Kind != nodeFenced {
-		t.Errorf("a node that is fenced before its first look: got %+v", events)
-	}
+	events := restarted.detectEvents(time.Unix(0, 0), ClusterState{Ring: 7, Stable: true, Fenced: true}, 0)
+	require.Len(t, events, 1, "a node that starts fenced")
+	assert.Equal(t, nodeFenced, events[0].Kind)
 }
 
 func TestRingEventNamesReplacedAndRemovedMembers(t *testing.T) {

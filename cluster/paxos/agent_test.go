@@ -38,15 +38,13 @@ func TestProposerNeedNotBeAVoter(t *testing.T) {
 		c.set(func() { c.loss = 1 })
 		agent, ctx, _ := c.nodes["a"].now()
 		got, err := agent.Propose(ctx, "ring", 1, []string{"a"}, []byte("about it"), []byte("x"))
-		if err != nil || string(got) != "x" {
-			t.Errorf("alone: got %q, %v", got, err)
-		}
+		assert.NoError(t, err, "as the only voter")
+		assert.Equal(t, "x", string(got), "as the only voter")
 		c.set(func() { c.loss = 0 })
 		agent, ctx, _ = c.nodes["c"].now()
 		got, err = agent.Propose(ctx, "ring", 1, []string{"a"}, []byte("about it"), []byte("y"))
-		if err != nil || string(got) != "x" {
-			t.Errorf("from without: got %q, %v", got, err)
-		}
+		assert.NoError(t, err, "as a non-voter")
+		assert.Equal(t, "x", string(got), "as a non-voter")
 		if puts := c.nodes["c"].disk.puts; puts != 0 {
 			t.Errorf("who is no voter has written %d records", puts)
 		}
@@ -59,22 +57,19 @@ func TestPartition(t *testing.T) {
 	inBubble(t, 5, 1, func(c *cluster) {
 		c.cutOff("a", "b")
 		_, err := c.nodes["a"].propose(10*time.Second, 1, "minority")
-		if !errors.Is(err, ErrNoMajority) || errors.Is(err, ErrOutcomeUnknown) ||
-			!errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("the minority: %v", err)
-		}
-		if got, err := c.nodes["c"].propose(10*time.Second, 1, "majority"); err != nil ||
-			got != "majority" {
-			t.Errorf("the majority: %q, %v", got, err)
-		}
-		if _, err := c.nodes["b"].propose(10*time.Second, 1, "minority"); !errors.Is(err, ErrNoMajority) || errors.Is(err, ErrOutcomeUnknown) {
-			t.Errorf("the minority: %v", err)
-		}
+		assert.ErrorIs(t, err, ErrNoMajority)
+		assert.NotErrorIs(t, err, ErrOutcomeUnknown)
+		assert.ErrorIs(t, err, context.DeadlineExceeded)
+		got, err := c.nodes["c"].propose(10*time.Second, 1, "majority")
+		assert.NoError(t, err)
+		assert.Equal(t, "majority", got)
+		_, err = c.nodes["b"].propose(10*time.Second, 1, "minority")
+		assert.ErrorIs(t, err, ErrNoMajority)
+		assert.NotErrorIs(t, err, ErrOutcomeUnknown)
 		c.set(func() { c.cut = nil })
-		if got, err := c.nodes["a"].propose(10*time.Second, 1, "minority"); err != nil ||
-			got != "majority" {
-			t.Errorf("after the partition: %q, %v", got, err)
-		}
+		got, err = c.nodes["a"].propose(10*time.Second, 1, "minority")
+		assert.NoError(t, err, "after the partition")
+		assert.Equal(t, "majority", got, "after the partition")
 	})
 }
 
@@ -84,9 +79,9 @@ func TestOutcomeIsReportedCorrectly(t *testing.T) {
 	inBubble(t, 3, 1, func(c *cluster) {
 		c.set(func() { c.drop = func(_, to string, k Kind) bool { return k == Prepare } })
 		_, err := c.nodes["a"].propose(10*time.Second, 1, "x")
-		if !errors.Is(err, ErrNoMajority) || errors.Is(err, ErrOutcomeUnknown) || c.accepted[1] != 0 {
-			t.Errorf("only prepared: %v", err)
-		}
+		assert.ErrorIs(t, err, ErrNoMajority, "only prepared")
+		assert.NotErrorIs(t, err, ErrOutcomeUnknown, "only prepared")
+		assert.Zero(t, c.accepted[1], "only prepared")
 		for _, want := range []string{
 			"propose ring 1", "of 3", "b: context deadline exceeded",
 			"c: context deadline exceeded",
@@ -97,21 +92,18 @@ func TestOutcomeIsReportedCorrectly(t *testing.T) {
 		}
 		c.set(func() { c.drop = func(_, to string, k Kind) bool { return k == Accept } })
 		_, err = c.nodes["a"].propose(10*time.Second, 1, "x")
-		if !errors.Is(err, ErrNoMajority) ||
-			!errors.Is(err, ErrOutcomeUnknown) {
-			t.Errorf("accepted by itself alone: %v", err)
-		}
+		assert.ErrorIs(t, err, ErrNoMajority, "accepted only by the proposer")
+		assert.ErrorIs(t, err, ErrOutcomeUnknown, "accepted only by the proposer")
 		c.set(func() { c.drop = nil })
-		if got, err := c.nodes["b"].propose(10*time.Second, 1, "y"); err != nil ||
-			got != "x" && got != "y" {
-			t.Errorf("by another: %q, %v", got, err)
-		}
+		got, err := c.nodes["b"].propose(10*time.Second, 1, "y")
+		assert.NoError(t, err)
+		assert.Contains(t, []string{"x", "y"}, got)
 		if c.decided[1] == "x" { // b has learned it from a; what follows must not depend on that
 			return
 		}
-		if got, err := c.nodes["a"].propose(10*time.Second, 1, "z"); err != nil || got != "y" {
-			t.Errorf("after another was decided: %q, %v", got, err)
-		}
+		got, err = c.nodes["a"].propose(10*time.Second, 1, "z")
+		assert.NoError(t, err)
+		assert.Equal(t, "y", got, "another value was chosen before")
 	})
 }
 
@@ -130,19 +122,18 @@ func TestOutcomeWhenCompletingAnotherProposal(t *testing.T) {
 		if _, err := a.propose(5*time.Second, 1, "x"); !errors.Is(err, ErrOutcomeUnknown) {
 			t.Fatalf("accepted by b alone: %v", err)
 		}
-		if _, err := b.propose(5*time.Second, 1, "y"); !errors.Is(err, ErrNoMajority) ||
-			errors.Is(err, ErrOutcomeUnknown) {
-			t.Errorf("it has asked for x only: %v", err)
-		}
+		_, err := b.propose(5*time.Second, 1, "y")
+		assert.ErrorIs(t, err, ErrNoMajority)
+		assert.NotErrorIs(t, err, ErrOutcomeUnknown, "it has only proposed x")
 		if _, err := b.propose(5*time.Second, 1, "x"); !errors.Is(err, ErrOutcomeUnknown) {
 			t.Errorf("it has asked for its own: %v", err)
 		}
 		c.set(func() { c.drop = nil })
 		c.nodes["c"].adopt(1, "x")
 		var decided *AlreadyChosenError
-		if _, err := b.propose(time.Minute, 1, "y"); !errors.As(err, &decided) || decided.AcceptSent {
-			t.Errorf("over already: %v", err)
-		}
+		_, err = b.propose(time.Minute, 1, "y")
+		require.ErrorAs(t, err, &decided)
+		assert.False(t, decided.AcceptSent)
 	})
 }
 
@@ -153,27 +144,25 @@ func TestVotersThatDoNotParticipate(t *testing.T) {
 		c.nodes["b"].adopt(4, "four")
 		c.cutOff("c") // otherwise a and c could form a majority before b replies
 		var decided *AlreadyChosenError
-		if _, err := c.nodes["a"].propose(time.Minute, 1, "x"); !errors.As(err, &decided) ||
-			string(decided.Chosen) != "4 four" {
-			t.Errorf("over already: %v", err)
-		}
+		_, err := c.nodes["a"].propose(time.Minute, 1, "x")
+		require.ErrorAs(t, err, &decided)
+		assert.Equal(t, "4 four", string(decided.Chosen))
 		c.set(func() { c.cut = nil })
-		if _, err := c.nodes["a"].propose(time.Minute, 5, "x"); !errors.Is(err, ErrNoMajority) ||
-			errors.Is(err, ErrOutcomeUnknown) ||
-			!strings.Contains(err.Error(), "a: does not participate: it knows version 0; c: does not participate: it knows version 0") {
-			t.Errorf("refused: %v", err)
-		}
+		_, err = c.nodes["a"].propose(time.Minute, 5, "x")
+		assert.ErrorIs(t, err, ErrNoMajority)
+		assert.NotErrorIs(t, err, ErrOutcomeUnknown)
+		assert.ErrorContains(t, err, "a: does not participate: it knows version 0; c: does not participate: it knows version 0")
 		c.nodes["c"].adopt(4, "four")
-		if got, err := c.nodes["c"].propose(time.Minute, 5, "five"); err != nil || got != "five" {
-			t.Errorf("with a majority: %q, %v", got, err)
-		}
+		got, err := c.nodes["c"].propose(time.Minute, 5, "five")
+		assert.NoError(t, err, "with a majority")
+		assert.Equal(t, "five", got)
 		// The record is of a later instance now.
 		c.nodes["c"].mu.Lock()
 		c.nodes["c"].version = 3
 		c.nodes["c"].mu.Unlock()
 		c.set(func() { c.cut = func(from, to string) bool { return from == "b" || to == "b" } })
 		c.nodes["a"].adopt(3, "three")
-		_, err := c.nodes["a"].propose(time.Minute, 4, "x")
+		_, err = c.nodes["a"].propose(time.Minute, 4, "x")
 		assert.ErrorIs(t, err, ErrNoMajority, "an old instance")
 		assert.ErrorContains(t, err, "c: does not participate: it has moved on to instance 5", "an old instance")
 	})
@@ -199,10 +188,10 @@ func TestPending(t *testing.T) {
 		for range 2 {
 			agent, _, _ := b.now()
 			instance, value, since, ok := agent.UndecidedValue("ring")
-			if !ok || instance != 1 || string(value) != "x" || since.Before(began) ||
-				since.After(time.Now()) {
-				t.Fatalf("pending: %d %q %v %v", instance, value, since, ok)
-			}
+			require.True(t, ok, "no value is undecided")
+			require.Equal(t, uint64(1), instance)
+			require.Equal(t, "x", string(value))
+			require.WithinRange(t, since, began, time.Now())
 			b.crash(true)
 			b.start()
 		}
@@ -212,10 +201,10 @@ func TestPending(t *testing.T) {
 		require.Equal(t, "x", got, "to find out")
 		for _, n := range []*node{b, c.nodes["c"]} {
 			agent, _, _ := n.now()
-			if instance, value, _, ok := agent.UndecidedValue("ring"); !ok || instance != 1 ||
-				string(value) != "x" {
-				t.Errorf("%s before it knows: %d %q %v", n.id, instance, value, ok)
-			}
+			instance, value, _, ok := agent.UndecidedValue("ring")
+			assert.True(t, ok, "undecided value of %s", n.id)
+			assert.Equal(t, uint64(1), instance, "undecided value of %s", n.id)
+			assert.Equal(t, "x", string(value), "undecided value of %s", n.id)
 			n.adopt(1, "x")
 			if _, _, _, ok := agent.UndecidedValue("ring"); ok {
 				t.Errorf("%s knows, and it is pending", n.id)
@@ -228,10 +217,10 @@ func TestPending(t *testing.T) {
 		require.NoError(t, err, "the next")
 		require.Equal(t, "z", got, "the next")
 		agent, _, _ := b.now()
-		if instance, value, _, ok := agent.UndecidedValue("ring"); !ok || instance != 2 ||
-			string(value) != "z" {
-			t.Errorf("the next: %d %q %v", instance, value, ok)
-		}
+		instance, value, _, ok := agent.UndecidedValue("ring")
+		assert.True(t, ok, "no value is undecided")
+		assert.Equal(t, uint64(2), instance)
+		assert.Equal(t, "z", string(value))
 	})
 }
 
@@ -253,9 +242,8 @@ func TestAbstain(t *testing.T) {
 				got, err := c.nodes[id].propose(20*time.Second, instance, "x")
 				switch {
 				case instance == 3:
-					if err != nil || got != "x" {
-						t.Errorf("instance 3 by %s: %q, %v", id, got, err)
-					}
+					assert.NoError(t, err, "instance 3 by %s", id)
+					assert.Equal(t, "x", got, "instance 3 by %s", id)
 				case !errors.Is(err, ErrNoMajority) || !strings.Contains(err.Error(),
 					"a: does not participate: it may have lost promises up to instance 2"):
 					t.Errorf("instance %d by %s: %v", instance, id, err)
@@ -271,8 +259,8 @@ func TestAbstain(t *testing.T) {
 		a.disk.failing(errors.New("disk full"))
 		assert.ErrorContains(t, agent.Abstain("ring", 9), "disk full", "a full disk")
 		a.disk.failing(nil)
-		if got, err := a.propose(20*time.Second, 4, "y"); err != nil || got != "y" {
-			t.Errorf("instance 4: %q, %v", got, err)
-		}
+		got, err := a.propose(20*time.Second, 4, "y")
+		assert.NoError(t, err)
+		assert.Equal(t, "y", got)
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -23,9 +24,8 @@ func TestModelAgreesInEveryRun(t *testing.T) {
 	for _, attempts := range bounds {
 		m := newModel(noBug, attempts...)
 		require.NoError(t, m.run())
-		if m.acceptedValue == 0 || m.acceptedValue == len(m.states) {
-			t.Errorf("a value is chosen in %d of %d states", m.acceptedValue, len(m.states))
-		}
+		assert.NotZero(t, m.acceptedValue, "states in which a value is chosen")
+		assert.NotEqual(t, len(m.states), m.acceptedValue, "states in which a value is chosen")
 		t.Logf("attempts %v: %d states, a value is chosen in %d", attempts, len(m.states), m.acceptedValue)
 	}
 }

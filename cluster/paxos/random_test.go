@@ -137,9 +137,9 @@ func (m *mess) reply(t *rapid.T, at addressed) {
 }
 
 func (m *mess) look(t *rapid.T, p int) {
-	if got, ok := m.proposers[p].Chosen(); ok &&
-		(m.acceptedValue == nil || *m.acceptedValue != string(got)) {
-		t.Fatalf("n%d calls %q decided", p, got)
+	if got, ok := m.proposers[p].Chosen(); ok {
+		require.NotNil(t, m.acceptedValue, "n%d reports %q as chosen", p, got)
+		require.Equal(t, *m.acceptedValue, string(got), "n%d reports %q as chosen", p, got)
 	}
 }
 

@@ -65,9 +65,9 @@ func TestRepliesAreDurable(t *testing.T) {
 			}
 			before := a.disk.puts
 			got, err := a.given(t, step.payload)
-			if err != nil || got.reply.Granted != step.granted || a.disk.puts-before != step.puts {
-				t.Errorf("%s: %+v, %v, %d writes; want granted %v, %d writes", step.name, got, err, a.disk.puts-before, step.granted, step.puts)
-			}
+			require.NoError(t, err, step.name)
+			assert.Equal(t, step.granted, got.reply.Granted, "%s: granted", step.name)
+			assert.Equal(t, step.puts, a.disk.puts-before, "%s: writes", step.name)
 		}
 	})
 }
@@ -96,9 +96,8 @@ func TestLoadedRecordIsSyncedBeforeReplying(t *testing.T) {
 		a.crash(true)
 		a.start()
 		got, err = a.given(t, prepare(1, 6))
-		if err != nil || string(got.reply.Value) != "x" {
-			t.Errorf("after the power was lost: %+v, %v: want x accepted", got, err)
-		}
+		require.NoError(t, err)
+		assert.Equal(t, "x", string(got.reply.Value), "after a power loss")
 	})
 }
 
@@ -109,23 +108,19 @@ func TestFailedWriteIsNoPromise(t *testing.T) {
 		_, err := a.given(t, prepare(1, 1))
 		require.NoError(t, err)
 		a.disk.failing(errors.New("disk full"))
-		if got, err := a.given(t, accept(1, 5, "x")); err == nil ||
-			!strings.Contains(err.Error(), "handle Paxos request for ring 1: persist the acceptor state: disk full") {
-			t.Fatalf("got %+v, %v", got, err)
-		}
+		_, err = a.given(t, accept(1, 5, "x"))
+		require.ErrorContains(t, err, "handle Paxos request for ring 1: persist the acceptor state: disk full")
 		agent, _, _ := a.now()
 		if _, value, _, ok := agent.UndecidedValue("ring"); ok {
 			t.Errorf("%q is pending", value)
 		}
-		if got, err := a.given(t, prepare(1, 1)); err == nil ||
-			!strings.Contains(err.Error(), "disk full") {
-			t.Errorf("with a record that may be on disk or not: %+v", got)
-		}
+		_, err = a.given(t, prepare(1, 1))
+		assert.ErrorContains(t, err, "disk full", "the record may or may not be on disk")
 		a.disk.failing(nil)
-		if got, err := a.given(t, prepare(1, 2)); err != nil || !got.reply.Granted ||
-			!got.reply.Accepted.IsZero() {
-			t.Errorf("a round that the failed one would have kept out: %+v, %v", got, err)
-		}
+		got, err := a.given(t, prepare(1, 2))
+		require.NoError(t, err)
+		assert.True(t, got.reply.Granted, "the failed round must not block this one")
+		assert.True(t, got.reply.Accepted.IsZero(), "accepted %v, want nothing", got.reply.Accepted)
 	})
 }
 
@@ -150,13 +145,13 @@ func TestDamagedRecord(t *testing.T) {
 			}
 		}
 		require.NoError(t, agent.Abstain("ring", 3))
-		if got, err := a.given(t, prepare(3, 9)); err != nil || got.refused == "" {
-			t.Errorf("instance 3: %+v, %v", got, err)
-		}
+		got, err = a.given(t, prepare(3, 9))
+		require.NoError(t, err)
+		assert.NotEmpty(t, got.refused, "instance 3: %+v", got)
 		a.adopt(3, "three")
-		if got, err := a.given(t, prepare(4, 9)); err != nil || !got.reply.Granted {
-			t.Errorf("instance 4: %+v, %v", got, err)
-		}
+		got, err = a.given(t, prepare(4, 9))
+		require.NoError(t, err)
+		assert.True(t, got.reply.Granted, "instance 4: %+v", got)
 		a.crash(true)
 		agent.registers = map[string]*register{}
 		if err := agent.Abstain("ring", 9); !errors.Is(err, errGone) {
@@ -191,13 +186,13 @@ func TestStalledDisk(t *testing.T) {
 		if _, err := agent.Handle(second, "b", prepare(1, 6)); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("the second message: %v", err)
 		}
-		if _, value, _, ok := agent.UndecidedValue("ring"); !ok || string(value) != "x" {
-			t.Errorf("pending: %q, %v", value, ok)
-		}
+		_, value, _, ok := agent.UndecidedValue("ring")
+		assert.True(t, ok, "no value is undecided")
+		assert.Equal(t, "x", string(value))
 		agent.MarkChosenBelow("ring", 1)
-		if got, err := c.nodes["b"].propose(time.Minute, 1, "z"); err != nil || got != "z" {
-			t.Errorf("the others: %q, %v", got, err)
-		}
+		chosen, err := c.nodes["b"].propose(time.Minute, 1, "z")
+		assert.NoError(t, err)
+		assert.Equal(t, "z", chosen)
 		a.disk.mu.Lock()
 		a.disk.hang = nil
 		a.disk.mu.Unlock()
@@ -283,24 +278,25 @@ func TestArguments(t *testing.T) {
 			return agent.Propose(t.Context(), "r", 1, []string{"a"}, big, nil)
 		},
 	} {
-		if got, err := propose(); err == nil || errors.Is(err, ErrNoMajority) {
-			t.Errorf("%s: %q, %v", name, got, err)
-		}
+		_, err := propose()
+		assert.Error(t, err, name)
+		assert.NotErrorIs(t, err, ErrNoMajority, name)
 	}
 	for name, c := range map[string]Config{
 		"nothing":   {},
 		"a long id": {Self: strings.Repeat("n", 256), Peers: link{}, Store: session{}, Admit: agent.config.Admit},
 		"no store":  {Self: "a", Peers: link{}, Admit: agent.config.Admit},
 	} {
-		if _, err := New(c); err == nil || !strings.HasPrefix(err.Error(), "create Paxos agent: ") {
-			t.Errorf("%s: %v", name, err)
-		}
+		_, err := New(c)
+		require.Error(t, err, name)
+		assert.Regexp(t, "^create Paxos agent: ", err.Error(), name)
 	}
 	ended, stop := context.WithCancel(t.Context())
 	stop()
-	if got, err := agent.Propose(ended, "r", 1, []string{"a"}, nil, []byte("x")); !errors.Is(err, ErrNoMajority) || errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, context.Canceled) {
-		t.Errorf("cancelled before: %q, %v", got, err)
-	}
+	_, err := agent.Propose(ended, "r", 1, []string{"a"}, nil, []byte("x"))
+	assert.ErrorIs(t, err, ErrNoMajority)
+	assert.NotErrorIs(t, err, ErrOutcomeUnknown)
+	assert.ErrorIs(t, err, context.Canceled)
 	if _, err := agent.Handle(t.Context(), "b", []byte("what?")); !errors.Is(err, ErrEncoding) {
 		t.Errorf("no message: %v", err)
 	}

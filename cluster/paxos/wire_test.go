@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"math"
-	"reflect"
 	"strings"
 	"testing"
 
@@ -68,9 +67,8 @@ func TestEncodings(t *testing.T) {
 
 func wantSame(t *testing.T, got, want any, err error) {
 	t.Helper()
-	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("got %.200v, %v, want %.200v", got, err, want)
-	}
+	assert.NoError(t, err)
+	assert.Equal(t, want, got)
 }
 
 // What is cut short, too long, of another format or contradicts itself is refused.

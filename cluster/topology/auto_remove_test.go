@@ -171,8 +171,10 @@ func TestOutagesAreRecognized(t *testing.T) {
 				}
 			})
 			got := s.describeOutage(s.awaitedDeadNodes())
-			if !strings.Contains(got, test.want) || (got == "") != (test.want == "") {
-				t.Errorf("got %q, want %q", got, test.want)
+			if test.want == "" {
+				assert.Empty(t, got)
+			} else {
+				assert.Contains(t, got, test.want)
 			}
 		})
 	}
@@ -257,9 +259,10 @@ func TestRemovedMemberRejoinsAfterItsHandoff(t *testing.T) {
 		if got := strings.Join(p.Refused, "; "); got != want {
 			t.Errorf("cleaned up under ring %d: refused %q, want %q", retired, got, want)
 		}
-		if m, _ := next.Member(testID(4)); m.Weight != 4 || m.AutoJoined || len(next.TargetLayout().AutoRemovedMembers()) > 0 {
-			t.Errorf("rejoins as %+v", m)
-		}
+		m, _ := next.Member(testID(4))
+		assert.Equal(t, 4, m.Weight)
+		assert.False(t, m.AutoJoined)
+		assert.Empty(t, next.TargetLayout().AutoRemovedMembers())
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -121,13 +122,13 @@ func TestChangesComplete(t *testing.T) {
 			noFaults(t, inWorld(t, 1, test.members, 5, func(t *testing.T, w *world) {
 				w.settle()
 				require.NoError(t, w.change(1, test.change))
-				if got := w.newest(); got.Version() != 2 || got.Phase() != ring.Transferring {
-					t.Fatalf("ring %d is %v", got.Version(), got.Phase())
-				}
+				got := w.newest()
+				require.Equal(t, uint64(2), got.Version())
+				require.Equal(t, ring.Transferring, got.Phase())
 				w.ends(test.want)
-				if got := w.newest(); got.Version() != 4 || got.MinVersion() != 3 {
-					t.Errorf("ring %d with barrier %d, want 4 and 3", got.Version(), got.MinVersion())
-				}
+				got = w.newest()
+				assert.Equal(t, uint64(4), got.Version())
+				assert.Equal(t, uint64(3), got.MinVersion())
 				if err := w.change(2, test.change); err == nil { // again, it is no change
 					t.Error("the same change was made twice")
 				}
@@ -259,8 +260,8 @@ func TestTwoChangesAtOnce(t *testing.T) {
 						t.Fatalf("%v and %v, want one success", one, two)
 					}
 					for _, err := range []error{one, two} {
-						if err != nil && codeOf(err) != Conflict && codeOf(err) != Unavailable {
-							t.Errorf("%v (%s)", err, codeOf(err))
+						if err != nil {
+							assert.Contains(t, []any{Conflict, Unavailable}, codeOf(err), err)
 						}
 					}
 					if sides != nil && one != nil {
@@ -311,18 +312,17 @@ func TestJointRevertsWhileANodeIsDown(t *testing.T) {
 		require.NoError(t, w.change(1, api.RingChange{Add: []string{"n5"}}))
 		w.until(time.Minute, "ring 4 is transferring again", func() bool { return w.newest().Version() == 4 })
 		w.host(3).kill()
-		if got := w.newest(); got.Phase() != ring.Transferring || got.MinVersion() != 0 {
-			t.Fatalf("ring 4 is %v", got.Phase())
-		}
+		got := w.newest()
+		require.Equal(t, ring.Transferring, got.Phase())
+		require.Zero(t, got.MinVersion())
 		time.Sleep(time.Minute)
 		if got := w.newest(); got.Version() != 4 {
 			t.Errorf("ring %d is %v while a member is dead", got.Version(), got.Phase())
 		}
 		p := w.manager(1).Progress(t.Context())
-		if p == nil || p.Phase != "transferring" ||
-			!strings.Contains(strings.Join(p.WaitsFor, ";"), "n3: dead") {
-			t.Errorf("progress %+v", p)
-		}
+		require.NotNil(t, p)
+		assert.Equal(t, "transferring", p.Phase)
+		assert.Contains(t, strings.Join(p.WaitsFor, ";"), "n3: dead")
 		w.host(3).start(false)
 		w.ends("n1 n2 n3 n4 n5")
 	}))
@@ -346,9 +346,9 @@ func TestJointRevertsWhileANodeIsUnresponsive(t *testing.T) {
 		require.NoError(t, w.change(1, api.RingChange{Add: []string{"n5"}}))
 		w.until(time.Minute, "ring 4 is transferring again", func() bool { return w.newest().Version() == 4 })
 		time.Sleep(time.Minute)
-		if got := w.newest(); got.Version() != 4 || got.Phase() != ring.Transferring {
-			t.Errorf("ring %d is %v while a node is silent", got.Version(), got.Phase())
-		}
+		got := w.newest()
+		assert.Equal(t, uint64(4), got.Version(), "while a node is unreachable")
+		assert.Equal(t, ring.Transferring, got.Phase(), "while a node is unreachable")
 		w.with(func() { w.host(5).shut = map[ring.NodeID]bool{} })
 		w.ends("n1 n2 n3 n4 n5")
 	}))
@@ -399,10 +399,10 @@ func TestChangeDurationIsLogged(t *testing.T) {
 			w.mu.Unlock()
 			_, after, _ = strings.Cut(after, "took=")
 			said, _, _ := strings.Cut(after, " ")
-			if took, err := time.ParseDuration(said); err != nil || took < 100*time.Millisecond ||
-				took > most {
-				t.Errorf("it took %s, want 100 ms to %v: %v", said, most, err)
-			}
+			took, err := time.ParseDuration(said)
+			assert.NoError(t, err)
+			assert.GreaterOrEqual(t, took, 100*time.Millisecond)
+			assert.LessOrEqual(t, took, most)
 		}))
 	}
 }

@@ -64,8 +64,7 @@ func TestCancelAlreadyDoneByAnotherNode(t *testing.T) {
 				assert.NoError(t, err)
 				w.renewed(2)
 			})
-		if err != nil || w.newest().Phase() != ring.Stable {
-			t.Errorf("ring %d is %v: %v", w.newest().Version(), w.newest().Phase(), err)
-		}
+		assert.NoError(t, err)
+		assert.Equal(t, ring.Stable, w.newest().Phase())
 	}))
 }

@@ -61,9 +61,11 @@ func TestPlanCountsRecoveringOwners(t *testing.T) {
 			}
 			p, _, err := s.planChange(test.change)
 			require.NoError(t, err)
-			if got := strings.Join(p.Refused, "; "); test.want == "" && got != "" ||
-				!strings.Contains(got, test.want) {
-				t.Errorf("refused with %q, want %q", got, test.want)
+			got := strings.Join(p.Refused, "; ")
+			if test.want == "" {
+				assert.Empty(t, got)
+			} else {
+				assert.Contains(t, got, test.want)
 			}
 		})
 	}
@@ -91,9 +93,8 @@ func TestOnlyMovingPartitionsAreAtRisk(t *testing.T) {
 			stays++
 		}
 	}
-	if moves == 0 || stays == 0 {
-		t.Errorf("%d partitions move, %d stay: nothing was compared", moves, stays)
-	}
+	assert.NotZero(t, moves, "partitions that move")
+	assert.NotZero(t, stays, "partitions that stay")
 }
 
 // A bucket with n=1 may have its only key on the dead node, so that no other node reports data with

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -86,9 +87,8 @@ func TestAbandonedFailoverIsReported(t *testing.T) {
 			afterLosingEU(t, c.regions, func(t *testing.T, w *world) {
 				w.abandonFailover(2, c.promote, 2, 3)
 				risk := w.failoverRisk(3, "us")
-				if !strings.Contains(risk, "n2 has voted for an interrupted failover") || !strings.Contains(risk, c.effect) {
-					t.Errorf("the plan does not warn that it %s: %s", c.effect, risk)
-				}
+				assert.Contains(t, risk, "n2 has voted for an interrupted failover")
+				assert.Contains(t, risk, c.effect)
 
 				// n4 responds to the plan but not to Paxos, so the majority includes n2.
 				w.with(func() {
@@ -229,8 +229,8 @@ func TestFailoverDropsSettingsAgreedWhileItStarts(t *testing.T) {
 		next, _ := w.manager(2).undecidedFailover(from)
 		w.voteForFailover(3, next)
 		w.until(time.Minute, "the failover begins", func() bool { return w.newest().Epoch() != 0 })
-		if newer.DecideSuccession(next, testID(4)) != ring.Adopt || !next.WithSettingsOf(from).Equal(next) {
-			t.Error("n4 keeps its newer settings: update the limitations in docs/design/regions.md")
-		}
+		const outdated = "n4 keeps its newer settings: update the limitations in docs/design/regions.md"
+		assert.Equal(t, ring.Adopt, newer.DecideSuccession(next, testID(4)), outdated)
+		assert.True(t, next.WithSettingsOf(from).Equal(next), outdated)
 	})
 }

@@ -106,9 +106,8 @@ func TestRevertedChangeIsNotRepeated(t *testing.T) {
 			_, reverted = current.Settings()
 			return nil, nil
 		})
-		if err != nil || string(reverted) != "a" {
-			t.Errorf("n2 has reverted %q, with the error %v", reverted, err)
-		}
+		assert.NoError(t, err)
+		assert.Equal(t, "a", string(reverted))
 		w.until(time.Second, "n3 has the reverted settings", func() bool { return w.layout(3).Equal(w.newest()) })
 		w.split()
 

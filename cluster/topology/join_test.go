@@ -77,15 +77,13 @@ func TestNewNodeReplacesDeadMemberWithSameName(t *testing.T) {
 		tells("a live member has the name n2")
 		w.host(2).kill()
 		time.Sleep(30 * time.Second)
-		if why := w.manager(4).NotJoinedReason(); !strings.Contains(why, "has been dead for 1m0s") ||
-			w.newest().Version() != 1 {
-			t.Errorf("ring %d, reason: %s", w.newest().Version(), why)
-		}
+		assert.Contains(t, w.manager(4).NotJoinedReason(), "has been dead for 1m0s")
+		assert.Equal(t, uint64(1), w.newest().Version())
 		w.until(5*time.Minute, "n2 is replaced", func() bool { return w.newest().Version() == 4 })
-		if l := w.newest(); l.IsMember(testID(2)) || !l.IsMember(testID(4)) ||
-			!slices.Equal(w.version(2).LostMembers(), []ring.NodeID{testID(2)}) {
-			t.Errorf("members %v, lost %v", l.Members(), w.version(2).LostMembers())
-		}
+		l := w.newest()
+		assert.False(t, l.IsMember(testID(2)), "n2 is still among %v", l.Members())
+		assert.True(t, l.IsMember(testID(4)), "n4 is not among %v", l.Members())
+		assert.Equal(t, []ring.NodeID{testID(2)}, w.version(2).LostMembers())
 	}))
 }
 
@@ -126,10 +124,8 @@ func TestTwoDeadMembersAreReplacedTogether(t *testing.T) {
 		w.host(3).kill()
 		w.joins(6)
 		time.Sleep(3 * time.Minute)
-		if why := w.manager(6).NotJoinedReason(); w.newest().Version() != began ||
-			!strings.Contains(why, "n3 is dead") {
-			t.Errorf("ring %d, reason: %s", w.newest().Version(), why)
-		}
+		assert.Contains(t, w.manager(6).NotJoinedReason(), "n3 is dead")
+		assert.Equal(t, began, w.newest().Version())
 		w.joins(7)
 		w.until(5*time.Minute, "both are replaced", func() bool {
 			return w.newest().IsMember(testID(6)) && w.newest().IsMember(testID(7))
@@ -150,10 +146,9 @@ func TestRespondingMemberIsNotLost(t *testing.T) {
 			t.Fatalf("ring %d: the living namesake is replaced", got)
 		}
 		by := api.RingChange{Remove: []string{string(testID(2))}}
-		if p, err := w.manager(1).PlanChange(t.Context(), by); err != nil ||
-			!strings.Contains(strings.Join(p.Refused, ";"), "n2 was considered dead, but responds") {
-			t.Errorf("plan %+v, %v", p, err)
-		}
+		p, err := w.manager(1).PlanChange(t.Context(), by)
+		require.NoError(t, err)
+		assert.Contains(t, strings.Join(p.Refused, ";"), "n2 was considered dead, but responds")
 		if err := w.change(1, by); codeOf(err) != Conflict {
 			t.Errorf("a living member is given up: %v", err)
 		}
@@ -171,10 +166,10 @@ func TestNewNodesWaitForDeadMembers(t *testing.T) {
 		w.settle()
 		w.joins(4)
 		time.Sleep(time.Minute)
-		if why := w.manager(4).NotJoinedReason(); !strings.Contains(why, "n3 is dead") ||
-			!strings.Contains(why, "rondo ring replace n3 n4") || w.newest().Version() != 1 {
-			t.Fatalf("ring %d, reason: %s", w.newest().Version(), why)
-		}
+		why := w.manager(4).NotJoinedReason()
+		require.Contains(t, why, "n3 is dead")
+		require.Contains(t, why, "rondo ring replace n3 n4")
+		require.Equal(t, uint64(1), w.newest().Version())
 		err := w.change(1, api.RingChange{
 			Replace: []api.Replacement{{Old: "n3", New: "n4"}},
 		})
@@ -319,9 +314,9 @@ func TestJoinDoesNotFightWithCancel(t *testing.T) {
 		_, err := w.manager(3).CancelChange(t.Context())
 		require.NoError(t, err)
 		time.Sleep(5 * time.Minute)
-		if l := w.newest(); l.Version() != 3 || l.Phase() != ring.Stable {
-			t.Fatalf("ring %d is %v", l.Version(), l.Phase())
-		}
+		l := w.newest()
+		require.Equal(t, uint64(3), l.Version())
+		require.Equal(t, ring.Stable, l.Phase())
 		w.with(func() { w.host(4).noFill = false })
 		require.NoError(t, w.change(2, api.RingChange{Add: []string{"n4"}}))
 		w.ends("n1 n2 n3 n4")
@@ -416,9 +411,12 @@ func TestSafeToStop(t *testing.T) {
 			t.Helper()
 			s, err := w.manager(1).SafeToStop(t.Context(), node)
 			require.NoError(t, err)
-			if got := strings.Join(s.Reasons, "; "); s.Safe != (want == "") ||
-				!strings.Contains(got, want) || s.Safe != (got == "") {
-				t.Errorf("%s: safe %v, %s; want %q", node, s.Safe, got, want)
+			got := strings.Join(s.Reasons, "; ")
+			assert.Equal(t, want == "", s.Safe, "whether it is safe to stop %s: %s", node, got)
+			if want == "" {
+				assert.Empty(t, got, node)
+			} else {
+				assert.Contains(t, got, want, node)
 			}
 		}
 		ask("n2", "")
@@ -493,10 +491,12 @@ func TestProgress(t *testing.T) {
 			require.Equal(t, "n4", strings.Join(p.Adds, " "), "n%d", i)
 			require.LessOrEqual(t, len(p.Removes)+len(p.Lost), 0, "n%d", i)
 			require.Len(t, p.Nodes, 4, "n%d", i)
-			if p.BytesDone != 0 || p.BytesTotal != 12_000 || p.Rate != 100 || p.RemainingS == nil ||
-				*p.RemainingS != 120 || p.SinceS < 1 {
-				t.Errorf("n%d: %d of %d bytes at %v, left %v, since %v", i, p.BytesDone, p.BytesTotal, p.Rate, p.RemainingS, p.SinceS)
-			}
+			assert.Zero(t, p.BytesDone, "n%d", i)
+			assert.Equal(t, int64(12_000), p.BytesTotal, "n%d", i)
+			assert.Equal(t, float64(100), p.Rate, "n%d", i)
+			require.NotNil(t, p.RemainingS, "n%d", i)
+			assert.Equal(t, float64(120), *p.RemainingS, "n%d", i)
+			assert.GreaterOrEqual(t, p.SinceS, float64(1), "n%d", i)
 			if got := strings.Join(p.WaitsFor, "; "); !strings.Contains(got, "n4: receiving new partitions") {
 				t.Errorf("n%d waits: %s", i, got)
 			}
@@ -522,10 +522,10 @@ func TestProgress(t *testing.T) {
 		m := w.manager(1)
 		// of a node that has not begun yet, and reports on the previous change
 		before := progressReport{Ring: 1, SinceS: 999, TransferStatus: TransferStatus{Ring: 1, Groups: 3, Bytes: 99, Rate: 5}}
-		if p := m.combineReports(m.snapshotView(), map[ring.NodeID]progressReport{w.host(2).node.ID: before}); p.BytesDone != 0 ||
-			p.Rate != 0 || p.SinceS != 0 {
-			t.Errorf("%d bytes at %v in %v s of the change before are counted", p.BytesDone, p.Rate, p.SinceS)
-		}
+		p = m.combineReports(m.snapshotView(), map[ring.NodeID]progressReport{w.host(2).node.ID: before})
+		assert.Zero(t, p.BytesDone, "the previous change must not count")
+		assert.Zero(t, p.Rate, "the previous change must not count")
+		assert.Zero(t, p.SinceS, "the previous change must not count")
 		w.host(4).kill()
 		w.settle()
 		p = w.manager(2).Progress(t.Context())
@@ -554,9 +554,7 @@ func TestTimeLeft(t *testing.T) {
 	} {
 		p := api.RingProgress{BytesDone: 100, Rate: 10, Nodes: []api.NodeProgress{transferring, c.other}}
 		estimateTotals(&p, map[ring.NodeID]int64{"a": 200})
-		if (p.RemainingS == nil) != (c.left == nil) || p.RemainingS != nil && *p.RemainingS != *c.left {
-			t.Errorf("%s, %s: left %v", c.other.State, c.other.Health, p.RemainingS)
-		}
+		assert.Equal(t, c.left, p.RemainingS, "%s, %s", c.other.State, c.other.Health)
 	}
 }
 

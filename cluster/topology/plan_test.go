@@ -98,15 +98,16 @@ func TestPlanOfAJoin(t *testing.T) {
 	s := testSituation(t, 64, 3, 4, nil)
 	p, next, err := s.planChange(api.RingChange{Add: []string{"n4"}})
 	require.NoError(t, err)
-	if p.Ring != 1 || p.Partitions != 64 || len(p.Refused) > 0 || len(p.Unknown) > 0 {
-		t.Errorf("ring %d, %d partitions, refused %q, unknown %q", p.Ring, p.Partitions, p.Refused, p.Unknown)
-	}
-	if p.Moves != 48 || p.MinimumMoves != 48 || p.Bytes != 48_000 || p.Objects != 480 {
-		t.Errorf("%d moves of at least %d, %d bytes, %d objects; want 48, 48, 48000, 480", p.Moves, p.MinimumMoves, p.Bytes, p.Objects)
-	}
-	if p.Balance.Before != 1 || p.Balance.After != 1 {
-		t.Errorf("balance %+v, want 1 and 1", p.Balance)
-	}
+	assert.Equal(t, uint64(1), p.Ring)
+	assert.Equal(t, 64, p.Partitions)
+	assert.Empty(t, p.Refused)
+	assert.Empty(t, p.Unknown)
+	assert.Equal(t, 48, p.Moves)
+	assert.Equal(t, 48, p.MinimumMoves)
+	assert.Equal(t, int64(48_000), p.Bytes)
+	assert.Equal(t, int64(480), p.Objects)
+	assert.Equal(t, float64(1), p.Balance.Before)
+	assert.Equal(t, float64(1), p.Balance.After)
 	sends, receives := int64(0), int64(0)
 	for _, n := range p.Nodes {
 		sends += n.SendsBytes
@@ -127,9 +128,9 @@ func TestPlanOfAJoin(t *testing.T) {
 			t.Errorf("got %+v, want %+v", n, want)
 		}
 	}
-	if sends != p.Bytes || receives != p.Bytes || len(p.Nodes) != 4 {
-		t.Errorf("%d nodes send %d and receive %d of %d bytes", len(p.Nodes), sends, receives, p.Bytes)
-	}
+	assert.Equal(t, p.Bytes, sends)
+	assert.Equal(t, p.Bytes, receives)
+	assert.Len(t, p.Nodes, 4)
 	if want := []api.PlanZone{
 		{NodesBefore: 3, NodesAfter: 4, PartitionsBefore: 192, PartitionsAfter: 192},
 	}; !slices.Equal(p.Zones, want) {
@@ -137,9 +138,9 @@ func TestPlanOfAJoin(t *testing.T) {
 	}
 	assert.Contains(t, p.Redundancy, "keeps all its replicas throughout", "redundancy")
 	assert.Contains(t, p.Risk, "none known", "redundancy")
-	if next.Version() != 2 || next.Phase() != ring.Transferring || len(next.LostMembers()) > 0 {
-		t.Errorf("ring %d, %v, lost %v", next.Version(), next.Phase(), next.LostMembers())
-	}
+	assert.Equal(t, uint64(2), next.Version())
+	assert.Equal(t, ring.Transferring, next.Phase())
+	assert.Empty(t, next.LostMembers())
 }
 
 func TestPlanOfReplacingADeadNode(t *testing.T) {
@@ -159,9 +160,9 @@ func TestPlanOfReplacingADeadNode(t *testing.T) {
 	if got := next.LostMembers(); !slices.Equal(got, []ring.NodeID{testID(5)}) {
 		t.Errorf("lost %v", got)
 	}
-	if m, _ := next.Member(testID(6)); m.Weight != 2 || m.Zone != "c" {
-		t.Errorf("the new member is %+v, want the weight of the old one, and its zone, as it has none of its own", m)
-	}
+	m, _ := next.Member(testID(6))
+	assert.Equal(t, 2, m.Weight, "the new member inherits the weight")
+	assert.Equal(t, "c", m.Zone, "a new member without a zone inherits the zone")
 	owned := p.Nodes[4].PartitionsBefore
 	for _, n := range p.Nodes {
 		switch ring.NodeID(n.ID) {
@@ -346,9 +347,8 @@ func TestPlanDrainsLiveMembers(t *testing.T) {
 	if got := next.LostMembers(); !slices.Equal(got, []ring.NodeID{testID(4)}) {
 		t.Errorf("lost %v, want n4 alone", got)
 	}
-	if p.Nodes[3].State != "lost" || p.Nodes[4].State != "leaves" {
-		t.Errorf("states %s and %s", p.Nodes[3].State, p.Nodes[4].State)
-	}
+	assert.Equal(t, "lost", p.Nodes[3].State)
+	assert.Equal(t, "leaves", p.Nodes[4].State)
 }
 
 // Whatever is changed: what is moved is near the least that the shares allow, sums fit, and zones
@@ -382,17 +382,17 @@ func TestPlanMovesLittle(t *testing.T) {
 		if p.Moves < p.MinimumMoves {
 			t.Fatalf("%d moves, at least %d", p.Moves, p.MinimumMoves)
 		}
-		if p.Bytes != int64(p.Moves)*1000 || p.Objects != int64(p.Moves)*10 {
-			t.Fatalf("%d bytes, %d objects for %d moves", p.Bytes, p.Objects, p.Moves)
-		}
+		require.Equal(t, int64(p.Moves)*1000, p.Bytes)
+		require.Equal(t, int64(p.Moves)*10, p.Objects)
 		var sends, receives, before, after int64
 		for _, n := range p.Nodes {
 			sends, receives, before, after = sends+n.SendsBytes, receives+n.ReceivesBytes, before+
 				n.BytesBefore, after+n.BytesAfter
 		}
-		if sends != p.Bytes || receives != p.Bytes || before != 128*3*1000 || after != before {
-			t.Fatalf("sends %d, receives %d of %d; %d before, %d after", sends, receives, p.Bytes, before, after)
-		}
+		require.Equal(t, p.Bytes, sends)
+		require.Equal(t, p.Bytes, receives)
+		require.Equal(t, int64(128*3*1000), before)
+		require.Equal(t, before, after)
 		nodes := 0
 		for _, z := range p.Zones {
 			nodes += z.NodesAfter
@@ -417,9 +417,15 @@ func TestPlanForASmallDisk(t *testing.T) {
 			p, _, err := s.planChange(api.RingChange{Add: []string{"n4"}})
 			require.NoError(t, err)
 			short := room == 1000
-			if got := strings.HasPrefix(p.Risk, "n4 has 0 MiB free"); got != short ||
-				(len(p.Refused) > 0) != (short && autoJoined) {
-				t.Errorf("room for %d bytes, autoJoined %v: risk %q, refused %q", room, autoJoined, p.Risk, p.Refused)
+			if short {
+				assert.Regexp(t, "^n4 has 0 MiB free", p.Risk, "room for %d bytes, autoJoined %v", room, autoJoined)
+			} else {
+				assert.NotRegexp(t, "^n4 has 0 MiB free", p.Risk, "room for %d bytes, autoJoined %v", room, autoJoined)
+			}
+			if short && autoJoined {
+				assert.NotEmpty(t, p.Refused, "room for %d bytes, autoJoined %v", room, autoJoined)
+			} else {
+				assert.Empty(t, p.Refused, "room for %d bytes, autoJoined %v", room, autoJoined)
 			}
 		}
 	}

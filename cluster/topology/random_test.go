@@ -2,12 +2,13 @@ package topology
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -109,10 +110,10 @@ func anything(t *testing.T, w *world) {
 			break
 		}
 		var e *Error
-		if !errors.As(err, &e) || e.Code != Conflict || tries == 10 {
-			// a version for which a member stood aside may come in between
-			t.Fatalf("the last change: %v", err)
-		}
+		require.ErrorAs(t, err, &e, "the last change: %v", err)
+		// A version for which a member abstained may come in between.
+		require.Equal(t, Conflict, e.Code, "the last change: %v", err)
+		require.Less(t, tries, 10, "the last change: %v", err)
 		time.Sleep(time.Second)
 	}
 	w.until(5*time.Minute, "the last change comes to its end", func() bool {

@@ -221,7 +221,6 @@ func TestNodesOfANewRegionShareASentence(t *testing.T) {
 		s.nodes[i].WantsToJoin = true
 	}
 	got := new(Manager).joinObstacles(s.view)
-	if len(got) != 1 || !strings.HasPrefix(got[0], "n7, n8 and n9 are not added: region ap is not part") {
-		t.Errorf("got %q", got)
-	}
+	require.Len(t, got, 1)
+	assert.Regexp(t, "^n7, n8 and n9 are not added: region ap is not part", got[0])
 }

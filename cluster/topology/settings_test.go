@@ -65,9 +65,9 @@ func TestSettingsWhileTheRingChanges(t *testing.T) {
 		for _, by := range settings {
 			got[by]++
 		}
-		if !slices.Equal(got, made) || int(version) != len(settings) || w.newest().Version() != 7 {
-			t.Errorf("made %d, and there are %d in version %d; ring %d", made, got, version, w.newest().Version())
-		}
+		assert.Equal(t, made, got)
+		assert.Len(t, settings, int(version))
+		assert.Equal(t, uint64(7), w.newest().Version())
 	}))
 }
 
@@ -80,9 +80,9 @@ func TestSettingsAreRefused(t *testing.T) {
 		w.split([]int{1}, []int{2, 3, 4})
 		w.settle()
 		began := time.Now()
-		if err := w.add(1, 1); codeOf(err) != Unavailable || time.Since(began) > time.Second {
-			t.Errorf("after %v: %v", time.Since(began), err)
-		}
+		err := w.add(1, 1)
+		assert.Equal(t, Unavailable, codeOf(err), "error: %v", err)
+		assert.LessOrEqual(t, time.Since(began), time.Second)
 		assert.NoError(t, w.add(2, 2))
 		w.split()
 		w.until(10*time.Second, "n1 knows", func() bool {

@@ -150,9 +150,8 @@ func TestVoteIsRecoveredWhileTransferring(t *testing.T) {
 		w.settle()
 		w.forgets(3)
 		time.Sleep(time.Minute)
-		if l := w.newest(); l.Phase() != ring.Transferring || w.manager(1).Progress(t.Context()) == nil {
-			t.Fatalf("ring %d is %v", l.Version(), l.Phase())
-		}
+		require.Equal(t, ring.Transferring, w.newest().Phase())
+		require.NotNil(t, w.manager(1).Progress(t.Context()))
 		w.host(2).kill()
 		w.settle()
 		_, err := w.manager(1).CancelChange(t.Context())

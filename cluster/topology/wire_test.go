@@ -24,9 +24,9 @@ func TestWeightsOverTheWire(t *testing.T) {
 	huge, err := readSizes(appendSizes(nil, []GroupSize{
 		{ring.ReplicaGroup{Partition: 1, N: 1}, math.MaxInt64, math.MaxInt64},
 	}), 16)
-	if err != nil || huge[0].Bytes != maxGroupSize || huge[0].Objects != maxGroupSize {
-		t.Errorf("%v, %v: want it cut to what can be summed up", huge, err)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, maxGroupSize, huge[0].Bytes, "sizes are capped so that their sum cannot overflow")
+	assert.Equal(t, maxGroupSize, huge[0].Objects)
 	for name, b := range map[string][]byte{
 		"cut off":        appendSizes(nil, want)[:3],
 		"partition":      appendSizes(nil, []GroupSize{{ring.ReplicaGroup{Partition: 16, N: 3}, 1, 1}}),
@@ -57,9 +57,8 @@ func TestRecoveringGroupsOverTheWire(t *testing.T) {
 		}
 		version := rapid.Uint64Min(l.Version()).Draw(t, "version")
 		got, err := readRecovering(appendRecovering(nil, version, want), l)
-		if err != nil || !slices.Equal(got, want) {
-			t.Fatalf("got %v, %v, want %v", got, err, want)
-		}
+		require.NoError(t, err)
+		require.True(t, slices.Equal(want, got), "got %v, want %v", got, want)
 	})
 	everything := newRecoveringGroups(nil, 16)
 	for p := range everything {
@@ -90,9 +89,10 @@ func FuzzGroupsOverTheWire(f *testing.F) {
 		}
 		ws, err := readSizes(b, 16)
 		for _, w := range ws {
-			if err == nil &&
-				(w.ReplicaGroup.Partition >= 16 || w.Objects > maxGroupSize || w.Bytes > maxGroupSize) {
-				t.Errorf("%+v", w)
+			if err == nil {
+				assert.Less(t, w.ReplicaGroup.Partition, 16)
+				assert.LessOrEqual(t, w.Objects, maxGroupSize)
+				assert.LessOrEqual(t, w.Bytes, maxGroupSize)
 			}
 		}
 	})

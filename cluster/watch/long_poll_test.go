@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/wire"
 )
@@ -153,9 +154,8 @@ func TestSourceHoldsOnePollPerNode(t *testing.T) {
 
 		time.Sleep(maxHold)
 		synctest.Wait()
-		if len(responses) != cap(responses) || len(source.held) > 0 {
-			t.Fatal("a poll is held for longer than maxHold")
-		}
+		require.Len(t, responses, cap(responses), "a poll is held for longer than maxHold")
+		require.Empty(t, source.held, "a poll is held for longer than maxHold")
 		for range cap(responses) {
 			assert.NoError(t, <-responses)
 		}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/race"
@@ -81,8 +82,10 @@ func TestScopesNeedTheirRegions(t *testing.T) {
 					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 					_, err := h.WatchKey(ctx, "new", "k", scope)
 					cancel()
-					if works && err != nil || !works && !errors.Is(err, ErrIsolated) {
-						t.Errorf("scope %d: a new watcher gets %v, should work: %t", scope, err, works)
+					if works {
+						assert.NoError(t, err, "a new watcher with scope %d", scope)
+					} else {
+						assert.ErrorIs(t, err, ErrIsolated, "a new watcher with scope %d", scope)
 					}
 				}
 			})

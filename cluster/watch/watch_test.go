@@ -124,9 +124,8 @@ func expectChanges(t *testing.T, what string, w *Watcher, reset bool, keys ...st
 	time.Sleep(3 * time.Second)
 	news := w.TakeChanges()
 	slices.Sort(news.Keys)
-	if news.Reset != reset || !slices.Equal(news.Keys, keys) {
-		t.Errorf("%s: got reset %t and %q, want %t and %q", what, news.Reset, news.Keys, reset, keys)
-	}
+	assert.Equal(t, reset, news.Reset, "%s: reset", what)
+	assert.True(t, slices.Equal(keys, news.Keys), "%s: got the keys %q, want %q", what, news.Keys, keys)
 	return news.ResumeToken
 }
 
@@ -306,9 +305,8 @@ func TestChangeLogDropsOldest(t *testing.T) {
 	for i := range 25 {
 		r.add(fmt.Sprintf("k%02d", i), room)
 	}
-	if got := r.size; got > room || got != len(r.keys)*entrySize("k00") {
-		t.Errorf("%d names take %d bytes, want at most %d", len(r.keys), got, room)
-	}
+	assert.LessOrEqual(t, r.size, room)
+	assert.Equal(t, len(r.keys)*entrySize("k00"), r.size)
 	if _, _, known := r.read(r.id, r.first-1, room); known {
 		t.Error("what is forgotten is known")
 	}

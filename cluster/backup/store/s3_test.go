@@ -14,7 +14,6 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -182,9 +181,8 @@ func TestResume(t *testing.T) {
 			must(t, s.Put(t.Context(), fmt.Sprint("data/", i), want))
 		}
 		got, err := s.Get(t.Context(), "data/0")
-		if err != nil || !bytes.Equal(got, want) {
-			t.Errorf("got %q, %v", got, err)
-		}
+		assert.NoError(t, err)
+		assert.Equal(t, string(want), string(got))
 		files, err := s.List(t.Context(), "data")
 		require.NoError(t, err)
 		assert.Len(t, files, 9)
@@ -200,9 +198,8 @@ func TestGivingUp(t *testing.T) {
 			return nil, stall(r)()
 		})
 		_, err := silent.Get(t.Context(), "data/a")
-		if err == nil || !strings.Contains(err.Error(), "stalled") || time.Since(began) > 7*time.Minute {
-			t.Errorf("after %v: %v", time.Since(began), err)
-		}
+		assert.ErrorContains(t, err, "stalled")
+		assert.LessOrEqual(t, time.Since(began), 7*time.Minute)
 
 		requests := 0
 		refusing := open(t, "http://s3.test", func(*http.Request) (*http.Response, error) {
