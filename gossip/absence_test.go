@@ -4,15 +4,17 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/memnet"
 )
 
 func (h *host) expectAbsences(wantEnded uint64, wantOngoing bool) {
 	h.c.t.Helper()
 	ended, ongoing := h.Absences()
-	if ended != wantEnded || ongoing != wantOngoing {
-		h.c.t.Errorf("%s: %d absences have ended and ongoing is %v, want %d and %v", h.conf.Name, ended, ongoing, wantEnded, wantOngoing)
-	}
+	assert.Equal(h.c.t, wantEnded, ended, "%s: ended absences", h.conf.Name)
+	assert.Equal(h.c.t, wantOngoing, ongoing, "%s: absent now", h.conf.Name)
 }
 
 // If a firewall blocks UDP, probes over TCP keep a node alive, and it receives all writes.
@@ -25,9 +27,7 @@ func TestProbesOverTCPAreContact(t *testing.T) {
 			c.net.SetLink(other.ip, blocked.ip, memnet.Rule{Drop: 1})
 		}
 		time.Sleep(10 * minAbsence)
-		if fault := allSee(hosts...); fault != "" {
-			t.Fatal(fault)
-		}
+		require.Empty(t, allSee(hosts...))
 		blocked.expectAbsences(0, false)
 
 		for _, other := range hosts[1:] {

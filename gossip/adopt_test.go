@@ -72,31 +72,23 @@ func TestALayoutIsPreparedFor(t *testing.T) {
 					h.start()
 				}
 				c.within(10*time.Second, "forming", func() string { return oneRing(hosts...) })
-				if got := p.called(); !slices.Equal(got, []string{"0→1"}) {
-					t.Errorf("prepared for %v", got)
-				}
+				assert.Equal(t, []string{"0→1"}, p.called())
 				p.set(errors.New("not now"), 0)
 				l := nextLayout(t, hosts[0].Layout(), 2)
 				assert.ErrorContains(t, test.hear(hosts, l), "not now")
 				time.Sleep(10 * time.Second)
-				if b, err := hosts[1].disk.GetMeta(metaLayout); err != nil ||
-					string(b) == string(l.Encode()) {
-					t.Errorf("the layout is on disk; %v", err)
-				}
+				b, err := hosts[1].disk.GetMeta(metaLayout)
+				assert.NoError(t, err)
+				assert.NotEqual(t, l.Encode(), b, "the layout must not be on disk")
 				for _, h := range hosts {
-					if n, _ := h.Node(testID(2)); h.Layout().Version() != 1 ||
-						n.LayoutVersion != 1 {
-						t.Errorf("%s has layout %d, and n2 announces %d", h.conf.Name, h.Layout().Version(), n.LayoutVersion)
-					}
+					n, _ := h.Node(testID(2))
+					assert.Equal(t, uint64(1), h.Layout().Version(), h.conf.Name)
+					assert.Equal(t, uint64(1), n.LayoutVersion, "what n2 announces to %s", h.conf.Name)
 				}
-				if n := len(p.called()); n < 9 || n > 13 {
-					t.Errorf("prepared %d times in ten seconds", n)
-				}
+				assert.InDelta(t, 11, len(p.called()), 2, "calls of Prepare in 10 s")
 				p.set(nil, 0)
 				c.within(3*time.Second, "adopting", func() string { return knows(l, hosts...) })
-				if got := p.called(); !slices.Equal(got, []string{"1→2"}) {
-					t.Errorf("prepared for %v", got)
-				}
+				assert.Equal(t, []string{"1→2"}, p.called())
 			})
 		})
 	}
@@ -116,17 +108,13 @@ func TestFailingPreparationIsRateLimited(t *testing.T) {
 		second := nextLayout(t, hosts[0].Layout(), 2)
 		hosts[0].adopts(second)
 		time.Sleep(30 * time.Second)
-		if n := len(p.called()); n < 25 || n > 45 {
-			t.Errorf("prepared %d times in 30 s", n)
-		}
+		assert.InDelta(t, 35, len(p.called()), 10, "calls of Prepare in 30 s")
 		third := nextLayout(t, second, 3)
 		hosts[0].adopts(third)
 		time.Sleep(5 * time.Second)
 		p.set(nil, 0)
 		c.within(3*time.Second, "adopting", func() string { return knows(third, hosts...) })
-		if got := p.called(); got[len(got)-1] != "1→3" || len(got) > 1 {
-			t.Errorf("prepared for %v", got)
-		}
+		assert.Equal(t, []string{"1→3"}, p.called())
 	})
 }
 
@@ -152,21 +140,21 @@ func TestACrashBetweenPreparationAndLayout(t *testing.T) {
 				transferring := begun(t, hosts[0].Layout(), nil, all...)
 				late.disk.failAfter(writes)
 				ok, err := late.AdoptLayout(transferring, "test")
-				if want := writes == 1; ok != want || (err == nil) != want {
-					t.Errorf("adopted: %t, %v", ok, err)
+				assert.Equal(t, writes == 1, ok, "adopted")
+				if writes == 1 {
+					assert.NoError(t, err)
+				} else {
+					assert.Error(t, err)
 				}
-				if got := p.called(); !slices.Equal(got, []string{"1→2"}) {
-					t.Errorf("prepared for %v", got)
-				}
+				assert.Equal(t, []string{"1→2"}, p.called())
 				late.kill()
 				late.disk.failAfter(-1)
 				late.start()
 				if want := uint64(1 + writes); late.Layout().Version() != want {
 					t.Errorf("after the restart layout %d is in force, want %d", late.Layout().Version(), want)
 				}
-				if n, _ := late.Node(late.conf.Self); n.WantsToJoin != (writes == 0) {
-					t.Errorf("after the restart it asks to join: %t", n.WantsToJoin)
-				}
+				n, _ := late.Node(late.conf.Self)
+				assert.Equal(t, writes == 0, n.WantsToJoin, "asks to join after the restart")
 				hosts[0].adopts(transferring)
 				c.net.HealAll()
 				c.within(30*time.Second, "the change", func() string { return knows(transferring, all...) })
@@ -228,9 +216,7 @@ func TestTheFirstLayoutIsPreparedFor(t *testing.T) {
 		p.set(nil, 0)
 		h.start()
 		c.within(5*time.Second, "forming", func() string { return oneRing(h) })
-		if got := p.called(); !slices.Equal(got, []string{"0→1"}) {
-			t.Errorf("prepared for %v", got)
-		}
+		assert.Equal(t, []string{"0→1"}, p.called())
 	})
 }
 
@@ -244,9 +230,8 @@ func TestTwoLayoutsOfAChangeRaiseTheAlarm(t *testing.T) {
 			hosts[0].adopts(a)
 			hosts[1].adopts(b)
 			before := hosts[0].Stats.LayoutAlarms.Load()
-			if _, err := hosts[0].AdoptLayout(b, "test"); !errors.Is(err, errSplitBrain) {
-				t.Errorf("got %v", err)
-			}
+			_, err := hosts[0].AdoptLayout(b, "test")
+			assert.ErrorIs(t, err, errSplitBrain)
 			if got := hosts[0].Stats.LayoutAlarms.Load(); got != before+1 {
 				t.Errorf("%d alarms, want %d", got, before+1)
 			}
@@ -258,9 +243,8 @@ func TestTwoLayoutsOfAChangeRaiseTheAlarm(t *testing.T) {
 				}
 				return ""
 			})
-			if !hosts[0].Layout().Equal(a) || !hosts[1].Layout().Equal(b) {
-				t.Error("layouts were merged")
-			}
+			assert.Equal(t, a.Encode(), hosts[0].Layout().Encode(), "layouts must not be merged")
+			assert.Equal(t, b.Encode(), hosts[1].Layout().Encode(), "layouts must not be merged")
 			c.net.Split([]string{hosts[0].ip}, []string{hosts[1].ip, hosts[2].ip})
 			time.Sleep(time.Minute)
 			a, b = advanced(t, a), advanced(t, b)

@@ -2,7 +2,6 @@ package gossip
 
 import (
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -56,9 +55,9 @@ func isJoining(want bool, id ring.NodeID, hosts ...*host) func() string {
 // notReady checks why a node is not ready.
 func notReady(t *testing.T, h *host, want string) {
 	t.Helper()
-	if ok, reason := h.Ready(); ok || !strings.Contains(reason, want) {
-		t.Errorf("%s: got ready %v, %q, want %q", h.conf.Name, ok, reason, want)
-	}
+	ok, reason := h.Ready()
+	assert.False(t, ok, "%s is ready", h.conf.Name)
+	assert.Contains(t, reason, want, h.conf.Name)
 }
 
 // A node joins automatically and is removed. The test checks what it reports at each step, also
@@ -161,9 +160,7 @@ func TestNodesThatDoNotAskToJoin(t *testing.T) {
 				}
 				c.within(10*time.Second, "meeting", func() string { return allSee(append(hosts, late)...) })
 				time.Sleep(10 * time.Second)
-				if fault := isJoining(false, late.conf.Self, append(hosts, late)...)(); fault != "" {
-					t.Error(fault)
-				}
+				assert.Empty(t, isJoining(false, late.conf.Self, append(hosts, late)...)())
 				notReady(t, late, test.want)
 			})
 		})
@@ -198,9 +195,7 @@ func TestDuplicateNameIsNotAReplacement(t *testing.T) {
 		late.start() // as after a power cut of both, of which that one comes back later
 		c.within(time.Minute, "meeting again", func() string { return allSee(hosts[0], hosts[1], late) })
 		time.Sleep(10 * time.Second)
-		if fault := isJoining(false, late.conf.Self, hosts[0], hosts[1], late)(); fault != "" {
-			t.Error(fault)
-		}
+		assert.Empty(t, isJoining(false, late.conf.Self, hosts[0], hosts[1], late)())
 	})
 }
 
@@ -254,9 +249,9 @@ func TestACancelledJoinIsNotAskedForAgain(t *testing.T) {
 		if ok, reason := late.Ready(); !ok {
 			t.Error(reason)
 		}
-		if note, err := late.disk.GetMeta(metaHistory); string(note) != "member" || err != nil {
-			t.Errorf("noted %q, %v", note, err)
-		}
+		note, err := late.disk.GetMeta(metaHistory)
+		assert.NoError(t, err)
+		assert.Equal(t, "member", string(note))
 	})
 }
 
@@ -306,11 +301,12 @@ func TestAJoiningNodeIsNotForgotten(t *testing.T) {
 		hosts[0].start()
 		for _, h := range hosts {
 			n, known := h.Node(late.conf.Self)
-			if !known || !n.Joining || n.Member || n.Health != Dead ||
-				n.PeerAddr != "10.0.0.4:7071" ||
-				!slices.ContainsFunc(h.Nodes(), func(o Node) bool { return o.ID == n.ID }) {
-				t.Errorf("%s sees %+v", h.conf.Name, n)
-			}
+			assert.True(t, known, "%s knows the node", h.conf.Name)
+			assert.True(t, n.Joining, "%s sees it joining", h.conf.Name)
+			assert.False(t, n.Member, "%s sees it as a member", h.conf.Name)
+			assert.Equal(t, Dead, n.Health, h.conf.Name)
+			assert.Equal(t, "10.0.0.4:7071", n.PeerAddr, h.conf.Name)
+			assert.Contains(t, h.Nodes(), n, h.conf.Name)
 		}
 		late.conf.Join = nil
 		late.disk.records[metaPeers] = nil // it reaches no node: the others must find it

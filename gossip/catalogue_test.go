@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // F36, F47: a node that has a ring is started under the name of another cluster, and pointed at
@@ -35,14 +37,11 @@ func TestNodeUnderTheNameOfAnotherCluster(t *testing.T) {
 			t.Errorf("the stray node has ring %s, want its own", got)
 		}
 		for _, h := range y {
-			if h.Layout().ClusterID() != other || h.Layout().Version() != 1 {
-				t.Errorf("%s has layout %d of ring %s", h.conf.Name, h.Layout().Version(), h.Layout().ClusterID())
-			}
+			assert.Equal(t, other, h.Layout().ClusterID(), h.conf.Name)
+			assert.Equal(t, uint64(1), h.Layout().Version(), h.conf.Name)
 		}
-		if stray.Stats.Refused.Load() == 0 || y[0].Stats.Refused.Load()+y[1].Stats.Refused.Load()+
-			y[2].Stats.Refused.Load() == 0 {
-			t.Error("nothing was counted as refused")
-		}
+		assert.NotZero(t, stray.Stats.Refused.Load(), "refusals by the stray node")
+		assert.NotZero(t, y[0].Stats.Refused.Load()+y[1].Stats.Refused.Load()+y[2].Stats.Refused.Load(), "refusals by the other ring")
 
 		stray.kill()
 		stray.conf.Cluster, stray.conf.Join = "test", join
@@ -68,13 +67,10 @@ func TestLateNodeWithAMembersName(t *testing.T) {
 				if n.Name == late.conf.Name {
 					named[n.Member]++
 				}
-				if n.Member != (n.ID != late.conf.Self) || n.Health != Alive {
-					t.Errorf("%s sees %+v", h.conf.Self, n)
-				}
+				assert.Equal(t, n.ID != late.conf.Self, n.Member, "%s sees %+v", h.conf.Self, n)
+				assert.Equal(t, Alive, n.Health, "%s sees %+v", h.conf.Self, n)
 			}
-			if named[true] != 1 || named[false] != 1 {
-				t.Errorf("%s sees %d members and %d others of that name, want one each", h.conf.Self, named[true], named[false])
-			}
+			assert.Equal(t, map[bool]int{true: 1, false: 1}, named, "%s: nodes of that name, by membership", h.conf.Self)
 		}
 	})
 }
@@ -132,9 +128,9 @@ func TestOneNodeConnectsTwoHalves(t *testing.T) {
 			for _, h := range hosts {
 				for _, o := range hosts {
 					half, other := slices.Index(hosts, h)/3, slices.Index(hosts, o)/3
-					if between := h == hosts[2] || o == hosts[2]; (between ||
-						half == other) && !h.Alive(o.conf.Self) {
-						t.Errorf("%s does not see %s", h.conf.Name, o.conf.Name)
+					between := h == hosts[2] || o == hosts[2]
+					if between || half == other {
+						assert.True(t, h.Alive(o.conf.Self), "%s sees %s", h.conf.Name, o.conf.Name)
 					}
 				}
 			}

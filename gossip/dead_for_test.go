@@ -3,6 +3,8 @@ package gossip
 import (
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // DeadFor counts from a node's death, and after a start of this process from there.
@@ -16,9 +18,7 @@ func TestDeadForIsCounted(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		for n := range 3 {
-			if got := deadFor(hosts[0], n+1); got != 0 {
-				t.Errorf("n%d is alive, and dead for %v", n+1, got)
-			}
+			assert.Zero(t, deadFor(hosts[0], n+1), "n%d is alive", n+1)
 		}
 		hosts[2].kill()
 		c.within(20*time.Second, "death", func() string {
@@ -27,9 +27,7 @@ func TestDeadForIsCounted(t *testing.T) {
 		time.Sleep(time.Second)
 		before := deadFor(hosts[0], 3)
 		time.Sleep(time.Hour)
-		if got := deadFor(hosts[0], 3) - before; got != time.Hour {
-			t.Errorf("an hour later it is dead for %v longer", got)
-		}
+		assert.Equal(t, before+time.Hour, deadFor(hosts[0], 3))
 
 		hosts[0].kill()
 		hosts[1].kill()
@@ -39,17 +37,12 @@ func TestDeadForIsCounted(t *testing.T) {
 		hosts[1].start()
 		time.Sleep(time.Minute)
 		for _, h := range hosts[:2] {
-			if got := deadFor(h, 3); got != time.Minute {
-				t.Errorf("%s: a minute after the start it is dead for %v", h.conf.Name, got)
-			}
-			if got := deadFor(h, 1) + deadFor(h, 2); got != 0 {
-				t.Errorf("%s: the living are dead for %v", h.conf.Name, got)
-			}
+			assert.Equal(t, time.Minute, deadFor(h, 3), "%s, a minute after its start", h.conf.Name)
+			assert.Zero(t, deadFor(h, 1), h.conf.Name)
+			assert.Zero(t, deadFor(h, 2), h.conf.Name)
 		}
 		hosts[2].start()
 		c.within(20*time.Second, "return", func() string { return allSee(hosts...) })
-		if got := deadFor(hosts[0], 3); got != 0 {
-			t.Errorf("back, and dead for %v", got)
-		}
+		assert.Zero(t, deadFor(hosts[0], 3), "after its return")
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -39,10 +40,7 @@ func TestOtherClustersAreKeptOut(t *testing.T) {
 			f.conf.Cluster = "other"
 			f.start()
 			time.Sleep(time.Minute)
-			if ok, reason := f.Ready(); ok ||
-				!strings.Contains(reason, "the cluster has the --cluster name other.") {
-				t.Errorf("ready %v: %s", ok, reason)
-			}
+			notReady(t, f, "the cluster has the --cluster name other.")
 		})
 	})
 	t.Run("the same name", func(t *testing.T) {
@@ -59,9 +57,8 @@ func TestOtherClustersAreKeptOut(t *testing.T) {
 			c.net.HealAll()
 			time.Sleep(10 * time.Minute)
 			separate(t, x, y)
-			if x[0].Stats.Refused.Load() == 0 || y[0].Stats.Refused.Load() == 0 {
-				t.Errorf("refused %d and %d", x[0].Stats.Refused.Load(), y[0].Stats.Refused.Load())
-			}
+			assert.NotZero(t, x[0].Stats.Refused.Load(), "refusals by the first ring")
+			assert.NotZero(t, y[0].Stats.Refused.Load(), "refusals by the second ring")
 
 			// A fresh node that is pointed at both follows one; neither ring takes nodes of the
 			// other through it.
@@ -114,9 +111,7 @@ func separate(t *testing.T, x, y []*host) {
 				}
 			}
 		}
-		if fault := allSee(sides[0]...); fault != "" {
-			t.Error(fault)
-		}
+		assert.Empty(t, allSee(sides[0]...))
 	}
 }
 
@@ -136,21 +131,17 @@ func TestCopiedDataDirectoryIsDetected(t *testing.T) {
 		})
 		select {
 		case err := <-twin.Failed():
-			if !strings.Contains(err.Error(), "10.0.0.3:7072") {
-				t.Errorf("got %v", err)
-			}
+			assert.ErrorContains(t, err, "10.0.0.3:7072")
 		default:
 			t.Error("Failed has nothing")
 		}
 		time.Sleep(time.Minute)
-		if fault := oneRing(hosts...) + allSee(hosts...); fault != "" {
-			t.Error(fault)
-		}
+		assert.Empty(t, oneRing(hosts...))
+		assert.Empty(t, allSee(hosts...))
 		twin.stop() // its goodbye must not be taken for the other one's
 		time.Sleep(5 * time.Second)
-		if fault := oneRing(hosts...) + allSee(hosts...); fault != "" {
-			t.Error(fault)
-		}
+		assert.Empty(t, oneRing(hosts...))
+		assert.Empty(t, allSee(hosts...))
 	})
 }
 

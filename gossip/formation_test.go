@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/ring"
@@ -32,9 +33,8 @@ func TestThreeNewNodesFormOneRing(t *testing.T) {
 					}
 					for _, i := range order { // the ring is there at once after a restart
 						hosts[i].start()
-						if l := hosts[i].Layout(); l == nil || l.ClusterID() != cluster {
-							t.Errorf("after restart it has %v", l)
-						}
+						require.NotNil(t, hosts[i].Layout(), "the ring after the restart")
+						assert.Equal(t, cluster, hosts[i].Layout().ClusterID(), "the ring after the restart")
 					}
 					c.within(20*time.Second, "meeting again", func() string {
 						return allSee(hosts...) + oneRing(hosts...)
@@ -88,9 +88,8 @@ func TestMembersFinishWithoutTheProposer(t *testing.T) {
 			s, reply := h.layouts.form.state.handleAccept(lock)
 			err := h.layouts.saveFormState(s)
 			h.layouts.mu.Unlock()
-			if err != nil || reply != replyAccepted {
-				t.Fatalf("reply %v, %v", reply, err)
-			}
+			require.NoError(t, err, h.conf.Name)
+			require.Equal(t, replyAccepted, reply, h.conf.Name)
 		}
 		hosts[0].kill()
 		c.within(20*time.Second, "finishing", func() string {
@@ -122,9 +121,7 @@ func TestMoreNewNodesThanFounders(t *testing.T) {
 				}
 				rings[l.ClusterID()] = true
 			}
-			if len(rings) != 1 {
-				t.Fatalf("%d rings", len(rings))
-			}
+			require.Len(t, rings, 1)
 			return ""
 		})
 	})
@@ -134,9 +131,7 @@ func TestANodeAloneFormsAtOnce(t *testing.T) {
 	inBubble(t, func(c *cluster) {
 		h := c.host(1, 1)
 		h.start()
-		if fault := oneRing(h); fault != "" {
-			t.Error(fault)
-		}
+		assert.Empty(t, oneRing(h))
 	})
 }
 
@@ -148,9 +143,8 @@ func TestJoiningNodeNeverFormsARing(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		for _, n := range []*host{h, o} {
 			ok, reason := n.Ready()
-			if ok || !strings.Contains(reason, "has no --founders") {
-				t.Errorf("got ready %v, %q", ok, reason)
-			}
+			assert.False(t, ok, "ready")
+			assert.Contains(t, reason, "has no --founders")
 		}
 	})
 }
@@ -189,9 +183,7 @@ func TestMisconfigurationIsReportedWhileForming(t *testing.T) {
 				}
 				time.Sleep(20 * time.Second)
 				for _, h := range hosts {
-					if ok, reason := h.Ready(); ok || !strings.Contains(reason, c.want) {
-						t.Errorf("%s: got ready %v, %q, want %q", h.conf.Name, ok, reason, c.want)
-					}
+					notReady(t, h, c.want)
 				}
 			})
 		})
@@ -209,14 +201,12 @@ func TestNewNodeFollowsAFormedRing(t *testing.T) {
 			}
 			return ""
 		})
-		if ok, reason := fourth.Ready(); ok ||
-			!strings.Contains(reason, "not a member of ring 1 yet") {
-			t.Errorf("got ready %v, %q", ok, reason)
-		}
+		notReady(t, fourth, "not a member of ring 1 yet")
 		c.within(2*time.Second, "being seen", func() string { return allSee(append(hosts, fourth)...) })
-		if n, ok := hosts[0].Node(testID(4)); !ok || n.Member || n.Health != Alive {
-			t.Errorf("got %+v", n)
-		}
+		n, ok := hosts[0].Node(testID(4))
+		assert.True(t, ok, "n4 is known")
+		assert.False(t, n.Member, "n4 is a member")
+		assert.Equal(t, Alive, n.Health)
 	})
 }
 
@@ -348,9 +338,8 @@ func (h *host) lockOn(others []*host, members ...ring.NodeID) {
 		s, reply := o.layouts.form.state.handleAccept(lock)
 		err := o.layouts.saveFormState(s)
 		o.layouts.mu.Unlock()
-		if err != nil || reply != replyAccepted {
-			h.c.t.Fatalf("reply %v, %v", reply, err)
-		}
+		require.NoError(h.c.t, err)
+		require.Equal(h.c.t, replyAccepted, reply)
 	}
 	h.layouts.mu.Lock()
 	defer h.layouts.mu.Unlock()

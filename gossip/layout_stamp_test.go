@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/ring"
@@ -40,9 +41,7 @@ func TestSettingsSpreadWithoutMetadata(t *testing.T) {
 		if hosts[1].table.currentView() != view {
 			t.Error("the stamps of other nodes have rebuilt the view")
 		}
-		if got := view.nodes[testID(1)].meta.SettingsVersion; got != 0 {
-			t.Errorf("the metadata announces settings version %d", got)
-		}
+		assert.Zero(t, view.nodes[testID(1)].meta.SettingsVersion, "the settings version in the metadata")
 	})
 }
 
@@ -147,9 +146,9 @@ func TestStampGoldenBytes(t *testing.T) {
 	if got := hex.EncodeToString(b); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
-	if longer := append(b, "a later field"...); !isStamp(longer) || *decodeStamp(longer) != stamp {
-		t.Error("a stamp of a later release is not read")
-	}
+	longer := append(b, "a later field"...)
+	require.True(t, isStamp(longer), "a stamp of a later release is recognized")
+	assert.Equal(t, stamp, *decodeStamp(longer))
 	if isStamp(b[:stampSize-1]) {
 		t.Error("a truncated stamp is read")
 	}

@@ -3,7 +3,6 @@ package gossip
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"maps"
 	"testing"
 	"time"
@@ -45,14 +44,13 @@ func TestNewerLayoutsSpread(t *testing.T) {
 			}
 			return ""
 		})
-		if ok, err := late.layouts.adoptReceivedLayout(hosts[0].Layout(), "test"); ok || err != nil {
-			t.Errorf("the same layout twice: %v, %v", ok, err)
-		}
+		ok, err = late.layouts.adoptReceivedLayout(hosts[0].Layout(), "test")
+		assert.NoError(t, err)
+		assert.False(t, ok, "adopted the same layout twice")
 		for _, h := range hosts {
-			if b, err := h.disk.GetMeta(metaLayout); err != nil ||
-				string(b) != string(want.Encode()) {
-				t.Errorf("%s does not have it on disk: %v", h.conf.Name, err)
-			}
+			b, err := h.disk.GetMeta(metaLayout)
+			assert.NoError(t, err, "the layout on the disk of %s", h.conf.Name)
+			assert.Equal(t, want.Encode(), b, "the layout on the disk of %s", h.conf.Name)
 		}
 	})
 }
@@ -83,12 +81,9 @@ func TestALayoutThatIsNotOnDiskIsNotAnnounced(t *testing.T) {
 		hosts[1].disk.failAfter(1)
 		_ = hosts[1].disk.PutMeta("x", nil)
 		want := nextLayout(t, hosts[0].Layout(), 2)
-		if _, err := hosts[1].layouts.adoptReceivedLayout(want, "test"); err == nil {
-			t.Error("no error")
-		}
-		if got := hosts[1].Layout().Version(); got != 1 {
-			t.Errorf("layout %d is in force", got)
-		}
+		_, err := hosts[1].layouts.adoptReceivedLayout(want, "test")
+		assert.Error(t, err)
+		assert.Equal(t, uint64(1), hosts[1].Layout().Version())
 	})
 }
 
@@ -109,9 +104,8 @@ func TestTwoLayoutsUnderOneVersionRaiseTheAlarm(t *testing.T) {
 			}
 			return ""
 		})
-		if !hosts[0].Layout().Equal(a) || !hosts[1].Layout().Equal(b) {
-			t.Error("layouts were merged")
-		}
+		assert.Equal(t, a.Encode(), hosts[0].Layout().Encode(), "layouts must not be merged")
+		assert.Equal(t, b.Encode(), hosts[1].Layout().Encode(), "layouts must not be merged")
 	})
 }
 
@@ -121,9 +115,8 @@ func TestAnotherRingsLayoutIsRefused(t *testing.T) {
 		h.start()
 		other, err := ring.NewLayout("other", 16, h.Layout().Members())
 		require.NoError(t, err)
-		if _, err := h.layouts.adoptReceivedLayout(nextLayout(t, other, 2), "test"); !errors.Is(err, errOtherRing) {
-			t.Errorf("got %v", err)
-		}
+		_, err = h.layouts.adoptReceivedLayout(nextLayout(t, other, 2), "test")
+		assert.ErrorIs(t, err, errOtherRing)
 	})
 }
 
@@ -158,12 +151,10 @@ func TestFormMessagesAreChecked(t *testing.T) {
 			_, err = h.HandleFormation(r.from, b)
 			assert.ErrorContains(t, err, r.want)
 		}
-		if _, err := h.HandleFormation(testID(2), []byte("{")); err == nil {
-			t.Error("no error for broken JSON")
-		}
-		if h.layouts.form.state.Accepted != nil || len(h.layouts.form.state.Rejected) > 0 {
-			t.Errorf("left behind %+v", h.layouts.form.state)
-		}
+		_, err := h.HandleFormation(testID(2), []byte("{"))
+		assert.Error(t, err, "broken JSON")
+		assert.Nil(t, h.layouts.form.state.Accepted)
+		assert.Empty(t, h.layouts.form.state.Rejected)
 	})
 }
 
@@ -188,8 +179,9 @@ func FuzzHandleForm(f *testing.F) {
 		require.NoError(t, err)
 		out, err := m.HandleFormation(testID(2), b)
 		var a formResponse
-		if err == nil && (json.Unmarshal(out, &a) != nil || a.Reply == 0) {
-			t.Errorf("answer %q", out)
+		if err == nil {
+			assert.NoError(t, json.Unmarshal(out, &a), "response %q", out)
+			assert.NotZero(t, a.Reply, "response %q", out)
 		}
 		m.duplicates.handleIDClaim(b)
 	})

@@ -3,7 +3,6 @@ package gossip
 import (
 	"bytes"
 	"encoding/hex"
-	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -46,9 +45,7 @@ func TestMetaRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		want := someMeta(t)
 		b := want.appendEncoded(nil, rapid.IntRange(0, maxPad).Draw(t, "padding"))
-		if len(b) > memberlist.MetaMaxSize {
-			t.Fatalf("%d bytes", len(b))
-		}
+		require.LessOrEqual(t, len(b), memberlist.MetaMaxSize)
 		got, err := decodeMeta(b)
 		require.NoError(t, err)
 		require.Equal(t, want, got)
@@ -56,9 +53,8 @@ func TestMetaRoundTrip(t *testing.T) {
 		got, err = decodeMeta(later)
 		require.NoError(t, err, "later release")
 		require.Equal(t, want, got, "later release")
-		if _, err := decodeMeta(b[:rapid.IntRange(0, len(b)-1).Draw(t, "cut")]); err == nil {
-			t.Fatal("a cut description was read")
-		}
+		_, err = decodeMeta(b[:rapid.IntRange(0, len(b)-1).Draw(t, "cut")])
+		require.Error(t, err, "a cut description was read")
 	})
 }
 
@@ -79,9 +75,8 @@ func TestMetaGoldenBytes(t *testing.T) {
 	}
 	for _, format := range []byte{0, 1, 3, 4} {
 		b[0] = format
-		if _, err := decodeMeta(b); !errors.Is(err, errMetaFormat) {
-			t.Errorf("format %d: got %v, want %v", format, err, errMetaFormat)
-		}
+		_, err := decodeMeta(b)
+		assert.ErrorIs(t, err, errMetaFormat, "format %d", format)
 	}
 }
 

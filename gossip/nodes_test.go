@@ -28,10 +28,9 @@ func TestLongPartitionHeals(t *testing.T) {
 				hosts := c.formed()
 				c.net.Split([]string{hosts[0].ip}, []string{hosts[1].ip, hosts[2].ip})
 				time.Sleep(split)
-				if hosts[0].Alive(testID(2)) || hosts[2].Alive(testID(1)) ||
-					!hosts[1].Alive(testID(3)) {
-					t.Error("the halves still see each other")
-				}
+				assert.False(t, hosts[0].Alive(testID(2)), "n1 sees n2")
+				assert.False(t, hosts[2].Alive(testID(1)), "n3 sees n1")
+				assert.True(t, hosts[1].Alive(testID(3)), "n2 sees n3")
 				c.net.HealAll()
 				took := c.within(time.Minute, "healing", func() string { return allSee(hosts...) })
 				t.Logf("healed in %v", took)
@@ -104,9 +103,8 @@ func TestANodeComesBackAtAnotherAddress(t *testing.T) {
 				})
 				t.Logf("back in %v", took)
 				time.Sleep(5 * time.Second)
-				if fault := oneRing(hosts...) + allSee(hosts...); fault != "" {
-					t.Error(fault)
-				}
+				assert.Empty(t, oneRing(hosts...))
+				assert.Empty(t, allSee(hosts...))
 			})
 		})
 	}
@@ -188,9 +186,7 @@ func TestDeadMembersStayListed(t *testing.T) {
 		hosts[0].kill()
 		hosts[0].start() // and so has this process
 		nodes := hosts[0].Nodes()
-		if len(nodes) != 3 {
-			t.Fatalf("got %d nodes: %+v", len(nodes), nodes)
-		}
+		require.Len(t, nodes, 3)
 		n := nodes[2]
 		assert.Equal(t, Dead, n.Health)
 		assert.True(t, n.Member, "n.Member")
@@ -255,9 +251,7 @@ func TestPacketLossCausesNoFalseDeaths(t *testing.T) {
 		}
 		for range 1200 {
 			time.Sleep(500 * time.Millisecond)
-			if fault := allSee(hosts...); fault != "" {
-				t.Fatal(fault)
-			}
+			require.Empty(t, allSee(hosts...))
 		}
 	})
 }
@@ -296,9 +290,7 @@ func TestAFlappingLinkSettles(t *testing.T) {
 		}
 		c.within(time.Minute, "settling", func() string { return allSee(hosts...) })
 		time.Sleep(10 * time.Minute)
-		if fault := allSee(hosts...); fault != "" {
-			t.Error(fault)
-		}
+		assert.Empty(t, allSee(hosts...))
 	})
 }
 
@@ -310,12 +302,10 @@ func TestUnreachablePeersAreLoggedRarely(t *testing.T) {
 		h.start()
 		time.Sleep(10*time.Minute + 30*time.Second)
 		h.kill()
-		if n := strings.Count(out.String(), "cannot reach any peer"); n < 9 || n > 12 {
-			t.Errorf("told %d times in 10 minutes: %s", n, out.String())
-		}
-		if n := h.Stats.JoinAttempts.Load(); n < 300 {
-			t.Errorf("%d attempts", n)
-		}
+		n := strings.Count(out.String(), "cannot reach any peer")
+		assert.GreaterOrEqual(t, n, 9, "warnings in 10 minutes")
+		assert.LessOrEqual(t, n, 12, "warnings in 10 minutes")
+		assert.GreaterOrEqual(t, h.Stats.JoinAttempts.Load(), uint64(300), "join attempts")
 	})
 }
 

@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // A node that reaches too few others for a quorum is not ready, whatever happened to them, and
@@ -43,12 +46,12 @@ func TestIsolatedNodeIsNotReady(t *testing.T) {
 				test.lose(c, hosts)
 				time.Sleep(40 * time.Second)
 				ok, why := last.Ready()
-				if ok != test.ready || !ok && !strings.Contains(why, "cannot reach a majority") {
-					t.Errorf("the node that is left: ready %v, %q", ok, why)
+				assert.Equal(t, test.ready, ok, "readiness of the remaining node: %s", why)
+				if !ok {
+					assert.Contains(t, why, "cannot reach a majority")
 				}
-				if where := "n1 (peer 10.0.0.1:7071, gossip 10.0.0.1:7072)"; !ok &&
-					name != "stopped in order" && !strings.Contains(why, where) {
-					t.Errorf("it does not name %s: %s", where, why)
+				if !ok && name != "stopped in order" {
+					assert.Contains(t, why, "n1 (peer 10.0.0.1:7071, gossip 10.0.0.1:7072)")
 				}
 				if name != "cut off" {
 					return
@@ -126,9 +129,7 @@ func TestNonMembersAreForgotten(t *testing.T) {
 		c.within(10*time.Second, "meeting", func() string { return allSee(append(hosts, guest)...) })
 		guest.kill()
 		time.Sleep(rememberDead + time.Minute)
-		if n := len(hosts[0].Nodes()); n != 3 {
-			t.Errorf("%d nodes are listed", n)
-		}
+		assert.Len(t, hosts[0].Nodes(), 3)
 	})
 }
 
@@ -144,9 +145,9 @@ func TestFutureLastSeenIsClamped(t *testing.T) {
 		time.Sleep(time.Minute)
 		h.stop()
 		var kept []peerRecord
-		if err := json.Unmarshal(h.disk.records[metaPeers], &kept); err != nil || len(kept) != 1 ||
-			kept[0].Name != "n2" || time.Since(time.Unix(kept[0].LastSeen, 0)) < 0 {
-			t.Errorf("kept %+v, %v", kept, err)
-		}
+		require.NoError(t, json.Unmarshal(h.disk.records[metaPeers], &kept))
+		require.Len(t, kept, 1)
+		assert.Equal(t, "n2", kept[0].Name)
+		assert.LessOrEqual(t, kept[0].LastSeen, time.Now().Unix())
 	})
 }

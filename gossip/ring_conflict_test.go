@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/ring"
@@ -108,9 +109,7 @@ func TestReusedAddressStopsNeitherCluster(t *testing.T) {
 		wantOutOfService(t, false, older...)
 		wantOutOfService(t, false, newer[:2]...)
 		want := OtherRing{ID: formatRingID(ringID(older[0].Layout())), Node: "n4", Addr: gossipAt(13)}
-		if got := newer[0].OtherRings(); len(got) != 1 || got[0] != want {
-			t.Errorf("other rings: got %v, want %v", got, want)
-		}
+		assert.Equal(t, []OtherRing{want}, newer[0].OtherRings())
 	})
 }
 

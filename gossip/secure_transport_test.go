@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/secret"
@@ -122,9 +123,8 @@ func TestOtherSecretsAreKeptOut(t *testing.T) {
 				for n := range 3 {
 					said += log.count(fmt.Sprintf("10.0.0.%d uses another cluster secret", 1+10*(1-i)+n))
 				}
-				if said < 3 || said > 3*3*11 { // by three nodes, each minute
-					t.Errorf("%d lines of log say that others use another secret", said)
-				}
+				assert.GreaterOrEqual(t, said, 3, "warnings about another secret, by three nodes each minute")
+				assert.LessOrEqual(t, said, 3*3*11, "warnings about another secret, by three nodes each minute")
 			}
 		})
 	}
@@ -179,9 +179,12 @@ func TestSealedPackets(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			const miscount = 5 // by memberlist
-			if longest < maxPacket*2/3 || longest > maxPacket+miscount ||
-				(readable == 0) != secured {
-				t.Errorf("secured %t: the longest packet has %d bytes, and %d could be read", secured, longest, readable)
+			assert.GreaterOrEqual(t, longest, maxPacket*2/3, "the longest packet, secured: %t", secured)
+			assert.LessOrEqual(t, longest, maxPacket+miscount, "the longest packet, secured: %t", secured)
+			if secured {
+				assert.Zero(t, readable, "readable packets with a secret")
+			} else {
+				assert.NotZero(t, readable, "readable packets without a secret")
 			}
 		})
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -121,12 +122,14 @@ func TestAdvertisedAddress(t *testing.T) {
 		})
 		require.NoError(t, err)
 		err = m.Open()
-		if (err != nil) != (c.want == "") {
-			t.Errorf("%+v: %v", c, err)
+		if c.want == "" {
+			assert.Error(t, err, "%+v", c)
+		} else {
+			assert.NoError(t, err, "%+v", c)
 		}
-		if got := m.GossipAddr(); err == nil && (!strings.HasPrefix(got, c.want) ||
-			strings.HasSuffix(got, ":0")) {
-			t.Errorf("%+v: got %s", c, got)
+		if err == nil {
+			assert.Regexp(t, "^"+regexp.QuoteMeta(c.want), m.GossipAddr(), "%+v", c)
+			assert.NotRegexp(t, ":0$", m.GossipAddr(), "%+v", c)
 		}
 		assert.NoError(t, m.Close())
 	}
@@ -155,8 +158,7 @@ func TestLogLinesKeepTheirLevels(t *testing.T) {
 	l.Printf("[WARN] memberlist: handler queue full")
 	l.Printf("[ERR] Failed to shutdown transport: x")
 	got := out.String()
-	if n := strings.Count(got, "\n"); n != 3 || others != 2 ||
-		strings.Count(got, "level=WARN") != 3 {
-		t.Errorf("%d lines, %d messages of others: %s", n, others, got)
-	}
+	assert.Equal(t, 3, strings.Count(got, "\n"), "lines in %s", got)
+	assert.Equal(t, 3, strings.Count(got, "level=WARN"), "warnings in %s", got)
+	assert.Equal(t, 2, others, "messages of other clusters")
 }

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/effort"
@@ -15,9 +16,9 @@ import (
 // adopts adopts a layout on a host, as a Paxos proposer does.
 func (h *host) adopts(l *ring.Layout) {
 	h.c.t.Helper()
-	if ok, err := h.AdoptLayout(l, "test"); !ok || err != nil {
-		h.c.t.Fatalf("%s adopts layout %d: %t, %v", h.conf.Name, l.Version(), ok, err)
-	}
+	ok, err := h.AdoptLayout(l, "test")
+	require.NoError(h.c.t, err, "%s adopts layout %d", h.conf.Name, l.Version())
+	require.True(h.c.t, ok, "%s adopts layout %d", h.conf.Name, l.Version())
 }
 
 // spread returns how long it takes until all hosts have adopted the layout, to a millisecond.
@@ -79,9 +80,7 @@ func TestLayoutIsForwarded(t *testing.T) {
 		c.net.Cut(hosts[0].ip, hosts[4].ip)
 		l := nextLayout(t, hosts[0].Layout(), 2)
 		hosts[0].adopts(l)
-		if took := spread(t, l, hosts...); took > 20*time.Millisecond {
-			t.Errorf("took %v", took)
-		}
+		assert.LessOrEqual(t, spread(t, l, hosts...), 20*time.Millisecond)
 	})
 }
 
@@ -97,9 +96,7 @@ func TestUnresponsiveNodeDelaysNoLayout(t *testing.T) {
 		for i := range 3 {
 			l := nextLayout(t, hosts[0].Layout(), 2+i)
 			hosts[0].adopts(l)
-			if took := spread(t, l, hosts[:4]...); took > 20*time.Millisecond {
-				t.Errorf("layout %d took %v", l.Version(), took)
-			}
+			assert.LessOrEqual(t, spread(t, l, hosts[:4]...), 20*time.Millisecond, "layout %d", l.Version())
 		}
 		c.net.HealAll()
 		l := hosts[0].Layout()
@@ -137,8 +134,10 @@ func TestPushedLayoutIsChecked(t *testing.T) {
 			{"asked again", nil, third, false, third},
 		} {
 			b, err := h.HandleLayout(step.payload)
-			if (err != nil) != step.fault {
-				t.Errorf("%s: %v", step.what, err)
+			if step.fault {
+				assert.Error(t, err, step.what)
+			} else {
+				assert.NoError(t, err, step.what)
 			}
 			want := ""
 			if step.answer != nil {
@@ -157,15 +156,15 @@ func TestPushedLayoutIsChecked(t *testing.T) {
 
 		fresh := c.host(9, 3)
 		fresh.start()
-		if b, err := fresh.HandleLayout(third.Encode()); len(b) > 0 || err != nil ||
-			fresh.Layout() != nil {
-			t.Errorf("a node without a ring was told one: answered %d bytes, %v", len(b), err)
-		}
+		b, err := fresh.HandleLayout(third.Encode())
+		assert.NoError(t, err)
+		assert.Empty(t, b)
+		assert.Nil(t, fresh.Layout(), "a node without a ring must ignore a pushed layout")
 		fourth := nextLayout(t, third, 4)
 		h.kill()
-		if _, err := h.HandleLayout(fourth.Encode()); err == nil || !h.Layout().Equal(third) {
-			t.Errorf("a node that was closed has taken a layout: %v", err)
-		}
+		_, err = h.HandleLayout(fourth.Encode())
+		assert.Error(t, err, "a closed node must refuse a layout")
+		assert.Equal(t, third.Encode(), h.Layout().Encode(), "a closed node must refuse a layout")
 	})
 }
 

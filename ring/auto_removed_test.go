@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -31,9 +32,8 @@ func TestAutoRemovedMembers(t *testing.T) {
 	}
 
 	removing := decoded(decoded(NewLayout("c", 8, members)).BeginChange(members[:3], []NodeID{members[3].ID}))
-	if _, err := removing.WithAutoRemoved([]AutoRemoved{{Member: members[0]}}); err == nil {
-		t.Error("a member that stays is recorded as removed")
-	}
+	_, err := removing.WithAutoRemoved([]AutoRemoved{{Member: members[0]}})
+	assert.Error(t, err, "a member that stays is recorded as removed")
 	removing = decoded(removing.WithAutoRemoved(removed))
 	check("during the removal", removing, nil)
 	check("removal cancelled", decoded(removing.CancelChange()), nil)

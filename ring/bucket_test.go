@@ -1,18 +1,22 @@
 package ring
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+)
 
 func TestBucketID(t *testing.T) {
 	for _, generation := range []uint64{0, 1, 10, 1<<64 - 1} {
 		id := BucketID("carts", generation)
-		if name, got := SplitBucketID(id); name != "carts" || got != generation {
-			t.Errorf("%q is split into %q and %d", id, name, got)
-		}
+		name, got := SplitBucketID(id)
+		assert.Equal(t, "carts", name, "%q", id)
+		assert.Equal(t, generation, got, "%q", id)
 	}
 	// A peer could send these. None may become a second spelling of a valid ID.
 	for _, id := range []string{"carts#", "carts#0", "carts#01", "carts#-1", "carts#1#1", "carts#x"} {
-		if name, generation := SplitBucketID(id); name != id || generation != 0 {
-			t.Errorf("%q is split into %q and %d", id, name, generation)
-		}
+		name, generation := SplitBucketID(id)
+		assert.Equal(t, id, name, "%q", id)
+		assert.Zero(t, generation, "%q", id)
 	}
 }

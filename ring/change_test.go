@@ -39,9 +39,7 @@ func TestChangeStepByStep(t *testing.T) {
 		{joint, Joint, 0, 1, members[:3]},
 		{b, Stable, 3, 0, members[1:]},
 	} {
-		if got, want := step.l.Version(), uint64(i+1); got != want {
-			t.Errorf("step %d: version %d", i, got)
-		}
+		assert.Equal(t, uint64(i+1), step.l.Version(), "step %d", i)
 		assert.Equal(t, step.phase, step.l.Phase(), "step %d", i)
 		assert.Equal(t, step.minVersion, step.l.MinVersion(), "step %d", i)
 		require.Len(t, step.l.LostMembers(), step.lost, "step %d", i)
@@ -57,32 +55,27 @@ func TestChangeStepByStep(t *testing.T) {
 		if !slices.Equal(b.PreferenceList(p), next.PreferenceList(p)) {
 			t.Fatalf("partition %d: %v after the change, want %v", p, b.PreferenceList(p), next.PreferenceList(p))
 		}
-		if !slices.Equal(transferring.PreferenceList(p), a.PreferenceList(p)) ||
-			!slices.Equal(joint.PreferenceList(p), a.PreferenceList(p)) {
-			t.Fatalf("partition %d has other owners before the change is over", p)
-		}
+		require.Equal(t, a.PreferenceList(p), transferring.PreferenceList(p), "partition %d", p)
+		require.Equal(t, a.PreferenceList(p), joint.PreferenceList(p), "partition %d", p)
 	}
 	for _, l := range []*Layout{transferring, joint} {
 		after := l.TargetLayout()
-		if after == nil || after.Phase() != Stable || !slices.Equal(after.Members(), b.Members()) {
-			t.Errorf("after %v: %+v", l.Phase(), after)
-		}
-		if l.WillBeMember(members[0].ID) || !l.WillBeMember(members[3].ID) ||
-			l.IsMember(members[3].ID) ||
-			len(l.AllMembers()) != 4 {
-			t.Errorf("%v: who stays, decides, and everyone: %v", l.Phase(), l.AllMembers())
-		}
-		if m, ok := l.Member(members[3].ID); !ok || m != members[3] {
-			t.Errorf("%v: the joining member is %v, %v", l.Phase(), m, ok)
-		}
+		require.NotNil(t, after, "the target of %v", l.Phase())
+		assert.Equal(t, Stable, after.Phase(), "the target of %v", l.Phase())
+		assert.Equal(t, b.Members(), after.Members(), "the target of %v", l.Phase())
+		assert.False(t, l.WillBeMember(members[0].ID), "%v: the leaving node stays", l.Phase())
+		assert.True(t, l.WillBeMember(members[3].ID), "%v: the joining node stays", l.Phase())
+		assert.False(t, l.IsMember(members[3].ID), "%v: the joining node is a member", l.Phase())
+		assert.Len(t, l.AllMembers(), 4, l.Phase())
+		m, ok := l.Member(members[3].ID)
+		assert.True(t, ok, "%v: the joining member", l.Phase())
+		assert.Equal(t, members[3], m, "%v: the joining member", l.Phase())
 	}
-	if !joint.TargetLayout().Equal(b) {
-		t.Error("After is not what Advance makes")
-	}
-	if a.TargetLayout() != nil || b.TargetLayout() != nil || a.OwnersAfterChange(0, 3) != nil ||
-		a.NewOwners(0, 3) != nil {
-		t.Error("a stable layout has something to come")
-	}
+	assert.Equal(t, b.Encode(), joint.TargetLayout().Encode(), "the target must be the result of the last phase")
+	assert.Nil(t, a.TargetLayout())
+	assert.Nil(t, b.TargetLayout())
+	assert.Nil(t, a.OwnersAfterChange(0, 3))
+	assert.Nil(t, a.NewOwners(0, 3))
 }
 
 // Cancel and Renew go back, with the same owners and the same minimum version, in a new version.
@@ -94,22 +87,19 @@ func TestRenewAndCancel(t *testing.T) {
 	transferring := must(t)(past.BeginChange(members, nil))
 	joint := must(t)(transferring.AdvancePhase())
 	back := must(t)(joint.BumpVersion())
-	if back.Phase() != Transferring || back.Version() != joint.Version()+1 ||
-		back.MinVersion() != past.MinVersion() ||
-		!slices.Equal(back.AllMembers(), transferring.AllMembers()) {
-		t.Errorf("retreat: %v %d, barrier %d", back.Phase(), back.Version(), back.MinVersion())
-	}
+	assert.Equal(t, Transferring, back.Phase())
+	assert.Equal(t, joint.Version()+1, back.Version())
+	assert.Equal(t, past.MinVersion(), back.MinVersion())
+	assert.Equal(t, transferring.AllMembers(), back.AllMembers())
 	for _, l := range []*Layout{transferring, joint, back} {
 		c := must(t)(l.CancelChange())
-		if c.Phase() != Stable || c.Version() != l.Version()+1 ||
-			c.MinVersion() != past.MinVersion() ||
-			!slices.Equal(c.Members(), past.Members()) || len(c.AllMembers()) != 4 {
-			t.Errorf("cancel of %v: %v %d, barrier %d, %d members", l.Phase(), c.Phase(), c.Version(), c.MinVersion(), len(c.AllMembers()))
-		}
+		assert.Equal(t, Stable, c.Phase(), l.Phase())
+		assert.Equal(t, l.Version()+1, c.Version(), l.Phase())
+		assert.Equal(t, past.MinVersion(), c.MinVersion(), l.Phase())
+		assert.Equal(t, past.Members(), c.Members(), l.Phase())
+		assert.Len(t, c.AllMembers(), 4, l.Phase())
 		for p := range c.Partitions() {
-			if !slices.Equal(c.PreferenceList(p), past.PreferenceList(p)) {
-				t.Fatalf("partition %d: other owners after the change was cancelled", p)
-			}
+			require.Equal(t, past.PreferenceList(p), c.PreferenceList(p), "partition %d", p)
 		}
 	}
 	end := must(t)(must(t)(back.AdvancePhase()).AdvancePhase())
@@ -126,17 +116,16 @@ func TestBeginWithinAChange(t *testing.T) {
 	transferring := must(t)(must(t)(a.BeginChange(members[1:], []NodeID{members[0].ID})).AcceptLoss())
 	for _, l := range []*Layout{transferring, must(t)(transferring.AdvancePhase())} {
 		c := must(t)(l.BeginChange(members[:4], nil)) // the first one is back, and the last one is gone
-		if c.Phase() != Transferring || c.Version() != l.Version()+1 ||
-			c.MinVersion() != l.MinVersion() ||
-			len(c.LostMembers()) > 0 || c.AcceptsLoss() ||
-			!slices.Equal(c.Members(), a.Members()) || len(c.AllMembers()) != 4 {
-			t.Errorf("%v gives way to ring %d, %v, barrier %d, lost %v", l.Phase(), c.Version(), c.Phase(), c.MinVersion(), c.LostMembers())
-		}
+		assert.Equal(t, Transferring, c.Phase(), l.Phase())
+		assert.Equal(t, l.Version()+1, c.Version(), l.Phase())
+		assert.Equal(t, l.MinVersion(), c.MinVersion(), l.Phase())
+		assert.Empty(t, c.LostMembers(), l.Phase())
+		assert.False(t, c.AcceptsLoss(), l.Phase())
+		assert.Equal(t, a.Members(), c.Members(), l.Phase())
+		assert.Len(t, c.AllMembers(), 4, l.Phase())
 		goesOn, gains := 0, 0
 		for p := range c.Partitions() {
-			if !slices.Equal(c.PreferenceList(p), a.PreferenceList(p)) {
-				t.Fatalf("partition %d has other owners before the change is over", p)
-			}
+			require.Equal(t, a.PreferenceList(p), c.PreferenceList(p), "partition %d", p)
 			if slices.Contains(c.NewOwners(p, 2), members[3].ID) {
 				gains++
 				if slices.Contains(l.NewOwners(p, 2), members[3].ID) {
@@ -144,9 +133,8 @@ func TestBeginWithinAChange(t *testing.T) {
 				}
 			}
 		}
-		if gains == 0 || 3*goesOn < 2*gains {
-			t.Errorf("%v: of %d partitions that the new node gains it was being filled with %d", l.Phase(), gains, goesOn)
-		}
+		assert.NotZero(t, gains, "%v: partitions that the new node gains", l.Phase())
+		assert.GreaterOrEqual(t, 3*goesOn, 2*gains, "%v: only %d of %d transfers continue", l.Phase(), goesOn, gains)
 	}
 }
 
@@ -158,20 +146,16 @@ func TestRenew(t *testing.T) {
 	transferring := must(t)(changed.BeginChange(members[1:], []NodeID{members[0].ID}))
 	for _, l := range []*Layout{a, changed, transferring} {
 		r := must(t)(l.BumpVersion())
-		if r.Version() != l.Version()+1 || r.MinVersion() != l.MinVersion() ||
-			r.Phase() != l.Phase() ||
-			!slices.Equal(r.AllMembers(), l.AllMembers()) || !slices.Equal(r.LostMembers(), l.LostMembers()) {
-			t.Errorf("ring %d with barrier %d after %d", r.Version(), r.MinVersion(), l.Version())
-		}
+		assert.Equal(t, l.Version()+1, r.Version(), l.Phase())
+		assert.Equal(t, l.MinVersion(), r.MinVersion(), l.Phase())
+		assert.Equal(t, l.Phase(), r.Phase(), l.Phase())
+		assert.Equal(t, l.AllMembers(), r.AllMembers(), l.Phase())
+		assert.Equal(t, l.LostMembers(), r.LostMembers(), l.Phase())
 		for p := range l.Partitions() {
-			if !slices.Equal(r.PreferenceList(p), l.PreferenceList(p)) ||
-				!slices.Equal(r.OwnersAfterChange(p, 3), l.OwnersAfterChange(p, 3)) {
-				t.Fatalf("partition %d has other owners", p)
-			}
+			require.Equal(t, l.PreferenceList(p), r.PreferenceList(p), "partition %d", p)
+			require.Equal(t, l.OwnersAfterChange(p, 3), r.OwnersAfterChange(p, 3), "partition %d", p)
 		}
-		if got := must(t)(Decode(r.Encode())); !got.Equal(r) {
-			t.Error("decoded as another one")
-		}
+		assert.Equal(t, r.Encode(), must(t)(Decode(r.Encode())).Encode())
 	}
 }
 
@@ -182,9 +166,9 @@ func TestAcceptLoss(t *testing.T) {
 	a := mustFirst(t, 16, members[:3])
 	plain := must(t)(a.BeginChange(members[1:], []NodeID{members[0].ID}))
 	transferring := must(t)(plain.AcceptLoss())
-	if plain.AcceptsLoss() || transferring.Version() != plain.Version() || transferring.Equal(plain) {
-		t.Errorf("accepted: another layout of the same version is wanted, which leaves the first one as it was")
-	}
+	assert.False(t, plain.AcceptsLoss(), "the original layout accepts the loss")
+	assert.Equal(t, plain.Version(), transferring.Version())
+	assert.NotEqual(t, plain.Encode(), transferring.Encode())
 	joint := must(t)(transferring.AdvancePhase())
 	for name, l := range map[string]*Layout{
 		"transferring": transferring, "renewed": must(t)(transferring.BumpVersion()), "joint": joint,
@@ -197,13 +181,11 @@ func TestAcceptLoss(t *testing.T) {
 	for name, l := range map[string]*Layout{
 		"over": must(t)(joint.AdvancePhase()), "cancelled": must(t)(joint.CancelChange()),
 	} {
-		if l.AcceptsLoss() || must(t)(l.BeginChange(members[:2], nil)).AcceptsLoss() {
-			t.Errorf("%s: the next change accepts a loss that nobody was asked about", name)
-		}
+		assert.False(t, l.AcceptsLoss(), "%s: accepts a loss", name)
+		assert.False(t, must(t)(l.BeginChange(members[:2], nil)).AcceptsLoss(), "%s: the next change accepts a loss", name)
 	}
-	if _, err := a.AcceptLoss(); !errors.Is(err, ErrStable) {
-		t.Errorf("without a change: %v", err)
-	}
+	_, err := a.AcceptLoss()
+	assert.ErrorIs(t, err, ErrStable, "without a change")
 }
 
 func TestMayLoseData(t *testing.T) {
@@ -226,9 +208,7 @@ func TestMayLoseData(t *testing.T) {
 		{5, 1, 2, true},
 		{5, 3, 0, true},
 	} {
-		if got := MayLoseData(test.owners, test.lost, test.without); got != test.want {
-			t.Errorf("%d owners, %d lost, %d without what they had: %v", test.owners, test.lost, test.without, got)
-		}
+		assert.Equal(t, test.want, MayLoseData(test.owners, test.lost, test.without), "%+v", test)
 	}
 }
 
@@ -259,9 +239,9 @@ func TestChangeRefuses(t *testing.T) {
 	}
 	// Lost members are kept in order and once.
 	l := must(t)(a.BeginChange(members[2:], []NodeID{members[1].ID, members[0].ID, members[1].ID}))
-	if got := l.LostMembers(); len(got) != 2 || got[0] >= got[1] {
-		t.Errorf("lost %v", got)
-	}
+	got := l.LostMembers()
+	require.Len(t, got, 2)
+	assert.Less(t, got[0], got[1], "lost members must be sorted")
 }
 
 // drawChange draws a layout in any phase, with a past.
@@ -305,9 +285,8 @@ func TestChangeInvariants(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := drawChange(t)
 		after := l.TargetLayout()
-		if (after == nil) != (l.Phase() == Stable) || l.MinVersion() >= l.Version() {
-			t.Fatalf("%v: after %v, barrier %d in %d", l.Phase(), after, l.MinVersion(), l.Version())
-		}
+		require.Equal(t, l.Phase() != Stable, after != nil, "%v: has a target layout", l.Phase())
+		require.Less(t, l.MinVersion(), l.Version())
 		if len(l.PreferenceList(0)) != len(l.Members()) {
 			t.Fatalf("%d in the preference list, %d members", len(l.PreferenceList(0)), len(l.Members()))
 		}
@@ -316,14 +295,13 @@ func TestChangeInvariants(t *testing.T) {
 				owners, pending, gains, holders := l.Owners(p, n), l.OwnersAfterChange(p, n),
 					l.NewOwners(p, n),
 					l.AllOwners(p, n)
-				if after != nil && !slices.Equal(pending, after.Owners(p, n)) ||
-					after == nil && len(pending)+len(gains) > 0 {
-					t.Fatalf("partition %d, n=%d: incoming %v", p, n, pending)
+				if after == nil {
+					requireOwners(t, nil, pending, p, n)
+				} else {
+					requireOwners(t, after.Owners(p, n), pending, p, n)
 				}
-				if !slices.Equal(holders, slices.Concat(owners, gains)) ||
-					!slices.Equal(gains, without(pending, owners)) {
-					t.Fatalf("partition %d, n=%d: holders %v of owners %v and gains %v", p, n, holders, owners, gains)
-				}
+				requireOwners(t, without(pending, owners), gains, p, n)
+				requireOwners(t, slices.Concat(owners, gains), holders, p, n)
 				for _, m := range l.AllMembers() {
 					if got, want := l.OwnsOrWillOwn(m.ID, p, n),
 						slices.Contains(holders, m.ID); got != want {
@@ -348,12 +326,20 @@ func TestChangeInvariants(t *testing.T) {
 			}
 		}
 		for _, id := range l.LostMembers() {
-			if !l.IsMember(id) || l.WillBeMember(id) {
-				t.Fatalf("lost %s: decides %v, stays %v", id, l.IsMember(id), l.WillBeMember(id))
-			}
+			require.True(t, l.IsMember(id), "lost node %s is a member", id)
+			require.False(t, l.WillBeMember(id), "lost node %s stays", id)
 		}
 		if !slices.IsSortedFunc(l.AllMembers(), func(a, b Member) int { return slices.Compare([]byte(a.ID), []byte(b.ID)) }) {
 			t.Fatal("everyone is not in order")
 		}
 	})
+}
+
+// requireOwners compares two lists of n owners of a partition. Unlike require.Equal, it treats nil as
+// empty, and is cheap enough for every partition of every generated layout.
+func requireOwners(t fataler, want, got []NodeID, partition, n int) {
+	if !slices.Equal(want, got) {
+		t.Helper()
+		t.Fatalf("partition %d, n=%d: got %v, want %v", partition, n, got, want)
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
@@ -17,27 +18,28 @@ func TestDecodeIsTheInverseOfEncodeInEveryPhase(t *testing.T) {
 		b := want.Encode()
 		got, err := Decode(b)
 		require.NoError(t, err)
-		if !got.Equal(want) || got.AcceptsLoss() != want.AcceptsLoss() ||
-			got.Phase() != want.Phase() ||
-			got.MinVersion() != want.MinVersion() || !slices.Equal(got.LostMembers(), want.LostMembers()) ||
-			!slices.Equal(got.AllMembers(), want.AllMembers()) ||
-			!slices.Equal(got.Members(), want.Members()) {
-			t.Fatalf("got %+v, want %+v", got, want)
-		}
+		require.Equal(t, want.AcceptsLoss(), got.AcceptsLoss())
+		require.Equal(t, want.Phase(), got.Phase())
+		require.Equal(t, want.MinVersion(), got.MinVersion())
+		require.Equal(t, want.LostMembers(), got.LostMembers())
+		require.Equal(t, want.AllMembers(), got.AllMembers())
+		require.Equal(t, want.Members(), got.Members())
+		require.Equal(t, want.Encode(), got.Encode())
 		for p := range want.Partitions() {
-			if !slices.Equal(got.PreferenceList(p), want.PreferenceList(p)) ||
-				!slices.Equal(got.OwnersAfterChange(p, tableDepth), want.OwnersAfterChange(p, tableDepth)) {
-				t.Fatalf("partition %d: other owners", p)
-			}
+			requireOwners(t, want.PreferenceList(p), got.PreferenceList(p), p, len(want.Members()))
+			requireOwners(t, want.OwnersAfterChange(p, tableDepth), got.OwnersAfterChange(p, tableDepth), p, tableDepth)
 		}
 		for _, step := range []func(*Layout) (*Layout, error){
 			(*Layout).AdvancePhase, (*Layout).CancelChange, (*Layout).BumpVersion,
 		} {
 			one, errOne := step(want)
 			two, errTwo := step(got)
-			if (errOne == nil) != (errTwo == nil) || errOne == nil && !one.Equal(two) {
-				t.Fatalf("the decoded layout goes on in another way: %v, %v", errOne, errTwo)
+			if errOne != nil {
+				require.Error(t, errTwo, "the original layout refuses this step: %v", errOne)
+				continue
 			}
+			require.NoError(t, errTwo)
+			require.Equal(t, one.Encode(), two.Encode())
 		}
 	})
 }
@@ -100,19 +102,16 @@ func TestEarlierPlacementStaysValid(t *testing.T) {
 	}
 	earlier.computeDerivedFields()
 	read, err := Decode(earlier.Encode())
-	if err != nil || !read.Equal(earlier) {
-		t.Fatalf("decoded as another layout: %v", err)
-	}
+	require.NoError(t, err)
+	require.Equal(t, earlier.Encode(), read.Encode())
 	if got := slots(read, 3)[members[6].ID]; got != 16 {
 		t.Fatalf("the node owns %d of 16 partitions, want all", got)
 	}
 	next := must(t)(read.BeginChange(members, nil))
-	if again, err := Decode(next.Encode()); err != nil || !again.Equal(next) {
-		t.Errorf("after a change, decoded as another layout: %v", err)
-	}
-	if got := slots(next.TargetLayout(), 3)[members[6].ID]; got > 15 {
-		t.Errorf("after a change the node owns %d of 16 partitions", got)
-	}
+	again, err := Decode(next.Encode())
+	require.NoError(t, err)
+	assert.Equal(t, next.Encode(), again.Encode())
+	assert.LessOrEqual(t, slots(next.TargetLayout(), 3)[members[6].ID], 15, "the node's partitions after a change")
 }
 
 func TestDecodeRefusesChanges(t *testing.T) {
@@ -166,13 +165,11 @@ func TestDecodeRefusesChanges(t *testing.T) {
 		}
 	}
 	for n := range whole { // whatever is cut off
-		if _, err := Decode(whole[:n]); err == nil {
-			t.Fatalf("decoded %d of %d bytes", n, len(whole))
-		}
+		_, err := Decode(whole[:n])
+		require.Error(t, err, "decoded %d of %d bytes", n, len(whole))
 		if n >= hashBytes {
-			if _, err := Decode(seal(whole[:n])); err == nil {
-				t.Fatalf("decoded %d of %d bytes with their hash", n, len(whole))
-			}
+			_, err := Decode(seal(whole[:n]))
+			require.Error(t, err, "decoded %d of %d bytes with their hash", n, len(whole))
 		}
 	}
 }

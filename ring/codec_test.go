@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
@@ -36,10 +37,11 @@ func TestDecodeIsTheInverseOfEncode(t *testing.T) {
 		got, err := Decode(b)
 		require.NoError(t, err)
 		clear(b) // the layout must keep no part of it
-		if !got.Equal(want) || got.Hash() != want.Hash() || got.Version() != want.Version() ||
-			got.ClusterID() != want.ClusterID() || !slices.Equal(got.Members(), want.Members()) {
-			t.Fatalf("got %+v, want %+v", got, want)
-		}
+		require.Equal(t, want.Version(), got.Version())
+		require.Equal(t, want.ClusterID(), got.ClusterID())
+		require.Equal(t, want.Members(), got.Members())
+		require.Equal(t, want.Hash(), got.Hash())
+		require.True(t, got.Equal(want), "got %+v, want %+v", got, want)
 		for p := range want.Partitions() {
 			if !slices.Equal(got.PreferenceList(p), want.PreferenceList(p)) {
 				t.Fatalf("partition %d: got %v, want %v", p, got.PreferenceList(p), want.PreferenceList(p))
@@ -47,9 +49,9 @@ func TestDecodeIsTheInverseOfEncode(t *testing.T) {
 		}
 		next, err := want.WithMembers(want.Members()[:1])
 		require.NoError(t, err)
-		if again, err := got.WithMembers(got.Members()[:1]); err != nil || !again.Equal(next) {
-			t.Fatalf("the decoded layout has another next one: %v", err)
-		}
+		again, err := got.WithMembers(got.Members()[:1])
+		require.NoError(t, err)
+		require.Equal(t, next.Encode(), again.Encode(), "the successor of the decoded layout")
 	})
 }
 
@@ -59,9 +61,8 @@ func TestEncodeWithManyMembers(t *testing.T) {
 		l := mustFirst(t, 64, testMembers(1, count, 3, 2))
 		checkSpread(t, l)
 		got, err := Decode(l.Encode())
-		if err != nil || !got.Equal(l) {
-			t.Errorf("%d members: %v", count, err)
-		}
+		require.NoError(t, err, "%d members", count)
+		assert.Equal(t, l.Encode(), got.Encode(), "%d members", count)
 	}
 }
 
@@ -147,9 +148,7 @@ func TestDecodeRefuses(t *testing.T) {
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			got, err := Decode(test.b)
-			if err == nil {
-				t.Fatalf("decoded as %+v", got)
-			}
+			require.Error(t, err, "decoded as %+v", got)
 			if !strings.Contains(err.Error(), test.want) {
 				t.Errorf("got %v, want %q in it", err, test.want)
 			}
@@ -172,10 +171,9 @@ func TestDecodeAllocatesLittleForBadBytes(t *testing.T) {
 	b = seal(b)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	if _, err := Decode(b); err == nil {
-		t.Fatal("decoded")
-	}
+	_, err := Decode(b)
 	runtime.ReadMemStats(&after)
+	require.Error(t, err)
 	if got := after.TotalAlloc - before.TotalAlloc; got > 64<<10 {
 		t.Errorf("%d bytes allocated, want little", got)
 	}
@@ -217,9 +215,7 @@ func FuzzDecodeLayout(f *testing.F) {
 			if err != nil {
 				continue
 			}
-			if !slices.Equal(l.Encode(), in) {
-				t.Fatal("encodes to other bytes")
-			}
+			require.Equal(t, in, l.Encode())
 			if l.Partitions() <= 256 && len(l.Members()) <= 16 {
 				checkLists(t, l)
 				if _, err := l.WithMembers(l.Members()); err != nil && l.Version() < 1<<63 {

@@ -17,9 +17,8 @@ func TestDiffOfLeave(t *testing.T) {
 		if got, want := m.Lost, []NodeID{members[0].ID}; !slices.Equal(got, want) {
 			t.Errorf("partition %d: lost by %v, want %v", m.Partition, got, want)
 		}
-		if len(m.Gained) != 1 || old.Owns(m.Gained[0], m.Partition, 3) {
-			t.Errorf("partition %d: gained by %v", m.Partition, m.Gained)
-		}
+		require.Len(t, m.Gained, 1, "new owners of partition %d: %v", m.Partition, m.Gained)
+		assert.False(t, old.Owns(m.Gained[0], m.Partition, 3), "new owners of partition %d: %v", m.Partition, m.Gained)
 	}
 	if got, want := len(Diff(old, next, 3)), slots(old, 3)[members[0].ID]; got != want {
 		t.Errorf("%d partitions move, want %d", got, want)
@@ -53,9 +52,9 @@ func TestDiffOfNothing(t *testing.T) {
 			t.Fatalf("%d moves, want %d", got, want)
 		}
 		for p, m := range moves {
-			if m.Partition != p || !slices.Equal(m.Gained, l.Owners(p, 2)) || m.Lost != nil {
-				t.Errorf("got %+v", m)
-			}
+			assert.Equal(t, p, m.Partition)
+			assert.Equal(t, l.Owners(p, 2), m.Gained, "partition %d", p)
+			assert.Nil(t, m.Lost, "partition %d", p)
 		}
 	}
 }

@@ -1,11 +1,11 @@
 package ring
 
 import (
-	"errors"
 	"maps"
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
@@ -16,12 +16,12 @@ func TestForcedFailover(t *testing.T) {
 	us := regionMembers("us", 4, 3, false)
 	forced, err := before.ForceFailover(us, 7)
 	require.NoError(t, err)
-	if len(forced.LostMembers()) != 3 || !forced.AcceptsLoss() || !forced.StayingOwnersMustSync() || forced.Epoch().Failovers() != 1 {
-		t.Errorf("lost %v, accepts loss %t, catches up %t, epoch %x", forced.LostMembers(), forced.AcceptsLoss(), forced.StayingOwnersMustSync(), forced.Epoch())
-	}
-	if _, err := forced.CancelChange(); !errors.Is(err, ErrForced) {
-		t.Errorf("cancel: got %v", err)
-	}
+	assert.Len(t, forced.LostMembers(), 3)
+	assert.True(t, forced.AcceptsLoss(), "accepts loss")
+	assert.True(t, forced.StayingOwnersMustSync(), "staying owners must sync")
+	assert.EqualValues(t, 1, forced.Epoch().Failovers())
+	_, err = forced.CancelChange()
+	assert.ErrorIs(t, err, ErrForced, "cancel")
 
 	// A survivor dies, and the failover goes on without it.
 	repaired, err := forced.BeginChange(us[:2], append([]NodeID{us[2].ID}, forced.LostMembers()...))
@@ -29,12 +29,11 @@ func TestForcedFailover(t *testing.T) {
 	for l, voters := range map[*Layout]int{forced: 3, repaired: 2, repaired.TargetLayout(): 2} {
 		decoded, err := Decode(l.Encode())
 		require.NoError(t, err)
-		if len(decoded.Voters()) != voters || decoded.IsVoter(eu[0].ID) || decoded.Epoch() != forced.Epoch() {
-			t.Errorf("ring %d has the voters %v in epoch %x", l.Version(), decoded.Voters(), decoded.Epoch())
-		}
-		if decoded.IsForcedFailover() != (l.Phase() != Stable) || decoded.AcceptsLoss() != decoded.IsForcedFailover() {
-			t.Errorf("ring %d, %v: forced %t, accepts loss %t", l.Version(), l.Phase(), decoded.IsForcedFailover(), decoded.AcceptsLoss())
-		}
+		assert.Len(t, decoded.Voters(), voters, "ring %d", l.Version())
+		assert.False(t, decoded.IsVoter(eu[0].ID), "ring %d", l.Version())
+		assert.Equal(t, forced.Epoch(), decoded.Epoch(), "ring %d", l.Version())
+		assert.Equal(t, l.Phase() != Stable, decoded.IsForcedFailover(), "%v: forced", l.Phase())
+		assert.Equal(t, l.Phase() != Stable, decoded.AcceptsLoss(), "%v: accepts loss", l.Phase())
 	}
 }
 

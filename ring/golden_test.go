@@ -1,9 +1,10 @@
 package ring
 
 import (
-	"bytes"
 	"fmt"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 
 	"github.com/rondodb/rondo/internal/test/golden"
 )
@@ -62,7 +63,5 @@ func TestUnknownPartIsKept(t *testing.T) {
 	l = must(t)(l.WithBucketSettings([]byte("settings")))
 	l = must(t)(l.BeginChange(members[:2], nil))
 	l = must(t)(must(t)(l.AdvancePhase()).AdvancePhase())
-	if got := must(t)(Decode(l.Encode())).Part(unknown); !bytes.Equal(got, []byte("later")) {
-		t.Errorf("the part has become %q", got)
-	}
+	assert.Equal(t, "later", string(must(t)(Decode(l.Encode())).Part(unknown)))
 }

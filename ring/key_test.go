@@ -88,9 +88,7 @@ func TestTokensSpread(t *testing.T) {
 		for _, n := range held {
 			chi += (n - keys/256.0) * (n - keys/256.0) / (keys / 256.0)
 		}
-		if chi < 255-5*22.6 || chi > 255+5*22.6 {
-			t.Errorf("%s: chi-squared %.0f, want about 255", kind, chi)
-		}
+		assert.InDelta(t, 255, chi, 5*22.6, "%s: chi-squared", kind)
 	}
 }
 
@@ -125,15 +123,14 @@ func TestMovedKeysKeepTheirPlaceInAPartition(t *testing.T) {
 		}})
 		require.NoError(t, err)
 		key := NewKey("chat", "room42/1")
-		if home := l.Partition(key.Token); key.InPartition(home, partitions) != key || key.IsRelocated() {
-			t.Errorf("%d partitions: a key in its own partition has moved", partitions)
-		}
+		home := l.Partition(key.Token)
+		assert.Equal(t, key, key.InPartition(home, partitions), "a key in its own partition, of %d", partitions)
+		assert.False(t, key.IsRelocated(), "a key in its own partition, of %d", partitions)
 		for _, p := range []int{0, partitions / 2, partitions - 1} {
 			moved := key.InPartition(p, partitions)
-			if l.Partition(moved.Token) != p || moved.IsRelocated() != (moved != key) ||
-				moved.Token<<16 != key.Token<<16 {
-				t.Errorf("%d partitions: %x was moved to partition %d as %x", partitions, key.Token, p, moved.Token)
-			}
+			assert.Equal(t, p, l.Partition(moved.Token), "moved to partition %d of %d", p, partitions)
+			assert.Equal(t, moved != key, moved.IsRelocated(), "moved to partition %d of %d", p, partitions)
+			assert.Equal(t, key.Token<<16, moved.Token<<16, "moved to partition %d of %d", p, partitions)
 			got, ok := key.WithToken(moved.Token)
 			assert.Equal(t, moved.IsRelocated(), ok, "%d partitions", partitions)
 			assert.Equal(t, moved, got, "%d partitions", partitions)

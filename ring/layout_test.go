@@ -40,10 +40,10 @@ func TestAccessors(t *testing.T) {
 	members := testMembers(1, 5, 2, 3)
 	l, err := NewLayout("random identity", 64, members)
 	require.NoError(t, err)
-	if l.Version() != 1 || l.ClusterID() != "random identity" || l.Partitions() != 64 ||
-		len(l.Members()) != 5 {
-		t.Errorf("version %d, cluster %q, %d partitions, %d members", l.Version(), l.ClusterID(), l.Partitions(), len(l.Members()))
-	}
+	assert.Equal(t, uint64(1), l.Version())
+	assert.Equal(t, "random identity", l.ClusterID())
+	assert.Equal(t, 64, l.Partitions())
+	assert.Len(t, l.Members(), 5)
 	if !slices.IsSortedFunc(l.Members(), func(a, b Member) int { return strings.Compare(string(a.ID), string(b.ID)) }) {
 		t.Error("members are not sorted by id")
 	}
@@ -81,14 +81,11 @@ func TestMembersAreCopied(t *testing.T) {
 	slices.Reverse(members)
 	kept := slices.Clone(members)
 	l := mustFirst(t, 16, members)
-	if !slices.Equal(members, kept) {
-		t.Error("First reordered its argument")
-	}
+	assert.Equal(t, kept, members, "the argument must not be reordered")
 	hash := l.Hash()
 	members[0].Name = "changed"
-	if got := mustNext(t, l, kept); len(Diff(l, got, 7)) != 0 || l.Hash() != hash {
-		t.Error("a change of the argument reached the layout")
-	}
+	assert.Empty(t, Diff(l, mustNext(t, l, kept), 7), "a change of the argument reached the layout")
+	assert.Equal(t, hash, l.Hash(), "a change of the argument reached the layout")
 }
 
 // Equal input gives equal layouts, in whatever order the members come.
@@ -101,17 +98,13 @@ func TestOrderOfMembersDoesNotMatter(t *testing.T) {
 		require.NoError(t, err)
 		b, err := NewLayout("c", 32, shuffled)
 		require.NoError(t, err)
-		if !a.Equal(b) {
-			t.Fatal("first layouts differ")
-		}
+		require.Equal(t, a.Encode(), b.Encode(), "first layouts")
 		joiner := testMember(rand.New(rand.NewPCG(seed, 9)), 99, "z1", 2)
 		a, err = a.WithMembers(append(slices.Clone(members), joiner))
 		require.NoError(t, err)
 		b, err = b.WithMembers(append([]Member{joiner}, shuffled...))
 		require.NoError(t, err)
-		if !a.Equal(b) {
-			t.Fatal("next layouts differ")
-		}
+		require.Equal(t, a.Encode(), b.Encode(), "next layouts")
 	})
 }
 

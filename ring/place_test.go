@@ -133,8 +133,11 @@ func checkLists(t fataler, l *Layout) {
 		}
 		seen := map[NodeID]bool{}
 		for k, id := range list {
-			if _, ok := l.Member(id); !ok || seen[id] {
-				t.Fatalf("partition %d: %s at place %d is there twice or no member", p, id, k)
+			if _, ok := l.Member(id); !ok {
+				t.Fatalf("partition %d: got %s at place %d, want a member", p, id, k)
+			}
+			if seen[id] {
+				t.Fatalf("partition %d: got %s twice in %v, want it once", p, id, list)
 			}
 			seen[id] = true
 		}
@@ -326,9 +329,9 @@ func TestPlacementHistories(t *testing.T) {
 				t.Fatalf("%s: %d slots moved, the least is %d", change, got, least)
 			}
 			slices.Reverse(members)
-			if again, err := l.WithMembers(members); err != nil || !again.Equal(next) {
-				t.Fatalf("the same members in another order get another layout: %v", err)
-			}
+			again, err := l.WithMembers(members)
+			require.NoError(t, err)
+			require.Equal(t, next.Encode(), again.Encode(), "the same members in another order")
 			l = next
 		}
 	})

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -13,9 +14,8 @@ func TestRenameMember(t *testing.T) {
 	b := NodeID(strings.Repeat("b", 32))
 	before, err := NewLayout("cluster", 16, []Member{{ID: a, Name: "a", Weight: 1}, {ID: b, Name: "b", Weight: 1}})
 	require.NoError(t, err)
-	if _, err := before.RenameMember(a, "b"); err == nil {
-		t.Error("got no error for the name of another member, want one")
-	}
+	_, err = before.RenameMember(a, "b")
+	assert.Error(t, err, "the name of another member")
 
 	renamed, err := before.RenameMember(a, "z")
 	require.NoError(t, err)

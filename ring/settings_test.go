@@ -2,7 +2,6 @@ package ring
 
 import (
 	"encoding/binary"
-	"errors"
 	"math"
 	"testing"
 
@@ -19,15 +18,16 @@ func TestAmend(t *testing.T) {
 		next, err := l.WithBucketSettings(encoded)
 		require.NoError(t, err)
 		version, got := next.Settings()
-		if version != 1 || string(got) != string(encoded) || next.Version() != l.Version() ||
-			next.Revision() != l.Revision()+1 || next.Hash() == l.Hash() ||
-			!next.WithSettingsOf(l).Equal(l) {
-			t.Fatalf("settings %d %x of ring %d, revision %d", version, got, next.Version(), next.Revision())
-		}
+		require.Equal(t, uint64(1), version)
+		require.Equal(t, string(encoded), string(got))
+		require.Equal(t, l.Version(), next.Version())
+		require.Equal(t, l.Revision()+1, next.Revision())
+		require.NotEqual(t, l.Hash(), next.Hash())
+		require.Equal(t, l.Encode(), next.WithSettingsOf(l).Encode())
 		again, err := DecodeReusing(l, next.Encode())
-		if err != nil || !again.Equal(next) || again.Revision() != next.Revision() {
-			t.Fatalf("decoded: %v", err)
-		}
+		require.NoError(t, err)
+		require.Equal(t, next.Revision(), again.Revision())
+		require.Equal(t, next.Encode(), again.Encode())
 		if l.Phase() == Stable && &again.preference[0] != &l.preference[0] {
 			t.Fatal("the preference lists were computed anew for the same owners")
 		}
@@ -36,9 +36,11 @@ func TestAmend(t *testing.T) {
 		} {
 			one, errOne := step(l)
 			two, errTwo := step(next)
-			if (errOne == nil) != (errTwo == nil) || errOne == nil &&
-				!one.WithSettingsOf(two).Equal(two) {
-				t.Fatalf("the ring goes on in another way: %v, %v", errOne, errTwo)
+			if errOne != nil {
+				require.Error(t, errTwo, "with other settings, this step is refused: %v", errOne)
+			} else {
+				require.NoError(t, errTwo)
+				require.Equal(t, two.Encode(), one.WithSettingsOf(two).Encode())
 			}
 		}
 	})
@@ -54,9 +56,8 @@ func TestParts(t *testing.T) {
 			want[number] = rapid.SliceOfN(rapid.Byte(), 0, 3).Draw(t, "part")
 			next, err := l.WithPart(number, want[number])
 			require.NoError(t, err)
-			if next.Revision() != l.Revision()+1 || next.Version() != l.Version() {
-				t.Fatalf("revision %d after %d", next.Revision(), l.Revision())
-			}
+			require.Equal(t, l.Revision()+1, next.Revision())
+			require.Equal(t, l.Version(), next.Version())
 			l = next
 		}
 		for _, step := range []func() (*Layout, error){
@@ -80,9 +81,8 @@ func TestPartsRefuse(t *testing.T) {
 	l := mustFirst(t, 4, testMembers(1, 3, 1, 1))
 	half := make([]byte, MaxParts/2)
 	l = must(t)(must(t)(l.WithPart(2, half)).WithPart(3, half))
-	if _, err := l.WithPart(1, []byte{1}); err == nil {
-		t.Error("too large parts were taken")
-	}
+	_, err := l.WithPart(1, []byte{1})
+	assert.Error(t, err, "too large parts were taken")
 	l = must(t)(must(t)(l.WithPart(2, []byte{8})).WithPart(3, []byte{9}))
 	b := l.Encode()
 	two := len(b) - hashBytes - 6 - 6 // where part 2 begins
@@ -97,15 +97,13 @@ func TestPartsRefuse(t *testing.T) {
 		b := l.Encode()
 		change(b)
 		if b != nil {
-			if _, err := Decode(seal(b)); !errors.Is(err, ErrEncoding) {
-				t.Errorf("%s: %v", name, err)
-			}
+			_, err := Decode(seal(b))
+			assert.ErrorIs(t, err, ErrEncoding, name)
 		}
 	}
 	for n := two - 2; n < len(b)-hashBytes; n++ {
-		if _, err := Decode(seal(l.Encode()[:n+hashBytes])); !errors.Is(err, ErrEncoding) {
-			t.Errorf("%d bytes: %v", n, err)
-		}
+		_, err := Decode(seal(l.Encode()[:n+hashBytes]))
+		assert.ErrorIs(t, err, ErrEncoding, "%d bytes", n)
 	}
 }
 
@@ -113,22 +111,19 @@ func TestAmendRefuses(t *testing.T) {
 	l := mustFirst(t, 4, testMembers(1, 3, 1, 1))
 	_, err := l.WithBucketSettings(make([]byte, MaxSettings))
 	assert.NoError(t, err)
-	if _, err := l.WithBucketSettings(make([]byte, MaxSettings+1)); err == nil {
-		t.Error("too many settings were taken")
-	}
+	_, err = l.WithBucketSettings(make([]byte, MaxSettings+1))
+	assert.Error(t, err, "too many settings were taken")
 	next, err := l.WithBucketSettings([]byte("settings"))
 	require.NoError(t, err)
 	at := len(next.Encode()) - hashBytes - len("settings") - settingsBytes
 	for _, version := range []uint64{0, math.MaxUint64} {
 		b := next.Encode()
 		binary.BigEndian.PutUint64(b[at:], version)
-		if _, err := Decode(seal(b)); !errors.Is(err, ErrEncoding) {
-			t.Errorf("settings %d: %v", version, err)
-		}
+		_, err := Decode(seal(b))
+		assert.ErrorIs(t, err, ErrEncoding, "settings %d", version)
 	}
 	for n := at; n < len(next.Encode())-1; n++ {
-		if _, err := Decode(seal(next.Encode()[:n])); !errors.Is(err, ErrEncoding) {
-			t.Errorf("%d bytes: %v", n, err)
-		}
+		_, err := Decode(seal(next.Encode()[:n]))
+		assert.ErrorIs(t, err, ErrEncoding, "%d bytes", n)
 	}
 }

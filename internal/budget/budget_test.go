@@ -49,16 +49,12 @@ func TestGrowingRequestsDoNotDeadlock(t *testing.T) {
 					}
 					time.Sleep(time.Second)
 				}
-				if b.Used() > 100+80 {
-					t.Errorf("%d bytes are taken", b.Used())
-				}
+				assert.LessOrEqual(t, b.Used(), int64(100+80))
 				s.Release()
 			})
 		}
 		group.Wait() // synctest fails the test on a deadlock
-		if b.Used() != 0 {
-			t.Errorf("%d bytes are still taken", b.Used())
-		}
+		assert.Zero(t, b.Used())
 	})
 }
 
@@ -134,9 +130,8 @@ func TestLargeRequestsLeaveRoom(t *testing.T) {
 		}
 		user := b.NewShareFor(new(Account))
 		admin := b.NewShare()
-		if !user.TryGrow(50) || !admin.TryGrow(50) {
-			t.Errorf("%v: small requests are refused", sizes)
-		}
+		assert.True(t, user.TryGrow(50), "%v: a user's small request fits", sizes)
+		assert.True(t, admin.TryGrow(50), "%v: an admin's small request fits", sizes)
 		for _, s := range append(held, user, admin) {
 			s.Release()
 		}

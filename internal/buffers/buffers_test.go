@@ -6,6 +6,8 @@ import (
 	"runtime/debug"
 	"testing"
 	"weak"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // startEmpty empties the free list, and keeps the garbage collector from doing so during the test.
@@ -24,13 +26,13 @@ func TestBufferIsReusedOnceAndForSimilarSizes(t *testing.T) {
 	Put(buffer)
 
 	for _, other := range []int{size + 1, size * 3 / 4, Large} {
-		if got := Get(other); sameMemory(got, buffer) || cap(got) < other {
-			t.Errorf("Get(%d) returned a buffer of %d bytes", other, cap(got))
-		}
+		got := Get(other)
+		assert.False(t, sameMemory(got, buffer), "Get(%d) reuses the free buffer", other)
+		assert.GreaterOrEqual(t, cap(got), other)
 	}
-	if got := Get(size - 100); !sameMemory(got, buffer) || len(got) != 0 {
-		t.Errorf("Get did not return the free buffer emptied: length %d, capacity %d", len(got), cap(got))
-	}
+	got := Get(size - 100)
+	assert.True(t, sameMemory(got, buffer), "Get reuses the free buffer")
+	assert.Zero(t, len(got))
 	if sameMemory(Get(size), buffer) {
 		t.Error("Get returned one buffer twice")
 	}
@@ -46,9 +48,7 @@ func TestFreeBuffersAreGarbage(t *testing.T) {
 	if memory.Value() != nil {
 		t.Error("a free buffer survived a garbage collection")
 	}
-	if got := Get(2 * Large); cap(got) < 2*Large {
-		t.Errorf("Get returned a buffer of %d bytes after the collection", cap(got))
-	}
+	assert.GreaterOrEqual(t, cap(Get(2*Large)), 2*Large)
 }
 
 func TestFreeListIsBounded(t *testing.T) {
@@ -84,11 +84,10 @@ func TestGrowKeepsContents(t *testing.T) {
 func TestRecycleKeepsOnlySmallBuffers(t *testing.T) {
 	startEmpty(t)
 	small := make([]byte, Large)
-	if got := Recycle(small); !sameMemory(got, small) || len(got) != 0 {
-		t.Error("Recycle did not return the small buffer emptied")
-	}
+	got := Recycle(small)
+	assert.True(t, sameMemory(got, small), "Recycle keeps a small buffer")
+	assert.Zero(t, len(got))
 	large := make([]byte, Large+1)
-	if Recycle(large) != nil || !sameMemory(Get(Large+1), large) {
-		t.Error("Recycle did not give up the large buffer")
-	}
+	assert.Nil(t, Recycle(large))
+	assert.True(t, sameMemory(Get(Large+1), large), "Get reuses the large buffer")
 }

@@ -22,9 +22,9 @@ func TestPressure(t *testing.T) {
 	}
 	between := func(what string, lo, hi float64) {
 		t.Helper()
-		if got := p.pressure(now, false); got < lo || got > hi {
-			t.Errorf("%s: %.2f, want %.1f to %.1f", what, got, lo, hi)
-		}
+		got := p.pressure(now, false)
+		assert.GreaterOrEqual(t, got, lo, what)
+		assert.LessOrEqual(t, got, hi, what)
 	}
 	between("before anything", 1, 1)
 	run(time.Minute, 10*time.Millisecond, 2*time.Millisecond)
@@ -60,9 +60,7 @@ func TestPressureOfQuickOperations(t *testing.T) {
 		now += int64(time.Millisecond)
 		p.observe(now, 60*time.Microsecond)
 	}
-	if got := p.pressure(now, false); got > 1.5 {
-		t.Errorf("got %.2f", got)
-	}
+	assert.LessOrEqual(t, p.pressure(now, false), 1.5)
 }
 
 // The tail is the p99 latency. Its baseline is not updated during a ring change, so requests that
@@ -95,13 +93,9 @@ func TestTail(t *testing.T) {
 	}
 	run(2*time.Minute, 1)
 	near("as usual", 6*time.Millisecond)
-	if got := run(time.Minute, 1); got > 0.002 {
-		t.Errorf("as usual: %.4f are slow", got)
-	}
+	assert.LessOrEqual(t, run(time.Minute, 1), 0.002, "share of slow requests at the usual latency")
 	learns = false
-	if got := run(2*time.Minute, 3); got < 0.01 || got > 0.03 {
-		t.Errorf("three times slower: %.4f are slow, want 0.02", got)
-	}
+	assert.InDelta(t, 0.02, run(2*time.Minute, 3), 0.01, "share of slow requests at three times the latency")
 	near("while the ring changes", 6*time.Millisecond)
 	learns = true
 	run(5*time.Minute, 0.1)

@@ -39,13 +39,13 @@ func TestGovernorFindsTheSpeed(t *testing.T) {
 			}
 			return mean
 		}
-		if got := pass(10 * time.Second); got < initialSpeed || got > knee {
-			t.Errorf("at first %.0f bytes per second", got)
-		}
+		initial := pass(10 * time.Second)
+		assert.GreaterOrEqual(t, initial, float64(initialSpeed), "initial bytes per second")
+		assert.LessOrEqual(t, initial, float64(knee), "initial bytes per second")
 		pass(time.Minute)
-		if got := pass(time.Minute); got < knee*9/10 || got > knee*5/4 {
-			t.Errorf("%.0f bytes per second, want about %d", got, knee)
-		}
+		settled := pass(time.Minute)
+		assert.GreaterOrEqual(t, settled, float64(knee*9/10), "settled bytes per second")
+		assert.LessOrEqual(t, settled, float64(knee*5/4), "settled bytes per second")
 		was := slow
 		pass(time.Minute)
 		if got := (slow - was) / (200 * 60); got > 2*slowShare {
@@ -58,17 +58,11 @@ func TestGovernorFindsTheSpeed(t *testing.T) {
 		assert.LessOrEqual(t, got, int64(minSpeed*9/8), "all requests are slow")
 		pressure = 0
 		g.RecordTransfer(1 << 30)
-		if got := g.PauseNeeded(); got != 0 {
-			t.Errorf("no requests, and yet a wait of %v", got)
-		}
+		assert.Zero(t, g.PauseNeeded(), "without requests")
 		pressure, share = 1, func(float64) float64 { return 0 }
-		if got := g.PauseNeeded(); got != 0 {
-			t.Errorf("what moved without requests is paid for: a wait of %v", got)
-		}
+		assert.Zero(t, g.PauseNeeded(), "what moved without requests must cost no pause")
 		pass(5 * time.Minute)
-		if got := g.BytesPerSecond(); got != maxSpeed {
-			t.Errorf("no request is ever slow: %d bytes per second", got)
-		}
+		assert.EqualValues(t, maxSpeed, g.BytesPerSecond(), "without slow requests")
 	})
 }
 
@@ -105,24 +99,18 @@ func TestGovernorPausesForAFlush(t *testing.T) {
 			require.NoError(t, g.WaitToTransfer(t.Context()))
 			return time.Since(began)
 		}
-		if got := waits(); got < flushWait || got > flushWait+flushPollInterval {
-			t.Errorf("waits for %v", got)
-		}
-		if got := waits(); got != 0 {
-			t.Errorf("waits for %v once more", got)
-		}
+		got := waits()
+		assert.GreaterOrEqual(t, got, flushWait)
+		assert.LessOrEqual(t, got, flushWait+flushPollInterval)
+		assert.Zero(t, waits(), "the second wait for the same flush")
 		flushing = false
 		waits()
 		flushing = true
-		if got := waits(); got < flushWait {
-			t.Errorf("waits for %v for the next one", got)
-		}
+		assert.GreaterOrEqual(t, waits(), flushWait, "the wait for the next flush")
 		flushing = false
 		waits()
 		flushing, pressure = true, 0
-		if got := waits(); got != 0 {
-			t.Errorf("waits for %v without requests", got)
-		}
+		assert.Zero(t, waits(), "without requests")
 	})
 }
 
@@ -138,20 +126,14 @@ func TestLimit(t *testing.T) {
 			return time.Since(began).Round(time.Millisecond)
 		}
 		l.RecordTransfer(1 << 30)
-		if got := waits(); got != 0 {
-			t.Errorf("waits for %v without a limit", got)
-		}
+		assert.Zero(t, waits(), "without a limit")
 		l.SetRate(1000)
 		l.RecordTransfer(5000)
-		if got := waits(); got != 5*time.Second {
-			t.Errorf("waits for %v", got)
-		}
+		assert.Equal(t, 5*time.Second, waits())
 		l.RecordTransfer(5000)
 		time.Sleep(time.Second)
 		l.SetRate(4000)
-		if got := waits(); got != time.Second {
-			t.Errorf("waits for %v with a new limit", got)
-		}
+		assert.Equal(t, time.Second, waits(), "with a new limit")
 	})
 }
 
@@ -174,14 +156,10 @@ func TestLowPriorityWorkRests(t *testing.T) {
 			time.Sleep(test.worked)
 			began := time.Now()
 			p.Yield()
-			if got := time.Since(began); got != test.want {
-				t.Errorf("%+v: rested for %v", test, got)
-			}
+			assert.Equal(t, test.want, time.Since(began), "%+v", test)
 			began = time.Now()
 			p.Yield()
-			if got := time.Since(began); got != 0 {
-				t.Errorf("%+v: rested for %v without work", test, got)
-			}
+			assert.Zero(t, time.Since(began), "%+v, without work", test)
 		})
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -90,9 +89,8 @@ func withServer(t *testing.T, serve http.HandlerFunc, run func(s *testServer)) {
 
 		client.Close()
 		assert.NoError(t, s.Shutdown(t.Context()))
-		if slots := s.handler.slots.Load(); slots != 0 || !s.handler.closed.Load() {
-			t.Errorf("after the end: %d slots in use, closed: %v", slots, s.handler.closed.Load())
-		}
+		assert.Zero(t, s.handler.slots.Load(), "slots in use after the end")
+		assert.True(t, s.handler.closed.Load(), "closed after the end")
 	})
 }
 
@@ -189,17 +187,15 @@ func TestCallsAreIndependent(t *testing.T) {
 		if !bytes.Equal(large.wait().ResponseBody, largeBody) {
 			s.t.Errorf("the large response has %d bytes, and the error %v", len(large.ResponseBody), large.Err)
 		}
-		if err := panicking.wait().Err; !errors.Is(err, errAborted) {
-			s.t.Errorf("after a panic: %v", err)
-		}
+		assert.ErrorIs(s.t, panicking.wait().Err, errAborted, "after a panic")
 
 		if hanging.hasEnded() {
 			s.t.Fatal("the hanging call has ended")
 		}
 		conn.Cancel(&hanging.Call, context.Canceled)
-		if !hanging.hasEnded() || !errors.Is(hanging.Err, context.Canceled) || s.handler.slots.Load() != 0 {
-			s.t.Errorf("after Cancel: %v, with %d slots in use", hanging.Err, s.handler.slots.Load())
-		}
+		require.True(s.t, hanging.hasEnded(), "the call ends on Cancel")
+		assert.ErrorIs(s.t, hanging.Err, context.Canceled)
+		assert.Zero(s.t, s.handler.slots.Load(), "slots in use")
 		assert.NoError(s.t, start(s.t, conn, "GET", "/", "").wait().Err, "a later call")
 	})
 }
@@ -243,9 +239,8 @@ func TestUnsupportedCallsAreRefused(t *testing.T) {
 			calls = append(calls, call)
 		}
 		for _, call := range calls {
-			if !conn.Start(&call.Call) || !errors.Is(call.wait().Err, ErrNotServed) {
-				s.t.Errorf("%s %q %q: %v", call.Method, call.Target, call.Header, call.Err)
-			}
+			require.True(s.t, conn.Start(&call.Call), "%s %q %q", call.Method, call.Target, call.Header)
+			assert.ErrorIs(s.t, call.wait().Err, ErrNotServed, "%s %q %q", call.Method, call.Target, call.Header)
 		}
 		if conn.Start(&newTestCall("PUT", "/", strings.Repeat("x", MaxRequestBytes)).Call) {
 			s.t.Error("a call that is too large was started")
@@ -293,9 +288,8 @@ func TestClientThatNeverReads(t *testing.T) {
 			}
 		}
 		synctest.Wait()
-		if sent > 2*MaxCalls || !s.handler.closed.Load() {
-			s.t.Errorf("the server has read %d requests; closed: %v", sent, s.handler.closed.Load())
-		}
+		assert.LessOrEqual(s.t, sent, uint64(2*MaxCalls), "requests that the server has read")
+		assert.True(s.t, s.handler.closed.Load(), "closed")
 	})
 }
 
@@ -326,13 +320,14 @@ func TestGoAwayLosesNoCall(t *testing.T) {
 
 		reader := bufio.NewReader(s.client)
 		for _, want := range []frameType{frameGoAway, frameResponse} {
-			if f, err := readFrame(reader, maxResponseFrame); err != nil || f.kind != want || f.id != 1 {
-				s.t.Errorf("got type %d for call %d, and %v; want type %d for call 1", f.kind, f.id, err, want)
-			}
+			f, err := readFrame(reader, maxResponseFrame)
+			require.NoError(s.t, err)
+			assert.Equal(s.t, want, f.kind)
+			assert.EqualValues(s.t, 1, f.id)
 		}
-		if _, err := readFrame(reader, maxResponseFrame); err != io.EOF || s.Served() != 1 {
-			s.t.Errorf("at the end: %v, and %d calls served", err, s.Served())
-		}
+		_, err := readFrame(reader, maxResponseFrame)
+		assert.Equal(s.t, io.EOF, err)
+		assert.EqualValues(s.t, 1, s.Served())
 	})
 }
 
@@ -354,9 +349,9 @@ func TestCancellationBehindFullWindow(t *testing.T) {
 			synctest.Wait()
 		}
 		s.client.Write(appendFrame(nil, frameCancel, 1, nil, nil))
-		if f, err := readFrame(bufio.NewReader(s.client), maxResponseFrame); err != nil || f.kind != frameSync {
-			s.t.Errorf("got type %d and %v, want a sync", f.kind, err)
-		}
+		f, err := readFrame(bufio.NewReader(s.client), maxResponseFrame)
+		require.NoError(s.t, err)
+		assert.Equal(s.t, frameSync, f.kind)
 		s.client.Write(appendFrame(nil, frameSync, 0, nil, nil))
 		synctest.Wait()
 		if got := began.Load(); got != writes-1 {
@@ -395,9 +390,8 @@ func TestConnectionsEnd(t *testing.T) {
 			conn := s.connect()
 			act(s, conn)
 			synctest.Wait()
-			if !conn.IsRetired() || !s.handler.closed.Load() {
-				s.t.Errorf("%s: retired: %v, closed: %v", name, conn.IsRetired(), s.handler.closed.Load())
-			}
+			assert.True(s.t, conn.IsRetired(), "%s: retired", name)
+			assert.True(s.t, s.handler.closed.Load(), "%s: closed", name)
 		})
 	}
 
@@ -429,12 +423,8 @@ func TestOutcomesOfBrokenConnection(t *testing.T) {
 		queued := start(t, conn, "PUT", "/", "")
 		server.Write(appendFrame(nil, 99, 1, nil, nil))
 
-		if err := sent.wait().Err; !errors.Is(err, ErrBroken) {
-			t.Errorf("a call that may have been sent: %v", err)
-		}
-		if err := queued.wait().Err; !errors.Is(err, ErrNotServed) {
-			t.Errorf("a call that was not sent: %v", err)
-		}
+		assert.ErrorIs(t, sent.wait().Err, ErrBroken, "a call that may have been sent")
+		assert.ErrorIs(t, queued.wait().Err, ErrNotServed, "a call that was not sent")
 	})
 }
 
@@ -445,9 +435,7 @@ func TestOutcomesOfGoAway(t *testing.T) {
 		late := start(t, conn, "PUT", "/", "")
 		server.Write(appendFrame(nil, frameGoAway, 1, nil, nil))
 
-		if err := late.wait().Err; !errors.Is(err, ErrNotServed) {
-			t.Errorf("a call after the last accepted one: %v", err)
-		}
+		assert.ErrorIs(t, late.wait().Err, ErrNotServed, "a call after the last accepted one")
 		if accepted.hasEnded() {
 			t.Errorf("the last accepted call has ended with %v", accepted.Err)
 		}
@@ -463,14 +451,12 @@ func TestSilentConnectionGetsNoCalls(t *testing.T) {
 		conn.Cancel(&first.Call, context.Canceled)
 		time.Sleep(2 * maxSilence)
 
-		if conn.Start(&newTestCall("PUT", "/", "").Call) || second.hasEnded() {
-			t.Error("a silent connection has taken a new call, or ended one that still waits")
-		}
+		assert.False(t, conn.Start(&newTestCall("PUT", "/", "").Call), "a silent connection has taken a new call")
+		assert.False(t, second.hasEnded(), "a waiting call has ended")
 		conn.Cancel(&second.Call, context.Canceled)
 		synctest.Wait()
-		if _, err := server.Write(nil); err == nil {
-			t.Error("the connection is open, although nobody waits")
-		}
+		_, err := server.Write(nil)
+		assert.Error(t, err, "the connection is open, although nobody waits")
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -81,18 +82,15 @@ func TestSlowCallDelaysItsGroupOnlyBriefly(t *testing.T) {
 	} {
 		withServer(t, bySteps, func(s *testServer) {
 			took := s.latencies("GET /yield", slow, slow, "GET /yield")
-			if max(took[0], took[3]) > wantDelay || slices.Max(took) > time.Second+wantDelay {
-				s.t.Errorf("with %s as the second and third call: %v; want delays of at most %v", slow, took, wantDelay)
-			}
+			assert.LessOrEqual(s.t, max(took[0], took[3]), wantDelay, "with %s as the second and third call: %v", slow, took)
+			assert.LessOrEqual(s.t, slices.Max(took), time.Second+wantDelay, "with %s as the second and third call: %v", slow, took)
 		})
 	}
 }
 
 func TestLoneReadIsNotDelayed(t *testing.T) {
 	withServer(t, bySteps, func(s *testServer) {
-		if took := s.latencies("GET /yield/detach")[0]; took != 0 {
-			s.t.Errorf("it has taken %v", took)
-		}
+		assert.Zero(s.t, s.latencies("GET /yield/detach")[0])
 	})
 }
 

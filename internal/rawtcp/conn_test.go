@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/net/nettest"
 
@@ -73,9 +74,9 @@ func TestInterruptedWriteCountsItsBytes(t *testing.T) {
 	writer.Wait()
 
 	received, err := io.ReadAll(reader)
-	if err != nil || sent == len(data) || !bytes.Equal(received, data[:sent]) {
-		t.Errorf("sent %d of %d bytes, and received %d with the error %v", sent, len(data), len(received), err)
-	}
+	assert.NoError(t, err)
+	assert.Less(t, sent, len(data))
+	assert.True(t, bytes.Equal(received, data[:sent]), "the %d received bytes differ from the %d sent", len(received), sent)
 }
 
 func TestErrorsAreThoseOfPackageNet(t *testing.T) {

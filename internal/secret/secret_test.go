@@ -41,9 +41,9 @@ func TestDerivedValues(t *testing.T) {
 		t.Error("two nodes derive different authorities")
 	}
 	other := mustNew(t, digits(2))
-	if !s.IsAdminPassword(again.AdminPassword()) || s.IsAdminPassword("") || s.IsAdminPassword(other.AdminPassword()) {
-		t.Error("the password of admin does not follow from the secret")
-	}
+	assert.True(t, s.IsAdminPassword(again.AdminPassword()), "the password of the same secret")
+	assert.False(t, s.IsAdminPassword(""), "an empty password")
+	assert.False(t, s.IsAdminPassword(other.AdminPassword()), "the password of another secret")
 }
 
 func TestFormat(t *testing.T) {
@@ -83,9 +83,8 @@ func TestConcurrentCreation(t *testing.T) {
 		}
 	}
 	info, err := os.Stat(path)
-	if err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("%v, %v", info.Mode(), err)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 	names, err := os.ReadDir(filepath.Dir(path))
 	require.NoError(t, err, "left behind")
 	assert.Len(t, names, 1, "left behind")
@@ -106,24 +105,22 @@ func TestPackets(t *testing.T) {
 		{after, before, ErrWrongSecret},
 	} {
 		packet := c.from.Seal([]byte("hello"))
-		if len(packet) != 5+Overhead || !IsSealed(packet) {
-			t.Errorf("%d bytes, sealed: %v", len(packet), IsSealed(packet))
-		}
+		assert.Len(t, packet, 5+Overhead)
+		assert.True(t, IsSealed(packet), "sealed")
 		got, err := c.to.Unseal(packet)
-		if !errors.Is(err, c.want) || err == nil && string(got) != "hello" {
-			t.Errorf("%q, %v, want %v", got, err, c.want)
+		assert.ErrorIs(t, err, c.want)
+		if err == nil {
+			assert.Equal(t, "hello", string(got))
 		}
 		for i := range packet {
 			packet[i] ^= 1
-			if _, err := c.to.Unseal(packet); err == nil {
-				t.Errorf("byte %d can be changed", i)
-			}
+			_, err := c.to.Unseal(packet)
+			assert.Error(t, err, "byte %d can be changed", i)
 			packet[i] ^= 1
 		}
 	}
-	if _, err := after.Unseal(nil); !errors.Is(err, ErrWrongSecret) {
-		t.Error(err)
-	}
+	_, err := after.Unseal(nil)
+	assert.ErrorIs(t, err, ErrWrongSecret)
 }
 
 // meet connects two identities, and returns what each learns of the other.
@@ -213,9 +210,8 @@ func TestConnectionValidityAfterRotation(t *testing.T) {
 		assert.Equal(t, step.dialed, i.Current(both[0]), "with %q", step.lines)
 		assert.Equal(t, step.accepted, i.Current(both[1]), "with %q", step.lines)
 	}
-	if !i.Current(&conn{dialed: true, own: two, theirs: two}) || i.Current(&peekedConn{}) {
-		t.Error("wrong after the change")
-	}
+	assert.True(t, i.Current(&conn{dialed: true, own: two, theirs: two}), "a connection with the new secret is current")
+	assert.False(t, i.Current(&peekedConn{}), "an unsecured connection is current")
 }
 
 // Payloads of any length arrive intact, in both directions at once.
@@ -244,16 +240,16 @@ func TestLongWrites(t *testing.T) {
 		group.Go(func() {
 			for from, size := 0, 1; from < len(sent); from, size = from+size, size*3 {
 				part := sent[from:min(from+size, len(sent))]
-				if n, err := ends[0].Write(part); n != len(part) || err != nil {
-					t.Errorf("%d of %d bytes written: %v", n, len(part), err)
-				}
+				n, err := ends[0].Write(part)
+				assert.NoError(t, err)
+				assert.Equal(t, len(part), n)
 			}
 		})
 		group.Go(func() {
 			got := make([]byte, len(sent))
-			if _, err := io.ReadFull(ends[1], got); err != nil || !bytes.Equal(got, sent) {
-				t.Errorf("what arrives differs: %v", err)
-			}
+			_, err := io.ReadFull(ends[1], got)
+			assert.NoError(t, err)
+			assert.True(t, bytes.Equal(got, sent), "the received bytes differ from the %d sent", len(sent))
 		})
 	}
 	group.Wait()
@@ -268,25 +264,18 @@ func TestReports(t *testing.T) {
 		i := s.Identity("a", false)
 		for range 3 {
 			for _, packet := range [][]byte{other.Seal([]byte("x")), []byte("plain")} {
-				if _, err := i.Unseal(packet, "10.0.0.7:7072"); !errors.Is(err, ErrWrongSecret) {
-					t.Error(err)
-				}
+				_, err := i.Unseal(packet, "10.0.0.7:7072")
+				assert.ErrorIs(t, err, ErrWrongSecret)
 			}
 			time.Sleep(reportAgain / 2)
 		}
-		if n := strings.Count(log.String(), "10.0.0.7 uses another cluster secret"); n != 2 {
-			t.Errorf("%d lines in 90 s:\n%s", n, &log)
-		}
-		if !strings.Contains(log.String(), "unless it runs with --insecure") {
-			t.Errorf("the exception is not explained:\n%s", &log)
-		}
+		assert.Equal(t, 2, strings.Count(log.String(), "10.0.0.7 uses another cluster secret"), "warnings in 90 s:\n%s", &log)
+		assert.Contains(t, log.String(), "unless it runs with --insecure")
 		log.Reset()
 		for n := range 100 {
 			_, _ = i.Unseal(nil, fmt.Sprintf("10.0.1.%d:7072", n))
 		}
-		if n := strings.Count(log.String(), "\n"); n > maxReports {
-			t.Errorf("%d lines for forged packets", n)
-		}
+		assert.LessOrEqual(t, strings.Count(log.String(), "\n"), maxReports, "log lines for forged packets")
 	})
 }
 

@@ -3,15 +3,15 @@ package traceparent
 import (
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func TestTraceID(t *testing.T) {
 	const trace, parent = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
 	const ids = "-" + trace + "-" + parent + "-"
 	for _, valid := range []string{"00" + ids + "01", "00" + ids + "00", "cc" + ids + "09", "cc" + ids + "01-more-fields"} {
-		if got := TraceID(valid); got != trace {
-			t.Errorf("%q: got %q", valid, got)
-		}
+		assert.Equal(t, trace, TraceID(valid), "%q", valid)
 	}
 	for _, invalid := range []string{
 		"",
@@ -29,8 +29,6 @@ func TestTraceID(t *testing.T) {
 		"00-" + parent + "-" + trace + "-01",
 		"00" + ids + "01,00" + ids + "01", // two headers that a proxy has joined
 	} {
-		if got := TraceID(invalid); got != "" {
-			t.Errorf("%q: got %q", invalid, got)
-		}
+		assert.Empty(t, TraceID(invalid), "%q", invalid)
 	}
 }

@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"errors"
 	"math"
 	"testing"
 	"time"
@@ -55,9 +54,7 @@ func TestCodec(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, m, got)
 	for i := range b {
-		if err := Unmarshal(NewReader(b[:i], errBad), &every{}); !errors.Is(err, errBad) {
-			t.Errorf("%d bytes of %d: %v", i, len(b), err)
-		}
+		assert.ErrorIs(t, Unmarshal(NewReader(b[:i], errBad), &every{}), errBad, "%d bytes of %d", i, len(b))
 	}
 	long, beyond, bad := append(b, 0), m, m
 	beyond.level, bad.text = 8, "bad"

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"math"
 	"reflect"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -48,10 +47,8 @@ func TestEncodingsAreStable(t *testing.T) {
 	} {
 		w := Writer{B: []byte("before")}
 		test.write(&w)
-		if got := hex.EncodeToString(w.B[len("before"):]); !bytes.HasPrefix(w.B, []byte("before")) ||
-			got != test.bytes {
-			t.Errorf("%s: got %s after %q, want %s", name, got, w.B[:len("before")], test.bytes)
-		}
+		assert.Equal(t, "before", string(w.B[:len("before")]), name)
+		assert.Equal(t, test.bytes, hex.EncodeToString(w.B[len("before"):]), name)
 		r := NewReader(w.B[len("before"):], errBad)
 		got := test.read(&r)
 		assert.Equal(t, test.value, got, name)
@@ -119,17 +116,19 @@ func TestFirstErrorStays(t *testing.T) {
 	first := r.Err()
 	r.Fail("second")
 	r.ExpectVersion(9)
-	if r.Byte() != 0 || r.Flags(1) != 0 || r.Fixed64() != 0 || r.Uvarint() != 0 ||
-		r.UvarintUpTo(9) != 0 ||
-		r.ListLen(1) != 0 || r.Text() != "" {
-		t.Error("there is something to read after an error")
-	}
-	if r.Bytes() != nil || r.ReadN(0) != nil || r.Rest() != nil {
-		t.Error("there are bytes after an error")
-	}
-	if r.Err() != first || r.Finish() != first || !strings.HasSuffix(first.Error(), "first") {
-		t.Errorf("got %v, then %v", first, r.Finish())
-	}
+	assert.Zero(t, r.Byte())
+	assert.Zero(t, r.Flags(1))
+	assert.Zero(t, r.Fixed64())
+	assert.Zero(t, r.Uvarint())
+	assert.Zero(t, r.UvarintUpTo(9))
+	assert.Zero(t, r.ListLen(1))
+	assert.Empty(t, r.Text())
+	assert.Nil(t, r.Bytes())
+	assert.Nil(t, r.ReadN(0))
+	assert.Nil(t, r.Rest())
+	assert.Same(t, first, r.Err())
+	assert.Same(t, first, r.Finish())
+	assert.Regexp(t, "first$", first.Error())
 }
 
 // Decoded byte slices alias the message, but appending to them does not overwrite the bytes that
@@ -182,11 +181,12 @@ func FuzzReader(f *testing.F) {
 				break
 			}
 		}
-		if r.Err() != nil && (!errors.Is(r.Err(), errBad) || r.Rest() != nil) {
-			t.Errorf("got %v, and %x is left", r.Err(), r.Rest())
+		if r.Err() != nil {
+			assert.ErrorIs(t, r.Err(), errBad)
+			assert.Nil(t, r.Rest())
+		} else {
+			assert.Len(t, r.Rest(), len(b)-len(w.B), "read %x, wrote %x", b, w.B)
 		}
-		if !bytes.HasPrefix(b, w.B) || r.Err() == nil && len(w.B)+len(r.Rest()) != len(b) {
-			t.Errorf("read %x, wrote %x, and %x is left", b, w.B, r.Rest())
-		}
+		assert.True(t, bytes.HasPrefix(b, w.B), "wrote %x, want a prefix of %x", w.B, b)
 	})
 }

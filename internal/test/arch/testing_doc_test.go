@@ -8,9 +8,9 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
-	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -35,9 +35,8 @@ func TestTestingDoc(t *testing.T) {
 	rows := map[string]int{}
 	for _, row := range caseRow.FindAllStringSubmatch(doc, -1) {
 		rows[row[1]]++
-		if !testName.MatchString(row[0]) && !strings.Contains(row[0], "waits for") &&
-			!strings.Contains(row[0], "‹") {
-			t.Errorf("%s names no test, and does not say what it waits for", row[1])
+		if !testName.MatchString(row[0]) {
+			assert.Regexp(t, "waits for|‹", row[0], "%s names no test, and does not say what it waits for", row[1])
 		}
 	}
 	for n := 1; n <= 50; n++ {

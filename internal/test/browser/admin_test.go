@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -252,9 +254,7 @@ func testUserWithOnePrefix(c *console) {
 	c.inspect("prefix-keys")
 
 	c.press("New key")
-	if got := c.valueOf("Key"); got != "eu/" {
-		c.t.Errorf("a new key starts as %q", got)
-	}
+	assert.Equal(c.t, "eu/", c.valueOf("Key"), "the start of a new key")
 	c.fill("Key", "us/2")
 	c.fill("Value", "1")
 	c.press("Create")

@@ -116,8 +116,11 @@ func open(t *testing.T, address string, expects ...string) *tab {
 				return
 			}
 			to, err := url.Parse(r.Request.URL)
-			if err != nil || !b.isAllowedHost(to.Host) && to.Scheme != "data" && to.Scheme != "blob" {
-				t.Errorf("a request went to %s", r.Request.URL)
+			if !assert.NoError(t, err) {
+				continue
+			}
+			if to.Scheme != "data" && to.Scheme != "blob" {
+				assert.True(t, b.isAllowedHost(to.Host), "a request went to %s", r.Request.URL)
 			}
 		}
 	})

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -95,9 +96,8 @@ func (c *console) checkLoginForm() {
 	c.inspect("login")
 	c.logIn(attack, "wrong")
 	c.shows("Incorrect user name or password")
-	if header := eval[string](c.tab, "document.querySelector('header').innerText.trim()"); header != "Rondo" {
-		c.t.Errorf("after a failed login, the header is %q", header)
-	}
+	header := eval[string](c.tab, "document.querySelector('header').innerText.trim()")
+	assert.Equal(c.t, "Rondo", header, "the header after a failed login")
 	c.logIn("ops", c.opsPassword)
 	c.shows("Healthy:")
 }
@@ -162,9 +162,7 @@ func (c *console) stored(key string) []api.Value {
 	if status == http.StatusNotFound {
 		return nil
 	}
-	if status != http.StatusOK {
-		c.t.Fatalf("GET %s: %d %s", key, status, body)
-	}
+	require.Equal(c.t, http.StatusOK, status, "GET %s: %s", key, body)
 	return decode[api.Object](c, body).Values
 }
 

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 const listedKeys = "[...document.querySelectorAll('.key-table tbody th')].map((cell) => cell.innerText)"
@@ -190,9 +192,8 @@ func testLargeValues(c *console) {
 	c.shows("Only the beginning of 4.2 MB is loaded")
 	c.shows("Partition")
 	transferred := eval[float64](c.tab, "performance.getEntriesByType('resource').filter((e) => e.name.includes('/large')).reduce((sum, e) => sum + e.decodedBodySize, 0)")
-	if transferred == 0 || transferred > 200_000 {
-		c.t.Errorf("the table and the key took %.0f bytes, want at most 200 kB", transferred)
-	}
+	assert.NotZero(c.t, transferred, "bytes for the table and the key")
+	assert.LessOrEqual(c.t, transferred, 200_000.0, "bytes for the table and the key")
 	c.lacks("Edit", "Download")
 
 	c.press("Load all")
@@ -403,9 +404,7 @@ func testUnsavedEdits(c *console) {
 	c.until("!!document.querySelector('dialog[open]')")
 	c.typeKeys("\r") // the focus is on the harmless button
 	c.until("location.hash === '#/data/drafts/k'")
-	if got := c.valueOf("Value"); got != "2" {
-		c.t.Errorf("the editor has %q after staying on the page", got)
-	}
+	assert.Equal(c.t, "2", c.valueOf("Value"), "the editor after staying on the page")
 	c.press("drafts")
 	c.answer("Discard")
 	c.showsKeys("k")

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/assert"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 )
@@ -28,9 +29,8 @@ func TestAPIReference(t *testing.T) {
 	if output, err := exec.CommandContext(t.Context(), "sh", "-c", command).CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%s", command, err, output)
 	}
-	if got := request(t, "GET", node+"/v1/kv/carts/alice?raw=true", ""); got != `{"items":3}` {
-		t.Errorf("%s has stored %s", command, got)
-	}
+	got := request(t, "GET", node+"/v1/kv/carts/alice?raw=true", "")
+	assert.Equal(t, `{"items":3}`, got, command)
 
 	// A link leads to its schema even if the search hides that.
 	b.act("document.querySelector('[type=search]')", "element.value = 'put blind'; element.dispatchEvent(new Event('input'))")
@@ -91,7 +91,6 @@ func TestCORS(t *testing.T) {
 		fetch(%[1]s + '/v1/kv/b', { method: 'POST', mode: 'no-cors', body: '[{"put":"k","value":2}]' }),
 	]).then((results) => results.map((result) => result.status))`, js(node)))
 	stored := request(t, "GET", node+"/v1/kv/b/k?raw=true", "")
-	if got[0] != "rejected" || strings.TrimSpace(stored) != "1" {
-		t.Errorf("another origin: got %v, and the key has %s", got, stored)
-	}
+	assert.Equal(t, "rejected", got[0], "a write from another origin")
+	assert.Equal(t, "1", strings.TrimSpace(stored), "a write from another origin")
 }

@@ -38,9 +38,8 @@ func request(t *testing.T, method, url, body string, header ...string) string {
 	require.NoError(t, err)
 	defer resp.Body.Close()
 	b, err := io.ReadAll(resp.Body)
-	if err != nil || resp.StatusCode >= 300 {
-		t.Fatalf("%s %s: %v %d %s", method, url, err, resp.StatusCode, b)
-	}
+	require.NoError(t, err, "%s %s", method, url)
+	require.Less(t, resp.StatusCode, 300, "%s %s: %s", method, url, b)
 	return string(b)
 }
 
@@ -307,9 +306,8 @@ func TestLongOpenPageDoesNotGrow(t *testing.T) {
 	b.until("rounds > 350")
 	heapThen, elementsThen := size()
 	t.Logf("300 rounds: %.0f → %.0f bytes, %.0f → %.0f elements", heap, heapThen, elements, elementsThen)
-	if heapThen > heap+5e5 || elementsThen > elements+50 {
-		t.Errorf("it grows: %.0f → %.0f bytes, %.0f → %.0f elements", heap, heapThen, elements, elementsThen)
-	}
+	assert.LessOrEqual(t, heapThen, heap+5e5, "heap bytes")
+	assert.LessOrEqual(t, elementsThen, elements+50, "elements")
 }
 
 // openPlay runs "rondo dev" with these arguments, and opens the Play page at the address that it

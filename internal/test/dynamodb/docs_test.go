@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/stretchr/testify/assert"
 )
 
 const (
@@ -147,9 +148,8 @@ func testOperations(t *testing.T, c *cluster) {
 			check(t, err)
 			status, body := readResponse(t, response)
 			isRefused := status == http.StatusBadRequest && strings.Contains(body, "#UnknownOperationException")
-			if isRefused != (row[2] == "Refused") || status >= http.StatusInternalServerError {
-				t.Errorf("%s is listed as %q, but the response is %d %s", operation, row[2], status, body)
-			}
+			assert.Equal(t, row[2] == "Refused", isRefused, "%s is listed as %q, and returns %s", operation, row[2], body)
+			assert.Less(t, status, http.StatusInternalServerError, "%s: %s", operation, body)
 		}
 	}
 

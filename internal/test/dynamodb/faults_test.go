@@ -16,6 +16,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+	"github.com/stretchr/testify/assert"
 
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
@@ -223,9 +224,7 @@ func TestTablesWithOneNodeDown(t *testing.T) {
 	}
 	listed, err := returned.ListTables(ctx, &dynamodb.ListTablesInput{})
 	check(t, err)
-	if !reflect.DeepEqual(listed.TableNames, []string{"replaced"}) {
-		t.Errorf("got the tables %q", listed.TableNames)
-	}
+	assert.Equal(t, []string{"replaced"}, listed.TableNames)
 }
 
 // scan returns all items of a table.

@@ -79,9 +79,8 @@ func eventually(t *testing.T, attempt func() error) {
 	t.Helper()
 	deadline := time.Now().Add(patience)
 	for err := attempt(); err != nil; err = attempt() {
-		if time.Now().After(deadline) || t.Failed() {
-			t.Fatal(err)
-		}
+		require.False(t, t.Failed(), "stopped waiting after an earlier failure: %v", err)
+		require.False(t, time.Now().After(deadline), "still failing after %v: %v", patience, err)
 		time.Sleep(50 * time.Millisecond)
 	}
 }

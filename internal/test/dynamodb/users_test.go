@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -104,9 +103,7 @@ func testSignatures(t *testing.T, c *cluster) {
 		r.URL.Path = "/v1/users"
 		r.Header = http.Header{"Authorization": {""}}
 	})
-	if status != http.StatusUnauthorized {
-		t.Errorf("a native request without credentials: %d %s", status, response)
-	}
+	assert.Equal(t, http.StatusUnauthorized, status, "a native request without credentials: %s", response)
 
 	testBodyOfStrangerIsNotRead(t, c, stranger)
 }
@@ -194,9 +191,7 @@ func testGrants(t *testing.T, c *cluster) {
 
 	listed, err := db.ListTables(ctx, &dynamodb.ListTablesInput{})
 	check(t, err)
-	if !slices.Equal(listed.TableNames, []string{"readable", "writable"}) {
-		t.Errorf("the user sees the tables %q", listed.TableNames)
-	}
+	assert.Equal(t, []string{"readable", "writable"}, listed.TableNames)
 }
 
 // testRevocation checks that an access key ends with its password, also on an open connection.

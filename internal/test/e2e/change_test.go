@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -86,9 +87,8 @@ func fill(t *testing.T, count, size int, through ...*process) {
 	}
 	result, err := load.Run(t.Context(), config)
 	require.NoError(t, err)
-	if len(result.LoadFailed) > 0 || result.Loaded != uint64(count) {
-		t.Errorf("%d of %d keys written, failed: %v", result.Loaded, count, result.LoadFailed)
-	}
+	assert.Empty(t, result.LoadFailed)
+	assert.Equal(t, uint64(count), result.Loaded, "keys written")
 }
 
 // clients is a continuous read and write workload that records a history, which is checked at the

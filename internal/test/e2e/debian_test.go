@@ -197,9 +197,8 @@ func listOnce(t *testing.T, p *process, records []record) {
 	cursor := ""
 	for {
 		status, body, err := request(context.Background(), "GET", p.url+"/v1/kv/packages?limit=1000&cursor="+url.QueryEscape(cursor), nil, nil)
-		if err != nil || status != 200 {
-			t.Fatalf("list: %d %v %s", status, err, body)
-		}
+		require.NoError(t, err)
+		require.Equal(t, 200, status, "list: %s", body)
 		var page struct {
 			Keys   []string
 			Cursor string

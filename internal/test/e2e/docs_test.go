@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
@@ -230,9 +231,9 @@ func readGuideRecipes(t *testing.T) []guideRecipe {
 					blocks[language] = block
 				}
 			}
-			if blocks["sh"] == "" || blocks["go"] == "" || fences != 2*len(blocks) {
-				t.Errorf("%s, %q: want one sh and one go block, and at most one python and one js block", page, title)
-			}
+			assert.NotEmpty(t, blocks["sh"], "%s, %q: the sh block", page, title)
+			assert.NotEmpty(t, blocks["go"], "%s, %q: the go block", page, title)
+			assert.Equal(t, 2*len(blocks), fences, "%s, %q: code fences, for one block per language", page, title)
 			recipes = append(recipes, guideRecipe{title, blocks})
 		}
 	}

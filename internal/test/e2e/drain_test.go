@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -99,9 +100,9 @@ func TestDrainAbortsStuckRequests(t *testing.T) {
 	nodes[1].freeze()
 	defer nodes[1].resume()
 	for i := range 5 { // each write leaves an acknowledgement outstanding
-		if status, answer, err := put(context.Background(), nodes[2].url, "b", strconv.Itoa(i), "v", ""); err != nil || status != http.StatusOK {
-			t.Errorf("PUT with one of three nodes stopped: %d %s %v", status, answer, err)
-		}
+		status, answer, err := put(context.Background(), nodes[2].url, "b", strconv.Itoa(i), "v", "")
+		assert.NoError(t, err)
+		assert.Equal(t, http.StatusOK, status, "PUT with one of three nodes stopped: %s", answer)
 	}
 	began := time.Now()
 	nodes[2].drain()

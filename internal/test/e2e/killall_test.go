@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -64,9 +65,9 @@ func TestKillAll(t *testing.T) {
 		p := nodes[n%3]
 		status, body, err := request(context.Background(), "GET", p.url+"/v1/kv/all/"+key.(string)+
 			"?raw=true", nil, nil)
-		if err != nil || status != http.StatusOK || string(body) != key.(string) {
-			t.Errorf("acknowledged %s through %s: %d %q %v", key, p.Name, status, body, err)
-		}
+		assert.NoError(t, err, "read %s through %s", key, p.Name)
+		assert.Equal(t, http.StatusOK, status, "read %s through %s", key, p.Name)
+		assert.Equal(t, key.(string), string(body), "read %s through %s", key, p.Name)
 		return !t.Failed()
 	})
 }

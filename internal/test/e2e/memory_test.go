@@ -107,10 +107,9 @@ func TestLargeValuesInBoundedMemory(t *testing.T) {
 				map[string]string{"Rondo-Context": "none"}
 			status, answer,
 				err := request(t.Context(), "PUT", p.url+"/v1/kv/large/"+key+"?timeout=28s", body, header)
-			if err != nil || status != http.StatusOK && status != http.StatusGatewayTimeout {
-				// A 504 is acceptable, because the write is then already on this node.
-				t.Fatalf("a write: %d %.300s %v", status, answer, err)
-			}
+			require.NoError(t, err)
+			// A 504 is acceptable, because the write is then already on this node.
+			require.Contains(t, []int{http.StatusOK, http.StatusGatewayTimeout}, status, "a write: %.300s", answer)
 		}
 	}
 	watched(950, func() { beside("largest", 3, 20<<20) }) // a key has at most 64 MiB

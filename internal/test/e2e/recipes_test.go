@@ -211,10 +211,9 @@ func TestRecipes(t *testing.T) {
 	seen := map[string]bool{}
 	for _, r := range readRecipes(t, singleRegionGuides(t)...) {
 		p, known := scenarios[r.name]
-		if !known || r.script == "" || seen[r.name] {
-			t.Errorf("recipe %q: known to this test: %v, duplicate: %v, commands: %q", r.name, known, seen[r.name], r.script)
-			continue
-		}
+		require.True(t, known, "this test does not know the recipe %q", r.name)
+		require.NotEmpty(t, r.script, "the commands of recipe %q", r.name)
+		require.False(t, seen[r.name], "two recipes are named %q", r.name)
 		seen[r.name] = true
 		t.Run(r.name, func(t *testing.T) {
 			t.Parallel()

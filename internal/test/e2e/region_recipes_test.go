@@ -30,9 +30,8 @@ func TestRegionRecipes(t *testing.T) {
 	recipes := readRecipes(t, regionGuides...)
 	run := func(env *recipeEnv, name string) {
 		t.Helper()
-		if len(recipes) == 0 || recipes[0].name != name {
-			t.Fatalf("the next recipe in %v is not %q", regionGuides, name)
-		}
+		require.NotEmpty(t, recipes, "%v lack the recipe %q", regionGuides, name)
+		require.Equal(t, name, recipes[0].name, "the next recipe in %v", regionGuides)
 		t.Log(name)
 		env.run(recipes[0].script)
 		recipes = recipes[1:]

@@ -30,9 +30,8 @@ import (
 func linearBucket(t *testing.T, p *process, name string) {
 	t.Helper()
 	status, answer, err := request(t.Context(), "PUT", p.url+"/v1/buckets/"+name, strings.NewReader(`{"consistency":"linearizable"}`), nil)
-	if err != nil || status != http.StatusOK {
-		t.Fatalf("make a linearizable bucket: %d %s %v", status, answer, err)
-	}
+	require.NoError(t, err)
+	require.Equal(t, http.StatusOK, status, "create a linearizable bucket: %s", answer)
 }
 
 // TestExactCount has 64 clients increment one key through all nodes, while one node is killed, one

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -127,9 +128,8 @@ func (c *changes) checkBytesMoved(what string, plan *api.RingPlan, gained int, b
 	}
 	// Allow for keys, clocks and other metadata, and for the clients' writes.
 	overhead := payload / float64(c.size) * 128
-	if f := float64(plan.Bytes); f < payload || f > 1.1*payload+overhead {
-		c.t.Errorf("%s: %d bytes forecast for partitions that hold values of %.0f bytes", what, plan.Bytes, payload)
-	}
+	assert.GreaterOrEqual(c.t, float64(plan.Bytes), payload, "%s: forecast bytes", what)
+	assert.LessOrEqual(c.t, float64(plan.Bytes), 1.1*payload+overhead, "%s: forecast bytes", what)
 }
 
 // checkBalanced checks that every owner has its share of the partitions and of the keys, within 10 %.
@@ -157,9 +157,9 @@ func (c *changes) checkBalanced(what string, ring *api.Ring, owners []*process) 
 			c.t.Errorf("%s: %s holds %.0f keys, want about %.0f", what, name, count, want)
 		}
 	}
-	if want := 3 * float64(c.keys); all < want || all > 1.2*want {
-		c.t.Errorf("%s: all nodes hold %.0f keys together, want %.0f and those of the clients", what, all, want)
-	}
+	want := 3 * float64(c.keys)
+	assert.GreaterOrEqual(c.t, all, want, "%s: keys on all nodes", what)
+	assert.LessOrEqual(c.t, all, 1.2*want, "%s: keys on all nodes", what)
 }
 
 // Under load, a cluster grows from three nodes to five, shrinks to four and to three, and replaces

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -51,9 +53,8 @@ func TestClusterSurvivesANodeFailure(t *testing.T) {
 func mustCall(t *testing.T, wantStatus int, method, url, body string) string {
 	t.Helper()
 	status, answer, err := request(t.Context(), method, url, strings.NewReader(body), nil)
-	if err != nil || status != wantStatus {
-		t.Fatalf("%s %s: got %d %s, %v, want %d", method, url, status, answer, err, wantStatus)
-	}
+	require.NoError(t, err, "%s %s", method, url)
+	require.Equal(t, wantStatus, status, "%s %s: %s", method, url, answer)
 	return string(answer)
 }
 

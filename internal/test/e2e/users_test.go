@@ -140,9 +140,8 @@ func (c *securedCluster) load(nodes []*process, users ...*api.User) (stop func()
 		for _, p := range nodes {
 			group.Go(func() {
 				served, err := c.use(ctx, p, u)
-				if err != nil || served == 0 {
-					c.t.Errorf("%s: user %s after %d requests: %v", p.Name, u.Name, served, err)
-				}
+				assert.NoError(c.t, err, "%s: requests of user %s", p.Name, u.Name)
+				assert.NotZero(c.t, served, "%s: requests of user %s", p.Name, u.Name)
 			})
 		}
 	}
@@ -180,10 +179,10 @@ func (c *securedCluster) refused(u *api.User, nodes ...*process) (since func(tim
 			select {
 			case e := <-ends:
 				var refusal *client.Error
-				if !errors.As(e.err, &refusal) || refusal.Status != http.StatusUnauthorized ||
-					e.at.Before(moment) {
-					c.t.Errorf("%s: user %s: %v", e.node, u.Name, e.err)
+				if assert.ErrorAs(c.t, e.err, &refusal, "%s: user %s", e.node, u.Name) {
+					assert.Equal(c.t, http.StatusUnauthorized, refusal.Status, "%s: user %s", e.node, u.Name)
 				}
+				assert.GreaterOrEqual(c.t, e.at, moment, "%s has refused %s too early", e.node, u.Name)
 				c.t.Logf("%s refuses %s after %v", e.node, u.Name, e.at.Sub(moment))
 			case <-limit:
 				c.t.Fatalf("a node still serves %s after %v", u.Name, refusedIn)
@@ -198,8 +197,8 @@ func (c *securedCluster) remove(u *api.User, unreached ...string) {
 	root := c.dial(c.nodes[0], nil)
 	defer root.Close()
 	removed, err := admin.RemoveUser(c.t.Context(), root, u.Name)
-	if err != nil || !slices.Equal(removed.Unreachable, unreached) {
-		c.t.Errorf("removed %+v, %v", removed, err)
+	if assert.NoError(c.t, err) {
+		assert.True(c.t, slices.Equal(unreached, removed.Unreachable), "unreachable nodes: got %v, want %v", removed.Unreachable, unreached)
 	}
 }
 

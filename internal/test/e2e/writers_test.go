@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/internal/test/effort"
 )
@@ -153,9 +155,8 @@ func (w *workload) checkHistory() {
 	if len(report.Violations) > 0 {
 		w.t.Fail()
 	}
-	if report.Writes < 100 || report.Finals < w.keys {
-		w.t.Errorf("the history is too thin to show anything")
-	}
+	assert.GreaterOrEqual(w.t, report.Writes, 100, "writes in the history")
+	assert.GreaterOrEqual(w.t, report.Finals, w.keys, "final reads in the history")
 }
 
 // TestConcurrentWriters checks that the final siblings are exactly the versions that nothing

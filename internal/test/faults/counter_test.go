@@ -13,6 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 )
@@ -86,16 +89,14 @@ func TestCountersAreExact(t *testing.T) {
 		o, err := through.Get(ctx, "counters", "home")
 		through.Close()
 		c.must(err)
-		if len(o.Values) != 1 {
-			t.Fatalf("through %s: %d versions", p.Name, len(o.Values))
-		}
+		require.Len(t, o.Values, 1, "through %s", p.Name)
 		var page struct{ Visits int64 }
 		c.must(json.Unmarshal(o.Values[0].Data, &page))
 		if first == 0 {
 			first = page.Visits
 		}
-		if page.Visits != first || first < least || first > most {
-			t.Error(fmt.Sprintf("through %s: %d visits", p.Name, page.Visits), "want the same everywhere, and", least, "to", most)
-		}
+		assert.Equal(t, first, page.Visits, "visits through %s", p.Name)
+		assert.GreaterOrEqual(t, first, least, "visits through %s", p.Name)
+		assert.LessOrEqual(t, first, most, "visits through %s", p.Name)
 	}
 }

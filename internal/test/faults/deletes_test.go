@@ -11,6 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
@@ -186,19 +189,19 @@ func TestExpiryWhileAnOwnerIsAway(t *testing.T) {
 	}
 	c.sleep(time.Until(began.Add(life / 2)))
 	strict := one.With(client.Options{R: "quorum"})
-	if object, err := strict.Get(t.Context(), loadBucket, short[0]); time.Since(began) < life &&
-		(err != nil || len(object.Values) == 0) {
-		t.Errorf("%s is gone %v after it was written with a life of %v: %v", short[0], time.Since(began), life, err)
+	object, err := strict.Get(t.Context(), loadBucket, short[0])
+	if age := time.Since(began); age < life {
+		require.NoError(t, err)
+		assert.NotEmpty(t, object.Values, "%s after %v, with a TTL of %v", short[0], age, life)
 	}
 	c.sleep(time.Until(time.Now().Add(life))) // all of them have expired
 	c.restart(away)
 	c.awaitAllAlive(readyTime)
 	c.checkNotFound(short)
 	alone := c.clientFor(away).With(client.Options{R: "1"})
-	if object, err := alone.Get(t.Context(), loadBucket, short[0]); err != nil ||
-		len(object.Values) > 0 {
-		t.Errorf("%s is there for a read of one replica: %+v, %v", short[0], object, err)
-	}
+	object, err = alone.Get(t.Context(), loadBucket, short[0])
+	require.NoError(t, err)
+	assert.Empty(t, object.Values, "expired key %s, read from one replica", short[0])
 	c.awaitInSync(repairTime)
 	for _, p := range c.nodes {
 		listed := 0

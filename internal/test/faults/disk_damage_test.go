@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/client"
@@ -197,9 +198,8 @@ func TestTablesDamagedWhileRunning(t *testing.T) {
 	c.readBulk(bulk, c.nodes...)
 	w.stop()
 	w.checkAvailable("the other nodes, all the time", w.between(flipped, time.Now(), others...))
-	if victim.PID() != pid || !victim.Running() {
-		t.Errorf("process %d of %s has ended: it should go on by itself", pid, victim.Name)
-	}
+	assert.Equal(t, pid, victim.PID(), "the process of %s", victim.Name)
+	assert.True(t, victim.Running(), "%s is running", victim.Name)
 	c.checkLossReported(victim, before)
 	l.mustPass()
 }

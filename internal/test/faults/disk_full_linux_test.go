@@ -15,6 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
@@ -139,10 +142,9 @@ func (b *brokenDisk) serve() {
 			reads = append(reads, s)
 		} else if !s.ok() {
 			refused[fmt.Sprint(s.Status, " ", s.Code, " ", s.Outcome)]++
-			if s.Status < 500 || s.Outcome != "not_applied" && s.Outcome != "unknown" ||
-				s.Took > probeTimeout+slack {
-				b.t.Errorf("not refused clearly and in time: %v", s)
-			}
+			assert.GreaterOrEqual(b.t, s.Status, 500, s)
+			assert.Contains(b.t, []string{"not_applied", "unknown"}, s.Outcome, s)
+			assert.LessOrEqual(b.t, s.Took, probeTimeout+slack, s)
 		}
 	}
 	b.watch.checkAvailable("reads through the node with the broken disk", reads)
@@ -168,9 +170,8 @@ func TestFullDiskAffectsOnlyOneNode(t *testing.T) {
 		{"disk full to the last byte", func(int64) int { return 0 }},
 	} {
 		reserve := b.nodeStatus(b.victim).Disk.ReserveBytes
-		if reserve < 1<<20 || reserve > 16<<20 {
-			t.Fatalf("the reserve is %d bytes of 64 MiB, want at most a quarter", reserve)
-		}
+		require.GreaterOrEqual(t, reserve, int64(1<<20), "the reserve on a disk of 64 MiB")
+		require.LessOrEqual(t, reserve, int64(16<<20), "the reserve on a disk of 64 MiB")
 		b.failed(round.name)
 		filler, err := ballast(dir, round.left(reserve))
 		b.must(err)
@@ -178,9 +179,7 @@ func TestFullDiskAffectsOnlyOneNode(t *testing.T) {
 		b.serve()
 		m, err := adminAPI(b.victim).Metrics(t.Context())
 		b.must(err)
-		if m.Sum("rondo_disk_full") != 1 {
-			t.Errorf("rondo_disk_full is %v on a full disk", m.Sum("rondo_disk_full"))
-		}
+		assert.Equal(t, 1.0, m.Sum("rondo_disk_full"), "rondo_disk_full")
 		b.must(os.Remove(filler))
 		freed := time.Now()
 		b.until(readyTime, func(ctx context.Context) error { return full(ctx, b.victim, false) })
@@ -226,10 +225,10 @@ func TestFullDiskOfTheOnlyNode(t *testing.T) {
 		second(one.Put(t.Context(), loadBucket, "new", []byte("new"))),
 		second(one.Delete(t.Context(), loadBucket, "key")),
 	} {
-		if problem := c.problemOf(err); problem.Status != http.StatusInsufficientStorage ||
-			problem.Code != "insufficient_storage" || problem.Outcome != "not_applied" {
-			t.Errorf("a write to a full disk: %v, want 507 insufficient_storage, not applied", err)
-		}
+		problem := c.problemOf(err)
+		assert.Equal(t, http.StatusInsufficientStorage, problem.Status, err)
+		assert.EqualValues(t, "insufficient_storage", problem.Code, err)
+		assert.EqualValues(t, "not_applied", problem.Outcome, err)
 	}
 	c.checkValues([]string{"key"}, "")
 	c.checkNotFound([]string{"new"})
@@ -256,9 +255,8 @@ func TestFullDiskAtFirstStart(t *testing.T) {
 	c.must(p.Start())
 	code, err := p.Wait(20 * time.Second)
 	c.must(err)
-	if last := p.LogTail(3); code <= 0 || !strings.Contains(last, "no space left on device") {
-		t.Errorf("exit code %d and the words:\n%s", code, last)
-	}
+	assert.Positive(t, code, "exit code")
+	assert.Contains(t, p.LogTail(3), "no space left on device")
 }
 
 // F34: fsync fails. The disk is an image on a full file system, so writing to it causes an I/O
@@ -295,9 +293,8 @@ func TestFailingFsyncAffectsOnlyOneNode(t *testing.T) {
 	b.load.begin()
 	b.ready(b.victim)
 	b.awaitHealed(repairTime)
-	if after := b.nodeStatus(b.victim).Incarnation; b.victim.PID() != pid || after == before {
-		t.Errorf("process %d, incarnation %s; before it was process %d, incarnation %s; want the same process, and another incarnation", b.victim.PID(), after, pid, before)
-	}
+	assert.NotEqual(t, before, b.nodeStatus(b.victim).Incarnation, "incarnation")
+	assert.Equal(t, pid, b.victim.PID(), "process")
 	b.watch.stop()
 	b.awaitWrites(b.load, 50)
 	b.load.mustPass()

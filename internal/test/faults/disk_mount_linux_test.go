@@ -219,9 +219,8 @@ func TestPowerCutLosesUnsyncedData(t *testing.T) {
 	write("gone", "never synced", false)
 	require.NoError(t, disk.cut())
 	got, err := os.ReadFile(filepath.Join(disk.mount, "kept"))
-	if err != nil || string(got) != "synced" {
-		t.Errorf("the synced file holds %q, %v; want what was synced", got, err)
-	}
+	assert.NoError(t, err)
+	assert.Equal(t, "synced", string(got))
 	if got, err := os.ReadFile(filepath.Join(disk.mount, "gone")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a file that was never synced is there after the cut: %q, %v", got, err)
 	}

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/client"
@@ -183,9 +184,10 @@ func (w *prober) checkResponsive(what string, seen []probeResult) {
 	}
 	w.show(what, seen)
 	for _, s := range seen {
-		if !s.ok() && s.Status == 0 || s.Took > probeTimeout+slack {
-			w.t.Errorf("%s: not answered in time: %v", what, s)
+		if !s.ok() {
+			assert.NotZero(w.t, s.Status, "%s: no response: %v", what, s)
 		}
+		assert.LessOrEqual(w.t, s.Took, probeTimeout+slack, "%s: %v", what, s)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
@@ -246,8 +247,8 @@ func (c *cluster) checkNotFound(keys []string) {
 		one := c.clientFor(p)
 		for _, key := range keys {
 			object, err := one.With(client.Options{R: "quorum"}).Get(c.t.Context(), loadBucket, key)
-			if err != nil || len(object.Values) > 0 {
-				c.t.Errorf("%s through %s: %+v, %v; want that it is not found", key, p.Name, object, err)
+			if assert.NoError(c.t, err, "%s through %s", key, p.Name) {
+				assert.Empty(c.t, object.Values, "%s through %s", key, p.Name)
 			}
 		}
 	}
@@ -264,11 +265,10 @@ func (c *cluster) checkValues(keys []string, value string) {
 			if want == "" {
 				want = key
 			}
-			object,
-				err := one.With(client.Options{R: "quorum", Sloppy: new(false)}).Get(c.t.Context(), loadBucket, key)
-			if err != nil || len(object.Values) != 1 || string(object.Values[0].Data) != want {
-				c.t.Errorf("%s through %s: %+v, %v; want %q", key, p.Name, object, err, want)
-			}
+			object, err := one.With(client.Options{R: "quorum", Sloppy: new(false)}).Get(c.t.Context(), loadBucket, key)
+			require.NoError(c.t, err, "%s through %s", key, p.Name)
+			require.Len(c.t, object.Values, 1, "%s through %s", key, p.Name)
+			assert.Equal(c.t, want, string(object.Values[0].Data), "%s through %s", key, p.Name)
 		}
 	}
 }

@@ -9,18 +9,18 @@ import (
 	"os"
 	"testing"
 	"time"
+	// These imports make the go command discard a cached result when the program under test
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	// changes.
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
+	_ "github.com/rondodb/rondo/cmd/rondo/lab/load"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/inspect"
-
-	// These imports make the go command discard a cached result when the program under test
-	// changes.
-	_ "github.com/rondodb/rondo/cmd/rondo/lab/load"
 	_ "github.com/rondodb/rondo/node"
 )
 
@@ -227,9 +227,8 @@ func (c *cluster) ring() string {
 		if first == "" {
 			first = got
 		}
-		if got != first || r.Ring == 0 {
-			c.t.Errorf("%s knows ring %s, %s knows %s", p.Name, got, c.nodes[0].Name, first)
-		}
+		assert.Equal(c.t, first, got, "the rings of %s and %s", c.nodes[0].Name, p.Name)
+		assert.NotZero(c.t, r.Ring, "the ring version of %s", p.Name)
 	}
 	return first
 }

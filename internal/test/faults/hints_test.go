@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
 	generator "github.com/rondodb/rondo/cmd/rondo/lab/load"
@@ -234,8 +236,7 @@ func TestPausedOwnerCatchesUp(t *testing.T) {
 func (c *cluster) problemOf(err error) *client.Error {
 	c.t.Helper()
 	var problem *client.Error
-	if !errors.As(err, &problem) || problem.Status == 0 {
-		c.t.Fatalf("%v, want a problem that a node tells", cmpErr(err))
-	}
+	require.ErrorAs(c.t, err, &problem)
+	require.NotZero(c.t, problem.Status, "no node has responded: %v", err)
 	return problem
 }

@@ -115,8 +115,10 @@ func (c *cluster) medianWrite(through *client.Client, level string, size int, mo
 			c.t.Errorf("read %d, of %s: %v", i, key, err)
 			return 0
 		}
-		if len(got.Values) != 1 || !bytes.Equal(got.Values[0].Data, value) {
-			c.t.Errorf("read %d, of %s: got %d versions, want only the one just written", i, key, len(got.Values))
+		if !assert.Equal(c.t, 1, len(got.Values), "read %d: versions of %s", i, key) {
+			return 0
+		}
+		if !assert.True(c.t, bytes.Equal(got.Values[0].Data, value), "read %d, of %s: got %.40q, want %.40q", i, key, got.Values[0].Data, value) {
 			return 0
 		}
 	}

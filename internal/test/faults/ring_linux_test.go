@@ -4,7 +4,6 @@ package faults
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"sync"
 	"testing"
@@ -54,10 +53,9 @@ func TestRingChangesOnBothSidesOfPartition(t *testing.T) {
 	require.ErrorAs(t, few, &problem, "on the smaller side")
 	assert.Equal(t, http.StatusServiceUnavailable, problem.Status, "on the smaller side")
 	assert.NotEmpty(t, problem.Outcome, "on the smaller side")
-	if err := c.requestWeight(small[1], "n4", 2); !errors.As(err, &problem) ||
-		problem.Status != http.StatusServiceUnavailable {
-		t.Errorf("a second change on the smaller side: %v, want 503", err)
-	}
+	err := c.requestWeight(small[1], "n4", 2)
+	require.ErrorAs(t, err, &problem)
+	assert.Equal(t, http.StatusServiceUnavailable, problem.Status, "a second change on the smaller side: %v", err)
 	n.heal()
 	l.note("healed; all is well after %v", c.awaitHealed(time.Minute).Round(time.Millisecond))
 	c.awaitSettled(c.nodes...)
@@ -82,12 +80,10 @@ func TestRingChangeWhileOthersArePaused(t *testing.T) {
 	err := c.requestWeight(c.nodes[0], "n1", 2)
 	took := time.Since(began)
 	var problem *client.Error
-	if !errors.As(err, &problem) || problem.Status != http.StatusServiceUnavailable ||
-		problem.Outcome == "" {
-		t.Errorf("a change that no other member can agree to: %v, want 503 with an outcome", err)
-	} else {
-		l.note("refused after %v, outcome %s", took.Round(time.Millisecond), problem.Outcome)
-	}
+	require.ErrorAs(t, err, &problem)
+	assert.Equal(t, http.StatusServiceUnavailable, problem.Status, err)
+	assert.NotEmpty(t, problem.Outcome, "the outcome of: %v", err)
+	l.note("refused after %v, outcome %s", took.Round(time.Millisecond), problem.Outcome)
 	for _, p := range c.nodes[1:] {
 		c.must(p.Resume())
 	}

@@ -210,9 +210,8 @@ func TestCancelUnderLoad(t *testing.T) {
 	c.awaitHalfTransferred(old[0])
 	var problem *client.Error
 	_, err := adminAPI(old[2]).Change(t.Context(), api.RingChange{Remove: []string{"n1"}})
-	if !errors.As(err, &problem) || problem.Status != http.StatusConflict {
-		t.Errorf("a second change while one is under way: %v, want 409", err)
-	}
+	require.ErrorAs(t, err, &problem)
+	assert.Equal(t, http.StatusConflict, problem.Status, "a second change during the first: %v", err)
 	_, err = inspect.Ask(t.Context(), adminAPI(old[1]), admin.CancelRingChange)
 	c.must(err)
 	l.note("cancelled")
@@ -308,9 +307,9 @@ func TestWipedNodeReplaced(t *testing.T) {
 	l.note("it has taken its place %v after its loss was noticed", time.Since(noticed).Round(time.Millisecond))
 	back := time.Now()
 	for _, p := range c.nodes {
-		if is := c.idOf(lost.Name, p); is == was || is == "" {
-			t.Errorf("%s knows %s as %q, which it was before", p.Name, lost.Name, is)
-		}
+		is := c.idOf(lost.Name, p)
+		assert.NotEmpty(t, is, "the id of %s on %s", lost.Name, p.Name)
+		assert.NotEqual(t, was, is, "the id of %s on %s", lost.Name, p.Name)
 	}
 	c.sleep(2 * time.Second)
 	w.stop()

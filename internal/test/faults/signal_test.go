@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
@@ -188,9 +189,8 @@ func TestRestartStorm(t *testing.T) {
 	for _, o := range l.mustPass().History {
 		longest = max(longest, len(o.ContextOut))
 	}
-	if longest == 0 || longest > 4<<10 {
-		t.Errorf("the longest context has %d bytes, want 1 to 4096", longest)
-	}
+	assert.NotZero(t, longest, "bytes of the longest context")
+	assert.LessOrEqual(t, longest, 4<<10, "bytes of the longest context")
 	t.Logf("the longest context has %d bytes", longest)
 }
 
@@ -230,8 +230,7 @@ func sendPartialRequest(t *testing.T, p *proc.Process) {
 	require.NoError(t, err)
 	// The node sends "100 Continue" once it is handling the request.
 	require.NoError(t, conn.SetReadDeadline(time.Now().Add(5*time.Second)))
-	if line, err := bufio.NewReader(conn).ReadString('\n'); err != nil ||
-		line != "HTTP/1.1 100 Continue\r\n" {
-		t.Fatalf("half a request is answered %q, %v, want 100 Continue", line, err)
-	}
+	line, err := bufio.NewReader(conn).ReadString('\n')
+	require.NoError(t, err)
+	require.Equal(t, "HTTP/1.1 100 Continue\r\n", line)
 }

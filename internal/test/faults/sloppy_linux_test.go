@@ -4,7 +4,6 @@ package faults
 
 import (
 	"net/http"
-	"strings"
 	"testing"
 	"time"
 
@@ -46,11 +45,11 @@ func (h *halves) checkStrictRejected() {
 	for i, key := range h.keys {
 		one := h.clientFor(h.rest[i%len(h.rest)])
 		_, err := one.With(client.Options{W: "quorum", Sloppy: new(false)}).Put(h.t.Context(), loadBucket, key, []byte("strict"))
-		if p := h.problemOf(err); p.Status != http.StatusServiceUnavailable ||
-			p.Code != api.CodeQuorumUnavailable || p.Outcome != "not_applied" ||
-			!strings.Contains(p.Detail, "nothing was sent") {
-			h.t.Errorf("strict write of %s: %v, want 503, not applied, with nothing sent", key, err)
-		}
+		p := h.problemOf(err)
+		assert.Equal(h.t, http.StatusServiceUnavailable, p.Status, "strict write of %s", key)
+		assert.Equal(h.t, api.CodeQuorumUnavailable, p.Code, "strict write of %s", key)
+		assert.Equal(h.t, api.NotApplied, p.Outcome, "strict write of %s", key)
+		assert.Contains(h.t, p.Detail, "nothing was sent", "strict write of %s", key)
 		_, err = one.With(client.Options{R: "quorum", Sloppy: new(false)}).Get(h.t.Context(), loadBucket, key)
 		if p := h.problemOf(err); p.Status != http.StatusServiceUnavailable {
 			h.t.Errorf("strict read of %s: %v, want 503", key, err)
@@ -77,10 +76,10 @@ func (h *halves) checkSloppyAccepted(value string) {
 		assert.GreaterOrEqual(h.t, roles["owner"], 1, "sloppy write of %s", key)
 		object, err := h.clientFor(h.rest[(i+1)%len(h.rest)]).
 			With(client.Options{R: "quorum", Sloppy: new(true)}).Get(h.t.Context(), loadBucket, key)
-		if err != nil || len(object.Values) != 1 || string(object.Values[0].Data) != value ||
-			object.Receipt.Fallbacks < 1 {
-			h.t.Errorf("sloppy read of %s: %+v, %v; want %q with the help of a fallback", key, object, err, value)
-		}
+		require.NoError(h.t, err, "sloppy read of %s", key)
+		require.Len(h.t, object.Values, 1, "sloppy read of %s", key)
+		assert.Equal(h.t, value, string(object.Values[0].Data), "sloppy read of %s", key)
+		assert.Positive(h.t, object.Receipt.Fallbacks, "sloppy read of %s", key)
 	}
 }
 

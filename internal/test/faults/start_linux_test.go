@@ -4,14 +4,13 @@ package faults
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
@@ -55,12 +54,10 @@ func TestServeRefusesUnwritableDirectory(t *testing.T) {
 			out, err := cmd.CombinedOutput()
 
 			var exit *exec.ExitError
-			if !errors.As(err, &exit) || exit.ExitCode() != shell.ExitFailure {
-				t.Errorf("got %v, want exit code %d:\n%s", err, shell.ExitFailure, out)
-			}
-			if !strings.Contains(string(out), "error: start node: ") || !strings.Contains(string(out), test.want) {
-				t.Errorf("the error does not say %q:\n%s", test.want, out)
-			}
+			require.ErrorAs(t, err, &exit, "%s", out)
+			assert.Equal(t, shell.ExitFailure, exit.ExitCode(), "%s", out)
+			assert.Contains(t, string(out), "error: start node: ")
+			assert.Contains(t, string(out), test.want)
 			if after := fileContents(t, dir); !maps.Equal(before, after) {
 				t.Errorf("the refused start changed the files from %v to %v", before, after)
 			}

@@ -37,9 +37,8 @@ func TestNoSecrets(t *testing.T) {
 		slog.New(slog.NewTextHandler(&log, nil)).Info("careless", "what", leak)
 		asJSON, err := json.Marshal(map[string]any{"what": leak})
 		require.NoError(t, err)
-		if NoSecrets([]byte(log.String())) == nil || NoSecrets(asJSON) == nil {
-			t.Errorf("%s is not found in %s%s", what, log.String(), asJSON)
-		}
+		assert.Error(t, NoSecrets([]byte(log.String())), "%s in %s", what, log.String())
+		assert.Error(t, NoSecrets(asJSON), "%s in %s", what, asJSON)
 	}
 	key32 := sha256.Sum256([]byte(line)) // as long as every derived key
 	for _, text := range []string{

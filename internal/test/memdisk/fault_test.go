@@ -58,9 +58,7 @@ func TestDetach(t *testing.T) {
 	before := s.Clone()
 	s.Detach()
 	for op, err := range s.every(w, r) {
-		if !errors.Is(err, ErrDetached) {
-			t.Errorf("%s: %v", op, err)
-		}
+		assert.ErrorIs(t, err, ErrDetached, op)
 	}
 	after := s.Clone()
 	for _, fd := range []storage.FileDesc{journal, table, manifest} {
@@ -94,14 +92,12 @@ func TestInject(t *testing.T) {
 	}
 	remove()
 	remove()
-	if _, err := w.Write([]byte("x")); !errors.Is(err, other) {
-		t.Errorf("got %v", err)
-	}
+	_, err := w.Write([]byte("x"))
+	assert.ErrorIs(t, err, other)
 	s.want(s.Disk, journal, "")
 	s.ok(s.Remove(table))
-	if asked[OpWrite] != 2 || asked[OpRemove] != 2 {
-		t.Errorf("asked %v", asked)
-	}
+	assert.Equal(t, 2, asked[OpWrite], "writes")
+	assert.Equal(t, 2, asked[OpRemove], "removals")
 }
 
 // Faults can be added and removed while the disk is in use.
@@ -139,9 +135,7 @@ func TestFailSync(t *testing.T) {
 	s.ok(w.Sync())
 	s.ok(other.Sync())
 	s.write(w, "lost ")
-	if err := w.Sync(); !errors.Is(err, syscall.EIO) {
-		t.Fatalf("got %v", err)
-	}
+	require.ErrorIs(t, w.Sync(), syscall.EIO)
 	s.write(w, "safe")
 	if err := w.Sync(); !errors.Is(err, syscall.EIO) { // the third sync that would otherwise have succeeded
 		t.Fatalf("got %v", err)
@@ -156,9 +150,7 @@ func TestFailSync(t *testing.T) {
 	s.want(s.Clone().Crash(Nothing, nil), journal, want)
 	m := s.create(manifest)
 	s.FailSync(storage.TypeManifest, 1)
-	if err := m.Sync(); !errors.Is(err, syscall.EIO) {
-		t.Fatalf("got %v", err)
-	}
+	require.ErrorIs(t, m.Sync(), syscall.EIO)
 	s.want(s.Crash(Nothing, nil), manifest, "none") // the directory is not synced either
 }
 
@@ -167,28 +159,25 @@ func TestCapacity(t *testing.T) {
 	s.SetCapacity(10)
 	w := s.create(journal)
 	s.write(w, "123456")
-	if n, err := w.Write([]byte("78901")); n != 4 || !errors.Is(err, syscall.ENOSPC) {
-		t.Errorf("wrote %d, %v", n, err)
-	}
-	if n, err := w.Write([]byte("x")); n != 0 || !errors.Is(err, syscall.ENOSPC) || s.Used() != 10 {
-		t.Errorf("wrote %d, %v; %d used", n, err, s.Used())
-	}
+	n, err := w.Write([]byte("78901"))
+	assert.ErrorIs(t, err, syscall.ENOSPC)
+	assert.Equal(t, 4, n)
+	n, err = w.Write([]byte("x"))
+	assert.ErrorIs(t, err, syscall.ENOSPC)
+	assert.Zero(t, n)
+	assert.EqualValues(t, 10, s.Used())
 	s.want(s.Disk, journal, "1234567890")
 	other := s.create(table) // an empty file uses no space
-	if err := s.SetMeta(manifest); !errors.Is(err, syscall.ENOSPC) {
-		t.Errorf("got %v", err)
-	}
-	if _, err := s.GetMeta(); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("got %v", err)
-	}
+	assert.ErrorIs(t, s.SetMeta(manifest), syscall.ENOSPC)
+	_, err = s.GetMeta()
+	assert.ErrorIs(t, err, os.ErrNotExist)
 	s.ok(w.Sync())
 	s.ok(s.SyncDir())
 	for name, d := range map[string]*Disk{"crash": s.Crash(Nothing, nil), "clone": s.Clone()} {
 		w, err := d.Create(manifest)
 		s.ok(err)
-		if _, err := w.Write([]byte("x")); !errors.Is(err, syscall.ENOSPC) {
-			t.Errorf("the capacity is gone after a %s: %v", name, err)
-		}
+		_, err = w.Write([]byte("x"))
+		assert.ErrorIs(t, err, syscall.ENOSPC, "the capacity is gone after a %s", name)
 	}
 	s.ok(s.Remove(journal))
 	s.write(w, "nobody's") // the file has been unlinked
@@ -206,9 +195,10 @@ func TestCapacity(t *testing.T) {
 	s.Edit(table, func([]byte) []byte { return []byte("123") })
 	s.SetCapacity(2) // below what is used
 	w = s.create(manifest)
-	if n, err := w.Write([]byte("x")); n != 0 || !errors.Is(err, syscall.ENOSPC) || s.Used() != 3 {
-		t.Errorf("wrote %d, %v; %d used", n, err, s.Used())
-	}
+	n, err = w.Write([]byte("x"))
+	assert.ErrorIs(t, err, syscall.ENOSPC)
+	assert.Zero(t, n)
+	assert.EqualValues(t, 3, s.Used())
 	s.SetCapacity(0)
 	s.write(w, "x")
 	s.Edit(table, func([]byte) []byte { return nil })
@@ -254,14 +244,12 @@ func TestFlipBit(t *testing.T) {
 			}
 		}
 	}
-	if files[table] < 5 || files[second] < 5 {
-		t.Errorf("drew %v", files)
-	}
+	assert.GreaterOrEqual(t, files[table], 5)
+	assert.GreaterOrEqual(t, files[second], 5)
 	s.want(before, table, zeroes) // another disk
 	s.want(s.Crash(Nothing, nil), table, s.content(s.Disk, table))
 	got, err := io.ReadAll(open)
 	s.ok(err)
-	if string(got) != s.content(s.Disk, table) || string(got) == zeroes {
-		t.Errorf("an open file shows %x", got)
-	}
+	assert.Equal(t, s.content(s.Disk, table), string(got), "an open file")
+	assert.NotEqual(t, zeroes, string(got), "an open file")
 }

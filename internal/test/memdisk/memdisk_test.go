@@ -6,7 +6,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
-	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -98,14 +97,11 @@ func TestCrash(t *testing.T) {
 	for seed := range uint64(100) {
 		some := s.Crash(Something, rand.New(rand.NewPCG(seed, 1)))
 		got := s.content(some, journal)
-		if !bytes.HasPrefix([]byte(got), []byte("synced")) || len(got) > len("synced not") {
-			t.Fatalf("found %q", got)
-		}
+		require.Regexp(t, "^synced", got)
+		require.LessOrEqual(t, len(got), len("synced not"), "%q", got)
 		seen[got+s.content(some, table)] = true
 	}
-	if len(seen) < 10 {
-		t.Errorf("100 crashes left %d kinds of disk", len(seen))
-	}
+	assert.GreaterOrEqual(t, len(seen), 10, "different disks after 100 crashes")
 	if got, want := gone.Used(), int64(len("synced")+len("old")); got != want {
 		t.Errorf("%d bytes are found, want %d", got, want)
 	}
@@ -122,9 +118,8 @@ func TestManifestSyncsTheDirectory(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, manifest, got)
 	s.ok(s.Rename(manifest, storage.FileDesc{Type: storage.TypeManifest, Num: 9}))
-	if _, err := s.GetMeta(); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("got %v", err)
-	}
+	_, err = s.GetMeta()
+	assert.ErrorIs(t, err, os.ErrNotExist)
 }
 
 func TestOps(t *testing.T) {
@@ -135,37 +130,27 @@ func TestOps(t *testing.T) {
 	s.ok(err)
 	s.write(w, "def") // after the reader's end
 	got := make([]byte, 10)
-	if n, err := r.ReadAt(got, 1); string(got[:n]) != "bc" || !errors.Is(err, io.EOF) {
-		t.Errorf("read %q, %v", got[:n], err)
-	}
+	n, err := r.ReadAt(got, 1)
+	assert.ErrorIs(t, err, io.EOF)
+	assert.Equal(t, "bc", string(got[:n]))
 	s.ok(w.Close())
 	for what, err := range map[string]error{"close": w.Close(), "sync": w.Sync()} {
-		if !errors.Is(err, errClosed) {
-			t.Errorf("%s of a closed file: %v", what, err)
-		}
+		assert.ErrorIs(t, err, errClosed, "%s of a closed file", what)
 	}
-	if _, err := w.Write([]byte("x")); !errors.Is(err, errClosed) {
-		t.Errorf("write to a closed file: %v", err)
-	}
-	if err := errors.Join(s.Remove(table)); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("got %v", err)
-	}
-	if err := s.Rename(table, journal); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("got %v", err)
-	}
-	if _, err := s.Create(storage.FileDesc{}); !errors.Is(err, storage.ErrInvalidFile) {
-		t.Errorf("got %v", err)
-	}
+	_, err = w.Write([]byte("x"))
+	assert.ErrorIs(t, err, errClosed, "write to a closed file")
+	assert.ErrorIs(t, s.Remove(table), os.ErrNotExist)
+	assert.ErrorIs(t, s.Rename(table, journal), os.ErrNotExist)
+	_, err = s.Create(storage.FileDesc{})
+	assert.ErrorIs(t, err, storage.ErrInvalidFile)
 	s.saved(table, "t")
-	if got, err := s.List(storage.TypeTable); !slices.Equal(got, []storage.FileDesc{table}) ||
-		err != nil {
-		t.Errorf("got %v, %v", got, err)
-	}
+	tables, err := s.List(storage.TypeTable)
+	assert.NoError(t, err)
+	assert.Equal(t, []storage.FileDesc{table}, tables)
 	lock, err := s.Lock()
 	s.ok(err)
-	if _, err := s.Lock(); !errors.Is(err, storage.ErrLocked) {
-		t.Errorf("locked twice: %v", err)
-	}
+	_, err = s.Lock()
+	assert.ErrorIs(t, err, storage.ErrLocked, "locked twice")
 	lock.Unlock()
 	_, err = s.Lock()
 	s.ok(err)
@@ -209,17 +194,15 @@ func TestDatabase(t *testing.T) {
 	db, err = leveldb.Open(found, nil)
 	require.NoError(t, err)
 	for i := range 1000 {
-		if got, err := db.Get(key(i), nil); err != nil ||
-			!bytes.Equal(got, bytes.Repeat(key(i), 50)) {
-			t.Fatalf("%d: %d bytes, %v", i, len(got), err)
-		}
+		got, err := db.Get(key(i), nil)
+		require.NoError(t, err, "key %d", i)
+		require.Equal(t, bytes.Repeat(key(i), 50), got, "key %d", i)
 	}
 	require.NoError(t, db.Close())
 	var sum int64
 	for _, fd := range found.Files() {
 		sum += int64(len(script{t, found}.content(found, fd)))
 	}
-	if got := found.Used(); got != sum || sum == 0 {
-		t.Errorf("%d bytes used, the files have %d", got, sum)
-	}
+	assert.NotZero(t, sum)
+	assert.Equal(t, sum, found.Used())
 }

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
@@ -42,11 +43,10 @@ func TestRot(t *testing.T) {
 	other := d.Clone()
 	r, err := d.Open(table)
 	require.NoError(t, err)
-	if !d.Rot(table, func(b []byte) { b[1] = 'X' }) || d.Rot(journal, func([]byte) {}) {
-		t.Error("the wrong file has rotted")
-	}
+	assert.True(t, d.Rot(table, func(b []byte) { b[1] = 'X' }), "the table has rotted")
+	assert.False(t, d.Rot(journal, func([]byte) {}), "the journal has rotted")
 	b, err := io.ReadAll(r)
-	if err != nil || string(b) != "aXc" || contentOf(t, other, table) != "abc" {
-		t.Errorf("read %q, %v; the other disk has %q", b, err, contentOf(t, other, table))
-	}
+	assert.NoError(t, err)
+	assert.Equal(t, "aXc", string(b))
+	assert.Equal(t, "abc", contentOf(t, other, table), "the other disk")
 }

@@ -37,9 +37,8 @@ func TestRandomFaults(t *testing.T) {
 			})
 		})
 	}
-	if whole < int(runs) || broken < int(runs) {
-		t.Errorf("%d directions came whole and %d broke: one of them is hardly tested", whole, broken)
-	}
+	assert.GreaterOrEqual(t, whole, int(runs), "directions that arrived intact")
+	assert.GreaterOrEqual(t, broken, int(runs), "directions that broke")
 }
 
 func randomFaults(t *testing.T, seed uint64) (whole, broken int) {
@@ -172,9 +171,8 @@ func randomFaults(t *testing.T, seed uint64) (whole, broken int) {
 	}
 	wg.Wait()
 	checkBookkeeping(t, n)
-	if len(n.streams) != 0 || len(n.sockets) != 0 {
-		t.Errorf("%d streams and %d sockets are remembered", len(n.streams), len(n.sockets))
-	}
+	assert.Empty(t, n.streams)
+	assert.Empty(t, n.sockets)
 	for _, k := range talks {
 		switch {
 		case k.got > k.sent:
@@ -201,18 +199,18 @@ func checkBookkeeping(t *testing.T, n *Network) {
 		stuck := false
 		for _, g := range s.inFlight {
 			under += g.bytes
-			if stuck && !g.arrives.IsZero() || g.arrives.Before(last) && !g.arrives.IsZero() {
-				t.Errorf("out of order: %v", s.inFlight)
+			if !g.arrives.IsZero() {
+				assert.False(t, stuck, "a segment overtakes a stuck one: %v", s.inFlight)
+				assert.False(t, g.arrives.Before(last), "out of order: %v", s.inFlight)
 			}
 			stuck, last = g.arrives.IsZero(), g.arrives
 		}
-		if in := &s.peer.in; s.peer.ready < 0 || s.peer.ready+under != in.Len() ||
-			in.Len() > window {
-			t.Errorf("%d bytes: %d ready and %d under way", in.Len(), s.peer.ready, under)
-		}
-		if len(s.inFlight) > 0 && s.inFlight[0].arrives.IsZero() && !s.host.paused &&
-			!n.isCut(s.host.name, s.peer.host.name) {
-			t.Error("bytes wait for nothing")
+		assert.GreaterOrEqual(t, s.peer.ready, 0, "ready bytes")
+		assert.Equal(t, s.peer.ready+under, s.peer.in.Len(), "buffered bytes")
+		assert.LessOrEqual(t, s.peer.in.Len(), window, "buffered bytes")
+		isBlocked := s.host.paused || n.isCut(s.host.name, s.peer.host.name)
+		if len(s.inFlight) > 0 && !isBlocked {
+			assert.NotZero(t, s.inFlight[0].arrives, "the arrival time on a working link")
 		}
 	}
 }

@@ -27,9 +27,8 @@ func TestKill(t *testing.T) {
 		j.read(j.x, "arrived")
 		j.expect("the reset", j.ends(j.x, syscall.ECONNRESET), time.Second)
 		j.writeFails(j.x, syscall.ECONNRESET)
-		if _, err := j.n.Host("x").Dial(t.Context(), "y:1"); !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("dial: %v", err)
-		}
+		_, err := j.n.Host("x").Dial(t.Context(), "y:1")
+		assert.ErrorIs(t, err, syscall.ECONNREFUSED, "dial")
 		j.zombie(old, j.y)
 		if j.n.Reaches("x", "y") {
 			t.Error("the dead answer")
@@ -43,18 +42,14 @@ func (j *hostPair) zombie(old *Host, c net.Conn) {
 	j.ends(c, errDown)
 	j.writeFails(c, errDown)
 	j.close(c)
-	if _, err := j.l.Accept(); !errors.Is(err, net.ErrClosed) {
-		j.t.Errorf("accept: %v", err)
-	}
-	if _, err := old.Listen("y:1"); !errors.Is(err, errDown) {
-		j.t.Errorf("listen: %v", err)
-	}
-	if _, err := old.Dial(j.t.Context(), "x:1"); !errors.Is(err, errDown) {
-		j.t.Errorf("dial: %v", err)
-	}
-	if _, err := old.Transport("10.0.0.9:1"); !errors.Is(err, errDown) {
-		j.t.Errorf("transport: %v", err)
-	}
+	_, err := j.l.Accept()
+	assert.ErrorIs(j.t, err, net.ErrClosed, "accept")
+	_, err = old.Listen("y:1")
+	assert.ErrorIs(j.t, err, errDown, "listen")
+	_, err = old.Dial(j.t.Context(), "x:1")
+	assert.ErrorIs(j.t, err, errDown, "dial")
+	_, err = old.Transport("10.0.0.9:1")
+	assert.ErrorIs(j.t, err, errDown, "transport")
 	old.Crash(true) // a second crash has no effect
 }
 
@@ -75,18 +70,16 @@ func TestPowerLoss(t *testing.T) {
 		j.silent(j.x, 5*time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if _, err := j.n.Host("x").Dial(ctx, "y:1"); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("dial: %v", err)
-		}
+		_, err := j.n.Host("x").Dial(ctx, "y:1")
+		assert.ErrorIs(t, err, context.DeadlineExceeded, "dial")
 		j.write(j.x, "x")
 		j.expect("the user timeout", j.ends(j.x, syscall.ETIMEDOUT), 10*time.Second)
 
 		j.write(x2, "x")
 		time.Sleep(5 * time.Second)
 		again := j.n.Host("y")
-		if again == old || again != j.n.Host("y") {
-			t.Fatal("no reboot")
-		}
+		require.NotSame(t, old, again)
+		require.Same(t, again, j.n.Host("y"))
 		j.expect("the reset of what was sent before the reboot", j.ends(x2, syscall.ECONNRESET), time.Second)
 		j.silent(x3, time.Hour)
 		j.write(x3, "x")
@@ -125,9 +118,8 @@ func TestCrashUnblocksCalls(t *testing.T) {
 		if err := <-failed; err == nil {
 			t.Error("the dead dial")
 		}
-		if _, err := x.WriteTo([]byte("zombie"), y.Listener.addr); !errors.Is(err, errDown) {
-			t.Errorf("write: %v", err)
-		}
+		_, err = x.WriteTo([]byte("zombie"), y.Listener.addr)
+		assert.ErrorIs(t, err, errDown, "write")
 		time.Sleep(time.Hour)
 		if got := len(y.PacketCh()); got != 0 {
 			t.Errorf("got %d packets of the dead", got)
@@ -135,9 +127,8 @@ func TestCrashUnblocksCalls(t *testing.T) {
 		n.HealAll()
 		again, err := n.Host(a).Transport(a + ":1")
 		require.NoError(t, err)
-		if got := sent(t, y, again, 5); got != 5 || len(x.PacketCh()) != 0 {
-			t.Errorf("the new life got %d of 5, the old %d", got, len(x.PacketCh()))
-		}
+		assert.Equal(t, 5, sent(t, y, again, 5), "packets for the rebooted host")
+		assert.Empty(t, x.PacketCh(), "packets for the crashed host")
 		assert.NoError(t, again.Shutdown())
 	})
 }
@@ -191,9 +182,8 @@ func TestPauseStreams(t *testing.T) {
 			outgoing <- err
 		}()
 		time.Sleep(time.Minute)
-		if len(accepted) != 0 || len(outgoing) != 0 {
-			t.Error("a frozen host accepts or dials")
-		}
+		assert.Empty(t, accepted, "a frozen host accepts")
+		assert.Empty(t, outgoing, "a frozen host dials")
 		filled := make(chan int)
 		go func() { // up to the window
 			assert.NoError(t, j.x.SetWriteDeadline(time.Now().Add(time.Second)))
@@ -211,9 +201,7 @@ func TestPauseStreams(t *testing.T) {
 		j.expect("what was held", j.read(j.x, "held"), time.Second)
 		j.read(j.y, "came before; meanwhile"+string(make([]byte, want)))
 		j.read(<-accepted, "hello")
-		if err := <-outgoing; !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("got %v", err)
-		}
+		assert.ErrorIs(t, <-outgoing, syscall.ECONNREFUSED)
 	})
 }
 
@@ -225,9 +213,8 @@ func TestPausePackets(t *testing.T) {
 		if n.Reaches(a, b) {
 			t.Error("a frozen host answers")
 		}
-		if there, back := sent(t, x, y, 10), sent(t, y, x, 20); there != 0 || back != 0 {
-			t.Errorf("%d to a frozen host, %d from it", there, back)
-		}
+		assert.Zero(t, sent(t, x, y, 10), "packets to a frozen host")
+		assert.Zero(t, sent(t, y, x, 20), "packets from a frozen host")
 		stream, err := x.DialTimeout(b+":1", time.Second)
 		require.NoError(t, err)
 		synctest.Wait()
@@ -235,16 +222,13 @@ func TestPausePackets(t *testing.T) {
 			t.Error("a frozen host is handed a stream")
 		}
 		n.Resume(b)
-		if there, back := sent(t, x, y, 0), sent(t, y, x, 0); there != 10 || back != 20 {
-			t.Errorf("%d held to it, %d from it", there, back)
-		}
+		assert.Equal(t, 10, sent(t, x, y, 0), "held packets to the host")
+		assert.Equal(t, 20, sent(t, y, x, 0), "held packets from the host")
 		far := <-y.StreamCh()
 		n.Pause(b)
 		sent(t, x, y, 5000)
 		n.Resume(b)
-		if got := sent(t, x, y, 0); got != cap(y.Listener.packets) {
-			t.Errorf("%d of 5000 packets were kept", got)
-		}
+		assert.Equal(t, cap(y.Listener.packets), sent(t, x, y, 0), "packets kept of 5000")
 		n.Pause(b)
 		sent(t, x, y, 10)
 		n.Host(b).Crash(true)
@@ -309,18 +293,12 @@ func TestHTTP(t *testing.T) {
 			t.Errorf("%d ends of connections, want two that are kept", got)
 		}
 		n.Cut("client", "server")
-		if err := post("x", time.Second); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("over a cut: %v", err)
-		}
+		assert.ErrorIs(t, post("x", time.Second), context.DeadlineExceeded, "over a cut")
 		n.HealAll()
 		assert.NoError(t, post("x", time.Minute))
 		server.Crash(false)
-		if err := <-served; !errors.Is(err, net.ErrClosed) {
-			t.Errorf("serve: %v", err)
-		}
-		if err := post("x", time.Minute); !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("after a crash: %v", err)
-		}
+		assert.ErrorIs(t, <-served, net.ErrClosed, "serve")
+		assert.ErrorIs(t, post("x", time.Minute), syscall.ECONNREFUSED, "after a crash")
 		client.CloseIdleConnections()
 		if err := s.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
 			t.Error(err)

@@ -3,7 +3,6 @@ package memnet
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"io"
 	"strings"
 	"syscall"
@@ -61,9 +60,7 @@ func TestJitterKeepsTheOrder(t *testing.T) {
 			gaps[time.Since(last)] = true
 			last = time.Now()
 		}
-		if len(gaps) < 10 {
-			t.Errorf("the bytes arrived at %d different gaps only", len(gaps))
-		}
+		assert.GreaterOrEqual(t, len(gaps), 10, "different gaps between arrivals")
 	})
 }
 
@@ -114,9 +111,8 @@ func TestUserTimeoutWithoutBlockedCall(t *testing.T) {
 			time.Sleep(healed)
 			j.n.HealAll()
 			time.Sleep(time.Hour)
-			if _, err := j.x.Write([]byte("y")); !errors.Is(err, want) {
-				t.Errorf("healed after %v: got %v, want %v", healed, err, want)
-			}
+			_, err := j.x.Write([]byte("y"))
+			assert.ErrorIs(t, err, want, "healed after %v", healed)
 			if want == nil {
 				j.read(j.y, "xy")
 			} else {
@@ -132,9 +128,9 @@ func TestUserTimeoutOfAWriter(t *testing.T) {
 		j.n.CutOneWay("x", "y")
 		began := time.Now()
 		n, err := j.x.Write(make([]byte, 2*window))
-		if n != window || !errors.Is(err, syscall.ETIMEDOUT) || time.Since(began) != userTimeout {
-			t.Errorf("wrote %d, %v after %v", n, err, time.Since(began))
-		}
+		assert.ErrorIs(t, err, syscall.ETIMEDOUT)
+		assert.Equal(t, window, n)
+		assert.Equal(t, userTimeout, time.Since(began))
 		j.close(j.x)
 		j.n.HealAll()
 		j.write(j.y, "x") // this reveals that x is gone
@@ -272,12 +268,10 @@ func TestDialOverACut(t *testing.T) {
 			j.expect("a dial that a heal lets through", time.Since(began), 3*time.Second)
 			j.n.HealAll()
 		}
-		if _, err := j.n.Host("x").Dial(t.Context(), "y:2"); !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("got %v", err)
-		}
-		if _, err := j.n.Host("x").Dial(t.Context(), "nowhere:2"); !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("got %v", err)
-		}
+		_, err := j.n.Host("x").Dial(t.Context(), "y:2")
+		assert.ErrorIs(t, err, syscall.ECONNREFUSED)
+		_, err = j.n.Host("x").Dial(t.Context(), "nowhere:2")
+		assert.ErrorIs(t, err, syscall.ECONNREFUSED)
 	})
 }
 
@@ -290,9 +284,8 @@ func TestBacklog(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if _, err := j.n.Host("x").Dial(ctx, "y:1"); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v", err)
-		}
+		_, err := j.n.Host("x").Dial(ctx, "y:1")
+		assert.ErrorIs(t, err, context.DeadlineExceeded)
 		go func() {
 			_, err := j.l.Accept()
 			assert.NoError(t, err)
@@ -311,9 +304,7 @@ func TestPacketFaults(t *testing.T) {
 		n := New(1)
 		x, y := pair(t, n)
 		n.SetLink(a, b, Rule{Duplicate: 0.5, Drop: 0.2})
-		if got := sent(t, x, y, 700); got < 700*0.8*1.4 || got > 700*0.8*1.6 {
-			t.Errorf("got %d of 700, want about 840", got)
-		}
+		assert.InDelta(t, 700*0.8*1.5, sent(t, x, y, 700), 700*0.8*0.1, "packets received of 700")
 		n.SetLink(a, b, Rule{Duplicate: 1, Delay: time.Second, Jitter: time.Second})
 		for i := range 100 {
 			_, err := x.WriteTo([]byte{byte(i)}, y.Listener.addr)

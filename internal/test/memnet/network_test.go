@@ -59,9 +59,8 @@ func TestPackets(t *testing.T) {
 		there, back := sent(t, x, y, 10), sent(t, y, x, 10)
 		assert.Zero(t, there, "one-way cut")
 		assert.Equal(t, 10, back, "one-way cut")
-		if n.Reaches(a, b) || n.Reaches(b, a) {
-			t.Error("a round trip over a cut")
-		}
+		assert.False(t, n.Reaches(a, b), "a round trip over a cut")
+		assert.False(t, n.Reaches(b, a), "a round trip over a cut")
 		n.HealAll()
 		n.SetLink(a, b, Rule{Drop: 0.5})
 		got := sent(t, x, y, 1000)
@@ -99,17 +98,16 @@ func TestStreams(t *testing.T) {
 		n.CutOneWay(b, a)
 		began := time.Now()
 		var timeout net.Error
-		if _, err := x.DialTimeout(b+":1", time.Second); !errors.As(err, &timeout) ||
-			!timeout.Timeout() || time.Since(began) != time.Second {
-			t.Errorf("got %v after %v", err, time.Since(began))
-		}
+		_, err = x.DialTimeout(b+":1", time.Second)
+		require.ErrorAs(t, err, &timeout)
+		assert.True(t, timeout.Timeout(), "got %v, want a timeout", err)
+		assert.Equal(t, time.Second, time.Since(began))
 		n.HealAll()
 		if _, err := x.DialTimeout(b+":2", time.Second); err == nil {
 			t.Error("dialed where nobody listens")
 		}
-		if _, err := n.Host(a).Transport(a + ":1"); !errors.Is(err, errInUse) {
-			t.Errorf("got %v", err)
-		}
+		_, err = n.Host(a).Transport(a + ":1")
+		assert.ErrorIs(t, err, errInUse)
 	})
 }
 
@@ -157,9 +155,8 @@ func TestListener(t *testing.T) {
 		assert.Equal(t, b+
 			":7", near.RemoteAddr().String())
 		assert.NoError(t, errors.Join(near.Close(), far.Close(), l.Close(), l.Close()))
-		if _, err := l.Accept(); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("got %v", err)
-		}
+		_, err = l.Accept()
+		assert.ErrorIs(t, err, net.ErrClosed)
 		n.Cut(a, b)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()

@@ -73,9 +73,8 @@ func (j *hostPair) write(c net.Conn, text string) {
 // writeFails checks that a write fails with the given error.
 func (j *hostPair) writeFails(c net.Conn, want error) {
 	j.t.Helper()
-	if _, err := c.Write([]byte("x")); !errors.Is(err, want) {
-		j.t.Fatalf("got %v, want %v", err, want)
-	}
+	_, err := c.Write([]byte("x"))
+	require.ErrorIs(j.t, err, want)
 }
 
 // read checks that these bytes arrive, and returns how long that took.
@@ -92,9 +91,9 @@ func (j *hostPair) read(c net.Conn, want string) time.Duration {
 func (j *hostPair) ends(c net.Conn, want error) time.Duration {
 	j.t.Helper()
 	began := time.Now()
-	if n, err := c.Read(make([]byte, 1)); n != 0 || !errors.Is(err, want) {
-		j.t.Fatalf("read %d bytes, %v; want %v", n, err, want)
-	}
+	n, err := c.Read(make([]byte, 1))
+	require.ErrorIs(j.t, err, want)
+	require.Zero(j.t, n, "bytes read")
 	return time.Since(began)
 }
 
@@ -133,12 +132,8 @@ func TestGracefulClose(t *testing.T) {
 		j.close(j.x)
 		j.ends(j.x, net.ErrClosed)
 		j.writeFails(j.x, net.ErrClosed)
-		if err := j.x.Close(); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("closed twice: %v", err)
-		}
-		if err := j.x.SetDeadline(time.Now()); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("deadline of a closed stream: %v", err)
-		}
+		assert.ErrorIs(t, j.x.Close(), net.ErrClosed, "closed twice")
+		assert.ErrorIs(t, j.x.SetDeadline(time.Now()), net.ErrClosed, "deadline of a closed stream")
 		j.read(j.y, "goodbye")
 		j.ends(j.y, io.EOF)
 		j.write(j.y, "x") // y does not know yet
@@ -163,9 +158,7 @@ func TestCloseUnblocks(t *testing.T) {
 		synctest.Wait()
 		j.close(j.x)
 		for range 3 {
-			if err := <-got; !errors.Is(err, net.ErrClosed) {
-				t.Errorf("got %v", err)
-			}
+			assert.ErrorIs(t, <-got, net.ErrClosed)
 		}
 	})
 }
@@ -180,9 +173,7 @@ func TestCloseWithAWriterAtTheOtherEnd(t *testing.T) {
 		}()
 		synctest.Wait()
 		j.close(j.y)
-		if err := <-got; !errors.Is(err, syscall.ECONNRESET) {
-			t.Errorf("got %v", err)
-		}
+		assert.ErrorIs(t, <-got, syscall.ECONNRESET)
 	})
 }
 
@@ -210,10 +201,10 @@ func TestDeadlines(t *testing.T) {
 		}
 		for range 2 {
 			var timeout net.Error
-			if err := <-got; !errors.Is(err, os.ErrDeadlineExceeded) || !errors.As(err, &timeout) ||
-				!timeout.Timeout() {
-				t.Errorf("got %v", err)
-			}
+			err := <-got
+			assert.ErrorIs(t, err, os.ErrDeadlineExceeded)
+			require.ErrorAs(t, err, &timeout)
+			assert.True(t, timeout.Timeout(), "got %v, want a timeout", err)
 		}
 		j.expect("the deadline", time.Since(began), time.Second)
 		require.NoError(t, j.x.SetDeadline(time.Time{}))
@@ -259,21 +250,19 @@ func TestWindow(t *testing.T) {
 		default:
 		}
 		got, err := io.ReadAll(j.y)
-		if err != nil || !bytes.Equal(got, want) {
-			t.Errorf("got %d bytes, %v; want %d", len(got), err, len(want))
-		}
+		assert.NoError(t, err)
+		assert.True(t, bytes.Equal(got, want), "the %d received bytes differ from the %d sent", len(got), len(want))
 		<-done
 	})
 }
 
 func TestAddresses(t *testing.T) {
 	inBubble(t, func(t *testing.T, j *hostPair) {
-		if j.x.RemoteAddr() != j.l.Addr() || j.y.LocalAddr() != j.l.Addr() ||
-			j.x.LocalAddr() != j.y.RemoteAddr() || hostOf(j.x.LocalAddr().String()) != "x" {
-			t.Errorf("%v-%v, %v-%v", j.x.LocalAddr(), j.x.RemoteAddr(), j.y.LocalAddr(), j.y.RemoteAddr())
-		}
-		if _, err := j.n.Host("y").Listen("y:1"); !errors.Is(err, errInUse) {
-			t.Errorf("an address that is taken: %v", err)
-		}
+		assert.Equal(t, j.l.Addr(), j.x.RemoteAddr())
+		assert.Equal(t, j.l.Addr(), j.y.LocalAddr())
+		assert.Equal(t, j.x.LocalAddr(), j.y.RemoteAddr())
+		assert.Equal(t, "x", hostOf(j.x.LocalAddr().String()))
+		_, err := j.n.Host("y").Listen("y:1")
+		assert.ErrorIs(t, err, errInUse, "an address that is taken")
 	})
 }

@@ -94,8 +94,9 @@ func TestMutants(t *testing.T) {
 			run.Dir = filepath.Join(root, m.where)
 			run.Env = append(os.Environ(), variable+"="+m.name)
 			out, err := run.CombinedOutput()
-			if err == nil || !bytes.Contains(out, []byte("--- FAIL: "+m.test)) {
-				t.Errorf("%s does not find this bug: %v\n%s", m.test, err, out)
+			require.Error(t, err, "%s does not find this bug:\n%s", m.test, out)
+			if !bytes.Contains(out, []byte("--- FAIL: "+m.test)) {
+				t.Errorf("got %v, want a failure of %s:\n%s", err, m.test, out)
 			}
 		})
 	}

@@ -37,9 +37,8 @@ func connect(t *testing.T, node *proc.Process) func(method, path, body string) (
 		answer, err := http.ReadResponse(in, nil)
 		require.NoError(t, err)
 		got, err := io.Copy(io.Discard, answer.Body)
-		if err != nil || answer.StatusCode != 200 {
-			t.Fatalf("%s %s: %d with %d bytes, %v", method, path, answer.StatusCode, got, err)
-		}
+		require.NoError(t, err, "%s %s, after %d bytes", method, path, got)
+		require.Equal(t, 200, answer.StatusCode, "%s %s, after %d bytes", method, path, got)
 		return got
 	}
 }

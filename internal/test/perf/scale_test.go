@@ -43,9 +43,8 @@ func TestScale(t *testing.T) {
 	if *scaleNodes == 0 {
 		t.Skip("run make bench-scale, or pass -scale-nodes")
 	}
-	if *scaleNodes < 12 || *scaleNodes > 60 {
-		t.Fatalf("-scale-nodes=%d: want 12 to 60", *scaleNodes)
-	}
+	require.GreaterOrEqual(t, *scaleNodes, 12, "-scale-nodes")
+	require.LessOrEqual(t, *scaleNodes, 60, "-scale-nodes")
 	c := &scaleCluster{t: t, web: &http.Client{Transport: &http.Transport{}}}
 	defer c.web.CloseIdleConnections()
 	defer func() {
@@ -253,9 +252,8 @@ func (c *scaleCluster) measureWatcher() {
 	c.must(err)
 	defer response.Body.Close()
 	first, err := bufio.NewReader(response.Body).ReadString('\n')
-	if response.StatusCode != http.StatusOK || err != nil {
-		c.t.Fatalf("watch: %d %s, %v", response.StatusCode, first, err)
-	}
+	require.Equal(c.t, http.StatusOK, response.StatusCode, "watch: %s", first)
+	require.NoError(c.t, err)
 
 	time.Sleep(time.Second) // the first polls are not held
 	calls, seconds := c.growth(c.live[:1], idle, "rondo_peer_requests_total")

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/load"
@@ -53,9 +54,8 @@ func drive(t *testing.T, servers []*proc.Process, config load.Config) sample {
 	}
 	result, err := load.Run(context.Background(), config)
 	require.NoError(t, err)
-	if result.All.Failed() > 0 || result.All.Count == 0 {
-		t.Errorf("%d of %d operations failed: %v", result.All.Failed(), result.All.Count, result.All.Errors)
-	}
+	assert.Zero(t, result.All.Failed(), "failed operations: %v", result.All.Errors)
+	assert.NotZero(t, result.All.Count, "operations")
 	l := result.All.Latency
 	return sample{result.All.Rate, result.Target.PerOp, l.P50, l.P99, l.P999, result.All.Count}
 }
@@ -216,9 +216,8 @@ func roundTrips(t *testing.T, servers []*proc.Process, method, query string) sam
 		require.NoError(t, err)
 		_, err = io.Copy(io.Discard, resp.Body)
 		resp.Body.Close()
-		if err != nil || resp.StatusCode != http.StatusOK {
-			t.Fatalf("%s: %d %v", req.URL, resp.StatusCode, err)
-		}
+		require.NoError(t, err, req.URL)
+		require.Equal(t, http.StatusOK, resp.StatusCode, req.URL)
 		took = append(took, time.Since(sent))
 	}
 	elapsed := time.Since(began)

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -11,6 +10,8 @@ import (
 	"time"
 
 	"github.com/pingcap/go-ycsb/pkg/ycsb"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // memoryDB is a database that only remembers which keys exist.
@@ -51,9 +52,7 @@ func (db *memoryDB) Scan(ctx context.Context, table, key string, _ int, _ []stri
 func newTestDriver(t *testing.T, w workload, records int, db ycsb.DB) driver {
 	t.Helper()
 	generator, err := w.newGenerator(records)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return driver{generator: generator, db: db, threads: 4}
 }
 
@@ -85,9 +84,9 @@ func TestWorkloadsOnlyUseKeysThatExist(t *testing.T) {
 func TestFailedOperationsAreNotThroughput(t *testing.T) {
 	d := newTestDriver(t, workloadC, 100, &memoryDB{})
 	o := d.run(t.Context(), d.generator.DoTransaction, dueAt(time.Now(), 50))
-	if o.rate() != 0 || o.failed != 50 || o.firstError == nil {
-		t.Errorf("50 reads of an empty database: %v ops/s, %d failed, error %v", o.rate(), o.failed, o.firstError)
-	}
+	assert.Zero(t, o.rate(), "50 reads of an empty database")
+	assert.EqualValues(t, 50, o.failed, "50 reads of an empty database")
+	assert.Error(t, o.firstError, "50 reads of an empty database")
 }
 
 func TestLatencyIncludesTheWaitForAThread(t *testing.T) {
@@ -101,9 +100,8 @@ func TestLatencyIncludesTheWaitForAThread(t *testing.T) {
 		o := d.run(t.Context(), slow, dueAt(time.Now(), 100))
 		p50 := percentileMillis(o.succeeded, 50)
 		p99 := percentileMillis(o.succeeded, 99)
-		if p50 != 500 || p99 != 990 {
-			t.Errorf("p50 is %v ms and p99 %v ms, want 500 and 990", p50, p99)
-		}
+		assert.Equal(t, 500.0, p50)
+		assert.Equal(t, 990.0, p99)
 	})
 }
 
@@ -115,8 +113,7 @@ func TestStalledRunEnds(t *testing.T) {
 			return ctx.Err()
 		}
 		o := d.run(t.Context(), hang, dueAt(time.Now(), 20))
-		if o.failed != 20 || !errors.Is(o.firstError, context.Canceled) {
-			t.Errorf("%d operations failed with %v, want 20 that were canceled", o.failed, o.firstError)
-		}
+		assert.EqualValues(t, 20, o.failed)
+		assert.ErrorIs(t, o.firstError, context.Canceled)
 	})
 }

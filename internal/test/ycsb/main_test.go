@@ -3,6 +3,8 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func TestBadFlagsAreRefused(t *testing.T) {
@@ -18,8 +20,6 @@ func TestBadFlagsAreRefused(t *testing.T) {
 	}
 	for args, want := range cases {
 		_, err := parseFlags(strings.Fields(args))
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: error %v, want one with %q", args, err, want)
-		}
+		assert.ErrorContains(t, err, want, args)
 	}
 }

@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // throughputInTurns returns a run for each rate, of which each has one failed operation.
@@ -72,9 +74,7 @@ func TestPublishReplacesOnlyTheMeasuredParts(t *testing.T) {
 	for _, name := range []string{partThroughput, sectionCPU, partLatency, partKill} {
 		page += fmt.Sprintf("Text before %[1]s.\n<!-- begin ycsb %[1]s -->\nstale\n<!-- end ycsb %[1]s -->\n", name)
 	}
-	if err := os.WriteFile(filepath.Join(docs, pageFile), []byte(page), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(filepath.Join(docs, pageFile), []byte(page), 0o644))
 
 	want := results{
 		Throughput: &part[throughputRun]{Runs: throughputInTurns(systemRondo, workloadA, 1234)},
@@ -82,33 +82,23 @@ func TestPublishReplacesOnlyTheMeasuredParts(t *testing.T) {
 		Latency: &part[latencyRun]{Runs: []latencyRun{{runID: runID{systemRondo, 1}, Rate: 1000, OpsPerSecond: 10}}},
 		Kill:    &part[killRun]{Runs: []killRun{killWithOutage(systemRondo, 1)}},
 	}
-	if err := publish(docs, want); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, publish(docs, want))
 	want.Kill = &part[killRun]{Runs: []killRun{killWithOutage(systemEtcd, 5)}}
-	if err := publish(docs, results{Kill: want.Kill}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, publish(docs, results{Kill: want.Kill}))
 
 	saved, err := readResults(docs)
-	if err != nil || !reflect.DeepEqual(saved, want) {
-		t.Errorf("saved %+v with error %v, want %+v", saved, err, want)
-	}
+	assert.NoError(t, err)
+	assert.Equal(t, want, saved)
 	content, err := os.ReadFile(filepath.Join(docs, pageFile))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	page = string(content)
 	checkContains(t, page, "Text before throughput.", "| 1,234 |", "Text before kill.", "| etcd | The leader |")
-	if strings.Contains(page, "stale") || strings.Contains(page, "The coordinator") {
-		t.Errorf("the page still has replaced results:\n%s", page)
-	}
+	assert.NotContains(t, page, "stale")
+	assert.NotContains(t, page, "The coordinator")
 }
 
 func TestPageHasAllMarkers(t *testing.T) {
-	if err := checkPublishable("../../../docs"); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, checkPublishable("../../../docs"))
 	if _, err := replaceSection("<!-- begin ycsb kill -->\n", section{name: partKill}); err == nil {
 		t.Error("a section without an end marker was replaced")
 	}

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"helm.sh/helm/v4/pkg/chart/common"
 	"helm.sh/helm/v4/pkg/chart/v2/lint"
 	"helm.sh/helm/v4/pkg/chart/v2/lint/support"
@@ -29,9 +31,7 @@ const (
 func valuesOf(t *testing.T, file string, changes ...string) map[string]any {
 	t.Helper()
 	values, err := readValues(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, change := range changes {
 		changed, err := common.ReadValues([]byte("{" + change + "}"))
 		if err != nil {
@@ -45,9 +45,7 @@ func valuesOf(t *testing.T, file string, changes ...string) map[string]any {
 func install(t *testing.T, name string, values map[string]any) *rendered {
 	t.Helper()
 	result, err := release{name: name, values: values}.render()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return result
 }
 
@@ -59,33 +57,26 @@ func assignment(path, value string) string {
 func allValues(t *testing.T) []documentedValue {
 	t.Helper()
 	values, err := documentedValues()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return values
 }
 
 // wantError checks that err contains want or, if want is empty, that it is nil.
 func wantError(t *testing.T, change string, err error, want string) {
 	t.Helper()
-	if want == "" && err != nil {
-		t.Errorf("%s: %v", change, err)
-	}
-	if want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
-		t.Errorf("%s: got the error %v, want %q", change, err, want)
+	if want == "" {
+		assert.NoError(t, err, change)
+	} else {
+		assert.ErrorContains(t, err, want, change)
 	}
 }
 
 func TestGeneratedFilesAreCurrent(t *testing.T) {
 	files, err := generatedFiles()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for name, want := range files {
 		got, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if string(got) != want {
 			t.Errorf("%s is stale: run make manifests", name)
 		}
@@ -101,9 +92,8 @@ func TestGeneratedFilesAreCurrent(t *testing.T) {
 // Every combination passes "helm lint --strict", and renders valid objects.
 func TestCombinations(t *testing.T) {
 	files, err := filepath.Glob("*/*.yaml")
-	if err != nil || len(files) < 5 {
-		t.Fatalf("found the values files %v, %v", files, err)
-	}
+	require.NoError(t, err)
+	require.GreaterOrEqual(t, len(files), 5, "values files: %v", files)
 	for _, file := range files {
 		t.Run(file, func(t *testing.T) {
 			for _, message := range lint.RunAll(chartDir, valuesOf(t, file), namespace).Messages {
@@ -138,13 +128,9 @@ func (s schema) paths(t *testing.T, prefix string) (paths []string) {
 
 func TestSchemaHasTheDocumentedValues(t *testing.T) {
 	text, err := os.ReadFile(chartDir + "values.schema.json")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var root schema
-	if err := json.Unmarshal(text, &root); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(text, &root))
 	want := []string{"global"} // belongs to Helm
 	for _, value := range allValues(t) {
 		want = append(want, value.path)
@@ -352,9 +338,7 @@ func TestUpgrades(t *testing.T) {
 func TestUpgradesKeepWhatMustNotChange(t *testing.T) {
 	before := install(t, "db", valuesOf(t, minimal, "fullnameOverride: db")).objects.StatefulSets[0].Spec
 	scaled := install(t, "db", valuesOf(t, minimal, "fullnameOverride: db, replicas: 7")).objects.StatefulSets[0].Spec
-	if !reflect.DeepEqual(before.Template, scaled.Template) {
-		t.Error("scaling changes the pod template")
-	}
+	assert.Equal(t, before.Template, scaled.Template, "scaling must not change the pod template")
 
 	after := install(t, "db", valuesOf(t, everything, "storage: {size: 20Gi, className: ''}")).objects.StatefulSets[0].Spec
 	after.Replicas = before.Replicas
@@ -416,9 +400,7 @@ func TestInvalidObjectsAreFound(t *testing.T) {
 // Every metric in every alert is restricted to the release, and only the disabled alert is missing.
 func TestAlertsAreRestrictedToTheRelease(t *testing.T) {
 	source, err := os.ReadFile(deployDir + "prometheus/rules.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	rules := install(t, "db", valuesOf(t, everything)).objects.PrometheusRules[0].Spec.Groups[0].Rules
 	if want := strings.Count(string(source), "- alert: ") - 1; len(rules) != want {
 		t.Errorf("there are %d alerts, want %d", len(rules), want)
@@ -438,9 +420,7 @@ func TestAlertsAreRestrictedToTheRelease(t *testing.T) {
 // The examples in the guide are valid, each together with the first.
 func TestGuide(t *testing.T) {
 	guide, err := os.ReadFile("../../../docs/operations/kubernetes.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	examples := regexp.MustCompile("(?s)```yaml\n(.*?) *```").FindAllSubmatch(guide, -1)
 	if len(examples) < 5 {
 		t.Fatalf("found only %d examples", len(examples))
