@@ -8,6 +8,7 @@ SHELL := bash
 
 GO       ?= go
 TOOL      = $(GO) tool -modfile=internal/tools/go.mod
+TSC      ?= tsc
 FUZZTIME ?= 30s
 ROUNDS   ?= 5
 KEYS     ?= 8000000
@@ -78,7 +79,7 @@ fmt: ## format the Go code
 	$(TOOL) gofumpt -l -w .
 
 .PHONY: lint
-lint: ## check formatting, go vet, staticcheck, types on macOS and Windows, the Helm chart
+lint: lint-js ## check formatting, go vet, staticcheck, types on macOS and Windows, the Helm chart, JavaScript
 	@files=$$($(TOOL) gofumpt -l .); if [ -n "$$files" ]; then printf 'not formatted; run make fmt:\n%s\n' "$$files"; exit 1; fi
 	$(GO) vet -tags system ./...
 	$(TOOL) staticcheck -tags system ./...
@@ -87,6 +88,11 @@ lint: ## check formatting, go vet, staticcheck, types on macOS and Windows, the 
 	$(GO) -C internal/test/browser vet .
 	$(GO) -C internal/test/dynamodb vet .
 	$(GO) -C internal/test/openapi vet ./...
+
+.PHONY: lint-js
+lint-js: ## check the console's JavaScript for undefined names, wrong imports and unused code; needs tsc
+	@command -v $(firstword $(TSC)) > /dev/null || { echo 'tsc is missing: run "apt-get install node-typescript" or "npm install -g typescript"' >&2; exit 1; }
+	$(TSC) -p httpapi/web/jsconfig.json
 
 # Not part of lint, because actionlint takes half a minute to compile and the workflows rarely change.
 .PHONY: lint-workflows

@@ -56,14 +56,16 @@ export function clearCredentials() {
 }
 
 /** Sends a request. Returns the response if it is successful, and throws a Problem otherwise. */
-export async function request(path, { method = 'GET', headers = {}, body } = {}) {
+export async function request(path, { method = 'GET', headers = {}, body = undefined } = {}) {
   const authorization = credentials ? { Authorization: `Basic ${credentials}` } : {}
+  /** @type {RequestInit} */
   const options = {
     method,
     headers: { ...headers, ...authorization },
     body,
     credentials: 'omit',
     cache: 'no-store',
+    // @ts-ignore: TypeScript 4.8 does not know this method.
     signal: AbortSignal.timeout(timeoutMs),
   }
   let response

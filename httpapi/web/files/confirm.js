@@ -4,18 +4,22 @@ import { h, render } from './dom.js'
 
 let resolveAnswer = null // of the latest question
 
+function dialogElement() {
+  return /** @type {HTMLDialogElement} */ (document.getElementById('ask'))
+}
+
 /** Closes the dialog, as if the user had declined. */
 export function dismissQuestion() {
   resolveAnswer?.(false)
-  document.getElementById('ask').close()
+  dialogElement().close()
 }
 
 /**
  * Asks a question, and resolves to whether the user has pressed the button named action. If
  * mustType is given, that button stays disabled until the user has typed this text.
  */
-export function confirmed({ question, detail, action, mustType }) {
-  const dialog = document.getElementById('ask')
+export function confirmed({ question, detail, action, mustType = undefined }) {
+  const dialog = dialogElement()
   let typed = ''
 
   function onInput(event) {

@@ -26,7 +26,7 @@ const unknownOutcomeAdvice = 'The change may still have been applied. Check befo
 /** Runs a change, unless one is in progress, and shows why it has failed. */
 export async function runChange(view, change) {
   if (view.isBusy) return
-  const focused = document.activeElement
+  const focused = /** @type {HTMLElement} */ (document.activeElement)
   view.isBusy = true
   view.message = null
   redraw()
@@ -124,7 +124,7 @@ export function select(model, name, options, props = {}) {
   )
 }
 
-function binding(model, name, { afterInput, ...props }) {
+function binding(model, name, { afterInput = null, ...props }) {
   function oninput(event) {
     model[name] = event.target.value
     afterInput?.()

@@ -81,7 +81,7 @@ async function put(view, { body, contentType, query }, successText) {
   })
 }
 
-async function writeIfUnchanged(view, { method, query = '', headers, body }) {
+async function writeIfUnchanged(view, { method, query = '', headers = {}, body = undefined }) {
   await checkSettingsUnchanged(view)
   const current = await readIfUnchanged(view)
   const path = `/v1/kv/${keyTarget(view.bucket, view.key, query)}`

@@ -55,7 +55,8 @@ export function formatKey(key) {
 function formatCharacter(bytes) {
   if (bytes === '\\') return '\\\\'
   try {
-    const character = strictDecoder.decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)))
+    const codes = Array.from(bytes, (byte) => byte.charCodeAt(0))
+    const character = strictDecoder.decode(new Uint8Array(codes))
     if (!invisible.test(character)) return character
   } catch {
     // Invalid UTF-8 is escaped as well.

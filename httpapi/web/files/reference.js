@@ -160,6 +160,7 @@ function typeOf(schema) {
   const values = schema.const === undefined ? schema.enum : [schema.const]
   const alternatives = schema.oneOf ?? schema.anyOf
 
+  /** @type {string | any[]} */
   let type = [schema.type ?? 'any value'].flat().join(' or ')
   if (values) type = joined(values.map((value) => h('code', {}, String(value))), ' | ')
   else if (alternatives) type = joined(alternatives.map(typeOf), ' or ')

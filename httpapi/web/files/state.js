@@ -92,8 +92,10 @@ async function loadRound(round) {
   if (round % 2 === 0 || !state.cluster) requests.push(loadHealth(round))
   if (round % 5 === 0) requests.push(loadEvents())
   if (round % 30 === 0) requests.push(loadMinutes())
-  const results = await Promise.allSettled(requests)
-  return results.find((result) => result.status === 'rejected')?.reason ?? null
+  for (const result of await Promise.allSettled(requests)) {
+    if (result.status === 'rejected') return result.reason
+  }
+  return null
 }
 
 /** Loads the health summary and, if it has changed, the details that explain it. */

@@ -214,7 +214,7 @@ function userForm(view, submit) {
     h('h2', {}, 'Grants'),
     inputs.grants.length === 0 &&
       h('p', { class: 'soft' }, 'Without a grant, this user can do nothing.'),
-    inputs.grants.map((grant, index) => grantRow(inputs.grants, index)),
+    inputs.grants.map((_, index) => grantRow(inputs.grants, index)),
     h('p', { class: 'actions' }, button('Add a grant', addGrant)),
     h('div', { class: 'fields' },
       field(

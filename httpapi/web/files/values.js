@@ -16,7 +16,7 @@ export const missingEntry = { versions: [], context: 'none', etag: null, wasDele
  * Reads an entry with at most previewBytes of each value. level is the read's consistency level,
  * and atLeast the context of a write that it must include. Both are optional.
  */
-export async function readEntry(bucket, key, { previewBytes, level, atLeast }) {
+export async function readEntry(bucket, key, { previewBytes, level = '', atLeast = '' }) {
   const query = `preview=${previewBytes}${level ? `&r=${level}` : ''}`
   const headers = atLeast ? { 'Rondo-Context': atLeast } : {}
   try {

@@ -49,7 +49,7 @@ export function copyButton(text) {
 }
 
 /** The title of a view. crumbs is a list of [label, href]. All but title are optional. */
-export function titleBar({ crumbs = [], title, subtitle, actions }) {
+export function titleBar({ crumbs = [], title, subtitle = undefined, actions = undefined }) {
   const links = crumbs.map(([label, href]) => h('a', { href }, label))
   return h('div', { class: 'title-bar' },
     h('div', {},
