@@ -23,7 +23,8 @@ import (
 const dynamoDBPattern = "DynamoDB."
 
 // dynamoDBRoute returns the route under which an operation is counted and audited. It has the
-// permission of the corresponding native request, and no handler.
+// permission of the corresponding native request, and no handler. It is exempt from the in-flight
+// limit, which serveOperation applies once the user is known.
 func dynamoDBRoute(operation *dynamodb.Operation) route {
 	r := route{method: http.MethodPost, pattern: dynamoDBPattern + operation.Name, op: operation.NativeOp}
 	switch operation.Access {
@@ -53,7 +54,6 @@ func (s *Server) serveDynamoDB(w http.ResponseWriter, r *http.Request, operation
 }
 
 func (x *exchange) serveOperation(operation *dynamodb.Operation) error {
-	x.CountsAsInFlight = false // until the user is known
 	if x.route.permission == manageBucket {
 		x.Timeout = consensusTimeout
 	}

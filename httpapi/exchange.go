@@ -58,8 +58,8 @@ func (x *exchange) begin(s *Server, w http.ResponseWriter, r *http.Request, rout
 	x.Begin(&s.env, w, r)
 	x.Hooks = x
 	x.Op = route.op
-	x.CountsAsInFlight = route.countsAsInFlight()
-	x.NeedsConsensus = route.needsConsensus()
+	x.CountsAsInFlight = route.admission == limited || route.admission == limitedAfterBody
+	x.NeedsConsensus = route.admission == consensus
 	if x.NeedsConsensus {
 		x.Timeout = consensusTimeout
 	}
@@ -75,7 +75,7 @@ func (x *exchange) serve() error {
 	if err := x.authenticate(); err != nil {
 		return err
 	}
-	if !x.route.isCountedAfterBody() {
+	if x.route.admission != limitedAfterBody {
 		if err := x.EnterInFlight(); err != nil {
 			return err
 		}
