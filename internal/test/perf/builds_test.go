@@ -94,7 +94,7 @@ func TestComparedWithBuild(t *testing.T) {
 		awaitIdle(t, nodes)
 		return float64(cpu(t, nodes...)-before) / float64(time.Millisecond) / largeValueWrites
 	})
-	compare("resident MiB of a node after writing values of 1 MB, highest of all turns", 1, func(nodes []*proc.Process) float64 {
+	compare("resident MiB of a node after writing values of 1 MB, highest of all rounds", 1, func(nodes []*proc.Process) float64 {
 		return peakMiB[nodes[0]]
 	})
 

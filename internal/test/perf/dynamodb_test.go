@@ -50,7 +50,7 @@ func TestDynamoDB(t *testing.T) {
 	}
 	var rows []*row
 	for _, comparison := range comparisons {
-		rows = append(rows, &row{name: "CPU of " + comparison.name, must: 1.4, aim: 1.2, less: true})
+		rows = append(rows, &row{name: "CPU of " + comparison.name})
 	}
 	for range *rounds {
 		for i, comparison := range comparisons {

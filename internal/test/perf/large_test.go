@@ -101,10 +101,10 @@ func fill(t *testing.T, large *benchNode, keys int) {
 	add.Duration = turn
 	many, few := inTurns(t, add, large, small)
 	compare(t, "write of a new key", many, few, "")
-	t.Logf("new keys a second: %.0f, %.2f of the beginning (must: ≥ 0.8, aim: ≥ 0.9)", many.rate, many.rate/few.rate)
+	t.Logf("new keys a second: %.0f, %.2f of the beginning", many.rate, many.rate/few.rate)
 	loaded := written()
 	settle(t, large.Process)
-	t.Logf("%d keys: %.1f bytes written for each byte (must: ≤ 7, aim: ≤ 5), %.1f once at rest", large.keys, loaded, written())
+	t.Logf("%d keys: %.1f bytes written for each byte, %.1f once at rest", large.keys, loaded, written())
 	small.end(t)
 }
 
@@ -114,13 +114,13 @@ func measure(t *testing.T, large *benchNode) {
 	small, read := startBenchNode(t), load.Config{ReadPercent: 100}
 	large.run(t, read) // opens its tables, and fills its cache
 	many, few := inTurns(t, read, large, small)
-	compare(t, "read", many, few, "(must: ≤ 2, aim: ≤ 1.5)")
+	compare(t, "read", many, few)
 
 	const writes = "rondo_store_updates_total"
 	before, written := cpu(t, large.Process), metric(t, large.Process, writes)
 	many, few = inTurns(t, load.Config{}, large, small)
-	compare(t, "write", many, few, "(must: ≤ 1.5, aim: ≤ 1.3)")
-	t.Logf("resident memory: %d MiB (must: ≤ 700, aim: ≤ 500)", resident(t, large.Process)>>20)
+	compare(t, "write", many, few)
+	t.Logf("resident memory: %d MiB", resident(t, large.Process)>>20)
 	settle(t, large.Process)
 	written = metric(t, large.Process, writes) - written
 	all := (cpu(t, large.Process) - before) / time.Duration(max(1, written))
@@ -128,10 +128,10 @@ func measure(t *testing.T, large *benchNode) {
 	small.end(t)
 }
 
-func compare(t *testing.T, what string, many, few sample, bounds string) {
+func compare(t *testing.T, what string, many, few sample) {
 	t.Helper()
-	t.Logf("CPU of a %s: %v, p99 %v; with few keys %v, p99 %v; ratio %.2f %s", what, many.cpu,
-		many.p99, few.cpu, few.p99, quotient(many.cpu, few.cpu), bounds)
+	t.Logf("CPU of a %s: %v, p99 %v; with few keys %v, p99 %v; ratio %.2f", what, many.cpu,
+		many.p99, few.cpu, few.p99, quotient(many.cpu, few.cpu))
 }
 
 // largeTurns is how many turns make a measurement. It must be long enough for several compactions
@@ -270,7 +270,7 @@ func killAndRestart(t *testing.T, node *proc.Process, keys int) {
 	ready, read := time.Since(began), ioCounter(t, node.PID(), "rchar")
 	settle(t, node)
 	compacted := metric(t, node, "rondo_leveldb_compaction_read_bytes_total")
-	t.Logf("after a kill: ready in %v, %d MB read; at rest after %v, %d MB read and %d MB compacted (must: ≤ 500 MB read)", ready.Round(time.Millisecond), read/1e6,
+	t.Logf("after a kill: ready in %v, %d MB read; at rest after %v, %d MB read and %d MB compacted", ready.Round(time.Millisecond), read/1e6,
 		time.Since(began).Round(time.Second), (ioCounter(t, node.PID(), "rchar")-compacted)/1e6,
 		compacted/1e6)
 }

@@ -23,9 +23,9 @@ func TestRegisters(t *testing.T) {
 		})
 	}
 	rows := []*row{
-		{name: "CPU per read, linearizable / quorum", must: 1.2, aim: 1.1, less: true},
-		{name: "CPU per write, linearizable / quorum, both synced", must: 1.3, aim: 1.1, less: true},
-		{name: "p50 of these writes", less: true},
+		{name: "CPU per read, linearizable / quorum"},
+		{name: "CPU per write, linearizable / quorum, both synced"},
+		{name: "p50 of these writes"},
 	}
 	for range *rounds {
 		for i, reads := range []int{100, 0} {

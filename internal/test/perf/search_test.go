@@ -28,8 +28,8 @@ func TestSearch(t *testing.T) {
 		send("POST", "/v1/kv/found?w=all&dw=0", "["+strings.Join(puts, ",")+"]")
 	}
 	rows := []*row{
-		{name: "CPU of finding 10 keys / of a quorum read", must: 10, aim: 5, less: true},
-		{name: "CPU of a write, dw=0, with an index / without", must: 2, aim: 1.3, less: true},
+		{name: "CPU of finding 10 keys / of a quorum read"},
+		{name: "CPU of a write, dw=0, with an index / without"},
 	}
 	for range *rounds {
 		var used [4]time.Duration

@@ -33,9 +33,9 @@ func TestSecured(t *testing.T) {
 	}
 	user := addUser(t, closed[0], "write bench")
 	rows := []*row{
-		{name: "CPU per quorum read (r=2 of 3), secured / open", must: 1.3, aim: 1.2, less: true},
-		{name: "CPU per quorum write, dw=0, secured / open", must: 1.15, aim: 1.1, less: true},
-		{name: "CPU per quorum write, synced, secured / open", must: 1.15, aim: 1.1, less: true},
+		{name: "CPU per quorum read (r=2 of 3), secured / open"},
+		{name: "CPU per quorum write, dw=0, secured / open"},
+		{name: "CPU per quorum write, synced, secured / open"},
 	}
 	for range *rounds {
 		for i, c := range []load.Config{

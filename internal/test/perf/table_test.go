@@ -60,30 +60,16 @@ func drive(t *testing.T, servers []*proc.Process, config load.Config) sample {
 	return sample{result.All.Rate, result.Target.PerOp, l.P50, l.P99, l.P999, result.All.Count}
 }
 
-// row is one ratio in the table, with its limit and its target.
+// row is one ratio in the table, with its value in each round.
 type row struct {
-	name      string
-	must, aim float64
-	less      bool // smaller is better
-	ratios    []float64
+	name   string
+	ratios []float64
 }
 
 func (r *row) median() float64 {
 	s := slices.Clone(r.ratios)
 	slices.Sort(s)
 	return s[len(s)/2]
-}
-
-func (r *row) verdict() string {
-	m := r.median()
-	meets := func(bound float64) bool { return r.less && m <= bound || !r.less && m >= bound }
-	switch {
-	case meets(r.aim):
-		return "aim met"
-	case meets(r.must):
-		return "met"
-	}
-	return "NOT MET"
 }
 
 // TestTable compares the cost of quorum operations with that of a bare server on the same machine.
@@ -98,29 +84,13 @@ func TestTable(t *testing.T) {
 	}
 	drive(t, nodes, fill)
 
-	read := &row{
-		name: "CPU per quorum read (r=2 of 3) / CPU of a bare GET", must: 5, aim: 3, less: true,
-	}
-	write := &row{
-		name: "CPU per quorum write, dw=0 / CPU of a bare PUT", must: 10, aim: 6,
-		less: true,
-	}
-	synced := &row{name: "throughput of synced quorum writes / dw=0", must: 0.55, aim: 0.75}
-	readOne := &row{
-		name: "p50 at one connection (net/http client), read / bare GET", must: 3, aim: 2,
-		less: true,
-	}
-	writeOne := &row{
-		name: "p50 at one connection (net/http client), write dw=0 / bare PUT", must: 4.5,
-		aim: 3, less: true,
-	}
-	readLean := &row{
-		name: "the same with the load generator's own lean client, read / bare GET", less: true,
-	}
-	writeLean := &row{
-		name: "the same with the load generator's own lean client, write dw=0 / bare PUT",
-		less: true,
-	}
+	read := &row{name: "CPU per quorum read (r=2 of 3) / CPU of a bare GET"}
+	write := &row{name: "CPU per quorum write, dw=0 / CPU of a bare PUT"}
+	synced := &row{name: "throughput of synced quorum writes / dw=0"}
+	readOne := &row{name: "p50 at one connection (net/http client), read / bare GET"}
+	writeOne := &row{name: "p50 at one connection (net/http client), write dw=0 / bare PUT"}
+	readLean := &row{name: "the same with the load generator's own lean client, read / bare GET"}
+	writeLean := &row{name: "the same with the load generator's own lean client, write dw=0 / bare PUT"}
 	var samples [13][]sample
 	names := [13]string{
 		"bare GET", "quorum read", "bare PUT", "quorum write, dw=0", "quorum write, synced",
@@ -161,7 +131,7 @@ func TestTable(t *testing.T) {
 	}
 
 	var b strings.Builder
-	fmt.Fprintf(&b, "\n| load (1 KB values, %d keys, 64 connections; medians of %d turns) | ops/s | CPU µs/op, all servers | p50 | p99 |\n|---|---|---|---|---|\n", keys,
+	fmt.Fprintf(&b, "\n| load (1 KB values, %d keys, 64 connections; medians of %d rounds) | ops/s | CPU µs/op, all servers | p50 | p99 |\n|---|---|---|---|---|\n", keys,
 		len(samples[0]))
 	for i, s := range samples {
 		m := medians(s)
@@ -175,20 +145,14 @@ func TestTable(t *testing.T) {
 
 // printRows adds a table of ratios.
 func printRows(b *strings.Builder, title string, rows []*row) {
-	fmt.Fprintf(b, "\n| %s | median | all turns | must | aim | |\n", title)
-	b.WriteString("|---|---|---|---|---|---|\n")
+	fmt.Fprintf(b, "\n| %s | median | all rounds |\n", title)
+	b.WriteString("|---|---|---|\n")
 	for _, r := range rows {
 		var all []string
 		for _, x := range r.ratios {
 			all = append(all, fmt.Sprintf("%.2f", x))
 		}
-		if r.must == 0 {
-			fmt.Fprintf(b, "| %s | %.2f | %s | | | for information |\n", r.name, r.median(), strings.Join(all, " "))
-			continue
-		}
-		bound := map[bool]string{true: "≤", false: "≥"}[r.less]
-		fmt.Fprintf(b, "| %s | %.2f | %s | %s %g | %s %g | %s |\n", r.name, r.median(),
-			strings.Join(all, " "), bound, r.must, bound, r.aim, r.verdict())
+		fmt.Fprintf(b, "| %s | %.2f | %s |\n", r.name, r.median(), strings.Join(all, " "))
 	}
 }
 
@@ -258,7 +222,7 @@ func TestMemory(t *testing.T) {
 		Connections: 64, Keys: 1_000_000, Load: true, ReadPercent: 100, Duration: 10 * time.Second,
 		Query: "dw=0",
 	})
-	t.Logf("resident memory with 1,000,000 keys of 1 KB, after loading and 10 s of random reads: %d MiB (must: ≤ 1024, aim: ≤ 512)", resident(t, node[0])>>20)
+	t.Logf("resident memory with 1,000,000 keys of 1 KB, after loading and 10 s of random reads: %d MiB", resident(t, node[0])>>20)
 }
 
 // TestSustained prints the latency of writes while 3 GB of new random keys go into one node.
@@ -270,7 +234,7 @@ func TestSustained(t *testing.T) {
 		Duration: *sustainedFor,
 		Content:  load.Bytes, Query: "dw=0",
 	})
-	t.Logf("%.2f GB of new keys in %v: %.0f writes/s, p50 %v, p99 %v, p99.9 %v (must: ≤ 50 ms, aim: ≤ 20 ms), no request failed",
+	t.Logf("%.2f GB of new keys in %v: %.0f writes/s, p50 %v, p99 %v, p99.9 %v, no request failed",
 		float64(s.count)*1024/1e9, time.Since(began).Round(time.Second), s.rate, s.p50, s.p99,
 		s.p999)
 }

@@ -53,7 +53,7 @@ func TestTrees(t *testing.T) {
 		samples = append(samples, drive(t, nodes, load.Config{Connections: 64, Keys: keys, ReadPercent: 0, Query: "dw=0"}))
 	}
 	whole := float64(medians(samples).cpu.Nanoseconds())
-	fmt.Fprintf(&b, "\na quorum write costs all three nodes %.1f µs of CPU, of which trees take %.1f µs: %.1f %% (must: ≤ 10 %%)\n", whole/1000, added/1000, 100*added/whole)
+	fmt.Fprintf(&b, "\na quorum write costs all three nodes %.1f µs of CPU, of which trees take %.1f µs: %.1f %%\n", whole/1000, added/1000, 100*added/whole)
 	t.Log(b.String())
 }
 

@@ -29,7 +29,7 @@ const (
 	killTimeout = time.Second
 )
 
-// measure runs the selected parts. The systems take turns, and each turn starts with another one,
+// measure runs the selected parts. The systems take turns, and each round starts with another one,
 // so that a machine whose speed drifts favours none of them.
 func measure(ctx context.Context, opts options) (results, error) {
 	setting, err := describeSetting(opts)
@@ -47,15 +47,15 @@ func measure(ctx context.Context, opts options) (results, error) {
 		measured.Kill = &part[killRun]{Setting: setting}
 	}
 
-	for number := range opts.turns {
+	for number := range opts.rounds {
 		for i := range opts.systems {
-			t := turn{
-				runID:   runID{System: opts.systems[(number+i)%len(opts.systems)], Turn: number + 1},
+			r := round{
+				runID:   runID{System: opts.systems[(number+i)%len(opts.systems)], Round: number + 1},
 				opts:    opts,
 				results: measured,
 			}
-			if err := t.run(ctx); err != nil {
-				return results{}, fmt.Errorf("turn %d of %s: %w", t.Turn, t.System, err)
+			if err := r.run(ctx); err != nil {
+				return results{}, fmt.Errorf("round %d of %s: %w", r.Round, r.System, err)
 			}
 		}
 	}
@@ -68,7 +68,7 @@ func describeSetting(opts options) (setting, error) {
 		Date:     time.Now().Format(time.DateOnly),
 		Go:       runtime.Version(),
 		Cores:    runtime.NumCPU(),
-		Turns:    opts.turns,
+		Rounds:   opts.rounds,
 		Records:  opts.records,
 		Threads:  opts.threads,
 		Duration: opts.duration.String(),
@@ -90,120 +90,120 @@ func describeSetting(opts options) (setting, error) {
 	return s, nil
 }
 
-// turn is one turn of one system.
-type turn struct {
+// round is one system's share of a round.
+type round struct {
 	runID
 	opts    options
-	results results // the turn adds its runs to the parts that are not nil
+	results results // the round adds its runs to the parts that are not nil
 }
 
-func (t turn) logf(format string, args ...any) {
-	log.Printf("turn %d/%d  %-12s  %s", t.Turn, t.opts.turns, t.System, fmt.Sprintf(format, args...))
+func (r round) logf(format string, args ...any) {
+	log.Printf("round %d/%d  %-12s  %s", r.Round, r.opts.rounds, r.System, fmt.Sprintf(format, args...))
 }
 
 // logFailures shows why operations failed. The results only keep their number.
-func (t turn) logFailures(o outcome) {
+func (r round) logFailures(o outcome) {
 	if o.failed > 0 {
-		t.logf("      %d operations failed, the first with: %v", o.failed, o.firstError)
+		r.logf("      %d operations failed, the first with: %v", o.failed, o.firstError)
 	}
 }
 
 // selected reports whether the throughput of a workload is to be measured.
-func (t turn) selected(w workload) bool {
-	return t.results.Throughput != nil && slices.Contains(t.opts.workloads, w.name)
+func (r round) selected(w workload) bool {
+	return r.results.Throughput != nil && slices.Contains(r.opts.workloads, w.name)
 }
 
-func (t turn) run(ctx context.Context) error {
+func (r round) run(ctx context.Context) error {
 	// D is last, as YCSB recommends, because it adds records.
-	workloads := filter([]workload{workloadA, workloadB, workloadC, workloadF, workloadD}, t.selected)
-	needsCluster := t.selected(workloadLoad) || len(workloads) > 0 || t.results.Latency != nil || t.results.Kill != nil
+	workloads := filter([]workload{workloadA, workloadB, workloadC, workloadF, workloadD}, r.selected)
+	needsCluster := r.selected(workloadLoad) || len(workloads) > 0 || r.results.Latency != nil || r.results.Kill != nil
 	if needsCluster {
-		t.logf("starting a cluster and loading %d records", t.opts.records)
-		err := withCluster(ctx, t.opts, t.System, hashedKeys, func(c cluster) error {
-			return t.runKeyOperations(ctx, c, workloads)
+		r.logf("starting a cluster and loading %d records", r.opts.records)
+		err := withCluster(ctx, r.opts, r.System, hashedKeys, func(c cluster) error {
+			return r.runKeyOperations(ctx, c, workloads)
 		})
 		if err != nil {
 			return err
 		}
 	}
 
-	if !t.selected(workloadE) {
+	if !r.selected(workloadE) {
 		return nil
 	}
-	if t.System == systemEtcd {
-		t.logf("E     skipped: go-ycsb's binding for etcd cannot scan")
+	if r.System == systemEtcd {
+		r.logf("E     skipped: go-ycsb's binding for etcd cannot scan")
 		return nil
 	}
-	t.logf("starting a cluster and loading %d records into one key group", t.opts.records)
-	return withCluster(ctx, t.opts, t.System, sortedKeys, func(c cluster) error {
-		if err := t.loadUnmeasured(ctx, c); err != nil {
+	r.logf("starting a cluster and loading %d records into one key group", r.opts.records)
+	return withCluster(ctx, r.opts, r.System, sortedKeys, func(c cluster) error {
+		if err := r.loadUnmeasured(ctx, c); err != nil {
 			return err
 		}
-		return t.measureWorkload(ctx, c, workloadE)
+		return r.measureWorkload(ctx, c, workloadE)
 	})
 }
 
 // runKeyOperations runs everything but the scans on one cluster, and kills a node last.
-func (t turn) runKeyOperations(ctx context.Context, c cluster, workloads []workload) error {
-	load := t.loadUnmeasured
-	if t.selected(workloadLoad) {
-		load = t.measureLoad
+func (r round) runKeyOperations(ctx context.Context, c cluster, workloads []workload) error {
+	load := r.loadUnmeasured
+	if r.selected(workloadLoad) {
+		load = r.measureLoad
 	}
 	if err := load(ctx, c); err != nil {
 		return err
 	}
 	for _, w := range workloads {
-		if err := t.measureWorkload(ctx, c, w); err != nil {
+		if err := r.measureWorkload(ctx, c, w); err != nil {
 			return err
 		}
 	}
-	if t.results.Latency != nil {
-		if err := t.measureLatency(ctx, c); err != nil {
+	if r.results.Latency != nil {
+		if err := r.measureLatency(ctx, c); err != nil {
 			return err
 		}
 	}
-	if t.results.Kill != nil {
-		return t.measureKill(ctx, c)
+	if r.results.Kill != nil {
+		return r.measureKill(ctx, c)
 	}
 	return nil
 }
 
-func (t turn) newDriver(c cluster, w workload) (driver, error) {
-	generator, err := w.newGenerator(t.opts.records)
-	return driver{generator: generator, db: c.binding(), threads: t.opts.threads}, err
+func (r round) newDriver(c cluster, w workload) (driver, error) {
+	generator, err := w.newGenerator(r.opts.records)
+	return driver{generator: generator, db: c.binding(), threads: r.opts.threads}, err
 }
 
 // loadUnmeasured fails if an insert does, because no result would show that.
-func (t turn) loadUnmeasured(ctx context.Context, c cluster) error {
-	d, err := t.newDriver(c, workloadLoad)
+func (r round) loadUnmeasured(ctx context.Context, c cluster) error {
+	d, err := r.newDriver(c, workloadLoad)
 	if err != nil {
 		return err
 	}
-	o := d.insert(ctx, t.opts.records)
+	o := d.insert(ctx, r.opts.records)
 	if o.failed > 0 {
 		return fmt.Errorf("load the records: %d inserts failed, the first with: %w", o.failed, o.firstError)
 	}
 	return ctx.Err()
 }
 
-func (t turn) measureLoad(ctx context.Context, c cluster) error {
-	d, err := t.newDriver(c, workloadLoad)
+func (r round) measureLoad(ctx context.Context, c cluster) error {
+	d, err := r.newDriver(c, workloadLoad)
 	if err != nil {
 		return err
 	}
-	return t.measureThroughput(ctx, c, workloadLoad, func() outcome {
-		return d.insert(ctx, t.opts.records)
+	return r.measureThroughput(ctx, c, workloadLoad, func() outcome {
+		return d.insert(ctx, r.opts.records)
 	})
 }
 
-func (t turn) measureWorkload(ctx context.Context, c cluster, w workload) error {
-	d, err := t.newDriver(c, w)
+func (r round) measureWorkload(ctx context.Context, c cluster, w workload) error {
+	d, err := r.newDriver(c, w)
 	if err != nil {
 		return err
 	}
 	warm := d.closedLoop(ctx, warmUp)
-	return t.measureThroughput(ctx, c, w, func() outcome {
-		o := d.closedLoop(ctx, t.opts.duration)
+	return r.measureThroughput(ctx, c, w, func() outcome {
+		o := d.closedLoop(ctx, r.opts.duration)
 		o.failed += warm.failed
 		if warm.firstError != nil {
 			o.firstError = warm.firstError
@@ -213,7 +213,7 @@ func (t turn) measureWorkload(ctx context.Context, c cluster, w workload) error 
 }
 
 // measureThroughput records the throughput and CPU time of drive.
-func (t turn) measureThroughput(ctx context.Context, c cluster, w workload, drive func() outcome) error {
+func (r round) measureThroughput(ctx context.Context, c cluster, w workload, drive func() outcome) error {
 	work := func() error {
 		before, err := readCPUUsage(c)
 		if err != nil {
@@ -230,33 +230,33 @@ func (t turn) measureThroughput(ctx context.Context, c cluster, w workload, driv
 
 		operations := float64(len(o.succeeded))
 		run := throughputRun{
-			runID:        t.runID,
+			runID:        r.runID,
 			Workload:     w.name,
 			OpsPerSecond: math.Round(o.rate()),
 			ServerMicros: math.Round(float64((after.servers - before.servers).Microseconds()) / operations),
 			ClientMicros: math.Round(float64((after.client - before.client).Microseconds()) / operations),
 			Failed:       o.failed,
 		}
-		t.results.Throughput.add(run)
-		t.logf("%-4s  %6.0f ops/s  CPU per operation: servers %.0f µs, client %.0f µs", w.title, run.OpsPerSecond, run.ServerMicros, run.ClientMicros)
-		t.logFailures(o)
+		r.results.Throughput.add(run)
+		r.logf("%-4s  %6.0f ops/s  CPU per operation: servers %.0f µs, client %.0f µs", w.title, run.OpsPerSecond, run.ServerMicros, run.ClientMicros)
+		r.logFailures(o)
 		return nil
 	}
-	if t.opts.profileDir == "" {
+	if r.opts.profileDir == "" {
 		return work()
 	}
-	pathPrefix := filepath.Join(t.opts.profileDir, fmt.Sprintf("%s-%s-%d", t.System, w.name, t.Turn))
-	return withProfiles(ctx, c, pathPrefix, t.opts.duration, work)
+	pathPrefix := filepath.Join(r.opts.profileDir, fmt.Sprintf("%s-%s-%d", r.System, w.name, r.Round))
+	return withProfiles(ctx, c, pathPrefix, r.opts.duration, work)
 }
 
 // measureLatency runs workload A at each rate.
-func (t turn) measureLatency(ctx context.Context, c cluster) error {
-	d, err := t.newDriver(c, workloadA)
+func (r round) measureLatency(ctx context.Context, c cluster) error {
+	d, err := r.newDriver(c, workloadA)
 	if err != nil {
 		return err
 	}
-	for _, rate := range t.opts.rates {
-		o := d.openLoop(ctx, rate, t.opts.duration)
+	for _, rate := range r.opts.rates {
+		o := d.openLoop(ctx, rate, r.opts.duration)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -264,16 +264,16 @@ func (t turn) measureLatency(ctx context.Context, c cluster) error {
 			return fmt.Errorf("latency at %d ops/s: every operation failed, the first with: %w", rate, o.firstError)
 		}
 		run := latencyRun{
-			runID:        t.runID,
+			runID:        r.runID,
 			Rate:         rate,
 			OpsPerSecond: math.Round(o.rate()),
 			P50Millis:    percentileMillis(o.succeeded, 50),
 			P99Millis:    percentileMillis(o.succeeded, 99),
 			Failed:       o.failed,
 		}
-		t.results.Latency.add(run)
-		t.logf("A at %d ops/s: achieved %.0f ops/s, p50 %.2f ms, p99 %.2f ms", rate, run.OpsPerSecond, run.P50Millis, run.P99Millis)
-		t.logFailures(o)
+		r.results.Latency.add(run)
+		r.logf("A at %d ops/s: achieved %.0f ops/s, p50 %.2f ms, p99 %.2f ms", rate, run.OpsPerSecond, run.P50Millis, run.P99Millis)
+		r.logFailures(o)
 	}
 	return nil
 }
@@ -291,14 +291,14 @@ func percentileMillis(samples []sample, percent int) float64 {
 }
 
 // measureKill runs workload A, and meanwhile kills the busiest node.
-func (t turn) measureKill(ctx context.Context, c cluster) error {
-	d, err := t.newDriver(c, workloadA)
+func (r round) measureKill(ctx context.Context, c cluster) error {
+	d, err := r.newDriver(c, workloadA)
 	if err != nil {
 		return err
 	}
 	d.timeout = killTimeout
 
-	t.logf("running A for %v, and killing a node after %v", beforeKill+afterKill, beforeKill)
+	r.logf("running A for %v, and killing a node after %v", beforeKill+afterKill, beforeKill)
 	killed := make(chan error, 1)
 	go func() { killed <- killBusiestNode(ctx, c, time.Now().Add(beforeKill)) }()
 	o := d.closedLoop(ctx, beforeKill+afterKill)
@@ -306,10 +306,10 @@ func (t turn) measureKill(ctx context.Context, c cluster) error {
 		return fmt.Errorf("kill a node: %w", err)
 	}
 
-	run := killRun{runID: t.runID, OpsPerSecond: ratesByInterval(o.succeeded), Failed: o.failed}
-	t.results.Kill.add(run)
-	t.logf("%.0f ops/s before the kill, %.0f at the end, %.2f s below half", run.rateBefore(), run.rateAtEnd(), run.secondsBelowHalf())
-	t.logFailures(o)
+	run := killRun{runID: r.runID, OpsPerSecond: ratesByInterval(o.succeeded), Failed: o.failed}
+	r.results.Kill.add(run)
+	r.logf("%.0f ops/s before the kill, %.0f at the end, %.2f s below half", run.rateBefore(), run.rateAtEnd(), run.secondsBelowHalf())
+	r.logFailures(o)
 	return nil
 }
 

@@ -183,7 +183,7 @@ func latencyChart(runs []latencyRun) (chart, error) {
 	return c, nil
 }
 
-// killChart shows one real turn of each system, the one with the median disruption. A median of each
+// killChart shows one real round of each system, the one with the median disruption. A median of each
 // interval would show a recovery that never happened.
 func killChart(runs []killRun) (chart, error) {
 	c := chart{title: "Throughput of workload A while one of three nodes is killed"}
@@ -191,12 +191,12 @@ func killChart(runs []killRun) (chart, error) {
 	c.plots = []*plot.Plot{p}
 
 	for _, system := range measuredSystems(runs) {
-		turns := killRuns(runs, system)
-		slices.SortStableFunc(turns, func(a, b killRun) int {
+		rounds := killRuns(runs, system)
+		slices.SortStableFunc(rounds, func(a, b killRun) int {
 			return cmp.Compare(a.secondsBelowHalf(), b.secondsBelowHalf())
 		})
 		var points plotter.XYs
-		for i, rate := range turns[len(turns)/2].OpsPerSecond {
+		for i, rate := range rounds[len(rounds)/2].OpsPerSecond {
 			middle := (float64(i-killIndex) + 0.5) * killInterval.Seconds()
 			points = append(points, plotter.XY{X: middle, Y: rate})
 		}

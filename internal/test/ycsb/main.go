@@ -9,7 +9,7 @@
 // the tables and charts depend on nothing but the saved results.
 //
 //   - main.go: flags
-//   - benchmark.go: the turns and what each measures
+//   - benchmark.go: the rounds and what each measures
 //   - workload.go, driver.go: go-ycsb's generator, and the closed and open loops that drive it
 //   - cluster.go, rondo.go, etcd.go: the systems and their bindings
 //   - usage.go: CPU time and profiles
@@ -45,10 +45,10 @@ Examples:
   bin/ycsb -save -parts kill
 
   # Take a quick look at two workloads, with CPU profiles.
-  bin/ycsb -parts throughput -systems rondo -workloads a,c -turns 1 -records 10000 -profiles /tmp/profiles
+  bin/ycsb -parts throughput -systems rondo -workloads a,c -rounds 1 -records 10000 -profiles /tmp/profiles
 
   # See what pipelining in Rondo's client gains.
-  bin/ycsb -parts throughput -systems rondo -turns 1 -pipelining=false
+  bin/ycsb -parts throughput -systems rondo -rounds 1 -pipelining=false
 
   # Draw the tables and charts again from the saved results.
   bin/ycsb -render
@@ -69,7 +69,7 @@ type options struct {
 	systems   []string
 	workloads []string
 	rates     []int // operations per second
-	turns     int
+	rounds    int
 	records   int
 	threads   int
 	duration  time.Duration
@@ -140,7 +140,7 @@ func parseFlags(args []string) (options, error) {
 	systems := flags.String("systems", strings.Join(allSystems, ","), "systems to measure; rondo and linearizable are Rondo with an ordinary and a linearizable bucket")
 	workloads := flags.String("workloads", strings.Join(workloadNames(), ","), "workloads of the throughput part")
 	rates := flags.String("rates", "500,1500,3000,6000", "rates of the latency part, in operations per second")
-	flags.IntVar(&opts.turns, "turns", 3, "how often each system is measured, each time on a new cluster")
+	flags.IntVar(&opts.rounds, "rounds", 3, "how often each system is measured, each time on a new cluster")
 	flags.IntVar(&opts.records, "records", 50_000, "records of 1 KB to load")
 	flags.IntVar(&opts.threads, "threads", 64, "client threads")
 	flags.DurationVar(&opts.duration, "duration", 3*time.Second, "how long to measure each workload and each rate")
@@ -158,8 +158,8 @@ func parseFlags(args []string) (options, error) {
 	switch {
 	case flags.NArg() > 0:
 		return opts, fmt.Errorf("unexpected argument %q; see -h", flags.Arg(0))
-	case opts.turns < 1 || opts.threads < 1:
-		return opts, errors.New("-turns and -threads must be at least 1")
+	case opts.rounds < 1 || opts.threads < 1:
+		return opts, errors.New("-rounds and -threads must be at least 1")
 	case opts.records < 100:
 		return opts, errors.New("-records must be at least 100")
 	case opts.duration < time.Second:

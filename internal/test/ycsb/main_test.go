@@ -11,9 +11,9 @@ func TestBadFlagsAreRefused(t *testing.T) {
 	cases := map[string]string{
 		"-systems rondo,redis":       `unknown name "redis"`,
 		"-rates 1000,0":              `"0" is not a positive whole number`,
-		"-turns 0":                   "at least 1",
+		"-rounds 0":                  "at least 1",
 		"-parts kill -workloads a":   "-workloads needs throughput",
-		"-render -turns 1":           "cannot be combined with -turns",
+		"-render -rounds 1":          "cannot be combined with -rounds",
 		"-save -profiles dir":        "cannot be combined with -save",
 		"-save -pipelining=false":    "needs -save=false",
 		"-systems etcd -workloads e": "cannot run workload E",

@@ -28,8 +28,8 @@ type results struct {
 	Kill       *part[killRun]       `json:"kill,omitempty"`
 }
 
-// part holds the runs of one invocation, in the order of their turns. It is always replaced as a
-// whole, because only runs of the same turn can be compared.
+// part holds the runs of one invocation, in the order of their rounds. It is always replaced as a
+// whole, because only runs of the same round can be compared.
 type part[Run any] struct {
 	Setting setting `json:"setting"`
 	Runs    []Run   `json:"runs"`
@@ -43,7 +43,7 @@ type setting struct {
 	Go      string `json:"go"`
 	Etcd    string `json:"etcd,omitempty"` // its version
 	Cores   int    `json:"cores"`
-	Turns   int    `json:"turns"`
+	Rounds  int    `json:"rounds"`
 	Records int    `json:"records"`
 	Threads int    `json:"threads"`
 	// Duration is how long each workload and each rate was measured.
@@ -52,7 +52,7 @@ type setting struct {
 
 type runID struct {
 	System string `json:"system"`
-	Turn   int    `json:"turn"` // from 1
+	Round  int    `json:"round"` // from 1
 }
 
 func (id runID) system() string { return id.System }

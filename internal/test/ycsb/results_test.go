@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// throughputInTurns returns a run for each rate, of which each has one failed operation.
-func throughputInTurns(system string, w workload, rates ...float64) []throughputRun {
+// throughputInRounds returns a run for each rate, of which each has one failed operation.
+func throughputInRounds(system string, w workload, rates ...float64) []throughputRun {
 	var runs []throughputRun
 	for i, rate := range rates {
 		runs = append(runs, throughputRun{runID: runID{system, i + 1}, Workload: w.name, OpsPerSecond: rate, Failed: 1})
@@ -43,15 +43,15 @@ func checkContains(t *testing.T, text string, wanted ...string) {
 func TestThroughputTables(t *testing.T) {
 	runs := slices.Concat(
 		// The median of the ratios is 2, and the ratio of the medians 1.5.
-		throughputInTurns(systemRondo, workloadA, 2000, 3000, 8000),
-		throughputInTurns(systemLinearizable, workloadA, 999, 1999, 3999),
-		throughputInTurns(systemEtcd, workloadA, 1000, 2000, 4000),
-		throughputInTurns(systemRondo, workloadE, 100, 200, 300),
+		throughputInRounds(systemRondo, workloadA, 2000, 3000, 8000),
+		throughputInRounds(systemLinearizable, workloadA, 999, 1999, 3999),
+		throughputInRounds(systemEtcd, workloadA, 1000, 2000, 4000),
+		throughputInRounds(systemRondo, workloadE, 100, 200, 300),
 	)
 	checkContains(t, throughputTables(runs),
-		"| A (50% updates) | 3,000 | 2,000 | **2.00** | 2.00, 1.50, 2.00 | ≥ 1.7, met | ≥ 2.5, **missed** | 3 / 3 |\n",
-		"| A (50% updates) | 1,999 | 2,000 | **0.99** | 0.99, 0.99, 0.99 | ≥ 1, **missed** | | 3 / 3 |\n",
-		"| E (short scans) | 200 | – | | | | | 3 / – |\n",
+		"| A (50% updates) | 3,000 | 2,000 | **2.00** | 2.00, 1.50, 2.00 | 3 / 3 |\n",
+		"| A (50% updates) | 1,999 | 2,000 | **0.99** | 0.99, 0.99, 0.99 | 3 / 3 |\n",
+		"| E (short scans) | 200 | – | | | 3 / – |\n",
 	)
 }
 
@@ -77,7 +77,7 @@ func TestPublishReplacesOnlyTheMeasuredParts(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(docs, pageFile), []byte(page), 0o644))
 
 	want := results{
-		Throughput: &part[throughputRun]{Runs: throughputInTurns(systemRondo, workloadA, 1234)},
+		Throughput: &part[throughputRun]{Runs: throughputInRounds(systemRondo, workloadA, 1234)},
 		// The only rate is overloaded, which leaves the chart without a point.
 		Latency: &part[latencyRun]{Runs: []latencyRun{{runID: runID{systemRondo, 1}, Rate: 1000, OpsPerSecond: 10}}},
 		Kill:    &part[killRun]{Runs: []killRun{killWithOutage(systemRondo, 1)}},

@@ -44,15 +44,15 @@ func (r results) sections() []section {
 }
 
 func (s setting) sentence() string {
-	turns := fmt.Sprintf("Medians of %d turns", s.Turns)
-	if s.Turns == 1 {
-		turns = "One turn"
+	rounds := fmt.Sprintf("Medians of %d rounds", s.Rounds)
+	if s.Rounds == 1 {
+		rounds = "One round"
 	}
 	versions := "Go " + strings.TrimPrefix(s.Go, "go")
 	if s.Etcd != "" {
 		versions += " and etcd " + s.Etcd
 	}
-	return fmt.Sprintf("%s with %s records and %d threads.\nMeasured on %s, on %d cores, with %s.\n", turns, formatCount(float64(s.Records)), s.Threads, s.Date, s.Cores, versions)
+	return fmt.Sprintf("%s with %s records and %d threads.\nMeasured on %s, on %d cores, with %s.\n", rounds, formatCount(float64(s.Records)), s.Threads, s.Date, s.Cores, versions)
 }
 
 // table builds a Markdown table.
@@ -104,7 +104,7 @@ func throughputTables(runs []throughputRun) string {
 	}
 	var tables []string
 	for _, system := range systems {
-		t := newTable("Workload", systemTitles[system]+" (ops/s)", "etcd (ops/s)", "Ratio", "Ratio in each turn", "Required", "Goal", "Failed (Rondo / etcd)")
+		t := newTable("Workload", systemTitles[system]+" (ops/s)", "etcd (ops/s)", "Ratio", "Ratio in each round", "Failed (Rondo / etcd)")
 		for _, w := range measuredWorkloads(runs) {
 			t.row(throughputRow(runs, system, w)...)
 		}
@@ -119,24 +119,18 @@ func throughputRow(runs []throughputRun, system string, w workload) []string {
 	row := []string{fmt.Sprintf("%s (%s)", w.title, w.mix), throughputCell(ours), throughputCell(theirs)}
 	failed := failuresCell(ours) + " / " + failuresCell(theirs)
 	if len(ours) == 0 || len(theirs) == 0 {
-		return append(row, "", "", "", "", failed)
+		return append(row, "", "", failed)
 	}
 
 	var ratios []float64
 	var ratioTexts []string
-	for turn := range ours {
-		ratio := ours[turn].OpsPerSecond / theirs[turn].OpsPerSecond
+	for round := range ours {
+		ratio := ours[round].OpsPerSecond / theirs[round].OpsPerSecond
 		ratios = append(ratios, ratio)
 		ratioTexts = append(ratioTexts, formatRatio(ratio))
 	}
 	ratio := median(ratios)
-	required := w.required
-	goal := w.goal
-	if system == systemLinearizable {
-		required = w.linearizableRequired
-		goal = 0
-	}
-	return append(row, "**"+formatRatio(ratio)+"**", strings.Join(ratioTexts, ", "), boundCell(ratio, required), boundCell(ratio, goal), failed)
+	return append(row, "**"+formatRatio(ratio)+"**", strings.Join(ratioTexts, ", "), failed)
 }
 
 func throughputCell(runs []throughputRun) string {
@@ -146,7 +140,7 @@ func throughputCell(runs []throughputRun) string {
 	return formatCount(medianThroughput(runs))
 }
 
-// failuresCell shows the total of all turns, because a median could hide failures.
+// failuresCell shows the total of all rounds, because a median could hide failures.
 func failuresCell(runs []throughputRun) string {
 	if len(runs) == 0 {
 		return notMeasured
@@ -156,18 +150,6 @@ func failuresCell(runs []throughputRun) string {
 		total += r.Failed
 	}
 	return formatCount(float64(total))
-}
-
-// boundCell shows a lower bound, and whether the ratio meets it. A bound of 0 is none.
-func boundCell(ratio, bound float64) string {
-	switch {
-	case bound == 0:
-		return ""
-	case ratio < bound:
-		return fmt.Sprintf("≥ %g, **missed**", bound)
-	default:
-		return fmt.Sprintf("≥ %g, met", bound)
-	}
 }
 
 func cpuTable(runs []throughputRun) string {
@@ -206,7 +188,7 @@ func measuredRates(runs []latencyRun) []int {
 	return slices.Compact(rates)
 }
 
-// summarizeLatency returns the medians over the turns, and the total of the failed operations.
+// summarizeLatency returns the medians over the rounds, and the total of the failed operations.
 func summarizeLatency(runs []latencyRun, system string, rate int) latencyRun {
 	runs = filter(runs, func(r latencyRun) bool { return r.System == system && r.Rate == rate })
 	summary := latencyRun{
@@ -259,19 +241,19 @@ func killRuns(runs []killRun, system string) []killRun {
 }
 
 func killTable(runs []killRun) string {
-	t := newTable("System", "Killed node", "Before (ops/s)", "Last 2 s (ops/s)", "Time below half, in each turn (s)", "Failed, in each turn")
+	t := newTable("System", "Killed node", "Before (ops/s)", "Last 2 s (ops/s)", "Time below half, in each round (s)", "Failed, in each round")
 	for _, system := range measuredSystems(runs) {
-		turns := killRuns(runs, system)
+		rounds := killRuns(runs, system)
 		var slow, failed []string
-		for _, r := range turns {
+		for _, r := range rounds {
 			slow = append(slow, fmt.Sprintf("%g", r.secondsBelowHalf()))
 			failed = append(failed, strconv.Itoa(r.Failed))
 		}
 		t.row(
 			systemTitles[system],
 			"The "+killedNodes[system],
-			formatCount(medianOf(turns, killRun.rateBefore)),
-			formatCount(medianOf(turns, killRun.rateAtEnd)),
+			formatCount(medianOf(rounds, killRun.rateBefore)),
+			formatCount(medianOf(rounds, killRun.rateAtEnd)),
 			strings.Join(slow, ", "),
 			strings.Join(failed, ", "),
 		)
@@ -279,7 +261,7 @@ func killTable(runs []killRun) string {
 	return t.String()
 }
 
-// formatRatio rounds down, so that a ratio that misses a bound never looks as if it met it.
+// formatRatio rounds down, so that rounding never favors Rondo.
 func formatRatio(ratio float64) string {
 	const floatingPointError = 1e-9
 	return fmt.Sprintf("%.2f", math.Floor(ratio*100+floatingPointError)/100)

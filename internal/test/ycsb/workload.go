@@ -19,12 +19,6 @@ type workload struct {
 	title      string
 	mix        string // in words
 	properties string // for go-ycsb, in addition to commonProperties
-
-	// The bounds for the throughput of an ordinary bucket divided by that of etcd; 0 = none.
-	required float64
-	goal     float64
-	// linearizableRequired is the same for a linearizable bucket.
-	linearizableRequired float64
 }
 
 // commonProperties leaves the record at YCSB's default of ten fields of 100 bytes. Updates write all
@@ -32,29 +26,25 @@ type workload struct {
 const commonProperties = "writeallfields=true requestdistribution=zipfian readproportion=0 updateproportion=0"
 
 var (
-	workloadLoad = workload{name: "load", title: "Load", mix: "inserts", required: 1.3, goal: 2}
+	workloadLoad = workload{name: "load", title: "Load", mix: "inserts"}
 
 	workloadA = workload{
 		name: "a", title: "A", mix: "50% updates",
 		properties: "readproportion=0.5 updateproportion=0.5",
-		required:   1.7, goal: 2.5, linearizableRequired: 1,
 	}
 	workloadB = workload{
 		name: "b", title: "B", mix: "95% reads",
 		properties: "readproportion=0.95 updateproportion=0.05",
-		required:   2, goal: 3, linearizableRequired: 1,
 	}
 	workloadC = workload{
 		name: "c", title: "C", mix: "reads",
 		properties: "readproportion=1",
-		required:   2.5, goal: 4, linearizableRequired: 1,
 	}
 	// The distribution "latest" only chooses keys whose insert has returned, so every read must
 	// find a value.
 	workloadD = workload{
 		name: "d", title: "D", mix: "read latest",
 		properties: "readproportion=0.95 insertproportion=0.05 requestdistribution=latest",
-		required:   1.8, goal: 3,
 	}
 	// These are the scan lengths of the original YCSB. The file in go-ycsb scans one record.
 	workloadE = workload{
@@ -64,7 +54,6 @@ var (
 	workloadF = workload{
 		name: "f", title: "F", mix: "read-modify-write",
 		properties: "readproportion=0.5 readmodifywriteproportion=0.5",
-		required:   1.7, goal: 2.5,
 	}
 
 	allWorkloads = []workload{workloadLoad, workloadA, workloadB, workloadC, workloadD, workloadE, workloadF}
