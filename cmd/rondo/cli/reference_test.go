@@ -172,6 +172,9 @@ var overviewPage = markdown(`# Command-line reference
 %s
 ## Global flags
 
+These flags say how to connect to a cluster. ´rondo serve´, ´rondo dev´ and ´rondo version´ refuse
+them, except for the [settings](settings.md) of ´rondo serve´ that have the same names.
+
 %s
 Durations are written like ´90s´, ´1h30m´, ´30d´ or ´2w´.
 

@@ -2,11 +2,14 @@ package cli
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cmd/rondo/cli/dev"
@@ -129,6 +132,9 @@ func commandGroups(s *shell.Session) []commandGroup {
 	}
 }
 
+// localCommands connect to no cluster, and so have no use for the global flags.
+var localCommands = []string{"serve", "dev", "version"}
+
 const rootHelp = `Rondo is a leaderless key-value database with tunable consistency. This one
 program is both the server and the client.
 
@@ -171,9 +177,29 @@ func newRootCommand(s *shell.Session) *cobra.Command {
 		root.AddGroup(&cobra.Group{ID: group.id, Title: group.title + ":"})
 		for _, cmd := range group.commands {
 			cmd.GroupID = group.id
+			if slices.Contains(localCommands, cmd.Name()) {
+				refuseClientFlags(cmd, flags)
+			}
 			root.AddCommand(cmd)
 		}
 	}
 	shell.AllowDaysInDurationFlags(root)
 	return root
+}
+
+// refuseClientFlags makes cmd reject the client flags, and omit them from its help. Cobra cannot
+// exclude an inherited flag, so each is shadowed by a hidden one. A command's own flag of the same
+// name, such as --secret-file of "rondo serve", is kept.
+func refuseClientFlags(cmd *cobra.Command, clientFlags *pflag.FlagSet) {
+	clientFlags.VisitAll(func(flag *pflag.Flag) {
+		if cmd.Flags().Lookup(flag.Name) != nil {
+			return
+		}
+		cmd.Flags().Func(flag.Name, "", func(string) error {
+			return fmt.Errorf("only client commands have this flag; omit it from %q", cmd.CommandPath())
+		})
+		shadow := cmd.Flags().Lookup(flag.Name)
+		shadow.Hidden = true
+		shadow.NoOptDefVal = flag.NoOptDefVal
+	})
 }

@@ -112,7 +112,7 @@ func DescribeFlags(flags *pflag.FlagSet) []FlagDoc {
 		if flag.Shorthand != "" {
 			doc.Syntax = "-" + flag.Shorthand + ", " + doc.Syntax
 		}
-		if !slices.Contains([]string{"0", "false", "[]"}, flag.DefValue) {
+		if !slices.Contains([]string{"0", "0s", "false", "[]"}, flag.DefValue) {
 			doc.Default = flag.DefValue
 		}
 		docs = append(docs, doc)

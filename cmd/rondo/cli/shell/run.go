@@ -86,7 +86,11 @@ func commandLineError(cmd *cobra.Command, err error) error {
 	}
 	if _, err := fmt.Sscanf(message, "unknown flag: --%s", &typed); err == nil {
 		var flagNames []string
-		cmd.Flags().VisitAll(func(flag *pflag.Flag) { flagNames = append(flagNames, flag.Name) })
+		cmd.Flags().VisitAll(func(flag *pflag.Flag) {
+			if !flag.Hidden {
+				flagNames = append(flagNames, flag.Name)
+			}
+		})
 		if similar := ClosestNames(typed, flagNames, maxTypoDistance); len(similar) > 0 {
 			next = "did you mean --" + strings.Join(similar, " or --") + "? " + next
 		}
