@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/quorum"
 )
 
 // Metrics are exported, follow the Prometheus conventions, have help texts, and count correctly.
@@ -21,10 +22,10 @@ func TestMetrics(t *testing.T) {
 	}
 	m.Quorum("read", "")
 	m.Quorum("write", api.CodeQuorumTimeout)
-	m.Event("conflict", 4)
-	m.Event("read_repair", 2)
-	m.Event("hint", 2)
-	m.Event("fallback_write", 1)
+	m.Event(quorum.EventConflict, 4)
+	m.Event(quorum.EventReadRepair, 2)
+	m.Event(quorum.EventHint, 2)
+	m.Event(quorum.EventFallbackWrite, 1)
 	m.Event("not known", 2)
 	m.ClockSkew("11111111111111111111111111111111", 3*time.Second)
 	fetch(t, "PUT", url+"/v1/kv/b/k", "1")

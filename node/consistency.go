@@ -22,35 +22,43 @@ const (
 	noticeableLag   = time.Second
 )
 
-var consistencyMetrics = []metrics.Definition{
-	metrics.Consistency.Counter("rondo_staleness_samples_total", "Reads that were compared with other replicas, by level (one, local) and kind: served if the client read at that level, or predicted from a stronger read."),
-	metrics.Consistency.Counter("rondo_staleness_reads_total", "Reads that the samples stand for, by level and kind. Only some of the served reads are sampled."),
-	metrics.Consistency.Counter("rondo_staleness_stale_reads_total", "Of rondo_staleness_reads_total, the estimated number that missed an acknowledged write, or would have."),
-	metrics.Consistency.Gauge("rondo_replication_lag_seconds", "How far the slowest live peer has lagged behind the writes of this node in the last 10 seconds."),
-	metrics.Consistency.Gauge("rondo_lagging_peer_seconds", "Replication lag of a live peer behind the writes of this node, by its name and region. Present only for the three slowest peers that lag by at least a second."),
+var stalenessMetrics = metrics.Table[staleness.Counts]{
+	metrics.Value(metrics.Consistency.Counter("rondo_staleness_samples_total", "Reads that were compared with other replicas, by level (one, local) and kind: served if the client read at that level, or predicted from a stronger read."),
+		func(counts staleness.Counts) any { return counts.Samples }),
+	metrics.Value(metrics.Consistency.Counter("rondo_staleness_reads_total", "Reads that the samples stand for, by level and kind. Only some of the served reads are sampled."),
+		func(counts staleness.Counts) any { return counts.Reads }),
+	metrics.Value(metrics.Consistency.Counter("rondo_staleness_stale_reads_total", "Of rondo_staleness_reads_total, the estimated number that missed an acknowledged write, or would have."),
+		func(counts staleness.Counts) any { return counts.Stale }),
+}
+
+// lagState is the replication lag of each live peer, with the ring that has their names.
+type lagState struct {
+	lags   map[ring.NodeID]time.Duration
+	layout *ring.Layout
+}
+
+var lagMetrics = metrics.Table[lagState]{
+	metrics.Value(metrics.Consistency.Gauge("rondo_replication_lag_seconds", "How far the slowest live peer has lagged behind the writes of this node in the last 10 seconds."),
+		func(s lagState) any { return longestLag(s.lags) }),
+	metrics.Series(metrics.Consistency.Gauge("rondo_lagging_peer_seconds", "Replication lag of a live peer behind the writes of this node, by its name and region. Present only for the three slowest peers that lag by at least a second."),
+		func(s lagState, emit metrics.Emit) {
+			slowestFirst := slices.SortedFunc(maps.Keys(s.lags), func(a, b ring.NodeID) int { return cmp.Compare(s.lags[b], s.lags[a]) })
+			for _, id := range slowestFirst[:min(len(slowestFirst), maxLaggingPeers)] {
+				if s.lags[id] >= noticeableLag {
+					peer := ringMember(s.layout, ring.Member{ID: id})
+					emit(s.lags[id], "peer", string(id), "name", peer.Name, "region", peer.Region)
+				}
+			}
+		}),
 }
 
 func (in *instance) sendConsistencyMetrics(send metrics.SampleFunc) {
 	totals := in.samples.Totals()
-	sendCounts := func(counts staleness.Counts, labels ...string) {
-		send("rondo_staleness_samples_total", counts.Samples, labels...)
-		send("rondo_staleness_reads_total", counts.Reads, labels...)
-		send("rondo_staleness_stale_reads_total", counts.Stale, labels...)
-	}
 	for level, name := range map[staleness.ReadLevel]string{staleness.ReadOne: "one", staleness.ReadLocal: "local"} {
-		sendCounts(totals.Served[level], "level", name, "kind", "served")
-		sendCounts(totals.Predicted[level], "level", name, "kind", "predicted")
+		stalenessMetrics.Send(send, totals.Served[level], "level", name, "kind", "served")
+		stalenessMetrics.Send(send, totals.Predicted[level], "level", name, "kind", "predicted")
 	}
-
-	lags := in.livePeerLags(lag.MaxWindow)
-	send("rondo_replication_lag_seconds", longestLag(lags))
-	slowestFirst := slices.SortedFunc(maps.Keys(lags), func(a, b ring.NodeID) int { return cmp.Compare(lags[b], lags[a]) })
-	for _, id := range slowestFirst[:min(len(slowestFirst), maxLaggingPeers)] {
-		if lags[id] >= noticeableLag {
-			peer := ringMember(in.Layout(), ring.Member{ID: id})
-			send("rondo_lagging_peer_seconds", lags[id], "peer", string(id), "name", peer.Name, "region", peer.Region)
-		}
-	}
+	lagMetrics.Send(send, lagState{lags: in.livePeerLags(lag.MaxWindow), layout: in.Layout()})
 }
 
 // sampleConsistency fills in the staleness at r=one and the replication lag of the last second.

@@ -14,6 +14,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/kv"
 	apimetrics "github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -92,10 +93,10 @@ func (in *instance) sampleMetrics(r *history.Reading, store *storage.Stats) {
 	r[history.Failed] = load.Failed
 	r[history.InFlight] = uint64(load.InFlight)
 	r[history.Clients] = uint64(load.Connections)
-	r[history.Conflicts] = load.Events["conflict"]
-	r[history.ReadRepairs] = load.Events["read_repair"]
-	r[history.Hedges] = load.Events["hedge"]
-	r[history.HintsStored] = load.Events["hint"]
+	r[history.Conflicts] = load.Events[quorum.EventConflict]
+	r[history.ReadRepairs] = load.Events[quorum.EventReadRepair]
+	r[history.Hedges] = load.Events[quorum.EventHedge]
+	r[history.HintsStored] = load.Events[quorum.EventHint]
 	r[history.Exchanged] = uint64(repairs.ObjectsReceived)
 	for _, p := range in.client.Stats() {
 		r[history.Received] += p.BytesIn

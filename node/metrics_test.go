@@ -146,9 +146,9 @@ func TestRingMetrics(t *testing.T) {
 
 // If a repair or a scrub has never completed, its age is the uptime, so that alerts still fire.
 func TestRepairLagWithoutHistory(t *testing.T) {
-	sendRepairMetrics(func(name string, value any, _ ...string) {
+	repairMetrics.Send(func(name string, value any, _ ...string) {
 		if name == "rondo_repair_lag_seconds" || name == "rondo_scrub_age_seconds" {
 			assert.Equal(t, 90.0, value, name)
 		}
-	}, api.Repair{NeverInSync: 3}, api.Tombstones{}, 90*time.Second)
+	}, repairState{Repair: api.Repair{NeverInSync: 3}, uptime: 90 * time.Second})
 }

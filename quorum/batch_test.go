@@ -247,7 +247,7 @@ func TestBatchesOfSlowReads(t *testing.T) {
 			})
 		}
 		batches.Wait()
-		if n := by.events.count("breaker_open"); n > 0 {
+		if n := by.events.count(EventBreakerOpen); n > 0 {
 			t.Errorf("%d nodes were taken for dead", n)
 		}
 	})

@@ -189,7 +189,7 @@ func (c *Coordinator) recordCall(node *health.Node, id ring.NodeID, op peer.Op, 
 	outcome := message.OutcomeOf(err)
 	breakerOpened := node.EndRequest(now, sentAt, op.String(), outcome)
 	if breakerOpened {
-		c.config.Observer.Event("breaker_open", 1)
+		c.config.Observer.Event(EventBreakerOpen, 1)
 		var member ring.Member
 		if layout := c.config.Membership.Layout(); layout != nil {
 			member, _ = layout.Member(id)

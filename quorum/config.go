@@ -151,29 +151,35 @@ type Observer interface {
 	// "" if it succeeded.
 	Quorum(op string, code api.Code)
 
-	// Event adds n to a counter. Implementations must ignore unknown names.
-	//
-	//	read_repair       replicas that a read repaired
-	//	hedge             extra requests sent because a replica was slow
-	//	conflict          siblings that one read found
-	//	siblings_warning  siblings that one write left, if there are many
-	//	digest_mismatch   reads whose replicas held different objects
-	//	stale_layout      operations that encountered two ring versions
-	//	breaker_open      times that a peer's circuit breaker opened
-	//	hint              hints that writes stored on this node for owners that were down
-	//	hint_failed       hints not stored: full disk, that owner's limit, or a failed store
-	//	fallback_write    writes that fallback replicas accepted, counted by their coordinator
-	//	fallback_read     responses of fallback replicas that counted in a read
-	//	leader_read       linearizable reads that went through the leader
-	Event(name string, n int)
+	// Event adds n to the count of an event. Implementations must ignore unknown events.
+	Event(event Event, n int)
 
 	// ClockSkew reports that a node has sent a version with a timestamp in the future.
 	ClockSkew(peer ring.NodeID, ahead time.Duration)
 }
 
+// Event is something that an Observer counts.
+type Event string
+
+// The events of a Coordinator, each with what it counts.
+const (
+	EventReadRepair      Event = "read_repair"      // replicas that a read repaired
+	EventHedge           Event = "hedge"            // extra requests sent because a replica was slow
+	EventConflict        Event = "conflict"         // siblings that one read found
+	EventSiblingsWarning Event = "siblings_warning" // siblings that one write left, if there are many
+	EventDigestMismatch  Event = "digest_mismatch"  // reads whose replicas held different objects
+	EventStaleLayout     Event = "stale_layout"     // operations that encountered two ring versions
+	EventBreakerOpen     Event = "breaker_open"     // times that a peer's circuit breaker opened
+	EventHint            Event = "hint"             // hints that writes stored on this node for owners that were down
+	EventHintFailed      Event = "hint_failed"      // hints not stored: full disk, that owner's limit, or a failed store
+	EventFallbackWrite   Event = "fallback_write"   // writes that fallback replicas accepted, counted by their coordinator
+	EventFallbackRead    Event = "fallback_read"    // responses of fallback replicas that counted in a read
+	EventLeaderRead      Event = "leader_read"      // linearizable reads that went through the leader
+)
+
 type noObserver struct{}
 
 func (noObserver) PeerCall(ring.NodeID, string, string, time.Duration) {}
 func (noObserver) Quorum(string, api.Code)                             {}
-func (noObserver) Event(string, int)                                   {}
+func (noObserver) Event(Event, int)                                    {}
 func (noObserver) ClockSkew(ring.NodeID, time.Duration)                {}

@@ -120,7 +120,7 @@ func (m *memMembership) Alive(id ring.NodeID) bool {
 // eventLog is an Observer that counts events.
 type eventLog struct {
 	mu     sync.Mutex
-	events map[string]int
+	events map[Event]int
 	calls  map[string]int // class + " " + outcome
 }
 
@@ -129,14 +129,16 @@ func (l *eventLog) PeerCall(_ ring.NodeID, class, outcome string, _ time.Duratio
 	defer l.mu.Unlock()
 	l.calls[class+" "+outcome]++
 }
-func (l *eventLog) Quorum(op string, code api.Code) { l.Event("quorum "+op+" "+string(code), 1) }
-func (l *eventLog) Event(name string, n int) {
+
+func (l *eventLog) Quorum(op string, code api.Code) { l.Event(Event("quorum "+op+" "+string(code)), 1) }
+
+func (l *eventLog) Event(name Event, n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.events[name] += n
 }
 func (l *eventLog) ClockSkew(ring.NodeID, time.Duration) { l.Event("clock_skew", 1) }
-func (l *eventLog) count(name string) int {
+func (l *eventLog) count(name Event) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.events[name]
@@ -183,7 +185,7 @@ func newCluster(t testing.TB, n int, zones ...string) *cluster {
 			silent:   map[ring.ReplicaGroup]bool{}, held: map[string]bool{},
 			layout: node.membership.Layout,
 		}
-		node.events = &eventLog{events: map[string]int{}, calls: map[string]int{}}
+		node.events = &eventLog{events: map[Event]int{}, calls: map[string]int{}}
 		c.nodes[id] = node
 		node.buckets, err = bucket.NewRegistry(bucket.Config{
 			Membership: node.membership, Agreement: node,

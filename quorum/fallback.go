@@ -107,7 +107,7 @@ func (f *fanOut) sendToFallback(ownerReply writeReply) bool {
 		reply.fallback, reply.err = send.run(first)
 		reply.took = time.Since(start)
 		if reply.err == nil {
-			c.config.Observer.Event("fallback_write", 1)
+			c.config.Observer.Event(EventFallbackWrite, 1)
 		}
 		replies <- reply
 		if reply.err != nil {
@@ -298,10 +298,10 @@ func (c *Coordinator) HandleFallback(ctx context.Context, from ring.NodeID, ring
 func (c *Coordinator) storeHint(ctx context.Context, owner ring.NodeID, key ring.Key) {
 	err := c.tryStoreHint(ctx, owner, key)
 	if err == nil {
-		c.config.Observer.Event("hint", 1)
+		c.config.Observer.Event(EventHint, 1)
 		return
 	}
-	c.config.Observer.Event("hint_failed", 1)
+	c.config.Observer.Event(EventHintFailed, 1)
 
 	now := time.Now().UnixNano()
 	last := c.lastHintWarning.Load()

@@ -95,7 +95,7 @@ func TestTwoOfThreeOwnersAreDown(t *testing.T) {
 			if got := nodes[0].store.hinted(c, key); dead && len(got) > 0 {
 				t.Errorf("the coordinator keeps hints %v for owners that have fallback replicas", got)
 			}
-			if n := nodes[0].events.count("fallback_write"); n != 4 {
+			if n := nodes[0].events.count(EventFallbackWrite); n != 4 {
 				t.Errorf("%d writes by fallback replicas, want 4", n)
 			}
 			for _, n := range nodes[3:5] {
@@ -190,7 +190,7 @@ func TestHintsOfStrictWrites(t *testing.T) {
 				if got := nodes[0].store.hinted(c, key); !slices.Equal(got, want) {
 					t.Errorf("hints %v, want %v", got, want)
 				}
-				assert.Equal(t, len(want), nodes[0].events.count("hint"), "hints counted")
+				assert.Equal(t, len(want), nodes[0].events.count(EventHint), "hints counted")
 				assert.Zero(t, put.Receipt.Fallbacks, "a strict write must not use fallback replicas")
 				assert.Zero(t, c.sent("fallback"), "a strict write must not use fallback replicas")
 				time.Sleep(10 * time.Second)
@@ -230,8 +230,8 @@ func TestHintsThatCannotBeStored(t *testing.T) {
 			_, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
 			require.NoError(t, err)
 		}
-		assert.Equal(t, 3, nodes[0].events.count("hint_failed"))
-		assert.Zero(t, nodes[0].events.count("hint"))
+		assert.Equal(t, 3, nodes[0].events.count(EventHintFailed))
+		assert.Zero(t, nodes[0].events.count(EventHint))
 	})
 }
 
@@ -451,7 +451,7 @@ func TestSloppyReadRepairsOwners(t *testing.T) {
 		require.NotNil(t, kept, "a read must not repair fallback replicas")
 		assert.Equal(t, digestOf(sample("ab")), digest, "a read must not repair fallback replicas")
 		assert.Zero(t, nodes[4].store.object(key), "a read must not repair fallback replicas")
-		if n := nodes[0].events.count("fallback_read"); n != 3 {
+		if n := nodes[0].events.count(EventFallbackRead); n != 3 {
 			t.Errorf("%d answers of fallback replicas counted, want 3", n)
 		}
 	})

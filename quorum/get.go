@@ -64,7 +64,7 @@ func (r *ReadResult) medianTime() uint64 {
 // reportSiblings tells the observer if a read returns more than one value.
 func (c *Coordinator) reportSiblings(object vclock.Object) {
 	if n := object.CountValues(); n > 1 {
-		c.config.Observer.Event("conflict", n)
+		c.config.Observer.Event(EventConflict, n)
 	}
 }
 
@@ -142,7 +142,7 @@ func (r *read) run(ctx context.Context) (ReadResult, ringConflict, *request.Erro
 			attempt.sampleRead(first, result.Object)
 			return result, ringConflict{}, nil
 		case e == nil: // the ring changed during the attempt, so the new owners must be asked too
-			r.c.config.Observer.Event("stale_layout", 1)
+			r.c.config.Observer.Event(EventStaleLayout, 1)
 		case attempt.behindSession:
 			if e := r.prepareSessionRetry(ctx, &attempt); e != nil {
 				return ReadResult{}, ringConflict{}, e

@@ -275,7 +275,7 @@ func TestHedges(t *testing.T) {
 				t.Fatalf("an undisturbed read took %v, want %v", took, usual)
 			}
 		}
-		if got := node.events.count("hedge"); got != 0 {
+		if got := node.events.count(EventHedge); got != 0 {
 			t.Fatalf("%d hedges without a reason", got)
 		}
 		first := owners[node.coordinator.rankReplicas(mustTarget(t, node, key), time.Now(), "read").order[1]]
@@ -287,7 +287,7 @@ func TestHedges(t *testing.T) {
 		if worst > 3*usual {
 			t.Errorf("with one slow replica the worst read took %v, want at most %v", worst, 3*usual)
 		}
-		got := node.events.count("hedge")
+		got := node.events.count(EventHedge)
 		assert.NotZero(t, got, "hedges in 400 reads")
 		assert.LessOrEqual(t, got, 20, "hedges in 400 reads")
 		time.Sleep(time.Second)
@@ -311,7 +311,7 @@ func TestSilenceIsFailure(t *testing.T) {
 		_, err := owners[0].coordinator.Get(t.Context(), key, ReadOptions{})
 		require.NoError(t, err)
 		assert.LessOrEqual(t, time.Since(began), 400*time.Millisecond)
-		if got := owners[0].events.count("hedge"); got != 0 {
+		if got := owners[0].events.count(EventHedge); got != 0 {
 			t.Errorf("%d hedges without a budget", got)
 		}
 	})
@@ -342,7 +342,7 @@ func TestBreakerSparesADeadPeer(t *testing.T) {
 		if got := c.sent("write " + string(owners[1].id)); got != silentAfter {
 			t.Errorf("%d writes went to a dead peer, want %d", got, silentAfter)
 		}
-		assert.Equal(t, 1, node.events.count("breaker_open"), "times that the breaker opened")
+		assert.Equal(t, 1, node.events.count(EventBreakerOpen), "times that the breaker opened")
 		for range 100 {
 			time.Sleep(100 * time.Millisecond)
 			for range 10 {

@@ -408,8 +408,8 @@ func TestSloppyHistories(t *testing.T) {
 		s.planted = func(c *cluster) { nodes = c.nodes }
 		a, f, err := s.run(t, seed)
 		for _, n := range nodes {
-			fallbacks += n.events.count("fallback_write")
-			reads += n.events.count("fallback_read")
+			fallbacks += n.events.count(EventFallbackWrite)
+			reads += n.events.count(EventFallbackRead)
 		}
 		acked, failed = acked+a, failed+f
 		require.NoError(t, err, "seed %d", seed)

@@ -79,7 +79,7 @@ func (s *groupSource) scanUnderCurrentRing(ctx context.Context) (scanResult, rin
 		current := s.c.config.Membership.Layout()
 		if layout.Version() < current.MinVersion() || !s.c.config.Buckets.AllowsRead(current, s.bucket, &t.bucket) {
 			// The ring changed during the attempt, so the new owners must be asked too.
-			s.c.config.Observer.Event("stale_layout", 1)
+			s.c.config.Observer.Event(EventStaleLayout, 1)
 			continue
 		}
 

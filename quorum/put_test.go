@@ -360,7 +360,7 @@ func TestSiblingLimits(t *testing.T) {
 				t.Fatalf("sibling %d: %v", i+1, err)
 			}
 		}
-		if node.events.count("siblings_warning") == 0 {
+		if node.events.count(EventSiblingsWarning) == 0 {
 			t.Error("no warning event")
 		}
 		_, err := node.coordinator.Put(t.Context(), key, text("x"), WriteOptions{EmptyContext: true})

@@ -193,7 +193,7 @@ func (q *quorumCall[Reply]) shouldHedge(p quorumProgress, next int) bool {
 			q.hedgeTimer.Reset(untilFailed)
 			return false
 		}
-		q.c.config.Observer.Event("hedge", 1)
+		q.c.config.Observer.Event(EventHedge, 1)
 	}
 
 	p.asked |= 1 << next

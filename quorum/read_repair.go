@@ -137,10 +137,10 @@ func (a *readAttempt) repairAndRespond(ctx context.Context, merged vclock.Object
 	result := ReadResult{Object: version.ResolveSiblings(a.target.bucket.Type(), merged), Receipt: a.receipt()}
 	agreed := a.tally.ReplicasAgree()
 	if result.Receipt.Fallbacks > 0 {
-		observer.Event("fallback_read", result.Receipt.Fallbacks)
+		observer.Event(EventFallbackRead, result.Receipt.Fallbacks)
 	}
 	if !agreed {
-		observer.Event("digest_mismatch", 1)
+		observer.Event(EventDigestMismatch, 1)
 	}
 	// The object is empty despite a mismatch if all its versions were garbage collected during the
 	// read.
@@ -155,7 +155,7 @@ func (a *readAttempt) repairAndRespond(ctx context.Context, merged vclock.Object
 		a.repaired = 0 // the replicas only had to sync
 	}
 	if a.repaired > 0 {
-		observer.Event("read_repair", a.repaired)
+		observer.Event(EventReadRepair, a.repaired)
 	}
 	if e != nil {
 		return ReadResult{}, e

@@ -77,7 +77,7 @@ type ringWait struct {
 // is behind, that is as soon as it has a newer ring. If the other nodes are behind, they get one
 // delay to catch up. It returns false if ringWaitTimeout or ctx ends first.
 func (c *Coordinator) awaitRingConvergence(ctx context.Context, wait *ringWait, conflict ringConflict) bool {
-	c.config.Observer.Event("stale_layout", 1)
+	c.config.Observer.Event(EventStaleLayout, 1)
 	isBehind := conflict.newer > conflict.used
 	hasNewerRing := func() bool {
 		layout := c.config.Membership.Layout()

@@ -267,7 +267,7 @@ func (b *batch) appendResponse(t *batchTable, entry *batchEntry, read *quorum.Re
 	}
 	found, err := t.decodeItem(entry.key, read.Result.Object)
 	if err != nil {
-		b.config.Observer.Event(eventInvalidItem, 1)
+		b.config.Observer.Event(EventInvalidItem, 1)
 		return err
 	}
 

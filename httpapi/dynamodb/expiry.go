@@ -234,7 +234,7 @@ func (e *Expirer) deleteItems(ctx context.Context, deletes []quorum.Write) error
 		err := deletes[i].Err
 		switch {
 		case err == nil:
-			e.config.Observer.Event(eventExpired, 1)
+			e.config.Observer.Event(EventExpired, 1)
 		case !hasCode(err, api.CodePreconditionFailed): // otherwise it was changed, and may live longer
 			firstErr = cmp.Or(firstErr, err)
 		}

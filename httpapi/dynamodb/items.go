@@ -77,7 +77,7 @@ func (x *exchange) getItem() error {
 	}
 	found, err := t.decodeItem(x.Key, result.Object)
 	if err != nil {
-		x.config.Observer.Event(eventInvalidItem, 1)
+		x.config.Observer.Event(EventInvalidItem, 1)
 		return err
 	}
 

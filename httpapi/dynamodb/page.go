@@ -161,7 +161,7 @@ func (p *page) serve() error {
 	}
 	hasMore, err := p.readItems()
 	if p.invalid > 0 {
-		p.config.Observer.Event(eventInvalidItem, p.invalid)
+		p.config.Observer.Event(EventInvalidItem, p.invalid)
 		p.Response.Header().Set("Rondo-Invalid-Items", strconv.Itoa(p.invalid))
 	}
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 	"github.com/rondodb/rondo/httpapi/kv"
+	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 )
 
@@ -21,15 +22,15 @@ type Buckets interface {
 
 // Observer counts events for metrics. It must be safe for concurrent use.
 type Observer interface {
-	Event(name string, n int)
+	Event(event quorum.Event, n int)
 	RecordHTTPPanic()
 }
 
 // The events of Observer.
 const (
-	eventConflict    = "dynamodb_conflict"
-	eventExpired     = "dynamodb_expired"
-	eventInvalidItem = "dynamodb_invalid_item"
+	EventConflict    quorum.Event = "dynamodb_conflict"
+	EventExpired     quorum.Event = "dynamodb_expired"
+	EventInvalidItem quorum.Event = "dynamodb_invalid_item"
 )
 
 // Config holds the dependencies and limits of a Service. All fields are required.

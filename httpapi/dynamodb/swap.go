@@ -199,7 +199,7 @@ func (r *round) run(ctx context.Context) (retries []*waiter) {
 	conflict, err := r.store(ctx, object, *value)
 	switch {
 	case conflict:
-		r.config.Observer.Event(eventConflict, 1)
+		r.config.Observer.Event(EventConflict, 1)
 		return r.selectRetries(time.Since(start))
 	case err == nil:
 		r.answerAll()
@@ -273,7 +273,7 @@ func (r *round) read(ctx context.Context) (vclock.Object, item.Item, error) {
 	// All waiters have the same generation of the table, and so the same key schema.
 	old, err := r.waiters[0].write.table.decodeItem(r.key.Name, result.Object)
 	if err != nil {
-		r.config.Observer.Event(eventInvalidItem, 1)
+		r.config.Observer.Event(EventInvalidItem, 1)
 	}
 	return result.Object, old, err
 }

@@ -120,7 +120,7 @@ func (c *counterRegister) count() int {
 
 type noObserver struct{}
 
-func (noObserver) Event(string, int) {}
+func (noObserver) Event(quorum.Event, int) {}
 
 func (noObserver) RecordHTTPPanic() {}
 

@@ -5,6 +5,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
+
+	"github.com/rondodb/rondo/quorum"
 )
 
 // RequestTotals summarizes the client requests that a node has served since it was opened.
@@ -16,7 +18,7 @@ type RequestTotals struct {
 	WriteTimes DurationHistogram // latency of writes
 
 	// Events has the count of each coordinator event; see Metrics.Event.
-	Events map[string]uint64
+	Events map[quorum.Event]uint64
 
 	// InFlight and Connections are current values, which the server fills in.
 	InFlight    int64
@@ -25,7 +27,7 @@ type RequestTotals struct {
 
 // RequestTotals sums up the request counters. It is cheap enough to be called every second.
 func (m *Metrics) RequestTotals() RequestTotals {
-	load := RequestTotals{Events: map[string]uint64{}}
+	load := RequestTotals{Events: map[quorum.Event]uint64{}}
 	hasLatency := map[string]bool{} // by operation, whose status codes all share one histogram
 
 	for labels, s := range *m.httpRequests.cache.Load() {

@@ -2,8 +2,9 @@
 //
 // There are two kinds. HTTP requests, quorum operations and peer calls are counted as they happen
 // (metrics.go, requests.go). Everything else is sampled from the server and the node at each scrape
-// (scrape.go). Each metric has a Definition with its help text, from which a test of package node
-// generates the tables of docs/metrics.md. load.go summarizes the counters for the node's history.
+// (scrape.go, table.go). Each metric has a Definition with its help text, from which a test of
+// package node generates the tables of docs/metrics.md. load.go summarizes the counters for the
+// node's history.
 package metrics
 
 import (
@@ -21,6 +22,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/httpapi/dynamodb"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 )
@@ -56,25 +58,25 @@ var (
 	clockSkew          = Peers.Gauge("rondo_clock_skew_seconds", "How far the timestamps of a peer were ahead of this node's clock when skew was last detected.")
 )
 
-// eventCounters are the counters for the events of the coordinator, by event name.
-var eventCounters = map[string]Definition{
-	"read_repair":      Quorums.Counter("rondo_read_repairs_total", "Stale replicas updated by read repair."),
-	"leader_read":      Quorums.Counter("rondo_leader_reads_total", "Linearizable reads that had to go through the leader, because the value had expired or read repair was preempted."),
-	"hedge":            Quorums.Counter("rondo_hedged_reads_total", "Reads that queried an additional replica because another one was slow."),
-	"conflict":         Quorums.Counter("rondo_conflicts_total", "Reads that found more than one sibling."),
-	"siblings_warning": Quorums.Counter("rondo_siblings_warnings_total", "Writes that left a key with 25 or more siblings."),
-	"digest_mismatch":  Quorums.Counter("rondo_digest_mismatches_total", "Reads whose replicas returned different data."),
-	"stale_layout":     Quorums.Counter("rondo_stale_ring_retries_total", "Operations retried because the nodes involved had different ring versions."),
-	"breaker_open":     Quorums.Counter("rondo_breaker_opens_total", "Times that the circuit breaker suspended calls to a peer after repeated failures."),
-	"hint":             Hints.Counter("rondo_hints_stored_total", "Hints stored for unavailable replicas by writes that this node coordinated."),
-	"hint_failed":      Hints.Counter("rondo_hints_failed_total", "Hints that could not be stored. Anti-entropy repairs the affected keys."),
-	"fallback_write":   Hints.Counter("rondo_fallback_writes_total", "Sloppy writes acknowledged by a fallback replica in place of an owner."),
-	"fallback_read":    Hints.Counter("rondo_fallback_reads_total", "Responses to sloppy reads from a fallback replica in place of an owner."),
+// eventCounters are the counters for the events of the coordinator.
+var eventCounters = map[quorum.Event]Definition{
+	quorum.EventReadRepair:      Quorums.Counter("rondo_read_repairs_total", "Stale replicas updated by read repair."),
+	quorum.EventLeaderRead:      Quorums.Counter("rondo_leader_reads_total", "Linearizable reads that had to go through the leader, because the value had expired or read repair was preempted."),
+	quorum.EventHedge:           Quorums.Counter("rondo_hedged_reads_total", "Reads that queried an additional replica because another one was slow."),
+	quorum.EventConflict:        Quorums.Counter("rondo_conflicts_total", "Reads that found more than one sibling."),
+	quorum.EventSiblingsWarning: Quorums.Counter("rondo_siblings_warnings_total", "Writes that left a key with 25 or more siblings."),
+	quorum.EventDigestMismatch:  Quorums.Counter("rondo_digest_mismatches_total", "Reads whose replicas returned different data."),
+	quorum.EventStaleLayout:     Quorums.Counter("rondo_stale_ring_retries_total", "Operations retried because the nodes involved had different ring versions."),
+	quorum.EventBreakerOpen:     Quorums.Counter("rondo_breaker_opens_total", "Times that the circuit breaker suspended calls to a peer after repeated failures."),
+	quorum.EventHint:            Hints.Counter("rondo_hints_stored_total", "Hints stored for unavailable replicas by writes that this node coordinated."),
+	quorum.EventHintFailed:      Hints.Counter("rondo_hints_failed_total", "Hints that could not be stored. Anti-entropy repairs the affected keys."),
+	quorum.EventFallbackWrite:   Hints.Counter("rondo_fallback_writes_total", "Sloppy writes acknowledged by a fallback replica in place of an owner."),
+	quorum.EventFallbackRead:    Hints.Counter("rondo_fallback_reads_total", "Responses to sloppy reads from a fallback replica in place of an owner."),
 
 	// The events of DynamoDB's API.
-	"dynamodb_conflict":     Requests.Counter("rondo_dynamodb_conflicts_total", "Times that writes to a DynamoDB item were evaluated again, because another write had changed it."),
-	"dynamodb_expired":      Requests.Counter("rondo_dynamodb_expired_items_total", "DynamoDB items that this node deleted because their TTL attribute was in the past."),
-	"dynamodb_invalid_item": Requests.Counter("rondo_dynamodb_invalid_items_total", "Reads of a value in a DynamoDB table that is not a valid item. Query and Scan skip such values."),
+	dynamodb.EventConflict:    Requests.Counter("rondo_dynamodb_conflicts_total", "Times that writes to a DynamoDB item were evaluated again, because another write had changed it."),
+	dynamodb.EventExpired:     Requests.Counter("rondo_dynamodb_expired_items_total", "DynamoDB items that this node deleted because their TTL attribute was in the past."),
+	dynamodb.EventInvalidItem: Requests.Counter("rondo_dynamodb_invalid_items_total", "Reads of a value in a DynamoDB table that is not a valid item. Query and Scan skip such values."),
 }
 
 // Metrics is the metric registry of one node. It implements the coordinator's observer. It is safe for
@@ -88,7 +90,7 @@ type Metrics struct {
 	httpPanics   prometheus.Counter
 
 	quorumOperations *requestMetrics
-	events           map[string]prometheus.Counter // by event name; read-only after New
+	events           map[quorum.Event]prometheus.Counter // read-only after New
 	conflictSiblings prometheus.Observer
 
 	peerCalls          *requestMetrics
@@ -115,7 +117,7 @@ func New(nodeMetrics ...Definition) *Metrics {
 	m := &Metrics{
 		registry:    prometheus.NewRegistry(),
 		definitions: map[string]Definition{},
-		events:      map[string]prometheus.Counter{},
+		events:      map[quorum.Event]prometheus.Counter{},
 	}
 	m.registry.MustRegister(collectors.NewGoCollector())
 	m.registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -144,7 +146,7 @@ func New(nodeMetrics ...Definition) *Metrics {
 	m.peerReplicaLatency = m.newSummary(peerReplicaLatency, "peer")
 	m.clockSkew = m.newGauge(clockSkew, "peer")
 
-	for _, definition := range slices.Concat(serverMetrics, nodeMetrics) {
+	for _, definition := range slices.Concat(serverMetrics.Definitions(), nodeMetrics) {
 		m.definitions[definition.Name] = definition
 	}
 	return m
@@ -211,16 +213,16 @@ func (m *Metrics) Quorum(op string, code api.Code) {
 
 // Event records n occurrences of a coordinator event. For the events about siblings, it records one
 // occurrence, and n is the number of siblings. Unknown events are ignored.
-func (m *Metrics) Event(name string, n int) {
-	counter, known := m.events[name]
+func (m *Metrics) Event(event quorum.Event, n int) {
+	counter, known := m.events[event]
 	if !known {
 		return
 	}
-	switch name {
-	case "conflict":
+	switch event {
+	case quorum.EventConflict:
 		counter.Inc()
 		m.conflictSiblings.Observe(float64(n))
-	case "siblings_warning":
+	case quorum.EventSiblingsWarning:
 		counter.Inc()
 	default:
 		counter.Add(float64(max(n, 0)))

@@ -25,28 +25,27 @@ type ServerStats struct {
 	WatchResets    uint64
 }
 
-var serverMetrics = []Definition{
-	Build.Gauge("rondo_build_info", "Always 1. The version label has the version of the build."),
-	Requests.Gauge("rondo_http_in_flight", "Client requests in flight."),
-	Requests.Gauge("rondo_http_connections", "Open client connections."),
-	Requests.Counter("rondo_http_pipelined_requests_total", "Requests that arrived on a pipeline. They are also counted in the other request metrics."),
-	Requests.Gauge("rondo_http_body_bytes", "Memory in use for large request and response bodies."),
-	Requests.Counter("rondo_audit_dropped_total", "Audit records dropped because the log was too slow, or because a client exceeded its rate limit for audit records."),
-	Requests.Gauge("rondo_watchers", "Open watch streams and long polls."),
-	Requests.Gauge("rondo_watched_buckets", "Buckets whose changes this node is subscribed to."),
-	Requests.Counter("rondo_watch_resets_total", "Times that the watchers of a bucket had to read all keys again, because changes may have been missed."),
-}
-
-func (s ServerStats) send(send SampleFunc) {
-	send("rondo_build_info", 1, "version", s.Version)
-	send("rondo_http_in_flight", s.InFlight)
-	send("rondo_http_connections", s.Connections)
-	send("rondo_http_pipelined_requests_total", s.PipelinedCalls)
-	send("rondo_http_body_bytes", s.BodyBytes)
-	send("rondo_audit_dropped_total", s.AuditDropped)
-	send("rondo_watchers", s.Watchers)
-	send("rondo_watched_buckets", s.WatchedBuckets)
-	send("rondo_watch_resets_total", s.WatchResets)
+var serverMetrics = Table[ServerStats]{
+	Series(Build.Gauge("rondo_build_info", "Always 1. The version label has the version of the build."),
+		func(s ServerStats, emit Emit) {
+			emit(1, "version", s.Version)
+		}),
+	Value(Requests.Gauge("rondo_http_in_flight", "Client requests in flight."),
+		func(s ServerStats) any { return s.InFlight }),
+	Value(Requests.Gauge("rondo_http_connections", "Open client connections."),
+		func(s ServerStats) any { return s.Connections }),
+	Value(Requests.Counter("rondo_http_pipelined_requests_total", "Requests that arrived on a pipeline. They are also counted in the other request metrics."),
+		func(s ServerStats) any { return s.PipelinedCalls }),
+	Value(Requests.Gauge("rondo_http_body_bytes", "Memory in use for large request and response bodies."),
+		func(s ServerStats) any { return s.BodyBytes }),
+	Value(Requests.Counter("rondo_audit_dropped_total", "Audit records dropped because the log was too slow, or because a client exceeded its rate limit for audit records."),
+		func(s ServerStats) any { return s.AuditDropped }),
+	Value(Requests.Gauge("rondo_watchers", "Open watch streams and long polls."),
+		func(s ServerStats) any { return s.Watchers }),
+	Value(Requests.Gauge("rondo_watched_buckets", "Buckets whose changes this node is subscribed to."),
+		func(s ServerStats) any { return s.WatchedBuckets }),
+	Value(Requests.Counter("rondo_watch_resets_total", "Times that the watchers of a bucket had to read all keys again, because changes may have been missed."),
+		func(s ServerStats) any { return s.WatchResets }),
 }
 
 // SetScrapeSources sets the sources that are sampled at each scrape. sendNodeMetrics sends the
@@ -76,7 +75,7 @@ func (c *scrapeCollector) Collect(samples chan<- prometheus.Metric) {
 	send := func(name string, value any, labels ...string) {
 		samples <- c.newSample(name, value, labels)
 	}
-	c.serverStats().send(send)
+	serverMetrics.Send(send, c.serverStats())
 	c.sendNodeMetrics(send)
 }
 
