@@ -100,7 +100,7 @@ func fill(t *testing.T, large *benchNode, keys int) {
 	small := startBenchNode(t)
 	add.Duration = turn
 	many, few := inTurns(t, add, large, small)
-	compare(t, "write of a new key", many, few, "")
+	compare(t, "write of a new key", many, few)
 	t.Logf("new keys a second: %.0f, %.2f of the beginning", many.rate, many.rate/few.rate)
 	loaded := written()
 	settle(t, large.Process)
