@@ -91,7 +91,7 @@ lint: lint-js ## check formatting, go vet, staticcheck, types on macOS and Windo
 
 .PHONY: lint-js
 lint-js: ## check the console's JavaScript for undefined names, wrong imports and unused code; needs tsc
-	@command -v $(firstword $(TSC)) > /dev/null || { echo 'tsc is missing: run "apt-get install node-typescript" or "npm install -g typescript"' >&2; exit 1; }
+	@command -v $(firstword $(TSC)) > /dev/null || { echo 'tsc is missing: run "apt-get install node-typescript" or "npm install -g typescript@4.8"' >&2; exit 1; }
 	$(TSC) -p httpapi/web/jsconfig.json
 
 # Not part of lint, because actionlint takes half a minute to compile and the workflows rarely change.
