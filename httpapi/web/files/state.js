@@ -101,12 +101,12 @@ async function loadRound(round) {
 /** Loads the health summary and, if it has changed, the details that explain it. */
 async function loadHealth(round) {
   if (round === 0 || !state.cluster) {
-    await Promise.all([loadHealth(), loadReadOnlyReason(), loadCluster(), loadRing()])
+    await Promise.all([loadHealthSummary(), loadReadOnlyReason(), loadCluster(), loadRing()])
     return
   }
 
   const previous = JSON.stringify(state.health)
-  const requests = [loadHealth(), loadReadOnlyReason()]
+  const requests = [loadHealthSummary(), loadReadOnlyReason()]
   // The lag of regions changes without a change of the health summary.
   if (state.cluster?.regions.length > 1) requests.push(loadCluster())
   await Promise.all(requests)
@@ -116,7 +116,7 @@ async function loadHealth(round) {
   }
 }
 
-async function loadHealth() {
+async function loadHealthSummary() {
   state.health = await get('/v1/cluster/health')
 }
 
