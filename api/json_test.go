@@ -62,9 +62,7 @@ func FuzzOperationStaysInItsFrame(f *testing.F) {
 			t.Fatalf("%.80q spoils the batch", data)
 		}
 		elements := slices.Collect(ArrayElements(batch))
-		if len(elements) != 1 {
-			t.Fatalf("%.80q makes %d operations", data, len(elements))
-		}
+		require.Len(t, elements, 1, "%.80q", data)
 		var got Operation
 		require.NoError(t, got.UnmarshalJSON(elements[0]), "%.80q", data)
 		require.EqualValues(t, "k", got.Key, "%.80q", data)

@@ -162,9 +162,7 @@ func TestProblems(t *testing.T) {
 		_, err := c.Put(t.Context(), "b", "k", nil)
 		var got *Error
 		if test.status == 302 {
-			if err == nil {
-				t.Error("a redirect was followed or taken for an answer")
-			}
+			assert.Error(t, err, "a redirect was followed or taken for an answer")
 			continue
 		}
 		if !errors.As(err, &got) {
@@ -178,9 +176,7 @@ func TestProblems(t *testing.T) {
 		} else {
 			assert.NotEqual(t, 2*time.Second, got.RetryAfter, "status %d", test.status)
 		}
-		if strings.Contains(got.Error(), "<html>") {
-			t.Errorf("a page of a proxy is told as an error: %v", got)
-		}
+		assert.NotContains(t, got.Error(), "<html>", "a page of a proxy is told as an error")
 		if test.text != "" && got.Error() != test.text {
 			t.Errorf("got %q, want %q", got.Error(), test.text)
 		}

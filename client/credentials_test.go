@@ -77,9 +77,7 @@ func TestRedirectsGetNoCredentials(t *testing.T) {
 		c.Close()
 		node.Close()
 	}
-	if n := others.Load(); n != 0 {
-		t.Errorf("%d redirects were followed", n)
-	}
+	assert.Zero(t, others.Load(), "followed redirects")
 }
 
 // A TLS error is permanent, so its message says how to fix it.

@@ -125,9 +125,7 @@ func TestClientsStartAtRandomNodes(t *testing.T) {
 		require.NoError(t, err)
 		seen[c.rotation.order()[0]] = true
 	}
-	if len(seen) != 3 {
-		t.Errorf("clients start at %v", seen)
-	}
+	assert.Len(t, seen, 3, "first nodes of the clients")
 }
 
 func TestFailoverRule(t *testing.T) {
@@ -183,9 +181,7 @@ func TestFailoverRule(t *testing.T) {
 				if repeated := second.Load() > 0; repeated != test.repeated {
 					t.Errorf("repeated: %t, want %t", repeated, test.repeated)
 				}
-				if next := c.rotation.order()[0]; next != 1 {
-					t.Errorf("the next request goes to node %d", next)
-				}
+				assert.Equal(t, 1, c.rotation.order()[0], "node of the next request")
 			})
 		})
 	}
@@ -224,18 +220,13 @@ func TestOutcomeCoversAllAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		taken := respond(412, `{"code":"precondition_failed","outcome":"not_applied"}`)
 		err := put(t.Context(), cluster(t, hang, taken).With(Options{IfAbsent: true}))
-		if outcomeOf(err) != api.Unknown {
-			t.Errorf("a silent node has the write: got %v", err)
-		}
+		assert.Equal(t, api.Unknown, outcomeOf(err), "a silent node has the write")
 		err = put(t.Context(), cluster(t, nil, taken).With(Options{IfAbsent: true}))
-		if outcomeOf(err) != api.NotApplied {
-			t.Errorf("nothing was sent to the silent node: got %v", err)
-		}
+		assert.Equal(t, api.NotApplied, outcomeOf(err), "nothing was sent to the silent node")
 
 		c := cluster(t, respond(200, `{"results":[{"status":503,"outcome":"not_applied"}]}`), hang)
-		if err := batchOf(api.Operation{Key: "k"})(t.Context(), c); outcomeOf(err) != api.Unknown {
-			t.Errorf("a silent node has the repeated batch: got %v", err)
-		}
+		err = batchOf(api.Operation{Key: "k"})(t.Context(), c)
+		assert.Equal(t, api.Unknown, outcomeOf(err), "a silent node has the repeated batch")
 	})
 }
 

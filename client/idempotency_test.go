@@ -80,8 +80,8 @@ func TestIdempotentWriteRetries(t *testing.T) {
 			}
 			assert.Equal(t, test.code, e.Code, "error: %v", err)
 			assert.Equal(t, test.outcome, e.Outcome, "error: %v", err)
-			if e.Outcome == api.Unknown && strings.Contains(string(e.Raw), "not_applied") {
-				t.Errorf("the document is only about the last try: %s", e.Raw)
+			if e.Outcome == api.Unknown {
+				assert.NotContains(t, string(e.Raw), "not_applied", "the document must cover all attempts")
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -220,9 +220,7 @@ func TestIdempotencyKeysIncreasePerSender(t *testing.T) {
 		})
 	}
 	group.Wait()
-	if len(last) > 8 {
-		t.Errorf("%d senders for 8 changes at once", len(last))
-	}
+	assert.LessOrEqual(t, len(last), 8, "senders for 8 concurrent writes")
 }
 
 // timeOfKey returns the time in the request's idempotency key.

@@ -140,16 +140,12 @@ func TestLock(t *testing.T) {
 				assert.NoError(t, lock.Context().Err(), "after five minutes")
 				holders--
 				assert.NoError(t, errors.Join(lock.Unlock(), lock.Unlock()))
-				if err := context.Cause(lock.Context()); !errors.Is(err, context.Canceled) {
-					t.Errorf("after Unlock: %v", err)
-				}
+				assert.ErrorIs(t, context.Cause(lock.Context()), context.Canceled, "after Unlock")
 			})
 		}
 		began := time.Now()
 		group.Wait()
-		if took := time.Since(began); took > 25*time.Minute+5*time.Second {
-			t.Errorf("it took %v to hand the lock on", took-25*time.Minute)
-		}
+		assert.LessOrEqual(t, time.Since(began)-25*time.Minute, 5*time.Second, "time to hand the lock on")
 	})
 }
 
@@ -174,15 +170,9 @@ func TestLostLock(t *testing.T) {
 				if took := time.Since(began); took > test.within {
 					t.Errorf("the context ended after %v, want %v", took, test.within)
 				}
-				if time.Now().After(s.expires) {
-					t.Error("the key had expired before")
-				}
-				if err := context.Cause(lock.Context()); !errors.Is(err, ErrLockLost) {
-					t.Errorf("the cause is %v", err)
-				}
-				if err := lock.Unlock(); !errors.Is(err, ErrLockLost) {
-					t.Errorf("Unlock: %v", err)
-				}
+				assert.LessOrEqual(t, time.Now(), s.expires, "the key must not have expired yet")
+				assert.ErrorIs(t, context.Cause(lock.Context()), ErrLockLost)
+				assert.ErrorIs(t, lock.Unlock(), ErrLockLost, "Unlock")
 			})
 		})
 	}
@@ -198,9 +188,7 @@ func TestLockWithinContext(t *testing.T) {
 		short, end := context.WithTimeout(t.Context(), time.Minute)
 		defer end()
 		_, err = c.Lock(short, "locks", "report", nil)
-		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a lock that is taken: got %v", err)
-		}
+		assert.ErrorIs(t, err, context.DeadlineExceeded, "a lock that is taken")
 		assert.NoError(t, lock.Context().Err(), "the lock ended with the context of the wait")
 		err = lock.Unlock()
 		require.NoError(t, err)
@@ -297,9 +285,7 @@ func TestLockWaitersTakeTurns(t *testing.T) {
 			})
 		}
 		programs.Wait()
-		if slices.Max(longest) > 3*time.Second {
-			t.Errorf("the longest waits were %v", longest)
-		}
+		assert.LessOrEqual(t, slices.Max(longest), 3*time.Second, "the longest waits were %v", longest)
 	})
 }
 

@@ -94,8 +94,6 @@ func TestOptionsReachBatchesAndListings(t *testing.T) {
 func TestNegativeLimitIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cluster(t, func(http.ResponseWriter, *http.Request) { t.Error("a request was sent") })
-		if err := firstError(c.Group(t.Context(), "b", "g/", Range{Limit: -1})); err == nil {
-			t.Error("the group seems to be empty")
-		}
+		assert.Error(t, firstError(c.Group(t.Context(), "b", "g/", Range{Limit: -1})), "the group seems to be empty")
 	})
 }

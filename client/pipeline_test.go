@@ -88,9 +88,7 @@ func withPipelines(t *testing.T, run func(t *testing.T, c *Client, first, second
 			defer server.Close()
 
 			readTimes(t, c.Prefer(i), callsBeforePipeline+1)
-			if n.open.Load() != 1 {
-				t.Fatalf("%d pipelines are open", n.open.Load())
-			}
+			require.EqualValues(t, 1, n.open.Load(), "open pipelines")
 			n.ordinary.Store(0)
 		}
 		run(t, c.Prefer(0), nodes[0], nodes[1])
@@ -133,20 +131,15 @@ func TestPipelinedCallsKeepTheirDeadlines(t *testing.T) {
 
 		began := time.Now()
 		readTimes(t, c, 3)
-		if took := time.Since(began); took != 0 {
-			t.Errorf("reads beside a slow write took %v", took)
-		}
+		assert.Zero(t, time.Since(began), "duration of reads beside a slow write")
 		err := <-written
 		assert.Equal(t, api.Unknown, outcomeOf(err), "the slow write")
 		assert.ErrorIs(t, err, context.DeadlineExceeded, "the slow write")
-		if err := put(ctx, c); outcomeOf(err) != api.NotApplied {
-			t.Errorf("a write after its deadline: %v", err)
-		}
+		err = put(ctx, c)
+		assert.Equal(t, api.NotApplied, outcomeOf(err), "a write after its deadline")
 		first.wantCalls(t, 4, 0)
 		second.wantCalls(t, 0, 0)
-		if hanging.Load() != 0 {
-			t.Error("the node still serves the write")
-		}
+		assert.Zero(t, hanging.Load(), "the node still serves the write")
 	})
 }
 
@@ -185,9 +178,7 @@ func TestPipelinedCallsFailOver(t *testing.T) {
 			first.serveWith(handler)
 			began := time.Now()
 			readTimes(t, c, 2)
-			if took := time.Since(began); took > maxHedgeDelay {
-				t.Errorf("%s: took %v", name, took)
-			}
+			assert.LessOrEqual(t, time.Since(began), maxHedgeDelay, name)
 			first.wantCalls(t, 1, 0)
 			second.wantCalls(t, 2, 0)
 		})
@@ -222,9 +213,7 @@ func TestPipelineIsClosedAndReopened(t *testing.T) {
 		withPipelines(t, func(t *testing.T, c *Client, first, _ *pipelinedNode) {
 			end(c, first)
 			synctest.Wait()
-			if first.open.Load() != 0 {
-				t.Errorf("%s: the pipeline is open", name)
-			}
+			assert.Zero(t, first.open.Load(), "%s: open pipelines", name)
 			readTimes(t, c, callsBeforePipeline+2)
 			if first.pipelines.Served() == 0 {
 				t.Errorf("%s: no call was pipelined afterwards", name)
@@ -257,9 +246,7 @@ func TestProxyWithoutUpgrades(t *testing.T) {
 				success(w, r)
 			})
 			readTimes(t, c, callsBeforePipeline)
-			if upgrades.Load() != 0 {
-				t.Errorf("%s: a short program has asked for a pipeline", name)
-			}
+			assert.Zero(t, upgrades.Load(), "%s: a short program must not ask for a pipeline", name)
 
 			for range 200 {
 				began := time.Now()
@@ -290,8 +277,6 @@ func TestDisablePipelining(t *testing.T) {
 
 		const reads = 2 * callsBeforePipeline
 		readTimes(t, c, reads)
-		if got := requests.Load(); got != reads {
-			t.Errorf("%d requests for %d reads", got, reads)
-		}
+		assert.Equal(t, int64(reads), requests.Load(), "requests")
 	})
 }

@@ -19,9 +19,7 @@ func TestTraceparent(t *testing.T) {
 	withPipelines(t, func(t *testing.T, c *Client, node, _ *pipelinedNode) {
 		node.serveWith(func(w http.ResponseWriter, r *http.Request) {
 			header := r.Header.Get(traceparent.Header)
-			if header != "" && header != valid {
-				t.Errorf("the node got %q", header)
-			}
+			assert.Contains(t, []string{"", valid}, header)
 			w.WriteHeader(http.StatusBadRequest)
 			fmt.Fprintf(w, `{"code":"invalid_argument","trace_id":%q}`, traceparent.TraceID(header))
 		})
@@ -39,8 +37,10 @@ func TestTraceparent(t *testing.T) {
 			require.ErrorAs(t, err, &failure, "pipelined %v", isPipelined)
 			assert.Equal(t, http.StatusBadRequest, failure.Status, "pipelined %v", isPipelined)
 			assert.Empty(t, failure.TraceID, "pipelined %v", isPipelined)
-			if ordinary := node.ordinary.Load(); (ordinary == 0) != isPipelined {
-				t.Errorf("pipelined %v: %d ordinary requests", isPipelined, ordinary)
+			if isPipelined {
+				assert.Zero(t, node.ordinary.Load(), "ordinary requests")
+			} else {
+				assert.NotZero(t, node.ordinary.Load(), "ordinary requests")
 			}
 		}
 	})

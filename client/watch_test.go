@@ -102,9 +102,7 @@ func TestWatchResumes(t *testing.T) {
 	for range c.Watch(ctx, "flags", "p") {
 		cancel()
 	}
-	if asked != 0 {
-		t.Errorf("asked %d times more after the end", asked)
-	}
+	assert.Zero(t, asked, "requests after the end")
 }
 
 // One of two nodes is frozen: it accepts connections but never responds. Watch continues on the
@@ -137,14 +135,10 @@ func TestWatchLeavesAFrozenNode(t *testing.T) {
 		require.NoError(t, err)
 		began := time.Now()
 		for o, err := range c.Prefer(0).Watch(context.Background(), "flags", "") {
-			if got := say(o, err); got != "a=1" {
-				t.Errorf("got %s", got)
-			}
+			assert.Equal(t, "a=1", say(o, err))
 			break
 		}
-		if took := time.Since(began); took > 2*maxHedgeDelay {
-			t.Errorf("it took %v", took)
-		}
+		assert.LessOrEqual(t, time.Since(began), 2*maxHedgeDelay)
 		c.Close()
 		_ = server.Close()
 		serving.Wait()

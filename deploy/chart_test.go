@@ -187,9 +187,7 @@ func TestChartAlertRules(t *testing.T) {
 	// Each input series appears once for this release, and once for another whose values are all 1.
 	series := regexp.MustCompile(`(?m)^( +- \{series: '\w+)(?:\{(.*)\})?(', values: .*)$`)
 	cases := strings.ReplaceAll(read(t, "prometheus/rules_test.yaml"), `job="rondo"`, `job="`+added["job"]+`"`)
-	if len(series.FindAllString(cases, -1)) != strings.Count(cases, "{series:") {
-		t.Fatal("rules_test.yaml has series in an unknown form")
-	}
+	require.Len(t, series.FindAllString(cases, -1), strings.Count(cases, "{series:"), "rules_test.yaml has series in an unknown form")
 	own := `namespace="` + added["namespace"] + `",statefulset="` + added["statefulset"] + `",`
 	other := `namespace="` + added["namespace"] + `",statefulset="other",`
 	cases = series.ReplaceAllString(cases, "${1}{"+own+"${2}}${3}\n${1}{"+other+"${2}}', values: 1x500}")

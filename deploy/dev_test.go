@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -38,9 +39,7 @@ func TestDevInContainer(t *testing.T) {
 		}
 
 		const ports = "-p 127.0.0.1:7069:7069 -p 127.0.0.1:7070:7070 -p 127.0.0.1:7080:7080 -p 127.0.0.1:7090:7090\n"
-		if logs := e.run(t, "docker", "logs", container); !strings.Contains(logs, ports) {
-			t.Errorf("the output does not list the ports to publish:\n%s", logs)
-		}
+		assert.Contains(t, e.run(t, "docker", "logs", container), ports, "the output does not list the ports to publish")
 
 		e.run(t, append(stop, container)...)
 		if code := e.run(t, "docker", "wait", container); code != "0" {

@@ -197,9 +197,8 @@ func (p *pods) stop(t *testing.T, i int) {
 	spec := p.set.Spec.Template.Spec
 	p.run(t, append([]string{"docker", "exec", p.container(i)}, spec.Containers[0].Lifecycle.PreStop.Exec.Command...)...)
 	p.run(t, "docker", "stop", "-t", fmt.Sprint(spec.TerminationGracePeriodSeconds), p.container(i))
-	if code := p.run(t, "docker", "inspect", "-f", "{{.State.ExitCode}}", p.container(i)); code != "0" {
-		t.Errorf("%s ended with %s", p.container(i), code)
-	}
+	code := p.run(t, "docker", "inspect", "-f", "{{.State.ExitCode}}", p.container(i))
+	assert.Equal(t, "0", code, "exit code of %s", p.container(i))
 	p.remove(t, i)
 }
 
@@ -341,9 +340,7 @@ func TestChartWithCertificateAndBackup(t *testing.T) {
 	scrape := single.PodMonitors[0].Spec.PodMetricsEndpoints[0]
 	metrics := get(scrape.Path, scrape.TLSConfig.ServerName, p.secretValue(t, scrape.TLSConfig.CA.Secret),
 		p.secretValue(t, scrape.BasicAuth.Username), p.secretValue(t, scrape.BasicAuth.Password))
-	if !strings.Contains(metrics, "\nrondo_backup_age_seconds ") {
-		t.Error("the metrics do not show the backup")
-	}
+	assert.Contains(t, metrics, "\nrondo_backup_age_seconds ", "the metrics do not show the backup")
 
 	// The upgrade starts the new pods while the first one still has its old settings.
 	p.set = grown.StatefulSets[0]

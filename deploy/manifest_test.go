@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/node"
@@ -18,23 +19,17 @@ const chart = "helm/rondo/"
 // Reapplying the manifests must not have surprising effects.
 func TestManifestsCanBeAppliedAgain(t *testing.T) {
 	// The next apply would undo such a command, and remove several pods at once.
-	if command := regexp.MustCompile(`kubectl scale .*--replicas`).FindString(read(t, guides+"kubernetes.md")); command != "" {
-		t.Errorf("the Kubernetes guide scales without editing the manifest: %s", command)
-	}
+	assert.Empty(t, regexp.MustCompile(`kubectl scale .*--replicas`).FindString(read(t, guides+"kubernetes.md")), "the Kubernetes guide scales without editing the manifest")
 }
 
 // The chart installs the image of this release, and its documented commands name its own archive.
 func TestChartHasTheReleaseVersion(t *testing.T) {
 	for _, line := range []string{"version: " + node.Release, `appVersion: "` + node.Release + `"`} {
-		if !strings.Contains(read(t, chart+"Chart.yaml"), "\n"+line+"\n") {
-			t.Errorf("Chart.yaml lacks the line %s: change it, and run make manifests", line)
-		}
+		assert.Contains(t, read(t, chart+"Chart.yaml"), "\n"+line+"\n", "Chart.yaml lacks the line %s: change it, and run make manifests", line)
 	}
 	for _, page := range []string{chart + "README.md", guides + "kubernetes.md"} {
 		for _, archive := range regexp.MustCompile(`rondo-\S+\.tgz`).FindAllString(read(t, page), -1) {
-			if archive != "rondo-"+node.Release+".tgz" {
-				t.Errorf("%s names %s, but the release is %s", page, archive, node.Release)
-			}
+			assert.Equal(t, "rondo-"+node.Release+".tgz", archive, page)
 		}
 	}
 }
@@ -60,16 +55,13 @@ func TestChartKnowsEverySetting(t *testing.T) {
 		t.Errorf("values.schema.json lists the settings\n%v\nbut a node has\n%v", got, names)
 	}
 	slices.Sort(booleans)
-	if list := "(list " + strings.Join(booleans, " ") + ")"; !strings.Contains(read(t, chart+"templates/check-values.yaml"), list) {
-		t.Errorf("check-values.yaml must accept booleans for %s", list)
-	}
+	list := "(list " + strings.Join(booleans, " ") + ")"
+	assert.Contains(t, read(t, chart+"templates/check-values.yaml"), list, "check-values.yaml must accept every boolean setting")
 }
 
 // Operators edit rondo.env. When a release also changes it, dpkg asks which version to keep, even
 // with -y, and fails if it is not run interactively.
 func TestUpgradeKeepsEditedSettings(t *testing.T) {
 	install := regexp.MustCompile(`(?m)^install\(\).*$`).FindString(read(t, guides+"shell-functions.md"))
-	if !strings.Contains(install, "--force-confold") {
-		t.Errorf("the upgrade may stop at an interactive prompt: %q", install)
-	}
+	assert.Contains(t, install, "--force-confold", "the upgrade may stop at an interactive prompt")
 }

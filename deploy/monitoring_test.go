@@ -35,9 +35,7 @@ func TestMonitoringNamesWhatExists(t *testing.T) {
 		names := regexp.MustCompile(`\brondo_[a-z_]+`).FindAllString(read(t, file), -1)
 		slices.Sort(names)
 		names = slices.Compact(names)
-		if len(names) < 10 {
-			t.Errorf("%s names only %v", file, names)
-		}
+		assert.GreaterOrEqual(t, len(names), 10, "%s names only %v", file, names)
 		for _, name := range names {
 			if !isDocumented(name) && !isDocumented(seriesSuffix.ReplaceAllString(name, "")) {
 				t.Errorf("%s names %s, which no node exports", file, name)
@@ -53,17 +51,12 @@ func TestMonitoringNamesWhatExists(t *testing.T) {
 func TestAlertsHaveRunbooks(t *testing.T) {
 	runbook := read(t, guides+"alerts.md")
 	alerts := strings.Split(read(t, rules), "- alert: ")[1:]
-	if len(alerts) < 10 {
-		t.Errorf("found only %d alerts", len(alerts))
-	}
+	assert.GreaterOrEqual(t, len(alerts), 10, "alerts")
 	for _, alert := range alerts {
 		name, _, _ := strings.Cut(alert, "\n")
-		if link := "docs/operations/alerts.md#" + strings.ToLower(name); !strings.Contains(alert, link+"\n") {
-			t.Errorf("%s does not link to %s", name, link)
-		}
-		if !strings.Contains(runbook, "\n### "+name+"\n") {
-			t.Errorf("the runbook has no section for %s", name)
-		}
+		link := "docs/operations/alerts.md#" + strings.ToLower(name)
+		assert.Contains(t, alert, link+"\n")
+		assert.Contains(t, runbook, "\n### "+name+"\n")
 	}
 	if sections := strings.Count(runbook, "\n### "); sections != len(alerts) {
 		t.Errorf("the runbook has %d sections for %d alerts", sections, len(alerts))

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
@@ -111,9 +112,7 @@ func (l *load) finish(oneIn int) {
 		}
 		l.t.Errorf("verdict: got %q, want %q", got, want)
 	}
-	if failed > max(len(history)/oneIn, 6) {
-		l.t.Errorf("%d of %d requests failed", failed, len(history))
-	}
+	assert.LessOrEqual(l.t, failed, max(len(history)/oneIn, 6), "failed requests, of %d", len(history))
 }
 
 // leaveCommands returns the commands from the Docker Compose guide that scale five nodes down to four.
@@ -195,9 +194,7 @@ func TestComposeScaleChanges(t *testing.T) {
 	last = four[len(four)-1]
 	p.run(t, "docker", "exec", last, "/rondo", "leave")
 	now := scale(3)
-	if slices.Contains(now, last) {
-		t.Fatalf("Compose took another container away than %s", last)
-	}
+	require.NotContains(t, now, last, "Compose removed another container")
 	settled(t, p.nodes(t, now))
 	l.finish(1000)
 	for _, c := range now {

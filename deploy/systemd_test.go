@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -23,9 +24,7 @@ func TestBackupServiceSettings(t *testing.T) {
 	line := regexp.MustCompile(`(?m)^ExecStart=.*$`).FindString(string(unit))
 	command := os.Expand(line, func(name string) string { return settings[name] })
 	for _, flag := range []string{" --keep ", " --encrypt-to ", " --users"} {
-		if !strings.Contains(command, flag) {
-			t.Errorf("%s lacks %q", command, flag)
-		}
+		assert.Contains(t, command, flag)
 	}
 	// In braces, the flags would be one argument, and an empty one if the setting is absent.
 	if strings.Contains(line, "${BACKUP_FLAGS}") {

@@ -169,9 +169,8 @@ func TestEveryRouteForEveryUser(t *testing.T) {
 				assert.Empty(t, header.Get("WWW-Authenticate"), what)
 			}
 			f.objects = map[ring.Key]vclock.Object{ring.NewKey("b", "k"): oneValue("v")}
-			if _, again, _ := ask(to, kind, true); again != body {
-				t.Errorf("%s %s, %s: the answer says whether there is a key:\n%s\n%s", to.method, to.pattern, kind, body, again)
-			}
+			_, again, _ := ask(to, kind, true)
+			assert.Equal(t, body, again, "%s %s, %s: the response reveals whether the key exists", to.method, to.pattern, kind)
 		}
 	}
 }
@@ -340,8 +339,7 @@ func TestEscapedUserName(t *testing.T) {
 		"alice%40example.com":   http.StatusOK,
 		"alice%2540example.com": http.StatusNotFound,
 	} {
-		if resp, body := fetch(t, "GET", url+"/v1/users/"+name, ""); resp.StatusCode != want {
-			t.Errorf("%s: got %d %s", name, resp.StatusCode, body)
-		}
+		resp, body := fetch(t, "GET", url+"/v1/users/"+name, "")
+		assert.Equal(t, want, resp.StatusCode, "%s: %s", name, body)
 	}
 }

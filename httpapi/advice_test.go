@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/httpapi/advice"
@@ -68,15 +69,13 @@ func TestAdviceFollowsGrants(t *testing.T) {
 		s.ServeHTTP(w, r)
 
 		body := w.Body.String()
-		ok := w.Code == test.status
+		what := test.user + " " + r.URL.String()
+		assert.Equal(t, test.status, w.Code, "%s: %s", what, body)
 		for word := range strings.FieldsSeq(test.has) {
-			ok = ok && strings.Contains(body, word)
+			assert.Contains(t, body, word, what)
 		}
 		for word := range strings.FieldsSeq(test.lacks) {
-			ok = ok && !strings.Contains(body, word)
-		}
-		if !ok {
-			t.Errorf("%+v: got %d %s", test, w.Code, body)
+			assert.NotContains(t, body, word, what)
 		}
 	}
 }
@@ -128,9 +127,7 @@ func TestQueriesOfAllNodesAreLimitedPerUser(t *testing.T) {
 
 		requests.Go(func() { expect("greedy", "/v1/advice", http.StatusOK) })
 		synctest.Wait()
-		if asked := cluster.asked.Load(); asked != quota.MaxClusterQueries {
-			t.Errorf("one user has %d queries in progress", asked)
-		}
+		assert.Equal(t, int64(quota.MaxClusterQueries), cluster.asked.Load(), "one user's queries in progress")
 		close(cluster.resume)
 		requests.Wait()
 	})

@@ -94,8 +94,10 @@ user=admin action="GET /v1/node" bucket="" key="" outcome=ok`,
 				}
 				resp, body := send(t, r)
 				hidden = append(hidden, resp.Header.Get("Rondo-Context"))
-				if strings.Contains(body, "rondo_") != strings.Contains(path, "bob") {
-					t.Errorf("%s: got %s", ask[2], body)
+				if strings.Contains(path, "bob") {
+					assert.Contains(t, body, "rondo_", ask[2])
+				} else {
+					assert.NotContains(t, body, "rondo_", ask[2])
 				}
 			}
 		})
@@ -201,9 +203,7 @@ func TestSlowRequests(t *testing.T) {
 		"n1 fsynced after 1.2 ms; n2 no answer in time after 0.0 ms",
 		"status=504", "n3 no answer in time after 24.0 ms", "trace_id=0af7651916cd43dd",
 	} {
-		if !strings.Contains(got, want) {
-			t.Errorf("%s is missing in\n%s", want, got)
-		}
+		assert.Contains(t, got, want)
 	}
 	if n := strings.Count(got, "slow request"); n != 2 {
 		t.Errorf("%d requests were slow, want 2:\n%s", n, got)
@@ -238,8 +238,10 @@ func TestAuditRateLimits(t *testing.T) {
 			p.status(rawRequest(guest, "PUT /v1/kv/other/"+long, ""))
 			p.status(rawRequest(guest, "DELETE /v1/kv/b?prefix="+long, ""))
 			got := p.status(rawRequest(guest, "PUT /v1/cluster/backup", `{"ended":"1999-01-01T00:00:00Z"}`))
-			if (got == http.StatusOK) != (i < auditsPerMinute) {
-				t.Fatalf("backup %d: got %d", i, got)
+			if i < auditsPerMinute {
+				require.Equal(t, http.StatusOK, got, "backup %d", i)
+			} else {
+				require.NotEqual(t, http.StatusOK, got, "backup %d", i)
 			}
 		}
 		p.status(rawRequest(shop, "PUT /v1/kv/b/k", ""))
@@ -260,9 +262,7 @@ func TestAuditRateLimits(t *testing.T) {
 			t.Errorf("%d lines have %s, want %d", n, text, want)
 		}
 	}
-	if len(got) > 300_000 {
-		t.Errorf("the log has %d bytes", len(got))
-	}
+	assert.LessOrEqual(t, len(got), 300_000, "bytes in the log")
 }
 
 func TestAuditRateLimitOfAnonymousClients(t *testing.T) {
@@ -270,9 +270,7 @@ func TestAuditRateLimitOfAnonymousClients(t *testing.T) {
 		audits := newAuditLog(slog.New(slog.DiscardHandler))
 		for range 2 {
 			for i := range anonymousAuditsPerMinute + 1 {
-				if audits.allow(auditRateKey{host: fmt.Sprint(i)}) != (i < anonymousAuditsPerMinute) {
-					t.Fatalf("wrong decision for address %d", i)
-				}
+				require.Equal(t, i < anonymousAuditsPerMinute, audits.allow(auditRateKey{host: fmt.Sprint(i)}), "whether address %d is logged", i)
 			}
 			time.Sleep(time.Minute)
 		}
@@ -331,11 +329,8 @@ func TestAuditOfAbortedRequest(t *testing.T) {
 		c.Audit = AuditWrites
 		c.Logger = slog.New(slog.NewTextHandler(log, nil))
 	}, func(t *testing.T, p *pipes, _ *Server) {
-		if _, _, err := p.ask("PUT", "/v1/kv/b/k", "1"); err == nil {
-			t.Error("the connection was not cut")
-		}
+		_, _, err := p.ask("PUT", "/v1/kv/b/k", "1")
+		assert.Error(t, err, "the connection was not cut")
 	})
-	if got := log.String(); !strings.Contains(got, "key=k outcome=aborted") {
-		t.Errorf("the log has:\n%s", got)
-	}
+	assert.Contains(t, log.String(), "key=k outcome=aborted")
 }

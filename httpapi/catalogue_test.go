@@ -189,9 +189,8 @@ func TestSlowClients(t *testing.T) {
 			defer c.Close()
 			io.WriteString(c, "GET /v1/kv/b/large?raw=true HTTP/1.1\r\nHost: x\r\n\r\n")
 			time.Sleep(4 * time.Minute)
-			if n, _ := io.Copy(io.Discard, c); n > 1<<16 {
-				t.Errorf("an answer was held for four minutes: %d bytes of it were left", n)
-			}
+			n, _ := io.Copy(io.Discard, c)
+			assert.LessOrEqual(t, n, int64(1<<16), "an answer was held for four minutes")
 		})
 		for range 20 { // meanwhile
 			resp, body, err := p.ask("PUT", "/v1/kv/b/k", "1")
@@ -220,17 +219,13 @@ func TestSilentClientsHoldEveryConnection(t *testing.T) {
 				silent = append(silent, p.Dial())
 				synctest.Wait()
 			}
-			if n := s.port.OpenConnections(); n != 50 {
-				t.Errorf("%d connections are open, the limit is 50", n)
-			}
+			assert.Equal(t, 50, s.port.OpenConnections(), "open connections")
 			began := time.Now()
 			resp, body, err := p.ask("GET", "/livez", "")
 			if assert.NoError(t, err) {
 				assert.Equal(t, 200, resp.StatusCode, body)
 			}
-			if took := time.Since(began); took > 0 {
-				t.Errorf("answered after %v", took)
-			}
+			assert.Zero(t, time.Since(began), "response time")
 			for _, c := range silent {
 				c.Close()
 			}
@@ -262,9 +257,7 @@ func TestBodyWithoutEnd(t *testing.T) {
 			synctest.Wait()
 			assert.LessOrEqual(t, sent.Load(), int64(16<<20), "bytes received")
 			assert.LessOrEqual(t, most.Load(), int64(call.BodyCopies*(1<<20+1)), "bytes held")
-			if n := s.config.Memory.Used(); n != 0 {
-				t.Errorf("%d bytes are still counted", n)
-			}
+			assert.Zero(t, s.config.Memory.Used(), "bytes still held")
 			resp, body, err := p.ask("GET", "/v1/kv/b/endless", "")
 			require.NoError(t, err)
 			assert.Equal(t, 404, resp.StatusCode, "the value was written: %s", body)
@@ -321,9 +314,8 @@ func TestFramingIsNotConfused(t *testing.T) {
 		}
 		assert.Equal(t, 1, strings.Count(string(said), "HTTP/1.1 "), "%s: responses in %q", name, said)
 		assert.Regexp(t, `^HTTP/1\.1`+c.status, string(said), name)
-		if resp, body := fetch(t, "GET", url+"/v1/kv/b/smuggled", ""); resp.StatusCode != 404 {
-			t.Errorf("%s: the inner request was executed: %s", name, body)
-		}
+		resp, body := fetch(t, "GET", url+"/v1/kv/b/smuggled", "")
+		assert.Equal(t, 404, resp.StatusCode, "%s: the inner request was executed: %s", name, body)
 	}
 	// With both Transfer-Encoding and Content-Length, the former wins (RFC 9112, section 6.3): the
 	// value is the chunks, whatever the length says.
@@ -375,9 +367,8 @@ func TestOddRequests(t *testing.T) {
 		assert.Regexp(t, "^"+c.status, status, name)
 	}
 	for key, want := range map[string]int{"expect": 404, "lower": 404, "k": 200} {
-		if resp, body := fetch(t, "GET", url+"/v1/kv/b/"+key, ""); resp.StatusCode != want {
-			t.Errorf("%s afterwards: %d %s", key, resp.StatusCode, body)
-		}
+		resp, body := fetch(t, "GET", url+"/v1/kv/b/"+key, "")
+		assert.Equal(t, want, resp.StatusCode, "%s afterwards: %s", key, body)
 	}
 }
 
@@ -428,10 +419,6 @@ func TestAbortInTheBody(t *testing.T) {
 			}
 		}
 	}
-	if n := puts.Load(); n != 0 {
-		t.Errorf("%d of the bodies were written", n)
-	}
-	if n := s.config.Memory.Used(); n != 0 {
-		t.Errorf("%d bytes are still counted", n)
-	}
+	assert.Zero(t, puts.Load(), "writes")
+	assert.Zero(t, s.config.Memory.Used(), "bytes still held")
 }

@@ -81,9 +81,7 @@ func TestCORS(t *testing.T) {
 
 		// With credentials, any host name is accepted. So it must be in the preflight, which has none.
 		request := rawRequest("", "OPTIONS /v1/kv/b/k", "", listed, preflight)
-		if got := p.status(strings.Replace(request, "Host: x", "Host: db.example.com", 1)); got != http.StatusNoContent {
-			t.Errorf("a preflight for a public host name: got %d", got)
-		}
+		assert.Equal(t, http.StatusNoContent, p.status(strings.Replace(request, "Host: x", "Host: db.example.com", 1)), "a preflight for a public host name")
 	})
 }
 

@@ -49,9 +49,7 @@ func TestWatchSendsJSONWithLineBreaksInOneLine(t *testing.T) {
 				t.Errorf("%s: got %q, want %q", accept, short(got), short(value))
 			}
 			flat := strings.NewReplacer("\r", " ", "\n", " ").Replace(value)
-			if !strings.Contains(line, `"value":`+flat+",") {
-				t.Errorf("%s: no value for JavaScript in %s", accept, short(line))
-			}
+			assert.Contains(t, line, `"value":`+flat+",", accept)
 		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -122,23 +121,22 @@ func TestHandshakes(t *testing.T) {
 		"another authority": {func(c *tls.Config) { c.RootCAs = nil }, false},
 	} {
 		c, err := dial["https"](test.change)
-		if (err == nil) != test.works {
-			t.Errorf("%s: %v", name, err)
+		if test.works {
+			assert.NoError(t, err, name)
+		} else {
+			assert.Error(t, err, name)
 		}
 		if err != nil {
 			continue
 		}
-		if resp, _ := say(t, c, "GET /livez HTTP/1.1\r\nHost: x\r\n\r\n"); resp.StatusCode != 200 {
-			t.Errorf("%s: got %s", name, resp.Status)
-		}
+		resp, _ := say(t, c, "GET /livez HTTP/1.1\r\nHost: x\r\n\r\n")
+		assert.Equal(t, 200, resp.StatusCode, name)
 		c.Close()
 	}
 	url, _ := serve(t, newReplica(t), nil)
 	var plain tls.RecordHeaderError
 	_, err := tls.Dial("tcp", strings.TrimPrefix(url, "http://"), &tls.Config{ServerName: "x"})
-	if !errors.As(err, &plain) {
-		t.Errorf("a node without a certificate: %v", err)
-	}
+	assert.ErrorAs(t, err, &plain, "a node without a certificate")
 }
 
 // F40: the usual timeouts also apply to the TLS handshake.
@@ -166,15 +164,11 @@ func TestSlowHandshakes(t *testing.T) {
 				began := time.Now()
 				begin(c)
 				io.Copy(io.Discard, c)
-				if took := time.Since(began); took > time.Minute {
-					t.Errorf("the connection ended after %v", took)
-				}
+				assert.LessOrEqual(t, time.Since(began), time.Minute, "time until the connection ended")
 			})
 		}
 		time.Sleep(2 * port.HeaderTimeout)
-		if n := s.port.OpenConnections(); n != 0 {
-			t.Errorf("%d connections are open", n)
-		}
+		assert.Zero(t, s.port.OpenConnections(), "open connections")
 		group.Wait()
 	})
 }
@@ -217,9 +211,8 @@ func TestHeaderLineLimit(t *testing.T) {
 			_, err := io.WriteString(c, head)
 			require.NoError(t, err)
 			time.Sleep(10 * time.Millisecond) // the head ends in another packet
-			if resp, text := say(t, c, "\n"+body); resp.StatusCode != http.StatusOK {
-				t.Errorf("%s: %d %s", scheme, resp.StatusCode, text)
-			}
+			resp, text := say(t, c, "\n"+body)
+			assert.Equal(t, http.StatusOK, resp.StatusCode, "%s: %s", scheme, text)
 		}
 		resp, text := say(t, c, "GET /livez HTTP/1.1\r\nHost: x\r\n"+lines+"a:\r\na:\r\na:\r\n")
 		assert.Equal(t, http.StatusRequestEntityTooLarge, resp.StatusCode, scheme)
@@ -247,9 +240,8 @@ func TestShutdownOfHTTPS(t *testing.T) {
 	say(t, c, "GET /livez HTTP/1.1\r\nHost: x\r\n\r\n")
 	assert.NoError(t, s.Shutdown(t.Context()))
 	assert.Zero(t, s.port.OpenConnections(), "open connections")
-	if _, err := c.Read(make([]byte, 1)); err != io.EOF {
-		t.Errorf("the client sees %v", err)
-	}
+	_, err = c.Read(make([]byte, 1))
+	assert.Equal(t, io.EOF, err)
 }
 
 // A request is canceled when its client disconnects. A pipelined request on the same connection
@@ -284,9 +276,7 @@ func TestDisconnectCancelsRequest(t *testing.T) {
 		fmt.Fprintf(c, request, "wait")
 		<-entered
 		c.Close()
-		if err := <-left; err == nil {
-			t.Error("the request goes on without its client")
-		}
+		assert.Error(t, <-left, "the request goes on without its client")
 	}
 }
 

@@ -52,15 +52,12 @@ func TestOverload(t *testing.T) {
 	for _, path := range []string{
 		"/livez", "/readyz", "/metrics", "/v1/cluster", "/v1/node", "/v1/buckets/b",
 	} {
-		if resp, body := fetch(t, "GET", url+path, ""); resp.StatusCode != 200 {
-			t.Errorf("%s under load: got %d %s", path, resp.StatusCode, body)
-		}
+		resp, body := fetch(t, "GET", url+path, "")
+		assert.Equal(t, 200, resp.StatusCode, "%s under load: %s", path, body)
 	}
 	close(leave)
 	group.Wait()
-	if n := s.quotas.InUse(quota.Requests); n != 0 {
-		t.Errorf("%d requests in flight after all", n)
-	}
+	assert.Zero(t, s.quotas.InUse(quota.Requests), "requests still in flight")
 }
 
 // Clients that declare a body and never send it take neither request slots nor memory.
@@ -112,12 +109,9 @@ func TestBodyBudget(t *testing.T) {
 	assert.Contains(t, body, "overloaded", "a fifth body")
 	close(leave)
 	group.Wait()
-	if resp, body := fetch(t, "PUT", url+"/v1/kv/b/k", "small"); resp.StatusCode != 200 {
-		t.Errorf("after that: got %d %s", resp.StatusCode, body)
-	}
-	if n := s.config.Memory.Used(); n != 0 {
-		t.Errorf("%d bytes are still counted", n)
-	}
+	resp, body = fetch(t, "PUT", url+"/v1/kv/b/k", "small")
+	assert.Equal(t, 200, resp.StatusCode, body)
+	assert.Zero(t, s.config.Memory.Used(), "bytes still held")
 }
 
 // The ETag changes with the visible values even if the object does not change, as when a bucket
@@ -137,9 +131,7 @@ func TestETagFollowsVisibleValues(t *testing.T) {
 		resp, _ := fetch(t, "GET", url+"/v1/kv/b/k", "")
 		tags[resp.Header.Get("ETag")] = true
 	}
-	if len(tags) != 2 {
-		t.Errorf("two answers have the tags %v", tags)
-	}
+	assert.Len(t, tags, 2, "distinct tags")
 }
 
 // The request's timeout becomes the coordinator's deadline, and includes the time for the body.
@@ -188,16 +180,13 @@ func TestExpectContinue(t *testing.T) {
 // Only the error responses of net/http are rewritten. A value that looks like one is not.
 func TestRejectionNeverTouchesValues(t *testing.T) {
 	const own = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n400 Bad Request"
-	if malformedRequestProblem([]byte(own)) == nil {
-		t.Fatal("the answer of net/http is not recognised")
-	}
+	require.NotNil(t, malformedRequestProblem([]byte(own)), "the answer of net/http is not recognised")
 	url, _ := serve(t, newReplica(t), nil)
 	for pad := range 3 { // so that it may begin a write of its own
 		value := strings.Repeat("x", pad*2048) + own
 		fetch(t, "PUT", url+"/v1/kv/b/k", value)
-		if _, got := fetch(t, "GET", url+"/v1/kv/b/k?raw=true", ""); got != value {
-			t.Errorf("got %q", got)
-		}
+		_, got := fetch(t, "GET", url+"/v1/kv/b/k?raw=true", "")
+		assert.Equal(t, value, got)
 	}
 }
 
@@ -226,8 +215,10 @@ func TestWriteOfDisconnectedClient(t *testing.T) {
 				c.Close()
 			}
 			serveOn(t, l, f, nil)
-			if err := <-began; (err != nil) != gone {
-				t.Errorf("client gone: %v; the write began with %v: %.9q", gone, err, request)
+			if gone {
+				assert.Error(t, <-began, "%.9q must not start without its client", request)
+			} else {
+				assert.NoError(t, <-began, "%.9q", request)
 			}
 			c.Close()
 		}
@@ -294,9 +285,7 @@ func TestExplanationsTakeMemory(t *testing.T) {
 		defer c.Close()
 		io.WriteString(c, "GET /v1/explain/b/k HTTP/1.1\r\nHost: x\r\n\r\n")
 		synctest.Wait()
-		if got := s.config.Memory.Used(); got < 2<<20 {
-			t.Errorf("%d bytes are counted for 2 MiB", got)
-		}
+		assert.GreaterOrEqual(t, s.config.Memory.Used(), int64(2<<20), "bytes held")
 	})
 }
 

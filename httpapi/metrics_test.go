@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -51,9 +52,7 @@ func TestMetrics(t *testing.T) {
 		"rondo_store_fsync_seconds_count 6", "# TYPE rondo_peer_dials_total counter",
 		"# TYPE rondo_ring_version gauge",
 	} {
-		if !strings.Contains(body, want) {
-			t.Errorf("%s is not there", want)
-		}
+		assert.Contains(t, body, want)
 	}
 	problems, err := promlint.New(strings.NewReader(body)).Lint()
 	require.NoError(t, err)

@@ -64,9 +64,7 @@ func TestCrossSiteRequests(t *testing.T) {
 			assert.Equal(t, http.StatusForbidden, resp.StatusCode, what)
 			assert.Contains(t, body, c.denied, what)
 		}
-		if got := resp.Header.Get("Cross-Origin-Resource-Policy"); got != "same-origin" {
-			t.Errorf("%s: other pages may embed the answer: %q", c.request, got)
-		}
+		assert.Equal(t, "same-origin", resp.Header.Get("Cross-Origin-Resource-Policy"), c.request)
 	}
 }
 

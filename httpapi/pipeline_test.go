@@ -83,9 +83,7 @@ func TestWhoMayOpenPipeline(t *testing.T) {
 			}
 		}
 		s.Drain()
-		if got := p.status(upgradeRequest(alice)); got != http.StatusServiceUnavailable {
-			t.Errorf("while draining: got %d", got)
-		}
+		assert.Equal(t, http.StatusServiceUnavailable, p.status(upgradeRequest(alice)), "while draining")
 	})
 }
 
@@ -94,16 +92,10 @@ func TestPipelinedCallsFollowPermissions(t *testing.T) {
 	alice := f.addUser(t, "alice", time.Time{}, "read b")
 	inBubble(t, f, func(c *Config) { c.Anonymous = 0 }, func(t *testing.T, p *pipes, s *Server) {
 		conn := openPipeline(t, p.Dial(), alice)
-		if got := callOn(conn, "GET", "/v1/kv/b/k").Status; got != http.StatusNotFound {
-			t.Errorf("a permitted read: %d", got)
-		}
-		if got := callOn(conn, "DELETE", "/v1/kv/b/k").Status; got != http.StatusForbidden {
-			t.Errorf("a write without permission: %d", got)
-		}
+		assert.Equal(t, http.StatusNotFound, callOn(conn, "GET", "/v1/kv/b/k").Status, "a permitted read")
+		assert.Equal(t, http.StatusForbidden, callOn(conn, "DELETE", "/v1/kv/b/k").Status, "a write without permission")
 		for _, target := range []string{"/v1/kv/b", "/v1/kv/b/", "/v1/watch/b", pipeline.Path} {
-			if err := callOn(conn, "GET", target).Err; !errors.Is(err, pipeline.ErrNotServed) {
-				t.Errorf("GET %s: %v", target, err)
-			}
+			assert.ErrorIs(t, callOn(conn, "GET", target).Err, pipeline.ErrNotServed, "GET %s", target)
 		}
 
 		// A call that ends meanwhile must not hide the long poll from revocation.
@@ -113,9 +105,7 @@ func TestPipelinedCallsFollowPermissions(t *testing.T) {
 
 		f.addUser(t, "alice", time.Time{}, "read b") // a new password
 		revoked := time.Now()
-		if got := callOn(conn, "GET", "/v1/kv/b/k").Status; got != http.StatusUnauthorized {
-			t.Errorf("with the old password: %d", got)
-		}
+		assert.Equal(t, http.StatusUnauthorized, callOn(conn, "GET", "/v1/kv/b/k").Status, "with the old password")
 		assert.Error(t, poll().Err, "the long poll must end")
 		assert.LessOrEqual(t, time.Since(revoked), 2*time.Second, "the long poll must end")
 		synctest.Wait()
@@ -143,13 +133,9 @@ func TestRevocationSparesPermittedCalls(t *testing.T) {
 			if errors.Is(write.Err, pipeline.ErrNotServed) {
 				break
 			}
-			if write.Status != http.StatusOK {
-				t.Fatalf("a permitted write: %d, %v", write.Status, write.Err)
-			}
+			require.Equal(t, http.StatusOK, write.Status, "a permitted write: %v", write.Err)
 		}
-		if err := poll().Err; !errors.Is(err, pipeline.ErrBroken) {
-			t.Errorf("the revoked call: %v", err)
-		}
+		assert.ErrorIs(t, poll().Err, pipeline.ErrBroken, "the revoked call")
 	})
 }
 
@@ -177,13 +163,10 @@ func TestPipelinedCallsShareTheLimits(t *testing.T) {
 			startCall(conn, &pipeline.Call{Method: "GET", Target: "/v1/kv/b/k?wait=1s", Header: http.Header{"If-None-Match": {`"none"`}}})
 		}
 		synctest.Wait()
-		if got := s.quotas.InUse(quota.PipelinedCalls); got > pipelinedCallsPerRequest*limit/2 {
-			t.Errorf("one user has %d pipelined calls", got)
-		}
+		assert.LessOrEqual(t, s.quotas.InUse(quota.PipelinedCalls), int64(pipelinedCallsPerRequest*limit/2), "one user's pipelined calls")
 		other := openPipeline(t, p.Dial(), bob)
-		if got := callOn(other, "DELETE", "/v1/kv/b/k"); got.Status != http.StatusOK {
-			t.Errorf("another user: %d, %v", got.Status, got.Err)
-		}
+		deletion := callOn(other, "DELETE", "/v1/kv/b/k")
+		assert.Equal(t, http.StatusOK, deletion.Status, "another user: %v", deletion.Err)
 	})
 }
 
@@ -211,9 +194,8 @@ func TestEvictionSparesBusyPipeline(t *testing.T) {
 			t.Error("the idle pipeline was not the first to be evicted")
 		}
 		held.add(p.hold(put))
-		if got := write(); got.Status != http.StatusOK {
-			t.Errorf("the pipelined write: %d, %v", got.Status, got.Err)
-		}
+		got := write()
+		assert.Equal(t, http.StatusOK, got.Status, "the pipelined write: %v", got.Err)
 	})
 }
 

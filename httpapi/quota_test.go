@@ -120,9 +120,7 @@ func TestOthersAreServedDuringAnAttack(t *testing.T) {
 				time.Sleep(6 * time.Second)
 			}
 		})
-		if n := len(log.String()); n > 200_000 {
-			t.Errorf("anonymous %v: the log has %d bytes", anonymous, n)
-		}
+		assert.LessOrEqual(t, len(log.String()), 200_000, "anonymous %v", anonymous)
 	}
 }
 
@@ -148,9 +146,7 @@ func TestQuotaAppliesOnlyAmongSeveralUsers(t *testing.T) {
 			for statusOn(held.add(p.hold(rawRequest(password, "GET /v1/watch/b", "")))) == http.StatusOK {
 				watchers++
 			}
-			if watchers != c.want {
-				t.Errorf("%+v: got %d watchers", c, watchers)
-			}
+			assert.Equal(t, c.want, watchers, "%+v", c)
 		})
 	}
 }
@@ -168,9 +164,7 @@ func TestWatchLevelsCountAgainstQuota(t *testing.T) {
 				held.add(p.hold(rawRequest(greedy, fmt.Sprintf("GET /v1/watch/b%d?r=%s", i, level), "")))
 			}
 		}
-		if got := p.status(rawRequest(other, "GET /v1/watch/b", "")); got != http.StatusOK {
-			t.Errorf("another user: got %d", got)
-		}
+		assert.Equal(t, http.StatusOK, p.status(rawRequest(other, "GET /v1/watch/b", "")), "another user")
 	})
 }
 
@@ -197,12 +191,8 @@ func TestConnectionLimit(t *testing.T) {
 			}
 		}
 		go io.WriteString(oldest, shop)
-		if got := statusOn(oldest); got != http.StatusNotFound {
-			t.Errorf("on the oldest connection: got %d", got)
-		}
-		if n := s.port.OpenConnections(); n != 16 {
-			t.Errorf("%d connections are open", n)
-		}
+		assert.Equal(t, http.StatusNotFound, statusOn(oldest), "on the oldest connection")
+		assert.Equal(t, 16, s.port.OpenConnections(), "open connections")
 	})
 	got := log.String()
 	assert.Equal(t, 1, strings.Count(got, "\n"), "the log has")

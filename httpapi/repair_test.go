@@ -148,13 +148,9 @@ func TestRepairEndsWithItsClient(t *testing.T) {
 		c, _ := beginRepair(t, p)
 		time.Sleep(10 * time.Minute)
 		c.Close()
-		if err := <-ended; err == nil {
-			t.Error("the repair goes on without its client")
-		}
+		assert.Error(t, <-ended, "the repair goes on without its client")
 		synctest.Wait()
-		if n := s.ops.RunningRepairCount(); n != 0 {
-			t.Errorf("%d repairs are still counted", n)
-		}
+		assert.Zero(t, s.ops.RunningRepairCount(), "running repairs")
 	})
 }
 
@@ -176,9 +172,7 @@ func TestRepairEndsWhenClientStopsReading(t *testing.T) {
 		fmt.Fprint(c, "POST /v1/repair HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n")
 		began := time.Now()
 		<-ended
-		if took := time.Since(began); took > call.LineTimeout+5*time.Second {
-			t.Errorf("it took %v to notice", took)
-		}
+		assert.LessOrEqual(t, time.Since(began), call.LineTimeout+5*time.Second, "time to notice")
 	})
 }
 

@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -49,9 +48,7 @@ func TestClientAndTraceInLogs(t *testing.T) {
 		require.NoError(t, err)
 		conn := openPipeline(t, socket, "", "X-Forwarded-For: "+forwardedFor)
 		forged := &pipeline.Call{Method: "GET", Target: "/v1/kv/b/k", Header: http.Header{"X-Forwarded-For": {"192.0.2.2"}}}
-		if err := startCall(conn, forged)().Err; !errors.Is(err, pipeline.ErrNotServed) {
-			t.Errorf("a call that names its own address: %v", err)
-		}
+		assert.ErrorIs(t, startCall(conn, forged)().Err, pipeline.ErrNotServed, "a call that names its own address")
 		traced := &pipeline.Call{Method: "GET", Target: "/v1/kv/b/k", Header: http.Header{"Traceparent": {exampleTraceparent}}}
 		return string(startCall(conn, traced)().ResponseBody)
 	}
@@ -83,9 +80,8 @@ func TestClientAndTraceInLogs(t *testing.T) {
 				config.SlowRequestThreshold = time.Nanosecond
 				config.Logger = slog.New(slog.NewJSONHandler(log, nil))
 			})
-			if response := c.send(t, url); !strings.Contains(response, c.response+exampleTraceID) {
-				t.Errorf("the response lacks the trace ID: %s", response)
-			}
+			response := c.send(t, url)
+			assert.Contains(t, response, c.response+exampleTraceID, "the response lacks the trace ID")
 		})
 		for _, message := range c.entries {
 			parts := []string{`"msg":"` + message, `"address":"192.0.2.1"`, `"proxy":"127.0.0.1:`, `"trace_id":"` + exampleTraceID}

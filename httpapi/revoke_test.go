@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cluster/auth"
@@ -82,8 +83,8 @@ func TestRevocationAbortsRequests(t *testing.T) {
 			if got := s.port.OpenConnections(); got != want {
 				t.Errorf("%s: %d requests go on, want %d", c.name, got, want)
 			}
-			if used := s.config.Memory.Used(); c.ends && used != 0 {
-				t.Errorf("%s: %d bytes are still held", c.name, used)
+			if c.ends {
+				assert.Zero(t, s.config.Memory.Used(), "%s: bytes still held", c.name)
 			}
 		})
 	}
@@ -101,8 +102,6 @@ func TestAdminGetsOwnNewPassword(t *testing.T) {
 	f := newReplica(t)
 	alice := f.addUser(t, "alice", time.Time{}, "admin")
 	inBubble(t, f, func(c *Config) { c.Ring = slowAgreement{&fakeRing{f: f}} }, func(t *testing.T, p *pipes, _ *Server) {
-		if got := p.status(rawRequest(alice, "PUT /v1/users/alice/password", "{}")); got != http.StatusOK {
-			t.Errorf("got %d", got)
-		}
+		assert.Equal(t, http.StatusOK, p.status(rawRequest(alice, "PUT /v1/users/alice/password", "{}")))
 	})
 }

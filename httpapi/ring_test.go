@@ -65,9 +65,7 @@ func TestRingResponses(t *testing.T) {
 		{"PUT", "/limit", `{"bytes_per_s":4096}`, 200, []string{`{"bytes_per_s":4096,"nodes":["n1","n2"],"failed":{"n3":"it is not alive"}}`}},
 	} {
 		resp, body := checked(t, c.method, url+"/v1/cluster/ring"+c.path, c.body)
-		if resp.StatusCode != c.status {
-			t.Errorf("%s %s %s: got %d %s", c.method, c.path, c.body, resp.StatusCode, body)
-		}
+		assert.Equal(t, c.status, resp.StatusCode, "%s %s %s: %s", c.method, c.path, c.body, body)
 		for _, want := range c.want {
 			if !strings.Contains(body, want) {
 				t.Errorf("%s %s %s: got %s, want %s in it", c.method, c.path, c.body, body, want)

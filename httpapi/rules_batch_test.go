@@ -60,9 +60,7 @@ func testBatches(c *client) {
 		body = append(body, w.write)
 	}
 	results := post(200, " [\n"+strings.Join(body, " ,\n")+"\n]\n")
-	if len(results) != len(writes) {
-		c.t.Fatalf("got %d results of %d writes", len(results), len(writes))
-	}
+	require.Len(c.t, results, len(writes))
 	for i, w := range writes {
 		r := results[i]
 		assert.Equal(c.t, w.status, r.Status, "%s: %+v", w.write, r)
@@ -79,9 +77,7 @@ func testBatches(c *client) {
 			assert.Equal(c.t, w.kind, a.Header.Get("Content-Type"), "GET after %s", w.write)
 		}
 	}
-	if got := post(200, "[]"); len(got) != 0 {
-		c.t.Errorf("an empty batch: %+v", got)
-	}
+	assert.Empty(c.t, post(200, "[]"), "an empty batch")
 	testBatchReads(c, path, token, post)
 	most := strings.Repeat(`{"delete":"%d"},`, api.MaxBatch+1)
 	numbers := make([]any, api.MaxBatch+1)
@@ -187,13 +183,9 @@ func testDeletePrefix(c *client) {
 	assert.NotEmpty(c.t, lines[0].Cursor, "deleted %d keys", got)
 	fill()
 	next := empty("prefix=a/&cursor=" + lines[0].Cursor)
-	if got := next[len(next)-1].Deleted; got != 2500-lines[0].Deleted {
-		c.t.Errorf("from the cursor on: deleted %d keys of 2500", got)
-	}
+	assert.Equal(c.t, 2500-lines[0].Deleted, next[len(next)-1].Deleted, "from the cursor on")
 	all := empty("all=true")
-	if got := all[len(all)-1].Deleted; got != lines[0].Deleted+1 {
-		c.t.Errorf("deleted %d keys in the end", got)
-	}
+	assert.Equal(c.t, lines[0].Deleted+1, all[len(all)-1].Deleted, "keys deleted in the end")
 	again := empty("all=true")
 	require.Len(c.t, again, 1, "an empty bucket")
 	assert.Zero(c.t, again[0].Deleted, "an empty bucket")

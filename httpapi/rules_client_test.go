@@ -188,9 +188,7 @@ func (c *client) check(r Request, resp *http.Response, body []byte) {
 	case 301, 302, 303, 307, 308:
 		c.t.Errorf("%s is redirected to %s", what, resp.Header.Get("Location"))
 	}
-	if resp.Header.Get("Location") != "" {
-		c.t.Errorf("%s: there is a Location", what)
-	}
+	assert.Empty(c.t, resp.Header.Get("Location"), what)
 	if got := resp.Header.Get("Cache-Control"); got != "no-cache" &&
 		resp.StatusCode != http.StatusBadRequest {
 		// some come from net/http
@@ -198,9 +196,7 @@ func (c *client) check(r Request, resp *http.Response, body []byte) {
 	}
 	kind := resp.Header.Get("Content-Type")
 	if r.Method == http.MethodHead {
-		if len(body) != 0 {
-			c.t.Errorf("%s has a body", what)
-		}
+		assert.Empty(c.t, string(body), what)
 	} else if strings.HasSuffix(kind, "json") && !isLines(resp.Header) &&
 		!strings.Contains(strings.ToLower(r.Target), "raw=true") {
 		if !json.Valid(body) {

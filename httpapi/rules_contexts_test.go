@@ -117,9 +117,7 @@ func testSiblings(c *client) {
 	}
 	values := c.siblings(path, `{"a":1}`, "text\n", "\xff\x00")
 	for i := 1; i < len(values); i++ {
-		if values[i-1].Modified < values[i].Modified {
-			c.t.Errorf("values are not newest first: %s, then %s", values[i-1].Modified, values[i].Modified)
-		}
+		assert.GreaterOrEqual(c.t, values[i-1].Modified, values[i].Modified, "values are not newest first")
 	}
 	// Every node returns the same values and the same ETag.
 	var first Response

@@ -130,9 +130,7 @@ func TestDescribedRequests(t *testing.T) {
 			}
 		}
 	}
-	if sent < 300 {
-		t.Errorf("the document made only %d requests", sent)
-	}
+	assert.GreaterOrEqual(t, sent, 300, "requests made from the document")
 }
 
 // examples returns values that the validation library accepts for a schema: the bounds of its

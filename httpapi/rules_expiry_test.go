@@ -3,7 +3,6 @@ package httpapi
 import (
 	"encoding/json"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -71,13 +70,10 @@ func testExpiry(c *client) {
 	if !wrote.Equal(read) {
 		c.t.Errorf("PUT says %v, GET %v", wrote, read)
 	}
-	if a := c.want(200, get("/v1/kv/"+bucket+"?values=true")); !strings.Contains(string(a.Body),
-		`"expires":"`+read.Format("2006-01-02T15:04:05.000000000Z")) {
-		c.t.Errorf("the listing does not say %v: %s", read, short(string(a.Body)))
-	}
-	if a := c.want(200, get("/v1/explain/"+bucket+"/k")); !strings.Contains(string(a.Body), `"expires":"`) {
-		c.t.Errorf("explain says nothing of expiry: %s", short(string(a.Body)))
-	}
+	a := c.want(200, get("/v1/kv/"+bucket+"?values=true"))
+	assert.Contains(c.t, string(a.Body), `"expires":"`+read.Format("2006-01-02T15:04:05.000000000Z"), "the listing does not say %v", read)
+	a = c.want(200, get("/v1/explain/"+bucket+"/k"))
+	assert.Contains(c.t, string(a.Body), `"expires":"`, "explain says nothing of expiry")
 	// A tombstone has no expiry, whatever the parameters of the delete.
 	if a := c.want(200, del(path+"?ttl=1h")); !c.expires(a).IsZero() {
 		c.t.Errorf("a delete expires: %s", a.Body)
@@ -85,9 +81,8 @@ func testExpiry(c *client) {
 	c.want(404, get(path))
 
 	// The bucket's TTL applies to writes that have none.
-	if a := c.at(0, put("/v1/buckets/"+bucket, `{"ttl":"3h"}`)); a.Status != 200 {
-		c.t.Fatalf("set ttl: %d %s", a.Status, a.Body)
-	}
+	a = c.at(0, put("/v1/buckets/"+bucket, `{"ttl":"3h"}`))
+	require.Equal(c.t, 200, a.Status, "set ttl: %s", a.Body)
 	for query, want := range map[string]time.Duration{
 		"": 3 * time.Hour, "?ttl=0": 0, "?ttl=1h": time.Hour,
 	} {
@@ -122,8 +117,9 @@ func (c *client) testExpiredValues() {
 	c.want(404, Request{Method: "HEAD", Target: alone})
 	c.want(404, get(alone+"?raw=true"))
 	c.siblings(beside, "stays")
-	if after := c.do(get(beside, "If-None-Match", before.Header.Get("ETag"))); before.Header.Get("Rondo-Siblings") == "2" && after.Status != 200 {
-		c.t.Errorf("the tag is the same after a version has ended: %d", after.Status)
+	after := c.do(get(beside, "If-None-Match", before.Header.Get("ETag")))
+	if before.Header.Get("Rondo-Siblings") == "2" {
+		assert.Equal(c.t, 200, after.Status, "the ETag must change when a sibling expires")
 	}
 	// A new write supersedes the expired version.
 	c.want(200, put(alone, "again", "Rondo-Context", a.Header.Get("Rondo-Context")))
@@ -138,9 +134,8 @@ func (c *client) testExpiredValues() {
 func testSloppyQuorum(c *client) {
 	bucket := fresh("fallbacks-")
 	path := "/v1/kv/" + bucket + "/k"
-	if a := c.at(0, put("/v1/buckets/"+bucket, `{"sloppy":true}`)); a.Status != 200 {
-		c.t.Fatalf("set sloppy: %d %s", a.Status, a.Body)
-	}
+	a := c.at(0, put("/v1/buckets/"+bucket, `{"sloppy":true}`))
+	require.Equal(c.t, 200, a.Status, "set sloppy: %s", a.Body)
 	for _, query := range []string{
 		"?receipt=full", "?receipt=full&sloppy=true", "?receipt=full&sloppy=false",
 		"?receipt=full&sloppy=true&consistency=all",
@@ -153,9 +148,7 @@ func testSloppyQuorum(c *client) {
 			assert.Zero(c.t, r.Fallbacks, query)
 			assert.GreaterOrEqual(c.t, r.Replied+r.Acked, r.Required, query)
 			for _, replica := range r.Replicas {
-				if replica.Role != "owner" {
-					c.t.Errorf("%s: %+v", query, replica)
-				}
+				assert.Equal(c.t, "owner", replica.Role, query)
 			}
 		}
 	}

@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -18,9 +17,7 @@ func testIndexes(c *client) {
 	c.want(200, put(path+"/z", `{"customer":"0","created":[]}`))
 	c.refused(get(path+"?by=mail&is=3@x"), "index")
 	settings := c.want(200, put("/v1/buckets/"+bucket, `{"index":["mail","customer,created"]}`))
-	if !strings.Contains(string(settings.Body), `"index":["mail","customer,created"]`) {
-		c.t.Errorf("got %s", settings.Body)
-	}
+	assert.Contains(c.t, string(settings.Body), `"index":["mail","customer,created"]`)
 	for query, want := range map[string]string{
 		"by=mail&is=3@x":                                          "i",
 		"by=mail&is=3":                                            "",

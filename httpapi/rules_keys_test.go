@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // key is a key in a JSON response.
@@ -115,8 +117,8 @@ func testKeys(c *client) {
 		if utf8.ValidString(name) {
 			// another encoding of the same key
 			a := c.want(200, get(base+escape(name)+"?raw=true"))
-			if string(a.Body) != "value of "+path && names[name] == "" {
-				c.t.Errorf("%s fully escaped: got %q", path, a.Body)
+			if names[name] == "" {
+				assert.Equal(c.t, "value of "+path, string(a.Body), "fully escaped")
 			}
 		}
 		names[name] = path
@@ -132,9 +134,7 @@ func testKeys(c *client) {
 		c.t.Errorf("%d keys are listed, want %d", len(got), len(names))
 	} else {
 		for name := range names {
-			if got[name] != 1 {
-				c.t.Errorf("key %q is listed %d times", name, got[name])
-			}
+			assert.Equal(c.t, 1, got[name], "times that key %q is listed", name)
 		}
 	}
 }

@@ -49,9 +49,8 @@ func testLinearizable(c *client) {
 	path := c.registers()
 	bucket := strings.TrimSuffix(strings.TrimPrefix(path, "/v1/kv/"), "/")
 	settings := "/v1/buckets/" + bucket
-	if a := c.want(200, get(settings)); !strings.Contains(string(a.Body), `"consistency":"linearizable"`) {
-		c.t.Errorf("got %s", a.Body)
-	}
+	a := c.want(200, get(settings))
+	assert.Contains(c.t, string(a.Body), `"consistency":"linearizable"`)
 	for _, with := range []string{
 		`"r":1`, `"w":"all"`, `"dw":0`, `"sloppy":true`, `"resolve":"lww"`, `"resolve":"merge"`,
 	} {
@@ -60,14 +59,10 @@ func testLinearizable(c *client) {
 	c.refused(put(settings, `{"consistency":"strong"}`), "linearizable")
 
 	last := c.revision(c.want(200, put(path+"k", `{"left":3}`)), 0)
-	if n := c.revision(c.want(200, get(path+"k")), last-1); n != last {
-		c.t.Errorf("a read has revision %d, the write before it %d", n, last)
-	}
-	a := c.want(200, patch(path+"k?return=value", `{"left":{"$add":-1},"by":"ann"}`))
+	assert.Equal(c.t, last, c.revision(c.want(200, get(path+"k")), last-1), "revision of a read after the write")
+	a = c.want(200, patch(path+"k?return=value", `{"left":{"$add":-1},"by":"ann"}`))
 	last = c.revision(a, last)
-	if string(c.decode(a).Values[0].Value) != `{"by":"ann","left":2}` {
-		c.t.Errorf("got %s", a.Body)
-	}
+	assert.Equal(c.t, `{"by":"ann","left":2}`, string(c.decode(a).Values[0].Value))
 	last = c.revision(c.want(200, del(path+"k")), last)
 	c.want(404, get(path+"k"))
 	last = c.revision(c.want(200, put(path+"k", "1")), last)
@@ -85,9 +80,8 @@ func testLinearizable(c *client) {
 	for _, query := range []string{"w=1", "dw=1", "sloppy=true", "consistency=one"} {
 		c.refused(put(path+"k?"+query, "1"), "majority")
 	}
-	if a := c.want(409, put(settings, `{}`)); len(a.Body) == 0 {
-		c.t.Error("a bucket with keys became an ordinary one")
-	}
+	a = c.want(409, put(settings, `{}`))
+	assert.NotEmpty(c.t, a.Body, "a bucket with keys became an ordinary one")
 	ordinary := fresh("ordinary-")
 	c.want(200, put("/v1/kv/"+ordinary+"/k", "1"))
 	c.want(409, put("/v1/buckets/"+ordinary, `{"consistency":"linearizable"}`))
@@ -219,9 +213,7 @@ func testRepeatedRequests(c *client) {
 	old, next := "web3-8/"+requestID(time.Now().Add(-time.Second)), "web3-8/"+requestID(time.Now())
 	c.want(200, patch(path, `{"n":{"$add":1}}`, "Idempotency-Key", next))
 	a := c.want(409, patch(path, `{"n":{"$add":1}}`, "Idempotency-Key", old))
-	if !strings.Contains(string(a.Body), `"outcome_expired"`) {
-		c.t.Errorf("got %s", a.Body)
-	}
+	assert.Contains(c.t, string(a.Body), `"outcome_expired"`)
 	// On a retry, a condition that was met by the first attempt is not evaluated again.
 	id, other := requestID(time.Now()), c.registers()+"k"
 	c.want(200, put(other, "1", "If-None-Match", "*", "Idempotency-Key", id))

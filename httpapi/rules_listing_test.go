@@ -65,9 +65,7 @@ func testListing(c *client) {
 		assert.Len(c.t, got, keys+1, "limit=%d", limit)
 		assert.Equal(c.t, 1, got["\xff\x00"], "limit=%d", limit)
 		for k, n := range got {
-			if n != 1 {
-				c.t.Errorf("limit=%d: %q came %d times", limit, k, n)
-			}
+			assert.Equal(c.t, 1, n, "limit=%d: %q came %d times", limit, k, n)
 		}
 	}
 	for prefix, want := range map[string]int{
@@ -139,9 +137,7 @@ func testGroups(c *client) {
 	bucket := fresh("groups-")
 	path := "/v1/kv/" + bucket
 	settings := c.want(200, put("/v1/buckets/"+bucket, `{"group":"/"}`))
-	if !strings.Contains(string(settings.Body), `"group":"/"`) {
-		c.t.Errorf("got %s", settings.Body)
-	}
+	assert.Contains(c.t, string(settings.Body), `"group":"/"`)
 	for i := range 30 {
 		c.want(200, put(fmt.Sprintf("%s/room%d/%02d", path, i%2, i), fmt.Sprint(i)))
 	}
@@ -169,9 +165,7 @@ func testGroups(c *client) {
 		keys, cursor = read(query + "&cursor=" + cursor)
 		all = append(all, keys)
 	}
-	if got := strings.Join(all, " "); got != "29 27 25 23 21 19 17 15 13 11 09 07 05 03 01" {
-		c.t.Errorf("page by page: %s", got)
-	}
+	assert.Equal(c.t, "29 27 25 23 21 19 17 15 13 11 09 07 05 03 01", strings.Join(all, " "), "page by page")
 	if got := c.walk(bucket, "room", 7); len(got) != 30 {
 		c.t.Errorf("the bucket has %d keys, want 30", len(got))
 	}
@@ -230,9 +224,8 @@ func testSettings(c *client) {
 		same(c.at(0, r), want)
 		same(c.at(0, get(path)), want)
 	}
-	if a := c.at(0, get("/v1/buckets")); !strings.Contains(string(a.Body), `"`+bucket+`":{"n"`) {
-		c.t.Errorf("the bucket is not listed: %s", a.Body)
-	}
+	a := c.at(0, get("/v1/buckets"))
+	assert.Contains(c.t, string(a.Body), `"`+bucket+`":{"n"`, "the bucket is not listed")
 	unset := fresh("unset-")
 	c.want(200, put("/v1/kv/"+unset+"/k?consistency=all", "1"))
 	if a := c.at(0, get("/v1/buckets")); !regexp.MustCompile(`"without_settings":\[[^]]*"` + unset +
@@ -273,21 +266,18 @@ func testSettings(c *client) {
 	if a := c.at(0, put(path, `{"n":1}`)); a.Status != 409 {
 		c.t.Errorf("n of a bucket that holds a key: got %d %s, want 409", a.Status, a.Body)
 	}
-	if a := c.at(0, put(path, `{"r":"one"}`)); a.Status != 200 {
-		c.t.Errorf("r of a bucket that holds a key: got %d %s", a.Status, a.Body)
-	}
+	a = c.at(0, put(path, `{"r":"one"}`))
+	assert.Equal(c.t, 200, a.Status, "r of a bucket that holds a key: %s", a.Body)
 }
 
 func testLastWriter(c *client) {
 	bucket := fresh("lww-")
-	if a := c.at(0, put("/v1/buckets/"+bucket, `{"resolve":"lww"}`)); a.Status != 200 {
-		c.t.Fatalf("set the bucket: %d %s", a.Status, a.Body)
-	}
+	a := c.at(0, put("/v1/buckets/"+bucket, `{"resolve":"lww"}`))
+	require.Equal(c.t, 200, a.Status, "set the bucket: %s", a.Body)
 	path := "/v1/kv/" + bucket + "/k"
 	for i := range 5 {
-		if a := c.at(0, put(path, fmt.Sprint(i), "Rondo-Context", "none")); a.Status != 200 {
-			c.t.Fatalf("write: %d %s", a.Status, a.Body)
-		}
+		a := c.at(0, put(path, fmt.Sprint(i), "Rondo-Context", "none"))
+		require.Equal(c.t, 200, a.Status, "write: %s", a.Body)
 	}
 	c.siblings(path, "4")
 }

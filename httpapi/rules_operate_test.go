@@ -114,17 +114,13 @@ func testOperators(c *client) {
 		c.refused(get(path), "")
 	}
 	a = c.want(200, get("/"))
-	if strings.Count(string(a.Body), "\n") != 5 {
-		c.t.Errorf("the hint has not five lines: %s", a.Body)
-	}
+	assert.Equal(c.t, 5, strings.Count(string(a.Body), "\n"), "lines in %s", a.Body)
 	a = c.want(200, get("/metrics"))
 	assert.Contains(c.t, string(a.Body), "rondo_http_requests_total{")
 	assert.Contains(c.t, string(a.Body), "go_goroutines")
 	c.want(200, get("/openapi.json"))
 	a = c.want(200, get("/livez", "X-Request-Id", "my-request.1"))
-	if a.Header.Get("X-Request-Id") != "my-request.1" {
-		c.t.Errorf("X-Request-Id is not echoed: %v", a.Header)
-	}
+	assert.Equal(c.t, "my-request.1", a.Header.Get("X-Request-Id"), "X-Request-Id is not echoed")
 	a = c.want(404, get("/v1/kv/b/"+fresh("k"), "X-Request-Id", "not valid"))
 	assert.NotEmpty(c.t, a.Header.Get("X-Request-Id"), "request ID of an error")
 	assert.NotEqual(c.t, "not valid", a.Header.Get("X-Request-Id"), "request ID of an error")
@@ -144,9 +140,8 @@ func (c *client) testBackup() {
 	tell(200, `{"ended":"2025-12-24T02:00:00.5+01:00"}`, `,"ended":"2025-12-24T01:00:00Z"}`)
 	tell(200, `{"ended":"2025-12-23T02:00:00Z"}`, `,"ended":"2025-12-24T01:00:00Z"}`)
 	tell(200, `{}`, `,"ended":"2025-12-24T01:00:00Z"}`)
-	if a := c.at(0, get("/v1/cluster")); !strings.Contains(string(a.Body), `"last_backup":"2025-12-24T01:00:00Z"`) {
-		c.t.Errorf("/v1/cluster: %s", a.Body)
-	}
+	a := c.at(0, get("/v1/cluster"))
+	assert.Contains(c.t, string(a.Body), `"last_backup":"2025-12-24T01:00:00Z"`)
 	tell(400, `{"ended":"last night"}`, "")
 	tell(400, `{"began":"2025-12-24T02:00:00Z"}`, "")
 	tell(200, `{"ended":"2999-12-24T02:00:00Z"}`, time.Now().UTC().Format(`"ended":"2006-`))

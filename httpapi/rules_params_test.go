@@ -44,9 +44,8 @@ func testParameters(c *client) {
 	path = "/v1/kv/" + bucket + "/k"
 	// The minimum timeout is valid. Whether the request succeeds depends on the replicas.
 	c.want(200, put(path, "1"))
-	if a := c.do(request("GET", "timeout=1ms")); a.Status != 200 && a.Status != 504 {
-		c.t.Errorf("timeout=1ms: got %d %s", a.Status, a.Body)
-	}
+	hurried := c.do(request("GET", "timeout=1ms"))
+	assert.Contains(c.t, []int{200, 504}, hurried.Status, "timeout=1ms: %s", hurried.Body)
 	for query, detail := range map[string]string{
 		"r=0": "r=", "r=4": "4 > n=3", "r=7": "7 > n=3", "r=8": "r=", "r=-1": "r=", "r=two": "r=",
 		"r=": "r=", "r": "r=", "r=01": "r=", "r=%2B1": "r=", "r=1.0": "r=", "r=ALL": "r=",
@@ -81,12 +80,11 @@ func testParameters(c *client) {
 		}
 	}
 	// Explicit levels override "consistency".
-	if r := c.decode(c.want(200, put(path+"?consistency=all&w=1", "2"))).Receipt; r.Required != 1 {
-		c.t.Errorf("consistency=all&w=1 requires %d", r.Required)
-	}
-	if r := c.decode(c.want(200, get(path+"?consistency=all&r=2"))).Receipt; r.Required != 2 &&
-		len(c.nodes) > 1 {
-		c.t.Errorf("consistency=all&r=2 requires %d", r.Required)
+	r := c.decode(c.want(200, put(path+"?consistency=all&w=1", "2"))).Receipt
+	assert.Equal(c.t, 1, r.Required, "consistency=all&w=1")
+	r = c.decode(c.want(200, get(path+"?consistency=all&r=2"))).Receipt
+	if len(c.nodes) > 1 {
+		assert.Equal(c.t, 2, r.Required, "consistency=all&r=2")
 	}
 }
 
@@ -113,9 +111,8 @@ func testReceipts(c *client) {
 		assert.Equal(c.t, "owner", replica.Role, "replica %+v", replica)
 		assert.Equal(c.t, replica.Error == "", replica.OK, "replica %+v", replica)
 	}
-	if r := c.decode(c.want(200, get(path))).Receipt; r.Replicas != nil {
-		c.t.Error("replicas are listed without receipt=full")
-	}
+	r = c.decode(c.want(200, get(path))).Receipt
+	assert.Nil(c.t, r.Replicas, "replicas are listed without receipt=full")
 }
 
 func testConditions(c *client) {
@@ -148,9 +145,7 @@ func testConditions(c *client) {
 		c.want(200, get(path, "If-None-Match", header))
 	}
 	c.want(200, put(path, "1"))
-	if got := c.want(200, get(path, "If-None-Match", tag)).Header.Get("ETag"); got == tag {
-		c.t.Error("the tag is the same after a write")
-	}
+	assert.NotEqual(c.t, tag, c.want(200, get(path, "If-None-Match", tag)).Header.Get("ETag"), "the tag is the same after a write")
 }
 
 func testDeletes(c *client) {

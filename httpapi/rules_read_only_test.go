@@ -86,9 +86,8 @@ func testReadOnly(c *client) {
 		}
 	}
 	c.want(404, get(path+"/new"))
-	if got := c.want(200, get(path+"/there?raw=true")).Body; string(got) != `{"a":1}` {
-		c.t.Errorf("the key is now %s", got)
-	}
+	got := c.want(200, get(path+"/there?raw=true")).Body
+	assert.Equal(c.t, `{"a":1}`, string(got))
 	c.readOnly("")
 	c.want(200, put(path+"/new", "1"))
 	for _, body := range []string{"", "{}", `{"reason":1}`, `{"reason":null}`, `{"who":""}`} {
@@ -135,9 +134,7 @@ func TestReadOnlyStopsRunningRequests(t *testing.T) {
 	resp, err := transport.RoundTrip(r)
 	require.NoError(t, err)
 	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusConflict {
-		t.Errorf("a slow body: got status %d", resp.StatusCode)
-	}
+	assert.Equal(t, http.StatusConflict, resp.StatusCode, "a slow body")
 }
 
 // A write that finishes after the cluster became read-only is not acknowledged, because a backup

@@ -54,9 +54,7 @@ func testRepair(c *client) {
 	}
 	c.refused(post("/v1/repair", `{"partition":3}`), "no body")
 	a := c.at(0, Request{Method: "POST", Target: "/v1/repair?partition=0", NoBody: true})
-	if a.Status != 200 {
-		c.t.Errorf("without a body: %d %s", a.Status, a.Body)
-	}
+	assert.Equal(c.t, 200, a.Status, "without a body: %s", a.Body)
 }
 
 // checkProgress checks the progress lines of a repair in an undamaged cluster.
@@ -108,9 +106,8 @@ func testHints(c *client) {
 			a := c.at(node, post("/v1/hints", fmt.Sprintf(`{"paused": %t}`, want)))
 			require.Equal(c.t, 200, a.Status, "paused=%t", want)
 			require.Equal(c.t, want, *read(a).Paused, "paused=%t", want)
-			if got := read(c.at(node, get("/v1/hints"))); *got.Paused != want {
-				c.t.Errorf("GET after paused=%t: %t", want, *got.Paused)
-			}
+			got := read(c.at(node, get("/v1/hints")))
+			assert.Equal(c.t, want, *got.Paused, "GET after paused=%t", want)
 		}
 	}
 	for _, body := range []string{

@@ -162,9 +162,8 @@ func testSafeToStop(c *client) {
 	}
 	names := c.memberNames()
 
-	if p := c.problem(c.want(404, get(target+"?node="+fresh("nobody-")))); p.Code != "node_not_found" {
-		c.t.Errorf("a node that is not there: got %+v", p)
-	}
+	p := c.problem(c.want(404, get(target+"?node="+fresh("nobody-"))))
+	assert.Equal(c.t, "node_not_found", p.Code, "a node that is not there")
 	for node := range c.nodes {
 		for _, name := range names { // either answer is right: it says which, and why
 			a := c.at(node, get(target+"?node="+url.QueryEscape(name)))

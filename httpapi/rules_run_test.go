@@ -3,6 +3,8 @@ package httpapi
 import (
 	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // pipelinedGroups are the groups of rules about single keys, which also run over a pipeline.
@@ -81,9 +83,7 @@ func Rules(t *testing.T, nodes []string, maxValue int) {
 		t.Run(group.name+", pipelined", func(t *testing.T) {
 			c := c.withPipelines(t)
 			group.run(c)
-			if *c.pipelined == 0 {
-				t.Error("no request was pipelined")
-			}
+			assert.NotZero(t, *c.pipelined, "no request was pipelined")
 		})
 	}
 	if pipelinedGroupsFound != len(pipelinedGroups) {

@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -45,9 +44,7 @@ func testUsers(c *client) {
 	}
 	ask(400, "POST", "/v1/users/admin", `{"grants":[]}`)
 	builtIn := c.want(404, Request{Method: "PUT", Target: "/v1/users/admin/password", Body: []byte(`{}`)})
-	if !strings.Contains(string(builtIn.Body), "rondo user add NAME --admin") {
-		c.t.Errorf("the error offers no alternative: %s", builtIn.Body)
-	}
+	assert.Contains(c.t, string(builtIn.Body), "rondo user add NAME --admin", "the error offers no alternative")
 	ask(400, "POST", "/v1/users/a:b", `{"grants":[]}`)
 	u := ask(200, "POST", path, `{"grants":["write b/x/","read a","read a"]}`)
 	assert.Equal(c.t, []string{"read a", "write b/x/"}, u.Grants)
@@ -66,20 +63,14 @@ func testUsers(c *client) {
 	u = ask(200, "GET", path, "")
 	assert.NotNil(c.t, u.OldPasswordUntil)
 	assert.Empty(c.t, u.Password)
-	if all := string(c.want(200, get("/v1/users")).Body); !strings.Contains(all, u.Name) {
-		c.t.Errorf("users: %s", all)
-	}
-	if all := string(c.want(200, get("/v1/users")).Body); strings.Contains(all, "password_hash") {
-		c.t.Errorf("hashes that nobody has asked for: %s", all)
-	}
+	assert.Contains(c.t, string(c.want(200, get("/v1/users")).Body), u.Name)
+	assert.NotContains(c.t, string(c.want(200, get("/v1/users")).Body), "password_hash", "hashes that nobody has asked for")
 	hash := fmt.Sprintf("%x", sha256.Sum256([]byte(path)))
 	withHash := `{"grants":[],"password_hash":"` + hash + `"}`
 	u = ask(200, "PUT", path, withHash)
 	assert.Nil(c.t, u.OldPasswordUntil)
 	assert.Empty(c.t, u.Password)
-	if all := string(c.want(200, get("/v1/users?hashes=true")).Body); !strings.Contains(all, hash) {
-		c.t.Errorf("users with hashes: %s", all)
-	}
+	assert.Contains(c.t, string(c.want(200, get("/v1/users?hashes=true")).Body), hash, "users with hashes")
 	ask(400, "POST", path+"-twin", withHash)
 	ask(200, "DELETE", path, "")
 	ask(404, "GET", path, "")

@@ -185,18 +185,12 @@ func testRanges(c *client) {
 		assert.Equal(c.t, "bytes", a.Header.Get("Accept-Ranges"), "%q", v.header)
 		assert.Equal(c.t, tag, a.Header.Get("ETag"), "%q", v.header)
 		a = c.want(v.status, Request{Method: "HEAD", Target: path + "?raw=true", Header: v.header})
-		if a.Header.Get("Content-Length") != fmt.Sprint(len(v.body)) {
-			c.t.Errorf("HEAD %q: got %v", v.header, a.Header)
-		}
+		assert.Equal(c.t, fmt.Sprint(len(v.body)), a.Header.Get("Content-Length"), "HEAD %q", v.header)
 	}
 	a := c.want(206, get(path+"?raw=true", "Range", "bytes=0-1,5-6"))
-	if !strings.HasPrefix(a.Header.Get("Content-Type"), "multipart/byteranges") {
-		c.t.Errorf("two ranges: got %v", a.Header)
-	}
+	assert.Regexp(c.t, "^multipart/byteranges", a.Header.Get("Content-Type"))
 	a = c.want(416, get(path+"?raw=true", "Range", "bytes=100000-"))
-	if a.Header.Get("Content-Range") != "bytes */100000" {
-		c.t.Errorf("beyond the end: got %v", a.Header)
-	}
+	assert.Equal(c.t, "bytes */100000", a.Header.Get("Content-Range"), "beyond the end")
 	c.want(200, get(path, "Range", "bytes=0-1")) // the JSON form comes as a whole
 }
 
@@ -251,8 +245,8 @@ func testBrokenBodies(c *client) {
 		conn.SetReadDeadline(time.Now().Add(10 * time.Second))
 		answer := make([]byte, 4096)
 		n, _ := conn.Read(answer)
-		if n > 0 && !strings.HasPrefix(string(answer[:n]), "HTTP/1.1 400 ") {
-			c.t.Errorf("%q: got %s", wire, answer[:n])
+		if n > 0 {
+			assert.Regexp(c.t, `^HTTP/1\.1 400 `, string(answer[:n]), "%q", wire)
 		}
 		conn.Close()
 		c.want(404, get(path+"?r=all"))

@@ -33,9 +33,7 @@ func (c *client) watchOnce(node int, target string, during func()) (lines []watc
 	})
 	a := c.at(node, get(target+"&wait=500ms"))
 	beside.Wait()
-	if a.Status != 200 {
-		c.t.Fatalf("%s: got %d %s", target, a.Status, a.Body)
-	}
+	require.Equal(c.t, 200, a.Status, "%s: %s", target, a.Body)
 	for line := range bytes.Lines(a.Body) {
 		var w watched
 		if err := json.Unmarshal(line, &w); err != nil {
@@ -81,13 +79,10 @@ func testWatching(c *client) {
 	hasChange := slices.ContainsFunc(lines, func(w watched) bool { return w.Key == "room/3" })
 	assert.True(c.t, hasChange, "got %+v, want a change of room/3", lines)
 	lines = c.watchOnce(0, stream+"&since=x%22%0A-0", func() {})
-	if !lines[0].Reset {
-		c.t.Errorf("from no token of this node: got %+v", lines)
-	}
+	assert.True(c.t, lines[0].Reset, "with an unknown token: got %+v, want a reset", lines)
 	lines = c.watchOnce(0, stream+"&consistency=local", func() { write("room%2F4", "4") })
-	if !slices.ContainsFunc(lines, func(w watched) bool { return w.Key == "room/4" }) {
-		c.t.Errorf("with consistency=local: got %+v", lines)
-	}
+	hasChange = slices.ContainsFunc(lines, func(w watched) bool { return w.Key == "room/4" })
+	assert.True(c.t, hasChange, "with consistency=local: got %+v, want a change of room/4", lines)
 	c.untouched = true // the body is text to the document
 	events := c.at(0, get(stream+"&wait=50ms", "Accept", "text/event-stream"))
 	c.untouched = false
@@ -100,9 +95,7 @@ func testWatching(c *client) {
 	began := time.Now()
 	c.want(304, get(path+"/room%2F3?wait=200ms", "If-None-Match", tag))
 	c.want(404, get(path+"/later?wait=200ms", "If-None-Match", `"none"`))
-	if took := time.Since(began); took < 400*time.Millisecond {
-		c.t.Errorf("two waits of 200 ms took %v", took)
-	}
+	assert.GreaterOrEqual(c.t, time.Since(began), 400*time.Millisecond, "two waits of 200 ms")
 	for _, step := range []struct{ key, tag, value string }{
 		{"room%2F3", tag, "33"}, {"later", `"none"`, "4"},
 	} {

@@ -96,8 +96,8 @@ func TestErrors(t *testing.T) {
 			assert.Equal(t, "application/problem+json", resp.Header.Get("Content-Type"), "%s, %v", method, c.err)
 			req, _ := http.NewRequest(method, target, nil)
 			assert.NoError(t, v.Check(req, nil, resp, []byte(body)))
-			if c.code == "overloaded" && resp.Header.Get("Retry-After") != "2" {
-				t.Errorf("Retry-After is %q", resp.Header.Get("Retry-After"))
+			if c.code == "overloaded" {
+				assert.Equal(t, "2", resp.Header.Get("Retry-After"))
 			}
 			if method == "HEAD" {
 				continue
@@ -173,9 +173,8 @@ func TestNotReady(t *testing.T) {
 	resp, body := fetch(t, "PUT", url+"/v1/kv/b/k", "1")
 	assert.Equal(t, 503, resp.StatusCode, "PUT")
 	assert.Contains(t, body, `"outcome":"not_applied"`, "PUT")
-	if resp, body := fetch(t, "GET", url+"/v1/cluster/ring", ""); resp.StatusCode != 503 {
-		t.Errorf("ring: got %d %s", resp.StatusCode, body)
-	}
+	resp, body = fetch(t, "GET", url+"/v1/cluster/ring", "")
+	assert.Equal(t, 503, resp.StatusCode, body)
 	for path, status := range map[string]int{
 		"/livez": 200, "/v1/kv/b/k?r=x": 400, "/v1/kv/a:b/k": 400, "/v1/explain/b/k": 503,
 	} {
@@ -207,9 +206,7 @@ func TestRequestsWaitForTheRing(t *testing.T) {
 	}
 	close(f.formed)
 	for range requests {
-		if got := <-answers; !strings.HasPrefix(got, "200 ") {
-			t.Errorf("got %s", got)
-		}
+		assert.Regexp(t, "^200 ", <-answers)
 	}
 }
 
@@ -264,9 +261,7 @@ func TestShutdown(t *testing.T) {
 		} else {
 			assert.Error(t, err, "Shutdown must report that it did not wait for the request")
 		}
-		if n := s.port.OpenConnections(); n != 0 {
-			t.Errorf("patient %v: %d connections are left", patient, n)
-		}
+		assert.Zero(t, s.port.OpenConnections(), "patient %v", patient)
 	}
 }
 
@@ -303,7 +298,6 @@ func TestConfig(t *testing.T) {
 	good.Metrics = m
 	_, err := New(good)
 	assert.NoError(t, err)
-	if _, err := New(good); err == nil {
-		t.Error("two servers share one registry")
-	}
+	_, err = New(good)
+	assert.Error(t, err, "two servers share one registry")
 }

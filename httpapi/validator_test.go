@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -57,8 +58,10 @@ func TestValidatorCatches(t *testing.T) {
 		req, err := http.NewRequest(c.method, c.target, strings.NewReader(c.requestBody))
 		require.NoError(t, err)
 		err = v.Check(req, []byte(c.requestBody), &http.Response{StatusCode: c.status, Header: c.header}, []byte(c.body))
-		if (err == nil) != c.good {
-			t.Errorf("%s: got %v", c.name, err)
+		if c.good {
+			assert.NoError(t, err, c.name)
+		} else {
+			assert.Error(t, err, c.name)
 		}
 	}
 }

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -100,7 +99,7 @@ func TestCalls(t *testing.T) {
 	assert.ErrorContains(t, err, "nothing was changed")
 	s, err := SafeToStop(ctx, c, "n1")
 	require.NoError(t, err)
-	assert.False(t, s.Safe, "s.Safe")
+	assert.False(t, s.Safe, "the node must not be safe to stop")
 	assert.Equal(t, "n1", s.Node)
 	require.Len(t, s.Reasons, 2)
 	assert.Equal(t, answer, string(s.Raw))
@@ -150,15 +149,12 @@ func TestRepair(t *testing.T) {
 		assert.EqualValues(t, 7, steps[0].Sent, name)
 	}
 	c := serve(t, 0, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.RawQuery != "" {
-			t.Errorf("all partitions: got the query %s", r.URL.RawQuery)
-		}
+		assert.Empty(t, r.URL.RawQuery, "all partitions")
 		io.WriteString(w, step)
 		w.(http.Flusher).Flush()
 		<-r.Context().Done()
 	})
 	ctx, cancel := context.WithCancel(t.Context())
-	if _, err := Repair(ctx, c, -1, func(api.RepairProgress) { cancel() }); !errors.Is(err, context.Canceled) {
-		t.Errorf("cancelled: got %v", err)
-	}
+	_, err := Repair(ctx, c, -1, func(api.RepairProgress) { cancel() })
+	assert.ErrorIs(t, err, context.Canceled, "cancelled")
 }

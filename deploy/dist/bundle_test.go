@@ -51,9 +51,7 @@ func TestBundleIsSelfContained(t *testing.T) {
 			t.Errorf("%s links to a file that is only in the repository", f.name)
 		}
 	}
-	if checked < 100 {
-		t.Errorf("checked only %d references", checked)
-	}
+	assert.GreaterOrEqual(t, checked, 100, "checked references")
 
 	for _, name := range []string{"deploy/compose.yaml", "deploy/compose.regions.yaml", "deploy/compose.scale.yaml"} {
 		text, err := fs.ReadFile(bundle, name)
@@ -67,9 +65,8 @@ func TestBundleIsSelfContained(t *testing.T) {
 func TestLinksToSourceCodePointToTheTag(t *testing.T) {
 	const unchanged = "[a](api.md#keys) [b](#top) [c](https://go.dev)\n```go\nf[T](x)\n```\n"
 	got := linkToRepository("docs/README.md", unchanged+"[d](../ring/ring.go#L3)", map[string]bool{"docs/api.md": true}, "1.2.3")
-	if want := unchanged + "[d](" + repositoryURL + "/tree/v1.2.3/ring/ring.go#L3)"; got != want {
-		t.Errorf("got\n%s\nwant\n%s", got, want)
-	}
+	want := unchanged + "[d](" + repositoryURL + "/tree/v1.2.3/ring/ring.go#L3)"
+	assert.Equal(t, want, got)
 }
 
 func TestChartMustHaveTheVersionOfTheRelease(t *testing.T) {
@@ -95,8 +92,11 @@ func TestCheckGitTag(t *testing.T) {
 		{"1.2.3", "1.2.3+0123456789ab", false},
 		{"v1.2.3", "1.2.3+0123456789ab.dirty", false},
 	} {
-		if err := checkGitTag(test.tag, test.version); (err == nil) != test.valid {
-			t.Errorf("%+v: got %v", test, err)
+		err := checkGitTag(test.tag, test.version)
+		if test.valid {
+			assert.NoError(t, err, "%+v", test)
+		} else {
+			assert.Error(t, err, "%+v", test)
 		}
 	}
 }

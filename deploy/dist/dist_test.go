@@ -288,14 +288,13 @@ func TestInstall(t *testing.T) {
 	if out, err := runIn(t, append(env, "PREFIX=/opt/db"), "sh", script, archive); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	if b, _ := os.ReadFile(settings); string(b) != "RONDO_NAME=n1\n" {
-		t.Errorf("the settings became %q", b)
-	}
+	b, _ := os.ReadFile(settings)
+	assert.Equal(t, "RONDO_NAME=n1\n", string(b))
 	checkUnits(t, filepath.Join(root, "usr/local/lib/systemd/system"), "/opt/db/bin/rondo")
 
 	// What is damaged, or not listed, is not installed.
 	bad := t.TempDir()
-	b, err := os.ReadFile(archive)
+	b, err = os.ReadFile(archive)
 	require.NoError(t, err)
 	b[len(b)/2] ^= 1
 	copied := filepath.Join(bad, filepath.Base(archive))
@@ -317,9 +316,8 @@ func TestInstall(t *testing.T) {
 	require.NoError(t, err, "a damaged archive")
 	require.Error(t, ran, "a damaged archive")
 	assert.Contains(t, out, "damaged", "a damaged archive")
-	if _, err := os.Stat(filepath.Join(bad, "usr")); err == nil {
-		t.Error("a damaged archive was installed")
-	}
+	_, err = os.Stat(filepath.Join(bad, "usr"))
+	assert.Error(t, err, "a damaged archive was installed")
 }
 
 func TestDebianPackage(t *testing.T) {
@@ -345,7 +343,6 @@ func TestDebianPackage(t *testing.T) {
 			t.Errorf("%s: %v\n%s", name, err, out)
 		}
 	}
-	if b, _ := os.ReadFile(filepath.Join(control, "conffiles")); string(b) != "/etc/rondo/rondo.env\n/etc/rondo/backup.env\n" {
-		t.Errorf("conffiles: %q", b)
-	}
+	b, _ := os.ReadFile(filepath.Join(control, "conffiles"))
+	assert.Equal(t, "/etc/rondo/rondo.env\n/etc/rondo/backup.env\n", string(b), "conffiles")
 }

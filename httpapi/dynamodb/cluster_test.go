@@ -228,9 +228,7 @@ func (c client) native(method, path, body string) response {
 func (c client) nativeOK(method, path, body string) string {
 	c.Helper()
 	r := c.native(method, path, body)
-	if r.status/100 != 2 {
-		c.Fatalf("%s %s: %d %s", method, path, r.status, r.body)
-	}
+	require.Equal(c, 2, r.status/100, "status class of %s %s: %d %s", method, path, r.status, r.body)
 	return r.body
 }
 
@@ -262,9 +260,7 @@ func (c client) try(operation, fields string) response {
 func (c client) ok(operation, fields string) string {
 	c.Helper()
 	r := c.try(operation, fields)
-	if r.status != http.StatusOK {
-		c.Fatalf("%s %.500s: %d %s", operation, fields, r.status, r.body)
-	}
+	require.Equal(c, http.StatusOK, r.status, "%s %.500s: %s", operation, fields, r.body)
 	return r.body
 }
 

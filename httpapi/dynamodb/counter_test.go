@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // Each increment through any node gets its own total.
@@ -33,8 +35,6 @@ func TestConcurrentIncrementsAreExact(t *testing.T) {
 
 	slices.Sort(totals)
 	for i, total := range totals {
-		if total != i+1 {
-			t.Fatalf("total number %d is %d", i+1, total)
-		}
+		require.Equal(t, i+1, total)
 	}
 }

@@ -186,9 +186,7 @@ func TestLargestBatchWrite(t *testing.T) {
 		puts = append(puts, fmt.Sprintf(`{"PutRequest":{"Item":{"pk":{"S":"%d"},"v":{"B":"%s"}}}}`, i, binary))
 	}
 	response := c.ok("BatchWriteItem", `"RequestItems":{"$T":[`+strings.Join(puts, ",")+`]}`)
-	if unprocessed := strings.Count(response, "PutRequest"); unprocessed > 0 {
-		t.Errorf("%d writes were not processed", unprocessed)
-	}
+	assert.Zero(t, strings.Count(response, "PutRequest"), "unprocessed writes")
 }
 
 // UnprocessedKeys can be sent again as it is, until all items have been returned.

@@ -64,9 +64,8 @@ func TestRoundsAreChargedToUsers(t *testing.T) {
 		}
 
 		wantThrottled := func(round string) {
-			if err := incrementWith(new(memory.NewShareFor(greedy)), s, time.Second, "").err; !hasCode(err, api.CodeOverloaded) {
-				t.Errorf("%s round: got %v", round, err)
-			}
+			err := incrementWith(new(memory.NewShareFor(greedy)), s, time.Second, "").err
+			assert.True(t, hasCode(err, api.CodeOverloaded), "%s round: got %v, want overloaded", round, err)
 		}
 		wantThrottled("own")
 		other := start(s, time.Second, "")
@@ -93,9 +92,7 @@ func TestAbandonedWritesLeaveTheQueue(t *testing.T) {
 		inProgress := start(s, time.Second, "")
 		increment(s, readLatency, "")
 		s.mu.Lock()
-		if queue := s.queues[ring.NewKey("table", "a/")]; len(queue) > 0 {
-			t.Errorf("%d writes are queued", len(queue))
-		}
+		assert.Empty(t, s.queues[ring.NewKey("table", "a/")])
 		s.mu.Unlock()
 		<-inProgress
 	})

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/race"
@@ -169,9 +170,7 @@ func TestScanSegmentsPartitionTheItems(t *testing.T) {
 				fields := fmt.Sprintf(`"IndexName":%s,"Segment":%d,"TotalSegments":%d,"Limit":7`, indexName, segment, total)
 				got = append(got, ids(c.via(segment).readAll("Scan", fields))...)
 			}
-			if slices.Sort(got); !slices.Equal(got, want) {
-				t.Errorf("index %s in %d segments: %v", indexName, total, got)
-			}
+			assert.ElementsMatch(t, want, got, "index %s in %d segments", indexName, total)
 		}
 	}
 

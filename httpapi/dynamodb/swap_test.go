@@ -171,10 +171,9 @@ func TestWaitingSwapsShareARound(t *testing.T) {
 			require.NoError(t, result.err)
 			assert.Equal(t, want, countIn(result.new))
 		}
-		if err := (<-rejected).err; !hasCode(err, api.CodePreconditionFailed) {
-			t.Errorf("the condition did not see the write before it: %v", err)
-		}
-		err := (<-leavesInQueue).err
+		err := (<-rejected).err
+		assert.True(t, hasCode(err, api.CodePreconditionFailed), "got %v, want precondition_failed because of the earlier write", err)
+		err = (<-leavesInQueue).err
 		require.Error(t, err, "the write that left the queue")
 		assert.False(t, mayBeApplied(err), "the write that left the queue cannot be applied: %v", err)
 		err = (<-leavesInRound).err
@@ -224,9 +223,8 @@ func TestFailedRoundReportsNoCondition(t *testing.T) {
 		s := c.newNode("a")
 		start(s, time.Second, "")
 		start(s, time.Second, "")
-		if err := increment(s, time.Second, "n = :one").err; !hasCode(err, api.CodeQuorumUnavailable) {
-			t.Errorf("got %v", err)
-		}
+		err := increment(s, time.Second, "n = :one").err
+		assert.True(t, hasCode(err, api.CodeQuorumUnavailable), "got %v, want quorum_unavailable", err)
 	})
 }
 
@@ -296,7 +294,6 @@ func TestExpiryKeepsAnItemThatHasChanged(t *testing.T) {
 	deletes, _ := expiring.deletesFor(&quorum.ListPage{Keys: []string{"a/"}, Objects: []vclock.Object{c.object}})
 
 	store(`{"pk":"a"}`)
-	if err := c.apply(deletes[0].Value, deletes[0].Options); !hasCode(err, api.CodePreconditionFailed) {
-		t.Errorf("the delete ended with %v", err)
-	}
+	err := c.apply(deletes[0].Value, deletes[0].Options)
+	assert.True(t, hasCode(err, api.CodePreconditionFailed), "the delete: got %v, want precondition_failed", err)
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -31,9 +32,7 @@ func global(indexes ...string) string {
 func wantContains(t testing.TB, text string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
-		if !strings.Contains(text, part) {
-			t.Errorf("%s is missing in %.1500s", part, text)
-		}
+		assert.Contains(t, text, part)
 	}
 }
 
@@ -112,14 +111,11 @@ func TestConcurrentTableChanges(t *testing.T) {
 			t.Errorf("CreateTable: %s", r.body)
 		}
 	})
-	if winners.Load() != 1 {
-		t.Fatalf("%d of the requests created the table", winners.Load())
-	}
+	require.EqualValues(t, 1, winners.Load(), "requests that created the table")
 
 	concurrently(3, func(i int) {
-		if r := c.via(i).try("UpdateTable", createIndex(fmt.Sprintf("a%d:S", i))); r.status != http.StatusOK {
-			t.Errorf("UpdateTable: %s", r.body)
-		}
+		r := c.via(i).try("UpdateTable", createIndex(fmt.Sprintf("a%d:S", i)))
+		assert.Equal(t, http.StatusOK, r.status, "UpdateTable: %s", r.body)
 	})
 	wantContains(t, c.ok("DescribeTable", ""), "by-a0", "by-a1", "by-a2")
 	wantContains(t, c.nativeOK(http.MethodGet, "/v1/buckets/$T", ""), `"index":["a0","a1","a2"]`)
@@ -139,9 +135,7 @@ func TestIndexOnExistingItems(t *testing.T) {
 	const remove = `"GlobalSecondaryIndexUpdates":[{"Delete":{"IndexName":"by-g"}}]`
 	c.ok("UpdateTable", remove)
 	c.fails("UpdateTable", remove, "ResourceNotFoundException", "by-g")
-	if settings := c.nativeOK(http.MethodGet, "/v1/buckets/$T", ""); strings.Contains(settings, `"index"`) {
-		t.Errorf("the field index remains: %s", settings)
-	}
+	assert.NotContains(t, c.nativeOK(http.MethodGet, "/v1/buckets/$T", ""), `"index"`, "the field index remains")
 }
 
 func TestRecreatedTableHasNoOldItems(t *testing.T) {
@@ -194,9 +188,7 @@ func TestTimeToLiveWithANodeDown(t *testing.T) {
 	for _, c := range tables {
 		remaining := func() []int { return slices.Sorted(slices.Values(ids(c.readAll("Scan", "")))) }
 		c.await("an item has expired", func() bool { return len(remaining()) < 4 })
-		if got := remaining(); !slices.Equal(got, []int{2, 3, 4}) {
-			t.Errorf("the remaining items are %v", got)
-		}
+		assert.Equal(t, []int{2, 3, 4}, remaining())
 	}
 
 	c := tables[0]

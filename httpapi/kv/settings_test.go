@@ -2,7 +2,6 @@ package kv
 
 import (
 	"encoding/json"
-	"reflect"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -55,7 +54,5 @@ func FuzzSettings(f *testing.F) {
 
 // Clients and coordinators have the same defaults.
 func TestDefaultBucket(t *testing.T) {
-	if got := formatSettings(request.DefaultBucket); !reflect.DeepEqual(got, api.DefaultBucket) {
-		t.Errorf("quorum has %+v, api %+v", got, api.DefaultBucket)
-	}
+	assert.Equal(t, api.DefaultBucket, formatSettings(request.DefaultBucket))
 }

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -23,7 +25,5 @@ func TestPeersAreBounded(t *testing.T) {
 	group.Wait()
 	n := 0
 	m.peers.Range(func(any, any) bool { n++; return true })
-	if n > maxPeers {
-		t.Errorf("%d peers have their own label", n)
-	}
+	assert.LessOrEqual(t, n, maxPeers, "peers with their own label")
 }

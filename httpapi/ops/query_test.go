@@ -23,29 +23,42 @@ func FuzzQuery(f *testing.F) {
 		f.Add(s)
 	}
 
-	// Each function parses a query, and reports whether its values are within their limits.
-	routes := map[string]func(*call.Call) bool{ // by the parameters that they support
-		"": func(c *call.Call) bool { return parseInput[NoInput](c) == NoInput{} },
-		"n": func(c *call.Call) bool {
+	// Each function parses a query. If the query is accepted, it checks the limits of its values.
+	routes := map[string]func(*testing.T, *call.Call){ // by the parameters that they support
+		"":       func(_ *testing.T, c *call.Call) { parseInput[NoInput](c) },
+		"merkle": func(_ *testing.T, c *call.Call) { parseInput[NodeInput](c) },
+		"n": func(t *testing.T, c *call.Call) {
 			n := parseInput[RingInput](c).replicas
-			return n >= 1 && n <= 7
+			if c.Query.Err() == nil {
+				assert.GreaterOrEqual(t, n, 1)
+				assert.LessOrEqual(t, n, 7)
+			}
 		},
-		"merkle": func(c *call.Call) bool {
-			parseInput[NodeInput](c)
-			return true
+		"partition": func(t *testing.T, c *call.Call) {
+			partition := ParseRepairQuery(c).partition
+			if c.Query.Err() == nil {
+				assert.GreaterOrEqual(t, partition, allPartitions)
+			}
 		},
-		"partition": func(c *call.Call) bool { return ParseRepairQuery(c).partition >= allPartitions },
-		"span limit": func(c *call.Call) bool {
+		"span limit": func(t *testing.T, c *call.Call) {
 			limit := ParseEventsQuery(c).limit
-			return limit >= 1 && limit <= 1000
+			if c.Query.Err() == nil {
+				assert.GreaterOrEqual(t, limit, 1)
+				assert.LessOrEqual(t, limit, 1000)
+			}
 		},
-		"node step span": func(c *call.Call) bool {
+		"node step span": func(t *testing.T, c *call.Call) {
 			span := ParseHistoryQuery(c).span
-			return span == 0 || span >= time.Second
+			if c.Query.Err() == nil && span != 0 {
+				assert.GreaterOrEqual(t, span, time.Second)
+			}
 		},
-		"hashes timeout": func(c *call.Call) bool {
+		"hashes timeout": func(t *testing.T, c *call.Call) {
 			ParseListUsersQuery(c)
-			return c.Timeout >= time.Millisecond && c.Timeout <= time.Minute
+			if c.Query.Err() == nil {
+				assert.GreaterOrEqual(t, c.Timeout, time.Millisecond)
+				assert.LessOrEqual(t, c.Timeout, time.Minute)
+			}
 		},
 	}
 
@@ -53,7 +66,7 @@ func FuzzQuery(f *testing.F) {
 		for supported, parse := range routes {
 			c := &call.Call{Timeout: time.Second}
 			c.Query.Parse(query)
-			withinLimits := parse(c)
+			parse(t, c)
 			if err := c.Query.Err(); err != nil {
 				var e *request.Error
 				require.ErrorAs(t, err, &e, "%q", query)
@@ -65,7 +78,6 @@ func FuzzQuery(f *testing.F) {
 
 			values, err := url.ParseQuery(strings.ReplaceAll(query, ";", "%3B"))
 			require.NoError(t, err, "%q is accepted", query)
-			require.True(t, withinLimits, "%q is accepted", query)
 			for name, all := range values {
 				assert.Contains(t, strings.Fields(supported), name, "%q is accepted", query)
 				assert.Len(t, all, 1, "%q: parameter %q", query, name)

@@ -69,14 +69,10 @@ func TestDisconnectedHTTPS(t *testing.T) {
 		defer raw.Close()
 		require.NoError(t, tls.Server(raw, newTLSConfig(s.NewCertIssuer(nil).Certificate)).Handshake())
 		client, c := <-shaken, &Conn{Conn: raw}
-		if c.IsDisconnected() {
-			t.Errorf("%x: the client is there", version)
-		}
+		assert.False(t, c.IsDisconnected(), "%x: an idle client counts as disconnected", version)
 		fmt.Fprint(client, "GET / HTTP/1.1")
 		time.Sleep(2 * aliveCheckInterval)
-		if c.IsDisconnected() {
-			t.Errorf("%x: the client is there, and has sent more", version)
-		}
+		assert.False(t, c.IsDisconnected(), "%x: a client with unread data counts as disconnected", version)
 		raw.Read(make([]byte, 100))
 		client.Close()
 		end := time.Now().Add(10 * time.Second)
@@ -100,9 +96,7 @@ func TestDisconnectedCacheExpires(t *testing.T) {
 	require.NoError(t, err)
 	defer side.Close()
 	c := &Conn{Conn: side}
-	if c.IsDisconnected() {
-		t.Error("the client is there")
-	}
+	assert.False(t, c.IsDisconnected(), "a connected client counts as disconnected")
 	client.Close()
 	for end := time.Now().Add(10 * time.Second); !c.IsDisconnected(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
@@ -127,14 +121,12 @@ func TestCertificateFiles(t *testing.T) {
 	write := func(which int, b []byte) {
 		require.NoError(t, os.WriteFile(files[which], b, 0o600))
 	}
-	if _, err := LoadCertificate(files[0], files[1], nil); err == nil {
-		t.Error("a missing file is accepted")
-	}
+	_, err := LoadCertificate(files[0], files[1], nil)
+	assert.Error(t, err, "a missing file is accepted")
 	write(0, first[0])
 	write(1, second[1])
-	if _, err := LoadCertificate(files[0], files[1], nil); err == nil {
-		t.Error("a key of another certificate is accepted")
-	}
+	_, err = LoadCertificate(files[0], files[1], nil)
+	assert.Error(t, err, "a key of another certificate is accepted")
 	write(1, first[1])
 	synctest.Test(t, func(t *testing.T) {
 		var logs bytes.Buffer

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cluster/watch"
 )
@@ -13,8 +14,11 @@ func TestQuotaOfWatchedBuckets(t *testing.T) {
 	var tracker Tracker
 	greedy := tracker.Account("greedy")
 	for i := range watch.MaxBuckets {
-		if err := tracker.AcquireBucketWatch(greedy, fmt.Sprint(i), watch.AllPrimaries); (err == nil) != (i < watch.MaxBuckets/2) {
-			t.Fatalf("bucket %d: got %v", i, err)
+		err := tracker.AcquireBucketWatch(greedy, fmt.Sprint(i), watch.AllPrimaries)
+		if i < watch.MaxBuckets/2 {
+			require.NoError(t, err, "bucket %d", i)
+		} else {
+			require.Error(t, err, "bucket %d", i)
 		}
 	}
 	tracker.ReleaseBucketWatch(greedy, "0", watch.AllPrimaries)

@@ -57,9 +57,7 @@ func TestFiles(t *testing.T) {
 		}
 	}
 	t.Logf("%d bytes in all", total)
-	if total > 150_000 {
-		t.Errorf("the console has %d bytes, compressed; at most 150,000", total)
-	}
+	assert.LessOrEqual(t, total, 150_000, "compressed size of the console")
 }
 
 // Every module that a file asks for is there, and those of the first page are asked for at once.
@@ -83,9 +81,7 @@ func TestModules(t *testing.T) {
 
 func TestServe(t *testing.T) {
 	resp := serve(t, "")
-	if !strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") {
-		t.Errorf("the page comes with %v", resp.Header)
-	}
+	assert.Regexp(t, "^text/html", resp.Header.Get("Content-Type"))
 	resp = serve(t, "", "If-None-Match", resp.Header.Get("ETag"))
 	if resp.StatusCode != 304 {
 		t.Errorf("a browser that has the page gets %d, want 304", resp.StatusCode)

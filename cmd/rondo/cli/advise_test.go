@@ -21,9 +21,7 @@ func TestAdvise(t *testing.T) {
 	run := func(args ...string) string {
 		t.Helper()
 		stdout, stderr, code := rondo(t, f, "", args...)
-		if code != 0 {
-			t.Fatalf("%v: exit %d: %s", args, code, stderr)
-		}
+		require.Equal(t, shell.ExitOK, code, "%v: %s", args, stderr)
 		return stdout
 	}
 	// advise repeats the command while a node is too busy to report its samples in time.
@@ -47,9 +45,7 @@ func TestAdvise(t *testing.T) {
 		return advice.Buckets[0].Choices
 	}
 
-	if text := advise(); !strings.HasPrefix(text, "No samples") {
-		t.Errorf("without requests:\n%s", text)
-	}
+	assert.Regexp(t, "^No samples", advise())
 	run("put", "carts", "alice", "1", "--w", "all")
 	c, err := client.New(client.Config{Nodes: []string{f.url}})
 	require.NoError(t, err)
@@ -62,17 +58,11 @@ func TestAdvise(t *testing.T) {
 	text := advise("carts")
 	t.Log("\n" + text)
 	for _, want := range []string{"None of 500 reads would have been stale", "The cluster has one region", "1 (too few)", "blocks the automatic removal"} {
-		if !strings.Contains(text, want) {
-			t.Errorf("the advice lacks %q", want)
-		}
+		assert.Contains(t, text, want)
 	}
-	if overview := advise(); !strings.HasSuffix(overview, "rondo advise carts\n") {
-		t.Errorf("the overview:\n%s", overview)
-	}
+	assert.Regexp(t, `rondo advise carts\n$`, advise())
 
-	if text := run("advise", "crats"); strings.Contains(text, "rondo buckets set") {
-		t.Errorf("for a misspelled bucket:\n%s", text)
-	}
+	assert.NotContains(t, run("advise", "crats"), "rondo buckets set")
 
 	_, commands, _ := strings.Cut(text, "the bucket's default:\n")
 	for command := range strings.Lines(commands) {
@@ -86,9 +76,8 @@ func TestAdvise(t *testing.T) {
 	}
 
 	run("buckets", "set", "locks", "--consistency", "linearizable")
-	if text := run("advise", "locks"); strings.Count(text, "always uses a majority") != 1 {
-		t.Errorf("for a linearizable bucket:\n%s", text)
-	}
+	text = run("advise", "locks")
+	assert.Equal(t, 1, strings.Count(text, "always uses a majority"), "for a linearizable bucket:\n%s", text)
 }
 
 func TestStatusShowsLagAndStaleness(t *testing.T) {

@@ -3,7 +3,6 @@ package cli
 import (
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -58,9 +57,7 @@ func TestUnusableManifestDoesNotEndEncryption(t *testing.T) {
 	run(shell.ExitFailure, "add --encrypt-to", "backup", location)
 	filesIn(t, location, "data", 1)
 	run(shell.ExitOK, "warning: skipping a backup", "backup", location, encrypt)
-	if next := filesIn(t, location, "backups", 2)[1]; !strings.HasSuffix(next, "-2.json") {
-		t.Errorf("the second backup is %s", next)
-	}
+	assert.Regexp(t, `-2\.json$`, filesIn(t, location, "backups", 2)[1])
 }
 
 // A restore uses an older backup instead of an unusable one only if the user selects it.
@@ -99,8 +96,8 @@ func TestRestoreDoesNotFallBack(t *testing.T) {
 			stdout, stderr, code := rondo(t, f, "", args...)
 			assert.Equal(t, test.want, code)
 			assert.Contains(t, stdout+stderr, test.said)
-			if code != shell.ExitOK && f.puts > 0 {
-				t.Error("the refused restore has written a key")
+			if code != shell.ExitOK {
+				assert.Zero(t, f.puts, "writes of a refused restore")
 			}
 		})
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"filippo.io/age"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -59,7 +60,6 @@ func TestEncryptedBackupWithUsers(t *testing.T) {
 	defer asAlice.Close()
 	_, err = asAlice.Get(t.Context(), "carts", "a")
 	must(err)
-	if _, err := admin.UsersWithHashes(t.Context(), asAlice); err == nil {
-		t.Error("a user who is no admin got the password hashes")
-	}
+	_, err = admin.UsersWithHashes(t.Context(), asAlice)
+	assert.Error(t, err, "a user who is no admin got the password hashes")
 }

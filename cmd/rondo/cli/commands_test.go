@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -72,7 +71,7 @@ func TestBenchCommand(t *testing.T) {
 	assert.Contains(t, stdout, " quorum_unavailable\n")
 	f.refuse = func(*http.Request) (int, string) { return 400, "invalid_value" }
 	_, stderr, code = rondo(t, f, "", "bench", "--load", "--keys", "200", "--connections", "2")
-	assert.Equal(t, shell.ExitUnavailable, code)
+	assert.Equal(t, shell.ExitUnavailable, code, stderr)
 	assert.Contains(t, stderr, "none of the first ")
 	assert.Contains(t, stderr, "rondo status")
 	f.refuse = func(*http.Request) (int, string) { return 400, "invalid_argument" }
@@ -117,9 +116,8 @@ func TestHelpFlagAmongArguments(t *testing.T) {
 		assert.Contains(t, stderr, `begin with "-" go after "--"`, "%v", args)
 	}
 	for _, args := range [][]string{{"put", "-h"}, {"help", "put"}, {"config"}} {
-		if _, stderr, code := rondo(t, newFake(t), "", args...); code != shell.ExitOK {
-			t.Errorf("%v: got exit %d:\n%s", args, code, stderr)
-		}
+		_, stderr, code := rondo(t, newFake(t), "", args...)
+		assert.Equal(t, shell.ExitOK, code, "%v: %s", args, stderr)
 	}
 }
 
@@ -143,9 +141,8 @@ func TestUnknownAndEmptyBuckets(t *testing.T) {
 	check(shell.ExitOK, "", "buckets", "set", "sessions", "--w", "one")
 	check(shell.ExitNotFound, "there is no bucket cart\nnext:  known buckets: carts and sessions", "list", "cart")
 	check(shell.ExitNotFound, "known buckets: carts and sessions", "export", "cart", file)
-	if _, err := os.Stat(file); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a file of the export that failed: %v", err)
-	}
+	_, err := os.Stat(file)
+	assert.ErrorIs(t, err, os.ErrNotExist, "a file of the export that failed")
 	check(shell.ExitNotFound, "bucket sessions has no key", "export", "sessions", file)
 	check(shell.ExitOK, "", "list", "carts", "--prefix", "b")
 	check(shell.ExitOK, "", "delete", "carts", "alice")
@@ -291,7 +288,7 @@ func TestHelpHasExamples(t *testing.T) {
 		"verify", "dev", "health", "version",
 	} {
 		stdout, _, code := rondo(t, newFake(t), "", append(strings.Fields(args), "--help")...)
-		assert.Zero(t, code, "%s --help", args)
+		assert.Equal(t, shell.ExitOK, code, "%s --help", args)
 		assert.Contains(t, stdout, "Examples:\n  ", "%s --help", args)
 	}
 }

@@ -31,9 +31,8 @@ func TestContextFileIsReplacedWhole(t *testing.T) {
 	rondo(t, f, "", "get", "b", "k", "--context-file", file)
 	previous := client.NoContext
 	for i := range 3 {
-		if _, stderr, code := rondo(t, f, "", "put", "b", "k", fmt.Sprint(i), "--context-file", file); code != 0 {
-			t.Fatalf("got exit %d:\n%s", code, stderr)
-		}
+		_, stderr, code := rondo(t, f, "", "put", "b", "k", fmt.Sprint(i), "--context-file", file)
+		require.Equal(t, shell.ExitOK, code, stderr)
 		if *seen.Load() != previous {
 			t.Errorf("got context %q sent, want %q", *seen.Load(), previous)
 		}
@@ -48,7 +47,7 @@ func TestContextFileIsReplacedWhole(t *testing.T) {
 	require.NoError(t, err)
 	assert.Len(t, left, 1)
 	_, _, code := rondo(t, f, "", "put", "b", "k", "x", "--context-file", file, "--add-sibling")
-	assert.Zero(t, code, "--add-sibling")
+	assert.Equal(t, shell.ExitOK, code, "--add-sibling")
 	assert.Equal(t, client.NoContext, *seen.Load(), "--add-sibling")
 }
 

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -25,7 +24,6 @@ func TestEventsCommand(t *testing.T) {
 	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.Equal(t, want, stdout)
 	f.pages["/v1/events"] = `{"events":[]}`
-	if stdout, _, _ := rondo(t, f, "", "events"); !strings.Contains(stdout, "No events") {
-		t.Errorf("got %s", stdout)
-	}
+	stdout, _, _ = rondo(t, f, "", "events")
+	assert.Contains(t, stdout, "No events")
 }

@@ -45,12 +45,9 @@ func TestExportImportRoundTrip(t *testing.T) {
 			f.keys["a"][key] = o
 		}
 		first, stderr, code := rondo(t, f, "", "export", "a")
-		if code != 0 {
-			rt.Fatalf("export: %d\n%s", code, stderr)
-		}
-		if _, stderr, code := rondo(t, f, first, "import", "b"); code != 0 {
-			rt.Fatalf("import: %d\n%s\n%s", code, stderr, first)
-		}
+		require.Equal(rt, shell.ExitOK, code, "export: %s", stderr)
+		_, stderr, code = rondo(t, f, first, "import", "b")
+		require.Equal(rt, shell.ExitOK, code, "import: %s\n%s", stderr, first)
 		for key, want := range f.keys["a"] {
 			got := f.keys["b"][key]
 			require.NotNil(rt, got, "key %q", key)
@@ -61,9 +58,7 @@ func TestExportImportRoundTrip(t *testing.T) {
 			}
 		}
 		second, _, _ := rondo(t, f, "", "export", "b")
-		if first != second {
-			rt.Fatalf("got\n%s\nwant\n%s", second, first)
-		}
+		require.Equal(rt, first, second)
 	})
 }
 
@@ -89,9 +84,8 @@ func TestExportWalksAllPages(t *testing.T) {
 		return 0, ""
 	}
 	file := filepath.Join(t.TempDir(), "out")
-	if _, stderr, code := rondo(t, f, "", "export", "b", file); code != 0 {
-		t.Fatalf("got exit %d:\n%s", code, stderr)
-	}
+	_, stderr, code := rondo(t, f, "", "export", "b", file)
+	require.Equal(t, shell.ExitOK, code, stderr)
 	b, err := os.ReadFile(file)
 	require.NoError(t, err)
 	lines := bytes.Split(bytes.TrimSuffix(b, []byte("\n")), []byte("\n"))
@@ -99,9 +93,8 @@ func TestExportWalksAllPages(t *testing.T) {
 		t.Fatalf("got %d lines, want 2500", len(lines))
 	}
 	for i, line := range lines {
-		if !bytes.HasPrefix(line, fmt.Appendf(nil, `{"key":"k%04d",`, i)) {
-			t.Fatalf("line %d: got %.40s", i, line)
-		}
+		want := fmt.Sprintf(`{"key":"k%04d",`, i)
+		require.Equal(t, want, string(line[:min(len(line), len(want))]))
 	}
 }
 
@@ -120,9 +113,7 @@ func TestExportCompresses(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, magic, string(b[:min(len(b), len(magic))]), end)
 		_, stderr, code = rondo(t, f, "", "import", "b"+end, file)
-		if code != 0 {
-			t.Errorf("import of %s: got exit %d:\n%s", end, code, stderr)
-		}
+		assert.Equal(t, shell.ExitOK, code, "import of %s: %s", end, stderr)
 		if again, _, _ := rondo(t, f, "", "export", "b"+end); again != plain {
 			t.Errorf("%s: got %q, want %q", end, again, plain)
 		}
@@ -140,9 +131,8 @@ func TestExportLeavesNoPartialFile(t *testing.T) {
 	f := newFake(t)
 	f.refuse = func(*http.Request) (int, string) { return 500, "internal" }
 	dir := t.TempDir()
-	if _, stderr, code := rondo(t, f, "", "export", "b", filepath.Join(dir, "out")); code != shell.ExitFailure {
-		t.Errorf("got exit %d:\n%s", code, stderr)
-	}
+	_, stderr, code := rondo(t, f, "", "export", "b", filepath.Join(dir, "out"))
+	assert.Equal(t, shell.ExitFailure, code, stderr)
 	left, err := os.ReadDir(dir)
 	require.NoError(t, err)
 	assert.Empty(t, left)

@@ -75,7 +75,7 @@ func TestImportResumes(t *testing.T) {
 	assert.NotZero(t, c.Offset)
 	before := f.puts
 	_, stderr, code := rondo(t, f, "", args[:7]...)
-	require.Zero(t, code)
+	require.Equal(t, shell.ExitOK, code, stderr)
 	require.Contains(t, stderr, "import: continuing after line ")
 	if again, want := f.puts-before, n-int(c.Line); again != want {
 		t.Errorf("got %d writes in the second run, want the %d lines after the checkpoint", again, want)
@@ -116,7 +116,7 @@ func TestImportOfForeignFiles(t *testing.T) {
 		require.NoError(t, os.WriteFile(file, []byte(text), 0o644))
 		for _, from := range []string{file, "-"} {
 			_, stderr, code := rondo(t, f, text, "import", "b", from, "--key-field", "id")
-			assert.Zero(t, code, "%s from %s", name, from)
+			assert.Equal(t, shell.ExitOK, code, "%s from %s", name, from)
 			assert.Contains(t, stderr, "imported 2 records", "%s from %s", name, from)
 			assert.Contains(t, stderr, "0 failed, 2 blank", "%s from %s", name, from)
 		}
@@ -141,13 +141,12 @@ func TestCheckpointBelongsToItsInput(t *testing.T) {
 	f := newFake(t)
 	file, other := writeLines(t, 100), writeLines(t, 101)
 	point := filepath.Join(t.TempDir(), "point")
-	if _, stderr, code := rondo(t, f, "", "import", "b", file, "--key-field", "k", "--resume", point); code != 0 {
-		t.Fatalf("got exit %d:\n%s", code, stderr)
-	}
+	_, stderr, code := rondo(t, f, "", "import", "b", file, "--key-field", "k", "--resume", point)
+	require.Equal(t, shell.ExitOK, code, stderr)
 	// The same lines and one more: it goes on. Changed lines, another bucket, another field:
 	// refused.
-	_, stderr, code := rondo(t, f, "", "import", "b", other, "--key-field", "k", "--resume", point)
-	assert.Zero(t, code, "a file that grew")
+	_, stderr, code = rondo(t, f, "", "import", "b", other, "--key-field", "k", "--resume", point)
+	assert.Equal(t, shell.ExitOK, code, "a file that grew")
 	assert.Contains(t, stderr, "imported 1 record", "a file that grew")
 	b, err := os.ReadFile(other)
 	require.NoError(t, err)
@@ -175,7 +174,7 @@ func TestImportRetries(t *testing.T) {
 		return 0, ""
 	}
 	_, stderr, code := rondo(t, f, "", "import", "b", writeLines(t, 40), "--key-field", "k")
-	assert.Zero(t, code)
+	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.Contains(t, stderr, "imported 40 records")
 	assert.Contains(t, stderr, "80 retries")
 }
@@ -185,7 +184,7 @@ func TestImportGivesUp(t *testing.T) {
 	f.refuse = func(*http.Request) (int, string) { return 503, "quorum_unavailable" }
 	point := filepath.Join(t.TempDir(), "point")
 	_, stderr, code := rondo(t, f, "", "import", "b", writeLines(t, 40), "--key-field", "k", "--retry-for", "200ms", "--resume", point)
-	assert.Equal(t, shell.ExitUnavailable, code)
+	assert.Equal(t, shell.ExitUnavailable, code, stderr)
 	assert.Contains(t, stderr, "was not acknowledged for 200ms")
 	assert.Contains(t, stderr, "rondo status shows what is down")
 	if _, err := os.Stat(point); !errors.Is(err, os.ErrNotExist) {
@@ -221,10 +220,9 @@ func TestImportKeepsTheOrderOfAKey(t *testing.T) {
 	for i := range 2000 {
 		fmt.Fprintf(&in, "{\"key\":\"k%d\",\"value\":%d}\n", i%5, i)
 	}
-	if _, stderr,
-		code := rondo(t, f, in.String(), "import", "b", "-", "--parallel", "16"); code != 0 {
-		t.Fatalf("got exit %d:\n%s", code, stderr)
-	}
+	_, stderr,
+		code := rondo(t, f, in.String(), "import", "b", "-", "--parallel", "16")
+	require.Equal(t, shell.ExitOK, code, stderr)
 	for k := range 5 {
 		if got, want := string(f.value(t, "b", fmt.Sprintf("k%d", k))),
 			fmt.Sprint(1995+k); got != want {
@@ -257,7 +255,7 @@ func TestImportKeepsExpiry(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "lines")
 	require.NoError(t, os.WriteFile(file, []byte(lines.String()), 0o644))
 	_, stderr, code := rondo(t, f, "", "import", "b", file, "--resume", file+".point")
-	assert.Zero(t, code)
+	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.Contains(t, stderr, "imported 3 records")
 	assert.Contains(t, stderr, "skipped 2 records: they have expired")
 	inAnHour := fmt.Sprintf(`,"expires":%q`, at(time.Hour))

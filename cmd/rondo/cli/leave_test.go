@@ -53,9 +53,8 @@ func TestLeave(t *testing.T) {
 	stdout, stderr, code := rondo(t, tell(t, y), "", "leave")
 	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.Equal(t, []string{`{"remove":["a4"]}`}, y.posted)
-	if want := "n4 is leaving the ring: about 1.2 GiB to hand off, with ring 8.\nn4 has left: it is not in ring 10, and has handed off all its data. You can stop it permanently.\n"; stdout != want {
-		t.Errorf("got\n%s\nwant\n%s", stdout, want)
-	}
+	want := "n4 is leaving the ring: about 1.2 GiB to hand off, with ring 8.\nn4 has left: it is not in ring 10, and has handed off all its data. You can stop it permanently.\n"
+	assert.Equal(t, want, stdout)
 	has(t, "progress", stderr, "Ring 8, transferring for 1s: n4 leaves; 1 % of 100 B moved. Waiting: n1: receiving new partitions.",
 		"n4 is no longer a member, and is still verifying the handoff: n4 still holds 3 partitions\n",
 		"n4 is no longer a member, and is still verifying the handoff: n4 keeps 12 objects for others\n")
@@ -80,20 +79,20 @@ func TestLeaveWithoutMembership(t *testing.T) {
 	y := shrinking()
 	y.at = 6
 	stdout, _, code := rondo(t, tell(t, y), "", "leave")
-	assert.Zero(t, code)
+	assert.Equal(t, shell.ExitOK, code)
 	assert.Equal(t, "n4 is not a member of the ring: there is nothing to leave.\n", stdout)
 	assert.Nil(t, y.posted)
 	y = &ringStory{
 		steps: []ringStep{{ring: `{"ring":0,"partitions":[]}`, members: "n4:none", node: nodeN4}},
 	}
 	stdout, _, code = rondo(t, tell(t, y), "", "leave")
-	assert.Zero(t, code, "without a ring")
+	assert.Equal(t, shell.ExitOK, code, "without a ring")
 	assert.Contains(t, stdout, "not a member of a ring", "without a ring")
 	y = shrinking()
 	y.at, y.node = 3, nodeN4
 	y.steps[3].ring = leaveLeft
 	stdout, _, code = rondo(t, tell(t, y), "", "leave", "--wait=false")
-	assert.Zero(t, code, "with leftovers")
+	assert.Equal(t, shell.ExitOK, code, "with leftovers")
 	assert.Equal(t, "n4 is no longer a member, and is still verifying the handoff: n4 still holds 3 partitions.\n", stdout, "with leftovers")
 }
 
@@ -103,7 +102,7 @@ func TestLeaveFails(t *testing.T) {
 	y.refused = `409 {"code":"conflict","detail":"fewer than 3 members would stay",` +
 		`"outcome":"not_applied","reasons":["fewer"],"plan":{"ring":7,"refused":["fewer than 3 members would stay"]}}`
 	stdout, stderr, code := rondo(t, tell(t, y), "", "leave")
-	assert.Equal(t, shell.ExitFailure, code)
+	assert.Equal(t, shell.ExitFailure, code, stderr)
 	assert.Empty(t, stdout)
 	assert.Contains(t, stderr, "error: fewer than 3 members would stay")
 
@@ -130,7 +129,7 @@ func TestLeaveIsCancelledBetweenTwoRequests(t *testing.T) {
 		return y.answer(r, body)
 	}
 	_, stderr, code := rondo(t, f, "", "leave", "--timeout", "5s")
-	assert.Equal(t, shell.ExitFailure, code)
+	assert.Equal(t, shell.ExitFailure, code, stderr)
 	assert.Contains(t, stderr, "error: the change was cancelled: n4 is a member of ring 9")
 	assert.Len(t, y.posted, 1)
 }
@@ -149,7 +148,7 @@ func TestLeaveQueues(t *testing.T) {
 		return y.answer(r, body)
 	}
 	stdout, stderr, code := rondo(t, f, "", "leave")
-	assert.Zero(t, code)
+	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.Zero(t, other)
 	require.Len(t, y.posted, 1)
 	assert.Equal(t, 1, strings.Count(stderr, "another change is in progress; n4 leaves after it"))
@@ -223,7 +222,7 @@ func TestLeaveInterrupted(t *testing.T) {
 func TestLeaveRejectsArguments(t *testing.T) {
 	y := shrinking()
 	_, stderr, code := rondo(t, tell(t, y), "", "leave", "n4")
-	assert.Equal(t, shell.ExitUsage, code)
+	assert.Equal(t, shell.ExitUsage, code, stderr)
 	assert.Contains(t, stderr, "error: give the URL of the leaving node with --node")
 	assert.Nil(t, y.posted)
 }
@@ -234,7 +233,7 @@ func TestLeaveTimesOut(t *testing.T) {
 	y := shrinking()
 	y.steps = append(y.steps[:1:1], ringStep{ring: leaveFilling, members: "n1:member n4:leaving"})
 	_, stderr, code := rondo(t, tell(t, y), "", "leave", "--timeout", "1s")
-	assert.Equal(t, shell.ExitUnavailable, code)
+	assert.Equal(t, shell.ExitUnavailable, code, stderr)
 	assert.Contains(t, stderr, "error: not done within 1s: Ring 8, transferring")
 	assert.Contains(t, stderr, "next:  rondo ring status")
 }
@@ -251,6 +250,6 @@ func TestLeaveTimesOutWithoutAMajority(t *testing.T) {
 		return y.answer(r, body)
 	}
 	_, stderr, code := rondo(t, f, "", "leave", "--timeout", "500ms")
-	assert.Equal(t, shell.ExitUnavailable, code)
+	assert.Equal(t, shell.ExitUnavailable, code, stderr)
 	assert.Contains(t, stderr, "error: not done within 500ms: a majority of the members has not agreed yet")
 }

@@ -120,17 +120,14 @@ func TestTransfersReadAllRegions(t *testing.T) {
 		assert.Equal(t, test.warns, warns, "%v: whether it warns: %s", test.args, stderr)
 	}
 	weak := filepath.Join(t.TempDir(), "weak")
-	if _, stderr, code := rondo(t, f, "", "backup", weak, "--consistency", "local"); code != 0 {
-		t.Fatalf("exit %d: %s", code, stderr)
-	}
+	_, stderr, code := rondo(t, f, "", "backup", weak, "--consistency", "local")
+	require.Equal(t, shell.ExitOK, code, stderr)
 	for _, args := range [][]string{{"backup", "list", weak}, {"restore", weak, "--dry-run"}} {
-		if _, stderr, _ := rondo(t, f, "", args...); !strings.Contains(stderr, "may miss acknowledged writes") {
-			t.Errorf("%q does not warn: %s", args, stderr)
-		}
+		_, stderr, _ := rondo(t, f, "", args...)
+		assert.Contains(t, stderr, "may miss acknowledged writes", "%q does not warn", args)
 	}
-	if _, stderr, code := rondo(t, f, "", "backup", place, "--consistency", "local", "--keep", "7d"); code != shell.ExitUsage {
-		t.Errorf("a backup that may miss writes removes complete ones: got exit %d:\n%s", code, stderr)
-	}
+	_, stderr, code = rondo(t, f, "", "backup", place, "--consistency", "local", "--keep", "7d")
+	assert.Equal(t, shell.ExitUsage, code, "a backup that may miss writes removes complete ones: %s", stderr)
 }
 
 func TestConsistencySetsBothLevels(t *testing.T) {
@@ -149,7 +146,7 @@ func TestRegionOfAFencedNodeFails(t *testing.T) {
 	f := newFake(t)
 	f.pages["/v1/cluster"] = `{"fenced":true,"regions":[{"name":"eu","role":"primary","members":3,"alive":3}]}`
 	stdout, stderr, code := rondo(t, f, "", "region")
-	assert.Equal(t, shell.ExitUnavailable, code)
+	assert.Equal(t, shell.ExitUnavailable, code, stderr)
 	assert.Empty(t, stdout)
 	assert.Contains(t, stderr, "is fenced")
 }
@@ -159,7 +156,7 @@ func TestRingOfAFencedNodeWarns(t *testing.T) {
 	f.pages = fixtures()
 	f.pages["/v1/cluster"] = `{"fenced":true}`
 	_, stderr, code := rondo(t, f, "", "ring")
-	assert.Equal(t, shell.ExitOK, code)
+	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.Contains(t, stderr, "is fenced")
 }
 

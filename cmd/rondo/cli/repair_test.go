@@ -53,9 +53,8 @@ func TestAllNodes(t *testing.T) {
 			begin = ""
 		}
 		for _, want := range test.want {
-			if got := strings.Count("\n"+stdout+stderr, begin+want); got != 1 {
-				t.Errorf("%s: got %d lines that begin with %q:\n%s%s", test.args, got, want, stdout, stderr)
-			}
+			got := strings.Count("\n"+stdout+stderr, begin+want)
+			assert.Equal(t, 1, got, "%s: got %d lines that begin with %q:\n%s%s", test.args, got, want, stdout, stderr)
 		}
 	}
 }

@@ -46,17 +46,16 @@ func TestRefusedUserDoesNotStopRestore(t *testing.T) {
 		return 0, ""
 	}
 	_, stderr, code := rondo(t, f, "", "restore", backupOfOneKey(t, time.Time{}), "--users")
-	assert.Equal(t, shell.ExitFailure, code)
+	assert.Equal(t, shell.ExitFailure, code, stderr)
 	assert.Contains(t, stderr, "1 user could not be restored")
-	if got := f.value(t, "b", "k"); string(got) != "1" {
-		t.Errorf("got %q", got)
-	}
+	got := f.value(t, "b", "k")
+	assert.Equal(t, "1", string(got))
 }
 
 func TestRestoreReportsExpiredKeys(t *testing.T) {
 	place := backupOfOneKey(t, time.Now().Add(-time.Hour))
 	_, stderr, code := rondo(t, newFake(t), "", "restore", place)
-	assert.Equal(t, shell.ExitOK, code)
+	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.Contains(t, stderr, "skipped 1 key: expired")
 }
 

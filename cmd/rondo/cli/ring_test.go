@@ -76,8 +76,8 @@ func TestRingChangeRequiresConfirmation(t *testing.T) {
 		} else {
 			assert.Empty(t, y.posted, what)
 		}
-		if n := strings.Count(stdout, "Ring 7: n4 joins."); n != 1 && len(c.args) == 0 {
-			t.Errorf("%q: the plan is shown %d times:\n%s", c.stdin, n, stdout)
+		if len(c.args) == 0 {
+			assert.Equal(t, 1, strings.Count(stdout, "Ring 7: n4 joins."), "times that the plan is shown: %s", what)
 		}
 	}
 	y := growing()
@@ -123,7 +123,7 @@ func TestRingCommandRequests(t *testing.T) {
 // --wait follows a change until it is complete or cancelled.
 func TestRingChangeWaits(t *testing.T) {
 	stdout, stderr, code := rondo(t, tell(t, growing()), "", "ring", "add", "n4", "--yes", "--wait")
-	assert.Zero(t, code)
+	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.NotContains(t, stderr, "--watch")
 	has(t, "stdout", stdout, "The change has started, with ring 8.", "The change is complete: ring 10 is stable.")
 	has(t, "stderr", stderr, "Ring 8, transferring", "Ring 9, joint")
@@ -146,12 +146,12 @@ func TestRingChangeWaits(t *testing.T) {
 	err := docs.Decode(&begun)
 	require.NoError(t, err)
 	assert.Equal(t, uint64(8), begun.Ring)
-	assert.Zero(t, code)
+	assert.Equal(t, shell.ExitOK, code)
 	assert.Empty(t, stderr)
 	err = docs.Decode(&over)
 	require.NoError(t, err)
 	assert.Equal(t, uint64(10), over.Ring)
-	assert.True(t, over.Done, "over.Done")
+	assert.True(t, over.Done, "the change must be done")
 }
 
 // With --wait, the request is retried for a limited time while a joining node is missing. No other
@@ -259,7 +259,7 @@ func TestRingCancel(t *testing.T) {
 	y := growing()
 	y.at, y.cancelled = 1, &ringStep{ring: ringCancelled, members: "n1:member"}
 	stdout, _, code = rondo(t, tell(t, y), "", "ring", "cancel", "--yes", "-o", "json")
-	assert.Zero(t, code)
+	assert.Equal(t, shell.ExitOK, code)
 	assert.Equal(t, "{\"ring\":9}\n", stdout)
 }
 
@@ -290,9 +290,8 @@ func TestRingWatchRetries(t *testing.T) {
 	stdout, stderr, code := rondo(t, f, "", "ring", "status", "--watch")
 	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.Contains(t, stdout, "Ring 10 is stable")
-	if n := strings.Count(stdout, "transferring for"); n != 1 {
-		t.Errorf("what did not change was told %d times:\n%s", n, stdout)
-	}
+	n := strings.Count(stdout, "transferring for")
+	assert.Equal(t, 1, n, "what did not change was told %d times:\n%s", n, stdout)
 	has(t, "why nothing moves", stderr, "it starts (503 not_ready): retrying for up to 30s\n")
 	y.at, asked = 1, 0 // a picture is not drawn over what was said below it
 	stdout, _, _ = atTerminal(t, f, "", "ring", "status", "--watch")
@@ -301,9 +300,8 @@ func TestRingWatchRetries(t *testing.T) {
 	f.answer = func(*http.Request, string) (int, string) {
 		return 400, `{"code":"invalid_argument","detail":"no"}`
 	}
-	if _, _, code := rondo(t, f, "", "ring", "status", "--watch"); code != shell.ExitUsage {
-		t.Errorf("got exit %d", code)
-	}
+	_, _, code = rondo(t, f, "", "ring", "status", "--watch")
+	assert.Equal(t, shell.ExitUsage, code)
 }
 
 // An address that is unreachable from the start fails immediately, because it is probably wrong.
@@ -330,19 +328,18 @@ func TestSafeToStop(t *testing.T) {
 	}
 	f := told(not, not, `503 {"code":"ring_unavailable","detail":"nobody answers"}`, `200 {"node":"n3","safe":true,"reasons":[]}`)
 	stdout, stderr, code := rondo(t, f, "", "safe-to-stop", "n3", "--wait")
-	assert.Zero(t, code)
+	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.Equal(t, "n3 can be stopped: every quorum can be met without it.\n", stdout)
 	assert.Equal(t, 1, strings.Count(stderr, "n1 stores 3 hints for n3"))
 	f = told(not)
 	_, stderr, code = rondo(t, f, "", "safe-to-stop", "n3", "--wait", "--timeout", "1s")
-	assert.Equal(t, shell.ExitUnavailable, code)
+	assert.Equal(t, shell.ExitUnavailable, code, stderr)
 	assert.Contains(t, stderr, "error: n3 cannot be stopped within 1s: n1 stores 3 hints for n3")
 	f = told(`404 {"code":"node_not_found","detail":"there is no node n9"}`)
 	_, stderr, code = rondo(t, f, "", "safe-to-stop", "n9", "--wait")
-	assert.Equal(t, shell.ExitFailure, code)
+	assert.Equal(t, shell.ExitFailure, code, stderr)
 	assert.Contains(t, stderr, "rondo status lists the nodes")
 	f = told(`503 {"code":"ring_unavailable","detail":"nobody answers"}`)
-	if _, _, code := rondo(t, f, "", "safe-to-stop", "n1"); code != shell.ExitUnavailable {
-		t.Errorf("got exit %d", code)
-	}
+	_, _, code = rondo(t, f, "", "safe-to-stop", "n1")
+	assert.Equal(t, shell.ExitUnavailable, code)
 }

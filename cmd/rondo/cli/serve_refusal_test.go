@@ -112,9 +112,8 @@ func TestServeRefusesOpenNetworks(t *testing.T) {
 			assert.Contains(t, stderr.String(), "--"+flag+" ", "--%s %s", flag, addr)
 			assert.Contains(t, stderr.String(), "--secret-file", "--%s %s", flag, addr)
 			assert.Contains(t, stderr.String(), "--insecure", "--%s %s", flag, addr)
-			if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
-				t.Errorf("--%s %s: the data directory was made: %v", flag, addr, err)
-			}
+			_, err := os.Stat(dir)
+			assert.ErrorIs(t, err, fs.ErrNotExist, "--%s %s", flag, addr)
 		}
 	}
 }

@@ -57,9 +57,7 @@ func TestRotationScriptMatchesStatus(t *testing.T) {
 	guide, err := os.ReadFile("../../../docs/operations/tls.md")
 	require.NoError(t, err)
 	pattern := regexp.MustCompile(`echo "\$now" \| grep "(.+)"`).FindSubmatch(guide)
-	if pattern == nil {
-		t.Fatal("the rotation script does not search the output of rondo status")
-	}
+	require.NotNil(t, pattern, "the rotation script does not search the output of rondo status")
 
 	text := secretMismatchText([]api.Member{
 		{Name: "n1", Secret: []string{"a"}},

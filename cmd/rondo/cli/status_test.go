@@ -88,9 +88,8 @@ func TestStatusAfterBackup(t *testing.T) {
 		}
 	}
 	f.pages["/v1/cluster"] = never
-	if stdout, _, _ := rondo(t, f, "", "status"); strings.Contains(stdout, "backup") {
-		t.Errorf("there was no backup:\n%s", stdout)
-	}
+	stdout, _, _ := rondo(t, f, "", "status")
+	assert.NotContains(t, stdout, "backup")
 }
 
 // Events are asked for only where they are shown: on a terminal.
@@ -161,7 +160,7 @@ func TestReplicaCountIsComparedWithEachRegion(t *testing.T) {
 	f.pages = fixtures()
 	f.pages["/v1/cluster"] = `{"regions":[{"name":"eu","members":3},{"name":"us","members":1}]}`
 	_, stderr, code := rondo(t, f, "", "buckets", "set", "carts", "--n", "2")
-	assert.Zero(t, code)
+	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.Contains(t, stderr, "region us has 1 member")
 	assert.NotContains(t, stderr, "region eu")
 }

@@ -37,15 +37,13 @@ func TestVariablesFromEnvFiles(t *testing.T) {
 			assert.Contains(t, said, "quotes")
 		}
 	}
-	if _, got := show(empty); got != plain {
-		t.Errorf("with empty variables:\n%s\nwithout:\n%s", got, plain)
-	}
+	_, got := show(empty)
+	assert.Equal(t, plain, got, "with empty variables")
 	_, want := show(map[string]string{"RONDO_CLUSTER": "shop", "RONDO_WEIGHT": "3"})
-	if _, got := show(map[string]string{
+	_, got = show(map[string]string{
 		"RONDO_CLUSTER": " shop\r\n", "RONDO_WEIGHT": "3\n",
-	}); got != want {
-		t.Errorf("with blanks:\n%s\nwithout:\n%s", got, want)
-	}
+	})
+	assert.Equal(t, want, got, "with blanks")
 }
 
 // The variables that Kubernetes and Docker inject for a service named rondo change no setting, and
@@ -59,11 +57,10 @@ func TestServiceVariablesAreIgnored(t *testing.T) {
 	env := func(name string) (string, bool) { v, ok := vars[name]; return v, ok }
 	var out strings.Builder
 	code := Main(t.Context(), []string{"config", "print"}, nil, &out, &out, env)
-	assert.Zero(t, code, "exit %d", code)
+	assert.Equal(t, shell.ExitOK, code, "exit %d", code)
 	assert.NotContains(t, out.String(), "/web/rondo", "exit %d", code)
-	if code := Main(t.Context(), []string{"put", "b", "k", "1"}, nil, &out, &out, env); code != 0 {
-		t.Errorf("a client command: exit %d: %s", code, &out)
-	}
+	code = Main(t.Context(), []string{"put", "b", "k", "1"}, nil, &out, &out, env)
+	assert.Equal(t, shell.ExitOK, code, "a client command: %s", &out)
 	for _, s := range node.Settings() {
 		if shell.IsServiceVariable(s.EnvVarName(), s.Default) {
 			t.Errorf("%s looks like the variable of a service", s.EnvVarName())
@@ -82,9 +79,8 @@ func TestJoinNeedsAPort(t *testing.T) {
 
 func TestConfigPrintReportsMisspelledVariables(t *testing.T) {
 	t.Setenv("RONDO_NAM", "n1")
-	if _, said, _ := rondo(t, newFake(t), "", "config", "print"); !strings.Contains(said, "RONDO_NAM (did") {
-		t.Errorf("config print says %q", said)
-	}
+	_, said, _ := rondo(t, newFake(t), "", "config", "print")
+	assert.Contains(t, said, "RONDO_NAM (did")
 }
 
 // Client commands warn only about near misses, because other programs may use RONDO_ variables too.
@@ -94,7 +90,7 @@ func TestClientsReportMisspelledVariables(t *testing.T) {
 	f := newFake(t)
 	var out strings.Builder
 	code := Main(t.Context(), []string{"put", "b", "k", "1"}, nil, io.Discard, &out, f.env)
-	assert.Zero(t, code, "exit %d", code)
+	assert.Equal(t, shell.ExitOK, code, "exit %d", code)
 	assert.Equal(t, shell.UnknownVariablesWarning+
 		": RONDO_PASWORD (did you mean RONDO_PASSWORD?)\n", out.String(), "exit %d", code)
 }

@@ -121,11 +121,10 @@ func TestVerifyBucketWithoutSiblings(t *testing.T) {
 		"/v1/node":    `{"name":"n1"}`,
 		"/v1/cluster": `{"ring":1,"members":[{"name":"n1","http":"10.0.0.1:7070"}]}`,
 	}
-	if _, stderr, code := rondo(t, f, "", "buckets", "set", "logs", "--resolve", "lww"); code != shell.ExitOK {
-		t.Fatalf("got exit %d: %s", code, stderr)
-	}
-	_, stderr, code := rondo(t, f, "", "verify", "--bucket", "logs", "--duration", "1s")
-	assert.Equal(t, shell.ExitFailure, code)
+	_, stderr, code := rondo(t, f, "", "buckets", "set", "logs", "--resolve", "lww")
+	require.Equal(t, shell.ExitOK, code, stderr)
+	_, stderr, code = rondo(t, f, "", "verify", "--bucket", "logs", "--duration", "1s")
+	assert.Equal(t, shell.ExitFailure, code, stderr)
 	assert.Contains(t, stderr, "resolves conflicts automatically (lww)")
 }
 
@@ -138,6 +137,6 @@ func TestVerifyHelp(t *testing.T) {
 
 func TestVerifyUnreachable(t *testing.T) {
 	_, stderr, code := rondo(t, &fake{url: "http://127.0.0.1:1"}, "", "verify")
-	assert.Equal(t, shell.ExitUnavailable, code)
+	assert.Equal(t, shell.ExitUnavailable, code, stderr)
 	assert.Contains(t, stderr, "next:  check that a node is running there")
 }

@@ -215,14 +215,11 @@ func FuzzExpression(f *testing.F) {
 				result.UpdatedNew()
 			}
 		}
-		if format(it) != original {
-			t.Fatalf("the item has become %s", format(it))
-		}
+		require.Equal(t, original, format(it), "the item must not change")
 	})
 }
 
 func checkCanonical(t *testing.T, it item.Item) {
-	if text := format(it); format(stored(t, text)) != text {
-		t.Fatalf("%s is not sorted", text)
-	}
+	text := format(it)
+	require.Equal(t, text, format(stored(t, text)), "%s is not sorted", text)
 }

@@ -104,18 +104,10 @@ func decodeWire(text string) (Item, error) {
 func TestGoldenForms(t *testing.T) {
 	it, err := decodeWire(wireExample)
 	require.NoError(t, err)
-	if stored := string(it.AppendStored(nil)); stored != storedExample {
-		t.Errorf("the stored form is %s", stored)
-	}
-	if wire := string(it.AppendWire(nil)); wire != wireExample {
-		t.Errorf("the wire form is %s", wire)
-	}
-	if size := it.Size(); size != 37 {
-		t.Errorf("the size is %d", size)
-	}
-	if key := SortKeyText(number(t, "-12.5")) + SortKeyText(number(t, "0.03")); key != "m498874~p4993" {
-		t.Errorf("the sort keys are %s", key)
-	}
+	assert.Equal(t, storedExample, string(it.AppendStored(nil)))
+	assert.Equal(t, wireExample, string(it.AppendWire(nil)))
+	assert.Equal(t, 37, it.Size())
+	assert.Equal(t, "m498874~p4993", SortKeyText(number(t, "-12.5"))+SortKeyText(number(t, "0.03")))
 }
 
 func TestInvalidValues(t *testing.T) {

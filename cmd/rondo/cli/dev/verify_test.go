@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	report "github.com/rondodb/rondo/cmd/rondo/cli/verify"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
@@ -28,9 +30,7 @@ func TestDevVerdictKeepsTheHistory(t *testing.T) {
 			t.Errorf("exit code %d, want %d:\n%s", got, test.code, out.String())
 		}
 		file := filepath.Join(dir, "history.jsonl")
-		if !strings.Contains(out.String(), "check it again with: rondo verify --check "+file) {
-			t.Errorf("it does not say where the history is:\n%s", out.String())
-		}
+		assert.Contains(t, out.String(), "check it again with: rondo verify --check "+file)
 		s := &shell.Session{Stdout: io.Discard, Stderr: io.Discard}
 		if got := s.Run(t.Context(), report.New(s), []string{"--check", file}); got != test.code {
 			t.Errorf("judged again: exit code %d, want %d", got, test.code)

@@ -4,15 +4,13 @@ import (
 	"math"
 	"testing"
 	"testing/fstest"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func TestMaxProcs(t *testing.T) {
-	if got := maxProcs(2, ""); got != 2+diskProcs {
-		t.Errorf("two processors: %d places", got)
-	}
-	if got := maxProcs(3, "3"); got != 3 {
-		t.Errorf("GOMAXPROCS=3: %d places", got)
-	}
+	assert.Equal(t, 2+diskProcs, maxProcs(2, ""), "two processors")
+	assert.Equal(t, 3, maxProcs(3, "3"), "GOMAXPROCS=3")
 }
 
 // The lowest limit of the process's cgroup and its ancestors applies, in cgroup v1 and v2.
@@ -59,22 +57,16 @@ func TestHeapLimit(t *testing.T) {
 		{50 * mib, 1000 * mib, 1000 * mib, 400 * mib},
 		{2000 * mib, 500 * mib, 3000 * mib, 2000 * mib},
 	} {
-		if got := heapLimit(c.lasting, c.cache, c.container); got != c.want {
-			t.Errorf("%+v: got %d MiB", c, got/mib)
-		}
+		assert.Equal(t, c.want, heapLimit(c.lasting, c.cache, c.container), "%+v", c)
 	}
 }
 
 // Memory allocated during startup counts as baseline; spikes of less than a minute do not.
 func TestBaselineHeap(t *testing.T) {
 	alive := []int64{1, 600, 900, 800}
-	if got := baselineHeap(alive); got != 600 {
-		t.Errorf("in the first minute: %d", got)
-	}
+	assert.Equal(t, int64(600), baselineHeap(alive), "in the first minute")
 	for range samplesPerMinute {
 		alive = append(alive, 700, 900)
 	}
-	if got := baselineHeap(alive); got != 700 {
-		t.Errorf("later: %d", got)
-	}
+	assert.Equal(t, int64(700), baselineHeap(alive), "later")
 }

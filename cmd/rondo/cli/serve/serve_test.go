@@ -2,8 +2,9 @@ package serve
 
 import (
 	"math"
-	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func TestMisspelledVariables(t *testing.T) {
@@ -26,7 +27,5 @@ func TestMisspelledVariables(t *testing.T) {
 		"RONDO_PORT (did you mean RONDO_NODE?)",
 		"RONDO_JION (did you mean RONDO_JOIN?)",
 	}
-	if !slices.Equal(got, want) {
-		t.Errorf("got %q", got)
-	}
+	assert.Equal(t, want, got)
 }

@@ -73,9 +73,8 @@ func TestCredentials(t *testing.T) {
 			assert.Equal(t, test.node, c.Nodes[0], name)
 		}
 	}
-	if _, err := os.Stat(none); err == nil {
-		t.Error("a command has made a secret")
-	}
+	_, err = os.Stat(none)
+	assert.Error(t, err, "a command has made a secret")
 }
 
 // Anyone can advertise an address, so it receives the password only if it proves its membership.

@@ -22,9 +22,7 @@ func TestAdviceOnAnUnknownHost(t *testing.T) {
 		Problem: api.Problem{Code: client.CodeUnreachable},
 		Err:     &net.OpError{Op: "dial", Err: &net.DNSError{Err: "no such host", Name: "n1"}},
 	}
-	if got := adviceForError(&cobra.Command{}, err); !strings.Contains(got, "the node's address") {
-		t.Errorf("got %q", got)
-	}
+	assert.Contains(t, adviceForError(&cobra.Command{}, err), "the node's address")
 }
 
 func TestAdviceOnCertificates(t *testing.T) {
@@ -68,7 +66,5 @@ func TestAdviceOnThePeerPort(t *testing.T) {
 	defer c.Close()
 	_, err = c.Put(t.Context(), "b", "k", nil)
 	assert.ErrorContains(t, err, "not its HTTP port")
-	if got := adviceForError(&cobra.Command{}, err); !strings.Contains(got, "7070 by default") {
-		t.Errorf("got %q", got)
-	}
+	assert.Contains(t, adviceForError(&cobra.Command{}, err), "7070 by default")
 }

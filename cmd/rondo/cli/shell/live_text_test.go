@@ -20,9 +20,7 @@ func TestLiveTextFitsTheTerminal(t *testing.T) {
 	assert.Contains(t, out.String(), "44 %")
 	assert.Contains(t, out.String(), "23s left.\n")
 	for l := range strings.Lines(out.String()) {
-		if n := len([]rune(strings.TrimSuffix(l, "\n"))); n >= 40 {
-			t.Errorf("%d characters: %q", n, l)
-		}
+		assert.Less(t, len([]rune(strings.TrimSuffix(l, "\n"))), 40, "width of %q", l)
 	}
 	if got := strings.Count(out.String(), "\n"); got != v.drawnLines {
 		t.Errorf("%d lines, counted as %d", got, v.drawnLines)

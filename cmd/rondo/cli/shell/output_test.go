@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -37,9 +39,7 @@ func TestLayout(t *testing.T) {
 	const rows = "KEY    N  VALUE\nk      1  déjà vu, and more than that\nalice  2  -\n" +
 		"bob    0  not connected read tcp: i/o·[2J\n"
 	for width, want := range map[int]string{0: "It is so.\n" + rows, 5: "It is\nso.\n" + rows} {
-		if got := AlignAndWrap("It is so.\n"+table.String(), width); got != want {
-			t.Errorf("at %d: got\n%s\nwant\n%s", width, got, want)
-		}
+		assert.Equal(t, want, AlignAndWrap("It is so.\n"+table.String(), width), "at %d", width)
 	}
 }
 

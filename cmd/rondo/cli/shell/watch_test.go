@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
@@ -27,8 +28,10 @@ func TestPollWaitsForRestartingNode(t *testing.T) {
 			}
 			return true, nil
 		})
-		if (err == nil) != answered {
-			t.Errorf("answered before: %v: got %v after %d looks", answered, err, looks)
+		if answered {
+			assert.NoError(t, err, "after %d polls", looks)
+		} else {
+			assert.Error(t, err, "after %d polls", looks)
 		}
 	}
 }

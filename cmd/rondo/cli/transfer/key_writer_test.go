@@ -22,18 +22,14 @@ func TestBatchOfEmptySiblingsFits(t *testing.T) {
 	write := api.Operation{Key: "k", Restore: slices.Repeat([]api.Value{empty}, 100)}
 	writes := slices.Repeat([]api.Operation{write}, api.MaxBatch)
 	size := writesFittingInBatch(writes) * len(api.AppendOperation(nil, &write))
-	if size > api.MaxBatchBytes {
-		t.Errorf("the batch has %d bytes", size)
-	}
+	assert.LessOrEqual(t, size, api.MaxBatchBytes, "bytes in the batch")
 }
 
 // Fallback replicas do not have the older keys. If they could answer, a restore would take an existing
 // key for missing, and replace its value in a last-writer-wins bucket.
 func TestKeyWriterIgnoresFallbackReplicas(t *testing.T) {
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Query().Get("sloppy") != "false" {
-			t.Errorf("the request %s leaves sloppy to the bucket", r.URL)
-		}
+		assert.Equal(t, "false", r.URL.Query().Get("sloppy"), "sloppy in %s", r.URL)
 		io.WriteString(w, `{"results":[{"status":200,"receipt":{}}]}`)
 	}))
 	defer node.Close()

@@ -112,9 +112,7 @@ func TestVerifyView(t *testing.T) {
 	if frames[1] != want {
 		t.Errorf("got:\n%s\nwant:\n%s", frames[1], want)
 	}
-	if !strings.Contains(frames[2], "succeeded  █▄ \n") {
-		t.Errorf("got:\n%s", frames[2])
-	}
+	assert.Contains(t, frames[2], "succeeded  █▄ \n")
 }
 
 // Without a terminal, events are printed immediately, and progress about every five seconds.

@@ -155,9 +155,7 @@ func TestRun(t *testing.T) {
 			})
 			require.NoError(t, err)
 			require.NoError(t, c.Run(ctx))
-			if over < 20 {
-				t.Fatalf("%d faults in 30 s", over)
-			}
+			require.GreaterOrEqual(t, over, 20, "faults in 30 s")
 			assert.Len(t, used, 3, "kinds of fault")
 			assert.Len(t, broken, 3, "nodes with a fault")
 			if want := map[Level]int{Gentle: 1, Harsh: 3}[level]; most != want {

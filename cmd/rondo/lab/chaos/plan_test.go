@@ -41,8 +41,8 @@ func TestPlan(t *testing.T) {
 			r := p.NextRound()
 			require.GreaterOrEqual(t, r.Wait, time.Duration(0))
 			require.LessOrEqual(t, r.Wait, 2*every)
-			if level == Gentle && mostDown(r) != 1 {
-				t.Fatalf("%d nodes are down at once: %+v", mostDown(r), r)
+			if level == Gentle {
+				require.Equal(t, 1, mostDown(r), "nodes down at once in %+v", r)
 			}
 			var seen []int
 			for _, f := range r.Faults {
@@ -60,9 +60,7 @@ func TestPlan(t *testing.T) {
 				require.LessOrEqual(t, slices.Max(turns), slices.Min(turns)+1, "a node comes again before each had its turn: %v", turns)
 			}
 		}
-		if slices.Max(turns) > slices.Min(turns)+2 {
-			t.Fatalf("some nodes break more than others: %v", turns)
-		}
+		require.LessOrEqual(t, slices.Max(turns), slices.Min(turns)+2, "some nodes break more than others")
 	})
 }
 
@@ -118,18 +116,20 @@ func TestPlanMixes(t *testing.T) {
 			assert.LessOrEqual(t, total/rounds, DefaultEvery*11/10, "mean interval")
 		}
 		for _, w := range methods {
-			if used[w] < rounds/6 {
-				t.Errorf("%s: %d of %d rounds are %q", level, used[w], rounds, w)
-			}
+			assert.GreaterOrEqual(t, used[w], rounds/6, "%s: rounds with %q", level, w)
 		}
 		want := map[Level][]int{Gentle: {1}, Harsh: {1, 2, 3}}[level]
 		for n := 1; n <= 3; n++ {
-			if got, want := most[n] > rounds/20, slices.Contains(want, n); got != want {
-				t.Errorf("%s: %d nodes down at once in %d of %d rounds", level, n, most[n], rounds)
+			if slices.Contains(want, n) {
+				assert.Greater(t, most[n], rounds/20, "%s: rounds with %d nodes down at once", level, n)
+			} else {
+				assert.LessOrEqual(t, most[n], rounds/20, "%s: rounds with %d nodes down at once", level, n)
 			}
 		}
-		if (together > rounds/10) != (level == Harsh) {
-			t.Errorf("%s: all at one instant in %d of %d rounds", level, together, rounds)
+		if level == Harsh {
+			assert.Greater(t, together, rounds/10, "%s: rounds with simultaneous faults", level)
+		} else {
+			assert.LessOrEqual(t, together, rounds/10, "%s: rounds with simultaneous faults", level)
 		}
 	}
 }

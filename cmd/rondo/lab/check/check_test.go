@@ -44,9 +44,7 @@ func TestNoFalseAlarms(t *testing.T) {
 				shape(m)
 				ops := m.run(400)
 				r := History(ops)
-				if len(r.Violations) > 0 {
-					t.Fatalf("seed %d: %v", seed, r)
-				}
+				require.Empty(t, r.Violations, "seed %d", seed)
 				total.Ops += r.Ops
 				total.Keys += r.Keys
 				total.Writes += r.Writes
@@ -249,9 +247,7 @@ func TestEvidenceCanBeRead(t *testing.T) {
 		`#20 b read → ok ["y" "x"], context 3 [20ns to 25ns] strict final`,
 		"3 operations on 1 keys: 2 acknowledged writes",
 	} {
-		if !strings.Contains(got, want) {
-			t.Errorf("the report lacks %q:\n%s", want, got)
-		}
+		assert.Contains(t, got, want)
 	}
 }
 

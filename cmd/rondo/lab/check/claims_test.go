@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/anishathalye/porcupine"
+	"github.com/stretchr/testify/assert"
 )
 
 // TestClaims documents what Rondo does and does not guarantee. Each history is checked twice: for
@@ -107,9 +108,8 @@ func TestPutIsNoCompareAndSwap(t *testing.T) {
 	if porcupine.CheckOperations(register(true), operations(t, both)) {
 		t.Error("two compare-and-swaps from one version pass for one register's")
 	}
-	if r := History(both); len(r.Violations) > 0 {
-		t.Error(r)
-	}
+	r := History(both)
+	assert.Empty(t, r.Violations)
 	inTurn := []Op{one, put(10, "v", "2", "t1", "t2"), put(20, "w", "3", "t2", "t3")}
 	if !porcupine.CheckOperations(register(true), operations(t, inTurn)) {
 		t.Error("two compare-and-swaps, each from the last version, do not pass")

@@ -28,9 +28,7 @@ func FuzzLoad(f *testing.F) {
 		}
 		ops, err := Load(strings.NewReader(text))
 		if err != nil {
-			if ops != nil {
-				t.Fatal("an error, and operations too")
-			}
+			require.Nil(t, ops, "an error, and operations too")
 			return
 		}
 		r := History(ops)

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -160,9 +161,7 @@ func TestHistoriesThatAreNotLinearizable(t *testing.T) {
 					}
 				}
 			}
-			if found < 5 {
-				t.Errorf("found in %d of 20 histories", found)
-			}
+			assert.GreaterOrEqual(t, found, 5, "histories with a violation, of 20")
 		})
 	}
 }

@@ -92,9 +92,7 @@ func TestReceiptsDigestsAndSets(t *testing.T) {
 			if got := rules(r); !slices.Equal(got, tt.want) {
 				t.Errorf("got %v, want %v\n%v", got, tt.want, r)
 			}
-			if len(r.Violations) > max(len(tt.want), 1) {
-				t.Errorf("said more than once: %v", r)
-			}
+			assert.LessOrEqual(t, len(r.Violations), max(len(tt.want), 1), "said more than once: %v", r)
 		})
 	}
 }
@@ -224,9 +222,7 @@ func TestRecorderGrows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Recorder
 		for i := range 3 * chunkSize {
-			if id := r.Invoke(Op{Kind: Read, Key: "k"}); id != i {
-				t.Fatalf("operation %d is %d", i, id)
-			}
+			require.Equal(t, i, r.Invoke(Op{Kind: Read, Key: "k"}))
 			r.Return(i, func(o *Op) { o.Outcome = OK })
 		}
 		last := int64(0)

@@ -39,9 +39,8 @@ func TestShrink(t *testing.T) {
 					}
 					part := Shrink(all, v)
 					checkShrunk(t, ops, part, v)
-					if again := Shrink(all, v); fmt.Sprint(again) != fmt.Sprint(part) {
-						t.Fatalf("seed %d: %d operations, and then %d", seed, len(part), len(again))
-					}
+					again := Shrink(all, v)
+					require.Equal(t, fmt.Sprint(part), fmt.Sprint(again), "seed %d", seed)
 					before, after = before+len(ops), after+len(part)
 				}
 			}
@@ -62,9 +61,7 @@ func checkShrunk(t *testing.T, ops, part []Op, v Violation) {
 			}
 			return reflect.DeepEqual(p, o)
 		})
-		if i < 0 {
-			t.Fatalf("%v is no operation of the history, or not at this place", o)
-		}
+		require.GreaterOrEqual(t, i, 0, "%v is no operation of the history, or not at this place", o)
 		next += i + 1
 	}
 	if !slices.ContainsFunc(History(part).Violations, func(w Violation) bool { return w.String() == v.String() }) {
@@ -78,9 +75,7 @@ func checkShrunk(t *testing.T, ops, part []Op, v Violation) {
 		rest.original[w.String()] = true
 	}
 	for i, o := range part {
-		if len(rest.tryRemoveRange(part, i, i+1)) < len(part) {
-			t.Fatalf("%v could have been dropped for %v", o, v)
-		}
+		require.GreaterOrEqual(t, len(rest.tryRemoveRange(part, i, i+1)), len(part), "%v could have been dropped for %v", o, v)
 	}
 }
 
@@ -93,17 +88,11 @@ func TestShrinkPreservesTheViolation(t *testing.T) {
 		final(with(get(30, "c", "3", "y"), func(o *Op) { o.Strict = false })),
 	}
 	r := History(ops)
-	if len(r.Violations) != 1 {
-		t.Fatal(r)
-	}
+	require.Len(t, r.Violations, 1)
 	// x must stay because y was written with its context, and y must stay because the final read
 	// returns it.
-	if got := Shrink(ops, r.Violations[0]); len(got) != 4 {
-		t.Errorf("shrank to %v", got)
-	}
+	assert.Len(t, Shrink(ops, r.Violations[0]), 4)
 	other := r.Violations[0]
 	other.Rule = Zombie
-	if got := Shrink(ops, other); len(got) != len(ops) {
-		t.Errorf("what the history does not break shrank to %v", got)
-	}
+	assert.Len(t, Shrink(ops, other), len(ops), "a history without the violation must not shrink")
 }

@@ -2,7 +2,6 @@ package check
 
 import (
 	"encoding/json"
-	"reflect"
 	"testing"
 	"time"
 
@@ -48,9 +47,7 @@ func TestSummarize(t *testing.T) {
 		},
 		Staleness: Staleness{Reads: 2},
 	}
-	if !reflect.DeepEqual(got, want) {
-		t.Errorf("got\n%+v\nwant\n%+v", got, want)
-	}
+	assert.Equal(t, want, got)
 	line, err := json.Marshal(got)
 	require.NoError(t, err)
 	var back Summary

@@ -269,7 +269,7 @@ func TestInterrupt(t *testing.T) {
 		Nodes: []string{url}, Connections: 2, Keys: 10, Warmup: -1, Duration: time.Hour,
 	})
 	require.NoError(t, err)
-	assert.True(t, r.Interrupted, "r.Interrupted")
+	assert.True(t, r.Interrupted, "the result must report the interruption")
 	assert.GreaterOrEqual(t, r.All.Count, uint64(40))
 	assert.Zero(t, r.All.Failed())
 }
@@ -330,9 +330,7 @@ func TestDistributions(t *testing.T) {
 	for _, n := range []int{1, 2, 3} {
 		w := workerOf(Zipf, n)
 		for range 1000 {
-			if k := w.pickKey(false); k >= uint64(n) {
-				t.Fatalf("zipf over %d keys: got key %d", n, k)
-			}
+			require.Less(t, w.pickKey(false), uint64(n), "zipf over %d keys", n)
 		}
 	}
 }

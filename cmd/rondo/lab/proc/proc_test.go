@@ -97,9 +97,8 @@ func TestLifecycle(t *testing.T) {
 	assert.Zero(t, p.PID())
 	assert.NoError(t, p.Pause())
 	assert.False(t, p.Paused(), "paused before Start")
-	if _, err := p.Wait(time.Second); err == nil {
-		t.Error("waited for a process that never ran")
-	}
+	_, err := p.Wait(time.Second)
+	assert.Error(t, err, "waited for a process that never ran")
 	start := func() {
 		t.Helper()
 		require.NoError(t, p.Start())
@@ -108,9 +107,7 @@ func TestLifecycle(t *testing.T) {
 		assert.False(t, p.Paused(), "paused when ready")
 	}
 	start()
-	if err := p.Start(); err == nil {
-		t.Error("it was started twice")
-	}
+	assert.Error(t, p.Start(), "it was started twice")
 	if got, want := p.LogTail(1), "hello from n1 more flags setting  own 1"; got != want {
 		t.Errorf("last line %q, want %q: a node has the settings of its Spec only", got, want)
 	}
@@ -119,9 +116,7 @@ func TestLifecycle(t *testing.T) {
 	assert.NoError(t, p.Pause())
 	assert.True(t, p.Paused(), "paused after Pause")
 	short := within(t, 300*time.Millisecond)
-	if err := p.WaitReady(short); err == nil {
-		t.Error("it is ready while paused")
-	}
+	assert.Error(t, p.WaitReady(short), "it is ready while paused")
 	assert.NoError(t, p.Resume())
 	assert.False(t, p.Paused(), "paused after Resume")
 	assert.NoError(t, p.WaitReady(within(t, 20*time.Second)))
@@ -184,9 +179,7 @@ func TestAddNode(t *testing.T) {
 		t.Errorf("last line %q, want %q", got, want)
 	}
 	third.Args[1] = "others"
-	if all[0].Args[1] != "flags" {
-		t.Error("the flags are shared")
-	}
+	assert.Equal(t, "flags", all[0].Args[1], "the flags are shared")
 	alone, err := Loopback(all[0].Binary, t.TempDir(), "proc", 1)
 	require.NoError(t, err)
 	second, err := NewNode(alone[0], 2)

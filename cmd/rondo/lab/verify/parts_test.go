@@ -64,9 +64,8 @@ func TestValue(t *testing.T) {
 		by, got := decodeValue("k", append([]byte(" "), data...))
 		assert.Equal(t, "c1-3", by, "%s", data)
 		assert.Equal(t, set, got, "%s", data)
-		if by, _ := decodeValue("other", data); by == "c1-3" {
-			t.Errorf("%s of another key: got %q", data, by)
-		}
+		by, _ = decodeValue("other", data)
+		assert.NotEqual(t, "c1-3", by, "%s of another key", data)
 		for i := range data {
 			by, got := decodeValue("k", data[:i])
 			assert.NotEqual(t, "c1-3", by, "cut at %d", i)
@@ -180,9 +179,7 @@ func TestProgress(t *testing.T) {
 			events += len(p.Events)
 			ended += p.OK + p.Failed + p.Unknown
 			phases[p.Phase] = true
-			if len(p.Nodes) != 3 {
-				t.Errorf("got %+v", p.Nodes)
-			}
+			assert.Len(t, p.Nodes, 3)
 		}
 		assert.Equal(t, 1, events)
 		assert.Len(t, r.Events, 1)
@@ -209,9 +206,8 @@ func TestNoNodeResponds(t *testing.T) {
 			require.Error(t, err)
 			assert.LessOrEqual(t, time.Since(began), setupTimeout+time.Second)
 			cancel()
-			if _, err := v.Finish(t.Context()); err == nil {
-				t.Error("finished what never began")
-			}
+			_, err = v.Finish(t.Context())
+			assert.Error(t, err, "finished what never began")
 			v.Close()
 		}
 	})
@@ -287,9 +283,7 @@ func TestBucketSetupFails(t *testing.T) {
 					return
 				}
 				require.ErrorContains(t, err, "workload counters")
-				if err := v.GenerateLoad(t.Context()); err == nil {
-					t.Error("the load ran without its buckets")
-				}
+				assert.Error(t, v.GenerateLoad(t.Context()), "the load ran without its buckets")
 			})
 		})
 	}
@@ -348,9 +342,7 @@ func TestDialHangs(t *testing.T) {
 			return f.dial(ctx, network, addr)
 		}
 		r := trial(t, c, 5*time.Second, nil)
-		if r.Verdict() != "PASS" {
-			t.Errorf("got %s", r.Verdict())
-		}
+		assert.Equal(t, "PASS", r.Verdict())
 		for _, op := range r.History {
 			if !op.WasServed() {
 				t.Errorf("not served: %#v", op)

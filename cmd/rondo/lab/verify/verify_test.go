@@ -92,8 +92,8 @@ func TestPass(t *testing.T) {
 				})
 				t.Logf("%s: %v, converged in %v\n%+v", r.Verdict(), r.Report, r.ConvergedIn, r.Summary)
 				assert.Equal(t, "PASS", r.Verdict())
-				assert.True(t, r.Converged, "r.Converged")
-				assert.True(t, r.Strict, "r.Strict")
+				assert.True(t, r.Converged, "the replicas must converge")
+				assert.True(t, r.Strict, "the run must count as strict")
 				assert.Empty(t, r.NotRead)
 				fallbacks, expiring := 0, 0
 				for _, o := range r.History {
