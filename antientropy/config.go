@@ -9,6 +9,7 @@ import (
 
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -17,7 +18,7 @@ import (
 // optional. All other fields are required.
 type Config struct {
 	Store      Store
-	Peers      message.Peers
+	RPC        *rpc.Mux // New registers its handlers here
 	Membership message.Membership
 	Logger     *slog.Logger
 

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -113,7 +114,7 @@ func TestRebuildStartsDuringExchange(t *testing.T) {
 		everywhere(t, nodes[:2], 200)
 		a.write(testKey(1), "changed")
 		a.network.fault = func(_, _ ring.NodeID, request []byte) (time.Duration, bool, error) {
-			if request[0] == kindNodes {
+			if rpc.IDOf(request) == rpc.RepairNodes {
 				nodes[at].store.recomputed = true
 			}
 			return 0, false, nil
@@ -154,7 +155,7 @@ func TestExchangeForgetsWhatWasCollected(t *testing.T) {
 		}
 		meanwhile := 0
 		a.network.fault = func(_, _ ring.NodeID, request []byte) (time.Duration, bool, error) {
-			for ; request[0] == kindPush && meanwhile < 25; meanwhile++ {
+			for ; rpc.IDOf(request) == rpc.RepairPush && meanwhile < 25; meanwhile++ {
 				late.store.mu.Lock()
 				late.store.put(testKey(meanwhile), nil)
 				late.store.mu.Unlock()

@@ -40,6 +40,7 @@
 //   - repairer.go, config.go, store.go: the Repairer and its dependencies
 //   - schedule.go: when to exchange with which peer
 //   - exchange.go, exchange_tree.go, exchange_objects.go, exchange_rpc.go: the initiator's side
+//   - methods.go: the calls of an exchange, and the limits on serving them
 //   - handlers.go: the responder's side
 //   - messages.go, tree.go: the wire format and the Merkle tree
 //   - ownership.go: which nodes may exchange which groups

@@ -50,7 +50,7 @@ func (x *exchange) compareLeafObjects() error {
 		return err
 	}
 	request := x.newListsRequest()
-	response, err := callPeer(x, kindLists, &request, listsResponse{requested: request.items})
+	response, err := callPeer(x, listsMethod, request)
 	if err != nil {
 		return err
 	}
@@ -275,7 +275,7 @@ func (x *exchange) sendPush() error {
 	if err != nil || len(request.objects)+len(request.forget) == 0 {
 		return err
 	}
-	response, err := callPeer(x, kindPush, &request, newPushResponse(&request))
+	response, err := callPeer(x, pushMethod, request)
 	if err != nil {
 		return err
 	}

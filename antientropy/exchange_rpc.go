@@ -1,13 +1,13 @@
 package antientropy
 
 import (
-	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/rondodb/rondo/internal/pacing"
-	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer/rpc"
 )
 
 const (
@@ -28,33 +28,27 @@ const (
 	minTransferBudget = 4 << 10
 )
 
-// callPeer sends a request to the peer of an exchange and returns the decoded response. The response
-// argument is the value to decode into, with its slices already sized to match the request. Failed
-// requests are retried, which is safe because all requests are idempotent.
-func callPeer[T any, M wire.Pointer[T]](x *exchange, kind byte, request wire.Message, response T) (T, error) {
-	encoded := message.EncodeRequest(kind, request)
+// callPeer calls a method on the peer of an exchange. Failed requests are retried, which is safe because
+// all requests are idempotent.
+func callPeer[Request, Response any](x *exchange, method rpc.RingMethod[Request, Response], request Request) (Response, error) {
+	var none Response
 	for attempt := 1; ; attempt++ {
 		if err := x.checkRingVersion(); err != nil {
-			return response, fmt.Errorf("the ring changed during the exchange: %w", err)
+			return none, fmt.Errorf("the ring changed during the exchange: %w", err)
 		}
 
-		ctx, cancel := context.WithTimeout(x.ctx, messageTimeout)
-		body, err := x.config.Peers.Exchange(ctx, x.peer, x.layout.Version(), encoded)
-		cancel()
-		x.progress.Bytes += int64(len(encoded) + len(body))
+		response, size, err := method.CallWithSize(x.ctx, x.config.RPC, x.peer, x.layout, request)
+		x.progress.Bytes += int64(size)
 		if err == nil {
-			response, err = message.ParseResponse[T, M](body, response)
-			if err != nil {
-				return response, fmt.Errorf("%s: %w", kindNames[kind], err)
-			}
 			return response, nil
 		}
 
-		if attempt == maxAttempts || message.IsRingMismatch(err) || !x.config.Membership.Alive(x.peer) {
-			return response, fmt.Errorf("%s: %w", kindNames[kind], err)
+		isPermanent := message.IsRingMismatch(err) || errors.Is(err, message.ErrMalformed)
+		if isPermanent || attempt == maxAttempts || !x.config.Membership.Alive(x.peer) {
+			return none, fmt.Errorf("%s: %w", method.ID, err)
 		}
 		if err := pacing.Sleep(x.ctx, retryDelay*time.Duration(attempt)); err != nil {
-			return response, err
+			return none, err
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -25,7 +26,7 @@ func TestExchangeOfEqualNodesIsRootsOnly(t *testing.T) {
 	require.Len(t, result.Groups, 256)
 	assert.Equal(t, 1, result.Messages)
 	assert.Equal(t, 1, nodes[0].network.messages)
-	assert.Equal(t, 1, nodes[0].network.kinds[kindRoots])
+	assert.Equal(t, 1, nodes[0].network.kinds[rpc.RepairRoots])
 	assert.LessOrEqual(t, int(result.Bytes), 256*13+512, "only roots should be sent")
 	assert.Equal(t, nodes[0].network.bytes, int(result.Bytes))
 	if result.Read+result.Sent+result.Received+int64(result.Different) != 0 {
@@ -242,7 +243,7 @@ func TestExchangeOfACrowdedLeaf(t *testing.T) {
 		require.Len(t, x.groups, 1, "unequal")
 		require.Zero(t, x.groups[0].pending, "unequal")
 		sameEverywhere(t, a, b)
-		got := a.network.kinds[kindLists]
+		got := a.network.kinds[rpc.RepairLists]
 		assert.GreaterOrEqual(t, got, 2, "window %d", window)
 		assert.LessOrEqual(t, got, 25, "window %d", window)
 	}

@@ -26,7 +26,7 @@ type leafRef struct {
 // discoverGroups is true, it also adds the shared groups that only the peer has data for.
 func (x *exchange) compareRoots(discoverGroups bool) error {
 	request := x.newRootsRequest(discoverGroups)
-	response, err := callPeer(x, kindRoots, &request, newRootsResponse(len(request.groups)))
+	response, err := callPeer(x, rootsMethod, request)
 	if err != nil {
 		return err
 	}
@@ -167,7 +167,7 @@ func (x *exchange) compareNodes() error {
 	if err != nil {
 		return err
 	}
-	response, err := callPeer(x, kindNodes, &request, newNodesResponse(request.nodes))
+	response, err := callPeer(x, nodesMethod, request)
 	if err != nil {
 		return err
 	}

@@ -19,6 +19,8 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -433,7 +435,7 @@ type testNetwork struct {
 	mu       sync.Mutex
 	messages int
 	bytes    int
-	kinds    map[byte]int
+	kinds    map[rpc.ID]int
 	// fault is called for each message before delivery. The sender receives its error. If twice is
 	// true, the message is duplicated.
 	fault func(from, to ring.NodeID, request []byte) (delay time.Duration, twice bool, err error)
@@ -459,11 +461,11 @@ func (s *testNode) Alive(id ring.NodeID) bool {
 }
 func (s *testNode) name(id ring.NodeID) string { return "n" + string(id[:1]) }
 
-func (s *testNode) Exchange(ctx context.Context, to ring.NodeID, layout uint64, request []byte) ([]byte, error) {
+func (s *testNode) Call(ctx context.Context, to ring.NodeID, layout uint64, _ peer.Op, request []byte) ([]byte, error) {
 	net, target := s.network, s.network.nodes[to]
 	net.mu.Lock()
 	net.messages++
-	net.kinds[request[0]]++
+	net.kinds[rpc.IDOf(request)]++
 	net.bytes += len(request)
 	fault := net.fault
 	net.mu.Unlock()
@@ -485,11 +487,11 @@ func (s *testNode) Exchange(ctx context.Context, to ring.NodeID, layout uint64, 
 		return nil, errors.New("unreachable")
 	}
 	if twice {
-		if _, err := target.Handle(ctx, s.id, layout, slices.Clone(request)); err != nil {
+		if _, err := target.config.RPC.Serve(ctx, s.id, layout, slices.Clone(request)); err != nil {
 			return nil, err
 		}
 	}
-	answer, err := target.Handle(ctx, s.id, layout, slices.Clone(request))
+	answer, err := target.config.RPC.Serve(ctx, s.id, layout, slices.Clone(request))
 	if err != nil {
 		return nil, err
 	}
@@ -503,11 +505,11 @@ func (s *testNode) Exchange(ctx context.Context, to ring.NodeID, layout uint64, 
 func (n *testNetwork) forgetTraffic() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.messages, n.bytes, n.kinds = 0, 0, map[byte]int{}
+	n.messages, n.bytes, n.kinds = 0, 0, map[rpc.ID]int{}
 }
 
 // traffic returns the number of messages, in total and by kind, and the bytes in both directions.
-func (n *testNetwork) traffic() (messages, bytes int, kinds map[byte]int) {
+func (n *testNetwork) traffic() (messages, bytes int, kinds map[rpc.ID]int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.messages, n.bytes, maps.Clone(n.kinds)
@@ -530,7 +532,7 @@ func testLayout(t testing.TB, partitions, nodes int) *ring.Layout {
 // newNodes returns connected nodes, without starting them. With three nodes, each owns all keys.
 func newNodes(t testing.TB, partitions, nodes int, adapt func(*Config)) []*testNode {
 	t.Helper()
-	net := &testNetwork{nodes: map[ring.NodeID]*testNode{}, kinds: map[byte]int{}}
+	net := &testNetwork{nodes: map[ring.NodeID]*testNode{}, kinds: map[rpc.ID]int{}}
 	l := testLayout(t, partitions, nodes)
 	var cluster []*testNode
 	for i := range nodes {
@@ -540,7 +542,7 @@ func newNodes(t testing.TB, partitions, nodes int, adapt func(*Config)) []*testN
 		}
 		s.layout.Store(l)
 		s.config = Config{
-			Store: s.store, Peers: s, Membership: s, NodeName: s.name,
+			Store: s.store, Membership: s, NodeName: s.name,
 			Rand:    rand.New(rand.NewPCG(uint64(i), 1)),
 			NoHints: true, NoGC: true, NoScrub: true,
 		}
@@ -558,6 +560,7 @@ func newNodes(t testing.TB, partitions, nodes int, adapt func(*Config)) []*testN
 // reopen creates a new Repairer, as a process restart does.
 func (s *testNode) reopen(t testing.TB) {
 	t.Helper()
+	s.config.RPC = rpc.NewMux(s.id, s)
 	s.Repairer = New(s.config)
 }
 

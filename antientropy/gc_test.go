@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rondodb/rondo/antientropy/gc"
 	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -64,11 +64,11 @@ func TestCollect(t *testing.T) {
 		owners[0].round(t.Context())
 		require.Empty(t, owners[0].blocker())
 		require.Zero(t, stored(owners))
-		assert.Equal(t, 3, p.asked[gc.KindAsk])
-		assert.Equal(t, 2, p.asked[gc.KindClose])
-		assert.Equal(t, 2, p.asked[gc.KindCommit])
-		assert.Equal(t, 2, p.asked[gc.KindCollect])
-		assert.Equal(t, 3, p.asked[kindRoots])
+		assert.Equal(t, 3, p.asked[rpc.GCAsk])
+		assert.Equal(t, 2, p.asked[rpc.GCClose])
+		assert.Equal(t, 2, p.asked[rpc.GCCommit])
+		assert.Equal(t, 2, p.asked[rpc.GCCollect])
+		assert.Equal(t, 3, p.asked[rpc.RepairRoots])
 		for _, g := range owners {
 			if want := []string{"closed", "stable", "collected"}; !slices.Equal(g.store.steps, want) {
 				t.Errorf("%s: steps %v, want %v", g.id, g.store.steps, want)
@@ -272,7 +272,7 @@ func TestCollectRecreated(t *testing.T) {
 		tombstone, _, err := owners[1].store.Get(key)
 		require.NoError(t, err)
 		p.interfere = func(m envelope) interference {
-			return interference{lost: m.kind == gc.KindCollect && m.to == owners[1].id}
+			return interference{lost: m.kind == rpc.GCCollect && m.to == owners[1].id}
 		}
 		owners[0].round(t.Context())
 		if stored(owners) != 2 { // owners[2] was collected, the collector is last
@@ -429,9 +429,9 @@ func TestCollectOwnerRestartsBeforeCommit(t *testing.T) {
 			case m.to != owners[2].id:
 			// after the closed timestamp, which syncs: a late write, so that the exchange finds
 			// nothing to send
-			case m.kind == kindRoots:
+			case m.kind == rpc.RepairRoots:
 				spread(t, other, value, owners[2])
-			case m.kind == gc.KindCommit:
+			case m.kind == rpc.GCCommit:
 				owners[2].store.crash(p.actor())
 				owners[2].start(nil)
 			}
@@ -456,7 +456,7 @@ func TestCollectAnotherLayout(t *testing.T) {
 		next, err := p.layout.WithMembers(p.layout.Members())
 		require.NoError(t, err)
 		p.interfere = func(m envelope) interference {
-			if m.kind == gc.KindCommit {
+			if m.kind == rpc.GCCommit {
 				p.mu.Lock()
 				p.layout = next
 				p.mu.Unlock()
@@ -485,7 +485,7 @@ func TestCollectExpired(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		owners[0].round(t.Context())
 		require.Equal(t, 3, stored(owners), "before the objects expire")
-		require.Zero(t, p.asked[gc.KindClose], "before the objects expire")
+		require.Zero(t, p.asked[rpc.GCClose], "before the objects expire")
 		time.Sleep(time.Minute)
 		owners[0].round(t.Context())
 		if stored(owners) != 0 {
@@ -574,7 +574,7 @@ func TestCollectSpreadsFirst(t *testing.T) {
 			owners[by].store.write(other, "live", false)
 			time.Sleep(5 * time.Second)
 			p.interfere = func(m envelope) interference {
-				if m.kind == gc.KindCommit {
+				if m.kind == rpc.GCCommit {
 					for i, g := range owners {
 						if got := g.store.values(other); !slices.Equal(got, []string{"live"}) {
 							t.Errorf("only owner %d held it: owner %d holds %v when the owners commit", by, i, got)

@@ -50,11 +50,6 @@ func TestGoldenSamples(t *testing.T) {
 	timestamps := timestampsResponse{timestamps: []storage.Timestamps{{Closed: 9, Collected: 8}, {Closed: 77}}, nonVoting: bitmap{2}, restored: true}
 
 	golden.Check(t,
-		golden.Constant("kind roots", kindRoots),
-		golden.Constant("kind nodes", kindNodes),
-		golden.Constant("kind lists", kindLists),
-		golden.Constant("kind push", kindPush),
-		golden.Constant("kind timestamps", kindTimestamps),
 		golden.Constant("bits of the fanout of a tree", maxFanoutBits),
 		golden.Wire("roots request", rootsRequest{first: 2, end: 16, groups: []groupRoot{
 			{group: groups[0], root: 5, collected: 9, stable: 10},
@@ -69,7 +64,6 @@ func TestGoldenSamples(t *testing.T) {
 		golden.WireInto("push response", pushed, newPushResponse(&push)),
 		golden.Wire("timestamps request", timestampsRequest{groups: groups}),
 		golden.WireInto("timestamps response", timestamps, newTimestampsResponse(2)),
-		golden.Constant("kind offer", kindOffer),
 		golden.Wire("offer request", offerRequest{objects: []message.Object{{Key: key, Data: object}}}),
 		golden.WireInto("offer response", offered, make(offerResponse, 3)),
 		golden.Constant("name of the removal record", removalMetaName),

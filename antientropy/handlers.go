@@ -7,51 +7,13 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/internal/pacing"
-	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 )
 
-// handleExchange serves one request of an exchange that another node has initiated. The responder
-// keeps no state between requests.
-func (r *Repairer) handleExchange(ctx context.Context, from ring.NodeID, layout *ring.Layout, kind byte, payload []byte) ([]byte, error) {
-	switch kind {
-	case kindRoots:
-		return decodeAndHandle(ctx, from, layout, payload, r.handleRoots)
-	case kindNodes:
-		return decodeAndHandle(ctx, from, layout, payload, r.handleNodes)
-	case kindLists:
-		return decodeAndHandle(ctx, from, layout, payload, r.handleLists)
-	case kindPush:
-		return decodeAndHandle(ctx, from, layout, payload, r.handlePush)
-	case kindOffer:
-		return decodeAndHandle(ctx, from, layout, payload, r.handleOffer)
-	case kindTimestamps:
-		return decodeAndHandle(ctx, from, layout, payload, r.handleTimestamps)
-	}
-	return nil, invalidRequest(fmt.Sprintf("unknown kind %d", kind))
-}
-
 // invalidRequest returns an error that wraps message.ErrMalformed.
 func invalidRequest(reason string) error {
 	return fmt.Errorf("%w: %s", message.ErrMalformed, reason)
-}
-
-// decodeAndHandle decodes a request, calls its handler, and encodes the response.
-func decodeAndHandle[T any, M wire.Pointer[T]](
-	ctx context.Context, from ring.NodeID, layout *ring.Layout, payload []byte,
-	handler func(context.Context, ring.NodeID, *ring.Layout, T) (wire.Message, error),
-) ([]byte, error) {
-	var empty T
-	request, err := message.ParseRequest[T, M](payload, empty)
-	if err != nil {
-		return nil, err
-	}
-	response, err := handler(ctx, from, layout, request)
-	if err != nil {
-		return nil, err
-	}
-	return wire.Marshal(nil, response), nil
 }
 
 // groupsToCompare returns, sorted, the groups in the partitions [first, end) that both this node and
@@ -72,9 +34,9 @@ func (r *Repairer) groupsToCompare(layout *ring.Layout, peer ring.NodeID, first,
 
 // handleRoots compares the initiator's root hashes with the local ones. It also compares garbage
 // collection timestamps, so that either node can detect that it was rolled back.
-func (r *Repairer) handleRoots(ctx context.Context, from ring.NodeID, layout *ring.Layout, request rootsRequest) (wire.Message, error) {
+func (r *Repairer) handleRoots(ctx context.Context, from ring.NodeID, layout *ring.Layout, request rootsRequest) (rootsResponse, error) {
 	if request.end > layout.Partitions() || request.first > request.end {
-		return nil, invalidRequest("partitions out of range")
+		return rootsResponse{}, invalidRequest("partitions out of range")
 	}
 	response := newRootsResponse(len(request.groups))
 	nonVoting := toSet(r.config.Store.RecoveringGroups())
@@ -84,7 +46,7 @@ func (r *Repairer) handleRoots(ctx context.Context, from ring.NodeID, layout *ri
 	for i, remote := range request.groups {
 		access := initiatorAccess(layout, remote.group, r.self, from)
 		if access == accessNone {
-			return nil, invalidRequest(notSharedReason(remote.group))
+			return rootsResponse{}, invalidRequest(notSharedReason(remote.group))
 		}
 		if access == accessHandover {
 			isHandover = true
@@ -111,13 +73,13 @@ func (r *Repairer) handleRoots(ctx context.Context, from ring.NodeID, layout *ri
 
 	response.extraGroups = r.rootsOmittedByPeer(layout, from, &request, nonVoting)
 	if err := r.recovery.detectRollback(from, peerCollected); err != nil {
-		return nil, err
+		return rootsResponse{}, err
 	}
 	if isHandover {
 		// The initiator will evict the groups that are equal, so they must be durable here.
-		return &response, r.fsync(ctx)
+		return response, r.fsync(ctx)
 	}
-	return &response, nil
+	return response, nil
 }
 
 // rootsOmittedByPeer returns the roots of the groups that this node wants to compare in the request's
@@ -149,7 +111,7 @@ func (r *Repairer) rootsOmittedByPeer(layout *ring.Layout, from ring.NodeID, req
 }
 
 // handleNodes compares the child hashes of the initiator's inner nodes with the local ones.
-func (r *Repairer) handleNodes(_ context.Context, from ring.NodeID, layout *ring.Layout, request nodesRequest) (wire.Message, error) {
+func (r *Repairer) handleNodes(_ context.Context, from ring.NodeID, layout *ring.Layout, request nodesRequest) (nodesResponse, error) {
 	response := newNodesResponse(request.nodes)
 	loader := r.newTreeLoader(layout)
 	shape := loader.shape
@@ -158,18 +120,18 @@ func (r *Repairer) handleNodes(_ context.Context, from ring.NodeID, layout *ring
 	verified := false
 	for i, remote := range request.nodes {
 		if initiatorAccess(layout, remote.group, r.self, from) == accessNone {
-			return nil, invalidRequest(notSharedReason(remote.group))
+			return nodesResponse{}, invalidRequest(notSharedReason(remote.group))
 		}
 		exists := remote.level < shape.innerLevels() && remote.node < shape.nodeCount(remote.level)
 		if !exists || len(remote.children) != 1<<shape.fanoutBits[remote.level] {
-			return nil, invalidRequest("no such tree node")
+			return nodesResponse{}, invalidRequest("no such tree node")
 		}
 
 		if remote.group != loadedGroup {
 			var err error
 			verified, err = loader.load(remote.group)
 			if err != nil {
-				return nil, err
+				return nodesResponse{}, err
 			}
 			loadedGroup = remote.group
 		}
@@ -182,12 +144,12 @@ func (r *Repairer) handleNodes(_ context.Context, from ring.NodeID, layout *ring
 			}
 		}
 	}
-	return &response, nil
+	return response, nil
 }
 
 // handleLists compares the initiator's object digests with the local objects, until the response
 // budget is used up.
-func (r *Repairer) handleLists(ctx context.Context, from ring.NodeID, layout *ring.Layout, request listsRequest) (wire.Message, error) {
+func (r *Repairer) handleLists(ctx context.Context, from ring.NodeID, layout *ring.Layout, request listsRequest) (listsResponse, error) {
 	isHandover := request.budget == 0
 	differ := leafDiffer{
 		store:       r.config.Store,
@@ -205,11 +167,11 @@ func (r *Repairer) handleLists(ctx context.Context, from ring.NodeID, layout *ri
 			access := initiatorAccess(layout, item.group, r.self, from)
 			allowed := access == accessFull || access == accessHandover && isHandover
 			if !allowed || item.leaf/leavesPerPartition != item.group.Partition {
-				return nil, invalidRequest(fmt.Sprintf("leaf %d: %s", item.leaf, notSharedReason(item.group)))
+				return listsResponse{}, invalidRequest(fmt.Sprintf("leaf %d: %s", item.leaf, notSharedReason(item.group)))
 			}
 		}
 		if err := ctx.Err(); err != nil {
-			return nil, err
+			return listsResponse{}, err
 		}
 
 		diffs := differ.diff(batch)
@@ -224,9 +186,9 @@ func (r *Repairer) handleLists(ctx context.Context, from ring.NodeID, layout *ri
 
 	if isHandover {
 		// The initiator will evict the objects that this node already has, so they must be durable.
-		return &response, r.fsync(ctx)
+		return response, r.fsync(ctx)
 	}
-	return &response, nil
+	return response, nil
 }
 
 // maxLeavesPerSnapshot limits how many leaves are read from one snapshot. Writes to all of them are
@@ -321,7 +283,7 @@ func (d *leafDiffer) diff(items []listItem) []itemDiff {
 
 // handlePush merges the initiator's objects, and removes those that the initiator has proved to be
 // garbage collected. Merged objects are on disk before the response is sent.
-func (r *Repairer) handlePush(ctx context.Context, from ring.NodeID, layout *ring.Layout, request pushRequest) (wire.Message, error) {
+func (r *Repairer) handlePush(ctx context.Context, from ring.NodeID, layout *ring.Layout, request pushRequest) (pushResponse, error) {
 	checkAccess := func(entry pushEntry, required peerAccess) error {
 		group := ring.ReplicaGroup{Partition: layout.Partition(entry.key.Token), N: entry.n}
 		if initiatorAccess(layout, group, r.self, from) < required {
@@ -335,7 +297,7 @@ func (r *Repairer) handlePush(ctx context.Context, from ring.NodeID, layout *rin
 	mergedAny := false
 	for i, entry := range request.objects {
 		if err := ctx.Err(); err != nil {
-			return nil, err
+			return pushResponse{}, err
 		}
 		pacer.Yield()
 		if err := checkAccess(entry, accessHandover); err != nil {
@@ -369,16 +331,16 @@ func (r *Repairer) handlePush(ctx context.Context, from ring.NodeID, layout *rin
 	}
 
 	if mergedAny {
-		return &response, r.fsync(ctx)
+		return response, r.fsync(ctx)
 	}
-	return &response, nil
+	return response, nil
 }
 
 // handleTimestamps returns the garbage collection timestamps of groups that this node owns.
 //
 // The initiator cannot miss an update. Taking recovery.mu waits for any garbage collection request in
 // progress. Later rounds include the initiator, and no rounds run during a ring change.
-func (r *Repairer) handleTimestamps(_ context.Context, from ring.NodeID, layout *ring.Layout, request timestampsRequest) (wire.Message, error) {
+func (r *Repairer) handleTimestamps(_ context.Context, from ring.NodeID, layout *ring.Layout, request timestampsRequest) (timestampsResponse, error) {
 	r.recovery.mu.Lock()
 	defer r.recovery.mu.Unlock()
 
@@ -386,7 +348,7 @@ func (r *Repairer) handleTimestamps(_ context.Context, from ring.NodeID, layout 
 	nonVoting := toSet(r.config.Store.RecoveringGroups())
 	for i, group := range request.groups {
 		if !isOwnerOrPending(layout, group, from) || !isOwner(layout, group, r.self) {
-			return nil, invalidRequest(notSharedReason(group))
+			return timestampsResponse{}, invalidRequest(notSharedReason(group))
 		}
 		response.timestamps[i] = r.config.Store.Timestamps(group)
 		if nonVoting[group] {
@@ -394,5 +356,5 @@ func (r *Repairer) handleTimestamps(_ context.Context, from ring.NodeID, layout 
 		}
 	}
 	response.restored = r.config.Store.IsRestoredOrLossAccepted()
-	return &response, nil
+	return response, nil
 }

@@ -14,25 +14,6 @@ import (
 // on the codec. The number passed to wire.List is the minimum encoded size of one element, which
 // bounds the memory that a malformed message can allocate.
 
-// Request kinds, in the order in which an exchange uses them. The kind is the first byte of a request.
-const (
-	kindRoots      = 1 // compare the root hashes of groups
-	kindNodes      = 2 // compare the child hashes of inner nodes
-	kindLists      = 3 // compare the digests in leaves, and return the objects that the initiator lacks
-	kindPush       = 4 // store objects that the responder lacks, and remove garbage collected ones
-	kindTimestamps = 5 // return garbage collection timestamps to a non-voting initiator
-	kindOffer      = 6 // instead of kindPush: store those objects of a removed node that are safe to merge
-)
-
-// kindNames names the requests in error messages.
-var kindNames = map[byte]string{
-	kindRoots:      "compare roots",
-	kindNodes:      "compare nodes",
-	kindLists:      "compare lists",
-	kindPush:       "push",
-	kindTimestamps: "fetch timestamps",
-}
-
 // maxMessageBytes is a soft limit on the size of a message. A single object, or the objects that share
 // a token, may exceed it. The hard limit is the frame size of the peer protocol.
 const maxMessageBytes = 1 << 20

@@ -12,8 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/rondodb/rondo/internal/test/rpctest"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -65,7 +67,7 @@ func drawBitmap(t *rapid.T, n int) bitmap {
 
 // roundTrip encodes a message and decodes it into blank. Empty and nil slices count as equal.
 func roundTrip[T any, M wire.Pointer[T]](t *rapid.T, m, blank T) {
-	got, err := message.ParseResponse[T, M](wire.Marshal(nil, M(&m)), blank)
+	got, err := rpctest.Decode[T, M](wire.Marshal(nil, M(&m)), blank)
 	require.NoError(t, err, "read %+v", m)
 	if !reflect.DeepEqual(plain(reflect.ValueOf(got)), plain(reflect.ValueOf(m))) {
 		t.Fatalf("got %+v, want %+v", got, m)
@@ -249,20 +251,13 @@ func TestListsResponseMustMatchRequest(t *testing.T) {
 		"more than asked":  {answer, nil, false},
 	} {
 		test.answer.requested = []listItem{item(leaf)}
-		_, err := message.ParseResponse(wire.Marshal(nil, &test.answer), listsResponse{requested: test.asked})
+		_, err := rpctest.Decode(wire.Marshal(nil, &test.answer), listsResponse{requested: test.asked})
 		if test.ok {
 			assert.NoError(t, err, name)
 		} else {
 			assert.ErrorIs(t, err, message.ErrMalformed, name)
 		}
 	}
-}
-
-func TestMessagesOfAnotherVersionAreRefused(t *testing.T) {
-	b := message.EncodeRequest(kindRoots, &rootsRequest{})
-	b[1]++
-	_, err := message.ParseRequest(b[1:], rootsRequest{})
-	assert.ErrorContains(t, err, "version 2")
 }
 
 // Decoding arbitrary bytes never panics, allocates at most a small multiple of their size, and
@@ -282,31 +277,31 @@ func FuzzWire(f *testing.F) {
 	roots.differ.set(1)
 	roots.collected[1] = 8
 	roots.extraGroups = []groupRoot{{group: g, root: 4, collected: 5, unverified: true}}
-	for kind, m := range map[byte]wire.Message{
-		kindRoots: &rootsRequest{
+	for kind, m := range map[rpc.ID]wire.Message{
+		rpc.RepairRoots: &rootsRequest{
 			end:    16,
 			groups: []groupRoot{root, {group: groups[1], collected: 2}},
 		},
-		kindNodes: &nodesRequest{nodes: []innerNode{group}},
-		kindLists: &listsRequest{budget: 9, items: []listItem{item}},
-		kindPush: &pushRequest{
+		rpc.RepairNodes: &nodesRequest{nodes: []innerNode{group}},
+		rpc.RepairLists: &listsRequest{budget: 9, items: []listItem{item}},
+		rpc.RepairPush: &pushRequest{
 			[]pushEntry{{n: 3, key: k, object: object}}, []pushEntry{{n: 1, key: k, digest: 7}},
 		},
-		kindTimestamps:  &timestampsRequest{groups: groups},
-		100 + kindRoots: &roots,
-		100 + kindNodes: &nodesResponse{[]innerNode{group}, []bitmap{{1}}, bitmap{1}},
-		100 + kindLists: &listsResponse{
+		rpc.RepairTimestamps:  &timestampsRequest{groups: groups},
+		100 + rpc.RepairRoots: &roots,
+		100 + rpc.RepairNodes: &nodesResponse{[]innerNode{group}, []bitmap{{1}}, bitmap{1}},
+		100 + rpc.RepairLists: &listsResponse{
 			[]listItem{item},
 			[]itemDiff{{damaged: true, wanted: []int{0, 2}}},
 		},
-		100 + kindPush: &pushResponse{[]pushOutcome{pushApplied, pushCollected}, []pushOutcome{pushFailed}, "why"},
-		100 + kindTimestamps: &timestampsResponse{
+		100 + rpc.RepairPush: &pushResponse{[]pushOutcome{pushApplied, pushCollected}, []pushOutcome{pushFailed}, "why"},
+		100 + rpc.RepairTimestamps: &timestampsResponse{
 			[]storage.Timestamps{{Closed: 9, Collected: 8}, {Closed: math.MaxUint64}},
 			bitmap{2},
 			true,
 		},
 	} {
-		f.Add(wire.Marshal([]byte{kind}, m))
+		f.Add(wire.Marshal([]byte{byte(kind)}, m))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) == 0 {
@@ -314,27 +309,27 @@ func FuzzWire(f *testing.F) {
 		}
 		var again []byte
 		var err error
-		switch kind, b := b[0], b[1:]; kind {
-		case kindRoots:
+		switch kind, b := rpc.IDOf(b), b[1:]; kind {
+		case rpc.RepairRoots:
 			again, err = rewrite(b, rootsRequest{})
-		case kindNodes:
+		case rpc.RepairNodes:
 			again, err = rewrite(b, nodesRequest{})
-		case kindLists:
+		case rpc.RepairLists:
 			again, err = rewrite(b, listsRequest{})
-		case kindPush:
+		case rpc.RepairPush:
 			again, err = rewrite(b, pushRequest{})
-		case kindTimestamps:
+		case rpc.RepairTimestamps:
 			again, err = rewrite(b, timestampsRequest{})
-		case 100 + kindRoots:
+		case 100 + rpc.RepairRoots:
 			again, err = rewrite(b, newRootsResponse(2))
-		case 100 + kindNodes:
+		case 100 + rpc.RepairNodes:
 			again, err = rewrite(b, newNodesResponse([]innerNode{group}))
-		case 100 + kindLists:
+		case 100 + rpc.RepairLists:
 			again, err = rewrite(b, listsResponse{requested: []listItem{item}})
-		case 100 + kindPush:
+		case 100 + rpc.RepairPush:
 			again,
 				err = rewrite(b, pushResponse{objects: make([]pushOutcome, 2), forget: make([]pushOutcome, 1)})
-		case 100 + kindTimestamps:
+		case 100 + rpc.RepairTimestamps:
 			again, err = rewrite(b, newTimestampsResponse(2))
 		default:
 			return
@@ -350,7 +345,7 @@ func FuzzWire(f *testing.F) {
 
 // rewrite decodes a message into blank, and encodes it again.
 func rewrite[T any, M wire.Pointer[T]](b []byte, blank T) ([]byte, error) {
-	m, err := message.ParseResponse[T, M](b, blank)
+	m, err := rpctest.Decode[T, M](b, blank)
 	if err != nil {
 		return nil, err
 	}

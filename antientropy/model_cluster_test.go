@@ -14,6 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -575,13 +577,13 @@ type modelCluster struct {
 
 	mu        sync.Mutex
 	interfere func(m envelope) interference // nil = every message arrives
-	asked     map[byte]int                  // messages by kind
+	asked     map[rpc.ID]int                // messages by kind
 	held      []func()                      // delayed messages, until they are released
 }
 
 type envelope struct {
 	from, to ring.NodeID
-	kind     byte
+	kind     rpc.ID
 	request  []byte
 }
 
@@ -591,7 +593,7 @@ type interference struct {
 	takes                         time.Duration
 }
 
-// modelNode is one node: it is its own Peers and Membership.
+// modelNode is one node: it is its own transport and Membership.
 type modelNode struct {
 	*modelCluster
 	id    ring.NodeID
@@ -604,7 +606,7 @@ type modelNode struct {
 var errUnreachable = errors.New("connection refused")
 
 func newModelCluster(t testing.TB, n int, change func(*Config)) *modelCluster {
-	p := &modelCluster{t: t, nodes: make(map[ring.NodeID]*modelNode), asked: make(map[byte]int)}
+	p := &modelCluster{t: t, nodes: make(map[ring.NodeID]*modelNode), asked: make(map[rpc.ID]int)}
 	var members []ring.Member
 	for i := range n {
 		id := ring.NodeID(fmt.Sprintf("%032x", i+1))
@@ -633,7 +635,7 @@ func (g *modelNode) now() time.Time { return time.Now().Add(g.skew) }
 // start creates a new Repairer, as a process start does.
 func (g *modelNode) start(change func(*Config)) {
 	config := Config{
-		Store: g.store, Peers: g, Membership: g, Now: g.now, NoExchange: true, NoScrub: true,
+		Store: g.store, RPC: rpc.NewMux(g.id, g), Membership: g, Now: g.now, NoExchange: true, NoScrub: true,
 		NodeName: func(id ring.NodeID) string { return "n" + string(id[31:]) },
 	}
 	config.rest()
@@ -668,9 +670,9 @@ func (p *modelCluster) setDown(id ring.NodeID, down bool) {
 	p.nodes[id].down = down
 }
 
-func (g *modelNode) Exchange(ctx context.Context, to ring.NodeID, layout uint64, request []byte) ([]byte, error) {
+func (g *modelNode) Call(ctx context.Context, to ring.NodeID, layout uint64, _ peer.Op, request []byte) ([]byte, error) {
 	g.modelCluster.mu.Lock()
-	kind := request[0]
+	kind := rpc.IDOf(request)
 	g.asked[kind]++
 	target := g.nodes[to]
 	var m interference
@@ -688,7 +690,7 @@ func (g *modelNode) Exchange(ctx context.Context, to ring.NodeID, layout uint64,
 		g.modelCluster.mu.Lock()
 		r := target.Repairer // it may have restarted in the meantime
 		g.modelCluster.mu.Unlock()
-		return r.Handle(ctx, g.id, layout, slices.Clone(request))
+		return r.config.RPC.Serve(ctx, g.id, layout, slices.Clone(request))
 	}
 	if m.held {
 		g.modelCluster.mu.Lock()

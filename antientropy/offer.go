@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -26,7 +25,7 @@ func (r *Repairer) offer(ctx context.Context, layout *ring.Layout, removal *remo
 	if to == r.self {
 		results, err = r.mergeOffered(ctx, layout, objects)
 	} else {
-		results, err = message.CallPeer(ctx, r.config.Peers, to, layout.Version(), kindOffer, &request, make(offerResponse, len(objects)))
+		results, err = offerMethod.Call(ctx, r.config.RPC, to, layout, request)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("offer: %w", err)
@@ -141,9 +140,8 @@ func (x *exchange) applyOfferResult(entry pushEntry, result offerResult) {
 }
 
 // handleOffer serves an offerRequest.
-func (r *Repairer) handleOffer(ctx context.Context, _ ring.NodeID, layout *ring.Layout, request offerRequest) (wire.Message, error) {
-	response, err := r.mergeOffered(ctx, layout, request.objects)
-	return &response, err
+func (r *Repairer) handleOffer(ctx context.Context, _ ring.NodeID, layout *ring.Layout, request offerRequest) (offerResponse, error) {
+	return r.mergeOffered(ctx, layout, request.objects)
 }
 
 // mergeOffered merges the objects that are safe to merge, and waits until they are on disk.

@@ -365,7 +365,7 @@ func (x *exchange) fetchGCTimestamps() error {
 	if len(request.groups) == 0 {
 		return nil
 	}
-	response, err := callPeer(x, kindTimestamps, &request, newTimestampsResponse(len(request.groups)))
+	response, err := callPeer(x, timestampsMethod, request)
 	if err != nil {
 		return err
 	}

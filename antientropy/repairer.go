@@ -2,7 +2,6 @@ package antientropy
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"sync/atomic"
 
@@ -65,7 +64,7 @@ func New(config Config) *Repairer {
 
 	r.hints = handoff.New(handoff.Config{
 		Store:              config.Store,
-		Peers:              config.Peers,
+		RPC:                config.RPC,
 		Membership:         config.Membership,
 		Replicas:           config.Replicas,
 		NodeName:           config.NodeName,
@@ -79,7 +78,7 @@ func New(config Config) *Repairer {
 	})
 	r.gc = gc.New(gc.Config{
 		Store:      config.Store,
-		Peers:      config.Peers,
+		RPC:        config.RPC,
 		Membership: config.Membership,
 		Exchange:   r.syncGroupsForGC,
 		VotesLock:  &r.recovery.mu,
@@ -91,13 +90,14 @@ func New(config Config) *Repairer {
 		Disabled:   config.NoGC,
 	})
 	r.lag = lag.New(lag.Config{
-		Peers:        config.Peers,
+		RPC:          config.RPC,
 		Membership:   config.Membership,
 		ExchangeSoon: r.schedule.exchangeSoon,
 		CoOwners: func(layout *ring.Layout) []ring.NodeID {
 			return coOwners(layout, r.self, 0, layout.Partitions())
 		},
 	})
+	r.registerHandlers(config.RPC)
 	return r
 }
 
@@ -135,88 +135,6 @@ func (r *Repairer) LayoutChanged() {
 // PauseHints pauses or resumes hint delivery. New hints are still stored while it is paused. The
 // pause does not survive a restart.
 func (r *Repairer) PauseHints(paused bool) { r.hints.SetPaused(paused) }
-
-// Handle serves a request from another node's Repairer, and returns the encoded response. The first
-// byte of the request is its kind. Except for lag heartbeats, a request is rejected unless
-// ringVersion, the sender's ring version, is also this node's.
-func (r *Repairer) Handle(ctx context.Context, from ring.NodeID, ringVersion uint64, request []byte) ([]byte, error) {
-	if len(request) > 0 && request[0] == lag.Kind {
-		return r.lag.Handle(from, request[1:])
-	}
-
-	layout := r.config.Membership.Layout()
-	if err := message.CheckRingVersion(layout, ringVersion); err != nil {
-		return nil, err
-	}
-	if len(request) == 0 {
-		return nil, fmt.Errorf("handle repair request: %w: empty", message.ErrMalformed)
-	}
-	kind := request[0]
-	payload := request[1:]
-	if _, isMember := layout.Member(from); !isMember && !allowedFromNonMember(kind) {
-		return nil, fmt.Errorf("handle repair request: %s is not a member of ring %d", r.config.NodeName(from), ringVersion)
-	}
-
-	switch kind {
-	case handoff.Kind:
-		return r.hints.Handle(ctx, from, layout, payload)
-	case gc.KindAsk, gc.KindClose, gc.KindCommit, gc.KindCollect:
-		return r.gc.Handle(from, layout, kind, payload)
-	}
-	response, err := r.handleThrottled(ctx, from, layout, kind, payload)
-	if err != nil {
-		return nil, fmt.Errorf("handle repair request: %w", err)
-	}
-	return response, nil
-}
-
-// handleThrottled serves an exchange request within the concurrency limit, and delays responses to
-// pending owners while client requests are slow.
-func (r *Repairer) handleThrottled(ctx context.Context, from ring.NodeID, layout *ring.Layout, kind byte, payload []byte) ([]byte, error) {
-	select {
-	case r.handlerSlots <- struct{}{}:
-	case <-ctx.Done():
-		return nil, fmt.Errorf("too many concurrent requests: %w", ctx.Err())
-	}
-	response, err := r.handleExchange(ctx, from, layout, kind, payload)
-	<-r.handlerSlots
-	if err != nil {
-		return nil, err
-	}
-
-	if layout.Phase() != ring.Stable && isTransferRequest(kind, payload) {
-		// The pending owner cannot see this node's client load, so the source applies the
-		// backpressure. The slot is already released, so waiting here delays no other request.
-		r.transfer.governor.RecordTransfer(len(response))
-		if err := r.transfer.governor.WaitToTransfer(ctx); err != nil {
-			return nil, err
-		}
-	}
-	return response, nil
-}
-
-// isTransferRequest reports whether a valid request is a pending owner's request for objects, which
-// is recognized by its small byte budget. Exchanges between owners are not throttled during a ring
-// change, because a recovering owner needs them to regain its votes.
-func isTransferRequest(kind byte, payload []byte) bool {
-	if kind != kindLists {
-		return false
-	}
-	reader := message.NewRequestReader(payload)
-	budget := reader.UvarintUpTo(maxMessageBytes) // the first field of a listsRequest
-	return budget <= transferMessageBytes
-}
-
-// allowedFromNonMember reports whether a node outside the ring may send this kind of request. A
-// removed node must be able to hand over its remaining data. The handlers restrict what it may do to
-// each group; see peerAccess.
-func allowedFromNonMember(kind byte) bool {
-	switch kind {
-	case kindRoots, kindNodes, kindLists, kindPush, kindOffer, handoff.Kind:
-		return true
-	}
-	return false
-}
 
 // fsync waits until all earlier writes to the local store are on disk, or ctx is canceled.
 func (r *Repairer) fsync(ctx context.Context) error {

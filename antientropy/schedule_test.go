@@ -15,11 +15,12 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"github.com/rondodb/rondo/antientropy/gc"
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/internal/test/rpctest"
 	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -48,7 +49,7 @@ func TestRunningNodesBecomeEqualAndStayQuiet(t *testing.T) {
 		nodes[0].network.forgetTraffic()
 		time.Sleep(100 * time.Second)
 		got, bytes, kinds := nodes[0].network.traffic()
-		assert.Equal(t, got, kinds[kindRoots], "only roots should be sent: %v", kinds)
+		assert.Equal(t, got, kinds[rpc.RepairRoots], "only roots should be sent: %v", kinds)
 		assert.GreaterOrEqual(t, got, 3*2*9, "messages in 100 s")
 		assert.LessOrEqual(t, got, 3*2*11+6, "messages in 100 s")
 		if most := got * 4500; bytes > most {
@@ -108,7 +109,7 @@ func TestNoExchangeMeansNone(t *testing.T) {
 func TestManyNodesExchangeLessOften(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := testLayout(t, 1024, 15)
-		net := &testNetwork{nodes: map[ring.NodeID]*testNode{}, kinds: map[byte]int{}}
+		net := &testNetwork{nodes: map[ring.NodeID]*testNode{}, kinds: map[rpc.ID]int{}}
 		var nodes []*testNode
 		for i := range 15 {
 			s := &testNode{
@@ -117,7 +118,7 @@ func TestManyNodesExchangeLessOften(t *testing.T) {
 			}
 			s.layout.Store(l)
 			s.config = Config{
-				Store: s.store, Peers: s, Membership: s, Interval: 2 * time.Second, NoHints: true,
+				Store: s.store, Membership: s, Interval: 2 * time.Second, NoHints: true,
 				NoGC: true, NoScrub: true,
 			}
 			s.config.rest()
@@ -132,8 +133,8 @@ func TestManyNodesExchangeLessOften(t *testing.T) {
 		net.forgetTraffic()
 		time.Sleep(time.Minute)
 		_, _, kinds := net.traffic()
-		assert.GreaterOrEqual(t, kinds[kindRoots], 180, "exchanges in a minute")
-		assert.LessOrEqual(t, kinds[kindRoots], 60*45/10, "exchanges in a minute")
+		assert.GreaterOrEqual(t, kinds[rpc.RepairRoots], 180, "exchanges in a minute")
+		assert.LessOrEqual(t, kinds[rpc.RepairRoots], 60*45/10, "exchanges in a minute")
 	})
 }
 
@@ -331,7 +332,7 @@ func TestExchangeUnderAChangingLayout(t *testing.T) {
 		next, err := a.layout.Load().WithMembers(a.layout.Load().Members())
 		require.NoError(t, err)
 		a.network.fault = func(_, _ ring.NodeID, request []byte) (time.Duration, bool, error) {
-			if request[0] == kindLists {
+			if rpc.IDOf(request) == rpc.RepairLists {
 				nodes[side].layout.Store(next)
 			}
 			return 0, false, nil
@@ -360,7 +361,7 @@ func TestExchangeUnderAChangingLayout(t *testing.T) {
 func TestHandleRefuses(t *testing.T) {
 	cluster := newNodes(t, 64, 3, nil)
 	a := cluster[0]
-	good := message.EncodeRequest(kindRoots, &rootsRequest{end: 64})
+	good := rpctest.Request(rpc.RepairRoots, &rootsRequest{end: 64})
 	next, err := a.layout.Load().WithMembers(a.layout.Load().Members())
 	require.NoError(t, err)
 	a.layout.Store(next)
@@ -370,7 +371,7 @@ func TestHandleRefuses(t *testing.T) {
 		Outcome() string
 	}
 	for version, stale := range map[uint64]uint64{1: 2, 3: 0} {
-		_, err := a.Handle(t.Context(), cluster[1].id, version, good)
+		_, err := a.config.RPC.Serve(t.Context(), cluster[1].id, version, good)
 		var f fault
 		require.ErrorAs(t, err, &f, "version %d: %v", version, err)
 		assert.True(t, f.NotApplied(), "version %d: %v", version, err)
@@ -380,16 +381,16 @@ func TestHandleRefuses(t *testing.T) {
 	foreign := ring.ReplicaGroup{Partition: 64, N: 3}
 	alone := ring.ReplicaGroup{Partition: 1, N: 1}
 	nodes := func(g innerNode) []byte {
-		return message.EncodeRequest(kindNodes, &nodesRequest{[]innerNode{g}})
+		return rpctest.Request(rpc.RepairNodes, &nodesRequest{[]innerNode{g}})
 	}
 	far := listItem{group: ring.ReplicaGroup{N: 3}, leaf: 4096}
 	far.from, far.to = ring.LeafTokens(far.leaf)
 	for name, b := range map[string][]byte{
 		"empty":        {},
-		"unknown kind": {9, 2},
-		"no partition": message.EncodeRequest(kindRoots, &rootsRequest{groups: []groupRoot{{group: foreign}}}),
-		"not shared":   message.EncodeRequest(kindRoots, &rootsRequest{groups: []groupRoot{{group: alone}}}),
-		"beyond":       message.EncodeRequest(kindRoots, &rootsRequest{end: 65}),
+		"unknown kind": {99},
+		"no partition": rpctest.Request(rpc.RepairRoots, &rootsRequest{groups: []groupRoot{{group: foreign}}}),
+		"not shared":   rpctest.Request(rpc.RepairRoots, &rootsRequest{groups: []groupRoot{{group: alone}}}),
+		"beyond":       rpctest.Request(rpc.RepairRoots, &rootsRequest{end: 65}),
 		"no such level": nodes(innerNode{
 			group: ring.ReplicaGroup{N: 3}, level: 2, children: make([]uint64, 64),
 		}),
@@ -397,10 +398,10 @@ func TestHandleRefuses(t *testing.T) {
 			group:    ring.ReplicaGroup{N: 3},
 			children: make([]uint64, 8),
 		}),
-		"foreign leaf":   message.EncodeRequest(kindLists, &listsRequest{items: []listItem{far}}),
+		"foreign leaf":   rpctest.Request(rpc.RepairLists, &listsRequest{items: []listItem{far}}),
 		"unshared nodes": nodes(innerNode{group: alone}),
 	} {
-		if _, err := a.Handle(t.Context(), cluster[1].id, 2, b); !errors.Is(err, message.ErrMalformed) {
+		if _, err := a.config.RPC.Serve(t.Context(), cluster[1].id, 2, b); !errors.Is(err, message.ErrMalformed) {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
@@ -414,9 +415,9 @@ func TestHandleRefuses(t *testing.T) {
 	object := a.write(ring.NewKey("x", "y"), "v")
 	push := func(from ring.NodeID, m pushRequest) pushResponse {
 		t.Helper()
-		b, err := a.Handle(t.Context(), from, 2, message.EncodeRequest(kindPush, &m))
+		b, err := a.config.RPC.Serve(t.Context(), from, 2, rpctest.Request(rpc.RepairPush, &m))
 		require.NoError(t, err)
-		got, err := message.ParseResponse(b, newPushResponse(&m))
+		got, err := rpctest.Decode(b, newPushResponse(&m))
 		require.NoError(t, err)
 		return got
 	}
@@ -439,20 +440,20 @@ func TestHandleRefuses(t *testing.T) {
 		assert.Equal(t, pushApplied, got.objects[0], "%s gives and has forgotten", from)
 		assert.Equal(t, pushFailed, got.forget[0], "%s gives and has forgotten", from)
 		for name, b := range map[string][]byte{
-			"is given":   message.EncodeRequest(kindLists, &listsRequest{budget: 1, items: items}),
-			"timestamps": message.EncodeRequest(kindTimestamps, &timestampsRequest{groups: []ring.ReplicaGroup{own}}),
-			"foreign":    message.EncodeRequest(kindRoots, &rootsRequest{groups: []groupRoot{{group: alone}}}),
+			"is given":   rpctest.Request(rpc.RepairLists, &listsRequest{budget: 1, items: items}),
+			"timestamps": rpctest.Request(rpc.RepairTimestamps, &timestampsRequest{groups: []ring.ReplicaGroup{own}}),
+			"foreign":    rpctest.Request(rpc.RepairRoots, &rootsRequest{groups: []groupRoot{{group: alone}}}),
 		} {
-			if _, err := a.Handle(t.Context(), from, 2, b); err == nil {
+			if _, err := a.config.RPC.Serve(t.Context(), from, 2, b); err == nil {
 				t.Errorf("%s %s: answered", from, name)
 			}
 		}
 		if from == "stranger" {
-			_, err := a.Handle(t.Context(), from, 2, []byte{gc.KindClose, 2})
+			_, err := a.config.RPC.Serve(t.Context(), from, 2, []byte{byte(rpc.GCClose)})
 			assert.ErrorContains(t, err, "is not a member", "%s orders", from)
 		}
-		lacked := message.EncodeRequest(kindLists, &listsRequest{items: items})
-		_, err := a.Handle(t.Context(), from, 2, lacked)
+		lacked := rpctest.Request(rpc.RepairLists, &listsRequest{items: items})
+		_, err := a.config.RPC.Serve(t.Context(), from, 2, lacked)
 		assert.NoError(t, err, "%s asks what is lacked", from)
 	}
 }
@@ -543,7 +544,7 @@ func TestRecoveringNodeFetchesOnce(t *testing.T) {
 			error,
 		) {
 			took := time.Duration(len(request)) * time.Second / 1e5
-			if request[0] == kindLists && from == nodes[2].id { // the answer has a megabyte
+			if rpc.IDOf(request) == rpc.RepairLists && from == nodes[2].id { // the answer has a megabyte
 				took += 10 * time.Second
 			}
 			return took, false, nil

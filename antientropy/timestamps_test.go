@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -39,7 +40,7 @@ func TestNoVoteWithoutClosedTimestamp(t *testing.T) {
 			) {
 				network.mu.Lock()
 				defer network.mu.Unlock()
-				if from == d.id && request[0] == kindNodes && failed[to] < maxAttempts {
+				if from == d.id && rpc.IDOf(request) == rpc.RepairNodes && failed[to] < maxAttempts {
 					failed[to]++
 					return 0, false, errors.New("connection reset")
 				}

@@ -10,7 +10,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/internal/test/rpctest"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -71,7 +72,7 @@ func TestLeftoversAreOnTheDisksOfTheirOwners(t *testing.T) {
 			nodes[0].network.fault = func(_, to ring.NodeID, m []byte) (time.Duration, bool,
 				error,
 			) {
-				if m[0] == kindLists && value != nil {
+				if rpc.IDOf(m) == rpc.RepairLists && value != nil {
 					return 0, false, nodes[0].network.nodes[to].store.Merge(late, value)
 				}
 				return 0, false, nil
@@ -106,8 +107,8 @@ func TestHandoverUsesSmallMessages(t *testing.T) {
 			nodes[0].network.mu.Lock()
 			defer nodes[0].network.mu.Unlock()
 			largest = max(largest, len(m))
-			if m[0] == kindLists {
-				lists, err := message.ParseRequest(m[1:], listsRequest{})
+			if rpc.IDOf(m) == rpc.RepairLists {
+				lists, err := rpctest.Decode(m[1:], listsRequest{})
 				if err != nil {
 					return 0, false, err
 				}

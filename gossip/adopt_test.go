@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -59,7 +60,7 @@ func TestALayoutIsPreparedFor(t *testing.T) {
 			return err
 		}},
 		{"told", func(hosts []*host, l *ring.Layout) error {
-			_, err := hosts[1].HandleLayout(l.Encode())
+			_, err := hosts[1].layouts.serveLayout(l.Encode())
 			return err
 		}},
 	} {
@@ -206,8 +207,11 @@ func TestTheFirstLayoutIsPreparedFor(t *testing.T) {
 		transport, err := c.net.Host(h.ip).Transport(h.ip + ":7072")
 		require.NoError(t, err)
 		conf := h.conf
-		conf.HTTPAddr, conf.PeerAddr, conf.Transport, conf.Meta, conf.Peers =
-			"h:1", "p:1", transport, h.disk, h
+		conf.HTTPAddr = "h:1"
+		conf.PeerAddr = "p:1"
+		conf.Transport = transport
+		conf.Meta = h.disk
+		conf.RPC = rpc.NewMux(conf.Self, h)
 		m, err := New(conf)
 		require.NoError(t, err)
 		err = m.Open()

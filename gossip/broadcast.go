@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -21,14 +22,13 @@ const (
 	fanoutForwarded = 3  // for a layout from another node
 )
 
-// HandleLayout serves a node that fetches the layout, or pushes its own as the payload. It first
+// syncLayoutMethod carries encoded layouts: see serveLayout.
+var syncLayoutMethod = rpc.Method[[]byte, []byte]{ID: rpc.SyncLayout, Timeout: callTimeout}
+
+// serveLayout serves a node that fetches the layout, or pushes its own as the payload. It first
 // adopts the pushed layout if that is newer and of the same ring. It returns the encoded current
 // layout, or nil if there is none or the sender already has it. The caller owns the result.
-// HandleLayout blocks while it writes to disk.
-func (m *Membership) HandleLayout(payload []byte) ([]byte, error) {
-	return m.layouts.serveLayout(payload)
-}
-
+// serveLayout blocks while it writes to disk.
 func (lm *layoutManager) serveLayout(payload []byte) ([]byte, error) {
 	if len(payload) > 0 {
 		if err := lm.receiveLayout(payload); err != nil {
@@ -118,9 +118,7 @@ func (lm *layoutManager) pushLayout(to *nodeState, layout []byte) {
 
 // exchangeLayout sends a layout to one node, and adopts the newer one that it may return.
 func (lm *layoutManager) exchangeLayout(to *nodeState, layout []byte) error {
-	ctx, cancel := context.WithTimeout(lm.ctx, callTimeout)
-	defer cancel()
-	response, err := lm.config.Peers.Call(ctx, to.ID, callLayout, layout)
+	response, err := syncLayoutMethod.Call(lm.ctx, lm.config.RPC, to.ID, layout)
 	if err != nil || len(response) == 0 {
 		return err
 	}

@@ -22,6 +22,8 @@ import (
 
 	"github.com/rondodb/rondo/internal/test/memnet"
 	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -147,8 +149,11 @@ func (h *host) start() {
 	transport, err := h.c.net.Host(h.ip).Transport(h.ip + ":7072")
 	require.NoError(h.c.t, err)
 	conf := h.conf
-	conf.HTTPAddr, conf.PeerAddr, conf.Transport, conf.Meta, conf.Peers = h.ip+":7070", h.ip+
-		":7071", transport, h.disk, h
+	conf.HTTPAddr = h.ip + ":7070"
+	conf.PeerAddr = h.ip + ":7071"
+	conf.Transport = transport
+	conf.Meta = h.disk
+	conf.RPC = rpc.NewMux(conf.Self, h)
 	if h.sent != nil {
 		conf.Transport = spied{transport, h.sent}
 	}
@@ -187,7 +192,7 @@ func (h *host) stop() {
 }
 
 // Call reaches another process's handlers over the network, by the address that this one knows.
-func (h *host) Call(ctx context.Context, to ring.NodeID, kind string, payload []byte) ([]byte, error) {
+func (h *host) Call(ctx context.Context, to ring.NodeID, ringVersion uint64, _ peer.Op, payload []byte) ([]byte, error) {
 	addr, ok := h.PeerAddrOf(to)
 	if !ok {
 		return nil, errors.New("no address")
@@ -208,14 +213,11 @@ func (h *host) Call(ctx context.Context, to ring.NodeID, kind string, payload []
 	if h.c.latency > 0 {
 		time.Sleep(h.c.latency)
 	}
-	switch {
-	case kind != callLayout:
-	case len(payload) > 0 && h.c.untold.Load():
+	isLayoutPush := rpc.IDOf(payload) == rpc.SyncLayout && len(payload) > 1
+	if isLayoutPush && h.c.untold.Load() {
 		return nil, errors.New("lost")
-	default:
-		return answers.HandleLayout(payload)
 	}
-	return answers.HandleFormation(h.conf.Self, payload)
+	return answers.layouts.config.RPC.Serve(ctx, h.conf.Self, ringVersion, payload)
 }
 
 // end closes whatever runs, and lets memberlist's own goroutines go.

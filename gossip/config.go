@@ -17,6 +17,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -27,19 +28,6 @@ type MetaStore interface {
 	// PutMeta returns once the record is on disk.
 	PutMeta(name string, value []byte) error
 }
-
-// FormPeers sends this package's messages to other nodes. The kind is "form" (served by
-// Membership.HandleFormation) or "layout" (served by Membership.HandleLayout). Call blocks until it
-// has a response, and returns soon after ctx ends.
-type FormPeers interface {
-	Call(ctx context.Context, to ring.NodeID, kind string, payload []byte) ([]byte, error)
-}
-
-// The kinds of FormPeers.Call.
-const (
-	callForm   = "form"
-	callLayout = "layout"
-)
 
 // Config configures a Membership.
 type Config struct {
@@ -107,7 +95,7 @@ type Config struct {
 	Prepare func(old, next *ring.Layout) error
 
 	Meta      MetaStore
-	Peers     FormPeers
+	RPC       *rpc.Mux             // New registers its handlers here
 	Identity  Identity             // authenticates and encrypts gossip; nil if the cluster has no secret
 	Transport memberlist.Transport // nil opens sockets at Bind
 
@@ -130,7 +118,7 @@ const (
 	pushPullInterval = 15 * time.Second // between two full state syncs with a random node
 	streamTimeout    = 3 * time.Second  // of one full state sync or dial
 	reclaimTime      = time.Second      // after a node's death, before its id may appear at another address
-	callTimeout      = 2 * time.Second  // of one FormPeers.Call
+	callTimeout      = 2 * time.Second  // of one call through Config.RPC
 
 	suspicionMult = 4 // minimum time from suspicion to death, in probe intervals
 
@@ -175,8 +163,8 @@ func (c *Config) validate() error {
 	if err := c.validateAddresses(); err != nil {
 		return err
 	}
-	if c.Meta == nil || c.Peers == nil {
-		return errors.New("the Meta and Peers fields are required")
+	if c.Meta == nil || c.RPC == nil {
+		return errors.New("the Meta and RPC fields are required")
 	}
 	if err := c.validateNumbers(); err != nil {
 		return err

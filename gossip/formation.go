@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"context"
 	crand "crypto/rand"
 	"encoding/hex"
 	"encoding/json"
@@ -209,25 +208,21 @@ func (lm *layoutManager) resolveProposal(p *proposal) {
 		return
 	}
 
-	request := formRequest{Kind: kindAccept, Proposer: p.Proposer, Ballot: p.Ballot, Layout: p.Layout}
+	method := acceptMethod
+	request := formRequest{Proposer: p.Proposer, Ballot: p.Ballot, Layout: p.Layout}
 	targets := missing
 	if p.Proposer != self {
 		// If the proposer no longer stands by its proposal, that is aborted.
-		request.Kind = kindQuery
+		method = queryMethod
 		request.Layout = nil
 		targets = []ring.NodeID{p.Proposer}
 		if proposerDown {
 			targets = append(targets, missing...)
 		}
 	}
-	payload, err := json.Marshal(request)
-	if err != nil {
-		lm.form.setReason(err.Error())
-		return
-	}
 	var calls sync.WaitGroup
 	for _, id := range targets {
-		calls.Go(func() { lm.sendProposalRequest(p, id, payload) })
+		calls.Go(func() { lm.sendProposalRequest(p, id, method, request) })
 	}
 	calls.Wait()
 	lm.recordProposalWaitReason(p, proposerDown)
@@ -271,8 +266,8 @@ func (lm *layoutManager) wasReplaced(id ring.NodeID) bool {
 
 // sendProposalRequest sends a request about the proposal to one member, and acts on the response.
 // It ignores failures, since the next step retries.
-func (lm *layoutManager) sendProposalRequest(p *proposal, id ring.NodeID, payload []byte) {
-	reply, formed, err := lm.callFormation(id, payload)
+func (lm *layoutManager) sendProposalRequest(p *proposal, id ring.NodeID, method formMethod, request formRequest) {
+	reply, formed, err := lm.callFormation(id, method, request)
 	if err != nil {
 		lm.log.Debug("no response about the proposed ring", "node", lm.table.nameOf(id), "error", err)
 		return
@@ -298,17 +293,11 @@ func (lm *layoutManager) sendProposalRequest(p *proposal, id ring.NodeID, payloa
 	}
 }
 
-// callFormation sends an encoded formRequest to a node. formed is that node's layout if the reply is
+// callFormation sends a request to a node. formed is that node's layout if the reply is
 // replyFormed, and nil otherwise.
-func (lm *layoutManager) callFormation(id ring.NodeID, payload []byte) (reply formReply, formed *ring.Layout, err error) {
-	ctx, cancel := context.WithTimeout(lm.ctx, callTimeout)
-	defer cancel()
-	b, err := lm.config.Peers.Call(ctx, id, callForm, payload)
+func (lm *layoutManager) callFormation(id ring.NodeID, method formMethod, request formRequest) (reply formReply, formed *ring.Layout, err error) {
+	response, err := method.Call(lm.ctx, lm.config.RPC, id, request)
 	if err != nil {
-		return 0, nil, err
-	}
-	var response formResponse
-	if err := json.Unmarshal(b, &response); err != nil {
 		return 0, nil, err
 	}
 	if response.Reply != replyFormed {

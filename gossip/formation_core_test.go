@@ -29,7 +29,7 @@ type modelNode struct {
 type modelMessage struct {
 	from, to ring.NodeID
 	lock     *proposal
-	kind     string // kindAccept, kindQuery, or "answer"
+	kind     string // "accept", "query", or "answer"
 	reply    formReply
 	formed   string
 }
@@ -89,9 +89,9 @@ func (m *model) take(w *world, i int, s formState) {
 	if s.Accepted == nil || s.Accepted == old {
 		return
 	}
-	kind := kindAccept
+	kind := "accept"
 	if s.Accepted.Proposer != m.ids[i] {
-		kind = kindQuery
+		kind = "query"
 	}
 	for _, to := range s.Accepted.Members {
 		if to != m.ids[i] {
@@ -205,7 +205,7 @@ func (m *model) deliver(c *world, msg modelMessage) {
 		return
 	case n.formed != "":
 		answer.reply, answer.formed = replyFormed, n.formed
-	case msg.kind == kindAccept:
+	case msg.kind == "accept":
 		s, reply := n.state.handleAccept(msg.lock)
 		m.take(c, i, s)
 		answer.reply = reply

@@ -1,25 +1,30 @@
 package gossip
 
 import (
-	"encoding/json"
+	"context"
 	"fmt"
 
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
+)
+
+// formMethod is a call of the formation protocol.
+type formMethod = rpc.Method[formRequest, formResponse]
+
+var (
+	// acceptMethod is the proposer's request to accept its proposal.
+	acceptMethod = formMethod{ID: rpc.FormationAccept, Timeout: callTimeout, MaxRequestBytes: maxFormMessage}
+
+	// queryMethod is another member's question whether a node has accepted the proposal.
+	queryMethod = formMethod{ID: rpc.FormationQuery, Timeout: callTimeout, MaxRequestBytes: maxFormMessage}
 )
 
 // formRequest is a request of the formation protocol, encoded as JSON.
 type formRequest struct {
-	Kind     string      `json:"kind"` // kindAccept or kindQuery
 	Proposer ring.NodeID `json:"proposer"`
 	Ballot   uint64      `json:"attempt"`
-	Layout   []byte      `json:"layout,omitempty"` // only for kindAccept
+	Layout   []byte      `json:"layout,omitempty"` // only for acceptMethod
 }
-
-// The kinds of formRequest.
-const (
-	kindAccept = "ask"   // from the proposer: accept this proposal
-	kindQuery  = "query" // from another member: have you accepted it?
-)
 
 // formResponse is the response to a formRequest, encoded as JSON.
 type formResponse struct {
@@ -32,55 +37,52 @@ const (
 	maxRejectedProposers = 10_000   // proposers with rejected ballots
 )
 
-// HandleFormation serves a request of the formation protocol from another node. By the time it returns,
-// the acceptance or rejection is on disk.
-func (m *Membership) HandleFormation(from ring.NodeID, payload []byte) ([]byte, error) {
-	return m.layouts.serveFormation(from, payload)
+func (lm *layoutManager) registerHandlers(mux *rpc.Mux) {
+	for _, method := range []formMethod{acceptMethod, queryMethod} {
+		method.Handle(mux, func(_ context.Context, from ring.NodeID, request formRequest) (formResponse, error) {
+			return lm.serveFormation(method, from, request)
+		})
+	}
+	syncLayoutMethod.Handle(mux, func(_ context.Context, _ ring.NodeID, payload []byte) ([]byte, error) {
+		return lm.serveLayout(payload)
+	})
 }
 
-func (lm *layoutManager) serveFormation(from ring.NodeID, payload []byte) ([]byte, error) {
-	if len(payload) > maxFormMessage {
-		return nil, fmt.Errorf("form: message of %d bytes", len(payload))
-	}
-	var request formRequest
-	if err := json.Unmarshal(payload, &request); err != nil {
-		return nil, fmt.Errorf("form: %w", err)
-	}
+// serveFormation serves a request of the formation protocol from another node. By the time it returns,
+// the acceptance or rejection is on disk.
+func (lm *layoutManager) serveFormation(method formMethod, from ring.NodeID, request formRequest) (formResponse, error) {
 	if !request.Proposer.Valid() || request.Ballot == 0 {
-		return nil, fmt.Errorf("form: invalid proposer %q or ballot %d", request.Proposer, request.Ballot)
+		return formResponse{}, fmt.Errorf("form: invalid proposer %q or ballot %d", request.Proposer, request.Ballot)
 	}
 	if err := lm.table.checkRunning(); err != nil {
-		return nil, fmt.Errorf("form: %w", err)
+		return formResponse{}, fmt.Errorf("form: %w", err)
 	}
 
 	lm.mu.Lock()
 	defer lm.mu.Unlock()
 	if l := lm.layout(); l != nil {
-		return json.Marshal(formResponse{Reply: replyFormed, Layout: l.Encode()})
+		return formResponse{Reply: replyFormed, Layout: l.Encode()}, nil
 	}
 
 	var state formState
 	var reply formReply
-	switch request.Kind {
-	case kindAccept:
+	if method == acceptMethod {
 		p, err := lm.decodeProposal(from, &request)
 		if err != nil {
-			return nil, fmt.Errorf("form: %w", err)
+			return formResponse{}, fmt.Errorf("form: %w", err)
 		}
 		state, reply = lm.form.state.handleAccept(p)
-	case kindQuery:
+	} else {
 		state, reply = lm.form.state.handleQuery(request.Proposer, request.Ballot)
-	default:
-		return nil, fmt.Errorf("form: kind %q is unknown to this version", request.Kind)
 	}
 
 	if len(state.Rejected) > maxRejectedProposers {
-		return nil, fmt.Errorf("form: proposals of %d nodes have been rejected; cannot record another", maxRejectedProposers)
+		return formResponse{}, fmt.Errorf("form: proposals of %d nodes have been rejected; cannot record another", maxRejectedProposers)
 	}
 	if err := lm.saveFormState(state); err != nil {
-		return nil, err
+		return formResponse{}, err
 	}
-	return json.Marshal(formResponse{Reply: reply})
+	return formResponse{Reply: reply}, nil
 }
 
 // decodeProposal validates an accept request, and returns its proposal.

@@ -38,8 +38,8 @@ func TestGoldenSamples(t *testing.T) {
 		}),
 		golden.JSON("ID claim", idClaim{ID: node, Process: 1, Echo: 2, Uptime: 3, Addr: "g:3"}),
 
-		golden.JSON("formation accept", formRequest{Kind: kindAccept, Proposer: node, Ballot: 1, Layout: []byte("layout")}),
-		golden.JSON("formation query", formRequest{Kind: kindQuery, Proposer: node, Ballot: 1}),
+		golden.JSON("formation accept", formRequest{Proposer: node, Ballot: 1, Layout: []byte("layout")}),
+		golden.JSON("formation query", formRequest{Proposer: node, Ballot: 1}),
 		golden.JSON("formation accepted", formResponse{Reply: replyAccepted}),
 		golden.JSON("formation rejected", formResponse{Reply: replyRejected}),
 		golden.JSON("formation formed", formResponse{Reply: replyFormed, Layout: []byte("layout")}),

@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -302,9 +301,7 @@ func (lm *layoutManager) fetchNewerLayout() bool {
 
 // fetchLayoutFrom fetches a node's current layout.
 func (lm *layoutManager) fetchLayoutFrom(n *nodeState) (*ring.Layout, error) {
-	ctx, cancel := context.WithTimeout(lm.ctx, callTimeout)
-	defer cancel()
-	b, err := lm.config.Peers.Call(ctx, n.ID, callLayout, nil)
+	b, err := syncLayoutMethod.Call(lm.ctx, lm.config.RPC, n.ID, nil)
 	if err != nil {
 		return nil, fmt.Errorf("fetch layout: %w", err)
 	}

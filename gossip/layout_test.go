@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -138,20 +140,17 @@ func TestFormMessagesAreChecked(t *testing.T) {
 			req  formRequest
 			want string
 		}{
-			{testID(2), formRequest{Kind: "shout", Proposer: testID(2), Ballot: 1}, "unknown to this version"},
-			{testID(2), formRequest{Kind: kindAccept, Proposer: "x", Ballot: 1}, "proposer"},
-			{testID(2), formRequest{Kind: kindAccept, Proposer: testID(2)}, "ballot 0"},
-			{testID(3), formRequest{Kind: kindAccept, Proposer: testID(2), Ballot: 1, Layout: good}, "sent a proposal of"},
-			{testID(2), formRequest{Kind: kindAccept, Proposer: testID(2), Ballot: 1, Layout: []byte("x")}, "decode layout"},
-			{testID(2), formRequest{Kind: kindAccept, Proposer: testID(2), Ballot: 1, Layout: layout(16, member(2), member(3))}, "both as members"},
-			{testID(2), formRequest{Kind: kindAccept, Proposer: testID(2), Ballot: 1, Layout: layout(32, member(1), member(2))}, "partitions"},
+			{testID(2), formRequest{Proposer: "x", Ballot: 1}, "proposer"},
+			{testID(2), formRequest{Proposer: testID(2)}, "ballot 0"},
+			{testID(3), formRequest{Proposer: testID(2), Ballot: 1, Layout: good}, "sent a proposal of"},
+			{testID(2), formRequest{Proposer: testID(2), Ballot: 1, Layout: []byte("x")}, "decode layout"},
+			{testID(2), formRequest{Proposer: testID(2), Ballot: 1, Layout: layout(16, member(2), member(3))}, "both as members"},
+			{testID(2), formRequest{Proposer: testID(2), Ballot: 1, Layout: layout(32, member(1), member(2))}, "partitions"},
 		} {
-			b, err := json.Marshal(r.req)
-			require.NoError(t, err)
-			_, err = h.HandleFormation(r.from, b)
+			_, err := h.layouts.serveFormation(acceptMethod, r.from, r.req)
 			assert.ErrorContains(t, err, r.want)
 		}
-		_, err := h.HandleFormation(testID(2), []byte("{"))
+		_, err := h.layouts.config.RPC.Serve(t.Context(), testID(2), 0, []byte{byte(rpc.FormationAccept), '{'})
 		assert.Error(t, err, "broken JSON")
 		assert.Nil(t, h.layouts.form.state.Accepted)
 		assert.Empty(t, h.layouts.form.state.Rejected)
@@ -161,23 +160,27 @@ func TestFormMessagesAreChecked(t *testing.T) {
 // deaf is a peer network on which no node responds.
 type deaf struct{}
 
-func (deaf) Call(ctx context.Context, _ ring.NodeID, _ string, _ []byte) ([]byte, error) {
+func (deaf) Call(ctx context.Context, _ ring.NodeID, _ uint64, _ peer.Op, _ []byte) ([]byte, error) {
 	<-ctx.Done()
 	return nil, ctx.Err()
 }
 
 func FuzzHandleForm(f *testing.F) {
-	f.Add([]byte(`{"kind":"ask","proposer":"00000000000000000000000000000002","attempt":1,` +
+	f.Add(true, []byte(`{"proposer":"00000000000000000000000000000002","attempt":1,`+
 		`"layout":"AQ=="}`))
-	f.Add([]byte(`{"kind":"query","proposer":"00000000000000000000000000000002","attempt":1}`))
-	f.Fuzz(func(t *testing.T, b []byte) {
+	f.Add(false, []byte(`{"proposer":"00000000000000000000000000000002","attempt":1}`))
+	f.Fuzz(func(t *testing.T, accept bool, b []byte) {
 		m, err := New(Config{
 			Self: testID(1), Name: "n", Cluster: "c", HTTPAddr: "h:1", PeerAddr: "p:1",
 			Bind: "127.0.0.1:0", Founders: firstNames(3), Meta: &memStore{records: map[string][]byte{}},
-			Peers: deaf{},
+			RPC: rpc.NewMux(testID(1), deaf{}),
 		})
 		require.NoError(t, err)
-		out, err := m.HandleFormation(testID(2), b)
+		id := rpc.FormationQuery
+		if accept {
+			id = rpc.FormationAccept
+		}
+		out, err := m.layouts.config.RPC.Serve(t.Context(), testID(2), 0, append([]byte{byte(id)}, b...))
 		var a formResponse
 		if err == nil {
 			assert.NoError(t, json.Unmarshal(out, &a), "response %q", out)

@@ -50,6 +50,7 @@ func New(config Config) (*Membership, error) {
 
 	m.table.announceSecretFingerprints()
 	m.table.refresh()
+	m.layouts.registerHandlers(config.RPC)
 	return m, nil
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -104,7 +105,7 @@ func TestConfigIsChecked(t *testing.T) {
 		return Config{
 			Self: testID(1), Name: "n", Cluster: "c", HTTPAddr: "h:1", PeerAddr: "p:1",
 			Bind: "127.0.0.1:0",
-			Meta: &memStore{}, Peers: &host{},
+			Meta: &memStore{}, RPC: rpc.NewMux(testID(1), deaf{}),
 		}
 	}
 	c := good()
@@ -138,7 +139,7 @@ func TestLongestMetadataFits(t *testing.T) {
 		c := Config{
 			Self: testID(1), Name: long, Zone: long, Cluster: long, Version: long,
 			HTTPAddr: strings.Repeat("h", n) + ":65535", PeerAddr: "p:65535", Bind: "127.0.0.1:0",
-			Meta: &memStore{}, Peers: &host{}, Protocol: 255,
+			Meta: &memStore{}, RPC: rpc.NewMux(testID(1), deaf{}), Protocol: 255,
 		}
 		err := c.validate()
 		m := nodeMeta{

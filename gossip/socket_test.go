@@ -17,6 +17,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/secret"
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -31,17 +33,14 @@ type directFrom struct {
 	from ring.NodeID
 }
 
-func (d directFrom) Call(_ context.Context, to ring.NodeID, kind string, payload []byte) ([]byte, error) {
+func (d directFrom) Call(ctx context.Context, to ring.NodeID, ringVersion uint64, _ peer.Op, payload []byte) ([]byte, error) {
 	d.mu.Lock()
 	m := d.nodes[to]
 	d.mu.Unlock()
 	if m == nil {
 		return nil, errors.New("not there")
 	}
-	if kind == callLayout {
-		return m.HandleLayout(payload)
-	}
-	return m.HandleFormation(d.from, payload)
+	return m.layouts.config.RPC.Serve(ctx, d.from, ringVersion, payload)
 }
 
 func TestThreeNodesOnRealSockets(t *testing.T) {
@@ -64,7 +63,7 @@ func threeOnRealSockets(t *testing.T, s *secret.Secret) {
 		config := Config{
 			Self: id, Name: fmt.Sprintf("n%d", i+1), Cluster: "sockets", HTTPAddr: "127.0.0.1:1",
 			PeerAddr: "127.0.0.1:2", Bind: "localhost:0", Founders: firstNames(3), Join: join, Partitions: 16,
-			Meta: &memStore{records: map[string][]byte{}}, Peers: directFrom{d, id},
+			Meta: &memStore{records: map[string][]byte{}}, RPC: rpc.NewMux(id, directFrom{d, id}),
 		}
 		if s != nil {
 			config.Identity = s.Identity(string(id), false)
@@ -112,7 +111,7 @@ func TestAdvertisedAddress(t *testing.T) {
 		m, err := New(Config{
 			Self: testID(1), Name: "n", Cluster: "c", HTTPAddr: "h:1", PeerAddr: "p:1",
 			Bind:      c.bind,
-			Advertise: c.advertise, Meta: &memStore{records: map[string][]byte{}}, Peers: deaf{},
+			Advertise: c.advertise, Meta: &memStore{records: map[string][]byte{}}, RPC: rpc.NewMux(testID(1), deaf{}),
 			Resolve: func(_ context.Context, host string) ([]net.IP, error) {
 				if host == "nowhere.invalid" {
 					return nil, errors.New("no such host")

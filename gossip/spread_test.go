@@ -133,7 +133,7 @@ func TestPushedLayoutIsChecked(t *testing.T) {
 			{"newer again", third.Encode(), nil, false, third},
 			{"asked again", nil, third, false, third},
 		} {
-			b, err := h.HandleLayout(step.payload)
+			b, err := h.layouts.serveLayout(step.payload)
 			if step.fault {
 				assert.Error(t, err, step.what)
 			} else {
@@ -156,13 +156,13 @@ func TestPushedLayoutIsChecked(t *testing.T) {
 
 		fresh := c.host(9, 3)
 		fresh.start()
-		b, err := fresh.HandleLayout(third.Encode())
+		b, err := fresh.layouts.serveLayout(third.Encode())
 		assert.NoError(t, err)
 		assert.Empty(t, b)
 		assert.Nil(t, fresh.Layout(), "a node without a ring must ignore a pushed layout")
 		fourth := nextLayout(t, third, 4)
 		h.kill()
-		_, err = h.HandleLayout(fourth.Encode())
+		_, err = h.layouts.serveLayout(fourth.Encode())
 		assert.Error(t, err, "a closed node must refuse a layout")
 		assert.Equal(t, third.Encode(), h.Layout().Encode(), "a closed node must refuse a layout")
 	})

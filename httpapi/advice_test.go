@@ -15,33 +15,28 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/httpapi/advice"
-	"github.com/rondodb/rondo/httpapi/ops"
 	"github.com/rondodb/rondo/httpapi/quota"
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/quorum/staleness"
+	"github.com/rondodb/rondo/ring"
 )
 
-// sampledCluster is a cluster in which one node has samples, and another one is down.
-type sampledCluster struct {
-	ops.NoHistory
-	samples staleness.Recorder
-}
-
-func (c *sampledCluster) AskForSamples(_ context.Context, query []byte) (map[string][]byte, map[string]string) {
-	response, err := advice.HandleQuery(&c.samples, query)
-	if err != nil {
-		return nil, map[string]string{"n1": err.Error()}
-	}
-	return map[string][]byte{"n1": response}, map[string]string{"backroom": "it is down"}
+// oneNodeDown lists a cluster in which n1 is alive, and another node is down.
+func oneNodeDown() []rpc.Node {
+	return []rpc.Node{{ID: "n1", Name: "n1", Alive: true}, {ID: "n2", Name: "backroom"}}
 }
 
 func TestAdviceFollowsGrants(t *testing.T) {
 	f := newReplica(t)
-	cluster := &sampledCluster{}
+	var samples staleness.Recorder
+	mux := rpc.NewMux("n1", nil)
+	advice.ServeSamples(mux, &samples)
 	for _, bucket := range []string{"orders", "carts", "staff"} {
-		cluster.samples.RecordWrite(time.Now(), bucket, staleness.WriteSavings{})
+		samples.RecordWrite(time.Now(), bucket, staleness.WriteSavings{})
 	}
 	s, err := New(Config{
-		Coordinator: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(t), History: cluster,
+		Coordinator: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(t), Nodes: oneNodeDown, RPC: mux,
 		IsAdminPassword: func(string) bool { return false },
 	})
 	require.NoError(t, err)
@@ -82,23 +77,23 @@ func TestAdviceFollowsGrants(t *testing.T) {
 
 // stalledCluster is a cluster whose nodes respond only once resume is closed.
 type stalledCluster struct {
-	ops.NoHistory
 	asked  atomic.Int64
 	resume chan struct{}
 }
 
-func (c *stalledCluster) AskForSamples(context.Context, []byte) (map[string][]byte, map[string]string) {
+func (c *stalledCluster) Call(context.Context, ring.NodeID, uint64, peer.Op, []byte) ([]byte, error) {
 	c.asked.Add(1)
 	<-c.resume
-	return nil, nil
+	return []byte("{}"), nil
 }
 
 func TestQueriesOfAllNodesAreLimitedPerUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newReplica(t)
 		cluster := &stalledCluster{resume: make(chan struct{})}
+		mux := rpc.NewMux("self", cluster)
 		s, err := New(Config{
-			Coordinator: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(t), History: cluster,
+			Coordinator: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(t), Nodes: oneNodeDown, RPC: mux,
 			IsAdminPassword: func(string) bool { return false },
 		})
 		require.NoError(t, err)

@@ -17,6 +17,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/httpapi/ops"
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/peer/rpc"
 )
 
 // The default and the upper bound of Config.MaxValue, in bytes.
@@ -58,6 +59,11 @@ type Config struct {
 	Node        Node
 	Ring        ops.RingControl
 	Watchers    *watch.Hub
+
+	// Nodes lists the nodes whose samples advice is based on, and RPC calls them. If Nodes is nil, there
+	// are no samples.
+	Nodes func() []rpc.Node
+	RPC   *rpc.Mux
 
 	History ops.History      // nil records nothing
 	Metrics *metrics.Metrics // nil creates a new registry
@@ -126,6 +132,9 @@ func (c *Config) validate() error {
 func (c *Config) setDefaults() {
 	if c.Metrics == nil {
 		c.Metrics = metrics.New()
+	}
+	if c.Nodes == nil {
+		c.Nodes = func() []rpc.Node { return nil }
 	}
 	if c.History == nil {
 		c.History = ops.NoHistory{}

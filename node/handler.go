@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/ring"
 )
@@ -32,52 +34,30 @@ func (h *peerHandler) Call(ctx context.Context, from ring.NodeID, layout uint64,
 		return h.HandleReadBatch(ctx, from, layout, body)
 	case peer.OpPrepare:
 		return h.HandlePrepare(ctx, from, layout, body)
-	case peer.OpLayout:
-		return h.node.members.HandleLayout(body)
-	case peer.OpForm:
-		return h.node.members.HandleFormation(from, body)
-	case peer.OpRing:
-		return h.node.topology.Handle(ctx, from, body)
-	case peer.OpExchange:
-		return h.node.repairer.Handle(ctx, from, layout, body)
-	case peer.OpHistory:
-		return h.node.history.HandleQuery(body)
+	case peer.OpControl, peer.OpRepair:
+		return h.node.rpc.Serve(ctx, from, layout, body)
 	case peer.OpChanges:
 		return h.node.changes.Handle(ctx, from, body)
 	}
 	return nil, fmt.Errorf("message type %d is unknown to this version", op)
 }
 
-// callPeer sends a request with this node's current ring version.
-func (in *instance) callPeer(ctx context.Context, to ring.NodeID, op peer.Op, body []byte) ([]byte, error) {
-	version := uint64(0)
-	if layout := in.members.Membership.Layout(); layout != nil {
-		version = layout.Version()
+// watchPollMethod is the metric label of the long poll of watchers, which has no rpc.ID.
+const watchPollMethod = "watch_poll"
+
+// countingTransport sends the calls of package rpc and the long polls of watchers, and counts them by
+// method. The coordinator counts its own calls.
+type countingTransport struct {
+	client  rpc.Transport
+	metrics *metrics.Metrics
+}
+
+// Call implements rpc.Transport and watch.Peers.
+func (t countingTransport) Call(ctx context.Context, to ring.NodeID, ringVersion uint64, op peer.Op, request []byte) ([]byte, error) {
+	method := watchPollMethod
+	if op != peer.OpChanges {
+		method = rpc.IDOf(request).String()
 	}
-	return in.client.Call(ctx, to, version, op, body)
-}
-
-// peerClientAdapter adapts the peer client to packages gossip and antientropy.
-type peerClientAdapter struct{ *instance }
-
-// Call sends a message of the gossip package: kind is "form" or "layout".
-func (c peerClientAdapter) Call(ctx context.Context, to ring.NodeID, kind string, body []byte) ([]byte, error) {
-	op := peer.OpLayout
-	if kind == "form" {
-		op = peer.OpForm
-	}
-	return c.callPeer(ctx, to, op, body)
-}
-
-// Exchange sends a message of anti-entropy.
-func (c peerClientAdapter) Exchange(ctx context.Context, to ring.NodeID, layout uint64, request []byte) ([]byte, error) {
-	return c.client.Call(ctx, to, layout, peer.OpExchange, request)
-}
-
-// topologyTransport adapts the peer client to package topology.
-type topologyTransport struct{ *instance }
-
-// Call sends a message and waits for the answer.
-func (c topologyTransport) Call(ctx context.Context, to ring.NodeID, body []byte) ([]byte, error) {
-	return c.callPeer(ctx, to, peer.OpRing, body)
+	t.metrics.RPCCall(method)
+	return t.client.Call(ctx, to, ringVersion, op, request)
 }

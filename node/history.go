@@ -1,8 +1,6 @@
 package node
 
 import (
-	"context"
-	"errors"
 	"runtime/metrics"
 	"slices"
 	"time"
@@ -10,10 +8,9 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/history"
 	"github.com/rondodb/rondo/gossip"
-	"github.com/rondodb/rondo/httpapi/advice"
 	"github.com/rondodb/rondo/httpapi/kv"
 	apimetrics "github.com/rondodb/rondo/httpapi/metrics"
-	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -25,7 +22,6 @@ func (n *Node) newHistory() *history.Recorder {
 		// A file of events in an emptied directory would make the next start refuse it.
 		CheckDir: n.checkDirectory,
 		Logger:   n.log,
-		ID:       func() string { return string(n.ID()) },
 		Name: func() string {
 			if in := n.currentInstance(); in != nil {
 				return in.nodeName(in.store.NodeID())
@@ -51,24 +47,6 @@ func (n *Node) newHistory() *history.Recorder {
 				return in.peerLagsByID()
 			}
 			return nil
-		},
-		Samples: func(query []byte) ([]byte, error) {
-			if in := n.currentInstance(); in != nil {
-				return advice.HandleQuery(&in.samples, query)
-			}
-			return nil, errors.New("this node is reopening its store")
-		},
-		Nodes: func() []history.Node {
-			if in := n.currentInstance(); in != nil {
-				return in.otherNodes()
-			}
-			return nil
-		},
-		Call: func(ctx context.Context, id string, question []byte) ([]byte, error) {
-			if in := n.currentInstance(); in != nil {
-				return in.callPeer(ctx, ring.NodeID(id), peer.OpHistory, question)
-			}
-			return nil, errors.New("this node is reopening its store")
 		},
 	})
 }
@@ -134,6 +112,16 @@ func runtimeMemory() uint64 {
 	}
 	metrics.Read(sample)
 	return sample[0].Value.Uint64() - sample[1].Value.Uint64()
+}
+
+// nodesToQuery lists this node and otherNodes, for reports about the whole cluster.
+func (in *instance) nodesToQuery() []rpc.Node {
+	self := in.store.NodeID()
+	nodes := []rpc.Node{{ID: self, Name: in.nodeName(self), Alive: true}}
+	for _, other := range in.otherNodes() {
+		nodes = append(nodes, rpc.Node{ID: ring.NodeID(other.ID), Name: other.Name, Alive: other.Alive})
+	}
+	return nodes
 }
 
 // otherNodes lists the other members of the ring, and live nodes that are not members.

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/race"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -87,7 +88,8 @@ func (c *large) keyNotOn(h *simHost, number int) string {
 	}
 }
 
-// The count includes what a node adds once it has called every peer in every class, with every outcome.
+// The count includes what a node adds once it has called every peer in every class, with every outcome,
+// and every method.
 func TestLargeMetricSeries(t *testing.T) {
 	race.SkipSlow(t)
 	inLarge(t, func(t *testing.T, c *large) {
@@ -99,6 +101,12 @@ func TestLargeMetricSeries(t *testing.T) {
 				for _, outcome := range []string{"ok", "timeout", "unreachable", "overloaded", "error"} {
 					worstCase.PeerCall(peer.id, class, outcome, time.Millisecond)
 				}
+			}
+		}
+		worstCase.RPCCall(watchPollMethod)
+		for id := range rpc.ID(255) {
+			if inUse := !strings.HasPrefix(id.String(), "method "); inUse {
+				worstCase.RPCCall(id.String())
 			}
 		}
 

@@ -14,6 +14,7 @@ import (
 	"github.com/rondodb/rondo/cluster/watch"
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
+	"github.com/rondodb/rondo/httpapi/advice"
 	"github.com/rondodb/rondo/httpapi/dynamodb"
 	"github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/internal/budget"
@@ -21,6 +22,7 @@ import (
 	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/bucket"
 	"github.com/rondodb/rondo/quorum/replica"
@@ -54,6 +56,9 @@ func (in *instance) buildComponents(peerListener net.Listener) error {
 	if err := in.buildPeerTransport(peerListener, handler, identity); err != nil {
 		return fmt.Errorf("set up replica protocol: %w", err)
 	}
+	nodeMetrics := newMetrics()
+	transport := countingTransport{client: in.client, metrics: nodeMetrics}
+	in.buildRPC(transport)
 	if err := in.buildMembership(identity); err != nil {
 		return fmt.Errorf("set up membership: %w", err)
 	}
@@ -69,17 +74,17 @@ func (in *instance) buildComponents(peerListener net.Listener) error {
 		return fmt.Errorf("load bucket settings: %w", err)
 	}
 
-	nodeMetrics := newMetrics()
 	memory := budget.New(requestMemory)
 	if err := in.buildCoordinator(nodeMetrics, memory); err != nil {
 		return fmt.Errorf("set up coordinator: %w", err)
 	}
-	in.buildWatchers()
+	in.buildWatchers(transport)
 	in.buildRepairer()
 	if err := in.buildTopology(); err != nil {
 		return fmt.Errorf("set up changes of the ring: %w", err)
 	}
 	handler.Replica = in.coordinator.Replica()
+	in.history.Attach(in.rpc, in.nodesToQuery)
 	return in.buildAPI(nodeMetrics, memory)
 }
 
@@ -117,6 +122,14 @@ func (in *instance) buildPeerTransport(peerListener net.Listener, handler *peerH
 	return err
 }
 
+// buildRPC builds the Mux of this instance. The components that are built later register their own
+// handlers.
+func (in *instance) buildRPC(transport rpc.Transport) {
+	in.rpc = rpc.NewMux(in.store.NodeID(), applyConfigHook(in.config.machine, transport))
+	advice.ServeSamples(in.rpc, &in.samples)
+	confirmStartMethod.Handle(in.rpc, handleConfirmStart)
+}
+
 func (in *instance) buildMembership(identity *secret.Identity) error {
 	// A store that cannot be read counts as having data, so that its ring is not given up as empty.
 	hasData, err := in.store.HasHeldKeys()
@@ -142,7 +155,7 @@ func (in *instance) buildMembership(identity *secret.Identity) error {
 		Partitions:  in.config.Partitions,
 		Weight:      in.config.Weight,
 		Meta:        in.store,
-		Peers:       peerClientAdapter{in},
+		RPC:         in.rpc,
 		Logger:      in.log,
 		Rand:        newRand(),
 		Prepare:     in.prepareLayout,
@@ -210,10 +223,10 @@ func (in *instance) buildCoordinator(nodeMetrics *metrics.Metrics, inFlight *bud
 	return err
 }
 
-func (in *instance) buildWatchers() {
+func (in *instance) buildWatchers(peers watch.Peers) {
 	in.watchers = watch.New(watch.Config{
 		Source:     in.changes,
-		Peers:      in.client,
+		Peers:      peers,
 		Membership: in.members,
 		Region:     in.Region,
 		Bucket: func(name string) (string, int) {
@@ -226,7 +239,7 @@ func (in *instance) buildWatchers() {
 func (in *instance) buildRepairer() {
 	in.repairer = antientropy.New(applyConfigHook(in.config.machine, antientropy.Config{
 		Store:      newRepairStore(in.store),
-		Peers:      peerClientAdapter{in},
+		RPC:        in.rpc,
 		Membership: in.members,
 		NodeName:   in.nodeName,
 		Logger:     in.log,
@@ -259,7 +272,7 @@ func (in *instance) buildRepairer() {
 func (in *instance) buildTopology() (err error) {
 	in.topology, err = topology.New(applyConfigHook(in.config.machine, topology.Config{
 		Membership:             topologyMembership{in.members},
-		Peers:                  topologyTransport{in},
+		RPC:                    in.rpc,
 		Meta:                   in.store,
 		Data:                   topologyDataAdapter{in.repairer, in.store, in.buckets},
 		Requests:               topologyCoordinator{in.coordinator, in.buckets},
@@ -318,6 +331,8 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 		Ring:                 in.topology,
 		Memory:               inFlight,
 		History:              in.history,
+		Nodes:                in.nodesToQuery,
+		RPC:                  in.rpc,
 		Names:                names,
 		CORSOrigins:          in.config.CORSOrigins,
 		TrustedProxies:       in.config.TrustedProxies,

@@ -33,6 +33,7 @@ import (
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/internal/test/memnet"
 	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -467,6 +468,10 @@ func (s *simulation) open(h *simHost) error {
 					}
 				case *antientropy.Config:
 					repair.apply(c)
+				case *rpc.Transport:
+					if repair.held != nil {
+						*c = heldPeers{Transport: *c, held: repair.held}
+					}
 				case *quorum.Config:
 					c.ReadsPerCheckCall = s.readsPerCheckCall
 				case *peer.Config:

@@ -15,7 +15,8 @@ import (
 	"github.com/rondodb/rondo/antientropy"
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/pacing"
-	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -32,26 +33,23 @@ type simRepair struct {
 
 // heldPeers delays the messages of anti-entropy, as a large backlog would.
 type heldPeers struct {
-	message.Peers
+	rpc.Transport
 	held *atomic.Bool
 }
 
-func (p heldPeers) Exchange(ctx context.Context, to ring.NodeID, ringVersion uint64, request []byte) ([]byte, error) {
-	for p.held.Load() {
+func (p heldPeers) Call(ctx context.Context, to ring.NodeID, ringVersion uint64, op peer.Op, request []byte) ([]byte, error) {
+	for op == peer.OpRepair && p.held.Load() {
 		if err := pacing.Sleep(ctx, 100*time.Millisecond); err != nil {
 			return nil, err
 		}
 	}
-	return p.Peers.Exchange(ctx, to, ringVersion, request)
+	return p.Transport.Call(ctx, to, ringVersion, op, request)
 }
 
 func (r simRepair) apply(c *antientropy.Config) {
 	c.Interval, c.GCInterval, c.ScrubInterval = 2*time.Second, 3*time.Second, time.Minute
 	c.NoExchange, c.NoHints, c.NoGC, c.NoScrub = r.noExchange, r.noHints, r.noCollection,
 		r.noVerification
-	if r.held != nil {
-		c.Peers = heldPeers{Peers: c.Peers, held: r.held}
-	}
 }
 
 // set turns repair mechanisms on or off, for nodes started from now on.

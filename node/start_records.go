@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -89,6 +90,13 @@ func (r *startRecords) countConfirmations() (n int, forgot bool) {
 // confirmStartTimeout bounds how long a start waits for the other members.
 const confirmStartTimeout = 500 * time.Millisecond
 
+// confirmStartMethod only waits for a connection, because a start is recorded during the hello.
+var confirmStartMethod = rpc.Method[struct{}, struct{}]{ID: rpc.ConfirmStart}
+
+func handleConfirmStart(context.Context, ring.NodeID, struct{}) (struct{}, error) {
+	return struct{}{}, nil
+}
+
 // confirmStart has the other members record this start before the store continues with its old
 // incarnation. Any two majorities intersect, so a store that was rolled back meets a member that
 // has seen a later start. If too few members respond, the store takes a new incarnation. An error
@@ -107,7 +115,7 @@ func (in *instance) confirmStart(layout *ring.Layout) error {
 		}
 		others++
 		go func() {
-			_, err := in.client.Call(ctx, m.ID, layout.Version(), peer.OpLayout, nil)
+			_, err := confirmStartMethod.Call(ctx, in.rpc, m.ID, struct{}{})
 			if err != nil {
 				in.log.Debug("a member does not confirm this start", "node", m.Name, "error", err)
 			}

@@ -159,7 +159,7 @@ func TestHandlerErrors(t *testing.T) {
 		err = test.err
 		_, _, onRead := read(ctx, client, ring.NewKey("b", "k"))
 		onWrite := write(ctx, client, ring.NewKey("b", "k"), []byte("o"))
-		_, onCall := client.Call(ctx, idB, 1, OpForm, nil)
+		_, onCall := client.Call(ctx, idB, 1, OpControl, nil)
 		for _, got := range []error{onRead, onWrite, onCall} {
 			e := failed(t, got, test.outcome, test.notApplied)
 			assert.Equal(t, test.stale, e.StaleLayout())
@@ -277,14 +277,14 @@ func TestCancelledCall(t *testing.T) {
 	client := openClient(t, server.Addr().String(), nil)
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() { <-begun; cancel() }()
-	_, err := client.Call(ctx, idB, 1, OpForm, nil)
+	_, err := client.Call(ctx, idB, 1, OpControl, nil)
 	failed(t, err, OutcomeTimeout, false)
 	if !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want it to say canceled", err)
 	}
 	close(release)
 	eventually(t, "the late answer", func() bool { return client.Stats()[0].StrayReplies == 1 })
-	_, err = client.Call(ctx, idB, 1, OpForm, nil)
+	_, err = client.Call(ctx, idB, 1, OpControl, nil)
 	failed(t, err, OutcomeTimeout, true) // ended before it was sent
 }
 
@@ -320,13 +320,13 @@ func TestOverload(t *testing.T) {
 	}
 	// Calls have their own workers, and their own limit.
 	for i := range 2 { // one runs, one waits
-		go func() { _, err := client.Call(ctx, idB, 1, OpForm, nil); results <- err }()
+		go func() { _, err := client.Call(ctx, idB, 1, OpControl, nil); results <- err }()
 		eventually(t, "calls in flight", func() bool {
 			inFlight, queued := atWork(server)
 			return inFlight == 6+i && queued == 3+i
 		})
 	}
-	_, err := client.Call(ctx, idB, 1, OpForm, nil)
+	_, err := client.Call(ctx, idB, 1, OpControl, nil)
 	failed(t, err, OutcomeOverloaded, true)
 	close(release)
 	for range 7 {
@@ -381,7 +381,7 @@ func TestQueues(t *testing.T) {
 	server := openServer(t, &handler{
 		read: func(ring.Key, bool) ([]byte, uint64, error) { stand(); return nil, 0, nil },
 		call: func(_ context.Context, _ ring.NodeID, _ uint64, op Op, _ []byte) ([]byte, error) {
-			if op == OpCoordinate || op == OpExchange {
+			if op == OpCoordinate || op == OpRepair {
 				stand()
 			}
 			return nil, nil
@@ -392,10 +392,10 @@ func TestQueues(t *testing.T) {
 	var held sync.WaitGroup
 	held.Go(func() { read(ctx, client, someKey) })
 	held.Go(func() { client.Call(ctx, idB, 1, OpCoordinate, nil) })
-	held.Go(func() { client.Call(ctx, idB, 1, OpExchange, nil) })
+	held.Go(func() { client.Call(ctx, idB, 1, OpRepair, nil) })
 	eventually(t, "busy workers", func() bool { return begun.Load() == 3 })
 	assert.NoError(t, write(ctx, client, someKey, nil), "a write behind a read")
-	_, err := client.Call(ctx, idB, 1, OpRing, nil)
+	_, err := client.Call(ctx, idB, 1, OpControl, nil)
 	assert.NoError(t, err, "a message about the ring behind a forwarded write")
 	close(release)
 	held.Wait()

@@ -82,7 +82,7 @@ func TestHelloRefusals(t *testing.T) {
 				}
 			})
 			for dials.Load() < 4 {
-				_, err := client.Call(within(t, 10*time.Second), test.to, 1, OpForm, nil)
+				_, err := client.Call(within(t, 10*time.Second), test.to, 1, OpControl, nil)
 				failed(t, err, OutcomeUnreachable, true)
 				if plain := strings.ReplaceAll(test.want, `\`, ""); !strings.Contains(err.Error(), plain) {
 					t.Errorf("got %v, want %q", err, plain)
@@ -119,7 +119,7 @@ func TestClientRefuses(t *testing.T) {
 		told <- string(f.payload)
 	})
 	defer peer.Wait()
-	_, err := client.Call(within(t, 10*time.Second), idB, 1, OpForm, nil)
+	_, err := client.Call(within(t, 10*time.Second), idB, 1, OpControl, nil)
 	failed(t, err, OutcomeUnreachable, true)
 	want := "node " + string(idB) + " was expected"
 	got := <-told
@@ -172,7 +172,7 @@ func TestDuplicateAndUnknownReplies(t *testing.T) {
 	})
 	client := openClient(t, "b", func(c *Config) { c.Dial = dial })
 	for i := range 3 {
-		got, err := client.Call(within(t, 10*time.Second), idB, 1, OpForm, nil)
+		got, err := client.Call(within(t, 10*time.Second), idB, 1, OpControl, nil)
 		require.NoError(t, err, "call %d", i)
 		assert.Equal(t, "answer", string(got), "call %d", i)
 	}
@@ -351,7 +351,7 @@ func TestServerDrains(t *testing.T) {
 	client := openClient(t, server.Addr().String(), nil)
 	result := make(chan error, 1)
 	go func() {
-		got, err := client.Call(within(t, 10*time.Second), idB, 1, OpForm, nil)
+		got, err := client.Call(within(t, 10*time.Second), idB, 1, OpControl, nil)
 		if err == nil && string(got) != "done" {
 			err = errors.New("wrong answer")
 		}
@@ -381,11 +381,11 @@ func TestCloseFailsCalls(t *testing.T) {
 		}, func(c *Config) { c.DrainTime = time.Millisecond })
 	client := openClient(t, server.Addr().String(), nil)
 	result := make(chan error, 1)
-	go func() { _, err := client.Call(context.Background(), idB, 1, OpForm, nil); result <- err }()
+	go func() { _, err := client.Call(context.Background(), idB, 1, OpControl, nil); result <- err }()
 	<-begun
 	closing(t, client)
 	failed(t, <-result, OutcomeError, false)
-	_, err := client.Call(context.Background(), idB, 1, OpForm, nil)
+	_, err := client.Call(context.Background(), idB, 1, OpControl, nil)
 	failed(t, err, OutcomeUnreachable, true)
 }
 
@@ -442,7 +442,7 @@ func TestAddressChange(t *testing.T) {
 		return write(within(t, 10*time.Second), client, key, nil) == nil &&
 			client.Stats()[0].Addr == two.Addr().String()
 	})
-	_, err := client.Call(within(t, time.Second), "unknown", 1, OpForm, nil)
+	_, err := client.Call(within(t, time.Second), "unknown", 1, OpControl, nil)
 	if err == nil {
 		t.Error("a node that is not there has answered")
 	}

@@ -39,7 +39,7 @@ func TestLongPollsAreBoundedAndTakeNoWorker(t *testing.T) {
 	bubble(t, &handler{call: holdPolls}, func(*Config) {}, func(t *testing.T, _ *pipes, server *Server, client *Client) {
 		results := startLongPolls(t, client, maxLongPolls+1)
 		failed(t, <-results, OutcomeOverloaded, true)
-		_, err := client.Call(within(t, time.Second), idB, 1, OpRing, nil)
+		_, err := client.Call(within(t, time.Second), idB, 1, OpControl, nil)
 		assert.NoError(t, err, "a call beside long polls")
 
 		synctest.Wait() // the response can arrive before the writer has counted the request's bytes

@@ -14,24 +14,22 @@ import (
 // Op is the kind of a request. The numbers are part of the protocol and never change their meaning.
 type Op uint8
 
-// The ops. Those marked "Call" are served by Handler.Call, and their payloads are opaque here.
+// The ops. Those marked "Call" are served by Handler.Call, and their payloads are opaque here. Numbers 5, 6
+// and 15 are no longer in use.
 const (
 	OpNone           Op = 0 // a withdrawn request, which the server skips
 	OpRead           Op = 1
 	OpWrite          Op = 2
 	OpCoordinate     Op = 3  // Call: coordinate a forwarded write
 	OpList           Op = 4  // Call: list the keys of a bucket
-	OpLayout         Op = 5  // Call: fetch or push the newest layout
-	OpForm           Op = 6  // Call: form the first ring
 	OpPrepare        Op = 7  // Call: promise a ballot for linearizable keys (Paxos phase 1)
 	OpPing           Op = 8  // served by the server itself
 	OpRefuse         Op = 9  // the client refuses this server; the payload says why
-	OpExchange       Op = 10 // Call: anti-entropy, hinted handoff, garbage collection of tombstones
+	OpRepair         Op = 10 // Call: the methods of package rpc for anti-entropy
 	OpFallback       Op = 11 // Call: write to and read from a fallback replica
-	OpRing           Op = 12 // Call: agree on ring changes, and report their progress
+	OpControl        Op = 12 // Call: all other methods of package rpc
 	OpWriteBatch     Op = 13 // Call: merge many objects
 	OpReadBatch      Op = 14 // Call: read many keys
-	OpHistory        Op = 15 // Call: fetch a node's recorded metrics and events
 	OpChanges        Op = 16 // Call: wait for keys to change, for watchers; a long poll
 	OpForwardedBatch Op = 17 // Call: coordinate many forwarded writes of a batch
 )
@@ -42,24 +40,21 @@ var opNames = [...]string{
 	OpWrite:          "write",
 	OpCoordinate:     "coordinate",
 	OpList:           "list",
-	OpLayout:         "layout",
-	OpForm:           "form",
 	OpPrepare:        "prepare",
 	OpPing:           "ping",
 	OpRefuse:         "refuse",
-	OpExchange:       "exchange",
+	OpRepair:         "repair",
 	OpFallback:       "fallback",
-	OpRing:           "ring",
+	OpControl:        "control",
 	OpWriteBatch:     "write_batch",
 	OpReadBatch:      "read_batch",
-	OpHistory:        "history",
 	OpChanges:        "changes",
 	OpForwardedBatch: "forwarded_batch",
 }
 
 // String returns the op's name in messages and metrics.
 func (o Op) String() string {
-	if int(o) < len(opNames) {
+	if int(o) < len(opNames) && opNames[o] != "" {
 		return opNames[o]
 	}
 	return "op " + strconv.Itoa(int(o))

@@ -25,7 +25,7 @@ func queueOf(op Op) int {
 		return queueWrites
 	case OpCoordinate, OpForwardedBatch, OpList:
 		return queueCoordinate
-	case OpExchange, OpFallback, OpWriteBatch, OpReadBatch, OpPrepare:
+	case OpRepair, OpFallback, OpWriteBatch, OpReadBatch, OpPrepare:
 		return queueData
 	}
 	return queueRing

@@ -83,7 +83,7 @@ func callBetween(t *testing.T, client, server versionRange) error {
 	t.Helper()
 	s := openServer(t, &handler{}, func(c *Config) { c.versions = server })
 	c := openClient(t, s.Addr().String(), func(c *Config) { c.versions = client })
-	_, err := c.Call(within(t, 10*time.Second), idB, 1, OpRing, nil)
+	_, err := c.Call(within(t, 10*time.Second), idB, 1, OpControl, nil)
 	return err
 }
 
@@ -135,10 +135,10 @@ func TestLateReply(t *testing.T) {
 	client := openClient(t, "b", func(c *Config) { c.Dial = dial })
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() { <-first; cancel() }()
-	if _, err := client.Call(ctx, idB, 1, OpForm, nil); err == nil {
+	if _, err := client.Call(ctx, idB, 1, OpControl, nil); err == nil {
 		t.Fatal("the first call was answered")
 	}
-	got, err := client.Call(within(t, 10*time.Second), idB, 1, OpForm, nil)
+	got, err := client.Call(within(t, 10*time.Second), idB, 1, OpControl, nil)
 	require.NoError(t, err, "second call")
 	assert.Equal(t, "to the second", string(got), "second call")
 }

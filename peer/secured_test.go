@@ -109,7 +109,7 @@ func TestRotation(t *testing.T) {
 			func() error { return write(within(t, time.Second), client, someKey, nil) },
 			func() error { return write(within(t, time.Second), client, someKey, large) },
 			func() error {
-				_, err := client.Call(within(t, 4*time.Second), idB, 1, OpForm, nil)
+				_, err := client.Call(within(t, 4*time.Second), idB, 1, OpControl, nil)
 				return err
 			},
 		} {
@@ -154,7 +154,7 @@ func TestSecretRevoked(t *testing.T) {
 			require.NoError(t, write(within(t, time.Second), client, someKey, nil))
 			require.NoError(t, secrets[changed].Replace([]byte(secretLine(2))))
 			took, err := timed(func() error {
-				_, err := client.Call(within(t, time.Minute), idB, 1, OpForm, nil)
+				_, err := client.Call(within(t, time.Minute), idB, 1, OpControl, nil)
 				return err
 			})
 			failed(t, err, OutcomeError, false)

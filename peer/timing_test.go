@@ -127,7 +127,7 @@ func TestDeadlines(t *testing.T) {
 			failed(t, err, OutcomeTimeout, false)
 			between(t, "a write", took, limit, limit+fastSweepInterval+time.Millisecond)
 			took, err = timed(func() error {
-				_, err := client.Call(within(t, limit), idB, 1, OpForm, nil)
+				_, err := client.Call(within(t, limit), idB, 1, OpControl, nil)
 				return err
 			})
 			failed(t, err, OutcomeTimeout, false)
@@ -139,7 +139,7 @@ func TestDeadlines(t *testing.T) {
 		between(t, "a write without a deadline", took, 5*time.Second, 5*time.Second+2*fastSweepInterval)
 		// The handler has the caller's deadline, and responds when it expires.
 		took, err = timed(func() error {
-			_, err := client.Call(context.Background(), idB, 1, OpForm, nil)
+			_, err := client.Call(context.Background(), idB, 1, OpControl, nil)
 			return err
 		})
 		failed(t, err, OutcomeTimeout, false)
@@ -253,7 +253,7 @@ func TestDialThatHangs(t *testing.T) {
 			})
 			failed(t, err, OutcomeTimeout, true)
 			between(t, "a short call", took, 100*time.Millisecond, 115*time.Millisecond)
-			_, err = client.Call(within(t, 100*time.Millisecond), idB, 1, OpForm, nil)
+			_, err = client.Call(within(t, 100*time.Millisecond), idB, 1, OpControl, nil)
 			failed(t, err, OutcomeTimeout, true)
 			took,
 				err = timed(func() error {
@@ -406,7 +406,7 @@ func TestInFlightBudget(t *testing.T) {
 			for range 2 {
 				failed(t, <-results, OutcomeOverloaded, true)
 			}
-			_, err := client.Call(within(t, time.Second), idB, 1, OpRing, make([]byte, 30_000))
+			_, err := client.Call(within(t, time.Second), idB, 1, OpControl, make([]byte, 30_000))
 			assert.NoError(t, err, "a message about the ring")
 			for range 2 {
 				send(500_000) // alone, it may be more than the limit

@@ -29,9 +29,9 @@ func encodeReadReply(result message.ReadResult) []byte {
 
 func TestOpNames(t *testing.T) {
 	for op, want := range map[Op]string{
-		0: "none", 1: "read", 2: "write", 3: "coordinate", 4: "list", 5: "layout", 6: "form",
-		7: "prepare", 8: "ping", 9: "refuse", 10: "exchange", 11: "fallback", 12: "ring",
-		13: "write_batch", 14: "read_batch", 15: "history", 16: "changes", 17: "forwarded_batch", 77: "op 77",
+		0: "none", 1: "read", 2: "write", 3: "coordinate", 4: "list", 5: "op 5",
+		7: "prepare", 8: "ping", 9: "refuse", 10: "repair", 11: "fallback", 12: "control",
+		13: "write_batch", 14: "read_batch", 16: "changes", 17: "forwarded_batch", 77: "op 77",
 	} {
 		if got := op.String(); got != want {
 			t.Errorf("op %d: got %q, want %q", op, got, want)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -61,7 +62,7 @@ type Store interface {
 // Config configures a Collector. All fields except Disabled are required.
 type Config struct {
 	Store      Store
-	Peers      message.Peers
+	RPC        *rpc.Mux // New registers its handlers here
 	Membership message.Membership
 	Logger     *slog.Logger
 
@@ -106,13 +107,15 @@ type Collector struct {
 
 // New returns a Collector. It starts no goroutines.
 func New(config Config) *Collector {
-	return &Collector{
+	c := &Collector{
 		config:        config,
 		self:          config.Membership.Self(),
 		wakeDrop:      pacing.NewSignal(),
 		session:       rand.Uint64(),
 		groupSessions: make(map[ring.ReplicaGroup]uint64),
 	}
+	c.registerHandlers(config.RPC)
+	return c
 }
 
 // NodeConnected notifies the Collector that a peer is reachable again, so that the next rounds include

@@ -1,12 +1,13 @@
 package gc
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
 
-	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -15,16 +16,18 @@ const (
 	rejectRolledBack  = "was rolled back, and must first sync with the other owners"
 )
 
-// Handle serves a request from the coordinator of a round, and returns the encoded response. kind is
-// the first byte of the request, and payload the rest. The caller must have checked that layout has
-// the sender's ring version.
-func (c *Collector) Handle(from ring.NodeID, layout *ring.Layout, kind byte, payload []byte) ([]byte, error) {
-	req, err := message.ParseRequest(payload, request{kind: kind})
-	if err != nil {
-		return nil, fmt.Errorf("decode garbage collection request from %s: %w", c.config.NodeName(from), err)
+// registerHandlers serves the requests from the coordinators of rounds.
+func (c *Collector) registerHandlers(mux *rpc.Mux) {
+	for _, step := range steps {
+		handler := func(_ context.Context, from ring.NodeID, layout *ring.Layout, req request) (response, error) {
+			if step == rpc.GCAsk && len(req.collected) != len(req.groups) {
+				return response{}, fmt.Errorf("%w: number of timestamps differs from number of replica groups", message.ErrMalformed)
+			}
+			req.kind = step
+			return c.applyRoundStep(layout, from, req), nil
+		}
+		stepMethod(step).Handle(mux, c.config.Membership.Layout, handler)
 	}
-	resp := c.applyRoundStep(layout, from, req)
-	return wire.Marshal(nil, &resp), nil
 }
 
 // applyRoundStep applies one step of a round. It accepts or rejects each group separately.
@@ -57,7 +60,7 @@ func (c *Collector) applyRoundStep(layout *ring.Layout, from ring.NodeID, req re
 		}
 	}
 
-	if req.kind == KindAsk {
+	if req.kind == rpc.GCAsk {
 		// A new session invalidates delayed requests of earlier rounds.
 		c.session++
 		resp.session = c.session
@@ -75,20 +78,20 @@ func (c *Collector) applyRoundStep(layout *ring.Layout, from ring.NodeID, req re
 		}
 		resp.groups[i].timestamps = c.config.Store.Timestamps(group)
 	}
-	if req.kind == KindCollect {
+	if req.kind == rpc.GCCollect {
 		c.wakeDrop.Notify()
 	}
 	return resp
 }
 
 // setTimestamp sets the timestamp that a kind of request advances. ASK advances none.
-func (c *Collector) setTimestamp(kind byte, groups []ring.ReplicaGroup, cutoff uint64) error {
+func (c *Collector) setTimestamp(kind rpc.ID, groups []ring.ReplicaGroup, cutoff uint64) error {
 	switch kind {
-	case KindClose:
+	case rpc.GCClose:
 		return c.config.Store.SetClosed(groups, cutoff)
-	case KindCommit:
+	case rpc.GCCommit:
 		return c.config.Store.SetStable(groups, cutoff)
-	case KindCollect:
+	case rpc.GCCollect:
 		return c.config.Store.SetCollected(groups, cutoff)
 	}
 	return nil
@@ -103,7 +106,7 @@ func (c *Collector) rejectionReason(layout *ring.Layout, from ring.NodeID, req r
 	}
 
 	isOwner := layout.Owns(c.self, group.Partition, group.N)
-	if req.kind == KindAsk {
+	if req.kind == rpc.GCAsk {
 		hints, known := c.config.Store.CountHintsInPartition(group.Partition)
 		switch {
 		case !known:
@@ -123,18 +126,18 @@ func (c *Collector) rejectionReason(layout *ring.Layout, from ring.NodeID, req r
 
 	stable := c.config.Store.Timestamps(group).Stable
 	switch req.kind {
-	case KindAsk:
+	case rpc.GCAsk:
 		if stable < req.collected[index] {
 			return rejectRolledBack
 		}
 		if !c.config.Store.TreeReady(group) {
 			return "is still rebuilding its Merkle tree"
 		}
-	case KindClose, KindCommit:
+	case rpc.GCClose, rpc.GCCommit:
 		if session, ok := c.groupSessions[group]; !ok || session != req.session {
 			return "restarted during the round, or has joined a newer round"
 		}
-	case KindCollect:
+	case rpc.GCCollect:
 		if stable < req.cutoff {
 			return "has not committed this round"
 		}

@@ -6,8 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/rpctest"
+	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -42,6 +46,7 @@ func threeOwners(t *testing.T) (stable *ring.Layout, owners []ring.NodeID) {
 func collector(id ring.NodeID, l *ring.Layout) *Collector {
 	return New(Config{
 		Store: idleStore{}, Membership: &member{id, l}, VotesLock: new(sync.Mutex), Now: time.Now,
+		RPC:      rpc.NewMux(id, nil),
 		NodeName: func(id ring.NodeID) string { return string(id) },
 	})
 }
@@ -49,7 +54,7 @@ func collector(id ring.NodeID, l *ring.Layout) *Collector {
 // Only the first owner of a group may begin a round.
 func TestOnlyFirstOwnerMayCoordinate(t *testing.T) {
 	stable, owners := threeOwners(t)
-	m := request{kind: KindClose, cutoff: 1, groups: []ring.ReplicaGroup{{N: 3}}}
+	m := request{kind: rpc.GCClose, cutoff: 1, groups: []ring.ReplicaGroup{{N: 3}}}
 	a := collector(owners[1], stable).applyRoundStep(stable, owners[2], m)
 	if got := a.groups[0].rejection; !strings.Contains(got, "which is not the first owner") {
 		t.Errorf("got %q", got)
@@ -65,7 +70,7 @@ func TestRequestsAreRejectedDuringRingChange(t *testing.T) {
 	require.NoError(t, err)
 	for _, l := range []*ring.Layout{filling, joint} {
 		c := collector(owners[1], l)
-		for _, kind := range []byte{KindAsk, KindClose, KindCommit, KindCollect} {
+		for _, kind := range steps {
 			m := request{
 				kind: kind, session: c.session, groups: []ring.ReplicaGroup{{N: 3}},
 				collected: []uint64{0},
@@ -79,4 +84,11 @@ func TestRequestsAreRejectedDuringRingChange(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestAskNeedsATimestampForEachGroup(t *testing.T) {
+	stable, owners := threeOwners(t)
+	ask := rpctest.Request(rpc.GCAsk, &request{groups: []ring.ReplicaGroup{{N: 3}}})
+	_, err := collector(owners[1], stable).config.RPC.Serve(t.Context(), owners[0], stable.Version(), ask)
+	assert.ErrorIs(t, err, message.ErrMalformed)
 }

@@ -3,22 +3,31 @@ package gc
 import (
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
 
-// Request kinds, one for each step of a round except the exchange. The kind is the first byte of a
-// request.
-const (
-	KindAsk     = 11 // report your clock, and anything that blocks the round
-	KindClose   = 12 // create no more versions at or below the cutoff
-	KindCommit  = 13 // reject unknown versions at or below the cutoff
-	KindCollect = 14 // all owners have committed, so remove garbage at or below the cutoff
-)
+// steps lists the methods of a round, one for each step except the exchange.
+var steps = []rpc.ID{
+	rpc.GCAsk,     // report your clock, and anything that blocks the round
+	rpc.GCClose,   // create no more versions at or below the cutoff
+	rpc.GCCommit,  // reject unknown versions at or below the cutoff
+	rpc.GCCollect, // all owners have committed, so remove garbage at or below the cutoff
+}
+
+// stepMethod returns the method of a step.
+func stepMethod(step rpc.ID) rpc.RingMethod[request, response] {
+	return rpc.RingMethod[request, response]{
+		ID:          step,
+		Timeout:     message.Timeout,
+		NewResponse: func(req *request) response { return newResponse(len(req.groups)) },
+	}
+}
 
 // request is one step of a round for a batch of groups.
 type request struct {
-	kind    byte
+	kind    rpc.ID              // one of steps; not encoded, because it is the method
 	cutoff  uint64              // in Unix nanoseconds; 0 in ASK
 	session uint64              // from the receiver's response to ASK; checked by CLOSE and COMMIT
 	groups  []ring.ReplicaGroup // sorted
@@ -28,16 +37,13 @@ type request struct {
 	collected []uint64
 }
 
-// Wire encodes or decodes the request. kind is not part of the encoding, and must already be set.
+// Wire encodes or decodes the request.
 func (m *request) Wire(c *wire.Codec) {
 	c.Fixed64(&m.cutoff)
 	c.Fixed64(&m.session)
 	var sorted message.GroupListCodec
 	wire.List(c, &m.groups, 2, func(group *ring.ReplicaGroup) { sorted.WireNext(c, group) })
-	if m.kind == KindAsk {
-		wire.List(c, &m.collected, 1, c.Uvarint)
-		c.Check(len(m.collected) == len(m.groups), "number of timestamps differs from number of replica groups")
-	}
+	wire.List(c, &m.collected, 1, c.Uvarint)
 }
 
 // response is a member's response to a request.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -57,7 +58,7 @@ func (r *round) run(ctx context.Context, groups []ring.ReplicaGroup) {
 // selectCutoffAndGroups is step 1. It determines the cutoff, and returns the groups that need the
 // remaining steps. It changes no durable state.
 func (r *round) selectCutoffAndGroups(ctx context.Context, groups []ring.ReplicaGroup) (due []ring.ReplicaGroup) {
-	req := request{kind: KindAsk, groups: groups}
+	req := request{kind: rpc.GCAsk, groups: groups}
 	for _, group := range groups {
 		req.collected = append(req.collected, r.config.Store.Timestamps(group).Collected)
 	}
@@ -155,7 +156,7 @@ func (r *round) checkOwners(index int, group ring.ReplicaGroup, responses map[ri
 // A closed timestamp that an incorrect clock has pushed too far is lowered to the cutoff. That is safe
 // because no owner has a higher stable timestamp, and earlier rounds can no longer set one.
 func (r *round) closeTimestamps(ctx context.Context, groups []ring.ReplicaGroup) {
-	r.sendToOwners(ctx, KindClose, groups, r.allMembers()...)
+	r.sendToOwners(ctx, rpc.GCClose, groups, r.allMembers()...)
 }
 
 // syncOwners is step 3. It syncs all owners, with this node as the hub. The first pass gathers the
@@ -194,19 +195,19 @@ func (r *round) exchangeWith(ctx context.Context, owner ring.NodeID, groups []ri
 // This node commits first. If the round is interrupted, its stable timestamp is then above its
 // collected timestamp, which makes the group due again.
 func (r *round) commitCutoff(ctx context.Context, groups []ring.ReplicaGroup) {
-	r.sendToOwners(ctx, KindCommit, groups, r.self)
-	r.sendToOwners(ctx, KindCommit, r.unblockedGroups(groups), r.otherMembers()...)
+	r.sendToOwners(ctx, rpc.GCCommit, groups, r.self)
+	r.sendToOwners(ctx, rpc.GCCommit, r.unblockedGroups(groups), r.otherMembers()...)
 }
 
 // sendCollect is step 5. It tells the owners that all of them have committed. This node collects
 // last, so that the group stays due if the round is interrupted.
 func (r *round) sendCollect(ctx context.Context, groups []ring.ReplicaGroup) {
-	r.sendToOwners(ctx, KindCollect, groups, r.otherMembers()...)
-	r.sendToOwners(ctx, KindCollect, r.unblockedGroups(groups), r.self)
+	r.sendToOwners(ctx, rpc.GCCollect, groups, r.otherMembers()...)
+	r.sendToOwners(ctx, rpc.GCCollect, r.unblockedGroups(groups), r.self)
 }
 
 // sendToOwners sends each of the nodes a request for those of the groups that it owns, if any.
-func (r *round) sendToOwners(ctx context.Context, kind byte, groups []ring.ReplicaGroup, nodes ...ring.NodeID) {
+func (r *round) sendToOwners(ctx context.Context, kind rpc.ID, groups []ring.ReplicaGroup, nodes ...ring.NodeID) {
 	requests := make(map[ring.NodeID]request)
 	for _, id := range nodes {
 		if owned := r.groupsOwnedBy(id, groups); len(owned) > 0 {
@@ -249,7 +250,7 @@ func (r *round) send(ctx context.Context, to ring.NodeID, req request) (response
 	if to == r.self {
 		return r.applyRoundStep(r.layout, r.self, req), nil
 	}
-	return message.CallPeer(ctx, r.config.Peers, to, r.layout.Version(), req.kind, &req, newResponse(len(req.groups)))
+	return stepMethod(req.kind).Call(ctx, r.config.RPC, to, r.layout, req)
 }
 
 // blockGroups removes groups from the round.

@@ -10,6 +10,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -37,7 +38,7 @@ type Store interface {
 // Config configures a Delivery. All fields except MustOffer, Offer and Disabled are required.
 type Config struct {
 	Store      Store
-	Peers      message.Peers
+	RPC        *rpc.Mux // New registers its handlers here
 	Membership message.Membership
 	Logger     *slog.Logger
 
@@ -112,12 +113,14 @@ func (t *targetState) resetBackoff() {
 
 // New returns a Delivery. It starts no goroutines.
 func New(config Config) *Delivery {
-	return &Delivery{
+	d := &Delivery{
 		config:  config,
 		self:    config.Membership.Self(),
 		wake:    pacing.NewSignal(),
 		targets: make(map[ring.NodeID]*targetState),
 	}
+	deliverMethod.Handle(config.RPC, config.Membership.Layout, d.handleDelivery)
+	return d
 }
 
 // Run delivers hints until ctx is canceled, and returns once all passes have ended. Call it once.

@@ -15,7 +15,10 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/rpctest"
+	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -86,7 +89,7 @@ func (g *testNode) running(t *testing.T) {
 // hints returns the objects in a delivery request.
 func (p envelope) hints(t *testing.T) []message.Object {
 	t.Helper()
-	got, err := message.ParseRequest(p.request[1:], request{})
+	got, err := rpctest.Decode(p.request[1:], request{})
 	assert.NoError(t, err)
 	return got.objects
 }
@@ -528,10 +531,10 @@ func TestHintsReceiverChecks(t *testing.T) {
 			{"from the far future", owner, vclock.AppendObject(nil, late), statusFailed},
 			{"good", owner, vclock.AppendObject(nil, o), statusStored},
 		} {
-			m := message.EncodeRequest(Kind, &request{[]message.Object{{Key: key, Data: test.object}}})
-			b, err := test.g.Handle(t.Context(), p.ids[0], p.layout, m[1:])
+			m := rpctest.Request(rpc.DeliverHints, &request{[]message.Object{{Key: key, Data: test.object}}})
+			b, err := test.g.config.RPC.Serve(t.Context(), p.ids[0], p.layout.Version(), m)
 			require.NoError(t, err)
-			got, err := message.ParseResponse(b, make(response, 1))
+			got, err := rpctest.Decode(b, make(response, 1))
 			require.NoError(t, err, test.name)
 			assert.Equal(t, test.want, got[0].status, test.name)
 			if test.want >= statusNotOwner {
@@ -544,17 +547,17 @@ func TestHintsReceiverChecks(t *testing.T) {
 	})
 }
 
-// staleRingPeers is a Peers whose nodes all have a stale ring while on is set.
+// staleRingPeers is a transport whose nodes all have a stale ring while on is set.
 type staleRingPeers struct {
-	message.Peers
+	rpc.Transport
 	on *atomic.Bool
 }
 
-func (b staleRingPeers) Exchange(ctx context.Context, to ring.NodeID, layout uint64, request []byte) ([]byte, error) {
+func (b staleRingPeers) Call(ctx context.Context, to ring.NodeID, layout uint64, op peer.Op, request []byte) ([]byte, error) {
 	if b.on.Load() {
 		return nil, message.StaleRingError("the message is of another ring")
 	}
-	return b.Peers.Exchange(ctx, to, layout, request)
+	return b.Transport.Call(ctx, to, layout, op, request)
 }
 
 // A target that does not have the newest ring yet is not reported as a problem. It receives the
@@ -562,7 +565,10 @@ func (b staleRingPeers) Exchange(ctx context.Context, to ring.NodeID, layout uin
 func TestHintsTargetWithStaleRing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var late atomic.Bool
-		p := newTestCluster(t, 5, func(c *Config) { c.Peers = staleRingPeers{c.Peers, &late} })
+		p := newTestCluster(t, 5, func(c *Config) {
+			node := c.Membership.(*testNode)
+			c.RPC = rpc.NewMux(node.id, staleRingPeers{node, &late})
+		})
 		fallback, target := p.others(key)[0], p.owners(key)[2]
 		fallback.keep(target, key, "v")
 		late.Store(true)

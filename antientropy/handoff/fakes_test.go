@@ -15,7 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/pacing"
-	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -218,7 +219,7 @@ type fault struct {
 	takes                   time.Duration
 }
 
-// testNode is one node: it is its own Peers and Membership.
+// testNode is one node: it is its own transport and Membership.
 type testNode struct {
 	*testCluster
 	*Delivery
@@ -241,7 +242,7 @@ func newTestCluster(t testing.TB, n int, change func(*Config)) *testCluster {
 	for _, id := range p.ids {
 		g := &testNode{testCluster: p, id: id, store: newMemStore(p.actor())}
 		config := Config{
-			Store: g.store, Peers: g, Membership: g, Sync: g.store.sync, OnAlreadyCollected: func() {},
+			Store: g.store, RPC: rpc.NewMux(id, g), Membership: g, Sync: g.store.sync, OnAlreadyCollected: func() {},
 			Replicas: func(string) int { return g.store.replicas },
 			NodeName: func(id ring.NodeID) string { return "n" + string(id[31:]) },
 			Load:     &pacing.Load{Pressure: func() float64 { return 1 }},
@@ -284,7 +285,7 @@ func (p *testCluster) setDown(id ring.NodeID, down bool) {
 
 var errUnreachable = errors.New("connection refused")
 
-func (g *testNode) Exchange(ctx context.Context, to ring.NodeID, layout uint64, request []byte) ([]byte, error) {
+func (g *testNode) Call(ctx context.Context, to ring.NodeID, layout uint64, _ peer.Op, request []byte) ([]byte, error) {
 	g.testCluster.mu.Lock()
 	g.sent++
 	target, meddle := g.nodes[to], g.meddle
@@ -297,11 +298,7 @@ func (g *testNode) Exchange(ctx context.Context, to ring.NodeID, layout uint64, 
 		return nil, errUnreachable
 	}
 	handle := func() ([]byte, error) {
-		l := g.Layout()
-		if err := message.CheckRingVersion(l, layout); err != nil {
-			return nil, err
-		}
-		return target.Handle(ctx, g.id, l, slices.Clone(request[1:]))
+		return target.config.RPC.Serve(ctx, g.id, layout, slices.Clone(request))
 	}
 	if m.twice {
 		_, _ = handle()

@@ -11,7 +11,6 @@ import (
 // Other releases read and write these encodings; see package golden.
 func TestGoldenSamples(t *testing.T) {
 	golden.Check(t,
-		golden.Constant("kind", Kind),
 		golden.Wire("request", request{objects: []message.Object{{Key: ring.NewKey("bucket", "name"), Data: []byte("object")}}}),
 		golden.WireInto("response", response{
 			{status: statusStored},

@@ -3,10 +3,16 @@ package handoff
 import (
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer/rpc"
 )
 
-// Kind is the first byte of a hint delivery request, the only request of this package.
-const Kind = 10
+// deliverMethod delivers hints. A removed node may call it to hand over those that it still has.
+var deliverMethod = rpc.RingMethod[request, response]{
+	ID:              rpc.DeliverHints,
+	Timeout:         message.Timeout,
+	AllowNonMembers: true,
+	NewResponse:     func(req *request) response { return make(response, len(req.objects)) },
+}
 
 // request delivers hinted objects to an owner.
 type request struct{ objects []message.Object }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/rondodb/rondo/internal/test/rpctest"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
@@ -27,11 +28,11 @@ func FuzzWire(f *testing.F) {
 		var err error
 		if asks {
 			var m request
-			m, err = message.ParseResponse(b, m)
+			m, err = rpctest.Decode(b, m)
 			again = wire.Marshal(nil, &m)
 		} else {
 			m := make(response, len(sampleResponse))
-			m, err = message.ParseResponse(b, m)
+			m, err = rpctest.Decode(b, m)
 			again = wire.Marshal(nil, &m)
 		}
 		if err != nil && !errors.Is(err, message.ErrMalformed) {

@@ -367,7 +367,7 @@ func (p *deliveryPass) push(ctx context.Context, layout *ring.Layout, to ring.No
 	if to == p.self {
 		results, err = p.storeReceivedObjects(ctx, layout, objects)
 	} else {
-		results, err = message.CallPeer(ctx, p.config.Peers, to, layout.Version(), Kind, &request{objects: objects}, make(response, len(objects)))
+		results, err = deliverMethod.Call(ctx, p.config.RPC, to, layout, request{objects: objects})
 	}
 	if err != nil {
 		return nil, err

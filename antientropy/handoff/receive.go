@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -16,19 +15,9 @@ import (
 // writes have the same limit.
 const maxTimestamp = 280 * 365 * 24 * 3600 * uint64(1e9)
 
-// Handle stores the objects that another node delivers, and returns the encoded response. payload is
-// the request without its kind byte. The caller must have checked that layout has the sender's ring
-// version.
-func (d *Delivery) Handle(ctx context.Context, from ring.NodeID, layout *ring.Layout, payload []byte) ([]byte, error) {
-	req, err := message.ParseRequest(payload, request{})
-	if err != nil {
-		return nil, fmt.Errorf("decode hints from %s: %w", d.config.NodeName(from), err)
-	}
-	results, err := d.storeReceivedObjects(ctx, layout, req.objects)
-	if err != nil {
-		return nil, err
-	}
-	return wire.Marshal(nil, &results), nil
+// handleDelivery stores the objects that another node delivers.
+func (d *Delivery) handleDelivery(ctx context.Context, _ ring.NodeID, layout *ring.Layout, req request) (response, error) {
+	return d.storeReceivedObjects(ctx, layout, req.objects)
 }
 
 // storeReceivedObjects merges objects into the local store. It waits until they are on disk,

@@ -10,7 +10,6 @@ import (
 // Other releases read and write these encodings; see package golden.
 func TestGoldenSamples(t *testing.T) {
 	golden.Check(t,
-		golden.Constant("kind", Kind),
 		golden.Wire("request", request{}),
 		golden.Wire("response with a backlog", response{backlogAge: time.Second, backlogKnown: true}),
 		golden.Wire("response with a lag", response{lag: time.Minute, lagKnown: true}),

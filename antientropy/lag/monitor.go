@@ -2,7 +2,6 @@ package lag
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -12,18 +11,19 @@ import (
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
 
-// Kind is the first byte of a heartbeat request.
-const Kind = 15
+// heartbeatMethod asks a peer about the lag. The two nodes need not have the same ring version.
+var heartbeatMethod = rpc.Method[request, response]{ID: rpc.LagHeartbeat, Timeout: message.Timeout}
 
 // heartbeatInterval is the time between the end of one heartbeat and the start of the next.
 const heartbeatInterval = time.Second
 
 // Config configures a Monitor. All fields are required.
 type Config struct {
-	Peers      message.Peers
+	RPC        *rpc.Mux // New registers its handlers here
 	Membership message.Membership
 
 	// CoOwners returns the nodes with which this node runs anti-entropy exchanges.
@@ -69,12 +69,14 @@ func (s lagSample) estimatedLag() (lag time.Duration, known bool) {
 
 // New returns a Monitor. It starts no goroutines.
 func New(config Config) *Monitor {
-	return &Monitor{
+	m := &Monitor{
 		config:        config,
 		self:          config.Membership.Self(),
 		layoutChanged: pacing.NewSignal(),
 		peers:         make(map[ring.NodeID]*peer),
 	}
+	heartbeatMethod.Handle(config.RPC, m.handleHeartbeat)
+	return m
 }
 
 // LayoutChanged notifies the Monitor that a new layout may be active. It does not block.
@@ -160,7 +162,7 @@ func (m *Monitor) heartbeat(ctx context.Context, id ring.NodeID, p *peer) bool {
 		return false
 	}
 	sent := time.Now()
-	resp, err := message.CallPeer(ctx, m.config.Peers, id, layout.Version(), Kind, &request{}, response{})
+	resp, err := heartbeatMethod.Call(ctx, m.config.RPC, id, request{})
 	if err != nil {
 		return false
 	}
@@ -177,12 +179,7 @@ func (m *Monitor) heartbeat(ctx context.Context, id ring.NodeID, p *peer) bool {
 	return true
 }
 
-// Handle serves a heartbeat, and returns the encoded response. payload is the request without its kind
-// byte. The two nodes need not have the same ring version.
-func (m *Monitor) Handle(from ring.NodeID, payload []byte) ([]byte, error) {
-	if _, err := message.ParseRequest(payload, request{}); err != nil {
-		return nil, fmt.Errorf("decode heartbeat: %w", err)
-	}
+func (m *Monitor) handleHeartbeat(_ context.Context, from ring.NodeID, _ request) (response, error) {
 	layout := m.config.Membership.Layout()
 
 	m.mu.Lock()
@@ -192,7 +189,7 @@ func (m *Monitor) Handle(from ring.NodeID, payload []byte) ([]byte, error) {
 		resp.backlogAge, resp.backlogKnown = p.backlog.oldestWriteAge()
 		resp.lag, resp.lagKnown = m.ownLag(layout)
 	}
-	return wire.Marshal(nil, &resp), nil
+	return resp, nil
 }
 
 // TrackWrite records that a locally stored write is being sent to a node in another region. The caller

@@ -3,16 +3,15 @@ package history
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/wire"
+	"github.com/rondodb/rondo/peer/rpc"
+	"github.com/rondodb/rondo/ring"
 )
 
 const (
@@ -23,36 +22,24 @@ const (
 	latestSeconds = 10
 )
 
-// query is a request for another node's metrics or events.
-type query struct {
-	events bool   // return events instead of points
-	step   uint64 // resolution of the points, in seconds
-	count  uint64 // maximum number of points or events
-	span   uint64 // maximum age of the events, in seconds
+// The calls between recorders.
+var (
+	metricsMethod = rpc.Method[metricsRequest, metricsResponse]{ID: rpc.HistoryMetrics, Timeout: queryTimeout}
+	eventsMethod  = rpc.Method[eventsRequest, eventsResponse]{ID: rpc.HistoryEvents, Timeout: queryTimeout}
+)
 
-	samples []byte // if not empty, pass this to Config.Samples instead
+// metricsRequest asks for a node's most recent points.
+type metricsRequest struct {
+	StepS uint64 `json:"step_s"` // resolution of the points
+	Count uint64 `json:"count"`  // maximum number of points
 }
 
-func (q *query) Wire(c *wire.Codec) {
-	version := uint64(2)
-	c.Uvarint(&version)
-	c.Check(version == 2, "unsupported version of a history query")
-	c.Bools(&q.events)
-	c.Uvarint(&q.step)
-	c.Uvarint(&q.count)
-	c.Uvarint(&q.span)
-	c.Bytes(&q.samples)
-}
-
-// response is a node's answer to a query.
-type response struct {
-	now    uint64 // the node's clock, in Unix milliseconds
-	points []point
-	events []byte // a JSON array of api.Event
-
-	catchingUp bool      // see Config.CatchingUp; only with points
-	peerLags   []peerLag // see Config.PeerLags; only with points
-	samples    []byte    // from Config.Samples
+// metricsResponse is the response to a metricsRequest.
+type metricsResponse struct {
+	now        uint64 // the node's clock, in Unix milliseconds
+	points     []point
+	catchingUp bool      // see Config.CatchingUp
+	peerLags   []peerLag // see Config.PeerLags
 }
 
 // peerLag is how far a node lags behind the responding one.
@@ -61,7 +48,7 @@ type peerLag struct {
 	micros uint64
 }
 
-func (a *response) Wire(c *wire.Codec) {
+func (a *metricsResponse) Wire(c *wire.Codec) {
 	c.Uvarint(&a.now)
 	wire.List(c, &a.points, 1+numMetrics, func(p *point) {
 		c.Uvarint(&p.at)
@@ -69,48 +56,54 @@ func (a *response) Wire(c *wire.Codec) {
 			c.Uvarint(&p.Reading[i])
 		}
 	})
-	c.Bytes(&a.events)
 	c.Bools(&a.catchingUp)
 	wire.List(c, &a.peerLags, 2, func(lag *peerLag) {
 		wire.Text(c, &lag.id)
 		c.Uvarint(&lag.micros)
 	})
-	c.Bytes(&a.samples)
 }
 
-var errMessage = errors.New("malformed history message")
-
-// HandleQuery answers an encoded query from another node.
-func (r *Recorder) HandleQuery(body []byte) ([]byte, error) {
-	var q query
-	if err := wire.Unmarshal(wire.NewReader(body, errMessage), &q); err != nil {
-		return nil, err
-	}
-	a, err := r.queryLocal(&q)
-	if err != nil {
-		return nil, err
-	}
-	return wire.Marshal(nil, a), nil
+// eventsRequest asks for a node's most recent events.
+type eventsRequest struct {
+	SpanS uint64 `json:"span_s"` // maximum age of the events
+	Count uint64 `json:"count"`  // maximum number of events
 }
 
-// queryLocal answers a query from this node's own history.
-func (r *Recorder) queryLocal(q *query) (*response, error) {
+// eventsResponse is the response to an eventsRequest.
+type eventsResponse struct {
+	Now    uint64      `json:"now"` // the node's clock, in Unix milliseconds
+	Events []api.Event `json:"events"`
+}
+
+// attachment holds the arguments of Attach.
+type attachment struct {
+	mux   *rpc.Mux
+	nodes func() []rpc.Node
+}
+
+// Attach makes the Recorder serve and send its queries through mux. nodes returns a new list of the nodes
+// to query, including this one. Call Attach before History or Events, and again whenever the node reopens
+// its store, which replaces the Mux.
+func (r *Recorder) Attach(mux *rpc.Mux, nodes func() []rpc.Node) {
+	metricsMethod.Handle(mux, r.handleMetrics)
+	eventsMethod.Handle(mux, r.handleEvents)
+	r.attached.Store(&attachment{mux: mux, nodes: nodes})
+}
+
+func (r *Recorder) handleEvents(_ context.Context, _ ring.NodeID, q eventsRequest) (eventsResponse, error) {
 	now := time.Now()
-	a := &response{now: uint64(now.UnixMilli())}
-	if len(q.samples) > 0 {
-		if r.Samples == nil {
-			return nil, errors.New("this node keeps no samples")
-		}
-		var err error
-		a.samples, err = r.Samples(q.samples)
-		return a, err
+	from := now.Add(-time.Duration(min(q.SpanS, 1e9)) * time.Second)
+	events := r.events.since(from, int(min(q.Count, maxEvents)))
+	for i := range events {
+		// A local caller gets these without encoding, and mergeEvents appends to their targets.
+		events[i].MoreTargets = slices.Clone(events[i].MoreTargets)
 	}
-	if q.events {
-		from := now.Add(-time.Duration(min(q.span, 1e9)) * time.Second)
-		var err error
-		a.events, err = json.Marshal(r.events.since(from, int(min(q.count, maxEvents))))
-		return a, err
-	}
+	return eventsResponse{Now: uint64(now.UnixMilli()), Events: events}, nil
+}
+
+func (r *Recorder) handleMetrics(_ context.Context, _ ring.NodeID, q metricsRequest) (metricsResponse, error) {
+	now := time.Now()
+	a := metricsResponse{now: uint64(now.UnixMilli())}
 	a.catchingUp = r.CatchingUp != nil && r.CatchingUp()
 	if r.PeerLags != nil {
 		for id, lag := range r.PeerLags() {
@@ -121,63 +114,18 @@ func (r *Recorder) queryLocal(q *query) (*response, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := &r.seconds
-	if q.step != s.step {
+	if q.StepS != s.step {
 		s = &r.minutes
 	}
-	a.points = s.last(uint64(now.Unix()), int(min(q.count, keptMinutes)))
+	a.points = s.last(uint64(now.Unix()), int(min(q.Count, keptMinutes)))
 	return a, nil
 }
 
-// nodeResponse is the response of one node, or the reason why there is none.
-type nodeResponse struct {
-	id, name string
-	*response
-	err error
-}
-
-// queryNodes sends a query to all nodes including this one, or only to the one with the given name
-// or ID. It returns the responses sorted by name, and does not wait for nodes known to be down.
-func (r *Recorder) queryNodes(ctx context.Context, only string, q *query) []nodeResponse {
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
-	defer cancel()
-	isSelected := func(name, id string) bool {
-		return only == "" || only == name || only == id
-	}
-
-	nodes := slices.DeleteFunc(r.Nodes(), func(node Node) bool { return !isSelected(node.Name, node.ID) })
-	responses := make([]nodeResponse, len(nodes))
-	body := wire.Marshal(nil, q)
-	var calls sync.WaitGroup
-	for i, node := range nodes {
-		responses[i] = nodeResponse{id: node.ID, name: node.Name}
-		calls.Go(func() {
-			responses[i].response, responses[i].err = r.queryPeer(ctx, node, body)
-		})
-	}
-	calls.Wait()
-
-	if name := r.Name(); isSelected(name, r.ID()) {
-		local, err := r.queryLocal(q)
-		responses = append(responses, nodeResponse{id: r.ID(), name: name, response: local, err: err})
-	}
-	slices.SortFunc(responses, func(a, b nodeResponse) int { return strings.Compare(a.name, b.name) })
-	return responses
-}
-
-// queryPeer sends an encoded query to another node.
-func (r *Recorder) queryPeer(ctx context.Context, node Node, body []byte) (*response, error) {
-	if !node.Alive {
-		return nil, errors.New("it is down")
-	}
-	encoded, err := r.Call(ctx, node.ID, body)
-	if err != nil {
-		return nil, err
-	}
-	decoded := new(response)
-	if err := wire.Unmarshal(wire.NewReader(encoded, errMessage), decoded); err != nil {
-		return nil, err
-	}
-	return decoded, nil
+// selectNodes returns the node with the given name or ID, or all nodes if only is empty.
+func (a *attachment) selectNodes(only string) []rpc.Node {
+	return slices.DeleteFunc(a.nodes(), func(node rpc.Node) bool {
+		return only != "" && only != node.Name && only != string(node.ID)
+	})
 }
 
 // History returns the combined metrics of all nodes, or of the one with the given name or ID. The
@@ -198,20 +146,22 @@ func (r *Recorder) History(ctx context.Context, node string, minutes bool, span 
 	until := (uint64(now.Unix()) - settleSeconds) / step * step
 	sums := map[uint64]*Reading{}
 	nodes := map[uint64]int{}
-	q := &query{step: step, count: max(count, latestSeconds) + settleSeconds}
-	responses := r.queryNodes(ctx, node, q)
+	q := metricsRequest{StepS: step, Count: max(count, latestSeconds) + settleSeconds}
+	attached := r.attached.Load()
+	responses := metricsMethod.Survey(ctx, attached.mux, attached.selectNodes(node), q)
 	lags := longestLags(responses)
 	for _, a := range responses {
-		n := api.NodeHistory{Node: a.name, ID: a.id, LagMS: float64(lags[a.id]) / 1000}
-		if a.err != nil {
-			n.Error = a.err.Error()
+		id := string(a.Node.ID)
+		n := api.NodeHistory{Node: a.Node.Name, ID: id, LagMS: float64(lags[id]) / 1000}
+		if a.Err != nil {
+			n.Error = a.Err.Error()
 			out.Nodes = append(out.Nodes, n)
 			continue
 		}
-		n.CatchingUp = a.catchingUp
+		n.CatchingUp = a.Response.catchingUp
 		var own []point
-		ahead := a.clockSkew(now)
-		for _, p := range a.points {
+		ahead := clockSkew(a.Response.now, now)
+		for _, p := range a.Response.points {
 			// Convert to the local clock.
 			p.at = uint64(int64(p.at)-ahead+int64(step/2)) / step * step
 			if p.at > until {
@@ -237,37 +187,22 @@ func (r *Recorder) History(ctx context.Context, node string, minutes bool, span 
 }
 
 // longestLags returns the longest lag that any response reports for each node, in microseconds by ID.
-func longestLags(responses []nodeResponse) map[string]uint64 {
+func longestLags(responses []rpc.Result[metricsResponse]) map[string]uint64 {
 	lags := map[string]uint64{}
 	for _, a := range responses {
-		if a.err != nil {
+		if a.Err != nil {
 			continue
 		}
-		for _, lag := range a.peerLags {
+		for _, lag := range a.Response.peerLags {
 			lags[lag.id] = max(lags[lag.id], lag.micros)
 		}
 	}
 	return lags
 }
 
-// AskForSamples passes a query, which must not be empty, to Config.Samples on all nodes. It returns the
-// responses, and for each node that gave none the reason, both by node name.
-func (r *Recorder) AskForSamples(ctx context.Context, encoded []byte) (responses map[string][]byte, silent map[string]string) {
-	responses = map[string][]byte{}
-	silent = map[string]string{}
-	for _, a := range r.queryNodes(ctx, "", &query{samples: encoded}) {
-		if a.err != nil {
-			silent[a.name] = a.err.Error()
-			continue
-		}
-		responses[a.name] = a.samples
-	}
-	return responses, silent
-}
-
-// clockSkew returns by how many seconds the responding node's clock is ahead of the local clock.
-func (a *response) clockSkew(now time.Time) int64 {
-	return (int64(a.now) - now.UnixMilli()) / 1000
+// clockSkew returns by how many seconds another node's clock, in Unix milliseconds, is ahead of now.
+func clockSkew(remoteMillis uint64, now time.Time) int64 {
+	return (int64(remoteMillis) - now.UnixMilli()) / 1000
 }
 
 // aggregateRecentPoints aggregates the most recent points of a node. It returns nil if there are none.
@@ -289,28 +224,24 @@ func aggregateRecentPoints(points []point, step, until uint64) *api.HistoryPoint
 
 // Events returns up to limit events from all nodes, newest first. A span of 0 means any age.
 func (r *Recorder) Events(ctx context.Context, span time.Duration, limit int) api.Events {
-	q := &query{events: true, count: uint64(limit), span: uint64(span / time.Second)}
+	q := eventsRequest{Count: uint64(limit), SpanS: uint64(span / time.Second)}
 	if span == 0 {
-		q.span = 1e9
+		q.SpanS = 1e9
 	}
 	out := api.Events{Events: []api.Event{}}
 	now := time.Now()
-	for _, a := range r.queryNodes(ctx, "", q) {
-		var events []api.Event
-		err := a.err
-		if err == nil {
-			err = json.Unmarshal(a.events, &events)
-		}
-		if err != nil {
+	attached := r.attached.Load()
+	for _, a := range eventsMethod.Survey(ctx, attached.mux, attached.nodes(), q) {
+		if a.Err != nil {
 			if out.Unreachable == nil {
 				out.Unreachable = map[string]string{}
 			}
-			out.Unreachable[a.name] = err.Error()
+			out.Unreachable[a.Node.Name] = a.Err.Error()
 			continue
 		}
-		for _, e := range events {
-			e.At = e.At.Add(-time.Duration(a.clockSkew(now)) * time.Second).UTC()
-			e.SeenBy = []string{a.name}
+		for _, e := range a.Response.Events {
+			e.At = e.At.Add(-time.Duration(clockSkew(a.Response.Now, now)) * time.Second).UTC()
+			e.SeenBy = []string{a.Node.Name}
 			out.Events = append(out.Events, e)
 		}
 	}

@@ -21,11 +21,10 @@ func TestGoldenSamples(t *testing.T) {
 	}
 	golden.Check(t,
 		golden.Constant("bounds of histograms", histogramBounds),
-		golden.Wire("query", query{events: true, step: 1, count: 2, span: 3, samples: []byte("samples")}),
-		golden.Wire("response", response{
-			now: 1, points: []point{sampled}, events: []byte("[]"), catchingUp: true,
-			peerLags: []peerLag{{id: "n", micros: 2}}, samples: []byte("samples"),
-		}),
+		golden.JSON("metrics request", metricsRequest{StepS: 1, Count: 2}),
+		golden.Wire("metrics response", metricsResponse{now: 1, points: []point{sampled}, catchingUp: true, peerLags: []peerLag{{id: "n", micros: 2}}}),
+		golden.JSON("events request", eventsRequest{SpanS: 1, Count: 2}),
+		golden.JSON("events response", eventsResponse{Now: 1, Events: []api.Event{{Kind: "kind"}}}),
 		golden.JSON("stored event", numberedEvent{Number: 1, Event: api.Event{
 			At: time.Unix(1000, 0).UTC(), Kind: "kind", Node: "n", Text: "text", Severity: "info", SeenBy: []string{"m"},
 			DurationS: 2, Count: 3, Ring: 4, User: "user", Action: "action", Detail: "detail", MoreTargets: []string{"also"},

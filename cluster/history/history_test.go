@@ -20,6 +20,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/rpc"
+	"github.com/rondodb/rondo/ring"
 )
 
 // node is a fake node whose counters the test controls.
@@ -40,6 +43,21 @@ func (n *node) set(change func()) {
 	change()
 }
 
+// network is the transport between nodes, which it holds by ID. Closed nodes do not respond.
+type network map[string]*node
+
+func (nodes network) Call(ctx context.Context, to ring.NodeID, ringVersion uint64, _ peer.Op, request []byte) ([]byte, error) {
+	target := nodes[string(to)]
+	target.mu.Lock()
+	closed := target.closed
+	target.mu.Unlock()
+	if closed {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return target.attached.Load().mux.Serve(ctx, "caller", ringVersion, request)
+}
+
 // cluster creates nodes that query each other. down contains those that the others consider dead.
 func cluster(t *testing.T, down *sync.Map, names ...string) map[string]*node {
 	t.Helper()
@@ -50,36 +68,30 @@ func cluster(t *testing.T, down *sync.Map, names ...string) map[string]*node {
 	}
 	for _, name := range names {
 		n := &node{name: name, state: ClusterState{Ring: 1, Stable: true, Members: names, MemberIDs: ids}}
+		listNodes := func() (out []rpc.Node) {
+			for _, other := range names {
+				_, dead := down.Load(other)
+				out = append(out, rpc.Node{ID: ring.NodeID(other), Name: other, Alive: !dead || other == name})
+			}
+			return out
+		}
 		n.Recorder = New(Config{
-			ID: func() string { return "id-" + name }, Name: func() string { return name },
+			Name: func() string { return name },
 			Read: func(r *Reading, s *ClusterState) bool {
 				n.mu.Lock()
 				defer n.mu.Unlock()
 				*r, *s = n.reading, n.state
-				s.Nodes = n.Nodes()
-				return !n.closed
-			},
-			Nodes: func() (out []Node) {
-				for _, other := range names {
-					if other != name {
-						_, dead := down.Load(other)
-						out = append(out, Node{ID: other, Name: other, Alive: !dead})
+				s.Nodes = nil
+				for _, other := range listNodes() {
+					if other.Name != name {
+						s.Nodes = append(s.Nodes, Node{ID: other.Name, Name: other.Name, Alive: other.Alive})
 					}
 				}
-				return out
-			},
-			Call: func(ctx context.Context, id string, question []byte) ([]byte, error) {
-				nodes[id].mu.Lock()
-				closed := nodes[id].closed
-				nodes[id].mu.Unlock()
-				if closed {
-					<-ctx.Done()
-					return nil, ctx.Err()
-				}
-				return nodes[id].HandleQuery(question)
+				return !n.closed
 			},
 			Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		})
+		n.Attach(rpc.NewMux(ring.NodeID(name), network(nodes)), listNodes)
 		nodes[name] = n
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan struct{})
@@ -489,11 +501,13 @@ func TestLateReadings(t *testing.T) {
 // Any bytes from a peer decode to either a history or an error.
 func FuzzAnswer(f *testing.F) {
 	r := New(Config{Name: func() string { return "n1" }})
-	f.Add([]byte{1, 0, 1, 10, 0})
-	f.Add([]byte{1, 1, 0, 10, 10})
-	f.Add([]byte{1, 0, 1, 0, 0}) // no points
+	mux := rpc.NewMux("n1", nil)
+	r.Attach(mux, nil)
+	f.Add(append([]byte{byte(rpc.HistoryMetrics)}, `{"step_s":1,"count":10}`...))
+	f.Add(append([]byte{byte(rpc.HistoryMetrics)}, `{"step_s":1,"count":0}`...))
+	f.Add(append([]byte{byte(rpc.HistoryEvents)}, `{"span_s":10,"count":10}`...))
 	f.Fuzz(func(t *testing.T, question []byte) {
-		b, err := r.HandleQuery(question)
+		b, err := mux.Serve(t.Context(), "n2", 0, question)
 		if err == nil && len(b) == 0 {
 			t.Error("no error and no answer")
 		}

@@ -26,8 +26,7 @@ import (
 
 // Config connects a Recorder to its node.
 type Config struct {
-	// ID and Name identify this node.
-	ID   func() string
+	// Name returns the name of this node.
 	Name func() string
 
 	// Read fills in the current metrics and cluster state. It is called once a second, and returns
@@ -42,15 +41,6 @@ type Config struct {
 	// one. It is called for each query, and may be nil.
 	PeerLags func() map[string]time.Duration
 
-	// Samples answers a query of [Recorder.AskForSamples]. It may be nil if no node sends any.
-	Samples func(query []byte) ([]byte, error)
-
-	// Nodes lists the other nodes.
-	Nodes func() []Node
-
-	// Call sends a query to another node, which passes it to [Recorder.HandleQuery].
-	Call func(ctx context.Context, id string, query []byte) ([]byte, error)
-
 	Logger *slog.Logger
 
 	// CheckDir is called before events are written. If it fails, they stay in memory. It may be nil.
@@ -60,6 +50,7 @@ type Config struct {
 // Recorder samples a node and answers queries about its history. It is safe for concurrent use.
 type Recorder struct {
 	Config
+	attached         atomic.Pointer[attachment]
 	events           eventLog
 	flushErrorLogged atomic.Bool // so that a failing disk is logged once, not every second
 

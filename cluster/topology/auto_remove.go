@@ -263,15 +263,7 @@ func respondingNodes(nodes []ring.NodeID, reports map[ring.NodeID]progressReport
 // announceRemoval sends the outcome of a review to all live nodes, including this one. A node that
 // misses it gets the next one.
 func (r *autoRemover) announceRemoval(ctx context.Context, v *view, notice removalNotice) {
-	queryInParallel(liveNodes(v), func(id ring.NodeID) (struct{}, error) {
-		var resp struct{}
-		if id == r.manager.self {
-			r.recordRemovalNotice(notice)
-			return resp, nil
-		}
-		err := r.manager.callJSON(ctx, id, kindRemovalNotice, notice, &resp, progressTimeout)
-		return resp, err
-	})
+	removalNoticeMethod.CallAll(ctx, r.config.RPC, liveNodes(v), notice)
 }
 
 // recordRemovalNotice stores an announcement, and logs it unless it repeats the previous one.

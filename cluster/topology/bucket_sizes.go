@@ -24,14 +24,7 @@ func (m *Manager) BucketSizes(ctx context.Context, replicas func(bucket string) 
 			targets = append(targets, n.ID)
 		}
 	}
-	responses := queryInParallel(targets, func(id ring.NodeID) (map[string]api.BucketSize, error) {
-		if id == m.self {
-			return m.config.Data.BucketSizes(ctx)
-		}
-		var sizes map[string]api.BucketSize
-		err := m.callJSON(ctx, id, kindBuckets, struct{}{}, &sizes, progressTimeout)
-		return sizes, err
-	})
+	responses := bucketSizesMethod.CallAll(ctx, m.config.RPC, targets, struct{}{})
 	for _, sizes := range responses {
 		for name, size := range sizes {
 			sum := out[name]

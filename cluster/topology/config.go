@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -24,12 +25,6 @@ type Membership interface {
 	// AdoptLayout writes a chosen layout to disk and makes it the current one. It returns false if the
 	// layout is not newer than the current one. reason is for the log.
 	AdoptLayout(l *ring.Layout, reason string) (bool, error)
-}
-
-// Peers sends this package's messages to other nodes, where Manager.Handle processes them. Call
-// blocks until it has a response or ctx ends.
-type Peers interface {
-	Call(ctx context.Context, to ring.NodeID, payload []byte) ([]byte, error)
 }
 
 // Meta keeps small records durably. It is safe for concurrent use.
@@ -82,7 +77,7 @@ type Requests interface {
 // Config configures a Manager.
 type Config struct {
 	Membership Membership
-	Peers      Peers
+	RPC        *rpc.Mux // New registers its handlers here
 	Meta       Meta
 	Data       Data
 	Requests   Requests
@@ -131,8 +126,8 @@ type WeakBucket struct {
 
 // validate checks the configuration and sets defaults.
 func (c *Config) validate() error {
-	if slices.Contains([]any{c.Membership, c.Peers, c.Meta, c.Data, c.Requests}, nil) {
-		return errors.New("the Membership, Peers, Meta, Data and Requests fields are required")
+	if c.RPC == nil || slices.Contains([]any{c.Membership, c.Meta, c.Data, c.Requests}, nil) {
+		return errors.New("the Membership, RPC, Meta, Data and Requests fields are required")
 	}
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.Rand = cmp.Or(c.Rand, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())))

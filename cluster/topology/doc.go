@@ -27,6 +27,6 @@
 //   - settings.go: agreeing on bucket settings and other cluster-wide settings
 //   - history.go: how a proposer learns a result that it has missed
 //   - status.go, status_text.go, bucket_sizes.go, safe_to_stop.go: reports for operators
-//   - wire.go: messages between managers
+//   - methods.go, wire.go: calls between managers, and their messages
 //   - text.go: formatting helpers for messages
 package topology

@@ -7,11 +7,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/ring"
 )
 
 // Call carries a message, with delays and losses both ways.
-func (p *process) Call(ctx context.Context, to ring.NodeID, payload []byte) ([]byte, error) {
+func (p *process) Call(ctx context.Context, to ring.NodeID, ringVersion uint64, _ peer.Op, payload []byte) ([]byte, error) {
 	w := p.h.w
 	pass := func() *process {
 		sleep(ctx, w.between(time.Millisecond, 20*time.Millisecond))
@@ -29,7 +30,7 @@ func (p *process) Call(ctx context.Context, to ring.NodeID, payload []byte) ([]b
 		sleep(ctx, 500*time.Millisecond)
 		return nil, errors.New("no answer")
 	}
-	b, err := o.m.Handle(ctx, p.h.node.ID, payload)
+	b, err := o.m.config.RPC.Serve(ctx, p.h.node.ID, ringVersion, payload)
 	if pass() != o {
 		return nil, errors.New("no answer")
 	}

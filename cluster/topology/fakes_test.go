@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -221,7 +222,7 @@ func (h *host) start(doubtful bool) {
 	autoRemove := h.autoRemove
 	w.mu.Unlock()
 	m, err := New(Config{
-		Membership: p, Peers: p, Meta: p, Data: data{p}, Requests: requests{p}, DataLoss: doubt,
+		Membership: p, RPC: rpc.NewMux(h.node.ID, p), Meta: p, Data: data{p}, Requests: requests{p}, DataLoss: doubt,
 		AutoRemove: autoRemove, AcceptLoss: accept, Rand: rng, HasLinearizableBuckets: w.registers.Load,
 		Logger: slog.New(slog.NewTextHandler(p, nil)).With("host", h.node.Name),
 	})

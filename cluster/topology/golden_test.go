@@ -13,17 +13,6 @@ func TestGoldenSamples(t *testing.T) {
 	sizes := []GroupSize{{ReplicaGroup: ring.ReplicaGroup{Partition: 15, N: 3}, Objects: 1, Bytes: 300}}
 	recovering := newRecoveringGroups([]ring.ReplicaGroup{{Partition: 3, N: 1}, {Partition: 15, N: 7}}, 16)
 	golden.Check(t,
-		golden.Constant("version", wireVersion),
-		golden.Constant("kind paxos", kindPaxos),
-		golden.Constant("kind sizes", kindSizes),
-		golden.Constant("kind progress", kindProgress),
-		golden.Constant("kind stop-risks", kindStopRisks),
-		golden.Constant("kind revisions", kindRevisions),
-		golden.Constant("kind recovering", kindRecovering),
-		golden.Constant("kind held", kindHeld),
-		golden.Constant("kind buckets", kindBuckets),
-		golden.Constant("kind removal-notice", kindRemovalNotice),
-		golden.Constant("kind chosen", kindChosen),
 		golden.Constant("Paxos registers", []string{ringRegister, failoverRegister}),
 		golden.Exact("sizes", sizes, appendSizes(nil, sizes), func(b []byte) ([]GroupSize, error) { return readSizes(b, 16) }),
 		golden.Exact("recovering groups", recovering, appendRecovering(nil, 9, recovering), func(b []byte) (recoveringGroups, error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -96,9 +97,8 @@ func (m *Manager) findChosen(ctx context.Context, id revisionID) chosenHash {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	responses := queryInParallel(others, func(node ring.NodeID) (chosenHash, error) {
-		var chosen chosenHash
-		err := m.callJSON(ctx, node, kindChosen, id, &chosen, progressTimeout)
+	responses := rpc.Gather(others, func(node ring.NodeID) (chosenHash, error) {
+		chosen, err := chosenHashMethod.Call(ctx, m.config.RPC, node, id)
 		if err == nil && chosen.Known {
 			cancel() // one answer is enough, so do not wait for slow nodes
 		}

@@ -105,6 +105,7 @@ func New(config Config) (*Manager, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create topology manager: %w", err)
 	}
+	m.registerHandlers(config.RPC)
 	return m, nil
 }
 
@@ -321,7 +322,7 @@ func (m *Manager) newPaxosAgent() (*paxos.Agent, error) {
 	c := m.config
 	return paxos.New(paxos.Config{
 		Self:   string(m.self),
-		Peers:  paxosPeers{m},
+		Peers:  paxosPeers{m.config.RPC},
 		Store:  c.Meta,
 		Admit:  m.checkProposalBasis,
 		Logger: c.Logger,

@@ -130,23 +130,16 @@ func (s *planner) describeLostQuorums(stopping ring.NodeID, ownersOf func(ring.R
 // live member that does not respond is a risk too. A dead one is not: describeQuorumRisks has counted
 // it as unavailable in the partitions that it shares with the node, and it needs nothing else from it.
 func (m *Manager) fetchStopRisks(ctx context.Context, v *view, stopping ring.NodeID) []string {
-	responses := queryInParallel(liveNodes(v), func(id ring.NodeID) ([]string, error) {
-		if id == v.self {
-			return m.config.Data.StopRisks(stopping), nil
-		}
-		var resp stopRisksResponse
-		err := m.callJSON(ctx, id, kindStopRisks, stopRisksRequest{stopping}, &resp, progressTimeout)
-		return resp.Risks, err
-	})
+	responses := stopRisksMethod.CallAll(ctx, m.config.RPC, liveNodes(v), stopRisksRequest{Node: stopping})
 
 	var out []string
 	for _, n := range v.nodes {
-		risks, responded := responses[n.ID]
+		response, responded := responses[n.ID]
 		mustRespond := n.Alive && v.inLayout(n.ID) && n.ID != stopping && !v.isLost(n.ID)
 		if mustRespond && !responded {
 			out = append(out, fmt.Sprintf("%s does not respond: it is unknown whether it depends on %s", v.name(n.ID), v.name(stopping)))
 		}
-		for _, risk := range risks[:min(len(risks), maxRisks)] {
+		for _, risk := range response.Risks[:min(len(response.Risks), maxRisks)] {
 			out = append(out, truncate(risk, maxRiskBytes))
 		}
 	}

@@ -136,14 +136,7 @@ func (m *Manager) askOnceLayoutArrives(ctx context.Context, bucket string) (held
 		}
 	}
 	request := bucketKeysRequest{Revision: v.layout.Revision(), Bucket: bucket}
-	responses := queryInParallel(targets, func(id ring.NodeID) (bool, error) {
-		if id == v.self {
-			return m.serveEverStoredBucket(ctx, request)
-		}
-		var hasKeys bool
-		err := m.callJSON(ctx, id, kindHeld, request, &hasKeys, progressTimeout)
-		return hasKeys, err
-	})
+	responses := everStoredMethod.CallAll(ctx, m.config.RPC, targets, request)
 
 	for _, hasKeys := range responses {
 		held = held || hasKeys
@@ -156,9 +149,9 @@ func (m *Manager) askOnceLayoutArrives(ctx context.Context, bucket string) (held
 	return held, unresponsive
 }
 
-// serveEverStoredBucket serves a request from askOnceLayoutArrives, after waiting for the
+// handleEverStored serves a request from askOnceLayoutArrives, after waiting for the
 // requested revision of the layout.
-func (m *Manager) serveEverStoredBucket(ctx context.Context, request bucketKeysRequest) (bool, error) {
+func (m *Manager) handleEverStored(ctx context.Context, _ ring.NodeID, request bucketKeysRequest) (bool, error) {
 	for {
 		if l := m.config.Membership.Layout(); l != nil && l.Revision() >= request.Revision {
 			break

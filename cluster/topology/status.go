@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -52,14 +53,13 @@ func (m *Manager) ownReport() progressReport {
 
 // fetchProgressReports asks nodes for their progress.
 func (m *Manager) fetchProgressReports(ctx context.Context, ids []ring.NodeID) map[ring.NodeID]progressReport {
-	return queryInParallel(ids, func(id ring.NodeID) (progressReport, error) {
+	return rpc.Gather(ids, func(id ring.NodeID) (progressReport, error) {
 		if id == m.self {
 			return m.ownReport(), nil
 		}
-		var rep progressReport
 		epoch := m.epoch()
 		request := progressRequest{Epoch: epoch, AllAcked: m.allAcked.Load()}
-		err := m.callJSON(ctx, id, kindProgress, request, &rep, progressTimeout)
+		rep, err := progressMethod.Call(ctx, m.config.RPC, id, request)
 		rep.clamp()
 		if rep.Epoch != epoch {
 			rep.Progress = Progress{} // versions of different epochs are not comparable
@@ -72,11 +72,11 @@ func (m *Manager) fetchProgressReports(ctx context.Context, ids []ring.NodeID) m
 func (m *Manager) fetchGroupSizes(ctx context.Context, v *view) map[ring.NodeID][]GroupSize {
 	ctx, cancel := context.WithTimeout(ctx, sizesTimeout)
 	defer cancel()
-	return queryInParallel(v.liveMembers(), func(id ring.NodeID) ([]GroupSize, error) {
+	return rpc.Gather(v.liveMembers(), func(id ring.NodeID) ([]GroupSize, error) {
 		if id == v.self {
 			return m.config.Data.EstimateGroupSizes(ctx)
 		}
-		b, err := m.call(ctx, id, kindSizes, nil)
+		b, err := groupSizesMethod.Call(ctx, m.config.RPC, id, struct{}{})
 		if err != nil {
 			return nil, err
 		}
@@ -90,11 +90,11 @@ func (m *Manager) fetchGroupSizes(ctx context.Context, v *view) map[ring.NodeID]
 func (m *Manager) fetchRecoveringGroups(ctx context.Context, v *view) map[ring.NodeID]recoveringGroups {
 	ctx, cancel := context.WithTimeout(ctx, progressTimeout)
 	defer cancel()
-	return queryInParallel(v.liveMembers(), func(id ring.NodeID) (recoveringGroups, error) {
+	return rpc.Gather(v.liveMembers(), func(id ring.NodeID) (recoveringGroups, error) {
 		if id == v.self {
 			return newRecoveringGroups(m.config.Data.RecoveringGroups(), v.layout.Partitions()), nil
 		}
-		b, err := m.call(ctx, id, kindRecovering, nil)
+		b, err := recoveringMethod.Call(ctx, m.config.RPC, id, struct{}{})
 		if err != nil {
 			return nil, err
 		}

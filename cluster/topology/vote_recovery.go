@@ -239,11 +239,7 @@ func (r *voteRecovery) highestPossiblePromise(ctx context.Context, v *view) (uin
 			others = append(others, voter.ID)
 		}
 	}
-	responses := queryInParallel(others, func(id ring.NodeID) (knownRevisions, error) {
-		var resp knownRevisions
-		err := r.manager.callJSON(ctx, id, kindRevisions, struct{}{}, &resp, revisionsTimeout)
-		return resp, err
-	})
+	responses := revisionsMethod.CallAll(ctx, r.config.RPC, others, struct{}{})
 
 	intact := 0        // voters that have lost no votes
 	var pending uint64 // the newest revision with an accepted value of unknown outcome

@@ -2,42 +2,13 @@ package topology
 
 import (
 	"bytes"
-	"context"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
-	"sync"
-	"time"
 
-	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/ring"
-)
-
-// wireVersion is the first byte of every message. A request continues with a kind and a body, and a
-// response with a body. Most bodies are JSON, but Paxos messages are passed through, and large lists
-// are binary:
-//
-//   - Group sizes are four unsigned varints per replica group: partition, n, objects, bytes.
-//   - Recovering groups start with the version of the ring. Then each run of partitions with the same
-//     mask has its length and the mask, a byte in which bit n stands for replica count n. Version and
-//     length are unsigned varints.
-const wireVersion = 1
-
-// The kinds of requests, with the types of their bodies and responses.
-const (
-	kindPaxos         byte = iota + 1 // a message of package paxos
-	kindSizes                         // no body; group sizes
-	kindProgress                      // progressRequest; report
-	kindStopRisks                     // stopRisksRequest; stopRisksResponse
-	kindRevisions                     // empty object; knownRevisions
-	kindRecovering                    // no body; recovering groups
-	kindHeld                          // bucketKeysRequest; true or false
-	kindBuckets                       // empty object; api.BucketSize by bucket name
-	kindRemovalNotice                 // removalNotice; empty object
-	kindChosen                        // revisionID; chosenHash
 )
 
 // progressReport is the progress of one node.
@@ -108,109 +79,8 @@ const (
 	maxGroupSize     = int64(1) << 40 // objects or bytes of a group, so that sums over all groups and moves cannot overflow
 )
 
-// Handle serves a request from another node's Manager.
-func (m *Manager) Handle(ctx context.Context, from ring.NodeID, payload []byte) ([]byte, error) {
-	if len(payload) < 2 || payload[0] != wireVersion {
-		return nil, errors.New("topology request in an unsupported format")
-	}
-	kind := payload[1]
-	body := payload[2:]
-	switch kind {
-	case kindPaxos:
-		b, err := m.paxosAgent.Handle(ctx, string(from), body)
-		return append([]byte{wireVersion}, b...), err
-	case kindSizes:
-		sizes, err := m.config.Data.EstimateGroupSizes(ctx)
-		if err != nil {
-			return nil, fmt.Errorf("estimate the sizes of replica groups: %w", err)
-		}
-		return appendSizes([]byte{wireVersion}, sizes), nil
-	case kindProgress:
-		return serveJSON(body, func(req progressRequest) (progressReport, error) {
-			if req.Epoch == m.epoch() {
-				m.allAcked.Store(max(m.allAcked.Load(), req.AllAcked))
-			}
-			return m.ownReport(), nil
-		})
-	case kindStopRisks:
-		return serveJSON(body, func(req stopRisksRequest) (stopRisksResponse, error) {
-			return stopRisksResponse{m.config.Data.StopRisks(req.Node)}, nil
-		})
-	case kindRevisions:
-		return serveJSON(body, func(struct{}) (knownRevisions, error) { return m.votes.knownRevisions(), nil })
-	case kindHeld:
-		return serveJSON(body, func(req bucketKeysRequest) (bool, error) { return m.serveEverStoredBucket(ctx, req) })
-	case kindChosen:
-		return serveJSON(body, func(id revisionID) (chosenHash, error) { return m.history.lookUp(id), nil })
-	case kindBuckets:
-		return serveJSON(body, func(struct{}) (map[string]api.BucketSize, error) {
-			return m.config.Data.BucketSizes(ctx)
-		})
-	case kindRemovalNotice:
-		return serveJSON(body, func(notice removalNotice) (struct{}, error) {
-			m.remover.recordRemovalNotice(notice)
-			return struct{}{}, nil
-		})
-	case kindRecovering:
-		l := m.config.Membership.Layout()
-		if l == nil { // then this node does not know what it should hold
-			return nil, errors.New("this node has no ring yet")
-		}
-		groups := newRecoveringGroups(m.config.Data.RecoveringGroups(), l.Partitions())
-		return appendRecovering([]byte{wireVersion}, l.Version(), groups), nil
-	}
-	return nil, fmt.Errorf("topology request of unknown kind %d", kind)
-}
-
-// serveJSON decodes a JSON request, passes it to handle, and encodes the response.
-func serveJSON[Request, Response any](body []byte, handle func(Request) (Response, error)) ([]byte, error) {
-	var req Request
-	if err := json.Unmarshal(body, &req); err != nil {
-		return nil, errors.New("malformed topology request")
-	}
-	resp, err := handle(req)
-	if err != nil {
-		return nil, err
-	}
-	b, err := json.Marshal(resp)
-	return append([]byte{wireVersion}, b...), err
-}
-
-// call sends a request and returns the body of the response.
-func (m *Manager) call(ctx context.Context, to ring.NodeID, kind byte, body []byte) ([]byte, error) {
-	b, err := m.config.Peers.Call(ctx, to, append([]byte{wireVersion, kind}, body...))
-	if err != nil {
-		return nil, err
-	}
-	if len(b) < 1 || b[0] != wireVersion {
-		return nil, errors.New("topology response in an unsupported format")
-	}
-	return b[1:], nil
-}
-
-// callJSON sends a request with a JSON body, and decodes the JSON response into response.
-func (m *Manager) callJSON(ctx context.Context, to ring.NodeID, kind byte, request, response any, timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	body, err := json.Marshal(request)
-	if err != nil {
-		return err
-	}
-	b, err := m.call(ctx, to, kind, body)
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(b, response)
-}
-
-// paxosPeers sends the messages of the Paxos agent.
-type paxosPeers struct{ m *Manager }
-
-func (p paxosPeers) Call(ctx context.Context, to string, payload []byte) ([]byte, error) {
-	return p.m.call(ctx, ring.NodeID(to), kindPaxos, payload)
-}
-
-// appendSizes encodes group sizes. It skips invalid groups.
+// appendSizes encodes group sizes as four unsigned varints per replica group: partition, n, objects,
+// bytes. It skips invalid groups.
 func appendSizes(b []byte, sizes []GroupSize) []byte {
 	for _, size := range sizes {
 		g := size.ReplicaGroup
@@ -264,7 +134,9 @@ func newRecoveringGroups(groups []ring.ReplicaGroup, partitions int) recoveringG
 	return out
 }
 
-// appendRecovering encodes recovering groups with run-length encoding: see wireVersion.
+// appendRecovering encodes recovering groups. They start with the version of the ring. Then each run of
+// partitions with the same mask has its length and the mask, a byte in which bit n stands for replica count
+// n. Version and length are unsigned varints.
 func appendRecovering(b []byte, version uint64, groups recoveringGroups) []byte {
 	b = binary.AppendUvarint(b, version)
 	for len(groups) > 0 {
@@ -324,24 +196,4 @@ func (rep *progressReport) clamp() {
 	rep.SinceS = min(max(rep.SinceS, 0), maxAgeSeconds)
 	rep.FailoverSurvivors = rep.FailoverSurvivors[:min(len(rep.FailoverSurvivors), ring.MaxRegions)]
 	rep.FailoverChange = truncate(rep.FailoverChange, maxErrorBytes)
-}
-
-// queryInParallel calls ask for all nodes in parallel, and returns the successful responses.
-func queryInParallel[T any](ids []ring.NodeID, ask func(ring.NodeID) (T, error)) map[ring.NodeID]T {
-	responses := map[ring.NodeID]T{}
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, id := range ids {
-		wg.Go(func() {
-			resp, err := ask(id)
-			if err != nil {
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			responses[id] = resp
-		})
-	}
-	wg.Wait()
-	return responses
 }

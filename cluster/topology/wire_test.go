@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -117,12 +118,12 @@ func TestReportsAreClamped(t *testing.T) {
 func TestHandleRefuses(t *testing.T) {
 	noFaults(t, inWorld(t, 1, 3, 3, func(t *testing.T, w *world) {
 		for name, b := range map[string][]byte{
-			"nothing": nil, "one byte": {wireVersion}, "another version": {9, kindProgress},
-			"unknown kind": {wireVersion, 99},
-			"agreement":    {wireVersion, kindPaxos, 1, 2, 3},
-			"no question":  {wireVersion, kindStopRisks, '{'},
+			"nothing":        nil,
+			"unknown method": {99},
+			"agreement":      {byte(rpc.RingPaxos), 1, 2, 3},
+			"no question":    {byte(rpc.StopRisks), '{'},
 		} {
-			if got, err := w.manager(1).Handle(t.Context(), testID(2), b); err == nil {
+			if got, err := w.manager(1).config.RPC.Serve(t.Context(), testID(2), 0, b); err == nil {
 				t.Errorf("%s: answered by %q", name, got)
 			}
 		}

@@ -10,7 +10,6 @@ package advice
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"maps"
 	"net/http"
@@ -20,6 +19,7 @@ import (
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/internal/humanize"
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/staleness"
 	"github.com/rondodb/rondo/ring"
@@ -35,9 +35,9 @@ type Service struct {
 	// Resolve returns the ID of a bucket's current generation, and its settings.
 	Resolve func(name string) (id string, settings request.Bucket)
 
-	// AskNodes passes a query to HandleQuery on every node. It returns the responses, and for each node
-	// that gave none the reason, both by node name.
-	AskNodes func(ctx context.Context, query []byte) (responses map[string][]byte, silent map[string]string)
+	// Nodes lists the nodes to ask for samples through RPC, including this one. See ServeSamples.
+	Nodes func() []rpc.Node
+	RPC   *rpc.Mux
 }
 
 // Query holds the parameters of Service.Advise.
@@ -75,7 +75,7 @@ func (s *Service) Advise(c *call.Call, query Query) error {
 	}
 	defer account.EndClusterQuery()
 
-	g := gatherer{askNodes: s.AskNodes, silent: map[string]string{}}
+	g := gatherer{mux: s.RPC, nodes: s.Nodes(), unreachable: map[string]string{}}
 	names := []string{query.bucket}
 	if query.bucket == "" {
 		names = s.busiestFirst(g.activity(ctx), c.CanSeeBucketStatistics)
@@ -115,11 +115,11 @@ func (s *Service) busiestFirst(requests map[string]uint64, isVisible func(name s
 
 // describeGaps says which samples are missing. Only an observer of the cluster learns the details.
 func describeGaps(advice *api.Advice, g *gatherer, isObserver bool) {
-	if len(g.silent) > 0 {
-		nodes := humanize.Plural(len(g.silent), "node")
+	if len(g.unreachable) > 0 {
+		nodes := humanize.Plural(len(g.unreachable), "node")
 		if isObserver {
-			nodes = humanize.AndList(slices.Sorted(maps.Keys(g.silent)))
-			advice.Unreachable = g.silent
+			nodes = humanize.AndList(slices.Sorted(maps.Keys(g.unreachable)))
+			advice.Unreachable = g.unreachable
 		}
 		advice.Notes = append(advice.Notes, fmt.Sprintf("The samples of %s are missing: no response. Requests through a node that has problems are often the stalest.", nodes))
 	}

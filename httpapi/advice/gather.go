@@ -2,71 +2,81 @@ package advice
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"maps"
 	"time"
 
+	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/quorum/staleness"
+	"github.com/rondodb/rondo/ring"
 )
 
-// nodeQuery asks a node for the samples of some buckets or, if it names none, for its activity. Asking
-// for the activity first keeps the responses small, however many buckets there are.
-type nodeQuery struct {
+// queryTimeout limits the wait for the samples of another node.
+const queryTimeout = time.Second
+
+// The calls for samples. Asking for the activity first, and then for the samples of the busiest buckets,
+// keeps the responses small, however many buckets there are.
+var (
+	activityMethod = rpc.Method[struct{}, nodeResponse]{ID: rpc.AdviceActivity, Timeout: queryTimeout}
+	samplesMethod  = rpc.Method[samplesRequest, nodeResponse]{ID: rpc.AdviceSamples, Timeout: queryTimeout}
+)
+
+// samplesRequest asks a node for the samples of some buckets.
+type samplesRequest struct {
 	Buckets []string // IDs
 }
 
-// nodeResponse is the response to a nodeQuery. Its maps are keyed by bucket ID.
+// nodeResponse is what a node has recorded. Its maps are keyed by bucket ID.
 type nodeResponse struct {
-	Activity map[string]uint64
-	Stats    map[string]*staleness.Stats
-	Full     bool // see staleness.Recorder.Activity
+	Activity map[string]uint64           // only from activityMethod
+	Stats    map[string]*staleness.Stats // only from samplesMethod
+	Full     bool                        // see staleness.Recorder.Activity
 }
 
-// HandleQuery answers a query of Service.AskNodes from the samples of this node.
-func HandleQuery(samples *staleness.Recorder, encoded []byte) ([]byte, error) {
-	var query nodeQuery
-	if err := json.Unmarshal(encoded, &query); err != nil {
-		return nil, fmt.Errorf("decode query for samples: %w", err)
-	}
-	if len(query.Buckets) > maxBuckets {
-		return nil, fmt.Errorf("query for the samples of %d buckets: at most %d are allowed", len(query.Buckets), maxBuckets)
+// ServeSamples makes the samples of this node available to the Service of every node.
+func ServeSamples(mux *rpc.Mux, samples *staleness.Recorder) {
+	activityMethod.Handle(mux, func(context.Context, ring.NodeID, struct{}) (nodeResponse, error) {
+		activity, full := samples.Activity(time.Now())
+		return nodeResponse{Activity: activity, Full: full}, nil
+	})
+	samplesMethod.Handle(mux, func(_ context.Context, _ ring.NodeID, request samplesRequest) (nodeResponse, error) {
+		return recentSamples(samples, request.Buckets)
+	})
+}
+
+// recentSamples returns the samples of those of the buckets that have had requests.
+func recentSamples(samples *staleness.Recorder, bucketIDs []string) (nodeResponse, error) {
+	if len(bucketIDs) > maxBuckets {
+		return nodeResponse{}, fmt.Errorf("query for the samples of %d buckets: at most %d are allowed", len(bucketIDs), maxBuckets)
 	}
 
 	now := time.Now()
 	activity, full := samples.Activity(now)
 	response := nodeResponse{Stats: map[string]*staleness.Stats{}, Full: full}
-	if len(query.Buckets) == 0 {
-		response.Activity = activity
-	}
-	for _, id := range query.Buckets {
+	for _, id := range bucketIDs {
 		if activity[id] > 0 {
 			response.Stats[id] = samples.Recent(now, id)
 		}
 	}
-	return json.Marshal(response)
+	return response, nil
 }
 
 // gatherer collects the samples for one request, and remembers what is missing from them.
 type gatherer struct {
-	askNodes func(ctx context.Context, query []byte) (map[string][]byte, map[string]string)
-	silent   map[string]string // by node name, why it did not respond
-	full     bool              // some node has reached staleness.MaxBuckets
+	mux         *rpc.Mux
+	nodes       []rpc.Node
+	unreachable map[string]string // by node name, why it did not respond
+	full        bool              // some node has reached staleness.MaxBuckets
 }
 
-// ask sends a query to all nodes, and returns the valid responses.
-func (g *gatherer) ask(ctx context.Context, query nodeQuery) (responses []nodeResponse) {
-	encodedQuery, _ := json.Marshal(query) // strings can always be encoded
-	encoded, silent := g.askNodes(ctx, encodedQuery)
-	maps.Copy(g.silent, silent)
-	for node, body := range encoded {
-		var response nodeResponse
-		if err := json.Unmarshal(body, &response); err != nil {
-			g.silent[node] = "malformed response: " + err.Error()
+// collect returns the successful responses, and records what is missing.
+func (g *gatherer) collect(results []rpc.Result[nodeResponse]) (responses []nodeResponse) {
+	for _, result := range results {
+		if result.Err != nil {
+			g.unreachable[result.Node.Name] = result.Err.Error()
 			continue
 		}
-		g.full = g.full || response.Full
-		responses = append(responses, response)
+		g.full = g.full || result.Response.Full
+		responses = append(responses, result.Response)
 	}
 	return responses
 }
@@ -74,7 +84,8 @@ func (g *gatherer) ask(ctx context.Context, query nodeQuery) (responses []nodeRe
 // activity returns the recent requests of the whole cluster, by bucket ID.
 func (g *gatherer) activity(ctx context.Context) map[string]uint64 {
 	sum := map[string]uint64{}
-	for _, response := range g.ask(ctx, nodeQuery{}) {
+	results := activityMethod.Survey(ctx, g.mux, g.nodes, struct{}{})
+	for _, response := range g.collect(results) {
 		for id, requests := range response.Activity {
 			sum[id] += requests
 		}
@@ -88,7 +99,8 @@ func (g *gatherer) stats(ctx context.Context, ids []string) []staleness.Stats {
 		return nil
 	}
 	sums := make([]staleness.Stats, len(ids))
-	for _, response := range g.ask(ctx, nodeQuery{Buckets: ids}) {
+	results := samplesMethod.Survey(ctx, g.mux, g.nodes, samplesRequest{Buckets: ids})
+	for _, response := range g.collect(results) {
 		for i, id := range ids {
 			if stats := response.Stats[id]; stats != nil {
 				sums[i].Add(stats)

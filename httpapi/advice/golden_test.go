@@ -14,7 +14,7 @@ func TestGoldenSamples(t *testing.T) {
 	stats.WriteSavings[staleness.WriteLocal] = staleness.Histogram{7}
 	stats.WriteSavings[staleness.WriteUnsynced] = staleness.Histogram{8}
 	golden.Check(t,
-		golden.JSON("query", nodeQuery{Buckets: []string{"b"}}),
+		golden.JSON("query", samplesRequest{Buckets: []string{"b"}}),
 		golden.JSON("response", nodeResponse{Activity: map[string]uint64{"b": 1}, Stats: map[string]*staleness.Stats{"b": stats}, Full: true}),
 	)
 }

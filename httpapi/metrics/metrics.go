@@ -51,10 +51,11 @@ var (
 	quorumOperations = Quorums.Counter("rondo_quorum_operations_total", "Reads, writes, listings and batches coordinated by this node, by outcome: met, or the error code.")
 	conflictSiblings = Quorums.Histogram("rondo_conflict_siblings", "Number of siblings in reads that returned more than one.")
 
-	peerCalls          = Peers.Counter("rondo_peer_calls_total", "Calls to other nodes, by class (read, write, coordinate, forwarded_batch, list, fallback, write_batch, read_batch, prepare) and outcome.")
-	peerLatency        = Peers.Histogram("rondo_peer_call_seconds", "Latency of calls to other nodes, by class.")
-	peerFailures       = Peers.Counter("rondo_peer_failed_calls_total", "Calls to a peer with an outcome other than ok.")
+	peerCalls          = Peers.Counter("rondo_peer_calls_total", "Calls of the coordinator to other nodes, by class (read, write, coordinate, forwarded_batch, list, fallback, write_batch, read_batch, prepare) and outcome.")
+	peerLatency        = Peers.Histogram("rondo_peer_call_seconds", "Latency of the coordinator's calls to other nodes, by class.")
+	peerFailures       = Peers.Counter("rondo_peer_failed_calls_total", "Calls of the coordinator to a peer with an outcome other than ok.")
 	peerReplicaLatency = Peers.Summary("rondo_peer_replica_seconds", "Sum and count of the latency of replica reads and writes on a peer.")
+	rpcCalls           = Peers.Counter("rondo_peer_rpc_calls_total", "Calls to other nodes for anti-entropy, membership, ring changes, monitoring and watchers, by method.")
 	clockSkew          = Peers.Gauge("rondo_clock_skew_seconds", "How far the timestamps of a peer were ahead of this node's clock when skew was last detected.")
 )
 
@@ -96,6 +97,7 @@ type Metrics struct {
 	peerCalls          *requestMetrics
 	peerFailures       *prometheus.CounterVec
 	peerReplicaLatency *prometheus.SummaryVec
+	rpcCalls           *prometheus.CounterVec
 	clockSkew          *prometheus.GaugeVec
 	peers              sync.Map     // the *peerSeries of each ring.NodeID that has its own label value
 	peerCount          atomic.Int64 // attempts to add to peers
@@ -144,6 +146,7 @@ func New(nodeMetrics ...Definition) *Metrics {
 	)
 	m.peerFailures = m.newCounter(peerFailures, "peer")
 	m.peerReplicaLatency = m.newSummary(peerReplicaLatency, "peer")
+	m.rpcCalls = m.newCounter(rpcCalls, "method")
 	m.clockSkew = m.newGauge(clockSkew, "peer")
 
 	for _, definition := range slices.Concat(serverMetrics.Definitions(), nodeMetrics) {
@@ -240,6 +243,13 @@ func (m *Metrics) PeerCall(peer ring.NodeID, class, outcome string, latency time
 	if class == "read" || class == "write" {
 		series.replicaLatency.Observe(latency.Seconds())
 	}
+}
+
+// RPCCall counts a call to another node that was not made by the coordinator. It is separate from PeerCall,
+// whose latencies and failures describe the path of client requests. There are many methods, so a further
+// label would add too many series.
+func (m *Metrics) RPCCall(method string) {
+	m.rpcCalls.WithLabelValues(method).Inc()
 }
 
 // ClockSkew records how far the clock of another node is ahead.

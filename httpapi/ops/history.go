@@ -109,10 +109,5 @@ func (NoHistory) Events(context.Context, time.Duration, int) api.Events {
 	return api.Events{Events: []api.Event{}}
 }
 
-// AskForSamples returns no responses.
-func (NoHistory) AskForSamples(context.Context, []byte) (map[string][]byte, map[string]string) {
-	return nil, nil
-}
-
 // RecordAction does nothing.
 func (NoHistory) RecordAction(string, string, string) {}

@@ -93,9 +93,6 @@ type History interface {
 	// Events returns up to limit of the newest events of the last span; 0 means any age.
 	Events(ctx context.Context, span time.Duration, limit int) api.Events
 
-	// AskForSamples implements advice.Service.AskNodes.
-	AskForSamples(ctx context.Context, query []byte) (responses map[string][]byte, silent map[string]string)
-
 	// RecordAction records an operator's action, such as "changed the settings of bucket", "carts".
 	RecordAction(user, action, target string)
 }

@@ -18,6 +18,5 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Wire[Freshness]("disconnected", Disconnected),
 		golden.Wire[Freshness]("restarted", Restarted),
 		golden.Bytes("message to a replica", Encode(&object, 0)),
-		golden.Bytes("background request", EncodeRequest(9, &object)),
 	)
 }

@@ -17,17 +17,12 @@ import (
 // constantBlocks names, by package, one constant of each declaration that lists kinds of messages or
 // records, or their flags.
 var constantBlocks = map[string][]string{
-	"antientropy":         {"kindRoots"},
-	"antientropy/gc":      {"KindAsk"},
-	"antientropy/handoff": {"Kind"},
-	"antientropy/lag":     {"Kind"},
-	"gossip":              {"kindAccept", "replyAccepted", "stampNotice", "flagDraining", "metaLayout"},
-	"internal/pipeline":   {"frameRequest"},
-	"quorum":              {"forwardDone"},
-	"peer":                {"OpRead", "flagReply"},
-	"ring":                {"Users"},
-	"cluster/topology":    {"kindPaxos"},
-	"storage/record":      {"SpaceData", "MetaPartitions", "HintReference"},
+	"gossip":            {"replyAccepted", "stampNotice", "flagDraining", "metaLayout"},
+	"internal/pipeline": {"frameRequest"},
+	"quorum":            {"forwardDone"},
+	"peer":              {"OpRead", "flagReply"},
+	"ring":              {"Users"},
+	"storage/record":    {"SpaceData", "MetaPartitions", "HintReference"},
 }
 
 // Each type with a Wire method, and each constant in constantBlocks, must occur in the golden_test.go of
