@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/fakestore"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -30,9 +31,9 @@ func damagedExchange(t *testing.T) error {
 		}
 		bad := map[ring.ReplicaGroup]bool{}
 		for _, i := range []int{3, 103, 300} { // the last one does not differ, so nobody reads it
-			nodes[at].store.damaged[testKey(i)] = true
+			nodes[at].store.Damaged[testKey(i)] = true
 			if i != 300 {
-				bad[a.store.group(testKey(i))] = true
+				bad[a.store.Group(testKey(i))] = true
 			}
 		}
 		result, err := a.exchangeWithPeer(t.Context(), b.id, roleOwner, nil, nil)
@@ -43,11 +44,11 @@ func damagedExchange(t *testing.T) error {
 			if g.Equal == bad[g.ReplicaGroup] {
 				return fmt.Errorf("%v: equal %v, want %v: %s", g.ReplicaGroup, g.Equal, !bad[g.ReplicaGroup], g.Error)
 			}
-			if !g.Equal && !strings.Contains(g.Error, errDamaged.Error()) {
+			if !g.Equal && !strings.Contains(g.Error, fakestore.ErrDamaged.Error()) {
 				return fmt.Errorf("%v: %q does not say what is damaged", g.ReplicaGroup, g.Error)
 			}
 		}
-		x, y := a.store.dump(), b.store.dump()
+		x, y := a.store.Dump(), b.store.Dump()
 		for i := range 200 {
 			if k := testKey(i); i != 3 && i != 103 && x[k] != y[k] {
 				return fmt.Errorf("%q differs, which is not damaged", k.Name)
@@ -68,8 +69,8 @@ func TestExchangeRepairsDamagedLeaves(t *testing.T) {
 		a, b := nodes[0], nodes[1]
 		everywhere(t, nodes[:2], 200)
 		lost := nodes[at]
-		lost.store.loseObject(testKey(7))
-		g := a.store.group(testKey(7))
+		lost.store.LoseObject(testKey(7))
+		g := a.store.Group(testKey(7))
 		if bad := unequal(mustExchange(t, a, b)); len(bad) != 0 {
 			t.Fatalf("the trees are still equal, so nothing can be seen yet: %v", bad)
 		}
@@ -94,11 +95,11 @@ func TestRebuildingTreesProveNothing(t *testing.T) {
 	for at := range 2 {
 		nodes := newNodes(t, 16, 3, nil)
 		everywhere(t, nodes[:2], 200)
-		nodes[at].store.recomputed = true
+		nodes[at].store.RebuildingTrees = true
 		result := mustExchange(t, nodes[0], nodes[1])
 		require.Len(t, unequal(result), 16)
 		require.Equal(t, 1, result.Messages)
-		nodes[at].store.recomputed = false
+		nodes[at].store.RebuildingTrees = false
 		if bad := unequal(mustExchange(t, nodes[0], nodes[1])); len(bad) > 0 {
 			t.Fatalf("unequal: %v", bad)
 		}
@@ -115,14 +116,14 @@ func TestRebuildStartsDuringExchange(t *testing.T) {
 		a.write(testKey(1), "changed")
 		a.network.fault = func(_, _ ring.NodeID, request []byte) (time.Duration, bool, error) {
 			if rpc.IDOf(request) == rpc.RepairNodes {
-				nodes[at].store.recomputed = true
+				nodes[at].store.RebuildingTrees = true
 			}
 			return 0, false, nil
 		}
 		result := mustExchange(t, a, b)
 		bad := unequal(result)
 		require.Len(t, bad, 1, "unequal")
-		assert.Equal(t, a.store.group(testKey(1)), bad[0].ReplicaGroup, "unequal")
+		assert.Equal(t, a.store.Group(testKey(1)), bad[0].ReplicaGroup, "unequal")
 		assert.Contains(t, bad[0].Error, nodes[at].name(nodes[at].id), "unequal")
 		sameEverywhere(t, a, b)
 	}
@@ -142,10 +143,10 @@ func TestExchangeForgetsWhatWasCollected(t *testing.T) {
 			o, _, err := late.store.Get(testKey(i))
 			require.NoError(t, err)
 			mark = max(mark, decoded(t, o).MaxTime())
-			gone.put(testKey(i), nil)
+			gone.Put(testKey(i), nil)
 		}
 		for c := range 16 {
-			gone.timestamps[ring.ReplicaGroup{
+			gone.GroupTimestamps[ring.ReplicaGroup{
 				Partition: c, N: 3,
 			}] = storage.Timestamps{Closed: mark, Stable: mark}
 		}
@@ -156,9 +157,9 @@ func TestExchangeForgetsWhatWasCollected(t *testing.T) {
 		meanwhile := 0
 		a.network.fault = func(_, _ ring.NodeID, request []byte) (time.Duration, bool, error) {
 			for ; rpc.IDOf(request) == rpc.RepairPush && meanwhile < 25; meanwhile++ {
-				late.store.mu.Lock()
-				late.store.put(testKey(meanwhile), nil)
-				late.store.mu.Unlock()
+				late.store.Lock()
+				late.store.Put(testKey(meanwhile), nil)
+				late.store.Unlock()
 			}
 			return 0, false, nil
 		}
@@ -167,7 +168,7 @@ func TestExchangeForgetsWhatWasCollected(t *testing.T) {
 		require.Empty(t, bad, "unequal")
 		require.NotZero(t, meanwhile, "unequal")
 		sameEverywhere(t, a, b)
-		if got := len(a.store.dump()); got != 251 {
+		if got := len(a.store.Dump()); got != 251 {
 			t.Errorf("%d objects, want 251", got)
 		}
 	}
@@ -180,13 +181,13 @@ func TestDamagedLeafDoesNotProveCollection(t *testing.T) {
 		a, b := nodes[0], nodes[1]
 		o := nodes[1-collector].write(testKey(1), "alive")
 		s := nodes[collector].store
-		s.unsound[ring.Leaf(testKey(1).Token)] = true
+		s.WrongLeaves[ring.Leaf(testKey(1).Token)] = true
 		at := decoded(t, o).MaxTime()
-		s.timestamps[s.group(testKey(1))] = storage.Timestamps{Closed: at, Stable: at}
+		s.GroupTimestamps[s.Group(testKey(1))] = storage.Timestamps{Closed: at, Stable: at}
 		if bad := unequal(mustExchange(t, a, b)); len(bad) != 1 {
 			t.Fatalf("unequal: %v, want the replica group of the leaf", bad)
 		}
-		if got := len(nodes[1-collector].store.dump()); got != 1 {
+		if got := len(nodes[1-collector].store.Dump()); got != 1 {
 			t.Error("the last copy was forgotten")
 		}
 	}
@@ -197,17 +198,17 @@ func TestExchangeReportsStoreErrors(t *testing.T) {
 	broken := errors.New("disk is gone")
 	for name, test := range map[string]struct {
 		at   int
-		fail func(*treeStore)
+		fail func(*fakestore.Store)
 	}{
-		"merge here":  {0, func(s *treeStore) { s.mergeErr = broken }},
-		"merge there": {1, func(s *treeStore) { s.mergeErr = broken }},
-		"sync here":   {0, func(s *treeStore) { s.syncErr = broken }},
-		"sync there":  {1, func(s *treeStore) { s.syncErr = broken }},
+		"merge here":  {0, func(s *fakestore.Store) { s.MergeErr = broken }},
+		"merge there": {1, func(s *fakestore.Store) { s.MergeErr = broken }},
+		"sync here":   {0, func(s *fakestore.Store) { s.SyncErr = broken }},
+		"sync there":  {1, func(s *fakestore.Store) { s.SyncErr = broken }},
 	} {
 		nodes := newNodes(t, 16, 3, nil)
 		a, b := nodes[0], nodes[1]
 		everywhere(t, nodes[:2], 100)
-		touched := []ring.ReplicaGroup{a.store.group(testKey(1)), a.store.group(testKey(2))}
+		touched := []ring.ReplicaGroup{a.store.Group(testKey(1)), a.store.Group(testKey(2))}
 		nodes[1-test.at].write(testKey(1), "to be merged")
 		nodes[1-test.at].write(testKey(2), "to be merged")
 		test.fail(nodes[test.at].store)

@@ -164,7 +164,7 @@ func TestLeftoversGoToTheirOwners(t *testing.T) {
 				}
 			}
 			gone := keys[7]
-			group := d.store.group(gone)
+			group := d.store.Group(gone)
 			old := d.write(gone, "deleted long ago")
 			at := decoded(t, old).MaxTime()
 			time.Sleep(time.Second)
@@ -177,13 +177,13 @@ func TestLeftoversGoToTheirOwners(t *testing.T) {
 				}
 			}
 			for _, id := range l.Owners(group.Partition, 3) {
-				nodes[0].network.nodes[id].store.timestamps[group] = storage.Timestamps{
+				nodes[0].network.nodes[id].store.GroupTimestamps[group] = storage.Timestamps{
 					Closed: at, Stable: at, Collected: at,
 				}
 			}
 			dead := nodes[0].network.nodes[l.Owners(group.Partition, 3)[1]]
 			dead.dead.Store(true)
-			d.store.timestamps[group] = storage.Timestamps{Closed: 7, Stable: 7, Collected: 7}
+			d.store.GroupTimestamps[group] = storage.Timestamps{Closed: 7, Stable: 7, Collected: 7}
 			stop := run(t, d)
 			defer stop()
 			time.Sleep(time.Minute)
@@ -194,12 +194,12 @@ func TestLeftoversGoToTheirOwners(t *testing.T) {
 			dead.dead.Store(false)
 			d.NodeConnected(dead.id)
 			retired(t, 20, d)
-			if got := len(d.store.dump()); got != 0 {
+			if got := len(d.store.Dump()); got != 0 {
 				t.Errorf("%d objects are left", got)
 			}
 			for i, key := range keys {
 				for _, id := range l.Owners(l.Partition(key.Token), 3) {
-					if o := nodes[0].network.nodes[id].store.dump()[key]; (o == "") != (key == gone) {
+					if o := nodes[0].network.nodes[id].store.Dump()[key]; (o == "") != (key == gone) {
 						t.Errorf("key %d: %s holds it: %v", i, nodes[0].name(id), o != "")
 					} else if o == string(old) {
 						t.Errorf("what was collected is on %s again", nodes[0].name(id))
@@ -230,7 +230,7 @@ func TestLeftoversStayWhileTheRingChanges(t *testing.T) {
 				s.write(testKey(i), "v")
 			}
 		}
-		before := len(nodes[0].store.dump())
+		before := len(nodes[0].store.Dump())
 		l := start(t, nodes[0].Layout(), nil, nodes...)
 		adopt(t, l, nodes...)
 		stop := run(t, nodes...)
@@ -239,7 +239,7 @@ func TestLeftoversStayWhileTheRingChanges(t *testing.T) {
 		l = step(t, l.AdvancePhase)
 		adopt(t, l, nodes...)
 		time.Sleep(30 * time.Second)
-		if got := len(nodes[0].store.dump()); got != before {
+		if got := len(nodes[0].store.Dump()); got != before {
 			t.Errorf("%d objects, there were %d", got, before)
 		}
 		l = step(t, l.CancelChange)
@@ -253,7 +253,7 @@ func TestLeftoversStayWhileTheRingChanges(t *testing.T) {
 func checkOnlyOwnedKeys(t *testing.T, l *ring.Layout, nodes []*testNode) {
 	t.Helper()
 	for _, s := range nodes {
-		for key := range s.store.dump() {
+		for key := range s.store.Dump() {
 			if !l.Owns(s.id, l.Partition(key.Token), 3) {
 				t.Fatalf("%s holds %q", s.name(s.id), key.Name)
 			}
@@ -310,7 +310,7 @@ func TestNodeThatWasAwayThroughChanges(t *testing.T) {
 			for i := range keys {
 				p := l.Partition(testKey(i).Token)
 				for _, s := range nodes {
-					o := s.store.dump()[testKey(i)]
+					o := s.store.Dump()[testKey(i)]
 					if owned := l.Owns(s.id, p, 3); owned != (o != "") {
 						t.Fatalf("%s holds key %d: %v, owns it: %v", s.name(s.id), i, o != "", owned)
 					}
@@ -361,7 +361,7 @@ func TestLeftoversModel(t *testing.T) {
 			time.Sleep(time.Minute) // the owners become equal
 			for i := range 150 {
 				for _, s := range cluster {
-					o := s.store.dump()[testKey(i)]
+					o := s.store.Dump()[testKey(i)]
 					owned := l.Owns(s.id, l.Partition(testKey(i).Token), 3)
 					if !owned {
 						require.Empty(t, o, "seed %d: %s, key %d", seed, s.name(s.id), i)
@@ -427,7 +427,7 @@ func TestLeavingNodeDeliversHints(t *testing.T) {
 			assert.Zero(t, leaver.left(), target)
 			assert.Empty(t, leaver.StopRisks(leaver.id), target)
 			for i, g := range p.owners(key) {
-				if got, want := len(g.store.values(key)) == 1, target == "alive" && g == to ||
+				if got, want := len(g.store.Values(key)) == 1, target == "alive" && g == to ||
 					target != "alive" && !g.down; got != want {
 					t.Errorf("%s: owner %d has it: %v", target, i, got)
 				}
@@ -462,7 +462,7 @@ func TestRemovedNodeDeliversHints(t *testing.T) {
 		gone.advanceAll(t.Context())
 		assert.Equal(t, next.Version(), gone.Retired(), "%+v", gone.TransferStatus())
 		assert.Zero(t, gone.left(), "hints left")
-		if got := to.store.values(key); len(got) != 1 {
+		if got := to.store.Values(key); len(got) != 1 {
 			t.Errorf("the target has %q", got)
 		}
 	})

@@ -207,7 +207,7 @@ func TestExchangeOfKeysWithOneToken(t *testing.T) {
 			t.Fatalf("unequal: %v", bad)
 		}
 		sameEverywhere(t, a, b)
-		if got := len(a.store.dump()); got != 16 {
+		if got := len(a.store.Dump()); got != 16 {
 			t.Errorf("%d objects, want 16", got)
 		}
 	}
@@ -297,12 +297,12 @@ func TestExchangeModel(t *testing.T) {
 		partitions := 1 << rapid.IntRange(6, 12).Draw(rt, "partition bits")
 		nodes := newNodes(t, partitions, 3, nil)
 		for i := range nodes {
-			nodes[i].store.replicas = func(bucket string) int { return int(bucket[0]-'0') + 1 }
+			nodes[i].store.Replicas = func(bucket string) int { return int(bucket[0]-'0') + 1 }
 		}
 		for range rapid.IntRange(0, 60).Draw(rt, "ops") {
 			k := ring.NewKey(fmt.Sprint(rapid.IntRange(1, 4).Draw(rt, "n")), fmt.Sprint(rapid.IntRange(0, 20).Draw(rt, "key")))
 			at := nodes[rapid.IntRange(0, 2).Draw(rt, "node")]
-			if !nodes[0].layout.Load().Owns(at.id, at.store.group(k).Partition, at.store.group(k).N) {
+			if !nodes[0].layout.Load().Owns(at.id, at.store.Group(k).Partition, at.store.Group(k).N) {
 				continue
 			}
 			var o []byte
@@ -312,7 +312,7 @@ func TestExchangeModel(t *testing.T) {
 				o = at.write(k, strings.Repeat("v", rapid.IntRange(0, 2000).Draw(rt, "size")))
 			}
 			if to := nodes[rapid.IntRange(0, 2).Draw(rt, "to")]; rapid.Bool().Draw(rt, "replicated") &&
-				to.layout.Load().Owns(to.id, to.store.group(k).Partition, to.store.group(k).N) {
+				to.layout.Load().Owns(to.id, to.store.Group(k).Partition, to.store.Group(k).N) {
 				require.NoError(rt, to.store.Merge(k, o))
 			}
 		}

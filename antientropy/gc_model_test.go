@@ -77,7 +77,7 @@ func newCollectModel(t testing.TB, nodes, replicas int, seed uint64) *collectMod
 	}
 	w.keys = append(w.keys, ring.NewKey("b", "elsewhere"))
 	for _, id := range w.ids {
-		w.nodes[id].store.replicas = replicas
+		w.nodes[id].store.SetReplicas(replicas)
 		w.nodes[id].skew = time.Duration(w.rand.IntN(6000)-3000) * time.Millisecond
 	}
 	return w
@@ -93,16 +93,20 @@ func (w *collectModel) key() ring.Key {
 }
 
 func (w *collectModel) votes(g *modelNode, k ring.Key) bool {
-	g.store.mu.Lock()
-	defer g.store.mu.Unlock()
-	return !g.store.lost[g.store.group(k)]
+	g.store.Lock()
+	defer g.store.Unlock()
+	return !g.store.Recovering[g.store.Group(k)]
 }
 
 // writeOn writes or deletes a key on one node. It returns the resulting object and the new version.
 func (w *collectModel) writeOn(g *modelNode, k ring.Key, value string) (o vclock.Object, dot vclock.Dot) {
-	o = g.store.write(k, value, w.rand.IntN(4) == 0)
+	if w.rand.IntN(4) == 0 {
+		o = g.store.AddSibling(k, value)
+	} else {
+		o = g.store.Write(k, value)
+	}
 	for _, s := range o.Siblings {
-		if w.written[event{k, s.Dot}] == nil && s.Dot.Actor == g.store.actor {
+		if w.written[event{k, s.Dot}] == nil && s.Dot.Actor == g.store.Actor {
 			dot = s.Dot
 			w.written[event{k, dot}] = &version{value: value}
 		}
@@ -226,7 +230,7 @@ func (w *collectModel) under(f func(ctx context.Context), busy ...*modelNode) (c
 }
 
 func (w *collectModel) crash(g *modelNode) {
-	g.store.crash(w.actor())
+	g.store.Crash(w.actor())
 	g.start(nil)
 	w.note("%s crashes", name(g))
 }
@@ -251,7 +255,7 @@ func (w *collectModel) quick(busy []*modelNode) map[string]func() {
 		"drop": func() {
 			if g := idle(); g != nil {
 				g.gc.DropCollected(context.Background())
-				left, _ := g.store.snapshot()
+				left, _ := g.store.Snapshot()
 				w.note("%s drops what was collected, %d objects left", name(g), len(left))
 			}
 		},
@@ -274,7 +278,7 @@ func (w *collectModel) quick(busy []*modelNode) map[string]func() {
 		},
 		"snapshot": func() {
 			g := w.node()
-			data, timestamps := g.store.snapshot()
+			data, timestamps := g.store.Snapshot()
 			w.old[g.id] = oldState{data, timestamps}
 		},
 		"restore": func() {
@@ -308,10 +312,10 @@ func (w *collectModel) actions() map[string]func() {
 		}
 		// usually leaves something old enough to collect
 		time.Sleep(time.Duration(w.rand.IntN(4)) * time.Second)
-		before := len(g.store.steps)
+		before := len(g.store.TimestampSteps)
 		w.note("%s collects", name(g))
 		crashed := w.under(g.gc.RunRounds, g)
-		w.note("%s has collected: %v, blocker %q", name(g), g.store.steps[before:], g.blocker())
+		w.note("%s has collected: %v, blocker %q", name(g), g.store.TimestampSteps[before:], g.blocker())
 		if crashed {
 			w.crash(g)
 		}
@@ -325,7 +329,7 @@ func (w *collectModel) actions() map[string]func() {
 		}
 		w.under(func(ctx context.Context) {
 			w.note("%s exchanges with %s", name(a), name(b))
-			why := a.syncGroupsForGC(ctx, b.id, []ring.ReplicaGroup{a.store.group(k)})
+			why := a.syncGroupsForGC(ctx, b.id, []ring.ReplicaGroup{a.store.Group(k)})
 			w.note("%s has exchanged with %s: %v", name(a), name(b), why)
 		}, a)
 	}
@@ -343,9 +347,9 @@ func (w *collectModel) actions() map[string]func() {
 func (w *collectModel) restore(g *modelNode) {
 	old, ok := w.old[g.id]
 	for _, o := range w.nodes {
-		o.store.mu.Lock()
-		ok = ok && len(o.store.lost) == 0
-		o.store.mu.Unlock()
+		o.store.Lock()
+		ok = ok && len(o.store.Recovering) == 0
+		o.store.Unlock()
 	}
 	for e, v := range w.written {
 		ok = ok && (!v.acked || v.replaced || v.value == "" || w.somewhere(e.dot, e.key, g))
@@ -356,10 +360,10 @@ func (w *collectModel) restore(g *modelNode) {
 	var known []ring.ReplicaGroup
 	for _, k := range w.keys {
 		if slices.Contains(w.owners(k), g) {
-			known = append(known, g.store.group(k))
+			known = append(known, g.store.Group(k))
 		}
 	}
-	g.store.restore(old.data, old.marks, w.actor(), known)
+	g.store.Restore(old.data, old.marks, w.actor(), known)
 	g.start(nil)
 	w.note("%s is rolled back", name(g))
 }
@@ -371,7 +375,7 @@ func (w *collectModel) check() error {
 			if !w.votes(g, k) {
 				continue
 			}
-			for _, s := range g.store.object(k).Siblings {
+			for _, s := range g.store.Object(k).Siblings {
 				v := w.written[event{k, s.Dot}]
 				switch {
 				case v == nil || v.value != string(s.Value):
@@ -398,19 +402,19 @@ func (w *collectModel) somewhere(d vclock.Dot, k ring.Key, but *modelNode) bool 
 	}
 	owners := w.owners(k)
 	for _, g := range w.nodes { // a round may be changing them
-		g.store.mu.Lock()
-		defer g.store.mu.Unlock()
+		g.store.Lock()
+		defer g.store.Unlock()
 	}
 	for _, g := range owners {
-		if _, dirty := g.store.durable[k]; g != but && holds(g.store.object(k)) &&
+		if _, dirty := g.store.Unsynced[k]; g != but && holds(g.store.Object(k)) &&
 			(but == nil || !dirty) {
 			return true
 		}
 	}
 	for _, g := range w.nodes {
-		for _, of := range g.store.hints {
-			if h := of[k]; g != but && h != nil && h.object != nil {
-				if o, err := vclock.DecodeObject(h.object); err != nil || holds(o) {
+		for _, of := range g.store.Hints {
+			if h := of[k]; g != but && h != nil && h.Object != nil {
+				if o, err := vclock.DecodeObject(h.Object); err != nil || holds(o) {
 					return err == nil
 				}
 			}
@@ -462,25 +466,25 @@ func (w *collectModel) settle() error {
 // settled checks the state after all pending work is complete.
 func (w *collectModel) settled() error {
 	for _, g := range w.nodes {
-		if g.left() != 0 || len(g.store.lost) != 0 {
+		if g.left() != 0 || len(g.store.Recovering) != 0 {
 			s := g.hints.Status()
-			return fmt.Errorf("%s has %d hints left (%+v), %d replica groups without a vote", name(g), g.left(), s, len(g.store.lost))
+			return fmt.Errorf("%s has %d hints left (%+v), %d replica groups without a vote", name(g), g.left(), s, len(g.store.Recovering))
 		}
 	}
 	for _, k := range w.keys {
 		owners := w.owners(k)
 		if len(w.late) == 0 {
 			for _, g := range owners[1:] {
-				if !slices.Equal(g.store.data[k], owners[0].store.data[k]) {
+				if !slices.Equal(g.store.Objects[k], owners[0].store.Objects[k]) {
 					return fmt.Errorf("diverged: %s is %+v on %s, %+v on %s", k.Name,
-						g.store.object(k), name(g),
-						owners[0].store.object(k), name(owners[0]))
+						g.store.Object(k), name(g),
+						owners[0].store.Object(k), name(owners[0]))
 				}
 			}
-			if _, ok := collectable(owners[0].store.object(k)); ok &&
-				owners[0].store.data[k] != nil {
+			if _, ok := owners[0].store.Object(k).CollectableAt(); ok &&
+				owners[0].store.Objects[k] != nil {
 				return fmt.Errorf("%s is not collected: %+v, timestamps %+v, %q", k.Name,
-					owners[0].store.object(k), owners[0].store.timestamps, owners[0].blocker())
+					owners[0].store.Object(k), owners[0].store.GroupTimestamps, owners[0].blocker())
 			}
 		}
 		for e, v := range w.written {
@@ -488,7 +492,7 @@ func (w *collectModel) settled() error {
 				continue
 			}
 			for _, g := range owners {
-				if !slices.Contains(g.store.values(k), v.value) {
+				if !slices.Contains(g.store.Values(k), v.value) {
 					return fmt.Errorf("lost: %s does not hold %q of %s, %v", name(g), v.value, k.Name, e.dot)
 				}
 			}

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/fakestore"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
@@ -29,9 +30,9 @@ var key = ring.NewKey("b", "k")
 func deleted(t testing.TB, n int) (p *modelCluster, owners []*modelNode, value vclock.Object) {
 	p = newModelCluster(t, n, nil)
 	owners = p.owners(key)
-	value = owners[0].store.write(key, "old", false)
+	value = owners[0].store.Write(key, "old")
 	spread(t, key, value, owners[1:]...)
-	tombstone := owners[0].store.write(key, "", false)
+	tombstone := owners[0].store.Write(key, "")
 	spread(t, key, tombstone, owners[1:]...)
 	for _, g := range owners {
 		g.store.Sync(func(error) {})
@@ -43,7 +44,7 @@ func deleted(t testing.TB, n int) (p *modelCluster, owners []*modelNode, value v
 func stored(nodes []*modelNode) int {
 	n := 0
 	for _, g := range nodes {
-		n += len(g.store.data)
+		n += len(g.store.Objects)
 	}
 	return n
 }
@@ -70,14 +71,14 @@ func TestCollect(t *testing.T) {
 		assert.Equal(t, 2, p.asked[rpc.GCCollect])
 		assert.Equal(t, 3, p.asked[rpc.RepairRoots])
 		for _, g := range owners {
-			if want := []string{"closed", "stable", "collected"}; !slices.Equal(g.store.steps, want) {
-				t.Errorf("%s: steps %v, want %v", g.id, g.store.steps, want)
+			if want := []string{"closed", "stable", "collected"}; !slices.Equal(g.store.TimestampSteps, want) {
+				t.Errorf("%s: steps %v, want %v", g.id, g.store.TimestampSteps, want)
 			}
 			s := g.gc.Status()
 			assert.Zero(t, s.Waiting, g.id)
 			assert.Equal(t, uint64(1), s.Collected, g.id)
 		}
-		if got := p.others(key)[0].store.steps; len(got) > 0 {
+		if got := p.others(key)[0].store.TimestampSteps; len(got) > 0 {
 			t.Errorf("who owns nothing: steps %v", got)
 		}
 		// A late write, and a late hint, of the value.
@@ -101,7 +102,7 @@ func TestCollectLateHint(t *testing.T) {
 		owners[0].round(t.Context())
 		require.Equal(t, 3, stored(owners), "collection must wait for the hint")
 		require.Contains(t, owners[0].blocker(), fallback.config.NodeName(fallback.id)+" holds 1 hints")
-		late := fallback.store.hints[owners[2].id][key]
+		late := fallback.store.Hints[owners[2].id][key]
 		fallback.deliver(t.Context())
 		if stats, _ := fallback.store.HintStats(); len(stats) != 0 {
 			t.Fatalf("hints left: %+v", stats)
@@ -111,7 +112,7 @@ func TestCollectLateHint(t *testing.T) {
 			t.Fatalf("%d objects left, blocker %q", stored(owners), owners[0].blocker())
 		}
 		// The fallback replica's disk is rolled back to when it still had the hint.
-		fallback.store.hints[owners[2].id][key] = late
+		fallback.store.Hints[owners[2].id][key] = late
 		fallback.deliver(t.Context())
 		stats, _ := fallback.store.HintStats()
 		assert.Empty(t, stats, "hints left")
@@ -133,7 +134,7 @@ func TestCollectWaitsForRequiredNodes(t *testing.T) {
 				away, want =
 					p.others(key)[0], " does not respond, and may hold the only replica of data that n"
 				if who != "a fallback" {
-					owners[1].store.forget()
+					owners[1].store.MarkIncomplete()
 				}
 			}
 			p.setDown(away.id, true)
@@ -168,10 +169,10 @@ func TestCollectOwnerComesBackWithTheValue(t *testing.T) {
 		for away := range 3 {
 			p := newModelCluster(t, 4, nil)
 			owners := p.owners(key)
-			spread(t, key, owners[0].store.write(key, "old", false), owners[1:]...)
+			spread(t, key, owners[0].store.Write(key, "old"), owners[1:]...)
 			p.setDown(owners[away].id, true)
 			by := owners[(away+1)%3]
-			spread(t, key, by.store.write(key, "", false), owners[(away+2)%3])
+			spread(t, key, by.store.Write(key, ""), owners[(away+2)%3])
 			time.Sleep(time.Hour)
 			owners[0].round(t.Context())
 			p.setDown(owners[away].id, false)
@@ -179,7 +180,7 @@ func TestCollectOwnerComesBackWithTheValue(t *testing.T) {
 				t.Fatalf("%d objects left while an owner was away", stored(owners))
 			}
 			if away == 0 { // the coordinator receives the tombstone in the round's exchange
-				owners[0].syncGroupsForGC(t.Context(), by.id, []ring.ReplicaGroup{by.store.group(key)})
+				owners[0].syncGroupsForGC(t.Context(), by.id, []ring.ReplicaGroup{by.store.Group(key)})
 			}
 			owners[0].round(t.Context())
 			if stored(owners) != 0 {
@@ -191,12 +192,12 @@ func TestCollectOwnerComesBackWithTheValue(t *testing.T) {
 
 func TestCollectRefusals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		loses := func(g *modelNode) { g.store.lost[g.store.group(key)] = true }
-		counts := func(g *modelNode) { g.store.counting = true }
+		loses := func(g *modelNode) { g.store.Recovering[g.store.Group(key)] = true }
+		counts := func(g *modelNode) { g.store.CountingHints = true }
 		othersCollected := func(g *modelNode) {
 			for _, o := range g.owners(key) {
 				if o != g {
-					o.store.timestamps[g.store.group(key)] = storage.Timestamps{
+					o.store.GroupTimestamps[g.store.Group(key)] = storage.Timestamps{
 						Closed: 1, Stable: 1, Collected: 1,
 					}
 				}
@@ -222,10 +223,10 @@ func TestCollectRefusals(t *testing.T) {
 				}
 			}, 2},
 			{"not equal", "exchange with n", func(g *modelNode) {
-				g.store.broken[key] = fmt.Errorf("cannot read")
+				g.store.MergeErrByKey[key] = fmt.Errorf("cannot read")
 				o := g.owners(key)[0].store
-				o.put(key, vclock.AppendObject(nil, o.object(key).KeepNewestSibling()))
-				o.write(key, "", false)
+				o.Put(key, vclock.AppendObject(nil, o.Object(key).KeepNewestSibling()))
+				o.Write(key, "")
 			}, 1},
 		} {
 			p, owners, _ := deleted(t, 4)
@@ -255,10 +256,10 @@ func TestCollectSlowClock(t *testing.T) {
 		if stored(owners) != 0 {
 			t.Fatalf("%d objects left, %q", stored(owners), owners[0].blocker())
 		}
-		value := slow.store.write(key, "new", true)
+		value := slow.store.AddSibling(key, "new")
 		spread(t, key, value, owners[0], owners[2])
 		for _, g := range append(owners, p.others(key)...)[:3] {
-			if got := g.store.values(key); !slices.Equal(got, []string{"new"}) {
+			if got := g.store.Values(key); !slices.Equal(got, []string{"new"}) {
 				t.Errorf("%s has %v", g.id, got)
 			}
 		}
@@ -279,7 +280,7 @@ func TestCollectRecreated(t *testing.T) {
 			t.Fatalf("%d objects left", stored(owners))
 		}
 		p.interfere = nil
-		value := owners[2].store.write(key, "new", true)
+		value := owners[2].store.AddSibling(key, "new")
 		spread(t, key, value, owners[0], owners[1])
 		if err := owners[2].store.Merge(key, tombstone); !message.IsCollected(err) {
 			t.Errorf("the old tombstone: %v, want purged", err)
@@ -291,13 +292,13 @@ func TestCollectRecreated(t *testing.T) {
 		for _, a := range owners {
 			for _, b := range owners {
 				if a != b {
-					a.syncGroupsForGC(t.Context(), b.id, []ring.ReplicaGroup{a.store.group(key)})
+					a.syncGroupsForGC(t.Context(), b.id, []ring.ReplicaGroup{a.store.Group(key)})
 				}
 			}
 		}
 		for _, g := range owners {
-			assert.Equal(t, []string{"new"}, g.store.values(key), g.id)
-			assert.Len(t, g.store.object(key).Siblings, 1, g.id)
+			assert.Equal(t, []string{"new"}, g.store.Values(key), g.id)
+			assert.Len(t, g.store.Object(key).Siblings, 1, g.id)
 		}
 	})
 }
@@ -305,19 +306,19 @@ func TestCollectRecreated(t *testing.T) {
 // An owner's disk is rolled back to before the delete.
 func TestCollectRestoredDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for _, known := range [][]ring.ReplicaGroup{nil, {newModelStore(1, nil).group(key)}} {
+		for _, known := range [][]ring.ReplicaGroup{nil, {fakestore.New(testPartitions, 1).Group(key)}} {
 			p := newModelCluster(t, 3, nil)
 			owners := p.owners(key)
-			spread(t, key, owners[0].store.write(key, "old", false), owners[1:]...)
-			old, timestamps := owners[2].store.snapshot()
-			spread(t, key, owners[0].store.write(key, "", false), owners[1:]...)
+			spread(t, key, owners[0].store.Write(key, "old"), owners[1:]...)
+			old, timestamps := owners[2].store.Snapshot()
+			spread(t, key, owners[0].store.Write(key, ""), owners[1:]...)
 			time.Sleep(5 * time.Second)
 			owners[0].round(t.Context())
 			if stored(owners) != 0 {
 				t.Fatalf("%d objects left", stored(owners))
 			}
-			g := owners[0].store.group(key)
-			owners[2].store.restore(old, timestamps, p.actor(), known)
+			g := owners[0].store.Group(key)
+			owners[2].store.Restore(old, timestamps, p.actor(), known)
 			owners[2].start(nil)
 			owners[0].syncGroupsForGC(t.Context(), owners[2].id, []ring.ReplicaGroup{g})
 			for _, id := range []ring.NodeID{owners[0].id, owners[1].id} {
@@ -326,10 +327,10 @@ func TestCollectRestoredDisk(t *testing.T) {
 				}
 			}
 			if stored(owners) != 0 {
-				t.Errorf("the value came back: %v", owners[2].store.values(key))
+				t.Errorf("the value came back: %v", owners[2].store.Values(key))
 			}
-			assert.False(t, owners[2].store.lost[g], "still recovering after it has synced")
-			assert.GreaterOrEqual(t, owners[2].store.timestamps[g].Stable, owners[0].store.timestamps[g].Collected)
+			assert.False(t, owners[2].store.Recovering[g], "still recovering after it has synced")
+			assert.GreaterOrEqual(t, owners[2].store.GroupTimestamps[g].Stable, owners[0].store.GroupTimestamps[g].Collected)
 		}
 	})
 }
@@ -372,12 +373,12 @@ func TestCollectFaults(t *testing.T) {
 				whole = max(whole, n)
 				p.interfere = nil
 				if what < 2 {
-					owners[0].store.crash(p.actor())
+					owners[0].store.Crash(p.actor())
 					owners[0].start(nil)
 				}
 				check := func(when string) {
 					for _, g := range owners {
-						if got := g.store.values(key); len(got) > 0 {
+						if got := g.store.Values(key); len(got) > 0 {
 							t.Fatalf("fault %d at message %d, %s: %v on %s", what, at, when, got, g.id)
 						}
 					}
@@ -414,11 +415,11 @@ func TestCollectOwnerRestartsBeforeCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, owners, _ := deleted(t, 4)
 		other := key
-		for i := 0; owners[0].store.group(other) != owners[0].store.group(key) ||
+		for i := 0; owners[0].store.Group(other) != owners[0].store.Group(key) ||
 			other == key; i++ {
 			other = ring.NewKey("b", fmt.Sprint(i))
 		}
-		value := owners[1].store.write(other, "live", false)
+		value := owners[1].store.Write(other, "live")
 		spread(t, other, value, owners[0])
 		for _, g := range owners {
 			g.store.Sync(func(error) {})
@@ -432,20 +433,20 @@ func TestCollectOwnerRestartsBeforeCommit(t *testing.T) {
 			case m.kind == rpc.RepairRoots:
 				spread(t, other, value, owners[2])
 			case m.kind == rpc.GCCommit:
-				owners[2].store.crash(p.actor())
+				owners[2].store.Crash(p.actor())
 				owners[2].start(nil)
 			}
 			return interference{}
 		}
 		owners[0].round(t.Context())
 		require.Contains(t, owners[0].blocker(), "restarted during the round")
-		require.Empty(t, owners[2].store.values(other))
+		require.Empty(t, owners[2].store.Values(other))
 		p.interfere = nil
 		time.Sleep(time.Minute)
 		owners[0].round(t.Context())
 		for _, g := range owners {
-			assert.Equal(t, []string{"live"}, g.store.values(other), g.id)
-			assert.Len(t, g.store.data, 1, g.id)
+			assert.Equal(t, []string{"live"}, g.store.Values(other), g.id)
+			assert.Len(t, g.store.Objects, 1, g.id)
 		}
 	})
 }
@@ -478,9 +479,9 @@ func TestCollectExpired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newModelCluster(t, 3, nil)
 		owners := p.owners(key)
-		o := owners[0].store.write(key, "soon gone", false)
+		o := owners[0].store.Write(key, "soon gone")
 		o.Siblings[0].Expiry = uint64(time.Now().Add(time.Minute).UnixNano())
-		owners[0].store.put(key, vclock.AppendObject(nil, o))
+		owners[0].store.Put(key, vclock.AppendObject(nil, o))
 		spread(t, key, o, owners[1:]...)
 		time.Sleep(30 * time.Second)
 		owners[0].round(t.Context())
@@ -501,7 +502,7 @@ func TestCollectRuns(t *testing.T) {
 		for i := range 300 {
 			k := ring.NewKey("many", fmt.Sprint(i))
 			o := p.owners(k)
-			spread(t, k, o[0].store.write(k, "", false), o[1:]...)
+			spread(t, k, o[0].store.Write(k, ""), o[1:]...)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
@@ -534,7 +535,7 @@ func TestDropContinuesWhileRoundWaits(t *testing.T) {
 		}
 		remove := func(k ring.Key) {
 			o := p.owners(k)
-			spread(t, k, o[0].store.write(k, "", false), o[1:]...)
+			spread(t, k, o[0].store.Write(k, ""), o[1:]...)
 		}
 		remove(mine)
 		end, err := a.schedule.lockPeer(t.Context(), peerRole{p.owners(mine)[1].id, roleOwner})
@@ -567,16 +568,16 @@ func TestCollectSpreadsFirst(t *testing.T) {
 		for by := range 3 {
 			p, owners, _ := deleted(t, 4)
 			other := key
-			for i := 0; owners[0].store.group(other) != owners[0].store.group(key) ||
+			for i := 0; owners[0].store.Group(other) != owners[0].store.Group(key) ||
 				other == key; i++ {
 				other = ring.NewKey("b", fmt.Sprint(i))
 			}
-			owners[by].store.write(other, "live", false)
+			owners[by].store.Write(other, "live")
 			time.Sleep(5 * time.Second)
 			p.interfere = func(m envelope) interference {
 				if m.kind == rpc.GCCommit {
 					for i, g := range owners {
-						if got := g.store.values(other); !slices.Equal(got, []string{"live"}) {
+						if got := g.store.Values(other); !slices.Equal(got, []string{"live"}) {
 							t.Errorf("only owner %d held it: owner %d holds %v when the owners commit", by, i, got)
 						}
 					}
@@ -606,7 +607,7 @@ func TestCollectReportsBlockers(t *testing.T) {
 		c.round(t.Context())
 		got := c.blocker()
 		assert.Contains(t, got, "a ring change", "while the ring changes")
-		assert.LessOrEqual(t, logged.Len(), 0, "while the ring changes")
+		assert.Empty(t, logged.String(), "while the ring changes")
 		p.layout = step(t, p.layout.CancelChange)
 		status := c.gc.Status()
 		assert.Empty(t, status.BlockedBy, "after the change")
@@ -620,7 +621,7 @@ func TestCollectReportsBlockers(t *testing.T) {
 		status = c.gc.Status()
 		assert.Empty(t, status.BlockedBy, "after the node is back")
 		assert.Empty(t, status.Partitions[0].BlockedBy, "after the node is back")
-		owners[1].store.counting = true
+		owners[1].store.CountingHints = true
 		found := time.Now()
 		c.round(t.Context())
 		time.Sleep(12 * time.Second)
@@ -628,7 +629,7 @@ func TestCollectReportsBlockers(t *testing.T) {
 		status = c.gc.Status()
 		assert.Regexp(t, regexp.QuoteMeta(want)+"$", status.BlockedBy)
 		assert.Regexp(t, regexp.QuoteMeta(want)+"$", status.Partitions[0].BlockedBy)
-		owners[1].store.counting = false
+		owners[1].store.CountingHints = false
 		c.round(t.Context())
 		assert.Zero(t, stored(owners))
 		assert.Contains(t, logged.String(), "has resumed")
@@ -651,7 +652,7 @@ func TestCollectWaitsForTheRing(t *testing.T) {
 			assert.Equal(t, 3, stored(owners), p.layout.Phase())
 			assert.Equal(t, "a ring change is in progress", owners[0].blocker(), p.layout.Phase())
 			assert.Empty(t, p.asked, p.layout.Phase())
-			if got := owners[1].store.timestamps[owners[0].store.group(key)]; got != (storage.Timestamps{}) {
+			if got := owners[1].store.GroupTimestamps[owners[0].store.Group(key)]; got != (storage.Timestamps{}) {
 				t.Errorf("%v: timestamps %+v", p.layout.Phase(), got)
 			}
 		}
@@ -670,37 +671,37 @@ func TestCollectWrongClock(t *testing.T) {
 		const year = 365 * 24 * time.Hour
 		for fast := range 3 {
 			p, owners, _ := deleted(t, 4)
-			group := owners[0].store.group(key)
+			group := owners[0].store.Group(key)
 			soon := key
-			for i := 0; owners[0].store.group(soon) != group || soon == key; i++ {
+			for i := 0; owners[0].store.Group(soon) != group || soon == key; i++ {
 				soon = ring.NewKey("b", fmt.Sprint(i))
 			}
-			o := owners[0].store.write(soon, "soon gone", false)
+			o := owners[0].store.Write(soon, "soon gone")
 			o.Siblings[0].Expiry = uint64(time.Now().Add(time.Minute).UnixNano())
 			for _, g := range owners {
-				g.store.put(soon, vclock.AppendObject(nil, o))
+				g.store.Put(soon, vclock.AppendObject(nil, o))
 			}
 			owners[fast].skew = year
 			closed := uint64(time.Now().Add(year).UnixNano())
-			owners[1].store.timestamps[group] = storage.Timestamps{Closed: closed}
+			owners[1].store.GroupTimestamps[group] = storage.Timestamps{Closed: closed}
 			time.Sleep(5 * time.Second)
 			owners[0].round(t.Context())
 			for _, g := range owners {
-				got := g.store.timestamps[group].Closed
+				got := g.store.GroupTimestamps[group].Closed
 				assert.NotZero(t, got, "clock %d is wrong", fast)
 				assert.LessOrEqual(t, got, uint64(time.Now().UnixNano()), "clock %d is wrong", fast)
-				assert.Len(t, g.store.data, 1, "clock %d is wrong", fast)
+				assert.Len(t, g.store.Objects, 1, "clock %d is wrong", fast)
 			}
 			owners[fast].skew = 0
 			time.Sleep(time.Minute)
-			owners[1].store.timestamps[group] = storage.Timestamps{Closed: closed, Stable: closed}
+			owners[1].store.GroupTimestamps[group] = storage.Timestamps{Closed: closed, Stable: closed}
 			owners[0].round(t.Context())
-			assert.Equal(t, closed, owners[1].store.timestamps[group].Closed, "a stable timestamp depends on the closed timestamp")
+			assert.Equal(t, closed, owners[1].store.GroupTimestamps[group].Closed, "a stable timestamp depends on the closed timestamp")
 			assert.Equal(t, 3, stored(owners))
-			owners[1].store.timestamps[group] = owners[0].store.timestamps[group]
+			owners[1].store.GroupTimestamps[group] = owners[0].store.GroupTimestamps[group]
 			owners[0].round(t.Context())
 			assert.Zero(t, stored(owners), "blocked by %q", owners[0].blocker())
-			assert.Empty(t, p.others(key)[0].store.steps)
+			assert.Empty(t, p.others(key)[0].store.TimestampSteps)
 		}
 	})
 }

@@ -67,10 +67,10 @@ func TestEstimateGroupSizes(t *testing.T) {
 					bytes[at], off)
 			}
 		}
-		if read := a.store.reads.Load(); read > 2*sampleObjects {
+		if read := a.store.Reads.Load(); read > 2*sampleObjects {
 			t.Errorf("%d keys in %d partitions: %d objects were read", test.keys, test.partitions, read)
 		}
-		if leaves := a.store.leafReads.Load(); leaves > sampleLeaves {
+		if leaves := a.store.LeafReads.Load(); leaves > sampleLeaves {
 			t.Errorf("%d keys in %d partitions: %d leaves were read", test.keys, test.partitions, leaves)
 		}
 	}
@@ -81,7 +81,7 @@ func TestEstimateGroupSizesCancelAndDamage(t *testing.T) {
 	for i := range 1000 {
 		a.write(testKey(i), "v")
 	}
-	a.store.damaged[testKey(3)] = true
+	a.store.Damaged[testKey(3)] = true
 	sum := int64(0)
 	weights, err := a.EstimateGroupSizes(t.Context())
 	require.NoError(t, err)

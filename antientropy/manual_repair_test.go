@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/fakestore"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -79,9 +80,9 @@ func TestRepairOfOnePartition(t *testing.T) {
 	}
 	err := a.Repair(t.Context(), 5, func(api.RepairProgress) {})
 	require.NoError(t, err)
-	for k, o := range b.store.dump() {
-		if got, want := a.store.dump()[k] == o, a.store.group(k).Partition == 5; got != want {
-			t.Fatalf("partition %d repaired: %v, want %v", a.store.group(k).Partition, got, want)
+	for k, o := range b.store.Dump() {
+		if got, want := a.store.Dump()[k] == o, a.store.Group(k).Partition == 5; got != want {
+			t.Fatalf("partition %d repaired: %v, want %v", a.store.Group(k).Partition, got, want)
 		}
 	}
 }
@@ -107,13 +108,13 @@ func TestRepairReportsDamage(t *testing.T) {
 	nodes := newNodes(t, 16, 3, nil)
 	a := nodes[0]
 	a.write(testKey(1), "x")
-	nodes[1].store.damaged[testKey(1)] = true
+	nodes[1].store.Damaged[testKey(1)] = true
 	var lines []api.RepairProgress
 	err := a.Repair(t.Context(), -1, func(p api.RepairProgress) { lines = append(lines, p) })
 	require.NoError(t, err)
 	last := lines[len(lines)-1]
 	assert.False(t, last.OK, "last.OK")
-	assert.Contains(t, lines[0].Error, errDamaged.Error())
+	assert.Contains(t, lines[0].Error, fakestore.ErrDamaged.Error())
 }
 
 func TestRepairThatCannotBegin(t *testing.T) {

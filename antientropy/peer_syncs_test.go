@@ -16,22 +16,22 @@ func TestHintsDivergent(t *testing.T) {
 		p := newModelCluster(t, 4, nil)
 		a := p.owners(key)[0]
 		b, fallback := p.owners(key)[1], p.others(key)[0]
-		a.store.write(key, "v", false)
-		g := a.store.group(key)
-		a.store.divergent[b.id] = []int{g.Partition}
+		a.store.Write(key, "v")
+		g := a.store.Group(key)
+		a.store.Divergent[b.id] = []int{g.Partition}
 		a.syncGroupsForGC(t.Context(), p.owners(key)[2].id, []ring.ReplicaGroup{g})
 		a.syncGroupsForGC(t.Context(), b.id, []ring.ReplicaGroup{{Partition: g.Partition, N: 4}})
-		if len(a.store.divergent[b.id]) != 1 {
+		if len(a.store.Divergent[b.id]) != 1 {
 			t.Error("the mark went before the replica group was equal")
 		}
 		a.syncGroupsForGC(t.Context(), b.id, []ring.ReplicaGroup{g})
-		assert.Empty(t, a.store.divergent[b.id], "after an exchange")
-		assert.Len(t, b.store.data, 1, "after an exchange")
+		assert.Empty(t, a.store.Divergent[b.id], "after an exchange")
+		assert.Len(t, b.store.Objects, 1, "after an exchange")
 		// A node that shares nothing with the target cannot exchange with it.
-		fallback.store.divergent[b.id] = []int{g.Partition}
+		fallback.store.Divergent[b.id] = []int{g.Partition}
 		_, err := fallback.exchangeWithPeer(t.Context(), a.id, roleOwner, nil, nil)
 		require.NoError(t, err)
-		if len(fallback.store.divergent[b.id]) != 0 {
+		if len(fallback.store.Divergent[b.id]) != 0 {
 			t.Error("the mark of a partition that is not shared stays for ever")
 		}
 	})

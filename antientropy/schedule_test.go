@@ -17,6 +17,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/fakestore"
 	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/internal/test/rpctest"
 	"github.com/rondodb/rondo/peer/message"
@@ -80,8 +81,8 @@ func TestNodeThatIsBackIsComparedAtOnce(t *testing.T) {
 				nodes[0].NodeConnected(nodes[2].id)
 			}
 			time.Sleep(1500 * time.Millisecond)
-			if got, want := nodes[2].store.dump()[testKey(1)],
-				nodes[0].store.dump()[testKey(1)]; got != want {
+			if got, want := nodes[2].store.Dump()[testKey(1)],
+				nodes[0].store.Dump()[testKey(1)]; got != want {
 				t.Error("the node that is back has not got what it missed")
 			}
 		})
@@ -113,8 +114,7 @@ func TestManyNodesExchangeLessOften(t *testing.T) {
 		var nodes []*testNode
 		for i := range 15 {
 			s := &testNode{
-				id: nodeID(i), network: net, store: newTreeStore(1024),
-				actor: vclock.Actor(i + 1),
+				id: nodeID(i), network: net, store: fakestore.New(1024, vclock.Actor(i+1)),
 			}
 			s.layout.Store(l)
 			s.config = Config{
@@ -179,7 +179,7 @@ func TestEqualMeansBothHoldEverythingUnderLoad(t *testing.T) {
 		equal, moved := 0, int64(0)
 		for round := range 30 {
 			from, to := nodes[round%2], nodes[1-round%2]
-			x, y := from.store.dump(), to.store.dump()
+			x, y := from.store.Dump(), to.store.Dump()
 			result := mustExchange(t, from, to)
 			moved += result.Sent + result.Received
 			good := map[ring.ReplicaGroup]bool{}
@@ -189,10 +189,10 @@ func TestEqualMeansBothHoldEverythingUnderLoad(t *testing.T) {
 					equal++
 				}
 			}
-			after := [2]map[ring.Key]string{from.store.dump(), to.store.dump()}
+			after := [2]map[ring.Key]string{from.store.Dump(), to.store.Dump()}
 			for _, before := range [2]map[ring.Key]string{x, y} {
 				for k, o := range before {
-					if !good[from.store.group(k)] {
+					if !good[from.store.Group(k)] {
 						continue
 					}
 					for side := range after {
@@ -487,7 +487,7 @@ func TestPressureSlowsExchanges(t *testing.T) {
 func timeToRepair(a, b *testNode, key ring.Key) time.Duration {
 	a.write(key, "changed")
 	began := time.Now()
-	for a.store.dump()[key] != b.store.dump()[key] {
+	for a.store.Dump()[key] != b.store.Dump()[key] {
 		time.Sleep(time.Second)
 	}
 	return time.Since(began)
@@ -538,7 +538,7 @@ func TestRecoveringNodeFetchesOnce(t *testing.T) {
 			require.NoError(t, nodes[1].store.Merge(testKey(i), nodes[0].write(testKey(i), value)))
 		}
 		for p := range 16 {
-			nodes[2].store.unsynced[ring.ReplicaGroup{Partition: p, N: 3}] = true
+			nodes[2].store.Recovering[ring.ReplicaGroup{Partition: p, N: 3}] = true
 		}
 		nodes[0].network.fault = func(from, _ ring.NodeID, request []byte) (time.Duration, bool,
 			error,
@@ -554,10 +554,10 @@ func TestRecoveringNodeFetchesOnce(t *testing.T) {
 		if d := timeToRepair(nodes[0], nodes[1], ring.NewKey("b", "different")); d > 15*time.Second {
 			t.Errorf("the two healthy nodes stay different for %v", d)
 		}
-		for len(nodes[2].store.dump()) <= keys {
+		for len(nodes[2].store.Dump()) <= keys {
 			time.Sleep(time.Second)
 		}
-		if n := nodes[2].store.merges.Load(); n > keys*11/10 {
+		if n := nodes[2].store.Merges.Load(); n > keys*11/10 {
 			t.Errorf("%d objects were sent to a node that lacked %d", n, keys+1)
 		}
 	})

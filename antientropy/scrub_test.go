@@ -53,7 +53,7 @@ func TestScrubCoversAllPartitions(t *testing.T) {
 		nodes := newNodes(t, 64, 3, verifying)
 		a := nodes[0]
 		w := &fakeVerifier{bytes: 8 << 20}
-		a.store.verify = w.verify
+		a.store.OnScrub = w.verify
 		stop := run(t, a)
 		time.Sleep(59 * time.Minute)
 		if s := a.Status().Repair; s.ScrubAgeS != nil {
@@ -86,7 +86,7 @@ func TestScrubFinishesWithinInterval(t *testing.T) {
 		nodes := newNodes(t, 64, 3, verifying)
 		a := nodes[0]
 		w := &fakeVerifier{bytes: 256 << 20} // four minutes for 16 GiB
-		a.store.verify = w.verify
+		a.store.OnScrub = w.verify
 		a.config.ScrubInterval = 4 * time.Minute
 		a.Repairer.config.ScrubInterval = a.config.ScrubInterval
 		stop := run(t, a)
@@ -108,7 +108,7 @@ func TestScrubYieldsToClients(t *testing.T) {
 		})
 		a := nodes[0]
 		w := &fakeVerifier{bytes: 8 << 20}
-		a.store.verify = w.verify
+		a.store.OnScrub = w.verify
 		stop := run(t, a)
 		time.Sleep(10 * time.Minute)
 		stop()
@@ -144,7 +144,7 @@ func TestScrubFindsDamage(t *testing.T) {
 			}
 			return storage.ScrubResult{}, nil
 		}
-		a.store.verify = w.verify
+		a.store.OnScrub = w.verify
 		stop := run(t, a)
 		defer stop()
 		time.Sleep(59 * time.Minute)
@@ -170,24 +170,19 @@ func TestSuspectsAreScrubbedImmediately(t *testing.T) {
 			nodes := newNodes(t, 16, 3, nil) // NoScrub: only suspects are scrubbed
 			everywhere(t, nodes, 100)
 			s := nodes[at]
-			s.store.loseObject(testKey(7))
+			correctTree := s.store.LoseObject(testKey(7))
 			w := &fakeVerifier{}
 			w.found = func(partition int) (storage.ScrubResult, error) {
-				s.store.mu.Lock()
-				defer s.store.mu.Unlock()
-				leaf := ring.Leaf(testKey(7).Token)
-				// nothing else is in it
-				s.store.trees[s.store.group(testKey(7))][leaf%(ring.Leaves/16)] = 0
-				delete(s.store.unsound, leaf)
+				correctTree()
 				return storage.ScrubResult{WrongLeaves: 1}, nil
 			}
-			s.store.verify = w.verify
+			s.store.OnScrub = w.verify
 			other := nodes[1-at]
 			for i := 1000; ; i++ { // another key of that leaf is new, so that the leaf is read
 				if k := testKey(i); ring.Leaf(k.Token) == ring.Leaf(testKey(7).Token) {
 					o := other.write(k, "new")
 					defer func() {
-						if got := s.store.dump()[k]; got != string(o) {
+						if got := s.store.Dump()[k]; got != string(o) {
 							t.Error("the new key has not come")
 						}
 					}()
@@ -201,11 +196,11 @@ func TestSuspectsAreScrubbedImmediately(t *testing.T) {
 			}
 			time.Sleep(15 * time.Second)
 			stop()
-			if want := []int{s.store.group(testKey(7)).Partition}; !slices.Equal(w.walks, want) {
+			if want := []int{s.store.Group(testKey(7)).Partition}; !slices.Equal(w.walks, want) {
 				t.Errorf("walked over %v, want %v", w.walks, want)
 			}
-			if got, want := s.store.dump()[testKey(7)],
-				other.store.dump()[testKey(7)]; got != want {
+			if got, want := s.store.Dump()[testKey(7)],
+				other.store.Dump()[testKey(7)]; got != want {
 				t.Error("what had vanished has not come back")
 			}
 		})
@@ -217,7 +212,7 @@ func TestScrubStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newNodes(t, 4, 3, verifying)
 		w := &fakeVerifier{bytes: 1 << 40}
-		nodes[0].store.verify = w.verify
+		nodes[0].store.OnScrub = w.verify
 		stop := run(t, nodes[0])
 		time.Sleep(time.Minute)
 		start := time.Now()

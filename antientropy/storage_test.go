@@ -41,7 +41,7 @@ func onDiskWith(t testing.TB, nodes []*testNode, buffer int) {
 		})
 		require.NoError(t, disk.SetPartitions(16))
 		s.config.Store = newDiskStore(disk)
-		s.actor = disk.Incarnation()
+		s.store.Actor = disk.Incarnation()
 		s.reopen(t)
 	}
 }
@@ -52,7 +52,7 @@ func (s *testNode) put(t testing.TB, key ring.Key, sib vclock.Sibling) []byte {
 	object, _, err := s.config.Store.(*diskStore).Update(key,
 		func(old vclock.Object, after uint64) (vclock.Object, error) {
 			sib.Time = max(uint64(time.Now().UnixNano()), old.MaxTime()+1, after+1)
-			next, _ := old.Put(s.actor, old.Clock, sib)
+			next, _ := old.Put(s.store.Actor, old.Clock, sib)
 			return next, nil
 		})
 	require.NoError(t, err)

@@ -26,7 +26,7 @@ func TestNoVoteWithoutClosedTimestamp(t *testing.T) {
 		for _, g := range groupsOf(d.incomingMoves(l)) {
 			for _, s := range nodes[:3] {
 				if isOwner(l, g, s.id) {
-					s.store.timestamps[g] = storage.Timestamps{Closed: at, Stable: at}
+					s.store.GroupTimestamps[g] = storage.Timestamps{Closed: at, Stable: at}
 				}
 			}
 		}

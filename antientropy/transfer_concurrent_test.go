@@ -38,7 +38,7 @@ func TestExchangesContinueDuringTransfer(t *testing.T) {
 		require.NotZero(t, d.TransferStatus().Bytes, "it is not being filled")
 		require.NoError(t, d.store.SetState([]ring.ReplicaGroup{group}, storage.Recovering, "a test"))
 		time.Sleep(time.Minute)
-		if d.store.unsynced[group] {
+		if d.store.Recovering[group] {
 			t.Errorf("partition %d has no vote after a minute", group.Partition)
 		}
 		if d.Synced() > 0 {
@@ -109,7 +109,7 @@ func TestHintForOutgoingOwnerReachesNewOwner(t *testing.T) {
 		fallback.keep(goes, key, "last copy")
 		fallback.deliver(t.Context())
 		assert.Zero(t, fallback.left())
-		assert.Len(t, gainer.store.values(key), 1)
+		assert.Len(t, gainer.store.Values(key), 1)
 	})
 }
 

@@ -36,9 +36,9 @@ func TestSyncedIsOnDisk(t *testing.T) {
 			}
 		}
 		fail := func(err error) {
-			d.store.mu.Lock()
-			defer d.store.mu.Unlock()
-			d.store.syncErr = err
+			d.store.Lock()
+			defer d.store.Unlock()
+			d.store.SyncErr = err
 		}
 		fail(errors.New("no such luck"))
 		joint := step(t, l.AdvancePhase)
@@ -61,7 +61,7 @@ func TestLeftoversAreOnTheDisksOfTheirOwners(t *testing.T) {
 			d := nodes[3]
 			for i := range 50 {
 				writeTo(t, nodes, testKey(i), "v", all)
-				require.NoError(t, d.store.Merge(testKey(i), nodes[0].store.objects[testKey(i)]))
+				require.NoError(t, d.store.Merge(testKey(i), nodes[0].store.Objects[testKey(i)]))
 			}
 			late := testKey(7)
 			var value []byte
@@ -78,14 +78,13 @@ func TestLeftoversAreOnTheDisksOfTheirOwners(t *testing.T) {
 				return 0, false, nil
 			}
 			for _, s := range nodes[:3] {
-				s.store.onMerge = func(ring.Key) { s.store.unsaved.Store(true) }
-				s.store.unsaved.Store(true)
+				s.store.MergedSinceSync.Store(true)
 			}
 			stop := run(t, d)
 			defer stop()
 			retired(t, 20, d)
 			for _, s := range nodes[:3] {
-				if s.store.unsaved.Load() {
+				if s.store.MergedSinceSync.Load() {
 					t.Errorf("differs %v: %s has not synced what the former owner has dropped", differs, s.name(s.id))
 				}
 			}

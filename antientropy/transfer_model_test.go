@@ -37,7 +37,7 @@ func newRingModel(t testing.TB, nodes, members, replicas int, seed uint64) *ring
 	require.NoError(t, err)
 	w.layout = l
 	for _, g := range w.nodes {
-		g.store.partitions = ringModelPartitions
+		g.store.Partitions = ringModelPartitions
 		w.restart(g)
 	}
 	return w
@@ -212,7 +212,7 @@ func (r *Repairer) advanceAll(ctx context.Context) {
 }
 
 func (w *ringModel) crash(g *modelNode) {
-	g.store.crash(w.actor())
+	g.store.Crash(w.actor())
 	w.restart(g)
 	w.note("%s crashes", name(g))
 }
@@ -334,7 +334,7 @@ func (w *ringModel) settleRing() error {
 		w.advance()
 	}
 	for _, id := range w.ids {
-		for k := range w.nodes[id].store.data {
+		for k := range w.nodes[id].store.Objects {
 			if !w.layout.Owns(id, w.layout.Partition(k.Token), w.replicas) {
 				return fmt.Errorf("%s still holds %s, which it does not own", name(w.nodes[id]), k.Name)
 			}

@@ -108,7 +108,7 @@ func writeTo(t testing.TB, nodes []*testNode, key ring.Key, value string, pick f
 	t.Helper()
 	l := nodes[0].Layout()
 	var object []byte
-	for i, id := range l.Owners(l.Partition(key.Token), nodes[0].store.replicas(key.Bucket)) {
+	for i, id := range l.Owners(l.Partition(key.Token), nodes[0].store.Replicas(key.Bucket)) {
 		if !pick(i) {
 			continue
 		}
@@ -134,11 +134,11 @@ func groupsOf(moves []groupMove) (out []ring.ReplicaGroup) {
 func holdsAll(t testing.TB, keys int, nodes ...*testNode) {
 	t.Helper()
 	for _, s := range nodes {
-		held, l := s.store.dump(), s.Layout()
+		held, l := s.store.Dump(), s.Layout()
 		for i := range keys {
 			p := l.Partition(testKey(i).Token)
 			if _, got := held[testKey(i)]; !got &&
-				l.OwnsOrWillOwn(s.id, p, s.store.replicas(testKey(i).Bucket)) {
+				l.OwnsOrWillOwn(s.id, p, s.store.Replicas(testKey(i).Bucket)) {
 				t.Fatalf("%s does not hold key %d of partition %d", s.name(s.id), i, p)
 			}
 		}
@@ -171,7 +171,7 @@ func TestTransferToNewNode(t *testing.T) {
 		}
 		holdsAll(t, keys, d)
 		data := 0
-		for key, o := range d.store.dump() {
+		for key, o := range d.store.Dump() {
 			data += len(key.Bucket) + len(key.Name) + len(o)
 		}
 		messages, bytes, kinds := nodes[0].network.traffic()
@@ -219,7 +219,7 @@ func transferFromIncompleteOwners(t *testing.T) error {
 	stop := run(t, nodes...)
 	defer stop()
 	synced(t, 30, nodes...)
-	held, l := nodes[4].store.dump(), nodes[4].Layout()
+	held, l := nodes[4].store.Dump(), nodes[4].Layout()
 	for i := range keys {
 		if _, got := held[testKey(i)]; !got &&
 			l.OwnsOrWillOwn(nodes[4].id, l.Partition(testKey(i).Token), 3) {
@@ -345,7 +345,7 @@ func TestSourceLosesDataDuringTransfer(t *testing.T) {
 				})
 				a, b, dead, d := nodes[0], nodes[1], nodes[2], nodes[3]
 				for _, s := range nodes {
-					s.store.replicas = func(string) int { return test.replicas }
+					s.store.SetReplicas(test.replicas)
 				}
 				for i := range 200 {
 					writeTo(t, nodes, testKey(i), "v", all)
@@ -428,7 +428,7 @@ func TestTransferResumesWhenDataIsRestored(t *testing.T) {
 				c.KnownReplicaCounts = func() []int { return []int{5} }
 			})
 			for _, s := range nodes {
-				s.store.replicas = func(string) int { return 5 }
+				s.store.SetReplicas(5)
 			}
 			for i := range 200 {
 				writeTo(t, nodes, testKey(i), "v", func(owner int) bool { return owner < 3 })
@@ -644,7 +644,7 @@ func TestTransferIsCanceled(t *testing.T) {
 			for i := range keys {
 				writeTo(t, nodes, testKey(i), strings.Repeat("x", 100), all)
 			}
-			before := nodes[0].store.dump()
+			before := nodes[0].store.Dump()
 			l := start(t, nodes[0].Layout(), nil, nodes...)
 			adopt(t, l, nodes...)
 			var n atomic.Int64
@@ -663,17 +663,17 @@ func TestTransferIsCanceled(t *testing.T) {
 			case <-now:
 			case <-time.After(5 * time.Second):
 			}
-			had := len(d.store.dump())
+			had := len(d.store.Dump())
 			adopt(t, step(t, l.CancelChange), nodes...)
 			retired(t, 20, d)
 			t.Logf("it had %d objects", had)
-			if got := len(d.store.dump()); got != 0 {
+			if got := len(d.store.Dump()); got != 0 {
 				t.Errorf("%d objects are left", got)
 			}
 			if got := d.store.RecoveringGroups(); len(got) != 0 {
 				t.Errorf("without votes: %v", got)
 			}
-			if after := nodes[0].store.dump(); len(after) != len(before) {
+			if after := nodes[0].store.Dump(); len(after) != len(before) {
 				t.Errorf("an owner has %d objects, had %d", len(after), len(before))
 			}
 			got := d.TransferStatus()
@@ -745,7 +745,7 @@ func TestTransferWhileClientsWrite(t *testing.T) {
 				p := l.Partition(testKey(i).Token)
 				var held []string
 				for _, s := range nodes {
-					if o := s.store.dump()[testKey(i)]; o != "" {
+					if o := s.store.Dump()[testKey(i)]; o != "" {
 						held = append(held, o)
 					}
 				}
@@ -753,7 +753,7 @@ func TestTransferWhileClientsWrite(t *testing.T) {
 				for _, pair := range [][2]int{{0, 1}, {0, 2}, {1, 2}} {
 					var read vclock.Object
 					for _, at := range pair {
-						if o := nodes[0].network.nodes[owners[at]].store.dump()[testKey(i)]; o != "" {
+						if o := nodes[0].network.nodes[owners[at]].store.Dump()[testKey(i)]; o != "" {
 							read = vclock.MergeObjects(read, decoded(t, []byte(o)))
 						}
 					}
@@ -789,12 +789,12 @@ func TestTransferCarriesTimestamps(t *testing.T) {
 				bare = g
 			}
 		}
-		nodes[0].store.timestamps[group] = storage.Timestamps{Closed: 70, Stable: 70, Collected: 60}
-		nodes[1].store.timestamps[group] = storage.Timestamps{Closed: 90, Stable: 70, Collected: 50}
-		nodes[2].store.timestamps[group] = storage.Timestamps{Closed: 70, Stable: 70, Collected: 70}
-		nodes[1].store.timestamps[bare] = storage.Timestamps{Closed: 40}
+		nodes[0].store.GroupTimestamps[group] = storage.Timestamps{Closed: 70, Stable: 70, Collected: 60}
+		nodes[1].store.GroupTimestamps[group] = storage.Timestamps{Closed: 90, Stable: 70, Collected: 50}
+		nodes[2].store.GroupTimestamps[group] = storage.Timestamps{Closed: 70, Stable: 70, Collected: 70}
+		nodes[1].store.GroupTimestamps[bare] = storage.Timestamps{Closed: 40}
 		// it owned it once
-		d.store.timestamps[group] = storage.Timestamps{Closed: 5, Stable: 5, Collected: 5}
+		d.store.GroupTimestamps[group] = storage.Timestamps{Closed: 5, Stable: 5, Collected: 5}
 		adopt(t, l, nodes...)
 		stop := run(t, d)
 		defer stop()
@@ -806,8 +806,8 @@ func TestTransferCarriesTimestamps(t *testing.T) {
 		if got, want := d.store.Timestamps(bare), (storage.Timestamps{Closed: 40}); got != want {
 			t.Errorf("timestamps %+v, want %+v", got, want)
 		}
-		if len(d.store.why) > 0 {
-			t.Errorf("it took itself for rolled back: %q", d.store.why)
+		if len(d.store.RecoveryReasons) > 0 {
+			t.Errorf("it took itself for rolled back: %q", d.store.RecoveryReasons)
 		}
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/fakestore"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -18,10 +19,10 @@ import (
 // lose removes all data and votes, as after a disk loss.
 func (s *testNode) lose(t testing.TB) {
 	t.Helper()
-	fresh := newTreeStore(s.store.partitions)
-	for p := range s.store.partitions {
+	fresh := fakestore.New(s.store.Partitions, s.store.Actor)
+	for p := range s.store.Partitions {
 		for n := 1; n <= ring.MaxReplicas; n++ {
-			fresh.unsynced[ring.ReplicaGroup{Partition: p, N: n}] = true
+			fresh.Recovering[ring.ReplicaGroup{Partition: p, N: n}] = true
 		}
 	}
 	s.store = fresh
@@ -45,7 +46,7 @@ func TestVotesComeBackAfterEveryOwner(t *testing.T) {
 		stop := run(t, a)
 		defer stop()
 		time.Sleep(30 * time.Second)
-		if got := len(a.store.dump()); got != 300 {
+		if got := len(a.store.Dump()); got != 300 {
 			t.Fatalf("%d objects, want what b holds", got)
 		}
 		// Groups with two owners, of which the other one is b, are synced; the others wait for c.
@@ -55,7 +56,7 @@ func TestVotesComeBackAfterEveryOwner(t *testing.T) {
 				assert.Contains(t, owners, c.id, "%v is still recovering", group)
 			}
 		}
-		for _, group := range a.store.synced {
+		for _, group := range a.store.MarkedServing {
 			if owners := a.Layout().Owners(group.Partition, group.N); slices.Contains(owners, c.id) &&
 				slices.Contains(owners, a.id) {
 				t.Errorf("%v has its vote without c", group)
@@ -66,7 +67,7 @@ func TestVotesComeBackAfterEveryOwner(t *testing.T) {
 		assert.NotEmpty(t, s.Trees)
 		c.dead.Store(false)
 		time.Sleep(12 * time.Second)
-		if got := a.store.dump()[testKey(1000)]; got != string(only) {
+		if got := a.store.Dump()[testKey(1000)]; got != string(only) {
 			t.Error("what only c held has not come")
 		}
 		for _, group := range a.store.RecoveringGroups() {
@@ -115,8 +116,8 @@ func TestVotesOfADamagedGroupWait(t *testing.T) {
 		a, b := nodes[0], nodes[1]
 		everywhere(t, nodes, 300)
 		b.write(testKey(5), "newer on b, and nowhere else")
-		b.store.damaged[testKey(5)] = true
-		group := b.store.group(testKey(5))
+		b.store.Damaged[testKey(5)] = true
+		group := b.store.Group(testKey(5))
 		a.lose(t)
 		stop := run(t, a)
 		defer stop()
@@ -130,17 +131,17 @@ func TestVotesOfADamagedGroupWait(t *testing.T) {
 		for _, p := range a.Status().Trees {
 			for _, d := range p.Peers {
 				if p.Partition == group.Partition && p.N == group.N && d.Node == b.name(b.id) {
-					assert.Contains(t, d.Error, errDamaged.Error(), "%v with %s", p, d.Node)
+					assert.Contains(t, d.Error, fakestore.ErrDamaged.Error(), "%v with %s", p, d.Node)
 					assert.Nil(t, d.SyncAgeS, "%v with %s", p, d.Node)
 				} else {
-					assert.NotContains(t, d.Error, errDamaged.Error(), "%v with %s", p, d.Node)
+					assert.NotContains(t, d.Error, fakestore.ErrDamaged.Error(), "%v with %s", p, d.Node)
 					assert.NotNil(t, d.SyncAgeS, "%v with %s", p, d.Node)
 				}
 			}
 		}
-		b.store.mu.Lock()
-		delete(b.store.damaged, testKey(5))
-		b.store.mu.Unlock()
+		b.store.Lock()
+		delete(b.store.Damaged, testKey(5))
+		b.store.Unlock()
 		time.Sleep(15 * time.Second)
 		if slices.Contains(a.store.RecoveringGroups(), group) {
 			t.Error("the replica group has no vote, and nothing is damaged any more")
@@ -156,7 +157,7 @@ func TestVotesOfGroupsWithoutOtherOwners(t *testing.T) {
 			nodes := newNodes(t, 16, 3, func(c *Config) { c.NoExchange = true })
 			a := nodes[0]
 			a.lose(t)
-			a.store.restored = restored
+			a.store.Restored = restored
 			stop := run(t, a)
 			defer stop()
 			time.Sleep(5 * time.Second)
@@ -187,8 +188,8 @@ func TestRolledBackNodeRevokesItsVotes(t *testing.T) {
 		everywhere(t, nodes, 200)
 		group := ring.ReplicaGroup{Partition: 4, N: 3}
 		timestamps := storage.Timestamps{Closed: 100, Stable: 100, Collected: 100}
-		b.store.timestamps[group], c.store.timestamps[group] = timestamps, timestamps
-		a.store.timestamps[group] = storage.Timestamps{Closed: 60, Stable: 60, Collected: 60}
+		b.store.GroupTimestamps[group], c.store.GroupTimestamps[group] = timestamps, timestamps
+		a.store.GroupTimestamps[group] = storage.Timestamps{Closed: 60, Stable: 60, Collected: 60}
 		told := 0
 		a.config.OnRollback = func(string) error {
 			told++
@@ -201,8 +202,8 @@ func TestRolledBackNodeRevokesItsVotes(t *testing.T) {
 		}
 		got := a.store.RecoveringGroups()
 		require.Equal(t, []ring.ReplicaGroup{group}, got, "unsynced")
-		require.Len(t, a.store.why, 1, "unsynced")
-		require.Zero(t, len(b.store.why)+len(c.store.why), "unsynced")
+		require.Len(t, a.store.RecoveryReasons, 1, "unsynced")
+		require.Zero(t, len(b.store.RecoveryReasons)+len(c.store.RecoveryReasons), "unsynced")
 		if got, want := a.store.Timestamps(group), (storage.Timestamps{Closed: 100}); got != want {
 			t.Errorf("timestamps %+v, want %+v", got, want)
 		}
@@ -226,7 +227,7 @@ func TestRolledBackNodeRevokesItsVotes(t *testing.T) {
 		mustExchange(t, c, a)
 		got = a.store.RecoveringGroups()
 		assert.Empty(t, got, "distrusts itself again")
-		assert.Len(t, a.store.why, 1, "distrusts itself again")
+		assert.Len(t, a.store.RecoveryReasons, 1, "distrusts itself again")
 	}
 }
 
@@ -238,15 +239,15 @@ func TestRollbackIsDetectedInEmptyGroup(t *testing.T) {
 		a, b := nodes[0], nodes[1]
 		o := a.write(testKey(1), "long deleted")
 		at := decoded(t, o).MaxTime() + 10
-		group := a.store.group(testKey(1))
-		b.store.timestamps[group] = storage.Timestamps{Closed: at, Stable: at, Collected: at}
+		group := a.store.Group(testKey(1))
+		b.store.GroupTimestamps[group] = storage.Timestamps{Closed: at, Stable: at, Collected: at}
 		if bad := unequal(mustExchange(t, nodes[asks], nodes[1-asks])); len(bad) > 0 {
 			t.Errorf("unequal: %v", bad)
 		}
 		if got := a.store.RecoveringGroups(); !slices.Equal(got, []ring.ReplicaGroup{group}) {
 			t.Errorf("unsynced: %v", got)
 		}
-		if len(a.store.dump())+len(b.store.dump()) != 0 {
+		if len(a.store.Dump())+len(b.store.Dump()) != 0 {
 			t.Error("it is back, or was not forgotten")
 		}
 	}
@@ -285,7 +286,7 @@ func TestIncorrectTreesInvalidateSyncs(t *testing.T) {
 		a, b := nodes[0], nodes[1]
 		everywhere(t, nodes, 100)
 		wrong := ring.ReplicaGroup{Partition: 4, N: 3}
-		a.store.verify = func(partition int, pace func(int) error) (storage.ScrubResult, error) {
+		a.store.OnScrub = func(partition int, pace func(int) error) (storage.ScrubResult, error) {
 			return storage.ScrubResult{Objects: 6, WrongLeaves: 1}, nil
 		}
 		mustExchange(t, a, b)

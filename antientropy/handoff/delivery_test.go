@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/fakestore"
 	"github.com/rondodb/rondo/internal/test/rpctest"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/message"
@@ -39,15 +40,15 @@ func (p *testCluster) ownedBy(n int, owners ...*testNode) []ring.Key {
 // own writes keys on a node, and stores a hint for the target for each of them.
 func (g *testNode) own(target *testNode, keys []ring.Key) {
 	for _, k := range keys {
-		g.store.write(k, "v"+k.Name)
-		g.store.hint(target.id, k, nil)
+		g.store.Write(k, "v"+k.Name)
+		g.store.Hint(target.id, k, nil)
 	}
 }
 
 // keep stores an owner's latest write as a hint on a fallback replica.
 func (g *testNode) keep(target *testNode, k ring.Key, value string) {
-	scratch := newMemStore(g.actor())
-	g.store.hint(target.id, k, vclock.AppendObject(nil, scratch.write(k, value)))
+	scratch := fakestore.New(testPartitions, g.actor())
+	g.store.Hint(target.id, k, vclock.AppendObject(nil, scratch.Write(k, value)))
 }
 
 func (g *testNode) left() int64 {
@@ -63,7 +64,7 @@ func (g *testNode) has(t *testing.T, keys []ring.Key) {
 	t.Helper()
 	missing := 0
 	for _, k := range keys {
-		if got := g.store.values(k); !slices.Equal(got, []string{"v" + k.Name}) {
+		if got := g.store.Values(k); !slices.Equal(got, []string{"v" + k.Name}) {
 			missing++
 		}
 	}
@@ -163,13 +164,13 @@ func TestHintsTargetDies(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		arrived := 0
 		for _, k := range keys {
-			if len(b.store.values(k)) > 0 {
+			if len(b.store.Values(k)) > 0 {
 				arrived++
 			}
 		}
 		require.NotZero(t, a.left())
 		require.GreaterOrEqual(t, int(a.left()), 1000-arrived, "hints that did not arrive must be kept")
-		b.store.crash(p.actor())
+		b.store.Crash(p.actor())
 		p.setDown(b.id, false)
 		a.NodeConnected()
 		time.Sleep(time.Minute)
@@ -244,12 +245,12 @@ func TestHintsBadObjects(t *testing.T) {
 		a, b := p.nodes[p.ids[0]], p.nodes[p.ids[1]]
 		keys := p.ownedBy(100, a, b)
 		a.own(b, keys)
-		slices.SortFunc(keys, byToken)
+		slices.SortFunc(keys, fakestore.CompareKeys)
 		refused, malformed, gone, large := keys[10], keys[20], keys[30], keys[40]
-		b.store.broken[refused] = errors.New("the disk says no")
-		a.store.hint(b.id, malformed, []byte("no object"))
-		delete(a.store.data, gone)
-		a.store.write(large, strings.Repeat("x", 2*maxBatchBytes))
+		b.store.MergeErrByKey[refused] = errors.New("the disk says no")
+		a.store.Hint(b.id, malformed, []byte("no object"))
+		a.store.Put(gone, nil)
+		a.store.Write(large, strings.Repeat("x", 2*maxBatchBytes))
 		biggest := 0
 		p.meddle = func(m envelope) fault {
 			if len(m.request) > maxBatchBytes+1024 {
@@ -270,7 +271,7 @@ func TestHintsBadObjects(t *testing.T) {
 		require.Len(t, s, 1)
 		assert.NotEmpty(t, s[0].Error)
 		assert.Equal(t, uint64(97), s[0].Delivered)
-		delete(b.store.broken, refused)
+		delete(b.store.MergeErrByKey, refused)
 		time.Sleep(maxRetryDelay)
 		a.deliver(t.Context())
 		if a.left() != 1 {
@@ -339,7 +340,7 @@ func TestHintsFormerOwner(t *testing.T) {
 			reached := slices.DeleteFunc(slices.Clone(owners), func(g *testNode) bool { return g == fallback })
 			p.setDown(reached[0].id, true)
 			fallback.deliver(t.Context())
-			if fallback.store.hints[target.id][key] == nil {
+			if fallback.store.Hints[target.id][key] == nil {
 				t.Errorf("%s: the hint is forgotten while an owner lacks it", gone)
 			}
 			targets := fallback.Status().Targets
@@ -356,14 +357,14 @@ func TestHintsFormerOwner(t *testing.T) {
 				}
 			}
 			for _, g := range owners {
-				if got := g.store.values(key); !slices.Equal(got, []string{"last copy"}) {
+				if got := g.store.Values(key); !slices.Equal(got, []string{"last copy"}) {
 					t.Errorf("%s: owner n%s has %v", gone, g.id[31:], got)
 				}
 			}
-			require.LessOrEqual(t, len(target.store.data), 1, gone)
-			assert.Nil(t, fallback.store.hints[target.id][key], gone)
+			require.LessOrEqual(t, len(target.store.Objects), 1, gone)
+			assert.Nil(t, fallback.store.Hints[target.id][key], gone)
 			if stays := p.layout.Owns(target.id, p.layout.Partition(own.Token), 3) &&
-				gone == "dead"; !stays && fallback.store.hints[target.id][own] != nil {
+				gone == "dead"; !stays && fallback.store.Hints[target.id][own] != nil {
 				t.Errorf("%s: the own hint is left", gone)
 			}
 		}
@@ -377,9 +378,9 @@ func TestHintsTargetSaysItIsNoOwner(t *testing.T) {
 		target, fallback := p.owners(key)[2], p.others(key)[0]
 		fallback.keep(target, key, "v")
 		for _, n := range []int{2, 3} {
-			target.store.replicas = n
+			target.store.SetReplicas(n)
 			fallback.deliver(t.Context())
-			got := len(target.store.values(key))
+			got := len(target.store.Values(key))
 			assert.Equal(t, n-2, got, "n=%d", n)
 			assert.Equal(t, 3-n, int(fallback.left()), "n=%d", n)
 			time.Sleep(maxRetryDelay)
@@ -405,7 +406,7 @@ func TestHintsOwnerReturnsDuringPass(t *testing.T) {
 		}
 		fallback.running(t)
 		time.Sleep(10 * time.Second)
-		assert.NotEmpty(t, first.store.values(key))
+		assert.NotEmpty(t, first.store.Values(key))
 		assert.Zero(t, fallback.left())
 	})
 }
@@ -433,9 +434,9 @@ func TestHintsChangedMeanwhile(t *testing.T) {
 		k := p.ownedBy(1, a, b)[0]
 		a.own(b, []ring.Key{k})
 		p.meddle = func(envelope) fault {
-			if len(b.store.data) == 0 { // the first message is under way
-				a.store.write(k, "newer")
-				a.store.hint(b.id, k, nil)
+			if len(b.store.Objects) == 0 { // the first message is under way
+				a.store.Write(k, "newer")
+				a.store.Hint(b.id, k, nil)
 			}
 			return fault{}
 		}
@@ -445,7 +446,7 @@ func TestHintsChangedMeanwhile(t *testing.T) {
 		}
 		a.deliver(t.Context())
 		assert.Zero(t, a.left())
-		assert.Equal(t, []string{"newer"}, b.store.values(k))
+		assert.Equal(t, []string{"newer"}, b.store.Values(k))
 	})
 }
 
@@ -482,7 +483,7 @@ func TestHintsManyTargets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTestCluster(t, 11, nil)
 		for _, g := range p.nodes {
-			g.store.replicas = 11
+			g.store.SetReplicas(11)
 		}
 		a := p.nodes[p.ids[0]]
 		keys := p.ownedBy(500, a)
@@ -515,7 +516,7 @@ func TestHintsReceiverChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTestCluster(t, 4, nil)
 		owner, other := p.owners(key)[0], p.others(key)[0]
-		o := newMemStore(99).write(key, "v")
+		o := fakestore.New(testPartitions, 99).Write(key, "v")
 		late := o
 		late.Siblings = slices.Clone(o.Siblings)
 		late.Siblings[0].Time = maxTimestamp + 1
@@ -541,7 +542,7 @@ func TestHintsReceiverChecks(t *testing.T) {
 				assert.NotEmpty(t, got[0].reason, test.name)
 			}
 		}
-		if len(owner.store.durable) != 0 {
+		if len(owner.store.Unsynced) != 0 {
 			t.Error("answered before it is on disk")
 		}
 	})
@@ -623,7 +624,7 @@ func TestHintsWhileTheRingChanges(t *testing.T) {
 		fallback.NodeConnected()
 		fallback.deliver(t.Context())
 		for _, g := range []*testNode{p.owners(key)[0], p.owners(key)[1], gainer} {
-			if got := g.store.values(key); !slices.Equal(got, []string{"last copy"}) {
+			if got := g.store.Values(key); !slices.Equal(got, []string{"last copy"}) {
 				t.Errorf("%s has %q", name(g), got)
 			}
 		}
@@ -637,7 +638,7 @@ func TestHintsWhileTheRingChanges(t *testing.T) {
 		owner := p.owners(key)[0]
 		owner.own(gainer, []ring.Key{key})
 		owner.deliver(t.Context())
-		got := gainer.store.object(key)
+		got := gainer.store.Object(key)
 		require.Len(t, got.Siblings, 1)
 		assert.Equal(t, "v"+key.Name, string(got.Siblings[0].Value))
 		p.layout, err = next.CancelChange()

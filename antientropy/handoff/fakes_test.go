@@ -1,12 +1,10 @@
 package handoff
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
 	"sync"
 	"testing"
@@ -15,185 +13,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/internal/test/fakestore"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
 var key = ring.NewKey("b", "k")
 
-// memStore is an in-memory Store.
-type memStore struct {
-	mu       sync.Mutex
-	replicas int
-	actor    vclock.Actor
-	data     map[ring.Key][]byte
-	// the durable state of the keys that changed since the last fsync
-	durable  map[ring.Key][]byte
-	hints    map[ring.NodeID]map[ring.Key]*storedHint
-	versions uint64
-	broken   map[ring.Key]error // Merge of these fails
-}
-
-type storedHint struct {
-	object  []byte // nil = own
-	version uint64
-}
-
-func newMemStore(actor vclock.Actor) *memStore {
-	return &memStore{
-		replicas: 3, actor: actor, data: make(map[ring.Key][]byte),
-		durable: make(map[ring.Key][]byte),
-		hints:   make(map[ring.NodeID]map[ring.Key]*storedHint), broken: make(map[ring.Key]error),
-	}
-}
-
-// object decodes what is stored. The caller holds mu.
-func (s *memStore) object(k ring.Key) (o vclock.Object) {
-	if s.data[k] != nil {
-		var err error
-		o, err = vclock.DecodeObject(s.data[k])
-		if err != nil {
-			panic(err)
-		}
-	}
-	return o
-}
-
-func (s *memStore) put(k ring.Key, o vclock.Object) {
-	if _, dirty := s.durable[k]; !dirty {
-		s.durable[k] = s.data[k]
-	}
-	s.data[k] = vclock.AppendObject(nil, o)
-}
-
-func (s *memStore) Merge(k ring.Key, b []byte) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if err := s.broken[k]; err != nil {
-		return err
-	}
-	in, err := vclock.DecodeObject(b)
-	if err != nil {
-		return err
-	}
-	s.put(k, vclock.MergeObjects(s.object(k), in))
-	return nil
-}
-
-// write replaces what is stored, as a client's write does.
-func (s *memStore) write(k ring.Key, value string) vclock.Object {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	o := s.object(k)
-	o, _ = o.Put(s.actor, o.Clock, vclock.Sibling{
-		Time: max(uint64(time.Now().UnixNano()), o.MaxTime()+1), Value: []byte(value), ContentType: vclock.TypeText,
-	})
-	s.put(k, o)
-	return o
-}
-
-// sync puts everything on disk.
-func (s *memStore) sync(context.Context) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	clear(s.durable)
-	return nil
-}
-
-// crash simulates a power loss, which discards everything that was not fsynced.
-func (s *memStore) crash(actor vclock.Actor) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for k, b := range s.durable {
-		s.data[k] = b
-		if b == nil {
-			delete(s.data, k)
-		}
-	}
-	clear(s.durable)
-	s.actor = actor
-}
-
-// hint stores a hint, as a write does. With an object, it is a fallback replica's hint.
-func (s *memStore) hint(target ring.NodeID, k ring.Key, object []byte) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.hints[target] == nil {
-		s.hints[target] = make(map[ring.Key]*storedHint)
-	}
-	s.versions++
-	s.hints[target][k] = &storedHint{object: object, version: s.versions}
-}
-
-func byToken(a, b ring.Key) int {
-	return cmp.Or(cmp.Compare(a.Token, b.Token), cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Name, b.Name))
-}
-
-func (s *memStore) ScanHints(target ring.NodeID, after *ring.Key, yield func(storage.Hint) bool) error {
-	s.mu.Lock()
-	keys := slices.SortedFunc(maps.Keys(s.hints[target]), byToken)
-	s.mu.Unlock()
-	for _, k := range keys {
-		if after != nil && byToken(k, *after) <= 0 {
-			continue
-		}
-		s.mu.Lock()
-		h := s.hints[target][k]
-		var out storage.Hint
-		if h != nil {
-			out = storage.Hint{
-				Key:     k,
-				Object:  slices.Clone(h.object),
-				Own:     h.object == nil,
-				Version: h.version,
-			}
-			if out.Own {
-				out.Object = slices.Clone(s.data[k])
-			}
-		}
-		s.mu.Unlock()
-		if h != nil && !yield(out) {
-			break
-		}
-		clear(out.Object) // it was valid until then
-	}
-	return nil
-}
-
-func (s *memStore) DropHint(target ring.NodeID, k ring.Key, version uint64) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if h := s.hints[target][k]; h != nil && h.version == version {
-		delete(s.hints[target], k)
-	}
-	return nil
-}
-
-func (s *memStore) HintStats() (out []storage.HintStat, known bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, id := range slices.Sorted(maps.Keys(s.hints)) {
-		if n := len(s.hints[id]); n > 0 {
-			out = append(out, storage.HintStat{Target: id, Count: int64(n)})
-		}
-	}
-	return out, true
-}
-
-// values returns what a read from only this node would return, oldest first.
-func (s *memStore) values(k ring.Key) []string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	out := []string{}
-	for _, v := range s.object(k).Siblings {
-		out = append(out, string(v.Value))
-	}
-	slices.Reverse(out)
-	return out
-}
+const testPartitions = 1 << 10
 
 // testCluster is an in-memory cluster.
 type testCluster struct {
@@ -224,7 +53,7 @@ type testNode struct {
 	*testCluster
 	*Delivery
 	id    ring.NodeID
-	store *memStore
+	store *fakestore.Store
 	down  bool
 }
 
@@ -236,14 +65,14 @@ func newTestCluster(t testing.TB, n int, change func(*Config)) *testCluster {
 		p.ids = append(p.ids, id)
 		members = append(members, ring.Member{ID: id, Name: fmt.Sprintf("n%d", i+1), Weight: 1})
 	}
-	layout, err := ring.NewLayout("party", 1<<10, members)
+	layout, err := ring.NewLayout("party", testPartitions, members)
 	require.NoError(t, err)
 	p.layout = layout
 	for _, id := range p.ids {
-		g := &testNode{testCluster: p, id: id, store: newMemStore(p.actor())}
+		g := &testNode{testCluster: p, id: id, store: fakestore.New(testPartitions, p.actor())}
 		config := Config{
-			Store: g.store, RPC: rpc.NewMux(id, g), Membership: g, Sync: g.store.sync, OnAlreadyCollected: func() {},
-			Replicas: func(string) int { return g.store.replicas },
+			Store: g.store, RPC: rpc.NewMux(id, g), Membership: g, Sync: g.syncStore, OnAlreadyCollected: func() {},
+			Replicas: func(bucket string) int { return g.store.Replicas(bucket) },
 			NodeName: func(id ring.NodeID) string { return "n" + string(id[31:]) },
 			Load:     &pacing.Load{Pressure: func() float64 { return 1 }},
 			Logger:   slog.New(slog.DiscardHandler),
@@ -260,6 +89,11 @@ func newTestCluster(t testing.TB, n int, change func(*Config)) *testCluster {
 func (p *testCluster) actor() vclock.Actor {
 	p.actors++
 	return p.actors
+}
+
+func (g *testNode) syncStore(context.Context) (err error) {
+	g.store.Sync(func(result error) { err = result })
+	return err
 }
 
 func (g *testNode) Self() ring.NodeID { return g.id }
@@ -315,7 +149,7 @@ func (g *testNode) Call(ctx context.Context, to ring.NodeID, layout uint64, _ pe
 
 // owners of a key, in order.
 func (p *testCluster) owners(k ring.Key) (out []*testNode) {
-	replicas := p.nodes[p.ids[0]].store.replicas
+	replicas := p.nodes[p.ids[0]].store.Replicas(k.Bucket)
 	for _, id := range p.layout.Owners(p.layout.Partition(k.Token), replicas) {
 		out = append(out, p.nodes[id])
 	}

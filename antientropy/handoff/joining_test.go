@@ -15,7 +15,7 @@ func TestHintsForJoiningNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTestCluster(t, 3, nil)
 		all := p.layout.Members()
-		before, err := ring.NewLayout("party", 1<<10, all[:2])
+		before, err := ring.NewLayout("party", testPartitions, all[:2])
 		require.NoError(t, err)
 		transferring, err := before.BeginChange(all, nil)
 		require.NoError(t, err)
@@ -31,7 +31,7 @@ func TestHintsForJoiningNode(t *testing.T) {
 
 		p.setDown(joining.id, false)
 		owner.deliver(t.Context())
-		assert.Equal(t, []string{"v" + key.Name}, joining.store.values(key))
+		assert.Equal(t, []string{"v" + key.Name}, joining.store.Values(key))
 		assert.Zero(t, owner.left())
 	})
 }
