@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // The minimum transfer speed grows from the start of the current ring change. It is not carried
@@ -76,12 +77,9 @@ func TestBusySourcesThrottleTransfer(t *testing.T) {
 			stop := run(t, nodes...)
 			defer stop()
 			start := time.Now()
-			for nodes[3].Synced() < l.Version() {
-				time.Sleep(100 * time.Millisecond)
-				if time.Since(start) > time.Hour {
-					t.Fatalf("%s: not filled: %+v", what, nodes[3].TransferStatus())
-				}
-			}
+			poll.Until(t, what+": the transfer", time.Hour, 100*time.Millisecond, func() error {
+				return poll.Expect(nodes[3].Synced() >= l.Version(), "%+v", nodes[3].TransferStatus())
+			})
 			took[what] = time.Since(start)
 		})
 	}

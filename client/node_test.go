@@ -14,6 +14,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/node"
 )
 
@@ -46,12 +47,12 @@ func start() (stop func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	for end := time.Now().Add(30 * time.Second); ; time.Sleep(5 * time.Millisecond) {
-		if ready, why := n.Ready(); ready {
-			break
-		} else if time.Now().After(end) {
-			return nil, fmt.Errorf("not ready: %s", why)
-		}
+	err = poll.Wait(30*time.Second, 5*time.Millisecond, func() error {
+		ready, why := n.Ready()
+		return poll.Expect(ready, "not ready: %s", why)
+	})
+	if err != nil {
+		return nil, err
 	}
 	nodes = []string{"http://" + n.HTTPAddr()}
 	return func() {

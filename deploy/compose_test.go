@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // put writes through a container's API; want is the number of replicas that must have it on disk.
@@ -125,12 +127,7 @@ func TestComposeRegions(t *testing.T) {
 func waitHealthy(t *testing.T, p *project, container string) {
 	t.Helper()
 	const limit = time.Minute
-	last := ""
-	for deadline := time.Now().Add(limit); time.Now().Before(deadline); time.Sleep(200 * time.Millisecond) {
-		last = p.run(t, "docker", "inspect", "-f", "{{.State.Health.Status}}", container)
-		if last == "healthy" {
-			return
-		}
-	}
-	t.Errorf("container %s is %s after %v, want healthy", container, last, limit)
+	poll.Until(t, "the health check of "+container, limit, 200*time.Millisecond, func() error {
+		return poll.Equal("healthy", p.run(t, "docker", "inspect", "-f", "{{.State.Health.Status}}", container))
+	})
 }

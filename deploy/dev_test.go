@@ -10,6 +10,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // "docker run -p … IMAGE dev" serves all nodes and the console, and stops cleanly.
@@ -71,13 +73,12 @@ func (e *engine) startDev(t *testing.T, args ...string) string {
 	t.Cleanup(func() { e.run(t, "docker", "rm", "-f", "-v", container) })
 
 	const limit = time.Minute
-	logs := ""
-	for deadline := time.Now().Add(limit); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
-		logs = e.run(t, "docker", "logs", container)
-		if strings.Contains(logs, "Ctrl-C stops it.") {
-			return container
-		}
+	err := poll.Wait(limit, 100*time.Millisecond, func() error {
+		logs := e.run(t, "docker", "logs", container)
+		return poll.Expect(strings.Contains(logs, "Ctrl-C stops it."), "output:\n%s", logs)
+	})
+	if err != nil {
+		t.Fatalf("rondo dev is not ready; container state %s; %v", e.run(t, "docker", "inspect", "-f", "{{json .State}}", container), err)
 	}
-	t.Fatalf("rondo dev is not ready after %v; container state %s; output:\n%s", limit, e.run(t, "docker", "inspect", "-f", "{{json .State}}", container), logs)
-	return ""
+	return container
 }

@@ -27,6 +27,7 @@ import (
 	_ "github.com/rondodb/rondo/node"
 
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // engine runs Docker and Docker Compose commands.
@@ -209,15 +210,13 @@ func (p *project) url(t *testing.T, container string) string {
 func (p *project) waitReady(t *testing.T, container string) {
 	t.Helper()
 	const limit = 90 * time.Second
-	last := ""
-	for deadline := time.Now().Add(limit); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
+	poll.Until(t, container+" to be ready", limit, 100*time.Millisecond, func() error {
 		status, body, err := request(http.MethodGet, p.url(t, container)+"/readyz", "")
-		if err == nil && status == http.StatusOK {
-			return
+		if err != nil {
+			return err
 		}
-		last = fmt.Sprint(status, " ", body, " ", err)
-	}
-	t.Fatalf("container %s is not ready after %v: %s", container, limit, last)
+		return poll.Expect(status == http.StatusOK, "got %d %s", status, body)
+	})
 }
 
 // request makes one HTTP request with a deadline.

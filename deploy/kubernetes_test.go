@@ -23,6 +23,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/internal/test/inspect"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // pods simulates the pods of a release with containers. A hosts file replaces the DNS records of the
@@ -211,15 +212,13 @@ func (p *pods) remove(t *testing.T, i int) {
 func (p *pods) waitStatus(t *testing.T, i int, path string, want int) {
 	t.Helper()
 	const limit = 90 * time.Second
-	last := ""
-	for began := time.Now(); time.Since(began) < limit; time.Sleep(100 * time.Millisecond) {
+	poll.Until(t, fmt.Sprintf("%s of pod %d", path, i), limit, 100*time.Millisecond, func() error {
 		status, body, err := request(http.MethodGet, fmt.Sprintf("http://127.0.0.1:%d%s", p.ports[i], path), "")
-		if err == nil && status == want {
-			return
+		if err != nil {
+			return err
 		}
-		last = fmt.Sprint(status, " ", body, " ", err)
-	}
-	t.Fatalf("%s of pod %d is not %d after %v: %s", path, i, want, limit, last)
+		return poll.Expect(status == want, "got %d %s, want %d", status, body, want)
+	})
 }
 
 // Takes the StatefulSet of kubernetes.yaml through startup, pod and volume loss, a rolling update and

@@ -20,6 +20,7 @@ import (
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 	"github.com/rondodb/rondo/internal/test/inspect"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // changeTime is the timeout for a ring change, including the cleanup of the old replicas.
@@ -48,19 +49,11 @@ func settled(t *testing.T, all []inspect.Node) {
 	for _, n := range all {
 		names = append(names, n.Name)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), changeTime)
-	defer cancel()
-	for {
+	err := poll.WaitContext(t.Context(), changeTime, 100*time.Millisecond, func(ctx context.Context) error {
 		_, err := inspect.Settled(ctx, all, names...)
-		if err == nil {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			t.Fatalf("not within %v: %v", changeTime, err)
-		case <-time.After(100 * time.Millisecond):
-		}
-	}
+		return err
+	})
+	require.NoError(t, err, "waiting for the ring to settle")
 }
 
 // load is a continuous read and write workload that records its history.
@@ -210,21 +203,16 @@ func (p *project) knows(t *testing.T, by, name string) { p.health(t, by, name, "
 
 func (p *project) health(t *testing.T, by, name, want string) {
 	t.Helper()
-	last := ""
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(200 * time.Millisecond) {
+	poll.Until(t, name+" to be "+want, time.Minute, 200*time.Millisecond, func() error {
 		status, body, err := request(http.MethodGet, p.url(t, by)+"/v1/cluster", "")
-		var page struct {
-			Members []struct{ Name, Health string }
+		if err != nil {
+			return err
 		}
-		if err == nil {
-			err = json.Unmarshal([]byte(body), &page)
+		type member struct{ Name, Health string }
+		var page struct{ Members []member }
+		if err := json.Unmarshal([]byte(body), &page); err != nil {
+			return fmt.Errorf("got %d %s: %w", status, body, err)
 		}
-		for _, m := range page.Members {
-			if m.Name == name && m.Health == want {
-				return
-			}
-		}
-		last = fmt.Sprint(status, " ", body, " ", err)
-	}
-	t.Fatalf("%s is not %s: %s", name, want, last)
+		return poll.Expect(slices.Contains(page.Members, member{name, want}), "got %d %s", status, body)
+	})
 }

@@ -21,6 +21,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/rpc"
@@ -239,17 +240,13 @@ func (c *cluster) end() {
 func (c *cluster) within(d time.Duration, what string, fault func() string) time.Duration {
 	c.t.Helper()
 	began := time.Now()
-	for {
+	err := poll.Wait(d, 50*time.Millisecond, func() error {
 		synctest.Wait()
-		f := fault()
-		if f == "" {
-			return time.Since(began)
-		}
-		if time.Since(began) > d {
-			c.t.Fatalf("%s: not within %v: %s", what, d, f)
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
+		why := fault()
+		return poll.Expect(why == "", "%s", why)
+	})
+	require.NoError(c.t, err, what)
+	return time.Since(began)
 }
 
 // oneRing is the fault in that these hosts are not ready members of one and the same ring.

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/secret"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
@@ -83,16 +84,21 @@ func threeOnRealSockets(t *testing.T, s *secret.Secret) {
 		join = []string{strings.Replace(m.GossipAddr(), "127.0.0.1", "localhost", 1)}
 		all = append(all, m)
 	}
-	waitFor(t, "ring", func() bool {
+	poll.Until(t, "a common ring", 30*time.Second, 20*time.Millisecond, func() error {
 		for _, m := range all {
-			if ok, _ := m.Ready(); !ok || m.Layout().Hash() != all[0].Layout().Hash() {
-				return false
+			if ok, why := m.Ready(); !ok {
+				return errors.New(why)
+			}
+			if err := poll.Equal(all[0].Layout().Hash(), m.Layout().Hash()); err != nil {
+				return err
 			}
 		}
-		return true
+		return nil
 	})
 	require.NoError(t, all[2].Leave(time.Second))
-	waitFor(t, "leave", func() bool { return !all[0].Alive(testID(3)) })
+	poll.Until(t, "n3 to leave", 30*time.Second, 20*time.Millisecond, func() error {
+		return poll.Expect(!all[0].Alive(testID(3)), "it is still alive")
+	})
 	n, _ := all[0].Node(testID(3))
 	assert.Equal(t, Dead, n.Health)
 	assert.True(t, n.Member, "n.Member")
@@ -131,17 +137,6 @@ func TestAdvertisedAddress(t *testing.T) {
 			assert.NotRegexp(t, ":0$", m.GossipAddr(), "%+v", c)
 		}
 		assert.NoError(t, m.Close())
-	}
-}
-
-func waitFor(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(30 * time.Second)
-	for !done() {
-		if time.Now().After(deadline) {
-			t.Fatalf("no %s within 30 s", what)
-		}
-		time.Sleep(20 * time.Millisecond)
 	}
 }
 

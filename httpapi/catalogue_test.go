@@ -22,6 +22,7 @@ import (
 	"github.com/rondodb/rondo/cluster/watch"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -405,19 +406,15 @@ func TestAbortInTheBody(t *testing.T) {
 		conn, err := net.Dial("tcp", strings.TrimPrefix(url, "http://"))
 		require.NoError(t, err)
 		io.WriteString(conn, "PUT /v1/kv/b/k HTTP/1.1\r\nHost: x\r\n"+wire)
-		for limit := time.Now().Add(5 * time.Second); opened.Load() == 0; time.Sleep(time.Millisecond) {
-			if time.Now().After(limit) {
-				t.Fatal("the body is not being read")
-			}
-		}
+		poll.Until(t, "the body to be read", 5*time.Second, time.Millisecond, func() error {
+			return poll.Expect(opened.Load() != 0, "it was not opened")
+		})
 		conn.(*net.TCPConn).SetLinger(0) // Close resets
 		conn.Close()
 		opened.Store(0)
-		for limit := time.Now().Add(5 * time.Second); s.port.OpenConnections() != 0; time.Sleep(time.Millisecond) {
-			if time.Now().After(limit) {
-				t.Fatal("the request goes on without its client")
-			}
-		}
+		poll.Until(t, "the connection to close", 5*time.Second, time.Millisecond, func() error {
+			return poll.Equal(0, s.port.OpenConnections())
+		})
 	}
 	assert.Zero(t, puts.Load(), "writes")
 	assert.Zero(t, s.config.Memory.Used(), "bytes still held")

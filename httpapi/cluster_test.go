@@ -13,6 +13,7 @@ import (
 
 	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/node"
 )
 
@@ -41,15 +42,10 @@ func TestRulesOfCluster(t *testing.T) {
 		nodes = append(nodes, n)
 	}
 	for _, n := range nodes {
-		for end := time.Now().Add(30 * time.Second); ; time.Sleep(5 * time.Millisecond) {
+		poll.Until(t, "the node to start", 30*time.Second, 5*time.Millisecond, func() error {
 			ready, why := n.Ready()
-			if ready {
-				break
-			}
-			if time.Now().After(end) {
-				t.Fatal("not ready: ", why)
-			}
-		}
+			return poll.Expect(ready, "not ready: %s", why)
+		})
 	}
 	httpapi.Rules(t, urls, 16<<20)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -40,12 +41,10 @@ func (c *client) readOnly(why string) {
 		end = end.Add(20 * time.Second)
 	}
 	for node := range c.nodes {
-		for read(c.at(node, get("/v1/cluster/read-only"))); now.Reason != why; time.Sleep(time.Millisecond) {
-			if time.Now().After(end) {
-				c.t.Fatalf("node %d has not heard of %s: %+v", node, body, now)
-			}
+		poll.Until(c.t, fmt.Sprintf("node %d to hear of %s", node, body), time.Until(end), time.Millisecond, func() error {
 			read(c.at(node, get("/v1/cluster/read-only")))
-		}
+			return poll.Equal(why, now.Reason)
+		})
 	}
 }
 

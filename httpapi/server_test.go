@@ -17,6 +17,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/metrics"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -199,11 +200,10 @@ func TestRequestsWaitForTheRing(t *testing.T) {
 			answers <- resp.Status + " " + body
 		}()
 	}
-	for deadline := time.Now().Add(10 * time.Second); server.port.OpenConnections() < len(requests); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%d connections are open, want %d", server.port.OpenConnections(), len(requests))
-		}
-	}
+	poll.Until(t, "the requests to connect", 10*time.Second, time.Millisecond, func() error {
+		open := server.port.OpenConnections()
+		return poll.Expect(open >= len(requests), "%d connections are open, want %d", open, len(requests))
+	})
 	close(f.formed)
 	for range requests {
 		assert.Regexp(t, "^200 ", <-answers)

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -16,6 +17,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // forward proxies TCP, and optionally UDP, from a free port to another address, like a container's
@@ -114,18 +117,21 @@ func TestPublishedPorts(t *testing.T) {
 	c.start("n2")
 	c.start("n3")
 	c.awaitReady()
-	serves := func() bool {
-		status, _, _ := c.do("PUT", c.url("n2")+"/v1/kv/b/k?w=all", "1")
-		return status == 200
+	serves := func() error {
+		status, _, b := c.do("PUT", c.url("n2")+"/v1/kv/b/k?w=all", "1")
+		return expectResponse(status, b, 200)
 	}
-	c.await(20*time.Second, "written to all three", serves)
+	c.await(20*time.Second, "a write to all three nodes", serves)
 	first := n.currentInstance()
 	first.addressChanged <- "elsewhere"
-	c.await(20*time.Second, "begun anew", func() bool {
+	c.await(20*time.Second, "the node to reopen", func() error {
 		now := n.currentInstance()
-		return now != nil && now != first
+		if now == nil {
+			return errors.New("the node is closed")
+		}
+		return poll.Expect(now != first, "the first instance is still running")
 	})
-	c.await(20*time.Second, "written to all three again", serves)
+	c.await(20*time.Second, "another write to all three nodes", serves)
 }
 
 func TestAdvertiseTakesHostOrAllPorts(t *testing.T) {

@@ -2,6 +2,7 @@ package node
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -16,6 +17,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/storage"
 )
@@ -153,16 +155,19 @@ func TestDamagedTablesOfOneNode(t *testing.T) {
 		}
 	})
 	c.start("n3")
-	c.await(30*time.Second, "in the ring", func() bool {
+	c.await(30*time.Second, "n3 to know the ring", func() error {
 		// The node may hit the corruption immediately, and refuses connections while it reopens its
 		// store.
 		l := c.nodes["n3"].currentInstance()
-		return l != nil && l.members.Layout() != nil
+		if l == nil {
+			return errors.New("the node is closed")
+		}
+		return poll.Expect(l.members.Layout() != nil, "it has no ring")
 	})
-	c.await(10*time.Second, "reachable", func() bool {
+	c.await(10*time.Second, "n3 to be reachable", func() error {
 		// Through n2, which sends the reads below: while its circuit breaker is open, none reaches n3.
 		status, _, b := c.do("PUT", c.url("n2")+"/v1/kv/b/probe?w=all", "1")
-		return status == 200 && strings.Contains(string(b), `"acked":3`)
+		return expectResponse(status, b, 200, `"acked":3`)
 	})
 	for i := range keys { // these reads make n3 hit the corruption
 		path := "/v1/kv/b/k" + strconv.Itoa(i)
@@ -179,9 +184,12 @@ func TestDamagedTablesOfOneNode(t *testing.T) {
 			}
 		}
 	}
-	c.await(30*time.Second, "opened again", func() bool {
+	c.await(30*time.Second, "n3 to reopen", func() error {
 		l := c.nodes["n3"].currentInstance()
-		return l != nil && l.reopened[storage.Corruption] == 1
+		if l == nil {
+			return errors.New("the node is closed")
+		}
+		return poll.Equal(1, l.reopened[storage.Corruption])
 	})
 	c.awaitReady()
 	c.equal("n3", keys)
@@ -205,7 +213,9 @@ func TestRemovedDatabase(t *testing.T) {
 		require.NoError(t, os.RemoveAll(filepath.Join(c.dir, "n3", name)))
 	}
 	c.start("n3")
-	c.await(10*time.Second, "in the ring", func() bool { return c.ring("n3") == c.ring("n1") })
+	c.await(10*time.Second, "n3 to know the ring", func() error {
+		return poll.Equal(c.ring("n1"), c.ring("n3"))
+	})
 	for range 20 {
 		status, _, b := c.do("GET", c.url("n3")+"/v1/kv/b/k0?r=1&raw=true", "")
 		require.Equal(t, 200, status, "GET through the empty node")

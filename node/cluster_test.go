@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -18,6 +19,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/storage"
 )
 
@@ -104,25 +106,20 @@ func startThreeNodes(t testing.TB) *cluster {
 }
 
 // await polls a condition, and fails the test if it does not become true in time.
-func (c *cluster) await(limit time.Duration, what string, condition func() bool) {
+func (c *cluster) await(limit time.Duration, what string, condition func() error) {
 	c.t.Helper()
-	for deadline := time.Now().Add(limit); !condition(); {
-		if time.Now().After(deadline) {
-			c.t.Fatalf("after %v: not %s", limit, what)
-		}
-		time.Sleep(5 * time.Millisecond) // a poll, bounded by the deadline
-	}
+	poll.Until(c.t, what, limit, 5*time.Millisecond, condition)
 }
 
 func (c *cluster) awaitReady() {
 	c.t.Helper()
-	c.await(30*time.Second, "ready", func() bool {
+	c.await(30*time.Second, "all nodes to be ready", func() error {
 		for _, n := range c.nodes {
-			if ok, _ := n.Ready(); !ok {
-				return false
+			if ok, why := n.Ready(); !ok {
+				return errors.New(why)
 			}
 		}
-		return true
+		return nil
 	})
 }
 
@@ -189,4 +186,14 @@ func nodeNames(count int) []string {
 		names = append(names, fmt.Sprint("n", i+1))
 	}
 	return names
+}
+
+// expectResponse is a check for await: a response must have a status, and contain the given texts.
+func expectResponse(status int, body []byte, wantStatus int, wantTexts ...string) error {
+	for _, text := range wantTexts {
+		if !strings.Contains(string(body), text) {
+			return fmt.Errorf("got %d %s, want %d with %s", status, body, wantStatus, text)
+		}
+	}
+	return poll.Expect(status == wantStatus, "got %d %s, want %d", status, body, wantStatus)
 }

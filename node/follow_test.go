@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -14,14 +15,14 @@ func TestPeersConnectEagerlyAndUnknownIDsAreForgotten(t *testing.T) {
 	t.Parallel()
 	c := startThreeNodes(t)
 	for name, n := range c.nodes {
-		c.await(10*time.Second, name+" is connected to both others", func() bool {
+		c.await(10*time.Second, name+" to connect to both others", func() error {
 			connected := 0
 			for _, s := range n.currentInstance().client.Stats() {
 				if s.Connected {
 					connected++
 				}
 			}
-			return connected == 2
+			return poll.Equal(2, connected)
 		})
 		for i := range 1000 {
 			n.currentInstance().onPeerConnected(ring.NodeID(fmt.Sprintf("%032x", i+1)))

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/history"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // Every node learns that a peer's disk is full, and reports the cluster as unhealthy.
@@ -20,9 +22,10 @@ func TestHealthOnAFullDisk(t *testing.T) {
 	c.start("n3")
 	c.awaitReady()
 	var v api.ClusterHealth
-	c.await(30*time.Second, "degraded", func() bool {
+	c.await(30*time.Second, "a report of the full disk", func() error {
 		v = api.ClusterHealth{}
-		return c.get(c.url("n1")+"/v1/cluster/health", &v) == 200 && len(v.FullDisks) > 0
+		status := c.get(c.url("n1")+"/v1/cluster/health", &v)
+		return errors.Join(poll.Equal(200, status), poll.Expect(len(v.FullDisks) > 0, "got %+v", v))
 	})
 	assert.Equal(t, "degraded", v.Status)
 	assert.Equal(t, []string{"n3"}, v.FullDisks)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/internal/test/race"
 )
 
@@ -101,17 +102,11 @@ func (c *large) calls(h *simHost) int {
 // eventually polls until wrong returns "", and fails the test if that takes longer than limit.
 func (c *large) eventually(limit time.Duration, wrong func() string) {
 	c.t.Helper()
-	deadline := time.Now().Add(limit)
-	for {
+	err := poll.Wait(limit, 250*time.Millisecond, func() error {
 		why := wrong()
-		if why == "" {
-			return
-		}
-		if time.Now().After(deadline) {
-			c.t.Fatalf("after %v: %s\n%s", limit, why, c.log.tail(60))
-		}
-		time.Sleep(250 * time.Millisecond)
-	}
+		return poll.Expect(why == "", "%s", why)
+	})
+	require.NoError(c.t, err, c.log.tail(60))
 }
 
 // lose cuts the power of nodes, and waits until all running nodes consider them dead.

@@ -7,13 +7,13 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/storage"
 )
@@ -31,9 +31,9 @@ func TestLostJournal(t *testing.T) {
 			t.Fatalf("PUT: %d %s", status, b)
 		}
 	}
-	c.await(10*time.Second, "on all replicas", func() bool {
+	c.await(10*time.Second, "the replicas to agree", func() error {
 		status, _, b := c.do("GET", c.url("n1")+"/v1/kv/b/k199?r=all", "")
-		return status == 200 && strings.Contains(string(b), `"agreed":true`)
+		return expectResponse(status, b, 200, `"agreed":true`)
 	})
 	c.stop("n3")
 	logs, err := filepath.Glob(filepath.Join(c.dir, "n3", "db", "*.log"))
@@ -43,7 +43,9 @@ func TestLostJournal(t *testing.T) {
 		require.NoError(t, os.Remove(l))
 	}
 	c.start("n3")
-	c.await(10*time.Second, "in the ring", func() bool { return c.ring("n3") == c.ring("n1") })
+	c.await(10*time.Second, "n3 to know the ring", func() error {
+		return poll.Equal(c.ring("n1"), c.ring("n3"))
+	})
 	for i := range keys { // the quorums may or may not include this node
 		if status, _, b := c.do("GET", c.url("n"+strconv.Itoa(1+i%3))+"/v1/kv/b/k"+strconv.Itoa(i), ""); status != 200 {
 			t.Fatalf("GET k%d with a replica that has lost it: %d %s", i, status, b)
@@ -99,9 +101,9 @@ func TestUnrecoverableLossNeedsOperator(t *testing.T) {
 		t.Errorf("a word about this loss: %d %s", status, b)
 	}
 	c.awaitReady() // it was not ready before, because it also lost its ring
-	c.await(10*time.Second, "answering for what is left", func() bool {
-		status, _, _ := c.do("GET", c.url("n1")+"/v1/kv/b/k", "")
-		return status == 404
+	c.await(10*time.Second, "reads of the remaining data", func() error {
+		status, _, b := c.do("GET", c.url("n1")+"/v1/kv/b/k", "")
+		return expectResponse(status, b, 404)
 	})
 }
 

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -12,6 +13,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // Three new nodes form exactly one ring regardless of their start order, and keep it through
@@ -71,9 +74,9 @@ func TestRestartedNodeServesAtOnce(t *testing.T) {
 	ok, why := n.Ready()
 	assert.False(t, ok, "ready before it has looked for the others")
 	assert.Contains(t, why, "discovering the other members")
-	c.await(10*time.Second, "told that it is cut off", func() bool {
+	c.await(10*time.Second, "the node to notice that it is cut off", func() error {
 		_, why := n.Ready()
-		return strings.Contains(why, "cannot reach a majority of the members")
+		return poll.Expect(strings.Contains(why, "cannot reach a majority of the members"), "its reason is %q", why)
 	})
 	if status, _, b := c.do("GET", c.url("n3")+"/v1/kv/b/k?r=1", ""); status != 200 {
 		t.Errorf("GET from the only node that is alive: %d %s", status, b)
@@ -89,18 +92,17 @@ func TestRenamedMember(t *testing.T) {
 	c.start("other")
 	c.awaitReady()
 	for _, node := range []string{"n1", "other"} {
-		c.await(10*time.Second, "alive under its new name", func() bool {
+		c.await(10*time.Second, "the node to be alive under its new name", func() error {
 			var seen struct {
 				Members []struct{ Name, Health string }
 			}
 			c.get(c.url(node)+"/v1/cluster", &seen)
-			return slices.ContainsFunc(seen.Members, func(m struct{ Name, Health string }) bool {
-				return m.Name == "other" && m.Health == "alive"
-			})
+			want := struct{ Name, Health string }{"other", "alive"}
+			return poll.Expect(slices.Contains(seen.Members, want), "%s sees %v", node, seen.Members)
 		})
-		c.await(10*time.Second, "safe to stop", func() bool {
-			status, _, _ := c.do("GET", c.url(node)+"/v1/cluster/safe-to-stop?node=other", "")
-			return status == 200
+		c.await(10*time.Second, "the node to be safe to stop", func() error {
+			status, _, b := c.do("GET", c.url(node)+"/v1/cluster/safe-to-stop?node=other", "")
+			return expectResponse(status, b, 200)
 		})
 	}
 }
@@ -110,7 +112,9 @@ func TestLateNode(t *testing.T) {
 	t.Parallel()
 	c := startThreeNodes(t)
 	late := c.start("n4")
-	c.await(10*time.Second, "knows the ring", func() bool { return c.ring("n4") == c.ring("n1") })
+	c.await(10*time.Second, "n4 to know the ring", func() error {
+		return poll.Equal(c.ring("n1"), c.ring("n4"))
+	})
 	if status, _, b := c.do("PUT", c.url("n4")+"/v1/kv/b/k", `{"a":1}`); status != 200 {
 		t.Fatalf("PUT through the late node: %d %s", status, b)
 	}
@@ -138,18 +142,17 @@ func TestNodesStop(t *testing.T) {
 	assert.Equal(t, 200, status, "GET with two of three")
 	assert.Equal(t, "1", string(b), "GET with two of three")
 	c.stop("n2")
-	c.await(10*time.Second, "refused at once", func() bool {
+	c.await(10*time.Second, "an immediate refusal", func() error {
 		status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/b/k", "2")
-		return status == 503 && strings.Contains(string(b), `"not_applied"`) &&
-			strings.Contains(string(b), "quorum_unavailable") && strings.Contains(string(b), "nothing was sent")
+		return expectResponse(status, b, 503, `"not_applied"`, "quorum_unavailable", "nothing was sent")
 	})
 	if status, _, b := c.do("GET", c.url("n1")+"/v1/kv/b/k?r=1&raw=true", ""); status != 200 {
 		t.Errorf("GET r=1 of the last node: %d %s", status, b)
 	}
 	c.start("n3")
-	c.await(10*time.Second, "writable again", func() bool {
-		status, _, _ := c.do("PUT", c.url("n1")+"/v1/kv/b/k", "3")
-		return status == 200
+	c.await(10*time.Second, "a successful write", func() error {
+		status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/b/k", "3")
+		return expectResponse(status, b, 200)
 	})
 }
 
@@ -163,19 +166,25 @@ func TestBucketSettings(t *testing.T) {
 	}
 	c.start("n3")
 	c.awaitReady()
-	c.await(10*time.Second, "settable with all members up", func() bool {
-		status, _, _ := c.do("PUT", c.url("n1")+"/v1/buckets/logs", `{"n":2,"w":"one","resolve":"lww"}`)
-		return status == 200
+	c.await(10*time.Second, "a change of settings with all members up", func() error {
+		status, _, b := c.do("PUT", c.url("n1")+"/v1/buckets/logs", `{"n":2,"w":"one","resolve":"lww"}`)
+		return expectResponse(status, b, 200)
 	})
-	c.await(2*time.Second, "on every node", func() bool { return c.settled("logs") })
+	c.await(2*time.Second, "the settings to reach every node", func() error {
+		return poll.Expect(c.settled("logs"), "the nodes differ; n1 has %s", c.bucket("n1", "logs"))
+	})
 	c.stop("n2")
 	if status, _, b := c.do("PUT", c.url("n1")+"/v1/buckets/logs", `{"n":2,"w":"one","resolve":"siblings"}`); status != 200 {
 		t.Fatalf("PUT bucket with one node away: %d %s", status, b)
 	}
 	c.start("n2")
 	c.awaitReady()
-	c.await(5*time.Second, "on the node that was away", func() bool {
-		return c.settled("logs") && strings.Contains(c.bucket("n2", "logs"), "siblings")
+	c.await(5*time.Second, "the settings to reach the node that was down", func() error {
+		if !c.settled("logs") {
+			return errors.New("the nodes have different settings")
+		}
+		settings := c.bucket("n2", "logs")
+		return poll.Expect(strings.Contains(settings, "siblings"), "n2 has %s", settings)
 	})
 }
 
@@ -233,7 +242,9 @@ func TestFailedStartFormsNothing(t *testing.T) {
 	require.NoError(t, err)
 	require.ErrorContains(t, n.Open(), "address already in use; stop the process", "open with a taken gossip address")
 	late := c.start("n2") // the same data directory, in the cluster of n1
-	c.await(10*time.Second, "in the ring of n1", func() bool { return c.ring("n2") == c.ring("n1") })
+	c.await(10*time.Second, "n2 to join the ring of n1", func() error {
+		return poll.Equal(c.ring("n1"), c.ring("n2"))
+	})
 	if ok, _ := late.Ready(); ok {
 		t.Error("the second node says that it is a member of a ring")
 	}

@@ -32,6 +32,7 @@ import (
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/internal/test/memnet"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/quorum"
@@ -622,7 +623,7 @@ func (s *simulation) reopen(h *simHost) error {
 
 // awaitReady waits until every running member of the ring reports that it is ready.
 func (s *simulation) awaitReady(limit time.Duration) error {
-	for deadline := time.Now().Add(limit); ; time.Sleep(50 * time.Millisecond) {
+	return poll.Wait(limit, 50*time.Millisecond, func() error {
 		var waits []string
 		for _, h := range s.hosts {
 			if h.node == nil || s.outside(h) {
@@ -632,13 +633,8 @@ func (s *simulation) awaitReady(limit time.Duration) error {
 				waits = append(waits, h.name+": "+why)
 			}
 		}
-		if len(waits) == 0 {
-			return nil
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("not ready after %v: %s", limit, strings.Join(waits, "; "))
-		}
-	}
+		return poll.Expect(len(waits) == 0, "not ready: %s", strings.Join(waits, "; "))
+	})
 }
 
 // startLoad starts the background client workload.
@@ -738,17 +734,12 @@ func (s *simulation) healDisk(h *simHost) error {
 
 // awaitConverged waits until every node is up and sees every other alive, and all have one ring.
 func (s *simulation) awaitConverged(limit time.Duration) error {
-	for deadline := time.Now().Add(limit); ; time.Sleep(100 * time.Millisecond) {
+	return poll.Wait(limit, 100*time.Millisecond, func() error {
 		s.busy <- struct{}{} // a fault may be ending right now
 		wrong := s.whyNotConverged()
 		<-s.busy
-		if wrong == "" {
-			return nil
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("not reconnected after %v: %s", limit, wrong)
-		}
-	}
+		return poll.Expect(wrong == "", "not reconnected: %s", wrong)
+	})
 }
 
 // whyNotConverged describes why the cluster has not converged, or returns "". The caller holds s.busy.

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/storage"
 )
@@ -392,15 +393,11 @@ func TestInterruptedForcedFailover(t *testing.T) {
 // awaitMeta waits until a node has stored a record.
 func (a *apiTest) awaitMeta(l *instance, name string) {
 	a.t.Helper()
-	for range 20_000 {
+	poll.Until(a.t, "the record "+name, 20*time.Second, time.Millisecond, func() error {
 		record, err := l.store.GetMeta(name)
 		require.NoError(a.t, err)
-		if record != nil {
-			return
-		}
-		time.Sleep(time.Millisecond)
-	}
-	a.t.Fatalf("%s was not stored", name)
+		return poll.Expect(record != nil, "it is not stored")
+	})
 }
 
 // The surviving region has lost a node too, so the failover has to copy data.

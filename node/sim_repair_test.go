@@ -15,6 +15,7 @@ import (
 	"github.com/rondodb/rondo/antientropy"
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
@@ -107,18 +108,16 @@ func (s *simulation) nameOf(id ring.NodeID) string {
 // await polls for up to a minute until wrong returns "".
 func (s *simulation) await(what string, wrong func() string) string {
 	began := time.Now()
-	for {
-		var why string
+	var why string
+	err := poll.Wait(time.Minute, 100*time.Millisecond, func() error {
 		s.withClusterLocked(func() { why = wrong() })
-		if why == "" {
-			s.logEvent("%s after %v", what, time.Since(began).Round(time.Millisecond))
-			return "within a minute"
-		}
-		if time.Since(began) > time.Minute {
-			return "not within a minute: " + why
-		}
-		time.Sleep(100 * time.Millisecond)
+		return poll.Expect(why == "", "%s", why)
+	})
+	if err != nil {
+		return "not within a minute: " + why
 	}
+	s.logEvent("%s after %v", what, time.Since(began).Round(time.Millisecond))
+	return "within a minute"
 }
 
 // checkFinalState runs after all faults are healed, and checks what a client history cannot reveal:
@@ -312,10 +311,9 @@ func (s *simulation) requestEachKey(kind string, args []string) (string, error) 
 	}
 	// Scripts read with r=1 to see what this node holds. While it is catching up, others answer for it.
 	if n := h.running(); n != nil && slices.Contains(args, "r=1") {
-		for deadline := time.Now().Add(10 * time.Second); n.repairer.CatchingUpPartitions() > 0; time.Sleep(100 * time.Millisecond) {
-			if time.Now().After(deadline) {
-				return h.name + " is catching up", nil
-			}
+		caughtUp := func() error { return poll.Equal(0, n.repairer.CatchingUpPartitions()) }
+		if poll.Wait(10*time.Second, 100*time.Millisecond, caughtUp) != nil {
+			return h.name + " is catching up", nil
 		}
 	}
 

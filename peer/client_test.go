@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 )
@@ -101,7 +102,9 @@ func TestCalls(t *testing.T) {
 	require.NoError(t, err, "call")
 	assert.Regexp(t, "op 200 future$", string(answer))
 
-	eventually(t, "two connections", func() bool { return client.Stats()[0].Connects == 2 })
+	eventually(t, "two connections", func() error {
+		return poll.Equal(2, client.Stats()[0].Connects)
+	})
 	s := client.Stats()[0]
 	assert.Equal(t, idB, s.Peer)
 	assert.True(t, s.Connected, "s.Connected")
@@ -110,10 +113,9 @@ func TestCalls(t *testing.T) {
 	assert.GreaterOrEqual(t, s.BytesOut, uint64(9<<20))
 	assert.Equal(t, s.FramesOut, s.FramesIn)
 	assert.Zero(t, s.StrayReplies)
-	eventually(t, "a server at rest", func() bool {
+	eventually(t, "a server at rest", func() error {
 		inFlight, queued := atWork(server)
-		return inFlight == 0 && queued == 0 && server.smallBudget.Used()+server.largeBudget.Used() == 0 &&
-			connections(server) == 2
+		return errors.Join(poll.Equal(0, inFlight), poll.Equal(0, queued), poll.Equal(0, server.smallBudget.Used()+server.largeBudget.Used()), poll.Equal(2, connections(server)))
 	})
 }
 
@@ -210,7 +212,9 @@ func TestLargeOnItsOwnConnection(t *testing.T) {
 		require.NoError(t, write(ctx, client, ring.NewKey("b", "k"), object))
 	}
 	l := (*client.links.Load())[idB]
-	eventually(t, "a large connection", func() bool { return l.conn.Load().large.Load() != nil })
+	eventually(t, "a large connection", func() error {
+		return poll.Expect(l.conn.Load().large.Load() != nil, "there is none")
+	})
 	c := l.conn.Load().large.Load()
 	c.mu.Lock()
 	c.busy = true // as if the kernel took no more
@@ -283,7 +287,9 @@ func TestCancelledCall(t *testing.T) {
 		t.Errorf("got %v, want it to say canceled", err)
 	}
 	close(release)
-	eventually(t, "the late answer", func() bool { return client.Stats()[0].StrayReplies == 1 })
+	eventually(t, "the late answer", func() error {
+		return poll.Equal(1, client.Stats()[0].StrayReplies)
+	})
 	_, err = client.Call(ctx, idB, 1, OpControl, nil)
 	failed(t, err, OutcomeTimeout, true) // ended before it was sent
 }
@@ -311,7 +317,9 @@ func TestOverload(t *testing.T) {
 	}
 	send()
 	send()
-	eventually(t, "busy workers", func() bool { return begun.Load() == 2 })
+	eventually(t, "busy workers", func() error {
+		return poll.Equal(2, begun.Load())
+	})
 	for range 10 {
 		send()
 	}
@@ -321,9 +329,9 @@ func TestOverload(t *testing.T) {
 	// Calls have their own workers, and their own limit.
 	for i := range 2 { // one runs, one waits
 		go func() { _, err := client.Call(ctx, idB, 1, OpControl, nil); results <- err }()
-		eventually(t, "calls in flight", func() bool {
+		eventually(t, "calls in flight", func() error {
 			inFlight, queued := atWork(server)
-			return inFlight == 6+i && queued == 3+i
+			return errors.Join(poll.Equal(6+i, inFlight), poll.Equal(3+i, queued))
 		})
 	}
 	_, err := client.Call(ctx, idB, 1, OpControl, nil)
@@ -393,7 +401,9 @@ func TestQueues(t *testing.T) {
 	held.Go(func() { read(ctx, client, someKey) })
 	held.Go(func() { client.Call(ctx, idB, 1, OpCoordinate, nil) })
 	held.Go(func() { client.Call(ctx, idB, 1, OpRepair, nil) })
-	eventually(t, "busy workers", func() bool { return begun.Load() == 3 })
+	eventually(t, "busy workers", func() error {
+		return poll.Equal(3, begun.Load())
+	})
 	assert.NoError(t, write(ctx, client, someKey, nil), "a write behind a read")
 	_, err := client.Call(ctx, idB, 1, OpControl, nil)
 	assert.NoError(t, err, "a message about the ring behind a forwarded write")

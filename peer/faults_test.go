@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -91,7 +92,10 @@ func TestHelloRefusals(t *testing.T) {
 			logged := func(j *journal) int {
 				return j.matching(strings.ReplaceAll(test.want, `"`, `\"`)) + j.matching(test.want)
 			}
-			eventually(t, "both logs", func() bool { return logged(&onServer) > 0 && logged(&onClient) > 0 })
+			eventually(t, "both logs", func() error {
+				byServer, byClient := logged(&onServer), logged(&onClient)
+				return poll.Expect(min(byServer, byClient) > 0, "the server has %d entries, the client %d", byServer, byClient)
+			})
 			assert.LessOrEqual(t, logged(&onServer), 2, "refusals logged by the server")
 			assert.LessOrEqual(t, logged(&onClient), 2, "refusals logged by the client")
 		})
@@ -176,7 +180,9 @@ func TestDuplicateAndUnknownReplies(t *testing.T) {
 		require.NoError(t, err, "call %d", i)
 		assert.Equal(t, "answer", string(got), "call %d", i)
 	}
-	eventually(t, "stray replies", func() bool { return client.Stats()[0].StrayReplies == 12 })
+	eventually(t, "stray replies", func() error {
+		return poll.Equal(12, client.Stats()[0].StrayReplies)
+	})
 }
 
 // Whatever is not the protocol ends the connection, and with it the calls on it, whose outcome is
@@ -253,7 +259,9 @@ func TestBrokenRequests(t *testing.T) {
 		}
 		nc.Close()
 	}
-	eventually(t, "no connections", func() bool { return connections(server) == 0 })
+	eventually(t, "no connections", func() error {
+		return poll.Equal(0, connections(server))
+	})
 
 	// What only a later version knows is refused without an end.
 	nc, err := net.Dial("tcp", server.Addr().String())
@@ -312,8 +320,8 @@ func TestSilentAddress(t *testing.T) {
 	for range 100 {
 		dial(1)
 	}
-	eventually(t, "all of them to be sent away but a few", func() bool {
-		return connections(server) == 1+16/8
+	eventually(t, "all of them to be sent away but a few", func() error {
+		return poll.Equal(1+16/8, connections(server))
 	})
 	_, err := node.Write(appendHello(nil, hello{
 		versions: versionRange{1, 1}, cluster: "test", from: idA, to: idB,
@@ -331,11 +339,13 @@ func TestServerRestart(t *testing.T) {
 	key := ring.NewKey("b", "k")
 	require.NoError(t, write(within(t, 10*time.Second), client, key, nil))
 	closing(t, server)
-	eventually(t, "the end of the connection", func() bool { return !client.Stats()[0].Connected })
+	eventually(t, "the end of the connection", func() error {
+		return poll.Expect(!client.Stats()[0].Connected, "still connected")
+	})
 	failed(t, write(within(t, 10*time.Second), client, key, nil), OutcomeUnreachable, true)
 	openServer(t, &handler{}, func(c *Config) { c.Listener = listen(t, addr) })
-	eventually(t, "a new connection", func() bool {
-		return write(within(t, 10*time.Second), client, key, nil) == nil
+	eventually(t, "a new connection", func() error {
+		return write(within(t, 10*time.Second), client, key, nil)
 	})
 }
 
@@ -360,7 +370,7 @@ func TestServerDrains(t *testing.T) {
 	<-begun
 	var stop sync.WaitGroup
 	stop.Go(func() { closing(t, server) })
-	eventually(t, "draining", server.draining.Load)
+	eventually(t, "draining", func() error { return poll.Equal(true, server.draining.Load()) })
 	failed(t, write(within(t, 10*time.Second), client, ring.NewKey("b", "k"), nil), OutcomeUnreachable, true)
 	close(release)
 	assert.NoError(t, <-result)
@@ -406,11 +416,14 @@ func TestUnsentIsNotApplied(t *testing.T) {
 			func(_ bool, err error) { results[i] = err; calls.Done() })
 	}
 	send(0, []byte("taken"))
-	eventually(t, "one frame sent", func() bool {
-		return client.Stats()[0].BytesOut > 0 && client.Stats()[0].Waiting == 0
+	eventually(t, "one frame sent", func() error {
+		stats := client.Stats()[0]
+		return errors.Join(poll.Expect(stats.BytesOut > 0, "nothing was sent"), poll.Equal(0, stats.Waiting))
 	})
 	send(1, make([]byte, 2*readBuffer)) // the pipe takes a part at most
-	eventually(t, "a write in progress", func() bool { return client.Stats()[0].Waiting == 0 })
+	eventually(t, "a write in progress", func() error {
+		return poll.Equal(0, client.Stats()[0].Waiting)
+	})
 	send(2, []byte("in the buffer"))
 	send(3, []byte("in the buffer"))
 	close(gate)
@@ -438,9 +451,11 @@ func TestAddressChange(t *testing.T) {
 	mu.Lock()
 	addr = two.Addr().String()
 	mu.Unlock()
-	eventually(t, "a connection to the new address", func() bool {
-		return write(within(t, 10*time.Second), client, key, nil) == nil &&
-			client.Stats()[0].Addr == two.Addr().String()
+	eventually(t, "a connection to the new address", func() error {
+		if err := write(within(t, 10*time.Second), client, key, nil); err != nil {
+			return err
+		}
+		return poll.Equal(two.Addr().String(), client.Stats()[0].Addr)
 	})
 	_, err := client.Call(within(t, time.Second), "unknown", 1, OpControl, nil)
 	if err == nil {

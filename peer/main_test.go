@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
 )
@@ -169,13 +170,9 @@ func failed(t testing.TB, err error, outcome string, notApplied bool) *Error {
 }
 
 // eventually polls a condition, with a deadline.
-func eventually(t testing.TB, what string, ok func() bool) {
+func eventually(t testing.TB, what string, check func() error) {
 	t.Helper()
-	for end := time.Now().Add(10 * time.Second); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("still waiting: %s", what)
-		}
-	}
+	poll.Until(t, what, 10*time.Second, time.Millisecond, check)
 }
 
 // pipes is a network of net.Pipe connections: a listener and the dialer that reaches it.

@@ -102,8 +102,8 @@ func TestHalfOpen(t *testing.T) {
 		failed(t, err, OutcomeUnreachable, true)
 		between(t, "a call during the pause", took, 0, 0)
 		cut.Store(false)
-		eventually(t, "a new connection", func() bool {
-			return write(within(t, time.Second), client, someKey, nil) == nil
+		eventually(t, "a new connection", func() error {
+			return write(within(t, time.Second), client, someKey, nil)
 		})
 	})
 }
@@ -326,8 +326,8 @@ func TestBackoff(t *testing.T) {
 		n := len(dials)
 		assert.GreaterOrEqual(t, n, 30)
 		assert.LessOrEqual(t, n, 70)
-		eventually(t, "a connection", func() bool {
-			return write(within(t, time.Second), client, someKey, nil) == nil
+		eventually(t, "a connection", func() error {
+			return write(within(t, time.Second), client, someKey, nil)
 		})
 	})
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -259,21 +260,15 @@ func TestBucketSizes(t *testing.T) {
 	check := func(want map[string]int64) {
 		t.Helper()
 		got := map[string]int64{}
-		for end := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
+		poll.Until(t, "the bucket sizes", 10*time.Second, time.Millisecond, func() error {
 			clear(got)
-			err := s.Listing().BucketSizes(t.Context(), time.Hour, func(bucket string, keys, bytes int64) {
+			return s.Listing().BucketSizes(t.Context(), time.Hour, func(bucket string, keys, bytes int64) {
 				got[bucket] = keys
 				size := bytes / keys
 				assert.GreaterOrEqual(t, size, int64(1000), "bytes per key in %s", bucket)
 				assert.LessOrEqual(t, size, int64(1200), "bytes per key in %s", bucket)
 			})
-			if err == nil {
-				break
-			}
-			if time.Now().After(end) {
-				t.Fatal(err)
-			}
-		}
+		})
 		if !maps.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}

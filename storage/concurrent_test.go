@@ -16,6 +16,7 @@ import (
 
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -206,11 +207,7 @@ func TestDirtyBytesAreBounded(t *testing.T) {
 	for i := range 10 {
 		mustPut(t, s, testKey(i), strings.Repeat("x", 1<<20))
 	}
-	deadline := time.Now().Add(10 * time.Second)
-	for s.Stats().JournalSyncs.Count == before {
-		if time.Now().After(deadline) {
-			t.Fatal("10 MiB were written and nothing was synced")
-		}
-		time.Sleep(time.Millisecond)
-	}
+	poll.Until(t, "an fsync after 10 MiB of writes", 10*time.Second, time.Millisecond, func() error {
+		return poll.Expect(s.Stats().JournalSyncs.Count != before, "the count is still %d", before)
+	})
 }

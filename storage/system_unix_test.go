@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/internal/test/race"
 )
 
@@ -80,11 +81,7 @@ func TestNoFreeFileHandle(t *testing.T) {
 	require.NoError(t, synced)
 	require.ErrorAs(t, refused, &n)
 	assert.True(t, n.NotApplied(), "%v must be marked as not applied", refused)
-	for began := time.Now(); write() != nil; time.Sleep(10 * time.Millisecond) {
-		// goleveldb pauses after a failed flush
-		if time.Since(began) > 20*time.Second {
-			t.Fatal("no write is taken though handles are free again")
-		}
-	}
+	// goleveldb pauses after a failed flush.
+	poll.Until(t, "a write once handles are free", 20*time.Second, 10*time.Millisecond, write)
 	assert.NoError(t, errors.Join(wait(s), s.Healthy()))
 }

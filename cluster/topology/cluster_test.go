@@ -13,6 +13,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -40,13 +41,14 @@ func (w *world) newest() *ring.Layout {
 	return out
 }
 
-// until waits until there is no fault.
+// until waits for a condition. On a timeout it reports the newest ring and the log.
 func (w *world) until(d time.Duration, what string, holds func() bool) {
 	w.t.Helper()
-	for end := time.Now().Add(d); !holds(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(end) {
-			w.t.Fatalf("not within %v: %s; ring %d is %v\nlog:\n%s", d, what, w.newest().Version(), w.newest().Phase(), w.log)
-		}
+	err := poll.Wait(d, 100*time.Millisecond, func() error {
+		return poll.Expect(holds(), "want: %s", what)
+	})
+	if err != nil {
+		w.t.Fatalf("%v; ring %d is %v with %s\nlog:\n%s", err, w.newest().Version(), w.newest().Phase(), w.members(), w.log)
 	}
 }
 

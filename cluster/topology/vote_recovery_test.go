@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -70,16 +71,9 @@ func (w *world) trusts(i int) func() bool {
 // changes waits until a change of the ring is agreed on.
 func (w *world) changes(by int, within time.Duration) {
 	w.t.Helper()
-	last := error(nil)
-	for end := time.Now().Add(within); time.Now().Before(end); time.Sleep(time.Second) {
-		last = w.change(by, api.RingChange{
-			Set: map[string]api.RingSetting{"n1": {Weight: ptr(7)}},
-		})
-		if last == nil {
-			return
-		}
-	}
-	w.t.Fatalf("the ring cannot be changed within %v: %v", within, last)
+	poll.Until(w.t, "a ring change to be agreed", within, time.Second, func() error {
+		return w.change(by, api.RingChange{Set: map[string]api.RingSetting{"n1": {Weight: ptr(7)}}})
+	})
 }
 
 // Two members abstain from one version if the second loses its data before the others have chosen

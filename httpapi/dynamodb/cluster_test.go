@@ -22,6 +22,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/node"
 )
 
@@ -84,11 +85,12 @@ func startCluster() (*cluster, error) {
 
 	deadline := time.Now().Add(patience)
 	for _, n := range c.nodes {
-		for ready, reason := n.Ready(); !ready; ready, reason = n.Ready() {
-			if time.Now().After(deadline) {
-				return c, fmt.Errorf("a node is not ready: %s", reason)
-			}
-			time.Sleep(5 * time.Millisecond)
+		err := poll.Wait(time.Until(deadline), 5*time.Millisecond, func() error {
+			ready, why := n.Ready()
+			return poll.Expect(ready, "not ready: %s", why)
+		})
+		if err != nil {
+			return c, err
 		}
 	}
 	return c, nil
@@ -289,13 +291,9 @@ func (c client) invalid(operation, fields, message string) {
 	c.fails(operation, fields, "ValidationException", message)
 }
 
-func (c client) await(what string, condition func() bool) {
+func (c client) await(what string, condition func() error) {
 	c.Helper()
-	for deadline := time.Now().Add(patience); !condition(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			c.Fatalf("timed out waiting until %s", what)
-		}
-	}
+	poll.Until(c, what, patience, 20*time.Millisecond, condition)
 }
 
 func decode[T any](t testing.TB, text string) (decoded T) {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // asUser returns a client of a new user with one grant.
@@ -49,8 +50,8 @@ func TestOnlyItsManagerChangesATable(t *testing.T) {
 		}
 		manager.ok(change.operation, change.fields)
 	}
-	admin.await("the change is audited", func() bool {
-		return strings.Contains(admin.cluster.log.String(), `DynamoDB.DeleteTable" bucket=`+admin.table+` key="" outcome=ok`)
+	admin.await("the audit record", func() error {
+		return poll.Expect(strings.Contains(admin.cluster.log.String(), `DynamoDB.DeleteTable" bucket=`+admin.table+` key="" outcome=ok`), "the change is missing")
 	})
 }
 

@@ -3,6 +3,7 @@ package dynamodb_test
 import (
 	"bufio"
 	"encoding/base64"
+	"errors"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/internal/test/race"
 )
 
@@ -208,8 +210,12 @@ func TestPrefixGrants(t *testing.T) {
 	audited := func(operation, key, outcome string) bool {
 		return strings.Contains(c.cluster.log.String(), `action="POST DynamoDB.`+operation+`" bucket=`+c.table+" key="+key+" outcome="+outcome)
 	}
-	c.await("the requests are audited", func() bool {
-		return audited("PutItem", "a/x", "ok") && audited("BatchWriteItem", "c/x", "permission_denied") && audited("CreateTable", `""`, "ok")
+	c.await("the audit records", func() error {
+		return errors.Join(
+			poll.Expect(audited("PutItem", "a/x", "ok"), "PutItem is missing"),
+			poll.Expect(audited("BatchWriteItem", "c/x", "permission_denied"), "BatchWriteItem is missing"),
+			poll.Expect(audited("CreateTable", `""`, "ok"), "CreateTable is missing"),
+		)
 	})
 }
 

@@ -12,6 +12,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 const (
@@ -126,7 +128,10 @@ func TestIndexOnExistingItems(t *testing.T) {
 	c.ok("PutItem", `"Item":{"pk":{"S":"a"},"g":{"S":"1"}}`)
 	c.ok("PutItem", `"Item":{"pk":{"S":"b"},"g":{"N":"1"}}`)
 	wantContains(t, c.ok("UpdateTable", createIndex("g:S")), `"IndexStatus":"CREATING"`)
-	c.await("the index is active", func() bool { return strings.Contains(c.ok("DescribeTable", ""), `"IndexStatus":"ACTIVE"`) })
+	c.await("an active index", func() error {
+		table := c.ok("DescribeTable", "")
+		return poll.Expect(strings.Contains(table, `"IndexStatus":"ACTIVE"`), "got %s", table)
+	})
 
 	// The item with the other type sorts first in the field index, and must not use up the page.
 	c.want("Query", `"IndexName":"by-g","Limit":1,"KeyConditionExpression":"g = :g","ExpressionAttributeValues":{":g":{"S":"1"}}`,
@@ -153,7 +158,10 @@ func TestRecreatedTableHasNoOldItems(t *testing.T) {
 			}
 		})
 	}
-	c.await("items are being written", func() bool { return written.Load() > 6 })
+	c.await("writes", func() error {
+		count := written.Load()
+		return poll.Expect(count > 6, "got %d, want more than 6", count)
+	})
 
 	c.via(1).ok("DeleteTable", "")
 	c.via(2).ok("CreateTable", tableWith(attributes("id:N"), keySchema("id")))
@@ -187,7 +195,10 @@ func TestTimeToLiveWithANodeDown(t *testing.T) {
 	}
 	for _, c := range tables {
 		remaining := func() []int { return slices.Sorted(slices.Values(ids(c.readAll("Scan", "")))) }
-		c.await("an item has expired", func() bool { return len(remaining()) < 4 })
+		c.await("an item to expire", func() error {
+			items := remaining()
+			return poll.Expect(len(items) < 4, "got %v", items)
+		})
 		assert.Equal(t, []int{2, 3, 4}, remaining())
 	}
 

@@ -22,6 +22,7 @@ import (
 
 	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/internal/test/inspect"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 func newSecret(t *testing.T) *secret.Secret {
@@ -75,13 +76,9 @@ func TestDisconnectedHTTPS(t *testing.T) {
 		assert.False(t, c.IsDisconnected(), "%x: a client with unread data counts as disconnected", version)
 		raw.Read(make([]byte, 100))
 		client.Close()
-		end := time.Now().Add(10 * time.Second)
-		for !c.IsDisconnected() {
-			if time.Now().After(end) {
-				t.Fatalf("%x: the client has gone", version)
-			}
-			time.Sleep(time.Millisecond)
-		}
+		poll.Until(t, "the disconnect", 10*time.Second, time.Millisecond, func() error {
+			return poll.Expect(c.IsDisconnected(), "still connected with TLS version %x", version)
+		})
 	}
 }
 
@@ -98,11 +95,9 @@ func TestDisconnectedCacheExpires(t *testing.T) {
 	c := &Conn{Conn: side}
 	assert.False(t, c.IsDisconnected(), "a connected client counts as disconnected")
 	client.Close()
-	for end := time.Now().Add(10 * time.Second); !c.IsDisconnected(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the client has gone")
-		}
-	}
+	poll.Until(t, "the disconnect", 10*time.Second, time.Millisecond, func() error {
+		return poll.Expect(c.IsDisconnected(), "still connected")
+	})
 }
 
 // New files take effect within a second. Invalid files change nothing, and are logged once.

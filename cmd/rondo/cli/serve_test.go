@@ -14,6 +14,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // A node survives the loss of its terminal and of its log reader. After SIGTERM, it reports "not
@@ -36,22 +38,16 @@ func TestServeOutlastsAndDrains(t *testing.T) {
 	}
 	await := func(path string, want int) {
 		t.Helper()
-		got, err := 0, error(nil)
-		for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
-			var response *http.Response
-			// new connections are taken
+		poll.Until(t, "the status of "+path, 20*time.Second, 10*time.Millisecond, func() error {
+			// New connections must be accepted.
 			client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-			response, err = client.Get(url + path)
+			response, err := client.Get(url + path)
 			if err != nil {
-				continue
+				return err
 			}
 			_ = response.Body.Close() // its status is all that counts
-			got = response.StatusCode
-			if got == want {
-				return
-			}
-		}
-		t.Fatalf("%s: %d, want %d; %v", path, got, want, err)
+			return poll.Equal(want, response.StatusCode)
+		})
 	}
 	signal := func(s os.Signal) {
 		t.Helper()

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"log/slog"
 	"path/filepath"
 	"regexp"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/node"
 )
 
@@ -88,14 +90,14 @@ func cluster(t *testing.T) string {
 		}
 		group.Wait()
 	})
-	ready := func(n *node.Node) bool { ok, _ := n.Ready(); return ok }
-	for deadline := time.Now().Add(30 * time.Second); !ready(nodes[0]) || !ready(nodes[1]) ||
-		!ready(nodes[2]); {
-		if time.Now().After(deadline) {
-			t.Fatal("the nodes are not ready after 30 s")
+	poll.Until(t, "all nodes to be ready", 30*time.Second, 10*time.Millisecond, func() error {
+		for _, n := range nodes {
+			if ready, why := n.Ready(); !ready {
+				return errors.New(why)
+			}
 		}
-		time.Sleep(10 * time.Millisecond)
-	}
+		return nil
+	})
 	return "http://" + nodes[0].HTTPAddr()
 }
 

@@ -29,6 +29,7 @@ import (
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 var binary string // the program under test
@@ -183,15 +184,16 @@ func eval[T any](b *tab, expression string) T {
 // until waits for an expression, or the promise that it returns, to be true.
 func (b *tab) until(expression string) {
 	b.t.Helper()
-	for end := time.Now().Add(*pageTimeout); ; time.Sleep(20 * time.Millisecond) {
+	err := poll.Wait(*pageTimeout, 20*time.Millisecond, func() error {
 		ok, err := chromedp.Run(b.ctx, chromedp.Evaluate[bool](expression, chromedp.EvalAwaitPromise))
-		if err == nil && ok {
-			return
+		if err != nil {
+			return err
 		}
-		if time.Now().After(end) {
-			b.shot("failed")
-			b.t.Fatalf("not %s: %v\nThe page says:\n%s", expression, err, eval[string](b, "document.body.innerText.slice(0, 3000)"))
-		}
+		return poll.Equal(true, ok)
+	})
+	if err != nil {
+		b.shot("failed")
+		b.t.Fatalf("waiting for %s: %v\nThe page says:\n%s", expression, err, eval[string](b, "document.body.innerText.slice(0, 3000)"))
 	}
 }
 

@@ -39,6 +39,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/inspect"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 const (
@@ -77,12 +78,13 @@ func check(t *testing.T, err error) {
 // eventually polls until attempt returns nil.
 func eventually(t *testing.T, attempt func() error) {
 	t.Helper()
-	deadline := time.Now().Add(patience)
-	for err := attempt(); err != nil; err = attempt() {
-		require.False(t, t.Failed(), "stopped waiting after an earlier failure: %v", err)
-		require.False(t, time.Now().After(deadline), "still failing after %v: %v", patience, err)
-		time.Sleep(50 * time.Millisecond)
-	}
+	poll.Until(t, "a successful attempt", patience, 50*time.Millisecond, func() error {
+		err := attempt()
+		if t.Failed() {
+			require.NoError(t, err, "not retried, because the test has already failed")
+		}
+		return err
+	})
 }
 
 // cluster is three running nodes. They are killed when the test ends, and their logs are searched for

@@ -15,6 +15,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // On SIGTERM under load, a node finishes the requests that it has accepted and exits with 0 within
@@ -54,12 +56,18 @@ func TestDrain(t *testing.T) {
 			}
 		})
 	}
-	waitFor(t, 10*time.Second, func() bool { return written.Load() > 500 })
+	poll.Until(t, "writes", 10*time.Second, 5*time.Millisecond, func() error {
+		count := written.Load()
+		return poll.Expect(count > 500, "got %d, want more than 500", count)
+	})
 	began := time.Now()
 	nodes[2].drain()
 	took := time.Since(began)
 	before := others.Load()
-	waitFor(t, 10*time.Second, func() bool { return others.Load() > before+200 })
+	poll.Until(t, "writes through the other nodes", 10*time.Second, 5*time.Millisecond, func() error {
+		count := others.Load()
+		return poll.Expect(count > before+200, "got %d, want more than %d", count, before+200)
+	})
 	close(stop)
 	group.Wait()
 	lost := 0
@@ -75,16 +83,6 @@ func TestDrain(t *testing.T) {
 	t.Logf(
 		"drained in %v under load; %d writes acknowledged, %d through the others, %d of those failed",
 		took.Round(time.Millisecond), written.Load(), others.Load(), failedOthers.Load())
-}
-
-// waitFor polls a condition, and fails the test if it does not become true in time.
-func waitFor(t *testing.T, limit time.Duration, condition func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(limit); !condition(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within %v", limit)
-		}
-	}
 }
 
 // A request that never completes and a peer that never responds delay shutdown by less than ten

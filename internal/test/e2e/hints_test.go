@@ -14,6 +14,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/load"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/inspect"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // adminAPIs returns the administration APIs of the nodes.
@@ -35,20 +36,9 @@ func eventually(t *testing.T, limit time.Duration, look func(ctx context.Context
 // measurement.
 func eventuallyEvery(t *testing.T, gap, limit time.Duration, look func(ctx context.Context) error) time.Duration {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
-	defer cancel()
 	began := time.Now()
-	for {
-		err := look(ctx)
-		if err == nil {
-			return time.Since(began)
-		}
-		select {
-		case <-ctx.Done():
-			t.Fatalf("not within %v: %v", limit, err)
-		case <-time.After(gap):
-		}
-	}
+	require.NoError(t, poll.WaitContext(t.Context(), limit, gap, look))
+	return time.Since(began)
 }
 
 // write writes count keys through these nodes over 32 connections, and returns the elapsed time.

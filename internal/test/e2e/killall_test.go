@@ -15,6 +15,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // All nodes are killed at once under load, and restarted in a different order. The ring is
@@ -42,7 +44,10 @@ func TestKillAll(t *testing.T) {
 			}
 		})
 	}
-	waitFor(t, 20*time.Second, func() bool { return written.Load() > 1000 })
+	poll.Until(t, "writes", 20*time.Second, 5*time.Millisecond, func() error {
+		count := written.Load()
+		return poll.Expect(count > 1000, "got %d, want more than 1000", count)
+	})
 	for _, p := range nodes {
 		p.kill()
 	}

@@ -26,6 +26,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // guidesDir contains the guides whose recipes are run.
@@ -436,8 +437,9 @@ func (env *recipeEnv) checkOutsidersRejected(change func(*proc.Process)) {
 		p.start()
 	}
 	awaitSettled(env.t, outsiders...)
-	waitFor(env.t, 30*time.Second, func() bool {
-		return strings.Contains(env.nodes[0].LogTail(500), "uses another cluster secret")
+	poll.Until(env.t, "a warning about the secret", 30*time.Second, 5*time.Millisecond, func() error {
+		log := env.nodes[0].LogTail(500)
+		return poll.Expect(strings.Contains(log, "uses another cluster secret"), "the log has:\n%s", log)
 	})
 	time.Sleep(5 * time.Second)
 	awaitAliveCount(env.t, len(outsiders), outsiders...)

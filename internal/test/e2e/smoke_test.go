@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"errors"
 	"net/http"
 	"strings"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // The core scenario, on three real processes: a write through one node is readable through another,
@@ -32,19 +34,12 @@ func TestClusterSurvivesANodeFailure(t *testing.T) {
 	// A read with r=1 repairs nothing, and the node uses its own replica once it has caught up. Only
 	// hinted handoff or anti-entropy can then make it return the new value.
 	mustCall(t, http.StatusOK, "POST", console+"/play/nodes/n3/restore", "")
-	deadline := time.Now().Add(time.Minute)
-	for {
+	poll.Until(t, "the restarted node to catch up", time.Minute, 50*time.Millisecond, func() error {
 		_, metrics, metricsErr := request(t.Context(), "GET", nodes[2]+"/metrics", nil, nil)
-		caughtUp := metricsErr == nil && strings.Contains(string(metrics), "\nrondo_catching_up_partitions 0\n")
+		caughtUp := strings.Contains(string(metrics), "\nrondo_catching_up_partitions 0\n")
 		_, body, err := request(t.Context(), "GET", nodes[2]+key+"?r=1&raw=true", nil, nil)
-		if caughtUp && string(body) == `["tea","milk"]` {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("the restarted node has not caught up: %s, %v", body, err)
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
+		return errors.Join(metricsErr, err, poll.Expect(caughtUp, "partitions are still catching up"), poll.Equal(`["tea","milk"]`, string(body)))
+	})
 
 	dev.interrupt()
 	dev.end(shell.ExitOK, false)

@@ -5,6 +5,7 @@ package e2e
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"math/rand/v2"
 	"net/http"
 	"strconv"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // workload is a set of concurrent clients that read, merge and write a few shared keys through all
@@ -136,14 +138,9 @@ func (w *workload) finish() {
 	}
 	for k := range w.keys {
 		for _, p := range w.nodes {
-			for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(50 * time.Millisecond) {
-				if op := w.read("final", p, "k"+strconv.Itoa(k), finalRead, ""); op.Outcome == check.OK {
-					break
-				}
-				if time.Now().After(deadline) {
-					w.t.Fatalf("no read of k%d from all replicas through %s", k, p.Name)
-				}
-			}
+			poll.Until(w.t, fmt.Sprintf("a read of k%d from all replicas through %s", k, p.Name), 20*time.Second, 50*time.Millisecond, func() error {
+				return poll.Equal(check.OK, w.read("final", p, "k"+strconv.Itoa(k), finalRead, "").Outcome)
+			})
 		}
 	}
 }

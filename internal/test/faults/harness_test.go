@@ -9,18 +9,20 @@ import (
 	"os"
 	"testing"
 	"time"
-	// These imports make the go command discard a cached result when the program under test
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	// changes.
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
-	_ "github.com/rondodb/rondo/cmd/rondo/lab/load"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/inspect"
+	"github.com/rondodb/rondo/internal/test/poll"
+
+	// These imports make the go command discard a cached result when the program under test
+	// changes.
+	_ "github.com/rondodb/rondo/cmd/rondo/lab/load"
 	_ "github.com/rondodb/rondo/node"
 )
 
@@ -265,26 +267,8 @@ const pollTick = 100 * time.Millisecond
 func (c *cluster) until(limit time.Duration, condition func(ctx context.Context) error) time.Duration {
 	c.t.Helper()
 	began := time.Now()
-	c.must(poll(c.t.Context(), limit, pollTick, condition))
+	c.must(poll.WaitContext(c.t.Context(), limit, pollTick, condition))
 	return time.Since(began)
-}
-
-// poll calls a condition at an interval until it holds. After the limit, it returns the last error.
-func poll(ctx context.Context, limit, interval time.Duration, condition func(ctx context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	last := errors.New("it was not looked at")
-	for ctx.Err() == nil {
-		err := condition(ctx)
-		if err == nil {
-			return nil
-		}
-		if ctx.Err() == nil { // otherwise the error is just the timeout
-			last = err
-		}
-		wait(ctx, interval)
-	}
-	return fmt.Errorf("not within %v: %w", limit, last)
 }
 
 // wait sleeps for d, and returns false if ctx is done.

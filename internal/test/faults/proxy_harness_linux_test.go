@@ -26,6 +26,7 @@ import (
 	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/inspect"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // proxyConfig is the path of a configuration file in the directory deploy.
@@ -169,7 +170,7 @@ func (p *proxy) must(err error) {
 
 func (p *proxy) until(condition func(context.Context) error) {
 	p.t.Helper()
-	p.must(poll(p.t.Context(), proxyPatience, pollTick, condition))
+	p.must(poll.WaitContext(p.t.Context(), proxyPatience, pollTick, condition))
 }
 
 func (p *proxy) writeFile(name, text string) {

@@ -32,6 +32,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 	"github.com/rondodb/rondo/internal/test/inspect"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // contents are the keys of a bucket, each with its sorted values.
@@ -396,7 +397,7 @@ func (s *soak) addAndRemoveUsers(ctx context.Context) {
 			s.failf("user %s: %v", name, err)
 		}
 		// The user may exist, and users must not accumulate.
-		err = poll(ctx, soakPatience, time.Second, func(ctx context.Context) error {
+		err = poll.WaitContext(ctx, soakPatience, time.Second, func(ctx context.Context) error {
 			_, err := admin.RemoveUser(ctx, s.root, name)
 			if statusOf(err) == http.StatusNotFound {
 				return nil

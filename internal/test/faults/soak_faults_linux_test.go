@@ -15,6 +15,7 @@ import (
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/inspect"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 // ringChange is the ring change of a round of TestSoak.
@@ -211,7 +212,7 @@ func (s *soak) prepareRingChange(change ringChange) (request api.RingChange, own
 func (s *soak) changeRing(ctx context.Context, change ringChange, request api.RingChange, nodes []inspect.Node, owners []string, started *atomic.Bool) bool {
 	began := time.Now()
 	var before uint64
-	err := poll(ctx, soakPatience, time.Second, func(ctx context.Context) error {
+	err := poll.WaitContext(ctx, soakPatience, time.Second, func(ctx context.Context) error {
 		ring, err := inspect.Ask(ctx, nodes[0], admin.Ring)
 		if err != nil {
 			return err
@@ -231,7 +232,7 @@ func (s *soak) changeRing(ctx context.Context, change ringChange, request api.Ri
 	s.logf("  ring change %q has started", change)
 
 	// The faults of the round may hold up the change.
-	err = poll(ctx, soakRoundTime+soakPatience, time.Second, func(ctx context.Context) error {
+	err = poll.WaitContext(ctx, soakRoundTime+soakPatience, time.Second, func(ctx context.Context) error {
 		ring, err := inspect.Settled(ctx, nodes, owners...)
 		if err == nil && ring.MinVersion <= before {
 			return fmt.Errorf("ring %d still has the owners of ring %d", ring.Ring, before)

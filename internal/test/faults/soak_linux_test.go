@@ -25,6 +25,7 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 	"github.com/rondodb/rondo/internal/test/inspect"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 var (
@@ -432,7 +433,7 @@ func (s *soak) deleteEarlierRounds() {
 // eventually is like cluster.until, but lets the test continue after a failure, and may be called
 // from any goroutine. It reports whether the condition came to hold.
 func (s *soak) eventually(what string, condition func(ctx context.Context) error) bool {
-	err := poll(s.t.Context(), soakPatience, 500*time.Millisecond, condition)
+	err := poll.WaitContext(s.t.Context(), soakPatience, 500*time.Millisecond, condition)
 	if err != nil && s.t.Context().Err() == nil {
 		s.failf("want that %s: %v", what, err)
 	}

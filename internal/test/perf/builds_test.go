@@ -18,6 +18,7 @@ import (
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/load"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/test/poll"
 )
 
 var otherBuild = flag.String("other-build", "", "absolute path of the rondo program with which TestComparedWithBuild compares this one")
@@ -145,12 +146,10 @@ func putBytes(transport *http.Transport, url string, value []byte) error {
 func awaitIdle(t *testing.T, nodes []*proc.Process) {
 	t.Helper()
 	const interval = 500 * time.Millisecond
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
+	poll.Until(t, "the nodes to be idle", time.Minute, 0, func() error {
 		before := cpu(t, nodes...)
 		time.Sleep(interval)
-		if cpu(t, nodes...)-before <= interval/10 {
-			return
-		}
-	}
-	t.Fatal("the nodes are still busy a minute after the last request")
+		used := cpu(t, nodes...) - before
+		return poll.Expect(used <= interval/10, "they used %v of CPU in %v", used, interval)
+	})
 }

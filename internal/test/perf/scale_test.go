@@ -24,6 +24,7 @@ import (
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/test/inspect"
+	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -118,14 +119,7 @@ func (c *scaleCluster) must(err error) {
 
 // await polls until check succeeds, and returns its last error after the limit.
 func await(limit time.Duration, check func() error) error {
-	deadline := time.Now().Add(limit)
-	for {
-		err := check()
-		if err == nil || time.Now().After(deadline) {
-			return err
-		}
-		time.Sleep(500 * time.Millisecond)
-	}
+	return poll.Wait(limit, 500*time.Millisecond, check)
 }
 
 // send sends a request to a node, and returns the status and the body of the response.
