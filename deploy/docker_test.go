@@ -19,9 +19,9 @@ import (
 	"testing"
 	"time"
 
-	// Makes the test cache depend on the binary's source code; see buildImage.
 	"github.com/stretchr/testify/require"
 
+	// Makes the test cache depend on the binary's source code; see buildImage.
 	_ "github.com/rondodb/rondo/client"
 	_ "github.com/rondodb/rondo/cmd/rondo/lab/load"
 	_ "github.com/rondodb/rondo/node"

@@ -18,10 +18,10 @@ import (
 	"sync"
 	"testing"
 
-	// What the release contains: so that go test takes no old result for another program.
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	// What the release contains: so that go test takes no old result for another program.
 	_ "github.com/rondodb/rondo/cmd/rondo/cli"
 
 	"github.com/rondodb/rondo/internal/test/effort"
