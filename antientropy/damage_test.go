@@ -151,9 +151,7 @@ func TestExchangeForgetsWhatWasCollected(t *testing.T) {
 			}] = storage.Timestamps{Closed: mark, Stable: mark}
 		}
 		fresh := late.write(ring.NewKey("b", "fresh"), "stays")
-		if decoded(t, fresh).MaxTime() <= mark {
-			t.Fatal("clock")
-		}
+		require.Greater(t, decoded(t, fresh).MaxTime(), mark, "clock")
 		meanwhile := 0
 		a.network.fault = func(_, _ ring.NodeID, request []byte) (time.Duration, bool, error) {
 			for ; rpc.IDOf(request) == rpc.RepairPush && meanwhile < 25; meanwhile++ {
@@ -187,9 +185,7 @@ func TestDamagedLeafDoesNotProveCollection(t *testing.T) {
 		if bad := unequal(mustExchange(t, a, b)); len(bad) != 1 {
 			t.Fatalf("unequal: %v, want the replica group of the leaf", bad)
 		}
-		if got := len(nodes[1-collector].store.Dump()); got != 1 {
-			t.Error("the last copy was forgotten")
-		}
+		assert.Equal(t, 1, len(nodes[1-collector].store.Dump()), "the last copy was forgotten")
 	}
 }
 
@@ -220,8 +216,6 @@ func TestExchangeReportsStoreErrors(t *testing.T) {
 				assert.Contains(t, g.Error, broken.Error(), "%s: %+v", name, g)
 			}
 		}
-		if len(result.Groups) != 16 {
-			t.Errorf("%s: %d replica groups", name, len(result.Groups))
-		}
+		assert.Len(t, result.Groups, 16, "%s: %d replica groups", name, len(result.Groups))
 	}
 }

@@ -117,9 +117,7 @@ func gainAfterDrop(t *testing.T) error {
 			gone += n
 		}
 	}
-	if gone != keys {
-		t.Fatalf("%d collected", gone)
-	}
+	require.Equal(t, keys, gone, "collected")
 	if err := changeRing(t, nodes, acked, nodes[:3]...); err != nil {
 		return err
 	}
@@ -239,9 +237,8 @@ func TestLeftoversStayWhileTheRingChanges(t *testing.T) {
 		l = step(t, l.AdvancePhase)
 		adopt(t, l, nodes...)
 		time.Sleep(30 * time.Second)
-		if got := len(nodes[0].store.Dump()); got != before {
-			t.Errorf("%d objects, there were %d", got, before)
-		}
+		got := len(nodes[0].store.Dump())
+		assert.Equal(t, before, got)
 		l = step(t, l.CancelChange)
 		adopt(t, l, nodes...)
 		retired(t, 60, nodes...)
@@ -462,8 +459,6 @@ func TestRemovedNodeDeliversHints(t *testing.T) {
 		gone.advanceAll(t.Context())
 		assert.Equal(t, next.Version(), gone.Retired(), "%+v", gone.TransferStatus())
 		assert.Zero(t, gone.left(), "hints left")
-		if got := to.store.Values(key); len(got) != 1 {
-			t.Errorf("the target has %q", got)
-		}
+		assert.Len(t, to.store.Values(key), 1)
 	})
 }

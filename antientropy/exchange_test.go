@@ -80,9 +80,8 @@ func TestExchangeFillsAnEmptyNode(t *testing.T) {
 			t.Fatalf("unequal: %v", bad)
 		}
 		sameEverywhere(t, a, b)
-		if got := int(result.Bytes); got > size+size/10 {
-			t.Errorf("%d bytes for %d", got, size)
-		}
+		got := int(result.Bytes)
+		assert.LessOrEqual(t, got, size+size/10)
 	}
 }
 
@@ -145,9 +144,7 @@ func TestExchangeBoundsItsMessages(t *testing.T) {
 			t.Fatalf("unequal: %v", bad)
 		}
 		sameEverywhere(t, nodes[:2]...)
-		if largest > 3<<20+1000 {
-			t.Errorf("a message of %d bytes", largest)
-		}
+		assert.LessOrEqual(t, largest, 3<<20+1000, "a message of %d bytes", largest)
 		assert.LessOrEqual(t, int(result.Bytes), total+total/20)
 		assert.GreaterOrEqual(t, result.Messages, 11)
 		assert.LessOrEqual(t, result.Messages, 30)

@@ -76,9 +76,8 @@ func TestHandoverOfRealStores(t *testing.T) {
 		require.Equal(t, uint64(keys/4), stats[0].Delivered, "hints of %s", s.name(s.id))
 	}
 	for i := range keys {
-		if x, y := a.stored(t, testKey(i)), away.stored(t, testKey(i)); x != y {
-			t.Fatalf("key %d differs after all hints were delivered", i)
-		}
+		x, y := a.stored(t, testKey(i)), away.stored(t, testKey(i))
+		require.Equal(t, y, x, "key %d differs after all hints were delivered", i)
 	}
 	time.Sleep(3 * time.Millisecond) // clocks may be coarse
 	collect()

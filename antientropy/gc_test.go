@@ -176,9 +176,7 @@ func TestCollectOwnerComesBackWithTheValue(t *testing.T) {
 			time.Sleep(time.Hour)
 			owners[0].round(t.Context())
 			p.setDown(owners[away].id, false)
-			if stored(owners) != 3 {
-				t.Fatalf("%d objects left while an owner was away", stored(owners))
-			}
+			require.Equal(t, 3, stored(owners), "objects left while an owner was away")
 			if away == 0 { // the coordinator receives the tombstone in the round's exchange
 				owners[0].syncGroupsForGC(t.Context(), by.id, []ring.ReplicaGroup{by.store.Group(key)})
 			}
@@ -259,9 +257,8 @@ func TestCollectSlowClock(t *testing.T) {
 		value := slow.store.AddSibling(key, "new")
 		spread(t, key, value, owners[0], owners[2])
 		for _, g := range append(owners, p.others(key)...)[:3] {
-			if got := g.store.Values(key); !slices.Equal(got, []string{"new"}) {
-				t.Errorf("%s has %v", g.id, got)
-			}
+			got := g.store.Values(key)
+			assert.Equal(t, []string{"new"}, got, "%s has %v", g.id, got)
 		}
 	})
 }
@@ -403,9 +400,7 @@ func TestCollectFaults(t *testing.T) {
 				check("in the end")
 			}
 		}
-		if whole < 10 {
-			t.Errorf("a round has %d messages", whole)
-		}
+		assert.GreaterOrEqual(t, whole, 10, "a round has %d messages", whole)
 	})
 }
 
@@ -577,9 +572,8 @@ func TestCollectSpreadsFirst(t *testing.T) {
 			p.interfere = func(m envelope) interference {
 				if m.kind == rpc.GCCommit {
 					for i, g := range owners {
-						if got := g.store.Values(other); !slices.Equal(got, []string{"live"}) {
-							t.Errorf("only owner %d held it: owner %d holds %v when the owners commit", by, i, got)
-						}
+						got := g.store.Values(other)
+						assert.Equal(t, []string{"live"}, got, "only owner %d held it: owner %d holds %v when the owners commit", by, i, got)
 					}
 				}
 				return interference{}

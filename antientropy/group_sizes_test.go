@@ -67,12 +67,10 @@ func TestEstimateGroupSizes(t *testing.T) {
 					bytes[at], off)
 			}
 		}
-		if read := a.store.Reads.Load(); read > 2*sampleObjects {
-			t.Errorf("%d keys in %d partitions: %d objects were read", test.keys, test.partitions, read)
-		}
-		if leaves := a.store.LeafReads.Load(); leaves > sampleLeaves {
-			t.Errorf("%d keys in %d partitions: %d leaves were read", test.keys, test.partitions, leaves)
-		}
+		read := a.store.Reads.Load()
+		assert.LessOrEqual(t, read, int64(2*sampleObjects), "%d keys in %d partitions: %d objects were read", test.keys, test.partitions, read)
+		leaves := a.store.LeafReads.Load()
+		assert.LessOrEqual(t, leaves, int64(sampleLeaves), "%d keys in %d partitions: %d leaves were read", test.keys, test.partitions, leaves)
 	}
 }
 

@@ -2,7 +2,6 @@ package antientropy
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -44,9 +43,7 @@ func TestRepairReportsProgress(t *testing.T) {
 		assert.GreaterOrEqual(t, last.Read, int64(100), "last")
 		before := api.RepairProgress{}
 		for i, p := range lines {
-			if p.Seconds-before.Seconds > 1.01 {
-				t.Errorf("nothing was told between second %.1f and %.1f", before.Seconds, p.Seconds)
-			}
+			assert.LessOrEqual(t, p.Seconds-before.Seconds, 1.01, "nothing was told between second %.1f and %.1f", before.Seconds, p.Seconds)
 			assert.GreaterOrEqual(t, p.Partitions, before.Partitions, "line %d", i)
 			assert.GreaterOrEqual(t, p.Sent, before.Sent, "line %d", i)
 			assert.GreaterOrEqual(t, p.Total, before.Total, "line %d", i)
@@ -126,9 +123,7 @@ func TestRepairThatCannotBegin(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := a.Repair(ctx, -1, func(api.RepairProgress) {}); !errors.Is(err, context.Canceled) {
-		t.Errorf("got %v", err)
-	}
+	assert.ErrorIs(t, a.Repair(ctx, -1, func(api.RepairProgress) {}), context.Canceled)
 	a.layout.Store(nil)
 	if err := a.Repair(t.Context(), -1, never); err == nil {
 		t.Error("there is no ring")
@@ -176,11 +171,7 @@ func TestRepairEndsWithItsContext(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond)
 		defer cancel()
 		start := time.Now()
-		if err := nodes[0].Repair(ctx, -1, func(api.RepairProgress) {}); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v", err)
-		}
-		if took := time.Since(start); took != 2500*time.Millisecond {
-			t.Errorf("took %v", took)
-		}
+		assert.ErrorIs(t, nodes[0].Repair(ctx, -1, func(api.RepairProgress) {}), context.DeadlineExceeded)
+		assert.Equal(t, 2500*time.Millisecond, time.Since(start))
 	})
 }

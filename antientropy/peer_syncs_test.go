@@ -21,9 +21,7 @@ func TestHintsDivergent(t *testing.T) {
 		a.store.Divergent[b.id] = []int{g.Partition}
 		a.syncGroupsForGC(t.Context(), p.owners(key)[2].id, []ring.ReplicaGroup{g})
 		a.syncGroupsForGC(t.Context(), b.id, []ring.ReplicaGroup{{Partition: g.Partition, N: 4}})
-		if len(a.store.Divergent[b.id]) != 1 {
-			t.Error("the mark went before the replica group was equal")
-		}
+		assert.Len(t, a.store.Divergent[b.id], 1, "the mark went before the replica group was equal")
 		a.syncGroupsForGC(t.Context(), b.id, []ring.ReplicaGroup{g})
 		assert.Empty(t, a.store.Divergent[b.id], "after an exchange")
 		assert.Len(t, b.store.Objects, 1, "after an exchange")
@@ -31,8 +29,6 @@ func TestHintsDivergent(t *testing.T) {
 		fallback.store.Divergent[b.id] = []int{g.Partition}
 		_, err := fallback.exchangeWithPeer(t.Context(), a.id, roleOwner, nil, nil)
 		require.NoError(t, err)
-		if len(fallback.store.Divergent[b.id]) != 0 {
-			t.Error("the mark of a partition that is not shared stays for ever")
-		}
+		assert.Empty(t, fallback.store.Divergent[b.id], "the mark of a partition that is not shared stays for ever")
 	})
 }

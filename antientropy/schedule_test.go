@@ -53,9 +53,8 @@ func TestRunningNodesBecomeEqualAndStayQuiet(t *testing.T) {
 		assert.Equal(t, got, kinds[rpc.RepairRoots], "only roots should be sent: %v", kinds)
 		assert.GreaterOrEqual(t, got, 3*2*9, "messages in 100 s")
 		assert.LessOrEqual(t, got, 3*2*11+6, "messages in 100 s")
-		if most := got * 4500; bytes > most {
-			t.Errorf("%d bytes in 100 s", bytes)
-		}
+		most := got * 4500
+		assert.LessOrEqual(t, bytes, most, "bytes in 100 s")
 	})
 }
 
@@ -81,10 +80,8 @@ func TestNodeThatIsBackIsComparedAtOnce(t *testing.T) {
 				nodes[0].NodeConnected(nodes[2].id)
 			}
 			time.Sleep(1500 * time.Millisecond)
-			if got, want := nodes[2].store.Dump()[testKey(1)],
-				nodes[0].store.Dump()[testKey(1)]; got != want {
-				t.Error("the node that is back has not got what it missed")
-			}
+			got, want := nodes[2].store.Dump()[testKey(1)], nodes[0].store.Dump()[testKey(1)]
+			assert.Equal(t, want, got, "the node that is back has not got what it missed")
 		})
 	}
 }
@@ -275,9 +272,7 @@ func TestBothSidesExchangeAtOnce(t *testing.T) {
 		}
 		both.Wait()
 		sameEverywhere(t, a, b)
-		if got := a.network.messages; got > 40 {
-			t.Errorf("%d messages", got)
-		}
+		assert.LessOrEqual(t, a.network.messages, 40, "messages")
 		a.network.forgetTraffic()
 		if got := mustExchange(t, a, b); got.Different != 0 {
 			t.Errorf("afterwards: %+v", got.RepairProgress)
@@ -305,9 +300,8 @@ func TestOneExchangeWithANodeAtATime(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			synctest.Wait()
-			if _, err := a.exchangeWithPeer(ctx, b.id, roleOwner, nil, nil); !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("got %v", err)
-			}
+			_, err := a.exchangeWithPeer(ctx, b.id, roleOwner, nil, nil)
+			assert.ErrorIs(t, err, context.DeadlineExceeded)
 		})
 		all.Go(func() { // another node does not wait
 			if got := mustExchange(t, a, nodes[2]).Began.Sub(start); got != 0 {
@@ -519,9 +513,8 @@ func TestStalledPeerDoesNotBlockOthers(t *testing.T) {
 					well = append(well, nodes[0].network.nodes[id])
 				}
 			}
-			if d := timeToRepair(well[0], well[1], testKey(i)); d > 15*time.Second {
-				t.Errorf("two healthy nodes stay different for %v", d)
-			}
+			d := timeToRepair(well[0], well[1], testKey(i))
+			assert.LessOrEqual(t, d, 15*time.Second, "two healthy nodes stay different for %v", d)
 		}
 	})
 }
@@ -551,14 +544,12 @@ func TestRecoveringNodeFetchesOnce(t *testing.T) {
 		}
 		defer run(t, nodes...)()
 		time.Sleep(time.Second)
-		if d := timeToRepair(nodes[0], nodes[1], ring.NewKey("b", "different")); d > 15*time.Second {
-			t.Errorf("the two healthy nodes stay different for %v", d)
-		}
+		d := timeToRepair(nodes[0], nodes[1], ring.NewKey("b", "different"))
+		assert.LessOrEqual(t, d, 15*time.Second, "the two healthy nodes stay different for %v", d)
 		for len(nodes[2].store.Dump()) <= keys {
 			time.Sleep(time.Second)
 		}
-		if n := nodes[2].store.Merges.Load(); n > keys*11/10 {
-			t.Errorf("%d objects were sent to a node that lacked %d", n, keys+1)
-		}
+		n := nodes[2].store.Merges.Load()
+		assert.LessOrEqual(t, n, int64(keys*11/10), "%d objects were sent to a node that lacked %d", n, keys+1)
 	})
 }

@@ -117,9 +117,7 @@ func TestScrubYieldsToClients(t *testing.T) {
 				t.Errorf("a walk took %v, want 6 s", took)
 			}
 		}
-		if len(w.took) < 8 {
-			t.Errorf("%d walks", len(w.took))
-		}
+		assert.GreaterOrEqual(t, len(w.took), 8, "walks")
 	})
 }
 
@@ -182,9 +180,7 @@ func TestSuspectsAreScrubbedImmediately(t *testing.T) {
 				if k := testKey(i); ring.Leaf(k.Token) == ring.Leaf(testKey(7).Token) {
 					o := other.write(k, "new")
 					defer func() {
-						if got := s.store.Dump()[k]; got != string(o) {
-							t.Error("the new key has not come")
-						}
+						assert.Equal(t, string(o), s.store.Dump()[k], "the new key has not come")
 					}()
 					break
 				}
@@ -199,10 +195,8 @@ func TestSuspectsAreScrubbedImmediately(t *testing.T) {
 			if want := []int{s.store.Group(testKey(7)).Partition}; !slices.Equal(w.walks, want) {
 				t.Errorf("walked over %v, want %v", w.walks, want)
 			}
-			if got, want := s.store.Dump()[testKey(7)],
-				other.store.Dump()[testKey(7)]; got != want {
-				t.Error("what had vanished has not come back")
-			}
+			got, want := s.store.Dump()[testKey(7)], other.store.Dump()[testKey(7)]
+			assert.Equal(t, want, got, "what had vanished has not come back")
 		})
 	}
 }

@@ -89,9 +89,8 @@ func TestExchangeOfRealStores(t *testing.T) {
 		t.Fatalf("unequal: %v", bad)
 	}
 	for i := range 1500 {
-		if x, y := a.stored(t, testKey(i)), b.stored(t, testKey(i)); x != y {
-			t.Fatalf("key %d differs", i)
-		}
+		x, y := a.stored(t, testKey(i)), b.stored(t, testKey(i))
+		require.Equal(t, y, x, "key %d differs", i)
 	}
 	again := mustExchange(t, b, a)
 	assert.Zero(t, again.Different, "once more")
@@ -141,9 +140,7 @@ func TestRolledBackRealStore(t *testing.T) {
 		require.Equal(t, 1, n, "objects collected")
 	}
 	mustExchange(t, nodes[1], a)
-	if got := a.stored(t, k); got != "" {
-		t.Error("the value is still there")
-	}
+	assert.Empty(t, a.stored(t, k), "the value is still there")
 	got := a.config.Store.RecoveringGroups()
 	require.Len(t, got, 1, "unsynced")
 	require.Equal(t, group, got[0], "unsynced")
@@ -155,9 +152,7 @@ func TestRolledBackRealStore(t *testing.T) {
 	timestamps := a.config.Store.Timestamps(group)
 	assert.Equal(t, at, timestamps.Stable)
 	assert.GreaterOrEqual(t, timestamps.Closed, at)
-	if got := a.stored(t, keep); got != string(kept) {
-		t.Error("what was to be kept is not here")
-	}
+	assert.Equal(t, string(kept), a.stored(t, keep), "what was to be kept is not here")
 	for _, s := range nodes {
 		if err := s.config.Store.Merge(k, value); !message.IsCollected(err) {
 			t.Errorf("%s takes the late value: %v", s.name(s.id), err)

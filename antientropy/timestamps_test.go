@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
@@ -62,9 +64,8 @@ func TestNoVoteWithoutClosedTimestamp(t *testing.T) {
 		d.LayoutChanged()
 		synced(t, 60, d)
 		for _, g := range groupsOf(d.incomingMoves(l)) {
-			if got := d.store.Timestamps(g).Closed; got < at {
-				t.Errorf("%v: the closed timestamp is at %d", g, got)
-			}
+			got := d.store.Timestamps(g).Closed
+			assert.GreaterOrEqual(t, got, uint64(at), "%v: the closed timestamp is at %d", g, got)
 		}
 	})
 }

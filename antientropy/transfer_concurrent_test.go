@@ -41,9 +41,7 @@ func TestExchangesContinueDuringTransfer(t *testing.T) {
 		if d.store.Recovering[group] {
 			t.Errorf("partition %d has no vote after a minute", group.Partition)
 		}
-		if d.Synced() > 0 {
-			t.Error("the fill is over")
-		}
+		assert.LessOrEqual(t, d.Synced(), uint64(0), "the fill is over")
 	})
 }
 

@@ -176,9 +176,7 @@ func TestTransferToNewNode(t *testing.T) {
 		}
 		messages, bytes, kinds := nodes[0].network.traffic()
 		t.Logf("%d bytes of data, %d sent, %d messages: %v", data, bytes, messages, kinds)
-		if float64(bytes) > 1.1*float64(data) {
-			t.Errorf("%d bytes were sent for %d of data", bytes, data)
-		}
+		assert.LessOrEqual(t, float64(bytes), 1.1*float64(data), "%d bytes were sent for %d of data", bytes, data)
 		got := d.TransferStatus()
 		assert.Equal(t, gains, got.Groups)
 		assert.Zero(t, got.Left)
@@ -187,9 +185,7 @@ func TestTransferToNewNode(t *testing.T) {
 
 		adopt(t, step(t, l.AdvancePhase), nodes...)
 		time.Sleep(20 * time.Second)
-		if d.Synced() != l.Version() {
-			t.Error("synced before all have acknowledged")
-		}
+		assert.Equal(t, l.Version(), d.Synced(), "synced before all have acknowledged")
 		acked.Store(l.Version() + 1)
 		d.LayoutChanged()
 		nodes[0].network.forgetTraffic()
@@ -602,9 +598,7 @@ func TestTransferCrashesAtEveryMessage(t *testing.T) {
 				<-done
 			}
 			t.Logf("joint %v: it died %d times", joint, starts-1)
-			if starts < 5 {
-				t.Errorf("it died %d times only", starts-1)
-			}
+			assert.GreaterOrEqual(t, starts, 5, "it died %d times only", starts-1)
 			holdsAll(t, 100, d)
 		})
 	}
@@ -673,9 +667,8 @@ func TestTransferIsCanceled(t *testing.T) {
 			if got := d.store.RecoveringGroups(); len(got) != 0 {
 				t.Errorf("without votes: %v", got)
 			}
-			if after := nodes[0].store.Dump(); len(after) != len(before) {
-				t.Errorf("an owner has %d objects, had %d", len(after), len(before))
-			}
+			after := nodes[0].store.Dump()
+			assert.Len(t, after, len(before))
 			got := d.TransferStatus()
 			assert.Zero(t, got.Leftovers)
 			assert.Empty(t, got.Error)
@@ -834,9 +827,7 @@ func TestSyncedWithoutGainedGroups(t *testing.T) {
 				t.Errorf("%s synced: %v, want %v", s.name(s.id), got, want)
 			}
 		}
-		if got := nodes[1].TransferStatus().Error; !strings.Contains(got, "has lost data in 1 partition") {
-			t.Errorf("got %q", got)
-		}
+		assert.Contains(t, nodes[1].TransferStatus().Error, "has lost data in 1 partition")
 		require.NoError(t, nodes[1].store.SetState([]ring.ReplicaGroup{lost}, storage.Serving, ""))
 		synced(t, 5, nodes[:4]...)
 		l = step(t, l.AdvancePhase)
@@ -884,9 +875,7 @@ func TestTransferLimit(t *testing.T) {
 		d.SetTransferLimit(200_000)
 		time.Sleep(time.Second)
 		near(rate(2), 200_000)
-		if d.Synced() != 0 {
-			t.Error("it is over too early")
-		}
+		assert.Zero(t, d.Synced(), "it is over too early")
 		d.SetTransferLimit(0)
 		time.Sleep(time.Second)
 		if d.Synced() != d.Layout().Version() {
@@ -980,9 +969,7 @@ func TestStopRisksCountPartitions(t *testing.T) {
 		}
 	}
 	require.NoError(t, d.store.SetState(filled, storage.Serving, ""))
-	if got := d.StopRisks(nodes[0].id); !slices.Equal(got, []string{"n4 is receiving 64 partitions of buckets with n=4 from n1"}) {
-		t.Errorf("got %q", got)
-	}
+	assert.Equal(t, []string{"n4 is receiving 64 partitions of buckets with n=4 from n1"}, d.StopRisks(nodes[0].id))
 }
 
 // Once a layout is being prepared, nothing is evicted based on the previous one.

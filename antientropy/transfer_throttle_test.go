@@ -105,8 +105,6 @@ func TestOwnerExchangesAreNotThrottled(t *testing.T) {
 		time.Sleep(time.Minute)
 		start := time.Now()
 		mustExchange(t, nodes[1], nodes[0])
-		if took := time.Since(start); took > time.Second {
-			t.Errorf("it took %v", took)
-		}
+		assert.LessOrEqual(t, time.Since(start), time.Second)
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/rondodb/rondo/ring"
@@ -61,9 +62,7 @@ func TestTreeShowsWhereLeavesDiffer(t *testing.T) {
 		}
 		for level := 1; level < s.innerLevels(); level++ {
 			for n := range s.nodeCount(level) {
-				if hashNode(x.children(level, n)) != x.hashes[level][n] {
-					t.Fatalf("level %d node %d is not the hash of its children", level, n)
-				}
+				require.Equal(t, x.hashes[level][n], hashNode(x.children(level, n)), "level %d node %d is not the hash of its children", level, n)
 			}
 		}
 	})

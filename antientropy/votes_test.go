@@ -67,9 +67,7 @@ func TestVotesComeBackAfterEveryOwner(t *testing.T) {
 		assert.NotEmpty(t, s.Trees)
 		c.dead.Store(false)
 		time.Sleep(12 * time.Second)
-		if got := a.store.Dump()[testKey(1000)]; got != string(only) {
-			t.Error("what only c held has not come")
-		}
+		assert.Equal(t, string(only), a.store.Dump()[testKey(1000)], "what only c held has not come")
 		for _, group := range a.store.RecoveringGroups() {
 			if !alone(group) && a.Layout().Owns(a.id, group.Partition, group.N) {
 				t.Errorf("%v has no vote", group)
@@ -197,9 +195,7 @@ func TestRolledBackNodeRevokesItsVotes(t *testing.T) {
 		}
 		a.reopen(t)
 		mustExchange(t, nodes[asks], nodes[1-asks])
-		if told != 1 {
-			t.Errorf("its node was told %d times", told)
-		}
+		assert.Equal(t, 1, told, "its node was told %d times", told)
 		got := a.store.RecoveringGroups()
 		require.Equal(t, []ring.ReplicaGroup{group}, got, "unsynced")
 		require.Len(t, a.store.RecoveryReasons, 1, "unsynced")
@@ -208,13 +204,9 @@ func TestRolledBackNodeRevokesItsVotes(t *testing.T) {
 			t.Errorf("timestamps %+v, want %+v", got, want)
 		}
 		mustExchange(t, a, c) // b has not been compared since
-		if got := a.store.RecoveringGroups(); len(got) != 1 {
-			t.Fatalf("unsynced: %v", got)
-		}
+		require.Len(t, a.store.RecoveringGroups(), 1, "unsynced")
 		mustExchange(t, b, a) // what b finds is not known to a
-		if got := a.store.RecoveringGroups(); len(got) != 1 {
-			t.Fatalf("unsynced: %v", got)
-		}
+		require.Len(t, a.store.RecoveringGroups(), 1, "unsynced")
 		mustExchange(t, a, b)
 		if got := a.store.RecoveringGroups(); len(got) != 0 {
 			t.Fatalf("unsynced: %v", got)
@@ -244,12 +236,8 @@ func TestRollbackIsDetectedInEmptyGroup(t *testing.T) {
 		if bad := unequal(mustExchange(t, nodes[asks], nodes[1-asks])); len(bad) > 0 {
 			t.Errorf("unequal: %v", bad)
 		}
-		if got := a.store.RecoveringGroups(); !slices.Equal(got, []ring.ReplicaGroup{group}) {
-			t.Errorf("unsynced: %v", got)
-		}
-		if len(a.store.Dump())+len(b.store.Dump()) != 0 {
-			t.Error("it is back, or was not forgotten")
-		}
+		assert.Equal(t, []ring.ReplicaGroup{group}, a.store.RecoveringGroups(), "unsynced")
+		assert.Zero(t, len(a.store.Dump())+len(b.store.Dump()), "it is back, or was not forgotten")
 	}
 }
 
@@ -269,9 +257,7 @@ func TestOlderExchangesDoNotCountForLostVotes(t *testing.T) {
 		return 0, false, nil
 	}
 	mustExchange(t, a, b)
-	if got := a.store.RecoveringGroups(); len(got) != 1 {
-		t.Fatal("the vote is back by an exchange that began before it was lost")
-	}
+	require.Len(t, a.store.RecoveringGroups(), 1, "the vote is back by an exchange that began before it was lost")
 	mustExchange(t, a, b)
 	if got := a.store.RecoveringGroups(); len(got) != 0 {
 		t.Fatalf("unsynced: %v", got)

@@ -37,9 +37,8 @@ func TestNotReady(t *testing.T) {
 		assert.Contains(t, string(body), "not_ready", "%s without a ring", method)
 		assert.Contains(t, string(body), "founders", "%s without a ring", method)
 	}
-	if status, _, body := c.do("GET", c.url("n1")+"/livez", ""); status != 200 {
-		t.Errorf("/livez without a ring: %d %s", status, body)
-	}
+	status, _, body := c.do("GET", c.url("n1")+"/livez", "")
+	assert.Equal(t, 200, status, "/livez without a ring: %s", body)
 	var self api.Node
 	c.get(c.url("n1")+"/v1/node", &self)
 	if !slices.Contains(self.Settings, api.ConfigValue{Name: "founders", Value: "n1,n2,n3"}) {

@@ -79,9 +79,7 @@ func TestLargeCreatesAndDropsBucketsWithADeadMember(t *testing.T) {
 		}
 		c.expect(http.StatusConflict, n1, "PUT", "/v1/buckets/b", `{"consistency":"linearizable"}`)
 		c.expect(http.StatusOK, n1, "DELETE", "/v1/buckets/b?drop=true", "")
-		if listing := c.expect(http.StatusOK, n1, "GET", "/v1/buckets", ""); !strings.Contains(listing, `"buckets":{},"without_settings":[]`) {
-			t.Errorf("dropped buckets are listed: %s", listing)
-		}
+		assert.Contains(t, c.expect(http.StatusOK, n1, "GET", "/v1/buckets", ""), `"buckets":{},"without_settings":[]`, "dropped buckets are listed")
 		c.expect(http.StatusOK, n1, "PUT", "/v1/buckets/b", `{"consistency":"linearizable"}`)
 
 		allDeleted := func() string {
@@ -130,20 +128,15 @@ func TestCreationRecoversWritesOfAnUnreachableNode(t *testing.T) {
 		if value := read("/v1/kv/locks~recovered/after"); string(value.Data) != "two" {
 			t.Errorf("the write after the creation was recovered as %+v", value)
 		}
-		if answer := c.expect(http.StatusOK, n1, "GET", "/v1/kv/locks~recovered/siblings", ""); strings.Count(answer, `"value":`) != 2 {
-			t.Errorf("two siblings were recovered as %s", answer)
-		}
+		answer := c.expect(http.StatusOK, n1, "GET", "/v1/kv/locks~recovered/siblings", "")
+		assert.Equal(t, 2, strings.Count(answer, `"value":`), "two siblings were recovered as %s", answer)
 		if value := read("/v1/kv/locks/after"); string(value.Data) != "new" {
 			t.Errorf("the new bucket has %+v", value)
 		}
 		c.expect(http.StatusNotFound, isolated, "GET", "/v1/kv/locks/before", "")
 
-		if events := c.expect(http.StatusOK, n1, "GET", "/v1/events", ""); !strings.Contains(events, "locks~recovered") {
-			t.Errorf("no event names the recovered bucket: %s", events)
-		}
-		if metrics := c.expect(http.StatusOK, isolated, "GET", "/metrics", ""); !strings.Contains(metrics, "rondo_recovered_keys_total 3\n") {
-			t.Error("rondo_recovered_keys_total is not 3")
-		}
+		assert.Contains(t, c.expect(http.StatusOK, n1, "GET", "/v1/events", ""), "locks~recovered", "no event names the recovered bucket")
+		assert.Contains(t, c.expect(http.StatusOK, isolated, "GET", "/metrics", ""), "rondo_recovered_keys_total 3\n", "rondo_recovered_keys_total is not 3")
 		c.expect(http.StatusBadRequest, n1, "PUT", "/v1/buckets/locks~recovered", `{"resolve":"lww"}`)
 		c.expect(http.StatusOK, n1, "DELETE", "/v1/buckets/locks~recovered?drop=true", "")
 	})
@@ -219,9 +212,8 @@ func TestRingChangesWhileWritesAwaitRecovery(t *testing.T) {
 			return ""
 		})
 		c.script("wait 30s") // for the eviction
-		if kept := isolated.running().store.KeysToPurge(); kept != keys {
-			t.Fatalf("n3 has kept %d of %d keys", kept, keys)
-		}
+		kept := isolated.running().store.KeysToPurge()
+		require.Equal(t, int64(keys), kept)
 
 		c.expect(http.StatusOK, n1, "DELETE", "/v1/cluster/read-only", "")
 		c.eventually(time.Minute, c.unpurged)

@@ -81,9 +81,7 @@ func TestHotKey(t *testing.T) {
 	// Owners that coordinate concurrently do not see each other's new siblings.
 	assert.LessOrEqual(t, len(acked), 100+writers)
 	var got keyView
-	if status := c.get(c.url("n2")+"/v1/kv/hot/key?r=all", &got); status != 200 {
-		t.Fatalf("read: %d", status)
-	}
+	require.Equal(t, 200, c.get(c.url("n2")+"/v1/kv/hot/key?r=all", &got), "read")
 	for _, v := range got.Values {
 		if !acked[string(v.Value)] {
 			t.Errorf("version %s was refused, or is there twice", v.Value)
@@ -93,9 +91,8 @@ func TestHotKey(t *testing.T) {
 	for v := range acked {
 		t.Errorf("version %s was acknowledged and is gone", v)
 	}
-	if status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/hot/key", `"merged"`, "Rondo-Context", got.Context); status != 200 {
-		t.Fatalf("merge: %d %s", status, b)
-	}
+	status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/hot/key", `"merged"`, "Rondo-Context", got.Context)
+	require.Equal(t, 200, status, "merge: %s", b)
 	c.get(c.url("n3")+"/v1/kv/hot/key?r=all", &got)
 	require.Len(t, got.Values, 1, "after the merge")
 	assert.Equal(t, `"merged"`, string(got.Values[0].Value), "after the merge")
@@ -109,19 +106,15 @@ func TestContextFromBeforeADelete(t *testing.T) {
 	path := "/v1/kv/b/replayed"
 	_, header, _ := c.do("PUT", c.url("n1")+path, `"first"`)
 	old := header.Get("Rondo-Context")
-	if status, _, b := c.do("DELETE", c.url("n2")+path, "", "Rondo-Context", old); status != 200 {
-		t.Fatalf("delete: %d %s", status, b)
-	}
+	status, _, b := c.do("DELETE", c.url("n2")+path, "", "Rondo-Context", old)
+	require.Equal(t, 200, status, "delete: %s", b)
 	for i, name := range []string{"n3", "n1"} {
 		// The second write finds the first one's value, which the context does not cover.
-		if status, _,
-			b := c.do("PUT", c.url(name)+path, fmt.Sprintf(`"again %d"`, i), "Rondo-Context", old); status != 200 {
-			t.Fatalf("put: %d %s", status, b)
-		}
+		status, _, b := c.do("PUT", c.url(name)+path, fmt.Sprintf(`"again %d"`, i), "Rondo-Context", old)
+		require.Equal(t, 200, status, "put: %s", b)
 	}
-	if status, _, b := c.do("DELETE", c.url("n3")+path, "", "Rondo-Context", old); status != 200 {
-		t.Fatalf("second delete: %d %s", status, b)
-	}
+	status, _, b = c.do("DELETE", c.url("n3")+path, "", "Rondo-Context", old)
+	require.Equal(t, 200, status, "second delete: %s", b)
 	for _, name := range []string{"n1", "n2", "n3"} {
 		_, header, b := c.do("GET", c.url(name)+path+"?r=all", "")
 		assert.Equal(t, "2", header.Get("Rondo-Siblings"), name)
@@ -140,11 +133,9 @@ func TestDamagedTablesOfOneNode(t *testing.T) {
 	const keys = 120
 	fill := strings.Repeat("x", 2_000)
 	for i := range keys {
-		if status, _,
-			b := c.do("PUT", c.url("n1")+"/v1/kv/b/k"+strconv.Itoa(i)+"?w=all", strconv.Itoa(i)+
-			" "+fill, "Content-Type", "text/plain"); status != 200 {
-			t.Fatalf("PUT: %d %s", status, b)
-		}
+		status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/b/k"+strconv.Itoa(i)+"?w=all", strconv.Itoa(i)+
+			" "+fill, "Content-Type", "text/plain")
+		require.Equal(t, 200, status, "PUT: %s", b)
 	}
 	c.stop("n3")
 	c.start("n3") // flushes the journal to a table
@@ -193,10 +184,8 @@ func TestDamagedTablesOfOneNode(t *testing.T) {
 	})
 	c.awaitReady()
 	c.equal("n3", keys)
-	if _, _, metrics := c.do("GET", c.url("n3")+"/metrics", ""); !strings.Contains(string(metrics),
-		`rondo_store_reopens_total{cause="damage"} 1`) {
-		t.Error("the metrics do not tell")
-	}
+	_, _, metrics := c.do("GET", c.url("n3")+"/metrics", "")
+	assert.Contains(t, string(metrics), `rondo_store_reopens_total{cause="damage"} 1`, "the metrics do not tell")
 }
 
 // F26, F36: a node is killed and its database is deleted. After the restart it is treated as
@@ -205,9 +194,8 @@ func TestRemovedDatabase(t *testing.T) {
 	race.SkipSlow(t)
 	t.Parallel()
 	c := startThreeNodes(t)
-	if status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/b/k0?w=all", "1"); status != 200 {
-		t.Fatalf("PUT: %d %s", status, b)
-	}
+	status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/b/k0?w=all", "1")
+	require.Equal(t, 200, status, "PUT: %s", b)
 	c.stop("n3")
 	for _, name := range []string{"db"} {
 		require.NoError(t, os.RemoveAll(filepath.Join(c.dir, "n3", name)))

@@ -108,9 +108,8 @@ func (p program) batch(operations string) {
 // set changes the bucket's settings. Call it before the first write.
 func (p program) set(settings string) {
 	p.t.Helper()
-	if status, b := p.call("PUT", "/v1/buckets/"+p.bucket, []byte(settings)); status != 200 {
-		p.t.Fatalf("%d: %s", status, b)
-	}
+	status, b := p.call("PUT", "/v1/buckets/"+p.bucket, []byte(settings))
+	require.Equal(p.t, 200, status, "%d: %s", status, b)
 }
 
 // once changes a linearizable key. The change is applied only once, even if call retries it.
@@ -167,9 +166,8 @@ func shoppingCart(p program) {
 		assert.Equal(p.t, 20, carts[0]["tea"])
 	}
 	p.patch("alice", "0", `{"tea":{"$add":1}}`)
-	if status, b := p.call("DELETE", p.at("alice"), nil, "Rondo-Context", seen); status != 409 {
-		p.t.Errorf("ordered what the customer has not seen: %d %s", status, b)
-	}
+	status, b := p.call("DELETE", p.at("alice"), nil, "Rondo-Context", seen)
+	assert.Equal(p.t, 409, status, "ordered what the customer has not seen: %s", b)
 }
 
 // A session expires some time after its last visit, or ends at logout, even during a visit.

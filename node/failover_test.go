@@ -152,9 +152,7 @@ func TestLockDoesNotStarveWaiters(t *testing.T) {
 			})
 		}
 		programs.Wait()
-		if slices.Max(longest) > 5*time.Second {
-			t.Errorf("the longest waits were %v", longest)
-		}
+		assert.LessOrEqual(t, slices.Max(longest), 5*time.Second, "the longest waits were %v", longest)
 	})
 }
 

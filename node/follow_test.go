@@ -5,6 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/ring"
 )
@@ -38,18 +41,15 @@ func TestPeersConnectEagerlyAndUnknownIDsAreForgotten(t *testing.T) {
 func TestFreshNodeServesAtOnce(t *testing.T) {
 	t.Parallel()
 	c := startThreeNodes(t)
-	if status, _, body := c.do("PUT", c.url("n1")+"/v1/buckets/single", `{"n":1}`); status != 200 {
-		t.Fatalf("settings: %d %s", status, body)
-	}
+	status, _, body := c.do("PUT", c.url("n1")+"/v1/buckets/single", `{"n":1}`)
+	require.Equal(t, 200, status, "settings: %s", body)
 	for i := range 20 {
-		if status, _, body := c.do("PUT", fmt.Sprintf("%s/v1/kv/single/%d", c.url("n1"), i), "1"); status != 200 {
-			t.Fatalf("PUT: %d %s", status, body)
-		}
+		status, _, body := c.do("PUT", fmt.Sprintf("%s/v1/kv/single/%d", c.url("n1"), i), "1")
+		require.Equal(t, 200, status, "PUT: %s", body)
 	}
 	c.start("n4")
 	for i := range 20 {
-		if status, _, body := c.do("GET", fmt.Sprintf("%s/v1/kv/single/%d", c.url("n4"), i), ""); status != 200 {
-			t.Errorf("GET %d: %d %s", i, status, body)
-		}
+		status, _, body := c.do("GET", fmt.Sprintf("%s/v1/kv/single/%d", c.url("n4"), i), "")
+		assert.Equal(t, 200, status, "GET %d: %s", i, body)
 	}
 }

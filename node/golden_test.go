@@ -320,9 +320,8 @@ func (a *apiTest) wantGoldenUser(password string) {
 	login := []string{"Authorization", "Bearer " + password}
 	a.wantFields(a.ok("n1", http.MethodGet, "whoami", "", login...), `{"name":"alice","grants":["read plain/t","write documents"],"expires":"2009-01-01T00:00:00Z"}`)
 	a.ok("n1", http.MethodGet, "kv/plain/text", "", login...)
-	if got := a.call("n1", http.MethodGet, "kv/plain/json", "", login...); got.Status != http.StatusForbidden {
-		a.t.Errorf("alice reads a key without a grant: %s", got.summary())
-	}
+	got := a.call("n1", http.MethodGet, "kv/plain/json", "", login...)
+	assert.Equal(a.t, http.StatusForbidden, got.Status, "alice reads a key without a grant: %s", got.summary())
 }
 
 // wantAdminOverTLS connects with the CA certificate and the password that the release derived.

@@ -61,9 +61,7 @@ func TestOversizedGroupsAreFound(t *testing.T) {
 	}
 	require.NoError(t, err)
 	for i := range found {
-		if found[i].Bytes < found[i].Keys {
-			t.Errorf("%+v: too few bytes", found[i])
-		}
+		assert.GreaterOrEqual(t, found[i].Bytes, found[i].Keys, "%+v: too few bytes", found[i])
 		found[i].Bytes = 0
 	}
 	if want := []api.LargeGroup{

@@ -113,9 +113,7 @@ func TestConcurrentDecrementsOfOneCounter(t *testing.T) {
 				buying.Wait()
 
 				results.wantOnly(t, "200")
-				if len(numbers.counts) != buyers*purchases {
-					t.Errorf("%d purchases got %d different numbers", buyers*purchases, len(numbers.counts))
-				}
+				assert.Len(t, numbers.counts, buyers*purchases, "%d purchases got %d different numbers", buyers*purchases, len(numbers.counts))
 				a.wantValue("n2", "kv/b/"+key, fmt.Sprintf(`{"left":%d}`, -buyers*purchases))
 			})
 		})

@@ -92,13 +92,11 @@ func checkReadsAfterAbsences(t *testing.T, nodes int) {
 
 				held.Store(false)
 				c.awaitHealthy()
-				if _, metrics := c.askNode(away, "GET", "/metrics", ""); !strings.Contains(metrics, "\nrondo_catching_up_partitions 0\n") {
-					t.Error("after catching up, the metric is not 0")
-				}
+				_, metrics := c.askNode(away, "GET", "/metrics", "")
+				assert.Contains(t, metrics, "\nrondo_catching_up_partitions 0\n", "after catching up, the metric is not 0")
 				for k := range keys {
-					if status, answer := c.askNode(away, "GET", fmt.Sprint("/v1/kv/b/k", k, "?r=1"), ""); status != http.StatusOK {
-						t.Errorf("after catching up: %d %s", status, answer)
-					}
+					status, answer := c.askNode(away, "GET", fmt.Sprint("/v1/kv/b/k", k, "?r=1"), "")
+					assert.Equal(t, http.StatusOK, status, "after catching up: %s", answer)
 				}
 			}, holdRepair)
 		})
@@ -108,9 +106,8 @@ func checkReadsAfterAbsences(t *testing.T, nodes int) {
 // Neither a restart of all nodes nor continuous writes keep a node catching up.
 func TestCatchingUpEnds(t *testing.T) {
 	inClusterOf(t, 3, func(t *testing.T, c *large) {
-		if v := c.health(); v.Status != "healthy" {
-			t.Errorf("a new cluster: %s", v.Message)
-		}
+		v := c.health()
+		assert.Equal(t, "healthy", v.Status, "a new cluster: %s", v.Message)
 		c.each("PUT", 20)
 		for _, h := range c.hosts[:3] {
 			c.crash(h, false)

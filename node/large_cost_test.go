@@ -54,9 +54,8 @@ func TestLargeWatcherCalls(t *testing.T) {
 		check("idle node with a watcher", c.callsPerSecond(watching, func() { time.Sleep(6 * time.Second) }))
 		check("with 10 writes per second to unwatched keys", c.callsPerSecond(watching, func() {
 			for k := range 60 {
-				if status, answer := c.ask("PUT", fmt.Sprint("/v1/kv/b/", c.keyNotOn(watching, k)), "1"); status != http.StatusOK {
-					t.Fatalf("%d %s", status, answer)
-				}
+				status, answer := c.ask("PUT", fmt.Sprint("/v1/kv/b/", c.keyNotOn(watching, k)), "1")
+				require.Equal(t, http.StatusOK, status, "%s", answer)
 				time.Sleep(100 * time.Millisecond)
 			}
 		}))
@@ -165,9 +164,8 @@ func TestLargeGossipAfterASetting(t *testing.T) {
 			return ""
 		})
 		gossip, peer := bytesPerNode(func() {
-			if status, answer := c.ask("PUT", "/v1/buckets/b", `{"ttl":"1h"}`); status != http.StatusOK {
-				t.Fatalf("%d %s", status, answer)
-			}
+			status, answer := c.ask("PUT", "/v1/buckets/b", `{"ttl":"1h"}`)
+			require.Equal(t, http.StatusOK, status, "%s", answer)
 		})
 		t.Logf("%d nodes: one setting costs each node %d bytes of gossip, and %d for consensus and the layout", c.nodes, gossip-idleGossip, peer-idlePeer)
 		if gossip-idleGossip > 3000 {

@@ -70,13 +70,11 @@ func TestLargeUnrelatedNodeRestartsBesideADeadOne(t *testing.T) {
 	inLarge(t, func(t *testing.T, c *large) {
 		c.each("PUT", 30)
 		dead, apart := c.loseOne()
-		if status, answer := c.ask("GET", "/v1/cluster/safe-to-stop?node="+apart.name, ""); status != http.StatusOK {
-			t.Fatalf("%s shares no partition with %s: %d %s", apart.name, dead.name, status, answer)
-		}
+		status, answer := c.ask("GET", "/v1/cluster/safe-to-stop?node="+apart.name, "")
+		require.Equal(t, http.StatusOK, status, "%s shares no partition with %s: %s", apart.name, dead.name, answer)
 		coOwner := c.hosts[slices.IndexFunc(c.hosts, func(h *simHost) bool { return c.sharePartition(h, dead) })]
-		if status, answer := c.ask("GET", "/v1/cluster/safe-to-stop?node="+coOwner.name, ""); status != http.StatusConflict {
-			t.Errorf("%s shares a partition with %s: %d %s", coOwner.name, dead.name, status, answer)
-		}
+		status, answer = c.ask("GET", "/v1/cluster/safe-to-stop?node="+coOwner.name, "")
+		assert.Equal(t, http.StatusConflict, status, "%s shares a partition with %s: %s", coOwner.name, dead.name, answer)
 
 		c.drain(apart)
 		c.each("GET", 30)
@@ -172,9 +170,8 @@ func TestLargeNoRemoval(t *testing.T) {
 	effort.Require(t, effort.Full)
 	setBucket := func(settings string) func(*large) {
 		return func(c *large) {
-			if status, answer := c.ask("PUT", "/v1/buckets/b", settings); status != http.StatusOK {
-				c.t.Fatalf("%d %s", status, answer)
-			}
+			status, answer := c.ask("PUT", "/v1/buckets/b", settings)
+			require.Equal(c.t, http.StatusOK, status, "%s", answer)
 		}
 	}
 	for name, test := range map[string]struct {

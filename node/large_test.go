@@ -38,9 +38,7 @@ func inLarge(t *testing.T, test func(t *testing.T, c *large), prepare ...func(c 
 
 // inClusterOf is inLarge with a given number of members.
 func inClusterOf(t *testing.T, nodes int, test func(t *testing.T, c *large), prepare ...func(c *large)) {
-	if nodes > 90 {
-		t.Fatalf("%d nodes do not fit into the simulated subnet: use at most 90", nodes)
-	}
+	require.LessOrEqual(t, nodes, 90, "more nodes do not fit into the simulated subnet")
 	simulated(t, func(t *testing.T, s *simulation) {
 		web := &http.Client{Transport: &http.Transport{DialContext: s.dialFromClients}}
 		defer web.CloseIdleConnections()
@@ -84,9 +82,7 @@ func (c *large) each(method string, keys int) {
 	c.t.Helper()
 	for k := range keys {
 		status, answer := c.ask(method, fmt.Sprint("/v1/kv/b/k", k), "")
-		if status != http.StatusOK {
-			c.t.Fatalf("%s k%d: %d %s", method, k, status, answer)
-		}
+		require.Equal(c.t, http.StatusOK, status, "%s k%d: %s", method, k, answer)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -57,9 +58,7 @@ func TestUnhealthyLeaderIsReplaced(t *testing.T) {
 
 				results, slowest := a.addFor(12*time.Second, path, fault.nodes...)
 				results.wantOnly(t, "200")
-				if slowest > 100*time.Millisecond {
-					t.Errorf("the slowest of %v took %v", results, slowest)
-				}
+				assert.LessOrEqual(t, slowest, 100*time.Millisecond, "the slowest of %v took %v", results, slowest)
 			})
 		})
 	}
@@ -72,9 +71,7 @@ func TestSlowNodeDoesNotDeposeTheLeader(t *testing.T) {
 		a.do("slow n2 500ms")
 		results, _ := a.addFor(5*time.Second, path, "n1", "n2", "n3")
 		results.wantOnly(t, "200")
-		if leader := a.ok("n3", "PATCH", path, `{}`).Receipt.Coordinator; leader != "n1" {
-			t.Errorf("the leader is %s", leader)
-		}
+		assert.Equal(t, "n1", a.ok("n3", "PATCH", path, `{}`).Receipt.Coordinator)
 	})
 }
 
@@ -87,9 +84,8 @@ func TestListingShowsLeasesThatAreHeld(t *testing.T) {
 		a.ok("n2", "PUT", path+"?ttl=10s", `"alive"`)
 		a.s.delayPeers("n1", 5*time.Millisecond)
 		for range 10 {
-			if listed := a.ok("n2", "GET", "kv/b", ""); len(listed.Keys) != 1 {
-				t.Fatalf("the listing is %s", listed.Body)
-			}
+			listed := a.ok("n2", "GET", "kv/b", "")
+			require.Len(t, listed.Keys, 1, "the listing is %s", listed.Body)
 			a.wantValue("n2", path, `"alive"`)
 		}
 	})

@@ -26,10 +26,8 @@ func TestLostJournal(t *testing.T) {
 	c := startThreeNodes(t)
 	const keys = 200
 	for i := range keys {
-		if status, _,
-			b := c.do("PUT", c.url("n1")+"/v1/kv/b/k"+strconv.Itoa(i), strconv.Itoa(i)+`"`, "Content-Type", "text/plain"); status != 200 {
-			t.Fatalf("PUT: %d %s", status, b)
-		}
+		status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/b/k"+strconv.Itoa(i), strconv.Itoa(i)+`"`, "Content-Type", "text/plain")
+		require.Equal(t, 200, status, "PUT: %s", b)
 	}
 	c.await(10*time.Second, "the replicas to agree", func() error {
 		status, _, b := c.do("GET", c.url("n1")+"/v1/kv/b/k199?r=all", "")
@@ -47,9 +45,8 @@ func TestLostJournal(t *testing.T) {
 		return poll.Equal(c.ring("n1"), c.ring("n3"))
 	})
 	for i := range keys { // the quorums may or may not include this node
-		if status, _, b := c.do("GET", c.url("n"+strconv.Itoa(1+i%3))+"/v1/kv/b/k"+strconv.Itoa(i), ""); status != 200 {
-			t.Fatalf("GET k%d with a replica that has lost it: %d %s", i, status, b)
-		}
+		status, _, b := c.do("GET", c.url("n"+strconv.Itoa(1+i%3))+"/v1/kv/b/k"+strconv.Itoa(i), "")
+		require.Equal(t, 200, status, "GET k%d with a replica that has lost it: %s", i, b)
 	}
 	c.awaitReady()
 	c.equal("n3", keys)

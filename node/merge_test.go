@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/test/race"
@@ -26,9 +27,7 @@ func TestMergeWriteSeesAcknowledgedWrites(t *testing.T) {
 	withLaggingReplica(t, func(t *testing.T, a *apiTest) {
 		a.ok("n1", "PATCH", "kv/b/returned", `{"user":"ann","n":{"$add":1000}}`)
 		got := a.ok("n3", "PATCH", "kv/b/returned?return=value", `{"n":{"$add":1}}`).value()
-		if got != `{"n":1001,"user":"ann"}` {
-			t.Errorf("return=value has %s", got)
-		}
+		assert.Equal(t, `{"n":1001,"user":"ann"}`, got)
 
 		a.ok("n1", "PATCH", "kv/b/replaced", `{"pay":{"card":"4111"}}`)
 		a.ok("n3", "PUT", "kv/b/replaced", `{"pay":"none"}`)
@@ -54,9 +53,7 @@ func TestRefusedDeleteChangesNothing(t *testing.T) {
 		read := a.ok("n1", "GET", "kv/b/cart", "")
 		a.ok("n1", "PATCH", "kv/b/cart", `{"tea":{"$add":1}}`)
 		got := a.call("n3", "DELETE", "kv/b/cart", "", "Rondo-Context", read.Context)
-		if got.summary() != "409 conflict not_applied" {
-			t.Errorf("DELETE of a cart that has grown: %s", got.summary())
-		}
+		assert.Equal(t, "409 conflict not_applied", got.summary(), "DELETE of a cart that has grown")
 		a.wantValue("n1", "kv/b/cart", `{"tea":3}`)
 	})
 }
@@ -124,9 +121,8 @@ func TestOneWrongClockDoesNotDecideAboutExpiry(t *testing.T) {
 		a.s.delayPeers("n2", 5*time.Millisecond) // the node with the slow clock responds first
 		a.ok("n1", "PATCH", "kv/b/session?ttl=1s", `{"user":"ann"}`)
 		time.Sleep(2 * time.Second)
-		if got := a.ok("n1", "PATCH", "kv/b/session?ttl=30m&return=value", `{}`).value(); got != `{}` {
-			t.Errorf("an expired session is back: %s", got)
-		}
+		got := a.ok("n1", "PATCH", "kv/b/session?ttl=30m&return=value", `{}`).value()
+		assert.Equal(t, `{}`, got, "an expired session is back")
 	})
 }
 
@@ -149,9 +145,7 @@ func TestRemovedNodeDoesNotBringBackDeletedFields(t *testing.T) {
 			a.ok("n1", "DELETE", path, "")
 		}
 		a.do("remove n4 via n1", "wait 30s")
-		if got := a.call("n1", "GET", paths[0], ""); !strings.Contains(got.Body, "never_written") {
-			t.Fatalf("the delete was not collected: %s", got.Body)
-		}
+		require.Contains(t, a.call("n1", "GET", paths[0], "").Body, "never_written", "the delete was not collected")
 		a.ok("n4", "PATCH", paths[1]+"?w=1", `{"visits":{"$add":1}}`)
 		a.do("heal", "wait 45s")
 		for _, path := range paths {
@@ -187,9 +181,8 @@ func TestRemovedCountersAreCollected(t *testing.T) {
 
 		a.ok("n1", "PATCH", "kv/b/k?w=all", `{"all":{"$add":1}}`)
 		a.wantValue("n2", "kv/b/k", `{"all":2,"c7":5}`)
-		if size := a.storedSize("n2", "k"); size > 1000 {
-			t.Errorf("two counters take %d bytes", size)
-		}
+		size := a.storedSize("n2", "k")
+		assert.LessOrEqual(t, size, 1000, "two counters take %d bytes", size)
 	})
 }
 

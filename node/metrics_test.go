@@ -35,9 +35,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 		t.Fatalf("record a backup: %d %s", status, body)
 	}
 	status, _, body := c.do("GET", c.url("n1")+"/metrics", "")
-	if status != 200 {
-		t.Fatalf("/metrics: %d", status)
-	}
+	require.Equal(t, 200, status, "/metrics")
 	help, served := map[string]string{}, map[string]string{}
 	for line := range strings.SplitSeq(string(body), "\n") {
 		if rest, ok := strings.CutPrefix(line, "# HELP rondo_"); ok {
@@ -49,9 +47,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 			served["rondo_"+name] = kind
 		}
 	}
-	if len(served) < 40 {
-		t.Fatalf("only %d metrics are served", len(served))
-	}
+	require.GreaterOrEqual(t, len(served), 40, "only %d metrics are served", len(served))
 	for name, kind := range served {
 		if got, want := documented[name], kind+" "+help[name]; got != want {
 			t.Errorf("docs/metrics.md says of %s %q, /metrics %q", name, got, want)

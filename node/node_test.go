@@ -31,9 +31,8 @@ func TestFirstRingAndRestarts(t *testing.T) {
 			c.awaitReady()
 			ring := c.ring("n1")
 			for _, name := range order {
-				if got := c.ring(name); got != ring {
-					t.Fatalf("%s has ring %s, n1 has %s", name, got, ring)
-				}
+				got := c.ring(name)
+				require.Equal(t, ring, got, "%s has ring %s, n1 has %s", name, got, ring)
 			}
 			for _, name := range []string{"n2", "n3", "n1"} {
 				c.stop(name)
@@ -57,15 +56,13 @@ func TestFirstRingAndRestarts(t *testing.T) {
 func TestRestartedNodeServesAtOnce(t *testing.T) {
 	t.Parallel()
 	c := startThreeNodes(t)
-	if status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/b/k", "1"); status != 200 {
-		t.Fatalf("PUT: %d %s", status, b)
-	}
+	status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/b/k", "1")
+	require.Equal(t, 200, status, "PUT: %s", b)
 	for range 5 {
 		c.stop("n3")
 		c.start("n3")
-		if status, _, b := c.do("GET", c.url("n3")+"/v1/kv/b/k?r=all", ""); status != 200 {
-			t.Fatalf("GET through a node that has just started: %d %s", status, b)
-		}
+		status, _, b := c.do("GET", c.url("n3")+"/v1/kv/b/k?r=all", "")
+		require.Equal(t, 200, status, "GET through a node that has just started: %s", b)
 	}
 	c.stop("n1")
 	c.stop("n2")
@@ -78,9 +75,8 @@ func TestRestartedNodeServesAtOnce(t *testing.T) {
 		_, why := n.Ready()
 		return poll.Expect(strings.Contains(why, "cannot reach a majority of the members"), "its reason is %q", why)
 	})
-	if status, _, b := c.do("GET", c.url("n3")+"/v1/kv/b/k?r=1", ""); status != 200 {
-		t.Errorf("GET from the only node that is alive: %d %s", status, b)
-	}
+	status, _, b = c.do("GET", c.url("n3")+"/v1/kv/b/k?r=1", "")
+	assert.Equal(t, 200, status, "GET from the only node that is alive: %s", b)
 }
 
 // A member that restarts under a different name is shown and found under that name on all nodes.
@@ -174,9 +170,8 @@ func TestBucketSettings(t *testing.T) {
 		return poll.Expect(c.settled("logs"), "the nodes differ; n1 has %s", c.bucket("n1", "logs"))
 	})
 	c.stop("n2")
-	if status, _, b := c.do("PUT", c.url("n1")+"/v1/buckets/logs", `{"n":2,"w":"one","resolve":"siblings"}`); status != 200 {
-		t.Fatalf("PUT bucket with one node away: %d %s", status, b)
-	}
+	status, _, b := c.do("PUT", c.url("n1")+"/v1/buckets/logs", `{"n":2,"w":"one","resolve":"siblings"}`)
+	require.Equal(t, 200, status, "PUT bucket with one node away: %s", b)
 	c.start("n2")
 	c.awaitReady()
 	c.await(5*time.Second, "the settings to reach the node that was down", func() error {

@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -219,9 +218,7 @@ func TestAdviceMatchesTheTruth(t *testing.T) {
 			require.NoError(tt.t, tt.s.awaitConverged(time.Minute))
 			tt.watchArrival(0, 2, sent)
 			tt.read(noTick)
-			if metrics := tt.callPath("n1", http.MethodGet, "/metrics", "").Body; !strings.Contains(metrics, `rondo_lagging_peer_seconds{name="n3"`) {
-				tt.t.Error("the metrics of n1 do not name the node that lags")
-			}
+			assert.Contains(tt.t, tt.callPath("n1", http.MethodGet, "/metrics", "").Body, `rondo_lagging_peer_seconds{name="n3"`, "the metrics of n1 do not name the node that lags")
 		}},
 	}
 	for _, state := range states {
@@ -305,9 +302,8 @@ func TestAdviceAcrossRegions(t *testing.T) {
 			time.Sleep(2 * time.Millisecond)
 			began := time.Now()
 			a.ok("n4", http.MethodGet, fmt.Sprint("kv/b/k", i, "?r=local"), "")
-			if took := time.Since(began); took > 10*time.Millisecond {
-				t.Errorf("a local read took %v", took)
-			}
+			took := time.Since(began)
+			assert.LessOrEqual(t, took, 10*time.Millisecond, "a local read took %v", took)
 		}
 		time.Sleep(time.Second)
 		served := a.s.hosts[3].running().samples.Totals().Served[staleness.ReadLocal]
@@ -370,9 +366,7 @@ func TestAdviceReportsWhatIsMissing(t *testing.T) {
 		var history api.History
 		a.getJSON("n2", "history?span=1s", &history)
 		assert.InDelta(t, 20_500, history.Nodes[2].LagMS, 500, "n3 missed a write 20 s ago")
-		if metrics := a.callPath("n1", http.MethodGet, "/metrics", "").Body; !strings.Contains(metrics, "\nrondo_replication_lag_seconds 0\n") {
-			t.Error("a dead node counts in rondo_replication_lag_seconds")
-		}
+		assert.Contains(t, a.callPath("n1", http.MethodGet, "/metrics", "").Body, "\nrondo_replication_lag_seconds 0\n", "a dead node counts in rondo_replication_lag_seconds")
 
 		a.do("start n3", "wait 8s")
 		history = api.History{}

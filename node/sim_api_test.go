@@ -150,9 +150,7 @@ func (a *apiTest) callPath(node, method, path, body string, header ...string) (r
 func (a *apiTest) ok(node, method, path, body string, header ...string) apiResponse {
 	a.t.Helper()
 	r := a.call(node, method, path, body, header...)
-	if r.Status != http.StatusOK {
-		a.t.Fatalf("%s %s through %s: %s: %s", method, path, node, r.summary(), r.Detail)
-	}
+	require.Equal(a.t, http.StatusOK, r.Status, "%s %s through %s: %s: %s", method, path, node, r.summary(), r.Detail)
 	return r
 }
 

@@ -295,9 +295,8 @@ func (a *apiTest) awaitMember(node string) {
 // wantWithinMinute polls until wrong returns "".
 func (a *apiTest) wantWithinMinute(what string, wrong func() string) {
 	a.t.Helper()
-	if out := a.s.await(what, wrong); out != "within a minute" {
-		a.t.Fatalf("%s: %s\n%s", what, out, a.s.log.tail(60))
-	}
+	out := a.s.await(what, wrong)
+	require.Equal(a.t, "within a minute", out, "%s: %s\n%s", what, out, a.s.log.tail(60))
 }
 
 // Operators on both sides of a network partition force a failover. When the two clusters meet, one of

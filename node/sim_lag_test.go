@@ -88,9 +88,7 @@ func (l *lagTest) sample() lagSample {
 	require.NotNil(l.t, inPrimary, "the lag is unknown")
 	require.NotNil(l.t, inReplica, "the lag is unknown")
 	s := lagSample{real: l.realLag(), inPrimary: *inPrimary, inReplica: *inReplica}
-	if min(s.inPrimary, s.inReplica) < s.real-lagTolerance {
-		l.t.Fatalf("less than the real lag is reported: %v\n%s", s, l.s.log.tail(30))
-	}
+	require.GreaterOrEqual(l.t, min(s.inPrimary, s.inReplica), s.real-lagTolerance, "less than the real lag is reported: %v\n%s", s, l.s.log.tail(30))
 	return s
 }
 

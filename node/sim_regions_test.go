@@ -72,9 +72,8 @@ func (a *apiTest) readiness(node string) (int, string) {
 func (a *apiTest) wantReady() {
 	a.t.Helper()
 	for _, h := range a.s.up() {
-		if status, why := a.readiness(h.name); status != http.StatusOK {
-			a.t.Fatalf("/readyz of %s: %d %s", h.name, status, why)
-		}
+		status, why := a.readiness(h.name)
+		require.Equal(a.t, http.StatusOK, status, "/readyz of %s: %s", h.name, why)
 	}
 }
 
@@ -121,9 +120,7 @@ func TestLocalRequestsStayInTheirRegion(t *testing.T) {
 					time.Sleep(150 * time.Millisecond)
 				}
 				for kind, took := range slow {
-					if len(took) > rounds/100 {
-						t.Errorf("%d of %d requests of the kind %q were slow: %v", len(took), rounds, kind, took)
-					}
+					assert.LessOrEqual(t, len(took), rounds/100, "%d of %d requests of the kind %q were slow: %v", len(took), rounds, kind, took)
 				}
 			})
 		})
@@ -197,9 +194,7 @@ func TestLongCutBetweenRegions(t *testing.T) {
 			}
 			time.Sleep(2 * time.Second)
 		}
-		if hints := a.s.hints(); !strings.Contains(hints, "has dropped some") {
-			t.Fatalf("the hints had room for everything: %s", hints)
-		}
+		require.Contains(t, a.s.hints(), "has dropped some", "the hints had room for everything")
 		a.want("tombstones", "waiting at n1 n2 n3 n4 n5 n6")
 
 		a.do("heal")
@@ -242,9 +237,8 @@ func (a *apiTest) takeLock(node string) *lockAndCounter {
 func (l *lockAndCounter) check(node string) {
 	a := l.a
 	a.t.Helper()
-	if r := a.call(node, "PUT", "kv/locks/lock", "2", "If-None-Match", "*"); r.Status != http.StatusPreconditionFailed {
-		a.t.Fatalf("another client asked %s for the lock: %s %s", node, r.summary(), r.Detail)
-	}
+	r := a.call(node, "PUT", "kv/locks/lock", "2", "If-None-Match", "*")
+	require.Equal(a.t, http.StatusPreconditionFailed, r.Status, "another client asked %s for the lock: %s %s", node, r.summary(), r.Detail)
 	renewed := a.ok(node, "PUT", "kv/locks/lock", "1", "If-Match", `"`+l.token+`"`).Context
 	a.wantHigherToken(renewed, l.token)
 	l.token = renewed
@@ -256,9 +250,7 @@ func (l *lockAndCounter) check(node string) {
 
 func (a *apiTest) wantHigherToken(token, before string) {
 	a.t.Helper()
-	if (&api.Value{Version: token}).Revision() <= (&api.Value{Version: before}).Revision() {
-		a.t.Errorf("fencing token %s follows %s", token, before)
-	}
+	assert.Greater(a.t, (&api.Value{Version: token}).Revision(), (&api.Value{Version: before}).Revision(), "fencing token %s follows %s", token, before)
 }
 
 // The link between the regions is slow and lossy, so many local writes have not crossed it yet when
@@ -312,18 +304,15 @@ func TestReadReplicaIsCutOff(t *testing.T) {
 			for range 100 {
 				began := time.Now()
 				a.wantValue("n5", "kv/b/k?consistency=local", "1")
-				if took := time.Since(began); took >= localLatency {
-					t.Errorf("a local read in the read replica took %v", took)
-				}
+				took := time.Since(began)
+				assert.Less(t, took, localLatency, "a local read in the read replica took %v", took)
 				time.Sleep(200 * time.Millisecond)
 			}
 		})
 		results, slowest := a.addFor(20*time.Second, "kv/locks/counter", "n2")
 		reads.Wait()
 		results.wantOnly(t, "200")
-		if slowest >= localLatency {
-			t.Errorf("a linearizable write in the primary region took %v", slowest)
-		}
+		assert.Less(t, slowest, localLatency, "a linearizable write in the primary region took %v", slowest)
 		a.wantReady()
 		for _, level := range []string{"one", "local", "quorum", "each", "all"} {
 			a.ok("n1", "PUT", "kv/b/other?w="+level, "2")
@@ -351,9 +340,7 @@ func TestReadReplicaIsCutOff(t *testing.T) {
 		a.want("reconnected", "within a minute")
 		a.want("digests", "within a minute")
 		a.wantValue("n6", "kv/b/other?consistency=local", "2")
-		if r := a.ok("n6", "GET", "buckets/b", ""); !strings.Contains(r.Body, "1h") {
-			t.Errorf("the read replica has the old settings: %s", r.Body)
-		}
+		assert.Contains(t, a.ok("n6", "GET", "buckets/b", "").Body, "1h", "the read replica has the old settings")
 	})
 }
 
@@ -363,19 +350,14 @@ func TestThreePrimaryRegions(t *testing.T) {
 	withAPI(t, []string{"regions eu=1 us=1 ap=1"}, func(t *testing.T, a *apiTest) {
 		a.createBucket("locks", linearizableSettings)
 		a.ok("n1", "PUT", "kv/locks/k", "1")
-		if r := a.ok("n1", "GET", "explain/locks/k", ""); !strings.Contains(r.Body, `"n":3,"settings"`) {
-			t.Errorf("the key has one owner in each of three regions: %s", r.Body)
-		}
+		assert.Contains(t, a.ok("n1", "GET", "explain/locks/k", "").Body, `"n":3,"settings"`, "the key has one owner in each of three regions")
 		for _, settings := range []string{`{"dw":"local"}`, `{"dw":"each"}`, `{"w":"local","dw":"each"}`} {
-			if r := a.call("n1", "PUT", "buckets/b", settings); !strings.Contains(r.Detail, "in different regions") {
-				t.Errorf("%s: %s", settings, r.summary())
-			}
+			r := a.call("n1", "PUT", "buckets/b", settings)
+			assert.Contains(t, r.Detail, "in different regions", "%s: %s", settings, r.summary())
 		}
 
 		a.do("cut-region ap", "wait 30s")
-		if r := a.ok("n1", "DELETE", "kv/locks?all=true", ""); !strings.Contains(r.Body, `"ok":true`) {
-			t.Errorf("delete by prefix: %s", r.Body)
-		}
+		assert.Contains(t, a.ok("n1", "DELETE", "kv/locks?all=true", "").Body, `"ok":true`, "delete by prefix")
 	})
 }
 

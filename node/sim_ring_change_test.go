@@ -186,15 +186,12 @@ func (s *simulation) changeRing(t *testing.T, c ringChange) {
 	}
 	t.Logf("%s: ring %d to %d, %d bytes were moved", c.name, base.Version(), now.Version(), got)
 	least := s.leastMoves(t, base, now)
-	if got > least*13/10 {
-		t.Errorf("%s: %d bytes were moved, %d would have done", c.name, got, least)
-	}
+	assert.LessOrEqual(t, got, least*13/10, "%s: %d bytes were moved, %d would have done", c.name, got, least)
 	if plan == nil {
 		return
 	}
-	if minimum := plan.Bytes * int64(plan.MinimumMoves) / int64(max(1, plan.Moves)); got > minimum*13/10 {
-		t.Errorf("%s: %d bytes were moved, the least is %d", c.name, got, minimum)
-	}
+	minimum := plan.Bytes * int64(plan.MinimumMoves) / int64(max(1, plan.Moves))
+	assert.LessOrEqual(t, got, minimum*13/10, "%s: %d bytes were moved, the least is %d", c.name, got, minimum)
 	assert.InDelta(t, got, plan.Bytes, 0.1*float64(got), "%s: bytes moved and bytes planned", c.name)
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
@@ -82,9 +83,7 @@ func TestSecretIsReplacedUnderLoad(t *testing.T) {
 				t.Errorf("failed: %v", o)
 			}
 		}
-		if all < 1000 {
-			t.Errorf("only %d requests", all)
-		}
+		assert.GreaterOrEqual(t, all, 1000)
 		result, err := s.finish()
 		require.NoError(t, err)
 		if v := result.Verdict(); v != "PASS" {

@@ -37,9 +37,7 @@ func (a *apiTest) onTable(node, operation, fields string) apiResponse {
 func (a *apiTest) onTableOK(node, operation, fields string) apiResponse {
 	a.t.Helper()
 	r := a.onTable(node, operation, fields)
-	if r.Status != http.StatusOK {
-		a.t.Fatalf("%s through %s: %s %s", operation, node, r.Body, r.Detail)
-	}
+	require.Equal(a.t, http.StatusOK, r.Status, "%s through %s: %s %s", operation, node, r.Body, r.Detail)
 	return r
 }
 
@@ -125,29 +123,23 @@ func TestTableCounterUnderFaults(t *testing.T) {
 
 func TestNodeThatMissedATableDoesNotDenyIt(t *testing.T) {
 	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
-		if r := a.onTable("n3", "DescribeTable", ""); !strings.Contains(r.Body, "ResourceNotFoundException") {
-			t.Errorf("before the table exists: %s", r.Body)
-		}
+		assert.Contains(t, a.onTable("n3", "DescribeTable", "").Body, "ResourceNotFoundException", "before the table exists")
 		longest := `{"TableName":"` + strings.Repeat("x", 255) + `"}` // too long for a bucket
-		if r := a.callPath("n3", http.MethodPost, "/", longest, "X-Amz-Target", "DynamoDB_20120810.DescribeTable"); !strings.Contains(r.Body, "ResourceNotFoundException") {
-			t.Errorf("a table with the longest name: %s", r.Body)
-		}
+		r := a.callPath("n3", http.MethodPost, "/", longest, "X-Amz-Target", "DynamoDB_20120810.DescribeTable")
+		assert.Contains(t, r.Body, "ResourceNotFoundException", "a table with the longest name")
 		a.do("split n1 n2 / n3", "wait 15s")
 		a.onTableOK("n1", "CreateTable", createTable)
 
 		const key = `"Key":{"pk":{"S":"a"}}`
-		if r := a.onTable("n3", "GetItem", key); r.Status != http.StatusInternalServerError {
-			t.Errorf("while the node is cut off: %s", r.Body)
-		}
+		r = a.onTable("n3", "GetItem", key)
+		assert.Equal(t, http.StatusInternalServerError, r.Status, "while the node is cut off: %s", r.Body)
 		a.do("heal")
 		for range 100 {
 			r := a.onTable("n3", "GetItem", key)
 			if r.Status == http.StatusOK {
 				return
 			}
-			if r.Status != http.StatusInternalServerError {
-				t.Fatalf("while the node catches up: %s", r.Body)
-			}
+			require.Equal(t, http.StatusInternalServerError, r.Status, "while the node catches up: %s", r.Body)
 			time.Sleep(200 * time.Millisecond)
 		}
 		t.Error("the node has not learned of the table")

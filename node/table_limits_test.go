@@ -17,9 +17,7 @@ import (
 func (a *apiTest) onNamedTable(name, operation, fields string) apiResponse {
 	a.t.Helper()
 	r := a.callPath("n1", http.MethodPost, "/", `{"TableName":"`+name+`",`+fields+"}", "X-Amz-Target", "DynamoDB_20120810."+operation)
-	if r.Status != http.StatusOK {
-		a.t.Fatalf("%s on %s: %s %s", operation, name, r.Body, r.Detail)
-	}
+	require.Equal(a.t, http.StatusOK, r.Status, "%s on %s: %s %s", operation, name, r.Body, r.Detail)
 	return r
 }
 

@@ -161,9 +161,7 @@ func TestRestoreRefusesOtherFixedSettings(t *testing.T) {
 		b.ok("n1", http.MethodDelete, "kv/deleted/early", "")
 		b.ok("n1", http.MethodPut, "kv/written/early", "1")
 		out := b.rondo(shell.ExitFailure, "2 buckets could not be restored", "restore", place)
-		if !strings.Contains(out, "consistency=quorum instead of linearizable") {
-			t.Errorf("the difference is not named:\n%s", out)
-		}
+		assert.Contains(t, out, "consistency=quorum instead of linearizable", "the difference is not named:\n%s", out)
 		b.wantValue("n1", "kv/other/k", "1")
 		b.wantValue("n1", "kv/written/k", "404 key_not_found")
 		b.rondo(shell.ExitOK, "restored 1 key", "restore", place, "--bucket", "written", "--as", "new")
@@ -183,9 +181,8 @@ func TestRestoreBeyondMaxValue(t *testing.T) {
 		b.rondo(shell.ExitOK, "restored 3 keys", "restore", a.backUp())
 		for bucket := range buckets {
 			b.wantValue("n1", "kv/"+bucket+"/k", value)
-			if put := b.call("n1", http.MethodPut, "kv/"+bucket+"/k", value); put.Status != http.StatusRequestEntityTooLarge {
-				t.Errorf("a PUT in %s got %s", bucket, put.summary())
-			}
+			put := b.call("n1", http.MethodPut, "kv/"+bucket+"/k", value)
+			assert.Equal(t, http.StatusRequestEntityTooLarge, put.Status, "a PUT in %s got %s", bucket, put.summary())
 		}
 	})
 }
@@ -201,14 +198,12 @@ func TestRestoreKeepsFencingAndIdempotency(t *testing.T) {
 
 		b.do("clock n1 -30s")
 		b.rondo(shell.ExitOK, "warning: the clocks of this cluster are behind", "restore", place)
-		if replay := b.call("n1", http.MethodPatch, "kv/b/k", add, "Idempotency-Key", id); replay.Code != "outcome_expired" {
-			t.Errorf("the replay got %s", replay.summary())
-		}
+		replay := b.call("n1", http.MethodPatch, "kv/b/k", add, "Idempotency-Key", id)
+		assert.Equal(t, "outcome_expired", replay.Code, "the replay got %s", replay.summary())
 		restored := b.ok("n1", http.MethodGet, "kv/b/k", "")
 		old, _ := strconv.ParseUint(before.Context, 10, 64)
-		if now, _ := strconv.ParseUint(restored.Context, 10, 64); now <= old {
-			t.Errorf("the revision has gone from %d to %d", old, now)
-		}
+		now, _ := strconv.ParseUint(restored.Context, 10, 64)
+		assert.Greater(t, now, old, "the revision has gone from %d to %d", old, now)
 		time.Sleep(10 * time.Millisecond)
 		b.ok("n1", http.MethodPatch, "kv/b/k", add, "Idempotency-Key", uuidAt(time.Now()))
 		b.wantValue("n1", "kv/b/k", `{"n":2}`)

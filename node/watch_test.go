@@ -15,9 +15,8 @@ import (
 func TestWatchersSeeWritesThroughAnyNode(t *testing.T) {
 	t.Parallel()
 	c := startThreeNodes(t)
-	if status, _, b := c.do("PUT", c.url("n1")+"/v1/buckets/locks", `{"consistency":"linearizable"}`); status != 200 {
-		t.Fatalf("settings: %d %s", status, b)
-	}
+	status, _, b := c.do("PUT", c.url("n1")+"/v1/buckets/locks", `{"consistency":"linearizable"}`)
+	require.Equal(t, 200, status, "settings: %s", b)
 	for _, bucket := range []string{"flags", "locks"} {
 		t.Run(bucket, func(t *testing.T) { hearsOfWrites(t, c, bucket) })
 	}
@@ -65,9 +64,8 @@ func hearsOfWrites(t *testing.T, c *cluster, bucket string) {
 	}
 	put := func(node, keyAndQuery string) {
 		t.Helper()
-		if status, _, b := c.do("PUT", c.url(node)+"/v1/kv/"+bucket+"/"+keyAndQuery, "1"); status != 200 {
-			t.Fatalf("put: %d %s", status, b)
-		}
+		status, _, b := c.do("PUT", c.url(node)+"/v1/kv/"+bucket+"/"+keyAndQuery, "1")
+		require.Equal(t, 200, status, "put: %s", b)
 	}
 	for i := range 20 {
 		key := fmt.Sprint("k", i)

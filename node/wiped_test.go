@@ -28,9 +28,8 @@ func TestWipedWhileRunning(t *testing.T) {
 	if ready, _ := n.Ready(); ready {
 		t.Error("the node is ready")
 	}
-	if status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/b/k?w=3&dw=3", "1"); status < 500 {
-		t.Errorf("PUT: %d %s", status, b)
-	}
+	status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/b/k?w=3&dw=3", "1")
+	assert.GreaterOrEqual(t, status, 500, "PUT: %d %s", status, b)
 
 	n.history.RecordStart(true) // an event for Close to write
 	delete(c.nodes, "n3")

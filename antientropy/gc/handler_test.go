@@ -56,9 +56,7 @@ func TestOnlyFirstOwnerMayCoordinate(t *testing.T) {
 	stable, owners := threeOwners(t)
 	m := request{kind: rpc.GCClose, cutoff: 1, groups: []ring.ReplicaGroup{{N: 3}}}
 	a := collector(owners[1], stable).applyRoundStep(stable, owners[2], m)
-	if got := a.groups[0].rejection; !strings.Contains(got, "which is not the first owner") {
-		t.Errorf("got %q", got)
-	}
+	assert.Contains(t, a.groups[0].rejection, "which is not the first owner")
 }
 
 // No node takes part in a round during a ring change, regardless of who started it.

@@ -107,9 +107,7 @@ func TestHintsDelivered(t *testing.T) {
 			items := m.hints(t)
 			largest = max(largest, len(items))
 			inFlight++
-			if inFlight > 1 {
-				t.Error("two messages to one target at the same time")
-			}
+			assert.LessOrEqual(t, inFlight, 1, "two messages to one target at the same time")
 			time.Sleep(time.Millisecond)
 			inFlight--
 			return fault{}
@@ -209,12 +207,9 @@ func TestHintsSlowTarget(t *testing.T) {
 		assert.Equal(t, initialBatchSize, sizes[0])
 		assert.Greater(t, sizes[19], sizes[0], "sizes %v", sizes)
 		assert.Less(t, sizes[25], sizes[19]/4, "sizes %v", sizes)
-		if last := len(sizes) - 2; sizes[last] <= sizes[39] {
-			t.Errorf("it has recovered, and sizes do not: %v", sizes)
-		}
-		if took < busy*3/2 {
-			t.Errorf("took %v of which messages took %v: a slow target is to get pauses", took, busy)
-		}
+		last := len(sizes) - 2
+		assert.Greater(t, sizes[last], sizes[39], "it has recovered, and sizes do not: %v", sizes)
+		assert.GreaterOrEqual(t, took, busy*3/2, "took %v of which messages took %v: a slow target is to get pauses", took, busy)
 	})
 }
 
@@ -232,9 +227,8 @@ func TestHintsYieldToClients(t *testing.T) {
 			}
 			return time.Since(began)
 		}
-		if calm, pressed := took(1), took(4); pressed < 3*calm {
-			t.Errorf("took %v while clients wait, %v while they do not", pressed, calm)
-		}
+		calm, pressed := took(1), took(4)
+		assert.GreaterOrEqual(t, pressed, 3*calm, "took %v while clients wait, %v while they do not", pressed, calm)
 	})
 }
 
@@ -254,9 +248,8 @@ func TestHintsBadObjects(t *testing.T) {
 		biggest := 0
 		p.meddle = func(m envelope) fault {
 			if len(m.request) > maxBatchBytes+1024 {
-				if items := m.hints(t); len(items) != 1 {
-					t.Errorf("a large object travels with %d others", len(items)-1)
-				}
+				items := m.hints(t)
+				assert.Len(t, items, 1, "a large object travels with %d others", len(items)-1)
 			}
 			biggest = max(biggest, len(m.request))
 			return fault{}
@@ -274,9 +267,7 @@ func TestHintsBadObjects(t *testing.T) {
 		delete(b.store.MergeErrByKey, refused)
 		time.Sleep(maxRetryDelay)
 		a.deliver(t.Context())
-		if a.left() != 1 {
-			t.Errorf("%d hints left after the second pass", a.left())
-		}
+		assert.Equal(t, int64(1), a.left(), "hints left after the second pass")
 	})
 }
 
@@ -357,9 +348,8 @@ func TestHintsFormerOwner(t *testing.T) {
 				}
 			}
 			for _, g := range owners {
-				if got := g.store.Values(key); !slices.Equal(got, []string{"last copy"}) {
-					t.Errorf("%s: owner n%s has %v", gone, g.id[31:], got)
-				}
+				got := g.store.Values(key)
+				assert.Equal(t, []string{"last copy"}, got, "%s: owner n%s has %v", gone, g.id[31:], got)
 			}
 			require.LessOrEqual(t, len(target.store.Objects), 1, gone)
 			assert.Nil(t, fallback.store.Hints[target.id][key], gone)
@@ -542,9 +532,7 @@ func TestHintsReceiverChecks(t *testing.T) {
 				assert.NotEmpty(t, got[0].reason, test.name)
 			}
 		}
-		if len(owner.store.Unsynced) != 0 {
-			t.Error("answered before it is on disk")
-		}
+		assert.Empty(t, owner.store.Unsynced, "answered before it is on disk")
 	})
 }
 
@@ -579,9 +567,7 @@ func TestHintsTargetWithStaleRing(t *testing.T) {
 		late.Store(false)
 		time.Sleep(initialRetryDelay)
 		fallback.deliver(t.Context())
-		if fallback.left() != 0 {
-			t.Error("the hint was not delivered")
-		}
+		assert.Zero(t, fallback.left(), "the hint was not delivered")
 	})
 }
 
@@ -601,9 +587,7 @@ func TestHintsWhileTheRingChanges(t *testing.T) {
 		require.NoError(t, err)
 		partition := next.Partition(key.Token)
 		gains := next.NewOwners(partition, 3)
-		if len(gains) != 1 {
-			t.Fatalf("gained by %v", gains)
-		}
+		require.Len(t, gains, 1)
 		gainer := p.nodes[gains[0]]
 		p.setDown(lost.id, true)
 		p.layout = next
@@ -617,9 +601,7 @@ func TestHintsWhileTheRingChanges(t *testing.T) {
 		fallback.keep(lost, key, "last copy")
 		p.setDown(gainer.id, true)
 		fallback.deliver(t.Context())
-		if fallback.left() != 1 {
-			t.Error("a hint is forgotten while one of those that hold the key lacks it")
-		}
+		assert.Equal(t, int64(1), fallback.left(), "a hint is forgotten while one of those that hold the key lacks it")
 		p.setDown(gainer.id, false)
 		fallback.NodeConnected()
 		fallback.deliver(t.Context())
@@ -628,9 +610,7 @@ func TestHintsWhileTheRingChanges(t *testing.T) {
 				t.Errorf("%s has %q", name(g), got)
 			}
 		}
-		if fallback.left() != 0 {
-			t.Error("the hint for the lost one is still there")
-		}
+		assert.Zero(t, fallback.left(), "the hint for the lost one is still there")
 		if got := lost.receiveObject(next, message.Object{Key: key}); got.status != statusNotOwner {
 			t.Errorf("the lost one takes it: %v", got)
 		}
@@ -646,8 +626,6 @@ func TestHintsWhileTheRingChanges(t *testing.T) {
 		owner.own(gainer, []ring.Key{key}) // no longer an owner: anti-entropy does the rest
 		owner.NodeConnected()
 		owner.deliver(t.Context())
-		if owner.left() != 0 {
-			t.Error("the hint for who gains nothing any more is still there")
-		}
+		assert.Zero(t, owner.left(), "the hint for who gains nothing any more is still there")
 	})
 }

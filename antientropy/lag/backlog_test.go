@@ -51,8 +51,7 @@ func TestRecentAcks(t *testing.T) {
 		{12 * time.Second, MaxWindow, 20 * time.Millisecond},
 		{time.Minute, MaxWindow, 0},
 	} {
-		if got := acks.longestDelay(start.Add(test.after), test.window); got != test.want {
-			t.Errorf("%+v: got %v", test, got)
-		}
+		got := acks.longestDelay(start.Add(test.after), test.window)
+		assert.Equal(t, test.want, got, "%+v: got %v", test, got)
 	}
 }

@@ -271,9 +271,7 @@ func TestKilledAtAnyMoment(t *testing.T) {
 			}
 		}
 		t.Logf("%d operations", done)
-		if done < 15 {
-			t.Errorf("a backup with %d operations shows little", done)
-		}
+		assert.GreaterOrEqual(t, done, 15, "a backup with %d operations shows little", done)
 	})
 }
 
@@ -287,16 +285,13 @@ func TestBackupsAfterClockWasAhead(t *testing.T) {
 	require.NoError(t, err)
 	s.files[ahead.path()] = text
 	b := mustWrite(t, newTable(1, 10), s, "")
-	if time.Until(b.Ended) > time.Second {
-		t.Fatalf("the next backup ended at %v", b.Ended)
-	}
+	require.LessOrEqual(t, time.Until(b.Ended), time.Second, "the next backup ended at %v", b.Ended)
 	catalog, err := ReadCatalog(t.Context(), s)
 	require.NoError(t, err)
 	require.Len(t, catalog, 2)
 	require.Equal(t, int64(8), catalog.LastIntact().Number)
-	if chosen := catalog.Until(ahead.Ended).LastIntact(); chosen.Number != 7 {
-		t.Errorf("the time of backup 7 selects backup %d", chosen.Number)
-	}
+	chosen := catalog.Until(ahead.Ended).LastIntact()
+	assert.Equal(t, int64(7), chosen.Number, "the time of backup 7 selects backup %d", chosen.Number)
 }
 
 // The newest backup of each hour, day and week is kept, as far back as the rules say.

@@ -91,8 +91,7 @@ func TestFirstEncryptedManifestIsDamaged(t *testing.T) {
 		_, keys.recipients = newKey(t)
 		s.files[mustWrite(t, keys, s, "").path()] = []byte("{")
 		keys.recipients = Recipients{}
-		if _, _, err := keys.write(s, ""); !errors.Is(err, ErrEncryptionUnknown) {
-			t.Errorf("got %v", err)
-		}
+		_, _, err := keys.write(s, "")
+		assert.ErrorIs(t, err, ErrEncryptionUnknown)
 	})
 }

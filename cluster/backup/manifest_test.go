@@ -2,7 +2,6 @@ package backup
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"maps"
 	"strings"
@@ -134,13 +133,11 @@ func TestLaterFormatIsUnreadable(t *testing.T) {
 	keys := newTable(1, 10)
 	const later = `{"format":99,"ranges":{"has":"another type"}}`
 	s.files[mustWrite(t, keys, s, "").path()] = fmt.Appendf(nil, `{"sha256":%q,"backup":%s}`, checksum([]byte(later)), later)
-	if _, _, err := keys.write(s, ""); !errors.Is(err, store.ErrUnreadable) {
-		t.Errorf("backup: got %v", err)
-	}
+	_, _, err := keys.write(s, "")
+	assert.ErrorIs(t, err, store.ErrUnreadable)
 	keep := Retention{{1, 'd'}}
-	if _, err := keep.Prune(t.Context(), s, "c"); !errors.Is(err, store.ErrUnreadable) {
-		t.Errorf("prune: got %v", err)
-	}
+	_, err = keep.Prune(t.Context(), s, "c")
+	assert.ErrorIs(t, err, store.ErrUnreadable)
 }
 
 // Each backup has its own time for --at, and that time is only rounded up.

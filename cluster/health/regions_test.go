@@ -60,9 +60,8 @@ func TestHealthsWithRegions(t *testing.T) {
 func TestHighLagDegrades(t *testing.T) {
 	cluster, ring := regionsOf("eu=aaa us:replica=aaa")
 	cluster.Regions[1].LagS = new(59.0)
-	if v := of(cluster, ring); v.Status != Healthy {
-		t.Errorf("with a lag of 59 s: %s", v.Message)
-	}
+	v := of(cluster, ring)
+	assert.Equal(t, Healthy, v.Status, "with a lag of 59 s: %s", v.Message)
 	cluster.Regions[1].LagS = new(300.0)
 	if v := of(cluster, ring); !strings.HasPrefix(v.Message, "Degraded: region us is 5m") {
 		t.Errorf("with a lag of 300 s: %s", v.Message)

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/api"
 )
 
@@ -32,9 +34,7 @@ func TestClockSetBack(t *testing.T) {
 				twice++
 			}
 		}
-		if twice > 1 {
-			t.Errorf("%d points of %d s count what was done twice", twice, s.step)
-		}
+		assert.LessOrEqual(t, twice, 1, "%d points of %d s count what was done twice", twice, s.step)
 	}
 }
 

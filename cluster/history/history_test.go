@@ -493,9 +493,7 @@ func TestLateReadings(t *testing.T) {
 	for _, p := range r.seconds.last(uint64(at.Unix()), 100) {
 		got += fmt.Sprintf("%d:%d ", p.at-1_800_000_000, p.Reading[Reads])
 	}
-	if got != "0:0 1:10 2:10 3:10 4:11 64:7 " {
-		t.Errorf("got %s", got)
-	}
+	assert.Equal(t, "0:0 1:10 2:10 3:10 4:11 64:7 ", got)
 }
 
 // Any bytes from a peer decode to either a history or an error.
@@ -511,9 +509,7 @@ func FuzzAnswer(f *testing.F) {
 		if err == nil && len(b) == 0 {
 			t.Error("no error and no answer")
 		}
-		if len(b) > 1<<20 {
-			t.Errorf("a node without history answers with %d bytes", len(b))
-		}
+		assert.LessOrEqual(t, len(b), 1<<20, "a node without history answers with %d bytes", len(b))
 	})
 }
 
@@ -524,9 +520,7 @@ func TestKindsAreDocumented(t *testing.T) {
 	doc, err := os.ReadFile("../../docs/operations/monitoring.md")
 	require.NoError(t, err)
 	kinds := regexp.MustCompile(`(?m)^\t\w+ += "(\w+)"`).FindAllSubmatch(code, -1)
-	if len(kinds) < 10 {
-		t.Errorf("watcher.go has only %d kinds; has its form changed?", len(kinds))
-	}
+	assert.GreaterOrEqual(t, len(kinds), 10, "watcher.go has only %d kinds; has its form changed?", len(kinds))
 	for _, kind := range kinds {
 		if !bytes.Contains(doc, []byte("`"+string(kind[1])+"`")) {
 			t.Errorf("docs/operations/monitoring.md does not list %s", kind[1])

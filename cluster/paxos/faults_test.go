@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -135,9 +137,7 @@ func TestCrashAtEveryStep(t *testing.T) {
 			}
 		}
 	}
-	if steps < 20 {
-		t.Errorf("%d steps", steps)
-	}
+	assert.GreaterOrEqual(t, steps, 20, "steps")
 	t.Logf("%d steps", steps)
 }
 

@@ -154,9 +154,7 @@ func TestDamagedRecord(t *testing.T) {
 		assert.True(t, got.reply.Granted, "instance 4: %+v", got)
 		a.crash(true)
 		agent.registers = map[string]*register{}
-		if err := agent.Abstain("ring", 9); !errors.Is(err, errGone) {
-			t.Errorf("a store that is gone: %v", err)
-		}
+		assert.ErrorIs(t, agent.Abstain("ring", 9), errGone, "a store that is gone")
 		if _, err := agent.Handle(context.Background(), "b", prepare(4, 9)); !errors.Is(err, errGone) {
 			t.Errorf("a store that is gone: %v", err)
 		}

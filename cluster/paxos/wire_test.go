@@ -100,9 +100,8 @@ func TestBadEncodings(t *testing.T) {
 	for n := range good["record"] {
 		damaged := bytes.Clone(good["record"])
 		damaged[n] ^= 0x10
-		if err := decoders["record"](damaged); !errors.Is(err, ErrEncoding) {
-			t.Errorf("record damaged at byte %d: %v", n, err)
-		}
+		err := decoders["record"](damaged)
+		assert.ErrorIs(t, err, ErrEncoding, "record damaged at byte %d", n)
 	}
 	ballot := func(b Ballot) Request { return Request{Kind: Prepare, Ballot: b} }
 	for name, b := range map[string][]byte{
@@ -129,9 +128,8 @@ func TestBadEncodings(t *testing.T) {
 			register: "r", instance: 1, basis: make([]byte, MaxValue+1), Request: ballot(lowBallot),
 		}.encode(),
 	} {
-		if err := decoders["message"](b); !errors.Is(err, ErrEncoding) {
-			t.Errorf("message with %s: %v", name, err)
-		}
+		err := decoders["message"](b)
+		assert.ErrorIs(t, err, ErrEncoding, "message with %s", name)
 	}
 	for name, b := range map[string][]byte{
 		"a reason that is empty": {format, tagRefused, 0, 0, 0, 0},
@@ -156,18 +154,16 @@ func TestBadEncodings(t *testing.T) {
 			},
 		}.encode(),
 	} {
-		if err := decoders["answer"](b); !errors.Is(err, ErrEncoding) {
-			t.Errorf("answer with %s: %v", name, err)
-		}
+		err := decoders["answer"](b)
+		assert.ErrorIs(t, err, ErrEncoding, "answer with %s", name)
 	}
 	for name, c := range map[string]record{
 		"a promise in no instance": {Acceptor: Acceptor{Promised: lowBallot}},
 		"an instance, no promise":  {instance: 1},
 		"a value against it":       {instance: 1, Acceptor: Acceptor{Promised: lowBallot, Accepted: highBallot}},
 	} {
-		if err := decoders["record"](c.encode()); !errors.Is(err, ErrEncoding) {
-			t.Errorf("record with %s: %v", name, err)
-		}
+		err := decoders["record"](c.encode())
+		assert.ErrorIs(t, err, ErrEncoding, "record with %s", name)
 	}
 }
 

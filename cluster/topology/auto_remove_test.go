@@ -232,9 +232,8 @@ func TestPauseDoesNotCountAsAbsence(t *testing.T) {
 		trackedAt: time.Now().Add(-time.Hour),
 	}
 	r.trackDeadTimes(s.view, s.awaitedDeadNodes())
-	if got := r.deadTimes[testID(5)]; got != maxDeadTimeStep {
-		t.Errorf("absent for %v after a pause", got)
-	}
+	got := r.deadTimes[testID(5)]
+	assert.Equal(t, maxDeadTimeStep, got, "absent for %v after a pause", got)
 }
 
 // A removed member rejoins with its weight and zone, but only after it has handed off its old data.

@@ -379,9 +379,7 @@ func TestJointRevertsWhenANodeDiesAfterAcknowledging(t *testing.T) {
 		w.host(3).kill()
 		w.with(func() { w.host(5).noFill = false })
 		w.until(time.Minute, "ring 4 is transferring again", func() bool { return w.newest().Version() == 4 })
-		if got := w.newest(); got.Phase() != ring.Transferring {
-			t.Fatalf("ring 4 is %v", got.Phase())
-		}
+		require.Equal(t, ring.Transferring, w.newest().Phase())
 		w.host(3).start(false)
 		w.ends("n1 n2 n3 n4 n5")
 	}))

@@ -44,9 +44,7 @@ func TestChangeOfAnOldRingIsNoUnknownOutcome(t *testing.T) {
 				w.renewed(2)
 				w.renewed(2)
 			})
-		if codeOf(err) != Conflict {
-			t.Errorf("%v (%s)", err, codeOf(err))
-		}
+		assert.Equal(t, Conflict, codeOf(err), "%v (%s)", err, codeOf(err))
 	}))
 }
 

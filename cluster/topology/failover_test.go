@@ -178,9 +178,7 @@ func TestVotesForDifferentFailoversDoNotAddUp(t *testing.T) {
 		w.abandonFailover(2, "us", 2, 3, 4)
 		w.abandonFailover(3, "us", 2, 3, 4) // later, so with another epoch
 		time.Sleep(30 * time.Second)
-		if w.newest().Epoch() != 0 {
-			t.Fatal("a failover has begun")
-		}
+		require.Zero(t, w.newest().Epoch(), "a failover has begun")
 
 		next, _ := w.manager(2).undecidedFailover(w.newest())
 		w.voteForFailover(4, next)

@@ -51,9 +51,7 @@ func TestSettingsChangeIsAppliedAtMostOnce(t *testing.T) {
 				t.Errorf("change %s returned %v, and was applied %d times", token, err, times)
 			}
 		}
-		if succeeded < proposers*changesEach/2 {
-			t.Errorf("only %d changes succeeded", succeeded)
-		}
+		assert.GreaterOrEqual(t, succeeded, proposers*changesEach/2)
 	}))
 }
 
@@ -71,9 +69,8 @@ func TestIdenticalChangesAreAllApplied(t *testing.T) {
 			}
 			proposing.Wait()
 		}
-		if _, settings := w.newest().Settings(); len(settings) != 3*rounds {
-			t.Errorf("%d changes have succeeded, and %d were applied", 3*rounds, len(settings))
-		}
+		_, settings := w.newest().Settings()
+		assert.Len(t, settings, 3*rounds, "%d changes have succeeded, and %d were applied", 3*rounds, len(settings))
 	}))
 }
 

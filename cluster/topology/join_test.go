@@ -71,9 +71,8 @@ func TestNewNodeReplacesDeadMemberWithSameName(t *testing.T) {
 		tells("a live member has the name n2")
 		w.joins(4)
 		time.Sleep(time.Minute)
-		if got := w.newest().Version(); got != 1 {
-			t.Fatalf("ring %d: the namesake lives", got)
-		}
+		got := w.newest().Version()
+		require.Equal(t, uint64(1), got, "ring %d: the namesake lives", got)
 		tells("a live member has the name n2")
 		w.host(2).kill()
 		time.Sleep(30 * time.Second)
@@ -142,9 +141,8 @@ func TestRespondingMemberIsNotLost(t *testing.T) {
 		w.joins(4)
 		w.with(func() { w.host(2).unheard = true })
 		time.Sleep(5 * time.Minute)
-		if got := w.newest().Version(); got != 1 {
-			t.Fatalf("ring %d: the living namesake is replaced", got)
-		}
+		got := w.newest().Version()
+		require.Equal(t, uint64(1), got, "ring %d: the living namesake is replaced", got)
 		by := api.RingChange{Remove: []string{string(testID(2))}}
 		p, err := w.manager(1).PlanChange(t.Context(), by)
 		require.NoError(t, err)
@@ -192,9 +190,7 @@ func TestAutoJoinedNodesStayAMinority(t *testing.T) {
 		p := w.manager(2).Progress(t.Context())
 		require.NotNil(t, p, "the members do not say why")
 		assert.Contains(t, strings.Join(p.WaitsFor, ";"), "n6 is not added: ", "the members do not say why")
-		if said := w.manager(6).NotJoinedReason(); !strings.Contains(said, why) {
-			t.Errorf("n6 says: %s", said)
-		}
+		assert.Contains(t, w.manager(6).NotJoinedReason(), why, "n6 says")
 		require.NoError(t, w.change(1, api.RingChange{Add: []string{"n6"}}))
 		// four have been asked for, so that a third other one may come
 		w.ends("n1 n2 n3 n4 n5 n6 n7")
@@ -240,16 +236,13 @@ func TestNodeWithAClosedPortIsNotAdded(t *testing.T) {
 		err := w.change(1, api.RingChange{Add: []string{"n4"}})
 		assert.Equal(t, Conflict, codeOf(err), "added by name")
 		assert.Contains(t, err.Error(), "n4 does not respond on its replica port", "added by name")
-		if got := w.newest().Version(); got != 1 {
-			t.Errorf("added by itself, in ring %d", got)
-		}
+		got := w.newest().Version()
+		assert.Equal(t, uint64(1), got, "added by itself, in ring %d", got)
 		const why = "n4 does not respond on its replica port: open that port to the members"
 		p := w.manager(2).Progress(t.Context())
 		require.NotNil(t, p, "the members do not say why")
 		assert.Contains(t, strings.Join(p.WaitsFor, ";"), why, "the members do not say why")
-		if said := w.manager(4).NotJoinedReason(); !strings.Contains(said, why) {
-			t.Errorf("n4 says: %s", said)
-		}
+		assert.Contains(t, w.manager(4).NotJoinedReason(), why, "n4 says")
 		w.with(func() { w.host(4).shut = nil })
 		w.until(time.Minute, "n4 is a member", func() bool {
 			return w.newest().Phase() == ring.Stable && w.newest().IsMember(testID(4))
@@ -489,7 +482,8 @@ func TestProgress(t *testing.T) {
 			require.Equal(t, uint64(2), p.Ring, "n%d", i)
 			require.Equal(t, "transferring", p.Phase, "n%d", i)
 			require.Equal(t, "n4", strings.Join(p.Adds, " "), "n%d", i)
-			require.LessOrEqual(t, len(p.Removes)+len(p.Lost), 0, "n%d", i)
+			require.Empty(t, p.Removes, "n%d", i)
+			require.Empty(t, p.Lost, "n%d", i)
 			require.Len(t, p.Nodes, 4, "n%d", i)
 			assert.Zero(t, p.BytesDone, "n%d", i)
 			assert.Equal(t, int64(12_000), p.BytesTotal, "n%d", i)
@@ -576,9 +570,8 @@ func TestPlanWithoutAMajority(t *testing.T) {
 		w.host(4).kill()
 		w.settle()
 		plan("a majority of the 4 members has to agree, and n3 and n4 are dead: bring members back until 3 are up; if their disks are lost, see \"Recover from the loss of a majority\" in docs/operations/data-recovery.md")
-		if err := w.change(1, api.RingChange{Add: []string{"n5"}}); codeOf(err) != Unavailable {
-			t.Errorf("the change itself: %v", err)
-		}
+		err := w.change(1, api.RingChange{Add: []string{"n5"}})
+		assert.Equal(t, Unavailable, codeOf(err), "the change itself: %v", err)
 	}))
 }
 

@@ -157,9 +157,7 @@ func TestPlanOfReplacingADeadNode(t *testing.T) {
 	p, next, err := s.planChange(api.RingChange{Replace: []api.Replacement{{Old: "n5", New: "n5"}}})
 	require.NoError(t, err)
 	require.Empty(t, p.Refused)
-	if got := next.LostMembers(); !slices.Equal(got, []ring.NodeID{testID(5)}) {
-		t.Errorf("lost %v", got)
-	}
+	assert.Equal(t, []ring.NodeID{testID(5)}, next.LostMembers())
 	m, _ := next.Member(testID(6))
 	assert.Equal(t, 2, m.Weight, "the new member inherits the weight")
 	assert.Equal(t, "c", m.Zone, "a new member without a zone inherits the zone")
@@ -331,9 +329,8 @@ func TestPlanAllows(t *testing.T) {
 			require.NoError(t, err)
 			require.Empty(t, p.Refused)
 			if w, ok := test.change.Set["n4"]; ok {
-				if m, _ := next.Member(testID(4)); m.Weight != *w.Weight {
-					t.Errorf("added as %+v", m)
-				}
+				m, _ := next.Member(testID(4))
+				assert.Equal(t, *w.Weight, m.Weight, "added as %+v", m)
 			}
 		})
 	}
@@ -379,9 +376,7 @@ func TestPlanMovesLittle(t *testing.T) {
 		p, next, err := s.planChange(c)
 		require.NoError(t, err)
 		require.Empty(t, p.Refused)
-		if p.Moves < p.MinimumMoves {
-			t.Fatalf("%d moves, at least %d", p.Moves, p.MinimumMoves)
-		}
+		require.GreaterOrEqual(t, p.Moves, p.MinimumMoves, "%d moves, at least %d", p.Moves, p.MinimumMoves)
 		require.Equal(t, int64(p.Moves)*1000, p.Bytes)
 		require.Equal(t, int64(p.Moves)*10, p.Objects)
 		var sends, receives, before, after int64
@@ -397,9 +392,7 @@ func TestPlanMovesLittle(t *testing.T) {
 		for _, z := range p.Zones {
 			nodes += z.NodesAfter
 		}
-		if nodes != len(next.TargetLayout().Members()) {
-			t.Fatalf("%d nodes in zones, %d members", nodes, len(next.TargetLayout().Members()))
-		}
+		require.Equal(t, len(next.TargetLayout().Members()), nodes, "%d nodes in zones, %d members", nodes, len(next.TargetLayout().Members()))
 		if zones == 1 && float64(p.Moves) > 1.3*float64(p.MinimumMoves)+1 {
 			t.Fatalf("%d moves, and %d would do", p.Moves, p.MinimumMoves)
 		}

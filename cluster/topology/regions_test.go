@@ -154,9 +154,8 @@ func TestRepeatedFailover(t *testing.T) {
 	for keeps, obstacles := range map[string]int{"eu": 0, "us": 1} {
 		answer.FailoverSurvivors = []string{keeps}
 		s.probeReports[testID(2)] = answer
-		if reasons := s.failoverObstacles(f); len(reasons) != obstacles {
-			t.Errorf("after an interrupted failover that keeps %s: %q", keeps, reasons)
-		}
+		reasons := s.failoverObstacles(f)
+		assert.Len(t, reasons, obstacles, "after an interrupted failover that keeps %s: %q", keeps, reasons)
 	}
 
 	s.layout, err = f.firstLayout(time.Now())

@@ -131,9 +131,7 @@ func TestHeld(t *testing.T) {
 			assert.Empty(t, silent, "bucket %q", bucket)
 		}
 		for i := 1; i <= 4; i++ {
-			if w.layout(i).Revision() != 2 {
-				t.Errorf("n%d has answered by revision %d", i, w.layout(i).Revision())
-			}
+			assert.Equal(t, uint64(2), w.layout(i).Revision(), "n%d has answered by revision %d", i, w.layout(i).Revision())
 		}
 		w.split([]int{1, 2, 4}, []int{3})
 		held, silent := w.manager(1).AnyNodeEverStoredBucket(t.Context(), "b")

@@ -109,9 +109,8 @@ func (w *world) leftAlone(i, members int, propose func() error) {
 			}
 		}
 	})
-	if err := propose(); codeOf(err) != Unknown {
-		w.t.Fatalf("what one member has voted for: %v", err)
-	}
+	err := propose()
+	require.Equal(w.t, Unknown, codeOf(err), "what one member has voted for: %v", err)
 	w.with(func() { w.hook = nil })
 }
 
@@ -162,9 +161,8 @@ func TestAcceptLossRestoresTheVote(t *testing.T) {
 		w.forgets(3)
 		time.Sleep(5 * time.Minute)
 		c := api.RingChange{Replace: []api.Replacement{{Old: "n2", New: "n4"}}}
-		if err := w.change(1, c); codeOf(err) != Unavailable {
-			t.Errorf("n3 may have promised something to n2: %v", err)
-		}
+		err := w.change(1, c)
+		assert.Equal(t, Unavailable, codeOf(err), "n3 may have promised something to n2: %v", err)
 		w.host(3).kill()
 		w.with(func() { w.host(3).accept = true })
 		w.host(3).start(false)
@@ -209,9 +207,8 @@ func TestObjectsVanishWhileOpen(t *testing.T) {
 		w.host(2).kill()
 		w.host(2).start(false)
 		from := w.manager(2).PromisesFrom()
-		if now := w.newest().Version(); from <= now+1 {
-			t.Errorf("after a restart it promises from ring %d on, the next one is %d", from, now+1)
-		}
+		now := w.newest().Version()
+		assert.Greater(t, from, now+1, "after a restart it promises from ring %d on, the next one is %d", from, now+1)
 		w.until(time.Minute, "there is a ring with new promises", func() bool { return w.newest().Version() >= from })
 	}))
 }

@@ -65,9 +65,7 @@ func TestRecoveringGroupsOverTheWire(t *testing.T) {
 	for p := range everything {
 		everything[p] = 254
 	}
-	if b := appendRecovering(nil, 1, everything); len(b) != 3 {
-		t.Errorf("%d bytes for a node that has lost everything", len(b))
-	}
+	assert.Len(t, appendRecovering(nil, 1, everything), 3, "bytes for a node that has lost everything")
 	for name, b := range map[string][]byte{
 		"nothing": {}, "an older ring": {0, 16, 0}, "no partitions": {1}, "too few": {1, 15, 0}, "too many": {1, 17, 0}, "more behind it": {1, 16, 0, 1, 2},
 		"cut off": {1, 16}, "no replicas": {1, 16, 1}, "an empty run": {1, 0, 2, 16, 0}, "two runs for one": {1, 8, 2, 8, 2}, "a number that is too long": {1, 0x90, 0, 2},

@@ -41,9 +41,8 @@ func expectPromptly(t *testing.T, n *nodes, w *Watcher, bucket, key string) {
 func TestIdlePollsAreHeld(t *testing.T) {
 	withHeldPolls(t, func(t *testing.T, n *nodes, _ *Hub, w *Watcher) {
 		time.Sleep(100 * maxHold) // includes pruning
-		if got := n.polls.Load(); got > 2*101 {
-			t.Errorf("got %d polls of two nodes in 100 holds", got)
-		}
+		got := n.polls.Load()
+		assert.LessOrEqual(t, got, int64(2*101), "got %d polls of two nodes in 100 holds", got)
 		if w.IsIsolated() {
 			t.Error("held polls count as silence")
 		}
@@ -75,9 +74,8 @@ func TestPollsAreBatchedUnderLoad(t *testing.T) {
 			time.Sleep(minPollInterval / 10)
 		}
 		time.Sleep(minPollInterval)
-		if got := n.polls.Load(); got > 105 {
-			t.Errorf("got %d polls in 100 intervals", got)
-		}
+		got := n.polls.Load()
+		assert.LessOrEqual(t, got, int64(105), "got %d polls in 100 intervals", got)
 		if got := len(w.TakeChanges().Keys); got != 1000 {
 			t.Errorf("got %d keys, want 1000", got)
 		}

@@ -354,9 +354,8 @@ func TestIdleBucketsMakeRoom(t *testing.T) {
 			}
 			time.Sleep(silenceTimeout)
 		}
-		if got := n.sources[b].WatchedBucketCount(); got > 3*MaxBuckets {
-			t.Errorf("a source keeps %d buckets", got)
-		}
+		got := n.sources[b].WatchedBucketCount()
+		assert.LessOrEqual(t, got, 3*MaxBuckets, "a source keeps %d buckets", got)
 		n.change("k", a, b)
 		time.Sleep(time.Second)
 		expectChanges(t, "the bucket that was watched all along", w, false, "k")

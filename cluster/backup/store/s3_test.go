@@ -219,9 +219,7 @@ func TestEndpointPathAndChecksum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := open(t, "http://s3.test/storage/v1", func(r *http.Request) (*http.Response, error) {
 			want := signer.SignV4(*r.Clone(r.Context()), "key", "secret", "", "eu-west-1")
-			if r.Header.Get("Authorization") != want.Header.Get("Authorization") {
-				t.Errorf("%s %s has the wrong signature", r.Method, r.URL)
-			}
+			assert.Equal(t, want.Header.Get("Authorization"), r.Header.Get("Authorization"), "%s %s has the wrong signature", r.Method, r.URL)
 			if r.Method == http.MethodPut && r.Header.Get("Content-MD5") == "" {
 				t.Error("the upload has no checksum")
 			}
