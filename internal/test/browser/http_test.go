@@ -34,9 +34,9 @@ func TestAPIReference(t *testing.T) {
 
 	// A link leads to its schema even if the search hides that.
 	b.act("document.querySelector('[type=search]')", "element.value = 'put blind'; element.dispatchEvent(new Event('input'))")
-	b.until("!!document.getElementById('put') && !document.getElementById('listUsers') && !document.getElementById('schema-Written')")
-	b.press("Written")
-	b.until("document.getElementById('schema-Written')?.innerText.includes('receipt')")
+	b.until("!!document.getElementById('put') && !document.getElementById('listUsers') && !document.getElementById('schema-WriteResult')")
+	b.press("WriteResult")
+	b.until("document.getElementById('schema-WriteResult')?.innerText.includes('receipt')")
 
 	eval[any](b, "document.querySelectorAll('details:not([open]) summary').forEach((summary) => summary.click())")
 	b.until("!document.querySelector('details:not([open])')")
