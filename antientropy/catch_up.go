@@ -112,7 +112,7 @@ func (r *Repairer) CatchingUpPartitions() int {
 	if len(waiting) == 0 {
 		return 0
 	}
-	inUse := r.config.KnownReplicaCounts()
+	_, inUse := r.config.Buckets.ReplicaCounts(nil)
 	partitions := map[int]bool{}
 	for _, group := range waiting {
 		if slices.Contains(inUse, group.N) {

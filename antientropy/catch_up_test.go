@@ -54,9 +54,9 @@ func TestCatchUp(t *testing.T) {
 			group := ring.ReplicaGroup{N: len(members)}
 			w := &catchUpWorld{layout: layout, dead: map[ring.NodeID]bool{}}
 			r := &Repairer{self: w.Self(), schedule: newSchedule(), config: Config{
-				Membership:         w,
-				Absences:           func() (uint64, bool) { return w.absences, w.absent },
-				KnownReplicaCounts: func() []int { return []int{group.N} },
+				Membership: w,
+				Absences:   func() (uint64, bool) { return w.absences, w.absent },
+				Buckets:    fakeBuckets{used: []int{group.N}},
 			}}
 			r.catchUp = newCatchUp(&r.config, &r.sequence, &r.schedule)
 

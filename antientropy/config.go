@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/rondodb/rondo/antientropy/handoff"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/peer/rpc"
@@ -14,20 +15,23 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
+// Buckets is this node's view of the bucket settings. *bucket.Registry implements it.
+type Buckets interface {
+	handoff.Buckets
+
+	// ReplicaCounts returns the highest replica count of any bucket, and every replica count with which
+	// keys may have been written. A nil layout means the current one.
+	ReplicaCounts(layout *ring.Layout) (highest int, used []int)
+}
+
 // Config configures a Repairer. OnRollback, Absences, the intervals and the No… switches are
 // optional. All other fields are required.
 type Config struct {
 	Store      Store
 	RPC        *rpc.Mux // New registers its handlers here
 	Membership message.Membership
+	Buckets    Buckets
 	Logger     *slog.Logger
-
-	// Replicas returns the replica count of a bucket. It is called for every hint.
-	Replicas func(bucket string) int
-
-	// KnownReplicaCounts returns the replica counts with which keys may have been written, according
-	// to this node's view of the bucket settings.
-	KnownReplicaCounts func() []int
 
 	// AgreedReplicaCounts returns every replica count with which a key may ever have been written, as
 	// agreed by all members, or nil if that is unknown.

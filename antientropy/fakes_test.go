@@ -160,8 +160,7 @@ func (s *testNode) reopen(t testing.TB) {
 
 // rest sets defaults for the fields that a test does not need.
 func (c *Config) rest() {
-	c.Replicas = func(string) int { return api.DefaultBucket.N }
-	c.KnownReplicaCounts = func() []int { return []int{api.DefaultBucket.N} }
+	c.Buckets = fakeBuckets{used: []int{api.DefaultBucket.N}}
 	c.AgreedReplicaCounts = func() []int { return nil }
 	if c.NodeName == nil {
 		c.NodeName = func(id ring.NodeID) string { return string(id) }

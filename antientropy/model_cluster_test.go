@@ -245,3 +245,11 @@ func (g *modelNode) round(ctx context.Context) {
 		}
 	}
 }
+
+// modelBuckets gives every bucket the replica count of a node's store.
+type modelBuckets struct {
+	Buckets
+	node *modelNode
+}
+
+func (b modelBuckets) ReplicaCount(string) int { return b.node.store.replicas }

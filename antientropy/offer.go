@@ -63,7 +63,7 @@ func (r *Repairer) saveUnresolved(ctx context.Context, layout *ring.Layout, remo
 }
 
 func (r *Repairer) groupOf(layout *ring.Layout, key ring.Key) ring.ReplicaGroup {
-	return ring.ReplicaGroup{Partition: layout.Partition(key.Token), N: r.config.Replicas(key.Bucket)}
+	return ring.ReplicaGroup{Partition: layout.Partition(key.Token), N: r.config.Buckets.ReplicaCount(key.Bucket)}
 }
 
 // mustOfferHints implements handoff.Config.MustOffer.

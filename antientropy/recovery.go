@@ -396,7 +396,8 @@ func (x *exchange) fetchGCTimestamps() error {
 // are repeated. Any of these owners may get its data back.
 func (x *exchange) mayMissWrites(group ring.ReplicaGroup) bool {
 	// A group is empty if no bucket uses its replica count.
-	if x.layout.AcceptsLoss() || !slices.Contains(x.config.KnownReplicaCounts(), group.N) {
+	_, inUse := x.config.Buckets.ReplicaCounts(nil)
+	if x.layout.AcceptsLoss() || !slices.Contains(inUse, group.N) {
 		return false
 	}
 

@@ -66,7 +66,7 @@ func New(config Config) *Repairer {
 		Store:              config.Store,
 		RPC:                config.RPC,
 		Membership:         config.Membership,
-		Replicas:           config.Replicas,
+		Buckets:            config.Buckets,
 		NodeName:           config.NodeName,
 		Logger:             config.Logger,
 		Load:               &r.config.Load,

@@ -337,7 +337,7 @@ func TestSourceLosesDataDuringTransfer(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				nodes, acked := newCluster(t, 16, 4, 3, func(c *Config) {
-					c.KnownReplicaCounts = func() []int { return test.counts }
+					c.Buckets = fakeBuckets{used: test.counts}
 				})
 				a, b, dead, d := nodes[0], nodes[1], nodes[2], nodes[3]
 				for _, s := range nodes {
@@ -421,7 +421,7 @@ func TestTransferResumesWhenDataIsRestored(t *testing.T) {
 	for back := range uint64(2) {
 		synctest.Test(t, func(t *testing.T) {
 			nodes, _ := newCluster(t, 16, 6, 5, func(c *Config) {
-				c.KnownReplicaCounts = func() []int { return []int{5} }
+				c.Buckets = fakeBuckets{used: []int{5}}
 			})
 			for _, s := range nodes {
 				s.store.SetReplicas(5)
@@ -455,7 +455,7 @@ func TestTransferResumesWhenDataIsRestored(t *testing.T) {
 // may be relied on for what the other has lost.
 func TestTwoSourcesLoseDataAtOnce(t *testing.T) {
 	nodes,
-		_ := newCluster(t, 16, 6, 5, func(c *Config) { c.KnownReplicaCounts = func() []int { return []int{5} } })
+		_ := newCluster(t, 16, 6, 5, func(c *Config) { c.Buckets = fakeBuckets{used: []int{5}} })
 	dead, d, live := nodes[2], nodes[5], slices.Delete(slices.Clone(nodes), 2, 3)
 	l := start(t, dead.Layout(), []ring.NodeID{dead.id}, live...)
 	nodes[0].lose(t)

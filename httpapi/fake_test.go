@@ -91,7 +91,7 @@ func (f *replica) hub(t testing.TB) *watch.Hub {
 	peers := hubPeers{f, f.layout.Load()}
 	h := watch.New(watch.Config{
 		Source: f.changes, Peers: peers, Membership: peers,
-		Bucket: func(name string) (string, int) { return name, 3 }, Region: f.Region,
+		Buckets: peers, Region: f.Region,
 	})
 	t.Cleanup(h.Close)
 	return h
@@ -106,6 +106,8 @@ type hubPeers struct {
 	f      *replica
 	layout *ring.Layout
 }
+
+func (hubPeers) Resolve(name string) (string, request.Bucket) { return name, request.DefaultBucket }
 
 func (p hubPeers) Self() ring.NodeID    { return p.layout.Members()[0].ID }
 func (p hubPeers) Layout() *ring.Layout { return p.layout }

@@ -229,10 +229,7 @@ func (in *instance) buildWatchers(peers watch.Peers) {
 		Peers:      peers,
 		Membership: in.members,
 		Region:     in.Region,
-		Bucket: func(name string) (string, int) {
-			id, settings := in.buckets.Resolve(name)
-			return id, settings.N
-		},
+		Buckets:    in.buckets,
 	})
 }
 
@@ -241,6 +238,7 @@ func (in *instance) buildRepairer() {
 		Store:      newRepairStore(in.store),
 		RPC:        in.rpc,
 		Membership: in.members,
+		Buckets:    in.buckets,
 		NodeName:   in.nodeName,
 		Logger:     in.log,
 		Rand:       newRand(),
@@ -249,11 +247,6 @@ func (in *instance) buildRepairer() {
 			Pressure: in.coordinator.LatencyPressure,
 			Served:   in.coordinator.OperationCounts,
 			Flushing: in.store.IsFlushingMemtable,
-		},
-		Replicas: func(bucket string) int { return in.buckets.Get(bucket).N },
-		KnownReplicaCounts: func() []int {
-			_, used := in.buckets.ReplicaCounts(nil)
-			return used
 		},
 		AgreedReplicaCounts: in.agreedReplicaCounts,
 		AllAcked: func(version uint64) bool {
@@ -271,21 +264,19 @@ func (in *instance) buildRepairer() {
 
 func (in *instance) buildTopology() (err error) {
 	in.topology, err = topology.New(applyConfigHook(in.config.machine, topology.Config{
-		Membership:             topologyMembership{in.members},
-		RPC:                    in.rpc,
-		Meta:                   in.store,
-		Data:                   topologyDataAdapter{in.repairer, in.store, in.buckets},
-		Requests:               topologyCoordinator{in.coordinator, in.buckets},
-		Logger:                 in.log,
-		Rand:                   newRand(),
-		DataLoss:               in.store.Recovery().WholeStoreLossID(),
-		HasLinearizableBuckets: in.buckets.HasLinearizable,
-		AcceptLoss:             in.config.AcceptLoss,
-		AutoReplace:            in.config.AutoReplace,
-		AutoRemove:             in.config.AutoRemove,
-		WeakBuckets:            in.weakBuckets,
-		OutOfService:           in.members.OutOfService,
-		CrossRegionBuckets:     in.crossRegionBuckets,
+		Membership:   topologyMembership{in.members},
+		RPC:          in.rpc,
+		Meta:         in.store,
+		Data:         topologyDataAdapter{in.repairer, in.store, in.buckets},
+		Requests:     in.coordinator,
+		Buckets:      in.buckets,
+		Logger:       in.log,
+		Rand:         newRand(),
+		DataLoss:     in.store.Recovery().WholeStoreLossID(),
+		AcceptLoss:   in.config.AcceptLoss,
+		AutoReplace:  in.config.AutoReplace,
+		AutoRemove:   in.config.AutoRemove,
+		OutOfService: in.members.OutOfService,
 	}))
 	return err
 }

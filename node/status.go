@@ -72,15 +72,9 @@ func (in *instance) Buckets(most int) ([]string, error) {
 	return names, err
 }
 
-// replicationFactor returns the n of a named bucket.
-func (in *instance) replicationFactor(name string) int {
-	_, settings := in.buckets.Resolve(name)
-	return settings.N
-}
-
 // BucketSizes estimates how much each bucket holds in the whole cluster.
 func (in *instance) BucketSizes(ctx context.Context) (map[string]api.BucketSize, bool) {
-	return in.topology.BucketSizes(ctx, in.replicationFactor)
+	return in.topology.BucketSizes(ctx)
 }
 
 // AcceptLoss gives up the lost data that no other node has. It takes effect by reopening the node.

@@ -1,12 +1,10 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -16,7 +14,6 @@ import (
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/cluster/topology"
 	"github.com/rondodb/rondo/gossip"
-	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/bucket"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -82,19 +79,6 @@ func (d topologyDataAdapter) BucketSizes(ctx context.Context) (map[string]api.Bu
 	return sizes, err
 }
 
-// topologyCoordinator adapts the coordinator to package topology.
-type topologyCoordinator struct {
-	*quorum.Coordinator
-	buckets *bucket.Registry
-}
-
-var _ topology.Requests = topologyCoordinator{}
-
-// Replicas returns the replica counts of buckets; see bucket.Registry.ReplicaCounts.
-func (r topologyCoordinator) Replicas(l *ring.Layout) (most int, used []int) {
-	return r.buckets.ReplicaCounts(l)
-}
-
 // bucketSettingsAdapter adapts the agreement on bucket settings to package quorum.
 type bucketSettingsAdapter struct{ *instance }
 
@@ -150,33 +134,6 @@ func (in *instance) prepareLayout(old, next *ring.Layout) error {
 		}
 	}
 	return in.repairer.PrepareLayout(old, next)
-}
-
-// crossRegionBuckets lists the buckets whose default consistency levels need replicas in more than
-// one region.
-func (in *instance) crossRegionBuckets(ctx context.Context) []string {
-	sizes, _ := in.BucketSizes(ctx) // an incomplete list is still useful advice
-	names := slices.Collect(maps.Keys(sizes))
-	names = slices.AppendSeq(names, maps.Keys(in.buckets.All()))
-	slices.Sort(names)
-	return slices.DeleteFunc(slices.Compact(names), func(name string) bool {
-		_, settings := in.buckets.Resolve(name)
-		return !settings.SpansRegions()
-	})
-}
-
-// weakBuckets implements topology.Config.WeakBuckets. The rules of every ring change cover buckets
-// with n=1.
-func (in *instance) weakBuckets() []topology.WeakBucket {
-	var weak []topology.WeakBucket
-	for name, b := range in.buckets.All() {
-		acks := min(b.W.RequiredReplicas(b.N), b.DW.RequiredReplicas(b.N))
-		if b.N > 1 && acks < request.Quorum.RequiredReplicas(b.N) {
-			weak = append(weak, topology.WeakBucket{Name: name, N: b.N, Acks: acks})
-		}
-	}
-	slices.SortFunc(weak, func(a, b topology.WeakBucket) int { return cmp.Compare(a.Name, b.Name) })
-	return weak
 }
 
 // checkRegion refuses a --region that contradicts the ring, which may be nil. A member that is started

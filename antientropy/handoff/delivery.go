@@ -35,14 +35,20 @@ type Store interface {
 	Merge(key ring.Key, object []byte) error
 }
 
+// Buckets is this node's view of the bucket settings. *bucket.Registry implements it.
+type Buckets interface {
+	// ReplicaCount returns the n for a bucket ID. It is called for every hint.
+	ReplicaCount(id string) int
+}
+
 // Config configures a Delivery. All fields except MustOffer, Offer and Disabled are required.
 type Config struct {
 	Store      Store
 	RPC        *rpc.Mux // New registers its handlers here
 	Membership message.Membership
+	Buckets    Buckets
 	Logger     *slog.Logger
 
-	Replicas func(bucket string) int         // replica count of a bucket; called for every hint
 	NodeName func(ring.NodeID) string        // display name for logs and errors
 	Load     *pacing.Load                    // client load, to which delivery yields
 	Sync     func(ctx context.Context) error // waits until all earlier merges are on disk

@@ -407,10 +407,10 @@ func TestHintsDeadTargetIsNotFast(t *testing.T) {
 		p := newTestCluster(t, 3, nil)
 		a, b := p.nodes[p.ids[0]], p.nodes[p.ids[1]]
 		a.own(b, p.ownedBy(100, a, b))
-		a.config.Replicas = func(string) int {
+		a.config.Buckets = replicaCountFunc(func(string) int {
 			p.setDown(b.id, true)
 			return 3
-		}
+		})
 		a.deliver(t.Context())
 		assert.Less(t, a.targets[b.id].sizer.size, initialBatchSize)
 		assert.Zero(t, p.sent)

@@ -72,7 +72,7 @@ func newTestCluster(t testing.TB, n int, change func(*Config)) *testCluster {
 		g := &testNode{testCluster: p, id: id, store: fakestore.New(testPartitions, p.actor())}
 		config := Config{
 			Store: g.store, RPC: rpc.NewMux(id, g), Membership: g, Sync: g.syncStore, OnAlreadyCollected: func() {},
-			Replicas: func(bucket string) int { return g.store.Replicas(bucket) },
+			Buckets:  replicaCountFunc(func(bucket string) int { return g.store.Replicas(bucket) }),
 			NodeName: func(id ring.NodeID) string { return "n" + string(id[31:]) },
 			Load:     &pacing.Load{Pressure: func() float64 { return 1 }},
 			Logger:   slog.New(slog.DiscardHandler),
@@ -175,3 +175,8 @@ func (g *testNode) deliver(ctx context.Context) {
 }
 
 func name(g *testNode) string { return "n" + string(g.id[31:]) }
+
+// replicaCountFunc implements Buckets with a function that returns the replica count of a bucket.
+type replicaCountFunc func(id string) int
+
+func (f replicaCountFunc) ReplicaCount(id string) int { return f(id) }

@@ -247,7 +247,7 @@ func (p *deliveryPass) targetIsLosingKey(key ring.Key) bool {
 	if p.layout.Phase() != ring.Joint {
 		return false
 	}
-	nextOwners := p.layout.OwnersAfterChange(p.layout.Partition(key.Token), p.config.Replicas(key.Bucket))
+	nextOwners := p.layout.OwnersAfterChange(p.layout.Partition(key.Token), p.config.Buckets.ReplicaCount(key.Bucket))
 	return !slices.Contains(nextOwners, p.target)
 }
 

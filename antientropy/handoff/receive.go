@@ -45,7 +45,7 @@ func (d *Delivery) storeReceivedObjects(ctx context.Context, layout *ring.Layout
 func (d *Delivery) receiveObject(layout *ring.Layout, object message.Object) objectResult {
 	key := object.Key
 	if !slices.Contains(d.ownersOf(layout, key), d.self) {
-		reason := fmt.Sprintf("this node does not own partition %d (n=%d)", layout.Partition(key.Token), d.config.Replicas(key.Bucket))
+		reason := fmt.Sprintf("this node does not own partition %d (n=%d)", layout.Partition(key.Token), d.config.Buckets.ReplicaCount(key.Bucket))
 		return objectResult{status: statusNotOwner, reason: reason}
 	}
 	if err := validateObject(object.Data); err != nil {
@@ -67,7 +67,7 @@ func (d *Delivery) receiveObject(layout *ring.Layout, object message.Object) obj
 // ownersOf returns the current and pending owners of a key, without lost members. The caller must not
 // modify the result.
 func (d *Delivery) ownersOf(layout *ring.Layout, key ring.Key) []ring.NodeID {
-	owners := layout.AllOwners(layout.Partition(key.Token), d.config.Replicas(key.Bucket))
+	owners := layout.AllOwners(layout.Partition(key.Token), d.config.Buckets.ReplicaCount(key.Bucket))
 	if len(layout.LostMembers()) == 0 {
 		return owners
 	}

@@ -235,7 +235,7 @@ func (r *autoRemover) reviewRemoval(ctx context.Context, v *view, dead []ring.No
 	if current.Revision() != v.layout.Revision() || !slices.Equal(r.manager.snapshotView().awaitedDeadNodes(), dead) {
 		return nil, soon // the checks above are outdated
 	}
-	_, replicaCounts := r.config.Requests.Replicas(current)
+	_, replicaCounts := r.config.Buckets.ReplicaCounts(current)
 	obstacle = cmp.Or(strings.Join(p.Refused, "; "), describeZoneLoss(next, replicaCounts), v.describeDiskShortage(p, reports))
 	if obstacle != "" {
 		return blocked(obstacle), later

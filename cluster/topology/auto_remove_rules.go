@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -75,13 +76,31 @@ func (v *view) describeShrinkage(dead []ring.NodeID) string {
 	return ""
 }
 
+// weakBucket is a bucket that acknowledges a write before it is on the disks of a majority.
+type weakBucket struct {
+	Name string
+	N    int // its replica count
+	Acks int // the disks in one region that an acknowledged write is certain to be on
+}
+
+// weakBuckets lists, sorted by name, the buckets whose default levels need less than a majority. It
+// omits buckets with n=1, which the rules of every ring change cover.
+func weakBuckets(all map[string]request.Bucket) []weakBucket {
+	var weak []weakBucket
+	for name, b := range all {
+		acks := min(b.W.RequiredReplicas(b.N), b.DW.RequiredReplicas(b.N))
+		if b.N > 1 && acks < request.Quorum.RequiredReplicas(b.N) {
+			weak = append(weak, weakBucket{Name: name, N: b.N, Acks: acks})
+		}
+	}
+	slices.SortFunc(weak, func(a, b weakBucket) int { return cmp.Compare(a.Name, b.Name) })
+	return weak
+}
+
 // describeWeakWrites names a bucket whose acknowledged writes may be missing on all remaining owners.
 // The rule for every ring change (ring.MayLoseData) covers only writes that a majority acknowledged.
 func (r *autoRemover) describeWeakWrites(ctx context.Context, v *view, dead []ring.NodeID) string {
-	if r.config.WeakBuckets == nil {
-		return ""
-	}
-	buckets := r.config.WeakBuckets()
+	buckets := weakBuckets(r.config.Buckets.All())
 	if len(buckets) == 0 {
 		return ""
 	}
@@ -90,7 +109,7 @@ func (r *autoRemover) describeWeakWrites(ctx context.Context, v *view, dead []ri
 }
 
 // describeWeakBucket names the first bucket that may lose a write together with the lost members.
-func (s *planner) describeWeakBucket(buckets []WeakBucket, lost []ring.NodeID) string {
+func (s *planner) describeWeakBucket(buckets []weakBucket, lost []ring.NodeID) string {
 	missing := map[int]int{} // by replica count
 	for _, b := range buckets {
 		if _, known := missing[b.N]; !known {

@@ -382,7 +382,7 @@ func TestWeakWritesPreventRemoval(t *testing.T) {
 		if test.recovering {
 			s.recovering[testID(1)] = slices.Repeat(recoveringGroups{0xff}, 16)
 		}
-		got := s.describeWeakBucket([]WeakBucket{{Name: "b", N: test.n, Acks: test.acks}}, s.awaitedDeadNodes())
+		got := s.describeWeakBucket([]weakBucket{{Name: "b", N: test.n, Acks: test.acks}}, s.awaitedDeadNodes())
 		if (got != "") != test.blocked {
 			t.Errorf("%s: %q", name, got)
 		}

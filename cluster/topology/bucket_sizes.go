@@ -9,9 +9,9 @@ import (
 )
 
 // BucketSizes estimates how many keys and bytes each bucket has, from what the live members hold.
-// replicas returns the replica count of a bucket. complete is false if a bucket with default
+// complete is false if a bucket with default
 // settings may be missing, because all its owners may be among the nodes that did not respond.
-func (m *Manager) BucketSizes(ctx context.Context, replicas func(bucket string) int) (out map[string]api.BucketSize, complete bool) {
+func (m *Manager) BucketSizes(ctx context.Context) (out map[string]api.BucketSize, complete bool) {
 	v := m.snapshotView()
 	out = map[string]api.BucketSize{}
 	if v.layout == nil {
@@ -36,7 +36,8 @@ func (m *Manager) BucketSizes(ctx context.Context, replicas func(bucket string) 
 	// much as the others.
 	members := v.layout.AllMembers()
 	for name, sum := range out {
-		timesCounted := float64(replicaCount(members, replicas(name))*len(responses)) / float64(len(members))
+		_, settings := m.config.Buckets.Resolve(name)
+		timesCounted := float64(replicaCount(members, settings.N)*len(responses)) / float64(len(members))
 		out[name] = api.BucketSize{
 			Keys:  max(1, int64(math.Round(float64(sum.Keys)/timesCounted))),
 			Bytes: int64(float64(sum.Bytes) / timesCounted),

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/rpc"
+	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -66,12 +67,23 @@ type Requests interface {
 	// Fence rejects operations that began under an earlier version of the ring. It returns once no
 	// write of that kind is in progress on this node.
 	Fence(ctx context.Context, version uint64) error
-	// Replicas returns the highest replica count of any bucket under a current or former layout,
-	// and every replica count with which keys may have been written.
-	Replicas(l *ring.Layout) (highest int, used []int)
 	// HasEverStoredBucket reports whether this node has ever held a key of the bucket. It first
 	// waits for the writes in progress.
 	HasEverStoredBucket(ctx context.Context, bucket string) (bool, error)
+}
+
+// Buckets is this node's view of the bucket settings. *bucket.Registry implements it.
+type Buckets interface {
+	// Resolve returns the ID of a bucket's current generation, and its settings.
+	Resolve(name string) (id string, settings request.Bucket)
+	// All returns the settings of every bucket that has its own, by name.
+	All() map[string]request.Bucket
+	// ReplicaCounts returns the highest replica count of any bucket under a current or former layout,
+	// and every replica count with which keys may have been written.
+	ReplicaCounts(l *ring.Layout) (highest int, used []int)
+	// HasLinearizable reports whether there are linearizable buckets. Their Paxos promises belong to a
+	// version of the ring: see Manager.PromisesFrom.
+	HasLinearizable() bool
 }
 
 // Config configures a Manager.
@@ -81,19 +93,12 @@ type Config struct {
 	Meta       Meta
 	Data       Data
 	Requests   Requests
+	Buckets    Buckets
 	Logger     *slog.Logger // nil discards the logs
 	Rand       *rand.Rand   // owned by the Manager; nil seeds one at random
 
-	// HasLinearizableBuckets reports whether there are linearizable buckets; nil means that there
-	// are none. Their Paxos promises belong to a version of the ring: see Manager.PromisesFrom.
-	HasLinearizableBuckets func() bool
-
 	// OutOfService reports whether this node is fenced, or its ring is superseded; nil means never.
 	OutOfService func() bool
-
-	// CrossRegionBuckets lists, sorted by name, the buckets whose quorums span all primary regions. A
-	// plan that adds a primary region warns about them. It may be nil.
-	CrossRegionBuckets func(ctx context.Context) []string
 
 	// DataLoss is the id of the event in which the store lost data or was rolled back, as detected at
 	// this start, or "". This node's acceptor may then have lost promises.
@@ -111,23 +116,12 @@ type Config struct {
 	// live member applies. 0 means one hour; a negative value disables automatic removal in the
 	// whole cluster while this node is a live member.
 	AutoRemove time.Duration
-
-	// WeakBuckets lists, sorted by name, the buckets whose default levels need less than a majority.
-	// They may prevent an automatic removal. It may be nil.
-	WeakBuckets func() []WeakBucket
-}
-
-// WeakBucket is a bucket that acknowledges a write before it is on the disks of a majority.
-type WeakBucket struct {
-	Name string
-	N    int // its replica count
-	Acks int // the disks in one region that an acknowledged write is certain to be on
 }
 
 // validate checks the configuration and sets defaults.
 func (c *Config) validate() error {
-	if c.RPC == nil || slices.Contains([]any{c.Membership, c.Meta, c.Data, c.Requests}, nil) {
-		return errors.New("the Membership, RPC, Meta, Data and Requests fields are required")
+	if c.RPC == nil || slices.Contains([]any{c.Membership, c.Meta, c.Data, c.Requests, c.Buckets}, nil) {
+		return errors.New("the Membership, RPC, Meta, Data, Requests and Buckets fields are required")
 	}
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.Rand = cmp.Or(c.Rand, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())))

@@ -89,8 +89,8 @@ func (m *Manager) commitNextVersion(ctx context.Context, current, next *ring.Lay
 
 		// A change of settings won this revision. Retry the step on top of the new settings, unless
 		// they invalidate the plan, which was made for the old replica counts.
-		_, plannedCounts := m.config.Requests.Replicas(current)
-		maxCount, counts := m.config.Requests.Replicas(chosen)
+		_, plannedCounts := m.config.Buckets.ReplicaCounts(current)
+		maxCount, counts := m.config.Buckets.ReplicaCounts(chosen)
 		planOutdated := !slices.Equal(counts, plannedCounts) || len(next.RegionsShrunkBelow(maxCount)) > 0
 		if next.Phase() != ring.Stable && planOutdated {
 			return err

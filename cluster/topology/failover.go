@@ -62,7 +62,7 @@ func (m *Manager) planFailover(ctx context.Context, c api.RingChange) (*api.Ring
 		return nil, nil, err
 	}
 
-	s.maxReplicaCount, s.usedReplicaCounts = m.config.Requests.Replicas(v.layout)
+	s.maxReplicaCount, s.usedReplicaCounts = m.config.Buckets.ReplicaCounts(v.layout)
 	s.recovering = m.fetchRecoveringGroups(ctx, v)
 	s.sizes = m.fetchGroupSizes(ctx, v)
 	p := s.buildPlan(next)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -61,10 +62,6 @@ func (p *process) PutMeta(name string, value []byte) error {
 // requests are a process's Requests.
 type requests struct{ p *process }
 
-func (q requests) Replicas(*ring.Layout) (most int, used []int) {
-	return slices.Max(append([]int{q.p.h.replica}, q.p.h.unused...)), []int{q.p.h.replica}
-}
-
 func (q requests) HasEverStoredBucket(_ context.Context, bucket string) (bool, error) {
 	q.p.h.w.mu.Lock()
 	defer q.p.h.w.mu.Unlock()
@@ -93,3 +90,18 @@ func mark(m map[uint64]map[ring.NodeID]bool, version uint64, id ring.NodeID) {
 	}
 	m[version][id] = true
 }
+
+// buckets implements Buckets for a process. All buckets have the replica count of its host.
+type buckets struct{ p *process }
+
+func (b buckets) Resolve(name string) (string, request.Bucket) {
+	return name, request.Bucket{N: b.p.h.replica}
+}
+
+func (b buckets) All() map[string]request.Bucket { return nil }
+
+func (b buckets) ReplicaCounts(*ring.Layout) (highest int, used []int) {
+	return slices.Max(append([]int{b.p.h.replica}, b.p.h.unused...)), []int{b.p.h.replica}
+}
+
+func (b buckets) HasLinearizable() bool { return b.p.h.w.registers.Load() }

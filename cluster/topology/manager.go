@@ -211,7 +211,7 @@ func (m *Manager) gatherFactsAndPlan(ctx context.Context, c api.RingChange, auto
 
 	// Plan once with local knowledge, to reject an invalid change and to find out which nodes to ask.
 	s := &planner{view: v, automatic: automatic}
-	s.maxReplicaCount, s.usedReplicaCounts = m.config.Requests.Replicas(v.layout)
+	s.maxReplicaCount, s.usedReplicaCounts = m.config.Buckets.ReplicaCounts(v.layout)
 	_, next, err = s.planChange(c)
 	if err != nil {
 		return nil, nil, nil, err
@@ -228,8 +228,8 @@ func (m *Manager) gatherFactsAndPlan(ctx context.Context, c api.RingChange, auto
 	s.recovering = m.fetchRecoveringGroups(ctx, v)
 	probing.Wait()
 	s.sizes = m.fetchGroupSizes(ctx, v) // last, because it is expensive for the members
-	if addsPrimaryRegion(next) && m.config.CrossRegionBuckets != nil {
-		s.crossRegionBuckets = m.config.CrossRegionBuckets(ctx)
+	if addsPrimaryRegion(next) {
+		s.crossRegionBuckets = m.crossRegionBuckets(ctx)
 	}
 
 	p, next, err = s.planChange(c)

@@ -28,7 +28,7 @@ type planner struct {
 	// dead, or all members for a forced failover.
 	probeReports map[ring.NodeID]progressReport
 
-	// crossRegionBuckets is Config.CrossRegionBuckets. It is set only if the change adds a primary
+	// crossRegionBuckets is from Manager.crossRegionBuckets. It is set only if the change adds a primary
 	// region.
 	crossRegionBuckets []string
 }

@@ -2,6 +2,7 @@ package topology
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -249,4 +250,17 @@ func unknownRegionReason(n Node, regions []ring.Region) string {
 func hasRegion(regions []ring.Region, name string) bool {
 	_, found := ring.FindRegion(regions, name)
 	return found
+}
+
+// crossRegionBuckets lists the buckets whose default consistency levels need replicas in more than
+// one region, sorted by name. A plan that adds a primary region warns about them.
+func (m *Manager) crossRegionBuckets(ctx context.Context) []string {
+	sizes, _ := m.BucketSizes(ctx) // an incomplete list is still useful advice
+	names := slices.Collect(maps.Keys(sizes))
+	names = slices.AppendSeq(names, maps.Keys(m.config.Buckets.All()))
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool {
+		_, settings := m.config.Buckets.Resolve(name)
+		return !settings.SpansRegions()
+	})
 }

@@ -31,7 +31,7 @@ func (m *Manager) SafeToStop(ctx context.Context, node string) (api.SafeToStop, 
 	} else {
 		// Consider only the highest replica count and those of existing data: an empty bucket with
 		// few replicas does not matter.
-		highest, _ := m.config.Requests.Replicas(v.layout)
+		highest, _ := m.config.Buckets.ReplicaCounts(v.layout)
 		s := &planner{
 			view:              v,
 			usedReplicaCounts: []int{highest},

@@ -291,7 +291,7 @@ func (r *voteRecovery) needsVersionBump(l *ring.Layout) bool {
 	if r.abstainThrough.Load() > l.Revision() {
 		return true
 	}
-	return r.promisesFrom.Load() > l.Version() && r.config.HasLinearizableBuckets != nil && r.config.HasLinearizableBuckets()
+	return r.promisesFrom.Load() > l.Version() && r.config.Buckets.HasLinearizable()
 }
 
 // nextVersionBumpStep returns the step that gets past a revision from which this node abstains, or nil.

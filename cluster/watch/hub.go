@@ -11,6 +11,7 @@ import (
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -53,14 +54,19 @@ type Membership interface {
 	OutOfService() bool   // the cluster continues without this node
 }
 
+// Buckets is this node's view of the bucket settings. *bucket.Registry implements it.
+type Buckets interface {
+	// Resolve returns the ID of a bucket's current generation, and its settings.
+	Resolve(name string) (id string, settings request.Bucket)
+}
+
 // Config holds the dependencies of a Hub. All fields are required.
 type Config struct {
 	Source     *Source // of this node
 	Peers      Peers
 	Membership Membership
-	// Bucket returns the ID of the current generation of a named bucket, and its replication factor.
-	Bucket func(name string) (id string, n int)
-	Region func() string // returns the region of this node
+	Buckets    Buckets
+	Region     func() string // returns the region of this node
 }
 
 // Hub long-polls all members for changes, and notifies the watchers on this node. It runs one poller
@@ -280,11 +286,11 @@ func (h *Hub) maintainTopics(layout *ring.Layout, now time.Time) {
 }
 
 func (h *Hub) readSets(layout *ring.Layout, key topicKey) readSets {
-	id, replicas := h.config.Bucket(key.bucket)
+	id, settings := h.config.Buckets.Resolve(key.bucket)
 	return readSets{
 		layout:   layout,
 		bucketID: id,
-		replicas: replicas,
+		replicas: settings.N,
 		scope:    key.scope,
 		region:   h.config.Region(),
 	}

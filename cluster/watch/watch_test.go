@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -106,8 +107,8 @@ func (n *nodes) Call(ctx context.Context, to ring.NodeID, _ uint64, op peer.Op, 
 func (n *nodes) hub() *Hub {
 	return New(Config{
 		Source: n.sources[a], Peers: n, Membership: n,
-		Bucket: func(name string) (string, int) { return name, 3 },
-		Region: func() string { return n.Layout().RegionOf(a) },
+		Buckets: defaultBuckets{},
+		Region:  func() string { return n.Layout().RegionOf(a) },
 	})
 }
 
@@ -360,4 +361,11 @@ func TestIdleBucketsMakeRoom(t *testing.T) {
 		time.Sleep(time.Second)
 		expectChanges(t, "the bucket that was watched all along", w, false, "k")
 	})
+}
+
+// defaultBuckets gives every bucket three replicas.
+type defaultBuckets struct{}
+
+func (defaultBuckets) Resolve(name string) (string, request.Bucket) {
+	return name, request.Bucket{N: 3}
 }
