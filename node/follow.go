@@ -61,7 +61,7 @@ func (in *instance) applyLayout(ctx context.Context, progress *layoutProgress) {
 	}
 
 	if layout.Revision() != progress.indexRevision {
-		in.layoutRevised.Notify()
+		in.purger.LayoutChanged()
 		err := in.store.Indexes().SetIndexes(in.buckets.Indexes())
 		if err == nil {
 			progress.indexRevision = layout.Revision()

@@ -8,7 +8,6 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/history"
 	"github.com/rondodb/rondo/gossip"
-	"github.com/rondodb/rondo/httpapi/kv"
 	apimetrics "github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/quorum"
@@ -175,7 +174,7 @@ func (in *instance) sampleClusterState(s *history.ClusterState, store *storage.S
 			s.PendingHints[string(h.Target)] = h.Count
 		}
 	}
-	s.ReadOnly = kv.ReadOnlyReason(in.Layout())
+	s.ReadOnly = ring.ReadOnlyReason(in.Layout())
 	s.DiskFull = store.Full
 	s.Loss = store.DataLoss
 	// A joining node is also excluded from read quorums, but has lost nothing.

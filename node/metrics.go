@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/httpapi/ops"
 	"github.com/rondodb/rondo/peer"
@@ -80,7 +79,7 @@ var instanceMetrics = metrics.Table[*instance]{
 	metrics.Value(metrics.Storage.Gauge("rondo_dropped_keys", "Keys of dropped buckets that this node has not deleted yet."),
 		func(in *instance) any { return in.store.KeysToPurge() }),
 	metrics.Value(metrics.Storage.Counter("rondo_recovered_keys_total", "Keys that this node has moved to a bucket NAME~recovered, because it or their coordinator was removed from the ring, or bucket NAME was created, while it was unreachable."),
-		func(in *instance) any { return in.recovered.keys.Load() }),
+		func(in *instance) any { return in.purger.RecoveredKeys() }),
 	metrics.Value(metrics.Storage.Gauge("rondo_large_groups", "Key groups that had more than 1,000,000 keys or 1 GiB within the last hour, which is too large for one partition. GET /v1/node lists them."),
 		func(in *instance) any { return len(in.groups.lastLargeGroups()) }),
 	metrics.Value(metrics.Membership.Gauge("rondo_ready", "1 if the node is in the ring and serves requests, else 0."),
@@ -89,7 +88,7 @@ var instanceMetrics = metrics.Table[*instance]{
 			return ready
 		}),
 	metrics.Value(metrics.Membership.Gauge("rondo_read_only", "1 while an operator has made the cluster read-only, else 0."),
-		func(in *instance) any { return kv.ReadOnlyReason(in.Layout()) != "" }),
+		func(in *instance) any { return ring.ReadOnlyReason(in.Layout()) != "" }),
 	metrics.Series(metrics.Membership.Gauge("rondo_backup_age_seconds", "Time since the last backup of the cluster finished. Absent if none was recorded."),
 		func(in *instance, emit metrics.Emit) {
 			if last := ops.LastBackupTime(in.Layout()); last != nil {

@@ -3,8 +3,7 @@
 // components.
 //
 // Start with parts.go for the wiring. node.go supervises the node, and instance.go opens and closes
-// its components. config.go and settings.go define the settings. purge.go deletes the keys of
-// dropped buckets, and recovered.go saves writes that cannot be merged. The other files adapt one
+// its components. config.go and settings.go define the settings. The other files adapt one
 // component to the interface that another expects.
 //
 // The tests of this package simulate whole clusters under faults, in virtual time; see

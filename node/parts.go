@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/antientropy"
+	"github.com/rondodb/rondo/cluster/purge"
 	"github.com/rondodb/rondo/cluster/topology"
 	"github.com/rondodb/rondo/cluster/watch"
 	"github.com/rondodb/rondo/gossip"
@@ -79,6 +80,7 @@ func (in *instance) buildComponents(peerListener net.Listener) error {
 		return fmt.Errorf("set up coordinator: %w", err)
 	}
 	in.buildWatchers(transport)
+	in.buildPurger()
 	in.buildRepairer()
 	if err := in.buildTopology(); err != nil {
 		return fmt.Errorf("set up changes of the ring: %w", err)
@@ -233,6 +235,18 @@ func (in *instance) buildWatchers(peers watch.Peers) {
 	})
 }
 
+func (in *instance) buildPurger() {
+	in.purger = purge.New(purge.Config{
+		Store:       in.store,
+		Coordinator: in.coordinator,
+		Buckets:     in.buckets,
+		Membership:  in.members,
+		Logger:      in.log,
+		Now:         in.config.machine.now,
+		OnRecovered: in.history.RecordRecoveredWrites,
+	})
+}
+
 func (in *instance) buildRepairer() {
 	in.repairer = antientropy.New(applyConfigHook(in.config.machine, antientropy.Config{
 		Store:      newRepairStore(in.store),
@@ -253,7 +267,7 @@ func (in *instance) buildRepairer() {
 			return in.topology != nil && in.topology.AllAckedJointVersion(version)
 		},
 		Absences:     in.members.Absences,
-		SaveUnmerged: in.saveUnmerged,
+		SaveUnmerged: in.purger.SaveUnmerged,
 		OnRollback:   in.store.MarkRolledBack,
 		NoExchange:   in.config.isRepairTaskDisabled("anti-entropy"),
 		NoHints:      in.config.isRepairTaskDisabled("hints"),

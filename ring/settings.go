@@ -219,3 +219,12 @@ func (s *settings) readParts(r *fieldReader) error {
 	}
 	return nil
 }
+
+// ReadOnlyReason returns the reason that an operator gave for making the cluster read-only. It returns
+// "" if the cluster accepts writes, or if layout is nil.
+func ReadOnlyReason(layout *Layout) string {
+	if layout == nil {
+		return ""
+	}
+	return string(layout.Part(ReadOnly))
+}

@@ -7,22 +7,13 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
-// ReadOnlyReason returns the reason that an operator gave for making the cluster read-only. It returns
-// "" if the cluster accepts writes, or if layout is nil.
-func ReadOnlyReason(layout *ring.Layout) string {
-	if layout == nil {
-		return ""
-	}
-	return string(layout.Part(ring.ReadOnly))
-}
-
 // checkWritable returns an error while the cluster is read-only. Handlers call it before they read
 // the body. A batch calls it for each write instead, because it may also contain reads.
 func (h *Handlers) checkWritable() error { return CheckWritable(h.config.Node.Layout()) }
 
 // CheckWritable returns an error if the cluster is read-only under a layout, which may be nil.
 func CheckWritable(layout *ring.Layout) error {
-	if reason := ReadOnlyReason(layout); reason != "" {
+	if reason := ring.ReadOnlyReason(layout); reason != "" {
 		return problem.Reject(api.CodeReadOnly, "%s", reason)
 	}
 	return nil
@@ -34,7 +25,7 @@ func (h *Handlers) checkStillWritable() error { return CheckStillWritable(h.conf
 // A backup or export that began at that moment must contain every acknowledged write. It may lack
 // this one, so the write is reported with an unknown outcome.
 func CheckStillWritable(layout *ring.Layout) error {
-	reason := ReadOnlyReason(layout)
+	reason := ring.ReadOnlyReason(layout)
 	if reason == "" {
 		return nil
 	}

@@ -7,7 +7,6 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/health"
 	"github.com/rondodb/rondo/httpapi/call"
-	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
@@ -38,7 +37,7 @@ func (s *Service) HealthSummary(ctx context.Context, _ NoInput) (api.ClusterHeal
 
 // ReadOnlyStatus reports whether the cluster is read-only, and why.
 func (s *Service) ReadOnlyStatus(context.Context, NoInput) (api.ReadOnly, error) {
-	return api.ReadOnly{Reason: kv.ReadOnlyReason(s.config.Node.Layout())}, nil
+	return api.ReadOnly{Reason: ring.ReadOnlyReason(s.config.Node.Layout())}, nil
 }
 
 // SetReadOnlyInput is the input of Service.SetReadOnly.

@@ -1,4 +1,4 @@
-package node
+package purge
 
 import (
 	"bytes"
@@ -7,11 +7,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -21,23 +19,13 @@ import (
 // recoveredReportGap is the pause after which further recovered writes of a bucket are reported again.
 const recoveredReportGap = time.Minute
 
-// recoveredWrites is the state of saveRecovered.
-type recoveredWrites struct {
-	keys atomic.Int64 // keys saved
+// RecoveredKeys returns how many keys have been saved in recovered buckets since New.
+func (p *Purger) RecoveredKeys() int64 { return p.recoveredKeys.Load() }
 
-	// busy is a mutex that is held during a save, and guards lastSaved. All owners decline an object at
-	// about the same time, and each concurrent save would add a sibling.
-	busy      chan struct{}
-	lastSaved map[string]time.Time // by bucket name
-}
-
-func newRecoveredWrites() *recoveredWrites {
-	return &recoveredWrites{busy: make(chan struct{}, 1), lastSaved: map[string]time.Time{}}
-}
-
-// saveUnmerged implements antientropy.Config.SaveUnmerged.
-func (in *instance) saveUnmerged(ctx context.Context, key ring.Key, object vclock.Object) error {
-	values, err := in.valuesToSave(ctx, key, object)
+// SaveUnmerged saves the values and deletes of an object that its owners have declined after a node's
+// removal. If it returns nil, they are on the disks of a quorum. Repeating it adds nothing.
+func (p *Purger) SaveUnmerged(ctx context.Context, key ring.Key, object vclock.Object) error {
+	values, err := p.valuesToSave(ctx, key, object)
 	if err != nil {
 		return err
 	}
@@ -46,7 +34,7 @@ func (in *instance) saveUnmerged(ctx context.Context, key ring.Key, object vcloc
 			values = append(values, deleteMarker(version))
 		}
 	}
-	return in.saveRecovered(ctx, key, values, "this node or their coordinator was removed from the ring while it was unreachable")
+	return p.saveRecovered(ctx, key, values, "this node or their coordinator was removed from the ring while it was unreachable")
 }
 
 // deleteMarker returns the value that stands for a delete. A tombstone would be invisible, and soon be
@@ -58,11 +46,11 @@ func deleteMarker(version vclock.Sibling) vclock.Sibling {
 
 // valuesToSave returns the values that a read of the object would return. The others are discarded,
 // so it fails if one has expired only by this node's clock.
-func (in *instance) valuesToSave(ctx context.Context, key ring.Key, object vclock.Object) ([]vclock.Sibling, error) {
-	versions := slices.Clone(in.coordinator.VisibleObject(object).Siblings)
+func (p *Purger) valuesToSave(ctx context.Context, key ring.Key, object vclock.Object) ([]vclock.Sibling, error) {
+	versions := slices.Clone(p.config.Coordinator.VisibleObject(object).Siblings)
 	values := slices.DeleteFunc(versions, func(version vclock.Sibling) bool { return version.Tombstone })
 
-	now := uint64(in.config.machine.now().UnixNano())
+	now := uint64(p.config.Now().UnixNano())
 	lastExpiry := uint64(0)
 	for _, version := range object.Siblings {
 		if version.Expired(now) && !version.IsDelete() {
@@ -74,8 +62,8 @@ func (in *instance) valuesToSave(ctx context.Context, key ring.Key, object vcloc
 	}
 
 	// The key's own bucket may no longer be readable.
-	bucketID, _ := in.buckets.Resolve(originalBucket(key) + api.RecoveredSuffix)
-	median, err := in.coordinator.MedianTime(ctx, ring.NewKey(bucketID, key.Name))
+	bucketID, _ := p.config.Buckets.Resolve(originalBucket(key) + api.RecoveredSuffix)
+	median, err := p.config.Coordinator.MedianTime(ctx, ring.NewKey(bucketID, key.Name))
 	if err != nil {
 		return nil, fmt.Errorf("confirm that a value has expired: %w", err)
 	}
@@ -93,45 +81,45 @@ func originalBucket(key ring.Key) string {
 
 // saveRecovered writes values that cannot stay in their bucket to its recovered bucket, and tells the
 // operator. If it returns nil, they are on the disks of a quorum.
-func (in *instance) saveRecovered(ctx context.Context, key ring.Key, values []vclock.Sibling, cause string) error {
+func (p *Purger) saveRecovered(ctx context.Context, key ring.Key, values []vclock.Sibling, cause string) error {
 	if len(values) == 0 {
 		return nil
 	}
 	select {
-	case in.recovered.busy <- struct{}{}:
-		defer func() { <-in.recovered.busy }()
+	case p.saving <- struct{}{}:
+		defer func() { <-p.saving }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 
 	bucket := originalBucket(key)
-	added, err := in.addMissingSiblings(ctx, bucket+api.RecoveredSuffix, key.Name, values)
+	added, err := p.addMissingSiblings(ctx, bucket+api.RecoveredSuffix, key.Name, values)
 	if err != nil {
 		return err
 	}
 	if added {
-		in.recovered.keys.Add(1)
+		p.recoveredKeys.Add(1)
 	}
 
 	// Report even if nothing was added, because an attempt that seemed to fail may have saved the values.
-	if time.Since(in.recovered.lastSaved[bucket]) > recoveredReportGap {
-		in.log.Warn("cannot merge writes into their bucket; moving them to a separate bucket for review", "bucket", bucket, "moved_to", bucket+api.RecoveredSuffix, "cause", cause)
-		in.history.RecordRecoveredWrites(bucket)
+	if time.Since(p.lastSaved[bucket]) > recoveredReportGap {
+		p.config.Logger.Warn("cannot merge writes into their bucket; moving them to a separate bucket for review", "bucket", bucket, "moved_to", bucket+api.RecoveredSuffix, "cause", cause)
+		p.config.OnRecovered(bucket)
 	}
-	in.recovered.lastSaved[bucket] = time.Now()
+	p.lastSaved[bucket] = time.Now()
 	return nil
 }
 
 // addMissingSiblings adds each value to a key as a sibling, unless an equal one exists, so that retries
 // and other replicas add nothing.
-func (in *instance) addMissingSiblings(ctx context.Context, bucket, name string, values []vclock.Sibling) (added bool, err error) {
-	if reason := kv.ReadOnlyReason(in.Layout()); reason != "" {
+func (p *Purger) addMissingSiblings(ctx context.Context, bucket, name string, values []vclock.Sibling) (added bool, err error) {
+	if reason := ring.ReadOnlyReason(p.config.Membership.Layout()); reason != "" {
 		return false, errors.New(reason)
 	}
 
-	bucketID, _ := in.buckets.Resolve(bucket)
+	bucketID, _ := p.config.Buckets.Resolve(bucket)
 	key := ring.NewKey(bucketID, name)
-	existing, err := in.coordinator.Get(ctx, key, quorum.ReadOptions{})
+	existing, err := p.config.Coordinator.Get(ctx, key, quorum.ReadOptions{})
 	if err != nil {
 		return false, fmt.Errorf("read from %s: %w", bucket, err)
 	}
@@ -144,7 +132,7 @@ func (in *instance) addMissingSiblings(ctx context.Context, bucket, name string,
 			continue
 		}
 		value.Value = bytes.Clone(value.Value) // a write that fails may still be using its bytes
-		_, err := in.coordinator.Put(ctx, key, request.RestoreValue([]vclock.Sibling{value}, 0), quorum.WriteOptions{EmptyContext: true})
+		_, err := p.config.Coordinator.Put(ctx, key, request.RestoreValue([]vclock.Sibling{value}, 0), quorum.WriteOptions{EmptyContext: true})
 		if err != nil {
 			return false, fmt.Errorf("write to %s: %w", bucket, err)
 		}
