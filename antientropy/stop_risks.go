@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -32,7 +33,7 @@ func (r *Repairer) localStopRisks(layout *ring.Layout) []string {
 	switch {
 	case hinted.count > 0:
 		risks = append(risks, fmt.Sprintf("%s holds %s for other nodes, possibly the only replicas: wait until the hints are delivered",
-			selfName, plural(int(hinted.count), "hinted object")))
+			selfName, humanize.Plural(hinted.count, "hinted object")))
 	case !hinted.known:
 		risks = append(risks, selfName+" is still counting its hints")
 	}
@@ -42,7 +43,7 @@ func (r *Repairer) localStopRisks(layout *ring.Layout) []string {
 	for _, stat := range hintStats {
 		if len(stat.Divergent) > 0 && layout.IsMember(stat.Target) && r.config.Membership.Alive(stat.Target) {
 			risks = append(risks, fmt.Sprintf("%s is missing writes in %s because %s reached its hint limit: wait for the next anti-entropy exchange between them",
-				r.config.NodeName(stat.Target), plural(len(stat.Divergent), "partition"), selfName))
+				r.config.NodeName(stat.Target), humanize.Plural(len(stat.Divergent), "partition"), selfName))
 		}
 	}
 	return risks
@@ -87,18 +88,10 @@ func describePartitions(groups []ring.ReplicaGroup) string {
 		byReplicaCount[group.N]++
 	}
 	if count := byReplicaCount[api.DefaultBucket.N]; count > 0 {
-		return plural(count, "partition")
+		return humanize.Plural(count, "partition")
 	}
 
 	count := slices.Max(byReplicaCount[:])
 	n := slices.Index(byReplicaCount[:], count)
-	return fmt.Sprintf("%s of buckets with n=%d", plural(count, "partition"), n)
-}
-
-// plural formats a count with a noun, such as "1 partition" or "2 partitions".
-func plural(count int, noun string) string {
-	if count == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", count, noun)
+	return fmt.Sprintf("%s of buckets with n=%d", humanize.Plural(count, "partition"), n)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/cluster/topology"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/ring"
 )
@@ -350,7 +351,7 @@ func (r *Repairer) tryCompleteTransferPhase(ctx context.Context, layout *ring.La
 	case waitsForAcks && (len(transfer.moves) > 0 || isLeaving):
 		return false, ""
 	case unrecovered > 0:
-		return false, fmt.Sprintf("has lost data in %s, and must first sync with the other owners", plural(unrecovered, "partition"))
+		return false, fmt.Sprintf("has lost data in %s, and must first sync with the other owners", humanize.Plural(unrecovered, "partition"))
 	case isLeaving && !hinted.known:
 		return false, "is still counting its hints"
 	case isLeaving && hinted.count > 0:
@@ -358,7 +359,7 @@ func (r *Repairer) tryCompleteTransferPhase(ctx context.Context, layout *ring.La
 		if hintsBlocker == "" {
 			return false, ""
 		}
-		return false, fmt.Sprintf("holds %s for other nodes: %s", plural(int(hinted.count), "hinted object"), hintsBlocker)
+		return false, fmt.Sprintf("holds %s for other nodes: %s", humanize.Plural(hinted.count, "hinted object"), hintsBlocker)
 	case transfer.syncedVersion.Load() >= layout.Version():
 		return true, ""
 	}

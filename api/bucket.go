@@ -36,9 +36,12 @@ type Bucket struct {
 // Linearizable is the Bucket.Consistency of a linearizable bucket.
 const Linearizable = "linearizable"
 
+// DefaultReplicas is the replica count of a bucket that was never configured.
+const DefaultReplicas = 3
+
 // DefaultBucket holds the settings of a bucket that was never configured, as the API reports them.
 var DefaultBucket = Bucket{
-	N:       3,
+	N:       DefaultReplicas,
 	R:       "quorum",
 	W:       "quorum",
 	DW:      "quorum",

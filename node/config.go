@@ -16,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/internal/logqueue"
+	"github.com/rondodb/rondo/ring"
 )
 
 // Config configures one node. The zero value of a field selects its default. Settings describes the
@@ -121,7 +122,6 @@ func applyConfigHook[C any](m hostEnvironment, componentConfig C) C {
 const (
 	maxValueLimit = 32 << 20 // upper bound of Config.MaxValue, in bytes
 	minCache      = 1 << 20  // lower bound of Config.Cache, in bytes
-	maxNameLen    = 64       // bytes in the name of a node, zone or cluster
 	maxClients    = 10_000   // connection limit of the HTTP API
 )
 
@@ -130,8 +130,8 @@ func (c *Config) validate() error {
 	if err := c.applyDefaults(); err != nil {
 		return err
 	}
-	if len(c.Name) > maxNameLen || len(c.Zone) > maxNameLen || len(c.Cluster) > maxNameLen {
-		return fmt.Errorf("--name, --zone and --cluster are at most %d bytes each", maxNameLen)
+	if len(c.Name) > ring.MaxName || len(c.Zone) > ring.MaxName || len(c.Cluster) > ring.MaxName {
+		return fmt.Errorf("--name, --zone and --cluster are at most %d bytes each", ring.MaxName)
 	}
 	if err := CheckRegionName(c.Region); err != nil {
 		return fmt.Errorf("--region %w", err)
@@ -160,7 +160,7 @@ func (c *Config) validateFounders() error {
 		_, err := strconv.Atoi(name)
 		isCount := err == nil && len(c.Founders) == 1 && name != c.Name
 		isAddress := gossip.CheckAddr(name) == nil && !slices.Contains(c.Founders, c.Name)
-		if isCount || isAddress || len(name) > maxNameLen {
+		if isCount || isAddress || len(name) > ring.MaxName {
 			return fmt.Errorf("--founders %q: list the --name of each of the cluster's first nodes, such as n1,n2,n3", name)
 		}
 		if slices.Contains(c.Founders[:i], name) {

@@ -13,6 +13,7 @@ import (
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/version"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
 )
 
 // maxSingleWrites bounds how many writes of one batch are performed singly at the same time.
@@ -65,7 +66,7 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, putSi
 		item *Write
 	}
 	var writes []batchedWrite
-	var updates []replica.LocalWrite // parallel to writes
+	var updates []storage.Write // parallel to writes
 	size := 0
 	for _, p := range c.planBatch(ctx, items, putSingly) {
 		w := c.newWrite(&p.writePlan)
@@ -77,7 +78,7 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, putSi
 			continue
 		}
 		writes = append(writes, batchedWrite{write: w, item: p.item})
-		updates = append(updates, replica.LocalWrite{Key: w.key, Update: update})
+		updates = append(updates, storage.Write{Key: w.key, Update: update})
 		size += len(p.item.Value.Bytes)
 	}
 	if len(writes) == 0 {

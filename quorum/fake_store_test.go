@@ -15,6 +15,7 @@ import (
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/version"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/fields"
 	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
@@ -263,7 +264,7 @@ func (s *memStore) MergeWrite(key ring.Key, object []byte) (more bool, err error
 	return !bytes.Equal(s.objects[key], object), nil
 }
 
-func (s *memStore) WriteAll(writes []replica.LocalWrite) {
+func (s *memStore) WriteAll(writes []storage.Write) {
 	for i := range writes {
 		if w := &writes[i]; w.Update != nil {
 			w.Object, w.Digest, w.Err = s.Update(w.Key, w.Update)

@@ -12,9 +12,8 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// Write is one write of WriteAll, together with its results. It is an alias of an unnamed type
-// because package quorum declares the same type without importing this package.
-type Write = struct {
+// Write is one write of WriteAll, together with its results.
+type Write struct {
 	Key ring.Key
 
 	// Update computes the new object, as in Objects.Update. If it is nil, Object is merged.

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/internal/test/poll"
@@ -209,7 +210,7 @@ func TestFailedRegroupIsNotForgotten(t *testing.T) {
 	live := memdisk.New()
 	cfg := small(t, live)
 	counts := map[string]int{}
-	cfg.Replicas = func(bucket string) int { return cmp.Or(counts[bucket], defaultReplicas) }
+	cfg.Replicas = func(bucket string) int { return cmp.Or(counts[bucket], api.DefaultReplicas) }
 	var s *Store
 	remove := func() {}
 	cfg.Logger = slog.New(slog.NewTextHandler(writerFunc(func(line string) {

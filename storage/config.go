@@ -9,6 +9,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/engine/cache"
 )
@@ -106,7 +107,7 @@ func (c *Config) validate() error {
 		c.LastWriteWins = func(string) bool { return false }
 	}
 	if c.Replicas == nil {
-		c.Replicas = func(string) int { return defaultReplicas }
+		c.Replicas = func(string) int { return api.DefaultReplicas }
 	}
 	if c.GenerationState == nil {
 		c.GenerationState = func(string) ring.GenerationState { return ring.GenerationCurrent }

@@ -9,12 +9,10 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
 )
-
-// defaultReplicas is the replica count of buckets without settings of their own.
-const defaultReplicas = 3
 
 // groupTable holds the in-memory state of all replica groups, and maps keys to groups. A replica
 // group consists of the keys of one partition whose buckets have the same replica count. The table
@@ -63,13 +61,13 @@ type groupState struct {
 func (t *groupTable) init(partitions int) {
 	t.partitions = partitions
 	t.leavesPerGroup = ring.Leaves / partitions
-	t.states = make([]atomic.Pointer[groupState], partitions*(record.MaxReplicas+1))
+	t.states = make([]atomic.Pointer[groupState], partitions*(ring.MaxReplicas+1))
 	t.rebuilt = make([]atomic.Bool, partitions)
 }
 
 // slot returns the element of states for a group. Slots have the same order as groups.
 func (t *groupTable) slot(group ring.ReplicaGroup) *atomic.Pointer[groupState] {
-	return &t.states[group.Partition*(record.MaxReplicas+1)+group.N]
+	return &t.states[group.Partition*(ring.MaxReplicas+1)+group.N]
 }
 
 // isValid reports whether the group can exist. It returns false until the partition count is set.
@@ -81,7 +79,7 @@ func isValidGroup(group ring.ReplicaGroup, partitions int) bool {
 	return group.Partition >= 0 && group.Partition < partitions && isValidReplicaCount(group.N)
 }
 
-func isValidReplicaCount(n int) bool { return n >= 1 && n <= record.MaxReplicas }
+func isValidReplicaCount(n int) bool { return n >= 1 && n <= ring.MaxReplicas }
 
 func invalidGroupError(operation string, group ring.ReplicaGroup) error {
 	return fmt.Errorf("%s: no replica group of partition %d with n=%d", operation, group.Partition, group.N)
@@ -111,7 +109,7 @@ func (t *groupTable) forEachGroup(visit func(*groupState)) {
 
 // forEachGroupInPartition calls visit for every group of a partition that has state.
 func (t *groupTable) forEachGroupInPartition(partition int, visit func(*groupState)) {
-	for n := 1; n <= record.MaxReplicas; n++ {
+	for n := 1; n <= ring.MaxReplicas; n++ {
 		if state := t.get(ring.ReplicaGroup{Partition: partition, N: n}); state != nil {
 			visit(state)
 		}
@@ -204,7 +202,7 @@ func (m replicasByBucket) get(bucket string) bucketReplicas {
 			return replicas
 		}
 	}
-	return bucketReplicas{n: defaultReplicas}
+	return bucketReplicas{n: api.DefaultReplicas}
 }
 
 // bucketGrouping returns how a bucket's objects are currently grouped.

@@ -60,8 +60,8 @@ const (
 )
 
 const (
-	masksPerBlock = 256                                  // partitions per record.MetaRecoveringMasks
-	allGroupsMask = uint8(1<<(record.MaxReplicas+1) - 2) // bits 1 to MaxReplicas
+	masksPerBlock = 256                                // partitions per record.MetaRecoveringMasks
+	allGroupsMask = uint8(1<<(ring.MaxReplicas+1) - 2) // bits 1 to MaxReplicas
 )
 
 // excludedSet is the set of groups that do not count in read quorums. It is immutable once
@@ -146,7 +146,7 @@ func (r *Recovery) RecoveringGroups() []ring.ReplicaGroup {
 	}
 	var groups []ring.ReplicaGroup
 	for partition, mask := range excluded.masks {
-		for n := 1; n <= record.MaxReplicas; n++ {
+		for n := 1; n <= ring.MaxReplicas; n++ {
 			if mask>>n&1 != 0 {
 				groups = append(groups, ring.ReplicaGroup{Partition: partition, N: n})
 			}

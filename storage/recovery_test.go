@@ -22,7 +22,7 @@ import (
 // allGroups are the groups of a ring of so many partitions.
 func allGroups(partitions int) (out []ring.ReplicaGroup) {
 	for p := range partitions {
-		for n := 1; n <= record.MaxReplicas; n++ {
+		for n := 1; n <= ring.MaxReplicas; n++ {
 			out = append(out, ring.ReplicaGroup{Partition: p, N: n})
 		}
 	}

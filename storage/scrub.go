@@ -156,7 +156,7 @@ func (m *MerkleTrees) addNonEmptyLeaves(computed map[int]leafHashes, from, to in
 // leafMatches compares a leaf's hashes in memory and on disk with those computed from its objects.
 // Because writes continue, it may return false for a correct leaf.
 func (m *MerkleTrees) leafMatches(reader dbReader, leaf int, computed leafHashes) (bool, error) {
-	for n := 1; n <= record.MaxReplicas; n++ {
+	for n := 1; n <= ring.MaxReplicas; n++ {
 		group := ring.ReplicaGroup{Partition: m.groups.partitionOfLeaf(leaf), N: n}
 		inMemory := m.groups.leafHash(group, leaf)
 		if inMemory != computed[n] {

@@ -132,7 +132,7 @@ func (m *MerkleTrees) loadLeaves() error {
 }
 
 // leafHashes holds the hashes of one leaf in all groups of its partition, indexed by replica count.
-type leafHashes [record.MaxReplicas + 1]uint64
+type leafHashes [ring.MaxReplicas + 1]uint64
 
 // computeLeaf computes the hashes of a leaf from its objects. It fails if any object is unreadable
 // or corrupt. The caller holds the leaf's stripe.
@@ -176,7 +176,7 @@ func (m *MerkleTrees) repairLeaf(leaf int) (wrong []ring.ReplicaGroup, expected 
 
 	partition := m.groups.partitionOfLeaf(leaf)
 	var batch leveldb.Batch
-	for n := 1; n <= record.MaxReplicas; n++ {
+	for n := 1; n <= ring.MaxReplicas; n++ {
 		group := ring.ReplicaGroup{Partition: partition, N: n}
 		if m.groups.get(group) == nil && computed[n] == 0 {
 			continue // the group has been empty since the start

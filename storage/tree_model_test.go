@@ -15,7 +15,6 @@ import (
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
-	"github.com/rondodb/rondo/storage/record"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -38,8 +37,8 @@ type treeModel struct {
 	// objects that this store held, or another: they may come once more
 	sent    map[ring.Key][]vclock.Object
 	minted  map[string]bool
-	stables [record.MaxReplicas + 1]uint64 // of all groups, by n
-	others  uint64                         // dots of other actors
+	stables [ring.MaxReplicas + 1]uint64 // of all groups, by n
+	others  uint64                       // dots of other actors
 	crashes uint64
 }
 

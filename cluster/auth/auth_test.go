@@ -12,6 +12,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/rondodb/rondo/api"
 )
 
 // Grants permit exactly what their text says.
@@ -72,7 +74,7 @@ func TestGrantsAllowWhatTheySay(t *testing.T) {
 func TestInvalidGrants(t *testing.T) {
 	for _, text := range []string{
 		"", " ", "read", "read ", "write /x", "read */x", "observe a", "admin *", "own a", "Read a",
-		"read a b", "read a\x00", "read a/\xff", "read " + strings.Repeat("a", maxBucket+1),
+		"read a b", "read a\x00", "read a/\xff", "read " + strings.Repeat("a", api.MaxBucketName+1),
 		"read a/" + strings.Repeat("x", maxPrefix+1),
 		"read a/*", "write a/x*", "read a/*/x", "read a*", "read a,b", "read .", "read ..",
 	} {

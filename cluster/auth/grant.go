@@ -16,6 +16,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/rondodb/rondo/api"
 )
 
 // Action is what a grant permits. The zero value permits nothing.
@@ -63,11 +65,8 @@ type Grant struct {
 	Prefix string // "" means all keys
 }
 
-// Size limits in bytes. That of a bucket name is the same as in the API.
-const (
-	maxBucket = 255
-	maxPrefix = 1024
-)
+// maxPrefix limits the key prefix of a grant, in bytes.
+const maxPrefix = 1024
 
 var errGrantSyntax = errors.New("a grant is one of: read BUCKET, read BUCKET/PREFIX, the same with write, manage BUCKET, observe, admin; BUCKET may be *")
 
@@ -134,8 +133,8 @@ func (g Grant) validate() error {
 		return errGrantSyntax
 	case hasBucket && !g.Action.appliesToKeys(), !hasBucket && g.Prefix != "":
 		return errGrantSyntax
-	case hasBucket && (len(g.Bucket) > maxBucket || !hasOnlyNameChars(g.Bucket, "._-")):
-		return fmt.Errorf("a bucket name may have at most %d bytes, and contain only A-Z a-z 0-9 . _ -", maxBucket)
+	case hasBucket && (len(g.Bucket) > api.MaxBucketName || !hasOnlyNameChars(g.Bucket, "._-")):
+		return fmt.Errorf("a bucket name may have at most %d bytes, and contain only A-Z a-z 0-9 . _ -", api.MaxBucketName)
 	case g.Action == Manage && g.Prefix != "":
 		return errors.New("manage applies to a whole bucket: omit the prefix, or grant write")
 	case len(g.Prefix) > maxPrefix || !utf8.ValidString(g.Prefix):

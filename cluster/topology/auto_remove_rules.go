@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
@@ -70,7 +71,7 @@ func (v *view) describeShrinkage(dead []ring.NodeID) string {
 		})
 		limit := removalLimit(region.Members + len(vacant))
 		if len(vacant) > 0 && leaving > 0 && len(vacant)+leaving > limit {
-			return fmt.Sprintf("the cluster has already removed %s, and shrinks by at most %s%s without an operator: add nodes, or use rondo ring remove", joinNames(vacant), pluralize(limit, "member"), regionSuffix(v.layout, region.Name))
+			return fmt.Sprintf("the cluster has already removed %s, and shrinks by at most %s%s without an operator: add nodes, or use rondo ring remove", joinNames(vacant), humanize.Plural(limit, "member"), regionSuffix(v.layout, region.Name))
 		}
 	}
 	return ""
@@ -199,7 +200,7 @@ func (v *view) timeUntilRemoval(dead []ring.NodeID, reports map[ring.NodeID]prog
 func describeZoneLoss(next *ring.Layout, replicaCounts []int) string {
 	end := next.TargetLayout()
 	for _, region := range end.Regions() {
-		for _, n := range append([]int{defaultReplicas}, replicaCounts...) {
+		for _, n := range append([]int{api.DefaultReplicas}, replicaCounts...) {
 			if zoneSpread(end, region.Name, n) < zoneSpread(next, region.Name, n) {
 				return fmt.Sprintf("replicas%s (n=%d) would be spread over fewer zones: start a new node in the same zone and use rondo ring replace, or use rondo ring remove", regionSuffix(end, region.Name), n)
 			}

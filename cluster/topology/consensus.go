@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/cluster/paxos"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -131,7 +132,7 @@ func (m *Manager) runPaxos(ctx context.Context, current, next *ring.Layout, reas
 	case !errors.Is(err, paxos.ErrNoMajority):
 		return nil, false, newError(Conflict, "cannot propose this ring").withCause(err)
 	case !errors.Is(err, paxos.ErrOutcomeUnknown):
-		return nil, false, newError(Unavailable, "a majority of the %s of ring %d has to agree, and %s", pluralize(len(voters), voterNoun(current)), current.Version(), m.snapshotView().explainNoMajority(current)).withCause(err)
+		return nil, false, newError(Unavailable, "a majority of the %s of ring %d has to agree, and %s", humanize.Plural(len(voters), voterNoun(current)), current.Version(), m.snapshotView().explainNoMajority(current)).withCause(err)
 	case m.config.Membership.Layout().Revision() >= next.Revision():
 		return m.config.Membership.Layout(), true, nil // gossip has delivered the outcome
 	}

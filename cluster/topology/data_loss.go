@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -42,7 +44,7 @@ func (s *planner) describeLossRisk(next *ring.Layout) string {
 			continue
 		}
 
-		affected := fmt.Sprintf("%s (n=%d)", pluralize(partitions, "partition"), n)
+		affected := fmt.Sprintf("%s (n=%d)", humanize.Plural(partitions, "partition"), n)
 		if !anyLost {
 			return fmt.Sprintf("%s would be copied from their only owners, which have lost data (%s): the missing keys would read as never written; restore the old data, or accept the loss (--accept-loss, accept_loss)", affected, s.describeRecovering(recovering))
 		}
@@ -94,7 +96,7 @@ func (s *planner) describePartitionsWhere(l *ring.Layout, matches func(owners []
 			}
 		}
 		if partitions > 0 {
-			counts = append(counts, fmt.Sprintf("%s (n=%d)", pluralize(partitions, "partition"), n))
+			counts = append(counts, fmt.Sprintf("%s (n=%d)", humanize.Plural(partitions, "partition"), n))
 		}
 	}
 	if len(counts) == 0 {
@@ -164,7 +166,7 @@ func (m *Manager) RecoveringOwners(ctx context.Context) func(*ring.Layout, ring.
 // replicaCounts lists the replica counts that matter: the default, those with which keys may have
 // been written, and those of existing data.
 func (s *planner) replicaCounts() []int {
-	out := append([]int{defaultReplicas}, s.usedReplicaCounts...)
+	out := append([]int{api.DefaultReplicas}, s.usedReplicaCounts...)
 	for _, sizes := range s.sizes {
 		for _, size := range sizes {
 			if size.Objects > 0 && !slices.Contains(out, size.ReplicaGroup.N) {

@@ -17,7 +17,7 @@ import (
 func everyGroup(partitions int) []ring.ReplicaGroup {
 	var out []ring.ReplicaGroup
 	for p := range partitions {
-		for n := 1; n <= maxReplicas; n++ {
+		for n := 1; n <= ring.MaxReplicas; n++ {
 			out = append(out, ring.ReplicaGroup{Partition: p, N: n})
 		}
 	}

@@ -37,7 +37,7 @@ func (d data) TransferStatus() TransferStatus {
 	}
 	groups := 0
 	for p := range l.Partitions() {
-		for n := 1; n <= maxReplicas; n++ {
+		for n := 1; n <= ring.MaxReplicas; n++ {
 			if slices.Contains(l.NewOwners(p, n), d.p.h.node.ID) {
 				groups++
 				break

@@ -23,13 +23,13 @@ func (s *planner) buildPlan(next *ring.Layout) *api.RingPlan {
 	at := s.addNodesToPlan(p, next, after)
 
 	for part := range next.Partitions() {
-		for _, id := range next.Owners(part, defaultReplicas) {
+		for _, id := range next.Owners(part, api.DefaultReplicas) {
 			p.Nodes[at[id]].PartitionsBefore++
 		}
-		for _, id := range next.OwnersAfterChange(part, defaultReplicas) {
+		for _, id := range next.OwnersAfterChange(part, api.DefaultReplicas) {
 			p.Nodes[at[id]].PartitionsAfter++
 		}
-		p.Moves += len(next.NewOwners(part, defaultReplicas))
+		p.Moves += len(next.NewOwners(part, api.DefaultReplicas))
 	}
 	for _, n := range p.Nodes {
 		p.MinimumMoves += max(0, n.PartitionsAfter-n.PartitionsBefore)

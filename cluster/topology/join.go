@@ -296,7 +296,7 @@ func autoJoinCapacity(l *ring.Layout) int {
 			autoJoined++
 		}
 	}
-	return max(members-2*autoJoined-1, defaultReplicas-members, 0)
+	return max(members-2*autoJoined-1, api.DefaultReplicas-members, 0)
 }
 
 // replacesOperatorAddedMember reports whether a node takes the place of an automatically removed

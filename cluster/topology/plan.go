@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -68,7 +69,7 @@ func (s *planner) planChange(c api.RingChange) (*api.RingPlan, *ring.Layout, err
 	}
 
 	for _, region := range next.RegionsShrunkBelow(s.maxReplicaCount) {
-		change.addRefusal("%s would stay%s, and there are buckets with n=%d: add %s first, or replace instead of removing%s", pluralize(region.Members, "member"), regionSuffix(next, region.Name), s.maxReplicaCount, pluralize(s.maxReplicaCount-region.Members, "node"), s.failoverAdvice())
+		change.addRefusal("%s would stay%s, and there are buckets with n=%d: add %s first, or replace instead of removing%s", humanize.Plural(region.Members, "member"), regionSuffix(next, region.Name), s.maxReplicaCount, humanize.Plural(s.maxReplicaCount-region.Members, "node"), s.failoverAdvice())
 	}
 	if risk := s.describeLossRisk(next); risk != "" && !c.AcceptLoss {
 		change.addRefusal("%s", risk)
@@ -243,7 +244,7 @@ func (s *planner) addMember(change *resolvedChange, name string, old *ring.Membe
 		Region:     n.Region,
 		Zone:       n.Zone,
 		Weight:     max(n.Weight, 1),
-		AutoJoined: autoJoined && len(change.before) >= defaultReplicas,
+		AutoJoined: autoJoined && len(change.before) >= api.DefaultReplicas,
 	}
 	if former, isBack := s.formerMember(n); isBack && old == nil && autoJoined {
 		old = &former

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -181,7 +182,7 @@ func (s *planner) describeRegionRisks(next *ring.Layout) (risks []string) {
 	for _, after := range next.PendingRegions() {
 		before, existed := ring.FindRegion(next.Regions(), after.Name)
 		if after.Members < s.maxReplicaCount && (!existed || before.ReadReplica && !after.ReadReplica) {
-			risks = append(risks, fmt.Sprintf("region %s has %s, so it holds fewer than n=%d replicas", after.Name, pluralize(after.Members, "member"), s.maxReplicaCount))
+			risks = append(risks, fmt.Sprintf("region %s has %s, so it holds fewer than n=%d replicas", after.Name, humanize.Plural(after.Members, "member"), s.maxReplicaCount))
 		}
 	}
 	return risks

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -12,7 +14,7 @@ import (
 // for the default replica count.
 func (s *planner) describeRedundancy(next, end *ring.Layout) string {
 	if next.IsForcedFailover() {
-		return fmt.Sprintf("only the replicas in %s remain, %d of every partition", regionNames(end.Regions()), len(end.Owners(0, defaultReplicas)))
+		return fmt.Sprintf("only the replicas in %s remain, %d of every partition", regionNames(end.Regions()), len(end.Owners(0, api.DefaultReplicas)))
 	}
 	singleRegion := len(next.Regions()) == 1 && len(end.Regions()) == 1
 	if singleRegion && next.Regions()[0].Name == end.Regions()[0].Name {
@@ -21,7 +23,7 @@ func (s *planner) describeRedundancy(next, end *ring.Layout) string {
 
 	var out []string
 	for _, after := range end.Regions() {
-		text := fmt.Sprintf("gets %s of every partition", pluralize(min(defaultReplicas, after.Members), "replica"))
+		text := fmt.Sprintf("gets %s of every partition", humanize.Plural(min(api.DefaultReplicas, after.Members), "replica"))
 		if before, existed := ring.FindRegion(next.Regions(), after.Name); existed {
 			text = s.describeRegionRedundancy(next, end, before, after)
 		}
@@ -32,14 +34,14 @@ func (s *planner) describeRedundancy(next, end *ring.Layout) string {
 
 // describeRegionRedundancy is redundancy for a region that exists before and after the change.
 func (s *planner) describeRegionRedundancy(next, end *ring.Layout, before, after ring.Region) string {
-	replicasBefore := min(defaultReplicas, before.Members)
-	replicasAfter := min(defaultReplicas, after.Members)
+	replicasBefore := min(api.DefaultReplicas, before.Members)
+	replicasAfter := min(api.DefaultReplicas, after.Members)
 
 	minLive := replicasBefore // the lowest number of live replicas of any partition
 	degraded := 0             // partitions that have only minLive, if that is below replicasBefore
 	for p := range next.Partitions() {
 		live := 0
-		for _, id := range next.FilterByRegion(next.Owners(p, defaultReplicas), before.Name) {
+		for _, id := range next.FilterByRegion(next.Owners(p, api.DefaultReplicas), before.Name) {
 			if s.node(id).Alive {
 				live++
 			}
@@ -55,7 +57,7 @@ func (s *planner) describeRegionRedundancy(next, end *ring.Layout, before, after
 
 	out := "every partition keeps all its replicas throughout"
 	if degraded > 0 {
-		out = fmt.Sprintf("until the change completes, %s with %d of %d replicas live: %s", pluralize(degraded, "partition"), minLive, replicasBefore, describeFaultTolerance(minLive, replicasBefore))
+		out = fmt.Sprintf("until the change completes, %s with %d of %d replicas live: %s", humanize.Plural(degraded, "partition"), minLive, replicasBefore, describeFaultTolerance(minLive, replicasBefore))
 	}
 	switch {
 	case replicasAfter < replicasBefore:
@@ -81,7 +83,7 @@ func describeFaultTolerance(live, replicas int) string {
 	case spare == 0:
 		return "another failure would stop quorum requests for them, but lose no write that a quorum acknowledged"
 	default:
-		return fmt.Sprintf("quorum requests tolerate %s", pluralize(spare, "more failure"))
+		return fmt.Sprintf("quorum requests tolerate %s", humanize.Plural(spare, "more failure"))
 	}
 }
 
@@ -110,8 +112,8 @@ func (s *planner) describeRisks(next, end *ring.Layout) string {
 	for _, region := range end.Regions() {
 		before := countZones(next.Members(), region.Name)
 		after := countZones(end.Members(), region.Name)
-		if after < min(before, defaultReplicas) {
-			out = append(out, fmt.Sprintf("replicas%s are spread over %s instead of %d", regionSuffix(end, region.Name), pluralize(after, "zone"), before))
+		if after < min(before, api.DefaultReplicas) {
+			out = append(out, fmt.Sprintf("replicas%s are spread over %s instead of %d", regionSuffix(end, region.Name), humanize.Plural(after, "zone"), before))
 		}
 	}
 	out = append(out, s.describeRegionRisks(next)...)

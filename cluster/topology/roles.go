@@ -6,12 +6,6 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
-// Replica counts that a bucket can have.
-const (
-	defaultReplicas = 3
-	maxReplicas     = 7
-)
-
 // changeRoles says what each node must do in a layout's change. It is immutable. Its lists are
 // sorted by id.
 type changeRoles struct {
@@ -30,7 +24,7 @@ func newRoles(l *ring.Layout) *changeRoles {
 
 	gains := map[ring.NodeID]bool{}
 	for p := range l.Partitions() {
-		for n := 1; n <= maxReplicas; n++ {
+		for n := 1; n <= ring.MaxReplicas; n++ {
 			for _, id := range l.NewOwners(p, n) {
 				gains[id] = true
 			}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -67,7 +68,7 @@ func (v *view) describeMajorityRisk(stopping ring.NodeID) string {
 	if !v.layout.IsVoter(stopping) || up > len(voters)/2 {
 		return ""
 	}
-	return fmt.Sprintf("without %s, %d of %s would be up, and changes of the ring, buckets and users need %d", v.name(stopping), up, pluralize(len(voters), voterNoun(v.layout)), len(voters)/2+1)
+	return fmt.Sprintf("without %s, %d of %s would be up, and changes of the ring, buckets and users need %d", v.name(stopping), up, humanize.Plural(len(voters), voterNoun(v.layout)), len(voters)/2+1)
 }
 
 // describeQuorumRisks describes the partitions that would lose a quorum if a node stopped: the one
@@ -120,7 +121,7 @@ func (s *planner) describeLostQuorums(stopping ring.NodeID, ownersOf func(ring.R
 		}
 		if affected > 0 {
 			out = append(out, fmt.Sprintf("without %s, %s (n=%d) would have %d of %d owners%s available, and a quorum needs %d",
-				s.name(stopping), pluralize(affected, "partition"), n, worstAvailable, worstOwners, where, worstOwners/2+1))
+				s.name(stopping), humanize.Plural(affected, "partition"), n, worstAvailable, worstOwners, where, worstOwners/2+1))
 		}
 	}
 	return out

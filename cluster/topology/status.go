@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/ring"
 )
@@ -271,10 +272,10 @@ func (m *Manager) joinObstacles(v *view) []string {
 // describeCleanup describes the data that a node still holds after a ring change, and what it is
 // doing about it.
 func describeCleanup(node api.NodeProgress, transfer TransferStatus, isMember bool) string {
-	holds := fmt.Sprintf("still holds %s that it does not own", pluralize(transfer.Leftovers, "partition"))
+	holds := fmt.Sprintf("still holds %s that it does not own", humanize.Plural(transfer.Leftovers, "partition"))
 	action := "is deleting them"
 	if transfer.Kept > 0 && !isMember {
-		holds = fmt.Sprintf("holds %s for other nodes", pluralize(int(min(transfer.Kept, 1<<31)), "object"))
+		holds = fmt.Sprintf("holds %s for other nodes", humanize.Plural(int(min(transfer.Kept, 1<<31)), "object"))
 		action = "is handing them off"
 	}
 	if node.Error != "" {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -112,7 +113,7 @@ func (v *view) noMajorityReason(l *ring.Layout) string {
 		return ""
 	}
 	advice := cmp.Or(v.failoverAdvice(), `; if their disks are lost, see "Recover from the loss of a majority" in docs/operations/data-recovery.md`)
-	return fmt.Sprintf("a majority of the %s has to agree, and %s: bring members back until %d are up%s", pluralize(len(l.Voters()), voterNoun(l)), v.explainNoMajority(l), needed, advice)
+	return fmt.Sprintf("a majority of the %s has to agree, and %s: bring members back until %d are up%s", humanize.Plural(len(l.Voters()), voterNoun(l)), v.explainNoMajority(l), needed, advice)
 }
 
 // explainNoMajority returns why no majority of the voters responds, as far as that is known.

@@ -1,27 +1,15 @@
 package topology
 
 import (
-	"fmt"
-	"strings"
+	"github.com/rondodb/rondo/internal/humanize"
 )
 
-// pluralize formats a number with its noun.
-func pluralize(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}
-
-// joinNames joins names for a sentence.
+// joinNames joins the names of nodes for a sentence.
 func joinNames(names []string) string {
-	switch len(names) {
-	case 0:
+	if len(names) == 0 {
 		return "no node"
-	case 1:
-		return names[0]
 	}
-	return strings.Join(names[:len(names)-1], ", ") + " and " + names[len(names)-1]
+	return humanize.AndList(names)
 }
 
 // oneOf returns "n1", or "one of n1 and n2".

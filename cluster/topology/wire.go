@@ -104,7 +104,7 @@ func readSizes(b []byte, partitions int) ([]GroupSize, error) {
 	for len(r.Rest()) > 0 {
 		var g ring.ReplicaGroup
 		g.Partition = r.UvarintUpTo(partitions - 1)
-		g.N = r.UvarintUpTo(maxReplicas)
+		g.N = r.UvarintUpTo(ring.MaxReplicas)
 		if g.N < 1 || seen[g] {
 			r.Fail("no replicas, or a duplicate group")
 		}
@@ -127,7 +127,7 @@ func newRecoveringGroups(groups []ring.ReplicaGroup, partitions int) recoveringG
 	out := make(recoveringGroups, partitions)
 	for _, g := range groups {
 		validPartition := g.Partition >= 0 && g.Partition < partitions
-		if validPartition && g.N >= 1 && g.N <= maxReplicas {
+		if validPartition && g.N >= 1 && g.N <= ring.MaxReplicas {
 			out[g.Partition] |= 1 << g.N
 		}
 	}

@@ -1,4 +1,4 @@
-// Package humanize formats names, numbers and durations for the CLI, the console and the event log.
+// Package humanize formats names, numbers and durations for messages to people.
 package humanize
 
 import (

@@ -7,6 +7,7 @@ import (
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
 	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
 )
@@ -36,7 +37,7 @@ type Local interface {
 
 	// WriteAll performs many Joins and Updates at a fraction of their cost. Each write has its own
 	// result.
-	WriteAll(writes []LocalWrite)
+	WriteAll(writes []storage.Write)
 
 	// Promise durably records a Paxos promise for the registers of a replica group, unless a higher
 	// one exists, and returns the promise now in effect. From then on, MergeWrite and Update reject
@@ -97,22 +98,6 @@ type Local interface {
 	// and otherwise the reason. It does not apply to repairs, which MergeWrite itself refuses if it
 	// must.
 	CheckRoom(isDelete bool) error
-}
-
-// LocalWrite is one write of Local.WriteAll. It is an alias of an unnamed type, so that package
-// storage can declare the identical type without either package importing the other.
-type LocalWrite = struct {
-	Key ring.Key
-
-	// Update creates the new object, as in Local.Update. If it is nil, Object is merged.
-	Update func(old vclock.Object, timestampFloor uint64) (vclock.Object, error)
-
-	// Object is the object to merge or, after an update, the new object.
-	Object []byte
-
-	Digest uint64 // of Object, after an update
-	More   bool   // see Local.MergeWrite
-	Err    error
 }
 
 // Use is what an operation needs a replica for. A replica may be fit for some uses only.

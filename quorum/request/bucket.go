@@ -7,6 +7,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/fields"
@@ -53,7 +54,7 @@ const MaxTableSchema = 128 << 10
 const MaxDelimiter = 8
 
 // DefaultBucket holds the settings of a bucket that has none of its own.
-var DefaultBucket = Bucket{N: 3, R: Quorum, W: Quorum, DW: Quorum}
+var DefaultBucket = Bucket{N: api.DefaultReplicas, R: Quorum, W: Quorum, DW: Quorum}
 
 // BucketType says how a bucket handles concurrent writes of a key.
 type BucketType uint8

@@ -23,9 +23,6 @@ const (
 	SpaceMetadata       = 's'
 )
 
-// MaxReplicas is the highest replica count of a bucket.
-const MaxReplicas = 7
-
 // ErrBadKey means that a database key does not have the format of its key space.
 var ErrBadKey = errors.New("malformed database key")
 
@@ -54,7 +51,7 @@ func appendGroupPrefix(dst []byte, space byte, group ring.ReplicaGroup) []byte {
 // ParseGroupPrefix parses the group at the start of a key in SpaceTree or SpaceGCQueue, and returns
 // the rest of the key.
 func ParseGroupPrefix(dbKey []byte) (group ring.ReplicaGroup, rest []byte, err error) {
-	if len(dbKey) < 4 || dbKey[3] > MaxReplicas {
+	if len(dbKey) < 4 || dbKey[3] > ring.MaxReplicas {
 		return ring.ReplicaGroup{}, nil, malformedKeyError(dbKey)
 	}
 	group = ring.ReplicaGroup{Partition: int(binary.BigEndian.Uint16(dbKey[1:])), N: int(dbKey[3])}
