@@ -252,7 +252,7 @@ func merkleRootsOf(t *testing.T, archive string) map[string]string {
 			Dir:         filepath.Join(dirs, node),
 			CacheBytes:  minCache,
 			WriteBuffer: 64 << 10,
-			Replicas:    func(string) int { return 0 }, // as stored
+			Buckets:     &storeBuckets{}, // the replica counts stay as stored
 		})
 		require.NoError(t, err, "open %s", node)
 		synctest.Wait()

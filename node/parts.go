@@ -190,7 +190,7 @@ func (in *instance) buildBuckets() (err error) {
 	if err != nil {
 		return err
 	}
-	in.settings.Store(in.buckets)
+	in.storeBuckets.registry.Store(in.buckets)
 	in.groups.store = in.store
 	in.groups.log = in.log
 	in.groups.layout = in.Layout

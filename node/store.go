@@ -1,6 +1,38 @@
 package node
 
-import "github.com/rondodb/rondo/storage"
+import (
+	"sync/atomic"
+
+	"github.com/rondodb/rondo/quorum/bucket"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage"
+)
+
+// storeBuckets adapts the bucket registry to storage.Buckets. The store opens before the registry
+// exists, because the settings are read from it.
+type storeBuckets struct {
+	registry atomic.Pointer[bucket.Registry] // nil until buildBuckets
+}
+
+func (b *storeBuckets) LastWriteWins(id string) bool {
+	registry := b.registry.Load()
+	return registry != nil && registry.Get(id).LWW
+}
+
+func (b *storeBuckets) ReplicaCount(id string) int {
+	registry := b.registry.Load()
+	if registry == nil || !registry.HasLayout() || registry.GenerationState(id) != ring.GenerationCurrent {
+		return 0 // not known
+	}
+	return registry.ReplicaCount(id)
+}
+
+func (b *storeBuckets) GenerationState(id string) ring.GenerationState {
+	if registry := b.registry.Load(); registry != nil {
+		return registry.GenerationState(id)
+	}
+	return ring.GenerationCurrent
+}
 
 // replicaStore combines the parts of the store that serve requests (replica.Local).
 type replicaStore struct {

@@ -22,7 +22,7 @@ func TestBackgroundTasksRetry(t *testing.T) {
 	cfg := small(t, disk)
 	cfg.WriteBuffer = 1 << 20
 	n := 3
-	cfg.Replicas = func(string) int { return n }
+	cfg.Buckets = fakeBuckets{replicaCount: func(string) int { return n }}
 	s := mustOpen(t, cfg)
 	for i := range 300 {
 		mustPut(t, s, testKey(i), "v")
@@ -59,9 +59,9 @@ func TestBackgroundTasksRetry(t *testing.T) {
 // Creating buckets with a non-default replica count during a rebuild does not make any partition
 // rebuild twice.
 func TestNewBucketsLeaveTreesAlone(t *testing.T) {
-	s := mustOpen(t, Config{Dir: t.TempDir(), Replicas: func(bucket string) int {
+	s := mustOpen(t, Config{Dir: t.TempDir(), Buckets: fakeBuckets{replicaCount: func(bucket string) int {
 		return len(bucket)
-	}})
+	}}})
 	defer mustClose(t, s)
 	for i := range 100 {
 		mustPut(t, s, ring.NewKey("old", testKey(i).Name), "v")

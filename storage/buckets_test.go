@@ -29,12 +29,12 @@ import (
 // count, and stay there after a restart.
 func TestObjectsAreGroupedByReplicaCount(t *testing.T) {
 	var n atomic.Int64
-	cfg := Config{Dir: t.TempDir(), Replicas: func(bucket string) int {
+	cfg := Config{Dir: t.TempDir(), Buckets: fakeBuckets{replicaCount: func(bucket string) int {
 		if bucket == "b" {
 			return int(n.Load())
 		}
 		return 3
-	}}
+	}}}
 	s := mustOpen(t, cfg)
 	defer func() { mustClose(t, s) }()
 	other := ring.NewKey("other", "k")
@@ -75,7 +75,7 @@ func TestObjectsAreGroupedByReplicaCount(t *testing.T) {
 
 // Changing the replica count of an empty bucket rebuilds no tree, even with concurrent writers.
 func TestRegroupOfEmptyBucketRebuildsNothing(t *testing.T) {
-	s := mustOpen(t, Config{Dir: t.TempDir(), Replicas: func(b string) int { return len(b) }})
+	s := mustOpen(t, Config{Dir: t.TempDir(), Buckets: fakeBuckets{replicaCount: func(b string) int { return len(b) }}})
 	defer mustClose(t, s)
 	mustPut(t, s, testKey(1), "v")
 	var group sync.WaitGroup
@@ -99,7 +99,7 @@ func TestRegroupOfEmptyBucketRebuildsNothing(t *testing.T) {
 func TestRegroupUnderLoad(t *testing.T) {
 	var n atomic.Int64
 	n.Store(3)
-	s := mustOpen(t, Config{Dir: t.TempDir(), Replicas: func(string) int { return int(n.Load()) }})
+	s := mustOpen(t, Config{Dir: t.TempDir(), Buckets: fakeBuckets{replicaCount: func(string) int { return int(n.Load()) }}})
 	defer mustClose(t, s)
 	var group sync.WaitGroup
 	for w := range 4 {
@@ -128,12 +128,12 @@ func TestRegroupUnderLoad(t *testing.T) {
 func TestStableTimestampExcludesLaterBuckets(t *testing.T) {
 	var n atomic.Int64
 	n.Store(3)
-	s := mustOpen(t, Config{Dir: t.TempDir(), Replicas: func(b string) int {
+	s := mustOpen(t, Config{Dir: t.TempDir(), Buckets: fakeBuckets{replicaCount: func(b string) int {
 		if b == "b" {
 			return int(n.Load())
 		}
 		return 5
-	}})
+	}}})
 	defer mustClose(t, s)
 	key := testKey(1)
 	five := []ring.ReplicaGroup{{Partition: s.groups.groupOf(key).Partition, N: 5}}
@@ -162,7 +162,7 @@ func TestRegroupSurvivesCrashes(t *testing.T) {
 	n := 3
 	replicas := func(string) int { return n }
 	cfg := small(t, live)
-	cfg.Replicas = replicas
+	cfg.Buckets = fakeBuckets{replicaCount: replicas}
 	s := mustOpen(t, cfg)
 	for i := range 40 {
 		mustPut(t, s, testKey(i), "v")
@@ -187,7 +187,7 @@ func TestRegroupSurvivesCrashes(t *testing.T) {
 	t.Logf("%d crashes", len(broken))
 	for i, disk := range broken {
 		again := small(t, disk)
-		again.Replicas = replicas
+		again.Buckets = fakeBuckets{replicaCount: replicas}
 		s := mustOpen(t, again)
 		if bad := inconsistent(s); bad != "" {
 			t.Errorf("crash %d: %s", i, bad)
@@ -210,7 +210,7 @@ func TestFailedRegroupIsNotForgotten(t *testing.T) {
 	live := memdisk.New()
 	cfg := small(t, live)
 	counts := map[string]int{}
-	cfg.Replicas = func(bucket string) int { return cmp.Or(counts[bucket], api.DefaultReplicas) }
+	cfg.Buckets = fakeBuckets{replicaCount: func(bucket string) int { return cmp.Or(counts[bucket], api.DefaultReplicas) }}
 	var s *Store
 	remove := func() {}
 	cfg.Logger = slog.New(slog.NewTextHandler(writerFunc(func(line string) {

@@ -141,9 +141,9 @@ func TestObstructedDirectory(t *testing.T) {
 // F37: the machine's clock is at the epoch or a century ahead, and objects arrive from nodes with
 // correct clocks. What is stored does not depend on the local clock.
 func TestWrongClockDoesNotAffectMerges(t *testing.T) {
-	s := mustOpen(t, Config{Dir: t.TempDir(), LastWriteWins: func(bucket string) bool {
+	s := mustOpen(t, Config{Dir: t.TempDir(), Buckets: fakeBuckets{lastWriteWins: func(bucket string) bool {
 		return bucket == "b"
-	}})
+	}}})
 	defer mustClose(t, s)
 	k := testKey(1)
 	var last []byte

@@ -47,20 +47,9 @@ type Config struct {
 	// most a tenth of the volume.
 	HintLimit int64
 
-	// LastWriteWins reports whether a bucket keeps only the newest sibling. It is called for every
-	// write and must be fast. If it is nil, no bucket does.
-	LastWriteWins func(bucket string) bool
-
-	// Replicas returns the replica count of a bucket, 1 to 7, which together with the partition
-	// determines an object's replica group. Any other value means that the count is unknown, and the
-	// last known one stays in effect. It is called for every write and must be fast. If it is nil, all
-	// buckets have 3 replicas.
-	Replicas func(bucket string) int
-
-	// GenerationState returns the state of the generation in a bucket ID. The store accepts objects
-	// and hints only for current generations; see Store.PurgeEndedGenerations for the others. It is
-	// called for every write and must be fast. If it is nil, all generations are current.
-	GenerationState func(bucket string) ring.GenerationState
+	// Buckets provides the bucket settings. If it is nil, all buckets have the default settings, and all
+	// generations are current.
+	Buckets Buckets
 
 	// OnPreempted is called when a merge rejects a version of a register because this store has promised
 	// a later ballot. The register's leader must propose it again. It must not block, and may be nil.
@@ -95,6 +84,31 @@ type Config struct {
 	minGapScanTime time.Duration                         // see database; negative caches every gap
 }
 
+// Buckets provides the settings of buckets, by bucket ID. Its methods are called for every write, and
+// must be fast and safe for concurrent use.
+type Buckets interface {
+	// LastWriteWins reports whether a bucket keeps only the newest sibling.
+	LastWriteWins(id string) bool
+
+	// ReplicaCount returns the replica count of a bucket, 1 to 7, which together with the partition
+	// determines an object's replica group. Any other value means that the count is unknown, and the
+	// last known one stays in effect.
+	ReplicaCount(id string) int
+
+	// GenerationState returns the state of the generation in a bucket ID. The store accepts objects
+	// and hints only for current generations; see Store.PurgeEndedGenerations for the others.
+	GenerationState(id string) ring.GenerationState
+}
+
+// defaultBuckets is the default of Config.Buckets.
+type defaultBuckets struct{}
+
+func (defaultBuckets) LastWriteWins(string) bool { return false }
+
+func (defaultBuckets) ReplicaCount(string) int { return api.DefaultReplicas }
+
+func (defaultBuckets) GenerationState(string) ring.GenerationState { return ring.GenerationCurrent }
+
 // validate checks the configuration and fills in the defaults.
 func (c *Config) validate() error {
 	if c.Dir == "" {
@@ -103,14 +117,8 @@ func (c *Config) validate() error {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	if c.LastWriteWins == nil {
-		c.LastWriteWins = func(string) bool { return false }
-	}
-	if c.Replicas == nil {
-		c.Replicas = func(string) int { return api.DefaultReplicas }
-	}
-	if c.GenerationState == nil {
-		c.GenerationState = func(string) ring.GenerationState { return ring.GenerationCurrent }
+	if c.Buckets == nil {
+		c.Buckets = defaultBuckets{}
 	}
 	if c.OnChange == nil {
 		c.OnChange = func(string, string) {}

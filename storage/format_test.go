@@ -17,9 +17,9 @@ import (
 // shutdown. A change that breaks this test needs a new format.
 func TestOpensPinnedDirectory(t *testing.T) {
 	cfg := Config{
-		Dir:      filepath.Join(t.TempDir(), "data"),
-		Replicas: func(bucket string) int { return map[string]int{"b": 3, "five": 5}[bucket] },
-		Now:      func() time.Time { return time.Unix(1000, 0) },
+		Dir:     filepath.Join(t.TempDir(), "data"),
+		Buckets: fakeBuckets{replicaCount: func(bucket string) int { return map[string]int{"b": 3, "five": 5}[bucket] }},
+		Now:     func() time.Time { return time.Unix(1000, 0) },
 	}
 	moveDir(t, cfg.Dir, "testdata/directory")
 	files := os.DirFS("testdata/directory/db")

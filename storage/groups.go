@@ -18,9 +18,8 @@ import (
 // group consists of the keys of one partition whose buckets have the same replica count. The table
 // may be used only once the partition count is known.
 type groupTable struct {
-	db                 *database
-	configuredReplicas func(bucket string) int                  // Config.Replicas
-	generationState    func(bucket string) ring.GenerationState // Config.GenerationState
+	db       *database
+	settings Buckets
 
 	// These are set once, by init.
 	partitions     int
@@ -213,7 +212,7 @@ func (t *groupTable) bucketGrouping(bucket string) bucketReplicas {
 // changedReplicaCount returns the replica count in a bucket's settings, and whether that is known and
 // differs from current.
 func (t *groupTable) changedReplicaCount(bucket string, current int) (n int, changed bool) {
-	n = t.configuredReplicas(bucket)
+	n = t.settings.ReplicaCount(bucket)
 	return n, isValidReplicaCount(n) && n != current
 }
 

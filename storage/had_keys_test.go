@@ -91,7 +91,7 @@ func TestHadKeys(t *testing.T) {
 // A hint may be the only trace of a key, so its bucket counts as having had keys, even after
 // delivery. A bucket that is new on this node invalidates no tree.
 func TestHintsCountAsHadKeys(t *testing.T) {
-	s := mustOpen(t, Config{Dir: t.TempDir(), Replicas: func(string) int { return 5 }})
+	s := mustOpen(t, Config{Dir: t.TempDir(), Buckets: fakeBuckets{replicaCount: func(string) int { return 5 }}})
 	defer mustClose(t, s)
 	kept, own := ring.NewKey("kept", "k"), ring.NewKey("own", "k")
 	s.db.background.Wait()

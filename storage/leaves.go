@@ -78,7 +78,7 @@ func (m *MerkleTrees) ReadLeaves(group ring.ReplicaGroup, leaves []int, yield fu
 				return true
 			}
 			computed[current-start] ^= ring.LeafHash(key.Token, digest)
-			if m.groups.generationState(key.Bucket).HasEnded() {
+			if m.groups.settings.GenerationState(key.Bucket).HasEnded() {
 				return true
 			}
 			stopped = !yield(current, key, object, digest)

@@ -39,12 +39,12 @@ func readLeaf(t testing.TB, s *Store, c ring.ReplicaGroup, leaf int) (keys []rin
 }
 
 func TestReadLeaf(t *testing.T) {
-	s := mustOpen(t, Config{Dir: t.TempDir(), Replicas: func(b string) int {
+	s := mustOpen(t, Config{Dir: t.TempDir(), Buckets: fakeBuckets{replicaCount: func(b string) int {
 		if b == "two" {
 			return 2
 		}
 		return 3
-	}})
+	}}})
 	defer mustClose(t, s)
 	key := testKey(1)
 	leaf := ring.Leaf(key.Token)

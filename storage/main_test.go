@@ -15,6 +15,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 	"go.uber.org/goleak"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/ring"
@@ -275,4 +276,29 @@ func identityOf(t testing.TB, dir string) (node directory.Identity) {
 	}
 	require.NoError(t, err)
 	return node
+}
+
+// fakeBuckets implements Buckets. A nil function gives the default.
+type fakeBuckets struct {
+	lastWriteWins   func(id string) bool
+	replicaCount    func(id string) int
+	generationState func(id string) ring.GenerationState
+}
+
+func (b fakeBuckets) LastWriteWins(id string) bool {
+	return b.lastWriteWins != nil && b.lastWriteWins(id)
+}
+
+func (b fakeBuckets) ReplicaCount(id string) int {
+	if b.replicaCount == nil {
+		return api.DefaultReplicas
+	}
+	return b.replicaCount(id)
+}
+
+func (b fakeBuckets) GenerationState(id string) ring.GenerationState {
+	if b.generationState == nil {
+		return ring.GenerationCurrent
+	}
+	return b.generationState(id)
 }

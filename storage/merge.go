@@ -137,7 +137,7 @@ func (o *Objects) mergeLocked(w *keyWrite, encoded []byte, source mergeSource) (
 		}
 	}
 
-	lastWriteWins := o.lastWriteWins(w.key.Bucket)
+	lastWriteWins := o.settings.LastWriteWins(w.key.Bucket)
 	asReceived := len(incoming.Siblings) == len(received.Siblings)
 	dropsSiblings := lastWriteWins && len(incoming.Siblings) > 1
 	result := incoming

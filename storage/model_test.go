@@ -103,7 +103,7 @@ func TestStoreMatchesModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		cfg := Config{
 			Dir: t.TempDir(), WriteBuffer: 8 << 10,
-			CacheBytes: rapid.SampledFrom([]int64{-1, 0}).Draw(rt, "cache"), LastWriteWins: isLWW,
+			CacheBytes: rapid.SampledFrom([]int64{-1, 0}).Draw(rt, "cache"), Buckets: fakeBuckets{lastWriteWins: isLWW},
 		}
 		s := mustOpen(t, cfg)
 		defer func() { mustClose(t, s) }()

@@ -25,9 +25,9 @@ type Objects struct {
 	indexes     *FieldIndexes
 
 	// The callbacks from Config. Only onPreempted may be nil.
-	lastWriteWins func(bucket string) bool
-	onChange      func(bucket, name string)
-	onPreempted   func(key ring.Key)
+	settings    Buckets
+	onChange    func(bucket, name string)
+	onPreempted func(key ring.Key)
 
 	writePool sync.Pool // of *keyWrite
 	batchPool sync.Pool // of *sharedBatch
@@ -155,7 +155,7 @@ func (o *Objects) updateLocked(w *keyWrite, update updateFunc) (object []byte, d
 	if err != nil {
 		return nil, 0, err
 	}
-	if o.lastWriteWins(w.key.Bucket) {
+	if o.settings.LastWriteWins(w.key.Bucket) {
 		result = result.KeepNewestSibling()
 	}
 	if len(result.Siblings) == 0 && old.Empty() {

@@ -62,7 +62,7 @@ func (o *Objects) isObsolete(key ring.Key, version vclock.Sibling, stored vclock
 	if stored.Clock.Contains(version.Dot) {
 		return true
 	}
-	if o.lastWriteWins(key.Bucket) && stored.MaxTime() > version.Time {
+	if o.settings.LastWriteWins(key.Bucket) && stored.MaxTime() > version.Time {
 		return true
 	}
 	if !version.IsDelete() {

@@ -34,7 +34,7 @@ func TestMergeIfSafeIsAllOrNothing(t *testing.T) {
 
 // A new owner adopts the stable timestamp before it has seen any key of a bucket with another n.
 func TestFirstKeyOfABucketMayBeCollected(t *testing.T) {
-	s := mustOpen(t, Config{Dir: t.TempDir(), Replicas: func(string) int { return 2 }})
+	s := mustOpen(t, Config{Dir: t.TempDir(), Buckets: fakeBuckets{replicaCount: func(string) int { return 2 }}})
 	defer mustClose(t, s)
 	key := testKey(1)
 	collect(t, s, []ring.ReplicaGroup{{Partition: groupOf(s, key)[0].Partition, N: 2}}, 20)

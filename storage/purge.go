@@ -43,7 +43,7 @@ func (*generationError) Outcome() string { return "stale" }
 // checkGeneration returns a *generationError unless the generation in a bucket ID is current. The
 // caller holds the stripe of the key that it writes, so that a purge can wait for the write.
 func (t *groupTable) checkGeneration(bucket string) error {
-	if state := t.generationState(bucket); state != ring.GenerationCurrent {
+	if state := t.settings.GenerationState(bucket); state != ring.GenerationCurrent {
 		return &generationError{bucket: bucket, state: state}
 	}
 	return nil
@@ -67,7 +67,7 @@ type PurgeOptions struct {
 }
 
 // PurgeEndedGenerations deletes the objects and hints of all dropped and superseded generations of
-// buckets; see Config.GenerationState. An error in one generation does not stop the others. After an
+// buckets; see Buckets.GenerationState. An error in one generation does not stop the others. After an
 // error or a crash, another call continues the work. Calls must not overlap.
 //
 // It reads the listing index, the garbage collection queue and the hints, but no objects of other
@@ -90,7 +90,7 @@ func (s *Store) PurgeEndedGenerations(ctx context.Context, options PurgeOptions)
 	}
 	p := purge{store: s, options: options, deleted: map[string]int{}}
 	for _, bucket := range buckets {
-		if s.groups.generationState(bucket).HasEnded() {
+		if s.groups.settings.GenerationState(bucket).HasEnded() {
 			p.deleted[bucket] = 0
 		}
 	}
@@ -112,7 +112,7 @@ func (s *Store) KeysToPurge() int64 {
 	total := int64(0)
 	for bucket := range s.listing.live.byBucket.Load().Range {
 		id := bucket.(string)
-		if s.groups.generationState(id).HasEnded() {
+		if s.groups.settings.GenerationState(id).HasEnded() {
 			total += max(s.listing.live.inBucket(id), 0)
 		}
 	}
@@ -166,7 +166,7 @@ func (p *purge) remainingBuckets() []string {
 
 func (p *purge) includes(bucket string) bool {
 	_, found := p.deleted[bucket]
-	return found && p.store.groups.generationState(bucket).HasEnded()
+	return found && p.store.groups.settings.GenerationState(bucket).HasEnded()
 }
 
 // abandonOnError leaves the rest of a generation to a later purge if err is not nil.
@@ -288,5 +288,5 @@ func (p *purge) saveObject(key ring.Key) error {
 
 // mustSave reports whether a generation is superseded. It may be dropped while it is being purged.
 func (p *purge) mustSave(bucket string) bool {
-	return p.store.groups.generationState(bucket) != ring.GenerationDropped
+	return p.store.groups.settings.GenerationState(bucket) != ring.GenerationDropped
 }

@@ -20,12 +20,12 @@ import (
 func purgeFixture(t *testing.T, state ring.GenerationState) (*Store, Config) {
 	var ended atomic.Bool
 	config := small(t, memdisk.New())
-	config.GenerationState = func(bucket string) ring.GenerationState {
+	config.Buckets = fakeBuckets{generationState: func(bucket string) ring.GenerationState {
 		if bucket == "old" && ended.Load() {
 			return state
 		}
 		return ring.GenerationCurrent
-	}
+	}}
 	s := mustOpen(t, config)
 	mustPut(t, s, ring.NewKey("kept", "k"), "v")
 	for i := range 10 {
@@ -153,12 +153,12 @@ func TestOnlyCurrentGenerationsAreWritten(t *testing.T) {
 func TestPurgeSparesAGenerationThatResumes(t *testing.T) {
 	var superseded atomic.Bool
 	config := small(t, memdisk.New())
-	config.GenerationState = func(string) ring.GenerationState {
+	config.Buckets = fakeBuckets{generationState: func(string) ring.GenerationState {
 		if superseded.Load() {
 			return ring.GenerationSuperseded
 		}
 		return ring.GenerationCurrent
-	}
+	}}
 	s := mustOpen(t, config)
 	defer mustClose(t, s)
 	keys := []ring.Key{ring.NewKey("b", "1"), ring.NewKey("b", "2")}

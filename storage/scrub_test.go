@@ -160,7 +160,7 @@ func TestScrubIsPaced(t *testing.T) {
 // a write.
 func TestScrubRegroupsObjects(t *testing.T) {
 	n := 3
-	s := mustOpen(t, Config{Dir: t.TempDir(), Replicas: func(string) int { return n }})
+	s := mustOpen(t, Config{Dir: t.TempDir(), Buckets: fakeBuckets{replicaCount: func(string) int { return n }}})
 	defer mustClose(t, s)
 	for i := range 20 {
 		mustPut(t, s, testKey(i), fmt.Sprint(i))

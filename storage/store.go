@@ -85,7 +85,7 @@ type Store struct {
 // database.
 func (s *Store) createParts(objectCache *cache.Cache, volume *diskReserve) {
 	db := newDatabase(&s.cfg, s.dir, objectCache, volume)
-	groups := &groupTable{db: db, configuredReplicas: s.cfg.Replicas, generationState: s.cfg.GenerationState}
+	groups := &groupTable{db: db, settings: s.cfg.Buckets}
 	s.db = db
 	s.groups = groups
 	s.incarnation = &incarnation{}
@@ -96,18 +96,18 @@ func (s *Store) createParts(objectCache *cache.Cache, volume *diskReserve) {
 	s.trees = &MerkleTrees{db: db, groups: groups, listing: s.listing, recovery: s.recovery}
 	s.indexes = newFieldIndexes(db, groups, s.space, s.listing, s.trees)
 	s.Objects = &Objects{
-		db:            db,
-		groups:        groups,
-		incarnation:   s.incarnation,
-		space:         s.space,
-		promises:      s.promises,
-		recovery:      s.recovery,
-		listing:       s.listing,
-		trees:         s.trees,
-		indexes:       s.indexes,
-		lastWriteWins: s.cfg.LastWriteWins,
-		onChange:      s.cfg.OnChange,
-		onPreempted:   s.cfg.OnPreempted,
+		db:          db,
+		groups:      groups,
+		incarnation: s.incarnation,
+		space:       s.space,
+		promises:    s.promises,
+		recovery:    s.recovery,
+		listing:     s.listing,
+		trees:       s.trees,
+		indexes:     s.indexes,
+		settings:    s.cfg.Buckets,
+		onChange:    s.cfg.OnChange,
+		onPreempted: s.cfg.OnPreempted,
 	}
 	s.tombstones = &TombstoneGC{
 		db:        db,

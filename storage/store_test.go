@@ -151,9 +151,9 @@ func TestUpdateFailureChangesNothing(t *testing.T) {
 }
 
 func TestLastWriteWinsKeepsOne(t *testing.T) {
-	s := mustOpen(t, Config{Dir: t.TempDir(), LastWriteWins: func(b string) bool {
+	s := mustOpen(t, Config{Dir: t.TempDir(), Buckets: fakeBuckets{lastWriteWins: func(b string) bool {
 		return b == "lww"
-	}})
+	}}})
 	defer mustClose(t, s)
 	a, b := object(1, 1, "a"), object(2, 2, "b") // concurrent; b is later
 	var both vclock.Object

@@ -37,7 +37,7 @@ func dropAll(t testing.TB, s *Store, c ring.ReplicaGroup, limit int) (dropped in
 // filled is a store with values, deletes and values that expire, under two replica counts.
 func filled(t testing.TB, cfg Config, keys int) *Store {
 	t.Helper()
-	cfg.Replicas = func(bucket string) int { return map[string]int{"b": 3, "five": 5}[bucket] }
+	cfg.Buckets = fakeBuckets{replicaCount: func(bucket string) int { return map[string]int{"b": 3, "five": 5}[bucket] }}
 	s := mustOpen(t, cfg)
 	for i := range keys {
 		key := testKey(i)
@@ -250,7 +250,7 @@ func TestDropSurvivesCrashes(t *testing.T) {
 	t.Logf("%d crashes", len(cuts))
 	for i, disk := range cuts {
 		cfg := small(t, disk)
-		cfg.Replicas = s.cfg.Replicas
+		cfg.Buckets = s.cfg.Buckets
 		s := mustOpen(t, cfg)
 		if bad := inconsistent(s); bad != "" {
 			t.Errorf("crash %d: %s", i, bad)
@@ -357,12 +357,12 @@ func BenchmarkDrop(b *testing.B) {
 // count. If it owns them under the correct count, dropping the wrong group keeps them.
 func TestDropKeepsMisgroupedObjects(t *testing.T) {
 	n := 3
-	s := mustOpen(t, Config{Dir: t.TempDir(), Replicas: func(bucket string) int {
+	s := mustOpen(t, Config{Dir: t.TempDir(), Buckets: fakeBuckets{replicaCount: func(bucket string) int {
 		if bucket == "five" {
 			return n
 		}
 		return 3
-	}})
+	}}})
 	defer mustClose(t, s)
 	key := ring.NewKey("five", "key")
 	update(t, s, key, vclock.Sibling{Value: []byte("v")})
@@ -399,7 +399,7 @@ func TestDropKeepsMisgroupedObjects(t *testing.T) {
 // to the bucket.
 func TestObjectsFollowTheSettings(t *testing.T) {
 	n := 0 // not known yet
-	s := mustOpen(t, Config{Dir: t.TempDir(), Replicas: func(string) int { return n }})
+	s := mustOpen(t, Config{Dir: t.TempDir(), Buckets: fakeBuckets{replicaCount: func(string) int { return n }}})
 	defer mustClose(t, s)
 	for i := range 100 {
 		update(t, s, testKey(i), vclock.Sibling{Value: []byte("v")})

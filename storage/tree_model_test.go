@@ -273,7 +273,8 @@ func (m *treeModel) crash(t *rapid.T) {
 
 func (m *treeModel) config(disk *memdisk.Disk) Config {
 	cfg := small(m.test, disk)
-	cfg.Now, cfg.Replicas = m.clock.Now, func(bucket string) int { return m.n[bucket] }
+	cfg.Now = m.clock.Now
+	cfg.Buckets = fakeBuckets{replicaCount: func(bucket string) int { return m.n[bucket] }}
 	return cfg
 }
 

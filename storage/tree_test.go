@@ -217,7 +217,7 @@ func purgeAll(t testing.TB, s *Store, groups []ring.ReplicaGroup) (dropped int) 
 }
 
 func TestLeavesFollowTheObjects(t *testing.T) {
-	cfg := Config{Dir: t.TempDir(), Replicas: func(b string) int { return len(b) }}
+	cfg := Config{Dir: t.TempDir(), Buckets: fakeBuckets{replicaCount: func(b string) int { return len(b) }}}
 	s := mustOpen(t, cfg)
 	for i := range 200 {
 		key := ring.NewKey(strings.Repeat("b", 1+i%7), fmt.Sprint(i%90))
