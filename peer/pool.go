@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 )
 
-// The numQueues of a server. Jobs that wait for different resources use different queues, so that a
+// The queues of a server. Jobs that wait for different resources use different queues, so that a
 // stall of one resource does not block the others.
 const (
 	queueReads      = iota // reads that wait for the disk

@@ -162,7 +162,7 @@ func (c *Coordinator) syncLocal(key ring.Key, done func(error)) {
 }
 
 // callNode sends a request to a node and waits for the response. For peer.OpFallback and peer.OpList,
-// the node may be this one. call then waits for its disk no longer than ctx allows.
+// the node may be this one. callNode then waits for its disk no longer than ctx allows.
 func (c *Coordinator) callNode(ctx context.Context, op peer.Op, id ring.NodeID, ringVersion uint64, payload []byte) ([]byte, error) {
 	if id == c.self {
 		handle := c.HandleFallback

@@ -63,8 +63,8 @@ type quorumProgress struct {
 }
 
 // collectReplies calls send for each further replica to ask, and record for each reply, until check
-// reports a verdict. It returns nil, errNoQuorum, or the error of ctx. The user may have sent
-// requests before, and must call stop afterwards.
+// reports a verdict. It returns nil, errNoQuorum, or the error of ctx. The caller may have sent
+// requests before, and must call releaseTimer afterwards.
 func (q *quorumCall[Reply]) collectReplies(ctx context.Context, check func() quorumProgress, send func(i int), record func(Reply)) error {
 	for {
 		p := check()

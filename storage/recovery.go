@@ -33,7 +33,7 @@ const (
 )
 
 // Recovery tracks the replica groups that are excluded from read quorums because their data on this
-// node may be incomplete. A group that counts in read quorums is said to vote. Every change is on
+// node may be incomplete. Every change is on
 // disk before it takes effect. Recovery is safe for concurrent use.
 type Recovery struct {
 	db               *database
@@ -131,7 +131,7 @@ func (s *excludedSet) putHeader(batch *leveldb.Batch) {
 
 // CountsInReadQuorum reports whether this store's responses for a group count towards a read
 // quorum. After data loss or a rollback they do not until the group has synced with all its other
-// owners, because "not found" might be wrong. Votes does no I/O and takes no lock.
+// owners, because "not found" might be wrong. It does no I/O and takes no lock.
 func (r *Recovery) CountsInReadQuorum(group ring.ReplicaGroup) bool {
 	excluded := r.current.Load()
 	return excluded == nil || !excluded.contains(group)

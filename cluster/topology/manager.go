@@ -193,7 +193,7 @@ func (m *Manager) PlanChange(ctx context.Context, c api.RingChange) (*api.RingPl
 	if err != nil {
 		return nil, err
 	}
-	// Change does not refuse for this reason. It tries anyway, as voters may just have come back.
+	// StartChange does not refuse for this reason. It tries anyway, as voters may just have come back.
 	if reason := m.snapshotView().noMajorityReason(current); reason != "" {
 		p.Refused = append(p.Refused, reason)
 	}

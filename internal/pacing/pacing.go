@@ -47,7 +47,7 @@ const (
 	maxSlicePause = 2 * time.Millisecond // the longest pause after a slice
 )
 
-// NewTimeSlicer divides long CPU-bound work, such as merging a batch of objects, into time slices,
+// TimeSlicer divides long CPU-bound work, such as merging a batch of objects, into time slices,
 // so that client requests do not queue behind it. The Go runtime preempts a goroutine only after 10
 // ms, a kernel without preemption switches threads only at the next tick (often 4 ms), and a
 // request passes through several processes.

@@ -35,7 +35,7 @@ type Local interface {
 	// fails, nothing changes and its error is returned unchanged. Update is as durable as MergeWrite.
 	Update(key ring.Key, fn func(old vclock.Object, timestampFloor uint64) (vclock.Object, error)) (object []byte, digest uint64, err error)
 
-	// WriteAll performs many Joins and Updates at a fraction of their cost. Each write has its own
+	// WriteAll performs many merges and updates at a fraction of their cost. Each write has its own
 	// result.
 	WriteAll(writes []storage.Write)
 
@@ -48,7 +48,7 @@ type Local interface {
 	// promise, or 0. It must not block.
 	WaivedBelow(key ring.Key) register.Ballot
 
-	// Sync calls done once, from any goroutine, when all Joins and Updates that returned before the
+	// Sync calls done once, from any goroutine, when all merges and updates that returned before the
 	// call are on disk, or with an error. One fsync serves all waiting calls. done must not block.
 	Sync(done func(error))
 
@@ -68,7 +68,7 @@ type Local interface {
 
 	// AddHint records that target lacks a write of key. An owner passes a nil object, and its own
 	// replica is read at handoff. A fallback replica passes the object, which may be the only copy.
-	// The store merges it into what it already keeps for target. Hint is as durable as MergeWrite.
+	// The store merges it into what it already keeps for target. AddHint is as durable as MergeWrite.
 	// After an error for which message.NotApplied is true, nothing was stored.
 	AddHint(target ring.NodeID, key ring.Key, object []byte) error
 
