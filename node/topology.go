@@ -164,20 +164,20 @@ func memberState(l *ring.Layout, id ring.NodeID) string {
 	return "member"
 }
 
-// fenceTimeout limits the fence at startup, when no write is in flight.
-const fenceTimeout = 5 * time.Second
+// ringFloorTimeout limits raising the ring floor at startup, when no write is in flight.
+const ringFloorTimeout = 5 * time.Second
 
-// restoreFence restores a fence that this node may have acknowledged before it stopped: in the
+// restoreRingFloor restores a floor that this node may have acknowledged before it stopped: in the
 // joint phase, it refuses requests that began under an earlier ring version.
-func (in *instance) restoreFence(ctx context.Context) error {
+func (in *instance) restoreRingFloor(ctx context.Context) error {
 	layout := in.members.Membership.Layout()
 	if layout == nil || layout.Phase() != ring.Joint {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, fenceTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ringFloorTimeout)
 	defer cancel()
-	if err := in.coordinator.Fence(ctx, layout.Version()); err != nil {
-		return fmt.Errorf("fence ring %d: %w", layout.Version(), err)
+	if err := in.coordinator.RaiseRingFloor(ctx, layout.Version()); err != nil {
+		return fmt.Errorf("raise the floor to ring %d: %w", layout.Version(), err)
 	}
 	return nil
 }

@@ -106,7 +106,7 @@ func TestBatchIsOneMessage(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				// a ring change does not wait for leftover work
 				for _, n := range c.nodes {
-					require.NoError(t, n.coordinator.fence.Drain(t.Context()))
+					require.NoError(t, n.coordinator.gate.Drain(t.Context()))
 				}
 				c.close()
 				want := map[string]int{"write_batch": 4, "write": 0}

@@ -95,7 +95,7 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, putSi
 	})
 	if !started {
 		for _, w := range writes {
-			w.firstRound.epoch.Leave()
+			w.firstRound.cohort.Leave()
 			w.release()
 			putSingly(w.item)
 		}

@@ -63,7 +63,7 @@
 //	target.go, levels.go        the replicas of a key, and the quorum that a level requires
 //	replica_choice.go           which replicas are usable, and in which order to ask them
 //	freshness.go                reads from one replica avoid those that are catching up
-//	ring_change.go              retries under a newer ring, and the fence
+//	ring_change.go              retries under a newer ring, and the write gate
 //	sample_*.go                 what weaker consistency levels would save and miss
 //	calls.go                    single messages to replicas
 //	receipt.go, errors.go       receipts and error messages

@@ -106,18 +106,18 @@ func (c *Coordinator) awaitRingConvergence(ctx context.Context, wait *ringWait, 
 	return false
 }
 
-// Fence makes this node refuse everything that began under a ring version older than the given one:
+// RaiseRingFloor makes this node refuse everything that began under a ring version older than the given one:
 // messages from other coordinators, and local writes, which restart under the current ring. It
-// returns once the writes in progress have finished in the local store. When Fence has returned on
+// returns once the writes in progress have finished in the local store. When RaiseRingFloor has returned on
 // all old owners of a key, no new write can be held by them alone, so one anti-entropy exchange
 // with each of them finds all such writes.
 //
-// Fence waits only for the store, not for other nodes, and fails only if ctx ends. The fence then
-// stays raised, and another call waits for the same writes. The fence is never lowered, but it is
-// not persistent: a node that restarts during a ring change must call Fence again before it reports
+// RaiseRingFloor waits only for the store, not for other nodes, and fails only if ctx ends. The floor then
+// stays raised, and another call waits for the same writes. The floor is never lowered, but it is
+// not persistent: a node that restarts during a ring change must call RaiseRingFloor again before it reports
 // that it has done so.
-func (c *Coordinator) Fence(ctx context.Context, ringVersion uint64) error {
-	return c.fence.RaiseFloor(ctx, ringVersion)
+func (c *Coordinator) RaiseRingFloor(ctx context.Context, ringVersion uint64) error {
+	return c.gate.RaiseFloor(ctx, ringVersion)
 }
 
 // HasEverStoredBucket reports whether this node holds, or has ever held, a key of a bucket. It
@@ -130,7 +130,7 @@ func (c *Coordinator) HasEverStoredBucket(ctx context.Context, bucketID string) 
 	if layout == nil {
 		return false, request.NotReadyError(c.config.Membership)
 	}
-	if err := c.fence.Drain(ctx); err != nil {
+	if err := c.gate.Drain(ctx); err != nil {
 		return false, err
 	}
 

@@ -61,7 +61,7 @@ func keyIn(l *ring.Layout, partition int) ring.Key {
 	}
 }
 
-// A read is admitted under a ring version that is fenced off while it waits for the store. It then
+// A read is admitted under a ring version that falls below the floor while it waits for the store. It then
 // finds a write that came after the last anti-entropy exchange with this owner. It must not succeed
 // under the old version: that write would never reach the new owners, and the next read would go
 // back in time.
@@ -77,7 +77,7 @@ func TestReadsEndWithTheirVersion(t *testing.T) {
 				once.Do(func() {
 					c.adopt(change[2])
 					for _, n := range c.nodes {
-						assert.NoError(t, n.coordinator.Fence(t.Context(), 3))
+						assert.NoError(t, n.coordinator.RaiseRingFloor(t.Context(), 3))
 					}
 					// At this point the new owners are compared with the old ones. Then a write
 					// begins, and its coordinator dies halfway.

@@ -66,7 +66,7 @@ type mover struct {
 	c     *cluster
 	t     *testing.T
 	locks map[ring.NodeID]*sync.Mutex // one adoption, or clearing out, at a time
-	floor map[ring.NodeID]uint64      // fenced; under cluster.mu
+	floor map[ring.NodeID]uint64      // under cluster.mu
 	ctx   context.Context
 	group sync.WaitGroup
 	mu    sync.Mutex
@@ -229,11 +229,11 @@ func (m *mover) clear(n *memNode, l *ring.Layout) {
 	}
 }
 
-// fence is what a node does before it acknowledges a joint version.
-func (m *mover) fence(n *memNode, version uint64) {
+// gate is what a node does before it acknowledges a joint version.
+func (m *mover) gate(n *memNode, version uint64) {
 	m.pause(30 * time.Millisecond)
 	m.c.set(func() { m.floor[n.id] = max(m.floor[n.id], version) })
-	assert.NoError(m.t, n.serving().Fence(m.ctx, version), "fence")
+	assert.NoError(m.t, n.serving().RaiseRingFloor(m.ctx, version), "raise the floor")
 }
 
 // change changes the ring to other members, or cancels that change.
@@ -282,7 +282,7 @@ func (m *mover) change(l *ring.Layout, result *ringResult) *ring.Layout {
 		if m.intn(2) == 0 {
 			filled.Wait()
 			joint := must(filling.AdvancePhase())
-			m.spread(joint, lost, func(n *memNode) { m.fence(n, joint.Version()) })
+			m.spread(joint, lost, func(n *memNode) { m.gate(n, joint.Version()) })
 			m.pause(200 * time.Millisecond)
 			filling = joint
 		}
@@ -296,16 +296,16 @@ func (m *mover) change(l *ring.Layout, result *ringResult) *ring.Layout {
 	filled.Wait()
 	m.pause(100 * time.Millisecond)
 	joint := must(filling.AdvancePhase())
-	fencing := func(l *ring.Layout) *sync.WaitGroup {
-		return m.spread(l, lost, func(n *memNode) { m.fence(n, l.Version()) })
+	raiseFloor := func(l *ring.Layout) *sync.WaitGroup {
+		return m.spread(l, lost, func(n *memNode) { m.gate(n, l.Version()) })
 	}
-	fenced := fencing(joint)
+	raised := raiseFloor(joint)
 	for m.intn(4) == 0 { // a member that must acknowledge is down
 		m.pause(200 * time.Millisecond)
 		m.spread(must(joint.BumpVersion()), lost, nil)
 		m.pause(200 * time.Millisecond)
 		joint = must(must(joint.BumpVersion()).AdvancePhase())
-		fenced = fencing(joint)
+		raised = raiseFloor(joint)
 		result.retreats++
 	}
 	if m.intn(5) == 0 {
@@ -313,7 +313,7 @@ func (m *mover) change(l *ring.Layout, result *ringResult) *ring.Layout {
 		return cancel(joint)
 	}
 	if !m.storm.noWait {
-		fenced.Wait()
+		raised.Wait()
 	}
 	for _, id := range m.c.ids {
 		m.pause(10 * time.Millisecond)
@@ -337,14 +337,14 @@ func (m *mover) change(l *ring.Layout, result *ringResult) *ring.Layout {
 	return stable
 }
 
-// crash stops a node and brings it back as a new incarnation, fenced as it was.
+// crash stops a node and brings it back as a new incarnation, with the same ring floor.
 func (m *mover) crash(n *memNode) {
 	old := n.serving()
 	m.c.set(func() { m.c.down[n.id], m.c.dead[n.id] = true, m.intn(2) == 0 })
 	m.pause(50 * time.Millisecond)
 	m.c.set(func() {
 		n.start(Config{})
-		assert.NoError(m.t, n.coordinator.Fence(m.ctx, m.floor[n.id]), "fence after a start")
+		assert.NoError(m.t, n.coordinator.RaiseRingFloor(m.ctx, m.floor[n.id]), "raise the floor after a start")
 		m.c.down[n.id], m.c.dead[n.id] = false, false
 	})
 	m.c.group.Go(old.Close)
@@ -516,7 +516,7 @@ func tokenOf(c vclock.Context) string {
 }
 
 // errCrashed is the result of a request whose node crashes. A real process would not respond. In a
-// test the old coordinator still could, unaware of its successor's fence.
+// test the old coordinator still could, unaware of its successor's gate.
 var errCrashed = errors.New("the node has crashed")
 
 // client reads, writes and deletes with the context of what it saw, writes blindly, and reads one

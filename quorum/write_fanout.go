@@ -31,9 +31,9 @@ type fanOut struct {
 	// sending is held while the object is being sent, because replies may arrive before that is done.
 	sending sync.Mutex
 
-	// epoch registers the write with the replica.Fence while the store creates the object, so that
+	// cohort registers the write with the replica.WriteGate while the store creates the object, so that
 	// a ring change can wait for the writes that began under an older ring version.
-	epoch *replica.Epoch
+	cohort *replica.Cohort
 
 	// storeStarted means that the store called the updateFunc while the request was still waiting.
 	storeStarted bool
@@ -106,7 +106,7 @@ func (w *write) updateAndReplicate(ctx context.Context, f *fanOut, fn updateFunc
 		w.onLocalUpdateDone(ctx, f, object, err, nil)
 	})
 	if !started {
-		f.epoch.Leave()
+		f.cohort.Leave()
 		e := request.OverloadedError("too much work waiting for its disk")
 		e.Retry = request.RetryOnOtherOwner
 		return roundResult{}, e
@@ -125,7 +125,7 @@ func (w *write) initFanOut(f *fanOut) {
 	f.endsIfPreempted = w.version.Proposals != nil
 }
 
-// beginUpdate enters the fence (see replica.Fence) and initializes f. It returns fn wrapped in the
+// beginUpdate enters the write gate (see replica.WriteGate) and initializes f. It returns fn wrapped in the
 // checks that the store must make under the key's lock: that the request still waits, and that the
 // ring has not changed.
 //
@@ -134,12 +134,12 @@ func (w *write) initFanOut(f *fanOut) {
 // would discard those versions.
 func (w *write) beginUpdate(f *fanOut, fn updateFunc) (updateFunc, *request.Error) {
 	ringVersion := w.target.layout.Version()
-	epoch := w.c.fence.Enter(ringVersion)
-	if epoch == nil {
+	cohort := w.c.gate.Enter(ringVersion)
+	if cohort == nil {
 		return nil, w.translateLocalError(errRingChanged)
 	}
 	w.initFanOut(f)
-	f.epoch = epoch
+	f.cohort = cohort
 
 	return func(stored vclock.Object, timestampFloor uint64) (vclock.Object, error) {
 		f.storeStarted = f.state.CompareAndSwap(stateQueued, stateWriting)
@@ -156,13 +156,13 @@ func (w *write) beginUpdate(f *fanOut, fn updateFunc) (updateFunc, *request.Erro
 }
 
 // onLocalUpdateDone runs on the store's goroutine with the result of the update. It leaves the
-// fence, and sends the object or reports the error. In a batch, the messages are collected in out.
+// gate, and sends the object or reports the error. In a batch, the messages are collected in out.
 func (w *write) onLocalUpdateDone(ctx context.Context, f *fanOut, object []byte, err error, out *writeBatcher) {
 	// The store may have failed without calling the updateFunc.
 	if !f.storeStarted && !f.state.CompareAndSwap(stateQueued, stateWriting) {
-		return // the request has canceled the round, and has left the fence
+		return // the request has canceled the round, and has left the write gate
 	}
-	f.epoch.Leave()
+	f.cohort.Leave()
 	if err != nil {
 		f.localErr = w.translateLocalError(err)
 	}
@@ -324,7 +324,7 @@ func (w *write) cancelIfQueued(f *fanOut) bool {
 		return false
 	}
 	w.version.Value.Bytes = nil // the stalled goroutine must not retain them
-	f.epoch.Leave()
+	f.cohort.Leave()
 	return true
 }
 

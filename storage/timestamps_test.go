@@ -61,7 +61,7 @@ func TestTimestamps(t *testing.T) {
 		{Partition: -1, N: 3}, {Partition: testPartitions, N: 3}, {Partition: 1, N: 0}, {Partition: 1, N: 8},
 	} {
 		if s.Tombstones().SetClosed([]ring.ReplicaGroup{bad}, 30) == nil {
-			t.Errorf("replica group %v was fenced", bad)
+			t.Errorf("replica group %v was closed", bad)
 		}
 		want(bad, 0, 0, 0)
 	}
@@ -150,7 +150,7 @@ func TestClosedWaitsForWrites(t *testing.T) {
 	group.Go(func() { closed <- s.Tombstones().SetClosed(groupOf(s, key), 100) })
 	select {
 	case err := <-closed:
-		t.Fatalf("fenced while a write was under way: %v", err)
+		t.Fatalf("closed while a write was under way: %v", err)
 	case <-time.After(20 * time.Millisecond):
 	}
 	close(goOn)

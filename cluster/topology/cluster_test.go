@@ -145,7 +145,7 @@ func TestAnyNodeDiesAtAnyStep(t *testing.T) {
 	steps := []string{
 		"promise 1", "promise 3", "promise 5", "promise 7", "adopt transferring 2", "sync 2",
 		"promise 11",
-		"promise 15", "adopt joint 3", "fence 3", "sync 3", "promise 19", "promise 21",
+		"promise 15", "adopt joint 3", "drain 3", "sync 3", "promise 19", "promise 21",
 		"adopt stable 4",
 	}
 	for i := 1; i <= 5; i++ { // n1 drives, n2 leaves, n3 and n4 stay, n5 joins
@@ -184,7 +184,7 @@ func TestAnyNodeDiesAtAnyStep(t *testing.T) {
 
 // A change can be taken back at every step but the last, and the next one can begin at once.
 func TestCancelAtEveryStep(t *testing.T) {
-	for s, step := range []string{"adopt transferring 2", "sync 2", "adopt joint 3", "fence 3"} {
+	for s, step := range []string{"adopt transferring 2", "sync 2", "adopt joint 3", "drain 3"} {
 		t.Run(step, func(t *testing.T) {
 			noFaults(t, inWorld(t, uint64(s), 3, 5, func(t *testing.T, w *world) {
 				w.settle()

@@ -64,9 +64,9 @@ type Data interface {
 
 // Requests serves this node's client requests and replica messages. It is safe for concurrent use.
 type Requests interface {
-	// Fence rejects operations that began under an earlier version of the ring. It returns once no
+	// RaiseRingFloor rejects operations that began under an earlier version of the ring. It returns once no
 	// write of that kind is in progress on this node.
-	Fence(ctx context.Context, version uint64) error
+	RaiseRingFloor(ctx context.Context, version uint64) error
 	// HasEverStoredBucket reports whether this node has ever held a key of the bucket. It first
 	// waits for the writes in progress.
 	HasEverStoredBucket(ctx context.Context, bucket string) (bool, error)

@@ -22,9 +22,9 @@ const (
 	// previous rank, so that normally only one of them proposes.
 	rankDelay = 2 * time.Second
 
-	// fenceDelay is how long a node waits for others to learn a Joint version before it rejects
+	// drainDelay is how long a node waits for others to learn a Joint version before it rejects
 	// operations from older versions.
-	fenceDelay = 5 * time.Second
+	drainDelay = 5 * time.Second
 
 	// revertJointAfter is how long a required node may be dead before Joint reverts to Transferring.
 	revertJointAfter = 3 * time.Second
@@ -47,8 +47,8 @@ type loopState struct {
 	retryAt       time.Time          // earliest time for the next attempt after a failure
 	loggedAt      time.Time          // when logWaitReasons last logged
 	stuckSince    time.Time          // since when a required node has been dead in phase Joint
-	fenceVersion  uint64             // the version for which the last fence job was started
-	cancelFence   context.CancelFunc // cancels that job
+	drainVersion  uint64             // the version for which the last drain job was started
+	cancelDrain   context.CancelFunc // cancels that job
 	transferLimit int64              // the transfer limit in effect on this node, in bytes per second
 
 	failoverCheckedAt time.Time // when finishInterruptedFailover last checked for an interrupted failover
@@ -63,12 +63,12 @@ func (m *Manager) Run(ctx context.Context) error {
 	defer m.jobs.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	l := &loopState{rand: m.config.Rand, cancelFence: func() {}}
+	l := &loopState{rand: m.config.Rand, cancelDrain: func() {}}
 	for ctx.Err() == nil {
 		m.reconcile(ctx, l)
 		m.wake.Wait(ctx, reconcileInterval)
 	}
-	l.cancelFence()
+	l.cancelDrain()
 	return nil
 }
 
@@ -111,12 +111,12 @@ func (m *Manager) reconcile(ctx context.Context, state *loopState) {
 	m.votes.startIfNeeded(ctx, v)
 	m.finishInterruptedFailover(ctx, state, v.layout)
 
-	if v.layout.Version() != state.fenceVersion {
-		state.cancelFence()
+	if v.layout.Version() != state.drainVersion {
+		state.cancelDrain()
 	}
 	m.pollProgressIfDue(ctx, state, v, r)
 	if v.layout.Phase() == ring.Joint {
-		m.fenceAndAckJointVersion(ctx, state, v, r)
+		m.drainAndAckJointVersion(ctx, state, v, r)
 		if r.allAcked(v) {
 			m.allAcked.Store(max(m.allAcked.Load(), v.layout.Version()))
 		}
@@ -241,31 +241,31 @@ func (m *Manager) recordFirstSeen(v *view) {
 	}
 }
 
-// fenceAndAckJointVersion fences off operations from versions before the current Joint one, and
+// drainAndAckJointVersion rejects operations from versions before the current Joint one, and
 // then records that in Progress.Acked. It first waits until the other nodes know this version or
 // have had time to learn it.
-func (m *Manager) fenceAndAckJointVersion(ctx context.Context, state *loopState, v *view, r *changeRoles) {
+func (m *Manager) drainAndAckJointVersion(ctx context.Context, state *loopState, v *view, r *changeRoles) {
 	version := v.layout.Version()
-	if !r.isParticipant(v.self) || m.acked.Load() >= version || m.jobRunning("fence") {
+	if !r.isParticipant(v.self) || m.acked.Load() >= version || m.jobRunning("drain") {
 		return
 	}
 	outdated := func(n Node) bool { return n.Alive && n.Ring < version }
-	if time.Since(m.firstSeenAt(v.layout)) < fenceDelay && slices.ContainsFunc(v.nodes, outdated) {
+	if time.Since(m.firstSeenAt(v.layout)) < drainDelay && slices.ContainsFunc(v.nodes, outdated) {
 		return
 	}
 
-	fenceCtx, cancel := context.WithCancel(ctx)
-	state.fenceVersion = version
-	state.cancelFence = cancel
-	m.startJob("fence", func() {
+	drainCtx, cancel := context.WithCancel(ctx)
+	state.drainVersion = version
+	state.cancelDrain = cancel
+	m.startJob("drain", func() {
 		defer cancel()
-		err := m.config.Requests.Fence(fenceCtx, version)
+		err := m.config.Requests.RaiseRingFloor(drainCtx, version)
 		switch {
 		case err == nil:
 			m.acked.Store(max(m.acked.Load(), version))
-		case fenceCtx.Err() == nil:
+		case drainCtx.Err() == nil:
 			m.config.Logger.Warn("cannot drain requests from earlier ring versions; retrying", "ring", version, "error", err)
-			sleep(fenceCtx, time.Second)
+			sleep(drainCtx, time.Second)
 		}
 	})
 }

@@ -163,7 +163,7 @@ func (p *process) judgeAllAcked(l *ring.Layout) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, id := range newRoles(l).mustAck {
-		if !w.fenced[l.Version()][id] {
+		if !w.drained[l.Version()][id] {
 			w.fault("%s is told that all have acknowledged ring %d, and %s has not", p.h.node.Name, l.Version(), w.hosts[id].node.Name)
 		}
 	}

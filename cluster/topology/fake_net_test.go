@@ -68,7 +68,7 @@ func (q requests) HasEverStoredBucket(_ context.Context, bucket string) (bool, e
 	return q.p.h.bucket == bucket, nil
 }
 
-func (q requests) Fence(ctx context.Context, version uint64) error {
+func (q requests) RaiseRingFloor(ctx context.Context, version uint64) error {
 	w := q.p.h.w
 	sleep(ctx, w.between(time.Millisecond, time.Second))
 	w.mu.Lock()
@@ -77,10 +77,10 @@ func (q requests) Fence(ctx context.Context, version uint64) error {
 		return errors.New("cut off")
 	}
 	if l := q.p.h.layout; l == nil || l.Version() < version {
-		w.fault("%s fences ring %d, which it does not know", q.p.h.node.Name, version)
+		w.fault("%s raises its floor to ring %d, which it does not know", q.p.h.node.Name, version)
 	}
-	mark(w.fenced, version, q.p.h.node.ID)
-	w.at(q.p.h, "fence", version)
+	mark(w.drained, version, q.p.h.node.ID)
+	w.at(q.p.h, "drain", version)
 	return nil
 }
 

@@ -36,8 +36,8 @@ type world struct {
 	loss    float64                         // of messages
 	decided map[uint64]*ring.Layout         // by revision
 	began   map[uint64]time.Time            // by version: when it was adopted first
-	fenced  map[uint64]map[ring.NodeID]bool // by version: the hosts that have fenced it, in any process
-	// by version: the hosts that have synced for it; in phase Joint, after all had fenced
+	drained map[uint64]map[ring.NodeID]bool // by version: the hosts that have raised their floor to it, in any process
+	// by version: the hosts that have synced for it; in phase Joint, after all had drained
 	synced map[uint64]map[ring.NodeID]bool
 	// called with the lock held, at each thing that a host does
 	hook     func(h *host, at string, ver uint64)
@@ -111,8 +111,8 @@ func inWorldOf(t *testing.T, seed uint64, in []ring.Member, nodes int, test func
 		w := &world{
 			t: t, rand: rand.New(rand.NewPCG(seed, 0)), hosts: map[ring.NodeID]*host{},
 			side: map[ring.NodeID]int{}, decided: map[uint64]*ring.Layout{},
-			began:  map[uint64]time.Time{},
-			fenced: map[uint64]map[ring.NodeID]bool{}, synced: map[uint64]map[ring.NodeID]bool{},
+			began:   map[uint64]time.Time{},
+			drained: map[uint64]map[ring.NodeID]bool{}, synced: map[uint64]map[ring.NodeID]bool{},
 			log: &strings.Builder{},
 		}
 		for i := 1; i <= nodes; i++ {
@@ -402,7 +402,7 @@ func (w *world) judge(l *ring.Layout) {
 	}
 	r := newRoles(before)
 	for _, id := range r.mustAck {
-		if !w.fenced[before.Version()][id] {
+		if !w.drained[before.Version()][id] {
 			w.fault("ring %d has other owners, and %s has not acknowledged ring %d", l.Version(), w.hosts[id].node.Name, before.Version())
 		}
 	}

@@ -9,7 +9,7 @@
 //	acceptor.go       the Paxos acceptor for linearizable keys
 //	fallback.go       hints kept as a fallback replica in a sloppy quorum
 //	scan.go           index scans for listing and search
-//	fence.go          Fence: rejects writes of old ring versions
+//	write_gate.go     WriteGate: rejects writes of old ring versions
 //	dirty.go          DirtyKeys: writes that are not fsynced yet
 //	store.go          Local, the interface of the store
 //	messages.go       the requests and responses, and their encoding

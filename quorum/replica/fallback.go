@@ -34,7 +34,7 @@ func (r *Replica) ServeFallback(from ring.NodeID, ringVersion uint64, req *Fallb
 	return response, nil
 }
 
-// storeHint checks and stores a write for an owner that is down. It need not enter the fence: a
+// storeHint checks and stores a write for an owner that is down. It need not enter the write gate: a
 // hint promises only eventual delivery, and goes to whichever nodes hold the key by then.
 func (r *Replica) storeHint(from ring.NodeID, own *ring.Layout, ringVersion uint64, n int, req *FallbackRequest) error {
 	partition := own.Partition(req.Key.Token)

@@ -54,7 +54,7 @@ func (r *Replica) Read(_ ring.NodeID, ringVersion uint64, key ring.Key, digestOn
 // call:
 //
 //   - The ring. This node may no longer hold the key and may have dropped it, and a reader with an
-//     old ring version must not see writes from after the fence.
+//     old ring version must not see writes from after the floor was raised.
 //   - The stable timestamp. With the earlier one, a version that was garbage collected in between
 //     would look like one that this replica has not received. With the later one, a version that
 //     arrived in between would look like one that was collected.

@@ -18,9 +18,9 @@ type Config struct {
 	Membership request.Membership
 	Buckets    *bucket.Registry
 
-	// Fence and Dirty are shared with the coordinator, which writes to the same store.
-	Fence *Fence
-	Dirty *DirtyKeys
+	// WriteGate and Dirty are shared with the coordinator, which writes to the same store.
+	WriteGate *WriteGate
+	Dirty     *DirtyKeys
 
 	// WriteLatency measures how long the store takes to merge objects.
 	WriteLatency *pacing.LatencyTracker
@@ -73,7 +73,7 @@ func (r *Replica) CompatibleLayout(ringVersion uint64) (*ring.Layout, error) {
 }
 
 // CheckRingVersion refuses a request whose ring version is incompatible with this node's ring, or
-// is below the fence.
+// is below the write gate's floor.
 //
 // Two versions are compatible, and may serve operations at the same time, if the older one is not
 // below the minimum version of the newer one: every operation then has its quorums among owners
@@ -81,7 +81,7 @@ func (r *Replica) CompatibleLayout(ringVersion uint64) (*ring.Layout, error) {
 // ahead. This node cannot judge anything newer.
 func (r *Replica) CheckRingVersion(own *ring.Layout, ringVersion uint64) error {
 	// The floor is at least 1, because a node that knows no ring sends version 0.
-	if isBelowFloor(ringVersion, max(own.MinVersion(), r.config.Fence.Floor(), 1)) {
+	if isBelowFloor(ringVersion, max(own.MinVersion(), r.config.WriteGate.Floor(), 1)) {
 		return StaleRingError(own)
 	}
 	if ringVersion > own.Version() && ringVersion-1 > own.Version() {
@@ -151,10 +151,10 @@ func (r *Replica) checkRingAndOwnership(ringVersion uint64, key ring.Key, extra 
 }
 
 // ringChanged reports whether this node's ring is no longer the one under which a request was
-// admitted, or the request's ring version has since been fenced off.
+// admitted, or the request's ring version has since fallen below the floor.
 func (r *Replica) ringChanged(admitted *ring.Layout, ringVersion uint64) bool {
 	current := r.config.Membership.Layout()
-	return current == nil || current.Version() != admitted.Version() || isBelowFloor(ringVersion, r.config.Fence.Floor())
+	return current == nil || current.Version() != admitted.Version() || isBelowFloor(ringVersion, r.config.WriteGate.Floor())
 }
 
 // generationEnded reports whether a bucket was dropped or superseded after a request was admitted. The
@@ -179,8 +179,8 @@ func notPartitionOwnerError(own *ring.Layout, ringVersion uint64, partition, n i
 	return NotOwnerError(own, ringVersion, "this node does not own partition %d (n=%d): bucket settings may still be propagating", partition, n)
 }
 
-// fencedError refuses a request whose ring version is no longer admitted.
-func (r *Replica) fencedError() *message.Refusal {
+// belowFloorError refuses a request whose ring version is no longer admitted.
+func (r *Replica) belowFloorError() *message.Refusal {
 	if own := r.config.Membership.Layout(); own != nil {
 		return StaleRingError(own)
 	}

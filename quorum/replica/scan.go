@@ -76,7 +76,7 @@ func (r *Replica) Scan(ctx context.Context, ringVersion uint64, req *ScanRequest
 		return ScanResponse{}, err
 	}
 	if r.ringChanged(own, ringVersion) {
-		return ScanResponse{}, r.fencedError()
+		return ScanResponse{}, r.belowFloorError()
 	}
 	if r.generationEnded(own, req.Bucket) {
 		return ScanResponse{}, ErrOtherGeneration

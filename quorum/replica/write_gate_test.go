@@ -12,8 +12,8 @@ import (
 
 // The floor rises under many concurrent writers. When Raise has returned, no write of an older
 // version is in progress.
-func TestFenceUnderLoad(t *testing.T) {
-	f := NewFence()
+func TestWriteGateUnderLoad(t *testing.T) {
+	gate := NewWriteGate()
 	const rounds, writers = 200, 8
 	var holding [rounds + 1]atomic.Int64 // by version
 	var stop atomic.Bool
@@ -23,8 +23,8 @@ func TestFenceUnderLoad(t *testing.T) {
 		group.Go(func() {
 			for i := w; !stop.Load(); i++ {
 				// may be below the floor by the time it enters
-				version := min(f.Floor()+uint64(i%3), rounds)
-				hold := f.Enter(version)
+				version := min(gate.Floor()+uint64(i%3), rounds)
+				hold := gate.Enter(version)
 				if hold == nil {
 					refused.Add(1)
 					continue
@@ -41,34 +41,34 @@ func TestFenceUnderLoad(t *testing.T) {
 		for was := entered.Load(); entered.Load() < was+writers; {
 			runtime.Gosched()
 		}
-		require.NoError(t, f.RaiseFloor(t.Context(), v))
+		require.NoError(t, gate.RaiseFloor(t.Context(), v))
 		for old := range v {
 			if n := holding[old].Load(); n != 0 {
-				t.Fatalf("%d writes of version %d behind the fence of %d", n, old, v)
+				t.Fatalf("%d writes of version %d behind the write gate of %d", n, old, v)
 			}
 		}
 	}
 	stop.Store(true)
 	group.Wait()
 	assert.NotZero(t, entered.Load(), "all %d attempts were refused", refused.Load())
-	assert.Empty(t, f.old, "old epochs")
-	assert.Equal(t, int64(1), f.current.Load().refs.Load(), "references to the current epoch")
+	assert.Empty(t, gate.old, "old cohorts")
+	assert.Equal(t, int64(1), gate.current.Load().refs.Load(), "references to the current cohort")
 }
 
-func BenchmarkFence(b *testing.B) {
-	f := NewFence()
+func BenchmarkWriteGate(b *testing.B) {
+	gate := NewWriteGate()
 	b.ReportAllocs()
 	for b.Loop() {
-		f.Enter(1).Leave()
+		gate.Enter(1).Leave()
 	}
 }
 
-func BenchmarkFenceParallel(b *testing.B) {
-	f := NewFence()
+func BenchmarkWriteGateParallel(b *testing.B) {
+	gate := NewWriteGate()
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
 		for pb.Next() {
-			f.Enter(1).Leave()
+			gate.Enter(1).Leave()
 		}
 	})
 }

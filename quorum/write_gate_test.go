@@ -45,10 +45,10 @@ func gated(t *testing.T) (c *cluster, change [4]*ring.Layout, n *memNode, throug
 	return c, change, n, through
 }
 
-// fencing calls Fence in the background.
-func fencing(ctx context.Context, n *memNode, version uint64) (done chan error) {
+// raiseFloor calls RaiseRingFloor in the background.
+func raiseFloor(ctx context.Context, n *memNode, version uint64) (done chan error) {
 	done = make(chan error, 1)
-	go func() { done <- n.coordinator.Fence(ctx, version) }()
+	go func() { done <- n.coordinator.RaiseRingFloor(ctx, version) }()
 	return done
 }
 
@@ -57,14 +57,14 @@ func waits(t *testing.T, done chan error) {
 	synctest.Wait()
 	select {
 	case err := <-done:
-		t.Fatalf("the fence did not wait: %v", err)
+		t.Fatalf("the write gate did not wait: %v", err)
 	default:
 	}
 }
 
-// The fence waits for a replica write that was admitted and is not stored yet. A later write is
+// The gate waits for a replica write that was admitted and is not stored yet. A later write is
 // refused and changes nothing.
-func TestFenceWaitsForReplicaWrites(t *testing.T) {
+func TestWriteGateWaitsForReplicaWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, change, n, through := gated(t)
 		defer c.close()
@@ -77,7 +77,7 @@ func TestFenceWaitsForReplicaWrites(t *testing.T) {
 			})
 		synctest.Wait()
 		c.adopt(change[2])
-		done := fencing(t.Context(), n, change[2].Version())
+		done := raiseFloor(t.Context(), n, change[2].Version())
 		waits(t, done)
 		for _, repair := range []bool{false, true} {
 			n.coordinator.Replica().Write("peer", 2, late, object, false, repair,
@@ -91,18 +91,18 @@ func TestFenceWaitsForReplicaWrites(t *testing.T) {
 		assert.Equal(t, uint64(3), message.NewerRingVersion(err), "a late read")
 		close(through)
 		assert.NoError(t, errors.Join(<-done, <-wrote))
-		assert.False(t, n.store.object(early).Empty(), "the early write must be stored when the fence completes")
+		assert.False(t, n.store.object(early).Empty(), "the early write must be stored when the write gate completes")
 		assert.Zero(t, n.store.object(late), "the late write must not be stored")
 		n.coordinator.Replica().Write("peer", 3, late, object, false, false,
 			func(_ bool, err error) {
-				assert.NoError(t, err, "a write of the version that is fenced")
+				assert.NoError(t, err, "a write of the version at the floor")
 			})
 	})
 }
 
-// The fence also waits for a write that this node coordinates. If a call of Fence times out, the
+// The gate also waits for a write that this node coordinates. If a call of RaiseRingFloor times out, the
 // next call waits for the same write.
-func TestFenceWaitsForOwnWrites(t *testing.T) {
+func TestWriteGateWaitsForOwnWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, change, n, through := gated(t)
 		defer c.close()
@@ -116,15 +116,15 @@ func TestFenceWaitsForOwnWrites(t *testing.T) {
 		c.adopt(change[2])
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		assert.ErrorIs(t, n.coordinator.Fence(ctx, 3), context.DeadlineExceeded)
-		done := fencing(t.Context(), n, 3)
-		lower := fencing(t.Context(), n, 2) // waits likewise, and lowers nothing
+		assert.ErrorIs(t, n.coordinator.RaiseRingFloor(ctx, 3), context.DeadlineExceeded)
+		done := raiseFloor(t.Context(), n, 3)
+		lower := raiseFloor(t.Context(), n, 2) // waits likewise, and lowers nothing
 		waits(t, done)
 		waits(t, lower)
 		close(through)
 		assert.NoError(t, errors.Join(<-done, <-lower, <-wrote))
-		assert.Equal(t, uint64(3), n.coordinator.fence.Floor())
-		assert.Zero(t, n.coordinator.fence.OldEpochCount())
+		assert.Equal(t, uint64(3), n.coordinator.gate.Floor())
+		assert.Zero(t, n.coordinator.gate.OldCohortCount())
 		if n.store.object(key).Empty() {
 			t.Error("the write is not there")
 		}
@@ -132,8 +132,8 @@ func TestFenceWaitsForOwnWrites(t *testing.T) {
 }
 
 // A stalled disk has not started a write when its client gives up. The write will never start, so
-// the fence does not wait for the disk.
-func TestFenceIgnoresCanceledWrites(t *testing.T) {
+// the write gate does not wait for the disk.
+func TestWriteGateIgnoresCanceledWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
@@ -142,14 +142,14 @@ func TestFenceIgnoresCanceledWrites(t *testing.T) {
 		n.store.set(func() { n.store.stuck = time.Now().Add(time.Minute) })
 		_, err := n.coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
 		assert.NoError(t, err)
-		require.NoError(t, n.coordinator.Fence(t.Context(), 2))
-		assert.Less(t, time.Now(), n.store.stuck, "the fence must not wait for the disk")
+		require.NoError(t, n.coordinator.RaiseRingFloor(t.Context(), 2))
+		assert.Less(t, time.Now(), n.store.stuck, "the write gate must not wait for the disk")
 	})
 }
 
 // The second round of a blind write is canceled before the disk has started it. That releases only
-// its own reference to the epoch, so the fence still waits for the next write.
-func TestFenceWaitsAfterACanceledRound(t *testing.T) {
+// its own reference to the cohort, so the write gate still waits for the next write.
+func TestWriteGateWaitsAfterACanceledRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
@@ -177,14 +177,14 @@ func TestFenceWaitsAfterACanceledRound(t *testing.T) {
 			t.Fatal("the disk has not taken it")
 		}
 		began := time.Now()
-		require.NoError(t, n.coordinator.Fence(t.Context(), 2))
-		assert.GreaterOrEqual(t, time.Since(began), 50*time.Second, "the fence must wait for the write in progress")
+		require.NoError(t, n.coordinator.RaiseRingFloor(t.Context(), 2))
+		assert.GreaterOrEqual(t, time.Since(began), 50*time.Second, "the write gate must wait for the write in progress")
 	})
 }
 
 // A write that was planned under a ring version below the floor restarts under the newer version,
 // and nothing of the first attempt remains. Without a newer version it fails as not applied.
-func TestFencedWriteBeginsAgain(t *testing.T) {
+func TestWriteBelowTheFloorBeginsAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		defer c.close()
@@ -195,7 +195,7 @@ func TestFencedWriteBeginsAgain(t *testing.T) {
 			// an owner; one that forwards
 			c.adopt(change[1])
 			for _, n := range c.nodes {
-				require.NoError(t, n.coordinator.Fence(t.Context(), 3))
+				require.NoError(t, n.coordinator.RaiseRingFloor(t.Context(), 3))
 			}
 			time.AfterFunc(300*time.Millisecond, func() { c.adopt(change[2]) })
 			began := time.Now()
@@ -248,7 +248,7 @@ func TestCompatibleRingVersions(t *testing.T) {
 			n.membership.layout.Store(test.own)
 			n.coordinator.Close()
 			n.start(Config{})
-			require.NoError(t, n.coordinator.Fence(t.Context(), test.floor))
+			require.NoError(t, n.coordinator.RaiseRingFloor(t.Context(), test.floor))
 			for version := range uint64(12) {
 				_, _, read := n.coordinator.Replica().TryRead("peer", version, key, false)
 				var write error
