@@ -31,10 +31,10 @@ func withScriptCommands(t *testing.T, test func(t *testing.T, s *simulation, do 
 	})
 }
 
-// A garbage collection round has closed a timestamp on all owners, and its stable timestamp has reached one of
-// them, when another owner loses its disk and therefore that timestamp. That owner's clock is slow.
-// After the restart it must not issue timestamps below the stable timestamp, because the others
-// would treat such versions as already collected.
+// A garbage collection round has closed a timestamp on all owners, and its stable timestamp has
+// reached one of them, when another owner loses its disk and therefore that timestamp. That owner's
+// clock is slow. After the restart it must not issue timestamps below the stable timestamp, because
+// the others would treat such versions as already collected.
 func TestClosedTimestampIsRelearnedAfterDiskLoss(t *testing.T) {
 	withScriptCommands(t, func(t *testing.T, s *simulation, do func(line, want string)) {
 		do("set collection=off", "")

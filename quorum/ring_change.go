@@ -106,16 +106,16 @@ func (c *Coordinator) awaitRingConvergence(ctx context.Context, wait *ringWait, 
 	return false
 }
 
-// RaiseRingFloor makes this node refuse everything that began under a ring version older than the given one:
-// messages from other coordinators, and local writes, which restart under the current ring. It
-// returns once the writes in progress have finished in the local store. When RaiseRingFloor has returned on
-// all old owners of a key, no new write can be held by them alone, so one anti-entropy exchange
-// with each of them finds all such writes.
+// RaiseRingFloor makes this node refuse everything that began under a ring version older than the
+// given one: messages from other coordinators, and local writes, which restart under the current
+// ring. It returns once the writes in progress have finished in the local store. When
+// RaiseRingFloor has returned on all old owners of a key, no new write can be held by them alone,
+// so one anti-entropy exchange with each of them finds all such writes.
 //
-// RaiseRingFloor waits only for the store, not for other nodes, and fails only if ctx ends. The floor then
-// stays raised, and another call waits for the same writes. The floor is never lowered, but it is
-// not persistent: a node that restarts during a ring change must call RaiseRingFloor again before it reports
-// that it has done so.
+// RaiseRingFloor waits only for the store, not for other nodes, and fails only if ctx ends. The
+// floor then stays raised, and another call waits for the same writes. The floor is never lowered,
+// but it is not persistent: a node that restarts during a ring change must call RaiseRingFloor
+// again before it reports that it has done so.
 func (c *Coordinator) RaiseRingFloor(ctx context.Context, ringVersion uint64) error {
 	return c.gate.RaiseFloor(ctx, ringVersion)
 }

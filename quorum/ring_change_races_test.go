@@ -61,10 +61,10 @@ func keyIn(l *ring.Layout, partition int) ring.Key {
 	}
 }
 
-// A read is admitted under a ring version that falls below the floor while it waits for the store. It then
-// finds a write that came after the last anti-entropy exchange with this owner. It must not succeed
-// under the old version: that write would never reach the new owners, and the next read would go
-// back in time.
+// A read is admitted under a ring version that falls below the floor while it waits for the store.
+// It then finds a write that came after the last anti-entropy exchange with this owner. It must not
+// succeed under the old version: that write would never reach the new owners, and the next read
+// would go back in time.
 func TestReadsEndWithTheirVersion(t *testing.T) {
 	for _, by := range []int{1, 6} { // one of the owners; another node
 		synctest.Test(t, func(t *testing.T) {

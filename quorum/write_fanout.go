@@ -125,9 +125,9 @@ func (w *write) initFanOut(f *fanOut) {
 	f.endsIfPreempted = w.version.Proposals != nil
 }
 
-// beginUpdate enters the write gate (see replica.WriteGate) and initializes f. It returns fn wrapped in the
-// checks that the store must make under the key's lock: that the request still waits, and that the
-// ring has not changed.
+// beginUpdate enters the write gate (see replica.WriteGate) and initializes f. It returns fn
+// wrapped in the checks that the store must make under the key's lock: that the request still
+// waits, and that the ring has not changed.
 //
 // A node that is no longer an owner may have dropped the key since the write began. A version
 // created after that would cover more of this node's dots than the write replaces, and the owners

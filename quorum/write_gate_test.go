@@ -100,8 +100,8 @@ func TestWriteGateWaitsForReplicaWrites(t *testing.T) {
 	})
 }
 
-// The gate also waits for a write that this node coordinates. If a call of RaiseRingFloor times out, the
-// next call waits for the same write.
+// The gate also waits for a write that this node coordinates. If a call of RaiseRingFloor times
+// out, the next call waits for the same write.
 func TestWriteGateWaitsForOwnWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, change, n, through := gated(t)

@@ -61,8 +61,8 @@ type Hint struct {
 // AddHint records that target lacks an object. If object is nil, the hint refers to this node's replica
 // as it is when the hint is delivered. Otherwise the hint carries object, merged with any earlier
 // one. If both kinds are recorded for a key, the hint carries an object that includes this node's
-// replica. AddHint is as durable as Objects.Merge. It does not retain object. target must not contain a
-// zero byte.
+// replica. AddHint is as durable as Objects.Merge. It does not retain object. target must not
+// contain a zero byte.
 //
 // An error that wraps ErrFull or ErrHintLimit means that the hint was not recorded; an earlier one
 // remains. The target's partition is then marked as divergent, unless the disk was full and object

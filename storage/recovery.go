@@ -33,8 +33,8 @@ const (
 )
 
 // Recovery tracks the replica groups that are excluded from read quorums because their data on this
-// node may be incomplete. Every change is on
-// disk before it takes effect. Recovery is safe for concurrent use.
+// node may be incomplete. Every change is on disk before it takes effect. Recovery is safe for
+// concurrent use.
 type Recovery struct {
 	db               *database
 	groups           *groupTable

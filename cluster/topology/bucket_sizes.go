@@ -9,8 +9,8 @@ import (
 )
 
 // BucketSizes estimates how many keys and bytes each bucket has, from what the live members hold.
-// complete is false if a bucket with default
-// settings may be missing, because all its owners may be among the nodes that did not respond.
+// complete is false if a bucket with default settings may be missing, because all its owners may be
+// among the nodes that did not respond.
 func (m *Manager) BucketSizes(ctx context.Context) (out map[string]api.BucketSize, complete bool) {
 	v := m.snapshotView()
 	out = map[string]api.BucketSize{}

@@ -64,8 +64,8 @@ type Data interface {
 
 // Requests serves this node's client requests and replica messages. It is safe for concurrent use.
 type Requests interface {
-	// RaiseRingFloor rejects operations that began under an earlier version of the ring. It returns once no
-	// write of that kind is in progress on this node.
+	// RaiseRingFloor rejects operations that began under an earlier version of the ring. It returns
+	// once no write of that kind is in progress on this node.
 	RaiseRingFloor(ctx context.Context, version uint64) error
 	// HasEverStoredBucket reports whether this node has ever held a key of the bucket. It first
 	// waits for the writes in progress.
