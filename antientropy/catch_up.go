@@ -14,9 +14,9 @@ import (
 // with which it cannot sync, for example because that owner's disk has failed.
 const maxCatchUpAttempts = 5
 
-// catchUp tracks the groups in which this node may have missed writes while it was away. Unlike the
-// loss of a vote, this affects no quorum. It only makes reads from a single replica prefer other
-// owners. See docs/design/read.md.
+// catchUp tracks the groups in which this node may have missed writes while it was away. Unlike
+// recovery, this affects no quorum. It only makes reads from a single replica prefer other owners.
+// See docs/design/read.md.
 type catchUp struct {
 	config   *Config
 	self     ring.NodeID

@@ -20,16 +20,16 @@
 //     group does not count as equal.
 //   - The responder keeps no state between requests. Any message may be lost, delayed or duplicated.
 //
-// # Read votes
+// # Recovery
 //
-// A replica "votes" for a group if its responses, including "not found", count towards read quorums.
-// A node that lost data or was rolled back is recovering, and does not vote. It votes for a group
+// A replica "serves" a group if its responses, including "not found", count towards read quorums.
+// A node that lost data or was rolled back is recovering, and does not serve. It serves a group
 // again once the group has been equal with every other owner, in exchanges that began after the
 // loss.
 //
 // # Ring changes
 //
-// A pending owner is treated like an owner that lost the group: it does not vote until the group has
+// A pending owner is treated like an owner that lost the group: it does not serve until the group has
 // been equal with every current owner that is not declared lost. Once all members use the joint ring
 // version (see ring.Phase), it syncs with those owners again, to pick up writes that had reached only
 // some of them. Under the stable ring that follows, former owners send the new owners whatever they

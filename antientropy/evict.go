@@ -23,7 +23,7 @@ const evictBatchSize = 32
 //
 // The scheduler first runs exchanges in roleFormerOwner, which send every owner what it lacks and
 // remove locally what an owner has garbage collected. Once a group has synced with all its owners, it
-// loses its vote and its timestamps, and its objects are deleted.
+// stops serving, loses its timestamps, and its objects are deleted.
 //
 // No data is lost, even if eviction is interrupted: an object is deleted only after every owner has it
 // on disk, or one has rejected it. A node that was removed in its absence first saves such an object;
@@ -140,8 +140,8 @@ func (r *Repairer) deleteGroup(ctx context.Context, layout *ring.Layout, group r
 }
 
 // resetEvictedGroups returns the groups that this node neither owns nor stores to the Serving state.
-// Their votes are never used, but a non-voting group would be reported as waiting for a sync. If the
-// node gains such a group again, PrepareLayout revokes the vote first.
+// They are never read, but a group in any other state would be reported as waiting for a sync. If the
+// node gains such a group again, PrepareLayout takes it out of that state first.
 func (r *Repairer) resetEvictedGroups(layout *ring.Layout) error {
 	if len(r.config.Store.RecoveringGroups()) == 0 {
 		return nil

@@ -49,8 +49,8 @@ func changeRing(t *testing.T, nodes []*testNode, acked *atomic.Uint64, to ...*te
 	}
 }
 
-// gainWithStaleReplica makes a node gain groups of which it still has a stale replica, with the votes
-// and timestamps of that time. It uses real stores.
+// gainWithStaleReplica makes a node gain groups of which it still has a stale replica, with the
+// serving state and timestamps of that time. It uses real stores.
 func gainWithStaleReplica(t *testing.T) error {
 	nodes, acked := newCluster(t, 16, 4, 3, nil)
 	onDisk(t, nodes)
@@ -209,7 +209,7 @@ func TestLeftoversGoToTheirOwners(t *testing.T) {
 			assert.Empty(t, got.Error)
 			assert.Zero(t, got.Bytes)
 			if got := d.store.RecoveringGroups(); len(got) != 0 {
-				t.Errorf("without votes: %v", got)
+				t.Errorf("not serving: %v", got)
 			}
 			timestamps := d.store.Timestamps(group)
 			assert.Zero(t, timestamps.Stable)
@@ -292,7 +292,7 @@ func TestNodeThatWasAwayThroughChanges(t *testing.T) {
 				l = start(t, l, nil, nodes...)
 				adopt(t, l, append(others, away)...)
 				if got, want := len(away.store.RecoveringGroups()), len(away.incomingMoves(l)); got != want {
-					t.Errorf("%d without votes, %d gained", got, want)
+					t.Errorf("%d not serving, %d gained", got, want)
 				}
 				for l.Phase() != ring.Stable {
 					synced(t, 60, nodes...)

@@ -46,9 +46,9 @@ type groupResult struct {
 	Equal bool   // everything that either node held when the exchange began is now on both
 	Error string // why the group is not equal
 
-	// These are known only if this node needed the exchange to gain its own vote.
-	peerNonVoting bool // the peer does not vote for the group
-	peerRestored  bool // the peer's store was restored from a backup
+	// These are known only if this node needed the exchange to start serving.
+	peerRecovering bool // the peer does not serve the group
+	peerRestored   bool // the peer's store was restored from a backup
 }
 
 // group returns the result for one group. A group that was not compared is not equal.
@@ -187,7 +187,7 @@ type exchange struct {
 	layout *ring.Layout // the exchange fails if the ring version changes
 	began  time.Time
 	seq    uint64             // Repairer.sequence when the exchange began
-	urgent bool               // this node needs the exchange to regain votes, so it is throttled less
+	urgent bool               // this node needs the exchange to resume serving, so it is throttled less
 	pacer  *pacing.TimeSlicer // yields to client requests between merges
 	window int                // maximum number of leaves plus digests in one lists request
 
@@ -210,21 +210,21 @@ type groupProgress struct {
 	pending      int  // tree nodes, leaves and objects in the exchange's queues
 	received     bool // objects from the peer were merged locally
 
-	// needsVote is true if this node needs the exchange to gain its vote. It then also needs the
+	// needsRecovery is true if this node needs the exchange to start serving. It then also needs the
 	// peer's garbage collection timestamps.
-	needsVote     bool
+	needsRecovery bool
 	hasTimestamps bool // those timestamps were received
 }
 
 // isComplete reports whether the group is finished even if the exchange was aborted. A group that
 // received objects is not, because they may not have been fsynced.
 func (g *groupProgress) isComplete() bool {
-	lacksTimestamps := g.needsVote && !g.hasTimestamps
+	lacksTimestamps := g.needsRecovery && !g.hasTimestamps
 	return g.rootCompared && g.pending <= 0 && !g.received && !lacksTimestamps
 }
 
 // run compares roots, inner nodes, leaves and finally objects. It then fsyncs what it received and,
-// if this node is gaining its vote, fetches the peer's garbage collection timestamps.
+// if this node does not serve a group yet, fetches the peer's garbage collection timestamps.
 func (x *exchange) run(groups []ring.ReplicaGroup, onProgress func(api.RepairProgress)) error {
 	x.layout = x.config.Membership.Layout()
 	if err := x.selectGroups(groups); err != nil {
@@ -286,15 +286,15 @@ func (x *exchange) selectGroups(groups []ring.ReplicaGroup) error {
 	}
 
 	x.loader = x.newTreeLoader(x.layout)
-	nonVoting := toSet(x.config.Store.RecoveringGroups())
+	recovering := toSet(x.config.Store.RecoveringGroups())
 	for _, group := range groups {
 		if !x.role.mayExchange(x.layout, group, x.self, x.peer) {
 			// Ownership has changed since the caller chose the groups.
 			return message.StaleRingError(notSharedReason(group))
 		}
 		x.groups = append(x.groups, groupProgress{
-			groupResult: groupResult{ReplicaGroup: group},
-			needsVote:   x.role == rolePendingOwner || x.role == roleOwner && nonVoting[group],
+			groupResult:   groupResult{ReplicaGroup: group},
+			needsRecovery: x.role == rolePendingOwner || x.role == roleOwner && recovering[group],
 		})
 	}
 	x.progress.Total = len(x.groups)

@@ -131,7 +131,7 @@ func (x *exchange) finishOrQueueRoot(groupIndex int, root rootComparison) {
 
 	// A recovering peer pulls what it lacks in its own exchanges. Pushing it as well would transfer
 	// everything twice.
-	peerWillPull := root.peerRecovering && root.differs && !x.groups[groupIndex].needsVote
+	peerWillPull := root.peerRecovering && root.differs && !x.groups[groupIndex].needsRecovery
 	if peerWillPull {
 		x.failGroup(groupIndex, "%s is recovering, and fetches the missing data itself", x.config.NodeName(x.peer))
 	}

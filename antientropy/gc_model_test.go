@@ -92,7 +92,7 @@ func (w *collectModel) key() ring.Key {
 	return w.keys[w.rand.IntN(len(w.keys))]
 }
 
-func (w *collectModel) votes(g *modelNode, k ring.Key) bool {
+func (w *collectModel) serves(g *modelNode, k ring.Key) bool {
 	g.store.Lock()
 	defer g.store.Unlock()
 	return !g.store.Recovering[g.store.Group(k)]
@@ -122,7 +122,7 @@ func (w *collectModel) write(value string) {
 	k := w.key()
 	owners := w.owners(k)
 	g := owners[w.rand.IntN(len(owners))]
-	if g.down || !w.votes(g, k) {
+	if g.down || !w.serves(g, k) {
 		return
 	}
 	o, dot := w.writeOn(g, k, value)
@@ -372,7 +372,7 @@ func (w *collectModel) restore(g *modelNode) {
 func (w *collectModel) check() error {
 	for _, k := range w.keys {
 		for _, g := range w.owners(k) {
-			if !w.votes(g, k) {
+			if !w.serves(g, k) {
 				continue
 			}
 			for _, s := range g.store.Object(k).Siblings {
@@ -468,7 +468,7 @@ func (w *collectModel) settled() error {
 	for _, g := range w.nodes {
 		if g.left() != 0 || len(g.store.Recovering) != 0 {
 			s := g.hints.Status()
-			return fmt.Errorf("%s has %d hints left (%+v), %d replica groups without a vote", name(g), g.left(), s, len(g.store.Recovering))
+			return fmt.Errorf("%s has %d hints left (%+v), %d replica groups not serving", name(g), g.left(), s, len(g.store.Recovering))
 		}
 	}
 	for _, k := range w.keys {

@@ -47,7 +47,7 @@ func TestGoldenSamples(t *testing.T) {
 	}
 	pushed := pushResponse{objects: []pushOutcome{pushApplied, pushCollected}, forget: []pushOutcome{pushChanged, pushFailed}, firstError: "why"}
 	offered := offerResponse{{}, {declined: true, unresolved: []vclock.Dot{{Actor: 3, Counter: 4}}}, {failure: "why"}}
-	timestamps := timestampsResponse{timestamps: []storage.Timestamps{{Closed: 9, Collected: 8}, {Closed: 77}}, nonVoting: bitmap{2}, restored: true}
+	timestamps := timestampsResponse{timestamps: []storage.Timestamps{{Closed: 9, Collected: 8}, {Closed: 77}}, recovering: bitmap{2}, restored: true}
 
 	golden.Check(t,
 		golden.Constant("bits of the fanout of a tree", maxFanoutBits),

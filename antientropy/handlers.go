@@ -18,7 +18,7 @@ func invalidRequest(reason string) error {
 
 // groupsToCompare returns, sorted, the groups in the partitions [first, end) that both this node and
 // the peer own, except those that this node has no reason to compare: groups that are empty, have
-// never been garbage collected, and have their vote.
+// never been garbage collected, and are serving.
 func (r *Repairer) groupsToCompare(layout *ring.Layout, peer ring.NodeID, first, end int) []ring.ReplicaGroup {
 	groups := append(r.config.Store.Groups(), r.config.Store.RecoveringGroups()...)
 	for group := range groupsInPartitions(first, end) {
@@ -39,7 +39,7 @@ func (r *Repairer) handleRoots(ctx context.Context, from ring.NodeID, layout *ri
 		return rootsResponse{}, invalidRequest("partitions out of range")
 	}
 	response := newRootsResponse(len(request.groups))
-	nonVoting := toSet(r.config.Store.RecoveringGroups())
+	recovering := toSet(r.config.Store.RecoveringGroups())
 
 	var peerCollected []groupRoot
 	isHandover := false
@@ -59,7 +59,7 @@ func (r *Repairer) handleRoots(ctx context.Context, from ring.NodeID, layout *ri
 		if !verified {
 			response.unverified.set(i)
 		}
-		if nonVoting[remote.group] && access == accessFull {
+		if recovering[remote.group] && access == accessFull {
 			response.recovering.set(i)
 		}
 
@@ -71,7 +71,7 @@ func (r *Repairer) handleRoots(ctx context.Context, from ring.NodeID, layout *ri
 		}
 	}
 
-	response.extraGroups = r.rootsOmittedByPeer(layout, from, &request, nonVoting)
+	response.extraGroups = r.rootsOmittedByPeer(layout, from, &request, recovering)
 	if err := r.recovery.detectRollback(from, peerCollected); err != nil {
 		return rootsResponse{}, err
 	}
@@ -84,7 +84,7 @@ func (r *Repairer) handleRoots(ctx context.Context, from ring.NodeID, layout *ri
 
 // rootsOmittedByPeer returns the roots of the groups that this node wants to compare in the request's
 // partition range, but that the request omits.
-func (r *Repairer) rootsOmittedByPeer(layout *ring.Layout, from ring.NodeID, request *rootsRequest, nonVoting map[ring.ReplicaGroup]bool) []groupRoot {
+func (r *Repairer) rootsOmittedByPeer(layout *ring.Layout, from ring.NodeID, request *rootsRequest, recovering map[ring.ReplicaGroup]bool) []groupRoot {
 	if request.end == 0 {
 		return nil
 	}
@@ -104,7 +104,7 @@ func (r *Repairer) rootsOmittedByPeer(layout *ring.Layout, from ring.NodeID, req
 			root:       root,
 			collected:  r.config.Store.Timestamps(group).Collected,
 			unverified: !verified,
-			recovering: nonVoting[group],
+			recovering: recovering[group],
 		})
 	}
 	return extra
@@ -345,14 +345,14 @@ func (r *Repairer) handleTimestamps(_ context.Context, from ring.NodeID, layout 
 	defer r.recovery.mu.Unlock()
 
 	response := newTimestampsResponse(len(request.groups))
-	nonVoting := toSet(r.config.Store.RecoveringGroups())
+	recovering := toSet(r.config.Store.RecoveringGroups())
 	for i, group := range request.groups {
 		if !isOwnerOrPending(layout, group, from) || !isOwner(layout, group, r.self) {
 			return timestampsResponse{}, invalidRequest(notSharedReason(group))
 		}
 		response.timestamps[i] = r.config.Store.Timestamps(group)
-		if nonVoting[group] {
-			response.nonVoting.set(i)
+		if recovering[group] {
+			response.recovering.set(i)
 		}
 	}
 	response.restored = r.config.Store.IsRestoredOrLossAccepted()

@@ -74,7 +74,7 @@ type rootsResponse struct {
 	// for them.
 	unverified bitmap
 
-	// recovering marks the groups for which the responder does not vote. It pulls their missing
+	// recovering marks the groups that the responder does not serve. It pulls their missing
 	// objects in its own exchanges.
 	recovering bitmap
 
@@ -384,8 +384,8 @@ func (m *offerResponse) Wire(c *wire.Codec) {
 	}
 }
 
-// timestampsRequest asks for the garbage collection timestamps of groups for which the initiator does
-// not vote yet.
+// timestampsRequest asks for the garbage collection timestamps of groups that the initiator does
+// not serve yet.
 type timestampsRequest struct{ groups []ring.ReplicaGroup }
 
 func (m *timestampsRequest) Wire(c *wire.Codec) {
@@ -396,16 +396,16 @@ func (m *timestampsRequest) Wire(c *wire.Codec) {
 // timestampsResponse is the response to a timestampsRequest, indexed like its groups.
 type timestampsResponse struct {
 	timestamps []storage.Timestamps // only Closed and Collected are encoded
-	nonVoting  bitmap               // groups for which the responder does not vote either
+	recovering bitmap               // groups that the responder does not serve either
 	restored   bool                 // the responder's store was restored from a backup
 }
 
 func newTimestampsResponse(groups int) timestampsResponse {
-	return timestampsResponse{timestamps: make([]storage.Timestamps, groups), nonVoting: newBitmap(groups)}
+	return timestampsResponse{timestamps: make([]storage.Timestamps, groups), recovering: newBitmap(groups)}
 }
 
 func (m *timestampsResponse) Wire(c *wire.Codec) {
-	m.nonVoting.wire(c, len(m.timestamps))
+	m.recovering.wire(c, len(m.timestamps))
 	c.Bools(&m.restored)
 
 	var previous storage.Timestamps

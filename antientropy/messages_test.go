@@ -118,7 +118,7 @@ func TestMessagesRoundTrip(t *testing.T) {
 				Closed: rapid.Uint64().Draw(t, "closed"), Collected: group.collected,
 			})
 		}
-		told.nonVoting, told.restored = drawBitmap(t, n), rapid.Bool().Draw(t, "copied")
+		told.recovering, told.restored = drawBitmap(t, n), rapid.Bool().Draw(t, "copied")
 		roundTrip(t, timestamps, timestampsRequest{})
 		roundTrip(t, told, newTimestampsResponse(n))
 

@@ -146,20 +146,20 @@ func (r *Repairer) handleOffer(ctx context.Context, _ ring.NodeID, layout *ring.
 
 // mergeOffered merges the objects that are safe to merge, and waits until they are on disk.
 func (r *Repairer) mergeOffered(ctx context.Context, layout *ring.Layout, objects []message.Object) (offerResponse, error) {
-	nonVoting := toSet(r.config.Store.RecoveringGroups())
+	recovering := toSet(r.config.Store.RecoveringGroups())
 	results := make(offerResponse, len(objects))
 	for i, object := range objects {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
 		group := r.groupOf(layout, object.Key)
-		// A non-voting replica may lack the timestamps that reveal deleted versions. But an owner's
+		// A recovering replica may lack the timestamps that reveal deleted versions. But an owner's
 		// recovery may be waiting for the end of a ring change, which it must not block.
 		mayBlockChange := layout.Phase() != ring.Stable && isOwner(layout, group, r.self)
 		switch {
 		case !isOwnerOrPending(layout, group, r.self):
 			results[i].failure = fmt.Sprintf("this node does not own partition %d (n=%d)", group.Partition, group.N)
-		case nonVoting[group] && !mayBlockChange:
+		case recovering[group] && !mayBlockChange:
 			results[i].failure = "this node must first sync with the other owners"
 		default:
 			results[i] = r.mergeIfSafe(object)

@@ -101,7 +101,7 @@ func changeStartVersion(layout *ring.Layout) uint64 {
 	return layout.Version()
 }
 
-// syncSources returns the nodes with which self must sync a group before it may vote. These are all
+// syncSources returns the nodes with which self must sync a group before it may serve. These are all
 // other owners, because an acknowledged write is only guaranteed to be on w replicas, so any one of
 // them may be the last to have it.
 //

@@ -32,9 +32,9 @@ type peerSync struct {
 	ringVersion uint64
 
 	// These describe the most recent exchange, successful or not. See groupResult.
-	lastError     string
-	peerNonVoting bool
-	peerRestored  bool
+	lastError      string
+	peerRecovering bool
+	peerRestored   bool
 }
 
 func newPeerSyncs() peerSyncs {
@@ -69,27 +69,27 @@ func (s *peerSyncs) record(peer ring.NodeID, result *exchangeResult) {
 			state.ringVersion = result.Ring
 		}
 		state.lastError = group.Error
-		state.peerNonVoting = group.peerNonVoting
+		state.peerRecovering = group.peerRecovering
 		state.peerRestored = group.peerRestored
 		s.byPeer[key] = state
 	}
 }
 
-// setPeerRecovering records whether a peer votes for a group, before the exchange has ended.
-// Concurrent exchanges must see this immediately, or each could rely on the other's non-voting
+// setPeerRecovering records whether a peer serves a group, before the exchange has ended.
+// Concurrent exchanges must see this immediately, or each could rely on the other's recovering
 // peer.
-func (s *peerSyncs) setPeerRecovering(group ring.ReplicaGroup, peer ring.NodeID, nonVoting bool) {
+func (s *peerSyncs) setPeerRecovering(group ring.ReplicaGroup, peer ring.NodeID, recovering bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	key := groupPeer{group, peer}
 	state := s.byPeer[key]
-	state.peerNonVoting = nonVoting
+	state.peerRecovering = recovering
 	s.byPeer[key] = state
 }
 
-// invalidate discards the record that a group was equal with the given peers. Whether they vote
-// remains recorded.
+// invalidate discards the record that a group was equal with the given peers. Whether they are
+// recovering remains recorded.
 func (s *peerSyncs) invalidate(group ring.ReplicaGroup, peers []ring.NodeID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -7,7 +7,7 @@ import (
 	"github.com/rondodb/rondo/storage"
 )
 
-// PrepareLayout durably revokes the votes of the groups whose local data may be stale under the next
+// PrepareLayout durably stops serving the groups whose local data may be stale under the next
 // layout; see GroupsToSync. old is the current layout, or nil if there is none. It also records
 // whether this node was removed in its absence; see removalRecord.
 //
@@ -40,7 +40,7 @@ func (r *Repairer) PrepareLayout(old, next *ring.Layout) error {
 	return nil
 }
 
-// GroupsToSync returns, sorted, the groups that a node must sync before it may vote for them, when it
+// GroupsToSync returns, sorted, the groups that a node must sync before it may serve them, when it
 // moves from the layout old (nil if it has none) to the newer layout next:
 //
 //   - Every group that it newly gains, even if it still has data from an earlier ownership. A group

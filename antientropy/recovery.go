@@ -12,7 +12,7 @@ import (
 )
 
 // recovery tracks the groups for which this node does not count towards read quorums. The
-// store holds the durable state. This adds what is needed to decide when a group may vote again.
+// store holds the durable state. This adds what is needed to decide when a group may serve again.
 type recovery struct {
 	config    *Config
 	self      ring.NodeID
@@ -23,17 +23,17 @@ type recovery struct {
 	// groupCount caches len(groups). It is -1 before the first reload.
 	groupCount atomic.Int64
 
-	// mu guards the fields below. It is also held while votes are revoked or restored, and while
+	// mu guards the fields below. It is also held while groups stop or resume serving, and while
 	// garbage collection changes timestamps.
 	mu sync.Mutex
 
 	groups      map[ring.ReplicaGroup]bool // the store's state at the last reload
 	initialized bool                       // reload has run
 
-	// lostAt holds the Repairer.sequence at which this process noticed that a group lost its vote.
+	// lostAt holds the Repairer.sequence at which this process noticed that a group stopped serving.
 	lostAt map[ring.ReplicaGroup]uint64
 
-	// targets holds the garbage collection timestamps that a group must have before it votes again.
+	// targets holds the garbage collection timestamps that a group must have before it serves again.
 	targets map[ring.ReplicaGroup]timestampTarget
 }
 
@@ -76,12 +76,12 @@ func (r *Repairer) RecoveringGroups() []ring.ReplicaGroup { return r.config.Stor
 // RecoveringPartitions returns the number of partitions in which this node must sync with other
 // owners before it counts towards read quorums. It is cheap if there are none.
 func (r *Repairer) RecoveringPartitions() int {
-	nonVoting := r.config.Store.RecoveringGroups()
+	recovering := r.config.Store.RecoveringGroups()
 	layout := r.config.Membership.Layout()
 	if layout == nil {
 		return 0
 	}
-	return countPartitions(nonVoting, func(group ring.ReplicaGroup) bool {
+	return countPartitions(recovering, func(group ring.ReplicaGroup) bool {
 		return isOwner(layout, group, r.self) && len(layout.Owners(group.Partition, group.N)) > 1
 	})
 }
@@ -100,9 +100,9 @@ func countPartitions(groups []ring.ReplicaGroup, matches func(ring.ReplicaGroup)
 	return count
 }
 
-// isValidSync reports whether a successful exchange counts towards restoring the vote of a group, or
-// towards evicting it. The exchange must have begun after the vote was lost, under a recent enough
-// ring version. The caller must hold mu.
+// isValidSync reports whether a successful exchange counts towards the recovery of a group, or
+// towards evicting it. The exchange must have begun after the group stopped serving, under a recent
+// enough ring version. The caller must hold mu.
 func (r *recovery) isValidSync(layout *ring.Layout, group ring.ReplicaGroup, last peerSync) bool {
 	minVersion := layout.MinVersion()
 	if !isOwner(layout, group, r.self) { // a pending or former owner
@@ -117,7 +117,7 @@ func (r *recovery) hasSyncedWith(layout *ring.Layout, group ring.ReplicaGroup, p
 	return r.isValidSync(layout, group, r.peerSyncs.get(group, peer))
 }
 
-// needsSyncWith reports whether this node must still sync any group with a peer to regain its vote.
+// needsSyncWith reports whether this node must still sync any group with a peer to resume serving.
 func (r *recovery) needsSyncWith(peer ring.NodeID) bool {
 	layout := r.config.Membership.Layout()
 	if layout == nil || !r.mayBeNeeded() {
@@ -134,7 +134,7 @@ func (r *recovery) needsSyncWith(peer ring.NodeID) bool {
 // detectRollback compares a peer's collected timestamps with the local stable timestamps.
 //
 // No owner collects up to a timestamp until all owners have durably stored it as stable. So if the
-// peer is ahead, this node's disk was rolled back, and the affected groups lose their votes until
+// peer is ahead, this node's disk was rolled back, and the affected groups stop serving until
 // they have synced again.
 func (r *recovery) detectRollback(peer ring.NodeID, peerGroups []groupRoot) error {
 	r.mu.Lock()
@@ -151,11 +151,11 @@ func (r *recovery) detectRollback(peer ring.NodeID, peerGroups []groupRoot) erro
 		return nil
 	}
 
-	// Non-voting groups are expected to be behind.
-	nonVoting := toSet(r.reload())
+	// Recovering groups are expected to be behind.
+	recovering := toSet(r.reload())
 	var rolledBack []ring.ReplicaGroup
 	for _, remote := range behind {
-		if !nonVoting[remote.group] {
+		if !recovering[remote.group] {
 			rolledBack = append(rolledBack, remote.group)
 		}
 	}
@@ -168,8 +168,8 @@ func (r *recovery) detectRollback(peer ring.NodeID, peerGroups []groupRoot) erro
 	return nil
 }
 
-// markRolledBack reports a rollback that an exchange with a peer has revealed, revokes the votes of
-// the groups, and starts their recovery. The caller must hold mu.
+// markRolledBack reports a rollback that an exchange with a peer has revealed, stops serving the
+// groups, and starts their recovery. The caller must hold mu.
 func (r *recovery) markRolledBack(peer ring.NodeID, groups []ring.ReplicaGroup) error {
 	peerName := r.config.NodeName(peer)
 	reason := fmt.Sprintf("rolled back: %s has garbage collected partition %d in a round that this node has no record of", peerName, groups[0].Partition)
@@ -206,8 +206,8 @@ func (r *recovery) raiseClosedTimestamps(peerGroups []groupRoot) {
 	}
 }
 
-// reload reloads the non-voting groups from the store, and returns them. For a
-// group that has lost its vote since the previous call, exchanges that began earlier no longer
+// reload reloads the recovering groups from the store, and returns them. For a
+// group that has stopped serving since the previous call, exchanges that began earlier no longer
 // count. The caller must hold mu.
 func (r *recovery) reload() []ring.ReplicaGroup {
 	groups := r.config.Store.RecoveringGroups()
@@ -233,14 +233,14 @@ func (r *recovery) tryFinish() {
 	}
 }
 
-// finish restores the votes of all groups that have finished syncing; see canFinish.
+// finish resumes serving all groups that have finished syncing; see canFinish.
 func (r *recovery) finish() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	nonVoting := r.reload()
+	recovering := r.reload()
 	layout := r.config.Membership.Layout()
-	if len(nonVoting) == 0 || layout == nil {
+	if len(recovering) == 0 || layout == nil {
 		return nil
 	}
 
@@ -248,7 +248,7 @@ func (r *recovery) finish() error {
 	restored := r.config.Store.IsRestoredOrLossAccepted()
 	replicaCounts := r.config.AgreedReplicaCounts()
 	var synced []ring.ReplicaGroup
-	for _, group := range nonVoting {
+	for _, group := range recovering {
 		neverUsed := len(replicaCounts) > 0 && !slices.Contains(replicaCounts, group.N)
 		if r.canFinish(layout, group, restored, lossAccepted || neverUsed) {
 			synced = append(synced, group)
@@ -266,13 +266,13 @@ func (r *recovery) finish() error {
 	return nil
 }
 
-// canFinish reports whether a non-voting group has synced with all its sources and may vote
+// canFinish reports whether a recovering group has synced with all its sources and may serve
 // again. restored says that the local store was restored from a backup. ignoreLoss says that data
 // loss is impossible in this group, or has been accepted by an operator. The caller must hold
 // mu.
 //
 // An acknowledged write is on a majority of the owners in some primary region. If such a majority has
-// lost data, the write may be gone, so syncing with each other does not qualify them to vote. An
+// lost data, the write may be gone, so syncing with each other does not qualify them to serve. An
 // operator must then accept the loss, or has implicitly done so by restoring all of them from backups.
 // Pending owners follow a different rule; see exchange.mayMissWrites.
 func (r *recovery) canFinish(layout *ring.Layout, group ring.ReplicaGroup, restored, ignoreLoss bool) bool {
@@ -287,7 +287,7 @@ func (r *recovery) canFinish(layout *ring.Layout, group ring.ReplicaGroup, resto
 		if !r.isValidSync(layout, group, last) {
 			return false
 		}
-		if last.peerNonVoting {
+		if last.peerRecovering {
 			recoveringPeers = append(recoveringPeers, id)
 			allRestored = allRestored && last.peerRestored
 		}
@@ -300,7 +300,7 @@ func (r *recovery) canFinish(layout *ring.Layout, group ring.ReplicaGroup, resto
 		return 2*countOwnersAmong(regionOwners, append(recoveringPeers, r.self)) > len(regionOwners)
 	}
 	if slices.ContainsFunc(layout.PrimaryOwners(group.Partition, group.N), majorityLostData) {
-		// Sync with those peers again. One of them may have regained its vote by then.
+		// Sync with those peers again. One of them may have resumed serving by then.
 		r.peerSyncs.invalidate(group, recoveringPeers)
 		return false
 	}
@@ -310,7 +310,7 @@ func (r *recovery) canFinish(layout *ring.Layout, group ring.ReplicaGroup, resto
 // raiseGCTimestamps raises the garbage collection timestamps of synced groups to their targets, and
 // returns the groups for which that succeeded. The caller must hold mu.
 //
-// The stable timestamp must be raised before the group votes, or the next exchange would report a
+// The stable timestamp must be raised before the group serves, or the next exchange would report a
 // rollback. Raising it is safe, because all owners had everything up to a collected timestamp, and
 // this node has now synced with them.
 //
@@ -350,14 +350,14 @@ func (r *recovery) raiseGCTimestamps(groups []ring.ReplicaGroup) (raised []ring.
 }
 
 // fetchGCTimestamps is the last step of an exchange. It fetches the peer's garbage collection
-// timestamps for the groups that are now equal and for which this node is gaining its vote. This
+// timestamps for the groups that are now equal and that this node does not serve yet. This
 // node never had those timestamps, or may have lost them with its data. See raiseGCTimestamps for
 // why it needs them.
 func (x *exchange) fetchGCTimestamps() error {
 	var request timestampsRequest
 	var groupIndexes []int
 	for i, group := range x.groups {
-		if group.Error == "" && group.needsVote {
+		if group.Error == "" && group.needsRecovery {
 			request.groups = append(request.groups, group.ReplicaGroup)
 			groupIndexes = append(groupIndexes, i)
 		}
@@ -375,12 +375,12 @@ func (x *exchange) fetchGCTimestamps() error {
 	for i, group := range request.groups {
 		progress := &x.groups[groupIndexes[i]]
 		progress.hasTimestamps = true
-		progress.peerNonVoting = response.nonVoting.has(i)
+		progress.peerRecovering = response.recovering.has(i)
 		progress.peerRestored = response.restored
-		x.peerSyncs.setPeerRecovering(group, x.peer, progress.peerNonVoting)
+		x.peerSyncs.setPeerRecovering(group, x.peer, progress.peerRecovering)
 		x.recovery.raiseTimestampTarget(group, response.timestamps[i].Closed, response.timestamps[i].Collected)
 
-		if x.role == rolePendingOwner && progress.peerNonVoting && x.mayMissWrites(group) {
+		if x.role == rolePendingOwner && progress.peerRecovering && x.mayMissWrites(group) {
 			x.failGroup(groupIndexes[i], "%s has lost data that may have no other replica: restore its data, or cancel the ring change and restart it with --accept-loss", x.config.NodeName(x.peer))
 		}
 	}
@@ -388,7 +388,7 @@ func (x *exchange) fetchGCTimestamps() error {
 }
 
 // mayMissWrites reports whether an acknowledged write may be on none of a pending owner's sources,
-// given that the peer has lost data of the group. If so, the pending owner must not start voting.
+// given that the peer has lost data of the group. If so, the pending owner must not start serving.
 // Only losses during the ring change matter: a change starts only if nothing is missing, or if the
 // operator has accepted the loss.
 //
@@ -403,7 +403,7 @@ func (x *exchange) mayMissWrites(group ring.ReplicaGroup) bool {
 
 	recoveringOwners := []ring.NodeID{x.peer}
 	for _, id := range survivingOwners(x.layout, group, x.peer) {
-		if x.peerSyncs.get(group, id).peerNonVoting {
+		if x.peerSyncs.get(group, id).peerRecovering {
 			recoveringOwners = append(recoveringOwners, id)
 		}
 	}

@@ -37,7 +37,7 @@ type Repairer struct {
 	handlerSlots chan struct{}
 
 	// sequence is a logical clock. It tells whether an exchange began before or after an event such
-	// as the loss of a vote.
+	// as a loss of data.
 	sequence atomic.Uint64
 
 	// noRemoval is true if the store is known to have neither a removalRecord nor the mark for orphaned
@@ -77,17 +77,17 @@ func New(config Config) *Repairer {
 		Disabled:           config.NoHints,
 	})
 	r.gc = gc.New(gc.Config{
-		Store:      config.Store,
-		RPC:        config.RPC,
-		Membership: config.Membership,
-		Exchange:   r.syncGroupsForGC,
-		VotesLock:  &r.recovery.mu,
-		NodeName:   config.NodeName,
-		Logger:     config.Logger,
-		Load:       &r.config.Load,
-		Now:        config.Now,
-		Interval:   config.GCInterval,
-		Disabled:   config.NoGC,
+		Store:        config.Store,
+		RPC:          config.RPC,
+		Membership:   config.Membership,
+		Exchange:     r.syncGroupsForGC,
+		RecoveryLock: &r.recovery.mu,
+		NodeName:     config.NodeName,
+		Logger:       config.Logger,
+		Load:         &r.config.Load,
+		Now:          config.Now,
+		Interval:     config.GCInterval,
+		Disabled:     config.NoGC,
 	})
 	r.lag = lag.New(lag.Config{
 		RPC:          config.RPC,

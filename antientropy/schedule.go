@@ -176,7 +176,7 @@ func (s *schedule) exchangeSoon(peers ...ring.NodeID) {
 func (r *Repairer) runExchanges(ctx context.Context) {
 	r.runScheduler(ctx, r.schedule.wakeExchanges, func(context.Context) exchangeRole {
 		if r.recovery.mayBeNeeded() {
-			r.recovery.tryFinish() // groups without other owners may vote again without an exchange
+			r.recovery.tryFinish() // groups without other owners may serve again without an exchange
 		}
 		r.catchUp.update()
 		return roleOwner

@@ -167,7 +167,7 @@ func (r *Repairer) scrubPartition(ctx context.Context, partition int, slot time.
 // exchanges compared trees that did not match the objects, so their results are discarded.
 func (r *Repairer) resyncPartition(partition int) {
 	r.peerSyncs.invalidatePartition(partition, r.sequence.Add(1))
-	r.recovery.tryFinish() // also notices the votes that the store has revoked because of the damage
+	r.recovery.tryFinish() // also notices the groups that the store has stopped serving because of the damage
 
 	layout := r.config.Membership.Layout()
 	if layout != nil && partition < layout.Partitions() {

@@ -50,14 +50,14 @@ func (r *Repairer) Status() Status {
 		return status
 	}
 
-	nonVoting := r.config.Store.RecoveringGroups()
-	isNonVoting := toSet(nonVoting)
+	recovering := r.config.Store.RecoveringGroups()
+	isRecovering := toSet(recovering)
 	divergent := make(map[int]bool)
-	for _, group := range sortUnique(append(r.config.Store.Groups(), nonVoting...)) {
+	for _, group := range sortUnique(append(r.config.Store.Groups(), recovering...)) {
 		if !isOwner(layout, group, r.self) {
 			continue
 		}
-		tree := api.MerkleTree{Partition: group.Partition, N: group.N, Synced: !isNonVoting[group]}
+		tree := api.MerkleTree{Partition: group.Partition, N: group.N, Synced: !isRecovering[group]}
 		tree.Peers, tree.SyncAgeS = r.peerSyncAges(layout, group)
 		hasPeers := len(tree.Peers) > 0
 		root := r.config.Store.Root(group)

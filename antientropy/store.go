@@ -14,7 +14,7 @@ type Store interface {
 	handoff.Store
 	gc.Store
 	Trees
-	Votes
+	GroupStates
 
 	// Get returns the object of a key, or nil if there is none.
 	Get(key ring.Key) (object []byte, digest uint64, err error)
@@ -79,11 +79,11 @@ type Trees interface {
 	Scrub(partition int, throttle func(bytes int) error) (storage.ScrubResult, error)
 }
 
-// Votes records for which replica groups this node counts towards read quorums. A store that lost
-// data, or was restored from a backup, votes for a group only after syncing it with every other
+// GroupStates records for which replica groups this node counts towards read quorums. A store that
+// lost data, or was restored from a backup, serves a group only after syncing it with every other
 // owner.
-type Votes interface {
-	// RecoveringGroups returns the non-voting groups, sorted, or nil if there are none. It covers
+type GroupStates interface {
+	// RecoveringGroups returns the recovering groups, sorted, or nil if there are none. It covers
 	// all replica counts from 1 to 7, including empty groups.
 	RecoveringGroups() []ring.ReplicaGroup
 
@@ -94,8 +94,8 @@ type Votes interface {
 	// IsLossAccepted reports whether an operator has accepted this store's data loss.
 	IsLossAccepted() bool
 
-	// SetState durably changes the state of groups. Serving restores their votes. Any other state
-	// revokes their votes and resets their garbage collection timestamps.
+	// SetState durably changes the state of groups. Serving lets them count in read quorums. Any other
+	// state excludes them, and resets their garbage collection timestamps.
 	SetState(groups []ring.ReplicaGroup, to storage.GroupState, reason string) error
 
 	// EvictGroup removes up to limit objects of a group in the Evicting state. more is true if

@@ -14,9 +14,9 @@ import (
 )
 
 // A ring change has aborted a garbage collection round after some owners committed it. The new
-// owner's connections break once in each phase, after the roots were compared. It must not vote for
+// owner's connections break once in each phase, after the roots were compared. It must not serve
 // any group before it has the closed timestamp of the old owners.
-func TestNoVoteWithoutClosedTimestamp(t *testing.T) {
+func TestNoServingWithoutClosedTimestamp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const at = 70
 		nodes, acked := newCluster(t, 16, 4, 3, nil)

@@ -32,11 +32,11 @@ const (
 //
 //  1. In the Transferring phase, the node syncs each group that it gains with every current owner
 //     that is not lost. The first exchange transfers the data, and the others only the differences.
-//     The group then durably gets its garbage collection timestamps and its vote.
+//     The group then durably gets its garbage collection timestamps, and starts serving.
 //  2. Once all members have acknowledged the Joint phase, the node syncs with the same owners again.
 //     Every later write reaches a quorum of the new owners, so nothing else can be missed. A restart
 //     repeats this step. If the set of primary regions changes, or a loss was accepted, owners that
-//     keep a group also take this step, without giving up their votes.
+//     keep a group also take this step, and keep serving.
 //  3. Under the following Stable ring, the node evicts the groups that it no longer owns. See
 //     evictLeftovers.
 type transferState struct {
@@ -217,17 +217,17 @@ func (r *Repairer) isSyncedForMove(group ring.ReplicaGroup, peer ring.NodeID) bo
 	return last.seq > r.transfer.ackedSeq && r.recovery.isValidSync(r.transfer.layout, group, last)
 }
 
-// isMoveDone reports whether a move is complete for the current phase. A gained group must have its
-// vote and, once all members have acknowledged the joint version, must have synced with all its
+// isMoveDone reports whether a move is complete for the current phase. A gained group must be
+// serving and, once all members have acknowledged the joint version, must have synced with all its
 // sources again. A group that this node no longer owns must have synced with all its owners. The
 // caller must hold recovery.mu.
 func (r *Repairer) isMoveDone(m groupMove) bool {
 	layout := r.transfer.layout
 	if layout.Phase() != ring.Stable {
-		// Only gained groups need their vote. An owner that catches up may not regain a lost vote
+		// Only gained groups must be serving. An owner that catches up may not resume serving
 		// until the change is over; see unrecoveredPartitions.
-		lacksVote := r.recovery.groups[m.group] && isGainingGroup(layout, m.group, r.self)
-		if lacksVote || !r.recovery.initialized {
+		notServingYet := r.recovery.groups[m.group] && isGainingGroup(layout, m.group, r.self)
+		if notServingYet || !r.recovery.initialized {
 			return false
 		}
 		if r.transfer.ackedSeq == 0 {
@@ -306,7 +306,7 @@ func (r *Repairer) movesBlocker(moves []groupMove, deadSuffix string) string {
 // this node has completed the current phase.
 func (r *Repairer) updateTransferProgress(ctx context.Context, layout *ring.Layout) {
 	transfer := &r.transfer
-	r.recovery.tryFinish() // restores votes that need no exchange, and refreshes recovery.groups
+	r.recovery.tryFinish() // recovers groups that need no exchange, and refreshes recovery.groups
 	if layout.Phase() == ring.Joint && !transfer.allAcked && r.config.AllAcked(layout.Version()) {
 		transfer.allAcked = true
 		transfer.ackedSeq = r.sequence.Add(1)
@@ -391,7 +391,7 @@ func (r *Repairer) raiseGainedTimestamps() bool {
 // unrecoveredPartitions counts the partitions that this node keeps through the ring change, and must
 // still recover from surviving owners.
 //
-// A group with a lost owner cannot regain its vote until the change is over (see syncSources). The
+// A group with a lost owner cannot resume serving until the change is over (see syncSources). The
 // change therefore waits only until such a group has synced with the surviving owners.
 func (r *Repairer) unrecoveredPartitions(layout *ring.Layout) int {
 	r.recovery.mu.Lock()

@@ -14,7 +14,7 @@ import (
 )
 
 // During a rate-limited transfer that takes hours, a member keeps repairing the groups that it
-// owns, even with its sources, and regains a lost vote.
+// owns, even with its sources, and resumes serving.
 func TestExchangesContinueDuringTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, _ := newCluster(t, 16, 4, 4, nil)
@@ -39,7 +39,7 @@ func TestExchangesContinueDuringTransfer(t *testing.T) {
 		require.NoError(t, d.store.SetState([]ring.ReplicaGroup{group}, storage.Recovering, "a test"))
 		time.Sleep(time.Minute)
 		if d.store.Recovering[group] {
-			t.Errorf("partition %d has no vote after a minute", group.Partition)
+			t.Errorf("partition %d is not serving after a minute", group.Partition)
 		}
 		assert.LessOrEqual(t, d.Synced(), uint64(0), "the fill is over")
 	})

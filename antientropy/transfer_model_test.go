@@ -66,7 +66,7 @@ func (w *ringModel) write(value string) {
 	p := w.layout.Partition(k.Token)
 	owners, incoming := w.layout.Owners(p, w.replicas), w.layout.OwnersAfterChange(p, w.replicas)
 	g := w.nodes[owners[w.rand.IntN(len(owners))]]
-	if g.down || !w.votes(g, k) {
+	if g.down || !w.serves(g, k) {
 		return
 	}
 	o, dot := w.writeOn(g, k, value)

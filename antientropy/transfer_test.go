@@ -145,7 +145,7 @@ func holdsAll(t testing.TB, keys int, nodes ...*testNode) {
 	}
 }
 
-// A joining node receives all its data before it votes for any group, with little more traffic than
+// A joining node receives all its data before it serves any group, with little more traffic than
 // the data itself.
 func TestTransferToNewNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -167,7 +167,7 @@ func TestTransferToNewNode(t *testing.T) {
 		defer stop()
 		synced(t, 20, d)
 		if len(d.store.RecoveringGroups()) != 0 {
-			t.Errorf("without votes: %v", d.store.RecoveringGroups())
+			t.Errorf("not serving: %v", d.store.RecoveringGroups())
 		}
 		holdsAll(t, keys, d)
 		data := 0
@@ -466,7 +466,7 @@ func TestTwoSourcesLoseDataAtOnce(t *testing.T) {
 		x := &exchange{
 			Repairer: d.Repairer, ctx: t.Context(), peer: by.id, role: rolePendingOwner, layout: l,
 			groups: []groupProgress{{
-				groupResult: groupResult{ReplicaGroup: d.incomingMoves(l)[group].group}, needsVote: true,
+				groupResult: groupResult{ReplicaGroup: d.incomingMoves(l)[group].group}, needsRecovery: true,
 			}},
 		}
 		require.NoError(t, x.fetchGCTimestamps())
@@ -477,9 +477,9 @@ func TestTwoSourcesLoseDataAtOnce(t *testing.T) {
 }
 
 // A node has lost its data, and another owner is declared lost. That owner's data is given up only
-// when the change completes. Until then the group does not vote, even after restarts or a canceled
+// when the change completes. Until then the group does not serve, even after restarts or a canceled
 // change, but does not block the change.
-func TestNoVoteUntilLostOwnerIsRemoved(t *testing.T) {
+func TestNoRecoveryUntilLostOwnerIsRemoved(t *testing.T) {
 	effort.Require(t, effort.Full)
 	for _, cancelled := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -493,7 +493,7 @@ func TestNoVoteUntilLostOwnerIsRemoved(t *testing.T) {
 			}
 			a.lose(t)
 			dead.dead.Store(true)
-			votes := func(when string, want bool) {
+			serves := func(when string, want bool) {
 				t.Helper()
 				time.Sleep(15 * time.Second)
 				for _, g := range a.store.RecoveringGroups() {
@@ -504,7 +504,7 @@ func TestNoVoteUntilLostOwnerIsRemoved(t *testing.T) {
 				for p := range 16 {
 					if g := (ring.ReplicaGroup{Partition: p, N: 3}); !want &&
 						!slices.Contains(a.store.RecoveringGroups(), g) {
-						t.Fatalf("%s: %v has its vote, and was not compared with an owner that may come back", when, g)
+						t.Fatalf("%s: %v is serving, and was not compared with an owner that may come back", when, g)
 					}
 				}
 			}
@@ -512,7 +512,7 @@ func TestNoVoteUntilLostOwnerIsRemoved(t *testing.T) {
 			adopt(t, l, a, b, d)
 			stop := run(t, a, b, d)
 			synced(t, 20, a, b, d)
-			votes("filling", false)
+			serves("filling", false)
 			stop()
 			a.reopen(t)
 			stop = run(t, a, b, d)
@@ -522,22 +522,22 @@ func TestNoVoteUntilLostOwnerIsRemoved(t *testing.T) {
 			adopt(t, l, a, b, d)
 			acked.Store(l.Version())
 			synced(t, 20, a, b, d)
-			votes("joint", false)
+			serves("joint", false)
 			if !cancelled {
 				adopt(t, step(t, l.AdvancePhase), a, b, d)
-				votes("over", true)
+				serves("over", true)
 				return
 			}
 			l = step(t, l.CancelChange)
 			adopt(t, l, a, b, d)
-			votes("cancelled", false)
+			serves("cancelled", false)
 			stop()
 			a.reopen(t)
 			stop = run(t, a, b, d)
-			votes("cancelled, and started again", false)
+			serves("cancelled, and started again", false)
 			adopt(t, l, dead)
 			dead.dead.Store(false)
-			votes("everybody is back", true)
+			serves("everybody is back", true)
 			holdsAll(t, 200, a)
 		})
 	}
@@ -566,8 +566,8 @@ func TestTransferCrashesAtEveryMessage(t *testing.T) {
 				adopt(t, l, nodes...)
 				acked.Store(l.Version())
 			}
-			if votes := len(d.store.RecoveringGroups()) == 0; votes != joint {
-				t.Fatalf("joint %v, all votes %v", joint, votes)
+			if serves := len(d.store.RecoveringGroups()) == 0; serves != joint {
+				t.Fatalf("joint %v, all serves %v", joint, serves)
 			}
 			starts := 0
 			for at := 1; d.Synced() < l.Version(); at++ {
@@ -665,7 +665,7 @@ func TestTransferIsCanceled(t *testing.T) {
 				t.Errorf("%d objects are left", got)
 			}
 			if got := d.store.RecoveringGroups(); len(got) != 0 {
-				t.Errorf("without votes: %v", got)
+				t.Errorf("not serving: %v", got)
 			}
 			after := nodes[0].store.Dump()
 			assert.Len(t, after, len(before))
@@ -763,7 +763,7 @@ func TestTransferWhileClientsWrite(t *testing.T) {
 	}
 }
 
-// Before it votes, a new owner adopts the highest closed and collected timestamps of all old
+// Before it serves, a new owner adopts the highest closed and collected timestamps of all old
 // owners.
 func TestTransferCarriesTimestamps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -88,7 +88,7 @@ func TestBusySourcesThrottleTransfer(t *testing.T) {
 }
 
 // Exchanges between owners are not throttled like transfers during a ring change, because an owner
-// may need them to regain its votes.
+// may need them to resume serving.
 func TestOwnerExchangesAreNotThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()

@@ -68,7 +68,7 @@ func TestSlowNeighbour(t *testing.T) {
 	}
 }
 
-// A node that has lost its disk does not vote while it recovers, which may take hours. It must not
+// A node that has lost its disk does not serve while it recovers, which may take hours. It must not
 // be asked first every time.
 func TestRefusalIsRemembered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -38,7 +38,7 @@ type memStore struct {
 	syncDelay  time.Duration
 	hints      map[hintName][]byte // nil = this node's own object
 	hintErr    error
-	silent     map[ring.ReplicaGroup]bool // groups without a vote
+	silent     map[ring.ReplicaGroup]bool // groups not serving
 	building   bool                       // field indexes
 	fullErr    error                      // for values of clients
 	brimErr    error                      // for their deletes
@@ -145,7 +145,7 @@ func (preemptedError) Preempted() bool  { return true }
 func (preemptedError) NotApplied() bool { return true }
 func (preemptedError) Outcome() string  { return health.Stale }
 
-// admit refuses versions that a promise forbids, unless the store has no vote. The caller holds mu.
+// admit refuses versions that a promise forbids, unless the store is not serving. The caller holds mu.
 func (s *memStore) admit(key ring.Key, old, next vclock.Object, copied bool) error {
 	if !next.IsRegister() || old.Clock.Covers(next.Clock) {
 		return nil

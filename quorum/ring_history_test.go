@@ -85,7 +85,7 @@ func (m *mover) pause(most time.Duration) {
 	time.Sleep(time.Duration(m.intn(int(most/time.Microsecond))) * time.Microsecond)
 }
 
-// adopt gives a node a newer ring version. The node first loses its vote for the partitions that it
+// adopt gives a node a newer ring version. The node first stops serving the partitions that it
 // gains, or for all if it was down too long.
 func (m *mover) adopt(n *memNode, l *ring.Layout) {
 	m.locks[n.id].Lock()
@@ -125,7 +125,7 @@ func (m *mover) spread(l *ring.Layout, lost []ring.NodeID, after func(n *memNode
 }
 
 // fill copies what a node gains under l from every old owner that is not lost.
-func (m *mover) fill(n *memNode, l *ring.Layout, vote bool) {
+func (m *mover) fill(n *memNode, l *ring.Layout, serve bool) {
 	for p := range l.Partitions() {
 		if !slices.Contains(l.NewOwners(p, m.storm.n), n.id) {
 			continue
@@ -142,8 +142,8 @@ func (m *mover) fill(n *memNode, l *ring.Layout, vote bool) {
 				m.copyFrom(m.c.nodes[id], n, l, p)
 			}
 		}
-		if vote && n.membership.Layout().Version() <= l.Version() {
-			// otherwise it may have lost the vote again
+		if serve && n.membership.Layout().Version() <= l.Version() {
+			// otherwise it may have stopped serving again
 			n.store.set(func() {
 				delete(n.store.silent, ring.ReplicaGroup{Partition: p, N: m.storm.n})
 			})

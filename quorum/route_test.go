@@ -41,7 +41,7 @@ func TestBatchRejectsWhatPutRejects(t *testing.T) {
 	}
 }
 
-// A replica without a vote coordinates a write that all others decline. It does not if they decline
+// A recovering replica coordinates a write that all others decline. It does not if they decline
 // because they use another ring: they would refuse its replica writes too, and under a newer ring it
 // may not be a replica at all.
 func TestLastResortNeedsTheCurrentRing(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// hush removes or restores the votes of nodes for all replica groups.
+// hush makes nodes stop or resume serving all replica groups.
 func (c *cluster) hush(silent bool, nodes ...*memNode) {
 	for _, n := range nodes {
 		n.store.set(func() {
@@ -34,7 +34,7 @@ func (c *cluster) hush(silent bool, nodes ...*memNode) {
 
 // A recovering replica serves no reads, not even for its own coordinator. It accepts writes, and
 // counts in their quorums.
-func TestReplicaWithoutVote(t *testing.T) {
+func TestRecoveringReplicaDoesNotCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		defer c.close()
@@ -79,7 +79,7 @@ func TestReplicaWithoutVote(t *testing.T) {
 
 // A recovering owner forwards writes, because it may have lost the versions that they must replace.
 // It coordinates them only if no other owner can.
-func TestWritesThroughOwnersWithoutVotes(t *testing.T) {
+func TestWritesThroughRecoveringOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5)
 		defer c.close()
@@ -96,7 +96,7 @@ func TestWritesThroughOwnersWithoutVotes(t *testing.T) {
 		c.hush(true, nodes[0])
 		for _, by := range nodes {
 			if got := put(by, WriteOptions{}); got == nodes[0].name() {
-				t.Errorf("through node %d: coordinated by the owner without a vote", by.number())
+				t.Errorf("through node %d: coordinated by the recovering owner", by.number())
 			}
 		}
 		// Two owners are recovering and the third is down. One of the two coordinates the write,
@@ -125,8 +125,8 @@ func TestWritesThroughOwnersWithoutVotes(t *testing.T) {
 	})
 }
 
-// A listing asks a node only for partitions that it has a vote for.
-func TestListWithoutVotes(t *testing.T) {
+// A listing asks a node only for partitions that it serves.
+func TestListSkipsRecoveringReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		defer c.close()
@@ -164,7 +164,7 @@ func TestListWithoutVotes(t *testing.T) {
 }
 
 // A recovering node cannot confirm that a bucket holds no keys.
-func TestBucketNNeedsVotes(t *testing.T) {
+func TestBucketNNeedsRecoveredReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()

@@ -204,7 +204,7 @@ func TestCorruptionWhileStopped(t *testing.T) {
 		file    func(storage.FileDesc) bool
 		edit    func([]byte) []byte
 		clean   bool
-		damaged bool // it says so, and casts no votes
+		damaged bool // it says so, and serves no reads
 	}{
 		{"torn journal after a crash", journal, func(b []byte) []byte { return b[:len(b)-3] }, false, false},
 		{"flipped bit in the last journal after a crash", journal, flip(0.5), false, false},

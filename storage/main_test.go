@@ -157,18 +157,18 @@ func testKey(i int) ring.Key {
 // operator can see why.
 func reportsLoss(t testing.TB, s *Store) bool {
 	t.Helper()
-	told, votes := s.Stats().DataLoss != "", 0
+	told, serving := s.Stats().DataLoss != "", 0
 	for p := range testPartitions {
 		for n := 1; n <= ring.MaxReplicas; n++ {
 			if s.Recovery().CountsInReadQuorum(ring.ReplicaGroup{Partition: p, N: n}) {
-				votes++
+				serving++
 			}
 		}
 	}
 	if told {
-		require.Zero(t, votes, "replica groups in read quorums after a loss")
+		require.Zero(t, serving, "replica groups in read quorums after a loss")
 	} else if !s.Recovery().IsRestoredOrLossAccepted() {
-		require.GreaterOrEqual(t, votes, testPartitions*ring.MaxReplicas, "replica groups in read quorums without a loss")
+		require.GreaterOrEqual(t, serving, testPartitions*ring.MaxReplicas, "replica groups in read quorums without a loss")
 	}
 	require.NoError(t, s.Healthy(), "a store that takes writes")
 	return told

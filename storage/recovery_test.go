@@ -56,7 +56,7 @@ func TestGroupsRecoverIndividually(t *testing.T) {
 	require.Equal(t, len(all), s.Stats().RecoveringGroups, "after a loss")
 	for i, c := range all {
 		if s.Recovery().CountsInReadQuorum(c) {
-			t.Fatalf("%v votes before it has synced", c)
+			t.Fatalf("%v serves before it has synced", c)
 		}
 		err := s.Recovery().SetState([]ring.ReplicaGroup{
 			c,

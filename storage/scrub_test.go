@@ -82,7 +82,7 @@ func TestScrubRepairsLeaves(t *testing.T) {
 			require.Equal(t, 1, v.WrongLeaves)
 			require.Zero(t, v.Corrupt)
 			if !told {
-				t.Error("nobody heard of it before votes were lost")
+				t.Error("nobody heard of it before groups stopped serving")
 			}
 			wantConsistent(t, s)
 			if v := mustVerify(t, s, c.Partition); v.WrongLeaves != 0 {

@@ -98,7 +98,7 @@ func TestDropRemovesAGroupAndNothingElse(t *testing.T) {
 		wantConsistent(t, s)
 		require.NoError(t, s.Recovery().SetState(gone, Serving, ""))
 		if s.Recovery().RecoveringGroups() != nil {
-			t.Errorf("without votes: %v", s.Recovery().RecoveringGroups())
+			t.Errorf("not serving: %v", s.Recovery().RecoveringGroups())
 		}
 		mustClose(t, s)
 	}
@@ -142,7 +142,7 @@ func TestTransferResetsTimestampsAgain(t *testing.T) {
 	assert.False(t, s.Recovery().CountsInReadQuorum(c[0]), "after a crash")
 	assert.Empty(t, s.Stats().DataLoss, "after a crash")
 	if !s.Recovery().CountsInReadQuorum(ring.ReplicaGroup{Partition: 4, N: 3}) {
-		t.Error("another replica group has lost its vote")
+		t.Error("another replica group has stopped serving")
 	}
 }
 
@@ -257,7 +257,7 @@ func TestDropSurvivesCrashes(t *testing.T) {
 		}
 		for k, c := range groups {
 			if k%2 == 0 && !s.Recovery().CountsInReadQuorum(c) {
-				t.Errorf("crash %d: %v has no vote", i, c)
+				t.Errorf("crash %d: %v is not serving", i, c)
 			}
 		}
 		if s.Incarnation() == first {

@@ -70,8 +70,9 @@ type Config struct {
 	// known to be equal afterwards, each with the reason.
 	Exchange func(ctx context.Context, peer ring.NodeID, groups []ring.ReplicaGroup) map[ring.ReplicaGroup]string
 
-	// VotesLock is the lock that anti-entropy holds while it revokes or restores read votes.
-	VotesLock sync.Locker
+	// RecoveryLock is the lock that anti-entropy holds while it changes which groups count in read
+	// quorums.
+	RecoveryLock sync.Locker
 
 	NodeName func(ring.NodeID) string // display name for logs and errors
 	Load     *pacing.Load             // client load, to which garbage collection yields
@@ -93,7 +94,7 @@ type Collector struct {
 	checkAll  atomic.Bool   // the next RunRounds must include groups without tombstones
 	collected atomic.Uint64 // objects removed since the node started
 
-	// The participant's state, guarded by Config.VotesLock.
+	// The participant's state, guarded by Config.RecoveryLock.
 	session       uint64                       // starts at random, and is incremented by every ASK
 	groupSessions map[ring.ReplicaGroup]uint64 // the session of the last ASK that accepted each group
 

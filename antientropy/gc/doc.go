@@ -33,7 +33,7 @@
 // For the same reasons, messages may be delayed, duplicated or reordered. CLOSE and COMMIT carry the
 // receiver's session number, which changes with every ASK and every restart, because a restart may
 // lose writes that the exchange saw but that were not yet on disk. A store that loses data loses its
-// stable timestamp together with its read votes. It then rejects COMMIT and COLLECT until it has
+// stable timestamp when it starts recovering. It then rejects COMMIT and COLLECT until it has
 // recovered and taken part in a complete new round.
 //
 // An unavailable owner blocks garbage collection of its groups. Other members normally hold nothing
@@ -43,7 +43,7 @@
 // # Ring changes
 //
 // A new ring version aborts a round, because nodes reject requests with another version, and no round
-// starts during a ring change. Commits remain valid for new owners. Before a new owner votes, it has
+// starts during a ring change. Commits remain valid for new owners. Before a new owner serves, it has
 // synced with all old owners that are not lost, and its stable timestamp is at least their highest
 // collected timestamp. Before it creates versions, it has their highest closed timestamp. If only a
 // lost owner committed a cutoff, all other owners have at least closed it. A former owner resets its

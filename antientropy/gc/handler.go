@@ -32,9 +32,9 @@ func (c *Collector) registerHandlers(mux *rpc.Mux) {
 
 // applyRoundStep applies one step of a round. It accepts or rejects each group separately.
 func (c *Collector) applyRoundStep(layout *ring.Layout, from ring.NodeID, req request) response {
-	// A group must not lose its vote between the checks and the update of its timestamp.
-	c.config.VotesLock.Lock()
-	defer c.config.VotesLock.Unlock()
+	// A group must not stop serving between the checks and the update of its timestamp.
+	c.config.RecoveryLock.Lock()
+	defer c.config.RecoveryLock.Unlock()
 
 	resp := newResponse(len(req.groups))
 	resp.now = c.config.nowNanos()
@@ -51,10 +51,10 @@ func (c *Collector) applyRoundStep(layout *ring.Layout, from ring.NodeID, req re
 		return resp
 	}
 
-	nonVoting := c.config.Store.RecoveringGroups()
+	recovering := c.config.Store.RecoveringGroups()
 	var accepted []ring.ReplicaGroup
 	for i, group := range req.groups {
-		resp.groups[i].rejection = c.rejectionReason(layout, from, req, i, nonVoting)
+		resp.groups[i].rejection = c.rejectionReason(layout, from, req, i, recovering)
 		if resp.groups[i].rejection == "" {
 			accepted = append(accepted, group)
 		}
@@ -98,8 +98,8 @@ func (c *Collector) setTimestamp(kind rpc.ID, groups []ring.ReplicaGroup, cutoff
 }
 
 // rejectionReason returns why this node rejects req.groups[index], or "" if it accepts the group. The
-// coordinator prefixes the text with this node's name. The caller must hold Config.VotesLock.
-func (c *Collector) rejectionReason(layout *ring.Layout, from ring.NodeID, req request, index int, nonVoting []ring.ReplicaGroup) string {
+// coordinator prefixes the text with this node's name. The caller must hold Config.RecoveryLock.
+func (c *Collector) rejectionReason(layout *ring.Layout, from ring.NodeID, req request, index int, recovering []ring.ReplicaGroup) string {
 	group := req.groups[index]
 	if group.Partition >= layout.Partitions() || layout.PreferenceList(group.Partition)[0] != from {
 		return fmt.Sprintf("received a request from %s, which is not the first owner", c.config.NodeName(from))
@@ -120,7 +120,7 @@ func (c *Collector) rejectionReason(layout *ring.Layout, from ring.NodeID, req r
 	if !isOwner {
 		return "does not own the replica group"
 	}
-	if slices.Contains(nonVoting, group) {
+	if slices.Contains(recovering, group) {
 		return "has lost data, and must first sync with the other owners"
 	}
 

@@ -45,7 +45,7 @@ func threeOwners(t *testing.T) (stable *ring.Layout, owners []ring.NodeID) {
 
 func collector(id ring.NodeID, l *ring.Layout) *Collector {
 	return New(Config{
-		Store: idleStore{}, Membership: &member{id, l}, VotesLock: new(sync.Mutex), Now: time.Now,
+		Store: idleStore{}, Membership: &member{id, l}, RecoveryLock: new(sync.Mutex), Now: time.Now,
 		RPC:      rpc.NewMux(id, nil),
 		NodeName: func(id ring.NodeID) string { return string(id) },
 	})

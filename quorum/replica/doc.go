@@ -22,7 +22,7 @@
 //   - It serves only the current generation of a bucket, and none while the bucket is being dropped
 //     or created.
 //   - A recovering replica (one that has lost data, or is still receiving a partition) accepts
-//     writes but does not vote: it refuses reads, because its "not found" would be wrong.
+//     writes but refuses reads, because its "not found" would be wrong.
 //   - A read reports whether its object may not be on disk yet, so that no quorum read depends on
 //     data that a power loss could undo.
 //   - After an error for which message.NotApplied is true, the store is unchanged.

@@ -25,8 +25,8 @@ const (
 )
 
 // Scan returns index entries for a listing, a key group or a search. This node must hold all
-// requested partitions from before the scan until after it. It abstains from those for which it has
-// no vote. The scan stops early at the limits of the request, or when ctx ends.
+// requested partitions from before the scan until after it. It abstains from those that it is
+// recovering. The scan stops early at the limits of the request, or when ctx ends.
 func (r *Replica) Scan(ctx context.Context, ringVersion uint64, req *ScanRequest) (ScanResponse, error) {
 	if err := r.checkReadable(); err != nil {
 		return ScanResponse{}, err
@@ -51,13 +51,13 @@ func (r *Replica) Scan(ctx context.Context, ringVersion uint64, req *ScanRequest
 		return ScanResponse{}, NotOwnerError(own, ringVersion, "the group is in another partition according to the bucket settings on this node: they may still be propagating")
 	}
 
-	voting := make([]int, 0, len(req.Partitions))
+	serving := make([]int, 0, len(req.Partitions))
 	for _, partition := range req.Partitions {
 		switch {
 		case partition >= own.Partitions() || !own.OwnsOrWillOwn(r.config.Membership.Self(), partition, s.bucket.N):
 			return ScanResponse{}, notPartitionOwnerError(own, ringVersion, partition, s.bucket.N)
 		case r.store.CheckRecovered(ring.ReplicaGroup{Partition: partition, N: s.bucket.N}) == nil:
-			voting = append(voting, partition)
+			serving = append(serving, partition)
 			s.reportFreshness(partition)
 		default:
 			s.response.Abstained = append(s.response.Abstained, partition)
@@ -70,7 +70,7 @@ func (r *Replica) Scan(ctx context.Context, ringVersion uint64, req *ScanRequest
 	case req.isSalvage():
 		err = s.scanKeys(ctx, req.Partitions)
 	default:
-		err = s.scanKeys(ctx, voting)
+		err = s.scanKeys(ctx, serving)
 	}
 	if err != nil {
 		return ScanResponse{}, err
@@ -202,7 +202,7 @@ func (s *scanner) readObject(key ring.Key, entry *ScanEntry) (err error) {
 		return err
 	}
 	if !s.req.isSalvage() && r.checkStoredBallot(key, entry.Object) != nil {
-		// This replica has no vote for the key, so a quorum read must decide.
+		// This replica does not count for the key, so a quorum read must decide.
 		entry.Object = nil
 		entry.Digest = 0
 		entry.State = vclock.Mixed

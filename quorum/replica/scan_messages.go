@@ -38,8 +38,8 @@ type PageQuery struct {
 	WithObjects bool         // include the object too
 	Search      *SearchQuery // nil = scan a key group
 
-	// Salvage also returns the keys for which the replica has no vote. With an empty Span, whole
-	// partitions are scanned.
+	// Salvage also returns the keys for which the replica does not count in read quorums. With an
+	// empty Span, whole partitions are scanned.
 	Salvage bool
 }
 
@@ -96,7 +96,7 @@ type ScanResponse struct {
 	// Entries holds the entries found, in scan order, without keys that have only tombstones.
 	Entries []ScanEntry
 
-	// Abstained lists, in ascending order, the partitions for which the replica has no vote. Entries
+	// Abstained lists, in ascending order, the partitions that the replica is recovering. Entries
 	// says nothing about them, except in a salvage.
 	Abstained []int
 

@@ -105,7 +105,7 @@ type Use uint8
 
 // The uses of a replica.
 const (
-	ForRead   Use = iota // it must have a vote, so that even its "not found" counts
+	ForRead   Use = iota // it must not be recovering, so that even its "not found" counts
 	ForWrite             // it must have space for a client's value
 	ForDelete            // it must accept a client's delete, which frees space
 	ForRepair            // it must accept an object that other replicas already hold
@@ -122,7 +122,7 @@ func UseFor(value *request.Value) Use {
 // Store is the local store, with checks of what it is currently fit for.
 type Store struct{ Local }
 
-// ErrRecovering is the reason why a working store does not vote.
+// ErrRecovering is the reason why a working store does not count in read quorums.
 var ErrRecovering = errors.New("this replica is recovering from data loss or a restore: it does not count in read quorums until it has resynced with every other owner")
 
 // CheckRecovered returns ErrRecovering unless the store counts in read quorums for a replica group.

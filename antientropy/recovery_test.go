@@ -16,7 +16,7 @@ import (
 	"github.com/rondodb/rondo/storage"
 )
 
-// lose removes all data and votes, as after a disk loss.
+// lose removes all data and stops serving, as after a disk loss.
 func (s *testNode) lose(t testing.TB) {
 	t.Helper()
 	fresh := fakestore.New(s.store.Partitions, s.store.Actor)
@@ -33,9 +33,9 @@ func (s *testNode) lose(t testing.TB) {
 // alone reports whether a group has no other owner.
 func alone(g ring.ReplicaGroup) bool { return g.N == 1 }
 
-// A node that lost its disk regains each group's vote once it has synced with every other owner,
+// A node that lost its disk serves each group again once it has synced with every other owner,
 // and never earlier.
-func TestVotesComeBackAfterEveryOwner(t *testing.T) {
+func TestRecoveryNeedsEveryOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newNodes(t, 16, 3, nil)
 		a, c := nodes[0], nodes[2]
@@ -59,7 +59,7 @@ func TestVotesComeBackAfterEveryOwner(t *testing.T) {
 		for _, group := range a.store.MarkedServing {
 			if owners := a.Layout().Owners(group.Partition, group.N); slices.Contains(owners, c.id) &&
 				slices.Contains(owners, a.id) {
-				t.Errorf("%v has its vote without c", group)
+				t.Errorf("%v is serving without c", group)
 			}
 		}
 		s := a.Status()
@@ -70,7 +70,7 @@ func TestVotesComeBackAfterEveryOwner(t *testing.T) {
 		assert.Equal(t, string(only), a.store.Dump()[testKey(1000)], "what only c held has not come")
 		for _, group := range a.store.RecoveringGroups() {
 			if !alone(group) && a.Layout().Owns(a.id, group.Partition, group.N) {
-				t.Errorf("%v has no vote", group)
+				t.Errorf("%v is not serving", group)
 			}
 		}
 		if s := a.Status(); s.Repair.Recovering != 0 {
@@ -79,10 +79,10 @@ func TestVotesComeBackAfterEveryOwner(t *testing.T) {
 	})
 }
 
-// If two of three owners have lost their disks, syncing does not restore their votes, because an
+// If two of three owners have lost their disks, syncing does not let them serve again, because an
 // acknowledged write may have been only on these two. Once the loss of one is accepted, the other
-// regains its votes automatically.
-func TestAMajorityThatLostDataHasNoVotes(t *testing.T) {
+// resumes serving automatically.
+func TestAMajorityThatLostDataDoesNotRecover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newNodes(t, 16, 3, nil)
 		a, b := nodes[0], nodes[1]
@@ -96,19 +96,19 @@ func TestAMajorityThatLostDataHasNoVotes(t *testing.T) {
 		left := toSet(a.store.RecoveringGroups())
 		for p := range 16 {
 			if !left[ring.ReplicaGroup{Partition: p, N: 3}] {
-				t.Errorf("partition %d has its vote", p)
+				t.Errorf("partition %d is serving", p)
 			}
 		}
 		require.NoError(t, b.store.SetState(b.store.RecoveringGroups(), storage.Serving, ""))
 		time.Sleep(30 * time.Second)
 		if slices.ContainsFunc(a.store.RecoveringGroups(), func(g ring.ReplicaGroup) bool { return g.N == 3 }) {
-			t.Error("no vote, though a majority of the owners has its own")
+			t.Error("not serving, though a majority of the owners has its own")
 		}
 	})
 }
 
-// Corruption during recovery delays the vote of the affected group only.
-func TestVotesOfADamagedGroupWait(t *testing.T) {
+// Corruption during recovery delays the affected group only.
+func TestRecoveryOfADamagedGroupWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newNodes(t, 16, 3, nil)
 		a, b := nodes[0], nodes[1]
@@ -142,14 +142,14 @@ func TestVotesOfADamagedGroupWait(t *testing.T) {
 		b.store.Unlock()
 		time.Sleep(15 * time.Second)
 		if slices.Contains(a.store.RecoveringGroups(), group) {
-			t.Error("the replica group has no vote, and nothing is damaged any more")
+			t.Error("the replica group is not serving, and nothing is damaged any more")
 		}
 	})
 }
 
-// A group without other owners regains its vote immediately if no data was lost, and never if some
+// A group without other owners resumes serving immediately if no data was lost, and never if some
 // was.
-func TestVotesOfGroupsWithoutOtherOwners(t *testing.T) {
+func TestRecoveryOfGroupsWithoutOtherOwners(t *testing.T) {
 	for _, restored := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			nodes := newNodes(t, 16, 3, func(c *Config) { c.NoExchange = true })
@@ -168,7 +168,7 @@ func TestVotesOfGroupsWithoutOtherOwners(t *testing.T) {
 				}
 				g.N = 3
 				if !left[g] {
-					t.Errorf("%v has its vote without an exchange", g)
+					t.Errorf("%v is serving without an exchange", g)
 				}
 			}
 		})
@@ -176,10 +176,10 @@ func TestVotesOfGroupsWithoutOtherOwners(t *testing.T) {
 }
 
 // A node whose stable timestamp is below another owner's collected timestamp was rolled back.
-// Whichever node initiates the exchange, it revokes its own votes and immediately raises its closed
-// timestamp. It regains its votes and stable timestamp only after later exchanges with all other
-// owners.
-func TestRolledBackNodeRevokesItsVotes(t *testing.T) {
+// Whichever node initiates the exchange, it stops serving and immediately raises its closed
+// timestamp. It resumes serving, and regains its stable timestamp only after later exchanges with
+// all other owners.
+func TestRolledBackNodeStopsServing(t *testing.T) {
 	for _, asks := range []int{0, 1} {
 		nodes := newNodes(t, 16, 3, nil)
 		a, b, c := nodes[0], nodes[1], nodes[2]
@@ -241,9 +241,9 @@ func TestRollbackIsDetectedInEmptyGroup(t *testing.T) {
 	}
 }
 
-// An exchange that began before the votes were lost does not count, even if another component
+// An exchange that began before the groups stopped serving does not count, even if another component
 // revoked them.
-func TestOlderExchangesDoNotCountForLostVotes(t *testing.T) {
+func TestOlderExchangesDoNotCountForRecovery(t *testing.T) {
 	nodes := newNodes(t, 16, 2, nil)
 	a, b := nodes[0], nodes[1]
 	everywhere(t, nodes, 100)
@@ -257,7 +257,7 @@ func TestOlderExchangesDoNotCountForLostVotes(t *testing.T) {
 		return 0, false, nil
 	}
 	mustExchange(t, a, b)
-	require.Len(t, a.store.RecoveringGroups(), 1, "the vote is back by an exchange that began before it was lost")
+	require.Len(t, a.store.RecoveringGroups(), 1, "recovered by an exchange that began before the loss")
 	mustExchange(t, a, b)
 	if got := a.store.RecoveringGroups(); len(got) != 0 {
 		t.Fatalf("unsynced: %v", got)
