@@ -23,7 +23,7 @@ const evictBatchSize = 32
 //
 // The scheduler first runs exchanges in roleFormerOwner, which send every owner what it lacks and
 // remove locally what an owner has garbage collected. Once a group has synced with all its owners, it
-// stops serving, loses its timestamps, and its objects are deleted.
+// stops serving and loses its timestamps, and its objects are deleted.
 //
 // No data is lost, even if eviction is interrupted: an object is deleted only after every owner has it
 // on disk, or one has rejected it. A node that was removed in its absence first saves such an object;

@@ -102,7 +102,7 @@ func TestAMajorityThatLostDataDoesNotRecover(t *testing.T) {
 		require.NoError(t, b.store.SetState(b.store.RecoveringGroups(), storage.Serving, ""))
 		time.Sleep(30 * time.Second)
 		if slices.ContainsFunc(a.store.RecoveringGroups(), func(g ring.ReplicaGroup) bool { return g.N == 3 }) {
-			t.Error("not serving, though a majority of the owners has its own")
+			t.Error("not serving, though a majority of the owners has its data")
 		}
 	})
 }

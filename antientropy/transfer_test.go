@@ -567,7 +567,7 @@ func TestTransferCrashesAtEveryMessage(t *testing.T) {
 				acked.Store(l.Version())
 			}
 			if serves := len(d.store.RecoveringGroups()) == 0; serves != joint {
-				t.Fatalf("joint %v, all serves %v", joint, serves)
+				t.Fatalf("joint %v, all groups serving %v", joint, serves)
 			}
 			starts := 0
 			for at := 1; d.Synced() < l.Version(); at++ {

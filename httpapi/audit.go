@@ -48,7 +48,7 @@ var auditedFields = map[string][]string{
 }
 
 // minAuditLevel returns the lowest level at which the request is audited if it was not denied.
-func (x *exchange) minAuditLevel() AuditLevel {
+func (x *serverCall) minAuditLevel() AuditLevel {
 	switch required := x.route.permission; {
 	case required == public:
 		return neverAudited
@@ -70,7 +70,7 @@ func isAccessDenied(code api.Code) bool {
 }
 
 // auditIfCovered adds the finished request to the audit log, if the audit level covers it.
-func (x *exchange) auditIfCovered() {
+func (x *serverCall) auditIfCovered() {
 	level := x.server.config.Audit
 	if level == AuditNone {
 		return
@@ -94,7 +94,7 @@ func (x *exchange) auditIfCovered() {
 }
 
 // fillTargetFromPath sets x.Bucket and x.Key for a request that was rejected before its handler did.
-func (x *exchange) fillTargetFromPath() {
+func (x *serverCall) fillTargetFromPath() {
 	if x.Bucket != "" {
 		return
 	}
@@ -107,7 +107,7 @@ func (x *exchange) fillTargetFromPath() {
 }
 
 // AuditBatchOperation implements call.Hooks.
-func (x *exchange) AuditBatchOperation(key string, isWrite bool, err error) {
+func (x *serverCall) AuditBatchOperation(key string, isWrite bool, err error) {
 	level := x.server.config.Audit
 	if level == AuditNone {
 		return
@@ -136,7 +136,7 @@ func errorCode(err error) api.Code {
 
 // RequireAudit implements call.Hooks. It applies the rate limit in advance: a change whose record
 // would be dropped is rejected instead.
-func (x *exchange) RequireAudit() error {
+func (x *serverCall) RequireAudit() error {
 	isRateLimited := x.server.config.Audit != AuditNone && !x.IsAdmin()
 	if isRateLimited && !x.server.auditLog.allow(x.auditRateKey(x.Op)) {
 		return request.OverloadedError(fmt.Sprintf("%d such changes by this user in a minute", auditsPerMinute))
@@ -147,7 +147,7 @@ func (x *exchange) RequireAudit() error {
 
 // addAuditRecord queues a record for the request, or for one operation of a batch. code is "" after a
 // success.
-func (x *exchange) addAuditRecord(key string, code api.Code) {
+func (x *serverCall) addAuditRecord(key string, code api.Code) {
 	record := auditRecord{
 		time:    x.Start,
 		user:    x.claimedUser,
@@ -176,7 +176,7 @@ func (x *exchange) addAuditRecord(key string, code api.Code) {
 
 // auditAction returns the method and the route's path without its variable parts, such as
 // "PUT /v1/users/password".
-func (x *exchange) auditAction() string {
+func (x *serverCall) auditAction() string {
 	path := strings.Replace(x.route.pattern, "/{name}", "", 1)
 	path, _, _ = strings.Cut(path, "{")
 	action := x.Request.Method + " " + strings.TrimRight(path, "/*")
@@ -187,7 +187,7 @@ func (x *exchange) auditAction() string {
 }
 
 // auditRejection queues the record of a rejected request, within the rate limit of its source.
-func (x *exchange) auditRejection(record auditRecord) {
+func (x *serverCall) auditRejection(record auditRecord) {
 	log := x.server.auditLog
 	if !log.allow(x.auditRateKey("")) {
 		log.rateLimited.Add(1)
@@ -199,7 +199,7 @@ func (x *exchange) auditRejection(record auditRecord) {
 
 // auditChange queues the record of a change. Records of admins are neither rate-limited nor
 // truncated.
-func (x *exchange) auditChange(record auditRecord) {
+func (x *serverCall) auditChange(record auditRecord) {
 	log := x.server.auditLog
 	record.change = describeChange(x.Op, x.Response.Status, x.Body)
 	record.effect = x.LogDetails.RingEffect
@@ -225,7 +225,7 @@ func (x *exchange) auditChange(record auditRecord) {
 
 // auditRateKey returns the source whose rate limit the request counts against. A name with a wrong
 // password does not count as that user, or anybody could exhaust another user's limit.
-func (x *exchange) auditRateKey(op string) auditRateKey {
+func (x *serverCall) auditRateKey(op string) auditRateKey {
 	if x.User != nil && x.User.Name != "" {
 		return auditRateKey{user: x.User.Name, op: op}
 	}

@@ -47,7 +47,7 @@ type authSession struct {
 
 // authenticate determines the user of the request, unless the route is public. It rejects invalid
 // credentials, and missing ones if anonymous clients have no permissions.
-func (x *exchange) authenticate() error {
+func (x *serverCall) authenticate() error {
 	if x.route.permission == public {
 		return nil
 	}
@@ -68,7 +68,7 @@ func (x *exchange) authenticate() error {
 }
 
 // useSession makes the request one of a session's user, which is aborted if that user loses permissions.
-func (x *exchange) useSession(session *authSession) {
+func (x *serverCall) useSession(session *authSession) {
 	x.attributeToUser(session.user, session.account)
 	if x.conn != nil {
 		x.conn.lastSession.Store(session)
@@ -77,7 +77,7 @@ func (x *exchange) useSession(session *authSession) {
 	}
 }
 
-func (x *exchange) authenticateAnonymous() error {
+func (x *serverCall) authenticateAnonymous() error {
 	s := x.server
 	x.User = s.anonymous
 	if len(s.anonymous.Grants) == 0 {
@@ -90,7 +90,7 @@ func (x *exchange) authenticateAnonymous() error {
 }
 
 // attributeToUser charges the request and its connection to a user. account may be nil.
-func (x *exchange) attributeToUser(user *auth.User, account *quota.Account) {
+func (x *serverCall) attributeToUser(user *auth.User, account *quota.Account) {
 	x.SetUser(user, account)
 	if x.conn == nil {
 		return
@@ -105,7 +105,7 @@ func (x *exchange) attributeToUser(user *auth.User, account *quota.Account) {
 }
 
 // sessionFor returns the connection's session if that is still valid, and a new one otherwise.
-func (x *exchange) sessionFor(header string) (*authSession, error) {
+func (x *serverCall) sessionFor(header string) (*authSession, error) {
 	if x.conn == nil {
 		return x.newSession(header)
 	}
@@ -133,7 +133,7 @@ func (s *Server) isSessionCurrent(session *authSession) bool {
 }
 
 // newSession verifies the credentials in an Authorization header.
-func (x *exchange) newSession(header string) (*authSession, error) {
+func (x *serverCall) newSession(header string) (*authSession, error) {
 	s := x.server
 	name, password, ok := parseCredentials(header)
 	if !ok {

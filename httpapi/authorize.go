@@ -30,13 +30,13 @@ const (
 // Authorize returns an error unless the user has the permission that the route requires. It runs
 // before the body is read and before anything is looked up, so a rejection reveals nothing about
 // what exists.
-func (x *exchange) Authorize() error {
+func (x *serverCall) Authorize() error {
 	err := x.checkPermission()
 	x.authorized = err == nil
 	return err
 }
 
-func (x *exchange) checkPermission() error {
+func (x *serverCall) checkPermission() error {
 	if x.route.permission == public || x.IsAdmin() {
 		return nil
 	}
@@ -64,7 +64,7 @@ func (x *exchange) checkPermission() error {
 }
 
 // checkKeyPermission checks the permissions that depend on the bucket and the key in the path.
-func (x *exchange) checkKeyPermission() error {
+func (x *serverCall) checkKeyPermission() error {
 	bucket, key, _, err := call.SplitBucketAndKey(x.Request.URL, x.route.keyPathPrefix())
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (x *exchange) checkKeyPermission() error {
 }
 
 // checkPrefixAccess returns an error unless the user may read or write all keys with x.Prefix.
-func (x *exchange) checkPrefixAccess(action auth.Action, bucket string) error {
+func (x *serverCall) checkPrefixAccess(action auth.Action, bucket string) error {
 	// A search examines the values of all keys, whatever the prefix, and its cursor may reveal one.
 	if x.IsSearch && !x.User.IsAllowed(action, bucket, "") {
 		return x.ForbiddenError("search bucket %s: that requires permission to read all of it", bucket)
@@ -106,7 +106,7 @@ func (x *exchange) checkPrefixAccess(action auth.Action, bucket string) error {
 }
 
 // checkBucketVisible returns an error unless the user may read the settings of the bucket in the path.
-func (x *exchange) checkBucketVisible() error {
+func (x *serverCall) checkBucketVisible() error {
 	bucket, _, _, err := call.SplitBucketAndKey(x.Request.URL, call.BucketsPrefix)
 	if err != nil {
 		return err
@@ -118,7 +118,7 @@ func (x *exchange) checkBucketVisible() error {
 }
 
 // checkBucketManageable returns an error unless the user may change the bucket in the path.
-func (x *exchange) checkBucketManageable() error {
+func (x *serverCall) checkBucketManageable() error {
 	bucket, _, _, err := call.SplitBucketAndKey(x.Request.URL, call.BucketsPrefix)
 	if err != nil {
 		return err

@@ -6,9 +6,9 @@
 // A request passes through these steps:
 //
 //  1. Server.ServeHTTP rejects cross-site and unencrypted requests, and finds the route.
-//  2. exchange.serve authenticates the user, and counts the request against the in-flight limit.
+//  2. serverCall.serve authenticates the user, and counts the request against the in-flight limit.
 //  3. The route's call.Handler parses the query, authorizes the user, and runs the handler.
-//  4. An error becomes a problem document, and exchange.finish updates metrics and logs.
+//  4. An error becomes a problem document, and serverCall.finish updates metrics and logs.
 //
 // Invariants:
 //
@@ -23,7 +23,7 @@
 //	server.go        Server: start and shutdown
 //	drain.go         moving clients away from a node that is stopping or not ready
 //	routes.go        the route table and routing
-//	exchange.go      the life cycle of one request
+//	server_call.go   the life cycle of one request
 //	connection.go    the state of client connections
 //	pipeline.go      the upgrade to a pipeline, whose calls also pass through these steps
 //	dynamodb.go      requests to DynamoDB's API, whose signed body is read before they are authorized

@@ -42,7 +42,7 @@ func dynamoDBRoute(operation *dynamodb.Operation) route {
 
 // serveDynamoDB is serveRoute for a request to DynamoDB's API.
 func (s *Server) serveDynamoDB(w http.ResponseWriter, r *http.Request, operation *dynamodb.Operation) {
-	x := s.exchanges.Get().(*exchange)
+	x := s.callPool.Get().(*serverCall)
 	x.begin(s, w, r, dynamoDBRoute(operation))
 	x.SendProblem = dynamodb.SendError
 	defer x.finish()
@@ -53,7 +53,7 @@ func (s *Server) serveDynamoDB(w http.ResponseWriter, r *http.Request, operation
 	}
 }
 
-func (x *exchange) serveOperation(operation *dynamodb.Operation) error {
+func (x *serverCall) serveOperation(operation *dynamodb.Operation) error {
 	if x.route.permission == manageBucket {
 		x.Timeout = consensusTimeout
 	}
@@ -80,7 +80,7 @@ func (x *exchange) serveOperation(operation *dynamodb.Operation) error {
 
 // authenticateWithBody determines the user, and reads a body of at most limit bytes. Besides signatures,
 // it accepts the credentials of the native API.
-func (x *exchange) authenticateWithBody(limit int64) error {
+func (x *serverCall) authenticateWithBody(limit int64) error {
 	s := x.server
 	header := x.Request.Header.Get("Authorization")
 	isSigned := strings.HasPrefix(header, "AWS")
@@ -109,7 +109,7 @@ func (x *exchange) authenticateWithBody(limit int64) error {
 
 // authenticateSigned verifies a Signature Version 4. An unknown access key is rejected before the body
 // is read.
-func (x *exchange) authenticateSigned(limit int64) error {
+func (x *serverCall) authenticateSigned(limit int64) error {
 	signature, err := sigv4.Parse(x.Request, x.Start)
 	if err != nil {
 		return signatureError(err)
@@ -161,7 +161,7 @@ func signatureError(err error) error {
 
 // provenSession returns the connection's last session if it is still valid, and has the signing key for
 // a signature. Otherwise it returns nil.
-func (x *exchange) provenSession(signature *sigv4.Signature) *authSession {
+func (x *serverCall) provenSession(signature *sigv4.Signature) *authSession {
 	if x.conn == nil {
 		return nil
 	}
@@ -176,7 +176,7 @@ func (x *exchange) provenSession(signature *sigv4.Signature) *authSession {
 }
 
 // newSignedSession returns the session that a signature claims. It is not valid until that is verified.
-func (x *exchange) newSignedSession(signature *sigv4.Signature) (*authSession, error) {
+func (x *serverCall) newSignedSession(signature *sigv4.Signature) (*authSession, error) {
 	s := x.server
 	layout := x.AwaitLayout()
 	if layout == nil { // the users are stored in the layout

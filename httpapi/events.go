@@ -34,7 +34,7 @@ var operatorActions = map[string]string{
 }
 
 // recordOperatorAction adds a successful change by an operator to the event history.
-func (x *exchange) recordOperatorAction() {
+func (x *serverCall) recordOperatorAction() {
 	if x.minAuditLevel() != AuditChanges {
 		return // the fast path for nearly all requests
 	}

@@ -80,7 +80,7 @@ func (s *Server) isRevoked(session *authSession) bool {
 }
 
 // DisableRevocation implements call.Hooks.
-func (x *exchange) DisableRevocation() {
+func (x *serverCall) DisableRevocation() {
 	if x.revocable != nil {
 		x.conn.countActive(x.revocable, -1)
 		x.revocable = nil

@@ -67,7 +67,7 @@ type Server struct {
 	http        *http.Server
 	pipelines   *pipeline.Server
 	connections connectionSet
-	exchanges   sync.Pool // of *exchange
+	callPool    sync.Pool // of *serverCall
 
 	// Logs.
 	auditLog    *auditLog
@@ -93,7 +93,7 @@ func New(config Config) (*Server, error) {
 		auditLog:  newAuditLog(config.Logger),
 		stopped:   make(chan struct{}),
 	}
-	s.exchanges.New = func() any { return new(exchange) }
+	s.callPool.New = func() any { return new(serverCall) }
 	s.port = port.New(port.Config{
 		MaxConnections: config.MaxConnections,
 		HeaderMemory:   config.headerMemory,

@@ -19,7 +19,7 @@ const maxSlowLogsPerSecond = 10
 
 // logIfSlow logs where the time of a client request went, if it took at least
 // Config.SlowRequestThreshold.
-func (x *exchange) logIfSlow() {
+func (x *serverCall) logIfSlow() {
 	s := x.server
 	latency := time.Since(x.Start)
 	isSlow := s.config.SlowRequestThreshold > 0 && latency >= s.config.SlowRequestThreshold
@@ -48,7 +48,7 @@ func (x *exchange) logIfSlow() {
 }
 
 // replicaResults returns the result of each replica, from the request's error or from its receipt.
-func (x *exchange) replicaResults() []api.ReplicaReceipt {
+func (x *serverCall) replicaResults() []api.ReplicaReceipt {
 	var quorumErr *request.Error
 	if errors.As(x.err, &quorumErr) {
 		return quorumErr.Replicas

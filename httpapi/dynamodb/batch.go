@@ -27,7 +27,7 @@ var (
 
 // batch is a BatchGetItem or a BatchWriteItem.
 type batch struct {
-	*exchange
+	*operationCall
 	maxEntries int
 	tables     []*batchTable
 	entryCount int
@@ -199,8 +199,8 @@ func (b *batch) finish(field string, enclose func(*batchTable) (before, after st
 	b.finishResponse()
 }
 
-func (x *exchange) batchGetItem() error {
-	b := &batch{exchange: x, maxEntries: maxBatchReads}
+func (x *operationCall) batchGetItem() error {
+	b := &batch{operationCall: x, maxEntries: maxBatchReads}
 	if err := b.parse(batchGetParameters, b.readKeysAndAttributes); err != nil {
 		return err
 	}
@@ -279,8 +279,8 @@ func (b *batch) appendResponse(t *batchTable, entry *batchEntry, read *quorum.Re
 	return nil
 }
 
-func (x *exchange) batchWriteItem() error {
-	b := &batch{exchange: x, maxEntries: maxBatchWrites}
+func (x *operationCall) batchWriteItem() error {
+	b := &batch{operationCall: x, maxEntries: maxBatchWrites}
 	if err := b.parse(batchWriteParameters, b.readEntries); err != nil {
 		return err
 	}

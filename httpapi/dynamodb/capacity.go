@@ -66,7 +66,7 @@ func equalItems(a, b item.Item) bool {
 }
 
 // appendConsumption appends the field ConsumedCapacity, if the client asked for it.
-func (x *exchange) appendConsumption(used consumption) {
+func (x *operationCall) appendConsumption(used consumption) {
 	if x.params.wantsConsumption() {
 		x.beginField("ConsumedCapacity")
 		x.appendConsumptionObject(used)
@@ -74,7 +74,7 @@ func (x *exchange) appendConsumption(used consumption) {
 }
 
 // appendConsumptionList is appendConsumption for a batch.
-func (x *exchange) appendConsumptionList(list []consumption) {
+func (x *operationCall) appendConsumptionList(list []consumption) {
 	if !x.params.wantsConsumption() {
 		return
 	}
@@ -87,7 +87,7 @@ func (x *exchange) appendConsumptionList(list []consumption) {
 	x.appendText("]")
 }
 
-func (x *exchange) appendConsumptionObject(used consumption) {
+func (x *operationCall) appendConsumptionObject(used consumption) {
 	total := used.units
 	local := map[string]float64{}
 	global := map[string]float64{}
@@ -110,7 +110,7 @@ func (x *exchange) appendConsumptionObject(used consumption) {
 	x.appendText("}")
 }
 
-func (x *exchange) appendUnitsByIndex(field string, units map[string]float64) {
+func (x *operationCall) appendUnitsByIndex(field string, units map[string]float64) {
 	if len(units) == 0 {
 		return
 	}
@@ -122,7 +122,7 @@ func (x *exchange) appendUnitsByIndex(field string, units map[string]float64) {
 	x.appendText("}")
 }
 
-func (x *exchange) appendUnits(field string, units float64) {
+func (x *operationCall) appendUnits(field string, units float64) {
 	x.beginField(field)
 	x.appendText("{")
 	x.appendNumberField("CapacityUnits", units)

@@ -76,7 +76,7 @@ type tag struct {
 }
 
 // decodeInput decodes the body of an operation on tables. Unknown fields are errors.
-func (x *exchange) decodeInput(input any) error {
+func (x *operationCall) decodeInput(input any) error {
 	if bytes.Equal(bytes.TrimSpace(x.Body), []byte("null")) { // which encoding/json accepts for any type
 		return &item.Error{Message: "invalid JSON: expected an object", Malformed: true}
 	}
@@ -194,7 +194,7 @@ func (w *warmThroughput) applyTo(capacity *schema.Capacity) error {
 }
 
 // checkEncryption refuses a request for encryption that the cluster does not provide. sse may be nil.
-func (x *exchange) checkEncryption(sse *sseSpecification) error {
+func (x *operationCall) checkEncryption(sse *sseSpecification) error {
 	switch {
 	case sse == nil || *sse == sseSpecification{}:
 		return nil

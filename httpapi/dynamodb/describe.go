@@ -91,7 +91,7 @@ func summarize(name string, definition *schema.Table) tableSummary {
 }
 
 // describe returns the part of a description that follows from the schema.
-func (x *exchange) describe(name string, definition *schema.Table) *tableDescription {
+func (x *operationCall) describe(name string, definition *schema.Table) *tableDescription {
 	description := &tableDescription{
 		tableSummary:     summarize(name, definition),
 		CreationDateTime: unixSeconds(definition.Created),
@@ -141,7 +141,7 @@ func (d *tableDescription) setSizes(sizes *tableSizes) {
 	}
 }
 
-func (x *exchange) describeTable() error {
+func (x *operationCall) describeTable() error {
 	t, err := x.openNamedTable()
 	if err != nil {
 		return err
@@ -164,7 +164,7 @@ func (x *exchange) describeTable() error {
 }
 
 // isBuilding reports whether too few nodes have built an index for it to be queried.
-func (x *exchange) isBuilding(t *table, index *schema.Index) (bool, error) {
+func (x *operationCall) isBuilding(t *table, index *schema.Index) (bool, error) {
 	if _, built := t.builtIndexes.Load(index.Name); built || !index.Backfilled {
 		return false, nil
 	}
@@ -179,7 +179,7 @@ func (x *exchange) isBuilding(t *table, index *schema.Index) (bool, error) {
 	return false, err
 }
 
-func (x *exchange) listTables() error {
+func (x *operationCall) listTables() error {
 	const maxLimit = 100
 	input := struct {
 		ExclusiveStartTableName string
@@ -213,7 +213,7 @@ func (x *exchange) listTables() error {
 	return x.sendJSON(object{"TableNames": names[:input.Limit], "LastEvaluatedTableName": names[input.Limit-1]})
 }
 
-func (x *exchange) describeTimeToLive() error {
+func (x *operationCall) describeTimeToLive() error {
 	t, err := x.openNamedTable()
 	if err != nil {
 		return err
@@ -225,7 +225,7 @@ func (x *exchange) describeTimeToLive() error {
 	return x.sendJSON(object{"TimeToLiveDescription": description})
 }
 
-func (x *exchange) listTagsOfResource() error {
+func (x *operationCall) listTagsOfResource() error {
 	var input struct {
 		ResourceArn string
 		NextToken   string
@@ -252,7 +252,7 @@ func (x *exchange) listTagsOfResource() error {
 }
 
 // describeContinuousBackups reports that there are none. Tools such as Terraform ask for every table.
-func (x *exchange) describeContinuousBackups() error {
+func (x *operationCall) describeContinuousBackups() error {
 	_, err := x.openNamedTable()
 	if typed, ok := errors.AsType[*typedError](err); ok && typed.errorType == resourceNotFound {
 		typed.errorType = tableNotFound
@@ -268,7 +268,7 @@ func (x *exchange) describeContinuousBackups() error {
 
 // describeEndpoints tells the client to keep using the address that it has used, which may be that of a
 // load balancer.
-func (x *exchange) describeEndpoints() error {
+func (x *operationCall) describeEndpoints() error {
 	if err := x.decodeInput(&struct{}{}); err != nil {
 		return err
 	}
@@ -277,7 +277,7 @@ func (x *exchange) describeEndpoints() error {
 }
 
 // describeLimits reports the highest capacity that all clients can represent, because Rondo has no limit.
-func (x *exchange) describeLimits() error {
+func (x *operationCall) describeLimits() error {
 	if err := x.decodeInput(&struct{}{}); err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@ var (
 )
 
 // openItem parses the parameters of an operation on one item, sets x.Key, and authorizes the action.
-func (x *exchange) openItem(accepted []string, action auth.Action) (*table, error) {
+func (x *operationCall) openItem(accepted []string, action auth.Action) (*table, error) {
 	if err := x.parseParameters(accepted); err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func (p *parameters) collectionKey(t *table) item.Attribute {
 	return item.Attribute{Name: name, Value: p.key.Get(name)}
 }
 
-func (x *exchange) getItem() error {
+func (x *operationCall) getItem() error {
 	t, err := x.openItem(getItemParameters, auth.Read)
 	if err != nil {
 		return err
@@ -91,7 +91,7 @@ func (x *exchange) getItem() error {
 	return nil
 }
 
-func (x *exchange) putItem() error {
+func (x *operationCall) putItem() error {
 	t, err := x.openItem(putItemParameters, auth.Write)
 	if err != nil {
 		return err
@@ -99,7 +99,7 @@ func (x *exchange) putItem() error {
 	return x.replaceItem(t, x.params.item)
 }
 
-func (x *exchange) deleteItem() error {
+func (x *operationCall) deleteItem() error {
 	t, err := x.openItem(deleteItemParameters, auth.Write)
 	if err != nil {
 		return err
@@ -108,7 +108,7 @@ func (x *exchange) deleteItem() error {
 }
 
 // replaceItem writes a whole item, or deletes it if replacement is nil.
-func (x *exchange) replaceItem(t *table, replacement item.Item) error {
+func (x *operationCall) replaceItem(t *table, replacement item.Item) error {
 	returnValues := cmp.Or(x.params.returnValues, "NONE")
 	if returnValues != "NONE" && returnValues != "ALL_OLD" {
 		return item.Errorf("Return values set to invalid value: ReturnValues of %s can only be NONE or ALL_OLD", x.operation.Name)
@@ -122,7 +122,7 @@ func (x *exchange) replaceItem(t *table, replacement item.Item) error {
 	return x.applyWrite(w)
 }
 
-func (x *exchange) updateItem() error {
+func (x *operationCall) updateItem() error {
 	t, err := x.openItem(updateItemParameters, auth.Write)
 	if err != nil {
 		return err
@@ -140,7 +140,7 @@ func (x *exchange) updateItem() error {
 }
 
 // applyWrite completes a write with the request's condition, performs it, and sends the response.
-func (x *exchange) applyWrite(w *write) error {
+func (x *operationCall) applyWrite(w *write) error {
 	if err := kv.CheckWritable(x.config.Node.Layout()); err != nil {
 		return err
 	}
@@ -181,8 +181,8 @@ func (x *exchange) applyWrite(w *write) error {
 	return nil
 }
 
-// write is a validated PutItem, UpdateItem or DeleteItem. It does not refer to the request's exchange,
-// because it may be evaluated by another goroutine after that has ended.
+// write is a validated PutItem, UpdateItem or DeleteItem. It does not refer to the request's
+// operationCall, because it may be evaluated by another goroutine after that has ended.
 type write struct {
 	table             *table
 	condition         *expression.Condition

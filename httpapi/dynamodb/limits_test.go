@@ -124,7 +124,7 @@ func TestUnknownWriteIsNotReturnedAsUnprocessed(t *testing.T) {
 		{[]error{notApplied, errLost}, errLost},
 	} {
 		audit := &auditedKeys{}
-		b := &batch{exchange: &exchange{Call: &call.Call{Hooks: audit}}}
+		b := &batch{operationCall: &operationCall{Call: &call.Call{Hooks: audit}}}
 		b.tables = []*batchTable{{table: counterTable, entries: []batchEntry{{key: "a/"}, {key: "b/"}}}}
 		err := b.recordResults(true, func(position int) error { return c.errs[position] })
 		if err != c.want {

@@ -37,7 +37,7 @@ const (
 
 // page builds the response to a Query or a Scan from one or more listings.
 type page struct {
-	*exchange
+	*operationCall
 	table    *table
 	index    *schema.Index // nil if the table itself is read
 	options  quorum.ListOptions
@@ -56,7 +56,7 @@ type page struct {
 }
 
 // openPage parses and validates the parameters that Query and Scan share.
-func (x *exchange) openPage(accepted []string) (*page, error) {
+func (x *operationCall) openPage(accepted []string) (*page, error) {
 	if err := x.parseParameters(accepted); err != nil {
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func (x *exchange) openPage(accepted []string) (*page, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &page{exchange: x, table: t, options: quorum.ListOptions{Values: true, MaxBytes: maxPageBytes}}
+	p := &page{operationCall: x, table: t, options: quorum.ListOptions{Values: true, MaxBytes: maxPageBytes}}
 	if err := p.openIndex(); err != nil {
 		return nil, err
 	}

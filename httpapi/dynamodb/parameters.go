@@ -53,7 +53,7 @@ type expressionText struct {
 }
 
 // parseParameters decodes the request into x.params. accepted lists the parameters of the operation.
-func (x *exchange) parseParameters(accepted []string) error {
+func (x *operationCall) parseParameters(accepted []string) error {
 	r := item.NewReader(string(x.Body))
 	r.BeginObject()
 	for r.MoreFields() {

@@ -22,7 +22,7 @@ var (
 	scanParameters  = slices.Concat([]string{"Segment", "TotalSegments", "ScanFilter"}, pageParameters)
 )
 
-func (x *exchange) query() error {
+func (x *operationCall) query() error {
 	p, err := x.openPage(queryParameters)
 	if err != nil {
 		return err
@@ -56,7 +56,7 @@ func (x *exchange) query() error {
 	return p.serve()
 }
 
-func (x *exchange) scan() error {
+func (x *operationCall) scan() error {
 	p, err := x.openPage(scanParameters)
 	if err != nil {
 		return err

@@ -29,7 +29,7 @@ func sendBuffer(c *call.Call, status int) {
 type object = map[string]any
 
 // sendJSON sends a successful response that contains no items.
-func (x *exchange) sendJSON(document any) error {
+func (x *operationCall) sendJSON(document any) error {
 	encoded, err := json.Marshal(document)
 	if err != nil {
 		return fmt.Errorf("encode response: %w", err)
@@ -40,40 +40,40 @@ func (x *exchange) sendJSON(document any) error {
 }
 
 // beginResponse starts a response that is built piece by piece, and ends with finishResponse.
-func (x *exchange) beginResponse() { x.Response.Buf = append(x.Response.Buf[:0], '{') }
+func (x *operationCall) beginResponse() { x.Response.Buf = append(x.Response.Buf[:0], '{') }
 
-func (x *exchange) finishResponse() {
+func (x *operationCall) finishResponse() {
 	x.appendText("}")
 	sendBuffer(x.Call, http.StatusOK)
 }
 
 // appendText appends JSON text to the response.
-func (x *exchange) appendText(text string) { x.Response.Buf = append(x.Response.Buf, text...) }
+func (x *operationCall) appendText(text string) { x.Response.Buf = append(x.Response.Buf, text...) }
 
 // appendSeparator appends a comma unless an object or array has just begun.
-func (x *exchange) appendSeparator() {
+func (x *operationCall) appendSeparator() {
 	if last := x.Response.Buf[len(x.Response.Buf)-1]; last != '{' && last != '[' {
 		x.appendText(",")
 	}
 }
 
 // beginField appends the name of a field, whose value must follow.
-func (x *exchange) beginField(name string) {
+func (x *operationCall) beginField(name string) {
 	x.appendSeparator()
 	x.Response.Buf = item.AppendString(x.Response.Buf, name)
 	x.appendText(":")
 }
 
-func (x *exchange) appendItem(it item.Item) { x.Response.Buf = it.AppendWire(x.Response.Buf) }
+func (x *operationCall) appendItem(it item.Item) { x.Response.Buf = it.AppendWire(x.Response.Buf) }
 
-func (x *exchange) appendNumberField(name string, number float64) {
+func (x *operationCall) appendNumberField(name string, number float64) {
 	x.beginField(name)
 	x.Response.Buf = strconv.AppendFloat(x.Response.Buf, number, 'f', -1, 64)
 }
 
 // appendCollectionMetrics appends the metrics of the items with one partition key. Their size is not
 // measured: the range is that within which a key group should stay.
-func (x *exchange) appendCollectionMetrics(partitionKey item.Attribute) {
+func (x *operationCall) appendCollectionMetrics(partitionKey item.Attribute) {
 	x.appendText(`{"ItemCollectionKey":`)
 	x.appendItem(item.Item{partitionKey})
 	x.appendText(`,"SizeEstimateRangeGB":[0.0,1.0]}`)

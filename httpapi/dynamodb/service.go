@@ -72,15 +72,15 @@ func New(config Config) *Service {
 func (s *Service) Serve(c *call.Call, operation *Operation) error {
 	ctx, cancel := c.Context()
 	defer cancel()
-	x := &exchange{Call: c, service: s, config: &s.config, operation: operation, ctx: ctx, reserved: c.Memory.Taken}
+	x := &operationCall{Call: c, service: s, config: &s.config, operation: operation, ctx: ctx, reserved: c.Memory.Taken}
 	if err := x.reserve(item.Footprint(c.Body)); err != nil {
 		return err
 	}
 	return classifyError(operation.serve(x))
 }
 
-// exchange is the state of one request.
-type exchange struct {
+// operationCall is the state of one request.
+type operationCall struct {
 	*call.Call
 	service   *Service
 	config    *Config
@@ -92,13 +92,13 @@ type exchange struct {
 }
 
 // reserve charges more memory to the request until it ends.
-func (x *exchange) reserve(bytes int64) error {
+func (x *operationCall) reserve(bytes int64) error {
 	x.reserved += bytes
 	return x.reserveBriefly(0)
 }
 
 // reserveBriefly makes room for memory that is garbage before the next reservation is made.
-func (x *exchange) reserveBriefly(bytes int64) error {
+func (x *operationCall) reserveBriefly(bytes int64) error {
 	if !x.Memory.TryGrow(x.reserved + bytes) {
 		return request.OverloadedError(request.TooManyBytes)
 	}

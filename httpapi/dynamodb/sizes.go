@@ -22,7 +22,7 @@ type tableSizes struct {
 
 // measure returns exact sizes for a small table, because object mappers use ItemCount to count items, and
 // tests expect their own writes there. For a larger table, it extrapolates from the items that it has read.
-func (x *exchange) measure(t *table) *tableSizes {
+func (x *operationCall) measure(t *table) *tableSizes {
 	if cached := t.estimatedSizes.Load(); cached != nil && time.Since(cached.taken) <= sizeEstimateAge {
 		return cached
 	}
@@ -42,7 +42,7 @@ func (x *exchange) measure(t *table) *tableSizes {
 }
 
 // countItems adds the first items of a table to sizes, and reports whether those were all.
-func (x *exchange) countItems(t *table, sizes *tableSizes) (complete bool, err error) {
+func (x *operationCall) countItems(t *table, sizes *tableSizes) (complete bool, err error) {
 	ctx, cancel := context.WithTimeout(x.ctx, x.Timeout/2)
 	defer cancel()
 	memory := x.Memory.NewSibling()
@@ -112,7 +112,7 @@ type sizeEstimates struct {
 	sizes map[string]api.BucketSize
 }
 
-func (x *exchange) estimateSize(t *table) api.BucketSize {
+func (x *operationCall) estimateSize(t *table) api.BucketSize {
 	estimates := x.service.sizes.Load()
 	// Estimates from before the table's creation would be those of an earlier table with this name.
 	if estimates == nil || time.Since(estimates.taken) > sizeEstimateAge || estimates.taken.Before(t.Created) {

@@ -55,7 +55,7 @@ func noSuchTableError(name string) *typedError {
 }
 
 // openTable returns a table that the user may see, and makes it the subject of the request in logs.
-func (x *exchange) openTable(nameOrARN string) (*table, error) {
+func (x *operationCall) openTable(nameOrARN string) (*table, error) {
 	name, err := tableNameOf(nameOrARN)
 	if err != nil {
 		return nil, err
@@ -85,7 +85,7 @@ func (x *exchange) openTable(nameOrARN string) (*table, error) {
 // A quorum read settles that. A node that took part in the creation makes the read wait until it has
 // the result. If any node did not take part, the table is a new generation, and a majority of the owners
 // reject reads of the old one.
-func (x *exchange) confirmIfMissing(name string) error {
+func (x *operationCall) confirmIfMissing(name string) error {
 	id, settings := x.config.Buckets.Resolve(name)
 	if settings.Table != "" {
 		return nil

@@ -120,7 +120,7 @@ func (in *createTableInput) parseIndexes(types map[string]string) ([]schema.Inde
 // isEmptyList reports whether a list was given, but has no elements.
 func isEmptyList[T any](list []T) bool { return list != nil && len(list) == 0 }
 
-func (x *exchange) createTable() error {
+func (x *operationCall) createTable() error {
 	var input createTableInput
 	if err := x.decodeInput(&input); err != nil {
 		return err
@@ -164,7 +164,7 @@ func tableExistsError(name string) *typedError {
 }
 
 // checkTableIsMissing returns an error if a table exists, or may exist, and the user may know that.
-func (x *exchange) checkTableIsMissing(name string) error {
+func (x *operationCall) checkTableIsMissing(name string) error {
 	if !x.CanSeeBucket(name) {
 		return nil
 	}
@@ -180,7 +180,7 @@ func (x *exchange) checkTableIsMissing(name string) error {
 }
 
 // admitTableChange must succeed before any change of a table is proposed.
-func (x *exchange) admitTableChange(name string) error {
+func (x *operationCall) admitTableChange(name string) error {
 	if err := cmp.Or(x.CheckManageAccess(name), kv.CheckWritable(x.config.Node.Layout())); err != nil {
 		return err
 	}
@@ -196,7 +196,7 @@ func isUnconfigured(settings request.Bucket) bool {
 
 // changeTable has the members agree on a change of a table's schema, and returns the new schema. change
 // is applied to the schema that the change replaces, so concurrent changes are never lost.
-func (x *exchange) changeTable(nameOrARN string, change func(*schema.Table) error) (*schema.Table, error) {
+func (x *operationCall) changeTable(nameOrARN string, change func(*schema.Table) error) (*schema.Table, error) {
 	t, err := x.openTable(nameOrARN)
 	if err != nil {
 		return nil, err
@@ -239,7 +239,7 @@ type indexUpdate struct {
 	}
 }
 
-func (x *exchange) updateTable() error {
+func (x *operationCall) updateTable() error {
 	var input updateTableInput
 	if err := x.decodeInput(&input); err != nil {
 		return err
@@ -366,7 +366,7 @@ func (u *indexUpdate) applyTo(definition *schema.Table, types map[string]string)
 }
 
 // openNamedTable opens the table of an operation whose only parameter is TableName.
-func (x *exchange) openNamedTable() (*table, error) {
+func (x *operationCall) openNamedTable() (*table, error) {
 	var input struct{ TableName string }
 	if err := x.decodeInput(&input); err != nil {
 		return nil, err
@@ -374,7 +374,7 @@ func (x *exchange) openNamedTable() (*table, error) {
 	return x.openTable(input.TableName)
 }
 
-func (x *exchange) deleteTable() error {
+func (x *operationCall) deleteTable() error {
 	t, err := x.openNamedTable()
 	if err != nil {
 		return err
@@ -400,7 +400,7 @@ func (x *exchange) deleteTable() error {
 	return x.sendJSON(object{"TableDescription": description})
 }
 
-func (x *exchange) updateTimeToLive() error {
+func (x *operationCall) updateTimeToLive() error {
 	var input struct {
 		TableName               string
 		TimeToLiveSpecification struct {
@@ -445,7 +445,7 @@ func checkTableARN(arn string) error {
 	return nil
 }
 
-func (x *exchange) tagResource() error {
+func (x *operationCall) tagResource() error {
 	var input struct {
 		ResourceArn string
 		Tags        []tag
@@ -458,7 +458,7 @@ func (x *exchange) tagResource() error {
 	})
 }
 
-func (x *exchange) untagResource() error {
+func (x *operationCall) untagResource() error {
 	var input struct {
 		ResourceArn string
 		TagKeys     []string
@@ -475,7 +475,7 @@ func (x *exchange) untagResource() error {
 }
 
 // changeTags applies a change of count tags, and sends the response.
-func (x *exchange) changeTags(arn string, count int, change func(*schema.Table) error) error {
+func (x *operationCall) changeTags(arn string, count int, change func(*schema.Table) error) error {
 	if err := checkTableARN(arn); err != nil {
 		return err
 	}

@@ -17,10 +17,10 @@ import (
 // queries every node, and waits for an fsync on a majority.
 const consensusTimeout = 10 * time.Second
 
-// exchange is the server's state for one request: the Call that handlers see, and what authentication
-// and the logs need in addition. It implements call.Hooks. Exchanges are pooled, so nothing may retain
-// one after its request.
-type exchange struct {
+// serverCall is the server's state for one request: the Call that handlers see, and what
+// authentication and the logs need in addition. It implements call.Hooks. Calls are pooled, so
+// nothing may retain one after its request.
+type serverCall struct {
 	call.Call
 
 	server *Server
@@ -36,11 +36,11 @@ type exchange struct {
 	err           error  // why the request failed
 }
 
-var _ call.Hooks = (*exchange)(nil)
+var _ call.Hooks = (*serverCall)(nil)
 
 // serveRoute serves one request.
 func (s *Server) serveRoute(w http.ResponseWriter, r *http.Request, route route) {
-	x := s.exchanges.Get().(*exchange)
+	x := s.callPool.Get().(*serverCall)
 	x.begin(s, w, r, route)
 	defer x.finish()
 
@@ -50,7 +50,7 @@ func (s *Server) serveRoute(w http.ResponseWriter, r *http.Request, route route)
 	}
 }
 
-func (x *exchange) begin(s *Server, w http.ResponseWriter, r *http.Request, route route) {
+func (x *serverCall) begin(s *Server, w http.ResponseWriter, r *http.Request, route route) {
 	x.server = s
 	x.route = route
 	x.conn = connectionOf(r)
@@ -70,7 +70,7 @@ func (x *exchange) begin(s *Server, w http.ResponseWriter, r *http.Request, rout
 
 // serve authenticates the request, and runs its handler. Requests beyond the in-flight limit are
 // rejected at once, not queued.
-func (x *exchange) serve() error {
+func (x *serverCall) serve() error {
 	x.ParseQuery()
 	if err := x.authenticate(); err != nil {
 		return err
@@ -83,14 +83,14 @@ func (x *exchange) serve() error {
 	return x.route.handler.Serve(&x.Call)
 }
 
-// finish releases the request's resources, updates metrics and logs, and returns the exchange to the
+// finish releases the request's resources, updates metrics and logs, and returns the serverCall to the
 // pool. It must be deferred directly, because it recovers from a panic of the handler.
-func (x *exchange) finish() {
+func (x *serverCall) finish() {
 	panicValue := recover()
 	x.DisableRevocation()
 	x.End()
 	if panicValue != nil {
-		x.finishAfterPanic(panicValue) // the exchange is not reused
+		x.finishAfterPanic(panicValue) // the serverCall is not reused
 		return
 	}
 
@@ -99,12 +99,12 @@ func (x *exchange) finish() {
 	x.logIfSlow()
 
 	server := x.server
-	*x = exchange{Call: x.Recycled()}
-	server.exchanges.Put(x)
+	*x = serverCall{Call: x.Recycled()}
+	server.callPool.Put(x)
 }
 
 // finishAfterPanic responds with a 500 or, if the response has started, aborts the connection.
-func (x *exchange) finishAfterPanic(panicValue any) {
+func (x *serverCall) finishAfterPanic(panicValue any) {
 	x.server.config.Metrics.RecordHTTPPanic()
 	isAbort := panicValue == http.ErrAbortHandler
 	if !isAbort {
@@ -132,7 +132,7 @@ func (x *exchange) finishAfterPanic(panicValue any) {
 }
 
 // recordMetricsAndAudit adds the finished request to the metrics and to the audit log.
-func (x *exchange) recordMetricsAndAudit(status int) {
+func (x *serverCall) recordMetricsAndAudit(status int) {
 	x.server.config.Metrics.RecordHTTPRequest(x.Op, status, time.Since(x.Start))
 	x.auditIfCovered()
 }
