@@ -147,7 +147,7 @@ func (s *Server) initHandlers(stopping context.Context) {
 		MaxWatchers:   config.MaxConnections / 2, // the other half remains for ordinary requests
 		TraceReplicas: config.SlowRequestThreshold > 0,
 	})
-	s.advice = &advice.Service{Node: config.Node, Resolve: config.Buckets.Resolve, Nodes: config.Nodes, RPC: config.RPC}
+	s.advice = &advice.Service{Node: config.Node, Buckets: config.Buckets, Nodes: config.Nodes, RPC: config.RPC}
 	s.dynamoDB = dynamodb.New(dynamodb.Config{
 		Coordinator: config.Coordinator,
 		Buckets:     config.Buckets,

@@ -28,12 +28,16 @@ import (
 // maxBuckets is the number of buckets in a response, if the request names none.
 const maxBuckets = 10
 
+// Buckets is this node's view of the bucket settings. *bucket.Registry implements it.
+type Buckets interface {
+	// Resolve returns the ID of a bucket's current generation, and its settings.
+	Resolve(name string) (id string, settings request.Bucket)
+}
+
 // Service serves advice. It is safe for concurrent use. All fields are required.
 type Service struct {
-	Node call.Node
-
-	// Resolve returns the ID of a bucket's current generation, and its settings.
-	Resolve func(name string) (id string, settings request.Bucket)
+	Node    call.Node
+	Buckets Buckets
 
 	// Nodes lists the nodes to ask for samples through RPC, including this one. See ServeSamples.
 	Nodes func() []rpc.Node
@@ -87,7 +91,7 @@ func (s *Service) Advise(c *call.Call, query Query) error {
 	ids := make([]string, len(names))
 	settings := make([]request.Bucket, len(names))
 	for i, name := range names {
-		ids[i], settings[i] = s.Resolve(name)
+		ids[i], settings[i] = s.Buckets.Resolve(name)
 	}
 	for i, stats := range g.stats(ctx, ids) {
 		b := bucket{name: names[i], settings: settings[i], regions: layout.Regions(), stats: stats}
@@ -106,7 +110,7 @@ func (s *Service) busiestFirst(requests map[string]uint64, isVisible func(name s
 	})
 	for _, id := range ids {
 		name := ring.BucketName(id)
-		if current, _ := s.Resolve(name); id == current && isVisible(name) {
+		if current, _ := s.Buckets.Resolve(name); id == current && isVisible(name) {
 			names = append(names, name)
 		}
 	}
