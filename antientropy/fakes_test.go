@@ -262,3 +262,14 @@ func decoded(t testing.TB, b []byte) vclock.Object {
 	require.NoError(t, err)
 	return o
 }
+
+// fakeBuckets gives every bucket the default replica count.
+type fakeBuckets struct {
+	used []int // the replica counts with which keys may have been written
+}
+
+func (fakeBuckets) ReplicaCount(string) int { return api.DefaultReplicas }
+
+func (b fakeBuckets) ReplicaCounts(*ring.Layout) (highest int, used []int) {
+	return api.DefaultReplicas, b.used
+}

@@ -94,7 +94,7 @@ func (g *modelNode) start(change func(*Config)) {
 		NodeName: func(id ring.NodeID) string { return "n" + string(id[31:]) },
 	}
 	config.rest()
-	config.Replicas = func(bucket string) int { return g.store.Replicas(bucket) }
+	config.Buckets = modelBuckets{Buckets: config.Buckets, node: g}
 	if change != nil {
 		change(&config)
 	}
@@ -252,4 +252,4 @@ type modelBuckets struct {
 	node *modelNode
 }
 
-func (b modelBuckets) ReplicaCount(string) int { return b.node.store.replicas }
+func (b modelBuckets) ReplicaCount(id string) int { return b.node.store.Replicas(id) }
