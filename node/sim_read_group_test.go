@@ -48,11 +48,15 @@ func newGroupedReader(t *testing.T, s *simulation) *groupedReader {
 	s.onClose = append(s.onClose, c.Close)
 	_, err = admin.SetBucket(t.Context(), c, "linearizable", api.Bucket{N: 3, Resolve: "siblings", Consistency: "linearizable"})
 	require.NoError(t, err)
-	for range groupedKeys { // the client opens a pipeline after some ordinary requests
-		_, err := c.Get(t.Context(), "eventual", "missing")
-		require.NoError(t, err)
-	}
 	return &groupedReader{t: t, sim: s, client: c}
+}
+
+// openPipeline sends the ordinary requests after which the client opens a pipeline.
+func (r *groupedReader) openPipeline() {
+	for range groupedKeys {
+		_, err := r.client.Get(r.t.Context(), "eventual", "missing")
+		require.NoError(r.t, err)
+	}
 }
 
 func (r *groupedReader) entry(i int) (bucket, key, value string) {
@@ -116,12 +120,14 @@ func TestGroupedReadsUnderFaults(t *testing.T) {
 	simulated(t, func(t *testing.T, s *simulation) {
 		mustRun(t, s, "set exchange=off hints=off", "cluster 3")
 		r := newGroupedReader(t, s)
+		r.openPipeline()
 		r.writeAll()
 		r.readAll(t.Context(), "no fault")
 
 		mustRun(t, s, "split n1 / n2 n3", "wait 10s")
 		r.writeAll()
 		mustRun(t, s, "heal", "reconnected", "wait 5s")
+		r.openPipeline() // n1 has ended the first one while it was unready
 		if r.readAll(t.Context(), "a stale replica") == 0 {
 			t.Error("no read has repaired the stale replica")
 		}
