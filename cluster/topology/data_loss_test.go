@@ -121,7 +121,7 @@ func TestMembersReportRecoveringGroups(t *testing.T) {
 			t.Helper()
 			err := w.change(2, remove)
 			assert.Equal(t, Conflict, codeOf(err))
-			assert.Contains(t, err.Error(), want)
+			assert.ErrorContains(t, err, want)
 		}
 		w.settle()
 		w.host(1).kill()

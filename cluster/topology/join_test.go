@@ -235,7 +235,7 @@ func TestNodeWithAClosedPortIsNotAdded(t *testing.T) {
 		time.Sleep(time.Minute)
 		err := w.change(1, api.RingChange{Add: []string{"n4"}})
 		assert.Equal(t, Conflict, codeOf(err), "added by name")
-		assert.Contains(t, err.Error(), "n4 does not respond on its replica port", "added by name")
+		assert.ErrorContains(t, err, "n4 does not respond on its replica port", "added by name")
 		got := w.newest().Version()
 		assert.Equal(t, uint64(1), got, "added by itself, in ring %d", got)
 		const why = "n4 does not respond on its replica port: open that port to the members"
@@ -332,7 +332,7 @@ func TestConfirmedPlanID(t *testing.T) {
 		c.Plan = seen.ID
 		err = w.change(1, c)
 		assert.Equal(t, Conflict, codeOf(err), "who was to leave is given up")
-		assert.Contains(t, err.Error(), "the cluster has changed", "who was to leave is given up")
+		assert.ErrorContains(t, err, "the cluster has changed", "who was to leave is given up")
 		w.host(2).start(false)
 		w.settle()
 		assert.NoError(t, w.change(1, c))
@@ -591,7 +591,7 @@ func TestRecoveringMemberAbstainsForOneVersion(t *testing.T) {
 		replace := api.RingChange{Replace: []api.Replacement{{Old: "n2", New: "n4"}}}
 		err := w.change(3, replace)
 		assert.Equal(t, Unavailable, codeOf(err), "a change without a majority")
-		assert.Contains(t, err.Error(), "can vote now", "a change without a majority")
+		assert.ErrorContains(t, err, "can vote now", "a change without a majority")
 		w.host(1).kill() // the recovery state survives a restart
 		w.host(1).start(false)
 		w.settle()
