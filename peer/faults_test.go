@@ -64,7 +64,7 @@ func TestHelloRefusals(t *testing.T) {
 		{"cluster name", func(c *Config) { c.Cluster = "other" }, idB, `belongs to cluster \"test\", not \"other\"`},
 		{"cluster identity", func(c *Config) { c.ClusterID = func() string { return "two" } }, idB, "another cluster of the same name"},
 		{"node", func(*Config) {}, "cccc", "expects another node (cccc)"},
-		{"version", func(c *Config) { c.versions = versionRange{2, 3} }, idB, "speaks protocol versions 1 to 1, not 2 to 3: upgrade node " + string(idA)},
+		{"version", func(c *Config) { c.versions = versionRange{3, 4} }, idB, "speaks protocol versions 2 to 2, not 3 to 4: upgrade node " + string(idA)},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var onServer, onClient journal
@@ -116,7 +116,7 @@ func TestClientRefuses(t *testing.T) {
 		defer nc.Close()
 		_, err = readHello(nc)
 		assert.NoError(t, err)
-		nc.Write(appendHello(nil, hello{versions: versionRange{1, 1}, cluster: "test", from: "cccc"}))
+		nc.Write(appendHello(nil, hello{versions: versionRange{ProtocolMin, ProtocolMax}, cluster: "test", from: "cccc"}))
 		f, err := newFrameReader(nc, nil).next()
 		assert.NoError(t, err)
 		assert.Equal(t, OpRefuse, f.op)
@@ -128,7 +128,7 @@ func TestClientRefuses(t *testing.T) {
 	want := "node " + string(idB) + " was expected"
 	got := <-told
 	assert.Contains(t, got, want)
-	assert.Contains(t, err.Error(), want)
+	assert.ErrorContains(t, err, want)
 }
 
 // raw is a stand-in for a server: it says hello on one connection and leaves the rest to serve.
@@ -229,7 +229,7 @@ func TestBrokenReplies(t *testing.T) {
 // The server gives up on a client that does not keep to the protocol.
 func TestBrokenRequests(t *testing.T) {
 	server := openServer(t, &handler{}, func(c *Config) { c.HelloTimeout = 100 * time.Millisecond })
-	hi := appendHello(nil, hello{versions: versionRange{1, 1}, cluster: "test", from: idA, to: idB})
+	hi := appendHello(nil, hello{versions: versionRange{ProtocolMin, ProtocolMax}, cluster: "test", from: idA, to: idB})
 	request := func(op Op, flags byte, payload string) []byte {
 		return append(hi[:len(hi):len(hi)],
 			sealFrame(append(beginFrame(nil, header{op: op, flags: flags, id: 2, timeout: 1e6}), payload...), 0)...)
@@ -243,7 +243,7 @@ func TestBrokenRequests(t *testing.T) {
 		"bytes after key": request(OpRead, 0, "\x01\x01abc"), "write": request(OpWrite, 0, ""),
 		"refusal": request(OpRefuse, 0, "no"),
 		"large without ordinary": appendHello(nil, hello{
-			versions: versionRange{1, 1}, class: 1, cluster: "test", from: idA, to: idB,
+			versions: versionRange{ProtocolMin, ProtocolMax}, class: 1, cluster: "test", from: idA, to: idB,
 		}),
 	} {
 		nc, err := net.Dial("tcp", server.Addr().String())
@@ -324,7 +324,7 @@ func TestSilentAddress(t *testing.T) {
 		return poll.Equal(1+16/8, connections(server))
 	})
 	_, err := node.Write(appendHello(nil, hello{
-		versions: versionRange{1, 1}, cluster: "test", from: idA, to: idB,
+		versions: versionRange{ProtocolMin, ProtocolMax}, cluster: "test", from: idA, to: idB,
 	}))
 	require.NoError(t, err)
 	h, err := readHello(node)

@@ -25,20 +25,18 @@ func TestVersionNegotiationOfThisBuild(t *testing.T) {
 	t.Cleanup(func() { next = was })
 	next = ""
 	mine := own(t)
-	if mine != (versionRange{1, 1}) {
-		t.Fatalf("this build says %v, want 1 to 1", mine)
-	}
+	require.Equal(t, versionRange{2, 2}, mine)
 	for _, test := range []struct {
 		theirs  versionRange
 		version uint64
 		// of this build (mine) or of the other one (theirs), where they refuse each other
 		upgrade string
 	}{
-		{theirs: versionRange{1, 1}, version: 1},
-		{theirs: versionRange{1, 2}, version: 1},
-		{theirs: versionRange{1, 9}, version: 1},
-		{theirs: versionRange{2, 2}, upgrade: "mine"},
-		{theirs: versionRange{2, 9}, upgrade: "mine"},
+		{theirs: versionRange{1, 1}, upgrade: "theirs"},
+		{theirs: versionRange{1, 2}, version: 2},
+		{theirs: versionRange{1, 9}, version: 2},
+		{theirs: versionRange{2, 2}, version: 2},
+		{theirs: versionRange{3, 9}, upgrade: "mine"},
 	} {
 		t.Run(fmt.Sprint(test.theirs), func(t *testing.T) {
 			a, b := hello{
@@ -48,8 +46,12 @@ func TestVersionNegotiationOfThisBuild(t *testing.T) {
 			there, errThere := negotiateVersion(b, a, "")
 			assert.Equal(t, test.version, here)
 			assert.Equal(t, test.version, there)
+			older := idA
+			if test.upgrade == "theirs" {
+				older = idB
+			}
 			for _, err := range []error{errHere, errThere} {
-				checkUpgrade(t, err, test.upgrade != "", idA)
+				checkUpgrade(t, err, test.upgrade != "", older)
 			}
 			for _, server := range []versionRange{mine, test.theirs} {
 				client := test.theirs
@@ -57,7 +59,7 @@ func TestVersionNegotiationOfThisBuild(t *testing.T) {
 					client = mine
 				}
 				older := idA
-				if server == mine {
+				if server.max < client.max {
 					older = idB // the names of the harness: the server is B
 				}
 				checkUpgrade(t, callBetween(t, client, server), test.upgrade != "", older)

@@ -227,7 +227,7 @@ func TestServerIdleTimeout(t *testing.T) {
 		require.NoError(t, err)
 		defer nc.Close()
 		_, err = nc.Write(appendHello(nil, hello{
-			versions: versionRange{1, 1}, cluster: "test", from: idA, to: idB,
+			versions: versionRange{ProtocolMin, ProtocolMax}, cluster: "test", from: idA, to: idB,
 		}))
 		require.NoError(t, err)
 		_, err = readHello(nc)
@@ -363,7 +363,7 @@ func TestPeerThatDoesNotRead(t *testing.T) {
 			require.NoError(t, err)
 			defer nc.Close()
 			if _, err := nc.Write(appendHello(nil, hello{
-				versions: versionRange{1, 1}, cluster: "test", from: "cccc", to: idB,
+				versions: versionRange{ProtocolMin, ProtocolMax}, cluster: "test", from: "cccc", to: idB,
 			})); err != nil {
 				t.Fatal(err)
 			}
@@ -433,7 +433,7 @@ func TestAnnouncedMessages(t *testing.T) {
 				require.NoError(t, err)
 				defer nc.Close()
 				_, err = nc.Write(appendHello(nil, hello{
-					versions: versionRange{1, 1}, session: i, cluster: "test", from: "cccc", to: idB,
+					versions: versionRange{ProtocolMin, ProtocolMax}, session: i, cluster: "test", from: "cccc", to: idB,
 				}))
 				require.NoError(t, err)
 				_, err = readHello(nc)
@@ -450,7 +450,7 @@ func TestAnnouncedMessages(t *testing.T) {
 				assert.NoError(t, write(within(t, time.Second), client, someKey, make([]byte, size)), "a write of %d bytes", size)
 			}
 			group.Wait()
-			between(t, "to send them away", time.Since(began), largeRequestTimeout, largeRequestTimeout+10*time.Second)
+			between(t, "the wait before disconnecting them", time.Since(began), largeRequestTimeout, largeRequestTimeout+10*time.Second)
 		})
 }
 
