@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"maps"
+	"net/url"
 	"sync"
 	"testing"
 	"time"
@@ -92,5 +93,31 @@ func TestWatchersInRegions(t *testing.T) {
 		put(us, "c", "new")
 		do("wait 1s")
 		knows("eu is fenced", keys{"a": "eu", "b": "us", "c": "new"}, inEU, inUS, late, everywhere)
+	})
+}
+
+// Readiness depends only on a node's own region, so it does not move a watcher that needs another one.
+func TestReadyNodeEndsAWatchThatItCannotServe(t *testing.T) {
+	simulated(t, func(t *testing.T, s *simulation) {
+		mustRun(t, s, "regions eu=1 us=1")
+		c, err := s.client("n1")
+		require.NoError(t, err)
+		defer c.Close()
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		ended := make(chan error, 1)
+		go func() {
+			ended <- c.Do(ctx, client.Request{
+				Path:  "/v1/watch/watched",
+				Query: url.Values{"r": {"each"}},
+				Each:  func([]byte) error { return nil },
+			}, nil)
+		}()
+		mustRun(t, s, "wait 5s", "cut-region eu")
+
+		require.NoError(t, <-ended, "the node must end the stream before the client gives up")
+		ready, reason := s.hosts[0].node.Ready()
+		require.True(t, ready, reason)
 	})
 }
