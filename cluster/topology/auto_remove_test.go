@@ -49,7 +49,7 @@ func (w *world) staysUnchanged(d time.Duration) {
 	version := w.newest().Version()
 	time.Sleep(d)
 	if l := w.newest(); l.Version() != version {
-		w.t.Fatalf("ring %d became %s", version, describeLayout(l))
+		w.t.Fatalf("got %s, want ring %d unchanged", describeLayout(l), version)
 	}
 }
 
@@ -63,9 +63,7 @@ func TestRemovalIsOnTime(t *testing.T) {
 		w.staysUnchanged(15 * time.Second)
 		w.until(25*time.Second, "the removal begins", func() bool { return w.newest().Version() > 1 })
 		w.ends("n1 n2 n3 n4 n5")
-		if removal := w.manager(3).AutoRemoval(); removal != nil {
-			t.Errorf("after the removal: %+v", removal)
-		}
+		assert.Nil(t, w.manager(3).AutoRemoval(), "after the removal")
 	})
 }
 
@@ -190,9 +188,8 @@ func TestRemovalKeepsTheZoneSpread(t *testing.T) {
 		})
 		_, next, err := s.planChange(api.RingChange{Remove: []string{fmt.Sprint("n", len(zones))}})
 		require.NoError(t, err)
-		if got := describeZoneLoss(next, nil); (got != "") != reduced {
-			t.Errorf("zones %s: %q", zones, got)
-		}
+		loss := describeZoneLoss(next, nil)
+		assert.Equal(t, reduced, loss != "", "whether zones %s report a loss: %q", zones, loss)
 	}
 }
 
@@ -302,9 +299,7 @@ func TestReturnWithdrawsTheAnnouncement(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		w.host(4).kill()
 		time.Sleep(forgotten + time.Second)
-		if removal := w.manager(2).AutoRemoval(); removal != nil {
-			t.Errorf("before the first review: %s", removal.Message)
-		}
+		assert.Nil(t, w.manager(2).AutoRemoval(), "before the first review")
 	})
 }
 
@@ -383,9 +378,7 @@ func TestWeakWritesPreventRemoval(t *testing.T) {
 			s.recovering[testID(1)] = slices.Repeat(recoveringGroups{0xff}, 16)
 		}
 		got := s.describeWeakBucket([]weakBucket{{Name: "b", N: test.n, Acks: test.acks}}, s.awaitedDeadNodes())
-		if (got != "") != test.blocked {
-			t.Errorf("%s: %q", name, got)
-		}
+		assert.Equal(t, test.blocked, got != "", "%s: whether the removal is blocked: %q", name, got)
 	}
 }
 

@@ -131,9 +131,7 @@ func TestChangesComplete(t *testing.T) {
 				got = w.newest()
 				assert.Equal(t, uint64(4), got.Version())
 				assert.Equal(t, uint64(3), got.MinVersion())
-				if err := w.change(2, test.change); err == nil { // again, it is no change
-					t.Error("the same change was made twice")
-				}
+				assert.Error(t, w.change(2, test.change), "repeating the change")
 			}))
 		})
 	}
@@ -169,7 +167,7 @@ func TestAnyNodeDiesAtAnyStep(t *testing.T) {
 					if err := w.change(by, api.RingChange{
 						Remove: []string{"n2"}, Add: []string{"n5"},
 					}); err != nil && codeOf(err) != Unknown {
-						t.Fatal(err)
+						t.Fatalf("got %v, want success or an unknown outcome", err)
 					}
 					w.until(time.Minute, step, func() bool { w.mu.Lock(); defer w.mu.Unlock(); return hit })
 					w.host(i).kill() // joins what is left
@@ -199,11 +197,11 @@ func TestCancelAtEveryStep(t *testing.T) {
 				w.until(10*time.Second, "n3 knows", func() bool { return w.layout(3).Version() >= 2 })
 				_, err := w.manager(3).CancelChange(t.Context())
 				if err != nil && codeOf(err) != Conflict { // it may have been over
-					t.Fatal(err)
+					t.Fatalf("got %v, want success or a conflict", err)
 				}
 				over := err != nil
-				if over && w.newest().Phase() != ring.Stable {
-					t.Fatalf("%v, and ring %d is %v", err, w.newest().Version(), w.newest().Phase())
+				if over {
+					require.Equal(t, ring.Stable, w.newest().Phase(), "ring %d, after %v", w.newest().Version(), err)
 				}
 				w.until(10*time.Second, "n2 knows", func() bool {
 					return w.layout(2).Version() == w.newest().Version()
@@ -229,9 +227,7 @@ func TestOneChangeAtATime(t *testing.T) {
 		w.until(10*time.Second, "n2 knows", func() bool { return w.layout(2).Phase() == ring.Transferring })
 		time.Sleep(2 * time.Second)
 		err := w.change(2, api.RingChange{Add: []string{"n5"}})
-		if codeOf(err) != Conflict {
-			t.Fatal(err)
-		}
+		require.Equal(t, Conflict, codeOf(err), "error: %v", err)
 		for _, want := range []string{"phase transferring", "adds n4", "n4: receiving", "rondo ring cancel"} {
 			if !strings.Contains(err.Error(), want) {
 				t.Errorf("%v: want %q in it", err, want)
@@ -240,7 +236,7 @@ func TestOneChangeAtATime(t *testing.T) {
 		_, err = w.manager(2).CancelChange(t.Context())
 		require.NoError(t, err)
 		if _, err := w.manager(2).CancelChange(t.Context()); codeOf(err) != Conflict {
-			t.Errorf("cancelled twice: %v", err)
+			t.Errorf("second cancellation: got %v, want a conflict", err)
 		}
 	}))
 }
@@ -266,8 +262,8 @@ func TestTwoChangesAtOnce(t *testing.T) {
 							assert.Contains(t, []any{Conflict, Unavailable}, codeOf(err), err)
 						}
 					}
-					if sides != nil && one != nil {
-						t.Errorf("the majority's change failed: %v", one)
+					if sides != nil {
+						assert.NoError(t, one, "the majority's change")
 					}
 					w.split()
 					if one == nil {
@@ -319,7 +315,7 @@ func TestJointRevertsWhileANodeIsDown(t *testing.T) {
 		require.Zero(t, got.MinVersion())
 		time.Sleep(time.Minute)
 		if got := w.newest(); got.Version() != 4 {
-			t.Errorf("ring %d is %v while a member is dead", got.Version(), got.Phase())
+			t.Errorf("while a member is dead: got ring %d (%v), want ring 4", got.Version(), got.Phase())
 		}
 		p := w.manager(1).Progress(t.Context())
 		require.NotNil(t, p)

@@ -84,9 +84,7 @@ func TestOnlyMovingPartitionsAreAtRisk(t *testing.T) {
 		s.hear(int(owner[31]-'0'), []ring.ReplicaGroup{{Partition: p, N: 1}})
 		plan, _, err := s.planChange(join)
 		require.NoError(t, err)
-		if refused := len(plan.Refused) > 0; refused != moved {
-			t.Errorf("partition %d moves: %v; refused with %q", p, moved, plan.Refused)
-		}
+		assert.Equal(t, moved, len(plan.Refused) > 0, "partition %d: whether the plan is refused: %q", p, plan.Refused)
 		if moved {
 			moves++
 		} else {
@@ -108,7 +106,7 @@ func TestPlanChecksEveryReplicaCount(t *testing.T) {
 		p, _, err := s.planChange(api.RingChange{Remove: []string{"n3"}})
 		require.NoError(t, err)
 		if got := strings.Contains(strings.Join(p.Refused, "; "), "(n=1) would lose more than half"); got != asked {
-			t.Errorf("a bucket with n=1: %v; refused with %q", asked, p.Refused)
+			t.Errorf("refused because of n=1: got %t, want %t; reasons: %q", got, asked, p.Refused)
 		}
 	}
 }

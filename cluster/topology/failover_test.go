@@ -118,9 +118,7 @@ func TestAbandonedFailoverIsAvoidedByStoppingItsVoter(t *testing.T) {
 func TestRepeatingAnAbandonedFailoverNeedsNoWarning(t *testing.T) {
 	afterLosingEU(t, []string{"us", "us", "us"}, func(t *testing.T, w *world) {
 		w.abandonFailover(2, "us", 2, 3, 4)
-		if risk := w.failoverRisk(3, "us"); strings.Contains(risk, "interrupted") {
-			t.Error(risk)
-		}
+		assert.NotContains(t, w.failoverRisk(3, "us"), "interrupted")
 		require.NoError(t, w.force(2, "us"))
 	})
 }
@@ -204,7 +202,7 @@ func TestFailoverVoteIsKeptAfterDataLoss(t *testing.T) {
 		w.host(2).kill()
 		w.host(2).start(true)
 		if next, _ := w.manager(2).undecidedFailover(w.newest()); next == nil {
-			t.Error("n2 has forgotten its vote")
+			t.Error("got no undecided failover on n2, want the one that it voted for")
 		}
 	})
 }

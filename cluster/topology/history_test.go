@@ -48,7 +48,7 @@ func TestSettingsChangeIsAppliedAtMostOnce(t *testing.T) {
 				allowed = []int{0, 1}
 			}
 			if times := bytes.Count(settings, []byte(token.(string))); !slices.Contains(allowed, times) {
-				t.Errorf("change %s returned %v, and was applied %d times", token, err, times)
+				t.Errorf("change %s returned %v: applied %d times, want one of %v", token, err, times, allowed)
 			}
 		}
 		assert.GreaterOrEqual(t, succeeded, proposers*changesEach/2)
@@ -110,7 +110,7 @@ func TestRevertedChangeIsNotRepeated(t *testing.T) {
 
 		assert.NoError(t, <-result, "n1 has not learned of its success")
 		if _, settings := w.newest().Settings(); len(settings) > 0 {
-			t.Errorf("the settings are %q again", settings)
+			t.Errorf("got settings %q, want none", settings)
 		}
 	}))
 }

@@ -1,7 +1,6 @@
 package topology
 
 import (
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -37,16 +36,12 @@ func TestNewNodesJoinAsOneBatch(t *testing.T) {
 		time.Sleep(200 * time.Millisecond) // others may learn of it a second later
 		w.joins(5)
 		w.ends("n1 n2 n3")
-		if why := w.manager(5).NotJoinedReason(); why == "" {
-			t.Error("no reason why n5 is not a member yet")
-		}
+		assert.NotEmpty(t, w.manager(5).NotJoinedReason(), "before n5 joins")
 		w.ends("n1 n2 n3 n4 n5")
 		if got := w.newest().Version(); got != 4 {
 			t.Errorf("ring %d, want 4: one change", got)
 		}
-		if why := w.manager(5).NotJoinedReason(); why != "" {
-			t.Errorf("a member does not join because: %s", why)
-		}
+		assert.Empty(t, w.manager(5).NotJoinedReason(), "after n5 has joined")
 	}))
 }
 
@@ -148,7 +143,7 @@ func TestRespondingMemberIsNotLost(t *testing.T) {
 		require.NoError(t, err)
 		assert.Contains(t, strings.Join(p.Refused, ";"), "n2 was considered dead, but responds")
 		if err := w.change(1, by); codeOf(err) != Conflict {
-			t.Errorf("a living member is given up: %v", err)
+			t.Errorf("replacing a live member: got %v, want a conflict", err)
 		}
 		w.host(2).kill()
 		w.until(5*time.Minute, "n2 is replaced", func() bool { return w.newest().Version() == 4 })
@@ -249,7 +244,7 @@ func TestNodeWithAClosedPortIsNotAdded(t *testing.T) {
 		})
 		if p := w.manager(2).Progress(t.Context()); p != nil &&
 			strings.Contains(strings.Join(p.WaitsFor, ";"), why) {
-			t.Errorf("n4 is a member, and the members still say why not: %q", p.WaitsFor)
+			t.Errorf("after n4 has joined: waits for %q, want no mention of %q", p.WaitsFor, why)
 		}
 		w.ends("n1 n2 n3 n4")
 	}))
@@ -281,12 +276,8 @@ func TestAllNodesMustReachTheNewOwners(t *testing.T) {
 		w.with(func() { w.host(4).shut = map[ring.NodeID]bool{testID(3): true} })
 		require.NoError(t, w.change(1, api.RingChange{Add: []string{"n4"}}))
 		time.Sleep(time.Minute)
-		if l := w.newest(); l.Phase() != ring.Transferring {
-			t.Fatalf("ring %d is %v", l.Version(), l.Phase())
-		}
-		if p := w.manager(1).Progress(t.Context()); !slices.Contains(p.WaitsFor, "n3: stalled, cannot reach the replica port of n4") {
-			t.Errorf("waits for %q", p.WaitsFor)
-		}
+		require.Equal(t, ring.Transferring, w.newest().Phase())
+		assert.Contains(t, w.manager(1).Progress(t.Context()).WaitsFor, "n3: stalled, cannot reach the replica port of n4")
 		w.with(func() { w.host(4).shut = nil })
 		w.ends("n1 n2 n3 n4")
 	}))
@@ -349,7 +340,7 @@ func TestLimit(t *testing.T) {
 		w.settle()
 		require.NoError(t, w.add(1, 1))
 		if _, err := w.manager(1).SetTransferLimit(t.Context(), -1); codeOf(err) != Invalid {
-			t.Errorf("a limit below nothing: %v", err)
+			t.Errorf("negative limit: got %v, want code %v", err, Invalid)
 		}
 		w.host(3).kill()
 		w.settle()
@@ -364,16 +355,14 @@ func TestLimit(t *testing.T) {
 		w.host(4).start(false)
 		w.settle()
 		for _, i := range []int{1, 2, 4} {
-			if got := w.bound(i); got != 1000 {
-				t.Errorf("n%d has limit %d", i, got)
-			}
+			assert.EqualValues(t, 1000, w.bound(i), "transfer limit of n%d", i)
 		}
 		_, err = w.manager(2).SetTransferLimit(t.Context(), 0)
 		require.NoError(t, err)
 		w.host(1).kill()
 		w.settle()
 		if _, err := w.manager(2).SetTransferLimit(t.Context(), 2000); codeOf(err) != Unavailable {
-			t.Errorf("without a majority: %v", err)
+			t.Errorf("without a majority: got %v, want code %v", err, Unavailable)
 		}
 		w.host(3).start(false) // no limit was ever set
 		w.settle()
@@ -468,11 +457,8 @@ func TestProgress(t *testing.T) {
 		assert.Nil(t, p, "progress without a change")
 		assert.Nil(t, w.manager(1).LocalProgress(), "progress without a change")
 		left := progressReport{Ring: 1, TransferStatus: TransferStatus{Ring: 1, Leftovers: 2, Error: "n3 is dead"}}
-		if p := w.manager(1).combineReports(w.manager(1).snapshotView(), map[ring.NodeID]progressReport{w.host(2).node.ID: left}); !slices.Equal(p.WaitsFor, []string{
-			"n2 still holds 2 partitions that it does not own, and is stalled: n3 is dead",
-		}) {
-			t.Errorf("what is left of a change waits: %q", p.WaitsFor)
-		}
+		p = w.manager(1).combineReports(w.manager(1).snapshotView(), map[ring.NodeID]progressReport{w.host(2).node.ID: left})
+		assert.Equal(t, []string{"n2 still holds 2 partitions that it does not own, and is stalled: n3 is dead"}, p.WaitsFor)
 		w.with(func() { w.host(4).noFill = true })
 		require.NoError(t, w.change(1, api.RingChange{Add: []string{"n4"}}))
 		w.settle()
@@ -491,9 +477,7 @@ func TestProgress(t *testing.T) {
 			require.NotNil(t, p.RemainingS, "n%d", i)
 			assert.Equal(t, float64(120), *p.RemainingS, "n%d", i)
 			assert.GreaterOrEqual(t, p.SinceS, float64(1), "n%d", i)
-			if got := strings.Join(p.WaitsFor, "; "); !strings.Contains(got, "n4: receiving new partitions") {
-				t.Errorf("n%d waits: %s", i, got)
-			}
+			assert.Contains(t, strings.Join(p.WaitsFor, "; "), "n4: receiving new partitions", "on n%d", i)
 			n := p.Nodes[3]
 			assert.Equal(t, "joining", n.State, "n%d", i)
 			assert.Equal(t, "alive", n.Health, "n%d", i)
@@ -510,9 +494,7 @@ func TestProgress(t *testing.T) {
 		w.host(2).kill()
 		w.host(2).start(false)
 		w.settle()
-		if p := w.manager(2).Progress(t.Context()); p.SinceS < long {
-			t.Errorf("since %v by a node that has started again, %v by the others before", p.SinceS, long)
-		}
+		assert.GreaterOrEqual(t, w.manager(2).Progress(t.Context()).SinceS, long, "age of the change on a restarted node")
 		m := w.manager(1)
 		// of a node that has not begun yet, and reports on the previous change
 		before := progressReport{Ring: 1, SinceS: 999, TransferStatus: TransferStatus{Ring: 1, Groups: 3, Bytes: 99, Rate: 5}}
@@ -585,9 +567,7 @@ func TestRecoveringMemberAbstainsForOneVersion(t *testing.T) {
 		w.host(2).kill()
 		w.host(1).start(true)
 		time.Sleep(time.Minute)
-		if !w.manager(1).votes.mayHaveLostVotes.Load() {
-			t.Error("n1 takes part, and has heard from one other member only")
-		}
+		assert.True(t, w.manager(1).votes.mayHaveLostVotes.Load(), "mayHaveLostVotes of n1, which has heard from only one member")
 		replace := api.RingChange{Replace: []api.Replacement{{Old: "n2", New: "n4"}}}
 		err := w.change(3, replace)
 		assert.Equal(t, Unavailable, codeOf(err), "a change without a majority")
@@ -595,9 +575,7 @@ func TestRecoveringMemberAbstainsForOneVersion(t *testing.T) {
 		w.host(1).kill() // the recovery state survives a restart
 		w.host(1).start(false)
 		w.settle()
-		if !w.manager(1).votes.mayHaveLostVotes.Load() {
-			t.Error("n1 has forgotten its doubt")
-		}
+		assert.True(t, w.manager(1).votes.mayHaveLostVotes.Load(), "mayHaveLostVotes of n1 must persist")
 		w.host(2).start(false)
 		w.until(time.Minute, "a version is decided without n1", func() bool {
 			return w.newest().Version() == 2

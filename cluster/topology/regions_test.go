@@ -83,8 +83,10 @@ func TestPlanNamesBucketsThatBecomeSlow(t *testing.T) {
 		s.crossRegionBuckets = []string{"carts", "locks"}
 		p, _, err := s.planChange(api.RingChange{Regions: map[string]api.RegionChange{"ap": {Add: true, Role: role}}})
 		require.NoError(t, err)
-		if strings.Contains(p.Risk, "carts and locks") != named {
-			t.Errorf("a new %s region: %s", role, p.Risk)
+		if named {
+			assert.Contains(t, p.Risk, "carts and locks", "a new %s region", role)
+		} else {
+			assert.NotContains(t, p.Risk, "carts and locks", "a new %s region", role)
 		}
 	}
 }
@@ -95,9 +97,7 @@ func TestSafeToStopCountsInEachRegion(t *testing.T) {
 	reasons := s.describeQuorumRisks(testID(5))
 	require.Len(t, reasons, 1, "n5")
 	assert.Contains(t, reasons[0], "1 of 3 owners in region us", "n5")
-	if reasons := s.describeQuorumRisks(testID(2)); len(reasons) > 0 {
-		t.Errorf("n2: %q", reasons)
-	}
+	assert.Empty(t, s.describeQuorumRisks(testID(2)), "risks of stopping n2")
 }
 
 func TestSurvivorsOfAForcedFailover(t *testing.T) {
@@ -173,17 +173,17 @@ func TestFailoverPlanNamesSurvivorsThatHaveLostData(t *testing.T) {
 	require.NoError(t, err)
 	next, err := f.firstLayout(time.Now())
 	require.NoError(t, err)
-	if risk := s.describeFailoverRisk(next); !strings.Contains(risk, "; n5 may have lost data") {
-		t.Error(risk)
-	}
+	assert.Contains(t, s.describeFailoverRisk(next), "; n5 may have lost data")
 }
 
 func TestRemovingADeadReadReplicaLosesNoWrites(t *testing.T) {
 	for role, want := range map[api.RegionRole]bool{api.RolePrimary: true, api.RoleReplica: false} {
 		p, _, err := regionSituation(t, role, 4, 5, 6).planChange(api.RingChange{Regions: map[string]api.RegionChange{"us": {Remove: true}}})
 		require.NoError(t, err)
-		if strings.Contains(p.Risk, "may hold are lost") != want {
-			t.Errorf("a dead %s region: %s", role, p.Risk)
+		if want {
+			assert.Contains(t, p.Risk, "may hold are lost", "a dead %s region", role)
+		} else {
+			assert.NotContains(t, p.Risk, "may hold are lost", "a dead %s region", role)
 		}
 	}
 }
@@ -192,14 +192,13 @@ func TestAddingARegionAfterAFailoverNamesFencedNodes(t *testing.T) {
 	s := regionSituation(t, api.RolePrimary, 4, 5, 6)
 	add := api.RingChange{Regions: map[string]api.RegionChange{"sa": {Add: true}}}
 	if _, _, err := s.planChange(add); strings.Contains(fmt.Sprint(err), "fenced") {
-		t.Errorf("before a failover: %v", err)
+		t.Errorf("before a failover: got %v, want no mention of fenced nodes", err)
 	}
 	next, err := s.layout.ForceFailover(s.layout.Members()[:3], 1)
 	require.NoError(t, err)
 	s.layout = next
-	if _, _, err := s.planChange(add); !strings.Contains(fmt.Sprint(err), "empty data directories") {
-		t.Errorf("after a failover: %v", err)
-	}
+	_, _, refusal := s.planChange(add)
+	assert.ErrorContains(t, refusal, "empty data directories", "after a failover")
 }
 
 // A change that waits for a dead node can be replaced, so it does not refuse the repetition itself.
@@ -209,9 +208,8 @@ func TestAddingARegionAgainNamesTheChangeUnderWay(t *testing.T) {
 	_, next, err := s.planChange(add)
 	require.NoError(t, err)
 	s.layout = next
-	if _, _, err := s.planChange(add); !strings.Contains(fmt.Sprint(err), "rondo ring status --watch") {
-		t.Errorf("got %v", err)
-	}
+	_, _, refusal := s.planChange(add)
+	assert.ErrorContains(t, refusal, "rondo ring status --watch")
 }
 
 func TestNodesOfANewRegionShareASentence(t *testing.T) {

@@ -94,7 +94,7 @@ func TestSettingsAreRefused(t *testing.T) {
 		if err := w.manager(1).ChangeSettings(t.Context(), func(*ring.Layout) ([]byte, error) {
 			return nil, no
 		}); err != no {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want %v", err, no)
 		}
 	}))
 }

@@ -30,7 +30,7 @@ func TestForgottenVoteMakesNoSecondRing(t *testing.T) {
 			})
 			if err := w.change(3, api.RingChange{Add: []string{"n4"}}); codeOf(err) != "" &&
 				codeOf(err) != Unknown {
-				t.Fatal(err)
+				t.Fatalf("got %v, want success or an unknown outcome", err)
 			}
 			w.with(func() { w.hook = nil })
 			w.host(3).kill()
@@ -41,7 +41,7 @@ func TestForgottenVoteMakesNoSecondRing(t *testing.T) {
 			w.settle()
 			replace := api.RingChange{Replace: []api.Replacement{{Old: "n3", New: "n5"}}}
 			if err := w.change(2, replace); doubtful != (codeOf(err) == Unavailable) {
-				t.Errorf("a change by who may have forgotten and who knows nothing: %v", err)
+				t.Errorf("a change by voters that do not know the chosen value: got %v, want unavailable: %t", err, doubtful)
 			}
 			w.host(3).start(false)
 			if doubtful {

@@ -38,7 +38,7 @@ func TestWeightsOverTheWire(t *testing.T) {
 		"negative":       {1, 3, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1, 1},
 	} {
 		if got, err := readSizes(b, 16); err == nil {
-			t.Errorf("%s: read as %v", name, got)
+			t.Errorf("%s: got %v, want an error", name, got)
 		}
 	}
 }
@@ -72,7 +72,7 @@ func TestRecoveringGroupsOverTheWire(t *testing.T) {
 		"no such number": {1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1, 0},
 	} {
 		if got, err := readRecovering(b, l); err == nil {
-			t.Errorf("%s: read as %v", name, got)
+			t.Errorf("%s: got %v, want an error", name, got)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func FuzzGroupsOverTheWire(f *testing.F) {
 	f.Add(appendSizes(nil, []GroupSize{{ring.ReplicaGroup{Partition: 15, N: 7}, 1, 1 << 40}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if u, err := readRecovering(b, l); err == nil && len(u) != 16 {
-			t.Errorf("votes of %d partitions", len(u))
+			t.Errorf("got %d partitions, want 16", len(u))
 		}
 		ws, err := readSizes(b, 16)
 		for _, w := range ws {
@@ -108,7 +108,7 @@ func TestReportsAreClamped(t *testing.T) {
 	if want := (progressReport{
 		TransferStatus: TransferStatus{Bytes: maxReceivedBytes, Error: strings.Repeat("x", maxErrorBytes)},
 	}); !reflect.DeepEqual(p, want) {
-		t.Errorf("got %+v", p)
+		t.Errorf("got %+v, want %+v", p, want)
 	}
 }
 
@@ -122,7 +122,7 @@ func TestHandleRefuses(t *testing.T) {
 			"no question":    {byte(rpc.StopRisks), '{'},
 		} {
 			if got, err := w.manager(1).config.RPC.Serve(t.Context(), testID(2), 0, b); err == nil {
-				t.Errorf("%s: answered by %q", name, got)
+				t.Errorf("%s: got %q, want an error", name, got)
 			}
 		}
 	}))
@@ -161,10 +161,8 @@ func TestAnotherRingOfTheSameVersionIsAnAlarm(t *testing.T) {
 		assert.Nil(t, got.Chosen, "what is right is refused")
 		assert.Empty(t, got.Refused, "what is right is refused")
 		if got := m.checkProposalBasis(ringRegister, 1, "x", append(make([]byte, 8), layoutStamp(own)[8:]...)); got.Chosen == nil {
-			t.Errorf("a version that is decided: %+v", got)
+			t.Errorf("a decided version: got %+v, want the chosen value", got)
 		}
-		if got := w.manager(4).checkProposalBasis(ringRegister, 2, "x", layoutStamp(own)); !strings.Contains(got.Refused, "is not a member") {
-			t.Errorf("who is not a member: %+v", got)
-		}
+		assert.Contains(t, w.manager(4).checkProposalBasis(ringRegister, 2, "x", layoutStamp(own)).Refused, "is not a member")
 	}))
 }

@@ -136,12 +136,8 @@ func TestJoinLaws(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		a, b, c := drawDots(t, "a").clock(drawn(t)), drawDots(t, "b").clock(drawn(t)),
 			drawDots(t, "c").clock(drawn(t))
-		if !a.Join(b).Equal(b.Join(a)) {
-			t.Fatalf("not commutative: %+v, %+v", a, b)
-		}
-		if !a.Join(b).Join(c).Equal(a.Join(b.Join(c))) {
-			t.Fatalf("not associative: %+v, %+v, %+v", a, b, c)
-		}
+		requireEqualClocks(t, a.Join(b), b.Join(a))                 // commutative
+		requireEqualClocks(t, a.Join(b).Join(c), a.Join(b.Join(c))) // associative
 		requireEqualClocks(t, a, a.Join(a))
 		requireEqualClocks(t, a, a.Join(Clock{}))
 		requireCovers(t, a.Join(b), a)

@@ -138,11 +138,11 @@ func checkObject(t *testing.T, b []byte) {
 		t.Errorf("%x: size bound %d, encoded %d", b, n, len(b))
 	}
 	if n := 9*o.Clock.Len() + minSiblingLen*len(o.Siblings); n > len(b) {
-		t.Errorf("%d entries and %d siblings out of %d bytes", o.Clock.Len(), len(o.Siblings), len(b))
+		t.Errorf("decoded %d entries and %d siblings from %d bytes, want at least %d bytes", o.Clock.Len(), len(o.Siblings), len(b), n)
 	}
 	sameBytes(t, "merge with itself", MergeObjects(o, o), o)
 	if got := o.State(); got == Absent && len(again) > 4 {
-		t.Errorf("state of %+v: %v", o, got)
+		t.Errorf("absent object %+v: got %d encoded bytes, want at most 4", o, len(again))
 	}
 }
 

@@ -181,7 +181,7 @@ func TestMergeOfKnownStatesDoesNotAllocate(t *testing.T) {
 		{now, now}, {now, old}, {old, now}, {Object{}, now}, {now, Object{}},
 	} {
 		if n := testing.AllocsPerRun(100, func() { MergeObjects(pair[0], pair[1]) }); n != 0 {
-			t.Errorf("Merge(%s, %s) allocates %v times", shown(pair[0]), shown(pair[1]), n)
+			t.Errorf("Merge(%s, %s): got %v allocations, want 0", shown(pair[0]), shown(pair[1]), n)
 		}
 		if got := shown(MergeObjects(pair[0], pair[1])); got != "y" {
 			t.Errorf("Merge(%s, %s) = %s, want y", shown(pair[0]), shown(pair[1]), got)
@@ -203,11 +203,11 @@ func TestContextsAreCutToFitAToken(t *testing.T) {
 			c := o.Context()
 			for _, sib := range o.Siblings {
 				if !c.Clock.Contains(sib.Dot) {
-					t.Errorf("the context does not cover sibling %v", sib.Dot)
+					t.Fatalf("got context %+v, want it to contain sibling %+v", c.Clock, sib.Dot)
 				}
 			}
 			if !o.Clock.Covers(c.Clock) {
-				t.Error("the context covers what was not shown")
+				t.Errorf("got context %+v, want a subset of the object's clock %+v", c.Clock, o.Clock)
 			}
 			token := s.Encode("b", "k", c)
 			require.LessOrEqual(t, len(token), MaxToken)
@@ -220,7 +220,7 @@ func TestContextsAreCutToFitAToken(t *testing.T) {
 				d := dot(Actor(i)<<44+3, 1<<60)
 				c = c.With(d, c.Time+1)
 				if !c.Clock.Contains(d) {
-					t.Fatalf("the context of the writer lacks %v", d)
+					t.Fatalf("got context %+v, want it to contain the new write %+v", c.Clock, d)
 				}
 				require.LessOrEqual(t, len(s.Encode("b", "k", c)), MaxToken, "token size after %d writes", i+1)
 			}
