@@ -9,7 +9,7 @@ import (
 // Many proxies decode and normalize paths, so that the key "../b/k" would address another bucket,
 // however it is escaped. The client therefore sends only paths that are already normalized.
 
-// explainPath is the prefix of the only other paths that end with a key.
+// explainPath and keysPath are the prefixes of all paths that end with a key.
 const explainPath = "/v1/explain/"
 
 // splitKey splits a percent-encoded path at the slash before its key. If it has no key, route is all of it.

@@ -313,7 +313,7 @@ func (t *nodeTable) evictLongestDeadNode() {
 	delete(t.entries, oldest)
 }
 
-// maxTable is the number of entries from which evictLongestDeadNode removes one.
+// maxTable is the number of entries at which the table starts to evict dead nodes.
 const maxTable = 4096
 
 // isMemberOrJoining reports whether the node is a member or is joining. l may be nil.

@@ -24,7 +24,7 @@ type Turn uint64
 // NewTurn returns a random Turn.
 func NewTurn() Turn { return Turn(rand.Uint64() | 1) }
 
-// maxTurnDuration is when a turn expires, for example because its node has crashed. A turn needs one
+// maxTurnDuration limits a turn, in case the node that holds it has crashed. A turn needs one
 // round trip from the leader to a majority, and one to that node.
 const maxTurnDuration = time.Second
 

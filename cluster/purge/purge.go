@@ -70,7 +70,7 @@ func (p *Purger) LayoutChanged() { p.layoutRevised.Notify() }
 
 // Run deletes this node's replicas of dropped and superseded buckets, until ctx ends. It purges
 // once after each start, because an earlier purge may be unfinished, and whenever the settings change.
-// Comparing them would not do, because a table can come and go without leaving a trace in them.
+// It compares their ID, because a table can come and go without leaving a trace in their content.
 func (p *Purger) Run(ctx context.Context) {
 	backoff := pacing.Backoff{Initial: time.Second, Max: time.Minute}
 	var purged ring.SettingsID // of the settings before the last complete purge

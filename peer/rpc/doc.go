@@ -1,8 +1,8 @@
 // Package rpc provides typed calls between nodes. Every service uses it, except for the messages of
 // the coordinator and the long poll of watchers, which have their own peer.Op.
 //
-// To add a call, give it an [ID], and declare a [Method] in the package of the service. Register the
-// handler when the service is built:
+// To add a call, give it an [ID] and an entry in the table of methods (both in ids.go), and declare
+// a [Method] in the package of the service. Register the handler when the service is built:
 //
 //	var bucketSizesMethod = rpc.Method[struct{}, Sizes]{ID: rpc.BucketSizes, Timeout: time.Second}
 //

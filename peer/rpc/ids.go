@@ -9,7 +9,7 @@ import (
 // ID identifies a method. The numbers are part of the peer protocol and never change their meaning.
 type ID uint8
 
-// The IDs of all methods. Each is described where its Method is declared.
+// The IDs of all methods. Each also needs an entry in the table below.
 const (
 	// Anti-entropy: package antientropy and those below it.
 
