@@ -148,15 +148,25 @@ func (p *purge) run(ctx context.Context) error {
 	}
 
 	for _, bucket := range p.remainingBuckets() {
-		// Each deletion has written this marker, by which the next call would find unfinished work.
-		var batch leveldb.Batch
-		batch.Delete(record.MetadataKey(record.MetaHadKeys + bucket))
-		if err := p.store.db.write(&batch); err != nil {
+		if err := p.deleteHadKeysMarker(bucket); err != nil {
 			return err
 		}
 		p.options.Done(bucket, p.deleted[bucket])
 	}
 	return nil
+}
+
+// deleteHadKeysMarker deletes the record by which the next purge would find unfinished work. It blocks
+// writes, because a generation that has resumed needs the markers that they put.
+func (p *purge) deleteHadKeysMarker(bucket string) error {
+	unlock := p.store.db.lockAll()
+	defer unlock()
+	if !p.includes(bucket) {
+		return nil
+	}
+	var batch leveldb.Batch
+	batch.Delete(record.MetadataKey(record.MetaHadKeys + bucket))
+	return p.store.db.write(&batch)
 }
 
 func (p *purge) remainingBuckets() []string {
@@ -252,17 +262,28 @@ func (p *purge) deleteTombstones(ctx context.Context) error {
 	})
 }
 
-func (p *purge) deleteObject(key ring.Key) error {
-	if p.mustSave(key.Bucket) {
-		if err := p.saveObject(key); err != nil {
+func (p *purge) deleteObject(key ring.Key) (err error) {
+	var savedDigest uint64
+	mustSave := p.mustSave(key.Bucket)
+	if mustSave {
+		savedDigest, err = p.saveObject(key)
+		if err != nil {
 			return err
 		}
 	}
 
-	isStillEnded := func(ring.ReplicaGroup, vclock.Object, uint64) bool { return p.includes(key.Bucket) }
-	removed, err := p.store.removeIf(key, isStillEnded)
+	resumed := false
+	removed, err := p.store.removeIf(key, func(_ ring.ReplicaGroup, _ vclock.Object, digest uint64) bool {
+		// During the save, the generation may have resumed, taken a write, and ended again.
+		overwritten := mustSave && digest != savedDigest
+		resumed = overwritten || !p.includes(key.Bucket)
+		return !resumed
+	})
 	if err != nil {
 		return err
+	}
+	if resumed {
+		return errGenerationResumed
 	}
 	if removed {
 		p.deleted[key.Bucket]++
@@ -271,19 +292,20 @@ func (p *purge) deleteObject(key ring.Key) error {
 	return nil
 }
 
-func (p *purge) saveObject(key ring.Key) error {
+// saveObject returns the digest of the object that it has saved, or 0 if there is none.
+func (p *purge) saveObject(key ring.Key) (uint64, error) {
 	encoded, err := p.store.getWithoutCaching(key)
 	if err != nil || encoded == nil {
-		return err
+		return 0, err
 	}
 	if !p.includes(key.Bucket) {
-		return errGenerationResumed
+		return 0, errGenerationResumed
 	}
 	object, err := vclock.DecodeObject(encoded)
 	if err != nil {
-		return p.store.db.reportCorruptObject(key, err)
+		return 0, p.store.db.reportCorruptObject(key, err)
 	}
-	return p.options.Save(key, object)
+	return ring.Digest(encoded), p.options.Save(key, object)
 }
 
 // mustSave reports whether a generation is superseded. It may be dropped while it is being purged.

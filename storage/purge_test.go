@@ -151,15 +151,7 @@ func TestOnlyCurrentGenerationsAreWritten(t *testing.T) {
 }
 
 func TestPurgeSparesAGenerationThatResumes(t *testing.T) {
-	var superseded atomic.Bool
-	config := small(t, memdisk.New())
-	config.Buckets = fakeBuckets{generationState: func(string) ring.GenerationState {
-		if superseded.Load() {
-			return ring.GenerationSuperseded
-		}
-		return ring.GenerationCurrent
-	}}
-	s := mustOpen(t, config)
+	s, superseded := supersedableStore(t)
 	defer mustClose(t, s)
 	keys := []ring.Key{ring.NewKey("b", "1"), ring.NewKey("b", "2")}
 	for _, key := range keys {
@@ -185,4 +177,62 @@ func TestPurgeSparesAGenerationThatResumes(t *testing.T) {
 			t.Errorf("key %s was deleted, want it kept", key.Name)
 		}
 	}
+}
+
+// supersedableStore returns a store whose buckets are all superseded while the flag is set.
+func supersedableStore(t *testing.T) (*Store, *atomic.Bool) {
+	superseded := new(atomic.Bool)
+	config := small(t, memdisk.New())
+	config.Buckets = fakeBuckets{generationState: func(string) ring.GenerationState {
+		if superseded.Load() {
+			return ring.GenerationSuperseded
+		}
+		return ring.GenerationCurrent
+	}}
+	return mustOpen(t, config), superseded
+}
+
+func TestPurgeDeletesOnlyTheObjectThatItSaved(t *testing.T) {
+	s, superseded := supersedableStore(t)
+	defer mustClose(t, s)
+	key := ring.NewKey("b", "k")
+	mustPut(t, s, key, "old")
+	superseded.Store(true)
+
+	var written, saved []byte
+	resumeAndEndAgain := func(ring.Key, vclock.Object) error {
+		superseded.Store(false)
+		written = mustPut(t, s, key, "new")
+		superseded.Store(true)
+		return nil
+	}
+	require.NoError(t, s.PurgeEndedGenerations(t.Context(), purgeOptions(resumeAndEndAgain)))
+
+	save := func(_ ring.Key, object vclock.Object) error {
+		saved = encoded(object)
+		return nil
+	}
+	require.NoError(t, s.PurgeEndedGenerations(t.Context(), purgeOptions(save)))
+	assert.Equal(t, written, saved, "object saved by the second purge")
+}
+
+func TestPurgeKeepsTheHadKeysMarkerOfAGenerationThatResumes(t *testing.T) {
+	s, superseded := supersedableStore(t)
+	defer mustClose(t, s)
+	mustPut(t, s, ring.NewKey("a", "k"), "v")
+	mustPut(t, s, ring.NewKey("b", "k"), "v")
+	superseded.Store(true)
+
+	options := purgeOptions(func(ring.Key, vclock.Object) error { return nil })
+	options.Done = func(bucket string, _ int) {
+		if bucket == "a" {
+			superseded.Store(false)
+			mustHint(t, s, "target", ring.NewKey("b", "hinted"), object(1, 1, "v"))
+		}
+	}
+	require.NoError(t, s.PurgeEndedGenerations(t.Context(), options))
+
+	hadKeys, err := s.Listing().HadKeys("b")
+	require.NoError(t, err)
+	assert.True(t, hadKeys, "HadKeys of a bucket with a hint")
 }
