@@ -72,7 +72,7 @@ func TestExchangeRepairsDamagedLeaves(t *testing.T) {
 		lost.store.LoseObject(testKey(7))
 		g := a.store.Group(testKey(7))
 		if bad := unequal(mustExchange(t, a, b)); len(bad) != 0 {
-			t.Fatalf("the trees are still equal, so nothing can be seen yet: %v", bad)
+			t.Fatalf("unequal groups before the damage is detected: got %v, want none", bad)
 		}
 		// Something else in this leaf differs: now the leaf is read.
 		other := ring.Key{}
@@ -101,7 +101,7 @@ func TestRebuildingTreesProveNothing(t *testing.T) {
 		require.Equal(t, 1, result.Messages)
 		nodes[at].store.RebuildingTrees = false
 		if bad := unequal(mustExchange(t, nodes[0], nodes[1])); len(bad) > 0 {
-			t.Fatalf("unequal: %v", bad)
+			t.Fatalf("unequal groups: got %v, want none", bad)
 		}
 	}
 }

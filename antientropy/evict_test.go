@@ -193,14 +193,15 @@ func TestLeftoversGoToTheirOwners(t *testing.T) {
 			d.NodeConnected(dead.id)
 			retired(t, 20, d)
 			if got := len(d.store.Dump()); got != 0 {
-				t.Errorf("%d objects are left", got)
+				t.Errorf("objects left: got %d, want 0", got)
 			}
 			for i, key := range keys {
 				for _, id := range l.Owners(l.Partition(key.Token), 3) {
 					if o := nodes[0].network.nodes[id].store.Dump()[key]; (o == "") != (key == gone) {
-						t.Errorf("key %d: %s holds it: %v", i, nodes[0].name(id), o != "")
+						t.Errorf("key %d stored on %s: got %v, want %v", i, nodes[0].name(id), o != "", key != gone)
 					} else if o == string(old) {
-						t.Errorf("what was collected is on %s again", nodes[0].name(id))
+						t.Errorf("key %d on %s: got the collected object %x, want it to stay collected",
+							i, nodes[0].name(id), o)
 					}
 				}
 			}
@@ -209,7 +210,7 @@ func TestLeftoversGoToTheirOwners(t *testing.T) {
 			assert.Empty(t, got.Error)
 			assert.Zero(t, got.Bytes)
 			if got := d.store.RecoveringGroups(); len(got) != 0 {
-				t.Errorf("not serving: %v", got)
+				t.Errorf("recovering groups: got %v, want none", got)
 			}
 			timestamps := d.store.Timestamps(group)
 			assert.Zero(t, timestamps.Stable)
@@ -312,7 +313,8 @@ func TestNodeThatWasAwayThroughChanges(t *testing.T) {
 						t.Fatalf("%s holds key %d: %v, owns it: %v", s.name(s.id), i, o != "", owned)
 					}
 					if o != "" && string(decoded(t, []byte(o)).Siblings[0].Value) != "new" {
-						t.Fatalf("%s holds an old value of key %d", s.name(s.id), i)
+						t.Fatalf("key %d on %s: got %q, want %q",
+							i, s.name(s.id), decoded(t, []byte(o)).Siblings[0].Value, "new")
 					}
 				}
 			}
@@ -407,7 +409,7 @@ func TestLeavingNodeDeliversHints(t *testing.T) {
 			defer func() { cancel(); <-done }()
 			time.Sleep(time.Minute)
 			if got, want := leaver.Synced() == next.Version(), target != "all dead"; got != want {
-				t.Errorf("%s: synced %v: %+v", target, got, leaver.TransferStatus())
+				t.Errorf("%s: synced: got %v, want %v; status %+v", target, got, want, leaver.TransferStatus())
 			}
 			if target == "all dead" {
 				got := leaver.TransferStatus()
@@ -426,7 +428,7 @@ func TestLeavingNodeDeliversHints(t *testing.T) {
 			for i, g := range p.owners(key) {
 				if got, want := len(g.store.Values(key)) == 1, target == "alive" && g == to ||
 					target != "alive" && !g.down; got != want {
-					t.Errorf("%s: owner %d has it: %v", target, i, got)
+					t.Errorf("%s: owner %d has the value: got %v, want %v", target, i, got, want)
 				}
 			}
 		})

@@ -30,7 +30,7 @@ func TestExchangeOfEqualNodesIsRootsOnly(t *testing.T) {
 	assert.LessOrEqual(t, int(result.Bytes), 256*13+512, "only roots should be sent")
 	assert.Equal(t, nodes[0].network.bytes, int(result.Bytes))
 	if result.Read+result.Sent+result.Received+int64(result.Different) != 0 {
-		t.Errorf("got %+v", result.RepairProgress)
+		t.Errorf("progress: got %+v, want nothing read, sent, received or different", result.RepairProgress)
 	}
 }
 
@@ -51,7 +51,7 @@ func TestExchangeMovesWhatDiffers(t *testing.T) {
 			}
 			result := mustExchange(t, a, b)
 			if bad := unequal(result); len(bad) > 0 {
-				t.Fatalf("unequal: %v", bad)
+				t.Fatalf("unequal groups: got %v, want none", bad)
 			}
 			sameEverywhere(t, a, b)
 			assert.Equal(t, int64(120), result.Sent)
@@ -77,7 +77,7 @@ func TestExchangeFillsAnEmptyNode(t *testing.T) {
 		}
 		result := mustExchange(t, nodes[0], nodes[1])
 		if bad := unequal(result); len(bad) > 0 {
-			t.Fatalf("unequal: %v", bad)
+			t.Fatalf("unequal groups: got %v, want none", bad)
 		}
 		sameEverywhere(t, a, b)
 		got := int(result.Bytes)
@@ -100,7 +100,7 @@ func TestExchangeCostFollowsTheDifference(t *testing.T) {
 			}
 			result := mustExchange(t, a, b)
 			if bad := unequal(result); len(bad) > 0 {
-				t.Fatalf("unequal: %v", bad)
+				t.Fatalf("unequal groups: got %v, want none", bad)
 			}
 			sameEverywhere(t, a, b)
 			// Up to two rows of 32 hashes for each object, what shares its leaf, the object itself
@@ -141,7 +141,7 @@ func TestExchangeBoundsItsMessages(t *testing.T) {
 		total += len(nodes[from].write(huge, strings.Repeat("x", 3<<20)))
 		result := mustExchange(t, nodes[0], nodes[1])
 		if bad := unequal(result); len(bad) > 0 {
-			t.Fatalf("unequal: %v", bad)
+			t.Fatalf("unequal groups: got %v, want none", bad)
 		}
 		sameEverywhere(t, nodes[:2]...)
 		assert.LessOrEqual(t, largest, 3<<20+1000, "a message of %d bytes", largest)
@@ -201,7 +201,7 @@ func TestExchangeOfKeysWithOneToken(t *testing.T) {
 			}
 		}
 		if bad := unequal(mustExchange(t, a, b)); len(bad) > 0 {
-			t.Fatalf("unequal: %v", bad)
+			t.Fatalf("unequal groups: got %v, want none", bad)
 		}
 		sameEverywhere(t, a, b)
 		if got := len(a.store.Dump()); got != 16 {
@@ -315,7 +315,7 @@ func TestExchangeModel(t *testing.T) {
 		}
 		for _, pair := range [][2]int{{0, 1}, {2, 1}, {0, 2}, {1, 0}} {
 			if bad := unequal(mustExchange(t, nodes[pair[0]], nodes[pair[1]])); len(bad) > 0 {
-				rt.Fatalf("unequal: %v", bad)
+				rt.Fatalf("unequal groups: got %v, want none", bad)
 			}
 		}
 		for i := range nodes {

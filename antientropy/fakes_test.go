@@ -247,7 +247,8 @@ func sameEverywhere(t testing.TB, nodes ...*testNode) {
 		got := s.store.Dump()
 		for key := range want {
 			if got[key] != want[key] {
-				t.Fatalf("%s and %s differ in %q", s.name(s.id), nodes[0].name(nodes[0].id), key.Name)
+				t.Fatalf("%q on %s: got %.100x (%d bytes), want %.100x (%d bytes) as on %s",
+					key.Name, s.name(s.id), got[key], len(got[key]), want[key], len(want[key]), nodes[0].name(nodes[0].id))
 			}
 		}
 		if len(got) != len(want) {

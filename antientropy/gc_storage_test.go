@@ -85,7 +85,8 @@ func TestHandoverOfRealStores(t *testing.T) {
 		for _, s := range nodes {
 			got := s.stored(t, testKey(i))
 			if (got != "") != (i%2 == 0) {
-				t.Fatalf("key %d on %s: %q; blocker %q", i, s.name(s.id), got, s.gc.Status().BlockedBy)
+				t.Fatalf("key %d on %s: got %q, want present = %v; blocker %q",
+					i, s.name(s.id), got, i%2 == 0, s.gc.Status().BlockedBy)
 			}
 			if i%2 == 1 {
 				if err := s.config.Store.Merge(testKey(i), old[i]); !message.IsCollected(err) {
@@ -104,7 +105,7 @@ func TestHandoverOfRealStores(t *testing.T) {
 		for _, other := range nodes {
 			if s != other {
 				if bad := unequal(mustExchange(t, s, other)); len(bad) > 0 {
-					t.Errorf("unequal: %v", bad)
+					t.Errorf("unequal groups: got %v, want none", bad)
 				}
 			}
 		}

@@ -79,7 +79,7 @@ func TestCollect(t *testing.T) {
 			assert.Equal(t, uint64(1), s.Collected, g.id)
 		}
 		if got := p.others(key)[0].store.TimestampSteps; len(got) > 0 {
-			t.Errorf("who owns nothing: steps %v", got)
+			t.Errorf("timestamp steps on a non-owner: got %v, want none", got)
 		}
 		// A late write, and a late hint, of the value.
 		err := owners[1].store.Merge(key, vclock.AppendObject(nil, value))
@@ -89,7 +89,7 @@ func TestCollect(t *testing.T) {
 		clear(p.asked)
 		owners[0].round(t.Context())
 		if len(p.asked) != 0 {
-			t.Errorf("nothing waits, and yet messages %v", p.asked)
+			t.Errorf("messages with nothing to collect: got %v, want none", p.asked)
 		}
 	})
 }
@@ -105,11 +105,11 @@ func TestCollectLateHint(t *testing.T) {
 		late := fallback.store.Hints[owners[2].id][key]
 		fallback.deliver(t.Context())
 		if stats, _ := fallback.store.HintStats(); len(stats) != 0 {
-			t.Fatalf("hints left: %+v", stats)
+			t.Fatalf("hints left: got %+v, want none", stats)
 		}
 		owners[0].round(t.Context())
-		if stored(owners) != 0 {
-			t.Fatalf("%d objects left, blocker %q", stored(owners), owners[0].blocker())
+		if got := stored(owners); got != 0 {
+			t.Fatalf("objects left: got %d, want 0; blocker %q", got, owners[0].blocker())
 		}
 		// The fallback replica's disk is rolled back to when it still had the hint.
 		fallback.store.Hints[owners[2].id][key] = late
@@ -153,7 +153,7 @@ func TestCollectWaitsForRequiredNodes(t *testing.T) {
 			require.Contains(t, got.BlockedBy, want, "%s away", who)
 			require.Contains(t, got.Partitions[0].BlockedBy, want, "%s away", who)
 			if got := owners[1].blocker(); who == "an owner" && !strings.Contains(got, want) {
-				t.Errorf("%s away: another owner says %q", who, got)
+				t.Errorf("%s away: blocker on another owner: got %q, want it to contain %q", who, got, want)
 			}
 			p.setDown(away.id, false)
 			owners[0].round(t.Context())
@@ -181,8 +181,8 @@ func TestCollectOwnerComesBackWithTheValue(t *testing.T) {
 				owners[0].syncGroupsForGC(t.Context(), by.id, []ring.ReplicaGroup{by.store.Group(key)})
 			}
 			owners[0].round(t.Context())
-			if stored(owners) != 0 {
-				t.Errorf("%d objects left, %q", stored(owners), owners[0].blocker())
+			if got := stored(owners); got != 0 {
+				t.Errorf("objects left: got %d, want 0; blocker %q", got, owners[0].blocker())
 			}
 		}
 	})
@@ -251,8 +251,8 @@ func TestCollectSlowClock(t *testing.T) {
 		assert.Empty(t, owners[0].blocker())
 		time.Sleep(30 * time.Second)
 		owners[0].round(t.Context())
-		if stored(owners) != 0 {
-			t.Fatalf("%d objects left, %q", stored(owners), owners[0].blocker())
+		if got := stored(owners); got != 0 {
+			t.Fatalf("objects left: got %d, want 0; blocker %q", got, owners[0].blocker())
 		}
 		value := slow.store.AddSibling(key, "new")
 		spread(t, key, value, owners[0], owners[2])
@@ -273,8 +273,8 @@ func TestCollectRecreated(t *testing.T) {
 			return interference{lost: m.kind == rpc.GCCollect && m.to == owners[1].id}
 		}
 		owners[0].round(t.Context())
-		if stored(owners) != 2 { // owners[2] was collected, the collector is last
-			t.Fatalf("%d objects left", stored(owners))
+		if got := stored(owners); got != 2 { // owners[2] was collected, the collector is last
+			t.Fatalf("objects left: got %d, want 2", got)
 		}
 		p.interfere = nil
 		value := owners[2].store.AddSibling(key, "new")
@@ -311,8 +311,8 @@ func TestCollectRestoredDisk(t *testing.T) {
 			spread(t, key, owners[0].store.Write(key, ""), owners[1:]...)
 			time.Sleep(5 * time.Second)
 			owners[0].round(t.Context())
-			if stored(owners) != 0 {
-				t.Fatalf("%d objects left", stored(owners))
+			if got := stored(owners); got != 0 {
+				t.Fatalf("objects left: got %d, want 0", got)
 			}
 			g := owners[0].store.Group(key)
 			owners[2].store.Restore(old, timestamps, p.actor(), known)
@@ -320,11 +320,11 @@ func TestCollectRestoredDisk(t *testing.T) {
 			owners[0].syncGroupsForGC(t.Context(), owners[2].id, []ring.ReplicaGroup{g})
 			for _, id := range []ring.NodeID{owners[0].id, owners[1].id} {
 				if why := owners[2].syncGroupsForGC(t.Context(), id, []ring.ReplicaGroup{g}); len(why) > 0 {
-					t.Errorf("exchange with %s: %v", id, why)
+					t.Errorf("exchange with %s: got %v, want no blockers", id, why)
 				}
 			}
-			if stored(owners) != 0 {
-				t.Errorf("the value came back: %v", owners[2].store.Values(key))
+			if got := stored(owners); got != 0 {
+				t.Errorf("objects after the exchanges: got %d, want 0; values %v", got, owners[2].store.Values(key))
 			}
 			assert.False(t, owners[2].store.Recovering[g], "still recovering after it has synced")
 			assert.GreaterOrEqual(t, owners[2].store.GroupTimestamps[g].Stable, owners[0].store.GroupTimestamps[g].Collected)
@@ -376,7 +376,8 @@ func TestCollectFaults(t *testing.T) {
 				check := func(when string) {
 					for _, g := range owners {
 						if got := g.store.Values(key); len(got) > 0 {
-							t.Fatalf("fault %d at message %d, %s: %v on %s", what, at, when, got, g.id)
+							t.Fatalf("fault %d at message %d, %s: got values %v on %s, want none",
+								what, at, when, got, g.id)
 						}
 					}
 				}
@@ -394,8 +395,9 @@ func TestCollectFaults(t *testing.T) {
 					time.Sleep(time.Minute)
 					owners[0].round(t.Context())
 				}
-				if stored(owners) != 0 {
-					t.Fatalf("fault %d at message %d: %d objects left, %q", what, at, stored(owners), owners[0].blocker())
+				if got := stored(owners); got != 0 {
+					t.Fatalf("fault %d at message %d: got %d objects, want 0; blocker %q",
+						what, at, got, owners[0].blocker())
 				}
 				check("in the end")
 			}
@@ -463,8 +465,9 @@ func TestCollectAnotherLayout(t *testing.T) {
 		assert.Equal(t, 3, stored(owners))
 		assert.Contains(t, owners[0].blocker(), "ring")
 		p.owners(key)[0].round(t.Context())
-		if stored(owners) != 0 {
-			t.Errorf("%d objects left under the new layout, %q", stored(owners), p.owners(key)[0].blocker())
+		if got := stored(owners); got != 0 {
+			t.Errorf("objects left under the new layout: got %d, want 0; blocker %q",
+				got, p.owners(key)[0].blocker())
 		}
 	})
 }
@@ -484,8 +487,8 @@ func TestCollectExpired(t *testing.T) {
 		require.Zero(t, p.asked[rpc.GCClose], "before the objects expire")
 		time.Sleep(time.Minute)
 		owners[0].round(t.Context())
-		if stored(owners) != 0 {
-			t.Errorf("%d objects left, %q", stored(owners), owners[0].blocker())
+		if got := stored(owners); got != 0 {
+			t.Errorf("objects left: got %d, want 0; blocker %q", got, owners[0].blocker())
 		}
 	})
 }
@@ -507,8 +510,8 @@ func TestCollectRuns(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		cancel()
 		running.Wait()
-		if stored(owners) != 0 {
-			t.Errorf("%d objects left, %q", stored(owners), owners[0].blocker())
+		if got := stored(owners); got != 0 {
+			t.Errorf("objects left: got %d, want 0; blocker %q", got, owners[0].blocker())
 		}
 	})
 }
@@ -544,14 +547,14 @@ func TestDropContinuesWhileRoundWaits(t *testing.T) {
 		remove(theirs)
 		time.Sleep(2 * time.Minute)
 		if held, _, _ := a.store.Get(theirs); held != nil {
-			t.Error("what was collected is still there")
+			t.Errorf("collected object: got %x, want nil", held)
 		}
 		end()
 		time.Sleep(time.Minute)
 		cancel()
 		running.Wait()
 		if n := stored(p.owners(mine)); n != 0 {
-			t.Errorf("%d objects left, %q", n, a.blocker())
+			t.Errorf("objects left: got %d, want 0; blocker %q", n, a.blocker())
 		}
 	})
 }
@@ -647,7 +650,7 @@ func TestCollectWaitsForTheRing(t *testing.T) {
 			assert.Equal(t, "a ring change is in progress", owners[0].blocker(), p.layout.Phase())
 			assert.Empty(t, p.asked, p.layout.Phase())
 			if got := owners[1].store.GroupTimestamps[owners[0].store.Group(key)]; got != (storage.Timestamps{}) {
-				t.Errorf("%v: timestamps %+v", p.layout.Phase(), got)
+				t.Errorf("%v: got timestamps %+v, want all zero", p.layout.Phase(), got)
 			}
 		}
 		p.layout, err = p.layout.CancelChange()

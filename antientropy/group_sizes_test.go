@@ -52,7 +52,7 @@ func TestEstimateGroupSizes(t *testing.T) {
 		gotObjects, gotBytes := make([]float64, 5), make([]float64, 5)
 		for i, w := range weights {
 			if i > 0 && weights[i-1].ReplicaGroup.Compare(w.ReplicaGroup) >= 0 {
-				t.Fatalf("%v after %v", w.ReplicaGroup, weights[i-1].ReplicaGroup)
+				t.Fatalf("groups: got %v after %v, want ascending order", w.ReplicaGroup, weights[i-1].ReplicaGroup)
 			}
 			for _, at := range []int{4, w.ReplicaGroup.Partition % 4} {
 				gotObjects[at] += float64(w.Objects)
@@ -90,7 +90,7 @@ func TestEstimateGroupSizesCancelAndDamage(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := a.EstimateGroupSizes(ctx); !errors.Is(err, context.Canceled) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want context.Canceled", err)
 	}
 	got := a.sampleGroup(ring.ReplicaGroup{Partition: 1, N: 3}, []int{1 << 14}, 1, 8)
 	assert.Equal(t, 1, got.ReplicaGroup.Partition)

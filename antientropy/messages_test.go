@@ -335,10 +335,10 @@ func FuzzWire(f *testing.F) {
 			return
 		}
 		if err != nil && !errors.Is(err, message.ErrMalformed) {
-			t.Fatalf("%x: %v", b, err)
+			t.Fatalf("decoding %x: got %v, want nil or ErrMalformed", b, err)
 		}
 		if err == nil && !bytes.Equal(again, b[1:]) {
-			t.Fatalf("%x is written as %x", b, again)
+			t.Fatalf("re-encoding %x: got %x, want %x", b, again, b[1:])
 		}
 	})
 }

@@ -59,7 +59,7 @@ func TestRecoveryNeedsEveryOwner(t *testing.T) {
 		for _, group := range a.store.MarkedServing {
 			if owners := a.Layout().Owners(group.Partition, group.N); slices.Contains(owners, c.id) &&
 				slices.Contains(owners, a.id) {
-				t.Errorf("%v is serving without c", group)
+				t.Errorf("group %v without c: got serving, want recovering", group)
 			}
 		}
 		s := a.Status()
@@ -70,11 +70,11 @@ func TestRecoveryNeedsEveryOwner(t *testing.T) {
 		assert.Equal(t, string(only), a.store.Dump()[testKey(1000)], "what only c held has not come")
 		for _, group := range a.store.RecoveringGroups() {
 			if !alone(group) && a.Layout().Owns(a.id, group.Partition, group.N) {
-				t.Errorf("%v is not serving", group)
+				t.Errorf("group %v: got recovering, want serving", group)
 			}
 		}
 		if s := a.Status(); s.Repair.Recovering != 0 {
-			t.Errorf("%d unsynced", s.Repair.Recovering)
+			t.Errorf("recovering groups: got %d, want 0", s.Repair.Recovering)
 		}
 	})
 }
@@ -96,13 +96,13 @@ func TestAMajorityThatLostDataDoesNotRecover(t *testing.T) {
 		left := toSet(a.store.RecoveringGroups())
 		for p := range 16 {
 			if !left[ring.ReplicaGroup{Partition: p, N: 3}] {
-				t.Errorf("partition %d is serving", p)
+				t.Errorf("partition %d: got serving, want recovering", p)
 			}
 		}
 		require.NoError(t, b.store.SetState(b.store.RecoveringGroups(), storage.Serving, ""))
 		time.Sleep(30 * time.Second)
-		if slices.ContainsFunc(a.store.RecoveringGroups(), func(g ring.ReplicaGroup) bool { return g.N == 3 }) {
-			t.Error("not serving, though a majority of the owners has its data")
+		if got := a.store.RecoveringGroups(); slices.ContainsFunc(got, func(g ring.ReplicaGroup) bool { return g.N == 3 }) {
+			t.Errorf("recovering groups: got %v, want none with n=3, as a majority has the data", got)
 		}
 	})
 }
@@ -141,8 +141,8 @@ func TestRecoveryOfADamagedGroupWaits(t *testing.T) {
 		delete(b.store.Damaged, testKey(5))
 		b.store.Unlock()
 		time.Sleep(15 * time.Second)
-		if slices.Contains(a.store.RecoveringGroups(), group) {
-			t.Error("the replica group is not serving, and nothing is damaged any more")
+		if got := a.store.RecoveringGroups(); slices.Contains(got, group) {
+			t.Errorf("recovering groups after the repair: got %v, want %v not among them", got, group)
 		}
 	})
 }
@@ -209,7 +209,7 @@ func TestRolledBackNodeStopsServing(t *testing.T) {
 		require.Len(t, a.store.RecoveringGroups(), 1, "unsynced")
 		mustExchange(t, a, b)
 		if got := a.store.RecoveringGroups(); len(got) != 0 {
-			t.Fatalf("unsynced: %v", got)
+			t.Fatalf("recovering groups: got %v, want none", got)
 		}
 		if got, want := a.store.Timestamps(group),
 			(storage.Timestamps{Closed: 100, Stable: 100}); got != want {
@@ -234,7 +234,7 @@ func TestRollbackIsDetectedInEmptyGroup(t *testing.T) {
 		group := a.store.Group(testKey(1))
 		b.store.GroupTimestamps[group] = storage.Timestamps{Closed: at, Stable: at, Collected: at}
 		if bad := unequal(mustExchange(t, nodes[asks], nodes[1-asks])); len(bad) > 0 {
-			t.Errorf("unequal: %v", bad)
+			t.Errorf("unequal groups: got %v, want none", bad)
 		}
 		assert.Equal(t, []ring.ReplicaGroup{group}, a.store.RecoveringGroups(), "unsynced")
 		assert.Zero(t, len(a.store.Dump())+len(b.store.Dump()), "it is back, or was not forgotten")
@@ -260,7 +260,7 @@ func TestOlderExchangesDoNotCountForRecovery(t *testing.T) {
 	require.Len(t, a.store.RecoveringGroups(), 1, "recovered by an exchange that began before the loss")
 	mustExchange(t, a, b)
 	if got := a.store.RecoveringGroups(); len(got) != 0 {
-		t.Fatalf("unsynced: %v", got)
+		t.Fatalf("recovering groups: got %v, want none", got)
 	}
 }
 

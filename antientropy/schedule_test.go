@@ -95,7 +95,7 @@ func TestNoExchangeMeansNone(t *testing.T) {
 		nodes[0].NodeConnected(nodes[1].id)
 		time.Sleep(time.Hour)
 		if got, _, _ := nodes[0].network.traffic(); got != 0 {
-			t.Errorf("%d messages", got)
+			t.Errorf("messages: got %d, want 0", got)
 		}
 		err := nodes[0].Repair(t.Context(), -1, func(api.RepairProgress) {})
 		require.NoError(t, err)
@@ -266,7 +266,7 @@ func TestBothSidesExchangeAtOnce(t *testing.T) {
 		for i := range 2 {
 			both.Go(func() {
 				if bad := unequal(mustExchange(t, nodes[i], nodes[1-i])); len(bad) > 0 {
-					t.Errorf("unequal: %v", bad)
+					t.Errorf("unequal groups: got %v, want none", bad)
 				}
 			})
 		}
@@ -275,7 +275,7 @@ func TestBothSidesExchangeAtOnce(t *testing.T) {
 		assert.LessOrEqual(t, a.network.messages, 40, "messages")
 		a.network.forgetTraffic()
 		if got := mustExchange(t, a, b); got.Different != 0 {
-			t.Errorf("afterwards: %+v", got.RepairProgress)
+			t.Errorf("next exchange: got %+v, want no differences", got.RepairProgress)
 		}
 	})
 }
@@ -305,7 +305,7 @@ func TestOneExchangeWithANodeAtATime(t *testing.T) {
 		})
 		all.Go(func() { // another node does not wait
 			if got := mustExchange(t, a, nodes[2]).Began.Sub(start); got != 0 {
-				t.Errorf("the exchange with another node began after %v", got)
+				t.Errorf("the exchange with another node began after %v, want no delay", got)
 			}
 		})
 		all.Wait()
@@ -335,7 +335,7 @@ func TestExchangeUnderAChangingLayout(t *testing.T) {
 		require.ErrorContains(t, err, "ring")
 		for _, g := range result.Groups {
 			if g.Equal {
-				t.Errorf("%v is equal", g)
+				t.Errorf("group %v: got equal, want unequal", g)
 			}
 		}
 		got := a.peerSyncs.get(result.Groups[0].ReplicaGroup, b.id)
@@ -345,7 +345,7 @@ func TestExchangeUnderAChangingLayout(t *testing.T) {
 			s.layout.Store(next)
 		}
 		if bad := unequal(mustExchange(t, a, b)); len(bad) > 0 {
-			t.Fatalf("unequal: %v", bad)
+			t.Fatalf("unequal groups: got %v, want none", bad)
 		}
 		sameEverywhere(t, a, b)
 	}
@@ -396,7 +396,7 @@ func TestHandleRefuses(t *testing.T) {
 		"unshared nodes": nodes(innerNode{group: alone}),
 	} {
 		if _, err := a.config.RPC.Serve(t.Context(), cluster[1].id, 2, b); !errors.Is(err, message.ErrMalformed) {
-			t.Errorf("%s: got %v", name, err)
+			t.Errorf("%s: got %v, want ErrMalformed", name, err)
 		}
 	}
 	foreignKey, ownKey := 0, 0

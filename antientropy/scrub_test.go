@@ -57,7 +57,7 @@ func TestScrubCoversAllPartitions(t *testing.T) {
 		stop := run(t, a)
 		time.Sleep(59 * time.Minute)
 		if s := a.Status().Repair; s.ScrubAgeS != nil {
-			t.Errorf("verified wholly %v s ago", *s.ScrubAgeS)
+			t.Errorf("scrub age: got %v s, want nil", *s.ScrubAgeS)
 		}
 		time.Sleep(2 * time.Minute)
 		s := a.Status().Repair
@@ -69,7 +69,7 @@ func TestScrubCoversAllPartitions(t *testing.T) {
 		assert.InDelta(t, 130, len(w.walks), 2, "walks in two hours")
 		first := slices.Sorted(slices.Values(w.walks[:64]))
 		if len(slices.Compact(first)) != 64 {
-			t.Errorf("a cycle over %v", w.walks[:64])
+			t.Errorf("walks of the first cycle: got %v, want 64 distinct partitions", w.walks[:64])
 		}
 		for _, took := range w.took {
 			assert.InDelta(t, 2*time.Second, took, float64(100*time.Millisecond), "8 MiB at 4 MiB/s")
@@ -212,7 +212,7 @@ func TestScrubStops(t *testing.T) {
 		start := time.Now()
 		stop()
 		if took := time.Since(start); took != 0 {
-			t.Errorf("took %v", took)
+			t.Errorf("took %v, want 0s", took)
 		}
 	})
 }

@@ -33,6 +33,6 @@ func TestDroppedHintsOfADeadMemberAreNoStopRisk(t *testing.T) {
 	assert.Contains(t, risks[0], "reached its hint limit", "with a live target")
 	target.dead.Store(true)
 	if risks := stopping.StopRisks(stopping.id); len(risks) > 0 {
-		t.Errorf("with a dead target: %q", risks)
+		t.Errorf("stop risks with a dead target: got %q, want none", risks)
 	}
 }

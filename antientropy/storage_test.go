@@ -86,7 +86,7 @@ func TestExchangeOfRealStores(t *testing.T) {
 		}
 	}
 	if bad := unequal(mustExchange(t, a, b)); len(bad) > 0 {
-		t.Fatalf("unequal: %v", bad)
+		t.Fatalf("unequal groups: got %v, want none", bad)
 	}
 	for i := range 1500 {
 		x, y := a.stored(t, testKey(i)), b.stored(t, testKey(i))
@@ -147,7 +147,7 @@ func TestRolledBackRealStore(t *testing.T) {
 	mustExchange(t, a, nodes[1])
 	mustExchange(t, a, nodes[2])
 	if got := a.config.Store.RecoveringGroups(); len(got) != 0 {
-		t.Fatalf("unsynced: %v", got)
+		t.Fatalf("recovering groups: got %v, want none", got)
 	}
 	timestamps := a.config.Store.Timestamps(group)
 	assert.Equal(t, at, timestamps.Stable)
@@ -155,10 +155,10 @@ func TestRolledBackRealStore(t *testing.T) {
 	assert.Equal(t, string(kept), a.stored(t, keep), "what was to be kept is not here")
 	for _, s := range nodes {
 		if err := s.config.Store.Merge(k, value); !message.IsCollected(err) {
-			t.Errorf("%s takes the late value: %v", s.name(s.id), err)
+			t.Errorf("merging the late value on %s: got %v, want it refused as collected", s.name(s.id), err)
 		}
 		if got := s.stored(t, k); got != "" {
-			t.Errorf("%s has it again", s.name(s.id))
+			t.Errorf("collected object on %s: got %x, want none", s.name(s.id), got)
 		}
 	}
 	bad := unequal(mustExchange(t, a, nodes[1]))

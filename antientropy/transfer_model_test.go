@@ -373,6 +373,6 @@ func TestRingChangesModel(t *testing.T) {
 	}
 	t.Logf("%d changes of the ring came to their end", changes)
 	if effort.AtLeast(effort.Full) && changes < int(seeds)/3 {
-		t.Errorf("%d changes came to their end in %d histories", changes, seeds)
+		t.Errorf("completed changes in %d histories: got %d, want at least %d", seeds, changes, int(seeds)/3)
 	}
 }

@@ -166,8 +166,8 @@ func TestTransferToNewNode(t *testing.T) {
 		stop := run(t, d)
 		defer stop()
 		synced(t, 20, d)
-		if len(d.store.RecoveringGroups()) != 0 {
-			t.Errorf("not serving: %v", d.store.RecoveringGroups())
+		if got := d.store.RecoveringGroups(); len(got) != 0 {
+			t.Errorf("recovering groups: got %v, want none", got)
 		}
 		holdsAll(t, keys, d)
 		data := 0
@@ -191,7 +191,7 @@ func TestTransferToNewNode(t *testing.T) {
 		nodes[0].network.forgetTraffic()
 		synced(t, 5, d)
 		if _, bytes, _ := nodes[0].network.traffic(); bytes > data/20 {
-			t.Errorf("%d bytes were sent to compare %d once more", bytes, data)
+			t.Errorf("bytes sent to compare %d bytes again: got %d, want at most %d", data, bytes, data/20)
 		}
 	})
 }
@@ -258,7 +258,7 @@ func TestTransferWaitsForDeadButNotLostOwners(t *testing.T) {
 			assert.NotZero(t, got.Left)
 			assert.Contains(t, got.Error, "n2 is dead")
 			if risks := nodes[0].StopRisks(d.id); len(risks) > 0 {
-				t.Errorf("a source that is filled by nobody: %v", risks)
+				t.Errorf("stop risks of a source that receives no transfer: got %v, want none", risks)
 			}
 			risks := d.StopRisks(dead.id)
 			require.Len(t, risks, 1, "risks")
@@ -504,7 +504,8 @@ func TestNoRecoveryUntilLostOwnerIsRemoved(t *testing.T) {
 				for p := range 16 {
 					if g := (ring.ReplicaGroup{Partition: p, N: 3}); !want &&
 						!slices.Contains(a.store.RecoveringGroups(), g) {
-						t.Fatalf("%s: %v is serving, and was not compared with an owner that may come back", when, g)
+						t.Fatalf("%s: group %v: got serving, want recovering until compared with an owner that may return",
+							when, g)
 					}
 				}
 			}
@@ -567,7 +568,7 @@ func TestTransferCrashesAtEveryMessage(t *testing.T) {
 				acked.Store(l.Version())
 			}
 			if serves := len(d.store.RecoveringGroups()) == 0; serves != joint {
-				t.Fatalf("joint %v, all groups serving %v", joint, serves)
+				t.Fatalf("all groups serving: got %v, want %v (only in the joint phase)", serves, joint)
 			}
 			starts := 0
 			for at := 1; d.Synced() < l.Version(); at++ {
@@ -622,7 +623,7 @@ func TestTransferResumesAfterRestart(t *testing.T) {
 		defer stop()
 		synced(t, 5, d)
 		if messages, _, kinds := nodes[0].network.traffic(); messages != 0 {
-			t.Errorf("%d messages: %v", messages, kinds)
+			t.Errorf("messages: got %d (%v), want 0", messages, kinds)
 		}
 	})
 }
@@ -662,10 +663,10 @@ func TestTransferIsCanceled(t *testing.T) {
 			retired(t, 20, d)
 			t.Logf("it had %d objects", had)
 			if got := len(d.store.Dump()); got != 0 {
-				t.Errorf("%d objects are left", got)
+				t.Errorf("objects left: got %d, want 0", got)
 			}
 			if got := d.store.RecoveringGroups(); len(got) != 0 {
-				t.Errorf("not serving: %v", got)
+				t.Errorf("recovering groups: got %v, want none", got)
 			}
 			after := nodes[0].store.Dump()
 			assert.Len(t, after, len(before))
@@ -800,7 +801,7 @@ func TestTransferCarriesTimestamps(t *testing.T) {
 			t.Errorf("timestamps %+v, want %+v", got, want)
 		}
 		if len(d.store.RecoveryReasons) > 0 {
-			t.Errorf("it took itself for rolled back: %q", d.store.RecoveryReasons)
+			t.Errorf("recovery reasons: got %q, want none", d.store.RecoveryReasons)
 		}
 	})
 }
@@ -878,8 +879,9 @@ func TestTransferLimit(t *testing.T) {
 		assert.Zero(t, d.Synced(), "it is over too early")
 		d.SetTransferLimit(0)
 		time.Sleep(time.Second)
-		if d.Synced() != d.Layout().Version() {
-			t.Errorf("without a limit: %+v", d.TransferStatus())
+		if got := d.Synced(); got != d.Layout().Version() {
+			t.Errorf("synced version without a limit: got %d, want %d; status %+v",
+				got, d.Layout().Version(), d.TransferStatus())
 		}
 	})
 }
@@ -990,7 +992,7 @@ func TestPrepareStopsEviction(t *testing.T) {
 	d.Repairer.config.Logger = slog.New(slog.NewTextHandler(&logged, nil))
 	d.evictLeftovers(t.Context(), l)
 	if logged.Len() > 0 {
-		t.Errorf("a ring that changes is no reason to worry: %s", &logged)
+		t.Errorf("log during a ring change: got %q, want empty", &logged)
 	}
 	d.layout.Store(next)
 	assert.Error(t, d.evictIfLayoutUnchanged(l, do))

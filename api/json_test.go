@@ -59,7 +59,7 @@ func FuzzOperationStaysInItsFrame(f *testing.F) {
 		sent := Operation{Key: "k", Patch: patch, Value: Value{Data: data, ContentType: "application/json"}}
 		batch := append(AppendOperation([]byte("["), &sent), ']')
 		if err := CheckJSON(data); err != nil && CheckJSON(batch) != nil {
-			t.Fatalf("%.80q spoils the batch", data)
+			t.Fatalf("CheckJSON of a batch with the value %.80q: got %v, want nil", data, CheckJSON(batch))
 		}
 		elements := slices.Collect(ArrayElements(batch))
 		require.Len(t, elements, 1, "%.80q", data)

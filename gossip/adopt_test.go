@@ -192,7 +192,7 @@ func TestSlowPreparationBlocksNothingElse(t *testing.T) {
 		c.within(20*time.Second, "adopting", func() string { return knows(third, hosts...) })
 		if got := p.called(); !slices.Equal(got, []string{"1→2", "2→3"}) &&
 			!slices.Equal(got, []string{"1→2", "1→3"}) {
-			t.Errorf("prepared for %v", got)
+			t.Errorf("prepared changes: got %v, want [1→2 2→3] or [1→2 1→3]", got)
 		}
 	})
 }

@@ -363,7 +363,7 @@ func TestFormingMakesExactlyOneRing(t *testing.T) {
 				}
 				t.Logf("%d worlds", n)
 				if c.worlds == 0 && n >= most {
-					t.Errorf("stopped after %d worlds: not all were seen", n)
+					t.Errorf("explored worlds: got %d, want fewer than the limit of %d", n, most)
 				}
 			})
 	}

@@ -219,8 +219,9 @@ func TestFailingDiskAcceptsNoProposal(t *testing.T) {
 		}
 		time.Sleep(20 * time.Second)
 		for _, h := range hosts {
-			if h.Layout() != nil {
-				t.Errorf("%s has a ring of which n2 has nothing on disk", h.conf.Name)
+			if got := h.Layout(); got != nil {
+				t.Errorf("%s: got ring version %d, want no ring while n2 has nothing on disk",
+					h.conf.Name, got.Version())
 			}
 		}
 		hosts[1].disk.failAfter(-1)

@@ -38,8 +38,8 @@ func TestSettingsSpreadWithoutMetadata(t *testing.T) {
 
 		view := hosts[1].table.currentView()
 		time.Sleep(5 * time.Second)
-		if hosts[1].table.currentView() != view {
-			t.Error("the stamps of other nodes have rebuilt the view")
+		if got := hosts[1].table.currentView(); got != view {
+			t.Errorf("view after stamps from other nodes: got a new one at %p, want the one at %p", got, view)
 		}
 		assert.Zero(t, view.nodes[testID(1)].meta.SettingsVersion, "the settings version in the metadata")
 	})

@@ -148,7 +148,7 @@ func TestLongestMetadataFits(t *testing.T) {
 			ClusterID: long, Secret: strings.Repeat("line", maxSecretLines),
 		}
 		if fits := len(m.appendEncoded(nil, maxPad)) <= memberlist.MetaMaxSize; fits != (err == nil) {
-			t.Errorf("an HTTP address of %d bytes: fits %t, %v", len(c.HTTPAddr), fits, err)
+			t.Errorf("HTTP address of %d bytes: got error %v, want an error: %t", len(c.HTTPAddr), err, !fits)
 		}
 	}
 }

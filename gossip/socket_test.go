@@ -79,7 +79,7 @@ func threeOnRealSockets(t *testing.T, s *secret.Secret) {
 			assert.NoError(t, m.Close())
 		})
 		if !strings.HasPrefix(m.GossipAddr(), "127.0.0.1:") {
-			t.Errorf("bound to %s", m.GossipAddr())
+			t.Errorf("gossip address: got %s, want one on 127.0.0.1", m.GossipAddr())
 		}
 		join = []string{strings.Replace(m.GossipAddr(), "127.0.0.1", "localhost", 1)}
 		all = append(all, m)

@@ -255,7 +255,7 @@ func TestBrokenRequests(t *testing.T) {
 			_, err = nc.Read(buf[:])
 		}
 		if errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("%s: the server keeps the connection", name)
+			t.Errorf("%s: got %v, want the server to close the connection", name, err)
 		}
 		nc.Close()
 	}

@@ -55,7 +55,7 @@ func TestLongPollsAreBoundedAndTakeNoWorker(t *testing.T) {
 		began := time.Now()
 		closing(t, server)
 		if took := time.Since(began); took > 0 {
-			t.Errorf("long polls delayed Close by %v", took)
+			t.Errorf("long polls delayed Close by %v, want 0s", took)
 		}
 		for range maxLongPolls {
 			require.NoError(t, <-results, "a long poll got no response at Close")

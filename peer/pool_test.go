@@ -24,7 +24,7 @@ func TestPoolShrinksAfterABurst(t *testing.T) {
 		}
 		synctest.Wait()
 		if waiting := len(p.jobs); waiting > 0 {
-			t.Errorf("%d jobs wait for a worker", waiting)
+			t.Errorf("jobs waiting for a worker: got %d, want 0", waiting)
 		}
 		close(release)
 

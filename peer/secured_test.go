@@ -128,7 +128,8 @@ func TestRotation(t *testing.T) {
 				time.Sleep(12 * time.Second)
 				moved := id == idA && len(step) == 2 && step[0] == 2
 				if now := client.Stats(); (now[0].Connects > before[0].Connects) != moved {
-					t.Errorf("%s has lines %v: %d connections were made, and before %d", id, step, now[0].Connects, before[0].Connects)
+					t.Errorf("%s has lines %v: got %d connects, previously %d, want an increase: %v",
+						id, step, now[0].Connects, before[0].Connects, moved)
 				}
 			}
 		}

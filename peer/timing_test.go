@@ -345,7 +345,7 @@ func TestForgottenPeer(t *testing.T) {
 		failed(t, write(within(t, time.Second), client, someKey, nil), OutcomeUnreachable, true)
 		time.Sleep(forgetAfter*slowSweepInterval + time.Minute)
 		if got := client.Stats(); len(got) != 0 {
-			t.Errorf("got %+v", got)
+			t.Errorf("peer stats: got %+v, want none", got)
 		}
 		failed(t, write(within(t, time.Second), client, someKey, nil), OutcomeUnreachable, true)
 	})

@@ -141,7 +141,7 @@ func FuzzDecodeMessages(f *testing.F) {
 				t.Errorf("key: got %x, want %x", again, b)
 			}
 			if _, ok := ring.NewKey(key.Bucket, key.Name).WithToken(key.Token); ok != key.IsRelocated() {
-				t.Errorf("key %+v has a wrong token", key)
+				t.Errorf("WithToken for key %+v: got ok = %v, want %v", key, ok, key.IsRelocated())
 			}
 		}
 		if result, err := parseReadReply(b); err == nil {

@@ -248,7 +248,7 @@ func TestBatchesOfSlowReads(t *testing.T) {
 		}
 		batches.Wait()
 		if n := by.events.count(EventBreakerOpen); n > 0 {
-			t.Errorf("%d nodes were taken for dead", n)
+			t.Errorf("opened breakers: got %d, want 0", n)
 		}
 	})
 }

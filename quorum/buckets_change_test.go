@@ -341,7 +341,7 @@ func TestReadThatTakesLongWhileNChanges(t *testing.T) {
 		c.set(func() { clear(c.dead) })
 		c.away(true, owners[0], owners[1])
 		if got := shownBy(t, owners[4], key); len(got) < len(first) {
-			t.Errorf("one read has shown %q, and the next one %q", first, got)
+			t.Errorf("second read: got %q, want at least as many values as the first, %q", got, first)
 		}
 	})
 }

@@ -93,7 +93,7 @@ func TestTwoOfThreeOwnersAreDown(t *testing.T) {
 				}
 			}
 			if got := nodes[0].store.hinted(c, key); dead && len(got) > 0 {
-				t.Errorf("the coordinator keeps hints %v for owners that have fallback replicas", got)
+				t.Errorf("coordinator's hints for owners with fallback replicas: got %v, want none", got)
 			}
 			if n := nodes[0].events.count(EventFallbackWrite); n != 4 {
 				t.Errorf("%d writes by fallback replicas, want 4", n)
@@ -313,12 +313,12 @@ func TestSlowOwnersHaveNoFallbacks(t *testing.T) {
 		_, err := nodes[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{Sloppy: Yes})
 		assert.Equal(t, api.Unknown, errorOf(t, err, api.CodeQuorumTimeout).Outcome)
 		if n := c.sent("fallback"); n != 0 {
-			t.Errorf("%d calls of fallback replicas", n)
+			t.Errorf("fallback calls after a write: got %d, want 0", n)
 		}
 		_, err = nodes[0].coordinator.Get(t.Context(), key, ReadOptions{Sloppy: Yes})
 		errorOf(t, err, api.CodeQuorumTimeout)
 		if n := c.sent("fallback"); n != 0 {
-			t.Errorf("%d calls of fallback replicas by a read", n)
+			t.Errorf("fallback calls after a read: got %d, want 0", n)
 		}
 	})
 }
@@ -404,7 +404,7 @@ func TestFallbackRefusals(t *testing.T) {
 			assert.Equal(t, test.outcome, message.OutcomeOf(err), test.name)
 			assert.ErrorContains(t, err, test.text, test.name)
 			if got := test.at.store.hinted(c, key); len(got) > 0 {
-				t.Errorf("%s: it keeps hints %v", test.name, got)
+				t.Errorf("%s: got hints %v, want none", test.name, got)
 			}
 		}
 	})

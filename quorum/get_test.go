@@ -276,7 +276,7 @@ func TestHedges(t *testing.T) {
 			}
 		}
 		if got := node.events.count(EventHedge); got != 0 {
-			t.Fatalf("%d hedges without a reason", got)
+			t.Fatalf("hedges of undisturbed reads: got %d, want 0", got)
 		}
 		first := owners[node.coordinator.rankReplicas(mustTarget(t, node, key), time.Now(), "read").order[1]]
 		slow = first.id
@@ -312,7 +312,7 @@ func TestSilenceIsFailure(t *testing.T) {
 		require.NoError(t, err)
 		assert.LessOrEqual(t, time.Since(began), 400*time.Millisecond)
 		if got := owners[0].events.count(EventHedge); got != 0 {
-			t.Errorf("%d hedges without a budget", got)
+			t.Errorf("hedges without a budget: got %d, want 0", got)
 		}
 	})
 }
@@ -378,7 +378,7 @@ func TestReplicaChoice(t *testing.T) {
 					if m, _ := c.layout.Member(id); id == node.id && first != id ||
 						tg.self < 0 && m.Zone == me.Zone {
 						if f, _ := c.layout.Member(first); f.Zone != me.Zone {
-							t.Fatalf("node in zone %s asks zone %s first", me.Zone, f.Zone)
+							t.Fatalf("zone asked first: got %s, want the node's own zone %s", f.Zone, me.Zone)
 						}
 					}
 				}
@@ -439,7 +439,7 @@ func TestExplain(t *testing.T) {
 		assert.Equal(t, got.Replicas[3].Digest, got.Replicas[0].Digest, "equal objects must have equal digests")
 		assert.Zero(t, got.Replicas[2].Digest)
 		if n := c.sent("write"); n != 0 {
-			t.Errorf("looking wrote %d times", n)
+			t.Errorf("writes sent: got %d, want 0", n)
 		}
 	})
 }

@@ -131,7 +131,7 @@ func TestGroupsInBatches(t *testing.T) {
 			assert.Equal(t, 1, r.Result.Object.CountValues(), "%q", r.Key.Name)
 		}
 		if alone := c.sent("read") - before; alone > 0 {
-			t.Errorf("%d reads one by one", alone)
+			t.Errorf("unbatched reads: got %d, want 0", alone)
 		}
 	})
 }

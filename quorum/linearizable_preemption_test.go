@@ -215,7 +215,7 @@ func TestPreemptedAdditionsHaveTheirSums(t *testing.T) {
 				}
 				writing.Wait()
 				if got := fmt.Sprint(sums); got != `[[{"a":1}] [{"a":2}]]` && got != `[[{"a":2}] [{"a":1}]]` {
-					t.Errorf("the sums are %s", got)
+					t.Errorf("sums: got %s, want a=1 and a=2 in either order", got)
 				}
 				allShow(t, c, key, `{"a":2}`)
 			})

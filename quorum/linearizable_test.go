@@ -64,7 +64,7 @@ func TestRegister(t *testing.T) {
 		put(patch(`{"a":{"$add":5}}`), match(first.Context.Time), api.CodePreconditionFailed)
 		allShow(t, c, key, `{"a":6}`)
 		if second.Context.Time <= first.Context.Time {
-			t.Errorf("revision %d follows %d", second.Context.Time, first.Context.Time)
+			t.Errorf("second revision: got %d, want more than %d", second.Context.Time, first.Context.Time)
 		}
 		put(patch(`{"a":{"$add":"x"}}`), WriteOptions{}, api.CodeConflict)
 		once := WriteOptions{ID: named(t, "web3/019b0000-0000-7000-8000-000000000001")}

@@ -261,7 +261,7 @@ func TestPagesWhileOthersWrite(t *testing.T) {
 			stay := 0
 			for i, name := range got {
 				if i > 0 && got[i-1] >= name {
-					t.Fatalf("%q comes after %q", name, got[i-1])
+					t.Fatalf("keys: got %q after %q, want ascending order", name, got[i-1])
 				}
 				if name[len(name)-1]%2 == 0 {
 					stay++

@@ -299,7 +299,7 @@ func TestListScansWindowsOfPartitions(t *testing.T) {
 					assert.LessOrEqual(t, calls, test.wantMaxCalls)
 					assert.LessOrEqual(t, rounds, test.wantMaxWait)
 					if page.Cursor != "" && len(page.Keys) != options.Limit {
-						t.Errorf("a page with a cursor has only %d keys", len(page.Keys))
+						t.Errorf("keys on a page with a cursor: got %d, want %d", len(page.Keys), options.Limit)
 					}
 					for _, key := range page.Keys {
 						if listed[key] {

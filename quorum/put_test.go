@@ -70,7 +70,8 @@ func TestPutDeadline(t *testing.T) {
 		for _, node := range c.nodes { // owners and others
 			_, err := node.coordinator.Put(over, key, text("late"), WriteOptions{})
 			if e := errorOf(t, err, api.CodeQuorumTimeout); !strings.HasPrefix(e.Detail, "deadline exceeded before the write started") {
-				t.Errorf("the reason is not that it was late: %v", err)
+				t.Errorf("error detail: got %q, want the prefix %q",
+					e.Detail, "deadline exceeded before the write started")
 			}
 		}
 		for _, node := range c.nodes {
@@ -158,7 +159,7 @@ func TestLevels(t *testing.T) {
 			require.NoError(t, err, "%+v", o)
 			assert.Equal(t, o.W.RequiredReplicas(3), put.Receipt.Required, "%+v", o)
 			if o.DW == request.None && put.Receipt.Durable != 0 {
-				t.Errorf("%+v: nothing asked for a sync, receipt %+v", o, put.Receipt)
+				t.Errorf("%+v: got receipt %+v, want 0 durable", o, put.Receipt)
 			}
 		}
 		// In a ring with fewer than n members, named levels scale down, but numeric ones do not.
@@ -184,7 +185,7 @@ func TestPutSyncs(t *testing.T) {
 		require.NoError(t, err)
 		for _, n := range c.nodes {
 			if got := n.store.syncs.Load(); got != 0 {
-				t.Errorf("dw=0 synced %d times", got)
+				t.Errorf("syncs with dw=0: got %d, want 0", got)
 			}
 		}
 		_, err = owner.coordinator.Put(t.Context(), key, text("x"), WriteOptions{W: request.All, DW: 1})
@@ -415,7 +416,7 @@ func TestClockBeyondTheEnd(t *testing.T) {
 			n.coordinator.config.Now = func() time.Time { return time.Unix(0, int64(request.MaxTimestamp)+1) }
 			_, err := n.coordinator.Put(t.Context(), key, text("x"), WriteOptions{})
 			if i < 2 && err != nil {
-				t.Errorf("%d clocks are wrong: %v", i+1, err)
+				t.Errorf("write with %d wrong clocks: got %v, want no error", i+1, err)
 			} else if i == 2 {
 				errorOf(t, err, api.CodeQuorumUnavailable)
 			}
@@ -510,7 +511,7 @@ func TestNoMemory(t *testing.T) {
 		memory.Release(1_000_000)
 		assert.NoError(t, errors.Join(put("tiny"), get()), "with room again")
 		if n := memory.Used(); n != 0 {
-			t.Errorf("%d bytes are still counted", n)
+			t.Errorf("memory in use: got %d bytes, want 0", n)
 		}
 	})
 }
@@ -552,7 +553,7 @@ func TestCloseJoinsLateWork(t *testing.T) {
 		_, err := owners[0].coordinator.Put(t.Context(), key, text("x"), WriteOptions{})
 		require.NoError(t, err)
 		if took := time.Since(began); took != 0 {
-			t.Errorf("the write waited %v for the slowest", took)
+			t.Errorf("wait for the slowest replica: got %v, want 0s", took)
 		}
 		owners[0].coordinator.Close()
 		if took := time.Since(began); took != 3*time.Second {

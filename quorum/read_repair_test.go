@@ -72,7 +72,7 @@ func TestWriteInFlightNeedsNoRepair(t *testing.T) {
 		require.NoError(t, err)
 		assert.True(t, got.Receipt.Agreed, "got.Receipt.Agreed")
 		if reads, writes := c.sent("read"), c.sent("write"); reads+writes > 0 {
-			t.Errorf("%d objects were fetched and %d written", reads, writes)
+			t.Errorf("got %d reads and %d writes, want none", reads, writes)
 		}
 	})
 }

@@ -111,7 +111,7 @@ func TestChecksNeverAffectReads(t *testing.T) {
 		began := time.Now()
 		readTimes(t, stale, key, ReadOptions{R: 1}, 4*maxChecks)
 		if took := time.Since(began); took != 0 {
-			t.Errorf("the reads waited %v", took)
+			t.Errorf("the reads waited %v, want 0s", took)
 		}
 		if got := peers.reads.Load(); got != 2*maxChecks {
 			t.Errorf("%d calls are in progress, want %d", got, 2*maxChecks)

@@ -51,7 +51,8 @@ func TestRecoveringReplicaDoesNotCount(t *testing.T) {
 			_, err := by.coordinator.Get(t.Context(), key, ReadOptions{R: request.All})
 			e := errorOf(t, err, api.CodeQuorumUnavailable)
 			if !slices.ContainsFunc(e.Replicas, func(r api.ReplicaReceipt) bool { return strings.Contains(r.Error, "resynced") }) {
-				t.Errorf("through node %d: %+v", by.number(), e.Replicas)
+				t.Errorf("through node %d: got replicas %+v, want one with \"resynced\" in its error",
+					by.number(), e.Replicas)
 			}
 		}
 		// The other replica groups of the same store are not affected.
@@ -111,7 +112,8 @@ func TestWritesThroughRecoveringOwners(t *testing.T) {
 			}
 			if got := put(by, WriteOptions{EmptyContext: true}); got != nodes[0].name() &&
 				got != nodes[1].name() {
-				t.Errorf("through node %d: coordinated by %s", by.number(), got)
+				t.Errorf("through node %d: got coordinator %s, want %s or %s",
+					by.number(), got, nodes[0].name(), nodes[1].name())
 			}
 		}
 		c.away(true, nodes[1])

@@ -192,7 +192,7 @@ func TestExpiredValues(t *testing.T) {
 		if got := put("k", "again", 0, WriteOptions{
 			Context: &context, ReturnValue: true,
 		}); len(got.Object.Siblings) != 1 {
-			t.Errorf("after a write with the context: %+v", got.Object)
+			t.Errorf("after a write with the context: got %+v, want 1 sibling", got.Object)
 		}
 		got := put("both", "blind", 0, WriteOptions{EmptyContext: true, ReturnValue: true})
 		assert.Equal(t, []string{"blind", "later"}, values(got.Object))

@@ -305,7 +305,7 @@ func TestChangeInvariants(t *testing.T) {
 				for _, m := range l.AllMembers() {
 					if got, want := l.OwnsOrWillOwn(m.ID, p, n),
 						slices.Contains(holders, m.ID); got != want {
-						t.Fatalf("partition %d, n=%d: %s holds: %v", p, n, m.Name, got)
+						t.Fatalf("partition %d, n=%d: OwnsOrWillOwn(%s): got %v, want %v", p, n, m.Name, got, want)
 					}
 				}
 				for _, id := range owners {

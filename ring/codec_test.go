@@ -98,7 +98,7 @@ func TestHashChangesWithAnyField(t *testing.T) {
 			t.Errorf("another %s gives the hash of %s", what, twin)
 		}
 		if l.Equal(base) {
-			t.Errorf("another %s makes an equal layout", what)
+			t.Errorf("Equal with another %s: got true, want false", what)
 		}
 		seen[l.Hash()] = what
 	}
@@ -152,9 +152,9 @@ func TestDecodeRefuses(t *testing.T) {
 			if !strings.Contains(err.Error(), test.want) {
 				t.Errorf("got %v, want %q in it", err, test.want)
 			}
-			if errors.Is(err, ErrEncoding) == (name == "partitions" || name == "no members" ||
+			if got := errors.Is(err, ErrEncoding); got == (name == "partitions" || name == "no members" ||
 				name == "weight") {
-				t.Errorf("%v: is ErrEncoding: %v", err, errors.Is(err, ErrEncoding))
+				t.Errorf("%v is ErrEncoding: got %v, want %v", err, got, !got)
 			}
 		})
 	}

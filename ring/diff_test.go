@@ -83,7 +83,7 @@ func TestDiffLeadsFromOldToNew(t *testing.T) {
 			}
 		}
 		if len(moves) > 0 {
-			t.Fatalf("moves left: %v", moves)
+			t.Fatalf("moves left: got %v, want none", moves)
 		}
 	})
 }

@@ -75,7 +75,7 @@ func (m *failoverModel) hear(t *rapid.T, id NodeID, l *Layout) {
 		}
 		isSurvivor := slices.ContainsFunc(m.survivors[l.Epoch()], func(s Member) bool { return s.ID == id })
 		if l.Epoch() != own.Epoch() && !isSurvivor {
-			t.Fatalf("%s enters epoch %x, which has left it out", id, l.Epoch())
+			t.Fatalf("epoch of %s, which is not a survivor: got %x, want %x", id, l.Epoch(), own.Epoch())
 		}
 		m.layouts[id] = l
 	}
@@ -166,7 +166,8 @@ func (m *failoverModel) check(t *rapid.T) {
 			continue
 		}
 		if old := m.newest[l.ParentEpoch()]; old.Version() >= l.MinVersion() {
-			t.Fatalf("epoch %x accepts messages of ring %d in epoch %x", epoch, old.Version(), old.Epoch())
+			t.Fatalf("minimum version of epoch %x: got %d, want more than version %d of epoch %x",
+				epoch, l.MinVersion(), old.Version(), old.Epoch())
 		}
 		if completedWith[l.ParentEpoch()] == nil {
 			completedWith[l.ParentEpoch()] = map[NodeID]Epoch{}
@@ -206,7 +207,7 @@ func TestFailoverModel(t *testing.T) {
 			}
 		}
 		if len(writing) > 1 {
-			t.Fatalf("nodes take writes in the epochs %x", slices.Sorted(maps.Keys(writing)))
+			t.Fatalf("epochs that accept writes: got %x, want at most one", slices.Sorted(maps.Keys(writing)))
 		}
 	})
 }

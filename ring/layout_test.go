@@ -213,8 +213,8 @@ func BenchmarkPreference(b *testing.B) {
 	token := uint64(0)
 	for b.Loop() {
 		token += 0x9e3779b97f4a7c15
-		if len(l.Owners(l.Partition(token), 3)) != 3 {
-			b.Fatal("owners missing")
+		if got := len(l.Owners(l.Partition(token), 3)); got != 3 {
+			b.Fatalf("owners: got %d, want 3", got)
 		}
 	}
 }

@@ -41,7 +41,8 @@ func TestLargePartitionCounts(t *testing.T) {
 			sharing := 100 * float64(len(pairs)) / float64(nodes*(nodes-1)/2)
 			t.Logf("%d nodes, %d partitions: the fullest node has %.2f times the average, and %.1f %% of all pairs share a partition", nodes, partitions, imbalance, sharing)
 			if partitions >= 2*nodes && imbalance > 1.2 {
-				t.Errorf("with two partitions per node or more, no node should exceed the average by over 20 %%")
+				t.Errorf("%d nodes, %d partitions: got an imbalance of %.3f, want at most 1.2",
+					nodes, partitions, imbalance)
 			}
 		}
 	}

@@ -181,7 +181,8 @@ func checkSpread(t fataler, l *Layout) {
 func checkBalance(t fataler, l *Layout, n int) {
 	t.Helper()
 	if got := excess(l, n); got > 1.1+1e-9 {
-		t.Fatalf("layout %d, %d members, n=%d: a member holds %.3f times its fair share", l.Version(), len(l.Members()), n, got)
+		t.Fatalf("layout %d, %d members, n=%d: a member holds %.3f times its fair share, want at most 1.1",
+			l.Version(), len(l.Members()), n, got)
 	}
 }
 
@@ -256,7 +257,8 @@ func checkMoved(t fataler, what string, old, new *Layout, least int) {
 		most = float64(2 * least)
 	}
 	if got := moved(old, new, 3); float64(got) > most {
-		t.Fatalf("%s at %d members: %d slots moved, the least is %d", what, len(old.Members()), got, least)
+		t.Fatalf("%s at %d members: got %d moved slots, want at most %.1f (the minimum is %d)",
+			what, len(old.Members()), got, most, least)
 	}
 }
 
@@ -326,7 +328,8 @@ func TestPlacementHistories(t *testing.T) {
 			least := grown(l, next)
 			if got := moved(l, next, 3); got > 2*least+
 				5 && slices.Contains([]string{"join", "leave", "replace"}, change) {
-				t.Fatalf("%s: %d slots moved, the least is %d", change, got, least)
+				t.Fatalf("%s: got %d moved slots, want at most %d (the minimum is %d)",
+					change, got, 2*least+5, least)
 			}
 			slices.Reverse(members)
 			again, err := l.WithMembers(members)

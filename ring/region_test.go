@@ -99,7 +99,8 @@ func TestRandomChangesOfRegions(t *testing.T) {
 				}
 				for p := range l.Partitions() {
 					if moved := transferring.FilterByRegion(transferring.NewOwners(p, 3), before.Name); len(moved) > 0 {
-						t.Fatalf("region %s keeps its members, and partition %d moves to %v", before.Name, p, moved)
+						t.Fatalf("unchanged region %s: new owners of partition %d: got %v, want none",
+							before.Name, p, moved)
 					}
 				}
 			}

@@ -29,7 +29,8 @@ func TestAmend(t *testing.T) {
 		require.Equal(t, next.Revision(), again.Revision())
 		require.Equal(t, next.Encode(), again.Encode())
 		if l.Phase() == Stable && &again.preference[0] != &l.preference[0] {
-			t.Fatal("the preference lists were computed anew for the same owners")
+			t.Fatalf("preference lists for the same owners: got new ones at %p, want those at %p",
+				&again.preference[0], &l.preference[0])
 		}
 		for _, step := range []func(*Layout) (*Layout, error){
 			(*Layout).AdvancePhase, (*Layout).CancelChange, (*Layout).BumpVersion,

@@ -91,7 +91,7 @@ func TestWriteAllFailsAsAWhole(t *testing.T) {
 		assert.ErrorIs(t, w.Err, ErrFailed, "write %d", i)
 	}
 	if got := s.Trees().Leaves(nil, s.groups.groupOf(testKey(1))); fmt.Sprint(got) != fmt.Sprint(before) {
-		t.Error("a leaf knows an object that is not there")
+		t.Errorf("leaves after failed writes: got %v, want %v", got, before)
 	}
 	o, _, err := s.Get(testKey(1))
 	require.NoError(t, err)

@@ -89,7 +89,7 @@ func TestRegroupOfEmptyBucketRebuildsNothing(t *testing.T) {
 	}
 	group.Wait()
 	if n := s.trees.countRebuildingPartitions(); n > 0 {
-		t.Fatalf("%d partitions unsound", n)
+		t.Fatalf("rebuilding partitions: got %d, want 0", n)
 	}
 	wantConsistent(t, s)
 }

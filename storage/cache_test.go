@@ -24,7 +24,7 @@ func TestCacheSizes(t *testing.T) {
 	}
 	cfg := Config{Dir: "d", CacheBytes: math.MaxInt64}
 	if err := cfg.validate(); err == nil && math.MaxInt > 1<<40 {
-		t.Error("a cache of all the memory there can be was accepted")
+		t.Error("validating CacheBytes = MaxInt64: got nil, want an error")
 	}
 }
 
@@ -85,7 +85,7 @@ func TestTryGetWhileClosing(t *testing.T) {
 		group.Go(func() {
 			for i := 0; ; i++ {
 				if object, _, ok := s.TryGet(testKey(i%keys), false); ok && len(object) < 1000 {
-					t.Errorf("key %d: got %d bytes", i%keys, len(object))
+					t.Errorf("key %d: got %d bytes, want at least 1000", i%keys, len(object))
 				}
 				s.Stats()
 				if i == keys {

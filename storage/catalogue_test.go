@@ -129,10 +129,10 @@ func TestObstructedDirectory(t *testing.T) {
 				t.Errorf("opened, with health %v", s.Healthy())
 				mustClose(t, s)
 			} else if !strings.Contains(err.Error(), cfg.Dir) {
-				t.Errorf("the error does not say where: %v", err)
+				t.Errorf("error: got %v, want it to contain %q", err, cfg.Dir)
 			}
 			if after := tree(t, cfg.Dir); !maps.Equal(before, after) {
-				t.Error("a refused start changed files")
+				t.Errorf("files after a refused start: got %.200q, want %.200q", after, before)
 			}
 		})
 	}

@@ -134,7 +134,7 @@ func TestCloseUnderLoad(t *testing.T) {
 				})
 				err := s.Listing().List("b", "key", []int{w % testPartitions}, -1, "", func(int, string, vclock.State) bool { return true })
 				if err != nil && !errors.Is(err, ErrClosed) {
-					t.Error(err)
+					t.Errorf("got error %v, want nil or ErrClosed", err)
 				}
 				if i == 50 {
 					started <- struct{}{}

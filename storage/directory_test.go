@@ -48,7 +48,7 @@ func TestDirectoryInUseIsRefusedUntouched(t *testing.T) {
 	require.ErrorIs(t, err, ErrLocked)
 	require.ErrorContains(t, err, strconv.Itoa(os.Getpid()))
 	if after := tree(t, cfg.Dir); !maps.Equal(before, after) {
-		t.Fatal("a refused start changed files")
+		t.Fatalf("files after a refused start: got %.200q, want %.200q", after, before)
 	}
 	mustPut(t, s, testKey(1), "w")
 	mustClose(t, s)
@@ -103,7 +103,7 @@ func TestForeignDirectoryIsRefusedUntouched(t *testing.T) {
 				t.Fatalf("got %v, want ErrForeign", err)
 			}
 			if after := tree(t, dir); !maps.Equal(before, after) {
-				t.Fatal("a refused start changed files")
+				t.Fatalf("files after a refused start: got %.200q, want %.200q", after, before)
 			}
 			_, err := os.Stat(filepath.Join(dir, lockName))
 			require.ErrorIs(t, err, fs.ErrNotExist, "a refused start left a lock file")
@@ -183,7 +183,7 @@ func TestRenumberedInodesAreNotACopy(t *testing.T) {
 // corruption. So a new object format requires a new directory format.
 func TestDirectoryKnowsTheFormatOfObjects(t *testing.T) {
 	if got := int(object1[0]); got > directory.Format {
-		t.Errorf("objects have format %d, and the directory %d", got, directory.Format)
+		t.Errorf("object format: got %d, want at most the directory format %d", got, directory.Format)
 	}
 }
 

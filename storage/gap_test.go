@@ -131,7 +131,7 @@ func TestIndexAsQueueSkipsFinishedJobs(t *testing.T) {
 	rest := index.gaps.cached.trimScanRange(*all, false)
 	visited := slices.DeleteFunc(finished, func(key []byte) bool { return bytes.Compare(key, rest.Start) < 0 })
 	if len(visited) > 0 {
-		t.Errorf("the next search visits %d finished jobs", len(visited))
+		t.Errorf("the next search visits %d finished jobs, want 0", len(visited))
 	}
 	wantJobs("500")
 	update(t, s, person(501), jsonValue(`{"due":7}`))

@@ -111,7 +111,7 @@ func TestHintsCountAsHadKeys(t *testing.T) {
 	}
 	mustPut(t, s, kept, "v")
 	if n := s.trees.countRebuildingPartitions(); n != 0 {
-		t.Errorf("the trees of %d partitions are rebuilt", n)
+		t.Errorf("rebuilding partitions: got %d, want 0", n)
 	}
 }
 

@@ -221,7 +221,7 @@ func TestHintLimit(t *testing.T) {
 	s = mustOpen(t, cfg)
 	defer mustClose(t, s)
 	if stats, _ := s.Hints().HintStats(); len(stats) > 0 && stats[0].Divergent != nil {
-		t.Errorf("still divergent: %+v", stats)
+		t.Errorf("hint stats: got %+v, want nothing divergent", stats)
 	}
 }
 

@@ -78,7 +78,7 @@ func TestStartsOnlyGrow(t *testing.T) {
 	for _, seconds := range []int64{1, -1, 1<<32 - 1, 1 << 33, 1 << 30} {
 		s := mustOpen(t, Config{Dir: dir, Now: func() time.Time { return time.Unix(seconds, 0) }})
 		if start := s.Starts()[0] >> 32; start <= last {
-			t.Errorf("with a clock at %d: %d follows %d", seconds, start, last)
+			t.Errorf("start with the clock at %d: got %d, want more than %d", seconds, start, last)
 		} else {
 			last = start
 		}

@@ -104,7 +104,7 @@ func TestJournalCutBetweenRecords(t *testing.T) {
 	killed := live.Crash(memdisk.Everything, nil)
 	remove()
 	if err := s.Close(); err != nil && !errors.Is(err, syscall.EAGAIN) { // of a table that failed
-		t.Fatal(err)
+		t.Fatalf("Close: got %v, want nil or EAGAIN", err)
 	}
 	journals, err := killed.List(storage.TypeJournal)
 	require.NoError(t, err)
@@ -166,7 +166,7 @@ func TestPowerLossIsNotCorruption(t *testing.T) {
 	require.NoError(t, err)
 	assert.Nil(t, o, "a write after the missing page must be gone")
 	if n := again.trees.countRebuildingPartitions(); n > 0 {
-		t.Errorf("%d partitions are rebuilt", n)
+		t.Errorf("rebuilding partitions: got %d, want 0", n)
 	}
 }
 

@@ -97,7 +97,8 @@ func TestManifestCorruptedAfterCrash(t *testing.T) {
 				}
 			}
 			if missing > 0 {
-				t.Errorf("killed before %s, record %d from the end damaged: %d of %d keys are gone", k.op, back, missing, k.acked)
+				t.Errorf("killed before %s, record %d from the end damaged: %d of %d keys are gone, want 0",
+					k.op, back, missing, k.acked)
 			}
 			mustClose(t, again)
 		}

@@ -34,7 +34,8 @@ func TestLargeValuesSurviveBufferReuse(t *testing.T) {
 			}
 			for version := range written {
 				if !bytes.Equal(read[version], written[version]) {
-					t.Errorf("version %d of %s has changed", version, key.Name)
+					t.Errorf("version %d of %s: got %d bytes starting with %.64q, want %d bytes starting with %.64q",
+						version, key.Name, len(read[version]), read[version], len(written[version]), written[version])
 				}
 			}
 		})

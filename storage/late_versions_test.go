@@ -142,7 +142,7 @@ func TestRecreatedKeyAndOldTombstone(t *testing.T) {
 	wantSiblings(t, b, other, "new")
 	if got, want := encoded(stored(t, a, other)),
 		encoded(stored(t, b, other)); !slices.Equal(got, want) {
-		t.Fatal("the owners differ")
+		t.Fatalf("object on owner a: got %x, want %x as on owner b", got, want)
 	}
 }
 
@@ -166,7 +166,7 @@ func TestCounterFloorHoldsForKeysThatCameBack(t *testing.T) {
 	defer mustClose(t, s)
 	next := update(t, s, key, vclock.Sibling{Value: []byte("next")})
 	if dot := next.Siblings[0].Dot; gone.Clock.Contains(dot) {
-		t.Fatalf("dot %v was used before", dot)
+		t.Fatalf("dot: got %v, want one outside the earlier clock %v", dot, gone.Clock)
 	}
 	got := vclock.MergeObjects(gone, next)
 	require.Len(t, got.Siblings, 1, "merged with the tombstone")

@@ -29,7 +29,7 @@ func readLeaf(t testing.TB, s *Store, c ring.ReplicaGroup, leaf int) (keys []rin
 	t.Helper()
 	sound, err := s.ReadLeaf(c, leaf, func(key ring.Key, object []byte, digest uint64) bool {
 		if ring.Digest(object) != digest {
-			t.Errorf("%q: digest %x of %x", key.Name, digest, object)
+			t.Errorf("digest of %q: got %x, want %x", key.Name, digest, ring.Digest(object))
 		}
 		keys = append(keys, key)
 		return true
@@ -147,7 +147,7 @@ func TestReadLeavesSkipsCorruptBlocks(t *testing.T) {
 		if _, _, err := s.Get(testKey(i)); err == nil {
 			readable[testKey(i)] = true
 		} else if !errors.Is(err, ErrCorrupt) {
-			t.Fatal(err)
+			t.Fatalf("key %d: got error %v, want nil or ErrCorrupt", i, err)
 		}
 	}
 	require.NotEmpty(t, readable, "the test needs intact keys")
@@ -161,7 +161,7 @@ func TestReadLeavesSkipsCorruptBlocks(t *testing.T) {
 		} else if there {
 			found++
 		} else if sound {
-			t.Fatalf("the leaf of %q is called sound", key.Name)
+			t.Fatalf("leaf of the unreadable key %q: got sound, want unsound", key.Name)
 		}
 		if !sound {
 			unsound++

@@ -35,7 +35,7 @@ func TestListingEntryMatchesObject(t *testing.T) {
 		e := record.ListingEntryOf(o)
 		if o.State() == vclock.Deleted {
 			if e != (record.ListingEntry{}) {
-				t.Fatalf("%+v holds no value, and has the entry %+v", o, e)
+				t.Fatalf("listing entry of %+v, which has no value: got %+v, want the zero entry", o, e)
 			}
 			return
 		}
@@ -180,7 +180,7 @@ func TestTombstoneStats(t *testing.T) {
 	clock.nanos.Add(-5000) // a clock that is rolled back counts nothing twice
 	update(t, s, testKey(1), vclock.Sibling{Tombstone: true})
 	if n := s.Tombstones().TombstoneStats(); len(n) != 0 {
-		t.Fatalf("%v is due before its time", n)
+		t.Fatalf("due tombstones: got %v, want none", n)
 	}
 	clock.nanos.Add(50_000)
 	want(1, s.Tombstones().TombstoneStats()[0].Oldest)

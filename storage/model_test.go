@@ -162,7 +162,7 @@ func TestStoreMatchesModel(t *testing.T) {
 						return o,
 							refused
 					}); err != refused {
-					t.Fatal(err)
+					t.Fatalf("Update: got error %v, want %v", err, refused)
 				}
 			},
 			"get": func(t *rapid.T) {

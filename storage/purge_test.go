@@ -49,7 +49,7 @@ func wantOnlyKept(t *testing.T, s *Store) {
 	assert.NoError(t, err)
 	assert.Equal(t, []string{"kept"}, buckets)
 	if hints := hintsOf(t, s, "target", nil); len(hints) > 0 {
-		t.Errorf("hints are left: %v", hints)
+		t.Errorf("hints left: got %v, want none", hints)
 	}
 	objects := int64(0)
 	for partition := range testPartitions {

@@ -170,7 +170,7 @@ func TestNewTreesAreReady(t *testing.T) {
 	s := mustOpen(t, Config{Dir: t.TempDir()})
 	defer mustClose(t, s)
 	if n := s.trees.countRebuildingPartitions(); n > 0 {
-		t.Fatalf("%d partitions are unsound", n)
+		t.Fatalf("rebuilding partitions: got %d, want 0", n)
 	}
 }
 
@@ -270,7 +270,7 @@ func TestTreesAfterTornJournals(t *testing.T) {
 		}
 		require.NoError(t, s.SetPartitions(testPartitions))
 		if n := s.trees.countRebuildingPartitions(); n > 0 && !s.db.skippedRecords {
-			t.Errorf("seed %d: %d partitions are rebuilt", seed, n)
+			t.Errorf("seed %d: got %d rebuilding partitions, want 0", seed, n)
 		}
 		if bad := inconsistent(s); bad != "" {
 			t.Errorf("seed %d, lenient %v: %s", seed, s.db.skippedRecords, bad)

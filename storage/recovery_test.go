@@ -80,7 +80,7 @@ func TestGroupsRecoverIndividually(t *testing.T) {
 			s = mustOpen(t, cfg)
 		}
 		if got := s.Recovery().RecoveringGroups(); !slices.Equal(got, all[i+1:]) {
-			t.Fatalf("%d have synced, and %d are left", i+1, len(got))
+			t.Fatalf("recovering groups after %d have synced: got %v, want %v", i+1, got, all[i+1:])
 		}
 	}
 	mustClose(t, s)

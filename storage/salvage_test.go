@@ -75,7 +75,7 @@ func readDamaged(t testing.TB, s *Store) (found contents, err error) {
 	t.Helper()
 	note := func(e error) {
 		if e != nil && !errors.Is(e, ErrCorrupt) {
-			t.Fatalf("read: %v", e)
+			t.Fatalf("read: got %v, want nil or ErrCorrupt", e)
 		}
 		err = errors.Join(err, e)
 	}
@@ -102,7 +102,7 @@ func readDamaged(t testing.TB, s *Store) (found contents, err error) {
 	value, merr := s.GetMeta("setting")
 	note(merr)
 	if value != nil && string(value) != "value" {
-		t.Fatalf("the setting is %q", value)
+		t.Fatalf("setting: got %q, want nil or %q", value, "value")
 	}
 	found.meta = value != nil
 	note(s.Listing().List("b", "", allPartitions(), -1, "", func(int, string, vclock.State) bool {
@@ -141,7 +141,7 @@ func heal(t testing.TB, cfg Config) (s *Store, found contents) {
 func checkHealed(t testing.TB, s *Store, found contents) {
 	t.Helper()
 	if found != allContents && !reportsLoss(t, s) {
-		t.Errorf("%+v is left of %+v, and nothing is said", found, allContents)
+		t.Errorf("contents: got %+v, want %+v or a reported loss", found, allContents)
 	}
 	if what := inconsistent(s); what != "" {
 		t.Error(what)
@@ -244,7 +244,7 @@ func TestAnyDamageAtRestHeals(t *testing.T) {
 							assert.NotEqual(t, s.Incarnation(), again.Incarnation(), "a loss must start a new incarnation")
 						}
 						if c.exact && found.objects != damageKeys {
-							t.Errorf("%s: %+v is left, though all objects were there", fd, found)
+							t.Errorf("%s: got contents %+v, want %d objects", fd, found, damageKeys)
 						}
 						if t.Failed() {
 							t.Fatalf("round %d, %s", round, fd)
@@ -294,7 +294,7 @@ func TestAnyDamageWhileOpenHeals(t *testing.T) {
 		}
 		found, err := readDamaged(t, s)
 		if err == nil && found != allContents {
-			t.Fatalf("round %d: %+v is left, and nothing was damaged", round, found)
+			t.Fatalf("round %d: contents without damage: got %+v, want %+v", round, found, allContents)
 		}
 		if err != nil {
 			met++
@@ -349,7 +349,7 @@ func TestEveryBitOfAFooter(t *testing.T) {
 		at.Backend, at.Dir = cut, t.TempDir()
 		again, found := heal(t, at)
 		if found != allContents && !reportsLoss(t, again) {
-			t.Errorf("bit %d: %+v is left, and nothing is said", bit, found)
+			t.Errorf("bit %d: got contents %+v, want %+v or a reported loss", bit, found, allContents)
 		}
 		mustClose(t, again)
 	}
@@ -537,7 +537,7 @@ func TestSalvageResurrectsNothing(t *testing.T) {
 			}
 			for i := range keys {
 				if object := mustGet(t, s, testKey(i)); object != nil {
-					t.Fatalf("key %d is back: %x", i, object)
+					t.Fatalf("key %d: got %x, want no object", i, object)
 				}
 			}
 		})
@@ -570,7 +570,7 @@ func TestSalvageDropsInvalidRecords(t *testing.T) {
 	defer mustClose(t, healed)
 	checkHealed(t, healed, found)
 	if found != allContents {
-		t.Errorf("left is %+v of %+v", found, allContents)
+		t.Errorf("contents: got %+v, want %+v", found, allContents)
 	}
 	for i := 5000; i < 5002; i++ {
 		wantValues(t, healed, testKey(i))

@@ -86,7 +86,7 @@ func TestScrubRepairsLeaves(t *testing.T) {
 			}
 			wantConsistent(t, s)
 			if v := mustVerify(t, s, c.Partition); v.WrongLeaves != 0 {
-				t.Fatalf("again: %+v", v)
+				t.Fatalf("second verification: got %+v, want no wrong leaves", v)
 			}
 			marked := c
 			if name == "of another replica group too" {

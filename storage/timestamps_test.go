@@ -114,7 +114,7 @@ func TestClosedHoldsForNewVersions(t *testing.T) {
 		return got
 	}
 	if got := after(); got != 0 {
-		t.Fatalf("after %d", got)
+		t.Fatalf("timestamp passed to the update: got %d, want 0", got)
 	}
 	require.NoError(t, s.Tombstones().SetClosed(groupOf(s, key), 100))
 	if got := after(); got != 100 {

@@ -97,8 +97,8 @@ func TestDropRemovesAGroupAndNothingElse(t *testing.T) {
 		}
 		wantConsistent(t, s)
 		require.NoError(t, s.Recovery().SetState(gone, Serving, ""))
-		if s.Recovery().RecoveringGroups() != nil {
-			t.Errorf("not serving: %v", s.Recovery().RecoveringGroups())
+		if got := s.Recovery().RecoveringGroups(); got != nil {
+			t.Errorf("recovering groups: got %v, want nil", got)
 		}
 		mustClose(t, s)
 	}
@@ -347,7 +347,7 @@ func BenchmarkDrop(b *testing.B) {
 			dropped += dropAll(b, s, c, 1024)
 		}
 		if dropped != keys {
-			b.Fatalf("%d dropped", dropped)
+			b.Fatalf("dropped: got %d, want %d", dropped, keys)
 		}
 	}
 	b.ReportMetric(float64(b.N*keys)/b.Elapsed().Seconds(), "objects/s")

@@ -46,7 +46,7 @@ func TestCollectRemovesOnlyCollectedObjects(t *testing.T) {
 	groups := s.Trees().Groups()
 	require.NoError(t, errors.Join(s.Tombstones().SetClosed(groups, 20), s.Tombstones().SetStable(groups, 20)))
 	if got := purgeAll(t, s, groups); got != 0 {
-		t.Fatalf("%d dropped before anything was collected", got)
+		t.Fatalf("dropped before any collection: got %d, want 0", got)
 	}
 	require.NoError(t, s.Tombstones().SetCollected(groups, 10))
 	for round := range 2 {
@@ -199,7 +199,7 @@ func TestCollectionSurvivesCrashes(t *testing.T) {
 			t.Errorf("crash %d: %s", i, bad)
 		}
 		if got := s.Tombstones().Timestamps(groups[0]).Closed; got < c.closed {
-			t.Errorf("crash %d: closed timestamp %d, was %d", i, got, c.closed)
+			t.Errorf("crash %d: closed timestamp: got %d, want at least %d", i, got, c.closed)
 		}
 		for name := range c.synced {
 			if o := stored(t, s, ring.NewKey("b", name)); !o.Empty() {

@@ -143,7 +143,7 @@ func (m *treeModel) arrive(t *rapid.T, k ring.Key, o vclock.Object) {
 	switch {
 	case errors.As(err, &purged) && purged.Collected():
 		if len(left.Siblings) > 0 {
-			t.Fatalf("%+v was refused as collected, and %+v is left of it", o, left)
+			t.Fatalf("remainder of %+v, which was refused as collected: got %+v, want no siblings", o, left)
 		}
 	case err != nil:
 		t.Fatal(err)

@@ -233,7 +233,7 @@ func TestLeavesFollowTheObjects(t *testing.T) {
 		{Partition: -1, N: 3}, {Partition: testPartitions, N: 3}, {Partition: 0, N: 0}, {Partition: 0, N: 8},
 	} {
 		if got := s.Trees().Leaves(nil, c); got != nil {
-			t.Fatalf("leaves of %v", c)
+			t.Fatalf("leaves of %v: got %v, want nil", c, got)
 		}
 	}
 	before := s.Trees().Leaves(nil, ring.ReplicaGroup{Partition: 1, N: 3})
@@ -241,7 +241,7 @@ func TestLeavesFollowTheObjects(t *testing.T) {
 	s = mustOpen(t, cfg)
 	defer mustClose(t, s)
 	if got := s.Trees().Leaves(nil, ring.ReplicaGroup{Partition: 1, N: 3}); fmt.Sprint(got) != fmt.Sprint(before) {
-		t.Fatal("a restart changed the leaves")
+		t.Fatalf("leaves after a restart: got %v, want %v", got, before)
 	}
 	wantConsistent(t, s)
 }
@@ -269,13 +269,13 @@ func TestEqualObjectsHaveEqualLeaves(t *testing.T) {
 				}
 			}
 			if rootsEqual := a.Trees().Root(c) == b.Trees().Root(c); rootsEqual != slices.Equal(la, lb) {
-				t.Errorf("partition %d: the roots are equal: %v, unlike the leaves", p, rootsEqual)
+				t.Errorf("partition %d: roots equal: got %v, want %v as for the leaves", p, rootsEqual, !rootsEqual)
 			}
 		}
 		return out
 	}
 	if got := differ(); len(got) > 0 {
-		t.Fatalf("leaves %v differ", got)
+		t.Fatalf("differing leaves: got %v, want none", got)
 	}
 	key := testKey(11)
 	update(t, a, key, vclock.Sibling{Value: []byte("w")})

@@ -48,7 +48,7 @@ func FuzzWire(f *testing.F) {
 			again = wire.Marshal(nil, &m)
 		}
 		if err != nil && !errors.Is(err, message.ErrMalformed) {
-			t.Fatalf("%x: %v", b, err)
+			t.Fatalf("decoding %x: got %v, want nil or ErrMalformed", b, err)
 		}
 		if err == nil && !bytes.Equal(again, b) {
 			t.Fatalf("%x is written as %x", b, again)

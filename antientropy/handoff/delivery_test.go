@@ -172,8 +172,8 @@ func TestHintsTargetDies(t *testing.T) {
 		p.setDown(b.id, false)
 		a.NodeConnected()
 		time.Sleep(time.Minute)
-		if a.left() != 0 {
-			t.Errorf("%d hints left", a.left())
+		if got := a.left(); got != 0 {
+			t.Errorf("hints left: got %d, want 0", got)
 		}
 		b.has(t, keys)
 	})
@@ -222,8 +222,8 @@ func TestHintsYieldToClients(t *testing.T) {
 			p.meddle = func(envelope) fault { return fault{takes: 10 * time.Millisecond} }
 			began := time.Now()
 			a.deliver(t.Context())
-			if a.left() != 0 {
-				t.Errorf("%d hints left", a.left())
+			if got := a.left(); got != 0 {
+				t.Errorf("hints left: got %d, want 0", got)
 			}
 			return time.Since(began)
 		}
@@ -344,7 +344,7 @@ func TestHintsFormerOwner(t *testing.T) {
 			fallback.deliver(t.Context())
 			for _, s := range fallback.Status().Targets {
 				if s.Delivered > 0 && gone == "not a member" {
-					t.Errorf("hints count as delivered to a node that was removed: %+v", s)
+					t.Errorf("status with a removed target: got %+v, want 0 delivered", s)
 				}
 			}
 			for _, g := range owners {
@@ -355,7 +355,7 @@ func TestHintsFormerOwner(t *testing.T) {
 			assert.Nil(t, fallback.store.Hints[target.id][key], gone)
 			if stays := p.layout.Owns(target.id, p.layout.Partition(own.Token), 3) &&
 				gone == "dead"; !stays && fallback.store.Hints[target.id][own] != nil {
-				t.Errorf("%s: the own hint is left", gone)
+				t.Errorf("%s: own hint: got %v, want nil", gone, fallback.store.Hints[target.id][own])
 			}
 		}
 	})
@@ -461,8 +461,8 @@ func TestHintsPaused(t *testing.T) {
 		assert.True(t, a.Status().Paused, "a.Status().Paused")
 		a.SetPaused(false)
 		time.Sleep(time.Minute)
-		if a.left() != 0 {
-			t.Errorf("%d hints left", a.left())
+		if got := a.left(); got != 0 {
+			t.Errorf("hints left: got %d, want 0", got)
 		}
 		b.has(t, keys)
 	})
@@ -496,7 +496,7 @@ func TestHintsManyTargets(t *testing.T) {
 			stats, _ := a.store.HintStats()
 			at := slices.IndexFunc(stats, func(s storage.HintStat) bool { return s.Target == id })
 			if got := at + 1; (got == 0) != (i >= 5) {
-				t.Errorf("target %d: hints left %+v", i, stats)
+				t.Errorf("target %d has hints left: got %v, want %v; stats %+v", i, got != 0, i < 5, stats)
 			}
 		}
 	})
@@ -596,7 +596,7 @@ func TestHintsWhileTheRingChanges(t *testing.T) {
 			fallback, keeper = keeper, fallback
 		}
 		if keeper != gainer {
-			t.Fatalf("%s and %s are no owners, %s gains", name(fallback), name(keeper), name(gainer))
+			t.Fatalf("new owner: got %s, want %s or %s", name(gainer), name(fallback), name(keeper))
 		}
 		fallback.keep(lost, key, "last copy")
 		p.setDown(gainer.id, true)
@@ -607,12 +607,12 @@ func TestHintsWhileTheRingChanges(t *testing.T) {
 		fallback.deliver(t.Context())
 		for _, g := range []*testNode{p.owners(key)[0], p.owners(key)[1], gainer} {
 			if got := g.store.Values(key); !slices.Equal(got, []string{"last copy"}) {
-				t.Errorf("%s has %q", name(g), got)
+				t.Errorf("values on %s: got %q, want only %q", name(g), got, "last copy")
 			}
 		}
 		assert.Zero(t, fallback.left(), "the hint for the lost one is still there")
 		if got := lost.receiveObject(next, message.Object{Key: key}); got.status != statusNotOwner {
-			t.Errorf("the lost one takes it: %v", got)
+			t.Errorf("response of the lost node: got %v, want status %v (not owner)", got, statusNotOwner)
 		}
 
 		owner := p.owners(key)[0]

@@ -44,7 +44,7 @@ func TestWriteGateUnderLoad(t *testing.T) {
 		require.NoError(t, gate.RaiseFloor(t.Context(), v))
 		for old := range v {
 			if n := holding[old].Load(); n != 0 {
-				t.Fatalf("%d writes of version %d behind the write gate of %d", n, old, v)
+				t.Fatalf("%d writes of version %d behind the write gate of %d, want 0", n, old, v)
 			}
 		}
 	}

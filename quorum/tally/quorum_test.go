@@ -185,8 +185,8 @@ func TestReadInTwoGroups(t *testing.T) {
 		if digestOf(tally.Merged()) != digestOf(want) {
 			t.Fatalf("merged %v, want %v", values(tally.Merged()), values(want))
 		}
-		if tally.CoveredOwnerCount() != (covered & FirstN(n)).Count() {
-			t.Fatalf("replied %d, of %b", tally.CoveredOwnerCount(), covered)
+		if got := tally.CoveredOwnerCount(); got != (covered & FirstN(n)).Count() {
+			t.Fatalf("covered owners of %b: got %d, want %d", covered, got, (covered & FirstN(n)).Count())
 		}
 	})
 }

@@ -261,7 +261,7 @@ func (w *readWalk) walk(tally Read, answered Set) {
 		return
 	case Lost:
 		if n-failed >= r {
-			w.t.Fatalf("lost with %d of n=%d failed, r=%d", failed, n, r)
+			w.t.Fatalf("got Lost with %d of n=%d failed, want another verdict while r=%d is reachable", failed, n, r)
 		}
 		return
 	case NeedsFetch:
@@ -292,7 +292,7 @@ func (w *readWalk) walk(tally Read, answered Set) {
 		return
 	case Pending:
 		if n-failed < r {
-			w.t.Fatalf("pending though only %d of n=%d are left, r=%d", n-failed, n, r)
+			w.t.Fatalf("got Pending with %d of n=%d left, want at least r=%d left", n-failed, n, r)
 		}
 	}
 	for i := range n {
@@ -333,14 +333,14 @@ func (w *readWalk) checkAnswer(tally *Read) {
 		want = w.dNew
 	}
 	if got := digestOf(tally.Merged()); got != want {
-		w.t.Fatalf("the answer is not the join of what the covered replicas hold: %+v", tally.responses)
+		w.t.Fatalf("merged digest: got %v, want %v; responses %+v", got, want, tally.responses)
 	}
 	if got, want := tally.ReplicasAgree(), !(anyNew && anyOld); got != want {
 		w.t.Fatalf("agreed: got %v, want %v", got, want)
 	}
 	for i := range tally.ObjectKnown.All() {
-		if tally.ReplicasWithDigest(want).Has(i) != (w.kinds[i] == 1 || !anyNew) {
-			w.t.Fatalf("replica %d: stale is wrong", i)
+		if got := tally.ReplicasWithDigest(want).Has(i); got != (w.kinds[i] == 1 || !anyNew) {
+			w.t.Fatalf("replica %d is up to date: got %v, want %v", i, got, !got)
 		}
 	}
 }

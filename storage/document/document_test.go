@@ -404,7 +404,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		d.AppendJSON(nil)
 		if !d.Exists() && len(d.AppendJSON(nil)) > 0 {
-			t.Error("shown, and does not exist")
+			t.Errorf("JSON of a document that does not exist: got %.200q, want empty", d.AppendJSON(nil))
 		}
 	})
 }

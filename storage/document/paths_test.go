@@ -18,7 +18,7 @@ func TestHiddenFieldIsAssignedButNotConstant(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", d.AppendJSON(nil), got, c.want)
 		}
 		if got := d.ConcurrentValuesAt(path); len(got) != 1 {
-			t.Errorf("%s: assigned are %s", d.AppendJSON(nil), got)
+			t.Errorf("concurrent values in %s: got %s, want exactly one", d.AppendJSON(nil), got)
 		}
 	}
 }

@@ -103,7 +103,7 @@ func TestOrder(t *testing.T) {
 			require.True(t, ok2, "%s and %s", a, b)
 			assert.Equal(t, want, strings.Compare(string(ea), string(eb)), "%s and %s", a, b)
 			if string(ea) != string(eb) && strings.HasPrefix(string(ea), string(eb)) {
-				t.Errorf("%s begins like %s", a, b)
+				t.Errorf("encoding of %s: got %q, want it not to start with %q, the encoding of %s", a, ea, eb, b)
 			}
 		}
 	}
@@ -158,7 +158,7 @@ func TestQueriesFindWhatAModelFinds(t *testing.T) {
 		in, last := 0, ""
 		for _, r := range EntryRanges(ranges) {
 			if r.From < last {
-				t.Fatalf("%+v: two ranges have the same entries", q)
+				t.Fatalf("%+v: range start: got %q, want at least %q (no overlap)", q, r.From, last)
 			}
 			last = r.To
 			if r.From <= entry && entry < r.To {
@@ -166,7 +166,7 @@ func TestQueriesFindWhatAModelFinds(t *testing.T) {
 			}
 		}
 		if found && in != 1 {
-			t.Fatalf("%+v: entry %q is in %d ranges", q, entry, in)
+			t.Fatalf("%+v: entry %q is in %d ranges, want 1", q, entry, in)
 		}
 	})
 }
@@ -183,7 +183,7 @@ func TestNoEntry(t *testing.T) {
 			{Tombstone: true},
 		}}
 		if got := EncodeIndexValues(ExtractFields(o, "a"), "a"); len(got) != 0 {
-			t.Errorf("%s has entries: %q", value, got)
+			t.Errorf("index entries of %s: got %q, want none", value, got)
 		}
 	}
 }

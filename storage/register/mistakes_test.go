@@ -62,7 +62,7 @@ func TestLateVersion(t *testing.T) {
 	for seed := uint64(1); seed <= 100; seed++ {
 		value, all := late(seed, "")
 		if value != "" {
-			t.Errorf("seed %d: a deleted value is back: %q", seed, value)
+			t.Errorf("seed %d: value after the delete: got %q, want empty", seed, value)
 		}
 		if all {
 			collected++

@@ -29,7 +29,7 @@ func TestFilter(t *testing.T) {
 		wrong := 0
 		for n := range keys {
 			if !policy.Contains(filter.Bytes(), test.key(n)) {
-				t.Fatalf("%q is missing", test.key(n))
+				t.Fatalf("filter contains %q: got false, want true", test.key(n))
 			}
 			if policy.Contains(filter.Bytes(), test.key(keys+n)) {
 				wrong++

@@ -74,7 +74,7 @@ func stop(t rapid.TB, db *DB) {
 	db.cfg.Disk.StopGroupCommit()
 	if err := db.CompactRange(util.Range{}); !errors.Is(err, disk.ErrStopped) &&
 		!lderrors.IsCorrupted(err) {
-		t.Fatalf("a compaction after Stop: %v", err)
+		t.Fatalf("compaction after Stop: got %v, want ErrStopped or a corruption error", err)
 	}
 	require.NoError(t, db.Close())
 }
@@ -414,8 +414,8 @@ func (c counting) Open(fd storage.FileDesc) (storage.Reader, error) {
 func closesAll(t *testing.T, files storage.Storage) storage.Storage {
 	var open atomic.Int64
 	t.Cleanup(func() {
-		if open.Load() != 0 {
-			t.Errorf("%d files are open after Close", open.Load())
+		if got := open.Load(); got != 0 {
+			t.Errorf("open files after Close: got %d, want 0", got)
 		}
 	})
 	return counting{files, &open}
@@ -500,7 +500,8 @@ func TestValuesAreNotShared(t *testing.T) {
 	}
 	for n := range got {
 		if !bytes.Equal(got[n], value(n)) {
-			t.Errorf("a value of %d bytes has changed", len(value(n)))
+			t.Errorf("value %d: got %d bytes starting with %.32x, want %d bytes of %02x",
+				n, len(got[n]), got[n], len(value(n)), n)
 		}
 	}
 }
@@ -557,7 +558,7 @@ func TestDamageIsNeverAnAnswer(t *testing.T) {
 		}
 		stop(t, db)
 		if reported == before && opens.Load() > 2 { // nobody will repair it
-			t.Errorf("byte %d is damaged: the table was opened %d times", at, opens.Load())
+			t.Errorf("byte %d is damaged: the table was opened %d times, want at most 2", at, opens.Load())
 		}
 		files.Rot(table, flip)
 	}
@@ -587,7 +588,7 @@ func TestAnotherTableInItsPlace(t *testing.T) {
 		files.Edit(table, func([]byte) []byte { return content })
 		db = s.start(t)
 		if _, err := db.Get(nthKey(100*keys), nil); !lderrors.IsCorrupted(err) {
-			t.Errorf("a table of %d keys holds 12 others: %v", keys, err)
+			t.Errorf("table of %d keys replaced by 12 others: got %v, want a corruption error", keys, err)
 		}
 		stop(t, db)
 	}
@@ -673,7 +674,7 @@ func FuzzBlock(f *testing.F) {
 		for e := new(blockBuffer).iterate(block); e.next(); {
 			entries++
 			if entries > len(block) {
-				t.Fatal("more entries than bytes")
+				t.Fatalf("entries: got %d, want at most %d (one per byte)", entries, len(block))
 			}
 		}
 		tableFilter{}.Contains(block, block)
