@@ -28,6 +28,6 @@ func TestBackupServiceSettings(t *testing.T) {
 	}
 	// In braces, the flags would be one argument, and an empty one if the setting is absent.
 	if strings.Contains(line, "${BACKUP_FLAGS}") {
-		t.Errorf("%s does not split BACKUP_FLAGS into words", line)
+		t.Errorf("command: got %s, want $BACKUP_FLAGS without braces, which splits into words", line)
 	}
 }

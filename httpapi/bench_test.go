@@ -167,8 +167,8 @@ func BenchmarkCheckJSON(b *testing.B) {
 	v = append(append([]byte{'['}, v[:len(v)-1]...), ']')
 	b.SetBytes(int64(len(v)))
 	for b.Loop() {
-		if api.CheckJSON(v) != nil {
-			b.Fatal("not valid")
+		if got := api.CheckJSON(v); got != nil {
+			b.Fatalf("CheckJSON: got %v, want nil", got)
 		}
 	}
 }

@@ -100,7 +100,7 @@ func TestBothOnOnePort(t *testing.T) {
 		assert.Equal(t, 400, resp.StatusCode, "%s, nonsense", scheme)
 		assert.Contains(t, body, `"code":"invalid_argument"`, "%s, nonsense", scheme)
 		if n, err := c.Read(make([]byte, 1)); err != io.EOF { // not cut off
-			t.Errorf("%s: the connection ends with %d bytes, %v", scheme, n, err)
+			t.Errorf("%s: the connection ends with %d bytes, %v, want EOF", scheme, n, err)
 		}
 		c.Close()
 	}

@@ -192,7 +192,7 @@ func (c *client) check(r Request, resp *http.Response, body []byte) {
 	if got := resp.Header.Get("Cache-Control"); got != "no-cache" &&
 		resp.StatusCode != http.StatusBadRequest {
 		// some come from net/http
-		c.t.Errorf("%s: %d with Cache-Control %q", what, resp.StatusCode, got)
+		c.t.Errorf("%s: %d with Cache-Control %q, want no-cache", what, resp.StatusCode, got)
 	}
 	kind := resp.Header.Get("Content-Type")
 	if r.Method == http.MethodHead {
@@ -203,7 +203,7 @@ func (c *client) check(r Request, resp *http.Response, body []byte) {
 			c.t.Errorf("%s: the answer is not valid JSON: %s", what, short(string(body)))
 		}
 		if !bytes.HasSuffix(body, []byte("\n")) {
-			c.t.Errorf("%s: the answer does not end with a newline", what)
+			c.t.Errorf("%s: last byte of the response: got %q, want a newline", what, body[max(0, len(body)-1):])
 		}
 	}
 	if resp.StatusCode >= 400 && r.Method != http.MethodHead {

@@ -50,7 +50,8 @@ func (c *client) siblings(path string, want ...string) []version {
 	}
 	for s, n := range left {
 		if n != 0 {
-			c.t.Errorf("%s: value %s is there %d times too few: %s", path, short(s), n, short(string(a.Body)))
+			c.t.Errorf("%s: value %s: expected minus actual occurrences is %d, want 0: %s",
+				path, short(s), n, short(string(a.Body)))
 		}
 	}
 	if got := a.Header.Get("Rondo-Siblings"); got != string(itoa(len(want))) {

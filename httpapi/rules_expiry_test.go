@@ -26,7 +26,7 @@ func (c *client) expires(a Response) time.Time {
 			v.Expires = s.Expires
 		}
 		if s.Expires != v.Expires {
-			c.t.Errorf("got %q and %q in %s", v.Expires, s.Expires, short(string(a.Body)))
+			c.t.Errorf("expiry of a sibling: got %q, want %q: %s", s.Expires, v.Expires, short(string(a.Body)))
 		}
 	}
 	if v.Expires == "" {

@@ -51,7 +51,7 @@ func (c *client) walk(bucket, prefix string, limit int) map[string]int {
 func testListing(c *client) {
 	bucket := fresh("list-")
 	if got := c.walk(bucket, "", 100); len(got) != 0 {
-		c.t.Errorf("an empty bucket lists %v", got)
+		c.t.Errorf("an empty bucket lists %v, want no keys", got)
 	}
 	const keys = 57
 	for i := range keys {
@@ -230,7 +230,7 @@ func testSettings(c *client) {
 	c.want(200, put("/v1/kv/"+unset+"/k?consistency=all", "1"))
 	if a := c.at(0, get("/v1/buckets")); !regexp.MustCompile(`"without_settings":\[[^]]*"` + unset +
 		`"`).Match(a.Body) {
-		c.t.Errorf("a bucket with a key and without settings is not named: %s", a.Body)
+		c.t.Errorf("buckets: got %s, want %s in without_settings", a.Body, unset)
 	}
 	for node := range c.nodes {
 		var all api.Buckets

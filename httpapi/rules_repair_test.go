@@ -143,7 +143,7 @@ func testTombstones(c *client) {
 			sum += int64(p.Waiting)
 		}
 		if sum > *v.Waiting {
-			c.t.Errorf("%d wait, and %d in the partitions: %s", *v.Waiting, sum, short(string(a.Body)))
+			c.t.Errorf("sum of waiting over the partitions: got %d, want at most %d: %s", sum, *v.Waiting, short(string(a.Body)))
 		}
 	}
 	c.refused(get("/v1/tombstones?partition=1"), "unknown")

@@ -90,7 +90,7 @@ func testValues(c *client) {
 			assert.Equal(c.t, v.kept, values[0].ContentType, name)
 			if v.kept == "application/json" &&
 				!bytes.Contains(a.Body, []byte(`"value":`+v.value+`,"content_type"`)) {
-				c.t.Errorf("%s: JSON is not embedded as it was sent: %s", name, short(string(a.Body)))
+				c.t.Errorf("%s: got %s, want the JSON %s embedded unchanged", name, short(string(a.Body)), short(v.value))
 			}
 			got, ok := values[0].bytes()
 			if api.IsJSON(v.kept) {
@@ -203,7 +203,8 @@ func testValueLimits(c *client) {
 		r := Request{Method: "PUT", Target: path + patient, Body: value, Chunked: chunked}
 		c.want(200, r)
 		if a := c.want(200, get(path+patient+"&raw=true")); !bytes.Equal(a.Body, value) {
-			c.t.Errorf("a value of %d bytes did not come back", limit)
+			c.t.Errorf("value at the size limit: got %s (%d bytes), want the %d bytes written",
+				short(string(a.Body)), len(a.Body), len(value))
 		}
 		got, ok := c.decode(c.want(200, get(path+patient))).Values[0].bytes()
 		assert.True(c.t, ok, "the JSON response must contain the value")
@@ -213,7 +214,8 @@ func testValueLimits(c *client) {
 		r.Body = append(value[:limit:limit], 'x')
 		c.want(413, r)
 		if a := c.want(200, get(path+patient+"&raw=true")); !bytes.Equal(a.Body, value) {
-			c.t.Error("a value that is too large changed the key")
+			c.t.Errorf("value after an oversized write: got %s (%d bytes), want the previous %d bytes",
+				short(string(a.Body)), len(a.Body), len(value))
 		}
 	}
 	// A body that is declared too large is rejected before it arrives.

@@ -141,7 +141,7 @@ func (s *shapeTest) member(at string, shape reflect.Type, schema *openapi3.Schem
 	}
 	for kind, goes := range jsonKinds {
 		if schema.Type.Includes(kind) && !slices.Contains(goes, shape.Kind()) {
-			s.t.Errorf("%s: %v is no %s", at, shape, kind)
+			s.t.Errorf("%s: got the type %v, want one for JSON %s", at, shape, kind)
 		}
 	}
 	switch {

@@ -42,6 +42,6 @@ func TestNotReady(t *testing.T) {
 	var self api.Node
 	c.get(c.url("n1")+"/v1/node", &self)
 	if !slices.Contains(self.Settings, api.ConfigValue{Name: "founders", Value: "n1,n2,n3"}) {
-		t.Errorf("it does not tell what it runs with: %v", self.Settings)
+		t.Errorf("settings: got %v, want founders=n1,n2,n3 among them", self.Settings)
 	}
 }

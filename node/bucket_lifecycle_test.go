@@ -126,12 +126,12 @@ func TestCreationRecoversWritesOfAnUnreachableNode(t *testing.T) {
 		assert.Equal(t, "one", string(value.Data))
 		assert.False(t, value.Expires.IsZero(), "the recovered value has lost its TTL")
 		if value := read("/v1/kv/locks~recovered/after"); string(value.Data) != "two" {
-			t.Errorf("the write after the creation was recovered as %+v", value)
+			t.Errorf("the write after the creation was recovered as %+v, want the data two", value)
 		}
 		answer := c.expect(http.StatusOK, n1, "GET", "/v1/kv/locks~recovered/siblings", "")
 		assert.Equal(t, 2, strings.Count(answer, `"value":`), "two siblings were recovered as %s", answer)
 		if value := read("/v1/kv/locks/after"); string(value.Data) != "new" {
-			t.Errorf("the new bucket has %+v", value)
+			t.Errorf("the new bucket has %+v, want the data new", value)
 		}
 		c.expect(http.StatusNotFound, isolated, "GET", "/v1/kv/locks/before", "")
 
@@ -162,7 +162,7 @@ func TestDropDiscardsWritesOfAnUnreachableNode(t *testing.T) {
 		c.expect(http.StatusNotFound, isolated, "GET", "/v1/kv/b/late?r=all", "")
 		c.expect(http.StatusNotFound, isolated, "GET", "/v1/kv/b~recovered/late?r=all", "")
 		if answer := c.expect(http.StatusOK, isolated, "GET", "/v1/kv/b/k?r=all", ""); strings.Contains(answer, `"old"`) {
-			t.Errorf("the dropped value is back: %s", answer)
+			t.Errorf("read after the drop: got %s, want no old value", answer)
 		}
 	})
 }

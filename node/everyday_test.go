@@ -185,7 +185,7 @@ func sessions(p program) {
 	})
 	visit, _ = p.patch("alice", "30m", `{}`)
 	if len(visit) > 0 {
-		p.t.Errorf("after the logout: %v", visit)
+		p.t.Errorf("visit after the logout: got %v, want none", visit)
 	}
 }
 
@@ -320,8 +320,9 @@ func customers(p program) {
 	})
 	for _, id := range []string{"0", "1", "2", "3", "4", "5"} {
 		found, _ := read[map[string]string](p, id)
-		if city := found[0]["city"]; !slices.Contains(p.keys(city+"/"), city+"/"+id) {
-			p.t.Errorf("customer %s is not in the list of %s", id, city)
+		city := found[0]["city"]
+		if got := p.keys(city + "/"); !slices.Contains(got, city+"/"+id) {
+			p.t.Errorf("customers of %s: got %q, want %s among them", city, got, id)
 		}
 	}
 }

@@ -350,7 +350,7 @@ func (a *apiTest) wantGoldenClientState(facts *goldenFacts) {
 		}
 	}
 	if got := a.call("n2", http.MethodGet, "kv/plain/json", "", "If-None-Match", facts.ETag); got.Status != http.StatusNotModified {
-		t.Errorf("a read with the old ETag returns %s", got.summary())
+		t.Errorf("a read with the old ETag returns %s, want status 304", got.summary())
 	}
 	a.ok("n2", http.MethodPut, "kv/plain/siblings", `"third"`, "Rondo-Context", facts.SiblingContext)
 	a.wantVersions("n3", "plain/siblings", `application/json "third" | application/json "second" until 2009-12-29`)

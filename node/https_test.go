@@ -61,7 +61,7 @@ func TestCertificates(t *testing.T) {
 			t.Errorf("asked for %q, it shows a certificate of another authority", test.asked)
 		}
 		if slices.Contains(leaf.DNSNames, ".example.com") {
-			t.Errorf("no client accepts the names %v", leaf.DNSNames)
+			t.Errorf("DNS names: got %v, want no .example.com, which clients reject", leaf.DNSNames)
 		}
 	}
 }

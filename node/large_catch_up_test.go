@@ -81,13 +81,13 @@ func checkReadsAfterAbsences(t *testing.T, nodes int) {
 				}
 				t.Logf("%d nodes: %d of %d reads with r=1 are stale", nodes, stale, nodes*keys)
 				if stale > 0 {
-					t.Errorf("%d reads are stale", stale)
+					t.Errorf("stale reads: got %d, want 0", stale)
 				}
 				v := c.health()
 				assert.Equal(t, "degraded", v.Status, "while %s is catching up", away.name)
 				assert.Equal(t, []string{away.name}, v.CatchingUp, "while %s is catching up", away.name)
 				if _, metrics := c.askNode(away, "GET", "/metrics", ""); strings.Contains(metrics, "\nrondo_catching_up_partitions 0\n") {
-					t.Error("the metric is 0")
+					t.Error("rondo_catching_up_partitions: got 0, want more")
 				}
 
 				held.Store(false)

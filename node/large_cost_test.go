@@ -71,7 +71,7 @@ func TestLargeWatcherCalls(t *testing.T) {
 		took := time.Since(began)
 		t.Logf("%d nodes: a change reaches the watcher after %v", c.nodes, took)
 		if took > 200*time.Millisecond {
-			t.Error("want at most 200 ms")
+			t.Errorf("time to reach the watcher: got %v, want at most 200 ms", took)
 		}
 	})
 }
@@ -169,11 +169,11 @@ func TestLargeGossipAfterASetting(t *testing.T) {
 		})
 		t.Logf("%d nodes: one setting costs each node %d bytes of gossip, and %d for consensus and the layout", c.nodes, gossip-idleGossip, peer-idlePeer)
 		if gossip-idleGossip > 3000 {
-			t.Error("want at most 3000 bytes of gossip")
+			t.Errorf("gossip per node: got %d bytes, want at most 3000", gossip-idleGossip)
 		}
 		for _, h := range c.up() {
-			if !h.running().Layout().Equal(c.hosts[0].running().Layout()) {
-				t.Errorf("%s does not have the setting", h.name)
+			if got, want := h.running().Layout(), c.hosts[0].running().Layout(); !got.Equal(want) {
+				t.Errorf("layout of %s: got %s, want %s with the new setting", h.name, c.describeRing(got), c.describeRing(want))
 			}
 		}
 	})

@@ -60,7 +60,7 @@ func (c *large) checkNoRemoval(reason string) {
 	c.awaitAnswer(c.hosts[0], "/v1/cluster/health", "will not be removed automatically: "+reason)
 	time.Sleep(largeAutoRemove + 10*time.Second)
 	if l := c.newestRing(); l.Version() != version {
-		c.t.Fatalf("the ring has changed: %s", c.describeRing(l))
+		c.t.Fatalf("ring: got %s, want version %v", c.describeRing(l), version)
 	}
 	c.awaitAnswer(c.hosts[0], "/metrics", "rondo_auto_removal_blocked 1")
 }
@@ -161,7 +161,7 @@ func TestLargeZoneOutageRemovesNoMember(t *testing.T) {
 		c.awaitAnswer(c.hosts[0], "/v1/cluster/health", zone[0].name+" will be removed in ")
 		time.Sleep(largeAutoRemove / 3)
 		if l := c.newestRing(); l.Version() != 1 {
-			t.Errorf("the ring has changed: %s", c.describeRing(l))
+			t.Errorf("ring: got %s, want version 1", c.describeRing(l))
 		}
 	}, withAutoRemove, inThreeZones)
 }

@@ -132,7 +132,7 @@ func TestDeleteByPrefixUsesQuorum(t *testing.T) {
 		a.do("start n3", "reconnected")
 		deleted := a.ok("n3", "DELETE", "kv/b?all=true", "").Body
 		if left := len(a.ok("n1", "GET", "kv/b", "").Keys); left > 0 {
-			t.Errorf("%d keys are left after %s", left, deleted)
+			t.Errorf("%d keys are left after %s, want 0", left, deleted)
 		}
 	})
 }

@@ -81,7 +81,7 @@ func TestUnrecoverableLossNeedsOperator(t *testing.T) {
 	c.start("n1")
 	c.awaitReady()
 	if status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/b/k", "1"); status != 200 {
-		t.Fatalf("PUT: %d %s", status, b)
+		t.Fatalf("PUT: got %d %s, want status 200", status, b)
 	}
 	c.stop("n1")
 	for _, name := range []string{"db"} {
@@ -92,10 +92,10 @@ func TestUnrecoverableLossNeedsOperator(t *testing.T) {
 	assert.Equal(t, 503, status, "GET of what may have been lost")
 	assert.Contains(t, string(b), "rondo accept-loss "+c.nodes["n1"].currentInstance().store.Recovery().UnacceptedLossID(), "GET of what may have been lost")
 	if status, _, b := c.do("POST", c.url("n1")+"/v1/node", `{"accept_loss":"00000001"}`); status != 400 {
-		t.Errorf("a word about another loss: %d %s", status, b)
+		t.Errorf("accepting another loss: got %d %s, want status 400", status, b)
 	}
 	if status, _, b := c.do("POST", c.url("n1")+"/v1/node", fmt.Sprintf(`{"accept_loss":%q}`, c.nodes["n1"].currentInstance().store.Recovery().UnacceptedLossID())); status != 200 {
-		t.Errorf("a word about this loss: %d %s", status, b)
+		t.Errorf("accepting this loss: got %d %s, want status 200", status, b)
 	}
 	c.awaitReady() // it was not ready before, because it also lost its ring
 	c.await(10*time.Second, "reads of the remaining data", func() error {

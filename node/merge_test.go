@@ -38,11 +38,11 @@ func TestMergeWriteSeesAcknowledgedWrites(t *testing.T) {
 		a.ok("n1", "PUT", "kv/b/typed?w=all", `{"n":"none"}`)
 		a.ok("n1", "PATCH", "kv/b/typed", `{"n":5}`)
 		if got := a.call("n3", "PATCH", "kv/b/typed?w=all", `{"n":{"$add":1}}`); got.Status != 200 {
-			t.Errorf("adding to 5: %s", got.summary())
+			t.Errorf("adding to 5: got %s, want status 200", got.summary())
 		}
 		a.ok("n1", "PATCH", "kv/b/typed", `{"n":"closed"}`)
 		if got := a.call("n3", "PATCH", "kv/b/typed", `{"n":{"$add":1}}`); got.Status != 409 {
-			t.Errorf(`adding to "closed": %s`, got.summary())
+			t.Errorf(`adding to "closed": got %s, want status 409`, got.summary())
 		}
 	})
 }
@@ -243,13 +243,13 @@ func TestFastClockDoesNotDropAConcurrentWrite(t *testing.T) {
 		go func() { done <- a.call("n3", "PATCH", "kv/b/k?ttl=1h", `{}`) }()
 		a.ok("n1", "PATCH", "kv/b/k?ttl=5s", `{"card":null,"paid":{"$add":5}}`)
 		if r := <-done; r.Status != 200 {
-			t.Fatal(r.summary())
+			t.Fatalf("response: got %s, want status 200", r.summary())
 		}
 		time.Sleep(time.Second)
 		a.wantValue("n2", "kv/b/k?r=all", `{"paid":5}`)
 		time.Sleep(6 * time.Second)
 		if got := a.call("n2", "GET", "kv/b/k?r=all", "").value(); strings.Contains(got, "card") {
-			t.Errorf("six seconds later, without a write: %s", got)
+			t.Errorf("six seconds later, without a write: got %s, want no card", got)
 		}
 	})
 }

@@ -32,7 +32,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 		c.do("GET", c.url("n1")+"/v1/kv/b/k", "")
 	}
 	if status, _, body := c.do("PUT", c.url("n1")+"/v1/cluster/backup", `{"ended":"2026-12-01T02:00:00Z"}`); status != 200 {
-		t.Fatalf("record a backup: %d %s", status, body)
+		t.Fatalf("record a backup: got %d %s, want status 200", status, body)
 	}
 	status, _, body := c.do("GET", c.url("n1")+"/metrics", "")
 	require.Equal(t, 200, status, "/metrics")

@@ -50,7 +50,7 @@ func TestReferenceModel(t *testing.T) {
 			simulated(t, func(t *testing.T, s *simulation) {
 				newModelRun(t, s, seed).run()
 				if !slices.ContainsFunc(s.up(), func(h *simHost) bool { return h.running().api.PipelinedRequests() > 0 }) {
-					t.Error("no request was pipelined")
+					t.Error("pipelined requests: got 0, want at least 1")
 				}
 			})
 		})

@@ -112,7 +112,7 @@ func TestLateNode(t *testing.T) {
 		return poll.Equal(c.ring("n1"), c.ring("n4"))
 	})
 	if status, _, b := c.do("PUT", c.url("n4")+"/v1/kv/b/k", `{"a":1}`); status != 200 {
-		t.Fatalf("PUT through the late node: %d %s", status, b)
+		t.Fatalf("PUT through the late node: got %d %s, want status 200", status, b)
 	}
 	status, _, b := c.do("GET", c.url("n4")+"/v1/kv/b/k?raw=true", "")
 	assert.Equal(t, 200, status, "GET through the late node")
@@ -121,7 +121,7 @@ func TestLateNode(t *testing.T) {
 	assert.False(t, ok, "the late node is ready")
 	assert.Contains(t, why, "not a member")
 	if status, _, b := c.do("GET", c.url("n4")+"/readyz", ""); status != 503 {
-		t.Errorf("/readyz of the late node: %d %s", status, b)
+		t.Errorf("/readyz of the late node: got %d %s, want status 503", status, b)
 	}
 }
 
@@ -132,7 +132,7 @@ func TestNodesStop(t *testing.T) {
 	c := startThreeNodes(t)
 	c.stop("n3")
 	if status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/b/k", "1"); status != 200 {
-		t.Fatalf("PUT with two of three: %d %s", status, b)
+		t.Fatalf("PUT with two of three: got %d %s, want status 200", status, b)
 	}
 	status, _, b := c.do("GET", c.url("n2")+"/v1/kv/b/k?raw=true", "")
 	assert.Equal(t, 200, status, "GET with two of three")
@@ -143,7 +143,7 @@ func TestNodesStop(t *testing.T) {
 		return expectResponse(status, b, 503, `"not_applied"`, "quorum_unavailable", "nothing was sent")
 	})
 	if status, _, b := c.do("GET", c.url("n1")+"/v1/kv/b/k?r=1&raw=true", ""); status != 200 {
-		t.Errorf("GET r=1 of the last node: %d %s", status, b)
+		t.Errorf("GET r=1 of the last node: got %d %s, want status 200", status, b)
 	}
 	c.start("n3")
 	c.await(10*time.Second, "a successful write", func() error {
@@ -158,7 +158,7 @@ func TestBucketSettings(t *testing.T) {
 	c := startThreeNodes(t)
 	c.stop("n3")
 	if status, _, b := c.do("PUT", c.url("n1")+"/v1/buckets/logs", `{"n":2,"w":"one","resolve":"lww"}`); status != 503 && status != 200 {
-		t.Fatalf("PUT bucket: %d %s", status, b)
+		t.Fatalf("PUT bucket: got %d %s, want status 200 or 503", status, b)
 	}
 	c.start("n3")
 	c.awaitReady()
@@ -208,7 +208,7 @@ func TestFirstConflict(t *testing.T) {
 	c := startThreeNodes(t)
 	for i, name := range []string{"n1", "n3"} {
 		if status, _, b := c.do("PUT", c.url(name)+"/v1/kv/carts/bob", fmt.Sprintf(`["%d"]`, i), "Rondo-Context", "none"); status != 200 {
-			t.Fatalf("PUT: %d %s", status, b)
+			t.Fatalf("PUT: got %d %s, want status 200", status, b)
 		}
 	}
 	_, header, b := c.do("GET", c.url("n2")+"/v1/kv/carts/bob", "")
@@ -216,7 +216,7 @@ func TestFirstConflict(t *testing.T) {
 		t.Fatalf("want two siblings: %s", b)
 	}
 	if status, _, b := c.do("PUT", c.url("n1")+"/v1/kv/carts/bob", `["0","1"]`, "Rondo-Context", header.Get("Rondo-Context")); status != 200 {
-		t.Fatalf("PUT the merge: %d %s", status, b)
+		t.Fatalf("PUT the merge: got %d %s, want status 200", status, b)
 	}
 	if _, header, b := c.do("GET", c.url("n3")+"/v1/kv/carts/bob", ""); header.Get("Rondo-Siblings") != "1" {
 		t.Errorf("want one value after the merge: %s", b)

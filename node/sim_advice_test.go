@@ -62,7 +62,7 @@ func (tt *truthTest) write(node string, key int, value int64) {
 		both.Go(func() {
 			r := tt.call(node, http.MethodPut, fmt.Sprint("kv/", bucket, "/k", key), fmt.Sprint(value))
 			if r.Status != http.StatusOK {
-				tt.t.Errorf("write through %s: %s", node, r.summary())
+				tt.t.Errorf("write through %s: got %s, want status 200", node, r.summary())
 			} else if bucket == "weak" {
 				tt.acked[key].Store(value)
 			}
@@ -260,7 +260,7 @@ func (tt *truthTest) compare(leastStale float64) {
 
 	truth := float64(tt.stale.Load()) / truthReads
 	if truth < leastStale {
-		t.Errorf("only %.2f %% of the reads were stale, which is too few for this test", 100*truth)
+		t.Errorf("stale reads: got %.2f %%, want at least %v %%", 100*truth, 100*leastStale)
 	}
 	for _, bucket := range []string{"weak", "strong"} {
 		choice := tt.choice("n1", bucket, "r=one")
@@ -270,7 +270,8 @@ func (tt *truthTest) compare(leastStale float64) {
 		reported := *choice.StaleShare
 		t.Logf("stale: true %.2f %%, reported for bucket %s %.2f %%: %s", 100*truth, bucket, 100*reported, choice.Summary)
 		if !withinFactorOfTwo(truth, reported) && math.Abs(truth-reported) > 0.005 {
-			t.Errorf("the reported staleness of bucket %s is wrong", bucket)
+			t.Errorf("reported stale share of bucket %s: got %v, want %v within a factor of 2 or within 0.005",
+				bucket, reported, truth)
 		}
 	}
 }
@@ -333,12 +334,12 @@ func TestReadsThatCannotBeComparedAreNotSampled(t *testing.T) {
 				for range 20 {
 					r := a.call("n4", http.MethodGet, "kv/b/k?r="+test.level, "")
 					if r.Status != http.StatusOK && r.Status != http.StatusNotFound {
-						t.Fatal(r.summary())
+						t.Fatalf("response: got %s, want status 200 or 404", r.summary())
 					}
 				}
 				a.do("wait 3s")
 				if totals := a.s.hosts[3].running().samples.Totals(); totals != (staleness.Totals{}) {
-					t.Errorf("got the samples %+v", totals)
+					t.Errorf("got the samples %+v, want none", totals)
 				}
 			})
 		})
@@ -372,14 +373,14 @@ func TestAdviceReportsWhatIsMissing(t *testing.T) {
 		history = api.History{}
 		a.getJSON("n2", "history?span=1s", &history)
 		if lag := history.Nodes[2].LagMS; lag < 20_000 {
-			t.Errorf("n3 has just got a write that it missed for over 20 s, and its lag is %v ms", lag)
+			t.Errorf("lag of n3 after it received a missed write: got %v ms, want at least 20000", lag)
 		}
 
 		a.do("wait 15s")
 		history = api.History{}
 		a.getJSON("n2", "history?span=1s", &history)
 		if lag := history.Nodes[2].LagMS; lag != 0 {
-			t.Errorf("n3 has caught up, and its lag is %v ms", lag)
+			t.Errorf("lag of n3 after catching up: got %v ms, want 0", lag)
 		}
 
 		a.ok("n1", http.MethodDelete, "buckets/b?drop=true", "")

@@ -104,14 +104,14 @@ func (c failoverCase) run(a *apiTest) {
 		a.ok("n1", "PUT", "buckets/stranded", `{"ttl":"1h"}`)
 	}
 	if len(c.before) > 0 && a.s.newestRing().TargetLayout() == nil {
-		a.t.Fatal("no ring change is under way")
+		a.t.Fatal("target layout: got nil, want a ring change in progress")
 	}
 	a.do(c.during...)
 	a.do("failover us")
 	survivors := slices.DeleteFunc(a.s.present(), func(h *simHost) bool { return h.region == "eu" || h.name == c.dead })
 	a.awaitFailover(survivors)
 	if len(c.during) > 0 && a.s.seen()["participants broken at a step"] == 0 {
-		a.t.Fatal("no survivor was stopped during the failover")
+		a.t.Fatal("survivors stopped during the failover: got 0, want at least 1")
 	}
 
 	for _, key := range reached {
@@ -215,7 +215,7 @@ func (c failoverCase) checkFencing(a *apiTest, survivors []*simHost) {
 	assert.Contains(a.t, buckets, "after")
 	for _, h := range survivors {
 		if l := h.running().members.Layout(); !l.Equal(ringBefore) {
-			a.t.Errorf("%s now has %s", h.name, a.s.describeRing(l))
+			a.t.Errorf("ring of %s: got %s, want %s", h.name, a.s.describeRing(l), a.s.describeRing(ringBefore))
 		}
 		for _, old := range a.s.inRegion("eu") {
 			if h.running().members.Alive(old.id) {

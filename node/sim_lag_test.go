@@ -193,7 +193,7 @@ func TestLagIsUnknownAfterRestartInPartition(t *testing.T) {
 	withReadReplica(t, func(t *testing.T, l *lagTest) {
 		l.do("cut-region us", "crash n2", "start n2", "wait 10s")
 		if lag := l.reportedLag("n2", "us"); lag != nil {
-			t.Errorf("n2 has never heard from us, and reports a lag of %v", *lag)
+			t.Errorf("lag on n2 before any contact with region us: got %v, want none", *lag)
 		}
 		lag := l.reportedLag("n2", "eu")
 		require.NotNil(t, lag, "lag of the only primary region")

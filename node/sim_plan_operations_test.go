@@ -24,7 +24,7 @@ func TestOperations(t *testing.T) {
 		t.Logf("met: %v", seen)
 		for _, kind := range requiredOperations {
 			if count >= 100 && seen[kind] == 0 {
-				t.Errorf("never met: %s", kind)
+				t.Errorf("occurrences of %q: got 0, want at least 1", kind)
 			}
 		}
 	})

@@ -76,7 +76,7 @@ func TestRingChangesAlone(t *testing.T) {
 			if share := during.share(); share < 0.999 {
 				// A newly started node rejects requests until it has a ring, but some clients try
 				// it anyway.
-				t.Errorf("%s: %.2f %% of the requests succeeded", c.name, 100*share)
+				t.Errorf("%s: %.2f %% of the requests succeeded, want at least 99.9 %%", c.name, 100*share)
 			}
 			for kind, b := range before.took {
 				t.Logf("  p99 of a %s is %.2f times what it was", kind, float64(p99(during.took[kind]))/float64(p99(b)))
@@ -87,11 +87,11 @@ func TestRingChangesAlone(t *testing.T) {
 		result, err := s.finish()
 		require.NoError(t, err)
 		if v := result.Verdict(); v != "PASS" {
-			t.Error(v)
+			t.Errorf("verdict: got %v, want PASS", v)
 		}
 		s.checkFinalState() // owners collect tombstones one after the other
 		if len(s.problems) > 0 {
-			t.Error(strings.Join(s.problems, "; "))
+			t.Errorf("problems: got %s, want none", strings.Join(s.problems, "; "))
 		}
 	})
 }
@@ -181,7 +181,7 @@ func (s *simulation) changeRing(t *testing.T, c ringChange) {
 	fair := float64(3*now.Partitions()) / float64(len(now.Members()))
 	for id, n := range shares {
 		if over := float64(n) / fair; over > 1.1 {
-			t.Errorf("%s: %s owns %.2f times its share", c.name, s.nameOf(id), over)
+			t.Errorf("%s: %s owns %.2f times its share, want at most 1.1", c.name, s.nameOf(id), over)
 		}
 	}
 	t.Logf("%s: ring %d to %d, %d bytes were moved", c.name, base.Version(), now.Version(), got)
@@ -211,7 +211,7 @@ func (s *simulation) planOf(t *testing.T, c api.RingChange) *api.RingPlan {
 	require.NoError(t, json.Unmarshal(answer, &planned), "plan: %s", answer)
 	require.NotNil(t, planned.Plan, "plan: %s", answer)
 	if len(planned.Plan.Refused) > 0 {
-		t.Fatalf("plan: %q", planned.Plan.Refused)
+		t.Fatalf("refusals of the plan: got %q, want none", planned.Plan.Refused)
 	}
 	return planned.Plan
 }

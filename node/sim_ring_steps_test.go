@@ -57,12 +57,12 @@ func TestRingCrashAtEachStep(t *testing.T) {
 						}
 						if got := r.outputs[len(r.outputs)-1]; !strings.HasSuffix(got, ": "+
 							kind.end) {
-							t.Errorf("the ring is %q\n%s", got, r.log)
+							t.Errorf("ring: got %q, want the suffix %q\n%s", got, ": "+kind.end, r.log)
 						}
 						// Some steps may pass between two polls.
 						if r.seen["participants broken at a step"] == 0 &&
 							!slices.Contains([]string{"half", "filled", "retiring"}, step) {
-							t.Errorf("the step was never seen\n%s", r.log)
+							t.Errorf("participants broken at the step: got 0, want at least 1\n%s", r.log)
 						}
 					})
 			}

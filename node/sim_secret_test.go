@@ -80,14 +80,14 @@ func TestSecretIsReplacedUnderLoad(t *testing.T) {
 		for _, o := range s.load.History() {
 			all++
 			if o.Return != 0 && !o.WasServed() {
-				t.Errorf("failed: %v", o)
+				t.Errorf("operation: got %v, want it served", o)
 			}
 		}
 		assert.GreaterOrEqual(t, all, 1000)
 		result, err := s.finish()
 		require.NoError(t, err)
 		if v := result.Verdict(); v != "PASS" {
-			t.Error(v)
+			t.Errorf("verdict: got %v, want PASS", v)
 		}
 	})
 }

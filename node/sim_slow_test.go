@@ -55,7 +55,7 @@ func TestSlowNode(t *testing.T) {
 						result, err := s.finish()
 						require.NoError(t, err)
 						if v := result.Verdict(); v != "PASS" {
-							t.Error(v)
+							t.Errorf("verdict: got %v, want PASS", v)
 						}
 					})
 					t.Logf("before: %v\nwith %s: %v", before, fault, during)
@@ -65,11 +65,11 @@ func TestSlowNode(t *testing.T) {
 							continue
 						}
 						if share := float64(p99(d)) / float64(p99(b)); share > 1.5 {
-							t.Errorf("p99 of %v is %.2f times what it was: %v, before %v", to, share, p99(d), p99(b))
+							t.Errorf("p99 of %v: got %.2f times the baseline (%v versus %v), want at most 1.5 times", to, share, p99(d), p99(b))
 						}
 					}
 					if share := during.share(); share < 0.99 {
-						t.Errorf("%.2f %% of the requests succeeded", 100*share)
+						t.Errorf("%.2f %% of the requests succeeded, want at least 99 %%", 100*share)
 					}
 				})
 		}

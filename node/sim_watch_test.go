@@ -132,7 +132,8 @@ func TestWatchersKnowTheLastState(t *testing.T) {
 					v.mu.Unlock()
 				}
 				if took := time.Since(over); len(wrong) > 0 && took > limit {
-					t.Errorf("%s: %v later: %s\n%s", fault, took, strings.Join(wrong, "\n"), s.log.tail(30))
+					t.Errorf("%s: mismatches after %v: got %s, want none within %v\n%s",
+						fault, took, strings.Join(wrong, "\n"), limit, s.log.tail(30))
 					break
 				} else if len(wrong) == 0 {
 					t.Logf("%s: right after %v, in all %v", fault, took.Round(time.Millisecond), time.Since(began).Round(time.Millisecond))

@@ -117,7 +117,7 @@ func TestCopyReplacesOnlyWithOverwrite(t *testing.T) {
 		a.wantValue("n1", "kv/new/order", `"paid"`)
 		a.rondo(shell.ExitOK, "copied 1 key", "copy", "old", "new", "--prefix", "seat", "--overwrite")
 		if seat := a.ok("n1", http.MethodGet, "kv/new/seat", ""); strings.Contains(seat.Body, "expires") {
-			t.Errorf("the seat still expires: %s", seat.Body)
+			t.Errorf("seat: got %s, want no expiry", seat.Body)
 		}
 	})
 }

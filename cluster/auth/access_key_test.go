@@ -70,7 +70,7 @@ func TestAccessKeyFollowsPassword(t *testing.T) {
 	}
 	for _, password := range []string{firstKey, passwordPrefix + digits} {
 		if user, _ := list.Authenticate("", password); user != nil {
-			t.Errorf("the access key works as the password %q", password)
+			t.Errorf("the access key works as the password %q, want it rejected", password)
 		}
 	}
 

@@ -53,14 +53,15 @@ func TestGrantsAllowWhatTheySay(t *testing.T) {
 					read = read || write || is("read *") || is("read"+on)
 				}
 				if got := [2]bool{u.IsAllowed(Read, bucket, key), u.IsAllowed(Write, bucket, key)}; got != [2]bool{read, write} {
-					t.Fatalf("%q: may read and write %s/%s: %v", texts, bucket, key, got)
+					t.Fatalf("%q: may read and write %s/%s: got %v, want %v", texts, bucket, key, got, [2]bool{read, write})
 				}
 				for _, action := range []Action{Read, Write} {
 					within := slices.ContainsFunc(u.AllowedPrefixes(action, bucket), func(p string) bool {
 						return strings.HasPrefix(key, p)
 					})
 					if within != u.IsAllowed(action, bucket, key) {
-						t.Fatalf("%q: %v %s/%s, within %q", texts, action, bucket, key, u.AllowedPrefixes(action, bucket))
+						t.Fatalf("%q: IsAllowed(%v, %s/%s): got %v, want %v from the prefixes %q",
+							texts, action, bucket, key, !within, within, u.AllowedPrefixes(action, bucket))
 					}
 				}
 			}
@@ -130,7 +131,7 @@ func TestLogin(t *testing.T) {
 	check(l, "bob", other, time.Time{}, true)
 	l = l.Without("bob")
 	if l.Encode() != nil {
-		t.Errorf("a list without users has %d bytes", len(l.Encode()))
+		t.Errorf("a list without users has %d bytes, want nil", len(l.Encode()))
 	}
 }
 
@@ -190,16 +191,16 @@ func FuzzDecode(f *testing.F) {
 		l, err := Decode(b)
 		if err != nil {
 			if !errors.Is(err, ErrEncoding) {
-				t.Fatal(err)
+				t.Fatalf("decoding: got %v, want ErrEncoding", err)
 			}
 			return
 		}
-		if !bytes.Equal(l.Encode(), b) {
-			t.Fatal("encodes to other bytes")
+		if got := l.Encode(); !bytes.Equal(got, b) {
+			t.Fatalf("encoding: got %x, want %x", got, b)
 		}
 		for _, u := range l.Users() {
 			if _, err := l.With(u); err != nil && len(b) < maxEncodedUser {
-				t.Fatal(err)
+				t.Fatalf("adding a decoded user: got %v, want no error", err)
 			}
 		}
 	})

@@ -205,12 +205,12 @@ func TestSecondBackup(t *testing.T) {
 			if share >= 1 {
 				t.Errorf("%.2f %% of the first, want less than 1 %%", share)
 			}
-			if !maps.Equal(restore(t, s, b), keys.values) {
-				t.Error("the backup has other keys")
+			if got := restore(t, s, b); !maps.Equal(got, keys.values) {
+				t.Errorf("backup contents differ: got %d keys, want the %d current keys and values", len(got), len(keys.values))
 			}
 		}
-		if !maps.Equal(restore(t, s, b1), want1) {
-			t.Error("the first backup has other keys now")
+		if got := restore(t, s, b1); !maps.Equal(got, want1) {
+			t.Errorf("first backup differs: got %d keys, want the %d original keys and values", len(got), len(want1))
 		}
 		keys.values = want1
 		back, b, err := keys.write(s, "")
@@ -241,7 +241,7 @@ func TestKilledAtAnyMoment(t *testing.T) {
 			if err == nil {
 				done = left
 			} else if !errors.Is(err, errKilled) {
-				t.Fatal(err)
+				t.Fatalf("interrupted backup: got %v, want %v", err, errKilled)
 			}
 			killed.left = -1
 			catalog, err := ReadCatalog(t.Context(), killed)
@@ -256,8 +256,9 @@ func TestKilledAtAnyMoment(t *testing.T) {
 				if values == nil {
 					values = keys.values // it is the last one
 				}
-				if !maps.Equal(restore(t, killed, old), values) {
-					t.Errorf("killed after %d operations: backup %s has other keys", left, old.Name())
+				if got := restore(t, killed, old); !maps.Equal(got, values) {
+					t.Errorf("killed after %d operations: backup %s differs: got %d keys, want the %d original keys and values",
+						left, old.Name(), len(got), len(values))
 				}
 			}
 			if left%5 != 0 {
@@ -266,8 +267,9 @@ func TestKilledAtAnyMoment(t *testing.T) {
 			time.Sleep(48 * time.Hour)
 			_, b, err = keys.write(killed, "1d")
 			require.NoError(t, err, "after a backup that was killed")
-			if !maps.Equal(restore(t, killed, b), keys.values) {
-				t.Errorf("after one killed after %d operations, a backup has other keys", left)
+			if got := restore(t, killed, b); !maps.Equal(got, keys.values) {
+				t.Errorf("killed after %d operations: next backup differs: got %d keys, want the %d current keys and values",
+					left, len(got), len(keys.values))
 			}
 		}
 		t.Logf("%d operations", done)
@@ -367,7 +369,7 @@ func TestPrune(t *testing.T) {
 			restore(t, s, b)
 		}
 		if n := len(s.files); n > 5 {
-			t.Errorf("%d files are left: %v", n, slices.Sorted(maps.Keys(s.files)))
+			t.Errorf("remaining files: got %d (%v), want at most 5", n, slices.Sorted(maps.Keys(s.files)))
 		}
 	})
 }
@@ -411,8 +413,8 @@ func TestVerify(t *testing.T) {
 		}
 		_, b, err := keys.write(s, "")
 		require.NoError(t, err)
-		if !maps.Equal(restore(t, s, b), keys.values) {
-			t.Error("the next backup has other keys")
+		if got := restore(t, s, b); !maps.Equal(got, keys.values) {
+			t.Errorf("next backup differs: got %d keys, want the %d current keys and values", len(got), len(keys.values))
 		}
 	})
 }

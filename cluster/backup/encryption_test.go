@@ -35,8 +35,8 @@ func TestEncryptedBackups(t *testing.T) {
 		keys.recipients = recipients
 		first := mustWrite(t, keys, s, "")
 		for f := range first.Files() {
-			if !bytes.HasPrefix(s.files[f.path()], []byte("age-encryption.org/")) {
-				t.Errorf("%s is not encrypted", f.path())
+			if got := s.files[f.path()]; !bytes.HasPrefix(got, []byte("age-encryption.org/")) {
+				t.Errorf("start of %s: got %.20q, want age-encryption.org/", f.path(), got)
 			}
 		}
 		if bytes.Contains(s.files[first.path()], []byte(plain.Ranges[0].Bounds)) {
@@ -68,7 +68,7 @@ func TestEncryptedBackups(t *testing.T) {
 
 		keys.recipients = Recipients{}
 		if _, _, err := keys.write(s, ""); !errors.Is(err, ErrNeedsRecipients) {
-			t.Errorf("an unencrypted backup after an encrypted one: %v", err)
+			t.Errorf("an unencrypted backup after an encrypted one: got %v, want ErrNeedsRecipients", err)
 		}
 	})
 }

@@ -120,8 +120,9 @@ func TestBackupsOfOtherClustersStay(t *testing.T) {
 		if s.files[foreign.path()] == nil {
 			t.Fatal("the other cluster's backup was removed")
 		}
-		if !maps.Equal(restore(t, s, foreign), foreignKeys.values) {
-			t.Error("the other cluster's backup has other keys")
+		if got := restore(t, s, foreign); !maps.Equal(got, foreignKeys.values) {
+			t.Errorf("the other cluster's backup differs: got %d keys, want its %d keys and values",
+				len(got), len(foreignKeys.values))
 		}
 	})
 }

@@ -235,7 +235,7 @@ func TestWaitsLine(t *testing.T) {
 			},
 		}
 		if got := BlockersLine(ring); (got == "Waiting: n4.") != c.want {
-			t.Errorf("%+v: got %q", c, got)
+			t.Errorf("%+v: got %q, want equal to %q: %v", c, got, "Waiting: n4.", c.want)
 		}
 	}
 }

@@ -64,7 +64,7 @@ func TestHighLagDegrades(t *testing.T) {
 	assert.Equal(t, Healthy, v.Status, "with a lag of 59 s: %s", v.Message)
 	cluster.Regions[1].LagS = new(300.0)
 	if v := of(cluster, ring); !strings.HasPrefix(v.Message, "Degraded: region us is 5m") {
-		t.Errorf("with a lag of 300 s: %s", v.Message)
+		t.Errorf("with a lag of 300 s: got %s, want the prefix %q", v.Message, "Degraded: region us is 5m")
 	}
 }
 

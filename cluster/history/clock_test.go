@@ -61,6 +61,6 @@ func TestFutureDatedEvents(t *testing.T) {
 func TestSumsThatShrink(t *testing.T) {
 	before, after := Reading{Received: 5e12}, Reading{Received: 4e12}
 	if done := after.deltaSince(&before); done[Received] != 0 {
-		t.Errorf("%d bytes were received", done[Received])
+		t.Errorf("received bytes: got %d, want 0", done[Received])
 	}
 }

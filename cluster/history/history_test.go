@@ -316,7 +316,7 @@ func TestHintsOfFormerMemberAreNotDelivered(t *testing.T) {
 		w.detectEvents(now, ClusterState{PendingHints: map[string]int64{"old": 7}}, 0)
 		after.PendingHints = map[string]int64{}
 		if got := w.detectEvents(now.Add(time.Hour), after, 0); len(got) > 0 {
-			t.Errorf("%s: %+v", name, got)
+			t.Errorf("%s: got %+v, want no events", name, got)
 		}
 	}
 }
@@ -452,7 +452,7 @@ func TestEventsAreBounded(t *testing.T) {
 	assert.LessOrEqual(t, info.Size(), int64(2*maxEvents*1000))
 	assert.Equal(t, maxEvents, len(l.entries))
 	if got := l.since(time.Time{}, 1); got[0].At != time.Unix(5*maxEvents-1, 0) {
-		t.Errorf("the newest is of %v", got[0].At)
+		t.Errorf("time of the newest event: got %v, want %v", got[0].At, time.Unix(5*maxEvents-1, 0))
 	}
 }
 

@@ -25,7 +25,7 @@ func TestProposalsAgree(t *testing.T) {
 			}
 			all.Wait()
 			if got := c.decided[1]; !strings.HasPrefix(got, "by ") {
-				t.Errorf("%d nodes decide %q", n, got)
+				t.Errorf("decision of %d nodes: got %q, want the prefix %q", n, got, "by ")
 			}
 		})
 	}
@@ -46,7 +46,7 @@ func TestProposerNeedNotBeAVoter(t *testing.T) {
 		assert.NoError(t, err, "as a non-voter")
 		assert.Equal(t, "x", string(got), "as a non-voter")
 		if puts := c.nodes["c"].disk.puts; puts != 0 {
-			t.Errorf("who is no voter has written %d records", puts)
+			t.Errorf("records written by a non-voter: got %d, want 0", puts)
 		}
 	})
 }
@@ -120,13 +120,13 @@ func TestOutcomeWhenCompletingAnotherProposal(t *testing.T) {
 		})
 		a.disk.failing(errors.New("disk full"))
 		if _, err := a.propose(5*time.Second, 1, "x"); !errors.Is(err, ErrOutcomeUnknown) {
-			t.Fatalf("accepted by b alone: %v", err)
+			t.Fatalf("accepted by b alone: got %v, want ErrOutcomeUnknown", err)
 		}
 		_, err := b.propose(5*time.Second, 1, "y")
 		assert.ErrorIs(t, err, ErrNoMajority)
 		assert.NotErrorIs(t, err, ErrOutcomeUnknown, "it has only proposed x")
 		if _, err := b.propose(5*time.Second, 1, "x"); !errors.Is(err, ErrOutcomeUnknown) {
-			t.Errorf("it has asked for its own: %v", err)
+			t.Errorf("proposal by b: got %v, want ErrOutcomeUnknown", err)
 		}
 		c.set(func() { c.drop = nil })
 		c.nodes["c"].adopt(1, "x")
@@ -182,7 +182,7 @@ func TestPending(t *testing.T) {
 		began := time.Now()
 		a.disk.failing(errors.New("disk full")) // a itself accepts nothing
 		if _, err := a.propose(5*time.Second, 1, "x"); !errors.Is(err, ErrOutcomeUnknown) {
-			t.Fatalf("proposed: %v", err)
+			t.Fatalf("proposal: got %v, want ErrOutcomeUnknown", err)
 		}
 		a.crash(true)
 		for range 2 {

@@ -138,7 +138,7 @@ func TestDamagedRecord(t *testing.T) {
 		agent, _, _ := a.now()
 		for range 2 {
 			if got, err := a.given(t, prepare(3, 9)); !errors.Is(err, ErrEncoding) {
-				t.Errorf("got %+v, %v", got, err)
+				t.Errorf("prepare: got %+v, %v, want ErrEncoding", got, err)
 			}
 			if _, value, _, ok := agent.UndecidedValue("ring"); ok {
 				t.Errorf("%q is pending", value)
@@ -156,7 +156,7 @@ func TestDamagedRecord(t *testing.T) {
 		agent.registers = map[string]*register{}
 		assert.ErrorIs(t, agent.Abstain("ring", 9), errGone, "a store that is gone")
 		if _, err := agent.Handle(context.Background(), "b", prepare(4, 9)); !errors.Is(err, errGone) {
-			t.Errorf("a store that is gone: %v", err)
+			t.Errorf("a store that is gone: got %v, want %v", err, errGone)
 		}
 	})
 }
@@ -182,7 +182,7 @@ func TestStalledDisk(t *testing.T) {
 		second, stop := context.WithTimeout(ctx, time.Hour)
 		defer stop()
 		if _, err := agent.Handle(second, "b", prepare(1, 6)); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("the second message: %v", err)
+			t.Errorf("the second message: got %v, want DeadlineExceeded", err)
 		}
 		_, value, _, ok := agent.UndecidedValue("ring")
 		assert.True(t, ok, "no value is undecided")
@@ -296,6 +296,6 @@ func TestArguments(t *testing.T) {
 	assert.NotErrorIs(t, err, ErrOutcomeUnknown)
 	assert.ErrorIs(t, err, context.Canceled)
 	if _, err := agent.Handle(t.Context(), "b", []byte("what?")); !errors.Is(err, ErrEncoding) {
-		t.Errorf("no message: %v", err)
+		t.Errorf("malformed message: got %v, want ErrEncoding", err)
 	}
 }

@@ -85,11 +85,11 @@ func TestBadEncodings(t *testing.T) {
 	for name, decode := range decoders {
 		for n := range good[name] {
 			if err := decode(good[name][:n]); !errors.Is(err, ErrEncoding) {
-				t.Errorf("%s cut to %d bytes: %v", name, n, err)
+				t.Errorf("%s cut to %d bytes: got %v, want ErrEncoding", name, n, err)
 			}
 		}
 		if err := decode(append(bytes.Clone(good[name]), 0)); !errors.Is(err, ErrEncoding) {
-			t.Errorf("%s with a byte too many: %v", name, err)
+			t.Errorf("%s with a byte too many: got %v, want ErrEncoding", name, err)
 		}
 		other := bytes.Clone(good[name])
 		other[0] = 2
@@ -182,17 +182,17 @@ func FuzzDecode(f *testing.F) {
 		if m, err := decodeMessage(b); err == nil && !bytes.Equal(m.encode(), b) {
 			t.Errorf("message %+v is %x, and was read from %x", m, m.encode(), b)
 		} else if err != nil && !errors.Is(err, ErrEncoding) {
-			t.Error(err)
+			t.Errorf("decodeMessage: got %v, want nil or ErrEncoding", err)
 		}
 		if a, err := decodeResponse(b); err == nil && !bytes.Equal(a.encode(), b) {
 			t.Errorf("answer %+v is %x, and was read from %x", a, a.encode(), b)
 		} else if err != nil && !errors.Is(err, ErrEncoding) {
-			t.Error(err)
+			t.Errorf("decodeResponse: got %v, want nil or ErrEncoding", err)
 		}
 		if c, err := decodeRecord(b); err == nil && !bytes.Equal(c.encode(), b) {
 			t.Errorf("record %+v is %x, and was read from %x", c, c.encode(), b)
 		} else if err != nil && !errors.Is(err, ErrEncoding) {
-			t.Error(err)
+			t.Errorf("decodeRecord: got %v, want nil or ErrEncoding", err)
 		}
 	})
 }

@@ -394,7 +394,7 @@ func TestPlanMovesLittle(t *testing.T) {
 		}
 		require.Equal(t, len(next.TargetLayout().Members()), nodes, "%d nodes in zones, %d members", nodes, len(next.TargetLayout().Members()))
 		if zones == 1 && float64(p.Moves) > 1.3*float64(p.MinimumMoves)+1 {
-			t.Fatalf("%d moves, and %d would do", p.Moves, p.MinimumMoves)
+			t.Fatalf("moves: got %d, want at most 1.3 times the minimum of %d, plus 1", p.Moves, p.MinimumMoves)
 		}
 	})
 }

@@ -94,7 +94,7 @@ func TestUnwatchedKeysWait(t *testing.T) {
 			time.Sleep(maxHold / 100)
 		}
 		if got := n.polls.Load(); got > 4 {
-			t.Errorf("got %d polls of two nodes in one hold", got)
+			t.Errorf("got %d polls of two nodes in one hold, want at most 4", got)
 		}
 
 		resumed := watchPrefix(t, h, "user", token)

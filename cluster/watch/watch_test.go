@@ -252,7 +252,7 @@ func TestNoStateWithoutWatchers(t *testing.T) {
 		})
 		time.Sleep(time.Hour)
 		if expired > 0 {
-			t.Errorf("looked %d times for expired values while nobody watched", expired)
+			t.Errorf("expiry scans without watchers: got %d, want 0", expired)
 		}
 		w := watchPrefix(t, h, "", "")
 		w.TakeChanges()
@@ -347,7 +347,7 @@ func TestIdleBucketsMakeRoom(t *testing.T) {
 			for i := range MaxBuckets {
 				idle, err := h.WatchKey(expired, fmt.Sprint(round, "-", i), "k", AllPrimaries)
 				if errors.Is(err, ErrTooManyBuckets) {
-					t.Fatalf("round %d, bucket %d: %v", round, i, err)
+					t.Fatalf("round %d, bucket %d: got %v, want anything but ErrTooManyBuckets", round, i, err)
 				}
 				if err == nil {
 					idle.Close()

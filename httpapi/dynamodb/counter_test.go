@@ -23,7 +23,7 @@ func TestConcurrentIncrementsAreExact(t *testing.T) {
 		for range increments {
 			r := c.via(i).try("UpdateItem", keyA+`,"UpdateExpression":"ADD n :one","ReturnValues":"UPDATED_NEW",`+one)
 			if r.status != http.StatusOK {
-				t.Errorf("UpdateItem: %s", r.body)
+				t.Errorf("UpdateItem: got %d %s, want status 200", r.status, r.body)
 				return
 			}
 			total, _ := strconv.Atoi(decode[struct{ Attributes wireItem }](t, r.body).Attributes["n"]["N"])

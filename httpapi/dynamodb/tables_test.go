@@ -110,7 +110,7 @@ func TestConcurrentTableChanges(t *testing.T) {
 			winners.Add(1)
 			wantContains(t, c.via(i+1).try("DescribeTable", "").body, keySchema(name))
 		} else if r.errorType() != "ResourceInUseException" {
-			t.Errorf("CreateTable: %s", r.body)
+			t.Errorf("CreateTable: got %s, want ResourceInUseException", r.body)
 		}
 	})
 	require.EqualValues(t, 1, winners.Load(), "requests that created the table")

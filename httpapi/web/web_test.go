@@ -52,7 +52,7 @@ func TestFiles(t *testing.T) {
 			`(href|src)(=|: )\W/`, // would leave the path prefix of a proxy
 		} {
 			if found := regexp.MustCompile(bad).FindString(text); found != "" {
-				t.Errorf("%s has %s", name, found)
+				t.Errorf("%s has %s, want no match of %s", name, found, bad)
 			}
 		}
 	}
@@ -87,8 +87,8 @@ func TestServe(t *testing.T) {
 		t.Errorf("a browser that has the page gets %d, want 304", resp.StatusCode)
 	}
 	for _, name := range []string{"x", "../web.go", "files", "%2e%2e/web.go"} {
-		if serve(t, name) != nil {
-			t.Errorf("there is a file %s", name)
+		if got := serve(t, name); got != nil {
+			t.Errorf("%s: got status %d, want no such file", name, got.StatusCode)
 		}
 	}
 	b, err := io.ReadAll(serve(t, Play).Body)

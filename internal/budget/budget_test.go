@@ -20,17 +20,17 @@ func TestWait(t *testing.T) {
 		go func() { taken <- b.Acquire(5000, 0) }()
 		synctest.Wait()
 		if len(taken) != 0 {
-			t.Fatal("got room that is not there")
+			t.Fatal("Acquire beyond the budget: got a result, want it to block")
 		}
 		b.Release(60)
 		if !<-taken {
-			t.Fatal("got no room beside nobody")
+			t.Fatal("Acquire on an unused budget: got false, want true")
 		}
 		go func() { taken <- b.Acquire(1, 0) }()
 		synctest.Wait()
 		b.Close()
 		if <-taken {
-			t.Error("got room from a closed budget")
+			t.Error("Acquire on a closed budget: got true, want false")
 		}
 	})
 }
@@ -72,7 +72,7 @@ func TestAccountLeavesRoom(t *testing.T) {
 			held = append(held, next)
 		}
 		if len(held) > 1 && b.Used() >= 500 {
-			t.Errorf("%d bytes: the account holds %d", size, b.Used())
+			t.Errorf("%d bytes: the account holds %d, want less than 500", size, b.Used())
 		}
 		large := b.NewShareFor(&other)
 		if !large.TryGrow(700) {

@@ -77,7 +77,8 @@ func TestGrowKeepsContents(t *testing.T) {
 		clear(other[:cap(other)])
 	}
 	if !bytes.Equal(buffer, want) {
-		t.Error("the contents have changed")
+		t.Errorf("contents differ: got %d bytes starting with %.16x, want %d starting with %.16x",
+			len(buffer), buffer, len(want), want)
 	}
 }
 

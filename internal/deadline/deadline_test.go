@@ -68,7 +68,7 @@ func TestErrStartsNoTimer(t *testing.T) {
 	defer cancel()
 	require.NoError(t, ctx.Err())
 	if ctx.(*lazyContext).cancelTimer != nil {
-		t.Error("Err has started the timer")
+		t.Error("after Err: got a timer, want none")
 	}
 }
 

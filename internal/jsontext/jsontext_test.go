@@ -10,7 +10,7 @@ func TestEveryByteAtEveryPosition(t *testing.T) {
 	for c := range 256 {
 		want := c < ' ' || c == '"' || c == '\\'
 		if got := NeedsEscape(byte(c)); got != want {
-			t.Errorf("NeedsEscape(%q) = %v", byte(c), got)
+			t.Errorf("NeedsEscape(%q) = %v, want %v", byte(c), got, want)
 		}
 		for _, filler := range []byte{' ', '!', '#', ']', 0x7f, 0x80, 0xff} {
 			for position := range 8 {

@@ -50,6 +50,6 @@ func TestBackoffJitter(t *testing.T) {
 		seen[delay] = true
 	}
 	if len(seen) < 2 {
-		t.Error("all delays are equal")
+		t.Errorf("distinct delays: got %d, want at least 2", len(seen))
 	}
 }

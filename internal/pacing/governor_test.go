@@ -49,7 +49,7 @@ func TestGovernorFindsTheSpeed(t *testing.T) {
 		was := slow
 		pass(time.Minute)
 		if got := (slow - was) / (200 * 60); got > 2*slowShare {
-			t.Errorf("%.4f of the requests are slow, and %.4f may be", got, slowShare)
+			t.Errorf("share of slow requests: got %.4f, want at most %.4f", got, 2*slowShare)
 		}
 		share = func(float64) float64 { return 1 }
 		pass(5 * time.Second)
@@ -78,9 +78,9 @@ func TestLongChangesEnd(t *testing.T) {
 			g.PauseNeeded()
 			moved += float64(g.BytesPerSecond())
 			if passed := time.Since(began); passed > 6*time.Hour {
-				t.Fatalf("%.0f MiB after %v", moved/(1<<20), passed)
+				t.Fatalf("moved %.0f MiB after %v, want completion within 6h", moved/(1<<20), passed)
 			} else if passed == 10*time.Minute && g.BytesPerSecond() > 2*minSpeed {
-				t.Errorf("%d bytes per second after %v", g.BytesPerSecond(), passed)
+				t.Errorf("%d bytes per second after %v, want at most %v", g.BytesPerSecond(), passed, 2*minSpeed)
 			}
 		}
 	})

@@ -185,7 +185,8 @@ func TestCallsAreIndependent(t *testing.T) {
 		assert.Equal(s.t, "body", string(echo.ResponseBody))
 		assert.Equal(s.t, "PUT /a%2Fb?w=all Bearer secret 7", seen)
 		if !bytes.Equal(large.wait().ResponseBody, largeBody) {
-			s.t.Errorf("the large response has %d bytes, and the error %v", len(large.ResponseBody), large.Err)
+			s.t.Errorf("large response differs: got %d bytes and error %v, want the %d bytes sent",
+				len(large.ResponseBody), large.Err, len(largeBody))
 		}
 		assert.ErrorIs(s.t, panicking.wait().Err, errAborted, "after a panic")
 

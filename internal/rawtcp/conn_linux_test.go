@@ -30,8 +30,8 @@ func TestGoroutineIsPreemptedAfterRead(t *testing.T) {
 	var otherHasRun atomic.Bool
 	go otherHasRun.Store(true)
 	for began := time.Now(); !otherHasRun.Load(); {
-		if time.Since(began) > 10*time.Second {
-			t.Fatal("the goroutine was not preempted")
+		if got := time.Since(began); got > 10*time.Second {
+			t.Fatalf("wait for preemption: got %v, want at most 10s", got)
 		}
 	}
 }

@@ -37,8 +37,8 @@ func TestDerivedValues(t *testing.T) {
 	if want := "ab599e9a"; uses != want {
 		t.Errorf("fingerprint %s, want %s", uses, want)
 	}
-	if !bytes.Equal(s.CACertificates(), again.CACertificates()) {
-		t.Error("two nodes derive different authorities")
+	if got, want := s.CACertificates(), again.CACertificates(); !bytes.Equal(got, want) {
+		t.Errorf("CA certificates of two nodes: got %q, want %q", got, want)
 	}
 	other := mustNew(t, digits(2))
 	assert.True(t, s.IsAdminPassword(again.AdminPassword()), "the password of the same secret")
@@ -79,7 +79,7 @@ func TestConcurrentCreation(t *testing.T) {
 	group.Wait()
 	for _, password := range found {
 		if password != found[0] {
-			t.Fatal("two nodes have different secrets")
+			t.Fatalf("password of another node: got %q, want %q", password, found[0])
 		}
 	}
 	info, err := os.Stat(path)
@@ -304,7 +304,7 @@ func TestClockIsSet(t *testing.T) {
 	_, err := server.Certificate(&tls.ClientHelloInfo{ServerName: "a"})
 	require.NoError(t, err)
 	if at := server.issued["a"].at; at != at.Round(0) {
-		t.Errorf("the age is measured from %v: a monotonic clock does not notice another time", at)
+		t.Errorf("issue time: got %v, want no monotonic clock reading", at)
 	}
 }
 

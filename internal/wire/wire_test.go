@@ -138,7 +138,7 @@ func TestBytesAliasTheMessage(t *testing.T) {
 	r := NewReader(message, errBad)
 	a := r.Bytes()
 	if &a[0] != &message[1] {
-		t.Error("the bytes were copied")
+		t.Errorf("address of the bytes: got %p, want %p (no copy)", &a[0], &message[1])
 	}
 	_ = append(a, 'x')
 	b := r.Text()
@@ -172,7 +172,7 @@ func FuzzReader(f *testing.F) {
 			case 5:
 				n := r.ListLen(int(p) + 1)
 				if n*(int(p)+1) > len(r.Rest()) {
-					t.Fatalf("%d items of %d bytes in %d", n, int(p)+1, len(r.Rest()))
+					t.Fatalf("got %d items of %d bytes, want at most %d bytes in total", n, int(p)+1, len(r.Rest()))
 				}
 				w.Uvarint(uint64(n))
 			}

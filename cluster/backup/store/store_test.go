@@ -75,7 +75,7 @@ func TestStores(t *testing.T) {
 				assert.Equal(t, want, string(got), name)
 			}
 			if _, err := s.Get(ctx, "data/x"); !errors.Is(err, ErrNotFound) {
-				t.Errorf("a file that is not there: %v", err)
+				t.Errorf("Get of a missing file: got %v, want ErrNotFound", err)
 			}
 			for range 2 {
 				require.NoError(t, s.Remove(ctx, "data/a"))
@@ -105,7 +105,7 @@ func TestStaleTempFile(t *testing.T) {
 		require.NoError(t, err)
 		assert.Len(t, files, 1)
 		if _, err := os.Stat(part); errors.Is(err, os.ErrNotExist) != (age > 0) {
-			t.Errorf("%v old: %v", age, err)
+			t.Errorf("Stat of a temporary file of age %v: got %v, want ErrNotExist: %v", age, err, age > 0)
 		}
 	}
 }

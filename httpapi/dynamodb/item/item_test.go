@@ -68,11 +68,11 @@ func TestNumbersAgainstRationals(t *testing.T) {
 		require.Equal(t, order, Compare(a, b), "order of %s and %s", a.Text, b.Text)
 		require.Equal(t, order, strings.Compare(SortKeyText(a), SortKeyText(b)), "order of the sort keys of %s and %s", a.Text, b.Text)
 		if above := exact(a.IndexTextAbove()); (above.Cmp(exact(b.Text)) > 0) != (order >= 0) {
-			t.Fatalf("the bound above %s is on the wrong side of %s", a.Text, b.Text)
+			t.Fatalf("the bound above %s exceeds %s: got %v, want %v", a.Text, b.Text, order < 0, order >= 0)
 		}
 		difference, err := Subtract(a, b)
 		if err == nil && exact(difference.Text).Cmp(new(big.Rat).Sub(exact(a.Text), exact(b.Text))) != 0 {
-			t.Fatalf("%s - %s = %s", a.Text, b.Text, difference.Text)
+			t.Fatalf("%s - %s: got %s, want %v", a.Text, b.Text, difference.Text, new(big.Rat).Sub(exact(a.Text), exact(b.Text)))
 		}
 	}
 }

@@ -59,7 +59,7 @@ func packages(t *testing.T) []goPackage {
 		all = append(all, p)
 	}
 	if len(all) < 5 {
-		t.Fatalf("go list found %d packages", len(all))
+		t.Fatalf("go list found %d packages, want at least 5", len(all))
 	}
 	return all
 }

@@ -48,7 +48,7 @@ func TestMarkdownLinksResolve(t *testing.T) {
 		}
 	}
 	if checked < 100 {
-		t.Errorf("found only %d links", checked)
+		t.Errorf("found only %d links, want at least 100", checked)
 	}
 }
 
@@ -64,7 +64,7 @@ func TestDocsPathsInSourceResolve(t *testing.T) {
 		}
 	}
 	if checked < 10 {
-		t.Errorf("found only %d paths", checked)
+		t.Errorf("found only %d paths, want at least 10", checked)
 	}
 }
 

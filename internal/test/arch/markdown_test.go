@@ -43,7 +43,7 @@ func TestMarkdownIsWrapped(t *testing.T) {
 	})
 	require.NoError(t, err)
 	if checked < 10 {
-		t.Errorf("found only %d Markdown files", checked)
+		t.Errorf("found only %d Markdown files, want at least 10", checked)
 	}
 }
 

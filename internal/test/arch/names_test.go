@@ -53,7 +53,7 @@ func TestNamesInDocs(t *testing.T) {
 		}
 	}
 	if checked < 50 {
-		t.Errorf("found only %d names", checked)
+		t.Errorf("found only %d names, want at least 50", checked)
 	}
 }
 

@@ -57,7 +57,7 @@ func TestTestingDoc(t *testing.T) {
 	}
 	named := testName.FindAllStringSubmatch(doc, -1)
 	if len(named) < 100 {
-		t.Errorf("%d tests are named; has their form in the document changed?", len(named))
+		t.Errorf("named tests: got %d, want at least 100; has their form in the document changed?", len(named))
 	}
 	packages := map[string]map[string]bool{}
 	for _, m := range named {

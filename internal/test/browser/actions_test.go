@@ -109,7 +109,7 @@ func (b *tab) inspect(name string) {
 	for _, s := range screens {
 		b.look(s.scheme, s.width)
 		if faults := eval[string](b, check); faults != "" {
-			b.t.Errorf("%s, %s, %d pixels:\n%s", name, s.scheme, s.width, faults)
+			b.t.Errorf("%s, %s, %d pixels: want no faults, got:\n%s", name, s.scheme, s.width, faults)
 		}
 		b.shot(fmt.Sprintf("%s-%s-%d", name, s.scheme, s.width))
 	}

@@ -38,7 +38,7 @@ func testBucketSettings(c *console) {
 	c.visit("#/data/cache?settings")
 	c.shows("This bucket has keys")
 	if !eval[bool](c.tab, "[...document.querySelectorAll('[name=n], [name=group], [value=merge]')].filter((e) => e.disabled).length === 3") {
-		c.t.Error("immutable settings can be edited")
+		c.t.Error("exactly 3 immutable settings are disabled: got false, want true")
 	}
 	c.fill("Default TTL", "1h")
 	c.inspect("bucket-settings")
@@ -229,7 +229,7 @@ func testOwnUser(c *console) {
 	c.opsPassword = c.takePassword()
 	c.wantLogin(previous, http.StatusOK) // in case the response had been lost
 	if login := eval[string](c.tab, "atob(sessionStorage['rondo-login ' + location.origin])"); login != "ops:"+c.opsPassword {
-		c.t.Error("the tab does not use the new password")
+		c.t.Errorf("login of the tab: got %q, want %q", login, "ops:"+c.opsPassword)
 	}
 }
 

@@ -47,7 +47,7 @@ func TestAPIReference(t *testing.T) {
 		document.body.textContent.match(/.{0,60}(undefined|\[object ).{0,60}/g) ?? [],
 	))`)
 	if len(faults) > 0 {
-		t.Errorf("missing entries, or gaps in the text: %q", faults)
+		t.Errorf("missing entries, or gaps in the text: got %q, want none", faults)
 	}
 }
 

@@ -361,7 +361,7 @@ func TestPlayWithRegions(t *testing.T) {
 	last("warn")
 	b.shot("play-regions")
 	if wrong := eval[string](b, check); wrong != "" {
-		t.Error(wrong)
+		t.Errorf("page check: got %s, want no faults", wrong)
 	}
 	b.press("Restore the link")
 	b.shows("80 ms round trip")
@@ -377,7 +377,7 @@ func TestPlay(t *testing.T) {
 	b.until("document.querySelectorAll('.cell.silent').length > 3")
 	b.shot("play")
 	if wrong := eval[string](b, check); wrong != "" {
-		t.Error(wrong)
+		t.Errorf("page check: got %s, want no faults", wrong)
 	}
 	b.press("Restore")
 	b.press("Kill")

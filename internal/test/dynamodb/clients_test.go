@@ -54,7 +54,7 @@ func testGuregu(t *testing.T, c *cluster) {
 
 	// Its tests skip themselves if they are not configured.
 	if skipped := skippedTest.FindAllString(output, -1); len(skipped) > 0 {
-		t.Errorf("tests were skipped: %q", skipped)
+		t.Errorf("skipped tests: got %q, want none", skipped)
 	}
 	if passed := len(passedTest.FindAllString(output, -1)); passed != wantPassed {
 		t.Errorf("%d tests passed, want %d:\n%s", passed, wantPassed, output)

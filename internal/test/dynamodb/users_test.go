@@ -88,7 +88,7 @@ func testSignatures(t *testing.T, c *cluster) {
 		}},
 	} {
 		if status, response := send(signAs(user)); status != http.StatusOK {
-			t.Fatalf("a valid request: %d %s", status, response)
+			t.Fatalf("a valid request: got %d %s, want status 200", status, response)
 		}
 		status, response := send(attack.prepare)
 		assert.Equal(t, http.StatusBadRequest, status, attack.name)
@@ -127,7 +127,7 @@ func testBodyOfStrangerIsNotRead(t *testing.T, c *cluster, stranger *api.User) {
 	response, err := http.ReadResponse(bufio.NewReader(conn), request)
 	check(t, err)
 	if status, body := readResponse(t, response); !strings.Contains(body, "UnrecognizedClientException") {
-		t.Errorf("a stranger who has sent no body yet: %d %s", status, body)
+		t.Errorf("a stranger who has sent no body yet: got %d %s, want UnrecognizedClientException", status, body)
 	}
 }
 
@@ -186,7 +186,7 @@ func testGrants(t *testing.T, c *cluster) {
 	written, err := owner.GetItem(ctx, &dynamodb.GetItemInput{TableName: new("writable"), Key: key})
 	check(t, err)
 	if written.Item != nil {
-		t.Error("a part of a denied batch was written")
+		t.Errorf("item of a denied batch: got %v, want nil", written.Item)
 	}
 
 	listed, err := db.ListTables(ctx, &dynamodb.ListTablesInput{})

@@ -202,7 +202,7 @@ const minJudgedRequests = 100
 func (c *clients) checkSuccessRate(what string, r requests, inHand int) {
 	c.t.Helper()
 	if r.all < minJudgedRequests {
-		c.t.Errorf("%s: only %d requests: they show nothing", what, r.all)
+		c.t.Errorf("%s: got %d requests, want at least %v", what, r.all, minJudgedRequests)
 	}
 	for _, o := range r.failures[:min(10, len(r.failures))] {
 		c.t.Logf("%s: %s %v took %v", what,

@@ -59,7 +59,8 @@ func withChaos(t *testing.T, c chaos.Config, nodes []*process, last time.Duratio
 		t.Errorf("verdict: got %q, want %q", got, want)
 	}
 	if faults < int(last/c.MeanInterval)/3 {
-		t.Errorf("%d faults in %v, with one meant every %v", faults, last, c.MeanInterval)
+		t.Errorf("got %d faults in %v at a mean interval of %v, want at least %d",
+			faults, last, c.MeanInterval, int(last/c.MeanInterval)/3)
 	}
 	return result
 }
@@ -78,7 +79,8 @@ func TestGentleChaos(t *testing.T) {
 	}
 	t.Logf("%d of %d operations succeeded", ok, len(r.History))
 	if ok < len(r.History)*8/10 {
-		t.Errorf("%d of %d operations succeeded, with one node of three down at a time", ok, len(r.History))
+		t.Errorf("%d of %d operations succeeded, with one node of three down at a time, want at least 80 %%",
+			ok, len(r.History))
 	}
 }
 

@@ -216,7 +216,7 @@ func listOnce(t *testing.T, p *process, records []record) {
 	}
 	for _, r := range records {
 		if seen[r.key] != 1 {
-			t.Fatalf("%s is listed %d times", r.key, seen[r.key])
+			t.Fatalf("%s is listed %d times, want once", r.key, seen[r.key])
 		}
 	}
 	if len(seen) != len(records) {

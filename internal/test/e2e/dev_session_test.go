@@ -95,7 +95,7 @@ func (s *devSession) end(wantCode int, wantData bool) {
 		s.t.Errorf("the folder %s at the end: %v, want it kept: %v", s.data, err, wantData)
 	}
 	if left := processesWith(s.t, s.data); len(left) > 0 {
-		s.t.Errorf("these still run: %v", left)
+		s.t.Errorf("running processes: got %v, want none", left)
 	}
 }
 

@@ -51,7 +51,7 @@ func TestDevChaos(t *testing.T) {
 	s.interrupt()
 	s.end(shell.ExitOK, false)
 	if !strings.HasSuffix(s.text.String(), "Stopping.\n") {
-		t.Errorf("it did not say that it stops:\n%s", s.text.String())
+		t.Errorf("output: want the last line Stopping., got:\n%s", s.text.String())
 	}
 }
 
@@ -126,6 +126,6 @@ func TestDevVerifyStopsAtOnce(t *testing.T) {
 	s.until(`^error: interrupted: the nodes were killed$`)
 	s.end(shell.ExitFailure, false)
 	if strings.Contains(s.text.String(), "INCONCLUSIVE") {
-		t.Errorf("it judged all the same:\n%s", s.text.String())
+		t.Errorf("output: want no INCONCLUSIVE verdict, got:\n%s", s.text.String())
 	}
 }

@@ -122,7 +122,7 @@ func TestReadme(t *testing.T) {
 	examples, _, _ := strings.Cut(after(t, "../../../README.md", "## Write and read"), "\n## Docker Compose\n")
 	blocks := shellBlock.FindAllStringSubmatch(examples, -1)
 	if len(blocks) < 4 {
-		t.Fatalf("found only %d examples; have the headings changed?", len(blocks))
+		t.Fatalf("examples: got %d, want at least 4; have the headings changed?", len(blocks))
 	}
 	for _, block := range blocks {
 		r.prints(block[1], r.bash("", block[1]))
@@ -238,7 +238,7 @@ func readGuideRecipes(t *testing.T) []guideRecipe {
 		}
 	}
 	if len(recipes) < 15 {
-		t.Fatalf("found only %d recipes; have the guides moved?", len(recipes))
+		t.Fatalf("recipes: got %d, want at least 15; have the guides moved?", len(recipes))
 	}
 	return recipes
 }
@@ -292,7 +292,7 @@ func TestApplicationRecipes(t *testing.T) {
 				ran++
 			}
 			if ran < 9 {
-				t.Errorf("only %d recipes have a %s block", ran, script.language)
+				t.Errorf("only %d recipes have a %s block, want at least 9", ran, script.language)
 			}
 		})
 	}

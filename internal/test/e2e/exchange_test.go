@@ -134,10 +134,10 @@ func restartWithoutScan(t *testing.T, p *process, page inspect.Node) {
 		int(m.Sum("rondo_scrubbed_objects_total")), m.Sum("rondo_store_gets_total"), read>>10,
 		held>>10)
 	if m.Sum("rondo_scrubbed_objects_total") > 0 {
-		t.Errorf("%v objects were verified for the first exchange", m.Sum("rondo_scrubbed_objects_total"))
+		t.Errorf("%v objects were verified for the first exchange, want 0", m.Sum("rondo_scrubbed_objects_total"))
 	}
 	if effort.AtLeast(effort.Nightly) && read > held/2 { // with less data, journal replay dominates the bytes read
-		t.Errorf("%d bytes were read, of %d on disk: the objects were scanned", read, held)
+		t.Errorf("bytes read: got %d, want at most half of the %d on disk (no object scan)", read, held)
 	}
 }
 

@@ -57,7 +57,7 @@ func write(t *testing.T, prefix, query string, count int, through ...*process) t
 	result, err := load.Run(t.Context(), config)
 	require.NoError(t, err)
 	if failed := result.All.Failed(); failed > 0 {
-		t.Errorf("%d writes failed: %v", failed, result.All.Errors)
+		t.Errorf("failed writes: got %d, want 0: %v", failed, result.All.Errors)
 	}
 	return time.Since(began)
 }
@@ -116,7 +116,7 @@ func TestHintsDeliverEverything(t *testing.T) {
 		t.Logf("%s keeps %d hints, %+v", n.Name, hints, h.Targets)
 	}
 	if kept < keys {
-		t.Errorf("%d hints are kept for %d keys", kept, keys)
+		t.Errorf("hints: got %d, want at least %d", kept, keys)
 	}
 	if err := inspect.Equal(t.Context(), adminAPIs(rest...)); err == nil {
 		t.Error("all owners are equal although one is away: nothing is tested")
@@ -139,7 +139,7 @@ func TestHintsDeliverEverything(t *testing.T) {
 		require.NoError(t, err)
 		if exchanges, repairs := m.Sum("rondo_antientropy_exchanges_total"),
 			m.Sum("rondo_read_repairs_total"); exchanges+repairs > 0 {
-			t.Errorf("%s made %v exchanges and %v read repairs: the hints were not alone", n.Name, exchanges, repairs)
+			t.Errorf("%s: got %v exchanges and %v read repairs, want 0 of each", n.Name, exchanges, repairs)
 		}
 	}
 }

@@ -89,7 +89,7 @@ func TestRegionRecipes(t *testing.T) {
 	wantOutput(ap[0], []string{"list", "carts-of-us", "--prefix", "only"}, "only-in-us")
 	wantOutput(us[0], []string{"export", "locks", "--salvage"}, "worker 7")
 	if out := ap[0].cli("list", "carts", "--prefix", "only"); strings.Contains(out, "only-in-us") {
-		t.Errorf("a write of the fenced region has reached the cluster: %s", out)
+		t.Errorf("keys: got %s, want no only-in-us from the fenced region", out)
 	}
 	if _, err := regionClient(t, "", us).Put(t.Context(), "carts", "late", []byte("1")); err == nil {
 		t.Error("a fenced node has taken a write")

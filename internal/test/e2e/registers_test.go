@@ -116,7 +116,7 @@ func TestLeaderKilled(t *testing.T) {
 			status, body, _ = request(t.Context(), "PUT", through.url+"/v1/kv/locks/k", strings.NewReader(`"v"`), nil)
 			took = time.Since(began)
 			if took > 20*time.Second {
-				t.Fatalf("no write is taken: %d %s", status, body)
+				t.Fatalf("write after %v: got %d %s, want success within 20s", took, status, body)
 			}
 		}
 		return took

@@ -151,7 +151,7 @@ func (c *changes) checkBalanced(what string, ring *api.Ring, owners []*process) 
 	for name, count := range held {
 		fair := float64(copies) / float64(len(owners))
 		if math.Abs(float64(share[name])-fair) > 0.1*fair {
-			c.t.Errorf("%s: %s owns %d of %d replicas, its share is %.1f", what, name, share[name], copies, fair)
+			c.t.Errorf("%s: %s owns %d of %d replicas, want within 10 %% of %.1f", what, name, share[name], copies, fair)
 		}
 		if want := all * float64(share[name]) / float64(copies); math.Abs(count-want) > 0.1*want {
 			c.t.Errorf("%s: %s holds %.0f keys, want about %.0f", what, name, count, want)

@@ -74,7 +74,7 @@ func TestIdleWatchersAreCheap(t *testing.T) {
 		t.Errorf("%d watchers take %.0f MiB, want at most %d", watchers, more-memory, limit)
 	}
 	if busier-load > 0.05 { // a generous limit, for busy machines
-		t.Errorf("%d watchers take %.1f %% of a core", watchers, 100*(busier-load))
+		t.Errorf("%d watchers take %.1f %% of a core, want at most 5 %%", watchers, 100*(busier-load))
 	}
 }
 
@@ -166,7 +166,7 @@ func TestWatchersThroughFaults(t *testing.T) {
 			}
 			// node.TestWatchersKnowTheLastState bounds the delay, in virtual time.
 			if took > 30*time.Second {
-				t.Errorf("%s: after %v: %s", fault.name, took, strings.Join(wrong, "\n"))
+				t.Errorf("%s: mismatches after %v: got %s, want none within 30s", fault.name, took, strings.Join(wrong, "\n"))
 				break
 			}
 			time.Sleep(20 * time.Millisecond) // a poll, bounded by the limit

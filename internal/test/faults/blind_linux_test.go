@@ -61,6 +61,6 @@ func TestBlindWrites(t *testing.T) {
 	l.end()
 	c.awaitHealed(time.Minute)
 	if result := l.mustPass(); result.Report.Writes < 1000 {
-		t.Errorf("%d writes were acknowledged, too few to show anything", result.Report.Writes)
+		t.Errorf("acknowledged writes: got %d, want at least 1000", result.Report.Writes)
 	}
 }

@@ -52,7 +52,7 @@ func (c *cluster) awaitGCBlocker(by *proc.Process, nodes ...*proc.Process) strin
 				return err
 			}
 			if t.Collected > 0 {
-				c.t.Fatalf("%s has collected %d tombstones while %s is away", p.Name, t.Collected, by.Name)
+				c.t.Fatalf("%s has collected %d tombstones while %s is away, want 0", p.Name, t.Collected, by.Name)
 			}
 			blocker = t.BlockedBy
 			if t.Waiting > 0 && strings.Contains(blocker, by.Name) {

@@ -111,7 +111,7 @@ func testDamage(t *testing.T, d damage) {
 	absent, right, refused := c.countReadResults(narrow, behind, victim)
 	t.Logf("without the third replica %d of %d acknowledged writes are found, %d reads are refused, %d told not to be there", right, len(narrow), refused, absent)
 	if absent > 0 {
-		t.Errorf("%d keys which a quorum had acknowledged were told not to be there", absent)
+		t.Errorf("acknowledged keys reported absent: got %d, want 0", absent)
 	}
 
 	w := c.watch(first, behind)
@@ -152,7 +152,7 @@ func (c *cluster) checkLossReported(p *proc.Process, before string) {
 	c.must(err)
 	if !strings.Contains(string(log), "level=ERROR") &&
 		!strings.Contains(string(log), "level=WARN") {
-		c.t.Errorf("%s says nothing of its loss", p.Name)
+		c.t.Errorf("log of %s: got no ERROR or WARN entry, want one for the data loss", p.Name)
 	}
 }
 
@@ -261,7 +261,7 @@ func (c *cluster) readBulk(keys []string, through ...*proc.Process) {
 		}
 	}
 	if failed > len(keys)/100 {
-		c.t.Errorf("%d of %d reads failed", failed, len(keys))
+		c.t.Errorf("%d of %d reads failed, want at most 1 %%", failed, len(keys))
 	}
 }
 

@@ -222,6 +222,6 @@ func TestPowerCutLosesUnsyncedData(t *testing.T) {
 	assert.NoError(t, err)
 	assert.Equal(t, "synced", string(got))
 	if got, err := os.ReadFile(filepath.Join(disk.mount, "gone")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a file that was never synced is there after the cut: %q, %v", got, err)
+		t.Errorf("unsynced file after the power cut: got %q, %v, want ErrNotExist", got, err)
 	}
 }

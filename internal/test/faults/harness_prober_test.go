@@ -163,7 +163,7 @@ func (w *prober) checkAvailable(what string, seen []probeResult) float64 {
 		}
 	}
 	if len(seen) < 20 {
-		w.t.Errorf("%s: only %d requests: they show nothing", what, len(seen))
+		w.t.Errorf("%s: got %d requests, want at least 20", what, len(seen))
 		return 0
 	}
 	share := float64(good) / float64(len(seen))
@@ -180,7 +180,7 @@ func (w *prober) checkAvailable(what string, seen []probeResult) float64 {
 func (w *prober) checkResponsive(what string, seen []probeResult) {
 	w.t.Helper()
 	if len(seen) < 5 {
-		w.t.Errorf("%s: only %d requests: they show nothing", what, len(seen))
+		w.t.Errorf("%s: got %d requests, want at least 5", what, len(seen))
 	}
 	w.show(what, seen)
 	for _, s := range seen {
@@ -207,12 +207,12 @@ func (w *prober) checkRejected(what string, seen []probeResult) {
 		}
 	}
 	if len(seen) < 5 {
-		w.t.Errorf("%s: only %d requests: they show nothing", what, len(seen))
+		w.t.Errorf("%s: got %d requests, want at least 5", what, len(seen))
 		return
 	}
 	w.t.Logf("%s: %d requests refused: %v; p50 %v, slowest %v", what, len(seen), outcomes, quantile(seen, 0.5), quantile(seen, 1))
 	if len(wrong) > 0 {
-		w.t.Errorf("%s: %d of %d requests were not refused clearly and in time:\n%s", what,
+		w.t.Errorf("%s: %d of %d requests were not refused clearly and in time, want 0:\n%s", what,
 			len(wrong),
 			len(seen), strings.Join(wrong[:min(10, len(wrong))], "\n"))
 	}

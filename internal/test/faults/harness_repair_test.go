@@ -222,7 +222,7 @@ func (c *cluster) checkOnAllOwners(keys []string, values int) {
 		}
 	}
 	if wrong > 5 {
-		c.t.Errorf("%d replicas are wrong", wrong)
+		c.t.Errorf("wrong replicas: got %d, want 0", wrong)
 	}
 }
 

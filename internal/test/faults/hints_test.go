@@ -35,7 +35,7 @@ func (c *cluster) fill(prefix, query string, count int, through ...*proc.Process
 	result, err := generator.Run(c.t.Context(), config)
 	c.must(err)
 	if failed := result.All.Failed(); failed > 0 {
-		c.t.Errorf("%d writes failed: %v", failed, result.All.Errors)
+		c.t.Errorf("failed writes: got %d, want 0: %v", failed, result.All.Errors)
 	}
 }
 
@@ -81,7 +81,7 @@ func TestHintsReachAnOwnerThatWasAway(t *testing.T) {
 	c.awaitAllAlive(readyTime)
 	c.sleep(2 * time.Second)
 	if got := c.nodeStatus(away).Keys; got > 100 {
-		t.Errorf("%s holds %d keys although delivery is paused", away.Name, got)
+		t.Errorf("%s holds %d keys although delivery is paused, want at most 100", away.Name, got)
 	}
 	for _, p := range rest {
 		c.pauseHints(p, false)
@@ -159,7 +159,7 @@ func TestFallbackReplicasLoseTheirDisks(t *testing.T) {
 	for _, key := range keys {
 		if got := c.put(one, key, key, client.Options{W: "2", Sloppy: new(true)}).
 			Receipt; got.Fallbacks < 1 {
-			t.Fatalf("%s is acknowledged without a fallback: %+v", key, got)
+			t.Fatalf("receipt of %s: got %+v, want at least 1 fallback", key, got)
 		}
 	}
 	c.kill(fallbacks...)
@@ -209,7 +209,7 @@ func TestHintsBeyondTheirLimit(t *testing.T) {
 		t.Error("nothing is marked as divergent: hints were dropped in silence, or none were")
 	}
 	if kept > 80<<10 {
-		t.Errorf("%d bytes of hints for one node, with a limit of 64 KiB", kept)
+		t.Errorf("hints for one node with a limit of 64 KiB: got %d bytes, want at most 80 KiB", kept)
 	}
 	c.restart(away)
 	c.awaitAllAlive(readyTime)

@@ -4,7 +4,6 @@ package faults
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -99,7 +98,7 @@ func TestUDPLoss(t *testing.T) {
 	}
 	ended := time.Now()
 	if dropped := n.lost(); dropped < 50 {
-		t.Errorf("%d UDP packets were dropped: they show nothing", dropped)
+		t.Errorf("dropped UDP packets: got %d, want at least 50", dropped)
 	} else {
 		t.Logf("%d UDP packets were dropped; not alive in %d looks, longest: %v", dropped, looks, worst)
 	}
@@ -134,7 +133,7 @@ func (n *network) established(p *proc.Process) (open []tuple) {
 	for line := range strings.Lines(out) {
 		f := strings.Fields(line)
 		if len(f) < 4 {
-			n.t.Fatal(errors.New("a line of ss that makes no sense: " + line))
+			n.t.Fatalf("line of ss: got %q, want at least 4 fields", line)
 		}
 		// A dual-stack socket shows IPv4 addresses as [::ffff:10.1.2.3].
 		plain := strings.NewReplacer("[::ffff:", "", "]", "")

@@ -287,6 +287,7 @@ func (c *powered) checkDurable(victim *proc.Process, others []*proc.Process, key
 		c.must(p.Resume())
 	}
 	if len(missing) > 0 {
-		c.t.Fatalf("%d of %d keys that %s had acknowledged as on its disk are not there:\n%s", len(missing), len(keys), victim.Name, missing[0])
+		c.t.Fatalf("%d of %d keys that %s acknowledged as durable are missing, want 0:\n%s",
+			len(missing), len(keys), victim.Name, missing[0])
 	}
 }

@@ -104,7 +104,7 @@ func testSilentLoss(t *testing.T, lose func(c *cluster, victim *proc.Process, wr
 	absent, right, refused := c.countReadResults(keys, behind, victim)
 	t.Logf("without the third replica %d of %d acknowledged writes are found, %d reads are refused, %d told not to be there", right, len(keys), refused, absent)
 	if absent > 0 != missed {
-		t.Errorf("%d of %d acknowledged writes were told not to be there", absent, len(keys))
+		t.Errorf("acknowledged writes reported absent: got %d of %d, want more than 0: %v", absent, len(keys), missed)
 	}
 	if !missed && refused == 0 {
 		t.Error("no read was refused: nothing was tested")
@@ -181,7 +181,7 @@ func TestSilentDivergenceHeals(t *testing.T) {
 		moved += c.nodeStatus(p).Repair.ObjectsSent
 	}
 	if moved < 900 {
-		t.Errorf("%d objects were handed to %s: it had forgotten hardly any, and nothing was tested", moved, victim.Name)
+		t.Errorf("%d objects were transferred to %s, want at least 900", moved, victim.Name)
 	}
 	c.checkOnlyRootsExchanged()
 }
@@ -204,7 +204,7 @@ func (c *cluster) checkOnlyRootsExchanged() {
 		bytes := (after.Bytes - before.Bytes) / count
 		c.t.Logf("%s: %d exchanges of %d bytes each", p.Name, count, bytes)
 		if moved := after.ObjectsSent + after.ObjectsReceived - before.ObjectsSent - before.ObjectsReceived; moved > 0 {
-			c.t.Errorf("%s moved %d objects between replicas that are equal", p.Name, moved)
+			c.t.Errorf("%s moved %d objects between replicas that are equal, want 0", p.Name, moved)
 		}
 		if bytes > 32<<10 {
 			c.t.Errorf("%s: an exchange between equal replicas takes %d bytes, want the roots of 256 trees", p.Name, bytes)

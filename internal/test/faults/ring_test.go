@@ -334,7 +334,7 @@ func TestFreshNodeWithTheNameOfALivingMember(t *testing.T) {
 	c.notReady(namesake, "a live member has the name n3")
 	c.sleep(5 * time.Second) // longer than --auto-replace
 	if ring := c.awaitSettled(c.nodes[:3]...); ring.Ring != 1 {
-		t.Errorf("the ring has changed to version %d although all its members live", ring.Ring)
+		t.Errorf("ring version with all members alive: got %d, want 1", ring.Ring)
 	}
 	c.kill(old)
 	c.ready(namesake) // it is a member
@@ -418,7 +418,7 @@ func TestRemovedNodeReturnsAfterTwoChanges(t *testing.T) {
 	}
 	t.Logf("through %s from its start on: %d right answers, %d refused, %d stale", away.Name, right, refused, stale)
 	if stale > 0 {
-		t.Errorf("%d stale answers to quorum reads through %s", stale, away.Name)
+		t.Errorf("%d stale answers to quorum reads through %s, want 0", stale, away.Name)
 	}
 	c.until(changeTime, func(ctx context.Context) error {
 		a, err := inspect.Ask(ctx, adminAPI(away), admin.NodeStatusWithPartitions)
@@ -429,7 +429,7 @@ func TestRemovedNodeReturnsAfterTwoChanges(t *testing.T) {
 	})
 	c.awaitSettled(now...)
 	if id := c.idOf(away.Name, rest[0]); id != "" {
-		t.Errorf("%s is a member again", away.Name)
+		t.Errorf("member ID of %s: got %q, want none", away.Name, id)
 	}
 	w.stop()
 	l.mustPass()

@@ -60,7 +60,7 @@ func TestEveryMessageAndRecordHasASample(t *testing.T) {
 	require.NoError(t, err)
 	for dir, names := range constantBlocks {
 		if blocksFound[dir] != len(names) {
-			t.Errorf("%s does not declare all of %v: update constantBlocks", dir, names)
+			t.Errorf("%s: got %d constant blocks, want all of %v: update constantBlocks", dir, blocksFound[dir], names)
 		}
 	}
 }

@@ -87,7 +87,7 @@ func TestInject(t *testing.T) {
 	for op, err := range s.every(w, r) {
 		if hooked := op != "lock" && op != "list" &&
 			op != "getmeta"; errors.Is(err, mine) != hooked {
-			t.Errorf("%s: %v", op, err)
+			t.Errorf("%s: got %v, want the injected error: %v", op, err, hooked)
 		}
 	}
 	remove()
@@ -138,7 +138,7 @@ func TestFailSync(t *testing.T) {
 	require.ErrorIs(t, w.Sync(), syscall.EIO)
 	s.write(w, "safe")
 	if err := w.Sync(); !errors.Is(err, syscall.EIO) { // the third sync that would otherwise have succeeded
-		t.Fatalf("got %v", err)
+		t.Fatalf("Sync: got %v, want EIO", err)
 	}
 	s.write(w, " again")
 	s.ok(w.Sync())

@@ -76,7 +76,7 @@ func randomFaults(t *testing.T, seed uint64) (whole, broken int) {
 				k, err := c.Read(b)
 				for i := range k {
 					if b[i] != nth(in.got+i) {
-						t.Errorf("byte %d is wrong", in.got+i)
+						t.Errorf("byte %d: got %v, want %v", in.got+i, b[i], nth(in.got+i))
 						return
 					}
 				}

@@ -122,7 +122,7 @@ func TestCrashUnblocksCalls(t *testing.T) {
 		assert.ErrorIs(t, err, errDown, "write")
 		time.Sleep(time.Hour)
 		if got := len(y.PacketCh()); got != 0 {
-			t.Errorf("got %d packets of the dead", got)
+			t.Errorf("packets from a dead host: got %d, want 0", got)
 		}
 		n.HealAll()
 		again, err := n.Host(a).Transport(a + ":1")
@@ -218,8 +218,8 @@ func TestPausePackets(t *testing.T) {
 		stream, err := x.DialTimeout(b+":1", time.Second)
 		require.NoError(t, err)
 		synctest.Wait()
-		if len(y.StreamCh()) != 0 {
-			t.Error("a frozen host is handed a stream")
+		if got := len(y.StreamCh()); got != 0 {
+			t.Errorf("streams delivered to a frozen host: got %d, want 0", got)
 		}
 		n.Resume(b)
 		assert.Equal(t, 10, sent(t, x, y, 0), "held packets to the host")
@@ -235,7 +235,7 @@ func TestPausePackets(t *testing.T) {
 		n.Pause(b) // nothing to freeze
 		n.Resume(b)
 		if got := len(y.PacketCh()); got != 0 {
-			t.Errorf("the dead got %d packets", got)
+			t.Errorf("packets delivered to a dead host: got %d, want 0", got)
 		}
 		assert.NoError(t, errors.Join(stream.Close(), far.Close()))
 	})
@@ -301,11 +301,11 @@ func TestHTTP(t *testing.T) {
 		assert.ErrorIs(t, post("x", time.Minute), syscall.ECONNREFUSED, "after a crash")
 		client.CloseIdleConnections()
 		if err := s.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
-			t.Error(err)
+			t.Errorf("Close: got %v, want nil or ErrClosed", err)
 		}
 		synctest.Wait()
 		if len(n.streams) != 0 {
-			t.Errorf("%d streams are remembered", len(n.streams))
+			t.Errorf("tracked streams: got %d, want 0", len(n.streams))
 		}
 	})
 }

@@ -336,7 +336,7 @@ func TestPacketFaults(t *testing.T) {
 		n.Cut(a, b) // while the packet is in flight
 		time.Sleep(time.Hour)
 		if got := sent(t, y, x, 0) + sent(t, x, y, 0); got != 0 {
-			t.Errorf("got %d through a cut", got)
+			t.Errorf("packets through a cut link: got %d, want 0", got)
 		}
 	})
 }

@@ -69,7 +69,7 @@ func TestPackets(t *testing.T) {
 		n.HealAll()
 		n.SetLink(a, b, Rule{Delay: time.Second})
 		if got := sent(t, x, y, 10); got != 0 {
-			t.Errorf("got %d too early", got)
+			t.Errorf("packets before the delay has passed: got %d, want 0", got)
 		}
 		time.Sleep(time.Second)
 		if got := sent(t, x, y, 0); got != 10 {

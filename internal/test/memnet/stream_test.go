@@ -40,11 +40,11 @@ func inBubble(t *testing.T, test func(t *testing.T, j *hostPair)) {
 			n.mu.Unlock()
 			for _, s := range open {
 				if err := s.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
-					t.Error(err)
+					t.Errorf("Close: got %v, want nil or ErrClosed", err)
 				}
 			}
 			if len(n.streams) > 0 {
-				t.Errorf("%d ends of streams are remembered", len(n.streams))
+				t.Errorf("tracked stream ends: got %d, want 0", len(n.streams))
 			}
 			assert.NoError(t, l.Close())
 		})

@@ -140,7 +140,7 @@ func (r *stalenessRun) request(node int, method, path, body string) []byte {
 	encoded, err := io.ReadAll(response.Body)
 	r.check(err)
 	if response.StatusCode != http.StatusOK && response.StatusCode != http.StatusNotFound {
-		r.t.Errorf("%s %s: %s", method, path, encoded)
+		r.t.Errorf("%s %s: got %d %s, want status 200 or 404", method, path, response.StatusCode, encoded)
 	}
 	return encoded
 }

@@ -54,7 +54,7 @@ func TestPages(t *testing.T) {
 	send := func(method, path, body string) time.Duration {
 		began := time.Now()
 		if got := lean(method, path, body); strings.Contains(path, "limit=50") && got < 50<<10 {
-			t.Fatalf("%s %s: %d bytes", method, path, got)
+			t.Fatalf("%s %s: got %d bytes, want at least 50 KiB", method, path, got)
 		}
 		return time.Since(began)
 	}

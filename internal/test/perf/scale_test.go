@@ -376,7 +376,7 @@ func (c *scaleCluster) measureStaleReads(away *proc.Process) {
 		if status == http.StatusNotFound {
 			stale++
 		} else if status != http.StatusOK {
-			c.t.Fatalf("read %s: %d %s", key, status, response)
+			c.t.Fatalf("read %s: got %d %s, want status 200", key, status, response)
 		}
 	}
 	c.require("stale r=1 reads through a node that has just returned", fmt.Sprintf("%d of %d", stale, len(keys)), "under 1 %", 100*stale < len(keys))
@@ -405,8 +405,9 @@ func (c *scaleCluster) checkWithDeadMember(dead *proc.Process) {
 	unrelated := c.live[1+slices.IndexFunc(c.live[1:], func(p *proc.Process) bool { return c.zones[p] == c.zones[dead] })]
 	c.requireSuccess("one member dead: safe-to-stop and restart of an unrelated node", began, c.restart(unrelated))
 
-	if len(c.members()) != *scaleNodes {
-		c.t.Errorf("%s was removed before these steps had ended: raise -scale-remove-after", dead.Name)
+	if got := len(c.members()); got != *scaleNodes {
+		c.t.Errorf("members: got %d, want %d; %s was removed too early: raise -scale-remove-after",
+			got, *scaleNodes, dead.Name)
 	}
 }
 

@@ -37,7 +37,7 @@ func TestSearch(t *testing.T) {
 			func(i int) {
 				path := fmt.Sprintf("/v1/kv/found?by=mail&is=%d@example.org", i)
 				if got := send("GET", path, ""); got < 170 { // the receipt alone is about 140 bytes
-					t.Fatalf("%s: %d bytes", path, got)
+					t.Fatalf("%s: got %d bytes, want at least 170", path, got)
 				}
 			},
 			func(i int) { send("GET", fmt.Sprint("/v1/kv/found/", i), "") },

@@ -75,7 +75,7 @@ func TestWorkloadsOnlyUseKeysThatExist(t *testing.T) {
 			d := newTestDriver(t, w, records, db)
 			o := d.run(t.Context(), d.generator.DoTransaction, dueAt(time.Now(), 5000))
 			if o.failed > 0 {
-				t.Errorf("%d operations failed, the first with: %v", o.failed, o.firstError)
+				t.Errorf("failed operations: got %d, want 0; first error: %v", o.failed, o.firstError)
 			}
 		})
 	}

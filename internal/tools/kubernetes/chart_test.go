@@ -78,7 +78,7 @@ func TestGeneratedFilesAreCurrent(t *testing.T) {
 		got, err := os.ReadFile(name)
 		require.NoError(t, err)
 		if string(got) != want {
-			t.Errorf("%s is stale: run make manifests", name)
+			t.Errorf("%s is stale: got %d bytes, want the %d rendered bytes; run make manifests", name, len(got), len(want))
 		}
 	}
 
@@ -98,7 +98,7 @@ func TestCombinations(t *testing.T) {
 		t.Run(file, func(t *testing.T) {
 			for _, message := range lint.RunAll(chartDir, valuesOf(t, file), namespace).Messages {
 				if message.Severity > support.InfoSev {
-					t.Error(message)
+					t.Errorf("lint: got %v, want no warnings or errors", message)
 				}
 			}
 			t.Log(install(t, "shop", valuesOf(t, file)).notes)
@@ -118,7 +118,7 @@ func (s schema) paths(t *testing.T, prefix string) (paths []string) {
 		return []string{strings.TrimSuffix(prefix, ".")}
 	}
 	if s.AdditionalProperties != false {
-		t.Errorf("the schema accepts unknown values under %q", prefix)
+		t.Errorf("additionalProperties under %q: got %v, want false", prefix, s.AdditionalProperties)
 	}
 	for name, property := range s.Properties {
 		paths = append(paths, property.paths(t, prefix+name+".")...)
@@ -195,7 +195,7 @@ func TestNullValues(t *testing.T) {
 	for path := range paths {
 		_, err := release{name: "db", values: valuesOf(t, everything, assignment(path, "null"))}.render()
 		if err != nil && !refusal.MatchString(err.Error()) {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("%s: got %v, want nil or an error matching %v", path, err, refusal)
 		}
 	}
 }
@@ -423,7 +423,7 @@ func TestGuide(t *testing.T) {
 	require.NoError(t, err)
 	examples := regexp.MustCompile("(?s)```yaml\n(.*?) *```").FindAllSubmatch(guide, -1)
 	if len(examples) < 5 {
-		t.Fatalf("found only %d examples", len(examples))
+		t.Fatalf("found only %d examples, want at least 5", len(examples))
 	}
 	var first map[string]any
 	for _, example := range examples {

@@ -79,11 +79,11 @@ func TestPlanIsDeterministic(t *testing.T) {
 			return a.Wait == b.Wait && slices.Equal(a.Faults, b.Faults)
 		})
 	}
-	if !equal(rounds(7), rounds(7)) {
-		t.Error("two plans of one seed differ")
+	if got, want := rounds(7), rounds(7); !equal(got, want) {
+		t.Errorf("plan of the same seed: got %v, want %v", got, want)
 	}
-	if equal(rounds(7), rounds(8)) {
-		t.Error("plans of two seeds are equal")
+	if got := rounds(7); equal(got, rounds(8)) {
+		t.Errorf("plans of seeds 7 and 8: got %v for both, want different plans", got)
 	}
 }
 

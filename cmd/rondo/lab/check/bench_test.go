@@ -45,7 +45,7 @@ func BenchmarkHistory(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				if r := History(ops); len(r.Violations) > 0 {
-					b.Fatal(r)
+					b.Fatalf("report: got %v, want no violations", r)
 				}
 			}
 			b.ReportMetric(float64(len(ops))*float64(b.N)/b.Elapsed().Seconds(), "ops/s")
@@ -58,7 +58,7 @@ func BenchmarkSummarize(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		if s, _ := Summarize(ops); s.Keys != 500 {
-			b.Fatal(s)
+			b.Fatalf("keys: got %v, want 500", s.Keys)
 		}
 	}
 	b.ReportMetric(float64(len(ops))*float64(b.N)/b.Elapsed().Seconds(), "ops/s")

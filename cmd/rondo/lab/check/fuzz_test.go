@@ -41,7 +41,7 @@ func FuzzLoad(f *testing.F) {
 		require.Equal(t, r.String(), same.String())
 		if len(r.Violations) > 0 {
 			if part := Shrink(ops, r.Violations[0]); len(part) > len(ops) {
-				t.Fatalf("%d operations shrank to %d", len(ops), len(part))
+				t.Fatalf("operations after shrinking: got %d, want at most %d", len(part), len(ops))
 			}
 		}
 		var b bytes.Buffer

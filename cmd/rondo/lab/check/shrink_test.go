@@ -68,7 +68,7 @@ func checkShrunk(t *testing.T, ops, part []Op, v Violation) {
 		t.Fatalf("what is left does not show %v:\n%v", v, History(part))
 	}
 	if slices.Contains(rules(History(part)), Malformed) {
-		t.Fatalf("what is left makes no sense: %v", History(part))
+		t.Fatalf("report of the shrunk history: got %v, want no Malformed violation", History(part))
 	}
 	rest := shrinker{v: v, target: v.String(), original: map[string]bool{}, work: shrinkWork}
 	for _, w := range History(ops).Violations {

@@ -141,7 +141,7 @@ func TestStartAllFails(t *testing.T) {
 		err := StartAll(within(t, 3*time.Second), all)
 		assert.ErrorContains(t, err, want, role)
 		if slices.ContainsFunc(all, (*Process).Running) {
-			t.Errorf("%s: something runs still", role)
+			t.Errorf("%s: got a running process, want all stopped", role)
 		}
 	}
 }
