@@ -146,9 +146,7 @@ func TestStableTimestampExcludesLaterBuckets(t *testing.T) {
 	merge(t, s, key, early) // written elsewhere under n=3, and never in an exchange of n=5
 	wantSiblings(t, s, key, "early")
 	s.db.background.Wait() // for the rebuild of the trees
-	if err := s.Tombstones().SetStable(five, 200); err == nil {
-		t.Fatal("a round that began before the bucket came went on")
-	}
+	require.Error(t, s.Tombstones().SetStable(five, 200), "a round that began before the bucket came went on")
 	update(t, s, key, vclock.Sibling{Tombstone: true, Time: 150})
 	require.Equal(t, 1, collect(t, s, five, 300), "tombstones collected")
 	wantPurged(t, s.Merge(key, encoded(early)))

@@ -3,13 +3,13 @@ package storage
 import (
 	"bytes"
 	"errors"
-	"maps"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/storage/vclock"
@@ -64,9 +64,7 @@ func TestCorruptCurrentOrManifest(t *testing.T) {
 					if !whole && !reportsLoss(t, again) {
 						t.Error("opened short, and does not say so")
 					}
-					if again.Incarnation() == s.Incarnation() {
-						t.Error("the incarnation was used again")
-					}
+					assert.NotEqual(t, s.Incarnation(), again.Incarnation(), "the incarnation was used again")
 				})
 		}
 	}

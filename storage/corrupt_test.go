@@ -40,9 +40,7 @@ func TestCorruptTableIsAnError(t *testing.T) {
 			})
 		}
 	}
-	if tables == 0 {
-		t.Fatal("there is no table")
-	}
+	require.NotZero(t, tables, "there is no table")
 	s = mustOpen(t, cfg)
 	damaged, sound := 0, 0
 	for i := range keys {
@@ -70,9 +68,7 @@ func TestCorruptTableIsAnError(t *testing.T) {
 	before := s.Incarnation()
 	s = mustOpen(t, cfg)
 	defer mustClose(t, s)
-	if s.Incarnation() == before {
-		t.Fatal("the incarnation was used again after damage was met")
-	}
+	require.NotEqual(t, before, s.Incarnation(), "the incarnation was used again after damage was met")
 	// The corrupt blocks were dropped. The remaining data is valid, and missing data does not count
 	// in read quorums.
 	lost := 0

@@ -224,9 +224,7 @@ func TestFailedFsyncIsFinal(t *testing.T) {
 	s2 := mustOpen(t, again)
 	defer mustClose(t, s2)
 	wantValues(t, s2, testKey(1), "safe")
-	if s2.Incarnation() == s.Incarnation() {
-		t.Error("the incarnation was used again after a failed fsync")
-	}
+	assert.NotEqual(t, s.Incarnation(), s2.Incarnation(), "the incarnation was used again after a failed fsync")
 }
 
 // A full disk fails the journal permanently, does not affect reads, and loses no acknowledged

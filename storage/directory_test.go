@@ -153,9 +153,7 @@ func TestIdentityAndIncarnation(t *testing.T) {
 	copyDir(t, restored.Dir, cfg.Dir)
 	r := mustOpen(t, restored)
 	defer mustClose(t, r)
-	if r.Incarnation() == first {
-		t.Fatal("a restored copy uses the incarnation again")
-	}
+	require.NotEqual(t, first, r.Incarnation(), "a restored copy uses the incarnation again")
 }
 
 // Some file systems renumber inodes at each mount. That does not make the directory a copy.
@@ -246,9 +244,7 @@ func TestCorruptionWhileStopped(t *testing.T) {
 			if what := inconsistent(again); what != "" {
 				t.Error(what)
 			}
-			if again.Incarnation() == s.Incarnation() {
-				t.Error("the incarnation was used again")
-			}
+			assert.NotEqual(t, s.Incarnation(), again.Incarnation(), "the incarnation was used again")
 			if told := reportsLoss(t, again); told != c.damaged {
 				t.Errorf("loss told: %v, want %v", told, c.damaged)
 			}

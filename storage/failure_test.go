@@ -64,9 +64,7 @@ func TestFailedDiskNeedsOnlyRestart(t *testing.T) {
 			b := brokenBy(t, s)
 			assert.Equal(t, c.cause, b.Cause)
 			assert.ErrorIs(t, b, ErrFailed)
-			if err := s.Close(); err == nil {
-				t.Error("closed without an error")
-			}
+			assert.Error(t, s.Close(), "closed without an error")
 			cfg.Backend = live.Clone()
 			s = mustOpen(t, cfg)
 			defer mustClose(t, s)
@@ -117,9 +115,7 @@ func TestCorruptionFoundByCompaction(t *testing.T) {
 	healed := mustOpen(t, cfg)
 	defer mustClose(t, healed)
 	healed.db.background.Wait()
-	if !reportsLoss(t, healed) {
-		t.Error("the loss is not told")
-	}
+	assert.True(t, reportsLoss(t, healed), "the loss is not told")
 	for i := range 60 {
 		mustGet(t, healed, testKey(i))
 	}
@@ -152,9 +148,7 @@ func TestCorruptionFoundWhileOpening(t *testing.T) {
 	mustClose(t, s)
 	s = mustOpen(t, cfg)
 	defer mustClose(t, s)
-	if !reportsLoss(t, s) {
-		t.Error("the damage was not noted")
-	}
+	assert.True(t, reportsLoss(t, s), "the damage was not noted")
 }
 
 // goleveldb never shortens its manifest while it is open, so the store asks to be reopened in time.
@@ -284,9 +278,7 @@ func TestIntermittentReadErrors(t *testing.T) {
 		s = mustOpen(t, cfg)
 		defer time.Sleep(2 * time.Second) // goleveldb has goroutines that end later
 		defer mustClose(t, s)
-		if reportsLoss(t, s) {
-			t.Error("it takes what it could not read for damaged")
-		}
+		assert.False(t, reportsLoss(t, s), "it takes what it could not read for damaged")
 	})
 }
 
@@ -318,12 +310,8 @@ func TestReadErrorDuringSuspend(t *testing.T) {
 		_, _, err := s.Get(testKey(1))
 		assert.ErrorIs(t, err, syscall.EIO, "read")
 		time.Sleep(2 * time.Hour)
-		if !again.Load() {
-			t.Error("nobody has tried again")
-		}
-		if s.db.failure.reported.Load() {
-			t.Error("it takes what it could not read for damaged")
-		}
+		assert.True(t, again.Load(), "nobody has tried again")
+		assert.False(t, s.db.failure.reported.Load(), "it takes what it could not read for damaged")
 		mustClose(t, s)
 		time.Sleep(2 * time.Second) // goleveldb has goroutines that end later
 	})
@@ -391,9 +379,7 @@ func TestUnreadableMiddleOfABlock(t *testing.T) {
 		mustClose(t, s)
 		s = mustOpen(t, cfg)
 		mustGet(t, s, testKey(2))
-		if s.Stats().DataLoss == "" {
-			t.Error("nothing was left out")
-		}
+		assert.NotEmpty(t, s.Stats().DataLoss, "nothing was left out")
 		// the file has another name now, under which all of it can be read
 		time.Sleep(2 * maxQuarantineDelay)
 		assert.GreaterOrEqual(t, len(mustGet(t, s, testKey(1))), len(noise), "bytes an hour later")

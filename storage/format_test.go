@@ -72,8 +72,6 @@ func TestLeave(t *testing.T) {
 	assert.NotEqual(t, id, s.NodeID(), "after the reset")
 	assert.Nil(t, v, "after the reset")
 	mustPut(t, s, plainKey(1), "v")
-	if err := s.ResetOnNextOpen(); err == nil {
-		t.Error("a store with keys has left its ring")
-	}
+	assert.Error(t, s.ResetOnNextOpen(), "a store with keys has left its ring")
 	mustClose(t, s)
 }

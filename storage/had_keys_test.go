@@ -96,19 +96,13 @@ func TestHintsCountAsHadKeys(t *testing.T) {
 	kept, own := ring.NewKey("kept", "k"), ring.NewKey("own", "k")
 	s.db.background.Wait()
 	mustHint(t, s, nodeA, own, nil)
-	if !forgotten(t, s, own.Bucket) {
-		t.Error("a hint without an object says that a bucket has held a key")
-	}
+	assert.True(t, forgotten(t, s, own.Bucket), "a hint without an object says that a bucket has held a key")
 	mustHint(t, s, nodeA, kept, object(1, 1, "v"))
-	if forgotten(t, s, kept.Bucket) {
-		t.Error("nothing is known of the bucket of a key that is kept for another node")
-	}
+	assert.False(t, forgotten(t, s, kept.Bucket), "nothing is known of the bucket of a key that is kept for another node")
 	for _, h := range hintsOf(t, s, nodeA, nil) {
 		require.NoError(t, s.Hints().DropHint(nodeA, h.Key, h.Version))
 	}
-	if forgotten(t, s, kept.Bucket) {
-		t.Error("nothing is known of the bucket once the key is with the other node")
-	}
+	assert.False(t, forgotten(t, s, kept.Bucket), "nothing is known of the bucket once the key is with the other node")
 	mustPut(t, s, kept, "v")
 	if n := s.trees.countRebuildingPartitions(); n != 0 {
 		t.Errorf("rebuilding partitions: got %d, want 0", n)

@@ -389,9 +389,7 @@ func TestHintsMatchModel(t *testing.T) {
 				id, k, o := target.Draw(t, "target"), drawKey(t), oneValuePerDot(history(t)[0])
 				err := s.Hints().AddHint(id, k, vclock.AppendObject(nil, o))
 				if o.Empty() {
-					if err == nil {
-						t.Fatal("an empty object was kept")
-					}
+					require.Error(t, err, "an empty object was kept")
 					return
 				}
 				require.NoError(t, err)

@@ -118,9 +118,7 @@ func TestJournalCutBetweenRecords(t *testing.T) {
 	})
 	again := mustOpen(t, small(t, killed))
 	defer mustClose(t, again)
-	if !reportsLoss(t, again) {
-		t.Error("nobody is told of the loss")
-	}
+	assert.True(t, reportsLoss(t, again), "nobody is told of the loss")
 }
 
 // Power is lost while metadata is being synced, and among the concurrent writes, a page is missing
@@ -191,7 +189,5 @@ func TestHoleBeforeASyncIsALoss(t *testing.T) {
 	}
 	again := mustOpen(t, small(t, killed))
 	defer mustClose(t, again)
-	if !reportsLoss(t, again) {
-		t.Error("nobody is told of the loss")
-	}
+	assert.True(t, reportsLoss(t, again), "nobody is told of the loss")
 }

@@ -143,9 +143,7 @@ func TestDetectedLossSurvivesInterruptedStart(t *testing.T) {
 			cfg.Backend = killed
 			again := mustOpen(t, cfg)
 			end()
-			if !reportsLoss(t, again) {
-				t.Error("loss is not told")
-			}
+			assert.True(t, reportsLoss(t, again), "loss is not told")
 			mustClose(t, again)
 			require.GreaterOrEqual(t, len(broken), 10, "crash points")
 			for i, at := range broken {
@@ -189,9 +187,7 @@ func TestCleanShutdownSurvivesInterruptedStart(t *testing.T) {
 	})
 	again := mustOpen(t, cfg)
 	end()
-	if !reportsLoss(t, again) {
-		t.Error("the loss is not told")
-	}
+	assert.True(t, reportsLoss(t, again), "the loss is not told")
 	mustClose(t, again)
 	if suspected == 0 {
 		t.Errorf("of %d broken starts none was between the mark and the finding", len(broken))

@@ -78,9 +78,7 @@ func TestSupersedesMatchesMerge(t *testing.T) {
 			}
 		}
 	})
-	if fast == 0 {
-		t.Fatal("the fast path was never met")
-	}
+	require.NotZero(t, fast, "the fast path was never met")
 }
 
 // model is what the store should hold.

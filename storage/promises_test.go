@@ -83,9 +83,7 @@ func TestPromises(t *testing.T) {
 	assert.True(t, more, "the store must report that it has a newer version")
 	third, err := second.Next(1)
 	require.NoError(t, err)
-	if !promise(third, 1) {
-		t.Fatal("a later ballot is refused")
-	}
+	require.True(t, promise(third, 1), "a later ballot is refused")
 	require.NoError(t, s.Recovery().SetState([]ring.ReplicaGroup{group}, Recovering, "test"))
 	late = registerUnder(t, second, two, "late")
 	if err := update(late); !isOvertaken(err) {

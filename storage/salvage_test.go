@@ -532,9 +532,7 @@ func TestSalvageResurrectsNothing(t *testing.T) {
 				s = mustOpen(t, cfg)
 			}
 			defer mustClose(t, s)
-			if !reportsLoss(t, s) {
-				t.Error("nothing was repaired")
-			}
+			assert.True(t, reportsLoss(t, s), "nothing was repaired")
 			for i := range keys {
 				if object := mustGet(t, s, testKey(i)); object != nil {
 					t.Fatalf("key %d: got %x, want no object", i, object)
@@ -600,9 +598,7 @@ func TestCorruptionAfterSalvage(t *testing.T) {
 		}
 	}
 	mustPut(t, s, testKey(60), "new") // so that there is something to merge
-	if err := s.db.CompactRange(util.Range{}); err == nil {
-		t.Fatal("the compaction has left out what it could not read")
-	}
+	require.Error(t, s.db.CompactRange(util.Range{}), "the compaction has left out what it could not read")
 	assert.Equal(t, Corruption, brokenBy(t, s).Cause)
 	if err := s.Close(); err != nil {
 		t.Log(err)
@@ -645,9 +641,7 @@ func TestOrphanedTableAndLostRecord(t *testing.T) {
 	require.NoError(t, err)
 	s = mustOpen(t, cfg)
 	defer mustClose(t, s)
-	if !reportsLoss(t, s) {
-		t.Error("nobody is told of the loss")
-	}
+	assert.True(t, reportsLoss(t, s), "nobody is told of the loss")
 	if bad := inconsistent(s); bad != "" {
 		t.Error(bad)
 	}

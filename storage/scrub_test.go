@@ -81,9 +81,7 @@ func TestScrubRepairsLeaves(t *testing.T) {
 			v = mustVerify(t, s, c.Partition)
 			require.Equal(t, 1, v.WrongLeaves)
 			require.Zero(t, v.Corrupt)
-			if !told {
-				t.Error("nobody heard of it before groups stopped serving")
-			}
+			assert.True(t, told, "nobody heard of it before groups stopped serving")
 			wantConsistent(t, s)
 			if v := mustVerify(t, s, c.Partition); v.WrongLeaves != 0 {
 				t.Fatalf("second verification: got %+v, want no wrong leaves", v)
@@ -116,9 +114,7 @@ func TestScrubFindsCorruptObjects(t *testing.T) {
 	require.Equal(t, before.Objects-1, got.Objects)
 	require.Equal(t, 1, got.Corrupt)
 	require.Zero(t, got.WrongLeaves)
-	if s.Stats().CorruptObjects == 0 {
-		t.Fatal("not counted")
-	}
+	require.NotZero(t, s.Stats().CorruptObjects, "not counted")
 }
 
 // A scrub proceeds in steps, and stops when pace returns an error.

@@ -260,9 +260,7 @@ func TestFullDisk(t *testing.T) {
 	assert.Equal(t, "full", told.Outcome(), "health")
 	assert.ErrorIs(t, err, ErrFailed, "health")
 	assert.Equal(t, string(want), string(mustGet(t, s, testKey(1))))
-	if err := s.Close(); err == nil {
-		t.Error("closed as if nothing had happened")
-	}
+	assert.Error(t, s.Close(), "closed as if nothing had happened")
 
 	live.SetCapacity(0)
 	unfinished := storage.FileDesc{Type: storage.TypeTable, Num: 1 << 30}

@@ -141,9 +141,7 @@ func TestTransferResetsTimestampsAgain(t *testing.T) {
 	assert.Equal(t, Timestamps{Closed: 9, Incomplete: true}, s.Tombstones().Timestamps(c[0]), "after a crash")
 	assert.False(t, s.Recovery().CountsInReadQuorum(c[0]), "after a crash")
 	assert.Empty(t, s.Stats().DataLoss, "after a crash")
-	if !s.Recovery().CountsInReadQuorum(ring.ReplicaGroup{Partition: 4, N: 3}) {
-		t.Error("another replica group has stopped serving")
-	}
+	assert.True(t, s.Recovery().CountsInReadQuorum(ring.ReplicaGroup{Partition: 4, N: 3}), "another replica group has stopped serving")
 }
 
 // The floor covers the clocks of all dropped objects, so none of their dots is issued again.
@@ -384,12 +382,8 @@ func TestDropKeepsMisgroupedObjects(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if stored(t, s, key).Empty() {
-		t.Error("an object was dropped with a replica group to which it does not belong")
-	}
-	if !stored(t, s, other).Empty() {
-		t.Error("the replica group is still there")
-	}
+	assert.False(t, stored(t, s, key).Empty(), "an object was dropped with a replica group to which it does not belong")
+	assert.True(t, stored(t, s, other).Empty(), "the replica group is still there")
 	got := s.Trees().Groups()
 	require.Len(t, got, 1)
 	assert.Equal(t, 5, got[0].N)

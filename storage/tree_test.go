@@ -315,9 +315,7 @@ func TestStartReadsNoObject(t *testing.T) {
 		wantTrees := len(s.Trees().Groups())
 		s.db.background.Wait()
 		got := n.Load()
-		if wantTrees == 0 {
-			t.Fatal("there are no trees")
-		}
+		require.NotZero(t, wantTrees, "there are no trees")
 		mustClose(t, s)
 		return got
 	}
