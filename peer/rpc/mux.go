@@ -38,9 +38,6 @@ func NewMux(self ring.NodeID, transport Transport) *Mux {
 	return &Mux{self: self, transport: transport}
 }
 
-// Self returns the ID of this node.
-func (x *Mux) Self() ring.NodeID { return x.self }
-
 // Serve passes an encoded request to the handler of its method, and returns the encoded response. The
 // handler may keep parts of request.
 func (x *Mux) Serve(ctx context.Context, from ring.NodeID, ringVersion uint64, request []byte) ([]byte, error) {

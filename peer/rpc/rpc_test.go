@@ -85,8 +85,8 @@ func TestHandlerGetsCallerAndReturnsError(t *testing.T) {
 			assert.Equal(t, clientID, from)
 			return 0, refusal
 		})
-		_, err := method.Call(t.Context(), l.client, mux.Self(), 1)
-		assert.ErrorIs(t, err, refusal, "call to %s", mux.Self())
+		_, err := method.Call(t.Context(), l.client, mux.self, 1)
+		assert.ErrorIs(t, err, refusal, "call to %s", mux.self)
 	}
 	assert.Equal(t, peer.OpControl, l.lastOp)
 }
