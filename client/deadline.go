@@ -37,7 +37,8 @@ func (c *nodeClock) observe(header http.Header, sent time.Time) {
 	c.offset.Store(int64(min(max(time.Duration(c.offset.Load()), lowest), highest)))
 }
 
-// needsDeadline reports whether a request is a write with a time limit, and has no deadline from its caller.
+// needsDeadline reports whether a request is an API write that is not streamed, and has no
+// "deadline" parameter yet.
 func (r *Request) needsDeadline() bool {
 	if r.isReadOnly() || r.Each != nil {
 		return false

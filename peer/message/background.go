@@ -32,5 +32,5 @@ func WaitForSync(ctx context.Context, sync func(done func(error))) error {
 	return nil
 }
 
-// Timeout limits one background request, including its response.
+// Timeout is the usual limit for a background request, including its response.
 const Timeout = 10 * time.Second
