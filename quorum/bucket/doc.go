@@ -19,5 +19,5 @@
 // present or former member has not confirmed. Both take the same two steps, and commit only after
 // every quorum of the old generation includes a node that refuses its requests. A generation that
 // has ended never becomes current again, except that the drop of a transient generation resumes
-// generation 0; see firstTransient. Package node deletes the keys of ended generations.
+// generation 0; see firstTransient. Package purge deletes the keys of ended generations.
 package bucket

@@ -52,7 +52,7 @@ func TestWriteInTwoGroups(t *testing.T) {
 				tally.Fallbacks |= 1 << i
 			}
 			fallbacks := 0
-			met := func(g Quorum, standinsCount bool) (now, ever bool) {
+			met := func(g Quorum, fallbacksCount bool) (now, ever bool) {
 				acked, durable, open := 0, 0, 0
 				for k := range n + gains {
 					r, ok := replies[k]
@@ -60,7 +60,7 @@ func TestWriteInTwoGroups(t *testing.T) {
 					case !g.Replicas.Has(k):
 					case !ok:
 						open++
-					case r.fallback && !standinsCount, !r.holds:
+					case r.fallback && !fallbacksCount, !r.holds:
 					default:
 						acked++
 						if r.disk {
