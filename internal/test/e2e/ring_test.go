@@ -74,7 +74,8 @@ func (c *changes) change(what string, owners []*process, do func() expected) {
 	began := time.Now()
 	e := do()
 	var ring *api.Ring
-	eventuallyEvery(c.t, watchGap, changeTime, func(ctx context.Context) (err error) {
+	limit := effort.PickNightly(changeTime, 30*time.Minute) // at the lowest transfer rate, a million keys need several minutes
+	eventuallyEvery(c.t, watchGap, limit, func(ctx context.Context) (err error) {
 		ring, err = inspect.Settled(ctx, adminAPIs(owners...), names(owners)...)
 		return err
 	})
