@@ -4,8 +4,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/rondodb/rondo/httpapi/dynamodb/item"
-	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
+	"github.com/rondodb/rondo/cluster/table/item"
+	"github.com/rondodb/rondo/cluster/table/schema"
 )
 
 // readUnits returns the capacity units that DynamoDB charges for reading so many bytes.

@@ -12,8 +12,8 @@
 //   - A user who may not see a table cannot find out whether it exists.
 //   - A write that depends on the old item is applied only if the item's revision is unchanged.
 //
-// The subpackages do no I/O: item has the data model, expression the expression language, schema the
-// definition of a table, and sigv4 the signatures.
+// The subpackages do no I/O: expression has the expression language, and sigv4 the signatures. The data
+// model and the definition of a table are in cluster/table, because restores and imports need them too.
 //
 // Files:
 //

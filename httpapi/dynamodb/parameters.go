@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/rondodb/rondo/cluster/table/item"
 	"github.com/rondodb/rondo/httpapi/dynamodb/expression"
-	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 )
 
 // maxSegments is the limit of TotalSegments.

@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"strconv"
 
+	"github.com/rondodb/rondo/cluster/table/item"
 	"github.com/rondodb/rondo/httpapi/call"
-	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 )
 
 var contentType = []string{"application/x-amz-json-1.0"}

@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"sync/atomic"
 
+	"github.com/rondodb/rondo/cluster/table/item"
 	"github.com/rondodb/rondo/httpapi/call"
-	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"

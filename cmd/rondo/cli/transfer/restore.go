@@ -18,8 +18,8 @@ import (
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/backup/store"
+	"github.com/rondodb/rondo/cluster/table/schema"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
-	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
 )
 
 // restorer is one run of "rondo restore".

@@ -10,8 +10,8 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
+	"github.com/rondodb/rondo/cluster/table/schema"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
-	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
 	"github.com/rondodb/rondo/internal/pacing"
 )
 

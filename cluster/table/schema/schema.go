@@ -16,7 +16,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/rondodb/rondo/httpapi/dynamodb/item"
+	"github.com/rondodb/rondo/cluster/table/item"
 )
 
 // DynamoDB's limits.
