@@ -19,7 +19,8 @@
 // but not their deadlines or their errors. See Config.DisablePipelining.
 //
 // Linearizable buckets also support conditional writes (Options.IfAbsent, Options.IfMatch),
-// idempotent retries (Options.Once), and locks ([Client.Lock]).
+// idempotent retries (Options.Once), locks ([Client.Lock]), and transactions ([Client.Transact],
+// [Client.Commit]).
 package client
 
 import (

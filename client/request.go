@@ -44,6 +44,8 @@ type Request struct {
 	// Each, if set, is called for each line of a streaming response. Only the context then limits
 	// the duration of the request.
 	Each func(line []byte) error
+
+	txn []api.TxnOperation // the operations in Body, if the request is a transaction
 }
 
 func (r Request) isReadOnly() bool { return r.ReadOnly || isRead(r.Method) }
