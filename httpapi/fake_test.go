@@ -525,6 +525,8 @@ func (f *replica) Layout() *ring.Layout {
 func (f *replica) OutOfService() bool { return false }
 
 func (f *replica) Formed() <-chan struct{} { return f.formed }
+
+func (f *replica) ReadOnlyReason() string { return ring.ReadOnlyReason(f.Layout()) }
 func (f *replica) Cluster() api.Cluster {
 	v := api.Cluster{Name: "test", Ring: 1, Regions: []api.Region{}}
 	for _, m := range f.layout.Load().Members() {

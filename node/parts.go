@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/antientropy"
+	"github.com/rondodb/rondo/cluster/pause"
 	"github.com/rondodb/rondo/cluster/purge"
 	"github.com/rondodb/rondo/cluster/topology"
 	"github.com/rondodb/rondo/cluster/watch"
@@ -60,6 +61,7 @@ func (in *instance) buildComponents(peerListener net.Listener) error {
 	nodeMetrics := newMetrics()
 	transport := countingTransport{client: in.client, metrics: nodeMetrics}
 	in.buildRPC(transport)
+	in.pauses = pause.New(in.rpc, in.nodesToQuery)
 	if err := in.buildMembership(identity); err != nil {
 		return fmt.Errorf("set up membership: %w", err)
 	}
@@ -237,13 +239,14 @@ func (in *instance) buildWatchers(peers watch.Peers) {
 
 func (in *instance) buildPurger() {
 	in.purger = purge.New(purge.Config{
-		Store:       in.store,
-		Coordinator: in.coordinator,
-		Buckets:     in.buckets,
-		Membership:  in.members,
-		Logger:      in.log,
-		Now:         in.config.machine.now,
-		OnRecovered: in.history.RecordRecoveredWrites,
+		Store:          in.store,
+		Coordinator:    in.coordinator,
+		Buckets:        in.buckets,
+		Membership:     in.members,
+		Logger:         in.log,
+		Now:            in.config.machine.now,
+		OnRecovered:    in.history.RecordRecoveredWrites,
+		ReadOnlyReason: in.ReadOnlyReason,
 	})
 }
 
@@ -310,12 +313,13 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 		isAdmin = in.secret.IsAdminPassword
 	}
 	in.expirer = dynamodb.NewExpirer(dynamodb.ExpirerConfig{
-		Coordinator: in.coordinator,
-		Buckets:     in.buckets,
-		Membership:  in.members,
-		Observer:    nodeMetrics,
-		Logger:      in.log,
-		Now:         in.coordinator.MedianTime,
+		Coordinator:    in.coordinator,
+		Buckets:        in.buckets,
+		Membership:     in.members,
+		Observer:       nodeMetrics,
+		Logger:         in.log,
+		Now:            in.coordinator.MedianTime,
+		ReadOnlyReason: in.ReadOnlyReason,
 	})
 	in.api, err = httpapi.New(httpapi.Config{
 		Anonymous:            in.config.anonymousAccess(),

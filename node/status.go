@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/pause"
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/quorum/request"
@@ -105,6 +106,17 @@ func (in *instance) Region() string {
 // Formed returns a channel that is closed once Layout is known, and this node has seen the other
 // members or discovery has timed out.
 func (in *instance) Formed() <-chan struct{} { return in.formed }
+
+// ReadOnlyReason says why this node refuses writes, or returns "" if it does not.
+func (in *instance) ReadOnlyReason() string {
+	if reason := ring.ReadOnlyReason(in.Layout()); reason != "" {
+		return reason
+	}
+	if in.pauses.IsPaused() {
+		return pause.Reason
+	}
+	return ""
+}
 
 // partitionCounts counts the partitions that each member replicates, with the default n.
 func partitionCounts(l *ring.Layout) map[ring.NodeID]int {

@@ -39,6 +39,9 @@ type Config struct {
 	Logger      *slog.Logger
 	Now         func() time.Time // wall clock, which decides whether a value has expired
 
+	// ReadOnlyReason returns "" if writes are allowed.
+	ReadOnlyReason func() string
+
 	// OnRecovered is called when writes of a bucket have been saved, at most once a minute per bucket.
 	OnRecovered func(bucket string)
 }

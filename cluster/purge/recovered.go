@@ -113,7 +113,7 @@ func (p *Purger) saveRecovered(ctx context.Context, key ring.Key, values []vcloc
 // addMissingSiblings adds each value to a key as a sibling, unless an equal one exists, so that retries
 // and other replicas add nothing.
 func (p *Purger) addMissingSiblings(ctx context.Context, bucket, name string, values []vclock.Sibling) (added bool, err error) {
-	if reason := ring.ReadOnlyReason(p.config.Membership.Layout()); reason != "" {
+	if reason := p.config.ReadOnlyReason(); reason != "" {
 		return false, errors.New(reason)
 	}
 

@@ -290,7 +290,7 @@ func (x *operationCall) batchWriteItem() error {
 		writes = append(writes, w)
 		return err
 	})
-	if err := cmp.Or(err, kv.CheckWritable(x.config.Node.Layout())); err != nil {
+	if err := cmp.Or(err, kv.CheckWritable(x.config.Node)); err != nil {
 		return err
 	}
 
@@ -303,7 +303,7 @@ func (x *operationCall) batchWriteItem() error {
 	if err := x.config.Coordinator.Batch(x.ctx, nil, writes, nil); err != nil {
 		return err
 	}
-	readOnlyErr := kv.CheckStillWritable(x.config.Node.Layout())
+	readOnlyErr := kv.CheckStillWritable(x.config.Node)
 	if err := b.recordResults(true, func(position int) error { return cmp.Or(writes[position].Err, readOnlyErr) }); err != nil {
 		return err
 	}

@@ -43,6 +43,9 @@ type ExpirerConfig struct {
 	Observer    Observer
 	Logger      *slog.Logger
 
+	// ReadOnlyReason returns "" if writes are allowed.
+	ReadOnlyReason func() string
+
 	// Now returns the time according to the owners of a key; see quorum.Coordinator.MedianTime. Deletes
 	// cannot be undone, so they must not depend on the clock of this node alone.
 	Now func(ctx context.Context, key ring.Key) (time.Time, error)
@@ -200,7 +203,7 @@ func (e *Expirer) sweepTable(ctx context.Context, t *expiringTable) error {
 // mayDelete reports whether the cluster accepts writes, and the table still has the same schema.
 func (e *Expirer) mayDelete(t *expiringTable) bool {
 	id, settings := e.config.Buckets.Resolve(t.name)
-	return id == t.bucketID && settings.Table == t.encoded && kv.CheckWritable(e.config.Membership.Layout()) == nil
+	return id == t.bucketID && settings.Table == t.encoded && e.config.ReadOnlyReason() == ""
 }
 
 // deletesFor returns a conditional delete for each item of a search whose TTL attribute is a number.

@@ -141,7 +141,7 @@ func (x *operationCall) updateItem() error {
 
 // applyWrite completes a write with the request's condition, performs it, and sends the response.
 func (x *operationCall) applyWrite(w *write) error {
-	if err := kv.CheckWritable(x.config.Node.Layout()); err != nil {
+	if err := kv.CheckWritable(x.config.Node); err != nil {
 		return err
 	}
 	w.condition = x.params.condition
@@ -159,7 +159,7 @@ func (x *operationCall) applyWrite(w *write) error {
 	if result.err != nil {
 		return result.err
 	}
-	if err := kv.CheckStillWritable(x.config.Node.Layout()); err != nil {
+	if err := kv.CheckStillWritable(x.config.Node); err != nil {
 		return err
 	}
 

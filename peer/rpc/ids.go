@@ -46,6 +46,14 @@ const (
 	BucketEverStored ID = 38
 	BucketSizes      ID = 39
 
+	// Backups: packages pause and jobs.
+
+	PauseBegin  ID = 44
+	PauseRenew  ID = 45
+	PauseEnd    ID = 46
+	JobProgress ID = 47
+	BackupProbe ID = 48
+
 	// Monitoring: packages history and advice.
 
 	HistoryMetrics ID = 50
@@ -88,6 +96,12 @@ var methods = map[ID]struct {
 	RemovalNotice:    {"removal_notice", peer.OpControl},
 	BucketEverStored: {"bucket_ever_stored", peer.OpControl},
 	BucketSizes:      {"bucket_sizes", peer.OpControl},
+
+	PauseBegin:  {"pause_begin", peer.OpControl},
+	PauseRenew:  {"pause_renew", peer.OpControl},
+	PauseEnd:    {"pause_end", peer.OpControl},
+	JobProgress: {"job_progress", peer.OpControl},
+	BackupProbe: {"backup_probe", peer.OpRepair},
 
 	HistoryMetrics: {"history_metrics", peer.OpControl},
 	HistoryEvents:  {"history_events", peer.OpControl},
