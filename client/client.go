@@ -105,6 +105,7 @@ type Client struct {
 	pipelines     []nodePipeline             // by node; nil if pipelining is disabled
 	clocks        []nodeClock                // by node
 	omitDeadlines bool                       // see withoutDeadlines
+	about         []string                   // the value of the parameter "node", or nil; see About
 	rotation      *nodeRotation
 	locator       *regionLocator // nil if no region is preferred
 	options       Options
@@ -257,5 +258,14 @@ func (c *Client) Prefer(i int) *Client {
 	count := len(c.nodes)
 	other.rotation = newNodeRotation(count, (i%count+count)%count) // also for a negative i
 	other.locator = nil
+	return &other
+}
+
+// About returns a client for requests about one node, given by name or ID, such as admin.NodeStatus and
+// admin.Repair. Whichever node receives such a request relays it to that one. Do not use it for
+// keys. The result shares its connections with c.
+func (c *Client) About(node string) *Client {
+	other := *c
+	other.about = []string{node}
 	return &other
 }

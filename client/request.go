@@ -86,6 +86,11 @@ func (c *Client) Do(ctx context.Context, r Request, out api.Response) error {
 		maps.Copy(query, r.Query)
 		r.Query = query
 	}
+	if c.about != nil {
+		query := url.Values{"node": c.about}
+		maps.Copy(query, r.Query)
+		r.Query = query
+	}
 	if r.Each != nil {
 		_, err := c.streamLines(ctx, r)
 		return err

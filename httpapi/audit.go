@@ -183,6 +183,9 @@ func (x *serverCall) auditAction() string {
 	if x.LogDetails.ExportsHashes {
 		action += "?hashes=true"
 	}
+	if x.relayedTo != "" {
+		action += "?node=" + x.relayedTo
+	}
 	return action
 }
 

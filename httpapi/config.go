@@ -60,8 +60,8 @@ type Config struct {
 	Ring        ops.RingControl
 	Watchers    *watch.Hub
 
-	// Nodes lists the nodes whose samples advice is based on, and RPC calls them. If Nodes is nil, there
-	// are no samples.
+	// Nodes lists this node and the others, for advice and for relayed requests, and RPC calls them. If
+	// both are nil, there are no samples, and no request can name a node.
 	Nodes func() []rpc.Node
 	RPC   *rpc.Mux
 

@@ -64,7 +64,11 @@ func connectionOf(r *http.Request) *connection {
 // requireTLS returns an error for a plain HTTP request from another machine. Health probes are exempt:
 // they carry no credentials, and many probers cannot be configured with a CA certificate.
 func (c *connection) requireTLS(r *http.Request) error {
-	if c.UsesTLS() || r.URL.Path == "/livez" || r.URL.Path == "/readyz" {
+	if c.UsesTLS() {
+		return nil
+	}
+	isExempt := r.URL.Path == "/livez" || r.URL.Path == "/readyz"
+	if isExempt && !r.URL.Query().Has(nodeParam) { // a relayed probe needs credentials
 		return nil
 	}
 	if remote, ok := c.RemoteAddr().(*net.TCPAddr); ok && remote.IP.IsLoopback() {

@@ -38,6 +38,9 @@ func (x *serverCall) recordOperatorAction() {
 	if x.minAuditLevel() != AuditChanges {
 		return // the fast path for nearly all requests
 	}
+	if x.relayedTo != "" {
+		return // that node records the event
+	}
 	failed := x.LogDetails.Code != "" || x.Response.Status >= http.StatusBadRequest
 	if failed || x.LogDetails.DryRun {
 		return

@@ -306,7 +306,7 @@ func TestHTTPSOnly(t *testing.T) {
 				c.Certificate, c.HTTPSOnly = certificate, only
 			})
 			for _, path := range []string{
-				"/v1/kv/b", "/v1/node", "/metrics", "/nowhere", "/livez", "/readyz",
+				"/v1/kv/b", "/v1/node", "/metrics", "/nowhere", "/livez", "/readyz", "/readyz?node=n2",
 			} {
 				for _, scheme := range []string{"http", "https"} {
 					resp, err := client.Get(scheme + "://" + l.Addr().String() + path)

@@ -22,6 +22,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/ops"
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/httpapi/quota"
+	"github.com/rondodb/rondo/httpapi/relay"
 	"github.com/rondodb/rondo/internal/pipeline"
 )
 
@@ -54,6 +55,7 @@ type Server struct {
 	dynamoDB    *dynamodb.Service
 	router      *chi.Mux
 	keyRoutes   map[string]route // by method: the routes for one key, which bypass router
+	nodeRoutes  map[string]route // by method and pattern: the routes that other nodes may relay to
 	crossOrigin http.CrossOriginProtection
 
 	// Users.
@@ -66,6 +68,7 @@ type Server struct {
 	port        *port.Port
 	http        *http.Server
 	pipelines   *pipeline.Server
+	relayed     *relay.Target // nil without Config.RPC
 	connections connectionSet
 	callPool    sync.Pool // of *serverCall
 
@@ -122,6 +125,9 @@ func New(config Config) (*Server, error) {
 
 	s.initHandlers(streamsCtx)
 	s.initRouter()
+	if config.RPC != nil {
+		s.relayed = relay.NewTarget(config.RPC, s.serveRelayed)
+	}
 	return s, nil
 }
 
@@ -224,6 +230,9 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	err := s.http.Shutdown(ctx)
 	err = cmp.Or(err, s.pipelines.Shutdown(ctx))
 	s.cancelRequests()
+	if s.relayed != nil {
+		s.relayed.Close()
+	}
 	if err != nil {
 		s.port.DisableLinger()
 		err = errors.Join(fmt.Errorf("drain API: %w", err), s.http.Close())

@@ -31,6 +31,7 @@ type serverCall struct {
 	revocable *authSession
 
 	claimedUser   string // the name in rejected credentials, if it is safe to log
+	relayedTo     string // the name of the node that serves the request, if it is not this one
 	authorized    bool   // the user has the permission that the route requires
 	auditRequired bool   // the audit record must not be dropped; see RequireAudit
 	err           error  // why the request failed
@@ -72,6 +73,14 @@ func (x *serverCall) begin(s *Server, w http.ResponseWriter, r *http.Request, ro
 // rejected at once, not queued.
 func (x *serverCall) serve() error {
 	x.ParseQuery()
+	if x.route.isAboutOneNode() {
+		if name, present := x.Query.Lookup(nodeParam); present {
+			return x.serveOnNode(name)
+		}
+	}
+	if x.route.op == "docs" && x.Query.Has(nodeParam) { // all other routes refuse unknown parameters
+		return problem.Invalid("this path is not about one node: omit node=")
+	}
 	if err := x.authenticate(); err != nil {
 		return err
 	}
@@ -105,9 +114,9 @@ func (x *serverCall) finish() {
 
 // finishAfterPanic responds with a 500 or, if the response has started, aborts the connection.
 func (x *serverCall) finishAfterPanic(panicValue any) {
-	x.server.config.Metrics.RecordHTTPPanic()
 	isAbort := panicValue == http.ErrAbortHandler
 	if !isAbort {
+		x.server.config.Metrics.RecordHTTPPanic()
 		x.Logger().Error("HTTP handler panicked",
 			"method", x.Request.Method,
 			"path", problem.QuoteInput(x.Request.URL.Path),

@@ -60,6 +60,12 @@ const (
 	HistoryEvents  ID = 51
 	AdviceActivity ID = 52
 	AdviceSamples  ID = 53
+
+	// HTTP requests about another node: package relay.
+
+	RelayStart  ID = 70
+	RelayNext   ID = 71
+	RelayCancel ID = 72
 )
 
 // methods holds the name of each method, and the op that carries it. The op selects the worker queue on
@@ -107,6 +113,10 @@ var methods = map[ID]struct {
 	HistoryEvents:  {"history_events", peer.OpControl},
 	AdviceActivity: {"advice_activity", peer.OpControl},
 	AdviceSamples:  {"advice_samples", peer.OpControl},
+
+	RelayStart:  {"relay_start", peer.OpControl},
+	RelayNext:   {"relay_next", peer.OpControl},
+	RelayCancel: {"relay_cancel", peer.OpControl},
 }
 
 // String returns the method's name in errors and metrics.

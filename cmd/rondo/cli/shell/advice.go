@@ -27,6 +27,7 @@ var adviceByCode = map[api.Code]string{
 	api.CodeNodeNotFound:        "rondo status lists the nodes; a node that was just started appears within seconds",
 	api.CodeUserNotFound:        "rondo user lists the users",
 	api.CodeIndexBuilding:       "try again later; rondo status shows the progress of the index build",
+	api.CodeNodeUnreachable:     "rondo status shows which nodes are down",
 	api.CodeRingUnavailable:     "rondo status shows which members are down; try again when a majority of them is up",
 	api.CodeQuorumUnavailable:   "rondo status shows which nodes are down",
 	api.CodeQuorumTimeout:       "try again with a longer --timeout; rondo status shows which nodes are slow or down",
