@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/cmd/rondo/cli/serve"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -108,7 +109,7 @@ func TestServeRefusesOpenNetworks(t *testing.T) {
 			var stderr bytes.Buffer
 			code := Main(ctx, args, nil, io.Discard, &stderr, none)
 			cancel()
-			assert.Equal(t, shell.ExitUsage, code, "--%s %s", flag, addr)
+			assert.Equal(t, serve.ExitInvalidSetting, code, "--%s %s", flag, addr)
 			assert.Contains(t, stderr.String(), "--"+flag+" ", "--%s %s", flag, addr)
 			assert.Contains(t, stderr.String(), "--secret-file", "--%s %s", flag, addr)
 			assert.Contains(t, stderr.String(), "--insecure", "--%s %s", flag, addr)
