@@ -145,8 +145,19 @@ type Node struct {
 	LargeGroups []LargeGroup  `json:"large_groups,omitempty"`
 	Indexes     []IndexBuild  `json:"indexes,omitempty"` // indexes being built
 	Settings    []ConfigValue `json:"settings,omitempty"`
+	Peers       []Peer        `json:"peers,omitempty"` // the other nodes, by name
 	// Merkle is set only if the request asks for it.
 	Merkle []MerkleTree `json:"merkle,omitzero"`
+}
+
+// Peer is one node's view of another.
+type Peer struct {
+	Name   string `json:"name"`
+	ID     string `json:"id"`
+	Health string `json:"health"` // as in Member
+	// RoundTripMS is the latency of the latest gossip probe. It is 0 unless the peer is alive and has
+	// acknowledged one.
+	RoundTripMS float64 `json:"round_trip_ms,omitempty"`
 }
 
 // LargeGroup is a key group that is too large for a single partition.

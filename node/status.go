@@ -269,6 +269,7 @@ func (in *instance) Status() api.Node {
 		Losses:      in.unresolvedLossIDs(),
 		LargeGroups: in.groups.lastLargeGroups(),
 		Settings:    DescribeConfig(in.config),
+		Peers:       in.peers(),
 	}
 	in.store.Indexes().IndexBuilds(func(bucket, index string, done, keys int64) {
 		out.Indexes = append(out.Indexes, api.IndexBuild{
@@ -293,6 +294,25 @@ func (in *instance) Status() api.Node {
 		}).Seconds()
 	}
 	return out
+}
+
+// peers describes the other members of the ring, and live nodes that are not members.
+func (in *instance) peers() []api.Peer {
+	var peers []api.Peer
+	for _, n := range in.members.Nodes() {
+		isGone := n.Health == gossip.Dead && !n.Member && !n.Joining
+		if n.ID == in.store.NodeID() || isGone {
+			continue
+		}
+		peers = append(peers, api.Peer{
+			Name:        in.nodeName(n.ID),
+			ID:          string(n.ID),
+			Health:      n.Health,
+			RoundTripMS: float64(in.members.RoundTrip(n.ID).Microseconds()) / 1000,
+		})
+	}
+	slices.SortStableFunc(peers, func(a, b api.Peer) int { return strings.Compare(a.Name, b.Name) })
+	return peers
 }
 
 // timeWithoutMajority returns how long ago a majority of the voters was last alive, or 0 if it is now.
