@@ -96,6 +96,20 @@ func setSeverityAndText(e *api.Event) {
 	}
 }
 
+// notePartialCount extends the text of an event whose count is a sum over all nodes, if the share of
+// an unreachable node may be missing from it.
+func notePartialCount(e *api.Event, unreachable map[string]string) {
+	if e.Kind != writesDelivered && e.Kind != requestsFailed {
+		return
+	}
+	for name := range unreachable {
+		if name != e.Node { // a node stores no hints for itself
+			e.Text += " Unreachable nodes may have counted more."
+			return
+		}
+	}
+}
+
 // actionTargets lists the targets of an operator's action.
 func actionTargets(e *api.Event) string {
 	names := []string{humanize.Quote(e.Detail)}
