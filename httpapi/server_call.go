@@ -143,5 +143,8 @@ func (x *serverCall) finishAfterPanic(panicValue any) {
 // recordMetricsAndAudit adds the finished request to the metrics and to the audit log.
 func (x *serverCall) recordMetricsAndAudit(status int) {
 	x.server.config.Metrics.RecordHTTPRequest(x.Op, status, time.Since(x.Start))
+	if code := x.LogDetails.Code; code != "" {
+		x.server.config.Metrics.RecordHTTPError(x.Op, code)
+	}
 	x.auditIfCovered()
 }

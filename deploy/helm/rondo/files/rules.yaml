@@ -46,7 +46,8 @@ groups:
 
       - alert: RondoRequestsFail
         expr: >-
-          sum by (op) (rate(rondo_quorum_operations_total{outcome=~"quorum_unavailable|quorum_timeout|not_ready"}[5m])) > 0.1
+          sum by (op) (rate(rondo_quorum_operations_total{outcome=~"quorum_unavailable|quorum_timeout"}[5m])) > 0.1
+          or sum by (op) (rate(rondo_http_errors_total{op=~"get|put|patch|delete|list|batch|txn",error="not_ready"}[5m])) > 0.1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -168,6 +169,38 @@ groups:
             peer ports, and --advertise.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondonodecutoff
 
+      - alert: RondoOverloaded
+        expr: sum by (instance) (rate(rondo_http_errors_total{error="overloaded"}[2m])) > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} is overloaded, and rejects {{ $value | humanize }} requests per second.
+          description: >-
+            Check rondo_http_in_flight and rondo_http_body_bytes to see which limit is exhausted.
+            Reduce the clients' concurrency, or add nodes.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondooverloaded
+
+      - alert: RondoReadOnly
+        expr: max(rondo_read_only) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster is read-only, and rejects all writes.
+          description: >-
+            Run "rondo status" to see the reason. When the maintenance is over, run "rondo read-only
+            off".
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondoreadonly
+
+      - alert: RondoLogLinesLost
+        expr: increase(rondo_log_dropped_lines_total[15m]) + increase(rondo_log_write_errors_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} has lost log lines, which may include audit records.
+          description: >-
+            Check whatever reads its standard error, such as journald or the Docker log driver, and
+            the free space for the log.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondologlineslost
+
       - alert: RondoSlow
         expr: >-
           histogram_quantile(0.99, sum by (le, instance) (rate(rondo_http_request_seconds_bucket{op=~"get|put|patch|delete"}[5m]))) > 1
@@ -201,8 +234,9 @@ groups:
             Check the disk, because it is likely to fail again.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondodamage
 
+      # rondo_members has no series for dead members while there are none.
       - alert: RondoRepairBehind
-        expr: max by (instance) (rondo_repair_lag_seconds) > 3600 and on() max(rondo_members{health="dead",state="member"}) == 0
+        expr: max by (instance) (rondo_repair_lag_seconds) > 3600 unless on() rondo_members{health="dead",state="member"}
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -266,8 +300,9 @@ groups:
             Renew the --http-cert and --http-key files. No restart is needed.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondocertificateexpiressoon
 
+      # The metric keeps its last value after the clock has been corrected.
       - alert: RondoClockWrong
-        expr: abs(rondo_clock_skew_seconds) > 10
+        expr: abs(rondo_clock_skew_seconds) > 10 and changes(rondo_clock_skew_seconds[30m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
