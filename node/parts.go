@@ -29,8 +29,10 @@ import (
 	"github.com/rondodb/rondo/quorum/bucket"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/quorum/txn"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
+	"github.com/rondodb/rondo/storage/register"
 )
 
 // requestMemory limits the bytes that large client requests and responses may use on this node,
@@ -81,6 +83,7 @@ func (in *instance) buildComponents(peerListener net.Listener) error {
 	if err := in.buildCoordinator(nodeMetrics, memory); err != nil {
 		return fmt.Errorf("set up coordinator: %w", err)
 	}
+	in.buildTransactions()
 	in.buildWatchers(transport)
 	in.buildPurger()
 	in.buildRepairer()
@@ -223,8 +226,23 @@ func (in *instance) buildCoordinator(nodeMetrics *metrics.Metrics, inFlight *bud
 		Replicated: func(to ring.NodeID, sentAt time.Time, err error) {
 			in.repairer.LagMonitor().RecordWrite(to, sentAt, err)
 		},
+		ResolveLock: func(key ring.Key, holder register.TxnID, abort bool) {
+			in.transactions.ResolveLock(key, holder, abort)
+		},
 	}))
 	return err
+}
+
+func (in *instance) buildTransactions() {
+	in.transactions = txn.New(applyConfigHook(in.config.machine, txn.Config{
+		Registers:      in.coordinator.TxnRegisters(),
+		ReadOnlyReason: in.ReadOnlyReason,
+		Buckets:        in.buckets,
+		Membership:     in.members,
+		MaxValue:       int(in.config.MaxValue),
+		Now:            in.config.machine.now,
+		Logger:         in.log,
+	}))
 }
 
 func (in *instance) buildWatchers(peers watch.Peers) {

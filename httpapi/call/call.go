@@ -16,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/internal/buffers"
 	"github.com/rondodb/rondo/internal/deadline"
 	"github.com/rondodb/rondo/internal/traceparent"
+	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -281,7 +282,11 @@ func (c *Call) Context() (context.Context, context.CancelFunc) {
 	if !c.Deadline.IsZero() && c.Deadline.Before(end) {
 		end = c.Deadline
 	}
-	ctx, cancel := deadline.NewContext(c.Request.Context(), end)
+	parent := c.Request.Context()
+	if c.account != nil {
+		parent = request.WithUser(parent, c.User.Name)
+	}
+	ctx, cancel := deadline.NewContext(parent, end)
 
 	if c.IsWrite() && c.Conn != nil && c.Conn.IsDisconnected() {
 		cancel()

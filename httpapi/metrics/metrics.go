@@ -63,7 +63,8 @@ var (
 // eventCounters are the counters for the events of the coordinator.
 var eventCounters = map[quorum.Event]Definition{
 	quorum.EventReadRepair:      Quorums.Counter("rondo_read_repairs_total", "Stale replicas updated by read repair."),
-	quorum.EventLeaderRead:      Quorums.Counter("rondo_leader_reads_total", "Linearizable reads that had to go through the leader, because the value had expired or read repair was preempted."),
+	quorum.EventLeaderRead:      Quorums.Counter("rondo_leader_reads_total", "Linearizable reads that had to go through the leader, because the value had expired, the key was locked, or read repair was preempted."),
+	quorum.EventLockWait:        Quorums.Counter("rondo_txn_lock_waits_total", "Requests and transactions that had to wait on this node for a locked key."),
 	quorum.EventHedge:           Quorums.Counter("rondo_hedged_reads_total", "Reads that queried an additional replica because another one was slow."),
 	quorum.EventConflict:        Quorums.Counter("rondo_conflicts_total", "Reads that found more than one sibling."),
 	quorum.EventSiblingsWarning: Quorums.Counter("rondo_siblings_warnings_total", "Writes that left a key with 25 or more siblings."),

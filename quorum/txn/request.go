@@ -22,11 +22,11 @@ type Request struct {
 	// Operations have distinct keys in linearizable buckets.
 	Operations []Operation
 
-	// ID is the idempotency key, or zero. A retry must have the same keys with Operation.Writes. It has
-	// no effect if there are none.
+	// ID is the idempotency key, or zero. With it, every operation with Writes must return a value or an
+	// error, and a retry must write the same keys. It has no effect on a transaction that only reads.
 	ID register.ID
 
-	// StartBy is the latest time at which the commit of writes may start. The zero time means no limit.
+	// StartBy is the latest time at which the commit may start. The zero time means no limit.
 	StartBy time.Time
 
 	// User names the client, so that one user cannot take all places in the queues of locked keys. It
@@ -63,6 +63,8 @@ const anyTokenBucket = ""
 // request. The value must have a TTL, because nothing else deletes it. Two transactions see the same
 // token if the largest n of their other keys is the same.
 func TokenKey(name string) ring.Key { return ring.Key{Bucket: anyTokenBucket, Name: name} }
+
+func (op *Operation) isToken() bool { return op.Key.Bucket == anyTokenBucket }
 
 // Result describes a transaction that was committed, replayed, or rejected by its operations.
 type Result struct {
