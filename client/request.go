@@ -182,6 +182,9 @@ func (c *Client) roundTrip(ctx context.Context, a *attempt, r Request) *Error {
 
 	from := c.names[a.node]
 	sent := time.Now()
+	if c.transport == nil {
+		a.connected.Store(true) // Config.Transport may not report its connections
+	}
 	resp, err := c.http.Do(c.httpRequest(ctx, a.node, r))
 	if err != nil && a.connected.Load() {
 		return noResponseError(from, r, CodeNoAnswer, err)

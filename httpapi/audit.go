@@ -148,6 +148,9 @@ func (x *serverCall) RequireAudit() error {
 // addAuditRecord queues a record for the request, or for one operation of a batch. code is "" after a
 // success.
 func (x *serverCall) addAuditRecord(key string, code api.Code) {
+	if x.local != nil && !x.isAuditedLocalRequest() {
+		return
+	}
 	record := auditRecord{
 		time:    x.Start,
 		user:    x.claimedUser,

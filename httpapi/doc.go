@@ -28,6 +28,7 @@
 //	pipeline.go      the upgrade to a pipeline, whose calls also pass through these steps
 //	dynamodb.go      requests to DynamoDB's API, whose signed body is read before they are authorized
 //	relay.go         requests with ?node=, which another node serves
+//	local.go         requests from this process, for backups, restores, exports and imports
 //	origin.go        protection against cross-site requests and DNS rebinding
 //	cors.go          the exception from it for listed origins
 //	authenticate.go  credentials and sessions; users.go caches users and assigns quotas

@@ -77,6 +77,7 @@ type Server struct {
 	slowLogRate rateLimiter
 
 	// Shutdown.
+	requests       context.Context    // the parent of the contexts of all requests
 	cancelStreams  context.CancelFunc // cancels env.Stopping, which ends long-running requests
 	cancelRequests context.CancelFunc // cancels all requests
 	stopped        chan struct{}      // closed when Shutdown returns
@@ -110,6 +111,7 @@ func New(config Config) (*Server, error) {
 
 	requestsCtx, cancelRequests := context.WithCancel(context.Background())
 	streamsCtx, cancelStreams := context.WithCancel(requestsCtx)
+	s.requests = requestsCtx
 	s.cancelRequests = cancelRequests
 	s.cancelStreams = cancelStreams
 	s.http = s.newHTTPServer(requestsCtx)

@@ -25,7 +25,8 @@ type serverCall struct {
 
 	server *Server
 	route  route
-	conn   *connection // nil if the request did not come through Server.Serve
+	conn   *connection     // nil if the request did not come through Server.Serve
+	local  *localTransport // nil unless the request comes from this process
 
 	// revocable is the session under which conn counts the request as active, or nil.
 	revocable *authSession
@@ -55,6 +56,9 @@ func (x *serverCall) begin(s *Server, w http.ResponseWriter, r *http.Request, ro
 	x.server = s
 	x.route = route
 	x.conn = connectionOf(r)
+	if x.conn == nil {
+		x.local, _ = r.Context().Value(localTransportKey{}).(*localTransport)
+	}
 
 	x.Begin(&s.env, w, r)
 	x.Hooks = x
@@ -104,8 +108,10 @@ func (x *serverCall) finish() {
 	}
 
 	x.recordMetricsAndAudit(x.Response.Status)
-	x.recordOperatorAction()
-	x.logIfSlow()
+	if x.local == nil {
+		x.recordOperatorAction()
+		x.logIfSlow()
+	}
 
 	server := x.server
 	*x = serverCall{Call: x.Recycled()}
@@ -142,9 +148,12 @@ func (x *serverCall) finishAfterPanic(panicValue any) {
 
 // recordMetricsAndAudit adds the finished request to the metrics and to the audit log.
 func (x *serverCall) recordMetricsAndAudit(status int) {
+	x.auditIfCovered()
+	if x.local != nil {
+		return
+	}
 	x.server.config.Metrics.RecordHTTPRequest(x.Op, status, time.Since(x.Start))
 	if code := x.LogDetails.Code; code != "" {
 		x.server.config.Metrics.RecordHTTPError(x.Op, code)
 	}
-	x.auditIfCovered()
 }

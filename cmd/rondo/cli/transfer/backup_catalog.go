@@ -37,7 +37,7 @@ func newBackupListCommand(s *shell.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		warnSkippedBackups(s, catalog)
+		newEngine(s, nil).WarnSkippedBackups(catalog)
 		if catalog.LastIntact() == nil {
 			return shell.ErrorWithExitCode(shell.ExitFailure, fmt.Errorf("no backup in %s can be used", url), "rondo backup verify "+url+" shows what to do")
 		}
@@ -64,7 +64,7 @@ func showBackups(s *shell.Session, backups []*backup.Backup) error {
 	var summaries []backupSummary
 	table := shell.NewTable("COMPLETED", "DURATION", "BUCKETS", "KEYS", "BYTES", "STORED", "USERS")
 	for _, b := range backups {
-		warnIfMissingWrites(s, b)
+		newEngine(s, nil).WarnIfMissingWrites(b)
 		var storedBytes int64
 		for file := range b.Files() {
 			storedBytes += file.Size
@@ -128,13 +128,13 @@ func verifyBackups(ctx context.Context, s *shell.Session, url, identityPath stri
 	backups := catalog.IntactBackups()
 	damaged := catalog.ManifestErrors()
 
-	var files, bytes atomic.Int64
+	var files, size atomic.Int64
 	statistics := func() string {
-		return fmt.Sprintf("%s (%s) of %s", shell.Plural(files.Load(), "file"), shell.Bytes(bytes.Load()), shell.Plural(len(backups), "backup"))
+		return fmt.Sprintf("%s (%s) of %s", shell.Plural(files.Load(), "file"), shell.Bytes(size.Load()), shell.Plural(len(backups), "backup"))
 	}
 	onRead := func(file backup.File) {
 		files.Add(1)
-		bytes.Add(file.Size)
+		size.Add(file.Size)
 	}
 	onError := func(fileErr *backup.FileError) { damaged = append(damaged, fileErr) }
 	stopProgress := s.StartProgress(func() string { return "verify: read " + statistics() })
@@ -172,23 +172,6 @@ func openStore(s *shell.Session, url string) (store.Store, error) {
 	return location, nil
 }
 
-// adviceUnreadable says what to do about store.ErrUnreadable.
-const adviceUnreadable = "a file that cannot be read may be intact: check the permissions and the storage, and run the command again"
-
-// warnSkippedBackups prints a warning for each manifest that is damaged or unreadable.
-func warnSkippedBackups(s *shell.Session, catalog backup.Catalog) {
-	for _, err := range catalog.ManifestErrors() {
-		s.Logf("warning: skipping a backup: %v", err)
-	}
-}
-
-// warnIfMissingWrites prints a warning if a backup was read from too few replicas to be complete.
-func warnIfMissingWrites(s *shell.Session, b *backup.Backup) {
-	if b.MayMissWrites {
-		s.Logf("warning: the backup of %s may miss acknowledged writes: it was made with a weaker --consistency, or with --salvage", b.Name())
-	}
-}
-
 // openBackups opens a backup location and reads its catalog. It fails if there are no backups.
 func openBackups(ctx context.Context, s *shell.Session, url string) (backup.Catalog, store.Store, error) {
 	location, err := openStore(s, url)
@@ -203,14 +186,4 @@ func openBackups(ctx context.Context, s *shell.Session, url string) (backup.Cata
 		return nil, nil, shell.ErrorWithExitCode(shell.ExitNotFound, fmt.Errorf("there is no backup in %s", url), "check the location; rondo backup "+url+" creates the first backup")
 	}
 	return catalog, location, nil
-}
-
-// openReader opens a backup with the private key in the file identityPath, which is empty for an
-// unencrypted backup.
-func openReader(location store.Store, b *backup.Backup, identityPath string) (*backup.Reader, error) {
-	identities, err := backup.ReadIdentities(identityPath)
-	if err != nil {
-		return nil, err
-	}
-	return backup.NewReader(location, b, identities)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/internal/humanize"
 )
 
 // maxLine is the maximum length of a line in bytes. It leaves room for the largest key in base64.
@@ -20,7 +20,7 @@ const maxLine = api.MaxRestoreBytes
 const lineBuffer = 256 << 10
 
 // errLongLine is the error for a line of more than maxLine bytes.
-var errLongLine = fmt.Errorf("line is longer than %s", shell.Bytes(maxLine))
+var errLongLine = fmt.Errorf("line is longer than %s", humanize.Bytes(maxLine))
 
 // lineReader reads the lines of an import, and tracks its position for checkpoints.
 type lineReader struct {
@@ -30,14 +30,14 @@ type lineReader struct {
 	line       int64 // lines consumed so far, and so the number of the last one
 }
 
-// newLineReader returns a reader for an input that is positioned at the given offset and line. It
-// detects and decompresses gzip and zstd, and skips a byte order mark.
-func newLineReader(in io.Reader, offset, line int64) (*lineReader, error) {
-	r := &lineReader{in: bufio.NewReaderSize(in, lineBuffer), offset: offset, line: line}
+// newLineReader returns a reader for an input that is positioned at a checkpoint. It detects and
+// decompresses gzip, and zstd with a window of up to zstdWindow bytes. It skips a byte order mark.
+func newLineReader(in io.Reader, start Checkpoint, zstdWindow uint64) (*lineReader, error) {
+	r := &lineReader{in: bufio.NewReaderSize(in, lineBuffer), offset: start.Offset, line: start.Line}
 	magic, _ := r.in.Peek(6) // the next read reports the error
 	for prefix, format := range unsupportedFormats {
 		if bytes.HasPrefix(magic, []byte(prefix)) {
-			return nil, shell.UsageError(fmt.Errorf("this is %s: import reads lines of UTF-8, plain or compressed with gzip or zstd", format))
+			return nil, invalid(fmt.Errorf("this is %s: import reads lines of UTF-8, plain or compressed with gzip or zstd", format))
 		}
 	}
 
@@ -47,7 +47,7 @@ func newLineReader(in io.Reader, offset, line int64) (*lineReader, error) {
 	case bytes.HasPrefix(magic, []byte("\x1f\x8b")):
 		decompressor, err = gzip.NewReader(r.in)
 	case bytes.HasPrefix(magic, []byte("\x28\xb5\x2f\xfd")):
-		decompressor, err = zstd.NewReader(r.in, zstd.WithDecoderConcurrency(1))
+		decompressor, err = zstd.NewReader(r.in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(zstdWindow))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("decompress: %w", err)
@@ -75,8 +75,9 @@ var unsupportedFormats = map[string]string{
 }
 
 // readLine returns a copy of the next line, without its line ending. It skips an oversized line and
-// returns errLongLine. At the end of the input, it returns io.EOF.
-func (r *lineReader) readLine() ([]byte, error) {
+// returns errLongLine. At the end of the input, it returns io.EOF. While a line grows beyond
+// lineBuffer, it calls reserve with the size so far, and stops if that fails.
+func (r *lineReader) readLine(reserve func(size int) error) ([]byte, error) {
 	const maxWithEnding = maxLine + len("\r\n")
 	var line []byte
 	size := 0
@@ -87,6 +88,9 @@ func (r *lineReader) readLine() ([]byte, error) {
 			line = append(line, chunk...)
 		}
 		if errors.Is(err, bufio.ErrBufferFull) {
+			if err := reserve(len(line)); err != nil {
+				return nil, err
+			}
 			continue
 		}
 		isUnterminatedLastLine := err == io.EOF && size > 0

@@ -10,7 +10,7 @@ import (
 )
 
 func TestLongLines(t *testing.T) {
-	r, err := newLineReader(io.MultiReader(strings.NewReader("a\r\n"), io.LimitReader(zeros{}, maxLine+10), strings.NewReader("\nlast")), 0, 0)
+	r, err := newLineReader(io.MultiReader(strings.NewReader("a\r\n"), io.LimitReader(zeros{}, maxLine+10), strings.NewReader("\nlast")), Checkpoint{}, limitedZstdWindow)
 	require.NoError(t, err)
 	for i, want := range []struct {
 		text string
@@ -19,7 +19,7 @@ func TestLongLines(t *testing.T) {
 	}{
 		{"a", nil, 3}, {"", errLongLine, maxLine + 14}, {"last", nil, maxLine + 18}, {"", io.EOF, maxLine + 18},
 	} {
-		got, err := r.readLine()
+		got, err := r.readLine(func(int) error { return nil })
 		assert.Equal(t, want.text, string(got), "line %d", i+1)
 		assert.ErrorIs(t, err, want.err, "line %d", i+1)
 		assert.Equal(t, want.end, r.offset, "line %d", i+1)

@@ -8,21 +8,19 @@ import (
 	"strings"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cluster/table/schema"
-	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
 // initBucketSettings gives a bucket that was never used or configured the settings that its keys
 // had at their origin, and returns the effective settings. This must happen before the first write,
 // which makes some of them immutable. origin describes the source in a message.
-func initBucketSettings(ctx context.Context, s *shell.Session, c *client.Client, bucket string, settings api.Bucket, origin string) (api.Bucket, error) {
+func (e Engine) initBucketSettings(ctx context.Context, bucket string, settings api.Bucket, origin string) (api.Bucket, error) {
 	if reflect.DeepEqual(settings, api.DefaultBucket) {
 		return settings, nil // nothing to do, so no manage grant is needed
 	}
-	s.Logf("%s gets the settings of %s", bucket, origin)
-	applied, err := admin.SetBucket(ctx, c, bucket, settings)
+	e.notef("%s gets the settings of %s", bucket, origin)
+	applied, err := admin.SetBucket(ctx, e.Client, bucket, settings)
 	if err != nil {
 		return api.Bucket{}, fmt.Errorf("set up bucket %s: %w", bucket, err)
 	}

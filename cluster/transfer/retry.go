@@ -6,11 +6,10 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/internal/pacing"
 )
 
-// maxAttempts is how many times in a row a request may fail before a command gives up.
+// maxAttempts is how many times in a row a request may fail before an operation gives up.
 const maxAttempts = 20
 
 // nodeRetry is the policy for requests to nodes.
@@ -43,18 +42,18 @@ type retrier struct {
 // newLoggingRetrier returns a retrier that logs the first failure of a request immediately, because
 // all attempts together can take more than a minute. If a quorum is lost, it also logs
 // quorumAdvice.
-func newLoggingRetrier(s *shell.Session, attempts int, quorumAdvice string) retrier {
+func (e Engine) newLoggingRetrier(attempts int, quorumAdvice string) retrier {
 	report := func(err error) {
-		s.Logf("warning: %v; retrying", err)
+		e.warnf("%v; retrying", err)
 		if isQuorumLost(err) {
-			s.Logf("note: %s", quorumAdvice)
+			e.notef("%s", quorumAdvice)
 		}
 	}
 	return retrier{attempts: attempts, report: report}
 }
 
 // do runs request until it succeeds, fails permanently, or has used up its attempts. If ctx ends,
-// it returns shell.ErrInterrupted.
+// it returns ErrInterrupted.
 func (r retrier) do(ctx context.Context, request func() error) error {
 	policy := nodeRetry
 	policy.Attempts = r.attempts
@@ -68,7 +67,7 @@ func (r retrier) do(ctx context.Context, request func() error) error {
 		return false, err
 	})
 	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
-		return shell.ErrInterrupted
+		return ErrInterrupted
 	}
 	return err
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	"github.com/rondodb/rondo/internal/humanize"
 )
 
 // maxRounds is how many times keyWriter tries a key that other clients keep changing.
@@ -25,22 +25,24 @@ type keyWriter struct {
 	bucket   string
 	settings api.Bucket // of that bucket
 	stats    *writeStats
+	terms    Terms
 
 	overwrite bool // replace keys that have different values
 	dryRun    bool // count the keys that would be written, but write nothing
 }
 
 // newKeyWriter returns a writer for a bucket with the given settings, which counts keys in stats.
-func newKeyWriter(c *client.Client, bucket string, settings api.Bucket, stats *writeStats) *keyWriter {
+func (e Engine) newKeyWriter(bucket string, settings api.Bucket, stats *writeStats) *keyWriter {
 	// At a weaker level, a read could miss a value, and the key would be mistaken for missing. Writes
 	// need the same level, or local reads in another region could still return an overwritten value.
 	// Fallback replicas lack most keys, so they must not count, whatever the bucket's setting.
 	level := weakestLevelSeeingAllWrites(settings)
 	return &keyWriter{
-		client:   c.With(client.Options{R: level, W: level, Sloppy: new(false)}),
+		client:   e.Client.With(client.Options{R: level, W: level, Sloppy: new(false)}),
 		bucket:   bucket,
 		settings: settings,
 		stats:    stats,
+		terms:    e.Terms,
 	}
 }
 
@@ -141,7 +143,7 @@ func (w *keyWriter) planWrite(pending pendingKeys, current *api.Object) (write a
 		delete(pending, current.Key)
 		w.stats.skipped.Add(1)
 	case len(wanted.versions) > 1 && !keepsSiblings:
-		w.markFailed(pending, current.Key, fmt.Errorf("it has %d versions, and this bucket stores only one per key: use a bucket with resolve=siblings; from there, export --siblings newest and import bring one version here", len(wanted.versions)))
+		w.markFailed(pending, current.Key, fmt.Errorf("it has %d versions, and this bucket stores only one per key: use a bucket with resolve=siblings; from there, an export with %s and an import bring one version here", len(wanted.versions), w.terms.NewestSibling))
 	case w.dryRun:
 		w.markWritten(pending, current.Key)
 	case len(current.Values) == 0:
@@ -219,7 +221,7 @@ func (w *keyWriter) markWritten(pending pendingKeys, key api.Key) {
 
 // markFailed counts a key as failed, and removes it from pending.
 func (w *keyWriter) markFailed(pending pendingKeys, key api.Key, err error) {
-	w.stats.addFailure(fmt.Errorf("key %s of %s: %w", shell.Quote(string(key)), w.bucket, err))
+	w.stats.addFailure(fmt.Errorf("key %s of %s: %w", humanize.Quote(string(key)), w.bucket, err))
 	delete(pending, key)
 }
 
@@ -227,19 +229,4 @@ func (w *keyWriter) markAllFailed(pending pendingKeys, err error) {
 	for key := range pending {
 		w.markFailed(pending, key, err)
 	}
-}
-
-// addFailure counts a key that could not be written.
-func (st *writeStats) addFailure(err error) {
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	st.failed++
-	if len(st.failures) < maxListedFailures {
-		st.failures = append(st.failures, err)
-	}
-}
-
-// rateText formats how many items per second have been processed since began.
-func rateText(count int64, began time.Time) string {
-	return shell.FormatCount(int64(shell.RatePerSecond(count, began)))
 }

@@ -8,6 +8,9 @@ import (
 	"github.com/rondodb/rondo/api"
 )
 
+// errNoKey is the error for a line that should have the format of an export, but has no key.
+var errNoKey = errors.New(`no "key"`)
+
 // record is one parsed line of an import.
 type record struct {
 	line      int64 // line number, from 1
@@ -46,7 +49,7 @@ func parseRecord(line []byte, keyOf keyFunc) (record, error) {
 	}
 	rec.key = string(exported.Key)
 	if rec.key == "" {
-		return rec, errors.New(`no "key": use --key-field if each whole line is a value`)
+		return rec, errNoKey
 	}
 
 	rec.values = exported.Values

@@ -11,7 +11,6 @@ import (
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cluster/table/schema"
-	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/internal/pacing"
 )
 
@@ -47,26 +46,26 @@ func settingsForCopy(settings api.Bucket) (api.Bucket, error) {
 
 // reportTableTTL tells the user if a table will delete expired items that it receives, or will keep
 // items that their source would have deleted.
-func reportTableTTL(s *shell.Session, name string, sourceSettings, targetSettings api.Bucket) error {
+func (e Engine) reportTableTTL(name string, sourceSettings, targetSettings api.Bucket) error {
 	target, err := tableOf(targetSettings)
 	if target == nil {
 		return err
 	}
 	if target.TTLAttribute != "" {
-		s.Logf("warning: table %s has TTL enabled, and deletes the items whose attribute %q is in the past; to keep them, disable TTL or use a new table name, and run the command again", name, target.TTLAttribute)
+		e.warnf("table %s has TTL enabled, and deletes the items whose attribute %q is in the past; to keep them, disable TTL or use a new table name, and try again", name, target.TTLAttribute)
 		return nil
 	}
 	source, err := tableOf(sourceSettings)
 	if source != nil && source.TTLAttribute != "" {
-		s.Logf("note: TTL is disabled in table %s, so that no item expires; to enable it, use UpdateTimeToLive with the attribute %q", name, source.TTLAttribute)
+		e.notef("TTL is disabled in table %s, so that no item expires; to enable it, use UpdateTimeToLive with the attribute %q", name, source.TTLAttribute)
 	}
 	return err
 }
 
-// chooseKeyFunc returns how an import with --key-field finds the key of a line. In a table, the schema
+// chooseKeyFunc returns how an import with a key field finds the key of a line. In a table, the schema
 // determines it.
-func (im *importer) chooseKeyFunc(ctx context.Context) (keyFunc, error) {
-	field := im.checkpoint.KeyField
+func (im *Import) chooseKeyFunc(ctx context.Context) (keyFunc, error) {
+	field := im.options.KeyField
 	settings, err := im.readSettings(ctx)
 	if err != nil {
 		return nil, err
@@ -79,28 +78,28 @@ func (im *importer) chooseKeyFunc(ctx context.Context) (keyFunc, error) {
 		return func(line []byte) (string, error) { return keyFromJSONField(line, field) }, nil
 	}
 	if partitionKey := table.Key.Names()[0]; field != partitionKey {
-		return nil, shell.UsageError(fmt.Errorf("%s is a DynamoDB table: use --key-field %q, which is its partition key", im.checkpoint.Bucket, partitionKey))
+		return nil, invalid(fmt.Errorf("%s is a DynamoDB table: use %s %q, which is its partition key", im.options.Bucket, im.engine.Terms.KeyField, partitionKey))
 	}
 	return table.StorageKeyOfValue, nil
 }
 
 // readSettings returns the settings of the bucket. Like a write, it tries each node in turn for
-// --retry-for.
-func (im *importer) readSettings(ctx context.Context) (api.Bucket, error) {
-	deadline := time.Now().Add(im.retryFor)
+// RetryFor.
+func (im *Import) readSettings(ctx context.Context) (api.Bucket, error) {
+	deadline := time.Now().Add(im.options.RetryFor)
 	for attempt := 0; ; attempt++ {
-		settings, err := admin.Bucket(ctx, im.client.Prefer(attempt), im.checkpoint.Bucket)
+		settings, err := admin.Bucket(ctx, im.engine.Client.Prefer(attempt), im.options.Bucket)
 		switch {
 		case err == nil:
 			return settings.Bucket, nil
 		case ctx.Err() != nil:
-			return api.Bucket{}, shell.ErrInterrupted
+			return api.Bucket{}, ErrInterrupted
 		case !client.IsTemporary(err):
 			return api.Bucket{}, err
 		}
 		delay := nodeRetry.Delay(attempt, err)
 		if time.Now().Add(delay).After(deadline) {
-			return api.Bucket{}, retryTimeoutError{line: im.checkpoint.Line + 1, retryFor: im.retryFor, lastErr: err}
+			return api.Bucket{}, RetryTimeoutError{line: im.checkpoint.Line + 1, retryFor: im.options.RetryFor, lastErr: err}
 		}
 		_ = pacing.Sleep(ctx, delay) // if ctx ends, the next attempt fails
 	}

@@ -8,7 +8,49 @@ import (
 	"github.com/rondodb/rondo/client"
 )
 
-// fatalError marks an error that every further key would also get, so that the command must stop.
+// ErrInterrupted means that the context of an operation has ended.
+var ErrInterrupted = errors.New("interrupted")
+
+// Kind classifies an Error.
+type Kind int
+
+// The kinds of errors.
+const (
+	Failed   Kind = iota // any other failure; it may wrap a *client.Error
+	Invalid              // the options or the input are not valid
+	NotFound             // the backup or the bucket does not exist
+)
+
+// Error is a failure with a classification or with advice. Operations return other errors too.
+type Error struct {
+	Kind   Kind
+	Err    error
+	Advice string // what the user can do, in Engine.Terms; may be empty
+}
+
+// Error returns the message without the advice.
+func (e *Error) Error() string { return e.Err.Error() }
+
+// Unwrap returns the cause.
+func (e *Error) Unwrap() error { return e.Err }
+
+// AdviceOf returns what the user can do about an error, or "".
+func AdviceOf(err error) string {
+	if failure, ok := errors.AsType[*Error](err); ok {
+		return failure.Advice
+	}
+	return ""
+}
+
+func withAdvice(err error, advice string) error { return &Error{Err: err, Advice: advice} }
+
+func notFound(err error, advice string) error {
+	return &Error{Kind: NotFound, Err: err, Advice: advice}
+}
+
+func invalid(err error) error { return &Error{Kind: Invalid, Err: err} }
+
+// fatalError marks an error that every further key would also get, so that the operation must stop.
 type fatalError struct{ error }
 
 func (e fatalError) Unwrap() error { return e.error }

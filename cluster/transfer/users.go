@@ -10,20 +10,26 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
-	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/backup/store"
-	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
+// UserCounts counts the users of a restore.
+type UserCounts struct {
+	Restored int // created, or would be in a dry run
+	Existing int
+	Expired  int
+	Failed   int
+}
+
 // readUsers returns the users of the cluster with their password hashes.
-func readUsers(ctx context.Context, c *client.Client) ([]api.User, error) {
+func (e Engine) readUsers(ctx context.Context) ([]api.User, error) {
 	var response *api.Users
 	err := retry(ctx, maxAttempts, func() (err error) {
-		response, err = admin.UsersWithHashes(ctx, c)
+		response, err = admin.UsersWithHashes(ctx, e.Client)
 		return err
 	})
 	if isForbidden(err) {
-		return nil, shell.ErrorWithExitCode(shell.ExitFailure, err, "--users needs an admin: rondo user set NAME --admin")
+		return nil, withAdvice(err, e.Terms.Users+" needs an admin: "+e.Terms.GrantAdmin)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read users: %w", err)
@@ -34,20 +40,16 @@ func readUsers(ctx context.Context, c *client.Client) ([]api.User, error) {
 // restoreUsers creates the users of a backup that the cluster does not have. It never changes an
 // existing user, which could bring back a rotated password, or lock out the admin who is restoring.
 // Users that cannot be created are reported and counted, so that the keys are still restored.
-func (r *restorer) restoreUsers(ctx context.Context, s *shell.Session, reader *backup.Reader) error {
-	saved, err := reader.Users(ctx)
+func (r *Restore) restoreUsers(ctx context.Context) error {
+	terms := r.engine.Terms
+	saved, err := r.reader.Users(ctx)
 	if errors.Is(err, store.ErrUnreadable) {
-		return shell.ErrorWithExitCode(shell.ExitFailure, err, adviceUnreadable)
+		return withAdvice(err, unreadableAdvice)
 	}
 	if err != nil {
-		return shell.ErrorWithExitCode(shell.ExitFailure, err, "omit --users, or choose another backup with --at; rondo backup list shows which ones have users")
+		return withAdvice(err, fmt.Sprintf("omit %s, or choose another backup with %s; %s shows which ones have users", terms.Users, terms.SelectBackup, terms.ListBackups))
 	}
-	c, err := s.Dial(1)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	current, err := readUsers(ctx, c)
+	current, err := r.engine.readUsers(ctx)
 	if err != nil {
 		return err
 	}
@@ -56,45 +58,46 @@ func (r *restorer) restoreUsers(ctx context.Context, s *shell.Session, reader *b
 		exists[user.Name] = true
 	}
 
-	var restored, existing, expired int
+	var counts UserCounts
 	for _, user := range saved {
 		switch {
 		case exists[user.Name]:
-			existing++
+			counts.Existing++
 			continue
 		case user.Expires != nil && user.Expires.Before(time.Now()):
-			expired++
+			counts.Expired++
 			continue
-		case r.dryRun:
-			restored++
+		case r.options.DryRun:
+			counts.Restored++
 			continue
 		}
 
-		err := addUser(ctx, c, user)
+		err := r.engine.addUser(ctx, user)
 		switch {
 		case err == nil:
-			restored++
+			counts.Restored++
 		case errors.Is(err, errUserExists):
-			existing++
+			counts.Existing++
 		case ctx.Err() != nil || client.IsTemporary(err):
 			// The other users and the keys would fail in the same way.
 			return fmt.Errorf("restore user %s: %w", user.Name, err)
 		default:
-			s.Logf("user %s: %v", user.Name, err)
-			r.failedUsers++
+			r.failedUsers = append(r.failedUsers, fmt.Errorf("user %s: %w", user.Name, err))
+			counts.Failed++
 		}
 	}
-	return s.PrintText(fmt.Sprintf("%s %s; skipped %d that exist and %d that have expired\n", r.summaryVerb(), shell.Plural(restored, "user"), existing, expired))
+	r.users = &counts
+	return nil
 }
 
 // errUserExists means that another client has created the user during the restore.
 var errUserExists = errors.New("the user exists")
 
 // addUser creates a user with the saved password hash.
-func addUser(ctx context.Context, c *client.Client, user api.User) error {
+func (e Engine) addUser(ctx context.Context, user api.User) error {
 	change := api.UserChange{Grants: user.Grants, Expires: user.Expires, PasswordHash: &user.PasswordHash}
 	addErr := retry(ctx, maxAttempts, func() error {
-		_, err := admin.AddUser(ctx, c, user.Name, change)
+		_, err := admin.AddUser(ctx, e.Client, user.Name, change)
 		return err
 	})
 	if !hasCode(addErr, api.CodeConflict) {
@@ -102,7 +105,7 @@ func addUser(ctx context.Context, c *client.Client, user api.User) error {
 	}
 
 	// An attempt whose response was lost may have created the user, who then has the saved hash.
-	current, err := readUsers(ctx, c)
+	current, err := e.readUsers(ctx)
 	if err != nil {
 		return err
 	}

@@ -37,7 +37,7 @@ func TestKeyWriterIgnoresFallbackReplicas(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 
-	writer := newKeyWriter(c, "b", api.Bucket{Resolve: "lww", Sloppy: true}, &writeStats{})
+	writer := Engine{Client: c}.newKeyWriter("b", api.Bucket{Resolve: "lww", Sloppy: true}, &writeStats{})
 	saved := api.Object{Key: "k", Values: []api.Value{{Data: []byte("1")}}}
 	assert.NoError(t, writer.writeMissing(t.Context(), []api.Object{saved}))
 }
