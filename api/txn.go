@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 )
 
 // TxnPath is the path to which transactions are posted.
@@ -162,4 +163,10 @@ type FailedOperation struct {
 	Detail string `json:"detail"`
 	// Context comes with CodePreconditionFailed: the key's revision, or NoContext if it has no value.
 	Context string `json:"context,omitempty"`
+}
+
+// TxnLock is a transaction's lock on a key.
+type TxnLock struct {
+	Transaction string    `json:"transaction"` // opaque; the same on all keys of one attempt
+	Since       time.Time `json:"since"`       // when the key was locked
 }

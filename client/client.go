@@ -15,8 +15,8 @@
 // client never retries a write that could then be applied twice. It returns an [Error] with the
 // outcome api.Unknown instead, and the caller decides what to do.
 //
-// Small requests for one key are pipelined automatically: they share one connection to each node,
-// but not their deadlines or their errors. See Config.DisablePipelining.
+// Small transactions and requests for one key are pipelined automatically: they share one connection
+// to each node, but not their deadlines or their errors. See Config.DisablePipelining.
 //
 // Linearizable buckets also support conditional writes (Options.IfAbsent, Options.IfMatch),
 // idempotent retries (Options.Once), locks ([Client.Lock]), and transactions ([Client.Transact],

@@ -75,8 +75,8 @@ func (x *serverCall) auditIfCovered() {
 	if level == AuditNone {
 		return
 	}
-	if x.route.permission == useBucket && x.Response.Status == http.StatusOK {
-		return // AuditBatchOperation has recorded each operation
+	if x.auditedByKey {
+		return
 	}
 	if !isAccessDenied(x.LogDetails.Code) && level < x.minAuditLevel() {
 		return
@@ -108,6 +108,7 @@ func (x *serverCall) fillTargetFromPath() {
 
 // AuditBatchOperation implements call.Hooks.
 func (x *serverCall) AuditBatchOperation(key string, isWrite bool, err error) {
+	x.auditedByKey = true
 	level := x.server.config.Audit
 	if level == AuditNone {
 		return
@@ -130,6 +131,9 @@ func errorCode(err error) api.Code {
 	var quorumErr *request.Error
 	if errors.As(err, &quorumErr) {
 		return quorumErr.Code
+	}
+	if p, ok := errors.AsType[*api.Problem](err); ok {
+		return p.Code
 	}
 	return api.CodeInternal
 }

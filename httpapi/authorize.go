@@ -20,6 +20,7 @@ const (
 	writeKey                           // write the key in the path
 	writePrefix                        // write all keys with the prefix in the query
 	useBucket                          // access some keys of the bucket; the handler checks each key
+	useKeys                            // access some keys of any bucket; the handler checks each key
 	seeBucket                          // access some keys of the bucket, or observe the cluster
 	manageBucket                       // change the settings of the bucket, or drop it
 	anyUser                            // the handler omits what the user may not see
@@ -43,6 +44,11 @@ func (x *serverCall) checkPermission() error {
 	switch x.route.permission {
 	case readKey, writeKey, readPrefix, writePrefix, useBucket:
 		return x.checkKeyPermission()
+	case useKeys:
+		if hasKeyAccess(x.User) {
+			return nil
+		}
+		return x.ForbiddenError("read or write any key")
 	case seeBucket:
 		return x.checkBucketVisible()
 	case manageBucket:

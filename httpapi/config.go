@@ -52,13 +52,14 @@ type Buckets interface {
 	dynamodb.Buckets
 }
 
-// Config configures a Server. The first five fields are required.
+// Config configures a Server. The first six fields are required.
 type Config struct {
-	Coordinator kv.Coordinator
-	Buckets     Buckets
-	Node        Node
-	Ring        ops.RingControl
-	Watchers    *watch.Hub
+	Coordinator  kv.Coordinator
+	Transactions kv.Transactions
+	Buckets      Buckets
+	Node         Node
+	Ring         ops.RingControl
+	Watchers     *watch.Hub
 
 	// Nodes lists this node and the others, for advice and for relayed requests, and RPC calls them. If
 	// both are nil, there are no samples, and no request can name a node.
@@ -114,8 +115,8 @@ type Config struct {
 
 func (c *Config) validate() error {
 	switch {
-	case c.Coordinator == nil, c.Buckets == nil, c.Node == nil, c.Ring == nil, c.Watchers == nil:
-		return errors.New("the API requires Coordinator, Buckets, Node, Ring and Watchers")
+	case c.Coordinator == nil, c.Transactions == nil, c.Buckets == nil, c.Node == nil, c.Ring == nil, c.Watchers == nil:
+		return errors.New("the API requires Coordinator, Transactions, Buckets, Node, Ring and Watchers")
 	case c.MaxValue < 0 || c.MaxValue > MaxMaxValue:
 		return fmt.Errorf("invalid maximum value size of %d bytes: use 1 to %d", c.MaxValue, MaxMaxValue)
 	case c.MaxRequests < 0, c.MaxConnections < 0:

@@ -147,6 +147,7 @@ func (s *Server) initHandlers(stopping context.Context) {
 	}
 	s.kv = kv.New(kv.Config{
 		Coordinator:   config.Coordinator,
+		Transactions:  config.Transactions,
 		Buckets:       config.Buckets,
 		Node:          config.Node,
 		Watchers:      config.Watchers,
@@ -157,13 +158,14 @@ func (s *Server) initHandlers(stopping context.Context) {
 	})
 	s.advice = &advice.Service{Node: config.Node, Buckets: config.Buckets, Nodes: config.Nodes, RPC: config.RPC}
 	s.dynamoDB = dynamodb.New(dynamodb.Config{
-		Coordinator: config.Coordinator,
-		Buckets:     config.Buckets,
-		Node:        config.Node,
-		Observer:    config.Metrics,
-		Logger:      config.Logger,
-		ClientName:  config.NodeID,
-		MaxValue:    config.MaxValue,
+		Coordinator:  config.Coordinator,
+		Transactions: config.Transactions,
+		Buckets:      config.Buckets,
+		Node:         config.Node,
+		Observer:     config.Metrics,
+		Logger:       config.Logger,
+		ClientName:   config.NodeID,
+		MaxValue:     config.MaxValue,
 
 		EncryptedDisks: config.EncryptedDisks,
 	})

@@ -35,6 +35,7 @@ type serverCall struct {
 	relayedTo     string // the name of the node that serves the request, if it is not this one
 	authorized    bool   // the user has the permission that the route requires
 	auditRequired bool   // the audit record must not be dropped; see RequireAudit
+	auditedByKey  bool   // AuditBatchOperation has replaced the record of the whole request
 	err           error  // why the request failed
 }
 

@@ -25,6 +25,7 @@ var shapes = []struct {
 	{api.ReplicaReceipt{}, "ReplicaReceipt"},
 	{api.Bucket{}, "Bucket"},
 	{api.Bucket{}, "BucketChange"},
+	{api.TxnResult{}, "TxnResult"},
 	{api.Explanation{}, "Explanation"},
 	{api.Cluster{}, "Cluster"},
 	{api.LastBackup{}, "LastBackup"},
@@ -54,7 +55,7 @@ var shapes = []struct {
 
 // apart lists the schemas without a matching struct: strings, documents with one field, and those
 // with custom encodings in package api.
-const apart = "Context Key TextKey BinaryKey Value Version Page PageEntry BatchOperation BatchResult BatchReadResult BatchWriteResult HintsChange LossAcceptance RingLimit NewPassword BackupEnd ReadOnlyChange"
+const apart = "Context Key TextKey BinaryKey Value Version Page PageEntry BatchOperation TxnOperation BatchResult BatchReadResult BatchWriteResult HintsChange LossAcceptance RingLimit NewPassword BackupEnd ReadOnlyChange"
 
 // The schemas of the OpenAPI document match the types of package api: the same fields, of the same
 // kinds, and the same ones optional.

@@ -346,6 +346,7 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 		Audit:                in.config.auditLevel(),
 		SlowRequestThreshold: in.config.Slow,
 		Coordinator:          in.coordinator,
+		Transactions:         in.transactions,
 		Buckets:              in.buckets,
 		Node:                 in,
 		Metrics:              nodeMetrics,

@@ -43,7 +43,8 @@ type Hooks interface {
 	// Authorize returns an error unless the user has the permission that the route requires.
 	Authorize() error
 
-	// AuditBatchOperation records one operation of a batch, if the audit level covers it.
+	// AuditBatchOperation records one operation of a batch or transaction in Call.Bucket, if the audit
+	// level covers it. The request as a whole then gets no record.
 	AuditBatchOperation(key string, isWrite bool, err error)
 
 	// RequireAudit guarantees that the request gets an audit record, or returns an error if the

@@ -34,11 +34,16 @@ func (x *operationCall) openItem(accepted []string, action auth.Action) (*table,
 	if err := x.parseParameters(accepted); err != nil {
 		return nil, err
 	}
-	t, err := x.openTable(x.params.tableName)
+	return x.openKey(&x.params, action)
+}
+
+// openKey opens the table that the parameters name, sets x.Key, and authorizes the action.
+func (x *operationCall) openKey(p *parameters, action auth.Action) (*table, error) {
+	t, err := x.openTable(p.tableName)
 	if err != nil {
 		return nil, err
 	}
-	x.Key, err = x.params.storageKey(t)
+	x.Key, err = p.storageKey(t)
 	if err != nil {
 		return nil, err
 	}
@@ -131,12 +136,20 @@ func (x *operationCall) updateItem() error {
 	if update == nil {
 		update = &expression.Update{}
 	}
+	if err := t.checkUpdate(update); err != nil {
+		return err
+	}
+	return x.applyWrite(&write{table: t, key: x.params.key, update: update})
+}
+
+// checkUpdate returns an error if an update would change the key of its item.
+func (t *table) checkUpdate(update *expression.Update) error {
 	for _, name := range update.Attributes() {
 		if slices.Contains(t.Key.Names(), name) {
 			return item.InvalidParameterf("Cannot update attribute %s. This attribute is part of the key: put a new item and delete the old one instead", name)
 		}
 	}
-	return x.applyWrite(&write{table: t, key: x.params.key, update: update})
+	return nil
 }
 
 // applyWrite completes a write with the request's condition, performs it, and sends the response.

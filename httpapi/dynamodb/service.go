@@ -35,11 +35,12 @@ const (
 
 // Config holds the dependencies and limits of a Service. All fields are required.
 type Config struct {
-	Coordinator kv.Coordinator
-	Buckets     Buckets
-	Node        kv.Node
-	Observer    Observer
-	Logger      *slog.Logger
+	Coordinator  kv.Coordinator
+	Transactions kv.Transactions
+	Buckets      Buckets
+	Node         kv.Node
+	Observer     Observer
+	Logger       *slog.Logger
 
 	// ClientName names this node in idempotency keys. It must be unique in the cluster, and should
 	// survive restarts, because items remember the last write of each name.

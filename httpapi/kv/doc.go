@@ -20,6 +20,7 @@
 //	get.go, etag.go   GET and HEAD of a key
 //	put.go            PUT, PATCH and DELETE of a key
 //	batch.go          batches; restore.go has their "restore" operation
+//	txn.go            transactions
 //	list.go           listings and index searches
 //	delete_prefix.go  deleting all keys with a prefix
 //	watch.go          long polls and watch streams; stream.go has the loop of a stream

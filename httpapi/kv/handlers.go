@@ -11,6 +11,7 @@ import (
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/quorum/txn"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -28,6 +29,11 @@ type Coordinator interface {
 
 	List(ctx context.Context, bucket string, options quorum.ListOptions) (quorum.ListPage, error)
 	Explain(ctx context.Context, key ring.Key) (quorum.Explanation, error)
+}
+
+// Transactions executes transactions; see txn.Manager. Its errors are of type *request.Error.
+type Transactions interface {
+	Transact(ctx context.Context, transaction txn.Request) (txn.Result, error)
 }
 
 // Buckets is the registry of bucket settings. Its errors are of type *request.Error.
@@ -55,11 +61,12 @@ type Node interface {
 
 // Config holds the dependencies and limits of Handlers. All fields are required.
 type Config struct {
-	Coordinator Coordinator
-	Buckets     Buckets
-	Node        Node
-	Watchers    *watch.Hub
-	Quotas      *quota.Tracker
+	Coordinator  Coordinator
+	Transactions Transactions
+	Buckets      Buckets
+	Node         Node
+	Watchers     *watch.Hub
+	Quotas       *quota.Tracker
 
 	// MaxValue is the size limit of one value in bytes.
 	MaxValue int64
