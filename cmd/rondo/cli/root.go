@@ -70,6 +70,7 @@ func commandGroups(s *shell.Session) []commandGroup {
 				newPutCommand(s),
 				newPatchCommand(s),
 				newDeleteCommand(s),
+				newTxnCommand(s),
 				newListCommand(s),
 				newWatchCommand(s),
 				newExplainCommand(s),
