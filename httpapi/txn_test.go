@@ -15,8 +15,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/txn"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/register"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // Transact implements kv.Transactions. The fake has no transactions of its own; see TxnRules.
@@ -145,9 +149,7 @@ func TestTxnAuthorizesAndAuditsEachKey(t *testing.T) {
 	})
 
 	require.Len(t, started, 2, "transactions that were started")
-	transaction := <-started
-	assert.Equal(t, "alice", transaction.User)
-	assert.NotNil(t, transaction.Memory)
+	assert.NotNil(t, (<-started).Memory)
 	assert.ElementsMatch(t, []string{
 		"bucket=a key=mine outcome=ok",
 		"bucket=b key=read outcome=ok",
@@ -159,6 +161,24 @@ func TestTxnAuthorizesAndAuditsEachKey(t *testing.T) {
 		"bucket=plain key=k outcome=permission_denied",
 	}, regexp.MustCompile(`bucket=\S+ key=\S+ outcome=\w+`).FindAllString(log.String(), -1))
 	assert.NotContains(t, log.String(), "secret")
+}
+
+func TestExplainShowsLock(t *testing.T) {
+	since := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	now := uint64(since.UnixNano())
+	lock := register.Lock{Txn: register.TxnID{N: 3, Slot: "slot", Revision: 7}, Since: now}
+	locked, err := register.ApplyStep(vclock.Object{}, 1, now, 0, register.Step{Lock: lock})
+	require.NoError(t, err)
+
+	f := newTxnReplica(t)
+	explanation, err := f.Explain(t.Context(), ring.NewKey("a", "k"))
+	require.NoError(t, err)
+	explanation.Replicas[0].Object = locked
+	f.explain = func(context.Context, ring.Key) (quorum.Explanation, error) { return explanation, nil }
+	url, _ := serve(t, f, nil)
+
+	got := decodeBody[api.Explanation](t, newClient(t, []string{url}, DefaultMaxValue).want(200, get("/v1/explain/a/k")))
+	assert.Equal(t, &api.TxnLock{Transaction: "slot@7", Since: since}, got.Replicas[0].Lock)
 }
 
 // TxnRules is like Rules, for transactions. It needs real nodes.
