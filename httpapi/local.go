@@ -8,7 +8,7 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/rondodb/rondo/client"
+	goclient "github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/internal/traceparent"
 )
@@ -30,12 +30,12 @@ type localTransportKey struct{}
 
 // LocalClient returns a client for the node's own work. It has admin permissions, and its requests are
 // not audited. It must not be used for watches or other streams, and need not be closed.
-func (s *Server) LocalClient() *client.Client { return s.localClientFor(nil) }
+func (s *Server) LocalClient() *goclient.Client { return s.localClientFor(nil) }
 
 // localClientFor returns a client with the user, the quota and the deadline of a request. It must not be
 // used after that request's handler has returned.
-func (s *Server) localClientFor(parent *call.Call) *client.Client {
-	local, _ := client.New(client.Config{ // cannot fail with this configuration
+func (s *Server) localClientFor(parent *call.Call) *goclient.Client {
+	local, _ := goclient.New(goclient.Config{ // cannot fail with this configuration
 		Nodes:     []string{"http://localhost"},
 		Transport: &localTransport{server: s, parent: parent},
 	})
