@@ -66,7 +66,7 @@ func TestEveryRouteForEveryUser(t *testing.T) {
 	// the minimal grant for each permission
 	enough := map[permission]string{
 		readKey: "read b/k", readPrefix: "read b/k",
-		writeKey: "write b/k", writePrefix: "write b/k",
+		writeKey: "write b/k", writePrefix: "write b/k", writeBucket: "write b/k",
 		readAll: "read *",
 		useKeys: "read b/k", useBucket: "read b/k", seeBucket: "read b/k", anyUser: "", observe: "observe",
 		manageBucket: "manage b", administer: "admin",
@@ -135,7 +135,7 @@ func TestEveryRouteForEveryUser(t *testing.T) {
 				want = http.StatusUnauthorized
 			case to.permission == anyUser:
 			case strings.HasPrefix(kind, "other") && to.permission == useKeys:
-			case kind == "other prefix" && (to.permission == useBucket || to.permission == seeBucket):
+			case kind == "other prefix" && (to.permission == useBucket || to.permission == writeBucket || to.permission == seeBucket):
 				// access to any key of the bucket is enough for the route
 			default:
 				want = http.StatusForbidden

@@ -56,6 +56,8 @@ func (x *serverCall) minAuditLevel() AuditLevel {
 		return AuditChanges
 	case required == writePrefix: // it can empty a whole bucket
 		return AuditChanges
+	case x.route.pattern == exportPattern, x.route.pattern == importPattern:
+		return AuditChanges
 	case x.auditRequired, x.LogDetails.ExportsHashes:
 		return AuditChanges
 	case required == writeKey:
@@ -87,7 +89,7 @@ func (x *serverCall) auditIfCovered() {
 	switch {
 	case x.Op == "users":
 		key = ops.UserNameFromPath(x.Request)
-	case x.route.permission == writePrefix:
+	case x.route.permission == writePrefix, x.route.pattern == exportPattern:
 		key = x.Prefix
 	}
 	x.addAuditRecord(key, x.LogDetails.Code)
@@ -224,7 +226,7 @@ func (x *serverCall) auditChange(record auditRecord) {
 		return
 	}
 
-	// This is a change that was never proposed, or a delete by prefix, whose keys the user could delete
+	// This is a change that was never proposed, or a request for many keys that the user could access
 	// one by one without any record. At AuditChanges its record may therefore be dropped.
 	if x.server.config.Audit == AuditChanges && !log.allow(x.auditRateKey(x.Op)) {
 		log.rateLimited.Add(1)

@@ -19,6 +19,7 @@ var operatorActions = map[string]string{
 	"PUT " + settingsPattern:           "changed the settings of bucket",
 	"DELETE " + settingsPattern:        "reset the settings of bucket",
 	"DELETE " + bucketPattern:          "deleted keys of bucket",
+	"POST " + importPattern:            "imported keys into bucket",
 	"POST " + userPattern:              "created user",
 	"PUT " + userPattern:               "changed the grants of user",
 	"DELETE " + userPattern:            "removed user",

@@ -230,6 +230,7 @@ func (c *client) check(r Request, resp *http.Response, body []byte) {
 // codeStatus maps the stable error codes to their statuses.
 var codeStatus = map[string]int{
 	"invalid_argument": 400, "key_not_found": 404, "not_found": 404, "node_not_found": 404,
+	"bucket_not_found":   404,
 	"user_not_found":     404,
 	"method_not_allowed": 405, "too_many_siblings": 409, "conflict": 409, "too_large": 413,
 	"unsupported_encoding": 415, "range_not_satisfiable": 416, "quorum_unavailable": 503,

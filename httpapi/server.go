@@ -153,6 +153,7 @@ func (s *Server) initHandlers(stopping context.Context) {
 		Watchers:      config.Watchers,
 		Quotas:        &s.quotas,
 		MaxValue:      config.MaxValue,
+		LocalClient:   s.localClientFor,
 		MaxWatchers:   config.MaxConnections / 2, // the other half remains for ordinary requests
 		TraceReplicas: config.SlowRequestThreshold > 0,
 	})

@@ -41,6 +41,7 @@ var shapes = []struct {
 	{api.Tombstones{}, "Tombstones"},
 	{api.RepairProgress{}, "RepairProgress"},
 	{api.BulkDeleteProgress{}, "BulkDeleteProgress"},
+	{api.ImportResult{}, "ImportResult"},
 	{api.Ring{}, "Ring"},
 	{api.RingChange{}, "RingChange"},
 	{api.RingLimitResult{}, "RingLimitResult"},
@@ -55,7 +56,7 @@ var shapes = []struct {
 
 // apart lists the schemas without a matching struct: strings, documents with one field, and those
 // with custom encodings in package api.
-const apart = "Context Key TextKey BinaryKey Value Version Page PageEntry BatchOperation TxnOperation BatchResult BatchReadResult BatchWriteResult HintsChange LossAcceptance RingLimit NewPassword BackupEnd ReadOnlyChange"
+const apart = "Context Key TextKey BinaryKey Value Version Page PageEntry ExportLine BatchOperation TxnOperation BatchResult BatchReadResult BatchWriteResult HintsChange LossAcceptance RingLimit NewPassword BackupEnd ReadOnlyChange"
 
 // The schemas of the OpenAPI document match the types of package api: the same fields, of the same
 // kinds, and the same ones optional.

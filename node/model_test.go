@@ -308,8 +308,14 @@ func (r *modelRun) checkTransfers() {
 		}
 		file := filepath.Join(r.s.dir, imported)
 		run(r.s, source, "export", restored, file)
+		lines := apiOf(r.t, r.s).ok(source.name, http.MethodGet, "export/"+restored, "").Body
 		run(target, target.hosts[0], "import", imported, file)
 		r.checkTransferred(c, imported, bucket)
+
+		streamed := "streamed-" + restored
+		require.NoError(r.t, target.setBucket("n1", streamed, bucket.settings()))
+		apiOf(r.t, target).ok("n1", http.MethodPost, "import/"+streamed, lines)
+		r.checkTransferred(c, streamed, bucket)
 	}
 	r.table.checkTransfers(target)
 }

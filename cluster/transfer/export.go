@@ -27,6 +27,9 @@ const (
 	FailOnSiblings = "fail"
 )
 
+// ErrIncomplete means that an export lacks keys.
+var ErrIncomplete = errors.New("the export is incomplete")
+
 // ErrSiblings ends an export with FailOnSiblings.
 var ErrSiblings = errors.New("concurrent versions")
 
@@ -108,7 +111,7 @@ func (e *Export) CheckComplete() error {
 		skipped = fmt.Errorf("skipped %s: not single-line JSON; the first has the key %s", humanize.Plural(e.skippedValues, "value"), e.firstSkippedKey)
 	}
 	if len(e.missingPartitions) > 0 {
-		missing := fmt.Errorf("the export is incomplete: %s", describeMissingPartitions(e.missingPartitions))
+		missing := fmt.Errorf("%w: %s", ErrIncomplete, describeMissingPartitions(e.missingPartitions))
 		return withAdvice(errors.Join(missing, skipped), "keep this export; for the missing keys, start more of the nodes and export to another file, or use a backup")
 	}
 	if skipped != nil {
@@ -184,6 +187,16 @@ func (e *Export) appendValues(lines []byte, key string, values []api.Value) []by
 		e.skippedValues++
 	}
 	return lines
+}
+
+// errorLinePrefix begins the line of ErrorLine.
+const errorLinePrefix = `{"error":"export failed: `
+
+// ErrorLine returns a last line for an export that has failed after some of it was delivered. An import
+// rejects that line, so that the file is not mistaken for a complete one.
+func ErrorLine(reason string) []byte {
+	line := api.AppendEscaped([]byte(errorLinePrefix), reason)
+	return append(line, "\"}\n"...)
 }
 
 // appendLine appends a key in the export format, which parseRecord reads.

@@ -261,6 +261,13 @@ func (im *Import) recordFailure(line int64, key string, err error) {
 	if key != "" {
 		key = humanize.Quote(key[:min(len(key), maxFailureText)])
 	}
+	reason := err.Error()
+	if rejection, ok := errors.AsType[*client.Error](err); ok && rejection.Code != "" {
+		// Its own text says that nothing was changed, which could be read as being about the whole import.
+		reason = fmt.Sprintf("%s (%d %s)", rejection.Detail, rejection.Status, rejection.Code)
+	}
+	reason = fmt.Sprintf("%.*s", maxFailureText, reason) // a parser may quote any amount of its input
+
 	im.mu.Lock()
 	defer im.mu.Unlock()
 	im.checkpoint.Failed++
@@ -269,8 +276,7 @@ func (im *Import) recordFailure(line int64, key string, err error) {
 	failures := im.checkpoint.Failures
 	i, _ := slices.BinarySearchFunc(failures, line, func(f api.FailedLine, line int64) int { return cmp.Compare(f.Line, line) })
 	if i < maxRecordedFailures {
-		// The error of a parser may quote any amount of its input.
-		failures = slices.Insert(failures, i, api.FailedLine{Line: line, Key: strings.Clone(key), Error: fmt.Sprintf("%.*s", maxFailureText, err)})
+		failures = slices.Insert(failures, i, api.FailedLine{Line: line, Key: strings.Clone(key), Error: reason})
 		im.checkpoint.Failures = failures[:min(len(failures), maxRecordedFailures)]
 	}
 }

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -33,6 +34,9 @@ type keyFunc func(line []byte) (string, error)
 func parseRecord(line []byte, keyOf keyFunc) (record, error) {
 	const overhead = 256 // bytes of memory per record, besides the line
 	rec := record{size: int64(len(line)) + overhead}
+	if bytes.HasPrefix(line, []byte(errorLinePrefix)) && keyOf == nil {
+		return rec, errors.New("the export that wrote this file failed here, so keys are missing: export the bucket again")
+	}
 	if keyOf != nil {
 		key, err := keyOf(line)
 		rec.key = key

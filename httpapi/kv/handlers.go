@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/watch"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/quota"
@@ -67,6 +68,9 @@ type Config struct {
 	Node         Node
 	Watchers     *watch.Hub
 	Quotas       *quota.Tracker
+
+	// LocalClient returns a client that calls this node's handlers on behalf of a request.
+	LocalClient func(*call.Call) *client.Client
 
 	// MaxValue is the size limit of one value in bytes.
 	MaxValue int64
