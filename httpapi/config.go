@@ -97,7 +97,9 @@ type Config struct {
 	// Certificate is used as tls.Config.GetCertificate. HTTP and HTTPS share one port. nil disables
 	// TLS.
 	Certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
-	// HTTPSOnly rejects plain HTTP from other machines, except for /livez and /readyz.
+	// CACertificates returns the CA certificates of the cluster in PEM. It is nil if there are none.
+	CACertificates func() []byte
+	// HTTPSOnly rejects plain HTTP from other machines, except for /livez, /readyz and /v1/ca.pem.
 	HTTPSOnly bool
 
 	// EncryptedDisks is set if the operator has declared that all nodes store their data on encrypted disks.

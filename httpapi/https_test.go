@@ -323,3 +323,22 @@ func TestHTTPSOnly(t *testing.T) {
 		}
 	}
 }
+
+func TestPlainHTTPLeadsToHTTPS(t *testing.T) {
+	listener := remote{httptest.NewUnstartedServer(nil).Listener}
+	serveOn(t, listener, newReplica(t), func(c *Config) {
+		c.HTTPSOnly = true
+		c.CACertificates = func() []byte { return []byte("PEM") }
+	})
+	host := listener.Addr().String()
+
+	request, err := http.NewRequest(http.MethodGet, "http://"+host, nil)
+	require.NoError(t, err)
+	request.Header.Set("Accept", "text/html")
+	response, body := send(t, request)
+	assert.Equal(t, http.StatusBadRequest, response.StatusCode)
+	assert.Contains(t, body, `<a href="https://`+host+`/">`)
+
+	_, body = fetch(t, http.MethodGet, "http://"+host+caPath, "")
+	assert.Equal(t, "PEM", body)
+}

@@ -327,8 +327,10 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 	}
 	names := append([]string{in.config.Name, httpHost}, in.config.HTTPNames...)
 	var isAdmin func(password string) bool
+	var caCertificates func() []byte
 	if in.secret != nil {
 		isAdmin = in.secret.IsAdminPassword
+		caCertificates = in.secret.CACertificates
 	}
 	in.expirer = dynamodb.NewExpirer(dynamodb.ExpirerConfig{
 		Coordinator:    in.coordinator,
@@ -365,6 +367,7 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 		CORSOrigins:          in.config.CORSOrigins,
 		TrustedProxies:       in.config.TrustedProxies,
 		Certificate:          in.httpsCertificateSource(names),
+		CACertificates:       caCertificates,
 		HTTPSOnly:            !in.config.AcceptsUnauthenticated() && !in.config.PlainHTTP,
 		// Half of the file descriptors are left for connections between nodes.
 		MaxConnections: min(maxClients, handles/2),

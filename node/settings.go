@@ -64,7 +64,7 @@ func (c *Config) settings() []Setting {
 		{
 			Name:        "http-names",
 			Placeholder: "NAME,…",
-			Help:        "additional host names of the API, such as that of a proxy or load balancer; .example.com matches all subdomains",
+			Help:        "additional host names and IP addresses of the API and its certificate, such as that of a proxy or load balancer; .example.com matches all subdomains",
 			value:       listValue(&c.HTTPNames, checkHostName),
 		},
 		{
