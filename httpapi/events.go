@@ -17,6 +17,7 @@ var operatorActions = map[string]string{
 	"DELETE /v1/cluster/read-only":     "turned read-only mode off",
 	"PUT /v1/cluster/backup":           "recorded a backup",
 	"PUT " + settingsPattern:           "changed the settings of bucket",
+	"PATCH " + settingsPattern:         "changed the settings of bucket",
 	"DELETE " + settingsPattern:        "reset the settings of bucket",
 	"DELETE " + bucketPattern:          "deleted keys of bucket",
 	"POST " + importPattern:            "imported keys into bucket",

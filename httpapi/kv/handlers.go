@@ -44,6 +44,7 @@ type Buckets interface {
 	Resolve(name string) (id string, settings request.Bucket)
 	All() map[string]request.Bucket
 	Set(ctx context.Context, name string, settings request.Bucket) error
+	Update(ctx context.Context, name string, update func(current request.Bucket) (request.Bucket, error)) error
 	Reset(ctx context.Context, name string) error
 	Drop(ctx context.Context, name string, check func(current request.Bucket) error) error
 }

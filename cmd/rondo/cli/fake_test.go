@@ -417,8 +417,11 @@ func (f *fake) list(w http.ResponseWriter, r *http.Request, bucket string) {
 
 func (f *fake) bucket(w http.ResponseWriter, r *http.Request, name string, body []byte) {
 	switch r.Method {
-	case "PUT":
+	case "PUT", "PATCH":
 		settings := api.DefaultBucket
+		if r.Method == "PATCH" {
+			json.Unmarshal(f.buckets[name], &settings)
+		}
 		json.Unmarshal(body, &settings)
 		if !bytes.Contains(body, []byte(`"dw"`)) && settings.W == "one" {
 			settings.DW = "one"
