@@ -303,7 +303,7 @@ func TestUpgrades(t *testing.T) {
 		{"", "replicas: 5", ""},
 		{"replicas: 5", "", "would delete the pod rondo-4, which may own data: set replicas=5"},
 		{"replicas: 5", "replicas: 4, decommissioned: [rondo-4]", ""},
-		{"replicas: 5", "decommissioned: [rondo-4]", "kubectl exec -n prod rondo-3 -- /rondo leave"},
+		{"replicas: 5", "decommissioned: [rondo-4]", "kubectl exec -n prod rondo-3 -- /rondo leave --yes"},
 		{"replicas: 5, founders: 5", "founders: 5, decommissioned: [rondo-3, rondo-4]", ""},
 		{"replicas: 1, founders: 1", "", ""},
 
