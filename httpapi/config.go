@@ -72,6 +72,10 @@ type Config struct {
 	Version string           // of the build
 	NodeID  string           // unique in the cluster; "" generates one
 
+	// IsProvisioning reports whether a bucket is about to be created, so that requests for its keys must
+	// be refused. It may be nil.
+	IsProvisioning func(bucket string) bool
+
 	// Names lists the host names of the API. An entry that begins with a dot matches all subdomains.
 	Names []string
 	// CORSOrigins lists the origins of the web pages that may use the API, besides its own. Each must

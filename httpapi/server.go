@@ -156,6 +156,8 @@ func (s *Server) initHandlers(stopping context.Context) {
 		LocalClient:   s.localClientFor,
 		MaxWatchers:   config.MaxConnections / 2, // the other half remains for ordinary requests
 		TraceReplicas: config.SlowRequestThreshold > 0,
+
+		IsProvisioning: config.IsProvisioning,
 	})
 	s.advice = &advice.Service{Node: config.Node, Buckets: config.Buckets, Nodes: config.Nodes, RPC: config.RPC}
 	s.dynamoDB = dynamodb.New(dynamodb.Config{

@@ -16,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/internal/logqueue"
+	"github.com/rondodb/rondo/node/provision"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -47,6 +48,9 @@ type Config struct {
 	SecretFile string // file with the cluster secret; "" = no secret
 	Insecure   bool   // accept nodes and clients that do not have the cluster secret
 	Anonymous  string // access of unauthenticated requests: auto, none, read, write or admin
+
+	AdminPasswordFile string // file with the first password of the user admin; "" = none
+	ProvisionFile     string // file with buckets and users to create; "" = none
 
 	// EncryptedDisks is set if the operator has declared that all nodes store their data on encrypted disks.
 	EncryptedDisks bool
@@ -96,6 +100,8 @@ type Config struct {
 
 	sources map[string]string // origin of each setting, by name: flag, env, file or default
 	machine hostEnvironment
+
+	provisioning provision.Spec // from ProvisionFile and AdminPasswordFile; validate reads them
 }
 
 // hostEnvironment is the node's access to its host. Simulations replace it.
@@ -151,6 +157,11 @@ func (c *Config) validate() error {
 	if err := c.validateFounders(); err != nil {
 		return err
 	}
+	spec, err := provision.Load(c.ProvisionFile, c.AdminPasswordFile)
+	if err != nil {
+		return err
+	}
+	c.provisioning = spec
 	return c.validateAddresses()
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/antientropy"
+	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/cluster/pause"
 	"github.com/rondodb/rondo/cluster/purge"
 	"github.com/rondodb/rondo/cluster/topology"
@@ -22,6 +23,7 @@ import (
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/secret"
+	"github.com/rondodb/rondo/node/provision"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/peer/rpc"
@@ -90,6 +92,7 @@ func (in *instance) buildComponents(peerListener net.Listener) error {
 	if err := in.buildTopology(); err != nil {
 		return fmt.Errorf("set up changes of the ring: %w", err)
 	}
+	in.buildProvisioner()
 	handler.Replica = in.coordinator.Replica()
 	in.history.Attach(in.rpc, in.nodesToQuery)
 	return in.buildAPI(nodeMetrics, memory)
@@ -255,6 +258,19 @@ func (in *instance) buildWatchers(peers watch.Peers) {
 	})
 }
 
+func (in *instance) buildProvisioner() {
+	if in.config.provisioning.HasUsers() && in.config.anonymousAccess() == auth.Admin {
+		in.log.Warn("users are provisioned, but requests without a password have full access: see --secret-file, --insecure and --anonymous")
+	}
+	in.provisioner = provision.New(provision.Config{
+		Spec:       &in.config.provisioning,
+		Membership: in.members,
+		Agreement:  in.topology,
+		Buckets:    in.buckets,
+		Logger:     in.log,
+	})
+}
+
 func (in *instance) buildPurger() {
 	in.purger = purge.New(purge.Config{
 		Store:          in.store,
@@ -344,6 +360,7 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 	in.api, err = httpapi.New(httpapi.Config{
 		Anonymous:            in.config.anonymousAccess(),
 		IsAdminPassword:      isAdmin,
+		IsProvisioning:       in.provisioner.IsPending,
 		Pipelines:            in.config.pipelineMode(),
 		Audit:                in.config.auditLevel(),
 		SlowRequestThreshold: in.config.Slow,

@@ -169,6 +169,18 @@ func (c *Config) settings() []Setting {
 			value:       enumValue(&c.Anonymous, "auto", "none", "read", "write", "admin"),
 		},
 		{
+			Name:        "admin-password-file",
+			Placeholder: "FILE",
+			Help:        "file with the first password of the user admin, as from \"openssl rand -hex 32\"; applied once per cluster",
+			value:       stringValue(&c.AdminPasswordFile),
+		},
+		{
+			Name:        "provision-file",
+			Placeholder: "FILE",
+			Help:        "YAML file with buckets, users and grants to create before the node is ready; each is applied once per cluster, and nothing is removed",
+			value:       stringValue(&c.ProvisionFile),
+		},
+		{
 			Name:    "encrypted-disks",
 			Default: "false",
 			Help:    "declare that the data directories of all nodes are on encrypted disks, so that DynamoDB tables may ask for encryption; Rondo neither encrypts them nor checks this",

@@ -121,6 +121,8 @@ type simHost struct {
 
 	unreadable atomic.Int64 // number of active faults that make table reads fail
 	joinless   bool         // it is started without --join and --founders
+
+	provisionFile, adminPasswordFile string
 }
 
 // running returns the node's current set of components, or nil while it is down or reopening its
@@ -450,6 +452,7 @@ func (s *simulation) open(h *simHost) error {
 	n, err := New(Config{
 		Data: h.dir, Name: h.name, Cluster: "sim", HTTP: h.ip + ":7070", Peer: h.ip + ":7071",
 		Gossip: h.ip + ":7072", Join: join, Founders: founders, Region: h.region, Zone: h.zone, Weight: h.weight,
+		ProvisionFile: h.provisionFile, AdminPasswordFile: h.adminPasswordFile,
 		SecretFile: s.secretFile, Insecure: s.secretFile == "", PlainHTTP: true,
 		Anonymous: "admin", Partitions: s.partitions, Cache: minCache, HintLimit: repair.hintLimit,
 		AutoReplace: simReplace, AutoRemove: s.autoRemove, MaxValue: s.maxValue,

@@ -50,7 +50,7 @@ func (in *instance) ready() (bool, string) {
 		}
 		return false, why
 	}
-	return true, ""
+	return in.provisioner.Ready()
 }
 
 // unresolvedLossIDs returns the IDs of the unresolved losses that an operator can accept. They

@@ -26,6 +26,8 @@ const (
 	ReadOnly   Part = 3 // the reason for read-only mode, as plain text; absent if writes are allowed
 	proposalID Part = 4 // see WithProposalID
 	founding   Part = 5 // see Founding
+
+	Provisioned Part = 8 // the buckets, users and grants that provisioning files have applied
 )
 
 // settings are agreed on by the members and distributed together with the ring.
@@ -98,7 +100,16 @@ func (l *Layout) WithTransferLimit(bytesPerSecond int64) (*Layout, error) {
 // WithPart returns the next revision of the layout: the same ring with the part set to encoded, or
 // removed if encoded is empty. It fails if all parts together are larger than MaxParts.
 func (l *Layout) WithPart(number Part, encoded []byte) (*Layout, error) {
-	return l.nextRevision(l.settings.withPart(number, encoded))
+	return l.WithParts(map[Part][]byte{number: encoded})
+}
+
+// WithParts is like WithPart, and sets several parts in one revision.
+func (l *Layout) WithParts(parts map[Part][]byte) (*Layout, error) {
+	to := l.settings
+	for number, encoded := range parts {
+		to = to.withPart(number, encoded)
+	}
+	return l.nextRevision(to)
 }
 
 // WithProposalID returns the same revision, marked with a random ID that has no other meaning. It

@@ -61,7 +61,7 @@ type Node interface {
 	BucketSizes(ctx context.Context) (sizes map[string]api.BucketSize, complete bool)
 }
 
-// Config holds the dependencies and limits of Handlers. All fields are required.
+// Config holds the dependencies and limits of Handlers. Only IsProvisioning is optional.
 type Config struct {
 	Coordinator  Coordinator
 	Transactions Transactions
@@ -72,6 +72,10 @@ type Config struct {
 
 	// LocalClient returns a client that calls this node's handlers on behalf of a request.
 	LocalClient func(*call.Call) *client.Client
+
+	// IsProvisioning reports whether a bucket is about to be created. Every request calls it. It may
+	// be nil.
+	IsProvisioning func(bucket string) bool
 
 	// MaxValue is the size limit of one value in bytes.
 	MaxValue int64
