@@ -210,6 +210,9 @@ func (s *Server) newHTTPServer(ctx context.Context) *http.Server {
 
 // Serve serves the connections of a listener, and closes it. After Shutdown, it returns nil.
 func (s *Server) Serve(listener net.Listener) error {
+	if s.relayed != nil {
+		s.relayed.Open()
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var loops sync.WaitGroup
 	loops.Go(func() { s.revokeLoop(ctx) })

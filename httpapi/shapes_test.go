@@ -54,9 +54,9 @@ var shapes = []struct {
 	{api.Problem{}, "Problem"},
 }
 
-// apart lists the schemas without a matching struct: strings, documents with one field, and those
+// apart lists the schemas without a matching struct: strings, documents with one field, patches, and those
 // with custom encodings in package api.
-const apart = "Context Key TextKey BinaryKey Value Version Page PageEntry ExportLine BatchOperation TxnOperation BatchResult BatchReadResult BatchWriteResult HintsChange LossAcceptance RingLimit NewPassword BackupEnd ReadOnlyChange"
+const apart = "Context Key TextKey BinaryKey Value Version Page PageEntry BucketPatch ExportLine BatchOperation TxnOperation BatchResult BatchReadResult BatchWriteResult HintsChange LossAcceptance RingLimit NewPassword BackupEnd ReadOnlyChange"
 
 // The schemas of the OpenAPI document match the types of package api: the same fields, of the same
 // kinds, and the same ones optional.

@@ -52,7 +52,7 @@ func (a *apiTest) provision(h *simHost, text string) {
 // reprovision restarts a node with a provisioning file, and waits until all nodes are ready.
 func (a *apiTest) reprovision(h *simHost, text string) {
 	a.provision(h, text)
-	a.restart(h.name)
+	a.do("crash "+h.name, "start "+h.name)
 	require.NoError(a.t, a.s.awaitReady(time.Minute))
 }
 
@@ -85,7 +85,7 @@ func TestProvisioningByAllNodesAtOnce(t *testing.T) {
 func TestProvisioningKeepsLaterChanges(t *testing.T) {
 	withAPI(t, []string{"secret", "cluster 3"}, func(t *testing.T, a *apiTest) {
 		a.reprovision(a.s.hosts[0], firstProvisioning)
-		a.do("kill n3") // it returns with a layout from before the changes
+		a.do("crash n3") // it returns with a layout from before the changes
 		a.ok("n1", http.MethodDelete, "users/intern", "")
 		a.ok("n1", http.MethodPut, "users/shop", `{"grants":["write sessions"]}`)
 		a.ok("n1", http.MethodPut, "users/admin/password", `{}`)
@@ -128,7 +128,7 @@ func TestInterruptedProvisioning(t *testing.T) {
 
 // The first write would make the default settings of a bucket permanent.
 func TestWritesWaitForProvisioning(t *testing.T) {
-	withAPI(t, []string{"cluster 3", "kill n1", "kill n2", "kill n3"}, func(t *testing.T, a *apiTest) {
+	withAPI(t, []string{"cluster 3", "crash n1", "crash n2", "crash n3"}, func(t *testing.T, a *apiTest) {
 		a.provision(a.s.hosts[0], firstProvisioning)
 		a.do("start n1", "wait 5s")
 		assert.Contains(t, a.call("n1", http.MethodPut, "kv/orders/k?w=1", "1").Detail, "is being provisioned")

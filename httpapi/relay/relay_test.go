@@ -33,6 +33,7 @@ func (d direct) Call(ctx context.Context, _ ring.NodeID, version uint64, _ peer.
 func connect(t *testing.T, handler Handler) (*Target, *rpc.Mux) {
 	mux := rpc.NewMux("target", nil)
 	target := NewTarget(mux, handler)
+	target.Open()
 	t.Cleanup(target.Close)
 	return target, rpc.NewMux("sender", direct{mux})
 }

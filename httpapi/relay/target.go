@@ -50,6 +50,7 @@ type Target struct {
 
 	mu      sync.Mutex // guards the fields below
 	streams map[string]*stream
+	opened  bool
 	closed  bool
 }
 
@@ -60,13 +61,20 @@ type stream struct {
 	abandoned *time.Timer        // removes the stream
 }
 
-// NewTarget registers the methods of this package. The caller must close the result.
+// NewTarget registers the methods of this package. The caller must open and close the result.
 func NewTarget(mux *rpc.Mux, handler Handler) *Target {
 	t := &Target{handler: handler, streams: map[string]*stream{}}
 	startMethod.Handle(mux, t.handleStart)
 	nextMethod.Handle(mux, t.handleNext)
 	cancelMethod.Handle(mux, t.handleCancel)
 	return t
+}
+
+// Open makes the target accept requests. The peer transport starts before the rest of a node.
+func (t *Target) Open() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.opened = true
 }
 
 // Close refuses new requests, cancels the others, and waits for their handlers.
@@ -97,8 +105,8 @@ func (t *Target) start(id string, request *Request) error {
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.closed {
-		return refusal("it is shutting down")
+	if !t.opened || t.closed {
+		return refusal("it is starting or shutting down")
 	}
 	if len(t.streams) >= limit {
 		return refusal(fmt.Sprintf("it is already serving %d relayed requests", len(t.streams)))

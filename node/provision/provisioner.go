@@ -98,6 +98,9 @@ func (p *Provisioner) Run(ctx context.Context) {
 			p.waiting.Store(nil)
 			return
 		}
+		if ctx.Err() != nil {
+			return
+		}
 		pause := pollInterval
 		if !errors.Is(err, errNotInCluster) {
 			// /readyz is public, so only the log names buckets and users.
@@ -139,7 +142,7 @@ func (p *Provisioner) apply(ctx context.Context) error {
 
 	for _, user := range p.config.Spec.users.Users() {
 		if grants := applied.newGrants(user); len(grants) > 0 {
-			p.config.Logger.Info("processed the provisioning of a user", "user", user.Name, "grants", fmt.Sprint(grants))
+			p.config.Logger.Info("recorded the grants of a user as provisioned", "user", user.Name, "grants", fmt.Sprint(grants))
 		}
 	}
 	return p.logDifferences()

@@ -423,8 +423,8 @@ func (f *fake) bucket(w http.ResponseWriter, r *http.Request, name string, body 
 			json.Unmarshal(f.buckets[name], &settings)
 		}
 		json.Unmarshal(body, &settings)
-		if !bytes.Contains(body, []byte(`"dw"`)) && settings.W == "one" {
-			settings.DW = "one"
+		if !bytes.Contains(body, []byte(`"dw"`)) && settings.DW.Count(settings.N) > settings.W.Count(settings.N) {
+			settings.DW = settings.W
 		}
 		f.buckets[name], _ = json.Marshal(settings)
 	case "DELETE":
