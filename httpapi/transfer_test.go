@@ -181,13 +181,14 @@ func TestTransfersUseTheGrantsOfTheirUser(t *testing.T) {
 		require.NoError(t, err)
 		assert.Empty(t, other.Values)
 	})
+	records := regexp.MustCompile(` address=\S+`).ReplaceAllString(log.String(), "")
 	assert.ElementsMatch(t, []string{
 		`user=alice action="POST /v1/kv" bucket=b key=k outcome=ok`,
 		`user=alice action="POST /v1/kv" bucket=b key=other outcome=permission_denied`,
 		`user=alice action="POST /v1/import" bucket=b key="" outcome=invalid_argument`,
 		`user=alice action="GET /v1/export" bucket=b key="" outcome=permission_denied`,
 		`user=alice action="GET /v1/export" bucket=b key=k outcome=ok`,
-	}, regexp.MustCompile(`user=.* outcome=\w+`).FindAllString(regexp.MustCompile(` address=\S+`).ReplaceAllString(log.String(), ""), -1))
+	}, regexp.MustCompile(`user=.* outcome=\w+`).FindAllString(records, -1))
 }
 
 func TestLocalRequestsAreNotInHTTPMetrics(t *testing.T) {

@@ -279,7 +279,7 @@ func (c *Config) settings() []Setting {
 			Name:        "audit",
 			Placeholder: "LEVEL",
 			Default:     "changes",
-			Help:        "requests to record in the audit log, with their user: none, changes (to the ring, buckets and users, deletes by prefix, and denied requests), writes (changes, and writes of keys), or all",
+			Help:        "requests to record in the audit log, with their user: none, changes (to the ring, buckets and users, deletes by prefix, exports, imports, and denied requests), writes (changes, and writes of keys), or all",
 			value:       enumValue(&c.Audit, "changes", "none", "writes", "all"),
 		},
 		{

@@ -80,7 +80,7 @@ func (h *Handlers) prepareExport(c *call.Call, query ExportQuery) error {
 		return err
 	}
 	if !c.Request.ProtoAtLeast(1, 1) {
-		return problem.Invalid(`with HTTP/1.0, a truncated export would look complete: use HTTP/1.1, which nginx needs "proxy_http_version 1.1" for`)
+		return problem.Invalid(`with HTTP/1.0, a truncated export would look complete: use HTTP/1.1; in nginx, set "proxy_http_version 1.1"`)
 	}
 	if query.salvage {
 		return h.openBucketToSalvage(c, consistencyLevels{})

@@ -47,12 +47,10 @@ func (c *proxiedCluster) testTransfers() {
 	c.must(err)
 	blankLines := strings.Repeat(strings.Repeat(" ", 1023)+"\n", api.MaxRestoreBytes/1024)
 
+	// HAProxy must not negotiate HTTP/2, over which version 2.6 hides that a response was cut off.
 	proxies := map[string][]*proxy{
 		"1.1": c.startProxies(),
-		"2": {
-			startProxy(c.t, nginxHTTP, c.backends, " ssl;", " ssl http2;"),
-			startProxy(c.t, haproxyHTTP, c.backends, "alpn http/1.1", "alpn h2"),
-		},
+		"2":   {startProxy(c.t, nginxHTTP, c.backends, " ssl;", " ssl http2;")},
 	}
 	for version, group := range proxies {
 		for _, p := range group {
