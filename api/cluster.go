@@ -20,6 +20,8 @@ type Cluster struct {
 	Conflict *RingConflict `json:"conflict,omitempty"`
 	// LastBackup is when the last backup finished; nil if none was recorded.
 	LastBackup *time.Time `json:"last_backup,omitempty"`
+	// BackupMessage says that backups are failing or suspended, or that one has paused writes.
+	BackupMessage string `json:"backup_message,omitempty"`
 	// AutoRemoval announces what will happen to dead members. It is nil if there are none, and for
 	// the first seconds after a member has died.
 	AutoRemoval *AutoRemoval `json:"auto_removal,omitempty"`
@@ -83,6 +85,8 @@ type LastBackup struct {
 	ResponseMeta
 	Cluster string     `json:"cluster"`         // the cluster's unique ID, not its name
 	Ended   *time.Time `json:"ended,omitempty"` // when the backup finished; nil if there was none
+	// UsesTransactions means that a transaction has run in the cluster at some time.
+	UsesTransactions bool `json:"uses_transactions,omitempty"`
 }
 
 // Member is one node of the cluster. Addresses are host:port.

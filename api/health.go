@@ -9,7 +9,7 @@ type ClusterHealth struct {
 	RingMessage string `json:"ring_message,omitempty"`
 	// ConflictMessage describes Cluster.Conflict; "" if there is none.
 	ConflictMessage string `json:"conflict_message,omitempty"`
-	// BackupMessage says why the cluster's own backups are failing or suspended; "" if they are not.
+	// BackupMessage is Cluster.BackupMessage.
 	BackupMessage string `json:"backup_message,omitempty"`
 	// RemovalMessage is the message of Cluster.AutoRemoval; "" if there is none.
 	RemovalMessage string   `json:"removal_message,omitempty"`

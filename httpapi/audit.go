@@ -89,6 +89,8 @@ func (x *serverCall) auditIfCovered() {
 	switch {
 	case x.Op == "users":
 		key = ops.UserNameFromPath(x.Request)
+	case x.Op == "backup":
+		key = ops.IDFromPath(x.Request)
 	case x.route.permission == writePrefix, x.route.pattern == exportPattern:
 		key = x.Prefix
 	}
@@ -187,6 +189,7 @@ func (x *serverCall) addAuditRecord(key string, code api.Code) {
 // "PUT /v1/users/password".
 func (x *serverCall) auditAction() string {
 	path := strings.Replace(x.route.pattern, "/{name}", "", 1)
+	path = strings.Replace(path, "/{id}", "", 1)
 	path, _, _ = strings.Cut(path, "{")
 	action := x.Request.Method + " " + strings.TrimRight(path, "/*")
 	if x.LogDetails.ExportsHashes {

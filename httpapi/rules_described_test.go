@@ -38,7 +38,7 @@ func TestDescribedRequests(t *testing.T) {
 	v := c.validator
 	token := c.want(200, put("/v1/kv/b/k", "1")).Header.Get("Rondo-Context")
 	plain := map[string]string{
-		"name": "n1", "bucket": "b", "key": "k", "node": "n1", "code": "conflict",
+		"id": "latest", "name": "n1", "bucket": "b", "key": "k", "node": "n1", "code": "conflict",
 	}
 	// A schema cannot know which tokens were issued, how many partitions there are, which buckets
 	// have groups or indexes, or that large=true needs a batch with one restore.

@@ -81,6 +81,14 @@ type Config struct {
 	// begun to report "not ready", before it calls Close. A negative value means no delay.
 	DrainDelay time.Duration
 
+	BackupTo           string        // directory or S3 URL of the cluster's own backups; "" = none
+	BackupInterval     time.Duration // of scheduled backups; negative = none
+	BackupConsistent   bool          // scheduled backups pause writes
+	BackupKeep         []string      // retention rules; none = keep all backups
+	BackupUsers        bool          // backups include the users
+	BackupEncryptTo    []string      // age public keys
+	BackupIdentityFile string        // file with an age private key, for restores
+
 	// AcceptLoss is the ID of a data loss. The node gives up the lost data that no other replica has.
 	AcceptLoss string
 
@@ -153,6 +161,9 @@ func (c *Config) validate() error {
 	}
 	if (c.HTTPCert == "") != (c.HTTPKey == "") {
 		return errors.New("--http-cert and --http-key must be set together")
+	}
+	if _, err := c.backupSettings(); err != nil {
+		return err
 	}
 	if err := c.validateFounders(); err != nil {
 		return err

@@ -100,6 +100,23 @@ var instanceMetrics = metrics.Table[*instance]{
 				emit(time.Since(*last).Seconds())
 			}
 		}),
+	metrics.Series(metrics.Membership.Gauge("rondo_backup_interval_seconds", "Time between scheduled backups. Absent if this node schedules none."),
+		func(in *instance, emit metrics.Emit) {
+			if in.config.BackupInterval > 0 {
+				emit(in.config.BackupInterval.Seconds())
+			}
+		}),
+	metrics.Value(metrics.Membership.Gauge("rondo_backup_failing", "1 if the last backup job failed, or an incomplete restore suspends backups, else 0."),
+		func(in *instance) any { return in.jobs.Status().Problem != "" }),
+	metrics.Series(metrics.Membership.Gauge("rondo_job_running", "1 while the cluster runs a job of this kind (backup or restore), else 0."),
+		func(in *instance, emit metrics.Emit) {
+			running := in.jobs.Status().Running
+			for _, kind := range []api.JobKind{api.JobBackup, api.JobRestore} {
+				emit(kind == running, "kind", string(kind))
+			}
+		}),
+	metrics.Value(metrics.Membership.Gauge("rondo_writes_paused", "1 while a consistent backup has paused writes, else 0."),
+		func(in *instance) any { return in.pauses.IsPaused() }),
 	metrics.Value(metrics.Membership.Gauge("rondo_gossip_health_score", "Local health score of the failure detector: 0 if this node keeps up with its probes, higher if it is slow itself."),
 		func(in *instance) any { return in.members.HealthScore() }),
 	metrics.Value(metrics.Membership.Counter("rondo_gossip_rejoin_attempts_total", "Attempts to reconnect to missing nodes."),

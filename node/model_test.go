@@ -23,6 +23,8 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cluster/backup/store"
+	"github.com/rondodb/rondo/cluster/jobs"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memnet"
@@ -271,7 +273,7 @@ func (r *modelRun) checkDrop(bucket *modelBucket) {
 // checkTransfers moves all data into a cluster of another size, once by backup and restore, and once by
 // export and import. Both results must equal the model.
 func (r *modelRun) checkTransfers() {
-	target := startTarget(r.t, r.s, pick(r.random, 1, 2))
+	target := startTarget(r.t, r.s, pick(r.random, 1, 2), func(s *simulation) { s.configureJobs = r.s.configureJobs })
 	name, _ := r.node()
 	source, _ := r.s.host(name)
 	run := func(s *simulation, h *simHost, args ...string) {
@@ -286,7 +288,11 @@ func (r *modelRun) checkTransfers() {
 	place := "file://" + filepath.ToSlash(filepath.Join(r.s.dir, "backup"))
 	backup := []string{"backup", place}
 	restore := []string{"restore", place}
-	if r.random.IntN(2) == 0 {
+	switch r.random.IntN(3) {
+	case 0:
+		backup = []string{"job", "backup"}
+		restore = []string{"job", "restore", "latest"}
+	case 1:
 		publicKey, identityFile := newBackupKey(r.t)
 		backup = append(backup, "--encrypt-to", publicKey)
 		restore = append(restore, "--identity", identityFile)
@@ -395,6 +401,7 @@ func (r *modelRun) startCluster() {
 	if r.autoRemove {
 		r.do("set auto-remove=20s")
 	}
+	r.s.configureJobs = func(c *jobs.Config) { c.Store = store.Dir(filepath.Join(r.s.dir, "backup")) }
 	if r.regions == oneRegion {
 		r.do(fmt.Sprint("cluster ", nodes))
 	} else {

@@ -93,6 +93,9 @@ func (in *instance) buildComponents(peerListener net.Listener) error {
 		return fmt.Errorf("set up changes of the ring: %w", err)
 	}
 	in.buildProvisioner()
+	if err := in.buildJobs(); err != nil {
+		return err
+	}
 	handler.Replica = in.coordinator.Replica()
 	in.history.Attach(in.rpc, in.nodesToQuery)
 	return in.buildAPI(nodeMetrics, memory)

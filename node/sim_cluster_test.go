@@ -27,6 +27,7 @@ import (
 
 	"github.com/rondodb/rondo/antientropy"
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/jobs"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 	"github.com/rondodb/rondo/gossip"
@@ -84,6 +85,8 @@ type simulation struct {
 	// realFiles keeps the databases and event logs in the data directories. Such nodes can be drained and
 	// reopened, but have no disk faults or crashes.
 	realFiles bool
+
+	configureJobs func(*jobs.Config) // applies to nodes started from now on; may be nil
 
 	readsPerCheckCall int // applies to nodes started from now on; 0 = the default
 
@@ -469,6 +472,10 @@ func (s *simulation) open(h *simHost) error {
 				case *eventDir:
 					if !s.realFiles {
 						*c = "" // a real fsync would slow down thousands of runs
+					}
+				case *jobs.Config:
+					if s.configureJobs != nil {
+						s.configureJobs(c)
 					}
 				case *antientropy.Config:
 					repair.apply(c)

@@ -27,6 +27,7 @@ const (
 	proposalID Part = 4 // see WithProposalID
 	founding   Part = 5 // see Founding
 
+	Jobs        Part = 7 // the recent backup and restore jobs
 	Provisioned Part = 8 // the buckets, users and grants that provisioning files have applied
 )
 

@@ -24,7 +24,8 @@ type CatalogEntry struct {
 	Backup *Backup
 	Err    *FileError
 
-	path string
+	path     string
+	modified time.Time // by the store's clock
 }
 
 // parseManifestName returns the entry for a file name, or false if that is not the name of a
@@ -55,6 +56,7 @@ func ReadCatalog(ctx context.Context, s store.Store) (Catalog, error) {
 	var listed []CatalogEntry
 	for _, f := range files {
 		if entry, ok := parseManifestName(f.Name); ok {
+			entry.modified = f.Modified
 			listed = append(listed, entry)
 		}
 	}

@@ -82,6 +82,11 @@ func setSeverityAndText(e *api.Event) {
 	case writesRecovered:
 		e.Severity = severityWarning
 		e.Text = fmt.Sprintf("%s returned with writes to bucket %s that could not be merged safely. They were moved to bucket %s: review them, copy what you need, and drop it.", name, humanize.Quote(e.Detail), humanize.Quote(e.Detail+api.RecoveredSuffix))
+	case jobSucceeded:
+		e.Text = fmt.Sprintf("%s completed %s.", name, e.Detail)
+	case jobFailed:
+		e.Severity = severityWarning
+		e.Text = fmt.Sprintf("%s did not complete %s.", name, e.Detail)
 	case operatorAction:
 		e.Text = cmp.Or(e.User, "An anonymous user") + " " + e.Action
 		if e.Detail != "" {

@@ -33,8 +33,12 @@ type BackupOptions struct {
 	Level      string            // consistency level of the reads; "" means CompleteLevel
 	Salvage    bool              // read linearizable buckets without a quorum
 
-	// AfterOtherCluster allows a location whose newest backup is of another cluster.
-	AfterOtherCluster bool
+	// Consistent pauses all writes while the keys are read. It needs an admin, and excludes MayMissWrites.
+	Consistent bool
+
+	// CheckOtherCluster returns an error unless this backup may follow the newest one in the location,
+	// which is of another cluster. If it is nil, such a location is refused.
+	CheckOtherCluster func(newest *backup.Backup) error
 }
 
 // MayMissWrites reports whether the backup may lack writes that were acknowledged before it began.
@@ -126,6 +130,9 @@ func (b *Backup) Run(ctx context.Context) (BackupResult, error) {
 	if b.options.Keep != nil && b.options.MayMissWrites() {
 		return BackupResult{}, invalid(errors.New("retention rules could replace complete backups with one that may miss writes: omit them"))
 	}
+	if b.options.Consistent && b.options.MayMissWrites() {
+		return BackupResult{}, invalid(errors.New("a consistent backup cannot be salvaged, or read at the level local or quorum"))
+	}
 	e.warnIfIncomplete(b.options.Level)
 	if b.options.Salvage {
 		e.warnf("%s backs up linearizable buckets without a quorum: acknowledged writes may be missing, and writes that never took effect may be included", e.Terms.Salvage)
@@ -175,9 +182,8 @@ func (b *Backup) openWriter(ctx context.Context) error {
 		return err
 	}
 	b.clusterID = cluster.Cluster
-	if b.previous != nil && b.previous.Cluster != b.clusterID && !b.options.AfterOtherCluster {
-		err := errors.New("this location has backups of another cluster, or of this one before it was rebuilt")
-		return withAdvice(err, "choose another location, such as a new directory next to it")
+	if err := b.checkPrevious(); err != nil {
+		return err
 	}
 
 	b.writer, err = backup.NewWriter(ctx, b.location, b.clusterID, catalog, b.options.Recipients)
@@ -189,6 +195,18 @@ func (b *Backup) openWriter(ctx context.Context) error {
 		b.writer.MarkMayMissWrites()
 	}
 	return nil
+}
+
+// checkPrevious keeps the backups of two clusters from being mixed by mistake.
+func (b *Backup) checkPrevious() error {
+	if b.previous == nil || b.previous.Cluster == b.clusterID {
+		return nil
+	}
+	if b.options.CheckOtherCluster != nil {
+		return b.options.CheckOtherCluster(b.previous)
+	}
+	err := errors.New("this location has backups of another cluster, or of this one before it was rebuilt")
+	return withAdvice(err, "choose another location, such as a new directory next to it")
 }
 
 // writeBackup backs up the users and all buckets.
@@ -206,20 +224,53 @@ func (b *Backup) writeBackup(ctx context.Context) (*backup.Backup, error) {
 		}
 	}
 
-	completed, err := b.writeBuckets(ctx)
+	completed, err := b.writeKeysAndManifest(ctx)
 	if err != nil {
 		return nil, b.errorWithAdvice(err)
 	}
 	return completed, nil
 }
 
-// writeBuckets adds the keys of all buckets to the writer, and completes the backup.
-func (b *Backup) writeBuckets(ctx context.Context) (*backup.Backup, error) {
+// writeKeysAndManifest adds all keys to the writer, and completes the backup.
+func (b *Backup) writeKeysAndManifest(ctx context.Context) (*backup.Backup, error) {
 	defer b.writer.Abort()
+	ctx, abort := context.WithCancelCause(ctx) // uploads use it, and outlast a pause
+	defer abort(nil)
+
+	var err error
+	if b.options.Consistent {
+		b.writer.MarkConsistent()
+		err = b.engine.whileWritesPaused(ctx, abort, func(progress func()) error { return b.writeBuckets(ctx, progress) })
+	} else {
+		err = b.writeBucketsOnline(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return b.writer.Close(ctx)
+}
+
+// writeBucketsOnline is writeBuckets while clients keep writing.
+func (b *Backup) writeBucketsOnline(ctx context.Context) error {
+	if err := b.writeBuckets(ctx, func() {}); err != nil {
+		return err
+	}
+	// This comes last, because the cluster's first transaction may have run during the backup.
+	return retry(ctx, maxAttempts, func() error {
+		cluster, err := admin.RecordBackupTime(ctx, b.engine.Client, nil)
+		if err == nil && cluster.UsesTransactions {
+			b.writer.MarkMaySplitTransactions()
+		}
+		return err
+	})
+}
+
+// writeBuckets adds the keys of all buckets to the writer. It calls progress for each page.
+func (b *Backup) writeBuckets(ctx context.Context, progress func()) error {
 	retries := b.engine.newLoggingRetrier(maxAttempts, b.options.quorumAdvice(b.engine.Terms))
 	listed, err := b.listBuckets(ctx, retries)
 	if err != nil {
-		return nil, err
+		return err
 	}
 
 	names := slices.Collect(maps.Keys(listed))
@@ -231,16 +282,16 @@ func (b *Backup) writeBuckets(ctx context.Context) (*backup.Backup, error) {
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		_, isListed := listed[name]
-		if err := b.writeBucket(ctx, retries, name, isListed); err != nil {
-			return nil, fmt.Errorf("bucket %s: %w", name, err)
+		if err := b.writeBucket(ctx, retries, name, isListed, progress); err != nil {
+			return fmt.Errorf("bucket %s: %w", name, err)
 		}
 	}
-	return b.writer.Close(ctx)
+	return nil
 }
 
 // writeBucket adds a bucket and its keys to the writer. It omits a bucket that is neither listed nor
 // has keys, because that was dropped.
-func (b *Backup) writeBucket(ctx context.Context, retries retrier, name string, isListed bool) error {
+func (b *Backup) writeBucket(ctx context.Context, retries retrier, name string, isListed bool, progress func()) error {
 	// The bucket may have been dropped and created again since it was listed.
 	settings, err := b.readSettings(ctx, retries, name)
 	if err != nil {
@@ -249,6 +300,7 @@ func (b *Backup) writeBucket(ctx context.Context, retries retrier, name string, 
 
 	hasKeys := false
 	addPage := func(page *api.Page[api.Object]) error {
+		progress()
 		if len(page.MissingPartitions) > 0 {
 			return fmt.Errorf("%w: %s", errMissingPartitions, describeMissingPartitions(page.MissingPartitions))
 		}
@@ -350,6 +402,10 @@ func (b *Backup) errorWithAdvice(err error) error {
 	terms := b.engine.Terms
 	next := terms.Repeat + " again; older backups are intact"
 	switch {
+	case errors.Is(err, errPauseFailed) && isForbidden(err):
+		next = "a consistent backup needs an admin: " + terms.GrantAdmin
+	case errors.Is(err, errPauseFailed):
+		next = terms.Repeat + " again when all nodes are up, or make an ordinary backup; older backups are intact"
 	case isQuorumLost(err):
 		next = b.options.quorumAdvice(terms) + "; older backups are intact"
 	case errors.Is(err, errMissingPartitions):
@@ -378,12 +434,5 @@ func (b *Backup) errorWithAdvice(err error) error {
 func (e Engine) WarnSkippedBackups(catalog backup.Catalog) {
 	for _, err := range catalog.ManifestErrors() {
 		e.warnf("skipping a backup: %v", err)
-	}
-}
-
-// WarnIfMissingWrites warns if a backup was read from too few replicas to be complete.
-func (e Engine) WarnIfMissingWrites(b *backup.Backup) {
-	if b.MayMissWrites {
-		e.warnf("the backup of %s may miss acknowledged writes: it was made with a weaker --consistency, or with --salvage", b.Name())
 	}
 }

@@ -26,6 +26,7 @@
 //	record.go           parses one line of it
 //	checkpoint.go       where an import resumes
 //	users.go            backs up and restores users
+//	pause.go            keeps writes paused for a consistent backup
 //	key_writer.go       writes the keys that a bucket is missing
 //	write_stats.go      counts what keyWriter did
 //	versions.go         compares the versions of a key

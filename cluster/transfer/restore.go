@@ -24,15 +24,7 @@ const RestoreConcurrency = 4
 
 // RestoreOptions are the options of a restore.
 type RestoreOptions struct {
-	Bucket string // "" selects all buckets
-	As     string // with Bucket: the target bucket; "" means the original one
-	Prefix string // with Bucket: selects keys
-
-	Overwrite    bool // also revert keys that have changed since the backup
-	KeepSettings bool // also restore into buckets whose immutable settings differ
-	DryRun       bool // count, but write nothing
-	Users        bool // also create the users that the cluster does not have
-
+	api.RestoreRequest
 	Identities backup.Identities // decrypt an encrypted backup
 }
 
@@ -135,7 +127,9 @@ func (r *Restore) Progress() WriteCounts { return r.stats.counts() }
 // Run restores the users and the keys. It also returns an error if it has finished, but something
 // could not be restored.
 func (r *Restore) Run(ctx context.Context) (RestoreResult, error) {
-	r.engine.WarnIfMissingWrites(r.backup)
+	for _, warning := range r.backup.Warnings() {
+		r.engine.warnf("%s", warning)
+	}
 	err := r.restoreAll(ctx)
 	err = r.engine.finishWrites(ctx, "restore", &r.stats, err)
 

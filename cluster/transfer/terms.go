@@ -41,7 +41,7 @@ var APITerms = Terms{
 	SalvageBucket: "GET /v1/export/BUCKET?salvage=true",
 	WeakerBackup:  `run "rondo backup"`,
 	EncryptTo:     "--backup-encrypt-to",
-	Identity:      `"rondo restore --identity"`,
+	Identity:      "--backup-identity-file",
 	SelectBackup:  "the ID",
 	Users:         `"users"`,
 	Bucket:        `"bucket"`,

@@ -74,6 +74,8 @@ type Call struct {
 	CountsAsInFlight bool
 	// NeedsConsensus is set if the members may have to agree on a change before the response.
 	NeedsConsensus bool
+	// AcceptsIdempotencyKey is set by the parser of a route that honors this header, but no conditions.
+	AcceptsIdempotencyKey bool
 
 	// Start is when the server began to handle the request.
 	Start time.Time

@@ -35,6 +35,9 @@ func (c *Call) rejectIgnoredInput() error {
 	}
 	checksConditions := strings.HasPrefix(c.Request.URL.Path, KVPrefix) || c.Request.URL.Path == api.TxnPath
 	for name := range c.Request.Header {
+		if name == "Idempotency-Key" && c.AcceptsIdempotencyKey {
+			continue
+		}
 		if !checksConditions && slices.Contains(conditionHeaders, name) {
 			return problem.Invalid("%s: %s", name, SingleKeyOnly)
 		}

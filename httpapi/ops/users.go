@@ -14,14 +14,17 @@ import (
 )
 
 // UserNameFromPath returns the user name in the path of a request under /v1/users/.
-func UserNameFromPath(r *http.Request) string {
-	name := r.PathValue("name")
+func UserNameFromPath(r *http.Request) string { return decodedPathValue(r, "name") }
+
+// decodedPathValue returns the part of a request's path that matches a placeholder of its route.
+func decodedPathValue(r *http.Request, placeholder string) string {
+	name := r.PathValue(placeholder)
 	if r.URL.RawPath == "" { // the router has matched the decoded path
 		return name
 	}
 	decoded, err := url.PathUnescape(name)
 	if err != nil {
-		return name // no user has a name with a percent sign
+		return name // no name or ID has a percent sign
 	}
 	return decoded
 }

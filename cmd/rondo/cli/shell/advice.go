@@ -23,7 +23,7 @@ var adviceByCode = map[api.Code]string{
 	api.CodeTooLarge:            "store a smaller value, or raise --max-value on the nodes",
 	api.CodePreconditionFailed:  "another client changed the key first: read it again before you retry",
 	api.CodeOutcomeExpired:      "read the key to see whether the change was applied",
-	api.CodeReadOnly:            "rondo read-only off makes the cluster accept writes again",
+	api.CodeReadOnly:            "rondo read-only off makes the cluster accept writes again, unless a consistent backup has paused them",
 	api.CodeNodeNotFound:        "rondo status lists the nodes; a node that was just started appears within seconds",
 	api.CodeUserNotFound:        "rondo user lists the users",
 	api.CodeIndexBuilding:       "try again later; rondo status shows the progress of the index build",

@@ -42,6 +42,12 @@ backup is not a point-in-time snapshot: it contains each key as it was at some
 time while the backup ran, and "rondo backup list" shows that interval. The ring
 is not included.
 
+With --consistent, the cluster refuses writes until all keys have been read, and
+the backup fails unless every node confirms that. If the command is killed,
+writes resume within 15 seconds.
+
+To have the cluster back itself up instead, see "rondo job".
+
 With several regions, r=each includes the local writes of all regions, so it
 fails while a primary region is down. In that case use --consistency local, and
 add --salvage if linearizable buckets have lost their majority. Such a backup
@@ -75,6 +81,8 @@ S3 credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, from
 For other S3-compatible servers, set AWS_ENDPOINT_URL and, if needed,
 AWS_CA_BUNDLE. Failed and stalled requests are retried.`
 
+const consistentUsage = "pause all writes while the keys are read, so that the backup holds no partial transaction; requires admin access"
+
 const backupExamples = `  rondo backup /mnt/backup/rondo --keep 24h,7d,12w
   rondo backup s3://my-bucket/rondo`
 
@@ -101,6 +109,7 @@ func NewBackupCommand(s *shell.Session) *cobra.Command {
 	flags.StringArrayVar(&options.encryptTo, "encrypt-to", nil, "encrypt the backup to this age public `KEY`; can be repeated")
 	flags.BoolVar(&options.Users, "users", false, "include the users and their password hashes; requires admin access")
 	flags.StringVar(&options.Level, "consistency", transfer.CompleteLevel, "consistency `LEVEL` of the reads: each or all; while a region is down, local or quorum, which may miss its latest writes")
+	flags.BoolVar(&options.Consistent, "consistent", false, consistentUsage)
 	flags.BoolVar(&options.Salvage, "salvage", false, "read linearizable buckets without a quorum, if they have lost their majority")
 	cmd.AddCommand(newBackupListCommand(s), newBackupVerifyCommand(s))
 

@@ -3,35 +3,40 @@ package transfer
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/backup/store"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
 const backupListHelp = `List the backups in a directory or in S3, oldest first, with their completion
-time, duration and contents. The last column is the total size of the files that
-a backup needs; backups share unchanged files.`
+time, duration and contents. STORED is the total size of the files that
+a backup needs; backups share unchanged files.
+
+Without a URL, a node lists the location in its --backup-to setting.`
 
 const backupListExamples = `  rondo backup list s3://my-bucket/rondo`
 
 func newBackupListCommand(s *shell.Session) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "list URL",
+		Use:     "list [URL]",
 		Short:   "List the backups in a directory or in S3",
 		Long:    backupListHelp,
 		Example: backupListExamples,
-		Args:    cobra.ExactArgs(1),
+		Args:    cobra.MaximumNArgs(1),
 	}
 	s.AddOutputFlag(cmd.Flags(), "table", "json")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return listClusterBackups(cmd.Context(), s)
+		}
 		url := args[0]
 		catalog, _, err := openBackups(cmd.Context(), s, url)
 		if err != nil {
@@ -41,53 +46,43 @@ func newBackupListCommand(s *shell.Session) *cobra.Command {
 		if catalog.LastIntact() == nil {
 			return shell.ErrorWithExitCode(shell.ExitFailure, fmt.Errorf("no backup in %s can be used", url), "rondo backup verify "+url+" shows what to do")
 		}
-		return showBackups(s, catalog.IntactBackups())
+		listing := &api.Backups{Location: url}
+		for _, b := range catalog.IntactBackups() {
+			listing.Backups = append(listing.Backups, b.Summary())
+		}
+		return showBackups(s, listing)
 	}
 	return cmd
 }
 
-// backupSummary is one backup in the JSON output of "rondo backup list".
-type backupSummary struct {
-	Began         time.Time `json:"began"`
-	Ended         time.Time `json:"ended"`
-	Keys          int64     `json:"keys"`
-	Bytes         int64     `json:"bytes"` // uncompressed
-	Buckets       []string  `json:"buckets"`
-	StoredBytes   int64     `json:"stored_bytes"` // includes files that other backups share
-	Encrypted     bool      `json:"encrypted"`
-	Users         bool      `json:"users"`
-	MayMissWrites bool      `json:"may_miss_writes,omitempty"`
+// listClusterBackups lists the backups in the nodes' own location.
+func listClusterBackups(ctx context.Context, s *shell.Session) error {
+	c, err := s.Dial(1)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	listing, err := admin.Backups(ctx, c)
+	if err != nil {
+		return err
+	}
+	for _, warning := range listing.Warnings {
+		s.Logf("warning: skipping a backup: %s", warning)
+	}
+	return showBackups(s, listing)
 }
 
-// showBackups lists backups, which are ordered oldest first.
-func showBackups(s *shell.Session, backups []*backup.Backup) error {
-	var summaries []backupSummary
-	table := shell.NewTable("COMPLETED", "DURATION", "BUCKETS", "KEYS", "BYTES", "STORED", "USERS")
-	for _, b := range backups {
-		newEngine(s, nil).WarnIfMissingWrites(b)
-		var storedBytes int64
-		for file := range b.Files() {
-			storedBytes += file.Size
+func showBackups(s *shell.Session, listing *api.Backups) error {
+	yesNo := map[bool]string{true: "yes", false: "no"}
+	table := shell.NewTable("COMPLETED", "DURATION", "BUCKETS", "KEYS", "BYTES", "STORED", "USERS", "CONSISTENT")
+	for _, b := range listing.Backups {
+		for _, warning := range b.Warnings {
+			s.Logf("warning: %s", warning)
 		}
-		summaries = append(summaries, backupSummary{
-			Began:         b.Began,
-			Ended:         b.Ended,
-			Keys:          b.Keys,
-			Bytes:         b.Bytes,
-			Buckets:       slices.Sorted(maps.Keys(b.Buckets)),
-			StoredBytes:   storedBytes,
-			Encrypted:     b.Encrypted,
-			Users:         b.Users != nil,
-			MayMissWrites: b.MayMissWrites,
-		})
 		duration := b.Ended.Sub(b.Began).Round(time.Second)
-		hasUsers := "no"
-		if b.Users != nil {
-			hasUsers = "yes"
-		}
-		table.AddRow(b.Name(), duration, len(b.Buckets), shell.FormatCount(b.Keys), shell.Bytes(b.Bytes), shell.Bytes(storedBytes), hasUsers)
+		table.AddRow(b.ID, duration, len(b.Buckets), shell.FormatCount(b.Keys), shell.Bytes(b.Bytes), shell.Bytes(b.StoredBytes), yesNo[b.Users], yesNo[b.Consistent])
 	}
-	return s.PrintResult(map[string]any{"backups": summaries}, table.String())
+	return s.PrintResult(listing, table.String())
 }
 
 const backupVerifyHelp = `Read every file of every backup and verify its checksum. No node is contacted.

@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/transfer"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
@@ -83,14 +85,8 @@ func NewRestoreCommand(s *shell.Session) *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.StringVar(&r.at, "at", "", "use the newest backup that was complete at this `TIME`, such as 2026-12-24T14:00:00Z, or 2026-12-24 for the end of that day (default: the newest)")
-	flags.StringVar(&r.options.Bucket, "bucket", "", "restore only this `BUCKET` (default: all)")
-	flags.StringVar(&r.options.As, "as", "", "with --bucket: restore into the bucket `NEW` instead")
-	flags.StringVar(&r.options.Prefix, "prefix", "", "with --bucket: restore only keys that start with `PREFIX`")
-	flags.BoolVar(&r.options.Overwrite, "overwrite", false, "also revert keys that have changed since the backup")
-	flags.BoolVar(&r.options.KeepSettings, "keep-settings", false, "also restore into buckets whose immutable settings differ from those in the backup")
-	flags.BoolVar(&r.options.DryRun, "dry-run", false, "report what would be restored, without writing anything")
+	addRestoreFlags(flags, &r.options.RestoreRequest)
 	flags.StringVar(&r.identityPath, "identity", "", "decrypt the backup with the age private key in `FILE`")
-	flags.BoolVar(&r.options.Users, "users", false, "also create the users in the backup that the cluster does not have; requires admin access")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := r.options.Validate(commandTerms); err != nil {
@@ -105,6 +101,17 @@ func NewRestoreCommand(s *shell.Session) *cobra.Command {
 		return commandError(r.run(ctx, s, args[0], at))
 	}
 	return cmd
+}
+
+// addRestoreFlags adds the flags that "rondo restore" and "rondo job restore" share.
+func addRestoreFlags(flags *pflag.FlagSet, options *api.RestoreRequest) {
+	flags.StringVar(&options.Bucket, "bucket", "", "restore only this `BUCKET` (default: all)")
+	flags.StringVar(&options.As, "as", "", "with --bucket: restore into the bucket `NEW` instead")
+	flags.StringVar(&options.Prefix, "prefix", "", "with --bucket: restore only keys that start with `PREFIX`")
+	flags.BoolVar(&options.Overwrite, "overwrite", false, "also revert keys that have changed since the backup")
+	flags.BoolVar(&options.KeepSettings, "keep-settings", false, "also restore into buckets whose immutable settings differ from those in the backup")
+	flags.BoolVar(&options.DryRun, "dry-run", false, "report what would be restored, without writing anything")
+	flags.BoolVar(&options.Users, "users", false, "also create the users in the backup that the cluster does not have; requires admin access")
 }
 
 // run selects the backup at url, and restores its users and keys.
