@@ -103,8 +103,8 @@ func (e *Export) Run(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-// CheckComplete returns an error that says what a finished export lacks. That can only happen with
-// Salvage or ValuesOnly, and the output is still worth keeping.
+// CheckComplete returns an error that says what a finished export lacks. That is ErrIncomplete with
+// Salvage, or skipped values with ValuesOnly. The output is still worth keeping.
 func (e *Export) CheckComplete() error {
 	var skipped error
 	if e.skippedValues > 0 {
@@ -114,10 +114,7 @@ func (e *Export) CheckComplete() error {
 		missing := fmt.Errorf("%w: %s", ErrIncomplete, describeMissingPartitions(e.missingPartitions))
 		return withAdvice(errors.Join(missing, skipped), "keep this export; for the missing keys, start more of the nodes and export to another file, or use a backup")
 	}
-	if skipped != nil {
-		return withAdvice(skipped, "export the keys too, instead of only the values")
-	}
-	return nil
+	return skipped
 }
 
 // quorumAdvice says what to do if too few replicas respond. It suggests only options that are not in

@@ -127,7 +127,11 @@ func exportFile(ctx context.Context, s *shell.Session, options transfer.ExportOp
 	}
 
 	s.Logf("exported %s", statistics())
-	return job.CheckComplete()
+	err = job.CheckComplete()
+	if err != nil && !errors.Is(err, transfer.ErrIncomplete) {
+		return shell.ErrorWithExitCode(shell.ExitFailure, err, "export without --values-only")
+	}
+	return err
 }
 
 // exportCompressed runs an export, with the compression that the file extension implies.
