@@ -109,6 +109,7 @@ func TestVerifyCluster(t *testing.T) {
 		"--clients", "6", "--timeout", "1s", "--history", history)
 	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.Regexp(t, "^PASS: no violations in ", stdout)
+	assert.Regexp(t, `\d transactions?\n`, stdout)
 	assert.Contains(t, stdout, "Convergence  all replicas were in sync")
 	assert.Contains(t, stderr, "verify: n1, n2 and n3 for 2s with 6 clients; found through "+f.url)
 	again, stderr, code := rondo(t, f, "", "verify", "--check", history)

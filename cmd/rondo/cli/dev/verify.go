@@ -46,7 +46,7 @@ func (c *localCluster) verifyUnderFaults(stopCtx, killCtx context.Context) error
 func (c *localCluster) verifyConfig() (verify.Config, error) {
 	// A sticky client is affected only by the faults of its own node, and only until its short
 	// timeout.
-	config := verify.Config{Seed: c.opts.seed, Sticky: true, Timeout: time.Second, Batches: true}
+	config := verify.Config{Seed: c.opts.seed, Sticky: true, Timeout: time.Second, Batches: true, TxnClients: 3}
 	for _, n := range c.nodes {
 		config.Nodes = append(config.Nodes, n.URL())
 		config.Names = append(config.Names, n.Name)
