@@ -35,7 +35,7 @@ import (
 // node lags, restarts, has a wrong clock, loses its leadership or is removed. Some seeds have two
 // regions, and some of those use the level local within one of them. Every response must match the
 // model in model_reference_test.go. Add new features of the data API to both files. The requests to
-// a DynamoDB table, and their model, are in model_tables_test.go.
+// a DynamoDB table, and their model, are in model_tables_test.go. Transactions are in model_txn_test.go.
 func TestReferenceModel(t *testing.T) {
 	startSignalHandling()
 	first := *firstSeed
@@ -121,11 +121,12 @@ type modelRun struct {
 	table      *tableRun
 	through    []*simHost // the nodes that receive requests, while they are up
 
-	step     step
-	reads    map[modelName][]modelRead
-	revision map[modelName]uint64 // the highest that a write has returned
-	replays  []modelReplay
-	history  []string
+	step       step
+	reads      map[modelName][]modelRead
+	revision   map[modelName]uint64 // the highest that a write has returned
+	replays    []modelReplay
+	txnReplays []modelTxnReplay
+	history    []string
 }
 
 type modelName struct {
@@ -197,6 +198,7 @@ func (r *modelRun) run() {
 	checkWatcher()
 	r.checkTransfers()
 	r.checkDrop(watched)
+	r.checkTransactions()
 }
 
 // createTable creates the table. It has its own random numbers, so that changes to its requests do not
@@ -445,8 +447,8 @@ func (b *modelBucket) settings() api.Bucket {
 	if b.grouped {
 		settings.Group = "/"
 	}
-	if b.kind == linearizableBucket {
-		settings.Consistency = string(b.kind)
+	if b.isLinearizable() {
+		settings.Consistency = "linearizable"
 	} else {
 		settings.Resolve = string(b.kind)
 	}
@@ -702,7 +704,7 @@ func describeValues(values []api.Value) (out []string) {
 // randomWrite returns a write, and the token of its context.
 func (r *modelRun) randomWrite(bucket *modelBucket, key string) (w modelWrite, token string) {
 	w.method = pick(r.random, http.MethodPut, http.MethodPut, http.MethodPut, http.MethodDelete)
-	if bucket.kind == mergeBucket || bucket.kind == linearizableBucket {
+	if bucket.kind == mergeBucket || bucket.isLinearizable() {
 		w.method = pick(r.random, w.method, http.MethodPatch)
 	}
 	if w.method != http.MethodDelete {
@@ -746,7 +748,7 @@ func (r *modelRun) sendWrite(bucket *modelBucket, key string, w modelWrite, toke
 	if w.ttl != "" {
 		request.Query.Set("ttl", w.ttl)
 	}
-	linearizable := bucket.kind == linearizableBucket
+	linearizable := bucket.isLinearizable()
 	switch {
 	case token == "":
 	case !linearizable:
@@ -797,7 +799,7 @@ func (r *modelRun) checkWrite(bucket *modelBucket, key string, w modelWrite, sen
 	if want := bucket.write(key, w, r.step, sent, expires); status != want {
 		r.failf("%s of %s/%q: status %d, want %d", w.method, bucket.kind, key, status, want)
 	}
-	if status != http.StatusOK || bucket.kind != linearizableBucket || w.method == http.MethodDelete {
+	if status != http.StatusOK || !bucket.isLinearizable() || w.method == http.MethodDelete {
 		return
 	}
 	name := modelName{bucket.kind, key}
