@@ -37,6 +37,7 @@ import (
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/quorum/txn"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -89,6 +90,8 @@ type simulation struct {
 	configureJobs func(*jobs.Config) // applies to nodes started from now on; may be nil
 
 	readsPerCheckCall int // applies to nodes started from now on; 0 = the default
+
+	adjustTxns func(*simHost, *txn.Config) // applies to nodes started from now on; may be nil
 
 	roles  map[string]api.RegionRole // see verify.Config.Regions
 	fenced []string                  // names of the nodes that a forced failover has excluded
@@ -485,6 +488,10 @@ func (s *simulation) open(h *simHost) error {
 					}
 				case *quorum.Config:
 					c.ReadsPerCheckCall = s.readsPerCheckCall
+				case *txn.Config:
+					if s.adjustTxns != nil {
+						s.adjustTxns(h, c)
+					}
 				case *peer.Config:
 					c.Dial = s.dialPeer(handle)
 					c.Rand = rand.New(rand.NewPCG(seed, 2))
