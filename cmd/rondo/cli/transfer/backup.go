@@ -111,7 +111,7 @@ func NewBackupCommand(s *shell.Session) *cobra.Command {
 	flags.StringVar(&options.Level, "consistency", transfer.CompleteLevel, "consistency `LEVEL` of the reads: each or all; while a region is down, local or quorum, which may miss its latest writes")
 	flags.BoolVar(&options.Consistent, "consistent", false, consistentUsage)
 	flags.BoolVar(&options.Salvage, "salvage", false, "read linearizable buckets without a quorum, if they have lost their majority")
-	cmd.AddCommand(newBackupListCommand(s), newBackupVerifyCommand(s))
+	cmd.AddCommand(newBackupListCommand(s), newBackupVerifyCommand(s), newBackupPrepareCommand(s))
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := options.validate(); err != nil {
