@@ -435,3 +435,40 @@ tests:
         eval_time: 15m
         exp_samples:
           - {labels: '{alertname="RondoBackupOld", severity="warning"}', value: 1}
+
+  - name: a weekly backup is three days old
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x15}
+      - {series: 'rondo_backup_age_seconds', values: 259200+60x15}
+      - {series: 'rondo_backup_interval_seconds', values: 604800x15}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: []
+
+  - name: an hourly backup is three hours old
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x15}
+      - {series: 'rondo_backup_age_seconds', values: 10800+60x15}
+      - {series: 'rondo_backup_interval_seconds', values: 3600x15}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="RondoBackupOld", severity="warning"}', value: 1}
+
+  - name: backups fail, and then succeed
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x25}
+      - {series: 'rondo_backup_failing', values: 1x20 0x4}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RondoBackupFailing", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 25m
+        exp_samples: []

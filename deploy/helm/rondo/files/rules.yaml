@@ -181,14 +181,14 @@ groups:
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondooverloaded
 
       - alert: RondoReadOnly
-        expr: max(rondo_read_only) == 1
+        expr: max(rondo_read_only) == 1 or max(rondo_writes_paused) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: The cluster is read-only, and rejects all writes.
           description: >-
             Run "rondo status" to see the reason. When the maintenance is over, run "rondo read-only
-            off".
+            off". If a consistent backup has paused the writes, wait for it or cancel it.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondoreadonly
 
       - alert: RondoLogLinesLost
@@ -268,14 +268,25 @@ groups:
             cancel the change.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondoringchangestuck
 
+      - alert: RondoBackupFailing
+        expr: max(rondo_backup_failing) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The last backup failed, or an incomplete restore has suspended backups.
+          description: >-
+            GET /v1/jobs and the console's Backups page show the error, and what to do.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondobackupfailing
+
+      # The limit is twice --backup-interval, and at least an hour. Without a schedule, it is two days.
       - alert: RondoBackupOld
-        expr: min(rondo_backup_age_seconds) > 2 * 86400
+        expr: min(rondo_backup_age_seconds) > (clamp_min(2 * max(rondo_backup_interval_seconds), 3600) or vector(2 * 86400))
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: The last successful backup is {{ $value | humanizeDuration }} old.
           description: >-
-            Check the backup job with "systemctl status rondo-backup" or "kubectl get jobs".
+            Look for a job that has failed or is still running in GET /v1/jobs.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondobackupold
 
       # The metric is absent until the first backup succeeds, so RondoBackupOld does not cover this.
@@ -286,8 +297,7 @@ groups:
         annotations:
           summary: The cluster has never been backed up.
           description: >-
-            Schedule a nightly backup, or check the existing job with "systemctl status
-            rondo-backup" or "kubectl get jobs".
+            Set --backup-to and --backup-interval, or look for a failed job in GET /v1/jobs.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondobackupmissing
 
       - alert: RondoCertificateExpiresSoon
