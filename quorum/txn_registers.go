@@ -15,7 +15,7 @@ import (
 )
 
 // TxnRegisters provides the operations on single registers from which package txn builds transactions.
-// They are not reported as client operations. It is safe for concurrent use.
+// It is safe for concurrent use.
 type TxnRegisters struct{ c *Coordinator }
 
 // TxnRegisters returns the coordinator's operations for transactions.

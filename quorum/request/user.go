@@ -4,8 +4,8 @@ import "context"
 
 type userKey struct{}
 
-// WithUser returns a context whose operations count against a user's share of the places in which
-// requests wait for locked keys. It has nothing to do with authorization.
+// WithUser returns a context whose operations count against a user's share of the limits on
+// transactions and on waiting for locked keys. It has nothing to do with authorization.
 func WithUser(ctx context.Context, user string) context.Context {
 	if user == "" {
 		return ctx

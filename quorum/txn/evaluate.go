@@ -1,6 +1,8 @@
 package txn
 
 import (
+	"slices"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/version"
@@ -34,10 +36,13 @@ func (t *transaction) evaluate(objects []vclock.Object) (Result, []keyWrite, *re
 			highest = max(highest, object.MaxTime())
 		}
 	}
+	if result.Rejected {
+		clear(versions) // they are not written, so their size must not hide the rejection
+	}
 	if e := t.checkSize(t.valueBytes(objects, versions)); e != nil {
 		return Result{}, nil, e
 	}
-	if result.Rejected || highest == 0 {
+	if !slices.ContainsFunc(versions, func(v *vclock.Sibling) bool { return v != nil }) {
 		return result, nil, nil
 	}
 
@@ -104,7 +109,7 @@ func (t *transaction) evaluateOperation(i int, current vclock.Object) (*vclock.S
 	return &next, nil
 }
 
-// valueBytes returns the sizes that MaxReadBytes and MaxWriteBytes limit.
+// valueBytes returns the sizes that api.MaxTxnReadBytes and api.MaxTxnWriteBytes limit.
 func (t *transaction) valueBytes(objects []vclock.Object, versions []*vclock.Sibling) (read, written int) {
 	for i, op := range t.request.Operations {
 		read += len(objects[i].Siblings[0].Value)
@@ -117,11 +122,11 @@ func (t *transaction) valueBytes(objects []vclock.Object, versions []*vclock.Sib
 
 // checkSize checks the bytes of the values read and written, and charges them to the request's memory.
 func (t *transaction) checkSize(read, written int) *request.Error {
-	if read > MaxReadBytes {
+	if read > api.MaxTxnReadBytes {
 		return readLimitError()
 	}
-	if written > MaxWriteBytes {
-		return request.Reject(api.CodeTooLarge, "the transaction would write %d bytes, and the limit is %d MiB: split it, or use smaller values", written, MaxWriteBytes>>20)
+	if written > api.MaxTxnWriteBytes {
+		return request.Reject(api.CodeTooLarge, "the transaction would write %d bytes, and the limit is %d MiB: split it, or use smaller values", written, api.MaxTxnWriteBytes>>20)
 	}
 	// The encoded commit holds a second copy of the new values.
 	if !t.request.Memory.TryGrow(t.baseMemory + int64(read+2*written)) {
@@ -131,7 +136,7 @@ func (t *transaction) checkSize(read, written int) *request.Error {
 }
 
 func readLimitError() *request.Error {
-	return request.Reject(api.CodeTooLarge, "the keys of the transaction hold more than %d MiB: split it, or use smaller values", MaxReadBytes>>20)
+	return request.Reject(api.CodeTooLarge, "the keys of the transaction hold more than %d MiB: split it, or use smaller values", api.MaxTxnReadBytes>>20)
 }
 
 // checkWritable is the last check before a commit with writes.

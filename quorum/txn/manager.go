@@ -139,7 +139,7 @@ func (m *Manager) Transact(ctx context.Context, req Request) (Result, error) {
 		ctx, cancel = context.WithTimeout(ctx, defaultTimeout)
 		defer cancel()
 	}
-	result, e := m.admitAndRun(request.WithUser(ctx, req.User), req)
+	result, e := m.admitAndRun(ctx, req)
 	m.updateStats(func(s *Stats) { s.countOutcome(&result, e) })
 	if e != nil {
 		return Result{}, e
@@ -152,7 +152,8 @@ func (m *Manager) admitAndRun(ctx context.Context, req Request) (Result, *reques
 	if e != nil {
 		return Result{}, e
 	}
-	if !m.keysInFlight.TryAcquire(req.User, len(t.keys)) {
+	t.user = request.UserOf(ctx)
+	if !m.keysInFlight.TryAcquire(t.user, len(t.keys)) {
 		return Result{}, request.OverloadedError("too many keys of transactions in flight")
 	}
 	t.references.Store(1)
@@ -202,7 +203,7 @@ func (t *transaction) startCleanup(work func(ctx context.Context)) {
 
 func (t *transaction) dropReference() {
 	if t.references.Add(-1) == 0 {
-		t.m.keysInFlight.Release(t.request.User, len(t.keys))
+		t.m.keysInFlight.Release(t.user, len(t.keys))
 	}
 }
 

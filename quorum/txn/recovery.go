@@ -150,7 +150,7 @@ func (m *Manager) listSlots(ctx context.Context) (map[register.TxnID]bool, error
 	slots := map[register.TxnID]bool{}
 	var errs []error
 	for _, n := range m.config.Buckets.TxnReplicaCounts() {
-		options := quorum.ListOptions{Limit: api.MaxPageKeys, Values: true, MaxBytes: MaxWriteBytes}
+		options := quorum.ListOptions{Limit: api.MaxPageKeys, Values: true, MaxBytes: api.MaxTxnWriteBytes}
 		for {
 			page, err := m.registers.ListSlots(ctx, bucket.TxnSlots(n), options)
 			if err != nil {

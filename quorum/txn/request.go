@@ -3,6 +3,7 @@ package txn
 import (
 	"time"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -10,16 +11,10 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// The limits of one transaction.
-const (
-	MaxOperations = 100      // not counting one with a TokenKey
-	MaxWriteBytes = 4 << 20  // of the new values, not counting a token
-	MaxReadBytes  = 16 << 20 // of the current values of all keys, including those that are written
-)
-
 // Request is a transaction.
 type Request struct {
-	// Operations have distinct keys in linearizable buckets.
+	// Operations have distinct keys in linearizable buckets. A token counts neither against
+	// api.MaxTxnOperations nor against api.MaxTxnWriteBytes.
 	Operations []Operation
 
 	// ID is the idempotency key, or zero. With it, every operation with Writes must return a value or an
@@ -28,10 +23,6 @@ type Request struct {
 
 	// StartBy is the latest time at which the commit may start. The zero time means no limit.
 	StartBy time.Time
-
-	// User names the client, so that one user cannot take all places in the queues of locked keys. It
-	// is empty if the cluster has no users.
-	User string
 
 	// Memory is charged with the values read and written, in addition to what it already holds. nil
 	// means no limit.
@@ -81,7 +72,7 @@ type Result struct {
 	// Operations is parallel to Request.Operations.
 	Operations []OperationResult
 
-	Receipt Receipt
+	Receipt api.TxnReceipt
 }
 
 // OperationResult is the result of one Operation.
@@ -91,14 +82,4 @@ type OperationResult struct {
 
 	// Err is the error of Evaluate, or a *request.Error if its value cannot be written.
 	Err error
-}
-
-// Receipt says how a transaction was performed.
-type Receipt struct {
-	Keys        int    // the number of operations
-	Attempts    int    // how often the keys were locked; 0 for a read without locks
-	Pending     int    // keys whose release is unconfirmed
-	Ring        uint64 // the ring version
-	Coordinator string // the name of this node
-	Region      string // of this node
 }

@@ -34,6 +34,7 @@ const (
 type transaction struct {
 	m       *Manager
 	request Request
+	user    string     // see request.WithUser
 	keys    []ring.Key // parallel to request.Operations
 	n       int        // the replication factor of its slots
 
@@ -47,7 +48,7 @@ type transaction struct {
 	// references counts the call of Transact, and the cleanups that it has started.
 	references atomic.Int32
 
-	receipt Receipt
+	receipt api.TxnReceipt
 }
 
 // newTransaction validates a request.
@@ -78,7 +79,7 @@ func (m *Manager) newTransaction(req Request) (*transaction, *request.Error) {
 	if req.Memory != nil {
 		t.baseMemory = req.Memory.Taken
 	}
-	t.receipt = Receipt{Keys: len(t.keys), Ring: layout.Version()}
+	t.receipt = api.TxnReceipt{Keys: len(t.keys), Ring: layout.Version()}
 	t.receipt.Coordinator, t.receipt.Region = m.registers.Origin(layout)
 	return t, nil
 }
@@ -103,8 +104,8 @@ func (m *Manager) checkOperations(layout *ring.Layout, operations []Operation) (
 		n = max(n, settings.N)
 		count++
 	}
-	if count == 0 || count > MaxOperations {
-		return 0, request.Reject(api.CodeInvalidArgument, "a transaction must have 1 to %d operations, but this one has %d", MaxOperations, count)
+	if count == 0 || count > api.MaxTxnOperations {
+		return 0, request.Reject(api.CodeInvalidArgument, "a transaction must have 1 to %d operations, but this one has %d", api.MaxTxnOperations, count)
 	}
 	return n, nil
 }
@@ -194,6 +195,9 @@ func (t *transaction) attempt(ctx context.Context, lock register.Lock) (Result, 
 	objects, locked, e := t.lockAll(ctx, lock)
 	if e != nil {
 		t.abandon(id, locked)
+		if e.Code == api.CodeQuorumTimeout && t.receipt.Attempts > 1 { // contention has used up its time
+			return Result{}, request.ContentionError()
+		}
 		return Result{}, notApplied(e)
 	}
 	result, writes, e := t.evaluate(objects)
@@ -334,7 +338,7 @@ func notApplied(e *request.Error) *request.Error {
 	copied := *e
 	copied.Outcome = api.NotApplied
 	if e.Outcome == api.Unknown {
-		copied.Detail = "the transaction was not applied, because an internal write failed (" + e.Detail + ")"
+		copied.Detail = "the transaction was not applied, because it could not write a lock or its own record (" + e.Detail + ")"
 	}
 	return &copied
 }
