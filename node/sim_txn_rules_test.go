@@ -17,6 +17,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/bucket"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/txn"
@@ -614,4 +615,34 @@ func TestTxnHiddenBuckets(t *testing.T) {
 		assert.Equal(t, []int{3, 5}, used)
 		r.sweep()
 	})
+}
+
+// No other bucket has n=5, so the ring may shrink, although only three of five nodes have a slot's last write.
+func TestTxnSlotSurvivesAShrinkingRing(t *testing.T) {
+	withAPI(t, []string{"set exchange=off hints=off collection=off"}, func(t *testing.T, a *apiTest) {
+		a.s.adjustTxns = func(_ *simHost, c *txn.Config) { c.Registers = unsweptRegisters{c.Registers} }
+		a.do("cluster 5")
+		r := &txnRules{apiTest: a}
+		slot := ring.NewKey(bucket.TxnSlots(5), "slot")
+		swap := func(revision uint64) uint64 {
+			next, e := r.node(4).coordinator.TxnRegisters().SwapSlot(t.Context(), slot, revision, request.Value{Bytes: []byte("v")}, time.Time{})
+			require.Nil(t, e)
+			return next
+		}
+		revision := swap(0)
+		a.do("drain n1", "drain n2", "wait 2s")
+		revision = swap(revision)
+		a.do("start n1 n2", "reconnected", "must remove n4 n5", "settled n1 n2 n3", "crash n3")
+
+		object, e := r.node(0).coordinator.TxnRegisters().ReadSlot(t.Context(), slot)
+		require.Nil(t, e)
+		assert.Equal(t, revision, object.MaxTime())
+	})
+}
+
+// unsweptRegisters hides all slots from the sweeper.
+type unsweptRegisters struct{ txn.Registers }
+
+func (unsweptRegisters) ListSlots(context.Context, string, quorum.ListOptions) (quorum.ListPage, error) {
+	return quorum.ListPage{}, nil
 }
