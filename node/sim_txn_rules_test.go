@@ -646,3 +646,33 @@ type unsweptRegisters struct{ txn.Registers }
 func (unsweptRegisters) ListSlots(context.Context, string, quorum.ListOptions) (quorum.ListPage, error) {
 	return quorum.ListPage{}, nil
 }
+
+func TestTxnKeysInFlightAreSharedAmongUsers(t *testing.T) {
+	withTxnRules(t, func(t *testing.T, r *txnRules) {
+		r.coordinator.set(func(txnMessage) *request.Error {
+			time.Sleep(time.Second)
+			return unansweredError()
+		})
+		var keys []string
+		for i := range api.MaxTxnOperations {
+			keys = append(keys, fmt.Sprint(i))
+		}
+		var clients sync.WaitGroup
+		countAdmitted := func(user string) int {
+			before := len(r.coordinator.sent("create"))
+			for range 20 {
+				clients.Go(func() {
+					_, err := r.manager.Transact(request.WithUser(t.Context(), user), r.increment(keys...))
+					assert.Error(t, err)
+				})
+			}
+			time.Sleep(time.Millisecond)
+			return len(r.coordinator.sent("create")) - before
+		}
+		assert.Equal(t, 10, countAdmitted("first"))
+		assert.Equal(t, 5, countAdmitted("second"))
+		clients.Wait()
+		assert.Equal(t, 20, countAdmitted(""), "without a quota")
+		clients.Wait()
+	})
+}
