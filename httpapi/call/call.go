@@ -286,7 +286,7 @@ func (c *Call) Context() (context.Context, context.CancelFunc) {
 		end = c.Deadline
 	}
 	parent := c.Request.Context()
-	if c.account != nil {
+	if c.account != nil && c.User != nil {
 		parent = request.WithUser(parent, c.User.Name)
 	}
 	ctx, cancel := deadline.NewContext(parent, end)
