@@ -133,7 +133,7 @@ func (b *tab) docShot(file string, height int64) {
 	if !*docs {
 		return
 	}
-	b.do(chromedp.EmulateViewport(1040, height))
+	b.do(chromedp.EmulateViewport(1240, height))
 	b.until("scrollTo(0, 0), " + nextFrame)
 	picture, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())
 	require.NoError(b.t, err)
