@@ -376,6 +376,7 @@ func TestJobScheduleRunsOncePerPeriod(t *testing.T) {
 		j.do("crash n1")
 		j.sleepIntoNextMinute()
 		assert.Len(t, j.backups(), 2)
+		assert.Contains(t, j.callPath("n2", http.MethodGet, "/metrics", "").Body, "\nrondo_backup_interval_seconds 60")
 		assert.Len(t, j.recentJobs(), 2)
 		assert.Contains(t, j.ok("n2", http.MethodGet, "events", "").Body, "completed backup job")
 	})
@@ -594,6 +595,7 @@ func TestJobCommands(t *testing.T) {
 		j.rondo(shell.ExitOK, "cancelled", "job", "cancel", id)
 		j.rondo(shell.ExitFailure, "an operator cancelled it", "job", "wait", id)
 		j.rondo(shell.ExitOK, id, "job")
+		j.rondo(shell.ExitOK, `"state":"cancelled"`, "job", "-o", "json")
 		j.rondo(shell.ExitNotFound, "no job", "job", "wait", "other")
 	})
 }

@@ -29,8 +29,8 @@ const (
 	// size ends regardless of its last key.
 	maxRangeFactor = 16
 
-	// orphanGracePeriod is how long a file that no manifest references is kept, because it may belong
-	// to a backup that is still running.
+	// orphanGracePeriod is how much older than the newest manifest an unreferenced file must be to be
+	// removed. A younger one may belong to a backup that is still running.
 	orphanGracePeriod = 24 * time.Hour
 )
 

@@ -46,11 +46,11 @@ func newBackupListCommand(s *shell.Session) *cobra.Command {
 		if catalog.LastIntact() == nil {
 			return shell.ErrorWithExitCode(shell.ExitFailure, fmt.Errorf("no backup in %s can be used", url), "rondo backup verify "+url+" shows what to do")
 		}
-		listing := &api.Backups{Location: url}
+		var summaries []api.Backup
 		for _, b := range catalog.IntactBackups() {
-			listing.Backups = append(listing.Backups, b.Summary())
+			summaries = append(summaries, b.Summary())
 		}
-		return showBackups(s, listing)
+		return showBackups(s, summaries)
 	}
 	return cmd
 }
@@ -69,20 +69,20 @@ func listClusterBackups(ctx context.Context, s *shell.Session) error {
 	for _, warning := range listing.Warnings {
 		s.Logf("warning: skipping a backup: %s", warning)
 	}
-	return showBackups(s, listing)
+	return showBackups(s, listing.Backups)
 }
 
-func showBackups(s *shell.Session, listing *api.Backups) error {
+func showBackups(s *shell.Session, backups []api.Backup) error {
 	yesNo := map[bool]string{true: "yes", false: "no"}
 	table := shell.NewTable("COMPLETED", "DURATION", "BUCKETS", "KEYS", "BYTES", "STORED", "USERS", "CONSISTENT")
-	for _, b := range listing.Backups {
+	for _, b := range backups {
 		for _, warning := range b.Warnings {
 			s.Logf("warning: %s", warning)
 		}
 		duration := b.Ended.Sub(b.Began).Round(time.Second)
 		table.AddRow(b.ID, duration, len(b.Buckets), shell.FormatCount(b.Keys), shell.Bytes(b.Bytes), shell.Bytes(b.StoredBytes), yesNo[b.Users], yesNo[b.Consistent])
 	}
-	return s.PrintResult(listing, table.String())
+	return s.PrintResult(map[string]any{"backups": backups}, table.String())
 }
 
 const backupVerifyHelp = `Read every file of every backup and verify its checksum. No node is contacted.
