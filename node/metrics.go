@@ -102,8 +102,8 @@ var instanceMetrics = metrics.Table[*instance]{
 		}),
 	metrics.Series(metrics.Membership.Gauge("rondo_backup_interval_seconds", "Time between scheduled backups. Absent if this node schedules none."),
 		func(in *instance, emit metrics.Emit) {
-			if in.config.BackupInterval > 0 {
-				emit(in.config.BackupInterval.Seconds())
+			if interval := in.jobs.Interval(); interval > 0 {
+				emit(interval.Seconds())
 			}
 		}),
 	metrics.Value(metrics.Membership.Gauge("rondo_backup_failing", "1 if the last backup job failed, or an incomplete restore suspends backups, else 0."),

@@ -37,7 +37,7 @@ func (m *Manager) Backups(ctx context.Context) (api.Backups, error) {
 	}
 	listing := api.Backups{
 		Location:  m.config.Location,
-		IntervalS: max(m.config.Interval, 0).Seconds(),
+		IntervalS: m.Interval().Seconds(),
 		Keep:      m.config.Keep.String(),
 		Backups:   []api.Backup{},
 	}
@@ -241,3 +241,6 @@ func (m *Manager) Status() Status {
 	}
 	return status
 }
+
+// Interval returns the time between the backups that this node schedules, or 0 if it schedules none.
+func (m *Manager) Interval() time.Duration { return max(m.config.Interval, 0) }
