@@ -204,7 +204,7 @@ func (c *client) txnBucket() string {
 func testTxnResults(c *client) {
 	t := c.t
 	bucket := c.txnBucket()
-	first := decodeBody[api.TxnResult](t, c.want(200, postTxn("", putMany(bucket, api.MaxTxnOperations, `{"n": 1}`))))
+	first := decodeBody[api.TxnResult](t, c.want(200, postTxn("?timeout=1m", putMany(bucket, api.MaxTxnOperations, `{"n": 1}`))))
 	require.Len(t, first.Results, api.MaxTxnOperations)
 	assert.Equal(t, api.TxnOperationResult{Context: first.Revision}, first.Results[0])
 

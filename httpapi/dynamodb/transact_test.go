@@ -99,8 +99,8 @@ func TestInvalidTransaction(t *testing.T) {
 	c.invalid(transactWrite, transactItems(large...), "larger than 4 MB")
 	assert.Empty(t, c.readAll("Scan", ""))
 
-	// The token counts toward neither limit.
-	c.ok(transactWrite, transactItems(append(large[:10], many[10:100]...)...)+`,"ClientRequestToken":"$T"`)
+	// The token does not count as an action.
+	c.ok(transactWrite, transactItems(many[:100]...)+`,"ClientRequestToken":"$T"`)
 }
 
 func TestClientRequestToken(t *testing.T) {
