@@ -75,7 +75,8 @@ func TestJobRequests(t *testing.T) {
 	c.want(202, start("/v1/backups", "", "Idempotency-Key", "nightly"))
 	c.want(200, get("/v1/jobs/failed"))
 	c.want(409, get("/v1/jobs/failed?wait=1s"))
-	c.want(202, get("/v1/jobs/running?wait=1s"))
+	c.want(409, get("/v1/jobs/running?wait=1s"))
+	c.want(409, start("/v1/backups?wait=1s", ""))
 	c.want(200, get("/v1/jobs/succeeded?wait=1s"))
 
 	c.refused(get("/v1/jobs/running?wait=true"), "use a duration")

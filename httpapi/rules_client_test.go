@@ -233,6 +233,7 @@ var codeStatus = map[string]int{
 	"bucket_not_found":   404,
 	"user_not_found":     404,
 	"job_failed":         409,
+	"job_running":        409,
 	"method_not_allowed": 405, "too_many_siblings": 409, "conflict": 409, "too_large": 413,
 	"unsupported_encoding": 415, "range_not_satisfiable": 416, "quorum_unavailable": 503,
 	"ring_unavailable": 503, "node_unreachable": 503, "overloaded": 503, "not_ready": 503, "quorum_timeout": 504,

@@ -102,7 +102,7 @@ func (s *state) find(id string) (*record, error) {
 // add makes a job the active one, and forgets the oldest if there are too many.
 func (s *state) add(job *record) error {
 	if active := s.active(); active != nil {
-		return request.Reject(api.CodeConflict, "a %s is already running: wait for it with GET /v1/jobs/%s?wait=10m, or cancel it with DELETE", active.Kind, active.ID)
+		return request.Reject(api.CodeConflict, "a %s is already running: wait for it with GET /v1/jobs/%s?wait=1m, or cancel it with DELETE", active.Kind, active.ID)
 	}
 	s.Jobs = slices.Insert(s.Jobs, 0, job)
 	counts := map[bool]int{}

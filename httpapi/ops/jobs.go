@@ -103,7 +103,8 @@ func readOptionalJSON(c *call.Call, target any, usage string) error {
 	return call.DecodeJSON(c.Body, target, usage)
 }
 
-// startJob calls start, and responds like sendOutcome.
+// startJob calls start. It responds with 202 for a running job that the client does not wait for, and
+// otherwise like sendOutcome.
 func (s *Service) startJob(c *call.Call, query JobQuery, start func(context.Context, jobs.Caller) (api.Job, error)) error {
 	if err := s.requireRing(); err != nil {
 		return err
@@ -128,6 +129,8 @@ func (s *Service) startJob(c *call.Call, query JobQuery, start func(context.Cont
 		if err != nil {
 			return err
 		}
+	} else if !job.State.IsFinal() {
+		return c.Response.SendJSON(http.StatusAccepted, job)
 	}
 	return sendOutcome(c, job)
 }
@@ -157,14 +160,15 @@ func (s *Service) awaitJob(c *call.Call, id string, wait time.Duration) (api.Job
 	return job, err
 }
 
-// sendOutcome responds with 200 if a job has succeeded, with 202 if it has not ended, and otherwise
-// with an error. That is not a 5xx, because proxies would repeat the request.
+// sendOutcome responds with 200 if a job has succeeded, and otherwise with an error, so that a script
+// cannot take an unfinished backup for a complete one. That is not a 5xx, because proxies would repeat
+// the request.
 func sendOutcome(c *call.Call, job api.Job) error {
 	switch {
 	case job.State == api.JobSucceeded:
 		return c.Response.SendJSON(http.StatusOK, job)
 	case !job.State.IsFinal():
-		return c.Response.SendJSON(http.StatusAccepted, job)
+		return &api.Problem{Code: api.CodeJobRunning, Detail: fmt.Sprintf("the %s is still running: keep waiting with GET /v1/jobs/%s?wait=1m", job.Kind, job.ID), Job: &job}
 	}
 	return &api.Problem{Code: api.CodeJobFailed, Detail: fmt.Sprintf("the %s did not succeed: %s", job.Kind, job.Error), Job: &job}
 }
