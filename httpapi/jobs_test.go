@@ -83,6 +83,9 @@ func TestJobRequests(t *testing.T) {
 	c.refused(start("/v1/backups", `{"to":"/etc"}`), "--backup-to")
 	c.refused(start("/v1/backups", "", "If-Match", `"1"`), "If-Match")
 	c.refused(start("/v1/backups/latest/restore", `{"bucket":""}`), "bucket")
+	c.refused(start("/v1/backups/latest/restore", `{"bucket":null}`), "bucket")
+	c.refused(start("/v1/backups/latest/restore", "null"), "object")
+	c.refused(start("/v1/backups/latest/restore", "", "Content-Type", "application/x-www-form-urlencoded"), "send {}")
 	c.refused(start("/v1/backups/latest/restore", `{"bucket":"b","as":"a/b"}`), "bucket")
 }
 

@@ -78,6 +78,9 @@ func (s *Service) StartRestore(c *call.Call, query JobQuery) error {
 	if err := readOptionalJSON(c, &options, usage); err != nil {
 		return err
 	}
+	if len(c.Body) == 0 && c.Request.Header.Get("Content-Type") != "" { // as from curl -d "$UNSET"
+		return problem.Invalid("the body is empty, perhaps because a variable is not set: to restore all buckets, send {}")
+	}
 	if options.As != "" {
 		if err := call.CheckBucketName(options.As); err != nil {
 			return err
