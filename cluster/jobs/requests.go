@@ -31,20 +31,20 @@ type Caller struct {
 
 // Backups lists the backups in this node's location. The node must have a ring.
 func (m *Manager) Backups(ctx context.Context) (api.Backups, error) {
-	catalog, err := m.readCatalog(ctx)
-	if err != nil {
-		return api.Backups{}, err
-	}
 	listing := api.Backups{
 		Location:  m.config.Location,
 		IntervalS: m.Interval().Seconds(),
 		Keep:      m.config.Keep.String(),
 		Backups:   []api.Backup{},
 	}
-	for _, b := range catalog.IntactBackups() {
+	catalog, err := m.readCatalog(ctx, func(b *backup.Backup) bool {
 		summary := b.Summary()
 		summary.OtherCluster = b.Cluster != m.config.Node.Layout().ClusterIDHash()
 		listing.Backups = append(listing.Backups, summary)
+		return false
+	})
+	if err != nil {
+		return api.Backups{}, err
 	}
 	for _, err := range catalog.ManifestErrors() {
 		listing.Warnings = append(listing.Warnings, err.Error())
@@ -59,11 +59,11 @@ func (m *Manager) requireLocation() error {
 	return nil
 }
 
-func (m *Manager) readCatalog(ctx context.Context) (backup.Catalog, error) {
+func (m *Manager) readCatalog(ctx context.Context, isWanted func(*backup.Backup) bool) (backup.Catalog, error) {
 	if err := m.requireLocation(); err != nil {
 		return nil, err
 	}
-	catalog, err := backup.ReadCatalog(ctx, m.location)
+	catalog, err := backup.ReadPartialCatalog(ctx, m.location, isWanted)
 	if err != nil {
 		return nil, request.Reject(api.CodeBackupLocationUnavailable, "%s cannot read %s: %v", m.config.Name, m.config.Location, err)
 	}
@@ -82,7 +82,7 @@ func (m *Manager) StartBackup(ctx context.Context, caller Caller, options api.Ba
 
 // StartRestore starts a restore on this node. id is that of a backup, or api.LatestBackup.
 func (m *Manager) StartRestore(ctx context.Context, caller Caller, id string, options api.RestoreRequest) (api.Job, error) {
-	catalog, err := m.readCatalog(ctx)
+	catalog, err := m.readCatalog(ctx, hasID(id))
 	if err != nil {
 		return api.Job{}, err
 	}

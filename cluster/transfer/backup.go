@@ -162,7 +162,7 @@ func (b *Backup) Run(ctx context.Context) (BackupResult, error) {
 
 // openWriter checks that the location can take a backup of this cluster, and creates the writer.
 func (b *Backup) openWriter(ctx context.Context) error {
-	catalog, err := backup.ReadCatalog(ctx, b.location)
+	catalog, err := backup.ReadPartialCatalog(ctx, b.location, func(*backup.Backup) bool { return false })
 	if err != nil {
 		return b.errorWithAdvice(err)
 	}
