@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/backup"
@@ -63,7 +64,6 @@ func (in *instance) buildJobs() error {
 	if err != nil {
 		return err
 	}
-	load := &pacing.Load{Pressure: in.coordinator.LatencyPressure}
 	in.jobs = jobs.New(applyConfigHook(in.config.machine, jobs.Config{
 		Settings:  settings,
 		Self:      in.store.NodeID(),
@@ -75,10 +75,22 @@ func (in *instance) buildJobs() error {
 		Logger:    in.log,
 		Now:       in.config.machine.now,
 		Client:    func() *client.Client { return in.api.LocalClient() },
-		Pace:      load.Yield,
+		Pace:      jobPacer(in.coordinator.LatencyPressure, in.pauses.IsPaused),
 		OnEnded:   in.history.RecordJob,
 	}))
 	return nil
+}
+
+// jobPacer returns the function with which jobs yield to slow client requests. While writes are paused
+// it does not wait, because that would prolong their outage up to a hundredfold.
+func jobPacer(pressure func() float64, isPaused func() bool) func(context.Context, time.Duration) error {
+	load := &pacing.Load{Pressure: pressure}
+	return func(ctx context.Context, took time.Duration) error {
+		if isPaused() {
+			return ctx.Err()
+		}
+		return load.Yield(ctx, took)
+	}
 }
 
 // startJobs runs the job manager until stopJobs is called.

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -448,6 +449,20 @@ func restFor(d time.Duration) func(*jobs.Config) {
 	return func(c *jobs.Config) {
 		c.Pace = func(ctx context.Context, _ time.Duration) error { return pacing.Sleep(ctx, d) }
 	}
+}
+
+func TestJobsYieldUnlessWritesArePaused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rest := func(pressure float64, isPaused bool) time.Duration {
+			pace := jobPacer(func() float64 { return pressure }, func() bool { return isPaused })
+			began := time.Now()
+			require.NoError(t, pace(t.Context(), 100*time.Millisecond))
+			return time.Since(began)
+		}
+		assert.Zero(t, rest(1, false))
+		assert.Equal(t, 400*time.Millisecond, rest(5, false))
+		assert.Zero(t, rest(5, true))
+	})
 }
 
 func TestConsistentBackupPausesWrites(t *testing.T) {

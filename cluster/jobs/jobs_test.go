@@ -56,6 +56,35 @@ func TestScheduleWithWrongClocks(t *testing.T) {
 	}
 }
 
+func TestScheduleRestsAfterLongBackups(t *testing.T) {
+	for name, c := range map[string]struct {
+		consistent bool
+		takes      time.Duration
+		ends       api.JobState
+		rest       time.Duration
+	}{
+		"ordinary":                 {false, 70 * time.Minute, api.JobSucceeded, 0},
+		"failed":                   {false, 20 * time.Minute, api.JobFailed, retryDelay},
+		"consistent":               {true, 70 * time.Minute, api.JobSucceeded, 30 * time.Minute},
+		"consistent and cancelled": {true, 70 * time.Minute, api.JobCancelled, 30 * time.Minute},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			job := &record{Job: api.Job{ID: "1", Kind: api.JobBackup, State: api.JobRunning, Scheduled: true, Started: time.Now()}}
+			job.BackupRequest.Consistent = c.consistent
+			s := &state{Jobs: []*record{job}}
+			runner := schedule{interval: time.Hour}
+			runner.observe(s)
+			time.Sleep(c.takes)
+			s.end(job, c.ends, time.Now())
+
+			for !runner.isDue(s, time.Now()) && time.Since(*job.Ended) < time.Hour {
+				time.Sleep(time.Minute)
+			}
+			assert.Equal(t, c.rest, time.Since(*job.Ended), name)
+		})
+	}
+}
+
 func TestNoScheduledBackupDuringRestore(t *testing.T) {
 	restore := &record{Job: api.Job{Kind: api.JobRestore, State: api.JobRunning}}
 	s := &state{Jobs: []*record{restore}}

@@ -18,8 +18,12 @@ type schedule struct {
 	// The times are this node's own observations, so no other node's clock affects them.
 	observed  bool      // whether observe has been called
 	lastID    string    // of the newest scheduled job
-	startSeen time.Time // when that job appeared; zero if it was there from the start
-	busySeen  time.Time // when it was last seen running
+	wasActive bool      // whether that job was running at the last observation
+	endSeen   time.Time // when it was first seen to have ended
+
+	// gapFrom starts the minimum distance to the next backup. It is when that job appeared or, if it
+	// paused writes, when it ended. It is zero if this node has seen neither.
+	gapFrom time.Time
 }
 
 func (s *state) lastScheduled() *record {
@@ -36,11 +40,15 @@ func (c *schedule) observe(s *state) {
 	}
 	isNew := last.ID != c.lastID
 	if isNew && !isFirst {
-		c.startSeen = time.Now()
+		c.gapFrom = time.Now()
 	}
-	if isNew || !last.State.IsFinal() {
-		c.busySeen = time.Now()
+	if c.wasActive && last.BackupRequest.Consistent {
+		c.gapFrom = time.Now() // or backups that outlast the interval would pause writes forever
 	}
+	if isNew || c.wasActive { // the runner observes nothing between the start and the end
+		c.endSeen = time.Now()
+	}
+	c.wasActive = !last.State.IsFinal()
 	c.lastID = last.ID
 }
 
@@ -58,10 +66,10 @@ func (c *schedule) isDue(s *state, now time.Time) bool {
 
 	// A consistent backup is not retried, because each attempt would pause writes again.
 	needsRetry := last == s.lastBackup() && last.State != api.JobSucceeded && !last.BackupRequest.Consistent
-	if needsRetry && time.Since(c.busySeen) >= retryDelay {
+	if needsRetry && time.Since(c.endSeen) >= retryDelay {
 		return true
 	}
 	// A start in a future period counts as due too, or one wrong clock could stop all backups. The
 	// minimum distance keeps nodes that disagree about the period from taking turns without a break.
-	return !inThisPeriod(last.Started) && time.Since(c.startSeen) >= c.interval/2
+	return !inThisPeriod(last.Started) && time.Since(c.gapFrom) >= c.interval/2
 }
