@@ -269,6 +269,20 @@ func TestJobOfIsolatedRunnerMovesOn(t *testing.T) {
 	})
 }
 
+func TestJobLeaseIsNotAChangeOfSettings(t *testing.T) {
+	withJobs(t, restFor(time.Minute), func(t *testing.T, j *jobTest) {
+		j.fill("k")
+		j.start("n1", "backups", "")
+		time.Sleep(5 * time.Second)
+		countChanges := func() int { return strings.Count(j.s.log.tail(10_000), "adopted new cluster settings") }
+		before := countChanges()
+		time.Sleep(30 * time.Second)
+		assert.Equal(t, before, countChanges())
+		j.dropBuckets()
+		assert.Greater(t, countChanges(), before)
+	})
+}
+
 func TestJobOnHungLocation(t *testing.T) {
 	withJobs(t, nil, func(t *testing.T, j *jobTest) {
 		j.fill("k")

@@ -152,6 +152,16 @@ func (l *Layout) WithSettingsOf(settings *Layout) *Layout {
 	return &out
 }
 
+// OnlyJobsChangedSince reports whether l directly follows previous, which may be nil, and differs from
+// it only in the part Jobs. A running job causes such a revision every few seconds.
+func (l *Layout) OnlyJobsChangedSince(previous *Layout) bool {
+	if previous == nil || bytes.Equal(l.Part(Jobs), previous.Part(Jobs)) {
+		return false
+	}
+	expected, err := previous.WithParts(map[Part][]byte{Jobs: l.Part(Jobs), proposalID: l.Part(proposalID)})
+	return err == nil && expected.Equal(l)
+}
+
 // withPart returns a copy of the settings with one part replaced, or removed if encoded is empty.
 func (s *settings) withPart(number Part, encoded []byte) settings {
 	out := *s

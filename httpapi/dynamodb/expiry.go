@@ -60,8 +60,8 @@ type ExpirerConfig struct {
 type Expirer struct {
 	config ExpirerConfig
 
-	settingsID  ring.SettingsID
-	tables      []*expiringTable // those with TTL under settingsID
+	layout      *ring.Layout     // of the last sweep
+	tables      []*expiringTable // those with TTL in that layout
 	lastWarning time.Time
 }
 
@@ -122,10 +122,12 @@ func (e *Expirer) warn(tableName string, err error) {
 
 // loadTables finds the tables with TTL, if the bucket settings have changed.
 func (e *Expirer) loadTables(layout *ring.Layout) {
-	if layout.SettingsID() == e.settingsID {
+	previous := e.layout
+	e.layout = layout
+	isSame := previous != nil && layout.SettingsID() == previous.SettingsID()
+	if isSame || layout.OnlyJobsChangedSince(previous) {
 		return
 	}
-	e.settingsID = layout.SettingsID()
 	e.tables = nil
 	for name := range e.config.Buckets.All() {
 		id, settings := e.config.Buckets.Resolve(name)
