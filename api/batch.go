@@ -172,10 +172,29 @@ func decodeNonEmpty(raw []byte, text *string) error {
 	return nil
 }
 
+// MaxVersions is the number of concurrent versions beyond which a write may not add another to a key.
+const MaxVersions = 100
+
+// Versions holds the versions that a restore or an import writes to one key.
+type Versions []Value
+
+// UnmarshalJSON refuses more than MaxVersions before it decodes any, because a short version takes
+// many times its size in memory.
+func (v *Versions) UnmarshalJSON(b []byte) error {
+	count := 0
+	for range ArrayElements(b) {
+		count++
+		if count > MaxVersions {
+			return fmt.Errorf("a key has at most %d versions: merge them", MaxVersions)
+		}
+	}
+	return json.Unmarshal(b, (*[]Value)(v))
+}
+
 // decodeRestoredVersions decodes the versions of a restore. Unlike in a response, an unknown field is
 // an error: with a misspelled "expires", the value would never expire.
 func decodeRestoredVersions(raw []byte, versions *[]Value) error {
-	if err := json.Unmarshal(raw, versions); err != nil {
+	if err := json.Unmarshal(raw, (*Versions)(versions)); err != nil {
 		return err
 	}
 	for version := range ArrayElements(raw) {

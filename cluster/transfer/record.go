@@ -45,8 +45,8 @@ func parseRecord(line []byte, keyOf keyFunc) (record, error) {
 	}
 
 	var exported struct {
-		Key    api.Key     `json:"key"`
-		Values []api.Value `json:"values"`
+		Key    api.Key      `json:"key"`
+		Values api.Versions `json:"values"`
 	}
 	if err := unmarshalJSON(line, &exported); err != nil {
 		return rec, err
@@ -93,11 +93,15 @@ func withDefaultContentTypes(rec record) record {
 // keyFromJSONField returns the key in a field of a JSON line: a string, or the text of a number or a
 // boolean.
 func keyFromJSONField(line []byte, field string) (string, error) {
-	var fields map[string]json.RawMessage
-	if err := unmarshalJSON(line, &fields); err != nil {
+	if err := unmarshalJSON(line, &struct{}{}); err != nil {
 		return "", err
 	}
-	raw := fields[field]
+	var raw []byte // a map of all fields could take many times the memory of the line
+	for name, value := range api.ObjectFields(line) {
+		if name == field {
+			raw = bytes.TrimSpace(value)
+		}
+	}
 	switch {
 	case len(raw) == 0:
 		return "", fmt.Errorf("no field %q", field)

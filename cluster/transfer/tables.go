@@ -14,6 +14,10 @@ import (
 	"github.com/rondodb/rondo/internal/pacing"
 )
 
+// maxItemLine is ten times DynamoDB's limit for an item. A longer line is not parsed as one, which takes
+// many times its size in memory.
+const maxItemLine = 4 << 20
+
 // tableOf returns the schema of the DynamoDB table that a bucket stores, or nil if it is not a table.
 func tableOf(settings api.Bucket) (*schema.Table, error) {
 	if settings.Table == nil {
@@ -80,7 +84,12 @@ func (im *Import) chooseKeyFunc(ctx context.Context) (keyFunc, error) {
 	if partitionKey := table.Key.Names()[0]; field != partitionKey {
 		return nil, invalid(fmt.Errorf("%s is a DynamoDB table: use %s %q, which is its partition key", im.options.Bucket, im.engine.Terms.KeyField, partitionKey))
 	}
-	return table.StorageKeyOfValue, nil
+	return func(line []byte) (string, error) {
+		if len(line) > maxItemLine {
+			return "", fmt.Errorf("the line has %d bytes, which is too large for an item", len(line))
+		}
+		return table.StorageKeyOfValue(line)
+	}, nil
 }
 
 // readSettings returns the settings of the bucket. Like a write, it tries each node in turn for
