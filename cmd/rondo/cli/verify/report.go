@@ -113,7 +113,7 @@ func statisticsText(result *verify.Result) string {
 	row("Latency", "reads %s; writes %s", quantilesText(summary.Reads), quantilesText(summary.Writes))
 
 	row("Checked", "%s, %s, final reads of %s", shell.Plural(report.StrictReads, "strict read"), shell.Plural(report.Elements, "set element"), shell.Plural(report.Finals, "key"))
-	if report.Transactions > 0 {
+	if slices.ContainsFunc(result.History, func(o check.Op) bool { return len(o.Steps) > 0 }) {
 		row("", "%s", shell.Plural(report.Transactions, "transaction"))
 	}
 	if !result.Strict {

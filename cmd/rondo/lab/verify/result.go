@@ -50,10 +50,6 @@ func (r *Result) collectProblems(early bool) {
 	if n := r.Report.Undecided; n > 0 {
 		say("it would take too long to find out whether %s is linearizable", humanize.Plural(n, "key"))
 	}
-	attempted := slices.ContainsFunc(r.History, func(o check.Op) bool { return o.Kind == check.Txn && len(o.Steps) > 1 })
-	if attempted && r.Report.Transactions == 0 {
-		say("no transaction succeeded")
-	}
 	r.Problems = append(r.Problems, historyLengthProblems(r.Report)...)
 }
 
