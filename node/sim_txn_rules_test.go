@@ -676,3 +676,66 @@ func TestTxnKeysInFlightAreSharedAmongUsers(t *testing.T) {
 		clients.Wait()
 	})
 }
+
+// With two of five nodes down, some partitions have no majority. No slot, free or new, may be in those.
+func TestTxnAvoidsUnavailableSlots(t *testing.T) {
+	withAPI(t, []string{"cluster 5"}, func(t *testing.T, a *apiTest) {
+		a.createBucket("b", linearizableSettings)
+		var keys []string
+		for i := 0; len(keys) < 60; i++ {
+			owners := a.owners("b", fmt.Sprint(i))
+			if !slices.Contains(owners, "n4") || !slices.Contains(owners, "n5") {
+				keys = append(keys, fmt.Sprint(i))
+			}
+		}
+		writeAll := func() {
+			var clients sync.WaitGroup
+			for i, key := range keys {
+				clients.Go(func() {
+					response := a.call(fmt.Sprint("n", 1+i%3), http.MethodPost, "txn", `[{"bucket":"b","put":"`+key+`","value":1}]`)
+					assert.Equal(t, "200", response.summary(), response.Detail)
+				})
+			}
+			clients.Wait()
+		}
+
+		writeAll()
+		a.do("drain n4", "drain n5", "wait 1s")
+		writeAll()
+		a.do("wait 6s") // the free slots expire
+		writeAll()
+	})
+}
+
+// A node that has found the idempotency key must not report the transaction as not applied.
+func TestTxnReplayNeedsNoCommit(t *testing.T) {
+	withTxnRules(t, func(t *testing.T, r *txnRules) {
+		req := r.increment("y")
+		req.Operations = append(req.Operations, r.write("x", request.Value{Delete: true}))
+		req.ID = register.NewID("client", time.Now(), 1)
+		original := r.transactElsewhere(req)
+
+		r.coordinator.lose("commit")
+		retry, err := r.transact(req, time.Second)
+		require.NoError(t, err)
+		assert.True(t, retry.Replayed)
+		assert.Equal(t, original.Revision, retry.Revision)
+		r.want(0, 1)
+	})
+}
+
+// A key keeps a revision from a wrong clock. The tokens of later transactions must still be collected.
+func TestTxnTokenBesideFutureRevision(t *testing.T) {
+	withTxnRules(t, func(_ *testing.T, r *txnRules) {
+		r.skew = 365 * 24 * time.Hour
+		r.mustTransact(r.increment("x"))
+		r.skew = 0
+
+		token := r.write("token", request.Value{Bytes: []byte("digest"), TTL: time.Second})
+		token.Key = txn.TokenKey("token")
+		r.mustTransact(txn.Request{Operations: append(r.increment("x").Operations, token)})
+		time.Sleep(2 * time.Second)
+		r.mustTransact(txn.Request{Operations: []txn.Operation{{Key: r.key("x")}, {Key: token.Key}}}) // expires it
+		r.collect(ring.NewKey(bucket.TxnTokens(3), "token"))
+	})
+}

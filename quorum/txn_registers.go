@@ -107,6 +107,12 @@ func (r TxnRegisters) Leads(key ring.Key) bool {
 	return e == nil && t.self >= 0 && r.c.leaderIndex(t) == t.self
 }
 
+// HasMajority reports whether a majority of a slot's replicas is available, as far as this node knows.
+func (r TxnRegisters) HasMajority(key ring.Key) bool {
+	t, e := r.c.writeTarget(key, WriteOptions{})
+	return e == nil && r.c.checkQuorumReachable(t, replica.ForDelete) == nil
+}
+
 // LockTime returns the current time for register.Lock.Began.
 func (r TxnRegisters) LockTime() uint64 { return r.c.lockClock.now() }
 

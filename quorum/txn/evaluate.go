@@ -56,6 +56,10 @@ func (t *transaction) evaluate(objects []vclock.Object) (Result, []keyWrite, *re
 			continue
 		}
 		next.Time = result.Revision
+		if t.request.Operations[i].isToken() {
+			// Another key may have a revision from a wrong clock, which would delay the token's collection.
+			next.Time = register.TxnRevision(objects[i].MaxTime(), now, t.request.ID)
+		}
 		write := keyWrite{key: t.keys[i], TxnWrite: register.TxnWrite{Version: *next}}
 		if i == t.anchor {
 			write.ID = t.request.ID

@@ -39,6 +39,7 @@ type Registers interface {
 	ListSlots(ctx context.Context, bucket string, options quorum.ListOptions) (quorum.ListPage, error)
 
 	Leads(key ring.Key) bool
+	HasMajority(key ring.Key) bool
 	LockTime() uint64
 	Origin(layout *ring.Layout) (name, region string)
 }

@@ -126,22 +126,33 @@ const maxSlotNameTries = 64
 
 // takeSlot returns the ID for a new attempt, in a slot with n replicas.
 func (m *Manager) takeSlot(ctx context.Context, n int) (register.TxnID, *request.Error) {
-	if id, ok := m.freeSlots.take(n); ok {
+	if id, ok := m.freeSlots.take(n); ok && m.registers.HasMajority(slotKey(id)) {
 		return id, nil
 	}
-	id := register.TxnID{N: n}
-	for range maxSlotNameTries {
-		id.Slot = rand.Text()
-		if m.registers.Leads(slotKey(id)) { // its commits need not be forwarded
-			break
-		}
-	}
+	id := m.chooseNewSlot(n)
 	created, e := m.swapSlot(ctx, id, record{}, time.Time{})
 	if e != nil {
 		return register.TxnID{}, e
 	}
 	m.updateStats(func(s *Stats) { s.SlotsCreated++ })
 	return created.next, nil
+}
+
+// chooseNewSlot names a slot that does not exist yet. It avoids partitions without a majority, in which a
+// transaction would fail although all its keys are available.
+func (m *Manager) chooseNewSlot(n int) register.TxnID {
+	chosen := register.TxnID{N: n, Slot: rand.Text()}
+	for range maxSlotNameTries {
+		candidate := register.TxnID{N: n, Slot: rand.Text()}
+		if !m.registers.HasMajority(slotKey(candidate)) {
+			continue
+		}
+		chosen = candidate
+		if m.registers.Leads(slotKey(chosen)) { // its commits need not be forwarded
+			break
+		}
+	}
+	return chosen
 }
 
 // maxSlotIdleTime is how long a free slot is kept for reuse. An older one might be swept during the attempt,

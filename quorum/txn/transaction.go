@@ -212,6 +212,10 @@ func (t *transaction) attempt(ctx context.Context, lock register.Lock) (Result, 
 	case e == nil:
 		t.releaseCommitted(ctx, id, committed)
 		return result, nil
+	case result.Replayed: // the history of one key has proved that, whatever became of the other locks
+		t.abandon(id, locked)
+		t.receipt.Pending = len(locked)
+		return result, nil
 	case e.Outcome == api.NotApplied || len(writes) == 0:
 		t.abandon(id, locked)
 		return Result{}, notApplied(e)
