@@ -53,6 +53,12 @@ func TestRunbook(t *testing.T) {
 	r.shell(t, "! sh compose-upgrade.sh rondo-test:missing")
 	require.Equal(t, started, r.startTimes(t, "n1 n2 n3"), "new profiles and refused upgrades must restart no node")
 
+	// The upgrade leaves n1 down, because its port is taken. The runbook's command must then finish it.
+	started = r.startTimes(t, "n2 n3 n4 n5")
+	assert.Contains(t, r.shell(t, "! RONDO_PORT_1=$RONDO_PORT_LB sh compose-upgrade.sh rondo:0.1.1 2>&1"), "n1 did not become ready")
+	assert.Contains(t, r.shell(t, "! docker compose up -d 2>&1"), "UNFINISHED UPGRADE")
+	require.Equal(t, started, r.startTimes(t, "n2 n3 n4 n5"), "up must restart no node during an upgrade")
+
 	const five = "n1 n2 n3 n4 n5"
 	r.follow(t, "Upgrade")
 	images := r.shell(t, "docker inspect -f '{{.Config.Image}}' $(docker compose ps -q "+five+")")
