@@ -616,6 +616,7 @@ func TestJobCommands(t *testing.T) {
 
 		j.ok("n1", http.MethodDelete, "users/alice", "")
 		assert.Contains(t, j.call("n2", http.MethodPost, restoreLatest, "").Detail, "--backup-identity-file")
+		assert.Contains(t, j.call("n1", http.MethodPost, restoreLatest+"?wait=1m", "").Body, "the users in the backup are not restored")
 		j.rondo(shell.ExitOK, "restored 1", "job", "restore", "latest", "--bucket", "a", "--as", "z", "--users")
 		j.wantValue("n2", "kv/z/k", `"ak"`)
 		j.ok("n1", http.MethodGet, "users/alice", "")

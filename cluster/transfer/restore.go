@@ -130,6 +130,9 @@ func (r *Restore) Run(ctx context.Context) (RestoreResult, error) {
 	for _, warning := range r.backup.Warnings() {
 		r.engine.warnf("%s", warning)
 	}
+	if r.backup.Users != nil && !r.options.Users && r.options.Bucket == "" {
+		r.engine.warnf("the users in the backup are not restored: to create the missing ones, restore with %s", r.engine.Terms.Users)
+	}
 	err := r.restoreAll(ctx)
 	err = r.engine.finishWrites(ctx, "restore", &r.stats, err)
 
