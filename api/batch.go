@@ -61,7 +61,7 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 		case "values":
 			return decodeRestoredVersions(raw, &o.Restore)
 		}
-		return errUnknownField
+		return unknownFieldError("get, put, patch, delete, restore, values")
 	})
 	if err != nil {
 		return err
@@ -88,10 +88,12 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-var (
-	errUnknownField    = errors.New("unknown field")
-	errUnexpectedValue = errors.New(`only a "put" or a "patch" has a value`)
-)
+var errUnexpectedValue = errors.New(`only a "put" or a "patch" has a value`)
+
+// unknownFieldError lists the fields of one kind of operation, followed by the common ones.
+func unknownFieldError(ownFields string) error {
+	return fmt.Errorf("unknown field; supported fields: %s, value, base64, content_type, ttl, context", ownFields)
+}
 
 // operationFields holds the fields that the operations of batches and transactions have in common.
 type operationFields struct {
@@ -164,7 +166,7 @@ func (f *operationFields) decodePatch(operation []byte, patch *Value) error {
 // decodeNonEmpty decodes a JSON string that must be neither empty nor null.
 func decodeNonEmpty(raw []byte, text *string) error {
 	if err := json.Unmarshal(raw, text); err != nil {
-		return err
+		return errors.New("it must be a string, in quotes")
 	}
 	if *text == "" {
 		return errors.New("it is empty: give it a value, or omit the field")

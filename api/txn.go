@@ -66,7 +66,7 @@ func (o *TxnOperation) UnmarshalJSON(b []byte) error {
 			o.Action = action
 			return json.Unmarshal(raw, &o.Key)
 		}
-		return errUnknownField
+		return unknownFieldError("bucket, get, check, put, patch, delete")
 	})
 	if err != nil {
 		return err

@@ -59,6 +59,7 @@ not JSON
 		assert.Equal(t, api.FailedLine{Line: 6, Error: `no "key": use key_field if each whole line is a value`}, failure.Import.Failures[2])
 		failure.Import.Failures = nil
 		assert.Equal(t, &api.ImportResult{Lines: 7, Imported: 2, Bytes: 2, Blank: 1, Expired: 1, Failed: 3}, failure.Import)
+		assert.Contains(t, a.call("n1", http.MethodPost, "import/b", `[{"key":"k","value":3}]`).Detail, "one object on each line")
 		a.wantValue("n2", "kv/b/k", "2")
 	})
 }

@@ -77,6 +77,9 @@ func unmarshalJSON(b []byte, document any) error {
 	if errors.As(err, &malformed) {
 		return fmt.Errorf("decode JSON: %w", err)
 	}
+	if err != nil && !bytes.HasPrefix(bytes.TrimSpace(b), []byte("{")) {
+		return errors.New("not a JSON object: put one object on each line; jq -c '.[]' converts an array")
+	}
 	return err
 }
 

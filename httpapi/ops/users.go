@@ -143,7 +143,7 @@ func (s *Service) AddUser(ctx context.Context, in GrantsInput) (api.User, error)
 	}
 	return s.updateUser(ctx, in.name, func(user auth.User, exists bool) (auth.User, string, error) {
 		if exists {
-			return user, "", problem.Reject(api.CodeConflict, "user %s already exists: rondo user set changes its grants, and rondo user password resets its password", user.Name)
+			return user, "", problem.Reject(api.CodeConflict, "user %[1]s already exists: PUT /v1/users/%[1]s (rondo user set) changes its grants, and PUT /v1/users/%[1]s/password (rondo user password) resets its password", user.Name)
 		}
 		user, password := user.WithRandomPassword(time.Time{})
 		if in.passwordHash != nil {
