@@ -358,7 +358,7 @@ func TestJobsOfNewClusterKeepOldBackups(t *testing.T) {
 				require.NoError(t, c.Keep.Set("1d"))
 			})
 			j.sleepIntoNextMinute()
-			assert.Contains(t, j.backupMessage(), "of another cluster")
+			assert.Contains(t, j.backupMessage(), "from another cluster")
 			require.Len(t, j.backups(), 3)
 
 			j.run(path, body, api.JobSucceeded)
@@ -505,7 +505,7 @@ func TestConsistentBackupFailsUnlessPauseHeld(t *testing.T) {
 		want   string
 	}{
 		// This backup ends before its first renewal, so only the last check can notice.
-		"a node restarts":    {time.Second, "crash n3; start n3", "pause of writes"},
+		"a node restarts":    {time.Second, "crash n3; start n3", "write pause"},
 		"a node is isolated": {10 * time.Second, "cut n3 n1; cut n3 n2", "n3"},
 		"the runner dies":    {10 * time.Second, "crash n1", "n1 is down"},
 	} {

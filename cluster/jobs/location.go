@@ -126,7 +126,7 @@ func (r *runner) checkShared(ctx context.Context) error {
 	return nil
 }
 
-// nodesLacking returns the names of the nodes that have looked for a probe in vain.
+// nodesLacking returns the names of the nodes that cannot find a probe.
 func (r *runner) nodesLacking(ctx context.Context, probe string) (names []string) {
 	config := &r.manager.config
 	for _, result := range probeMethod.Survey(ctx, config.RPC, config.Nodes(), probe) {

@@ -24,7 +24,7 @@ type state struct {
 	IncompleteRestores []restoreScope `json:"incomplete_restores,omitempty"`
 
 	// MayFollow is the record.Newest of the last successful restore of all buckets. This cluster's
-	// backups may follow that backup even if it is of another cluster.
+	// backups may follow that backup even if it is from another cluster.
 	MayFollow string `json:"may_follow,omitempty"`
 }
 

@@ -47,7 +47,7 @@ func (r *runner) backUp(ctx context.Context, engine transfer.Engine) result {
 			if options.Force || newest.Name() == s.MayFollow {
 				return nil
 			}
-			return fmt.Errorf("the newest backup in %s is of another cluster, or of this one before it was rebuilt: restore it with POST /v1/backups/latest/restore, choose another --backup-to, %s", m.config.Location, forceAdvice)
+			return fmt.Errorf("the newest backup in %s is from another cluster, or from this one before it was rebuilt: restore it with POST /v1/backups/latest/restore, choose another --backup-to, %s", m.config.Location, forceAdvice)
 		},
 	})
 	r.trackProgress(func() api.JobProgress {

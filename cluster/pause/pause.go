@@ -79,7 +79,7 @@ func (s *Service) IsPaused() bool { return s.paused.Load() }
 func (s *Service) Begin(ctx context.Context) (id string, err error) {
 	for _, node := range s.nodes() {
 		if !node.Alive {
-			return "", request.Reject(api.CodeConflict, "every node must confirm a pause of writes, and %s is down", node.Name)
+			return "", request.Reject(api.CodeConflict, "every node must confirm a write pause, and %s is down", node.Name)
 		}
 	}
 
@@ -119,14 +119,14 @@ func (s *Service) callAll(ctx context.Context, method rpc.Method[leaseRequest, b
 			continue
 		}
 		if !result.Response {
-			return request.Reject(api.CodeConflict, "the pause of writes has not held on %s: it has expired, or a node has restarted, joined or left", result.Node.Name)
+			return request.Reject(api.CodeConflict, "the write pause has not held on %s: it has expired, or a node has restarted, joined or left", result.Node.Name)
 		}
 	}
 	if len(silent) > 0 {
 		return &request.Error{
 			Code:    api.CodeQuorumUnavailable,
 			Outcome: api.Unknown,
-			Detail:  "a pause of writes needs every node, and there is no response from " + strings.Join(silent, ", "),
+			Detail:  "a write pause needs every node, and there is no response from " + strings.Join(silent, ", "),
 		}
 	}
 	return nil

@@ -37,7 +37,7 @@ type BackupOptions struct {
 	Consistent bool
 
 	// CheckOtherCluster returns an error unless this backup may follow the newest one in the location,
-	// which is of another cluster. If it is nil, such a location is refused.
+	// which is from another cluster. If it is nil, such a location is refused.
 	CheckOtherCluster func(newest *backup.Backup) error
 }
 

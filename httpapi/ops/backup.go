@@ -93,7 +93,7 @@ type PauseWritesInput struct{}
 
 func (*PauseWritesInput) readRequest(c *call.Call) error { return c.RequireNoBody() }
 
-// PauseWrites begins a pause of writes.
+// PauseWrites begins a write pause.
 func (s *Service) PauseWrites(ctx context.Context, _ PauseWritesInput) (api.WritePause, error) {
 	id, err := s.config.Node.WritePauses().Begin(ctx)
 	return api.WritePause{ID: id}, err

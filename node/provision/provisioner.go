@@ -259,7 +259,7 @@ func (p *Provisioner) logDifferences() error {
 	log := p.config.Logger
 	for name, declared := range p.config.Spec.buckets {
 		if p.config.Buckets.Entry(name).Settings != declared {
-			log.Warn("a bucket was dropped or has other settings than in --provision-file, and stays as it is: update the file, or use PATCH /v1/buckets/BUCKET", "bucket", name)
+			log.Warn("a bucket was dropped or differs from --provision-file, and stays as it is: update the file, or use PATCH /v1/buckets/BUCKET", "bucket", name)
 		}
 	}
 
@@ -274,10 +274,10 @@ func (p *Provisioner) logDifferences() error {
 			continue
 		}
 		if current.PasswordHash() != declared.PasswordHash() {
-			log.Warn("a user has another password than the one in its file, and keeps it: to change it, use PUT /v1/users/NAME/password", "user", declared.Name)
+			log.Warn("a user's password differs from the password file, and stays as it is: to change it, use PUT /v1/users/NAME/password", "user", declared.Name)
 		}
 		if !slices.Equal(current.Grants, declared.Grants) {
-			log.Warn("a user has other grants than in --provision-file, and keeps them: update the file, or use PUT /v1/users/NAME", "user", declared.Name)
+			log.Warn("a user's grants differ from --provision-file, and stay as they are: update the file, or use PUT /v1/users/NAME", "user", declared.Name)
 		}
 	}
 	return nil

@@ -214,7 +214,7 @@ function notes(backup) {
     backup.consistent && 'Consistent',
     backup.encrypted && 'Encrypted',
     backup.users && 'With users',
-    backup.other_cluster && 'Of another cluster',
+    backup.other_cluster && 'From another cluster',
   ]
   return [
     h('span', { class: 'tags' }, tags.map((tag) => tag && h('span', { class: 'tag' }, tag))),
@@ -247,7 +247,7 @@ function restoreForm(view) {
         field('Key prefix', textInput(inputs, 'prefix', { placeholder: 'all keys' })),
       ],
     ),
-    checkbox(inputs, 'overwrite', 'Overwrite keys that now have another value'),
+    checkbox(inputs, 'overwrite', 'Overwrite keys that now have a different value'),
     backup.users && checkbox(inputs, 'users', 'Create the users that the cluster lacks'),
     h('p', { class: 'actions' },
       h('button', { class: 'main', disabled }, 'Restore'),

@@ -58,7 +58,7 @@ function restoreProgress(job) {
     total ? `${count(keys)} of ${plural(total, 'key')} read` : `${plural(keys, 'key')} read`,
     `${count(restored)} ${changesData(job) ? 'restored' : 'would be restored'}`,
   ]
-  if (skipped) parts.push(`${count(skipped)} left with another value`)
+  if (skipped) parts.push(`${count(skipped)} skipped (changed since the backup)`)
   if (failed) parts.push(`${count(failed)} failed`)
   return `${parts.join(', ')}.`
 }

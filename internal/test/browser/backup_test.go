@@ -70,7 +70,7 @@ func TestBackupAndRestore(t *testing.T) {
 	b.press("Restore")
 	b.answer("Restore")
 	b.shows("Restore of all buckets: succeeded")
-	b.shows("2 of 2 keys read, 1 restored, 1 left with another value.")
+	b.shows("2 of 2 keys read, 1 restored, 1 skipped (changed since the backup).")
 	assert.Equal(t, "tea", value("carts/alice"))
 	assert.Equal(t, "coffee", value("carts/bob"))
 
@@ -86,7 +86,7 @@ func TestBackupAndRestore(t *testing.T) {
 
 	b.press("Restore …")
 	b.fill("Bucket", "carts")
-	b.tick("Overwrite keys that now have another value")
+	b.tick("Overwrite keys that now have a different value")
 	b.press("Restore")
 	b.fill("Type", "overwrite")
 	b.answer("Restore")

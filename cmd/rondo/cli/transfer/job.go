@@ -60,7 +60,7 @@ func newJobBackupCommand(s *shell.Session) *cobra.Command {
 	}
 	var options api.BackupRequest
 	cmd.Flags().BoolVar(&options.Consistent, "consistent", false, consistentUsage)
-	cmd.Flags().BoolVar(&options.Force, "force", false, "back up even if a restore is incomplete, or the newest backup is of another cluster")
+	cmd.Flags().BoolVar(&options.Force, "force", false, "back up even if a restore is incomplete, or the newest backup is from another cluster")
 
 	cmd.RunE = s.WithClient(func(cmd *cobra.Command, _ []string, c *client.Client) error {
 		job, err := admin.StartBackup(cmd.Context(), c, options)
