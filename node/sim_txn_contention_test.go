@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
+	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -94,12 +96,22 @@ func testLargeAmongSmallTxns(t *testing.T, a *apiTest) {
 	const duration = 6 * time.Second
 	a.createBucket("b", linearizableSettings)
 	require.Equal(t, "200", a.incrementAll("n1", rand.Perm(100)).summary())
+	ctx, stop := context.WithCancel(t.Context())
 	var small sync.WaitGroup
 	defer small.Wait()
-	small.Go(func() {
-		t.Log("2 keys:", a.measureLoad(16, duration, func(node string) apiResponse { return a.incrementAll(node, rand.Perm(100)[:2]) }))
+	defer stop()
+	for i := range 16 {
+		small.Go(func() {
+			for pacing.Sleep(ctx, time.Millisecond) == nil {
+				a.incrementAll(a.s.hosts[i%len(a.s.hosts)].name, rand.Perm(100)[:2])
+			}
+		})
+	}
+
+	// It can take several attempts to become the oldest transaction, which may exceed the default timeout.
+	large := a.measureLoad(1, duration, func(node string) apiResponse {
+		return a.call(node, http.MethodPost, "txn?timeout=1m", txnOnKeys(api.TxnPatch, rand.Perm(100)))
 	})
-	large := a.measureLoad(1, duration, func(node string) apiResponse { return a.incrementAll(node, rand.Perm(100)) })
 	t.Log("100 keys:", large)
 	assert.Positive(t, large.latency.N, "commits of 100 keys")
 }
