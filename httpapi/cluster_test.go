@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"path/filepath"
+	"strconv"
 	"testing"
 	"time"
 
@@ -19,21 +20,13 @@ import (
 // The same rules, against a running cluster.
 func TestRulesOfCluster(t *testing.T) {
 	effort.Require(t, effort.Full)
-	httpapi.Rules(t, startNodes(t, "n1", "n2", "n3"), 16<<20)
-}
-
-func TestTxnRules(t *testing.T) {
-	httpapi.TxnRules(t, startNodes(t, "n1"))
-}
-
-// startNodes starts a cluster, and returns the URLs of its nodes once they are ready.
-func startNodes(t *testing.T, names ...string) []string {
 	var join, urls []string
 	var nodes []*node.Node
-	for _, name := range names {
+	for i := range 3 {
+		name := "n" + strconv.Itoa(i+1)
 		n, err := node.New(node.Config{
 			Data: filepath.Join(t.TempDir(), name), Name: name, Cluster: "test", Join: join,
-			Founders: names,
+			Founders: []string{"n1", "n2", "n3"},
 			HTTP:     "127.0.0.1:0", Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Cache: 32 << 20,
 		}, slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})))
 		if err == nil {
@@ -54,5 +47,5 @@ func startNodes(t *testing.T, names ...string) []string {
 			return poll.Expect(ready, "not ready: %s", why)
 		})
 	}
-	return urls
+	httpapi.Rules(t, urls, 16<<20)
 }

@@ -217,8 +217,7 @@ func (v *Validator) strict(route *routers.Route, req *http.Request, body []byte)
 		return nil
 	}
 	content := route.Operation.RequestBody.Value.Content["application/json"]
-	isOmitted := len(body) == 0 && !route.Operation.RequestBody.Value.Required
-	if content == nil || isOmitted {
+	if content == nil {
 		return nil
 	}
 	var document any

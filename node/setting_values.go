@@ -3,7 +3,6 @@ package node
 import (
 	"encoding/hex"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -113,7 +112,7 @@ func checkRingID(id string) error {
 
 // checkHostName rejects a name with a scheme, a port or a wildcard.
 func checkHostName(name string) error {
-	if strings.ContainsAny(name, ":/*") && net.ParseIP(name) == nil {
+	if strings.ContainsAny(name, ":/*") {
 		return fmt.Errorf("%q: use a bare host name such as db.example.com, or .example.com for all subdomains", name)
 	}
 	return nil

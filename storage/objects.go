@@ -188,7 +188,9 @@ func (o *Objects) validateUpdate(w *keyWrite, old, result vclock.Object) error {
 		return errors.New("update object: the result is empty")
 	}
 
-	if len(result.Siblings) > 0 && !MayUseReserve(w.key, old, result) {
+	// The first sibling is the newest, so it is the one being written. Deletes free space.
+	writesValue := len(result.Siblings) > 0 && !result.Siblings[0].IsDelete()
+	if writesValue {
 		return wrapError("update", o.db.volume.checkRoomForClientWrite())
 	}
 	return nil

@@ -232,8 +232,7 @@ func (r *autoRemover) reviewRemoval(ctx context.Context, v *view, dead []ring.No
 	if err != nil {
 		return blocked(err.Error()), soon
 	}
-	layoutChanged := current.Revision() != v.layout.Revision() && !current.OnlyJobsChangedSince(v.layout)
-	if layoutChanged || !slices.Equal(r.manager.snapshotView().awaitedDeadNodes(), dead) {
+	if current.Revision() != v.layout.Revision() || !slices.Equal(r.manager.snapshotView().awaitedDeadNodes(), dead) {
 		return nil, soon // the checks above are outdated
 	}
 	_, replicaCounts := r.config.Buckets.ReplicaCounts(current)

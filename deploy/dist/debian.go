@@ -14,6 +14,9 @@ var debianPaths = map[string]string{
 	"rondo":                  "usr/bin/rondo",
 	"rondo.service":          "usr/lib/systemd/system/rondo.service",
 	"rondo.env":              "etc/rondo/rondo.env",
+	"backup.env":             "etc/rondo/backup.env",
+	"rondo-backup.service":   "usr/lib/systemd/system/rondo-backup.service",
+	"rondo-backup.timer":     "usr/lib/systemd/system/rondo-backup.timer",
 	"LICENSE":                "usr/share/doc/rondo/copyright",
 	"NOTICES":                "usr/share/doc/rondo/NOTICES",
 	"completions/rondo.bash": "usr/share/bash-completion/completions/rondo",
@@ -46,7 +49,7 @@ func (b *builder) writeDebianPackage(goarch string, files []archiveEntry) error 
 }
 
 // debianInstalledFiles moves the files to their installed paths, and updates the path of the binary
-// in the systemd service.
+// in the systemd services.
 func debianInstalledFiles(files []archiveEntry) []archiveEntry {
 	var installed []archiveEntry
 	for _, f := range files {
@@ -83,7 +86,7 @@ func (b *builder) debianControlFiles(goarch string, installed []archiveEntry) ([
 	placeholders := strings.NewReplacer("VERSION", b.version, "ARCH", goarch, "SIZE", installedKiB)
 	control := []archiveEntry{
 		{"md5sums", 0o644, md5sums.Bytes()},
-		{"conffiles", 0o644, []byte("/etc/rondo/rondo.env\n")},
+		{"conffiles", 0o644, []byte("/etc/rondo/rondo.env\n/etc/rondo/backup.env\n")},
 		{"control", 0o644, []byte(placeholders.Replace(string(template)))},
 	}
 

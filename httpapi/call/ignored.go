@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/problem"
 )
 
@@ -33,11 +32,8 @@ func (c *Call) rejectIgnoredInput() error {
 	if !c.IsWrite() {
 		return nil
 	}
-	checksConditions := strings.HasPrefix(c.Request.URL.Path, KVPrefix) || c.Request.URL.Path == api.TxnPath
+	checksConditions := strings.HasPrefix(c.Request.URL.Path, KVPrefix)
 	for name := range c.Request.Header {
-		if name == "Idempotency-Key" && c.AcceptsIdempotencyKey {
-			continue
-		}
 		if !checksConditions && slices.Contains(conditionHeaders, name) {
 			return problem.Invalid("%s: %s", name, SingleKeyOnly)
 		}

@@ -15,8 +15,6 @@ const (
 	KVPrefix      = "/v1/kv/"
 	WatchPrefix   = "/v1/watch/"
 	ExplainPrefix = "/v1/explain/"
-	ExportPrefix  = "/v1/export/"
-	ImportPrefix  = "/v1/import/"
 	BucketsPrefix = "/v1/buckets/"
 )
 

@@ -52,9 +52,8 @@ func TestPathPrefix(t *testing.T) {
 	}
 	b.shows("curl '" + base + "/v1/history'")
 	checkLinks()
-	b.openNode("n1")
-	b.shows("Uptime")
-	checkLinks()
+	b.visit("#/backups")
+	b.shows("--node " + base)
 
 	for _, key := range []string{"../accounts/root", "..", "a//b"} {
 		escaped := url.PathEscape(key)

@@ -109,8 +109,7 @@ func (r reader) prints(code, out string) {
 			rest = after
 		}
 	}
-	// The failed operations of a transaction have codes too, but are part of one error.
-	if n := strings.Count(out, `"code":`) - strings.Count(out, `{"index":`); n != errors {
+	if n := strings.Count(out, `"code":`); n != errors {
 		r.t.Errorf("%d errors, want %d:\n%s\n%s", n, errors, code, out)
 	}
 }

@@ -61,7 +61,6 @@ func TestProxies(t *testing.T) {
 	}{
 		{"keys", (*proxiedCluster).testKeys},
 		{"sizes", (*proxiedCluster).testSizes},
-		{"transfers", (*proxiedCluster).testTransfers},
 		{"signatures", (*proxiedCluster).testSignatures},
 		{"rules", (*proxiedCluster).testRules},
 		{"restart", (*proxiedCluster).testRestart},

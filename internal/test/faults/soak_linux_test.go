@@ -290,7 +290,7 @@ func (s *soak) createBuckets() {
 	}
 }
 
-// soakWorkloads are all workloads of package verify, except those that its TxnClients run.
+// soakWorkloads are all workloads of package verify.
 var soakWorkloads = append(verify.Workloads(), verify.Expiring)
 
 // verifyConfig describes the main load of a round. It takes a fraction of one processor.
@@ -301,8 +301,7 @@ func (s *soak) verifyConfig(user *api.User, round int) verify.Config {
 		Run:                fmt.Sprint(roundPrefix, round),
 		Seed:               uint64(round),
 		Workloads:          soakWorkloads,
-		Clients:            11,
-		TxnClients:         3,
+		Clients:            8,
 		Keys:               8,
 		Pace:               60 * time.Millisecond,
 		Timeout:            soakTimeout,

@@ -9,11 +9,12 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// plainValues has the values of the plain manifest, and starts with its header.
-const plainValues = "plain/kubernetes.yaml"
-
-// plainTemplates are the templates of the plain manifest, in order.
-var plainTemplates = []string{"services.yaml", "networkpolicy.yaml", "poddisruptionbudget.yaml", "statefulset.yaml"}
+// plainManifests lists the templates of each plain manifest. The file of the same name in plain/
+// has its values, and starts with its header.
+var plainManifests = map[string][]string{
+	"kubernetes.yaml":        {"services.yaml", "networkpolicy.yaml", "poddisruptionbudget.yaml", "statefulset.yaml"},
+	"kubernetes-backup.yaml": {"backup.yaml"},
+}
 
 // tableMarker precedes the table of values, which ends the chart's README.
 const tableMarker = "<!-- Generated from values.yaml: make manifests -->\n"
@@ -42,24 +43,25 @@ func generatedFiles() (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	manifest, err := plainManifest()
-	if err != nil {
-		return nil, fmt.Errorf("generate kubernetes.yaml: %w", err)
-	}
 	files := map[string]string{
-		deployDir + "kubernetes.yaml": manifest,
 		chartDir + "files/rules.yaml": "# Generated from deploy/prometheus/rules.yaml: make manifests\n\n" + string(rules),
 		chartDir + "README.md":        readme,
+	}
+	for name, templates := range plainManifests {
+		files[deployDir+name], err = plainManifest("plain/"+name, templates)
+		if err != nil {
+			return nil, fmt.Errorf("generate %s: %w", name, err)
+		}
 	}
 	return files, nil
 }
 
-func plainManifest() (string, error) {
-	source, err := os.ReadFile(plainValues)
+func plainManifest(valuesFile string, templates []string) (string, error) {
+	source, err := os.ReadFile(valuesFile)
 	if err != nil {
 		return "", err
 	}
-	values, err := readValues(plainValues)
+	values, err := readValues(valuesFile)
 	if err != nil {
 		return "", err
 	}
@@ -69,7 +71,7 @@ func plainManifest() (string, error) {
 	}
 
 	var documents []string
-	for _, name := range plainTemplates {
+	for _, name := range templates {
 		document, ok := result.files[name]
 		if !ok {
 			return "", fmt.Errorf("the chart does not render %s", name)
