@@ -200,7 +200,7 @@ openapi: ## a client that oapi-codegen generates from the OpenAPI document
 	cd internal/test/openapi && $(SYSTEM_TEST) .
 
 .PHONY: deploy-test
-deploy-test: ## Compose, Kubernetes, alerts and release builds; needs Docker, prometheus
+deploy-test: ## the runbook, Compose, Kubernetes, alerts and releases; needs root, Docker, prometheus, haproxy
 	$(SYSTEM_TEST) -parallel 4 ./deploy/...
 
 .PHONY: browser

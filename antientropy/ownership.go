@@ -43,7 +43,7 @@ func (r exchangeRole) mayExchange(layout *ring.Layout, group ring.ReplicaGroup, 
 	}
 	switch r {
 	case rolePendingOwner:
-		return isGainingGroup(layout, group, self) || mustCatchUp(layout, group, self)
+		return isGainingGroup(layout, group, self) || mustCatchUp(layout, group, self) || keepsShrinkingGroup(layout, group, self)
 	case roleFormerOwner:
 		return layout.Phase() == ring.Stable && !isOwner(layout, group, self)
 	}
@@ -90,6 +90,13 @@ func staysOwner(layout *ring.Layout, group ring.ReplicaGroup, id ring.NodeID) bo
 // the set of primary regions changes, or a loss was accepted. See ring.Layout.StayingOwnersMustSync.
 func mustCatchUp(layout *ring.Layout, group ring.ReplicaGroup, id ring.NodeID) bool {
 	return layout.StayingOwnersMustSync() && staysOwner(layout, group, id)
+}
+
+// keepsShrinkingGroup reports whether a node keeps a group that has fewer owners after the ring change. It
+// must catch up too, because a quorum of the remaining owners may lack an acknowledged write. Only the
+// groups of hidden buckets can shrink while they hold keys.
+func keepsShrinkingGroup(layout *ring.Layout, group ring.ReplicaGroup, id ring.NodeID) bool {
+	return len(layout.RegionsShrunkBelow(group.N)) > 0 && staysOwner(layout, group, id)
 }
 
 // changeStartVersion returns the oldest ring version whose exchanges count for the current ring

@@ -35,8 +35,8 @@ const (
 //     The group then durably gets its garbage collection timestamps, and starts serving.
 //  2. Once all members have acknowledged the Joint phase, the node syncs with the same owners again.
 //     Every later write reaches a quorum of the new owners, so nothing else can be missed. A restart
-//     repeats this step. If the set of primary regions changes, or a loss was accepted, owners that
-//     keep a group also take this step, and keep serving.
+//     repeats this step. If the set of primary regions changes, a loss was accepted, or a group
+//     shrinks, owners that keep the group also take this step, and keep serving.
 //  3. Under the following Stable ring, the node evicts the groups that it no longer owns. See
 //     evictLeftovers.
 type transferState struct {
@@ -174,9 +174,11 @@ func (r *Repairer) incomingMoves(layout *ring.Layout) []groupMove {
 	if layout.Phase() == ring.Stable {
 		return nil
 	}
+	_, inUse := r.config.Buckets.ReplicaCounts(layout)
 	var moves []groupMove
 	for group := range groupsInPartitions(0, layout.Partitions()) {
-		if isGainingGroup(layout, group, r.self) || mustCatchUp(layout, group, r.self) {
+		shrinks := slices.Contains(inUse, group.N) && keepsShrinkingGroup(layout, group, r.self)
+		if isGainingGroup(layout, group, r.self) || mustCatchUp(layout, group, r.self) || shrinks {
 			moves = append(moves, groupMove{group: group, peers: r.rankTransferSources(layout, group)})
 		}
 	}

@@ -998,3 +998,37 @@ func TestPrepareStopsEviction(t *testing.T) {
 	assert.Error(t, d.evictIfLayoutUnchanged(l, do))
 	assert.Equal(t, 1, done, "evicted although another ring is in force")
 }
+
+// A majority of five owners has each key. When the ring shrinks to three, two of them remain without it.
+func TestOwnersOfAShrinkingGroupCatchUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes, acked := newCluster(t, 16, 5, 5, func(c *Config) {
+			c.NoExchange = true
+			buckets := c.Buckets.(fakeBuckets)
+			buckets.used = []int{3, 5}
+			c.Buckets = buckets
+		})
+		for _, s := range nodes {
+			s.store.Replicas = func(string) int { return 5 }
+		}
+		staying := nodes[:3]
+		stop := run(t, staying...)
+		defer stop()
+		l := start(t, nodes[0].Layout(), nil, staying...)
+		adopt(t, l, nodes...)
+		synced(t, 20, staying...)
+
+		const keys = 50
+		for i := range keys {
+			object := nodes[2].write(testKey(i), "v")
+			for _, leaving := range nodes[3:] {
+				require.NoError(t, leaving.store.Merge(testKey(i), object))
+			}
+		}
+		l = step(t, l.AdvancePhase)
+		adopt(t, l, nodes...)
+		acked.Store(l.Version())
+		synced(t, 20, staying...)
+		holdsAll(t, keys, staying...)
+	})
+}

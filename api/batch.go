@@ -47,9 +47,71 @@ type Operation struct {
 func (o *Operation) UnmarshalJSON(b []byte) error {
 	*o = Operation{}
 	keys := 0
-	var isRestore, hasValue, isNull, hasBase64, hasType bool
+	isRestore := false
+	var fields operationFields
+	err := fields.decode(b, func(name string, raw []byte) error {
+		switch name {
+		case "get", "put", "patch", "delete", "restore":
+			keys++
+			o.Get = name == "get"
+			o.Patch = name == "patch"
+			o.Delete = name == "delete"
+			isRestore = name == "restore"
+			return json.Unmarshal(raw, &o.Key)
+		case "values":
+			return decodeRestoredVersions(raw, &o.Restore)
+		}
+		return unknownFieldError("get, put, patch, delete, restore, values")
+	})
+	if err != nil {
+		return err
+	}
+	o.TTL = fields.ttl
+	o.Context = fields.context
+
+	switch {
+	case keys != 1:
+		return errors.New(`an operation has one of "get", "put", "patch", "delete" and "restore", with its key`)
+	case isRestore && (len(o.Restore) == 0 || fields.describesValue()):
+		return errors.New(`a "restore" has its versions in "values", each with its own "content_type" and "expires"`)
+	case isRestore:
+		return nil
+	case o.Restore != nil:
+		return errors.New(`only a "restore" has "values"`)
+	case o.Patch:
+		return fields.decodePatch(b, &o.Value)
+	case !o.Get && !o.Delete:
+		return fields.decodeValue(b, &o.Value)
+	case fields.describesValue():
+		return errUnexpectedValue
+	}
+	return nil
+}
+
+var errUnexpectedValue = errors.New(`only a "put" or a "patch" has a value`)
+
+// unknownFieldError lists the fields of one kind of operation, followed by the common ones.
+func unknownFieldError(ownFields string) error {
+	return fmt.Errorf("unknown field; supported fields: %s, value, base64, content_type, ttl, context", ownFields)
+}
+
+// operationFields holds the fields that the operations of batches and transactions have in common.
+type operationFields struct {
+	ttl     string
+	context string
+
+	// Generated clients cannot omit a field that may be null, so they send "value":null everywhere.
+	// That sets hasNull instead of hasValue, and counts only where a value is otherwise missing.
+	hasValue  bool
+	hasNull   bool
+	hasBase64 bool
+	hasType   bool
+}
+
+// decode reads the common fields of an operation, and passes the others to decodeOther.
+func (f *operationFields) decode(operation []byte, decodeOther func(name string, raw []byte) error) error {
 	seen := make([]string, 0, 8)
-	for name, raw := range ObjectFields(b) {
+	for name, raw := range ObjectFields(operation) {
 		if slices.Contains(seen, name) {
 			return fmt.Errorf("field %q is given twice", name)
 		}
@@ -57,69 +119,54 @@ func (o *Operation) UnmarshalJSON(b []byte) error {
 
 		var err error
 		switch name {
-		case "get", "put", "patch", "delete":
-			keys++
-			o.Get = name == "get"
-			o.Patch = name == "patch"
-			o.Delete = name == "delete"
-			err = json.Unmarshal(raw, &o.Key)
-		case "restore":
-			keys++
-			isRestore = true
-			err = json.Unmarshal(raw, &o.Key)
-		case "values":
-			err = decodeRestoredVersions(raw, &o.Restore)
 		case "ttl":
-			err = decodeNonEmpty(raw, &o.TTL)
+			err = decodeNonEmpty(raw, &f.ttl)
 		case "context":
-			err = decodeNonEmpty(raw, &o.Context)
+			err = decodeNonEmpty(raw, &f.context)
 		case "value":
-			hasValue = true
-			isNull = string(bytes.TrimSpace(raw)) == "null"
+			f.hasNull = string(bytes.TrimSpace(raw)) == "null"
+			f.hasValue = !f.hasNull
 		case "base64":
-			hasBase64 = true
+			f.hasBase64 = true
 		case "content_type":
-			hasType = true
+			f.hasType = true
 		default:
-			err = errors.New("unknown field")
+			err = decodeOther(name, raw)
 		}
 		if err != nil {
 			return fmt.Errorf("field %q: %w", name, err)
 		}
 	}
-	// Generated clients cannot omit a field that may be null, so they send "value":null everywhere.
-	takesValue := !o.Get && !o.Delete && !isRestore
-	if isNull && (!takesValue || hasBase64) {
-		hasValue = false
-	}
-
-	switch {
-	case keys != 1:
-		return errors.New(`an operation has one of "get", "put", "patch", "delete" and "restore", with its key`)
-	case !utf8.Valid(b):
+	if !utf8.Valid(operation) {
 		return errors.New(`the operation is not UTF-8: send such bytes as "base64"`)
-	case isRestore && (len(o.Restore) == 0 || hasValue || hasBase64 || hasType || o.TTL != ""):
-		return errors.New(`a "restore" has its versions in "values", each with its own "content_type" and "expires"`)
-	case isRestore:
-		return nil
-	case o.Restore != nil:
-		return errors.New(`only a "restore" has "values"`)
-	case hasValue && hasBase64:
-		return errors.New(`an operation has either "value" or "base64", not both`)
-	case o.Patch && (hasType || !hasValue && !hasBase64):
-		return errors.New(`a "patch" has a "value" with the fields to change, as in {"a":1}`)
-	case !o.Get && !o.Delete:
-		return o.Value.UnmarshalJSON(b)
-	case hasValue || hasBase64 || hasType || o.TTL != "":
-		return errors.New(`only a "put" or a "patch" has a value`)
 	}
 	return nil
+}
+
+// describesValue reports whether there is a field that only a put or a patch may have.
+func (f *operationFields) describesValue() bool {
+	return f.hasValue || f.hasBase64 || f.hasType || f.ttl != ""
+}
+
+func (f *operationFields) decodeValue(operation []byte, value *Value) error {
+	if f.hasValue && f.hasBase64 {
+		return errors.New(`an operation has either "value" or "base64", not both`)
+	}
+	return value.UnmarshalJSON(operation)
+}
+
+func (f *operationFields) decodePatch(operation []byte, patch *Value) error {
+	hasBytes := f.hasValue || f.hasNull || f.hasBase64
+	if f.hasType || !hasBytes {
+		return errors.New(`a "patch" has a "value" with the fields to change, as in {"a":1}`)
+	}
+	return f.decodeValue(operation, patch)
 }
 
 // decodeNonEmpty decodes a JSON string that must be neither empty nor null.
 func decodeNonEmpty(raw []byte, text *string) error {
 	if err := json.Unmarshal(raw, text); err != nil {
-		return err
+		return errors.New("it must be a string, in quotes")
 	}
 	if *text == "" {
 		return errors.New("it is empty: give it a value, or omit the field")
@@ -127,10 +174,29 @@ func decodeNonEmpty(raw []byte, text *string) error {
 	return nil
 }
 
+// MaxVersions is the number of concurrent versions beyond which a write may not add another to a key.
+const MaxVersions = 100
+
+// Versions holds the versions that a restore or an import writes to one key.
+type Versions []Value
+
+// UnmarshalJSON refuses more than MaxVersions before it decodes any, because a short version takes
+// many times its size in memory.
+func (v *Versions) UnmarshalJSON(b []byte) error {
+	count := 0
+	for range ArrayElements(b) {
+		count++
+		if count > MaxVersions {
+			return fmt.Errorf("a key has at most %d versions: merge them", MaxVersions)
+		}
+	}
+	return json.Unmarshal(b, (*[]Value)(v))
+}
+
 // decodeRestoredVersions decodes the versions of a restore. Unlike in a response, an unknown field is
 // an error: with a misspelled "expires", the value would never expire.
 func decodeRestoredVersions(raw []byte, versions *[]Value) error {
-	if err := json.Unmarshal(raw, versions); err != nil {
+	if err := json.Unmarshal(raw, (*Versions)(versions)); err != nil {
 		return err
 	}
 	for version := range ArrayElements(raw) {
@@ -163,11 +229,16 @@ func AppendOperation(dst []byte, o *Operation) []byte {
 		dst = append(AppendKey(append(dst, `{"put":`...), string(o.Key)), ',')
 		dst = AppendVersion(dst, o.Value)
 	}
-	if o.TTL != "" {
-		dst = AppendString(append(dst, `,"ttl":`...), o.TTL)
+	return closeOperation(dst, o.TTL, o.Context)
+}
+
+// closeOperation appends the optional fields of an operation, and the closing brace.
+func closeOperation(dst []byte, ttl, context string) []byte {
+	if ttl != "" {
+		dst = AppendString(append(dst, `,"ttl":`...), ttl)
 	}
-	if o.Context != "" {
-		dst = AppendString(append(dst, `,"context":`...), o.Context)
+	if context != "" {
+		dst = AppendString(append(dst, `,"context":`...), context)
 	}
 	return append(dst, '}')
 }

@@ -29,7 +29,7 @@ type Bucket struct {
 	// in "customer,created".
 	Index []string `json:"index,omitempty"`
 	// Table is the schema of the DynamoDB table that the bucket stores, or nil. Only DynamoDB's API can
-	// change it, so a request that changes the other settings must repeat it.
+	// change it, so a PUT that changes the other settings must repeat it.
 	Table json.RawMessage `json:"table,omitempty"`
 }
 
@@ -49,7 +49,7 @@ var DefaultBucket = Bucket{
 	TTL:     "0s",
 }
 
-// BucketSettings is the response to GET and PUT /v1/buckets/{bucket}.
+// BucketSettings is the response to GET, PUT and PATCH /v1/buckets/{bucket}.
 type BucketSettings struct {
 	ResponseMeta
 	Bucket

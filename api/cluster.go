@@ -20,6 +20,8 @@ type Cluster struct {
 	Conflict *RingConflict `json:"conflict,omitempty"`
 	// LastBackup is when the last backup finished; nil if none was recorded.
 	LastBackup *time.Time `json:"last_backup,omitempty"`
+	// BackupMessage says that backups are failing or suspended, or that one has paused writes.
+	BackupMessage string `json:"backup_message,omitempty"`
 	// AutoRemoval announces what will happen to dead members. It is nil if there are none, and for
 	// the first seconds after a member has died.
 	AutoRemoval *AutoRemoval `json:"auto_removal,omitempty"`
@@ -83,6 +85,8 @@ type LastBackup struct {
 	ResponseMeta
 	Cluster string     `json:"cluster"`         // the cluster's unique ID, not its name
 	Ended   *time.Time `json:"ended,omitempty"` // when the backup finished; nil if there was none
+	// UsesTransactions means that a transaction has run in the cluster at some time.
+	UsesTransactions bool `json:"uses_transactions,omitempty"`
 }
 
 // Member is one node of the cluster. Addresses are host:port.
@@ -145,8 +149,19 @@ type Node struct {
 	LargeGroups []LargeGroup  `json:"large_groups,omitempty"`
 	Indexes     []IndexBuild  `json:"indexes,omitempty"` // indexes being built
 	Settings    []ConfigValue `json:"settings,omitempty"`
+	Peers       []Peer        `json:"peers,omitempty"` // the other nodes, by name
 	// Merkle is set only if the request asks for it.
 	Merkle []MerkleTree `json:"merkle,omitzero"`
+}
+
+// Peer is one node's view of another.
+type Peer struct {
+	Name   string `json:"name"`
+	ID     string `json:"id"`
+	Health string `json:"health"` // as in Member
+	// RoundTripMS is the latency of the latest gossip probe. It is 0 unless the peer is alive and has
+	// acknowledged one.
+	RoundTripMS float64 `json:"round_trip_ms,omitempty"`
 }
 
 // LargeGroup is a key group that is too large for a single partition.

@@ -9,6 +9,8 @@ type ClusterHealth struct {
 	RingMessage string `json:"ring_message,omitempty"`
 	// ConflictMessage describes Cluster.Conflict; "" if there is none.
 	ConflictMessage string `json:"conflict_message,omitempty"`
+	// BackupMessage is Cluster.BackupMessage.
+	BackupMessage string `json:"backup_message,omitempty"`
 	// RemovalMessage is the message of Cluster.AutoRemoval; "" if there is none.
 	RemovalMessage string   `json:"removal_message,omitempty"`
 	Up             int      `json:"up"`      // number of live members

@@ -130,6 +130,8 @@ type ReplicaState struct {
 	Clock      []ClockEntry `json:"clock"`
 	Digest     string       `json:"digest"` // equal if and only if the stored objects are equal
 	Hint       bool         `json:"hint"`   // a fallback replica stores this as a hint
+	// Lock is set if a transaction has locked the key. Values is then from before that transaction.
+	Lock *TxnLock `json:"lock,omitempty"`
 }
 
 // ClockEntry is a version that a replica has seen. If Contiguous, the replica has also seen all

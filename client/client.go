@@ -15,11 +15,12 @@
 // client never retries a write that could then be applied twice. It returns an [Error] with the
 // outcome api.Unknown instead, and the caller decides what to do.
 //
-// Small requests for one key are pipelined automatically: they share one connection to each node,
-// but not their deadlines or their errors. See Config.DisablePipelining.
+// Small transactions and requests for one key are pipelined automatically: they share one connection
+// to each node, but not their deadlines or their errors. See Config.DisablePipelining.
 //
 // Linearizable buckets also support conditional writes (Options.IfAbsent, Options.IfMatch),
-// idempotent retries (Options.Once), and locks ([Client.Lock]).
+// idempotent retries (Options.Once), locks ([Client.Lock]), and transactions ([Client.Transact],
+// [Client.Commit]).
 package client
 
 import (
@@ -84,6 +85,10 @@ type Config struct {
 	PlainHTTP bool
 	// Dial replaces the default TCP dialer if it is not nil.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
+	// Transport, unless nil, carries all requests in place of the client's own connections. It cannot be
+	// combined with TLS, Dial or Connections, and disables pipelining. If it fails a write, the outcome
+	// is unknown, unless it shows through net/http/httptrace that there was no connection.
+	Transport http.RoundTripper
 	// DisablePipelining sends every call as an ordinary HTTP request. Otherwise, once a node has
 	// answered a few calls, small requests for one key share a single upgraded connection to it,
 	// which costs much less CPU on both ends. If the node or a proxy does not allow that, the
@@ -99,11 +104,12 @@ type Client struct {
 	userAgent     string        // the User-Agent header
 	authorization string        // the Authorization header; "" if anonymous
 	http          *http.Client
-	transport     *http.Transport            // of http
+	transport     *http.Transport            // of http; nil with Config.Transport
 	lastReconnect *atomic.Pointer[time.Time] // see reconnect
 	pipelines     []nodePipeline             // by node; nil if pipelining is disabled
 	clocks        []nodeClock                // by node
 	omitDeadlines bool                       // see withoutDeadlines
+	about         []string                   // the value of the parameter "node", or nil; see About
 	rotation      *nodeRotation
 	locator       *regionLocator // nil if no region is preferred
 	options       Options
@@ -117,6 +123,10 @@ type Client struct {
 func New(config Config) (*Client, error) {
 	if len(config.Nodes) == 0 {
 		config.Nodes = []string{DefaultNode}
+	}
+	configuresConnections := config.TLS != nil || config.Dial != nil || config.Connections != 0
+	if config.Transport != nil && configuresConnections {
+		return nil, errors.New("set either Transport, or TLS, Dial and Connections")
 	}
 	config.Connections = cmp.Or(config.Connections, defaultConnections)
 	config.UserAgent = cmp.Or(config.UserAgent, "rondo-client")
@@ -160,13 +170,17 @@ func New(config Config) (*Client, error) {
 		c.nodes = append(c.nodes, u)
 		c.names = append(c.names, u.String())
 	}
-	c.transport = newTransport(config)
 	c.http = &http.Client{
-		Transport: c.transport,
+		Transport: config.Transport,
 		CheckRedirect: func(*http.Request, []*http.Request) error {
 			return http.ErrUseLastResponse
 		},
 	}
+	if config.Transport != nil {
+		return c, nil
+	}
+	c.transport = newTransport(config)
+	c.http.Transport = c.transport
 	if !config.DisablePipelining {
 		c.pipelines = make([]nodePipeline, len(c.nodes))
 	}
@@ -256,5 +270,14 @@ func (c *Client) Prefer(i int) *Client {
 	count := len(c.nodes)
 	other.rotation = newNodeRotation(count, (i%count+count)%count) // also for a negative i
 	other.locator = nil
+	return &other
+}
+
+// About returns a client for requests about one node, given by name or ID, such as admin.NodeStatus and
+// admin.Repair. Whichever node receives such a request relays it to that one. Do not use it for
+// keys. The result shares its connections with c.
+func (c *Client) About(node string) *Client {
+	other := *c
+	other.about = []string{node}
 	return &other
 }

@@ -22,8 +22,9 @@ const (
 )
 
 // ErrResultExpired means that a write WAS applied, but that the value which Options.ReturnValue
-// asked for is gone: the answer to the first attempt was lost, and the cluster no longer has that
-// result. The write returns its Object, without Values, together with this error. Do not repeat it.
+// or a transaction's get asked for is gone: the answer to the first attempt was lost, and the cluster
+// no longer has that result. The write returns its result, without Values, together with this error.
+// Do not repeat it.
 var ErrResultExpired = errors.New("the write was applied, but its resulting value is no longer known")
 
 // Error is a failed request. For a write, Outcome says whether any replica may have it:

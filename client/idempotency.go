@@ -176,8 +176,7 @@ func (e *Error) isIdempotencyKeyRejected() bool {
 // attempt may still be applied.
 func (e *Error) markUncertain(r Request) {
 	e.followsUncertain = true
-	revision := isRevision(strings.Trim(r.Header.Get("If-Match"), `"`)) || isRevision(r.Header.Get("Rondo-Context"))
-	if e.Outcome == api.Unknown || e.Code == api.CodePreconditionFailed && revision {
+	if e.Outcome == api.Unknown || e.isRevisionSuperseded(r) {
 		return // a superseded revision never returns, so the other attempt fails too
 	}
 	e.Outcome = api.Unknown
@@ -186,4 +185,17 @@ func (e *Error) markUncertain(r Request) {
 	} else if e.Raw != nil {
 		e.Raw, _ = json.Marshal(&e.Problem) // it was decoded from JSON, so it encodes
 	}
+}
+
+// isRevisionSuperseded reports whether the request required a revision that its key no longer has.
+// The condition that a key does not exist is different, because it can become true again.
+func (e *Error) isRevisionSuperseded(r Request) bool {
+	for _, failed := range e.Failed {
+		inRange := failed.Index >= 0 && failed.Index < len(r.txn)
+		if inRange && failed.Code == api.CodePreconditionFailed && isRevision(r.txn[failed.Index].Context) {
+			return true
+		}
+	}
+	revision := isRevision(strings.Trim(r.Header.Get("If-Match"), `"`)) || isRevision(r.Header.Get("Rondo-Context"))
+	return e.Code == api.CodePreconditionFailed && revision
 }

@@ -76,6 +76,32 @@ func (o *Options) checkUpdate() error {
 	return nil
 }
 
+func (o *Options) checkTxn(call string) error {
+	const usesQuorum = "leave it out; a transaction always uses a majority of each key's replicas"
+	for _, level := range [...]struct{ name, value string }{{"R", o.R}, {"W", o.W}, {"DW", o.DW}} {
+		if level.value != "" && level.value != "quorum" {
+			return unsupportedOptionError(call, level.name, usesQuorum)
+		}
+	}
+	switch {
+	case o.Sloppy != nil && *o.Sloppy:
+		return unsupportedOptionError(call, "Sloppy", usesQuorum)
+	case o.FullReceipt:
+		return unsupportedOptionError(call, "FullReceipt", "leave it out")
+	}
+	others := *o
+	others.Once = false // a transaction always has an idempotency key
+	others.ReturnValue = false
+	return others.rejectSingleKeyOptions(call, "leave it out; each key of a transaction has its own condition")
+}
+
+func (o *Options) checkTransact() error {
+	if o.ReturnValue {
+		return unsupportedOptionError("Transact", "ReturnValue", "leave it out, or use Commit")
+	}
+	return o.checkTxn("Transact")
+}
+
 func unsupportedOptionError(call, option, advice string) error {
 	return invalidArgument(fmt.Sprintf("%s does not support Options.%s: %s", call, option, advice))
 }

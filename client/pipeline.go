@@ -52,8 +52,12 @@ type nodePipeline struct {
 	notBefore     time.Time          // of the next attempt
 }
 
-// suitsPipeline reports whether a request is for one key, and is neither a long poll nor a stream.
+// suitsPipeline reports whether a request is a transaction, or is for one key and is neither a long
+// poll nor a stream.
 func (r *Request) suitsPipeline() bool {
+	if r.txn != nil {
+		return true
+	}
 	rest, isKV := strings.CutPrefix(r.Path, keysPath)
 	_, key, _ := strings.Cut(rest, "/")
 	if !isKV || key == "" || r.Each != nil || r.Query.Has("wait") {
@@ -69,7 +73,7 @@ func (c *Client) pipelineFor(node int, r *Request) *pipeline.Conn {
 		return nil
 	}
 	p := &c.pipelines[node]
-	if isRead(r.Method) && p.ordinaryReads.Add(-1) >= 0 {
+	if r.isReadOnly() && p.ordinaryReads.Add(-1) >= 0 {
 		return nil
 	}
 	if conn := p.conn.Load(); conn != nil && !conn.IsRetired() {

@@ -44,6 +44,8 @@ type Request struct {
 	// Each, if set, is called for each line of a streaming response. Only the context then limits
 	// the duration of the request.
 	Each func(line []byte) error
+
+	txn []api.TxnOperation // the operations in Body, if the request is a transaction
 }
 
 func (r Request) isReadOnly() bool { return r.ReadOnly || isRead(r.Method) }
@@ -81,6 +83,11 @@ func (c *Client) Do(ctx context.Context, r Request, out api.Response) error {
 	r.Method = cmp.Or(r.Method, http.MethodGet)
 	if r.Timed && c.timeout > 0 {
 		query := url.Values{"timeout": {min(max(c.timeout, minTimeout), maxTimeout).String()}}
+		maps.Copy(query, r.Query)
+		r.Query = query
+	}
+	if c.about != nil {
+		query := url.Values{"node": c.about}
 		maps.Copy(query, r.Query)
 		r.Query = query
 	}
@@ -175,6 +182,9 @@ func (c *Client) roundTrip(ctx context.Context, a *attempt, r Request) *Error {
 
 	from := c.names[a.node]
 	sent := time.Now()
+	if c.transport == nil {
+		a.connected.Store(true) // Config.Transport may not report its connections
+	}
 	resp, err := c.http.Do(c.httpRequest(ctx, a.node, r))
 	if err != nil && a.connected.Load() {
 		return noResponseError(from, r, CodeNoAnswer, err)

@@ -43,3 +43,14 @@ func (s *session) remember(path, context string) {
 		s.contexts[path] = context
 	}
 }
+
+// replace stores the context from a transaction. There, NoContext also stands for a deleted key, so
+// it does replace an earlier revision.
+func (s *session) replace(path, context string) {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.contexts[path] = context
+}

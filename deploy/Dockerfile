@@ -16,6 +16,8 @@ COPY --from=build --chown=65532:65532 /out/data /data
 COPY --from=build --chown=65532:65532 /out/secret /secret
 COPY --from=build --chown=65532:65532 /out/tmp /tmp
 USER 65532:65532
+# For "docker exec CONTAINER rondo status".
+ENV PATH=/
 # Listen on all interfaces, so that the node is reachable from outside the container. It therefore
 # refuses to start unless RONDO_SECRET_FILE or RONDO_INSECURE=true is set. RONDO_DEV_EXPOSE makes
 # the HTTP ports of "rondo dev" reachable in the same way.

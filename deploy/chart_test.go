@@ -15,11 +15,13 @@ import (
 	"testing"
 	"time"
 
+	"filippo.io/age"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/secret"
 	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
 // renderer is the module that renders the chart. Its own tests need no Rondo binary; these do.
@@ -29,14 +31,7 @@ const renderer = "../internal/tools/kubernetes"
 type manifest struct {
 	Secrets      []struct{ Data map[string][]byte }
 	StatefulSets []statefulSet
-	CronJobs     []struct {
-		Spec struct {
-			JobTemplate struct {
-				Spec struct{ Template struct{ Spec podSpec } }
-			}
-		}
-	}
-	PodMonitors []struct {
+	PodMonitors  []struct {
 		Spec struct{ PodMetricsEndpoints []scrapeEndpoint }
 	}
 	PrometheusRules []struct{ Spec json.RawMessage }
@@ -47,7 +42,10 @@ type statefulSet struct {
 	Spec     struct {
 		Replicas    int
 		ServiceName string
-		Template    struct{ Spec podSpec }
+		Template    struct {
+			Metadata struct{ Annotations map[string]string }
+			Spec     podSpec
+		}
 	}
 }
 
@@ -55,14 +53,29 @@ type podSpec struct {
 	TerminationGracePeriodSeconds int
 	Containers                    []container
 	Volumes                       []struct {
-		Name   string
-		Secret struct{ SecretName string }
+		Name      string
+		Secret    struct{ SecretName string }
+		ConfigMap struct{ Name string }
+		Projected struct{ Sources []projection }
+	}
+}
+
+// projection is one source of the files in a projected volume.
+type projection struct {
+	Secret struct {
+		Name  string
+		Items []struct{ Key, Path string }
+	}
+	DownwardAPI struct {
+		Items []struct {
+			Path     string
+			FieldRef struct{ FieldPath string }
+		}
 	}
 }
 
 type container struct {
-	Command []string
-	Env     []struct {
+	Env []struct {
 		Name, Value string
 		ValueFrom   struct {
 			FieldRef     struct{ FieldPath string }
@@ -90,7 +103,7 @@ type scrapeEndpoint struct {
 // environment returns the variables as the kubelet resolves them, in the form NAME=value. The pod
 // has no labels.
 func (c container) environment(podName, podIP string, secretValue func(secretKey) string) []string {
-	fields := map[string]string{"metadata.name": podName, "status.podIP": podIP}
+	fields := map[string]string{"metadata.name": podName, "metadata.namespace": "prod", "status.podIP": podIP}
 	var variables, references []string
 	for _, variable := range c.Env {
 		value := strings.NewReplacer(references...).Replace(variable.Value)
@@ -128,46 +141,52 @@ func render(t *testing.T, release string, valuesFiles ...string) manifest {
 	return rendered
 }
 
-// The real program accepts every variable and every flag that the chart renders.
+// The real program accepts every variable and every flag that the chart renders, and finds the files
+// that they name.
 func TestChartConfiguresTheProgram(t *testing.T) {
 	t.Parallel()
-	binary, err := proc.Build(t.TempDir())
+	e := newEngine(t)
+	clusterSecret := strings.Repeat("5a", 32)
+	ca, err := secret.New([]byte(clusterSecret))
 	require.NoError(t, err)
-	runQuietly := func(env []string, args ...string) error {
-		var stderr strings.Builder
-		cmd := exec.CommandContext(t.Context(), binary, args...)
-		cmd.Env = env
-		cmd.Stderr = &stderr
-		if err := cmd.Run(); err != nil || stderr.Len() > 0 {
-			return fmt.Errorf("rondo %v: %v\n%s", args, cmd.ProcessState, &stderr)
-		}
-		return nil
-	}
+	certificate, key := inspect.Certificate(t, ca, "db.example.com")
+	identity, err := age.GenerateX25519Identity()
+	require.NoError(t, err)
 
-	for _, file := range []string{"plain/kubernetes-backup.yaml", "testdata/everything.yaml", "testdata/single-node.yaml", "testdata/added-region.yaml"} {
-		rendered := render(t, "shop", file)
-		containers := rendered.StatefulSets[0].Spec.Template.Spec.Containers
-		for _, job := range rendered.CronJobs {
-			containers = append(containers, job.Spec.JobTemplate.Spec.Template.Spec.Containers...)
-		}
+	// Other tests start the pods of the remaining values files.
+	for _, file := range []string{"everything.yaml", "added-region.yaml"} {
+		t.Run(file, func(t *testing.T) {
+			p := newPods(t, e, render(t, "settings", "testdata/"+file).StatefulSets[0], clusterSecret)
+			p.createSecret(t, "cluster-secret", map[string]string{"cluster": clusterSecret})
+			p.createSecret(t, "certificate", map[string]string{"tls.crt": string(certificate), "tls.key": string(key)})
+			p.createSecret(t, "backup-key", map[string]string{"identity": identity.String()})
+			p.createSecret(t, "s3-key", map[string]string{"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "key"})
+			p.createSecret(t, "s3-ca", map[string]string{"ca.crt": string(ca.CACertificates())})
+			p.createPassword(t, "admin-user")
+			p.createPassword(t, "shop-user")
 
-		for _, c := range containers {
-			env := c.environment("shop-rondo-0", "10.0.0.1", func(secretKey) string { return "secret" })
-			// This validates the settings, and warns of unknown variables.
-			assert.NoError(t, runQuietly(env, "config", "print"), file)
-			for _, command := range [][]string{c.Command, c.Lifecycle.PreStop.Exec.Command} {
-				if len(command) == 0 {
-					continue
+			pod := p.set.Spec.Template.Spec
+			runInPod := func(args ...string) error {
+				flags := p.runArguments(t, pod, p.podName(0), p.nextAddress())
+				var stderr strings.Builder
+				cmd := exec.CommandContext(t.Context(), "docker", slices.Concat([]string{"run", "--rm"}, flags, args)...)
+				cmd.Stderr = &stderr
+				if err := cmd.Run(); err != nil || strings.Contains(stderr.String(), "unknown") {
+					return fmt.Errorf("%v: %v\n%s", args, cmd.ProcessState, &stderr)
 				}
-				// A command parses its flags before it prints its help, but refuses other arguments.
-				flags := slices.DeleteFunc(command[2:], func(arg string) bool { return !strings.HasPrefix(arg, "--") })
-				assert.NoError(t, runQuietly(env, slices.Concat(command[1:2], flags, []string{"--help"})...), file)
+				return nil
 			}
-		}
-	}
 
-	assert.Error(t, runQuietly([]string{"RONDO_CAHCE=1GiB"}, "config", "print"), "this test must notice an unknown variable")
-	assert.Error(t, runQuietly(nil, "backup", "--kep=7d", "--help"), "this test must notice an unknown flag")
+			// This validates the settings, and warns of unknown variables.
+			assert.NoError(t, runInPod(image.name, "config", "print"))
+			assert.Error(t, runInPod("-e", "RONDO_CAHCE=1GiB", image.name, "config", "print"), "this test must notice an unknown variable")
+
+			// A command parses its flags before it prints its help.
+			hook := slices.Concat([]string{image.name}, pod.Containers[0].Lifecycle.PreStop.Exec.Command[1:], []string{"--help"})
+			assert.NoError(t, runInPod(hook...))
+			assert.Error(t, runInPod(append(hook, "--wiat")...), "this test must notice an unknown flag")
+		})
+	}
 }
 
 // The chart's alerts pass the tests of the plain ones, with the labels that its PodMonitor adds. The

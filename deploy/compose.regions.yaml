@@ -6,6 +6,8 @@
 # There is no added latency between the regions. To simulate it, use "rondo dev --regions eu,us".
 # "down" keeps the data, "down -v" deletes it.
 
+name: rondo-regions # so that it shares no volume or network with compose.yaml
+
 x-environment: &environment
   # Bootstrap with all six nodes, so that the first ring includes both regions.
   RONDO_JOIN: eu1:7072,eu2:7072,eu3:7072,us1:7072,us2:7072,us3:7072
@@ -19,8 +21,9 @@ x-environment: &environment
 
 x-node: &node
   image: ${RONDO_IMAGE:-rondo}
+  pull_policy: never # the image is not on Docker Hub
   healthcheck:
-    test: ["CMD", "/rondo", "health", "--ready"]
+    test: ["CMD", "rondo", "health", "--ready"]
     interval: 2s
     timeout: 3s
     retries: 5

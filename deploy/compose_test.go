@@ -5,6 +5,8 @@ package deploy_test
 import (
 	"encoding/json"
 	"net/http"
+	"os"
+	"regexp"
 	"testing"
 	"time"
 
@@ -43,10 +45,11 @@ func (p *project) get(t *testing.T, container, key, want string) {
 
 func TestCompose(t *testing.T) {
 	t.Parallel()
+	requireRootForBackups(t)
 	p := newEngine(t).up(t, "compose.yaml")
 	var n [4]string
 	for i, service := range []string{"n1", "n2", "n3"} {
-		n[i+1] = p.container(t, service, 1)
+		n[i+1] = p.container(t, service)
 	}
 	all := n[1:]
 
@@ -63,6 +66,11 @@ func TestCompose(t *testing.T) {
 		t.Errorf("privileges: got %s, want %s", got, want)
 	}
 	waitHealthy(t, p, n[2])
+
+	// Backups need no preparation.
+	status, body, err := request(http.MethodPost, p.url(t, n[1])+"/v1/backups?wait=1m", "")
+	require.NoError(t, err)
+	require.Equal(t, http.StatusOK, status, body)
 
 	// One node dies. The others read what was written through it, and go on writing.
 	p.run(t, "docker", "kill", n[1])
@@ -100,10 +108,12 @@ func TestCompose(t *testing.T) {
 // other.
 func TestComposeRegions(t *testing.T) {
 	t.Parallel()
-	p := newEngine(t).up(t, "compose.regions.yaml")
+	e := newEngine(t)
+	e.requireCompose2(t)
+	p := e.up(t, "compose.regions.yaml")
 	var nodes []string
 	for _, service := range []string{"eu1", "eu2", "eu3", "us1", "us2", "us3"} {
-		container := p.container(t, service, 1)
+		container := p.container(t, service)
 		p.waitReady(t, container)
 		nodes = append(nodes, container)
 	}
@@ -121,6 +131,24 @@ func TestComposeRegions(t *testing.T) {
 	p.run(t, append([]string{"docker", "kill"}, nodes[:3]...)...)
 	succeeds(http.MethodGet, us+"local", "", `["tea"]`)
 	succeeds(http.MethodPut, us+"local", `["milk"]`, `"region":"us"`)
+}
+
+// No example can use or delete the volumes, the network or the backups of another.
+func TestComposeExamplesShareNothing(t *testing.T) {
+	t.Parallel()
+	e := newEngine(t)
+	e.requireCompose2(t)
+	resource := regexp.MustCompile(`\bname: .*|source: .*/\.backups.*`)
+	var taken []string
+	for _, files := range []string{"compose.yaml", "compose.yaml:compose.secure.yaml", "compose.regions.yaml"} {
+		config := e.run(t, "env", "COMPOSE_FILE="+files, "docker", "compose", "--env-file", os.DevNull, "config")
+		resources := resource.FindAllString(config, -1)
+		require.NotEmpty(t, resources, files)
+		for _, name := range resources {
+			require.NotContains(t, taken, name, files)
+		}
+		taken = append(taken, resources...)
+	}
 }
 
 // waitHealthy waits for Docker's own verdict, which is the HEALTHCHECK's.

@@ -7,7 +7,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"os"
 	"os/exec"
@@ -56,6 +55,23 @@ func newEngine(t *testing.T) *engine {
 	}
 	missing("neither \"docker compose\" nor \"docker-compose\" works")
 	return nil
+}
+
+// requireCompose2 skips the test with Compose 1. It does so even in CI, which has then warned that its
+// Debian mirror lacks version 2.
+func (e *engine) requireCompose2(t *testing.T) {
+	t.Helper()
+	if e.compose[0] != "docker" {
+		t.Skip(`SKIPPED: needs "docker compose"; .ci/fetch-compose installs it on Debian 12`)
+	}
+}
+
+// requireRootForBackups skips a test that could not delete the backups of its containers.
+func requireRootForBackups(t *testing.T) {
+	t.Helper()
+	if os.Getuid() != 0 {
+		effort.Missing(t, "only root can delete the backups of the containers' user")
+	}
 }
 
 // try runs a command and returns what it printed.
@@ -137,17 +153,16 @@ type project struct {
 	name, file string
 }
 
-func (e *engine) up(t *testing.T, file string, args ...string) *project {
+// freeNodePorts are the variables that let Docker choose the nodes' ports.
+var freeNodePorts = []string{"RONDO_PORT_1=", "RONDO_PORT_2=", "RONDO_PORT_3=", "RONDO_PORT_4=", "RONDO_PORT_5=", "RONDO_PORT_6="}
+
+func (e *engine) up(t *testing.T, file string) *project {
 	t.Helper()
+	env := []string{"RONDO_IMAGE=" + sharedImage(t), "RONDO_BACKUP_DIR=" + filepath.Join(t.TempDir(), "backups")}
 	p := &project{
-		engine: &engine{
-			compose: e.compose, env: []string{
-				"RONDO_IMAGE=" + sharedImage(t), "RONDO_PORT_1=", "RONDO_PORT_2=", "RONDO_PORT_3=",
-				"RONDO_PORT_4=", "RONDO_PORT_5=", "RONDO_PORT_6=", "RONDO_PORTS=",
-			},
-		},
-		name: fmt.Sprint("rondo", os.Getpid(), strings.ToLower(t.Name())),
-		file: file,
+		engine: &engine{compose: e.compose, env: slices.Concat(freeNodePorts, env)},
+		name:   fmt.Sprint("rondo", os.Getpid(), strings.ToLower(t.Name())),
+		file:   file,
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -158,7 +173,7 @@ func (e *engine) up(t *testing.T, file string, args ...string) *project {
 			t.Errorf("%v\n%s", err, out)
 		}
 	})
-	p.run(t, p.command(append([]string{"up", "-d", "--no-build"}, args...)...)...)
+	p.run(t, p.command("up", "-d", "--no-build")...)
 	return p
 }
 
@@ -166,34 +181,12 @@ func (p *project) command(args ...string) []string {
 	return append(append([]string{}, p.compose...), append([]string{"-p", p.name, "-f", p.file}, args...)...)
 }
 
-// containers returns the IDs of a service's running containers, ordered by index.
-func (p *project) containers(t *testing.T, service string) (ids []string) {
-	t.Helper()
-	byNumber := map[int]string{}
-	for line := range strings.Lines(p.run(t, "docker", "ps", "--no-trunc", "--format",
-		`{{.Label "com.docker.compose.container-number"}} {{.ID}}`, "--filter",
-		"label=com.docker.compose.project="+p.name, "--filter",
-		"label=com.docker.compose.service="+service)) {
-		var number int
-		var id string
-		if _, err := fmt.Sscan(line, &number, &id); err != nil {
-			t.Fatalf("list containers: %v in %q", err, line)
-		}
-		byNumber[number] = id
-	}
-	for _, number := range slices.Sorted(maps.Keys(byNumber)) {
-		ids = append(ids, byNumber[number])
-	}
-	return ids
-}
-
-// container returns the ID of a service's container. Indexes start at 1.
-func (p *project) container(t *testing.T, service string, index int) string {
+// container returns the ID of a service's container.
+func (p *project) container(t *testing.T, service string) string {
 	t.Helper()
 	return p.run(t, "docker", "ps", "-aq", "--no-trunc",
 		"--filter", "label=com.docker.compose.project="+p.name,
-		"--filter", "label=com.docker.compose.service="+service,
-		"--filter", fmt.Sprintf("label=com.docker.compose.container-number=%d", index))
+		"--filter", "label=com.docker.compose.service="+service)
 }
 
 // url returns the current URL of a container's API. A restart may change the port.
@@ -221,7 +214,7 @@ func (p *project) waitReady(t *testing.T, container string) {
 
 // request makes one HTTP request with a deadline.
 func request(method, url, body string) (int, string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
 	if err != nil {

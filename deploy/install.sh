@@ -75,20 +75,17 @@ for page in "$unpacked"/man/man1/*; do
 done
 echo "Installed $dest$prefix/bin/rondo"
 
-# Install the systemd units, and keep any existing configuration files.
+# Install the systemd unit, and keep an existing configuration file.
 [ "$os" = Linux ] || exit 0
 if [ -z "$dest" ]; then
 	[ "$(id -u)" = 0 ] && [ -d /run/systemd/system ] || exit 0
 	getent passwd rondo > /dev/null ||
 		useradd --system --user-group --no-create-home --home-dir /nonexistent --shell /usr/sbin/nologin rondo
 fi
-for unit in rondo.service rondo-backup.service rondo-backup.timer; do
-	sed "s|/usr/local/bin/|$prefix/bin/|" "$unpacked/$unit" > "$work/unit"
-	mv "$work/unit" "$unpacked/$unit"
-	install_file 644 "$unit" "/usr/local/lib/systemd/system/$unit"
-done
-[ -e "$dest/etc/rondo/rondo.env" ] || install_file 644 rondo.env /etc/rondo/rondo.env
-[ -e "$dest/etc/rondo/backup.env" ] || install_file 600 backup.env /etc/rondo/backup.env
+sed "s|/usr/local/bin/|$prefix/bin/|" "$unpacked/rondo.service" > "$work/unit"
+mv "$work/unit" "$unpacked/rondo.service"
+install_file 644 rondo.service /usr/local/lib/systemd/system/rondo.service
+[ -e "$dest/etc/rondo/rondo.env" ] || install_file 600 rondo.env /etc/rondo/rondo.env
 if [ -z "$dest" ]; then
 	systemctl daemon-reload
 	if systemctl --quiet is-active rondo; then

@@ -1,11 +1,13 @@
-# A three-node Rondo cluster. Set the image name below, then create the cluster secret and deploy:
+# A three-node Rondo cluster. Set the image name below, then create the two Secrets and deploy:
 #
 #   openssl rand -hex 32 | kubectl create secret generic rondo --from-file=cluster=/dev/stdin
+#   openssl rand -hex 32 | kubectl create secret generic rondo-admin --from-file=password=/dev/stdin
 #   kubectl apply -f kubernetes.yaml
 #   kubectl rollout status statefulset/rondo
 #   kubectl exec rondo-0 -- /rondo status
 #
-# Clients connect to https://rondo:7070. See docs/operations/kubernetes.md for scaling and upgrades.
+# Clients connect to https://rondo:7070. See docs/operations/kubernetes.md for scaling, upgrades,
+# backups and provisioning.
 #
 # Generated from the Helm chart by "make manifests". Make your changes in a copy.
 
@@ -122,6 +124,11 @@ spec:
             # Kubernetes 1.35 and later copies this label from the Node. Otherwise the zone is empty.
             - name: RONDO_ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            # The certificate always covers the names that end in .svc or .local. These are the shorter ones.
+            - name: POD_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - {name: RONDO_HTTP_NAMES, value: "rondo.$(POD_NAMESPACE),.rondo-nodes,.rondo-nodes.$(POD_NAMESPACE)"}
+            - {name: RONDO_ADMIN_PASSWORD_FILE, value: /admin/password}
           ports:
             - {name: http, containerPort: 7070}
             - {name: peer, containerPort: 7071}
@@ -161,9 +168,12 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: secret, mountPath: /secret, readOnly: true}
+            - {name: admin, mountPath: /admin, readOnly: true}
       volumes:
         - name: secret
           secret: {secretName: "rondo", defaultMode: 0440}
+        - name: admin
+          secret: {secretName: "rondo-admin", defaultMode: 0440}
   volumeClaimTemplates:
     - metadata:
         name: data

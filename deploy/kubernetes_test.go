@@ -3,6 +3,7 @@
 package deploy_test
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -12,7 +13,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -35,7 +35,7 @@ type pods struct {
 	subnet  string // the first three bytes
 	address int    // last byte of the most recent address; addresses are never reused
 	hosts   string // path of the hosts file
-	secrets string // has a directory for each Secret
+	secrets string // has a directory for each Secret and ConfigMap
 	nodes   []inspect.Node
 	ports   []int
 	now     map[int]string // the addresses of the pods, by number
@@ -104,9 +104,9 @@ func (p *pods) podName(i int) string { return fmt.Sprint(p.set.Metadata.Name, "-
 func (p *pods) createSecret(t *testing.T, name string, data map[string]string) {
 	t.Helper()
 	dir := filepath.Join(p.secrets, name)
-	require.NoError(t, os.MkdirAll(dir, 0o755))
 	for key, value := range data {
 		file := filepath.Join(dir, key)
+		require.NoError(t, os.MkdirAll(filepath.Dir(file), 0o755))
 		err := os.WriteFile(file, []byte(value), 0o444)
 		if err == nil && os.Getuid() == 0 { // as Kubernetes does it for fsGroup
 			err = errors.Join(os.Chown(file, 0, 65532), os.Chmod(file, 0o440))
@@ -146,8 +146,11 @@ func (p *pods) runArguments(t *testing.T, pod podSpec, name, address string) []s
 		for _, volume := range pod.Volumes {
 			switch {
 			case volume.Name != mount.Name:
-			case volume.Secret.SecretName != "":
-				source := filepath.Join(p.secrets, volume.Secret.SecretName)
+			case volume.Secret.SecretName != "", volume.ConfigMap.Name != "":
+				source := filepath.Join(p.secrets, cmp.Or(volume.Secret.SecretName, volume.ConfigMap.Name))
+				args = append(args, "--mount", "type=bind,readonly,source="+source+",target="+mount.MountPath)
+			case volume.Projected.Sources != nil:
+				source := p.project(t, address, volume.Projected.Sources)
 				args = append(args, "--mount", "type=bind,readonly,source="+source+",target="+mount.MountPath)
 			default:
 				args = append(args, "--tmpfs", mount.MountPath+":mode=1777")
@@ -155,6 +158,34 @@ func (p *pods) runArguments(t *testing.T, pod podSpec, name, address string) []s
 		}
 	}
 	return args
+}
+
+// project writes the files of a projected volume to a directory with this name, and returns its path.
+func (p *pods) project(t *testing.T, name string, sources []projection) string {
+	t.Helper()
+	fields := map[string]string{}
+	for key, value := range p.set.Spec.Template.Metadata.Annotations {
+		fields["metadata.annotations['"+key+"']"] = value
+	}
+	files := map[string]string{}
+	for _, source := range sources {
+		for _, item := range source.Secret.Items {
+			files[item.Path] = p.secretValue(t, secretKey{source.Secret.Name, item.Key})
+		}
+		for _, item := range source.DownwardAPI.Items {
+			files[item.Path] = fields[item.FieldRef.FieldPath]
+		}
+	}
+	p.createSecret(t, name, files)
+	return filepath.Join(p.secrets, name)
+}
+
+// createPassword creates a Secret with a random password, and returns the password.
+func (p *pods) createPassword(t *testing.T, name string) string {
+	t.Helper()
+	password := p.run(t, "openssl", "rand", "-hex", "32")
+	p.createSecret(t, name, map[string]string{"password": password + "\n"})
+	return password
 }
 
 func (p *pods) nextAddress() string {
@@ -176,14 +207,6 @@ func (p *pods) start(t *testing.T, i int) {
 	}
 	args = append(args, p.runArguments(t, p.set.Spec.Template.Spec, p.podName(i), p.now[i])...)
 	p.run(t, append(args, image.name)...)
-}
-
-// runJob runs a pod to its successful end.
-func (p *pods) runJob(t *testing.T, pod podSpec) {
-	t.Helper()
-	command := pod.Containers[0].Command
-	docker := []string{"docker", "run", "--rm", "--entrypoint", command[0]}
-	p.run(t, slices.Concat(docker, p.runArguments(t, pod, "job", p.nextAddress()), []string{image.name}, command[1:])...)
 }
 
 // rondo runs a command in the first pod, like "kubectl exec", and returns its output.
@@ -226,6 +249,7 @@ func (p *pods) waitStatus(t *testing.T, i int, path string, want int) {
 func TestKubernetes(t *testing.T) {
 	t.Parallel()
 	p := newPods(t, newEngine(t), render(t, "rondo", "plain/kubernetes.yaml").StatefulSets[0], strings.Repeat("5a", 32)+"\n")
+	p.createPassword(t, "rondo-admin")
 
 	// All pods start at once, before their names resolve. They run, but are not ready.
 	for i := range p.nodes {
@@ -243,6 +267,17 @@ func TestKubernetes(t *testing.T) {
 	status, body, err := request(http.MethodPut, fmt.Sprintf("http://127.0.0.1:%d/v1/kv/b/k", p.ports[0]), "v")
 	require.NoError(t, err)
 	assert.Equal(t, http.StatusBadRequest, status, "a write without HTTPS: %s", body)
+
+	// The certificate is valid for every name that cluster DNS resolves.
+	roots := x509.NewCertPool()
+	require.True(t, roots.AppendCertsFromPEM([]byte(p.rondo(t, "ca"))))
+	for _, host := range []string{"rondo", "rondo-0.rondo-nodes"} {
+		for _, domain := range []string{"", ".prod", ".prod.svc", ".prod.svc.cluster.local"} {
+			conn, err := tls.Dial("tcp", fmt.Sprint("127.0.0.1:", p.ports[0]), &tls.Config{ServerName: host + domain, RootCAs: roots})
+			require.NoError(t, err, host+domain)
+			require.NoError(t, conn.Close())
+		}
+	}
 
 	load := newLoad(t, p.nodes)
 
@@ -286,8 +321,8 @@ func TestKubernetes(t *testing.T) {
 	}
 }
 
-// A single node with the operator's certificate serves clients, is backed up and scraped with the
-// Secrets that the chart's notes describe, and grows to three nodes.
+// A single node with the operator's certificate serves provisioned users, backs itself up, is scraped
+// with the Secret that the chart's notes describe, and grows to three nodes.
 func TestChartWithCertificateAndBackup(t *testing.T) {
 	t.Parallel()
 	e := newEngine(t)
@@ -300,16 +335,18 @@ func TestChartWithCertificateAndBackup(t *testing.T) {
 	require.NoError(t, err)
 	certificate, key := inspect.Certificate(t, otherCA, "db.example.com")
 	p.createSecret(t, "certificate", map[string]string{"tls.crt": string(certificate), "tls.key": string(key)})
+	adminPassword := p.createPassword(t, "admin-user")
+	shopPassword := p.createPassword(t, "shop-user")
 	p.start(t, 0)
 	p.waitStatus(t, 0, "/readyz", http.StatusOK)
 	p.resolve(t)
 	p.rondo(t, "put", "carts", "alice", "tea")
 
-	get := func(path, serverName, ca, user, password string) string {
+	send := func(method, path, serverName, ca, user, password string) string {
 		t.Helper()
 		config := &tls.Config{ServerName: serverName, RootCAs: x509.NewCertPool()}
 		config.RootCAs.AppendCertsFromPEM([]byte(ca))
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, p.nodes[0].URL+path, nil)
+		req, err := http.NewRequestWithContext(t.Context(), method, p.nodes[0].URL+path, nil)
 		require.NoError(t, err)
 		req.SetBasicAuth(user, password)
 		req.Close = true
@@ -318,26 +355,22 @@ func TestChartWithCertificateAndBackup(t *testing.T) {
 		require.NoError(t, err)
 		defer response.Body.Close()
 		body, err := io.ReadAll(response.Body)
-		require.NoError(t, err, "GET %s", path)
-		require.Equal(t, http.StatusOK, response.StatusCode, "GET %s: %s", path, body)
+		require.NoError(t, err, "%s %s", method, path)
+		require.Equal(t, http.StatusOK, response.StatusCode, "%s %s: %s", method, path, body)
 		return string(body)
 	}
-	password := p.rondo(t, "user", "add", "shop", "--write", "carts")
-	get("/v1/kv/carts/alice", "db.example.com", string(otherCA.CACertificates()), "shop", password)
+	ca := string(otherCA.CACertificates())
+	send(http.MethodGet, "/v1/kv/carts/alice", "db.example.com", ca, "shop", shopPassword)
+	assert.Contains(t, send(http.MethodGet, "/v1/buckets/sessions", "db.example.com", ca, "shop", shopPassword), `"resolve":"lww"`)
+	send(http.MethodPost, "/v1/backups?wait=1m", "db.example.com", ca, "admin", adminPassword)
 
-	addUser := func(secretName, user string, grant ...string) {
-		p.createSecret(t, secretName, map[string]string{
-			"username": user,
-			"password": p.rondo(t, append([]string{"user", "add", user}, grant...)...),
-			"ca.crt":   p.rondo(t, "ca"),
-		})
-	}
-	addUser("backup-user", "backup", "--read", "*")
-	p.runJob(t, single.CronJobs[0].Spec.JobTemplate.Spec.Template.Spec)
-
-	addUser("metrics-user", "prometheus", "--observe")
+	p.createSecret(t, "metrics-user", map[string]string{
+		"username": "prometheus",
+		"password": p.rondo(t, "user", "add", "prometheus", "--observe"),
+		"ca.crt":   p.rondo(t, "ca"),
+	})
 	scrape := single.PodMonitors[0].Spec.PodMetricsEndpoints[0]
-	metrics := get(scrape.Path, scrape.TLSConfig.ServerName, p.secretValue(t, scrape.TLSConfig.CA.Secret),
+	metrics := send(http.MethodGet, scrape.Path, scrape.TLSConfig.ServerName, p.secretValue(t, scrape.TLSConfig.CA.Secret),
 		p.secretValue(t, scrape.BasicAuth.Username), p.secretValue(t, scrape.BasicAuth.Password))
 	assert.Contains(t, metrics, "\nrondo_backup_age_seconds ", "the metrics do not show the backup")
 

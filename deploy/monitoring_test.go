@@ -62,3 +62,15 @@ func TestAlertsHaveRunbooks(t *testing.T) {
 		t.Errorf("the runbook has %d sections for %d alerts", sections, len(alerts))
 	}
 }
+
+// An alert whose expression can never be true looks like a healthy cluster, so each must fire in a test.
+func TestEveryAlertFiresInATest(t *testing.T) {
+	names := func(pattern, file string) (found []string) {
+		for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(read(t, file), -1) {
+			found = append(found, match[1])
+		}
+		slices.Sort(found)
+		return slices.Compact(found)
+	}
+	assert.Equal(t, names(`- alert: (\w+)`, rules), names(`alertname="(\w+)"`, "prometheus/rules_test.yaml"))
+}

@@ -122,8 +122,8 @@ func (d *delegate) AckPayload() []byte {
 }
 
 // NotifyPingComplete records that a node has acknowledged this node's own probe, and its stamp.
-func (d *delegate) NotifyPingComplete(n *memberlist.Node, _ time.Duration, payload []byte) {
+func (d *delegate) NotifyPingComplete(n *memberlist.Node, roundTrip time.Duration, payload []byte) {
 	d.contacts.recordContact()
-	d.table.recordAck(ring.NodeID(n.Name))
+	d.table.recordAck(ring.NodeID(n.Name), roundTrip)
 	d.stamps.receiveStamp(payload)
 }

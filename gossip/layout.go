@@ -102,6 +102,9 @@ func (lm *layoutManager) adoptLocked(l *ring.Layout, reason string) (bool, error
 	lm.table.refresh()
 	lm.stamps.startGossipingStamp()
 	lm.wakeBroadcast.Notify()
+	if l.OnlyJobsChangedSince(old) {
+		return true, nil
+	}
 	if old != nil && old.Version() == l.Version() && old.Epoch() == l.Epoch() {
 		lm.log.Info("adopted new cluster settings", "revision", l.Revision(), "reason", reason)
 		return true, nil

@@ -177,9 +177,10 @@ func (t *nodeTable) stopReason() string {
 }
 
 // recordAck records that a node has acknowledged this node's own probe.
-func (t *nodeTable) recordAck(id ring.NodeID) {
+func (t *nodeTable) recordAck(id ring.NodeID, roundTrip time.Duration) {
 	if n := t.currentView().nodes[id]; n != nil && n.lastAck != nil {
 		n.lastAck.Store(t.monotonicNanos())
+		n.roundTrip.Store(int64(roundTrip))
 	}
 }
 
@@ -281,6 +282,7 @@ func (t *nodeTable) updateNodeEntry(n *memberlist.Node, up bool) {
 	if wasUp != up || e.changedAt.IsZero() {
 		e.changedAt = now
 		if up {
+			e.roundTrip = new(atomic.Int64)
 			e.lastAck = new(atomic.Int64)
 			e.lastAck.Store(t.monotonicNanos())
 		}

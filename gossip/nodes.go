@@ -59,6 +59,7 @@ type entry struct {
 	lastSeen   time.Time     // when the node was last known to be up
 	longLived  bool          // it was up for longer than it takes to detect a dead node
 	lastAck    *atomic.Int64 // monotonicNanos of its last probe ack; nil if it was never up
+	roundTrip  *atomic.Int64 // of that probe, in nanoseconds; nil if lastAck is
 
 	// stamp holds the last stamp of the node; see currentStamp. It is shared with all views, and is nil
 	// if the node is known only from disk.
@@ -270,6 +271,17 @@ func (m *Membership) Nodes() []Node {
 		}
 	}
 	return out
+}
+
+// RoundTrip returns how long a node took to acknowledge this node's latest successful probe. It returns
+// 0 unless the node is Alive, and has acknowledged one since it came up.
+func (m *Membership) RoundTrip(id ring.NodeID) time.Duration {
+	v := m.table.currentView()
+	n := v.nodes[id]
+	if n == nil || n.roundTrip == nil || m.table.withHealth(v, n).Health != Alive {
+		return 0
+	}
+	return time.Duration(n.roundTrip.Load())
 }
 
 // withHealth adds how long a dead node has been dead, and marks a live node as Suspect if it

@@ -59,16 +59,16 @@ func (u untouched) Read([]byte) (int, error) {
 func TestEveryRouteForEveryUser(t *testing.T) {
 	f := newReplica(t)
 	s, err := New(Config{
-		Coordinator: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(t),
+		Coordinator: f, Transactions: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(t),
 		IsAdminPassword: func(password string) bool { return password == "secret" },
 	})
 	require.NoError(t, err)
 	// the minimal grant for each permission
 	enough := map[permission]string{
 		readKey: "read b/k", readPrefix: "read b/k",
-		writeKey: "write b/k", writePrefix: "write b/k",
-		readAll:   "read *",
-		useBucket: "read b/k", seeBucket: "read b/k", anyUser: "", observe: "observe",
+		writeKey: "write b/k", writePrefix: "write b/k", writeBucket: "write b/k",
+		readAll: "read *",
+		useKeys: "read b/k", useBucket: "read b/k", seeBucket: "read b/k", anyUser: "", observe: "observe",
 		manageBucket: "manage b", administer: "admin",
 	}
 	past := time.Now().Add(-time.Minute)
@@ -134,7 +134,8 @@ func TestEveryRouteForEveryUser(t *testing.T) {
 			case kind == "anonymous", strings.HasPrefix(kind, "wrong"), kind == "expired":
 				want = http.StatusUnauthorized
 			case to.permission == anyUser:
-			case kind == "other prefix" && (to.permission == useBucket || to.permission == seeBucket):
+			case strings.HasPrefix(kind, "other") && to.permission == useKeys:
+			case kind == "other prefix" && (to.permission == useBucket || to.permission == writeBucket || to.permission == seeBucket):
 				// access to any key of the bucket is enough for the route
 			default:
 				want = http.StatusForbidden

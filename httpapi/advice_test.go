@@ -36,7 +36,7 @@ func TestAdviceFollowsGrants(t *testing.T) {
 		samples.RecordWrite(time.Now(), bucket, staleness.WriteSavings{})
 	}
 	s, err := New(Config{
-		Coordinator: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(t), Nodes: oneNodeDown, RPC: mux,
+		Coordinator: f, Transactions: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(t), Nodes: oneNodeDown, RPC: mux,
 		IsAdminPassword: func(string) bool { return false },
 	})
 	require.NoError(t, err)
@@ -93,7 +93,7 @@ func TestQueriesOfAllNodesAreLimitedPerUser(t *testing.T) {
 		cluster := &stalledCluster{resume: make(chan struct{})}
 		mux := rpc.NewMux("self", cluster)
 		s, err := New(Config{
-			Coordinator: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(t), Nodes: oneNodeDown, RPC: mux,
+			Coordinator: f, Transactions: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(t), Nodes: oneNodeDown, RPC: mux,
 			IsAdminPassword: func(string) bool { return false },
 		})
 		require.NoError(t, err)

@@ -56,6 +56,8 @@ func (x *serverCall) minAuditLevel() AuditLevel {
 		return AuditChanges
 	case required == writePrefix: // it can empty a whole bucket
 		return AuditChanges
+	case x.route.pattern == exportPattern, x.route.pattern == importPattern:
+		return AuditChanges
 	case x.auditRequired, x.LogDetails.ExportsHashes:
 		return AuditChanges
 	case required == writeKey:
@@ -75,8 +77,8 @@ func (x *serverCall) auditIfCovered() {
 	if level == AuditNone {
 		return
 	}
-	if x.route.permission == useBucket && x.Response.Status == http.StatusOK {
-		return // AuditBatchOperation has recorded each operation
+	if x.auditedByKey {
+		return
 	}
 	if !isAccessDenied(x.LogDetails.Code) && level < x.minAuditLevel() {
 		return
@@ -87,7 +89,9 @@ func (x *serverCall) auditIfCovered() {
 	switch {
 	case x.Op == "users":
 		key = ops.UserNameFromPath(x.Request)
-	case x.route.permission == writePrefix:
+	case x.Op == "backup":
+		key = ops.IDFromPath(x.Request)
+	case x.route.permission == writePrefix, x.route.pattern == exportPattern:
 		key = x.Prefix
 	}
 	x.addAuditRecord(key, x.LogDetails.Code)
@@ -108,6 +112,7 @@ func (x *serverCall) fillTargetFromPath() {
 
 // AuditBatchOperation implements call.Hooks.
 func (x *serverCall) AuditBatchOperation(key string, isWrite bool, err error) {
+	x.auditedByKey = true
 	level := x.server.config.Audit
 	if level == AuditNone {
 		return
@@ -131,6 +136,9 @@ func errorCode(err error) api.Code {
 	if errors.As(err, &quorumErr) {
 		return quorumErr.Code
 	}
+	if p, ok := errors.AsType[*api.Problem](err); ok {
+		return p.Code
+	}
 	return api.CodeInternal
 }
 
@@ -148,6 +156,9 @@ func (x *serverCall) RequireAudit() error {
 // addAuditRecord queues a record for the request, or for one operation of a batch. code is "" after a
 // success.
 func (x *serverCall) addAuditRecord(key string, code api.Code) {
+	if x.local != nil && !x.isAuditedLocalRequest() {
+		return
+	}
 	record := auditRecord{
 		time:    x.Start,
 		user:    x.claimedUser,
@@ -178,10 +189,14 @@ func (x *serverCall) addAuditRecord(key string, code api.Code) {
 // "PUT /v1/users/password".
 func (x *serverCall) auditAction() string {
 	path := strings.Replace(x.route.pattern, "/{name}", "", 1)
+	path = strings.Replace(path, "/{id}", "", 1)
 	path, _, _ = strings.Cut(path, "{")
 	action := x.Request.Method + " " + strings.TrimRight(path, "/*")
 	if x.LogDetails.ExportsHashes {
 		action += "?hashes=true"
+	}
+	if x.relayedTo != "" {
+		action += "?node=" + x.relayedTo
 	}
 	return action
 }
@@ -214,7 +229,7 @@ func (x *serverCall) auditChange(record auditRecord) {
 		return
 	}
 
-	// This is a change that was never proposed, or a delete by prefix, whose keys the user could delete
+	// This is a change that was never proposed, or a request for many keys that the user could access
 	// one by one without any record. At AuditChanges its record may therefore be dropped.
 	if x.server.config.Audit == AuditChanges && !log.allow(x.auditRateKey(x.Op)) {
 		log.rateLimited.Add(1)

@@ -51,6 +51,10 @@ func (x *serverCall) authenticate() error {
 	if x.route.permission == public {
 		return nil
 	}
+	if x.local != nil {
+		x.authenticateLocal()
+		return nil
+	}
 	headers := x.Request.Header["Authorization"]
 	if len(headers) == 0 {
 		return x.authenticateAnonymous()

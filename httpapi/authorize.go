@@ -20,6 +20,8 @@ const (
 	writeKey                           // write the key in the path
 	writePrefix                        // write all keys with the prefix in the query
 	useBucket                          // access some keys of the bucket; the handler checks each key
+	useKeys                            // access some keys of any bucket; the handler checks each key
+	writeBucket                        // write some keys of the bucket; the handler checks each key
 	seeBucket                          // access some keys of the bucket, or observe the cluster
 	manageBucket                       // change the settings of the bucket, or drop it
 	anyUser                            // the handler omits what the user may not see
@@ -41,8 +43,13 @@ func (x *serverCall) checkPermission() error {
 		return nil
 	}
 	switch x.route.permission {
-	case readKey, writeKey, readPrefix, writePrefix, useBucket:
+	case readKey, writeKey, readPrefix, writePrefix, useBucket, writeBucket:
 		return x.checkKeyPermission()
+	case useKeys:
+		if hasKeyAccess(x.User) {
+			return nil
+		}
+		return x.ForbiddenError("read or write any key")
 	case seeBucket:
 		return x.checkBucketVisible()
 	case manageBucket:
@@ -76,6 +83,11 @@ func (x *serverCall) checkKeyPermission() error {
 		return x.checkPrefixAccess(auth.Read, bucket)
 	case writePrefix:
 		return x.checkPrefixAccess(auth.Write, bucket)
+	case writeBucket:
+		if len(x.User.AllowedPrefixes(auth.Write, bucket)) > 0 {
+			return nil
+		}
+		return x.ForbiddenError("write bucket %s", bucket)
 	case useBucket:
 		if len(x.User.AllowedPrefixes(auth.Read, bucket)) > 0 {
 			return nil
@@ -133,6 +145,10 @@ func (r *route) keyPathPrefix() string {
 		return call.WatchPrefix
 	case strings.HasPrefix(r.pattern, call.ExplainPrefix):
 		return call.ExplainPrefix
+	case r.pattern == exportPattern:
+		return call.ExportPrefix
+	case r.pattern == importPattern:
+		return call.ImportPrefix
 	}
 	return call.KVPrefix
 }

@@ -102,7 +102,7 @@ func instantFor(b *testing.B, f *replica, kind string, value []byte) http.Handle
 		}, nil
 	}
 	s, err := New(Config{
-		Coordinator: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(b),
+		Coordinator: f, Transactions: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(b),
 		Anonymous: auth.Admin,
 	})
 	if err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"path/filepath"
-	"strconv"
 	"testing"
 	"time"
 
@@ -20,13 +19,21 @@ import (
 // The same rules, against a running cluster.
 func TestRulesOfCluster(t *testing.T) {
 	effort.Require(t, effort.Full)
+	httpapi.Rules(t, startNodes(t, "n1", "n2", "n3"), 16<<20)
+}
+
+func TestTxnRules(t *testing.T) {
+	httpapi.TxnRules(t, startNodes(t, "n1"))
+}
+
+// startNodes starts a cluster, and returns the URLs of its nodes once they are ready.
+func startNodes(t *testing.T, names ...string) []string {
 	var join, urls []string
 	var nodes []*node.Node
-	for i := range 3 {
-		name := "n" + strconv.Itoa(i+1)
+	for _, name := range names {
 		n, err := node.New(node.Config{
 			Data: filepath.Join(t.TempDir(), name), Name: name, Cluster: "test", Join: join,
-			Founders: []string{"n1", "n2", "n3"},
+			Founders: names,
 			HTTP:     "127.0.0.1:0", Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Cache: 32 << 20,
 		}, slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})))
 		if err == nil {
@@ -47,5 +54,5 @@ func TestRulesOfCluster(t *testing.T) {
 			return poll.Expect(ready, "not ready: %s", why)
 		})
 	}
-	httpapi.Rules(t, urls, 16<<20)
+	return urls
 }

@@ -52,16 +52,17 @@ type Buckets interface {
 	dynamodb.Buckets
 }
 
-// Config configures a Server. The first five fields are required.
+// Config configures a Server. The first six fields are required.
 type Config struct {
-	Coordinator kv.Coordinator
-	Buckets     Buckets
-	Node        Node
-	Ring        ops.RingControl
-	Watchers    *watch.Hub
+	Coordinator  kv.Coordinator
+	Transactions kv.Transactions
+	Buckets      Buckets
+	Node         Node
+	Ring         ops.RingControl
+	Watchers     *watch.Hub
 
-	// Nodes lists the nodes whose samples advice is based on, and RPC calls them. If Nodes is nil, there
-	// are no samples.
+	// Nodes lists this node and the others, for advice and for relayed requests, and RPC calls them. If
+	// both are nil, there are no samples, and no request can name a node.
 	Nodes func() []rpc.Node
 	RPC   *rpc.Mux
 
@@ -70,6 +71,10 @@ type Config struct {
 	Logger  *slog.Logger     // must not block (see package logqueue); nil discards the log
 	Version string           // of the build
 	NodeID  string           // unique in the cluster; "" generates one
+
+	// IsProvisioning reports whether a bucket is about to be created, so that requests for its keys must
+	// be refused. It may be nil.
+	IsProvisioning func(bucket string) bool
 
 	// Names lists the host names of the API. An entry that begins with a dot matches all subdomains.
 	Names []string
@@ -96,7 +101,9 @@ type Config struct {
 	// Certificate is used as tls.Config.GetCertificate. HTTP and HTTPS share one port. nil disables
 	// TLS.
 	Certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
-	// HTTPSOnly rejects plain HTTP from other machines, except for /livez and /readyz.
+	// CACertificates returns the CA certificates of the cluster in PEM. It is nil if there are none.
+	CACertificates func() []byte
+	// HTTPSOnly rejects plain HTTP from other machines, except for /livez, /readyz and /v1/ca.pem.
 	HTTPSOnly bool
 
 	// EncryptedDisks is set if the operator has declared that all nodes store their data on encrypted disks.
@@ -114,8 +121,8 @@ type Config struct {
 
 func (c *Config) validate() error {
 	switch {
-	case c.Coordinator == nil, c.Buckets == nil, c.Node == nil, c.Ring == nil, c.Watchers == nil:
-		return errors.New("the API requires Coordinator, Buckets, Node, Ring and Watchers")
+	case c.Coordinator == nil, c.Transactions == nil, c.Buckets == nil, c.Node == nil, c.Ring == nil, c.Watchers == nil:
+		return errors.New("the API requires Coordinator, Transactions, Buckets, Node, Ring and Watchers")
 	case c.MaxValue < 0 || c.MaxValue > MaxMaxValue:
 		return fmt.Errorf("invalid maximum value size of %d bytes: use 1 to %d", c.MaxValue, MaxMaxValue)
 	case c.MaxRequests < 0, c.MaxConnections < 0:

@@ -11,7 +11,6 @@ import (
 
 	"github.com/rondodb/rondo/cluster/auth"
 	"github.com/rondodb/rondo/httpapi/port"
-	"github.com/rondodb/rondo/httpapi/problem"
 )
 
 // connection is the server's state for one client connection.
@@ -62,15 +61,20 @@ func connectionOf(r *http.Request) *connection {
 }
 
 // requireTLS returns an error for a plain HTTP request from another machine. Health probes are exempt:
-// they carry no credentials, and many probers cannot be configured with a CA certificate.
+// they carry no credentials, and many probers cannot be configured with a CA certificate. So is that
+// certificate, without which a client cannot use TLS.
 func (c *connection) requireTLS(r *http.Request) error {
-	if c.UsesTLS() || r.URL.Path == "/livez" || r.URL.Path == "/readyz" {
+	if c.UsesTLS() {
+		return nil
+	}
+	isExempt := r.URL.Path == "/livez" || r.URL.Path == "/readyz" || r.URL.Path == caPath
+	if isExempt && !r.URL.Query().Has(nodeParam) { // a relayed probe needs credentials
 		return nil
 	}
 	if remote, ok := c.RemoteAddr().(*net.TCPAddr); ok && remote.IP.IsLoopback() {
 		return nil
 	}
-	return problem.Invalid(`this node accepts requests from other machines only over HTTPS: use https:// instead of http://, and trust the CA certificate that "rondo ca" prints; if a proxy in front of the node terminates TLS, start the node with --plain-http`)
+	return errHTTPSRequired
 }
 
 // connectionSet holds the open connections. The zero value is ready, and it is safe for concurrent

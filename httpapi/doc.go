@@ -27,6 +27,9 @@
 //	connection.go    the state of client connections
 //	pipeline.go      the upgrade to a pipeline, whose calls also pass through these steps
 //	dynamodb.go      requests to DynamoDB's API, whose signed body is read before they are authorized
+//	relay.go         requests with ?node=, which another node serves
+//	local.go         requests from this process, for backups, restores, exports and imports
+//	tls.go           the CA certificate, and the response to plain HTTP
 //	origin.go        protection against cross-site requests and DNS rebinding
 //	cors.go          the exception from it for listed origins
 //	authenticate.go  credentials and sessions; users.go caches users and assigns quotas

@@ -16,9 +16,15 @@ var operatorActions = map[string]string{
 	"PUT /v1/cluster/read-only":        "turned read-only mode on",
 	"DELETE /v1/cluster/read-only":     "turned read-only mode off",
 	"PUT /v1/cluster/backup":           "recorded a backup",
+	"POST /v1/backups":                 "requested a backup",
+	"POST /v1/backups/{id}/restore":    "requested a restore",
+	"DELETE /v1/jobs/{id}":             "cancelled a job",
+	"POST /v1/cluster/write-pauses":    "paused writes for a backup",
 	"PUT " + settingsPattern:           "changed the settings of bucket",
+	"PATCH " + settingsPattern:         "changed the settings of bucket",
 	"DELETE " + settingsPattern:        "reset the settings of bucket",
 	"DELETE " + bucketPattern:          "deleted keys of bucket",
+	"POST " + importPattern:            "imported keys into bucket",
 	"POST " + userPattern:              "created user",
 	"PUT " + userPattern:               "changed the grants of user",
 	"DELETE " + userPattern:            "removed user",
@@ -37,6 +43,9 @@ var operatorActions = map[string]string{
 func (x *serverCall) recordOperatorAction() {
 	if x.minAuditLevel() != AuditChanges {
 		return // the fast path for nearly all requests
+	}
+	if x.relayedTo != "" {
+		return // that node records the event
 	}
 	failed := x.LogDetails.Code != "" || x.Response.Status >= http.StatusBadRequest
 	if failed || x.LogDetails.DryRun {

@@ -29,6 +29,7 @@ import (
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/quorum/txn"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/document"
 	"github.com/rondodb/rondo/storage/fields"
@@ -50,11 +51,12 @@ type replica struct {
 	get func(context.Context, ring.Key, quorum.ReadOptions) (quorum.ReadResult, error)
 	put func(context.Context, ring.Key, request.Value,
 		quorum.WriteOptions) (quorum.WriteResult, error)
-	explain func(context.Context, ring.Key) (quorum.Explanation, error)
-	set     func(string, request.Bucket) error
-	ready   func() (bool, string)
-	repair  func(context.Context, int, func(api.RepairProgress)) error
-	paused  bool
+	explain  func(context.Context, ring.Key) (quorum.Explanation, error)
+	transact func(txn.Request) (txn.Result, error)
+	set      func(string, request.Bucket) error
+	ready    func() (bool, string)
+	repair   func(context.Context, int, func(api.RepairProgress)) error
+	paused   bool
 }
 
 func newReplica(t testing.TB) *replica {
@@ -525,6 +527,8 @@ func (f *replica) Layout() *ring.Layout {
 func (f *replica) OutOfService() bool { return false }
 
 func (f *replica) Formed() <-chan struct{} { return f.formed }
+
+func (f *replica) ReadOnlyReason() string { return ring.ReadOnlyReason(f.Layout()) }
 func (f *replica) Cluster() api.Cluster {
 	v := api.Cluster{Name: "test", Ring: 1, Regions: []api.Region{}}
 	for _, m := range f.layout.Load().Members() {
@@ -663,7 +667,7 @@ func serve(t testing.TB, f *replica, change func(*Config)) (url string, s *Serve
 func newServer(t testing.TB, f *replica, change func(*Config)) *Server {
 	t.Helper()
 	config := Config{
-		Coordinator: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f},
+		Coordinator: f, Transactions: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f},
 		Watchers: f.hub(t), Version: "test", Anonymous: auth.Admin,
 		Metrics: metrics.New(replicaMetrics...),
 	}

@@ -306,7 +306,7 @@ func TestHTTPSOnly(t *testing.T) {
 				c.Certificate, c.HTTPSOnly = certificate, only
 			})
 			for _, path := range []string{
-				"/v1/kv/b", "/v1/node", "/metrics", "/nowhere", "/livez", "/readyz",
+				"/v1/kv/b", "/v1/node", "/metrics", "/nowhere", "/livez", "/readyz", "/readyz?node=n2",
 			} {
 				for _, scheme := range []string{"http", "https"} {
 					resp, err := client.Get(scheme + "://" + l.Addr().String() + path)
@@ -322,4 +322,23 @@ func TestHTTPSOnly(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestPlainHTTPLeadsToHTTPS(t *testing.T) {
+	listener := remote{httptest.NewUnstartedServer(nil).Listener}
+	serveOn(t, listener, newReplica(t), func(c *Config) {
+		c.HTTPSOnly = true
+		c.CACertificates = func() []byte { return []byte("PEM") }
+	})
+	host := listener.Addr().String()
+
+	request, err := http.NewRequest(http.MethodGet, "http://"+host, nil)
+	require.NoError(t, err)
+	request.Header.Set("Accept", "text/html")
+	response, body := send(t, request)
+	assert.Equal(t, http.StatusBadRequest, response.StatusCode)
+	assert.Contains(t, body, `<a href="https://`+host+`/">`)
+
+	_, body = fetch(t, http.MethodGet, "http://"+host+caPath, "")
+	assert.Equal(t, "PEM", body)
 }

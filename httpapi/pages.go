@@ -33,12 +33,16 @@ func serveRoot(c *call.Call) error {
 	if strings.Contains(c.Request.Header.Get("Accept"), "text/html") {
 		return serveConsole(c)
 	}
-	host := c.Request.Host
-	if host == "" || len(host) > 255 || !call.IsPrintable(host) { // not safe to echo
-		host = "127.0.0.1:7070"
-	}
-	c.Response.SendText(fmt.Sprintf(quickStart, host+c.ForwardedPrefix()))
+	c.Response.SendText(fmt.Sprintf(quickStart, printableHost(c.Request)+c.ForwardedPrefix()))
 	return nil
+}
+
+// printableHost returns the Host of a request, or the default address if it is not safe to echo.
+func printableHost(r *http.Request) string {
+	if r.Host == "" || len(r.Host) > 255 || !call.IsPrintable(r.Host) {
+		return "127.0.0.1:7070"
+	}
+	return r.Host
 }
 
 // serveConsole serves a file of the web console.

@@ -66,11 +66,14 @@ type pipelineHandler struct {
 	account *quota.Account // of the user when the pipeline started; nil if there was no quota
 }
 
-// Admit accepts requests for one key. Other responses may be streams, or depend on the connection.
+// Admit accepts requests for one key, and transactions. Other responses may be streams, or depend on
+// the connection.
 func (h *pipelineHandler) Admit(r *http.Request) bool {
-	rest, isKV := strings.CutPrefix(call.RawPath(r.URL), call.KVPrefix)
+	path := call.RawPath(r.URL)
+	rest, isKV := strings.CutPrefix(path, call.KVPrefix)
 	_, key, _ := strings.Cut(rest, "/")
-	if !isKV || key == "" {
+	isForKey := isKV && key != ""
+	if !isForKey && path != api.TxnPath {
 		return false
 	}
 	if h.conn.mayBeAborted.Load() { // the call could be lost together with a revoked one

@@ -67,6 +67,8 @@ func TestRevocationAbortsRequests(t *testing.T) {
 				rawRequest(alice, "GET /v1/kv/b/k?wait=30s", "", "If-None-Match: "+`"none"`),
 				rawRequest(alice, "GET /v1/kv/b/large?raw=true", ""),
 				rawRequest(alice, "DELETE /v1/kv/b?all=true", ""),
+				rawRequest(alice, "GET /v1/export/b", ""),
+				strings.TrimSuffix(rawRequest(alice, "POST /v1/import/b", importLine+importLine), importLine),
 				upload[:len(upload)-1],
 			} {
 				held.add(p.hold(request))

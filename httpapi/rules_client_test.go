@@ -230,12 +230,15 @@ func (c *client) check(r Request, resp *http.Response, body []byte) {
 // codeStatus maps the stable error codes to their statuses.
 var codeStatus = map[string]int{
 	"invalid_argument": 400, "key_not_found": 404, "not_found": 404, "node_not_found": 404,
+	"bucket_not_found":   404,
 	"user_not_found":     404,
+	"job_failed":         409,
+	"job_running":        409,
 	"method_not_allowed": 405, "too_many_siblings": 409, "conflict": 409, "too_large": 413,
 	"unsupported_encoding": 415, "range_not_satisfiable": 416, "quorum_unavailable": 503,
-	"ring_unavailable": 503, "overloaded": 503, "not_ready": 503, "quorum_timeout": 504,
+	"ring_unavailable": 503, "node_unreachable": 503, "overloaded": 503, "not_ready": 503, "quorum_timeout": 504,
 	"insufficient_storage": 507, "internal": 500, "precondition_failed": 412,
-	"outcome_expired": 409, "read_only": 409, "has_siblings": 409,
+	"outcome_expired": 409, "read_only": 409, "has_siblings": 409, "contention": 503,
 }
 
 func (c *client) checkProblem(what, method string, resp *http.Response, body []byte) {

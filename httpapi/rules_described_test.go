@@ -19,6 +19,7 @@ import (
 
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/quorum/txn"
 )
 
 // The OpenAPI document is as strict as the server: no request that it allows is rejected as
@@ -31,6 +32,7 @@ func TestDescribedRequests(t *testing.T) {
 	f.buckets["registers"] = request.Bucket{
 		N: 7, R: request.Quorum, W: request.Quorum, DW: request.Quorum, Linearizable: true,
 	}
+	f.transact = func(txn.Request) (txn.Result, error) { return txn.Result{}, request.ContentionError() }
 	node, _ := serve(t, f, func(c *Config) {
 		c.Ring = &fakeRing{f: f}
 	})
@@ -38,7 +40,7 @@ func TestDescribedRequests(t *testing.T) {
 	v := c.validator
 	token := c.want(200, put("/v1/kv/b/k", "1")).Header.Get("Rondo-Context")
 	plain := map[string]string{
-		"name": "n1", "bucket": "b", "key": "k", "node": "n1", "code": "conflict",
+		"id": "latest", "name": "n1", "bucket": "b", "key": "k", "node": "n1", "code": "conflict",
 	}
 	// A schema cannot know which tokens were issued, how many partitions there are, which buckets
 	// have groups or indexes, or that large=true needs a batch with one restore.
@@ -109,6 +111,10 @@ func TestDescribedRequests(t *testing.T) {
 					require.NoError(t, err)
 					bodies = append(bodies, body)
 				}
+			}
+			if operation.OperationID == "transact" {
+				// As for a batch, only the description says which fields of an operation go together.
+				bodies = [][]byte{[]byte(putMany("registers", 1, "1"))}
 			}
 			for _, body := range bodies {
 				send(body, "", "")

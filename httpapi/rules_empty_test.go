@@ -53,7 +53,8 @@ func testEmptyFields(c *client) {
 			for name := range content.Schema.Value.Properties {
 				for _, value := range []string{`null`, `""`} {
 					body := `{"` + name + `":` + value + `}`
-					if body != `{"group":""}` {
+					selectsDefault := operation.OperationID == "patchBucket" && value == `null`
+					if body != `{"group":""}` && !selectsDefault {
 						c.refused(Request{Method: method, Target: examplePath(path), Body: []byte(body)}, `"`+name+`"`)
 					}
 				}

@@ -20,7 +20,7 @@ func testMethods(c *client) {
 		{key, "GET, HEAD, PUT, PATCH, DELETE"},
 		{"/v1/kv/b", "GET, HEAD, POST, DELETE"},
 		{"/v1/buckets", "GET, HEAD"},
-		{"/v1/buckets/b", "GET, HEAD, PUT, DELETE"},
+		{"/v1/buckets/b", "GET, HEAD, PUT, PATCH, DELETE"},
 		{"/v1/explain/b/k", "GET, HEAD"},
 		{"/v1/cluster", "GET, HEAD"},
 		{"/v1/node", "GET, HEAD, POST"},

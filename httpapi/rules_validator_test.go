@@ -217,7 +217,8 @@ func (v *Validator) strict(route *routers.Route, req *http.Request, body []byte)
 		return nil
 	}
 	content := route.Operation.RequestBody.Value.Content["application/json"]
-	if content == nil {
+	isOmitted := len(body) == 0 && !route.Operation.RequestBody.Value.Required
+	if content == nil || isOmitted {
 		return nil
 	}
 	var document any

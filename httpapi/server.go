@@ -22,6 +22,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/ops"
 	"github.com/rondodb/rondo/httpapi/port"
 	"github.com/rondodb/rondo/httpapi/quota"
+	"github.com/rondodb/rondo/httpapi/relay"
 	"github.com/rondodb/rondo/internal/pipeline"
 )
 
@@ -54,6 +55,7 @@ type Server struct {
 	dynamoDB    *dynamodb.Service
 	router      *chi.Mux
 	keyRoutes   map[string]route // by method: the routes for one key, which bypass router
+	nodeRoutes  map[string]route // by method and pattern: the routes that other nodes may relay to
 	crossOrigin http.CrossOriginProtection
 
 	// Users.
@@ -66,6 +68,7 @@ type Server struct {
 	port        *port.Port
 	http        *http.Server
 	pipelines   *pipeline.Server
+	relayed     *relay.Target // nil without Config.RPC
 	connections connectionSet
 	callPool    sync.Pool // of *serverCall
 
@@ -74,6 +77,7 @@ type Server struct {
 	slowLogRate rateLimiter
 
 	// Shutdown.
+	requests       context.Context    // the parent of the contexts of all requests
 	cancelStreams  context.CancelFunc // cancels env.Stopping, which ends long-running requests
 	cancelRequests context.CancelFunc // cancels all requests
 	stopped        chan struct{}      // closed when Shutdown returns
@@ -107,6 +111,7 @@ func New(config Config) (*Server, error) {
 
 	requestsCtx, cancelRequests := context.WithCancel(context.Background())
 	streamsCtx, cancelStreams := context.WithCancel(requestsCtx)
+	s.requests = requestsCtx
 	s.cancelRequests = cancelRequests
 	s.cancelStreams = cancelStreams
 	s.http = s.newHTTPServer(requestsCtx)
@@ -122,6 +127,9 @@ func New(config Config) (*Server, error) {
 
 	s.initHandlers(streamsCtx)
 	s.initRouter()
+	if config.RPC != nil {
+		s.relayed = relay.NewTarget(config.RPC, s.serveRelayed)
+	}
 	return s, nil
 }
 
@@ -139,23 +147,28 @@ func (s *Server) initHandlers(stopping context.Context) {
 	}
 	s.kv = kv.New(kv.Config{
 		Coordinator:   config.Coordinator,
+		Transactions:  config.Transactions,
 		Buckets:       config.Buckets,
 		Node:          config.Node,
 		Watchers:      config.Watchers,
 		Quotas:        &s.quotas,
 		MaxValue:      config.MaxValue,
+		LocalClient:   s.localClientFor,
 		MaxWatchers:   config.MaxConnections / 2, // the other half remains for ordinary requests
 		TraceReplicas: config.SlowRequestThreshold > 0,
+
+		IsProvisioning: config.IsProvisioning,
 	})
 	s.advice = &advice.Service{Node: config.Node, Buckets: config.Buckets, Nodes: config.Nodes, RPC: config.RPC}
 	s.dynamoDB = dynamodb.New(dynamodb.Config{
-		Coordinator: config.Coordinator,
-		Buckets:     config.Buckets,
-		Node:        config.Node,
-		Observer:    config.Metrics,
-		Logger:      config.Logger,
-		ClientName:  config.NodeID,
-		MaxValue:    config.MaxValue,
+		Coordinator:  config.Coordinator,
+		Transactions: config.Transactions,
+		Buckets:      config.Buckets,
+		Node:         config.Node,
+		Observer:     config.Metrics,
+		Logger:       config.Logger,
+		ClientName:   config.NodeID,
+		MaxValue:     config.MaxValue,
 
 		EncryptedDisks: config.EncryptedDisks,
 	})
@@ -197,6 +210,9 @@ func (s *Server) newHTTPServer(ctx context.Context) *http.Server {
 
 // Serve serves the connections of a listener, and closes it. After Shutdown, it returns nil.
 func (s *Server) Serve(listener net.Listener) error {
+	if s.relayed != nil {
+		s.relayed.Open()
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var loops sync.WaitGroup
 	loops.Go(func() { s.revokeLoop(ctx) })
@@ -224,6 +240,9 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	err := s.http.Shutdown(ctx)
 	err = cmp.Or(err, s.pipelines.Shutdown(ctx))
 	s.cancelRequests()
+	if s.relayed != nil {
+		s.relayed.Close()
+	}
 	if err != nil {
 		s.port.DisableLinger()
 		err = errors.Join(fmt.Errorf("drain API: %w", err), s.http.Close())

@@ -25,14 +25,17 @@ type serverCall struct {
 
 	server *Server
 	route  route
-	conn   *connection // nil if the request did not come through Server.Serve
+	conn   *connection     // nil if the request did not come through Server.Serve
+	local  *localTransport // nil unless the request comes from this process
 
 	// revocable is the session under which conn counts the request as active, or nil.
 	revocable *authSession
 
 	claimedUser   string // the name in rejected credentials, if it is safe to log
+	relayedTo     string // the name of the node that serves the request, if it is not this one
 	authorized    bool   // the user has the permission that the route requires
 	auditRequired bool   // the audit record must not be dropped; see RequireAudit
+	auditedByKey  bool   // AuditBatchOperation has replaced the record of the whole request
 	err           error  // why the request failed
 }
 
@@ -54,6 +57,9 @@ func (x *serverCall) begin(s *Server, w http.ResponseWriter, r *http.Request, ro
 	x.server = s
 	x.route = route
 	x.conn = connectionOf(r)
+	if x.conn == nil {
+		x.local, _ = r.Context().Value(localTransportKey{}).(*localTransport)
+	}
 
 	x.Begin(&s.env, w, r)
 	x.Hooks = x
@@ -72,6 +78,14 @@ func (x *serverCall) begin(s *Server, w http.ResponseWriter, r *http.Request, ro
 // rejected at once, not queued.
 func (x *serverCall) serve() error {
 	x.ParseQuery()
+	if x.route.isAboutOneNode() {
+		if name, present := x.Query.Lookup(nodeParam); present {
+			return x.serveOnNode(name)
+		}
+	}
+	if x.route.op == "docs" && x.Query.Has(nodeParam) { // all other routes refuse unknown parameters
+		return problem.Invalid("this path is not about one node: omit node=")
+	}
 	if err := x.authenticate(); err != nil {
 		return err
 	}
@@ -95,8 +109,10 @@ func (x *serverCall) finish() {
 	}
 
 	x.recordMetricsAndAudit(x.Response.Status)
-	x.recordOperatorAction()
-	x.logIfSlow()
+	if x.local == nil {
+		x.recordOperatorAction()
+		x.logIfSlow()
+	}
 
 	server := x.server
 	*x = serverCall{Call: x.Recycled()}
@@ -105,9 +121,9 @@ func (x *serverCall) finish() {
 
 // finishAfterPanic responds with a 500 or, if the response has started, aborts the connection.
 func (x *serverCall) finishAfterPanic(panicValue any) {
-	x.server.config.Metrics.RecordHTTPPanic()
 	isAbort := panicValue == http.ErrAbortHandler
 	if !isAbort {
+		x.server.config.Metrics.RecordHTTPPanic()
 		x.Logger().Error("HTTP handler panicked",
 			"method", x.Request.Method,
 			"path", problem.QuoteInput(x.Request.URL.Path),
@@ -133,6 +149,12 @@ func (x *serverCall) finishAfterPanic(panicValue any) {
 
 // recordMetricsAndAudit adds the finished request to the metrics and to the audit log.
 func (x *serverCall) recordMetricsAndAudit(status int) {
-	x.server.config.Metrics.RecordHTTPRequest(x.Op, status, time.Since(x.Start))
 	x.auditIfCovered()
+	if x.local != nil {
+		return
+	}
+	x.server.config.Metrics.RecordHTTPRequest(x.Op, status, time.Since(x.Start))
+	if code := x.LogDetails.Code; code != "" {
+		x.server.config.Metrics.RecordHTTPError(x.Op, code)
+	}
 }

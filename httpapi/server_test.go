@@ -278,7 +278,7 @@ func mustRequest(url string) *http.Request {
 func TestConfig(t *testing.T) {
 	f := newReplica(t)
 	good := Config{
-		Coordinator: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(t),
+		Coordinator: f, Transactions: f, Buckets: registry{f}, Node: f, Ring: &fakeRing{f: f}, Watchers: f.hub(t),
 	}
 	for name, change := range map[string]func(*Config){
 		"no coordinator": func(c *Config) { c.Coordinator = nil }, "no ring": func(c *Config) {

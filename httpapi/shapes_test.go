@@ -25,9 +25,17 @@ var shapes = []struct {
 	{api.ReplicaReceipt{}, "ReplicaReceipt"},
 	{api.Bucket{}, "Bucket"},
 	{api.Bucket{}, "BucketChange"},
+	{api.TxnResult{}, "TxnResult"},
 	{api.Explanation{}, "Explanation"},
 	{api.Cluster{}, "Cluster"},
 	{api.LastBackup{}, "LastBackup"},
+	{api.Backups{}, "Backups"},
+	{api.Backup{}, "Backup"},
+	{api.BackupRequest{}, "BackupRequest"},
+	{api.RestoreRequest{}, "RestoreRequest"},
+	{api.Jobs{}, "Jobs"},
+	{api.Job{}, "Job"},
+	{api.WritePause{}, "WritePause"},
 	{api.Node{}, "Node"},
 	{api.ClusterHealth{}, "ClusterHealth"},
 	{api.HistoryPoint{}, "HistoryPoint"},
@@ -40,6 +48,7 @@ var shapes = []struct {
 	{api.Tombstones{}, "Tombstones"},
 	{api.RepairProgress{}, "RepairProgress"},
 	{api.BulkDeleteProgress{}, "BulkDeleteProgress"},
+	{api.ImportResult{}, "ImportResult"},
 	{api.Ring{}, "Ring"},
 	{api.RingChange{}, "RingChange"},
 	{api.RingLimitResult{}, "RingLimitResult"},
@@ -52,9 +61,9 @@ var shapes = []struct {
 	{api.Problem{}, "Problem"},
 }
 
-// apart lists the schemas without a matching struct: strings, documents with one field, and those
+// apart lists the schemas without a matching struct: strings, documents with one field, patches, and those
 // with custom encodings in package api.
-const apart = "Context Key TextKey BinaryKey Value Version Page PageEntry BatchOperation BatchResult BatchReadResult BatchWriteResult HintsChange LossAcceptance RingLimit NewPassword BackupEnd ReadOnlyChange"
+const apart = "Context Key TextKey BinaryKey Value Version Page PageEntry BucketPatch ExportLine BatchOperation TxnOperation BatchResult BatchReadResult BatchWriteResult HintsChange LossAcceptance RingLimit NewPassword BackupEnd ReadOnlyChange"
 
 // The schemas of the OpenAPI document match the types of package api: the same fields, of the same
 // kinds, and the same ones optional.

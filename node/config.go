@@ -16,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/internal/logqueue"
+	"github.com/rondodb/rondo/node/provision"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -48,6 +49,9 @@ type Config struct {
 	Insecure   bool   // accept nodes and clients that do not have the cluster secret
 	Anonymous  string // access of unauthenticated requests: auto, none, read, write or admin
 
+	AdminPasswordFile string // file with the first password of the user admin; "" = none
+	ProvisionFile     string // file with buckets and users to create; "" = none
+
 	// EncryptedDisks is set if the operator has declared that all nodes store their data on encrypted disks.
 	EncryptedDisks bool
 
@@ -77,6 +81,14 @@ type Config struct {
 	// begun to report "not ready", before it calls Close. A negative value means no delay.
 	DrainDelay time.Duration
 
+	BackupTo           string        // directory or S3 URL of the cluster's own backups; "" = none
+	BackupInterval     time.Duration // of scheduled backups; negative = none
+	BackupConsistent   bool          // scheduled backups pause writes
+	BackupKeep         []string      // retention rules; none = keep all backups
+	BackupUsers        bool          // backups include the users
+	BackupEncryptTo    []string      // age public keys
+	BackupIdentityFile string        // file with an age private key, for restores
+
 	// AcceptLoss is the ID of a data loss. The node gives up the lost data that no other replica has.
 	AcceptLoss string
 
@@ -96,6 +108,8 @@ type Config struct {
 
 	sources map[string]string // origin of each setting, by name: flag, env, file or default
 	machine hostEnvironment
+
+	provisioning provision.Spec // from ProvisionFile and AdminPasswordFile; validate reads them
 }
 
 // hostEnvironment is the node's access to its host. Simulations replace it.
@@ -148,9 +162,17 @@ func (c *Config) validate() error {
 	if (c.HTTPCert == "") != (c.HTTPKey == "") {
 		return errors.New("--http-cert and --http-key must be set together")
 	}
+	if _, err := c.backupSettings(); err != nil {
+		return err
+	}
 	if err := c.validateFounders(); err != nil {
 		return err
 	}
+	spec, err := provision.Load(c.ProvisionFile, c.AdminPasswordFile)
+	if err != nil {
+		return err
+	}
+	c.provisioning = spec
 	return c.validateAddresses()
 }
 

@@ -20,7 +20,7 @@ type peerHandler struct {
 // Call handles every request other than a replica read or write.
 func (h *peerHandler) Call(ctx context.Context, from ring.NodeID, layout uint64, op peer.Op, body []byte) ([]byte, error) {
 	switch op {
-	case peer.OpCoordinate:
+	case peer.OpCoordinate, peer.OpLock, peer.OpFinishTxn:
 		return h.node.coordinator.HandleForwardedWrite(ctx, from, layout, body)
 	case peer.OpForwardedBatch:
 		return h.node.coordinator.HandleForwardedBatch(ctx, from, layout, body)

@@ -1,12 +1,14 @@
 package node
 
 import (
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -70,7 +72,7 @@ func TestCertificates(t *testing.T) {
 func TestCertificateHostNames(t *testing.T) {
 	cluster, err := secret.New(fmt.Appendf(nil, "%064x", 1))
 	require.NoError(t, err)
-	get := (&instance{secret: cluster}).httpsCertificateSource([]string{"n1", "db.example.org", ".example.com"})
+	get := (&instance{secret: cluster}).httpsCertificateSource([]string{"n1", "db.example.org", ".example.com", "192.0.2.7", "2001:db8::7"})
 	for name, want := range map[string]bool{
 		"n1": true, "balancer": true, "db.example.org": true, "a.example.com": true,
 		"rondo.shop.svc": true, "www.bank.example": false, "example.org": false,
@@ -83,4 +85,26 @@ func TestCertificateHostNames(t *testing.T) {
 			t.Errorf("%s: got %v, want valid: %v", name, err, want)
 		}
 	}
+
+	// A client that connects to an address sends no name.
+	got, err := get(&tls.ClientHelloInfo{})
+	require.NoError(t, err)
+	leaf, err := x509.ParseCertificate(got.Certificate[0])
+	require.NoError(t, err)
+	for _, address := range []string{"192.0.2.7", "2001:db8::7"} {
+		assert.NoError(t, checkHostName(address))
+		assert.NoError(t, leaf.VerifyHostname(address))
+	}
+}
+
+func TestCACertificateMatchesLoggedChecksum(t *testing.T) {
+	withAPI(t, []string{"secret", "cluster 1"}, func(t *testing.T, a *apiTest) {
+		for _, lines := range [][]int{{0}, {0, 1}} { // the second is a rotation in progress
+			require.NoError(t, a.s.writeSecret(lines...))
+			a.do("wait 5s")
+			body := a.ok("n1", "GET", "ca.pem", "").Body
+			assert.Equal(t, len(lines), strings.Count(body, "BEGIN CERTIFICATE"))
+			assert.Contains(t, a.s.log.tail(simLogLines), fmt.Sprintf("ca_sha256=%x", sha256.Sum256([]byte(body))))
+		}
+	})
 }

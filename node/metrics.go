@@ -10,6 +10,7 @@ import (
 	"github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/httpapi/ops"
 	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/quorum/txn"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -21,6 +22,7 @@ import (
 func newMetrics() *metrics.Metrics {
 	return metrics.New(slices.Concat(
 		instanceMetrics.Definitions(),
+		txnMetrics.Definitions(),
 		clusterMetrics.Definitions(),
 		regionMetrics.Definitions(),
 		ringMetrics.Definitions(),
@@ -39,6 +41,7 @@ func newMetrics() *metrics.Metrics {
 // Metrics sends the current metrics of the components below the coordinator.
 func (in *instance) Metrics(send metrics.SampleFunc) {
 	instanceMetrics.Send(send, in)
+	txnMetrics.Send(send, in.transactions.Stats())
 	in.sendClusterMetrics(send)
 	sendRingMetrics(send, in.Layout(), in.topology.LocalProgress(), in.store.NodeID())
 	in.sendConsistencyMetrics(send)
@@ -76,6 +79,8 @@ var instanceMetrics = metrics.Table[*instance]{
 				emit(logs.WriteErrors())
 			}
 		}),
+	metrics.Value(metrics.Quorums.Gauge("rondo_txn_lock_waiters", "Requests and transactions that are waiting on this node for a locked key."),
+		func(in *instance) any { return in.coordinator.LockWaiters() }),
 	metrics.Value(metrics.Storage.Gauge("rondo_dropped_keys", "Keys of dropped buckets that this node has not deleted yet."),
 		func(in *instance) any { return in.store.KeysToPurge() }),
 	metrics.Value(metrics.Storage.Counter("rondo_recovered_keys_total", "Keys that this node has moved to a bucket NAME~recovered, because it or their coordinator was removed from the ring, or bucket NAME was created, while it was unreachable."),
@@ -95,6 +100,23 @@ var instanceMetrics = metrics.Table[*instance]{
 				emit(time.Since(*last).Seconds())
 			}
 		}),
+	metrics.Series(metrics.Membership.Gauge("rondo_backup_interval_seconds", "Time between scheduled backups. Absent if this node schedules none."),
+		func(in *instance, emit metrics.Emit) {
+			if interval := in.jobs.Interval(); interval > 0 {
+				emit(interval.Seconds())
+			}
+		}),
+	metrics.Value(metrics.Membership.Gauge("rondo_backup_failing", "1 if the last backup job failed, or an incomplete restore suspends backups, else 0."),
+		func(in *instance) any { return in.jobs.Status().Problem != "" }),
+	metrics.Series(metrics.Membership.Gauge("rondo_job_running", "1 while the cluster runs a job of this kind (backup or restore), else 0."),
+		func(in *instance, emit metrics.Emit) {
+			running := in.jobs.Status().Running
+			for _, kind := range []api.JobKind{api.JobBackup, api.JobRestore} {
+				emit(kind == running, "kind", string(kind))
+			}
+		}),
+	metrics.Value(metrics.Membership.Gauge("rondo_writes_paused", "1 while a consistent backup has paused writes, else 0."),
+		func(in *instance) any { return in.pauses.IsPaused() }),
 	metrics.Value(metrics.Membership.Gauge("rondo_gossip_health_score", "Local health score of the failure detector: 0 if this node keeps up with its probes, higher if it is slow itself."),
 		func(in *instance) any { return in.members.HealthScore() }),
 	metrics.Value(metrics.Membership.Counter("rondo_gossip_rejoin_attempts_total", "Attempts to reconnect to missing nodes."),
@@ -124,6 +146,30 @@ var instanceMetrics = metrics.Table[*instance]{
 			emit(in.reopened[storage.DiskFull], "cause", "disk_full")
 			emit(in.reopened[storage.LongManifest], "cause", "long_manifest")
 		}),
+}
+
+var txnMetrics = metrics.Table[txn.Stats]{
+	metrics.Series(metrics.Quorums.Counter("rondo_txn_total", "Transactions that this node has coordinated, by outcome (committed, replayed, rejected, contention, failed, unknown). Rejected ones have failed a condition or a patch."),
+		func(s txn.Stats, emit metrics.Emit) {
+			emit(s.Committed, "outcome", "committed")
+			emit(s.Replayed, "outcome", "replayed")
+			emit(s.Rejected, "outcome", "rejected")
+			emit(s.Contention, "outcome", "contention")
+			emit(s.Failed, "outcome", "failed")
+			emit(s.Unknown, "outcome", "unknown")
+		}),
+	metrics.Value(metrics.Quorums.Counter("rondo_txn_attempts_total", "Attempts to lock the keys of a transaction. Many more attempts than transactions indicate contention."),
+		func(s txn.Stats) any { return s.Attempts }),
+	metrics.Value(metrics.Quorums.Counter("rondo_txn_aborts_total", "Locks whose attempt this node has aborted, because an older transaction needed the key or the holder took too long."),
+		func(s txn.Stats) any { return s.Aborts }),
+	metrics.Value(metrics.Quorums.Counter("rondo_txn_pending_releases_total", "Keys whose release was unconfirmed when their transaction was acknowledged."),
+		func(s txn.Stats) any { return s.PendingReleases }),
+	metrics.Value(metrics.Quorums.Counter("rondo_txn_slots_created_total", "Slots that this node has created. A slot holds the decision of one transaction after another."),
+		func(s txn.Stats) any { return s.SlotsCreated }),
+	metrics.Value(metrics.Quorums.Counter("rondo_txn_slots_deleted_total", "Idle slots that this node has deleted."),
+		func(s txn.Stats) any { return s.SlotsDeleted }),
+	metrics.Value(metrics.Quorums.Gauge("rondo_txn_slots", "Slots in the cluster at the last sweep. It is 0 on all nodes but the one that sweeps."),
+		func(s txn.Stats) any { return s.Slots }),
 }
 
 var clusterMetrics = metrics.Table[api.Cluster]{

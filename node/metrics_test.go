@@ -27,6 +27,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 		FindAllStringSubmatch(string(doc), -1) {
 		documented[m[1]] = m[2] + " " + m[3]
 	}
+	c.do("GET", c.url("n1")+"/v1/kv/b/missing", "")
 	for range 10 {
 		c.do("PUT", c.url("n1")+"/v1/kv/b/k", "1")
 		c.do("GET", c.url("n1")+"/v1/kv/b/k", "")
@@ -59,6 +60,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 		"rondo_leveldb_level_tables": true, "rondo_http_certificate_expiry_seconds": true,
 		"rondo_auto_removal_seconds": true, "rondo_lagging_peer_seconds": true,
 		"rondo_log_dropped_lines_total": true, "rondo_log_write_errors_total": true, // only under "rondo serve"
+		"rondo_backup_interval_seconds": true, // only with a schedule
 	}
 	for name := range documented {
 		if served[name] == "" && !quiet[name] {

@@ -22,6 +22,8 @@ const (
 	lwwBucket          bucketType = "lww"
 	mergeBucket        bucketType = "merge"
 	linearizableBucket bucketType = "linearizable"
+	// secondLinearizableBucket lets transactions span two buckets.
+	secondLinearizableBucket bucketType = "second"
 )
 
 // step numbers the writes of a run from 1. A context is the step up to which a read has seen a key.
@@ -66,6 +68,10 @@ type modelBucket struct {
 	keys    map[string]*modelKey
 }
 
+func (b *modelBucket) isLinearizable() bool {
+	return b.kind == linearizableBucket || b.kind == secondLinearizableBucket
+}
+
 // key returns the state of a key, after removing expired versions.
 func (b *modelBucket) key(name string, now time.Time) *modelKey {
 	k := b.keys[name]
@@ -89,7 +95,7 @@ func (b *modelBucket) write(name string, w modelWrite, at step, now, expires tim
 	switch b.kind {
 	case mergeBucket:
 		return k.writeDocument(w, at, expires)
-	case linearizableBucket:
+	case linearizableBucket, secondLinearizableBucket:
 		return k.writeRegister(w, at, expires)
 	}
 	if w.method == http.MethodPatch {
@@ -139,6 +145,37 @@ func (k *modelKey) writeRegister(w modelWrite, at step, expires time.Time) int {
 	}
 	k.versions = []modelVersion{{value, at}}
 	return http.StatusOK
+}
+
+// modelOperation is an operation of a transaction. The method GET stands for a get or a check.
+type modelOperation struct {
+	bucket *modelBucket
+	key    string
+	modelWrite
+}
+
+// evaluateTransaction returns the expected HTTP status of a transaction, and the indexes of the
+// operations that fail. It changes nothing: only if none fails does each act like a single request.
+func evaluateTransaction(operations []modelOperation, now time.Time) (status int, failed []int) {
+	for i, o := range operations { // the first invalid operation is reported before any key is read
+		patch, _ := parseObject(o.value.data)
+		if o.method == http.MethodPatch && hasUnknownOperator(patch) {
+			return http.StatusBadRequest, []int{i}
+		}
+	}
+	status = http.StatusOK
+	for i, o := range operations {
+		scratch := *o.bucket.key(o.key, now)
+		result := scratch.writeRegister(o.modelWrite, 0, time.Time{})
+		if result == http.StatusOK {
+			continue
+		}
+		if failed == nil {
+			status = result
+		}
+		failed = append(failed, i)
+	}
+	return status, failed
 }
 
 func (k *modelKey) conditionHolds(seen *step) bool {

@@ -427,7 +427,7 @@ func (r *tableRun) readPages(operation, fields string) (items []modelItem) {
 }
 
 // checkTransfers compares the table in a cluster into which it was restored. It then deletes it there,
-// and fills it again from an export.
+// and fills it again from an export, first with the CLI and then over HTTP.
 func (r *tableRun) checkTransfers(target *simulation) {
 	other := *r
 	other.apiTest = apiOf(r.t, target)
@@ -441,6 +441,9 @@ func (r *tableRun) checkTransfers(target *simulation) {
 	other.rondo(shell.ExitOK, "", "export", "items", file)
 	other.recreate()
 	other.rondo(shell.ExitOK, "", "import", "items", file)
+	lines := other.ok("n1", http.MethodGet, "export/items", "").Body
+	other.recreate()
+	other.ok("n1", http.MethodPost, "import/items", lines)
 	other.items = r.items
 	other.checkScan()
 	other.checkIndexQueries(r.randomItem())

@@ -23,6 +23,8 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cluster/backup/store"
+	"github.com/rondodb/rondo/cluster/jobs"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/internal/test/memnet"
@@ -33,7 +35,7 @@ import (
 // node lags, restarts, has a wrong clock, loses its leadership or is removed. Some seeds have two
 // regions, and some of those use the level local within one of them. Every response must match the
 // model in model_reference_test.go. Add new features of the data API to both files. The requests to
-// a DynamoDB table, and their model, are in model_tables_test.go.
+// a DynamoDB table, and their model, are in model_tables_test.go. Transactions are in model_txn_test.go.
 func TestReferenceModel(t *testing.T) {
 	startSignalHandling()
 	first := *firstSeed
@@ -119,11 +121,12 @@ type modelRun struct {
 	table      *tableRun
 	through    []*simHost // the nodes that receive requests, while they are up
 
-	step     step
-	reads    map[modelName][]modelRead
-	revision map[modelName]uint64 // the highest that a write has returned
-	replays  []modelReplay
-	history  []string
+	step       step
+	reads      map[modelName][]modelRead
+	revision   map[modelName]uint64 // the highest that a write has returned
+	replays    []modelReplay
+	txnReplays []modelTxnReplay
+	history    []string
 }
 
 type modelName struct {
@@ -195,6 +198,7 @@ func (r *modelRun) run() {
 	checkWatcher()
 	r.checkTransfers()
 	r.checkDrop(watched)
+	r.checkTransactions()
 }
 
 // createTable creates the table. It has its own random numbers, so that changes to its requests do not
@@ -271,7 +275,7 @@ func (r *modelRun) checkDrop(bucket *modelBucket) {
 // checkTransfers moves all data into a cluster of another size, once by backup and restore, and once by
 // export and import. Both results must equal the model.
 func (r *modelRun) checkTransfers() {
-	target := startTarget(r.t, r.s, pick(r.random, 1, 2))
+	target := startTarget(r.t, r.s, pick(r.random, 1, 2), func(s *simulation) { s.configureJobs = r.s.configureJobs })
 	name, _ := r.node()
 	source, _ := r.s.host(name)
 	run := func(s *simulation, h *simHost, args ...string) {
@@ -286,7 +290,11 @@ func (r *modelRun) checkTransfers() {
 	place := "file://" + filepath.ToSlash(filepath.Join(r.s.dir, "backup"))
 	backup := []string{"backup", place}
 	restore := []string{"restore", place}
-	if r.random.IntN(2) == 0 {
+	switch r.random.IntN(3) {
+	case 0:
+		backup = []string{"job", "backup"}
+		restore = []string{"job", "restore", "latest"}
+	case 1:
 		publicKey, identityFile := newBackupKey(r.t)
 		backup = append(backup, "--encrypt-to", publicKey)
 		restore = append(restore, "--identity", identityFile)
@@ -308,8 +316,14 @@ func (r *modelRun) checkTransfers() {
 		}
 		file := filepath.Join(r.s.dir, imported)
 		run(r.s, source, "export", restored, file)
+		lines := apiOf(r.t, r.s).ok(source.name, http.MethodGet, "export/"+restored, "").Body
 		run(target, target.hosts[0], "import", imported, file)
 		r.checkTransferred(c, imported, bucket)
+
+		streamed := "streamed-" + restored
+		require.NoError(r.t, target.setBucket("n1", streamed, bucket.settings()))
+		apiOf(r.t, target).ok("n1", http.MethodPost, "import/"+streamed, lines)
+		r.checkTransferred(c, streamed, bucket)
 	}
 	r.table.checkTransfers(target)
 }
@@ -389,6 +403,7 @@ func (r *modelRun) startCluster() {
 	if r.autoRemove {
 		r.do("set auto-remove=20s")
 	}
+	r.s.configureJobs = func(c *jobs.Config) { c.Store = store.Dir(filepath.Join(r.s.dir, "backup")) }
 	if r.regions == oneRegion {
 		r.do(fmt.Sprint("cluster ", nodes))
 	} else {
@@ -432,8 +447,8 @@ func (b *modelBucket) settings() api.Bucket {
 	if b.grouped {
 		settings.Group = "/"
 	}
-	if b.kind == linearizableBucket {
-		settings.Consistency = string(b.kind)
+	if b.isLinearizable() {
+		settings.Consistency = "linearizable"
 	} else {
 		settings.Resolve = string(b.kind)
 	}
@@ -689,7 +704,7 @@ func describeValues(values []api.Value) (out []string) {
 // randomWrite returns a write, and the token of its context.
 func (r *modelRun) randomWrite(bucket *modelBucket, key string) (w modelWrite, token string) {
 	w.method = pick(r.random, http.MethodPut, http.MethodPut, http.MethodPut, http.MethodDelete)
-	if bucket.kind == mergeBucket || bucket.kind == linearizableBucket {
+	if bucket.kind == mergeBucket || bucket.isLinearizable() {
 		w.method = pick(r.random, w.method, http.MethodPatch)
 	}
 	if w.method != http.MethodDelete {
@@ -733,7 +748,7 @@ func (r *modelRun) sendWrite(bucket *modelBucket, key string, w modelWrite, toke
 	if w.ttl != "" {
 		request.Query.Set("ttl", w.ttl)
 	}
-	linearizable := bucket.kind == linearizableBucket
+	linearizable := bucket.isLinearizable()
 	switch {
 	case token == "":
 	case !linearizable:
@@ -784,7 +799,7 @@ func (r *modelRun) checkWrite(bucket *modelBucket, key string, w modelWrite, sen
 	if want := bucket.write(key, w, r.step, sent, expires); status != want {
 		r.failf("%s of %s/%q: status %d, want %d", w.method, bucket.kind, key, status, want)
 	}
-	if status != http.StatusOK || bucket.kind != linearizableBucket || w.method == http.MethodDelete {
+	if status != http.StatusOK || !bucket.isLinearizable() || w.method == http.MethodDelete {
 		return
 	}
 	name := modelName{bucket.kind, key}

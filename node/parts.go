@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/antientropy"
+	"github.com/rondodb/rondo/cluster/auth"
+	"github.com/rondodb/rondo/cluster/pause"
 	"github.com/rondodb/rondo/cluster/purge"
 	"github.com/rondodb/rondo/cluster/topology"
 	"github.com/rondodb/rondo/cluster/watch"
@@ -21,6 +23,7 @@ import (
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/secret"
+	"github.com/rondodb/rondo/node/provision"
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/peer/rpc"
@@ -28,8 +31,10 @@ import (
 	"github.com/rondodb/rondo/quorum/bucket"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/quorum/txn"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
+	"github.com/rondodb/rondo/storage/register"
 )
 
 // requestMemory limits the bytes that large client requests and responses may use on this node,
@@ -60,6 +65,7 @@ func (in *instance) buildComponents(peerListener net.Listener) error {
 	nodeMetrics := newMetrics()
 	transport := countingTransport{client: in.client, metrics: nodeMetrics}
 	in.buildRPC(transport)
+	in.pauses = pause.New(in.rpc, in.nodesToQuery)
 	if err := in.buildMembership(identity); err != nil {
 		return fmt.Errorf("set up membership: %w", err)
 	}
@@ -79,11 +85,16 @@ func (in *instance) buildComponents(peerListener net.Listener) error {
 	if err := in.buildCoordinator(nodeMetrics, memory); err != nil {
 		return fmt.Errorf("set up coordinator: %w", err)
 	}
+	in.buildTransactions()
 	in.buildWatchers(transport)
 	in.buildPurger()
 	in.buildRepairer()
 	if err := in.buildTopology(); err != nil {
 		return fmt.Errorf("set up changes of the ring: %w", err)
+	}
+	in.buildProvisioner()
+	if err := in.buildJobs(); err != nil {
+		return err
 	}
 	handler.Replica = in.coordinator.Replica()
 	in.history.Attach(in.rpc, in.nodesToQuery)
@@ -221,8 +232,23 @@ func (in *instance) buildCoordinator(nodeMetrics *metrics.Metrics, inFlight *bud
 		Replicated: func(to ring.NodeID, sentAt time.Time, err error) {
 			in.repairer.LagMonitor().RecordWrite(to, sentAt, err)
 		},
+		ResolveLock: func(key ring.Key, holder register.TxnID, abort bool) {
+			in.transactions.ResolveLock(key, holder, abort)
+		},
 	}))
 	return err
+}
+
+func (in *instance) buildTransactions() {
+	in.transactions = txn.New(applyConfigHook(in.config.machine, txn.Config{
+		Registers:      in.coordinator.TxnRegisters(),
+		ReadOnlyReason: in.ReadOnlyReason,
+		Buckets:        in.buckets,
+		Membership:     in.members,
+		MaxValue:       int(in.config.MaxValue),
+		Now:            in.config.machine.now,
+		Logger:         in.log,
+	}))
 }
 
 func (in *instance) buildWatchers(peers watch.Peers) {
@@ -235,15 +261,29 @@ func (in *instance) buildWatchers(peers watch.Peers) {
 	})
 }
 
+func (in *instance) buildProvisioner() {
+	if in.config.provisioning.HasUsers() && in.config.anonymousAccess() == auth.Admin {
+		in.log.Warn("users are provisioned, but requests without a password have full access: see --secret-file, --insecure and --anonymous")
+	}
+	in.provisioner = provision.New(provision.Config{
+		Spec:       &in.config.provisioning,
+		Membership: in.members,
+		Agreement:  in.topology,
+		Buckets:    in.buckets,
+		Logger:     in.log,
+	})
+}
+
 func (in *instance) buildPurger() {
 	in.purger = purge.New(purge.Config{
-		Store:       in.store,
-		Coordinator: in.coordinator,
-		Buckets:     in.buckets,
-		Membership:  in.members,
-		Logger:      in.log,
-		Now:         in.config.machine.now,
-		OnRecovered: in.history.RecordRecoveredWrites,
+		Store:          in.store,
+		Coordinator:    in.coordinator,
+		Buckets:        in.buckets,
+		Membership:     in.members,
+		Logger:         in.log,
+		Now:            in.config.machine.now,
+		OnRecovered:    in.history.RecordRecoveredWrites,
+		ReadOnlyReason: in.ReadOnlyReason,
 	})
 }
 
@@ -306,24 +346,29 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 	}
 	names := append([]string{in.config.Name, httpHost}, in.config.HTTPNames...)
 	var isAdmin func(password string) bool
+	var caCertificates func() []byte
 	if in.secret != nil {
 		isAdmin = in.secret.IsAdminPassword
+		caCertificates = in.secret.CACertificates
 	}
 	in.expirer = dynamodb.NewExpirer(dynamodb.ExpirerConfig{
-		Coordinator: in.coordinator,
-		Buckets:     in.buckets,
-		Membership:  in.members,
-		Observer:    nodeMetrics,
-		Logger:      in.log,
-		Now:         in.coordinator.MedianTime,
+		Coordinator:    in.coordinator,
+		Buckets:        in.buckets,
+		Membership:     in.members,
+		Observer:       nodeMetrics,
+		Logger:         in.log,
+		Now:            in.coordinator.MedianTime,
+		ReadOnlyReason: in.ReadOnlyReason,
 	})
 	in.api, err = httpapi.New(httpapi.Config{
 		Anonymous:            in.config.anonymousAccess(),
 		IsAdminPassword:      isAdmin,
+		IsProvisioning:       in.provisioner.IsPending,
 		Pipelines:            in.config.pipelineMode(),
 		Audit:                in.config.auditLevel(),
 		SlowRequestThreshold: in.config.Slow,
 		Coordinator:          in.coordinator,
+		Transactions:         in.transactions,
 		Buckets:              in.buckets,
 		Node:                 in,
 		Metrics:              nodeMetrics,
@@ -342,6 +387,7 @@ func (in *instance) buildAPI(nodeMetrics *metrics.Metrics, inFlight *budget.Budg
 		CORSOrigins:          in.config.CORSOrigins,
 		TrustedProxies:       in.config.TrustedProxies,
 		Certificate:          in.httpsCertificateSource(names),
+		CACertificates:       caCertificates,
 		HTTPSOnly:            !in.config.AcceptsUnauthenticated() && !in.config.PlainHTTP,
 		// Half of the file descriptors are left for connections between nodes.
 		MaxConnections: min(maxClients, handles/2),

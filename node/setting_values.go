@@ -3,6 +3,7 @@ package node
 import (
 	"encoding/hex"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -112,7 +113,7 @@ func checkRingID(id string) error {
 
 // checkHostName rejects a name with a scheme, a port or a wildcard.
 func checkHostName(name string) error {
-	if strings.ContainsAny(name, ":/*") {
+	if strings.ContainsAny(name, ":/*") && net.ParseIP(name) == nil {
 		return fmt.Errorf("%q: use a bare host name such as db.example.com, or .example.com for all subdomains", name)
 	}
 	return nil

@@ -64,7 +64,7 @@ func (c *Config) settings() []Setting {
 		{
 			Name:        "http-names",
 			Placeholder: "NAME,…",
-			Help:        "additional host names of the API, such as that of a proxy or load balancer; .example.com matches all subdomains",
+			Help:        "additional host names and IP addresses of the API and its certificate, such as that of a proxy or load balancer; .example.com matches all subdomains",
 			value:       listValue(&c.HTTPNames, checkHostName),
 		},
 		{
@@ -169,6 +169,18 @@ func (c *Config) settings() []Setting {
 			value:       enumValue(&c.Anonymous, "auto", "none", "read", "write", "admin"),
 		},
 		{
+			Name:        "admin-password-file",
+			Placeholder: "FILE",
+			Help:        "file with the first password of the user admin, as from \"openssl rand -hex 32\"; applied once per cluster",
+			value:       stringValue(&c.AdminPasswordFile),
+		},
+		{
+			Name:        "provision-file",
+			Placeholder: "FILE",
+			Help:        "YAML file with buckets, users and grants to create before the node is ready; each is applied once per cluster, and nothing is removed",
+			value:       stringValue(&c.ProvisionFile),
+		},
+		{
 			Name:    "encrypted-disks",
 			Default: "false",
 			Help:    "declare that the data directories of all nodes are on encrypted disks, so that DynamoDB tables may ask for encryption; Rondo neither encrypts them nor checks this",
@@ -238,6 +250,49 @@ func (c *Config) settings() []Setting {
 			value:       repairTasksValue(&c.Repair),
 		},
 		{
+			Name:        "backup-to",
+			Placeholder: "URL",
+			Help:        "location of the cluster's own backups: s3://bucket/path, or a directory that all nodes share",
+			value:       stringValue(&c.BackupTo),
+		},
+		{
+			Name:        "backup-interval",
+			Placeholder: "TIME",
+			Default:     "off",
+			Help:        "back up at every multiple of this time in UTC, so 24h means at midnight; off backs up only on request",
+			value:       durationValue(&c.BackupInterval, time.Second),
+		},
+		{
+			Name:    "backup-consistent",
+			Default: "false",
+			Help:    "pause all writes during scheduled backups, so that they contain no partial transaction",
+			value:   boolValue(&c.BackupConsistent),
+		},
+		{
+			Name:        "backup-keep",
+			Placeholder: "RULES",
+			Help:        "retention of backups; 24h,7d,12w keeps the newest of each of the last 24 hours, 7 days and 12 weeks (default: keep all)",
+			value:       listValue(&c.BackupKeep),
+		},
+		{
+			Name:    "backup-users",
+			Default: "false",
+			Help:    "include the users and their password hashes in backups",
+			value:   boolValue(&c.BackupUsers),
+		},
+		{
+			Name:        "backup-encrypt-to",
+			Placeholder: "KEY,…",
+			Help:        "encrypt backups to these age public keys",
+			value:       listValue(&c.BackupEncryptTo),
+		},
+		{
+			Name:        "backup-identity-file",
+			Placeholder: "FILE",
+			Help:        "file with the age private key that decrypts backups; needs to exist only during a restore",
+			value:       stringValue(&c.BackupIdentityFile),
+		},
+		{
 			Name:        "drain-delay",
 			Placeholder: "TIME",
 			Default:     "5s",
@@ -267,7 +322,7 @@ func (c *Config) settings() []Setting {
 			Name:        "audit",
 			Placeholder: "LEVEL",
 			Default:     "changes",
-			Help:        "requests to record in the audit log, with their user: none, changes (to the ring, buckets and users, deletes by prefix, and denied requests), writes (changes, and writes of keys), or all",
+			Help:        "requests to record in the audit log, with their user: none, changes (to the ring, buckets and users, deletes by prefix, exports, imports, and denied requests), writes (changes, and writes of keys), or all",
 			value:       enumValue(&c.Audit, "changes", "none", "writes", "all"),
 		},
 		{

@@ -27,6 +27,7 @@ import (
 
 	"github.com/rondodb/rondo/antientropy"
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/jobs"
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 	"github.com/rondodb/rondo/gossip"
@@ -36,6 +37,7 @@ import (
 	"github.com/rondodb/rondo/peer"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/quorum/txn"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage"
 )
@@ -85,7 +87,11 @@ type simulation struct {
 	// reopened, but have no disk faults or crashes.
 	realFiles bool
 
+	configureJobs func(*jobs.Config) // applies to nodes started from now on; may be nil
+
 	readsPerCheckCall int // applies to nodes started from now on; 0 = the default
+
+	adjustTxns func(*simHost, *txn.Config) // applies to nodes started from now on; may be nil
 
 	roles  map[string]api.RegionRole // see verify.Config.Regions
 	fenced []string                  // names of the nodes that a forced failover has excluded
@@ -121,6 +127,8 @@ type simHost struct {
 
 	unreadable atomic.Int64 // number of active faults that make table reads fail
 	joinless   bool         // it is started without --join and --founders
+
+	provisionFile, adminPasswordFile string
 }
 
 // running returns the node's current set of components, or nil while it is down or reopening its
@@ -450,6 +458,7 @@ func (s *simulation) open(h *simHost) error {
 	n, err := New(Config{
 		Data: h.dir, Name: h.name, Cluster: "sim", HTTP: h.ip + ":7070", Peer: h.ip + ":7071",
 		Gossip: h.ip + ":7072", Join: join, Founders: founders, Region: h.region, Zone: h.zone, Weight: h.weight,
+		ProvisionFile: h.provisionFile, AdminPasswordFile: h.adminPasswordFile,
 		SecretFile: s.secretFile, Insecure: s.secretFile == "", PlainHTTP: true,
 		Anonymous: "admin", Partitions: s.partitions, Cache: minCache, HintLimit: repair.hintLimit,
 		AutoReplace: simReplace, AutoRemove: s.autoRemove, MaxValue: s.maxValue,
@@ -467,6 +476,10 @@ func (s *simulation) open(h *simHost) error {
 					if !s.realFiles {
 						*c = "" // a real fsync would slow down thousands of runs
 					}
+				case *jobs.Config:
+					if s.configureJobs != nil {
+						s.configureJobs(c)
+					}
 				case *antientropy.Config:
 					repair.apply(c)
 				case *rpc.Transport:
@@ -475,6 +488,10 @@ func (s *simulation) open(h *simHost) error {
 					}
 				case *quorum.Config:
 					c.ReadsPerCheckCall = s.readsPerCheckCall
+				case *txn.Config:
+					if s.adjustTxns != nil {
+						s.adjustTxns(h, c)
+					}
 				case *peer.Config:
 					c.Dial = s.dialPeer(handle)
 					c.Rand = rand.New(rand.NewPCG(seed, 2))

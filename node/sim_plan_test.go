@@ -75,7 +75,7 @@ func simPlan(seed uint64) []string {
 		extra += " work=linearizable"
 		pace, keys = pace/6, (keys+1)/2
 	}
-	p.add("load clients=%d pace=%dms keys=%d seed=%d%s", clients, pace, keys, seed, extra)
+	p.add("load clients=%d txns=3 pace=%dms keys=%d seed=%d%s", clients, pace, keys, seed, extra)
 	p.add("wait %v", p.span(time.Second, 3*time.Second))
 	faults := 4 + p.random.IntN(7)
 	// At most one fault loses a disk, so every quorum write survives on another.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rondodb/rondo/antientropy"
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/internal/test/poll"
 	"github.com/rondodb/rondo/peer"
@@ -123,6 +124,9 @@ func (s *simulation) await(what string, wrong func() string) string {
 // checkFinalState runs after all faults are healed, and checks what a client history cannot reveal:
 // replicas that differ in unread keys, misplaced data, and tombstones that cannot be collected.
 func (s *simulation) checkFinalState() {
+	if err := s.awaitNoSlots(); err != nil {
+		s.problem("slots swept: %v", err)
+	}
 	checks := []struct {
 		what  string
 		wrong func() string
@@ -375,6 +379,7 @@ var requiredEvents = []string{
 	"runs with an automatic removal",
 	"changes of the cluster secret", "operations on registers, ok",
 	"operations on registers, unknown", "changes of registers refused by a condition",
+	"transactions, ok", "transactions, fail", "transactions, unknown",
 }
 
 // countEvent counts one event.
@@ -409,12 +414,16 @@ func (s *simulation) seen() eventCounts {
 		}
 	}
 	if s.result != nil {
+		out["keys that the checker could not decide"] = s.result.Report.Undecided
 		for _, o := range s.result.History {
 			if o.Fallbacks > 0 {
 				out["operations with fallbacks"]++
 			}
 			if o.Expires != 0 {
 				out["values that expire"]++
+			}
+			if o.Kind == check.Txn && len(o.Steps) > 1 {
+				out["transactions, "+string(o.Outcome)]++
 			}
 			if o.Linearizable && !o.Final {
 				out["operations on registers, "+string(o.Outcome)]++

@@ -34,7 +34,7 @@ import (
 //	secret                            give a cluster secret to nodes started from now on
 //	rotate                            rotate the cluster secret in three steps
 //	load clients=6 pace=50ms          clients begin to work; with sums, others add to documents;
-//	                                  with
+//	                                  txns=3 adds three clients that run transactions;
 //	                                  "search" adds index queries; replicas=us names the
 //	                                  regions that are read replicas at some time
 //	reindex n1                        remove the index, and add it again a few seconds later
@@ -703,6 +703,8 @@ func (s *simulation) loadFrom(args []string) error {
 		switch key {
 		case "clients":
 			c.Clients, err = strconv.Atoi(value)
+		case "txns":
+			c.TxnClients, err = strconv.Atoi(value)
 		case "keys":
 			c.Keys, err = strconv.Atoi(value)
 		case "pace":
@@ -745,6 +747,7 @@ func (s *simulation) loadFrom(args []string) error {
 			return fmt.Errorf("load %s: %w", arg, err)
 		}
 	}
+	c.Clients += c.TxnClients
 	return s.startLoad(c)
 }
 

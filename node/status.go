@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/pause"
 	"github.com/rondodb/rondo/gossip"
 	"github.com/rondodb/rondo/httpapi"
 	"github.com/rondodb/rondo/quorum/request"
@@ -49,7 +50,7 @@ func (in *instance) ready() (bool, string) {
 		}
 		return false, why
 	}
-	return true, ""
+	return in.provisioner.Ready()
 }
 
 // unresolvedLossIDs returns the IDs of the unresolved losses that an operator can accept. They
@@ -64,7 +65,7 @@ func (in *instance) Buckets(most int) ([]string, error) {
 	ids, err := in.store.Listing().Buckets(most)
 	var names []string
 	for _, id := range ids {
-		if in.buckets.GenerationState(id) == ring.GenerationCurrent {
+		if in.buckets.GenerationState(id) == ring.GenerationCurrent && !ring.IsHiddenBucket(id) {
 			names = append(names, ring.BucketName(id))
 		}
 	}
@@ -105,6 +106,17 @@ func (in *instance) Region() string {
 // Formed returns a channel that is closed once Layout is known, and this node has seen the other
 // members or discovery has timed out.
 func (in *instance) Formed() <-chan struct{} { return in.formed }
+
+// ReadOnlyReason says why this node refuses writes, or returns "" if it does not.
+func (in *instance) ReadOnlyReason() string {
+	if reason := ring.ReadOnlyReason(in.Layout()); reason != "" {
+		return reason
+	}
+	if in.pauses.IsPaused() {
+		return pause.Reason
+	}
+	return ""
+}
 
 // partitionCounts counts the partitions that each member replicates, with the default n.
 func partitionCounts(l *ring.Layout) map[ring.NodeID]int {
@@ -257,6 +269,7 @@ func (in *instance) Status() api.Node {
 		Losses:      in.unresolvedLossIDs(),
 		LargeGroups: in.groups.lastLargeGroups(),
 		Settings:    DescribeConfig(in.config),
+		Peers:       in.peers(),
 	}
 	in.store.Indexes().IndexBuilds(func(bucket, index string, done, keys int64) {
 		out.Indexes = append(out.Indexes, api.IndexBuild{
@@ -281,6 +294,25 @@ func (in *instance) Status() api.Node {
 		}).Seconds()
 	}
 	return out
+}
+
+// peers describes the other members of the ring, and live nodes that are not members.
+func (in *instance) peers() []api.Peer {
+	var peers []api.Peer
+	for _, n := range in.members.Nodes() {
+		isGone := n.Health == gossip.Dead && !n.Member && !n.Joining
+		if n.ID == in.store.NodeID() || isGone {
+			continue
+		}
+		peers = append(peers, api.Peer{
+			Name:        in.nodeName(n.ID),
+			ID:          string(n.ID),
+			Health:      n.Health,
+			RoundTripMS: float64(in.members.RoundTrip(n.ID).Microseconds()) / 1000,
+		})
+	}
+	slices.SortStableFunc(peers, func(a, b api.Peer) int { return strings.Compare(a.Name, b.Name) })
+	return peers
 }
 
 // timeWithoutMajority returns how long ago a majority of the voters was last alive, or 0 if it is now.

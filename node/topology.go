@@ -72,7 +72,7 @@ func (d topologyDataAdapter) BucketSizes(ctx context.Context) (map[string]api.Bu
 	sizes := map[string]api.BucketSize{}
 	const most = 300 * time.Millisecond // the caller waits for only a second
 	err := d.store.Listing().BucketSizes(ctx, most, func(id string, keys, bytes int64) {
-		if d.buckets.GenerationState(id) == ring.GenerationCurrent {
+		if d.buckets.GenerationState(id) == ring.GenerationCurrent && !ring.IsHiddenBucket(id) {
 			sizes[ring.BucketName(id)] = api.BucketSize{Keys: keys, Bytes: bytes}
 		}
 	})

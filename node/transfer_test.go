@@ -43,7 +43,7 @@ func runTransfer(s *simulation, h *simHost, args ...string) (string, int) {
 		DialContext: s.dialFromClients,
 	}
 	root := &cobra.Command{Use: "rondo", SilenceErrors: true, SilenceUsage: true}
-	root.AddCommand(transfer.NewBackupCommand(session), transfer.NewRestoreCommand(session), transfer.NewCopyCommand(session),
+	root.AddCommand(transfer.NewBackupCommand(session), transfer.NewRestoreCommand(session), transfer.NewJobCommand(session), transfer.NewCopyCommand(session),
 		transfer.NewExportCommand(session), transfer.NewImportCommand(session))
 	code := session.Run(context.Background(), root, args)
 	return stdout.String() + stderr.String(), code

@@ -57,5 +57,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("op read-batch", OpReadBatch),
 		golden.Constant("op changes", OpChanges),
 		golden.Constant("op forwarded-batch", OpForwardedBatch),
+		golden.Constant("op lock", OpLock),
+		golden.Constant("op finish-txn", OpFinishTxn),
 	)
 }

@@ -14,10 +14,10 @@ import (
 
 // The range of protocol versions that this build speaks. A release that changes a message raises
 // ProtocolMax, and keeps speaking the previous version so that clusters can be upgraded node by
-// node. Version 1 was never released, and its control calls would be misread.
+// node. Versions 1 and 2 were never released, and would take a locked register for corruption.
 const (
-	ProtocolMin = 2
-	ProtocolMax = 2
+	ProtocolMin = 3
+	ProtocolMax = 3
 )
 
 // next is "1" in a test build that poses as the following release, to test rolling upgrades:

@@ -32,6 +32,8 @@ const (
 	OpReadBatch      Op = 14 // Call: read many keys
 	OpChanges        Op = 16 // Call: wait for keys to change, for watchers; a long poll
 	OpForwardedBatch Op = 17 // Call: coordinate many forwarded writes of a batch
+	OpLock           Op = 18 // Call: OpCoordinate for a lock of a transaction
+	OpFinishTxn      Op = 19 // Call: OpCoordinate for a decision or a release of a transaction
 )
 
 var opNames = [...]string{
@@ -50,6 +52,8 @@ var opNames = [...]string{
 	OpReadBatch:      "read_batch",
 	OpChanges:        "changes",
 	OpForwardedBatch: "forwarded_batch",
+	OpLock:           "lock",
+	OpFinishTxn:      "finish_txn",
 }
 
 // String returns the op's name in messages and metrics.

@@ -11,6 +11,8 @@ const (
 	queueReads      = iota // reads that wait for the disk
 	queueWrites            // writes that wait for the journal
 	queueCoordinate        // requests that wait for other nodes
+	queueLocks             // locks, which may wait for other transactions
+	queueFinishTxn         // decisions and releases, for which the two previous queues may be waiting
 	queueData              // repairs, fallback replicas, batches and Paxos promises: several reads or writes each
 	queueRing              // agreement on the ring and on bucket settings, and all other ops
 	numQueues              // the number of queues
@@ -25,6 +27,10 @@ func queueOf(op Op) int {
 		return queueWrites
 	case OpCoordinate, OpForwardedBatch, OpList:
 		return queueCoordinate
+	case OpLock:
+		return queueLocks
+	case OpFinishTxn:
+		return queueFinishTxn
 	case OpRepair, OpFallback, OpWriteBatch, OpReadBatch, OpPrepare:
 		return queueData
 	}

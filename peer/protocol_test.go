@@ -25,18 +25,18 @@ func TestVersionNegotiationOfThisBuild(t *testing.T) {
 	t.Cleanup(func() { next = was })
 	next = ""
 	mine := own(t)
-	require.Equal(t, versionRange{2, 2}, mine)
+	require.Equal(t, versionRange{3, 3}, mine)
 	for _, test := range []struct {
 		theirs  versionRange
 		version uint64
 		// of this build (mine) or of the other one (theirs), where they refuse each other
 		upgrade string
 	}{
-		{theirs: versionRange{1, 1}, upgrade: "theirs"},
-		{theirs: versionRange{1, 2}, version: 2},
-		{theirs: versionRange{1, 9}, version: 2},
-		{theirs: versionRange{2, 2}, version: 2},
-		{theirs: versionRange{3, 9}, upgrade: "mine"},
+		{theirs: versionRange{2, 2}, upgrade: "theirs"},
+		{theirs: versionRange{1, 3}, version: 3},
+		{theirs: versionRange{1, 9}, version: 3},
+		{theirs: versionRange{3, 3}, version: 3},
+		{theirs: versionRange{4, 9}, upgrade: "mine"},
 	} {
 		t.Run(fmt.Sprint(test.theirs), func(t *testing.T) {
 			a, b := hello{

@@ -26,6 +26,9 @@ const (
 	// while it replaces the first.
 	maxLongPolls = 4 * ring.MaxMembers
 
+	// lockWorkers exceeds the number of locks that package quorum lets wait, so that others still proceed.
+	lockWorkers = 1280
+
 	// The backoff after a failed accept.
 	minAcceptDelay = 5 * time.Millisecond
 	maxAcceptDelay = time.Second
@@ -94,6 +97,8 @@ func NewServer(config Config) (*Server, error) {
 	}
 	s.pools[queueReads] = newWorkerPool(config.Workers, config.Queue)
 	s.pools[queueWrites] = newWorkerPool(config.Workers, config.Queue)
+	s.pools[queueLocks] = newWorkerPool(lockWorkers, config.Queue)
+	s.pools[queueFinishTxn] = newWorkerPool(config.CallWorkers, config.Queue)
 	s.jobs.New = func() any {
 		j := &job{}
 		j.done = j.writeDone

@@ -16,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/quorum/staleness"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -87,6 +88,11 @@ type Config struct {
 	// Freshness reports whether this node is catching up in a replica group. It is called for every
 	// read, and must not block. nil means that it never is.
 	Freshness func(group ring.ReplicaGroup) message.Freshness
+
+	// ResolveLock releases a key if the attempt that holds it is decided. With abort, it first aborts an
+	// attempt that is not. It may block, and is called again while a request waits for the key. If it is
+	// nil, only the holder releases a key.
+	ResolveLock func(key ring.Key, holder register.TxnID, abort bool)
 }
 
 // validate checks the required fields and fills in the defaults.
@@ -110,6 +116,9 @@ func (c *Config) validate() error {
 	if c.Freshness == nil {
 		c.Freshness = func(ring.ReplicaGroup) message.Freshness { return message.CaughtUp }
 	}
+	if c.ResolveLock == nil {
+		c.ResolveLock = func(ring.Key, register.TxnID, bool) {}
+	}
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.ReadsPerCheckCall = cmp.Or(c.ReadsPerCheckCall, defaultReadsPerCheckCall)
 	c.MaxValue = cmp.Or(c.MaxValue, 16<<20)
@@ -132,6 +141,8 @@ type Peers interface {
 	// Call sends a request and waits for the response. op selects the handler on the other node:
 	//
 	//	peer.OpCoordinate      Coordinator.HandleForwardedWrite
+	//	peer.OpLock            Coordinator.HandleForwardedWrite
+	//	peer.OpFinishTxn       Coordinator.HandleForwardedWrite
 	//	peer.OpForwardedBatch  Coordinator.HandleForwardedBatch
 	//	peer.OpList            Coordinator.HandleList
 	//	peer.OpFallback        Coordinator.HandleFallback
@@ -175,6 +186,7 @@ const (
 	EventFallbackWrite   Event = "fallback_write"   // writes that fallback replicas accepted, counted by their coordinator
 	EventFallbackRead    Event = "fallback_read"    // responses of fallback replicas that counted in a read
 	EventLeaderRead      Event = "leader_read"      // linearizable reads that went through the leader
+	EventLockWait        Event = "lock_wait"        // requests that waited on this node for a locked key
 )
 
 type noObserver struct{}

@@ -52,8 +52,8 @@
 //  3. The accept phase is the fan-out of an ordinary write, to a majority.
 //
 // A read is an ordinary majority read whose read repair completes an unfinished write. It goes
-// through the leader only if that repair is refused, or the value has expired
-// (read_linearizable.go).
+// through the leader only if that repair is refused, the value has expired, or a transaction has locked
+// the key (read_linearizable.go).
 //
 // # Other files
 //
@@ -71,6 +71,8 @@
 //	list*.go                    listings, range queries and index queries
 //	explain.go                  what each replica stores for a key
 //	turns.go                    fairness between competing compare-and-sets
+//	txn_registers.go            locks, releases and slots, for package txn
+//	lock_wait.go, lock_queue.go requests that wait for a locked key
 //	repropose.go                rewrites registers in the background
 //	tasks.go, pressure.go       background goroutines, and load measurement
 //

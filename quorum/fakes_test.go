@@ -469,6 +469,7 @@ func (n *memNode) Call(ctx context.Context, to ring.NodeID, layout uint64, op pe
 	class := op.String()
 	return n.blocking(ctx, to, class, func(r *memNode) ([]byte, error) {
 		handle := map[string]func(context.Context, ring.NodeID, uint64, []byte) ([]byte, error){
+			"lock": r.serving().HandleForwardedWrite, "finish_txn": r.serving().HandleForwardedWrite,
 			"coordinate": r.serving().HandleForwardedWrite, "list": r.serving().HandleList,
 			"fallback": r.serving().HandleFallback, "write_batch": r.serving().Replica().HandleWriteBatch,
 			"read_batch": r.serving().Replica().HandleReadBatch, "prepare": r.serving().Replica().HandlePrepare,

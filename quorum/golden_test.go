@@ -50,6 +50,9 @@ func TestGoldenSamples(t *testing.T) {
 		}),
 		golden.Wire("delete", forwardedWrite{key: key, value: request.Value{Delete: true, Bytes: empty}, options: WriteOptions{W: request.Quorum, DW: 1}}),
 		golden.Wire("barrier", forwardedWrite{key: key, value: request.Value{Bytes: empty}, options: WriteOptions{Barrier: true}}),
+		golden.Wire("release", forwardedWrite{key: key, value: request.Value{Bytes: empty}, options: WriteOptions{
+			Barrier: true, user: "u", finishesTxn: true, step: &register.Step{Lock: register.Lock{Txn: register.TxnID{N: 3, Slot: "s", Revision: 1}}, Release: true},
+		}}),
 		golden.Wire("restore", forwardedWrite{
 			key:     key,
 			value:   request.Value{ContentType: "t", Bytes: []byte("v"), Expiry: 6, Restore: restore},

@@ -53,7 +53,7 @@ func (c *Coordinator) routeToLeader(ctx context.Context, p *writePlan) (WriteRes
 		candidate := c.leaderIndex(t)
 		worstAllowedRole := rolePreferred
 		if candidate < 0 || (failed | declined).Has(candidate) {
-			candidate = c.chooseSuccessor(t, replica.UseFor(&p.value), failed)
+			candidate = c.chooseSuccessor(t, p.options.replicaUse(&p.value), failed)
 			worstAllowedRole = roleLastResort
 		}
 		if candidate < 0 || ctx.Err() != nil {

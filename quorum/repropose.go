@@ -4,7 +4,10 @@ import (
 	"context"
 	"sync"
 
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/register"
 )
 
 const (
@@ -13,9 +16,9 @@ const (
 )
 
 // Repropose has the leader of a register propose its current value again, in the background. That
-// brings all owners up to date under the current ballot, and deletes a value that has expired.
-// Repropose does not block. If too many registers are queued it does nothing, and anti-entropy asks
-// again later.
+// brings all owners up to date under the current ballot, deletes a value that has expired, and
+// resolves a lock. Repropose does not block. If too many registers are queued it does nothing, and
+// anti-entropy asks again later.
 func (c *Coordinator) Repropose(key ring.Key) {
 	if !c.tasks.tryAdd() {
 		return
@@ -35,11 +38,22 @@ func (c *Coordinator) reproposeQueued() {
 			return
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), c.config.Timeout)
-		if _, e := c.readThroughLeader(ctx, key); e != nil {
+		if e := c.repropose(ctx, key); e != nil {
 			c.config.Logger.Debug("cannot repropose a linearizable key", "bucket", key.Bucket, "error", e)
 		}
 		cancel()
 	}
+}
+
+// repropose rewrites one register. If its lock cannot be resolved, it is rewritten with the lock: the ring
+// change that would give the lock's slot a majority again may be waiting for this.
+func (c *Coordinator) repropose(ctx context.Context, key ring.Key) *request.Error {
+	_, e := c.readThroughLeader(ctx, key)
+	if e == nil || e.Code != api.CodeContention {
+		return e
+	}
+	nobody := register.TxnID{N: 1} // a release by another attempt than the holder changes nothing
+	return c.TxnRegisters().Release(ctx, key, nobody, nil)
 }
 
 // reproposalQueue is a FIFO queue of keys without duplicates. The zero value is ready to use. It is

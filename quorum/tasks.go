@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/peer/health"
 )
 
@@ -97,13 +98,18 @@ const (
 // startDiskWork runs work, which may wait for the local disk, on another goroutine, so that the
 // request can time out independently. It returns false if too much disk work is already waiting.
 func (c *Coordinator) startDiskWork(size int, work func()) bool {
-	reserved, ok := c.diskWork.TryAcquire(int64(diskWorkCost+size), 0)
+	return c.startDiskWorkWithin(c.diskWork, size, work)
+}
+
+// startDiskWorkWithin is startDiskWork with the budget of a lane.
+func (c *Coordinator) startDiskWorkWithin(limit *budget.Budget, size int, work func()) bool {
+	reserved, ok := limit.TryAcquire(int64(diskWorkCost+size), 0)
 	if !ok {
 		return false
 	}
 	c.tasks.run(func() {
 		work()
-		c.diskWork.Release(reserved)
+		limit.Release(reserved)
 	})
 	return true
 }

@@ -57,11 +57,17 @@ func (q *turnQueues) admit(ctx context.Context, key ring.Key, options *WriteOpti
 	if end, isActive := q.active.Load(options.Turn); isActive {
 		return end.(func())
 	}
-	if options.Barrier { // reads never wait
+	if options.Barrier && !options.locksKey() { // reads and releases never wait
 		return func() {}
 	}
 	release, _ = q.acquire(ctx, key, writeWeight)
 	return release
+}
+
+// isActive reports whether a turn, which may be zero, has begun and not ended.
+func (q *turnQueues) isActive(turn Turn) bool {
+	_, isActive := q.active.Load(turn)
+	return isActive
 }
 
 // begin waits for a turn, and returns the function that ends it.

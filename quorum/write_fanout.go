@@ -101,7 +101,7 @@ func (w *write) updateAndReplicate(ctx context.Context, f *fanOut, fn updateFunc
 	if e != nil {
 		return roundResult{}, e
 	}
-	started := w.c.startDiskWork(len(w.version.Value.Bytes), func() {
+	started := w.c.startDiskWorkWithin(w.lane().diskWork, len(w.version.Value.Bytes), func() {
 		object, _, err := w.c.store.Update(w.key, guarded)
 		w.onLocalUpdateDone(ctx, f, object, err, nil)
 	})

@@ -8,6 +8,13 @@ import (
 // generationSeparator precedes the generation in a bucket ID. Bucket names cannot contain it.
 const generationSeparator = "#"
 
+// HiddenBucketPrefix begins the names of the buckets that Rondo uses internally. The names that clients
+// use cannot contain it.
+const HiddenBucketPrefix = "$"
+
+// IsHiddenBucket reports whether a bucket name or ID is internal, and must not be shown to clients.
+func IsHiddenBucket(name string) bool { return strings.HasPrefix(name, HiddenBucketPrefix) }
+
 // BucketID returns the ID of one generation of a bucket. Clients use names, but keys are stored and
 // replicated under IDs, so that the data of a dropped bucket can never be mistaken for that of a new
 // bucket with the same name. The ID of generation 0 is the name itself.

@@ -46,6 +46,8 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("part proposal-id", proposalID),
 		golden.Constant("part founding", founding),
 		golden.Constant("part read-only", ReadOnly),
+		golden.Constant("part jobs", Jobs),
+		golden.Constant("part provisioned", Provisioned),
 		golden.Constant("token", NewKey("bücket", "name").Token),
 		golden.Constant("digest", Digest([]byte("object"))),
 		golden.Constant("leaves", Leaves),

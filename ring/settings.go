@@ -26,6 +26,9 @@ const (
 	ReadOnly   Part = 3 // the reason for read-only mode, as plain text; absent if writes are allowed
 	proposalID Part = 4 // see WithProposalID
 	founding   Part = 5 // see Founding
+
+	Jobs        Part = 7 // the recent backup and restore jobs
+	Provisioned Part = 8 // the buckets, users and grants that provisioning files have applied
 )
 
 // settings are agreed on by the members and distributed together with the ring.
@@ -98,7 +101,16 @@ func (l *Layout) WithTransferLimit(bytesPerSecond int64) (*Layout, error) {
 // WithPart returns the next revision of the layout: the same ring with the part set to encoded, or
 // removed if encoded is empty. It fails if all parts together are larger than MaxParts.
 func (l *Layout) WithPart(number Part, encoded []byte) (*Layout, error) {
-	return l.nextRevision(l.settings.withPart(number, encoded))
+	return l.WithParts(map[Part][]byte{number: encoded})
+}
+
+// WithParts is like WithPart, and sets several parts in one revision.
+func (l *Layout) WithParts(parts map[Part][]byte) (*Layout, error) {
+	to := l.settings
+	for number, encoded := range parts {
+		to = to.withPart(number, encoded)
+	}
+	return l.nextRevision(to)
 }
 
 // WithProposalID returns the same revision, marked with a random ID that has no other meaning. It
@@ -138,6 +150,16 @@ func (l *Layout) WithSettingsOf(settings *Layout) *Layout {
 	out.settings = settings.settings
 	out.updateEncoding()
 	return &out
+}
+
+// OnlyJobsChangedSince reports whether l directly follows previous, which may be nil, and differs from
+// it only in the part Jobs. A running job causes such a revision every few seconds.
+func (l *Layout) OnlyJobsChangedSince(previous *Layout) bool {
+	if previous == nil || bytes.Equal(l.Part(Jobs), previous.Part(Jobs)) {
+		return false
+	}
+	expected, err := previous.WithParts(map[Part][]byte{Jobs: l.Part(Jobs), proposalID: l.Part(proposalID)})
+	return err == nil && expected.Equal(l)
 }
 
 // withPart returns a copy of the settings with one part replaced, or removed if encoded is empty.

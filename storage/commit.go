@@ -10,6 +10,7 @@ import (
 	"github.com/rondodb/rondo/internal/buffers"
 	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/record"
+	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -159,6 +160,7 @@ func (o *Objects) replaceObject(w *keyWrite, value []byte, old, new vclock.Objec
 	digest := ring.Digest(value[record.DigestLen:])
 	binary.BigEndian.PutUint64(value, digest)
 	w.indexChanges = o.indexes.entryChangesFor(w.key, old, new)
+	w.skipOnChange = w.skipOnChange || register.OnlyLockChanges(old, new)
 	replacement := change{
 		value:  value,
 		before: summarizeObject(w.key, w.oldDigest(), old),

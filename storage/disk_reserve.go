@@ -7,7 +7,9 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"github.com/rondodb/rondo/ring"
 	"github.com/rondodb/rondo/storage/engine/disk"
+	"github.com/rondodb/rondo/storage/vclock"
 )
 
 // ErrFull rejects a write because the volume is nearly full. Writes are accepted again once there is
@@ -20,6 +22,24 @@ const (
 	spaceLow             // the reserve is in use: only deletes and repairs are accepted
 	spaceCritical        // half of the reserve is used: the rest is for goleveldb's own work
 )
+
+// MayUseReserve reports whether a write that replaces old by next is accepted on a nearly full disk. That
+// is so for deletes, which free space, and for the writes without which a register could not be read. A
+// transaction is therefore refused when it locks a key, and never later.
+func MayUseReserve(key ring.Key, old, next vclock.Object) bool {
+	switch {
+	case old.IsLocked():
+		return true
+	case next.IsLocked():
+		return false
+	case ring.IsHiddenBucket(key.Bucket): // the decision of a transaction
+		return true
+	case old.IsRegister() && old.MaxTime() == next.MaxTime(): // a read through the leader
+		return true
+	}
+	// The first sibling is the newest, so it is the one being written.
+	return len(next.Siblings) > 0 && next.Siblings[0].IsDelete()
+}
 
 // diskReserve decides from the free space of the file system which writes are admitted. It keeps a
 // reserve because goleveldb needs space for compactions, and for its journal when it opens.

@@ -11,9 +11,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/engine/directory"
 )
 
-// The directory in testdata pins directory.Format: it opens with all its contents, as after a clean
+// The directory in testdata pins the oldest format: it opens with all its contents, as after a clean
 // shutdown. A change that breaks this test needs a new format.
 func TestOpensPinnedDirectory(t *testing.T) {
 	cfg := Config{
@@ -28,6 +29,7 @@ func TestOpensPinnedDirectory(t *testing.T) {
 	defer mustClose(t, s)
 	assert.Equal(t, ring.NodeID("c3ecc635e50f24a5d0d21d894dbbfa34"), s.NodeID())
 	assert.EqualValues(t, 7899116458403245133, s.Incarnation())
+	assert.Equal(t, directory.Format, s.db.dir.Identity().Format, "earlier builds must refuse the directory from now on")
 	assert.False(t, s.Stats().UncleanStart, "the start must be clean")
 	for i := range 10 {
 		want := "value " + plainKey(i).Name

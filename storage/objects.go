@@ -188,9 +188,7 @@ func (o *Objects) validateUpdate(w *keyWrite, old, result vclock.Object) error {
 		return errors.New("update object: the result is empty")
 	}
 
-	// The first sibling is the newest, so it is the one being written. Deletes free space.
-	writesValue := len(result.Siblings) > 0 && !result.Siblings[0].IsDelete()
-	if writesValue {
+	if len(result.Siblings) > 0 && !MayUseReserve(w.key, old, result) {
 		return wrapError("update", o.db.volume.checkRoomForClientWrite())
 	}
 	return nil

@@ -28,6 +28,13 @@ func SetBucket(ctx context.Context, c *client.Client, bucket string, settings ap
 	return do[api.BucketSettings](ctx, c, request, settings)
 }
 
+// PatchBucket atomically changes some settings of a bucket, and returns the effective settings. The
+// keys of changes are the JSON field names of api.Bucket. A nil value selects the default.
+func PatchBucket(ctx context.Context, c *client.Client, bucket string, changes map[string]any) (*api.BucketSettings, error) {
+	request := client.Request{Method: http.MethodPatch, Path: bucketsPath + "/" + url.PathEscape(bucket)}
+	return do[api.BucketSettings](ctx, c, request, changes)
+}
+
 // ResetBucket resets a bucket to the default settings. It does not delete any keys.
 func ResetBucket(ctx context.Context, c *client.Client, bucket string) error {
 	request := client.Request{Method: http.MethodDelete, Path: bucketsPath + "/" + url.PathEscape(bucket)}

@@ -39,17 +39,6 @@ func do[T any, P responsePointer[T]](ctx context.Context, c *client.Client, requ
 	return response, nil
 }
 
-// WithHost returns the base URL of a node with its host and port replaced. Use it to reach another node
-// with the same scheme.
-func WithHost(baseURL, hostPort string) string {
-	parsed, err := client.ParseNode(baseURL)
-	if err != nil {
-		return hostPort // not expected: a node has already responded at baseURL
-	}
-	parsed.Host = hostPort
-	return parsed.String()
-}
-
 // doStreaming sends a request whose response is a stream of JSON lines. It calls progress for each
 // line, and returns the last one.
 func doStreaming[T any](ctx context.Context, c *client.Client, request client.Request, progress func(T)) (last T, err error) {

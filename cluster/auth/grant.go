@@ -3,7 +3,7 @@
 //
 // The members of a cluster agree on one List of users, which stores only hashes of passwords.
 // Passwords are generated, never chosen: each has 256 random bits, so an unsalted SHA-256 is enough to
-// protect it.
+// protect it. Those from provisioning files must look as if they were generated; see strength.go.
 //
 // grant.go has the permissions, user.go a user and its passwords, access_key.go the access keys of
 // DynamoDB's API, list.go the list of all users, and wire.go its encoding.

@@ -10,7 +10,8 @@ import (
 // MaxUsers limits the users of a cluster.
 const MaxUsers = 10_000
 
-// List holds all users of a cluster. It is immutable, and thus safe for concurrent use.
+// List holds all users of a cluster. It is immutable, and thus safe for concurrent use. The zero
+// value is an empty list.
 type List struct {
 	users          []User              // sorted by name
 	byPasswordHash map[hash]credential // current passwords, and previous ones with a grace period

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// AdminName is the name of the built-in user whose password is derived from the cluster secret. It is
-// never in a List.
+// AdminName is the name of the built-in user whose password is derived from the cluster secret. A List
+// may have an admin of this name, whose password is then valid in addition.
 const AdminName = "admin"
 
 const (
@@ -100,6 +100,16 @@ func (u User) WithRandomPassword(graceEnd time.Time) (User, string) {
 	return u, password
 }
 
+// WithPassword returns a copy whose only password is the given one. It refuses a weak password, with an
+// error that does not contain it.
+func (u User) WithPassword(password string) (User, error) {
+	if err := checkStrength(password); err != nil {
+		return u, fmt.Errorf(`%w: generate one with "openssl rand -hex 32"`, err)
+	}
+	sum := hashPassword(password)
+	return u.WithPasswordHash(hex.EncodeToString(sum[:]))
+}
+
 // PasswordHash returns the SHA-256 of the current password in hexadecimal. It cannot be used to log in
 // without the access key.
 func (u *User) PasswordHash() string { return hex.EncodeToString(u.passwordHash[:]) }
@@ -143,13 +153,21 @@ func parsePasswordDigits(digits string) (decoded [passwordBytes]byte, ok bool) {
 	return decoded, err == nil
 }
 
+// CheckNewUserName returns an error for the names that stored users may have, but new ones may not.
+func CheckNewUserName(name string) error {
+	if name == "." || name == ".." {
+		return fmt.Errorf("user %q: use another name, because clients and proxies remove . and .. from paths", name)
+	}
+	return nil
+}
+
 // validate checks the invariants of a stored user.
 func (u *User) validate() error {
 	switch {
 	case !isUserName(u.Name):
 		return fmt.Errorf("user %.80q: a name must have 1 to %d bytes, and contain only A-Z a-z 0-9 . _ - @", u.Name, maxUserName)
-	case u.Name == AdminName:
-		return errors.New("the user admin is built in: its password comes from the cluster secret")
+	case u.Name == AdminName && !u.IsAllowed(Admin, "", ""):
+		return errors.New("the user admin is built in, and must have the grant admin: use another name")
 	case len(u.Grants) > maxGrants:
 		return fmt.Errorf("user %s has %d grants, but the limit is %d", u.Name, len(u.Grants), maxGrants)
 	case u.passwordHash == hash{}:

@@ -2,6 +2,8 @@ package backup
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -46,6 +48,12 @@ type Backup struct {
 	// MayMissWrites is set if the keys were read from too few replicas to include every acknowledged
 	// write.
 	MayMissWrites bool `json:"may_miss_writes,omitempty"`
+
+	// Consistent is set if writes were paused while the keys were read.
+	Consistent bool `json:"consistent,omitempty"`
+
+	// MaySplitTransactions is set if they were not, and the cluster uses transactions.
+	MaySplitTransactions bool `json:"may_split_transactions,omitempty"`
 }
 
 // Range is a run of consecutive keys, which may span several buckets.
@@ -93,6 +101,39 @@ func (r *Range) files() []File {
 
 // Name returns the completion time, by which users identify the backup.
 func (b *Backup) Name() string { return b.Ended.UTC().Format(time.RFC3339) }
+
+// Warnings says what an operator should know before restoring the backup.
+func (b *Backup) Warnings() (warnings []string) {
+	if b.MayMissWrites {
+		warnings = append(warnings, fmt.Sprintf("the backup of %s may miss acknowledged writes: it was made with a weaker --consistency, or with --salvage", b.Name()))
+	}
+	if b.MaySplitTransactions {
+		warnings = append(warnings, fmt.Sprintf("the backup of %s may hold part of a transaction: it was not made as a consistent backup", b.Name()))
+	}
+	return warnings
+}
+
+// Summary describes the backup for a listing.
+func (b *Backup) Summary() api.Backup {
+	summary := api.Backup{
+		ID:            b.Name(),
+		Began:         b.Began,
+		Ended:         b.Ended,
+		Keys:          b.Keys,
+		Bytes:         b.Bytes,
+		Buckets:       slices.AppendSeq([]string{}, maps.Keys(b.Buckets)),
+		Encrypted:     b.Encrypted,
+		Users:         b.Users != nil,
+		Consistent:    b.Consistent,
+		MayMissWrites: b.MayMissWrites,
+		Warnings:      b.Warnings(),
+	}
+	slices.Sort(summary.Buckets)
+	for file := range b.Files() {
+		summary.StoredBytes += file.Size
+	}
+	return summary
+}
 
 // Files returns the set of data files that a backup needs. Other backups may share them.
 func (b *Backup) Files() map[File]bool {

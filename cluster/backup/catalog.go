@@ -24,7 +24,8 @@ type CatalogEntry struct {
 	Backup *Backup
 	Err    *FileError
 
-	path string
+	path     string
+	modified time.Time // by the store's clock
 }
 
 // parseManifestName returns the entry for a file name, or false if that is not the name of a
@@ -48,6 +49,13 @@ func parseManifestName(name string) (CatalogEntry, bool) {
 // ReadCatalog reads all manifests in a store. A damaged or unreadable one does not make it fail,
 // but gets a CatalogEntry with Err set.
 func ReadCatalog(ctx context.Context, s store.Store) (Catalog, error) {
+	return ReadPartialCatalog(ctx, s, func(*Backup) bool { return true })
+}
+
+// ReadPartialCatalog is like ReadCatalog for callers that cannot hold thousands of manifests in memory.
+// It calls isWanted for each intact backup, oldest first. It omits those that are not wanted, except for
+// the newest one and the predecessors of unusable manifests.
+func ReadPartialCatalog(ctx context.Context, s store.Store, isWanted func(*Backup) bool) (Catalog, error) {
 	files, err := s.List(ctx, manifestDir)
 	if err != nil {
 		return nil, err
@@ -55,6 +63,7 @@ func ReadCatalog(ctx context.Context, s store.Store) (Catalog, error) {
 	var listed []CatalogEntry
 	for _, f := range files {
 		if entry, ok := parseManifestName(f.Name); ok {
+			entry.modified = f.Modified
 			listed = append(listed, entry)
 		}
 	}
@@ -62,6 +71,7 @@ func ReadCatalog(ctx context.Context, s store.Store) (Catalog, error) {
 		return cmp.Or(cmp.Compare(a.Number, b.Number), a.Ended.Compare(b.Ended))
 	})
 	var catalog Catalog
+	lastIsUnwanted := false
 	for i, entry := range listed {
 		entry.Backup, err = readManifest(ctx, s, entry.path)
 		if errors.Is(err, errMissing) && i < len(listed)-1 {
@@ -70,7 +80,11 @@ func ReadCatalog(ctx context.Context, s store.Store) (Catalog, error) {
 		if err != nil && !errors.As(err, &entry.Err) {
 			return nil, err
 		}
+		if lastIsUnwanted && entry.Backup != nil {
+			catalog = catalog[:len(catalog)-1]
+		}
 		catalog = append(catalog, entry)
+		lastIsUnwanted = entry.Backup != nil && !isWanted(entry.Backup)
 	}
 	return catalog, nil
 }

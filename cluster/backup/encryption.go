@@ -95,7 +95,7 @@ func ReadIdentities(path string) (Identities, error) {
 func (ids Identities) decrypt(f File, encrypted []byte) ([]byte, error) {
 	r, err := age.Decrypt(bytes.NewReader(encrypted), ids...)
 	if errors.As(err, new(*age.NoIdentityMatchError)) {
-		return nil, errors.New("the backup was encrypted to another key: use --identity with the private key that belongs to its --encrypt-to")
+		return nil, errors.New("the backup was encrypted to another key: use the identity file that belongs to its public key")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("decrypt %s: %w", f.path(), err)

@@ -4,12 +4,19 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup/store"
+)
+
+// The errors of NewReader if the identities do not suit the backup.
+var (
+	ErrEncrypted    = errors.New("is encrypted")
+	ErrNotEncrypted = errors.New("is not encrypted")
 )
 
 // Reader reads one backup. It is safe for concurrent use.
@@ -23,10 +30,10 @@ type Reader struct {
 // one rejects them, because the caller evidently expects a different backup.
 func NewReader(s store.Store, b *Backup, identities Identities) (*Reader, error) {
 	if b.Encrypted && len(identities) == 0 {
-		return nil, fmt.Errorf("the backup of %s is encrypted: give the file with its private key with --identity", b.Name())
+		return nil, fmt.Errorf("the backup of %s %w", b.Name(), ErrEncrypted)
 	}
 	if !b.Encrypted && len(identities) > 0 {
-		return nil, fmt.Errorf("the backup of %s is not encrypted: omit --identity", b.Name())
+		return nil, fmt.Errorf("the backup of %s %w", b.Name(), ErrNotEncrypted)
 	}
 	codec, err := newCodec(identities)
 	if err != nil {
@@ -39,7 +46,7 @@ func NewReader(s store.Store, b *Backup, identities Identities) (*Reader, error)
 func (r *Reader) Users(ctx context.Context) ([]api.User, error) {
 	f := r.backup.Users
 	if f == nil {
-		return nil, fmt.Errorf("the backup of %s was made without --users", r.backup.Name())
+		return nil, fmt.Errorf("the backup of %s was made without users", r.backup.Name())
 	}
 	text, err := r.codec.decodeFile(ctx, r.store, *f)
 	if err != nil {

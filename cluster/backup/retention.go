@@ -54,8 +54,7 @@ func (r *Retention) Set(text string) error {
 // selectKept returns the set of backups to keep. backups must be ordered oldest first.
 //
 // The newest two are always kept, because a concurrent run may be based on the second newest. In
-// each period, the newest backup is kept, except that one that may miss writes never displaces a
-// complete one.
+// each period, the newest backup is kept, except that it never displaces a more complete one.
 func (r *Retention) selectKept(backups []*Backup) map[*Backup]bool {
 	kept := map[*Backup]bool{}
 	for _, b := range backups[max(0, len(backups)-2):] {
@@ -71,7 +70,7 @@ func (r *Retention) selectKept(backups []*Backup) map[*Backup]bool {
 			if previous == nil {
 				periods = append(periods, period)
 			}
-			if previous == nil || previous.MayMissWrites || !b.MayMissWrites {
+			if previous == nil || b.completeness() >= previous.completeness() {
 				best[period] = b
 			}
 		}
@@ -80,6 +79,17 @@ func (r *Retention) selectKept(backups []*Backup) map[*Backup]bool {
 		}
 	}
 	return kept
+}
+
+// completeness ranks backups by what they may lack. Higher is better.
+func (b *Backup) completeness() int {
+	switch {
+	case b.MayMissWrites:
+		return 0
+	case b.MaySplitTransactions:
+		return 1
+	}
+	return 2
 }
 
 // PruneResult is the result of Prune.
@@ -95,8 +105,10 @@ type PruneResult struct {
 // Prune removes the backups of a cluster that the rules do not keep, and then the data files that
 // no remaining backup needs. It errs on the side of keeping data:
 //
-//   - Backups of other clusters are kept. Two concurrent first runs can leave them in one location.
-//   - Files younger than orphanGracePeriod are kept, because a running backup may need them.
+//   - Backups of other clusters are kept.
+//   - Files are kept unless they are orphanGracePeriod older than the newest manifest, because a backup
+//     that is running, or has finished since Prune began, may need them. Both times come from the
+//     store, so neither a wrong clock nor a long stall of this process makes a new file look old.
 //   - While a manifest is damaged, all data files are kept, because its references are unknown.
 //   - While a manifest is unreadable, Prune fails and removes nothing.
 func (r *Retention) Prune(ctx context.Context, s store.Store, cluster string) (PruneResult, error) {
@@ -108,6 +120,11 @@ func (r *Retention) Prune(ctx context.Context, s store.Store, cluster string) (P
 	if err := catalog.CheckReadable(); err != nil {
 		return pruned, err
 	}
+
+	if len(catalog) == 0 {
+		return pruned, nil
+	}
+	cutoff := catalog[len(catalog)-1].modified.Add(-orphanGracePeriod)
 
 	isForeign := func(b *Backup) bool { return b.Cluster != cluster }
 	kept := r.selectKept(slices.DeleteFunc(catalog.IntactBackups(), isForeign))
@@ -131,7 +148,7 @@ func (r *Retention) Prune(ctx context.Context, s store.Store, cluster string) (P
 	}
 	hasDamagedManifest := len(catalog.ManifestErrors()) > 0
 	for _, file := range files {
-		if !dataName.MatchString(file.Name) || referenced[file.Name] || time.Since(file.Modified) < orphanGracePeriod {
+		if !dataName.MatchString(file.Name) || referenced[file.Name] || file.Modified.After(cutoff) {
 			continue
 		}
 		if hasDamagedManifest {

@@ -29,8 +29,8 @@ const (
 	// size ends regardless of its last key.
 	maxRangeFactor = 16
 
-	// orphanGracePeriod is how long a file that no manifest references is kept, because it may belong
-	// to a backup that is still running.
+	// orphanGracePeriod is how much older than the newest manifest an unreferenced file must be to be
+	// removed. A younger one may belong to a backup that is still running.
 	orphanGracePeriod = 24 * time.Hour
 )
 
@@ -140,6 +140,12 @@ func (w *Writer) continueFrom(catalog Catalog) error {
 
 // MarkMayMissWrites records that the keys are read from too few replicas. Call it before Close.
 func (w *Writer) MarkMayMissWrites() { w.backup.MayMissWrites = true }
+
+// MarkConsistent records that writes were paused while the keys were read. Call it before Close.
+func (w *Writer) MarkConsistent() { w.backup.Consistent = true }
+
+// MarkMaySplitTransactions records that transactions may have run meanwhile. Call it before Close.
+func (w *Writer) MarkMaySplitTransactions() { w.backup.MaySplitTransactions = true }
 
 // refreshStoredFiles refreshes w.storedFiles. No uploads may be in progress.
 func (w *Writer) refreshStoredFiles(ctx context.Context) error {
@@ -326,6 +332,7 @@ func (w *Writer) tryWriteDelta(ctx context.Context, r, previous *Range, lines li
 // identical file that an interrupted run has left recently, unless Prune could remove that soon.
 // Encrypted files are never identical, because encryption is randomized.
 func (w *Writer) encryptAndPutFile(ctx context.Context, content []byte) (File, error) {
+	content = appendBackupNumber(content, w.backup.Number)
 	if w.recipients.Encrypts() {
 		var err error
 		content, err = w.recipients.encrypt(content)
@@ -342,6 +349,15 @@ func (w *Writer) encryptAndPutFile(ctx context.Context, content []byte) (File, e
 	w.WrittenFiles.Add(1)
 	w.WrittenBytes.Add(file.Size)
 	return file, w.store.Put(ctx, file.path(), content)
+}
+
+// appendBackupNumber appends a frame that zstd decoders skip (RFC 8878, section 3.1.2). It keeps a later
+// backup from writing a file under the name of one that a stalled Prune is about to remove.
+func appendBackupNumber(compressed []byte, number int64) []byte {
+	const skippableFrameMagic = 0x184D2A50
+	compressed = binary.LittleEndian.AppendUint32(compressed, skippableFrameMagic)
+	compressed = binary.LittleEndian.AppendUint32(compressed, 8) // the size of the number
+	return binary.LittleEndian.AppendUint64(compressed, uint64(number))
 }
 
 // Close completes the backup: it waits for all uploads, and then writes the manifest.

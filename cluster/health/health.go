@@ -64,6 +64,7 @@ func Evaluate(cluster *api.Cluster, ring *api.Ring, nodes []api.NodeHistory) api
 
 	e.hasConflict = cluster.Conflict != nil
 	e.summarize(ring)
+	e.BackupMessage = cluster.BackupMessage
 	if cluster.AutoRemoval != nil {
 		e.RemovalMessage = cluster.AutoRemoval.Message
 	}

@@ -249,6 +249,7 @@ func (r *Recorder) Events(ctx context.Context, span time.Duration, limit int) ap
 	out.Events = out.Events[:min(limit, len(out.Events))]
 	for i := range out.Events {
 		setSeverityAndText(&out.Events[i])
+		notePartialCount(&out.Events[i], out.Unreachable)
 	}
 	return out
 }

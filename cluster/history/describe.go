@@ -82,6 +82,11 @@ func setSeverityAndText(e *api.Event) {
 	case writesRecovered:
 		e.Severity = severityWarning
 		e.Text = fmt.Sprintf("%s returned with writes to bucket %s that could not be merged safely. They were moved to bucket %s: review them, copy what you need, and drop it.", name, humanize.Quote(e.Detail), humanize.Quote(e.Detail+api.RecoveredSuffix))
+	case jobSucceeded:
+		e.Text = fmt.Sprintf("%s completed %s.", name, e.Detail)
+	case jobFailed:
+		e.Severity = severityWarning
+		e.Text = fmt.Sprintf("%s did not complete %s.", name, e.Detail)
 	case operatorAction:
 		e.Text = cmp.Or(e.User, "An anonymous user") + " " + e.Action
 		if e.Detail != "" {
@@ -93,6 +98,20 @@ func setSeverityAndText(e *api.Event) {
 		e.Text += "."
 	default: // a kind from a newer version
 		e.Text = e.Kind + because
+	}
+}
+
+// notePartialCount extends the text of an event whose count is a sum over all nodes, if the share of
+// an unreachable node may be missing from it.
+func notePartialCount(e *api.Event, unreachable map[string]string) {
+	if e.Kind != writesDelivered && e.Kind != requestsFailed {
+		return
+	}
+	for name := range unreachable {
+		if name != e.Node { // a node stores no hints for itself
+			e.Text += " Unreachable nodes may have counted more."
+			return
+		}
 	}
 }
 

@@ -31,6 +31,8 @@ const (
 	readOnly        = "read_only"
 	writesAllowed   = "writes_allowed"
 	writesRecovered = "writes_recovered" // see api.RecoveredSuffix
+	jobSucceeded    = "job_succeeded"
+	jobFailed       = "job_failed"
 	operatorAction  = "operator"
 )
 

@@ -573,3 +573,18 @@ func TestRingEventNamesReplacedAndRemovedMembers(t *testing.T) {
 	require.Len(t, events, 1)
 	assert.Equal(t, want, events[0].Detail)
 }
+
+func TestPartialCountsAreNoted(t *testing.T) {
+	for _, c := range []struct {
+		event api.Event
+		want  bool
+	}{
+		{api.Event{Kind: requestsFailed}, true},
+		{api.Event{Kind: writesDelivered, Node: "n2"}, true},
+		{api.Event{Kind: writesDelivered, Node: "n3"}, false},
+		{api.Event{Kind: nodeUp, Node: "n2"}, false},
+	} {
+		notePartialCount(&c.event, map[string]string{"n3": "it is down"})
+		assert.Equal(t, c.want, c.event.Text != "", "%+v", c.event)
+	}
+}

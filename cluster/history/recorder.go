@@ -115,6 +115,19 @@ func (r *Recorder) RecordRecoveredWrites(bucket string) {
 	r.events.add(api.Event{At: time.Now(), Kind: writesRecovered, Node: r.Name(), Detail: bucket})
 }
 
+// RecordJob adds the event that a backup or restore has ended.
+func (r *Recorder) RecordJob(job api.Job) {
+	if job.RestoreRequest.DryRun {
+		return
+	}
+	e := api.Event{At: time.Now(), Kind: jobSucceeded, Node: job.Node, Detail: string(job.Kind) + " job " + job.ID}
+	if job.State != api.JobSucceeded {
+		e.Kind = jobFailed
+		e.Detail += ": " + job.Error
+	}
+	r.events.add(e)
+}
+
 // Run samples the node once a second until ctx ends.
 func (r *Recorder) Run(ctx context.Context) {
 	wake := make(chan struct{}, 1)

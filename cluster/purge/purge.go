@@ -39,6 +39,9 @@ type Config struct {
 	Logger      *slog.Logger
 	Now         func() time.Time // wall clock, which decides whether a value has expired
 
+	// ReadOnlyReason returns "" if writes are allowed.
+	ReadOnlyReason func() string
+
 	// OnRecovered is called when writes of a bucket have been saved, at most once a minute per bucket.
 	OnRecovered func(bucket string)
 }
@@ -73,17 +76,18 @@ func (p *Purger) LayoutChanged() { p.layoutRevised.Notify() }
 // It compares their ID, because a table can come and go without leaving a trace in their content.
 func (p *Purger) Run(ctx context.Context) {
 	backoff := pacing.Backoff{Initial: time.Second, Max: time.Minute}
-	var purged ring.SettingsID // of the settings before the last complete purge
+	var purged *ring.Layout // the newest layout under which nothing is left to purge
 	for ctx.Err() == nil {
 		layout := p.config.Membership.Layout()
-		if layout == nil || layout.SettingsID() == purged || !hasHadBucketChanges(layout) {
+		if !needsPurge(layout, purged) {
+			purged = layout
 			p.layoutRevised.Wait(ctx, time.Hour)
 			continue
 		}
 
 		err := p.purgeOnce(ctx)
 		if err == nil {
-			purged = layout.SettingsID()
+			purged = layout
 			backoff.Reset()
 			continue
 		}
@@ -93,6 +97,14 @@ func (p *Purger) Run(ctx context.Context) {
 		}
 		p.layoutRevised.Wait(ctx, backoff.Next())
 	}
+}
+
+// needsPurge reports whether a bucket may have ended between two layouts, either of which may be nil.
+func needsPurge(layout, purged *ring.Layout) bool {
+	if layout == nil || !hasHadBucketChanges(layout) || layout.OnlyJobsChangedSince(purged) {
+		return false
+	}
+	return purged == nil || layout.SettingsID() != purged.SettingsID()
 }
 
 // hasHadBucketChanges reports whether any bucket was ever configured or dropped.

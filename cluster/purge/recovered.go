@@ -25,6 +25,9 @@ func (p *Purger) RecoveredKeys() int64 { return p.recoveredKeys.Load() }
 // SaveUnmerged saves the values and deletes of an object that its owners have declined after a node's
 // removal. If it returns nil, they are on the disks of a quorum. Repeating it adds nothing.
 func (p *Purger) SaveUnmerged(ctx context.Context, key ring.Key, object vclock.Object) error {
+	if ring.IsHiddenBucket(key.Bucket) {
+		return nil // the slots and tokens of transactions are of no use outside the protocol
+	}
 	values, err := p.valuesToSave(ctx, key, object)
 	if err != nil {
 		return err
@@ -113,7 +116,7 @@ func (p *Purger) saveRecovered(ctx context.Context, key ring.Key, values []vcloc
 // addMissingSiblings adds each value to a key as a sibling, unless an equal one exists, so that retries
 // and other replicas add nothing.
 func (p *Purger) addMissingSiblings(ctx context.Context, bucket, name string, values []vclock.Sibling) (added bool, err error) {
-	if reason := ring.ReadOnlyReason(p.config.Membership.Layout()); reason != "" {
+	if reason := p.config.ReadOnlyReason(); reason != "" {
 		return false, errors.New(reason)
 	}
 

@@ -232,7 +232,8 @@ func (r *autoRemover) reviewRemoval(ctx context.Context, v *view, dead []ring.No
 	if err != nil {
 		return blocked(err.Error()), soon
 	}
-	if current.Revision() != v.layout.Revision() || !slices.Equal(r.manager.snapshotView().awaitedDeadNodes(), dead) {
+	layoutChanged := current.Revision() != v.layout.Revision() && !current.OnlyJobsChangedSince(v.layout)
+	if layoutChanged || !slices.Equal(r.manager.snapshotView().awaitedDeadNodes(), dead) {
 		return nil, soon // the checks above are outdated
 	}
 	_, replicaCounts := r.config.Buckets.ReplicaCounts(current)

@@ -84,6 +84,8 @@ type Buckets interface {
 	// HasLinearizable reports whether there are linearizable buckets. Their Paxos promises belong to a
 	// version of the ring: see Manager.PromisesFrom.
 	HasLinearizable() bool
+	// UsesTransactions reports whether a transaction may ever have written keys.
+	UsesTransactions() bool
 }
 
 // Config configures a Manager.

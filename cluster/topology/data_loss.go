@@ -61,6 +61,14 @@ func (s *planner) describeLossRisk(next *ring.Layout) string {
 	return ""
 }
 
+// warnOfPartialTransactions adds a risk to a plan that may lose acknowledged writes. Each key loses them
+// independently, which breaks the atomicity of transactions.
+func (s *planner) warnOfPartialTransactions(p *api.RingPlan, next *ring.Layout) {
+	if s.usesTransactions && (next.IsForcedFailover() || s.describeLossRisk(next) != "") {
+		p.Risk += "; this cluster uses transactions, and only part of a transaction may survive: check the invariants of your application afterward"
+	}
+}
+
 // describeLostPartitions describes the partitions that a forced failover leaves without any replica,
 // or returns "" if there are none. To force a failover accepts only the loss of unreplicated writes.
 // Partitions that the failover in progress has already given up do not count.

@@ -63,9 +63,11 @@ func (m *Manager) planFailover(ctx context.Context, c api.RingChange) (*api.Ring
 	}
 
 	s.maxReplicaCount, s.usedReplicaCounts = m.config.Buckets.ReplicaCounts(v.layout)
+	s.usesTransactions = m.config.Buckets.UsesTransactions()
 	s.recovering = m.fetchRecoveringGroups(ctx, v)
 	s.sizes = m.fetchGroupSizes(ctx, v)
 	p := s.buildPlan(next)
+	s.warnOfPartialTransactions(p, next)
 	p.Refused = append(p.Refused, s.failoverObstacles(f)...)
 	if loss := s.describeLossRisk(next); loss != "" && !c.AcceptLoss {
 		p.Refused = append(p.Refused, loss)

@@ -104,4 +104,6 @@ func (b buckets) ReplicaCounts(*ring.Layout) (highest int, used []int) {
 	return slices.Max(append([]int{b.p.h.replica}, b.p.h.unused...)), []int{b.p.h.replica}
 }
 
+func (b buckets) UsesTransactions() bool { return false }
+
 func (b buckets) HasLinearizable() bool { return b.p.h.w.registers.Load() }

@@ -212,6 +212,7 @@ func (m *Manager) gatherFactsAndPlan(ctx context.Context, c api.RingChange, auto
 	// Plan once with local knowledge, to reject an invalid change and to find out which nodes to ask.
 	s := &planner{view: v, automatic: automatic}
 	s.maxReplicaCount, s.usedReplicaCounts = m.config.Buckets.ReplicaCounts(v.layout)
+	s.usesTransactions = m.config.Buckets.UsesTransactions()
 	_, next, err = s.planChange(c)
 	if err != nil {
 		return nil, nil, nil, err

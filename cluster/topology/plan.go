@@ -16,6 +16,7 @@ type planner struct {
 	*view
 	maxReplicaCount   int   // highest replica count of any bucket
 	usedReplicaCounts []int // replica counts with which keys may have been written
+	usesTransactions  bool  // see Buckets.UsesTransactions
 	automatic         bool  // the change is automatic: no operator asked for it
 
 	// The next three maps hold the responses of other nodes. A node that did not respond has no
@@ -76,6 +77,7 @@ func (s *planner) planChange(c api.RingChange) (*api.RingPlan, *ring.Layout, err
 	}
 
 	p := s.buildPlan(next)
+	s.warnOfPartialTransactions(p, next)
 	setPlanID(p, next, c.Plan)
 	s.checkFreeSpace(change, p)
 	p.Refused = append(p.Refused, change.refused...)

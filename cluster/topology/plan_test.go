@@ -423,3 +423,17 @@ func TestPlanForASmallDisk(t *testing.T) {
 		}
 	}
 }
+
+func TestPlanWarnsOfPartialTransactions(t *testing.T) {
+	const warning = "part of a transaction"
+	risk := func(usesTransactions bool, remove ...string) string {
+		s := testSituation(t, 32, 5, 5, dead(2, 3))
+		s.usesTransactions = usesTransactions
+		p, _, err := s.planChange(api.RingChange{Remove: remove, AcceptLoss: true})
+		require.NoError(t, err)
+		return p.Risk
+	}
+	assert.Contains(t, risk(true, "n2", "n3"), warning)
+	assert.NotContains(t, risk(false, "n2", "n3"), warning)
+	assert.NotContains(t, risk(true, "n2"), warning, "nothing is lost")
+}

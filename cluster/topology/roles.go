@@ -31,12 +31,14 @@ func newRoles(l *ring.Layout) *changeRoles {
 		}
 	}
 
+	// The owners of a replica group that shrinks catch up too, if it holds keys.
+	allCatchUp := l.StayingOwnersMustSync() || len(l.RegionsShrunkBelow(ring.MaxReplicas)) > 0
 	for _, m := range l.AllMembers() {
 		if slices.Contains(l.LostMembers(), m.ID) {
 			continue
 		}
 		r.mustAck = append(r.mustAck, m.ID)
-		if gains[m.ID] || l.StayingOwnersMustSync() || !l.WillBeMember(m.ID) {
+		if gains[m.ID] || allCatchUp || !l.WillBeMember(m.ID) {
 			r.mustSync = append(r.mustSync, m.ID)
 		}
 		if gains[m.ID] {

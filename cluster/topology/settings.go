@@ -31,12 +31,20 @@ func (m *Manager) ChangeSettings(ctx context.Context, change func(current *ring.
 // ChangePart has the members agree on a new value for a part of the layout, in the same way as
 // ChangeSettings.
 func (m *Manager) ChangePart(ctx context.Context, number ring.Part, change func(current []byte) (next []byte, err error)) error {
-	return m.reviseSettings(ctx, func(current *ring.Layout) (*ring.Layout, error) {
+	return m.ChangeParts(ctx, func(current *ring.Layout) (map[ring.Part][]byte, error) {
 		encoded, err := change(current.Part(number))
+		return map[ring.Part][]byte{number: encoded}, err
+	})
+}
+
+// ChangeParts is like ChangePart, and changes all parts that change returns atomically.
+func (m *Manager) ChangeParts(ctx context.Context, change func(current *ring.Layout) (map[ring.Part][]byte, error)) error {
+	return m.reviseSettings(ctx, func(current *ring.Layout) (*ring.Layout, error) {
+		parts, err := change(current)
 		if err != nil {
 			return nil, err
 		}
-		next, err := current.WithPart(number, encoded)
+		next, err := current.WithParts(parts)
 		if err != nil {
 			return nil, newError(Conflict, "the cluster settings are too large").withCause(err)
 		}

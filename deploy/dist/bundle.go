@@ -47,7 +47,7 @@ func bundleFiles(source fs.FS, version string) ([]archiveEntry, error) {
 		switch {
 		case path.Ext(f.name) == ".md":
 			files[i].data = []byte(linkToRepository(f.name, string(f.data), bundled, version))
-		case strings.HasPrefix(f.name, "deploy/compose."):
+		case strings.HasPrefix(f.name, "deploy/compose.") && f.name != "deploy/compose.secure.yaml": // which names no image
 			text, err := composeForRelease(string(f.data), version)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", f.name, err)
@@ -60,11 +60,11 @@ func bundleFiles(source fs.FS, version string) ([]archiveEntry, error) {
 
 // bundledExtensions are the kinds of files in the bundle. They leave out code, and the passwords and
 // certificates that the guides tell operators to save.
-var bundledExtensions = []string{".md", ".png", ".svg", ".json", ".yaml", ".yml", ".env", ".service", ".timer", ".conf", ".cfg"}
+var bundledExtensions = []string{".md", ".png", ".svg", ".json", ".yaml", ".yml", ".env", ".service", ".conf", ".cfg"}
 
 // belongsInBundle reports whether a file is of use without the source code.
 func belongsInBundle(name string) bool {
-	if name == "LICENSE" || strings.HasPrefix(name, chartDir+"/") {
+	if name == "LICENSE" || name == "deploy/compose-upgrade.sh" || strings.HasPrefix(name, chartDir+"/") {
 		return true
 	}
 	isForTests := strings.Contains(name, "_test.") || strings.Contains(name, "/testdata/")
@@ -79,7 +79,11 @@ func readTree(source fs.FS, root string, selected func(name string) bool) ([]arc
 		if err != nil {
 			return err
 		}
-		if entry.IsDir() || strings.Contains(name, "/.") || !selected(name) {
+		isHidden := strings.HasPrefix(entry.Name(), ".")
+		if isHidden && entry.IsDir() {
+			return fs.SkipDir // it may be unreadable, like the backups of compose.yaml
+		}
+		if isHidden || entry.IsDir() || !selected(name) {
 			return nil
 		}
 		data, err := fs.ReadFile(source, name)

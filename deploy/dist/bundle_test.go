@@ -53,7 +53,7 @@ func TestBundleIsSelfContained(t *testing.T) {
 	}
 	assert.GreaterOrEqual(t, checked, 100, "checked references")
 
-	for _, name := range []string{"deploy/compose.yaml", "deploy/compose.regions.yaml", "deploy/compose.scale.yaml"} {
+	for _, name := range []string{"deploy/compose.yaml", "deploy/compose.regions.yaml"} {
 		text, err := fs.ReadFile(bundle, name)
 		require.NoError(t, err)
 		assert.NotContains(t, string(text), "build", name)

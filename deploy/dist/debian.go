@@ -14,9 +14,6 @@ var debianPaths = map[string]string{
 	"rondo":                  "usr/bin/rondo",
 	"rondo.service":          "usr/lib/systemd/system/rondo.service",
 	"rondo.env":              "etc/rondo/rondo.env",
-	"backup.env":             "etc/rondo/backup.env",
-	"rondo-backup.service":   "usr/lib/systemd/system/rondo-backup.service",
-	"rondo-backup.timer":     "usr/lib/systemd/system/rondo-backup.timer",
 	"LICENSE":                "usr/share/doc/rondo/copyright",
 	"NOTICES":                "usr/share/doc/rondo/NOTICES",
 	"completions/rondo.bash": "usr/share/bash-completion/completions/rondo",
@@ -49,7 +46,7 @@ func (b *builder) writeDebianPackage(goarch string, files []archiveEntry) error 
 }
 
 // debianInstalledFiles moves the files to their installed paths, and updates the path of the binary
-// in the systemd services.
+// in the systemd service.
 func debianInstalledFiles(files []archiveEntry) []archiveEntry {
 	var installed []archiveEntry
 	for _, f := range files {
@@ -86,7 +83,7 @@ func (b *builder) debianControlFiles(goarch string, installed []archiveEntry) ([
 	placeholders := strings.NewReplacer("VERSION", b.version, "ARCH", goarch, "SIZE", installedKiB)
 	control := []archiveEntry{
 		{"md5sums", 0o644, md5sums.Bytes()},
-		{"conffiles", 0o644, []byte("/etc/rondo/rondo.env\n/etc/rondo/backup.env\n")},
+		{"conffiles", 0o644, []byte("/etc/rondo/rondo.env\n")},
 		{"control", 0o644, []byte(placeholders.Replace(string(template)))},
 	}
 

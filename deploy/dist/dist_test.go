@@ -90,7 +90,8 @@ func copySource(to, end string) error {
 			return err
 		}
 		if e.IsDir() {
-			if slices.Contains([]string{".git", "bin", "dist", "data", "testdata"}, name) {
+			isHidden := name != "." && strings.HasPrefix(e.Name(), ".")
+			if isHidden || slices.Contains([]string{"bin", "dist", "data", "testdata"}, name) {
 				return filepath.SkipDir
 			}
 			return os.MkdirAll(filepath.Join(to, name), 0o755)
@@ -247,16 +248,12 @@ func one(t *testing.T, dir, pattern string) string {
 	return found[0]
 }
 
-// checkUnits wants that the services in a folder run this program.
-func checkUnits(t *testing.T, folder, program string) {
+// checkUnit checks that the service in a folder runs this program.
+func checkUnit(t *testing.T, folder, program string) {
 	t.Helper()
-	for name, args := range map[string]string{
-		"rondo.service": "serve\n", "rondo-backup.service": "backup ${BACKUP_URL} ",
-	} {
-		unit, err := os.ReadFile(filepath.Join(folder, name))
-		require.NoError(t, err)
-		assert.Contains(t, string(unit), "\nExecStart="+program+" "+args, name)
-	}
+	unit, err := os.ReadFile(filepath.Join(folder, "rondo.service"))
+	require.NoError(t, err)
+	assert.Contains(t, string(unit), "\nExecStart="+program+" serve\n")
 }
 
 func TestInstall(t *testing.T) {
@@ -274,7 +271,6 @@ func TestInstall(t *testing.T) {
 	for _, name := range []string{
 		"usr/local/share/bash-completion/completions/rondo", "usr/local/share/doc/rondo/NOTICES",
 		"usr/local/lib/systemd/system/rondo.service", "etc/rondo/rondo.env",
-		"usr/local/lib/systemd/system/rondo-backup.timer", "etc/rondo/backup.env",
 	} {
 		info, err := os.Stat(filepath.Join(root, name))
 		require.NoError(t, err, name)
@@ -290,7 +286,7 @@ func TestInstall(t *testing.T) {
 	}
 	b, _ := os.ReadFile(settings)
 	assert.Equal(t, "RONDO_NAME=n1\n", string(b))
-	checkUnits(t, filepath.Join(root, "usr/local/lib/systemd/system"), "/opt/db/bin/rondo")
+	checkUnit(t, filepath.Join(root, "usr/local/lib/systemd/system"), "/opt/db/bin/rondo")
 
 	// What is damaged, or not listed, is not installed.
 	bad := t.TempDir()
@@ -332,7 +328,7 @@ func TestDebianPackage(t *testing.T) {
 	out, err := runIn(t, nil, filepath.Join(root, "usr/bin/rondo"), "version")
 	assert.NoError(t, err, out)
 	assert.Regexp(t, "^rondo ", out)
-	checkUnits(t, filepath.Join(root, "usr/lib/systemd/system"), "/usr/bin/rondo")
+	checkUnit(t, filepath.Join(root, "usr/lib/systemd/system"), "/usr/bin/rondo")
 	checkManPages(t, filepath.Join(root, "usr"))
 	control := t.TempDir()
 	if out, err := runIn(t, nil, "dpkg-deb", "--control", deb, control); err != nil {
@@ -344,5 +340,5 @@ func TestDebianPackage(t *testing.T) {
 		}
 	}
 	b, _ := os.ReadFile(filepath.Join(control, "conffiles"))
-	assert.Equal(t, "/etc/rondo/rondo.env\n/etc/rondo/backup.env\n", string(b), "conffiles")
+	assert.Equal(t, "/etc/rondo/rondo.env\n", string(b), "conffiles")
 }

@@ -218,14 +218,11 @@ func (b *builder) binaryWithLicenses(goos, goarch, binary string) ([]archiveEntr
 	}, nil
 }
 
-// systemdFiles returns the systemd units and their configuration files.
+// systemdFiles returns the systemd unit and its configuration file.
 func (b *builder) systemdFiles() ([]archiveEntry, error) {
 	files := []archiveEntry{
 		{name: "rondo.service", mode: 0o644},
-		{name: "rondo.env", mode: 0o644},
-		{name: "rondo-backup.service", mode: 0o644},
-		{name: "rondo-backup.timer", mode: 0o644},
-		{name: "backup.env", mode: 0o600}, // operators store credentials in it
+		{name: "rondo.env", mode: 0o600}, // operators store S3 credentials in it
 	}
 	for i := range files {
 		data, err := b.readDeployFile(files[i].name)

@@ -1,5 +1,4 @@
-# Prometheus configuration for the three nodes of compose.yaml. Run Prometheus on the same Docker
-# network, or replace the targets with your own nodes.
+# Prometheus configuration for three nodes. Replace the targets with your own nodes.
 global:
   scrape_interval: 15s
 
@@ -17,7 +16,7 @@ scrape_configs:
     # basic_auth: {username: prometheus, password_file: prometheus.password}
     # tls_config: {ca_file: ca.pem, server_name: rondo}
 
-  # DNS service discovery, for compose.scale.yaml or a headless Kubernetes Service:
+  # DNS service discovery, for a headless Kubernetes Service:
   # - job_name: rondo
   #   dns_sd_configs:
   #     - names: [rondo]

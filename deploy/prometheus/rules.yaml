@@ -44,7 +44,8 @@ groups:
 
       - alert: RondoRequestsFail
         expr: >-
-          sum by (op) (rate(rondo_quorum_operations_total{outcome=~"quorum_unavailable|quorum_timeout|not_ready"}[5m])) > 0.1
+          sum by (op) (rate(rondo_quorum_operations_total{outcome=~"quorum_unavailable|quorum_timeout"}[5m])) > 0.1
+          or sum by (op) (rate(rondo_http_errors_total{op=~"get|put|patch|delete|list|batch|txn",error="not_ready"}[5m])) > 0.1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -166,6 +167,38 @@ groups:
             peer ports, and --advertise.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondonodecutoff
 
+      - alert: RondoOverloaded
+        expr: sum by (instance) (rate(rondo_http_errors_total{error="overloaded"}[2m])) > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} is overloaded, and rejects {{ $value | humanize }} requests per second.
+          description: >-
+            Check rondo_http_in_flight and rondo_http_body_bytes to see which limit is exhausted.
+            Reduce the clients' concurrency, or add nodes.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondooverloaded
+
+      - alert: RondoReadOnly
+        expr: max(rondo_read_only) == 1 or max(rondo_writes_paused) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster is read-only, and rejects all writes.
+          description: >-
+            Run "rondo status" to see the reason. When the maintenance is over, run "rondo read-only
+            off". If a consistent backup has paused the writes, wait for it or cancel it.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondoreadonly
+
+      - alert: RondoLogLinesLost
+        expr: increase(rondo_log_dropped_lines_total[15m]) + increase(rondo_log_write_errors_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} has lost log lines, which may include audit records.
+          description: >-
+            Check whatever reads its standard error, such as journald or the Docker log driver, and
+            the free space for the log.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondologlineslost
+
       - alert: RondoSlow
         expr: >-
           histogram_quantile(0.99, sum by (le, instance) (rate(rondo_http_request_seconds_bucket{op=~"get|put|patch|delete"}[5m]))) > 1
@@ -199,8 +232,9 @@ groups:
             Check the disk, because it is likely to fail again.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondodamage
 
+      # rondo_members has no series for dead members while there are none.
       - alert: RondoRepairBehind
-        expr: max by (instance) (rondo_repair_lag_seconds) > 3600 and on() max(rondo_members{health="dead",state="member"}) == 0
+        expr: max by (instance) (rondo_repair_lag_seconds) > 3600 unless on() rondo_members{health="dead",state="member"}
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -232,14 +266,25 @@ groups:
             cancel the change.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondoringchangestuck
 
+      - alert: RondoBackupFailing
+        expr: max(rondo_backup_failing) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The last backup failed, or an incomplete restore has suspended backups.
+          description: >-
+            GET /v1/jobs and the console's Backups page show the error, and what to do.
+          runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondobackupfailing
+
+      # The limit is twice --backup-interval, and at least an hour. Without a schedule, it is two days.
       - alert: RondoBackupOld
-        expr: min(rondo_backup_age_seconds) > 2 * 86400
+        expr: min(rondo_backup_age_seconds) > (clamp_min(2 * max(rondo_backup_interval_seconds), 3600) or vector(2 * 86400))
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: The last successful backup is {{ $value | humanizeDuration }} old.
           description: >-
-            Check the backup job with "systemctl status rondo-backup" or "kubectl get jobs".
+            Look for a job that has failed or is still running in GET /v1/jobs.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondobackupold
 
       # The metric is absent until the first backup succeeds, so RondoBackupOld does not cover this.
@@ -250,8 +295,7 @@ groups:
         annotations:
           summary: The cluster has never been backed up.
           description: >-
-            Schedule a nightly backup, or check the existing job with "systemctl status
-            rondo-backup" or "kubectl get jobs".
+            Set --backup-to and --backup-interval, or look for a failed job in GET /v1/jobs.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondobackupmissing
 
       - alert: RondoCertificateExpiresSoon
@@ -264,8 +308,9 @@ groups:
             Renew the --http-cert and --http-key files. No restart is needed.
           runbook_url: https://github.com/rondodb/rondo/blob/main/docs/operations/alerts.md#rondocertificateexpiressoon
 
+      # The metric keeps its last value after the clock has been corrected.
       - alert: RondoClockWrong
-        expr: abs(rondo_clock_skew_seconds) > 10
+        expr: abs(rondo_clock_skew_seconds) > 10 and changes(rondo_clock_skew_seconds[30m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -263,3 +263,212 @@ tests:
       - expr: *firing
         eval_time: 30m
         exp_samples: []
+
+  - name: log lines are dropped, and later cannot be written
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x45}
+      - {series: 'rondo_log_dropped_lines_total', values: 0x4 90x40}
+      - {series: 'rondo_log_write_errors_total', values: 0x30 7x14}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="RondoLogLinesLost", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 25m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="RondoLogLinesLost", severity="warning"}', value: 1}
+
+  - name: read-only mode is forgotten
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x20}
+      - {series: 'rondo_read_only', values: 1x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RondoReadOnly", severity="warning"}', value: 1}
+
+  - name: one burst of overload, and then lasting overload
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x20}
+      - {series: 'rondo_http_errors_total{op="put", error="overloaded"}', values: 0 5000x9 5000+60x9}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RondoOverloaded", severity="warning"}', value: 1}
+
+  - name: clients keep using a node that is not ready
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x10}
+      - {series: 'rondo_http_errors_total{op="get", error="not_ready"}', values: 0+60x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RondoRequestsFail", severity="critical"}', value: 1}
+
+  - name: repair falls behind while all members are alive
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x70}
+      - {series: 'rondo_members{health="alive", state="member"}', values: 3x70}
+      - {series: 'rondo_repair_lag_seconds', values: 3600+60x70}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{alertname="RondoRepairBehind", severity="warning"}', value: 1}
+
+  - name: a partition explains the repair lag
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x70}
+      - {series: 'rondo_members{health="dead", state="member"}', values: 1x70}
+      - {series: 'rondo_repair_lag_seconds', values: 3600+60x70}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{alertname="RondoNodeCutOff", severity="warning"}', value: 1}
+
+  - name: a wrong clock is corrected
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x55}
+      - {series: 'rondo_clock_skew_seconds', values: 90+0.001x15 90x40}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="RondoClockWrong", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 50m
+        exp_samples: []
+
+  - name: a disk fills up
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x90}
+      - {series: 'rondo_disk_free_bytes', values: 900-10x80 100x9}
+      - {series: 'rondo_disk_reserve_bytes', values: 100x90}
+      - {series: 'rondo_disk_full', values: 0x80 1x9}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{alertname="RondoDiskFills", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 90m
+        exp_samples:
+          - {labels: '{alertname="RondoDiskFull", severity="critical"}', value: 1}
+
+  - name: requests are slow
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x15}
+      - {series: 'rondo_http_request_seconds_bucket{op="get", le="1"}', values: 0+90x15}
+      - {series: 'rondo_http_request_seconds_bucket{op="get", le="5"}', values: 0+100x15}
+      - {series: 'rondo_http_request_seconds_bucket{op="get", le="+Inf"}', values: 0+100x15}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="RondoSlow", severity="warning"}', value: 1}
+
+  - name: a node finds corrupt data, and cannot recover it
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x70}
+      - {series: 'rondo_store_corrupt_objects_total', values: 0 1x70}
+      - {series: 'rondo_damaged_objects_total', values: 0x70}
+      - {series: 'rondo_recovering_replica_groups', values: 0 4x70}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="RondoDamage", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{alertname="RondoDataMissing", severity="warning"}', value: 1}
+
+  - name: a ring change stops transferring data
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x80}
+      - {series: 'rondo_ring_phase', values: 1x80}
+      - {series: 'rondo_ring_received_bytes_total', values: 0+100x10 1000x70}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 35m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 80m
+        exp_samples:
+          - {labels: '{alertname="RondoRingChangeStuck", severity="warning"}', value: 1}
+
+  - name: the last backup is three days old
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x15}
+      - {series: 'rondo_backup_age_seconds', values: 259200+60x15}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="RondoBackupOld", severity="warning"}', value: 1}
+
+  - name: a weekly backup is three days old
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x15}
+      - {series: 'rondo_backup_age_seconds', values: 259200+60x15}
+      - {series: 'rondo_backup_interval_seconds', values: 604800x15}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: []
+
+  - name: an hourly backup is three hours old
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x15}
+      - {series: 'rondo_backup_age_seconds', values: 10800+60x15}
+      - {series: 'rondo_backup_interval_seconds', values: 3600x15}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="RondoBackupOld", severity="warning"}', value: 1}
+
+  - name: backups fail, and then succeed
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rondo", instance="n1"}', values: 1x25}
+      - {series: 'rondo_backup_failing', values: 1x20 0x4}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RondoBackupFailing", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 25m
+        exp_samples: []

@@ -16,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/internal/buffers"
 	"github.com/rondodb/rondo/internal/deadline"
 	"github.com/rondodb/rondo/internal/traceparent"
+	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -42,7 +43,8 @@ type Hooks interface {
 	// Authorize returns an error unless the user has the permission that the route requires.
 	Authorize() error
 
-	// AuditBatchOperation records one operation of a batch, if the audit level covers it.
+	// AuditBatchOperation records one operation of a batch or transaction in Call.Bucket, if the audit
+	// level covers it. The request as a whole then gets no record.
 	AuditBatchOperation(key string, isWrite bool, err error)
 
 	// RequireAudit guarantees that the request gets an audit record, or returns an error if the
@@ -72,6 +74,8 @@ type Call struct {
 	CountsAsInFlight bool
 	// NeedsConsensus is set if the members may have to agree on a change before the response.
 	NeedsConsensus bool
+	// AcceptsIdempotencyKey is set by the parser of a route that honors this header, but no conditions.
+	AcceptsIdempotencyKey bool
 
 	// Start is when the server began to handle the request.
 	Start time.Time
@@ -281,7 +285,11 @@ func (c *Call) Context() (context.Context, context.CancelFunc) {
 	if !c.Deadline.IsZero() && c.Deadline.Before(end) {
 		end = c.Deadline
 	}
-	ctx, cancel := deadline.NewContext(c.Request.Context(), end)
+	parent := c.Request.Context()
+	if c.account != nil && c.User != nil {
+		parent = request.WithUser(parent, c.User.Name)
+	}
+	ctx, cancel := deadline.NewContext(parent, end)
 
 	if c.IsWrite() && c.Conn != nil && c.Conn.IsDisconnected() {
 		cancel()

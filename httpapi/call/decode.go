@@ -54,6 +54,32 @@ func DecodeJSON(body []byte, target any, usage string) error {
 	return nil
 }
 
+// DecodeMergePatch returns the fields of a JSON merge patch (RFC 7396) for the struct T. It validates
+// them like DecodeJSON, but accepts null, for which the result has a nil value.
+func DecodeMergePatch[T any](body []byte, usage string) (map[string]json.RawMessage, error) {
+	if err := api.CheckJSON(body); err != nil {
+		return nil, problem.Invalid("%v; %s", err, usage)
+	}
+	patch := map[string]json.RawMessage{}
+	scratch := reflect.ValueOf(new(T)).Elem()
+	err := forEachField(body, func(name string, value []byte) error {
+		field, err := fieldByTag(scratch, name)
+		if err != nil {
+			return err
+		}
+		if string(value) == "null" {
+			patch[name] = nil
+			return nil
+		}
+		patch[name] = value
+		return decodeValue(value, field)
+	})
+	if err != nil {
+		return nil, problem.Invalid("%v; %s", err, usage)
+	}
+	return patch, nil
+}
+
 // decodeValue decodes syntactically valid JSON into target.
 func decodeValue(raw []byte, target reflect.Value) error {
 	_, hasUnmarshaler := target.Addr().Interface().(json.Unmarshaler)
@@ -73,19 +99,28 @@ func decodeValue(raw []byte, target reflect.Value) error {
 
 func decodeStruct(raw []byte, target reflect.Value) error {
 	return forEachField(raw, func(name string, value []byte) error {
-		var supported []string
-		for _, field := range reflect.VisibleFields(target.Type()) {
-			tag, _, _ := strings.Cut(field.Tag.Get("json"), ",")
-			if tag == "" || tag == "-" {
-				continue
-			}
-			if tag == name {
-				return decodeValue(value, target.FieldByIndex(field.Index))
-			}
-			supported = append(supported, tag)
+		field, err := fieldByTag(target, name)
+		if err != nil {
+			return err
 		}
-		return fmt.Errorf("unknown field; supported fields: %s", strings.Join(supported, ", "))
+		return decodeValue(value, field)
 	})
+}
+
+// fieldByTag returns the field of a struct that has a name in JSON.
+func fieldByTag(target reflect.Value, name string) (reflect.Value, error) {
+	var supported []string
+	for _, field := range reflect.VisibleFields(target.Type()) {
+		tag, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		if tag == "" || tag == "-" {
+			continue
+		}
+		if tag == name {
+			return target.FieldByIndex(field.Index), nil
+		}
+		supported = append(supported, tag)
+	}
+	return reflect.Value{}, fmt.Errorf("unknown field; supported fields: %s", strings.Join(supported, ", "))
 }
 
 func decodeMap(raw []byte, target reflect.Value) error {

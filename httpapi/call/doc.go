@@ -24,5 +24,6 @@
 //	decode.go    strict decoding of JSON bodies
 //	access.go    permission checks and their errors
 //	response.go  buffered and streamed responses
+//	stream.go    request and response bodies of unlimited size
 //	fail.go      errors as problem documents
 package call

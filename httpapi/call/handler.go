@@ -26,14 +26,20 @@ func Handle[Params any](parse func(*Call) Params, serve func(*Call, Params) erro
 		if err := c.Hooks.Authorize(); err != nil {
 			return err
 		}
-		if err := c.checkDeadline(); err != nil {
-			return err
-		}
-		if err := c.rejectIgnoredInput(); err != nil {
+		if err := c.CheckBeforeServing(); err != nil {
 			return err
 		}
 		return serve(c, params)
 	}}
+}
+
+// CheckBeforeServing returns an error if the client's deadline has passed, or if the request has a
+// body or a condition that would be ignored. Handle calls it.
+func (c *Call) CheckBeforeServing() error {
+	if err := c.checkDeadline(); err != nil {
+		return err
+	}
+	return c.rejectIgnoredInput()
 }
 
 // HandleWithTimeout returns a handler for a route whose only parameter of its own is "timeout".

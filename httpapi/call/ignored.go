@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/problem"
 )
 
@@ -32,8 +33,11 @@ func (c *Call) rejectIgnoredInput() error {
 	if !c.IsWrite() {
 		return nil
 	}
-	checksConditions := strings.HasPrefix(c.Request.URL.Path, KVPrefix)
+	checksConditions := strings.HasPrefix(c.Request.URL.Path, KVPrefix) || c.Request.URL.Path == api.TxnPath
 	for name := range c.Request.Header {
+		if name == "Idempotency-Key" && c.AcceptsIdempotencyKey {
+			continue
+		}
 		if !checksConditions && slices.Contains(conditionHeaders, name) {
 			return problem.Invalid("%s: %s", name, SingleKeyOnly)
 		}

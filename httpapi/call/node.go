@@ -31,6 +31,10 @@ type Node interface {
 	// Layout returns the ring, or nil while none is known. Every request calls it.
 	Layout() *ring.Layout
 
+	// ReadOnlyReason says why the node refuses writes: an operator has made the cluster read-only, or
+	// a backup has paused them. It returns "" if writes are allowed. Every write calls it.
+	ReadOnlyReason() string
+
 	// Formed is closed once the ring is known and the node has tried to contact its members.
 	// Requests are served from then on.
 	Formed() <-chan struct{}

@@ -120,6 +120,12 @@ func (q *Query) RecordError(err error) {
 	}
 }
 
+// ValueErr returns the first invalid value among the parameters that were asked for so far.
+func (q *Query) ValueErr() error { return q.err }
+
+// Has reports whether a parameter is present, without accepting it.
+func (q *Query) Has(name string) bool { return q.find(name) != nil }
+
 // Err returns the first invalid value, or else an error for the first unknown or empty parameter.
 func (q *Query) Err() error {
 	if q.err != nil {

@@ -38,7 +38,6 @@ var (
 	NoCache = []string{"no-cache"}
 
 	typeJSON         = []string{vclock.TypeJSON}
-	typeText         = []string{vclock.TypeText}
 	typeProblem      = []string{"application/problem+json"}
 	identityEncoding = []string{"identity"}
 	connectionClose  = []string{"close"}
@@ -122,10 +121,13 @@ func (r *Response) sendEncoded(status int, contentType []string, document any) e
 }
 
 // SendText sends a complete plain-text response with status 200.
-func (r *Response) SendText(text string) {
-	r.Status = http.StatusOK
-	r.Header()["Content-Type"] = typeText
-	r.Buf = append(r.Buf[:0], text...)
+func (r *Response) SendText(text string) { r.Send(http.StatusOK, vclock.TypeText, []byte(text)) }
+
+// Send sends a complete response.
+func (r *Response) Send(status int, contentType string, body []byte) {
+	r.Status = status
+	r.Header().Set("Content-Type", contentType)
+	r.Buf = append(r.Buf[:0], body...)
 	r.Finish()
 }
 

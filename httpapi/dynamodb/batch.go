@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/rondodb/rondo/cluster/auth"
+	"github.com/rondodb/rondo/cluster/table/item"
 	"github.com/rondodb/rondo/httpapi/call"
-	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/ring"
@@ -290,7 +290,7 @@ func (x *operationCall) batchWriteItem() error {
 		writes = append(writes, w)
 		return err
 	})
-	if err := cmp.Or(err, kv.CheckWritable(x.config.Node.Layout())); err != nil {
+	if err := cmp.Or(err, kv.CheckWritable(x.config.Node)); err != nil {
 		return err
 	}
 
@@ -303,7 +303,7 @@ func (x *operationCall) batchWriteItem() error {
 	if err := x.config.Coordinator.Batch(x.ctx, nil, writes, nil); err != nil {
 		return err
 	}
-	readOnlyErr := kv.CheckStillWritable(x.config.Node.Layout())
+	readOnlyErr := kv.CheckStillWritable(x.config.Node)
 	if err := b.recordResults(true, func(position int) error { return cmp.Or(writes[position].Err, readOnlyErr) }); err != nil {
 		return err
 	}
@@ -316,38 +316,22 @@ func (x *operationCall) batchWriteItem() error {
 		}
 	}
 	b.beginResponse()
-	b.appendCollectionMetricsByTable()
+	b.appendCollectionMetricsByTable(b.writtenCollections())
 	b.finish("UnprocessedItems", func(*batchTable) (string, string) { return "[", "]" })
 	return nil
 }
 
-// appendCollectionMetricsByTable appends the field ItemCollectionMetrics, if any table has them. It lists
-// each partition key that was written once.
-func (b *batch) appendCollectionMetricsByTable() {
-	hasMetrics := func(t *batchTable) bool { return b.params.wantsCollectionMetrics(t.table) }
-	if !slices.ContainsFunc(b.tables, hasMetrics) {
-		return
-	}
-	b.beginField("ItemCollectionMetrics")
-	b.appendText("{")
+// writtenCollections returns the argument of appendCollectionMetricsByTable.
+func (b *batch) writtenCollections() map[string][]item.Attribute {
+	written := map[string][]item.Attribute{}
 	for _, t := range b.tables {
-		if !hasMetrics(t) {
-			continue
-		}
-		b.beginField(t.requestedName)
-		b.appendText("[")
-		listed := map[string]bool{}
 		for _, entry := range t.entries {
-			if entry.err != nil || listed[entry.collectionKey.Value.Text] {
-				continue
+			if entry.err == nil && b.params.wantsCollectionMetrics(t.table) {
+				written[t.requestedName] = append(written[t.requestedName], entry.collectionKey)
 			}
-			listed[entry.collectionKey.Value.Text] = true
-			b.appendSeparator()
-			b.appendCollectionMetrics(entry.collectionKey)
 		}
-		b.appendText("]")
 	}
-	b.appendText("}")
+	return written
 }
 
 // decodeWrite decodes and validates a write request, and sets the key and the consumption of its entry.

@@ -4,8 +4,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/rondodb/rondo/httpapi/dynamodb/item"
-	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
+	"github.com/rondodb/rondo/cluster/table/item"
+	"github.com/rondodb/rondo/cluster/table/schema"
 )
 
 // readUnits returns the capacity units that DynamoDB charges for reading so many bytes.
@@ -29,6 +29,9 @@ type consumption struct {
 	table   string
 	units   float64            // in the table itself
 	indexes []indexConsumption // an index may occur several times
+
+	// totalField names a field that repeats the total, to say whether a transaction has read or written.
+	totalField string
 }
 
 type indexConsumption struct {
@@ -73,7 +76,7 @@ func (x *operationCall) appendConsumption(used consumption) {
 	}
 }
 
-// appendConsumptionList is appendConsumption for a batch.
+// appendConsumptionList is appendConsumption for a batch or a transaction.
 func (x *operationCall) appendConsumptionList(list []consumption) {
 	if !x.params.wantsConsumption() {
 		return
@@ -102,6 +105,9 @@ func (x *operationCall) appendConsumptionObject(used consumption) {
 
 	x.appendText(`{"TableName":"` + used.table + `"`) // it needs no escapes
 	x.appendNumberField("CapacityUnits", total)
+	if used.totalField != "" {
+		x.appendNumberField(used.totalField, total)
+	}
 	if x.params.returnCapacity == "INDEXES" {
 		x.appendUnits("Table", used.units)
 		x.appendUnitsByIndex("LocalSecondaryIndexes", local)

@@ -246,7 +246,8 @@ func (c client) call(operation, fields string) response {
 
 // onTable adds the parameter TableName, unless the operation has none.
 func onTable(operation, fields string) string {
-	if strings.HasPrefix(operation, "Batch") || strings.HasSuffix(operation, "Resource") || operation == "ListTables" {
+	spansTables := strings.HasPrefix(operation, "Batch") || strings.HasPrefix(operation, "Transact")
+	if spansTables || strings.HasSuffix(operation, "Resource") || operation == "ListTables" {
 		return fields
 	}
 	return strings.TrimSuffix(`"TableName":"$T",`+fields, ",")

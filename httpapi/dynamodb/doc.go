@@ -1,4 +1,4 @@
-// Package dynamodb serves DynamoDB's API without transactions and streams. It only translates: a table
+// Package dynamodb serves DynamoDB's API without streams and PartiQL. It only translates: a table
 // is a linearizable bucket with key groups, an item is a JSON value in it, and a secondary index is a
 // field index. See docs/design/dynamodb.md.
 //
@@ -12,8 +12,8 @@
 //   - A user who may not see a table cannot find out whether it exists.
 //   - A write that depends on the old item is applied only if the item's revision is unchanged.
 //
-// The subpackages do no I/O: item has the data model, expression the expression language, schema the
-// definition of a table, and sigv4 the signatures.
+// The subpackages do no I/O: expression has the expression language, and sigv4 the signatures. The data
+// model and the definition of a table are in cluster/table, because restores and imports need them too.
 //
 // Files:
 //
@@ -27,6 +27,8 @@
 //	items.go        GetItem, PutItem, UpdateItem and DeleteItem
 //	swap.go         read-modify-write, with concurrent changes of one item combined
 //	batch.go        BatchGetItem and BatchWriteItem
+//	transact.go     TransactGetItems and TransactWriteItems
+//	token.go        the ClientRequestToken of a transaction
 //	query.go        Query and Scan: which keys to list
 //	page.go         Query and Scan: building a page
 //	definitions.go  DynamoDB's JSON for keys, indexes and throughput

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/httpapi/dynamodb/item"
+	"github.com/rondodb/rondo/cluster/table/item"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/quorum"
@@ -43,6 +43,9 @@ type ExpirerConfig struct {
 	Observer    Observer
 	Logger      *slog.Logger
 
+	// ReadOnlyReason returns "" if writes are allowed.
+	ReadOnlyReason func() string
+
 	// Now returns the time according to the owners of a key; see quorum.Coordinator.MedianTime. Deletes
 	// cannot be undone, so they must not depend on the clock of this node alone.
 	Now func(ctx context.Context, key ring.Key) (time.Time, error)
@@ -57,8 +60,8 @@ type ExpirerConfig struct {
 type Expirer struct {
 	config ExpirerConfig
 
-	settingsID  ring.SettingsID
-	tables      []*expiringTable // those with TTL under settingsID
+	layout      *ring.Layout     // of the last sweep
+	tables      []*expiringTable // those with TTL in that layout
 	lastWarning time.Time
 }
 
@@ -119,10 +122,12 @@ func (e *Expirer) warn(tableName string, err error) {
 
 // loadTables finds the tables with TTL, if the bucket settings have changed.
 func (e *Expirer) loadTables(layout *ring.Layout) {
-	if layout.SettingsID() == e.settingsID {
+	previous := e.layout
+	e.layout = layout
+	isSame := previous != nil && layout.SettingsID() == previous.SettingsID()
+	if isSame || layout.OnlyJobsChangedSince(previous) {
 		return
 	}
-	e.settingsID = layout.SettingsID()
 	e.tables = nil
 	for name := range e.config.Buckets.All() {
 		id, settings := e.config.Buckets.Resolve(name)
@@ -200,7 +205,7 @@ func (e *Expirer) sweepTable(ctx context.Context, t *expiringTable) error {
 // mayDelete reports whether the cluster accepts writes, and the table still has the same schema.
 func (e *Expirer) mayDelete(t *expiringTable) bool {
 	id, settings := e.config.Buckets.Resolve(t.name)
-	return id == t.bucketID && settings.Table == t.encoded && kv.CheckWritable(e.config.Membership.Layout()) == nil
+	return id == t.bucketID && settings.Table == t.encoded && e.config.ReadOnlyReason() == ""
 }
 
 // deletesFor returns a conditional delete for each item of a search whose TTL attribute is a number.

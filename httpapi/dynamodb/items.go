@@ -7,8 +7,8 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
+	"github.com/rondodb/rondo/cluster/table/item"
 	"github.com/rondodb/rondo/httpapi/dynamodb/expression"
-	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -34,11 +34,16 @@ func (x *operationCall) openItem(accepted []string, action auth.Action) (*table,
 	if err := x.parseParameters(accepted); err != nil {
 		return nil, err
 	}
-	t, err := x.openTable(x.params.tableName)
+	return x.openKey(&x.params, action)
+}
+
+// openKey opens the table that the parameters name, sets x.Key, and authorizes the action.
+func (x *operationCall) openKey(p *parameters, action auth.Action) (*table, error) {
+	t, err := x.openTable(p.tableName)
 	if err != nil {
 		return nil, err
 	}
-	x.Key, err = x.params.storageKey(t)
+	x.Key, err = p.storageKey(t)
 	if err != nil {
 		return nil, err
 	}
@@ -131,17 +136,25 @@ func (x *operationCall) updateItem() error {
 	if update == nil {
 		update = &expression.Update{}
 	}
+	if err := t.checkUpdate(update); err != nil {
+		return err
+	}
+	return x.applyWrite(&write{table: t, key: x.params.key, update: update})
+}
+
+// checkUpdate returns an error if an update would change the key of its item.
+func (t *table) checkUpdate(update *expression.Update) error {
 	for _, name := range update.Attributes() {
 		if slices.Contains(t.Key.Names(), name) {
 			return item.InvalidParameterf("Cannot update attribute %s. This attribute is part of the key: put a new item and delete the old one instead", name)
 		}
 	}
-	return x.applyWrite(&write{table: t, key: x.params.key, update: update})
+	return nil
 }
 
 // applyWrite completes a write with the request's condition, performs it, and sends the response.
 func (x *operationCall) applyWrite(w *write) error {
-	if err := kv.CheckWritable(x.config.Node.Layout()); err != nil {
+	if err := kv.CheckWritable(x.config.Node); err != nil {
 		return err
 	}
 	w.condition = x.params.condition
@@ -159,7 +172,7 @@ func (x *operationCall) applyWrite(w *write) error {
 	if result.err != nil {
 		return result.err
 	}
-	if err := kv.CheckStillWritable(x.config.Node.Layout()); err != nil {
+	if err := kv.CheckStillWritable(x.config.Node); err != nil {
 		return err
 	}
 

@@ -145,7 +145,7 @@ func TestRefusalsWriteNothing(t *testing.T) {
 	}
 	c.fails("BatchWriteItem", `"RequestItems":{"$T":[`+putRequest("b")+`],"missing":[`+putRequest("b")+`]}`, "ResourceNotFoundException", "missing")
 	c.fails("PutItem", put(`"x":{"N":1}`), "SerializationException", "expected a string")
-	c.fails("TransactWriteItems", `"TransactItems":[{"Put":{"TableName":"$T",`+put(`"x":{"N":"1"}`)+`}}]`, "UnknownOperationException", "ConditionExpression")
+	c.fails("ExecuteTransaction", "", "UnknownOperationException", "TransactWriteItems")
 	c.fails("ExecuteStatement", `"Statement":"DELETE FROM $T"`, "UnknownOperationException", "PartiQL")
 	c.fails("GetRecords", "", "UnknownOperationException", "rondo watch")
 	c.fails("Frobnicate", "", "UnknownOperationException", "Frobnicate")

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/rondodb/rondo/cluster/table/item"
 	"github.com/rondodb/rondo/httpapi/dynamodb/expression"
-	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 )
 
 // maxSegments is the limit of TotalSegments.
@@ -20,6 +20,9 @@ type parameters struct {
 	key       item.Item // nil if absent, like the next two
 	item      item.Item
 	startKey  item.Item
+
+	transactItems []string // the JSON of each action
+	requestToken  string
 
 	returnValues      string
 	returnOnFailure   string
@@ -86,6 +89,10 @@ func (p *parameters) readField(r *item.Reader, name string, accepted []string) {
 		p.item = r.Item()
 	case "ExclusiveStartKey":
 		p.startKey = r.Item()
+	case "TransactItems":
+		p.transactItems = readTransactItems(r, p.transactItems)
+	case "ClientRequestToken":
+		p.requestToken = readRequestToken(r)
 	case "ReturnValues":
 		p.returnValues = readEnum(r, name, "NONE", "ALL_OLD", "UPDATED_OLD", "ALL_NEW", "UPDATED_NEW")
 	case "ReturnValuesOnConditionCheckFailure":

@@ -5,9 +5,9 @@ import (
 	"strings"
 
 	"github.com/rondodb/rondo/cluster/auth"
+	"github.com/rondodb/rondo/cluster/table/item"
+	"github.com/rondodb/rondo/cluster/table/schema"
 	"github.com/rondodb/rondo/httpapi/dynamodb/expression"
-	"github.com/rondodb/rondo/httpapi/dynamodb/item"
-	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
 	"github.com/rondodb/rondo/quorum"
 )
 

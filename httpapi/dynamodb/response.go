@@ -4,11 +4,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"net/http"
+	"slices"
 	"strconv"
 
+	"github.com/rondodb/rondo/cluster/table/item"
 	"github.com/rondodb/rondo/httpapi/call"
-	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 )
 
 var contentType = []string{"application/x-amz-json-1.0"}
@@ -77,4 +79,29 @@ func (x *operationCall) appendCollectionMetrics(partitionKey item.Attribute) {
 	x.appendText(`{"ItemCollectionKey":`)
 	x.appendItem(item.Item{partitionKey})
 	x.appendText(`,"SizeEstimateRangeGB":[0.0,1.0]}`)
+}
+
+// appendCollectionMetricsByTable appends the field ItemCollectionMetrics, unless it would be empty.
+// written has the partition keys of the written items by table. Each is listed once.
+func (x *operationCall) appendCollectionMetricsByTable(written map[string][]item.Attribute) {
+	if len(written) == 0 {
+		return
+	}
+	x.beginField("ItemCollectionMetrics")
+	x.appendText("{")
+	for _, name := range slices.Sorted(maps.Keys(written)) {
+		x.beginField(name)
+		x.appendText("[")
+		listed := map[string]bool{}
+		for _, partitionKey := range written[name] {
+			if listed[partitionKey.Value.Text] {
+				continue
+			}
+			listed[partitionKey.Value.Text] = true
+			x.appendSeparator()
+			x.appendCollectionMetrics(partitionKey)
+		}
+		x.appendText("]")
+	}
+	x.appendText("}")
 }

@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"sync/atomic"
 
+	"github.com/rondodb/rondo/cluster/table/item"
 	"github.com/rondodb/rondo/httpapi/call"
-	"github.com/rondodb/rondo/httpapi/dynamodb/item"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -35,11 +35,12 @@ const (
 
 // Config holds the dependencies and limits of a Service. All fields are required.
 type Config struct {
-	Coordinator kv.Coordinator
-	Buckets     Buckets
-	Node        kv.Node
-	Observer    Observer
-	Logger      *slog.Logger
+	Coordinator  kv.Coordinator
+	Transactions kv.Transactions
+	Buckets      Buckets
+	Node         kv.Node
+	Observer     Observer
+	Logger       *slog.Logger
 
 	// ClientName names this node in idempotency keys. It must be unique in the cluster, and should
 	// survive restarts, because items remember the last write of each name.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
-	"github.com/rondodb/rondo/httpapi/dynamodb/item"
-	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
+	"github.com/rondodb/rondo/cluster/table/item"
+	"github.com/rondodb/rondo/cluster/table/schema"
 	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/quorum/request"
 )
@@ -131,7 +131,8 @@ func (x *operationCall) createTable() error {
 	}
 	x.Bucket = name
 	definition, err := input.parse()
-	if err := cmp.Or(err, x.checkEncryption(input.SSESpecification), kv.CheckWritable(x.AwaitLayout())); err != nil {
+	x.AwaitLayout() // read-only mode is part of it
+	if err := cmp.Or(err, x.checkEncryption(input.SSESpecification), kv.CheckWritable(x.config.Node)); err != nil {
 		return err
 	}
 
@@ -181,7 +182,7 @@ func (x *operationCall) checkTableIsMissing(name string) error {
 
 // admitTableChange must succeed before any change of a table is proposed.
 func (x *operationCall) admitTableChange(name string) error {
-	if err := cmp.Or(x.CheckManageAccess(name), kv.CheckWritable(x.config.Node.Layout())); err != nil {
+	if err := cmp.Or(x.CheckManageAccess(name), kv.CheckWritable(x.config.Node)); err != nil {
 		return err
 	}
 	return x.Hooks.RequireAudit()

@@ -8,8 +8,8 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/auth"
+	"github.com/rondodb/rondo/cluster/table/schema"
 	"github.com/rondodb/rondo/httpapi/call"
-	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -89,12 +89,8 @@ func (h *Handlers) Batch(c *call.Call, query BatchQuery) error {
 func (h *Handlers) parseBatch(c *call.Call, query *BatchQuery) (*batch, error) {
 	const usage = `send an array such as [{"get":"a"},{"put":"b","value":1},{"delete":"c"}]`
 
-	// Only a syntax error fails the whole batch. Depth and encoding are checked for each operation.
-	if !json.Valid(c.Body) {
-		return nil, problem.Invalid("%v; %s", api.CheckJSON(c.Body), usage)
-	}
-	if bytes.TrimSpace(c.Body)[0] != '[' {
-		return nil, problem.Invalid("the body is not a JSON array; %s", usage)
+	if err := checkOperationList(c.Body, usage); err != nil {
+		return nil, err
 	}
 
 	table, err := h.tableOf(c)
@@ -127,6 +123,18 @@ func (h *Handlers) parseBatch(c *call.Call, query *BatchQuery) (*batch, error) {
 		}
 	}
 	return operations, nil
+}
+
+// checkOperationList returns an error, which ends with usage, unless body is a JSON array. Depth and
+// encoding are left to the checks of each operation.
+func checkOperationList(body []byte, usage string) error {
+	if !json.Valid(body) {
+		return problem.Invalid("%v; %s", api.CheckJSON(body), usage)
+	}
+	if bytes.TrimSpace(body)[0] != '[' {
+		return problem.Invalid("the body is not a JSON array; %s", usage)
+	}
+	return nil
 }
 
 // addOperation parses one element of the body, sets c.Key to its key, and adds it to the batch. It
@@ -323,7 +331,7 @@ func encodeBatchWriteResult(c *call.Call, write *quorum.Write, fullReceipt bool)
 func operationProblem(c *call.Call, err error) *api.Problem {
 	p := c.ProblemFor(err)
 	if p.Code == api.CodeInternal {
-		c.Logger().Error("batch operation failed", "error", err)
+		c.Logger().Error("operation failed", "error", err)
 	}
 	return p
 }

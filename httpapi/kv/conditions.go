@@ -147,7 +147,16 @@ func rejectKeyHeaders(header http.Header, reason string) error {
 // rejectConditionalHeaders returns an error with the given reason if a request has a conditional
 // header or an idempotency key. Ignoring one could lose updates.
 func rejectConditionalHeaders(header http.Header, reason string) error {
-	names := [...]string{"If-Match", "If-None-Match", "If-Unmodified-Since", "If-Modified-Since", "Idempotency-Key"}
+	return rejectHeaders(header, reason, "If-Match", "If-None-Match", "If-Unmodified-Since", "If-Modified-Since", "Idempotency-Key")
+}
+
+// rejectTxnConditions is rejectKeyHeaders for a transaction, which does honor an idempotency key.
+func rejectTxnConditions(header http.Header) error {
+	const reason = `in a transaction, each operation has its own condition: send it as "context"`
+	return rejectHeaders(header, reason, "If-Match", "If-None-Match", "If-Unmodified-Since", "If-Modified-Since", "Rondo-Context")
+}
+
+func rejectHeaders(header http.Header, reason string, names ...string) error {
 	for _, name := range names {
 		if len(header[name]) > 0 {
 			return problem.Invalid("%s: %s", name, reason)

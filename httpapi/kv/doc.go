@@ -20,8 +20,10 @@
 //	get.go, etag.go   GET and HEAD of a key
 //	put.go            PUT, PATCH and DELETE of a key
 //	batch.go          batches; restore.go has their "restore" operation
+//	txn.go            transactions
 //	list.go           listings and index searches
 //	delete_prefix.go  deleting all keys with a prefix
+//	transfer.go       what exports and imports share; export.go and import.go have the handlers
 //	watch.go          long polls and watch streams; stream.go has the loop of a stream
 //	explain.go        the state of a key on each replica
 //	buckets.go        bucket endpoints; settings.go parses and validates settings

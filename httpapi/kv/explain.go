@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"time"
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/register"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -100,6 +102,18 @@ func formatReplicaState(state *quorum.ReplicaState) api.ReplicaState {
 	}
 	if state.OK {
 		formatted.Digest = fmt.Sprintf("%016x", state.Digest)
+	}
+
+	lock, err := register.LockOf(object)
+	if err != nil {
+		formatted.OK = false
+		formatted.Error = err.Error()
+	}
+	if lock != nil {
+		formatted.Lock = &api.TxnLock{
+			Transaction: fmt.Sprintf("%s@%d", lock.Txn.Slot, lock.Txn.Revision),
+			Since:       time.Unix(0, int64(lock.Since)).UTC(),
+		}
 	}
 
 	if object.IsRegister() { // its versions are totally ordered, so the revision describes them all

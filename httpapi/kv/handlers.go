@@ -5,12 +5,14 @@ import (
 	"sync/atomic"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/cluster/watch"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/quota"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/quorum/txn"
 	"github.com/rondodb/rondo/ring"
 )
 
@@ -30,6 +32,11 @@ type Coordinator interface {
 	Explain(ctx context.Context, key ring.Key) (quorum.Explanation, error)
 }
 
+// Transactions executes transactions; see txn.Manager. Its errors are of type *request.Error.
+type Transactions interface {
+	Transact(ctx context.Context, transaction txn.Request) (txn.Result, error)
+}
+
 // Buckets is the registry of bucket settings. Its errors are of type *request.Error.
 type Buckets interface {
 	// Resolve returns the ID under which the coordinator knows a bucket, and the bucket's settings.
@@ -37,6 +44,7 @@ type Buckets interface {
 	Resolve(name string) (id string, settings request.Bucket)
 	All() map[string]request.Bucket
 	Set(ctx context.Context, name string, settings request.Bucket) error
+	Update(ctx context.Context, name string, update func(current request.Bucket) (request.Bucket, error)) error
 	Reset(ctx context.Context, name string) error
 	Drop(ctx context.Context, name string, check func(current request.Bucket) error) error
 }
@@ -53,13 +61,21 @@ type Node interface {
 	BucketSizes(ctx context.Context) (sizes map[string]api.BucketSize, complete bool)
 }
 
-// Config holds the dependencies and limits of Handlers. All fields are required.
+// Config holds the dependencies and limits of Handlers. Only IsProvisioning is optional.
 type Config struct {
-	Coordinator Coordinator
-	Buckets     Buckets
-	Node        Node
-	Watchers    *watch.Hub
-	Quotas      *quota.Tracker
+	Coordinator  Coordinator
+	Transactions Transactions
+	Buckets      Buckets
+	Node         Node
+	Watchers     *watch.Hub
+	Quotas       *quota.Tracker
+
+	// LocalClient returns a client that calls this node's handlers on behalf of a request.
+	LocalClient func(*call.Call) *client.Client
+
+	// IsProvisioning reports whether a bucket is about to be created. Every request calls it. It may
+	// be nil.
+	IsProvisioning func(bucket string) bool
 
 	// MaxValue is the size limit of one value in bytes.
 	MaxValue int64

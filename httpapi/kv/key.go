@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/ring"
@@ -60,6 +61,9 @@ func (h *Handlers) openBucketToSalvage(c *call.Call, requested consistencyLevels
 	layout := c.AwaitLayout()
 	if layout == nil {
 		return call.NotReadyError(h.config.Node)
+	}
+	if h.config.IsProvisioning != nil && h.config.IsProvisioning(c.Bucket) && !h.config.Node.OutOfService() {
+		return problem.Reject(api.CodeNotReady, "bucket %s is being provisioned: retry when this node is ready", c.Bucket)
 	}
 	id, settings := h.config.Buckets.Resolve(c.Bucket)
 	c.BucketID = id

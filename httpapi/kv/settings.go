@@ -3,13 +3,14 @@ package kv
 import (
 	"cmp"
 	"encoding/json"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/table/schema"
 	"github.com/rondodb/rondo/httpapi/call"
-	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -44,15 +45,75 @@ func formatSettings(settings request.Bucket) api.Bucket {
 	return formatted
 }
 
-// parseSettings parses and validates a bucket's settings. Missing fields get their defaults, and the
+// ParseSettings parses and validates a bucket's settings. Missing fields get their defaults, and the
 // default dw is lowered to w if necessary.
-func parseSettings(body []byte) (request.Bucket, error) {
+func ParseSettings(body []byte) (request.Bucket, error) {
 	const usage = `bucket settings are a JSON object such as {"n":3,"r":"quorum","w":"quorum","sloppy":false,"resolve":"siblings","ttl":"24h"}`
-	input := formatSettings(request.DefaultBucket)
-	input.DW = ""
+	input := defaultInput()
 	if err := call.DecodeJSON(body, &input, usage); err != nil {
 		return request.Bucket{}, err
 	}
+	return validateSettings(input)
+}
+
+// settingsPatch holds new values of settings by their names in JSON. nil selects the default.
+type settingsPatch map[string]json.RawMessage
+
+func parseSettingsPatch(body []byte) (settingsPatch, error) {
+	const usage = `give the settings to change, with null for a default, as in {"w":"all","ttl":null}`
+	patch, err := call.DecodeMergePatch[api.Bucket](body, usage)
+	if err != nil {
+		return nil, err
+	}
+	if len(patch) == 0 {
+		return nil, problem.Invalid("nothing to change: %s", usage)
+	}
+	if _, present := patch["table"]; present {
+		return nil, problem.Invalid("table cannot be patched: use CreateTable or UpdateTable of DynamoDB's API")
+	}
+	return patch, nil
+}
+
+// applyTo returns the patched and validated settings. If the patch lowers w below dw, and does not
+// mention dw, that is lowered too.
+func (p settingsPatch) applyTo(current request.Bucket) (request.Bucket, error) {
+	var merged settingsPatch
+	if err := convertJSON(formatSettings(current), &merged); err != nil {
+		return request.Bucket{}, err
+	}
+	maps.Copy(merged, p)
+	maps.DeleteFunc(merged, func(_ string, value json.RawMessage) bool { return value == nil })
+
+	input := defaultInput()
+	if err := convertJSON(merged, &input); err != nil {
+		return request.Bucket{}, err
+	}
+	_, setsDW := p["dw"]
+	if !setsDW && input.DW.Count(input.N) > input.W.Count(input.N) {
+		input.DW = input.W
+	}
+	return validateSettings(input)
+}
+
+// convertJSON decodes the JSON encoding of from into the value that to points to.
+func convertJSON(from, to any) error {
+	encoded, err := json.Marshal(from)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(encoded, to)
+}
+
+// defaultInput returns the values of the settings that a request omits. That of dw depends on w.
+func defaultInput() api.Bucket {
+	input := formatSettings(request.DefaultBucket)
+	input.DW = ""
+	return input
+}
+
+// validateSettings checks each setting and their combination, and converts them to the coordinator's
+// type.
+func validateSettings(input api.Bucket) (request.Bucket, error) {
 	settings, err := convertSettings(input)
 	if err != nil {
 		return request.Bucket{}, err

@@ -23,7 +23,7 @@ func FuzzSettings(f *testing.F) {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		b, err := parseSettings(body)
+		b, err := ParseSettings(body)
 		if err != nil {
 			var e *request.Error
 			require.ErrorAs(t, err, &e, "%q", body)
@@ -46,7 +46,7 @@ func FuzzSettings(f *testing.F) {
 		require.LessOrEqual(t, b.DW.RequiredReplicas(b.N), w, "dw of %q", body)
 		shown, err := json.Marshal(formatSettings(b))
 		require.NoError(t, err)
-		again, err := parseSettings(shown)
+		again, err := ParseSettings(shown)
 		require.NoError(t, err, "%q", body)
 		assert.Equal(t, b, again, "%q", body)
 	})

@@ -3,9 +3,9 @@ package kv
 import (
 	"fmt"
 
+	"github.com/rondodb/rondo/cluster/table/item"
+	"github.com/rondodb/rondo/cluster/table/schema"
 	"github.com/rondodb/rondo/httpapi/call"
-	"github.com/rondodb/rondo/httpapi/dynamodb/item"
-	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
 	"github.com/rondodb/rondo/httpapi/problem"
 	"github.com/rondodb/rondo/quorum/request"
 )

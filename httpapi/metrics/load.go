@@ -12,7 +12,7 @@ import (
 // RequestTotals summarizes the client requests that a node has served since it was opened.
 type RequestTotals struct {
 	Reads      uint64            // gets and listings
-	Writes     uint64            // puts, patches, deletes and batches
+	Writes     uint64            // puts, patches, deletes, batches and transactions
 	Failed     uint64            // reads and writes with a 5xx status
 	ReadTimes  DurationHistogram // latency of reads
 	WriteTimes DurationHistogram // latency of writes
@@ -40,7 +40,7 @@ func (m *Metrics) RequestTotals() RequestTotals {
 		case "get", "list":
 			load.Reads += count
 			latency = &load.ReadTimes
-		case "put", "patch", "delete", "batch":
+		case "put", "patch", "delete", "batch", "txn":
 			load.Writes += count
 			latency = &load.WriteTimes
 		default:

@@ -46,6 +46,7 @@ var (
 var (
 	httpRequests = Requests.Counter("rondo_http_requests_total", "HTTP requests served, by operation and status code.")
 	httpLatency  = Requests.Histogram("rondo_http_request_seconds", "Latency of HTTP requests, from the start of the request to the end of the response, by operation.")
+	httpErrors   = Requests.Counter("rondo_http_errors_total", "HTTP requests that failed, by operation and error code, such as overloaded or key_not_found. Single operations of a batch are not counted.")
 	httpPanics   = Requests.Counter("rondo_http_panics_total", "Requests whose handler panicked. Any value above 0 indicates a bug.")
 
 	quorumOperations = Quorums.Counter("rondo_quorum_operations_total", "Reads, writes, listings and batches coordinated by this node, by outcome: met, or the error code.")
@@ -62,7 +63,8 @@ var (
 // eventCounters are the counters for the events of the coordinator.
 var eventCounters = map[quorum.Event]Definition{
 	quorum.EventReadRepair:      Quorums.Counter("rondo_read_repairs_total", "Stale replicas updated by read repair."),
-	quorum.EventLeaderRead:      Quorums.Counter("rondo_leader_reads_total", "Linearizable reads that had to go through the leader, because the value had expired or read repair was preempted."),
+	quorum.EventLeaderRead:      Quorums.Counter("rondo_leader_reads_total", "Linearizable reads that had to go through the leader, because the value had expired, the key was locked, or read repair was preempted."),
+	quorum.EventLockWait:        Quorums.Counter("rondo_txn_lock_waits_total", "Requests and transactions that had to wait on this node for a locked key."),
 	quorum.EventHedge:           Quorums.Counter("rondo_hedged_reads_total", "Reads that queried an additional replica because another one was slow."),
 	quorum.EventConflict:        Quorums.Counter("rondo_conflicts_total", "Reads that found more than one sibling."),
 	quorum.EventSiblingsWarning: Quorums.Counter("rondo_siblings_warnings_total", "Writes that left a key with 25 or more siblings."),
@@ -88,6 +90,7 @@ type Metrics struct {
 	definitions map[string]Definition // by name; read-only after New
 
 	httpRequests *requestMetrics
+	httpErrors   *requestMetrics
 	httpPanics   prometheus.Counter
 
 	quorumOperations *requestMetrics
@@ -132,6 +135,7 @@ func New(nodeMetrics ...Definition) *Metrics {
 		m.newCounter(httpRequests, "op", "code"),
 		m.newHistogram(httpLatency, httpLatencyBuckets, "op"),
 	)
+	m.httpErrors = newRequestMetrics(m.newCounter(httpErrors, "op", "error"), nil)
 	m.httpPanics = m.newCounter(httpPanics).WithLabelValues()
 
 	m.quorumOperations = newRequestMetrics(m.newCounter(quorumOperations, "op", "outcome"), nil)
@@ -204,6 +208,12 @@ func (m *Metrics) InitHTTPOperation(op string) {
 // RecordHTTPRequest records a finished HTTP request.
 func (m *Metrics) RecordHTTPRequest(op string, status int, latency time.Duration) {
 	m.httpRequests.observe(labelValues{op, strconv.Itoa(status)}, latency)
+}
+
+// RecordHTTPError records why an HTTP request has failed. Its status does not tell: several errors
+// share 503, and DynamoDB's API reports overload with 400.
+func (m *Metrics) RecordHTTPError(op string, code api.Code) {
+	m.httpErrors.observe(labelValues{op, string(code)}, 0)
 }
 
 // RecordHTTPPanic records a panic in an HTTP handler.

@@ -62,7 +62,8 @@ func (s *Service) RecordBackup(ctx context.Context, in RecordBackupInput) (api.L
 	if in.ended != nil {
 		err := s.config.Ring.ChangePart(ctx, ring.LastBackup, func(current []byte) ([]byte, error) {
 			latest = decodeBackupTime(current)
-			if latest != nil && !in.ended.After(*latest) {
+			// A time in the future was recorded by a node with a wrong clock.
+			if latest != nil && !in.ended.After(*latest) && time.Until(*latest) <= time.Minute {
 				return nil, errLaterBackup
 			}
 			latest = in.ended
@@ -72,5 +73,38 @@ func (s *Service) RecordBackup(ctx context.Context, in RecordBackupInput) (api.L
 			return api.LastBackup{}, err
 		}
 	}
-	return api.LastBackup{Cluster: s.config.Node.Layout().ClusterIDHash(), Ended: latest}, nil
+	return api.LastBackup{
+		Cluster:          s.config.Node.Layout().ClusterIDHash(),
+		Ended:            latest,
+		UsesTransactions: s.config.Node.UsesTransactions(),
+	}, nil
+}
+
+// WritePauses pauses the writes of all nodes; see pause.Service.
+type WritePauses interface {
+	IsPaused() bool
+	Begin(ctx context.Context) (id string, err error)
+	Renew(ctx context.Context, id string) error
+	End(ctx context.Context, id string) error
+}
+
+// PauseWritesInput is the input of Service.PauseWrites, which has no options.
+type PauseWritesInput struct{}
+
+func (*PauseWritesInput) readRequest(c *call.Call) error { return c.RequireNoBody() }
+
+// PauseWrites begins a write pause.
+func (s *Service) PauseWrites(ctx context.Context, _ PauseWritesInput) (api.WritePause, error) {
+	id, err := s.config.Node.WritePauses().Begin(ctx)
+	return api.WritePause{ID: id}, err
+}
+
+// RenewWritePause extends a pause, and fails unless it has held on every node.
+func (s *Service) RenewWritePause(ctx context.Context, in IDInput) (api.WritePause, error) {
+	return api.WritePause{ID: in.id}, s.config.Node.WritePauses().Renew(ctx, in.id)
+}
+
+// EndWritePause ends a pause.
+func (s *Service) EndWritePause(ctx context.Context, in IDInput) (api.WritePause, error) {
+	return api.WritePause{ID: in.id}, s.config.Node.WritePauses().End(ctx, in.id)
 }

@@ -13,15 +13,23 @@ import (
 
 // ClusterStatus returns the members and regions of the cluster, as this node sees them.
 func (s *Service) ClusterStatus(context.Context, NoInput) (api.Cluster, error) {
+	return s.clusterStatus(), nil
+}
+
+func (s *Service) clusterStatus() api.Cluster {
 	cluster := s.config.Node.Cluster()
 	cluster.LastBackup = LastBackupTime(s.config.Node.Layout())
-	return cluster, nil
+	cluster.BackupMessage = s.config.Node.Jobs().Status().Problem
+	if s.config.Node.WritePauses().IsPaused() {
+		cluster.BackupMessage = "Writes are paused for a consistent backup."
+	}
+	return cluster
 }
 
 // HealthSummary returns the health summary with which "rondo status" begins.
 func (s *Service) HealthSummary(ctx context.Context, _ NoInput) (api.ClusterHealth, error) {
 	node := s.config.Node
-	cluster := node.Cluster()
+	cluster := s.clusterStatus()
 	if node.Layout() == nil {
 		summary := health.Evaluate(&cluster, &api.Ring{}, nil)
 		if ready, reason := node.Ready(); !ready {

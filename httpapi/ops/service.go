@@ -30,6 +30,13 @@ type Node interface {
 	// node has it. Errors are of type *request.Error.
 	AcceptLoss(loss string) error
 
+	// Jobs and WritePauses return the services behind the routes for backups.
+	Jobs() Jobs
+	WritePauses() WritePauses
+
+	// UsesTransactions reports whether a transaction has ever run in the cluster.
+	UsesTransactions() bool
+
 	// Hints returns the response to GET /v1/hints.
 	Hints() api.Hints
 

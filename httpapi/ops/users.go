@@ -14,14 +14,17 @@ import (
 )
 
 // UserNameFromPath returns the user name in the path of a request under /v1/users/.
-func UserNameFromPath(r *http.Request) string {
-	name := r.PathValue("name")
+func UserNameFromPath(r *http.Request) string { return decodedPathValue(r, "name") }
+
+// decodedPathValue returns the part of a request's path that matches a placeholder of its route.
+func decodedPathValue(r *http.Request, placeholder string) string {
+	name := r.PathValue(placeholder)
 	if r.URL.RawPath == "" { // the router has matched the decoded path
 		return name
 	}
 	decoded, err := url.PathUnescape(name)
 	if err != nil {
-		return name // no user has a name with a percent sign
+		return name // no name or ID has a percent sign
 	}
 	return decoded
 }
@@ -45,7 +48,7 @@ func ParseListUsersQuery(c *call.Call) ListUsersQuery {
 	return query
 }
 
-// ListUsers responds with all users except the built-in admin.
+// ListUsers responds with all stored users. They include admin only if it has a stored password.
 func (s *Service) ListUsers(c *call.Call, query ListUsersQuery) error {
 	if err := s.requireRing(); err != nil {
 		return err
@@ -135,12 +138,12 @@ func (in *GrantsInput) applyTo(user auth.User) (auth.User, error) {
 // AddUser creates a user. The response has a generated password, unless the request has a password
 // hash.
 func (s *Service) AddUser(ctx context.Context, in GrantsInput) (api.User, error) {
-	if in.name == "." || in.name == ".." { // stored users may have these names, and must still load
-		return api.User{}, problem.Invalid("user %q: use another name, because clients and proxies remove . and .. from paths", in.name)
+	if err := auth.CheckNewUserName(in.name); err != nil {
+		return api.User{}, problem.Invalid("%v", err)
 	}
 	return s.updateUser(ctx, in.name, func(user auth.User, exists bool) (auth.User, string, error) {
 		if exists {
-			return user, "", problem.Reject(api.CodeConflict, "user %s already exists: rondo user set changes its grants, and rondo user password resets its password", user.Name)
+			return user, "", problem.Reject(api.CodeConflict, "user %[1]s already exists: PUT /v1/users/%[1]s (rondo user set) changes its grants, and PUT /v1/users/%[1]s/password (rondo user password) resets its password", user.Name)
 		}
 		user, password := user.WithRandomPassword(time.Time{})
 		if in.passwordHash != nil {
@@ -247,8 +250,8 @@ func (s *Service) updateUser(ctx context.Context, name string, update userUpdate
 	}
 
 	response := formatUser(&updated)
-	if password != "" {
-		response.Password = password
+	response.Password = password
+	if password != "" && name != auth.AdminName { // admin has no access key
 		response.AccessKey, err = auth.AccessKey(name, password)
 		if err != nil {
 			return api.User{}, err
@@ -290,7 +293,7 @@ func formatUser(user *auth.User) api.User {
 
 func userNotFound(name string) error {
 	if name == auth.AdminName {
-		return problem.Reject(api.CodeUserNotFound, "admin is built in and cannot be shown or changed: its password comes from the cluster secret. To log in as an admin, create a user with: rondo user add NAME --admin")
+		return problem.Reject(api.CodeUserNotFound, "admin is built in and cannot be shown or changed: its password comes from the cluster secret. To log in as an admin, use --admin-password-file, or create a user with: rondo user add NAME --admin")
 	}
 	return problem.Reject(api.CodeUserNotFound, "there is no user %s", problem.QuoteInput(name))
 }

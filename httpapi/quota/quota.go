@@ -26,6 +26,7 @@ const (
 	PrefixDeletes                  // requests that delete all keys with a prefix
 	Watchers                       // watch streams and long polls
 	PipelinedCalls                 // calls on pipelines, until their responses are written
+	Transfers                      // exports and imports
 	resourceCount
 )
 
@@ -34,6 +35,8 @@ func (r Resource) String() string {
 	switch r {
 	case PrefixDeletes:
 		return "concurrent deletes by prefix"
+	case Transfers:
+		return "concurrent exports and imports"
 	case Watchers:
 		return "watchers"
 	case PipelinedCalls:

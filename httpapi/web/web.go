@@ -12,7 +12,8 @@
 //	forms.js, confirm.js             form controls, and how a change is confirmed, run and reported
 //	api.js, session.js, state.js     requests, the user's grants, and the polled state of the cluster
 //	format.js, keys.js, json.js      numbers and times, keys as bytes, and JSON as text
-//	data.js, buckets.js              the Data page, and what its views share
+//	health.js                        the health of the cluster and of a node, unless it is out of date
+//	data.js, buckets.js, levels.js   the Data page, and what its views share
 //	key_table.js, bucket_settings.js the views of a bucket
 //	key_page.js, key_changes.js      the view of a key, with values.js, draft.js and replicas.js
 //	reference.js, openapi.js         the API reference, which is a page of its own and needs no login

@@ -98,7 +98,7 @@ func (b *requestBuilder) build(call *serverCall, payload []byte) (supported bool
 
 // supportedMethod returns a method as a string, or "" if a pipeline cannot carry it.
 func supportedMethod(method []byte) string {
-	for _, supported := range [...]string{http.MethodGet, http.MethodPut, http.MethodPatch, http.MethodDelete} {
+	for _, supported := range [...]string{http.MethodGet, http.MethodPut, http.MethodPatch, http.MethodDelete, http.MethodPost} {
 		if string(method) == supported {
 			return supported
 		}

@@ -79,6 +79,7 @@ func Open(path string, log *slog.Logger) (*Secret, error) {
 	s.path = path
 	s.log = log
 	s.read = b
+	s.logCAChecksum()
 	return s, nil
 }
 
@@ -202,7 +203,14 @@ func (s *Secret) WatchFile(ctx context.Context) {
 		s.read = b
 		uses, accepts := s.Fingerprints()
 		s.log.Info("the cluster secret has changed", "uses", uses, "accepts", accepts)
+		s.logCAChecksum()
 	}
+}
+
+// logCAChecksum logs the SHA-256 of CACertificates, with which an operator can verify a download.
+func (s *Secret) logCAChecksum() {
+	sum := sha256.Sum256(s.CACertificates())
+	s.log.Info("the CA certificate is at /v1/ca.pem: verify your copy with sha256sum", "ca_sha256", hex.EncodeToString(sum[:]))
 }
 
 // Fingerprints returns the fingerprint of the primary secret, and those of all accepted ones. They

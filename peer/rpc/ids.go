@@ -46,12 +46,26 @@ const (
 	BucketEverStored ID = 38
 	BucketSizes      ID = 39
 
+	// Backups: packages pause and jobs.
+
+	PauseBegin  ID = 44
+	PauseRenew  ID = 45
+	PauseEnd    ID = 46
+	JobProgress ID = 47
+	BackupProbe ID = 48
+
 	// Monitoring: packages history and advice.
 
 	HistoryMetrics ID = 50
 	HistoryEvents  ID = 51
 	AdviceActivity ID = 52
 	AdviceSamples  ID = 53
+
+	// HTTP requests about another node: package relay.
+
+	RelayStart  ID = 70
+	RelayNext   ID = 71
+	RelayCancel ID = 72
 )
 
 // methods holds the name of each method, and the op that carries it. The op selects the worker queue on
@@ -89,10 +103,20 @@ var methods = map[ID]struct {
 	BucketEverStored: {"bucket_ever_stored", peer.OpControl},
 	BucketSizes:      {"bucket_sizes", peer.OpControl},
 
+	PauseBegin:  {"pause_begin", peer.OpControl},
+	PauseRenew:  {"pause_renew", peer.OpControl},
+	PauseEnd:    {"pause_end", peer.OpControl},
+	JobProgress: {"job_progress", peer.OpControl},
+	BackupProbe: {"backup_probe", peer.OpRepair},
+
 	HistoryMetrics: {"history_metrics", peer.OpControl},
 	HistoryEvents:  {"history_events", peer.OpControl},
 	AdviceActivity: {"advice_activity", peer.OpControl},
 	AdviceSamples:  {"advice_samples", peer.OpControl},
+
+	RelayStart:  {"relay_start", peer.OpControl},
+	RelayNext:   {"relay_next", peer.OpControl},
+	RelayCancel: {"relay_cancel", peer.OpControl},
 }
 
 // String returns the method's name in errors and metrics.

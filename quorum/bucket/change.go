@@ -99,7 +99,7 @@ type settingsChange func(current request.Bucket) (Entry, error)
 func replaceWith(wanted Entry) settingsChange {
 	return func(current request.Bucket) (Entry, error) {
 		if current.Table != "" && wanted.Settings.Table != current.Table {
-			return Entry{}, request.Reject(api.CodeConflict, "this bucket is a DynamoDB table: repeat its current \"table\" setting, as \"rondo buckets set\" does; change the table with UpdateTable, or delete it with DeleteTable or \"rondo buckets drop\"")
+			return Entry{}, request.Reject(api.CodeConflict, "this bucket is a DynamoDB table: repeat its current \"table\" setting, or use PATCH; change the table with UpdateTable, or delete it with DeleteTable or \"rondo buckets drop\"")
 		}
 		return wanted, nil
 	}

@@ -185,7 +185,7 @@ func (b *Bucket) checkType() error {
 	allMajorities := isMajority(b.R) && isMajority(b.W) && isMajority(b.DW)
 	resolvesConflicts := b.LWW || b.Merge
 	if resolvesConflicts || b.Sloppy || !allMajorities {
-		return errors.New("a linearizable bucket always uses a majority: omit r, w, dw, sloppy and resolve")
+		return errors.New("a linearizable bucket always uses a majority: omit r, w, dw, sloppy and resolve, or reset them to their defaults")
 	}
 	return nil
 }

@@ -91,6 +91,11 @@ func OverloadedError(excess string) *Error {
 	}
 }
 
+// ContentionError returns the error for an operation that has waited in vain for a locked key.
+func ContentionError() *Error {
+	return Reject(api.CodeContention, "other transactions kept a key locked: try again, allow a longer timeout, or send fewer concurrent requests for the same keys")
+}
+
 // TooManyBytes is the argument of OverloadedError when a request or response exceeds the memory budget.
 const TooManyBytes = "too many bytes of requests and responses in memory"
 

@@ -16,7 +16,7 @@ const (
 )
 
 // MaxSiblings is the number of concurrent versions beyond which a write may not add another.
-const MaxSiblings = 100
+const MaxSiblings = api.MaxVersions
 
 // MaxTimestamp is the latest valid timestamp or expiry, in nanoseconds since 1970. It is in the
 // year 2250, which leaves room to increment timestamps without overflow.

@@ -67,3 +67,9 @@ func HasLiveValue(object vclock.Object, now uint64) bool {
 func IsExpiredRegister(object vclock.Object, now time.Time) bool {
 	return object.IsRegister() && object.Siblings[0].Expired(Nanos(now))
 }
+
+// NeedsLeader reports whether an object is a register whose current value only its leader can tell,
+// because it has expired or is locked.
+func NeedsLeader(object vclock.Object, now time.Time) bool {
+	return object.IsLocked() || IsExpiredRegister(object, now)
+}

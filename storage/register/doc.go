@@ -13,5 +13,6 @@
 // docs/design/linearizable.md explains why this is safe, also while the ring changes.
 //
 // Files: ballot.go (ballots and promises), register.go (Next, the state transition), id.go
-// (idempotency keys), and metadata.go (the request history that each version carries).
+// (idempotency keys), metadata.go (the request history that each version carries), and lock.go (the
+// locks of transactions).
 package register

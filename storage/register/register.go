@@ -71,8 +71,12 @@ var (
 // has.
 //
 // wallClock is the leader's clock, in nanoseconds since 1970. New revisions are at least wallClock,
-// and later than after; see storage.Objects.Update.
+// and later than after; see storage.Objects.Update. If the register is locked, even a read fails with a
+// *LockedError.
 func ApplyChange(object vclock.Object, ballot Ballot, wallClock, after uint64, change Change) (vclock.Object, Result, error) {
+	if err := checkUnlocked(object); err != nil {
+		return object, Result{}, err
+	}
 	current, meta, err := currentVersion(object, after)
 	if err != nil {
 		return object, Result{}, err

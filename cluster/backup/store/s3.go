@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -259,17 +260,24 @@ func isTransient(err error) bool {
 	return response.StatusCode >= http.StatusInternalServerError
 }
 
-// wrapError adds the operation and the object to an error, and maps S3 errors to those of package
-// fs.
+// credentialCodes are the errors with which S3 rejects an access key, its secret, or a session token.
+var credentialCodes = []string{"InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidToken", "ExpiredToken"}
+
+// wrapError adds the operation and the object to an error, and maps S3 errors to those of this
+// package and of package fs.
 func (s *s3Store) wrapError(operation, name string, err error) error {
 	if err == nil {
 		return nil
 	}
-	response := minio.ToErrorResponse(err)
+	response, _ := errors.AsType[minio.ErrorResponse](err)
 	switch {
 	case response.StatusCode == http.StatusNotFound && response.Code == minio.NoSuchKey:
 		err = ErrNotFound
-	case response.StatusCode == http.StatusForbidden:
+	case response.Code == minio.NoSuchBucket:
+		err = fmt.Errorf("%w: %w", ErrNoBucket, err)
+	case slices.Contains(credentialCodes, response.Code):
+		err = fmt.Errorf("%w: %w", ErrCredentials, err)
+	case response.StatusCode == http.StatusForbidden && !errors.Is(err, ErrUnreadable):
 		err = fmt.Errorf("%w: %w", fs.ErrPermission, err)
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		err = fmt.Errorf("%w; set AWS_CA_BUNDLE to a file with the server's CA certificate", err)

@@ -19,6 +19,12 @@ var ErrNotFound = fs.ErrNotExist
 // such as a bad sector or a missing permission. The content of the file may be intact.
 var ErrUnreadable = errors.New("cannot be read")
 
+// ErrNoBucket means that the S3 bucket of a store does not exist.
+var ErrNoBucket = errors.New("no such S3 bucket")
+
+// ErrCredentials means that S3 does not accept the credentials, as opposed to a missing permission.
+var ErrCredentials = errors.New("invalid S3 credentials")
+
 // Store stores files whose names have the form "directory/name". Implementations are safe for
 // concurrent use.
 type Store interface {

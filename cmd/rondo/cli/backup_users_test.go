@@ -35,7 +35,7 @@ func TestEncryptedBackupWithUsers(t *testing.T) {
 	alice, err := admin.AddUser(t.Context(), c, "alice", api.UserChange{Grants: []string{"read carts"}})
 	must(err)
 	run(shell.ExitOK, "backed up 1 key", "backup", place)
-	run(shell.ExitFailure, "made without --users", "restore", place, "--users")
+	run(shell.ExitFailure, "made without users", "restore", place, "--users")
 	run(shell.ExitFailure, "is not encrypted", "restore", place, "--identity", identity)
 	run(shell.ExitOK, "backed up 1 key", "backup", place, "--users", "--encrypt-to", key.Recipient().String())
 	run(shell.ExitFailure, "add --encrypt-to", "backup", place)

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -212,15 +211,11 @@ func newBucketSetCommand(s *shell.Session) *cobra.Command {
 
 	cmd.RunE = s.WithClient(func(cmd *cobra.Command, args []string, c *client.Client) error {
 		name := args[0]
-		current, err := admin.Bucket(cmd.Context(), c, name)
+		changes, err := changedSettings(flags, flagValues)
 		if err != nil {
 			return err
 		}
-		wanted, err := applyBucketFlags(current.Bucket, flags, flagValues)
-		if err != nil {
-			return err
-		}
-		updated, err := admin.SetBucket(cmd.Context(), c, name, wanted)
+		updated, err := admin.PatchBucket(cmd.Context(), c, name, changes)
 		if err != nil {
 			return err
 		}
@@ -232,36 +227,23 @@ func newBucketSetCommand(s *shell.Session) *cobra.Command {
 	return cmd
 }
 
-// applyBucketFlags returns settings with the values of the flags that were given on the command
+// changedSettings returns a patch with the values of the flags that were given on the command
 // line. flagValues maps the name of each flag to a pointer to its value.
-func applyBucketFlags(settings api.Bucket, flags *pflag.FlagSet, flagValues map[string]any) (api.Bucket, error) {
+func changedSettings(flags *pflag.FlagSet, flagValues map[string]any) (map[string]any, error) {
 	changes := maps.Clone(flagValues)
 	maps.DeleteFunc(changes, func(name string, _ any) bool { return !flags.Changed(name) })
 	if flags.Lookup("no-indexes").Value.String() == "true" {
 		changes["index"] = []string{}
 	}
 	if len(changes) == 0 {
-		return settings, shell.UsageError(errors.New("nothing to change: give at least one of --n, --r, --w, --dw, --resolve, --consistency, --sloppy, --ttl, --group, --index, --no-indexes"))
+		return nil, shell.UsageError(errors.New("nothing to change: give at least one of --n, --r, --w, --dw, --resolve, --consistency, --sloppy, --ttl, --group, --index, --no-indexes"))
 	}
 	if flags.Changed("consistency") {
 		if err := expandConsistencyFlag(changes, flags.Lookup("consistency").Value.String()); err != nil {
-			return settings, shell.UsageError(err)
+			return nil, shell.UsageError(err)
 		}
 	}
-
-	// Decoding JSON into a struct overwrites only the fields that are present.
-	patch, err := json.Marshal(changes)
-	if err != nil {
-		return settings, fmt.Errorf("change settings: %w", err)
-	}
-	if err := json.Unmarshal(patch, &settings); err != nil {
-		return settings, fmt.Errorf("change settings: %w", err)
-	}
-
-	if !flags.Changed("dw") && settings.DW.Count(settings.N) > settings.W.Count(settings.N) {
-		settings.DW = "" // the node then lowers it to w
-	}
-	return settings, nil
+	return changes, nil
 }
 
 // expandConsistencyFlag adds the level of --consistency to changes as r and w, unless those were given

@@ -19,7 +19,8 @@ import (
 const explainHelp = `Query every replica of a key directly and show the responses side by side. Equal
 digests mean that the stored objects are identical. The output includes expired
 values that have not been garbage collected yet, and hints that fallback
-replicas store for owners that were down.
+replicas store for owners that were down. If a transaction has locked the key,
+the command shows the lock and does not wait for it.
 
 The command does not trigger read repair; "rondo get" does. It requires read
 access to the key.`
@@ -79,7 +80,7 @@ func explainText(bucket, key string, explanation *api.Explanation) string {
 		location += " of group " + shell.Quote(group)
 	}
 	preference := strings.Join(explanation.Preference, " ")
-	return fmt.Sprintf("%s\n\n%s/%s: %s, token %s, preference list %s\n\n%s", syncSummary(explanation), bucket, shell.Quote(key), location, explanation.Token, preference, table)
+	return fmt.Sprintf("%s\n\n%s/%s: %s, token %s, preference list %s\n\n%s", syncSummary(explanation)+lockSummary(replicas), bucket, shell.Quote(key), location, explanation.Token, preference, table)
 }
 
 // replicaContents summarizes what a replica stores for a key, as in "2 values, 1 tombstone".
@@ -94,6 +95,9 @@ func replicaContents(replica api.ReplicaState) string {
 	if len(parts) == 0 && replica.Error == "" {
 		parts = append(parts, "nothing")
 	}
+	if replica.Lock != nil {
+		parts = append(parts, "locked")
+	}
 	if replica.Hint {
 		parts = append(parts, "stored as a hint")
 	}
@@ -107,6 +111,21 @@ func replicaContents(replica api.ReplicaState) string {
 		}
 	}
 	return strings.Join(parts, ", ")
+}
+
+// lockSummary describes the locks on the replicas, in lines that each begin with a line break.
+func lockSummary(replicas []api.ReplicaState) string {
+	var lines []string
+	for _, replica := range replicas {
+		if lock := replica.Lock; lock != nil {
+			lines = append(lines, fmt.Sprintf("\nLocked since %s by transaction %s.", lock.Since.UTC().Format(time.RFC3339), lock.Transaction))
+		}
+	}
+	if len(lines) == 0 {
+		return ""
+	}
+	slices.Sort(lines)
+	return strings.Join(slices.Compact(lines), "") + "\nIf its node has died, \"rondo get\" finishes or aborts the transaction, and removes the lock."
 }
 
 // syncSummary says whether the owners that responded store the same object and, if not, which of

@@ -1,7 +1,11 @@
 package cli
 
 import (
+	"strings"
 	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
 
 	"github.com/rondodb/rondo/api"
 )
@@ -33,4 +37,11 @@ func TestSyncSummary(t *testing.T) {
 			t.Errorf("got  %s\nwant %s", got, test.want)
 		}
 	}
+}
+
+func TestExplainShowsLock(t *testing.T) {
+	locked := api.ReplicaState{Tombstones: 1, Lock: &api.TxnLock{Transaction: "slot@7", Since: time.Unix(60, 0)}}
+	text := explainText("b", "k", &api.Explanation{Replicas: []api.ReplicaState{locked, {}, locked}})
+	assert.Equal(t, 1, strings.Count(text, "Locked since 1970-01-01T00:01:00Z by transaction slot@7."), text)
+	assert.Equal(t, 2, strings.Count(text, "1 tombstone, locked"), text)
 }

@@ -35,6 +35,7 @@ type fake struct {
 	keys    map[string]map[string]*stored // by bucket and key
 	buckets map[string]json.RawMessage
 	pages   map[string]string // other paths and their answers
+	peers   map[string]*fake  // by ID: the nodes to which it relays; a nil value is a node that is down
 	counter int
 	puts    int
 	refuse  func(r *http.Request) (status int, code string) // 0: go on
@@ -66,6 +67,22 @@ func newFake(t *testing.T) *fake {
 }
 
 func (f *fake) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	query := r.URL.Query()
+	hasOwnNodeParam := r.URL.Path == "/v1/history" || r.URL.Path == "/v1/cluster/safe-to-stop"
+	if query.Has("node") && !hasOwnNodeParam {
+		peer, isPeer := f.peers[query.Get("node")]
+		query.Del("node")
+		r.URL.RawQuery = query.Encode()
+		if isPeer && peer == nil {
+			problem(w, 503, "node_unreachable", "it is down", `"outcome":"not_applied"`)
+			return
+		}
+		if isPeer {
+			peer.ServeHTTP(w, r)
+			return
+		}
+	}
+
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return // the client is gone
@@ -400,11 +417,14 @@ func (f *fake) list(w http.ResponseWriter, r *http.Request, bucket string) {
 
 func (f *fake) bucket(w http.ResponseWriter, r *http.Request, name string, body []byte) {
 	switch r.Method {
-	case "PUT":
+	case "PUT", "PATCH":
 		settings := api.DefaultBucket
+		if r.Method == "PATCH" {
+			json.Unmarshal(f.buckets[name], &settings)
+		}
 		json.Unmarshal(body, &settings)
-		if !bytes.Contains(body, []byte(`"dw"`)) && settings.W == "one" {
-			settings.DW = "one"
+		if !bytes.Contains(body, []byte(`"dw"`)) && settings.DW.Count(settings.N) > settings.W.Count(settings.N) {
+			settings.DW = settings.W
 		}
 		f.buckets[name], _ = json.Marshal(settings)
 	case "DELETE":

@@ -50,7 +50,7 @@ func shrinking() *ringStory {
 // The command returns only after the node has left the ring and handed off its remaining data.
 func TestLeave(t *testing.T) {
 	y := shrinking()
-	stdout, stderr, code := rondo(t, tell(t, y), "", "leave")
+	stdout, stderr, code := rondo(t, tell(t, y), "", "leave", "--yes")
 	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.Equal(t, []string{`{"remove":["a4"]}`}, y.posted)
 	want := "n4 is leaving the ring: about 1.2 GiB to hand off, with ring 8.\nn4 has left: it is not in ring 10, and has handed off all its data. You can stop it permanently.\n"
@@ -60,15 +60,15 @@ func TestLeave(t *testing.T) {
 		"n4 is no longer a member, and is still verifying the handoff: n4 keeps 12 objects for others\n")
 
 	y = shrinking()
-	stdout, _, code = rondo(t, tell(t, y), "", "leave", "--wait=false")
+	stdout, _, code = rondo(t, tell(t, y), "", "leave", "--yes", "--wait=false")
 	assert.Equal(t, shell.ExitOK, code, stdout)
 	assert.Regexp(t, "^n4 is leaving the ring", stdout)
 	assert.Equal(t, 1, y.at, "it must not wait for later steps")
-	stdout, _, code = rondo(t, tell(t, y), "", "leave", "--wait=false")
+	stdout, _, code = rondo(t, tell(t, y), "", "leave", "--yes", "--wait=false")
 	assert.Equal(t, shell.ExitOK, code, stdout)
 	assert.Regexp(t, "^n4 is already leaving the ring", stdout)
 	assert.Len(t, y.posted, 1)
-	stdout, _, code = rondo(t, tell(t, y), "", "leave")
+	stdout, _, code = rondo(t, tell(t, y), "", "leave", "--yes")
 	assert.Equal(t, shell.ExitOK, code, stdout)
 	assert.Regexp(t, "^n4 has left", stdout)
 	assert.Len(t, y.posted, 1)
@@ -78,20 +78,20 @@ func TestLeave(t *testing.T) {
 func TestLeaveWithoutMembership(t *testing.T) {
 	y := shrinking()
 	y.at = 6
-	stdout, _, code := rondo(t, tell(t, y), "", "leave")
+	stdout, _, code := rondo(t, tell(t, y), "", "leave", "--yes")
 	assert.Equal(t, shell.ExitOK, code)
 	assert.Equal(t, "n4 is not a member of the ring: there is nothing to leave.\n", stdout)
 	assert.Nil(t, y.posted)
 	y = &ringStory{
 		steps: []ringStep{{ring: `{"ring":0,"partitions":[]}`, members: "n4:none", node: nodeN4}},
 	}
-	stdout, _, code = rondo(t, tell(t, y), "", "leave")
+	stdout, _, code = rondo(t, tell(t, y), "", "leave", "--yes")
 	assert.Equal(t, shell.ExitOK, code, "without a ring")
 	assert.Contains(t, stdout, "not a member of a ring", "without a ring")
 	y = shrinking()
 	y.at, y.node = 3, nodeN4
 	y.steps[3].ring = leaveLeft
-	stdout, _, code = rondo(t, tell(t, y), "", "leave", "--wait=false")
+	stdout, _, code = rondo(t, tell(t, y), "", "leave", "--yes", "--wait=false")
 	assert.Equal(t, shell.ExitOK, code, "with leftovers")
 	assert.Equal(t, "n4 is no longer a member, and is still verifying the handoff: n4 still holds 3 partitions.\n", stdout, "with leftovers")
 }
@@ -101,7 +101,7 @@ func TestLeaveFails(t *testing.T) {
 	y := shrinking()
 	y.refused = `409 {"code":"conflict","detail":"fewer than 3 members would stay",` +
 		`"outcome":"not_applied","reasons":["fewer"],"plan":{"ring":7,"refused":["fewer than 3 members would stay"]}}`
-	stdout, stderr, code := rondo(t, tell(t, y), "", "leave")
+	stdout, stderr, code := rondo(t, tell(t, y), "", "leave", "--yes")
 	assert.Equal(t, shell.ExitFailure, code, stderr)
 	assert.Empty(t, stdout)
 	assert.Contains(t, stderr, "error: fewer than 3 members would stay")
@@ -110,7 +110,7 @@ func TestLeaveFails(t *testing.T) {
 	y.steps = append(y.steps[:3:3], ringStep{
 		ring: ringCancelled, members: "n1:member n2:member n3:member n4:member",
 	})
-	_, stderr, code = rondo(t, tell(t, y), "", "leave")
+	_, stderr, code = rondo(t, tell(t, y), "", "leave", "--yes")
 	assert.Equal(t, shell.ExitFailure, code, "cancelled")
 	assert.Contains(t, stderr, "error: the change was cancelled: n4 is a member of ring 9", "cancelled")
 	assert.Len(t, y.posted, 1, "cancelled")
@@ -128,7 +128,7 @@ func TestLeaveIsCancelledBetweenTwoRequests(t *testing.T) {
 		}
 		return y.answer(r, body)
 	}
-	_, stderr, code := rondo(t, f, "", "leave", "--timeout", "5s")
+	_, stderr, code := rondo(t, f, "", "leave", "--yes", "--timeout", "5s")
 	assert.Equal(t, shell.ExitFailure, code, stderr)
 	assert.Contains(t, stderr, "error: the change was cancelled: n4 is a member of ring 9")
 	assert.Len(t, y.posted, 1)
@@ -147,14 +147,14 @@ func TestLeaveQueues(t *testing.T) {
 		}
 		return y.answer(r, body)
 	}
-	stdout, stderr, code := rondo(t, f, "", "leave")
+	stdout, stderr, code := rondo(t, f, "", "leave", "--yes")
 	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.Zero(t, other)
 	require.Len(t, y.posted, 1)
 	assert.Equal(t, 1, strings.Count(stderr, "another change is in progress; n4 leaves after it"))
 	assert.Contains(t, stdout, "n4 has left")
 	y, other = shrinking(), 3
-	_, stderr, code = rondo(t, f, "", "leave", "--wait=false")
+	_, stderr, code = rondo(t, f, "", "leave", "--yes", "--wait=false")
 	assert.Equal(t, shell.ExitFailure, code, "without waiting")
 	assert.Contains(t, stderr, "error: another change is in progress", "without waiting")
 	assert.Nil(t, y.posted, "without waiting")
@@ -177,7 +177,7 @@ func TestLeaveQueues(t *testing.T) {
 		}
 		return y.answer(r, body)
 	}
-	stdout, stderr, code = rondo(t, f, "", "leave")
+	stdout, stderr, code = rondo(t, f, "", "leave", "--yes")
 	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.True(t, refused, "the first attempt must lose the race")
 	assert.Len(t, y.posted, 1)
@@ -211,7 +211,7 @@ func TestLeaveInterrupted(t *testing.T) {
 			Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: &errs,
 			PollInterval: time.Millisecond, Env: f.env,
 		}
-		code := s.Run(ctx, newRootCommand(s), []string{"leave"})
+		code := s.Run(ctx, newRootCommand(s), []string{"leave", "--yes"})
 		assert.Equal(t, shell.ExitFailure, code)
 		assert.Contains(t, errs.String(), c.want)
 		cancel()
@@ -221,7 +221,7 @@ func TestLeaveInterrupted(t *testing.T) {
 // The leaving node is selected by --node. An argument is rejected with that advice.
 func TestLeaveRejectsArguments(t *testing.T) {
 	y := shrinking()
-	_, stderr, code := rondo(t, tell(t, y), "", "leave", "n4")
+	_, stderr, code := rondo(t, tell(t, y), "", "leave", "--yes", "n4")
 	assert.Equal(t, shell.ExitUsage, code, stderr)
 	assert.Contains(t, stderr, "error: give the URL of the leaving node with --node")
 	assert.Nil(t, y.posted)
@@ -232,7 +232,7 @@ func TestLeaveTimesOut(t *testing.T) {
 	t.Parallel()
 	y := shrinking()
 	y.steps = append(y.steps[:1:1], ringStep{ring: leaveFilling, members: "n1:member n4:leaving"})
-	_, stderr, code := rondo(t, tell(t, y), "", "leave", "--timeout", "1s")
+	_, stderr, code := rondo(t, tell(t, y), "", "leave", "--yes", "--timeout", "1s")
 	assert.Equal(t, shell.ExitUnavailable, code, stderr)
 	assert.Contains(t, stderr, "error: not done within 1s: Ring 8, transferring")
 	assert.Contains(t, stderr, "next:  rondo ring status")
@@ -249,7 +249,15 @@ func TestLeaveTimesOutWithoutAMajority(t *testing.T) {
 		}
 		return y.answer(r, body)
 	}
-	_, stderr, code := rondo(t, f, "", "leave", "--timeout", "500ms")
+	_, stderr, code := rondo(t, f, "", "leave", "--yes", "--timeout", "500ms")
 	assert.Equal(t, shell.ExitUnavailable, code, stderr)
 	assert.Contains(t, stderr, "error: not done within 500ms: a majority of the members has not agreed yet")
+}
+
+func TestLeaveNeedsConfirmation(t *testing.T) {
+	story := shrinking()
+	_, stderr, code := rondo(t, tell(t, story), "", "leave")
+	assert.Equal(t, shell.ExitUsage, code)
+	assert.Contains(t, stderr, "rondo leave --yes")
+	assert.Empty(t, story.posted)
 }

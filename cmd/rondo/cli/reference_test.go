@@ -194,9 +194,9 @@ The cluster secret also lets the command verify the TLS certificates of the node
 secret, save the output of ´rondo ca´ to a file and pass it with ´--ca FILE´ or ´RONDO_CA´. With a
 secret or a CA certificate, an address without ´http://´ or ´https://´ defaults to HTTPS.
 
-The password is sent to other machines only over HTTPS, unless you add ´--plain-http´. With ´--all´,
-commands also connect to the addresses that the nodes advertise. Those nodes receive the password
-only if their certificate is signed by the cluster's CA.
+The password is sent to other machines only over HTTPS, unless you add ´--plain-http´.
+´rondo verify´ also connects to the addresses that the nodes advertise. Those nodes receive the
+password only if their certificate is signed by the cluster's CA.
 `)
 
 var settingsIntroduction = markdown(`# Node settings

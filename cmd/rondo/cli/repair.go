@@ -79,10 +79,7 @@ func newRepairCommand(s *shell.Session) *cobra.Command {
 // repairNode runs a repair on one node, and shows its progress and result. It fails if some
 // replicas are still out of sync afterwards.
 func repairNode(ctx context.Context, s *shell.Session, node shell.Node, partition int) error {
-	if node.Err != nil {
-		return node.Err
-	}
-	c, err := s.Dial(1, node)
+	c, err := s.DialNode(node)
 	if err != nil {
 		return err
 	}

@@ -309,7 +309,7 @@ func TestWatchUnreachableNode(t *testing.T) {
 	f := newFake(t)
 	f.url = "http://127.0.0.1:1"
 	for _, args := range [][]string{
-		{"ring", "status", "--watch"}, {"leave"}, {"safe-to-stop", "n1", "--wait"},
+		{"ring", "status", "--watch"}, {"leave", "--yes"}, {"safe-to-stop", "n1", "--wait"},
 	} {
 		_, stderr, code := rondo(t, f, "", args...)
 		assert.Equal(t, shell.ExitUnavailable, code, "%v", args)

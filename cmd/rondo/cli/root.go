@@ -70,6 +70,7 @@ func commandGroups(s *shell.Session) []commandGroup {
 				newPutCommand(s),
 				newPatchCommand(s),
 				newDeleteCommand(s),
+				newTxnCommand(s),
 				newListCommand(s),
 				newWatchCommand(s),
 				newExplainCommand(s),
@@ -82,6 +83,7 @@ func commandGroups(s *shell.Session) []commandGroup {
 			commands: []*cobra.Command{
 				transfer.NewBackupCommand(s),
 				transfer.NewRestoreCommand(s),
+				transfer.NewJobCommand(s),
 				transfer.NewImportCommand(s),
 				transfer.NewExportCommand(s),
 				transfer.NewCopyCommand(s),

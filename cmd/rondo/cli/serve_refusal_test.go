@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rondodb/rondo/cmd/rondo/cli/serve"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -43,7 +44,7 @@ func TestServeRefusesToStart(t *testing.T) {
 		says  string
 	}{
 		"used by another process": {map[string]string{"node.json": identity}, "stop that process, or give this node its own --data"},
-		"of a later format":       {map[string]string{"node.json": strings.Replace(identity, `:3`, `:4`, 1)}, "format 4"},
+		"of a later format":       {map[string]string{"node.json": strings.Replace(identity, `:3`, `:5`, 1)}, "format 5"},
 		"of an earlier format":    {map[string]string{"node.json": strings.Replace(identity, `:3`, `:2`, 1), "db/CURRENT": "x"}, "which no release of Rondo has used"},
 		"holding other files":     {map[string]string{"photo.jpg": "x"}, `"photo.jpg"`},
 		"without its identity":    {map[string]string{"db/CURRENT": "MANIFEST-000000\n"}, "no node.json"},
@@ -108,7 +109,7 @@ func TestServeRefusesOpenNetworks(t *testing.T) {
 			var stderr bytes.Buffer
 			code := Main(ctx, args, nil, io.Discard, &stderr, none)
 			cancel()
-			assert.Equal(t, shell.ExitUsage, code, "--%s %s", flag, addr)
+			assert.Equal(t, serve.ExitInvalidSetting, code, "--%s %s", flag, addr)
 			assert.Contains(t, stderr.String(), "--"+flag+" ", "--%s %s", flag, addr)
 			assert.Contains(t, stderr.String(), "--secret-file", "--%s %s", flag, addr)
 			assert.Contains(t, stderr.String(), "--insecure", "--%s %s", flag, addr)

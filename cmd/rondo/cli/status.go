@@ -195,7 +195,7 @@ func (status *clusterStatus) exitError() error {
 }
 
 // summaryText returns the health summary, followed by a line each for a ring conflict, an automatic
-// removal, a ring change, read-only mode and slow nodes.
+// removal, a ring change, backups, read-only mode and slow nodes.
 func (status *clusterStatus) summaryText() string {
 	text := status.Message + "\n"
 	if status.ConflictMessage != "" {
@@ -206,6 +206,9 @@ func (status *clusterStatus) summaryText() string {
 	}
 	if status.RingMessage != "" {
 		text += status.RingMessage + "\n"
+	}
+	if status.BackupMessage != "" {
+		text += status.BackupMessage + "\n"
 	}
 	if status.ReadOnly != "" {
 		text += readOnlyText(status.ReadOnly)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
+	"github.com/rondodb/rondo/cmd/rondo/cli/serve"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/node"
 )
@@ -68,12 +69,12 @@ func TestServiceVariablesAreIgnored(t *testing.T) {
 	}
 }
 
-// A seed address without a port is a usage error, instead of a node that starts and never joins.
+// A seed address without a port is an error, instead of a node that starts and never joins.
 func TestJoinNeedsAPort(t *testing.T) {
 	var out strings.Builder
 	args := []string{"serve", "--data", t.TempDir() + "/none", "--join", "10.0.0.1:7072,10.0.0.2"}
 	code := Main(t.Context(), args, nil, &out, &out, func(string) (string, bool) { return "", false })
-	assert.Equal(t, shell.ExitUsage, code)
+	assert.Equal(t, serve.ExitInvalidSetting, code)
 	assert.Contains(t, out.String(), `--join "10.0.0.2" is not HOST:PORT`)
 }
 

@@ -106,11 +106,12 @@ func TestVerifyCluster(t *testing.T) {
 	f := &fake{url: cluster(t)}
 	history := filepath.Join(t.TempDir(), "run.jsonl")
 	stdout, stderr, code := rondo(t, f, "", "verify", "--duration", "2s", "--keys", "3",
-		"--clients", "6", "--timeout", "1s", "--history", history)
+		"--clients", "8", "--timeout", "2s", "--history", history)
 	assert.Equal(t, shell.ExitOK, code, stderr)
 	assert.Regexp(t, "^PASS: no violations in ", stdout)
+	assert.Regexp(t, `\d transactions?\n`, stdout)
 	assert.Contains(t, stdout, "Convergence  all replicas were in sync")
-	assert.Contains(t, stderr, "verify: n1, n2 and n3 for 2s with 6 clients; found through "+f.url)
+	assert.Contains(t, stderr, "verify: n1, n2 and n3 for 2s with 8 clients; found through "+f.url)
 	again, stderr, code := rondo(t, f, "", "verify", "--check", history)
 	assert.Equal(t, shell.ExitOK, code, stderr)
 	line, _, _ := strings.Cut(stdout, "\n")

@@ -82,7 +82,7 @@ networkPolicy:
   # Restrict the replication and gossip ports to the nodes.
   enabled: true
   # Sources that may use the client API, as in the `from` of a NetworkPolicy. Empty means all. The
-  # nodes and the backup job are always allowed.
+  # nodes are always allowed.
   clients: []
   # Sources that scrape the metrics. Required if `networkPolicy.clients` and the PodMonitor are set.
   prometheus: []
@@ -107,22 +107,34 @@ prometheusRule:
   # Labels by which your Prometheus selects PrometheusRules.
   labels: {}
 
-backup:
-  # Create a CronJob that runs `rondo backup`.
-  enabled: false
-  # Secret with the keys `username`, `password` and `ca.crt`, for a user with `--read '*'`.
+admin:
+  # Secret that has the password of the user `admin` under the key `password`.
   existingSecret: ""
-  # Schedule, in cron format.
-  schedule: "0 2 * * *"
-  # Time zone of the schedule.
-  timeZone: Etc/UTC
+
+provision:
+  # Buckets to create, with their settings, such as `{sessions: {resolve: lww, ttl: 24h}}`.
+  buckets: {}
+  # Users to create, such as `{shop: {existingSecret: shop-user, grants: [write carts]}}`. Each
+  # Secret has the key `password`.
+  users: {}
+
+backup:
+  # Let the nodes back up the cluster.
+  enabled: false
+  # Time between backups, or `"off"` to back up only on request. `24h` means at midnight UTC.
+  interval: 24h
   # Retention policy, in hours, days and weeks. Empty keeps all backups.
   keep: 24h,7d,12w
   # Public keys of age to which backups are encrypted. Empty means no encryption.
   encryptTo: []
-  # Include users and their password hashes. The backup user then needs `--admin`.
+  # Secret that has a private key of age under the key `identity`, to restore encrypted backups.
+  identitySecret: ""
+  # Include users and their password hashes.
   users: false
-  # PersistentVolumeClaim to back up to. Set either this or `backup.s3.url`.
+  # Pause writes during scheduled backups, so that each shows one point in time.
+  consistent: false
+  # PersistentVolumeClaim to back up to, which all nodes mount (`ReadWriteMany`). Set either this or
+  # `backup.s3.url`.
   existingClaim: ""
   s3:
     # Location in S3, such as `s3://my-bucket/rondo`.
@@ -136,20 +148,6 @@ backup:
     existingSecret: ""
     # ConfigMap with the key `ca.crt`, if the endpoint's certificate is from a private CA.
     caConfigMap: ""
-  # Resources of the backup job.
-  resources:
-    requests: {cpu: 100m, memory: 256Mi}
-    limits: {memory: 1Gi}
-  # Environment variables of the backup job, such as `HTTPS_PROXY`.
-  extraEnv: []
-  # Existing service account of the backup job.
-  serviceAccountName: ""
-  # Annotations of the backup pods.
-  podAnnotations: {}
-  # Node selector of the backup pods.
-  nodeSelector: {}
-  # Tolerations of the backup pods.
-  tolerations: []
 
 # Name of the StatefulSet, and prefix of all other names. Empty means the release name, followed by
 # `-rondo` unless it contains that word. It cannot be changed later.
@@ -179,7 +177,7 @@ priorityClassName: ""
 # Existing service account of the nodes' pods. Rondo does not use the Kubernetes API.
 serviceAccountName: ""
 
-# Security context of all pods. Where the platform assigns IDs, set the three IDs to `null`.
+# Security context of the pods. Where the platform assigns IDs, set the three IDs to `null`.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

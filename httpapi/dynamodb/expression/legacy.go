@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/rondodb/rondo/httpapi/dynamodb/item"
+	"github.com/rondodb/rondo/cluster/table/item"
 )
 
 // maxLegacyEntries limits the attributes in one legacy parameter. It is as many as the longest

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/rondodb/rondo/httpapi/dynamodb/item"
+	"github.com/rondodb/rondo/cluster/table/item"
 )
 
 func TestUpdateCannotRepeatALargeValue(t *testing.T) {

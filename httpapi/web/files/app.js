@@ -7,6 +7,7 @@ import { baseURL, clearCredentials, loginName, setCredentials } from './api.js'
 import * as clusterPage from './cluster.js'
 import { h, mount, redraw, render } from './dom.js'
 import { sentence, time } from './format.js'
+import { healthBadge } from './health.js'
 import { keyHash, parseKey } from './keys.js'
 import { mayLeave, resetView, route } from './router.js'
 import { currentUser, isAdmin, mayObserve, maySeeBucketStatistics } from './session.js'
@@ -15,9 +16,11 @@ import { copyButton, loading } from './widgets.js'
 
 // The pages, in the order of the navigation. All but the first are loaded on demand. apiPath is
 // what the footer shows as a curl command; a module can export apiPath(route) instead. A page is
-// for users who may observe the cluster, unless isAllowed says otherwise.
+// for users who may observe the cluster, unless isAllowed says otherwise. One that is nested
+// is reached from another page, and not from the navigation.
 const pages = [
   { id: '', name: 'Cluster', apiPath: '/v1/history', module: clusterPage },
+  { id: 'nodes', name: 'Node', isNested: true, load: () => import('./node.js') },
   { id: 'events', name: 'Events', apiPath: '/v1/events', load: () => import('./events.js') },
   { id: 'data', name: 'Data', isAllowed: () => true, load: () => import('./data.js') },
   {
@@ -27,7 +30,7 @@ const pages = [
     isAllowed: isAdmin,
     load: () => import('./users.js'),
   },
-  { id: 'backups', name: 'Backups', apiPath: '/v1/cluster', load: () => import('./backups.js') },
+  { id: 'backups', name: 'Backups', apiPath: '/v1/backups', load: () => import('./backups.js') },
   { id: 'ring', name: 'Ring', apiPath: '/v1/cluster/ring', load: () => import('./ring.js') },
   {
     id: 'consistency',
@@ -108,7 +111,8 @@ function header(current) {
     )
   return [
     brand,
-    h('nav', { 'aria-label': 'Pages' }, allowedPages().map(link)),
+    mayObserve() && healthBadge(),
+    h('nav', { 'aria-label': 'Pages' }, allowedPages().filter((page) => !page.isNested).map(link)),
     openKeyForm(),
     h('a', { class: 'soft', href: 'docs', title: 'API reference' }, 'API'),
     sessionButton(),
@@ -191,7 +195,28 @@ function loginForm() {
 
 function problemBar(problem) {
   const since = state.lastResponse ? `No response since ${time(state.lastResponse)}: ` : ''
-  return h('p', { class: 'bar bad', role: 'alert' }, `${since}${problem.message}. Retrying.`)
+  return h('p', { class: 'bar bad', role: 'alert' },
+    `${since}${problem.message}. Retrying.`,
+    otherNodeLinks(),
+  )
+}
+
+/** Links to this view on some other nodes, first those that were alive at the last response. */
+function otherNodeLinks() {
+  const maxLinks = 5
+  const members = state.cluster?.members ?? []
+  const others = members.filter(({ http }) => http && http !== location.host)
+  others.sort((a, b) => Number(b.health === 'alive') - Number(a.health === 'alive'))
+  if (members.length < 2 || others.length === 0) return null
+  const link = ({ name, http }, index) => [
+    index > 0 && ', ',
+    h('a', { href: `${location.protocol}//${http}/${location.hash}` }, `${name} (${http})`),
+  ]
+  return [
+    ' Every node serves this console: ',
+    others.slice(0, maxLinks).map(link),
+    '. From outside their network, use the addresses that you have published.',
+  ]
 }
 
 /** The command that shows the same information in a terminal. */
@@ -201,7 +226,7 @@ function curlFooter(path) {
   const user = loginName() ? `-u '${loginName().replaceAll("'", '')}' ` : ''
   const command = `curl ${user}'${(baseURL + path).replaceAll("'", '%27')}'`
   return h('footer', {},
-    h('span', { class: 'soft' }, 'Equivalent command'),
+    h('span', { class: 'soft' }, 'Show this with curl'),
     h('code', {}, command),
     copyButton(command),
   )

@@ -1,85 +1,307 @@
-// The Backups page. The cluster knows only when the last backup finished: "rondo backup" runs
-// outside of it, and reports that time.
+// The Backups page: the backups in the nodes' --backup-to, and the jobs that make and restore them.
+// Users who may only observe see the same without the controls.
 
-import { baseURL, nodeTime } from './api.js'
-import { h } from './dom.js'
-import { age, dateTime } from './format.js'
-import { currentUser } from './session.js'
-import { state } from './state.js'
-import { copyButton, headline, loading } from './widgets.js'
+import { get, nodeTime, send } from './api.js'
+import { confirmed } from './confirm.js'
+import { h, redraw } from './dom.js'
+import { age, bytes, count, dateTime, duration, sentence } from './format.js'
+import {
+  button,
+  checkbox,
+  field,
+  form,
+  messageBar,
+  pollView,
+  runChange,
+  select,
+  textInput,
+} from './forms.js'
+import { changesData, isActive, jobSummary, restoreScope } from './jobs.js'
+import { viewState } from './router.js'
+import { isAdmin } from './session.js'
+import { refresh, state } from './state.js'
+import { factList, headline, loading, table } from './widgets.js'
 
-const overdueSeconds = 2 * 86_400 // the threshold of the alert RondoBackupOld
-const exampleLocation = 's3://my-bucket/rondo'
+const pollIntervalMs = 1000
+const maxListingAgeMs = 60_000 // a listing reads every manifest, possibly from S3
+
+function createView() {
+  return {
+    jobs: [], // newest first
+    listing: null, // GET /v1/backups
+    listingProblem: null,
+    listedAt: 0,
+    listedAfterJob: null, // the ID of the last job that had ended by then
+    backupInputs: { consistent: false, force: false },
+    restore: null, // { backup, inputs } while the form is open
+  }
+}
 
 export function page() {
   if (!state.cluster) return !state.problem && loading()
-  const ended = state.cluster.last_backup
+  const view = viewState('backups', () => pollView(createView(), load, pollIntervalMs))
+  const [latest, ...earlier] = view.jobs
   return [
-    statusHeadline(ended),
-    h('div', { class: 'columns' }, backupCard(), ended && restoreCard()),
+    statusHeadline(view),
+    messageBar(view),
+    view.pollProblem &&
+      h('p', { class: 'bar message bad', role: 'alert' },
+        `The jobs may be out of date: ${view.pollProblem.message}.`,
+      ),
+    h('div', { class: 'stack' },
+      latest && h('section', { class: 'card' }, jobSummary(latest, cancelButton(view, latest))),
+      view.restore ? restoreForm(view) : locationCards(view),
+      earlier.length > 0 &&
+        h('details', { class: 'card' },
+          h('summary', {}, 'Earlier jobs'),
+          earlier.map((job) => jobSummary(job)),
+        ),
+    ),
   ]
 }
 
-function statusHeadline(ended) {
+async function load(view) {
+  const { jobs } = await get('/v1/jobs')
+  view.jobs = jobs
+
+  const lastEnded = jobs.find((job) => !isActive(job))?.id ?? null
+  const hasJobEnded = lastEnded !== view.listedAfterJob
+  if (view.isListing || (!hasJobEnded && Date.now() - view.listedAt < maxListingAgeMs)) return
+  view.listedAfterJob = lastEnded
+  if (hasJobEnded) refresh() // for the headline
+  loadListing(view) // not awaited: a location that hangs must not hide the progress of jobs
+}
+
+async function loadListing(view) {
+  view.isListing = true
+  try {
+    view.listing = await get('/v1/backups')
+    view.listingProblem = null
+  } catch (problem) {
+    view.listingProblem = problem
+  }
+  view.isListing = false
+  view.listedAt = Date.now()
+  redraw()
+}
+
+/** Mirrors the threshold of the alert RondoBackupOld. */
+function overdueSeconds(intervalSeconds = 86_400) {
+  return Math.max(3600, 2 * intervalSeconds)
+}
+
+function statusHeadline({ listing }) {
+  const ended = state.cluster.last_backup
+  const problem = state.health?.backup_message
+  const warn = (word) => h('span', { class: 'warn' }, word)
   if (!ended) {
-    const title = [
-      h('span', { class: 'warn' }, 'No backup:'),
-      ' none has been recorded for this cluster.',
-    ]
     return headline(
-      title,
-      'Replication is not a backup: an accidental delete reaches every replica.',
+      [warn('No backup:'), ' none has been recorded for this cluster.'],
+      problem ?? 'Replication is not a backup: an accidental delete reaches every replica.',
     )
   }
 
   const seconds = (nodeTime() - Date.parse(ended)) / 1000
-  const isOverdue = seconds > overdueSeconds
-  const word = isOverdue
-    ? h('span', { class: 'warn' }, 'Overdue:')
-    : h('span', { class: 'good' }, 'Recent:')
-  const advice = isOverdue
-    ? 'Check the backup job with "systemctl status rondo-backup" or "kubectl get jobs".'
-    : 'The cluster does not know whether the backup is still intact, so verify it regularly.'
+  let word = h('span', { class: 'good' }, 'Recent:')
+  if (seconds > overdueSeconds(listing?.interval_s)) word = warn('Overdue:')
+  else if (problem) word = warn('Attention:')
   return headline(
     [word, ` the last backup is ${age(seconds)} old.`],
-    `It finished on ${dateTime(ended)}. ${advice}`,
+    problem ?? `It finished on ${dateTime(ended)}.`,
   )
 }
 
-function command(description, line) {
+function locationCards(view) {
+  const { listing, listingProblem } = view
+  if (listingProblem?.document.code === 'conflict') return setupCard()
+  if (listingProblem) {
+    return h('section', { class: 'card' },
+      h('p', { class: 'bad message', role: 'alert' }, sentence(listingProblem.message)),
+      button('Try again', () => loadListing(view), { disabled: view.isListing }),
+    )
+  }
+  if (!listing) return !view.pollProblem && loading()
   return [
-    h('p', {}, description),
-    h('div', { class: 'command' }, h('pre', { class: 'code' }, line), copyButton(line)),
+    h('div', { class: 'columns' }, locationCard(listing), isAdmin() && backupForm(view)),
+    backupTable(view),
   ]
 }
 
-function backupCard() {
-  const node = `--node ${baseURL}`
+function setupCard() {
+  const settings = [
+    'RONDO_BACKUP_TO=s3://my-bucket/rondo',
+    'RONDO_BACKUP_INTERVAL=24h',
+    'RONDO_BACKUP_KEEP=7d,12w',
+  ]
   return h('section', { class: 'card' },
-    h('h2', {}, 'Back up'),
-    command(
-      'Back up all buckets to S3, or to a directory. Later backups write only what has changed.',
-      `rondo backup ${exampleLocation} ${node} --keep 24h,7d,12w`,
+    h('h2', {}, 'Set up backups'),
+    h('p', {},
+      'This node has no backup location. Give all nodes the same S3 location or shared directory, and restart them one at a time:',
     ),
-    Boolean(currentUser.name) &&
-      h('p', { class: 'soft' },
-        'Set RONDO_USER and RONDO_PASSWORD to a user with the grant "read *".',
-      ),
-    command(
-      'To run it every night, fill in /etc/rondo/backup.env on one machine, and start the timer. On Kubernetes, set backup.enabled in the Helm chart.',
-      'systemctl enable --now rondo-backup.timer',
+    h('pre', { class: 'code' }, settings.join('\n')),
+  )
+}
+
+function locationCard({ location, interval_s: interval, keep, warnings = [] }) {
+  return h('section', { class: 'card' },
+    h('h2', {}, 'Settings'),
+    factList([
+      ['Location', location],
+      ['Schedule', interval ? `every ${duration(interval)}` : 'none; see --backup-interval'],
+      ['Retention', keep || 'all backups'],
+    ]),
+    warnings.map((text) => h('p', { class: 'warn message' }, sentence(text))),
+  )
+}
+
+function backupForm(view) {
+  return form(
+    view,
+    { class: 'card', onsubmit: () => startBackup(view) },
+    h('h2', {}, 'New backup'),
+    checkbox(view.backupInputs, 'consistent', 'Pause all writes, for a consistent snapshot'),
+    checkbox(view.backupInputs, 'force', 'Force it, even if a restore is missing or incomplete'),
+    h('p', { class: 'actions' },
+      h('button', { class: 'main', disabled: view.jobs.some(isActive) }, 'Back up now'),
     ),
   )
 }
 
-function restoreCard() {
-  return h('section', { class: 'card' },
-    h('h2', {}, 'Verify and restore'),
-    command('List the backups in a location.', `rondo backup list ${exampleLocation}`),
-    command('Read every file and verify its checksum.', `rondo backup verify ${exampleLocation}`),
-    command(
-      'See what restoring one bucket would write.',
-      `rondo restore ${exampleLocation} --node ${baseURL} --bucket NAME --dry-run`,
+function startBackup(view) {
+  return runChange(view, async () => {
+    const { consistent, force } = view.backupInputs
+    const risks = []
+    if (consistent) risks.push('Clients cannot write until all keys have been read.')
+    if (force) risks.push('It becomes the latest backup, even if it lacks data that older ones have.')
+    const question = { question: 'Start this backup?', detail: risks.join(' '), action: 'Back up' }
+    if (risks.length > 0 && !(await confirmed(question))) return
+    showJob(view, await send('POST', '/v1/backups', { consistent, force }))
+  })
+}
+
+/** Shows a job that was just started or changed, without waiting for the next poll. */
+function showJob(view, job) {
+  view.jobs = [job, ...view.jobs.filter((other) => other.id !== job.id)]
+  scrollTo(0, 0)
+}
+
+const columns = [
+  { title: 'Backup' },
+  { title: 'Keys', class: 'number' },
+  { title: 'Buckets', class: 'number wide' },
+  { title: 'Stored', class: 'number wide' },
+  { title: 'Restore', isHidden: true },
+]
+
+function backupTable(view) {
+  const { backups } = view.listing
+  if (backups.length === 0) return h('p', { class: 'card soft empty' }, 'No backups yet.')
+  const row = (backup) =>
+    h('tr', { key: backup.id },
+      h('td', { class: 'long fill-width' }, h('b', {}, dateTime(backup.ended)), notes(backup)),
+      h('td', { class: 'number' }, count(backup.keys)),
+      h('td', { class: 'number wide' }, count(backup.buckets.length)),
+      h('td', { class: 'number wide' }, bytes(backup.stored_bytes)),
+      h('td', {}, isAdmin() && button('Restore …', () => openRestoreForm(view, backup))),
+    )
+  return h('section', { class: 'card table' },
+    table('Backups, newest first', columns, backups.toReversed().map(row)),
+  )
+}
+
+function notes(backup) {
+  const tags = [
+    backup.consistent && 'Consistent',
+    backup.encrypted && 'Encrypted',
+    backup.users && 'With users',
+    backup.other_cluster && 'From another cluster',
+  ]
+  return [
+    h('span', { class: 'tags' }, tags.map((tag) => tag && h('span', { class: 'tag' }, tag))),
+    backup.warnings?.map((text) => h('div', { class: 'warn' }, sentence(text))),
+  ]
+}
+
+function openRestoreForm(view, backup) {
+  const inputs = { bucket: '', as: '', prefix: '', overwrite: false, users: false }
+  view.restore = { backup, inputs }
+  scrollTo(0, 0)
+}
+
+function restoreForm(view) {
+  const { backup, inputs } = view.restore
+  const buckets = [['', 'All buckets'], ...backup.buckets.map((name) => [name, name])]
+  const disabled = view.jobs.some(isActive)
+  function close() {
+    view.restore = null
+  }
+  return form(
+    view,
+    { class: 'card', onsubmit: () => startRestore(view) },
+    h('h2', {}, `Restore the backup of ${dateTime(backup.ended)}`),
+    notes(backup),
+    h('div', { class: 'fields' },
+      field('Bucket', select(inputs, 'bucket', buckets)),
+      inputs.bucket !== '' && [
+        field('Into bucket', textInput(inputs, 'as', { placeholder: inputs.bucket })),
+        field('Key prefix', textInput(inputs, 'prefix', { placeholder: 'all keys' })),
+      ],
+    ),
+    checkbox(inputs, 'overwrite', 'Overwrite keys that now have a different value'),
+    backup.users && checkbox(inputs, 'users', 'Create the users that the cluster lacks'),
+    h('p', { class: 'actions' },
+      h('button', { class: 'main', disabled }, 'Restore'),
+      button('Dry run', () => startDryRun(view), { disabled }),
+      button('Close', close),
     ),
   )
+}
+
+/** The request for the form. Inputs that are hidden or empty are not sent. */
+function restoreRequest({ inputs }) {
+  const { bucket, as, prefix, overwrite, users } = inputs
+  if (!bucket) return { overwrite, users }
+  return { bucket, as: as || undefined, prefix: prefix || undefined, overwrite, users }
+}
+
+async function sendRestore(view, request) {
+  showJob(view, await send('POST', `/v1/backups/${view.restore.backup.id}/restore`, request))
+}
+
+function startDryRun(view) {
+  const request = { ...restoreRequest(view.restore), dry_run: true }
+  return runChange(view, () => sendRestore(view, request))
+}
+
+function startRestore(view) {
+  return runChange(view, async () => {
+    const request = restoreRequest(view.restore)
+    const changedKeys = request.overwrite
+      ? 'Keys that were changed permanently lose their newer values.'
+      : 'Keys that were changed keep their newer values.'
+    const question = {
+      question: `Restore ${restoreScope(request)}?`,
+      detail: `Keys that were deleted after the backup come back. ${changedKeys}`,
+      action: 'Restore',
+      mustType: request.overwrite ? 'overwrite' : undefined,
+    }
+    if (!(await confirmed(question))) return
+    await sendRestore(view, request)
+    view.restore = null
+  })
+}
+
+function cancelButton(view, job) {
+  if (!isAdmin() || job.state !== 'running') return null
+  return button('Cancel the job', () => cancelJob(view, job), { disabled: view.isBusy })
+}
+
+function cancelJob(view, job) {
+  return runChange(view, async () => {
+    const detail = changesData(job)
+      ? 'The keys that it has restored so far remain. Repeat the restore to complete it.'
+      : 'The data and the existing backups are not affected.'
+    const question = { question: `Cancel this ${job.kind}?`, detail, action: 'Cancel the job' }
+    if (await confirmed(question)) showJob(view, await send('DELETE', `/v1/jobs/${job.id}`))
+  })
 }

@@ -1,7 +1,7 @@
 // The settings of a bucket: show, create, change, reset and drop.
 //
-// A PUT replaces all settings. The page therefore holds the stored ones as JSON text, and changes
-// only the fields that the user has edited. Those that it does not know are sent back unchanged.
+// Saving sends a PATCH with only the fields that the user has edited. The page also holds the stored
+// settings as JSON text, to notice changes by others and to show the fields that it does not know.
 
 import { Problem, request, send } from './api.js'
 import {
@@ -83,15 +83,10 @@ function editedInputs({ inputs, stored }) {
   return Object.keys(original).filter((name) => inputs[name] !== original[name])
 }
 
-/** The body of the PUT: the stored settings with the user's edits. */
+/** The settings that the user has edited. */
 function editedSettings(view) {
-  const fields = parseFields(view.storedText)
-  for (const name of editedInputs(view)) {
-    for (const [setting, value] of Object.entries(settingsForInput(name, view.inputs[name]))) {
-      fields.set(setting, JSON.stringify(value))
-    }
-  }
-  return formatFields(fields)
+  const edits = editedInputs(view).map((name) => settingsForInput(name, view.inputs[name]))
+  return Object.assign({}, ...edits)
 }
 
 function settingsForInput(name, text) {
@@ -312,15 +307,6 @@ function otherSettings(view) {
   ]
 }
 
-function putSettings(view) {
-  const headers = { 'Content-Type': 'application/json' }
-  return request(`/v1/buckets/${view.bucket}`, {
-    method: 'PUT',
-    headers,
-    body: editedSettings(view),
-  })
-}
-
 function create(view) {
   return runChange(view, async () => {
     if (!isBucketName(view.bucket)) {
@@ -329,7 +315,7 @@ function create(view) {
     if (await precheck(findBucket(view.bucket))) {
       throw new Refusal(`Nothing was changed: bucket ${view.bucket} already exists.`)
     }
-    await putSettings(view)
+    await send('PUT', `/v1/buckets/${view.bucket}`, { ...view.stored, ...editedSettings(view) })
     finishChange(view, bucketHash(view.bucket), `Created bucket ${view.bucket}.`)
   })
 }
@@ -367,7 +353,7 @@ function save(view) {
     const question = `Change the settings of ${view.bucket}?`
     if (detail && !(await confirmed({ question, detail, action: 'Change' }))) return
     await checkUnchanged(view)
-    await putSettings(view)
+    await send('PATCH', `/v1/buckets/${view.bucket}`, editedSettings(view))
     finishChange(view, `${bucketHash(view.bucket)}?settings`, 'Saved.')
   })
 }

@@ -4,9 +4,10 @@ import { nodeTime } from './api.js'
 import { chart } from './chart.js'
 import { h } from './dom.js'
 import { age, bytes, count, duration, hour, latency, list, plural } from './format.js'
+import { healthTitle, memberBadge } from './health.js'
 import { highlightOnHover, isHighlighted, ringPicture } from './ring_picture.js'
 import { groupStartEvents } from './start_events.js'
-import { state, unreachableText } from './state.js'
+import { currentHealth, state, unreachableText } from './state.js'
 import { choiceButtons, headline, loading, nodeDot } from './widgets.js'
 
 const highLagSeconds = 60 // the threshold of the health summary
@@ -16,7 +17,7 @@ export const requestLines = [
   { name: 'writes', key: 'writes', kind: 'second' },
   { name: 'failed', key: 'failed', kind: 'bad' },
 ]
-const latencyLines = [
+export const latencyLines = [
   { name: 'reads', key: 'read_p99_ms', kind: 'first' },
   { name: 'writes', key: 'write_p99_ms', kind: 'second' },
 ]
@@ -26,6 +27,10 @@ let resolution = 'seconds' // the field of state that the charts show
 
 export function page() {
   if (!state.cluster) return !state.problem && loading()
+  if (state.health && !currentHealth()) {
+    const explanation = 'The charts and events end at the last response.'
+    return [headline(healthTitle(), explanation), charts(), recentEvents()]
+  }
   return [
     headline(healthTitle(), repairText(), backupText()),
     state.readOnlyReason && readOnlyCard(),
@@ -33,14 +38,6 @@ export function page() {
     nodeTable(),
     recentEvents(),
   ]
-}
-
-/** The health summary of "rondo status", with its first word colored. */
-function healthTitle() {
-  if (!state.health) return '\u00a0' // keeps the height of the line
-  const [word, ...rest] = state.health.message.split(':')
-  const tone = { healthy: 'good', degraded: 'warn' }[state.health.status] ?? 'bad'
-  return [h('span', { class: tone }, `${word}:`), rest.join(':')]
 }
 
 /** What is being repaired, and which nodes are slow. */
@@ -76,6 +73,8 @@ function repairText() {
 }
 
 function backupText() {
+  const problem = state.health?.backup_message
+  if (problem) return [' ', h('a', { class: 'warn', href: '#/backups' }, problem)]
   const ended = state.cluster.last_backup
   if (!ended) return null
   return ` The last backup is ${age((nodeTime() - Date.parse(ended)) / 1000)} old.`
@@ -154,7 +153,6 @@ function nodeTable() {
 
 function nodeRow(member) {
   const metrics = member.health !== 'dead' && state.nodes.get(member.name)?.now
-  const { tone, text } = nodeStatus(member)
   const props = {
     key: member.id,
     class: isHighlighted(member.name) && 'picked',
@@ -162,24 +160,21 @@ function nodeRow(member) {
   }
   return h('tr', props,
     h('th', { scope: 'row' },
-      nodeDot(member.name),
-      member.name,
+      nodeLink(member),
       h('span', { class: 'soft wide' }, ` ${member.http}`),
     ),
-    h('td', {}, h('span', { class: `state ${tone}` }, text)),
+    h('td', {}, memberBadge(member)),
     metricColumns.map((column) =>
       h('td', { class: column.class }, metrics ? column.cell(metrics) : '–'),
     ),
   )
 }
 
-function nodeStatus(member) {
-  if (member.health === 'dead') return { tone: 'bad', text: unreachableText(member.name) }
-  if (member.health === 'suspect') return { tone: 'warn', text: 'suspect' }
-  if (state.health?.slow?.includes(member.name)) return { tone: 'warn', text: 'slow' }
-  if (member.state === 'member') return { tone: 'good', text: 'up' }
-  if (member.state === 'none') return { tone: 'warn', text: 'not in the ring' }
-  return { tone: 'warn', text: member.state }
+/** A link to the page of a node. It uses the ID while a replacement has the same name. */
+export function nodeLink({ name, id }) {
+  const isUnique = state.cluster.members.filter((member) => member.name === name).length === 1
+  const href = `#/nodes/${encodeURIComponent(isUnique ? name : id)}`
+  return [nodeDot(name), h('a', { class: 'node-link', href }, name)]
 }
 
 function diskGauge(usedFraction) {

@@ -4,19 +4,21 @@
 //   #/data/BUCKET?settings     bucket_settings.js
 //   #/data/BUCKET?prefix=…     key_table.js
 //   #/data/BUCKET?new          key_page.js
-//   #/data/BUCKET/KEY          key_page.js
+//   #/data/BUCKET/KEY?r=…      key_page.js
 
 import { newBucketPage, settingsPage } from './bucket_settings.js'
 import { bucketTags, loadBuckets } from './buckets.js'
 import { h } from './dom.js'
-import { bytes, count } from './format.js'
+import { bytes, count, list } from './format.js'
 import { loadView, messageBar } from './forms.js'
 import { keyPage, newKeyPage } from './key_page.js'
 import { keyTablePage, listingPath } from './key_table.js'
 import { bucketHash, isBucketName, keyFromURL, keyTarget } from './keys.js'
+import { levelOf, levelQuery } from './levels.js'
 import { nameTable } from './name_table.js'
 import { viewState } from './router.js'
 import { currentUser, mayManage, mayObserve, onlyBucket, readablePrefixes } from './session.js'
+import { state } from './state.js'
 import { headline, loading, titleBar } from './widgets.js'
 
 function parseRoute({ path, query }) {
@@ -45,7 +47,7 @@ export function page(route) {
     )
   }
   if (query === 'settings' || !hasKeyAccess) return settingsPage(bucket)
-  if (key) return keyPage(bucket, key)
+  if (key) return keyPage(bucket, key, levelOf(query))
   if (query === 'new') return newKeyPage(bucket)
   return keyTablePage(bucket, query)
 }
@@ -55,7 +57,7 @@ export function apiPath(route) {
   if (!bucket) return '/v1/buckets'
   if (!isBucketName(bucket) || query === 'new') return null
   if (query === 'settings' || readablePrefixes(bucket).length === 0) return `/v1/buckets/${bucket}`
-  if (key) return `/v1/kv/${keyTarget(bucket, key)}`
+  if (key) return `/v1/kv/${keyTarget(bucket, key, levelQuery(levelOf(query)))}`
   return listingPath(bucket, query)
 }
 
@@ -73,8 +75,16 @@ function bucketListPage() {
     }),
     messageBar(view),
     view.isLoading && loading(),
-    view.buckets && bucketList(view),
+    view.buckets && [extrapolationNote(), bucketList(view)],
   ]
+}
+
+function extrapolationNote() {
+  const down = state.health?.down ?? []
+  if (down.length === 0) return null
+  return h('p', { class: 'bar warn' },
+    `Without ${list(down)}, keys and sizes are extrapolated from the other nodes, and may be far off.`,
+  )
 }
 
 async function loadBucketList(view) {
@@ -112,8 +122,8 @@ function bucketRow({ name, settings, size }) {
   return h('tr', { key: name },
     h('th', { scope: 'row', class: 'name-cell' }, h('a', { href: bucketHash(name) }, name)),
     h('td', { class: 'fill-width' }, bucketTags(settings)),
-    h('td', { class: 'number' }, size ? count(size.keys) : '–'),
-    h('td', { class: 'number wide' }, size ? bytes(size.bytes) : '–'),
+    h('td', { class: 'number' }, size ? `≈ ${count(size.keys)}` : '–'),
+    h('td', { class: 'number wide' }, size ? `≈ ${bytes(size.bytes)}` : '–'),
     h('td', { class: 'wide soft' }, settingsLink),
   )
 }

@@ -5,8 +5,9 @@ import { chart } from './chart.js'
 import { requestLines, unreachableNodeNotes } from './cluster.js'
 import { h, redraw } from './dom.js'
 import { count, date, duration, list, plural, sentence, time } from './format.js'
+import { healthTitle } from './health.js'
 import { groupStartEvents } from './start_events.js'
-import { maxEvents, state, withTimes } from './state.js'
+import { currentHealth, maxEvents, state, withTimes } from './state.js'
 import { choiceButtons, headline, nodeDot } from './widgets.js'
 
 const hourMs = 3_600_000
@@ -101,11 +102,13 @@ function requestChart(events) {
 }
 
 function summary(known, inRange) {
+  if (!currentHealth()) return healthTitle()
   const nodes = nodesWithOpenIncidents(known)
   if (nodes.length > 0) {
     const verb = nodes.length > 1 ? 'need' : 'needs'
     return [h('span', { class: 'warn' }, 'Unresolved:'), ` ${list(nodes)} ${verb} attention.`]
   }
+  if (currentHealth().status !== 'healthy') return healthTitle()
   if (inRange.some((event) => event.severity === 'warning')) {
     return [
       h('span', { class: 'good' }, 'All problems are resolved.'),
@@ -145,6 +148,10 @@ function impactText(events) {
   else if (names.length > 0) sentences.push('No request failed.')
   if (delivered > 0) {
     sentences.push(`Hinted handoff delivered ${plural(delivered, 'missed write')}.`)
+  }
+  const missing = Object.keys(state.unreachableNodes)
+  if (sentences.length > 0 && missing.length > 0) {
+    sentences.push(`These totals may lack what ${list(missing)} counted.`)
   }
   return sentences.join(' ')
 }

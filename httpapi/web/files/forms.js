@@ -7,6 +7,7 @@ import { Problem } from './api.js'
 import { h, redraw } from './dom.js'
 import { sentence } from './format.js'
 import { isCurrentView, navigate } from './router.js'
+import { state } from './state.js'
 
 /** The reason why the console did not make a change. Its message is shown as it is. */
 export class Refusal extends Error {}
@@ -18,6 +19,35 @@ export function loadView(view, load) {
     view.isLoading = false
     redraw()
   })
+  return view
+}
+
+/**
+ * Like loadView, but repeats load(view) while the view is shown. view.pollProblem is the Problem of
+ * the latest attempt, or null.
+ */
+export function pollView(view, load, intervalMs) {
+  async function poll() {
+    try {
+      await load(view)
+      view.pollProblem = null
+    } catch (error) {
+      if (!(error instanceof Problem)) throw error
+      view.pollProblem = error
+    }
+    view.isLoading = false
+    redraw()
+    setTimeout(pollIfShown, intervalMs)
+  }
+
+  function pollIfShown() {
+    if (!isCurrentView(view)) return
+    const needsLogin = state.problem?.status === 401
+    if (document.hidden || needsLogin) setTimeout(pollIfShown, intervalMs)
+    else poll()
+  }
+  view.isLoading = true
+  poll()
   return view
 }
 
@@ -49,7 +79,8 @@ function isFocusLost() {
   return activeElement === document.body || !activeElement.checkVisibility() // in a closed dialog
 }
 
-function showError(view, error, outcome) {
+/** Makes an error the view's message. outcome is a sentence to add to that of a failed request. */
+export function showError(view, error, outcome) {
   if (error instanceof Refusal) {
     view.message = { tone: 'warn', text: error.message }
   } else if (error instanceof Problem) {
@@ -122,6 +153,15 @@ export function select(model, name, options, props = {}) {
   return h('select', binding(model, name, props),
     options.map(([value, label]) => h('option', { value }, label)),
   )
+}
+
+export function checkbox(model, name, label) {
+  function onchange(event) {
+    model[name] = event.target.checked
+    redraw()
+  }
+  const input = h('input', { type: 'checkbox', name, checked: model[name], onchange })
+  return h('label', { class: 'checkbox' }, input, label)
 }
 
 function binding(model, name, { afterInput = null, ...props }) {

@@ -15,18 +15,20 @@ import {
   precheck,
   Refusal,
   runChange,
+  showError,
   textInput,
 } from './forms.js'
 import { combine, pretty } from './json.js'
 import { deleteKey, keepSibling, saveDraft } from './key_changes.js'
 import { lastListing } from './key_table.js'
-import { formatKey, parseKey } from './keys.js'
+import { formatKey, keyHash, parseKey } from './keys.js'
+import { levelField, withLevel } from './levels.js'
 import { loadReplicas, replicasCard } from './replicas.js'
-import { mayLeave, viewState } from './router.js'
+import { mayLeave, navigate, viewState } from './router.js'
 import { mayRead, mayWrite, writablePrefixes } from './session.js'
 import { state } from './state.js'
 import { isSameEntry, missingEntry, readEntry, toHex, wholeValues } from './values.js'
-import { loading, titleBar } from './widgets.js'
+import { factList, loading, titleBar } from './widgets.js'
 
 const initialPreviewBytes = 128 << 10 // of each sibling; more is loaded on request
 const maxShownCharacters = 20_000
@@ -38,6 +40,7 @@ function createView(bucket, key) {
     bucket,
     key,
     previewBytes: initialPreviewBytes,
+    level: '', // of reads; see levels.js
     settings: null,
     entry: null, // what the page shows, and what a write replaces; see values.js
     replicas: null,
@@ -50,20 +53,25 @@ function createView(bucket, key) {
   }
 }
 
-export function keyPage(bucket, key) {
+export function keyPage(bucket, key, level) {
   const view = viewState(
     'key',
-    (handover) => loadView({ ...createView(bucket, key), ...handover }, loadKey),
+    (handover) => loadView({ ...createView(bucket, key), level, ...handover }, loadKey),
   )
   const versions = view.entry?.versions ?? []
   return [
     titleBar({
       crumbs: crumbs(bucket),
       title: h('bdi', { class: 'key' }, formatKey(key)),
-      actions: versions.length > 0 && keyActions(view),
+      actions: [view.settings && levelSelector(view), versions.length > 0 && keyActions(view)],
     }),
     view.isLoading && loading(),
     !view.draft && messageBar(view),
+    view.entry && ['one', '1', 'local'].includes(level) &&
+      h('p', { class: 'bar message warn' },
+        `A read at r=${level} may miss recent writes. Changes made here still need a quorum.`,
+      ),
+    !view.entry && view.replicas && replicasCard(view.replicas, { showsValues: true }),
     view.entry &&
       h('div', { class: classes('key-view', versions.length > 1 && 'has-siblings') },
         h('div', { class: 'stack' }, storedCard(view), view.draft && editor(view)),
@@ -89,16 +97,27 @@ export function newKeyPage(bucket) {
   ]
 }
 
+function levelSelector({ bucket, key, level, settings }) {
+  const choice = { r: level }
+  return levelField(choice, settings, async () => {
+    if (await mayLeave()) navigate(withLevel(keyHash(bucket, key), choice.r))
+  })
+}
+
 function crumbs(bucket) {
   return [...bucketsCrumb(), [bucket, lastListing(bucket).hash]]
 }
 
 async function loadKey(view) {
-  const { bucket, key, previewBytes } = view
+  const { bucket, key, previewBytes, level, writtenContext } = view
   if (!mayRead(bucket, key)) throw new Refusal('You have no permission to read this key.')
   view.settings = await get(`/v1/buckets/${bucket}`)
-  view.entry = await readEntry(bucket, key, { previewBytes, atLeast: view.writtenContext })
-  if (view.entry.versions.length !== 1 && mayWrite(bucket, key)) openEditor(view)
+  try {
+    view.entry = await readEntry(bucket, key, { previewBytes, level, atLeast: writtenContext })
+    if (view.entry.versions.length !== 1 && mayWrite(bucket, key)) openEditor(view)
+  } catch (error) {
+    showError(view, error, '') // the replicas need no quorum, and matter most without one
+  }
   view.isLoading = false
   redraw() // the value does not wait for a replica that is slow
   view.replicas = await loadReplicas(bucket, key)
@@ -146,7 +165,8 @@ function keyActions(view) {
 
 function loadWholeValues(view) {
   return runChange(view, async () => {
-    const entry = await precheck(readEntry(view.bucket, view.key, { previewBytes: wholeValues }))
+    const options = { previewBytes: wholeValues, level: view.level }
+    const entry = await precheck(readEntry(view.bucket, view.key, options))
     if (view.draft && !isSameEntry(entry, view.entry)) {
       view.hasConflict = true
       keepExpiryOf(view.draft, entry.versions)
@@ -248,9 +268,7 @@ function versionFacts({ contentType, size, modified, expires }) {
       expires === Infinity ? 'never' : `${dateTime(expires)}, in ${duration(secondsLeft)}`,
     ],
   ]
-  return h('dl', { class: 'facts' },
-    facts.map(([name, text]) => [h('dt', {}, name), h('dd', {}, text)]),
-  )
+  return factList(facts)
 }
 
 function versionActions(view, version) {

@@ -16,6 +16,7 @@ import {
   keyToURL,
   parseKey,
 } from './keys.js'
+import { levelField, withLevel } from './levels.js'
 import { navigate, viewState } from './router.js'
 import { mayRead, readablePrefixes, writablePrefixes } from './session.js'
 import { decodeVersion, toHex } from './values.js'
@@ -39,7 +40,7 @@ export function lastListing(bucket) {
 
 /** Parses the query of an address. All values are byte strings, and is has one for each field. */
 function parseSearch(bucket, query) {
-  const search = { by: '', is: [], prefix: '', from: '', to: '', reverse: '', cursor: '' }
+  const search = { by: '', is: [], prefix: '', from: '', to: '', reverse: '', r: '', cursor: '' }
   for (const parameter of query.split('&')) {
     const [name, value = ''] = parameter.split('=')
     if (name === 'is') search.is.push(keyFromURL(value))
@@ -94,6 +95,7 @@ function createView(bucket, query, handover) {
     from: formatKey(search.from),
     to: formatKey(search.to),
     reverse: search.reverse,
+    r: search.r,
   }
   const settings = lastSettings.bucket === bucket ? lastSettings.settings : null
   return loadView({ bucket, search, inputs, settings, ...handover }, loadPage)
@@ -160,6 +162,7 @@ function submitSearch(view) {
     from: hasRange ? parseKey(inputs.from) : '',
     to: hasRange ? parseKey(inputs.to) : '',
     reverse: isSorted ? inputs.reverse : '',
+    r: inputs.r,
   }
   navigate(searchHash(view.bucket, search))
 }
@@ -191,6 +194,7 @@ function searchForm(view) {
     showsRange && [bound('from'), bound('to')],
     Boolean(inputs.by) && prefixField,
     isOrderable && field('Order', select(inputs, 'reverse', orders, { disabled: !isSorted })),
+    levelField(inputs, settings, () => submitSearch(view)),
     h('button', {}, 'Search'),
     grantedPrefixLinks(bucket),
   )
@@ -236,19 +240,20 @@ function results(view) {
           h('p', { class: 'soft order' },
             `${plural(rows.length, 'key')} on this page. ${orderText(view)}`,
           ),
-          table(`Keys of ${bucket}`, columns, rows.map((row) => keyRow(bucket, row))),
+          table(`Keys of ${bucket}`, columns, rows.map((row) => keyRow(view, row))),
         ],
     pager(view),
   )
 }
 
-function keyRow(bucket, { key, versions }) {
+function keyRow({ bucket, search }, { key, versions }) {
+  const href = withLevel(keyHash(bucket, key), search.r)
   const size = versions.reduce((sum, version) => sum + version.size, 0)
   const expires = Math.max(...versions.map((version) => version.expires))
   const name = formatKey(key)
   return h('tr', { key },
     h('th', { scope: 'row' },
-      h('a', { class: 'key', href: keyHash(bucket, key), title: name }, h('bdi', {}, name)),
+      h('a', { class: 'key', href, title: name }, h('bdi', {}, name)),
     ),
     h('td', { class: 'preview' }, valuePreview(versions[0])),
     h('td', { class: 'number' }, bytes(size)),

@@ -222,9 +222,15 @@ function joinInstructions() {
   const isSecured = members.some((member) => member.secret)
   const isLoopback = members.every((member) => /^(127\.|\[::1\]|localhost:)/.test(member.http))
   const machine = isLoopback ? 'the same machine' : 'another machine'
+  const dead = members.filter((member) => member.health === 'dead').map((member) => member.name)
+  const outlook = dead.length === 0
+    ? 'A new node joins automatically.'
+    : h('span', { class: 'warn' },
+      `A new node waits while a member is dead: bring back or remove ${list(dead)} first.`,
+    )
   return [
     h('h2', {}, 'Add a node'),
-    h('p', {}, `A new node joins automatically. Run this on ${machine}:`),
+    h('p', {}, outlook, ` Run this on ${machine}:`),
     h('pre', { class: 'code' }, joinCommand({ isLoopback, isSecured })),
     isSecured && h('p', { class: 'soft' }, './secret is the file with the secret of this cluster.'),
   ]

@@ -1,12 +1,14 @@
 // The cluster state that all pages share. One loop polls the node while the tab is visible.
 
-import { get, nodeTime } from './api.js'
+import { get, nodeTime, Problem } from './api.js'
 import { redraw } from './dom.js'
 import { assignNodeColors, hour } from './format.js'
 import { loadCurrentUser, mayObserve } from './session.js'
 
 const maxSecondPoints = 600
 export const maxEvents = 200
+const patienceMs = 6000 // for a polling round; a node waits about a second for the others
+const eventMergeWindowMs = 20_000 // mirrors mergeWindow in cluster/history
 
 /**
  * The latest responses. Their size is bounded, however long the page stays open. Points and events
@@ -15,7 +17,7 @@ export const maxEvents = 200
 export const state = {
   cluster: null, // GET /v1/cluster
   ring: null, // GET /v1/cluster/ring
-  health: null, // GET /v1/cluster/health
+  health: null, // GET /v1/cluster/health; see currentHealth
   readOnlyReason: null, // set while the cluster rejects writes
   seconds: [], // points of GET /v1/history for the last ten minutes, oldest first
   minutes: [], // the same for the last day
@@ -24,6 +26,22 @@ export const state = {
   unreachableNodes: {}, // the nodes whose events are missing, each with the reason
   problem: null, // why the last polling round failed
   lastResponse: 0, // when a round last succeeded, by the node's clock
+}
+
+let healthRequestedAt = 0 // of state.health, by the browser's clock; 0 if contact was lost since
+
+/**
+ * The health summary, or null if it may be out of date: the node has failed or hangs, or the tab
+ * was asleep. No page may then claim that the cluster or a node is well.
+ */
+export function currentHealth() {
+  const ageMs = Math.abs(Date.now() - healthRequestedAt)
+  return ageMs < 2 * pollIntervalMs() + patienceMs ? state.health : null
+}
+
+/** The node forwards most requests to all members, so large clusters are polled less often. */
+function pollIntervalMs() {
+  return 2000 + 50 * (state.cluster?.members.length ?? 0)
 }
 
 /** The label of an unreachable node, with the start of the outage if it is known. */
@@ -42,12 +60,30 @@ export function regionOf(name) {
 
 let timer = 0
 let nextRound = 0
+let waitingSince = null // the start of the polling round in progress
 
 export function startPolling() {
   document.addEventListener('visibilitychange', () => {
-    if (!document.hidden) refresh()
+    if (document.hidden) return
+    redraw() // what the page shows may be hours old
+    refresh()
   })
+  setInterval(checkForSilence, 1000)
   refresh()
+}
+
+/** Notices a node that hangs, long before its requests time out. */
+function checkForSilence() {
+  if (waitingSince !== null && Date.now() - waitingSince > patienceMs) {
+    recordProblem(state.problem ?? new Problem(0, 'the node does not respond'), waitingSince)
+  }
+  if (!currentHealth()) redraw()
+}
+
+/** Records that a round has failed. Only a health summary from that round remains valid. */
+function recordProblem(problem, roundStarted) {
+  state.problem = problem
+  if (healthRequestedAt < roundStarted) healthRequestedAt = 0
 }
 
 /** Requests everything now, for example after a change. */
@@ -63,16 +99,21 @@ async function poll() {
   const round = nextRound
   nextRound++
 
-  state.problem = await loadRound(round)
-  if (!state.problem) state.lastResponse = nodeTime()
+  waitingSince = started
+  const problem = await loadRound(round)
+  waitingSince = null
+  if (problem) {
+    recordProblem(problem, started)
+  } else {
+    state.problem = null
+    state.lastResponse = nodeTime()
+  }
   redraw()
 
   if (document.hidden || state.problem?.status === 401) return
 
-  // The node forwards most requests to all members, so large clusters are polled less often.
-  const intervalMs = 2000 + 50 * (state.cluster?.members.length ?? 0)
   clearTimeout(timer) // a refresh may have overlapped with this round
-  timer = setTimeout(poll, Math.max(200, intervalMs - (Date.now() - started)))
+  timer = setTimeout(poll, Math.max(200, pollIntervalMs() - (Date.now() - started)))
 }
 
 /** Sends the requests that are due in a round. Returns the first Problem, or null. */
@@ -89,7 +130,8 @@ async function loadRound(round) {
   if (!mayObserve()) return null
 
   const requests = [loadSeconds()]
-  if (round % 2 === 0 || !state.cluster) requests.push(loadHealth(round))
+  const hasLostContact = Boolean(state.problem) || !currentHealth()
+  if (round % 2 === 0 || !state.cluster || hasLostContact) requests.push(loadHealth(round))
   if (round % 5 === 0) requests.push(loadEvents())
   if (round % 30 === 0) requests.push(loadMinutes())
   for (const result of await Promise.allSettled(requests)) {
@@ -117,7 +159,10 @@ async function loadHealth(round) {
 }
 
 async function loadHealthSummary() {
+  const requestedAt = Date.now()
   state.health = await get('/v1/cluster/health')
+  healthRequestedAt = requestedAt
+  redraw()
 }
 
 async function loadReadOnlyReason() {
@@ -143,11 +188,26 @@ async function loadRing() {
 
 async function loadEvents() {
   const { events, unreachable = {} } = await get(`/v1/events?limit=${maxEvents}`)
-  // Keep what only unreachable nodes know, or the past would change during an outage.
-  const kept = state.events.filter((event) => event.seen_by.every((name) => name in unreachable))
-  const all = [...withTimes(events), ...kept]
+  // Keep what unreachable nodes have contributed to, or the past would change during an outage.
+  const kept = state.events.filter((event) => event.seen_by.some((name) => name in unreachable))
+  const fresh = withTimes(events)
+  for (const event of [...kept].reverse()) {
+    const index = fresh.findLastIndex((report) => isReportOf(event, report))
+    if (index >= 0) fresh.splice(index, 1)
+  }
+  const all = [...fresh, ...kept]
   state.events = all.sort((a, b) => b.t - a.t).slice(0, maxEvents)
   state.unreachableNodes = unreachable
+}
+
+/** Whether report is an event as only some of its witnesses describe it. */
+function isReportOf(event, report) {
+  const clockToleranceMs = 2000
+  const delayMs = report.t - event.t // an event has the time of its first witness
+  const subject = ['kind', 'node', 'ring', 'user', 'action']
+  if (delayMs < -clockToleranceMs || delayMs > eventMergeWindowMs) return false
+  if (subject.some((field) => event[field] !== report[field])) return false
+  return report.seen_by.some((name) => event.seen_by.includes(name))
 }
 
 async function loadMinutes() {

@@ -52,7 +52,7 @@ function isSelf(name) {
 function userListPage() {
   const view = viewState('users', (handover) => loadView({ filter: '', ...handover }, loadUsers))
   const subtitle = currentUser.name
-    ? 'The built-in user admin is not listed. Its password comes from the cluster secret.'
+    ? 'The cluster secret always gives access as admin, whether or not that user is listed.'
     : 'This node gives admin permission to requests without a password.'
   return [
     titleBar({

@@ -17,7 +17,7 @@ export const missingEntry = { versions: [], context: 'none', etag: null, wasDele
  * and atLeast the context of a write that it must include. Both are optional.
  */
 export async function readEntry(bucket, key, { previewBytes, level = '', atLeast = '' }) {
-  const query = `preview=${previewBytes}${level ? `&r=${level}` : ''}`
+  const query = `preview=${previewBytes}${level ? `&r=${encodeURIComponent(level)}` : ''}`
   const headers = atLeast ? { 'Rondo-Context': atLeast } : {}
   try {
     const response = await request(`/v1/kv/${keyTarget(bucket, key, query)}`, { headers })

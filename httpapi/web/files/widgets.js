@@ -73,3 +73,10 @@ export function table(caption, columns, rows) {
     h('tbody', {}, rows),
   )
 }
+
+/** A list of [name, content]. Falsy entries are skipped. */
+export function factList(facts) {
+  return h('dl', { class: 'facts' },
+    facts.filter(Boolean).map(([name, content]) => [h('dt', {}, name), h('dd', {}, content)]),
+  )
+}

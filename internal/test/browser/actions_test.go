@@ -43,6 +43,12 @@ func (b *tab) press(text string) {
 	b.act(enabled(pressable, text), "element.click()")
 }
 
+// openNode follows the link to the page of a node.
+func (b *tab) openNode(name string) {
+	b.t.Helper()
+	b.act(enabled(".node-link", name), "element.click()")
+}
+
 // answer clicks on a button of the confirmation dialog.
 func (b *tab) answer(text string) {
 	b.t.Helper()
@@ -58,6 +64,12 @@ func control(label string) string {
 func (b *tab) fill(label, value string) {
 	b.t.Helper()
 	b.act(control(label), fmt.Sprintf("if (element.matches(':disabled')) return false; element.value = %s; element.dispatchEvent(new Event('input'))", js(value)))
+}
+
+// tick toggles the checkbox with a label.
+func (b *tab) tick(label string) {
+	b.t.Helper()
+	b.act(enabled("label:has(:enabled)", label), "element.click()")
 }
 
 // valueOf returns what the control with a label contains.
@@ -121,7 +133,7 @@ func (b *tab) docShot(file string, height int64) {
 	if !*docs {
 		return
 	}
-	b.do(chromedp.EmulateViewport(1040, height))
+	b.do(chromedp.EmulateViewport(1240, height))
 	b.until("scrollTo(0, 0), " + nextFrame)
 	picture, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())
 	require.NoError(b.t, err)

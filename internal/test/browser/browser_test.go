@@ -203,6 +203,18 @@ func (b *tab) shows(text string) {
 	b.until(fmt.Sprintf("document.getElementById('page').innerText.includes(%s)", js(text)))
 }
 
+// matches waits until the page's text matches a JavaScript regular expression.
+func (b *tab) matches(pattern string) {
+	b.t.Helper()
+	b.until(fmt.Sprintf("new RegExp(%s).test(document.getElementById('page').innerText)", js(pattern)))
+}
+
+// showsHealth waits until the indicator in the header has this text.
+func (b *tab) showsHealth(text string) {
+	b.t.Helper()
+	b.until("document.querySelector('header .health')?.innerText === " + js(text))
+}
+
 // prepare runs a script at the start of each page that is opened from now on.
 func (b *tab) prepare(script string) {
 	b.t.Helper()

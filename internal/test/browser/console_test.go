@@ -195,7 +195,7 @@ func (c *console) interceptNext(method, replacement string) {
 func testBackups(c *console) {
 	c.visit("#/backups")
 	c.shows("none has been recorded")
-	c.shows("rondo backup s3://my-bucket/rondo --node " + c.node)
+	c.shows("This node has no backup location.")
 	c.inspect("backups-none")
 
 	recordBackup := func(age time.Duration) {
@@ -210,6 +210,6 @@ func testBackups(c *console) {
 }
 
 // refresh makes the console poll now, as it does when its tab becomes visible.
-func (c *console) refresh() {
-	eval[any](c.tab, "void document.dispatchEvent(new Event('visibilitychange'))")
+func (b *tab) refresh() {
+	eval[any](b, "void document.dispatchEvent(new Event('visibilitychange'))")
 }

@@ -86,10 +86,23 @@ func TestPages(t *testing.T) {
 	} {
 		b.visit(p.hash)
 		b.shows(p.text)
+		b.showsHealth("Healthy")
 		b.inspect(p.name)
 	}
 	b.visit("#/")
 	b.shows("Each circle: one replica")
+
+	// The tab may contact only n1, which must relay the requests about n2.
+	b.openNode("n2")
+	b.shows("As n2 sees it")
+	b.matches(`n3\s+alive\s+[\d.]+ [µm]?s`)
+	b.matches(`in use [\d.]+ MB`)
+	b.matches(`name\s+n2\s+flag`)
+	b.inspect("node")
+	b.tick("Show defaults")
+	b.matches(`weight\s+1\s+default`)
+	b.visit("#/nodes/n9")
+	b.shows("The cluster has no such node.")
 }
 
 // The overview page shows that the cluster is read-only, and the age of the last backup.
@@ -101,6 +114,7 @@ func TestReadOnlyAndBackupAge(t *testing.T) {
 	b.shows("The last backup is 26 hours old.")
 	b.shows("The cluster is read-only")
 	b.shows("maintenance until 10:00 UTC")
+	b.showsHealth("Read-only")
 	b.shot("read-only")
 }
 

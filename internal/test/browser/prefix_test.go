@@ -52,8 +52,9 @@ func TestPathPrefix(t *testing.T) {
 	}
 	b.shows("curl '" + base + "/v1/history'")
 	checkLinks()
-	b.visit("#/backups")
-	b.shows("--node " + base)
+	b.openNode("n1")
+	b.shows("Uptime")
+	checkLinks()
 
 	for _, key := range []string{"../accounts/root", "..", "a//b"} {
 		escaped := url.PathEscape(key)

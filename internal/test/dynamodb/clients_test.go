@@ -41,16 +41,13 @@ var (
 
 // testGuregu runs the tests of an object mapper that was written for DynamoDB, without changes.
 func testGuregu(t *testing.T, c *cluster) {
-	const (
-		transactions = "^(TestTx|TestTxRetry)$"
-		wantPassed   = 45 // all the others in v2.6.0
-	)
+	const wantPassed = 47 // all tests of v2.6.0
 	program := filepath.Join(t.TempDir(), "guregu.test")
 	run(t, moduleDir, nil, "go", "test", "-c", "-vet=off", "-o", program, "github.com/guregu/dynamo/v2")
 
 	variables := c.environment(c.addUser(t, "guregu", "admin"))
 	variables = append(variables, "DYNAMO_TEST_ENDPOINT="+c.nodes[0].URL())
-	output := run(t, "", variables, program, "-test.v", "-test.skip", transactions)
+	output := run(t, "", variables, program, "-test.v")
 
 	// Its tests skip themselves if they are not configured.
 	if skipped := skippedTest.FindAllString(output, -1); len(skipped) > 0 {

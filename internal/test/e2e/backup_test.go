@@ -123,7 +123,7 @@ func (env *recipeEnv) deleteCarts() {
 	env.t.Helper()
 	env.backups.run("copy", "many", "carts")
 	env.carts = env.backups.sum("carts")
-	env.backups.run("backup", env.backups.url())
+	env.backups.run("job", "backup")
 	env.backups.run("empty", "carts", "--yes")
 }
 

@@ -61,7 +61,7 @@ func runShell(t *testing.T, script string) string {
 func TestDevVerifyWithRegions(t *testing.T) {
 	t.Parallel()
 	s := startDev(t, "--regions", "eu,us", "--secure", "--verify", "--duration", "5s", "--every", "1s", "--seed", "1")
-	s.until(`^ +\ds  link between regions cut for `)
+	s.until(`^ +\d+s  link between regions cut for `)
 	s.until(`^ +\d+s  no more faults: `)
 	s.until(`^PASS: no violations in [\d,]+ operations\.$`)
 	s.end(shell.ExitOK, false)

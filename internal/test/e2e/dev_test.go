@@ -98,7 +98,7 @@ func TestDevVerify(t *testing.T) {
 	t.Parallel()
 	s := startDev(t, "--verify", "--duration", "4s", "--every", "1s", "--seed", "1")
 	s.until(`^Fault injection: gentle, .* Clients read and write for 4s; then the history is checked\.$`)
-	s.until(`^ +\ds  n[123](: kill -9|: frozen|: SIGTERM)`)
+	s.until(`^ +\d+s  n[123](: kill -9|: frozen|: SIGTERM)`)
 	s.until(`^ +\d+s  no more faults: `)
 	s.until(`^PASS: no violations in [\d,]+ operations\.$`)
 	s.until(`^Stopping\.$`)

@@ -109,7 +109,8 @@ func (r reader) prints(code, out string) {
 			rest = after
 		}
 	}
-	if n := strings.Count(out, `"code":`); n != errors {
+	// The failed operations of a transaction have codes too, but are part of one error.
+	if n := strings.Count(out, `"code":`) - strings.Count(out, `{"index":`); n != errors {
 		r.t.Errorf("%d errors, want %d:\n%s\n%s", n, errors, code, out)
 	}
 }

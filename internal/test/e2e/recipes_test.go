@@ -147,6 +147,7 @@ type scenario struct {
 	wantOwners []string             // the ring's members after the recipe
 	check      func(env *recipeEnv) // optional; makes further assertions after the recipe
 	secured    bool                 // the nodes and the script have a cluster secret
+	backupTo   bool                 // the nodes have a backup location
 	// allowedFailures is how many requests may fail because they were in flight when a node was
 	// killed or closed a connection.
 	allowedFailures int
@@ -177,9 +178,9 @@ var scenarios = map[string]scenario{
 		wantOwners: []string{"m1", "m2", "m3"}, check: func(env *recipeEnv) { env.checkStopped("n1", "n2", "n3") },
 		allowedFailures: 3,
 	},
-	"Schedule nightly backups": {members: 3, wantOwners: []string{"n1", "n2", "n3"}},
+	"Schedule nightly backups": {members: 3, wantOwners: []string{"n1", "n2", "n3"}, allowedFailures: 3},
 	"Restore a deleted bucket": {
-		members: 3, setup: (*recipeEnv).deleteCarts, wantOwners: []string{"n1", "n2", "n3"},
+		members: 3, backupTo: true, setup: (*recipeEnv).deleteCarts, wantOwners: []string{"n1", "n2", "n3"},
 		check: (*recipeEnv).checkCartsRestored,
 	},
 	"Recover from a zone outage": {
@@ -233,6 +234,9 @@ func newRecipeEnv(t *testing.T, p scenario) *recipeEnv {
 		require.NoError(t, os.WriteFile(filepath.Join(env.dir, "secret"), []byte(firstSecret), 0o600))
 	}
 	flags := []string{"--auto-replace", "3s", "--cache", "16MiB"}
+	if p.backupTo {
+		flags = append(flags, "--backup-to", t.TempDir())
+	}
 	zoned := func(i int) []string {
 		if !p.zones {
 			return nil

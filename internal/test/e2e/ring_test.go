@@ -201,7 +201,7 @@ func TestRingChangesUnderLoad(t *testing.T) {
 				return admin.ChangeRing(ctx, c, api.RingChange{Remove: []string{"n5"}}, true)
 			})
 		require.NoError(t, err)
-		n5.cli("leave", "--timeout", "2m")
+		n5.cli("leave", "--yes", "--timeout", "2m")
 		return expected{plan: &planned.Plan}
 	})
 	c.awaitEmpty(n5)

@@ -61,6 +61,7 @@ func TestProxies(t *testing.T) {
 	}{
 		{"keys", (*proxiedCluster).testKeys},
 		{"sizes", (*proxiedCluster).testSizes},
+		{"transfers", (*proxiedCluster).testTransfers},
 		{"signatures", (*proxiedCluster).testSignatures},
 		{"rules", (*proxiedCluster).testRules},
 		{"restart", (*proxiedCluster).testRestart},

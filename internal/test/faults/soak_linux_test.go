@@ -290,7 +290,7 @@ func (s *soak) createBuckets() {
 	}
 }
 
-// soakWorkloads are all workloads of package verify.
+// soakWorkloads are all workloads of package verify, except those that its TxnClients run.
 var soakWorkloads = append(verify.Workloads(), verify.Expiring)
 
 // verifyConfig describes the main load of a round. It takes a fraction of one processor.
@@ -301,7 +301,8 @@ func (s *soak) verifyConfig(user *api.User, round int) verify.Config {
 		Run:                fmt.Sprint(roundPrefix, round),
 		Seed:               uint64(round),
 		Workloads:          soakWorkloads,
-		Clients:            8,
+		Clients:            11,
+		TxnClients:         3,
 		Keys:               8,
 		Pace:               60 * time.Millisecond,
 		Timeout:            soakTimeout,

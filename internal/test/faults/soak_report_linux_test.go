@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
 	"github.com/rondodb/rondo/internal/test/inspect"
 	"github.com/rondodb/rondo/internal/test/trend"
 )
@@ -225,7 +226,7 @@ func (s *soak) checkCoverage() {
 		"faults during a ring change", "served: " + lwwBucket, "served: " + tableBucket,
 	}
 	required = slices.AppendSeq(required, maps.Keys(requiredMetrics))
-	for _, workload := range soakWorkloads {
+	for _, workload := range slices.Concat(soakWorkloads, verify.TxnWorkloads()) {
 		required = append(required, "served: "+string(workload))
 	}
 	for _, fault := range soakFaults {

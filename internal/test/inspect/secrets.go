@@ -74,8 +74,12 @@ func findKey(text []byte) []int {
 	return nil
 }
 
+// caChecksum matches the checksum of the public CA certificate in a log, which looks like a key.
+var caChecksum = regexp.MustCompile(`ca_sha256(=|":")[0-9a-f]{64}`)
+
 // NoSecrets returns an error if text contains a password, a cryptographic key or a stored value.
 func NoSecrets(text []byte) error {
+	text = caChecksum.ReplaceAll(text, nil)
 	var errs []error
 	found := func(what string, at []int) {
 		if at != nil {

@@ -39,25 +39,32 @@ func TestDynamoDB(t *testing.T) {
 	c := newItemClient(t, nodes)
 	c.createBuckets(t)
 
-	comparisons := []struct {
-		name             string
-		dynamoDB, native func(id itemID) error
-	}{
+	printCPURatios(t, nodes, []cpuComparison{
 		{"GetItem / GET", c.getItem, c.get},
 		{"PutItem / PUT", c.putItem, c.put},
 		{"UpdateItem / GET and PUT with If-Match", c.updateItem, c.update},
 		{"Query / range read, of 10 items", c.query, c.readRange},
-	}
+	})
+}
+
+// cpuComparison is an operation, and the one that its cost is divided by.
+type cpuComparison struct {
+	name               string
+	measured, baseline func(id itemID) error
+}
+
+// printCPURatios measures the operations in alternating turns, and prints a table.
+func printCPURatios(t *testing.T, nodes []*proc.Process, comparisons []cpuComparison) {
 	var rows []*row
 	for _, comparison := range comparisons {
 		rows = append(rows, &row{name: "CPU of " + comparison.name})
 	}
 	for range *rounds {
 		for i, comparison := range comparisons {
-			dynamoDB := cpuPerOperation(t, nodes, comparison.dynamoDB)
-			native := cpuPerOperation(t, nodes, comparison.native)
-			rows[i].ratios = append(rows[i].ratios, quotient(dynamoDB, native))
-			t.Logf("%s: %v / %v", rows[i].name, dynamoDB, native)
+			measured := cpuPerOperation(t, nodes, comparison.measured)
+			baseline := cpuPerOperation(t, nodes, comparison.baseline)
+			rows[i].ratios = append(rows[i].ratios, quotient(measured, baseline))
+			t.Logf("%s: %v / %v", rows[i].name, measured, baseline)
 		}
 	}
 	var b strings.Builder

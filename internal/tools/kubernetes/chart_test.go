@@ -84,7 +84,7 @@ func TestGeneratedFilesAreCurrent(t *testing.T) {
 
 	// A new template must not be left out of the plain manifests.
 	got := slices.Sorted(maps.Keys(install(t, "rondo", valuesOf(t, minimal)).files))
-	if want := slices.Sorted(slices.Values(plainManifests["kubernetes.yaml"])); !slices.Equal(got, want) {
+	if want := slices.Sorted(slices.Values(plainTemplates)); !slices.Equal(got, want) {
 		t.Errorf("the chart renders %v, but kubernetes.yaml has %v", got, want)
 	}
 }
@@ -93,7 +93,7 @@ func TestGeneratedFilesAreCurrent(t *testing.T) {
 func TestCombinations(t *testing.T) {
 	files, err := filepath.Glob("*/*.yaml")
 	require.NoError(t, err)
-	require.GreaterOrEqual(t, len(files), 5, "values files: %v", files)
+	require.GreaterOrEqual(t, len(files), 4, "values files: %v", files)
 	for _, file := range files {
 		t.Run(file, func(t *testing.T) {
 			for _, message := range lint.RunAll(chartDir, valuesOf(t, file), namespace).Messages {
@@ -157,7 +157,6 @@ func TestEveryValueHasAnEffect(t *testing.T) {
 		"networkPolicy.peers":       {minimal, "[{podSelector: {}}]"},
 		"podMonitor.enabled":        {"testdata/added-region.yaml", "true"},
 		"podMonitor.existingSecret": {everything, "other"},
-		"backup.existingSecret":     {everything, "other"},
 		"backup.existingClaim":      {singleNode, "other"},
 		"backup.s3.url":             {everything, "s3://other"},
 		"fullnameOverride":          {minimal, "other"},
@@ -203,7 +202,7 @@ func TestNullValues(t *testing.T) {
 func TestRefusedValues(t *testing.T) {
 	t.Parallel()
 	const (
-		backup = "backup: {enabled: true, existingSecret: user, "
+		backup = "backup: {enabled: true, "
 		join   = `join: ["us:7072"], `
 	)
 	for _, test := range []struct{ change, want string }{
@@ -216,7 +215,7 @@ func TestRefusedValues(t *testing.T) {
 		{"image: {repository: 'rondo:1'}", "/image/repository"},
 		{"storage: {size: 20}", "/storage/size"},
 
-		{"fullnameOverride: " + strings.Repeat("a", 46), "at most 45"},
+		{"fullnameOverride: " + strings.Repeat("a", 53), "at most 52"},
 		{"fullnameOverride: 1st", "starts with a letter"},
 		{"region: " + strings.Repeat("r", 30) + ", fullnameOverride: " + strings.Repeat("a", 30), "shorten region"},
 		{"secret: {existingSecret: ''}", "openssl rand -hex 32 | kubectl create secret generic rondo -n prod"},
@@ -243,10 +242,12 @@ func TestRefusedValues(t *testing.T) {
 		{"podMonitor: {enabled: true}", "podMonitor.existingSecret"},
 		{"prometheusRule: {enabled: true}", "podMonitor.enabled=true"},
 		{"prometheusRule: {disabledAlerts: [RondoBackup]}", "does not exist"},
-		{"backup: {enabled: true}", "backup.existingSecret"},
 		{backup + "users: true}", "need a location"},
 		{backup + "existingClaim: c, s3: {region: r}}", "remove one"},
-		{backup + "existingClaim: c, extraEnv: [{name: RONDO_NODE}]}", "RONDO_NODE"},
+		{backup + "existingClaim: c, interval: '0 2 * * *'}", "/backup/interval"},
+		{"settings: {backup-to: /backup}", "use the values under backup"},
+		{"settings: {admin-password-file: /p}", "use the value admin.existingSecret"},
+		{"provision: {users: {shop: {grants: [observe]}}}", "existingSecret"},
 	} {
 		_, err := release{name: "rondo", values: valuesOf(t, minimal, test.change)}.render()
 		wantError(t, test.change, err, test.want)
@@ -303,7 +304,7 @@ func TestUpgrades(t *testing.T) {
 		{"", "replicas: 5", ""},
 		{"replicas: 5", "", "would delete the pod rondo-4, which may own data: set replicas=5"},
 		{"replicas: 5", "replicas: 4, decommissioned: [rondo-4]", ""},
-		{"replicas: 5", "decommissioned: [rondo-4]", "kubectl exec -n prod rondo-3 -- /rondo leave"},
+		{"replicas: 5", "decommissioned: [rondo-4]", "kubectl exec -n prod rondo-3 -- /rondo leave --yes"},
 		{"replicas: 5, founders: 5", "founders: 5, decommissioned: [rondo-3, rondo-4]", ""},
 		{"replicas: 1, founders: 1", "", ""},
 
@@ -354,7 +355,7 @@ func TestReleasesAreSeparate(t *testing.T) {
 	first := install(t, "rondo", values)
 	second := install(t, "shop", values)
 
-	names := regexp.MustCompile(`(?m)^  name: .*|RONDO_CLUSTER.*|RONDO_NODE.*`)
+	names := regexp.MustCompile(`(?m)^  name: .*|RONDO_CLUSTER.*|RONDO_BACKUP_TO.*`)
 	for file, text := range first.files {
 		for _, name := range names.FindAllString(text, -1) {
 			if slices.Contains(names.FindAllString(second.files[file], -1), name) {
@@ -381,7 +382,6 @@ func TestInvalidObjectsAreFound(t *testing.T) {
 		{"- name: tls", "- name: certificate", "no volume"},
 		{"GOMEMLIMIT", "RONDO_ZONE", "twice"},
 		{"selector: {", "selector: {tier: db, ", "does not select"},
-		{"name: rondo-backup,", "name: rondo,", "selects the backup pods"},
 	} {
 		var decoded objects
 		var err error

@@ -9,12 +9,11 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// plainManifests lists the templates of each plain manifest. The file of the same name in plain/
-// has its values, and starts with its header.
-var plainManifests = map[string][]string{
-	"kubernetes.yaml":        {"services.yaml", "networkpolicy.yaml", "poddisruptionbudget.yaml", "statefulset.yaml"},
-	"kubernetes-backup.yaml": {"backup.yaml"},
-}
+// plainValues has the values of the plain manifest, and starts with its header.
+const plainValues = "plain/kubernetes.yaml"
+
+// plainTemplates are the templates of the plain manifest, in order.
+var plainTemplates = []string{"services.yaml", "networkpolicy.yaml", "poddisruptionbudget.yaml", "statefulset.yaml"}
 
 // tableMarker precedes the table of values, which ends the chart's README.
 const tableMarker = "<!-- Generated from values.yaml: make manifests -->\n"
@@ -43,25 +42,24 @@ func generatedFiles() (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	manifest, err := plainManifest()
+	if err != nil {
+		return nil, fmt.Errorf("generate kubernetes.yaml: %w", err)
+	}
 	files := map[string]string{
+		deployDir + "kubernetes.yaml": manifest,
 		chartDir + "files/rules.yaml": "# Generated from deploy/prometheus/rules.yaml: make manifests\n\n" + string(rules),
 		chartDir + "README.md":        readme,
-	}
-	for name, templates := range plainManifests {
-		files[deployDir+name], err = plainManifest("plain/"+name, templates)
-		if err != nil {
-			return nil, fmt.Errorf("generate %s: %w", name, err)
-		}
 	}
 	return files, nil
 }
 
-func plainManifest(valuesFile string, templates []string) (string, error) {
-	source, err := os.ReadFile(valuesFile)
+func plainManifest() (string, error) {
+	source, err := os.ReadFile(plainValues)
 	if err != nil {
 		return "", err
 	}
-	values, err := readValues(valuesFile)
+	values, err := readValues(plainValues)
 	if err != nil {
 		return "", err
 	}
@@ -71,7 +69,7 @@ func plainManifest(valuesFile string, templates []string) (string, error) {
 	}
 
 	var documents []string
-	for _, name := range templates {
+	for _, name := range plainTemplates {
 		document, ok := result.files[name]
 		if !ok {
 			return "", fmt.Errorf("the chart does not render %s", name)

@@ -7,7 +7,6 @@ import (
 
 	monitoring "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
 	apps "k8s.io/api/apps/v1"
-	batch "k8s.io/api/batch/v1"
 	core "k8s.io/api/core/v1"
 	networking "k8s.io/api/networking/v1"
 	policy "k8s.io/api/policy/v1"
@@ -24,7 +23,6 @@ type objects struct {
 	NetworkPolicies []networking.NetworkPolicy
 	Budgets         []policy.PodDisruptionBudget
 	StatefulSets    []apps.StatefulSet
-	CronJobs        []batch.CronJob
 	PodMonitors     []monitoring.PodMonitor
 	PrometheusRules []monitoring.PrometheusRule
 }
@@ -47,8 +45,6 @@ func (o *objects) add(document []byte) error {
 		return appendDecoded(&o.Budgets, document)
 	case "apps/v1 StatefulSet":
 		return appendDecoded(&o.StatefulSets, document)
-	case "batch/v1 CronJob":
-		return appendDecoded(&o.CronJobs, document)
 	case "monitoring.coreos.com/v1 PodMonitor":
 		return appendDecoded(&o.PodMonitors, document)
 	case "monitoring.coreos.com/v1 PrometheusRule":
@@ -89,14 +85,6 @@ func (o *objects) check() error {
 		if !selector.Matches(labels.Set(set.Template.Labels)) {
 			errs = append(errs, fmt.Errorf("%s does not select the nodes", owner))
 		}
-		for _, job := range o.CronJobs {
-			if selector.Matches(labels.Set(job.Spec.JobTemplate.Spec.Template.Labels)) {
-				errs = append(errs, fmt.Errorf("%s selects the backup pods", owner))
-			}
-		}
-	}
-	for _, job := range o.CronJobs {
-		errs = append(errs, checkPod(job.Spec.JobTemplate.Spec.Template.Spec, nil))
 	}
 	return errors.Join(errs...)
 }

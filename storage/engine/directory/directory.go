@@ -22,9 +22,12 @@ const (
 
 const (
 	// Format is the version of everything that is stored in the directory. A build rejects later
-	// formats, because it would mistake unknown data for corruption. Version 0.1.0 has format 3, and
-	// every later release must read it.
-	Format = 3
+	// formats, because it would mistake unknown data for corruption. Format 4 has added the locks and
+	// slots of transactions.
+	Format = 4
+
+	// oldestFormat is that of version 0.1.0, which every later release must read.
+	oldestFormat = 3
 
 	// maxStarts is the length of Identity.Starts.
 	maxStarts = 16
@@ -179,7 +182,8 @@ func (d *Directory) RecordReadFailure(readErr error) error {
 	return d.UpdateIdentity(func(identity *Identity) { identity.ReadFailures = [2]time.Time{first, now} })
 }
 
-// RecordStart assigns a number to a start that has opened the database, and clears CleanShutdown.
+// RecordStart assigns a number to a start that has opened the database, and clears CleanShutdown. It
+// also raises the format, before anything is written that an earlier build cannot read.
 func (d *Directory) RecordStart(now time.Time) error {
 	return d.UpdateIdentity(func(identity *Identity) {
 		previousTime := uint64(0)
@@ -195,6 +199,7 @@ func (d *Directory) RecordStart(now time.Time) error {
 		}
 		identity.Starts = append([]uint64{start}, earlier...)
 		identity.CleanShutdown = nil
+		identity.Format = Format
 	})
 }
 

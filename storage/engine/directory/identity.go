@@ -143,7 +143,7 @@ func checkFormat(path string, content []byte) error {
 		return fmt.Errorf("%w: %s in %s: %w", ErrForeign, identityName, path, err)
 	}
 	switch {
-	case header.Format == Format:
+	case header.Format >= oldestFormat && header.Format <= Format:
 		return nil
 	case header.Format == 0:
 		return fmt.Errorf("%w: %s in %s names no format, so it is corrupt or belongs to another program", ErrForeign, identityName, path)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -13,8 +14,13 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	report "github.com/rondodb/rondo/cmd/rondo/cli/verify"
 	"github.com/rondodb/rondo/cmd/rondo/lab/chaos"
+	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 	"github.com/rondodb/rondo/cmd/rondo/lab/verify"
+	"github.com/rondodb/rondo/internal/pacing"
 )
+
+// maxWarmUp limits how long the load runs before the faults and --duration begin.
+const maxWarmUp = 20 * time.Second
 
 // verifyUnderFaults generates load while it injects faults, for --duration or until stopCtx ends.
 // It then heals the cluster and prints the report. When killCtx ends, it returns immediately.
@@ -46,7 +52,7 @@ func (c *localCluster) verifyUnderFaults(stopCtx, killCtx context.Context) error
 func (c *localCluster) verifyConfig() (verify.Config, error) {
 	// A sticky client is affected only by the faults of its own node, and only until its short
 	// timeout.
-	config := verify.Config{Seed: c.opts.seed, Sticky: true, Timeout: time.Second, Batches: true}
+	config := verify.Config{Seed: c.opts.seed, Sticky: true, Timeout: time.Second, Batches: true, TxnClients: 3}
 	for _, n := range c.nodes {
 		config.Nodes = append(config.Nodes, n.URL())
 		config.Names = append(config.Names, n.Name)
@@ -84,12 +90,15 @@ func (c *localCluster) loadUnderFaults(stopCtx, killCtx context.Context, verifie
 		return nil, err
 	}
 
-	loadCtx, endLoad := context.WithTimeout(stopCtx, c.opts.duration)
+	loadCtx, endLoad := context.WithCancel(stopCtx)
 	defer endLoad()
 	injectorErr := make(chan error, 1)
 	go func() {
-		defer endLoad() // a node that fails to restart ends the load
-		injectorErr <- injector.InjectFaults(loadCtx)
+		defer endLoad() // also if a node fails to restart
+		awaitFirstTransaction(loadCtx, verifier)
+		faultsCtx, cancel := context.WithTimeout(loadCtx, c.opts.duration)
+		defer cancel()
+		injectorErr <- injector.InjectFaults(faultsCtx)
 	}()
 	loadErr := verifier.GenerateLoad(loadCtx)
 	endLoad()
@@ -102,6 +111,19 @@ func (c *localCluster) loadUnderFaults(stopCtx, killCtx context.Context, verifie
 		return nil, err
 	}
 	return verifier.Finish(killCtx)
+}
+
+// awaitFirstTransaction waits up to maxWarmUp for a transaction to succeed. The first one in a cluster
+// takes several extra round trips, and a fault during those could leave a short run inconclusive.
+func awaitFirstTransaction(ctx context.Context, verifier *verify.Verifier) {
+	ctx, cancel := context.WithTimeout(ctx, maxWarmUp)
+	defer cancel()
+	succeeded := func(o check.Op) bool { return o.Outcome == check.OK && len(o.Steps) > 1 }
+	for !slices.ContainsFunc(verifier.History(), succeeded) {
+		if pacing.Sleep(ctx, 100*time.Millisecond) != nil {
+			return
+		}
+	}
 }
 
 // reportVerdict prints the report. Unless the verification passed, it saves the history in dataDir

@@ -18,8 +18,10 @@ import (
 
 const leaveHelp = `Decommission the node given by --node: remove it from the ring, and wait until
 it has handed off all its data. You can then stop it and delete its data
-directory. The command is suitable as the stop hook of a container that will not
-be restarted.
+directory.
+
+The command names the node and asks for confirmation. Use --yes in scripts, and
+in the stop hook of a container that will not be restarted.
 
 If another ring change is in progress, the command waits for it, so several
 nodes can leave in sequence. "rondo ring remove" makes the same change, but
@@ -33,7 +35,7 @@ The exit code is 0 if the cluster no longer needs the node, 1 if the node cannot
 leave or the change was cancelled, and 4 if --timeout expired.`
 
 const leaveExamples = `  rondo leave --node http://n4:7070
-  rondo leave --node http://n4:7070 --timeout 10m && systemctl disable --now rondo
+  rondo leave --node http://n4:7070 --yes --timeout 10m && systemctl disable --now rondo
   rondo leave --wait=false`
 
 // NewLeaveCommand returns the command "rondo leave".
@@ -51,6 +53,7 @@ func NewLeaveCommand(s *shell.Session) *cobra.Command {
 		},
 	}
 	wait := cmd.Flags().Bool("wait", true, "wait until the node has handed off all its data; with --wait=false, return once the change has started")
+	yes := cmd.Flags().BoolP("yes", "y", false, shell.YesHelp)
 	timeout := shell.AddWaitTimeoutFlag(cmd.Flags())
 
 	cmd.RunE = s.WithClient(func(cmd *cobra.Command, _ []string, c *client.Client) error {
@@ -58,6 +61,11 @@ func NewLeaveCommand(s *shell.Session) *cobra.Command {
 			return shell.UsageError(fmt.Errorf("--node lists %d nodes: give only the one that should leave", count))
 		}
 		d := &decommission{session: s, client: c, wait: *wait, status: "the node has not responded"}
+		if !*yes {
+			if err := d.confirm(cmd); err != nil {
+				return err
+			}
+		}
 		return d.run(cmd.Context(), *timeout)
 	})
 	return cmd
@@ -70,12 +78,40 @@ type decommission struct {
 	client  *client.Client // connected to the leaving node
 	wait    bool           // --wait
 
+	id     string // of the node; "" until it has responded
 	name   string // of the node, quoted for output
 	status string // progress message
 
 	// ringVersion is the latest ring version under which the node is known to be leaving, or 0 if
 	// it has not started to leave.
 	ringVersion uint64
+}
+
+// confirm asks whether the node should leave.
+func (d *decommission) confirm(cmd *cobra.Command) error {
+	if err := d.session.RequireTerminal(cmd); err != nil {
+		return err
+	}
+	if _, err := d.nodeStatus(cmd.Context()); err != nil {
+		return err
+	}
+	return d.session.Confirm(cmd, "Remove "+d.name+" from the ring, and move its data to the other nodes?")
+}
+
+// nodeStatus returns the status of the leaving node. That remains the one that responded first, even if
+// --node is a load balancer.
+func (d *decommission) nodeStatus(ctx context.Context) (*api.Node, error) {
+	c := d.client
+	if d.id != "" {
+		c = c.About(d.id)
+	}
+	self, err := admin.NodeStatus(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	d.id = self.ID
+	d.name = shell.Quote(self.Name)
+	return self, nil
 }
 
 // run calls takeNextAction until it is done, and shows the status meanwhile. A timeout of 0 means
@@ -106,7 +142,7 @@ func (d *decommission) run(ctx context.Context, timeout time.Duration) error {
 // takeNextAction checks the state of the node and takes the next action. It reports done when the
 // node can be stopped or, without --wait, when the change has started.
 func (d *decommission) takeNextAction(ctx context.Context) (done bool, err error) {
-	self, err := admin.NodeStatus(ctx, d.client)
+	self, err := d.nodeStatus(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -114,7 +150,6 @@ func (d *decommission) takeNextAction(ctx context.Context) (done bool, err error
 	if err != nil {
 		return false, err
 	}
-	d.name = shell.Quote(self.Name)
 	if cluster.Ring == 0 {
 		return true, d.printf("%s is not a member of a ring: there is nothing to leave.\n", d.name)
 	}

@@ -24,6 +24,11 @@ import (
 // DrainTime is the time limit for a graceful shutdown.
 const DrainTime = 10 * time.Second
 
+// ExitInvalidSetting is the exit code after which a service manager should not restart the node. It is
+// EX_CONFIG of sysexits.h. shell.ExitUsage would not do, because a Go program also exits with 2 when it
+// crashes.
+const ExitInvalidSetting = 78
+
 const serveHelp = `Run a node until it receives SIGTERM or Ctrl-C. It then shuts down gracefully:
 it stops accepting requests, finishes those in flight, notifies the other nodes,
 flushes its data, and exits with 0 within 10 seconds.
@@ -35,7 +40,10 @@ delay. SIGHUP is ignored.
 Every flag can also be set as an environment variable (--http is RONDO_HTTP) or
 as a key in the TOML file given by --config. Flags override the environment,
 which overrides the file. "rondo config print" shows the effective values and
-their sources.`
+their sources.
+
+The exit code is 78 if a setting is invalid, so that restarting would not help.
+Under systemd, the node supports Type=notify.`
 
 const serveExamples = `  # a single node
   rondo serve --data ./data
@@ -57,7 +65,7 @@ func New(s *shell.Session) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			config, err := loadConfig(s, cmd)
 			if err != nil {
-				return err
+				return shell.ErrorWithExitCode(ExitInvalidSetting, err, "")
 			}
 			if len(relays) > 0 {
 				config.Reroute(relayTable(relays).lookup)
@@ -83,7 +91,8 @@ func serveWithLogQueue(s *shell.Session, cmd *cobra.Command, config node.Config)
 	defer log.SetOutput(log.Writer())
 	log.SetOutput(logs.Writer(logqueue.Normal))
 
-	if err := serve(cmd.Context(), config, logs.Logger()); err != nil {
+	notifySocket, _ := s.Env("NOTIFY_SOCKET")
+	if err := serve(cmd.Context(), config, notifySocket, logs.Logger()); err != nil {
 		s.PrintError(cmd, err)
 		return shell.SilentExitError(shell.ExitCode(err))
 	}
@@ -91,7 +100,8 @@ func serveWithLogQueue(s *shell.Session, cmd *cobra.Command, config node.Config)
 }
 
 // serve runs a node until ctx ends or a signal arrives, and then shuts it down gracefully.
-func serve(ctx context.Context, config node.Config, logger *slog.Logger) error {
+// notifySocket is the address of the service manager, or "".
+func serve(ctx context.Context, config node.Config, notifySocket string, logger *slog.Logger) error {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
@@ -106,12 +116,14 @@ func serve(ctx context.Context, config node.Config, logger *slog.Logger) error {
 
 	n, err := node.New(config, logger)
 	if err != nil {
-		return shell.UsageError(err)
+		return shell.ErrorWithExitCode(ExitInvalidSetting, err, "")
 	}
 	if err := n.Open(); err != nil {
 		return fmt.Errorf("start node: %w", err)
 	}
+	stopReporting := reportToSystemd(notifySocket, n, logger)
 	listenerErr := waitForShutdown(ctx, n, signals, config.DrainDelay, logger)
+	stopReporting()
 
 	logger.Info("draining", "limit", DrainTime)
 	signal.Stop(signals) // another signal now terminates the process

@@ -23,15 +23,17 @@ var adviceByCode = map[api.Code]string{
 	api.CodeTooLarge:            "store a smaller value, or raise --max-value on the nodes",
 	api.CodePreconditionFailed:  "another client changed the key first: read it again before you retry",
 	api.CodeOutcomeExpired:      "read the key to see whether the change was applied",
-	api.CodeReadOnly:            "rondo read-only off makes the cluster accept writes again",
+	api.CodeReadOnly:            "rondo read-only off makes the cluster accept writes again, unless a consistent backup has paused them",
 	api.CodeNodeNotFound:        "rondo status lists the nodes; a node that was just started appears within seconds",
 	api.CodeUserNotFound:        "rondo user lists the users",
 	api.CodeIndexBuilding:       "try again later; rondo status shows the progress of the index build",
+	api.CodeNodeUnreachable:     "rondo status shows which nodes are down",
 	api.CodeRingUnavailable:     "rondo status shows which members are down; try again when a majority of them is up",
 	api.CodeQuorumUnavailable:   "rondo status shows which nodes are down",
 	api.CodeQuorumTimeout:       "try again with a longer --timeout; rondo status shows which nodes are slow or down",
 	api.CodeInsufficientStorage: "free some disk space; rondo status --all shows how much is left",
 	api.CodeOverloaded:          "try again in a moment, with fewer concurrent requests",
+	api.CodeContention:          "try again, with a longer --timeout or fewer concurrent transactions on the key; rondo explain shows its lock",
 	api.CodeNotReady:            "wait until \"rondo health --ready\" succeeds, or use another node with --node",
 	api.CodeInternal:            "check the node's log",
 	"unauthenticated":           "authenticate with --user NAME, or as admin with --secret-file FILE",
@@ -90,6 +92,10 @@ func specificAdvice(cmd *cobra.Command, problem *client.Error) string {
 	switch name := cmd.Name(); {
 	case outcomeUnknown && name == "patch":
 		return "the patch may have been applied: read the key before you retry, or $add may count twice; in a linearizable bucket, --once makes retries safe"
+	case outcomeUnknown && name == "txn":
+		return "the transaction may have committed, or may still commit: run it again only if its conditions keep it from being applied twice"
+	case problem.Code == api.CodeTooLarge && name == "txn":
+		return "use fewer keys or smaller values in one transaction"
 	case outcomeUnknown && (name == "put" || name == "delete"):
 		return "the write may have been applied: read the key before you write it again, or send the same bytes again"
 	}

@@ -70,7 +70,7 @@ func ExitCode(err error) int {
 	switch problem.Code {
 	case api.CodeInvalidArgument:
 		return ExitUsage
-	case api.CodeKeyNotFound:
+	case api.CodeKeyNotFound, api.CodeBackupNotFound, api.CodeJobNotFound:
 		return ExitNotFound
 	case api.CodePreconditionFailed:
 		return ExitPreconditionFailed

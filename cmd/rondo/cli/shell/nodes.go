@@ -25,6 +25,9 @@ type Node struct {
 	Name string `json:"node"`
 	URL  string `json:"-"`
 
+	// ID is set if URL may lead to another node, which then relays the requests.
+	ID string `json:"-"`
+
 	// Advertised is true if URL comes from the cluster's member list and not from the user. Such an
 	// address is not trusted; see Session.ClientConfig.
 	Advertised bool `json:"-"`
@@ -50,10 +53,8 @@ func (s *Session) AddAllFlag(cmd *cobra.Command) {
 }
 
 // TargetNodes returns the first node of --node that responds or, if allMembers is true, every ring
-// member that this node knows, at its advertised address.
-//
-// Nodes that are not members are omitted. Such a node may have been removed, and its address may
-// now belong to another one. Besides, anyone can advertise any address.
+// member that this node knows. All are reached through the address that has responded, and are
+// identified by ID, because that address may be a load balancer.
 func (s *Session) TargetNodes(ctx context.Context, allMembers bool) ([]Node, error) {
 	c, err := s.Dial(1)
 	if err != nil {
@@ -66,7 +67,7 @@ func (s *Session) TargetNodes(ctx context.Context, allMembers bool) ([]Node, err
 		return nil, err
 	}
 	if !allMembers {
-		return []Node{{Name: self.Name, URL: self.From}}, nil
+		return []Node{{Name: self.Name, URL: self.From, ID: self.ID}}, nil
 	}
 
 	cluster, err := admin.Cluster(ctx, c)
@@ -75,20 +76,23 @@ func (s *Session) TargetNodes(ctx context.Context, allMembers bool) ([]Node, err
 	}
 	var nodes []Node
 	for _, member := range cluster.Members {
-		if member.ID == self.ID {
-			nodes = append(nodes, Node{Name: member.Name, URL: self.From}) // known to work from here
-			continue
+		if member.State != "none" || member.ID == self.ID {
+			nodes = append(nodes, Node{Name: member.Name, URL: self.From, ID: member.ID})
 		}
-		if member.State == "none" {
-			continue
-		}
-		node := Node{Name: member.Name, URL: admin.WithHost(self.From, member.HTTP), Advertised: true}
-		if member.HTTP == "" {
-			node.Err = errors.New("its address is unknown")
-		}
-		nodes = append(nodes, node)
 	}
 	return nodes, nil
+}
+
+// DialNode returns a client for requests about one node. The caller must close it.
+func (s *Session) DialNode(node Node) (*client.Client, error) {
+	if node.Err != nil {
+		return nil, node.Err
+	}
+	c, err := s.Dial(1, node)
+	if err != nil || node.ID == "" {
+		return c, err
+	}
+	return c.About(node.ID), nil
 }
 
 // DialResponsiveNode returns a client that starts with the first node of --node that responds. A ring
@@ -168,10 +172,7 @@ func QueryNodes[T any](ctx context.Context, s *Session, nodes []Node, query Node
 
 // queryNode connects to one node and runs a query on it.
 func queryNode[T any](ctx context.Context, s *Session, node Node, query NodeQuery[T]) (response T, err error) {
-	if node.Err != nil {
-		return response, node.Err
-	}
-	c, err := s.Dial(1, node)
+	c, err := s.DialNode(node)
 	if err != nil {
 		return response, err
 	}

@@ -3,91 +3,86 @@ package transfer
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/backup/store"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
 const backupListHelp = `List the backups in a directory or in S3, oldest first, with their completion
-time, duration and contents. The last column is the total size of the files that
-a backup needs; backups share unchanged files.`
+time, duration and contents. STORED is the total size of the files that
+a backup needs; backups share unchanged files.
+
+Without a URL, a node lists the location in its --backup-to setting.`
 
 const backupListExamples = `  rondo backup list s3://my-bucket/rondo`
 
 func newBackupListCommand(s *shell.Session) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "list URL",
+		Use:     "list [URL]",
 		Short:   "List the backups in a directory or in S3",
 		Long:    backupListHelp,
 		Example: backupListExamples,
-		Args:    cobra.ExactArgs(1),
+		Args:    cobra.MaximumNArgs(1),
 	}
 	s.AddOutputFlag(cmd.Flags(), "table", "json")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return listClusterBackups(cmd.Context(), s)
+		}
 		url := args[0]
 		catalog, _, err := openBackups(cmd.Context(), s, url)
 		if err != nil {
 			return err
 		}
-		warnSkippedBackups(s, catalog)
+		newEngine(s, nil).WarnSkippedBackups(catalog)
 		if catalog.LastIntact() == nil {
 			return shell.ErrorWithExitCode(shell.ExitFailure, fmt.Errorf("no backup in %s can be used", url), "rondo backup verify "+url+" shows what to do")
 		}
-		return showBackups(s, catalog.IntactBackups())
+		var summaries []api.Backup
+		for _, b := range catalog.IntactBackups() {
+			summaries = append(summaries, b.Summary())
+		}
+		return showBackups(s, summaries)
 	}
 	return cmd
 }
 
-// backupSummary is one backup in the JSON output of "rondo backup list".
-type backupSummary struct {
-	Began         time.Time `json:"began"`
-	Ended         time.Time `json:"ended"`
-	Keys          int64     `json:"keys"`
-	Bytes         int64     `json:"bytes"` // uncompressed
-	Buckets       []string  `json:"buckets"`
-	StoredBytes   int64     `json:"stored_bytes"` // includes files that other backups share
-	Encrypted     bool      `json:"encrypted"`
-	Users         bool      `json:"users"`
-	MayMissWrites bool      `json:"may_miss_writes,omitempty"`
+// listClusterBackups lists the backups in the nodes' own location.
+func listClusterBackups(ctx context.Context, s *shell.Session) error {
+	c, err := s.Dial(1)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	listing, err := admin.Backups(ctx, c)
+	if err != nil {
+		return err
+	}
+	for _, warning := range listing.Warnings {
+		s.Logf("warning: skipping a backup: %s", warning)
+	}
+	return showBackups(s, listing.Backups)
 }
 
-// showBackups lists backups, which are ordered oldest first.
-func showBackups(s *shell.Session, backups []*backup.Backup) error {
-	var summaries []backupSummary
-	table := shell.NewTable("COMPLETED", "DURATION", "BUCKETS", "KEYS", "BYTES", "STORED", "USERS")
+func showBackups(s *shell.Session, backups []api.Backup) error {
+	yesNo := map[bool]string{true: "yes", false: "no"}
+	table := shell.NewTable("COMPLETED", "DURATION", "BUCKETS", "KEYS", "BYTES", "STORED", "USERS", "CONSISTENT")
 	for _, b := range backups {
-		warnIfMissingWrites(s, b)
-		var storedBytes int64
-		for file := range b.Files() {
-			storedBytes += file.Size
+		for _, warning := range b.Warnings {
+			s.Logf("warning: %s", warning)
 		}
-		summaries = append(summaries, backupSummary{
-			Began:         b.Began,
-			Ended:         b.Ended,
-			Keys:          b.Keys,
-			Bytes:         b.Bytes,
-			Buckets:       slices.Sorted(maps.Keys(b.Buckets)),
-			StoredBytes:   storedBytes,
-			Encrypted:     b.Encrypted,
-			Users:         b.Users != nil,
-			MayMissWrites: b.MayMissWrites,
-		})
 		duration := b.Ended.Sub(b.Began).Round(time.Second)
-		hasUsers := "no"
-		if b.Users != nil {
-			hasUsers = "yes"
-		}
-		table.AddRow(b.Name(), duration, len(b.Buckets), shell.FormatCount(b.Keys), shell.Bytes(b.Bytes), shell.Bytes(storedBytes), hasUsers)
+		table.AddRow(b.ID, duration, len(b.Buckets), shell.FormatCount(b.Keys), shell.Bytes(b.Bytes), shell.Bytes(b.StoredBytes), yesNo[b.Users], yesNo[b.Consistent])
 	}
-	return s.PrintResult(map[string]any{"backups": summaries}, table.String())
+	return s.PrintResult(map[string]any{"backups": backups}, table.String())
 }
 
 const backupVerifyHelp = `Read every file of every backup and verify its checksum. No node is contacted.
@@ -128,13 +123,13 @@ func verifyBackups(ctx context.Context, s *shell.Session, url, identityPath stri
 	backups := catalog.IntactBackups()
 	damaged := catalog.ManifestErrors()
 
-	var files, bytes atomic.Int64
+	var files, size atomic.Int64
 	statistics := func() string {
-		return fmt.Sprintf("%s (%s) of %s", shell.Plural(files.Load(), "file"), shell.Bytes(bytes.Load()), shell.Plural(len(backups), "backup"))
+		return fmt.Sprintf("%s (%s) of %s", shell.Plural(files.Load(), "file"), shell.Bytes(size.Load()), shell.Plural(len(backups), "backup"))
 	}
 	onRead := func(file backup.File) {
 		files.Add(1)
-		bytes.Add(file.Size)
+		size.Add(file.Size)
 	}
 	onError := func(fileErr *backup.FileError) { damaged = append(damaged, fileErr) }
 	stopProgress := s.StartProgress(func() string { return "verify: read " + statistics() })
@@ -172,23 +167,6 @@ func openStore(s *shell.Session, url string) (store.Store, error) {
 	return location, nil
 }
 
-// adviceUnreadable says what to do about store.ErrUnreadable.
-const adviceUnreadable = "a file that cannot be read may be intact: check the permissions and the storage, and run the command again"
-
-// warnSkippedBackups prints a warning for each manifest that is damaged or unreadable.
-func warnSkippedBackups(s *shell.Session, catalog backup.Catalog) {
-	for _, err := range catalog.ManifestErrors() {
-		s.Logf("warning: skipping a backup: %v", err)
-	}
-}
-
-// warnIfMissingWrites prints a warning if a backup was read from too few replicas to be complete.
-func warnIfMissingWrites(s *shell.Session, b *backup.Backup) {
-	if b.MayMissWrites {
-		s.Logf("warning: the backup of %s may miss acknowledged writes: it was made with a weaker --consistency, or with --salvage", b.Name())
-	}
-}
-
 // openBackups opens a backup location and reads its catalog. It fails if there are no backups.
 func openBackups(ctx context.Context, s *shell.Session, url string) (backup.Catalog, store.Store, error) {
 	location, err := openStore(s, url)
@@ -203,14 +181,4 @@ func openBackups(ctx context.Context, s *shell.Session, url string) (backup.Cata
 		return nil, nil, shell.ErrorWithExitCode(shell.ExitNotFound, fmt.Errorf("there is no backup in %s", url), "check the location; rondo backup "+url+" creates the first backup")
 	}
 	return catalog, location, nil
-}
-
-// openReader opens a backup with the private key in the file identityPath, which is empty for an
-// unencrypted backup.
-func openReader(location store.Store, b *backup.Backup, identityPath string) (*backup.Reader, error) {
-	identities, err := backup.ReadIdentities(identityPath)
-	if err != nil {
-		return nil, err
-	}
-	return backup.NewReader(location, b, identities)
 }

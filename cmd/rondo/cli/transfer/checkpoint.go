@@ -1,56 +1,25 @@
 package transfer
 
 import (
-	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"time"
 
-	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cluster/transfer"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
-// checkpoint records the progress of an import. It is saved as JSON in the file given by --resume.
-// Every line that ends at or before Offset has been stored, or has failed permanently.
+// checkpoint is the content of the file given by --resume, which is saved as JSON.
 type checkpoint struct {
 	// These identify the import, so that a checkpoint is never applied to a different one.
 	Bucket   string `json:"bucket"`
 	KeyField string `json:"key_field"`
+	Tail     string `json:"tail"` // checksum of the bytes before Offset
 
-	Offset int64  `json:"offset"` // bytes of the input that are done
-	Line   int64  `json:"line"`   // lines of the input that are done
-	Tail   string `json:"tail"`   // checksum of the bytes before Offset, which identifies the input
-
-	Failed   int64            `json:"failed"`             // number of failed lines
-	Failures []failedLine     `json:"failures,omitempty"` // the first maxRecordedFailures of them
-	Sample   *clusterProbeKey `json:"sample,omitempty"`   // identifies the cluster
-}
-
-// clusterProbeKey is a key that the import has stored, with its causal context. It identifies the
-// cluster and the generation of the bucket, because any other one rejects that context. In a
-// linearizable bucket, the context is a revision, which is valid everywhere, so the key must exist.
-type clusterProbeKey struct {
-	Key     api.Key   `json:"key"`
-	Context string    `json:"context"`
-	Expires time.Time `json:"expires,omitzero"`
-}
-
-// mustExist reports whether only the presence of the key shows that this is still the same bucket.
-func (k *clusterProbeKey) mustExist() bool {
-	isRevision := (&api.Value{Version: k.Context}).Revision() != 0
-	return isRevision && (k.Expires.IsZero() || time.Now().Before(k.Expires))
-}
-
-// failedLine is a line that can never be stored.
-type failedLine struct {
-	Line  int64  `json:"line"`
-	Key   string `json:"key,omitempty"`
-	Error string `json:"error"`
+	transfer.Checkpoint
 }
 
 // load replaces c with the checkpoint at path, after checking that it belongs to the same import
@@ -76,29 +45,6 @@ func (c *checkpoint) load(path string, input io.ReaderAt) error {
 		return shell.UsageError(errors.Join(mismatch, err))
 	}
 	*c = saved
-	return nil
-}
-
-// checkSameCluster fails if the completed lines were stored in another cluster, or in this one before
-// it was rebuilt or the bucket was dropped. path is used only in the error message.
-func (c *checkpoint) checkSameCluster(ctx context.Context, cluster *client.Client, path string) error {
-	if c.Sample == nil {
-		return nil
-	}
-	cluster = cluster.With(client.Options{Context: c.Sample.Context})
-	var found *api.Object
-	err := retry(ctx, maxAttempts, func() (err error) {
-		found, err = cluster.Get(ctx, c.Bucket, string(c.Sample.Key))
-		return err
-	})
-	switch {
-	case hasCode(err, api.CodeInvalidArgument):
-		return shell.UsageError(fmt.Errorf("%s belongs to an import into another cluster, or into this one before it was rebuilt or the bucket was dropped: use another file, or remove it to start over", path))
-	case err != nil:
-		return fmt.Errorf("check that %s belongs to this cluster: %w", path, err)
-	case len(found.Values) == 0 && c.Sample.mustExist():
-		return shell.UsageError(fmt.Errorf("%s belongs to an import that has stored the key %s, which this bucket does not have: use another file, or remove it to start over", path, shell.Quote(string(c.Sample.Key))))
-	}
 	return nil
 }
 

@@ -7,8 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/client/admin"
+	"github.com/rondodb/rondo/cluster/transfer"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
 
@@ -43,15 +42,15 @@ func NewCopyCommand(s *shell.Session) *cobra.Command {
 		Example: copyExamples,
 		Args:    cobra.ExactArgs(2),
 	}
-	var options copyOptions
+	var options transfer.CopyOptions
 	cmd.Flags().SortFlags = false
-	cmd.Flags().StringVar(&options.prefix, "prefix", "", "copy only keys that start with `PREFIX`")
-	cmd.Flags().BoolVar(&options.overwrite, "overwrite", false, "also replace keys that have different values in NEW")
+	cmd.Flags().StringVar(&options.Prefix, "prefix", "", "copy only keys that start with `PREFIX`")
+	cmd.Flags().BoolVar(&options.Overwrite, "overwrite", false, "also replace keys that have different values in NEW")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		options.source = args[0]
-		options.target = args[1]
-		if options.source == options.target {
+		options.Source = args[0]
+		options.Target = args[1]
+		if options.Source == options.Target {
 			return shell.UsageError(errors.New("OLD and NEW are the same bucket"))
 		}
 		ctx, stop := shell.CancelOnInterrupt(cmd.Context(), 0)
@@ -61,68 +60,32 @@ func NewCopyCommand(s *shell.Session) *cobra.Command {
 	return cmd
 }
 
-// copyOptions holds the arguments and flags of "rondo copy".
-type copyOptions struct {
-	source    string
-	target    string
-	prefix    string
-	overwrite bool
-}
-
 // copyBucket copies the keys of one bucket to another, and reports the result.
-func copyBucket(ctx context.Context, s *shell.Session, options copyOptions) error {
+func copyBucket(ctx context.Context, s *shell.Session, options transfer.CopyOptions) error {
 	c, err := s.Dial(1)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	source, err := admin.Bucket(ctx, c, options.source)
-	if err != nil {
-		return err
-	}
-	existing, err := admin.Buckets(ctx, c)
-	if err != nil {
-		return err
-	}
-	targetSettings, exists := existing.All()[options.target]
-	if !exists {
-		wanted, err := settingsForCopy(source.Bucket)
-		if err != nil {
-			return err
-		}
-		targetSettings, err = initBucketSettings(ctx, s, c, options.target, wanted, options.source)
-		if err != nil {
-			return err
-		}
-	}
-	if err := reportTableTTL(s, options.target, source.Bucket, targetSettings); err != nil {
-		return err
-	}
 
-	stats := &writeStats{}
-	writer := newKeyWriter(c, options.target, targetSettings, stats)
-	writer.overwrite = options.overwrite
-	retries := newLoggingRetrier(s, maxAttempts, adviceNodesDown)
-	query := listQuery(options.prefix, weakestLevelSeeingAllWrites(source.Bucket))
-
+	job := newEngine(s, c).NewCopy(options)
 	began := time.Now()
-	stopProgress := s.StartProgress(func() string { return "copy: " + stats.String() })
-	err = forEachPage(ctx, writer.client, retries, options.source, query, func(page *api.Page[api.Object]) error {
-		return writer.writeMissing(ctx, page.Keys)
-	})
+	stopProgress := s.StartProgress(func() string { return "copy: " + describeWrites(job.Progress()) })
+	result, err := job.Run(ctx)
 	stopProgress()
-	if err := stats.abortError(ctx, "copy", err); err != nil {
-		return err
+	if !result.Finished {
+		return commandError(err)
 	}
 
-	if stats.processedCount() == 0 {
-		if err := s.CheckHasKeys(ctx, options.source); err != nil {
+	if result.Keys.Processed() == 0 {
+		if err := s.CheckHasKeys(ctx, options.Source); err != nil {
 			return err
 		}
 	}
-	s.Logf("copied %s in %s", stats, shell.Duration(time.Since(began)))
-	if skipped := stats.skipped.Load(); skipped > 0 {
-		s.Logf("skipped %s with different values in %s; use --overwrite to replace them", shell.Plural(skipped, "key"), options.target)
+	s.Logf("copied %s in %s", describeWrites(result.Keys), shell.Duration(time.Since(began)))
+	if skipped := result.Keys.Skipped; skipped > 0 {
+		s.Logf("skipped %s with different values in %s; use --overwrite to replace them", shell.Plural(skipped, "key"), options.Target)
 	}
-	return stats.printFailures(s)
+	printOmissions(s, result.Keys, result.Failures)
+	return commandError(err)
 }

@@ -10,8 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cluster/transfer"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
-	"github.com/rondodb/rondo/internal/budget"
 )
 
 const importHelp = `Import keys from a file or from standard input, one JSON document per line, with
@@ -49,6 +50,20 @@ const importExamples = `  rondo import packages packages.ndjson --key-field Pack
   rondo import packages dump.ndjson --resume dump.checkpoint --node http://n1:7070,http://n2:7070
   rondo import packages dump.ndjson.gz`
 
+// importer is one run of "rondo import".
+type importer struct {
+	// The flags.
+	options        *client.Options // consistency levels
+	parallel       int             // maximum number of concurrent requests
+	retryFor       time.Duration
+	checkpointPath string // --resume; "" = do not save the checkpoint
+
+	client     *client.Client
+	file       *os.File // the input, or nil for standard input
+	inputSize  int64    // in bytes; 0 = unknown
+	checkpoint checkpoint
+}
+
 // NewImportCommand returns the command "rondo import".
 func NewImportCommand(s *shell.Session) *cobra.Command {
 	cmd := &cobra.Command{
@@ -58,7 +73,7 @@ func NewImportCommand(s *shell.Session) *cobra.Command {
 		Example: importExamples,
 		Args:    cobra.RangeArgs(1, 2),
 	}
-	im := &importer{budget: budget.New(maxBufferedBytes)}
+	im := &importer{}
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.StringVar(&im.checkpoint.KeyField, "key-field", "", "use this JSON `FIELD` of each line as the key, and the whole line as the value")
@@ -78,7 +93,7 @@ func NewImportCommand(s *shell.Session) *cobra.Command {
 		im.checkpoint.Bucket = args[0]
 		ctx, stop := shell.CancelOnInterrupt(cmd.Context(), 0)
 		defer stop()
-		return im.importFile(ctx, s, path)
+		return commandError(im.importFile(ctx, s, path))
 	}
 	return cmd
 }
@@ -116,7 +131,7 @@ func (im *importer) resumeFromCheckpoint(ctx context.Context) error {
 	if err := im.checkpoint.load(im.checkpointPath, im.file); err != nil {
 		return err
 	}
-	if err := im.checkpoint.checkSameCluster(ctx, im.client, im.checkpointPath); err != nil {
+	if err := im.checkpoint.CheckSameCluster(ctx, im.client, im.checkpoint.Bucket, im.checkpointPath); err != nil {
 		return err
 	}
 	if _, err := im.file.Seek(im.checkpoint.Offset, io.SeekStart); err != nil {
@@ -125,18 +140,34 @@ func (im *importer) resumeFromCheckpoint(ctx context.Context) error {
 	return nil
 }
 
+func (im *importer) saveCheckpoint(progress transfer.Checkpoint) error {
+	im.checkpoint.Checkpoint = progress
+	return im.checkpoint.save(im.checkpointPath, im.file)
+}
+
 // importStream imports the lines of input, which is positioned at the checkpoint, and reports the
 // result.
 func (im *importer) importStream(ctx context.Context, s *shell.Session, input io.Reader) error {
 	startOffset := im.checkpoint.Offset
-	lines, err := newLineReader(input, startOffset, im.checkpoint.Line)
+	options := transfer.ImportOptions{
+		Bucket:   im.checkpoint.Bucket,
+		KeyField: im.checkpoint.KeyField,
+		Write:    *im.options,
+		Parallel: im.parallel,
+		RetryFor: im.retryFor,
+		Resume:   im.checkpoint.Checkpoint,
+	}
+	if im.checkpointPath != "" {
+		options.SaveCheckpoint = im.saveCheckpoint
+	}
+	job, err := newEngine(s, im.client).NewImport(input, options)
 	if err != nil {
 		return err
 	}
-	if lines.compressed && im.checkpointPath != "" {
+	if job.IsCompressed() && im.checkpointPath != "" {
 		return shell.UsageError(errors.New("--resume needs an uncompressed file: a compressed one is not seekable"))
 	}
-	if lines.compressed {
+	if job.IsCompressed() {
 		im.inputSize = 0 // the uncompressed size is unknown
 	}
 	if startOffset > 0 {
@@ -144,10 +175,10 @@ func (im *importer) importStream(ctx context.Context, s *shell.Session, input io
 	}
 
 	began := time.Now()
-	stopProgress := s.StartProgress(func() string { return im.progressText(began, startOffset) })
-	err = im.run(ctx, lines)
+	stopProgress := s.StartProgress(func() string { return im.progressText(job.Progress(), began, startOffset) })
+	err = job.Run(ctx)
 	stopProgress()
-	return im.printSummary(s, began, err)
+	return im.printSummary(s, job.Progress(), began, err)
 }
 
 // newCancelableReader wraps a stream so that reads fail when ctx ends. A read from a terminal or a
@@ -158,14 +189,14 @@ func newCancelableReader(ctx context.Context, stream io.Reader) io.Reader {
 		_, err := io.Copy(writer, stream)
 		writer.CloseWithError(err)
 	}()
-	context.AfterFunc(ctx, func() { reader.CloseWithError(shell.ErrInterrupted) })
+	context.AfterFunc(ctx, func() { reader.CloseWithError(transfer.ErrInterrupted) })
 	return reader
 }
 
 // progressText returns the progress line, with the remaining time if the size of the input is known.
-func (im *importer) progressText(began time.Time, startOffset int64) string {
-	offset := im.readOffset.Load()
-	stored := im.stored.Load()
+func (im *importer) progressText(progress transfer.ImportProgress, began time.Time, startOffset int64) string {
+	offset := progress.Offset
+	stored := progress.Imported
 	text := fmt.Sprintf("import: %s, %s/s, %s", shell.Plural(stored, "record"), rateText(stored, began), shell.Bytes(offset))
 
 	bytesPerSecond := shell.RatePerSecond(offset-startOffset, began)
@@ -173,30 +204,30 @@ func (im *importer) progressText(began time.Time, startOffset int64) string {
 		remaining := time.Duration(float64(im.inputSize-offset) / bytesPerSecond * float64(time.Second))
 		text += fmt.Sprintf(" of %s (%d %%), %s left", shell.Bytes(im.inputSize), 100*offset/im.inputSize, shell.Duration(remaining))
 	}
-	return text + fmt.Sprintf(", %d failed, %d retries", im.failedLines(), im.retries.Load())
+	return text + fmt.Sprintf(", %d failed, %d retries", progress.Failed, progress.Retries)
 }
 
 // printSummary prints the failed lines and a summary. It returns the command's error, given that of
-// run.
-func (im *importer) printSummary(s *shell.Session, began time.Time, err error) error {
-	failed := im.checkpoint.Failed
-	failures := im.checkpoint.Failures
-	for _, failure := range failures[:min(len(failures), maxListedFailures)] {
+// the import.
+func (im *importer) printSummary(s *shell.Session, progress transfer.ImportProgress, began time.Time, err error) error {
+	failed := progress.Failed
+	failures := progress.Failures
+	for _, failure := range failures[:min(len(failures), transfer.MaxListedFailures)] {
 		if failure.Key == "" {
 			s.Logf("line %d: %s", failure.Line, failure.Error)
 			continue
 		}
 		s.Logf("line %d (key %s): %s", failure.Line, failure.Key, failure.Error)
 	}
-	if failed > maxListedFailures {
-		s.Logf("… and %s more failed lines", shell.FormatCount(failed-maxListedFailures))
+	if failed > transfer.MaxListedFailures {
+		s.Logf("… and %s more failed lines", shell.FormatCount(failed-transfer.MaxListedFailures))
 	}
 
-	stored := im.stored.Load()
+	stored := progress.Imported
 	s.Logf("imported %s (%s) in %s, %s/s; %s failed, %s blank, %s retries",
-		shell.Plural(stored, "record"), shell.Bytes(im.storedBytes.Load()), shell.Duration(time.Since(began)), rateText(stored, began),
-		shell.FormatCount(failed), shell.FormatCount(im.blank.Load()), shell.FormatCount(im.retries.Load()))
-	if expired := im.expired.Load(); expired > 0 {
+		shell.Plural(stored, "record"), shell.Bytes(progress.Bytes), shell.Duration(time.Since(began)), rateText(stored, began),
+		shell.FormatCount(failed), shell.FormatCount(progress.Blank), shell.FormatCount(progress.Retries))
+	if expired := progress.Expired; expired > 0 {
 		s.Logf("skipped %s: they have expired", shell.Plural(expired, "record"))
 	}
 
@@ -205,9 +236,9 @@ func (im *importer) printSummary(s *shell.Session, began time.Time, err error) e
 		next = "run the same command to continue after line " + shell.FormatCount(im.checkpoint.Line)
 	}
 	switch {
-	case errors.As(err, new(retryTimeoutError)):
+	case errors.As(err, new(transfer.RetryTimeoutError)):
 		return shell.ErrorWithExitCode(shell.ExitUnavailable, err, "rondo status shows what is down; then "+next)
-	case errors.Is(err, shell.ErrInterrupted):
+	case errors.Is(err, transfer.ErrInterrupted):
 		return shell.ErrorWithExitCode(shell.ExitFailure, err, next)
 	case err == nil && failed > 0:
 		return shell.SilentExitError(shell.ExitFailure)

@@ -3,45 +3,23 @@ package transfer
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/rondodb/rondo/api"
-	"github.com/rondodb/rondo/client"
-	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cluster/backup"
-	"github.com/rondodb/rondo/cluster/backup/store"
+	"github.com/rondodb/rondo/cluster/transfer"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
-	"github.com/rondodb/rondo/httpapi/dynamodb/schema"
 )
 
-// restorer is one run of "rondo restore".
+// restorer holds the flags of "rondo restore".
 type restorer struct {
-	// The flags.
+	options      transfer.RestoreOptions
 	at           string // selects the backup; "" = the newest
-	bucket       string // "" = all buckets
-	targetBucket string // --as; "" = the original name
-	prefix       string
-	overwrite    bool
-	keepSettings bool
-	dryRun       bool
 	identityPath string
-	users        bool
-
-	// The results.
-	stats          writeStats
-	skippedBuckets []error // why each of them was skipped
-	failedUsers    int
-
-	mu           sync.Mutex // guards damagedFiles while ranges are being restored
-	damagedFiles []*backup.FileError
 }
 
 const restoreHelp = `Restore the keys of a backup that are missing from the cluster. The target can
@@ -107,18 +85,12 @@ func NewRestoreCommand(s *shell.Session) *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.StringVar(&r.at, "at", "", "use the newest backup that was complete at this `TIME`, such as 2026-12-24T14:00:00Z, or 2026-12-24 for the end of that day (default: the newest)")
-	flags.StringVar(&r.bucket, "bucket", "", "restore only this `BUCKET` (default: all)")
-	flags.StringVar(&r.targetBucket, "as", "", "with --bucket: restore into the bucket `NEW` instead")
-	flags.StringVar(&r.prefix, "prefix", "", "with --bucket: restore only keys that start with `PREFIX`")
-	flags.BoolVar(&r.overwrite, "overwrite", false, "also revert keys that have changed since the backup")
-	flags.BoolVar(&r.keepSettings, "keep-settings", false, "also restore into buckets whose immutable settings differ from those in the backup")
-	flags.BoolVar(&r.dryRun, "dry-run", false, "report what would be restored, without writing anything")
+	addRestoreFlags(flags, &r.options.RestoreRequest)
 	flags.StringVar(&r.identityPath, "identity", "", "decrypt the backup with the age private key in `FILE`")
-	flags.BoolVar(&r.users, "users", false, "also create the users in the backup that the cluster does not have; requires admin access")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if r.bucket == "" && (r.targetBucket != "" || r.prefix != "") {
-			return shell.UsageError(errors.New("--as and --prefix need --bucket"))
+		if err := r.options.Validate(commandTerms); err != nil {
+			return commandError(err)
 		}
 		at, err := parseTime(r.at)
 		if err != nil {
@@ -126,9 +98,20 @@ func NewRestoreCommand(s *shell.Session) *cobra.Command {
 		}
 		ctx, stop := shell.CancelOnInterrupt(cmd.Context(), 0)
 		defer stop()
-		return r.run(ctx, s, args[0], at)
+		return commandError(r.run(ctx, s, args[0], at))
 	}
 	return cmd
+}
+
+// addRestoreFlags adds the flags that "rondo restore" and "rondo job restore" share.
+func addRestoreFlags(flags *pflag.FlagSet, options *api.RestoreRequest) {
+	flags.StringVar(&options.Bucket, "bucket", "", "restore only this `BUCKET` (default: all)")
+	flags.StringVar(&options.As, "as", "", "with --bucket: restore into the bucket `NEW` instead")
+	flags.StringVar(&options.Prefix, "prefix", "", "with --bucket: restore only keys that start with `PREFIX`")
+	flags.BoolVar(&options.Overwrite, "overwrite", false, "also revert keys that have changed since the backup")
+	flags.BoolVar(&options.KeepSettings, "keep-settings", false, "also restore into buckets whose immutable settings differ from those in the backup")
+	flags.BoolVar(&options.DryRun, "dry-run", false, "report what would be restored, without writing anything")
+	flags.BoolVar(&options.Users, "users", false, "also create the users in the backup that the cluster does not have; requires admin access")
 }
 
 // run selects the backup at url, and restores its users and keys.
@@ -137,59 +120,55 @@ func (r *restorer) run(ctx context.Context, s *shell.Session, url string, at tim
 	if err != nil {
 		return err
 	}
-	chosen, err := chooseBackup(catalog, at)
+	c, err := s.Dial(transfer.RestoreConcurrency)
 	if err != nil {
 		return err
 	}
-	warnSkippedBackups(s, catalog)
-	warnIfMissingWrites(s, chosen)
-	if _, found := chosen.Buckets[r.bucket]; !found && r.bucket != "" {
-		err := fmt.Errorf("the backup of %s has no bucket %s", chosen.Name(), r.bucket)
-		return shell.ErrorWithExitCode(shell.ExitNotFound, err, "choose one of its buckets: "+shell.AndList(slices.Sorted(maps.Keys(chosen.Buckets))))
+	defer c.Close()
+	engine := newEngine(s, c)
+	chosen, err := engine.ChooseBackup(catalog, at)
+	if err != nil {
+		return err
+	}
+	r.options.Identities, err = backup.ReadIdentities(r.identityPath)
+	if err != nil {
+		return err
+	}
+	job, err := engine.NewRestore(location, chosen, r.options)
+	if err != nil {
+		return err
 	}
 
-	reader, err := openReader(location, chosen, r.identityPath)
-	if err != nil {
-		return err
-	}
-	if r.users {
-		if err := r.restoreUsers(ctx, s, reader); err != nil {
-			return err
-		}
-	}
-	return r.restoreKeys(ctx, s, reader, chosen)
+	began := time.Now()
+	stopProgress := s.StartProgress(func() string {
+		keys := job.Progress()
+		return fmt.Sprintf("restore: %s, %s/s", describeWrites(keys), rateText(keys.Processed(), began))
+	})
+	result, err := job.Run(ctx)
+	stopProgress()
+	printErr := s.PrintText(r.summary(result, chosen, time.Since(began)))
+	printOmissions(s, result.Keys, result.Failures)
+	return cmp.Or(err, printErr)
 }
 
-// chooseBackup returns the backup that --at selects; at is zero without that flag. If that backup
-// is unusable, it does not fall back to an older one, whose values could replace newer ones. Only
-// the user may decide that.
-func chooseBackup(catalog backup.Catalog, at time.Time) (*backup.Backup, error) {
-	candidates := catalog.Until(at)
-	if len(candidates) == 0 {
-		err := fmt.Errorf("no backup exists at or before %s; the earliest is from %s", at.Format(time.RFC3339), catalog[0].Ended.Format(time.RFC3339))
-		return nil, shell.ErrorWithExitCode(shell.ExitNotFound, err, "")
+// summary describes the parts of a restore that have run to their end.
+func (r *restorer) summary(result transfer.RestoreResult, b *backup.Backup, took time.Duration) string {
+	verb := "restored"
+	if r.options.DryRun {
+		verb = "would restore"
 	}
-
-	chosen := candidates[len(candidates)-1]
-	var err error
-	switch {
-	case chosen.Err != nil:
-		err = chosen.Err
-	case at.IsZero():
-		err = catalog.CheckReadable()
+	text := ""
+	if users := result.Users; users != nil {
+		text = fmt.Sprintf("%s %s; skipped %d that exist and %d that have expired\n", verb, shell.Plural(users.Restored, "user"), users.Existing, users.Expired)
 	}
-	if err == nil {
-		return chosen.Backup, nil
+	if !result.Finished {
+		return text
 	}
-
-	next := "put back a copy of the manifest"
-	if errors.Is(err, store.ErrUnreadable) {
-		next = adviceUnreadable
+	text += fmt.Sprintf("%s %s, from the backup of %s, in %s\n", verb, describeWrites(result.Keys), b.Name(), shell.Duration(took))
+	if skipped := result.Keys.Skipped; skipped > 0 {
+		text += fmt.Sprintf("skipped %s with different values; use --overwrite to revert them\n", shell.Plural(skipped, "key"))
 	}
-	if intact := candidates.LastIntact(); intact != nil {
-		next += "; or choose an intact backup with --at " + intact.Name()
-	}
-	return nil, shell.ErrorWithExitCode(shell.ExitFailure, fmt.Errorf("nothing was restored: %w", err), next)
+	return text
 }
 
 // parseTime parses the value of --at. A date means the end of that day in UTC, and "" the zero
@@ -207,191 +186,3 @@ func parseTime(text string) (time.Time, error) {
 	}
 	return at, nil
 }
-
-// restoreKeys writes the keys of a backup that are missing from the cluster, and reports the
-// result.
-func (r *restorer) restoreKeys(ctx context.Context, s *shell.Session, reader *backup.Reader, b *backup.Backup) error {
-	c, err := s.Dial(restoreConcurrency)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	writers, err := r.prepareBuckets(ctx, s, c, b)
-	if err != nil {
-		return err
-	}
-
-	began := time.Now()
-	stopProgress := s.StartProgress(func() string {
-		return fmt.Sprintf("restore: %s, %s/s", &r.stats, rateText(r.stats.processedCount(), began))
-	})
-	err = backup.ForEachParallel(ctx, restoreConcurrency, reader.RangesOfBucket(r.bucket), func(keyRange *backup.Range) error {
-		return r.restoreRange(ctx, reader, keyRange, writers)
-	})
-	stopProgress()
-	if err := r.stats.abortError(ctx, "restore", err); err != nil {
-		return err
-	}
-
-	summary := fmt.Sprintf("%s %s, from the backup of %s, in %s\n", r.summaryVerb(), &r.stats, b.Name(), shell.Duration(time.Since(began)))
-	if skipped := r.stats.skipped.Load(); skipped > 0 {
-		summary += fmt.Sprintf("skipped %s with different values; use --overwrite to revert them\n", shell.Plural(skipped, "key"))
-	}
-	if err := s.PrintText(summary); err != nil {
-		return err
-	}
-	return r.reportFailures(s)
-}
-
-// summaryVerb begins the summary lines.
-func (r *restorer) summaryVerb() string {
-	if r.dryRun {
-		return "would restore"
-	}
-	return "restored"
-}
-
-// restoreRange writes the selected keys of one range. If a file of the range is damaged, it records
-// that and returns nil, so that the other ranges are still restored.
-func (r *restorer) restoreRange(ctx context.Context, reader *backup.Reader, keyRange *backup.Range, writers map[string]*keyWriter) error {
-	objects, err := reader.ReadRange(ctx, keyRange)
-	var fileErr *backup.FileError
-	if errors.As(err, &fileErr) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.damagedFiles = append(r.damagedFiles, fileErr)
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	objects = slices.DeleteFunc(objects, func(object api.Object) bool {
-		return writers[object.Bucket] == nil || !strings.HasPrefix(string(object.Key), r.prefix)
-	})
-
-	// The objects are sorted by bucket, and a batch must not span two buckets.
-	for len(objects) > 0 && ctx.Err() == nil {
-		bucket := objects[0].Bucket
-		n := 1
-		for n < min(len(objects), api.MaxBatch) && objects[n].Bucket == bucket {
-			n++
-		}
-		if err := writers[bucket].writeMissing(ctx, objects[:n]); err != nil {
-			return err
-		}
-		objects = objects[n:]
-	}
-	return ctx.Err()
-}
-
-// reportFailures prints everything that could not be restored, and returns the most serious error.
-func (r *restorer) reportFailures(s *shell.Session) error {
-	for _, fileErr := range r.damagedFiles {
-		s.Logf("%v", fileErr)
-	}
-	keysErr := r.stats.printFailures(s)
-	for _, err := range r.skippedBuckets {
-		s.Logf("%v", err)
-	}
-
-	switch {
-	case len(r.damagedFiles) > 0:
-		return skippedRangesError(r.damagedFiles)
-	case len(r.skippedBuckets) > 0:
-		err := fmt.Errorf("%s could not be restored", shell.Plural(len(r.skippedBuckets), "bucket"))
-		return shell.ErrorWithExitCode(shell.ExitFailure, err, "restore under a new name with --bucket BUCKET --as NEW, or accept the current settings with --keep-settings")
-	case keysErr != nil:
-		return keysErr
-	case r.failedUsers > 0:
-		err := fmt.Errorf("%s could not be restored", shell.Plural(r.failedUsers, "user"))
-		return shell.ErrorWithExitCode(shell.ExitFailure, err, "create them with rondo user add")
-	}
-	return nil
-}
-
-// prepareBuckets sets up the target buckets, and returns a writer for each, by the name that the
-// bucket has in the backup. Buckets that are not selected, or are skipped, have no writer.
-func (r *restorer) prepareBuckets(ctx context.Context, s *shell.Session, c *client.Client, b *backup.Backup) (map[string]*keyWriter, error) {
-	existing, err := admin.Buckets(ctx, c)
-	if err != nil {
-		return nil, err
-	}
-	writers := map[string]*keyWriter{}
-	for _, name := range slices.Sorted(maps.Keys(b.Buckets)) {
-		if r.bucket != "" && name != r.bucket {
-			continue
-		}
-		target := cmp.Or(r.targetBucket, name)
-		settings, err := r.prepareBucket(ctx, s, c, existing, target, b.Buckets[name])
-		if errors.Is(err, errSettingsMismatch) || errors.Is(err, errInvalidTableName) {
-			r.skippedBuckets = append(r.skippedBuckets, err)
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		if err := reportTableTTL(s, target, b.Buckets[name], settings); err != nil {
-			return nil, err
-		}
-
-		writer := newKeyWriter(c, target, settings, &r.stats)
-		writer.overwrite = r.overwrite
-		writer.dryRun = r.dryRun
-		writers[name] = writer
-	}
-	return writers, nil
-}
-
-// skippedRangesError returns the error of a restore that skipped one range for each of these files.
-func skippedRangesError(files []*backup.FileError) error {
-	ranges := shell.Plural(len(files), "range")
-	if slices.ContainsFunc(files, (*backup.FileError).IsUnreadable) {
-		return shell.ErrorWithExitCode(shell.ExitFailure, fmt.Errorf("%s of keys could not be restored, because files cannot be read", ranges), adviceUnreadable)
-	}
-	return shell.ErrorWithExitCode(shell.ExitFailure, fmt.Errorf("%s of keys could not be restored, because files are damaged", ranges), "take them from an older backup, with --at")
-}
-
-// The reasons why a bucket is skipped.
-var (
-	errSettingsMismatch = errors.New("its immutable settings differ from those in the backup")
-	errInvalidTableName = errors.New("its name is not valid for a DynamoDB table")
-)
-
-// prepareBucket gives an unused bucket its saved settings, and returns the effective settings. It
-// fails with errSettingsMismatch if the restored keys would permanently behave differently than
-// before.
-func (r *restorer) prepareBucket(ctx context.Context, s *shell.Session, c *client.Client, existing *api.Buckets, bucket string, saved api.Bucket) (api.Bucket, error) {
-	if r.targetBucket != "" {
-		copied, err := settingsForCopy(saved)
-		if err != nil {
-			return api.Bucket{}, err
-		}
-		saved = copied
-	}
-	current, exists := existing.All()[bucket]
-	if !exists && saved.Table != nil && schema.CheckName("table", bucket) != nil {
-		return current, fmt.Errorf("bucket %s is skipped: %w", bucket, errInvalidTableName)
-	}
-	if !exists && r.dryRun {
-		return saved, nil
-	}
-	if !exists {
-		applied, err := initBucketSettings(ctx, s, c, bucket, saved, "the backup")
-		if !hasCode(err, api.CodeConflict) {
-			return applied, err
-		}
-		current = api.DefaultBucket // it is not listed, but has held a key, such as a deleted one
-	}
-
-	differences, immutable := describeSettingsDiff(current, saved)
-	if immutable && !r.keepSettings {
-		return current, fmt.Errorf("bucket %s is skipped: %w: it has %s", bucket, errSettingsMismatch, differences)
-	}
-	if differences != "" {
-		s.Logf("note: bucket %s keeps its settings: it has %s", bucket, differences)
-	}
-	return current, nil
-}
-
-// restoreConcurrency is how many ranges of a backup are restored at the same time.
-const restoreConcurrency = 4

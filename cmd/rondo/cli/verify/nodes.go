@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 )
@@ -54,10 +55,15 @@ func discoverMembers(ctx context.Context, s *shell.Session, seed shell.Node) (us
 	if err != nil {
 		return nil, nil, err
 	}
+	address, err := client.ParseNode(seed.URL)
+	if err != nil {
+		return nil, nil, err
+	}
 	var members []shell.Node
 	for _, member := range clusters[0].Response.Members {
 		if member.State != "none" {
-			members = append(members, shell.Node{Name: member.Name, URL: admin.WithHost(seed.URL, member.HTTP), Advertised: true})
+			address.Host = member.HTTP
+			members = append(members, shell.Node{Name: member.Name, URL: address.String(), Advertised: true})
 		}
 	}
 

@@ -35,6 +35,8 @@ var rules = []struct {
 	{check.Stale, "A superseded version was returned next to its replacement: the application has to resolve the same conflict again."},
 	{check.Expired, "A value was returned after its TTL had expired."},
 	{check.Linearizable, "The history of a key in a linearizable bucket is not linearizable: a read was stale, or a write was lost or applied twice."},
+	{check.Balance, "Transfers between accounts have changed the total: a transaction was applied or read in part."},
+	{check.Serializable, "Transactions are not strictly serializable: one was lost, was visible in part, or read stale data."},
 	{check.Duplicate, "A response contains the same version twice."},
 	{check.Malformed, "The history itself is invalid: the program that recorded it has a bug, or the contexts in the responses are wrong."},
 }
@@ -111,6 +113,9 @@ func statisticsText(result *verify.Result) string {
 	row("Latency", "reads %s; writes %s", quantilesText(summary.Reads), quantilesText(summary.Writes))
 
 	row("Checked", "%s, %s, final reads of %s", shell.Plural(report.StrictReads, "strict read"), shell.Plural(report.Elements, "set element"), shell.Plural(report.Finals, "key"))
+	if slices.ContainsFunc(result.History, func(o check.Op) bool { return len(o.Steps) > 0 }) {
+		row("", "%s", shell.Plural(report.Transactions, "transaction"))
+	}
 	if !result.Strict {
 		row("", "at these consistency levels, reads and writes need not overlap, so stale reads are not violations")
 	}
@@ -195,6 +200,7 @@ func reportDocument(result *verify.Result) map[string]any {
 		"writes_acknowledged": result.Report.Writes,
 		"writes_unknown":      result.Report.Unknown,
 		"strict_reads":        result.Report.StrictReads,
+		"transactions":        result.Report.Transactions,
 		"keys_final":          result.Report.Finals,
 		"strict":              result.Strict,
 		"summary":             result.Summary,

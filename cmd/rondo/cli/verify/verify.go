@@ -36,7 +36,8 @@ against the cluster's guarantees:
 - no concurrent version is dropped;
 - no deleted value reappears;
 - a quorum read sees every quorum write acknowledged before it;
-- a client that sends its context never reads older data.
+- a client that sends its context never reads older data;
+- transactions are strictly serializable.
 
 Inject faults while it runs. The verdict depends on the correctness of the
 responses, not on how many requests succeeded. All nodes must be back when the
@@ -77,7 +78,7 @@ func New(s *shell.Session) *cobra.Command {
 	flags.IntVar(&config.Clients, "clients", 12, "run `N` clients, each with one request at a time")
 	flags.IntVar(&config.Keys, "keys", 20, "use `N` keys at a time in each workload")
 	flags.DurationVar(&config.Pace, "pace", 0, "mean pause between two operations of a client (default: 10ms, or more for very long runs)")
-	flags.StringSliceVar(&f.workloads, "workload", nil, "`WORKLOADS` to run: set, registers, deletes, blind, sessions, counters, ranges, linearizable, expiring (default: all except expiring)")
+	flags.StringSliceVar(&f.workloads, "workload", nil, "`WORKLOADS` to run: set, registers, deletes, blind, sessions, counters, ranges, linearizable, bank, append, mixed, expiring (default: all except expiring)")
 	f.consistency = shell.AddConsistencyFlags(flags, shell.Reads|shell.Writes)
 	flags.StringVar(&config.Bucket, "bucket", "verify", "`BUCKET` to use; it must keep siblings")
 	flags.BoolVar(&config.Sticky, "sticky", false, "each client uses one node until it fails (default: a random node for each request)")
@@ -220,6 +221,9 @@ func (f *verifyFlags) baseConfig(s *shell.Session) verify.Config {
 	config.Nodes = s.NodeList()
 	for _, name := range f.workloads {
 		config.Workloads = append(config.Workloads, verify.Workload(name))
+	}
+	if len(f.workloads) == 0 {
+		config.TxnClients = (config.Clients + 2) / 4 // a quarter, rounded
 	}
 	if config.Pace == 0 {
 		config.Pace = max(10*time.Millisecond, f.duration*time.Duration(config.Clients)/maxOperations)

@@ -47,6 +47,13 @@ const (
 	// Linearizable: the operations marked Linearizable have an order that explains all responses, in
 	// which each takes effect at one moment between its beginning and its end.
 	Linearizable Rule = "linearizable"
+
+	// Serializable: the transactions on a key set have such an order too, so they are strictly
+	// serializable.
+	Serializable Rule = "serializable"
+	// Balance: the balance of a key is the sum of the amounts that came with its values, and the
+	// balances in a read of a whole key set add up to zero.
+	Balance Rule = "balance"
 )
 
 // Violation is a violated rule, with the operations that prove it.
@@ -70,16 +77,17 @@ func (v Violation) String() string {
 // Report is the result of checking a history. Its counts show how much was checked: a history
 // without final or strict reads can violate few rules.
 type Report struct {
-	Ops, Keys   int
-	Writes      int // acknowledged
-	Unknown     int // writes with an unknown outcome
-	StrictReads int
-	Finals      int // keys with a final read
-	Receipts    int // OK operations that say how many replicas they requested
-	Digests     int // final reads with a digest
-	Elements    int // acknowledged adds to sets
-	Undecided   int // keys whose linearizability check exceeded the step limit
-	Violations  []Violation
+	Ops, Keys    int
+	Writes       int // acknowledged
+	Unknown      int // writes with an unknown outcome
+	StrictReads  int
+	Finals       int // keys with a final read
+	Receipts     int // OK operations that say how many replicas they requested
+	Digests      int // final reads with a digest
+	Elements     int // acknowledged adds to sets
+	Transactions int // successful operations with several steps, other than final reads
+	Undecided    int // keys whose linearizability check exceeded the step limit
+	Violations   []Violation
 }
 
 // String returns the report on one line, followed by the violations.
@@ -106,6 +114,10 @@ func History(ops []Op) Report {
 }
 
 func (h *keyHistory) checkAllRules() {
+	if slices.ContainsFunc(h.ops, func(o Op) bool { return len(o.Steps) > 0 }) {
+		h.checkTransactions()
+		return
+	}
 	if h.ops[0].Linearizable {
 		h.checkLinearizable()
 		return

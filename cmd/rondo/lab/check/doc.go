@@ -20,6 +20,8 @@
 //     other rules, only phantom, rejected, duplicate, diverged and receipt apply to such keys.
 //   - lost element: if clients maintain sets by read-modify-write, no acknowledged element is
 //     missing.
+//   - serializable, balance: transactions are strictly serializable, and transfers keep their total.
+//     The keys that transactions share are checked together; see [Op.Steps].
 //
 // A write with a context replaces exactly what the context covers. The context of a read covers the
 // versions returned, and everything that they replaced; that of a write covers the write, and

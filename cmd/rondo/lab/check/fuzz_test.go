@@ -21,6 +21,8 @@ func FuzzLoad(f *testing.F) {
 		`"return":-9223372036854775808,"outcome":"ok"}`)
 	f.Add(`{"key":"k","kind":"delete","invoke":-1,"return":9223372036854775807,"outcome":"ok"}` +
 		"\n" + `{"key":"k","kind":"read","final":true,"strict":true,"outcome":"ok"}`)
+	f.Add(`{"key":"s","kind":"txn","value":"a","steps":[{"key":"x","kind":"put"}],"outcome":"ok"}` +
+		`{"key":"s","kind":"read","steps":[{"key":"x","kind":"read"}],"invoke":1,"return":2,"outcome":"ok"}`)
 	f.Add(`{"id":1,"client":"a","key":"k","kind":"read"`)
 	f.Fuzz(func(t *testing.T, text string) {
 		if len(text) > 1<<14 {

@@ -18,6 +18,8 @@ const (
 	Read   Kind = "read"
 	// Add adds a value to the existing ones. Only linearizable operations use it.
 	Add Kind = "add"
+	// Txn is an operation with Steps, of which at least one writes. A read-only transaction is a Read.
+	Txn Kind = "txn"
 )
 
 // Outcome is the result of an operation as far as its client knows.
@@ -117,6 +119,11 @@ type Op struct {
 	// exist, and a revision that it must be unchanged. If the precondition failed, the operation is
 	// Refused, and ContextOut is the key's revision.
 	Linearizable bool `json:"linearizable,omitempty"`
+
+	// Steps make the operation a transaction. Key then names a key set: keys that only operations with
+	// this Key use. A single-key request for one of them is recorded as a transaction with one step.
+	// Value is what all its steps write, and Refused means that one of their conditions failed.
+	Steps []Step `json:"steps,omitempty"`
 }
 
 // WasServed reports whether the cluster was available for the operation.
@@ -134,12 +141,13 @@ func (o Op) String() string {
 	say(true, "#%d %s %s", o.ID, o.Client, o.Kind)
 	say(o.Value != "", " %q", o.Value)
 	say(o.Element != "", " adding %q", o.Element)
+	say(len(o.Steps) > 0, " (%s)", o.describeSteps())
 	say(o.Node != "", " at %s", o.Node)
-	say(o.Kind != Read && o.ContextIn == "", ", without a context")
+	say(o.Kind != Read && o.Kind != Txn && o.ContextIn == "", ", without a context")
 	say(o.ContextIn != "", ", context %s", tokenSuffix(o.ContextIn))
 	say(true, " → %s", o.Outcome)
 	say(o.Reason != "", " (%s)", o.Reason)
-	say(o.Kind == Read && ok, " %q", o.Values)
+	say(o.Kind == Read && ok && len(o.Steps) == 0, " %q", o.Values)
 	say(o.Kind == Read && ok && len(o.Elements) > 0, " with %d elements", len(o.Elements))
 	say(ok && o.Acked < o.Want, ", %d of %d replicas", o.Acked, o.Want)
 	say(ok && o.Durable < o.WantDurable, ", durable on %d of %d", o.Durable, o.WantDurable)
@@ -172,9 +180,21 @@ func scopesOverlap(a, b string) bool { return a == b || a == "" || b == "" }
 // sendsToken reports whether o sent a context that came from a response.
 func (o Op) sendsToken() bool { return o.ContextIn != "" && o.ContextIn != EmptyContext }
 
+func (o Op) hasValidKind() bool {
+	switch o.Kind {
+	case Put, Delete, Read:
+		return true
+	case Add:
+		return o.Linearizable
+	case Txn:
+		return len(o.Steps) > 0
+	}
+	return false
+}
+
 func (o Op) validate() error {
 	switch {
-	case o.Kind != Put && o.Kind != Delete && o.Kind != Read && (o.Kind != Add || !o.Linearizable):
+	case !o.hasValidKind():
 		return fmt.Errorf("kind %q", o.Kind)
 	case o.Outcome != OK && o.Outcome != Fail && o.Outcome != Unknown:
 		return fmt.Errorf("outcome %q", o.Outcome)

@@ -20,7 +20,7 @@ const shrinkWork = 2_000_000
 // stopped early: its work is limited to some seconds. The same arguments give the same result. If
 // ops do not reproduce v, Shrink returns all operations on v.Key.
 func Shrink(ops []Op, v Violation) []Op {
-	if v.Rule == Linearizable {
+	if v.Rule == Linearizable || slices.ContainsFunc(v.Ops, func(o Op) bool { return len(o.Steps) > 0 }) {
 		return v.Ops // these are few already
 	}
 	s := shrinker{v: v, target: v.String(), original: map[string]bool{}, work: shrinkWork}

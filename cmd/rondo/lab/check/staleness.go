@@ -19,7 +19,7 @@ func (h *keyHistory) measureStaleness(s *Staleness) []time.Duration {
 	slices.SortStableFunc(acknowledged, func(a, b int) int { return cmp.Compare(at(a), at(b)) })
 	var ages []time.Duration
 	for i, o := range h.ops {
-		hasGuarantee := o.Strict || o.Linearizable || o.Final || o.ContextIn != ""
+		hasGuarantee := o.Strict || o.Linearizable || len(o.Steps) > 0 || o.Final || o.ContextIn != ""
 		if o.Kind != Read || o.Outcome != OK || hasGuarantee {
 			continue
 		}

@@ -62,6 +62,9 @@ type Config struct {
 	// with an event, if the user lacks permission to set up its bucket.
 	Workloads        []Workload
 	defaultWorkloads bool // Workloads was nil
+	// TxnClients is how many of the Clients run TxnWorkloads instead of Workloads, which must then not
+	// include them. The other clients never wait for a lock.
+	TxnClients int
 	// SloppyPercent is the share of operations, other than weak reads, that allow fallback
 	// replicas. It applies only if Options.Sloppy is nil.
 	SloppyPercent int
@@ -131,6 +134,12 @@ func (c *Config) applyDefaultsAndValidate() error {
 		if c.TTL > 0 {
 			c.Workloads = append(c.Workloads, Expiring)
 		}
+	}
+	if c.TxnClients < 0 || c.TxnClients >= c.Clients {
+		return fmt.Errorf("%d clients for transactions: use 0 to %d", c.TxnClients, c.Clients-1)
+	}
+	if c.TxnClients > 0 {
+		c.Workloads = slices.Concat(c.Workloads, TxnWorkloads())
 	}
 	for i, w := range c.Workloads {
 		if _, known := plans[w]; !known || slices.Contains(c.Workloads[:i], w) {

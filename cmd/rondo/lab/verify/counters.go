@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"strconv"
 
 	"github.com/rondodb/rondo/cmd/rondo/lab/check"
 )
@@ -20,9 +19,8 @@ func (w *worker) counterStep(p *keyPool) {
 		r.Kind = check.Delete
 		r.ContextIn = w.contexts[r.Key]
 	case n < 60 && r.key.reserveAdd():
-		w.wrote++
 		r.Kind = check.Put
-		r.Value = w.base + "-" + strconv.Itoa(w.wrote)
+		r.Value = w.nextValue()
 		r.ContextIn = check.EmptyContext
 		r.body = fmt.Appendf(nil, `{"total":{"$add":1},"each":{%q:1}}`, r.Value)
 	}

@@ -181,18 +181,7 @@ func (v *Verifier) runFinalReads(ctx context.Context, deadline time.Time, keys [
 	})
 	read := make([]bool, len(keys))
 	v.forEachParallel(ctx, len(keys), func(i int) {
-		count := 0
-		k := keys[i]
-		for _, t := range ready {
-			if v.retry(ctx, deadline, func(ctx context.Context) error { return v.finalRead(ctx, t, k) }) {
-				count++
-			}
-		}
-		// Replicas may differ unless a read at r=all has repaired them.
-		replicasRead := count > 0 && v.retry(ctx, deadline, func(ctx context.Context) error {
-			return v.recordFinalReplicaStates(ctx, deadline, ready[i%len(ready)], k)
-		})
-		read[i] = replicasRead && count == len(ready)
+		read[i] = len(ready) > 0 && v.runFinalReadsOf(ctx, deadline, ready, i, keys[i])
 		v.phase.Load().done.Add(1)
 	})
 	for i, k := range keys {
@@ -201,6 +190,26 @@ func (v *Verifier) runFinalReads(ctx context.Context, deadline time.Time, keys [
 		}
 	}
 	return failed
+}
+
+// runFinalReadsOf makes the final reads of key number i, and reports whether all succeeded. Each key of a
+// key set has the whole set read through another node.
+func (v *Verifier) runFinalReadsOf(ctx context.Context, deadline time.Time, ready []*target, i int, k *key) bool {
+	one := ready[i%len(ready)]
+	if k.keySet != nil {
+		return v.retry(ctx, deadline, func(ctx context.Context) error { return v.finalTxnRead(ctx, one, k.keySet) })
+	}
+	count := 0
+	for _, t := range ready {
+		if v.retry(ctx, deadline, func(ctx context.Context) error { return v.finalRead(ctx, t, k) }) {
+			count++
+		}
+	}
+	// Replicas may differ unless a read at r=all has repaired them.
+	replicasRead := count > 0 && v.retry(ctx, deadline, func(ctx context.Context) error {
+		return v.recordFinalReplicaStates(ctx, deadline, one, k)
+	})
+	return replicasRead && count == len(ready)
 }
 
 // retry repeats work, each time with its own limit, until it succeeds or the time is up. It reports

@@ -24,6 +24,10 @@ type key struct {
 	clients atomic.Int32 // clients that are using the key now
 	left    atomic.Int32 // operations until the key is retired
 
+	// For the workloads with transactions.
+	keySet   *keySet
+	lastRead atomic.Pointer[keyVersion] // by any client; conditions refer to it
+
 	mu   sync.Mutex
 	last []string // elements of the last read, shared with the next one if they are equal
 }
@@ -50,8 +54,7 @@ func (k *key) internElements(elements []string) []string {
 const growth = 1.1
 
 // keyPool holds the keys of one workload. It replaces them with a new generation after a number of
-// operations, which grows each time. With the defaults, a run uses about 200 keys in a minute, and
-// 2,000 in an hour.
+// operations, which grows each time. Linearizable keys and key sets are replaced one by one instead.
 type keyPool struct {
 	workload Workload
 	plan     workloadSpec
@@ -59,12 +62,13 @@ type keyPool struct {
 	prefix   string
 	size     int
 
-	mu         sync.Mutex
-	generation int
-	budget     float64 // operations for this generation
-	left       float64 // of those, not used yet
-	current    []*key  // nil = not picked yet
-	picked     []*key  // of all generations
+	mu          sync.Mutex
+	generation  int
+	budget      float64   // operations for this generation
+	left        float64   // of those, not used yet
+	current     []*key    // nil = not picked yet
+	currentSets []*keySet // replaces current in the workloads with transactions
+	picked      []*key    // of all generations
 }
 
 func newKeyPool(w Workload, in *bucket, run string, size int) *keyPool {
@@ -79,6 +83,7 @@ func newKeyPool(w Workload, in *bucket, run string, size int) *keyPool {
 	}
 	p.left = p.budget
 	p.current = make([]*key, p.size)
+	p.currentSets = make([]*keySet, max(size/keySetSize, 1))
 	return p
 }
 

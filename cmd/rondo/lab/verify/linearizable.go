@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"strconv"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -38,9 +37,8 @@ func (w *worker) linearizableStep(p *keyPool) {
 	case n < 43:
 		r.Kind = check.Delete
 	default:
-		w.wrote++
 		r.Kind = check.Add
-		r.Value = w.base + "-" + strconv.Itoa(w.wrote)
+		r.Value = w.nextValue()
 		r.body = fmt.Appendf(nil, `{"total":{"$add":1},"each":{%q:1}}`, r.Value)
 		if n < 70 {
 			r.Kind = check.Put
@@ -102,16 +100,18 @@ func (t *target) sendIdempotent(ctx context.Context, r *request) (*api.Object, e
 	}, object)
 }
 
-// retryUnknown resends a request with an idempotency key while its outcome is unknown.
-func (w *worker) retryUnknown(r *request, op *check.Op, o client.Options, got *api.Object, err error) (*api.Object, error) {
+// sendAndRetry sends a request. If that has an idempotency key, it is sent again while its outcome is
+// unknown.
+func (w *worker) sendAndRetry(r *request, op *check.Op, o client.Options) (*api.Object, error) {
+	got, err := w.sendWithFailover(r, op, o)
 	for range linearTries {
-		if op.Outcome != check.Unknown {
+		if r.idempotencyKey == "" || op.Outcome != check.Unknown {
 			return got, err
 		}
 		sleep(context.Background(), minPause)
 		got, err = w.sendWithFailover(r, op, o)
 		_, preconditionFailed := failedPrecondition(err)
-		revisionIsPast := preconditionFailed && r.ContextIn != check.EmptyContext
+		revisionIsPast := preconditionFailed && !r.requiresAbsence()
 		if op.Outcome == check.Fail && !revisionIsPast {
 			op.Outcome = check.Unknown // an earlier attempt may still be applied
 		}

@@ -25,16 +25,6 @@ func (c *Config) SetRegions(regions []api.Region) {
 	c.SinglePrimary = primaries == 1
 }
 
-// poolsOf returns the pools that the client with this index uses. With regions, only every fourth
-// client uses the linearizable one. Otherwise all would soon wait for it during a network
-// partition, and local requests would go untested when they matter most.
-func (v *Verifier) poolsOf(client int) []*keyPool {
-	if !v.config.multiRegion || client%4 == 0 || len(v.pools) == 1 {
-		return v.pools
-	}
-	return slices.DeleteFunc(slices.Clone(v.pools), func(p *keyPool) bool { return p.bucket.isLinearizable })
-}
-
 // hasOverlappingQuorums reports whether the load had a read and a write between which the quorum rules
 // apply. With regions, that depends on the levels and also on the nodes that were asked.
 func hasOverlappingQuorums(history []check.Op) bool {

@@ -85,6 +85,6 @@ func CheckHistory(ops []check.Op) *Result {
 	r := &Result{History: ops}
 	r.Summary, r.Report = check.Summarize(ops)
 	r.Strict = slices.ContainsFunc(ops, func(o check.Op) bool { return o.Strict && !o.Final })
-	r.Problems = historyLengthProblems(r.Report)
+	r.collectProblems(false)
 	return r
 }

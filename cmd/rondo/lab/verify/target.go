@@ -55,8 +55,12 @@ func newTarget(c *Config, i int) (*target, error) {
 	return &target{name: c.Names[i], client: one, batches: c.Batches, search: c.Search}, nil
 }
 
-// send sends the request of an operation to this node.
+// send sends the request of an operation to this node. A transaction returns no object, and sets
+// r.results instead.
 func (t *target) send(ctx context.Context, r *request, o client.Options) (*api.Object, error) {
+	if r.operations != nil {
+		return nil, t.sendTxn(ctx, r)
+	}
 	o.Context = r.ContextIn
 	if r.isPatch() && r.Kind != check.Add {
 		o.Context = "" // a patch replaces nothing anyway

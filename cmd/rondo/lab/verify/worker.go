@@ -26,7 +26,7 @@ type worker struct {
 	wrote           int    // number of values so far
 	idempotencyKeys int    // idempotency keys issued so far
 	node            int    // index of the node that was used last
-	refused         bool   // no node accepted the last operation
+	refused         bool   // no node accepted the last operation, or it could not be sent
 	historyFull     bool   // the history is full
 	denied          error  // the error of an operation for which the user lacks permission
 
@@ -51,6 +51,29 @@ func newWorker(v *Verifier, i int) *worker {
 		contexts:      map[string]string{},
 		random:        rand.New(rand.NewPCG(v.config.Seed, uint64(v.loads)<<32|uint64(i))),
 	}
+}
+
+// poolsOf returns the pools that the client with this index uses.
+func (v *Verifier) poolsOf(client int) []*keyPool {
+	pools := v.pools
+	if v.config.TxnClients > 0 {
+		isTxnClient := client >= v.config.Clients-v.config.TxnClients
+		pools = preferPools(pools, func(p *keyPool) bool { return slices.Contains(TxnWorkloads(), p.workload) == isTxnClient })
+	}
+	// With regions, only every fourth client uses linearizable keys. Otherwise all would soon wait for
+	// them during a network partition, and local requests would go untested when they matter most.
+	if v.config.multiRegion && client%4 != 0 {
+		pools = preferPools(pools, func(p *keyPool) bool { return !p.bucket.isLinearizable })
+	}
+	return pools
+}
+
+// preferPools returns the pools that match, or all if none does.
+func preferPools(pools []*keyPool, matches func(*keyPool) bool) []*keyPool {
+	if !slices.ContainsFunc(pools, matches) {
+		return pools
+	}
+	return slices.DeleteFunc(slices.Clone(pools), func(p *keyPool) bool { return !matches(p) })
 }
 
 // run makes requests until ctx ends or the history is full. It fails if the user lacks permission
@@ -98,6 +121,10 @@ type request struct {
 	idempotencyKey string        // the idempotency key; "" if the request must not be retried
 
 	notFound bool // an index query did not find the key; see recordResponse
+
+	// A transaction has operations instead of Op and body. Its results are nil if it was replayed.
+	operations []api.TxnOperation
+	results    []api.TxnOperationResult
 }
 
 // isPatch reports whether the request is a patch, which adds to a number.
@@ -113,11 +140,16 @@ func (k *key) readRequest() request {
 	}
 }
 
+// nextValue returns a name for a write that is unique in the history.
+func (w *worker) nextValue() string {
+	w.wrote++
+	return w.base + "-" + strconv.Itoa(w.wrote)
+}
+
 // putRequest returns a request that writes a new value. Its name is unique in the history. The
 // value of a set also has the elements so far, and one more.
 func (w *worker) putRequest(k *key, elements []string) request {
-	w.wrote++
-	by := w.base + "-" + strconv.Itoa(w.wrote)
+	by := w.nextValue()
 	r := request{Op: check.Op{Kind: check.Put, Key: k.name, Value: by}, key: k}
 	if k.isSet {
 		r.Element = by
@@ -157,33 +189,41 @@ func (w *worker) executeAndRecord(r request) check.Op {
 		return op
 	}
 	id := v.recorder.Invoke(op)
-	got, err := w.sendWithFailover(&r, &op, o)
-	if r.idempotencyKey != "" {
-		got, err = w.retryUnknown(&r, &op, o, got, err)
-	}
+	got, err := w.sendAndRetry(&r, &op, o)
 	if err == nil {
 		if op.Expires != 0 {
 			op.Skew += v.recorder.Now() - began // the time at which it was stamped is uncertain
 		}
 		v.recordResponse(&op, &r, got, o)
 	} else {
-		op.Reason = err.Error()
-		w.stopIfDenied(r.key.bucket, err)
-		var problem *client.Error
-		op.Refused = op.Kind == check.Delete && r.key.bucket.resolve == "merge" &&
-			errors.As(err, &problem) && problem.Code == api.CodeConflict
-		if found, refused := failedPrecondition(err); refused && op.Outcome == check.Fail {
-			op.Refused = true
-			op.ContextOut = found
-		}
-		w.node = (w.node + 1) % len(v.targets) // do not stay with a node that fails
+		w.recordFailure(&op, &r, err)
 	}
-	v.recorder.finishOp(id, &op)
+	w.finishOp(id, &op)
+	return op
+}
+
+// recordFailure fills in an operation from its error.
+func (w *worker) recordFailure(op *check.Op, r *request, err error) {
+	op.Reason = err.Error()
+	w.stopIfDenied(r.key.bucket, err)
+	var problem *client.Error
+	op.Refused = op.Kind == check.Delete && r.key.bucket.resolve == "merge" &&
+		errors.As(err, &problem) && problem.Code == api.CodeConflict
+	if found, refused := failedPrecondition(err); refused && op.Outcome == check.Fail {
+		op.Refused = true
+		op.ContextOut = found
+	}
+	w.node = (w.node + 1) % len(w.v.targets) // do not stay with a node that fails
+}
+
+// finishOp records the end of an operation. After a write that may still take effect, the client
+// continues under a new name.
+func (w *worker) finishOp(id int, op *check.Op) {
+	w.v.recorder.finishOp(id, op)
 	if op.Outcome == check.Unknown && op.Kind != check.Read {
 		w.renames++
 		w.name = w.base + "." + strconv.Itoa(w.renames)
 	}
-	return op
 }
 
 // sendWithFailover sends a request to one node after another, until one may have applied it.

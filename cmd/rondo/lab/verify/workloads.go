@@ -34,14 +34,22 @@ const (
 	Linearizable Workload = "linearizable"
 	// values that expire after Config.TTL, among others that do not
 	Expiring Workload = "expiring"
+
+	Bank   Workload = "bank"   // transfer amounts between accounts in transactions, and read all accounts
+	Append Workload = "append" // read lists, and append to them in conditional transactions
+	Mixed  Workload = "mixed"  // transactions with all kinds of operations
 )
 
-// Workloads returns the default workloads: all but Expiring, which depends on clocks.
+// Workloads returns the default workloads: all but TxnWorkloads, which have their own clients, and
+// Expiring, which depends on clocks.
 func Workloads() []Workload {
 	return []Workload{
 		SetAdd, Registers, Deletes, BlindWrites, Sessions, Counters, Ranges, Linearizable,
 	}
 }
+
+// TxnWorkloads returns the workloads with transactions.
+func TxnWorkloads() []Workload { return []Workload{Bank, Append, Mixed} }
 
 func workloadNames() string {
 	var names []string
@@ -66,6 +74,8 @@ type workloadSpec struct {
 	// name, the workload uses Config.Bucket.
 	bucket bucket
 }
+
+var linearizableBucket = bucket{name: "-linearizable", resolve: "siblings", isLinearizable: true}
 
 var plans = map[Workload]workloadSpec{
 	SetAdd:    {step: (*worker).addToSet, ops: 150}, // enough to fill most
@@ -94,8 +104,11 @@ var plans = map[Workload]workloadSpec{
 	Linearizable: {
 		step:   (*worker).linearizableStep,
 		ops:    math.MaxInt32, // each key ends on its own
-		bucket: bucket{name: "-linearizable", resolve: "siblings", isLinearizable: true},
+		bucket: linearizableBucket,
 	},
+	Bank:   {step: (*worker).bankStep, bucket: linearizableBucket},
+	Append: {step: (*worker).appendStep, bucket: linearizableBucket},
+	Mixed:  {step: (*worker).mixedTxnStep, bucket: linearizableBucket},
 	Expiring: {
 		mix: operationMix{reads: 45, weak: 15, deletes: 5, emptyContext: 20, expire: 80},
 		ops: 2000,

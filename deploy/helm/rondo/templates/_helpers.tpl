@@ -26,11 +26,6 @@
 app.kubernetes.io/name: {{ .Chart.Name }}, app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
-{{/* The labels that select the backup pods. They must not match the Services. */}}
-{{- define "rondo.backupSelector" -}}
-app.kubernetes.io/name: {{ .Chart.Name }}-backup, app.kubernetes.io/instance: {{ .Release.Name | quote }}
-{{- end }}
-
 {{/* A map of labels on one line. The argument is a list: a selector, then maps, of which the first wins. */}}
 {{- define "rondo.labelMap" -}}
 {{- $extra := dict -}}
@@ -44,34 +39,52 @@ app.kubernetes.io/name: {{ .Chart.Name }}-backup, app.kubernetes.io/instance: {{
 {{ include "rondo.labelMap" (list (include "rondo.selector" .) .Values.commonLabels) }}
 {{- end }}
 
-{{/* The fields that all pods have. The argument is a list: the root, and the values of this pod. */}}
-{{- define "rondo.podFields" -}}
-{{- $root := first . -}}
-{{- $pod := last . -}}
-enableServiceLinks: false
-automountServiceAccountToken: false
-{{- with $pod.serviceAccountName }}
-serviceAccountName: {{ . | quote }}
+{{/* The text of the provisioning file, or nothing if there is nothing to create. */}}
+{{- define "rondo.provisionFile" -}}
+{{- $users := dict }}
+{{- range $name, $user := .Values.provision.users }}
+  {{- $_ := set $users $name (dict "password_file" (printf "/provision/passwords/%s" $name) "grants" $user.grants) }}
 {{- end }}
-{{- with $root.Values.imagePullSecrets }}
-imagePullSecrets: {{- toYaml . | nindent 2 }}
-{{- end }}
-{{- with $root.Values.podSecurityContext }}
-securityContext: {{- toYaml . | nindent 2 }}
-{{- end }}
-{{- with $pod.nodeSelector }}
-nodeSelector: {{- toYaml . | nindent 2 }}
-{{- end }}
-{{- with $pod.tolerations }}
-tolerations: {{- toYaml . | nindent 2 }}
+{{- if or $users .Values.provision.buckets }}
+  {{- toYaml (dict "buckets" (.Values.provision.buckets | default dict) "users" $users) }}
 {{- end }}
 {{- end }}
 
-{{- define "rondo.containerSecurityContext" -}}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
+{{/* The variables that configure backups. */}}
+{{- define "rondo.backupEnv" -}}
+{{- $backup := .Values.backup -}}
+- {name: RONDO_BACKUP_TO, value: {{ $backup.s3.url | default (printf "/backup/%s" (include "rondo.fullname" .)) | quote }}}
+- {name: RONDO_BACKUP_INTERVAL, value: {{ $backup.interval | quote }}}
+{{- with $backup.keep }}
+- {name: RONDO_BACKUP_KEEP, value: {{ . | quote }}}
+{{- end }}
+{{- with $backup.encryptTo }}
+- {name: RONDO_BACKUP_ENCRYPT_TO, value: {{ join "," . | quote }}}
+{{- end }}
+{{- if $backup.identitySecret }}
+- {name: RONDO_BACKUP_IDENTITY_FILE, value: /backup-identity/identity}
+{{- end }}
+{{- if $backup.users }}
+- {name: RONDO_BACKUP_USERS, value: "true"}
+{{- end }}
+{{- if $backup.consistent }}
+- {name: RONDO_BACKUP_CONSISTENT, value: "true"}
+{{- end }}
+{{- with $backup.s3.region }}
+- {name: AWS_REGION, value: {{ . | quote }}}
+{{- end }}
+{{- with $backup.s3.endpoint }}
+- {name: AWS_ENDPOINT_URL, value: {{ . | quote }}}
+{{- end }}
+{{- if $backup.s3.caConfigMap }}
+- {name: AWS_CA_BUNDLE, value: /s3/ca.crt}
+{{- end }}
+{{- with $backup.s3.existingSecret }}
+- name: AWS_ACCESS_KEY_ID
+  valueFrom: {secretKeyRef: {name: {{ . | quote }}, key: AWS_ACCESS_KEY_ID}}
+- name: AWS_SECRET_ACCESS_KEY
+  valueFrom: {secretKeyRef: {name: {{ . | quote }}, key: AWS_SECRET_ACCESS_KEY}}
+{{- end }}
 {{- end }}
 
 {{/* A size in a form that can be compared. The API server rewrites 1024Mi as 1Gi. */}}

@@ -16,7 +16,7 @@ so neither is checked.
   {{- range $ordinal := untilStep (int $.Values.replicas) (int $live.spec.replicas) 1 | reverse }}
     {{- $pod := printf "%s-%d" $name $ordinal }}
     {{- if not (has $pod ($.Values.decommissioned | default list)) }}
-      {{- fail (printf "replicas=%d would delete the pod %s, which may own data: set replicas=%d, or run \"kubectl exec -n %s %s -- /rondo leave\" and then add %s to decommissioned" (int $.Values.replicas) $pod (add1 $ordinal) $namespace $pod $pod) }}
+      {{- fail (printf "replicas=%d would delete the pod %s, which may own data: set replicas=%d, or run \"kubectl exec -n %s %s -- /rondo leave --yes\" and then add %s to decommissioned" (int $.Values.replicas) $pod (add1 $ordinal) $namespace $pod $pod) }}
     {{- end }}
   {{- end }}
 

@@ -6,9 +6,9 @@ value by itself.
 {{- $replicas := int .Values.replicas }}
 {{- $founders := include "rondo.founders" . | fromJsonArray | len }}
 
-{{- /* A CronJob's name has at most 52 characters, and this one's ends in "-backup". */}}
-{{- if not (regexMatch "^[a-z]([a-z0-9-]{0,43}[a-z0-9])?$" $name) }}
-  {{- fail (printf "%q cannot be the name of the StatefulSet: choose a release name or fullnameOverride of at most 45 lowercase letters, digits and dashes that starts with a letter" $name) }}
+{{- /* Kubernetes appends 11 characters to the name in a label, which has at most 63. */}}
+{{- if not (regexMatch "^[a-z]([a-z0-9-]{0,50}[a-z0-9])?$" $name) }}
+  {{- fail (printf "%q cannot be the name of the StatefulSet: choose a release name or fullnameOverride of at most 52 lowercase letters, digits and dashes that starts with a letter" $name) }}
 {{- end }}
 {{- if and .Values.region (gt (len (printf "%s-%s-999" .Values.region $name)) 64) }}
   {{- fail (printf "node names such as %s-%s-0 are too long: shorten region, or set fullnameOverride" .Values.region $name) }}
@@ -59,15 +59,18 @@ value by itself.
   {{- end }}
 {{- end }}
 
-{{- $valueFor := dict "cluster" "clusterName" "founders" "founders" "join" "join" "region" "region" "zone" "zone" "secret-file" "secret" "http-cert" "tls.existingSecret" "http-key" "tls.existingSecret" "http-names" "tls.hostNames" }}
+{{- $valueFor := dict "cluster" "clusterName" "founders" "founders" "join" "join" "region" "region" "zone" "zone" "secret-file" "secret" "http-cert" "tls.existingSecret" "http-key" "tls.existingSecret" "http-names" "tls.hostNames" "admin-password-file" "admin.existingSecret" "provision-file" "provision" }}
 {{- range $setting, $value := .Values.settings }}
   {{- if hasKey $valueFor $setting }}
     {{- fail (printf "the chart sets settings.%s itself: use the value %s instead" $setting (get $valueFor $setting)) }}
   {{- end }}
+  {{- if hasPrefix "backup-" $setting }}
+    {{- fail (printf "the chart sets settings.%s itself: use the values under backup instead" $setting) }}
+  {{- end }}
   {{- if has $setting (list "data" "name" "http" "peer" "gossip" "advertise") }}
     {{- fail (printf "the pods depend on the chart's own settings.%s: remove it" $setting) }}
   {{- end }}
-  {{- if and (kindIs "bool" $value) (not (has $setting (list "auto-join" "encrypted-disks" "insecure" "plain-http"))) }}
+  {{- if and (kindIs "bool" $value) (not (has $setting (list "auto-join" "backup-consistent" "backup-users" "encrypted-disks" "insecure" "plain-http"))) }}
     {{- fail (printf "settings.%s is not a boolean, but YAML reads off as false: put the value in quotes" $setting) }}
   {{- end }}
 {{- end }}
@@ -111,19 +114,11 @@ value by itself.
 
 {{- if .Values.backup.enabled }}
 {{- with .Values.backup }}
-  {{- if not .existingSecret }}
-    {{- fail "the backup job needs a user: set backup.existingSecret to a Secret with the keys username, password and ca.crt, which you can create after the installation" }}
-  {{- end }}
   {{- if not (or .s3.url .existingClaim) }}
     {{- fail "backups need a location: set backup.s3.url or backup.existingClaim" }}
   {{- end }}
   {{- if and .existingClaim (compact (values .s3)) }}
     {{- fail "backup.existingClaim and backup.s3 are both set: remove one" }}
-  {{- end }}
-  {{- range .extraEnv }}
-    {{- if hasPrefix "RONDO_" .name }}
-      {{- fail (printf "backup.extraEnv sets %s, but the chart configures the connection itself: remove it" .name) }}
-    {{- end }}
   {{- end }}
 {{- end }}
 {{- end }}

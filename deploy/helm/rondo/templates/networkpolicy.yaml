@@ -17,10 +17,6 @@ spec:
         {{- with $.Values.networkPolicy.prometheus }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-        {{- if $.Values.backup.enabled }}
-        - podSelector:
-            matchLabels: { {{- include "rondo.backupSelector" $ -}} }
-        {{- end }}
       {{- end }}
     - ports: [{port: 7070}, {port: 7071}, {port: 7072}, {port: 7072, protocol: UDP}]
       from:

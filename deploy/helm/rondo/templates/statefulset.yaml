@@ -2,6 +2,13 @@
 {{- /* Nothing in the pod template may depend on replicas, or scaling would restart every node. */ -}}
 {{- $founders := include "rondo.founders" . | fromJsonArray -}}
 {{- $isSingleNode := eq (len $founders) 1 -}}
+{{- $backup := .Values.backup -}}
+{{- $provisionFile := include "rondo.provisionFile" . -}}
+{{- $annotations := .Values.podAnnotations | default dict -}}
+{{- if $provisionFile -}}
+  {{- /* Unlike a ConfigMap, an annotation changes pod by pod, so a mistake stops only one node. */ -}}
+  {{- $annotations = merge (dict "rondo/provision" $provisionFile) $annotations -}}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -18,13 +25,29 @@ spec:
   template:
     metadata:
       labels: {{ include "rondo.labelMap" (list (include "rondo.selector" .) .Values.podLabels .Values.commonLabels) }}
-      {{- with .Values.podAnnotations }}
+      {{- with $annotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
       # Five minutes for the preStop hook, plus 15 s for a graceful shutdown.
       terminationGracePeriodSeconds: 320
-      {{- include "rondo.podFields" (list . .Values) | nindent 6 }}
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
+      {{- with .Values.imagePullSecrets }}
+      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.podSecurityContext }}
+      securityContext: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.nodeSelector }}
+      nodeSelector: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.tolerations }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . | quote }}
       {{- end }}
@@ -78,8 +101,18 @@ spec:
             - {name: RONDO_HTTP_CERT, value: /tls/tls.crt}
             - {name: RONDO_HTTP_KEY, value: /tls/tls.key}
             {{- end }}
-            {{- with .Values.tls.hostNames }}
-            - {name: RONDO_HTTP_NAMES, value: {{ join "," . | quote }}}
+            # The certificate always covers the names that end in .svc or .local. These are the shorter ones.
+            - name: POD_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - {name: RONDO_HTTP_NAMES, value: "{{ $name }}.$(POD_NAMESPACE),.{{ $name }}-nodes,.{{ $name }}-nodes.$(POD_NAMESPACE){{ range .Values.tls.hostNames }},{{ . }}{{ end }}"}
+            {{- if .Values.admin.existingSecret }}
+            - {name: RONDO_ADMIN_PASSWORD_FILE, value: /admin/password}
+            {{- end }}
+            {{- if $provisionFile }}
+            - {name: RONDO_PROVISION_FILE, value: /provision/provision.yaml}
+            {{- end }}
+            {{- if $backup.enabled }}
+            {{- include "rondo.backupEnv" . | nindent 12 }}
             {{- end }}
             {{- range $setting, $value := .Values.settings }}
             {{- if not (kindIs "invalid" $value) }}
@@ -122,12 +155,30 @@ spec:
           {{- with .Values.resources }}
           resources: {{- toYaml . | nindent 12 }}
           {{- end }}
-          {{- include "rondo.containerSecurityContext" . | nindent 10 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: secret, mountPath: /secret, readOnly: true}
             {{- if .Values.tls.existingSecret }}
             - {name: tls, mountPath: /tls, readOnly: true}
+            {{- end }}
+            {{- if .Values.admin.existingSecret }}
+            - {name: admin, mountPath: /admin, readOnly: true}
+            {{- end }}
+            {{- if $provisionFile }}
+            - {name: provision, mountPath: /provision, readOnly: true}
+            {{- end }}
+            {{- if and $backup.enabled $backup.existingClaim }}
+            - {name: backup, mountPath: /backup}
+            {{- end }}
+            {{- if and $backup.enabled $backup.identitySecret }}
+            - {name: backup-identity, mountPath: /backup-identity, readOnly: true}
+            {{- end }}
+            {{- if and $backup.enabled $backup.s3.caConfigMap }}
+            - {name: s3, mountPath: /s3, readOnly: true}
             {{- end }}
       volumes:
         - name: secret
@@ -135,6 +186,33 @@ spec:
         {{- with .Values.tls.existingSecret }}
         - name: tls
           secret: {secretName: {{ . | quote }}, defaultMode: 0440}
+        {{- end }}
+        {{- with .Values.admin.existingSecret }}
+        - name: admin
+          secret: {secretName: {{ . | quote }}, defaultMode: 0440}
+        {{- end }}
+        {{- if $provisionFile }}
+        - name: provision
+          projected:
+            defaultMode: 0440
+            sources:
+              - downwardAPI:
+                  items: [{path: provision.yaml, fieldRef: {fieldPath: "metadata.annotations['rondo/provision']"}}]
+              {{- range $user, $_ := .Values.provision.users }}
+              - secret: {name: {{ .existingSecret | quote }}, items: [{key: password, path: {{ printf "passwords/%s" $user | quote }}}]}
+              {{- end }}
+        {{- end }}
+        {{- with and $backup.enabled $backup.existingClaim }}
+        - name: backup
+          persistentVolumeClaim: {claimName: {{ . | quote }}}
+        {{- end }}
+        {{- with and $backup.enabled $backup.identitySecret }}
+        - name: backup-identity
+          secret: {secretName: {{ . | quote }}, defaultMode: 0440}
+        {{- end }}
+        {{- with and $backup.enabled $backup.s3.caConfigMap }}
+        - name: s3
+          configMap: {name: {{ . | quote }}}
         {{- end }}
   {{- /* Claim templates are immutable, so they get no labels that an upgrade could change. */}}
   volumeClaimTemplates:

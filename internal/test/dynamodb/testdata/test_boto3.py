@@ -508,6 +508,32 @@ class Errors(Case):
             self.assertTrue(response.headers["x-amzn-requestid"])
 
 
+class Transactions(Case):
+    def test_two_tables(self):
+        other = create_table()
+        self.addCleanup(other.delete)
+        names = [other.name, shared.name]
+        puts = [{"Put": {"TableName": name, "Item": self.raw_key}} for name in names]
+        puts[1]["Put"]["ConditionExpression"] = "attribute_not_exists(pk)"
+        puts[1]["Put"]["ReturnValuesOnConditionCheckFailure"] = "ALL_OLD"
+        request = {"ClientRequestToken": str(uuid.uuid4()), "ReturnItemCollectionMetrics": "SIZE"}
+
+        written = client.transact_write_items(TransactItems=puts, **request)
+        self.assertEqual(list(written["ItemCollectionMetrics"]), [shared.name])
+        client.transact_write_items(TransactItems=puts, **request)
+        with self.fails("IdempotentParameterMismatchException"):
+            client.transact_write_items(TransactItems=puts[:1], **request)
+
+        codes = r"\[None, ConditionalCheckFailed\]$"
+        with self.fails("TransactionCanceledException", codes) as caught:
+            client.transact_write_items(TransactItems=puts)
+        self.assertEqual(caught.exception.response["CancellationReasons"][1]["Item"], self.raw_key)
+
+        gets = [{"Get": {"TableName": name, "Key": self.raw_key}} for name in names]
+        read = client.transact_get_items(TransactItems=gets)
+        self.assertEqual(read["Responses"], [{"Item": self.raw_key}] * 2)
+
+
 class Differences(Case):
     """Has a test for each row of the table of differences, named after its subject."""
 
@@ -601,10 +627,8 @@ class Differences(Case):
             shared.update(ReplicaUpdates=[{"Create": {"RegionName": "eu-west-1"}}])
 
     def test_error_messages(self):
-        with self.fails("UnknownOperationException", "ConditionExpression"):
-            put = {"TableName": shared.name, "Item": self.raw_key}
-            client.transact_write_items(TransactItems=[{"Put": put}])
-        self.assertIsNone(self.get())
+        with self.fails("UnknownOperationException", "TransactWriteItems"):
+            client.execute_transaction(TransactStatements=[{"Statement": "SELECT * FROM t"}])
 
 
 if __name__ == "__main__":

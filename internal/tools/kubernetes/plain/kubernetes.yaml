@@ -1,10 +1,13 @@
-# A three-node Rondo cluster. Set the image name below, then create the cluster secret and deploy:
+# A three-node Rondo cluster. Set the image name below, then create the two Secrets and deploy:
 #
 #   openssl rand -hex 32 | kubectl create secret generic rondo --from-file=cluster=/dev/stdin
+#   openssl rand -hex 32 | kubectl create secret generic rondo-admin --from-file=password=/dev/stdin
 #   kubectl apply -f kubernetes.yaml
 #   kubectl rollout status statefulset/rondo
 #   kubectl exec rondo-0 -- /rondo status
 #
-# Clients connect to https://rondo:7070. See docs/operations/kubernetes.md for scaling and upgrades.
+# Clients connect to https://rondo:7070. See docs/operations/kubernetes.md for scaling, upgrades,
+# backups and provisioning.
 
 secret: {existingSecret: rondo}
+admin: {existingSecret: rondo-admin}

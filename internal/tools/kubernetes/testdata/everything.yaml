@@ -24,11 +24,15 @@ networkPolicy:
   peers: [{ipBlock: {cidr: 10.2.0.0/16}}]
 podMonitor: {enabled: true, existingSecret: metrics-user, interval: 1m, labels: {release: prometheus}}
 prometheusRule: {enabled: true, disabledAlerts: [RondoSlow], labels: {release: prometheus}}
+admin: {existingSecret: admin-user}
+provision:
+  buckets: {sessions: {resolve: lww, ttl: 24h}}
+  users: {shop: {existingSecret: shop-user, grants: [write carts, read sessions]}}
 backup:
   enabled: true
-  existingSecret: backup-user
-  schedule: "*/30 * * * *"
-  timeZone: Europe/Berlin
+  interval: 30m
+  identitySecret: backup-key
+  consistent: true
   keep: 48h,30d
   encryptTo: [age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p]
   users: true
@@ -38,12 +42,6 @@ backup:
     endpoint: https://s3.example.com
     existingSecret: s3-key
     caConfigMap: s3-ca
-  resources: {limits: {memory: 2Gi}}
-  extraEnv: [{name: HTTPS_PROXY, value: "http://proxy:3128"}]
-  serviceAccountName: backup
-  podAnnotations: {sidecar.istio.io/inject: "false"}
-  nodeSelector: {pool: batch}
-  tolerations: [{key: batch, operator: Exists}]
 fullnameOverride: db
 commonLabels: {team: storage, cost-center: "42"}
 podLabels: {team: database}

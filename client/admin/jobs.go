@@ -1,0 +1,67 @@
+package admin
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+)
+
+// Backups lists the backups in the cluster's backup location.
+func Backups(ctx context.Context, c *client.Client) (*api.Backups, error) {
+	return do[api.Backups](ctx, c, client.Request{Path: "/v1/backups", Timed: true}, nil)
+}
+
+// StartBackup starts a backup to the cluster's backup location, and does not wait for its end.
+func StartBackup(ctx context.Context, c *client.Client, options api.BackupRequest) (*api.Job, error) {
+	request := client.Request{Method: http.MethodPost, Path: "/v1/backups", Timed: true}
+	return do[api.Job](ctx, c, request, options)
+}
+
+// StartRestore starts to restore the backup with an ID, or api.LatestBackup, and does not wait for the
+// end.
+func StartRestore(ctx context.Context, c *client.Client, id string, options api.RestoreRequest) (*api.Job, error) {
+	request := client.Request{Method: http.MethodPost, Path: "/v1/backups/" + url.PathEscape(id) + "/restore", Timed: true}
+	return do[api.Job](ctx, c, request, options)
+}
+
+// Jobs lists the recent backup and restore jobs.
+func Jobs(ctx context.Context, c *client.Client) (*api.Jobs, error) {
+	return get[api.Jobs](ctx, c, "/v1/jobs")
+}
+
+// Job returns a job. One that has failed is not an error; see its State.
+func Job(ctx context.Context, c *client.Client, id string) (*api.Job, error) {
+	return get[api.Job](ctx, c, "/v1/jobs/"+url.PathEscape(id))
+}
+
+// CancelJob asks a job to stop, and does not wait until it has.
+func CancelJob(ctx context.Context, c *client.Client, id string) (*api.Job, error) {
+	request := client.Request{Method: http.MethodDelete, Path: "/v1/jobs/" + url.PathEscape(id), Timed: true}
+	return do[api.Job](ctx, c, request, nil)
+}
+
+const writePausesPath = "/v1/cluster/write-pauses"
+
+// PauseWrites makes every node refuse writes for api.WritePauseLease, or fails.
+func PauseWrites(ctx context.Context, c *client.Client) (*api.WritePause, error) {
+	request := client.Request{Method: http.MethodPost, Path: writePausesPath, Timed: true}
+	return do[api.WritePause](ctx, c, request, nil)
+}
+
+// RenewWritePause extends a pause. Success proves that it has held on every node since it began, and
+// api.CodeConflict that it has not.
+func RenewWritePause(ctx context.Context, c *client.Client, id string) error {
+	request := client.Request{Method: http.MethodPut, Path: writePausesPath + "/" + url.PathEscape(id), Timed: true}
+	_, err := do[api.WritePause](ctx, c, request, nil)
+	return err
+}
+
+// EndWritePause ends a pause before it expires.
+func EndWritePause(ctx context.Context, c *client.Client, id string) error {
+	request := client.Request{Method: http.MethodDelete, Path: writePausesPath + "/" + url.PathEscape(id), Timed: true}
+	_, err := do[api.WritePause](ctx, c, request, nil)
+	return err
+}

@@ -1,0 +1,30 @@
+package backup
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestPartialCatalogHoldsOnlyNeededManifests(t *testing.T) {
+	const wanted, damaged, newest = 2, 6, 9
+	location := newMemory()
+	for number := int64(1); number <= newest; number++ {
+		b := &Backup{Format: manifestFormat, Number: number}
+		manifest, err := encodeManifest(b)
+		require.NoError(t, err)
+		if number == damaged {
+			manifest = manifest[1:]
+		}
+		require.NoError(t, location.Put(t.Context(), b.path(), manifest))
+	}
+
+	catalog, err := ReadPartialCatalog(t.Context(), location, func(b *Backup) bool { return b.Number == wanted })
+	require.NoError(t, err)
+	var numbers []int64
+	for _, entry := range catalog {
+		numbers = append(numbers, entry.Number)
+	}
+	assert.Equal(t, []int64{wanted, damaged - 1, damaged, newest}, numbers)
+}

@@ -1,0 +1,246 @@
+package jobs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/backup"
+	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/peer/rpc"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
+)
+
+// awaitInterval is how often Await looks at the state.
+const awaitInterval = 100 * time.Millisecond
+
+// progressMethod asks a runner for the progress of the job with an ID.
+var progressMethod = rpc.Method[string, api.JobProgress]{ID: rpc.JobProgress, Timeout: time.Second}
+
+// Caller identifies the request that starts a job.
+type Caller struct {
+	User string
+	// IdempotencyKey, unless it is "", makes a repeated request return the job of the first one for as
+	// long as that is remembered.
+	IdempotencyKey string
+}
+
+// Backups lists the backups in this node's location. The node must have a ring.
+func (m *Manager) Backups(ctx context.Context) (api.Backups, error) {
+	listing := api.Backups{
+		Location:  m.config.Location,
+		IntervalS: m.Interval().Seconds(),
+		Keep:      m.config.Keep.String(),
+		Backups:   []api.Backup{},
+	}
+	catalog, err := m.readCatalog(ctx, func(b *backup.Backup) bool {
+		summary := b.Summary()
+		summary.OtherCluster = b.Cluster != m.config.Node.Layout().ClusterIDHash()
+		listing.Backups = append(listing.Backups, summary)
+		return false
+	})
+	if err != nil {
+		return api.Backups{}, err
+	}
+	for _, err := range catalog.ManifestErrors() {
+		listing.Warnings = append(listing.Warnings, err.Error())
+	}
+	return listing, nil
+}
+
+func (m *Manager) requireLocation() error {
+	if m.location == nil {
+		return request.Reject(api.CodeConflict, "%s has no backup location: start the nodes with --backup-to", m.config.Name)
+	}
+	return nil
+}
+
+func (m *Manager) readCatalog(ctx context.Context, isWanted func(*backup.Backup) bool) (backup.Catalog, error) {
+	if err := m.requireLocation(); err != nil {
+		return nil, err
+	}
+	catalog, err := backup.ReadPartialCatalog(ctx, m.location, isWanted)
+	if err != nil {
+		return nil, request.Reject(api.CodeBackupLocationUnavailable, "%s cannot read %s: %v", m.config.Name, m.config.Location, err)
+	}
+	return catalog, nil
+}
+
+// StartBackup starts a backup on this node.
+func (m *Manager) StartBackup(ctx context.Context, caller Caller, options api.BackupRequest) (api.Job, error) {
+	if err := m.requireLocation(); err != nil {
+		return api.Job{}, err
+	}
+	job := m.newRecord(api.JobBackup, caller)
+	job.BackupRequest = options
+	return m.start(ctx, job)
+}
+
+// StartRestore starts a restore on this node. id is that of a backup, or api.LatestBackup.
+func (m *Manager) StartRestore(ctx context.Context, caller Caller, id string, options api.RestoreRequest) (api.Job, error) {
+	catalog, err := m.readCatalog(ctx, hasID(id))
+	if err != nil {
+		return api.Job{}, err
+	}
+	// Whatever can be checked now is refused without a job.
+	_, chosen, err := m.prepareRestore(transfer.Engine{Terms: transfer.APITerms}, catalog, id, options)
+	if err != nil {
+		return api.Job{}, err
+	}
+
+	job := m.newRecord(api.JobRestore, caller)
+	job.RestoreRequest = options
+	job.RequestedID = id
+	job.Backup = chosen.Name()
+	job.Warnings = chosen.Warnings()
+	job.Newest = catalog.LastIntact().Name()
+	return m.start(ctx, job)
+}
+
+// start records a requested job, unless an earlier copy of the request has done so.
+func (m *Manager) start(ctx context.Context, job *record) (api.Job, error) {
+	var earlier *record
+	err := m.change(ctx, func(s *state) error {
+		earlier = s.newest(job.hasSameKey)
+		if earlier != nil {
+			return errUnchanged
+		}
+		if err := m.checkCanRun(job); err != nil {
+			return err
+		}
+		return s.add(job)
+	})
+	switch {
+	case earlier != nil && job.hasSameRequest(earlier):
+		return m.withProgress(ctx, earlier), nil
+	case earlier != nil:
+		return api.Job{}, request.Reject(api.CodeConflict, "this Idempotency-Key belongs to job %s, which was a different request: use a new key", earlier.ID)
+	case err != nil:
+		return api.Job{}, err
+	}
+	// Behind a load balancer, the client's next request goes to another node.
+	m.config.Agreement.AwaitLayoutPropagation(ctx)
+	return job.Job, nil
+}
+
+func (m *Manager) checkCanRun(job *record) error {
+	if ready, reason := m.config.Node.Ready(); !ready {
+		return request.Reject(api.CodeNotReady, "%s", reason)
+	}
+	writes := job.Kind == api.JobRestore && !job.RestoreRequest.DryRun
+	if reason := m.config.Node.ReadOnlyReason(); writes && reason != "" {
+		return request.Reject(api.CodeReadOnly, "a restore must write, and the cluster is read-only: %s", reason)
+	}
+	return nil
+}
+
+// Cancel asks the runner of a job to stop. It fails if the job has already ended in another way.
+func (m *Manager) Cancel(ctx context.Context, id string) (api.Job, error) {
+	var job *record
+	err := m.change(ctx, func(s *state) (err error) {
+		job, err = s.find(id)
+		if err != nil {
+			return err
+		}
+		if job.State == api.JobCancelling || job.State == api.JobCancelled {
+			return errUnchanged
+		}
+		if job.State.IsFinal() {
+			return request.Reject(api.CodeConflict, "job %s has already ended: its state is %s", id, job.State)
+		}
+		job.State = api.JobCancelling
+		return nil
+	})
+	if err != nil && !errors.Is(err, errUnchanged) {
+		return api.Job{}, err
+	}
+	m.config.Agreement.AwaitLayoutPropagation(ctx)
+	return job.Job, nil
+}
+
+// Jobs returns the recent jobs, newest first.
+func (m *Manager) Jobs(ctx context.Context) ([]api.Job, error) {
+	s, err := m.state()
+	if err != nil {
+		return nil, err
+	}
+	jobs := []api.Job{}
+	for _, job := range s.Jobs {
+		jobs = append(jobs, m.withProgress(ctx, job))
+	}
+	return jobs, nil
+}
+
+// Await returns a job once it has ended, the wait is over, or ctx has ended.
+func (m *Manager) Await(ctx context.Context, id string, wait time.Duration) (api.Job, error) {
+	waitCtx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	for {
+		s, err := m.state()
+		if err != nil {
+			return api.Job{}, err
+		}
+		job, err := s.find(id)
+		if err != nil {
+			return api.Job{}, err
+		}
+		if job.State.IsFinal() {
+			// Otherwise another node could refuse the client's next job because of this one.
+			m.config.Agreement.AwaitLayoutPropagation(ctx)
+			return job.Job, nil
+		}
+		if pacing.Sleep(waitCtx, awaitInterval) != nil {
+			return m.withProgress(ctx, job), nil
+		}
+	}
+}
+
+// withProgress returns a job with its runner's current progress or, if the runner does not respond,
+// with the progress at its last renewal.
+func (m *Manager) withProgress(ctx context.Context, job *record) api.Job {
+	current := job.Job
+	if job.State.IsFinal() {
+		return current
+	}
+	if progress, err := progressMethod.Call(ctx, m.config.RPC, job.Lease.Node, job.ID); err == nil {
+		current.Progress = progress
+	}
+	return current
+}
+
+func (m *Manager) handleProgress(_ context.Context, _ ring.NodeID, id string) (api.JobProgress, error) {
+	r := m.runner.Load()
+	if r == nil || r.job.ID != id {
+		return api.JobProgress{}, fmt.Errorf("job %.40q is not running on this node", id)
+	}
+	return r.progress(), nil
+}
+
+// Status summarizes the cluster's jobs for monitoring.
+type Status struct {
+	Running api.JobKind // "" if no job is running
+	Problem string      // a sentence that says why backups are not being made; "" if they are
+}
+
+// Status returns the status without contacting other nodes.
+func (m *Manager) Status() Status {
+	s, err := m.state()
+	if err != nil {
+		return Status{Problem: fmt.Sprintf("Backups cannot run: %v.", err)}
+	}
+	var status Status
+	if job := s.active(); job != nil {
+		status.Running = job.Kind
+	}
+	if m.location != nil { // otherwise the last failure would outlast the removal of --backup-to
+		status.Problem = s.backupProblem()
+	}
+	return status
+}
+
+// Interval returns the time between the backups that this node schedules, or 0 if it schedules none.
+func (m *Manager) Interval() time.Duration { return max(m.config.Interval, 0) }

@@ -1,0 +1,84 @@
+package transfer
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+)
+
+// commandTerms make the advice of operations refer to commands and flags.
+var commandTerms = transfer.Terms{
+	Repeat:        "run the same command",
+	Status:        "rondo status",
+	ListBackups:   "rondo backup list",
+	AddUser:       "rondo user add",
+	GrantRead:     "rondo user set NAME --read '*'",
+	GrantAdmin:    "rondo user set NAME --admin",
+	SalvageBucket: `"rondo export BUCKET FILE --salvage"`,
+	WeakerBackup:  "back up",
+	EncryptTo:     "--encrypt-to",
+	Identity:      "--identity",
+	SelectBackup:  "--at",
+	Users:         "--users",
+	Bucket:        "--bucket",
+	As:            "--as",
+	Prefix:        "--prefix",
+	KeepSettings:  "--keep-settings",
+	LocalReads:    "--consistency local",
+	Salvage:       "--salvage",
+	NewestSibling: "--siblings newest",
+	KeyField:      "--key-field",
+}
+
+// newEngine returns an engine that prints its messages to standard error. c may be nil if no node will
+// be contacted.
+func newEngine(s *shell.Session, c *client.Client) transfer.Engine {
+	return transfer.Engine{
+		Client: c,
+		Terms:  commandTerms,
+		Warn:   func(message string) { s.Logf("warning: %s", message) },
+		Note:   func(message string) { s.Logf("note: %s", message) },
+	}
+}
+
+// commandError gives the error of an operation, which may be nil, its exit code and its advice.
+func commandError(err error) error {
+	failure, ok := errors.AsType[*transfer.Error](err)
+	if !ok {
+		return err
+	}
+	switch failure.Kind {
+	case transfer.Invalid:
+		return shell.UsageError(err)
+	case transfer.NotFound:
+		return shell.ErrorWithExitCode(shell.ExitNotFound, err, failure.Advice)
+	}
+	return shell.ErrorWithExitCode(shell.ExitCode(err), err, failure.Advice)
+}
+
+// describeWrites summarizes the written and the unchanged keys of a restore or copy.
+func describeWrites(keys transfer.WriteCounts) string {
+	return fmt.Sprintf("%s (%s), %s already present", shell.Plural(keys.Written, "key"), shell.Bytes(keys.Bytes), shell.FormatCount(keys.Unchanged))
+}
+
+// printOmissions prints what a restore or copy has left out.
+func printOmissions(s *shell.Session, keys transfer.WriteCounts, failures []error) {
+	if keys.Expired > 0 {
+		s.Logf("skipped %s: expired, by the clock of this machine", shell.Plural(keys.Expired, "key"))
+	}
+	for _, err := range failures {
+		s.Logf("%v", err)
+	}
+	if more := keys.Failed - transfer.MaxListedFailures; more > 0 {
+		s.Logf("… and %s more", shell.FormatCount(more))
+	}
+}
+
+// rateText formats how many items per second have been processed since began.
+func rateText(count int64, began time.Time) string {
+	return shell.FormatCount(int64(shell.RatePerSecond(count, began)))
+}

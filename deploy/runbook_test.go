@@ -1,0 +1,303 @@
+//go:build system
+
+package deploy_test
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
+	"github.com/rondodb/rondo/internal/test/effort"
+	"github.com/rondodb/rondo/internal/test/poll"
+)
+
+// F28: every command of the runbook works as written. A client behind the load balancer, which never
+// retries, sees no failure and loses no write.
+func TestRunbook(t *testing.T) {
+	t.Parallel()
+	r := newRunbook(t)
+
+	r.follow(t, "Start a secured cluster")
+	assert.NotContains(t, r.shell(t, "docker compose logs"), "level=ERROR")
+	assert.Equal(t, "401", r.shell(t, "curl -s --cacert .secrets/ca.pem -o /dev/null -w '%{http_code}' https://localhost:7060/v1/cluster"))
+	r.login = r.follow(t, "Log in")
+	r.follow(t, "Check the cluster")
+	r.follow(t, "Add a user")
+
+	shop := r.newShop(t)
+	stopWriting := shop.startWriting(t)
+	r.follow(t, "Change a bucket setting")
+	started := r.startTimes(t, "n1 n2 n3")
+	r.follow(t, "Start monitoring")
+	r.follow(t, "Grow to five nodes")
+	r.follow(t, "Back up")
+	r.shell(t, "! RONDO_BACKUP_KEEP=invalid sh compose-upgrade.sh")
+	r.shell(t, "! sh compose-upgrade.sh rondo-test:missing")
+	require.Equal(t, started, r.startTimes(t, "n1 n2 n3"), "new profiles and refused upgrades must restart no node")
+
+	// The upgrade leaves n1 down, because its port is taken. The runbook's command must then finish it.
+	started = r.startTimes(t, "n2 n3 n4 n5")
+	assert.Contains(t, r.shell(t, "! RONDO_PORT_1=$RONDO_PORT_LB sh compose-upgrade.sh rondo:0.1.1 2>&1"), "n1 did not become ready")
+	assert.Contains(t, r.shell(t, "! docker compose up -d 2>&1"), "UNFINISHED UPGRADE")
+	require.Equal(t, started, r.startTimes(t, "n2 n3 n4 n5"), "up must restart no node during an upgrade")
+
+	const five = "n1 n2 n3 n4 n5"
+	r.follow(t, "Upgrade")
+	images := r.shell(t, "docker inspect -f '{{.Config.Image}}' $(docker compose ps -q "+five+")")
+	assert.Equal(t, slices.Repeat([]string{r.newImage}, 5), strings.Fields(images))
+	started = r.startTimes(t, five)
+	r.shell(t, "docker compose up -d; COMPOSE_PROFILES= docker compose up -d")
+	require.Equal(t, started, r.startTimes(t, five), "up must restart no node, with or without the profiles")
+
+	r.follow(t, "Replace a node")
+	r.follow(t, "Drop a bucket and restore it")
+	r.follow(t, "Export and import a bucket")
+	r.follow(t, "Repair and inspect replicas")
+	r.waitForScrapes(t, 5)
+	r.follow(t, "Shrink to three nodes")
+	orders := stopWriting()
+	t.Logf("%d writes were acknowledged", len(orders))
+	require.NotEmpty(t, orders)
+	shop.checkOrders(t, orders)
+
+	r.follow(t, "Delete the cluster")
+	assert.Empty(t, r.run(t, "docker", "volume", "ls", "-q", "--filter", "label=com.docker.compose.project="+r.name))
+	r.follow(t, "Restore the whole cluster")
+	r.newShop(t).checkOrders(t, orders)
+	assert.Empty(t, r.sections, "sections that this test does not run")
+}
+
+// runbook runs the sections of the runbook in a copy of this directory.
+type runbook struct {
+	*engine
+	dir      string
+	name     string            // of the Compose project
+	address  string            // of the load balancer
+	newImage string            // to upgrade to
+	adapt    *strings.Replacer // from the names on the page to those of this test
+	sections []string          // those that have not run yet, each starting with its heading
+	login    string            // precedes every script
+}
+
+func newRunbook(t *testing.T) *runbook {
+	t.Helper()
+	e := newEngine(t)
+	e.requireCompose2(t)
+	requireRootForBackups(t)
+	ports, err := proc.FreePorts(1)
+	require.NoError(t, err)
+	r := &runbook{
+		engine:   e,
+		dir:      t.TempDir(),
+		name:     fmt.Sprint("rondo", os.Getpid(), "runbook"),
+		address:  fmt.Sprint("localhost:", ports[0]),
+		newImage: sharedImage(t) + "-next",
+		sections: strings.Split(read(t, guides+"runbook.md"), "\n## ")[1:],
+	}
+	r.adapt = strings.NewReplacer("localhost:7060", r.address, "rondo-secure", r.name, "rondo:0.1.1", r.newImage)
+	e.run(t, "docker", "tag", sharedImage(t), r.newImage)
+	t.Cleanup(func() { e.run(t, "docker", "rmi", r.newImage) })
+	e.env = slices.Concat(freeNodePorts, []string{
+		"COMPOSE_PROJECT_NAME=" + r.name,
+		"HAPROXY_IMAGE=" + e.imageOf(t, "haproxy", "-W", "-db", "-f", "/usr/local/etc/haproxy/haproxy.cfg"),
+		"PROMETHEUS_IMAGE=" + e.imageOf(t, "prometheus", "--config.file=/etc/prometheus/prometheus.yml", "--storage.tsdb.path=/prometheus"),
+		"PROMETHEUS_PORT=",
+		fmt.Sprint("RONDO_PORT_LB=", ports[0]),
+		"RONDO_BACKUP_INTERVAL=off", // at midnight, a scheduled backup would get in the way of the others
+	})
+
+	e.run(t, "cp", "-R", "compose.yaml", "compose.secure.yaml", "compose-upgrade.sh", "compose", "prometheus", r.dir)
+	r.shell(t, "chmod -R a+rX .; echo RONDO_IMAGE="+sharedImage(t)+" > .env")
+	r.shell(t, `sed -i '/^  grafana:/,$s/\[monitoring]/[not-in-debian]/' compose.yaml`)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(r.shell(t, "docker compose logs --tail=60"))
+		}
+		r.shell(t, "COMPOSE_PROFILES=lb,monitoring,scale docker compose down -v -t 0")
+	})
+	return r
+}
+
+// imageOf builds an image that runs an installed program without root, as its official image does.
+// The tests pull no images.
+func (e *engine) imageOf(t *testing.T, program string, args ...string) string {
+	t.Helper()
+	path, err := exec.LookPath(program)
+	if err != nil {
+		effort.Missing(t, program+" is not installed")
+	}
+	entrypoint, err := json.Marshal(append([]string{path}, args...))
+	require.NoError(t, err)
+	name := fmt.Sprintf("rondo-test-%s:%d", program, os.Getpid())
+	const script = `cd "$1"
+		cp --parents "$2" $(ldd "$2" | grep -o '/[^ ]*') .
+		mkdir "$(basename "$2")" # for its data
+		tar --owner=65534 --mode=a+rX -c . | docker import -c "USER 65534" -c "ENTRYPOINT $3" - "$4"`
+	e.run(t, "bash", "-euo", "pipefail", "-c", script, "bash", t.TempDir(), path, string(entrypoint), name)
+	t.Cleanup(func() { e.run(t, "docker", "rmi", name) })
+	return name
+}
+
+// shell runs a script that must succeed, and returns its standard output.
+func (r *runbook) shell(t *testing.T, script string) string {
+	t.Helper()
+	return r.run(t, "env", "-C", r.dir, "bash", "-euo", "pipefail", "-c", r.adapt.Replace(r.login+script))
+}
+
+var (
+	shellBlock     = regexp.MustCompile("(?ms)^```sh\n(.*?)^```$")
+	promisedOutput = regexp.MustCompile(`(?m)# → (.*)$`)
+)
+
+// follow runs the next section, which must have this heading, and returns its commands. They must
+// print what their "→" comments say, in order. "…" matches any text.
+func (r *runbook) follow(t *testing.T, heading string) string {
+	t.Helper()
+	require.NotEmpty(t, r.sections, "the runbook ends before %q", heading)
+	found, text, _ := strings.Cut(r.sections[0], "\n")
+	require.Equal(t, heading, found)
+	r.sections = r.sections[1:]
+
+	script := ""
+	for _, block := range shellBlock.FindAllStringSubmatch(text, -1) {
+		script += block[1]
+	}
+	require.NotEmpty(t, script, heading)
+	t.Log(time.Now().Format(time.TimeOnly), heading)
+	output := r.shell(t, script)
+	for _, promise := range promisedOutput.FindAllStringSubmatch(script, -1) {
+		for part := range strings.SplitSeq(promise[1], "…") {
+			require.Contains(t, output, part, heading)
+			_, output, _ = strings.Cut(output, part)
+		}
+	}
+	return script
+}
+
+// startTimes returns the names and start times of the services' running containers.
+func (r *runbook) startTimes(t *testing.T, services string) string {
+	t.Helper()
+	return r.shell(t, "docker inspect -f '{{.Name}} {{.State.StartedAt}}' $(docker compose ps -q "+services+") | sort")
+}
+
+// waitForScrapes waits until Prometheus has scraped this many nodes, and checks that it has the alerts.
+func (r *runbook) waitForScrapes(t *testing.T, nodes int) {
+	t.Helper()
+	base := "http://" + r.shell(t, "docker compose port prometheus 9090") + "/api/v1/"
+	query := url.QueryEscape(`max_over_time(up{job="rondo",instance=~"n.:7070"}[1h]) == 1`)
+	poll.Until(t, "Prometheus to scrape all nodes", 3*time.Minute, time.Second, func() error {
+		_, body, err := request(http.MethodGet, base+"query?query="+query, "")
+		if err != nil {
+			return err
+		}
+		return poll.Expect(strings.Count(body, `"instance"`) == nodes, "got %s, want %d instances", body, nodes)
+	})
+	_, rules, err := request(http.MethodGet, base+"rules", "")
+	require.NoError(t, err)
+	assert.Contains(t, rules, "RondoNodeDown")
+}
+
+// shop is the runbook's user. It knows only the load balancer.
+type shop struct {
+	client   *http.Client
+	url      string
+	password string
+}
+
+func (r *runbook) newShop(t *testing.T) *shop {
+	t.Helper()
+	var user struct{ Password string }
+	require.NoError(t, json.Unmarshal([]byte(read(t, filepath.Join(r.dir, ".secrets/shop.json"))), &user))
+	roots := x509.NewCertPool()
+	require.True(t, roots.AppendCertsFromPEM([]byte(read(t, filepath.Join(r.dir, ".secrets/ca.pem")))))
+
+	// Like curl, it connects for each request, so it uses every node that the load balancer offers.
+	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}
+	return &shop{
+		client:   &http.Client{Transport: transport, Timeout: time.Minute},
+		url:      "https://" + r.address,
+		password: user.Password,
+	}
+}
+
+// send makes one request, and returns the body of a successful response.
+func (s *shop) send(method, path, value string) (string, error) {
+	req, err := http.NewRequest(method, s.url+path, strings.NewReader(value))
+	if err != nil {
+		return "", err
+	}
+	req.SetBasicAuth("shop", s.password)
+	response, err := s.client.Do(req)
+	if err != nil {
+		return "", err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if response.StatusCode != http.StatusOK {
+		return "", fmt.Errorf("%s: %s", response.Status, body)
+	}
+	return string(body), err
+}
+
+// startWriting writes orders, each with its key as its value, and reports every failure. stop returns
+// the acknowledged keys.
+func (s *shop) startWriting(t *testing.T) (stop func() []string) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var acknowledged []string
+	var writer sync.WaitGroup
+	writer.Go(func() {
+		pace := time.Tick(100 * time.Millisecond)
+		for i := 0; ctx.Err() == nil; i++ {
+			key := fmt.Sprint(i)
+			if _, err := s.send(http.MethodPut, "/v1/kv/orders/"+key+"?timeout=30s", key); err != nil {
+				t.Errorf("%s write %s: %v", time.Now().Format(time.TimeOnly), key, err)
+			} else {
+				acknowledged = append(acknowledged, key)
+			}
+			<-pace
+		}
+	})
+	t.Cleanup(writer.Wait)
+	return func() []string {
+		cancel()
+		writer.Wait()
+		return acknowledged
+	}
+}
+
+// checkOrders checks that the cluster has each of these orders.
+func (s *shop) checkOrders(t *testing.T, keys []string) {
+	t.Helper()
+	export, err := s.send(http.MethodGet, "/v1/export/orders", "")
+	require.NoError(t, err)
+	stored := map[string]string{}
+	for line := range strings.Lines(export) {
+		var record struct {
+			Key   string
+			Value json.RawMessage
+		}
+		require.NoError(t, json.Unmarshal([]byte(line), &record), line)
+		stored[record.Key] = string(record.Value)
+	}
+	for _, key := range keys {
+		require.Equal(t, key, stored[key], "value of order %s", key)
+	}
+}

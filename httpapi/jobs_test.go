@@ -1,0 +1,126 @@
+package httpapi
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/jobs"
+	"github.com/rondodb/rondo/cluster/pause"
+	"github.com/rondodb/rondo/httpapi/ops"
+	"github.com/rondodb/rondo/peer/rpc"
+)
+
+func (f *replica) Jobs() ops.Jobs { return fakeJobs{} }
+
+func (f *replica) UsesTransactions() bool { return false }
+
+func (f *replica) WritePauses() ops.WritePauses {
+	return pause.New(rpc.NewMux("n1", nil), func() []rpc.Node { return nil })
+}
+
+// fakeJobs has the jobs "running" and "failed"; all others have succeeded. Package node tests the real ones.
+type fakeJobs struct{}
+
+func fakeJob(state api.JobState) api.Job {
+	return api.Job{
+		ID: string(state), Kind: api.JobRestore, State: state, Node: "n1", Attempt: 1,
+		RestoreRequest: api.RestoreRequest{Bucket: "b", Prefix: "alice@"},
+		Failures:       []string{"key alice@example.com is too large"},
+	}
+}
+
+func (fakeJobs) Status() jobs.Status { return jobs.Status{} }
+
+func (fakeJobs) Backups(context.Context) (api.Backups, error) {
+	return api.Backups{Location: "/backups", Backups: []api.Backup{}}, nil
+}
+
+func (fakeJobs) StartBackup(context.Context, jobs.Caller, api.BackupRequest) (api.Job, error) {
+	return fakeJob(api.JobRunning), nil
+}
+
+func (fakeJobs) StartRestore(context.Context, jobs.Caller, string, api.RestoreRequest) (api.Job, error) {
+	return fakeJob(api.JobRunning), nil
+}
+
+func (fakeJobs) Jobs(context.Context) ([]api.Job, error) {
+	return []api.Job{fakeJob(api.JobFailed)}, nil
+}
+
+func (fakeJobs) Await(_ context.Context, id string, _ time.Duration) (api.Job, error) {
+	if state := api.JobState(id); state == api.JobRunning || state == api.JobFailed {
+		return fakeJob(state), nil
+	}
+	return fakeJob(api.JobSucceeded), nil
+}
+
+func (fakeJobs) Cancel(context.Context, string) (api.Job, error) {
+	return fakeJob(api.JobCancelling), nil
+}
+
+func TestJobRequests(t *testing.T) {
+	node, _ := serve(t, newReplica(t), func(*Config) {})
+	c := newClient(t, []string{node}, 0)
+	start := func(target, body string, header ...string) Request {
+		return Request{Method: http.MethodPost, Target: target, Body: []byte(body), Header: header}
+	}
+
+	c.want(202, start("/v1/backups", "", "Idempotency-Key", "nightly"))
+	c.want(200, get("/v1/jobs/failed"))
+	c.want(409, get("/v1/jobs/failed?wait=1s"))
+	c.want(409, get("/v1/jobs/running?wait=1s"))
+	c.want(409, start("/v1/backups?wait=1s", ""))
+	c.want(200, get("/v1/jobs/succeeded?wait=1s"))
+
+	c.refused(get("/v1/jobs/running?wait=true"), "use a duration")
+	c.refused(start("/v1/backups", `{"to":"/etc"}`), "--backup-to")
+	c.refused(start("/v1/backups", "", "If-Match", `"1"`), "If-Match")
+	c.refused(start("/v1/backups/latest/restore", `{"bucket":""}`), "bucket")
+	c.refused(start("/v1/backups/latest/restore", `{"bucket":null}`), "bucket")
+	c.refused(start("/v1/backups/latest/restore", "null"), "object")
+	c.refused(start("/v1/backups/latest/restore", "", "Content-Type", "application/x-www-form-urlencoded"), "send {}")
+	c.refused(start("/v1/backups/latest/restore", `{"bucket":"b","as":"a/b"}`), "bucket")
+}
+
+func TestOnlyAdminsSeeKeyNamesInJobs(t *testing.T) {
+	f := newReplica(t)
+	observer := f.addUser(t, "observer", time.Time{}, "observe")
+	boss := f.addUser(t, "boss", time.Time{}, "admin")
+	_, server := serve(t, f, func(*Config) {})
+	for _, path := range []string{"/v1/jobs", "/v1/jobs/failed", "/v1/jobs/failed?wait=1s"} {
+		read := func(user, password string) string {
+			r := httptest.NewRequest(http.MethodGet, "http://127.0.0.1"+path, nil)
+			r.SetBasicAuth(user, password)
+			w := httptest.NewRecorder()
+			server.ServeHTTP(w, r)
+			return w.Body.String()
+		}
+		assert.Contains(t, read("boss", boss), "alice", path)
+		assert.Contains(t, read("observer", observer), `"state":"failed"`, path)
+		assert.NotContains(t, read("observer", observer), "alice", path)
+	}
+}
+
+func TestJobsAreAudited(t *testing.T) {
+	log := &lockedBuffer{}
+	inBubble(t, newReplica(t), func(c *Config) {
+		c.Audit = AuditChanges
+		c.Logger = slog.New(slog.NewTextHandler(log, nil))
+	}, func(_ *testing.T, p *pipes, _ *Server) {
+		p.status(rawRequest("", "POST /v1/backups", ""))
+		p.status(rawRequest("", "POST /v1/backups/latest/restore", `{"overwrite":true}`))
+		p.status(rawRequest("", "DELETE /v1/jobs/running", ""))
+		p.status(rawRequest("", "POST /v1/cluster/write-pauses", ""))
+	})
+	assert.Contains(t, log.String(), `action="POST /v1/backups"`)
+	assert.Regexp(t, `action="POST /v1/backups/restore".*latest.*overwrite`, log.String())
+	assert.Regexp(t, `action="DELETE /v1/jobs".*running`, log.String())
+	assert.Contains(t, log.String(), `action="POST /v1/cluster/write-pauses"`)
+}

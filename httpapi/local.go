@@ -1,0 +1,113 @@
+package httpapi
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+
+	goclient "github.com/rondodb/rondo/client"
+	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/internal/traceparent"
+)
+
+// Backups, restores, exports and imports are written against the Go client. A node runs them with a
+// client that calls its own handlers, so that they pass the same checks and limits as any request. These
+// local requests use no socket and no password. Their identity is a context value, which nothing that
+// arrives over the network can have. They are left out of the HTTP metrics, the slow request log and the
+// event history, where the operation as a whole appears instead.
+
+// localTransport serves requests in this process. It buffers each response, so it is not for streams.
+type localTransport struct {
+	server *Server
+	parent *call.Call // the request on whose behalf it acts; nil for the node's own work
+}
+
+// localTransportKey is the context key for the *localTransport of a local request.
+type localTransportKey struct{}
+
+// LocalClient returns a client for the node's own work. It has admin permissions, and its requests are
+// not audited. It must not be used for watches or other streams, and need not be closed.
+func (s *Server) LocalClient() *goclient.Client { return s.localClientFor(nil) }
+
+// localClientFor returns a client with the user, the quota and the deadline of a request. It must not be
+// used after that request's handler has returned.
+func (s *Server) localClientFor(parent *call.Call) *goclient.Client {
+	local, _ := goclient.New(goclient.Config{ // cannot fail with this configuration
+		Nodes:     []string{"http://localhost"},
+		Transport: &localTransport{server: s, parent: parent},
+	})
+	return local
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t *localTransport) RoundTrip(r *http.Request) (response *http.Response, err error) {
+	if err := cmp.Or(r.Context().Err(), t.server.requests.Err()); err != nil {
+		return nil, err
+	}
+	// The caller's context may carry the connection and the routing state of the parent request, so
+	// only its cancellation is passed on.
+	ctx, cancel := context.WithCancel(t.server.requests)
+	defer cancel()
+	stop := context.AfterFunc(r.Context(), cancel)
+	defer stop()
+
+	local := r.Clone(context.WithValue(ctx, localTransportKey{}, t))
+	if local.Body == nil {
+		local.Body = http.NoBody
+	}
+	if t.parent != nil { // for the logs
+		local.RemoteAddr = t.parent.Request.RemoteAddr
+		for _, name := range []string{"X-Forwarded-For", traceparent.Header} {
+			local.Header[name] = t.parent.Request.Header[name]
+		}
+	}
+
+	defer func() {
+		if cause := recover(); cause != nil { // where net/http would close the connection
+			err = fmt.Errorf("the response was aborted: %v", cause)
+		}
+	}()
+	buffered := &bufferedResponse{header: http.Header{}, status: http.StatusOK}
+	t.server.ServeHTTP(buffered, local)
+	return &http.Response{
+		StatusCode:    buffered.status,
+		Header:        buffered.header,
+		Body:          io.NopCloser(&buffered.body),
+		ContentLength: int64(buffered.body.Len()),
+		Request:       r,
+	}, nil
+}
+
+// authenticateLocal takes the place of authentication for a local request.
+func (x *serverCall) authenticateLocal() {
+	parent := x.local.parent
+	if parent == nil {
+		x.SetUser(builtinAdmin, nil)
+		return
+	}
+	x.SetUser(parent.User, parent.QuotaAccount())
+	x.Memory = parent.Memory.NewSibling() // or it could be refused because of what its parent holds
+	if !parent.Deadline.IsZero() {
+		x.Deadline = parent.Deadline
+	}
+}
+
+// isAuditedLocalRequest reports whether a local request writes keys for a user. The audit log must have
+// those, or an import would be a way around it.
+func (x *serverCall) isAuditedLocalRequest() bool { return x.local.parent != nil && x.IsWrite() }
+
+// bufferedResponse is an http.ResponseWriter that keeps the response in memory.
+type bufferedResponse struct {
+	header http.Header
+	status int
+	body   bytes.Buffer
+}
+
+func (b *bufferedResponse) Header() http.Header { return b.header }
+
+func (b *bufferedResponse) WriteHeader(status int) { b.status = status }
+
+func (b *bufferedResponse) Write(data []byte) (int, error) { return b.body.Write(data) }

@@ -1,0 +1,72 @@
+// How the Backups page presents jobs, which are backups and restores that the cluster runs.
+
+import { h } from './dom.js'
+import { bytes, count, dateTime, plural, sentence } from './format.js'
+
+const tones = { succeeded: 'good', failed: 'bad', interrupted: 'bad', cancelled: 'warn' }
+
+export function isActive(job) {
+  return job.state === 'running' || job.state === 'cancelling'
+}
+
+/** Whether a job writes to the cluster. */
+export function changesData(job) {
+  return job.kind === 'restore' && !job.restore_request?.dry_run
+}
+
+/** What a restore request selects, such as "bucket carts as old-carts". */
+export function restoreScope({ bucket = '', prefix = '', as = '' } = {}) {
+  if (!bucket) return 'all buckets'
+  const source = prefix ? `prefix ${prefix} of bucket ${bucket}` : `bucket ${bucket}`
+  return as ? `${source} as ${as}` : source
+}
+
+/** A job with its progress or its result. controls is optional. */
+export function jobSummary(job, controls) {
+  const { keys, total_keys: total } = job.progress
+  return h('div', { key: job.id, class: 'job' },
+    h('div', { class: 'card-title' },
+      h('b', {}, `${title(job)}: `, h('span', { class: tones[job.state] }, job.state)),
+      controls,
+    ),
+    // Without a value, the bar only shows activity.
+    isActive(job) &&
+      h('progress', { 'aria-label': 'Progress', ...(total ? { value: keys / total } : {}) }),
+    h('p', {}, job.kind === 'backup' ? backupProgress(job) : restoreProgress(job)),
+    job.error && h('p', { class: tones[job.state] }, sentence(job.error)),
+    job.warnings?.map((text) => h('p', { class: 'warn' }, sentence(text))),
+    job.failures && h('pre', { class: 'code', tabindex: 0 }, job.failures.join('\n')),
+    h('p', { class: 'soft' }, origin(job)),
+  )
+}
+
+function title(job) {
+  if (job.kind === 'backup') return job.scheduled ? 'Scheduled backup' : 'Backup'
+  return `${changesData(job) ? 'Restore of' : 'Dry run for'} ${restoreScope(job.restore_request)}`
+}
+
+function backupProgress({ progress }) {
+  const parts = [`${plural(progress.keys, 'key')} read`]
+  if (progress.stored_bytes) parts.push(`${bytes(progress.stored_bytes)} of new files`)
+  if (progress.pruned) parts.push(`${plural(progress.pruned, 'old backup')} removed`)
+  return `${parts.join(', ')}.`
+}
+
+function restoreProgress(job) {
+  const { keys, total_keys: total, restored, skipped, failed } = job.progress
+  const parts = [
+    total ? `${count(keys)} of ${plural(total, 'key')} read` : `${plural(keys, 'key')} read`,
+    `${count(restored)} ${changesData(job) ? 'restored' : 'would be restored'}`,
+  ]
+  if (skipped) parts.push(`${count(skipped)} skipped (changed since the backup)`)
+  if (failed) parts.push(`${count(failed)} failed`)
+  return `${parts.join(', ')}.`
+}
+
+function origin(job) {
+  const parts = [`Started ${dateTime(job.started)} on ${job.node}`]
+  if (job.user) parts.push(`by ${job.user}`)
+  if (job.attempt > 1) parts.push(`attempt ${job.attempt}`)
+  if (job.kind === 'restore' && job.backup) parts.push(`from backup ${job.backup}`)
+  return `${parts.join(', ')}.`
+}

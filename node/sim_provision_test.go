@@ -1,0 +1,140 @@
+package node
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/ring"
+)
+
+// Two versions of a provisioning file.
+const (
+	firstProvisioning = `
+buckets:
+  orders: {consistency: linearizable}
+  pages: {resolve: merge, n: 2}
+  sessions: {ttl: 1h}
+users:
+  shop: {password_file: shop, grants: [write orders, write sessions]}
+  intern: {password_file: intern, grants: [read orders]}
+`
+	secondProvisioning = `
+buckets:
+  orders: {consistency: linearizable}
+  sessions: {ttl: 2h}
+  carts: {resolve: lww}
+users:
+  shop: {password_file: shop, grants: [write orders, write sessions, write carts]}
+  intern: {password_file: intern, grants: [read orders, read carts]}
+`
+)
+
+func provisionedPassword(user string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(user))) }
+
+// provision gives a node a provisioning file and an admin password file, from its next start on.
+func (a *apiTest) provision(h *simHost, text string) {
+	for _, user := range []string{"admin", "shop", "intern"} {
+		require.NoError(a.t, os.WriteFile(filepath.Join(a.s.dir, user), []byte(provisionedPassword(user)), 0o600))
+	}
+	h.adminPasswordFile = filepath.Join(a.s.dir, "admin")
+	h.provisionFile = filepath.Join(a.s.dir, h.name+".yaml")
+	require.NoError(a.t, os.WriteFile(h.provisionFile, []byte(text), 0o600))
+}
+
+// reprovision restarts a node with a provisioning file, and waits until all nodes are ready.
+func (a *apiTest) reprovision(h *simHost, text string) {
+	a.provision(h, text)
+	a.do("crash "+h.name, "start "+h.name)
+	require.NoError(a.t, a.s.awaitReady(time.Minute))
+}
+
+// whoAmI logs in with the password from a user's file.
+func (a *apiTest) whoAmI(node, user string) apiResponse {
+	return a.call(node, http.MethodGet, "whoami", "", "Authorization", "Bearer "+provisionedPassword(user))
+}
+
+func TestProvisioningByAllNodesAtOnce(t *testing.T) {
+	withAPI(t, []string{"secret"}, func(t *testing.T, a *apiTest) {
+		for _, text := range []string{firstProvisioning, secondProvisioning, firstProvisioning, secondProvisioning, firstProvisioning} {
+			a.provision(a.s.add(), text)
+		}
+		require.NoError(t, a.s.form())
+		for _, h := range a.s.hosts {
+			assert.JSONEq(t, `{"name":"admin","grants":["admin"]}`, a.whoAmI(h.name, "admin").Body)
+			assert.JSONEq(t, `{"name":"intern","grants":["read carts","read orders"]}`, a.whoAmI(h.name, "intern").Body)
+			for bucket, want := range map[string]string{"orders": "linearizable", "pages": "merge", "carts": "lww"} {
+				assert.Contains(t, a.ok(h.name, http.MethodGet, "buckets/"+bucket, "").Body, want)
+			}
+		}
+
+		n1 := a.s.hosts[0]
+		revision := n1.running().Layout().Revision()
+		a.reprovision(n1, secondProvisioning)
+		assert.Equal(t, revision, n1.running().Layout().Revision(), "a restart must change nothing")
+	})
+}
+
+func TestProvisioningKeepsLaterChanges(t *testing.T) {
+	withAPI(t, []string{"secret", "cluster 3"}, func(t *testing.T, a *apiTest) {
+		a.reprovision(a.s.hosts[0], firstProvisioning)
+		a.do("crash n3") // it returns with a layout from before the changes
+		a.ok("n1", http.MethodDelete, "users/intern", "")
+		a.ok("n1", http.MethodPut, "users/shop", `{"grants":["write sessions"]}`)
+		a.ok("n1", http.MethodPut, "users/admin/password", `{}`)
+		a.ok("n1", http.MethodDelete, "buckets/orders?drop=true", "")
+		a.ok("n1", http.MethodDelete, "buckets/sessions", "")
+		a.ok("n1", http.MethodPut, "kv/carts/k", "1")
+
+		a.provision(a.s.hosts[2], secondProvisioning)
+		a.do("start n3")
+		a.reprovision(a.s.hosts[0], firstProvisioning)
+
+		assert.Equal(t, http.StatusUnauthorized, a.whoAmI("n3", "intern").Status)
+		assert.Equal(t, http.StatusUnauthorized, a.whoAmI("n3", "admin").Status)
+		assert.JSONEq(t, `{"name":"shop","grants":["write carts","write sessions"]}`, a.whoAmI("n3", "shop").Body)
+		configured := a.s.hosts[2].running().buckets.All()
+		assert.Contains(t, configured, "pages", "a bucket that the second file lacks")
+		for _, bucket := range []string{"orders", "sessions", "carts"} {
+			assert.NotContains(t, configured, bucket)
+			assert.Regexp(t, "stays as it is.* bucket="+bucket, a.s.log.tail(simLogLines))
+		}
+	})
+}
+
+// A node has recorded two buckets, created one, and failed. An operator then drops that one.
+func TestInterruptedProvisioning(t *testing.T) {
+	withAPI(t, []string{"cluster 3"}, func(t *testing.T, a *apiTest) {
+		n1 := a.s.hosts[0]
+		err := n1.running().topology.ChangePart(t.Context(), ring.Provisioned, func([]byte) ([]byte, error) {
+			return []byte(`{"buckets":{"orders":{},"pages":{}},"users":{}}`), nil
+		})
+		require.NoError(t, err)
+		a.createBucket("orders", linearizableSettings)
+		a.ok("n1", http.MethodDelete, "buckets/orders?drop=true", "")
+
+		a.reprovision(n1, firstProvisioning)
+		assert.Contains(t, n1.running().buckets.All(), "pages")
+		assert.NotContains(t, n1.running().buckets.All(), "orders")
+	})
+}
+
+// The first write would make the default settings of a bucket permanent.
+func TestWritesWaitForProvisioning(t *testing.T) {
+	withAPI(t, []string{"cluster 3", "crash n1", "crash n2", "crash n3"}, func(t *testing.T, a *apiTest) {
+		a.provision(a.s.hosts[0], firstProvisioning)
+		a.do("start n1", "wait 5s")
+		assert.Contains(t, a.call("n1", http.MethodPut, "kv/orders/k?w=1", "1").Detail, "is being provisioned")
+
+		a.do("start n2", "start n3")
+		require.NoError(t, a.s.awaitReady(time.Minute))
+		a.ok("n1", http.MethodPut, "kv/orders/k", "1", "If-None-Match", "*")
+	})
+}

@@ -1,0 +1,230 @@
+package quorum
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/register"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// lockedKey is a key with the value "old" that a transaction has locked. No node resolves locks.
+type lockedKey struct {
+	*cluster
+	key       ring.Key
+	holder    register.Lock
+	leader    *Coordinator
+	other     *Coordinator // forwards to leader
+	registers TxnRegisters // of other
+}
+
+func withLockedKey(t *testing.T, test func(t *testing.T, k *lockedKey)) {
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newLinear(t, 3)
+		defer c.close()
+		owners := c.owners(key)
+		k := &lockedKey{cluster: c, key: key, leader: owners[0].coordinator, other: owners[1].coordinator}
+		k.registers = k.other.TxnRegisters()
+		mustWrite(t, owners[0], key, text("old"), WriteOptions{})
+		k.holder = k.newLock(time.Second)
+		_, e := k.registers.Lock(t.Context(), key, k.holder)
+		require.Nil(t, e)
+		synctest.Wait()
+		test(t, k)
+	})
+}
+
+// newLock returns the lock of a transaction that began some time ago.
+func (k *lockedKey) newLock(age time.Duration) register.Lock {
+	id := register.TxnID{N: 3, Slot: age.String(), Revision: 1}
+	return register.Lock{Txn: id, Began: k.registers.LockTime() - uint64(age), Patience: time.Second}
+}
+
+func (k *lockedKey) release(lock register.Lock) {
+	assert.Nil(k.t, k.registers.Release(context.Background(), k.key, lock.Txn, nil))
+}
+
+func TestWaitersProceedOldestFirst(t *testing.T) {
+	withLockedKey(t, func(t *testing.T, k *lockedKey) {
+		order := make(chan int, 3)
+		for _, age := range []int{2, 1, 3} {
+			go func() {
+				lock := k.newLock(time.Duration(age))
+				_, e := k.registers.Lock(t.Context(), k.key, lock)
+				assert.Nil(t, e)
+				order <- age
+				k.release(lock)
+			}()
+			synctest.Wait()
+		}
+		start := time.Now()
+		k.release(k.holder)
+		assert.Equal(t, []int{3, 2, 1}, []int{<-order, <-order, <-order})
+		assert.Zero(t, time.Since(start), "a release must wake the next waiter")
+		synctest.Wait()
+		assert.Zero(t, k.leader.LockWaiters())
+	})
+}
+
+func TestWhenWaitersAbortTheHolder(t *testing.T) {
+	for name, test := range map[string]struct{ age, wait time.Duration }{
+		"an older transaction at once":        {age: time.Minute},
+		"a younger one after the lock's time": {wait: time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withLockedKey(t, func(t *testing.T, k *lockedKey) {
+				k.leader.config.ResolveLock = func(_ ring.Key, _ register.TxnID, abort bool) {
+					if abort {
+						k.release(k.holder)
+					}
+				}
+				start := time.Now()
+				_, e := k.registers.Lock(t.Context(), k.key, k.newLock(test.age))
+				require.Nil(t, e)
+				assert.Equal(t, test.wait, time.Since(start))
+			})
+		})
+	}
+}
+
+func TestWaiterRespondsBeforeItsDeadline(t *testing.T) {
+	withLockedKey(t, func(t *testing.T, k *lockedKey) {
+		_, err := k.other.Put(t.Context(), k.key, text("new"), WriteOptions{})
+		assert.Equal(t, api.NotApplied, errorOf(t, err, api.CodeContention).Outcome)
+		_, err = k.other.Get(t.Context(), k.key, ReadOptions{})
+		errorOf(t, err, api.CodeContention)
+		k.release(k.holder)
+		allShow(t, k.cluster, k.key, "old")
+	})
+}
+
+// A transaction must not come between the read and the write of a turn, even if both have waited.
+func TestLockWaitsForATurn(t *testing.T) {
+	withLockedKey(t, func(t *testing.T, k *lockedKey) {
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			turn := NewTurn()
+			read, err := k.other.Get(t.Context(), k.key, ReadOptions{Turn: turn})
+			assert.NoError(t, err)
+			time.Sleep(10 * time.Millisecond)
+			_, err = k.other.Put(t.Context(), k.key, text("new"), WriteOptions{Turn: turn, Context: new(read.Object.Context())})
+			assert.NoError(t, err)
+		})
+		time.Sleep(time.Millisecond)
+		time.AfterFunc(time.Millisecond, func() { k.release(k.holder) })
+		object, e := k.registers.Lock(t.Context(), k.key, k.newLock(0))
+		wg.Wait()
+		require.Nil(t, e)
+		assert.Equal(t, "new", string(object.Siblings[0].Value))
+	})
+}
+
+func TestReleaseHasReservedCapacity(t *testing.T) {
+	withLockedKey(t, func(t *testing.T, k *lockedKey) {
+		for _, c := range []*Coordinator{k.leader, k.other} {
+			c.writes.inFlight.Store(c.writes.limit)
+			c.locks.inFlight.Store(c.locks.limit)
+			c.config.Memory = budget.New(1)
+			c.config.Memory.TryAcquire(1, 0)
+			c.diskWork = c.config.Memory
+		}
+		write := register.TxnWrite{Version: vclock.Sibling{Time: k.registers.LockTime() + 10, Value: []byte("new")}}
+		require.Nil(t, k.registers.Release(t.Context(), k.key, k.holder.Txn, &write))
+		allShow(t, k.cluster, k.key, "new")
+	})
+}
+
+func TestForwardedWaitersCountForTheirUser(t *testing.T) {
+	withLockedKey(t, func(t *testing.T, k *lockedKey) {
+		put := func(user string) error {
+			_, err := k.other.Put(request.WithUser(t.Context(), user), k.key, text("new"), WriteOptions{})
+			return err
+		}
+		var wg sync.WaitGroup
+		for range maxWaitingRequests / 2 {
+			wg.Go(func() { assert.NoError(t, put("greedy")) })
+		}
+		synctest.Wait()
+		errorOf(t, put("greedy"), api.CodeOverloaded)
+		wg.Go(func() { assert.NoError(t, put("modest")) })
+		synctest.Wait()
+		k.release(k.holder)
+		wg.Wait()
+	})
+}
+
+func TestLockQueueLimits(t *testing.T) {
+	for name, test := range map[string]struct {
+		waiter lockWaiter
+		keys   int
+		want   int
+	}{
+		"one key":      {keys: 1, want: maxWaitersPerKey},
+		"requests":     {keys: 100, want: maxWaitingRequests},
+		"large values": {waiter: lockWaiter{size: maxWaitingBytes / 4}, keys: 100, want: 4},
+		"locks":        {waiter: lockWaiter{priority: register.Lock{Txn: register.TxnID{N: 3}}}, keys: 100, want: maxWaitingLocks},
+	} {
+		t.Run(name, func(t *testing.T) {
+			queues := newLockQueues()
+			for range 2 { // leaving must return everything
+				var joined []*lockWaiter
+				for i := range 2 * test.want {
+					w := test.waiter
+					w.key = ring.NewKey("b", fmt.Sprint(i%test.keys))
+					w.wake = pacing.NewSignal()
+					if queues.join(&w) == nil {
+						joined = append(joined, &w)
+					}
+				}
+				assert.Len(t, joined, test.want)
+				for _, w := range joined {
+					queues.leave(w)
+				}
+				assert.Empty(t, queues.queues)
+			}
+		})
+	}
+}
+
+// A ring change may need this in order to give the lock's slot a majority again.
+func TestReproposeKeepsALockThatCannotBeResolved(t *testing.T) {
+	withLockedKey(t, func(t *testing.T, k *lockedKey) {
+		stored := func() vclock.Object {
+			encoded, _, err := k.other.store.Get(k.key)
+			require.NoError(t, err)
+			object, err := vclock.DecodeObject(encoded)
+			require.NoError(t, err)
+			return object
+		}
+		before := stored()
+		target, e := k.leader.writeTarget(k.key, WriteOptions{})
+		require.Nil(t, e)
+		k.leader.ballots.recordPreemption(target.replicaGroup(), k.leader.knownLeader(target))
+
+		k.other.Repropose(k.key)
+		time.Sleep(10 * time.Second)
+		assert.Greater(t, register.BallotOf(stored()), register.BallotOf(before))
+		assert.Equal(t, before.Siblings[0].Lock, stored().Siblings[0].Lock)
+	})
+}
+
+// A node whose settings are behind must not take a release for an ordinary write.
+func TestReleaseNeedsALinearizableBucket(t *testing.T) {
+	withLockedKey(t, func(t *testing.T, k *lockedKey) {
+		key := ring.NewKey("siblings", "k")
+		assert.NotNil(t, k.registers.Release(t.Context(), key, k.holder.Txn, nil))
+		allShow(t, k.cluster, key)
+	})
+}

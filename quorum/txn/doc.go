@@ -1,0 +1,32 @@
+// Package txn performs transactions on the keys of linearizable buckets. The protocol is two-phase
+// commit with the decision in a replicated register, so that any node can complete or abort any
+// transaction (Gray and Lamport, "Consensus on Transaction Commit", 2006; Peng and Dabek,
+// "Percolator", OSDI 2010).
+//
+// A slot is a register in a hidden bucket. An attempt is identified by a slot and its revision, and
+// is undecided exactly as long as the slot has that revision. It has three rounds:
+//
+//  1. Lock all keys, and compute the new versions from their values.
+//  2. Commit: store the new versions in the slot, with a compare-and-set.
+//  3. Release all keys, with their new versions.
+//
+// Package register has the rules for one key, and package quorum makes requests wait for locked keys.
+// docs/design/transactions.md explains why the result is strictly serializable.
+//
+// # Invariants
+//
+//   - A slot changes only by compare-and-set on a revision.
+//   - A commit stays in its slot until all its writes have been released.
+//   - A key is released without its write only if the attempt can no longer commit.
+//   - What was read under locks is reported only after a commit.
+//   - Clocks affect only who waits, and for how long.
+//
+// # Files
+//
+//	request.go      requests and results
+//	manager.go      Manager: construction, admission control and statistics
+//	transaction.go  the three rounds, retries, and reads without locks
+//	evaluate.go     computes the writes, and checks everything that can reject them
+//	slot.go         the content of a slot, and the reuse of slots
+//	recovery.go     completes and aborts the transactions of other nodes
+package txn

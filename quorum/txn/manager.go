@@ -1,0 +1,222 @@
+package txn
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/quorum/bucket"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/register"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+const (
+	// defaultTimeout applies to a transaction whose context has no deadline.
+	defaultTimeout = 5 * time.Second
+
+	// cleanupTimeout bounds the work on one attempt that no client waits for.
+	cleanupTimeout = 10 * time.Second
+
+	// maxKeysInFlight limits the keys of all transactions that one node coordinates.
+	maxKeysInFlight = 2048
+)
+
+// Registers operates on single registers. quorum.TxnRegisters implements it, and documents the methods.
+type Registers interface {
+	Lock(ctx context.Context, key ring.Key, lock register.Lock) (vclock.Object, *request.Error)
+	Release(ctx context.Context, key ring.Key, id register.TxnID, write *register.TxnWrite) *request.Error
+	ReadAll(ctx context.Context, keys []ring.Key, memory *budget.Share) ([]vclock.Object, *request.Error)
+
+	SwapSlot(ctx context.Context, key ring.Key, revision uint64, value request.Value, startBy time.Time) (uint64, *request.Error)
+	ReadSlot(ctx context.Context, key ring.Key) (vclock.Object, *request.Error)
+	ListSlots(ctx context.Context, bucket string, options quorum.ListOptions) (quorum.ListPage, error)
+
+	Leads(key ring.Key) bool
+	HasMajority(key ring.Key) bool
+	LockTime() uint64
+	Origin(layout *ring.Layout) (name, region string)
+}
+
+// Config configures a Manager. All fields but MaxValue and Logger are required.
+type Config struct {
+	Registers  Registers
+	Buckets    *bucket.Registry
+	Membership request.Membership
+
+	// MaxValue is the largest value that a patch may produce, in bytes. The default is 16 MiB.
+	MaxValue int
+
+	// ReadOnlyReason returns why this node accepts no writes, or "" if it does.
+	ReadOnlyReason func() string
+
+	// Now returns the wall clock, from which revisions and expiry times are derived.
+	Now func() time.Time
+
+	// Logger may be nil, which discards all messages.
+	Logger *slog.Logger
+}
+
+// Manager coordinates the transactions that this node receives, and cleans up after those of other nodes.
+// It is safe for concurrent use.
+type Manager struct {
+	config       Config
+	registers    Registers
+	keysInFlight *budget.Quota
+	freeSlots    freeSlots
+
+	ctx      context.Context // of background work; ends with Close
+	cancel   context.CancelFunc
+	cleanups sync.WaitGroup
+
+	mu    sync.Mutex // guards stats, and orders additions to cleanups before Close
+	stats Stats
+}
+
+// Stats counts what a Manager has done since it was created.
+type Stats struct {
+	// Transactions, by their outcome.
+	Committed  uint64 // including those that only read
+	Replayed   uint64
+	Rejected   uint64 // by one of their operations
+	Contention uint64
+	Failed     uint64 // not applied, for any other reason
+	Unknown    uint64
+
+	Attempts        uint64 // to lock the keys of a transaction
+	Aborts          uint64 // attempts that were aborted for a request that waited on this node
+	PendingReleases uint64 // the sum of Receipt.Pending
+	SlotsCreated    uint64
+	SlotsDeleted    uint64
+
+	// Slots is the number of slots in the cluster at the last sweep, or 0 if another node sweeps.
+	Slots int
+}
+
+// New returns a manager. The caller must call Run, and finally Close.
+func New(config Config) *Manager {
+	config.MaxValue = cmp.Or(config.MaxValue, 16<<20)
+	config.Logger = cmp.Or(config.Logger, slog.New(slog.DiscardHandler))
+	m := &Manager{config: config, registers: config.Registers, keysInFlight: budget.NewQuota(maxKeysInFlight)}
+	m.ctx, m.cancel = context.WithCancel(context.Background())
+	return m
+}
+
+// Close cancels the cleanup of transactions that have returned, and waits for it to end. Other nodes
+// finish that work.
+func (m *Manager) Close() {
+	m.mu.Lock()
+	m.cancel()
+	m.mu.Unlock()
+	m.cleanups.Wait()
+}
+
+// Stats returns the current statistics.
+func (m *Manager) Stats() Stats {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.stats
+}
+
+func (m *Manager) updateStats(update func(*Stats)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	update(&m.stats)
+}
+
+// Transact performs a transaction, and retries attempts that others abort until ctx is about to end.
+//
+// Errors are of type *request.Error. Their Outcome is api.Unknown only if a commit with writes was sent.
+// A rejection by an operation is a result, and not an error.
+func (m *Manager) Transact(ctx context.Context, req Request) (Result, error) {
+	if _, ok := ctx.Deadline(); !ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, defaultTimeout)
+		defer cancel()
+	}
+	result, e := m.admitAndRun(ctx, req)
+	m.updateStats(func(s *Stats) { s.countOutcome(&result, e) })
+	if e != nil {
+		return Result{}, e
+	}
+	return result, nil
+}
+
+func (m *Manager) admitAndRun(ctx context.Context, req Request) (Result, *request.Error) {
+	t, e := m.newTransaction(req)
+	if e != nil {
+		return Result{}, e
+	}
+	t.user = request.UserOf(ctx)
+	if !m.keysInFlight.TryAcquire(t.user, len(t.keys)) {
+		return Result{}, request.OverloadedError("too many keys of transactions in flight")
+	}
+	t.references.Store(1)
+	defer t.dropReference()
+
+	result, e := t.run(ctx)
+	result.Receipt = t.receipt
+	return result, e
+}
+
+func (s *Stats) countOutcome(result *Result, e *request.Error) {
+	s.Attempts += uint64(result.Receipt.Attempts)
+	s.PendingReleases += uint64(result.Receipt.Pending)
+	switch {
+	case e != nil && e.Outcome == api.Unknown:
+		s.Unknown++
+	case e != nil && e.Code == api.CodeContention:
+		s.Contention++
+	case e != nil:
+		s.Failed++
+	case result.Replayed:
+		s.Replayed++
+	case result.Rejected:
+		s.Rejected++
+	default:
+		s.Committed++
+	}
+}
+
+// startCleanup runs work in the background, unless the manager is closed. The transaction counts as in
+// flight until the work ends.
+func (t *transaction) startCleanup(work func(ctx context.Context)) {
+	m := t.m
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.ctx.Err() != nil {
+		return
+	}
+	t.references.Add(1)
+	m.cleanups.Go(func() {
+		defer t.dropReference()
+		ctx, cancel := context.WithTimeout(m.ctx, cleanupTimeout)
+		defer cancel()
+		work(ctx)
+	})
+}
+
+func (t *transaction) dropReference() {
+	if t.references.Add(-1) == 0 {
+		t.m.keysInFlight.Release(t.user, len(t.keys))
+	}
+}
+
+// inParallel calls f concurrently for each index of keys, and waits for all calls.
+func inParallel(keys []ring.Key, f func(i int)) {
+	if len(keys) == 0 {
+		return
+	}
+	var wg sync.WaitGroup
+	for i := 1; i < len(keys); i++ {
+		wg.Go(func() { f(i) })
+	}
+	f(0)
+	wg.Wait()
+}

@@ -1,0 +1,201 @@
+package txn
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/pacing"
+	"github.com/rondodb/rondo/quorum"
+	"github.com/rondodb/rondo/quorum/bucket"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/register"
+)
+
+const (
+	// sweepInterval is how long a slot must be unchanged before the sweeper deletes it.
+	sweepInterval = 10 * time.Second
+
+	// maxConcurrentSweeps limits the slots that the sweeper works on at the same time.
+	maxConcurrentSweeps = 8
+)
+
+// ResolveLock releases a key if the attempt that holds it is decided. With abort, it first aborts an
+// attempt that is not. It implements quorum.Config.ResolveLock, whose caller tries again after a failure.
+func (m *Manager) ResolveLock(key ring.Key, holder register.TxnID, abort bool) {
+	ctx, cancel := context.WithTimeout(m.ctx, cleanupTimeout)
+	defer cancel()
+	if e := m.resolveLock(ctx, key, holder, abort); e != nil {
+		m.config.Logger.Debug("cannot resolve the lock of a transaction", "bucket", key.Bucket, "slot", holder.Slot, "error", e)
+	}
+}
+
+func (m *Manager) resolveLock(ctx context.Context, key ring.Key, holder register.TxnID, abort bool) *request.Error {
+	current, e := m.readSlot(ctx, holder)
+	if e != nil {
+		return e
+	}
+	if isUndecided := current.next == holder; isUndecided {
+		if !abort {
+			return nil
+		}
+		current, e = m.abort(ctx, holder)
+		if e != nil {
+			return e
+		}
+		if current.attempt == holder.Revision && !current.committed {
+			m.updateStats(func(s *Stats) { s.Aborts++ })
+		}
+	}
+
+	write := current.committedWrite(holder, key)
+	if write != nil {
+		// Each key of the transaction may have a waiter, and they must not all retain the whole record.
+		write = new(*write)
+		write.Version.Value = bytes.Clone(write.Version.Value)
+	}
+	return m.release(ctx, key, holder, write)
+}
+
+// release releases one key. In a bucket that has been dropped, there is nothing left to do.
+func (m *Manager) release(ctx context.Context, key ring.Key, id register.TxnID, write *register.TxnWrite) *request.Error {
+	e := m.registers.Release(ctx, key, id, write)
+	if e != nil && m.config.Buckets.GenerationState(key.Bucket).HasEnded() {
+		return nil
+	}
+	return e
+}
+
+// releaseAll releases the keys of a decided attempt in parallel, and returns those for which that has failed.
+// onReleased, unless nil, is called for each of the others.
+func (m *Manager) releaseAll(ctx context.Context, keys []ring.Key, id register.TxnID, decided *slot, onReleased func()) (remaining []ring.Key) {
+	var mu sync.Mutex
+	inParallel(keys, func(i int) {
+		e := m.release(ctx, keys[i], id, decided.committedWrite(id, keys[i]))
+		mu.Lock()
+		defer mu.Unlock()
+		if e != nil {
+			m.config.Logger.Debug("cannot release a key of a transaction", "bucket", keys[i].Bucket, "slot", id.Slot, "error", e)
+			remaining = append(remaining, keys[i])
+		} else if onReleased != nil {
+			onReleased()
+		}
+	})
+	return remaining
+}
+
+// Run sweeps until ctx ends: it completes the transactions in idle slots, and deletes those slots. Only one
+// node does that, but it is safe if several believe that they are this node.
+func (m *Manager) Run(ctx context.Context) {
+	var seen map[register.TxnID]bool
+	wasFailing := false
+	for pacing.Sleep(ctx, sweepInterval) == nil {
+		var err error
+		if m.isSweeper() {
+			seen, err = m.sweep(ctx, seen)
+		} else {
+			seen = nil
+		}
+		m.updateStats(func(s *Stats) { s.Slots = len(seen) })
+
+		if err != nil && !wasFailing && ctx.Err() == nil {
+			m.config.Logger.Warn("cannot clean up after transactions; indexes and watchers may see interrupted ones late", "error", err)
+		}
+		wasFailing = err != nil
+	}
+}
+
+// isSweeper reports whether this node is the first live owner of the first partition.
+func (m *Manager) isSweeper() bool {
+	members := m.config.Membership
+	layout := members.Layout()
+	if layout == nil {
+		return false
+	}
+	owners := layout.Owners(0, request.DefaultBucket.N)
+	first := slices.IndexFunc(owners, members.Alive)
+	return first >= 0 && owners[first] == members.Self()
+}
+
+// sweep deletes the slots that are unchanged since the previous sweep. It returns the slots that it has
+// seen, even after an error.
+func (m *Manager) sweep(ctx context.Context, previous map[register.TxnID]bool) (map[register.TxnID]bool, error) {
+	seen, listErr := m.listSlots(ctx)
+	var deletions errgroup.Group
+	deletions.SetLimit(maxConcurrentSweeps)
+	for id := range seen {
+		if previous[id] {
+			deletions.Go(func() error { return m.deleteSlot(ctx, id) })
+		}
+	}
+	return seen, errors.Join(listErr, deletions.Wait())
+}
+
+// CountSlots returns the number of slots in the cluster.
+func (m *Manager) CountSlots(ctx context.Context) (int, error) {
+	slots, err := m.listSlots(ctx)
+	return len(slots), err
+}
+
+// listSlots returns all slots with their revisions. After an error, it returns those that it has found.
+func (m *Manager) listSlots(ctx context.Context) (map[register.TxnID]bool, error) {
+	slots := map[register.TxnID]bool{}
+	var errs []error
+	for _, n := range m.config.Buckets.TxnReplicaCounts() {
+		options := quorum.ListOptions{Limit: api.MaxPageKeys, Values: true, MaxBytes: api.MaxTxnWriteBytes}
+		for {
+			page, err := m.registers.ListSlots(ctx, bucket.TxnSlots(n), options)
+			if err != nil {
+				errs = append(errs, fmt.Errorf("list slots: %w", err))
+				break
+			}
+			for i, name := range page.Keys {
+				slots[register.TxnID{N: n, Slot: name, Revision: page.Objects[i].MaxTime()}] = true
+			}
+			if page.Cursor == "" {
+				break
+			}
+			options.Cursor = page.Cursor
+		}
+	}
+	return slots, errors.Join(errs...)
+}
+
+// deleteSlot releases the writes in a slot and deletes it, unless it no longer has the revision of idle.
+func (m *Manager) deleteSlot(ctx context.Context, idle register.TxnID) error {
+	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
+	defer cancel()
+	current, e := m.readSlot(ctx, idle)
+	if e != nil {
+		return fmt.Errorf("read slot: %w", e)
+	}
+	if current.next != idle {
+		return nil
+	}
+
+	decidedID := register.TxnID{N: idle.N, Slot: idle.Slot, Revision: current.attempt}
+	var written []ring.Key
+	for _, write := range current.writes {
+		written = append(written, write.key)
+	}
+	if remaining := m.releaseAll(ctx, written, decidedID, current, nil); len(remaining) > 0 {
+		return fmt.Errorf("cannot release a key of bucket %s", ring.BucketName(remaining[0].Bucket))
+	}
+
+	_, e = m.registers.SwapSlot(ctx, slotKey(idle), idle.Revision, request.Value{Delete: true}, time.Time{})
+	switch {
+	case e == nil:
+		m.updateStats(func(s *Stats) { s.SlotsDeleted++ })
+	case e.Code != api.CodePreconditionFailed:
+		return fmt.Errorf("delete slot: %w", e)
+	}
+	return nil
+}

@@ -1,0 +1,155 @@
+package quorum
+
+import (
+	"context"
+	"time"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/quorum/replica"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/register"
+	"github.com/rondodb/rondo/storage/vclock"
+)
+
+// TxnRegisters provides the operations on single registers from which package txn builds transactions.
+// It is safe for concurrent use.
+type TxnRegisters struct{ c *Coordinator }
+
+// TxnRegisters returns the coordinator's operations for transactions.
+func (c *Coordinator) TxnRegisters() TxnRegisters { return TxnRegisters{c} }
+
+// Lock locks a key, and returns its register. While another attempt holds the key, it waits, and fails
+// with api.CodeContention before ctx ends. After any error, the key may still become locked.
+func (r TxnRegisters) Lock(ctx context.Context, key ring.Key, lock register.Lock) (vclock.Object, *request.Error) {
+	options := WriteOptions{Barrier: true, ReturnValue: true, step: &register.Step{Lock: lock}}
+	result, e := r.put(ctx, key, request.Value{}, options)
+	if e != nil {
+		return vclock.Object{}, e
+	}
+	held, err := register.LockOf(result.Object)
+	if held == nil {
+		return vclock.Object{}, &request.Error{Code: api.CodeInternal, Outcome: api.Unknown, Err: err, Detail: "the leader has returned no valid lock"}
+	}
+	r.c.lockClock.observe(held.Since)
+	return result.Object, nil
+}
+
+// Release removes the lock of an attempt from a key, if it has that lock, and applies write, which may be
+// nil. It never waits for other transactions.
+func (r TxnRegisters) Release(ctx context.Context, key ring.Key, id register.TxnID, write *register.TxnWrite) *request.Error {
+	step := &register.Step{Lock: register.Lock{Txn: id}, Release: true, Write: write}
+	_, e := r.put(ctx, key, request.Value{}, WriteOptions{Barrier: true, step: step, finishesTxn: true})
+	return e
+}
+
+// SwapSlot writes a slot if it has the given revision, or has no value if that is 0, and returns the new
+// revision. startBy is as in WriteOptions.
+func (r TxnRegisters) SwapSlot(ctx context.Context, key ring.Key, revision uint64, value request.Value, startBy time.Time) (uint64, *request.Error) {
+	options := WriteOptions{EmptyContext: true, StartBy: startBy, finishesTxn: true}
+	if revision != 0 {
+		options.EmptyContext = false
+		options.Context = new(vclock.RevisionContext(revision))
+	}
+	result, e := r.put(ctx, key, value, options)
+	return result.Context.Time, e
+}
+
+func (r TxnRegisters) put(ctx context.Context, key ring.Key, value request.Value, options WriteOptions) (result WriteResult, e *request.Error) {
+	e = r.c.runAdmitted(ctx, r.c.laneFor(&options).limiter, func(ctx context.Context) (e *request.Error) {
+		result, e = r.c.put(ctx, key, value, options)
+		return e
+	})
+	return result, e
+}
+
+// ReadSlot reads a slot.
+func (r TxnRegisters) ReadSlot(ctx context.Context, key ring.Key) (object vclock.Object, e *request.Error) {
+	memory := r.c.finishMemory.NewShare()
+	defer memory.Release()
+	e = r.c.runAdmitted(ctx, &r.c.finishes, func(ctx context.Context) *request.Error {
+		result, e := r.c.get(ctx, key, ReadOptions{Memory: &memory})
+		object = result.Object
+		return e
+	})
+	return object, e
+}
+
+// ListSlots is Coordinator.List.
+func (r TxnRegisters) ListSlots(ctx context.Context, bucket string, options ListOptions) (ListPage, error) {
+	return r.c.List(ctx, bucket, options)
+}
+
+// ReadAll reads keys like Coordinator.Batch, but fails if any of the reads does.
+func (r TxnRegisters) ReadAll(ctx context.Context, keys []ring.Key, memory *budget.Share) (objects []vclock.Object, e *request.Error) {
+	reads := make([]*Read, len(keys))
+	for i, key := range keys {
+		reads[i] = &Read{Key: key}
+	}
+	e = r.c.runAdmitted(ctx, &r.c.reads, func(ctx context.Context) *request.Error {
+		r.c.getBatch(ctx, reads, memory)
+		for _, read := range reads {
+			if e, failed := read.Err.(*request.Error); failed {
+				return e
+			}
+			objects = append(objects, read.Result.Object)
+		}
+		return nil
+	})
+	return objects, e
+}
+
+// Leads reports whether this node expects to lead the next write of a key.
+func (r TxnRegisters) Leads(key ring.Key) bool {
+	t, e := r.c.writeTarget(key, WriteOptions{})
+	return e == nil && t.self >= 0 && r.c.leaderIndex(t) == t.self
+}
+
+// HasMajority reports whether a majority of a slot's replicas is available, as far as this node knows.
+func (r TxnRegisters) HasMajority(key ring.Key) bool {
+	t, e := r.c.writeTarget(key, WriteOptions{})
+	return e == nil && r.c.checkQuorumReachable(t, replica.ForDelete) == nil
+}
+
+// LockTime returns the current time for register.Lock.Began.
+func (r TxnRegisters) LockTime() uint64 { return r.c.lockClock.now() }
+
+// Origin returns the name and the region of this node, for receipts.
+func (r TxnRegisters) Origin(layout *ring.Layout) (name, region string) {
+	return r.c.nodeName(layout), r.c.localRegion(layout)
+}
+
+// maxFinishMemory limits the bytes of releases and slot writes in progress, like Config.Memory.
+const maxFinishMemory = 64 << 20
+
+// lane is the capacity that one kind of write uses. The writes that finish transactions share none with
+// other requests, which may all be waiting for them.
+type lane struct {
+	op       peer.Op // selects the workers on the node to which the write is forwarded
+	limiter  *limiter
+	memory   *budget.Budget
+	diskWork *budget.Budget
+}
+
+func (c *Coordinator) laneFor(options *WriteOptions) lane {
+	switch {
+	case options.finishesTxn:
+		return lane{peer.OpFinishTxn, &c.finishes, c.finishMemory, c.finishDiskWork}
+	case options.locksKey():
+		return lane{peer.OpLock, &c.locks, c.config.Memory, c.diskWork}
+	}
+	return lane{peer.OpCoordinate, &c.writes, c.config.Memory, c.diskWork}
+}
+
+func (o *WriteOptions) locksKey() bool    { return o.step != nil && !o.step.Release }
+func (o *WriteOptions) releasesKey() bool { return o.step != nil && o.step.Release }
+
+// replicaUse returns what a write of a value needs its replicas for.
+func (o *WriteOptions) replicaUse(value *request.Value) replica.Use {
+	if o.finishesTxn {
+		return replica.ForDelete // see storage.MayUseReserve
+	}
+	return replica.UseFor(value)
+}
