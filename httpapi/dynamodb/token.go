@@ -27,7 +27,7 @@ var errReplayed = errors.New("the request has already been applied")
 func readRequestToken(r *item.Reader) string {
 	token := r.Text()
 	if token == "" || utf8.RuneCountInString(token) > maxTokenLength {
-		r.Fail(item.ConstraintError("ClientRequestToken", token, fmt.Sprintf("have length between 1 and %d", maxTokenLength)))
+		r.Fail(item.ConstraintError("ClientRequestToken", token, "have length between 1 and %d", maxTokenLength))
 	}
 	return token
 }
