@@ -67,6 +67,8 @@ type nodeWithoutRing struct{ Node }
 
 func (nodeWithoutRing) Layout() *ring.Layout { return nil }
 
+func (nodeWithoutRing) ReadOnlyReason() string { return "" }
+
 func TestDeletePageDoesNotStartAfterTheDeadline(t *testing.T) {
 	coordinator := flakyCoordinator{deletes: map[string]int{}}
 	handlers := New(Config{Coordinator: coordinator, Buckets: defaultBuckets{}, Node: nodeWithoutRing{}, Quotas: new(quota.Tracker)})
