@@ -109,3 +109,12 @@ func TestHungOperationsTimeOutAndAreLimited(t *testing.T) {
 		assert.Len(t, started, 2)
 	})
 }
+
+func TestBackupProblemDoesNotAdviseAFinishedRestore(t *testing.T) {
+	s := &state{}
+	require.NoError(t, s.add(&record{Job: api.Job{ID: "b1", Kind: api.JobBackup, State: api.JobFailed, Error: "restore it"}}))
+	assert.Equal(t, "The last backup job failed: restore it.", s.backupProblem())
+
+	require.NoError(t, s.add(&record{Job: api.Job{ID: "r1", Kind: api.JobRestore, State: api.JobSucceeded}}))
+	assert.Equal(t, "The last backup job, b1, failed before a restore: start another with POST /v1/backups.", s.backupProblem())
+}

@@ -171,8 +171,20 @@ func (s *state) backupProblem() string {
 	if err := s.checkRestoresComplete(); err != nil {
 		return fmt.Sprintf("Backups are suspended, because %v.", err)
 	}
-	if last := s.lastBackup(); last != nil && last.State != api.JobSucceeded {
-		return fmt.Sprintf("The last backup job failed: %s.", last.Error)
+	last := s.lastBackup()
+	if last == nil || last.State == api.JobSucceeded {
+		return ""
 	}
-	return ""
+	if s.wasRestoredAfter(last) { // the error may advise that very restore
+		return fmt.Sprintf("The last backup job, %s, failed before a restore: start another with POST /v1/backups.", last.ID)
+	}
+	return fmt.Sprintf("The last backup job failed: %s.", last.Error)
+}
+
+// wasRestoredAfter reports whether a restore of all buckets has succeeded since a job.
+func (s *state) wasRestoredAfter(earlier *record) bool {
+	later := s.Jobs[:slices.Index(s.Jobs, earlier)]
+	return slices.ContainsFunc(later, func(job *record) bool {
+		return job.Kind == api.JobRestore && job.State == api.JobSucceeded && job.RestoreRequest.Bucket == "" && !job.RestoreRequest.DryRun
+	})
 }
