@@ -43,6 +43,7 @@ func (c *proxiedCluster) testTransfers() {
 	const lines = `{"key":"g/a","content_type":"application/json","value":1}
 {"key":"g/b","values":[{"content_type":"application/json","value":2},{"content_type":"application/json","value":1}]}
 `
+	c.awaitHealed(proxyPatience) // on a busy machine, the largest values make the nodes suspect each other
 	_, err := admin.SetBucket(c.t.Context(), c.direct, "transfers", api.Bucket{N: 3, Resolve: "siblings", Group: "/"})
 	c.must(err)
 	blankLines := strings.Repeat(strings.Repeat(" ", 1023)+"\n", api.MaxRestoreBytes/1024)
