@@ -18,6 +18,7 @@ x-environment: &environment
   # on loopback. Remove both lines before you publish them on another interface.
   RONDO_PLAIN_HTTP: "true"
   RONDO_ANONYMOUS: admin
+  RONDO_CACHE: 128MiB # six nodes share this machine
 
 x-node: &node
   image: ${RONDO_IMAGE:-rondo}

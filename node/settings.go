@@ -203,8 +203,8 @@ func (c *Config) settings() []Setting {
 		{
 			Name:        "cache",
 			Placeholder: "SIZE",
-			Default:     "128MiB",
-			Help:        "size of the object cache; with large data sets, table indexes use up to four times as much memory",
+			Default:     "auto",
+			Help:        "maximum size of the object cache; with large data sets, table indexes use up to four times as much memory (auto: an eighth of the memory of the machine or container)",
 			value:       sizeValue(&c.Cache),
 		},
 		{

@@ -112,6 +112,14 @@ func startCluster(t *testing.T, n int, changes ...func([]*proc.Process) error) [
 	return all
 }
 
+// withSmallCache gives the nodes a cache that does not depend on the memory of the machine.
+func withSmallCache(all []*proc.Process) error {
+	for _, p := range all {
+		p.Args = append(p.Args, "--cache", "128MiB")
+	}
+	return nil
+}
+
 // cpu returns the user and system CPU time that the processes have used.
 func cpu(t *testing.T, processes ...*proc.Process) time.Duration {
 	t.Helper()

@@ -59,7 +59,7 @@ type benchNode struct {
 // startBenchNode starts a node with few keys, all of them in its cache.
 func startBenchNode(t *testing.T) *benchNode {
 	t.Helper()
-	s := &benchNode{startCluster(t, 1)[0], 50_000}
+	s := &benchNode{startCluster(t, 1, withSmallCache)[0], 50_000}
 	s.run(t, load.Config{Load: true})
 	return s
 }

@@ -214,10 +214,10 @@ func medians(s []sample) sample {
 	}
 }
 
-// TestMemory prints the resident memory of a node that holds a million keys of 1 KB with default
-// settings.
+// TestMemory prints the resident memory of a node that holds a million keys of 1 KB with a cache of
+// 128 MiB.
 func TestMemory(t *testing.T) {
-	node := startCluster(t, 1)
+	node := startCluster(t, 1, withSmallCache)
 	drive(t, node, load.Config{
 		Connections: 64, Keys: 1_000_000, Load: true, ReadPercent: 100, Duration: 10 * time.Second,
 		Query: "dw=0",

@@ -14,6 +14,7 @@ func mapMemory(bytes int) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("map %d bytes of memory: %w", bytes, err)
 	}
+	avoidHugePages(memory)
 	return memory, nil
 }
 

@@ -8,7 +8,7 @@ import (
 
 const (
 	slotLen          = 8        // size of a hash table slot in bytes
-	bytesPerSlot     = 256      // a shard has one slot for this many bytes
+	bytesPerSlot     = 256      // a shard has at most one slot for this many bytes
 	growthRoom       = 16       // bytes by which a value can grow in place, such as by a clock entry
 	maxEntryBytes    = 68 << 10 // fits an object of 64 KiB with its key and clock
 	maxChain         = 32       // entries that a lookup examines at most, even if hashes collide
@@ -21,7 +21,7 @@ const (
 // first position before the tail, so evicted entries need not be unlinked.
 type shard struct {
 	mu    sync.Mutex // guards all fields
-	slots []byte     // the hash table, with slotLen bytes per slot
+	slots []byte     // the hash table, with slotLen bytes per slot; it grows up to its capacity
 
 	// ring has space for one entry beyond size, so that every entry is contiguous. It is nil after
 	// release.
@@ -71,7 +71,8 @@ func (e entry) setValue(v []byte) {
 // init assigns memory to the shard. The memory must be zero.
 func (s *shard) init(memory []byte) {
 	slots := len(memory) / bytesPerSlot * slotLen
-	s.slots, s.ring = memory[:slots], memory[slots:]
+	s.slots = memory[:slotLen:slots]
+	s.ring = memory[slots:]
 	s.size = uint64(len(s.ring) - s.maxEntrySize())
 	s.head = s.size
 	s.tail = s.size // 0 is not a valid position
@@ -81,13 +82,6 @@ func (s *shard) init(memory []byte) {
 func (s *shard) maxEntrySize() int { return min(maxEntryBytes, len(s.ring)/8) }
 
 func (s *shard) entryAt(position uint64) entry { return entry(s.ring[position%s.size:]) }
-
-// slot returns the hash table slot for a tag.
-func (s *shard) slot(tag uint32) []byte {
-	slotCount := uint64(len(s.slots) / slotLen)
-	index := uint64(tag) * slotCount >> 32
-	return s.slots[index*slotLen:][:slotLen]
-}
 
 func (s *shard) get(dst []byte, limit int, tag uint32, key []byte) ([]byte, bool) {
 	s.mu.Lock()
@@ -131,6 +125,7 @@ func (s *shard) set(tag uint32, key, value []byte) {
 	e.setValue(value)
 	s.linkAtHead(e)
 	s.entries++
+	s.growSlots()
 }
 
 // find returns the position of a key's entry, or 0. An entry that is too deep in its chain is never

@@ -2,15 +2,10 @@ package serve
 
 import (
 	"context"
-	"io/fs"
 	"log/slog"
 	"math"
 	"os"
-	"path"
-	"runtime/debug"
-	"runtime/metrics"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -200,41 +195,6 @@ func waitForShutdown(ctx context.Context, n *node.Node, signals <-chan os.Signal
 		case err := <-n.Failed():
 			logger.Error("a listener failed, stopping", "error", err)
 			return err
-		}
-	}
-}
-
-// cgroupLimit returns the lowest number in the given file of a cgroup and its ancestors, or
-// math.MaxInt64. It ignores missing files: a container sees its own cgroup at the root of the
-// mount, whatever path /proc reports.
-func cgroupLimit(root fs.FS, mount, cgroup, file string) int64 {
-	limit := int64(math.MaxInt64)
-	for dir := path.Clean("/" + cgroup); ; dir = path.Dir(dir) {
-		content, _ := fs.ReadFile(root, path.Join(mount, dir, file))
-		if value, err := strconv.ParseInt(strings.TrimSpace(string(content)), 10, 64); err == nil {
-			limit = min(limit, value)
-		}
-		if dir == "/" {
-			return limit
-		}
-	}
-}
-
-// runMemoryLimitLoop samples the live heap and updates the soft memory limit until ctx ends.
-func runMemoryLimitLoop(ctx context.Context, cacheSize int64) {
-	liveHeap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	var samples []int64
-	ticker := time.NewTicker(time.Minute / samplesPerMinute)
-	defer ticker.Stop()
-	for ctx.Err() == nil {
-		metrics.Read(liveHeap)
-		samples = samples[max(0, len(samples)-samplesPerMinute):]
-		samples = append(samples, int64(liveHeap[0].Value.Uint64()))
-		debug.SetMemoryLimit(heapLimit(baselineHeap(samples), cacheSize, containerMemoryLimit(os.DirFS("/"))))
-
-		select {
-		case <-ctx.Done():
-		case <-ticker.C:
 		}
 	}
 }

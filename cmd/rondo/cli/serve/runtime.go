@@ -2,13 +2,15 @@ package serve
 
 import (
 	"context"
-	"io/fs"
-	"math"
 	"os"
 	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
 	"slices"
-	"strings"
 	"sync"
+	"time"
+
+	"github.com/rondodb/rondo/internal/sysmem"
 )
 
 // heapLimit returns the soft memory limit for the Go runtime, in bytes. Without one, the heap
@@ -16,12 +18,12 @@ import (
 //
 // A node normally needs at most 400 MiB. With millions of keys or many partitions, its baseline
 // heap can be larger, and must then be allowed to double, or the garbage collector would run
-// constantly. Near the container's memory limit, even that is better than being killed. The object
-// cache is outside the Go heap, and a fifth of the remaining memory is reserved for other off-heap
-// uses.
-func heapLimit(baseline, cacheSize, containerLimit int64) int64 {
+// constantly. Near the memory limit of the machine or container, even that is better than being
+// killed. The object cache is outside the Go heap, and a fifth of the remaining memory is reserved
+// for other off-heap uses.
+func heapLimit(baseline, cacheSize, memoryLimit int64) int64 {
 	const typicalLimit = 400 << 20
-	available := max(containerLimit-cacheSize, containerLimit/2)
+	available := max(memoryLimit-cacheSize, memoryLimit/2)
 	return min(max(typicalLimit, 2*baseline), available/5*4)
 }
 
@@ -37,25 +39,6 @@ func baselineHeap(samples []int64) int64 {
 		window = 3
 	}
 	return slices.Min(samples[max(0, len(samples)-window):])
-}
-
-// containerMemoryLimit returns the lowest memory limit of this process's cgroups and their
-// ancestors, in bytes, or math.MaxInt64 if there is none. root is the root of the file system.
-func containerMemoryLimit(root fs.FS) int64 {
-	limit := int64(math.MaxInt64)
-	cgroups, _ := fs.ReadFile(root, "proc/self/cgroup") // exists only on Linux
-	for line := range strings.Lines(string(cgroups)) {
-		// Each line has the form ID:CONTROLLERS:PATH.
-		_, line, _ = strings.Cut(strings.TrimSpace(line), ":")
-		controllers, cgroup, _ := strings.Cut(line, ":")
-		switch controllers {
-		case "": // cgroup v2
-			limit = min(limit, cgroupLimit(root, "sys/fs/cgroup", cgroup, "memory.max"))
-		case "memory": // cgroup v1
-			limit = min(limit, cgroupLimit(root, "sys/fs/cgroup/memory", cgroup, "memory.limit_in_bytes"))
-		}
-	}
-	return limit
 }
 
 // diskProcs is how many goroutines of a node may block on the disk at the same time: a flush, a
@@ -95,5 +78,24 @@ func TuneRuntime(cacheSize int64) (stop func()) {
 	return func() {
 		cancel()
 		tuner.Wait()
+	}
+}
+
+// runMemoryLimitLoop samples the live heap and updates the soft memory limit until ctx ends.
+func runMemoryLimitLoop(ctx context.Context, cacheSize int64) {
+	liveHeap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	var samples []int64
+	ticker := time.NewTicker(time.Minute / samplesPerMinute)
+	defer ticker.Stop()
+	for ctx.Err() == nil {
+		metrics.Read(liveHeap)
+		samples = samples[max(0, len(samples)-samplesPerMinute):]
+		samples = append(samples, int64(liveHeap[0].Value.Uint64()))
+		debug.SetMemoryLimit(heapLimit(baselineHeap(samples), cacheSize, sysmem.Limit()))
+
+		select {
+		case <-ctx.Done():
+		case <-ticker.C:
+		}
 	}
 }
