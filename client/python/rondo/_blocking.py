@@ -1,0 +1,143 @@
+"""The synchronous client, which runs the coroutines of AsyncClient on the calling thread."""
+
+import copy
+import functools
+import math
+import ssl
+from collections.abc import (
+    AsyncGenerator,
+    Awaitable,
+    Callable,
+    Generator,
+    Iterable,
+    Iterator,
+    Sequence,
+)
+from contextlib import ExitStack, contextmanager
+from typing import Concatenate, ParamSpec, TypeVar
+
+from ._client import AsyncClient
+from ._lock import AsyncLock
+from ._model import Duration, Key
+from ._operations import Txn
+from ._runtime import BlockingRuntime, Runtime, run_blocking
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class _Core(AsyncClient):
+    _runtime: Runtime = BlockingRuntime()
+
+
+def _call(
+    method: Callable[Concatenate[AsyncClient, P], Awaitable[T]],
+) -> Callable[Concatenate["Client", P], T]:
+    """Return the blocking form of a method, with the same parameters and documentation."""
+
+    def call(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return run_blocking(method(self._core, *args, **kwargs))
+
+    functools.update_wrapper(call, method)
+    return call
+
+
+def _iterate(
+    method: Callable[Concatenate[AsyncClient, P], AsyncGenerator[T, None]],
+) -> Callable[Concatenate["Client", P], Generator[T, None, None]]:
+    """Like _call, for a method that returns a generator."""
+
+    def iterate(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Generator[T, None, None]:
+        items = method(self._core, *args, **kwargs)
+        try:
+            while True:
+                yield run_blocking(anext(items))
+        except StopAsyncIteration:
+            return
+        finally:
+            run_blocking(items.aclose())
+
+    functools.update_wrapper(iterate, method)
+    return iterate
+
+
+class Lock:
+    """A lock that Client.lock has acquired. See AsyncLock for its fencing token."""
+
+    def __init__(self, lock: AsyncLock) -> None:
+        self.token = lock.token
+        self._lock = lock
+
+    @property
+    def lost(self) -> bool:
+        """Whether another client may hold the lock by now, which is also so after its release."""
+        return self._lock.lost
+
+    def wait_lost(self, timeout: float | None = None) -> bool:
+        """Wait until the lock is lost or released. Return False if timeout seconds pass first."""
+        return run_blocking(self._lock.wait_lost(timeout))
+
+
+class Client:
+    """A synchronous client, which threads can share. See AsyncClient for the arguments."""
+
+    def __init__(
+        self,
+        nodes: str | Sequence[str] = "127.0.0.1",
+        *,
+        timeout: Duration | None = None,
+        user: str | None = None,
+        password: str | None = None,
+        tls: ssl.SSLContext | None = None,
+        plain_http: bool = False,
+    ) -> None:
+        self._core: AsyncClient = _Core(
+            nodes, timeout=timeout, user=user, password=password, tls=tls, plain_http=plain_http
+        )
+
+    def __enter__(self) -> "Client":
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
+
+    close = _call(AsyncClient.close)
+    get = _call(AsyncClient.get)
+    put = _call(AsyncClient.put)
+    patch = _call(AsyncClient.patch)
+    delete = _call(AsyncClient.delete)
+    update = _call(AsyncClient.update)
+    batch = _call(AsyncClient.batch)
+    get_all = _call(AsyncClient.get_all)
+    commit = _call(AsyncClient.commit)
+    list = _iterate(AsyncClient.list)
+    group = _iterate(AsyncClient.group)
+    find = _iterate(AsyncClient.find)
+    watch = _iterate(AsyncClient.watch)
+
+    def session(self) -> "Client":
+        """Return a client that carries contexts from call to call. See AsyncClient.session."""
+        session = copy.copy(self)
+        session._core = self._core.session()
+        return session
+
+    def transact(self, keys: Iterable[tuple[str, Key]], function: Callable[[Txn], T]) -> T:
+        """Read, modify and write several keys atomically. See AsyncClient.transact."""
+        return run_blocking(self._core.transact(keys, function))
+
+    @contextmanager
+    def lock(
+        self,
+        bucket: str,
+        key: Key,
+        value: object = b"",
+        *,
+        ttl: Duration = 30,
+        wait: Duration = math.inf,
+    ) -> Iterator[Lock]:
+        """Hold a lock in a with block, and renew it in a thread. See AsyncClient.lock."""
+        manager = self._core.lock(bucket, key, value, ttl=ttl, wait=wait)
+        lock = run_blocking(manager.__aenter__())
+        with ExitStack() as stack:
+            stack.push(lambda *exception: run_blocking(manager.__aexit__(*exception)))
+            yield Lock(lock)

@@ -1,0 +1,109 @@
+"""Exceptions. The type of each says what has happened to a write."""
+
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from ._model import Object, TxnResult
+
+_TEMPORARY_STATUSES = (429, 500, 502, 503, 504, 507)
+
+
+class RondoError(Exception):
+    """The base class of this package's exceptions.
+
+    Attributes:
+        code: The API's error code, "unreachable" or "no_answer". A proxy's error page has none.
+        detail: What is wrong, and what to change.
+        status: The HTTP status, or 0 without a response.
+        problem: The node's whole error document.
+        temporary: Whether the call may succeed later. That does not make it safe to repeat.
+        retry_after: The Retry-After header in seconds, or 0.
+    """
+
+    code = ""
+
+    def __init__(self, detail: str, problem: dict[str, Any] | None = None) -> None:
+        super().__init__(detail)
+        self.detail = detail
+        self.problem = problem or {}
+        self.code = self.problem.get("code", self.code)
+        self.status: int = self.problem.get("status", 0)
+        self.temporary = self.status in _TEMPORARY_STATUSES
+        self.retry_after = 0.0
+        self._date: float | None = None  # the Date header, as Unix time
+
+    def __str__(self) -> str:
+        return f"{self.detail} ({self.code or self.status})"
+
+
+class NotAppliedError(RondoError):
+    """The call has changed nothing and never will, so it is safe to repeat. Reads raise it too."""
+
+
+class PreconditionFailedError(NotAppliedError):
+    """The condition of a write was not met, typically because another client wrote first."""
+
+    @property
+    def failed(self) -> list[int]:
+        """In a transaction, the positions of the operations that have failed."""
+        return [operation["index"] for operation in self.problem.get("failed", ())]
+
+
+class InvalidArgumentError(NotAppliedError, ValueError):
+    """The client or a node has refused an argument."""
+
+    code = "invalid_argument"
+
+
+class OutcomeUnknownError(RondoError):
+    """The write may have been applied, or may still be. Repeating it could apply it twice."""
+
+
+class ResultExpiredError(RondoError):
+    """The write WAS applied, but the values that it should return were lost. Do not repeat it.
+
+    Attributes:
+        result: What the call would have returned, without values.
+    """
+
+    code = "result_expired"
+    result: "Object | TxnResult"
+
+
+class LockLostError(RondoError):
+    """Another client may have held the lock before this one released it."""
+
+    code = "lock_lost"
+
+
+class SiblingsError(RondoError):
+    """Object.value was used on a key that has several versions."""
+
+    code = "has_siblings"
+
+
+def from_problem(problem: dict[str, Any], *, read_only: bool) -> RondoError:
+    """Convert an error document, which must have a status."""
+    status = problem["status"]
+    # An error without an outcome comes from a proxy, which cannot know it.
+    may_have_run = status >= 500 or status == 408
+    outcome = problem.get("outcome") or ("unknown" if may_have_run else "not_applied")
+    detail = problem.get("detail", "")
+    if outcome != "not_applied" and not read_only:
+        return OutcomeUnknownError(detail, problem)
+    if problem.get("code") == "precondition_failed":
+        return PreconditionFailedError(detail, problem)
+    if problem.get("code") == "invalid_argument":
+        return InvalidArgumentError(detail, problem)
+    return NotAppliedError(detail, problem)
+
+
+def result_expired(result: "Object | TxnResult") -> ResultExpiredError:
+    error = ResultExpiredError("the write was applied, but its resulting value is no longer known")
+    error.result = result
+    return error
+
+
+def is_deadline_refusal(error: object) -> bool:
+    """Report whether a node found a write late. If the client still waits, a clock is wrong."""
+    return isinstance(error, NotAppliedError) and "the deadline had passed" in error.detail

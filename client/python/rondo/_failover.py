@@ -1,0 +1,325 @@
+"""Sends a request to one node after another, by the rules in docs/api/clients.md.
+
+A deadline is a value of time.monotonic, and durations are in seconds.
+"""
+
+import math
+import random
+import ssl
+import time
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
+from functools import lru_cache
+
+import httpx
+
+from ._errors import (
+    NotAppliedError,
+    OutcomeUnknownError,
+    RondoError,
+    from_problem,
+    is_deadline_refusal,
+)
+from ._nodes import Node, Rotation
+from ._runtime import Connection, Runtime
+from ._wire import Document, Request, encode_duration, encode_query, parse
+
+MAX_TRIES = 10
+NETWORK_ERRORS = (httpx.TransportError, OSError)
+
+_DEFAULT_TIME_LIMIT = 15.0
+_RESPONSE_GRACE = 2.0  # for the node's answer after its own timeout
+_DEADLINE_MARGIN = 2.0  # exceeds the error of Node.clock_offset
+_MAX_PATIENCE = 2.0
+_CONNECT_TIMEOUT = 3.0
+_STREAM_IDLE_TIMEOUT = 22.0  # a healthy node sends a heartbeat every ten seconds
+_MIN_RECONNECT_INTERVAL = 1.0
+
+_TLS_ADVICE = {
+    "CERTIFICATE_VERIFY_FAILED": 'check the host name, and pass the certificate from "rondo ca" in tls',
+    "WRONG_VERSION_NUMBER": "use http://, or start the node with --secret-file or --http-cert",
+}
+
+
+@dataclass
+class Reply:
+    """A successful response."""
+
+    node: Node
+    document: Document
+    connection: Connection  # only for a streaming request, whose caller must read and close it
+
+
+class Cluster:
+    """The nodes of a client and of its sessions. It is safe for concurrent use."""
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        urls: list[str],
+        tls: ssl.SSLContext,
+        headers: dict[str, str],
+        timeout: float | None,
+    ) -> None:
+        self.runtime = runtime
+        self.timeout = timeout
+        self.nodes = [Node(url, runtime, tls) for url in urls]
+        self.rotation = Rotation(self.nodes)
+        self._headers = headers
+        self._has_one_address = len(set(urls)) == 1
+        self._next_reconnect = -math.inf
+
+    async def disconnect(self) -> None:
+        for node in self.nodes:
+            await node.disconnect()
+
+    def time_limit(self, timeout: float | None = None) -> float:
+        """Return how long a request may take on all nodes together."""
+        timeout = timeout or self.timeout
+        return timeout + _RESPONSE_GRACE if timeout else _DEFAULT_TIME_LIMIT
+
+    async def back_off(
+        self, tries: int, error: RondoError | None, deadline: float = math.inf
+    ) -> bool:
+        """Wait before the next try. Return False at once if that would be after the deadline."""
+        limit = min(0.025 * 2 ** min(tries, MAX_TRIES), 1.0)
+        delay = max(random.uniform(limit / 2, limit), error.retry_after if error else 0)
+        if time.monotonic() + delay >= deadline:
+            return False
+        await self.runtime.sleep(delay)
+        return True
+
+    async def send(self, request: Request, deadline: float = math.inf) -> Reply:
+        """Make one round through the nodes."""
+        limit = self.time_limit(request.timeout) + request.long_poll
+        deadline = min(deadline, time.monotonic() + limit)
+        try:
+            return await self._fail_over(request, deadline)
+        except RondoError as error:
+            if request.omit_deadline or not is_deadline_refusal(error):
+                raise
+        # A corrected deadline might fail again, because the nodes behind one address can disagree.
+        request.omit_deadline = True
+        try:
+            return await self._fail_over(request, deadline)
+        finally:
+            request.omit_deadline = False
+
+    async def _fail_over(self, request: Request, deadline: float) -> Reply:
+        first = self.rotation.first
+        if first.has_become_silent():
+            await self._leave_unresponsive(first)
+        queue = self.rotation.order()
+        limit = deadline - time.monotonic()
+        timeout = request.timeout or self.timeout or limit
+        patience = min(_MAX_PATIENCE, timeout / 3, limit / 3) + request.long_poll
+
+        failures: list[RondoError] = []
+        refusal: RondoError | None = None  # the last failure that is a response
+        abandoned: Node | None = None
+        while queue and (left := deadline - time.monotonic()) > 0:
+            node = queue.pop(0)
+            # Nodes refuse writes during a change of leader. Another round is then better than
+            # giving the remaining time to a silent node.
+            prefers_new_round = request.has_idempotency_key and refusal is not None
+            # A request may be slow on every node, so one attempt gets all the remaining time.
+            is_impatient = prefers_new_round or (bool(queue) and left > limit / 2)
+            wait = min(patience, left) if is_impatient and request.idempotent else left
+            connect = min(patience if queue else _CONNECT_TIMEOUT, left)
+            timeouts = {"connect": connect, "write": wait, "read": wait}
+            try:
+                return await self._attempt(node, request, timeouts, patience, deadline)
+            except RondoError as error:
+                failure = error
+
+            failures.append(failure)
+            await self._record_failure(node, failure)
+            if failure.status:
+                refusal = failure
+            if not _can_fail_over(request, failure):
+                raise _overall_error(request, failure, failures)
+            if isinstance(failure.__cause__, httpx.ReadTimeout):
+                abandoned = abandoned or node
+            if abandoned and len(failures) == len(self.nodes):
+                if not (request.has_idempotency_key and refusal):
+                    queue.append(abandoned)  # it may only be slow, and no other node is left
+
+        if not failures:
+            raise network_error(first, request, httpx.ConnectTimeout("no time was left"))
+        raise _overall_error(request, refusal or failures[0], failures)
+
+    async def _attempt(
+        self,
+        node: Node,
+        request: Request,
+        timeouts: dict[str, float],
+        patience: float,
+        deadline: float,
+    ) -> Reply:
+        outgoing = self._build(node, request, timeouts, deadline)
+        generation = node.generation
+        connection = node.acquire()
+        sent = time.time()
+        due = time.monotonic() + patience
+        node.waiting[connection] = due
+        try:
+            try:
+                response = await connection.send(outgoing)
+            finally:
+                node.waiting.pop(connection, None)
+            is_late = time.monotonic() > due
+            if request.streaming and response.is_success:
+                timeouts["read"] = _STREAM_IDLE_TIMEOUT  # httpx looks it up again for the body
+                return Reply(node, {}, connection)
+            body = await _read_body(connection, deadline)
+            document = parse(body) if response.is_success else {}
+        except BaseException as error:
+            await connection.close()
+            if isinstance(error, (*NETWORK_ERRORS, ValueError)):
+                raise network_error(node, request, error) from error
+            raise
+        await node.release(connection, generation)
+
+        if date := _parse_date(response.headers.get("Date")):
+            node.observe_clock(date, sent)
+        if is_late:
+            await self._leave_unresponsive(node)
+        else:
+            node.silent_until = 0
+        if response.headers.get("Connection") == "close":  # the node is draining
+            self.rotation.demote(node)
+        if not response.is_success:
+            raise _response_error(node, request, response, body)
+        return Reply(node, document, connection)
+
+    def _build(
+        self, node: Node, request: Request, timeouts: dict[str, float], deadline: float
+    ) -> httpx.Request:
+        query = dict(request.query)
+        timeout = request.timeout or self.timeout
+        if timeout and not request.streaming:
+            query["timeout"] = encode_duration(min(max(timeout, 0.001), 60))
+        if request.long_poll:
+            query["wait"] = encode_duration(request.long_poll)
+        if not request.read_only and not request.omit_deadline:
+            # A write that has waited in a proxy or a paused node must not replace a newer value.
+            left = deadline - time.monotonic() + _DEADLINE_MARGIN
+            latest = datetime.fromtimestamp(time.time() + node.clock_offset + left, UTC)
+            query["deadline"] = latest.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+        url = f"{node.url}{request.path}?{encode_query(query)}".removesuffix("?")
+        try:
+            return httpx.Request(
+                request.method,
+                url,
+                headers=self._headers | request.headers,
+                content=request.body,
+                extensions={"timeout": timeouts},
+            )
+        except httpx.InvalidURL as error:
+            raise ValueError(f"request to {node.url}: {error}") from error
+
+    async def _record_failure(self, node: Node, error: RondoError) -> None:
+        if error.status == 0:
+            await self._leave_unresponsive(node)
+        # A partitioned node has not heard of new passwords and grants.
+        if error.status >= 500 or error.status in (401, 403):
+            self.rotation.demote(node)
+        if error.code in ("quorum_unavailable", "quorum_timeout"):
+            await self._reconnect()
+
+    async def _leave_unresponsive(self, node: Node) -> None:
+        self.rotation.demote_unresponsive(node)
+        await self._reconnect()
+
+    async def _reconnect(self) -> None:
+        """Let a load balancer choose another node, which it may do only for a new connection."""
+        if self._has_one_address and time.monotonic() >= self._next_reconnect:
+            self._next_reconnect = time.monotonic() + _MIN_RECONNECT_INTERVAL
+            await self.disconnect()
+
+
+def _can_fail_over(request: Request, error: RondoError) -> bool:
+    """Report whether another node may try the request without applying it twice."""
+    if 0 < error.status < 500:
+        return False
+    return request.idempotent or isinstance(error, NotAppliedError)
+
+
+def _overall_error(
+    request: Request, reported: RondoError, failures: list[RondoError]
+) -> RondoError:
+    """Return the error of a whole round."""
+    for other in failures:
+        if other is not reported:
+            reported.add_note(f"another attempt: {other}")
+    if any(isinstance(failure, OutcomeUnknownError) for failure in failures):
+        request.uncertain = True
+        return as_uncertain(request, reported)
+    return reported
+
+
+def as_uncertain(request: Request, error: RondoError) -> RondoError:
+    """Return the error of a whole write, given that one of its attempts may still be applied."""
+    if isinstance(error, OutcomeUnknownError):
+        return error
+    for failed in error.problem.get("failed") or [{"index": 0, "code": error.code}]:
+        if failed["code"] == "precondition_failed" and failed["index"] in request.requires_revision:
+            return error  # a superseded revision never returns, so the other attempt fails too
+    unknown = OutcomeUnknownError(error.detail)
+    vars(unknown).update(vars(error))
+    unknown.problem = error.problem | {"outcome": "unknown"}
+    unknown.__cause__ = error.__cause__
+    if error.code == "unreachable":
+        unknown.code = "no_answer"
+    return unknown
+
+
+def network_error(node: Node, request: Request, cause: BaseException) -> RondoError:
+    """Return the error for an attempt without a complete response."""
+    reason = str(cause) or type(cause).__name__
+    advice = "".join(f": {text}" for name, text in _TLS_ADVICE.items() if name in reason)
+    error: RondoError
+    if isinstance(cause, (httpx.ConnectError, httpx.ConnectTimeout)):
+        error = NotAppliedError(f"connect to {node.url}: {reason}{advice}", {"code": "unreachable"})
+    else:
+        kind = NotAppliedError if request.read_only else OutcomeUnknownError
+        error = kind(f"no response from {node.url}: {reason}", {"code": "no_answer"})
+    error.temporary = not advice
+    return error
+
+
+def _response_error(
+    node: Node, request: Request, response: httpx.Response, body: bytes
+) -> RondoError:
+    problem: Document = {"detail": f"{response.reason_phrase} from {node.url}"}
+    try:
+        problem |= parse(body)
+    except ValueError:
+        # The HTML page of a proxy adds nothing to the status.
+        if body and not response.headers.get("Content-Type", "").startswith("text/html"):
+            problem["detail"] += ": " + body[:300].decode(errors="replace").strip()
+    problem["status"] = response.status_code
+    error = from_problem(problem, read_only=request.read_only)
+    error._date = _parse_date(response.headers.get("Date"))
+    retry_after = response.headers.get("Retry-After", "")
+    if retry_after.isdecimal():
+        error.retry_after = min(int(retry_after), 3600)
+    return error
+
+
+async def _read_body(connection: Connection, deadline: float) -> bytes:
+    parts: list[bytes] = []
+    while part := await connection.read():
+        if parts and time.monotonic() > deadline:  # httpx limits only the wait for each part
+            raise TimeoutError("timed out during the response")
+        parts.append(part)
+    return b"".join(parts)
+
+
+@lru_cache(maxsize=8)
+def _parse_date(header: str | None) -> float | None:
+    try:
+        return parsedate_to_datetime(header or "").timestamp()
+    except ValueError:
+        return None

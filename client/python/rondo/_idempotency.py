@@ -1,0 +1,109 @@
+"""Retries of writes to linearizable buckets, which idempotency keys make safe."""
+
+import math
+import os
+import secrets
+import time
+import uuid
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from ._errors import RondoError
+from ._failover import MAX_TRIES, Cluster, as_uncertain
+from ._wire import Document, Request
+
+_MAX_CLOCK_CORRECTIONS = 3
+_DATE_ERROR = 0.5  # how far the middle of the second in a Date header can be from the node's clock
+_TICKS_PER_MILLISECOND = 1 << 12  # the resolution of the time in a UUID
+_MAX_LEAD = 100 * _TICKS_PER_MILLISECOND  # of a sender's UUIDs over the clock
+
+
+class Sender:
+    """A sequence of writes.
+
+    A key remembers only the last write of each sender, so a sender has one write in flight at a
+    time, and its UUIDs increase.
+    """
+
+    def __init__(self, pool: "SenderPool") -> None:
+        self.issued = 0.0  # the monotonic time of the last key; its write was not applied before
+        self._pool = pool
+        self._name = ""
+        self._pid = 0
+        self._last_tick = 0
+
+    async def send(self, request: Request, deadline: float = math.inf) -> Document:
+        """Send a write until it gets a definite response, in at most MAX_TRIES rounds."""
+        cluster = self._pool.cluster
+        corrections = 0
+        tries = 0
+        while True:
+            tries += 1
+            if not request.uncertain:
+                # Nodes forget old keys, so a key is kept only for as long as it is needed.
+                request.headers["Idempotency-Key"] = self._next_key()
+            try:
+                return (await cluster.send(request, deadline)).document
+            except RondoError as failure:
+                error = as_uncertain(request, failure) if request.uncertain else failure
+
+            if is_key_rejected(error):
+                self._pool.correct_clock(error._date)
+                corrections += 1
+                if request.uncertain or corrections > _MAX_CLOCK_CORRECTIONS:
+                    raise error
+                if corrections == 1:
+                    continue  # if that does not help, the key is under heavy contention
+            elif not error.temporary or error.code == "unreachable" or tries >= MAX_TRIES:
+                raise error
+            if not await cluster.back_off(tries, error, deadline):
+                raise error
+
+    def _next_key(self) -> str:
+        """Return a key with a UUID of version 7 (RFC 9562, section 6.2, method 3)."""
+        self.issued = time.monotonic()
+        tick = int((time.time() + self._pool.clock_offset) * 1000 * _TICKS_PER_MILLISECOND)
+        # A forked process must not share its parent's name. After the clock was set back, UUIDs
+        # could only increase by staying in the future, where nodes refuse them.
+        if self._pid != os.getpid() or self._last_tick > tick + _MAX_LEAD:
+            self._name = secrets.token_hex(12)
+            self._pid = os.getpid()
+            self._last_tick = 0
+        self._last_tick = max(self._last_tick + 1, tick)
+        milliseconds, fraction = divmod(self._last_tick, _TICKS_PER_MILLISECOND)
+        bits = milliseconds << 80 | 7 << 76 | fraction << 64 | 2 << 62 | secrets.randbits(62)
+        return f'"{self._name}/{uuid.UUID(int=bits)}"'
+
+
+class SenderPool:
+    """Lends out senders. It is safe for concurrent use."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self.clock_offset = 0.0  # the cluster's clock minus this machine's
+        self._idle: list[Sender] = []
+
+    @contextmanager
+    def borrow(self) -> Iterator[Sender]:
+        try:
+            sender = self._idle.pop()
+        except IndexError:
+            sender = Sender(self)
+        try:
+            yield sender
+        finally:
+            self._idle.append(sender)
+
+    def correct_clock(self, date: float | None) -> None:
+        if date is None:
+            return
+        measured = date + _DATE_ERROR - time.time()
+        if abs(measured - self.clock_offset) > _DATE_ERROR:
+            self.clock_offset = measured
+
+
+def is_key_rejected(error: RondoError) -> bool:
+    """Report whether a node found the time in an idempotency key too far from its own."""
+    if error.code == "invalid_argument":
+        return error.detail.startswith("Idempotency-Key: ")
+    return error.code == "outcome_expired"

@@ -1,0 +1,128 @@
+"""What the client knows about each node, and the order in which it tries them."""
+
+import ipaddress
+import os
+import random
+import ssl
+import threading
+import time
+from contextlib import suppress
+from urllib.parse import urlsplit
+
+from ._errors import InvalidArgumentError
+from ._runtime import Connection, Runtime
+
+_UNRESPONSIVE_PENALTY = 30  # seconds for which a node that did not answer ranks behind all others
+_MAX_IDLE_CONNECTIONS = 64
+
+
+def base_url(address: str, default_scheme: str) -> str:
+    address = address.strip()
+    if "@" in address:
+        raise InvalidArgumentError("node address: leave out the user and the password")
+    is_bare = "://" not in address
+    invalid = InvalidArgumentError(f"node address {address!r}: use http://host:port")
+    try:
+        url = urlsplit(f"{default_scheme}://{address}" if is_bare else address)
+        needs_port = url.port is None and is_bare
+    except ValueError as error:
+        raise invalid from error
+    if url.scheme not in ("http", "https") or not url.hostname or url.query or url.fragment:
+        raise invalid
+    host = url.netloc.rstrip(":") + (":7070" if needs_port else "")
+    return f"{url.scheme}://{host}{url.path.rstrip('/')}"
+
+
+def is_confidential(url: str) -> bool:
+    """Report whether requests to a URL are encrypted, or stay on this machine."""
+    if url.startswith("https:"):
+        return True
+    host = urlsplit(url).hostname or ""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+class Node:
+    """One address with its idle connections. It is safe for concurrent use."""
+
+    def __init__(self, url: str, runtime: Runtime, tls: ssl.SSLContext) -> None:
+        self.url = url
+        self.clock_offset = 0.0  # the node's clock minus this machine's
+        self.silent_until = 0.0  # the end of its _UNRESPONSIVE_PENALTY
+        # For each attempt that waits for a response, the time at which it counts as silence.
+        self.waiting: dict[Connection, float] = {}
+        self.generation = 0  # connections of earlier generations are not reused
+        self._runtime = runtime
+        self._tls = tls
+        self._idle: list[Connection] = []
+        self._pid = os.getpid()
+
+    def observe_clock(self, date: float, sent: float) -> None:
+        """Correct the offset if it contradicts a Date header, which is rounded down to a second."""
+        lowest = date - time.time()
+        highest = date + 1 - sent
+        self.clock_offset = min(max(self.clock_offset, lowest), highest)
+
+    def has_become_silent(self) -> bool:
+        """Report whether an attempt has become overdue since the last call."""
+        now = time.monotonic()
+        overdue = [connection for connection, due in self.waiting.copy().items() if due < now]
+        for connection in overdue:
+            self.waiting.pop(connection, None)
+        return bool(overdue)
+
+    def acquire(self) -> Connection:
+        if self._pid != os.getpid():  # after a fork, the sockets belong to the parent
+            self._idle = []
+            self._pid = os.getpid()
+        try:
+            return self._idle.pop()
+        except IndexError:
+            return self._runtime.connection(self._tls)
+
+    async def release(self, connection: Connection, generation: int) -> None:
+        if generation == self.generation and len(self._idle) < _MAX_IDLE_CONNECTIONS:
+            self._idle.append(connection)
+        else:
+            await connection.close()
+
+    async def disconnect(self) -> None:
+        """Close the idle connections now, and the others when their requests end."""
+        self.generation += 1
+        closing = []
+        with suppress(IndexError):  # other threads also take connections
+            while True:
+                closing.append(self._idle.pop())
+        for connection in closing:
+            await connection.close()
+
+
+class Rotation:
+    """Decides in which order requests try the nodes. It is safe for concurrent use.
+
+    Silence weighs more than a 5xx status. During a change of leader, all healthy nodes may respond
+    with 503, and that must not send the client back to the stalled one.
+    """
+
+    def __init__(self, nodes: list[Node]) -> None:
+        self.first = random.choice(nodes)
+        self._nodes = nodes
+        self._mutex = threading.Lock()
+
+    def order(self) -> list[Node]:
+        start = self._nodes.index(self.first)
+        others = self._nodes[start + 1 :] + self._nodes[:start]
+        now = time.monotonic()
+        return [self._nodes[start], *sorted(others, key=lambda node: now < node.silent_until)]
+
+    def demote(self, node: Node) -> None:
+        """Make later requests start at another node, unless they have left this one already."""
+        with self._mutex:
+            if self.first is node and len(self._nodes) > 1:
+                self.first = self.order()[1]
+
+    def demote_unresponsive(self, node: Node) -> None:
+        node.silent_until = time.monotonic() + _UNRESPONSIVE_PENALTY
+        self.demote(node)

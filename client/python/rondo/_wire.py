@@ -1,0 +1,239 @@
+"""The encoding of requests and responses in the HTTP API."""
+
+import base64
+import json
+import re
+from dataclasses import dataclass, field, fields
+from datetime import datetime, timedelta
+from typing import Any, NamedTuple
+from urllib.parse import quote
+
+from ._errors import InvalidArgumentError
+from ._model import Duration, Key, Object, Receipt, Version, is_json
+
+Document = dict[str, Any]
+
+_PLAIN_SEGMENT = re.compile(r"(?!\.\.?$)[A-Za-z0-9._~:@=,-]+")
+_VALUE_FIELD = re.compile(r'[{,]"value":(\s*)')
+_SPACE = re.compile(r"\s*")
+_TOKEN = re.compile(r'"(?:[^"\\]|\\.)*"|[\[\]{}]|[\w.+-]+')
+_NESTING = {"[": 1, "{": 1, "]": -1, "}": -1}
+_RECEIPT_FIELDS = {f.name for f in fields(Receipt)}
+_DECODER = json.JSONDecoder()
+_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+
+
+@dataclass
+class Request:
+    """A request that any node can serve."""
+
+    method: str
+    path: str
+    query: dict[str, Any]  # as for encode_query
+    headers: dict[str, str] = field(default_factory=dict)
+    body: bytes | None = None
+    read_only: bool = False
+    streaming: bool = False
+    long_poll: float = 0  # seconds for which the node may hold back its response
+    timeout: float | None = None  # replaces the client's
+    omit_deadline: bool = False
+    # The positions of the operations that require a revision. A write of one key has position 0.
+    requires_revision: tuple[int, ...] = ()
+    # Set once an attempt may have been applied, or may still be.
+    uncertain: bool = False
+
+    @property
+    def has_idempotency_key(self) -> bool:
+        return "Idempotency-Key" in self.headers
+
+    @property
+    def idempotent(self) -> bool:
+        """Whether it does no harm if several nodes receive the request."""
+        return self.read_only or self.has_idempotency_key
+
+
+def is_revision(context: str | None) -> bool:
+    """Report whether a context belongs to a linearizable bucket."""
+    return context is not None and context.isdigit()
+
+
+def seconds(duration: Duration) -> float:
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
+
+
+def encode_duration(duration: Duration | None) -> str | None:
+    return None if duration is None else f"{seconds(duration):.9f}".rstrip("0").rstrip(".") + "s"
+
+
+def key_bytes(key: Key) -> bytes:
+    if isinstance(key, bytes):
+        return key
+    if not isinstance(key, str):
+        raise TypeError(f"a key must be str or bytes, not {type(key).__name__}")
+    return key.encode("utf-8", "surrogateescape")
+
+
+def key_text(key: Key) -> str:
+    return key_bytes(key).decode("utf-8", "surrogateescape")
+
+
+def encode_key(key: Key) -> str | Document:
+    try:
+        return key_bytes(key).decode()
+    except UnicodeDecodeError:
+        return {"base64": base64.b64encode(key_bytes(key)).decode()}
+
+
+def decode_key(key: str | Document) -> str:
+    return key if isinstance(key, str) else key_text(base64.b64decode(key["base64"]))
+
+
+def bucket_path(bucket: str, endpoint: str = "kv") -> str:
+    if not _PLAIN_SEGMENT.fullmatch(bucket):
+        raise InvalidArgumentError(
+            f"{bucket!r} is not a valid bucket name: use A-Z a-z 0-9 . _ -, but not . or .. alone"
+        )
+    return f"/v1/{endpoint}/{bucket}"
+
+
+def key_request(method: str, bucket: str, key: Key, **query: object) -> Request:
+    """Return a request for one key."""
+    key = key_text(key)
+    if not key:
+        raise InvalidArgumentError("the key is empty")
+    path = bucket_path(bucket) + "/"
+    if all(map(_PLAIN_SEGMENT.fullmatch, key.split("/"))):
+        path += key
+    else:
+        query["key"] = key  # in the path, a proxy could turn it into another key
+    return Request(method, path, query, read_only=method == "GET")
+
+
+def set_header(request: Request, name: str, value: str | None) -> None:
+    """Set a header, unless the value is None."""
+    if value is None:
+        return
+    if not (value.strip('" ') and value.isascii() and value.isprintable()):
+        raise InvalidArgumentError(
+            f"{name} is {value!r}: it must be printable ASCII, and not empty"
+        )
+    request.headers[name] = value.strip()
+
+
+def encode_query(query: dict[str, Any]) -> str:
+    """Encode parameters. None omits one, and a tuple repeats it."""
+    parts = []
+    for name, values in query.items():
+        if values is None:
+            continue
+        for value in values if isinstance(values, tuple) else (values,):
+            data = key_bytes(value) if isinstance(value, (str, bytes)) else encode_json(value)
+            parts.append(f"{name}={quote(data, safe='')}")
+    return "&".join(parts)
+
+
+def encode_json(value: object) -> bytes:
+    # An unpaired surrogate can occur only in a string, where its escape is valid JSON.
+    return _ENCODER.encode(value).encode("utf-8", "backslashreplace")
+
+
+def encode_value(value: object, content_type: str | None = None) -> bytes:
+    """Return the bytes to store. Without a content type, the node detects one from them."""
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return bytes(value)
+    if content_type is None or is_json(content_type):
+        return encode_json(value)
+    if isinstance(value, str):
+        return value.encode()
+    raise InvalidArgumentError(
+        f"a value with the content type {content_type!r} must be str or bytes"
+    )
+
+
+class _StoredValue(NamedTuple):
+    text: str  # exactly as in the response
+    decoded: Any  # None also if Python cannot decode it
+
+
+def parse(body: bytes) -> Document:
+    """Parse a response, in which each field "value" becomes a _StoredValue.
+
+    The values are cut out first, because encoding them again would change their white space and
+    numbers. _VALUE_FIELD cannot match within a string, where quotes are escaped.
+    """
+    text = body.decode()
+    envelope = []
+    values: list[_StoredValue] = []
+    position = 0
+    while match := _VALUE_FIELD.search(text, position):
+        start = match.start(1)
+        envelope.append(f"{text[position:start]}{len(values)}")
+        decoded, position = _scan_value(text, match.end())
+        if space := _SPACE.match(text, position):
+            position = space.end()
+        values.append(_StoredValue(text[start:position], decoded))
+    envelope.append(text[position:])
+
+    def restore(document: Document) -> Document:
+        if "value" in document:
+            document["value"] = values[document["value"]]
+        return document
+
+    document = json.loads("".join(envelope), object_hook=restore if values else None)
+    if not isinstance(document, dict):
+        raise ValueError("the response is not a JSON object")
+    return document
+
+
+def _scan_value(text: str, start: int) -> tuple[Any, int]:
+    """Return the JSON value that begins at start, and its end."""
+    try:
+        return _DECODER.raw_decode(text, start)
+    except (RecursionError, ValueError):
+        # Nodes accept deeper nesting and longer numbers than Python does. One such value must not
+        # make a whole listing unreadable.
+        depth = 0
+        for token in _TOKEN.finditer(text, start):
+            depth += _NESTING.get(token[0], 0)
+            if depth == 0:
+                return None, token.end()
+        raise ValueError("a value is incomplete") from None
+
+
+def decode_object(bucket: str, key: Key, document: Document) -> Object:
+    receipt = None
+    if counts := document.get("receipt"):
+        receipt = Receipt(**{name: counts[name] for name in counts.keys() & _RECEIPT_FIELDS})
+    return Object(
+        bucket=bucket,
+        key=key_text(key),
+        context=document.get("context", ""),
+        versions=[_decode_version(version) for version in document.get("values", ())],
+        receipt=receipt,
+        expires=_decode_time(document.get("expires")),
+        replayed=document.get("replayed", False),
+    )
+
+
+def _decode_version(document: Document) -> Version:
+    stored = document.get("value", _StoredValue("", None))
+    if "base64" in document:
+        data = base64.b64decode(document["base64"])
+    elif is_json(document["content_type"]):
+        data = stored.text.encode()
+    else:
+        data = stored.decoded.encode()
+    version = Version(
+        data=data,
+        content_type=document["content_type"],
+        version=document.get("version", ""),
+        modified=_decode_time(document.get("modified")),
+        expires=_decode_time(document.get("expires")),
+    )
+    if stored.decoded is not None:
+        version.value = stored.decoded
+    return version
+
+
+def _decode_time(text: str | None) -> datetime | None:
+    return datetime.fromisoformat(text) if text else None

@@ -1,0 +1,94 @@
+"""Scripted nodes in virtual time. The conformance suite covers real ones."""
+
+import json
+import ssl
+import unittest
+from typing import Any
+from unittest import mock
+
+import httpx
+
+import rondo
+from rondo._runtime import BlockingRuntime, Connection
+
+# What a node does with a request. A float is a success after that many seconds.
+Step = httpx.Response | Exception | float
+
+REFUSED = httpx.ConnectError("connection refused")
+BROKEN = httpx.ReadError("connection reset")
+SILENT = float("inf")
+
+
+def ok(**fields: object) -> httpx.Response:
+    return httpx.Response(200, json={"context": "7"} | fields)
+
+
+def problem(status: int, code: str, detail: str = "", **headers: str) -> httpx.Response:
+    document = {"code": code, "outcome": "not_applied", "detail": detail}
+    return httpx.Response(status, json=document, headers=headers)
+
+
+class FakeRuntime(BlockingRuntime):
+    def __init__(self) -> None:
+        self.now = 0.0
+        self.script: list[Step] = []
+        self.requests: list[httpx.Request] = []
+        self.connections = 0
+        self.body = b""
+
+    def connection(self, tls: ssl.SSLContext) -> Connection:
+        self.connections += 1
+        return self
+
+    async def sleep(self, seconds: float) -> None:
+        self.now += seconds
+
+    async def send(self, request: httpx.Request) -> httpx.Response:
+        self.requests.append(request)
+        step = self.script.pop(0)
+        if isinstance(step, float):
+            timeout = request.extensions["timeout"]["read"]
+            self.now += min(step, timeout)
+            step = ok() if step < timeout else httpx.ReadTimeout("timed out")
+        if isinstance(step, Exception):
+            raise step
+        self.body = step.content
+        return step
+
+    async def read(self) -> bytes:
+        body = self.body
+        self.body = b""
+        return body
+
+    async def close(self) -> None:
+        pass
+
+
+class ScriptedTest(unittest.TestCase):
+    """Has a client of the nodes a, b and c, which starts at a. All steps must be used."""
+
+    def setUp(self) -> None:
+        self.fake = FakeRuntime()
+        self.enterContext(mock.patch("rondo._blocking._Core._runtime", self.fake))
+        self.enterContext(mock.patch("time.monotonic", lambda: self.fake.now))
+        self.enterContext(mock.patch("time.time", lambda: 86400 + self.fake.now))
+        self.enterContext(mock.patch("random.choice", lambda nodes: nodes[0]))
+        self.db = rondo.Client("a,b,c")
+
+    def tearDown(self) -> None:
+        self.assertEqual(self.fake.script, [])
+
+    def script(self, *steps: Step) -> None:
+        self.fake.script += steps
+
+    def hosts(self) -> str:
+        return "".join(request.url.host for request in self.fake.requests)
+
+    def headers(self, name: str) -> list[str]:
+        return [request.headers.get(name, "") for request in self.fake.requests]
+
+    def parameters(self, name: str) -> list[str]:
+        return [request.url.params.get(name, "") for request in self.fake.requests]
+
+    def last_body(self) -> Any:
+        return json.loads(self.fake.requests[-1].content)

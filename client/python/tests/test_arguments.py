@@ -1,0 +1,75 @@
+from collections.abc import Callable
+from datetime import timedelta
+from typing import TYPE_CHECKING, assert_type
+
+import httpx
+
+import rondo
+
+from .fake import ScriptedTest, ok
+
+if TYPE_CHECKING:
+    # The blocking methods keep their signatures: mypy reports an "ignore" that is not needed.
+    assert_type(rondo.Client().get("b", "k", r="all"), rondo.Object)
+    assert_type(next(rondo.Client().list("b")), str)
+    rondo.Client().get("b", "k", r="most")  # type: ignore[arg-type]
+
+
+class ArgumentTest(ScriptedTest):
+    def test_refused_without_a_request(self) -> None:
+        calls: list[Callable[[], object]] = [
+            lambda: rondo.Client([]),
+            lambda: rondo.Client("a:port"),
+            lambda: rondo.Client("http://ann:secret@a"),
+            lambda: rondo.Client("a", user="ann", password="secret"),
+            lambda: rondo.Client(user="ann"),
+            lambda: rondo.Client(timeout=0),
+            lambda: self.db.get("..", "k"),
+            lambda: self.db.get("b", ""),
+            lambda: self.db.put("b", "k", 1, if_match=""),
+            lambda: self.db.put("b", "k", 1, context="a\r\nb"),
+            lambda: self.db.put("b", "k", {}, content_type="text/plain"),
+        ]
+        for i, call in enumerate(calls):
+            with self.subTest(i):
+                self.assertRaises(rondo.InvalidArgumentError, call)
+
+    def test_awkward_keys_go_in_the_query(self) -> None:
+        targets = {"a/b": b"a/b", "../x": b"?key=..%2Fx", "%41 \udcff": b"?key=%2541%20%FF"}
+        for key, target in targets.items():
+            self.script(ok())
+            self.db.get("b", key)
+            self.assertEqual(self.fake.requests[-1].url.raw_path, b"/v1/kv/b/" + target)
+
+    def test_durations(self) -> None:
+        self.script(ok(), ok(), ok())
+        self.db.put("b", "k", 1, ttl=0)
+        self.db.put("b", "k", 1, ttl=1.5)
+        self.db.put("b", "k", 1, ttl=timedelta(days=100))
+        self.assertEqual(self.parameters("ttl"), ["0s", "1.5s", "8640000s"])
+
+    def test_json_keeps_its_bytes(self) -> None:
+        values = [' {"value": 1.10}\n', "null", '"é"', "9" * 5000, "[" * 9000 + '"]"' + "]" * 9000]
+        versions = ",".join('{"value":%s,"content_type":"application/json"}' % v for v in values)
+        self.script(httpx.Response(200, text='{"key":"{\\"value\\":","values":[%s]}' % versions))
+        found = self.db.get("b", "k")
+        self.assertEqual([version.data.decode() for version in found.versions], values)
+        self.assertEqual([v.value for v in found.versions[:3]], [{"value": 1.1}, None, "é"])
+        self.assertRaises(rondo.SiblingsError, lambda: found.value)
+
+    def test_merge_must_return_a_value(self) -> None:
+        self.script(ok())
+        self.assertRaises(rondo.InvalidArgumentError, self.db.update, "b", "k", lambda _: None)
+
+    def test_transaction_must_not_be_async(self) -> None:
+        async def write(txn: rondo.Txn) -> None:
+            txn.delete("b", "k")
+
+        self.assertRaises(TypeError, self.db.transact, [], write)
+
+    def test_transaction_writes_a_key_once(self) -> None:
+        def write(txn: rondo.Txn) -> None:
+            txn.put("b", "k", 1)
+            txn.put("b", b"k", 2)
+
+        self.assertRaises(rondo.InvalidArgumentError, self.db.transact, [], write)

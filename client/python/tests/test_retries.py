@@ -1,0 +1,162 @@
+import pickle
+import uuid
+from unittest import mock
+
+import httpx
+
+import rondo
+
+from .fake import BROKEN, REFUSED, SILENT, ScriptedTest, ok, problem
+
+UNAVAILABLE = problem(503, "quorum_unavailable")
+CONFLICT = problem(412, "precondition_failed")
+AN_HOUR_AHEAD = "Fri, 02 Jan 1970 01:00:00 GMT"
+
+
+class FailoverTest(ScriptedTest):
+    def test_write_that_was_not_applied_moves_on(self) -> None:
+        self.script(REFUSED, UNAVAILABLE, ok(), ok())
+        self.db.put("b", "k", 1)
+        self.db.put("b", "k", 2)
+        self.assertEqual(self.hosts(), "abcc")
+
+    def test_write_that_may_be_applied_is_not_repeated(self) -> None:
+        pages = [httpx.Response(status, html="<p>") for status in (200, 408, 502)]
+        self.script(BROKEN, SILENT, *pages)
+        for _ in range(5):
+            self.assertRaises(rondo.OutcomeUnknownError, self.db.put, "b", "k", 1)
+
+    def test_write_waits_for_a_slow_node_and_then_leaves_it(self) -> None:
+        self.script(10.0, ok())
+        self.db.put("b", "k", 1)
+        self.db.put("b", "k", 2)
+        self.assertEqual(self.hosts(), "ab")
+
+    def test_read_leaves_a_silent_node(self) -> None:
+        self.script(SILENT, ok())
+        self.db.get("b", "k")
+        self.assertEqual(self.fake.now, 2)
+
+    def test_silent_node_ranks_behind_refusing_ones(self) -> None:
+        self.script(SILENT, UNAVAILABLE, ok(), UNAVAILABLE, ok())
+        self.db.get("b", "k")
+        self.db.get("b", "k")
+        self.assertEqual(self.hosts(), "abccb")
+
+    def test_read_returns_to_a_slow_node(self) -> None:
+        self.script(4.0, 4.0, REFUSED, 4.0)
+        self.db.get("b", "k")
+        self.assertEqual(self.hosts(), "abca")
+
+    def test_slow_read_succeeds_with_many_nodes(self) -> None:
+        self.script(*[4.0] * 5)
+        rondo.Client(list("abcdefghij")).get("b", "k")
+
+    def test_time_limit_covers_all_nodes(self) -> None:
+        self.script(SILENT, SILENT, SILENT)
+        self.assertRaises(rondo.NotAppliedError, rondo.Client("a,b,c", timeout=3).get, "b", "k")
+        self.assertEqual(self.fake.now, 5)
+
+    def test_single_address_reconnects_once_a_second(self) -> None:
+        db = rondo.Client("balancer")
+        for _ in range(4):
+            self.script(UNAVAILABLE)
+            self.assertRaises(rondo.NotAppliedError, db.get, "b", "k")
+        self.assertEqual(self.fake.connections, 2)
+
+    def test_deadline_follows_the_clock_of_the_node(self) -> None:
+        late = problem(504, "quorum_timeout", "the deadline had passed", Date=AN_HOUR_AHEAD)
+        self.script(late, ok(), ok())
+        db = rondo.Client("a")
+        db.put("b", "k", 1)
+        db.put("b", "k", 2)
+        want = ["1970-01-02T00:00:17.000Z", "", "1970-01-02T01:00:17.000Z"]
+        self.assertEqual(self.parameters("deadline"), want)
+
+    def test_error_can_be_sent_to_another_process(self) -> None:
+        self.script(CONFLICT)
+        with self.assertRaises(rondo.PreconditionFailedError) as raised:
+            self.db.put("b", "k", 1, if_absent=True)
+        self.assertEqual(pickle.loads(pickle.dumps(raised.exception)).status, 412)
+
+
+class IdempotencyTest(ScriptedTest):
+    def test_key_is_kept_once_an_attempt_is_uncertain(self) -> None:
+        self.script(UNAVAILABLE, BROKEN, REFUSED, ok())
+        rondo.Client("a").put("b", "k", 1, once=True)
+        first, *others = self.headers("Idempotency-Key")
+        self.assertNotIn(first, others)
+        self.assertEqual(len(set(others)), 1)
+
+    def test_failed_condition_after_a_lost_response(self) -> None:
+        self.script(BROKEN, CONFLICT, BROKEN, CONFLICT)
+        self.assertRaises(rondo.OutcomeUnknownError, self.db.put, "b", "k", 1, if_absent=True)
+        self.assertRaises(rondo.PreconditionFailedError, self.db.put, "b", "k", 1, if_match="5")
+
+    def test_wrong_clock_is_corrected(self) -> None:
+        self.script(problem(409, "outcome_expired", Date=AN_HOUR_AHEAD), ok())
+        self.db.put("b", "k", 1, once=True)
+        key = uuid.UUID(self.headers("Idempotency-Key")[1].strip('"').split("/")[1])
+        self.assertEqual(key.version, 7)
+        self.assertEqual(key.int >> 80, 90_000_500)
+
+    def test_uncertain_write_gets_no_new_key(self) -> None:
+        self.script(BROKEN, problem(409, "outcome_expired"))
+        self.assertRaises(rondo.OutcomeUnknownError, self.db.put, "b", "k", 1, once=True)
+
+    def test_forked_process_shares_no_sender_or_connection(self) -> None:
+        self.script(ok(), ok())
+        self.db.put("b", "k", 1, once=True)
+        with mock.patch("os.getpid", lambda: -1):
+            self.db.put("b", "k", 1, once=True)
+        parent, child = (key.split("/")[0] for key in self.headers("Idempotency-Key"))
+        self.assertNotEqual(parent, child)
+        self.assertEqual(self.fake.connections, 2)
+
+
+class CompoundCallTest(ScriptedTest):
+    def test_update_outlasts_conflicts_but_not_an_unknown_outcome(self) -> None:
+        self.script(*[ok(), CONFLICT] * 20, ok(context="vector"), BROKEN)
+        self.assertRaises(rondo.OutcomeUnknownError, self.db.update, "b", "k", lambda _: 1)
+
+    def test_batch_resends_only_what_was_not_applied(self) -> None:
+        results = [{"status": 503, "outcome": outcome} for outcome in ("unknown", "not_applied")]
+        self.script(ok(results=results), BROKEN)
+        errors = self.db.batch("b", [rondo.Delete("x"), rondo.Delete("y")])
+        self.assertEqual(self.last_body(), [{"delete": "y"}])
+        self.assertIsInstance(errors[1], rondo.OutcomeUnknownError)
+
+    def test_get_all_asks_again_for_what_did_not_fit(self) -> None:
+        found = {"status": 200}
+        self.script(ok(results=[found, {"status": 413, "code": "too_large"}]), ok(results=[found]))
+        self.assertEqual([o.key for o in self.db.get_all("b", ["x", "y", "x"])], ["x", "y", "x"])
+
+    def test_watch_resumes_without_an_incomplete_line(self) -> None:
+        change = '{"key":"%s","values":[{"value":1,"content_type":"application/json"}]}'
+        self.script(httpx.Response(200, text='{"resume_token":"t"}\n' + change % "cut"))
+        self.script(httpx.Response(200, text=change % "whole" + "\n"))
+        self.assertEqual(next(self.db.watch("b")).key, "whole")
+        self.assertEqual(self.parameters("since"), ["", "t"])
+
+    def test_watch_reports_temporary_errors_and_raises_others(self) -> None:
+        self.script(REFUSED, problem(403, "permission_denied"))
+        errors: list[rondo.RondoError] = []
+        with self.assertRaisesRegex(rondo.NotAppliedError, "permission_denied"):
+            next(rondo.Client("a").watch("b", on_error=errors.append))
+        self.assertEqual([error.code for error in errors], ["unreachable"])
+
+    def test_lock_without_waiting(self) -> None:
+        self.script(CONFLICT)
+        self.assertRaises(TimeoutError, self.enterContext, self.db.lock("b", "k", wait=0))
+
+    def test_lock_is_lost_after_a_pause(self) -> None:
+        self.script(ok())
+        with self.assertRaises(rondo.LockLostError), self.db.lock("b", "k", ttl=4000) as lock:
+            self.assertFalse(lock.lost)
+            self.fake.now += 3000
+            self.assertTrue(lock.lost)
+
+    def test_lost_lock_does_not_hide_an_exception(self) -> None:
+        self.script(ok(), CONFLICT)
+        with self.assertRaises(KeyError), self.db.lock("b", "k", ttl=4000):
+            raise KeyError

@@ -1,0 +1,169 @@
+"""The conformance driver of the Python client; see ../README.md. Usage: driver.py sync|asyncio"""
+
+import asyncio
+import dataclasses
+import inspect
+import json
+import os
+import ssl
+import sys
+from base64 import b64decode, b64encode
+from contextlib import AsyncExitStack
+
+import rondo
+
+IS_ASYNC = {"sync": False, "asyncio": True}[sys.argv[1]]
+
+
+async def resolve(result):
+    return await result if inspect.isawaitable(result) else result
+
+
+async def collect(items):
+    return [item async for item in items] if IS_ASYNC else list(items)
+
+
+def encode(data):
+    if isinstance(data, str):
+        data = data.encode("utf-8", "surrogateescape")
+    return b64encode(data).decode()
+
+
+def describe(result):
+    if isinstance(result, rondo.RondoError):
+        outcome = None
+        if isinstance(result, rondo.NotAppliedError):
+            outcome = "not_applied"
+        if isinstance(result, rondo.OutcomeUnknownError):
+            outcome = "unknown"
+        return {"error": {"code": result.code, "outcome": outcome, "message": str(result)}}
+    return {
+        "key": encode(result.key),
+        "context": result.context,
+        "values": [encode(version.data) for version in result.versions],
+        "content_types": [version.content_type for version in result.versions],
+        "receipt": result.receipt and dataclasses.asdict(result.receipt),
+    }
+
+
+def describe_all(results):
+    return {"objects": [describe(result) for result in results]}
+
+
+def concatenate(current):
+    return b"".join(sorted(version.data for version in current.versions))
+
+
+def operation(fields):
+    arguments = [b64decode(fields.get("key", ""))]
+    if fields["action"] in ("put", "patch"):
+        arguments.append(b64decode(fields.get("value", "")))
+    return getattr(rondo, fields["action"].title())(*arguments, context=fields.get("context"))
+
+
+class Driver:
+    def __init__(self):
+        self.opened = AsyncExitStack()
+
+    async def open(self, command):
+        await self.opened.aclose()
+        ca = os.environ.get("RONDO_CA")
+        self.db = (rondo.AsyncClient if IS_ASYNC else rondo.Client)(
+            command["nodes"],
+            timeout=command.get("timeout_ms", 0) / 1000 or None,
+            user=command.get("user"),
+            password=command.get("password"),
+            tls=ssl.create_default_context(cafile=ca) if ca else None,
+        )
+        self.close_later(self.db.close)
+        if command.get("session"):
+            self.db = self.db.session()
+
+    def close_later(self, close):
+        self.opened.push_async_callback(lambda: resolve(close()))
+
+    async def run(self, command):
+        bucket = command.get("bucket", "")
+        key = b64decode(command.get("key", ""))
+        prefix = b64decode(command.get("prefix", ""))
+        value = b64decode(command.get("value", ""))
+        keys = [(bucket, b64decode(key)) for key in command.get("keys", ())]
+        options = command.get("options", {})
+        if "ttl_ms" in options:
+            options["ttl"] = options.pop("ttl_ms") / 1000
+        bounds = {
+            "start": command.get("from"),
+            "end": command.get("to"),
+            "reverse": command.get("reverse", False),
+            "limit": command.get("limit"),
+        }
+        calls = []
+
+        def merge(current):
+            calls.append(current)
+            return concatenate(current) + value
+
+        def append(txn):
+            calls.append(txn)
+            for name in keys:
+                txn.put(*name, concatenate(txn.get(*name)) + value)
+
+        match command["op"]:
+            case "open":
+                await self.open(command)
+            case "get" | "delete" as op:
+                return describe(await resolve(getattr(self.db, op)(bucket, key, **options)))
+            case "put" | "patch" as op:
+                return describe(await resolve(getattr(self.db, op)(bucket, key, value, **options)))
+            case "update":
+                result = await resolve(self.db.update(bucket, key, merge, **options))
+                return describe(result) | {"calls": len(calls)}
+            case "list":
+                found = await collect(self.db.list(bucket, prefix))
+                return {"objects": [{"key": encode(key)} for key in found]}
+            case "group":
+                return describe_all(await collect(self.db.group(bucket, prefix, **bounds)))
+            case "find":
+                found = self.db.find(bucket, command["by"], *command.get("is", ()), **bounds)
+                return describe_all(await collect(found))
+            case "batch":
+                operations = map(operation, command["operations"])
+                return describe_all(await resolve(self.db.batch(bucket, operations, **options)))
+            case "commit":
+                steps = [(fields["bucket"], operation(fields)) for fields in command["operations"]]
+                txn = await resolve(self.db.commit(steps, **options))
+                return describe_all(txn.results) | {"replayed": txn.replayed}
+            case "transact":
+                await resolve(self.db.transact(keys, append))
+                return {"calls": len(calls)}
+            case "watch":
+                self.watch = self.db.watch(bucket, prefix)
+                self.close_later(self.watch.aclose if IS_ASYNC else self.watch.close)
+            case "next":
+                return describe(await anext(self.watch) if IS_ASYNC else next(self.watch))
+            case "lock":
+                self.held = AsyncExitStack()
+                enter = self.held.enter_async_context if IS_ASYNC else self.held.enter_context
+                self.lock = await resolve(enter(self.db.lock(bucket, key, value, **options)))
+                return {"token": str(self.lock.token)}
+            case "await_lost":
+                await resolve(self.lock.wait_lost())
+            case "unlock":
+                await self.held.aclose()
+            case op:
+                raise ValueError(f"unknown op {op!r}")
+        return {}
+
+
+async def main():
+    driver = Driver()
+    async with driver.opened:
+        while line := await asyncio.to_thread(sys.stdin.readline):
+            try:
+                reply = await driver.run(json.loads(line))
+            except rondo.RondoError as error:
+                reply = describe(error)
+            print(json.dumps(reply), flush=True)
+
+
+asyncio.run(main())
