@@ -1,0 +1,72 @@
+import { checkBucket } from "./encoding.js";
+import { Result, type WireEntry } from "./entry.js";
+import { asResult, errorOf, NotAppliedError, OutcomeUnknownError, type Problem, RondoError } from "./errors.js";
+import type { PreparedOperation } from "./operation.js";
+import { type BatchOptions, queryOf } from "./options.js";
+import { allowForResend, isDeadlineRefusal, networkError, type Request } from "./request.js";
+import type { Transport } from "./transport.js";
+
+export const MAX_BATCH = 1000;
+
+/** Sends a batch, and then to each further node those operations that have failed and are safe to retry. */
+export async function runBatch<T>(
+  transport: Transport,
+  bucket: string,
+  operations: PreparedOperation[],
+  options: BatchOptions,
+): Promise<(Result<T> | RondoError)[]> {
+  const base = {
+    method: "POST",
+    target: `/v1/kv/${checkBucket(bucket)}?${queryOf(options)}`,
+    signal: options.signal,
+    until: performance.now() + transport.timeLimit(),
+  };
+  const results = await sendBatch<T>(transport, base, operations);
+
+  // Reports whether it got new results.
+  const retryFailed = async (request: Omit<Request, "readOnly">) => {
+    const positions = results.flatMap((result, at) => (isRetryable(result) ? [at] : []));
+    if (positions.length === 0) return false;
+    const retried = await sendBatch<T>(transport, request, positions.map((at) => operations[at]!)).catch(asResult);
+    for (const [i, at] of positions.entries()) {
+      if (Array.isArray(retried)) results[at] = retried[i]!;
+      else if (retried instanceof OutcomeUnknownError && operations[at]!.isWrite) results[at] = retried;
+    }
+    return Array.isArray(retried);
+  };
+  if (results.some(isDeadlineRefusal)) await retryFailed({ ...base, omitDeadline: true });
+  for (let tried = 1; tried < transport.rotation.nodes.length; tried++) {
+    if (!(await retryFailed(base))) break;
+  }
+  return results;
+}
+
+function isRetryable(result: unknown): boolean {
+  return result instanceof NotAppliedError && result.status >= 500;
+}
+
+async function sendBatch<T>(
+  transport: Transport,
+  base: Omit<Request, "readOnly">,
+  operations: PreparedOperation[],
+): Promise<(Result<T> | RondoError)[]> {
+  const request = {
+    ...base,
+    readOnly: !operations.some((operation) => operation.isWrite),
+    body: `[${operations.map((operation) => `{${operation.encode()}}`).join(",")}]`,
+  };
+  const { node, body, source } = await transport.send<{ results?: (WireEntry & Problem)[] }>(request);
+  if (body.results?.length !== operations.length) {
+    throw networkError(request, node.url, new Error("the results do not match the operations"));
+  }
+  return body.results.map((wire, i) => {
+    const { bucket, key, isWrite } = operations[i]!;
+    if (wire.status === 200 || wire.code === "key_not_found") return new Result<T>(bucket, key, wire, source);
+    // A partitioned node answers a batch with 200, and has its 5xx statuses in the results.
+    if (wire.status >= 500) transport.rotation.demote(node);
+    const problem = { ...wire, detail: wire.detail ?? "" };
+    if (!isWrite) return errorOf({ ...problem, outcome: undefined });
+    if (wire.status >= 500) problem.outcome ??= "unknown";
+    return allowForResend(request, errorOf(problem));
+  });
+}

@@ -1,0 +1,121 @@
+import { asResult, OutcomeUnknownError, RondoError } from "./errors.js";
+import { markUncertain, type Request } from "./request.js";
+import { MAX_TRIES, waitToRetry } from "./retry.js";
+import type { Reply, Transport } from "./transport.js";
+
+/** Limits how often one write is resent with a corrected clock. */
+const MAX_CLOCK_CORRECTIONS = 3;
+/** How far the middle of the second in a Date header can be from the node's clock. */
+const DATE_ERROR_MS = 500;
+/** The resolution of the time in a UUID. */
+const TICKS_PER_MS = 4096n;
+/** How far a sender's UUIDs may run ahead of the clock to keep growing. */
+const MAX_LEAD = 100n * TICKS_PER_MS;
+
+/**
+ * A sequence of writes. A linearizable key remembers only the last write of each sender, so a sender
+ * has one write in flight at a time, and its UUIDs increase.
+ */
+export interface Sender {
+  name: string;
+  /** The time in its last UUID, in ticks since 1970. */
+  last: bigint;
+}
+
+/** Issues idempotency keys of the form sender/UUID. */
+export class Senders {
+  readonly #idle: Sender[] = [];
+  /** The cluster's clock minus this machine's, in milliseconds. */
+  #offset = 0;
+
+  acquire(): Sender {
+    return this.#idle.pop() ?? { name: "", last: 0n };
+  }
+
+  release(sender: Sender): void {
+    this.#idle.push(sender);
+  }
+
+  /** Returns a key with a UUID of version 7 (RFC 9562, section 5.7). */
+  nextKey(sender: Sender): string {
+    const ticks = BigInt(Date.now() + this.#offset) * TICKS_PER_MS;
+    // After the clock was set back, the UUIDs could only grow by staying in the future, where nodes
+    // refuse them. So the old name is retired.
+    if (sender.name === "" || sender.last > ticks + MAX_LEAD) {
+      sender.name = randomHex(24);
+      sender.last = 0n;
+    }
+    sender.last = ticks > sender.last ? ticks : sender.last + 1n;
+    const time = sender.last.toString(16).padStart(15, "0");
+    return `"${sender.name}/${time.slice(0, 8)}-${time.slice(8, 12)}-7${time.slice(12)}-8${randomHex(3)}-${randomHex(12)}"`;
+  }
+
+  /** Adopts the time of a Date header that has just arrived, unless it agrees with the present offset. */
+  correctClock(date: number | undefined): void {
+    if (!date) return;
+    const measured = date + DATE_ERROR_MS - Date.now();
+    if (Math.abs(measured - this.#offset) > DATE_ERROR_MS) this.#offset = measured;
+  }
+}
+
+function randomHex(digits: number): string {
+  const bytes = new Uint8Array(digits);
+  // Node.js 18 has no global crypto. The digits must be unique, but need not be secret.
+  const random = globalThis.crypto?.getRandomValues(bytes) ?? bytes.map(() => Math.random() * 256);
+  return Array.from(random, (byte) => (byte % 16).toString(16)).join("");
+}
+
+/** One write to a linearizable bucket, across all its attempts. */
+export class IdempotentWrite {
+  /** When the key was issued, in the time of performance.now(). The write was not applied before. */
+  issued = 0;
+  /** An attempt may have been applied, or may still be, so the key must stay. */
+  uncertain = false;
+  #key = "";
+
+  constructor(private readonly transport: Transport, private readonly sender: Sender) {}
+
+  /** Sends the write until it gets a definite response. It fails at once if no node is reachable. */
+  async send<Body>(request: Request): Promise<Reply<Body>> {
+    let corrections = 0;
+    for (let tries = 1; ; tries++) {
+      if (!this.uncertain) {
+        // Nodes forget old keys, so a key is kept only for as long as it is needed.
+        this.#key = this.transport.senders.nextKey(this.sender);
+        this.issued = performance.now();
+      }
+      const result = await this.transport.send<Body>({ ...request, idempotencyKey: this.#key }).catch(asResult);
+      if (!(result instanceof RondoError)) return result;
+
+      const error = this.uncertain ? markUncertain(result, request.conditions) : result;
+      if (isIdempotencyKeyRejected(error)) {
+        this.transport.senders.correctClock(error.circumstances.date);
+        if (!error.circumstances.followsUncertain && corrections < MAX_CLOCK_CORRECTIONS) {
+          corrections++;
+          // If a correction has not helped, the key is under heavy contention.
+          if (corrections > 1 && !(await waitToRetry(tries, error, request))) throw error;
+          continue;
+        }
+      }
+      if (error instanceof OutcomeUnknownError) this.uncertain = true;
+      if (!error.temporary || error.code === "unreachable" || tries >= MAX_TRIES) throw error;
+      if (!(await waitToRetry(tries, error, request))) throw error;
+    }
+  }
+}
+
+/** Sends a write with an idempotency key, so that it can be retried and is still applied at most once. */
+export async function sendOnce<Body>(transport: Transport, request: Request): Promise<Reply<Body>> {
+  const sender = transport.senders.acquire();
+  try {
+    return await new IdempotentWrite(transport, sender).send(request);
+  } finally {
+    transport.senders.release(sender);
+  }
+}
+
+/** Reports whether a node found the time in the key too far in the past or in the future. */
+export function isIdempotencyKeyRejected(error: RondoError): boolean {
+  if (error.code === "invalid_argument") return error.problem.detail.startsWith("Idempotency-Key: ");
+  return error.code === "outcome_expired";
+}

@@ -1,0 +1,165 @@
+import type { Key } from "./entry.js";
+import { invalidArgument, type RondoError } from "./errors.js";
+
+export interface Config {
+  /** The time limit that nodes get for each request: 1 to 60,000. The default is the node's, 5 s. */
+  timeoutMs?: number;
+  /** Optional, because a password identifies its user. Web pages of other origins must leave it out. */
+  user?: string;
+  password?: string;
+  /** Allows sending the password to other machines without TLS, for example within a VPN. */
+  plainHttp?: boolean;
+  /** Replaces the global fetch, for example to add tracing. It must not retry. */
+  fetch?: (url: string, init: RequestInit) => Promise<Response>;
+}
+
+/** A consistency level: how many replicas must take part. The default is the bucket's setting. */
+export type Level = number | "one" | "local" | "quorum" | "each" | "all";
+
+export interface CallOptions {
+  /** Ends the call. A write that was already sent then fails with OutcomeUnknownError. */
+  signal?: AbortSignal;
+}
+
+export interface ReadOptions extends CallOptions {
+  /** How many replicas must answer a read. */
+  r?: Level;
+  /** Allows fallback replicas for owners that are down. */
+  sloppy?: boolean;
+}
+
+export interface GetAllOptions extends ReadOptions {
+  /** Adds each replica's result to the receipt. */
+  fullReceipt?: boolean;
+}
+
+export interface GetOptions extends GetAllOptions {
+  /** The context of an earlier response for this key. The result is at least as new. */
+  context?: string;
+}
+
+export interface BatchOptions extends GetAllOptions {
+  /** How many replicas must acknowledge a write. */
+  w?: Level;
+  /** How many replicas must have synced a write to disk. */
+  dw?: Level;
+}
+
+export interface CommitOptions extends CallOptions {
+  /** Makes writes return the resulting values. See also ResultExpiredError. */
+  returnValue?: boolean;
+}
+
+export interface DeleteOptions extends Omit<BatchOptions, "r">, CommitOptions {
+  /** The write replaces exactly the versions that this context covers. Without one, it replaces all. */
+  context?: string;
+  /** Linearizable buckets: the key must not exist. */
+  ifAbsent?: boolean;
+  /** Linearizable buckets: the key must still have this context. */
+  ifMatch?: string;
+  /** Linearizable buckets: adds an idempotency key, so that the write can be retried. Conditions imply it. */
+  once?: boolean;
+}
+
+export interface ValueOptions {
+  /** The time to live: at least 1,000, or Infinity. The default is the bucket's setting. */
+  ttlMs?: number;
+  /** The default is JSON. For a Uint8Array, the node detects JSON, text or binary. */
+  contentType?: string;
+}
+
+export interface PutOptions extends DeleteOptions, ValueOptions {}
+
+export type PatchOptions = Omit<PutOptions, "contentType">;
+
+export interface UpdateOptions extends ReadOptions, Omit<PutOptions, "context" | "ifAbsent" | "ifMatch"> {}
+
+interface RangeOptions<Bound> extends ReadOptions {
+  /** The lower bound, inclusive. */
+  from?: Bound;
+  /** The upper bound, exclusive. */
+  to?: Bound;
+  reverse?: boolean;
+  /** The maximum number of keys. */
+  limit?: number;
+}
+
+/** The bounds are compared with the part of the key after the prefix. */
+export type GroupOptions = RangeOptions<Key>;
+
+export type IndexValue = string | number | bigint | boolean;
+
+export interface FindOptions extends RangeOptions<IndexValue> {
+  /** Exact values for the leading fields of the index. The bounds apply to the next field. */
+  is?: IndexValue | readonly IndexValue[];
+}
+
+export interface WatchOptions extends CallOptions {
+  r?: "local" | "quorum" | "each" | "all";
+  /** Is called whenever no node can serve the watch, before it tries again. Throw to end the watch. */
+  onError?: (error: RondoError) => void;
+}
+
+export interface LockOptions {
+  /** For how long the lock outlives a holder that has died: at least 1,000, and 30,000 by default. */
+  ttlMs?: number;
+  /** Limits the wait, but not for how long the lock is held. */
+  signal?: AbortSignal;
+}
+
+const READ = ["signal", "r", "sloppy"];
+const RANGE = [...READ, "from", "to", "reverse", "limit"];
+const WRITE = ["signal", "w", "dw", "sloppy", "fullReceipt", "returnValue", "once"];
+const CONDITIONS = ["context", "ifAbsent", "ifMatch"];
+
+/** The options of each call, because no compiler checks them in JavaScript. */
+export const SUPPORTED = {
+  config: ["timeoutMs", "user", "password", "plainHttp", "fetch"],
+  get: [...READ, "fullReceipt", "context"],
+  getAll: [...READ, "fullReceipt"],
+  put: [...WRITE, ...CONDITIONS, "ttlMs", "contentType"],
+  patch: [...WRITE, ...CONDITIONS, "ttlMs"],
+  delete: [...WRITE, ...CONDITIONS],
+  update: [...WRITE, "r", "ttlMs", "contentType"],
+  list: READ,
+  group: RANGE,
+  find: [...RANGE, "is"],
+  batch: [...READ, "w", "dw", "fullReceipt"],
+  commit: ["signal", "returnValue"],
+  transact: ["signal"],
+  watch: ["signal", "r", "onError"],
+  lock: ["signal", "ttlMs"],
+};
+
+/** Refuses what would otherwise be ignored: a typo or an unset variable must not remove a condition. */
+export function checkOptions(options: object, supported: readonly string[]): void {
+  if (typeof options !== "object" || options === null) throw invalidArgument("the options must be an object");
+  for (const [name, value] of Object.entries(options)) {
+    if (!supported.includes(name)) {
+      throw invalidArgument(`"${name}" is not supported here: use ${supported.join(", ")}`);
+    }
+    const isContext = name === "context" || name === "ifMatch";
+    const isHeader = isContext || (name === "contentType" && value !== undefined);
+    if (isHeader && (typeof value !== "string" || !/^[ -~]+$/.test(value))) {
+      throw invalidArgument(`"${name}" must be a non-empty ASCII string: give it a value, or leave it out`);
+    }
+  }
+}
+
+/** Returns the query parameters for the options that have one, each preceded by "&". */
+export function queryOf(options: UpdateOptions): string {
+  let query = "";
+  for (const name of ["r", "w", "dw", "sloppy"] as const) {
+    const value = options[name];
+    if (value !== undefined) query += `&${name}=${encodeURIComponent(value)}`;
+  }
+  if (options.ttlMs !== undefined) query += `&ttl=${encodeTtl(options.ttlMs)}`;
+  if (options.fullReceipt) query += "&receipt=full";
+  if (options.returnValue) query += "&return=value";
+  return query;
+}
+
+export function encodeTtl(ttlMs: number): string {
+  if (!(ttlMs >= 1000)) throw invalidArgument(`ttlMs is ${ttlMs}: use at least 1000, or Infinity for no expiry`);
+  return ttlMs === Infinity ? "0" : `${Math.ceil(ttlMs)}ms`;
+}

@@ -1,0 +1,142 @@
+// A request, and what its failures say about its outcome. See docs/api/clients.md.
+
+import { errorOf, NotAppliedError, OutcomeUnknownError, type Problem, type RondoError } from "./errors.js";
+
+/** Everything but Node.js is treated like a browser, about whose fetch the least can be assumed. */
+export const IS_NODE = typeof navigator === "undefined" || /^Node\.js/.test(navigator.userAgent);
+
+export interface Request {
+  method: string;
+  /** The path and the query, percent-encoded. It has a "?", so that parameters can be appended. */
+  target: string;
+  readOnly: boolean;
+  headers?: Record<string, string>;
+  body?: string | Uint8Array;
+  idempotencyKey?: string;
+  /** The context that each operation requires, if any. */
+  conditions?: (string | undefined)[];
+  signal?: AbortSignal;
+  /** Replaces Config.timeoutMs. */
+  timeoutMs?: number;
+  /** When the caller gives up, in the time of performance.now(). */
+  until?: number;
+  /** For how long a long poll asks the node to hold back its response. */
+  waitMs?: number;
+  /** The response is complete with its headers, and the caller reads the body. */
+  stream?: boolean;
+  omitDeadline?: boolean;
+}
+
+/** Reports whether it does no harm if several nodes receive the request. */
+export function isIdempotent(request: Request): boolean {
+  return request.readOnly || request.idempotencyKey !== undefined;
+}
+
+export function isNodeFailure(error: RondoError): boolean {
+  return error.status === 0 || error.status >= 500;
+}
+
+/** Reports whether another node may try the request without applying it twice. */
+export function canRetryOnOtherNode(request: Request, error: RondoError): boolean {
+  if (!isNodeFailure(error)) return false;
+  return isIdempotent(request) || error instanceof NotAppliedError;
+}
+
+/** Reports whether a context is from a linearizable bucket. */
+export function isRevision(context: string | undefined): boolean {
+  return context !== undefined && /^\d+$/.test(context);
+}
+
+/** If the client is still there to receive this error, the write was not late, and a clock is wrong. */
+export function isDeadlineRefusal(error: unknown): boolean {
+  return error instanceof NotAppliedError && error.problem.detail.includes("the deadline had passed");
+}
+
+/** Turns the error of one attempt into that of the whole write, given that another may be applied. */
+export function markUncertain(error: RondoError, conditions: Request["conditions"] = []): RondoError {
+  const problem = { ...error.problem };
+  // A key never returns to a revision, so the other attempt fails too. But it can be absent again.
+  const failed = problem.failed ?? [{ index: 0, code: problem.code }];
+  const superseded = failed.some(({ index, code }) => code === "precondition_failed" && isRevision(conditions[index]));
+  if (!superseded) problem.outcome = "unknown";
+  if (problem.code === "unreachable") problem.code = "no_answer";
+  return errorOf(problem, { ...error.circumstances, followsUncertain: true });
+}
+
+/**
+ * If a reused connection breaks, a browser silently sends the request again, whatever its method. The
+ * refusal of a write may thus be that of a second copy, and counts only if the first would have got it too.
+ */
+export function allowForResend(request: Request, error: RondoError): RondoError {
+  if (IS_NODE || error instanceof OutcomeUnknownError || isDeadlineRefusal(error)) return error;
+  if (error.status < 408 || error.status === 413) return error;
+  // If the first copy had been applied, the second would have been a replay.
+  if (error.code === "precondition_failed" && request.idempotencyKey !== undefined) return error;
+  return markUncertain(error);
+}
+
+/** Parses a problem document. Anything else comes from a proxy. */
+export function parseProblem(url: string, response: Response, text: string): Problem {
+  const status = response.status || 300; // browsers hide the status of a redirect
+  try {
+    const problem = JSON.parse(text);
+    if (typeof problem?.code === "string") return { ...problem, status, detail: String(problem.detail ?? "") };
+  } catch {
+    // The text becomes the detail.
+  }
+  const isPage = response.headers.get("content-type")?.startsWith("text/html");
+  const reason = isPage ? "" : text.slice(0, 300).trim();
+  return { status, code: "", detail: `response from ${url}: ${reason || response.statusText}` };
+}
+
+export function responseError(request: Request, problem: Problem, headers: Headers): RondoError {
+  const circumstances = {
+    date: Date.parse(headers.get("date") ?? ""),
+    retryAfterMs: Math.min(Number(headers.get("retry-after")) || 0, 3600) * 1000,
+  };
+  if (request.readOnly) return errorOf({ ...problem, outcome: undefined }, circumstances);
+  const mayHaveRun = problem.status >= 500 || problem.status === 408;
+  const outcome = problem.outcome ?? (mayHaveRun ? "unknown" : "not_applied");
+  return allowForResend(request, errorOf({ ...problem, outcome }, circumstances));
+}
+
+/** What Node.js gives as the cause of a failed fetch. Browsers give none. */
+interface SystemError {
+  message?: string;
+  code?: string;
+  syscall?: string;
+  /** One for each address of the host. */
+  errors?: SystemError[];
+}
+
+/** Returns the error for an attempt without a complete response. */
+export function networkError(request: Request, url: string, cause: unknown): RondoError {
+  const system = ((cause as Error | undefined)?.cause ?? cause ?? {}) as SystemError;
+  const reason = (system.message || system.code || String(cause)).trim();
+  const advice = tlsAdvice(String(system.code));
+  if (advice || neverConnected(system)) {
+    const detail = `connect to ${url}: ${reason}${advice && `: ${advice}`}`;
+    return errorOf({ status: 0, code: "unreachable", detail }, { cause, permanent: advice !== "" });
+  }
+  const hint = !IS_NODE && cause instanceof TypeError ? ": if the node is running, check its --cors-origins" : "";
+  const detail = `no response from ${url}: ${reason}${hint}`;
+  const outcome = request.readOnly ? undefined : "unknown";
+  return errorOf({ status: 0, code: "no_answer", detail, outcome }, { cause });
+}
+
+function neverConnected(error: SystemError): boolean {
+  if (error.errors?.length) return error.errors.every(neverConnected);
+  if (error.syscall === "connect" || error.syscall === "getaddrinfo") return true;
+  return error.code === "UND_ERR_CONNECT_TIMEOUT" || /before secure TLS connection/.test(error.message ?? "");
+}
+
+/** Returns advice if the code is that of a failed TLS handshake, and otherwise "". */
+function tlsAdvice(code: string): string {
+  if (code === "ERR_SSL_WRONG_VERSION_NUMBER") return "use http://, or start the node with --secret-file or --http-cert";
+  if (code === "ERR_TLS_CERT_ALTNAME_INVALID") return "add the name to the node's --http-names";
+  if (code === "CERT_HAS_EXPIRED" || code === "CERT_NOT_YET_VALID") return "check the clocks and the certificate";
+  if (/^UNABLE_TO_(VERIFY_LEAF|GET_ISSUER)|SELF_SIGNED_CERT|^CERT_/.test(code)) {
+    return 'set NODE_EXTRA_CA_CERTS to a file with the output of "rondo ca"';
+  }
+  return "";
+}
