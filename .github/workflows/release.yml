@@ -26,8 +26,13 @@ jobs:
           check-latest: true
           cache: false # other workflows can write to the cache
       - run: make vulncheck
+      - name: Install the tools that build the Python and TypeScript clients
+        run: |
+          sudo apt-get update
+          sudo apt-get install -y --no-install-recommends node-typescript python3-build python3-setuptools python3-wheel
       - run: make dist
         env:
+          TSC: /usr/bin/tsc # the runner has another, whose version changes
           TAG: ${{ github.ref_name }} # must match Release in node/version.go
       - uses: actions/upload-artifact@v7
         with:

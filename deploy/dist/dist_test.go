@@ -24,6 +24,7 @@ import (
 	// What the release contains: so that go test takes no old result for another program.
 	_ "github.com/rondodb/rondo/cmd/rondo/cli"
 
+	"github.com/rondodb/rondo/internal/test/clients"
 	"github.com/rondodb/rondo/internal/test/effort"
 	"github.com/rondodb/rondo/node"
 )
@@ -42,6 +43,7 @@ func releases(t *testing.T) [2]string {
 	if runtime.GOOS != "linux" {
 		effort.Missing(t, "releases are tested on Linux")
 	}
+	clients.Need(t)
 	built.once.Do(func() {
 		work, err := os.MkdirTemp("", "rondo-releases-")
 		if err != nil {

@@ -1,12 +1,13 @@
 // Command dist builds the release artifacts: an archive for each platform, Debian packages,
 // container images, SBOMs, the Helm chart, a bundle with the documentation and the deployment files,
-// the install script and their checksums.
+// the Python and TypeScript clients, the install script and their checksums.
 //
 //	go run ./deploy/dist -out dist
 //	go run ./deploy/dist -image rondo.tar    # only the image for this machine
 //
-// Builds are reproducible: the same source and Go version produce identical files, regardless of
-// the directory and the time. The command needs only the Go toolchain, not Docker or dpkg.
+// Builds are reproducible: the same source and tools produce identical files, regardless of the
+// directory and the time. The clients need Python's build tools ($PYTHON, by default /usr/bin/python3)
+// and TypeScript's compiler ($TSC, by default tsc). The rest needs only Go, not Docker or dpkg.
 //
 // Files:
 //
@@ -19,6 +20,7 @@
 //   - generate.go: manual pages and SBOMs, which other programs of this repository write
 //   - bundle.go: the documentation and the deployment files, adapted to work without the source
 //   - chart.go: the packaged Helm chart
+//   - clients.go: the wheel and the npm tarball
 package main
 
 import (
@@ -37,10 +39,15 @@ func main() {
 	image := flag.String("image", "", "build only the container image for this machine, and write it to `FILE`")
 	tag := flag.String("tag", "rondo:latest", "`NAME` of the image that -image builds")
 	gitTag := flag.String("git-tag", "", "fail unless the source is unmodified and has the version of this `TAG`, such as v0.1.0")
+	clients := flag.String("clients", "", "build only the Python and TypeScript clients, which must have this `VERSION`")
 	flag.Parse()
 
 	var err error
 	switch {
+	case *clients != "" && (*image != "" || *gitTag != ""):
+		err = errors.New("-clients builds neither an image nor a release: leave out -image and -git-tag")
+	case *clients != "":
+		err = buildClients(".", *out, *clients)
 	case *image == "":
 		err = buildRelease(".", *out, strings.Split(*targets, ","), *gitTag)
 	case *gitTag != "":

@@ -109,6 +109,9 @@ func buildRelease(sourceDir, outDir string, targets []string, gitTag string) err
 	if err := os.MkdirAll(outDir, 0o755); err != nil {
 		return err
 	}
+	if err := b.writeClients(); err != nil { // first, so that a missing tool is reported early
+		return err
+	}
 	for _, target := range targets {
 		if err := b.buildTarget(target, hostBinary); err != nil {
 			return fmt.Errorf("%s: %w", target, err)
