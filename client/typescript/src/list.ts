@@ -24,7 +24,9 @@ interface Page<Element> {
 }
 
 export async function* listKeys(transport: Transport, listing: Listing): AsyncGenerator<Key, void> {
-  for await (const { body } of pages<WireKey>(transport, listing, KEYS_PER_PAGE)) yield* body.keys.map(decodeKey);
+  for await (const { body } of pages<WireKey>(transport, listing, KEYS_PER_PAGE)) {
+    for (const key of body.keys) yield decodeKey(key);
+  }
 }
 
 export async function* listEntries<T>(transport: Transport, listing: Listing): AsyncGenerator<Entry<T>, void> {
