@@ -137,7 +137,8 @@ export class Transport {
     const hasOneAddress = this.rotation.nodes.every((node) => node.url === failing.url);
     if (!IS_NODE || !hasOneAddress || now - this.#lastReconnect < MIN_RECONNECT_INTERVAL_MS) return;
     this.#lastReconnect = now;
-    this.#connectionsToClose = this.#inFlight + 1;
+    // Node.js frees a connection a moment after its response, so each caller alternates between two.
+    this.#connectionsToClose = 2 * (this.#inFlight + 1);
   }
 }
 
