@@ -1,5 +1,5 @@
-// Package browser tests the web console in Debian's Chromium. It is a separate module, so that
-// building Rondo does not need the browser driver.
+// Package browser tests the web console and the TypeScript client in Debian's Chromium. It is a
+// separate module, so that building Rondo does not need the browser driver.
 //
 //	go test .                   # with chromium in PATH
 //	go test . -shots /tmp/shots # and keep screenshots of all pages
