@@ -469,6 +469,7 @@ func (s *simulation) open(h *simHost) error {
 				switch c := part.(type) {
 				case *storage.Config:
 					c.WriteBuffer = 64 << 10
+					c.SlowScan = -1 // no scan is slow in virtual time
 					if !s.realFiles {
 						c.Backend = disk
 					}

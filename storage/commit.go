@@ -256,8 +256,7 @@ func (o *Objects) applyInMemory(c stagedChange) {
 	if c.after.listing.LastExpiry != 0 {
 		state.expiryHead.lowerTo(c.after.collectAt)
 	}
-	o.listing.applyEntryChange(w.group.Partition, w.key, c.before.listing, c.after.listing)
-	shrinkIndexGaps(w.indexChanges)
+	o.listing.live.applyStateChange(w.key.Bucket, c.before.listing.State, c.after.listing.State)
 
 	// Removing an object is invisible to readers. But an expired value may be collected before
 	// ExpiredSince finds it, so its removal is reported here.

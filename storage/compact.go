@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"errors"
 	"math/big"
 	"slices"
 	"sync"
@@ -90,7 +91,8 @@ func (d *DiskSpace) runReclaimLoop() {
 				d.garbage[i].Store(1 << 40)
 			}
 		}
-		if err := d.reclaimPartitions(offset); err != nil && !d.db.isClosing() {
+		err := errors.Join(d.compactSlowRange(offset), d.reclaimPartitions(offset))
+		if err != nil && !d.db.isClosing() {
 			d.db.log.Warn("cannot reclaim the space of deleted data; retrying in a minute", "error", err)
 			d.db.sleep(maxRetryDelay)
 		}

@@ -36,7 +36,8 @@ type Config struct {
 	// times as much of the heap, or 32 MiB if that is more.
 	CacheBytes int64
 
-	// WriteBuffer is the size in bytes of a memtable, of which up to three exist. The default is 32 MiB.
+	// WriteBuffer is the size in bytes of a memtable, of which up to three exist. By default, Open
+	// chooses between 80% and 100% of 32 MiB at random, so that replicas flush at different times.
 	WriteBuffer int
 
 	// Reserve is how many bytes of the volume client writes leave free (ErrFull). The default is
@@ -76,12 +77,17 @@ type Config struct {
 	// Now is the wall clock that decides when values expire. The default is time.Now.
 	Now func() time.Time
 
+	// SlowScan is the delay beyond which the first entries of a scanned index range are cached. The
+	// default is 200 µs. If it is negative, all ranges are cached, even in virtual time.
+	SlowScan time.Duration
+
 	// Backend replaces the files in Dir/db, for tests. The caller closes it.
 	Backend storage.Storage
 
 	// Hooks for the tests of this package.
-	measureVolume  func() (free, total int64, err error) // see volume.measure
-	minGapScanTime time.Duration                         // see database; negative caches every gap
+	measureVolume func() (free, total int64, err error) // see volume.measure
+
+	stagger bool // set by validate; see staggerCompactions
 }
 
 // Buckets provides the settings of buckets, by bucket ID. Its methods are called for every write, and
@@ -126,7 +132,8 @@ func (c *Config) validate() error {
 	if c.Now == nil {
 		c.Now = time.Now
 	}
-	c.minGapScanTime = cmp.Or(c.minGapScanTime, defaultMinGapScanTime)
+	c.SlowScan = cmp.Or(c.SlowScan, defaultSlowScan)
+	c.stagger = c.WriteBuffer == 0
 	c.WriteBuffer = cmp.Or(c.WriteBuffer, defaultWriteBuffer)
 
 	switch {

@@ -38,10 +38,11 @@ type database struct {
 
 	clock       func() time.Time // Config.Now
 	writeBuffer int              // Config.WriteBuffer
+	slowScan    time.Duration    // Config.SlowScan
 
-	// minGapScanTime is how long the search for the first entry of a range must take for the gap
-	// before that entry to be cached; see gapCache.
-	minGapScanTime time.Duration
+	scans     scanCache
+	slowScans slowScans
+	pacer     compactionPacer
 
 	// cache holds stored values by database key, and is never older than the database. A writer
 	// holds the key's stripe while it updates the database, the cache and the stripe's generation,
@@ -71,13 +72,13 @@ type database struct {
 
 func newDatabase(cfg *Config, dir *directory.Directory, objectCache *cache.Cache, volume *diskReserve) *database {
 	return &database{
-		dir:            dir,
-		volume:         volume,
-		log:            cfg.Logger,
-		clock:          cfg.Now,
-		writeBuffer:    cfg.WriteBuffer,
-		minGapScanTime: cfg.minGapScanTime,
-		cache:          objectCache,
+		dir:         dir,
+		volume:      volume,
+		log:         cfg.Logger,
+		clock:       cfg.Now,
+		writeBuffer: cfg.WriteBuffer,
+		slowScan:    cfg.SlowScan,
+		cache:       objectCache,
 		readLimiters: [...]chan struct{}{
 			sizeUnknown: make(chan struct{}, 4),
 			sizeLarge:   make(chan struct{}, 2),
@@ -289,7 +290,9 @@ func (d *database) writeWithOptions(batch *leveldb.Batch, options *opt.WriteOpti
 	}
 
 	d.disk.BeginWrite()
+	d.scans.beginWrite(batch)
 	err := d.Write(batch, options)
+	d.scans.endWrite(batch, err)
 	d.disk.EndWrite()
 	if err == nil {
 		return nil

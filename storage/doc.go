@@ -36,13 +36,14 @@
 //	Objects       objects.go, merge.go, offer.go, batch.go, commit.go: the read and write paths
 //	FieldIndexes  field_index.go: secondary indexes
 //	MerkleTrees   tree.go, leaves.go, rebuild.go, regroup.go, scrub.go: anti-entropy and scrubbing
-//	ListingIndex  listing.go, gap.go, buckets.go: key names and counts by bucket
+//	ListingIndex  listing.go, buckets.go: key names and counts by bucket
 //	Recovery      recovery.go: which replica groups count in read quorums
 //	Promises      promises.go, promise_waivers.go: the Paxos acceptor state of linearizable buckets
-//	DiskSpace     space.go, compact.go: monitoring of free space, and manual compaction
+//	DiskSpace     space.go, compact.go, compact_index.go: monitoring of free space, and manual compaction
 //	groupTable    groups.go: the in-memory state of each replica group
 //	database      database.go, locks.go, background.go, failure.go: goleveldb, the object cache, the
-//	              lock stripes and failure reporting
+//	              lock stripes and failure reporting; scan.go, scan_cache.go: index scans;
+//	              compact_pacing.go: when and how fast goleveldb compacts
 //	diskReserve   disk_reserve.go: when the disk counts as full, and which writes are then rejected
 //
 // An object and all records derived from it (Merkle leaf, listing entry, field index entries, and

@@ -49,7 +49,6 @@ type fieldIndex struct {
 
 	complete    atomic.Bool  // all objects have their entries
 	keysScanned atomic.Int64 // progress of build
-	gaps        gapCache
 }
 
 // putDefinition adds the index's record.MetaFieldIndex record to a batch.
@@ -217,7 +216,7 @@ func (f *FieldIndexes) Find(bucket, fields, from, to string, reverse bool, yield
 		Start: record.AppendFieldKey(nil, index.id, from),
 		Limit: record.AppendFieldKey(nil, index.id, to),
 	}
-	_, err = f.db.scanIndex(&index.gaps, keys, reverse, func(dbKey, value []byte) (bool, error) {
+	_, err = f.db.scanIndex(keys, reverse, func(dbKey, value []byte) (bool, error) {
 		if _, _, err := record.ParseFieldEntry(dbKey, value); err != nil {
 			return false, f.db.reportCorruptMetadata(err)
 		}
@@ -241,7 +240,6 @@ func (f *FieldIndexes) IndexBuilds(yield func(bucket, index string, done, keys i
 
 // indexChange adds or deletes one entry of a field index.
 type indexChange struct {
-	index     *fieldIndex
 	dbKey     []byte
 	valueSize int // of the indexed value in dbKey; entryDeleted deletes the entry
 }
@@ -285,7 +283,7 @@ func diffIndexEntries(indexes []*fieldIndex, name string, old, new vclock.Object
 		for entry, size := range sizes {
 			if size != entryUnchanged {
 				dbKey := record.AppendFieldKey(nil, index.id, entry)
-				changes = append(changes, indexChange{index: index, dbKey: dbKey, valueSize: size})
+				changes = append(changes, indexChange{dbKey: dbKey, valueSize: size})
 			}
 		}
 	}
@@ -300,15 +298,6 @@ func putIndexChanges(batch *leveldb.Batch, changes []indexChange) {
 			continue
 		}
 		batch.Put(c.dbKey, binary.BigEndian.AppendUint16(nil, uint16(c.valueSize)))
-	}
-}
-
-// shrinkIndexGaps removes the entries that a write has added from the gap caches of their indexes.
-func shrinkIndexGaps(changes []indexChange) {
-	for _, c := range changes {
-		if c.valueSize != entryDeleted {
-			c.index.gaps.excludeNewEntry(func() []byte { return c.dbKey })
-		}
 	}
 }
 

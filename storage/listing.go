@@ -20,7 +20,6 @@ import (
 type ListingIndex struct {
 	db     *database
 	groups *groupTable
-	gaps   []gapCache // by partition; set by init
 	live   liveKeyCounts
 }
 
@@ -29,8 +28,6 @@ func newListingIndex(db *database, groups *groupTable) *ListingIndex {
 	l.live.reset()
 	return l
 }
-
-func (l *ListingIndex) init(partitions int) { l.gaps = make([]gapCache, partitions) }
 
 // List calls yield for the keys of a bucket that start with prefix and have a value, ordered by
 // partition and name. It covers the given partitions, which must be ascending, and starts after the
@@ -62,7 +59,7 @@ func (l *ListingIndex) List(bucket, prefix string, partitions []int, afterPartit
 		}
 
 		nameStart := len(prefixKey) - len(prefix)
-		more, err := l.db.scanIndex(&l.gaps[partition], *keys, false, func(dbKey, value []byte) (bool, error) {
+		more, err := l.db.scanIndex(*keys, false, func(dbKey, value []byte) (bool, error) {
 			name := string(dbKey[nameStart:])
 			state, err := l.parseEntryState(bucket, name, value, now)
 			return err == nil && yield(partition, name, state), err
@@ -94,7 +91,7 @@ func (l *ListingIndex) Range(bucket string, partition int, from, to string, reve
 		Limit: record.AppendListingKey(nil, partition, bucket, to),
 	}
 	nameStart := len(keys.Start) - len(from)
-	_, err := l.db.scanIndex(&l.gaps[partition], keys, reverse, func(dbKey, value []byte) (bool, error) {
+	_, err := l.db.scanIndex(keys, reverse, func(dbKey, value []byte) (bool, error) {
 		name := string(dbKey[nameStart:])
 		state, err := l.parseEntryState(bucket, name, value, now)
 		return err == nil && yield(partition, name, state), err
@@ -130,17 +127,6 @@ func (l *ListingIndex) readEntry(partition int, key ring.Key) (record.ListingEnt
 		return record.ListingEntry{LastExpiry: 1}, nil // an expiry without a state
 	}
 	return entry, nil
-}
-
-// applyEntryChange updates the state in memory after a key's entry was written. The caller holds the
-// key's stripe.
-func (l *ListingIndex) applyEntryChange(partition int, key ring.Key, before, after record.ListingEntry) {
-	l.live.applyStateChange(key.Bucket, before.State, after.State)
-	if before.IsZero() && !after.IsZero() {
-		l.gaps[partition].excludeNewEntry(func() []byte {
-			return record.AppendListingKey(nil, partition, key.Bucket, key.Name)
-		})
-	}
 }
 
 // liveKeyCounts counts the keys that have a value, expired or not. At first it holds only the changes

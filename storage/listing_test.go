@@ -282,8 +282,8 @@ func TestListAmongDeletedKeys(t *testing.T) {
 		partitions[i] = i
 	}
 	storeWithDeleted := func(keys int) *Store {
-		// Remembered gaps would hide the deleted keys from all listings but the first.
-		cfg := Config{Dir: t.TempDir(), minGapScanTime: time.Hour}
+		// The scan cache would hide the deleted keys from all listings but the first.
+		cfg := Config{Dir: t.TempDir(), SlowScan: time.Hour}
 		s, err := Open(cfg)
 		require.NoError(t, err)
 		require.NoError(t, s.SetPartitions(len(partitions)))

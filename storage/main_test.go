@@ -52,6 +52,9 @@ func mustOpen(t testing.TB, cfg Config) *Store {
 	if _, isBenchmark := t.(*testing.B); !isBenchmark && cfg.WriteBuffer == 0 {
 		cfg.WriteBuffer = 2 << 20
 	}
+	if _, isBenchmark := t.(*testing.B); !isBenchmark && cfg.SlowScan == 0 {
+		cfg.SlowScan = -1 // what is cached must not depend on the speed of the machine
+	}
 	s, err := Open(cfg)
 	require.NoError(t, err)
 	require.NoError(t, s.SetPartitions(testPartitions))

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"path/filepath"
 	"strings"
 
@@ -139,6 +140,10 @@ func (s *Store) tryOpen(handles int) (err error) {
 	identity := s.dir.Identity()
 	s.db.skippedRecords = identity.NeedsRebuild || identity.Salvage != nil
 	options := databaseOptions(s.cfg.WriteBuffer, s.db.volume.total.Load(), handles)
+	if s.cfg.stagger {
+		staggerCompactions(options, rand.IntN)
+	}
+	s.db.pacer.init(options)
 	lookupConfig := lookup.Config{
 		Disk:        s.db.disk,
 		KeySpace:    record.SpaceData,
@@ -204,6 +209,7 @@ func (s *Store) openFiles() error {
 		s.backend = files
 	}
 	s.db.disk = disk.New(backend, s.db.reportFailure, s.db.checkRoomForCompaction)
+	s.db.disk.SlowCompactionsWhile(s.db.mayCompactSlowly)
 	return nil
 }
 
@@ -305,7 +311,6 @@ func (s *Store) loadPartitions(partitions int) error {
 // loadGroups loads the state of all replica groups. No write is possible yet.
 func (s *Store) loadGroups(partitions int) error {
 	s.groups.init(partitions)
-	s.listing.init(partitions)
 	s.space.init(partitions)
 	for _, step := range []struct {
 		name string
@@ -439,7 +444,7 @@ func databaseOptions(writeBuffer int, volumeBytes int64, handles int) *opt.Optio
 		// Blocks are small because each lookup copies a whole one.
 		BlockSize: 4 << 10,
 
-		// Level 0 collects six memtables before it is compacted with all of level 1. More would
+		// Level 0 collects about six memtables before it is compacted with all of level 1. More would
 		// reduce write amplification, but every listing and search reads a block of each of them.
 		// If compactions cannot keep up, level 0 may grow to 32 tables before writes slow down.
 		CompactionL0Trigger:    6,

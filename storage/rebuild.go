@@ -278,7 +278,7 @@ func (m *MerkleTrees) repairDerivedRecords(key ring.Key) (changed bool, err erro
 		return true, err
 	}
 	m.groups.getOrCreate(group).gcHead.lowerTo(correct.collectAt)
-	m.listing.applyEntryChange(group.Partition, key, found.listing, correct.listing)
+	m.listing.live.applyStateChange(key.Bucket, found.listing.State, correct.listing.State)
 	return true, nil
 }
 

@@ -27,6 +27,8 @@ type DiskSpace struct {
 	// garbage estimates, by partition, the bytes deleted from objects less those written later. An
 	// extra last element does the same for hints and dropped field indexes. It is set by init.
 	garbage []atomic.Int64
+
+	indexCompactions indexCompactions // used only by runReclaimLoop
 }
 
 func (d *DiskSpace) init(partitions int) { d.garbage = make([]atomic.Int64, partitions+1) }
@@ -76,7 +78,7 @@ func (d *DiskSpace) writeTestFile(size int64) (err error) {
 }
 
 // monitor measures the volume regularly and after each journal rotation, until the store is closed.
-// It also rewrites node.json every directory.RewriteInterval.
+// It also sets the pace of compactions, and rewrites node.json every directory.RewriteInterval.
 func (d *DiskSpace) monitor() {
 	ticker := time.NewTicker(spaceCheckInterval)
 	defer ticker.Stop()
@@ -88,6 +90,7 @@ func (d *DiskSpace) monitor() {
 		case <-d.db.closing:
 			return
 		case <-ticker.C:
+			d.db.updateCompactionPace()
 		case <-d.db.disk.Rotated:
 		}
 
@@ -119,9 +122,14 @@ func (d *DiskSpace) measureFreeSpace() (changed bool, err error) {
 
 	// goleveldb compacts all of level 0 with the overlapping part of level 1 at once, and deletes its
 	// input only at the end. The output that a running compaction has written is already on disk.
-	input := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum()
+	input := upperLevelBytes(&stats)
 	d.volume.nextCompaction.Store(max(0, input-d.db.disk.UncommittedTableBytes()))
 	return d.volume.updateLevel()
+}
+
+// upperLevelBytes returns the size of levels 0 and 1.
+func upperLevelBytes(stats *leveldb.DBStats) int64 {
+	return stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum()
 }
 
 // logSpaceLevel logs which writes are accepted.

@@ -177,6 +177,19 @@ func ParseGCKey(dbKey []byte) (group ring.ReplicaGroup, at uint64, bucket, name 
 // FieldPrefixLen is the length of the key space and index ID that precede a field index entry.
 const FieldPrefixLen = 1 + 8
 
+// IndexPrefix returns the prefix that a key shares with all entries of its field index, or of its
+// partition's listing index. It returns nil for any other key. The result aliases dbKey.
+func IndexPrefix(dbKey []byte) []byte {
+	const listingPrefixLen = 1 + 2
+	switch {
+	case len(dbKey) >= FieldPrefixLen && dbKey[0] == SpaceFields:
+		return dbKey[:FieldPrefixLen]
+	case len(dbKey) >= listingPrefixLen && dbKey[0] == SpaceListing:
+		return dbKey[:listingPrefixLen]
+	}
+	return nil
+}
+
 // AppendFieldKey appends the key of an entry in a field index. entry is the indexed value followed
 // by the object's name; see fields.IndexEntry.
 func AppendFieldKey(dst []byte, indexID uint64, entry string) []byte {

@@ -40,11 +40,12 @@ type Disk struct {
 	Rotated    chan struct{}   // signals each new journal; signals are coalesced
 	Unreadable chan *ReadError // receives a failed read; others are dropped while it is full
 
-	report          func(error)        // see New
-	allowCompaction func(int64) error  // see New
-	onEdit          func(ManifestEdit) // see OnManifestEdit
-	syncDir         func() error
-	commit          groupCommit
+	report           func(error)        // see New
+	allowCompaction  func(int64) error  // see New
+	onEdit           func(ManifestEdit) // see OnManifestEdit
+	mayCompactSlowly func() bool        // see SlowCompactionsWhile
+	syncDir          func() error
+	commit           groupCommit
 
 	// These are set before the database is opened.
 	zeroUnreadable bool                       // see TreatUnreadableAsCorrupt
@@ -86,6 +87,7 @@ func New(files storage.Storage, report func(error), allowCompaction func(bytes i
 		Unreadable:       make(chan *ReadError, 1),
 		report:           report,
 		allowCompaction:  allowCompaction,
+		mayCompactSlowly: func() bool { return false },
 		syncDir:          func() error { return nil },
 		commit:           newGroupCommit(),
 		journalLimits:    map[storage.FileDesc]int64{},

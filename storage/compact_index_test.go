@@ -1,0 +1,54 @@
+package storage
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// Deleted entries beyond the reach of the scan cache are compacted, but only if that is worth its cost.
+func TestSlowRangeIsCompacted(t *testing.T) {
+	const waiting = 2 * maxHeadBytes / entryOverhead
+	const slow = 100 * time.Microsecond
+	for name, test := range map[string]struct {
+		finished  int
+		perEntry  time.Duration // of a scan
+		spent     int64         // bytes written by earlier compactions
+		written   int           // bytes, during the scans
+		compacted bool
+	}{
+		"slow scans":      {finished: minIndexDeletions, perEntry: slow, compacted: true},
+		"fast scans":      {finished: minIndexDeletions, perEntry: scanTimePerEntry + time.Nanosecond},
+		"few deletions":   {finished: minIndexDeletions - 1, perEntry: slow},
+		"budget is spent": {finished: minIndexDeletions, perEntry: slow, spent: 8 << 20},
+		"heavy writes":    {finished: minIndexDeletions, perEntry: slow, written: 1 << 20},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRawIndex(t, func(t *testing.T, index rawIndex) {
+				index.space.indexCompactions.bytesWritten = test.spent
+				for i := range waiting {
+					index.write(fmt.Sprint("+b", i))
+				}
+				index.finishJobs("c", test.finished)
+				index.flush()
+				time.Sleep(reclaimInterval + time.Second)
+
+				poll := func() {
+					jobs := index.scan(rawRange("a", "z"), false, waiting+1, func() { time.Sleep(test.perEntry) })
+					require.Len(t, jobs, waiting)
+				}
+				poll()
+				poll()
+				before := index.countReads(poll)
+				require.NoError(t, index.PutMeta("other", make([]byte, test.written)))
+				time.Sleep(reclaimInterval)
+				poll() // opens the new tables
+				after := index.countReads(poll)
+				assert.Equal(t, test.compacted, after < before/2, "a scan read %d blocks, and now reads %d", before, after)
+			})
+		})
+	}
+}
