@@ -204,7 +204,7 @@ deploy-test: ## the runbook, Compose, Kubernetes, alerts and releases; needs roo
 	$(SYSTEM_TEST) -parallel 4 ./deploy/...
 
 .PHONY: browser
-browser: ## the console in a browser; needs chromium. SHOTS=DIR keeps screenshots
+browser: ## the console and the TypeScript client in a browser; needs chromium, tsc. SHOTS=DIR keeps screenshots
 	cd internal/test/browser && $(SYSTEM_TEST) . $(if $(SHOTS),-shots=$(abspath $(SHOTS)))
 
 ## Fuzzing and benchmarks
