@@ -126,12 +126,14 @@ func (in *instance) buildPeerTransport(peerListener net.Listener, handler *peerH
 	if identity != nil {
 		peerConfig.Identity = identity
 	}
-	in.server, err = peer.NewServer(peerConfig)
+	clientConfig := peerConfig
+	clientConfig.SendBuffer = requestMemory // so that every admitted request fits
+	in.client, err = peer.NewClient(clientConfig)
 	if err != nil {
 		return err
 	}
-	peerConfig.SendBuffer = requestMemory // so that every admitted request fits
-	in.client, err = peer.NewClient(peerConfig)
+	peerConfig.Client = in.client
+	in.server, err = peer.NewServer(peerConfig)
 	return err
 }
 

@@ -91,6 +91,8 @@ type simulation struct {
 
 	readsPerCheckCall int // applies to nodes started from now on; 0 = the default
 
+	minDistributedSize int // applies to nodes started from now on; 0 = the default
+
 	adjustTxns func(*simHost, *txn.Config) // applies to nodes started from now on; may be nil
 
 	roles  map[string]api.RegionRole // see verify.Config.Regions
@@ -489,6 +491,8 @@ func (s *simulation) open(h *simHost) error {
 					}
 				case *quorum.Config:
 					c.ReadsPerCheckCall = s.readsPerCheckCall
+					c.MinDistributedSize = s.minDistributedSize
+					c.Observer = resendCounter{Observer: c.Observer, s: s}
 				case *txn.Config:
 					if s.adjustTxns != nil {
 						s.adjustTxns(h, c)

@@ -61,10 +61,15 @@ type regionPlanner struct {
 func regionPlan(seed uint64) []string {
 	p := &regionPlanner{story: regionStory(seed % uint64(regionStories))}
 	p.random = rand.New(rand.NewPCG(seed, 98))
+	if seed%5 != 0 { // most values of the load are too small for a distributor
+		p.add("set distribute=all")
+	}
 	p.startCluster(seed % 3)
 	p.startLoad(seed)
 	if p.story == regionIsLost {
 		p.loseRegion()
+	} else {
+		p.failDistributor(seed)
 	}
 
 	faults := 3 + p.random.IntN(4)
@@ -154,6 +159,14 @@ func (p *regionPlanner) startLoad(seed uint64) {
 }
 
 func (p *regionPlanner) region() string { return pick(p.random, p.regions...) }
+
+// failDistributor interrupts a node that distributes a share of the first region's writes, while the
+// rest of the cluster is healthy.
+func (p *regionPlanner) failDistributor(seed uint64) {
+	faults := []string{"crash", "power", "pause", fmt.Sprint("cut n", p.first-1)}
+	p.add("%s n%d for 2s", faults[seed/uint64(regionStories)%uint64(len(faults))], p.first)
+	p.add("wait 3s")
+}
 
 func (p *regionPlanner) regionFault() {
 	switch p.random.IntN(6) {

@@ -66,6 +66,10 @@ func (s *simulation) set(args []string) error {
 			s.repair.hintLimit = n
 			continue
 		}
+		if arg == "distribute=all" {
+			s.minDistributedSize = 1
+			continue
+		}
 		if name == "auto-remove" {
 			after, err := time.ParseDuration(value)
 			if err != nil {

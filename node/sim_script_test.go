@@ -120,6 +120,7 @@ import (
 //	                                  that
 //	                                  start from now on
 //	set auto-remove=20s               nodes that start from now on remove members that stay dead
+//	set distribute=all                nodes that start from now on use distributors for small writes too
 //	owners key                        the key's owners, in order
 //	hints                             the pending hints of each node
 //	hints pause | resume              pause or resume hinted handoff

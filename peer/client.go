@@ -157,12 +157,17 @@ func (c *Client) Write(ctx context.Context, to ring.NodeID, ringVersion uint64, 
 // Call sends a request to the other node's Handler.Call, and blocks until it has a response or ctx
 // ends. The payload is copied; the caller may keep the response.
 func (c *Client) Call(ctx context.Context, to ring.NodeID, ringVersion uint64, op Op, payload []byte) ([]byte, error) {
+	return c.roundTrip(ctx, to, &request{op: op, ringVersion: ringVersion, body: payload})
+}
+
+// roundTrip sends a request, and blocks until it has a response or ctx ends.
+func (c *Client) roundTrip(ctx context.Context, to ring.NodeID, r *request) ([]byte, error) {
 	// The channel is empty when it returns to the pool: every path below either receives the one
 	// result, or makes sure that none is sent.
 	results := c.resultChans.Get().(chan callResult)
 	defer c.resultChans.Put(results)
 
-	r := &request{op: op, ringVersion: ringVersion, body: payload, call: call{results: results}}
+	r.call = call{results: results}
 	t, err := c.sendRequest(ctx, to, r)
 	if err != nil {
 		return nil, err
@@ -182,7 +187,7 @@ func (c *Client) Call(ctx context.Context, to ring.NodeID, ringVersion uint64, o
 	if unsent {
 		text = "not sent in time"
 	}
-	return nil, &Error{Peer: to, Op: op, outcome: OutcomeTimeout, notApplied: unsent, text: text, cause: ctx.Err()}
+	return nil, &Error{Peer: to, Op: r.op, outcome: OutcomeTimeout, notApplied: unsent, text: text, cause: ctx.Err()}
 }
 
 // Connect starts dialing a node that is known to be up, and skips the backoff from earlier failures.

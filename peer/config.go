@@ -112,6 +112,10 @@ type Config struct {
 	MaxInFlight     int64         // payload bytes of requests in flight, a quarter of it for small writes; default 512 MiB
 	MaxUnidentified int           // connections that have not sent a hello yet; default 256
 
+	// Client copies the parts of multipart requests to other nodes. If it is nil, they get no copies.
+	// Incomplete requests and their parts may use half of MaxInFlight in addition.
+	Client *Client
+
 	// OnConnect is called when a node has connected, which shows that it is up. It must not block, and
 	// may be nil.
 	OnConnect func(ring.NodeID)

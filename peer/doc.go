@@ -15,6 +15,11 @@
 // in progress. It takes no worker, causes no pings, and delays neither the replacement of its
 // connection nor Server.Close. It may thus fail at any time, and must be safe to repeat.
 //
+// # Multipart requests
+//
+// Writes to several distant nodes can share their bytes: one node receives them and copies them to the
+// others, whose requests wait for the copy. Each node still responds to the caller. See Multipart.
+//
 // # Invariants
 //
 //   - Every call ends exactly once: by its response, its deadline, the end of its connection, or
@@ -56,5 +61,6 @@
 //   - sweep.go: the client's timer, for deadlines, pings and address changes
 //   - server.go, server_conn.go: accepting connections, and reading requests
 //   - job.go, pool.go: running requests on workers
+//   - multipart.go, assembly.go: sending and receiving multipart requests
 //   - reply.go: sending responses
 package peer

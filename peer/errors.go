@@ -16,6 +16,7 @@ const (
 	OutcomeOverloaded  = "overloaded"  // a limit of this node or of the other one was reached
 	OutcomeStale       = "stale"       // the two nodes use different ring versions
 	OutcomeFull        = "full"        // the disk of the other node is full
+	OutcomeIncomplete  = "incomplete"  // the other node could not assemble a Multipart: send the whole payload
 )
 
 // Error is the error type of all calls of Client.
@@ -83,6 +84,9 @@ const (
 	codeTimeout
 	codeUnreachable
 	codeOverloaded
+	_ // stale
+	_ // full
+	codeIncomplete
 )
 
 // newRejectionError returns the error for a request that the server rejects before the handler has

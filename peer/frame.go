@@ -26,6 +26,7 @@ const (
 	flagDigestOnly             // OpRead: return only the digest
 	flagSync                   // OpWrite: respond once it is on disk
 	flagRepair                 // OpWrite: repairs this replica; accepted even if client writes are not
+	flagMultipart              // OpWrite, OpWriteBatch: the payload is a Multipart
 )
 
 // errFrame marks bytes that are not a frame. The rest of the stream cannot be trusted.

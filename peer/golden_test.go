@@ -59,5 +59,14 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("op forwarded-batch", OpForwardedBatch),
 		golden.Constant("op lock", OpLock),
 		golden.Constant("op finish-txn", OpFinishTxn),
+		golden.Constant("op part", OpPart),
+		golden.Constant("flag multipart", flagMultipart),
+		golden.Constant("outcome 6", outcomes[codeIncomplete]),
+		golden.Wire("multipart", Multipart{Wait: 5, Parts: []Part{
+			{Data: []byte("own")},
+			{Data: []byte("copied"), ID: PartID{1, 2}, CopyTo: []ring.NodeID{"a", "b"}},
+			{ID: PartID{3, 4}, Awaited: true},
+		}}),
+		golden.Wire("part", partCopy{id: PartID{1, 2}, data: []byte("copied")}),
 	)
 }

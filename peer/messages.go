@@ -34,6 +34,7 @@ const (
 	OpForwardedBatch Op = 17 // Call: coordinate many forwarded writes of a batch
 	OpLock           Op = 18 // Call: OpCoordinate for a lock of a transaction
 	OpFinishTxn      Op = 19 // Call: OpCoordinate for a decision or a release of a transaction
+	OpPart           Op = 20 // a part that a multipart request awaits; served by the server itself
 )
 
 var opNames = [...]string{
@@ -54,6 +55,7 @@ var opNames = [...]string{
 	OpForwardedBatch: "forwarded_batch",
 	OpLock:           "lock",
 	OpFinishTxn:      "finish_txn",
+	OpPart:           "part",
 }
 
 // String returns the op's name in messages and metrics.
@@ -75,7 +77,9 @@ func allowedFlags(o Op) byte {
 	case OpRead:
 		return flagDigestOnly
 	case OpWrite:
-		return flagSync | flagRepair
+		return flagSync | flagRepair | flagMultipart
+	case OpWriteBatch:
+		return flagMultipart
 	}
 	return 0
 }
@@ -181,7 +185,7 @@ const (
 
 // outcomes lists the outcomes by their code on the wire.
 var outcomes = [...]string{
-	OutcomeError, OutcomeTimeout, OutcomeUnreachable, OutcomeOverloaded, OutcomeStale, OutcomeFull,
+	OutcomeError, OutcomeTimeout, OutcomeUnreachable, OutcomeOverloaded, OutcomeStale, OutcomeFull, OutcomeIncomplete,
 }
 
 func appendWireError(b []byte, f wireError) []byte {

@@ -18,6 +18,8 @@ import (
 
 const (
 	textStopping        = "the node is shutting down"
+	textNoMemory        = "too many bytes are waiting on this node"
+	textQueueFull       = "too many requests are waiting on this node"
 	largeRequestTimeout = 2 * time.Minute        // for a large request to arrive; no client waits longer
 	closeFlushTimeout   = 200 * time.Millisecond // for Close to send the last responses
 	maxLoggedWarnings   = 256                    // warnings that are remembered, so as not to log them again
@@ -42,12 +44,13 @@ type Server struct {
 	ctx          context.Context // ends when Close stops waiting for requests in flight
 	cancel       context.CancelFunc
 	listener     net.Listener   // nil before Open
-	running      sync.WaitGroup // acceptLoop, watchdogLoop, the connections and long polls
+	running      sync.WaitGroup // acceptLoop, watchdogLoop, the connections, long polls and incomplete requests
 	pools        [numQueues]*workerPool
 	smallBudget  *budget.Budget // memory for writes that fit into a connection's read buffer
 	largeBudget  *budget.Budget // memory for requests that do not
 	jobs         sync.Pool      // of *job
 	unidentified *preauth.Conns // connections without a successful hello yet
+	assembly     assembly       // of multipart requests
 
 	longPolls    atomic.Int64    // that are waiting
 	longPollCtx  context.Context // ends when Close begins
@@ -91,6 +94,7 @@ func NewServer(config Config) (*Server, error) {
 		sessions:       map[session]*serverConn{},
 		loggedWarnings: map[string]struct{}{},
 		unidentified:   preauth.New(config.MaxUnidentified),
+		assembly:       assembly{limit: config.MaxInFlight / 2, slots: map[PartID]*partSlot{}},
 	}
 	for i := range s.pools {
 		s.pools[i] = newWorkerPool(config.CallWorkers, config.CallWorkers)
@@ -358,7 +362,7 @@ func (s *Server) unregister(nc net.Conn, c *serverConn) {
 
 // watchdogLoop closes connections that are idle without even a ping, too slow, or secured with an
 // old secret. While the server itself does not read from a connection, because it waits for memory,
-// it sends pings to show that it is alive.
+// it sends pings to show that it is alive. It also drops the parts that no request has claimed.
 func (s *Server) watchdogLoop() {
 	tick := time.NewTicker(min(pingAfter, idleTimeout/4))
 	defer tick.Stop()
@@ -368,6 +372,7 @@ func (s *Server) watchdogLoop() {
 			return
 		case <-tick.C:
 		}
+		s.assembly.expireParts()
 		s.mu.Lock()
 		for _, c := range s.conns {
 			switch {

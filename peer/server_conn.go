@@ -139,7 +139,12 @@ func (c *serverConn) handleFrame(f frame) error {
 
 	timeout := cmp.Or(time.Duration(f.timeout)*time.Microsecond, callTimeout)
 	deadline := c.receivedAt + int64(timeout)
+	if f.flags&flagMultipart != 0 {
+		return c.handleMultipart(f, deadline)
+	}
 	switch f.op {
+	case OpPart:
+		return c.handlePart(f)
 	case OpRead:
 		return c.handleRead(f, deadline)
 	case OpWrite:
@@ -185,7 +190,7 @@ func (c *serverConn) handleWrite(f frame, deadline int64) error {
 	if !f.owned {
 		c.memory = c.server.smallBudget.NewShare()
 		if !c.memory.TryGrow(int64(len(object))) {
-			c.respondError(f.header, newRejectionError(codeOverloaded, "too many bytes are waiting on this node"), true)
+			c.respondError(f.header, newRejectionError(codeOverloaded, textNoMemory), true)
 			return nil
 		}
 	}
@@ -237,7 +242,7 @@ func (c *serverConn) dispatch(j *job) {
 	}
 	for _, j := range rejected {
 		j.finish(func() {
-			c.respondError(j.header, newRejectionError(codeOverloaded, "too many requests are waiting on this node"), true)
+			c.respondError(j.header, newRejectionError(codeOverloaded, textQueueFull), true)
 		})
 	}
 }

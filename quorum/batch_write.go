@@ -87,7 +87,10 @@ func (c *Coordinator) coordinateBatch(ctx context.Context, items []*Write, putSi
 
 	started := c.startDiskWork(size, func() {
 		c.store.WriteAll(updates)
-		out := &writeBatcher{c: c}
+		out := &writeBatcher{c: c, seed: writes[0].key.Token}
+		for i := range updates {
+			out.size += len(updates[i].Object)
+		}
 		for i, w := range writes {
 			w.onLocalUpdateDone(ctx, &w.firstRound, updates[i].Object, updates[i].Err, out)
 		}
@@ -181,6 +184,8 @@ func (c *Coordinator) canBatch(p *writePlan) bool {
 // writeBatcher collects the replica writes of a batch, so that each node gets one message.
 type writeBatcher struct {
 	c       *Coordinator
+	size    int    // of all objects, in bytes
+	seed    uint64 // for chooseDistributor, so that a message depends on few distributors
 	batches []*replicaBatch
 }
 
@@ -195,8 +200,9 @@ type replicaBatch struct {
 
 // batchWaiter says where the reply to one write of a replicaBatch goes.
 type batchWaiter struct {
-	index   int // of the replica in the write's target
-	replies chan<- writeReply
+	index    int // of the replica in the write's target
+	replies  chan<- writeReply
+	delivery *delivery // see replicaWrite
 }
 
 // add is like Coordinator.sendWrite, but the message is not sent until flush.
@@ -217,7 +223,7 @@ func (o *writeBatcher) add(f *fanOut, w replicaWrite) error {
 	}
 	batch := o.batches[i]
 	batch.request.Objects = append(batch.request.Objects, message.Object{Key: t.key, Data: w.object})
-	batch.waiters = append(batch.waiters, batchWaiter{index: w.index, replies: f.replies})
+	batch.waiters = append(batch.waiters, batchWaiter{index: w.index, replies: f.replies, delivery: w.delivery})
 	return nil
 }
 
@@ -251,14 +257,23 @@ func (c *Coordinator) sendReplicaBatch(batch *replicaBatch) {
 	replicated.done(lastErr)
 }
 
-// callWriteBatch sends one message, and returns one result per object.
-func (c *Coordinator) callWriteBatch(batch *replicaBatch) ([]replica.BatchWriteResult, error) {
+// transmitBatch sends one message, and returns the encoded response.
+func (c *Coordinator) transmitBatch(batch *replicaBatch) ([]byte, error) {
+	ctx := deadlineContext{batch.deadline}
+	if slices.ContainsFunc(batch.waiters, func(w batchWaiter) bool { return w.delivery != nil }) {
+		return c.callDistributedBatch(ctx, batch)
+	}
 	size := 16
 	for _, o := range batch.request.Objects {
 		size += len(o.Key.Bucket) + len(o.Key.Name) + len(o.Data) + 16
 	}
 	payload := message.Encode(&batch.request, size)
-	encoded, err := c.callNode(deadlineContext{batch.deadline}, peer.OpWriteBatch, batch.to, batch.layout.Version(), payload)
+	return c.callNode(ctx, peer.OpWriteBatch, batch.to, batch.layout.Version(), payload)
+}
+
+// callWriteBatch sends one message, and returns one result per object.
+func (c *Coordinator) callWriteBatch(batch *replicaBatch) ([]replica.BatchWriteResult, error) {
+	encoded, err := c.transmitBatch(batch)
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 
 // echoPeers responds at once, on the caller's goroutine, so that only the coordinator is measured.
 type echoPeers struct {
+	Peers  // nil; for the methods that one region does not need
 	object []byte
 	digest uint64
 }

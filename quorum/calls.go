@@ -81,6 +81,8 @@ type replicaWrite struct {
 	object []byte // nil = only sync what the replica holds
 	sync   bool
 	repair bool
+
+	delivery *delivery // nil = the object is simply sent
 }
 
 // sendWrite sends a write to a replica. Unless it returns an error, exactly one reply goes to
@@ -114,6 +116,15 @@ func (c *Coordinator) sendWrite(ctx context.Context, t *target, w replicaWrite, 
 		return err
 	}
 	c.tasks.add()
+	if w.delivery != nil {
+		c.sendDistributedWrite(ctx, t, w, now, func(sentAt time.Time, more bool, err error) {
+			replicated.done(err)
+			c.recordCall(node, id, peer.OpWrite, sentAt, err)
+			replies <- writeReply{index, synced, more, replicaResult{err: err, took: time.Since(now)}}
+			c.tasks.done()
+		})
+		return nil
+	}
 	c.config.Peers.Write(ctx, id, ringVersion, key, w.object, w.sync, w.repair, func(more bool, err error) {
 		replicated.done(err)
 		took := c.recordCall(node, id, peer.OpWrite, now, err)

@@ -63,6 +63,10 @@ type Config struct {
 	// checks them. The default is 64.
 	ReadsPerCheckCall int
 
+	// MinDistributedSize is the size in bytes from which an object is sent to another region only once,
+	// instead of once per replica. The default is 512.
+	MinDistributedSize int
+
 	// MaxValue is the largest value that a PATCH may produce, in bytes. The default is 16 MiB. The
 	// API applies the same limit to the body of a PUT.
 	MaxValue int
@@ -121,6 +125,7 @@ func (c *Config) validate() error {
 	}
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.ReadsPerCheckCall = cmp.Or(c.ReadsPerCheckCall, defaultReadsPerCheckCall)
+	c.MinDistributedSize = cmp.Or(c.MinDistributedSize, defaultMinDistributedSize)
 	c.MaxValue = cmp.Or(c.MaxValue, 16<<20)
 	c.Timeout = cmp.Or(c.Timeout, 5*time.Second)
 	return nil
@@ -137,6 +142,11 @@ type Peers interface {
 
 	// Write calls replica.Replica.Write on another node. It copies object before it returns.
 	Write(ctx context.Context, to ring.NodeID, ringVersion uint64, key ring.Key, object []byte, sync, repair bool, done func(more bool, err error))
+
+	// WriteMultipart is Write, and WriteBatchMultipart is Call with peer.OpWriteBatch, for bytes that
+	// other nodes receive too. They are used only between regions.
+	WriteMultipart(ctx context.Context, to ring.NodeID, ringVersion uint64, key ring.Key, object peer.Multipart, sync bool, done func(more bool, err error))
+	WriteBatchMultipart(ctx context.Context, to ring.NodeID, ringVersion uint64, payload peer.Multipart) ([]byte, error)
 
 	// Call sends a request and waits for the response. op selects the handler on the other node:
 	//
@@ -187,6 +197,7 @@ const (
 	EventFallbackRead    Event = "fallback_read"    // responses of fallback replicas that counted in a read
 	EventLeaderRead      Event = "leader_read"      // linearizable reads that went through the leader
 	EventLockWait        Event = "lock_wait"        // requests that waited on this node for a locked key
+	EventRegionResend    Event = "region_resend"    // objects sent to a replica whose distributor had not delivered them
 )
 
 type noObserver struct{}

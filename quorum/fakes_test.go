@@ -441,6 +441,15 @@ func (n *memNode) Write(
 	}, func(err error) { done(more, errors.Join(err, cross(failed))) })
 }
 
+// The fake cluster has one region. The simulations in package node test writes to other regions.
+func (n *memNode) WriteMultipart(context.Context, ring.NodeID, uint64, ring.Key, peer.Multipart, bool, func(bool, error)) {
+	panic("a multipart write within a region")
+}
+
+func (n *memNode) WriteBatchMultipart(context.Context, ring.NodeID, uint64, peer.Multipart) ([]byte, error) {
+	panic("a multipart batch within a region")
+}
+
 // blocking sends a request and waits for the response.
 func (n *memNode) blocking(ctx context.Context, to ring.NodeID, class string, call func(*memNode) ([]byte, error)) ([]byte, error) {
 	type reply struct {

@@ -223,8 +223,8 @@ func (c *Coordinator) probeLeader(t *target, leader int) {
 	}
 }
 
-// suspectedNodes holds the nodes that have failed a probe. The zero value is ready to use. It is
-// safe for concurrent use.
+// suspectedNodes holds the nodes that have recently failed a probe, or failed as distributors. The zero
+// value is ready to use. It is safe for concurrent use.
 type suspectedNodes struct {
 	mu       sync.RWMutex
 	until    map[ring.NodeID]time.Time // when the suspicion ends
@@ -237,10 +237,13 @@ func (s *suspectedNodes) has(id ring.NodeID, now time.Time) bool {
 	return now.Before(s.until[id])
 }
 
-// add marks a node as a suspect. tryBeginProbe must have been called before.
+// add marks a node as a suspect.
 func (s *suspectedNodes) add(id ring.NodeID, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.until == nil {
+		s.until = map[ring.NodeID]time.Time{}
+	}
 	s.until[id] = now.Add(suspectDuration)
 }
 
@@ -250,7 +253,6 @@ func (s *suspectedNodes) tryBeginProbe(id ring.NodeID, now time.Time) bool {
 	defer s.mu.Unlock()
 	if s.probedAt == nil {
 		s.probedAt = map[ring.NodeID]time.Time{}
-		s.until = map[ring.NodeID]time.Time{}
 	}
 	if now.Before(s.until[id]) || now.Before(s.probedAt[id].Add(probeInterval)) {
 		return false

@@ -370,6 +370,7 @@ func (f *fanOut) sendToReplicas(out *writeBatcher) {
 		f.tally.RecordAck(t.self, false)
 	}
 
+	deliveries := f.planDeliveries(out)
 	ctx := context.Context(deadlineContext{f.deadline}) // converted once, which saves allocations
 	for i := range t.replicas {
 		if i == t.self {
@@ -378,6 +379,9 @@ func (f *fanOut) sendToReplicas(out *writeBatcher) {
 		// A pending owner that is still receiving data need not sync. It syncs everything before any
 		// quorum depends on it.
 		write := replicaWrite{index: i, object: f.object, sync: durable && t.readableReplicas().Has(i)}
+		if deliveries != nil {
+			write.delivery = deliveries[i]
+		}
 		var err error
 		if out != nil {
 			err = out.add(f, write)

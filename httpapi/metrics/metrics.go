@@ -71,6 +71,7 @@ var eventCounters = map[quorum.Event]Definition{
 	quorum.EventDigestMismatch:  Quorums.Counter("rondo_digest_mismatches_total", "Reads whose replicas returned different data."),
 	quorum.EventStaleLayout:     Quorums.Counter("rondo_stale_ring_retries_total", "Operations retried because the nodes involved had different ring versions."),
 	quorum.EventBreakerOpen:     Quorums.Counter("rondo_breaker_opens_total", "Times that the circuit breaker suspended calls to a peer after repeated failures."),
+	quorum.EventRegionResend:    Quorums.Counter("rondo_region_resends_total", "Writes sent again to a replica in another region, because the replica that distributes them there had not delivered them in time."),
 	quorum.EventHint:            Hints.Counter("rondo_hints_stored_total", "Hints stored for unavailable replicas by writes that this node coordinated."),
 	quorum.EventHintFailed:      Hints.Counter("rondo_hints_failed_total", "Hints that could not be stored. Anti-entropy repairs the affected keys."),
 	quorum.EventFallbackWrite:   Hints.Counter("rondo_fallback_writes_total", "Sloppy writes acknowledged by a fallback replica in place of an owner."),

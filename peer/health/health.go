@@ -174,6 +174,17 @@ func (n *Node) Cost(now time.Time, class string) (cost float64, ready bool) {
 	return cost, n.breaker.allowsRequest(now)
 }
 
+// WriteLatency returns the moving average of the latency of all requests except reads, or 0 if there has
+// been none. Unlike Cost, it does not decay.
+func (n *Node) WriteLatency() time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return time.Duration(n.latency.others.mean)
+}
+
+// IsBusy reports whether at least half of the requests that BeginRequest admits are in flight.
+func (n *Node) IsBusy() bool { return n.inFlight.Load() >= maxInFlight/2 }
+
 // LocalReadCost is Cost for a read from the local store. Most reads are served from memory, so it
 // is 0, and the local replica is preferred, unless local reads are much slower than a healthy disk.
 func (n *Node) LocalReadCost(now time.Time) float64 {

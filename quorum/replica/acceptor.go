@@ -32,7 +32,7 @@ func (r *Replica) HandlePrepare(_ context.Context, _ ring.NodeID, ringVersion ui
 
 // Prepare promises a ballot for all registers in the replica group of a key, unless a higher ballot
 // was promised before. It returns the promise in effect and, if that is the requested one, the
-// stored object of the key.
+// stored object of the key, unless the proposer already has it.
 func (r *Replica) Prepare(ringVersion uint64, req *PrepareRequest) (response PrepareResponse, err error) {
 	own, _, err := r.admitRead(ringVersion, req.Key)
 	if err != nil {
@@ -55,9 +55,13 @@ func (r *Replica) Prepare(ringVersion uint64, req *PrepareRequest) (response Pre
 		r.config.OnPromise(group, req.Promise)
 	}
 
-	encoded, _, err := r.store.Get(req.Key)
+	encoded, digest, err := r.store.Get(req.Key)
 	if err != nil || len(encoded) == 0 {
 		return response, err
+	}
+	if req.KnownDigest != 0 && digest == req.KnownDigest {
+		response.IsKnown = true
+		return response, nil
 	}
 	response.Object, err = vclock.DecodeObject(encoded)
 	return response, err

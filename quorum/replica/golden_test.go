@@ -23,8 +23,9 @@ func TestGoldenSamples(t *testing.T) {
 	search := &PageQuery{Search: &SearchQuery{Index: "a,b", Ranges: []fields.Range{{From: "x", To: "y"}}}}
 
 	golden.Check(t,
-		golden.Wire("prepare request", PrepareRequest{Promise: promise, Key: key}),
+		golden.Wire("prepare request", PrepareRequest{Promise: promise, Key: key, KnownDigest: 3}),
 		golden.Wire("prepare response", PrepareResponse{Promise: promise, Object: object}),
+		golden.Wire("prepare response for a known version", PrepareResponse{Promise: promise, IsKnown: true}),
 		golden.Wire("write batch request", WriteBatchRequest{Sync: true, Objects: []message.Object{{Key: key, Data: []byte("object")}}}),
 		golden.Wire("write batch response", WriteBatchResponse{Results: []BatchWriteResult{
 			{More: true},

@@ -15,12 +15,16 @@ import (
 type PrepareRequest struct {
 	Promise register.Promise
 	Key     ring.Key
+
+	// KnownDigest is the digest of a version of the register that the proposer has, or 0.
+	KnownDigest uint64
 }
 
 // Wire encodes or decodes the request.
 func (m *PrepareRequest) Wire(c *wire.Codec) {
 	WirePromise(c, &m.Promise)
 	message.WireKey(c, &m.Key)
+	c.Fixed64(&m.KnownDigest)
 }
 
 // PrepareResponse is the response to a PrepareRequest.
@@ -28,14 +32,18 @@ type PrepareResponse struct {
 	// Promise is the promise in effect. If it is not the requested one, the request was preempted.
 	Promise register.Promise
 
-	// Object is the stored register. It is empty if the request was preempted.
+	// Object is the stored register. It is empty if the request was preempted, or if IsKnown.
 	Object vclock.Object
+
+	// IsKnown means that the stored register has the request's KnownDigest.
+	IsKnown bool
 }
 
 // Wire encodes or decodes the response.
 func (m *PrepareResponse) Wire(c *wire.Codec) {
 	WirePromise(c, &m.Promise)
 	WireObject(c, &m.Object)
+	c.Bools(&m.IsKnown)
 }
 
 // WriteBatchRequest holds the objects of a batch that go to one replica.
@@ -48,6 +56,24 @@ type WriteBatchRequest struct {
 func (m *WriteBatchRequest) Wire(c *wire.Codec) {
 	c.Bools(&m.Sync)
 	wire.List(c, &m.Objects, 3, func(o *message.Object) { o.Wire(c) })
+}
+
+// EncodePrefixes returns, for each object, the bytes that precede its data in the encoded request. The
+// prefixes alternating with the data are the output of message.Encode, unless there is no object.
+func (m *WriteBatchRequest) EncodePrefixes() [][]byte {
+	var c wire.Codec
+	c.B = message.Begin(0)
+	c.Bools(&m.Sync)
+	c.Writer.Uvarint(uint64(len(m.Objects)))
+
+	prefixes := make([][]byte, len(m.Objects))
+	for i := range m.Objects {
+		message.WireKey(&c, &m.Objects[i].Key)
+		c.Writer.Uvarint(uint64(len(m.Objects[i].Data)))
+		prefixes[i] = c.B
+		c.B = nil
+	}
+	return prefixes
 }
 
 // WriteBatchResponse holds one result for each object of a WriteBatchRequest, in the same order.
