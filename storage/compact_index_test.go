@@ -2,12 +2,28 @@ package storage
 
 import (
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/syndtr/goleveldb/leveldb/storage"
+
+	"github.com/rondodb/rondo/internal/test/memdisk"
 )
+
+// delayFirstRead delays the first read of a file during work.
+func (x rawIndex) delayFirstRead(delay time.Duration, work func()) {
+	var delayed atomic.Bool
+	defer x.files.Inject(func(op memdisk.Op, _ storage.FileDesc) error {
+		if op == memdisk.OpRead && !delayed.Swap(true) {
+			time.Sleep(delay)
+		}
+		return nil
+	})()
+	work()
+}
 
 // Deleted entries beyond the reach of the scan cache are compacted, but only if that is worth its cost.
 func TestSlowRangeIsCompacted(t *testing.T) {
@@ -15,13 +31,15 @@ func TestSlowRangeIsCompacted(t *testing.T) {
 	const slow = 100 * time.Microsecond
 	for name, test := range map[string]struct {
 		finished  int
-		perEntry  time.Duration // of a scan
+		perEntry  time.Duration // that a scan spends in the database
+		perYield  time.Duration // that its caller spends on an entry
 		spent     int64         // bytes written by earlier compactions
 		written   int           // bytes, during the scans
 		compacted bool
 	}{
 		"slow scans":      {finished: minIndexDeletions, perEntry: slow, compacted: true},
 		"fast scans":      {finished: minIndexDeletions, perEntry: scanTimePerEntry + time.Nanosecond},
+		"slow caller":     {finished: minIndexDeletions, perYield: slow},
 		"few deletions":   {finished: minIndexDeletions - 1, perEntry: slow},
 		"budget is spent": {finished: minIndexDeletions, perEntry: slow, spent: 8 << 20},
 		"heavy writes":    {finished: minIndexDeletions, perEntry: slow, written: 1 << 20},
@@ -37,11 +55,12 @@ func TestSlowRangeIsCompacted(t *testing.T) {
 				time.Sleep(reclaimInterval + time.Second)
 
 				poll := func() {
-					jobs := index.scan(rawRange("a", "z"), false, waiting+1, func() { time.Sleep(test.perEntry) })
+					jobs := index.scan(rawRange("a", "z"), false, waiting+1, func() { time.Sleep(test.perYield) })
 					require.Len(t, jobs, waiting)
 				}
-				poll()
-				poll()
+				for range 3 {
+					index.delayFirstRead(waiting*test.perEntry, poll)
+				}
 				before := index.countReads(poll)
 				require.NoError(t, index.PutMeta("other", make([]byte, test.written)))
 				time.Sleep(reclaimInterval)

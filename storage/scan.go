@@ -173,6 +173,7 @@ func (d *database) scanFromHead(scan *cachedScan, keys scanRange, yield yieldEnt
 }
 
 // iterate is scanIndex without the cache. delay is the time that the number of entries does not explain.
+// It excludes the time in yield, which may read objects, and which no compaction of the range would save.
 //
 // The iterator is limited to the range: to find the next key beyond it, goleveldb would iterate over
 // all deleted entries in between, which may be millions.
@@ -190,8 +191,9 @@ func (d *database) iterate(reader dbReader, keys scanRange, yield yieldEntry) (m
 	more = true
 	var expected time.Duration
 	for ok := first(); ok; ok = more && next() {
-		expected += scanTimePerEntry
+		yieldedAt := time.Since(started)
 		more, err = yield(iter.Key(), iter.Value())
+		expected += scanTimePerEntry + time.Since(started) - yieldedAt
 		if err != nil {
 			return false, 0, err
 		}
