@@ -146,9 +146,12 @@ func errorFromResponse(from string, r Request, resp *http.Response, body []byte)
 	}
 	e.Status = resp.StatusCode
 	e.Context = cmp.Or(e.Context, resp.Header.Get("Rondo-Context"))
-	mayHaveRun := e.Status >= 500 || e.Status == http.StatusRequestTimeout
-	if e.Outcome == "" && !r.isReadOnly() && mayHaveRun {
+	switch {
+	case e.Outcome != "" || r.isReadOnly():
+	case e.Status >= http.StatusInternalServerError || e.Status == http.StatusRequestTimeout:
 		e.Outcome = api.Unknown // the response comes from a proxy, which cannot know the outcome
+	case e.Code == "":
+		e.Outcome = api.NotApplied // a proxy has refused the request
 	}
 	e.ResponseMeta = api.ResponseMeta{From: from, Raw: body}
 	return e

@@ -376,7 +376,7 @@ func (e *Error) isNodeSpecific() bool {
 	if e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden {
 		return true // a partitioned node has not heard of new passwords and grants
 	}
-	return e.isNodeFailure() // a partitioned node may have stale passwords and grants
+	return e.isNodeFailure()
 }
 
 // isNodeFailure reports whether the node did not answer, or answered with a 5xx status.

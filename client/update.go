@@ -35,6 +35,7 @@ func (c *Client) Update(ctx context.Context, bucket, key string, merge func(vers
 		if !errors.As(err, &e) || e.Outcome == api.Unknown {
 			return object, err
 		}
+		e.Outcome = api.NotApplied // a failed read has none, but to the caller, this is a write
 		isRetryable := IsTemporary(err) || e.Code == api.CodeTooManySiblings
 		if IsPreconditionFailed(err) {
 			try-- // another client made progress, so a conflict does not use up an attempt
