@@ -453,7 +453,7 @@ func (s *soak) visitAs(ctx context.Context, name string, p *proc.Process) error 
 	return nil
 }
 
-// backupDir is the location of all backups, so that each is an increment of the one before.
+// backupDir is the location of the CLI's backups, so that each is an increment of the one before.
 func (s *soak) backupDir() string { return filepath.Join(s.output, "backups") }
 
 // runCLI runs a command of the rondo program, and includes its output in the error.
@@ -501,17 +501,83 @@ func (s *soak) backUpPeriodically(ctx context.Context) {
 	}
 }
 
-// restoreAndCompare takes one more backup, restores it into a new cluster, and compares all buckets.
-func (s *soak) restoreAndCompare() {
-	if !s.eventually("the last backup succeeds", s.backUp) {
-		return
+// scheduledDir is the nodes' --backup-to.
+func (s *soak) scheduledDir() string { return filepath.Join(s.output, "scheduled") }
+
+// copyScheduledBackup replaces dir with a copy of scheduledDir, if the newest job has started after since
+// and has succeeded. Unlike the original, the copy does not lose files to retention while it is read.
+func (s *soak) copyScheduledBackup(ctx context.Context, dir string, since time.Time) error {
+	before, err := admin.Jobs(ctx, s.root)
+	if err != nil {
+		return err
 	}
+	if len(before.Jobs) == 0 {
+		return errors.New("no job has started")
+	}
+	job := before.Jobs[0]
+	if job.State != api.JobSucceeded || job.Started.Before(since) {
+		return fmt.Errorf("the newest job has started at %v, and is in the state %s %s", job.Started, job.State, job.Error)
+	}
+	if err := errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(s.scheduledDir()))); err != nil {
+		return err
+	}
+	after, err := admin.Jobs(ctx, s.root)
+	if err != nil {
+		return err
+	}
+	return poll.Expect(len(after.Jobs) > 0 && after.Jobs[0].ID == job.ID, "another job has started meanwhile")
+}
+
+// checkScheduledBackups counts the results of the nodes' own backups, and verifies their files.
+func (s *soak) checkScheduledBackups(ctx context.Context) {
+	dir := filepath.Join(s.t.TempDir(), "copy")
+	counted := map[string]bool{}
+	for since := s.began; wait(ctx, 2*time.Second); {
+		jobs, err := admin.Jobs(ctx, s.root)
+		if err != nil {
+			continue // during a fault; checkCoverage notices if it lasts
+		}
+		for _, job := range jobs.Jobs {
+			if job.Ended == nil || counted[job.ID] {
+				continue
+			}
+			counted[job.ID] = true
+			s.counts.add("scheduled backups ended", 1)
+			if job.State != api.JobSucceeded {
+				s.logf("  scheduled backup %s: %s", job.State, job.Error)
+			}
+		}
+
+		now := time.Now()
+		if s.copyScheduledBackup(ctx, dir, since) == nil {
+			since = now
+			s.check(runCLI(context.WithoutCancel(ctx), nil, "backup", "verify", dir))
+			s.counts.add("scheduled backups verified", 1)
+		}
+	}
+}
+
+// restoreLastBackups restores one more backup of each kind. The load must have ended.
+func (s *soak) restoreLastBackups() {
+	idleSince := time.Now()
+	if s.eventually("the last backup succeeds", s.backUp) {
+		s.restoreAndCompare(s.backupDir())
+	}
+	dir := filepath.Join(s.t.TempDir(), "copy")
+	copyBackup := func(ctx context.Context) error { return s.copyScheduledBackup(ctx, dir, idleSince) }
+	if s.eventually("another scheduled backup succeeds", copyBackup) {
+		s.restoreAndCompare(dir)
+	}
+}
+
+// restoreAndCompare restores the newest backup in dir into a new cluster, and compares all buckets.
+func (s *soak) restoreAndCompare(dir string) {
 	target := loopback(s.t, 3)
 	ctx, cancel := context.WithTimeout(s.t.Context(), soakPatience)
 	defer cancel()
 	s.must(proc.StartAll(ctx, target.nodes))
 	env := []string{"RONDO_NODE=" + strings.Join(target.urls(), ",")}
-	if err := runCLI(s.t.Context(), env, "restore", s.backupDir()); err != nil {
+	if err := runCLI(s.t.Context(), env, "restore", dir); err != nil {
 		s.failf("%v", err)
 		return
 	}

@@ -117,6 +117,7 @@ func TestSoak(t *testing.T) {
 	}
 	stopBackups := background(t.Context(), s.backUpPeriodically)
 	defer stopBackups()
+	defer background(t.Context(), s.checkScheduledBackups)()
 	stopGuests := background(t.Context(), s.addAndRemoveUsers)
 	defer stopGuests()
 
@@ -142,7 +143,7 @@ func TestSoak(t *testing.T) {
 		return errors.Join(inspect.Equal(ctx, nodes), inspect.NoHints(ctx, nodes))
 	})
 	s.countNodeMetrics()
-	s.restoreAndCompare()
+	s.restoreLastBackups()
 }
 
 // startSoak starts a secured cluster of five nodes.
@@ -174,6 +175,7 @@ func startSoak(t *testing.T) *soak {
 		p.Log = filepath.Join(s.output, p.Name+".log")
 		// The cache must be full before the warm-up ends. The test makes all ring changes itself.
 		p.Args = []string{"--cache", "1MiB", "--auto-join", "false", "--auto-replace", "off"}
+		p.Args = append(p.Args, "--backup-to", s.scheduledDir(), "--backup-interval", "40s", "--backup-keep", "1h")
 	}
 
 	ctx, cancel := context.WithTimeout(t.Context(), soakPatience)

@@ -221,7 +221,7 @@ func (s *soak) countNodeMetrics() {
 // checkCoverage fails the test if it has left something out, or has checked too little.
 func (s *soak) checkCoverage() {
 	required := []string{
-		"backups verified", "keys restored and compared", "users added, used and removed",
+		"backups verified", "scheduled backups verified", "keys restored and compared", "users added, used and removed",
 		"watch events", "keys compared with a watcher", "keys compared with the index",
 		"faults during a ring change", "served: " + lwwBucket, "served: " + tableBucket,
 	}
@@ -247,6 +247,9 @@ func (s *soak) checkCoverage() {
 	}
 	if refused, verified := counts["backups refused as unavailable"], counts["backups verified"]; refused > verified {
 		s.failf("%d backups were refused and %d verified, want at least half to succeed", refused, verified)
+	}
+	if verified, all := counts["scheduled backups verified"], counts["scheduled backups ended"]; verified*2 < all {
+		s.failf("%d of %d scheduled backups were verified, want at least half", verified, all)
 	}
 	if undecided, all := counts["rounds without a verdict"], counts["rounds"]; undecided*10 > all {
 		s.failf("%d of %d rounds had no verdict, want at most 10 %%", undecided, all)
