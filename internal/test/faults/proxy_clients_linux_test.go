@@ -73,7 +73,7 @@ func (c *plainClient) do(method, target, body string) ([]byte, error) {
 
 func (c *plainClient) send(request *http.Request) (*http.Response, error) {
 	if c.conn == nil {
-		conn, err := tls.DialWithDialer(&net.Dialer{Timeout: c.timeout}, "tcp", c.proxy.address, c.proxy.tlsConfig())
+		conn, err := tls.DialWithDialer(&net.Dialer{Timeout: c.timeout}, "tcp", c.proxy.Address, c.proxy.tlsConfig())
 		if err != nil {
 			return nil, err
 		}

@@ -22,6 +22,7 @@ import (
 	"github.com/rondodb/rondo/client/admin"
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 	"github.com/rondodb/rondo/internal/secret"
+	"github.com/rondodb/rondo/internal/test/balancer"
 	"github.com/rondodb/rondo/internal/test/inspect"
 )
 
@@ -53,7 +54,7 @@ type proxiedCluster struct {
 // proxies meet each fault together.
 func TestProxies(t *testing.T) {
 	t.Parallel()
-	needProxies(t)
+	balancer.Need(t)
 	shared := startProxiedCluster(t)
 	for _, test := range []struct {
 		name string

@@ -16,13 +16,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/internal/secret"
+	"github.com/rondodb/rondo/internal/test/balancer"
 )
 
 // A proxy never repeats a write that a node has received, because the response to the second attempt
 // could claim that nothing was written. The nodes are fakes that fail at exactly that point.
 func TestProxyRetries(t *testing.T) {
 	t.Parallel()
-	needProxies(t)
+	balancer.Need(t)
 	for _, config := range httpProxies {
 		var attempts atomic.Int64
 		// The fakes serve only HTTPS, so they would fail HAProxy's health checks.

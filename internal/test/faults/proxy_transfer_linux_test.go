@@ -24,9 +24,9 @@ import (
 func (p *proxy) curl(input io.Reader, path string, args ...string) (string, error) {
 	cmd := exec.CommandContext(p.t.Context(), "curl", slices.Concat(args, []string{
 		"--silent", "--fail-with-body", "--noproxy", "*",
-		"--cacert", filepath.Join(p.dir, "ca.pem"),
+		"--cacert", filepath.Join(p.Dir, "ca.pem"),
 		"--user", auth.AdminName + ":" + p.secret.AdminPassword(),
-		"--connect-to", "::" + p.address,
+		"--connect-to", "::" + p.Address,
 		"https://" + secret.ServerName + path,
 	})...)
 	cmd.Stdin = input
