@@ -9,6 +9,7 @@ SHELL := bash
 GO       ?= go
 TOOL      = $(GO) tool -modfile=internal/tools/go.mod
 TSC      ?= tsc
+PYTHON   ?= /usr/bin/python3
 FUZZTIME ?= 30s
 ROUNDS   ?= 5
 KEYS     ?= 8000000
@@ -47,7 +48,7 @@ image: ## build the container image rondo:latest, without pulling anything
 	docker load -i bin/image.tar
 
 .PHONY: dist
-dist: ## build a release in dist/; TAG=v0.1.0 also checks that the source has that version
+dist: ## build a release in dist/; needs tsc, python3-build, python3-wheel. TAG=v0.1.0 also checks the version
 	$(GO) run ./deploy/dist -out dist -git-tag "$${TAG:-}"
 
 .PHONY: docs
@@ -116,7 +117,7 @@ test: ## level 1: every package, with a sample of the seeds; needs only Go
 test-full: test packages sim planted race ## level 2: all seeds, planted bugs, the race detector; needs a C compiler
 
 .PHONY: test-system
-test-system: e2e faults dynamodb openapi deploy-test browser ## level 3: real processes, faults, containers, releases, the AWS SDKs, the browser
+test-system: e2e faults clients conformance dynamodb openapi deploy-test browser ## level 3: real processes, faults, containers, releases, the clients, the AWS SDKs, the browser
 
 .PHONY: test-nightly
 test-nightly: ## levels 2 and 3 with the most seeds and the largest data sets; takes hours
@@ -153,7 +154,7 @@ planted: ## check that the tests find every bug in internal/test/mutants
 	$(TEST) ./internal/test/mutants
 
 # Left out are packages that have no concurrency, or whose work happens in other processes.
-RACE_PACKAGES = $$($(GO) list ./... | grep -vE '/(deploy|dist|arch|e2e|faults|mutants|perf|tally|document|fields|vclock|register|jsontext|item|expression|schema|sigv4)$$|rondo/ring$$')
+RACE_PACKAGES = $$($(GO) list ./... | grep -vE '/(deploy|dist|arch|clients|conformance|e2e|faults|mutants|perf|tally|document|fields|vclock|register|jsontext|item|expression|schema|sigv4)$$|rondo/ring$$')
 
 # These libraries only compute, and take much of the time if they are instrumented. A library with
 # generics must not be added: its uninstrumented instances would be shared, and cause false reports.
@@ -190,6 +191,15 @@ e2e: ## commands, documented examples and ring changes on real processes; needs 
 .PHONY: faults
 faults: ## kills, partitions, full disks, power loss, proxies; needs root, ip, tc, nft, mkfs.ext4, nginx, haproxy
 	$(SYSTEM_TEST) -exec 'env GOMAXPROCS=$(SYSTEM_GOMAXPROCS)' -parallel 8 ./internal/test/faults
+
+.PHONY: clients
+clients: ## strict type checks and unit tests of the Python and TypeScript clients; needs mypy, python3-httpx, node, tsc
+	cd client/python && $(PYTHON) -m mypy --strict --cache-dir=/dev/null && $(PYTHON) -B -m unittest
+	cd client/typescript && $(TSC) --strict -p . && $(TSC) --strict -p test && node test/client.test.mjs
+
+.PHONY: conformance
+conformance: ## all clients against real nodes; needs the tools of dist and clients, python3-pip, nginx, haproxy
+	$(SYSTEM_TEST) -exec 'env GOMAXPROCS=$(SYSTEM_GOMAXPROCS)' -parallel 16 ./internal/test/conformance
 
 .PHONY: dynamodb
 dynamodb: ## DynamoDB's API with the AWS SDKs and the AWS CLI; needs python3-boto3, awscli

@@ -1,0 +1,306 @@
+//go:build system && linux
+
+package conformance
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/client"
+)
+
+// featureScenarios begin with a client that is connected to one node, with TLS and a password.
+var featureScenarios = scenarios{
+	"put, get and delete":   (*scenario).putGetDelete,
+	"levels and receipts":   (*scenario).levelsAndReceipts,
+	"siblings":              (*scenario).mergeSiblings,
+	"conditions":            (*scenario).conditions,
+	"session":               (*scenario).session,
+	"pages":                 (*scenario).pages,
+	"batch":                 (*scenario).batch,
+	"transaction":           (*scenario).transaction,
+	"awkward keys":          (*scenario).awkwardKeys,
+	"awkward values":        (*scenario).awkwardValues,
+	"invalid names":         (*scenario).invalidNames,
+	"passwords":             (*scenario).passwords,
+	"untrusted certificate": (*scenario).untrustedCertificate,
+}
+
+func (s *scenario) putGetDelete() {
+	get := s.command("get", siblings, "")
+	missing := s.do(get)
+	assert.Empty(s, missing.Values)
+	assert.Equal(s, api.NoContext, missing.Context)
+
+	s.do(s.command("put", siblings, "a,b").with(Options{ContentType: "text/csv", TTLMS: time.Hour.Milliseconds()}))
+	found := s.do(get)
+	require.Equal(s, []string{"a,b"}, found.texts())
+	assert.Equal(s, []string{"text/csv"}, found.ContentTypes)
+	assert.WithinDuration(s, time.Now().Add(time.Hour), s.read(siblings, s.key).Values[0].Expires, patience)
+
+	s.do(s.command("delete", siblings, ""))
+	assert.Empty(s, s.do(get).Values)
+	assert.Equal(s, []string{`{"n":1}`}, s.do(s.increment().with(Options{ReturnValue: true})).texts())
+}
+
+func (s *scenario) levelsAndReceipts() {
+	written := s.do(s.command("put", siblings, "v").with(Options{W: "one", DW: "1", FullReceipt: true})).Receipt
+	assert.Equal(s, 3, written.N)
+	assert.Equal(s, 1, written.Required)
+	assert.Positive(s, written.Durable)
+	assert.NotEmpty(s, written.Replicas)
+	assert.Equal(s, 2, s.do(s.command("get", siblings, "")).Receipt.Required)
+	assert.Equal(s, 1, s.do(s.command("get", merged, "").with(Options{R: "1"})).Receipt.Required, "of a missing key")
+	s.failWith(api.CodeInvalidArgument, api.NotApplied, s.command("put", siblings, "v").with(Options{W: "1", DW: "2"}))
+}
+
+func (s *scenario) mergeSiblings() {
+	for _, value := range []string{"a", "b"} {
+		s.do(s.command("put", siblings, value).with(Options{Context: api.NoContext}))
+	}
+	assert.ElementsMatch(s, []string{"a", "b"}, s.do(s.command("get", siblings, "")).texts())
+
+	s.openProxied().writes.always(after(func() { s.store(siblings, s.key, "concurrent") }))
+	s.do(s.command("update", siblings, "c"))
+	assert.ElementsMatch(s, []string{"abc", "concurrent"}, s.stored(siblings, s.key))
+}
+
+func (s *scenario) conditions() {
+	create := s.command("put", linearizable, "first").with(Options{IfAbsent: true})
+	unchanged := Options{IfMatch: s.do(create).Context}
+	s.failWith(api.CodePreconditionFailed, api.NotApplied, create)
+	s.do(s.command("put", linearizable, "second").with(unchanged))
+	s.failWith(api.CodePreconditionFailed, api.NotApplied, s.command("delete", linearizable, "").with(unchanged))
+	assert.Equal(s, []string{"second"}, s.stored(linearizable, s.key))
+}
+
+func (s *scenario) session() {
+	p := s.startProxy()
+	open := s.openCommand(p.urls[0])
+	open.Session = true
+	s.do(open)
+	s.do(s.command("put", siblings, "mine"))
+	s.store(siblings, s.key, "unseen")
+	written := s.do(s.command("put", siblings, "mine again"))
+	assert.ElementsMatch(s, []string{"mine again", "unseen"}, s.do(s.command("get", siblings, "")).texts())
+	read := p.reads.requests()[0].request
+	assert.Equal(s, written.Context, cmp.Or(read.Header.Get("Rondo-Context"), read.URL.Query().Get("context")), "the read's context")
+
+	s.do(s.command("put", siblings, "both"))
+	assert.Equal(s, []string{"both"}, s.stored(siblings, s.key))
+}
+
+// pages lists keys in pages of at most two. The second page of each listing must come from another node.
+func (s *scenario) pages() {
+	prefix := s.key + "/"
+	var keys []string
+	for _, name := range strings.Fields("a b c d e f") {
+		keys = append(keys, prefix+name)
+		s.store(sorted, prefix+name, fmt.Sprintf(`{"owner":"%s &+","name":%q}`, s.key, name))
+	}
+	shortPage := func(x *exchange) {
+		if query := x.request.URL.Query(); query.Get("limit") != "1" {
+			query.Set("limit", "2")
+			x.request.URL.RawQuery = query.Encode()
+		}
+		pass(x)
+	}
+	list := func(c Command) []string {
+		p := s.openProxied()
+		p.reads.next(shortPage, truncate)
+		p.reads.always(shortPage)
+		c.Bucket = sorted
+		return s.do(c).keys()
+	}
+
+	assert.ElementsMatch(s, keys, list(Command{Op: "list", Prefix: []byte(s.key)}))
+	for _, all := range []Command{
+		{Op: "group", Prefix: []byte(prefix)},
+		{Op: "find", By: sortedIndex, Is: []string{s.key + " &+"}},
+	} {
+		middle := all
+		middle.From = "b"
+		middle.To = "e"
+		assert.Equal(s, keys[1:4], list(middle), all.Op)
+		last := all
+		last.Reverse = true
+		last.Limit = 3
+		assert.Equal(s, []string{keys[5], keys[4], keys[3]}, list(last), all.Op)
+	}
+}
+
+// operation returns an operation of a batch, on the scenario's key with a suffix.
+func (s *scenario) operation(action api.TxnAction, suffix, value string) Operation {
+	return Operation{Action: action, Key: []byte(s.key + suffix), Value: []byte(value)}
+}
+
+func batchOf(bucket string, operations ...Operation) Command {
+	return Command{Op: "batch", Bucket: bucket, Operations: operations}
+}
+
+func commitOf(operations ...Operation) Command {
+	for i := range operations {
+		operations[i].Bucket = linearizable
+	}
+	return Command{Op: "commit", Operations: operations}
+}
+
+func (s *scenario) batch() {
+	s.store(merged, s.key+"read", `{"a":1}`)
+	s.store(merged, s.key+"deleted", `{"a":1}`)
+	results := s.do(batchOf(merged,
+		s.operation("patch", "invalid", `{"n":{"$unknown":1}}`),
+		s.operation("get", "read", ""),
+		s.operation("get", "missing", ""),
+		s.operation("delete", "deleted", ""),
+		s.operation("patch", "", addOne),
+	)).Objects
+	require.Len(s, results, 5)
+	require.NotNil(s, results[0].Error)
+	assert.Equal(s, api.NotApplied, results[0].Error.Outcome)
+	for _, result := range results[1:] {
+		assert.Nil(s, result.Error)
+	}
+	assert.Equal(s, []string{`{"a":1}`}, results[1].texts())
+	assert.Empty(s, results[2].Values)
+	assert.Empty(s, s.stored(merged, s.key+"deleted"))
+	s.assertCount(merged, 1)
+}
+
+func (s *scenario) transaction() {
+	written := s.do(commitOf(s.operation("put", "\xff", " 1.0"), s.operation("put", "b", "\x00\xff"))).Objects
+	require.Len(s, written, 2)
+	read := s.do(commitOf(s.operation("get", "\xff", ""), s.operation("get", "b", ""))).Objects
+	require.Len(s, read, 2)
+	assert.Equal(s, []string{" 1.0"}, read[0].texts())
+	assert.Equal(s, []string{"\x00\xff"}, read[1].texts())
+
+	check := s.operation("check", "b", "")
+	check.Context = written[1].Context
+	increment := commitOf(check, s.operation("patch", "", addOne))
+	s.do(increment)
+	s.do(commitOf(s.operation("delete", "b", "")))
+	s.failWith(api.CodePreconditionFailed, api.NotApplied, increment)
+	s.assertCount(linearizable, 1)
+}
+
+var awkwardKeys = []string{
+	".", "..", "../other/key", "a/./b", "a//b", "/", "a/", "a/b", "a%2Fb", "%", "%2e%2e", `a\b`,
+	"a b", "a+b", " ", "?x=1&key=y#z", `";'`, "\x00", "a\r\nb", "__proto__",
+	"\u00e9", "e\u0301", "\U0001F375", "\ufeffa", "\u2028", "\ufffd", "\xff\xfe", "\xed\xa0\x80",
+	strings.Repeat("\u00e9", 1024),
+}
+
+func (s *scenario) awkwardKeys() {
+	bucket := s.key
+	want := watchView{}
+	var gets []Operation
+	for i, key := range awkwardKeys {
+		value := strconv.Itoa(i)
+		s.do(Command{Op: "put", Bucket: bucket, Key: []byte(key), Value: []byte(value)})
+		require.Equal(s, []string{value}, s.stored(bucket, key), "put %q", key)
+		assert.Equal(s, []string{value}, s.do(Command{Op: "get", Bucket: bucket, Key: []byte(key)}).texts(), "get %q", key)
+		gets = append(gets, Operation{Action: "get", Key: []byte(key)})
+		want[key] = value
+	}
+
+	results := s.do(batchOf(bucket, gets...)).Objects
+	require.Len(s, results, len(gets))
+	for i, key := range awkwardKeys {
+		assert.Equal(s, []string{want[key]}, results[i].texts(), "get %q in a batch", key)
+	}
+	require.ElementsMatch(s, awkwardKeys, s.do(Command{Op: "list", Bucket: bucket}).keys())
+	assert.Equal(s, []string{"\xff\xfe"}, s.do(Command{Op: "list", Bucket: bucket, Prefix: []byte("\xff")}).keys())
+	s.do(Command{Op: "watch", Bucket: bucket})
+	s.watchUntil(watchView{}, want)
+}
+
+var awkwardValues = []string{
+	"", "null", "false", `""`, `"text"`, "text", "NaN", "9007199254740993", "[1.0,1e400,-0]",
+	" {\r\n\t\"b\": 1, \"2\": 2, \"b\": 3 }\n", `"\u00e9\/\ud800"`, `{"__proto__":{"value":"}\"","values":[]}}`,
+	`1},{"delete":"other"`, "\ufefftext", "\"\u2028\u0085\"", "\x00\xff\xfe",
+	strings.Repeat("\U0001F375", 40_000), strings.Repeat("\xff", 200_000),
+}
+
+// awkwardValues sends each value through all kinds of requests and responses.
+func (s *scenario) awkwardValues() {
+	prefix := []byte(s.key + "/")
+	s.store(sorted, string(prefix), "first")
+	s.do(Command{Op: "watch", Bucket: sorted, Prefix: prefix})
+	s.do(Command{Op: "next"}) // further changes arrive on the stream, not in a listing
+
+	for i, value := range awkwardValues {
+		put := s.operation("put", fmt.Sprintf("/%02d", i), value)
+		check := func(call string, got []string) {
+			require.Len(s, got, 1, "%s of %.60q", call, value)
+			assert.True(s, got[0] == value, "%s of %.60q: got %.60q", call, value, got[0])
+		}
+		s.do(Command{Op: "put", Bucket: sorted, Key: put.Key, Value: put.Value})
+		check("put", s.stored(sorted, string(put.Key)))
+		check("get", s.do(Command{Op: "get", Bucket: sorted, Key: put.Key}).texts())
+		check("group", s.only(Command{Op: "group", Bucket: sorted, Prefix: put.Key}).texts())
+		check("watch", s.nextValuesOf(put.Key))
+		s.only(batchOf(siblings, put))
+		check("batched put", s.stored(siblings, string(put.Key)))
+		check("batched get", s.only(batchOf(sorted, Operation{Action: "get", Key: put.Key})).texts())
+	}
+}
+
+// only returns the one object that a command must return.
+func (s *scenario) only(c Command) Reply {
+	s.Helper()
+	objects := s.do(c).Objects
+	require.Len(s, objects, 1)
+	require.Nil(s, objects[0].Error)
+	return objects[0]
+}
+
+// nextValuesOf waits until the watch reports that a key exists.
+func (s *scenario) nextValuesOf(key []byte) []string {
+	for {
+		change := s.do(Command{Op: "next"})
+		if bytes.Equal(change.Key, key) && len(change.Values) > 0 {
+			return change.texts()
+		}
+	}
+}
+
+func (s *scenario) invalidNames() {
+	assert.Equal(s, api.CodeInvalidArgument, s.fail(Command{Op: "get", Bucket: siblings}).Code, "an empty key")
+	s.failWith(api.CodeInvalidArgument, api.NotApplied, Command{Op: "delete", Bucket: siblings})
+	for _, bucket := range []string{"", ".", "..", "a/b", "../kv/a", "a?b"} {
+		s.failWith(api.CodeInvalidArgument, api.NotApplied, s.command("put", bucket, "v"))
+	}
+}
+
+func (s *scenario) passwords() {
+	wrong := s.openCommand(s.nodes[0].URL())
+	wrong.Password = "wr\u00f6ng \u2603"
+	s.do(wrong)
+	s.failWith("unauthenticated", api.NotApplied, s.increment())
+	s.do(Command{Op: "watch", Bucket: siblings})
+	assert.EqualValues(s, "unauthenticated", s.fail(Command{Op: "next"}).Code)
+
+	s.fail(s.openCommand("http://192.0.2.1:7070")) // it would send the password without encryption
+}
+
+func (s *scenario) untrustedCertificate() {
+	impostor := httptest.NewUnstartedServer(http.NotFoundHandler())
+	impostor.Config.ErrorLog = log.New(io.Discard, "", 0)
+	impostor.StartTLS()
+	defer impostor.Close()
+	s.open(impostor.URL)
+	s.failWith(client.CodeUnreachable, api.NotApplied, s.increment())
+}
