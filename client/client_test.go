@@ -45,6 +45,19 @@ func serve(t *testing.T, handler http.HandlerFunc, before ...string) *Client {
 	return c.Prefer(0)
 }
 
+func TestWritesThatAProxyRefusesAreNotApplied(t *testing.T) {
+	c := serve(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) })
+	var e *Error
+
+	_, err := c.Put(t.Context(), "b", "k", nil)
+	require.ErrorAs(t, err, &e)
+	assert.Equal(t, api.NotApplied, e.Outcome)
+
+	_, err = c.Update(t.Context(), "b", "k", func([]api.Value) ([]byte, error) { return nil, nil })
+	require.ErrorAs(t, err, &e)
+	assert.Equal(t, api.NotApplied, e.Outcome, "after the read has failed")
+}
+
 func TestPreferAcceptsAnyNumber(t *testing.T) {
 	c, err := New(Config{Nodes: []string{"a:7070", "b:7070", "c:7070"}})
 	require.NoError(t, err)
@@ -149,7 +162,7 @@ func TestProblems(t *testing.T) {
 		{409, "", `{"code":"too_many_siblings","outcome":"not_applied"}`, "too_many_siblings", "not_applied", ""},
 		{409, "", `{"code":"read_only","detail":"write to eu","outcome":"not_applied"}`, "read_only", "not_applied", "write to eu (409 read_only)"},
 		{502, "", "<html>bad gateway</html>", "", "unknown", ""},
-		{413, "", "too large", "", "", ""},
+		{413, "", "too large", "", "not_applied", ""},
 		{302, "", "", "", "", ""},
 	}
 	for _, test := range tests {
