@@ -29,21 +29,17 @@ const (
 	killTimeout = time.Second
 )
 
-// measure runs the selected parts. The systems take turns, and each round starts with another one,
-// so that a machine whose speed drifts favours none of them.
-func measure(ctx context.Context, opts options) (results, error) {
-	setting, err := describeSetting(opts)
-	if err != nil {
-		return results{}, err
-	}
+// measureSmall runs the selected parts that use the small data set. The systems take turns, and each
+// round starts with another one, so that a machine whose speed drifts favours none of them.
+func measureSmall(ctx context.Context, opts options, setting setting) (results, error) {
 	var measured results
-	if slices.Contains(opts.parts, partThroughput) {
+	if opts.selects(partThroughput) {
 		measured.Throughput = &part[throughputRun]{Setting: setting}
 	}
-	if slices.Contains(opts.parts, partLatency) {
+	if opts.selects(partLatency) {
 		measured.Latency = &part[latencyRun]{Setting: setting}
 	}
-	if slices.Contains(opts.parts, partKill) {
+	if opts.selects(partKill) {
 		measured.Kill = &part[killRun]{Setting: setting}
 	}
 
@@ -73,7 +69,11 @@ func describeSetting(opts options) (setting, error) {
 		Threads:  opts.threads,
 		Duration: opts.duration.String(),
 	}
-	for _, system := range opts.systems {
+	systems := opts.systems
+	if opts.selects(largeParts...) {
+		systems = largeSystems
+	}
+	for _, system := range systems {
 		if system != systemEtcd {
 			if _, err := exec.LookPath(opts.rondoBinary); err != nil {
 				return s, fmt.Errorf("%w; run \"make bench-ycsb\", or set -rondo", err)
@@ -97,14 +97,14 @@ type round struct {
 	results results // the round adds its runs to the parts that are not nil
 }
 
-func (r round) logf(format string, args ...any) {
-	log.Printf("round %d/%d  %-12s  %s", r.Round, r.opts.rounds, r.System, fmt.Sprintf(format, args...))
+func (id runID) logf(format string, args ...any) {
+	log.Printf("round %d  %-12s  %s", id.Round, id.System, fmt.Sprintf(format, args...))
 }
 
 // logFailures shows why operations failed. The results only keep their number.
-func (r round) logFailures(o outcome) {
+func (id runID) logFailures(o outcome) {
 	if o.failed > 0 {
-		r.logf("      %d operations failed, the first with: %v", o.failed, o.firstError)
+		id.logf("      %d operations failed, the first with: %v", o.failed, o.firstError)
 	}
 }
 
@@ -115,7 +115,7 @@ func (r round) selected(w workload) bool {
 
 func (r round) run(ctx context.Context) error {
 	// D is last, as YCSB recommends, because it adds records.
-	workloads := filter([]workload{workloadA, workloadB, workloadC, workloadF, workloadD}, r.selected)
+	workloads := filter([]workload{workloadA, workloadB, workloadC, workloadUniform, workloadF, workloadD}, r.selected)
 	needsCluster := r.selected(workloadLoad) || len(workloads) > 0 || r.results.Latency != nil || r.results.Kill != nil
 	if needsCluster {
 		r.logf("starting a cluster and loading %d records", r.opts.records)
@@ -173,17 +173,8 @@ func (r round) newDriver(c cluster, w workload) (driver, error) {
 	return driver{generator: generator, db: c.binding(), threads: r.opts.threads}, err
 }
 
-// loadUnmeasured fails if an insert does, because no result would show that.
 func (r round) loadUnmeasured(ctx context.Context, c cluster) error {
-	d, err := r.newDriver(c, workloadLoad)
-	if err != nil {
-		return err
-	}
-	o := d.insert(ctx, r.opts.records)
-	if o.failed > 0 {
-		return fmt.Errorf("load the records: %d inserts failed, the first with: %w", o.failed, o.firstError)
-	}
-	return ctx.Err()
+	return forEachBatch(ctx, workloadLoad, r.opts.records, c.insertBatch)
 }
 
 func (r round) measureLoad(ctx context.Context, c cluster) error {
@@ -191,9 +182,14 @@ func (r round) measureLoad(ctx context.Context, c cluster) error {
 	if err != nil {
 		return err
 	}
-	return r.measureThroughput(ctx, c, workloadLoad, func() outcome {
+	run, err := r.measureThroughput(ctx, c, workloadLoad, func() outcome {
 		return d.insert(ctx, r.opts.records)
 	})
+	if err != nil {
+		return err
+	}
+	r.results.Throughput.add(run)
+	return nil
 }
 
 func (r round) measureWorkload(ctx context.Context, c cluster, w workload) error {
@@ -201,20 +197,30 @@ func (r round) measureWorkload(ctx context.Context, c cluster, w workload) error
 	if err != nil {
 		return err
 	}
+	run, err := r.measureClosedLoop(ctx, c, w, d)
+	if err != nil {
+		return err
+	}
+	r.results.Throughput.add(run)
+	return nil
+}
+
+func (r round) measureClosedLoop(ctx context.Context, c cluster, w workload, d driver) (throughputRun, error) {
 	warm := d.closedLoop(ctx, warmUp)
 	return r.measureThroughput(ctx, c, w, func() outcome {
 		o := d.closedLoop(ctx, r.opts.duration)
-		o.failed += warm.failed
-		if warm.firstError != nil {
-			o.firstError = warm.firstError
-		}
+		o.addFailures(warm)
 		return o
 	})
 }
 
-// measureThroughput records the throughput and CPU time of drive.
-func (r round) measureThroughput(ctx context.Context, c cluster, w workload, drive func() outcome) error {
+// measureThroughput returns the throughput of drive, and what it has cost.
+func (r round) measureThroughput(ctx context.Context, c cluster, w workload, drive func() outcome) (run throughputRun, err error) {
 	work := func() error {
+		compactions, err := c.compactions(ctx)
+		if err != nil {
+			return err
+		}
 		before, err := readCPUUsage(c)
 		if err != nil {
 			return err
@@ -229,7 +235,7 @@ func (r round) measureThroughput(ctx context.Context, c cluster, w workload, dri
 		}
 
 		operations := float64(len(o.succeeded))
-		run := throughputRun{
+		run = throughputRun{
 			runID:        r.runID,
 			Workload:     w.name,
 			OpsPerSecond: math.Round(o.rate()),
@@ -237,16 +243,18 @@ func (r round) measureThroughput(ctx context.Context, c cluster, w workload, dri
 			ClientMicros: math.Round(float64((after.client - before.client).Microseconds()) / operations),
 			Failed:       o.failed,
 		}
-		r.results.Throughput.add(run)
-		r.logf("%-4s  %6.0f ops/s  CPU per operation: servers %.0f µs, client %.0f µs", w.title, run.OpsPerSecond, run.ServerMicros, run.ClientMicros)
+		r.logf("%-10s  %6.0f ops/s  CPU per operation: servers %.0f µs, client %.0f µs", w.title, run.OpsPerSecond, run.ServerMicros, run.ClientMicros)
 		r.logFailures(o)
-		return nil
+		run.footprint, err = readFootprint(ctx, c, compactions)
+		return err
 	}
 	if r.opts.profileDir == "" {
-		return work()
+		err = work()
+		return run, err
 	}
 	pathPrefix := filepath.Join(r.opts.profileDir, fmt.Sprintf("%s-%s-%d", r.System, w.name, r.Round))
-	return withProfiles(ctx, c, pathPrefix, r.opts.duration, work)
+	err = withProfiles(ctx, c, pathPrefix, r.opts.duration, work)
+	return run, err
 }
 
 // measureLatency runs workload A at each rate.
@@ -260,16 +268,9 @@ func (r round) measureLatency(ctx context.Context, c cluster) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if len(o.succeeded) == 0 {
-			return fmt.Errorf("latency at %d ops/s: every operation failed, the first with: %w", rate, o.firstError)
-		}
-		run := latencyRun{
-			runID:        r.runID,
-			Rate:         rate,
-			OpsPerSecond: math.Round(o.rate()),
-			P50Millis:    percentileMillis(o.succeeded, 50),
-			P99Millis:    percentileMillis(o.succeeded, 99),
-			Failed:       o.failed,
+		run, err := newLatencyRun(r.runID, rate, o)
+		if err != nil {
+			return err
 		}
 		r.results.Latency.add(run)
 		r.logf("A at %d ops/s: achieved %.0f ops/s, p50 %.2f ms, p99 %.2f ms", rate, run.OpsPerSecond, run.P50Millis, run.P99Millis)
@@ -278,15 +279,29 @@ func (r round) measureLatency(ctx context.Context, c cluster) error {
 	return nil
 }
 
-// percentileMillis returns a percentile of the latencies by the nearest-rank method, in
-// milliseconds with two decimals. There must be at least one sample.
-func percentileMillis(samples []sample, percent int) float64 {
+func newLatencyRun(id runID, rate int, o outcome) (latencyRun, error) {
+	if len(o.succeeded) == 0 {
+		return latencyRun{}, fmt.Errorf("latency at %d ops/s: every operation failed, the first with: %w", rate, o.firstError)
+	}
+	return latencyRun{
+		runID:        id,
+		Rate:         rate,
+		OpsPerSecond: math.Round(o.rate()),
+		P50Millis:    quantileMillis(o.succeeded, 500),
+		P99Millis:    quantileMillis(o.succeeded, 990),
+		Failed:       o.failed,
+	}, nil
+}
+
+// quantileMillis returns a quantile of the latencies by the nearest-rank method, in milliseconds
+// with two decimals. There must be at least one sample.
+func quantileMillis(samples []sample, perMille int) float64 {
 	latencies := make([]time.Duration, len(samples))
 	for i, s := range samples {
 		latencies[i] = s.latency
 	}
 	slices.Sort(latencies)
-	rank := (len(latencies)*percent + 99) / 100
+	rank := (len(latencies)*perMille + 999) / 1000
 	return math.Round(float64(latencies[rank-1].Microseconds())/10) / 100
 }
 

@@ -37,6 +37,7 @@ type seriesStyle struct {
 var (
 	seriesStyles = map[string]seriesStyle{
 		systemRondo:        {color: color.RGBA{R: 0x00, G: 0x72, B: 0xb2, A: 0xff}, marker: draw.CircleGlyph{}},
+		systemHTTP:         {color: color.RGBA{R: 0x00, G: 0x9e, B: 0x73, A: 0xff}, marker: draw.RingGlyph{}, dashes: []vg.Length{6, 2, 2, 2}},
 		systemLinearizable: {color: color.RGBA{R: 0x56, G: 0xb4, B: 0xe9, A: 0xff}, marker: draw.BoxGlyph{}, dashes: []vg.Length{6, 2}},
 		systemEtcd:         {color: color.RGBA{R: 0xe6, G: 0x9f, B: 0x00, A: 0xff}, marker: draw.PyramidGlyph{}, dashes: []vg.Length{2, 2}},
 	}
@@ -57,11 +58,11 @@ type legendEntry struct {
 	thumbnails []plot.Thumbnailer
 }
 
-// writeCharts writes an SVG file for each part that has runs.
+// writeCharts writes the SVG files. The throughput chart shows the largest data set that has runs.
 func writeCharts(dir string, r results) error {
 	builders := map[string]func() (chart, error){}
-	if r.Throughput != nil {
-		builders[partThroughput] = func() (chart, error) { return throughputChart(r.Throughput) }
+	if p := cmp.Or(r.Large, r.Throughput); p != nil {
+		builders[partThroughput] = func() (chart, error) { return throughputChart(p) }
 	}
 	if r.Latency != nil {
 		builders[partLatency] = func() (chart, error) { return latencyChart(r.Latency.Runs) }
@@ -82,10 +83,10 @@ func writeCharts(dir string, r results) error {
 }
 
 func throughputChart(p *part[throughputRun]) (chart, error) {
-	const barWidth vg.Length = 23
 	workloads := measuredWorkloads(p.Runs)
 	systems := measuredSystems(p.Runs)
-	c := chart{title: fmt.Sprintf("YCSB throughput: three nodes and the client on %d cores (higher is better)", p.Setting.Cores)}
+	barWidth := min(48, chartWidth*3/4/vg.Length(len(workloads)*len(systems)))
+	c := chart{title: fmt.Sprintf("YCSB with %s records: three nodes and the client on %d cores (higher is better)", formatCount(float64(p.Setting.Records)), p.Setting.Cores)}
 	bars := newPlot("", "Operations per second")
 
 	for i, system := range systems {
@@ -116,11 +117,15 @@ func throughputChart(p *part[throughputRun]) (chart, error) {
 		}
 		labels.Offset = vg.Point{X: offset, Y: 3}
 		for j := range labels.TextStyle {
-			labels.TextStyle[j] = textStyle(8)
+			labels.TextStyle[j] = textStyle(min(11, barWidth*0.35))
 			labels.TextStyle[j].XAlign = text.XCenter
 		}
 		bars.Add(series, labels)
-		c.legend = append(c.legend, legendEntry{systemTitles[system], []plot.Thumbnailer{series}})
+		title := systemTitles[system]
+		if system == systemRondo && slices.Contains(systems, systemHTTP) {
+			title += ", Go client"
+		}
+		c.legend = append(c.legend, legendEntry{title, []plot.Thumbnailer{series}})
 	}
 
 	var names []string

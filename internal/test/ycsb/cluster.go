@@ -13,15 +13,17 @@ import (
 // The systems, by their names in flags and results.
 const (
 	systemRondo        = "rondo"
+	systemHTTP         = "http"
 	systemLinearizable = "linearizable"
 	systemEtcd         = "etcd"
 )
 
 var (
-	allSystems = []string{systemRondo, systemLinearizable, systemEtcd}
+	allSystems = []string{systemRondo, systemHTTP, systemLinearizable, systemEtcd}
 
 	systemTitles = map[string]string{
 		systemRondo:        "Rondo",
+		systemHTTP:         "Rondo, plain HTTP",
 		systemLinearizable: "Rondo, linearizable",
 		systemEtcd:         "etcd",
 	}
@@ -37,8 +39,13 @@ type cluster interface {
 	// binding returns the client, which all threads share.
 	binding() ycsb.DB
 	nodes() []node
+	// insertBatch is a batchFunc that writes the records as the binding would.
+	insertBatch(ctx context.Context, records []record) error
 	// busiestNode returns the node whose loss disturbs the client most.
 	busiestNode(ctx context.Context) (node, error)
+	// compactions returns how many compactions the nodes have run since they started, without
+	// memtable flushes.
+	compactions(ctx context.Context) (int, error)
 	// stop closes the client, and returns when all nodes have ended.
 	stop() error
 }
@@ -66,13 +73,11 @@ func withCluster(ctx context.Context, opts options, system string, layout keyLay
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 
-	startCtx, cancel := context.WithTimeout(ctx, startTimeout)
-	defer cancel()
 	var c cluster
 	if system == systemEtcd {
-		c, err = startEtcd(startCtx, opts, dir)
+		c, err = startEtcd(ctx, opts, dir)
 	} else {
-		c, err = startRondo(startCtx, opts, dir, system, layout)
+		c, err = startRondo(ctx, opts, dir, system, layout)
 	}
 	if err != nil {
 		return fmt.Errorf("start the cluster: %w", err)

@@ -21,6 +21,10 @@ type driver struct {
 	db        ycsb.DB
 	threads   int
 	timeout   time.Duration // per operation; 0 = none
+
+	// samples is empty, with room for the samples of a run if their number is known. Copying them to a
+	// larger slice would stall all threads, and show up in the tail latency.
+	samples []sample
 }
 
 // sample describes one operation.
@@ -40,6 +44,14 @@ type outcome struct {
 // rate returns the successful operations per second.
 func (o outcome) rate() float64 {
 	return float64(len(o.succeeded)) / o.elapsed.Seconds()
+}
+
+// addFailures counts the failures of the warm-up before a run as its own.
+func (o *outcome) addFailures(warm outcome) {
+	o.failed += warm.failed
+	if warm.firstError != nil {
+		o.firstError = warm.firstError
+	}
 }
 
 // schedule blocks until a thread should start its next operation, and returns when that operation
@@ -68,19 +80,20 @@ func (d driver) closedLoop(ctx context.Context, duration time.Duration) outcome 
 // omission. The run lasts longer than duration if the database falls behind.
 func (d driver) openLoop(ctx context.Context, rate int, duration time.Duration) outcome {
 	count := int(float64(rate) * duration.Seconds())
-	queue := make(chan time.Time, count)
+	d.samples = make([]sample, 0, count)
+	queue := make(chan time.Duration, count) // since start; the garbage collector would scan a time.Time
+	start := time.Now()
 	go func() {
 		defer close(queue)
-		start := time.Now()
 		for i := 0; i < count && ctx.Err() == nil; i++ {
-			due := start.Add(time.Duration(i) * time.Second / time.Duration(rate))
-			sleepUntil(due)
+			due := time.Duration(i) * time.Second / time.Duration(rate)
+			sleepUntil(start.Add(due))
 			queue <- due
 		}
 	}()
 	return d.run(ctx, d.generator.DoTransaction, func() (time.Time, bool) {
 		due, ok := <-queue
-		return due, ok
+		return start.Add(due), ok
 	})
 }
 
@@ -108,6 +121,7 @@ func (d driver) run(ctx context.Context, do operation, next schedule) outcome {
 		mu      sync.Mutex // guards total
 		total   outcome
 	)
+	total.succeeded = d.samples
 	start := time.Now()
 	record := func(due time.Time, err error) {
 		now := time.Now()

@@ -97,11 +97,10 @@ func TestLatencyIncludesTheWaitForAThread(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 			return nil
 		}
-		o := d.run(t.Context(), slow, dueAt(time.Now(), 100))
-		p50 := percentileMillis(o.succeeded, 50)
-		p99 := percentileMillis(o.succeeded, 99)
-		assert.Equal(t, 500.0, p50)
-		assert.Equal(t, 990.0, p99)
+		o := d.run(t.Context(), slow, dueAt(time.Now(), 1000))
+		assert.Equal(t, 5000.0, quantileMillis(o.succeeded, 500))
+		assert.Equal(t, 9900.0, quantileMillis(o.succeeded, 990))
+		assert.Equal(t, 9990.0, quantileMillis(o.succeeded, 999))
 	})
 }
 
@@ -116,4 +115,28 @@ func TestStalledRunEnds(t *testing.T) {
 		assert.EqualValues(t, 20, o.failed)
 		assert.ErrorIs(t, o.firstError, context.Canceled)
 	})
+}
+
+func TestBatchesHaveEachKeyOfTheLoadOnce(t *testing.T) {
+	const records = 10*batchSize + 7
+	for _, w := range []workload{workloadLoad, workloadKeys} {
+		db := &memoryDB{}
+		newTestDriver(t, workloadLoad, records, db).insert(t.Context(), records)
+		err := forEachBatch(t.Context(), w, records, func(_ context.Context, batch []record) error {
+			for _, r := range batch {
+				_, found := db.keys.LoadAndDelete(r.key)
+				assert.True(t, found, "%s: key %s is unknown or repeated", w.title, r.key)
+			}
+			return nil
+		})
+		require.NoError(t, err)
+		for key := range db.keys.Range {
+			t.Errorf("%s: key %s is in no batch", w.title, key)
+		}
+	}
+}
+
+func TestFailedBatchFailsTheLoad(t *testing.T) {
+	err := forEachBatch(t.Context(), workloadLoad, 100, func(context.Context, []record) error { return assert.AnError })
+	assert.ErrorIs(t, err, assert.AnError)
 }

@@ -19,13 +19,22 @@ import (
 	"github.com/rondodb/rondo/cmd/rondo/lab/proc"
 )
 
-// etcdCluster is a cluster of etcd with default settings, and go-ycsb's own binding.
+const (
+	// etcdDataFiles matches the files from which a cluster serves reads, in its directory.
+	etcdDataFiles = "*/member/snap/db"
+
+	// etcdQuota is the largest that etcd recommends. The large data set would outgrow the default.
+	etcdQuota = 8 << 30
+)
+
+// etcdCluster is a cluster of etcd with default settings except for its quota, and go-ycsb's own
+// binding.
 //
 // That binding cannot scan. It compares the number of records that it asked for with the response's
 // Count, which is the number of all keys in the range regardless of the limit, and so fails.
 type etcdCluster struct {
 	members []*etcdMember
-	admin   *clientv3.Client // asks for the members' status
+	admin   *clientv3.Client // asks for the members' status, and loads batches
 	db      ycsb.DB
 }
 
@@ -36,7 +45,12 @@ type etcdMember struct {
 	exited  chan struct{} // closed when the process has ended
 }
 
-func startEtcd(ctx context.Context, opts options, dir string) (cluster, error) {
+func startEtcd(ctx context.Context, opts options, dir string) (*etcdCluster, error) {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
 	c := &etcdCluster{}
 	if err := c.start(ctx, opts, dir); err != nil {
 		return nil, errors.Join(err, c.stop())
@@ -69,6 +83,7 @@ func (c *etcdCluster) start(ctx context.Context, opts options, dir string) error
 			"--listen-peer-urls", peerURLs[i],
 			"--initial-advertise-peer-urls", peerURLs[i],
 			"--initial-cluster", strings.Join(initialCluster, ","),
+			fmt.Sprintf("--quota-backend-bytes=%d", etcdQuota),
 			fmt.Sprintf("--enable-pprof=%t", opts.profileDir != ""),
 		)
 		if err != nil {
@@ -150,6 +165,19 @@ func (c *etcdCluster) nodes() []node {
 	}
 	return nodes
 }
+
+// insertBatch writes the records in one transaction, under the keys that the binding uses.
+func (c *etcdCluster) insertBatch(ctx context.Context, records []record) error {
+	var puts []clientv3.Op
+	for _, r := range records {
+		puts = append(puts, clientv3.OpPut(bucketName+":"+r.key, string(r.value)))
+	}
+	_, err := c.admin.Txn(ctx).Then(puts...).Commit()
+	return err
+}
+
+// compactions returns 0, because etcd does not compact its history by default.
+func (*etcdCluster) compactions(context.Context) (int, error) { return 0, nil }
 
 // busiestNode returns the leader. The client spreads its requests over all members.
 func (c *etcdCluster) busiestNode(ctx context.Context) (node, error) {

@@ -9,10 +9,11 @@
 // the tables and charts depend on nothing but the saved results.
 //
 //   - main.go: flags
-//   - benchmark.go: the rounds and what each measures
+//   - benchmark.go: the rounds with the small data set, and what each measures
+//   - large.go, batches.go, container.go, page_cache.go: the parts with the large data set
 //   - workload.go, driver.go: go-ycsb's generator, and the closed and open loops that drive it
 //   - cluster.go, rondo.go, etcd.go: the systems and their bindings
-//   - usage.go: CPU time and profiles
+//   - usage.go: CPU time, memory and profiles
 //   - results.go, tables.go, charts.go: the saved results and how they are shown
 package main
 
@@ -38,20 +39,31 @@ Usage, from the root of the repository:
   bin/ycsb [flags]
 
 Examples:
-  # Measure everything, and update the documentation. Takes about 11 minutes.
+  # Measure the default parts, and update the documentation after each. Takes about 24 minutes.
   bin/ycsb -save
 
   # Repeat one part, and keep the saved results of the others.
-  bin/ycsb -save -parts kill
+  bin/ycsb -save -parts tail
 
   # Take a quick look at two workloads, with CPU profiles.
   bin/ycsb -parts throughput -systems rondo -workloads a,c -rounds 1 -records 10000 -profiles /tmp/profiles
 
   # See what pipelining in Rondo's client gains.
-  bin/ycsb -parts throughput -systems rondo -rounds 1 -pipelining=false
+  bin/ycsb -parts throughput -systems rondo,http -rounds 1
 
   # Draw the tables and charts again from the saved results.
   bin/ycsb -render
+
+Parts with -records, on new clusters in each round:
+  throughput     the load, and the workloads A to F
+  latency        workload A at each of -rates
+  kill           workload A while a node is killed
+
+Parts with -large-records, which are loaded once:
+  large          workloads A and C and uniform reads, with the Go client and over plain HTTP
+  tail           p99 and p99.9 of workload A at half of etcd's throughput
+  small-cache    uniform reads with a cache of 128 MiB
+  container      peak memory in containers of 1 GiB, during a backup; needs Docker
 
 Flags:
 `
@@ -61,6 +73,17 @@ const (
 	partThroughput = "throughput"
 	partLatency    = "latency"
 	partKill       = "kill"
+	partLarge      = "large"
+	partTail       = "tail"
+	partSmallCache = "small-cache"
+	partContainer  = "container"
+)
+
+// The parts by their data set, in the order in which they run.
+var (
+	smallParts = []string{partThroughput, partLatency, partKill}
+	largeParts = []string{partLarge, partTail, partSmallCache, partContainer}
+	allParts   = slices.Concat(smallParts, largeParts)
 )
 
 // options holds the flags.
@@ -73,8 +96,12 @@ type options struct {
 	records   int
 	threads   int
 	duration  time.Duration
-	// pipelining is the opposite of client.Config.DisablePipelining.
-	pipelining bool
+
+	largeRecords  int
+	largeRounds   int
+	writeDuration time.Duration
+	tailDuration  time.Duration
+	pin           bool
 
 	rondoBinary string
 	etcdBinary  string
@@ -82,6 +109,11 @@ type options struct {
 	docsDir     string
 	save        bool
 	renderOnly  bool
+}
+
+// selects reports whether any of the parts is to be measured.
+func (o options) selects(parts ...string) bool {
+	return slices.ContainsFunc(parts, func(part string) bool { return slices.Contains(o.parts, part) })
 }
 
 func main() {
@@ -112,42 +144,73 @@ func run(ctx context.Context, opts options) error {
 		}
 	}
 
-	measured, err := measure(ctx, opts)
-	if ctx.Err() != nil {
-		return errors.New("interrupted; no results were saved")
+	if opts.selects(partContainer) {
+		if err := checkDocker(); err != nil {
+			return fmt.Errorf("the part %s needs Docker; start it, or select other -parts: %w", partContainer, err)
+		}
 	}
+
+	err := measure(ctx, opts)
+	if ctx.Err() != nil {
+		return errors.New("interrupted; select the unfinished parts with -parts to continue")
+	}
+	return err
+}
+
+// measure prints and saves results as soon as they are complete, so that a later failure loses none.
+func measure(ctx context.Context, opts options) error {
+	setting, err := describeSetting(opts)
 	if err != nil {
 		return err
 	}
-	for _, section := range measured.sections() {
-		fmt.Printf("\n%s", section.markdown)
+	report := func(measured results) error {
+		for _, section := range measured.sections() {
+			fmt.Printf("\n%s\n", section.markdown)
+		}
+		if !opts.save {
+			return nil
+		}
+		return publish(opts.docsDir, measured)
 	}
-	if !opts.save {
+
+	if opts.selects(smallParts...) {
+		measured, err := measureSmall(ctx, opts, setting)
+		if err != nil {
+			return err
+		}
+		if err := report(measured); err != nil {
+			return err
+		}
+	}
+	if !opts.selects(largeParts...) {
 		return nil
 	}
-	return publish(opts.docsDir, measured)
+	return measureLarge(ctx, opts, setting, report)
 }
 
 func parseFlags(args []string) (options, error) {
-	allParts := []string{partThroughput, partLatency, partKill}
 	var opts options
 	flags := flag.NewFlagSet("ycsb", flag.ExitOnError)
 	flags.Usage = func() {
 		fmt.Fprint(flags.Output(), usageText)
 		flags.PrintDefaults()
 	}
-	parts := flags.String("parts", strings.Join(allParts, ","), "what to measure")
-	systems := flags.String("systems", strings.Join(allSystems, ","), "systems to measure; rondo and linearizable are Rondo with an ordinary and a linearizable bucket")
-	workloads := flags.String("workloads", strings.Join(workloadNames(), ","), "workloads of the throughput part")
+	parts := flags.String("parts", partThroughput+","+strings.Join(largeParts, ","), "what to measure")
+	systems := flags.String("systems", "rondo,linearizable,etcd", "systems to measure with -records; linearizable is Rondo with a linearizable bucket, and http is Rondo without pipelining")
+	workloads := flags.String("workloads", "load,a,b,c,d,e,f", "workloads of the throughput part; uniform is C with uniform keys")
 	rates := flags.String("rates", "500,1500,3000,6000", "rates of the latency part, in operations per second")
-	flags.IntVar(&opts.rounds, "rounds", 3, "how often each system is measured, each time on a new cluster")
-	flags.IntVar(&opts.records, "records", 50_000, "records of 1 KB to load")
+	flags.IntVar(&opts.rounds, "rounds", 2, "how often each system is measured with -records, each time on a new cluster")
+	flags.IntVar(&opts.records, "records", 50_000, "records of 1 KB in the small data set")
 	flags.IntVar(&opts.threads, "threads", 64, "client threads")
 	flags.DurationVar(&opts.duration, "duration", 3*time.Second, "how long to measure each workload and each rate")
-	flags.BoolVar(&opts.pipelining, "pipelining", true, "let Rondo's client pipeline its calls, as it does by default")
+	flags.IntVar(&opts.largeRecords, "large-records", 600_000, "records of 1 KB in the large data set")
+	flags.IntVar(&opts.largeRounds, "large-rounds", 2, "how often reads of the large data set are measured")
+	flags.DurationVar(&opts.writeDuration, "write-duration", 25*time.Second, "how long to measure the throughput of workload A with the large data set")
+	flags.DurationVar(&opts.tailDuration, "tail-duration", 5*time.Minute, "how long to measure each system in the tail part")
+	flags.BoolVar(&opts.pin, "pin", false, "lock the large data set in the page cache, for machines that evict unused pages; needs root")
 	flags.StringVar(&opts.rondoBinary, "rondo", "bin/rondo", "`path` of the Rondo binary")
 	flags.StringVar(&opts.etcdBinary, "etcd", "bin/etcd", "`path` of the etcd binary")
-	flags.StringVar(&opts.profileDir, "profiles", "", "write CPU profiles of the client and the nodes to this `directory`, for each workload of the throughput part")
+	flags.StringVar(&opts.profileDir, "profiles", "", "write CPU profiles of the client and the nodes to this `directory`, for each throughput measurement of a single part")
 	flags.StringVar(&opts.docsDir, "docs", "docs", "`directory` of benchmarks.md")
 	flags.BoolVar(&opts.save, "save", false, "replace the saved results of the measured parts, and update the tables and charts")
 	flags.BoolVar(&opts.renderOnly, "render", false, "measure nothing; update the tables and charts from the saved results")
@@ -158,16 +221,14 @@ func parseFlags(args []string) (options, error) {
 	switch {
 	case flags.NArg() > 0:
 		return opts, fmt.Errorf("unexpected argument %q; see -h", flags.Arg(0))
-	case opts.rounds < 1 || opts.threads < 1:
-		return opts, errors.New("-rounds and -threads must be at least 1")
-	case opts.records < 100:
-		return opts, errors.New("-records must be at least 100")
-	case opts.duration < time.Second:
-		return opts, errors.New("-duration must be at least 1s")
+	case min(opts.rounds, opts.largeRounds, opts.threads) < 1:
+		return opts, errors.New("-rounds, -large-rounds and -threads must be at least 1")
+	case min(opts.records, opts.largeRecords) < 100:
+		return opts, errors.New("-records and -large-records must be at least 100")
+	case min(opts.duration, opts.writeDuration, opts.tailDuration) < time.Second:
+		return opts, errors.New("-duration, -write-duration and -tail-duration must be at least 1s")
 	case opts.save && opts.profileDir != "":
 		return opts, errors.New("profiling slows the systems down, so -profiles cannot be combined with -save")
-	case opts.save && !opts.pipelining:
-		return opts, errors.New("the saved results are those of the default settings, so -pipelining=false needs -save=false")
 	}
 
 	var err error
@@ -192,17 +253,32 @@ func parseFlags(args []string) (options, error) {
 
 // checkCombination refuses flags that would have no effect.
 func checkCombination(flags *flag.FlagSet, opts options) error {
-	partOfFlag := map[string]string{"workloads": partThroughput, "profiles": partThroughput, "rates": partLatency}
+	partsOfFlag := map[string][]string{
+		"systems":        smallParts,
+		"rounds":         smallParts,
+		"records":        smallParts,
+		"workloads":      {partThroughput},
+		"rates":          {partLatency},
+		"profiles":       {partThroughput, partLarge, partSmallCache, partContainer},
+		"large-records":  largeParts,
+		"large-rounds":   {partLarge, partSmallCache},
+		"write-duration": {partLarge, partTail, partContainer},
+		"tail-duration":  {partTail},
+		"pin":            {partLarge, partTail, partSmallCache},
+	}
 	var errs []error
 	flags.Visit(func(f *flag.Flag) {
-		part, needsPart := partOfFlag[f.Name]
+		parts, needsPart := partsOfFlag[f.Name]
 		switch {
 		case opts.renderOnly && !slices.Contains([]string{"render", "docs", "save"}, f.Name):
 			errs = append(errs, fmt.Errorf("-render measures nothing, so it cannot be combined with -%s", f.Name))
-		case needsPart && !slices.Contains(opts.parts, part):
-			errs = append(errs, fmt.Errorf("-%s needs %s among the -parts", f.Name, part))
+		case needsPart && !opts.selects(parts...):
+			errs = append(errs, fmt.Errorf("-%s needs %s among the -parts", f.Name, strings.Join(parts, " or ")))
 		}
 	})
+	if opts.profileDir != "" && len(opts.parts) > 1 {
+		errs = append(errs, errors.New("parts would overwrite each other's profiles, so -profiles needs a single one in -parts"))
+	}
 	if slices.Equal(opts.systems, []string{systemEtcd}) && slices.Equal(opts.workloads, []string{workloadE.name}) {
 		errs = append(errs, errors.New("go-ycsb's binding for etcd cannot run workload E; select another system or workload"))
 	}

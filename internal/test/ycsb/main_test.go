@@ -15,7 +15,9 @@ func TestBadFlagsAreRefused(t *testing.T) {
 		"-parts kill -workloads a":   "-workloads needs throughput",
 		"-render -rounds 1":          "cannot be combined with -rounds",
 		"-save -profiles dir":        "cannot be combined with -save",
-		"-save -pipelining=false":    "needs -save=false",
+		"-profiles dir":              "needs a single one",
+		"-parts large -records 1000": "-records needs throughput or latency or kill",
+		"-tail-duration 0s":          "at least 1s",
 		"-systems etcd -workloads e": "cannot run workload E",
 	}
 	for args, want := range cases {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -26,6 +27,11 @@ type results struct {
 	Throughput *part[throughputRun] `json:"throughput,omitempty"`
 	Latency    *part[latencyRun]    `json:"latency,omitempty"`
 	Kill       *part[killRun]       `json:"kill,omitempty"`
+
+	Large      *part[throughputRun] `json:"large,omitempty"`
+	Tail       *part[tailRun]       `json:"tail,omitempty"`
+	SmallCache *part[throughputRun] `json:"small_cache,omitempty"`
+	Container  *part[containerRun]  `json:"container,omitempty"`
 }
 
 // part holds the runs of one invocation, in the order of their rounds. It is always replaced as a
@@ -48,6 +54,9 @@ type setting struct {
 	Threads int    `json:"threads"`
 	// Duration is how long each workload and each rate was measured.
 	Duration string `json:"duration"`
+	// WriteDuration is set if workload A had one run of this length instead of rounds.
+	WriteDuration string `json:"write_duration,omitempty"`
+	Pinned        bool   `json:"pinned,omitempty"` // by -pin
 }
 
 type runID struct {
@@ -65,6 +74,13 @@ type throughputRun struct {
 	ServerMicros float64 `json:"server_cpu_us_per_op"`
 	ClientMicros float64 `json:"client_cpu_us_per_op"`
 	Failed       int     `json:"failed"`
+	footprint
+}
+
+// footprint is the background work during a run, and the memory at its end.
+type footprint struct {
+	Compactions int `json:"compactions,omitempty"`  // of all nodes together
+	ResidentMiB int `json:"resident_mib,omitempty"` // of the largest node, without mapped files
 }
 
 // latencyRun is workload A at a fixed rate.
@@ -75,6 +91,22 @@ type latencyRun struct {
 	P50Millis    float64 `json:"p50_ms"`
 	P99Millis    float64 `json:"p99_ms"`
 	Failed       int     `json:"failed"`
+}
+
+// tailRun is a latencyRun that is long enough for higher percentiles.
+type tailRun struct {
+	latencyRun
+	P999Millis float64 `json:"p999_ms"`
+	MaxMillis  float64 `json:"max_ms"`
+	footprint
+}
+
+// containerRun is a series of workloads and a backup that all nodes have survived.
+type containerRun struct {
+	PeakMiB     []int `json:"peak_resident_mib"` // of each node
+	Compactions int   `json:"compactions"`
+	BackupKeys  int64 `json:"backup_keys"`
+	Failed      int   `json:"failed"`
 }
 
 // killRun is workload A in a closed loop while a node is killed.
@@ -108,15 +140,13 @@ func publish(docsDir string, measured results) error {
 	if err != nil {
 		return err
 	}
-	if measured.Throughput != nil {
-		saved.Throughput = measured.Throughput
-	}
-	if measured.Latency != nil {
-		saved.Latency = measured.Latency
-	}
-	if measured.Kill != nil {
-		saved.Kill = measured.Kill
-	}
+	saved.Throughput = cmp.Or(measured.Throughput, saved.Throughput)
+	saved.Latency = cmp.Or(measured.Latency, saved.Latency)
+	saved.Kill = cmp.Or(measured.Kill, saved.Kill)
+	saved.Large = cmp.Or(measured.Large, saved.Large)
+	saved.Tail = cmp.Or(measured.Tail, saved.Tail)
+	saved.SmallCache = cmp.Or(measured.SmallCache, saved.SmallCache)
+	saved.Container = cmp.Or(measured.Container, saved.Container)
 	if saved == (results{}) {
 		return fmt.Errorf("%s has no results; measure them with -save", filepath.Join(docsDir, resultsFile))
 	}
@@ -155,7 +185,7 @@ func checkPublishable(docsDir string) error {
 	if err != nil {
 		return fmt.Errorf("%w; run from the root of the repository, or set -docs", err)
 	}
-	for _, name := range []string{partThroughput, sectionCPU, partLatency, partKill} {
+	for _, name := range allSections {
 		if _, err := replaceSection(string(page), section{name: name}); err != nil {
 			return err
 		}

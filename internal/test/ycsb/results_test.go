@@ -63,6 +63,34 @@ func TestLatencyTable(t *testing.T) {
 	checkContains(t, latencyTable(runs), "| 4,000 | 1.5 / 12.0 | Overloaded: achieved 3,000 ops/s | 0 / 2 |\n")
 }
 
+func largeRuns() *part[throughputRun] {
+	runs := slices.Concat(
+		throughputInRounds(systemHTTP, workloadUniform, 3000, 5000),
+		throughputInRounds(systemEtcd, workloadUniform, 1000, 2500),
+	)
+	runs[0].footprint = footprint{Compactions: 2, ResidentMiB: 1200}
+	runs[1].footprint = footprint{Compactions: 3, ResidentMiB: 1100}
+	return &part[throughputRun]{Setting: setting{Records: 600_000}, Runs: runs}
+}
+
+func TestLargeTable(t *testing.T) {
+	checkContains(t, largeTable(largeRuns().Runs),
+		"| Rondo, plain HTTP | 4,000 | **2.50** | 3.00, 2.00 | 0 + 0 | 5 | 1,200 | 2 |\n",
+		"| etcd | 1,750 | | | 0 + 0 | – | 0 | 2 |\n",
+	)
+}
+
+func tailRuns() *part[tailRun] {
+	return &part[tailRun]{Runs: []tailRun{
+		{latencyRun: latencyRun{runID: runID{systemRondo, 1}, P50Millis: 1, P99Millis: 10}, P999Millis: 50.1, MaxMillis: 400},
+		{latencyRun: latencyRun{runID: runID{systemEtcd, 1}, P50Millis: 4, P99Millis: 30}, P999Millis: 100, MaxMillis: 200},
+	}}
+}
+
+func TestTailRatiosAreRoundedUp(t *testing.T) {
+	checkContains(t, tailTable(tailRuns()), "| Rondo / etcd | | **0.25** | **0.34** | **0.51** | **2.00** | | | |\n")
+}
+
 func TestKillTable(t *testing.T) {
 	runs := []killRun{killWithOutage(systemEtcd, 5), killWithOutage(systemEtcd, 8)}
 	checkContains(t, killTable(runs), "| etcd | The leader | 1,000 | 800 | 1.25, 2 | 64, 64 |\n")
@@ -71,7 +99,7 @@ func TestKillTable(t *testing.T) {
 func TestPublishReplacesOnlyTheMeasuredParts(t *testing.T) {
 	docs := t.TempDir()
 	var page string
-	for _, name := range []string{partThroughput, sectionCPU, partLatency, partKill} {
+	for _, name := range allSections {
 		page += fmt.Sprintf("Text before %[1]s.\n<!-- begin ycsb %[1]s -->\nstale\n<!-- end ycsb %[1]s -->\n", name)
 	}
 	require.NoError(t, os.WriteFile(filepath.Join(docs, pageFile), []byte(page), 0o644))
@@ -81,6 +109,11 @@ func TestPublishReplacesOnlyTheMeasuredParts(t *testing.T) {
 		// The only rate is overloaded, which leaves the chart without a point.
 		Latency: &part[latencyRun]{Runs: []latencyRun{{runID: runID{systemRondo, 1}, Rate: 1000, OpsPerSecond: 10}}},
 		Kill:    &part[killRun]{Runs: []killRun{killWithOutage(systemRondo, 1)}},
+
+		Large:      largeRuns(),
+		Tail:       tailRuns(),
+		SmallCache: largeRuns(),
+		Container:  &part[containerRun]{Runs: []containerRun{{PeakMiB: []int{400, 500, 450}}}},
 	}
 	require.NoError(t, publish(docs, want))
 	want.Kill = &part[killRun]{Runs: []killRun{killWithOutage(systemEtcd, 5)}}
@@ -95,6 +128,9 @@ func TestPublishReplacesOnlyTheMeasuredParts(t *testing.T) {
 	checkContains(t, page, "Text before throughput.", "| 1,234 |", "Text before kill.", "| etcd | The leader |")
 	assert.NotContains(t, page, "stale")
 	assert.NotContains(t, page, "The coordinator")
+	chart, err := os.ReadFile(filepath.Join(docs, assetDir, "throughput.svg"))
+	require.NoError(t, err)
+	assert.Contains(t, string(chart), "600,000 records")
 }
 
 func TestPageHasAllMarkers(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"strings"
 
 	"github.com/pingcap/go-ycsb/pkg/prop"
@@ -24,40 +25,86 @@ const (
 	// records are therefore in one group.
 	groupDelimiter = "/"
 	groupPrefix    = "all" + groupDelimiter
+
+	// rondoDataFiles matches the files from which a cluster serves reads, in its directory.
+	rondoDataFiles = "*/db/*.ldb"
 )
 
-// rondoCluster is a cluster of Rondo with default settings.
+// rondoCluster is a cluster of Rondo, at first with default settings.
 type rondoCluster struct {
+	dir       string
 	processes []*proc.Process
-	db        rondoBinding
+	members   []node // as of the last start
+	image     string // ID of the containers' image; "" unless the nodes run in containers
+
+	db        rondoBinding   // of the system for which the cluster was started
+	plainHTTP rondoBinding   // never pipelines
+	bulk      *client.Client // for work that is not measured, and should outlast a write stall
 }
 
-func startRondo(ctx context.Context, opts options, dir, system string, layout keyLayout) (cluster, error) {
+func startRondo(ctx context.Context, opts options, dir, system string, layout keyLayout) (*rondoCluster, error) {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return nil, err
+	}
 	processes, err := proc.Loopback(opts.rondoBinary, dir, "ycsb", clusterSize)
 	if err != nil {
 		return nil, err
 	}
-	config := client.Config{DisablePipelining: !opts.pipelining}
-	for _, p := range processes {
-		config.Nodes = append(config.Nodes, p.URL())
-	}
-	rondo, err := client.New(config)
-	if err != nil {
+	c := &rondoCluster{dir: dir, processes: processes}
+	if err := c.createClients(system, opts.threads); err != nil {
 		return nil, err
 	}
-	c := &rondoCluster{processes: processes, db: rondoBinding{client: rondo}}
-
 	if layout == sortedKeys {
 		c.db.keyPrefix = groupPrefix
+		c.plainHTTP.keyPrefix = groupPrefix
 	}
 
-	if err := proc.StartAll(ctx, processes); err != nil {
+	if err := c.startNodes(ctx); err != nil {
 		return nil, err
 	}
-	if err := createBucket(ctx, rondo, system, layout); err != nil {
+	if err := createBucket(ctx, c.db.client, system, layout); err != nil {
 		return nil, errors.Join(fmt.Errorf("create the bucket: %w", err), c.stop())
 	}
 	return c, nil
+}
+
+func (c *rondoCluster) createClients(system string, threads int) (err error) {
+	var urls []string
+	for _, p := range c.processes {
+		urls = append(urls, p.URL())
+	}
+	c.db.client, err = client.New(client.Config{Nodes: urls, Connections: threads, DisablePipelining: system == systemHTTP})
+	if err != nil {
+		return err
+	}
+	c.plainHTTP.client, err = client.New(client.Config{Nodes: urls, Connections: threads, DisablePipelining: true})
+	if err != nil {
+		return err
+	}
+	c.bulk, err = client.New(client.Config{Nodes: urls, Timeout: stallLimit})
+	return err
+}
+
+// startNodes starts the stopped nodes with additional flags, and waits until they are ready.
+func (c *rondoCluster) startNodes(ctx context.Context, flags ...string) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	for _, p := range c.processes {
+		p.Args = flags
+	}
+	if err := proc.StartAll(ctx, c.processes); err != nil {
+		return err
+	}
+	c.members = nil
+	for _, p := range c.processes {
+		c.members = append(c.members, node{name: p.Name, url: p.URL(), pid: p.PID()})
+	}
+	return nil
+}
+
+// shutDownNodes stops the nodes cleanly, so that they have nothing to recover at their next start.
+func (c *rondoCluster) shutDownNodes() error {
+	return proc.StopAll(c.processes, startTimeout)
 }
 
 // createBucket sends only the settings that differ from the defaults.
@@ -78,12 +125,55 @@ func createBucket(ctx context.Context, rondo *client.Client, system string, layo
 
 func (c *rondoCluster) binding() ycsb.DB { return c.db }
 
-func (c *rondoCluster) nodes() []node {
-	var nodes []node
-	for _, p := range c.processes {
-		nodes = append(nodes, node{name: p.Name, url: p.URL(), pid: p.PID()})
+func (c *rondoCluster) nodes() []node { return c.members }
+
+func (c *rondoCluster) insertBatch(ctx context.Context, records []record) error {
+	var puts []api.Operation
+	for _, r := range records {
+		value := api.Value{Data: r.value, ContentType: "application/json"} // as a node detects it in a Put
+		puts = append(puts, api.Operation{Key: api.Key(c.db.keyPrefix + r.key), Value: value})
 	}
-	return nodes
+	return sendBatch(ctx, c.bulk, puts)
+}
+
+// readBatch reads the keys of the records from all replicas.
+func (c *rondoCluster) readBatch(ctx context.Context, records []record) error {
+	var gets []api.Operation
+	for _, r := range records {
+		gets = append(gets, api.Operation{Key: api.Key(c.db.keyPrefix + r.key), Get: true})
+	}
+	return sendBatch(ctx, c.bulk.With(client.Options{R: "all"}), gets)
+}
+
+// sendBatch fails unless every operation succeeds.
+func sendBatch(ctx context.Context, rondo *client.Client, operations []api.Operation) error {
+	results, err := rondo.Batch(ctx, bucketName, operations)
+	if err != nil {
+		return err
+	}
+	for i, result := range results {
+		if result.Status != http.StatusOK {
+			return fmt.Errorf("key %q: %s: %s", operations[i].Key, result.Code, result.Detail)
+		}
+	}
+	return nil
+}
+
+func (c *rondoCluster) compactions(ctx context.Context) (int, error) {
+	const series = `rondo_leveldb_compactions_total{kind="table"}`
+	total := 0
+	for _, n := range c.members {
+		page, err := fetch(ctx, n.url+"/metrics")
+		if err != nil {
+			return 0, fmt.Errorf("node %s may have crashed: %w", n.name, err)
+		}
+		count, err := numberAfter(string(page), series)
+		if err != nil {
+			return 0, fmt.Errorf("metrics of %s: %w", n.name, err)
+		}
+		total += count
+	}
+	return total, nil
 }
 
 // busiestNode returns the node that coordinates the client's requests.
@@ -101,7 +191,8 @@ func (c *rondoCluster) busiestNode(ctx context.Context) (node, error) {
 }
 
 func (c *rondoCluster) stop() error {
-	return errors.Join(c.db.Close(), proc.KillAll(c.processes))
+	c.bulk.Close()
+	return errors.Join(c.db.Close(), c.plainHTTP.Close(), proc.KillAll(c.processes), c.removeContainers())
 }
 
 // rondoBinding is a ycsb.DB for Rondo. It does the same work as go-ycsb's binding for etcd: a record

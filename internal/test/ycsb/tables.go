@@ -20,6 +20,8 @@ const (
 	minAchievedShare = 0.95
 )
 
+var allSections = append([]string{sectionCPU}, allParts...)
+
 // section is generated Markdown for a place in the page.
 type section struct {
 	name     string
@@ -40,6 +42,18 @@ func (r results) sections() []section {
 	if r.Kill != nil {
 		sections = append(sections, section{partKill, killTable(r.Kill.Runs) + "\n" + r.Kill.Setting.sentence()})
 	}
+	if r.Large != nil {
+		sections = append(sections, section{partLarge, largeTable(r.Large.Runs) + "\n" + r.Large.Setting.sentence()})
+	}
+	if r.Tail != nil {
+		sections = append(sections, section{partTail, tailTable(r.Tail) + "\n" + r.Tail.Setting.sentence()})
+	}
+	if r.SmallCache != nil {
+		sections = append(sections, section{partSmallCache, largeTable(r.SmallCache.Runs) + "\n" + r.SmallCache.Setting.sentence()})
+	}
+	if r.Container != nil {
+		sections = append(sections, section{partContainer, containerTable(r.Container.Runs) + "\n" + r.Container.Setting.sentence()})
+	}
 	return sections
 }
 
@@ -52,7 +66,14 @@ func (s setting) sentence() string {
 	if s.Etcd != "" {
 		versions += " and etcd " + s.Etcd
 	}
-	return fmt.Sprintf("%s with %s records and %d threads.\nMeasured on %s, on %d cores, with %s.\n", rounds, formatCount(float64(s.Records)), s.Threads, s.Date, s.Cores, versions)
+	text := fmt.Sprintf("%s with %s records and %d threads.\nMeasured on %s, on %d cores, with %s.\n", rounds, formatCount(float64(s.Records)), s.Threads, s.Date, s.Cores, versions)
+	if s.WriteDuration != "" {
+		text += fmt.Sprintf("Workload A is a single run of %s.\n", s.WriteDuration)
+	}
+	if s.Pinned {
+		text += "The data files of both databases were pinned in the page cache.\n"
+	}
+	return text
 }
 
 // table builds a Markdown table.
@@ -118,10 +139,15 @@ func throughputRow(runs []throughputRun, system string, w workload) []string {
 	theirs := throughputRuns(runs, systemEtcd, w)
 	row := []string{fmt.Sprintf("%s (%s)", w.title, w.mix), throughputCell(ours), throughputCell(theirs)}
 	failed := failuresCell(ours) + " / " + failuresCell(theirs)
-	if len(ours) == 0 || len(theirs) == 0 {
-		return append(row, "", "", failed)
-	}
+	ratio, byRound := ratioCells(ours, theirs)
+	return append(row, ratio, byRound, failed)
+}
 
+// ratioCells shows the median ratio of the throughputs, and the ratio in each round.
+func ratioCells(ours, theirs []throughputRun) (medianRatio, byRound string) {
+	if len(ours) == 0 || len(theirs) == 0 {
+		return "", ""
+	}
 	var ratios []float64
 	var ratioTexts []string
 	for round := range ours {
@@ -129,8 +155,76 @@ func throughputRow(runs []throughputRun, system string, w workload) []string {
 		ratios = append(ratios, ratio)
 		ratioTexts = append(ratioTexts, formatRatio(ratio))
 	}
-	ratio := median(ratios)
-	return append(row, "**"+formatRatio(ratio)+"**", strings.Join(ratioTexts, ", "), failed)
+	return "**" + formatRatio(median(ratios)) + "**", strings.Join(ratioTexts, ", ")
+}
+
+// largeTable has a row for each workload and system.
+func largeTable(runs []throughputRun) string {
+	t := newTable("Workload", "System", "Ops/s", "Ratio to etcd", "In each round", "CPU per operation (µs), servers + client", "Compactions", "Memory (MiB)", "Failed")
+	for _, w := range measuredWorkloads(runs) {
+		for _, system := range measuredSystems(runs) {
+			rounds := throughputRuns(runs, system, w)
+			var ratio, byRound string
+			if system != systemEtcd {
+				ratio, byRound = ratioCells(rounds, throughputRuns(runs, systemEtcd, w))
+			}
+			var total footprint
+			for _, r := range rounds {
+				total.Compactions += r.Compactions
+				total.ResidentMiB = max(total.ResidentMiB, r.ResidentMiB)
+			}
+			compactions, memory := total.cells(system)
+			t.row(fmt.Sprintf("%s (%s)", w.title, w.mix), systemTitles[system], throughputCell(rounds), ratio, byRound, cpuCell(rounds), compactions, memory, failuresCell(rounds))
+		}
+	}
+	return t.String()
+}
+
+func (f footprint) cells(system string) (compactions, memory string) {
+	memory = formatCount(float64(f.ResidentMiB))
+	if system == systemEtcd {
+		return notMeasured, memory
+	}
+	return formatCount(float64(f.Compactions)), memory
+}
+
+// tailTable expects a run of Rondo, followed by one of etcd.
+func tailTable(p *part[tailRun]) string {
+	t := newTable("System", "Achieved (ops/s)", "p50 (ms)", "p99 (ms)", "p99.9 (ms)", "Maximum (ms)", "Compactions", "Memory (MiB)", "Failed")
+	for _, r := range p.Runs {
+		row := []string{systemTitles[r.System], formatCount(r.OpsPerSecond)}
+		for _, millis := range r.latencies() {
+			row = append(row, fmt.Sprintf("%.1f", millis))
+		}
+		compactions, memory := r.cells(r.System)
+		t.row(append(row, compactions, memory, formatCount(float64(r.Failed)))...)
+	}
+
+	ours := p.Runs[0]
+	theirs := p.Runs[1]
+	row := []string{"Rondo / etcd", ""}
+	for i, millis := range ours.latencies() {
+		// Lower is better, so round up.
+		row = append(row, fmt.Sprintf("**%.2f**", math.Ceil(100*millis/theirs.latencies()[i])/100))
+	}
+	t.row(append(row, "", "", "")...)
+	return fmt.Sprintf("Each system was offered %s operations per second for %s.\n\n%s", formatCount(float64(ours.Rate)), p.Setting.Duration, t)
+}
+
+func (r tailRun) latencies() []float64 {
+	return []float64{r.P50Millis, r.P99Millis, r.P999Millis, r.MaxMillis}
+}
+
+func containerTable(runs []containerRun) string {
+	t := newTable("Memory limit (MiB)", "Peak resident memory of each node (MiB)", "Compactions", "Keys backed up", "Failed")
+	for _, r := range runs {
+		var peaks []string
+		for _, peak := range r.PeakMiB {
+			peaks = append(peaks, strconv.Itoa(peak))
+		}
+		t.row(formatCount(containerMiB), strings.Join(peaks, ", "), formatCount(float64(r.Compactions)), formatCount(float64(r.BackupKeys)), formatCount(float64(r.Failed)))
+	}
+	return t.String()
 }
 
 func throughputCell(runs []throughputRun) string {
@@ -232,6 +326,7 @@ func latencyTable(runs []latencyRun) string {
 // killedNodes says in words what cluster.busiestNode returns.
 var killedNodes = map[string]string{
 	systemRondo:        "coordinator",
+	systemHTTP:         "coordinator",
 	systemLinearizable: "coordinator",
 	systemEtcd:         "leader",
 }

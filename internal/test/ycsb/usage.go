@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/pprof"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -59,6 +60,71 @@ func processCPUTime(pid int) (time.Duration, error) {
 	return total, nil
 }
 
+// settle waits until the nodes together use less than a fifth of a core, or until limit has passed.
+func settle(ctx context.Context, c cluster, limit time.Duration) error {
+	const interval = 250 * time.Millisecond
+	for end := time.Now().Add(limit); time.Now().Before(end) && ctx.Err() == nil; {
+		before, err := readCPUUsage(c)
+		if err != nil {
+			return err
+		}
+		time.Sleep(interval)
+		after, err := readCPUUsage(c)
+		if err != nil {
+			return err
+		}
+		if after.servers-before.servers < interval/5 {
+			break
+		}
+	}
+	return ctx.Err()
+}
+
+// Fields of /proc/PID/status.
+const (
+	// ownResident leaves out mapped files, because etcd maps its database and Rondo does not.
+	ownResident  = "RssAnon:"
+	peakResident = "VmHWM:"
+)
+
+// readMemoryMiB returns a field of each node's /proc/PID/status. It fails if a node has ended.
+func readMemoryMiB(c cluster, field string) ([]int, error) {
+	var sizes []int
+	for _, n := range c.nodes() {
+		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.pid))
+		if err != nil {
+			return nil, fmt.Errorf("node %s may have crashed: %w", n.name, err)
+		}
+		kibibytes, err := numberAfter(string(status), field)
+		if err != nil {
+			return nil, fmt.Errorf("node %s may have crashed: %w", n.name, err)
+		}
+		sizes = append(sizes, kibibytes>>10)
+	}
+	return sizes, nil
+}
+
+// numberAfter returns the second word of the line whose first word is name.
+func numberAfter(text, name string) (int, error) {
+	for line := range strings.Lines(text) {
+		words := strings.Fields(line)
+		if len(words) >= 2 && words[0] == name {
+			return strconv.Atoi(words[1])
+		}
+	}
+	return 0, fmt.Errorf("no line begins with %s", name)
+}
+
+// readFootprint is called after a run, with the number of compactions before it.
+func readFootprint(ctx context.Context, c cluster, compactionsBefore int) (footprint, error) {
+	resident, err := readMemoryMiB(c, ownResident)
+	if err != nil {
+		return footprint{}, err
+	}
+	compactions, err := c.compactions(ctx)
+	return footprint{Compactions: compactions - compactionsBefore, ResidentMiB: slices.Max(resident)}, err
+}
+
 // withProfiles calls work, and writes CPU profiles to pathPrefix-client.pprof, pathPrefix-n1.pprof
 // and so on. The nodes must be told in advance how long to profile, which is duration.
 func withProfiles(ctx context.Context, c cluster, pathPrefix string, duration time.Duration, work func() error) error {
@@ -89,21 +155,29 @@ func withProfiles(ctx context.Context, c cluster, pathPrefix string, duration ti
 }
 
 func download(ctx context.Context, url, path string) error {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	body, err := fetch(ctx, url)
 	if err != nil {
 		return err
 	}
+	return os.WriteFile(path, body, 0o644)
+}
+
+func fetch(ctx context.Context, url string) ([]byte, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return nil, err
+	}
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	if err != nil {
-		return fmt.Errorf("read %s: %w", url, err)
+		return nil, fmt.Errorf("read %s: %w", url, err)
 	}
 	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("get %s: %s: %s", url, response.Status, body)
+		return nil, fmt.Errorf("get %s: %s: %s", url, response.Status, body)
 	}
-	return os.WriteFile(path, body, 0o644)
+	return body, nil
 }

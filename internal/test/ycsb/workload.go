@@ -27,6 +27,8 @@ const commonProperties = "writeallfields=true requestdistribution=zipfian readpr
 
 var (
 	workloadLoad = workload{name: "load", title: "Load", mix: "inserts"}
+	// workloadKeys generates the keys of the load, and almost no values.
+	workloadKeys = workload{name: workloadLoad.name, title: "Keys", properties: "fieldcount=1 fieldlength=1"}
 
 	workloadA = workload{
 		name: "a", title: "A", mix: "50% updates",
@@ -39,6 +41,10 @@ var (
 	workloadC = workload{
 		name: "c", title: "C", mix: "reads",
 		properties: "readproportion=1",
+	}
+	workloadUniform = workload{
+		name: "uniform", title: "C, uniform", mix: "reads",
+		properties: "readproportion=1 requestdistribution=uniform",
 	}
 	// The distribution "latest" only chooses keys whose insert has returned, so every read must
 	// find a value.
@@ -56,7 +62,7 @@ var (
 		properties: "readproportion=0.5 readmodifywriteproportion=0.5",
 	}
 
-	allWorkloads = []workload{workloadLoad, workloadA, workloadB, workloadC, workloadD, workloadE, workloadF}
+	allWorkloads = []workload{workloadLoad, workloadA, workloadB, workloadC, workloadUniform, workloadD, workloadE, workloadF}
 )
 
 func workloadNames() []string {

@@ -1,0 +1,121 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// pinFiles locks the files that match the patterns in the page cache, as they appear and grow, until
+// unpin is called. Some virtual machines evict unused pages within seconds. That would hurt etcd
+// most, which has no other cache. If pinning fails, it calls abort with the reason.
+func pinFiles(abort func(error), patterns ...string) (unpin func() error) {
+	stop := make(chan struct{})
+	done := make(chan struct{})
+	pinned := pinnedFiles{}
+	go func() {
+		defer close(done)
+		for {
+			if err := pinned.update(patterns); err != nil {
+				abort(fmt.Errorf("-pin needs root, and enough memory for all data: %w", err))
+				return
+			}
+			select {
+			case <-stop:
+				return
+			case <-time.After(time.Second):
+			}
+		}
+	}()
+	return sync.OnceValue(func() error {
+		close(stop)
+		<-done
+		return pinned.update(nil)
+	})
+}
+
+// pinnedFiles has the locked mappings of each path, which together cover a prefix of the file.
+type pinnedFiles map[string][][]byte
+
+// update pins the files that match, and releases all others.
+func (p pinnedFiles) update(patterns []string) error {
+	matches := map[string]bool{}
+	for _, pattern := range patterns {
+		paths, err := filepath.Glob(pattern)
+		if err != nil {
+			return err
+		}
+		for _, path := range paths {
+			matches[path] = true
+			err := p.extend(path)
+			if err != nil && !errors.Is(err, fs.ErrNotExist) { // a compaction may just have deleted it
+				return fmt.Errorf("lock %s: %w", path, err)
+			}
+		}
+	}
+	for path, mappings := range p {
+		if matches[path] {
+			continue
+		}
+		delete(p, path)
+		for _, mapping := range mappings {
+			if err := unix.Munmap(mapping); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// extend pins the whole pages by which a file has grown.
+func (p pinnedFiles) extend(path string) error {
+	info, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+	offset := 0
+	for _, mapping := range p[path] {
+		offset += len(mapping)
+	}
+	end := int(info.Size()) / os.Getpagesize() * os.Getpagesize()
+	if end <= offset {
+		return nil
+	}
+	file, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	// Unlike mlock, MAP_LOCKED does not fail if the file is truncated meanwhile.
+	mapping, err := unix.Mmap(int(file.Fd()), int64(offset), end-offset, unix.PROT_READ, unix.MAP_SHARED|unix.MAP_LOCKED)
+	if err != nil {
+		return err
+	}
+	p[path] = append(p[path], mapping)
+	return nil
+}
+
+// evictFiles drops the files that match a pattern from the page cache.
+func evictFiles(pattern string) error {
+	paths, err := filepath.Glob(pattern)
+	if err != nil {
+		return err
+	}
+	for _, path := range paths {
+		file, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		err = unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED)
+		if err := errors.Join(err, file.Close()); err != nil {
+			return fmt.Errorf("evict %s from the page cache: %w", path, err)
+		}
+	}
+	return nil
+}
