@@ -472,6 +472,9 @@ func (s *simulation) open(h *simHost) error {
 				case *storage.Config:
 					c.WriteBuffer = 64 << 10
 					c.SlowScan = -1 // no scan is slow in virtual time
+					if seed%2 == 0 {
+						c.CacheBytes = 4 << 10 // so that many keys have only their digest cached
+					}
 					if !s.realFiles {
 						c.Backend = disk
 					}

@@ -14,7 +14,7 @@ import (
 
 func TestCacheSizes(t *testing.T) {
 	for _, c := range []struct{ bytes, want int64 }{
-		{-1, -1}, {0, 128 << 20}, {1, 1 << 20}, {1 << 20, 1 << 20}, {5 << 20, 5 << 20},
+		{-1, -1}, {0, 128 << 20}, {1, 4 << 10}, {1 << 20, 1 << 20}, {5 << 20, 5 << 20},
 	} {
 		cfg := Config{Dir: "d", CacheBytes: c.bytes}
 		require.NoError(t, cfg.validate())

@@ -62,7 +62,7 @@ func TestCacheIsNeverOlderThanTheStore(t *testing.T) {
 				}
 				if rng.IntN(3) == 0 {
 					k := record.AppendDataKey(nil, testKey(i))
-					s.db.cache.Set(testKey(i).Token, k, make([]byte, 1<<20)) // as an eviction
+					s.db.cache.Delete(testKey(i).Token, k) // as an eviction
 				}
 				least := returned[i].Load()
 				object, _, err := s.Get(testKey(i))

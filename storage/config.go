@@ -32,7 +32,7 @@ type Config struct {
 	Logger *slog.Logger
 
 	// CacheBytes limits the object cache and its index, which lie outside the Go heap. The default is
-	// 128 MiB and the minimum 1 MiB; a negative value disables the cache. Table indexes may use four
+	// 128 MiB and the minimum 4 KiB; a negative value disables the cache. Table indexes may use four
 	// times as much of the heap, or 32 MiB if that is more.
 	CacheBytes int64
 

@@ -47,7 +47,7 @@ type database struct {
 	// cache holds stored values by database key, and is never older than the database. A writer
 	// holds the key's stripe while it updates the database, the cache and the stripe's generation,
 	// in this order. A reader loads the generation before it reads the database. It fills the cache
-	// under the stripe, and only if the generation is unchanged.
+	// under the stripe, and only if the generation is unchanged; see Objects.fillCache.
 	cache   *cache.Cache
 	stripes [stripeCount]stripe
 

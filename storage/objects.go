@@ -37,19 +37,17 @@ type Objects struct {
 var absentValue = make([]byte, record.DigestLen)
 
 // TryGet reads an object from the cache without blocking. ok is false if the caller has to use Get.
-// The caller owns the returned bytes. With digestOnly, object is nil.
+// The caller owns the returned bytes. With digestOnly, object is nil, and a hit is much more likely,
+// because the cache keeps the digests of evicted and oversized objects.
 func (o *Objects) TryGet(key ring.Key, digestOnly bool) (object []byte, digest uint64, ok bool) {
 	var keyBuf [256]byte
 	dbKey := record.AppendDataKey(keyBuf[:0], key)
 
-	// One byte beyond the digest shows whether the key exists.
-	var headBuf [record.DigestLen + 1]byte
-	head := headBuf[:0]
+	var value []byte
 	if digestOnly {
-		head, ok = o.db.cache.GetPrefix(head, len(headBuf), key.Token, dbKey)
+		digest, ok = o.db.cache.GetDigest(key.Token, dbKey)
 	} else {
-		object, ok = o.db.cache.Get(nil, key.Token, dbKey)
-		head = object
+		value, ok = o.db.cache.Get(nil, key.Token, dbKey)
 	}
 	if !ok || o.db.refs.isClosed() {
 		return nil, 0, false
@@ -57,13 +55,10 @@ func (o *Objects) TryGet(key ring.Key, digestOnly bool) (object []byte, digest u
 
 	o.db.counters.gets.Add(1)
 	o.db.counters.cacheHits.Add(1)
-	if len(head) <= record.DigestLen {
-		return nil, 0, true
+	if len(value) <= record.DigestLen { // only the digest was read, or the key does not exist
+		return nil, digest, true
 	}
-	if !digestOnly {
-		object = object[record.DigestLen:]
-	}
-	return object, binary.BigEndian.Uint64(head), true
+	return value[record.DigestLen:], binary.BigEndian.Uint64(value), true
 }
 
 // Get reads an object from the cache or from disk. For a key that does not exist, it returns a nil
@@ -89,17 +84,27 @@ func (o *Objects) Get(key ring.Key) (object []byte, digest uint64, err error) {
 		return nil, 0, err
 	}
 
-	// Fill the cache, unless a write has finished since the read began or is in progress.
 	if value == nil {
 		value = absentValue
 	}
-	if stripe.TryLock() {
-		if stripe.generation.Load() == generation {
-			o.db.cache.Set(key.Token, dbKey, value)
-		}
-		stripe.Unlock()
-	}
+	o.fillCache(key, dbKey, value, generation)
 	return object, digest, nil
+}
+
+// fillCache caches a value that was read from the database, unless a write may have replaced it.
+// generation is that of the key's stripe before the read.
+func (o *Objects) fillCache(key ring.Key, dbKey, value []byte, generation uint64) {
+	stripe := o.db.stripeOf(key)
+	if !stripe.TryLock() {
+		// The value may come from a write that has not updated the cache yet. Once the caller has
+		// returned it, no read may get the previous value or its digest.
+		o.db.cache.Delete(key.Token, dbKey)
+		return
+	}
+	defer stripe.Unlock()
+	if stripe.generation.Load() == generation {
+		o.db.cache.Set(key.Token, dbKey, value)
+	}
 }
 
 // getWithoutCaching returns an object, or nil if there is none, without adding it to the cache.

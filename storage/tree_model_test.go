@@ -15,6 +15,7 @@ import (
 	"github.com/rondodb/rondo/internal/test/memdisk"
 	"github.com/rondodb/rondo/internal/test/race"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/engine/cache"
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
@@ -274,17 +275,25 @@ func (m *treeModel) crash(t *rapid.T) {
 func (m *treeModel) config(disk *memdisk.Disk) Config {
 	cfg := small(m.test, disk)
 	cfg.Now = m.clock.Now
+	cfg.CacheBytes = cache.MinBytes
 	cfg.Buckets = fakeBuckets{replicaCount: func(bucket string) int { return m.n[bucket] }}
 	return cfg
 }
 
+// check compares the store with the model. It leaves only digests in the cache, so that the next step
+// has to keep them current, and the next check reads the database.
 func (m *treeModel) check(t *rapid.T) {
+	evictObjects(m.s)
+	defer evictObjects(m.s)
 	if bad := inconsistent(m.s); bad != "" {
 		t.Fatal(bad)
 	}
 	for _, bucket := range []string{"a", "b", "five"} {
 		for _, name := range []string{"k", "l", "m\x00"} {
 			k := ring.NewKey(bucket, name)
+			if _, digest, ok := m.s.TryGet(k, true); ok {
+				require.Equal(t, digestOf(m.want[k]), digest, "cached digest of %q", name)
+			}
 			if got, want := fmt.Sprintf("%+v", stored(m.test, m.s, k)), fmt.Sprintf("%+v", m.want[k]); got != want {
 				t.Fatalf("%q holds %s, want %s", name, got, want)
 			}

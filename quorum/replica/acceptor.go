@@ -86,7 +86,7 @@ var errPromisesLost = &message.Refusal{
 // loss, the leader of that ballot may still build on the version's predecessor. It also applies
 // checkNotWaived.
 func (r *Replica) checkStoredBallot(key ring.Key, object []byte) error {
-	if r.hasKeptPromises(key) || len(object) == 0 || !r.config.Buckets.Get(key.Bucket).Linearizable {
+	if len(object) == 0 || !r.mustCheckBallot(key) {
 		return nil
 	}
 	decoded, err := vclock.DecodeObject(object)
@@ -99,9 +99,11 @@ func (r *Replica) checkStoredBallot(key ring.Key, object []byte) error {
 	return r.checkNotWaived(key, decoded)
 }
 
-// hasKeptPromises reports whether this node has neither lost nor waived a promise for a key.
-func (r *Replica) hasKeptPromises(key ring.Key) bool {
-	return r.config.PromisesFrom() == 0 && r.store.WaivedBelow(key) == 0
+// mustCheckBallot reports whether a key is a register for which this node has lost or waived a
+// promise. A digest is then not enough for checkStoredBallot.
+func (r *Replica) mustCheckBallot(key ring.Key) bool {
+	hasKeptPromises := r.config.PromisesFrom() == 0 && r.store.WaivedBelow(key) == 0
+	return !hasKeptPromises && r.config.Buckets.Get(key.Bucket).Linearizable
 }
 
 // checkNotWaived refuses to vote for a version of a register that may have been stored despite a

@@ -26,7 +26,7 @@ const (
 func (r *Replica) TryRead(_ ring.NodeID, ringVersion uint64, key ring.Key, digestOnly bool) (result message.ReadResult, ok bool, err error) {
 	result, err = r.readAndRevalidate(ringVersion, key, func() (object []byte, digest uint64, err error) {
 		object, digest, ok = r.store.TryGet(key, digestOnly)
-		if digestOnly && !r.hasKeptPromises(key) { // checkStoredBallot needs the object
+		if digestOnly && r.mustCheckBallot(key) {
 			object, digest, ok = r.store.TryGet(key, false)
 		}
 		return object, digest, nil

@@ -193,7 +193,7 @@ func (s *scanner) readObject(key ring.Key, entry *ScanEntry) (err error) {
 	if !s.req.Page.WithObjects {
 		var cached bool
 		_, entry.Digest, cached = r.store.TryGet(key, true)
-		if cached && r.hasKeptPromises(key) {
+		if cached && !r.mustCheckBallot(key) {
 			return nil
 		}
 	}

@@ -1,6 +1,8 @@
 // Package cache is a bounded map from byte keys to byte values outside the Go heap. Its memory,
 // including the index, is mapped once and never grows. It contains no pointers, and the garbage
 // collector neither scans nor counts it.
+//
+// A value begins with its digest, which the cache keeps for much longer than the rest of the value.
 package cache
 
 import (
@@ -10,12 +12,12 @@ import (
 
 // The limits of a cache's size, in bytes.
 const (
-	MinBytes = 1 << 20
+	MinBytes = sizeStep
 	MaxBytes = min(1<<40, math.MaxInt)
 )
 
 const (
-	sizeStep      = 64 << 10 // the size is a multiple of this, and so of the page size
+	sizeStep      = 4 << 10 // the size is a multiple of this
 	maxShards     = 256
 	minShardBytes = 2 << 20 // a few large shards fill more evenly than many small ones
 )
@@ -59,19 +61,24 @@ func (c *Cache) shardFor(hash uint64) (*shard, uint32) {
 
 // Get appends the value of a key to dst. hash must always be the same for a key.
 func (c *Cache) Get(dst []byte, hash uint64, key []byte) ([]byte, bool) {
-	return c.GetPrefix(dst, math.MaxInt, hash, key)
-}
-
-// GetPrefix is like Get, but appends at most limit bytes.
-func (c *Cache) GetPrefix(dst []byte, limit int, hash uint64, key []byte) ([]byte, bool) {
 	if len(c.shards) == 0 {
 		return dst, false
 	}
 	s, tag := c.shardFor(hash)
-	return s.get(dst, limit, tag, key)
+	return s.get(dst, tag, key)
 }
 
-// Set replaces the value of a key, or removes it if the new value is too large.
+// GetDigest returns the first eight bytes of a key's latest value, as a big-endian number. It may
+// succeed even if the value was evicted, or was too large to be cached.
+func (c *Cache) GetDigest(hash uint64, key []byte) (digest uint64, ok bool) {
+	if len(c.shards) == 0 {
+		return 0, false
+	}
+	s, tag := c.shardFor(hash)
+	return s.getDigest(tag, key)
+}
+
+// Set replaces the value of a key. If the new value is too large, only its digest is kept.
 func (c *Cache) Set(hash uint64, key, value []byte) {
 	if len(c.shards) > 0 {
 		s, tag := c.shardFor(hash)
@@ -79,7 +86,15 @@ func (c *Cache) Set(hash uint64, key, value []byte) {
 	}
 }
 
-// Usage returns the number of bytes touched so far, and the number of entries.
+// Delete removes the value and the digest of a key.
+func (c *Cache) Delete(hash uint64, key []byte) {
+	if len(c.shards) > 0 {
+		s, tag := c.shardFor(hash)
+		s.delete(tag, key)
+	}
+}
+
+// Usage returns the number of bytes touched so far, and the number of values.
 func (c *Cache) Usage() (bytes, entries uint64) {
 	for i := range c.shards {
 		shardBytes, shardEntries := c.shards[i].usage()

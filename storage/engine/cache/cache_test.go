@@ -17,7 +17,7 @@ import (
 
 // What fits stays, however often it is overwritten, also where values grow and shrink a little.
 func TestOverwritingKeepsWhatFits(t *testing.T) {
-	size, keys := 128<<20, 100_000
+	size, keys := 128<<20, 90_000
 	if !effort.AtLeast(effort.Full) {
 		size, keys = size/16, keys/18 // few shards are filled less evenly
 	}
@@ -49,7 +49,7 @@ func TestOverwritingKeepsWhatFits(t *testing.T) {
 // fit; and they give way once they are no longer in use.
 func TestHotSetSurvivesAScan(t *testing.T) {
 	effort.Require(t, effort.Full)
-	const size, fits, hot = 8 << 20, 7000, 2800
+	const size, fits, hot = 8 << 20, 6300, 2500
 	value := make([]byte, 1000)
 	for name, touch := range map[string]func(a *Cache, hash uint64, k []byte){
 		"read":        func(a *Cache, hash uint64, k []byte) { a.Get(nil, hash, k) },
@@ -238,6 +238,7 @@ func TestNothingTouchesMemoryThatIsGone(t *testing.T) {
 					hash, k := testKey(i % 1000)
 					a.Set(hash, k, k)
 					a.Get(nil, hash, k)
+					a.GetDigest(hash, k)
 					if i%16 == 0 {
 						a.Set(hash, k, tooLarge)
 					}

@@ -20,7 +20,7 @@ func testKey(i int) (hash uint64, key []byte) {
 	return (uint64(i) + 1) * 0x9e3779b97f4a7c15, key
 }
 
-// tooLarge has a key forgotten.
+// tooLarge is a value of which only the digest is cached.
 var tooLarge = make([]byte, maxEntryBytes)
 
 // A hit is what was set last, whatever is set, grows, shrinks and is forgotten in whatever order;
@@ -65,9 +65,15 @@ func TestCacheIsTheModel(t *testing.T) {
 					moved++
 				}
 			case 0:
-				c.Set(hash, k, tooLarge)
+				c.Delete(hash, k)
 				delete(last, string(k))
-			case 1, 2, 3, 4:
+			case 1, 2:
+				if got, ok := c.GetDigest(hash, k); ok {
+					want := last[string(k)]
+					require.GreaterOrEqual(t, len(want), digestLen, "hit for key %q, which has no digest", k)
+					require.Equal(t, binary.BigEndian.Uint64(want), got, "key %q", k)
+				}
+			case 3, 4:
 				got, ok := c.Get([]byte("before"), hash, k)
 				want, set := last[string(k)]
 				if ok {

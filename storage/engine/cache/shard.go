@@ -27,11 +27,15 @@ type shard struct {
 	// release.
 	ring []byte
 
-	size    uint64   // of the ring in bytes, without the extra space
-	head    uint64   // position of the next entry
-	tail    uint64   // position of the oldest entry
-	entries uint64   // number of entries that are not dead
-	_       [40]byte // keeps shards in separate pairs of cache lines
+	size    uint64 // of the ring in bytes, without the extra space
+	head    uint64 // position of the next entry
+	tail    uint64 // position of the oldest entry
+	entries uint64 // number of entries that are not dead
+
+	// digests never has a key that find would return.
+	digests digestTable
+
+	_ [8]byte // keeps shards in separate pairs of cache lines
 }
 
 // entry is the memory that starts at an entry: a header of little-endian numbers, the key, the
@@ -68,8 +72,18 @@ func (e entry) setValue(v []byte) {
 	copy(e.value(), v)
 }
 
+func (e entry) markUsed() {
+	if e.headerField(offsetState) != stateUsed { // a write would evict the entry from other processors' caches
+		e.setHeaderField(offsetState, stateUsed)
+	}
+}
+
 // init assigns memory to the shard. The memory must be zero.
 func (s *shard) init(memory []byte) {
+	digestBytes := len(memory) / digestShare / setLen * setLen
+	s.digests.memory = memory[:digestBytes]
+	memory = memory[digestBytes:]
+
 	slots := len(memory) / bytesPerSlot * slotLen
 	s.slots = memory[:slotLen:slots]
 	s.ring = memory[slots:]
@@ -83,7 +97,7 @@ func (s *shard) maxEntrySize() int { return min(maxEntryBytes, len(s.ring)/8) }
 
 func (s *shard) entryAt(position uint64) entry { return entry(s.ring[position%s.size:]) }
 
-func (s *shard) get(dst []byte, limit int, tag uint32, key []byte) ([]byte, bool) {
+func (s *shard) get(dst []byte, tag uint32, key []byte) ([]byte, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	position := s.find(tag, key)
@@ -91,29 +105,59 @@ func (s *shard) get(dst []byte, limit int, tag uint32, key []byte) ([]byte, bool
 		return dst, false
 	}
 	e := s.entryAt(position)
-	if e.headerField(offsetState) != stateUsed { // a write would evict the entry from other processors' caches
-		e.setHeaderField(offsetState, stateUsed)
+	e.markUsed()
+	return append(dst, e.value()...), true
+}
+
+func (s *shard) getDigest(tag uint32, key []byte) (uint64, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	position := s.find(tag, key)
+	if position == 0 {
+		return s.digests.get(tag, key)
 	}
-	value := e.value()
-	return append(dst, value[:min(len(value), limit)]...), true
+	e := s.entryAt(position)
+	e.markUsed()
+	return digestOf(e.value())
+}
+
+func (s *shard) delete(tag uint32, key []byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.forget(s.find(tag, key), tag, key)
+}
+
+// forget removes the value or the digest of a key. position is the result of find.
+func (s *shard) forget(position uint64, tag uint32, key []byte) {
+	if position == 0 {
+		s.digests.remove(tag, key)
+		return
+	}
+	s.entryAt(position).setHeaderField(offsetState, stateDead)
+	s.entries--
 }
 
 func (s *shard) set(tag uint32, key, value []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.ring == nil {
+		return
+	}
 	size := headerLen + len(key) + len(value)
-	if position := s.find(tag, key); position != 0 {
+	position := s.find(tag, key)
+	if position != 0 {
 		e := s.entryAt(position)
 		if size <= e.headerField(offsetSize) {
 			e.setValue(value)
 			e.setHeaderField(offsetState, stateUsed)
 			return
 		}
-		e.setHeaderField(offsetState, stateDead)
-		s.entries--
 	}
+	s.forget(position, tag, key)
+
 	size += growthRoom
 	if size > s.maxEntrySize() {
+		s.digests.add(tag, key, value)
 		return
 	}
 	s.makeRoom(size)
@@ -148,24 +192,30 @@ func (s *shard) find(tag uint32, key []byte) uint64 {
 	return 0
 }
 
-// makeRoom evicts the oldest entries until size bytes are free at the head. It moves recently used
-// entries to the head instead. That always fits, because their own space is free by then.
+// makeRoom evicts the oldest entries until size bytes are free at the head, and keeps their digests.
+// It moves recently used entries to the head instead. That always fits, because their own space is
+// free by then.
 func (s *shard) makeRoom(size int) {
 	chancesLeft := maxSecondChances
 	for s.head+uint64(size) > s.tail+s.size {
 		oldest := s.entryAt(s.tail)
 		state := oldest.headerField(offsetState)
 		length := oldest.headerField(offsetSize)
-		deservesChance := state == stateUsed && chancesLeft > 0
-		keep := deservesChance && s.find(uint32(oldest.headerField(offsetTag)), oldest.key()) == s.tail
+		tag := uint32(oldest.headerField(offsetTag))
+
+		// An entry that is too deep in its chain may have been replaced without being marked as dead.
+		isCurrent := state != stateDead && s.find(tag, oldest.key()) == s.tail
 		s.tail += uint64(length)
 
 		switch {
-		case keep:
+		case isCurrent && state == stateUsed && chancesLeft > 0:
 			moved := s.entryAt(s.head)
 			copy(moved, oldest[:length])
 			s.linkAtHead(moved)
 			chancesLeft--
+		case isCurrent:
+			s.digests.add(tag, oldest.key(), oldest.value())
+			s.entries--
 		case state != stateDead:
 			s.entries--
 		}
@@ -187,7 +237,7 @@ func (s *shard) usage() (bytes, entries uint64) {
 	if s.ring == nil {
 		return 0, 0
 	}
-	return uint64(len(s.slots)) + min(s.head-s.size, uint64(len(s.ring))), s.entries
+	return uint64(len(s.slots)+s.digests.touched) + min(s.head-s.size, uint64(len(s.ring))), s.entries
 }
 
 // release gives up the memory, which the shard does not access again.
@@ -196,4 +246,5 @@ func (s *shard) release() {
 	defer s.mu.Unlock()
 	s.slots = nil
 	s.ring = nil
+	s.digests = digestTable{}
 }
