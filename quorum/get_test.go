@@ -470,3 +470,29 @@ func TestSlowRepairIsNotWaitedFor(t *testing.T) {
 		assert.LessOrEqual(t, took, time.Second)
 	})
 }
+
+func TestReadOfSilentReplicasEndsWithItsContext(t *testing.T) {
+	key := ring.NewKey("b", "k")
+	for _, after := range []time.Duration{time.Microsecond, 100 * time.Millisecond} { // before and after the hedge
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 3)
+			defer c.close()
+			c.setFates(func(_, _ ring.NodeID, _ string) fate { return fate{dropRequest: true} })
+			timeRead := func(ctx context.Context, node *memNode) time.Duration {
+				began := time.Now()
+				_, err := node.coordinator.Get(ctx, key, ReadOptions{})
+				require.Error(t, err)
+				return time.Since(began)
+			}
+			owners := c.owners(key)
+
+			canceled, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(after, cancel)
+			assert.LessOrEqual(t, timeRead(canceled, owners[0]), max(after, maxCancelDelay))
+
+			limited, cancel := context.WithTimeout(t.Context(), after)
+			defer cancel()
+			assert.LessOrEqual(t, timeRead(limited, owners[1]), after)
+		})
+	}
+}

@@ -43,6 +43,9 @@ type quorumCall[Reply any] struct {
 
 	start      time.Time
 	hedgeTimer *time.Timer // nil until it is needed
+
+	// hedgeIsImminent means that hedgeTimer fires within maxCancelDelay, and before the deadline.
+	hedgeIsImminent bool
 }
 
 // quorumProgress is the state of a quorumCall, as its user sees it.
@@ -109,7 +112,7 @@ func (q *quorumCall[Reply]) nextReplica(p quorumProgress) int {
 }
 
 // awaitReplyOrHedge waits for one event: it records a reply, or sends a hedged request, or returns
-// the error of ctx.
+// the error of ctx. It meets the deadline of ctx, but may notice a cancellation maxCancelDelay late.
 func (q *quorumCall[Reply]) awaitReplyOrHedge(ctx context.Context, p quorumProgress, send func(i int), record func(Reply)) error {
 	select {
 	case reply := <-q.replies: // it has arrived already, which saves the timers
@@ -122,22 +125,43 @@ func (q *quorumCall[Reply]) awaitReplyOrHedge(ctx context.Context, p quorumProgr
 	next := q.nextReplica(p)
 	if next >= 0 {
 		if q.hedgeTimer == nil {
-			q.hedgeTimer = q.c.startTimer(q.hedgeDelay(p, next))
+			q.startHedgeTimer(ctx, q.hedgeDelay(p, next))
 		}
 		overdue = q.hedgeTimer.C
+	}
+
+	// Most calls end before their hedge timer fires. Waiting for ctx as well would cost them a second
+	// timer; see package deadline.
+	var ended <-chan struct{}
+	if overdue == nil || !q.hedgeIsImminent {
+		ended = ctx.Done()
 	}
 
 	select {
 	case reply := <-q.replies:
 		record(reply)
 	case <-overdue:
+		q.hedgeIsImminent = false
+		if err := ctx.Err(); err != nil {
+			return err
+		}
 		if q.shouldHedge(p, next) {
 			send(next)
 		}
-	case <-ctx.Done():
+	case <-ended:
 		return ctx.Err()
 	}
 	return nil
+}
+
+// maxCancelDelay is how long a call may keep waiting for replicas after it was canceled.
+const maxCancelDelay = 20 * time.Millisecond
+
+func (q *quorumCall[Reply]) startHedgeTimer(ctx context.Context, delay time.Duration) {
+	q.hedgeTimer = q.c.startTimer(delay)
+	deadline, hasDeadline := ctx.Deadline()
+	firesBeforeDeadline := !hasDeadline || delay < time.Until(deadline)
+	q.hedgeIsImminent = delay <= maxCancelDelay && firesBeforeDeadline && ctx.Err() == nil
 }
 
 // hedgeDelay returns how long to wait before asking the replica next.
