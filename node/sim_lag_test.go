@@ -159,7 +159,7 @@ func TestLagOutlivesTheCoordinator(t *testing.T) {
 	})
 }
 
-// Heartbeats get through, because large values use a separate connection. That connection carries
+// Heartbeats get through, because large values use separate connections. Each of the three carries
 // only 256 KiB per 340 ms, which cannot keep up.
 func TestLagOnThinLink(t *testing.T) {
 	effort.Require(t, effort.Full)
@@ -167,7 +167,7 @@ func TestLagOnThinLink(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withReadReplica(t, func(t *testing.T, l *lagTest) {
 				l.batches = batches
-				l.value = `"` + strings.Repeat("x", 400<<10) + `"`
+				l.value = `"` + strings.Repeat("x", 1200<<10) + `"`
 				l.do("slow-region eu 300ms")
 				l.want("overloaded", l.run(12*time.Second), 2*lagTolerance, 13*time.Second)
 				l.writer = ""
