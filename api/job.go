@@ -34,6 +34,9 @@ type Backup struct {
 	OtherCluster bool `json:"other_cluster,omitempty"`
 	// Warnings says what an operator should know before restoring the backup.
 	Warnings []string `json:"warnings,omitempty"`
+
+	// InheritedKeys is how many of Keys were known to be unchanged, and were not read from the cluster.
+	InheritedKeys int64 `json:"inherited_keys,omitempty"`
 }
 
 // BackupRequest is the optional body of POST /v1/backups.

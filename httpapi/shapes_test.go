@@ -29,6 +29,7 @@ var shapes = []struct {
 	{api.Explanation{}, "Explanation"},
 	{api.Cluster{}, "Cluster"},
 	{api.LastBackup{}, "LastBackup"},
+	{api.Digests{}, "Digests"},
 	{api.Backups{}, "Backups"},
 	{api.Backup{}, "Backup"},
 	{api.BackupRequest{}, "BackupRequest"},

@@ -39,6 +39,7 @@ type replicaStore struct {
 	*storage.Store
 	*storage.HintStore
 	*storage.ListingIndex
+	*storage.MerkleTrees
 	*storage.FieldIndexes
 	*storage.Promises
 	*storage.Recovery
@@ -51,6 +52,7 @@ func newReplicaStore(store *storage.Store) *replicaStore {
 		Store:        store,
 		HintStore:    store.Hints(),
 		ListingIndex: store.Listing(),
+		MerkleTrees:  store.Trees(),
 		FieldIndexes: store.Indexes(),
 		Promises:     store.Promises(),
 		Recovery:     store.Recovery(),

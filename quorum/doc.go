@@ -70,6 +70,7 @@
 //	receipt.go, errors.go       receipts and error messages
 //	batch*.go                   many keys with one message per node
 //	list*.go                    listings, range queries and index queries
+//	digests.go                  digests of the sectors of the ring, for incremental backups
 //	explain.go                  what each replica stores for a key
 //	turns.go                    fairness between competing compare-and-sets
 //	txn_registers.go            locks, releases and slots, for package txn

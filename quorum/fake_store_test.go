@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/version"
@@ -433,3 +434,5 @@ func (s *memStore) Find(bucket, index, from, to string, reverse bool, yield func
 }
 
 func (s *memStore) WaivedBelow(ring.Key) register.Ballot { return register.Ballot(s.waived.Load()) }
+
+func (s *memStore) SectorDigests([]int, int) ([]api.SectorDigest, uint64, bool) { return nil, 0, false }

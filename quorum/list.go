@@ -67,6 +67,10 @@ type ListOptions struct {
 	Segment  int
 	Segments int
 
+	// BySector restricts a listing of the whole bucket to Sectors, and reports the sector of each key.
+	BySector bool
+	Sectors  []int // ascending; nil means all
+
 	// MaxBytes is the total size of values after which the page ends. 0 means 16 MiB.
 	MaxBytes int
 
@@ -91,6 +95,10 @@ type ListPage struct {
 	// MissingPartitions lists, in a salvage, the partitions of this page that have no live and intact
 	// replica, in ascending order. Some or all of their keys are missing.
 	MissingPartitions []int
+
+	// These are set with ListOptions.BySector. See api.Page.
+	Sectors         []int // indexed like Keys
+	ExpiringSectors []int
 }
 
 // List returns one page of a bucket's keys. A key that exists throughout a paginated listing is
@@ -222,6 +230,9 @@ func (c *Coordinator) newPager(bucket string, options ListOptions) (*pager, *req
 	}
 	if options.Salvage { // it accepts the same options and cursors as the source that it replaces
 		p.source = newSalvageSource(p, &settings)
+	}
+	if _, isWholeBucket := p.source.(*bucketSource); options.BySector && !isWholeBucket {
+		return nil, request.Reject(api.CodeInvalidArgument, "sectors divide only a listing of the whole bucket: omit by, salvage and the prefix of a key group")
 	}
 	if !cursorValid {
 		return nil, request.Reject(api.CodeInvalidArgument, "the cursor is invalid, or belongs to another bucket or other parameters: restart the listing without a cursor")

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
 )
@@ -42,7 +43,11 @@ func (s *bucketSource) scan(ctx context.Context) (scanResult, *request.Error) {
 	}
 
 	window := scanWindow{first: s.position.Partition, end: s.windowEnd, mayEndEarly: true}
-	result, err := s.scanner.scan(ctx, s.newScanRequest(), window, s.rankByLatency)
+	req := s.newScanRequest()
+	if s.options.BySector {
+		req.Page = &replica.PageQuery{BySector: true, Sectors: s.options.Sectors}
+	}
+	result, err := s.scanner.scan(ctx, req, window, s.rankByLatency)
 	if err != nil {
 		return scanResult{}, err
 	}
@@ -67,8 +72,8 @@ func (s *bucketSource) nextWindowSize() int {
 }
 
 // rankByLatency is a replicaRanker that orders the replicas as a read of one key would.
-func (s *bucketSource) rankByLatency(dst []int, t *target, plan *scanPlan) []int {
-	ranking := s.c.rankReplicas(t, plan.now, "list")
+func (p *pager) rankByLatency(dst []int, t *target, plan *scanPlan) []int {
+	ranking := p.c.rankReplicas(t, plan.now, "list")
 	for _, i := range ranking.order[:ranking.usable] {
 		dst = append(dst, int(i))
 	}

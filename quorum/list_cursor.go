@@ -47,6 +47,8 @@ func (m *cursor) Wire(c *wire.Codec) {
 // listing.
 func (o *ListOptions) cursorScope() string {
 	switch {
+	case o.BySector:
+		return fmt.Sprintf("%q sectors %d", o.Prefix, o.Sectors)
 	case o.By != "":
 		return fmt.Sprintf("%q %q %q %q %q %t", o.Prefix, o.By, o.Is, o.From, o.To, o.Reverse)
 	case o.From != "" || o.To != "" || o.Reverse:

@@ -27,6 +27,9 @@ var errIndexBuilding = errors.New("its index is still being built")
 type partitionScanner struct {
 	pager *pager
 
+	// asksAll extends each quorum to all available replicas that could be part of one.
+	asksAll bool
+
 	// excluded holds the replicas that have failed or abstained, with the reason. They are not asked
 	// again for this page.
 	excluded map[partitionReplica]error
@@ -146,7 +149,8 @@ func (s *partitionScanner) assignPartitions(layout *ring.Layout, window scanWind
 		s.sortByFreshness(ranked, &t)
 		for _, i := range ranked {
 			node := t.replicas[i]
-			if t.need.Shortfall(chosen).Has(i) && s.excluded[partitionReplica{node, partition}] == nil {
+			isWanted := t.need.Shortfall(chosen).Has(i) || s.asksAll && t.need.CountedReplicas().Has(i)
+			if isWanted && s.excluded[partitionReplica{node, partition}] == nil {
 				chosen |= 1 << i
 			}
 		}

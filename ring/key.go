@@ -5,6 +5,8 @@ import (
 	"math/bits"
 
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/rondodb/rondo/api"
 )
 
 // NodeID identifies a node: 128 random bits as 32 lower-case hexadecimal digits. It is created with
@@ -71,6 +73,13 @@ const Leaves = 1 << LeafBits
 
 // Leaf returns the leaf of a token. A leaf, like a partition, is one contiguous range of tokens.
 func Leaf(token uint64) int { return int(token >> (64 - LeafBits)) }
+
+// LeavesPerSector is the number of adjacent leaves in a sector, the unit in which backups detect changes.
+// A sector never spans two partitions.
+const LeavesPerSector = Leaves / api.Sectors
+
+// Sector returns the sector of a token.
+func Sector(token uint64) int { return Leaf(token) / LeavesPerSector }
 
 // LeafHash returns what an object contributes to its leaf, which is the XOR of all of them.
 func LeafHash(token, digest uint64) uint64 {

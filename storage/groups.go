@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/bits"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 
@@ -24,6 +25,7 @@ type groupTable struct {
 	// These are set once, by init.
 	partitions     int
 	leavesPerGroup int
+	runID          uint64                       // random, because the change counts of sectors start at 0 again
 	states         []atomic.Pointer[groupState] // see slot; nil if unused since the start
 	rebuilt        []atomic.Bool                // by partition: its trees are of the current generation
 
@@ -49,6 +51,8 @@ type groupState struct {
 	nonEmptyLeaves atomic.Int64
 	root           atomic.Uint64 // the XOR of all leaves
 
+	sectorChanges []atomic.Uint32 // how often a leaf of each sector was set
+
 	timestamps gcTimestamps
 	promise    groupPromise
 
@@ -59,6 +63,7 @@ type groupState struct {
 // init allocates the table. No group has state afterwards.
 func (t *groupTable) init(partitions int) {
 	t.partitions = partitions
+	t.runID = rand.Uint64()
 	t.leavesPerGroup = ring.Leaves / partitions
 	t.states = make([]atomic.Pointer[groupState], partitions*(ring.MaxReplicas+1))
 	t.rebuilt = make([]atomic.Bool, partitions)
@@ -93,7 +98,11 @@ func (t *groupTable) getOrCreate(group ring.ReplicaGroup) *groupState {
 	if state := slot.Load(); state != nil {
 		return state
 	}
-	slot.CompareAndSwap(nil, &groupState{group: group, leaves: make([]atomic.Uint64, t.leavesPerGroup)})
+	slot.CompareAndSwap(nil, &groupState{
+		group:         group,
+		leaves:        make([]atomic.Uint64, t.leavesPerGroup),
+		sectorChanges: make([]atomic.Uint32, t.leavesPerGroup/ring.LeavesPerSector),
+	})
 	return slot.Load()
 }
 
@@ -158,6 +167,7 @@ func (g *groupState) leafHash(leaf int) uint64 { return g.leaves[leaf%len(g.leav
 // setLeafHash changes a leaf in memory. The caller holds the leaf's stripe.
 func (g *groupState) setLeafHash(leaf int, hash uint64) {
 	old := g.leaves[leaf%len(g.leaves)].Swap(hash)
+	g.sectorChanges[leaf%len(g.leaves)/ring.LeavesPerSector].Add(1)
 	for { // other leaves change concurrently
 		root := g.root.Load()
 		if g.root.CompareAndSwap(root, root^old^hash) {

@@ -86,3 +86,10 @@ func DeleteByPrefix(ctx context.Context, c *client.Client, bucket, prefix, curso
 	}
 	return err
 }
+
+// Digests returns the digests of all buckets that have the n of this one, at a consistency level. It
+// requires read access to all buckets.
+func Digests(ctx context.Context, c *client.Client, bucket, level string) (*api.Digests, error) {
+	request := client.Request{Path: "/v1/digests/" + url.PathEscape(bucket), Query: url.Values{"r": {level}}, Timed: true}
+	return do[api.Digests](ctx, c, request, nil)
+}

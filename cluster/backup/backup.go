@@ -21,7 +21,10 @@ const (
 	manifestTimeFormat = "2006-01-02T15-04-05Z"
 
 	// manifestFormat is the current version of the manifest. Later versions are treated as unreadable.
-	manifestFormat = 2
+	manifestFormat = 3
+
+	// oldestManifestFormat has no sidecars and no removed lines.
+	oldestManifestFormat = 2
 )
 
 // Backup is the manifest of a backup. It is never encrypted.
@@ -45,6 +48,14 @@ type Backup struct {
 	Encrypted bool  `json:"encrypted,omitempty"` // whether the data files are encrypted
 	Users     *File `json:"users,omitempty"`     // a JSON array of api.User; nil = not backed up
 
+	// Digests holds the encoded Digests. If it is nil, the next backup reads all keys.
+	Digests *Sidecar `json:"digests,omitempty"`
+
+	// These are 0 if the backup has read all keys.
+	InheritedKeys int64 `json:"inherited_keys,omitempty"` // keys that it has not read
+	Increments    int   `json:"increments,omitempty"`     // backups since the last one that has read all keys
+	RemovedBytes  int64 `json:"removed_bytes,omitempty"`  // size of the lines that those have removed
+
 	// MayMissWrites is set if the keys were read from too few replicas to include every acknowledged
 	// write.
 	MayMissWrites bool `json:"may_miss_writes,omitempty"`
@@ -59,7 +70,7 @@ type Backup struct {
 // Range is a run of consecutive keys, which may span several buckets.
 type Range struct {
 	// Bounds identifies the range across backups. It consists of the hashes of the last key of the
-	// previous range and of this one.
+	// previous range and of this one. It is "" if the range holds the new lines of an incremental backup.
 	Bounds string `json:"cut"`
 
 	FirstBucket string `json:"first_bucket"`
@@ -74,14 +85,22 @@ type Range struct {
 	// ChangeBytes is the total size of all deltas that have been written against File. It decides when
 	// the range gets a new base file.
 	ChangeBytes int64 `json:"spent,omitempty"`
+
+	// Removed is a bitmap of the sorted lines that incremental backups have found to be obsolete; nil =
+	// none. Keys and Bytes exclude those lines. Checksum and Index include them.
+	Removed *File `json:"removed,omitempty"`
+
+	Index *Sidecar `json:"index,omitempty"` // see indexEntry; nil if the sectors of the keys are unknown
 }
 
-// File refers to a data file, which contains the lines of a range, a delta, or the users.
+// File refers to a data file, which contains the lines of a range, a delta, the users, or metadata.
 type File struct {
 	Name      string `json:"name"` // SHA-256 of the stored bytes, in hex
 	Size      int64  `json:"size"` // stored bytes
 	Encrypted bool   `json:"encrypted,omitempty"`
 }
+
+func newFile(content []byte) File { return File{Name: checksum(content), Size: int64(len(content))} }
 
 // path returns the name of the file in a store.
 func (f File) path() string {
@@ -120,6 +139,7 @@ func (b *Backup) Summary() api.Backup {
 		Began:         b.Began,
 		Ended:         b.Ended,
 		Keys:          b.Keys,
+		InheritedKeys: b.InheritedKeys,
 		Bytes:         b.Bytes,
 		Buckets:       slices.AppendSeq([]string{}, maps.Keys(b.Buckets)),
 		Encrypted:     b.Encrypted,
@@ -142,9 +162,16 @@ func (b *Backup) Files() map[File]bool {
 		all[*b.Users] = true
 	}
 	for i := range b.Ranges {
-		for _, f := range b.Ranges[i].files() {
+		r := &b.Ranges[i]
+		for _, f := range append(r.files(), r.Index.files()...) {
 			all[f] = true
 		}
+		if r.Removed != nil {
+			all[*r.Removed] = true
+		}
+	}
+	for _, f := range b.Digests.files() {
+		all[f] = true
 	}
 	return all
 }

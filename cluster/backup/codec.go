@@ -91,6 +91,14 @@ func (c codec) readRange(ctx context.Context, s store.Store, r *Range) (lineSet,
 	return lines, nil
 }
 
+// readRemoved reads the bitmap of the removed lines of a range.
+func (c codec) readRemoved(ctx context.Context, s store.Store, r *Range) (bitmap, error) {
+	if r.Removed == nil {
+		return nil, nil
+	}
+	return c.decodeFile(ctx, s, *r.Removed)
+}
+
 // FileError reports a file that cannot be used. It is either damaged, meaning that it is missing or
 // differs from what was written, or unreadable.
 type FileError struct {

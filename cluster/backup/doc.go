@@ -12,6 +12,10 @@
 // and adds a small delta file. All data files are compressed with zstd, optionally encrypted with
 // age, and named after the SHA-256 of their bytes.
 //
+// An incremental backup reads only the sectors of the ring whose digests have changed. It inherits the
+// ranges of the previous backup, marks their obsolete lines as removed, and adds ranges with the new
+// lines. It finds the obsolete lines in an index of each range, so it need not read or decrypt the range.
+//
 // The manifest lists the ranges. It is written last, and without it there is no backup, so an
 // interrupted run never leaves a partial one. docs/design/backup.md explains the design.
 //
@@ -24,6 +28,8 @@
 //	codec.go       reads, checks and decompresses data files
 //	encryption.go  age keys
 //	writer.go      writes a backup
+//	incremental.go inherits unchanged keys from the previous backup
+//	sidecar.go     stores the digests and indexes for that
 //	reader.go      reads a backup
 //	verify.go      checks all files
 //	retention.go   selects and removes old backups

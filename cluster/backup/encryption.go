@@ -2,6 +2,8 @@ package backup
 
 import (
 	"bytes"
+	"crypto/aes"
+	"crypto/cipher"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -21,6 +23,10 @@ type Recipients struct {
 	// derived from the public keys, which a backup does not store. So the files alone do not allow an
 	// attacker to confirm a guess, and a range is never reused from a backup with other keys or none.
 	salt []byte
+
+	// sidecars encrypts what the next backup must read without a private key. Its key is derived from
+	// salt, so it protects against the same attacker.
+	sidecars cipher.AEAD
 }
 
 // ParseRecipients reads public keys as age-keygen prints them.
@@ -37,6 +43,14 @@ func ParseRecipients(publicKeys []string) (Recipients, error) {
 	}
 	salt := sha256.Sum256([]byte(text))
 	r := Recipients{keys: keys, salt: salt[:]}
+	block, err := aes.NewCipher(r.saltedHash([]byte("sidecars")))
+	if err != nil {
+		return Recipients{}, fmt.Errorf("create cipher: %w", err)
+	}
+	r.sidecars, err = cipher.NewGCMWithRandomNonce(block)
+	if err != nil {
+		return Recipients{}, fmt.Errorf("create cipher: %w", err)
+	}
 	// Some kinds of keys cannot be combined.
 	if _, err := r.encrypt(nil); err != nil {
 		return Recipients{}, err
@@ -53,6 +67,22 @@ func (r Recipients) saltedHash(text []byte) []byte {
 	h.Write(r.salt)
 	h.Write(text)
 	return h.Sum(nil)
+}
+
+// seal encrypts a sidecar if there are recipients.
+func (r Recipients) seal(plain []byte) []byte {
+	if !r.Encrypts() {
+		return plain
+	}
+	return r.sidecars.Seal(nil, nil, plain, nil)
+}
+
+// unseal is the inverse of seal. It fails for other recipients, so a backup never inherits their files.
+func (r Recipients) unseal(sealed []byte) ([]byte, error) {
+	if !r.Encrypts() {
+		return sealed, nil
+	}
+	return r.sidecars.Open(nil, nil, sealed, nil)
 }
 
 func (r Recipients) encrypt(plain []byte) ([]byte, error) {

@@ -55,7 +55,7 @@ func decodeManifest(name string, text []byte) (*Backup, error) {
 	if header.Format > manifestFormat {
 		return nil, fmt.Errorf("%w by this version of rondo: use the later one that wrote it", store.ErrUnreadable)
 	}
-	if header.Format != manifestFormat {
+	if header.Format < oldestManifestFormat {
 		return nil, errNoManifest
 	}
 

@@ -80,8 +80,15 @@ func (r *Reader) ReadRange(ctx context.Context, keyRange *Range) ([]api.Object, 
 	if err != nil {
 		return nil, err
 	}
+	removed, err := r.codec.readRemoved(ctx, r.store, keyRange)
+	if err != nil {
+		return nil, err
+	}
 	objects := make([]api.Object, 0, len(lines))
-	for _, line := range slices.SortedFunc(maps.Values(lines), bytes.Compare) {
+	for number, line := range slices.SortedFunc(maps.Values(lines), bytes.Compare) {
+		if removed.has(number) {
+			continue
+		}
 		var object api.Object
 		if err := json.Unmarshal(line, &object); err != nil {
 			return nil, &FileError{File: keyRange.File.path(), Err: err}

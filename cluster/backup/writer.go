@@ -48,16 +48,21 @@ type Writer struct {
 	rangeBits  int    // the constant of that name, except in tests
 	backup     Backup // the manifest; Close fills in its ranges
 
+	digests   *Digests   // nil unless SetDigests was called
+	increment *increment // nil unless Inherit has succeeded
+
+	previous       *Backup               // the newest intact backup, or nil
 	previousRanges map[string]*Range     // reusable ranges of the previous backup, by Range.Bounds
 	previousEnded  time.Time             // completion time of the newest manifest
 	storedFiles    map[string]store.File // data files in the store, by path
 
 	// The range that is being filled.
 	lines       lineSet
-	size        int    // total length of lines
-	firstBucket string // bucket of its first key
-	bucket      string // current bucket
-	startHash   uint64 // hash of the last key of the previous range
+	entries     map[string]indexEntry // of the lines whose sectors are known
+	size        int                   // total length of lines
+	firstBucket string                // bucket of its first key
+	bucket      string                // current bucket
+	startHash   uint64                // hash of the last key of the previous range
 
 	// The ranges that have ended. Each belongs to its goroutine in uploads until that returns.
 	ranges     []*Range
@@ -98,6 +103,7 @@ func NewWriter(ctx context.Context, s store.Store, cluster string, catalog Catal
 		},
 		previousRanges: map[string]*Range{},
 		lines:          lineSet{},
+		entries:        map[string]indexEntry{},
 	}
 	w.uploads, w.uploadsCtx = errgroup.WithContext(context.Background())
 	w.uploads.SetLimit(concurrency)
@@ -129,9 +135,10 @@ func (w *Writer) continueFrom(catalog Catalog) error {
 	if previous == nil {
 		return nil
 	}
+	w.previous = previous
 	for i := range previous.Ranges {
 		r := &previous.Ranges[i]
-		if w.hasFiles(r.files()) { // an operator may have removed damaged files
+		if r.Bounds != "" && w.hasFiles(r.files()) { // an operator may have removed damaged files
 			w.previousRanges[r.Bounds] = r
 		}
 	}
@@ -219,15 +226,34 @@ func (w *Writer) BeginBucket(name string, settings api.Bucket) {
 // Add adds a key of the current bucket. It blocks while too many ranges are being uploaded, and may
 // return the error of an earlier upload.
 func (w *Writer) Add(ctx context.Context, key string, versions []api.Value) error {
+	return w.addLine(ctx, w.encodeAndCount(key, versions))
+}
+
+// AddInSector is Add for a key whose sector is known. Only this may be used after Inherit.
+func (w *Writer) AddInSector(ctx context.Context, key string, versions []api.Value, sector int) error {
+	line := w.encodeAndCount(key, versions)
+	entry := w.newIndexEntry(sector, line, versions)
+	if w.increment != nil && w.increment.keepLine(entry) {
+		return nil
+	}
+	w.entries[lineKeyPrefix(line)] = entry
+	return w.addLine(ctx, line)
+}
+
+func (w *Writer) encodeAndCount(key string, versions []api.Value) (line []byte) {
+	line = appendLine(nil, w.bucket, key, versions)
+	w.Keys.Add(1)
+	w.Bytes.Add(int64(len(line)))
+	return line
+}
+
+func (w *Writer) addLine(ctx context.Context, line []byte) error {
 	if len(w.lines) == 0 {
 		w.firstBucket = w.bucket
 	}
-	line := appendLine(nil, w.bucket, key, versions)
 	lineKey := lineKeyPrefix(line)
 	w.lines[lineKey] = line
 	w.size += len(line)
-	w.Keys.Add(1)
-	w.Bytes.Add(int64(len(line)))
 
 	// A line ends the range with the probability len(line)/averageSize, decided by the hash of its
 	// key. So ranges have the same average size for large and small values.
@@ -253,25 +279,36 @@ func (w *Writer) endAndUploadRange(ctx context.Context, endHash uint64) error {
 		Keys:        int64(len(w.lines)),
 		Bytes:       int64(w.size),
 	}
+	if w.increment != nil {
+		r.Bounds = "" // its keys are not consecutive
+	}
 	lines := w.lines
+	entries := w.entries
 	w.ranges = append(w.ranges, r)
 	w.uploads.Go(func() error {
 		if err := context.Cause(w.uploadsCtx); err != nil {
 			return err // another upload failed while this one waited for its turn
 		}
-		return w.writeRange(ctx, r, lines)
+		text := lines.sortedBytes()
+		if err := w.writeRange(ctx, r, lines, text); err != nil {
+			return err
+		}
+		if len(entries) < len(lines) {
+			return nil
+		}
+		return w.writeIndex(ctx, r, encodeIndex(text, entries))
 	})
 
 	w.lines = lineSet{}
+	w.entries = map[string]indexEntry{}
 	w.size = 0
 	w.startHash = endHash
 	return nil
 }
 
 // writeRange stores the lines of a range as cheaply as it can, and sets the checksum and files of
-// r.
-func (w *Writer) writeRange(ctx context.Context, r *Range, lines lineSet) error {
-	text := lines.sortedBytes()
+// r. text is lines.sortedBytes().
+func (w *Writer) writeRange(ctx context.Context, r *Range, lines lineSet, text []byte) error {
 	r.Checksum = hex.EncodeToString(w.recipients.saltedHash(text))
 	previous := w.previousRanges[r.Bounds]
 	if previous != nil && previous.Checksum == r.Checksum {
@@ -291,6 +328,15 @@ func (w *Writer) writeRange(ctx context.Context, r *Range, lines lineSet) error 
 
 	var err error
 	r.File, err = w.encryptAndPutFile(ctx, w.codec.EncodeAll(text, nil))
+	return err
+}
+
+func (w *Writer) writeIndex(ctx context.Context, r *Range, index []byte) (err error) {
+	var previous *Sidecar
+	if previousRange := w.previousRanges[r.Bounds]; previousRange != nil {
+		previous = previousRange.Index
+	}
+	r.Index, err = w.writeSidecar(ctx, previous, index)
 	return err
 }
 
@@ -328,9 +374,7 @@ func (w *Writer) tryWriteDelta(ctx context.Context, r, previous *Range, lines li
 	return true, nil
 }
 
-// encryptAndPutFile encrypts compressed data if there are recipients, and stores it. It reuses an
-// identical file that an interrupted run has left recently, unless Prune could remove that soon.
-// Encrypted files are never identical, because encryption is randomized.
+// encryptAndPutFile encrypts compressed data if there are recipients, and stores it.
 func (w *Writer) encryptAndPutFile(ctx context.Context, content []byte) (File, error) {
 	content = appendBackupNumber(content, w.backup.Number)
 	if w.recipients.Encrypts() {
@@ -340,7 +384,15 @@ func (w *Writer) encryptAndPutFile(ctx context.Context, content []byte) (File, e
 			return File{}, err
 		}
 	}
-	file := File{Name: checksum(content), Size: int64(len(content)), Encrypted: w.recipients.Encrypts()}
+	file := newFile(content)
+	file.Encrypted = w.recipients.Encrypts()
+	return w.putFile(ctx, file, content)
+}
+
+// putFile stores a data file. It reuses an identical file that an interrupted run has left recently,
+// unless Prune could remove that soon. Encrypted files are never identical, because encryption is
+// randomized.
+func (w *Writer) putFile(ctx context.Context, file File, content []byte) (File, error) {
 	stored, exists := w.storedFiles[file.path()]
 	if exists && stored.Size == file.Size && time.Since(stored.Modified) < orphanGracePeriod/2 {
 		return file, nil
@@ -368,6 +420,14 @@ func (w *Writer) Close(ctx context.Context) (*Backup, error) {
 		}
 	}
 	if err := w.uploads.Wait(); err != nil {
+		return nil, err
+	}
+	if w.increment != nil {
+		if err := w.finishIncrement(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if err := w.writeDigests(ctx); err != nil {
 		return nil, err
 	}
 	b := &w.backup

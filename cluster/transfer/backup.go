@@ -25,6 +25,8 @@ import (
 // errMissingPartitions fails a backup, because a restore could not tell missing keys from deleted ones.
 var errMissingPartitions = errors.New("keys are missing")
 
+var errRecreated = errors.New("it was dropped or created while its keys were being read")
+
 // BackupOptions are the options of a backup.
 type BackupOptions struct {
 	Keep       backup.Retention  // nil keeps all backups; must be nil if MayMissWrites
@@ -268,12 +270,16 @@ func (b *Backup) writeBucketsOnline(ctx context.Context) error {
 // writeBuckets adds the keys of all buckets to the writer. It calls progress for each page.
 func (b *Backup) writeBuckets(ctx context.Context, progress func()) error {
 	retries := b.engine.newLoggingRetrier(maxAttempts, b.options.quorumAdvice(b.engine.Terms))
-	listed, err := b.listBuckets(ctx, retries)
+	listing, err := b.listBuckets(ctx, retries)
+	if err != nil {
+		return err
+	}
+	plan, err := b.planReads(ctx, listing, progress)
 	if err != nil {
 		return err
 	}
 
-	names := slices.Collect(maps.Keys(listed))
+	names := slices.Collect(maps.Keys(plan.listed))
 	if b.previous != nil {
 		// A small bucket may be known only to nodes that did not respond, so add those of the last
 		// backup.
@@ -281,24 +287,31 @@ func (b *Backup) writeBuckets(ctx context.Context, progress func()) error {
 	}
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		_, isListed := listed[name]
-		if err := b.writeBucket(ctx, retries, name, isListed, progress); err != nil {
+		if err := b.writeBucket(ctx, retries, plan, name, progress); err != nil {
 			return fmt.Errorf("bucket %s: %w", name, err)
 		}
 	}
+	b.recordDigests(ctx, plan)
 	return nil
 }
 
 // writeBucket adds a bucket and its keys to the writer. It omits a bucket that is neither listed nor
 // has keys, because that was dropped.
-func (b *Backup) writeBucket(ctx context.Context, retries retrier, name string, isListed bool, progress func()) error {
+func (b *Backup) writeBucket(ctx context.Context, retries retrier, plan *readPlan, name string, progress func()) error {
 	// The bucket may have been dropped and created again since it was listed.
 	settings, err := b.readSettings(ctx, retries, name)
 	if err != nil {
 		return err
 	}
+	progress()
+	if saved, isInherited := plan.inherited[name]; isInherited && wasRecreated(settings, saved) {
+		return errRecreated
+	}
 
-	hasKeys := false
+	if _, isListed := plan.listed[name]; isListed {
+		b.writer.BeginBucket(name, settings)
+	}
+	hasKeys := false // in the current listing
 	addPage := func(page *api.Page[api.Object]) error {
 		progress()
 		if len(page.MissingPartitions) > 0 {
@@ -312,21 +325,17 @@ func (b *Backup) writeBucket(ctx context.Context, retries retrier, name string, 
 			hasKeys = true
 			b.writer.BeginBucket(name, settings)
 		}
-		for _, object := range page.Keys {
-			if len(object.Values) == 0 {
-				continue // deleted while the page was being read
-			}
-			if err := b.writer.Add(ctx, string(object.Key), object.Values); err != nil {
-				return err
-			}
+		return b.addKeys(ctx, plan, name, page)
+	}
+	for _, sectors := range plan.sectorParameters(name) {
+		query := b.options.listKeysQuery(settings)
+		if sectors != "" {
+			query.Set("sectors", sectors)
 		}
-		return nil
-	}
-	if err := b.engine.forEachPage(ctx, retries, name, b.options.listKeysQuery(settings), addPage); err != nil {
-		return err
-	}
-	if isListed && !hasKeys {
-		b.writer.BeginBucket(name, settings)
+		hasKeys = false
+		if err := b.engine.forEachPage(ctx, retries, name, query, addPage); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -350,14 +359,19 @@ func (b *Backup) checkNotRecreated(ctx context.Context, retries retrier, name st
 	if err != nil {
 		return err
 	}
-	if _, immutable := describeSettingsDiff(current, before); immutable {
-		return errors.New("it was dropped or created while its keys were being read")
+	if wasRecreated(current, before) {
+		return errRecreated
 	}
 	return nil
 }
 
-// listBuckets returns the settings of the buckets that the nodes report, by name.
-func (b *Backup) listBuckets(ctx context.Context, retries retrier) (map[string]api.Bucket, error) {
+func wasRecreated(current, before api.Bucket) bool {
+	_, immutable := describeSettingsDiff(current, before)
+	return immutable
+}
+
+// listBuckets returns the buckets that the nodes report.
+func (b *Backup) listBuckets(ctx context.Context, retries retrier) (*api.Buckets, error) {
 	var listing *api.Buckets
 	err := retries.do(ctx, func() (err error) {
 		listing, err = admin.Buckets(ctx, b.engine.Client)
@@ -374,10 +388,7 @@ func (b *Backup) listBuckets(ctx context.Context, retries retrier) (map[string]a
 		}
 		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return listing.All(), nil
+	return listing, err
 }
 
 // prune removes the backups that the retention rules do not select.

@@ -21,6 +21,7 @@
 //	engine.go           Engine: the client, messages, pacing and memory
 //	terms.go            how messages name options and commands
 //	backup.go, restore.go, export.go, import.go, copy.go, empty.go  the operations
+//	backup_changes.go   finds the keys that a backup must read
 //	import_batches.go   the batches and retries of an import
 //	line_reader.go      reads and decompresses the input of an import
 //	record.go           parses one line of it

@@ -15,6 +15,7 @@ const (
 	KVPrefix      = "/v1/kv/"
 	WatchPrefix   = "/v1/watch/"
 	ExplainPrefix = "/v1/explain/"
+	DigestsPrefix = "/v1/digests/"
 	ExportPrefix  = "/v1/export/"
 	ImportPrefix  = "/v1/import/"
 	BucketsPrefix = "/v1/buckets/"

@@ -22,6 +22,7 @@
 //	batch.go          batches; restore.go has their "restore" operation
 //	txn.go            transactions
 //	list.go           listings and index searches
+//	digests.go        the digests with which backups detect changes
 //	delete_prefix.go  deleting all keys with a prefix
 //	transfer.go       what exports and imports share; export.go and import.go have the handlers
 //	watch.go          long polls and watch streams; stream.go has the loop of a stream

@@ -29,6 +29,7 @@ type Coordinator interface {
 	Batch(ctx context.Context, reads []quorum.Read, writes []quorum.Write, memory *budget.Share) error
 
 	List(ctx context.Context, bucket string, options quorum.ListOptions) (quorum.ListPage, error)
+	Digests(ctx context.Context, bucket string, r request.Level) (api.Digests, error)
 	Explain(ctx context.Context, key ring.Key) (quorum.Explanation, error)
 }
 

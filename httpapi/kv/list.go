@@ -42,6 +42,7 @@ func ParseListQuery(c *call.Call) ListQuery {
 	options.Cursor = params.String("cursor")
 	options.Values = params.Bool("values")
 	options.Salvage = params.Bool("salvage")
+	options.Sectors, options.BySector = parseSectors(params)
 	query.preview = parsePreview(params)
 	if query.preview != noPreview && !options.Values {
 		params.RecordError(problem.Invalid("preview shortens values, but this listing has none: add values=true"))
@@ -105,17 +106,25 @@ func sendPage(c *call.Call, page *quorum.ListPage, withValues bool, preview prev
 		out.Buf = append(out.Buf, `,"cursor":`...)
 		out.Buf = appendString(out.Buf, page.Cursor)
 	}
-	if len(page.MissingPartitions) > 0 {
-		partitions, _ := json.Marshal(page.MissingPartitions) // cannot fail for integers
-		out.Buf = append(out.Buf, `,"missing_partitions":`...)
-		out.Buf = append(out.Buf, partitions...)
-	}
+	out.Buf = appendInts(out.Buf, `,"missing_partitions":`, page.MissingPartitions)
+	out.Buf = appendInts(out.Buf, `,"sectors":`, page.Sectors)
+	out.Buf = appendInts(out.Buf, `,"expiring_sectors":`, page.ExpiringSectors)
 	if page.Receipt != nil {
 		out.Buf = append(out.Buf, `,"receipt":`...)
 		out.Buf = appendReadReceipt(out.Buf, page.Receipt, false)
 	}
 	out.Buf = append(out.Buf, "}\n"...)
 	out.Finish()
+}
+
+// appendInts appends a literal prefix and an array of numbers, unless there are none.
+func appendInts(dst []byte, prefix string, numbers []int) []byte {
+	if len(numbers) == 0 {
+		return dst
+	}
+	array, _ := json.Marshal(numbers) // cannot fail for integers
+	dst = append(dst, prefix...)
+	return append(dst, array...)
 }
 
 // encodeListEntry adds a JSON object with a key, its context and its values to the response.

@@ -115,7 +115,7 @@ func Text[T ~string](c *Codec, v *T) {
 }
 
 // Int writes or reads a number from least to most, as its distance from least.
-func Int[T ~int | ~int8 | ~int64 | ~uint8](c *Codec, v *T, minimum, limit T) {
+func Int[T ~int | ~int8 | ~int64 | ~uint8 | ~uint16](c *Codec, v *T, minimum, limit T) {
 	if c.Reading {
 		*v = minimum + T(c.UvarintUpTo(int(limit)-int(minimum)))
 	} else {

@@ -3,6 +3,7 @@ package replica
 import (
 	"testing"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/test/golden"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/ring"
@@ -20,6 +21,7 @@ func TestGoldenSamples(t *testing.T) {
 	read := message.ReadResult{Object: []byte("object"), Digest: 1, StableTimestamp: 2, Time: 3, Dirty: true, Freshness: message.Restarted}
 	position := Position{Partition: 3, Name: "name"}
 	page := &PageQuery{Span: Span{From: "a", To: "z", Reverse: true}, WithDigests: true, WithObjects: true}
+	summary := &PageQuery{SummaryOnly: true}
 	search := &PageQuery{Search: &SearchQuery{Index: "a,b", Ranges: []fields.Range{{From: "x", To: "y"}}}}
 
 	golden.Check(t,
@@ -58,6 +60,11 @@ func TestGoldenSamples(t *testing.T) {
 		golden.WireInto("range response", ScanResponse{Done: true, Page: page, Entries: []ScanEntry{
 			{Position: position, State: vclock.Live, Dirty: true, Digest: 7, Object: []byte("object")},
 		}}, ScanResponse{Page: page}),
+		golden.Wire("listing request by sector", ScanRequest{Bucket: "b", Page: &PageQuery{BySector: true, Sectors: []int{3, 65535}}}),
+		golden.Wire("summary request", ScanRequest{Bucket: "b", Page: summary}),
+		golden.WireInto("summary response", ScanResponse{Done: true, Page: summary, Summary: Summary{
+			Ready: true, Epoch: 1, Source: 2, Sectors: []api.SectorDigest{{Sector: 3, Changes: 4, Digest: 5}},
+		}}, ScanResponse{Page: summary}),
 		golden.Wire("search request", ScanRequest{Bucket: "b", Page: search}),
 		golden.WireInto("search response", ScanResponse{Building: true, Page: search, Entries: []ScanEntry{
 			{Position: position, State: vclock.Live, ValueSize: 2},

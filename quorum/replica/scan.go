@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -67,6 +68,10 @@ func (r *Replica) Scan(ctx context.Context, ringVersion uint64, req *ScanRequest
 	switch {
 	case isSearch:
 		err = s.scanFieldIndex(ctx)
+	case req.isSummary():
+		s.summarize(serving)
+	case req.isBySector():
+		err = s.scanKeys(ctx, slices.DeleteFunc(serving, s.skipsPartition))
 	case req.isSalvage():
 		err = s.scanKeys(ctx, req.Partitions)
 	default:
@@ -123,6 +128,37 @@ func (s *scanner) recordExamined(ctx context.Context, position Position, checkIn
 	return s.response.Done
 }
 
+// summarize sets the summary of the response.
+func (s *scanner) summarize(partitions []int) {
+	sectors, runID, ready := s.replica.store.SectorDigests(partitions, s.bucket.N)
+	s.response.Summary = Summary{
+		Ready:   ready,
+		Epoch:   s.replica.config.Buckets.Epoch(s.layout) + uint64(s.bucket.N),
+		Source:  ring.Digest(fmt.Append(nil, runID, partitions)),
+		Sectors: sectors,
+	}
+}
+
+// skipsPartition reports whether a listing by sector has no sector in a partition.
+func (s *scanner) skipsPartition(partition int) bool {
+	sectors := s.req.Page.Sectors
+	if len(sectors) == 0 {
+		return false
+	}
+	perPartition := api.Sectors / s.layout.Partitions()
+	i, _ := slices.BinarySearch(sectors, partition*perPartition)
+	return i == len(sectors) || sectors[i]/perPartition != partition
+}
+
+// skipsKey reports whether the request selects sectors, and a key is in none of them.
+func (s *scanner) skipsKey(position Position) bool {
+	if !s.req.isBySector() || len(s.req.Page.Sectors) == 0 {
+		return false
+	}
+	_, found := slices.BinarySearch(s.req.Page.Sectors, position.Sector(s.req.Bucket, s.layout))
+	return !found
+}
+
 // scanKeys scans the listing index of whole partitions, or of one key group.
 func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 	req := s.req
@@ -136,7 +172,13 @@ func (s *scanner) scanKeys(ctx context.Context, partitions []int) error {
 		if state == vclock.Deleted && s.bucket.Linearizable {
 			state = vclock.Mixed // it has expired by this node's clock, but only the leader's counts
 		}
+		if state == vclock.Deleted && req.isBySector() {
+			state = vclock.Mixed // the coordinator must learn that a clock has hidden a key
+		}
 		entry := ScanEntry{Position: Position{Partition: partition, Name: name}, State: state}
+		if s.skipsKey(entry.Position) {
+			return s.recordExamined(ctx, entry.Position, checkInterval)
+		}
 		if state != vclock.Live && state != vclock.Mixed {
 			return s.recordExamined(ctx, entry.Position, checkInterval)
 		}

@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"math"
+
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/wire"
 	"github.com/rondodb/rondo/peer/message"
@@ -25,13 +27,17 @@ type ScanRequest struct {
 
 func (q *ScanRequest) isSalvage() bool { return q.Page != nil && q.Page.Salvage }
 
+func (q *ScanRequest) isBySector() bool { return q.Page != nil && q.Page.BySector }
+
+func (q *ScanRequest) isSummary() bool { return q.Page != nil && q.Page.SummaryOnly }
+
 // listsWholePartitions reports whether the request is neither for a key group nor a search.
 func (q *ScanRequest) listsWholePartitions() bool {
-	return q.Page == nil || q.Page.Salvage && q.Page.Span == Span{}
+	return q.Page == nil || q.isBySector() || q.isSummary() || q.Page.Salvage && q.Page.Span == Span{}
 }
 
-// PageQuery restricts a scan to a range of one key group, or turns it into a search of a field index
-// or a salvage.
+// PageQuery restricts a scan to a range of one key group, or turns it into a search of a field index,
+// a salvage, a listing by sector or a summary.
 type PageQuery struct {
 	Span
 	WithDigests bool         // include the digest of each key's object
@@ -41,6 +47,13 @@ type PageQuery struct {
 	// Salvage also returns the keys for which the replica does not count in read quorums. With an
 	// empty Span, whole partitions are scanned.
 	Salvage bool
+
+	// BySector scans whole partitions for the keys in Sectors, including those that have expired.
+	BySector bool
+	Sectors  []int // ascending; nil = all
+
+	// SummaryOnly asks for ScanResponse.Summary instead of entries.
+	SummaryOnly bool
 }
 
 // SearchQuery selects entries of a field index.
@@ -85,6 +98,11 @@ func (p Position) Before(q Position) bool {
 	return p.Name < q.Name
 }
 
+// Sector returns the sector of the key at this position in a bucket.
+func (p Position) Sector(bucket string, layout *ring.Layout) int {
+	return ring.Sector(ring.NewKey(bucket, p.Name).InPartition(p.Partition, layout.Partitions()).Token)
+}
+
 // ScanResponse is the response to a ScanRequest.
 type ScanResponse struct {
 	// Done is set if the whole requested range was scanned.
@@ -106,8 +124,33 @@ type ScanResponse struct {
 	// Building is set if the replica has not finished building the field index. Entries is then empty.
 	Building bool
 
+	// Summary is set with PageQuery.SummaryOnly.
+	Summary Summary
+
 	// Page is that of the request. It is not sent, but the encoding depends on it.
 	Page *PageQuery
+}
+
+// Summary describes a replica's objects in the requested partitions, in all buckets with the same n.
+type Summary struct {
+	Ready   bool   // false while a Merkle tree is being rebuilt; Sectors is then empty
+	Epoch   uint64 // identifies n and bucket.Registry.Epoch
+	Source  uint64 // identifies this run of the store, and the partitions
+	Sectors []api.SectorDigest
+}
+
+func (s *Summary) wire(c *wire.Codec) {
+	c.Bools(&s.Ready)
+	c.Fixed64(&s.Epoch)
+	c.Fixed64(&s.Source)
+	wire.List(c, &s.Sectors, 10, func(d *api.SectorDigest) {
+		wire.Int(c, &d.Sector, 0, api.Sectors-1)
+		changes := uint64(d.Changes)
+		c.Uvarint(&changes)
+		c.Check(changes <= math.MaxUint32, "bad change count")
+		d.Changes = uint32(changes)
+		c.Fixed64(&d.Digest)
+	})
 }
 
 // PartitionFreshness is the freshness of a replica in one partition.
@@ -141,7 +184,10 @@ func (q *ScanRequest) Wire(c *wire.Codec) {
 func (q *PageQuery) wire(c *wire.Codec) {
 	wire.Text(c, &q.From)
 	wire.Text(c, &q.To)
-	c.Bools(&q.Reverse, &q.WithDigests, &q.WithObjects, &q.Salvage)
+	c.Bools(&q.Reverse, &q.WithDigests, &q.WithObjects, &q.Salvage, &q.BySector, &q.SummaryOnly)
+	if q.BySector {
+		wirePartitions(c, &q.Sectors)
+	}
 	wire.Optional(c, &q.Search, func(s *SearchQuery) { s.wire(c) })
 }
 
@@ -159,7 +205,7 @@ func (p *Position) Wire(c *wire.Codec) {
 	wire.Text(c, &p.Name)
 }
 
-// wirePartitions encodes or decodes ascending partitions as deltas.
+// wirePartitions encodes or decodes ascending partitions, or sectors, as deltas.
 func wirePartitions(c *wire.Codec, partitions *[]int) {
 	next := 0
 	wire.List(c, partitions, 1, func(p *int) {
@@ -208,5 +254,8 @@ func (r *ScanResponse) Wire(c *wire.Codec) {
 	})
 	if isSearch {
 		c.Bools(&r.Building)
+	}
+	if r.Page != nil && r.Page.SummaryOnly {
+		r.Summary.wire(c)
 	}
 }

@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 
+	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/quorum/request"
@@ -65,6 +66,9 @@ type Local interface {
 	// ascending or reverse order. An entry is a value of size bytes followed by the key. complete is
 	// false if the store has not finished building the index.
 	Find(bucket, index, from, to string, reverse bool, yield func(entry string, size int) bool) (complete bool, err error)
+
+	// SectorDigests summarizes the Merkle trees of ascending partitions; see storage.MerkleTrees.
+	SectorDigests(partitions []int, n int) (sectors []api.SectorDigest, runID uint64, ready bool)
 
 	// AddHint records that target lacks a write of key. An owner passes a nil object, and its own
 	// replica is read at handoff. A fallback replica passes the object, which may be the only copy.

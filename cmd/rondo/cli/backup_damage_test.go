@@ -55,7 +55,7 @@ func TestUnusableManifestDoesNotEndEncryption(t *testing.T) {
 	run(shell.ExitOK, "backed up", "backup", location, encrypt)
 	makeDamaged(t, filesIn(t, location, "backups", 1)[0])
 	run(shell.ExitFailure, "add --encrypt-to", "backup", location)
-	filesIn(t, location, "data", 1)
+	filesIn(t, location, "data", 3) // one range, its index, and the digests
 	run(shell.ExitOK, "warning: skipping a backup", "backup", location, encrypt)
 	assert.Regexp(t, `-2\.json$`, filesIn(t, location, "backups", 2)[1])
 }

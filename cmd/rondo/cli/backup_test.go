@@ -221,7 +221,7 @@ func TestBackupToS3(t *testing.T) {
 		{"put carts alice 1", ""},
 		{"backup s3://safe/rondo --keep 7d", "backed up 2 keys"},
 		{"backup s3://safe/rondo --keep 7d", " B in 1 new file, in "},
-		{"backup verify s3://safe/rondo", "no damage found: verified 1 file"},
+		{"backup verify s3://safe/rondo", "no damage found: verified 3 files"},
 		{"delete carts alice", ""},
 		{"put locks a 2", ""},
 		{"restore s3://safe/rondo", "restored 1 key"},

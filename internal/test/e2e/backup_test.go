@@ -92,6 +92,7 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 		t.Logf("%d bytes more after %v", b.size()-before, time.Since(began))
 		return b.size() - before
 	}
+	b.run("export", "many", "--consistency", "all") // a replica that catches up later would count as a change
 	first := backup()
 	c := connect(t, three...)
 	changes := effort.PickNightly(10, 100)

@@ -1,0 +1,298 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/rondodb/rondo/api"
+)
+
+// A backup reads all keys if an incremental one would exceed one of these limits.
+const (
+	// maxIncrements is the number of incremental backups in a row. Each can add a small range.
+	maxIncrements = 100
+
+	// Beyond maxChangedSectors, listing them costs about as much as listing everything.
+	maxChangedSectors = api.Sectors / 2
+
+	// maxPendingLines bounds the memory for the old lines of changed sectors, to about 50 MB.
+	maxPendingLines = 1_000_000
+
+	// removedBytesRatio is how many times larger the current lines must be than the removed ones, which
+	// still take up space.
+	removedBytesRatio = 4
+)
+
+var errTooManyChanges = errors.New("too many keys may have changed")
+
+// Digests describes the state of all sectors of a cluster; see api.Digests.
+type Digests struct {
+	Epoch   string
+	Sectors [api.Sectors]uint64
+}
+
+// digestRecordSize is the encoded size of a sector and its digest.
+const digestRecordSize = 2 + 8
+
+func (d *Digests) encodeEpoch() []byte {
+	sum := sha256.Sum256([]byte(d.Epoch))
+	return sum[:]
+}
+
+// encode returns the hash of the epoch, followed by a record for each sector that is not empty.
+func (d *Digests) encode() []byte {
+	encoded := d.encodeEpoch()
+	for sector, digest := range &d.Sectors {
+		if digest != 0 {
+			encoded = binary.BigEndian.AppendUint16(encoded, uint16(sector))
+			encoded = binary.BigEndian.AppendUint64(encoded, digest)
+		}
+	}
+	return encoded
+}
+
+// changedSince returns the sectors that may have changed since the encoded digests, in ascending order.
+// ok is false if the two cannot be compared.
+func (d *Digests) changedSince(encoded []byte) (changed []int, ok bool) {
+	records, sameEpoch := bytes.CutPrefix(encoded, d.encodeEpoch())
+	if !sameEpoch || len(records)%digestRecordSize != 0 {
+		return nil, false
+	}
+	old := make([]uint64, api.Sectors)
+	for record := range slices.Chunk(records, digestRecordSize) {
+		old[binary.BigEndian.Uint16(record)] = binary.BigEndian.Uint64(record[2:])
+	}
+	for sector, digest := range &d.Sectors {
+		if digest != old[sector] || digest == api.UnknownDigest {
+			changed = append(changed, sector)
+		}
+	}
+	return changed, true
+}
+
+// indexEntry identifies a line by its sector (2 bytes), its length (4) and its salted hash (8). The index
+// of a range has an entry for each line, in sorted order of the lines.
+type indexEntry [indexEntrySize]byte
+
+const indexEntrySize = 2 + 4 + 8
+
+func (w *Writer) newIndexEntry(sector int, line []byte, versions []api.Value) (entry indexEntry) {
+	binary.BigEndian.PutUint16(entry[:], uint16(sector))
+	binary.BigEndian.PutUint32(entry[2:], uint32(len(line)))
+	// Version IDs and times are hard to guess. Without them, anyone with the public key of an encrypted
+	// backup could find short values by trying them all.
+	hashed := w.recipients.saltedHash(line)
+	for _, v := range versions {
+		hashed = append(hashed, v.Version...)
+		hashed = binary.BigEndian.AppendUint64(hashed, uint64(v.Modified.UnixNano()))
+	}
+	sum := sha256.Sum256(hashed)
+	copy(entry[6:], sum[:])
+	return entry
+}
+
+func (e indexEntry) sector() int { return int(binary.BigEndian.Uint16(e[:])) }
+
+func (e indexEntry) lineSize() int64 { return int64(binary.BigEndian.Uint32(e[2:])) }
+
+// encodeIndex returns the index of the sorted lines in text. entries is keyed like a lineSet.
+func encodeIndex(text []byte, entries map[string]indexEntry) []byte {
+	index := make([]byte, 0, len(entries)*indexEntrySize)
+	for line := range bytes.Lines(text) {
+		entry := entries[lineKeyPrefix(line)]
+		index = append(index, entry[:]...)
+	}
+	return index
+}
+
+// bitmap is a set of small numbers. The zero value is empty.
+type bitmap []byte
+
+func (b *bitmap) has(i int) bool { return i/8 < len(*b) && (*b)[i/8]&(1<<(i%8)) != 0 }
+
+func (b *bitmap) add(i int) {
+	if missing := i/8 + 1 - len(*b); missing > 0 {
+		*b = append(*b, make([]byte, missing)...)
+	}
+	(*b)[i/8] |= 1 << (i % 8)
+}
+
+// increment is the state of a backup that reads only the changed sectors.
+type increment struct {
+	ranges []*inheritedRange
+
+	// pending holds the old lines of the changed sectors. Those that are added again stay where they are,
+	// and leave this map. The rest belong to keys that were changed or deleted.
+	pending map[indexEntry]linePosition
+	mu      sync.Mutex // guards pending while the indexes are being read
+}
+
+// inheritedRange is a copy of a range of the previous backup.
+type inheritedRange struct {
+	Range
+	removed bitmap // the content of Range.Removed
+}
+
+type linePosition struct {
+	keyRange *inheritedRange
+	number   int // among the sorted lines, from 0
+}
+
+// Inherit tries to take over the keys of all sectors that have the same digests as in the previous backup.
+// If ok is true, the caller must add exactly the keys in the changed sectors, and all keys of the buckets
+// that the previous backup lacks. Otherwise it must add all keys.
+//
+// It must be called before the first key is added. It calls progress after each range, concurrently.
+func (w *Writer) Inherit(ctx context.Context, current *Digests, progress func()) (changed []int, ok bool, err error) {
+	if !w.canInherit() {
+		return nil, false, nil
+	}
+	encoded, _, err := w.readSidecar(ctx, w.previous.Digests)
+	if err != nil {
+		return nil, false, unlessFullReadHelps(err)
+	}
+	changed, ok = current.changedSince(encoded)
+	if !ok || len(changed) > maxChangedSectors {
+		return nil, false, nil
+	}
+	inc, err := w.newIncrement(ctx, changed, progress)
+	if err != nil {
+		return nil, false, unlessFullReadHelps(err)
+	}
+
+	w.increment = inc
+	w.backup.Increments = w.previous.Increments + 1
+	w.backup.RemovedBytes = w.previous.RemovedBytes
+	w.backup.InheritedKeys = w.previous.Keys - int64(len(inc.pending))
+	inheritedBytes := w.previous.Bytes
+	for entry := range inc.pending {
+		inheritedBytes -= entry.lineSize()
+	}
+	w.Keys.Store(w.backup.InheritedKeys)
+	w.Bytes.Store(inheritedBytes)
+	return changed, true, nil
+}
+
+// unlessFullReadHelps returns nil for the errors that do not affect a backup that reads all keys.
+func unlessFullReadHelps(err error) error {
+	if errors.As(err, new(*FileError)) || errors.Is(err, errTooManyChanges) {
+		return nil
+	}
+	return err
+}
+
+func (w *Writer) canInherit() bool {
+	previous := w.previous
+	switch {
+	case previous == nil, previous.Digests == nil, previous.Cluster != w.backup.Cluster:
+		return false
+	case previous.Increments >= maxIncrements, previous.RemovedBytes*removedBytesRatio > previous.Bytes:
+		return false
+	case slices.ContainsFunc(previous.Ranges, func(r Range) bool { return r.Index == nil }):
+		return false
+	}
+	return w.hasFiles(slices.Collect(maps.Keys(previous.Files())))
+}
+
+// newIncrement finds the lines of the changed sectors in the previous backup.
+func (w *Writer) newIncrement(ctx context.Context, changed []int, progress func()) (*increment, error) {
+	inc := &increment{pending: map[indexEntry]linePosition{}}
+	for _, r := range w.previous.Ranges {
+		inc.ranges = append(inc.ranges, &inheritedRange{Range: r})
+	}
+	if len(changed) == 0 {
+		return inc, nil
+	}
+	var sectors bitmap
+	for _, sector := range changed {
+		sectors.add(sector)
+	}
+	err := ForEachParallel(ctx, concurrency, inc.ranges, func(r *inheritedRange) error {
+		index, _, err := w.readSidecar(ctx, r.Index)
+		if err != nil {
+			return err
+		}
+		r.removed, err = w.codec.readRemoved(ctx, w.store, &r.Range)
+		if err != nil {
+			return err
+		}
+		progress()
+		return inc.addPending(r, index, sectors)
+	})
+	return inc, err
+}
+
+// addPending records the lines of a range that are in the given sectors.
+func (inc *increment) addPending(r *inheritedRange, index []byte, sectors bitmap) error {
+	inc.mu.Lock()
+	defer inc.mu.Unlock()
+	for number := range len(index) / indexEntrySize {
+		entry := indexEntry(index[number*indexEntrySize:])
+		if sectors.has(entry.sector()) && !r.removed.has(number) {
+			inc.pending[entry] = linePosition{keyRange: r, number: number}
+		}
+	}
+	if len(inc.pending) > maxPendingLines {
+		return errTooManyChanges
+	}
+	return nil
+}
+
+// keepLine reports whether an inherited range has a line, and then keeps it from being removed.
+func (inc *increment) keepLine(entry indexEntry) bool {
+	_, found := inc.pending[entry]
+	delete(inc.pending, entry)
+	return found
+}
+
+// finishIncrement removes the lines that were not added again, and puts the inherited ranges into the
+// manifest.
+func (w *Writer) finishIncrement(ctx context.Context) error {
+	modified := map[*inheritedRange]bool{}
+	for entry, position := range w.increment.pending {
+		r := position.keyRange
+		r.removed.add(position.number)
+		r.Keys--
+		r.Bytes -= entry.lineSize()
+		w.backup.RemovedBytes += entry.lineSize()
+		modified[r] = true
+	}
+
+	ranges := slices.DeleteFunc(w.increment.ranges, func(r *inheritedRange) bool { return r.Keys == 0 })
+	err := ForEachParallel(ctx, concurrency, ranges, func(r *inheritedRange) error {
+		if !modified[r] {
+			return nil
+		}
+		// It is not encrypted, because both the next backup and a restore must read it.
+		content := appendBackupNumber(w.codec.EncodeAll(r.removed, nil), w.backup.Number)
+		file, err := w.putFile(ctx, newFile(content), content)
+		r.Removed = &file
+		return err
+	})
+	for _, r := range ranges {
+		w.backup.Ranges = append(w.backup.Ranges, r.Range)
+	}
+	return err
+}
+
+// SetDigests records the state of the sectors that the keys of this backup correspond to, so that the
+// next one can be incremental. All keys must have been added with AddInSector. Call it before Close.
+func (w *Writer) SetDigests(digests *Digests) { w.digests = digests }
+
+func (w *Writer) writeDigests(ctx context.Context) (err error) {
+	if w.digests == nil {
+		return nil
+	}
+	var previous *Sidecar
+	if w.previous != nil {
+		previous = w.previous.Digests
+	}
+	w.backup.Digests, err = w.writeSidecar(ctx, previous, w.digests.encode())
+	return err
+}

@@ -1,0 +1,143 @@
+package backup
+
+import (
+	"hash/crc32"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"filippo.io/age"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/api"
+)
+
+// sectorOf uses few sectors, so that changed keys share them with unchanged ones.
+func sectorOf(name string) int { return int(crc32.ChecksumIEEE([]byte(name)) % 500) }
+
+func (t *table) digests() *Digests {
+	digests := &Digests{Epoch: "1"}
+	for name, value := range t.values {
+		digests.Sectors[sectorOf(name)] ^= uint64(crc32.ChecksumIEEE([]byte(name + value)))
+	}
+	return digests
+}
+
+// writeChanges makes a backup that is incremental if it can be.
+func writeChanges(t *testing.T, keys *table, s *memory, digests *Digests) (*Writer, *Backup) {
+	t.Helper()
+	catalog, err := ReadCatalog(t.Context(), s)
+	require.NoError(t, err)
+	w, err := NewWriter(t.Context(), s, "c", catalog, keys.recipients)
+	require.NoError(t, err)
+	w.rangeBits = keys.rangeBits
+	changed, inherits, err := w.Inherit(t.Context(), digests, func() {})
+	require.NoError(t, err)
+	for _, name := range slices.Sorted(maps.Keys(keys.values)) {
+		if inherits && !slices.Contains(changed, sectorOf(name)) {
+			continue
+		}
+		bucket, key, _ := strings.Cut(name, "/")
+		w.BeginBucket(bucket, api.DefaultBucket)
+		versions := []api.Value{{Data: []byte(keys.values[name]), ContentType: "text/plain"}}
+		require.NoError(t, w.AddInSector(t.Context(), key, versions, sectorOf(name)))
+	}
+	w.SetDigests(digests)
+	b, err := w.Close(t.Context())
+	require.NoError(t, err)
+	return w, b
+}
+
+func encryptToNewKey(t *testing.T, keys *table) age.Identity {
+	t.Helper()
+	identity, err := age.GenerateX25519Identity()
+	require.NoError(t, err)
+	keys.recipients, err = ParseRecipients([]string{identity.Recipient().String()})
+	require.NoError(t, err)
+	return identity
+}
+
+func TestIncrementalBackupsSurvivePruning(t *testing.T) {
+	for _, encrypted := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newMemory()
+			keys := newTable(1000, 200)
+			var identities Identities
+			if encrypted {
+				identities = append(identities, encryptToNewKey(t, keys))
+			}
+			original := maps.Clone(keys.values)
+			first, _ := writeChanges(t, keys, s, keys.digests())
+			for round := 1; round <= 4; round++ {
+				time.Sleep(2 * orphanGracePeriod)
+				keys.change(5, strings.Repeat("x", round))
+				if round == 4 {
+					keys.values = original // lines that were removed come back
+				}
+				w, b := writeChanges(t, keys, s, keys.digests())
+				_, err := (&Retention{{count: 1, unit: 'h'}}).Prune(t.Context(), s, "c")
+				require.NoError(t, err)
+				assert.Equal(t, round, b.Increments)
+				assert.Less(t, w.WrittenBytes.Load(), first.WrittenBytes.Load()/4)
+				assert.Len(t, keys.values, int(b.Keys))
+				assert.Equal(t, keys.values, restore(t, s, b, identities...))
+			}
+		})
+	}
+}
+
+func TestUnknownDigestNeverMatches(t *testing.T) {
+	digests := &Digests{}
+	digests.Sectors[7] = api.UnknownDigest
+	changed, _ := digests.changedSince(digests.encode())
+	assert.Equal(t, []int{7}, changed)
+}
+
+func TestBackupReadsAllKeysWhenInDoubt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		base := newMemory()
+		keys := newTable(50, 100)
+		writeChanges(t, keys, base, keys.digests())
+		keys.change(3, "x")
+		_, previous := writeChanges(t, keys, base, keys.digests())
+		keys.change(3, "xx")
+		r := previous.Ranges[0]
+		damage := func(file File) func(*memory, *Backup) {
+			return func(s *memory, _ *Backup) { s.files[file.path()] = make([]byte, file.Size) }
+		}
+
+		for name, doubt := range map[string]func(*memory, *Backup){
+			"missing range":      func(s *memory, _ *Backup) { delete(s.files, r.File.path()) },
+			"damaged index":      damage(r.Index.Base),
+			"damaged bitmap":     damage(*r.Removed),
+			"damaged digests":    damage(previous.Digests.Base),
+			"no digests":         func(_ *memory, b *Backup) { b.Digests = nil },
+			"other cluster":      func(_ *memory, b *Backup) { b.Cluster = "other" },
+			"many increments":    func(_ *memory, b *Backup) { b.Increments = maxIncrements },
+			"many removed lines": func(_ *memory, b *Backup) { b.RemovedBytes = b.Bytes },
+		} {
+			s := base.copy(-1)
+			manifest := *previous
+			doubt(s, &manifest)
+			text, err := encodeManifest(&manifest)
+			require.NoError(t, err)
+			s.files[manifest.path()] = text
+
+			_, b := writeChanges(t, keys, s, keys.digests())
+			assert.Zero(t, b.Increments, name)
+			assert.Equal(t, keys.values, restore(t, s, b), name)
+			require.NoError(t, Verify(t.Context(), s, []*Backup{b}, nil, func(File) {}, func(err *FileError) { t.Error(name, err) }))
+		}
+
+		for i := range 2 {
+			identity := encryptToNewKey(t, keys)
+			_, b := writeChanges(t, keys, base, keys.digests())
+			assert.Zero(t, b.Increments, "key %d", i)
+			assert.Equal(t, keys.values, restore(t, base, b, identity))
+		}
+	})
+}

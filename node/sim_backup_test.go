@@ -1,0 +1,342 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/backup"
+	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/internal/test/effort"
+)
+
+// backupTest makes a series of backups of a simulated cluster, through n1.
+type backupTest struct {
+	*apiTest
+	location   *simLocation
+	options    transfer.BackupOptions
+	identities backup.Identities
+	afterPages []func() // each runs once, after the next page of keys
+}
+
+func withBackups(t *testing.T, setup string, test func(t *testing.T, b *backupTest)) {
+	withAPI(t, strings.Split(setup, "; "), func(t *testing.T, a *apiTest) {
+		test(t, &backupTest{apiTest: a, location: newSimLocation()})
+	})
+}
+
+func (b *backupTest) run(location *simLocation) (transfer.BackupResult, error) {
+	engine := transfer.Engine{Client: b.s.hosts[0].running().api.LocalClient(), Terms: transfer.APITerms}
+	engine.Pace = func(context.Context, time.Duration) error {
+		if len(b.afterPages) > 0 {
+			b.afterPages[0]()
+			b.afterPages = b.afterPages[1:]
+		}
+		return nil
+	}
+	return engine.NewBackup(location, b.options).Run(b.t.Context())
+}
+
+// backUpTo makes a backup, and returns it with its values, by "bucket/key".
+func (b *backupTest) backUpTo(location *simLocation) (*backup.Backup, map[string][]api.Value) {
+	b.t.Helper()
+	result, err := b.run(location)
+	require.NoError(b.t, err)
+	reader, err := backup.NewReader(location, result.Backup, b.identities)
+	require.NoError(b.t, err)
+	values := map[string][]api.Value{}
+	for _, keyRange := range reader.RangesOfBucket("") {
+		objects, err := reader.ReadRange(b.t.Context(), keyRange)
+		require.NoError(b.t, err)
+		for _, object := range objects {
+			name := object.Bucket + "/" + string(object.Key)
+			require.NotContains(b.t, values, name, "the key was saved twice")
+			values[name] = object.Values
+		}
+	}
+	require.Len(b.t, values, int(result.Backup.Keys))
+	return result.Backup, values
+}
+
+func (b *backupTest) backUp() (*backup.Backup, map[string][]api.Value) {
+	b.t.Helper()
+	return b.backUpTo(b.location)
+}
+
+// compareWithFull makes the next backup, and requires that a first backup would restore the same.
+func (b *backupTest) compareWithFull() *backup.Backup {
+	b.t.Helper()
+	next, got := b.backUp()
+	full, want := b.backUpTo(newSimLocation())
+	require.Equal(b.t, restorable(want), restorable(got))
+	require.Equal(b.t, full.Buckets, next.Buckets)
+	return next
+}
+
+// restorable describes the values that have not expired.
+func restorable(values map[string][]api.Value) (lines []string) {
+	for name, versions := range values {
+		for _, v := range versions {
+			if v.Expires.IsZero() || v.Expires.After(time.Now()) {
+				lines = append(lines, name+" "+string(api.AppendSavedVersion(nil, v)))
+			}
+		}
+	}
+	slices.Sort(lines)
+	return lines
+}
+
+func (b *backupTest) put(path, value string) {
+	b.t.Helper()
+	b.ok("n1", http.MethodPut, "kv/"+path, value)
+	time.Sleep(200 * time.Millisecond) // for the other replicas
+}
+
+// putMany writes the keys g0/0, g1/1 and so on, in five groups, to all replicas.
+func (b *backupTest) putMany(bucket string, count, value int) {
+	b.t.Helper()
+	var operations []string
+	for i := range count {
+		operations = append(operations, fmt.Sprintf(`{"put":"g%d/%d","value":{"n":%d}}`, i%5, i, value))
+	}
+	b.ok("n1", http.MethodPost, "kv/"+bucket, "["+strings.Join(operations, ",")+"]")
+	time.Sleep(time.Second)
+}
+
+func TestIncrementalBackupReadsOnlyChanges(t *testing.T) {
+	withBackups(t, "cluster 3", func(t *testing.T, b *backupTest) {
+		b.putMany("a", 600, 1)
+		b.put("small/k", "1")
+		b.backUp()
+
+		b.do("drain n3", "start n3", "wait 10s")
+		b.put("a/g0/0", "2")
+		b.ok("n1", http.MethodDelete, "kv/a/g1/1?w=all", "")
+		next := b.compareWithFull()
+		assert.EqualValues(t, 599, next.InheritedKeys)
+
+		b.putMany("a", api.MaxListedSectors+50, 3) // needs two listings
+		assert.Positive(t, b.compareWithFull().InheritedKeys)
+	})
+}
+
+func TestListingBySector(t *testing.T) {
+	withBackups(t, "cluster 3", func(t *testing.T, b *backupTest) {
+		b.createBucket("a", `{"group":"/"}`)
+		b.putMany("a", 10, 1)
+		list := func(query string) api.Page[api.Key] {
+			return decodeResponse[api.Page[api.Key]](t, b.ok("n2", http.MethodGet, "kv/a?"+query, ""))
+		}
+		all := list("sectors=all")
+		require.Len(t, all.Sectors, 10)
+		assert.Equal(t, []api.Key{all.Keys[2], all.Keys[7]}, list(fmt.Sprintf("sectors=%d,%d", all.Sectors[7], all.Sectors[2])).Keys)
+
+		tooMany := strings.Repeat("1,", api.MaxListedSectors) + "1"
+		for _, query := range []string{"", "65536", "1,", tooMany, "all&salvage=true", "all&prefix=g0/", "1&cursor=" + list("sectors=all&limit=1").Cursor} {
+			assert.Equal(t, "invalid_argument", b.call("n2", http.MethodGet, "kv/a?sectors="+query, "").Code, query)
+		}
+	})
+}
+
+func TestDigestsShowWriteOnAnySingleReplica(t *testing.T) {
+	withBackups(t, "set exchange=off hints=off; cluster 3", func(t *testing.T, b *backupTest) {
+		b.do("split n1 / n2 / n3", "wait 15s")
+		for _, node := range []string{"n1", "n2", "n3"} {
+			b.ok(node, http.MethodPut, "kv/a/"+node+"?w=1", "1")
+		}
+		b.do("wait 10s", "heal", "reconnected", "wait 15s")
+		digests := decodeResponse[api.Digests](t, b.ok("n1", http.MethodGet, "digests/a", ""))
+		require.Len(t, digests.Sectors, 3)
+		for _, sector := range digests.Sectors {
+			assert.Equal(t, api.UnknownDigest, sector.Digest)
+		}
+	})
+}
+
+// The key leaves no trace in the digests, but the first backup has saved it.
+func TestIncrementalBackupForgetsKeyCollectedDuringLastOne(t *testing.T) {
+	for name, restart := range map[string][]string{
+		"running":   nil,
+		"restarted": {"drain n2", "start n2", "drain n3", "start n3", "wait 15s"}, // resets the change counts
+	} {
+		t.Run(name, func(t *testing.T) {
+			withBackups(t, "cluster 3", func(t *testing.T, b *backupTest) {
+				b.createBucket("b", `{"n":1}`)
+				b.put("a/k", "1")
+				b.put("b/other", "1")
+				id, _ := b.s.hosts[0].running().buckets.Resolve("b")
+				key := "b/" + b.keyOf(id, "n2")
+				b.afterPages = []func(){
+					func() { b.put(key, "1") },
+					func() {
+						b.ok("n1", http.MethodDelete, "kv/"+key, "")
+						b.do("collect")
+						b.do(restart...)
+					},
+				}
+				_, values := b.backUp()
+				require.Contains(t, values, key)
+				b.compareWithFull()
+			})
+		})
+	}
+}
+
+func TestIncrementalBackupFindsKeyThatWrongClocksHid(t *testing.T) {
+	withBackups(t, "set collection=off; cluster 3", func(t *testing.T, b *backupTest) {
+		b.put("a/k?ttl=1h", "1")
+		b.do("clock n1 +2h", "clock n2 +2h", "clock n3 +2h")
+		_, values := b.backUp()
+		require.Empty(t, values)
+		b.do("heal")
+		_, values = b.backUp()
+		assert.Contains(t, values, "a/k")
+	})
+}
+
+func TestIncrementalBackupAfterChangeOfBucket(t *testing.T) {
+	withBackups(t, "cluster 3", func(t *testing.T, b *backupTest) {
+		b.put("a/k?context=none", "1")
+		b.put("a/k?context=none", "2")
+		b.createBucket("a", `{"resolve":"lww"}`)
+		b.backUp()
+		b.createBucket("a", `{"resolve":"siblings"}`)
+		b.compareWithFull()
+
+		// The replicas purge the objects of a dropped bucket only later.
+		epoch := func() string {
+			return decodeResponse[api.Digests](t, b.ok("n1", http.MethodGet, "digests/a", "")).Epoch
+		}
+		before := epoch()
+		b.ok("n1", http.MethodDelete, "buckets/a?drop=true", "")
+		b.put("a/new", "1")
+		assert.NotEqual(t, before, epoch())
+		b.compareWithFull()
+	})
+}
+
+func TestIncrementalBackupHoldsCommittedTransactionWithLocks(t *testing.T) {
+	withTxnRules(t, func(t *testing.T, r *txnRules) {
+		b := &backupTest{apiTest: r.apiTest, location: newSimLocation()}
+		r.put("other", 1)
+		time.Sleep(time.Second)
+		b.backUp()
+		r.coordinator.lose("release")
+		r.mustTransact(r.increment("x", "y"))
+
+		next, values := b.backUp()
+		assert.EqualValues(t, 1, next.InheritedKeys)
+		require.Len(t, values, 3)
+		assert.JSONEq(t, `{"n":11}`, string(values["b/x"][0].Data))
+	})
+}
+
+// The other region may have acknowledged local writes, although nothing has changed in this one.
+func TestIncrementalBackupNeedsEveryRegion(t *testing.T) {
+	withBackups(t, "regions eu=2 us=1", func(t *testing.T, b *backupTest) {
+		b.createBucket("z", linearizableSettings)
+		b.put("a/k", "1")
+		b.backUp()
+		b.do("cut-region us", "wait 15s")
+		b.ok("n3", http.MethodPut, "kv/a/k?w=local", "2")
+		assert.Equal(t, "quorum_unavailable", b.call("n1", http.MethodGet, "digests/z?r=each", "").Code)
+		_, err := b.run(b.location)
+		require.Error(t, err)
+
+		b.do("heal", "reconnected")
+		b.compareWithFull()
+	})
+}
+
+var randomBackupBuckets = []struct{ name, settings string }{
+	{"siblings", `{"sloppy":true}`},
+	{"lww", `{"resolve":"lww","n":4}`},
+	{"groups", `{"group":"/"}`},
+	{"merge", mergeSettings},
+	{"registers", linearizableSettings},
+}
+
+// changeRandomly sends writes, of which some may fail.
+func (b *backupTest) changeRandomly(random *rand.Rand) {
+	key := func() string {
+		i := random.IntN(10) * 5 // the last two are new
+		return fmt.Sprintf("g0/%d", i)
+	}
+	for range 8 {
+		bucket := randomBackupBuckets[random.IntN(len(randomBackupBuckets))].name
+		path := "kv/" + bucket + "/" + key()
+		value := fmt.Sprintf(`{"n":%d}`, random.IntN(3))
+		options := []string{"", "?w=1", "?ttl=5s", "?ttl=1h", "?context=none", "?context=none&ttl=20s"}
+		switch random.IntN(6) {
+		case 0:
+			b.call("n2", http.MethodDelete, path, "")
+		case 1:
+			b.call("n2", http.MethodPost, "txn", fmt.Sprintf(`[{"bucket":"registers","put":%q,"value":%s},{"bucket":"registers","delete":%q}]`, key(), value, key()))
+		default:
+			b.call("n2", http.MethodPut, path+options[random.IntN(len(options))], value, "Content-Type", "application/json")
+		}
+	}
+}
+
+// Each round changes keys during a fault and during a backup, and then compares the next backup with a
+// full one: while the fault lasts, and after another backup during the recovery.
+func TestIncrementalBackupsMatchFullOnesUnderFaults(t *testing.T) {
+	t.Parallel()
+	publicKey, identityFile := newBackupKey(t)
+	for seed := range effort.Pick(1, 4) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			withBackups(t, "cluster 4 spare=1", func(t *testing.T, b *backupTest) {
+				require.NoError(t, b.options.Keep.Set("1h"))
+				if seed%2 == 1 {
+					var err error
+					b.options.Recipients, err = backup.ParseRecipients([]string{publicKey})
+					require.NoError(t, err)
+					b.identities, err = backup.ReadIdentities(identityFile)
+					require.NoError(t, err)
+				}
+				b.compareUnderFaults(rand.New(rand.NewPCG(uint64(seed), 0)))
+			})
+		})
+	}
+}
+
+func (b *backupTest) compareUnderFaults(random *rand.Rand) {
+	for _, bucket := range randomBackupBuckets {
+		b.createBucket(bucket.name, bucket.settings)
+		b.putMany(bucket.name, 40, 0)
+	}
+	faults := []struct{ begin, end string }{
+		{"crash n3", "start n3"},
+		{"power n4", "start n4"},
+		{"lose n3", "start n3"},
+		{"isolate n4", "heal"},
+		{"limit 500; start n5; until transferring", "limit none; settled"},
+		{"collect", "collect"},
+	}
+	incremental := 0
+	for _, i := range random.Perm(len(faults))[:effort.Pick(2, len(faults))] {
+		b.t.Log(faults[i].begin)
+		b.do(strings.Split(faults[i].begin, "; ")...)
+		b.changeRandomly(random)
+		b.afterPages = []func(){func() { b.changeRandomly(random) }}
+		b.backUp()
+		b.afterPages = nil
+		b.do("wait 25s") // until the short TTLs have expired, and no write is in flight
+		incremental += b.compareWithFull().Increments
+
+		b.do(strings.Split(faults[i].end, "; ")...)
+		b.backUp()
+		b.do("reconnected", "synced", "delivered", "digests")
+		incremental += b.compareWithFull().Increments
+	}
+	assert.Positive(b.t, incremental)
+}

@@ -1,0 +1,78 @@
+package quorum
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/quorum/replica"
+	"github.com/rondodb/rondo/quorum/request"
+	"github.com/rondodb/rondo/ring"
+)
+
+// Digests returns a digest of each sector, over all buckets that have the n of the given one. It reads
+// only Merkle trees, which are in memory. It needs a read quorum of every partition, but asks all
+// available replicas, so that it notices any write that some quorum could return. Errors are of type
+// *request.Error. See docs/design/backup.md.
+func (c *Coordinator) Digests(ctx context.Context, bucket string, r request.Level) (api.Digests, error) {
+	var digests api.Digests
+	err := c.serveClientOperation(ctx, &c.lists, func(ctx context.Context) *request.Error {
+		if err := c.config.Buckets.AwaitReadable(ctx, bucket); err != nil {
+			return err
+		}
+		p, err := c.newPager(bucket, ListOptions{R: r, Limit: 1})
+		if err != nil {
+			return err
+		}
+		scanner := newPartitionScanner(p)
+		scanner.asksAll = true
+		req := replica.ScanRequest{Bucket: bucket, Page: &replica.PageQuery{SummaryOnly: true}}
+		result, err := scanner.scan(ctx, req, scanWindow{end: ring.MaxPartitions}, p.rankByLatency)
+		if err != nil {
+			return err
+		}
+		digests = mergeSummaries(result)
+		return nil
+	})
+	return digests, err
+}
+
+// mergeSummaries compares the replicas' digests, and adds up their change counts.
+func mergeSummaries(result scanResult) api.Digests {
+	type mergedSector struct {
+		digest   uint64 // of the first replica in which the sector is not empty
+		matching int32  // replicas that have this digest
+		changes  uint32
+	}
+	merged := make([]mergedSector, api.Sectors)
+	epoch := result.responses[0].Summary.Epoch
+	var replicas uint64
+	for _, response := range result.responses {
+		summary := response.Summary
+		if !summary.Ready || summary.Epoch != epoch {
+			return api.Digests{}
+		}
+		replicas ^= summary.Source
+		for _, sector := range summary.Sectors {
+			m := &merged[sector.Sector]
+			m.changes += sector.Changes
+			if sector.Digest != 0 && (m.matching == 0 || sector.Digest == m.digest) {
+				m.digest = sector.Digest
+				m.matching++
+			}
+		}
+	}
+
+	digests := api.Digests{Epoch: fmt.Sprintf("%016x", epoch), Replicas: fmt.Sprintf("%016x", replicas)}
+	sectorsPerPartition := api.Sectors / result.layout.Partitions()
+	for sector, m := range merged {
+		if m == (mergedSector{}) {
+			continue
+		}
+		if m.matching > 0 && int(m.matching) < result.replicasAsked[sector/sectorsPerPartition] {
+			m.digest = api.UnknownDigest
+		}
+		digests.Sectors = append(digests.Sectors, api.SectorDigest{Sector: uint16(sector), Changes: m.changes, Digest: m.digest})
+	}
+	return digests
+}
