@@ -368,8 +368,8 @@ func TestPrune(t *testing.T) {
 		for _, b := range all {
 			restore(t, s, b)
 		}
-		if n := len(s.files); n > 5 {
-			t.Errorf("remaining files: got %d (%v), want at most 5", n, slices.Sorted(maps.Keys(s.files)))
+		if n := len(s.files); n > 6 { // including two manifests and the fence
+			t.Errorf("remaining files: got %d (%v), want at most 6", n, slices.Sorted(maps.Keys(s.files)))
 		}
 	})
 }

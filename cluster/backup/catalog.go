@@ -26,6 +26,7 @@ type CatalogEntry struct {
 
 	path     string
 	modified time.Time // by the store's clock
+	fence    fence     // the newest one in the store
 }
 
 // parseManifestName returns the entry for a file name, or false if that is not the name of a
@@ -47,7 +48,7 @@ func parseManifestName(name string) (CatalogEntry, bool) {
 }
 
 // ReadCatalog reads all manifests in a store. A damaged or unreadable one does not make it fail,
-// but gets a CatalogEntry with Err set.
+// but gets a CatalogEntry with Err set. It omits a manifest that was published after its files were pruned.
 func ReadCatalog(ctx context.Context, s store.Store) (Catalog, error) {
 	return ReadPartialCatalog(ctx, s, func(*Backup) bool { return true })
 }
@@ -56,26 +57,22 @@ func ReadCatalog(ctx context.Context, s store.Store) (Catalog, error) {
 // It calls isWanted for each intact backup, oldest first. It omits those that are not wanted, except for
 // the newest one and the predecessors of unusable manifests.
 func ReadPartialCatalog(ctx context.Context, s store.Store, isWanted func(*Backup) bool) (Catalog, error) {
-	files, err := s.List(ctx, manifestDir)
+	listed, err := listManifests(ctx, s)
 	if err != nil {
 		return nil, err
 	}
-	var listed []CatalogEntry
-	for _, f := range files {
-		if entry, ok := parseManifestName(f.Name); ok {
-			entry.modified = f.Modified
-			listed = append(listed, entry)
-		}
-	}
-	slices.SortFunc(listed, func(a, b CatalogEntry) int {
-		return cmp.Or(cmp.Compare(a.Number, b.Number), a.Ended.Compare(b.Ended))
-	})
 	var catalog Catalog
 	lastIsUnwanted := false
 	for i, entry := range listed {
 		entry.Backup, err = readManifest(ctx, s, entry.path)
 		if errors.Is(err, errMissing) && i < len(listed)-1 {
 			continue // another process has just pruned it; that never happens to the newest
+		}
+		if err == nil && entry.isLate() {
+			err = checkFilesExist(ctx, s, entry.Backup)
+		}
+		if errors.Is(err, errFileRemoved) {
+			continue
 		}
 		if err != nil && !errors.As(err, &entry.Err) {
 			return nil, err
@@ -87,6 +84,30 @@ func ReadPartialCatalog(ctx context.Context, s store.Store, isWanted func(*Backu
 		lastIsUnwanted = entry.Backup != nil && !isWanted(entry.Backup)
 	}
 	return catalog, nil
+}
+
+// listManifests returns the entries of all manifests, oldest first, without reading them.
+func listManifests(ctx context.Context, s store.Store) ([]CatalogEntry, error) {
+	files, err := s.List(ctx, manifestDir)
+	if err != nil {
+		return nil, err
+	}
+	newestFence, err := readFence(ctx, s, files)
+	if err != nil {
+		return nil, err
+	}
+	var listed []CatalogEntry
+	for _, f := range files {
+		if entry, ok := parseManifestName(f.Name); ok {
+			entry.modified = f.Modified
+			entry.fence = newestFence
+			listed = append(listed, entry)
+		}
+	}
+	slices.SortFunc(listed, func(a, b CatalogEntry) int {
+		return cmp.Or(cmp.Compare(a.Number, b.Number), a.Ended.Compare(b.Ended))
+	})
+	return listed, nil
 }
 
 // readManifest reads and decodes a manifest. Errors that concern only this file are a *FileError.

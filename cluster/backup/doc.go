@@ -33,4 +33,5 @@
 //	reader.go      reads a backup
 //	verify.go      checks all files
 //	retention.go   selects and removes old backups
+//	fence.go       recognizes manifests that were published after their files were pruned
 package backup

@@ -53,7 +53,8 @@ func TestEncryptedBackups(t *testing.T) {
 		otherIdentity, otherRecipients := newKey(t)
 		keys.recipients = otherRecipients
 		third := mustWrite(t, keys, s, "1d")
-		if want := 2 + len(second.Files()) + len(third.Files()); len(s.files) != want {
+		const manifestsAndFence = 3
+		if want := manifestsAndFence + len(second.Files()) + len(third.Files()); len(s.files) != want {
 			t.Errorf("%d files are left, want %d", len(s.files), want)
 		}
 		assert.Equal(t, keys.values, restore(t, s, second, identity))

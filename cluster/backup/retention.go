@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/rondodb/rondo/cluster/backup/store"
@@ -128,6 +129,10 @@ func (r *Retention) Prune(ctx context.Context, s store.Store, cluster string) (P
 
 	isForeign := func(b *Backup) bool { return b.Cluster != cluster }
 	kept := r.selectKept(slices.DeleteFunc(catalog.IntactBackups(), isForeign))
+	next := fence{number: catalog[len(catalog)-1].Number, known: map[string]bool{}}
+	for _, entry := range catalog {
+		next.known[entry.path] = !entry.isLate()
+	}
 	referenced := map[string]bool{}
 	for _, b := range catalog.IntactBackups() {
 		if kept[b] || isForeign(b) {
@@ -139,6 +144,7 @@ func (r *Retention) Prune(ctx context.Context, s store.Store, cluster string) (P
 		if err := s.Remove(ctx, b.path()); err != nil {
 			return pruned, err
 		}
+		delete(next.known, b.path())
 		pruned.Backups++
 	}
 
@@ -146,6 +152,7 @@ func (r *Retention) Prune(ctx context.Context, s store.Store, cluster string) (P
 	if err != nil {
 		return pruned, err
 	}
+	writeFence := sync.OnceValue(func() error { return next.write(ctx, s) })
 	hasDamagedManifest := len(catalog.ManifestErrors()) > 0
 	for _, file := range files {
 		if !dataName.MatchString(file.Name) || referenced[file.Name] || file.Modified.After(cutoff) {
@@ -154,6 +161,9 @@ func (r *Retention) Prune(ctx context.Context, s store.Store, cluster string) (P
 		if hasDamagedManifest {
 			pruned.HeldBytes += file.Size
 			continue
+		}
+		if err := writeFence(); err != nil {
+			return pruned, err
 		}
 		if err := s.Remove(ctx, file.Name); err != nil {
 			return pruned, err

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"maps"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -71,4 +72,50 @@ func TestRetentionPrefersConsistentBackups(t *testing.T) {
 	kept := keep.selectKept(backups)
 	assert.True(t, kept[backups[0]])
 	assert.False(t, kept[backups[1]])
+}
+
+// latePublisher calls stall before it stores a manifest, and published afterward.
+type latePublisher struct {
+	store.Store
+	stall     func()
+	published func()
+}
+
+func (s latePublisher) Put(ctx context.Context, name string, data []byte) error {
+	if manifestName.MatchString(name) {
+		s.stall()
+		defer s.published()
+	}
+	return s.Store.Put(ctx, name, data)
+}
+
+func TestManifestPublishedAfterPruningIsNotListed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		location := newMemory()
+		backUpLater := func() {
+			time.Sleep(2 * orphanGracePeriod)
+			mustWrite(t, newTable(1, 10), location, "9d")
+		}
+		requireListed := func(count int) {
+			catalog, err := ReadCatalog(t.Context(), location)
+			require.NoError(t, err)
+			require.Len(t, catalog, count)
+			for _, b := range catalog.IntactBackups() {
+				restore(t, location, b)
+			}
+		}
+		published := func() { // the writer could die here
+			requireListed(1)
+			backUpLater()
+			requireListed(2)
+		}
+		_, _, err := newTable(10, 10).write(latePublisher{location, backUpLater, published}, "")
+		require.ErrorIs(t, err, errFileRemoved)
+
+		// The loss of files must not hide any other backup.
+		maps.DeleteFunc(location.files, func(name string, _ []byte) bool { return dataName.MatchString(name) })
+		catalog, err := ReadCatalog(t.Context(), location)
+		require.NoError(t, err)
+		assert.Len(t, catalog, 2)
+	})
 }

@@ -108,7 +108,7 @@ func NewWriter(ctx context.Context, s store.Store, cluster string, catalog Catal
 	w.uploads, w.uploadsCtx = errgroup.WithContext(context.Background())
 	w.uploads.SetLimit(concurrency)
 
-	if err := w.refreshStoredFiles(ctx); err != nil {
+	if err := w.listStoredFiles(ctx); err != nil {
 		return nil, err
 	}
 	if len(catalog) == 0 {
@@ -128,11 +128,11 @@ func (w *Writer) continueFrom(catalog Catalog) error {
 		}
 	}
 	newest := catalog[len(catalog)-1]
-	w.backup.Number = newest.Number + 1
+	w.backup.Number = max(newest.Number, newest.fence.number) + 1
 	w.previousEnded = newest.Ended
 
 	previous := catalog.LastIntact()
-	if previous == nil {
+	if previous == nil || newest.isLate() { // a stalled Prune may yet remove the files of a late backup
 		return nil
 	}
 	w.previous = previous
@@ -154,8 +154,8 @@ func (w *Writer) MarkConsistent() { w.backup.Consistent = true }
 // MarkMaySplitTransactions records that transactions may have run meanwhile. Call it before Close.
 func (w *Writer) MarkMaySplitTransactions() { w.backup.MaySplitTransactions = true }
 
-// refreshStoredFiles refreshes w.storedFiles. No uploads may be in progress.
-func (w *Writer) refreshStoredFiles(ctx context.Context) error {
+// listStoredFiles sets w.storedFiles.
+func (w *Writer) listStoredFiles(ctx context.Context) error {
 	files, err := w.store.List(ctx, dataDir)
 	if err != nil {
 		return err
@@ -438,13 +438,8 @@ func (w *Writer) Close(ctx context.Context) (*Backup, error) {
 	}
 
 	// A concurrent Prune may have removed a file that this backup reuses.
-	if err := w.refreshStoredFiles(ctx); err != nil {
+	if err := checkFilesExist(ctx, w.store, b); err != nil {
 		return nil, err
-	}
-	for file := range b.Files() {
-		if !w.hasFiles([]File{file}) {
-			return nil, fmt.Errorf("%s was removed while this backup ran: is another backup writing to the same location?", file.path())
-		}
 	}
 
 	// Users select backups by their times, so no two may end in the same second. If the wait would be
@@ -462,7 +457,20 @@ func (w *Writer) Close(ctx context.Context) (*Backup, error) {
 	}
 	w.WrittenFiles.Add(1)
 	w.WrittenBytes.Add(int64(len(manifest)))
-	return b, w.store.Put(ctx, b.path(), manifest)
+	return b, w.publish(ctx, manifest)
+}
+
+// publish stores the manifest. It checks the files once more, because this process may have stalled.
+func (w *Writer) publish(ctx context.Context, manifest []byte) error {
+	path := w.backup.path()
+	if err := w.store.Put(ctx, path, manifest); err != nil {
+		return err
+	}
+	err := checkFilesExist(ctx, w.store, &w.backup)
+	if errors.Is(err, errFileRemoved) {
+		return errors.Join(err, w.store.Remove(ctx, path))
+	}
+	return err
 }
 
 // Abort waits for the uploads in progress, without writing a manifest. It is harmless after Close,
