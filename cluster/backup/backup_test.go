@@ -418,3 +418,21 @@ func TestVerify(t *testing.T) {
 		}
 	})
 }
+
+func TestVerifyReportsEachDamagedFileOfRange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemory()
+		keys := newTable(20, 100)
+		mustWrite(t, keys, s, "")
+		keys.values[keys.keys[0]] = "changed"
+		b := mustWrite(t, keys, s, "")
+		damaged := []string{b.Ranges[0].File.path(), b.Ranges[0].Changes.path()}
+		for _, name := range damaged {
+			s.files[name][7] ^= 1
+		}
+
+		var reported []string
+		require.NoError(t, Verify(t.Context(), s, []*Backup{b}, nil, func(File) {}, func(e *FileError) { reported = append(reported, e.File) }))
+		assert.ElementsMatch(t, damaged, reported)
+	})
+}

@@ -24,7 +24,8 @@ func Verify(ctx context.Context, s store.Store, backups []*Backup, identities Id
 	if len(backups) == 0 {
 		return nil
 	}
-	var mu sync.Mutex // serializes the calls of onError
+	var mu sync.Mutex // guards the two maps, and serializes the calls of onError
+	reported := map[string]bool{}
 	reportFileError := func(err error) error {
 		var fileErr *FileError
 		if !errors.As(err, &fileErr) {
@@ -32,7 +33,10 @@ func Verify(ctx context.Context, s store.Store, backups []*Backup, identities Id
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		onError(fileErr)
+		if !reported[fileErr.File] {
+			reported[fileErr.File] = true
+			onError(fileErr)
+		}
 		return nil
 	}
 	unchecked := map[File]bool{}
@@ -48,19 +52,19 @@ func Verify(ctx context.Context, s store.Store, backups []*Backup, identities Id
 		}
 		ranges := reader.RangesOfBucket("")
 		err = ForEachParallel(ctx, concurrency, ranges, func(keyRange *Range) error {
-			_, err := reader.ReadRange(ctx, keyRange)
+			if _, err := reader.ReadRange(ctx, keyRange); err != nil {
+				return reportFileError(err) // its files stay unchecked, because several may be damaged
+			}
+			mu.Lock()
+			defer mu.Unlock()
 			for _, file := range keyRange.files() {
 				onRead(file)
+				delete(unchecked, file)
 			}
-			return reportFileError(err)
+			return nil
 		})
 		if err != nil {
 			return err
-		}
-		for _, keyRange := range ranges {
-			for _, file := range keyRange.files() {
-				delete(unchecked, file)
-			}
 		}
 	}
 
