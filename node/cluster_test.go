@@ -34,6 +34,7 @@ type cluster struct {
 	// acceptLoss applies to nodes started from now on.
 	acceptLoss string
 	reserve    int64
+	backupTo   string
 }
 
 // clusters counts the clusters in this process, to give each a unique name. A port that one cluster
@@ -60,7 +61,7 @@ func (c *cluster) start(name string) *Node {
 	n, err := New(Config{
 		Data: filepath.Join(c.dir, name), Name: name, Cluster: c.name, HTTP: "127.0.0.1:0",
 		Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Join: join, Founders: c.founders, Cache: 32 << 20,
-		AcceptLoss: c.acceptLoss, Reserve: c.reserve,
+		AcceptLoss: c.acceptLoss, Reserve: c.reserve, BackupTo: c.backupTo,
 		machine: machine,
 	}, slog.New(slog.NewTextHandler(c.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).
 		With("node", name))
