@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
+	libraries "github.com/rondodb/rondo/internal/test/clients"
 	"github.com/rondodb/rondo/internal/test/effort"
 )
 
@@ -40,6 +41,20 @@ func code(text, language string) string {
 	_, text, _ = strings.Cut(text, "\n```"+language+"\n")
 	block, _, _ := strings.Cut(text, "\n```\n")
 	return block
+}
+
+// allCode returns all code blocks of a page that are in a language, as one program.
+func allCode(t testing.TB, page, language string) string {
+	t.Helper()
+	text, err := os.ReadFile(page)
+	require.NoError(t, err)
+	var program strings.Builder
+	for _, rest := range strings.Split(string(text), "\n```"+language+"\n")[1:] {
+		block, _, _ := strings.Cut(rest, "\n```\n")
+		program.WriteString(block + "\n\n")
+	}
+	require.NotEmpty(t, program.String(), "the %s blocks of %s", language, page)
+	return program.String()
 }
 
 // reader runs the examples in the documentation against a "rondo dev" cluster.
@@ -65,7 +80,9 @@ func newReader(t *testing.T) reader {
 		"localhost:7070", host(nodes[0]),
 		"127.0.0.1:7070", host(nodes[0]),
 		"localhost:7080", host(nodes[1]),
+		"127.0.0.1:7080", host(nodes[1]),
 		"localhost:7090", host(nodes[2]),
+		"127.0.0.1:7090", host(nodes[2]),
 	)}
 }
 
@@ -213,9 +230,10 @@ func readGuideRecipes(t *testing.T) []guideRecipe {
 
 	var recipes []guideRecipe
 	for _, page := range pages {
-		// The first has the setup code for the recipes, the second has only fragments, and the third
-		// is run by internal/test/dynamodb.
-		if slices.Contains([]string{"connecting.md", "go-client.md", "dynamodb.md"}, filepath.Base(page)) {
+		// connecting.md has the setup code for the recipes, and internal/test/dynamodb runs dynamodb.md.
+		// The guide to a client has only one language.
+		name := filepath.Base(page)
+		if name == "connecting.md" || name == "dynamodb.md" || strings.HasSuffix(name, "-client.md") {
 			continue
 		}
 		text, err := os.ReadFile(page)
@@ -244,15 +262,14 @@ func readGuideRecipes(t *testing.T) []guideRecipe {
 	return recipes
 }
 
-// The recipes in docs/guides print what the pages say, in every language that they show.
+// The recipes in docs/guides print what the pages say, in every language that they show. So do the
+// other examples of the Python and TypeScript clients.
 func TestApplicationRecipes(t *testing.T) {
 	t.Parallel()
 	r := newReader(t)
 	recipes := readGuideRecipes(t)
 	setup := after(t, guides+"connecting.md", "# Connect from curl, Python, JavaScript or Go")
-	if strings.Contains(code(setup, "js"), "http://localhost") {
-		t.Error("the JavaScript helper connects to localhost, which Node.js 18 may resolve to ::1; want 127.0.0.1")
-	}
+	assert.NotContains(t, code(setup, "js"), "localhost:", "Node.js 18 may resolve localhost to ::1; use 127.0.0.1")
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "cat.jpg"), make([]byte, 5<<20), 0o600))
 
@@ -272,30 +289,42 @@ func TestApplicationRecipes(t *testing.T) {
 		r.prints(strings.Join(parts, "\n"), r.run(dir, binary))
 	})
 
-	for _, script := range []struct{ language, interpreter, file string }{
-		{"python", "python3", "recipe.py"},
-		{"js", "node", "recipe.mjs"},
+	t.Run("scripts", func(t *testing.T) {
+		reader{t, r.addresses}.checkScripts(dir, setup, recipes)
+	})
+}
+
+// checkScripts installs the Python and TypeScript clients in dir, and runs their examples there.
+func (r reader) checkScripts(dir, setup string, recipes []guideRecipe) {
+	t := r.t
+	libraries.Need(t)
+	// Long before they are queried, so that the nodes have built the indexes.
+	r.prints("", r.bash(dir, allCode(t, guides+"python-client.md", "sh")))
+	r.prints("", r.bash(dir, allCode(t, guides+"typescript-client.md", "sh")))
+	require.NoError(t, libraries.Install(dir))
+
+	// In the README, JavaScript reads what Python has written.
+	for _, script := range []struct{ client, language, interpreter, file string }{
+		{"python", "python", libraries.Python(), "recipe.py"},
+		{"typescript", "js", "node", "recipe.mjs"},
 	} {
-		t.Run(script.language, func(t *testing.T) {
-			if _, err := exec.LookPath(script.interpreter); err != nil {
-				effort.Missing(t, script.interpreter+" is not installed")
+		var programs []string
+		for _, recipe := range recipes {
+			if block := recipe.blocks[script.language]; block != "" {
+				programs = append(programs, code(setup, script.language)+"\n\n"+block+"\n")
 			}
-			r := reader{t, r.addresses}
-			ran := 0
-			for _, recipe := range recipes {
-				block := recipe.blocks[script.language]
-				if block == "" {
-					continue
-				}
-				t.Log(recipe.title)
-				source := r.save(dir, script.file, code(setup, script.language)+"\n\n"+block+"\n")
-				r.prints(block, r.run(dir, script.interpreter, source))
-				ran++
-			}
-			if ran < 9 {
-				t.Errorf("only %d recipes have a %s block, want at least 9", ran, script.language)
-			}
-		})
+		}
+		assert.GreaterOrEqual(t, len(programs), 9, "recipes with a %s block", script.language)
+		for _, page := range []string{
+			"../../../README.md",
+			"../../../client/" + script.client + "/README.md",
+			guides + script.client + "-client.md",
+		} {
+			programs = append(programs, allCode(t, page, script.language))
+		}
+		for _, program := range programs {
+			r.prints(program, r.run(dir, script.interpreter, r.save(dir, script.file, program)))
+		}
 	}
 }
 
