@@ -5,7 +5,7 @@ import json
 import re
 from dataclasses import dataclass, field, fields
 from datetime import datetime, timedelta
-from typing import Any, NamedTuple
+from typing import Any
 from urllib.parse import quote
 
 from ._errors import InvalidArgumentError
@@ -74,6 +74,8 @@ def key_bytes(key: Key) -> bytes:
 
 
 def key_text(key: Key) -> str:
+    if type(key) is str and key.isascii():
+        return key
     return key_bytes(key).decode("utf-8", "surrogateescape")
 
 
@@ -150,20 +152,15 @@ def encode_value(value: object, content_type: str | None = None) -> bytes:
     )
 
 
-class _StoredValue(NamedTuple):
-    text: str  # exactly as in the response
-    decoded: Any  # None also if Python cannot decode it
-
-
 def parse(body: bytes) -> Document:
-    """Parse a response, in which each field "value" becomes a _StoredValue.
+    """Parse a response, in which each field "value" becomes a pair: its text, and decoded.
 
     The values are cut out first, because encoding them again would change their white space and
     numbers. _VALUE_FIELD cannot match within a string, where quotes are escaped.
     """
     text = body.decode()
     envelope = []
-    values: list[_StoredValue] = []
+    values: list[tuple[str, Any]] = []
     position = 0
     while match := _VALUE_FIELD.search(text, position):
         start = match.start(1)
@@ -171,7 +168,7 @@ def parse(body: bytes) -> Document:
         decoded, position = _scan_value(text, match.end())
         if space := _SPACE.match(text, position):
             position = space.end()
-        values.append(_StoredValue(text[start:position], decoded))
+        values.append((text[start:position], decoded))
     envelope.append(text[position:])
 
     def restore(document: Document) -> Document:
@@ -186,7 +183,7 @@ def parse(body: bytes) -> Document:
 
 
 def _scan_value(text: str, start: int) -> tuple[Any, int]:
-    """Return the JSON value that begins at start, and its end."""
+    """Return the JSON value that begins at start (None if Python cannot decode it), and its end."""
     try:
         return _DECODER.raw_decode(text, start)
     except (RecursionError, ValueError):
@@ -201,28 +198,32 @@ def _scan_value(text: str, start: int) -> tuple[Any, int]:
 
 
 def decode_object(bucket: str, key: Key, document: Document) -> Object:
-    receipt = None
-    if counts := document.get("receipt"):
-        receipt = Receipt(**{name: counts[name] for name in counts.keys() & _RECEIPT_FIELDS})
     return Object(
         bucket=bucket,
         key=key_text(key),
         context=document.get("context", ""),
         versions=[_decode_version(version) for version in document.get("values", ())],
-        receipt=receipt,
+        receipt=_decode_receipt(document["receipt"]) if "receipt" in document else None,
         expires=_decode_time(document.get("expires")),
         replayed=document.get("replayed", False),
     )
 
 
+def _decode_receipt(document: Document) -> Receipt:
+    try:
+        return Receipt(**document)
+    except TypeError:  # a newer node has added a field
+        return Receipt(**{name: document[name] for name in document.keys() & _RECEIPT_FIELDS})
+
+
 def _decode_version(document: Document) -> Version:
-    stored = document.get("value", _StoredValue("", None))
+    text, decoded = document.get("value", ("", None))
     if "base64" in document:
         data = base64.b64decode(document["base64"])
     elif is_json(document["content_type"]):
-        data = stored.text.encode()
+        data = text.encode()
     else:
-        data = stored.decoded.encode()
+        data = decoded.encode()
     version = Version(
         data=data,
         content_type=document["content_type"],
@@ -230,8 +231,8 @@ def _decode_version(document: Document) -> Version:
         modified=_decode_time(document.get("modified")),
         expires=_decode_time(document.get("expires")),
     )
-    if stored.decoded is not None:
-        version.value = stored.decoded
+    if decoded is not None:
+        version.value = decoded
     return version
 
 

@@ -57,6 +57,10 @@ class ArgumentTest(ScriptedTest):
         self.assertEqual([v.value for v in found.versions[:3]], [{"value": 1.1}, None, "é"])
         self.assertRaises(rondo.SiblingsError, lambda: found.value)
 
+    def test_receipt_may_gain_fields(self) -> None:
+        self.script(ok(receipt={"n": 3, "future": 1}))
+        self.assertEqual(self.db.get("b", "k").receipt, rondo.Receipt(n=3))
+
     def test_merge_must_return_a_value(self) -> None:
         self.script(ok())
         self.assertRaises(rondo.InvalidArgumentError, self.db.update, "b", "k", lambda _: None)
