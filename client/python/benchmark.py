@@ -32,7 +32,9 @@ async def cpu_per_call(call: Callable[[], object]) -> float:
     return (time.process_time() - began) / CALLS
 
 
-async def compare(node: str, db: rondo.Client | rondo.AsyncClient, http: httpx.Client | httpx.AsyncClient) -> None:
+async def compare(
+    node: str, db: rondo.Client | rondo.AsyncClient, http: httpx.Client | httpx.AsyncClient
+) -> None:
     url = f"{node}/v1/kv/benchmark"
     keys = [str(i) for i in range(20)]
     workloads: dict[str, tuple[Callable[[], object], Callable[[], object]]] = {
@@ -58,7 +60,10 @@ async def main(node: str = "http://127.0.0.1:7070") -> None:
     print("httpx", httpx.__version__)
     with rondo.Client(node) as db, httpx.Client(trust_env=False) as http:
         await compare(node, db, http)
-    async with rondo.AsyncClient(node) as async_db, httpx.AsyncClient(trust_env=False) as async_http:
+    async with (
+        rondo.AsyncClient(node) as async_db,
+        httpx.AsyncClient(trust_env=False) as async_http,
+    ):
         await compare(node, async_db, async_http)
 
 

@@ -50,6 +50,9 @@ class Reply:
     document: Document
     connection: Connection  # only for a streaming request, whose caller must read and close it
 
+    async def aclose(self) -> None:
+        await self.connection.close()
+
 
 class Cluster:
     """The nodes of a client and of its sessions. It is safe for concurrent use."""

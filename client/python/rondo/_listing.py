@@ -7,7 +7,7 @@ from contextlib import aclosing
 from typing import Any
 
 from ._errors import InvalidArgumentError, RondoError
-from ._failover import NETWORK_ERRORS, Cluster, network_error
+from ._failover import NETWORK_ERRORS, Cluster, Reply, network_error
 from ._model import NO_CONTEXT, Object
 from ._wire import Document, Request, bucket_path, decode_key, decode_object, parse
 
@@ -57,11 +57,16 @@ class Watcher:
         self._resume_token = ""  # without one, a stream begins with a reset
 
     async def run(self, on_error: Callable[[RondoError], object]) -> AsyncGenerator[Object, None]:
+        path = bucket_path(self._bucket, "watch")
         failures = 0  # streams that have ended since the last event
         while True:
+            query = self._query | {"since": self._resume_token}
+            request = Request("GET", path, query, read_only=True, streaming=True)
             try:
-                async with aclosing(self._stream()) as events:
-                    async for event in events:
+                reply = await self._cluster.send(request)
+                # Only the outermost generator cleans up: asyncio may close all of them at once.
+                async with aclosing(reply):
+                    async for event in self._events(request, reply):
                         async for change in self._changes(event):
                             if self._is_new(change):
                                 yield change
@@ -76,12 +81,8 @@ class Watcher:
             await self._cluster.back_off(failures, None)
             failures += 1
 
-    async def _stream(self) -> AsyncGenerator[Document, None]:
+    async def _events(self, request: Request, reply: Reply) -> AsyncGenerator[Document, None]:
         """Yield the events of one stream, without an incomplete last line."""
-        path = bucket_path(self._bucket, "watch")
-        query = self._query | {"since": self._resume_token}
-        request = Request("GET", path, query, read_only=True, streaming=True)
-        reply = await self._cluster.send(request)
         pending = bytearray()
         try:
             while part := await reply.connection.read():
@@ -97,8 +98,6 @@ class Watcher:
                 self._resume_token = ""  # reading all keys recovers the undecodable change
             self._cluster.rotation.demote(reply.node)
             raise network_error(reply.node, request, error) from error
-        finally:
-            await reply.connection.close()
         self._cluster.rotation.demote(reply.node)  # a node ends only streams that it cannot serve
 
     async def _changes(self, event: Document) -> AsyncGenerator[Object, None]:

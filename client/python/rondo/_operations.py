@@ -138,7 +138,7 @@ class Txn:
         """Buffer a delete."""
         self._write(bucket, Delete(key))
 
-    def _write(self, bucket: str, operation: Operation) -> None:
+    def _write(self, bucket: str, operation: Put | Patch | Delete) -> None:
         name = (bucket, key_text(operation.key))
         earlier = self._operations.get(name)
         if earlier and is_write(earlier):

@@ -144,7 +144,9 @@ class _AsyncioConnection:
     async def send(self, request: httpx.Request) -> httpx.Response:
         if request.url.scheme == "https":
             request.extensions = {**request.extensions, "trace": _report_failed_handshake}
-        response = await self._transport.handle_async_request(request)
+        # Older versions of anyio leave a task that has connected marked as being cancelled, which
+        # would break asyncio.timeout in the caller's.
+        response = await asyncio.create_task(self._transport.handle_async_request(request))
         self._tuned = _tune_socket(response, self._tuned)
         self._body = response.aiter_raw()
         return response
@@ -165,8 +167,7 @@ class _AsyncioEvent:
 
     async def wait(self, timeout: float | None) -> bool:
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout):
-                await self._event.wait()
+            await asyncio.wait_for(self._event.wait(), timeout)
         return self._event.is_set()
 
 
