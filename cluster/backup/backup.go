@@ -77,7 +77,9 @@ type Range struct {
 	LastBucket  string `json:"last_bucket"`
 	Keys        int64  `json:"keys"`
 	Bytes       int64  `json:"bytes"` // uncompressed size of its lines
-	Checksum    string `json:"sum"`   // SHA-256 of its sorted lines, salted if File is encrypted
+
+	// Checksum is the SHA-256 of its sorted lines. If File is encrypted, it is salted, or "" if Bounds is "".
+	Checksum string `json:"sum"`
 
 	File    File  `json:"file"`              // the base file, possibly from an earlier backup
 	Changes *File `json:"changes,omitempty"` // the delta against File; nil = none

@@ -45,13 +45,23 @@ func (d *Digests) encodeEpoch() []byte {
 	return sum[:]
 }
 
+// concealDigest returns a one-way hash of a digest, or 0 for an empty sector. A digest is an XOR of xxHash
+// values, so those of two backups could be solved for a part of an object that was added between them.
+func concealDigest(digest uint64) uint64 {
+	if digest == 0 {
+		return 0
+	}
+	sum := sha256.Sum256(binary.BigEndian.AppendUint64(nil, digest))
+	return binary.BigEndian.Uint64(sum[:])
+}
+
 // encode returns the hash of the epoch, followed by a record for each sector that is not empty.
 func (d *Digests) encode() []byte {
 	encoded := d.encodeEpoch()
 	for sector, digest := range &d.Sectors {
 		if digest != 0 {
 			encoded = binary.BigEndian.AppendUint16(encoded, uint16(sector))
-			encoded = binary.BigEndian.AppendUint64(encoded, digest)
+			encoded = binary.BigEndian.AppendUint64(encoded, concealDigest(digest))
 		}
 	}
 	return encoded
@@ -69,7 +79,7 @@ func (d *Digests) changedSince(encoded []byte) (changed []int, ok bool) {
 		old[binary.BigEndian.Uint16(record)] = binary.BigEndian.Uint64(record[2:])
 	}
 	for sector, digest := range &d.Sectors {
-		if digest != old[sector] || digest == api.UnknownDigest {
+		if concealDigest(digest) != old[sector] || digest == api.UnknownDigest {
 			changed = append(changed, sector)
 		}
 	}

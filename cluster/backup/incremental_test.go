@@ -1,6 +1,8 @@
 package backup
 
 import (
+	"encoding/binary"
+	"encoding/hex"
 	"hash/crc32"
 	"maps"
 	"slices"
@@ -139,5 +141,27 @@ func TestBackupReadsAllKeysWhenInDoubt(t *testing.T) {
 			assert.Zero(t, b.Increments, "key %d", i)
 			assert.Equal(t, keys.values, restore(t, base, b, identity))
 		}
+	})
+}
+
+// Whoever has the public key can compute and read all that a writer can.
+func TestPublicKeyDoesNotRevealSingleChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemory()
+		keys := newTable(50, 100)
+		identity := encryptToNewKey(t, keys)
+		writeChanges(t, keys, s, keys.digests())
+		keys.values["b0/pin"] = "1234"
+		w, b := writeChanges(t, keys, s, keys.digests())
+		require.Equal(t, 1, b.Increments)
+		require.Equal(t, keys.values, restore(t, s, b, identity))
+
+		guess := appendLine(nil, "b0", "pin", []api.Value{{Data: []byte("1234"), ContentType: "text/plain"}})
+		assert.NotContains(t, string(s.files[b.path()]), hex.EncodeToString(keys.recipients.saltedHash(guess)))
+
+		saved, _, err := w.readSidecar(t.Context(), b.Digests)
+		require.NoError(t, err)
+		digest := binary.BigEndian.AppendUint64(nil, keys.digests().Sectors[sectorOf("b0/pin")])
+		assert.NotContains(t, string(saved), string(digest), "a digest can be inverted")
 	})
 }
