@@ -37,6 +37,8 @@ type Backup struct {
 
 	// InheritedKeys is how many of Keys were known to be unchanged, and were not read from the cluster.
 	InheritedKeys int64 `json:"inherited_keys,omitempty"`
+	// FullReason says why all keys were read. It is "" if the backup was incremental. Its wording may change.
+	FullReason string `json:"full_reason,omitempty"`
 }
 
 // BackupRequest is the optional body of POST /v1/backups.

@@ -210,7 +210,7 @@ func TestIncrementalBackupAfterChangeOfBucket(t *testing.T) {
 		b.createBucket("a", `{"resolve":"lww"}`)
 		b.backUp()
 		b.createBucket("a", `{"resolve":"siblings"}`)
-		b.compareWithFull()
+		assert.Contains(t, b.compareWithFull().FullReason, "reconfigured")
 
 		// The replicas purge the objects of a dropped bucket only later.
 		epoch := func() string {

@@ -51,9 +51,12 @@ type Backup struct {
 	// Digests holds the encoded Digests. If it is nil, the next backup reads all keys.
 	Digests *Sidecar `json:"digests,omitempty"`
 
-	// These are 0 if the backup has read all keys.
-	InheritedKeys int64 `json:"inherited_keys,omitempty"` // keys that it has not read
-	Increments    int   `json:"increments,omitempty"`     // backups since the last one that has read all keys
+	// FullReason says why the backup read all keys. It is "" if the backup was incremental.
+	FullReason string `json:"full_reason,omitempty"`
+
+	// These are 0 if the backup read all keys.
+	InheritedKeys int64 `json:"inherited_keys,omitempty"` // keys that it did not read
+	Increments    int   `json:"increments,omitempty"`     // backups since the last one that read all keys
 	RemovedBytes  int64 `json:"removed_bytes,omitempty"`  // size of the lines that those have removed
 
 	// MayMissWrites is set if the keys were read from too few replicas to include every acknowledged
@@ -142,6 +145,7 @@ func (b *Backup) Summary() api.Backup {
 		Ended:         b.Ended,
 		Keys:          b.Keys,
 		InheritedKeys: b.InheritedKeys,
+		FullReason:    b.FullReason,
 		Bytes:         b.Bytes,
 		Buckets:       slices.AppendSeq([]string{}, maps.Keys(b.Buckets)),
 		Encrypted:     b.Encrypted,

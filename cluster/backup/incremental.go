@@ -154,26 +154,31 @@ type linePosition struct {
 	number   int // among the sorted lines, from 0
 }
 
-// Inherit tries to take over the keys of all sectors that have the same digests as in the previous backup.
+// Inherit tries to reuse the keys of all sectors that have the same digests as in the previous backup.
 // If ok is true, the caller must add exactly the keys in the changed sectors, and all keys of the buckets
 // that the previous backup lacks. Otherwise it must add all keys.
 //
 // It must be called before the first key is added. It calls progress after each range, concurrently.
 func (w *Writer) Inherit(ctx context.Context, current *Digests, progress func()) (changed []int, ok bool, err error) {
-	if !w.canInherit() {
+	if reason := w.reasonNotToInherit(); reason != "" {
+		w.SetFullReason(reason)
 		return nil, false, nil
 	}
 	encoded, _, err := w.readSidecar(ctx, w.previous.Digests)
 	if err != nil {
-		return nil, false, unlessFullReadHelps(err)
+		return nil, false, w.fallBackToFull(err)
 	}
 	changed, ok = current.changedSince(encoded)
-	if !ok || len(changed) > maxChangedSectors {
+	if !ok {
+		w.SetFullReason("buckets were created, dropped or reconfigured")
 		return nil, false, nil
+	}
+	if len(changed) > maxChangedSectors {
+		return nil, false, w.fallBackToFull(errTooManyChanges)
 	}
 	inc, err := w.newIncrement(ctx, changed, progress)
 	if err != nil {
-		return nil, false, unlessFullReadHelps(err)
+		return nil, false, w.fallBackToFull(err)
 	}
 
 	w.increment = inc
@@ -189,25 +194,40 @@ func (w *Writer) Inherit(ctx context.Context, current *Digests, progress func())
 	return changed, true, nil
 }
 
-// unlessFullReadHelps returns nil for the errors that do not affect a backup that reads all keys.
-func unlessFullReadHelps(err error) error {
-	if errors.As(err, new(*FileError)) || errors.Is(err, errTooManyChanges) {
-		return nil
+// SetFullReason records why this backup reads all keys. Inherit does so itself. The reason is stored
+// unencrypted.
+func (w *Writer) SetFullReason(reason string) { w.backup.FullReason = reason }
+
+// fallBackToFull records the reason and returns nil if reading all keys avoids err. Otherwise it returns
+// err.
+func (w *Writer) fallBackToFull(err error) error {
+	switch {
+	case errors.As(err, new(*FileError)):
+		w.SetFullReason("the metadata of the previous backup is damaged, or the encryption keys have changed")
+	case errors.Is(err, errTooManyChanges):
+		w.SetFullReason(errTooManyChanges.Error())
+	default:
+		return err
 	}
-	return err
+	return nil
 }
 
-func (w *Writer) canInherit() bool {
+// reasonNotToInherit returns why this backup cannot build on the previous one, or "" if it can.
+func (w *Writer) reasonNotToInherit() string {
 	previous := w.previous
 	switch {
-	case previous == nil, previous.Digests == nil, previous.Cluster != w.backup.Cluster:
-		return false
-	case previous.Increments >= maxIncrements, previous.RemovedBytes*removedBytesRatio > previous.Bytes:
-		return false
-	case slices.ContainsFunc(previous.Ranges, func(r Range) bool { return r.Index == nil }):
-		return false
+	case previous == nil, previous.Cluster != w.backup.Cluster:
+		return "there is no previous backup of this cluster to build on"
+	case previous.Digests == nil, slices.ContainsFunc(previous.Ranges, func(r Range) bool { return r.Index == nil }):
+		return "the previous backup could not track changes"
+	case previous.Increments >= maxIncrements:
+		return "the limit of consecutive incremental backups was reached"
+	case previous.RemovedBytes*removedBytesRatio > previous.Bytes:
+		return "the previous backup holds too many replaced or deleted values"
+	case !w.hasFiles(slices.Collect(maps.Keys(previous.Files()))):
+		return "a file of the previous backup is missing"
 	}
-	return w.hasFiles(slices.Collect(maps.Keys(previous.Files())))
+	return ""
 }
 
 // newIncrement finds the lines of the changed sectors in the previous backup.

@@ -84,6 +84,7 @@ func TestIncrementalBackupsSurvivePruning(t *testing.T) {
 				_, err := (&Retention{{count: 1, unit: 'h'}}).Prune(t.Context(), s, "c")
 				require.NoError(t, err)
 				assert.Equal(t, round, b.Increments)
+				assert.Empty(t, b.FullReason)
 				assert.Less(t, w.WrittenBytes.Load(), first.WrittenBytes.Load()/4)
 				assert.Len(t, keys.values, int(b.Keys))
 				assert.Equal(t, keys.values, restore(t, s, b, identities...))
@@ -131,6 +132,7 @@ func TestBackupReadsAllKeysWhenInDoubt(t *testing.T) {
 
 			_, b := writeChanges(t, keys, s, keys.digests())
 			assert.Zero(t, b.Increments, name)
+			assert.NotEmpty(t, b.FullReason, name)
 			assert.Equal(t, keys.values, restore(t, s, b), name)
 			require.NoError(t, Verify(t.Context(), s, []*Backup{b}, nil, func(File) {}, func(err *FileError) { t.Error(name, err) }))
 		}
@@ -139,6 +141,7 @@ func TestBackupReadsAllKeysWhenInDoubt(t *testing.T) {
 			identity := encryptToNewKey(t, keys)
 			_, b := writeChanges(t, keys, base, keys.digests())
 			assert.Zero(t, b.Increments, "key %d", i)
+			assert.Contains(t, b.FullReason, "encryption keys")
 			assert.Equal(t, keys.values, restore(t, base, b, identity))
 		}
 	})

@@ -58,12 +58,25 @@ type readPlan struct {
 // planReads compares the cluster with the previous backup, and has the writer inherit what is unchanged.
 func (b *Backup) planReads(ctx context.Context, listing *api.Buckets, progress func()) (*readPlan, error) {
 	plan := &readPlan{listed: listing.All(), sizes: listing.Estimates}
-	if b.options.MayMissWrites() || len(plan.listed) == 0 {
+	if b.options.MayMissWrites() {
+		b.writer.SetFullReason("changes cannot be tracked with salvage or a weaker consistency level")
+		return plan, nil
+	}
+	if len(plan.listed) == 0 {
+		b.writer.SetFullReason("the cluster has no buckets")
 		return plan, nil
 	}
 	plan.before = b.readDigests(ctx, plan.listed)
 	progress()
-	if plan.before == nil || b.previous == nil || !plan.hasAllBuckets(b.previous.Buckets) {
+	switch {
+	case plan.before == nil:
+		b.writer.SetFullReason("the replicas could not report what has changed")
+		return plan, nil
+	case b.previous == nil:
+		b.writer.SetFullReason("there is no previous backup")
+		return plan, nil
+	case !plan.hasAllBuckets(b.previous.Buckets):
+		b.writer.SetFullReason("a bucket of the previous backup is gone or was recreated")
 		return plan, nil
 	}
 
@@ -145,7 +158,7 @@ func (p *readPlan) inherits(bucket string, sector int) bool {
 func (b *Backup) addKeys(ctx context.Context, plan *readPlan, bucket string, page *api.Page[api.Object]) error {
 	if plan.before != nil {
 		if len(page.Sectors) != len(page.Keys) {
-			return errors.New("the node has not reported the sectors of the keys")
+			return errors.New("the node did not report the sectors of the keys")
 		}
 		for _, sector := range page.ExpiringSectors {
 			plan.before.Sectors[sector] = api.UnknownDigest
