@@ -17,7 +17,7 @@ const (
 // assembly brings multipart requests together with their awaited parts, whichever arrives first. It is
 // safe for concurrent use.
 type assembly struct {
-	limit int64 // of used
+	limit int64 // maximum of used, in bytes
 
 	mu    sync.Mutex // guards the fields below, and those of the slots
 	used  int64      // bytes of the waiting requests and of the parts
@@ -156,7 +156,7 @@ func (c *serverConn) handlePart(f frame) error {
 
 // handleMultipart copies the parts of a request to the nodes that await them, and serves the request
 // once it is complete. The copies leave from the connection's reader, so they depend neither on a free
-// worker nor on what the Handler makes of the request.
+// worker nor on whether the Handler accepts the request.
 func (c *serverConn) handleMultipart(f frame, deadline int64) error {
 	s := c.server
 	var m Multipart
@@ -203,7 +203,7 @@ func (c *serverConn) dispatchWhenComplete(j *job, w *waitingRequest) {
 		return
 	}
 
-	// The whole request might have waited for memory, so the caller gets the chance to send it.
+	// An ordinary request could wait for memory, so codeIncomplete asks the caller to resend it as one.
 	j.memory = s.smallBudget.NewShare()
 	if w.size() > readBuffer {
 		j.memory = s.largeBudget.NewShare()

@@ -22,7 +22,7 @@ const (
 	defaultMinDistributedSize = 512
 
 	// How long a replica waits for its copy, in addition to its usual latency and the time to transfer
-	// the bytes. It is more patient if no client is waiting, because resending adds to the load of a link
+	// the bytes. It waits longer if no client is waiting, because resending adds to the load of a link
 	// that may be congested.
 	foregroundCopyWait = 50 * time.Millisecond
 	backgroundCopyWait = time.Second
@@ -104,7 +104,7 @@ func (f *fanOut) planRegion(deliveries []*delivery, region tally.Set, messageSiz
 	}
 }
 
-// chooseDistributor returns one of the candidates, of which there must be some. Equal seeds prefer the
+// chooseDistributor returns one of the candidates, which must not be empty. Equal seeds prefer the
 // same nodes.
 //
 // It spreads the writes over all candidates that are nearly as fast as the fastest. A slow distributor
@@ -141,7 +141,7 @@ func (f *fanOut) copyWait(i, messageSize int) (wait time.Duration, ok bool) {
 		return min(expected+backgroundCopyWait, peer.MaxPartWait), true
 	}
 
-	// The first request, the wait and the resend each take about this long. A fourth share is spare.
+	// The first request, the wait and the resend each take about this long. The fourth is a margin.
 	wait = expected + foregroundCopyWait
 	hasTimeToResend := latency > 0 && 4*wait <= f.clientDeadline.Sub(f.sentAt)
 	return min(wait, peer.MaxPartWait), hasTimeToResend

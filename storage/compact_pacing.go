@@ -9,8 +9,8 @@ import (
 
 // staggerCompactions varies the thresholds of flushes and compactions at random. Replicas receive the
 // same writes, so with equal thresholds, every quorum would be busy with that work at the same time.
-// Memtables only get smaller, which keeps the limits on memory and disk space. The additional table
-// makes up for that on average.
+// Memtables only get smaller, which keeps the limits on memory and disk space. The higher level 0
+// trigger compensates for that on average.
 func staggerCompactions(options *opt.Options, randomBelow func(int) int) {
 	options.WriteBuffer -= randomBelow(options.WriteBuffer / 5)
 	options.CompactionL0Trigger += randomBelow(2)
@@ -23,8 +23,8 @@ type compactionPacer struct {
 	moderateBytes   int64 // the most that moderate writes add to the journal between two updates
 	maxLevel0Tables int   // more are a backlog
 
-	// slowUntil is the journal offset up to which compactions run slowly. So a burst of writes ends
-	// that at once, not at the next update.
+	// slowUntil is the journal offset up to which compactions run slowly. A burst of writes thus
+	// restores the normal pace immediately, not at the next update.
 	slowUntil atomic.Int64
 
 	// The arguments of the last update.

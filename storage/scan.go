@@ -11,7 +11,7 @@ import (
 )
 
 // goleveldb does not report how many deleted entries an iterator skips. A scan is suspected of skipping
-// many if it takes Config.SlowScan longer than its entries explain.
+// many if it takes Config.SlowScan longer than expected for the entries that it returns.
 const (
 	defaultSlowScan  = 200 * time.Microsecond
 	scanTimePerEntry = 2 * time.Microsecond
@@ -172,7 +172,7 @@ func (d *database) scanFromHead(scan *cachedScan, keys scanRange, yield yieldEnt
 	return more, nil
 }
 
-// iterate is scanIndex without the cache. delay is the time that the number of entries does not explain.
+// iterate is scanIndex without the cache. delay is the time beyond that expected for the entries.
 // It excludes the time in yield, which may read objects, and which no compaction of the range would save.
 //
 // The iterator is limited to the range: to find the next key beyond it, goleveldb would iterate over

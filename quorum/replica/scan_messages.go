@@ -205,7 +205,7 @@ func (p *Position) Wire(c *wire.Codec) {
 	wire.Text(c, &p.Name)
 }
 
-// wirePartitions encodes or decodes ascending partitions, or sectors, as deltas.
+// wirePartitions encodes or decodes ascending partitions or sectors as deltas.
 func wirePartitions(c *wire.Codec, partitions *[]int) {
 	next := 0
 	wire.List(c, partitions, 1, func(p *int) {

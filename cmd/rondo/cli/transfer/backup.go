@@ -36,8 +36,8 @@ func (o *backupOptions) validate() error {
 const backupHelp = `Back up all buckets and their settings to a directory or to S3 while the cluster
 is running. The backup can be restored to any cluster.
 
-Backups are incremental. The command reads all keys, page by page, with r=each,
-and writes only what has changed since the last backup in that location. A
+Backups are incremental. The command normally reads only the keys that may have
+changed since the last backup in that location, and reads them with r=each. A
 backup is not a point-in-time snapshot: it contains each key as it was at some
 time while the backup ran, and "rondo backup list" shows that interval. The ring
 is not included.
