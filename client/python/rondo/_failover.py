@@ -126,8 +126,8 @@ class Cluster:
             # Nodes refuse writes during a change of leader. Another round is then better than
             # giving the remaining time to a silent node.
             prefers_new_round = request.has_idempotency_key and refusal is not None
-            # A request may be slow on every node, so one attempt gets all the remaining time.
-            is_impatient = prefers_new_round or (bool(queue) and left > limit / 2)
+            # A request may be slow on every node, so one attempt gets at least half of the time.
+            is_impatient = prefers_new_round or (bool(queue) and left - patience > limit / 2)
             wait = min(patience, left) if is_impatient and request.idempotent else left
             connect = min(patience if queue else _CONNECT_TIMEOUT, left)
             timeouts = {"connect": connect, "write": wait, "read": wait}

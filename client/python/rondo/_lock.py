@@ -51,7 +51,8 @@ class AsyncLock:
         self._streaks = streaks
         self._name = name
         self._ttl = ttl
-        self._attempt_timeout = ttl / 6  # a renewal has time for several attempts
+        # A renewal has time for several attempts.
+        self._attempt_timeout = min(ttl / 6, cluster.time_limit())
         timeout = min(cluster.timeout or ttl, self._attempt_timeout)
         self._get = replace(key_request("GET", *name), timeout=timeout)
         self._delete = replace(key_request("DELETE", *name), timeout=timeout)

@@ -18,6 +18,7 @@ import httpx
 T = TypeVar("T")
 
 _LIMITS = httpx.Limits(max_connections=1, keepalive_expiry=90)
+_CANCEL_INTERVAL = 0.05  # seconds until a task that has ignored its cancellation gets another
 
 # Older versions of httpx leave Nagle's algorithm on, which delays each write by 40 ms. Keep-alive
 # probes let a watch notice a node that has lost power.
@@ -136,6 +137,22 @@ async def _report_failed_handshake(event: str, info: dict[str, Any]) -> None:
         raise httpx.ConnectError(f"TLS handshake failed: {info['exception']}")
 
 
+async def _run_in_own_task(work: Coroutine[Any, Any, T]) -> T:
+    """Protect the caller from older versions of anyio, which cancel the task that connects.
+
+    That breaks asyncio.timeout in the task, and swallows a real cancellation at the same moment.
+    """
+    task = asyncio.create_task(work)
+    try:
+        return await asyncio.shield(task)
+    except asyncio.CancelledError:
+        while task.cancel():
+            await asyncio.wait([task], timeout=_CANCEL_INTERVAL)
+        if not task.cancelled():
+            task.exception()  # otherwise asyncio would log it
+        raise
+
+
 class _AsyncioConnection:
     def __init__(self, tls: ssl.SSLContext) -> None:
         self._transport = httpx.AsyncHTTPTransport(verify=tls, limits=_LIMITS)
@@ -144,9 +161,7 @@ class _AsyncioConnection:
     async def send(self, request: httpx.Request) -> httpx.Response:
         if request.url.scheme == "https":
             request.extensions = {**request.extensions, "trace": _report_failed_handshake}
-        # Older versions of anyio leave a task that has connected marked as being cancelled, which
-        # would break asyncio.timeout in the caller's.
-        response = await asyncio.create_task(self._transport.handle_async_request(request))
+        response = await _run_in_own_task(self._transport.handle_async_request(request))
         self._tuned = _tune_socket(response, self._tuned)
         self._body = response.aiter_raw()
         return response

@@ -49,7 +49,7 @@ class FailoverTest(ScriptedTest):
         self.assertEqual(self.hosts(), "abca")
 
     def test_slow_read_succeeds_with_many_nodes(self) -> None:
-        self.script(*[4.0] * 5)
+        self.script(*[4.0] * 4)
         rondo.Client(list("abcdefghij")).get("b", "k")
 
     def test_time_limit_covers_all_nodes(self) -> None:
@@ -148,6 +148,17 @@ class CompoundCallTest(ScriptedTest):
     def test_lock_without_waiting(self) -> None:
         self.script(CONFLICT)
         self.assertRaises(TimeoutError, self.enterContext, self.db.lock("b", "k", wait=0))
+
+    def test_lock_works_if_every_node_is_slow(self) -> None:
+        self.script(3.0, 3.0, 3.0, 3.0)  # the default lease allows 5 s for a round
+        with self.db.lock("b", "k") as lock:
+            self.assertFalse(lock.lost)
+
+    def test_long_lease_does_not_prolong_the_wait(self) -> None:
+        self.script(SILENT)
+        lock = rondo.Client("a").lock("b", "k", ttl=3600, wait=10)
+        self.assertRaises(TimeoutError, self.enterContext, lock)
+        self.assertEqual(self.fake.now, 15)
 
     def test_lock_is_lost_after_a_pause(self) -> None:
         self.script(ok())
