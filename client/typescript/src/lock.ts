@@ -71,7 +71,14 @@ export class Lock {
 
   /** Is aborted by unlock, or with a LockLostError as its reason once another client may hold the lock. */
   get signal(): AbortSignal {
+    // After a blocked event loop, the caller runs before any timer does.
+    if (performance.now() >= this.#safeUntil) this.#held.abort(new LockLostError(new Error("it was not renewed in time")));
     return this.#held.signal;
+  }
+
+  /** Until then the key cannot have expired, even with a clock skew of a quarter of the TTL. */
+  get #safeUntil(): number {
+    return this.#lastWrite + (this.#ttl * 3) / 4;
   }
 
   /**
@@ -155,10 +162,8 @@ export class Lock {
   /** Renews the lease until unlock, or until the lock is lost. */
   async #renew(): Promise<LockLostError | undefined> {
     while (await sleep(this.#lastWrite + this.#renewAfter - performance.now(), this.signal)) {
-      // Until then the key cannot have expired, even with a clock skew of a quarter of the TTL.
-      const until = this.#lastWrite + (this.#ttl * 3) / 4;
       // unlock does not interrupt a renewal, because that would leave the revision unknown.
-      const error = await this.#writeIfUnchanged({ ...this.#put, until });
+      const error = await this.#writeIfUnchanged({ ...this.#put, until: this.#safeUntil });
       if (!error) continue;
       const lost = new LockLostError(error);
       this.#held.abort(lost);
@@ -169,8 +174,8 @@ export class Lock {
 
   async #release(): Promise<void> {
     this.#held.abort();
-    const lost = await this.#renewing;
-    if (lost) throw lost;
+    const lost = (await this.#renewing) ?? this.#held.signal.reason;
+    if (lost instanceof LockLostError) throw lost;
 
     const began = performance.now();
     const until = began + this.#renewAfter;

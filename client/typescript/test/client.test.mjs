@@ -228,6 +228,15 @@ virtual("a lock is lost before its lease can expire", async () => {
   }
 });
 
+virtual("a lock is lost at once after a blocked event loop", async () => {
+  const { db, requests } = scripted([ok]);
+  const lock = await db.lock("b", "k", "me");
+  performance.now.mock.mockImplementation(() => 22_500); // no timer has fired yet
+  await assert.rejects(db.put("b", "guarded", 1, { signal: lock.signal }), { code: "aborted" });
+  await assert.rejects(lock.unlock(), LockLostError);
+  assert.equal(requests.length, 1);
+});
+
 virtual("a lock that may be an old replay is renewed before it is returned", async () => {
   const { db, requests } = scripted([silent, silent, silent, ok], ["a"]);
   const lock = await db.lock("b", "k", "me");
