@@ -45,7 +45,7 @@ func (s suite) testScenarios(t *testing.T) {
 	}{
 		{"features", direct, featureScenarios},
 		{"retries", direct, retryScenarios()},
-		{"leases", direct, scenarios{"renewal": (*scenario).renewedLock}},
+		{"leases", direct, scenarios{"renewal": (*scenario).renewedLock, "stolen lock": (*scenario).stolenLock}},
 		{"nginx", s.startBalancer(t), scenarios{"awkward keys": (*scenario).awkwardKeys, "conditions": (*scenario).conditions}},
 	}
 	for _, impl := range s.clients {

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -41,7 +41,6 @@ func retryScenarios() scenarios {
 		"silent node, safe":        (*scenario).silenceOnSafeRequest,
 		"silent node, unsafe":      (*scenario).silenceOnUnsafeWrite,
 		"contended lock":           (*scenario).contendedLock,
-		"stolen lock":              (*scenario).stolenLock,
 	}
 	for name, loss := range map[string]fault{
 		"disconnect":  applied(disconnect),
@@ -378,31 +377,31 @@ func (s *scenario) contendedLock() {
 }
 
 func (s *scenario) stolenLock() {
-	s.lock(6 * time.Second)
+	s.lock(18 * time.Second) // a request may take a sixth of it
 	s.store(linearizable, s.key, "thief")
 	s.do(Command{Op: "await_lost"})
 	assert.Equal(s, CodeLockLost, s.fail(Command{Op: "unlock"}).Code)
 	assert.Equal(s, []string{"thief"}, s.stored(linearizable, s.key))
 }
 
-// renewedLock waits for a renewal, and loses its response.
+// renewedLock waits for a renewal, and loses its response. The lease leaves 25 s to recover from that.
 func (s *scenario) renewedLock() {
-	const lease = 30 * time.Second
 	p := s.openProxied()
-	began := time.Now()
-	token := s.lock(lease).Token
-	p.writes.next(applied(disconnect))
-	isRenewal := func(x *exchange) bool {
-		return strings.Contains(x.request.Header.Get("If-Match")+x.request.Header.Get("Rondo-Context"), token)
-	}
+	var renewed atomic.Bool
+	// The order of the requests does not identify the renewal: the client may hedge or abandon any of them.
+	p.writes.always(func(x *exchange) {
+		response := x.forward()
+		isRenewal := x.request.Method == http.MethodPut && x.request.Header.Get("If-Match") != ""
+		if isRenewal && response.StatusCode == http.StatusOK && !renewed.Swap(true) {
+			disconnect(x)
+		}
+		x.relay(response)
+	})
+	s.lock(time.Minute)
 	poll.Until(s, "a renewal", patience, pollTick, func() error {
-		return poll.Expect(slices.ContainsFunc(p.writes.requests(), isRenewal), "no write has the lock's revision")
+		return poll.Expect(renewed.Load(), "no put with If-Match has succeeded")
 	})
 
-	failure := s.try(Command{Op: "unlock"}).Error
-	if failure != nil && time.Since(began) >= lease*2/3 {
-		s.Skipf("SKIPPED: the machine is too busy to hold a lease of %v: %s", lease, failure.Message)
-	}
-	require.Nil(s, failure)
+	s.do(Command{Op: "unlock"})
 	assert.Empty(s, s.stored(linearizable, s.key))
 }
