@@ -311,6 +311,9 @@ func TestAJoiningNodeIsNotForgotten(t *testing.T) {
 		late.conf.Join = nil
 		late.disk.records[metaPeers] = nil // it reaches no node: the others must find it
 		late.start()
-		c.within(20*time.Second, "coming back", func() string { return allSee(all...) })
+		// The restarted node may find it before knowing the others. If gossip then misses it, it learns
+		// of them in its first state sync, which memberlist delays by up to two intervals.
+		took := c.within(2*rejoinInterval+2*pushPullInterval, "coming back", func() string { return allSee(all...) })
+		t.Logf("all nodes see each other after %v", took)
 	})
 }
