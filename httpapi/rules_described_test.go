@@ -42,16 +42,18 @@ func TestDescribedRequests(t *testing.T) {
 	plain := map[string]string{
 		"id": "latest", "name": "n1", "bucket": "b", "key": "k", "node": "n1", "code": "conflict",
 	}
-	// A schema cannot know which tokens were issued, how many partitions there are, which buckets
+	// A schema cannot know which tokens were issued, how many partitions and sectors there are, which buckets
 	// have groups or indexes, or that large=true needs a batch with one restore.
 	given := map[string]string{
 		"context": token, "Rondo-Context": token, "cursor": "", "partition": "0", "all": "true",
 		"reverse": "false", "Idempotency-Key": requestID(time.Now()),
-		"wait": "1ms", "large": "false", "deadline": "2200-01-31T00:00:00Z",
+		"wait": "1ms", "large": "false", "deadline": "2200-01-31T00:00:00Z", "sectors": "0,65535",
 	}
 	sent := 0
-	for path, item := range v.doc.Paths.Map() {
-		for method, operation := range item.Operations() {
+	for _, path := range slices.Sorted(maps.Keys(v.doc.Paths.Map())) {
+		item := v.doc.Paths.Value(path)
+		for _, method := range slices.Sorted(maps.Keys(item.Operations())) {
+			operation := item.GetOperation(method)
 			if operation.OperationID == "acceptLoss" { // likewise
 				continue
 			}
@@ -72,6 +74,8 @@ func TestDescribedRequests(t *testing.T) {
 						v = "registers"
 					case p.Name == "bucket" && name == "drop":
 						v = "dropped" // the other requests need their buckets
+					case p.Name == "bucket" && p.Name != name && operation.OperationID == "patchBucket":
+						v = fmt.Sprint("patched", sent) // a patch must also suit the settings that it keeps
 					case p.Name != name:
 						v = plain[p.Name]
 					}
@@ -191,8 +195,8 @@ func examples(s *openapi3.Schema) (out []any) {
 				out = append(out, more)
 			}
 		}
-		for name, member := range s.Properties {
-			with(name, member.Value)
+		for _, name := range slices.Sorted(maps.Keys(s.Properties)) {
+			with(name, s.Properties[name].Value)
 		}
 		if any := s.AdditionalProperties.Schema; any != nil {
 			with("n1", any.Value)
