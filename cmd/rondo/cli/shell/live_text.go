@@ -84,11 +84,13 @@ func (l *LiveText) Clear() {
 	_ = l.Draw("", "") // progress output is best effort
 }
 
-// keepOnScreen leaves the current text on the screen. The next Draw appears below it.
-func (l *LiveText) keepOnScreen() {
+// printBelow leaves the current text on the screen, and writes a message to w, which may be the same
+// stream or terminal. The next Draw appears below both.
+func (l *LiveText) printBelow(w io.Writer, message string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.drawnLines = 0
+	_, _ = io.WriteString(w, message) // there is nowhere to report the error
 }
 
 // redrawSequence returns the terminal output that erases the previous text and prints the new one.

@@ -3,6 +3,7 @@ package shell
 import (
 	"bytes"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -25,4 +26,20 @@ func TestLiveTextFitsTheTerminal(t *testing.T) {
 	if got := strings.Count(out.String(), "\n"); got != v.drawnLines {
 		t.Errorf("%d lines, counted as %d", got, v.drawnLines)
 	}
+}
+
+// The race detector fails this test if messages and progress do not share a lock.
+func TestMessagesDuringProgress(t *testing.T) {
+	const count = 100
+	var out strings.Builder
+	s := &Session{Stderr: &out, TerminalOverride: func(any) bool { return true }}
+	live := s.NewLiveText(&out)
+	var writers sync.WaitGroup
+	for range count {
+		writers.Go(func() { s.Logf("warning") })
+		writers.Go(func() { assert.NoError(t, live.Draw("progress\n", "")) })
+	}
+	writers.Wait()
+	assert.Equal(t, count, strings.Count(out.String(), "warning\n"))
+	assert.NotContains(t, out.String(), "warning\n\x1b", "a redraw has erased a message")
 }

@@ -77,12 +77,15 @@ func (s *Session) PrintText(text string) error {
 	return s.Print(AlignAndWrap(text, TerminalWidth(s.Stdout)))
 }
 
-// Logf writes one line to standard error. It ignores write errors.
+// Logf writes one line to standard error. It ignores write errors. While progress is shown, it is safe
+// for concurrent use.
 func (s *Session) Logf(format string, args ...any) {
+	line := fmt.Sprintf(format+"\n", args...)
 	if s.liveText != nil {
-		s.liveText.keepOnScreen() // otherwise the next redraw would erase this line
+		s.liveText.printBelow(s.Stderr, line) // otherwise the next redraw would erase this line
+		return
 	}
-	_, _ = fmt.Fprintf(s.Stderr, format+"\n", args...)
+	_, _ = io.WriteString(s.Stderr, line)
 }
 
 // IsTerminal reports whether a stream is a terminal.
