@@ -147,7 +147,7 @@ func TestBackupReadsAllKeysWhenInDoubt(t *testing.T) {
 	})
 }
 
-// Whoever has the public key can compute and read all that a writer can.
+// An attacker with the public key can read everything that the backup writer can.
 func TestPublicKeyDoesNotRevealSingleChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemory()
