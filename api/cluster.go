@@ -89,6 +89,13 @@ type LastBackup struct {
 	UsesTransactions bool `json:"uses_transactions,omitempty"`
 }
 
+// BackupSecret is the response to POST /v1/cluster/backup/secret.
+type BackupSecret struct {
+	ResponseMeta
+	// Secret protects the metadata of encrypted backups. It cannot decrypt keys or values.
+	Secret []byte `json:"secret"`
+}
+
 // Member is one node of the cluster. Addresses are host:port.
 type Member struct {
 	Name   string `json:"name"`

@@ -37,6 +37,7 @@ func testMethods(c *client) {
 		{"/v1/cluster/ring/change", "DELETE"},
 		{"/v1/cluster/ring/limit", "PUT"},
 		{"/v1/cluster/backup", "PUT"},
+		{"/v1/cluster/backup/secret", "POST"},
 		{"/v1/cluster/read-only", "GET, HEAD, PUT, DELETE"},
 		{"/v1/cluster/safe-to-stop", "GET, HEAD"},
 	} {

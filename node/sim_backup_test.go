@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -126,6 +127,65 @@ func TestIncrementalBackupReadsOnlyChanges(t *testing.T) {
 
 		b.putMany("a", api.MaxListedSectors+50, 3) // needs two listings
 		assert.Positive(t, b.compareWithFull().InheritedKeys)
+	})
+}
+
+// encryptTo prepares the next backup as a new "rondo backup --encrypt-to" would.
+func (b *backupTest) encryptTo(publicKey, identityFile string) {
+	b.t.Helper()
+	var err error
+	b.options.Recipients, err = backup.ParseRecipients([]string{publicKey})
+	require.NoError(b.t, err)
+	b.identities, err = backup.ReadIdentities(identityFile)
+	require.NoError(b.t, err)
+}
+
+func TestEncryptedBackupsShareTheClustersSecret(t *testing.T) {
+	publicKey, identityFile := newBackupKey(t)
+	withBackups(t, "cluster 3", func(t *testing.T, b *backupTest) {
+		b.putMany("a", 20, 1)
+		b.encryptTo(publicKey, identityFile)
+		b.backUp()
+
+		b.do("drain n1", "start n1", "wait 10s")
+		b.put("a/g0/0", "2")
+		b.encryptTo(publicKey, identityFile)
+		assert.Equal(t, 1, b.compareWithFull().Increments)
+	})
+}
+
+func TestNodesAgreeOnOneBackupSecret(t *testing.T) {
+	withBackups(t, "cluster 3", func(t *testing.T, b *backupTest) {
+		responses := make([]apiResponse, 3)
+		var requests sync.WaitGroup
+		for i, node := range nodeNames(len(responses)) {
+			requests.Go(func() { responses[i] = b.call(node, http.MethodPost, "cluster/backup/secret", "") })
+		}
+		requests.Wait()
+
+		b.do("crash n2", "crash n3") // an existing secret needs no majority
+		want := b.ok("n1", http.MethodPost, "cluster/backup/secret", "").Body
+		for _, response := range responses {
+			assert.Equal(t, want, response.Body)
+		}
+
+		otherCluster := b.target()
+		assert.NotEqual(t, want, otherCluster.ok("n1", http.MethodPost, "cluster/backup/secret", "").Body)
+	})
+}
+
+func TestFirstEncryptedBackupNeedsNoMajorityOfMembers(t *testing.T) {
+	publicKey, identityFile := newBackupKey(t)
+	withBackups(t, "regions eu=1 us=2", func(t *testing.T, b *backupTest) {
+		b.put("a/k", "1")
+		b.do("cut-region us", "wait 15s")
+		require.Equal(t, http.StatusServiceUnavailable, b.call("n1", http.MethodPost, "cluster/backup/secret", "").Status)
+
+		b.encryptTo(publicKey, identityFile)
+		b.options.Level = "local"
+		saved, values := b.backUp()
+		assert.True(t, saved.Encrypted)
+		assert.Contains(t, values, "a/k")
 	})
 }
 
@@ -297,11 +357,7 @@ func TestIncrementalBackupsMatchFullOnesUnderFaults(t *testing.T) {
 			withBackups(t, "cluster 4 spare=1", func(t *testing.T, b *backupTest) {
 				require.NoError(t, b.options.Keep.Set("1h"))
 				if seed%2 == 1 {
-					var err error
-					b.options.Recipients, err = backup.ParseRecipients([]string{publicKey})
-					require.NoError(t, err)
-					b.identities, err = backup.ReadIdentities(identityFile)
-					require.NoError(t, err)
+					b.encryptTo(publicKey, identityFile)
 				}
 				b.compareUnderFaults(rand.New(rand.NewPCG(uint64(seed), 0)))
 			})

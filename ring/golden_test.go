@@ -48,6 +48,7 @@ func TestGoldenSamples(t *testing.T) {
 		golden.Constant("part read-only", ReadOnly),
 		golden.Constant("part jobs", Jobs),
 		golden.Constant("part provisioned", Provisioned),
+		golden.Constant("part backup secret", BackupSecret),
 		golden.Constant("token", NewKey("bücket", "name").Token),
 		golden.Constant("digest", Digest([]byte("object"))),
 		golden.Constant("leaves", Leaves),

@@ -27,8 +27,9 @@ const (
 	proposalID Part = 4 // see WithProposalID
 	founding   Part = 5 // see Founding
 
-	Jobs        Part = 7 // the recent backup and restore jobs
-	Provisioned Part = 8 // the buckets, users and grants that provisioning files have applied
+	Jobs         Part = 7 // the recent backup and restore jobs
+	Provisioned  Part = 8 // the buckets, users and grants that provisioning files have applied
+	BackupSecret Part = 9 // random bytes that protect the metadata of encrypted backups
 )
 
 // settings are agreed on by the members and distributed together with the ring.

@@ -29,6 +29,13 @@ func RecordBackupTime(ctx context.Context, c *client.Client, completed *time.Tim
 	return do[api.LastBackup](ctx, c, request, body)
 }
 
+// BackupSecret returns the secret that protects the metadata of encrypted backups. The first call creates
+// it, which needs a majority of the members. It requires read access to all buckets.
+func BackupSecret(ctx context.Context, c *client.Client) (*api.BackupSecret, error) {
+	request := client.Request{Method: http.MethodPost, Path: "/v1/cluster/backup/secret", Timed: true}
+	return do[api.BackupSecret](ctx, c, request, nil)
+}
+
 // MetricsHistory returns the metrics of all nodes for the most recent span of time.
 func MetricsHistory(ctx context.Context, c *client.Client, span time.Duration) (*api.History, error) {
 	request := client.Request{Path: "/v1/history", Query: url.Values{"span": {span.String()}}}

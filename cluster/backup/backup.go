@@ -81,7 +81,7 @@ type Range struct {
 	Keys        int64  `json:"keys"`
 	Bytes       int64  `json:"bytes"` // uncompressed size of its lines
 
-	// Checksum is the SHA-256 of its sorted lines. If File is encrypted, it is salted, or "" if Bounds is "".
+	// Checksum is the SHA-256 of its sorted lines. If File is encrypted, it is salted.
 	Checksum string `json:"sum"`
 
 	File    File  `json:"file"`              // the base file, possibly from an earlier backup

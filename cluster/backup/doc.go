@@ -26,7 +26,7 @@
 //	catalog.go     lists the manifests in a store, including unusable ones
 //	lines.go       the lines of a range, and deltas between them
 //	codec.go       reads, checks and decompresses data files
-//	encryption.go  age keys
+//	encryption.go  age keys, and the secret that protects the metadata
 //	writer.go      writes a backup
 //	incremental.go inherits unchanged keys from the previous backup
 //	sidecar.go     stores the digests and indexes for that

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"crypto/aes"
 	"crypto/cipher"
+	"crypto/hkdf"
+	"crypto/rand"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -15,21 +17,25 @@ import (
 	"filippo.io/age"
 )
 
+// minSecretSize is the length of the shortest secret that Recipients.WithSecret accepts, in bytes.
+const minSecretSize = 32
+
 // Recipients are the public keys that a backup is encrypted to. The zero value encrypts nothing.
+//
+// The next backup has no private key, but must compare its data with this one. Everything that it needs
+// for that is protected by a secret instead; see WithSecret.
 type Recipients struct {
 	keys []age.Recipient
+	text string // the keys, sorted, one per line
 
-	// salt is mixed into the hashes of keys and values that appear in the unencrypted manifest. It is
-	// derived from the public keys, which a backup does not store. So the files alone do not allow an
-	// attacker to confirm a guess, and a range is never reused from a backup with other keys or none.
+	// salt is mixed into the hashes of keys and values that appear in the unencrypted manifest, so that
+	// they cannot confirm a guess.
 	salt []byte
 
-	// sidecars encrypts what the next backup must read without a private key. Its key is derived from
-	// salt, so it protects against the same attacker.
-	sidecars cipher.AEAD
+	sidecars cipher.AEAD // encrypts the indexes and digests
 }
 
-// ParseRecipients reads public keys as age-keygen prints them.
+// ParseRecipients reads public keys as age-keygen prints them. The result has a random secret.
 func ParseRecipients(publicKeys []string) (Recipients, error) {
 	if len(publicKeys) == 0 {
 		return Recipients{}, nil
@@ -41,19 +47,37 @@ func ParseRecipients(publicKeys []string) (Recipients, error) {
 		// The library's error may quote the input, which may be a private key.
 		return Recipients{}, errors.New(`not an age public key: use the "age1…" that "age-keygen -y FILE" prints`)
 	}
-	salt := sha256.Sum256([]byte(text))
-	r := Recipients{keys: keys, salt: salt[:]}
-	block, err := aes.NewCipher(r.saltedHash([]byte("sidecars")))
+	r := Recipients{keys: keys, text: text}
+	// Some kinds of keys cannot be combined.
+	if _, err := r.encrypt(nil); err != nil {
+		return Recipients{}, err
+	}
+
+	secret := make([]byte, minSecretSize)
+	rand.Read(secret) // never fails
+	return r.WithSecret(secret)
+}
+
+// WithSecret returns the same public keys with another secret, of at least 32 random bytes. A backup
+// reuses only the files of one that has the same keys and the same secret. A restore needs no secret.
+// r must not be the zero value.
+func (r Recipients) WithSecret(secret []byte) (Recipients, error) {
+	if len(secret) < minSecretSize {
+		return Recipients{}, fmt.Errorf("the backup secret has %d bytes, want at least %d", len(secret), minSecretSize)
+	}
+	const keySize = 32
+	derived, err := hkdf.Key(sha256.New, secret, nil, r.text, 2*keySize)
+	if err != nil {
+		return Recipients{}, fmt.Errorf("derive keys: %w", err)
+	}
+	r.salt = derived[:keySize]
+	block, err := aes.NewCipher(derived[keySize:])
 	if err != nil {
 		return Recipients{}, fmt.Errorf("create cipher: %w", err)
 	}
 	r.sidecars, err = cipher.NewGCMWithRandomNonce(block)
 	if err != nil {
 		return Recipients{}, fmt.Errorf("create cipher: %w", err)
-	}
-	// Some kinds of keys cannot be combined.
-	if _, err := r.encrypt(nil); err != nil {
-		return Recipients{}, err
 	}
 	return r, nil
 }
@@ -77,7 +101,8 @@ func (r Recipients) seal(plain []byte) []byte {
 	return r.sidecars.Seal(nil, nil, plain, nil)
 }
 
-// unseal is the inverse of seal. It fails for other recipients, so a backup never inherits their files.
+// unseal is the inverse of seal. It fails for other public keys or another secret, so a backup never
+// inherits their files.
 func (r Recipients) unseal(sealed []byte) ([]byte, error) {
 	if !r.Encrypts() {
 		return sealed, nil

@@ -22,7 +22,7 @@ func newKey(t *testing.T) (*age.X25519Identity, Recipients) {
 	return identity, recipients
 }
 
-// Encrypted backups are incremental and pruned with the public key alone. They share no file with
+// Encrypted backups are incremental and pruned without the private key. They share no file with
 // backups that are unencrypted or encrypted to another key.
 func TestEncryptedBackups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -81,6 +81,12 @@ func TestWrongRecipients(t *testing.T) {
 		require.Error(t, err, "%q", wrong)
 		assert.NotContains(t, err.Error(), "SECRET", "%q", wrong)
 	}
+}
+
+func TestShortSecretIsRefused(t *testing.T) {
+	_, recipients := newKey(t)
+	_, err := recipients.WithSecret(nil)
+	assert.EqualError(t, err, "the backup secret has 0 bytes, want at least 32")
 }
 
 // An older, unencrypted backup does not prove that the damaged one after it was unencrypted too.

@@ -45,23 +45,13 @@ func (d *Digests) encodeEpoch() []byte {
 	return sum[:]
 }
 
-// concealDigest returns a one-way hash of a digest, or 0 for an empty sector. A digest is an XOR of xxHash
-// values, so those of two backups could be solved for a part of an object that was added between them.
-func concealDigest(digest uint64) uint64 {
-	if digest == 0 {
-		return 0
-	}
-	sum := sha256.Sum256(binary.BigEndian.AppendUint64(nil, digest))
-	return binary.BigEndian.Uint64(sum[:])
-}
-
 // encode returns the hash of the epoch, followed by a record for each sector that is not empty.
 func (d *Digests) encode() []byte {
 	encoded := d.encodeEpoch()
 	for sector, digest := range &d.Sectors {
 		if digest != 0 {
 			encoded = binary.BigEndian.AppendUint16(encoded, uint16(sector))
-			encoded = binary.BigEndian.AppendUint64(encoded, concealDigest(digest))
+			encoded = binary.BigEndian.AppendUint64(encoded, digest)
 		}
 	}
 	return encoded
@@ -79,7 +69,7 @@ func (d *Digests) changedSince(encoded []byte) (changed []int, ok bool) {
 		old[binary.BigEndian.Uint16(record)] = binary.BigEndian.Uint64(record[2:])
 	}
 	for sector, digest := range &d.Sectors {
-		if concealDigest(digest) != old[sector] || digest == api.UnknownDigest {
+		if digest != old[sector] || digest == api.UnknownDigest {
 			changed = append(changed, sector)
 		}
 	}
@@ -92,18 +82,10 @@ type indexEntry [indexEntrySize]byte
 
 const indexEntrySize = 2 + 4 + 8
 
-func (w *Writer) newIndexEntry(sector int, line []byte, versions []api.Value) (entry indexEntry) {
+func (w *Writer) newIndexEntry(sector int, line []byte) (entry indexEntry) {
 	binary.BigEndian.PutUint16(entry[:], uint16(sector))
 	binary.BigEndian.PutUint32(entry[2:], uint32(len(line)))
-	// Version IDs and times are hard to guess. Without them, anyone with the public key of an encrypted
-	// backup could find short values by trying them all.
-	hashed := w.recipients.saltedHash(line)
-	for _, v := range versions {
-		hashed = append(hashed, v.Version...)
-		hashed = binary.BigEndian.AppendUint64(hashed, uint64(v.Modified.UnixNano()))
-	}
-	sum := sha256.Sum256(hashed)
-	copy(entry[6:], sum[:])
+	copy(entry[6:], w.recipients.saltedHash(line))
 	return entry
 }
 

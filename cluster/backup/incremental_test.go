@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"encoding/binary"
 	"encoding/hex"
 	"hash/crc32"
 	"maps"
@@ -147,24 +146,43 @@ func TestBackupReadsAllKeysWhenInDoubt(t *testing.T) {
 	})
 }
 
-// An attacker with the public key can read everything that the backup writer can.
-func TestPublicKeyDoesNotRevealSingleChange(t *testing.T) {
+func TestPublicKeyDoesNotOpenMetadata(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemory()
 		keys := newTable(50, 100)
-		identity := encryptToNewKey(t, keys)
+		encryptToNewKey(t, keys)
 		writeChanges(t, keys, s, keys.digests())
 		keys.values["b0/pin"] = "1234"
 		w, b := writeChanges(t, keys, s, keys.digests())
 		require.Equal(t, 1, b.Increments)
-		require.Equal(t, keys.values, restore(t, s, b, identity))
 
-		guess := appendLine(nil, "b0", "pin", []api.Value{{Data: []byte("1234"), ContentType: "text/plain"}})
-		assert.NotContains(t, string(s.files[b.path()]), hex.EncodeToString(keys.recipients.saltedHash(guess)))
-
-		saved, _, err := w.readSidecar(t.Context(), b.Digests)
+		attacker, err := ParseRecipients([]string{keys.recipients.text})
 		require.NoError(t, err)
-		digest := binary.BigEndian.AppendUint64(nil, keys.digests().Sectors[sectorOf("b0/pin")])
-		assert.NotContains(t, string(saved), string(digest), "a digest can be inverted")
+		manifest := string(s.files[b.path()])
+		guess := appendLine(nil, "b0", "pin", []api.Value{{Data: []byte("1234"), ContentType: "text/plain"}})
+		require.Contains(t, manifest, hex.EncodeToString(keys.recipients.saltedHash(guess)), "the guess must be right")
+		assert.NotContains(t, manifest, hex.EncodeToString(attacker.saltedHash(guess)))
+
+		w.recipients = attacker
+		_, _, err = w.readSidecar(t.Context(), b.Digests)
+		assert.Error(t, err, "read the digests")
+		_, _, err = w.readSidecar(t.Context(), b.Ranges[0].Index)
+		assert.Error(t, err, "read an index")
+	})
+}
+
+// With the same secret, a backup for a new public key must not inherit files that only the old one opens.
+func TestNewPublicKeyWithSameSecretInheritsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemory()
+		keys := newTable(50, 100)
+		for range 2 {
+			identity := encryptToNewKey(t, keys)
+			var err error
+			keys.recipients, err = keys.recipients.WithSecret(make([]byte, minSecretSize))
+			require.NoError(t, err)
+			_, b := writeChanges(t, keys, s, keys.digests())
+			assert.Equal(t, keys.values, restore(t, s, b, identity))
+		}
 	})
 }

@@ -232,7 +232,7 @@ func (w *Writer) Add(ctx context.Context, key string, versions []api.Value) erro
 // AddInSector is Add for a key whose sector is known. Only this may be used after Inherit.
 func (w *Writer) AddInSector(ctx context.Context, key string, versions []api.Value, sector int) error {
 	line := w.encodeAndCount(key, versions)
-	entry := w.newIndexEntry(sector, line, versions)
+	entry := w.newIndexEntry(sector, line)
 	if w.increment != nil && w.increment.keepLine(entry) {
 		return nil
 	}
@@ -309,11 +309,7 @@ func (w *Writer) endAndUploadRange(ctx context.Context, endHash uint64) error {
 // writeRange stores the lines of a range as cheaply as it can, and sets the checksum and files of
 // r. text is lines.sortedBytes().
 func (w *Writer) writeRange(ctx context.Context, r *Range, lines lineSet, text []byte) error {
-	// The range of an incremental backup may be one short line, which anyone with the public key could
-	// guess from its checksum. No backup compares such a range, and age protects its integrity.
-	if w.increment == nil || !w.recipients.Encrypts() {
-		r.Checksum = hex.EncodeToString(w.recipients.saltedHash(text))
-	}
+	r.Checksum = hex.EncodeToString(w.recipients.saltedHash(text))
 	previous := w.previousRanges[r.Bounds]
 	if previous != nil && previous.Checksum == r.Checksum {
 		r.File = previous.File

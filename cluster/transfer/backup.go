@@ -188,7 +188,11 @@ func (b *Backup) openWriter(ctx context.Context) error {
 		return err
 	}
 
-	b.writer, err = backup.NewWriter(ctx, b.location, b.clusterID, catalog, b.options.Recipients)
+	recipients, err := b.recipientsWithSecret(ctx)
+	if err != nil {
+		return b.errorWithAdvice(err)
+	}
+	b.writer, err = backup.NewWriter(ctx, b.location, b.clusterID, catalog, recipients)
 	if err != nil {
 		return b.errorWithAdvice(err)
 	}
@@ -197,6 +201,29 @@ func (b *Backup) openWriter(ctx context.Context) error {
 		b.writer.MarkMayMissWrites()
 	}
 	return nil
+}
+
+// recipientsWithSecret adds the cluster's backup secret to the recipients, if there are any.
+func (b *Backup) recipientsWithSecret(ctx context.Context) (backup.Recipients, error) {
+	recipients := b.options.Recipients
+	if !recipients.Encrypts() {
+		return recipients, nil
+	}
+	var response *api.BackupSecret
+	err := retry(ctx, optionalAttempts, func() (err error) {
+		response, err = admin.BackupSecret(ctx, b.engine.Client)
+		return err
+	})
+	if hasStatus(err, http.StatusServiceUnavailable) {
+		// Creating the secret needs a majority of the members, which an emergency backup may not have.
+		// The random secret of the recipients is just as safe, but no later backup has it.
+		b.engine.warnf("cannot get the cluster's backup secret, so this backup and the next will write all keys: %v", err)
+		return recipients, nil
+	}
+	if err != nil {
+		return backup.Recipients{}, fmt.Errorf("get the cluster's backup secret: %w", err)
+	}
+	return recipients.WithSecret(response.Secret)
 }
 
 // checkPrevious keeps the backups of two clusters from being mixed by mistake.

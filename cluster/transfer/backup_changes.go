@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// digestAttempts is low, because a backup can do without digests.
-	digestAttempts = 3
+	// optionalAttempts is for requests that a backup can do without.
+	optionalAttempts = 3
 
 	// keysPerListing is roughly how many keys can be read for the cost of one more listing.
 	keysPerListing = 20
@@ -108,7 +108,7 @@ func (b *Backup) readDigests(ctx context.Context, buckets map[string]api.Bucket)
 	digests := &clusterDigests{}
 	for _, n := range slices.Sorted(maps.Keys(nameByN)) {
 		var part *api.Digests
-		err := retry(ctx, digestAttempts, func() (err error) {
+		err := retry(ctx, optionalAttempts, func() (err error) {
 			part, err = admin.Digests(ctx, b.engine.Client, nameByN[n], b.options.Level)
 			return err
 		})

@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"time"
 
@@ -78,6 +79,45 @@ func (s *Service) RecordBackup(ctx context.Context, in RecordBackupInput) (api.L
 		Ended:            latest,
 		UsesTransactions: s.config.Node.UsesTransactions(),
 	}, nil
+}
+
+// backupSecretSize is in bytes.
+const backupSecretSize = 32
+
+// errSecretExists aborts a proposal that would replace the backup secret.
+var errSecretExists = errors.New("the backup secret exists already")
+
+// BackupSecretInput is the input of Service.BackupSecret, which has no options.
+type BackupSecretInput struct{}
+
+func (*BackupSecretInput) readRequest(c *call.Call) error {
+	if err := c.RequireNoBody(); err != nil {
+		return err
+	}
+	return c.Hooks.RequireAudit()
+}
+
+// BackupSecret returns the secret that protects the metadata of encrypted backups. Only the first request
+// needs a majority of the members, to create it.
+func (s *Service) BackupSecret(ctx context.Context, _ BackupSecretInput) (api.BackupSecret, error) {
+	secret := s.config.Node.Layout().Part(ring.BackupSecret)
+	if secret != nil {
+		return api.BackupSecret{Secret: secret}, nil
+	}
+
+	err := s.config.Ring.ChangePart(ctx, ring.BackupSecret, func(current []byte) ([]byte, error) {
+		if current != nil {
+			secret = current
+			return nil, errSecretExists
+		}
+		secret = make([]byte, backupSecretSize)
+		rand.Read(secret) // never fails
+		return secret, nil
+	})
+	if err != nil && !errors.Is(err, errSecretExists) {
+		return api.BackupSecret{}, err
+	}
+	return api.BackupSecret{Secret: secret}, nil
 }
 
 // WritePauses pauses the writes of all nodes; see pause.Service.
