@@ -16,10 +16,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"filippo.io/age"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rondodb/rondo/api"
+	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/internal/test/golden"
 	"github.com/rondodb/rondo/internal/test/race"
@@ -40,7 +42,7 @@ func TestGoldenCluster(t *testing.T) {
 	if !t.Run("write", func(t *testing.T) { simulatedAPI(t, func(a *apiTest) { writeGoldenCluster(a, output) }) }) {
 		return
 	}
-	for _, release := range append(golden.Releases(t), output) {
+	for _, release := range append(golden.Releases(t), golden.DevelopmentBuild(t), output) {
 		name := filepath.Base(release)
 		t.Run(name+"-directories", func(t *testing.T) { withGoldenFacts(t, release, checkGoldenDirectories) })
 		t.Run(name+"-backups", func(t *testing.T) { withGoldenFacts(t, release, checkGoldenBackups) })
@@ -67,6 +69,10 @@ type goldenFacts struct {
 
 	Placement   map[string]string // by key: token, partition and preference list
 	MerkleRoots map[string]string // by node, partition and n
+
+	// The oldest files lack these.
+	HasTransaction   bool // it is committed, and still has locks on registers/from and registers/to
+	HasInheritedKeys bool // the third backups inherit keys from the second
 
 	dir string // of the release
 }
@@ -182,6 +188,10 @@ func checkGoldenDirectories(a *apiTest, facts *goldenFacts) {
 	a.wantBodyWith("cluster", `"last_backup":"2000-01-01T`)
 	a.wantBodyWith("events", `"kind":"ring_changed"`)
 	a.wantGoldenClientState(facts)
+	if facts.HasTransaction {
+		a.wantValue("n2", "kv/registers/from", "1")
+		a.wantValue("n3", "kv/registers/to", "2")
+	}
 
 	// The cluster goes on: new writes build on the old ones, and the ring and the backups can change.
 	a.ok("n2", http.MethodPatch, "kv/documents/k", `{"visits":{"$add":10}}`)
@@ -190,11 +200,22 @@ func checkGoldenDirectories(a *apiTest, facts *goldenFacts) {
 	a.wantKeys("n3", "kv/people?by=admin&is=false", "ada bob")
 	a.ok("n2", http.MethodPut, "kv/plain/collected?w=all", "2")
 	a.wantVersions("n3", "plain/collected", "application/json 2")
+	a.ok("n2", http.MethodPost, "txn", `[{"bucket":"registers","patch":"counter","value":{"n":{"$add":1}}},{"bucket":"registers","delete":"lease"}]`)
+	a.wantVersions("n3", "registers/counter", `application/json {"n":4}`)
 	a.createBucket("new", mergeSettings)
 
-	place := filepath.Join(golden.Extract(t, filepath.Join(facts.dir, "backups.zip")), "plain")
-	a.rondo(shell.ExitOK, "backed up", "backup", place)
-	a.rondo(shell.ExitOK, "no damage found", "backup", "verify", place)
+	backups := golden.Extract(t, filepath.Join(facts.dir, "backups.zip"))
+	plain := filepath.Join(backups, "plain")
+	a.rondo(shell.ExitOK, "backed up", "backup", plain)
+	a.rondo(shell.ExitOK, "no damage found", "backup", "verify", plain)
+
+	encrypted := filepath.Join(backups, "encrypted")
+	keyFile := filepath.Join(backups, "key.txt")
+	identities, err := backup.ReadIdentities(keyFile)
+	require.NoError(t, err)
+	publicKey := identities[0].(*age.X25519Identity).Recipient().String()
+	a.rondo(shell.ExitOK, "backed up", "backup", encrypted, "--encrypt-to", publicKey)
+	a.rondo(shell.ExitOK, "no damage found", "backup", "verify", encrypted, "--identity", keyFile)
 }
 
 // startGoldenCluster starts the nodes of an archive, and waits until they are ready.
@@ -369,14 +390,16 @@ func checkGoldenBackups(a *apiTest, facts *goldenFacts) {
 	t := a.t
 	dir := golden.Extract(t, filepath.Join(facts.dir, "backups.zip"))
 	plain := filepath.Join(dir, "plain")
-	manifests, err := filepath.Glob(filepath.Join(plain, "backups", "*-2.json"))
-	require.NoError(t, err)
-	require.Len(t, manifests, 1)
-	assert.Contains(t, string(golden.ReadFile(t, manifests[0])), `"changes"`, "the second backup must be incremental")
+	encrypted := filepath.Join(dir, "encrypted")
+	assert.Contains(t, readManifest(t, plain, 2), `"changes"`, "the second backup must have a delta")
+	if facts.HasInheritedKeys {
+		assert.Contains(t, readManifest(t, plain, 3), `"removed"`)
+		assert.Contains(t, readManifest(t, encrypted, 3), `"removed"`)
+	}
 
 	a.do("cluster 1")
 	a.wantGoldenRestore(facts, plain)
-	a.target().wantGoldenRestore(facts, filepath.Join(dir, "encrypted"), "--identity", filepath.Join(dir, "key.txt"))
+	a.target().wantGoldenRestore(facts, encrypted, "--identity", filepath.Join(dir, "key.txt"))
 
 	a.createBucket("imported-registers", linearizableSettings)
 	for _, bucket := range goldenExports {
@@ -387,6 +410,15 @@ func checkGoldenBackups(a *apiTest, facts *goldenFacts) {
 			a.wantVersions("n1", "imported-"+key, want)
 		}
 	}
+}
+
+// readManifest returns the text of the manifest that has this number.
+func readManifest(t *testing.T, location string, number int) string {
+	t.Helper()
+	manifests, err := filepath.Glob(filepath.Join(location, "backups", fmt.Sprintf("*Z-%d.json", number)))
+	require.NoError(t, err)
+	require.Len(t, manifests, 1)
+	return string(golden.ReadFile(t, manifests[0]))
 }
 
 // wantGoldenRestore restores the last backup of a location into an empty cluster, and one bucket of the

@@ -25,6 +25,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cmd/rondo/cli/shell"
 	"github.com/rondodb/rondo/internal/test/golden"
+	"github.com/rondodb/rondo/quorum/txn"
 	"github.com/rondodb/rondo/storage/record"
 )
 
@@ -34,6 +35,8 @@ type goldenWriter struct {
 	facts     goldenFacts
 	backups   string // the directory that becomes backups.zip
 	backupKey string // the public key of the encrypted backups
+
+	txnMessages txnWiretap // of all nodes
 }
 
 // writeGoldenCluster writes cluster.zip, cluster.json and backups.zip into the directory output. In
@@ -47,6 +50,7 @@ func writeGoldenCluster(a *apiTest, output string) {
 	golden.WriteFile(t, filepath.Join(w.backups, "key.txt"), golden.ReadFile(t, keyFile))
 
 	a.s.realFiles = true
+	a.s.adjustTxns = func(_ *simHost, c *txn.Config) { c.Registers = tappedRegisters{c.Registers, &w.txnMessages} }
 	a.do("secret", "cluster 3 spare=1")
 	w.writeSettings()
 	w.writeEarlyKeys()
@@ -71,10 +75,12 @@ func writeGoldenCluster(a *apiTest, output string) {
 	a.do("drain n4", "wait 10s")
 	w.writeKeysWithoutN4()
 	w.backUpTwice()
+	w.backUpOneChange()
 	for _, bucket := range goldenExports {
 		a.rondo(shell.ExitOK, "exported", "export", bucket, filepath.Join(w.backups, bucket+".jsonl"))
 	}
 	w.recordClientState()
+	w.commitWithoutReleasingLocks()
 
 	a.do("wait 5s")
 	synctest.Wait() // no node is writing, so a copy shows the files as kill -9 would leave them
@@ -180,7 +186,22 @@ func (w *goldenWriter) writeKeysWithoutN4() {
 	}
 	w.put("hinted/"+w.keyOf("hinted", "n4")+"?w=all&sloppy=true", "1")
 	w.ok("n1", http.MethodDelete, "buckets/dropped?drop=true", "")
+	w.put("dropped/new", "1")
+	w.do("wait 10s") // until the replicas have purged the dropped keys
+}
+
+// backUpOneChange makes backups that inherit all other keys.
+func (w *goldenWriter) backUpOneChange() {
 	w.put("dropped/new", "2")
+	w.backUpTwice()
+	w.facts.HasInheritedKeys = true
+}
+
+// commitWithoutReleasingLocks leaves a transaction whose writes are only in its slot.
+func (w *goldenWriter) commitWithoutReleasingLocks() {
+	w.txnMessages.lose("release")
+	w.ok("n1", http.MethodPost, "txn", `[{"bucket":"registers","put":"from","value":1},{"bucket":"registers","put":"to","value":2}]`)
+	w.facts.HasTransaction = true
 }
 
 func (w *goldenWriter) backUpTwice() {

@@ -3,6 +3,7 @@ package ring
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 
@@ -24,6 +25,7 @@ func TestGoldenSamples(t *testing.T) {
 	survivor := members[2]
 	survivor.ReadReplica = false
 	failover := must(t)(removed.ForceFailover([]Member{survivor}, 7))
+	founded := must(t)(NewFoundingLayout("cluster", 4, members[:2], time.UnixMilli(1_800_000_000_000)))
 
 	// Decode accepts a layout only if encoding it again gives the same bytes.
 	layout := func(name string, l *Layout) golden.Sample {
@@ -41,6 +43,8 @@ func TestGoldenSamples(t *testing.T) {
 		layout("joint phase", joint),
 		layout("after an automatic removal", removed),
 		layout("forced failover", failover),
+		layout("founding", founded),
+		golden.Bytes("founding record", founded.Part(founding)),
 		golden.Constant("part users", Users),
 		golden.Constant("part last-backup", LastBackup),
 		golden.Constant("part proposal-id", proposalID),

@@ -7,6 +7,8 @@
 //	samples/*.txt   for each package, its encoded messages and records; see Check
 //	interfaces.txt  routes, fields, commands, flags, settings, metrics and exported Go names
 //
+// testdata/37241e53 has only the first three files; see DevelopmentBuild.
+//
 // "make golden" writes the directory of a new release. It runs the tests named TestGolden…, in the files
 // named golden_test.go, with the variable GOLDEN_OUTPUT set. The files of a release are never written
 // again: if a test fails, fix the code, or give the format a new version and keep reading the old one.
@@ -22,7 +24,7 @@ import (
 // first one is being written.
 func Releases(t testing.TB) []string {
 	t.Helper()
-	dirs, err := filepath.Glob(filepath.Join(moduleRoot(t), "internal", "test", "golden", "testdata", "*"))
+	dirs, err := filepath.Glob(filepath.Join(testdata(t), "*.*.*"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,6 +32,14 @@ func Releases(t testing.TB) []string {
 		t.Fatal("there are no golden files: run make golden")
 	}
 	return dirs
+}
+
+// DevelopmentBuild returns the directory with the data directories and backups of commit 37241e53, which
+// every release must open. That commit's interfaces and peer protocol were never released.
+func DevelopmentBuild(t testing.TB) string { return filepath.Join(testdata(t), "37241e53") }
+
+func testdata(t testing.TB) string {
+	return filepath.Join(moduleRoot(t), "internal", "test", "golden", "testdata")
 }
 
 const outputVariable = "GOLDEN_OUTPUT"
