@@ -29,6 +29,7 @@ var shapes = []struct {
 	{api.Explanation{}, "Explanation"},
 	{api.Cluster{}, "Cluster"},
 	{api.LastBackup{}, "LastBackup"},
+	{api.BackupSecret{}, "BackupSecret"},
 	{api.Digests{}, "Digests"},
 	{api.Backups{}, "Backups"},
 	{api.Backup{}, "Backup"},
