@@ -64,7 +64,7 @@ GOLDEN = internal/test/golden/testdata/$(shell sed -n 's/^const Release = "\(.*\
 
 .PHONY: golden
 golden: ## record the formats and interfaces of a new release, which all later builds must keep
-	@if [ -e $(GOLDEN) ]; then echo "$(GOLDEN) exists, and the files of a release never change: set Release in node/version.go first" >&2; exit 1; fi
+	@if [ -e $(GOLDEN) ]; then echo "$(GOLDEN) exists: set Release in node/version.go first, or delete that directory if the release is not tagged yet" >&2; exit 1; fi
 	@output=$$(mktemp -d); trap 'rm -rf "$$output"' EXIT; \
 	GOLDEN_OUTPUT=$$output $(GO) test -count=1 -vet=off -run '^TestGolden' $$(git ls-files -co --exclude-standard '*golden_test.go' | xargs -n1 dirname | sort -u | sed 's|^|./|'); \
 	mkdir -p $(GOLDEN); cp -R "$$output"/. $(GOLDEN); echo "wrote $(GOLDEN)"
