@@ -92,8 +92,8 @@ type LastBackup struct {
 // BackupSecret is the response to POST /v1/cluster/backup/secret.
 type BackupSecret struct {
 	ResponseMeta
-	// Secret protects the metadata of encrypted backups. It cannot decrypt keys or values.
-	Secret []byte `json:"secret"`
+	// Secret is random text that protects the metadata of encrypted backups. It cannot decrypt keys or values.
+	Secret string `json:"secret"`
 }
 
 // Member is one node of the cluster. Addresses are host:port.

@@ -223,7 +223,7 @@ func (b *Backup) recipientsWithSecret(ctx context.Context) (backup.Recipients, e
 	if err != nil {
 		return backup.Recipients{}, fmt.Errorf("get the cluster's backup secret: %w", err)
 	}
-	return recipients.WithSecret(response.Secret)
+	return recipients.WithSecret([]byte(response.Secret))
 }
 
 // checkPrevious keeps the backups of two clusters from being mixed by mistake.

@@ -3,6 +3,7 @@ package ops
 import (
 	"context"
 	"crypto/rand"
+	"encoding/hex"
 	"errors"
 	"time"
 
@@ -102,7 +103,7 @@ func (*BackupSecretInput) readRequest(c *call.Call) error {
 func (s *Service) BackupSecret(ctx context.Context, _ BackupSecretInput) (api.BackupSecret, error) {
 	secret := s.config.Node.Layout().Part(ring.BackupSecret)
 	if secret != nil {
-		return api.BackupSecret{Secret: secret}, nil
+		return api.BackupSecret{Secret: hex.EncodeToString(secret)}, nil
 	}
 
 	err := s.config.Ring.ChangePart(ctx, ring.BackupSecret, func(current []byte) ([]byte, error) {
@@ -117,7 +118,7 @@ func (s *Service) BackupSecret(ctx context.Context, _ BackupSecretInput) (api.Ba
 	if err != nil && !errors.Is(err, errSecretExists) {
 		return api.BackupSecret{}, err
 	}
-	return api.BackupSecret{Secret: secret}, nil
+	return api.BackupSecret{Secret: hex.EncodeToString(secret)}, nil
 }
 
 // WritePauses pauses the writes of all nodes; see pause.Service.
