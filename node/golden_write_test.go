@@ -57,7 +57,7 @@ func writeGoldenCluster(a *apiTest, output string) {
 	a.do("start zone=b weight=2 n4", "wait 3s", "join n4")
 	a.want("settled", "ring of n1 n2 n3 n4")
 	a.want("collect", "within a minute")
-	w.backUpTwice()
+	w.backUpTwice("read all keys: there is no previous backup")
 	w.facts.FirstBackup = time.Now().Add(time.Second).UTC().Format(time.RFC3339)
 
 	// A restart moves the journal into a table.
@@ -74,7 +74,7 @@ func writeGoldenCluster(a *apiTest, output string) {
 	a.want("digests", "within a minute")
 	a.do("drain n4", "wait 10s")
 	w.writeKeysWithoutN4()
-	w.backUpTwice()
+	w.backUpTwice("read all keys: ")
 	w.backUpOneChange()
 	for _, bucket := range goldenExports {
 		a.rondo(shell.ExitOK, "exported", "export", bucket, filepath.Join(w.backups, bucket+".jsonl"))
@@ -193,7 +193,7 @@ func (w *goldenWriter) writeKeysWithoutN4() {
 // backUpOneChange makes backups that inherit all other keys.
 func (w *goldenWriter) backUpOneChange() {
 	w.put("dropped/new", "2")
-	w.backUpTwice()
+	w.backUpTwice("incremental: ")
 	w.facts.HasInheritedKeys = true
 }
 
@@ -204,9 +204,10 @@ func (w *goldenWriter) commitWithoutReleasingLocks() {
 	w.facts.HasTransaction = true
 }
 
-func (w *goldenWriter) backUpTwice() {
-	w.rondo(shell.ExitOK, "backed up", "backup", filepath.Join(w.backups, "plain"), "--users")
-	w.rondo(shell.ExitOK, "backed up", "backup", filepath.Join(w.backups, "encrypted"), "--users", "--encrypt-to", w.backupKey)
+// backUpTwice makes a plain and an encrypted backup. Both must print wantOutput.
+func (w *goldenWriter) backUpTwice(wantOutput string) {
+	w.rondo(shell.ExitOK, wantOutput, "backup", filepath.Join(w.backups, "plain"), "--users")
+	w.rondo(shell.ExitOK, wantOutput, "backup", filepath.Join(w.backups, "encrypted"), "--users", "--encrypt-to", w.backupKey)
 }
 
 // recordClientState records what clients may still hold when the cluster is upgraded.

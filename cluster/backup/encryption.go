@@ -146,11 +146,14 @@ func ReadIdentities(path string) (Identities, error) {
 	return identities, nil
 }
 
+// ErrWrongIdentity is returned by a Reader if none of its identities can decrypt a file.
+var ErrWrongIdentity = errors.New("the backup was encrypted to another key: use the identity file that belongs to its public key")
+
 // decrypt decrypts a file whose checksum has been verified, so a failure does not indicate damage.
 func (ids Identities) decrypt(f File, encrypted []byte) ([]byte, error) {
 	r, err := age.Decrypt(bytes.NewReader(encrypted), ids...)
 	if errors.As(err, new(*age.NoIdentityMatchError)) {
-		return nil, errors.New("the backup was encrypted to another key: use the identity file that belongs to its public key")
+		return nil, ErrWrongIdentity
 	}
 	if err != nil {
 		return nil, fmt.Errorf("decrypt %s: %w", f.path(), err)

@@ -64,7 +64,7 @@ func TestEncryptedBackups(t *testing.T) {
 		if err == nil {
 			_, err = r.ReadRange(t.Context(), &third.Ranges[0])
 		}
-		assert.Error(t, err, "a wrong key")
+		assert.ErrorIs(t, err, ErrWrongIdentity)
 		assert.NotErrorAs(t, err, new(*FileError), "a wrong key is not damage")
 
 		keys.recipients = Recipients{}

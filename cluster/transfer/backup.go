@@ -178,7 +178,7 @@ func (b *Backup) openWriter(ctx context.Context) error {
 	// hide nothing from the backup.
 	cluster, err := admin.RecordBackupTime(ctx, b.engine.Client, nil)
 	if isForbidden(err) {
-		return withAdvice(err, "grant the user read access to all buckets: "+b.engine.Terms.GrantRead)
+		return withAdvice(err, "back up as a user who can read all buckets: "+b.engine.Terms.AddBackupUser)
 	}
 	if err != nil {
 		return err

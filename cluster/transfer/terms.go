@@ -8,7 +8,7 @@ type Terms struct {
 	Status        string // shows the nodes and the last backup
 	ListBackups   string
 	AddUser       string
-	GrantRead     string // lets a user read all buckets
+	AddBackupUser string // creates a user who can read all buckets
 	GrantAdmin    string
 	SalvageBucket string
 
@@ -36,12 +36,12 @@ var APITerms = Terms{
 	Status:        "GET /v1/cluster",
 	ListBackups:   "GET /v1/backups",
 	AddUser:       "POST /v1/users/NAME",
-	GrantRead:     "PUT /v1/users/NAME",
+	AddBackupUser: "POST /v1/users/NAME",
 	GrantAdmin:    "PUT /v1/users/NAME",
 	SalvageBucket: "GET /v1/export/BUCKET?salvage=true",
 	WeakerBackup:  `run "rondo backup"`,
 	EncryptTo:     "--backup-encrypt-to",
-	Identity:      "--backup-identity-file",
+	Identity:      "the node's setting --backup-identity-file",
 	SelectBackup:  "the ID",
 	Users:         `"users"`,
 	Bucket:        `"bucket"`,

@@ -10,6 +10,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/client"
 	"github.com/rondodb/rondo/client/admin"
+	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/backup/store"
 )
 
@@ -45,6 +46,9 @@ func (r *Restore) restoreUsers(ctx context.Context) error {
 	saved, err := r.reader.Users(ctx)
 	if errors.Is(err, store.ErrUnreadable) {
 		return withAdvice(err, unreadableAdvice)
+	}
+	if errors.Is(err, backup.ErrWrongIdentity) {
+		return err // the keys cannot be read either
 	}
 	if err != nil {
 		return withAdvice(err, fmt.Sprintf("omit %s, or choose another backup with %s; %s shows which ones have users", terms.Users, terms.SelectBackup, terms.ListBackups))

@@ -71,7 +71,7 @@ func setWriteConditions(c *call.Call, query *KeyQuery, options *quorum.WriteOpti
 	case len(header["Idempotency-Key"]) > 0 && !isConditional: // clients add one to a condition unasked
 		err = problem.Invalid("Idempotency-Key: this header needs a bucket with consistency=linearizable. In this one, omit it, and retry a write only if it was never sent or its outcome is not_applied; otherwise read the key first")
 	default:
-		err = rejectConditionalHeaders(header, "this header needs a linearizable bucket. Set consistency=linearizable on a new bucket before its first write, or send Rondo-Context, so that the write replaces exactly what was read")
+		err = rejectConditionalHeaders(header, "conditional writes and locks need a linearizable bucket. Set consistency=linearizable on a new bucket before its first write. In this one, Rondo-Context makes a write replace exactly what was read")
 	}
 	if err != nil || !hasToken {
 		return err

@@ -64,8 +64,9 @@ backup. The next run reuses the files that were already written, unless they are
 encrypted. Run only one backup at a time per location.
 
 With --keep, backups that no retention rule selects are removed once the new one
-is complete. The newest two are always kept. No data files are removed while a
-manifest is corrupt.
+is complete. The newest two are always kept. Within a period, a backup that
+needs no warning is kept instead of a newer one that may miss writes or hold
+part of a transaction. No data files are removed while a manifest is corrupt.
 
 The user needs read access to all buckets: rondo user add backup --read '*'.
 With --users, the backup includes the users and their password hashes, which
@@ -156,6 +157,11 @@ func createBackup(ctx context.Context, s *shell.Session, location store.Store, o
 	}
 
 	summary := fmt.Sprintf("backed up %s, in %s\n", statistics(), shell.Duration(time.Since(began)))
+	if reason := result.Backup.FullReason; reason != "" {
+		summary += "read all keys: " + reason + "\n"
+	} else {
+		summary += fmt.Sprintf("incremental: %s unchanged and not read again\n", shell.Plural(result.Backup.InheritedKeys, "key"))
+	}
 	if pruned := result.Pruned; err == nil && (pruned.Backups > 0 || pruned.Bytes > 0) {
 		summary += fmt.Sprintf("removed %s, and %s of unreferenced files\n", shell.Plural(pruned.Backups, "old backup"), shell.Bytes(pruned.Bytes))
 	}

@@ -16,7 +16,7 @@ var commandTerms = transfer.Terms{
 	Status:        "rondo status",
 	ListBackups:   "rondo backup list",
 	AddUser:       "rondo user add",
-	GrantRead:     "rondo user set NAME --read '*'",
+	AddBackupUser: "rondo user add backup --read '*'",
 	GrantAdmin:    "rondo user set NAME --admin",
 	SalvageBucket: `"rondo export BUCKET FILE --salvage"`,
 	WeakerBackup:  "back up",
