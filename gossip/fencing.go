@@ -21,6 +21,13 @@ const fencedReason = "this node is fenced: a forced failover has excluded it fro
 // Fenced reports whether this node knows that a forced failover has excluded it. It never blocks.
 func (m *Membership) Fenced() bool { return m.local.isFenced() }
 
+// IsFencedFrom reports whether this node is fenced, and another one has continued in a later epoch. It
+// never blocks.
+func (m *Membership) IsFencedFrom(id ring.NodeID) bool {
+	n := m.table.currentView().nodes[id]
+	return m.Fenced() && n != nil && ring.Epoch(n.meta.Epoch) > m.layout().Epoch()
+}
+
 func (s *ringState) isFenced() bool {
 	l := s.layout.Load()
 	return l != nil && ring.Epoch(s.fencedBy.Load()) > l.Epoch()

@@ -6,6 +6,7 @@ import (
 
 	"github.com/rondodb/rondo/httpapi/metrics"
 	"github.com/rondodb/rondo/peer"
+	"github.com/rondodb/rondo/peer/message"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/ring"
@@ -40,6 +41,21 @@ func (h *peerHandler) Call(ctx context.Context, from ring.NodeID, layout uint64,
 		return h.node.changes.Handle(ctx, from, body)
 	}
 	return nil, fmt.Errorf("message type %d is unknown to this version", op)
+}
+
+// fencingTransport keeps a fenced node from calling the survivors of the failover. They trust a peer to
+// have authorized what it asks for, but a fenced node never learns that a user was removed.
+type fencingTransport struct {
+	next rpc.Transport
+	node *instance
+}
+
+// Call implements rpc.Transport.
+func (t fencingTransport) Call(ctx context.Context, to ring.NodeID, ringVersion uint64, op peer.Op, request []byte) ([]byte, error) {
+	if rpc.IDOf(request) != rpc.SyncLayout && t.node.members.IsFencedFrom(to) {
+		return nil, message.NewRefusal("a forced failover has excluded this node from that node's cluster")
+	}
+	return t.next.Call(ctx, to, ringVersion, op, request)
 }
 
 // watchPollMethod is the metric label of the long poll of watchers, which has no rpc.ID.

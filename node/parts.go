@@ -64,7 +64,7 @@ func (in *instance) buildComponents(peerListener net.Listener) error {
 	}
 	nodeMetrics := newMetrics()
 	transport := countingTransport{client: in.client, metrics: nodeMetrics}
-	in.buildRPC(transport)
+	in.buildRPC(fencingTransport{next: transport, node: in})
 	in.pauses = pause.New(in.rpc, in.nodesToQuery)
 	if err := in.buildMembership(identity); err != nil {
 		return fmt.Errorf("set up membership: %w", err)

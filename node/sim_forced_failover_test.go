@@ -410,3 +410,28 @@ func TestForcedFailoverIgnoresTheTransferLimit(t *testing.T) {
 		a.awaitFailover(a.s.hosts[1:4])
 	})
 }
+
+// A fenced node keeps the users of its old ring forever, so the survivors must not act on its word.
+func TestFencedNodeCannotControlTheSurvivors(t *testing.T) {
+	race.SkipSlow(t)
+	withAPI(t, []string{"secret", "regions eu=2 us=1"}, func(t *testing.T, a *apiTest) {
+		former := a.addUser("former", "admin")
+		a.do("wait 1s", "power eu", "wait 30s", "failover us")
+		a.awaitFailover(a.s.hosts[2:])
+		a.ok("n3", http.MethodDelete, "users/former", "")
+		a.do("start n1 n2", "wait 15s")
+		a.http.CloseIdleConnections()
+		require.True(t, a.s.hosts[0].running().members.Fenced())
+		survivor := a.s.hosts[2].running()
+
+		relayed := a.call("n1", http.MethodPost, "hints?node=n3", `{"paused":true}`, former...)
+		assert.Equal(t, "503 node_unreachable not_applied", relayed.summary())
+		assert.Contains(t, relayed.Detail, "forced failover")
+		assert.False(t, survivor.Hints().Paused, "hints are paused on the survivor")
+
+		a.call("n1", http.MethodPost, "cluster/write-pauses", "", former...)
+		assert.Empty(t, survivor.ReadOnlyReason())
+
+		a.ok("n1", http.MethodGet, "node?node=n2", "", former...)
+	})
+}
