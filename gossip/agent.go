@@ -26,6 +26,8 @@ type agent struct {
 	createdAt time.Time // origin of monotonicNanos
 	local     ringState
 
+	seedsTried atomic.Bool // the join loop has finished its first round
+
 	list       atomic.Pointer[memberlist.Memberlist] // nil before Open
 	updateMu   chanMutex                             // serializes memberlist.UpdateNode
 	shutdownMu chanMutex                             // serializes memberlist's Leave and Shutdown

@@ -334,6 +334,7 @@ func (lm *layoutManager) finishProposal(p *proposal, result proposalOutcome, for
 // members, or nil and the reason why not. The founder with the lowest id proposes. Only layoutLoop
 // calls it.
 func (lm *layoutManager) chooseFoundingMembers() (members []ring.NodeID, reason string) {
+	seedsTried := lm.seedsTried.Load() // first, so that the view has the nodes that were found
 	v := lm.table.currentView()
 	self := lm.config.Self
 	if lm.local.history.Load() == lostData {
@@ -357,6 +358,9 @@ func (lm *layoutManager) chooseFoundingMembers() (members []ring.NodeID, reason 
 	}
 	if time.Since(lm.form.newNodesStableSince) < formationSettleTime || lm.remainingFoundingDelay() > 0 {
 		return nil, fmt.Sprintf("%d founders see each other and are about to form a ring: %s", len(newNodes), lm.table.namesOf(newNodes))
+	}
+	if !seedsTried {
+		return nil, "asking the addresses in --join for an existing cluster before forming a ring"
 	}
 	if newNodes[0] != self {
 		return nil, fmt.Sprintf("%d founders see each other: %s; waiting for %s to propose the ring", len(newNodes), lm.table.namesOf(newNodes), lm.table.nameOf(newNodes[0]))

@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -366,5 +367,23 @@ func TestMemberLosesItsDiskWhileForming(t *testing.T) {
 		hosts[2].disk, hosts[2].conf.Self = &memStore{records: map[string][]byte{}}, testID(9)
 		hosts[2].start()
 		c.within(time.Minute, "forming", func() string { return oneRing(hosts...) })
+	})
+}
+
+// A wiped founder has a new address, so only its own join round can find the cluster.
+func TestFounderAsksItsSeedsBeforeItFormsARing(t *testing.T) {
+	inBubble(t, func(c *cluster) {
+		member := c.host(2, 0)
+		member.start()
+		c.resolve = func(string) ([]net.IP, error) {
+			time.Sleep(streamTimeout - 100*time.Millisecond) // longer than foundingDelay
+			return []net.IP{net.ParseIP(member.ip)}, nil
+		}
+		founder := c.host(1, 1, "seed.example:7072")
+		founder.start()
+		time.Sleep(2 * streamTimeout)
+
+		require.NotNil(t, founder.Layout())
+		assert.Equal(t, member.Layout().ClusterID(), founder.Layout().ClusterID())
 	})
 }

@@ -167,6 +167,7 @@ func (r *rejoiner) joinRound() {
 		})
 	}
 	_ = dials.Wait() // failures are in lastErr
+	r.seedsTried.Store(true)
 	r.logJoinOutcome(reached, lastErr)
 }
 
