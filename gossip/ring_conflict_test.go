@@ -28,6 +28,7 @@ func TestEvidenceOfARefounding(t *testing.T) {
 		{"the other ring is fenced", func(_, other *ringSummary) { other.OutOfService = true }, false},
 		{"the other ring has no live member", func(_, other *ringSummary) { other.Live = nil }, false},
 		{"an established ring meets a remnant", func(own, _ *ringSummary) { own.Founding.Time = lastMonth }, false},
+		{"a clock that is far behind does not make a ring young", func(own, _ *ringSummary) { own.Founding.Time = now.AddDate(0, 1, 0) }, false},
 		{"an established ring meets its working predecessor", func(own, other *ringSummary) {
 			own.Founding.Time = lastMonth
 			other.HasMajority = true

@@ -59,7 +59,8 @@ func (s *ringSummary) isRefoundingOf(other *ringSummary, now time.Time) bool {
 			return false // two sets of machines that happen to use the same names
 		}
 	}
-	if now.Sub(s.Founding.Time) < establishedAfter {
+	// A founding far in the future means a wrong clock, which is no evidence that this ring is young.
+	if now.Sub(s.Founding.Time).Abs() < establishedAfter {
 		return true
 	}
 
