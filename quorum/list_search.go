@@ -211,7 +211,7 @@ func (s *searchSource) newReads(candidates []listCandidate) (reads []*Read, cand
 			continue
 		}
 		seen[name] = true
-		reads = append(reads, &Read{Key: ring.NewKey(s.bucket, name), Options: ReadOptions{R: s.options.R}})
+		reads = append(reads, &Read{Key: ring.NewKey(s.bucket, name), Options: ReadOptions{R: s.options.R, Sloppy: No}})
 		candidateIndexes = append(candidateIndexes, i)
 	}
 	return reads, candidateIndexes
@@ -314,5 +314,4 @@ func addToSearchReceipt(page, read *api.Receipt) {
 	keepLowestReplicaCounts(page, read)
 	page.Agreed = page.Agreed && read.Agreed
 	page.Repaired += read.Repaired
-	page.Fallbacks = max(page.Fallbacks, read.Fallbacks)
 }

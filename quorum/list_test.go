@@ -15,6 +15,7 @@ import (
 
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/internal/budget"
+	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
@@ -353,4 +354,35 @@ func TestListReachesAnUnavailablePartition(t *testing.T) {
 		_, err = node.List(t.Context(), "b", ListOptions{Limit: 1000, Cursor: page.Cursor})
 		errorOf(t, err, api.CodeQuorumUnavailable)
 	})
+}
+
+// Fallback replicas do not have the key. If they counted, a backup would take it for deleted.
+func TestListNeverReadsFromFallbackReplicas(t *testing.T) {
+	for name, options := range map[string]ListOptions{
+		"bucket": {Limit: 10, Values: true},
+		"search": {Limit: 10, By: "t"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				settings := indexed
+				settings.Sloppy = true
+				c := orders(t, 6, settings)
+				defer c.close()
+				key := ring.NewKey("orders", "k")
+				nodes := c.owners(key)
+				_, err := nodes[0].coordinator.Put(t.Context(), key, order{}.value(), WriteOptions{W: request.All})
+				require.NoError(t, err)
+
+				// The owners become unreachable after the scan.
+				c.setFates(func(_, to ring.NodeID, class string) fate {
+					if class == "read" && slices.Contains(nodes[:3], c.nodes[to]) {
+						return fate{err: &netError{health.Unreachable, true}}
+					}
+					return fate{}
+				})
+				_, err = nodes[5].coordinator.List(t.Context(), "orders", options)
+				errorOf(t, err, api.CodeQuorumUnavailable)
+			})
+		})
+	}
 }
