@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"slices"
@@ -281,6 +282,21 @@ func TestIncrementalBackupAfterChangeOfBucket(t *testing.T) {
 		b.put("a/new", "1")
 		assert.NotEqual(t, before, epoch())
 		b.compareWithFull()
+	})
+}
+
+// The backup must not keep the unchanged keys of the dropped bucket, which would look complete.
+func TestIncrementalBackupDuringDropOfBucket(t *testing.T) {
+	withBackups(t, "cluster 3", func(t *testing.T, b *backupTest) {
+		b.put("a/k", "1")
+		b.put("b/unchanged", "1")
+		b.backUp()
+
+		b.put("b/changed", "1")
+		b.afterPages = []func(){func() { b.ok("n1", http.MethodDelete, "buckets/b?drop=true", "") }}
+		_, values := b.backUp()
+		require.Empty(t, b.afterPages)
+		assert.Equal(t, []string{"a/k"}, slices.Sorted(maps.Keys(values)))
 	})
 }
 

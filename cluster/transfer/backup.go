@@ -99,11 +99,13 @@ type Backup struct {
 	location store.Store
 	options  BackupOptions
 
-	// These are set by openWriter. Progress may read writer once isOpen is set.
+	readsAllKeys bool // set after errInheritedOutdated
+
+	// These are set by openWriter.
 	clusterID string
 	previous  *backup.Backup // the newest intact backup in the location, or nil
 	writer    *backup.Writer
-	isOpen    atomic.Bool
+	counters  atomic.Pointer[backup.Writer] // writer, for Progress
 }
 
 // NewBackup prepares a backup. Only one may run at a time in a location.
@@ -114,14 +116,15 @@ func (e Engine) NewBackup(location store.Store, options BackupOptions) *Backup {
 
 // Progress returns the counts so far.
 func (b *Backup) Progress() BackupProgress {
-	if !b.isOpen.Load() {
+	writer := b.counters.Load()
+	if writer == nil {
 		return BackupProgress{}
 	}
 	return BackupProgress{
-		Keys:         b.writer.Keys.Load(),
-		Bytes:        b.writer.Bytes.Load(),
-		WrittenFiles: b.writer.WrittenFiles.Load(),
-		WrittenBytes: b.writer.WrittenBytes.Load(),
+		Keys:         writer.Keys.Load(),
+		Bytes:        writer.Bytes.Load(),
+		WrittenFiles: writer.WrittenFiles.Load(),
+		WrittenBytes: writer.WrittenBytes.Load(),
 	}
 }
 
@@ -141,6 +144,10 @@ func (b *Backup) Run(ctx context.Context) (BackupResult, error) {
 	}
 
 	completed, err := b.writeBackup(ctx)
+	if errors.Is(err, errInheritedOutdated) {
+		b.readsAllKeys = true
+		completed, err = b.writeBackup(ctx)
+	}
 	if err != nil && ctx.Err() != nil {
 		return BackupResult{}, b.errorWithAdvice(ErrInterrupted)
 	}
@@ -196,7 +203,7 @@ func (b *Backup) openWriter(ctx context.Context) error {
 	if err != nil {
 		return b.errorWithAdvice(err)
 	}
-	b.isOpen.Store(true)
+	b.counters.Store(b.writer)
 	if b.options.MayMissWrites() {
 		b.writer.MarkMayMissWrites()
 	}
@@ -318,8 +325,7 @@ func (b *Backup) writeBuckets(ctx context.Context, progress func()) error {
 			return fmt.Errorf("bucket %s: %w", name, err)
 		}
 	}
-	b.recordDigests(ctx, plan)
-	return nil
+	return b.recordDigests(ctx, plan)
 }
 
 // writeBucket adds a bucket and its keys to the writer. It omits a bucket that is neither listed nor

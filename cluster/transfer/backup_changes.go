@@ -23,6 +23,10 @@ const (
 
 var errNoDigests = errors.New("a replica is rebuilding its Merkle trees, or has outdated bucket settings")
 
+// errInheritedOutdated makes an incremental backup start again as a full one. It would otherwise save a
+// dropped bucket without its changed keys, or mixed with the keys of a new bucket of that name.
+var errInheritedOutdated = errors.New("buckets may have been created, dropped or reconfigured during the backup")
+
 // clusterDigests combines the api.Digests of all replica counts.
 type clusterDigests struct {
 	backup.Digests
@@ -71,6 +75,9 @@ func (b *Backup) planReads(ctx context.Context, listing *api.Buckets, progress f
 	switch {
 	case plan.before == nil:
 		b.writer.SetFullReason("the replicas could not report what has changed")
+		return plan, nil
+	case b.readsAllKeys:
+		b.writer.SetFullReason(errInheritedOutdated.Error())
 		return plan, nil
 	case b.previous == nil:
 		b.writer.SetFullReason("there is no previous backup")
@@ -182,14 +189,18 @@ func (b *Backup) addKeys(ctx context.Context, plan *readPlan, bucket string, pag
 
 // recordDigests saves the digests of the sectors that no replica has changed while the keys were read.
 // Equal digests would not prove that: a key may have been written, saved, deleted and garbage collected.
-func (b *Backup) recordDigests(ctx context.Context, plan *readPlan) {
+func (b *Backup) recordDigests(ctx context.Context, plan *readPlan) error {
 	before := plan.before
 	if before == nil {
-		return
+		return nil
 	}
 	after := b.readDigests(ctx, plan.listed)
-	if after == nil || after.Epoch != before.Epoch || after.replicas != before.replicas {
-		return
+	isSameEpoch := after != nil && after.Epoch == before.Epoch
+	if !isSameEpoch && len(plan.inherited) > 0 {
+		return errInheritedOutdated
+	}
+	if !isSameEpoch || after.replicas != before.replicas {
+		return nil
 	}
 	for sector := range api.Sectors {
 		if after.changes[sector] != before.changes[sector] {
@@ -197,4 +208,5 @@ func (b *Backup) recordDigests(ctx context.Context, plan *readPlan) {
 		}
 	}
 	b.writer.SetDigests(&before.Digests)
+	return nil
 }
