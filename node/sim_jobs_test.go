@@ -438,6 +438,29 @@ func TestJobRequestsRepeatedOrRefused(t *testing.T) {
 	})
 }
 
+// A location without retention gets so many manifests that no request has the time to read them all.
+func TestJobRestoreStartsWithManyBackups(t *testing.T) {
+	withJobs(t, nil, func(t *testing.T, j *jobTest) {
+		j.ok("n2", http.MethodPut, "kv/a/k", "1")
+		for range 4 {
+			j.ok("n1", http.MethodPost, "backups?wait=1m", "")
+		}
+		oldest := j.backups()[0].ID
+		j.location.mu.Lock()
+		j.location.hook = func(operation string) {
+			if operation == "get backups" {
+				time.Sleep(3 * time.Second)
+			}
+		}
+		j.location.mu.Unlock()
+
+		assert.Contains(t, j.call("n1", http.MethodGet, "backups", "").Body, "timeout=60s")
+		j.ok("n1", http.MethodPost, restoreLatest+"?wait=1m", "")
+		restored := j.ok("n1", http.MethodPost, "backups/"+oldest+"/restore?wait=1m", "")
+		assert.Equal(t, oldest, decodeResponse[api.Job](t, restored).Backup)
+	})
+}
+
 const consistentBackup = `{"consistent":true}`
 
 // startPaused starts a consistent backup on n1, and returns while it is reading keys.

@@ -64,18 +64,12 @@ func ReadPartialCatalog(ctx context.Context, s store.Store, isWanted func(*Backu
 	var catalog Catalog
 	lastIsUnwanted := false
 	for i, entry := range listed {
-		entry.Backup, err = readManifest(ctx, s, entry.path)
-		if errors.Is(err, errMissing) && i < len(listed)-1 {
-			continue // another process has just pruned it; that never happens to the newest
-		}
-		if err == nil && entry.isLate() {
-			err = checkFilesExist(ctx, s, entry.Backup)
-		}
-		if errors.Is(err, errFileRemoved) {
-			continue
-		}
-		if err != nil && !errors.As(err, &entry.Err) {
+		exists, err := readEntry(ctx, s, &entry, i == len(listed)-1)
+		if err != nil {
 			return nil, err
+		}
+		if !exists {
+			continue
 		}
 		if lastIsUnwanted && entry.Backup != nil {
 			catalog = catalog[:len(catalog)-1]
@@ -84,6 +78,50 @@ func ReadPartialCatalog(ctx context.Context, s store.Store, isWanted func(*Backu
 		lastIsUnwanted = entry.Backup != nil && !isWanted(entry.Backup)
 	}
 	return catalog, nil
+}
+
+// ReadCatalogFor is like ReadCatalog, but reads only the manifests that a restore needs: that of the
+// backup with the given Name, the newest one, and the predecessors of those that are unusable.
+func ReadCatalogFor(ctx context.Context, s store.Store, name string) (Catalog, error) {
+	listed, err := listManifests(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	var catalog Catalog
+	needsIntact := true
+	for i, entry := range slices.Backward(listed) {
+		if !needsIntact && entry.Ended.Format(time.RFC3339) != name {
+			continue
+		}
+		exists, err := readEntry(ctx, s, &entry, i == len(listed)-1)
+		if err != nil {
+			return nil, err
+		}
+		if exists {
+			catalog = append(catalog, entry)
+			needsIntact = entry.Backup == nil
+		}
+	}
+	slices.Reverse(catalog)
+	return catalog, nil
+}
+
+// readEntry sets the Backup or the Err of a listed entry. exists is false if the backup was pruned.
+func readEntry(ctx context.Context, s store.Store, entry *CatalogEntry, isNewest bool) (exists bool, err error) {
+	entry.Backup, err = readManifest(ctx, s, entry.path)
+	if errors.Is(err, errMissing) && !isNewest {
+		return false, nil // another process has just pruned it; that never happens to the newest
+	}
+	if err == nil && entry.isLate() {
+		err = checkFilesExist(ctx, s, entry.Backup)
+	}
+	if errors.Is(err, errFileRemoved) {
+		return false, nil
+	}
+	if err != nil && !errors.As(err, &entry.Err) {
+		return false, err
+	}
+	return true, nil
 }
 
 // listManifests returns the entries of all manifests, oldest first, without reading them.

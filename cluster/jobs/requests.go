@@ -9,6 +9,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/backup"
 	"github.com/rondodb/rondo/cluster/transfer"
+	"github.com/rondodb/rondo/internal/humanize"
 	"github.com/rondodb/rondo/internal/pacing"
 	"github.com/rondodb/rondo/peer/rpc"
 	"github.com/rondodb/rondo/quorum/request"
@@ -31,20 +32,26 @@ type Caller struct {
 
 // Backups lists the backups in this node's location. The node must have a ring.
 func (m *Manager) Backups(ctx context.Context) (api.Backups, error) {
+	if err := m.requireLocation(); err != nil {
+		return api.Backups{}, err
+	}
 	listing := api.Backups{
 		Location:  m.config.Location,
 		IntervalS: m.Interval().Seconds(),
 		Keep:      m.config.Keep.String(),
 		Backups:   []api.Backup{},
 	}
-	catalog, err := m.readCatalog(ctx, func(b *backup.Backup) bool {
+	catalog, err := backup.ReadPartialCatalog(ctx, m.location, func(b *backup.Backup) bool {
 		summary := b.Summary()
 		summary.OtherCluster = b.Cluster != m.config.Node.Layout().ClusterIDHash()
 		listing.Backups = append(listing.Backups, summary)
 		return false
 	})
+	if errors.Is(err, context.DeadlineExceeded) && len(listing.Backups) > 0 {
+		err = fmt.Errorf(`the time was up after %s: add timeout=60s, or use "rondo backup list"; --backup-keep limits their number`, humanize.Plural(len(listing.Backups), "backup"))
+	}
 	if err != nil {
-		return api.Backups{}, err
+		return api.Backups{}, m.locationError(err)
 	}
 	for _, err := range catalog.ManifestErrors() {
 		listing.Warnings = append(listing.Warnings, err.Error())
@@ -59,15 +66,8 @@ func (m *Manager) requireLocation() error {
 	return nil
 }
 
-func (m *Manager) readCatalog(ctx context.Context, isWanted func(*backup.Backup) bool) (backup.Catalog, error) {
-	if err := m.requireLocation(); err != nil {
-		return nil, err
-	}
-	catalog, err := backup.ReadPartialCatalog(ctx, m.location, isWanted)
-	if err != nil {
-		return nil, request.Reject(api.CodeBackupLocationUnavailable, "%s cannot read %s: %v", m.config.Name, m.config.Location, err)
-	}
-	return catalog, nil
+func (m *Manager) locationError(err error) error {
+	return request.Reject(api.CodeBackupLocationUnavailable, "%s cannot read %s: %v", m.config.Name, m.config.Location, err)
 }
 
 // StartBackup starts a backup on this node.
@@ -82,9 +82,12 @@ func (m *Manager) StartBackup(ctx context.Context, caller Caller, options api.Ba
 
 // StartRestore starts a restore on this node. id is that of a backup, or api.LatestBackup.
 func (m *Manager) StartRestore(ctx context.Context, caller Caller, id string, options api.RestoreRequest) (api.Job, error) {
-	catalog, err := m.readCatalog(ctx, hasID(id))
-	if err != nil {
+	if err := m.requireLocation(); err != nil {
 		return api.Job{}, err
+	}
+	catalog, err := backup.ReadCatalogFor(ctx, m.location, id)
+	if err != nil {
+		return api.Job{}, m.locationError(err)
 	}
 	// Whatever can be checked now is refused without a job.
 	_, chosen, err := m.prepareRestore(transfer.Engine{Terms: transfer.APITerms}, catalog, id, options)

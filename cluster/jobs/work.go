@@ -66,7 +66,7 @@ func (r *runner) backUp(ctx context.Context, engine transfer.Engine) result {
 
 func (r *runner) restore(ctx context.Context, engine transfer.Engine) result {
 	options := r.job.RestoreRequest
-	catalog, err := backup.ReadPartialCatalog(ctx, r.manager.location, hasID(r.job.Backup))
+	catalog, err := backup.ReadCatalogFor(ctx, r.manager.location, r.job.Backup)
 	if err != nil {
 		return result{err: err}
 	}
@@ -92,10 +92,6 @@ func (r *runner) restore(ctx context.Context, engine transfer.Engine) result {
 		outcome.failures = append(outcome.failures, failure.Error())
 	}
 	return outcome
-}
-
-func hasID(id string) func(*backup.Backup) bool {
-	return func(b *backup.Backup) bool { return b.Name() == id }
 }
 
 // prepareRestore finds the backup with an ID, and checks that it can be restored with the options.
