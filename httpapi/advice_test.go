@@ -98,8 +98,8 @@ func TestQueriesOfAllNodesAreLimitedPerUser(t *testing.T) {
 		})
 		require.NoError(t, err)
 		passwords := map[string]string{
-			"greedy": f.addUser(t, "greedy", time.Time{}, "read carts"),
-			"other":  f.addUser(t, "other", time.Time{}, "read carts"),
+			"greedy": f.addUser(t, "greedy", time.Time{}, "read carts", "observe"),
+			"other":  f.addUser(t, "other", time.Time{}, "read carts", "observe"),
 		}
 		expect := func(user, path string, want int) {
 			r := httptest.NewRequest(http.MethodGet, path, nil)
@@ -119,6 +119,8 @@ func TestQueriesOfAllNodesAreLimitedPerUser(t *testing.T) {
 		synctest.Wait()
 		expect("greedy", "/v1/buckets", http.StatusServiceUnavailable)
 		expect("other", "/v1/buckets", http.StatusOK)
+		expect("greedy", "/v1/backups?timeout=1ms", http.StatusServiceUnavailable)
+		expect("other", "/v1/backups", http.StatusOK)
 
 		requests.Go(func() { expect("greedy", "/v1/advice", http.StatusOK) })
 		synctest.Wait()

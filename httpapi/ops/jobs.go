@@ -29,9 +29,26 @@ type Jobs interface {
 	Status() jobs.Status
 }
 
-// ListBackups returns the backups in the node's backup location.
-func (s *Service) ListBackups(ctx context.Context, _ NoInput) (api.Backups, error) {
-	return s.config.Node.Jobs().Backups(ctx)
+// ListBackups responds with the backups in the node's backup location.
+func (s *Service) ListBackups(c *call.Call) error {
+	if err := s.requireRing(); err != nil {
+		return err
+	}
+	ctx, cancel := c.Context()
+	defer cancel()
+
+	// A listing reads all manifests, outside the memory budget, and competes with jobs for the location.
+	account := c.QuotaAccount()
+	if err := account.BeginClusterQuery(ctx); err != nil {
+		return err
+	}
+	defer account.EndClusterQuery()
+
+	backups, err := s.config.Node.Jobs().Backups(ctx)
+	if err != nil {
+		return err
+	}
+	return c.Response.SendJSON(http.StatusOK, backups)
 }
 
 // JobQuery holds the parameters of the requests that return one job.
