@@ -9,8 +9,8 @@ import (
 )
 
 // BucketSizes estimates how many keys and bytes each bucket has, from what the live members hold.
-// complete is false if a bucket with default settings may be missing, because all its owners may be
-// among the nodes that did not respond.
+// complete is false if a bucket with default settings may be missing, because all replicas that have
+// acknowledged its writes may be among the nodes that did not respond.
 func (m *Manager) BucketSizes(ctx context.Context) (out map[string]api.BucketSize, complete bool) {
 	v := m.snapshotView()
 	out = map[string]api.BucketSize{}
@@ -49,19 +49,25 @@ func (m *Manager) BucketSizes(ctx context.Context) (out map[string]api.BucketSiz
 	})
 }
 
-// coversEveryBucket reports whether the nodes that responded include, in each primary region, an
-// owner of every key with the default n. A bucket with only local writes may be unknown to other
-// regions.
+// coversEveryBucket reports whether the nodes that responded overlap every write quorum of a key with the
+// default n, in each primary region. A bucket with only local writes may be unknown to other regions.
 func coversEveryBucket(l *ring.Layout, responded func(ring.NodeID) bool) bool {
-	missing := map[string]int{} // by region
-	for _, m := range l.Members() {
-		if !responded(m.ID) {
-			missing[m.Region]++
+	for _, region := range l.Regions() {
+		if region.ReadReplica {
+			continue
 		}
-	}
-	for _, r := range l.Regions() {
-		if !r.ReadReplica && missing[r.Name] >= min(r.Members, api.DefaultBucket.N) {
-			return false
+		writeQuorum := min(region.Members, api.DefaultBucket.N)/2 + 1
+		for partition := range l.Partitions() {
+			missing := 0
+			for _, id := range l.Owners(partition, api.DefaultBucket.N) {
+				owner, _ := l.Member(id)
+				if owner.Region == region.Name && !responded(id) {
+					missing++
+				}
+			}
+			if missing >= writeQuorum {
+				return false
+			}
 		}
 	}
 	return true
