@@ -62,7 +62,8 @@ class AsyncClient:
             separated by commas. The default port is 7070.
         timeout: The time that a node has for one request. The default is the node's.
         user, password: The credentials. Omit both for anonymous access.
-        tls: The certificates to trust, in place of the system's. It makes HTTPS the default.
+        tls: The certificates to trust, in place of the system's. It makes HTTPS the default, and
+            addresses with http:// are then refused.
         plain_http: Allows sending the password to other machines without TLS.
     """
 
@@ -78,10 +79,15 @@ class AsyncClient:
         tls: ssl.SSLContext | None = None,
         plain_http: bool = False,
     ) -> None:
+        # httpx would take False as permission to trust any certificate.
+        if tls is not None and not isinstance(tls, ssl.SSLContext):
+            raise InvalidArgumentError("tls must be an ssl.SSLContext, or None")
         addresses = nodes.split(",") if isinstance(nodes, str) else nodes
         urls = [base_url(address, "https" if tls else "http") for address in addresses]
         if not urls:
             raise InvalidArgumentError("nodes is empty: list at least one address")
+        if tls and any(url.startswith("http:") for url in urls):
+            raise InvalidArgumentError("tls is set, but an address is not encrypted: use https://")
         limit = None if timeout is None else seconds(timeout)
         if limit is not None and not 0 < limit < math.inf:
             raise InvalidArgumentError("timeout must be positive and finite, or None")

@@ -1,3 +1,4 @@
+import ssl
 from collections.abc import Callable
 from datetime import timedelta
 from typing import TYPE_CHECKING, assert_type
@@ -33,6 +34,19 @@ class ArgumentTest(ScriptedTest):
         for i, call in enumerate(calls):
             with self.subTest(i):
                 self.assertRaises(rondo.InvalidArgumentError, call)
+
+    def test_tls_is_used_or_refused(self) -> None:
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        for nodes in ("http://a", "http://127.0.0.1", "a,http://b"):
+            with self.subTest(nodes), self.assertRaises(rondo.InvalidArgumentError):
+                rondo.Client(nodes, tls=tls)
+        self.script(ok())
+        rondo.Client("a", tls=tls).get("b", "k")
+        self.assertEqual(self.fake.requests[0].url.scheme, "https")
+
+    def test_tls_false_does_not_turn_off_verification(self) -> None:
+        with self.assertRaises(rondo.InvalidArgumentError):
+            rondo.Client("https://a", tls=False)  # type: ignore[arg-type]
 
     def test_awkward_keys_go_in_the_query(self) -> None:
         targets = {"a/b": b"a/b", "../x": b"?key=..%2Fx", "%41 \udcff": b"?key=%2541%20%FF"}

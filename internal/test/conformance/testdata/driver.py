@@ -67,7 +67,7 @@ class Driver:
 
     async def open(self, command):
         await self.opened.aclose()
-        ca = os.environ.get("RONDO_CA")
+        ca = os.environ.get("RONDO_CA") if command["nodes"][0].startswith("https:") else None
         self.db = (rondo.AsyncClient if IS_ASYNC else rondo.Client)(
             command["nodes"],
             timeout=command.get("timeout_ms", 0) / 1000 or None,
