@@ -77,11 +77,12 @@ type Config struct {
 	Password string
 	// TLS configures certificate verification; nil uses the system's CA certificates. To trust the
 	// cluster's own CA, which "rondo ca" prints, set RootCAs. Every certificate of that CA is valid
-	// for the ServerName "rondo", whatever the node's address.
+	// for the ServerName "rondo", whatever the node's address. If TLS is set, New refuses http://
+	// addresses of other machines, unless PlainHTTP is set too.
 	TLS *tls.Config
-	// PlainHTTP allows sending the password to other machines without TLS. Use it only if the
-	// network is protected otherwise, for example by a VPN. It is not needed for a proxy on the
-	// same machine.
+	// PlainHTTP allows http:// addresses of other machines although Password or TLS is set. Use it
+	// only if the network is protected otherwise, for example by a VPN. It is not needed for a proxy
+	// on the same machine.
 	PlainHTTP bool
 	// Dial replaces the default TCP dialer if it is not nil.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -164,8 +165,12 @@ func New(config Config) (*Client, error) {
 		if err != nil {
 			return nil, err
 		}
-		if c.authorization != "" && u.Scheme == "http" && !config.PlainHTTP && !isLoopback(u.Hostname()) {
+		isExposed := u.Scheme == "http" && !config.PlainHTTP && !isLoopback(u.Hostname())
+		if isExposed && c.authorization != "" {
 			return nil, fmt.Errorf("%s: the password would cross the network without encryption: use https://%s", u, u.Host)
+		}
+		if isExposed && config.TLS != nil {
+			return nil, fmt.Errorf("%s: TLS is configured, but this address is not encrypted: use https://%s", u, u.Host)
 		}
 		c.nodes = append(c.nodes, u)
 		c.names = append(c.names, u.String())

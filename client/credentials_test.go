@@ -51,6 +51,17 @@ func TestPasswordStaysEncrypted(t *testing.T) {
 	}
 }
 
+// Whoever configures TLS expects encryption and verified nodes, with or without a password.
+func TestTLSRefusesUnencryptedAddress(t *testing.T) {
+	config := Config{Nodes: []string{"n1", "http://n2"}, TLS: &tls.Config{}}
+	_, err := New(config)
+	assert.ErrorContains(t, err, "use https://n2")
+
+	config.PlainHTTP = true
+	_, err = New(config)
+	assert.NoError(t, err)
+}
+
 // The password is sent only to the configured node, never to the target of a redirect.
 func TestRedirectsGetNoCredentials(t *testing.T) {
 	var others atomic.Int32

@@ -17,6 +17,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -122,13 +123,16 @@ func (d *driver) open(c command) error {
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(certificate)
-	d.client, err = client.New(client.Config{
+	config := client.Config{
 		Nodes:    c.Nodes,
 		Timeout:  time.Duration(c.TimeoutMS) * time.Millisecond,
 		User:     c.User,
 		Password: c.Password,
-		TLS:      &tls.Config{RootCAs: roots},
-	})
+	}
+	if strings.HasPrefix(c.Nodes[0], "https:") {
+		config.TLS = &tls.Config{RootCAs: roots}
+	}
+	d.client, err = client.New(config)
 	if err == nil && c.Session {
 		d.client = d.client.Session()
 	}
