@@ -362,10 +362,10 @@ class AsyncClient:
         It is not a transaction, so check every result. An error that is raised applies to all.
         """
         query = {"r": r, "w": w, "dw": dw} | _parameters(sloppy, full_receipt)
-        deadline = time.monotonic() + self._cluster.time_limit()
         wanted = list(operations)
         if not wanted:
             return []
+        deadline = time.monotonic() + self._cluster.time_limit()
         results = await self._send_batch(bucket, wanted, query, deadline, omit_deadline=False)
 
         omit_deadline = any(map(is_deadline_refusal, results))

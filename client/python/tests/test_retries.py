@@ -1,5 +1,6 @@
 import pickle
 import uuid
+from collections.abc import Iterator
 from unittest import mock
 
 import httpx
@@ -125,6 +126,14 @@ class CompoundCallTest(ScriptedTest):
         errors = self.db.batch("b", [rondo.Delete("x"), rondo.Delete("y")])
         self.assertEqual(self.last_body(), [{"delete": "y"}])
         self.assertIsInstance(errors[1], rondo.OutcomeUnknownError)
+
+    def test_time_limit_of_a_batch_begins_after_its_iterator(self) -> None:
+        def slow() -> Iterator[rondo.Operation]:
+            self.fake.now += 60
+            yield rondo.Delete("k")
+
+        self.script(ok(results=[{"status": 200}]))
+        self.assertIsInstance(self.db.batch("b", slow())[0], rondo.Object)
 
     def test_get_all_asks_again_for_what_did_not_fit(self) -> None:
         found = {"status": 200}
