@@ -268,7 +268,8 @@ class AsyncClient:
                 tries += 1
                 await self._back_off_or_raise(tries, error)
                 continue
-            value = _reject_coroutine(merge(current))
+            value = merge(current)
+            _reject_awaitable(value)
             if value is None:  # a forgotten return statement must not erase the value
                 raise InvalidArgumentError('merge returned None: return the value, or b"null"')
             try:
@@ -446,7 +447,9 @@ class AsyncClient:
         conflicts = 0
         while True:
             txn = Txn(await self._read_snapshot(gets) if gets else [])
-            result = _reject_coroutine(function(txn))
+            result = function(txn)
+            txn._ended = True
+            _reject_awaitable(result)
             if not any(map(is_write, txn._operations.values())):
                 return result  # the read was a transaction itself
             try:
@@ -629,9 +632,9 @@ def _can_resend(result: Object | RondoError) -> bool:
     return isinstance(result, NotAppliedError) and result.status >= 500
 
 
-def _reject_coroutine(result: T) -> T:
-    """An async function would never run, and its transaction would seem to have succeeded."""
+def _reject_awaitable(result: object) -> None:
+    """Async work would run too late or never, and its transaction would seem to have succeeded."""
     if inspect.iscoroutine(result):
         result.close()
+    if inspect.isawaitable(result):
         raise TypeError("the function must not be async")
-    return result

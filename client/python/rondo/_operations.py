@@ -105,6 +105,7 @@ class Txn:
         self._operations: dict[tuple[str, str], Operation] = {
             name: Check(read.key, read.context) for name, read in self._reads.items()
         }
+        self._ended = False
 
     def get(self, bucket: str, key: Key) -> Object:
         """Return one of the keys that were passed to transact."""
@@ -140,6 +141,8 @@ class Txn:
 
     def _write(self, bucket: str, operation: Put | Patch | Delete) -> None:
         name = (bucket, key_text(operation.key))
+        if self._ended:
+            raise InvalidArgumentError(f"{name} is written after the function has returned")
         earlier = self._operations.get(name)
         if earlier and is_write(earlier):
             # If the last write won, a transfer from an account to itself would create money.

@@ -85,6 +85,10 @@ class ArgumentTest(ScriptedTest):
 
         self.assertRaises(TypeError, self.db.transact, [], write)
 
+    def test_transaction_must_not_write_after_its_function(self) -> None:
+        txn = self.db.transact([], lambda txn: txn)
+        self.assertRaises(rondo.InvalidArgumentError, txn.delete, "b", "k")
+
     def test_transaction_writes_a_key_once(self) -> None:
         def write(txn: rondo.Txn) -> None:
             txn.put("b", "k", 1)

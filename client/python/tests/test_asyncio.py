@@ -5,6 +5,12 @@ from contextlib import closing, suppress
 import rondo
 
 
+class TransactionTest(unittest.IsolatedAsyncioTestCase):
+    async def test_function_must_not_leave_its_work_to_a_task(self) -> None:
+        with self.assertRaises(TypeError):
+            await rondo.AsyncClient().transact([], lambda _: asyncio.gather())
+
+
 class CancellationTest(unittest.IsolatedAsyncioTestCase):
     async def test_timeout_ends_the_call_and_closes_its_connection(self) -> None:
         limit = asyncio.timeout(None)
