@@ -59,17 +59,22 @@ function stringify(value: unknown): string {
   try {
     const json: string | undefined = JSON.stringify(value);
     if (json === undefined) throw new TypeError(`it is ${typeof value}`);
-    // A replacer is slow, and only these two results can stand for lost data.
-    return /null|\{\}/.test(json) ? JSON.stringify(value, refuseLoss) : json;
+    // A replacer is slow, and only these results can stand for lost data.
+    return /null|\{\}|\{"0":/.test(json) ? JSON.stringify(value, refuseLoss) : json;
   } catch (error) {
     throw invalidArgument(`cannot write the value as JSON: ${error instanceof Error ? error.message : error}`);
   }
 }
 
-/** JSON.stringify turns a Set into {}, and NaN into null, which in a patch removes the field. */
-function refuseLoss(_name: string, value: unknown): unknown {
+/**
+ * JSON.stringify turns a Set into {}, and a typed array into an object. NaN and an invalid Date become
+ * null, which in a patch removes the field.
+ */
+function refuseLoss(this: Record<string, unknown>, name: string, value: unknown): unknown {
+  if (value === null && this[name] instanceof Date) throw new TypeError("it contains an invalid Date");
+  if (ArrayBuffer.isView(value)) throw new TypeError("it contains binary data: write a Uint8Array alone, or use base64");
   if (typeof value === "number" && !Number.isFinite(value)) throw new TypeError(`it contains ${value}`);
-  if ([Set, Map, Promise, ArrayBuffer, DataView, Blob].some((type) => value instanceof type)) {
+  if ([Set, Map, Promise, ArrayBuffer, Blob].some((type) => value instanceof type)) {
     throw new TypeError(`it contains ${value}: use an array, a plain object or a Uint8Array`);
   }
   return value;

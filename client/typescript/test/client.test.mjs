@@ -155,6 +155,8 @@ virtual("arguments that would silently change their meaning are refused", async 
     () => db.put("b", "k", 1, { contentType: "a\nb" }),
     () => db.put("b", "k", 1, { ttlMs: 0 }),
     () => db.patch("b", "k", { total: NaN }),
+    () => db.patch("b", "k", { due: new Date("never") }),
+    () => db.put("b", "k", { photo: new Uint8Array(1) }),
     () => db.list("b", undefined).next(),
     () => db.find("b", "email", { is: undefined }).next(),
     () => db.batch("b", [{ put: "k", value: 1, ifAbsent: true }]),
