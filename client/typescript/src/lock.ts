@@ -173,7 +173,7 @@ export class Lock {
   }
 
   async #release(): Promise<void> {
-    this.#held.abort();
+    if (!this.signal.aborted) this.#held.abort(); // the getter notices a lease that has run out
     const lost = (await this.#renewing) ?? this.#held.signal.reason;
     if (lost instanceof LockLostError) throw lost;
 

@@ -239,6 +239,13 @@ virtual("a lock is lost at once after a blocked event loop", async () => {
   assert.equal(requests.length, 1);
 });
 
+virtual("unlock reports a blocked event loop even if the release fails", async () => {
+  const { db } = scripted([ok, json({ code: "permission_denied" }, 403)]);
+  const lock = await db.lock("b", "k", "me");
+  performance.now.mock.mockImplementation(() => 60_000); // no timer has fired yet
+  await assert.rejects(lock.unlock(), LockLostError);
+});
+
 virtual("a lock that may be an old replay is renewed before it is returned", async () => {
   const { db, requests } = scripted([silent, silent, silent, ok], ["a"]);
   const lock = await db.lock("b", "k", "me");
