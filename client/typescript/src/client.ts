@@ -36,6 +36,9 @@ import { Watcher } from "./watch.js";
  *
  * All calls fail over to other nodes, but the client never repeats a write that could then be applied
  * twice. It throws OutcomeUnknownError instead. After a NotAppliedError, nothing has changed.
+ *
+ * A browser, however, may resend a write on its own. There, only `once`, a condition or a transaction
+ * keeps a write from being applied twice.
  */
 export class Client {
   readonly #transport: Transport;
