@@ -147,6 +147,13 @@ func TestEveryFileIsListed(t *testing.T) {
 	}
 }
 
+// The conformance suite installs and uses the same packages.
+func TestReleaseHasTheClients(t *testing.T) {
+	dir := releases(t)[0]
+	assert.FileExists(t, one(t, dir, "rondodb-*-py3-none-any.whl"))
+	assert.FileExists(t, one(t, dir, "rondodb-*.tgz"))
+}
+
 // The SBOM names the binary of the archive, and every module in it with its version and license.
 func TestSBOM(t *testing.T) {
 	dir := releases(t)[0]
