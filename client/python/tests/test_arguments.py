@@ -1,7 +1,7 @@
 import ssl
 from collections.abc import Callable
 from datetime import timedelta
-from typing import TYPE_CHECKING, assert_type
+from typing import TYPE_CHECKING, Any, assert_type
 
 import httpx
 
@@ -54,6 +54,32 @@ class ArgumentTest(ScriptedTest):
             self.script(ok())
             self.db.get("b", key)
             self.assertEqual(self.fake.requests[-1].url.raw_path, b"/v1/kv/b/" + target)
+
+    def test_every_call_sends_its_consistency_levels(self) -> None:
+        read: dict[str, Any] = {"r": "all", "sloppy": False}
+        write: dict[str, Any] = {"w": "all", "dw": 0, "sloppy": False}
+        reads = "r=all&sloppy=false"
+        writes = "w=all&dw=0&sloppy=false"
+        db = self.db
+        calls: list[tuple[Callable[[], object], list[str]]] = [
+            (lambda: db.get("b", "k", **read), [reads]),
+            (lambda: db.get_all("b", ["k"], **read), [reads]),
+            (lambda: list(db.list("b", **read)), [reads]),
+            (lambda: list(db.group("b", "g/", **read)), [reads]),
+            (lambda: list(db.find("b", "year", **read)), [reads]),
+            (lambda: db.put("b", "k", 1, **write), [writes]),
+            (lambda: db.patch("b", "k", {}, **write), [writes]),
+            (lambda: db.delete("b", "k", **write), [writes]),
+            (lambda: db.batch("b", [rondo.Delete("k")], r="all", **write), ["r=all&" + writes]),
+            (lambda: db.update("b", "k", lambda _: 1, r="all", **write), [reads, writes]),
+        ]
+        for i, (call, queries) in enumerate(calls):
+            self.fake.requests.clear()
+            self.script(*[ok(keys=[], receipt={}, results=[{"status": 200}])] * len(queries))
+            call()
+            for request, query in zip(self.fake.requests, queries, strict=True):
+                with self.subTest(i):
+                    self.assertIn(query, request.url.query.decode())
 
     def test_durations(self) -> None:
         self.script(ok(), ok(), ok())

@@ -174,6 +174,29 @@ virtual("arguments that would silently change their meaning are refused", async 
   assert.equal(hosts(), "");
 });
 
+virtual("every call sends its consistency levels", async () => {
+  const read = { r: "all", sloppy: false };
+  const write = { w: "all", dw: 0, sloppy: false };
+  const reads = /r=all&sloppy=false/;
+  const writes = /w=all&dw=0&sloppy=false/;
+  for (const [call, ...queries] of [
+    [(db) => db.get("b", "k", read), reads],
+    [(db) => db.getAll("b", ["k"], read), reads],
+    [(db) => db.list("b", "", read).next(), reads],
+    [(db) => db.group("b", "g/", read).next(), reads],
+    [(db) => db.find("b", "year", read).next(), reads],
+    [(db) => db.put("b", "k", 1, write), writes],
+    [(db) => db.patch("b", "k", {}, write), writes],
+    [(db) => db.delete("b", "k", write), writes],
+    [(db) => db.batch("b", [{ delete: "k" }], { ...read, ...write }), /r=all&w=all&dw=0&sloppy=false/],
+    [(db) => db.update("b", "k", () => 1, { ...read, ...write }), reads, writes],
+  ]) {
+    const { db, requests } = scripted([json({ context: "7", keys: [], receipt: {}, results: [{ status: 200 }] })]);
+    await call(db);
+    for (const [i, query] of queries.entries()) assert.match(requests[i].url.search, query, String(call));
+  }
+});
+
 virtual("value does not hide siblings", async () => {
   const found = await scripted([json(entry("k", 1, 2))]).db.get("b", "k");
   assert.deepEqual(found.values, [1, 2]);
