@@ -110,6 +110,8 @@ func (b *builder) stageClient(language string, sources ...string) (string, error
 	if err != nil {
 		return "", err
 	}
+	readme := &files[len(files)-1]
+	readme.data = []byte(linkToRepository(path.Join("client", language, readme.name), string(readme.data), nil, b.version))
 	license, err := readTrees(b.sourceDir, "LICENSE")
 	if err != nil {
 		return "", err
