@@ -150,6 +150,8 @@ func New(config Config) (*Client, error) {
 		return nil, errors.New("set both User and Password, or neither")
 	case strings.Contains(config.User, ":"):
 		return nil, fmt.Errorf("user %q: a user name must not contain a colon", config.User)
+	case strings.ContainsAny(config.Password, "\r\n"):
+		return nil, errors.New("the password contains a line break: if it comes from a file, trim it")
 	case config.User != "":
 		c.authorization = "Basic " + base64.StdEncoding.EncodeToString([]byte(config.User+":"+config.Password))
 	}

@@ -31,6 +31,7 @@ func TestPasswordStaysEncrypted(t *testing.T) {
 		{"[::1]:7070", nil, "http"},
 		{"LOCALHOST", nil, "http"},
 		{"localhost", func(c *Config) { c.Password = "" }, ""},
+		{"localhost", func(c *Config) { c.Password += "\n" }, ""},
 		{"localhost", func(c *Config) { c.User = "" }, ""},
 		{"localhost", func(c *Config) { c.User = "a:b" }, ""},
 	} {

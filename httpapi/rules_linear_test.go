@@ -176,6 +176,7 @@ func testWriteConditions(c *client) {
 		c.refused(put(ordinary, "1", header...), "consistency=linearizable")
 	}
 	c.refused(put(ordinary, "1", "If-None-Match", "*", "Idempotency-Key", requestID(time.Now())), "If-None-Match: ")
+	c.refused(put(ordinary, "1", "Idempotency-Key", requestID(time.Now())), "the header Idempotency-Key needs")
 	c.refused(put(ordinary, "1", "Rondo-Context", now), "read this key")
 	c.refused(get(ordinary, "Rondo-Context", now), "read this key")
 	c.refused(put("/v1/buckets/"+fresh("b-"), "{}", "If-Match", `"1"`), "one key")

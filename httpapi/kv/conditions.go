@@ -69,7 +69,8 @@ func setWriteConditions(c *call.Call, query *KeyQuery, options *quorum.WriteOpti
 		}
 		options.ID, err = idempotencyKey(header)
 	case len(header["Idempotency-Key"]) > 0 && !isConditional: // clients add one to a condition unasked
-		err = problem.Invalid("Idempotency-Key: this header needs a bucket with consistency=linearizable. In this one, omit it, and retry a write only if it was never sent or its outcome is not_applied; otherwise read the key first")
+		// With api.IdempotencyKeyDetail as its prefix, clients would blame their clocks and retry.
+		err = problem.Invalid("the header Idempotency-Key needs a bucket with consistency=linearizable. In this one, omit it, and retry a write only if it was never sent or its outcome is not_applied; otherwise read the key first")
 	default:
 		err = rejectConditionalHeaders(header, "conditional writes and locks need a linearizable bucket. Set consistency=linearizable on a new bucket before its first write. In this one, Rondo-Context makes a write replace exactly what was read")
 	}

@@ -615,6 +615,8 @@ def _basic_authorization(user: str | None, password: str | None) -> str:
         raise InvalidArgumentError("set both user and password, or neither")
     if ":" in user:
         raise InvalidArgumentError("a user name must not contain a colon")
+    if "\n" in password or "\r" in password:
+        raise InvalidArgumentError("the password has a line break: if it is from a file, strip it")
     return "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()
 
 

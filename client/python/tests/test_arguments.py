@@ -24,6 +24,7 @@ class ArgumentTest(ScriptedTest):
             lambda: rondo.Client("http://ann:secret@a"),
             lambda: rondo.Client("a", user="ann", password="secret"),
             lambda: rondo.Client(user="ann"),
+            lambda: rondo.Client(user="ann", password="secret\n"),
             lambda: rondo.Client(timeout=0),
             lambda: self.db.get("..", "k"),
             lambda: self.db.get("b", ""),

@@ -145,8 +145,9 @@ export class Transport {
 function authorizationOf({ user, password }: Config): string | undefined {
   if (user === undefined && password === undefined) return undefined;
   if (!password) throw invalidArgument("the password is empty: for anonymous access, leave out user and password");
+  if (/[\r\n]/.test(password)) throw invalidArgument("the password has a line break: if it is from a file, trim it");
   if (user === undefined) {
-    if (!/^[ -~]+$/.test(password)) throw invalidArgument("the password has a line break, or is not ASCII");
+    if (!/^[ -~]+$/.test(password)) throw invalidArgument("the password is not printable ASCII");
     return `Bearer ${password}`;
   }
   if (!user || user.includes(":")) throw invalidArgument(`user "${user}": a name is not empty, and has no colon`);

@@ -168,6 +168,7 @@ virtual("arguments that would silently change their meaning are refused", async 
     async () => new Client("a,b"),
     async () => new Client("https://ann:secret@a"),
     async () => new Client("127.0.0.1.example.org", { password: "secret" }),
+    async () => new Client("localhost", { user: "ann", password: "secret\n" }),
   ]) {
     await assert.rejects(call, InvalidArgumentError, String(call));
   }
