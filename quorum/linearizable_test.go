@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -138,6 +139,41 @@ func TestLeaderDies(t *testing.T) {
 		mustWrite(t, holder, key, patch(`{"a":{"$add":1}}`), WriteOptions{})
 		allShow(t, c, key, `{"a":4}`)
 	})
+}
+
+// A leader whose disk stalls leaves its own clients' writes to another owner.
+func TestLeaderDiskStalls(t *testing.T) {
+	for name, regions := range map[string][]string{"one region": {"", "", ""}, "three regions": {"ap", "eu", "us"}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 3)
+				defer c.close()
+				members := slices.Clone(c.layout.Members())
+				for i := range members {
+					members[i].Region = regions[i]
+				}
+				var err error
+				c.layout, err = ring.NewLayout("test", 16, members)
+				require.NoError(t, err)
+				c.adopt(c.layout)
+				settings := request.DefaultBucket
+				settings.Linearizable = true
+				require.NoError(t, c.node(1).buckets.Set(t.Context(), "locks", settings))
+				key := ring.NewKey("locks", "k")
+
+				first := mustWrite(t, c.node(1), key, object(`{"a":0}`), WriteOptions{})
+				index := slices.IndexFunc(members, func(m ring.Member) bool { return m.Name == first.Receipt.Coordinator })
+				leader := c.nodes[members[index].ID]
+				leader.store.set(func() {
+					leader.store.cold = true
+					leader.store.stuck = time.Now().Add(time.Minute)
+				})
+				mustWrite(t, leader, key, patch(`{"a":{"$add":1}}`), WriteOptions{})
+				time.Sleep(2 * time.Minute)
+				allShow(t, c, key, `{"a":1}`)
+			})
+		})
+	}
 }
 
 // No write counts on an owner that may have lost its promises.
