@@ -425,3 +425,36 @@ func TestExpiredDocumentIsNotRevivedByAConcurrentWrite(t *testing.T) {
 		allShow(t, c, key, `{"a":1,"b":1}`)
 	})
 }
+
+// The read before a write need not include the coordinator's own replica, on which the write builds too.
+func TestExpiredDocumentIsNotRevivedByItsOnlyReplica(t *testing.T) {
+	for _, name := range []string{"missing", "recreated"} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, key := newMerging(t, 3)
+				defer c.close()
+				owners := c.owners(key)
+				c.setFates(func(ring.NodeID, ring.NodeID, string) fate { return fate{dropRequest: true} })
+				session := patch(`{"user":"ann"}`)
+				session.TTL = time.Minute
+				mustWrite(t, owners[0], key, session, WriteOptions{W: 1})
+				time.Sleep(2 * time.Minute)
+				c.setFates(func(ring.NodeID, ring.NodeID, string) fate { return fate{} })
+				if name == "recreated" {
+					mustWrite(t, owners[1], key, patch(`{"n":0}`), WriteOptions{W: 1})
+					time.Sleep(time.Second)
+				}
+
+				slow := owners[0].store
+				slow.set(func() {
+					slow.cold = true
+					slow.stuck = time.Now().Add(time.Second)
+				})
+				extension := patch(`{"n":1}`)
+				extension.TTL = time.Hour
+				mustWrite(t, owners[0], key, extension, WriteOptions{})
+				allShow(t, c, key, `{"n":1}`)
+			})
+		})
+	}
+}

@@ -2,6 +2,7 @@ package version
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/rondodb/rondo/api"
@@ -66,6 +67,11 @@ func (w *Write) applyToDocument(stored vclock.Object, timestampFloor uint64) (vc
 		old.Clock = old.Clock.Join(replaced.Clock)
 	}
 	now := w.Now()
+	if w.dependsOnUnreadExpiry(old, Nanos(now)) {
+		e := request.Reject(api.CodeQuorumUnavailable, "this replica has an expired version of the document that the read before the write did not find: nothing was written")
+		e.Retry = request.RetryOnOtherOwner
+		return vclock.Object{}, e
+	}
 	timestamp, err := NextTimestamp(now, max(old.MaxTime(), replaced.Time, timestampFloor))
 	if err != nil {
 		return vclock.Object{}, timestampError(err)
@@ -104,6 +110,17 @@ func (w *Write) applyToDocument(stored vclock.Object, timestampFloor uint64) (vc
 		w.Created.Expiry = expiry
 	}
 	return object, nil
+}
+
+// dependsOnUnreadExpiry reports whether the write would build on a version that seems to have expired,
+// without the clocks of a majority to decide that. The read skips the local replica if that is slow.
+func (w *Write) dependsOnUnreadExpiry(object vclock.Object, now uint64) bool {
+	if w.Base.Now != 0 || w.ReplacesDocument() {
+		return false
+	}
+	return slices.ContainsFunc(object.Siblings, func(s vclock.Sibling) bool {
+		return s.Expired(now) && !s.IsDelete() && !w.Base.Object.Clock.Contains(s.Dot)
+	})
 }
 
 // currentDocument returns the document that a change applies to. It is empty if it has expired, and
