@@ -39,7 +39,7 @@ func (b *batch) isSingleRestore() bool {
 //
 // Data that was once acknowledged must be restorable whatever the limits and clocks of this cluster
 // are. But only an admin may go beyond what a PUT can do. Otherwise any writer could evade
-// --max-value, or make a key reject all idempotency keys for years.
+// --max-value, or give a key a revision that keeps it from being garbage collected for years.
 func (h *Handlers) restoreValue(c *call.Call, values []api.Value) (request.Value, error) {
 	versions := make([]vclock.Sibling, len(values))
 	for i := range values {

@@ -39,8 +39,8 @@ type metadata struct {
 	marks []ChangeMark
 
 	// evictedUpTo is the time of the newest ID that was dropped from requests, or that a restored value
-	// may include. It is compared only with the times in other IDs, so no clock skew can cause a request
-	// to be applied twice.
+	// may include. It is compared only with the times in other IDs, so no clock skew can cause an evicted
+	// request to be applied twice.
 	evictedUpTo uint64
 
 	// collectedUpTo is the time up to which the key may have had requests before it was last garbage

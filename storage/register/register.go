@@ -114,8 +114,9 @@ func ApplyChange(object vclock.Object, ballot Ballot, wallClock, after uint64, c
 		result.Err = err
 	case next != nil:
 		// A revision is later than the IDs of all requests that contributed to it. So a restored value
-		// includes no request with an ID later than its old revision.
-		meta.evictedUpTo = max(meta.evictedUpTo, change.Restored)
+		// includes no request with an ID later than its old revision. That revision may come from a wrong
+		// clock, and must not block all requests until then: no accepted ID is beyond MaxAhead.
+		meta.evictedUpTo = max(meta.evictedUpTo, min(change.Restored, wallClock+uint64(MaxAhead)))
 		after = max(after, change.Restored)
 		advance(*next)
 		result.Applied = meta.marks[0]

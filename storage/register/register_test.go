@@ -46,6 +46,24 @@ func TestDeleteOfNothing(t *testing.T) {
 	assert.False(t, o.Siblings[0].Tombstone, "repeated")
 }
 
+// A backup can hold a revision from a wrong clock, which transactions have passed on to many keys.
+func TestRestoreOfFutureRevision(t *testing.T) {
+	now := time.Date(2026, 12, 24, 0, 0, 0, 0, time.UTC)
+	revision := uint64(now.AddDate(1, 0, 0).UnixNano())
+	apply := func(*vclock.Sibling) (vclock.Sibling, error) { return vclock.Sibling{}, nil }
+	restored, result, err := ApplyChange(vclock.Object{}, FirstBallot(1), uint64(now.UnixNano()), 0, Change{Restored: revision, Apply: apply})
+	require.NoError(t, err)
+	assert.Greater(t, result.Revision, revision)
+
+	later := now.Add(MaxAhead + time.Second)
+	write := func(id ID) error {
+		_, _, err := ApplyChange(restored, FirstBallot(1), uint64(later.UnixNano()), 0, Change{ID: id, Apply: apply})
+		return err
+	}
+	assert.NoError(t, write(nameAt(t, later, 1)), "a new request")
+	assert.ErrorIs(t, write(nameAt(t, now.Add(MaxAhead-time.Second), 2)), ErrForgotten, "a request that the value may include")
+}
+
 // TestClockThatWasAhead checks that requests with IDs are still applied, and only once, after a
 // leader with a wrong clock has changed the register.
 func TestClockThatWasAhead(t *testing.T) {
