@@ -238,8 +238,9 @@ func (r *writeResult) attributes(returnValues string) item.Item {
 	return nil
 }
 
-// evaluate returns what the write does to an item, which is nil if it does not exist.
-func (w *write) evaluate(old item.Item, maxValue int64) writeResult {
+// evaluate returns what the write does to an item, which is nil if it does not exist. A short update can
+// build an item of many megabytes, so it first asks reserve for the memory; see expression.Update.Apply.
+func (w *write) evaluate(old item.Item, maxValue int64, reserve func(bytes int64) error) writeResult {
 	if !w.condition.Matches(old) {
 		failed := newError(conditionalCheckFailed, api.CodePreconditionFailed, "The conditional request failed")
 		if w.returnsFailedItem {
@@ -258,13 +259,19 @@ func (w *write) evaluate(old item.Item, maxValue int64) writeResult {
 	if old == nil {
 		base = w.key
 	}
-	updated, err := w.update.Apply(base)
+	updated, err := w.update.Apply(base, reserve)
 	if err != nil {
 		return writeResult{err: err}
 	}
 	if size := updated.Item.Size(); size > item.MaxSize {
 		return writeResult{err: item.Errorf("Item size to update has exceeded the maximum allowed size: the item would have %d bytes, but the limit is %d", size, item.MaxSize)}
 	}
-	value, err := w.table.encodeItem(updated.Item, maxValue)
-	return writeResult{err: err, old: old, new: updated.Item, updated: updated, value: value}
+	size, err := w.table.checkStorable(updated.Item, maxValue)
+	if err != nil {
+		return writeResult{err: err}
+	}
+	if err := reserve(size); err != nil {
+		return writeResult{err: err}
+	}
+	return writeResult{old: old, new: updated.Item, updated: updated, value: valueOf(updated.Item, size)}
 }

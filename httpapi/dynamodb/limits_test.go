@@ -2,6 +2,7 @@ package dynamodb
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/cluster/table/item"
 	"github.com/rondodb/rondo/httpapi/call"
+	"github.com/rondodb/rondo/httpapi/dynamodb/expression"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -72,6 +74,34 @@ func TestRoundsAreChargedToUsers(t *testing.T) {
 		wantThrottled("shared")
 		assert.NoError(t, (<-other).err, "another user's write")
 	})
+}
+
+// Each of these updates has a few kilobytes, and would allocate about 10 MB.
+func TestUpdateReservesMemoryBeforeItGrows(t *testing.T) {
+	for _, c := range []struct{ operand, element string }{
+		{":v", `{"N":"1e125"}`},
+		{"list_append(:v,:v)", `{"NULL":true}`},
+	} {
+		r := item.NewReader(`{":v":{"L":[` + strings.Repeat(c.element+",", 499) + c.element + `]}}`)
+		placeholders := &expression.Placeholders{Values: r.Item()}
+		var actions []string
+		for i := range 150 {
+			actions = append(actions, fmt.Sprintf("a%d=%s", i, c.operand))
+		}
+		update, err := expression.ParseUpdate("SET "+strings.Join(actions, ","), placeholders)
+		require.NoError(t, err)
+		w := &write{table: counterTable, update: update}
+
+		overloaded := request.OverloadedError(request.TooManyBytes)
+		result := w.evaluate(nil, 16<<20, func(bytes int64) error {
+			if bytes > 1<<20 {
+				return overloaded
+			}
+			return nil
+		})
+		assert.ErrorIs(t, result.err, overloaded, c.operand)
+		assert.Zero(t, cap(result.value.Bytes), c.operand)
+	}
 }
 
 func TestRoundsAreNotThrottledByTheirOwnRequest(t *testing.T) {

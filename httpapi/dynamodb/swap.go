@@ -283,6 +283,12 @@ func (r *round) read(ctx context.Context) (vclock.Object, item.Item, error) {
 func (r *round) evaluate(current item.Item, reserved int64) (final *request.Value) {
 	r.results = make([]writeResult, len(r.waiters))
 	limit := reserved + maxRoundBytes
+	reserve := func(bytes int64) error {
+		if !r.memory.TryGrow(reserved + bytes) {
+			return request.OverloadedError(request.TooManyBytes)
+		}
+		return nil
+	}
 	for i, w := range r.waiters {
 		if reserved >= limit {
 			r.postponeFrom(i)
@@ -292,17 +298,17 @@ func (r *round) evaluate(current item.Item, reserved int64) (final *request.Valu
 			continue // its request has been told that nothing was written
 		}
 		result := &r.results[i]
-		*result = w.write.evaluate(current, r.config.MaxValue)
+		*result = w.write.evaluate(current, r.config.MaxValue, reserve)
 		if !result.changesItem() {
 			continue
 		}
 
-		needed := reserved + item.Footprint(result.value.Bytes)
-		if !r.memory.TryGrow(needed) {
-			*result = writeResult{err: request.OverloadedError(request.TooManyBytes)}
+		needed := item.Footprint(result.value.Bytes)
+		if err := reserve(needed); err != nil {
+			*result = writeResult{err: err}
 			continue
 		}
-		reserved = needed
+		reserved += needed
 		current = result.new
 		final = &result.value
 	}

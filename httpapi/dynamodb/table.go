@@ -174,13 +174,26 @@ func (t *table) encodeItem(it item.Item, maxValue int64) (request.Value, error) 
 	if it == nil {
 		return request.Value{Delete: true}, nil
 	}
-	if err := t.CheckItem(it); err != nil {
+	size, err := t.checkStorable(it, maxValue)
+	if err != nil {
 		return request.Value{}, err
 	}
-	const punctuation = 8 // bytes around each attribute, which is enough for most
-	stored := it.AppendStored(make([]byte, 0, it.Size()+punctuation*(1+len(it))))
-	if int64(len(stored)) > maxValue {
-		return request.Value{}, item.Errorf("Item size has exceeded the maximum allowed size: the item has %d bytes as JSON, but this node's limit is %d (--max-value)", len(stored), maxValue)
+	return valueOf(it, size), nil
+}
+
+// checkStorable validates an item, and returns the size of its stored form in bytes.
+func (t *table) checkStorable(it item.Item, maxValue int64) (int64, error) {
+	if err := t.CheckItem(it); err != nil {
+		return 0, err
 	}
-	return request.Value{ContentType: vclock.TypeJSON, Bytes: stored}, nil
+	size := int64(it.StoredSize())
+	if size > maxValue {
+		return 0, item.Errorf("Item size has exceeded the maximum allowed size: the item has %d bytes as JSON, but this node's limit is %d (--max-value)", size, maxValue)
+	}
+	return size, nil
+}
+
+// valueOf returns the value to store for an item whose stored form has size bytes.
+func valueOf(it item.Item, size int64) request.Value {
+	return request.Value{ContentType: vclock.TypeJSON, Bytes: it.AppendStored(make([]byte, 0, size))}
 }

@@ -107,6 +107,7 @@ func TestGoldenForms(t *testing.T) {
 	assert.Equal(t, storedExample, string(it.AppendStored(nil)))
 	assert.Equal(t, wireExample, string(it.AppendWire(nil)))
 	assert.Equal(t, 37, it.Size())
+	assert.Equal(t, len(storedExample), it.StoredSize())
 	assert.Equal(t, "m498874~p4993", SortKeyText(number(t, "-12.5"))+SortKeyText(number(t, "0.03")))
 }
 
@@ -147,6 +148,7 @@ func FuzzItem(f *testing.F) {
 }
 
 func checkRoundTrips(t *testing.T, it Item) {
+	require.Len(t, it.AppendStored(nil), it.StoredSize())
 	for _, form := range []struct {
 		encoded []byte
 		decode  func(string) (Item, error)

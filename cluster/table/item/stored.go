@@ -58,6 +58,54 @@ func (v *Value) AppendStored(dst []byte) []byte {
 	return append(dst, ']')
 }
 
+// StoredSize returns the length of the stored form, which can be 40 times Size.
+func (it Item) StoredSize() int {
+	size := len("{}") + max(len(it)-1, 0)
+	for i := range it {
+		size += quotedLength(it[i].Name) + len(":") + it[i].Value.storedSize()
+	}
+	return size
+}
+
+func (v *Value) storedSize() int {
+	switch v.Type {
+	case String:
+		return quotedLength(v.IndexText())
+	case Binary:
+		return quotedLength(binaryMarker) + sortedBase64.EncodedLen(len(v.Text))
+	case Number, Bool:
+		return len(v.Text)
+	case Null:
+		return len("null")
+	case Map:
+		return v.Fields.StoredSize()
+	}
+
+	size := len("[]") + max(len(v.Elements)-1, 0)
+	if v.Type.IsSet() {
+		size += len(setMarkers[v.Type]) + len(",")
+	}
+	for i := range v.Elements {
+		size += v.Elements[i].storedSize()
+	}
+	return size
+}
+
+// quotedLength returns how many bytes AppendString appends.
+func quotedLength(s string) int {
+	length := len(`""`)
+	var escaped [len(escapedMarker)]byte
+	for {
+		plain := plainLength(s)
+		length += plain
+		if plain == len(s) {
+			return length
+		}
+		length += len(appendEscaped(escaped[:0], s[plain:plain+1]))
+		s = s[plain+1:]
+	}
+}
+
 // IndexText returns a value of an ordered type as a query on a field index must name it.
 func (v *Value) IndexText() string {
 	switch {

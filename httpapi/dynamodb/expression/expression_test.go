@@ -111,7 +111,7 @@ func TestUpdates(t *testing.T) {
 		update, err := ParseUpdate(test.text, placeholders(t))
 		require.NoError(t, err, test.text)
 		before := stored(t, test.before)
-		result, err := update.Apply(before)
+		result, err := update.Apply(before, unlimited)
 		require.NoError(t, err, test.text)
 		got := [...]string{format(before), format(result.Item), format(result.UpdatedOld()), format(result.UpdatedNew())}
 		if want := [...]string{test.before, test.after, test.updatedOld, test.updatedNew}; got != want {
@@ -133,7 +133,7 @@ func TestInvalidUpdates(t *testing.T) {
 	} {
 		update, err := ParseUpdate(text, placeholders(t))
 		if err == nil {
-			_, err = update.Apply(stored(t, example))
+			_, err = update.Apply(stored(t, example), unlimited)
 		}
 		wantError(t, text, err, message)
 	}
@@ -143,7 +143,7 @@ func TestUpdateCannotRepeatALongList(t *testing.T) {
 	text := "SET l = " + strings.Repeat("list_append(l,if_not_exists(x,", 100) + "l" + strings.Repeat("))", 100)
 	update, err := ParseUpdate(text, placeholders(t))
 	require.NoError(t, err)
-	_, err = update.Apply(stored(t, `{"l":[`+strings.Repeat("0,", 1000)+`0]}`))
+	_, err = update.Apply(stored(t, `{"l":[`+strings.Repeat("0,", 1000)+`0]}`), unlimited)
 	wantError(t, text, err, "exceeded the maximum allowed size")
 }
 
@@ -209,7 +209,7 @@ func FuzzExpression(f *testing.F) {
 			checkCanonical(t, projection.Apply(it))
 		}
 		if update, err := ParseUpdate(text, placeholders(t)); err == nil {
-			if result, err := update.Apply(it); err == nil && result.Item.CheckLimits() == nil {
+			if result, err := update.Apply(it, unlimited); err == nil && result.Item.CheckLimits() == nil {
 				checkCanonical(t, result.Item)
 				checkCanonical(t, result.UpdatedOld())
 				result.UpdatedNew()

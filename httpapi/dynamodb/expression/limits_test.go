@@ -10,6 +10,8 @@ import (
 	"github.com/rondodb/rondo/cluster/table/item"
 )
 
+func unlimited(int64) error { return nil }
+
 func TestUpdateCannotRepeatALargeValue(t *testing.T) {
 	old := stored(t, `{"l":["`+strings.Repeat("x", item.MaxSize/2)+`"]}`)
 	var copies []string
@@ -20,7 +22,7 @@ func TestUpdateCannotRepeatALargeValue(t *testing.T) {
 	for _, actions := range []string{strings.Join(copies, ","), nested} {
 		update, err := ParseUpdate("SET "+actions, &Placeholders{})
 		require.NoError(t, err)
-		_, err = update.Apply(old)
+		_, err = update.Apply(old, unlimited)
 		wantError(t, actions, err, "exceeded the maximum allowed size")
 	}
 }

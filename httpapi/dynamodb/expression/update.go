@@ -156,13 +156,16 @@ func (r *Result) UpdatedOld() item.Item { return r.update.paths.project(r.old) }
 func (r *Result) UpdatedNew() item.Item { return r.update.paths.project(r.Item) }
 
 // Apply applies the update to an item. All operands and list indexes refer to the old item.
-func (u *Update) Apply(old item.Item) (Result, error) {
+//
+// Before it builds a list or a set, it calls reserve with the bytes of memory for all of them so far. It
+// returns an error of reserve unchanged.
+func (u *Update) Apply(old item.Item, reserve func(bytes int64) error) (Result, error) {
 	result := Result{Item: old, update: u, old: old}
 	if len(u.actions) == 0 {
 		return result, nil
 	}
 
-	e := evaluator{old: old}
+	e := evaluator{old: old, reserve: reserve}
 	result.values = make([]item.Value, len(u.actions))
 	for i := range u.actions {
 		var err error
@@ -237,7 +240,8 @@ func (r *Result) rewriteList(tree *pathTree, list item.Value) (item.Value, error
 
 // evaluator computes the new values of one update.
 type evaluator struct {
-	old item.Item
+	old     item.Item
+	reserve func(bytes int64) error
 
 	// copiedElements counts the elements of all lists and sets built so far. Without a limit, a short
 	// expression could repeat a long list hundreds of times before the item's size is checked.
@@ -289,6 +293,10 @@ func (e *evaluator) combine(a, b item.Value) (item.Value, error) {
 	e.copiedElements += len(a.Elements) + len(b.Elements)
 	if e.copiedElements > item.MaxSize {
 		return item.Value{}, item.Errorf("Item size to update has exceeded the maximum allowed size: the update builds lists or sets with more than %d elements", item.MaxSize)
+	}
+	const bytesPerElement = 72 // the size of an item.Value
+	if err := e.reserve(bytesPerElement * int64(e.copiedElements)); err != nil {
+		return item.Value{}, err
 	}
 	if a.Type.IsSet() {
 		return item.Union(a, b), nil
