@@ -103,6 +103,23 @@ func TestInvalidTransaction(t *testing.T) {
 	c.ok(transactWrite, transactItems(many[:100]...)+`,"ClientRequestToken":"$T"`)
 }
 
+// The request has 12 KB, and each update builds an item of 2.5 MB.
+func TestTransactionStopsBuildingItemsAtItsLimit(t *testing.T) {
+	c := newTable(t, simpleTable)
+	var assignments []string
+	for i := range 140 {
+		assignments = append(assignments, fmt.Sprintf("a%d=:v", i))
+	}
+	list := strings.Repeat(`{"N":"1e125"},`, 139) + `{"N":"1e125"}`
+	grow := fmt.Sprintf(`"UpdateExpression":"SET %s","ExpressionAttributeValues":{":v":{"L":[%s]}}`, strings.Join(assignments, ","), list)
+	actions := []string{actionOn("Update", "a", grow), actionOn("Update", "b", grow), actionOn("Update", "c", grow)}
+
+	c.invalid(transactWrite, transactItems(actions...), "its updated items have more than that")
+	actions = append(actions, actionOn("Update", "d", grow, `"ConditionExpression":"attribute_exists(pk)"`))
+	c.fails(transactWrite, transactItems(actions...), "TransactionCanceledException", "[None, None, None, ConditionalCheckFailed]")
+	assert.Empty(t, c.readAll("Scan", ""))
+}
+
 func TestClientRequestToken(t *testing.T) {
 	c := newTable(t, simpleTable)
 	const token = `,"ClientRequestToken":"$T"`
