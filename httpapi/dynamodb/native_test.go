@@ -127,6 +127,11 @@ func TestBucketSettingsOfATable(t *testing.T) {
 	c.ok("DeleteTable", "")
 }
 
+func TestSchemaWithAnInvalidTimeIsRefused(t *testing.T) {
+	const settings = `{"consistency":"linearizable","group":"/","table":{"id":"1","created":"2026-01-01T00:00:00+24:00","key":{"partition":{"name":"pk","type":"S"}},"billing_mode":"PAY_PER_REQUEST"}}`
+	newClient(t).nativeFails(http.MethodPut, "/v1/buckets/$T", settings, http.StatusBadRequest, "2026-01-01T00:00:00+24:00")
+}
+
 func TestRestoreRecreatesATable(t *testing.T) {
 	race.SkipSlow(t)
 	t.Parallel()

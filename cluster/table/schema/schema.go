@@ -199,6 +199,16 @@ func (t *Table) Check() error {
 	if len(t.TTLAttribute) > maxNameLength {
 		return item.ConstraintError("AttributeName", t.TTLAttribute, "have length from 1 to %d bytes", maxNameLength)
 	}
+	return t.checkTimes()
+}
+
+// checkTimes rejects times that encoding/json decodes but cannot encode, such as those with the offset +24:00.
+func (t *Table) checkTimes() error {
+	for _, at := range []time.Time{t.Created, t.SwitchedToPayPerRequest, t.ClassChanged} {
+		if _, err := at.MarshalJSON(); err != nil {
+			return item.Errorf("the time %s is invalid: use a time in UTC", at.Format(time.RFC3339))
+		}
+	}
 	return nil
 }
 

@@ -60,7 +60,7 @@ func Now() time.Time { return time.Now().UTC().Truncate(time.Millisecond) }
 
 // Encode returns the setting "table". Equal schemas have equal encodings.
 func (t *Table) Encode() string {
-	encoded, _ := json.Marshal(t) // cannot fail: each time is the present, or was decoded from JSON
+	encoded, _ := json.Marshal(t) // cannot fail for a schema that passes Check
 	return string(encoded)
 }
 
