@@ -169,6 +169,10 @@ func (x *operationCall) applyWrite(w *write) error {
 	} else {
 		result = x.service.swaps.apply(x.ctx, key, w, &x.Memory)
 	}
+	if result.failedItemBytes > 0 {
+		// The round has released its memory, and the client may take minutes to read the item.
+		return cmp.Or(x.reserve(result.failedItemBytes), result.err)
+	}
 	if result.err != nil {
 		return result.err
 	}
@@ -218,6 +222,8 @@ type writeResult struct {
 	new     item.Item
 	updated expression.Result // of UpdateItem
 	value   request.Value     // the stored form of new
+
+	failedItemBytes int64 // the memory for the item in err; 0 if it has none
 }
 
 // changesItem reports whether anything has to be stored.

@@ -16,6 +16,7 @@ import (
 	"github.com/rondodb/rondo/cluster/table/item"
 	"github.com/rondodb/rondo/httpapi/call"
 	"github.com/rondodb/rondo/httpapi/dynamodb/expression"
+	"github.com/rondodb/rondo/httpapi/kv"
 	"github.com/rondodb/rondo/internal/budget"
 	"github.com/rondodb/rondo/quorum"
 	"github.com/rondodb/rondo/quorum/request"
@@ -102,6 +103,35 @@ func TestUpdateReservesMemoryBeforeItGrows(t *testing.T) {
 		assert.ErrorIs(t, result.err, overloaded, c.operand)
 		assert.Zero(t, cap(result.value.Bytes), c.operand)
 	}
+}
+
+type writableNode struct{ kv.Node }
+
+func (writableNode) ReadOnlyReason() string { return "" }
+
+func TestItemOfAFailedConditionIsCharged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stored := []byte(`{"pk":"a","l":[` + strings.Repeat("0,", 1000) + `0]}`)
+		c := &counterRegister{}
+		c.apply(request.Value{ContentType: "application/json", Bytes: stored}, quorum.WriteOptions{})
+		memory := budget.New(8 << 20)
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		x := &operationCall{
+			Call:    &call.Call{Key: "a/", Memory: memory.NewShare()},
+			service: &Service{swaps: c.newNode("a")},
+			config:  &Config{Node: writableNode{}},
+			ctx:     ctx,
+		}
+		x.params.returnOnFailure = "ALL_OLD"
+		var err error
+		x.params.condition, err = expression.ParseCondition("ConditionExpression", "attribute_not_exists(pk)", &expression.Placeholders{})
+		require.NoError(t, err)
+
+		err = x.applyWrite(&write{table: counterTable})
+		require.ErrorContains(t, err, conditionalCheckFailed)
+		assert.Equal(t, item.Footprint(stored), memory.Used(), "bytes charged while the response is sent")
+	})
 }
 
 func TestRoundsAreNotThrottledByTheirOwnRequest(t *testing.T) {

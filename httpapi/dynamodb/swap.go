@@ -283,6 +283,7 @@ func (r *round) read(ctx context.Context) (vclock.Object, item.Item, error) {
 func (r *round) evaluate(current item.Item, reserved int64) (final *request.Value) {
 	r.results = make([]writeResult, len(r.waiters))
 	limit := reserved + maxRoundBytes
+	currentBytes := reserved
 	reserve := func(bytes int64) error {
 		if !r.memory.TryGrow(reserved + bytes) {
 			return request.OverloadedError(request.TooManyBytes)
@@ -299,6 +300,9 @@ func (r *round) evaluate(current item.Item, reserved int64) (final *request.Valu
 		}
 		result := &r.results[i]
 		*result = w.write.evaluate(current, r.config.MaxValue, reserve)
+		if w.write.returnsFailedItem && hasCode(result.err, api.CodePreconditionFailed) {
+			result.failedItemBytes = currentBytes
+		}
 		if !result.changesItem() {
 			continue
 		}
@@ -310,6 +314,7 @@ func (r *round) evaluate(current item.Item, reserved int64) (final *request.Valu
 		}
 		reserved += needed
 		current = result.new
+		currentBytes = needed
 		final = &result.value
 	}
 	return final
