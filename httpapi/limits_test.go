@@ -289,6 +289,23 @@ func TestExplanationsTakeMemory(t *testing.T) {
 	})
 }
 
+// So are the values that a write returns.
+func TestReturnedValuesTakeMemory(t *testing.T) {
+	f := newReplica(t)
+	f.put = func(context.Context, ring.Key, request.Value, quorum.WriteOptions) (quorum.WriteResult, error) {
+		return quorum.WriteResult{Object: largeObject(), Receipt: f.receipt(2)}, nil
+	}
+	inBubble(t, f, func(c *Config) { c.Memory = budget.New(1 << 20) }, func(t *testing.T, p *pipes, s *Server) {
+		stalled := p.hold(rawRequest("", "DELETE /v1/kv/b/k?return=value", ""))
+		defer stalled.Close()
+		assert.EqualValues(t, 1<<20, s.config.Memory.Used(), "bytes held")
+
+		_, body, err := p.ask("DELETE", "/v1/kv/b/k?return=value", "")
+		require.NoError(t, err)
+		assert.Contains(t, body, `"outcome":"unknown"`)
+	})
+}
+
 // largeObject has a value of 1 MiB.
 func largeObject() vclock.Object {
 	o, _ := vclock.Object{}.Put(testActor, vclock.Clock{}, vclock.Sibling{

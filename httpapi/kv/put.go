@@ -131,6 +131,16 @@ func (h *Handlers) writeAndRespond(c *call.Call, query *KeyQuery, value request.
 	}
 
 	c.LogDetails.Replicas = result.Receipt.Replicas
+
+	// A small write can return large values, and the client may take minutes to read them. The code is not
+	// "overloaded", after which clients repeat a write.
+	if !c.Memory.TryGrow(totalValueBytes(result.Object)) {
+		return &request.Error{
+			Code:    api.CodeQuorumUnavailable,
+			Outcome: api.Unknown,
+			Detail:  "the write was applied, but this node has no memory to return its values: read the key",
+		}
+	}
 	sendWriteResult(c, query, &value, &result)
 	return nil
 }
