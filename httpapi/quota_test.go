@@ -198,3 +198,17 @@ func TestConnectionLimit(t *testing.T) {
 	assert.Equal(t, 1, strings.Count(got, "\n"), "the log has")
 	assert.Contains(t, got, "LimitNOFILE", "the log has")
 }
+
+func TestAnonymousClientsHaveAShareInTheCoordinator(t *testing.T) {
+	f := newReplica(t)
+	f.addUser(t, "shop", time.Time{}, "write orders")
+	var user string
+	f.get = func(ctx context.Context, _ ring.Key, _ quorum.ReadOptions) (quorum.ReadResult, error) {
+		user = request.UserOf(ctx)
+		return quorum.ReadResult{Object: oneValue("x"), Receipt: f.receipt(2)}, nil
+	}
+	inBubble(t, f, func(c *Config) { c.Anonymous = auth.Read }, func(t *testing.T, p *pipes, _ *Server) {
+		assert.Equal(t, http.StatusOK, p.status(rawRequest("", "GET /v1/kv/files/k", "")))
+		assert.NotEmpty(t, user)
+	})
+}

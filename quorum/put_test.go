@@ -436,6 +436,32 @@ func TestContextAtTheEndOfTimeIsRefused(t *testing.T) {
 	})
 }
 
+func TestOneUserCannotTakeAllListings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		coordinator := c.nodes[c.ids[0]].coordinator
+		c.setFates(func(_, _ ring.NodeID, _ string) fate { return fate{delay: 100 * time.Millisecond} })
+		list := func(user string) error {
+			_, err := coordinator.List(request.WithUser(t.Context(), user), "b", ListOptions{Limit: 1})
+			return err
+		}
+
+		limit := coordinator.lists.limit
+		done := make(chan error, limit)
+		for range limit {
+			go func() { done <- list("greedy") }()
+		}
+		synctest.Wait()
+		assert.NoError(t, list("other"))
+
+		for range limit {
+			<-done
+		}
+		assert.NoError(t, list("greedy"), "afterwards")
+	})
+}
+
 func TestOverload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)

@@ -1,6 +1,7 @@
 package call
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"log/slog"
@@ -22,6 +23,10 @@ import (
 
 // maxRequestID is the longest X-Request-Id header, in bytes, that is accepted from a client.
 const maxRequestID = 128
+
+// anonymousName stands for all anonymous clients in the coordinator's limits, where "" is exempt. No
+// user can have this name.
+const anonymousName = "(anonymous)"
 
 // maxPooledBuffer is the capacity in bytes up to which a buffer is kept for the next request.
 const maxPooledBuffer = 64 << 10
@@ -287,7 +292,7 @@ func (c *Call) Context() (context.Context, context.CancelFunc) {
 	}
 	parent := c.Request.Context()
 	if c.account != nil && c.User != nil {
-		parent = request.WithUser(parent, c.User.Name)
+		parent = request.WithUser(parent, cmp.Or(c.User.Name, anonymousName))
 	}
 	ctx, cancel := deadline.NewContext(parent, end)
 
