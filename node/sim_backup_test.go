@@ -287,17 +287,24 @@ func TestIncrementalBackupAfterChangeOfBucket(t *testing.T) {
 
 // The backup must not keep the unchanged keys of the dropped bucket, which would look complete.
 func TestIncrementalBackupDuringDropOfBucket(t *testing.T) {
-	withBackups(t, "cluster 3", func(t *testing.T, b *backupTest) {
-		b.put("a/k", "1")
-		b.put("b/unchanged", "1")
-		b.backUp()
+	for _, consistency := range []string{"default", api.Linearizable} {
+		t.Run(consistency, func(t *testing.T) {
+			withBackups(t, "cluster 3", func(t *testing.T, b *backupTest) {
+				if consistency == api.Linearizable { // the drop then changes the immutable settings too
+					b.createBucket("b", `{"consistency":"linearizable"}`)
+				}
+				b.put("a/k", "1")
+				b.put("b/unchanged", "1")
+				b.backUp()
 
-		b.put("b/changed", "1")
-		b.afterPages = []func(){func() { b.ok("n1", http.MethodDelete, "buckets/b?drop=true", "") }}
-		_, values := b.backUp()
-		require.Empty(t, b.afterPages)
-		assert.Equal(t, []string{"a/k"}, slices.Sorted(maps.Keys(values)))
-	})
+				b.put("b/changed", "1")
+				b.afterPages = []func(){func() { b.ok("n1", http.MethodDelete, "buckets/b?drop=true", "") }}
+				_, values := b.backUp()
+				require.Empty(t, b.afterPages)
+				assert.Equal(t, []string{"a/k"}, slices.Sorted(maps.Keys(values)))
+			})
+		})
+	}
 }
 
 func TestIncrementalBackupHoldsCommittedTransactionWithLocks(t *testing.T) {

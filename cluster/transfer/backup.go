@@ -338,7 +338,7 @@ func (b *Backup) writeBucket(ctx context.Context, retries retrier, plan *readPla
 	}
 	progress()
 	if saved, isInherited := plan.inherited[name]; isInherited && wasRecreated(settings, saved) {
-		return errRecreated
+		return errInheritedOutdated
 	}
 
 	if _, isListed := plan.listed[name]; isListed {
