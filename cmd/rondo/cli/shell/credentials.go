@@ -28,7 +28,7 @@ type Credentials struct {
 	PasswordFile string // --password-file
 	SecretFile   string // --secret-file: authenticates as admin, and provides the cluster's CA
 	CA           string // --ca: file with CA certificates
-	PlainHTTP    bool   // --plain-http: allow sending the password without TLS
+	PlainHTTP    bool   // --plain-http: see client.Config.PlainHTTP
 }
 
 // envPassword has no corresponding flag, because other users can see command-line arguments.
@@ -47,7 +47,7 @@ func (s *Session) AddCredentialFlags(root *cobra.Command) {
 	flags.StringVar(&s.PasswordFile, "password-file", "", "`FILE` with the user's password (env RONDO_PASSWORD_FILE)")
 	flags.StringVar(&s.SecretFile, "secret-file", "", "`FILE` with the cluster secret; verifies the nodes and, without --user, authenticates as admin (env RONDO_SECRET_FILE)")
 	flags.StringVar(&s.CA, "ca", "", "`FILE` with the CA certificate that \"rondo ca\" prints (env RONDO_CA, default: derived from the cluster secret, or the system's trust store)")
-	flags.BoolVar(&s.PlainHTTP, "plain-http", false, "allow sending the password to other machines without TLS (RONDO_PLAIN_HTTP applies only to nodes)")
+	flags.BoolVar(&s.PlainHTTP, "plain-http", false, "allow http:// addresses of other machines despite a password, secret or CA (RONDO_PLAIN_HTTP applies only to nodes)")
 }
 
 // flagOrEnv returns flagValue or, if that is empty, the value of an environment variable.
