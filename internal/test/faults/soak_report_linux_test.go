@@ -34,14 +34,17 @@ type resource struct {
 	metric string  // "" = the size of the data directory
 	unit   float64 // in the unit of the metric
 	noise  float64 // the growth that is always allowed, in units
+
+	percentile trend.Percentile
 }
 
 var resources = []resource{
-	{name: "resident MiB", metric: "process_resident_memory_bytes", unit: 1 << 20, noise: 2},
-	{name: "heap MiB", metric: "go_memstats_heap_alloc_bytes", unit: 1 << 20, noise: 2},
-	{name: "goroutines", metric: "go_goroutines", unit: 1, noise: 5},
-	{name: "file descriptors", metric: "process_open_fds", unit: 1, noise: 5},
-	{name: "disk MiB", unit: 1 << 20, noise: 1},
+	{name: "resident MiB", metric: "process_resident_memory_bytes", unit: 1 << 20, noise: 2, percentile: trend.Median},
+	{name: "heap MiB", metric: "go_memstats_heap_alloc_bytes", unit: 1 << 20, noise: 2, percentile: trend.Median},
+	// The idle workers that a burst of requests leaves behind end only gradually.
+	{name: "goroutines", metric: "go_goroutines", unit: 1, noise: 5, percentile: trend.Floor},
+	{name: "file descriptors", metric: "process_open_fds", unit: 1, noise: 5, percentile: trend.Median},
+	{name: "disk MiB", unit: 1 << 20, noise: 1, percentile: trend.Median},
 }
 
 // sampler holds the samples of all nodes. It is safe for concurrent use.
@@ -276,7 +279,7 @@ func (s *soak) checkTrends(table io.Writer) {
 	fmt.Fprintln(table, "resource\tnode\tmiddle third\tlast third\tlimit\tresult")
 	for i, r := range resources {
 		for _, p := range s.nodes {
-			growth, err := trend.Measure(s.samples.series[p][i], s.samples.length, r.noise)
+			growth, err := trend.Measure(s.samples.series[p][i], s.samples.length, r.percentile, r.noise)
 			result := "level"
 			switch exemption := s.exemption(p, r); {
 			case exemption != "":
@@ -286,7 +289,7 @@ func (s *soak) checkTrends(table io.Writer) {
 				s.failf("%s of %s: %v", r.name, p.Name, err)
 			case !growth.IsLevel():
 				result = "GROWS"
-				s.failf("%s of %s: the median has grown from %.1f to %.1f, want at most %.1f", r.name, p.Name, growth.Middle, growth.Last, growth.Limit)
+				s.failf("%s of %s: the %dth percentile has grown from %.1f to %.1f, want at most %.1f", r.name, p.Name, r.percentile, growth.Middle, growth.Last, growth.Limit)
 			}
 			if err != nil {
 				fmt.Fprintf(table, "%s\t%s\t-\t-\t-\t%s\n", r.name, p.Name, result)

@@ -43,16 +43,34 @@ func TestMeasure(t *testing.T) {
 		{"a leak that starts late", func(m float64) float64 { return 100 + 3*max(0, m-30) }, false},
 		{"a leak after a high warm-up", func(m float64) float64 { return max(1000-100*m, 100+2*m) }, false},
 	} {
-		growth, err := Measure(series(length, test.value), length, noise)
+		growth, err := Measure(series(length, test.value), length, Median, noise)
 		require.NoError(t, err, test.name)
 		assert.Equal(t, test.level, growth.IsLevel(), test.name)
 	}
 }
 
+func TestFloorIgnoresLongPeaksButNotLeaks(t *testing.T) {
+	// The upper level lasts for 40 % of the middle period, and for 60 % of the last one.
+	twoLevels := func(minute float64) float64 {
+		if math.Mod(minute, 5) < math.Ceil(minute/15) {
+			return 190
+		}
+		return 130
+	}
+	isLevel := func(percentile Percentile, value func(float64) float64) bool {
+		growth, err := Measure(series(length, value), length, percentile, 0)
+		require.NoError(t, err)
+		return growth.IsLevel()
+	}
+	assert.False(t, isLevel(Median, twoLevels), "the median without a leak")
+	assert.True(t, isLevel(Floor, twoLevels), "the floor without a leak")
+	assert.False(t, isLevel(Floor, func(m float64) float64 { return twoLevels(m) + 1.2*m }), "the floor with a leak")
+}
+
 func TestMissingSamplesAreAnError(t *testing.T) {
 	for _, end := range []time.Duration{0, length / 2, 2*length/3 + 30*time.Second} {
 		points := series(end, func(float64) float64 { return 100 })
-		if growth, err := Measure(points, length, 0); err == nil {
+		if growth, err := Measure(points, length, Median, 0); err == nil {
 			t.Errorf("samples end after %v: got %+v, want an error", end, growth)
 		}
 	}
