@@ -52,7 +52,7 @@ func TestPasswordStaysEncrypted(t *testing.T) {
 	}
 }
 
-// Whoever configures TLS expects encryption and verified nodes, with or without a password.
+// An application that configures TLS expects encryption and verified nodes, with or without a password.
 func TestTLSRefusesUnencryptedAddress(t *testing.T) {
 	config := Config{Nodes: []string{"n1", "http://n2"}, TLS: &tls.Config{}}
 	_, err := New(config)

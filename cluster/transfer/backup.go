@@ -223,7 +223,7 @@ func (b *Backup) recipientsWithSecret(ctx context.Context) (backup.Recipients, e
 	})
 	if hasStatus(err, http.StatusServiceUnavailable) {
 		// Creating the secret needs a majority of the members, which an emergency backup may not have.
-		// The random secret of the recipients is just as safe, but no later backup has it.
+		// The random secret of the recipients is just as safe, but later backups will use another.
 		b.engine.warnf("cannot get the cluster's backup secret, so this backup and the next will write all keys: %v", err)
 		return recipients, nil
 	}
