@@ -172,7 +172,7 @@ race-compile:
 race: ## the quick tests under the race detector
 	@log=$$(mktemp); trap 'rm -f "$$log"' EXIT; \
 	$(RACE) 2>&1 | tee "$$log" || { \
-		grep -q '^ThreadSanitizer: CHECK failed' "$$log" || exit 1; \
+		grep -qE '^ThreadSanitizer: CHECK failed|^SIGSEGV: segmentation violation' "$$log" || exit 1; \
 		if grep -qE -e '--- FAIL|DATA RACE|^panic:|^fatal error:' "$$log"; then exit 1; fi; \
 		echo "The race detector itself crashed (go.dev/issue/78156). Running the unfinished packages again."; \
 		$(RACE); }

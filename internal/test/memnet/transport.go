@@ -70,13 +70,20 @@ func (t *Transport) send(addr string, packet []byte) {
 	}
 	for range copies {
 		p := &memberlist.Packet{Buf: slices.Clone(packet), From: address(t.addr)}
-		time.AfterFunc(n.delay(from, to), func() {
+		deliver := func() {
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			if l := n.sockets[addr]; l != nil && !h.dead && !n.isCut(from, to) {
 				l.receive(p)
 			}
-		})
+		}
+		if delay := n.delay(from, to); delay > 0 {
+			time.AfterFunc(delay, deliver)
+		} else {
+			// In virtual time, a timer that is already due runs on the caller's thread. If another timer
+			// runs meanwhile, the race detector can crash (go.dev/issue/78156).
+			go deliver()
+		}
 	}
 }
 
