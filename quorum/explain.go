@@ -14,8 +14,14 @@ import (
 	"github.com/rondodb/rondo/storage/vclock"
 )
 
-// explainTimeout bounds how long Explain waits for the replicas.
-const explainTimeout = 2 * time.Second
+const (
+	// explainTimeout bounds how long Explain waits for the replicas.
+	explainTimeout = 2 * time.Second
+
+	// explainedFallbacks is how many nodes after the owners in the preference list Explain lists even
+	// if they hold no hint.
+	explainedFallbacks = 2
+)
 
 // Explanation shows where a key is placed, and what each of its replicas stores.
 type Explanation struct {
@@ -38,9 +44,9 @@ type ReplicaState struct {
 }
 
 // Explain asks the replicas of a key what each of them stores, without repairing anything. It lists
-// every owner and pending owner, and the next replica.ExtraReadable nodes of the preference list.
-// Nodes further down are listed only if they hold a hint. A replica that does not respond is part
-// of the result, and not an error.
+// every owner and pending owner, and the next two nodes of the preference list. Nodes further down
+// are listed only if they hold a hint. A replica that does not respond is part of the result, and not
+// an error.
 func (c *Coordinator) Explain(ctx context.Context, key ring.Key) (Explanation, error) {
 	if e := c.lists.takeShare(ctx); e != nil {
 		e.Outcome = ""
@@ -75,7 +81,7 @@ func (c *Coordinator) Explain(ctx context.Context, key ring.Key) (Explanation, e
 			continue
 		}
 		t.replicas = append(t.replicas, id)
-		if i < replica.ExtraReadable {
+		if i < explainedFallbacks {
 			alwaysListed++
 		}
 	}
@@ -100,18 +106,14 @@ func (c *Coordinator) Explain(ctx context.Context, key ring.Key) (Explanation, e
 	return explanation, nil
 }
 
-// explainReplica fills in the state of the node with the given index. A fallback replica is asked
-// for its hints first. If it has none and readStore is set, the node is asked for its own stored
-// object.
-func (c *Coordinator) explainReplica(ctx context.Context, t *target, i int, readStore bool, state *ReplicaState) {
+// explainReplica fills in the state of the node with the given index. See explainFallback for
+// withLeftover.
+func (c *Coordinator) explainReplica(ctx context.Context, t *target, i int, withLeftover bool, state *ReplicaState) {
 	start := time.Now()
 	var reply readReply
 	if state.Role == receiptFallback {
-		hints, err := c.fetchHints(ctx, t.replicas[i], t.layout.Version(), t.key)
-		reply = readReply{ReadResult: message.ReadResult{Object: hints.Object, Digest: hints.Digest}, err: err}
-		state.Hint = len(hints.Object) > 0
-	}
-	if readStore && !state.Hint {
+		reply, state.Hint = c.explainFallback(ctx, t, i, withLeftover)
+	} else {
 		reply = c.readReplica(ctx, t, i, start)
 	}
 	state.MS = millis(time.Since(start))
@@ -129,6 +131,17 @@ func (c *Coordinator) explainReplica(ctx context.Context, t *target, i int, read
 	state.OK = true
 	state.Found = !state.Object.Empty()
 	state.Digest = reply.Digest
+}
+
+// explainFallback returns the hints that a fallback replica holds for the key. If it has none and
+// withLeftover is set, it returns what the node still stores from an earlier ring.
+func (c *Coordinator) explainFallback(ctx context.Context, t *target, i int, withLeftover bool) (reply readReply, isHint bool) {
+	response, err := c.fetchHints(ctx, t.replicas[i], t.layout.Version(), t.key)
+	isHint = len(response.Object) > 0
+	if err == nil && !isHint && withLeftover {
+		response, err = c.readFromFallback(ctx, t.replicas[i], t.layout.Version(), &replica.FallbackRequest{Key: t.key, Leftover: true})
+	}
+	return readReply{ReadResult: message.ReadResult{Object: response.Object, Digest: response.Digest}, err: err}, isHint
 }
 
 // readReplica reads the object from one replica, and waits for it until ctx ends.

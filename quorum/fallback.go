@@ -228,18 +228,23 @@ func (a *readAttempt) sendToFallback(ctx context.Context, i int, id ring.NodeID,
 
 // fetchHints asks a node for the hints that it holds for a key.
 func (c *Coordinator) fetchHints(ctx context.Context, id ring.NodeID, ringVersion uint64, key ring.Key) (replica.FallbackResponse, error) {
-	encoded, err := c.callNode(ctx, peer.OpFallback, id, ringVersion, message.Encode(&replica.FallbackRequest{Key: key}, 64))
+	return c.readFromFallback(ctx, id, ringVersion, &replica.FallbackRequest{Key: key})
+}
+
+// readFromFallback sends a request that stores nothing to a fallback replica.
+func (c *Coordinator) readFromFallback(ctx context.Context, id ring.NodeID, ringVersion uint64, req *replica.FallbackRequest) (replica.FallbackResponse, error) {
+	encoded, err := c.callNode(ctx, peer.OpFallback, id, ringVersion, message.Encode(req, 64))
 	if err != nil {
 		return replica.FallbackResponse{}, err
 	}
-	hints, err := message.Decode(encoded, replica.FallbackResponse{})
-	if err == nil && len(hints.Object) > 0 && ring.Digest(hints.Object) != hints.Digest {
+	response, err := message.Decode(encoded, replica.FallbackResponse{})
+	if err == nil && len(response.Object) > 0 && ring.Digest(response.Object) != response.Digest {
 		err = fmt.Errorf("%w: the digest does not match the object", message.ErrMalformed)
 	}
 	if err != nil {
-		return replica.FallbackResponse{}, fmt.Errorf("hints of %s: %w", id, err)
+		return replica.FallbackResponse{}, fmt.Errorf("response of fallback replica %s: %w", id, err)
 	}
-	return hints, nil
+	return response, nil
 }
 
 // noHintsForKey reports whether the ring is stable and every member confirms that it holds no hint

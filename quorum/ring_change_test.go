@@ -13,8 +13,11 @@ import (
 	"github.com/rondodb/rondo/api"
 	"github.com/rondodb/rondo/peer/health"
 	"github.com/rondodb/rondo/peer/message"
+	"github.com/rondodb/rondo/quorum/bucket"
+	"github.com/rondodb/rondo/quorum/replica"
 	"github.com/rondodb/rondo/quorum/request"
 	"github.com/rondodb/rondo/ring"
+	"github.com/rondodb/rondo/storage/register"
 )
 
 // turned returns a cluster during a ring change from its first three nodes to others. Each node
@@ -337,6 +340,101 @@ func TestDroppedWhileItIsRead(t *testing.T) {
 			assert.Equal(t, []string{"k"}, page.Keys)
 		})
 	}
+}
+
+// A leaving owner drops a register while it syncs a promise. It must not report the register as
+// empty, because the proposer would then overwrite its value.
+func TestDroppedWhileItIsPromised(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, change, key := turned(t, 4, 2, 3, 4)
+		defer c.close()
+		leaves := c.node(1)
+		mustMerge(t, leaves, key, sample("a"))
+		leaves.coordinator.store.Local = turningStore{leaves.store, func() {
+			c.adopt(change[3])
+			leaves.store.set(func() { delete(leaves.store.objects, key) })
+		}}
+		joint := change[2]
+		c.adopt(joint)
+
+		promise := register.Promise{Ballot: register.FirstBallot(joint.Version()), Leader: c.node(2).id}
+		_, err := leaves.coordinator.Replica().Prepare(joint.Version(), &replica.PrepareRequest{Promise: promise, Key: key})
+		assert.Equal(t, change[3].Version(), message.NewerRingVersion(err), "the ring version in the refusal %v", err)
+	})
+}
+
+// An operation in the joint phase can outlast the ring change. The new owners then respond before
+// they have received an earlier write, and the former owners after they have dropped it. The former
+// owners must refuse, or both quorums would report that the key does not exist.
+func TestFormerOwnersDoNotCountInAQuorum(t *testing.T) {
+	for name, linearizable := range map[string]bool{"siblings": false, "linearizable": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 5)
+				defer c.close()
+				change := c.turn(c.ids[:3], c.ids)
+				for i, layout := range change {
+					settings := request.Bucket{N: 3, R: request.Quorum, W: request.Quorum, DW: request.Quorum, Linearizable: linearizable}
+					var err error
+					change[i], err = layout.WithBucketSettings(bucket.Encode(map[string]bucket.Entry{"b": {Settings: settings}}))
+					require.NoError(t, err)
+				}
+				key, formerOwners := keyWithTwoNewOwners(t, c, change[1])
+				newOwners := []*memNode{c.node(4), c.node(5)}
+
+				// Only the owners that will give up the key acknowledge the write.
+				c.adopt(change[0])
+				for i := 1; i <= 3; i++ {
+					if !slices.Contains(formerOwners, c.node(i)) {
+						c.away(true, c.node(i))
+					}
+				}
+				_, err := formerOwners[0].coordinator.Put(t.Context(), key, text("v"), WriteOptions{})
+				require.NoError(t, err)
+
+				c.adopt(change[2])
+				c.setFates(func(_, to ring.NodeID, _ string) fate {
+					if slices.Contains(formerOwners, c.nodes[to]) {
+						return fate{delay: 100 * time.Millisecond}
+					}
+					return fate{}
+				})
+				time.AfterFunc(50*time.Millisecond, func() {
+					for _, n := range newOwners {
+						mustMerge(t, n, key, formerOwners[0].store.object(key))
+					}
+					c.adopt(change[3])
+					for _, n := range formerOwners {
+						n.store.set(func() { delete(n.store.objects, key) })
+					}
+				})
+				got, err := newOwners[0].coordinator.Get(t.Context(), key, ReadOptions{})
+				require.NoError(t, err)
+				assert.Equal(t, []string{"v"}, values(got.Object))
+			})
+		})
+	}
+}
+
+// keyWithTwoNewOwners returns a key of bucket "b" for which a ring change replaces two owners, and
+// those owners.
+func keyWithTwoNewOwners(t *testing.T, c *cluster, transferring *ring.Layout) (ring.Key, []*memNode) {
+	t.Helper()
+	for i := range 1000 {
+		key := ring.NewKey("b", fmt.Sprint("k", i))
+		partition := transferring.Partition(key.Token)
+		var formerOwners []*memNode
+		for _, id := range transferring.Owners(partition, 3) {
+			if !slices.Contains(transferring.OwnersAfterChange(partition, 3), id) {
+				formerOwners = append(formerOwners, c.nodes[id])
+			}
+		}
+		if len(formerOwners) == 2 {
+			return key, formerOwners
+		}
+	}
+	require.FailNow(t, "the ring change replaces two owners of no key")
+	return ring.Key{}, nil
 }
 
 // A read whose ring version has fallen below the minimum version is repeated. A read whose version

@@ -34,19 +34,14 @@ func (r *Replica) HandlePrepare(_ context.Context, _ ring.NodeID, ringVersion ui
 // was promised before. It returns the promise in effect and, if that is the requested one, the
 // stored object of the key, unless the proposer already has it.
 func (r *Replica) Prepare(ringVersion uint64, req *PrepareRequest) (response PrepareResponse, err error) {
-	own, _, err := r.admitRead(ringVersion, req.Key)
+	own, group, err := r.admitRead(ringVersion, req.Key)
 	if err != nil {
 		return response, err
 	}
 	if err := r.CheckBallot(req.Promise.Ballot); err != nil {
 		return response, err
 	}
-	n, err := r.CheckPlacement(own, ringVersion, req.Key)
-	if err != nil {
-		return response, err
-	}
 
-	group := ring.ReplicaGroup{Partition: own.Partition(req.Key.Token), N: n}
 	response.Promise, err = r.store.Promise(group, req.Promise)
 	if err != nil || response.Promise != req.Promise {
 		return response, err
@@ -56,8 +51,14 @@ func (r *Replica) Prepare(ringVersion uint64, req *PrepareRequest) (response Pre
 	}
 
 	encoded, digest, err := r.store.Get(req.Key)
-	if err != nil || len(encoded) == 0 {
+	if err != nil {
 		return response, err
+	}
+	if r.ringChanged(own, ringVersion) { // this node may have dropped the key since it was admitted
+		return PrepareResponse{}, r.belowFloorError()
+	}
+	if len(encoded) == 0 {
+		return response, nil
 	}
 	if req.KnownDigest != 0 && digest == req.KnownDigest {
 		response.IsKnown = true

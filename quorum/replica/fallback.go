@@ -8,8 +8,8 @@ import (
 )
 
 // ServeFallback serves a request to this node as a fallback replica in a sloppy quorum. It either
-// stores an object as a hint for an owner that is down, or returns the hints that it holds for a
-// key. It does not sync: if req.Sync is set, the caller must do that before it responds.
+// stores an object as a hint for an owner that is down, or returns the hints or the leftover that it
+// holds for a key. It does not sync: if req.Sync is set, the caller must do that before it responds.
 func (r *Replica) ServeFallback(from ring.NodeID, ringVersion uint64, req *FallbackRequest) (FallbackResponse, error) {
 	own, err := r.CompatibleLayout(ringVersion)
 	if err != nil {
@@ -27,9 +27,13 @@ func (r *Replica) ServeFallback(from ring.NodeID, ringVersion uint64, req *Fallb
 	if req.Owner != "" {
 		return response, r.storeHint(from, own, ringVersion, n, req)
 	}
-	response.Object, response.Digest, err = r.store.MergedHintedObject(req.Key)
+	read := r.store.MergedHintedObject
+	if req.Leftover {
+		read = r.store.Get
+	}
+	response.Object, response.Digest, err = read(req.Key)
 	if err != nil {
-		return FallbackResponse{}, fmt.Errorf("read hints: %w", err)
+		return FallbackResponse{}, fmt.Errorf("read from the store: %w", err)
 	}
 	return response, nil
 }

@@ -159,22 +159,27 @@ type FallbackRequest struct {
 	Owner  ring.NodeID // the owner for which to store Object; "" = return the hints
 	Sync   bool        // sync Object to disk before responding
 	Object []byte
+
+	// Leftover asks for the node's own stored object instead of its hints. A node that does not own
+	// the key may have one from an earlier ring. It is only for display, and counts in no quorum.
+	Leftover bool
 }
 
 // Wire encodes or decodes the request.
 func (m *FallbackRequest) Wire(c *wire.Codec) {
 	message.WireKey(c, &m.Key)
 	wire.Text(c, &m.Owner)
-	c.Bools(&m.Sync)
+	c.Bools(&m.Sync, &m.Leftover)
 	c.Bytes(&m.Object)
 	c.Check(m.Owner != "" || !m.Sync && len(m.Object) == 0, "hint without an owner")
+	c.Check(m.Owner == "" || !m.Leftover, "hint in a request for a leftover")
 }
 
 // FallbackResponse is the response to a FallbackRequest.
 type FallbackResponse struct {
 	RingVersion uint64 // of the fallback replica
 	Digest      uint64 // of Object
-	Object      []byte // the merged hints; empty if there are none, or if the request stored a hint
+	Object      []byte // the merged hints or the leftover; empty if there is none, or if the request stored a hint
 }
 
 // Wire encodes or decodes the response.

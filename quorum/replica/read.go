@@ -13,14 +13,8 @@ import (
 	"github.com/rondodb/rondo/ring"
 )
 
-const (
-	// ExtraReadable is how many nodes after the owners in the preference list also serve reads of a
-	// key. Only quorum.Coordinator.Explain asks them.
-	ExtraReadable = 2
-
-	// MaxDiskReads is how many keys of one batch a replica reads from disk concurrently.
-	MaxDiskReads = 8
-)
+// MaxDiskReads is how many keys of one batch a replica reads from disk concurrently.
+const MaxDiskReads = 8
 
 // TryRead is like Read, but reads from memory only and never blocks. If ok is false, call Read.
 func (r *Replica) TryRead(_ ring.NodeID, ringVersion uint64, key ring.Key, digestOnly bool) (result message.ReadResult, ok bool, err error) {
@@ -102,12 +96,9 @@ func (r *Replica) admitRead(ringVersion uint64, key ring.Key) (*ring.Layout, rin
 	if err := r.checkReadable(); err != nil {
 		return nil, ring.ReplicaGroup{}, err
 	}
-	own, group, err := r.checkRingAndOwnership(ringVersion, key, ExtraReadable)
+	own, group, err := r.checkRingAndOwnership(ringVersion, key)
 	if err != nil {
 		return nil, ring.ReplicaGroup{}, err
-	}
-	if group.N == 0 { // not an owner, so the response counts in no quorum
-		return own, group, nil
 	}
 	return own, group, r.store.CheckRecovered(group)
 }

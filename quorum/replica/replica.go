@@ -127,9 +127,11 @@ func (r *Replica) CheckPlacement(own *ring.Layout, ringVersion uint64, key ring.
 }
 
 // checkRingAndOwnership checks the ring version of a request, and that this node is an owner or
-// pending owner of the key, or one of the next extra nodes of the preference list. It returns this
-// node's ring and the key's replica group. For one of the extra nodes, the group is zero.
-func (r *Replica) checkRingAndOwnership(ringVersion uint64, key ring.Key, extra int) (*ring.Layout, ring.ReplicaGroup, error) {
+// pending owner of the key. It returns this node's ring and the key's replica group.
+//
+// A compatible ring version is not enough. A coordinator in the joint phase still counts a former
+// owner, which may already have dropped the key.
+func (r *Replica) checkRingAndOwnership(ringVersion uint64, key ring.Key) (*ring.Layout, ring.ReplicaGroup, error) {
 	own, err := r.CompatibleLayout(ringVersion)
 	if err != nil {
 		return nil, ring.ReplicaGroup{}, err
@@ -140,14 +142,10 @@ func (r *Replica) checkRingAndOwnership(ringVersion uint64, key ring.Key, extra 
 	}
 
 	partition := own.Partition(key.Token)
-	self := r.config.Membership.Self()
-	switch {
-	case own.OwnsOrWillOwn(self, partition, n):
-		return own, ring.ReplicaGroup{Partition: partition, N: n}, nil
-	case extra > 0 && own.Owns(self, partition, n+extra):
-		return own, ring.ReplicaGroup{}, nil
+	if !own.OwnsOrWillOwn(r.config.Membership.Self(), partition, n) {
+		return nil, ring.ReplicaGroup{}, notPartitionOwnerError(own, ringVersion, partition, n)
 	}
-	return nil, ring.ReplicaGroup{}, notPartitionOwnerError(own, ringVersion, partition, n+extra)
+	return own, ring.ReplicaGroup{Partition: partition, N: n}, nil
 }
 
 // ringChanged reports whether this node's ring is no longer the one under which a request was
