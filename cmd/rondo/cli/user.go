@@ -286,10 +286,21 @@ func newUserSetCommand(s *shell.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		noteRemovedGrants(s, current.Grants, updated.Grants)
 		warnUnreachable(s, updated.Unreachable)
 		return s.PrintResult(updated, userTable(*updated))
 	})
 	return cmd
+}
+
+// noteRemovedGrants names the grants that a change has removed, because the operator may have meant
+// only to add one.
+func noteRemovedGrants(s *shell.Session, before, after []string) {
+	for _, grant := range before {
+		if !slices.Contains(after, grant) {
+			s.Logf("note: removed the grant %q; the flags replace all grants, so repeat those that you want to keep", grant)
+		}
+	}
 }
 
 const userPasswordHelp = `Generate a new password for a user and print it. With --keep, the old password

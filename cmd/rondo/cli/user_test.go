@@ -73,6 +73,20 @@ func TestUserCommands(t *testing.T) {
 	}
 }
 
+func TestUserSetNamesRemovedGrants(t *testing.T) {
+	f := newFake(t)
+	f.answer = func(r *http.Request, _ string) (int, string) {
+		if r.Method == http.MethodGet {
+			return 200, `{"name":"alice","grants":["read a","write b"]}`
+		}
+		return 200, `{"name":"alice","grants":["read a","write c"]}`
+	}
+	_, stderr, code := rondo(t, f, "", "user", "set", "alice", "--read", "a", "--write", "c")
+	require.Zero(t, code, stderr)
+	assert.Contains(t, stderr, `removed the grant "write b"`)
+	assert.NotContains(t, stderr, "read a")
+}
+
 // --save writes a file that only its owner can read. If the request fails, the file is unchanged.
 func TestSavePassword(t *testing.T) {
 	f := newFake(t)
