@@ -28,24 +28,48 @@ import (
 // for example, accumulate for ten minutes.
 const minTrendTime = 30 * time.Minute
 
+// oldDescriptorAge is longer than the life of an idle connection or a table file.
+const oldDescriptorAge = 5 * time.Minute
+
 // resource is something that must level off.
 type resource struct {
-	name   string
-	metric string  // "" = the size of the data directory
-	unit   float64 // in the unit of the metric
-	noise  float64 // the growth that is always allowed, in units
-
+	name       string
+	measure    func(o *observation) (float64, error)
+	unit       float64 // in the unit of measure
+	noise      float64 // the growth that is always allowed, in units
 	percentile trend.Percentile
+
+	survivesRestarts bool
 }
 
 var resources = []resource{
-	{name: "resident MiB", metric: "process_resident_memory_bytes", unit: 1 << 20, noise: 2, percentile: trend.Median},
-	{name: "heap MiB", metric: "go_memstats_heap_alloc_bytes", unit: 1 << 20, noise: 2, percentile: trend.Median},
+	{name: "resident MiB", measure: metricValue("process_resident_memory_bytes"), unit: 1 << 20, noise: 2, percentile: trend.Median},
+	{name: "heap MiB", measure: metricValue("go_memstats_heap_alloc_bytes"), unit: 1 << 20, noise: 2, percentile: trend.Median},
 	// The idle workers that a burst of requests leaves behind end only gradually.
-	{name: "goroutines", metric: "go_goroutines", unit: 1, noise: 5, percentile: trend.Floor},
-	{name: "file descriptors", metric: "process_open_fds", unit: 1, noise: 5, percentile: trend.Median},
-	{name: "disk MiB", unit: 1 << 20, noise: 1, percentile: trend.Median},
+	{name: "goroutines", measure: metricValue("go_goroutines"), unit: 1, noise: 5, percentile: trend.Floor},
+	// The number of all descriptors swings with the clients' connection pools and with compactions.
+	{name: "old file descriptors", measure: countOldDescriptors, unit: 1, noise: 5, percentile: trend.Median},
+	{name: "disk MiB", measure: dataDirectorySize, unit: 1 << 20, noise: 1, percentile: trend.Median, survivesRestarts: true},
 }
+
+// observation is the state of a node at one time.
+type observation struct {
+	node           *proc.Process
+	metrics        inspect.Metrics
+	oldDescriptors int
+}
+
+func metricValue(name string) func(*observation) (float64, error) {
+	return func(o *observation) (float64, error) {
+		value, found := o.metrics[name]
+		if !found {
+			return 0, fmt.Errorf("there is no metric %s", name)
+		}
+		return value, nil
+	}
+}
+
+func countOldDescriptors(o *observation) (float64, error) { return float64(o.oldDescriptors), nil }
 
 // sampler holds the samples of all nodes. It is safe for concurrent use.
 type sampler struct {
@@ -77,8 +101,9 @@ func (s *soak) startSampling() (stop func()) {
 		var group sync.WaitGroup
 		for _, p := range s.nodes {
 			group.Go(func() {
+				var descriptors trend.Lifetimes
 				for wait(ctx, interval) {
-					s.check(s.sample(ctx, p))
+					s.check(s.sample(ctx, p, &descriptors))
 				}
 			})
 		}
@@ -87,29 +112,57 @@ func (s *soak) startSampling() (stop func()) {
 }
 
 // sample takes a sample of a node, if it responds.
-func (s *soak) sample(ctx context.Context, p *proc.Process) error {
+func (s *soak) sample(ctx context.Context, p *proc.Process, descriptors *trend.Lifetimes) error {
 	metrics, err := s.adminAPI(p).Metrics(ctx)
 	if err != nil {
 		return nil // it is stopped or paused; trend.Measure notices if too many samples are missing
 	}
+	open, err := openDescriptors(p.PID())
+	if err != nil && slices.Contains(s.steady, p) {
+		return fmt.Errorf("list the file descriptors of %s: %w", p.Name, err)
+	}
+	if err != nil {
+		return nil // it has just been killed
+	}
+
+	at := time.Since(s.began)
+	o := observation{node: p, metrics: metrics, oldDescriptors: descriptors.Observe(at, open, oldDescriptorAge)}
 	var values []float64
 	for _, r := range resources {
-		value, found := metrics[r.metric]
-		if r.metric == "" {
-			value, err = directorySize(p.Data)
-			found = err == nil
-		}
-		if !found {
-			return errors.Join(fmt.Errorf("cannot measure the %s of %s", r.name, p.Name), err)
+		value, err := r.measure(&o)
+		if err != nil {
+			return fmt.Errorf("measure the %s of %s: %w", r.name, p.Name, err)
 		}
 		values = append(values, value/r.unit)
 	}
-	return s.samples.add(p, time.Since(s.began), values)
+	return s.samples.add(p, at, values)
 }
 
-// directorySize returns the bytes in all files below dir, which may be deleted meanwhile.
-func directorySize(dir string) (size float64, err error) {
-	err = filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
+// openDescriptors returns the number and the target of each file descriptor of a process, such as
+// "17 socket:[4711]".
+func openDescriptors(pid int) ([]string, error) {
+	dir := fmt.Sprintf("/proc/%d/fd", pid)
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	var open []string
+	for _, entry := range entries {
+		target, err := os.Readlink(filepath.Join(dir, entry.Name()))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue // closed since the directory was read
+		}
+		if err != nil {
+			return nil, err
+		}
+		open = append(open, entry.Name()+" "+target)
+	}
+	return open, nil
+}
+
+// dataDirectorySize returns the bytes in all files of a node, which may be deleted meanwhile.
+func dataDirectorySize(o *observation) (size float64, err error) {
+	err = filepath.Walk(o.node.Data, func(_ string, info fs.FileInfo, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
@@ -268,7 +321,7 @@ func (s *soak) exemption(p *proc.Process, r resource) string {
 		return ""
 	case !slices.Contains(s.restarted, p):
 		return "wiped"
-	case r.metric != "":
+	case !r.survivesRestarts:
 		return "restarted"
 	}
 	return ""
