@@ -49,7 +49,7 @@ type HintSummary struct {
 type Tombstones struct {
 	ResponseMeta
 	TombstonesSummary
-	Collected uint64 `json:"collected"` // objects, since the start of the process
+	Collected uint64 `json:"collected"` // objects since the start of the process, except those that anti-entropy removed first
 	// Refused counts late versions that were rejected because they had already been collected.
 	Refused    uint64                `json:"refused"`
 	Partitions []TombstonesPartition `json:"partitions"` // those that hold any
